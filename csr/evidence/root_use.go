@@ -24,7 +24,8 @@ type rootUse struct {
 
 // isVerified reports whether a consumer is proven, or is a proxy that has acknowledged everything.
 func isVerified(c *chanceryv1.ReportedConsumer) bool {
-	return c.GetAssurance() == syncwire.Proven || c.GetAssurance() == syncwire.AcknowledgedByProxy && c.GetWhy() == ""
+	a := c.GetAssurance()
+	return a == syncwire.ProvenWithControl || a == syncwire.AcknowledgedByProxy && c.GetWhy() == ""
 }
 
 // tally counts the consumers of an agent's report, including those that the ledger does not keep by name.

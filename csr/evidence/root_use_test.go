@@ -46,7 +46,7 @@ func TestEveryReplicaKnowsWhoKeepsOldRoots(t *testing.T) {
 			t.Errorf("from records without counts: %+v", u)
 		}
 		// The last program is beyond those that the ledger keeps by name.
-		verified := slices.Repeat([]string{syncwire.Proven, syncwire.AcknowledgedByProxy}, 3)
+		verified := slices.Repeat([]string{syncwire.ProvenWithControl, syncwire.AcknowledgedByProxy}, 3)
 		b.report(b.open(2), assured(2, syncwire.Acknowledged, syncwire.Delivered))
 		c.ToClient(pod(3), leaf(i1, 2, time.Hour))
 		for _, r := range all {
@@ -67,13 +67,25 @@ func TestEveryReplicaKnowsWhoKeepsOldRoots(t *testing.T) {
 		}
 		sleep(time.Minute)
 		expect("after its agent has moved", "1 4 []")
-		c.report(s, assured(1, append(verified, syncwire.Proven)...))
+		c.report(s, assured(1, append(verified, syncwire.ProvenWithControl)...))
 		sleep(time.Minute)
 		expect("once it is corrected", "0 3 []")
 		c.stop()
 		all = all[:2]
 		sleep(4 * time.Minute)
 		expect("without a replica", "0 3 [c]")
+	})
+}
+
+func TestAProbeWithoutAControlVerifiesNothing(t *testing.T) {
+	inWorld(t, func(w *world) {
+		r := w.start("a")
+		r.acknowledge(0, document.Goal{})
+		r.report(r.open(1), assured(1, syncwire.ProvenWithControl, syncwire.Proven))
+		u := r.RootUse([]document.LogState{{Replica: "a"}}, time.Now())
+		if got, want := u.Unverified.String(), "program 1, of agent "+nameOf(1); got != want {
+			t.Errorf("not verified: %s; want %s", got, want)
+		}
 	})
 }
 

@@ -105,7 +105,7 @@ func (t *Table) assurance(c *consumer) string {
 	case strings.HasPrefix(c.dir.Unconfirmed, syncwire.KeepsOldRoots): // a probe tests only the program's listener
 		return syncwire.Delivered + ": " + c.dir.Unconfirmed
 	case probed && unproven == "":
-		return syncwire.Proven
+		return syncwire.ProvenWithControl
 	case probed: // whoever declared the probe doubts the acknowledgment
 		return syncwire.Delivered + ": " + text.Clip(unproven, maxWords)
 	case overSDS:

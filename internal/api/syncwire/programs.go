@@ -5,6 +5,13 @@ const (
 	Proven       = "proven"       // a probe tests its listeners
 	Acknowledged = "acknowledged" // it has confirmed the update, as Envoy does, or a writer after a reload
 	Delivered    = "delivered"    // it was sent the update, and may never load it
+
+	// These show that the roots are in use, unlike a writer's reload or the probe of an agent up to 0.5.0. Servers up to
+	// 0.5.0 read only the first word.
+	ProvenWithControl   = Proven + ": with a control"
+	AcknowledgedByProxy = Acknowledged + ": over SDS"
+	// KeepsOldRoots follows Delivered and a colon if the program is known not to use its newest roots.
+	KeepsOldRoots = "keeps its old roots"
 )
 
 // The values of ReportedProgram.failure.

@@ -160,6 +160,9 @@ func embeddedIDs(a *policy.Authorization, from, to string) (all []string) {
 				for _, v := range list {
 					twin := v
 					twin.Text = strings.ReplaceAll(v.Text, "spiffe://"+from+"/", "spiffe://"+to+"/")
+					if path, ok := strings.CutPrefix(v.Text, from+"/"); ok && v.Type == policy.Suffix {
+						twin.Text = to + "/" + path
+					}
 					if twin != v && !slices.Contains(list, twin) {
 						all = append(all, fmt.Sprintf("%s: %s: an ID in a %s value does not follow; add %.200q",
 							a.Ref, m.At, m.Field, twin.Pattern()))

@@ -69,6 +69,8 @@ func TestMigrationBreaks(t *testing.T) {
 		principals("td/*, new.test/ns/a/sa/b"):                    "also matches spiffe://alias/ns/a/sa/b",
 		denyingWhen("a", "source.trustDomain", "'*.test'"):        `"*.test" also matches`,
 		header("'*URI=spiffe://td/x'"):                            `add "*URI=spiffe://new.test/x"`,
+		header("'*td/x'"):                                         `add "*new.test/x"`,
+		header("'https://td/x', td/x"):                            "",
 		header("'spiffe://td/x', 'spiffe://new.test/x'"):          "",
 		linkerd("'spiffe://td/y', 'spiffe://new.test/x'"):         "spiffe://new.test/x would become a local identity",
 		linkerd("'spiffe://td/x', 'spiffe://new.test/x', a.test"): "",

@@ -18,9 +18,6 @@ import (
 // ErrCrossSignOff means that only the config keeps the old root from cross-signing the new one.
 var ErrCrossSignOff = errors.New("rotation.crossSign is off")
 
-// crossMargin is how long before its expiry new SVIDs stop carrying a cross-certificate.
-func (a *Keeper) crossMargin() time.Duration { return MaxTTL(a.config.Profiles) }
-
 // CheckCrossSign returns why the active root will not cross-sign the root that a rotation generates, or nil.
 func (a *Keeper) CheckCrossSign(doc *Document, r *document.Rotation) error {
 	old, err := doc.Active(a.config.Domain, KindRoot)
@@ -45,7 +42,7 @@ func (a *Keeper) CheckCrossSign(doc *Document, r *document.Rotation) error {
 		return errors.New("this server does not have the old root's key")
 	case cert.MaxPathLen == 0 || cert.MaxPathLen == 1:
 		return fmt.Errorf("the old root has path length %d, and would need 2", cert.MaxPathLen)
-	case time.Until(cert.NotAfter) < a.crossMargin():
+	case time.Until(cert.NotAfter) < MaxTTL(a.config.Profiles):
 		return errors.New("an SVID could outlast the old root")
 	case keyType.PostQuantum() || a.config.KeyType.PostQuantum():
 		return errors.New("one of the roots has an ML-DSA key, which would add kilobytes to every handshake")
@@ -85,6 +82,6 @@ func (a *Keeper) crossSign(
 	}
 	return &document.CrossSigned{
 		Signer: r.FromRoot, Root: pki.ID(root), Certificate: string(trust.EncodeCertificates(cert)),
-		Until: cert.NotAfter.Add(-a.crossMargin()).UTC(),
+		Until: cert.NotAfter.Add(-MaxTTL(a.config.Profiles)).UTC(),
 	}, nil
 }

@@ -73,7 +73,15 @@ var Catalogue = slices.Concat([]Entry{
 		"The plugged-in issuer files are invalid. The server keeps the last good issuer (warning). Without a " +
 			"saved key, it does not start.",
 		"Fix the stated cause or restore the previous files (docs/integrations/existing-ca.md)."},
-}, fleetEntries, sharingEntries, crossEntries, []Entry{
+}, fleetEntries, sharingEntries, []Entry{
+	{"cross.ending", warns,
+		"A program that has only the previous root rejects its peers once their SVIDs lack the cross-certificate.",
+		"Make the named programs load the current roots. Then run `chancery rotate cross-certificate stop`, and " +
+			"`resume` if anything fails."},
+	{"cross.compromised", criticals,
+		"A cross-certificate cannot be revoked. A program that still has an earlier root accepts whatever the thief " +
+			"signs, even after the rotation.",
+		"Restart the named programs with the current roots, and replace every copy of an earlier root."},
 	{"root.offered", warns,
 		"The parent CA, or files that are not in use, have a root that is not trusted. Nothing changes until you " +
 			"accept it, and a parent that has moved no longer renews the issuer.",

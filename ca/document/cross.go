@@ -48,8 +48,11 @@ func (a *Authority) Path() ([]*x509.Certificate, error) {
 // involves a tainted key, or leads to a root of another trust domain.
 func (s *DomainState) CrossCertificates(issuer *Authority, now time.Time) []*x509.Certificate {
 	_, cross, _ := issuer.split()
-	if len(cross) == 0 {
-		return s.servedCross(issuer.RootID(), now)
+	if len(cross) == 0 { // the CA may have signed one itself
+		if c := s.Servable(issuer.RootID(), now); c != nil && !c.Stopped {
+			cross, _ = parsed.certificates(c.Certificate)
+		}
+		return cross
 	}
 	if s.CheckUntainted(cross...) != nil {
 		return nil
@@ -192,6 +195,10 @@ func (s *DomainState) CheckUncertified(root *x509.Certificate, stolen ...*Author
 	for i := range s.Authorities {
 		chain, _ := s.Authorities[i].Certificates()
 		known = append(known, slices.DeleteFunc(chain, func(c *x509.Certificate) bool { return c == nil })...)
+	}
+	for _, c := range s.AllCrossSigned() {
+		cross, _ := parsed.certificates(c.Certificate)
+		known = append(known, cross...)
 	}
 	for _, c := range known {
 		has := func(a *Authority) bool { return a != nil && a.hasKeyOf(c) }

@@ -19,10 +19,9 @@ import (
 
 // CrossSigned is the record of a cross-certificate that one root of this CA has signed for the next.
 type CrossSigned struct {
-	Signer string `json:"signer"` // ID of the old root
-	Root   string `json:"root"`   // ID of the new one
-	// Certificate is in PEM. It may be empty once the document has neither root.
-	Certificate string `json:"certificate,omitempty"`
+	Signer      string `json:"signer"`      // ID of the old root
+	Root        string `json:"root"`        // ID of the new one
+	Certificate string `json:"certificate"` // in PEM
 	// Until is when new SVIDs stop carrying it, so that they expire before it does.
 	Until   time.Time `json:"until"`
 	Stopped bool      `json:"stopped,omitempty"` // by an admin
@@ -48,9 +47,6 @@ func (s *DomainState) AddCrossSigned(c CrossSigned) {
 		if excess > 0 && !present[x.Root] {
 			excess--
 			continue
-		}
-		if !present[x.Root] && !present[x.Signer] {
-			x.Certificate = ""
 		}
 		s.CrossSigned = append(s.CrossSigned, x)
 	}
@@ -92,15 +88,6 @@ func (s *DomainState) Servable(root string, now time.Time) *CrossSigned {
 		return nil
 	}
 	return c
-}
-
-// servedCross returns the recorded cross-certificate that new SVIDs under a root carry, if there is one.
-func (s *DomainState) servedCross(root string, now time.Time) []*x509.Certificate {
-	if c := s.Servable(root, now); c == nil || c.Stopped {
-		return nil
-	}
-	_, cert := s.crossSignedOf(root)
-	return []*x509.Certificate{cert}
 }
 
 // outdatedChains names the chains that a recent stop or resume has replaced, as pki.ChainID does, in hex.
@@ -187,8 +174,9 @@ func missingFrom(have, others []CrossSigned) []CrossSigned {
 }
 
 func (d *Document) hasCrossSigning() bool {
+	needsCross := func(x DownstreamServer) bool { return x.Report != nil && x.Report.NeedsCross }
 	for _, s := range d.Domains {
-		if s != nil && len(s.AllCrossSigned()) > 0 {
+		if s != nil && (len(s.AllCrossSigned()) > 0 || slices.ContainsFunc(s.Downstream, needsCross)) {
 			return true
 		}
 	}
@@ -201,6 +189,12 @@ func (d *Document) forgetCrossSigning() {
 		s.CrossSigned = nil
 		if s.Parent != nil {
 			s.Parent.CrossSigned = nil
+		}
+		for i := range s.Downstream {
+			if x := &s.Downstream[i]; x.Report != nil {
+				x.Report = new(*x.Report)
+				x.Report.NeedsCross = false
+			}
 		}
 	}
 }

@@ -29,6 +29,8 @@ type Report struct {
 	Unenforced string `json:"unenforced,omitempty"`
 	// FollowsKeys is set if it follows a rotation of the parent's bundle key. It is stored from UndoFormat on.
 	FollowsKeys bool `json:"followsKeys,omitempty"`
+	// NeedsCross is set while one of its programs may depend on the cross-certificate. It is stored from CrossFormat on.
+	NeedsCross bool `json:"needsCross,omitempty"`
 	// JWTKeys are its own keys. The parent moves them to DownstreamServer.JWT, so they are never stored here.
 	JWTKeys []ReportedJWTKey `json:"jwtKeys,omitempty"`
 	// Findings are its leader's most severe ones, out of AllFindings.

@@ -56,7 +56,10 @@ func (d *Rotations) Problems() (all []*Problem) {
 			Text: "has a chain that consumers cannot verify: " + rejected[id].Error(),
 		})
 	}
-	ending, compromised := m.CrossProblems()
+	stale, ending, compromised := m.CrossProblems()
+	if stale != "" {
+		all = append(all, &Problem{Id: "program.stale-roots", Subject: "some programs", Text: "keep their old roots: " + stale})
+	}
 	if ending != "" {
 		all = append(all, &Problem{Id: "cross.ending", Subject: "the cross-certificate", Text: ending})
 	}

@@ -75,9 +75,10 @@ func (s *Service) store(ctx context.Context) error {
 		state, changed := next.State(s.env.Domain), false
 		for _, k := range slices.SortedFunc(maps.Keys(peers), compareKeys) {
 			p := peers[k]
-			if p.received != nil && !next.Allows(document.UndoFormat) {
+			if p.received != nil && !next.Allows(document.CrossFormat) {
 				p.received = new(*p.received)
-				p.received.report.FollowsKeys = false
+				p.received.report.NeedsCross = false
+				p.received.report.FollowsKeys = p.received.report.FollowsKeys && next.Allows(document.UndoFormat)
 			}
 			changed = recordPeer(state, k, p, next.Version, used > limit/4*3, now) || changed
 			changed = recordJWTKeys(next, state, k, p.received, now) || changed

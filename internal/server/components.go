@@ -38,12 +38,7 @@ type feeds struct {
 
 // migrationFloor is how long the policies and secure naming of a new trust domain may take to reach the proxies. A
 // proxy that met the new identities earlier would apply the wrong rules to them.
-func (f feeds) migrationFloor() time.Duration {
-	if f.policies == nil && f.naming == nil {
-		return 0
-	}
-	return 2 * time.Second
-}
+const migrationFloor = 2 * time.Second
 
 // openFeeds opens naming, policies and the mesh, and the recorders of their Events.
 func (s *core) openFeeds(all []*clusters.Cluster) (src feeds, err error) {
@@ -138,7 +133,7 @@ func (s *Server) openRotation(
 	c := s.settings
 	m := staged.New(staged.Config{
 		Domain: c.domain, Authority: s.authority, Notes: s.board.All, Changed: s.board.Changed,
-		Floor: c.rotation.Readers, Propagation: c.publishing.Floor(), MigrationFloor: src.migrationFloor(),
+		Floor: c.rotation.Readers, Propagation: c.publishing.Floor(), MigrationFloor: migrationFloor,
 		Unpublished: publisher.Unpublished, LeafTTL: c.profile.MaxTTL(), Typical: c.profile.DefaultTTL(),
 		RootMaxAge: c.rotation.RootMaxAge, Holders: c.linkerd.WatchRoots(byName), MigrationBreaks: s.migrationBreaks,
 		Former:  func(from trust.Domain) []staged.Use { return former(from, d, src) },

@@ -147,7 +147,7 @@ func (m *Manager) checkBreaks(q Asked, root *x509.Certificate) error {
 	if root != nil && pki.CheckCA(root, time.Now()) != nil {
 		return nil // stages.Start refuses an invalid root
 	}
-	if all := m.breaks(m.knownPath(root)); len(all) > 0 {
+	if all := append(m.breaks(m.knownPath(root)), m.crossBreaks(q)...); len(all) > 0 {
 		return fmt.Errorf("the new chain would break workloads: %s. Correct that, or start with --force",
 			strings.Join(all, "; "))
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
+	"github.com/chancery-project/chancery/rotate/stages"
 )
 
 // This file names the consumers that may still have a root which has cross-signed a later one.
@@ -22,8 +23,14 @@ func (m *Manager) rootUse(doc *document.Document, now time.Time) board.RootUse {
 	use, s := board.RootUseOf(doc.Live(), m.config.Notes(), now), doc.Of(m.config.Domain)
 	isStale := func(f document.ReportedFinding) bool { return f.ID == "program.stale-roots" }
 	for i := range s.Downstream {
-		if x := &s.Downstream[i]; x.Counts(now) && x.Report != nil && slices.ContainsFunc(x.Report.Findings, isStale) {
-			use.Stale.Add(1, "programs in cluster "+s.DownstreamName(x))
+		x := &s.Downstream[i]
+		switch programs := "programs in cluster " + s.DownstreamName(x); {
+		case !x.Counts(now) || x.Report == nil:
+		case slices.ContainsFunc(x.Report.Findings, isStale):
+			use.Stale.Add(1, programs)
+			use.MayBeStale = true
+		case x.Report.NeedsCross:
+			use.Unverified.Add(1, programs)
 			use.MayBeStale = true
 		}
 	}
@@ -37,7 +44,7 @@ func (m *Manager) dependents(doc *document.Document, now time.Time) string {
 	if use.Stale.Count > 0 {
 		parts = append(parts, "Known to keep old roots: "+use.Stale.String())
 	} else if use.MayBeStale {
-		parts = append(parts, "An agent reported a program with old roots, and then left its replica")
+		parts = append(parts, "An agent that has left its replica, or another cluster, may have programs with old roots")
 	}
 	if use.Unverified.Count > 0 {
 		parts = append(parts, "Not verified at the last report: "+use.Unverified.String())
@@ -62,14 +69,25 @@ func (m *Manager) awaitsDependents(doc *document.Document, now time.Time) bool {
 	return use.MayBeStale || len(use.Unknown) > 0
 }
 
-// trustsThief says who may accept the thief of a root through cross-certificates, or returns "" if there are none.
-func (m *Manager) trustsThief(doc *document.Document, root string, now time.Time) string {
-	all := doc.Of(m.config.Domain).AllCrossSigned()
+// crossBreaks names the programs that are known to need the cross-certificate which a rotation ends.
+func (m *Manager) crossBreaks(q Asked) []string {
+	doc, now := m.config.Authority.Document(), time.Now()
+	stale := m.rootUse(doc, now).Stale
+	if c := m.activeCross(doc, now); !q.replacesRoot() || c == nil || c.Stopped || stale.Count == 0 {
+		return nil
+	}
+	return []string{"new SVIDs lose the cross-certificate, but these programs keep their old roots: " + stale.String()}
+}
+
+// trustsThief says who may accept a thief through cross-certificates, or returns "" if there are none. stolen is a root
+// that may not be tainted yet.
+func (m *Manager) trustsThief(doc *document.Document, stolen string, now time.Time) string {
+	s := doc.Of(m.config.Domain)
+	tainted := s.EverTainted()
 	var signers []string
-	for range all {
-		if i := slices.IndexFunc(all, func(c document.CrossSigned) bool { return c.Root == root }); i >= 0 {
-			root = all[i].Signer
-			signers = append(signers, root)
+	for _, c := range slices.Backward(s.AllCrossSigned()) {
+		if c.Root == stolen || slices.Contains(signers, c.Root) || tainted[string(document.KindRoot)+c.Root] != nil {
+			signers = append(signers, c.Signer)
 		}
 	}
 	if len(signers) == 0 {
@@ -79,34 +97,35 @@ func (m *Manager) trustsThief(doc *document.Document, root string, now time.Time
 		human.List(signers, maxNamed), m.dependents(doc, now))
 }
 
-// CrossProblems describes the consumers that may depend on a cross-certificate which is about to end, and those that
-// may trust a thief through one. Each is empty if there is nothing to report.
-func (m *Manager) CrossProblems() (ending, compromised string) {
+// CrossProblems describes the consumers that keep their old roots, those that may depend on a cross-certificate which
+// is about to end, and those that may trust a thief through one. Each is empty if there is nothing to report.
+func (m *Manager) CrossProblems() (stale, ending, compromised string) {
 	doc, now := m.config.Authority.Document(), time.Now()
 	s := doc.Of(m.config.Domain)
 	r := s.Rotation
-	if r != nil && r.Reason == document.ReasonCompromised {
-		return "", m.trustsThief(doc, r.FromRoot, now)
-	}
 	use := m.rootUse(doc, now)
-	hasStale := use.Stale.Count > 0
+	if r != nil && r.Reason == document.ReasonCompromised {
+		return use.Stale.String(), "", m.trustsThief(doc, r.FromRoot, now)
+	}
 	switch c := m.activeCross(doc, now); {
 	case c == nil:
 	case r != nil && r.FromRoot == c.Root:
-		if hasStale && r.ToRoot != c.Signer {
+		if use.Stale.Count > 0 && r.ToRoot != c.Signer {
 			ending = fmt.Sprintf("from root %s ends with rotation %s, which `chancery rotate rollback` reverses. %s",
 				c.Signer, r.ID, m.dependents(doc, now))
 		}
 	case !c.Stopped && c.Until.Sub(now) < crossWarning:
 		ending = fmt.Sprintf("from root %s leaves new SVIDs at %s. %s",
 			c.Signer, text.Time(c.Until), m.dependents(doc, now))
-	case use.MayBeStale && m.rootIsDue(doc, now):
-		ending = fmt.Sprintf("from root %s is still needed, so rotation.rootMaxAge waits. %s",
+	case m.rootIsDue(doc, now) && m.awaitsDependents(doc, now):
+		ending = fmt.Sprintf("from root %s may still be needed, so rotation.rootMaxAge waits. %s",
 			c.Signer, m.dependents(doc, now))
 	}
-	last := slices.IndexFunc(s.Past, func(p document.PastRotation) bool { return p.Kind == document.KindRoot })
-	if hasStale && last >= 0 && s.Past[last].Reason == document.ReasonCompromised {
+	last := slices.IndexFunc(s.Past, func(p document.PastRotation) bool {
+		return p.Kind == document.KindRoot && p.Outcome == stages.OutcomeDone
+	})
+	if use.MayBeStale && last >= 0 && s.Past[last].Reason == document.ReasonCompromised {
 		compromised = m.trustsThief(doc, s.Past[last].FromRoot, now)
 	}
-	return ending, compromised
+	return use.Stale.String(), ending, compromised
 }

@@ -2,6 +2,7 @@ package staged
 
 import (
 	"crypto/x509"
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -172,7 +173,7 @@ func TestDependentsOfACrossCertificateAreNamedAndAwaited(t *testing.T) {
 				t.Fatal("rootMaxAge did not wait")
 			}
 		}
-		ending, _ := w.a.m.CrossProblems()
+		_, ending, _ := w.a.m.CrossProblems()
 		expectText(t, ending, "rootMaxAge waits", "billing")
 		expectText(t, w.plan(plannedRoot), "no longer carry", "billing")
 
@@ -183,16 +184,36 @@ func TestDependentsOfACrossCertificateAreNamedAndAwaited(t *testing.T) {
 		if w.a.m.reconcile(t.Context(), time.Now()); w.phase() != "" {
 			t.Fatal("rootMaxAge did not wait for an absent agent's program")
 		}
-		ending, _ = w.a.m.CrossProblems()
-		expectText(t, ending, "rootMaxAge waits", "left its replica")
+		_, ending, _ = w.a.m.CrossProblems()
+		expectText(t, ending, "rootMaxAge waits", "has left its replica")
 
 		w.reportStale()
 		if w.a.m.reconcile(t.Context(), time.Now()); w.phase() == "" {
 			t.Error("rootMaxAge still waits")
 		}
 		w.reportStale("billing")
-		ending, _ = w.a.m.CrossProblems()
+		_, ending, _ = w.a.m.CrossProblems()
 		expectText(t, ending, "ends with rotation", "billing")
+	})
+}
+
+func TestARotationThatCutsOffAKnownProgramIsRefused(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		w := newCrossWorld(t)
+		breaks := func(q Asked) string { return strings.Join(must(w.a.m.Plan(q)).Breaks, "\n") }
+		w.rotate(plannedRoot, "")
+		w.reportStale("billing")
+		stale, _, _ := w.a.m.CrossProblems()
+		expectText(t, stale, "billing")
+		for _, q := range []Asked{plannedRoot, migrationRequest(100)} {
+			expectText(t, breaks(q), "lose the cross-certificate", "billing")
+			expectText(t, fmt.Sprint(w.a.m.Start(t.Context(), "admin", q)), "billing", "--force")
+		}
+		if got := breaks(Asked{Kind: document.KindIssuer, Reason: document.ReasonNow}); got != "" {
+			t.Errorf("an issuer rotation keeps the cross-certificate, but breaks: %s", got)
+		}
+		must(0, w.change("stop-cross-certificate"))
+		w.rotate(plannedRoot, document.PhaseDistribute)
 	})
 }
 
@@ -202,12 +223,12 @@ func TestACrossCertificateEndsBeforeItsSigner(t *testing.T) {
 		old := w.root()
 		time.Sleep(100 * time.Hour)
 		w.rotate(plannedRoot, "")
-		if ending, _ := w.a.m.CrossProblems(); ending != "" {
+		if _, ending, _ := w.a.m.CrossProblems(); ending != "" {
 			t.Error("too early:", ending)
 		}
 		time.Sleep(time.Until(old.NotAfter) - ca.DefaultMaxTTL - time.Minute)
 		w.reportStale("billing")
-		ending, _ := w.a.m.CrossProblems()
+		_, ending, _ := w.a.m.CrossProblems()
 		expectText(t, ending, "leaves new SVIDs at", "billing")
 		w.expectCross("while SVIDs expire first", old)
 		time.Sleep(2 * time.Minute)
@@ -229,7 +250,7 @@ func TestACompromiseReachesEverySigner(t *testing.T) {
 		w.expectCross("from the start", nil)
 		w.runUntil("a", "")
 		w.reportStale("billing")
-		_, exposed := w.a.m.CrossProblems()
+		_, _, exposed := w.a.m.CrossProblems()
 		expectText(t, exposed, pki.ID(first), "billing")
 		expectText(t, w.change("rollback").Error(), "tainted")
 
@@ -237,6 +258,67 @@ func TestACompromiseReachesEverySigner(t *testing.T) {
 		if s := backup.Of(td); s.Get(document.KindRoot, pki.ID(first)).Tainted == nil || len(s.CrossSigned) != 2 {
 			t.Errorf("a restore trusts the first root again, or has only %d records", len(s.CrossSigned))
 		}
+	})
+}
+
+func TestACompromiseCannotEndOnACrossSigner(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		w := newCrossWorld(t)
+		var signers []*x509.Certificate
+		for range 3 {
+			signers = append(signers, w.root())
+			w.rotate(plannedRoot, "")
+			must(0, w.change("commit"))
+		}
+		s := w.state()
+		issuer := must(w.a.k.Document().Active(td, document.KindIssuer))
+		for i, signer := range signers {
+			if s.CheckUncertified(signer) != nil || s.CheckUncertified(signer, issuer) == nil {
+				t.Errorf("root %d should be refused as the successor, but only if a key under it is stolen", i)
+			}
+		}
+	})
+}
+
+func TestACrossSignersExposureOutlastsLaterDeclarationsAndAborts(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		w := newCrossWorld(t)
+		first := pki.ID(w.root())
+		expectExposed := func() {
+			t.Helper()
+			w.reportStale("billing")
+			_, _, exposed := w.a.m.CrossProblems()
+			expectText(t, exposed, first, "billing")
+		}
+		w.rotate(plannedRoot, "")
+		w.rotate(stolenIssuer, "")
+		w.rotate(stolenIssuer, document.PhasePrepare)
+		expectExposed()
+		w.runUntil("a", "")
+		expectExposed()
+		w.rotate(plannedRoot, document.PhaseDistribute)
+		must(0, w.change("rollback"))
+		w.runUntil("a", "")
+		expectExposed()
+	})
+}
+
+func TestRootMaxAgeWaitsForAClustersPrograms(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		w := newCrossWorld(t)
+		w.rotate(plannedRoot, "")
+		w.reportStale("billing")
+		report := w.a.m.ReportForParent() // as a cluster's, whose findings do not all fit
+		w.reportStale()
+		if !report.NeedsCross || w.a.m.ReportForParent().NeedsCross {
+			t.Fatal("the report does not follow the programs")
+		}
+		doc := w.a.k.Document().Clone()
+		doc.Of(td).Downstream = []document.DownstreamServer{{Cluster: "east", Until: time.Now().Add(time.Hour), Report: &report}}
+		if !w.a.m.awaitsDependents(doc, time.Now()) {
+			t.Error("rootMaxAge does not wait")
+		}
+		expectText(t, w.a.m.dependents(doc, time.Now()), "programs in cluster east")
 	})
 }
 

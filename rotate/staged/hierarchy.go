@@ -23,7 +23,9 @@ func (m *Manager) ReportForParent() document.Report {
 	if r := doc.Rotating(m.config.Domain); r != nil {
 		e = m.currentEvidence(r, now)
 	}
-	return stages.ReportOf(doc, m.config.Domain, e, now)
+	report := stages.ReportOf(doc, m.config.Domain, e, now)
+	report.NeedsCross = m.awaitsDependents(doc, now)
+	return report
 }
 
 // downstreamNotes tells an admin which clusters a root rotation includes.

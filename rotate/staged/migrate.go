@@ -9,6 +9,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/rotate/stages"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -74,11 +75,7 @@ func (m *Manager) migrationBreaks(t *stages.Target) []string {
 	if t == nil || m.config.MigrationBreaks == nil {
 		return nil
 	}
-	all := slices.Compact(slices.Sorted(slices.Values(m.config.MigrationBreaks(t.Domain))))
-	if len(all) > maxBreaks {
-		return append(all[:maxBreaks], fmt.Sprintf("and %d more", len(all)-maxBreaks))
-	}
-	return all
+	return human.First(slices.Compact(slices.Sorted(slices.Values(m.config.MigrationBreaks(t.Domain)))), maxBreaks)
 }
 
 func (m *Manager) checkMigrationBreaks(t *stages.Target) error {

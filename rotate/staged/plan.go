@@ -59,7 +59,7 @@ func (m *Manager) Plan(q Asked) (Plan, error) {
 	if err != nil {
 		return Plan{}, err
 	}
-	p.Breaks = append(p.Breaks, m.migrationBreaks(q.Migrate)...)
+	p.Breaks = slices.Concat(p.Breaks, m.migrationBreaks(q.Migrate), m.crossBreaks(q))
 	extendPhase(p.Phases, document.PhaseDistribute, now, m.lostUntil())
 	extendPhase(p.Phases, document.PhaseDistribute, now, stages.StragglersUntil(doc, m.evidence(), now))
 	p.Notes = slices.Concat(p.Notes, m.lostNotes(q, now), m.keyTypeNotes(doc, q))

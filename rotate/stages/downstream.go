@@ -28,11 +28,7 @@ func ParentOf(d *document.Document, td trust.Domain) (*document.Parent, error) {
 	s := d.Of(td)
 	p := &document.Parent{Version: d.Version, Revision: s.Revision(), Active: active.ID, Former: s.Former}
 	p.Readmitted = readmitted(s)
-	for _, c := range s.AllCrossSigned() {
-		if c.Certificate != "" {
-			p.CrossSigned = append(p.CrossSigned, c)
-		}
-	}
+	p.CrossSigned = slices.Clone(s.AllCrossSigned())
 	for i := range s.Authorities {
 		a := &s.Authorities[i]
 		if a.Kind != document.KindRoot {

@@ -1,7 +1,6 @@
 package rotate
 
 import (
-	"context"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -54,20 +53,7 @@ func serveCrossCommand(c *Asker, verb, short string) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: verb + " -c FILE|--admin ADDRESS", Short: short, Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			var resp *chanceryv1.RotationStatus
-			change := func(ctx context.Context, a chanceryv1.AdminClient) (err error) {
-				resp, err = a.ChangeRotation(ctx, &chanceryv1.ChangeRotationRequest{Change: verb + "-cross-certificate"})
-				return err
-			}
-			if err := c.Ask(cmd.Context(), "cross-certificate "+verb, change); err != nil {
-				return err
-			}
-			if c.format == "json" {
-				return printStatus(cmd.OutOrStdout(), c.format, statusOf(resp))
-			}
-			l := crossOf(resp.GetCrossCertificate()).lines()
-			l.add("Agents of 0.6.0 and later are told to renew now. Other clients get the change at their next renewal.")
-			return l.print(cmd.OutOrStdout())
+			return c.Change(cmd, &chanceryv1.ChangeRotationRequest{Change: verb + "-cross-certificate"})
 		},
 	}
 	c.Add(cmd, "text or json")

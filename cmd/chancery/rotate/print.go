@@ -149,6 +149,9 @@ func printChanged(out io.Writer, format, flags, action string, r *chanceryv1.Rot
 	switch x := s.Rotation; {
 	case action == "commit":
 		l.add("The previous root's keys are deleted, so its rotation can no longer be undone.")
+	case strings.HasSuffix(action, "-cross-certificate"):
+		l = s.Cross.lines()
+		l.add("Agents of 0.6.0 and later are told to renew now. Other clients get the change at their next renewal.")
 	case x == nil && len(s.Past) > 0: // such as after an abort
 		l.add("%s", pastLine(&s.Past[0]))
 		l = append(l, nextSteps(&s.Past[0])...)

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/revocation"
 	"github.com/chancery-project/chancery/internal/api/syncwire"
 	"github.com/chancery-project/chancery/internal/lib/text"
@@ -40,22 +39,7 @@ func (d Distributor) Problems() (out []*chanceryv1.GetStatusResponse_Problem) {
 		}
 	}
 	return slices.Concat(out, d.revocationProblems(), d.siblingProblems(), d.fallbackProblems(), d.programProblems(),
-		d.staleProblems(now), forgottenProblems(d.state(), now))
-}
-
-// staleProblems returns the finding about programs that keep their old roots, whichever replica serves them.
-func (d Distributor) staleProblems(now time.Time) []*chanceryv1.GetStatusResponse_Problem {
-	if d.config.Board == nil {
-		return nil
-	}
-	notes := append(slices.Clip(d.config.Board.Others()), d.config.Board.Mine())
-	stale := board.RootUseOf(d.config.Authority.Document().Live(), notes, now).Stale
-	if stale.Count == 0 {
-		return nil
-	}
-	return []*chanceryv1.GetStatusResponse_Problem{
-		{Id: "program.stale-roots", Subject: "some programs", Text: "keep their old roots: " + stale.String()},
-	}
+		forgottenProblems(d.state(), now))
 }
 
 // programProblems returns the finding about programs that fail to use their SVIDs or roots. A renewal that fails is

@@ -68,7 +68,7 @@ type RootUse struct {
 	Stale      Tally    // known to keep their old roots
 	Unverified Tally    // neither proven, nor a proxy that has acknowledged over SDS; includes Stale
 	Unknown    []string // the live replicas whose consumers may be missing from both
-	// MayBeStale is set with Stale, and also while the unexpired last report of an agent that has left names such a consumer.
+	// MayBeStale is set with Stale, and while the unexpired last report of an absent agent names such a consumer.
 	MayBeStale bool
 }
 

@@ -58,7 +58,8 @@ func (d *Rotations) Problems() (all []*Problem) {
 	}
 	stale, ending, compromised := m.CrossProblems()
 	if stale != "" {
-		all = append(all, &Problem{Id: "program.stale-roots", Subject: "some programs", Text: "keep their old roots: " + stale})
+		text := "keep their old roots: " + stale
+		all = append(all, &Problem{Id: "program.stale-roots", Subject: "some programs", Text: text})
 	}
 	if ending != "" {
 		all = append(all, &Problem{Id: "cross.ending", Subject: "the cross-certificate", Text: ending})

@@ -102,7 +102,7 @@ func TestProgramsWithGnuTLSNeedOnlyTheRootsCRLs(t *testing.T) {
 	port, stop := s.files("client").servePeer()
 	defer stop()
 	check(t, requestWithGnuTLS(t.Context(), p, "crl.pem", port))
-	check(t, contains(fmt.Sprint(requestWithGnuTLS(t.Context(), p, "tls/crl.pem", port)), "error setting X.509 CRL file"))
+	check(t, contains(fmt.Sprint(requestWithGnuTLS(t.Context(), p, "tls/crl.pem", port)), "Error in the CRL verification"))
 }
 
 // TestProgramsThatDoNotReadTheNewRoots follows a stale reader from its writer to the status and the next plan.

@@ -246,6 +246,8 @@ func (d Distributor) downstreamGaps() (out []string) {
 // abandonedWarnings names the clusters whose SVIDs may still verify after a rollback, although they cannot be revoked.
 // A cluster that knows the abandoned root's cross-certificate keeps its issuers under it, as this CA does.
 func (d Distributor) abandonedWarnings() (out []string) {
+	const warning = "cluster %s cannot revoke any SVIDs that it issued under the abandoned root %s; " +
+		"that needs state format %d before the rollback"
 	s, clusters := d.downstream(time.Now())
 	for _, c := range s.CrossSigned {
 		hasLeaves := func(a document.Authority) bool {
@@ -261,8 +263,7 @@ func (d Distributor) abandonedWarnings() (out []string) {
 		}
 		for _, x := range clusters {
 			if !slices.ContainsFunc(x.CRLs, stillSigns) {
-				out = append(out, fmt.Sprintf("cluster %s cannot revoke any SVIDs that it issued under the abandoned root "+
-					"%s; that needs state format %d before the rollback", s.DownstreamName(x), c.Root, document.CrossFormat))
+				out = append(out, fmt.Sprintf(warning, s.DownstreamName(x), c.Root, document.CrossFormat))
 			}
 		}
 	}

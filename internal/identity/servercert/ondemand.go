@@ -4,12 +4,12 @@ import (
 	"cmp"
 	"context"
 	"log/slog"
-	"sync"
 	"time"
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/revocation"
+	"github.com/chancery-project/chancery/internal/lib/notify"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -36,7 +36,7 @@ func (k *Keeper) OnDemand(revoked func() *revocation.Set) *OnDemand {
 
 // outgoingCertificate is the server's second certificate, under the root that a rotation replaces.
 type outgoingCertificate struct {
-	mu    sync.Mutex
+	mu    notify.Mutex // held while the certificate is issued
 	root  string
 	id    *trust.Identity
 	renew time.Time
@@ -113,7 +113,7 @@ func (o *OnDemand) ForAdmin(expected trust.Domain) *trust.Identity {
 
 // secondCertificate is the server's certificate in the other trust domain of a migration.
 type secondCertificate struct {
-	mu     sync.Mutex
+	mu     notify.Mutex // held while the certificate is issued
 	issuer string
 	id     *trust.Identity
 	renew  time.Time

@@ -30,31 +30,36 @@ var errAgentAbsent = errors.New("an agent that is absent or does not answer lack
 
 // delivery tracks whether every agent has the CRLs of all issuers.
 type delivery struct {
-	mu       sync.Mutex // guards all fields; taken after sent.mu
-	since    time.Time  // when an issuer's CRL first appeared; zero once every agent has it
-	absentAt time.Time  // when the ledger last had an agent that lacks it
-	siblings string     // the siblings' CRLs that agents have
-	recorded string     // what the status record has
+	mu        sync.Mutex // guards all fields; taken after sent.mu
+	since     time.Time  // when an issuer's CRL first appeared; zero once every agent has it
+	withdrawn time.Time  // when proxies stopped getting CRLs; zero once every agent knows
+	absentAt  time.Time  // when the ledger last had an agent that lacks it
+	siblings  string     // the siblings' CRLs that agents have
+	recorded  string     // what the status record has
 }
 
-// noteIssuers starts to wait for the agents if a selection has a new issuer. before is nil at the start.
+// noteIssuers starts to wait for the agents if a selection has a new issuer, and notes when it withdraws the CRLs.
+// before is nil at the start.
 func (v *delivery) noteIssuers(before, after *siblings.Selection, now time.Time) {
 	isNew := func(der []byte) bool {
 		return !slices.ContainsFunc(before.All.Issuers, func(have []byte) bool { return bytes.Equal(have, der) })
 	}
+	v.mu.Lock()
+	defer v.mu.Unlock()
 	if before == nil || slices.ContainsFunc(after.All.Issuers, isNew) {
-		v.mu.Lock()
-		defer v.mu.Unlock()
 		v.since = now
+	}
+	if before != nil && len(before.CRLs) > 0 && len(after.CRLs) == 0 {
+		v.withdrawn = now
 	}
 }
 
 // hasAbsent searches the ledger, at most once a second while it finds an agent. The caller holds mu.
-func (v *delivery) hasAbsent(l *evidence.Ledger, now time.Time) bool {
+func (v *delivery) hasAbsent(l *evidence.Ledger, since, now time.Time) bool {
 	if now.Sub(v.absentAt) < time.Second {
 		return true
 	}
-	if !l.HasAgentAbsentSince(v.since, now) {
+	if !l.HasAgentAbsentSince(since, now) {
 		return false
 	}
 	v.absentAt = now
@@ -86,10 +91,17 @@ func (d Distributor) recordDelivery() (lacking bool) {
 	v := d.delivery
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if !v.since.IsZero() && d.enforcesSharedCRLs() {
+	now := time.Now()
+	switch {
+	case v.since.IsZero():
+	case d.enforcesSharedCRLs():
 		all, have := d.hub.Counts()
-		if lacking = have < all || v.hasAbsent(d.ledger, time.Now()); !lacking {
+		if lacking = have < all || v.hasAbsent(d.ledger, v.since, now); !lacking {
 			v.since = time.Time{}
+		}
+	case !v.withdrawn.IsZero() && d.state().MayShareRoot(now): // an agent that left earlier still has its CRLs
+		if lacking = v.hasAbsent(d.ledger, v.withdrawn, now); !lacking {
+			v.withdrawn = time.Time{}
 		}
 	}
 	words := strings.Fields(v.siblings)
@@ -106,9 +118,9 @@ func (d Distributor) recordDelivery() (lacking bool) {
 	return lacking
 }
 
-// agentLacksCRL reports whether an agent of any live replica lacks the CRL of an issuer, while proxies have CRLs.
+// agentLacksCRL reports whether an agent of any live replica lacks the CRL of an issuer, while its proxies have CRLs.
 func (d Distributor) agentLacksCRL() bool {
-	if !d.enforcesSharedCRLs() {
+	if !d.state().MayShareRoot(time.Now()) {
 		return false
 	}
 	live := d.config.Authority.Document().Live()

@@ -149,14 +149,14 @@ var Exceptions = []Exception{{
 // KnownFault is a fault of the product that is not fixed yet. Unlike an exception, it has no excuse.
 //
 // The script of its name in testdata/known must fail with Kind, so a fix has to remove both. Random runs tolerate the
-// violations that covers selects. Without covers, they do not take the steps that lead to the fault.
+// violations that covers selects. Without covers, a run that reaches the fault fails.
 type KnownFault struct {
 	Name, Kind string
 	covers     func(*sim, violation) bool
 }
 
 // KnownFaults are the expected failures.
-var KnownFaults []KnownFault
+var KnownFaults = []KnownFault{{Name: "issuer-rotation-after-the-parent-left", Kind: "recovered: rotation.waiting"}}
 
 // knownFault returns the known fault that covers a violation, unless it has the name in except.
 func (s *sim) knownFault(v violation, except string) *KnownFault {

@@ -7116,7 +7116,9 @@ type GetStatusResponse struct {
 	// The current failures of watches and sources, including those that are too recent for the fields above.
 	Retrying []string `protobuf:"bytes,65,rep,name=retrying,proto3" json:"retrying,omitempty"`
 	// The findings that the server has derived itself. A client should show one even if it does not know its ID.
-	Problems      []*GetStatusResponse_Problem `protobuf:"bytes,66,rep,name=problems,proto3" json:"problems,omitempty"`
+	Problems []*GetStatusResponse_Problem `protobuf:"bytes,66,rep,name=problems,proto3" json:"problems,omitempty"`
+	// The results of the checks that could not tell. The subject and the text say what is not known.
+	Unknown       []*GetStatusResponse_Problem `protobuf:"bytes,72,rep,name=unknown,proto3" json:"unknown,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7378,6 +7380,13 @@ func (x *GetStatusResponse) GetRetrying() []string {
 func (x *GetStatusResponse) GetProblems() []*GetStatusResponse_Problem {
 	if x != nil {
 		return x.Problems
+	}
+	return nil
+}
+
+func (x *GetStatusResponse) GetUnknown() []*GetStatusResponse_Problem {
+	if x != nil {
+		return x.Unknown
 	}
 	return nil
 }
@@ -10384,7 +10393,11 @@ type GetStatusResponse_Problem struct {
 	// The rest of a sentence that starts with subject.
 	Text string `protobuf:"bytes,3,opt,name=text,proto3" json:"text,omitempty"`
 	// The finding is critical. Otherwise it is a warning.
-	Critical      bool `protobuf:"varint,4,opt,name=critical,proto3" json:"critical,omitempty"`
+	Critical bool `protobuf:"varint,4,opt,name=critical,proto3" json:"critical,omitempty"`
+	// What to do in this installation, with the exact commands. Empty if the general remedy for the ID applies.
+	Remedy string `protobuf:"bytes,5,opt,name=remedy,proto3" json:"remedy,omitempty"`
+	// The check could not tell whether anything is wrong. Such a result is in `unknown`, and is no finding.
+	Unknown       bool `protobuf:"varint,6,opt,name=unknown,proto3" json:"unknown,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -10443,6 +10456,20 @@ func (x *GetStatusResponse_Problem) GetText() string {
 func (x *GetStatusResponse_Problem) GetCritical() bool {
 	if x != nil {
 		return x.Critical
+	}
+	return false
+}
+
+func (x *GetStatusResponse_Problem) GetRemedy() string {
+	if x != nil {
+		return x.Remedy
+	}
+	return ""
+}
+
+func (x *GetStatusResponse_Problem) GetUnknown() bool {
+	if x != nil {
+		return x.Unknown
 	}
 	return false
 }
@@ -11116,7 +11143,7 @@ const file_chancery_proto_rawDesc = "" +
 	"\x05limit\x18\x03 \x01(\x03R\x05limit\x12\x14\n" +
 	"\x05agent\x18\x04 \x01(\tR\x05agent\x12\x16\n" +
 	"\x06agents\x18\x05 \x01(\rR\x06agents\"\x12\n" +
-	"\x10GetStatusRequest\"\x8e'\n" +
+	"\x10GetStatusRequest\"\x83(\n" +
 	"\x11GetStatusResponse\x12.\n" +
 	"\x04time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x124\n" +
 	"\astarted\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\astarted\x12!\n" +
@@ -11154,7 +11181,8 @@ const file_chancery_proto_rawDesc = "" +
 	"\n" +
 	"mesh_error\x18@ \x01(\tR\tmeshError\x12\x1a\n" +
 	"\bretrying\x18A \x03(\tR\bretrying\x12B\n" +
-	"\bproblems\x18B \x03(\v2&.chancery.v1.GetStatusResponse.ProblemR\bproblems\x1a\xb3\x03\n" +
+	"\bproblems\x18B \x03(\v2&.chancery.v1.GetStatusResponse.ProblemR\bproblems\x12@\n" +
+	"\aunknown\x18H \x03(\v2&.chancery.v1.GetStatusResponse.ProblemR\aunknown\x1a\xb3\x03\n" +
 	"\bPolicies\x12\x14\n" +
 	"\x05error\x18\x01 \x01(\tR\x05error\x12\x16\n" +
 	"\x06unread\x18\x02 \x01(\bR\x06unread\x12\x18\n" +
@@ -11273,12 +11301,14 @@ const file_chancery_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1b\n" +
 	"\tnot_ready\x18\x02 \x01(\tR\bnotReady\x12\x1b\n" +
 	"\twas_ready\x18\x03 \x01(\bR\bwasReady\x12*\n" +
-	"\x11lacks_signing_key\x18\x04 \x01(\bR\x0flacksSigningKey\x1ac\n" +
+	"\x11lacks_signing_key\x18\x04 \x01(\bR\x0flacksSigningKey\x1a\x95\x01\n" +
 	"\aProblem\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\asubject\x18\x02 \x01(\tR\asubject\x12\x12\n" +
 	"\x04text\x18\x03 \x01(\tR\x04text\x12\x1a\n" +
-	"\bcritical\x18\x04 \x01(\bR\bcritical\"5\n" +
+	"\bcritical\x18\x04 \x01(\bR\bcritical\x12\x16\n" +
+	"\x06remedy\x18\x05 \x01(\tR\x06remedy\x12\x18\n" +
+	"\aunknown\x18\x06 \x01(\bR\aunknown\"5\n" +
 	"\x10ListTrustRequest\x12!\n" +
 	"\ftrust_domain\x18\x01 \x01(\tR\vtrustDomain\"y\n" +
 	"\x11ListTrustResponse\x124\n" +
@@ -11707,110 +11737,111 @@ var file_chancery_proto_depIdxs = []int32{
 	86,  // 114: chancery.v1.GetStatusResponse.capacity:type_name -> chancery.v1.Capacity
 	86,  // 115: chancery.v1.GetStatusResponse.agent_capacity:type_name -> chancery.v1.Capacity
 	130, // 116: chancery.v1.GetStatusResponse.problems:type_name -> chancery.v1.GetStatusResponse.Problem
-	91,  // 117: chancery.v1.ListTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
-	133, // 118: chancery.v1.ListTrustResponse.time:type_name -> google.protobuf.Timestamp
-	133, // 119: chancery.v1.TrustedDomain.since:type_name -> google.protobuf.Timestamp
-	92,  // 120: chancery.v1.TrustedDomain.relationship:type_name -> chancery.v1.Relationship
-	133, // 121: chancery.v1.Relationship.last_success:type_name -> google.protobuf.Timestamp
-	133, // 122: chancery.v1.Relationship.last_try:type_name -> google.protobuf.Timestamp
-	133, // 123: chancery.v1.Relationship.next_try:type_name -> google.protobuf.Timestamp
-	134, // 124: chancery.v1.Relationship.refresh_hint:type_name -> google.protobuf.Duration
-	91,  // 125: chancery.v1.RefreshTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
-	99,  // 126: chancery.v1.ShowNamingResponse.services:type_name -> chancery.v1.NamedService
-	100, // 127: chancery.v1.NamedService.identities:type_name -> chancery.v1.NamedIdentity
-	133, // 128: chancery.v1.NamedIdentity.until:type_name -> google.protobuf.Timestamp
-	104, // 129: chancery.v1.ListPoliciesResponse.policies:type_name -> chancery.v1.PolicyStatus
-	103, // 130: chancery.v1.ListPoliciesResponse.cohorts:type_name -> chancery.v1.WorkloadCohorts
-	131, // 131: chancery.v1.WorkloadCohorts.all:type_name -> chancery.v1.WorkloadCohorts.Cohort
-	16,  // 132: chancery.v1.PolicyStatus.rejections:type_name -> chancery.v1.PolicyRejection
-	106, // 133: chancery.v1.ExportPoliciesRequest.query:type_name -> chancery.v1.WorkloadQuery
-	108, // 134: chancery.v1.WorkloadSummary.coverage:type_name -> chancery.v1.WorkloadCoverage
-	132, // 135: chancery.v1.WorkloadSummary.unenforced:type_name -> chancery.v1.WorkloadSummary.UnenforcedEntry
-	107, // 136: chancery.v1.ExportPoliciesResponse.summary:type_name -> chancery.v1.WorkloadSummary
-	133, // 137: chancery.v1.RotationStatus.CrossCertificate.until:type_name -> google.protobuf.Timestamp
-	133, // 138: chancery.v1.RotationStatus.Undo.until:type_name -> google.protobuf.Timestamp
-	133, // 139: chancery.v1.GetStatusResponse.Federated.since:type_name -> google.protobuf.Timestamp
-	92,  // 140: chancery.v1.GetStatusResponse.Federated.relationship:type_name -> chancery.v1.Relationship
-	133, // 141: chancery.v1.GetStatusResponse.BundleEndpoint.not_after:type_name -> google.protobuf.Timestamp
-	120, // 142: chancery.v1.GetStatusResponse.Document.logs:type_name -> chancery.v1.GetStatusResponse.Log
-	133, // 143: chancery.v1.GetStatusResponse.Document.requested:type_name -> google.protobuf.Timestamp
-	133, // 144: chancery.v1.GetStatusResponse.Store.confirmed:type_name -> google.protobuf.Timestamp
-	58,  // 145: chancery.v1.GetStatusResponse.Store.replicas:type_name -> chancery.v1.Replica
-	133, // 146: chancery.v1.GetStatusResponse.Store.imported:type_name -> google.protobuf.Timestamp
-	133, // 147: chancery.v1.GetStatusResponse.Store.changed:type_name -> google.protobuf.Timestamp
-	133, // 148: chancery.v1.GetStatusResponse.Certificate.tainted:type_name -> google.protobuf.Timestamp
-	133, // 149: chancery.v1.GetStatusResponse.Key.checked:type_name -> google.protobuf.Timestamp
-	134, // 150: chancery.v1.GetStatusResponse.Key.took:type_name -> google.protobuf.Duration
-	133, // 151: chancery.v1.GetStatusResponse.Key.waiting:type_name -> google.protobuf.Timestamp
-	134, // 152: chancery.v1.GetStatusResponse.Disk.observed:type_name -> google.protobuf.Duration
-	133, // 153: chancery.v1.GetStatusResponse.Disk.pruned:type_name -> google.protobuf.Timestamp
-	133, // 154: chancery.v1.GetStatusResponse.IssuanceLog.checkpoint:type_name -> google.protobuf.Timestamp
-	133, // 155: chancery.v1.GetStatusResponse.IssuanceLog.sequenced:type_name -> google.protobuf.Timestamp
-	133, // 156: chancery.v1.GetStatusResponse.Crls.failing:type_name -> google.protobuf.Timestamp
-	133, // 157: chancery.v1.GetStatusResponse.Crls.ends:type_name -> google.protobuf.Timestamp
-	133, // 158: chancery.v1.GetStatusResponse.Crls.published:type_name -> google.protobuf.Timestamp
-	133, // 159: chancery.v1.GetStatusResponse.Crls.due:type_name -> google.protobuf.Timestamp
-	34,  // 160: chancery.v1.Issuance.Issue:input_type -> chancery.v1.IssueRequest
-	8,   // 161: chancery.v1.Issuance.Sync:input_type -> chancery.v1.SyncRequest
-	0,   // 162: chancery.v1.Issuance.GetBundle:input_type -> chancery.v1.GetBundleRequest
-	29,  // 163: chancery.v1.Mesh.GetMeshStatus:input_type -> chancery.v1.GetMeshStatusRequest
-	26,  // 164: chancery.v1.Mesh.ExplainRoute:input_type -> chancery.v1.ExplainRouteRequest
-	24,  // 165: chancery.v1.Mesh.GetExternalServices:input_type -> chancery.v1.GetExternalServicesRequest
-	82,  // 166: chancery.v1.Admin.GetAuthorities:input_type -> chancery.v1.GetAuthoritiesRequest
-	78,  // 167: chancery.v1.Admin.RequestIssuer:input_type -> chancery.v1.RequestIssuerRequest
-	80,  // 168: chancery.v1.Admin.ImportIssuer:input_type -> chancery.v1.ImportIssuerRequest
-	66,  // 169: chancery.v1.Admin.Revoke:input_type -> chancery.v1.RevokeRequest
-	70,  // 170: chancery.v1.Admin.Restore:input_type -> chancery.v1.RestoreRequest
-	72,  // 171: chancery.v1.Admin.ListRevocations:input_type -> chancery.v1.ListRevocationsRequest
-	75,  // 172: chancery.v1.Admin.ListServed:input_type -> chancery.v1.ListServedRequest
-	87,  // 173: chancery.v1.Admin.GetStatus:input_type -> chancery.v1.GetStatusRequest
-	56,  // 174: chancery.v1.Admin.ListReplicas:input_type -> chancery.v1.ListReplicasRequest
-	59,  // 175: chancery.v1.Admin.ForgetReplica:input_type -> chancery.v1.ForgetReplicaRequest
-	63,  // 176: chancery.v1.Admin.ExportState:input_type -> chancery.v1.ExportStateRequest
-	46,  // 177: chancery.v1.Admin.PlanRotation:input_type -> chancery.v1.StartRotationRequest
-	46,  // 178: chancery.v1.Admin.StartRotation:input_type -> chancery.v1.StartRotationRequest
-	49,  // 179: chancery.v1.Admin.GetRotation:input_type -> chancery.v1.GetRotationRequest
-	89,  // 180: chancery.v1.Admin.ListTrust:input_type -> chancery.v1.ListTrustRequest
-	93,  // 181: chancery.v1.Admin.ImportTrust:input_type -> chancery.v1.ImportTrustRequest
-	95,  // 182: chancery.v1.Admin.RefreshTrust:input_type -> chancery.v1.RefreshTrustRequest
-	97,  // 183: chancery.v1.Admin.ShowNaming:input_type -> chancery.v1.ShowNamingRequest
-	101, // 184: chancery.v1.Admin.ListPolicies:input_type -> chancery.v1.ListPoliciesRequest
-	105, // 185: chancery.v1.Admin.ExportPolicies:input_type -> chancery.v1.ExportPoliciesRequest
-	50,  // 186: chancery.v1.Admin.ChangeRotation:input_type -> chancery.v1.ChangeRotationRequest
-	61,  // 187: chancery.v1.Sealing.ResealState:input_type -> chancery.v1.ResealStateRequest
-	36,  // 188: chancery.v1.Issuance.Issue:output_type -> chancery.v1.IssueResponse
-	20,  // 189: chancery.v1.Issuance.Sync:output_type -> chancery.v1.SyncUpdate
-	1,   // 190: chancery.v1.Issuance.GetBundle:output_type -> chancery.v1.SignedBundle
-	30,  // 191: chancery.v1.Mesh.GetMeshStatus:output_type -> chancery.v1.GetMeshStatusResponse
-	27,  // 192: chancery.v1.Mesh.ExplainRoute:output_type -> chancery.v1.ExplainRouteResponse
-	25,  // 193: chancery.v1.Mesh.GetExternalServices:output_type -> chancery.v1.GetExternalServicesResponse
-	83,  // 194: chancery.v1.Admin.GetAuthorities:output_type -> chancery.v1.GetAuthoritiesResponse
-	79,  // 195: chancery.v1.Admin.RequestIssuer:output_type -> chancery.v1.RequestIssuerResponse
-	81,  // 196: chancery.v1.Admin.ImportIssuer:output_type -> chancery.v1.ImportIssuerResponse
-	67,  // 197: chancery.v1.Admin.Revoke:output_type -> chancery.v1.RevokeResponse
-	71,  // 198: chancery.v1.Admin.Restore:output_type -> chancery.v1.RestoreResponse
-	73,  // 199: chancery.v1.Admin.ListRevocations:output_type -> chancery.v1.ListRevocationsResponse
-	76,  // 200: chancery.v1.Admin.ListServed:output_type -> chancery.v1.ListServedResponse
-	88,  // 201: chancery.v1.Admin.GetStatus:output_type -> chancery.v1.GetStatusResponse
-	57,  // 202: chancery.v1.Admin.ListReplicas:output_type -> chancery.v1.ListReplicasResponse
-	60,  // 203: chancery.v1.Admin.ForgetReplica:output_type -> chancery.v1.ForgetReplicaResponse
-	64,  // 204: chancery.v1.Admin.ExportState:output_type -> chancery.v1.ExportStateResponse
-	47,  // 205: chancery.v1.Admin.PlanRotation:output_type -> chancery.v1.PlanRotationResponse
-	51,  // 206: chancery.v1.Admin.StartRotation:output_type -> chancery.v1.RotationStatus
-	51,  // 207: chancery.v1.Admin.GetRotation:output_type -> chancery.v1.RotationStatus
-	90,  // 208: chancery.v1.Admin.ListTrust:output_type -> chancery.v1.ListTrustResponse
-	94,  // 209: chancery.v1.Admin.ImportTrust:output_type -> chancery.v1.ImportTrustResponse
-	96,  // 210: chancery.v1.Admin.RefreshTrust:output_type -> chancery.v1.RefreshTrustResponse
-	98,  // 211: chancery.v1.Admin.ShowNaming:output_type -> chancery.v1.ShowNamingResponse
-	102, // 212: chancery.v1.Admin.ListPolicies:output_type -> chancery.v1.ListPoliciesResponse
-	109, // 213: chancery.v1.Admin.ExportPolicies:output_type -> chancery.v1.ExportPoliciesResponse
-	51,  // 214: chancery.v1.Admin.ChangeRotation:output_type -> chancery.v1.RotationStatus
-	62,  // 215: chancery.v1.Sealing.ResealState:output_type -> chancery.v1.ResealStateResponse
-	188, // [188:216] is the sub-list for method output_type
-	160, // [160:188] is the sub-list for method input_type
-	160, // [160:160] is the sub-list for extension type_name
-	160, // [160:160] is the sub-list for extension extendee
-	0,   // [0:160] is the sub-list for field type_name
+	130, // 117: chancery.v1.GetStatusResponse.unknown:type_name -> chancery.v1.GetStatusResponse.Problem
+	91,  // 118: chancery.v1.ListTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
+	133, // 119: chancery.v1.ListTrustResponse.time:type_name -> google.protobuf.Timestamp
+	133, // 120: chancery.v1.TrustedDomain.since:type_name -> google.protobuf.Timestamp
+	92,  // 121: chancery.v1.TrustedDomain.relationship:type_name -> chancery.v1.Relationship
+	133, // 122: chancery.v1.Relationship.last_success:type_name -> google.protobuf.Timestamp
+	133, // 123: chancery.v1.Relationship.last_try:type_name -> google.protobuf.Timestamp
+	133, // 124: chancery.v1.Relationship.next_try:type_name -> google.protobuf.Timestamp
+	134, // 125: chancery.v1.Relationship.refresh_hint:type_name -> google.protobuf.Duration
+	91,  // 126: chancery.v1.RefreshTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
+	99,  // 127: chancery.v1.ShowNamingResponse.services:type_name -> chancery.v1.NamedService
+	100, // 128: chancery.v1.NamedService.identities:type_name -> chancery.v1.NamedIdentity
+	133, // 129: chancery.v1.NamedIdentity.until:type_name -> google.protobuf.Timestamp
+	104, // 130: chancery.v1.ListPoliciesResponse.policies:type_name -> chancery.v1.PolicyStatus
+	103, // 131: chancery.v1.ListPoliciesResponse.cohorts:type_name -> chancery.v1.WorkloadCohorts
+	131, // 132: chancery.v1.WorkloadCohorts.all:type_name -> chancery.v1.WorkloadCohorts.Cohort
+	16,  // 133: chancery.v1.PolicyStatus.rejections:type_name -> chancery.v1.PolicyRejection
+	106, // 134: chancery.v1.ExportPoliciesRequest.query:type_name -> chancery.v1.WorkloadQuery
+	108, // 135: chancery.v1.WorkloadSummary.coverage:type_name -> chancery.v1.WorkloadCoverage
+	132, // 136: chancery.v1.WorkloadSummary.unenforced:type_name -> chancery.v1.WorkloadSummary.UnenforcedEntry
+	107, // 137: chancery.v1.ExportPoliciesResponse.summary:type_name -> chancery.v1.WorkloadSummary
+	133, // 138: chancery.v1.RotationStatus.CrossCertificate.until:type_name -> google.protobuf.Timestamp
+	133, // 139: chancery.v1.RotationStatus.Undo.until:type_name -> google.protobuf.Timestamp
+	133, // 140: chancery.v1.GetStatusResponse.Federated.since:type_name -> google.protobuf.Timestamp
+	92,  // 141: chancery.v1.GetStatusResponse.Federated.relationship:type_name -> chancery.v1.Relationship
+	133, // 142: chancery.v1.GetStatusResponse.BundleEndpoint.not_after:type_name -> google.protobuf.Timestamp
+	120, // 143: chancery.v1.GetStatusResponse.Document.logs:type_name -> chancery.v1.GetStatusResponse.Log
+	133, // 144: chancery.v1.GetStatusResponse.Document.requested:type_name -> google.protobuf.Timestamp
+	133, // 145: chancery.v1.GetStatusResponse.Store.confirmed:type_name -> google.protobuf.Timestamp
+	58,  // 146: chancery.v1.GetStatusResponse.Store.replicas:type_name -> chancery.v1.Replica
+	133, // 147: chancery.v1.GetStatusResponse.Store.imported:type_name -> google.protobuf.Timestamp
+	133, // 148: chancery.v1.GetStatusResponse.Store.changed:type_name -> google.protobuf.Timestamp
+	133, // 149: chancery.v1.GetStatusResponse.Certificate.tainted:type_name -> google.protobuf.Timestamp
+	133, // 150: chancery.v1.GetStatusResponse.Key.checked:type_name -> google.protobuf.Timestamp
+	134, // 151: chancery.v1.GetStatusResponse.Key.took:type_name -> google.protobuf.Duration
+	133, // 152: chancery.v1.GetStatusResponse.Key.waiting:type_name -> google.protobuf.Timestamp
+	134, // 153: chancery.v1.GetStatusResponse.Disk.observed:type_name -> google.protobuf.Duration
+	133, // 154: chancery.v1.GetStatusResponse.Disk.pruned:type_name -> google.protobuf.Timestamp
+	133, // 155: chancery.v1.GetStatusResponse.IssuanceLog.checkpoint:type_name -> google.protobuf.Timestamp
+	133, // 156: chancery.v1.GetStatusResponse.IssuanceLog.sequenced:type_name -> google.protobuf.Timestamp
+	133, // 157: chancery.v1.GetStatusResponse.Crls.failing:type_name -> google.protobuf.Timestamp
+	133, // 158: chancery.v1.GetStatusResponse.Crls.ends:type_name -> google.protobuf.Timestamp
+	133, // 159: chancery.v1.GetStatusResponse.Crls.published:type_name -> google.protobuf.Timestamp
+	133, // 160: chancery.v1.GetStatusResponse.Crls.due:type_name -> google.protobuf.Timestamp
+	34,  // 161: chancery.v1.Issuance.Issue:input_type -> chancery.v1.IssueRequest
+	8,   // 162: chancery.v1.Issuance.Sync:input_type -> chancery.v1.SyncRequest
+	0,   // 163: chancery.v1.Issuance.GetBundle:input_type -> chancery.v1.GetBundleRequest
+	29,  // 164: chancery.v1.Mesh.GetMeshStatus:input_type -> chancery.v1.GetMeshStatusRequest
+	26,  // 165: chancery.v1.Mesh.ExplainRoute:input_type -> chancery.v1.ExplainRouteRequest
+	24,  // 166: chancery.v1.Mesh.GetExternalServices:input_type -> chancery.v1.GetExternalServicesRequest
+	82,  // 167: chancery.v1.Admin.GetAuthorities:input_type -> chancery.v1.GetAuthoritiesRequest
+	78,  // 168: chancery.v1.Admin.RequestIssuer:input_type -> chancery.v1.RequestIssuerRequest
+	80,  // 169: chancery.v1.Admin.ImportIssuer:input_type -> chancery.v1.ImportIssuerRequest
+	66,  // 170: chancery.v1.Admin.Revoke:input_type -> chancery.v1.RevokeRequest
+	70,  // 171: chancery.v1.Admin.Restore:input_type -> chancery.v1.RestoreRequest
+	72,  // 172: chancery.v1.Admin.ListRevocations:input_type -> chancery.v1.ListRevocationsRequest
+	75,  // 173: chancery.v1.Admin.ListServed:input_type -> chancery.v1.ListServedRequest
+	87,  // 174: chancery.v1.Admin.GetStatus:input_type -> chancery.v1.GetStatusRequest
+	56,  // 175: chancery.v1.Admin.ListReplicas:input_type -> chancery.v1.ListReplicasRequest
+	59,  // 176: chancery.v1.Admin.ForgetReplica:input_type -> chancery.v1.ForgetReplicaRequest
+	63,  // 177: chancery.v1.Admin.ExportState:input_type -> chancery.v1.ExportStateRequest
+	46,  // 178: chancery.v1.Admin.PlanRotation:input_type -> chancery.v1.StartRotationRequest
+	46,  // 179: chancery.v1.Admin.StartRotation:input_type -> chancery.v1.StartRotationRequest
+	49,  // 180: chancery.v1.Admin.GetRotation:input_type -> chancery.v1.GetRotationRequest
+	89,  // 181: chancery.v1.Admin.ListTrust:input_type -> chancery.v1.ListTrustRequest
+	93,  // 182: chancery.v1.Admin.ImportTrust:input_type -> chancery.v1.ImportTrustRequest
+	95,  // 183: chancery.v1.Admin.RefreshTrust:input_type -> chancery.v1.RefreshTrustRequest
+	97,  // 184: chancery.v1.Admin.ShowNaming:input_type -> chancery.v1.ShowNamingRequest
+	101, // 185: chancery.v1.Admin.ListPolicies:input_type -> chancery.v1.ListPoliciesRequest
+	105, // 186: chancery.v1.Admin.ExportPolicies:input_type -> chancery.v1.ExportPoliciesRequest
+	50,  // 187: chancery.v1.Admin.ChangeRotation:input_type -> chancery.v1.ChangeRotationRequest
+	61,  // 188: chancery.v1.Sealing.ResealState:input_type -> chancery.v1.ResealStateRequest
+	36,  // 189: chancery.v1.Issuance.Issue:output_type -> chancery.v1.IssueResponse
+	20,  // 190: chancery.v1.Issuance.Sync:output_type -> chancery.v1.SyncUpdate
+	1,   // 191: chancery.v1.Issuance.GetBundle:output_type -> chancery.v1.SignedBundle
+	30,  // 192: chancery.v1.Mesh.GetMeshStatus:output_type -> chancery.v1.GetMeshStatusResponse
+	27,  // 193: chancery.v1.Mesh.ExplainRoute:output_type -> chancery.v1.ExplainRouteResponse
+	25,  // 194: chancery.v1.Mesh.GetExternalServices:output_type -> chancery.v1.GetExternalServicesResponse
+	83,  // 195: chancery.v1.Admin.GetAuthorities:output_type -> chancery.v1.GetAuthoritiesResponse
+	79,  // 196: chancery.v1.Admin.RequestIssuer:output_type -> chancery.v1.RequestIssuerResponse
+	81,  // 197: chancery.v1.Admin.ImportIssuer:output_type -> chancery.v1.ImportIssuerResponse
+	67,  // 198: chancery.v1.Admin.Revoke:output_type -> chancery.v1.RevokeResponse
+	71,  // 199: chancery.v1.Admin.Restore:output_type -> chancery.v1.RestoreResponse
+	73,  // 200: chancery.v1.Admin.ListRevocations:output_type -> chancery.v1.ListRevocationsResponse
+	76,  // 201: chancery.v1.Admin.ListServed:output_type -> chancery.v1.ListServedResponse
+	88,  // 202: chancery.v1.Admin.GetStatus:output_type -> chancery.v1.GetStatusResponse
+	57,  // 203: chancery.v1.Admin.ListReplicas:output_type -> chancery.v1.ListReplicasResponse
+	60,  // 204: chancery.v1.Admin.ForgetReplica:output_type -> chancery.v1.ForgetReplicaResponse
+	64,  // 205: chancery.v1.Admin.ExportState:output_type -> chancery.v1.ExportStateResponse
+	47,  // 206: chancery.v1.Admin.PlanRotation:output_type -> chancery.v1.PlanRotationResponse
+	51,  // 207: chancery.v1.Admin.StartRotation:output_type -> chancery.v1.RotationStatus
+	51,  // 208: chancery.v1.Admin.GetRotation:output_type -> chancery.v1.RotationStatus
+	90,  // 209: chancery.v1.Admin.ListTrust:output_type -> chancery.v1.ListTrustResponse
+	94,  // 210: chancery.v1.Admin.ImportTrust:output_type -> chancery.v1.ImportTrustResponse
+	96,  // 211: chancery.v1.Admin.RefreshTrust:output_type -> chancery.v1.RefreshTrustResponse
+	98,  // 212: chancery.v1.Admin.ShowNaming:output_type -> chancery.v1.ShowNamingResponse
+	102, // 213: chancery.v1.Admin.ListPolicies:output_type -> chancery.v1.ListPoliciesResponse
+	109, // 214: chancery.v1.Admin.ExportPolicies:output_type -> chancery.v1.ExportPoliciesResponse
+	51,  // 215: chancery.v1.Admin.ChangeRotation:output_type -> chancery.v1.RotationStatus
+	62,  // 216: chancery.v1.Sealing.ResealState:output_type -> chancery.v1.ResealStateResponse
+	189, // [189:217] is the sub-list for method output_type
+	161, // [161:189] is the sub-list for method input_type
+	161, // [161:161] is the sub-list for extension type_name
+	161, // [161:161] is the sub-list for extension extendee
+	0,   // [0:161] is the sub-list for field type_name
 }
 
 func init() { file_chancery_proto_init() }

@@ -55,6 +55,9 @@ func Pending(s *State) (all []string) {
 			all = append(all, "being retried: "+OneLine(why))
 		}
 	}
+	for _, what := range s.Unknown {
+		all = append(all, OneLine(what))
+	}
 	return all
 }
 

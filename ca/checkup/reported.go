@@ -17,12 +17,16 @@ func Reported(id string, critical bool, subject, problem string) Finding {
 	return Finding{id, severity, subject, OneLine(problem), e.Meaning, e.Remedy}
 }
 
-// withReported adds the server's own findings, except those that were also derived from the fields for older clients.
+// withReported adds the server's own findings. One that was also derived from the fields for older clients only
+// contributes its remedy.
 func (s *State) withReported(all []Finding) []Finding {
-	derived := all
+	derived := len(all)
 	for _, r := range s.Reported {
-		if !slices.ContainsFunc(derived, func(f Finding) bool { return f.ID == r.ID && f.Subject == r.Subject }) {
+		i := slices.IndexFunc(all[:derived], func(f Finding) bool { return f.ID == r.ID && f.Subject == r.Subject })
+		if i < 0 {
 			all = append(all, r)
+		} else {
+			all[i].Remedy = r.Remedy
 		}
 	}
 	return all

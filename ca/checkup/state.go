@@ -50,6 +50,8 @@ type State struct {
 	AgentCapacity []Capacity `json:"agentCapacity,omitempty"`
 	// Reported has the findings that the server has judged itself. Judge includes them.
 	Reported []Finding `json:"-"`
+	// Unknown describes what the server's own checks could not tell. Pending includes it.
+	Unknown []string `json:"-"`
 }
 
 // The values of State.RenewedBy.

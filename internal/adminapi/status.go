@@ -153,7 +153,13 @@ func StatusOf(r *Reporter) (*chanceryv1.GetStatusResponse, error) {
 		}
 	}
 	for _, problems := range c.Problems {
-		resp.Problems = append(resp.Problems, problems()...)
+		for _, p := range problems() {
+			if p.GetUnknown() {
+				resp.Unknown = append(resp.Unknown, p)
+			} else {
+				resp.Problems = append(resp.Problems, p)
+			}
+		}
 	}
 	if c.Federation != nil {
 		resp.Federation, resp.BundleEndpoint = c.Federation()

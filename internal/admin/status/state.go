@@ -2,8 +2,10 @@
 package status
 
 import (
+	"cmp"
 	"crypto/x509"
 	"fmt"
+	"strings"
 	"time"
 
 	"google.golang.org/protobuf/types/known/timestamppb"
@@ -83,7 +85,12 @@ func StateOf(r *chanceryv1.GetStatusResponse) (*checkup.State, error) {
 	s.Kubernetes = checkup.Kubernetes{Signing: r.GetSigningError(), Publishing: r.GetPublishingError(),
 		Naming: r.GetNamingError(), Unread: r.GetNamingUnread(), Mesh: r.GetMeshError()}
 	for _, p := range r.GetProblems() {
-		s.Reported = append(s.Reported, checkup.Reported(p.GetId(), p.GetCritical(), p.GetSubject(), p.GetText()))
+		f := checkup.Reported(p.GetId(), p.GetCritical(), p.GetSubject(), p.GetText())
+		f.Remedy = cmp.Or(p.GetRemedy(), f.Remedy)
+		s.Reported = append(s.Reported, f)
+	}
+	for _, p := range r.GetUnknown() {
+		s.Unknown = append(s.Unknown, strings.TrimSpace(p.GetSubject()+" "+p.GetText()))
 	}
 	return s, nil
 }

@@ -305,7 +305,7 @@ func TestCatalogue(t *testing.T) {
 	made := idsInCode(t, ".", "../../internal/admin/doctor", "../../internal/admin/status", "../../internal/server",
 		"../../internal/trust/distribution", "../../internal/trust/federation", "../../internal/identity/jwtkeys",
 		"../../internal/state/formats", "../../internal/adminapi", "../../internal/fleet",
-		"../../internal/trust/bundlekeys", "../../internal/trust/sources")
+		"../../internal/trust/bundlekeys", "../../internal/trust/sources", "../../internal/mesh/control")
 	seen := map[string]bool{}
 	for _, e := range Catalogue {
 		for s := range made[e.ID] {
@@ -357,7 +357,8 @@ func idsInCode(t *testing.T, dirs ...string) map[string]map[string]bool {
 					return true
 				}
 				name := nameOf(call.Fun)
-				makes := len(call.Args) > 3 && (name == "Found" || name == "found") || strings.HasPrefix(name, "addProblem")
+				makes := len(call.Args) > 3 && (name == "Found" || name == "found") || name == "Bad" ||
+					strings.HasPrefix(name, "addProblem")
 				if lit, ok := call.Args[0].(*ast.BasicLit); ok && makes {
 					id, err := strconv.Unquote(lit.Value)
 					if err != nil {

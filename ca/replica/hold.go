@@ -76,6 +76,7 @@ type Hold struct {
 	told     atomic.Pointer[told]
 	stamp    atomic.Pointer[stamp] // see Mark
 	lease    atomic.Pointer[lease]
+	holder   atomic.Value // see LeaseHolder
 	logID    atomic.Uint32
 	size     atomic.Int64  // of data
 	beat     atomic.Int64  // when this process last ran, in Unix nanoseconds

@@ -166,6 +166,8 @@ func (h *Hold) OnDrive(unfit func() error) { h.unfit = unfit }
 // TakeLease tries once to acquire or renew the lease, and reports whether this replica is the leader. Run calls it
 // periodically.
 func (h *Hold) TakeLease(ctx context.Context) bool {
+	var by string
+	defer func() { h.holder.Store(by) }()
 	if h.Err() != nil || h.clock.MayLead() != nil { // it could change nothing, and others may
 		h.giveUp(ctx)
 		return false
@@ -177,6 +179,9 @@ func (h *Hold) TakeLease(ctx context.Context) bool {
 	defer cancel()
 	begun := time.Now()
 	held, by, err := h.config.Store.Hold(timed, h.config.Name, leaseLife)
+	if held {
+		by = h.config.Name
+	}
 	was := h.lease.Load()
 	switch {
 	case err != nil: // the lease expires on its own
@@ -208,6 +213,12 @@ func (h *Hold) TakeLease(ctx context.Context) bool {
 			"reason", err.Error())
 	}
 	return h.Drives()
+}
+
+// LeaseHolder returns the replica that had the lease at the last call of TakeLease, or "" if that call did not tell.
+func (h *Hold) LeaseHolder() string {
+	name, _ := h.holder.Load().(string)
+	return name
 }
 
 // mayTry reports whether this replica should compete for the lease now.

@@ -16,6 +16,7 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/board"
+	"github.com/chancery-project/chancery/ca/checkup"
 	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
 	"github.com/chancery-project/chancery/internal/state/stores"
@@ -36,14 +37,15 @@ type ReplicasConfig struct {
 type Replicas struct {
 	config ReplicasConfig
 
-	mu      sync.Mutex // guards version and changed
+	mu      sync.Mutex // guards the fields below
+	led     time.Time  // when there last was no sign that the leader is missing
 	version uint64     // last seen document version
 	changed time.Time  // when it was first seen
 }
 
 // OpenReplicas creates a Replicas and registers its metrics.
 func OpenReplicas(c ReplicasConfig) *Replicas {
-	d := &Replicas{config: c}
+	d := &Replicas{config: c, led: time.Now()}
 	if c.Metrics != nil {
 		c.Metrics.MustRegister(metrics{d.Status, c.Authority.Document})
 	}
@@ -53,12 +55,13 @@ func OpenReplicas(c ReplicasConfig) *Replicas {
 // versionPollInterval is the precision of the document's change time, which is judged in minutes.
 const versionPollInterval = 5 * time.Second
 
-// Run tracks when the document changes, until ctx is canceled.
+// Run tracks when the document changes and whether there is a leader, until ctx is canceled.
 func (d *Replicas) Run(ctx context.Context) error {
 	ticker := time.NewTicker(versionPollInterval)
 	defer ticker.Stop()
 	for {
 		d.note(d.config.Authority.Document().Version)
+		d.Problems()
 		select {
 		case <-ctx.Done():
 			return nil
@@ -74,6 +77,34 @@ func (d *Replicas) note(version uint64) time.Time {
 		d.version, d.changed = version, time.Now()
 	}
 	return d.changed
+}
+
+// leaderlessAfter is how long the holder of the lease may take to lead, or its lease to expire.
+const leaderlessAfter = 30 * time.Second
+
+// Problems checks that the holder of the lease leads.
+func (d *Replicas) Problems() []*Problem {
+	a := d.config.Authority
+	holder := a.LeaseHolder()
+	leads := a.Drives() || slices.ContainsFunc(d.list(), func(r *chanceryv1.Replica) bool {
+		return r.GetName() == holder && r.GetDrives() && !r.GetOwn() && r.GetTrouble() == ""
+	})
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if leads || holder == "" {
+		d.led = time.Now()
+	}
+	switch since := time.Since(d.led); {
+	case leads:
+		return nil
+	case since < leaderlessAfter:
+		return []*Problem{{Unknown: true, Text: "no replica is known to be the leader at the moment"}}
+	default:
+		return []*Problem{{
+			Id: "leader.missing", Critical: true, Subject: "replica " + holder,
+			Text: "holds the lease but does not lead; there has been no leader for " + checkup.Span(since),
+		}}
+	}
 }
 
 // List handles the ListReplicas RPC.

@@ -23,15 +23,9 @@ import (
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
+	"github.com/chancery-project/chancery/internal/health"
 	"github.com/chancery-project/chancery/internal/lib/clock"
-	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/trust"
-)
-
-// Limits on the failures that one component adds to a status.
-const (
-	maxRetrying     = 10
-	maxRetryingText = 500
 )
 
 // ReportConfig holds the parts of a server.
@@ -53,22 +47,42 @@ type ReportConfig struct {
 	IssuanceLog string                              // directory; empty if none
 	Logs        func(*chanceryv1.GetStatusResponse) // adds disks and retention; optional
 	Clusters    []ReportCluster
-	Signing     func() string                                 // why signing in Kubernetes fails, or empty
-	Publishing  func() string                                 // why publishing fails, or empty
-	Mesh        func() string                                 // failing sources and invalid objects; may be nil
-	Naming      func() (trouble string, unread bool)          // watch failures, and whether it has never synced
 	Policies    func() *chanceryv1.GetStatusResponse_Policies // may be nil
-	Failures    []func() []string                             // current failures, without the grace period of the fields above
 	BundleKey   func() ([]byte, error)                        // the public key, and why it cannot sign
 	Crls        func() *chanceryv1.GetStatusResponse_Crls     // may be nil
 	Store       func() *chanceryv1.GetStatusResponse_Store
 	Rotation    func() *chanceryv1.Rotation // the rotation in progress, or nil
 	Federation  func() ([]*chanceryv1.GetStatusResponse_Federated, *chanceryv1.GetStatusResponse_BundleEndpoint)
-	// Problems return findings that need no field of their own, only an entry in checkup.Catalogue. They must not block.
-	Problems []func() []*Problem
+	Checks      []health.Check
+
+	Signing    func() string                        // Deprecated: use Checks
+	Publishing func() string                        // Deprecated: use Checks
+	Mesh       func() string                        // Deprecated: use Checks
+	Naming     func() (trouble string, unread bool) // Deprecated: use Checks
+	Failures   []func() []string                    // Deprecated: use Checks
+	Problems   []func() []*Problem                  // Deprecated: use Checks
 }
 
-// Problem is a finding that the server judges itself.
+// addDeprecated adds the answers of the deprecated fields.
+func (c *ReportConfig) addDeprecated(resp *chanceryv1.GetStatusResponse) {
+	for field, why := range map[*string]func() string{
+		&resp.SigningError: c.Signing, &resp.PublishingError: c.Publishing, &resp.MeshError: c.Mesh,
+	} {
+		if why != nil {
+			*field = why()
+		}
+	}
+	if c.Naming != nil {
+		resp.NamingError, resp.NamingUnread = c.Naming()
+	}
+	for _, failures := range c.Failures {
+		for _, r := range health.Retrying(failures()...) {
+			resp.Retrying = append(resp.Retrying, r.GetText())
+		}
+	}
+}
+
+// Problem is the result of a check that is not good.
 type Problem = chanceryv1.GetStatusResponse_Problem
 
 // ReportCluster is a cluster whose tokens are accepted.
@@ -101,11 +115,14 @@ func (r *Reporter) Status(actor string) (*chanceryv1.GetStatusResponse, error) {
 // StatusOf returns the server's health for its own use, without an audit record.
 func StatusOf(r *Reporter) (*chanceryv1.GetStatusResponse, error) {
 	c, now := r.config, time.Now()
-	resp := &chanceryv1.GetStatusResponse{
-		Time: timestamppb.New(now), Started: optionalTime(r.started), TrustDomain: c.Authority.Present().String(),
-		NotReady: errorText(c.Ready()), WasReady: c.WasReady(),
-		MaxTtl: durationpb.New(c.MaxTTL),
-	}
+	resp := health.StatusOf(slices.Concat(c.Checks, c.Problems)...)
+	c.addDeprecated(resp)
+	resp.Time = timestamppb.New(now)
+	resp.Started = optionalTime(r.started)
+	resp.TrustDomain = c.Authority.Present().String()
+	resp.NotReady = errorText(c.Ready())
+	resp.WasReady = c.WasReady()
+	resp.MaxTtl = durationpb.New(c.MaxTTL)
 	stores, err := r.authorities(resp, now)
 	if err != nil {
 		return nil, status.Error(codes.Internal, err.Error())
@@ -137,29 +154,9 @@ func StatusOf(r *Reporter) (*chanceryv1.GetStatusResponse, error) {
 	if c.Rotation != nil {
 		resp.Rotation = c.Rotation()
 	}
-	resp.SigningError, resp.PublishingError = c.Signing(), c.Publishing()
 	resp.IssuerFilesError = errorText(c.Authority.FilesError())
-	resp.NamingError, resp.NamingUnread = c.Naming()
-	if c.Mesh != nil {
-		resp.MeshError = c.Mesh()
-	}
 	if c.Policies != nil {
 		resp.Policies = c.Policies()
-	}
-	for _, failures := range c.Failures {
-		all := failures()
-		for _, why := range all[:min(len(all), maxRetrying)] {
-			resp.Retrying = append(resp.Retrying, text.Shorten(why, maxRetryingText))
-		}
-	}
-	for _, problems := range c.Problems {
-		for _, p := range problems() {
-			if p.GetUnknown() {
-				resp.Unknown = append(resp.Unknown, p)
-			} else {
-				resp.Problems = append(resp.Problems, p)
-			}
-		}
 	}
 	if c.Federation != nil {
 		resp.Federation, resp.BundleEndpoint = c.Federation()

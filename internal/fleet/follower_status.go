@@ -7,12 +7,13 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/api/downstreamv1"
+	"github.com/chancery-project/chancery/internal/health"
 	"github.com/chancery-project/chancery/internal/lib/text"
 )
 
 // This file has what a downstream server's own status says about its parent.
 
-// Problems returns the findings of a server that does not follow its parent, or signs under another root.
+// Problems checks that a server follows its parent, and signs under one of its roots.
 func (f *Follower) Problems() (out []*chanceryv1.GetStatusResponse_Problem) {
 	doc := f.config.Authority.Document()
 	issuer, err := doc.Active(f.config.Domain, document.KindIssuer)
@@ -22,8 +23,16 @@ func (f *Follower) Problems() (out []*chanceryv1.GetStatusResponse_Problem) {
 			Text: fmt.Sprintf("is under root %s, which the parent does not list", issuer.RootID()),
 		})
 	}
+	c := f.connection()
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	switch {
+	case !c.GetLeader() || c.GetConnected():
+	case f.lost == nil:
+		out = append(out, health.Retrying("connecting to the parent, which has not answered yet")...)
+	case time.Since(f.lostAt) < troubleAfter:
+		out = append(out, health.Retrying("connecting to the parent: "+f.lost.Error())...)
+	}
 	p := &chanceryv1.GetStatusResponse_Problem{Id: "parent.unfollowed", Subject: "the parent"}
 	switch {
 	case f.trouble != nil:
@@ -45,22 +54,6 @@ func (f *Follower) CutOff() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.contact.IsZero() || f.lost != nil && time.Since(f.lostAt) >= troubleAfter
-}
-
-// Failures says why the leader has no stream to the parent, until that is a finding.
-func (f *Follower) Failures() []string {
-	if c := f.connection(); !c.GetLeader() || c.GetConnected() {
-		return nil
-	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	switch {
-	case f.lost == nil:
-		return []string{"connecting to the parent, which has not answered yet"}
-	case time.Since(f.lostAt) < troubleAfter:
-		return []string{"connecting to the parent: " + f.lost.Error()}
-	}
-	return nil
 }
 
 // connection describes the stream to the parent. It is nil if this server does not follow one.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
+	"github.com/chancery-project/chancery/internal/health"
 	"github.com/chancery-project/chancery/internal/lib/text"
 )
 
@@ -104,16 +105,22 @@ func (d *Controller) Status() *chanceryv1.GetStatusResponse_Policies {
 	return out
 }
 
-// Failures returns the current failures, including those that Status does not report yet. d may be nil.
-func (d *Controller) Failures() []string {
+// Problems is the health check of the failures that Status does not report yet. d may be nil.
+func (d *Controller) Problems() []*health.Result {
 	if d == nil {
 		return nil
 	}
+	all := d.trouble(0)
 	if why := d.unwritten(0); why != "" {
-		return append(d.trouble(0), why)
+		all = append(all, why)
 	}
-	return d.trouble(0)
+	return health.Retrying(all...)
 }
+
+// Failures returns the current failures.
+//
+// Deprecated: use Problems.
+func (d *Controller) Failures() []string { return health.StatusOf(d.Problems).GetRetrying() }
 
 // unresolved counts the objects with unresolved references, and describes the first few.
 func (d *Controller) unresolved() (n uint32, some []string) {

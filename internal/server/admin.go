@@ -13,6 +13,7 @@ import (
 	"github.com/chancery-project/chancery/internal/api/machinesv1"
 	"github.com/chancery-project/chancery/internal/api/registrationsv1"
 	"github.com/chancery-project/chancery/internal/api/spirev1"
+	"github.com/chancery-project/chancery/internal/health"
 	"github.com/chancery-project/chancery/internal/machines"
 )
 
@@ -44,14 +45,6 @@ func (s *Server) exporter() adminapi.Exporter {
 	}
 }
 
-func (s *Server) meshProblems() []*adminapi.Problem {
-	why := s.mesh.Trouble()
-	if why == "" {
-		return nil
-	}
-	return []*adminapi.Problem{{Id: "mesh.failing", Subject: "service registry", Text: "is incomplete or stale: " + why}}
-}
-
 // newReport connects the server's components to its status report.
 func (s *Server) newReport() *adminapi.Reporter {
 	c := s.settings
@@ -61,19 +54,17 @@ func (s *Server) newReport() *adminapi.Reporter {
 		Own: s.own, Recent: s.requests.Recent(), Log: s.log, AuditLog: c.AuditLog, Issuance: s.issuance,
 		IssuanceLog: c.IssuanceLog, Crls: s.distributor.Status, Store: s.replicas.Status, Rotation: s.rotations.Current,
 		Notes: s.notes, Federation: s.federation.Report, BundleKey: s.distributor.BundleKey,
-		Signing: s.signer.Trouble, Publishing: s.publisher.Trouble, Naming: s.naming.Trouble,
-		Policies: s.policies.Status, Mesh: s.mesh.Trouble,
-		Failures: []func() []string{s.policies.Failures, s.naming.Failures, s.mesh.Failures, s.follower.Failures},
-		Problems: []func() []*adminapi.Problem{
+		Policies: s.policies.Status,
+		Checks: []health.Check{
+			s.signer.Problems, s.publisher.Problems, s.policies.Problems, s.naming.Problems, s.mesh.Problems,
 			s.clusterProblems, s.downstream.Problems, s.follower.Problems, s.podIDProblems,
-			s.meshProblems, s.endorsementProblems, s.clockProblems, s.distributor.Problems, s.machineProblems,
+			s.replicas.Problems, s.endorsementProblems, s.clockProblems, s.distributor.Problems, s.machineProblems,
 			s.formats.Problems, s.rotations.Problems, s.checker.Problems, s.checker.SVIDTypeProblems,
 			s.enforcementProblems, s.fileProblems, s.checker.CredentialProblems, s.federation.Problems,
-			s.bundleKeys.Problems, s.sharedNameProblems, s.jwt.Problems, s.globalProblems,
+			s.bundleKeys.Problems, s.sharedNameProblems, s.jwt.Problems,
 		},
 	}
 	for _, k := range s.clusters {
-		r.Failures = append(r.Failures, k.Failures)
 		r.Clusters = append(r.Clusters, adminapi.ReportCluster{
 			Name: k.Name, Ready: k.Ready, WasReady: k.WasReady, LacksSigningKey: k.LacksSigningKey,
 		})

@@ -1,8 +1,10 @@
 package server
 
 import (
-	"github.com/chancery-project/chancery/internal/adminapi"
+	"slices"
+
 	"github.com/chancery-project/chancery/internal/enforcement"
+	"github.com/chancery-project/chancery/internal/health"
 	"github.com/chancery-project/chancery/internal/kube/podwatch"
 	"github.com/chancery-project/chancery/internal/policies"
 )
@@ -22,21 +24,15 @@ func (s *Server) observeProxies() {
 }
 
 // enforcementProblems returns the findings about restrictions that some workloads' proxies do not enforce as written.
-func (s *Server) enforcementProblems() (all []*adminapi.Problem) {
-	add := func(p *adminapi.Problem, cases []string) {
-		if len(cases) > 0 {
-			p.Text += ": " + listCases(cases)
-			all = append(all, p)
-		}
-	}
+func (s *Server) enforcementProblems() []*health.Result {
 	open, closed := policies.Gaps(s.policies)
 	outbound, plaintext := s.mesh.Gaps()
-	add(&adminapi.Problem{Id: "policy.unenforced", Subject: "policies", Text: "do not protect every pod"}, open)
-	add(&adminapi.Problem{Id: "policy.closes", Subject: "policies", Text: "are stricter than written"}, closed)
-	add(&adminapi.Problem{Id: "mesh.unenforced", Subject: "outbound restrictions", Text: "have gaps"}, outbound)
-	add(&adminapi.Problem{Id: "mesh.plaintext", Subject: "proxies of different kinds", Text: "cannot use mTLS"}, plaintext)
-	add(&adminapi.Problem{Id: "proxy.unconfigured", Subject: "proxies", Text: "get no configuration"}, s.unconfigured())
-	return all
+	return slices.Concat(
+		health.Bad("policy.unenforced", "policies", "do not protect every pod", open...),
+		health.Bad("policy.closes", "policies", "are stricter than written", closed...),
+		health.Bad("mesh.unenforced", "outbound restrictions", "have gaps", outbound...),
+		health.Bad("mesh.plaintext", "proxies of different kinds", "cannot use mTLS", plaintext...),
+		health.Bad("proxy.unconfigured", "proxies", "get no configuration", s.unconfigured()...))
 }
 
 // unconfigured describes the injected pods, if the server lacks a group that their proxies need.

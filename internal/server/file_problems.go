@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/chancery-project/chancery/ca/files"
-	"github.com/chancery-project/chancery/internal/adminapi"
+	"github.com/chancery-project/chancery/internal/health"
 	"github.com/chancery-project/chancery/internal/machines"
 	"github.com/chancery-project/chancery/internal/policies"
 )
@@ -45,14 +45,14 @@ func (c *Settings) invalidFiles(methods map[string]error, jwksRoots error) (all 
 }
 
 // fileProblems reports the invalid files of a running server.
-func (s *Server) fileProblems() (all []*adminapi.Problem) {
+func (s *Server) fileProblems() (all []*health.Result) {
 	invalid := s.settings.invalidFiles(s.machines.BrokenMethods(), s.policies.RootsError())
 	if err := s.authority.SavedKeysError(); err != nil {
 		invalid = append(invalid,
 			InvalidFile{s.settings.SavedKeys(), "cannot be updated, so a restart may need valid issuer files", err})
 	}
 	for _, f := range invalid {
-		all = append(all, &adminapi.Problem{Id: "file.invalid", Subject: f.Subject, Text: f.Effect + ": " + f.Err.Error()})
+		all = append(all, health.Bad("file.invalid", f.Subject, f.Effect, f.Err.Error())...)
 	}
 	return all
 }

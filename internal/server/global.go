@@ -1,11 +1,6 @@
 package server
 
-import (
-	"time"
-
-	"github.com/chancery-project/chancery/internal/adminapi"
-	"github.com/chancery-project/chancery/internal/fleet/peers"
-)
+import "github.com/chancery-project/chancery/internal/fleet/peers"
 
 // globalExports is the file with each cluster's last known endpoints of global Services.
 func (s *Settings) globalExports() string { return s.stateStore.Beside("mesh-global.json") }
@@ -25,19 +20,4 @@ func (s *Server) openPeers() *peers.Exchange {
 	})
 	s.add(x)
 	return x
-}
-
-// globalProblems returns the findings about calls between clusters.
-func (s *Server) globalProblems() (all []*adminapi.Problem) {
-	add := func(p *adminapi.Problem, cases []string) {
-		if len(cases) > 0 {
-			p.Text += ": " + listCases(cases)
-			all = append(all, p)
-		}
-	}
-	overlaps, unreachable, ignored := s.mesh.GlobalProblems(time.Minute)
-	add(&adminapi.Problem{Id: "mesh.overlap", Subject: "pod networks", Text: "overlap"}, overlaps)
-	add(&adminapi.Problem{Id: "mesh.peer-unreachable", Subject: "remote endpoints", Text: "may be stale"}, unreachable)
-	add(&adminapi.Problem{Id: "mesh.export-ignored", Subject: "global Services", Text: "lack endpoints"}, ignored)
-	return all
 }

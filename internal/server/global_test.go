@@ -98,7 +98,7 @@ func (s *testCA) keepsRemote(want ...string) func() error {
 			}
 			if slices.Sort(got); !slices.Equal(got, want) {
 				return fmt.Errorf("replica %d of %s has the remote endpoints %q, not %q; failures: %q", i, s.Name, got,
-					want, s.servers[i].mesh.Failures())
+					want, s.servers[i].mesh.Problems())
 			}
 		}
 		return nil

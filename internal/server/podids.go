@@ -5,8 +5,8 @@ import (
 
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/kube"
-	"github.com/chancery-project/chancery/internal/adminapi"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
+	"github.com/chancery-project/chancery/internal/health"
 	"github.com/chancery-project/chancery/internal/spire/podids"
 )
 
@@ -32,12 +32,6 @@ func (s *Server) openPodIDs(byName map[string]csr.ClusterConfig) (*podids.Contro
 	return ids, nil
 }
 
-func (s *Server) podIDProblems() []*adminapi.Problem {
-	cases := s.podIDs.Problems()
-	if len(cases) == 0 {
-		return nil
-	}
-	return []*adminapi.Problem{{
-		Id: "pod.registration", Subject: "ClusterSPIFFEIDs", Text: "are not fully in effect: " + listCases(cases),
-	}}
+func (s *Server) podIDProblems() []*health.Result {
+	return health.Bad("pod.registration", "ClusterSPIFFEIDs", "are not fully in effect", s.podIDs.Problems()...)
 }

@@ -92,7 +92,9 @@ type SurveyAgentsResponse struct {
 	// hold valid SVIDs from it. Only key and name are set. The key of a pod is a prefix of its key in agents.
 	Absent []*SurveyedAgent `protobuf:"bytes,6,rep,name=absent,proto3" json:"absent,omitempty"`
 	// No agent has connected since this replica started, although it had agents before, or has lost track of them.
-	Unreached     bool `protobuf:"varint,7,opt,name=unreached,proto3" json:"unreached,omitempty"`
+	Unreached bool `protobuf:"varint,7,opt,name=unreached,proto3" json:"unreached,omitempty"`
+	// Unset if no machine is enrolled.
+	Machines      *MachineSurvey `protobuf:"bytes,8,opt,name=machines,proto3" json:"machines,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -176,6 +178,165 @@ func (x *SurveyAgentsResponse) GetUnreached() bool {
 	return false
 }
 
+func (x *SurveyAgentsResponse) GetMachines() *MachineSurvey {
+	if x != nil {
+		return x.Machines
+	}
+	return nil
+}
+
+// MachineSurvey compares the enrolled machines in the state with the agents that are connected to this replica.
+type MachineSurvey struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Enrolled uint64                 `protobuf:"varint,1,opt,name=enrolled,proto3" json:"enrolled,omitempty"`
+	// Those that are not connected here.
+	Unconnected []*UnconnectedMachine `protobuf:"bytes,2,rep,name=unconnected,proto3" json:"unconnected,omitempty"`
+	// How long a machine may be absent before that is a finding.
+	Grace *durationpb.Duration `protobuf:"bytes,3,opt,name=grace,proto3" json:"grace,omitempty"`
+	// How long it can take to learn of a contact with another replica. Unset if contacts are not stored.
+	Lag *durationpb.Duration `protobuf:"bytes,4,opt,name=lag,proto3" json:"lag,omitempty"`
+	// machines.purgeAfter is set.
+	Purged        bool `protobuf:"varint,5,opt,name=purged,proto3" json:"purged,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MachineSurvey) Reset() {
+	*x = MachineSurvey{}
+	mi := &file_chancery_fleet_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MachineSurvey) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MachineSurvey) ProtoMessage() {}
+
+func (x *MachineSurvey) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_fleet_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MachineSurvey.ProtoReflect.Descriptor instead.
+func (*MachineSurvey) Descriptor() ([]byte, []int) {
+	return file_chancery_fleet_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *MachineSurvey) GetEnrolled() uint64 {
+	if x != nil {
+		return x.Enrolled
+	}
+	return 0
+}
+
+func (x *MachineSurvey) GetUnconnected() []*UnconnectedMachine {
+	if x != nil {
+		return x.Unconnected
+	}
+	return nil
+}
+
+func (x *MachineSurvey) GetGrace() *durationpb.Duration {
+	if x != nil {
+		return x.Grace
+	}
+	return nil
+}
+
+func (x *MachineSurvey) GetLag() *durationpb.Duration {
+	if x != nil {
+		return x.Lag
+	}
+	return nil
+}
+
+func (x *MachineSurvey) GetPurged() bool {
+	if x != nil {
+		return x.Purged
+	}
+	return false
+}
+
+type UnconnectedMachine struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// Since the last contact that this replica knows of, or else since the enrollment.
+	UnseenSeconds int64 `protobuf:"varint,2,opt,name=unseen_seconds,json=unseenSeconds,proto3" json:"unseen_seconds,omitempty"`
+	// Its enrollment has a lifetime.
+	Expires bool `protobuf:"varint,3,opt,name=expires,proto3" json:"expires,omitempty"`
+	// That contact was before the last recovery from a theft.
+	MissedRecovery bool `protobuf:"varint,4,opt,name=missed_recovery,json=missedRecovery,proto3" json:"missed_recovery,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *UnconnectedMachine) Reset() {
+	*x = UnconnectedMachine{}
+	mi := &file_chancery_fleet_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UnconnectedMachine) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UnconnectedMachine) ProtoMessage() {}
+
+func (x *UnconnectedMachine) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_fleet_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UnconnectedMachine.ProtoReflect.Descriptor instead.
+func (*UnconnectedMachine) Descriptor() ([]byte, []int) {
+	return file_chancery_fleet_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *UnconnectedMachine) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *UnconnectedMachine) GetUnseenSeconds() int64 {
+	if x != nil {
+		return x.UnseenSeconds
+	}
+	return 0
+}
+
+func (x *UnconnectedMachine) GetExpires() bool {
+	if x != nil {
+		return x.Expires
+	}
+	return false
+}
+
+func (x *UnconnectedMachine) GetMissedRecovery() bool {
+	if x != nil {
+		return x.MissedRecovery
+	}
+	return false
+}
+
 // AgentSummary describes all connected agents, including the listed ones. A fingerprint is the first 8 bytes of a
 // SHA-256 hash, big-endian.
 type AgentSummary struct {
@@ -191,7 +352,7 @@ type AgentSummary struct {
 
 func (x *AgentSummary) Reset() {
 	*x = AgentSummary{}
-	mi := &file_chancery_fleet_proto_msgTypes[2]
+	mi := &file_chancery_fleet_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -203,7 +364,7 @@ func (x *AgentSummary) String() string {
 func (*AgentSummary) ProtoMessage() {}
 
 func (x *AgentSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_fleet_proto_msgTypes[2]
+	mi := &file_chancery_fleet_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -216,7 +377,7 @@ func (x *AgentSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AgentSummary.ProtoReflect.Descriptor instead.
 func (*AgentSummary) Descriptor() ([]byte, []int) {
-	return file_chancery_fleet_proto_rawDescGZIP(), []int{2}
+	return file_chancery_fleet_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *AgentSummary) GetKeys() []uint64 {
@@ -262,7 +423,7 @@ type SurveyedNode struct {
 
 func (x *SurveyedNode) Reset() {
 	*x = SurveyedNode{}
-	mi := &file_chancery_fleet_proto_msgTypes[3]
+	mi := &file_chancery_fleet_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -274,7 +435,7 @@ func (x *SurveyedNode) String() string {
 func (*SurveyedNode) ProtoMessage() {}
 
 func (x *SurveyedNode) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_fleet_proto_msgTypes[3]
+	mi := &file_chancery_fleet_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -287,7 +448,7 @@ func (x *SurveyedNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SurveyedNode.ProtoReflect.Descriptor instead.
 func (*SurveyedNode) Descriptor() ([]byte, []int) {
-	return file_chancery_fleet_proto_rawDescGZIP(), []int{3}
+	return file_chancery_fleet_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *SurveyedNode) GetCluster() string {
@@ -379,7 +540,7 @@ type SurveyedAgent struct {
 
 func (x *SurveyedAgent) Reset() {
 	*x = SurveyedAgent{}
-	mi := &file_chancery_fleet_proto_msgTypes[4]
+	mi := &file_chancery_fleet_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -391,7 +552,7 @@ func (x *SurveyedAgent) String() string {
 func (*SurveyedAgent) ProtoMessage() {}
 
 func (x *SurveyedAgent) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_fleet_proto_msgTypes[4]
+	mi := &file_chancery_fleet_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -404,7 +565,7 @@ func (x *SurveyedAgent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SurveyedAgent.ProtoReflect.Descriptor instead.
 func (*SurveyedAgent) Descriptor() ([]byte, []int) {
-	return file_chancery_fleet_proto_rawDescGZIP(), []int{4}
+	return file_chancery_fleet_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *SurveyedAgent) GetKey() string {
@@ -491,7 +652,7 @@ type ExpectedAgent struct {
 
 func (x *ExpectedAgent) Reset() {
 	*x = ExpectedAgent{}
-	mi := &file_chancery_fleet_proto_msgTypes[5]
+	mi := &file_chancery_fleet_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -503,7 +664,7 @@ func (x *ExpectedAgent) String() string {
 func (*ExpectedAgent) ProtoMessage() {}
 
 func (x *ExpectedAgent) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_fleet_proto_msgTypes[5]
+	mi := &file_chancery_fleet_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -516,7 +677,7 @@ func (x *ExpectedAgent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpectedAgent.ProtoReflect.Descriptor instead.
 func (*ExpectedAgent) Descriptor() ([]byte, []int) {
-	return file_chancery_fleet_proto_rawDescGZIP(), []int{5}
+	return file_chancery_fleet_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ExpectedAgent) GetKey() string {
@@ -581,7 +742,7 @@ type RejectingClient struct {
 
 func (x *RejectingClient) Reset() {
 	*x = RejectingClient{}
-	mi := &file_chancery_fleet_proto_msgTypes[6]
+	mi := &file_chancery_fleet_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -593,7 +754,7 @@ func (x *RejectingClient) String() string {
 func (*RejectingClient) ProtoMessage() {}
 
 func (x *RejectingClient) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_fleet_proto_msgTypes[6]
+	mi := &file_chancery_fleet_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -606,7 +767,7 @@ func (x *RejectingClient) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RejectingClient.ProtoReflect.Descriptor instead.
 func (*RejectingClient) Descriptor() ([]byte, []int) {
-	return file_chancery_fleet_proto_rawDescGZIP(), []int{6}
+	return file_chancery_fleet_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *RejectingClient) GetHost() string {
@@ -637,7 +798,7 @@ const file_chancery_fleet_proto_rawDesc = "" +
 	"\x14chancery_fleet.proto\x12\vchancery.v1\x1a\x1egoogle/protobuf/duration.proto\"L\n" +
 	"\x13SurveyAgentsRequest\x12\x1c\n" +
 	"\tsummarize\x18\x01 \x01(\bR\tsummarize\x12\x17\n" +
-	"\aby_node\x18\x02 \x01(\bR\x06byNode\"\xf2\x02\n" +
+	"\aby_node\x18\x02 \x01(\bR\x06byNode\"\xaa\x03\n" +
 	"\x14SurveyAgentsResponse\x122\n" +
 	"\x06agents\x18\x01 \x03(\v2\x1a.chancery.v1.SurveyedAgentR\x06agents\x126\n" +
 	"\bexpected\x18\x02 \x03(\v2\x1a.chancery.v1.ExpectedAgentR\bexpected\x12:\n" +
@@ -645,7 +806,19 @@ const file_chancery_fleet_proto_rawDesc = "" +
 	"\x11unsynced_clusters\x18\x04 \x03(\tR\x10unsyncedClusters\x123\n" +
 	"\asummary\x18\x05 \x01(\v2\x19.chancery.v1.AgentSummaryR\asummary\x122\n" +
 	"\x06absent\x18\x06 \x03(\v2\x1a.chancery.v1.SurveyedAgentR\x06absent\x12\x1c\n" +
-	"\tunreached\x18\a \x01(\bR\tunreached\"i\n" +
+	"\tunreached\x18\a \x01(\bR\tunreached\x126\n" +
+	"\bmachines\x18\b \x01(\v2\x1a.chancery.v1.MachineSurveyR\bmachines\"\xe4\x01\n" +
+	"\rMachineSurvey\x12\x1a\n" +
+	"\benrolled\x18\x01 \x01(\x04R\benrolled\x12A\n" +
+	"\vunconnected\x18\x02 \x03(\v2\x1f.chancery.v1.UnconnectedMachineR\vunconnected\x12/\n" +
+	"\x05grace\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x05grace\x12+\n" +
+	"\x03lag\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x03lag\x12\x16\n" +
+	"\x06purged\x18\x05 \x01(\bR\x06purged\"\x92\x01\n" +
+	"\x12UnconnectedMachine\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12%\n" +
+	"\x0eunseen_seconds\x18\x02 \x01(\x03R\runseenSeconds\x12\x18\n" +
+	"\aexpires\x18\x03 \x01(\bR\aexpires\x12'\n" +
+	"\x0fmissed_recovery\x18\x04 \x01(\bR\x0emissedRecovery\"i\n" +
 	"\fAgentSummary\x12\x12\n" +
 	"\x04keys\x18\x01 \x03(\x06R\x04keys\x12\x14\n" +
 	"\x05hosts\x18\x02 \x03(\x06R\x05hosts\x12/\n" +
@@ -701,34 +874,40 @@ func file_chancery_fleet_proto_rawDescGZIP() []byte {
 	return file_chancery_fleet_proto_rawDescData
 }
 
-var file_chancery_fleet_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
+var file_chancery_fleet_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_chancery_fleet_proto_goTypes = []any{
 	(*SurveyAgentsRequest)(nil),  // 0: chancery.v1.SurveyAgentsRequest
 	(*SurveyAgentsResponse)(nil), // 1: chancery.v1.SurveyAgentsResponse
-	(*AgentSummary)(nil),         // 2: chancery.v1.AgentSummary
-	(*SurveyedNode)(nil),         // 3: chancery.v1.SurveyedNode
-	(*SurveyedAgent)(nil),        // 4: chancery.v1.SurveyedAgent
-	(*ExpectedAgent)(nil),        // 5: chancery.v1.ExpectedAgent
-	(*RejectingClient)(nil),      // 6: chancery.v1.RejectingClient
-	(*durationpb.Duration)(nil),  // 7: google.protobuf.Duration
+	(*MachineSurvey)(nil),        // 2: chancery.v1.MachineSurvey
+	(*UnconnectedMachine)(nil),   // 3: chancery.v1.UnconnectedMachine
+	(*AgentSummary)(nil),         // 4: chancery.v1.AgentSummary
+	(*SurveyedNode)(nil),         // 5: chancery.v1.SurveyedNode
+	(*SurveyedAgent)(nil),        // 6: chancery.v1.SurveyedAgent
+	(*ExpectedAgent)(nil),        // 7: chancery.v1.ExpectedAgent
+	(*RejectingClient)(nil),      // 8: chancery.v1.RejectingClient
+	(*durationpb.Duration)(nil),  // 9: google.protobuf.Duration
 }
 var file_chancery_fleet_proto_depIdxs = []int32{
-	4,  // 0: chancery.v1.SurveyAgentsResponse.agents:type_name -> chancery.v1.SurveyedAgent
-	5,  // 1: chancery.v1.SurveyAgentsResponse.expected:type_name -> chancery.v1.ExpectedAgent
-	6,  // 2: chancery.v1.SurveyAgentsResponse.rejecting:type_name -> chancery.v1.RejectingClient
-	2,  // 3: chancery.v1.SurveyAgentsResponse.summary:type_name -> chancery.v1.AgentSummary
-	4,  // 4: chancery.v1.SurveyAgentsResponse.absent:type_name -> chancery.v1.SurveyedAgent
-	3,  // 5: chancery.v1.AgentSummary.nodes:type_name -> chancery.v1.SurveyedNode
-	7,  // 6: chancery.v1.SurveyedAgent.rejecting_for:type_name -> google.protobuf.Duration
-	7,  // 7: chancery.v1.ExpectedAgent.absent_for:type_name -> google.protobuf.Duration
-	7,  // 8: chancery.v1.RejectingClient.since_last:type_name -> google.protobuf.Duration
-	0,  // 9: chancery.v1.Fleet.SurveyAgents:input_type -> chancery.v1.SurveyAgentsRequest
-	1,  // 10: chancery.v1.Fleet.SurveyAgents:output_type -> chancery.v1.SurveyAgentsResponse
-	10, // [10:11] is the sub-list for method output_type
-	9,  // [9:10] is the sub-list for method input_type
-	9,  // [9:9] is the sub-list for extension type_name
-	9,  // [9:9] is the sub-list for extension extendee
-	0,  // [0:9] is the sub-list for field type_name
+	6,  // 0: chancery.v1.SurveyAgentsResponse.agents:type_name -> chancery.v1.SurveyedAgent
+	7,  // 1: chancery.v1.SurveyAgentsResponse.expected:type_name -> chancery.v1.ExpectedAgent
+	8,  // 2: chancery.v1.SurveyAgentsResponse.rejecting:type_name -> chancery.v1.RejectingClient
+	4,  // 3: chancery.v1.SurveyAgentsResponse.summary:type_name -> chancery.v1.AgentSummary
+	6,  // 4: chancery.v1.SurveyAgentsResponse.absent:type_name -> chancery.v1.SurveyedAgent
+	2,  // 5: chancery.v1.SurveyAgentsResponse.machines:type_name -> chancery.v1.MachineSurvey
+	3,  // 6: chancery.v1.MachineSurvey.unconnected:type_name -> chancery.v1.UnconnectedMachine
+	9,  // 7: chancery.v1.MachineSurvey.grace:type_name -> google.protobuf.Duration
+	9,  // 8: chancery.v1.MachineSurvey.lag:type_name -> google.protobuf.Duration
+	5,  // 9: chancery.v1.AgentSummary.nodes:type_name -> chancery.v1.SurveyedNode
+	9,  // 10: chancery.v1.SurveyedAgent.rejecting_for:type_name -> google.protobuf.Duration
+	9,  // 11: chancery.v1.ExpectedAgent.absent_for:type_name -> google.protobuf.Duration
+	9,  // 12: chancery.v1.RejectingClient.since_last:type_name -> google.protobuf.Duration
+	0,  // 13: chancery.v1.Fleet.SurveyAgents:input_type -> chancery.v1.SurveyAgentsRequest
+	1,  // 14: chancery.v1.Fleet.SurveyAgents:output_type -> chancery.v1.SurveyAgentsResponse
+	14, // [14:15] is the sub-list for method output_type
+	13, // [13:14] is the sub-list for method input_type
+	13, // [13:13] is the sub-list for extension type_name
+	13, // [13:13] is the sub-list for extension extendee
+	0,  // [0:13] is the sub-list for field type_name
 }
 
 func init() { file_chancery_fleet_proto_init() }
@@ -742,7 +921,7 @@ func file_chancery_fleet_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_fleet_proto_rawDesc), len(file_chancery_fleet_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   7,
+			NumMessages:   9,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

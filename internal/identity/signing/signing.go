@@ -6,7 +6,6 @@ import (
 	"log/slog"
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -18,6 +17,7 @@ import (
 	"github.com/chancery-project/chancery/csr/agents"
 	"github.com/chancery-project/chancery/csr/signers"
 	"github.com/chancery-project/chancery/csr/signers/kube"
+	"github.com/chancery-project/chancery/internal/health"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -82,14 +82,19 @@ func (s *Signer) Run(ctx context.Context) error {
 }
 
 // Trouble describes why signing fails, or returns "".
-func (s *Signer) Trouble() string {
+//
+// Deprecated: use Problems.
+func (s *Signer) Trouble() string { return health.Cause(s.Problems()...) }
+
+// Problems is the health check of signing. s may be nil.
+func (s *Signer) Problems() []*health.Result {
 	if s == nil {
-		return ""
+		return nil
 	}
 	all := s.controller.Trouble()
 	var out []string
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		out = append(out, fmt.Sprintf("signer %s: %v", name, all[name]))
 	}
-	return strings.Join(out, "; ")
+	return health.Bad("signing.failing", "signer", "cannot sign Kubernetes requests", out...)
 }

@@ -207,14 +207,6 @@ func (c *Controller) filesChanged() {
 	c.duplicates.Store(new(c.registry.ReplaceFiles(all)))
 }
 
-// Failures returns the current failures, including those that Trouble does not report yet. c may be nil.
-func (c *Controller) Failures() []string {
-	if c == nil {
-		return nil
-	}
-	return append(c.trouble(0), c.unreachablePeers(0)...)
-}
-
 // trouble lists the sources that have not synced, or have failed for at least long.
 func (c *Controller) trouble(long time.Duration) (all []string) {
 	for _, cluster := range c.clusters {

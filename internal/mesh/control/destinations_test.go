@@ -14,6 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/health"
 	"github.com/chancery-project/chancery/internal/kube/clusters"
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/policies/frontend"
@@ -224,7 +225,7 @@ func TestInvalidObjectsKeepTheLastGoodVersion(t *testing.T) {
 			s, err := m.GetMeshStatus(t.Context(), nil)
 			if got := fmt.Sprint(s.GetSourceErrors()); len(s.GetInvalid()) == 1 && s.GetInvalid()[0].GetLastGood() {
 				got = fmt.Sprint(s.GetInvalid()[0].GetErrors())
-				if !strings.Contains(got, want) || m.Trouble() == "" {
+				if !strings.Contains(got, want) || health.StatusOf(m.Problems).GetMeshError() == "" {
 					t.Errorf("errors are %s; want %s", got, want)
 				}
 			} else if err != nil || !strings.Contains(got, want) {
@@ -232,7 +233,7 @@ func TestInvalidObjectsKeepTheLastGoodVersion(t *testing.T) {
 			}
 			m.write(rule("mode: ISTIO_MUTUAL"))
 		}
-		if why := m.Trouble(); why != "" {
+		if why := health.StatusOf(m.Problems).GetMeshError(); why != "" {
 			t.Errorf("after the fix: %s", why)
 		}
 		m.write(rule("mode: STRICT"))

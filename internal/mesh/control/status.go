@@ -5,13 +5,13 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/health"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
@@ -155,10 +155,10 @@ func fairShare[T any](all []T, most int, namespace func(T) string) (out []T) {
 	return out
 }
 
-// Trouble summarizes the failing sources and invalid objects for the server's status, or returns "".
-func (c *Controller) Trouble() string {
+// Problems is the health check of the sources, the objects and the calls between clusters. c may be nil.
+func (c *Controller) Problems() []*health.Result {
 	if c == nil {
-		return ""
+		return nil
 	}
 	all := c.trouble(time.Minute)
 	if faulty := c.faulty(); len(faulty) > 0 {
@@ -166,5 +166,11 @@ func (c *Controller) Trouble() string {
 		all = append(all, fmt.Sprintf("%s, such as %s %s: %s", human.Count(len(faulty), "invalid object"), o.Kind,
 			registry.Name{Namespace: o.Namespace, Name: o.Name}, o.Errors[0]))
 	}
-	return strings.Join(all[:min(len(all), 5)], "; ")
+	overlaps, unreachable, ignored := c.GlobalProblems(time.Minute)
+	return slices.Concat(
+		health.Retrying(append(c.trouble(0), c.unreachablePeers(0)...)...),
+		health.Bad("mesh.failing", "service registry", "is incomplete or stale", all...),
+		health.Bad("mesh.overlap", "pod networks", "overlap", overlaps...),
+		health.Bad("mesh.peer-unreachable", "remote endpoints", "may be stale", unreachable...),
+		health.Bad("mesh.export-ignored", "global Services", "lack endpoints", ignored...))
 }

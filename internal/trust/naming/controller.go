@@ -15,6 +15,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
+	"github.com/chancery-project/chancery/internal/health"
 	api "github.com/chancery-project/chancery/internal/kube"
 	"github.com/chancery-project/chancery/internal/kube/clusters"
 	"github.com/chancery-project/chancery/internal/kube/podwatch"
@@ -353,25 +354,31 @@ func appendPods(all []policy.Workload, cluster string, pods []naming.Pod) []poli
 // failureGrace is how long a watch may fail before it is reported, to allow for an API server restart.
 const failureGrace = time.Minute
 
-// Trouble describes lasting watch failures, if any, and reports whether naming has yet to sync.
-func (d *Controller) Trouble() (trouble string, unread bool) {
-	if d == nil {
-		return "", false
-	}
-	_, standing := d.engine.Naming().Lookup("")
-	if unread = standing == trust.NamingUnread; unread {
-		return strings.Join(d.trouble(0), "; "), true
-	}
-	return strings.Join(d.trouble(failureGrace), "; "), false
-}
-
-// Failures returns the current failures, including those that Trouble does not report yet. d may be nil.
-func (d *Controller) Failures() []string {
+// Problems is the health check of the watches. d may be nil.
+func (d *Controller) Problems() []*health.Result {
 	if d == nil {
 		return nil
 	}
-	return d.trouble(0)
+	all, grace := health.Retrying(d.trouble(0)...), failureGrace
+	if _, standing := d.engine.Naming().Lookup(""); standing == trust.NamingUnread {
+		all = append(all, &health.Result{Id: health.NamingUnread, Unknown: true})
+		grace = 0
+	}
+	return append(all, health.Bad("naming.failing", "secure naming", "is stale", d.trouble(grace)...)...)
 }
+
+// Trouble describes lasting watch failures, if any, and reports whether naming has yet to sync.
+//
+// Deprecated: use Problems.
+func (d *Controller) Trouble() (trouble string, unread bool) {
+	s := health.StatusOf(d.Problems)
+	return s.GetNamingError(), s.GetNamingUnread()
+}
+
+// Failures returns the current failures, including those that Trouble does not report yet.
+//
+// Deprecated: use Problems.
+func (d *Controller) Failures() []string { return health.StatusOf(d.Problems).GetRetrying() }
 
 // trouble lists the watches that have failed for at least long, or have not synced.
 func (d *Controller) trouble(long time.Duration) (all []string) {

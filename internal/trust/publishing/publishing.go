@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
-	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -13,6 +12,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/csr/evidence"
+	"github.com/chancery-project/chancery/internal/health"
 	reach "github.com/chancery-project/chancery/internal/kube"
 	"github.com/chancery-project/chancery/internal/kube/clusters"
 	"github.com/chancery-project/chancery/internal/lib/pki/endorsement"
@@ -160,9 +160,14 @@ func (p *Publisher) Unpublished() []string {
 }
 
 // Trouble describes why publishing fails, or returns "".
-func (p *Publisher) Trouble() string {
+//
+// Deprecated: use Problems.
+func (p *Publisher) Trouble() string { return health.Cause(p.Problems()...) }
+
+// Problems is the health check of publishing. p may be nil.
+func (p *Publisher) Problems() []*health.Result {
 	if p == nil {
-		return ""
+		return nil
 	}
 	var all []string
 	if err := p.publisher.Trouble(); err != nil {
@@ -173,5 +178,5 @@ func (p *Publisher) Trouble() string {
 			all = append(all, "cluster "+o.name+": "+err.Error())
 		}
 	}
-	return strings.Join(all, "; ")
+	return health.Bad("publishing.failing", "roots", "are not published everywhere", all...)
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus/testutil"
@@ -19,6 +20,7 @@ import (
 	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
+	"github.com/chancery-project/chancery/internal/state/stores"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -98,6 +100,30 @@ func TestStatusFromSeveralAtOnce(t *testing.T) {
 		})
 	}
 	wg.Wait()
+}
+
+func TestMissingLeaderNamesTheHolderOfTheLease(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, st := partsWithStore(t)
+		d := OpenReplicas(ReplicasConfig{Place: new(stores.Settings), Authority: c.Authority, Board: board.Open(board.Config{Store: st})})
+		after := func(wait time.Duration) []*Problem {
+			time.Sleep(wait)
+			c.Authority.TakeLease(t.Context())
+			return d.Problems()
+		}
+		if held, _, err := st.Hold(t.Context(), "stale", time.Minute); !held {
+			t.Fatal(err)
+		}
+		if got := after(time.Second); len(got) != 1 || !got[0].GetUnknown() {
+			t.Errorf("at first: %v", got)
+		}
+		if got := after(leaderlessAfter); len(got) != 1 || got[0].GetId() != "leader.missing" || got[0].GetSubject() != "replica stale" {
+			t.Errorf("later: %v", got)
+		}
+		if got := after(time.Minute); len(got) > 0 {
+			t.Errorf("after the lease has expired: %v", got)
+		}
+	})
 }
 
 // TestMetrics: what monitoring needs to tell a store or a server that is gone.

@@ -29,6 +29,12 @@ import (
 // parts makes the parts of a server in a directory.
 func parts(t *testing.T) ReportConfig {
 	t.Helper()
+	c, _ := partsWithStore(t)
+	return c
+}
+
+func partsWithStore(t *testing.T) (ReportConfig, store.Store) {
+	t.Helper()
 	dir := t.TempDir()
 	must := func(err error) {
 		t.Helper()
@@ -64,7 +70,7 @@ func parts(t *testing.T) ReportConfig {
 		Health:  keys.NewHealth(keys.HealthConfig{Keys: func() []keys.Watched { return append(keeper.Keys(), gone) }, Logger: slog.New(slog.DiscardHandler), Metrics: prometheus.NewRegistry()}),
 		Signing: func() string { return "no right" }, Publishing: func() string { return "another manager" }, Naming: func() (string, bool) { return "pods cannot be read", true },
 		Recent: csr.NewTally(), Log: log, Notes: access.NewNotes(log), AuditLog: file, Issuance: issued, IssuanceLog: logDir,
-	}
+	}, st
 }
 
 // gone is a key in a store that has lost it.

@@ -7,4 +7,14 @@ var presenceEntries = []Entry{
 			"and new JWT keys wait meanwhile.",
 		"Read the named replica's log, and stop it. Another replica takes the lease within 20 s. If it has the " +
 			"sealing key from before a recovery, also end its sessions at the store."},
+	{"machine.absent", warns,
+		"The agent of an enrolled machine is connected to no replica. Its workloads miss revocations and new roots, " +
+			"and their SVIDs expire.",
+		"Run `chancery doctor` on the machine. If it is gone for good, run `chancery machine evict NAME`. If such " +
+			"machines come and go, give their method a `lifetime`, or set `machines.purgeAfter`."},
+	{"recovery.absent-machines", warns,
+		"These machines have not reached the CA since its recovery from a theft. They still trust the stolen root, " +
+			"and may be connected to the thief.",
+		"Run `chancery doctor` on each, and let its agent reach the recovered servers. If one is gone for good, run " +
+			"`chancery machine evict NAME`."},
 }

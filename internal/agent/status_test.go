@@ -86,7 +86,7 @@ func TestStatusAndReadinessOfNodes(t *testing.T) {
 		}
 	})
 	s.probed(readyz, http.StatusOK, "")
-	s.reports("status", 0, `\ANo problems found`, `^agents +1 connected, 1 with`, `^nodes +1 with pods, 1 with a`)
+	s.reports("status", 0, `\ANo problems found`, `^agents +1 connected, 1 with`, `^nodes +1 of 1 connected`)
 
 	t.Log("a connected agent cannot get a new pod an SVID, while the old ones are valid")
 	s.write("token", token[:len(token)-8]+"AAAAAAAA")
@@ -99,7 +99,7 @@ func TestStatusAndReadinessOfNodes(t *testing.T) {
 
 	t.Log("a node has no agent")
 	s.pod("alone", "web", "b")
-	s.reports("status", 0, `\ANo findings so far`, `^unknown .*: node b$`, `^nodes +2 with pods, 1 with a`)
+	s.reports("status", 0, `\ANo findings so far`, `^unknown .*: node b$`, `^nodes +1 of 2 connected`)
 	full := process.Full() // the steps that wait for a grace period or a backoff
 	if full {
 		s.reports("status", 2, `^warning +node.no-agent +1 node with pods but no agent pod: node b$`)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"maps"
+	"math"
 	"slices"
 	"sync"
 	"time"
@@ -83,11 +84,15 @@ func (c *contacts) snapshot(v rows.View) map[enrollment]time.Time {
 	return all
 }
 
-// lagOf returns how far the stored contact of a machine is behind a newer one.
-func lagOf(v rows.View, e enrollment, contact time.Time) time.Duration {
+// lagOf returns how far the stored contact of a machine is behind a newer one. The first contact after a recovery is
+// always due, because it tells all replicas that the machine has returned.
+func lagOf(v rows.View, e enrollment, contact, recovered time.Time) time.Duration {
 	stored, ok := rows.Seen(v, e.name, e.uid)
 	if !ok {
 		return 0
+	}
+	if contact.After(recovered) && !stored.After(recovered) {
+		return math.MaxInt64
 	}
 	return max(contact.Sub(stored), time.Until(stored)) // a stored time in the future is that of a wrong clock
 }
@@ -96,14 +101,16 @@ func lagOf(v rows.View, e enrollment, contact time.Time) time.Duration {
 //
 // The Kubernetes store rewrites a whole shard to change one row. So a contact that is due takes along the others of its
 // shard, and from then on they fall due together. Recent ones are left out, so that a returning machine costs one row.
-func dueBatches(v rows.View, all map[enrollment]time.Time, resolution time.Duration) (due [][]enrollment) {
+func dueBatches(
+	v rows.View, all map[enrollment]time.Time, resolution time.Duration, recovered time.Time,
+) (due [][]enrollment) {
 	type batch struct {
 		machines []enrollment
 		lag      time.Duration // the largest
 	}
 	byShard := map[int]batch{}
 	for e, contact := range all {
-		if lag := lagOf(v, e, contact); lag >= resolution/3 {
+		if lag := lagOf(v, e, contact, recovered); lag >= resolution/3 {
 			shard := rows.Machines.Shard(v, e.name)
 			b := byShard[shard]
 			byShard[shard] = batch{append(b.machines, e), max(b.lag, lag)}
@@ -127,10 +134,11 @@ func (r *Registry) storeContacts(ctx context.Context) error {
 		return nil
 	}
 	all, resolution := r.contacts.snapshot(r.env.Rows), r.resolution()
-	due := dueBatches(r.env.Rows, all, resolution)
+	due := dueBatches(r.env.Rows, all, resolution, r.recovered())
 	if len(due) == 0 || !r.env.Replica.Allows(document.FollowedFormat, "storing when machines were last seen") {
 		return nil
 	}
+	recovered := r.recovered()
 	for _, machines := range due {
 		if backlogged(r.env.Rows) {
 			return nil
@@ -138,7 +146,7 @@ func (r *Registry) storeContacts(ctx context.Context) error {
 		if err := r.env.Rows.Change(ctx, func(tx *rows.Tx) error {
 			tx.Share = shareOfJoins // a full store must not make its machines look stale
 			for _, e := range machines {
-				if lagOf(tx, e, all[e]) >= resolution/3 {
+				if lagOf(tx, e, all[e], recovered) >= resolution/3 {
 					m := rows.Machines.Get(tx, e.name)
 					m.LastSeen = all[e]
 					rows.Machines.Put(tx, e.name, m)

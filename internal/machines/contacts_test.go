@@ -117,7 +117,7 @@ func (f *idleFleet) run(d time.Duration, storeContacts func(*Registry, context.C
 			}
 		}
 		for _, e := range f.machines {
-			worst = max(worst, lagOf(f.replicas[0].env.Rows, e, f.now))
+			worst = max(worst, lagOf(f.replicas[0].env.Rows, e, f.now, time.Time{}))
 		}
 	}
 	return worst
@@ -134,7 +134,7 @@ func storeEachWhenDue(r *Registry, ctx context.Context) error {
 	var due []enrollment
 	resolution := time.Duration(rows.Machines.Len(r.env.Rows)) * time.Second
 	for e, at := range r.contacts.last {
-		if lagOf(r.env.Rows, e, at) >= resolution {
+		if lagOf(r.env.Rows, e, at, time.Time{}) >= resolution {
 			due = append(due, e)
 		}
 	}

@@ -11,7 +11,7 @@ import (
 // shortID is how many characters of a key ID the brief summary shows, as the console does.
 const shortID = 12
 
-// brief prints at most eight rows, whatever the size of the installation. It omits no problem, because every failure
+// brief prints at most ten rows, whatever the size of the installation. It omits no problem, because every failure
 // in a state is also a finding or is listed as unknown.
 func (w summary) brief(s *checkup.State) {
 	if answers := w.answers(); answers != "" {

@@ -33,11 +33,15 @@ func largeReport() *Report {
 	r.Installation = &adminstatus.Installation{
 		Replicas: []adminstatus.ReplicaSummary{{Name: "ca-0", Answered: true}, {Name: "ca-1", Answered: true}},
 		Agents:   adminstatus.AgentSummary{Connected: 3, UpToDate: 3, Complete: true, Nodes: 3, NodesConnected: 3},
+		Presence: map[string]adminstatus.Presence{
+			"nodes": {Answering: 3, Expected: 3}, "machines": {Answering: 1, Expected: 2}, "peers": {Answering: 1, Expected: 1},
+		},
+		AbsentMachines: []adminstatus.AbsentMachine{{Name: "ci-7", LastSeen: now, Transient: true}},
 	}
 	return r
 }
 
-func TestHealthyStatusFitsInTenLines(t *testing.T) {
+func TestHealthyStatusFitsInTwelveLines(t *testing.T) {
 	var out strings.Builder
 	largeReport().printBrief(&out)
 	const want = `No problems found.
@@ -48,7 +52,9 @@ root             aaaaaaaaaaaa, expires 2027-11-30T12:00:00Z, 365 d left
 issuer           cccccccccccc, expires 2026-12-02T00:00:00Z, 1 d 12 h left
 rotation         none in progress
 agents           3 connected, 3 with the latest roots and CRLs
-nodes            3 with pods, 3 with a connected agent
+nodes            3 of 3 connected
+machines         1 of 2 connected
+federated peers  1 of 1 answered
 requests         900 issued and 2 refused in the last hour
 `
 	if out.String() != want {
@@ -76,7 +82,8 @@ func TestBriefStatusShowsEveryProblem(t *testing.T) {
 func TestVerboseStatusUsesSingularsAndUnits(t *testing.T) {
 	var out strings.Builder
 	largeReport().PrintSummary(&out)
-	for _, want := range []string{"b.example, 1 root, ", " 1 object, ", "retention    7 d\n", "/d, 71.8 GiB free"} {
+	for _, want := range []string{"b.example, 1 root, ", " 1 object, ", "retention    7 d\n", "/d, 71.8 GiB free",
+		"absent machine   ci-7, last seen 2026-11-30T12:00:00Z, may come and go\n"} {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("no %q in\n%s", want, &out)
 		}

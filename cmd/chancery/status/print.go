@@ -49,6 +49,7 @@ func (w summary) print(s *checkup.State) {
 		w.crls(s.Time, c)
 	}
 	w.agents(s)
+	w.absentMachines()
 	w.federation(s)
 	w.clusters(s)
 	if s.Document != nil {

@@ -77,7 +77,11 @@ func (w summary) hierarchy(s *checkup.State, limit int) {
 	if w.all == nil || len(w.all.Clusters) == 0 {
 		return
 	}
-	w.row("downstream", "%s: %s", human.Count(len(w.all.Clusters), "cluster"), adminstatus.CountClusters(w.all.Clusters))
+	counts := adminstatus.CountClusters(w.all.Clusters)
+	if p, ok := w.all.Presence[adminstatus.Clusters]; ok {
+		counts += "; " + p.String() + " in contact"
+	}
+	w.row("downstream", "%s: %s", human.Count(len(w.all.Clusters), "cluster"), counts)
 	fmt.Fprintln(w.out)
 	for _, line := range adminstatus.ClusterTable(w.all.Clusters, limit, s.Time) {
 		fmt.Fprintln(w.out, line)
@@ -100,7 +104,28 @@ func (w summary) agents(s *checkup.State) {
 		partial = "; not all replicas reported theirs"
 	}
 	w.row("agents", "%d connected, %d with the latest roots and CRLs%s%s", a.Connected, a.UpToDate, note, partial)
-	if a.Nodes > 0 {
-		w.row("nodes", "%d with pods, %d with a connected agent%s", a.Nodes, a.NodesConnected, partial)
+	for _, kind := range []string{adminstatus.Nodes, adminstatus.Machines} {
+		if p, ok := w.all.Presence[kind]; ok {
+			w.row(kind, "%s connected%s", p, partial)
+		}
+	}
+	if p, ok := w.all.Presence[adminstatus.Peers]; ok {
+		w.row("federated peers", "%s answered", p)
+	}
+}
+
+// absentMachines lists all of them, unlike a finding.
+func (w summary) absentMachines() {
+	if w.all == nil {
+		return
+	}
+	for _, m := range w.all.AbsentMachines {
+		note := ""
+		if m.MissedRecovery {
+			note = ", NOT SINCE THE RECOVERY"
+		} else if m.Transient {
+			note = ", may come and go"
+		}
+		w.row("absent machine", "%s%s", m, note)
 	}
 }

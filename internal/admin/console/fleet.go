@@ -60,6 +60,7 @@ type fleet struct {
 	parser   *exportParser
 	failures []error
 	judged   bool
+	absent   int        // machines
 	gapsMu   sync.Mutex // a page may make calls in parallel
 }
 
@@ -187,7 +188,9 @@ func (f *fleet) judge() {
 	in := f.assess(func(r *replica) ([]*fleetv1.SurveyedAgent, []*fleetv1.ExpectedAgent) {
 		return r.answer.Agents.Agents, r.answer.Agents.Expected
 	})
+	in.AssessMachines(answers) // assess leaves them out
 	in.AssessClusters(answers)
+	f.absent = len(in.AbsentMachines)
 	findings, f.Unknown, f.Clusters = append(findings, in.Findings...), in.Unknown, in.Clusters
 	checkup.Sort(findings)
 	for _, one := range findings {

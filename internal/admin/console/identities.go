@@ -50,6 +50,11 @@ func loadIdentities(ctx context.Context, f *fleet, query url.Values) (any, error
 	if err != nil {
 		return nil, err
 	}
+	f.judge()
+	if f.absent > 0 {
+		f.addGap(plural(f.absent, "machine is", "machines are") + " connected to no replica. The certificates of " +
+			"absent agents are not listed, and may expire sooner. `chancery status --verbose` names the machines.")
+	}
 	v.InUse, v.Expiry = counts.InUse, newHistogram(counts, now, query)
 	skipped := int(counts.BeforeCursor)
 	if q.Backward {

@@ -185,7 +185,7 @@ func AskClusters(ctx context.Context, conn grpc.ClientConnInterface) ([]*downstr
 // askHierarchy returns what one replica knows of the CAs below and above it. The response may be nil.
 func askHierarchy(ctx context.Context, conn grpc.ClientConnInterface) (*downstreamv1.ListDownstreamResponse, error) {
 	resp, err := downstreamv1.NewDownstreamClient(conn).ListDownstream(ctx, new(downstreamv1.ListDownstreamRequest),
-		grpc.MaxCallRecvMsgSize(64<<20))
+		largeResponse)
 	if status.Code(err) == codes.Unimplemented { // an older server
 		return nil, nil
 	}
@@ -243,6 +243,11 @@ func (in *Installation) AssessClusters(answers []*Answer) {
 		})
 	}
 	in.Clusters = MergeClusters(lists, len(lists) == len(in.Replicas), answers[0].State.Time)
+	expected := slices.DeleteFunc(slices.Clone(in.Clusters), func(c Cluster) bool { return !c.Reports() })
+	answering := slices.DeleteFunc(slices.Clone(expected), func(c Cluster) bool {
+		return c.State == ClusterUnknown || answers[0].State.Time.Sub(c.LastContact) > maxContactAge
+	})
+	in.count(Clusters, len(answering), len(expected))
 	if some := inState(in.Clusters, ClusterUnknown); len(some) > 0 {
 		in.unknown("the health of %s: no replica that answered is in contact", clusterNames(some))
 	}

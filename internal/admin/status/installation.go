@@ -3,6 +3,7 @@ package status
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"unicode"
@@ -39,10 +40,39 @@ type Installation struct {
 	Clusters []Cluster         `json:"clusters,omitempty"` // downstream ones; see AssessClusters
 	Parent   *Parent           `json:"parent,omitempty"`   // nil unless the CA follows one
 
+	Presence       map[string]Presence `json:"presence,omitempty"`       // of each kind that exists
+	AbsentMachines []AbsentMachine     `json:"absentMachines,omitempty"` // by name
+
 	// Findings are those that no single replica's state shows.
 	Findings []checkup.Finding `json:"-"`
 	// Unknown describes what was not checked, or has not settled.
 	Unknown []string `json:"-"`
+}
+
+// The kinds of Installation.Presence.
+const (
+	Replicas = "replicas"
+	Nodes    = "nodes"
+	Machines = "machines"
+	Clusters = "clusters"
+	Peers    = "peers"
+)
+
+// Presence compares what answers with what should exist.
+type Presence struct {
+	Answering int `json:"answering"`
+	Expected  int `json:"expected"`
+}
+
+func (p Presence) String() string { return fmt.Sprintf("%d of %d", p.Answering, p.Expected) }
+
+func (in *Installation) count(kind string, answering, expected int) {
+	if in.Presence == nil {
+		in.Presence = map[string]Presence{}
+	}
+	if expected > 0 {
+		in.Presence[kind] = Presence{answering, expected}
+	}
 }
 
 // ReplicaSummary is a replica that has not been declared dead.
@@ -80,9 +110,35 @@ func Assess(answers []*Answer, failures []error) *Installation {
 			in.unknown("replica %s started only %s ago", a.Name(), checkup.Span(s.Time.Sub(*s.Started)))
 		}
 	}
+	in.count(Replicas, len(answers), len(in.Replicas))
 	in.assessAgents(answers)
+	in.count(Nodes, in.Agents.NodesConnected, in.Agents.Nodes)
+	in.AssessMachines(answers)
+	in.assessPeers(answers)
 	slices.SortFunc(in.Replicas, func(a, b ReplicaSummary) int { return strings.Compare(a.Name, b.Name) })
 	return in
+}
+
+// assessPeers counts the federated trust domains with an endpoint, by the latest fetch of any replica.
+func (in *Installation) assessPeers(answers []*Answer) {
+	latest := map[string]checkup.Federated{}
+	for _, a := range answers {
+		for _, f := range a.State.Federation {
+			other := latest[f.TrustDomain].LastTry
+			if newer := other == nil || f.LastTry != nil && f.LastTry.After(*other); newer && f.URL != "" {
+				latest[f.TrustDomain] = f
+			}
+		}
+	}
+	answering := 0
+	for _, name := range slices.Sorted(maps.Keys(latest)) {
+		if f := latest[name]; f.LastTry != nil && f.Error == "" {
+			answering++
+		} else if f.LastTry == nil && f.Since != nil { // checkup.Pending has the other cases
+			in.unknown("whether the endpoint of %s answers: no replica that was asked has tried it yet", name)
+		}
+	}
+	in.count(Peers, answering, len(latest))
 }
 
 func (in *Installation) addRequests(r *checkup.Requests) {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -16,6 +17,9 @@ import (
 
 // askTimeout bounds a call to a server.
 const askTimeout = 10 * time.Second
+
+// largeResponse admits the lists of a large fleet.
+var largeResponse = grpc.MaxCallRecvMsgSize(64 << 20)
 
 // Errors returned by Ask.
 var (

@@ -41,7 +41,7 @@ func Survey(ctx context.Context, address string, examine Examiner) (*Report, err
 			if r.err != nil {
 				return
 			}
-			a.Agents, a.AgentsErr = AskAgents(limited, conn, new(fleetv1.SurveyAgentsRequest))
+			a.Agents, a.AgentsErr = AskAgents(limited, conn, new(fleetv1.SurveyAgentsRequest), largeResponse)
 			hierarchy, err := askHierarchy(limited, conn)
 			a.Clusters, a.Parent, a.ClustersErr = hierarchy.GetClusters(), hierarchy.GetParent(), err
 			if strings.HasPrefix(address, kubeadmin.Scheme) && isEarlier(limited, conn) {

@@ -49,6 +49,8 @@ type Config struct {
 	Absent func() []evidence.AbsentAgent
 	// Recorded returns the absent agents also while they can miss nothing. Optional.
 	Recorded func() []evidence.AbsentAgent
+	// Machines compares the enrolled machines with the connected ones. Optional.
+	Machines func(ctx context.Context, connected func(name string) bool) *fleetv1.MachineSurvey
 }
 
 // Service implements fleetv1.FleetServer. It is safe for concurrent use.
@@ -124,9 +126,11 @@ func (s *Service) SurveyAgents(
 	}
 	out.UnsyncedClusters = s.sample(connected)
 	out.Unreached = s.unreached()
+	listed := make(map[string]bool, len(connected))
 	s.mu.Lock()
 	for _, a := range connected {
 		key, name := s.identify(a)
+		listed[key] = true
 		one := &fleetv1.SurveyedAgent{
 			Key: key, Name: name, Host: hostOf(a.Remote), Pending: a.Pending, Rejection: a.Rejected,
 		}
@@ -147,6 +151,11 @@ func (s *Service) SurveyAgents(
 		}
 	}
 	s.mu.Unlock()
+	if s.config.Machines != nil {
+		out.Machines = s.config.Machines(ctx, func(name string) bool {
+			return listed["machine "+name] || isConnected(out.Summary, "machine "+name)
+		})
+	}
 	s.checkRenewals(ctx, connected, out.Agents)
 	return out, nil
 }

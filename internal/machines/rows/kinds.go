@@ -177,6 +177,15 @@ func Unseen(v View, since time.Time, limit int) (names []string, seen int) {
 	return names, seen
 }
 
+// EachMachine visits the machines that have not expired, with their stored contacts. It decodes nothing.
+func EachMachine(v View, now time.Time, visit func(name, uid string, seen time.Time, expires bool)) {
+	v.each(Machines.prefix, nil, func(r *row) {
+		if !r.expired(now.UnixMilli()) {
+			visit(r.Key[len(Machines.prefix):], r.uid, time.Unix(r.seen, 0), r.expires != 0)
+		}
+	})
+}
+
 // Find returns the entries that have any of the tags, in order.
 func (k Kind[T]) Find(v View, tags ...Tag) []Entry[T] {
 	return k.entries(k.sorted(v, tags, 0, func(*row) bool { return true }))

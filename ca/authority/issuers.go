@@ -131,10 +131,10 @@ func (h *Issuers) Open(ctx context.Context, d *document.Document, x *document.Au
 		if h.Is(have.Issuer, d, x) {
 			return have, nil
 		}
-		// the roots or the key's certificate changed
-		if !x.HasKey() && trust.SameKey(chain[0].PublicKey, have.Key.Public()) {
+		// The roots or the key's certificate changed. A key store that hangs must not delay the new document.
+		if trust.SameKey(chain[0].PublicKey, have.Key.Public()) {
 			key = have.Key
-			if len(chain) == 1 { // older versions stored no chain
+			if len(chain) == 1 && !x.HasKey() { // older versions stored no chain
 				chain = append(chain, have.Chain()...)
 			}
 		}

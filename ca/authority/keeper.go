@@ -109,6 +109,8 @@ type Keeper struct {
 	staged   bool                              // see Staged
 	making   atomic.Pointer[makeFailure]       // error of the last MakeSuccessors, if any
 	saver    keySaver
+
+	undeleted sync.Map // the references of keys that the key store has not deleted in time
 }
 
 // Init creates the first document, with a new root and issuer or from existing ones. It returns store.ErrConflict if a
@@ -414,6 +416,7 @@ func (a *Keeper) Mind(ctx context.Context) {
 		a.reconcileSecond(ctx, time.Now())
 		a.dropNeedlessRequest(ctx)
 	}
+	a.retryDeletions(ctx)
 }
 
 func (a *Keeper) wakeReconcile() {

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"io"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/keys"
@@ -61,4 +63,55 @@ func TestFailedRenewalLeavesNoKey(t *testing.T) {
 	if store.count != 2 {
 		t.Errorf("the store has %d keys; expected only the root's and the issuer's", store.count)
 	}
+}
+
+// hangingKeys is a key store that can stop answering.
+type hangingKeys struct {
+	counting
+	hangs bool
+}
+
+func (s *hangingKeys) Open(ctx context.Context, ref string) (crypto.Signer, error) {
+	if s.hangs {
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}
+	return s.counting.Open(ctx, ref)
+}
+
+func (s *hangingKeys) Delete(ctx context.Context, ref string) error {
+	if s.hangs {
+		<-ctx.Done()
+		return ctx.Err()
+	}
+	return s.counting.Delete(ctx, ref)
+}
+
+func TestAKeyStoreThatHangsHoldsUpNoChange(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, store := setup(t, t.TempDir()), &hangingKeys{counting: counting{Memory: keys.NewMemory()}}
+		c.Keys = store
+		if _, err := Init(t.Context(), c, "test"); err != nil {
+			t.Fatal(err)
+		}
+		k := driving(t, c)
+		if err := k.renew(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		store.hangs = true
+		ctx, cancel := context.WithTimeout(t.Context(), 2*deleteWait)
+		defer cancel()
+		err := k.Change(ctx, func(next *Document) error {
+			next.DropEndedIssuers(c.Domain, time.Now().Add(2*ca.DefaultIssuerTTL))
+			next.State(c.Domain).Generation++
+			return nil
+		})
+		if _, unusable := k.Issuer(); err != nil || unusable != nil || ctx.Err() != nil {
+			t.Fatalf("the change returned %v, the issuer %v, and the deadline %v", err, unusable, ctx.Err())
+		}
+		store.hangs = false
+		if k.Mind(t.Context()); len(store.deleted) != 1 {
+			t.Errorf("deleted %v; want the key of the first issuer", store.deleted)
+		}
+	})
 }

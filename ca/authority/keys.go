@@ -3,14 +3,41 @@ package authority
 import (
 	"context"
 	"crypto"
+	"time"
 
 	"github.com/chancery-project/chancery/ca/keys"
 )
 
+// deleteWait limits the wait for a key store to delete keys, during which the document cannot change.
+const deleteWait = 5 * time.Second
+
 // dropKeys deletes the keys that a change by this replica made unnecessary.
 func (a *Keeper) dropKeys(ctx context.Context, before, after *Document) {
 	if a.config.Keys != nil {
-		keys.DropUnneeded(ctx, a.config.Keys, before.KeyRefs(), after.KeyRefs(), a.config.Logger)
+		a.deleteKeys(ctx, before.KeyRefs(), after.KeyRefs())
+	}
+}
+
+// deleteKeys deletes the keys that are not needed. It leaves those for which the time is too short to retryDeletions.
+func (a *Keeper) deleteKeys(ctx context.Context, have, needed map[string]bool) {
+	ctx, cancel := context.WithTimeout(ctx, deleteWait)
+	defer cancel()
+	for ref := range have {
+		keys.DropUnneeded(ctx, a.config.Keys, map[string]bool{ref: true}, needed, a.config.Logger)
+		if ctx.Err() != nil && !needed[ref] {
+			a.undeleted.Store(ref, true)
+		}
+	}
+}
+
+func (a *Keeper) retryDeletions(ctx context.Context) {
+	left := map[string]bool{}
+	for ref := range a.undeleted.Range {
+		a.undeleted.Delete(ref)
+		left[ref.(string)] = true
+	}
+	if len(left) > 0 {
+		a.deleteKeys(ctx, left, a.Document().KeyRefs())
 	}
 }
 

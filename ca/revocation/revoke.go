@@ -21,7 +21,7 @@ type Result struct {
 	Count        uint64
 	Revocation   string   // its ID; empty after a dry run
 	Delayed      error    // a failure after it was stored, which is retried
-	Unseen       []string // logs that a dry run has not searched, and its certificates that no CRL could list
+	Unseen       []string // what was not searched, and the certificates of a dry run that no CRL could list
 }
 
 const (
@@ -65,8 +65,17 @@ func (m *Manager) Revoke(ctx context.Context, r authority.Revocation, dryRun boo
 	result.Revocation = stored.ID
 	settled := *result
 	if !m.finishes(func() {
+		var misdated []Certificate
+		if cutsOffNow(r) {
+			if misdated, err = m.revokeMisdated(ctx, r); err != nil {
+				settled.Unseen = []string{"certificates with a future date: " + err.Error()}
+			}
+		}
 		settled.Delayed = cmp.Or(m.awaitReplicas(ctx), unsequenced)
 		m.count(&settled)
+		settled.Count += uint64(len(misdated))
+		all := slices.Concat(misdated, settled.Certificates)
+		settled.Certificates = all[:min(len(all), maxListed)]
 	}) {
 		result.Delayed = errSearching
 		return result, nil
@@ -222,6 +231,9 @@ func (m *Manager) count(r *Result) {
 
 // Restore lets an identity get certificates again.
 func (m *Manager) Restore(ctx context.Context, actor string, id trust.ID) error {
+	if err := m.keepMisdatedRevoked(ctx, actor, id); err != nil {
+		return err
+	}
 	if err := m.config.Authority.Restore(ctx, actor, id, time.Now()); err != nil {
 		return err
 	}

@@ -1,0 +1,87 @@
+package revocation
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/issuelog/verify"
+	"github.com/chancery-project/chancery/internal/lib/clock"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// A cutoff at the present time is meant to cover everything issued so far. It misses the certificates that the log
+// dates in the future, because the clock is behind, or was ahead. This file revokes those by serial. A later cutoff
+// would also revoke new certificates.
+
+const (
+	// maxMisdated limits the revocations by serial that one command adds.
+	maxMisdated = 100
+	// misdatedWithin is how far back the log is searched for them.
+	misdatedWithin = time.Hour
+)
+
+// cutsOffNow reports whether a revocation is by node or time, and covers all that was issued until it was made.
+func cutsOffNow(r authority.Revocation) bool {
+	byTime := r.Serial == "" && r.SPIFFEID == ""
+	return byTime && (r.IssuedBefore == nil || !clock.Future(r.Time, *r.IssuedBefore))
+}
+
+// revokeMisdated revokes the certificates in this replica's log that r selects apart from their future date.
+func (m *Manager) revokeMisdated(ctx context.Context, r authority.Revocation) (revoked []Certificate, _ error) {
+	log := m.config.Issuance
+	if log == nil {
+		return nil, nil
+	}
+	reader, err := verify.OpenReader(log.Dir(), log.PublicKey())
+	if err != nil {
+		return nil, err
+	}
+	from, err := reader.IndexOf(time.Now().Add(-misdatedWithin))
+	if err != nil {
+		return nil, err
+	}
+	r.IssuedBefore = new(r.Time.Add(100 * ca.LeafTTLLimit))
+	p := NewPredicates(m.config.Authority.Document().Names(m.config.Domain), []authority.Revocation{r})
+	var misdated []Certificate
+	_, err = m.scan(ctx, p, from, time.Now(), func(c Certificate) error {
+		if c.issued <= time.Now().UnixNano() {
+			return nil
+		}
+		if misdated = append(misdated, c); len(misdated) > maxMisdated {
+			return fmt.Errorf("over %d were issued later than this server's clock shows; correct the clock, and "+
+				"repeat the command", maxMisdated)
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	for _, c := range misdated {
+		if _, err := m.config.Authority.Revoke(ctx, authority.Revocation{
+			Predicate: authority.Predicate{Serial: c.Serial}, Time: time.Now(), Actor: r.Actor, Reason: r.Reason,
+			Until: &c.NotAfter,
+		}); err != nil {
+			return revoked, err
+		}
+		revoked = append(revoked, c)
+	}
+	return revoked, nil
+}
+
+// keepMisdatedRevoked prepares the end of an identity's revocation, which is also a cutoff.
+func (m *Manager) keepMisdatedRevoked(ctx context.Context, actor string, id trust.ID) error {
+	_ = m.sequence() // the log reports its own failure
+	for _, r := range m.config.Authority.Document().Revocations(m.config.Domain) {
+		if !r.Names(id) || r.Restored != nil {
+			continue
+		}
+		r.Actor = actor
+		if _, err := m.revokeMisdated(ctx, r); err != nil {
+			return fmt.Errorf("keeping the certificates of %s revoked: %w", id, err)
+		}
+	}
+	return nil
+}

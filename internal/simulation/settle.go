@@ -25,6 +25,9 @@ var remedies = map[string][]struct{ says, step string }{
 	"authority.tainted":     {{"--reason compromised", "compromise-if-idle CA"}},
 }
 
+// replaceAtParent is the advice of a cluster whose parent signs under a tainted root.
+const replaceAtParent = "`chancery rotate start --issuer --reason compromised --new-root generate` there"
+
 // settleLimit returns the time within which everything must be healthy, once the faults have ended. A rotation may
 // take three lifetimes, and another may have to follow it. A forgotten replica counts for a lifetime and ten minutes.
 func (s *sim) settleLimit() time.Duration { return 6*s.layout.TTL + 12*time.Minute }
@@ -125,8 +128,10 @@ func (s *sim) followRemedies() (left []string) {
 			if f.ID == "source.unused" && strings.Contains(f.Subject, "previous.keys") && !rotating {
 				addOnce(&steps, "drop-old-keys "+c.Name)
 			}
-			if f.ID == "parent.unfollowed" && strings.Contains(f.Problem, "the parent must replace it") {
-				addOnce(&steps, "compromise-if-idle "+c.parent.Name) // it has lost a taint with its disk
+			if f.ID == "parent.unfollowed" && strings.Contains(f.Problem, replaceAtParent) {
+				if r := c.parent.rotation.Rotation; r == nil || r.Reason != "compromised" {
+					addOnce(&steps, "compromise "+c.parent.Name+" issuer sealed") // it has lost a taint with its disk
+				}
 			}
 			for _, remedy := range remedies[f.ID] {
 				holdsRotation := f.ID == "source.missing" || f.ID == "clock.jumped"

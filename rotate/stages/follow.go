@@ -244,7 +244,9 @@ func (f *follower) steer() error {
 	}
 	cert, _ := certificateOf(want)
 	if err := f.s.CheckUntainted(cert); err != nil {
-		return fmt.Errorf("the parent's root %s is tainted here, so the parent must replace it: %w", want.ID, err)
+		return fmt.Errorf("the parent's root %s is tainted here, so the parent must replace it, even during a "+
+			"rotation: run `chancery rotate start --issuer --reason compromised --new-root generate` there: %w",
+			want.ID, err)
 	}
 	switch {
 	case r == nil || r.Kind != document.KindRoot && f.activeRoot().ID == want.ID:

@@ -1,7 +1,9 @@
 package simulation
 
 import (
+	"regexp"
 	"strconv"
+	"strings"
 	"time"
 )
 
@@ -29,6 +31,18 @@ func (s *sim) try(step Step) bool {
 		s.T.Fatalf("%s: no such operation", step)
 	}
 	return s.aroundSharing(step[0], func() bool { return op.do(s, step[1:]) })
+}
+
+var advisedRotation = regexp.MustCompile("`chancery (rotate start [^`]+)`")
+
+// rotateAsAdvised asks for a rotation of the issuer, and runs the command that the refusal names.
+func (s *sim) rotateAsAdvised(c *site, _ []string) bool {
+	advice := advisedRotation.FindStringSubmatch(s.run(c, "rotate", "start", "--issuer").err)
+	if advice == nil {
+		return false
+	}
+	started, _ := s.startRotation(c, strings.Fields(advice[1])...)
+	return started != nil
 }
 
 // breakFiles damages a server's plugged-in issuer, which it survives, and then restarts it.

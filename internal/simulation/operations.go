@@ -51,6 +51,7 @@ func rotationOperations() []operation {
 		{"follows-peers", "<ca>", "", at((*sim).followsPeers)},
 		{"has-record", "<cluster>", "", at((*sim).hasRecord)},
 		{"rejects-revoked", "", "", (*sim).rejectsRevoked},
+		{"rotate-as-advised", "<ca>", "", at((*sim).rotateAsAdvised)},
 		{"break-files", "<ca>", "", at((*sim).breakFiles)},
 		{"steal-cluster", "<cluster> <duration>", "", at((*sim).stealCluster)},
 		{"drop-old-keys", "<ca>", "", at((*sim).dropOldKeys)},

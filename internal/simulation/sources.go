@@ -157,7 +157,11 @@ func (s *sim) importIssuer(source *world.Source, run func(...string) reply) repl
 
 // newIssuer replaces an issuer that the server does not sign itself: by an import, or by new plugged-in files.
 func (s *sim) newIssuer(c *site, _ []string) bool {
-	switch source := c.Source; source.Kind {
+	source := c.Source
+	if ids, ok := s.roots(c); ok && source.Parented() && c.sources[ids.wanted] != nil { // as after an undo
+		source = c.sources[ids.wanted]
+	}
+	switch source.Kind {
 	case "offline":
 		return s.importIssuer(source, func(args ...string) reply { return s.run(c, args...) }).stored()
 	case "files":

@@ -13,6 +13,7 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/rotate/stages"
+	"github.com/chancery-project/chancery/trust"
 )
 
 // This file starts rotations, and applies admin commands to the one in progress.
@@ -50,6 +51,9 @@ func (m *Manager) Start(ctx context.Context, actor string, q Asked) error {
 	if err == nil {
 		err = m.checkBreaks(q, root)
 	}
+	if err == nil && !q.replacesRoot() {
+		err = m.checkParentSigns(ctx)
+	}
 	if err != nil {
 		return err
 	}
@@ -61,6 +65,35 @@ func (m *Manager) Start(ctx context.Context, actor string, q Asked) error {
 		Kind: q.Kind, Reason: q.Reason, Actor: actor, Migrate: q.Migrate, Deadline: q.Deadline, Root: root,
 		Partial: q.Partial, Force: q.Force && (root != nil || q.Migrate != nil || crossSigns), Parented: m.config.Parent != nil,
 	}, m.checkDeadlineFormat)
+}
+
+// leavingParent is a Parent that can tell whether it no longer signs under a root.
+type leavingParent interface {
+	HasLeft(ctx context.Context, td trust.Domain, root *x509.Certificate) bool
+}
+
+// checkParentSigns refuses a rotation of the issuer that no parent CA can finish. It allows one whose parent is down.
+func (m *Manager) checkParentSigns(ctx context.Context) error {
+	a := m.config.Authority
+	parent, canTell := m.config.Parent.(leavingParent)
+	inUse := a.ExternalRoots()
+	idle := a.Document().Rotating(m.config.Domain) == nil
+	if !canTell || m.config.Follows || !idle || a.UsesFiles() || len(inUse) == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, probeTime)
+	defer cancel()
+	active := inUse[len(inUse)-1].Certificate
+	if !parent.HasLeft(ctx, a.Present(), active) {
+		return nil
+	}
+	newRoot := "FILE"
+	if roots := m.config.Parent.Roots(); len(roots) > 0 {
+		newRoot = pki.Fingerprint(roots[0])
+	}
+	return fmt.Errorf("the parent CA does not sign under the active root %s. To stay under that root, get the issuer "+
+		"with `chancery authority csr` and `chancery authority import FILE`. To move to the parent's root, run "+
+		"`chancery rotate start --root --new-root %s`", pki.ID(active), newRoot)
 }
 
 // checkDeadlineFormat lets a deadline raise the stored format, unless a live replica could not read it.

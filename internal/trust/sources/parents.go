@@ -36,6 +36,7 @@ type ParentEnv struct {
 // Renewer renews a server's issuer. A nil Renewer, for a server without a parent, does nothing.
 type Renewer struct {
 	renewer  *renewal.Renewer
+	previous *renewal.Renewer    // only probes the previous parent; nil without one
 	followed *client.Parent      // nil unless the server follows its parent
 	stream   *parentStream       // likewise
 	vaults   [2]*vaultCredential // of the current and the previous parent; nil for another kind
@@ -67,10 +68,17 @@ func openParents(current, previous *ParentSettings, e ParentEnv) (*Renewer, erro
 	if current.pin != "" {
 		followed, stream := current.openFollowed(e), new(parentStream)
 		c.Parent = followedParent{client: followed, unpinned: parent, stream: stream}
-		return &Renewer{renewal.New(c), followed, stream, vaultCredentials(nil, previous)}, nil
+		return &Renewer{renewal.New(c), nil, followed, stream, vaultCredentials(nil, previous)}, nil
 	}
 	_, err := parent.client(e.Authority.Present())
-	return &Renewer{renewer: renewal.New(c), vaults: vaultCredentials(current, previous)}, err
+	r := &Renewer{renewer: renewal.New(c), vaults: vaultCredentials(current, previous)}
+	if previous != nil {
+		r.previous = renewal.New(renewal.Config{
+			Name: previous.kind, Parent: c.Previous, Authority: e.Authority, Domain: e.Domain, Logger: e.Logger,
+			Metrics: prometheus.NewRegistry(),
+		})
+	}
+	return r, err
 }
 
 // Open creates the renewer of one parent without contacting it. Nil settings return nil.
@@ -102,6 +110,19 @@ func (r *Renewer) Roots() []*x509.Certificate { return r.renewer.Offer().Roots }
 func (r *Renewer) Probe(ctx context.Context, td trust.Domain) ([]*x509.Certificate, error) {
 	offer := r.renewer.Probe(ctx, td)
 	return offer.Roots, offer.Err
+}
+
+// HasLeft reports whether the parent, and the previous one if there is one, last signed under another root. It asks
+// each of them again, unless that one last signed under this root.
+func (r *Renewer) HasLeft(ctx context.Context, td trust.Domain, root *x509.Certificate) bool {
+	left := func(parent *renewal.Renewer) bool {
+		if last := parent.Offer(); last.Chain != nil && last.Under(root) {
+			return false
+		}
+		offer := parent.Probe(ctx, td)
+		return offer.Chain != nil && !offer.Under(root)
+	}
+	return left(r.renewer) && (r.previous == nil || left(r.previous))
 }
 
 // Intermediate is that method of the renewer, for rotations.

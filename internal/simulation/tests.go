@@ -30,7 +30,7 @@ const (
 	soakBatch         = 20
 )
 
-// Seeds plays random runs: the fixed ones, or new ones for as long as SIM_SOAK says.
+// Seeds plays random runs: those of SIM_SEEDS, or new ones for as long as SIM_SOAK says.
 func Seeds(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes minutes")
@@ -40,13 +40,21 @@ func Seeds(t *testing.T) {
 		return
 	}
 	for end := time.Now().Add(durationIn(t, soakEnv, "")); time.Now().Before(end) && !t.Failed(); {
-		first := rand.Uint64N(1 << 40)
-		t.Run("soak", func(t *testing.T) { playSeeds(t, parseSeeds(t, fmt.Sprint(first, "-", first+soakBatch-1))) })
+		t.Run("soak", func(t *testing.T) { playSeeds(t, parseSeeds(t, fmt.Sprint("new:", soakBatch))) })
 	}
 }
 
-// parseSeeds reads a list such as 1-40,57.
+// parseSeeds reads a list such as 1-40,57. For new:N, it draws N seeds and prints them.
 func parseSeeds(t *testing.T, list string) (seeds []uint64) {
+	if count, draws := strings.CutPrefix(list, "new:"); draws {
+		n, err := strconv.ParseUint(count, 10, 20)
+		if err != nil || n == 0 {
+			t.Fatalf("%s=%s: want a number of new seeds, such as new:125", seedsEnv, list)
+		}
+		first := rand.Uint64N(1 << 40)
+		list = fmt.Sprint(first, "-", first+n-1)
+		fmt.Printf("drew %s=%s\n", seedsEnv, list) // also without -v
+	}
 	for part := range strings.SplitSeq(list, ",") {
 		first, last, _ := strings.Cut(part, "-")
 		from, err := strconv.ParseUint(first, 10, 64)
@@ -75,7 +83,8 @@ func playSeeds(t *testing.T, seeds []uint64) {
 			t.Parallel()
 			r := Run(t, Job{Seed: seed, Operations: operationsPerSeed, Logs: os.Getenv(logsEnv) != ""})
 			if len(r.Failures) > 0 {
-				t.Fatal(Shrunk(t, r, durationIn(t, shrinkEnv, defaultShrinkTime)).Report())
+				shrunk := Shrunk(t, r, durationIn(t, shrinkEnv, defaultShrinkTime))
+				t.Fatalf("%s=%d fails: %s", seedsEnv, seed, shrunk.Report())
 			}
 			if r.Operations < operationsPerSeed {
 				t.Fatalf("only %d operations were carried out", r.Operations)

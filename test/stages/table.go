@@ -367,7 +367,7 @@ var fullStages = []stage{{
 	Name: "long-server", Suite: "full", Tools: with(apiServerTools, "postgresql"), Binary: true,
 	covers: "whole servers through outages, wrong clocks, siblings and many clusters",
 	Steps:  []step{{Packages: server, Kind: longTests, Except: sourcePairs, Long: true, Flags: fewTests}},
-}, seeds("seeds-1", "1-125"), seeds("seeds-2", "126-250"), seeds("seeds-3", "251-375"), seeds("seeds-4", "376-500"), {
+}, seeds("seeds-1"), seeds("seeds-2"), seeds("seeds-3"), seeds("seeds-4"), {
 	Name: "isolation", Suite: "full", Tools: commonTools, Root: true, Binary: true,
 	covers: "tenants and clusters that fill every quota, while the others' configuration and the memory are watched",
 	Steps:  []step{{Packages: isolation, Kind: longTests, Long: true}},
@@ -439,11 +439,13 @@ var fullStages = []stage{{
 	},
 }}
 
-// seeds returns a stage that runs the simulation with a range of seeds.
-func seeds(name, numbers string) stage {
+// seeds returns a stage that runs the simulation with new seeds, which it prints.
+func seeds(name string) stage {
 	return stage{
-		Name: name, Suite: "full", covers: "the whole system under a random operator, with the seeds " + numbers,
-		Steps: []step{{Packages: commands, Only: []string{"TestSimulationSeeds"}, Env: []string{"SIM_SEEDS=" + numbers}}},
+		Name: name, Suite: "full", covers: "the whole system under a random operator, with 125 new seeds",
+		Steps: []step{{
+			Packages: commands, Only: []string{"TestSimulationSeeds"}, Env: []string{"SIM_SEEDS=new:125"},
+		}},
 	}
 }
 

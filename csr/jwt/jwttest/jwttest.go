@@ -10,6 +10,7 @@ import (
 	"crypto/rsa"
 	"encoding/json"
 	"errors"
+	"maps"
 	"os"
 	"path/filepath"
 	"sync"
@@ -31,10 +32,23 @@ const (
 // Keys returns the test keys by ID. They are generated once, because RSA keys are expensive. The other keys are the
 // same in every process, so that fuzz seeds are also valid in the fuzzing workers.
 var Keys = sync.OnceValue(func() map[string]crypto.Signer {
-	keys := map[string]crypto.Signer{}
+	keys := maps.Clone(fixedKeys())
 	for _, id := range []string{"rsa", "rsa2"} {
 		keys[id], _ = rsa.GenerateKey(rand.Reader, 2048)
 	}
+	return keys
+})
+
+// keyOf returns one of Keys. It generates the RSA keys only if one of them is needed.
+func keyOf(id string) crypto.Signer {
+	if key := fixedKeys()[id]; key != nil {
+		return key
+	}
+	return Keys()[id]
+}
+
+var fixedKeys = sync.OnceValue(func() map[string]crypto.Signer {
+	keys := map[string]crypto.Signer{}
 	for id, curve := range map[string]elliptic.Curve{
 		"p256": elliptic.P256(), "p384": elliptic.P384(), "p521": elliptic.P521(),
 	} {
@@ -50,7 +64,7 @@ func KeySet(t testing.TB, ids ...string) []byte {
 	t.Helper()
 	var set jose.JSONWebKeySet
 	for _, id := range ids {
-		set.Keys = append(set.Keys, jose.JSONWebKey{KeyID: id, Key: Keys()[id].Public(), Use: "sig"})
+		set.Keys = append(set.Keys, jose.JSONWebKey{KeyID: id, Key: keyOf(id).Public(), Use: "sig"})
 	}
 	b, err := json.Marshal(set)
 	if err != nil {
@@ -114,7 +128,7 @@ func Sign(t testing.TB, key, kid string, alg jose.SignatureAlgorithm, claims any
 			t.Fatal(err)
 		}
 	}
-	return SignWith(t, jose.JSONWebKey{Key: Keys()[key], KeyID: kid}, alg, payload)
+	return SignWith(t, jose.JSONWebKey{Key: keyOf(key), KeyID: kid}, alg, payload)
 }
 
 // SignWith is Sign with any key and payload.

@@ -19,6 +19,7 @@ type backup struct {
 	exported                 time.Time
 	taken                    time.Time // until when it is known to have all changes
 	source, previous         *world.Source
+	stolen                   bool // it is from before the recovery from a theft
 }
 
 func (s *sim) backUp(c *site) bool {
@@ -57,7 +58,30 @@ func (s *sim) restoreBackup(c *site, args []string) bool {
 		return false
 	}
 	s.stopServers(c)
+	if b.stolen { // only the import gets the stolen sealing key
+		defer c.Write("state.key", s.read(c.SealingKey()))
+	}
 	return s.restore(c, b, false)
+}
+
+// noteRecovery notes that a thief has the keys of a site's backups so far. They can still be restored.
+func (c *site) noteRecovery() {
+	for i := range c.backups {
+		c.backups[i].stolen = true
+	}
+	c.stolenPins = slices.Clone(c.pins)
+	c.keysChanged = true
+}
+
+// checkStolenKeys fails if a restore has brought back a stolen bundle key. The bans cover roots and JWT keys.
+func (s *sim) checkStolenKeys(c *site) {
+	if len(c.stolenPins) == 0 {
+		return
+	}
+	k, _ := s.bundleKeysOf(c)
+	if slices.Contains(c.stolenPins, k.Pin) || slices.Contains(c.stolenPins, k.NextPin) {
+		s.fail("rejected: stolen bundle key", "after a restore, %s has the pin %s, and next %q", c.Name, k.Pin, k.NextPin)
+	}
 }
 
 // lacksKeys reports whether a dry run lists a missing key of a backup, and yet the import would not refuse it.
@@ -210,6 +234,7 @@ func (s *sim) reviewRestored(c *site) {
 		return
 	}
 	c.restored = false
+	s.checkStolenKeys(c)
 	s.syncBars(c)
 	s.reviewClusters(c)
 	for _, w := range s.workloads {

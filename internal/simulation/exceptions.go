@@ -51,7 +51,7 @@ var Exceptions = []Exception{{
 	},
 }, {
 	Name: "wrong clock", Page: "docs/reference/clocks.md", Says: "work again within 3 minutes",
-	covers: func(s *sim, v violation) bool { return s.inWindow("wrong clock") },
+	covers: (*sim).causedByClock,
 }, {
 	Name: "tainted JWT key", Page: "docs/reference/jwt.md", Says: "until they next fetch the keys", Told: `.`,
 	covers: func(s *sim, v violation) bool {
@@ -156,7 +156,7 @@ type KnownFault struct {
 }
 
 // KnownFaults are the expected failures.
-var KnownFaults = []KnownFault{{Name: "issuer-rotation-after-the-parent-left", Kind: "recovered: rotation.waiting"}}
+var KnownFaults []KnownFault
 
 // knownFault returns the known fault that covers a violation, unless it has the name in except.
 func (s *sim) knownFault(v violation, except string) *KnownFault {

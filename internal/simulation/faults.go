@@ -148,18 +148,6 @@ func (s *sim) failSource(c *site, args []string) bool {
 	return s.switchOff(f, &c.Source.Switch, args[0], args[1])
 }
 
-func (s *sim) setClock(args []string) bool {
-	c, h := s.host(args[0])
-	if h == nil || h.Clock.Offset() != 0 {
-		return false
-	}
-	h.Clock.Set(s.duration(args[1]))
-	f := &fault{name: "set-clock " + h.Name, site: c, host: h, lag: recoveryLag, end: func() { h.Clock.Set(0) }}
-	// An agent that is killed under a wrong clock cannot replace what it has served until it runs again.
-	s.told("wrong clock", reply{}, recoveryLag, func() bool { return h.Clock.Offset() != 0 || s.killed(h) })
-	return s.begin(f, args[2])
-}
-
 // loseDisk loses a host's disk, and recovers as docs/reference/recovery.md says.
 func (s *sim) loseDisk(args []string) bool {
 	c, h := s.host(args[0])

@@ -14,6 +14,11 @@ type bundleKeys struct{ Pin, NextPin, RecoveryKey string }
 
 func (s *sim) bundleKeysOf(c *site) (k bundleKeys, known bool) {
 	known = s.query(c, &k, "bundle-key", "show")
+	for _, pin := range []string{k.Pin, k.NextPin} {
+		if pin != "" {
+			addOnce(&c.pins, pin)
+		}
+	}
 	return k, known
 }
 

@@ -224,6 +224,7 @@ func (s *sim) wait(d time.Duration) {
 
 func (s *sim) maintain() {
 	s.endFaults(time.Now())
+	s.updateClockWindows()
 	s.supervise()
 	for _, c := range s.family() {
 		s.reviewRestored(c)

@@ -33,6 +33,8 @@ type site struct {
 	recoveryKeyNamed time.Time
 	keysChanged      bool // the bundle key or the recovery key, since the last backup
 
+	pins, stolenPins []string // of the bundle keys that commands have shown: ever, and before the last recovery
+
 	rotation rotationStatus // the last that a command returned
 	agents   []*world.Agent
 }

@@ -26,6 +26,7 @@ func (s *sim) stealServer(c *site, victims []string) bool {
 	if !s.awaitCalm(c) {
 		return false
 	}
+	s.bundleKeysOf(c) // which the thief gets
 	t := &theft{robbed: c}
 	for _, name := range victims {
 		t.victims = append(t.victims, s.clientHosts(c, name)...)
@@ -182,7 +183,7 @@ func (s *sim) recoverFrom(t *theft) bool {
 		s.fail("effect: refused", "state recover: %s", r.err)
 		return false
 	}
-	c.backups = nil // they need the stolen sealing key
+	c.noteRecovery()
 	s.noteTaints(c, r, roots.all, slices.Concat(keys, signing))
 	s.roll(c)
 	for _, h := range t.victims {

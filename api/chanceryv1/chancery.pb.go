@@ -765,7 +765,9 @@ type SyncRequest struct {
 	// request that sets mesh has no interest, or the server does not know this field, the agent gets all resources.
 	MeshInterest *MeshInterest `protobuf:"bytes,24,opt,name=mesh_interest,json=meshInterest,proto3" json:"mesh_interest,omitempty"`
 	// The agent's limits that are at least 70% used, at most 20.
-	NearLimits    []*Capacity `protobuf:"bytes,30,rep,name=near_limits,json=nearLimits,proto3" json:"near_limits,omitempty"`
+	NearLimits []*Capacity `protobuf:"bytes,30,rep,name=near_limits,json=nearLimits,proto3" json:"near_limits,omitempty"`
+	// The pin of the recovery key that the agent follows. Empty if it knows none, and from agents up to 0.5.0.
+	RecoveryKey   string `protobuf:"bytes,31,opt,name=recovery_key,json=recoveryKey,proto3" json:"recovery_key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -931,6 +933,13 @@ func (x *SyncRequest) GetNearLimits() []*Capacity {
 		return x.NearLimits
 	}
 	return nil
+}
+
+func (x *SyncRequest) GetRecoveryKey() string {
+	if x != nil {
+		return x.RecoveryKey
+	}
+	return ""
 }
 
 // AgentQuery asks an agent for the state of a workload, on behalf of `chancery why`.
@@ -10612,7 +10621,7 @@ const file_chancery_proto_rawDesc = "" +
 	"\x05share\x18\x04 \x01(\rR\x05share\x12\x1e\n" +
 	"\n" +
 	"namespaces\x18\x05 \x03(\tR\n" +
-	"namespaces\"\x89\x06\n" +
+	"namespaces\"\xac\x06\n" +
 	"\vSyncRequest\x12\"\n" +
 	"\facknowledged\x18\x01 \x01(\x04R\facknowledged\x12\x18\n" +
 	"\arefused\x18\x02 \x01(\tR\arefused\x12/\n" +
@@ -10635,7 +10644,8 @@ const file_chancery_proto_rawDesc = "" +
 	"\tmesh_pods\x18\x11 \x01(\bR\bmeshPods\x12>\n" +
 	"\rmesh_interest\x18\x18 \x01(\v2\x19.chancery.v1.MeshInterestR\fmeshInterest\x126\n" +
 	"\vnear_limits\x18\x1e \x03(\v2\x15.chancery.v1.CapacityR\n" +
-	"nearLimits\"5\n" +
+	"nearLimits\x12!\n" +
+	"\frecovery_key\x18\x1f \x01(\tR\vrecoveryKey\"5\n" +
 	"\n" +
 	"AgentQuery\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x17\n" +

@@ -174,7 +174,9 @@ func missingFrom(have, others []CrossSigned) []CrossSigned {
 }
 
 func (d *Document) hasCrossSigning() bool {
-	needsCross := func(x DownstreamServer) bool { return x.Report != nil && x.Report.NeedsCross }
+	needsCross := func(x DownstreamServer) bool {
+		return x.Report != nil && (x.Report.NeedsCross || x.Report.Unfinished)
+	}
 	for _, s := range d.Domains {
 		if s != nil && (len(s.AllCrossSigned()) > 0 || slices.ContainsFunc(s.Downstream, needsCross)) {
 			return true
@@ -194,6 +196,7 @@ func (d *Document) forgetCrossSigning() {
 			if x := &s.Downstream[i]; x.Report != nil {
 				x.Report = new(*x.Report)
 				x.Report.NeedsCross = false
+				x.Report.Unfinished = false
 			}
 		}
 	}

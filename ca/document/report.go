@@ -31,6 +31,8 @@ type Report struct {
 	FollowsKeys bool `json:"followsKeys,omitempty"`
 	// NeedsCross is set while one of its programs may depend on the cross-certificate. It is stored from CrossFormat on.
 	NeedsCross bool `json:"needsCross,omitempty"`
+	// Unfinished is set while its state's format is below UndoFormat. It is stored from CrossFormat on.
+	Unfinished bool `json:"unfinished,omitempty"`
 	// JWTKeys are its own keys. The parent moves them to DownstreamServer.JWT, so they are never stored here.
 	JWTKeys []ReportedJWTKey `json:"jwtKeys,omitempty"`
 	// Findings are its leader's most severe ones, out of AllFindings.

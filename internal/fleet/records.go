@@ -78,6 +78,7 @@ func (s *Service) store(ctx context.Context) error {
 			if p.received != nil && !next.Allows(document.CrossFormat) {
 				p.received = new(*p.received)
 				p.received.report.NeedsCross = false
+				p.received.report.Unfinished = false
 				p.received.report.FollowsKeys = p.received.report.FollowsKeys && next.Allows(document.UndoFormat)
 			}
 			changed = recordPeer(state, k, p, next.Version, used > limit/4*3, now) || changed

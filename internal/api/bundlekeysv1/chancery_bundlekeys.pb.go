@@ -198,8 +198,10 @@ type BundleKeysStatus struct {
 	Waiting []string `protobuf:"bytes,6,rep,name=waiting,proto3" json:"waiting,omitempty"`
 	// The clients of earlier releases that this replica knows. They follow no rotation and no recovery.
 	EarlierClients []string `protobuf:"bytes,7,rep,name=earlier_clients,json=earlierClients,proto3" json:"earlier_clients,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The pins of the recovery keys that agents of this replica follow, and that the key history lacks. Self-reported.
+	OtherRecoveryKeys []string `protobuf:"bytes,8,rep,name=other_recovery_keys,json=otherRecoveryKeys,proto3" json:"other_recovery_keys,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *BundleKeysStatus) Reset() {
@@ -281,6 +283,13 @@ func (x *BundleKeysStatus) GetEarlierClients() []string {
 	return nil
 }
 
+func (x *BundleKeysStatus) GetOtherRecoveryKeys() []string {
+	if x != nil {
+		return x.OtherRecoveryKeys
+	}
+	return nil
+}
+
 var File_chancery_bundlekeys_proto protoreflect.FileDescriptor
 
 const file_chancery_bundlekeys_proto_rawDesc = "" +
@@ -291,7 +300,7 @@ const file_chancery_bundlekeys_proto_rawDesc = "" +
 	"\x05force\x18\x01 \x01(\bR\x05force\"\x1f\n" +
 	"\x1dAbortBundleKeyRotationRequest\"5\n" +
 	"\x15SetRecoveryKeyRequest\x12\x1c\n" +
-	"\tstatement\x18\x01 \x01(\fR\tstatement\"\xf2\x01\n" +
+	"\tstatement\x18\x01 \x01(\fR\tstatement\"\xa2\x02\n" +
 	"\x10BundleKeysStatus\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x17\n" +
 	"\akey_ref\x18\x02 \x01(\tR\x06keyRef\x124\n" +
@@ -300,7 +309,8 @@ const file_chancery_bundlekeys_proto_rawDesc = "" +
 	"keyHistory\x12\x19\n" +
 	"\bnext_pin\x18\x05 \x01(\tR\anextPin\x12\x18\n" +
 	"\awaiting\x18\x06 \x03(\tR\awaiting\x12'\n" +
-	"\x0fearlier_clients\x18\a \x03(\tR\x0eearlierClients2\xf0\x02\n" +
+	"\x0fearlier_clients\x18\a \x03(\tR\x0eearlierClients\x12.\n" +
+	"\x13other_recovery_keys\x18\b \x03(\tR\x11otherRecoveryKeys2\xf0\x02\n" +
 	"\n" +
 	"BundleKeys\x12Q\n" +
 	"\rGetBundleKeys\x12!.chancery.v1.GetBundleKeysRequest\x1a\x1d.chancery.v1.BundleKeysStatus\x12U\n" +

@@ -288,7 +288,9 @@ type FleetDefaults struct {
 	ShareJwtKeys      bool `protobuf:"varint,1,opt,name=share_jwt_keys,json=shareJwtKeys,proto3" json:"share_jwt_keys,omitempty"`
 	InheritFederation bool `protobuf:"varint,2,opt,name=inherit_federation,json=inheritFederation,proto3" json:"inherit_federation,omitempty"`
 	// The clusters that share their JWT keys.
-	Sharing       []string `protobuf:"bytes,3,rep,name=sharing,proto3" json:"sharing,omitempty"`
+	Sharing []string `protobuf:"bytes,3,rep,name=sharing,proto3" json:"sharing,omitempty"`
+	// By cluster, which of the fleet's settings are not in effect there, and why.
+	Unapplied     map[string]string `protobuf:"bytes,4,rep,name=unapplied,proto3" json:"unapplied,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -340,6 +342,13 @@ func (x *FleetDefaults) GetInheritFederation() bool {
 func (x *FleetDefaults) GetSharing() []string {
 	if x != nil {
 		return x.Sharing
+	}
+	return nil
+}
+
+func (x *FleetDefaults) GetUnapplied() map[string]string {
+	if x != nil {
+		return x.Unapplied
 	}
 	return nil
 }
@@ -1110,11 +1119,15 @@ const file_chancery_downstream_proto_rawDesc = "" +
 	"\x0eshare_jwt_keys\x18\x01 \x01(\bH\x00R\fshareJwtKeys\x88\x01\x01\x122\n" +
 	"\x12inherit_federation\x18\x02 \x01(\bH\x01R\x11inheritFederation\x88\x01\x01B\x11\n" +
 	"\x0f_share_jwt_keysB\x15\n" +
-	"\x13_inherit_federation\"~\n" +
+	"\x13_inherit_federation\"\x85\x02\n" +
 	"\rFleetDefaults\x12$\n" +
 	"\x0eshare_jwt_keys\x18\x01 \x01(\bR\fshareJwtKeys\x12-\n" +
 	"\x12inherit_federation\x18\x02 \x01(\bR\x11inheritFederation\x12\x18\n" +
-	"\asharing\x18\x03 \x03(\tR\asharing\"\xba\x02\n" +
+	"\asharing\x18\x03 \x03(\tR\asharing\x12G\n" +
+	"\tunapplied\x18\x04 \x03(\v2).chancery.v1.FleetDefaults.UnappliedEntryR\tunapplied\x1a<\n" +
+	"\x0eUnappliedEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xba\x02\n" +
 	"\x14AddDownstreamRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12@\n" +
 	"\x0etoken_lifetime\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\rtokenLifetime\x12B\n" +
@@ -1203,7 +1216,7 @@ func file_chancery_downstream_proto_rawDescGZIP() []byte {
 	return file_chancery_downstream_proto_rawDescData
 }
 
-var file_chancery_downstream_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
+var file_chancery_downstream_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
 var file_chancery_downstream_proto_goTypes = []any{
 	(*FollowRequest)(nil),           // 0: chancery.v1.FollowRequest
 	(*FollowResponse)(nil),          // 1: chancery.v1.FollowResponse
@@ -1218,44 +1231,46 @@ var file_chancery_downstream_proto_goTypes = []any{
 	(*ChangeDownstreamRequest)(nil), // 10: chancery.v1.ChangeDownstreamRequest
 	(*DownstreamCluster)(nil),       // 11: chancery.v1.DownstreamCluster
 	(*DownstreamFinding)(nil),       // 12: chancery.v1.DownstreamFinding
-	(*durationpb.Duration)(nil),     // 13: google.protobuf.Duration
-	(*timestamppb.Timestamp)(nil),   // 14: google.protobuf.Timestamp
+	nil,                             // 13: chancery.v1.FleetDefaults.UnappliedEntry
+	(*durationpb.Duration)(nil),     // 14: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),   // 15: google.protobuf.Timestamp
 }
 var file_chancery_downstream_proto_depIdxs = []int32{
-	13, // 0: chancery.v1.SetDownstreamRequest.issuer_lifetime:type_name -> google.protobuf.Duration
-	13, // 1: chancery.v1.AddDownstreamRequest.token_lifetime:type_name -> google.protobuf.Duration
-	13, // 2: chancery.v1.AddDownstreamRequest.issuer_lifetime:type_name -> google.protobuf.Duration
-	14, // 3: chancery.v1.AddDownstreamResponse.expires:type_name -> google.protobuf.Timestamp
-	13, // 4: chancery.v1.AddDownstreamResponse.issuer_lifetime:type_name -> google.protobuf.Duration
-	11, // 5: chancery.v1.ListDownstreamResponse.clusters:type_name -> chancery.v1.DownstreamCluster
-	9,  // 6: chancery.v1.ListDownstreamResponse.parent:type_name -> chancery.v1.ParentConnection
-	4,  // 7: chancery.v1.ListDownstreamResponse.defaults:type_name -> chancery.v1.FleetDefaults
-	14, // 8: chancery.v1.ParentConnection.last_contact:type_name -> google.protobuf.Timestamp
-	14, // 9: chancery.v1.DownstreamCluster.last_contact:type_name -> google.protobuf.Timestamp
-	14, // 10: chancery.v1.DownstreamCluster.counts_until:type_name -> google.protobuf.Timestamp
-	14, // 11: chancery.v1.DownstreamCluster.forgotten:type_name -> google.protobuf.Timestamp
-	13, // 12: chancery.v1.DownstreamCluster.issuer_lifetime:type_name -> google.protobuf.Duration
-	14, // 13: chancery.v1.DownstreamCluster.issuer_expiry:type_name -> google.protobuf.Timestamp
-	12, // 14: chancery.v1.DownstreamCluster.findings:type_name -> chancery.v1.DownstreamFinding
-	0,  // 15: chancery.v1.Parent.Follow:input_type -> chancery.v1.FollowRequest
-	7,  // 16: chancery.v1.Downstream.ListDownstream:input_type -> chancery.v1.ListDownstreamRequest
-	10, // 17: chancery.v1.Downstream.ForgetDownstream:input_type -> chancery.v1.ChangeDownstreamRequest
-	10, // 18: chancery.v1.Downstream.AllowDownstream:input_type -> chancery.v1.ChangeDownstreamRequest
-	5,  // 19: chancery.v1.Downstream.AddDownstream:input_type -> chancery.v1.AddDownstreamRequest
-	2,  // 20: chancery.v1.Downstream.SetDownstream:input_type -> chancery.v1.SetDownstreamRequest
-	3,  // 21: chancery.v1.Downstream.SetFleetDefaults:input_type -> chancery.v1.SetFleetDefaultsRequest
-	1,  // 22: chancery.v1.Parent.Follow:output_type -> chancery.v1.FollowResponse
-	8,  // 23: chancery.v1.Downstream.ListDownstream:output_type -> chancery.v1.ListDownstreamResponse
-	11, // 24: chancery.v1.Downstream.ForgetDownstream:output_type -> chancery.v1.DownstreamCluster
-	11, // 25: chancery.v1.Downstream.AllowDownstream:output_type -> chancery.v1.DownstreamCluster
-	6,  // 26: chancery.v1.Downstream.AddDownstream:output_type -> chancery.v1.AddDownstreamResponse
-	11, // 27: chancery.v1.Downstream.SetDownstream:output_type -> chancery.v1.DownstreamCluster
-	4,  // 28: chancery.v1.Downstream.SetFleetDefaults:output_type -> chancery.v1.FleetDefaults
-	22, // [22:29] is the sub-list for method output_type
-	15, // [15:22] is the sub-list for method input_type
-	15, // [15:15] is the sub-list for extension type_name
-	15, // [15:15] is the sub-list for extension extendee
-	0,  // [0:15] is the sub-list for field type_name
+	14, // 0: chancery.v1.SetDownstreamRequest.issuer_lifetime:type_name -> google.protobuf.Duration
+	13, // 1: chancery.v1.FleetDefaults.unapplied:type_name -> chancery.v1.FleetDefaults.UnappliedEntry
+	14, // 2: chancery.v1.AddDownstreamRequest.token_lifetime:type_name -> google.protobuf.Duration
+	14, // 3: chancery.v1.AddDownstreamRequest.issuer_lifetime:type_name -> google.protobuf.Duration
+	15, // 4: chancery.v1.AddDownstreamResponse.expires:type_name -> google.protobuf.Timestamp
+	14, // 5: chancery.v1.AddDownstreamResponse.issuer_lifetime:type_name -> google.protobuf.Duration
+	11, // 6: chancery.v1.ListDownstreamResponse.clusters:type_name -> chancery.v1.DownstreamCluster
+	9,  // 7: chancery.v1.ListDownstreamResponse.parent:type_name -> chancery.v1.ParentConnection
+	4,  // 8: chancery.v1.ListDownstreamResponse.defaults:type_name -> chancery.v1.FleetDefaults
+	15, // 9: chancery.v1.ParentConnection.last_contact:type_name -> google.protobuf.Timestamp
+	15, // 10: chancery.v1.DownstreamCluster.last_contact:type_name -> google.protobuf.Timestamp
+	15, // 11: chancery.v1.DownstreamCluster.counts_until:type_name -> google.protobuf.Timestamp
+	15, // 12: chancery.v1.DownstreamCluster.forgotten:type_name -> google.protobuf.Timestamp
+	14, // 13: chancery.v1.DownstreamCluster.issuer_lifetime:type_name -> google.protobuf.Duration
+	15, // 14: chancery.v1.DownstreamCluster.issuer_expiry:type_name -> google.protobuf.Timestamp
+	12, // 15: chancery.v1.DownstreamCluster.findings:type_name -> chancery.v1.DownstreamFinding
+	0,  // 16: chancery.v1.Parent.Follow:input_type -> chancery.v1.FollowRequest
+	7,  // 17: chancery.v1.Downstream.ListDownstream:input_type -> chancery.v1.ListDownstreamRequest
+	10, // 18: chancery.v1.Downstream.ForgetDownstream:input_type -> chancery.v1.ChangeDownstreamRequest
+	10, // 19: chancery.v1.Downstream.AllowDownstream:input_type -> chancery.v1.ChangeDownstreamRequest
+	5,  // 20: chancery.v1.Downstream.AddDownstream:input_type -> chancery.v1.AddDownstreamRequest
+	2,  // 21: chancery.v1.Downstream.SetDownstream:input_type -> chancery.v1.SetDownstreamRequest
+	3,  // 22: chancery.v1.Downstream.SetFleetDefaults:input_type -> chancery.v1.SetFleetDefaultsRequest
+	1,  // 23: chancery.v1.Parent.Follow:output_type -> chancery.v1.FollowResponse
+	8,  // 24: chancery.v1.Downstream.ListDownstream:output_type -> chancery.v1.ListDownstreamResponse
+	11, // 25: chancery.v1.Downstream.ForgetDownstream:output_type -> chancery.v1.DownstreamCluster
+	11, // 26: chancery.v1.Downstream.AllowDownstream:output_type -> chancery.v1.DownstreamCluster
+	6,  // 27: chancery.v1.Downstream.AddDownstream:output_type -> chancery.v1.AddDownstreamResponse
+	11, // 28: chancery.v1.Downstream.SetDownstream:output_type -> chancery.v1.DownstreamCluster
+	4,  // 29: chancery.v1.Downstream.SetFleetDefaults:output_type -> chancery.v1.FleetDefaults
+	23, // [23:30] is the sub-list for method output_type
+	16, // [16:23] is the sub-list for method input_type
+	16, // [16:16] is the sub-list for extension type_name
+	16, // [16:16] is the sub-list for extension extendee
+	0,  // [0:16] is the sub-list for field type_name
 }
 
 func init() { file_chancery_downstream_proto_init() }
@@ -1272,7 +1287,7 @@ func file_chancery_downstream_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_downstream_proto_rawDesc), len(file_chancery_downstream_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   13,
+			NumMessages:   14,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

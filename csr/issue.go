@@ -81,35 +81,38 @@ type Config struct {
 
 // Service answers certificate requests. Its methods are safe for concurrent use.
 type Service struct {
-	present     func() trust.Domain
-	issuers     func() (*authority.Pair, error)
-	aliases     []trust.Domain
-	profile     *ca.Profile
-	clusters    map[string]ClusterConfig
-	machines    Machines // may be nil
-	admission   *admission.Admission
-	log         *audit.Log
-	sampler     *ca.Sampler
-	logger      *slog.Logger
-	metrics     *Metrics
-	denials     refusals.Rate // limits audit records of denials of authenticated callers
-	anonymous   refusals.Rate // limits those of unauthenticated callers
-	unlogged    refusals.Counts
-	faults      refusals.Rate // limits those of server errors
-	chains      IssuerCache
-	bundles     *answers.Bundles
-	tainted     func(*x509.Certificate) bool
-	ownIssuer   func(*x509.Certificate) bool   // may be nil
-	endorse     func(*x509.Certificate) []byte // may be nil
-	revocations func() *revocation.Set
-	agents      *agents.Hub
-	ledger      *evidence.Ledger
-	checkpoints func() []string
-	maxAge      time.Duration // of connections
-	drainDelay  time.Duration
-	outgoing    func() *trust.Identity
-	minTLS      uint16
-	nodes       nodeStreams
+	present   func() trust.Domain
+	issuers   func() (*authority.Pair, error)
+	aliases   []trust.Domain
+	profile   *ca.Profile
+	clusters  map[string]ClusterConfig
+	machines  Machines // may be nil
+	admission *admission.Admission
+	log       *audit.Log
+	sampler   *ca.Sampler
+	logger    *slog.Logger
+	metrics   *Metrics
+	denials   refusals.Rate // limits audit records of denials of authenticated callers
+	anonymous refusals.Rate // limits those of unauthenticated callers
+	unlogged  refusals.Counts
+	// Machines that are not enrolled keep asking. They have a slower rate and summary, and so hide no other caller.
+	unenrolled       refusals.Rate
+	unenrolledCounts refusals.Counts
+	faults           refusals.Rate // limits those of server errors
+	chains           IssuerCache
+	bundles          *answers.Bundles
+	tainted          func(*x509.Certificate) bool
+	ownIssuer        func(*x509.Certificate) bool   // may be nil
+	endorse          func(*x509.Certificate) []byte // may be nil
+	revocations      func() *revocation.Set
+	agents           *agents.Hub
+	ledger           *evidence.Ledger
+	checkpoints      func() []string
+	maxAge           time.Duration // of connections
+	drainDelay       time.Duration
+	outgoing         func() *trust.Identity
+	minTLS           uint16
+	nodes            nodeStreams
 
 	registrations  Registrations
 	machineProfile *ca.Profile
@@ -153,7 +156,8 @@ func NewService(c Config) (*Service, error) {
 		admission: admission.New(c.Admission),
 		log:       c.Log, sampler: c.Sampler, logger: c.Logger, metrics: c.Metrics,
 		denials: refusals.NewRate(time.Second, 1000), faults: refusals.NewRate(time.Second, 1000),
-		anonymous: refusals.NewRate(time.Minute, 100),
+		anonymous:  refusals.NewRate(time.Minute, 100),
+		unenrolled: refusals.NewRate(12*time.Minute, 100), unenrolledCounts: refusals.Counts{Hourly: true},
 	}
 	s.registrations = c.Registrations
 	if c.Profile != nil {
@@ -382,14 +386,18 @@ func (s *Service) denied(c caller, asked string, d *Denial) {
 	s.recordRefusal(c, asked, d)
 	s.observeRefused(c, asked, d)
 	bound, level := s.denials, slog.LevelInfo
+	summary := &s.unlogged
 	if d.Code == codes.Internal || d.Code == codes.Unavailable {
 		bound, level = s.faults, slog.LevelError
+	} else if c.ID.IsZero() && d.Reason == ReasonMachineUnknown {
+		bound = s.unenrolled
+		summary = &s.unenrolledCounts
 	} else if c.ID.IsZero() {
 		bound = s.anonymous
 	}
 	if !bound.Allow(c.source()) {
 		s.metrics.deniedUnlogged.Inc()
-		s.unlogged.Add(s.log, d.Reason, c.remote)
+		summary.Add(s.log, d.Reason, c.remote)
 		return
 	}
 	who := c.requester()

@@ -145,6 +145,13 @@ func (a *Anchor) currentEra() context.Context {
 	return a.era
 }
 
+// recoveryKey returns the pin of the recovery key, or "" if none is known.
+func (a *Anchor) recoveryKey() string {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.keys.Recovery
+}
+
 // overruled reports whether the held bundle may be a thief's.
 func (a *Anchor) overruled() bool {
 	a.mu.Lock()

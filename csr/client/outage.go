@@ -21,6 +21,7 @@ const (
 	reasonCutOff       = "REPLICA_CUT_OFF"
 	reasonTokenExpired = "TOKEN_EXPIRED"
 	reasonNotReady     = "NOT_READY"
+	reasonNotEnrolled  = "MACHINE_NOT_ENROLLED"
 )
 
 // balancerDraws is how often a call asks a single address for a synced replica, since it may be a load balancer.

@@ -38,7 +38,11 @@ func (p *pacing) after(err error, lived time.Duration) (wait time.Duration, warn
 	if !refused || r.Code == codes.Unavailable {
 		p.failures = min(p.failures, outageFailures)
 	}
-	wait = backoff.Backoff{Initial: firstBackoff, Max: maxBackoff, Jitter: jitter}.Delay(p.failures)
+	retry := backoff.Backoff{Initial: firstBackoff, Max: maxBackoff, Jitter: jitter}
+	if refused && r.Reason == reasonNotEnrolled {
+		retry.Max = unenrolledBackoff
+	}
+	wait = retry.Delay(p.failures)
 	if refused && r.After > 0 {
 		wait += min(r.After, maxBackoff)
 	}

@@ -35,6 +35,8 @@ import (
 const (
 	firstBackoff = 500 * time.Millisecond
 	maxBackoff   = time.Minute
+	// unenrolledBackoff makes a machine that is not enrolled ask again within a minute, with jitter.
+	unenrolledBackoff = 40 * time.Second
 	// outageFailures caps the backoff at 4 s while no server is available. With jitter and a dial that times out, an
 	// agent reconnects within 10 s of a server's return.
 	outageFailures = 3
@@ -365,6 +367,7 @@ func (w *syncStream) sendRequest() (next wakeups, err error) {
 	w.state.Reads = syncwire.ReadsKin | syncwire.ReadsPorts | syncwire.ReadsFollowed | syncwire.ReadsKeyHistory
 	w.state.Served, w.state.NotEnforcing, w.state.DocumentMark = servedOf(served), w.notices(), w.highest()
 	w.state.NearLimits = w.Client.config.Metrics.nearLimits()
+	w.state.RecoveryKey = w.Client.config.Anchor.recoveryKey()
 	if w.config.Consumers != nil {
 		w.state.Consumers, next.consumers = w.config.Consumers()
 	}

@@ -38,7 +38,7 @@ type registrationList struct {
 	all      []*registration // in order of preference
 	version  uint64
 	known    bool          // it came from a server or the cache
-	evicted  error         // why the machine is no longer enrolled, which is final
+	evicted  error         // why the machine is no longer enrolled; only a later version ends that
 	replaced chan struct{} // closed when there is a newer list
 }
 
@@ -84,8 +84,6 @@ func (m *machine) run(ctx context.Context) error {
 		m.current() // waits for a caller that is starting a worker; later ones see that ctx is canceled
 		m.workers.Wait()
 	}()
-	ctx, stop := context.WithCancel(ctx)
-	defer stop()
 	g, ctx := errgroup.WithContext(ctx)
 	m.restore(func(e cacheEntry) {
 		if e.Registration == nil || e.Registration.Enrollment != m.settings.enrolled.UID() {
@@ -95,19 +93,18 @@ func (m *machine) run(ctx context.Context) error {
 			m.replaceList(&registrationList{all: append(m.list.all, r), known: true})
 		}
 	})
-	// After an eviction the agent keeps running without a server, to tell its callers and /readyz why.
-	evict := func(why string) { m.evict(why); stop() }
+	// An evicted agent keeps asking with the same key, because a restore or a recovery may admit it again.
 	m.follow(ctx, g, client.SyncConfig{
 		Registrations: func(list *chanceryv1.MachineRegistrations) {
 			if list.GetEvicted() {
-				evict("the server removed it")
+				m.evict("the server removed it", list.GetVersion())
 			} else {
 				m.setRegistrations(ctx, list)
 			}
 		},
 		Refused: func(r *client.Refused) {
 			if r.Reason == refusalNotEnrolled {
-				evict(r.Error())
+				m.evict(r.Error(), 0)
 			}
 		},
 		Overruled: func() {
@@ -155,13 +152,14 @@ func (m *machine) svidOf(r *registration) *trust.Identity {
 	return nil
 }
 
-// setRegistrations adds new registrations, and drops the SVIDs of removed ones.
+// setRegistrations adds new registrations, and drops the SVIDs of removed ones. A list ends an eviction, unless it may
+// come from a replica that has missed it.
 func (m *machine) setRegistrations(ctx context.Context, list *chanceryv1.MachineRegistrations) {
 	defer m.policies.listed()
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	switch {
-	case m.list.evicted != nil:
+	case m.list.evicted != nil && list.GetVersion() <= m.list.version:
 		return
 	case list.GetError() != "":
 		m.listErr = fmt.Errorf("the server does not list the registrations of this machine: %.500s", list.GetError())
@@ -193,6 +191,9 @@ func (m *machine) setRegistrations(ctx context.Context, list *chanceryv1.Machine
 			next.all = append(next.all, r)
 		}
 	}
+	if m.list.evicted != nil {
+		m.config.Logger.Info("the CA admits this machine again")
+	}
 	m.listErr = nil
 	m.replaceList(next)
 	for _, r := range gone {
@@ -202,15 +203,18 @@ func (m *machine) setRegistrations(ctx context.Context, list *chanceryv1.Machine
 	}
 }
 
-// evict withdraws all identities, from callers and from the cache.
-func (m *machine) evict(why string) {
-	err := fmt.Errorf("machine %s was evicted, or its enrollment expired or was replaced (%s); "+
-		"enroll again with `chancery join TOKEN --force` and restart the agent", m.settings.enrolled.Name, why)
+// evict withdraws all identities, from callers and from the cache. version is that of the server's state, or 0 if it is
+// unknown.
+func (m *machine) evict(why string, version uint64) {
+	err := fmt.Errorf("machine %s was evicted, or its enrollment expired or was replaced (%s). It returns by itself if "+
+		"a restore or a recovery admits it; otherwise enroll again with `chancery join TOKEN --force` and restart the "+
+		"agent", m.settings.enrolled.Name, why)
 	m.mu.Lock()
 	old := m.list
+	old.version = max(old.version, version)
 	if old.evicted == nil {
 		m.listErr = err
-		m.replaceList(&registrationList{known: true, evicted: err})
+		m.replaceList(&registrationList{version: old.version, known: true, evicted: err})
 		for _, r := range old.all {
 			r.remove()
 		}

@@ -96,8 +96,12 @@ func TestMachineListsAndRefusals(t *testing.T) {
 		}},
 		{"a failing attestor beside a match", "process_not_visible", func() { list(6, "uid:7", "path:/bin/x") }},
 		{"an unknown selector type", reasonNotRegistered, func() { list(7, "future:7") }},
-		{"eviction", reasonEvicted, func() { m.evict("test") }},
-		{"a list after the eviction", reasonEvicted, func() { list(8, "uid:7") }},
+		{"eviction", reasonEvicted, func() { m.evict("test", 9) }},
+		{"a replica that has missed the eviction", reasonEvicted, func() { list(8, "uid:7") }},
+		{"a later state that admits the machine", "<nil>", func() { list(10, "uid:7") }},
+		{"a refusal", reasonEvicted, func() { m.evict("test", 0) }},
+		{"the state from before the refusal", reasonEvicted, func() { list(10, "uid:7") }},
+		{"the eviction's version after the refusal", reasonEvicted, func() { m.evict("test", 12); list(11, "uid:7") }},
 	} {
 		c.change()
 		if got := refusalOf(t, m, sds.Peer{UID: 7}); got != c.want {

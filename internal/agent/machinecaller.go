@@ -142,7 +142,7 @@ func (c *caller) follow(ctx context.Context, list *registrationList) {
 		}
 		awaitSVIDs(ctx, matched)
 		c.mu.Lock()
-		same := slices.Equal(c.matched, matched) && list.evicted == nil
+		same := slices.Equal(c.matched, matched) && c.evicted == (list.evicted != nil)
 		if !same {
 			c.matched, c.evicted, c.parts = matched, list.evicted != nil, nil
 		}

@@ -46,7 +46,7 @@ type podRegistration struct {
 type registeredSVID struct {
 	*poolMember
 	since  time.Time
-	denied atomic.Bool // a server has refused it for good
+	denied atomic.Bool // a server has refused it since its last SVID; the keeper still retries
 }
 
 // podRegistrations holds the registrations of one pod.
@@ -123,6 +123,8 @@ func (n *node) keepRegistered(p *pod, path string, cached *cacheEntry) *register
 			if refused && r.Code == codes.PermissionDenied && r.Reason != refusalNoRegistration {
 				s.denied.Store(true)
 				changed.Notify()
+			} else if err == nil {
+				s.denied.Store(false)
 			}
 		},
 	})

@@ -35,11 +35,13 @@ func (r Rate) Allow(source string) bool {
 // Counts summarizes the refusals that get no record of their own, in one record per reason and minute. The zero value
 // is ready.
 type Counts struct {
+	Hourly bool // one record per reason and hour instead
+
 	mu       sync.Mutex
 	byReason map[string]int
 }
 
-// Add counts a refusal. The summary names where the first one of its minute came from.
+// Add counts a refusal. The summary names where the first one of its period came from.
 func (c *Counts) Add(log *audit.Log, reason, from string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -50,10 +52,16 @@ func (c *Counts) Add(log *audit.Log, reason, from string) {
 	if c.byReason[reason] > 1 {
 		return
 	}
-	time.AfterFunc(time.Minute, func() {
+	period := time.Minute
+	unit := "minute"
+	if c.Hourly {
+		period = time.Hour
+		unit = "hour"
+	}
+	time.AfterFunc(period, func() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		detail := human.Count(c.byReason[reason], "more refusal") + " in the last minute, the first from " + from
+		detail := human.Count(c.byReason[reason], "more refusal") + " in the last " + unit + ", the first from " + from
 		delete(c.byReason, reason)
 		// If this fails, the metrics still have them.
 		log.Note(audit.Record{Event: audit.Denied, Reason: reason, Detail: detail})

@@ -238,3 +238,47 @@ func TestAloneItDrivesWhateverIsWrong(t *testing.T) {
 		}
 	}
 }
+
+// A replica that the store grants the lease, but that can change nothing, leaves it to one that can.
+func TestReplicaThatCannotChangeTheDocumentHoldsNoLease(t *testing.T) {
+	for name, c := range map[string]struct {
+		leads bool // before the fault
+		fault func(*faulty)
+	}{
+		"a leader that cannot load the document": {true, func(f *faulty) { f.load = errors.New("another key") }},
+		"a replica that cannot start its term":   {false, func(f *faulty) { f.replace = errors.New("read-only") }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := newWorld(t)
+				config, st := w.config("a"), &faulty{Store: w.store}
+				config.Store = st
+				a, b := w.open(config), w.open(w.config("b"))
+				if c.leads && !a.TakeLease(t.Context()) {
+					t.Fatal("it does not lead")
+				}
+				st.set(func() { c.fault(st) })
+				ctx, cancel := context.WithCancel(t.Context())
+				var wg sync.WaitGroup
+				defer wg.Wait()
+				defer cancel()
+				wg.Go(func() { a.Run(ctx) })
+				time.Sleep(leaseLife + 2*leaseEvery)
+				if !b.TakeLease(ctx) {
+					t.Fatal("the faulty replica keeps the lease")
+				}
+				b.giveUp(ctx)
+				time.Sleep(5 * time.Minute)
+				if !b.TakeLease(ctx) {
+					t.Fatal("the faulty replica has taken the lease again")
+				}
+				b.giveUp(ctx)
+				st.set(func() { st.load, st.replace = nil, nil })
+				time.Sleep(2 * leaseEvery)
+				if !a.Drives() {
+					t.Error("it does not lead after the fault")
+				}
+			})
+		})
+	}
+}

@@ -168,7 +168,7 @@ func (h *Hold) OnDrive(unfit func() error) { h.unfit = unfit }
 func (h *Hold) TakeLease(ctx context.Context) bool {
 	var by string
 	defer func() { h.holder.Store(by) }()
-	if h.Err() != nil || h.clock.MayLead() != nil { // it could change nothing, and others may
+	if h.Err() != nil || h.clock.MayLead() != nil || h.outOfTouch(ctx) { // it could change nothing, and others may
 		h.giveUp(ctx)
 		return false
 	}
@@ -209,8 +209,9 @@ func (h *Hold) TakeLease(ctx context.Context) bool {
 	}
 	h.term = 0
 	if err := h.beginTerm(ctx, now.until); err != nil {
-		h.config.Logger.Warn("this replica holds the lease but could not start its term as leader",
+		h.config.Logger.Warn("releasing the lease: this replica could not start its term as leader",
 			"reason", err.Error())
+		h.giveUp(ctx)
 	}
 	return h.Drives()
 }
@@ -236,6 +237,18 @@ func (h *Hold) mayTry(ctx context.Context) bool {
 		h.giveUp(ctx)
 	}
 	return why == nil
+}
+
+// outOfTouch reports whether this replica has been unable to load the stored document for longer than a lease lasts.
+// The store may still grant it the lease, for example after a recovery has replaced the sealing key.
+func (h *Hold) outOfTouch(ctx context.Context) bool {
+	confirmed, why := h.Fresh()
+	if why == nil || time.Since(confirmed) < leaseLife {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, leaseEvery)
+	defer cancel()
+	return h.Confirm(ctx) != nil // an outage may have ended since the last poll
 }
 
 // leaveToTwin yields to another process that leads under this replica's name, such as one started while this one was

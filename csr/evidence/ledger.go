@@ -42,6 +42,8 @@ type Config struct {
 	Life, MaxLife time.Duration
 	// Served is set if an earlier process of this replica may have signed certificates without leaving a status record.
 	Served bool
+	// Recovered is when the CA was last recovered from a theft, which discards all status records; zero if never.
+	Recovered time.Time
 	// Line names the CA's trust domain lineage. An identity is the same consumer in each of its domains. It is zero for
 	// a single domain.
 	Line trust.Domain

@@ -330,3 +330,22 @@ func TestD2InformationalGoalCausesFewWrites(t *testing.T) {
 		r.expect("in reissue", agents/2-2, 0)
 	})
 }
+
+// A recovery discards the status records. Agents get a moment to report, while they may hold earlier certificates.
+func TestAgentsHaveAMomentToReturnAfterARecovery(t *testing.T) {
+	inWorld(t, func(w *world) {
+		for ago, want := range map[time.Duration]bool{time.Minute: true, 2 * time.Hour: false} {
+			start := time.Now()
+			r := w.start(fmt.Sprint("a", ago), func(c *evidence.Config) {
+				c.MaxLife = time.Hour
+				c.Recovered = start.Add(-ago)
+			})
+			r.acknowledge(9, trustNewBundle)
+			sleep(2 * time.Second)
+			if lost := r.stored().Lost; lost.After(time.Now()) != want || lost.After(start.Add(time.Minute)) {
+				t.Errorf("%s after a recovery, lost until %s", ago, lost)
+			}
+			r.stop()
+		}
+	})
+}

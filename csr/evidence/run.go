@@ -36,6 +36,8 @@ const (
 	announceTimeout = 2 * time.Second
 	// announceBackoff is how long no certificate waits after that has timed out.
 	announceBackoff = 10 * time.Second
+	// returnTime is how long agents have to connect and report after a recovery. They retry within 10 s.
+	returnTime = 30 * time.Second
 )
 
 // leeway is how far beyond a new certificate's expiry the announced maximum NotAfter lies. After a crash a rotation
@@ -248,6 +250,8 @@ func (l *Ledger) inherit(n *board.Note) {
 	if n == nil {
 		if l.config.Served {
 			l.previous.lost = l.start.Add(l.config.MaxLife + time.Minute)
+		} else if l.start.Before(l.config.Recovered.Add(l.config.MaxLife)) {
+			l.previous.lost = l.start.Add(returnTime)
 		}
 		return
 	}

@@ -58,3 +58,28 @@ func TestCompromiseAfterALostStoreSaysHowLongItWaits(t *testing.T) {
 		t.Errorf("the estimates at the start: %+v", phases)
 	}
 }
+
+func TestReplicasThatARecoveryRetiredHoldNoGate(t *testing.T) {
+	recovered := time.Now()
+	later := recovered.Add(time.Minute)
+	for name, c := range map[string]struct {
+		dead  document.LogState
+		holds bool
+	}{
+		"retired":                        {document.LogState{Key: "stolen", DeclaredDead: &recovered}, false},
+		"retired, without a log":         {document.LogState{DeclaredDead: &recovered}, false},
+		"forgotten later":                {document.LogState{Key: "new", DeclaredDead: &later}, true},
+		"forgotten later, without a log": {document.LogState{DeclaredDead: &later}, true},
+		"forgotten by a slow clock":      {document.LogState{Key: "new", DeclaredDead: &recovered}, true},
+	} {
+		d := &document.Document{
+			Logs: []document.LogState{{ID: 1, Replica: "a"}, c.dead},
+			Domains: map[string]*document.DomainState{
+				"example.org": {Recovered: &document.Recovered{Time: recovered, Logs: []string{"stolen"}}},
+			},
+		}
+		if until := stages.StragglersUntil(d, stages.Evidence{LeafTTL: time.Hour}, later); until.IsZero() == c.holds {
+			t.Errorf("%s: it holds a rotation until %v", name, until)
+		}
+	}
+}

@@ -407,6 +407,9 @@ func (v *view) rootReaders() Gate {
 
 // stragglers waits for the certificates that dead replicas may have issued to consumers that no status record lists
 // (decision D2). The gate appears only while it waits.
+//
+// It does not wait for a replica that the recovery from a theft has retired, because that would protect the thief's
+// certificates too. The agents that return report what they hold, and the consumers gate waits for that.
 func (v *view) stragglers() Gate {
 	g := Gate{Name: GateStragglers, Passed: true}
 	names := map[string]bool{}
@@ -415,7 +418,7 @@ func (v *view) stragglers() Gate {
 	}
 	for i := range v.d.Logs {
 		l := &v.d.Logs[i]
-		if l.DeclaredDead == nil {
+		if l.DeclaredDead == nil || v.retired(l) {
 			continue
 		}
 		until, why := v.stragglersUntil(l, names[l.Replica])
@@ -433,6 +436,16 @@ func (v *view) stragglers() Gate {
 		return Gate{}
 	}
 	return g
+}
+
+// retired reports whether a dead replica is from before the last recovery from a theft.
+func (v *view) retired(dead *document.LogState) bool {
+	for _, s := range v.d.Domains {
+		if r := s.Recovered; r != nil {
+			return slices.Contains(r.Logs, dead.Key) || dead.Key == "" && !dead.DeclaredDead.After(r.Time)
+		}
+	}
+	return false
 }
 
 // StragglersUntil returns until when the replicas that were declared dead would hold up a rotation that starts now, or

@@ -30,6 +30,9 @@ func (d *Distributor) consumers() evidence.Config {
 		Served: !d.config.Authority.First(), Line: d.config.Authority.Domain(), File: d.config.ConsumersFile,
 		Sealer: d.config.Sealer, AwaitDelivered: d.config.AwaitDelivered, Clock: d.config.Authority.Clock(),
 	}
+	if r := d.config.Authority.Document().Of(c.Line).Recovered; r != nil {
+		c.Recovered = r.Time
+	}
 	if c.File != "" {
 		c.Journal = filepath.Join(filepath.Dir(c.File), "consumers.journal")
 	}

@@ -92,6 +92,7 @@ type Board struct {
 	looked  bool              // former was loaded
 	hurry   bool              // the next write need not wait for evidenceEvery
 	last    func()            // see Last
+	stopped string            // for Evidence.stopped
 	twin    time.Time         // when another process's note was found in place of ours; zero: never
 	twinSum [sha256.Size]byte // of that note
 }
@@ -514,6 +515,7 @@ func (b *Board) write(ctx context.Context, beat bool) error {
 	b.own.Seen = time.Now().UTC()
 	b.hurry = false
 	n := b.own
+	n.Evidence.stopped = b.stopped
 	b.mu.Unlock()
 	n.Evidence.ZtunnelDomain = b.config.ZtunnelDomain
 	data, shown, err := b.encode(&n)
@@ -591,13 +593,14 @@ func (b *Board) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			b.mu.Lock()
 			f := b.last
+			b.stopped = "yes"
 			b.mu.Unlock()
 			if f != nil {
 				f()
 			}
 			last, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Second)
 			defer cancel()
-			_ = b.Write(last) // the next start writes what this does not
+			_ = b.write(last, true) // the next start writes what this does not
 			return nil
 		case <-b.wake:
 		case <-timer.C:

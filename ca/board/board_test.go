@@ -436,3 +436,25 @@ func TestD2AnotherLogUnderTheSameName(t *testing.T) {
 		}
 	})
 }
+
+func TestOnlyTheLastNoteOfAProcessSaysStopped(t *testing.T) {
+	inYard(t, func(y *yard) {
+		reader := y.open("reader")
+		expect := func(when string, want bool) {
+			t.Helper()
+			sleep(2 * Beat)
+			if err := reader.Read(y.ctx); err != nil {
+				t.Fatal(err)
+			}
+			if n := reader.Others()[0]; n.Stopped() != want || len(n.Evidence.Sample) > 0 {
+				t.Errorf("%s: %+v", when, n)
+			}
+		}
+		stop := y.run(y.open("a"))
+		expect("while it runs", false)
+		stop()
+		expect("after it has stopped", true)
+		y.run(y.open("a"))
+		expect("after the next start", false)
+	})
+}

@@ -53,6 +53,8 @@ type Evidence struct {
 	// Stale and Unverified are the replica's part of RootUse; see Tally.Record. Stale is empty if there can be none, and
 	// Unverified if the replica does not know. A change of Unverified's count alone waits for the next heartbeat.
 	Stale, Unverified string
+
+	stopped string // not empty in the last record of a process; the Board sets it in what it writes
 }
 
 // Behind is a consumer that has not reached the goal.

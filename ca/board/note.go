@@ -52,6 +52,9 @@ type Note struct {
 	sharedBytes int      // see Shared.Bytes
 }
 
+// Stopped reports whether the replica wrote this note as it shut down. Releases up to 0.5.0 never say so.
+func (n *Note) Stopped() bool { return n.Evidence.stopped != "" }
+
 // Revoked is a certificate that matches a revocation in the document.
 type Revoked struct {
 	Serial     string    // hex, as in the document

@@ -480,9 +480,6 @@ func rolledBackTest(t *testing.T, blocks []string) {
 	if out := s.refuses(); !strings.Contains(out, "rolled back or replaced") {
 		t.Error(out)
 	}
-	if out, err := s.try(strings.Replace(blocks[1], "--stopped ca-1", "", 1)); err == nil || !strings.Contains(out, "replica ca-1 wrote to the store") || !strings.Contains(out, "--stopped ca-1") {
-		t.Errorf("a moment later: %v %s", err, out)
-	}
 	if out := s.sh(blocks[1]); !strings.Contains(out, "which is replaced by version 4294967296") {
 		t.Error(out)
 	}

@@ -52,8 +52,8 @@ func (r *restoring) readServer(ctx context.Context) error {
 // quiet is how long a replica must be unseen to count as stopped: the heartbeat interval plus a margin.
 const quiet = board.Beat + 30*time.Second
 
-// readBoard fails if a replica has recently written its status record. A record from the far future has an unknown
-// age, like one from a slow clock; the lease still shows whether a replica leads.
+// readBoard fails if a replica has recently written its status record, other than to say that it stops. A record from
+// the far future has an unknown age, like one from a slow clock; the lease still shows whether a replica leads.
 func (r *restoring) readBoard(ctx context.Context) error {
 	b := board.Open(board.Config{
 		Store: r.store, Sealer: r.sealer, Domain: r.settings.Domain(), Replica: "state-import",
@@ -64,7 +64,8 @@ func (r *restoring) readBoard(ctx context.Context) error {
 		return err
 	}
 	for _, n := range b.Others() {
-		if since := time.Since(n.Seen); since.Abs() < quiet && !slices.Contains(r.ask.stopped, n.Replica) {
+		stopped := n.Stopped() || slices.Contains(r.ask.stopped, n.Replica)
+		if since := time.Since(n.Seen); since.Abs() < quiet && !stopped {
 			return fmt.Errorf(
 				"replica %s wrote to the store %d s ago: stop all servers that use it and retry in %d s, or pass "+
 					"--stopped %[1]s if it is stopped",

@@ -73,7 +73,7 @@ var Catalogue = slices.Concat([]Entry{
 		"The plugged-in issuer files are invalid. The server keeps the last good issuer (warning). Without a " +
 			"saved key, it does not start.",
 		"Fix the stated cause or restore the previous files (docs/integrations/existing-ca.md)."},
-}, fleetEntries, sharingEntries, presenceEntries, []Entry{
+}, fleetEntries, sharingEntries, presenceEntries, clientEntries, []Entry{
 	{"cross.ending", warns,
 		"A program that has only the previous root rejects its peers once their SVIDs lack the cross-certificate.",
 		"Make the named programs load the current roots. Then run `chancery rotate cross-certificate stop`, and " +

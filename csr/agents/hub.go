@@ -160,7 +160,8 @@ type stream struct {
 	fullCRLs bool   // it accepts full CRLs
 	reads    uint32 // the capabilities in its last request
 
-	nearLimits []*chanceryv1.Capacity // as it reported them
+	nearLimits  []*chanceryv1.Capacity // as it reported them
+	recoveryKey string                 // likewise; a valid pin, or empty
 }
 
 // New returns a hub that has nothing to send yet.

@@ -18,6 +18,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/csr/evidence"
 	"github.com/chancery-project/chancery/internal/api/syncwire"
+	"github.com/chancery-project/chancery/internal/lib/pki/endorsement"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 )
@@ -226,6 +227,7 @@ func (h *Hub) take(s *stream, m *chanceryv1.SyncRequest) error {
 		lines[i] = text.Shorten(lines[i], maxText)
 	}
 	list := newServedList(m.GetServed())
+	recoveryKey, _ := endorsement.ParsePin(m.GetRecoveryKey()) // empty if it is invalid
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if _, open := h.streams[s]; !open {
@@ -240,6 +242,7 @@ func (h *Hub) take(s *stream, m *chanceryv1.SyncRequest) error {
 	s.refused, s.notEnforcing = text.Shorten(m.GetRefused(), maxText), lines
 	s.reported, s.nodeMode, s.reads = true, m.GetNode(), m.GetReads()
 	s.nearLimits = validLimits(m.GetNearLimits())
+	s.recoveryKey = recoveryKey
 	h.keep(s, m.GetServed(), list)
 	h.keepFormer(s, m.GetFormerNames())
 	if h.enqueue(s) { // only now is it known what the agent has to replace

@@ -68,6 +68,7 @@ type Follower struct {
 
 	mu       sync.Mutex // guards the fields below
 	incoming *state     // not stored yet; nil if there is none
+	latest   *state     // the last that arrived in this leadership
 	outgoing *outgoing  // nil before the first
 	lost     error      // why there is no stream
 	lostAt   time.Time  // since when
@@ -131,6 +132,7 @@ func (f *Follower) lead(ctx context.Context) {
 		f.mu.Lock()
 		defer f.mu.Unlock()
 		f.incoming, f.outgoing, f.lost, f.trouble, f.contact = nil, nil, nil, nil, time.Time{}
+		f.latest = nil
 	}()
 	wg.Go(func() { f.connect(ctx) })
 	ticker := time.NewTicker(tick)
@@ -238,6 +240,7 @@ func (f *Follower) stream(ctx context.Context, conn *grpc.ClientConn) (answered 
 		f.inherit(st)
 		f.mu.Lock()
 		f.incoming, f.contact = st, time.Now()
+		f.latest = st
 		f.mu.Unlock()
 		notify.Wake(f.wake)
 		if !answered {
@@ -316,6 +319,7 @@ func (f *Follower) report(ctx context.Context, now time.Time) {
 	r.Version, r.Unenforced, r.FollowsKeys = c.Version, c.Distribution.Unenforced(), true
 	doc := c.Authority.Document()
 	r.JWTKeys = jwtkeys.Reported(doc, doc.Of(c.Domain))
+	r.Unfinished = !doc.Allows(document.UndoFormat)
 	if trouble != nil {
 		r.Trouble = trouble.Error()
 	}
@@ -353,6 +357,7 @@ func (o *outgoing) repeats(last *outgoing) bool {
 func essence(r document.Report) document.Report {
 	out := document.Report{Roots: r.Roots, Signing: r.Signing, Applied: r.Applied, LoadingCRLs: r.LoadingCRLs}
 	out.JWTKeys = r.JWTKeys
+	out.Unfinished = r.Unfinished
 	if p := r.Progress; p != nil {
 		out.Progress = &document.Progress{
 			ToRoot: p.ToRoot, Phase: p.Phase, Responding: p.Responding, Waiting: make([]string, min(len(p.Waiting), 1)),

@@ -26,6 +26,7 @@ func (f *Follower) Problems() (out []*chanceryv1.GetStatusResponse_Problem) {
 	c := f.connection()
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	out = append(out, differences(doc, f.latest)...)
 	switch {
 	case !c.GetLeader() || c.GetConnected():
 	case f.lost == nil:

@@ -26,7 +26,8 @@ type state struct {
 	Revocations []document.Revocation `json:"revocations,omitempty"`
 	Federated   []federatedBundle     `json:"federated,omitempty"`
 
-	keys endorsement.Trust // under which a downstream server has verified it
+	keys    endorsement.Trust   // under which a downstream server has verified it
+	history endorsement.History // that came with it; not verified
 }
 
 // rebuildEvery bounds how late the state reflects the passing of time.
@@ -171,6 +172,7 @@ func open(resp *downstreamv1.FollowResponse, keys endorsement.Trust) (*state, er
 		return nil, err
 	}
 	st := &state{keys: keys}
+	st.history, _ = endorsement.ParseHistory(resp.GetKeyHistory()) // it has the statements before an error
 	if err := json.Unmarshal(resp.GetState(), st); err != nil {
 		return nil, fmt.Errorf("reading the parent's state: %w", err)
 	}

@@ -126,6 +126,7 @@ func defaultsOf(d *document.Document, s *document.DomainState) *downstreamv1.Fle
 	out := &downstreamv1.FleetDefaults{
 		ShareJwtKeys:      begun.Fleet.JWTKeys == document.Shared,
 		InheritFederation: begun.Fleet.Federation == document.Shared,
+		Unapplied:         unappliedOf(d, s),
 	}
 	for i := range s.Downstream {
 		if x := &s.Downstream[i]; s.SharesJWTKeys(x) {

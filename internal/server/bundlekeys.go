@@ -22,8 +22,8 @@ func (s *core) openBundleKeys(d *distribution.Distributor, peers *federation.Con
 	c := bundlekeys.New(bundlekeys.Env{
 		Authority: s.authority, Board: s.board, Consumers: d.Consumers(), Sealer: s.sealer,
 		Keys: s.keys.Store(), InStore: !s.keys.SealsNewKeys(), Readers: peers.EarlierReaders,
-		Joins: sources.FollowedOf(s.settings.parent).Joins,
-		Log:   s.log, Note: s.notes.Note, Logger: s.logger,
+		Joins: sources.FollowedOf(s.settings.parent).Joins, RecoveryKeys: d.Agents().RecoveryKeys,
+		Log: s.log, Note: s.notes.Note, Logger: s.logger,
 	})
 	s.add(c)
 	return c

@@ -147,12 +147,14 @@ type summary struct {
 	Waiting     []string  `json:"waiting,omitempty"`
 	// EarlierClients are those of the replica that answered.
 	EarlierClients []string `json:"earlierClients,omitempty"`
+	// OtherRecoveryKeys are those that its agents follow instead of RecoveryKey.
+	OtherRecoveryKeys []string `json:"otherRecoveryKeys,omitempty"`
 }
 
 func summarize(st *status) summary {
 	s := summary{
 		Created: st.GetCreated().AsTime(), KeyRef: st.GetKeyRef(), NextPin: st.GetNextPin(), Waiting: st.GetWaiting(),
-		EarlierClients: st.GetEarlierClients(),
+		EarlierClients: st.GetEarlierClients(), OtherRecoveryKeys: st.GetOtherRecoveryKeys(),
 	}
 	if len(st.GetKey()) > 0 {
 		s.Pin = endorsement.PinOf(st.GetKey())
@@ -185,7 +187,12 @@ func (s summary) print(out io.Writer, format string) error {
 		row("bundle key", fmt.Sprintf("%s, created %s, %s", s.Pin, text.Time(s.Created), place))
 	}
 	row("earlier pins", s.EarlierPins...)
-	row("recovery key", cmp.Or(s.RecoveryKey, "none; create one with `chancery recovery-key create FILE`"))
+	if len(s.OtherRecoveryKeys) == 0 {
+		row("recovery key", cmp.Or(s.RecoveryKey, "none; create one with `chancery recovery-key create FILE`"))
+	} else {
+		row("recovery key", cmp.Or(s.RecoveryKey, "none")+", but agents follow another; see `chancery status`")
+		row("agents follow", s.OtherRecoveryKeys...)
+	}
 	if s.NextPin != "" {
 		row("next key", s.NextPin+", not in use yet")
 		row("waiting", s.Waiting...)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -15,6 +16,7 @@ import (
 	"github.com/chancery-project/chancery/internal/api/bundlekeysv1"
 	"github.com/chancery-project/chancery/internal/lib/infile"
 	"github.com/chancery-project/chancery/internal/lib/pki/endorsement"
+	"github.com/chancery-project/chancery/internal/process"
 )
 
 // RecoveryCommand returns `chancery recovery-key`.
@@ -32,15 +34,16 @@ func createCommand(dev string) *cobra.Command {
 		Use: "create FILE", Short: "Write a recovery key to a file, and give its public part to the CA", Args: cli.OneArg,
 		Long: "Writes a new recovery key to FILE, or uses the one that FILE holds. The servers get only its public part,\n" +
 			"and pass it on to their clients. Keep FILE offline, and use it for this CA only. From then on, only this\n" +
-			"key can name another one.",
+			"key can name another one. After the restore of a backup from before the key, use the same FILE again.",
 	}
 	replace := cmd.Flags().String("replace", "", "file of the present recovery key, which approves the new one")
+	force := cmd.Flags().Bool("force", false, "name a first key although agents follow another and will ignore it")
 	return subcommand(dev, cmd, func(o *options, args []string) (*status, error) {
 		st, err := o.get(cmd.Context())
 		if err != nil {
 			return nil, err
 		}
-		s, err := nameRecoveryKey(st, args[0], *replace)
+		s, err := nameRecoveryKey(st, args[0], *replace, *force)
 		if err != nil {
 			return nil, err
 		}
@@ -55,7 +58,7 @@ func createCommand(dev string) *cobra.Command {
 }
 
 // nameRecoveryKey returns the statement for the key in a file. It creates a missing file, unless the CA would refuse.
-func nameRecoveryKey(st *status, file, replace string) (s endorsement.Statement, _ error) {
+func nameRecoveryKey(st *status, file, replace string, force bool) (s endorsement.Statement, _ error) {
 	history, _ := endorsement.ParseHistory(st.GetKeyHistory())
 	last := history.Last()
 	key, err := readRecoveryKey(file)
@@ -67,6 +70,8 @@ func nameRecoveryKey(st *status, file, replace string) (s endorsement.Statement,
 		return s, err
 	}
 	s = endorsement.Statement{Kind: endorsement.Introduce, Key: st.GetKey(), Recovery: endorsement.PublicKey(key)}
+	followed := st.GetOtherRecoveryKeys()
+	agentsIgnore := len(followed) > 0 && !slices.Contains(followed, endorsement.PinOf(s.Recovery))
 	switch {
 	case bytes.Equal(s.Recovery, last.Recovery): // the command is repeated
 		if present, err := readRecoveryKey(replace); err == nil && present.Equal(key) {
@@ -74,6 +79,9 @@ func nameRecoveryKey(st *status, file, replace string) (s endorsement.Statement,
 		}
 	case replace != "" && len(last.Recovery) == 0:
 		return s, errors.New("this CA has no recovery key to replace; leave out --replace")
+	case len(last.Recovery) == 0 && agentsIgnore && !force:
+		return s, fmt.Errorf("agents follow the recovery key %s, which this state lacks, and would ignore another: "+
+			"give the file of that key. If it is lost, see docs/reference/bundle-key.md", process.Printable(followed[0]))
 	case len(last.Recovery) > 0 && replace == "":
 		return s, fmt.Errorf("this CA has the recovery key %s, and only that key can name another: pass its file with "+
 			"--replace. If it is lost, see docs/reference/bundle-key.md", endorsement.PinOf(last.Recovery))

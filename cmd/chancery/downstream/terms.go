@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
+	"slices"
 	"strings"
 	"time"
 
@@ -38,10 +40,19 @@ func choice(cmd *cobra.Command, flag string) *bool {
 // printSharing says what a cluster's choice means.
 func printSharing(out io.Writer, name string, shares bool) {
 	if shares {
-		fmt.Fprintf(out, "Cluster %s shares its JWT keys with the fleet.\n%s\nTo exclude it, run "+
+		fmt.Fprintf(out, "The fleet accepts the JWT keys that cluster %s reports.\n%s\nTo exclude it, run "+
 			"`chancery downstream set %[1]s --share-jwt-keys=false`.\n", name, shareRisk)
 	} else {
 		fmt.Fprintf(out, "Cluster %s does not share its JWT keys with the fleet.\n", name)
+	}
+}
+
+// printUnapplied says where the fleet's settings are not in effect.
+func printUnapplied(out io.Writer, unapplied map[string]string, names ...string) {
+	for _, name := range names {
+		if why := unapplied[name]; why != "" {
+			fmt.Fprintln(out, process.Printable("Cluster "+name+" "+why+"."))
+		}
 	}
 }
 
@@ -68,11 +79,20 @@ func setCommand() *cobra.Command {
 		if q.ShareJwtKeys != nil && !*q.ShareJwtKeys {
 			incomplete = awaitExclusion(ctx, c, now.GetName())
 		}
+		var fleet *downstreamv1.FleetDefaults
+		if q.GetShareJwtKeys() {
+			if fleet, err = fleetDefaults(ctx, c, new(downstreamv1.SetFleetDefaultsRequest)); err != nil {
+				return fmt.Errorf("the change is stored, but its effect is unknown: %w", err)
+			}
+		}
 		name, granted := process.Printable(now.GetName()), human.FlagValue(now.GetIssuerLifetime().AsDuration())
 		if format == "json" {
 			terms := map[string]any{"name": now.GetName(), "sharesJWTKeys": now.GetSharesJwtKeys()}
 			if now.GetIssuerLifetime() != nil {
 				terms["issuerLifetime"] = granted
+			}
+			if why := fleet.GetUnapplied()[now.GetName()]; why != "" {
+				terms["unapplied"] = why
 			}
 			return cmp.Or(process.WriteJSON(out, terms), incomplete)
 		}
@@ -84,6 +104,7 @@ func setCommand() *cobra.Command {
 		}
 		if q.ShareJwtKeys != nil {
 			printSharing(out, name, now.GetSharesJwtKeys())
+			printUnapplied(out, fleet.GetUnapplied(), now.GetName())
 		}
 		return incomplete
 	}
@@ -111,17 +132,24 @@ func defaultsCommand() *cobra.Command {
 		if share := choice(cmd, shareFlag); share != nil && !*share {
 			incomplete = awaitExclusion(ctx, c, "")
 		}
+		unapplied := map[string]string{}
+		maps.Copy(unapplied, d.GetUnapplied())
 		if format == "json" {
 			return cmp.Or(process.WriteJSON(out, map[string]any{
 				"shareJWTKeys": d.GetShareJwtKeys(), "inheritFederation": d.GetInheritFederation(),
-				"sharingClusters": append([]string{}, d.GetSharing()...),
+				"sharingClusters": append([]string{}, d.GetSharing()...), "unapplied": unapplied,
 			}), incomplete)
 		}
 		fmt.Fprintf(out, "%s: %t\n%s: %t\n", shareFlag, d.GetShareJwtKeys(), inheritFlag, d.GetInheritFederation())
-		if names := d.GetSharing(); len(names) > 0 {
-			fmt.Fprintf(out, "\nThese clusters share their JWT keys: %s.\n%s\n",
-				process.Printable(strings.Join(names, ", ")), shareRisk)
+		if len(d.GetSharing()) > 0 {
+			fmt.Fprintf(out, "\n%s\n", shareRisk)
 		}
+		inEffect := slices.DeleteFunc(d.GetSharing(), func(name string) bool { return unapplied[name] != "" })
+		if len(inEffect) > 0 {
+			fmt.Fprintf(out, "These clusters share their JWT keys: %s.\n",
+				process.Printable(strings.Join(inEffect, ", ")))
+		}
+		printUnapplied(out, unapplied, slices.Sorted(maps.Keys(unapplied))...)
 		return incomplete
 	}
 	return subcommand(defaults, cmd)

@@ -62,7 +62,7 @@ func ExamineRemote(ctx context.Context, address string, notes io.Writer) (*statu
 	} else if err != nil {
 		return nil, fmt.Errorf("doctor: %w", err)
 	}
-	r.Checked, r.Advice = append(checked, checkedInstallation), advice(r.CA)
+	r.Checked, r.Advice = append(checked, checkedInstallation), advice(r.CA, r.Findings)
 	slices.Sort(places)
 	for _, place := range slices.Compact(places) {
 		fmt.Fprintln(notes, process.Printable(place))

@@ -53,8 +53,11 @@ func examineServerAt(ctx context.Context, s *server.Settings, config string, off
 }
 
 // advice returns what is worth doing for a CA, which may be nil, although nothing is wrong.
-func advice(ca *checkup.State) (lines []string) {
-	if ca != nil && ca.Document != nil && ca.Document.RecoveryKey == "" {
+func advice(ca *checkup.State, findings []checkup.Finding) (lines []string) {
+	agentsHaveOne := slices.ContainsFunc(findings, func(f checkup.Finding) bool {
+		return f.ID == "recovery-key.differs"
+	})
+	if ca != nil && ca.Document != nil && ca.Document.RecoveryKey == "" && !agentsHaveOne {
 		lines = append(lines, "This CA has no recovery key, so the thief of a server could give its clients the first "+
 			"one. Create it with `chancery recovery-key create FILE`.")
 	}
@@ -85,7 +88,7 @@ func (e *exam) run(ctx context.Context) *status.Report {
 	}
 	r := status.NewReport(e.findings)
 	r.CA, r.Checked = e.state, e.checked
-	r.Advice = advice(e.state)
+	r.Advice = advice(e.state, e.findings)
 	if e.survey != nil {
 		r.Installation, r.Checked = e.survey.Installation, append(r.Checked, checkedInstallation)
 		r.AddUnknown(e.survey.Unknown...)

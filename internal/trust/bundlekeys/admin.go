@@ -44,6 +44,7 @@ func (s service) status() *bundlekeysv1.BundleKeysStatus {
 	st := &bundlekeysv1.BundleKeysStatus{
 		KeyHistory: state.KeyHistory, Waiting: s.waiting(), EarlierClients: s.earlierClients(time.Now()),
 	}
+	st.OtherRecoveryKeys, _ = s.otherRecoveryKeys()
 	if s.env.Authority.Document().Allows(document.UndoFormat) { // before that, no cluster's support is stored
 		st.EarlierClients = append(st.EarlierClients, s.earlierClusters()...)
 	}

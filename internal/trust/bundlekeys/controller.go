@@ -50,9 +50,11 @@ type Env struct {
 	Joins     bool       // this CA authenticates at a parent with its bundle key
 	// Readers names the readers of the bundle endpoint that may run an earlier release.
 	Readers func(now time.Time) []string
-	Log     *audit.Log
-	Note    access.NoteFunc
-	Logger  *slog.Logger
+	// RecoveryKeys is agents.Hub.RecoveryKeys.
+	RecoveryKeys func(except []string) map[string][]string
+	Log          *audit.Log
+	Note         access.NoteFunc
+	Logger       *slog.Logger
 }
 
 // Controller is one replica's part of a rotation.
@@ -219,8 +221,12 @@ func (c *Controller) activate(ctx context.Context, next *document.NextBundleKey)
 	})
 }
 
-// Problems reports a rotation that has waited for long.
+// Problems reports a rotation that has waited for long, and agents that follow another recovery key.
 func (c *Controller) Problems() []*adminapi.Problem {
+	return append(c.rotationProblems(), c.recoveryKeyProblems()...)
+}
+
+func (c *Controller) rotationProblems() []*adminapi.Problem {
 	next, now := c.state().NextBundleKey, time.Now()
 	if next == nil || now.Sub(next.Created) < patience {
 		return nil

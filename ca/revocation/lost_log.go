@@ -1,9 +1,14 @@
 package revocation
 
 import (
+	"context"
+	"os"
+	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/internal/lib/text"
 )
 
@@ -19,4 +24,31 @@ func (m *Manager) mayBeValid(doc *authority.Document, l *authority.LogState) (un
 	}
 	return "; its certificates may be valid until " + text.Time(last) + ", or until their root is replaced",
 		time.Now().Before(last)
+}
+
+// searchClosedLogs calls each for the revoked certificates in the logs that this server set aside after a recovery, as
+// DIR.before-TIME. They still count as missing, because a thief may have continued a copy. Caller holds mu.
+func (m *Manager) searchClosedLogs(ctx context.Context, since time.Time, each func(Certificate) error) {
+	doc := m.config.Authority.Document()
+	if m.config.Issuance == nil || doc.Of(m.config.Domain).Recovered == nil {
+		return
+	}
+	own := filepath.Clean(m.config.Issuance.Dir())
+	beside, _ := os.ReadDir(filepath.Dir(own)) // missingLogs reports the logs in any case
+	for _, entry := range beside {
+		if !strings.HasPrefix(entry.Name(), filepath.Base(own)+".before-") {
+			continue
+		}
+		dir := filepath.Join(filepath.Dir(own), entry.Name())
+		key, _ := issuelog.PublicKey(dir)
+		for _, l := range m.others(doc) {
+			if _, valid := m.mayBeValid(doc, l); !valid || key == "" || l.Key != key {
+				continue
+			}
+			found := func(_ int64, c Certificate) error { return each(c) }
+			if _, err := m.searchLog(ctx, dir, key, m.predicates, m.predicates, 0, since, found); err != nil {
+				m.config.Logger.Warn("cannot search a closed issuance log", "dir", dir, "reason", err.Error())
+			}
+		}
+	}
 }

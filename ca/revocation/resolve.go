@@ -76,6 +76,9 @@ func (m *Manager) resolve(ctx context.Context) error {
 			return keep(c)
 		})
 	}
+	if !m.resolved && p.NeedLog() {
+		m.searchClosedLogs(ctx, since, keep)
+	}
 	var end int64
 	if err == nil {
 		end, err = m.scan(ctx, p, m.upTo, since, keep)
@@ -118,7 +121,15 @@ func (m *Manager) search(
 	if m.config.Issuance == nil || len(p.All) == 0 {
 		return 0, nil
 	}
-	r, err := verify.OpenReader(m.config.Issuance.Dir(), m.config.Issuance.PublicKey())
+	return m.searchLog(ctx, m.config.Issuance.Dir(), m.config.Issuance.PublicKey(), filter, p, from, since, each)
+}
+
+// searchLog is search for the log with this directory and public key.
+func (m *Manager) searchLog(
+	ctx context.Context, dir, key string, filter, p *Predicates, from int64, since time.Time,
+	each func(int64, Certificate) error,
+) (int64, error) {
+	r, err := verify.OpenReader(dir, key)
 	if err != nil {
 		return from, fmt.Errorf("finding revoked certificates: %w", err)
 	}

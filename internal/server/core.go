@@ -166,6 +166,11 @@ func (s *core) openState(ctx context.Context) (err error) {
 		Store: s.store, Sealer: s.sealer, Domain: c.domain, Replica: c.stateStore.Replica(),
 		Format: document.NewestFormat(), Clock: s.clock, Logger: s.logger, ZtunnelDomain: c.mesh.ZtunnelDomain(),
 	})
+	if doc := s.authority.Document(); doc.Of(c.domain).Recovered != nil {
+		if err := s.board.KeepRevoked(ctx, opener, doc); err != nil {
+			return fmt.Errorf("keeping the revoked certificates from before the recovery: %w", err)
+		}
+	}
 	s.openClock(ctx)
 	if err := s.openRows(ctx); err != nil {
 		return err

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"log/slog"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
@@ -64,7 +65,8 @@ func (r *restoring) readBoard(ctx context.Context) error {
 		return err
 	}
 	for _, n := range b.Others() {
-		stopped := n.Stopped() || slices.Contains(r.ask.stopped, n.Replica)
+		ofClosedLog := strings.HasSuffix(n.Replica, board.HeirName("", n.LogID)) // no process writes that record
+		stopped := n.Stopped() || ofClosedLog || slices.Contains(r.ask.stopped, n.Replica)
 		if since := time.Since(n.Seen); since.Abs() < quiet && !stopped {
 			return fmt.Errorf(
 				"replica %s wrote to the store %d s ago: stop all servers that use it and retry in %d s, or pass "+

@@ -1,0 +1,72 @@
+package revocation
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/internal/state/recovery"
+)
+
+// recoverOn recovers from a theft, and starts only one replica again, as a server does.
+func (f *fleet) recoverOn(name string, logID uint32) *replica {
+	ctx, keyFile := f.t.Context(), filepath.Join(f.dir, "state.key")
+	for _, r := range f.replicas {
+		r.end()
+	}
+	data, version, err := f.shop.Load(ctx)
+	stolen := must(document.Decode(must(data, err), version, f.sealer))
+	theft := recovery.Theft{
+		Domain: td, By: document.Import{Time: time.Now(), Actor: "test"},
+		StolenKeys: string(must(os.ReadFile(keyFile))), SealingKey: keys.NewSealingKey(),
+	}
+	next, _, err := recovery.Recover(stolen, version, theft)
+	must(0, err)
+	must(0, os.WriteFile(keyFile, []byte(theft.SealingKey), 0o600))
+	former := f.sealer
+	f.sealer = must(keys.LoadSealer(keyFile))
+	must(0, f.shop.Replace(ctx, version, next.Version, must(next.Encode(f.sealer))))
+	dir := filepath.Join(f.dir, name+".log")
+	must(0, os.Rename(dir, dir+".before-"+time.Now().Format("150405")))
+	f.ids = map[string]uint32{name: logID}
+	r := f.open(name)
+	must(0, r.board.KeepRevoked(ctx, former, next))
+	return r
+}
+
+// Replica b is stolen with its log. The old issuer stays trusted until its root is replaced.
+func TestRevocationsHoldThroughoutARecovery(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFleet(t, "a", "b")
+		a, b := f.replicas["a"], f.replicas["b"]
+		a1, b1, b2, later := a.issue(web, "n1"), b.issue(web, "n1"), b.issue(db, "n2"), a.issue(db, "n3")
+		f.run()
+		f.settled("start")
+		must(a.revoke(authority.Predicate{SPIFFEID: web}))
+		must(a.revoke(authority.Predicate{Cluster: "east", Node: "n2"}))
+		f.settled("before the theft", a1, b1, b2)
+
+		a = f.recoverOn("a", 30_000_001)
+		must(0, a.manager.Refresh(t.Context()))
+		if first, _ := a.listed(); len(first) != 3 {
+			t.Errorf("the first CRLs after the recovery list %q", first)
+		}
+		a.run()
+		f.settled("after the recovery", a1, b1, b2)
+		if missing := strings.Join(a.manager.State().MissingLogs, "; "); !strings.Contains(missing, "of replica b") {
+			t.Errorf("the stolen log counts as searched: %q", missing)
+		}
+		must(a.revoke(authority.Predicate{Cluster: "east", Node: "n3"}))
+		f.settled("a revocation during the recovery", a1, b1, b2, later)
+
+		time.Sleep(time.Minute)
+		f.recoverOn("a", 30_000_002).run()
+		f.settled("after a second recovery", a1, b1, b2, later)
+	})
+}

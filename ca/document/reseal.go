@@ -13,7 +13,7 @@ type Recovered struct {
 	// SealingKeys are the replaced sealing keys, sealed. They authenticate nothing any more. They identify a replica's
 	// files from before the recovery, and open the tainted keys in Kubernetes Secrets until a rotation replaces those.
 	SealingKeys []byte `json:"sealingKeys"`
-	// Logs are the public keys of the issuance logs that must not continue.
+	// Logs are the public keys of the issuance logs that must not continue, and the pins of the stolen bundle keys.
 	Logs []string `json:"logs,omitempty"`
 }
 

@@ -105,6 +105,9 @@ func (t targets) checkWrite(w rows.Write) *access.Rejection {
 	if _, used := w.After.(*time.Time); used && strings.HasPrefix(w.Name, rows.EvictedID("")) {
 		return nil // it accompanies the deletion of a machine, which is checked
 	}
+	if _, used := cmp.Or(w.After, w.Before).(*time.Time); used && strings.HasPrefix(w.Name, rows.UpdatedID("")) {
+		return nil // it accompanies the change of a registration, which is checked
+	}
 	if w.After != nil {
 		if refused := t.checkEntry(w.Name, w.After); refused != nil {
 			return refused

@@ -105,7 +105,7 @@ func (g *Registry) DeleteRegistration(
 		if deleted, err = get(tx, id); err != nil {
 			return err
 		}
-		rows.Registrations.Delete(tx, id)
+		rows.DeleteRegistration(tx, id)
 		warnings = lostPlace(tx, deleted)
 		return nil
 	})

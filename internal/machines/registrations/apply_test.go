@@ -92,6 +92,9 @@ func TestUpdateKeepsTheDefaultIdentity(t *testing.T) {
 		t.Fatal(err)
 	}
 	f.order("/web uid:2 web.example /web-admin uid:1")
+	if v := f.config.Rows; rows.UsedTokens.Get(v, rows.UpdatedID(id)) == nil || rows.UsedTokens.Len(v) != 1 {
+		t.Error("the report of a theft needs one record of the last update")
+	}
 	if _, old := f.Terms(first); old {
 		t.Error("the old ID still grants an identity")
 	}

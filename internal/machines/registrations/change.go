@@ -149,7 +149,7 @@ func (g *Registry) audit(actor, command string, changes []change) error {
 func (g *Registry) write(tx *rows.Tx, changes []change) error {
 	for _, c := range changes {
 		if c.before.Value != nil {
-			rows.Registrations.Delete(tx, c.before.Name)
+			rows.DeleteRegistration(tx, c.before.Name)
 		}
 	}
 	byTarget := map[rows.Tag]map[string]entry{} // by keyOf
@@ -170,6 +170,9 @@ func (g *Registry) write(tx *rows.Tx, changes []change) error {
 		}
 		byTarget[tag][keyOf(r)] = c.after
 		rows.Registrations.Put(tx, c.after.Name, r)
+		if c.before.Value != nil {
+			rows.RecordUpdate(tx, c.after.Name, time.Now())
+		}
 		if d := tx.Document(); r.DescribesPrograms() && !d.RegistrationPrograms {
 			d.RegistrationPrograms = true
 			d.PermitFormat(document.UndoFormat, "the probes, key type or keys-in-memory of a registration")

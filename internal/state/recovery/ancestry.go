@@ -1,6 +1,8 @@
 // Package recovery compares the states of one CA, and computes the document that a restore stores. `state import` and
 // the chart's restore and backup share it.
 //
+// The table in table.go says what a restore and the recovery from a theft do with each stored field.
+//
 // Versions do not order states, because a restore gives an old state a version above all others. Compare uses their
 // ancestry instead. The ancestry in a document is incomplete, so Merge keeps taints, revocations and recorded
 // evictions whatever Compare returns.
@@ -104,13 +106,33 @@ func sameCA(a, b *document.Document) bool {
 }
 
 // recoveredSince reports whether d was recovered from a theft after the state earlier. Both must have the domain.
-// A recovery without a ticket may leave no key that relates the two, but it records the issuance logs that it ends.
+// A recovery without a ticket may leave no key that relates the two, but it records the public keys that it ends.
 func recoveredSince(d, earlier *document.Document, domain string) bool {
-	hasEnded := func(of *document.Document, l document.LogState) bool {
+	hasEnded := func(of *document.Document, key string) bool {
 		r := of.Domains[domain].Recovered
-		return r != nil && slices.Contains(r.Logs, l.Key)
+		return r != nil && slices.Contains(r.Logs, key)
 	}
-	return slices.ContainsFunc(earlier.Logs, func(l document.LogState) bool {
-		return hasEnded(d, l) && !hasEnded(earlier, l)
+	return slices.ContainsFunc(publicKeys(earlier, earlier.Domains[domain]), func(key string) bool {
+		return hasEnded(d, key) && !hasEnded(earlier, key)
 	})
+}
+
+// publicKeys returns the keys of the issuance logs, and the pins of the present and earlier bundle keys.
+func publicKeys(d *document.Document, s *document.DomainState) []string {
+	all := append(s.History().Pins(), s.BundleKey.Pin())
+	for _, l := range d.Logs {
+		all = append(all, l.Key)
+	}
+	return slices.DeleteFunc(all, func(key string) bool { return key == "" })
+}
+
+// predatesRecovery reports whether the keys of d must count as stolen because of a recovery of other. Unlike
+// recoveredSince, it needs no record of them: release 0.5.0 recorded only logs, and a recovery that starts from an old
+// backup does not know the later keys.
+func predatesRecovery(d, other *document.Document, domain string) bool {
+	s, theirs := d.Domains[domain], other.Domains[domain]
+	if theirs.Recovered == nil || s.Leads(theirs.BundleKey.Pin()) || recoveredSince(d, other, domain) {
+		return false
+	}
+	return s.Recovered == nil || s.Recovered.Time.Before(theirs.Recovered.Time) || recoveredSince(other, d, domain)
 }

@@ -23,7 +23,7 @@ func TestLogAndStateDescribeAReplacedKeyAlike(t *testing.T) {
 		return d
 	}
 	logged, err := Logged(t.Context(), path, time.Time{}, with("old"))
-	stored := dropped(with("new"), with("old"), false, time.Now())
+	stored := Losses(State{Document: with("new")}, with("old"), with("old"), time.Now())
 	if err != nil || len(stored) != 1 || !slices.Equal(logged, []string{stored[0].Text}) {
 		t.Errorf("the log has %q (%v), and the state %v", logged, err, stored)
 	}

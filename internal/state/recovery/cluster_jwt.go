@@ -2,36 +2,36 @@ package recovery
 
 import (
 	"slices"
+	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
 )
 
 // replaceFleetKeys removes the JWT keys of other CAs from a restored document, because those may have tainted them
 // since. They send their keys again. Until then, d has those of the newest state that it replaces, if there is one.
-func replaceFleetKeys(d *document.Document, others []State) {
+func replaceFleetKeys(d *document.Document, others []State, _ time.Time) {
 	if !d.Allows(document.UndoFormat) {
 		return
 	}
 	for name, s := range d.Domains {
 		newest, version := new(document.DomainState), d.Version
 		for _, other := range others {
-			theirs := other.Domains[name]
-			if theirs == nil || s.BundleKey != theirs.BundleKey && !s.SharesBundleKey(theirs) {
+			if other.Domains[name] == nil || other.Version < version {
 				continue
 			}
-			keepJWTTaints(s, theirs)
-			if other.Version >= version {
-				newest, version = theirs, other.Version
+			if p := (pair{d: d, other: other}).in(name); p.grants() {
+				newest = p.theirs
+				version = other.Version
 			}
 		}
 		takeFleetKeys(s, newest)
 	}
 }
 
-// keepJWTTaints gives s the tainted keys of its clusters that theirs knows.
-func keepJWTTaints(s, theirs *document.DomainState) {
-	for _, o := range theirs.Downstream {
-		x := s.DownstreamOf(o.Cluster, o.Account)
+// keepClusterJWTTaints keeps the tainted keys of clusters.
+func keepClusterJWTTaints(p *pair) {
+	for _, o := range p.theirs.Downstream {
+		x := p.s.DownstreamOf(o.Cluster, o.Account)
 		for _, k := range o.JWT.Keys {
 			if x == nil || !k.Tainted {
 				continue

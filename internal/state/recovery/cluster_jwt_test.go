@@ -3,6 +3,7 @@ package recovery
 import (
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
 )
@@ -21,7 +22,8 @@ func TestARestoreBringsBackNoJWTKeyOfAnotherCA(t *testing.T) {
 	for version, want := range map[uint64][]string{6: {"new above", "new"}, 4: nil} {
 		backup := with(5, "old above", key{ID: "old"}, key{ID: "stolen"}, key{ID: "known", Tainted: true})
 		other := with(version, "new above", key{ID: "stolen", Tainted: true}, key{ID: "known"}, key{ID: "new"})
-		replaceFleetKeys(backup, []State{{Document: other}})
+		keepAll(backup, other, Forked)
+		replaceFleetKeys(backup, []State{{Document: other}}, time.Now())
 		var ids []string
 		for _, k := range backup.Domains["a"].FleetJWTKeys() {
 			ids = append(ids, k.ID)

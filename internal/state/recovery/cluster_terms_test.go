@@ -19,7 +19,10 @@ func TestARestoreKeepsExclusionsAndRetiredKeys(t *testing.T) {
 			{Cluster: "by-account", JWTKeys: document.Separate},
 		},
 	}
-	if kept := keepExclusions(backup, stored); len(kept) != 3 || backup.Fleet != stored.Fleet {
+	with := func(s *document.DomainState) *document.Document {
+		return &document.Document{Domains: map[string]*document.DomainState{domain: s}}
+	}
+	if kept := keepAll(with(backup), with(stored), Later); len(kept) != 3 || backup.Fleet != stored.Fleet {
 		t.Errorf("the restore keeps %q, and the fleet has %+v", kept, backup.Fleet)
 	}
 	for name, want := range map[string]bool{"east": false, "west": true, "by-account": false} {

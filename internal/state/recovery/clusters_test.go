@@ -44,8 +44,8 @@ func TestARestoreAdmitsNoClusterThatWasShutOut(t *testing.T) {
 		"a backup of an older format": {beforeUpgrade, with(forgotten(listed)), Later, ""},
 		"an account that was allowed": {with(listed), with(forgotten(listed)), Earlier, "account"},
 	} {
-		keepClusters(c.backup, c.stored, c.relation)
-		expireClusterTokens(c.backup, now)
+		keepAll(c.backup, c.stored, c.relation)
+		expireClusterTokens(c.backup, nil, now)
 		got := ""
 		if x := c.backup.Domains["a"].Downstream[0]; x.Forgotten.IsZero() && x.Join.Joined() {
 			got = x.Join.Pin

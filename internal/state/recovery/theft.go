@@ -3,7 +3,6 @@ package recovery
 import (
 	"bytes"
 	"cmp"
-	"crypto/ed25519"
 	"errors"
 	"fmt"
 	"slices"
@@ -32,6 +31,36 @@ type Theft struct {
 	Secrets                []string // see ForeignSecrets
 }
 
+// stolenState is what a rule changes or lists in a recovery.
+type stolenState struct {
+	*Theft
+	d           *document.Document
+	s           *document.DomainState
+	line        trust.Domain
+	old, sealer *keys.Sealer // with the stolen sealing keys, and with the new one
+	err         error
+	changes     []string
+}
+
+// changed lists a change, unless it was made before the theft.
+func (t *stolenState) changed(at time.Time, format string, args ...any) {
+	if !at.Before(t.Since.Truncate(time.Second)) {
+		t.changes = append(t.changes, text.Time(at)+"  "+fmt.Sprintf(format, args...))
+	}
+}
+
+// changedSince lists the changes that can give a thief an identity, by the times that the state records.
+func (t *Theft) changedSince(d *document.Document) []string {
+	state := &stolenState{Theft: t, d: d, s: d.Of(t.Domain), changes: []string{}}
+	for _, r := range table() {
+		if r.list != nil {
+			r.list(state)
+		}
+	}
+	slices.Sort(state.changes)
+	return state.changes
+}
+
 // ErrTicketUsed means that the state was recovered with the same ticket before.
 var ErrTicketUsed = errors.New("this ticket was already used; for another theft, sign a new one")
 
@@ -53,18 +82,16 @@ func Recover(stolen *document.Document, seen uint64, t Theft) (*document.Documen
 	if old.CheckMAC(nil, sealer.MAC(nil)) {
 		return nil, nil, errors.New("the new sealing key is one of the stolen ones")
 	}
-	d, now := stolen.Clone(), t.By.Time
-	s := d.Of(line)
-	if err := errors.Join(t.replaceBundleKey(s, line, sealer), t.retireReplicas(d, s, old, sealer)); err != nil {
-		return nil, nil, err
+	d := stolen.Clone()
+	state := &stolenState{Theft: &t, d: d, s: d.Of(line), line: line, old: old, sealer: sealer}
+	for _, r := range table() {
+		if r.end == nil {
+			continue
+		}
+		if r.end(state); state.err != nil {
+			return nil, nil, state.err
+		}
 	}
-	taintHeldKeys(s, now)
-	s.AdminCertificates, s.Credential = nil, nil
-	if s.Parent != nil { // only the config says whom this CA follows
-		s.Parent.Keys, s.Parent.Version = endorsement.Trust{}, 0
-		s.Parent.ForgetJWTKeys()
-	}
-	expireClusterTokens(d, now)
 	next, err := d.ReissueBy(seen, t.By)
 	if err == nil {
 		err = next.Reseal(sealer.With(old))
@@ -105,62 +132,4 @@ func (t *Theft) checkTicket(s *document.DomainState) error {
 			"sign another with --after %d", last.Serial)
 	}
 	return nil
-}
-
-func (t *Theft) replaceBundleKey(s *document.DomainState, line trust.Domain, sealer *keys.Sealer) (err error) {
-	_, key, _ := ed25519.GenerateKey(nil) // cannot fail
-	if t.Ticket != nil {
-		key = t.Ticket.Key
-		s.AddStatement(t.Ticket.Statement)
-	} else {
-		s.KeyHistory = nil // nothing in it leads to the new key
-	}
-	s.BundleKey, err = document.SealBundleKey(key, line, sealer)
-	return err
-}
-
-// retireReplicas ends every replica's issuance log. Each server registers anew when it starts.
-func (t *Theft) retireReplicas(d *document.Document, s *document.DomainState, old, sealer *keys.Sealer) error {
-	earlier, err := s.Recovered.FormerKeys(old) // a replica may not have started since an earlier recovery
-	if err != nil {
-		return err
-	}
-	r := &document.Recovered{Time: t.By.Time, Logs: cmp.Or(s.Recovered, new(document.Recovered)).Logs}
-	r.SetFormerKeys(t.StolenKeys+"\n"+earlier, sealer)
-	for i := range d.Logs {
-		l := &d.Logs[i]
-		l.DeclaredDead = cmp.Or(l.DeclaredDead, &r.Time)
-		if l.Key != "" && !slices.Contains(r.Logs, l.Key) {
-			r.Logs = append(r.Logs, l.Key)
-		}
-	}
-	s.Recovered = r
-	return nil
-}
-
-// taintHeldKeys taints every key that a server could use, and every root that only a thief has reason to add. A
-// rotation in progress may be the thief's, so it pauses until the one for the compromise ends it.
-func taintHeldKeys(s *document.DomainState, now time.Time) {
-	var inUse []string
-	for _, a := range s.Authorities {
-		if a.Kind == document.KindIssuer && a.State == document.StateActive {
-			inUse = append(inUse, a.RootID())
-		}
-	}
-	if r := s.Rotation; r != nil {
-		inUse = append(inUse, r.FromRoot, r.ToRoot)
-		r.Paused, r.PausedBy, r.Deadline = &now, "the recovery", time.Time{}
-	}
-	for _, a := range s.Authorities {
-		externalRoot := a.Kind == document.KindRoot && !a.HasKey()
-		safeElsewhere := externalRoot && (s.Parent != nil || slices.Contains(inUse, a.ID))
-		if !safeElsewhere {
-			s.Taint(a.Kind, a.ID, now)
-		}
-	}
-	for _, k := range s.PublishedJWTKeys() {
-		s.TaintJWTKey(k.ID, now)
-	}
-	s.TaintClusterJWTKeys()
-	s.DropRequests(nil)
 }

@@ -35,7 +35,7 @@ type TheftReport struct {
 func (t *Theft) report(stolen, next *document.Document) *TheftReport {
 	was, s := stolen.Of(t.Domain), next.Of(t.Domain)
 	r := &TheftReport{
-		Pin: s.BundleKey.Pin(), Since: t.Since, Changed: changedSince(stolen, was, t.Since),
+		Pin: s.BundleKey.Pin(), Since: t.Since, Changed: t.changedSince(stolen),
 		OldPins: was.History().Pins(), StrandedPins: []string{}, Secrets: append([]string{}, t.Secrets...),
 		Finish: "chancery rotate start --root --reason compromised --deadline 1m",
 	}
@@ -70,53 +70,6 @@ func (t *Theft) Resumed(recovered *document.Document) []string {
 	return append([]string{"An interrupted attempt had already replaced the state."}, r.Lines()...)
 }
 
-// changedSince lists the changes that can give a thief an identity, by the times that the state records.
-func changedSince(d *document.Document, s *document.DomainState, since time.Time) []string {
-	lines := []string{}
-	add := func(at time.Time, format string, args ...any) {
-		if !at.Before(since.Truncate(time.Second)) {
-			lines = append(lines, text.Time(at)+"  "+fmt.Sprintf(format, args...))
-		}
-	}
-	for name, m := range d.Machines {
-		add(m.Enrolled, "machine %s enrolled as %s", name, m.Path)
-	}
-	for id, r := range d.Registrations {
-		add(r.Created, "registration %s for %s was created", id, r.Path)
-	}
-	for name, e := range d.Evictions {
-		add(e.Time, "machine %s was evicted", name)
-	}
-	for name, f := range d.Foreign {
-		add(f.Since, "the bundle of federated trust domain %s changed", name)
-	}
-	for _, r := range s.Revocations {
-		add(r.Time, "%s revoked %s", r.Actor, r.Predicate.String())
-		if r.Restored != nil {
-			add(*r.Restored, "the revocation of %s was lifted", r.Predicate.String())
-		}
-	}
-	for _, a := range s.Authorities {
-		add(a.Created, "%s %s was added", a.Kind, a.ID)
-	}
-	for i := range s.Downstream {
-		if x := &s.Downstream[i]; x.Join != nil {
-			add(x.Join.Created, "cluster %s was added", s.DownstreamName(x))
-		}
-	}
-	for _, c := range s.AdminCertificates {
-		add(c.Issued, "an admin certificate was issued")
-	}
-	if f := s.Followed; f != nil {
-		add(f.Since, "SPIRE's bundle changed")
-	}
-	if b := s.BundleKey; b != nil {
-		add(b.Created, "bundle key %s was created", b.Pin())
-	}
-	slices.Sort(lines)
-	return lines
-}
-
 // Lines returns the report for people.
 func (r *TheftReport) Lines() []string {
 	lines := []string{
@@ -134,7 +87,8 @@ func (r *TheftReport) Lines() []string {
 		}
 	}
 	list(r.Changed)
-	lines = append(lines, "This list lacks updates, deletions and earlier keys. A thief who could write the store can falsify it.",
+	lines = append(lines, "This list lacks deletions, fleet settings and earlier keys. A thief who could write",
+		"the store can falsify it.",
 		"", "Replace these pins in configs and join tokens. A client that has only such a pin trusts the thief:")
 	var pins []string
 	for _, pin := range r.OldPins {

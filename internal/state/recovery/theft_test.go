@@ -57,7 +57,8 @@ func TestARecoveryEndsWhatTheThiefHolds(t *testing.T) {
 	}
 	_, errIssuer := s.Get(document.KindIssuer, pki.ID(issuer.Cert)).OpenKey(t.Context(), domain, fresh, nil)
 	_, errBundle := document.OpenBundleKey(s.BundleKey, domain, stolen)
-	if errIssuer != nil || errBundle == nil || !slices.Equal(s.Recovered.Logs, []string{"log key"}) {
+	ended := []string{was.BundleKey.Pin(), "log key"}
+	if errIssuer != nil || errBundle == nil || !slices.Equal(s.Recovered.Logs, ended) {
 		t.Errorf("with the new key: %v; with the stolen one: %v; %+v", errIssuer, errBundle, s.Recovered)
 	}
 	text := strings.Join(report.Lines(), "\n")
@@ -137,7 +138,12 @@ func TestARecoveredStateReplacesTheBackupFromBeforeTheTheft(t *testing.T) {
 		addRoot(d)
 		return d
 	}
+	withoutLog := func(d *document.Document) *document.Document {
+		d.Logs[0].Key = ""
+		return d
+	}
 	for name, steps := range map[string][]step{
+		"a recovery without a log":    {withoutLog, recoverCA, rotate},
 		"a recovery":                  {recoverCA},
 		"a recovery and its rotation": {recoverCA, rotate},
 		"a restore and a recovery":    {restore, recoverCA},
@@ -170,5 +176,106 @@ func TestARecoveredStateReplacesTheBackupFromBeforeTheTheft(t *testing.T) {
 		if why := Lacks(restore(restore(state)), later, now); !strings.Contains(why, "lacks the bundle key") {
 			t.Errorf("%s excuses the loss of a later bundle key: %q", name, why)
 		}
+	}
+}
+
+// robbed is a CA with a recovery key, and the theft of its server.
+func robbed(t *testing.T) (*document.Document, Theft) {
+	now := time.Now().UTC().Truncate(time.Second)
+	theft := Theft{
+		Domain: pkitest.Must(trust.ParseDomain(domain)), Since: now, By: document.Import{Time: now, Actor: "test"},
+		StolenKeys: keys.NewSealingKey(), SealingKey: keys.NewSealingKey(),
+	}
+	sealer, d := pkitest.Must(keys.ParseSealer(theft.StolenKeys, "")), first()
+	s := d.Domains[domain]
+	_, key, _ := ed25519.GenerateKey(nil)
+	_, recoveryKey, _ := ed25519.GenerateKey(nil)
+	s.BundleKey = pkitest.Must(document.SealBundleKey(key, theft.Domain, sealer))
+	named := endorsement.Statement{Kind: endorsement.Introduce, Recovery: endorsement.PublicKey(recoveryKey)}
+	named.Key = s.BundleKey.Public
+	if err := named.Sign(key); err != nil {
+		t.Fatal(err)
+	}
+	s.AddStatement(named)
+	theft.Ticket = pkitest.Must(endorsement.NewTicket(recoveryKey, 1))
+	return d, theft
+}
+
+func recovered(t *testing.T, d *document.Document, theft Theft) *document.Document {
+	t.Helper()
+	next, _, err := Recover(d, 0, theft)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return next
+}
+
+// The backup's root was replaced before the theft, so the recovery has not tainted it. Its key is stolen all the same.
+func TestNoRestoreBringsBackAKeyFromBeforeARecovery(t *testing.T) {
+	backup, theft := robbed(t)
+	was := backup.Domains[domain]
+	was.Credential = &document.BundleKey{Public: []byte("stolen")}
+	was.Requested = &document.RequestedIssuer{ID: "stolen"}
+	was.AdminCertificates = []document.AdminCertificate{{Hash: "stolen"}}
+	was.JWTKeys = []document.JWTKey{{ID: "stolen", State: document.JWTActive}}
+	backup.Logs[0].Key = "stolen"
+	stolen := after(backup, "x")
+	stolen.Domains[domain].Authorities[0].ID = "r2"
+	stolen.Domains[domain].JWTKeys = nil
+	state := recovered(t, stolen, theft)
+	for name, c := range map[string]struct{ backup, stored *document.Document }{
+		"an earlier backup": {backup, state}, "a later backup": {state, backup},
+	} {
+		next, _, _ := replace(c.backup, State{Document: c.stored})
+		s := next.Domains[domain]
+		held := len(s.Requests()) + len(s.AdminCertificates) + len(s.PublishedJWTKeys()) + len(next.Live())
+		if held > 0 || s.Credential != nil || s.Get(document.KindRoot, "r1") != nil || s.Recovered == nil ||
+			s.BundleKey.Pin() != state.Domains[domain].BundleKey.Pin() {
+			t.Errorf("%s gives %+v, with the replicas %+v", name, s, next.Logs)
+		}
+	}
+
+	t.Log("release 0.5.0 recorded nothing of a CA without an issuance log")
+	theft.Ticket = nil
+	theft.Force = true
+	state = recovered(t, stolen, theft)
+	state.Domains[domain].Recovered.Logs = nil
+	if _, _, err := Merge(backup, 0, theft.By, State{Document: state}); err == nil {
+		t.Error("the stolen bundle key is back")
+	}
+}
+
+// A recovery without a ticket has started from an old backup. Only a later backup knows of the cluster's theft.
+func TestAStolenStateRefusesButGrantsNothing(t *testing.T) {
+	old, theft := robbed(t)
+	theft.Ticket = nil
+	theft.Force = true
+	old.Domains[domain].Downstream = []document.DownstreamServer{{
+		Cluster: "east", Join: &document.DownstreamJoin{Pin: "a"},
+		JWT: document.ClusterJWT{Keys: []document.ClusterJWTKey{{ID: "k"}}},
+	}}
+	latest := after(old, "x")
+	s := latest.Domains[domain]
+	s.Downstream[0].Join = document.DownstreamJoin{Created: time.Now(), Pin: "b"}.After(s.Downstream[0].Join)
+	s.Downstream[0].JWT.Keys = []document.ClusterJWTKey{{ID: "tainted", Tainted: true}}
+	s.Downstream = append(s.Downstream, document.DownstreamServer{Cluster: "his", Join: s.Downstream[0].Join})
+	next, _, _ := replace(recovered(t, old, theft), State{Document: latest})
+	got := next.Domains[domain].Downstream
+	refused := !got[0].Join.Admits(time.Now()) && got[0].Join.Refuses("a")
+	if len(got) != 1 || !refused || got[0].JWT.Key("tainted") == nil {
+		t.Errorf("the clusters are %+v, the first with %+v", got, got[0].Join)
+	}
+}
+
+func TestABackupIsNotReplacedByAStateThatUndoesItsUpdates(t *testing.T) {
+	old, theft := robbed(t)
+	old = importing(old, 1, theft.Since.Add(-time.Hour))
+	latest := importing(old, 2, theft.Since)
+	if why := Lacks(recovered(t, restored(old, 0, "a"), theft), latest, theft.Since); !strings.Contains(why, partner) {
+		t.Errorf("after the restore of an older backup: %q", why)
+	}
+	later := importing(recovered(t, restored(latest, 0, "a"), theft), 3, theft.Since.Add(time.Hour))
+	if why := Lacks(later, latest, theft.Since); why != "" {
+		t.Errorf("after the restore of that backup: %q", why)
 	}
 }

@@ -1,6 +1,10 @@
 package checkup
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/chancery-project/chancery/internal/advice"
+)
 
 // Entry holds the parts of a finding that do not depend on its subject.
 type Entry struct {
@@ -49,9 +53,18 @@ var Catalogue = slices.Concat([]Entry{
 	{"authority.tainted", criticals,
 		"The key is compromised. Forged certificates are accepted until its root is removed from every " +
 			"bundle. Its certificates renew only by token.",
-		"See `chancery rotate status`; `chancery rotate deadline 1m` limits the wait for lagging consumers. If no " +
-			"rotation is in progress, run `chancery rotate start --root " +
-			"--reason compromised`."},
+		"A running server's `chancery status` prints the next command, which cannot be undone. If no rotation is in " +
+			"progress, that is `" + advice.StolenRoot + "`, or under an external root whose own key is safe `" +
+			advice.StolenIssuer + "`."},
+	{"recovery.unfinished", criticals,
+		"`chancery state recover` has replaced the server's other keys, but workloads accept whatever the thief signs " +
+			"until the root is replaced too.",
+		"Run the command that `chancery status` prints (docs/reference/stolen-server.md)."},
+	{"recovery.absent-clusters", warns,
+		"The cluster has not reached the recovered CA. It trusts the stolen root, and may be following the thief.",
+		"Run `chancery status` in that cluster. After a recovery without a ticket, it needs the new pin " +
+			"(docs/reference/downstream.md#a-stolen-bundle-key). If it is gone for good, run " +
+			"`chancery downstream forget NAME`."},
 	{"certificate.ended", both,
 		"The certificate has expired, so nothing under it verifies. Only a warning if the server renews it at " +
 			"start.",

@@ -1,5 +1,9 @@
 package checkup
 
+import (
+	"github.com/chancery-project/chancery/internal/advice"
+)
+
 // fleetEntries are the findings about a parent CA and the clusters that follow it.
 var fleetEntries = []Entry{
 	{"parent.unfollowed", both,
@@ -29,8 +33,8 @@ var fleetEntries = []Entry{
 	{"downstream.duplicate", warns,
 		"A copy of a cluster's CA, such as a restored backup, runs beside the original. Both can issue certificates, " +
 			"and this CA cannot tell whose reports to believe.",
-		"Stop the copy. For a restore drill, block the copy's route to the parent. If nobody started a copy, the " +
-			"cluster's keys are stolen: run `chancery downstream forget NAME` and replace the root as compromised."},
+		advice.StopCopy + " Run `chancery downstream add NAME --server HOST:PORT --stolen`, which cannot be undone " +
+			"(docs/reference/downstream.md#a-clusters-stolen-keys)."},
 	{"downstream.unhealthy", both,
 		"The cluster has findings of its own, with this severity. The quoted text comes from that cluster.",
 		"`chancery downstream list` shows the findings, and `chancery status` in that cluster their remedies."},
@@ -42,6 +46,6 @@ var fleetEntries = []Entry{
 	{"downstream.forgotten", warns,
 		"Only a cluster's own CA can put its certificates on a CRL. Every cluster accepts the revoked certificates of " +
 			"a forgotten one until its issuer expires.",
-		"Replace the root with `chancery rotate start --root --now`. If the cluster still runs and is trusted, " +
-			"`chancery downstream allow NAME` is enough."},
+		"Replace the root with `chancery rotate start --root --now`. If the cluster still runs and its keys are safe, " +
+			"letting it return is enough; `chancery status` prints both commands for this CA."},
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
+	"github.com/chancery-project/chancery/internal/advice"
 	"github.com/chancery-project/chancery/internal/api/downstreamv1"
 	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/trust"
@@ -155,7 +156,8 @@ func (s *Service) Forget(ctx context.Context, actor, name string) (*downstreamv1
 	})
 }
 
-// Allow deletes the record of a forgotten server, which can then join again.
+// Allow deletes the record of a forgotten server, which can then join again. It refuses a credential from before a
+// compromise.
 func (s *Service) Allow(ctx context.Context, actor, name string) (*downstreamv1.DownstreamCluster, error) {
 	if err := s.checkAdmits(ctx); err != nil {
 		return nil, err
@@ -163,6 +165,9 @@ func (s *Service) Allow(ctx context.Context, actor, name string) (*downstreamv1.
 	return s.change(ctx, actor, "allow", name, func(state *document.DomainState, x *document.DownstreamServer) error {
 		if x == nil || x.Forgotten.IsZero() {
 			return fmt.Errorf("downstream server %s is not forgotten", name)
+		}
+		if ca := (advice.CA{State: state}); ca.MayBeStolen(x) {
+			return fmt.Errorf("a copy of cluster %s could return with it. %s", name, ca.Readmit(x))
 		}
 		cluster, account := x.Cluster, x.Account
 		if x.Join.Joined() { // it has no other way to authenticate

@@ -84,7 +84,7 @@ func lostIssuer(
 	for _, c := range stored {
 		if c.Added != 0 && now.Before(c.Next) && crlOf(r.crls, c.Issuer) == nil {
 			return fmt.Sprintf("its CA was replaced or restored, and cannot revoke the certificates of issuer %s, "+
-				"which is valid until %s. %s", c.Issuer, text.Time(c.Until), distribution.ReplaceRoot)
+				"which is valid until %s. %s", c.Issuer, text.Time(c.Until), distribution.ReplaceRoot(s))
 		}
 	}
 	return ""

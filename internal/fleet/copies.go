@@ -7,6 +7,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/advice"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 )
@@ -103,7 +104,8 @@ func (s *Service) copyProblems(now time.Time) (out []*chanceryv1.GetStatusRespon
 		if p := s.peers[key{x.Cluster, x.Account}]; p != nil && (p.twins(now) != nil || p.outranked(x, now)) {
 			out = append(out, &chanceryv1.GetStatusResponse_Problem{
 				Id: "downstream.duplicate", Subject: "cluster " + state.DownstreamName(x),
-				Text: "has two CAs with the same keys",
+				Text:   "has two CAs with the same keys",
+				Remedy: advice.StopCopy + " " + advice.CA{State: state}.ShutOut(x).String(),
 			})
 		}
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/internal/advice"
 	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/notify"
 	"github.com/chancery-project/chancery/trust"
@@ -205,8 +206,10 @@ func checkAllowed(s *document.DomainState, k key, credential string) *csr.Denial
 	if x == nil || x.Forgotten.IsZero() {
 		return checkKey(s, k, credential)
 	}
+	back := advice.CA{State: s}.Readmit(x)
+	back.AtParent = true
 	return &csr.Denial{Code: codes.PermissionDenied, Reason: csr.ReasonIdentity, Detail: fmt.Sprintf(
-		"the parent has forgotten cluster %s; run `chancery downstream allow %[1]s` there", s.DownstreamName(x))}
+		"the parent has forgotten cluster %s. %s", s.DownstreamName(x), back)}
 }
 
 func keyOf(who audit.Requester) key {

@@ -112,7 +112,7 @@ func (m *Manager) knownRoot(q Asked) (*x509.Certificate, error) {
 	case n.Name == "" && m.config.Authority.HoldsRootKey():
 		return nil, nil
 	case n.Name == "":
-		return nil, m.errNoNewRoot()
+		return nil, m.errNoNewRoot(q)
 	}
 	if root := withFingerprint(m.offeredRoots(), q.NewRoot.Name); root != nil {
 		return root, m.checkConstraints(q, root)
@@ -191,7 +191,7 @@ func withFingerprint(roots []*x509.Certificate, fingerprint string) *x509.Certif
 }
 
 // errNoNewRoot lists the choices of a server that does not hold its root's key.
-func (m *Manager) errNoNewRoot() error {
+func (m *Manager) errNoNewRoot(q Asked) error {
 	a, choices := m.config.Authority, ""
 	r := a.Document().Rotating(m.config.Domain)
 	for _, root := range m.offeredRoots() {
@@ -201,9 +201,14 @@ func (m *Manager) errNoNewRoot() error {
 			choices += choice
 		}
 	}
+	caution := ""
+	if q.Kind == document.KindRoot && q.Reason == document.ReasonCompromised {
+		caution = ". With `--root`, the current root can never return. If only an issuer's key was stolen, pass " +
+			"`--issuer` in its place"
+	}
 	return fmt.Errorf("the key of the current root is kept elsewhere, so name the new root: %s`--new-root FILE` takes "+
 		"a root certificate, whose issuer then comes from the files, the parent or an import; `--new-root %s` "+
-		"creates a root on this server", choices, Generate)
+		"creates a root on this server%s", choices, Generate, caution)
 }
 
 // RootToFollow returns the root of the parent CA that needs no admin's approval, or nil. That is a renewal of the active

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/advice"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -80,9 +81,8 @@ func Retire(d *document.Document, td trust.Domain, actor, because string, now ti
 	case because == "" || len(because) > maxBecause:
 		return fmt.Errorf("the reason has %d bytes; it must have 1 to %d", len(because), maxBecause)
 	case r.Reason != document.ReasonCompromised:
-		return fmt.Errorf(
-			"%s is not for a compromised key; run `chancery rotate start --root --reason compromised` first",
-			describe(r))
+		return fmt.Errorf("%s is not for a compromised key; if one is stolen, declare that first. %s",
+			describe(r), advice.CA{State: s}.ReplaceStolen())
 	case r.Phase == document.PhaseRetire:
 		return fmt.Errorf("root %s is already removed", r.FromRoot)
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/advice"
 	"github.com/chancery-project/chancery/internal/api/downstreamv1"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
@@ -126,11 +127,10 @@ func replaceRoot(cmd *cobra.Command, parent *admin.Flags, q *chanceryv1.StartRot
 	})
 	if err != nil {
 		return fmt.Errorf("downstream add: the values are valid, and copies of the cluster are shut out, but its issuer "+
-			"works until you run `chancery rotate start --root --reason compromised`, or under an external root "+
-			"the same with --issuer and --new-root in place of --root: %w", err)
+			"works until you run `%s`, or under an external root `%s`: %w", advice.StolenRoot, advice.StolenIssuer, err)
 	}
 	fmt.Fprintln(cmd.ErrOrStderr(), "A rotation of the root has started, and waits until the cluster has the new values. "+
-		"The stolen issuer works until it is done.\n`chancery rotate deadline 20s` limits the wait.")
+		"The stolen issuer works until it is done.\n`chancery status` shows the next step.")
 	for _, note := range started.GetNotes() {
 		fmt.Fprintln(cmd.ErrOrStderr(), "Note:", process.Printable(note))
 	}

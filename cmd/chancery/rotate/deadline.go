@@ -3,6 +3,7 @@ package rotate
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -12,6 +13,7 @@ import (
 	"github.com/chancery-project/chancery/ca/checkup"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/advice"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/rotate/stages"
 )
@@ -68,7 +70,9 @@ func exposure(s *statusJSON) (l lines) {
 	switch {
 	case x.ToRoot != "" && x.ToIssuer == "":
 		l.add("No deadline skips the wait for an issuer under the new root. If that takes too long, run")
-		l.add("`chancery rotate start --root --reason compromised --deadline 2m --new-root generate`.")
+		l.add("`%s --deadline 2m`.", advice.StolenIssuer)
+	case x.Deadline == nil && waitsForReaders(x):
+		l.add("%s", readersDeadline)
 	case x.Deadline == nil:
 		l.add("To shorten that, `chancery rotate deadline 1m` proceeds without lagging consumers after a minute;")
 		l.add("`chancery rotate retire --dry-run` shows who breaks if the root is removed now.")
@@ -95,8 +99,18 @@ func waitWithoutDeadline(s *statusJSON) (l lines) {
 	} else {
 		l.add("It has no deadline, so the stolen root stays trusted for as long as a consumer lags.")
 	}
-	l.add("--deadline shortens that. To set one now, run `chancery rotate deadline 2m`.")
+	if waitsForReaders(x) {
+		l.add("%s", readersDeadline)
+	} else {
+		l.add("--deadline shortens that. To set one now, run `chancery rotate deadline 2m`.")
+	}
 	return l
+}
+
+const readersDeadline = "A short deadline cuts off federated peers. `chancery status` prints one that suits this CA."
+
+func waitsForReaders(x *rotationJSON) bool {
+	return slices.ContainsFunc(x.Gates, func(g checkup.Gate) bool { return g.Name == stages.GateReaders && !g.Passed })
 }
 
 // skipped lists the gates that a finished rotation passed because of its deadline.

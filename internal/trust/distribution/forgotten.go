@@ -7,12 +7,15 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/advice"
 	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/text"
 )
 
-// ReplaceRoot is the remedy for an issuer whose CA no longer puts certificates on its CRL.
-const ReplaceRoot = "To withdraw its certificates sooner, run `chancery rotate start --root --now`"
+// ReplaceRoot returns the remedy for an issuer whose CA no longer puts certificates on its CRL.
+func ReplaceRoot(s *document.DomainState) string {
+	return "To withdraw its certificates sooner, run `" + advice.CA{State: s}.ReplaceRoot().Command + "`"
+}
 
 // RevokedSince reports whether a revocation that applies in the clusters was added after a revision.
 func RevokedSince(s *document.DomainState, revision uint64, now time.Time) bool {
@@ -25,6 +28,7 @@ func RevokedSince(s *document.DomainState, revision uint64, now time.Time) bool 
 // forgottenProblems returns a finding for each cluster that nobody waits for, that has missed a revocation, and whose
 // certificates are still valid.
 func forgottenProblems(s *document.DomainState, now time.Time) (out []*chanceryv1.GetStatusResponse_Problem) {
+	ca := advice.CA{State: s}
 	for i := range s.Downstream {
 		x := &s.Downstream[i]
 		if until := acceptedUntil(s, x); !x.Counts(now) && now.Before(until) && RevokedSince(s, x.Applied(), now) {
@@ -32,6 +36,8 @@ func forgottenProblems(s *document.DomainState, now time.Time) (out []*chanceryv
 				Id: "downstream.forgotten", Subject: "cluster " + s.DownstreamName(x),
 				Text: fmt.Sprintf("was forgotten and has not applied every revocation, but its issuer is valid until %s",
 					text.Time(until)),
+				Remedy: fmt.Sprintf("Replace the root. %s If the cluster still runs, letting it return is enough. %s",
+					ca.ReplaceRoot(), ca.Readmit(x)),
 			})
 		}
 	}

@@ -238,7 +238,7 @@ func (d Distributor) downstreamGaps() (out []string) {
 		}
 	}
 	for _, p := range forgottenProblems(s, time.Now()) {
-		out = append(out, p.GetSubject()+" "+p.GetText()+". "+ReplaceRoot)
+		out = append(out, p.GetSubject()+" "+p.GetText()+". "+ReplaceRoot(s))
 	}
 	return out
 }

@@ -1,6 +1,7 @@
 package federation
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
@@ -201,6 +202,15 @@ func (p *Settings) Domains() (all []trust.Domain) {
 		all = append(all, p.relations[i].Domain)
 	}
 	return all
+}
+
+// RefreshOf returns how often peers fetch from an endpoint, or 0 if c is nil. Parse reports an invalid value.
+func RefreshOf(c *EndpointConfig) time.Duration {
+	if c == nil {
+		return 0
+	}
+	hint, _ := process.Duration("", c.RefreshHint)
+	return cmp.Or(hint, defaultHint)
 }
 
 // Readers is how long federated peers need to get a new root: 0 without a bundle endpoint.

@@ -1,0 +1,219 @@
+// Package advice builds the commands that replace a root or shut out a thief. The right command depends on the CA's
+// state, and the wrong one cannot be undone, so findings, errors and reports take their text from here.
+package advice
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/lib/text/human"
+)
+
+const (
+	// reconnectTime lets agents, which wait up to 30 s between attempts, reconnect and get a new root.
+	reconnectTime = time.Minute
+	// usualRefresh is the default of bundleEndpoint.refreshHint.
+	usualRefresh = 5 * time.Minute
+)
+
+// The commands for a compromised key, without a deadline.
+const (
+	// StolenRoot gives up the root itself. An external root can then never return.
+	StolenRoot = "chancery rotate start --root --reason compromised"
+	// StolenIssuer leaves the root too, but lets an admin readmit an external one later.
+	StolenIssuer = "chancery rotate start --issuer --reason compromised --new-root generate"
+)
+
+// Setup is the part of a server's config on which advice depends. With the zero value, commands have placeholders.
+type Setup struct {
+	// PeerRefresh is how often federated peers fetch the bundle. It is 0 without a bundle endpoint.
+	PeerRefresh time.Duration
+	Siblings    bool // other CAs share the root
+	// ParentAddress and Cluster are set if the CA follows a parent, and ByAccount if it has no join token there.
+	ParentAddress, Cluster string
+	ByAccount              bool
+}
+
+// CA gives advice for one CA.
+type CA struct {
+	Setup
+	State *document.DomainState
+}
+
+// Remedy is a command, with what an admin must know before running it.
+type Remedy struct {
+	Command  string
+	AtParent bool
+	Caution  string // whole sentences; may be empty
+}
+
+// String returns the remedy as sentences. The caution comes first, so that nobody acts before reading it.
+func (r Remedy) String() string {
+	run := "Run"
+	if r.AtParent {
+		run = "At the parent, run"
+	}
+	return sentences(r.Caution, fmt.Sprintf("%s `%s`.", run, r.Command))
+}
+
+func sentences(all ...string) (text string) {
+	for _, s := range all {
+		if s != "" && text != "" {
+			text += " "
+		}
+		text += s
+	}
+	return text
+}
+
+// Deadline returns the shortest deadline with which a compromise rotation cuts off no healthy agent or federated peer.
+func (c CA) Deadline() time.Duration {
+	refresh := c.PeerRefresh
+	hasPeers := func(x document.DownstreamServer) bool { return x.Inventory.Endpoint && x.Forgotten.IsZero() }
+	if slices.ContainsFunc(c.State.Downstream, hasPeers) {
+		refresh = max(refresh, usualRefresh)
+	}
+	return reconnectTime + refresh
+}
+
+// activeRoot returns the root of the active issuer, or nil.
+func (c CA) activeRoot() *document.Authority {
+	for _, a := range c.State.Authorities {
+		if a.Kind == document.KindIssuer && a.State == document.StateActive {
+			return c.State.Get(document.KindRoot, a.RootID())
+		}
+	}
+	return nil
+}
+
+// externalRoot reports whether the key of the active root is kept elsewhere. In a cluster, that is the parent's view.
+func (c CA) externalRoot() bool {
+	if p := c.State.Parent; p != nil {
+		root := p.Root(p.Active)
+		return root != nil && root.Signer != ""
+	}
+	root := c.activeRoot()
+	return root != nil && !root.HasKey()
+}
+
+// newRoot returns the flag that names the next root, with a leading space, and what that choice means.
+func (c CA) newRoot() (flag, caution string) {
+	switch {
+	case c.Siblings && c.State.Parent == nil:
+		return " --new-root FILE", "FILE is the next root, to which the siblings must move too."
+	case c.externalRoot():
+		return " --new-root generate", "The CA leaves its external root for one that it generates. To move to another " +
+			"external root, pass that root's file in place of `generate`."
+	}
+	return "", ""
+}
+
+// ReplaceRoot returns the remedy for certificates that must be invalid before they expire, although no key is stolen.
+func (c CA) ReplaceRoot() Remedy {
+	flag, caution := c.newRoot()
+	return Remedy{"chancery rotate start --root --now" + flag, c.State.Parent != nil, caution}
+}
+
+// ReplaceStolen returns the remedy for this CA's stolen keys. It declares an external root stolen only if that is
+// already tainted.
+func (c CA) ReplaceStolen() Remedy {
+	if c.State.Parent != nil {
+		return c.shutOut(cmp.Or(c.Cluster, "NAME"), cmp.Or(c.ParentAddress, "HOST:PORT"), c.ByAccount)
+	}
+	r := c.leaveRoot()
+	r.Command += " --deadline " + human.FlagValue(c.Deadline())
+	if c.Deadline() > reconnectTime {
+		r.Caution += " The deadline gives federated peers time to fetch the new root."
+	}
+	return r
+}
+
+// leaveRoot returns the start of a compromise rotation, without a deadline.
+func (c CA) leaveRoot() Remedy {
+	flag, choice := c.newRoot()
+	r := Remedy{StolenRoot + flag, c.State.Parent != nil, sentences(choice, permanent)}
+	root := c.activeRoot()
+	if rootIsSafe := c.externalRoot() && (root == nil || root.Tainted == nil); rootIsSafe {
+		r.Command = "chancery rotate start --issuer --reason compromised" + flag
+		r.Caution = sentences(choice, readmissible)
+	}
+	return r
+}
+
+// What a compromise rotation gives up.
+const (
+	permanent    = "The next command cannot be undone: the old root never returns."
+	readmissible = "The next command cannot be undone: the external root is barred until the stolen issuer has " +
+		"expired and you have readmitted it."
+)
+
+// StopCopy begins the remedy for two CAs that report under one name. ShutOut continues it.
+const StopCopy = "Stop the copy. For a restore drill, block the copy's route to the parent. If nobody started a copy, " +
+	"the cluster's keys are stolen."
+
+// ShutOut returns the parent's remedy for the stolen keys of a downstream server.
+func (c CA) ShutOut(x *document.DownstreamServer) Remedy {
+	r := c.shutOut(c.State.DownstreamName(x), "HOST:PORT", x.Join == nil)
+	if x.Join != nil {
+		r.Caution = sentences(addressHint, r.Caution)
+	}
+	return r
+}
+
+const addressHint = "HOST:PORT is `parent.chancery.server` in the cluster's config."
+
+func (c CA) shutOut(name, address string, byAccount bool) Remedy {
+	r := c.leaveRoot()
+	if byAccount {
+		r.Caution = sentences("The thief must get no more tokens of the cluster's service account, or it follows the "+
+			"rotation. If you are not sure of that, first run `chancery downstream forget "+name+"` at the parent.", r.Caution)
+		return r
+	}
+	flag, _ := c.newRoot()
+	r.Command = fmt.Sprintf("chancery downstream add %s --server %s --stolen%s", name, address, flag)
+	return r
+}
+
+// Readmit returns the parent's remedy for a forgotten downstream server that should return. It never readmits a
+// credential from before a compromise, because a copy of the cluster would return with it.
+func (c CA) Readmit(x *document.DownstreamServer) Remedy {
+	name := c.State.DownstreamName(x)
+	allow := Remedy{Command: "chancery downstream allow " + name}
+	switch {
+	case c.MayBeStolen(x):
+		return Remedy{
+			Command: fmt.Sprintf("chancery downstream add %s --server HOST:PORT --replace", name),
+			Caution: "A key was declared stolen after the cluster got its credential, so it needs a new join token. " +
+				addressHint,
+		}
+	case x.Join == nil && !c.lastCompromise().IsZero():
+		allow.Caution = "A key of this fleet was declared stolen. If it was this cluster's, first make sure that the " +
+			"thief gets no more tokens of its service account."
+	default:
+		allow.Caution = "Do not allow a cluster whose keys may be stolen, because its copies return with it."
+	}
+	return allow
+}
+
+// MayBeStolen reports whether a key was declared stolen after a cluster got its join token. The declaration does not
+// say whose key that was.
+func (c CA) MayBeStolen(x *document.DownstreamServer) bool {
+	return x.Join.Joined() && c.lastCompromise().After(x.Join.Created)
+}
+
+// lastCompromise returns when the latest rotation for a compromised key began, or zero.
+func (c CA) lastCompromise() (last time.Time) {
+	note := func(r *document.Rotation) {
+		if r != nil && r.Reason == document.ReasonCompromised && r.Started.After(last) {
+			last = r.Started
+		}
+	}
+	note(c.State.Rotation)
+	for i := range c.State.Past {
+		note(&c.State.Past[i].Rotation)
+	}
+	return last
+}

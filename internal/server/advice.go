@@ -1,0 +1,33 @@
+package server
+
+import (
+	"time"
+
+	"github.com/chancery-project/chancery/internal/adminapi"
+	"github.com/chancery-project/chancery/internal/advice"
+	"github.com/chancery-project/chancery/internal/trust/federation"
+	"github.com/chancery-project/chancery/internal/trust/sources"
+)
+
+// AdviceSetup returns what advice needs to know of a config.
+func AdviceSetup(s *Settings) advice.Setup {
+	parent := sources.FollowedOf(s.parent)
+	return advice.Setup{
+		PeerRefresh: federation.RefreshOf(s.BundleEndpoint), Siblings: len(s.Siblings) > 0,
+		ParentAddress: parent.Server, Cluster: parent.Cluster, ByAccount: parent.Pin != "" && !parent.Joins,
+	}
+}
+
+// AdviceSetupOf is AdviceSetup for the groups that s has. s may be nil.
+func AdviceSetupOf(s *Sources) advice.Setup {
+	if s == nil {
+		return advice.Setup{}
+	}
+	return AdviceSetup(&s.settings)
+}
+
+// theftProblems reports what is left to do after a theft.
+func (s *Server) theftProblems() []*adminapi.Problem {
+	doc := s.authority.Document()
+	return advice.CA{Setup: AdviceSetup(s.settings), State: doc.Of(s.settings.domain)}.Problems(doc.Foreign, time.Now())
+}

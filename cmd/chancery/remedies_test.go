@@ -12,11 +12,14 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
 	"github.com/chancery-project/chancery/ca/checkup"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/advice"
 )
 
 // suggestion is a command line in a message, without the program's name.
@@ -201,6 +204,58 @@ func TestEverySuggestedCommandParses(t *testing.T) {
 	}
 	if n < 300 {
 		t.Errorf("found only %d commands", n)
+	}
+}
+
+// Package advice assembles its commands from parts, so this test checks the results.
+func TestEveryAdvisedCommandParses(t *testing.T) {
+	var texts []message
+	now := time.Now()
+	for bits := range 1 << 7 {
+		has := func(bit int) bool { return bits>>bit&1 == 1 }
+		root := document.Authority{Kind: document.KindRoot, ID: "r"}
+		issuer := document.Authority{Kind: document.KindIssuer, Root: "r", State: document.StateActive, Tainted: &now}
+		x := document.DownstreamServer{Cluster: "east"}
+		c := advice.CA{State: &document.DomainState{Recovered: new(document.Recovered), BundleKey: new(document.BundleKey)}}
+		c.Siblings = has(0)
+		c.ByAccount = has(1)
+		if has(2) {
+			root.Key = []byte("sealed")
+		}
+		if has(3) {
+			x.Join = &document.DownstreamJoin{Pin: "pin"}
+		}
+		if has(4) {
+			c.State.Parent = &document.Parent{Active: "r", Roots: []document.ParentRoot{{ID: "r", Signer: "s"}}}
+		}
+		if has(5) {
+			c.State.Rotation = &document.Rotation{Reason: document.ReasonCompromised, Started: now}
+		}
+		if has(6) {
+			c.PeerRefresh = 90 * time.Second
+		}
+		c.State.Authorities = []document.Authority{root, issuer}
+		for _, r := range []advice.Remedy{c.ReplaceRoot(), c.ReplaceStolen(), c.ShutOut(&x), c.Readmit(&x)} {
+			texts = append(texts, message{at: fmt.Sprint(bits), text: r.String()})
+		}
+		for _, p := range c.Problems(document.FederatedDomains{"b.example": {}}, now) {
+			texts = append(texts, message{at: p.GetId(), text: p.GetText() + " " + p.GetRemedy()})
+		}
+	}
+	n, bad := badSuggestions(texts)
+	if n < len(texts)/2 || len(bad) > 0 {
+		t.Errorf("%d commands in %d texts: %v", n, len(texts), errors.Join(bad...))
+	}
+}
+
+// The wrong command for a stolen key cannot be undone, and the right one depends on the CA.
+func TestOnlyPackageAdviceWritesCommandsForStolenKeys(t *testing.T) {
+	irreversible := regexp.MustCompile("rotate start [^`]*--reason compromised")
+	for _, m := range productMessages(t) {
+		isManual := m.help || m.file || strings.Contains(m.at, "examples.go")
+		if irreversible.MatchString(m.text) && !isManual && !strings.Contains(m.at, "internal/advice/") {
+			t.Errorf("%s has its own advice: %s", m.at, m.text)
+		}
 	}
 }
 

@@ -45,7 +45,7 @@ func TestScripts(t *testing.T) {
 		},
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){
 			"until": until, "grepfile": grepFile, "metric": metric, "unixsocket": unixSocket,
-			"notifysocket": notifySocket,
+			"notifysocket": notifySocket, "advised": runAdvised,
 		},
 	})
 }
@@ -65,6 +65,20 @@ func until(ts *testscript.TestScript, neg bool, args []string) {
 			ts.Fatalf("%s: not within %s: %v", strings.Join(args, " "), patience, err)
 		}
 	}
+}
+
+var advisedCommand = regexp.MustCompile("[Rr]un `chancery ([^`]+)`")
+
+// runAdvised runs the first command that the last program advised in stdout or stderr, as it was printed.
+func runAdvised(ts *testscript.TestScript, neg bool, args []string) {
+	if neg || len(args) != 1 {
+		ts.Fatalf("usage: advised stdout|stderr")
+	}
+	found := advisedCommand.FindStringSubmatch(ts.ReadFile(args[0]))
+	if found == nil {
+		ts.Fatalf("%s advises no command", args[0])
+	}
+	ts.Check(ts.Exec("chancery", strings.Fields(found[1])...))
 }
 
 // grepFile waits until a file exists and has a match of the pattern, such as one that a program in the background writes.

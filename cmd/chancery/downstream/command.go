@@ -38,7 +38,9 @@ func Command() *cobra.Command {
 			"Exit code 2 (INCOMPLETE): it is forgotten, but a cluster has not confirmed the removal of its JWT keys.",
 	}), subcommand(allow, &cobra.Command{
 		Use: "allow -c FILE|--admin ADDRESS NAME", Short: "Let a forgotten server join again", Args: cli.OneArg,
-		Long: "Deletes the record of a forgotten server. If it is running, it catches up by itself.",
+		Long: "Deletes the record of a forgotten server. If it is running, it catches up by itself, and so does\n" +
+			"any copy of it. A cluster that got its join token before a compromise rotation is refused, and needs\n" +
+			"`chancery downstream add --replace`.",
 	}))
 	return cmd
 }

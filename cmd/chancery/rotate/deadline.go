@@ -110,7 +110,7 @@ func waitWithoutDeadline(s *statusJSON) (l lines) {
 const readersDeadline = "A short deadline cuts off federated peers. `chancery status` prints one that suits this CA."
 
 func waitsForReaders(x *rotationJSON) bool {
-	return slices.ContainsFunc(x.Gates, func(g checkup.Gate) bool { return g.Name == stages.GateReaders && !g.Passed })
+	return slices.ContainsFunc(x.Gates, func(g gateJSON) bool { return g.Name == stages.GateReaders && !g.Passed })
 }
 
 // skipped lists the gates that a finished rotation passed because of its deadline.

@@ -52,7 +52,11 @@ func recoverCommand() *cobra.Command {
 			}
 			err = cmp.Or(process.CheckFormat(ask.format, "text", "json"), readTheft(&theft, since, ticket))
 			if err == nil {
-				err = recoverState(cmd.Context(), &restoring{settings: s, ask: ask}, theft, cmd.OutOrStdout())
+				r := recovering{restoring: &restoring{settings: s, ask: ask}}
+				if cmd.Flags().Changed("config") {
+					r.again = " -c " + cli.Quote(file)
+				}
+				err = r.run(cmd.Context(), theft, cmd.OutOrStdout())
 			}
 			if err != nil {
 				return fmt.Errorf("state recover: %w", err)
@@ -91,15 +95,24 @@ func readTheft(t *recovery.Theft, since, ticket string) (err error) {
 	return nil
 }
 
-// recoverState replaces the state and the sealing key. The new key is on disk before the state needs it, and takes the
+// recovering is a run of `state recover`.
+type recovering struct {
+	*restoring
+	again string // the flag that names the config in a suggested command, with a leading space; may be empty
+}
+
+// run replaces the state and the sealing key. The new key is on disk before the state needs it, and takes the
 // old one's place last, so a crash loses nothing.
-func recoverState(ctx context.Context, r *restoring, t recovery.Theft, out io.Writer) error {
+func (r recovering) run(ctx context.Context, t recovery.Theft, out io.Writer) error {
 	s := r.settings
 	if err := r.ask.check(s.TrustDomain); err != nil {
 		return err
 	}
 	keyFile, err := filepath.EvalSymlinks(s.State.SealingKey)
-	if err != nil {
+	if errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("%s is missing; on a new host, put the sealing key from your backup there, with mode 0600, "+
+			"and repeat this command", s.State.SealingKey)
+	} else if err != nil {
 		return fmt.Errorf("reading the sealing key: %w", err)
 	}
 	sys.KeepOwner(s.State.Dir, keyFile)
@@ -138,7 +151,7 @@ func recoverState(ctx context.Context, r *restoring, t recovery.Theft, out io.Wr
 }
 
 // openStolen reads the state, and completes t. It fails while servers use the store, except in a dry run.
-func (r *restoring) openStolen(ctx context.Context, t *recovery.Theft) (err error) {
+func (r recovering) openStolen(ctx context.Context, t *recovery.Theft) (err error) {
 	s := r.settings
 	r.sealer, err = keys.LoadSealer(s.State.SealingKey)
 	if err != nil {
@@ -148,7 +161,8 @@ func (r *restoring) openStolen(ctx context.Context, t *recovery.Theft) (err erro
 	if err != nil {
 		return err
 	}
-	const remedy = "first restore an export from before the theft (docs/reference/recovery.md)"
+	remedy := fmt.Sprintf("to restore an export from before the theft, run `chancery state import BACKUP --as %s "+
+		"--confirm %s%s`, and then repeat this command", cli.Quote(cmp.Or(r.ask.as, "NAME")), s.TrustDomain, r.again)
 	switch err := r.openStore(ctx); {
 	case err != nil:
 		return err
@@ -162,6 +176,8 @@ func (r *restoring) openStolen(ctx context.Context, t *recovery.Theft) (err erro
 	actor := fmt.Sprintf("%s (%s)", cmp.Or(r.ask.as, "nobody"), process.UserName(uint32(os.Getuid())))
 	t.Domain, t.By, t.Secrets = s.Domain(), document.Import{Time: now, Actor: actor, Exported: now}, s.ForeignSecrets()
 	t.StolenKeys, t.SealingKey = string(stolen), keys.NewSealingKey()
+	t.Setup = server.AdviceSetup(s)
+	t.ServerFlags = r.again
 	return nil
 }
 

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/chancery-project/chancery/ca/revocation"
+	"github.com/chancery-project/chancery/internal/advice"
 	"github.com/chancery-project/chancery/internal/trust/siblings"
 )
 
@@ -68,8 +69,8 @@ func massWarnings(entries uint64) []string {
 	const bytesPerEntry, bytesPerContext = 370, 56 // measured with Envoy 1.40
 	return []string{fmt.Sprintf("CRLs of %d certificates cost each Envoy about %d MiB of memory, plus %d MiB for "+
 		"each TLS context, or five times that in Envoy 1.36, until the certificates expire. If Chancery has the root "+
-		"key, replacing the root with `rotate start --root --reason compromised` costs none",
-		entries, entries*bytesPerEntry>>20, entries*bytesPerContext>>20)}
+		"key, replacing the root with `%s` costs none",
+		entries, entries*bytesPerEntry>>20, entries*bytesPerContext>>20, advice.StolenRoot)}
 }
 
 // shortReaders describes who gets only a part of the entries.

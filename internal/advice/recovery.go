@@ -90,9 +90,9 @@ func (c CA) nextStep() string {
 	r := c.replacing()
 	var step Remedy
 	switch {
-	case r == nil:
+	case r == nil && (c.State.Parent == nil || c.recovering()):
 		return sentences(c.pinStep(), c.ReplaceStolen().String(), c.tokenStep())
-	case r.Paused != nil:
+	case r != nil && r.Paused != nil:
 		step = Remedy{Command: "chancery rotate resume"}
 	case c.State.Parent != nil:
 		step = Remedy{Command: "chancery status", AtParent: true, Caution: "The parent leads the rotation."}

@@ -37,7 +37,7 @@ func rotationOperations() []operation {
 		{"wait", "<duration>", "", func(s *sim, args []string) bool { s.wait(s.duration(args[0])); return true }},
 		{"chores", "", "", (*sim).chores},
 		{"await", "<ca> <phase|idle> <limit>", "", at((*sim).awaitPhase)},
-		{"compromise-if-idle", "<ca>", "", at((*sim).compromiseIfIdle)},
+		{"compromise-if-idle", "<ca>", "", at((*sim).compromiseAsAdvised)},
 		{"rotate-if-idle", "<ca>", "", at((*sim).rotateIfIdle)},
 		{"rejoin-cluster", "<cluster>", "", at((*sim).rejoin)},
 		{"expect", "<step>...", "", (*sim).expect},

@@ -3,6 +3,7 @@ package simulation
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
@@ -85,6 +86,7 @@ func (s *sim) allowCluster(c *site, _ []string) bool {
 		return false
 	}
 	r := s.change(c.parent, s.clusterIs(c, false), "downstream", "allow", c.Name)
+	c.unknown = c.unknown || strings.Contains(r.err, "`chancery downstream add "+c.Name+" --server HOST:PORT --replace`")
 	s.reviewClusters(c.parent)
 	if listed, known := s.clusterIs(c, true)(); known && !listed && !c.unknown {
 		s.readmit(c)

@@ -23,6 +23,7 @@ var remedies = map[string][]struct{ says, step string }{
 	"downstream.forgotten":  {{"Replace the root", "rotate-if-idle CA"}},
 	"clock.jumped":          {{"restart the server", "restart CA"}},
 	"authority.tainted":     {{"--reason compromised", "compromise-if-idle CA"}},
+	"recovery.unfinished":   {{"--reason compromised", "compromise-if-idle CA"}},
 }
 
 // replaceAtParent is the advice of a cluster whose parent signs under a tainted root.
@@ -179,12 +180,6 @@ func (s *sim) idleRoot(c *site) (_ *site, kind string, idle bool) {
 		kind = "files"
 	}
 	return c, kind, s.refresh(c) && c.rotation.Rotation == nil
-}
-
-// compromiseIfIdle replaces a tainted root that no rotation is replacing, as after a restore.
-func (s *sim) compromiseIfIdle(c *site, _ []string) bool {
-	c, kind, idle := s.idleRoot(c)
-	return idle && s.compromise(c, []string{"root", kind})
 }
 
 func (s *sim) rotateIfIdle(c *site, _ []string) bool {

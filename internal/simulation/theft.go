@@ -18,7 +18,7 @@ type theft struct {
 }
 
 // stealServer takes the agents and CAs that the thief reaches first, if they are clients of the site. It follows the
-// manual's procedure, and then offers the rival to every client, which must refuse it. Without a recovery key, it
+// printed advice, and then offers the rival to every client, which must refuse it. Without a recovery key, it
 // gives each client the new pin.
 //
 // Meanwhile no exception applies to the calls between the other workloads, so it waits for a calm world first.
@@ -159,7 +159,7 @@ func (t *theft) accepts(w *workload) bool {
 	return w.X509() != nil && w.X509().Trusts(t.pod.X509().Chain) == nil
 }
 
-// recoverFrom runs the manual's procedure, and reports whether it has finished.
+// recoverFrom runs `state recover` and the commands that follow it, and reports whether it has finished.
 func (s *sim) recoverFrom(t *theft) bool {
 	c := t.robbed
 	args := []string{"state", "recover", "--since", "1h", "--as", "operator", "--confirm", c.Domain, "-o", "json"}
@@ -176,7 +176,6 @@ func (s *sim) recoverFrom(t *theft) bool {
 	s.stopServers(c)
 	var report struct {
 		Pin, Finish string
-		AtParent    bool
 	}
 	r := s.local(c.Replicas[0], args...)
 	if r.code != exitOK || !r.decode(&report) {
@@ -193,7 +192,7 @@ func (s *sim) recoverFrom(t *theft) bool {
 		s.repin(c, report.Pin)
 	}
 	s.wait(restartLag)
-	return s.replaceStolenRoot(t, report.Finish, report.AtParent)
+	return s.replaceStolenRoot(t, report.Finish)
 }
 
 // noteTaints bans the roots and the JWT keys that a recovery has tainted.
@@ -235,21 +234,25 @@ func (s *sim) repin(c *site, pin string) {
 
 var configuredPin = regexp.MustCompile(`bundleKey: ("\w+")(?:, stolenBundleKey: "\w+")?`)
 
-// replaceStolenRoot runs the command that the recovery has printed, and waits for its rotation.
-func (s *sim) replaceStolenRoot(t *theft, printed string, atParent bool) bool {
-	c, command := t.robbed, strings.Fields(printed)[1:]
-	if atParent {
-		c, command = c.parent, append(s.addCommand(c.Name), "--stolen")
+// replaceStolenRoot runs the commands that status prints, and waits for their rotation. The first must be the one that
+// the recovery has printed.
+func (s *sim) replaceStolenRoot(t *theft, printed string) bool {
+	c, command := s.advised(t.robbed)
+	if advised := "chancery " + strings.Join(command, " "); advised != printed {
+		s.fail("effect: advice", "the recovery advises `%s`, and status `%s`", printed, advised)
+		return false
 	}
 	started, r := s.startCompromise(c, command)
 	if started == nil {
 		s.fail("effect: refused", "`%s`: %s", printed, r.err)
 		return false
 	}
-	if added := new(invitation); atParent && r.decode(added) {
+	if added := new(invitation); c != t.robbed && r.decode(added) {
 		t.robbed.Write("join-token", added.JoinToken)
 		s.impair(t.robbed, nil, recoveryLag)
-		s.deadline(c, []string{"1m"})
+	}
+	if _, next := s.advised(c); isCommand(next, "rotate", "deadline") {
+		s.deadline(c, next[2:])
 	}
 	for _, x := range s.family() {
 		if s.awaitPhase(x, []string{"idle", "8m"}); x.rotation.Rotation != nil && !s.failed() {

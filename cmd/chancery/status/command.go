@@ -40,7 +40,7 @@ func Command() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return run(cmd.Context(), socket, format, verbose, cmd.OutOrStdout())
+			return run(cmd.Context(), socket, server.Again(), format, verbose, cmd.OutOrStdout())
 		},
 	}
 	server.Add(cmd)
@@ -49,7 +49,8 @@ func Command() *cobra.Command {
 	return cmd
 }
 
-func run(ctx context.Context, socket, format string, verbose bool, out io.Writer) error {
+// run prints the status of the server at socket. again has the flags that select that server.
+func run(ctx context.Context, socket, again, format string, verbose bool, out io.Writer) error {
 	survey, err := adminstatus.Survey(ctx, socket, nil)
 	r := (*Report)(survey)
 	if f, ok := FindingOf(err, socket); ok {
@@ -57,6 +58,7 @@ func run(ctx context.Context, socket, format string, verbose bool, out io.Writer
 	} else if err != nil {
 		return fmt.Errorf("status: %w", err)
 	}
+	selectServer(r.Findings, again)
 	switch {
 	case format == "json":
 		if err := process.WriteJSON(out, r); err != nil {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/internal/advice"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 )
@@ -16,8 +17,8 @@ const (
 	// maxGapLines limits the revocations that are described one by one.
 	maxGapLines = 10
 	// replaceRoot is the remedy for certificates that are on no CRL.
-	replaceRoot = "To invalidate them sooner, replace the root; if the server has its key, run " +
-		"`chancery rotate start --root --reason compromised --deadline 10m`"
+	replaceRoot = "To invalidate them sooner, replace the root, which cannot be undone; if the server has its key, run " +
+		"`" + advice.StolenRoot + " --deadline 10m`"
 )
 
 // gaps counts the revoked certificates that are on no CRL for lack of room.

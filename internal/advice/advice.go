@@ -59,6 +59,12 @@ func (r Remedy) String() string {
 	return sentences(r.Caution, fmt.Sprintf("%s `%s`.", run, r.Command))
 }
 
+// after returns the remedy with a sentence before its caution.
+func (r Remedy) after(first string) Remedy {
+	r.Caution = sentences(first, r.Caution)
+	return r
+}
+
 func sentences(all ...string) (text string) {
 	for _, s := range all {
 		if s != "" && text != "" {
@@ -120,10 +126,14 @@ func (c CA) ReplaceRoot() Remedy {
 // ReplaceStolen returns the remedy for this CA's stolen keys. It declares an external root stolen only if that is
 // already tainted.
 func (c CA) ReplaceStolen() Remedy {
-	if c.State.Parent != nil {
-		return c.shutOut(cmp.Or(c.Cluster, "NAME"), cmp.Or(c.ParentAddress, "HOST:PORT"), c.ByAccount)
+	name := cmp.Or(c.Cluster, "NAME")
+	if c.State.Parent != nil && !c.ByAccount {
+		return c.addStolen(name, cmp.Or(c.ParentAddress, "HOST:PORT"))
 	}
 	r := c.leaveRoot()
+	if c.State.Parent != nil {
+		return r.after(forgetFirst(name)) // the parent's status then advises a deadline
+	}
 	r.Command += " --deadline " + human.FlagValue(c.Deadline())
 	if c.Deadline() > reconnectTime {
 		r.Caution += " The deadline gives federated peers time to fetch the new root."
@@ -154,24 +164,29 @@ const (
 const StopCopy = "Stop the copy. For a restore drill, block the copy's route to the parent. If nobody started a copy, " +
 	"the cluster's keys are stolen."
 
-// ShutOut returns the parent's remedy for the stolen keys of a downstream server.
+// ShutOut returns the parent's remedy for the stolen keys of a downstream server. x is nil if it does not follow.
 func (c CA) ShutOut(x *document.DownstreamServer) Remedy {
-	r := c.shutOut(c.State.DownstreamName(x), "HOST:PORT", x.Join == nil)
-	if x.Join != nil {
-		r.Caution = sentences(addressHint, r.Caution)
+	switch {
+	case x == nil:
+		return c.ReplaceStolen().after("First remove it from `issuers`, or the thief gets an issuer under the new root.")
+	case x.Join != nil:
+		return c.addStolen(c.State.DownstreamName(x), "HOST:PORT").after(addressHint)
+	case x.Forgotten.IsZero():
+		return c.ReplaceStolen().after(forgetFirst(c.State.DownstreamName(x)))
 	}
-	return r
+	return c.ReplaceStolen()
 }
 
 const addressHint = "HOST:PORT is `parent.chancery.server` in the cluster's config."
 
-func (c CA) shutOut(name, address string, byAccount bool) Remedy {
+func forgetFirst(name string) string {
+	return "If the thief can still get a token of the cluster's service account, first run `chancery downstream forget " +
+		name + "` at the parent."
+}
+
+// addStolen returns the command that refuses a cluster's credential and replaces the root.
+func (c CA) addStolen(name, address string) Remedy {
 	r := c.leaveRoot()
-	if byAccount {
-		r.Caution = sentences("The thief must get no more tokens of the cluster's service account, or it follows the "+
-			"rotation. If you are not sure of that, first run `chancery downstream forget "+name+"` at the parent.", r.Caution)
-		return r
-	}
 	flag, _ := c.newRoot()
 	r.Command = fmt.Sprintf("chancery downstream add %s --server %s --stolen%s", name, address, flag)
 	return r

@@ -103,13 +103,13 @@ func (c CA) nextStep() string {
 		step = Remedy{Command: watch, Caution: c.unjoined()}
 	}
 	if c.recovering() {
-		return sentences(step.String(), Afterwards)
+		return sentences(step.String(), afterwards)
 	}
 	return step.String()
 }
 
-// Afterwards lists the steps of a recovery that no server can check.
-const Afterwards = "Afterwards, make a backup with `chancery state export -o FILE`, and run `chancery doctor` on each " +
+// afterwards lists the steps of a recovery that no server can check.
+const afterwards = "Afterwards, make a backup with `chancery state export -o FILE`, and run `chancery doctor` on each " +
 	"machine."
 
 // pinStep tells an admin to hand out the new pin, if the recovery had no ticket.

@@ -146,14 +146,22 @@ func (s adminService) AllowDownstream(
 // that its revocations do.
 func (s *Service) Forget(ctx context.Context, actor, name string) (*downstreamv1.DownstreamCluster, error) {
 	now := time.Now().UTC()
-	return s.change(ctx, actor, "forget", name, func(state *document.DomainState, x *document.DownstreamServer) error {
+	var ifStolen advice.Remedy
+	forget := func(state *document.DomainState, x *document.DownstreamServer) error {
 		if x == nil {
 			state.Below = slices.DeleteFunc(state.Below, func(b document.DownstreamIssuers) bool { return b.To == name })
 		} else if x.Forgotten.IsZero() {
 			x.Forgotten = now
 		}
+		ifStolen = advice.CA{Setup: s.env.Advice, State: state}.ShutOut(x)
 		return nil
-	})
+	}
+	was, err := s.change(ctx, actor, "forget", name, forget)
+	if err != nil {
+		return nil, err
+	}
+	was.IfStolen = ifStolen.String()
+	return was, nil
 }
 
 // Allow deletes the record of a forgotten server, which can then join again. It refuses a credential from before a

@@ -105,7 +105,7 @@ func (s *Service) copyProblems(now time.Time) (out []*chanceryv1.GetStatusRespon
 			out = append(out, &chanceryv1.GetStatusResponse_Problem{
 				Id: "downstream.duplicate", Subject: "cluster " + state.DownstreamName(x),
 				Text:   "has two CAs with the same keys",
-				Remedy: advice.StopCopy + " " + advice.CA{State: state}.ShutOut(x).String(),
+				Remedy: advice.StopCopy + " " + advice.CA{Setup: s.env.Advice, State: state}.ShutOut(x).String(),
 			})
 		}
 	}

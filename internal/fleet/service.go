@@ -20,6 +20,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
+	"github.com/chancery-project/chancery/internal/advice"
 	"github.com/chancery-project/chancery/internal/api/downstreamv1"
 	"github.com/chancery-project/chancery/internal/identity/jwtkeys"
 	"github.com/chancery-project/chancery/internal/lib/notify"
@@ -41,6 +42,7 @@ type Env struct {
 	Logger       *slog.Logger
 	// Global names this CA's clusters that exchange global Services.
 	Global []string
+	Advice advice.Setup
 	// CheckSigner is staged.Manager.CheckSignsIssuers.
 	CheckSigner func(ctx context.Context, ask bool) error
 }

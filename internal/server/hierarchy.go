@@ -19,7 +19,7 @@ func (s *Server) openHierarchy(d *distribution.Distributor, rotation *staged.Man
 	env := fleet.Env{
 		Domain: c.domain, Authority: s.authority, Board: s.board, Distribution: distribution.HierarchyOf(d), Log: s.log,
 		Note: s.notes.Note, Logger: s.logger, JWT: s.jwt, CheckSigner: rotation.CheckSignsIssuers,
-		Machines: fleet.WatchMachines(s.rows), Global: c.mesh.GlobalNames(),
+		Machines: fleet.WatchMachines(s.rows), Global: c.mesh.GlobalNames(), Advice: AdviceSetup(c),
 	}
 	follower := fleet.FollowerConfig{
 		Env: env, Pin: parent.Pin, LeafTTL: c.profile.MaxTTL(), Version: process.Version(),

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/advice"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -245,8 +246,7 @@ func (f *follower) steer() error {
 	cert, _ := certificateOf(want)
 	if err := f.s.CheckUntainted(cert); err != nil {
 		return fmt.Errorf("the parent's root %s is tainted here, so the parent must replace it, even during a "+
-			"rotation: run `chancery rotate start --issuer --reason compromised --new-root generate` there: %w",
-			want.ID, err)
+			"rotation: run `%s` there: %w", want.ID, advice.StolenIssuer, err)
 	}
 	switch {
 	case r == nil || r.Kind != document.KindRoot && f.activeRoot().ID == want.ID:

@@ -124,9 +124,9 @@ func printForgotten(out io.Writer, was *downstreamv1.DownstreamCluster) {
 	if was.GetFollows() && was.GetCountsUntil() == nil {
 		fmt.Fprintln(out, "This CA has no record of an issuer for it.")
 	} else {
-		fmt.Fprintln(out, "Its issuer stays valid until it expires. If its key may be stolen, run\n"+
-			"`chancery rotate start --root --reason compromised --deadline 20s`.\n"+
-			"Under an external root, pass --issuer and --new-root in place of --root, or that root can never return.")
+		const fromEarlierServer = "See docs/reference/downstream.md#a-clusters-stolen-keys."
+		fmt.Fprintf(out, "Its issuer stays valid until it expires. If its keys may be compromised, do not allow it "+
+			"again, and do this:\n%s\n", cli.LinkDocs(process.Printable(cmp.Or(was.GetIfStolen(), fromEarlierServer))))
 	}
 	if strings.Contains(was.GetIdentity(), "/sa/") {
 		fmt.Fprintln(out, "Its cluster's tokens still get SVIDs from this CA, unless its entry in `clusters` has "+

@@ -822,8 +822,10 @@ type DownstreamCluster struct {
 	Phase   string   `protobuf:"bytes,15,opt,name=phase,proto3" json:"phase,omitempty"`
 	Waiting []string `protobuf:"bytes,16,rep,name=waiting,proto3" json:"waiting,omitempty"`
 	// The most severe of all_findings.
-	Findings      []*DownstreamFinding `protobuf:"bytes,17,rep,name=findings,proto3" json:"findings,omitempty"`
-	AllFindings   uint32               `protobuf:"varint,18,opt,name=all_findings,json=allFindings,proto3" json:"all_findings,omitempty"`
+	Findings    []*DownstreamFinding `protobuf:"bytes,17,rep,name=findings,proto3" json:"findings,omitempty"`
+	AllFindings uint32               `protobuf:"varint,18,opt,name=all_findings,json=allFindings,proto3" json:"all_findings,omitempty"`
+	// What to do if its keys are stolen, with the command for this CA. Only ForgetDownstream sets it.
+	IfStolen      string `protobuf:"bytes,30,opt,name=if_stolen,json=ifStolen,proto3" json:"if_stolen,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1026,6 +1028,13 @@ func (x *DownstreamCluster) GetAllFindings() uint32 {
 	return 0
 }
 
+func (x *DownstreamCluster) GetIfStolen() string {
+	if x != nil {
+		return x.IfStolen
+	}
+	return ""
+}
+
 type DownstreamFinding struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -1160,7 +1169,7 @@ const file_chancery_downstream_proto_rawDesc = "" +
 	"\tconnected\x18\x04 \x01(\bR\tconnected\x12=\n" +
 	"\flast_contact\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\vlastContact\"-\n" +
 	"\x17ChangeDownstreamRequest\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\tR\x04name\"\x9c\a\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"\xb9\a\n" +
 	"\x11DownstreamCluster\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1a\n" +
 	"\bidentity\x18\x02 \x01(\tR\bidentity\x12\x18\n" +
@@ -1187,7 +1196,8 @@ const file_chancery_downstream_proto_rawDesc = "" +
 	"\x05phase\x18\x0f \x01(\tR\x05phase\x12\x18\n" +
 	"\awaiting\x18\x10 \x03(\tR\awaiting\x12:\n" +
 	"\bfindings\x18\x11 \x03(\v2\x1e.chancery.v1.DownstreamFindingR\bfindings\x12!\n" +
-	"\fall_findings\x18\x12 \x01(\rR\vallFindings\"s\n" +
+	"\fall_findings\x18\x12 \x01(\rR\vallFindings\x12\x1b\n" +
+	"\tif_stolen\x18\x1e \x01(\tR\bifStolen\"s\n" +
 	"\x11DownstreamFinding\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
 	"\bcritical\x18\x02 \x01(\bR\bcritical\x12\x18\n" +

@@ -19,6 +19,7 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/pki/endorsement"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/machines/rows"
+	"github.com/chancery-project/chancery/internal/server"
 	"github.com/chancery-project/chancery/internal/state/recovery"
 )
 
@@ -104,6 +105,7 @@ func theftOf(c Config, source *corev1.Secret) (t recovery.Theft, err error) {
 	now := time.Now().UTC().Truncate(time.Second)
 	t = recovery.Theft{
 		Domain: c.Domain, Force: value("force") == "true", By: document.Import{Time: now, Actor: recoverActor, Exported: now},
+		Setup: server.AdviceSetupOf(c.Sources),
 		Secrets: append(c.Sources.ForeignSecrets(),
 			"any Secret that remoteClusters, server.env, server.envFrom or server.extraVolumes names"),
 	}

@@ -221,7 +221,7 @@ func (h history) addTrust(s *document.DomainState, r *audit.Record) {
 			slices.ContainsFunc(s.Past, func(p document.PastRotation) bool { return p.ID == f[1] })
 		h.set("rotation "+f[1], !known && taintOlder(s, document.AuthorityKind(f[2]), r.Time),
 			"the rotation of a COMPROMISED key at %s. The restored keys are marked as tainted, but sign again: import "+
-				"a later export, or run `chancery rotate start --root --reason compromised`", text.Time(r.Time))
+				"a later export, or start the servers and follow `chancery status`", text.Time(r.Time))
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/internal/advice"
 	"github.com/chancery-project/chancery/internal/lib/pki/endorsement"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/trust"
@@ -29,6 +30,9 @@ type Theft struct {
 	// StolenKeys is the text of the sealing key file, and SealingKey that of the file which replaces it.
 	StolenKeys, SealingKey string
 	Secrets                []string // see ForeignSecrets
+
+	Setup       advice.Setup
+	ServerFlags string // select this CA's server in an advised command, with a leading space; may be empty
 }
 
 // stolenState is what a rule changes or lists in a recovery.
@@ -109,8 +113,9 @@ func (t *Theft) checkTicket(s *document.DomainState) error {
 	last := history.Last()
 	if t.Ticket == nil {
 		if len(last.Recovery) > 0 && !t.Force {
-			return fmt.Errorf("this CA has the recovery key %s, so give a ticket that it has signed. If that key is "+
-				"lost or is the thief's, use the option force; every client then needs the new pin",
+			return fmt.Errorf("this CA has the recovery key %s, so give a ticket from `chancery recovery-key "+
+				"sign FILE --ticket OUT`. If that key is lost or is the thief's, use the option force; every client "+
+				"then needs the new pin",
 				endorsement.PinOf(last.Recovery))
 		}
 		return nil

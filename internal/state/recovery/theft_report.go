@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/advice"
 	"github.com/chancery-project/chancery/internal/lib/pki/endorsement"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/process"
@@ -28,8 +29,11 @@ type TheftReport struct {
 	// Finish is the command that replaces the tainted root and issuer. With AtParent, it runs at the parent CA.
 	Finish   string `json:"finish"`
 	AtParent bool   `json:"atParent"`
+	Caution  string `json:"caution"` // what to know before running Finish
 	// RecoveryKey is the pin of the one that the CA has now, if any.
 	RecoveryKey string `json:"recoveryKey,omitempty"`
+
+	serverFlags string // complete Finish for people
 }
 
 func (t *Theft) report(stolen, next *document.Document) *TheftReport {
@@ -37,7 +41,6 @@ func (t *Theft) report(stolen, next *document.Document) *TheftReport {
 	r := &TheftReport{
 		Pin: s.BundleKey.Pin(), Since: t.Since, Changed: t.changedSince(stolen),
 		OldPins: was.History().Pins(), StrandedPins: []string{}, Secrets: append([]string{}, t.Secrets...),
-		Finish: "chancery rotate start --root --reason compromised --deadline 1m",
 	}
 	if pin := was.BundleKey.Pin(); pin != "" && !slices.Contains(r.OldPins, pin) {
 		r.OldPins = append(r.OldPins, pin)
@@ -50,12 +53,12 @@ func (t *Theft) report(stolen, next *document.Document) *TheftReport {
 	if key := s.History().Last().Recovery; len(key) > 0 {
 		r.RecoveryKey = endorsement.PinOf(key)
 	}
-	root, err := next.Active(t.Domain, document.KindRoot)
-	switch {
-	case s.Parent != nil:
-		r.Finish, r.AtParent = "chancery downstream add NAME --server HOST:PORT --stolen", true
-	case err == nil && !root.HasKey():
-		r.Finish = "chancery rotate start --issuer --reason compromised --deadline 1m --new-root FILE"
+	finish := advice.CA{Setup: t.Setup, State: s}.ReplaceStolen()
+	r.Finish = finish.Command
+	r.AtParent = finish.AtParent
+	r.Caution = finish.Caution
+	if !r.AtParent {
+		r.serverFlags = t.ServerFlags
 	}
 	return r
 }
@@ -105,11 +108,12 @@ func (r *TheftReport) Lines() []string {
 	}
 	lines = append(lines, "", "The thief also has the secrets of these settings, which you must replace:")
 	list(r.Secrets)
-	where := "Once the agents have reconnected, replace the root and the issuer:"
+	lines = append(lines, "", r.Caution)
+	where := "Once the servers run, `chancery status` shows each next step. The first is:"
 	if r.AtParent {
-		where = "This CA's credential has ended too. Run this at the parent, and give this CA the new join token:"
+		where = "Start the servers; `chancery status` then shows each next step. The first is at the parent:"
 	}
-	return append(lines, "", where, "  "+r.Finish)
+	return append(lines, where, "  "+r.Finish+r.serverFlags)
 }
 
 // secretSettings are the names, or the last two names, of the settings that lead to a secret.

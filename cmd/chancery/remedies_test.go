@@ -239,7 +239,7 @@ func TestEveryAdvisedCommandParses(t *testing.T) {
 			texts = append(texts, message{at: fmt.Sprint(bits), text: r.String()})
 		}
 		for _, p := range c.Problems(document.FederatedDomains{"b.example": {}}, now) {
-			texts = append(texts, message{at: p.GetId(), text: p.GetText() + " " + p.GetRemedy()})
+			texts = append(texts, message{at: p.ID, text: p.Text + " " + p.Remedy})
 		}
 	}
 	n, bad := badSuggestions(texts)

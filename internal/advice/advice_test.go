@@ -88,8 +88,8 @@ func TestNoAdviceReadmitsACredentialFromBeforeACompromise(t *testing.T) {
 func shown(c CA, id string, unknown bool, now time.Time) (text string) {
 	peers := document.FederatedDomains{"b.example": {}, "inherited.example": {Actor: document.ActorParent}}
 	for _, p := range c.Problems(peers, now) {
-		if p.GetId() == id && p.GetUnknown() == unknown {
-			text += p.GetSubject() + " " + p.GetText() + " " + p.GetRemedy()
+		if p.ID == id && p.Unknown == unknown {
+			text += p.Subject + " " + p.Text + " " + p.Remedy
 		}
 	}
 	return text

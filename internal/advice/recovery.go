@@ -7,7 +7,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
@@ -15,7 +14,12 @@ import (
 
 // This file leads from a tainted key to the end of its replacement.
 
-type problem = chanceryv1.GetStatusResponse_Problem
+// Problem is a finding or, with Unknown, something that the CA cannot tell.
+type Problem struct {
+	ID, Subject, Text string
+	Remedy            string // empty if the catalogue's applies
+	Critical, Unknown bool
+}
 
 const (
 	// peerFetches is the number of refresh periods after which a peer counts as having fetched, as in a rotation.
@@ -25,7 +29,7 @@ const (
 )
 
 // Problems returns what is left to do after a theft. peers are the federated trust domains.
-func (c CA) Problems(peers document.FederatedDomains, now time.Time) (all []*problem) {
+func (c CA) Problems(peers document.FederatedDomains, now time.Time) (all []Problem) {
 	var tainted []string
 	for _, a := range c.State.Authorities {
 		if a.Tainted != nil && !a.Ended(now) {
@@ -34,14 +38,14 @@ func (c CA) Problems(peers document.FederatedDomains, now time.Time) (all []*pro
 	}
 	remedy := c.nextStep()
 	if len(tainted) > 0 && c.recovering() {
-		all = append(all, &problem{
-			Id: "recovery.unfinished", Critical: true, Subject: "the recovery of " + text.Time(c.State.Recovered.Time),
+		all = append(all, Problem{
+			ID: "recovery.unfinished", Critical: true, Subject: "the recovery of " + text.Time(c.State.Recovered.Time),
 			Text: c.progress(), Remedy: remedy,
 		})
 		remedy = "Follow the remedy of `recovery.unfinished`."
 	}
 	for _, name := range tainted { // clients derive this finding themselves, and take only the remedy
-		all = append(all, &problem{Id: "authority.tainted", Critical: true, Subject: name, Text: "is tainted", Remedy: remedy})
+		all = append(all, Problem{ID: "authority.tainted", Critical: true, Subject: name, Text: "is tainted", Remedy: remedy})
 	}
 	return slices.Concat(all, c.absentClusters(), c.uncheckedPeers(peers, now))
 }
@@ -144,7 +148,7 @@ func (c CA) unjoined() string {
 }
 
 // absentClusters names the clusters that have not reported since the recovery.
-func (c CA) absentClusters() []*problem {
+func (c CA) absentClusters() []Problem {
 	at := c.State.Recovered
 	var names []string
 	for i := range c.State.Downstream {
@@ -158,15 +162,15 @@ func (c CA) absentClusters() []*problem {
 		return nil
 	}
 	slices.Sort(names)
-	return []*problem{{
-		Id: "recovery.absent-clusters", Subject: fmt.Sprintf("%d of %s", len(names), human.Count(len(c.State.Downstream), "cluster")),
+	return []Problem{{
+		ID: "recovery.absent-clusters", Subject: fmt.Sprintf("%d of %s", len(names), human.Count(len(c.State.Downstream), "cluster")),
 		Text: fmt.Sprintf("did not report since the recovery of %s: %s", text.Time(at.Time), strings.Join(names, ", ")),
 	}}
 }
 
 // uncheckedPeers names the federated peers while they may still trust the stolen root. Their fetches are anonymous, so
 // this CA never learns which of them has returned.
-func (c CA) uncheckedPeers(peers document.FederatedDomains, now time.Time) []*problem {
+func (c CA) uncheckedPeers(peers document.FederatedDomains, now time.Time) []Problem {
 	names := slices.DeleteFunc(slices.Sorted(maps.Keys(peers)), func(name string) bool { return peers[name].Inherited() })
 	if c.State.Recovered == nil || len(names) == 0 {
 		return nil
@@ -183,8 +187,8 @@ func (c CA) uncheckedPeers(peers document.FederatedDomains, now time.Time) []*pr
 	case done == nil || now.After(done.Ended.Add(lasts)):
 		return nil
 	}
-	return []*problem{{
-		Id: "recovery.unfinished", Unknown: true,
+	return []Problem{{
+		ID: "recovery.unfinished", Unknown: true,
 		Text: fmt.Sprintf("whether these federated peers have dropped the stolen root: %s; %s", strings.Join(names, ", "), step),
 	}}
 }

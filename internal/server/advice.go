@@ -3,8 +3,8 @@ package server
 import (
 	"time"
 
-	"github.com/chancery-project/chancery/internal/adminapi"
 	"github.com/chancery-project/chancery/internal/advice"
+	"github.com/chancery-project/chancery/internal/health"
 	"github.com/chancery-project/chancery/internal/trust/federation"
 	"github.com/chancery-project/chancery/internal/trust/sources"
 )
@@ -27,7 +27,13 @@ func AdviceSetupOf(s *Sources) advice.Setup {
 }
 
 // theftProblems reports what is left to do after a theft.
-func (s *Server) theftProblems() []*adminapi.Problem {
+func (s *Server) theftProblems() (all []*health.Result) {
 	doc := s.authority.Document()
-	return advice.CA{Setup: AdviceSetup(s.settings), State: doc.Of(s.settings.domain)}.Problems(doc.Foreign, time.Now())
+	ca := advice.CA{Setup: AdviceSetup(s.settings), State: doc.Of(s.settings.domain)}
+	for _, p := range ca.Problems(doc.Foreign, time.Now()) {
+		all = append(all, &health.Result{
+			Id: p.ID, Subject: p.Subject, Text: p.Text, Remedy: p.Remedy, Critical: p.Critical, Unknown: p.Unknown,
+		})
+	}
+	return all
 }

@@ -825,7 +825,7 @@ type DownstreamCluster struct {
 	Findings    []*DownstreamFinding `protobuf:"bytes,17,rep,name=findings,proto3" json:"findings,omitempty"`
 	AllFindings uint32               `protobuf:"varint,18,opt,name=all_findings,json=allFindings,proto3" json:"all_findings,omitempty"`
 	// What to do if its keys are stolen, with the command for this CA. Only ForgetDownstream sets it.
-	IfStolen      string `protobuf:"bytes,30,opt,name=if_stolen,json=ifStolen,proto3" json:"if_stolen,omitempty"`
+	IfStolen      string `protobuf:"bytes,25,opt,name=if_stolen,json=ifStolen,proto3" json:"if_stolen,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1197,7 +1197,7 @@ const file_chancery_downstream_proto_rawDesc = "" +
 	"\awaiting\x18\x10 \x03(\tR\awaiting\x12:\n" +
 	"\bfindings\x18\x11 \x03(\v2\x1e.chancery.v1.DownstreamFindingR\bfindings\x12!\n" +
 	"\fall_findings\x18\x12 \x01(\rR\vallFindings\x12\x1b\n" +
-	"\tif_stolen\x18\x1e \x01(\tR\bifStolen\"s\n" +
+	"\tif_stolen\x18\x19 \x01(\tR\bifStolen\"s\n" +
 	"\x11DownstreamFinding\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
 	"\bcritical\x18\x02 \x01(\bR\bcritical\x12\x18\n" +

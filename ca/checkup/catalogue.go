@@ -57,7 +57,7 @@ var Catalogue = slices.Concat([]Entry{
 			"progress, that is `" + advice.StolenRoot + "`, or under an external root whose own key is safe `" +
 			advice.StolenIssuer + "`."},
 	{"recovery.unfinished", criticals,
-		"`chancery state recover` has replaced the server's other keys, but workloads accept whatever the thief signs " +
+		"The recovery has replaced the server's other keys, but workloads accept whatever the thief signs " +
 			"until the root is replaced too.",
 		"Run the command that `chancery status` prints (docs/reference/stolen-server.md)."},
 	{"recovery.absent-clusters", warns,

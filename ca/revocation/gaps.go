@@ -13,13 +13,12 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 )
 
-const (
-	// maxGapLines limits the revocations that are described one by one.
-	maxGapLines = 10
-	// replaceRoot is the remedy for certificates that are on no CRL.
-	replaceRoot = "To invalidate them sooner, replace the root, which cannot be undone; if the server has its key, run " +
-		"`" + advice.StolenRoot + " --deadline 10m`"
-)
+// maxGapLines limits the revocations that are described one by one.
+const maxGapLines = 10
+
+// replaceRoot is the remedy for certificates that are on no CRL.
+var replaceRoot = "To invalidate them sooner, replace the root, which cannot be undone; if the server has its key, run `" +
+	advice.Within(advice.StolenRoot, 10*time.Minute) + "`"
 
 // gaps counts the revoked certificates that are on no CRL for lack of room.
 type gaps map[holder]gap

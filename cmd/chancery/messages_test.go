@@ -109,6 +109,7 @@ func isHelp(stack []ast.Node) bool {
 // readMessages reads the product's Go code, its console, and everything under deploy but the samples.
 var readMessages = sync.OnceValues(func() (all []message, err error) {
 	const top = "../.."
+	notShown := []string{"bin", "dist", "docs", "deploy/samples", "deploy/image", "internal/simulation"}
 	fset, packages := token.NewFileSet(), map[string][]*ast.File{}
 	err = filepath.WalkDir(top, func(path string, entry fs.DirEntry, err error) error {
 		if err != nil || path == top {
@@ -117,7 +118,7 @@ var readMessages = sync.OnceValues(func() (all []message, err error) {
 		rel, name := strings.TrimPrefix(path, top+"/"), entry.Name()
 		switch {
 		case entry.IsDir() && (name[0] == '.' || strings.HasSuffix(name, "test") || name == "testdata" ||
-			slices.Contains([]string{"bin", "dist", "docs", "deploy/samples", "deploy/image"}, rel)):
+			slices.Contains(notShown, rel)):
 			return fs.SkipDir
 		case !entry.Type().IsRegular() || strings.HasSuffix(name, "_test.go") || strings.HasSuffix(name, ".pb.go"):
 		case strings.HasSuffix(name, ".go"):

@@ -27,6 +27,11 @@ const (
 	StolenIssuer = "chancery rotate start --issuer --reason compromised --new-root generate"
 )
 
+// Within adds a deadline to a command for a compromised key.
+func Within(command string, deadline time.Duration) string {
+	return command + " --deadline " + human.FlagValue(deadline)
+}
+
 // Setup is the part of a server's config on which advice depends. With the zero value, commands have placeholders.
 type Setup struct {
 	// PeerRefresh is how often federated peers fetch the bundle. It is 0 without a bundle endpoint.
@@ -134,7 +139,7 @@ func (c CA) ReplaceStolen() Remedy {
 	if c.State.Parent != nil {
 		return r.after(forgetFirst(name)) // the parent's status then advises a deadline
 	}
-	r.Command += " --deadline " + human.FlagValue(c.Deadline())
+	r.Command = Within(r.Command, c.Deadline())
 	if c.Deadline() > reconnectTime {
 		r.Caution += " The deadline gives federated peers time to fetch the new root."
 	}

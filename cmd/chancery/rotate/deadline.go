@@ -70,7 +70,7 @@ func exposure(s *statusJSON) (l lines) {
 	switch {
 	case x.ToRoot != "" && x.ToIssuer == "":
 		l.add("No deadline skips the wait for an issuer under the new root. If that takes too long, run")
-		l.add("`%s --deadline 2m`.", advice.StolenIssuer)
+		l.add("`%s`.", advice.Within(advice.StolenIssuer, 2*time.Minute))
 	case x.Deadline == nil && waitsForReaders(x):
 		l.add("%s", readersDeadline)
 	case x.Deadline == nil:

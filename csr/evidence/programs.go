@@ -146,10 +146,15 @@ func (f Failure) String() string {
 	return fmt.Sprintf("%s %s (%s)", f.Process, f.Why, where)
 }
 
-func (e *entry) failures() (all []Failure) {
+func (e *entry) failures() []Failure {
+	return e.programs(func(p program) bool { return p.failure != "" })
+}
+
+// programs returns the matching programs of a connected agent.
+func (e *entry) programs(match func(program) bool) (all []Failure) {
 	for _, x := range e.reports {
 		for _, p := range x.watched {
-			if x.stream != nil && p.failure != "" {
+			if x.stream != nil && match(p) {
 				f := Failure{e.locate(Laggard{Name: e.displayName(), Connected: true}), p.failure, p.since}
 				f.Process, f.Why, f.Pod = p.name, p.why, cmp.Or(p.pod, f.Pod)
 				all = append(all, f)
@@ -163,6 +168,17 @@ func (e *entry) failures() (all []Failure) {
 func (l *Ledger) Failures() (all []Failure) {
 	l.each(func(_ uint64, e *entry) { all = append(all, e.failures()...) })
 	slices.SortFunc(all, func(a, b Failure) int { return cmp.Compare(a.String(), b.String()) })
+	return all
+}
+
+// Untested describes the programs that have not accepted the newest roots, but do not count as failing yet.
+func (l *Ledger) Untested() (all []string) {
+	l.each(func(_ uint64, e *entry) {
+		for _, f := range e.programs(func(p program) bool { return p.untested && p.failure == "" }) {
+			all = append(all, f.String())
+		}
+	})
+	slices.Sort(all)
 	return all
 }
 

@@ -20,6 +20,27 @@ func withProgram(m *chanceryv1.ConsumersState, p *chanceryv1.ReportedProgram) *c
 	return m
 }
 
+func TestProgramIsUntestedUntilItPassesOrFails(t *testing.T) {
+	inWorld(t, func(w *world) {
+		r := w.start("a")
+		s := r.open(1)
+		for _, c := range []struct {
+			program  *chanceryv1.ReportedProgram
+			untested int
+		}{
+			{&chanceryv1.ReportedProgram{Untested: true}, 1},
+			{&chanceryv1.ReportedProgram{Untested: true, Failure: syncwire.FailedProbe}, 0},
+			{&chanceryv1.ReportedProgram{Stuck: true}, 0},
+		} {
+			r.report(s, withProgram(state(1, 2), c.program))
+			sleep(time.Minute)
+			if got := r.Untested(); len(got) != c.untested {
+				t.Errorf("%v: %q", c.program, got)
+			}
+		}
+	})
+}
+
 func TestWhichRotationsProgramsHold(t *testing.T) {
 	untested := &chanceryv1.ReportedProgram{Untested: true, Failure: syncwire.FailedProbe}
 	stuck := &chanceryv1.ReportedProgram{Stuck: true, Issuer: unhex(i1), Failure: syncwire.FailedRenewal}

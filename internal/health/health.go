@@ -40,6 +40,15 @@ func Bad(id, subject, predicate string, cases ...string) []*Result {
 	return []*Result{{Id: id, Subject: subject, Text: predicate + ": " + list}}
 }
 
+// Unknown is like Bad, for cases of which a check cannot tell something.
+func Unknown(what string, cases ...string) []*Result {
+	all := Bad("", "", what, cases...)
+	for _, r := range all {
+		r.Unknown = true
+	}
+	return all
+}
+
 // Cause returns the cases of a result of Bad, or "" if there is none.
 func Cause(results ...*Result) (cases string) {
 	if len(results) > 0 {

@@ -12,7 +12,7 @@ import (
 
 func TestReleasedFieldsAreDerived(t *testing.T) {
 	mesh, other := Bad("mesh.failing", "registry", "is stale", "a: b", "c"), Bad("other", "part", "fails", "why")
-	unknown := []*Result{{Id: "other", Unknown: true, Text: "not asked"}}
+	unknown := Unknown("whether it works", "not asked")
 	got := StatusOf(
 		func() []*Result { return slices.Concat(mesh, other, unknown, Retrying("a watch")) },
 		func() []*Result { return Bad("good", "part", "fails") },

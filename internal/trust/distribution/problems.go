@@ -9,6 +9,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/revocation"
 	"github.com/chancery-project/chancery/internal/api/syncwire"
+	"github.com/chancery-project/chancery/internal/health"
 	"github.com/chancery-project/chancery/internal/lib/text"
 )
 
@@ -42,19 +43,20 @@ func (d Distributor) Problems() (out []*chanceryv1.GetStatusResponse_Problem) {
 		forgottenProblems(d.state(), now))
 }
 
-// programProblems returns the finding about programs that fail to use their SVIDs or roots. A renewal that fails is
-// already a finding of its agent.
-func (d Distributor) programProblems() []*chanceryv1.GetStatusResponse_Problem {
+// programProblems checks that programs use their SVIDs and roots. A renewal that fails is already a finding of its
+// agent.
+func (d Distributor) programProblems() []*health.Result {
 	var cases []string
-	p := &chanceryv1.GetStatusResponse_Problem{Id: "program.failing", Subject: "some programs"}
+	expired := false
 	for _, f := range d.ledger.Failures() {
 		if f.Kind != syncwire.FailedRenewal {
-			cases, p.Critical = append(cases, f.String()), p.Critical || f.Kind == syncwire.Expired
+			cases = append(cases, f.String())
+			expired = expired || f.Kind == syncwire.Expired
 		}
 	}
-	if len(cases) == 0 {
-		return nil
+	all := health.Bad("program.failing", "some programs", "fail to use their SVIDs or roots", cases...)
+	if expired {
+		all[0].Critical = true
 	}
-	p.Text = "fail to use their SVIDs or roots: " + listFallbacks(cases)
-	return []*chanceryv1.GetStatusResponse_Problem{p}
+	return append(all, health.Unknown("whether some programs have the newest roots", d.ledger.Untested()...)...)
 }

@@ -64,6 +64,7 @@ type Presence struct {
 	Expected  int `json:"expected"`
 }
 
+// String returns a phrase such as "1 of 3".
 func (p Presence) String() string { return fmt.Sprintf("%d of %d", p.Answering, p.Expected) }
 
 func (in *Installation) count(kind string, answering, expected int) {

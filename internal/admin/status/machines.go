@@ -19,6 +19,7 @@ type AbsentMachine struct {
 	MissedRecovery bool      `json:"missedRecovery,omitempty"`
 }
 
+// String returns the name and the last contact.
 func (m AbsentMachine) String() string { return m.Name + ", last seen " + text.Time(m.LastSeen) }
 
 // AssessMachines compares the enrolled machines with the connected ones. Assess calls it.

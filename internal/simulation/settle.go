@@ -134,6 +134,12 @@ func (s *sim) followRemedies() (left []string) {
 					addOnce(&steps, "compromise "+c.parent.Name+" issuer sealed") // it has lost a taint with its disk
 				}
 			}
+			for _, x := range s.family() {
+				named := strings.Contains(f.Subject, x.Name) || x == c && f.Subject == "this cluster"
+				if f.ID == "fleet.unapplied" && named && strings.Contains(f.Remedy, "chancery state upgrade") {
+					addOnce(&steps, "format "+x.Name+" newest")
+				}
+			}
 			for _, remedy := range remedies[f.ID] {
 				holdsRotation := f.ID == "source.missing" || f.ID == "clock.jumped"
 				if strings.Contains(f.Remedy, remedy.says) && (!rotating || holdsRotation) {

@@ -133,14 +133,18 @@ func (d *Rotations) StartRotation(
 		return nil, access.ChangeError(err, "chancery rotate status")
 	}
 	resp := d.Describe()
-	resp.Notes = d.elsewhere(what.Kind, what.Reason)
-	for _, p := range d.Problems() {
-		resp.Notes = append(resp.Notes, p.GetSubject()+" "+p.GetText())
-	}
+	resp.Notes = append(d.elsewhere(what.Kind, what.Reason), d.problemNotes()...)
 	if barsExternalRoot {
 		resp.Notes = append(resp.Notes, "the external root counts as stolen, and can never return to this CA")
 	}
 	return resp, nil
+}
+
+func (d *Rotations) problemNotes() (notes []string) {
+	for _, p := range d.Problems() {
+		notes = append(notes, p.GetSubject()+" "+p.GetText())
+	}
+	return notes
 }
 
 func (d *Rotations) elsewhere(kind document.AuthorityKind, reason document.Reason) []string {
@@ -190,6 +194,9 @@ func (d *Rotations) ChangeRotation(
 		return nil, access.ChangeError(err, "chancery rotate status")
 	}
 	resp := d.Describe()
+	if c.What == "stop-cross-certificate" { // programs with old roots are about to fail
+		resp.Notes = d.problemNotes()
+	}
 	if c.What == "deadline" || c.What == "retire" { // both can end the wait for other CAs
 		resp.Notes = d.elsewhere(document.KindRoot, document.ReasonCompromised)
 	}

@@ -72,8 +72,11 @@ func (m *Manager) awaitsDependents(doc *document.Document, now time.Time) bool {
 // crossBreaks names the programs that are known to need the cross-certificate which a rotation ends.
 func (m *Manager) crossBreaks(q Asked) []string {
 	doc, now := m.config.Authority.Document(), time.Now()
+	if c := m.activeCross(doc, now); !q.replacesRoot() || c == nil || c.Stopped {
+		return nil
+	}
 	stale := m.rootUse(doc, now).Stale
-	if c := m.activeCross(doc, now); !q.replacesRoot() || c == nil || c.Stopped || stale.Count == 0 {
+	if stale.Count == 0 {
 		return nil
 	}
 	return []string{"new SVIDs lose the cross-certificate, but these programs keep their old roots: " + stale.String()}

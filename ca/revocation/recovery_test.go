@@ -70,3 +70,23 @@ func TestRevocationsHoldThroughoutARecovery(t *testing.T) {
 		f.settled("after a second recovery", a1, b1, b2, later)
 	})
 }
+
+// A restore into an empty store leaves a forgotten replica without a status record. None will come, so a server that
+// starts with other entries than the last CRLs have must not wait for one.
+func TestAServerDoesNotWaitForTheRecordOfAForgottenReplica(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFleet(t, "a", "gone")
+		f.replicas["gone"].end()
+		a := f.replicas["a"]
+		a.keeper.Follow(t.Context())
+		must(0, a.keeper.Forget(t.Context(), "test", "gone"))
+		must(a.revoke(authority.Predicate{SPIFFEID: web}))
+		unlisted := a.issue(web, "n1") // it was being signed meanwhile
+		a.end()
+		a = f.open("a")
+		if err := a.manager.Refresh(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		f.settled("after the start", unlisted)
+	})
+}

@@ -257,18 +257,31 @@ func (m *Manager) prepareAllocation(
 		return fmt.Errorf("reading the revoked certificates of other replicas: %w", err)
 	}
 	m.loadStatus()
-	if m.at != nil || last.Content == "" || now.Sub(m.numbers.started) >= missingCRLTimeout {
+	if m.at != nil || last.Content == "" {
 		return nil
 	}
 	for _, l := range m.others(doc) { // just started: entries that this replica has not seen would be dropped
-		if l.Key != "" && m.peers.statusOf(l) == nil && m.listingOf(doc, last).sum != last.Content {
+		until := m.numbers.started.Add(recordWait(doc, l))
+		awaited := l.Key != "" && m.peers.statusOf(l) == nil && now.Before(until)
+		if awaited && m.listingOf(doc, last).sum != last.Content {
 			return fmt.Errorf(
 				"CRL number %d lists certificates known only to replica %s, which has no status record; waiting for "+
-					"it until %s", last.Number, nameOf(l),
-				text.Time(m.numbers.started.Add(missingCRLTimeout)))
+					"it until %s", last.Number, nameOf(l), text.Time(until))
 		}
 	}
 	return nil
+}
+
+// recordWait returns how long a server that has just started waits for a replica's missing status record. That of a
+// dead replica returns only if another server restores it, which a running one does at its next read.
+func recordWait(doc *authority.Document, l *authority.LogState) time.Duration {
+	switch {
+	case l.DeclaredDead == nil:
+		return missingCRLTimeout
+	case len(doc.Live()) > 1:
+		return board.Beat / 2
+	}
+	return 0
 }
 
 // gathering reports whether a live replica has yet to report its matches for the newest revocations.

@@ -241,9 +241,7 @@ func (s *sim) reviewRestored(c *site) {
 		if w.site != c || !w.isMachine() {
 			continue
 		}
-		if uid, _ := s.machineUID(w); uid != w.enrollment {
-			w.enrollment = ""
-		}
+		s.reviewEnrollment(w)
 		w.registration, _ = s.registrationID(w)
 		w.admitted = time.Now()
 	}

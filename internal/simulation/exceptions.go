@@ -128,7 +128,7 @@ var Exceptions = []Exception{{
 }, {
 	Name: "tainted root", Page: "docs/reference/rotation.md", Says: "workloads trust whatever the thief signs",
 	covers: func(s *sim, v violation) bool {
-		if v.ban == nil || v.ban.chain == nil {
+		if v.ban == nil || v.ban.chain == nil || s.strict { // revocations hold throughout a recovery
 			return false
 		}
 		root := v.verifier.X509().RootOf(v.ban.chain)

@@ -201,6 +201,7 @@ func (s *sim) replaceAgent(w *workload) bool {
 		delete(b.accepts, w)
 	}
 	w.admitted, w.enrollment = time.Now(), ""
+	w.joined = ""
 	if w.isMachine() {
 		s.enroll(w)
 	} else {

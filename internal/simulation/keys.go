@@ -83,6 +83,6 @@ func (x keySteps) next(s *sim) []Step {
 	victim := pick(x.Rand, s.workloads...)
 	theft := "steal-server " + at + " " + victim.Agent.Name
 	line := pick(x.Rand, "rotate-bundle-key "+at, "rotate-bundle-key "+at+" --force", "rotate-bundle-key "+at+" abort",
-		"recovery-key "+at, "recovery-key "+at, theft, theft, theft)
+		"recovery-key "+at, "recovery-key "+at, theft, theft, theft+" evict")
 	return []Step{strings.Fields(line)}
 }

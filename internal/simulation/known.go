@@ -33,6 +33,12 @@ func (s *sim) try(step Step) bool {
 	return s.aroundSharing(step[0], func() bool { return op.do(s, step[1:]) })
 }
 
+// hasSVID reports whether an agent's workload is entitled to an SVID, and has a valid one.
+func (s *sim) hasSVID(args []string) bool {
+	w := s.workloadOn(args[0])
+	return w != nil && w.honest() && s.lacksSVID(w) == nil
+}
+
 var advisedRotation = regexp.MustCompile("`chancery (rotate start [^`]+)`")
 
 // rotateAsAdvised asks for a rotation of the issuer, and runs the command that the refusal names.

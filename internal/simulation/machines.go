@@ -69,6 +69,7 @@ func (s *sim) enroll(w *workload) bool {
 		return false
 	}
 	w.enrollment = ""
+	w.joined = ""
 	s.await(w.Agent.Stop)
 	file := w.Agent.Write("join-token", token.out)
 	joined := s.runOn(w.Agent.Host, "join", "--token-file", file, "--force", "--state-dir", w.Agent.StateDir())
@@ -77,6 +78,7 @@ func (s *sim) enroll(w *workload) bool {
 	}
 	s.sleep(time.Millisecond) // so that other replicas read the store
 	w.enrollment, _ = s.machineUID(w)
+	w.joined = w.enrollment
 	w.admitted = time.Now()
 	if id, known := s.registrationID(w); known && id == "" {
 		s.register(w)
@@ -85,6 +87,29 @@ func (s *sim) enroll(w *workload) bool {
 	}
 	s.start(c, w.Agent.Host)
 	return true
+}
+
+// reviewEnrollment looks whether a restored state has a machine's enrollment. If it is back, the agent must return
+// without any help.
+func (s *sim) reviewEnrollment(w *workload) {
+	switch uid, _ := s.machineUID(w); {
+	case uid == "" || uid != w.joined:
+		w.enrollment = ""
+	case w.enrollment == "":
+		w.enrollment = uid
+		w.agentStarted = time.Now() // its workload has heard nothing since the eviction
+		s.impair(w.site, w.Agent.Host, networkLag+restartLag)
+	}
+}
+
+// evictAtRival has the rival evict the machines that it has captured. They must return after the recovery.
+func (s *sim) evictAtRival(t *theft) {
+	for _, w := range s.behind(t.victims) {
+		if w.isMachine() && w.site == t.robbed {
+			s.local(t.rival.Replicas[0], "machine", "evict", w.Agent.Name)
+		}
+	}
+	s.wait(deliveryLag)
 }
 
 func (s *sim) isRegistered(w *workload, want bool) effect {

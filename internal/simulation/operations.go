@@ -47,6 +47,7 @@ func rotationOperations() []operation {
 		{"under-source", "<ca>", "", at((*sim).underSource)},
 		{"accepts-token", "<agent> <agent>", "", (*sim).acceptsToken},
 		{"serves", "<machine>", "", (*sim).serves},
+		{"has-svid", "<agent>", "", (*sim).hasSVID},
 		{"inherits", "<cluster>", "", at((*sim).inherits)},
 		{"follows-peers", "<ca>", "", at((*sim).followsPeers)},
 		{"has-record", "<cluster>", "", at((*sim).hasRecord)},
@@ -105,7 +106,7 @@ func stateOperations() []operation {
 		{"reseal", "<ca>", "reseal", at((*sim).reseal)},
 		{"rotate-bundle-key", "<ca> [flags]", "bundle key or recovery key", at((*sim).rotateBundleKey)},
 		{"recovery-key", "<ca>", "bundle key or recovery key", at((*sim).nameRecoveryKey)},
-		{"steal-server", "<ca> [agent|ca]...", "bundle key or recovery key", at((*sim).stealServer)},
+		{"steal-server", "<ca> [agent|ca|evict]...", "bundle key or recovery key", at((*sim).stealServer)},
 		{"format", "<ca> <number|newest>", "state format", at((*sim).changeFormat)},
 
 		{"forget-cluster", "<cluster>", "forget or allow cluster", at((*sim).forgetCluster)},

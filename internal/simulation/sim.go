@@ -58,7 +58,7 @@ type sim struct {
 	workloads     []*workload
 	external      []*pkitest.CA // the roots that no server has generated, oldest first
 	siblingsAgree bool          // on their root, as far as the operator has seen
-	strict        bool          // no exception applies to a call within the trust domain
+	strict        bool          // during a theft and its recovery, when fewer exceptions apply
 	lowered       bool          // the format of a state has been, so it may lack what the newest has
 	replacing     *site         // runs a command that taints its keys
 	sharing       sharing       // of JWT keys

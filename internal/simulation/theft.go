@@ -39,6 +39,9 @@ func (s *sim) stealServer(c *site, victims []string) bool {
 	s.strict = true
 	defer func() { s.strict = false }()
 	s.capture(t)
+	if slices.Contains(victims, "evict") {
+		s.evictAtRival(t)
+	}
 	if !s.failed() && s.recoverFrom(t) {
 		s.offerRival(t)
 	}

@@ -26,6 +26,7 @@ type workload struct {
 	token atomic.Pointer[world.JWT] // the last that it got
 
 	enrollment   string // the UID of a machine that is enrolled
+	joined       string // the UID whose key its agent has, even after an eviction
 	registration string // the ID of its registration on such a machine
 	bars         map[*site]*bar
 	admitted     time.Time // since when it may get SVIDs

@@ -80,7 +80,7 @@ func (s *sim) checkStolenKeys(c *site) {
 	}
 	k, _ := s.bundleKeysOf(c)
 	if slices.Contains(c.stolenPins, k.Pin) || slices.Contains(c.stolenPins, k.NextPin) {
-		s.fail("rejected: stolen bundle key", "after a restore, %s has the pin %s, and next %q", c.Name, k.Pin, k.NextPin)
+		s.fail("rejected: stolen bundle key", "the restored %s has the pins %s and %q", c.Name, k.Pin, k.NextPin)
 	}
 }
 

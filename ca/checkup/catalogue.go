@@ -367,7 +367,7 @@ var Catalogue = slices.Concat([]Entry{
 	{"rotation.overridden", warns,
 		"A gate was overridden. Lagging consumers may reject peers, or be rejected. Shown until the rotation " +
 			"finishes.",
-		"Watch the consumers that the gate named. `chancery rotate rollback` or `undo` goes back."},
+		"Watch the consumers that the gate named. Except after a compromise, `chancery rotate rollback` goes back."},
 
 	// Federation.
 	{"federation.failing", warns,
@@ -428,7 +428,7 @@ var Catalogue = slices.Concat([]Entry{
 	{"replica.refused", warns,
 		"The replica's status record is invalid: it was modified, or comes from another version or sealing " +
 			"key.",
-		"Give all replicas the same sealing key, and upgrade the oldest."},
+		"Give all replicas the same sealing key, which after a recovery is the new one, and upgrade the oldest."},
 
 	// State and keys at rest.
 	{"state.missing", criticals, "There is no authority document, so the server does not start.",
@@ -560,9 +560,10 @@ var Catalogue = slices.Concat([]Entry{
 			"new, change the agent's pin (docs/reference/bundle-key.md). For a new CA, update the agent's serverRoots, " +
 			"delete its `bundle` file and restart it; a machine must join again."},
 	{"machine.unknown", warns,
-		"Callers claim to be machines that enrolled after the restored backup. They get no SVIDs. The server lacks " +
-			"their keys, so it cannot verify the names.",
-		"Restore a later backup, or enroll each of these machines again if it is yours (docs/reference/recovery.md)."},
+		"Callers claim to be machines that enrolled after the restored backup. They get no SVIDs and no new " +
+			"roots. The server lacks their keys, so it cannot verify the names.",
+		"Enroll each of these machines again if it is yours. Unless you have recovered from a theft since, a later " +
+			"backup also brings them back (docs/reference/recovery.md)."},
 	{"agent.disconnected", warns,
 		"The sidecar agent of a running pod is connected to no replica, so it may be unable to renew.",
 		"Read the agent's log, and check the pod's network."},

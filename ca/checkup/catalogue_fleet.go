@@ -10,7 +10,8 @@ var fleetEntries = []Entry{
 		"This server misses its parent's rotations and revocations. It issues until its issuer expires. Critical if " +
 			"it receives the parent's state and cannot apply it.",
 		"Fix the stated cause: the route, the token, `parent.chancery.bundleKey`, or `issuers` at the parent. The " +
-			"server then catches up by itself."},
+			"server then catches up by itself. If the parent was recovered from a theft without a ticket, this server " +
+			"trusts the thief until it has the new pin (docs/reference/downstream.md#a-stolen-bundle-key)."},
 	{"parent.other-root", warns,
 		"The parent's workloads, and the clusters that have caught up with it, reject this cluster's certificates.",
 		"This server rotates to the parent's root by itself; `chancery rotate status` shows what it waits for. If it " +
@@ -41,7 +42,8 @@ var fleetEntries = []Entry{
 	{"downstream.crl", warns,
 		"The other clusters keep the issuer's previous CRL, and accept the revoked certificates that it lacks. " +
 			"Without any CRL, they reject all of its certificates while something is revoked.",
-		"Fix the stated cause. If the certificates do not fit, or their issuer is lost, replace the root with " +
+		"If two CAs report under its name, follow only `downstream.duplicate`: a planned rotation would include the " +
+			"copy. If the certificates do not fit, or their issuer is lost, replace the root with " +
 			"`chancery rotate start --root --now`."},
 	{"downstream.forgotten", warns,
 		"Only a cluster's own CA can put its certificates on a CRL. Every cluster accepts the revoked certificates of " +

@@ -49,6 +49,9 @@ var (
 	ErrNotDriver = errors.New("this replica is not the leader")
 	// ErrRolledBack means that the stored document is older than one seen before, or from a different history.
 	ErrRolledBack = errors.New("the authority document was rolled back or replaced")
+	// ErrSuperseded means that the stored document is from a later restore or recovery, and that this replica cannot
+	// open it. Nothing authenticates that.
+	ErrSuperseded = errors.New("a recovery or a restore has replaced the state with one that this server cannot open")
 )
 
 // Config configures a Hold.
@@ -469,6 +472,8 @@ func (h *Hold) newer(data []byte, version uint64) (*document.Document, error) {
 	}
 	next, err := document.Decode(data, version, h.config.Sealer)
 	switch {
+	case err != nil && !document.SameEpoch(version, have.Version):
+		return nil, fmt.Errorf("%w: %w", ErrSuperseded, err)
 	case err != nil:
 		return nil, err
 	case version == have.Version:

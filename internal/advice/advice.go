@@ -161,8 +161,8 @@ func (c CA) leaveRoot() Remedy {
 // What a compromise rotation gives up.
 const (
 	permanent    = "The next command cannot be undone: the old root never returns."
-	readmissible = "The next command cannot be undone: the external root is barred until the stolen issuer has " +
-		"expired and you have readmitted it."
+	readmissible = "Have the root's CA revoke the stolen issuer, and every credential that gets another. The next " +
+		"command cannot be undone: the external root is barred until that issuer has expired and you have readmitted it."
 )
 
 // StopCopy begins the remedy for two CAs that report under one name. ShutOut continues it.
@@ -175,12 +175,15 @@ func (c CA) ShutOut(x *document.DownstreamServer) Remedy {
 	case x == nil:
 		return c.ReplaceStolen().after("First remove it from `issuers`, or the thief gets an issuer under the new root.")
 	case x.Join != nil:
-		return c.addStolen(c.State.DownstreamName(x), "HOST:PORT").after(addressHint)
+		return c.addStolen(c.State.DownstreamName(x), "HOST:PORT").after(addressHint).after(recoverFirst)
 	case x.Forgotten.IsZero():
 		return c.ReplaceStolen().after(forgetFirst(c.State.DownstreamName(x)))
 	}
 	return c.ReplaceStolen()
 }
+
+const recoverFirst = "A copy of the cluster's state has all its keys, so then first recover the cluster " +
+	"(docs/reference/stolen-server.md)."
 
 const addressHint = "HOST:PORT is `parent.chancery.server` in the cluster's config."
 

@@ -95,7 +95,7 @@ func (c CA) nextStep() string {
 	var step Remedy
 	switch {
 	case r == nil && (c.State.Parent == nil || c.recovering()):
-		return sentences(c.pinStep(), c.ReplaceStolen().String(), c.tokenStep())
+		return sentences(c.pinStep(), absentFirst, c.ReplaceStolen().String(), c.tokenStep())
 	case r != nil && r.Paused != nil:
 		step = Remedy{Command: "chancery rotate resume"}
 	case c.State.Parent != nil:
@@ -112,9 +112,11 @@ func (c CA) nextStep() string {
 	return step.String()
 }
 
+const absentFirst = "The rotation cuts off the machines that other findings name, until they return or enroll again."
+
 // afterwards lists the steps of a recovery that no server can check.
-const afterwards = "Afterwards, make a backup with `chancery state export -o FILE`, and run `chancery doctor` on each " +
-	"machine."
+const afterwards = "Afterwards, make a backup with `chancery state export -o FILE`, and replace the old pins " +
+	"and roots (docs/reference/stolen-server.md#afterwards)."
 
 // pinStep tells an admin to hand out the new pin, if the recovery had no ticket.
 func (c CA) pinStep() string {

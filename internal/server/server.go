@@ -78,6 +78,7 @@ type Server struct {
 	follower      *fleet.Follower // of this server's parent
 	peers         *peers.Exchange
 	grpc          *csr.Server
+	retired       atomic.Pointer[error]   // why grpc was stopped early, or nil
 	proxies       *serverlinkerd.Endpoint // serves Linkerd proxies; may be nil
 
 	listener  net.Listener // set by Listen
@@ -240,6 +241,9 @@ func (s *Server) expiries() map[string]time.Time {
 
 // ready returns nil if certificates can be issued, else what is missing.
 func (s *Server) ready() error {
+	if why := s.retired.Load(); why != nil {
+		return *why
+	}
 	if _, err := s.authority.Issuer(); err != nil {
 		return s.parent.Explain(err)
 	}
@@ -269,7 +273,7 @@ func (s *Server) ready() error {
 
 // readyToServe is like ready, but also fails while the server is draining.
 func (s *Server) readyToServe() error {
-	if s.grpc.Stopping() {
+	if s.grpc.Stopping() && s.retired.Load() == nil {
 		return errors.New("the server is stopping")
 	}
 	return s.ready()
@@ -326,7 +330,7 @@ func (s *Server) Run(stopCtx context.Context, started func()) error {
 	g.Go(func() error {
 		defer answered()
 		listeners, serving := errgroup.WithContext(serving)
-		listeners.Go(func() error { return s.grpc.Run(serving, s.listener) })
+		listeners.Go(func() error { return s.serveUntilRetired(serving) })
 		listeners.Go(func() error { return s.proxies.Run(serving) })
 		return listeners.Wait()
 	})

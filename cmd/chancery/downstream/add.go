@@ -96,8 +96,8 @@ func addCommand() *cobra.Command {
 		if _, err := io.WriteString(out, i.values()); err != nil {
 			return fmt.Errorf("writing the values: %w; run the command again", err)
 		}
-		fmt.Fprintf(cmd.ErrOrStderr(), "Cluster %s may join until %s. Install the chart there with these values.\n",
-			i.Name, text.Time(i.Expires))
+		fmt.Fprintf(cmd.ErrOrStderr(), "Cluster %s may join until %s. Install the chart there with these values, "+
+			"or on a host put joinToken into parent.chancery.joinTokenFile.\n", i.Name, text.Time(i.Expires))
 		return nil
 	}
 	call := subcommandOn(&parent, add, cmd).RunE
@@ -130,7 +130,8 @@ func replaceRoot(cmd *cobra.Command, parent *admin.Flags, q *chanceryv1.StartRot
 			"works until you run `%s`, or under an external root `%s`: %w", advice.StolenRoot, advice.StolenIssuer, err)
 	}
 	fmt.Fprintln(cmd.ErrOrStderr(), "A rotation of the root has started, and waits until the cluster has the new values. "+
-		"The stolen issuer works until it is done.\n`chancery status` shows the next step.")
+		"The stolen issuer works until it is done.\n`chancery status` shows the next step. If the thief has the cluster's "+
+		"state, first recover the cluster: "+cli.LinkDocs("docs/reference/stolen-server.md"))
 	for _, note := range started.GetNotes() {
 		fmt.Fprintln(cmd.ErrOrStderr(), "Note:", process.Printable(note))
 	}

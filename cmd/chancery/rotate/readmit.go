@@ -22,7 +22,8 @@ func readmitCommand(c *Asker) *cobra.Command {
 		Short: "Allow an external root again after its stolen issuer has expired", Args: cli.OneArg,
 		Long: "The theft of an issuer's key also bars its root. Once that issuer has expired, this command lets a " +
 			"rotation return to\n" +
-			"the root. ROOT is its ID or its certificate file. The issuer's key stays tainted.",
+			"the root. ROOT is its ID or its certificate file. The issuer's key stays tainted.\n" +
+			"First make sure that the root's CA has revoked the stolen server's credential, and has signed nothing for it.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := fillReadmit(q, args[0], issuer); err != nil {
 				return fmt.Errorf("rotate readmit: %w", err)
@@ -39,12 +40,13 @@ func readmitCommand(c *Asker) *cobra.Command {
 			}
 			var l lines
 			l.add("Root %s is readmitted, but not trusted yet. The stolen issuer's key stays tainted.", q.Root)
+			l.add("A thief who still has a credential for the root's CA returns with it, so revoke those first.")
 			l.add("To move to it, run `chancery rotate start --root --new-root FILE%s`.", c.server.Again())
 			return l.print(cmd.OutOrStdout())
 		},
 	}
 	cmd.Flags().StringVar(&q.Because, "because", "", "the reason, for the audit log")
-	cmd.Flags().BoolVar(&q.Confirmed, "confirm", false, "confirm that "+staged.ReadmitTerms)
+	cmd.Flags().BoolVar(&q.Confirmed, "confirm", false, "confirm that "+staged.ReadmitTerms+", and can get none")
 	cmd.Flags().StringVar(&issuer, "issuer", "", "the stolen issuer's certificate, if the server asks for it")
 	c.Add(cmd, "text or json")
 	return cmd

@@ -165,7 +165,7 @@ func Ask[T any](
 		s.Failed = append(s.Failed, didNotAnswer(list, all.Failure))
 	default:
 		s.Unasked = []string{"replica " + list + ", which this address does not reach; name all replicas in " +
-			"--admin, or use `kubectl chancery`"}
+			"--admin tls://, or use `kubectl chancery`"}
 	}
 	if len(answers) == 0 {
 		return nil, s, Explain(all.Address, errs[0])

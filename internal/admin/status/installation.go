@@ -182,7 +182,7 @@ func (in *Installation) addUnanswered(answers []*Answer, failures []error) {
 			}
 			if len(failures) == 0 {
 				in.unknown("the health and the agents of replica %s, which %s; to ask it too, name all replicas in "+
-					"--admin, or use `kubectl chancery`", r.Name, record)
+					"--admin tls://, or use `kubectl chancery`", r.Name, record)
 			} else {
 				in.unknown("the health and the agents of replica %s, which %s", r.Name, record)
 			}

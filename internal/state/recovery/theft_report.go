@@ -106,12 +106,12 @@ func (r *TheftReport) Lines() []string {
 		lines = append(lines, "No client finds the new key by itself, except the chart's agents. Give each the new pin, as",
 			"docs/reference/bundle-key.md describes. Then create a recovery key, because this CA has none now.")
 	}
-	lines = append(lines, "", "The thief also has the secrets of these settings, which you must replace:")
+	lines = append(lines, "", "The thief also has the secrets of these settings, which you must revoke and replace:")
 	list(r.Secrets)
 	lines = append(lines, "", r.Caution)
-	where := "Once the servers run, `chancery status` shows each next step. The first is:"
+	where := "Once the servers run, `chancery status` shows each next step. This one ends the stolen keys:"
 	if r.AtParent {
-		where = "Start the servers; `chancery status` then shows each next step. The first is at the parent:"
+		where = "Start the servers; `chancery status` then shows each next step. This one is for the parent:"
 	}
 	return append(lines, where, "  "+r.Finish+r.serverFlags)
 }

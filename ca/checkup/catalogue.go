@@ -3,7 +3,7 @@ package checkup
 import (
 	"slices"
 
-	"github.com/chancery-project/chancery/internal/advice"
+	"github.com/chancery-project/chancery/internal/advice/stolen"
 )
 
 // Entry holds the parts of a finding that do not depend on its subject.
@@ -54,8 +54,7 @@ var Catalogue = slices.Concat([]Entry{
 		"The key is compromised. Forged certificates are accepted until its root is removed from every " +
 			"bundle. Its certificates renew only by token.",
 		"A running server's `chancery status` prints the next command, which cannot be undone. If no rotation is in " +
-			"progress, that is `" + advice.StolenRoot + "`, or under an external root whose own key is safe `" +
-			advice.StolenIssuer + "`."},
+			"progress, that is " + stolen.Either + "."},
 	{"recovery.unfinished", criticals,
 		"The recovery has replaced the server's other keys, but workloads accept whatever the thief signs " +
 			"until the root is replaced too.",

@@ -1,7 +1,7 @@
 package checkup
 
 import (
-	"github.com/chancery-project/chancery/internal/advice"
+	"github.com/chancery-project/chancery/internal/advice/stolen"
 )
 
 // fleetEntries are the findings about a parent CA and the clusters that follow it.
@@ -34,7 +34,7 @@ var fleetEntries = []Entry{
 	{"downstream.duplicate", warns,
 		"A copy of a cluster's CA, such as a restored backup, runs beside the original. Both can issue certificates, " +
 			"and this CA cannot tell whose reports to believe.",
-		advice.StopCopy + " Run `chancery downstream add NAME --server HOST:PORT --stolen`, which cannot be undone " +
+		stolen.StopCopy + " Run `chancery downstream add NAME --server HOST:PORT --stolen`, which cannot be undone " +
 			"(docs/reference/downstream.md#a-clusters-stolen-keys)."},
 	{"downstream.unhealthy", both,
 		"The cluster has findings of its own, with this severity. The quoted text comes from that cluster.",

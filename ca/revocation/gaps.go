@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/authority"
-	"github.com/chancery-project/chancery/internal/advice"
+	"github.com/chancery-project/chancery/internal/advice/stolen"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 )
@@ -18,7 +18,7 @@ const maxGapLines = 10
 
 // replaceRoot is the remedy for certificates that are on no CRL.
 var replaceRoot = "To invalidate them sooner, replace the root, which cannot be undone; if the server has its key, run `" +
-	advice.Within(advice.StolenRoot, 10*time.Minute) + "`"
+	stolen.Within(stolen.Root, 10*time.Minute) + "`"
 
 // gaps counts the revoked certificates that are on no CRL for lack of room.
 type gaps map[holder]gap

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/internal/lib/text/human"
+	"github.com/chancery-project/chancery/internal/advice/stolen"
 )
 
 const (
@@ -18,19 +18,6 @@ const (
 	// usualRefresh is the default of bundleEndpoint.refreshHint.
 	usualRefresh = 5 * time.Minute
 )
-
-// The commands for a compromised key, without a deadline.
-const (
-	// StolenRoot gives up the root itself. An external root can then never return.
-	StolenRoot = "chancery rotate start --root --reason compromised"
-	// StolenIssuer leaves the root too, but lets an admin readmit an external one later.
-	StolenIssuer = "chancery rotate start --issuer --reason compromised --new-root generate"
-)
-
-// Within adds a deadline to a command for a compromised key.
-func Within(command string, deadline time.Duration) string {
-	return command + " --deadline " + human.FlagValue(deadline)
-}
 
 // Setup is the part of a server's config on which advice depends. With the zero value, commands have placeholders.
 type Setup struct {
@@ -139,7 +126,7 @@ func (c CA) ReplaceStolen() Remedy {
 	if c.State.Parent != nil {
 		return r.after(forgetFirst(name)) // the parent's status then advises a deadline
 	}
-	r.Command = Within(r.Command, c.Deadline())
+	r.Command = stolen.Within(r.Command, c.Deadline())
 	if c.Deadline() > reconnectTime {
 		r.Caution += " The deadline gives federated peers time to fetch the new root."
 	}
@@ -149,7 +136,7 @@ func (c CA) ReplaceStolen() Remedy {
 // leaveRoot returns the start of a compromise rotation, without a deadline.
 func (c CA) leaveRoot() Remedy {
 	flag, choice := c.newRoot()
-	r := Remedy{StolenRoot + flag, c.State.Parent != nil, sentences(choice, permanent)}
+	r := Remedy{stolen.Root + flag, c.State.Parent != nil, sentences(choice, permanent)}
 	root := c.activeRoot()
 	if rootIsSafe := c.externalRoot() && (root == nil || root.Tainted == nil); rootIsSafe {
 		r.Command = "chancery rotate start --issuer --reason compromised" + flag
@@ -164,10 +151,6 @@ const (
 	readmissible = "Have the root's CA revoke the stolen issuer, and every credential that gets another. The next " +
 		"command cannot be undone: the external root is barred until that issuer has expired and you have readmitted it."
 )
-
-// StopCopy begins the remedy for two CAs that report under one name. ShutOut continues it.
-const StopCopy = "Stop the copy. For a restore drill, block the copy's route to the parent. If nobody started a copy, " +
-	"the cluster's keys are stolen."
 
 // ShutOut returns the parent's remedy for the stolen keys of a downstream server. x is nil if it does not follow.
 func (c CA) ShutOut(x *document.DownstreamServer) Remedy {

@@ -6,12 +6,13 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/advice/stolen"
 )
 
 var theft = time.Date(2027, 1, 1, 12, 0, 0, 0, time.UTC)
 
-// stolen returns the state that a recovery leaves. With external, the root's key is elsewhere, and is not tainted.
-func stolen(external bool) *document.DomainState {
+// robbed returns the state that a recovery leaves. With external, the root's key is elsewhere, and is not tainted.
+func robbed(external bool) *document.DomainState {
 	root := document.Authority{Kind: document.KindRoot, ID: "r", State: document.StateActive}
 	if !external {
 		root.Key = []byte("sealed")
@@ -30,7 +31,7 @@ func with(s *document.DomainState, change func(*document.DomainState)) *document
 }
 
 func under(signer string) *document.DomainState {
-	return with(stolen(true), func(s *document.DomainState) {
+	return with(robbed(true), func(s *document.DomainState) {
 		s.Parent = &document.Parent{Active: "r", Roots: []document.ParentRoot{{ID: "r", Signer: signer}}}
 	})
 }
@@ -38,15 +39,15 @@ func under(signer string) *document.DomainState {
 func TestTheCommandForStolenKeysFitsTheCA(t *testing.T) {
 	joined := Setup{ParentAddress: "hub:8443", Cluster: "east"}
 	for want, c := range map[string]CA{
-		"rotate start --root --reason compromised --deadline 1m":                       {State: stolen(false)},
-		"rotate start --root --reason compromised --deadline 6m":                       {Setup{PeerRefresh: 5 * time.Minute}, stolen(false)},
-		"rotate start --issuer --reason compromised --new-root generate --deadline 1m": {State: stolen(true)},
-		"rotate start --issuer --reason compromised --new-root FILE --deadline 1m":     {Setup{Siblings: true}, stolen(true)},
+		"rotate start --root --reason compromised --deadline 1m":                       {State: robbed(false)},
+		"rotate start --root --reason compromised --deadline 6m":                       {Setup{PeerRefresh: 5 * time.Minute}, robbed(false)},
+		"rotate start --issuer --reason compromised --new-root generate --deadline 1m": {State: robbed(true)},
+		"rotate start --issuer --reason compromised --new-root FILE --deadline 1m":     {Setup{Siblings: true}, robbed(true)},
 		"rotate start --root --reason compromised --new-root generate --deadline 1m": {
-			State: with(stolen(true), func(s *document.DomainState) { s.Authorities[0].Tainted = &theft }),
+			State: with(robbed(true), func(s *document.DomainState) { s.Authorities[0].Tainted = &theft }),
 		},
 		"rotate start --issuer --reason compromised --new-root generate --deadline 6m": {
-			State: with(stolen(true), func(s *document.DomainState) {
+			State: with(robbed(true), func(s *document.DomainState) {
 				s.Downstream = []document.DownstreamServer{{Inventory: document.Inventory{Endpoint: true}}}
 			}),
 		},
@@ -96,7 +97,7 @@ func shown(c CA, id string, unknown bool, now time.Time) (text string) {
 }
 
 func TestProblemsLeadARecoveryToItsEnd(t *testing.T) {
-	c := CA{Setup{PeerRefresh: time.Minute}, stolen(false)}
+	c := CA{Setup{PeerRefresh: time.Minute}, robbed(false)}
 	s, now := c.State, theft.Add(time.Minute)
 	expect := func(id string, unknown bool, parts ...string) {
 		t.Helper()
@@ -114,7 +115,7 @@ func TestProblemsLeadARecoveryToItsEnd(t *testing.T) {
 		{Cluster: "east", Contact: theft.Add(-time.Minute)}, {Cluster: "west", Contact: now}, {Cluster: "new"},
 	}
 	s.Rotation = &document.Rotation{ID: "thiefs", Reason: document.ReasonCompromised, Started: theft, Paused: &theft}
-	expect("recovery.unfinished", false, "step 2 of 3", "the new pin "+s.BundleKey.Pin(), "Run `"+StolenRoot+" --deadline 2m`.")
+	expect("recovery.unfinished", false, "step 2 of 3", "the new pin "+s.BundleKey.Pin(), "Run `"+stolen.Root+" --deadline 2m`.")
 	expect("recovery.absent-clusters", false, "1 of 3 clusters", ": east ")
 
 	s.Rotation = &document.Rotation{ID: "own", Reason: document.ReasonCompromised, Started: now}

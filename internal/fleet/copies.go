@@ -8,6 +8,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/advice"
+	"github.com/chancery-project/chancery/internal/advice/stolen"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 )
@@ -105,7 +106,7 @@ func (s *Service) copyProblems(now time.Time) (out []*chanceryv1.GetStatusRespon
 			out = append(out, &chanceryv1.GetStatusResponse_Problem{
 				Id: "downstream.duplicate", Subject: "cluster " + state.DownstreamName(x),
 				Text:   "has two CAs with the same keys",
-				Remedy: advice.StopCopy + " " + advice.CA{Setup: s.env.Advice, State: state}.ShutOut(x).String(),
+				Remedy: stolen.StopCopy + " " + advice.CA{Setup: s.env.Advice, State: state}.ShutOut(x).String(),
 			})
 		}
 	}

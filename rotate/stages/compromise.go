@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/internal/advice"
+	"github.com/chancery-project/chancery/internal/advice/stolen"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -81,8 +81,8 @@ func Retire(d *document.Document, td trust.Domain, actor, because string, now ti
 	case because == "" || len(because) > maxBecause:
 		return fmt.Errorf("the reason has %d bytes; it must have 1 to %d", len(because), maxBecause)
 	case r.Reason != document.ReasonCompromised:
-		return fmt.Errorf("%s is not for a compromised key; if one is stolen, declare that first. %s",
-			describe(r), advice.CA{State: s}.ReplaceStolen())
+		return fmt.Errorf("%s is not for a compromised key; if one is stolen, first run %s",
+			describe(r), stolen.Either)
 	case r.Phase == document.PhaseRetire:
 		return fmt.Errorf("root %s is already removed", r.FromRoot)
 	}

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/internal/advice"
+	"github.com/chancery-project/chancery/internal/advice/stolen"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -246,7 +246,7 @@ func (f *follower) steer() error {
 	cert, _ := certificateOf(want)
 	if err := f.s.CheckUntainted(cert); err != nil {
 		return fmt.Errorf("the parent's root %s is tainted here, so the parent must replace it, even during a "+
-			"rotation: run `%s` there: %w", want.ID, advice.StolenIssuer, err)
+			"rotation: run `%s` there: %w", want.ID, stolen.Issuer, err)
 	}
 	switch {
 	case r == nil || r.Kind != document.KindRoot && f.activeRoot().ID == want.ID:

@@ -79,8 +79,9 @@ var layers = map[string][]string{
 
 // shared are the internal packages outside internal/lib that import no other layer.
 var shared = []string{
-	"internal/api/delivery", "internal/api/syncwire", "internal/enforcement", "internal/kube", "internal/kube/podwatch",
-	"internal/kube/podwatch/choice", "internal/mesh", "internal/mesh/meshsync", "internal/policies/gateway",
+	"internal/advice/stolen", "internal/api/delivery", "internal/api/syncwire", "internal/enforcement", "internal/kube",
+	"internal/kube/podwatch", "internal/kube/podwatch/choice", "internal/mesh", "internal/mesh/meshsync",
+	"internal/policies/gateway",
 }
 
 // serverOnly matches the server and its components.

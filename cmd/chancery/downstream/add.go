@@ -17,7 +17,7 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/internal/advice"
+	"github.com/chancery-project/chancery/internal/advice/stolen"
 	"github.com/chancery-project/chancery/internal/api/downstreamv1"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
@@ -127,7 +127,7 @@ func replaceRoot(cmd *cobra.Command, parent *admin.Flags, q *chanceryv1.StartRot
 	})
 	if err != nil {
 		return fmt.Errorf("downstream add: the values are valid, and copies of the cluster are shut out, but its issuer "+
-			"works until you run `%s`, or under an external root `%s`: %w", advice.StolenRoot, advice.StolenIssuer, err)
+			"works until you run %s: %w", stolen.Either, err)
 	}
 	fmt.Fprintln(cmd.ErrOrStderr(), "A rotation of the root has started, and waits until the cluster has the new values. "+
 		"The stolen issuer works until it is done.\n`chancery status` shows the next step. If the thief has the cluster's "+

@@ -13,7 +13,7 @@ import (
 	"github.com/chancery-project/chancery/ca/checkup"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/internal/advice"
+	"github.com/chancery-project/chancery/internal/advice/stolen"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/rotate/stages"
 )
@@ -70,7 +70,7 @@ func exposure(s *statusJSON) (l lines) {
 	switch {
 	case x.ToRoot != "" && x.ToIssuer == "":
 		l.add("No deadline skips the wait for an issuer under the new root. If that takes too long, run")
-		l.add("`%s`.", advice.Within(advice.StolenIssuer, 2*time.Minute))
+		l.add("`%s`.", stolen.Within(stolen.Issuer, 2*time.Minute))
 	case x.Deadline == nil && waitsForReaders(x):
 		l.add("%s", readersDeadline)
 	case x.Deadline == nil:

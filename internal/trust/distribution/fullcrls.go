@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/chancery-project/chancery/ca/revocation"
-	"github.com/chancery-project/chancery/internal/advice"
+	"github.com/chancery-project/chancery/internal/advice/stolen"
 	"github.com/chancery-project/chancery/internal/trust/siblings"
 )
 
@@ -70,7 +70,7 @@ func massWarnings(entries uint64) []string {
 	return []string{fmt.Sprintf("CRLs of %d certificates cost each Envoy about %d MiB of memory, plus %d MiB for "+
 		"each TLS context, or five times that in Envoy 1.36, until the certificates expire. If Chancery has the root "+
 		"key, replacing the root with `%s` costs none",
-		entries, entries*bytesPerEntry>>20, entries*bytesPerContext>>20, advice.StolenRoot)}
+		entries, entries*bytesPerEntry>>20, entries*bytesPerContext>>20, stolen.Root)}
 }
 
 // shortReaders describes who gets only a part of the entries.

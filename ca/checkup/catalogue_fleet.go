@@ -10,8 +10,8 @@ var fleetEntries = []Entry{
 		"This server misses its parent's rotations and revocations. It issues until its issuer expires. Critical if " +
 			"it receives the parent's state and cannot apply it.",
 		"Fix the stated cause: the route, the token, `parent.chancery.bundleKey`, or `issuers` at the parent. The " +
-			"server then catches up by itself. If the parent was recovered from a theft without a ticket, this server " +
-			"trusts the thief until it has the new pin (docs/reference/downstream.md#a-stolen-bundle-key)."},
+			"server then catches up by itself. If the parent was recovered from a theft without a ticket, this " +
+			"server trusts the thief until it has the new pin (docs/reference/downstream.md#a-stolen-bundle-key)."},
 	{"parent.other-root", warns,
 		"The parent's workloads, and the clusters that have caught up with it, reject this cluster's certificates.",
 		"This server rotates to the parent's root by itself; `chancery rotate status` shows what it waits for. If it " +
@@ -48,6 +48,6 @@ var fleetEntries = []Entry{
 	{"downstream.forgotten", warns,
 		"Only a cluster's own CA can put its certificates on a CRL. Every cluster accepts the revoked certificates of " +
 			"a forgotten one until its issuer expires.",
-		"Replace the root with `chancery rotate start --root --now`. If the cluster still runs and its keys are safe, " +
-			"letting it return is enough; `chancery status` prints both commands for this CA."},
+		"Replace the root with `chancery rotate start --root --now`. If the cluster still runs and its keys are " +
+			"safe, letting it return is enough; `chancery status` prints both commands for this CA."},
 }

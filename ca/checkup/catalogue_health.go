@@ -15,6 +15,6 @@ var presenceEntries = []Entry{
 	{"recovery.absent-machines", warns,
 		"These machines have not reached the CA since its recovery from a theft. They still trust the stolen root, " +
 			"and may be connected to the thief.",
-		"Let each agent reach the recovered servers; its log says why it does not. If a machine is gone for good, run " +
-			"`chancery machine evict NAME`."},
+		"Let each agent reach the recovered servers; its log says why it does not. If a machine is gone for good, " +
+			"run `chancery machine evict NAME`."},
 }

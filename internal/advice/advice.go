@@ -103,8 +103,8 @@ func (c CA) newRoot() (flag, caution string) {
 	case c.Siblings && c.State.Parent == nil:
 		return " --new-root FILE", "FILE is the next root, to which the siblings must move too."
 	case c.externalRoot():
-		return " --new-root generate", "The CA leaves its external root for one that it generates. To move to another " +
-			"external root, pass that root's file in place of `generate`."
+		return " --new-root generate", "The CA leaves its external root for one that it generates. To move to " +
+			"another external root, pass that root's file in place of `generate`."
 	}
 	return "", ""
 }
@@ -149,14 +149,16 @@ func (c CA) leaveRoot() Remedy {
 const (
 	permanent    = "The next command cannot be undone: the old root never returns."
 	readmissible = "Have the root's CA revoke the stolen issuer, and every credential that gets another. The next " +
-		"command cannot be undone: the external root is barred until that issuer has expired and you have readmitted it."
+		"command cannot be undone: the external root is barred until that issuer has expired and you have readmitted " +
+		"it."
 )
 
 // ShutOut returns the parent's remedy for the stolen keys of a downstream server. x is nil if it does not follow.
 func (c CA) ShutOut(x *document.DownstreamServer) Remedy {
 	switch {
 	case x == nil:
-		return c.ReplaceStolen().after("First remove it from `issuers`, or the thief gets an issuer under the new root.")
+		return c.ReplaceStolen().after("First remove it from `issuers`, or the thief gets an issuer under the new " +
+			"root.")
 	case x.Join != nil:
 		return c.addStolen(c.State.DownstreamName(x), "HOST:PORT").after(addressHint).after(recoverFirst)
 	case x.Forgotten.IsZero():
@@ -171,8 +173,8 @@ const recoverFirst = "A copy of the cluster's state has all its keys, so then fi
 const addressHint = "HOST:PORT is `parent.chancery.server` in the cluster's config."
 
 func forgetFirst(name string) string {
-	return "If the thief can still get a token of the cluster's service account, first run `chancery downstream forget " +
-		name + "` at the parent."
+	return "If the thief can still get a token of the cluster's service account, first run `chancery downstream " +
+		"forget " + name + "` at the parent."
 }
 
 // addStolen returns the command that refuses a cluster's credential and replaces the root.

@@ -45,7 +45,9 @@ func (c CA) Problems(peers document.FederatedDomains, now time.Time) (all []Prob
 		remedy = "Follow the remedy of `recovery.unfinished`."
 	}
 	for _, name := range tainted { // clients derive this finding themselves, and take only the remedy
-		all = append(all, Problem{ID: "authority.tainted", Critical: true, Subject: name, Text: "is tainted", Remedy: remedy})
+		all = append(all, Problem{
+			ID: "authority.tainted", Critical: true, Subject: name, Text: "is tainted", Remedy: remedy,
+		})
 	}
 	return slices.Concat(all, c.absentClusters(), c.uncheckedPeers(peers, now))
 }
@@ -82,10 +84,11 @@ func (c CA) recovering() bool { return c.State.Recovered != nil && c.replaced() 
 func (c CA) progress() string {
 	const keys = "the sealing key, the bundle key, the JWT keys and the issuance logs are replaced"
 	if r := c.replacing(); r != nil {
-		return fmt.Sprintf("is at step 3 of 3. Done: %s, and rotation %s has started. Open: the stolen keys work until "+
-			"that rotation, now in phase %s, has removed their root", keys, r.ID, r.Phase)
+		return fmt.Sprintf("is at step 3 of 3. Done: %s, and rotation %s has started. Open: the stolen keys work "+
+			"until that rotation, now in phase %s, has removed their root", keys, r.ID, r.Phase)
 	}
-	return "is at step 2 of 3. Done: " + keys + ". Open: workloads still trust the stolen issuer, and no rotation replaces it"
+	return "is at step 2 of 3. Done: " + keys + ". Open: workloads still trust the stolen issuer, and no rotation " +
+		"replaces it"
 }
 
 // nextStep returns what an admin does next about tainted keys.
@@ -101,8 +104,9 @@ func (c CA) nextStep() string {
 	case c.State.Parent != nil:
 		step = Remedy{Command: "chancery status", AtParent: true, Caution: "The parent leads the rotation."}
 	case r.Deadline.IsZero() && r.Phase != document.PhaseRetire:
-		step = Remedy{Command: "chancery rotate deadline " + human.FlagValue(c.Deadline()), Caution: sentences(c.unjoined(),
-			"The rotation has no deadline. After one, consumers that lag are cut off until they have caught up.")}
+		step.Command = "chancery rotate deadline " + human.FlagValue(c.Deadline())
+		step.Caution = sentences(c.unjoined(),
+			"The rotation has no deadline. After one, consumers that lag are cut off until they have caught up.")
 	default:
 		step = Remedy{Command: watch, Caution: c.unjoined()}
 	}
@@ -123,8 +127,8 @@ func (c CA) pinStep() string {
 	if !c.recovering() || len(c.State.History().Last().Recovery) > 0 {
 		return ""
 	}
-	return fmt.Sprintf("First give each client the new pin %s (docs/reference/bundle-key.md#change-a-clients-pin); only "+
-		"the chart's agents get it by themselves.", c.State.BundleKey.Pin())
+	return fmt.Sprintf("First give each client the new pin %s (docs/reference/bundle-key.md#change-a-clients-pin); "+
+		"only the chart's agents get it by themselves.", c.State.BundleKey.Pin())
 }
 
 func (c CA) tokenStep() string {
@@ -165,15 +169,18 @@ func (c CA) absentClusters() []Problem {
 	}
 	slices.Sort(names)
 	return []Problem{{
-		ID: "recovery.absent-clusters", Subject: fmt.Sprintf("%d of %s", len(names), human.Count(len(c.State.Downstream), "cluster")),
-		Text: fmt.Sprintf("did not report since the recovery of %s: %s", text.Time(at.Time), strings.Join(names, ", ")),
+		ID:      "recovery.absent-clusters",
+		Subject: fmt.Sprintf("%d of %s", len(names), human.Count(len(c.State.Downstream), "cluster")),
+		Text: fmt.Sprintf("did not report since the recovery of %s: %s", text.Time(at.Time),
+			strings.Join(names, ", ")),
 	}}
 }
 
 // uncheckedPeers names the federated peers while they may still trust the stolen root. Their fetches are anonymous, so
 // this CA never learns which of them has returned.
 func (c CA) uncheckedPeers(peers document.FederatedDomains, now time.Time) []Problem {
-	names := slices.DeleteFunc(slices.Sorted(maps.Keys(peers)), func(name string) bool { return peers[name].Inherited() })
+	inherited := func(name string) bool { return peers[name].Inherited() }
+	names := slices.DeleteFunc(slices.Sorted(maps.Keys(peers)), inherited)
 	if c.State.Recovered == nil || len(names) == 0 {
 		return nil
 	}
@@ -191,6 +198,7 @@ func (c CA) uncheckedPeers(peers document.FederatedDomains, now time.Time) []Pro
 	}
 	return []Problem{{
 		ID: "recovery.unfinished", Unknown: true,
-		Text: fmt.Sprintf("whether these federated peers have dropped the stolen root: %s; %s", strings.Join(names, ", "), step),
+		Text: fmt.Sprintf("whether these federated peers have dropped the stolen root: %s; %s",
+			strings.Join(names, ", "), step),
 	}}
 }

@@ -206,8 +206,9 @@ func (m *machine) setRegistrations(ctx context.Context, list *chanceryv1.Machine
 // evict withdraws all identities, from callers and from the cache. version is that of the server's state, or 0 if it is
 // unknown.
 func (m *machine) evict(why string, version uint64) {
-	err := fmt.Errorf("machine %s was evicted, or its enrollment expired or was replaced (%s). It returns by itself if "+
-		"a restore or a recovery admits it; otherwise enroll again with `chancery join TOKEN --force` and restart the "+
+	err := fmt.Errorf("machine %s was evicted, or its enrollment expired or was replaced (%s). It returns by itself "+
+		"if a restore or a recovery admits it; otherwise enroll again with `chancery join TOKEN --force` and restart "+
+		"the "+
 		"agent", m.settings.enrolled.Name, why)
 	m.mu.Lock()
 	old := m.list

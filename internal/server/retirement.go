@@ -39,8 +39,9 @@ func (s *Server) awaitRetirement(ctx context.Context) {
 		case <-ticker.C:
 		}
 		if _, why := s.authority.Fresh(); errors.Is(why, replica.ErrSuperseded) {
-			s.retired.Store(new(fmt.Errorf("%w, so this server has closed its port; after a recovery, copy the sealing "+
-				"key from a recovered server to %s, and restart this one", replica.ErrSuperseded, s.settings.State.SealingKey)))
+			s.retired.Store(new(fmt.Errorf("%w, so this server has closed its port; after a recovery, copy the "+
+				"sealing key from a recovered server to %s, and restart this one", replica.ErrSuperseded,
+				s.settings.State.SealingKey)))
 			return
 		}
 	}

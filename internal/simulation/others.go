@@ -86,7 +86,8 @@ func (s *sim) allowCluster(c *site, _ []string) bool {
 		return false
 	}
 	r := s.change(c.parent, s.clusterIs(c, false), "downstream", "allow", c.Name)
-	c.unknown = c.unknown || strings.Contains(r.err, "`chancery downstream add "+c.Name+" --server HOST:PORT --replace`")
+	addAgain := "`chancery downstream add " + c.Name + " --server HOST:PORT --replace`"
+	c.unknown = c.unknown || strings.Contains(r.err, addAgain)
 	s.reviewClusters(c.parent)
 	if listed, known := s.clusterIs(c, true)(); known && !listed && !c.unknown {
 		s.readmit(c)

@@ -130,8 +130,8 @@ func replaceRoot(cmd *cobra.Command, parent *admin.Flags, q *chanceryv1.StartRot
 			"works until you run %s: %w", stolen.Either, err)
 	}
 	fmt.Fprintln(cmd.ErrOrStderr(), "A rotation of the root has started, and waits until the cluster has the new values. "+
-		"The stolen issuer works until it is done.\n`chancery status` shows the next step. If the thief has the cluster's "+
-		"state, first recover the cluster: "+cli.LinkDocs("docs/reference/stolen-server.md"))
+		"The stolen issuer works until it is done.\n`chancery status` shows the next step. If the thief has the "+
+		"cluster's state, first recover the cluster: "+cli.LinkDocs("docs/reference/stolen-server.md"))
 	for _, note := range started.GetNotes() {
 		fmt.Fprintln(cmd.ErrOrStderr(), "Note:", process.Printable(note))
 	}

@@ -23,7 +23,8 @@ func readmitCommand(c *Asker) *cobra.Command {
 		Long: "The theft of an issuer's key also bars its root. Once that issuer has expired, this command lets a " +
 			"rotation return to\n" +
 			"the root. ROOT is its ID or its certificate file. The issuer's key stays tainted.\n" +
-			"First make sure that the root's CA has revoked the stolen server's credential, and has signed nothing for it.",
+			"First make sure that the root's CA has revoked the stolen server's credential, and has signed nothing " +
+			"for it.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := fillReadmit(q, args[0], issuer); err != nil {
 				return fmt.Errorf("rotate readmit: %w", err)

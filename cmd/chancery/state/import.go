@@ -187,8 +187,8 @@ func restore(ctx context.Context, s *server.Settings, path string, ask options, 
 		if err := r.write(ctx, next, actor); err != nil {
 			return err
 		}
-		fmt.Fprintf(text, "Restored as version %d, by %s. Start the servers, unless one was stolen: then recover first.\n",
-			next.Version, process.Printable(actor))
+		fmt.Fprintf(text, "Restored as version %d, by %s. Start the servers, unless one was stolen: then recover "+
+			"first.\n", next.Version, process.Printable(actor))
 		if err := s.WriteRoots(next); err != nil {
 			return fmt.Errorf("the state was restored, but writing the roots file for agents failed: %w", err)
 		}

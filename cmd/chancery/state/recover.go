@@ -81,7 +81,8 @@ func readTheft(t *recovery.Theft, since, ticket string) (err error) {
 	if since == "" {
 		return errors.New("--since TIME is required: the earliest time at which the server may have been stolen. " +
 			"With all servers stopped, run `chancery state recover -c FILE --since TIME --ticket TICKET --as NAME " +
-			"--confirm TRUST-DOMAIN`. The ticket comes from `chancery recovery-key sign`; omit it without a recovery key")
+			"--confirm TRUST-DOMAIN`. The ticket comes from `chancery recovery-key sign`; omit it without a recovery " +
+			"key")
 	}
 	t.Since, err = text.TimeOrAgo("--since", since, time.Now())
 	if err != nil || ticket == "" {

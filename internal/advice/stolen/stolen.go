@@ -20,8 +20,8 @@ const (
 const Either = "`" + Root + "`, or under an external root whose own key is safe `" + Issuer + "`"
 
 // StopCopy begins the remedy for two CAs that report under one name.
-const StopCopy = "Stop the copy. For a restore drill, block the copy's route to the parent. If nobody started a copy, " +
-	"the cluster's keys are stolen."
+const StopCopy = "Stop the copy. For a restore drill, block the copy's route to the parent. If nobody started a " +
+	"copy, the cluster's keys are stolen."
 
 // Within adds a deadline to a command.
 func Within(command string, deadline time.Duration) string {

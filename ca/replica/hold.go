@@ -43,7 +43,7 @@ const (
 // Errors that callers distinguish.
 var (
 	// ErrUnchanged is returned by a change function that has nothing to change. Nothing is written, and Change
-	// succeeds.
+	// succeeds if the store confirms the document.
 	ErrUnchanged = errors.New("nothing to change")
 	// ErrNotDriver means that another replica, or none, is the leader.
 	ErrNotDriver = errors.New("this replica is not the leader")
@@ -279,7 +279,7 @@ func (h *Hold) Change(ctx context.Context, f func(next *document.Document) error
 	return h.change(ctx, false, f)
 }
 
-// ChangeQuietly is like Change, but does not signal Changed.
+// ChangeQuietly is Change for bookkeeping. It does not signal Changed, and ErrUnchanged succeeds without the store.
 func (h *Hold) ChangeQuietly(ctx context.Context, f func(next *document.Document) error) error {
 	if err := h.acquire(ctx); err != nil {
 		return err
@@ -316,13 +316,16 @@ func (h *Hold) change(ctx context.Context, quiet bool, f func(next *document.Doc
 			err = format.check(ctx, before, next)
 		}
 		if err != nil {
-			if n < maxTries && h.reload(ctx) == nil && h.snapshot.Load().Version > before.Version {
+			unconfirmed := h.reload(ctx)
+			switch {
+			case n < maxTries && unconfirmed == nil && h.snapshot.Load().Version > before.Version:
 				continue // f may succeed on the newer document
+			case !errors.Is(err, ErrUnchanged):
+				return err
+			case unconfirmed != nil && !quiet: // another replica may have undone what f found in effect
+				return fmt.Errorf("nothing was changed, and this replica's state may be outdated: %w", unconfirmed)
 			}
-			if errors.Is(err, ErrUnchanged) {
-				return nil
-			}
-			return err
+			return nil
 		}
 		if err = h.write(ctx, next, quiet); err == nil {
 			format.announce(ctx, before, next)

@@ -409,6 +409,13 @@ func TestStoreThatIsDown(t *testing.T) {
 		if !errors.Is(why, down) || at.After(began) || began.Sub(at) > pollEvery*11/10 {
 			t.Errorf("confirmed at %s, %v", at, why)
 		}
+		unchanged := func(*document.Document) error { return ErrUnchanged }
+		if err := h.Change(t.Context(), unchanged); !errors.Is(err, down) {
+			t.Errorf("a change that the unconfirmed document already has: %v", err)
+		}
+		if err := h.ChangeQuietly(t.Context(), unchanged); err != nil {
+			t.Errorf("bookkeeping with nothing to write: %v", err)
+		}
 		if err := h.Change(t.Context(), count); !errors.Is(err, down) {
 			t.Errorf("a change: %v", err)
 		}

@@ -69,14 +69,18 @@ func (s *DomainState) DropRoot(id string) {
 }
 
 // DropIssuer forgets an issuer. If its key is under both roots of a rotation, only the entry under the new root goes.
+// One that has signed before, as the successor in an undo has, retires again, because its leaves need its CRL.
 func (s *DomainState) DropIssuer(id string) {
 	both := s.continues(id)
-	s.Authorities = slices.DeleteFunc(s.Authorities, func(a Authority) bool {
-		if a.Kind != KindIssuer || a.ID != id {
-			return false
+	meant := func(a *Authority) bool {
+		return a.Kind == KindIssuer && a.ID == id && (!both || a.RootID() == s.Rotation.ToRoot)
+	}
+	for i := range s.Authorities {
+		if a := &s.Authorities[i]; meant(a) && a.Retired != nil {
+			a.State = StateRetiring
 		}
-		return !both || a.RootID() == s.Rotation.ToRoot
-	})
+	}
+	s.Authorities = slices.DeleteFunc(s.Authorities, func(a Authority) bool { return meant(&a) && a.Retired == nil })
 }
 
 // EndRotation moves the current rotation to Past.

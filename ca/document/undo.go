@@ -66,7 +66,8 @@ func (s *DomainState) Reinstate(now time.Time) {
 		case a.Ended(now), a.ID == r.FromIssuer: // a key that both roots certify needs a new certificate
 			continue
 		case a.ID == u.Issuer && a.HasKey() && lasts:
-			a.State, a.Retired, r.ToIssuer = StatePrepared, nil, a.ID
+			a.State = StatePrepared // Retired stays, so that DropIssuer knows that it has signed
+			r.ToIssuer = a.ID
 		}
 		s.Authorities = append(s.Authorities, a)
 	}

@@ -144,6 +144,19 @@ func TestOnlyAServerThatHasNeverFollowedRenewsWithoutAnEndorsement(t *testing.T)
 	})
 }
 
+func TestANewClusterDoesNotWaitForTheStateOfAParentWhoseUpgradeIsUnfinished(t *testing.T) {
+	t.Parallel()
+	inWorld(t, func(t *testing.T, w *world.World) {
+		parent := startParent(w, 1, "east")
+		east := parent.newDownstream("east", 1)
+		parent.Check(parent.setFormat(document.FollowedFormat))
+		east.run()
+		if p := east.state().Parent; p != nil {
+			t.Fatalf("east follows: %+v", p)
+		}
+	})
+}
+
 func TestInvalidDownstreamAccounts(t *testing.T) {
 	for want, c := range map[string]clusters.Config{
 		"NAMESPACE/NAME":    {DownstreamAccount: "chancery"},

@@ -72,6 +72,11 @@ func (p followedParent) Sign(ctx context.Context, der []byte) ([]*x509.Certifica
 	if p.root == "" {
 		return nil, errors.New("a followed parent is not probed")
 	}
+	if p.stream.Follower != nil {
+		if err := p.stream.AwaitFirstState(ctx); err != nil {
+			return nil, err
+		}
+	}
 	chain, err := p.client.SignUnder(ctx, der, p.root)
 	e := p.unpinned.env
 	if lacksEndorsement(err) && RenewsUnpinned(p.unpinned.settings, e.Authority, e.Domain, p.root) {

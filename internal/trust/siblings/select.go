@@ -92,11 +92,7 @@ func (s *Set) Select(own Lists, b *trust.Bundle, t Topology, now time.Time) *Sel
 			if c := st.signerOf(crl); c != nil {
 				out.issuers = append(out.issuers, c)
 			}
-			i := slices.IndexFunc(crls, func(have *x509.RevocationList) bool {
-				return bytes.Equal(have.RawIssuer, crl.RawIssuer) &&
-					bytes.Equal(have.AuthorityKeyId, crl.AuthorityKeyId)
-			})
-			if i < 0 {
+			if i := indexOfIssuer(crls, crl); i < 0 {
 				crls = append(crls, crl)
 			} else if !includes(crls[i], crl) {
 				out.Stale = append(out.Stale, fmt.Sprintf("sibling %s shares issuer %q with another CA, and "+
@@ -110,6 +106,7 @@ func (s *Set) Select(own Lists, b *trust.Bundle, t Topology, now time.Time) *Sel
 			}
 		}
 	}
+	crls = s.addFormer(crls, &all, b, now)
 	for _, crl := range crls {
 		all.CRLs = append(all.CRLs, crl.Raw)
 		out.Revoking = out.Revoking || len(crl.RevokedCertificateEntries) > 0
@@ -134,6 +131,36 @@ func (s *Set) Select(own Lists, b *trust.Bundle, t Topology, now time.Time) *Sel
 		out.Files = all
 	}
 	return out
+}
+
+func indexOfIssuer(crls []*x509.RevocationList, of *x509.RevocationList) int {
+	return slices.IndexFunc(crls, func(have *x509.RevocationList) bool {
+		return bytes.Equal(have.RawIssuer, of.RawIssuer) && bytes.Equal(have.AuthorityKeyId, of.AuthorityKeyId)
+	})
+}
+
+// addFormer adds what siblings had revoked under issuers that they have dropped, and puts those issuers into all. In a
+// root rotation, this CA may trust a root that a sibling has removed: it removes it later, or returns to it first.
+func (s *Set) addFormer(
+	crls []*x509.RevocationList, all *Lists, b *trust.Bundle, now time.Time,
+) []*x509.RevocationList {
+	for _, src := range s.sources {
+		st := src.state.Load()
+		if st.former == nil || src.Server == "" || len(b.Roots()) < 2 {
+			continue
+		}
+		usable, _ := st.former.current(b, true, now) // none once they have expired
+		for _, crl := range usable {
+			dropped := st.signerOf(crl) == nil && indexOfIssuer(crls, crl) < 0
+			if dropped && len(crl.RevokedCertificateEntries) > 0 {
+				crls = append(crls, crl)
+				for _, der := range st.former.Issuers {
+					all.Issuers = appendNew(all.Issuers, der)
+				}
+			}
+		}
+	}
+	return crls
 }
 
 // add records the state of a sibling and returns its usable CRLs.

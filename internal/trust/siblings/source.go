@@ -11,6 +11,7 @@ import (
 	"io/fs"
 	"log/slog"
 	"path/filepath"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -75,6 +76,7 @@ type state struct {
 	signers []*x509.Certificate // of good
 	err     error               // of the last attempt
 	since   time.Time
+	former  *Lists // the last good ones before an issuer left them; nil if none has
 }
 
 func newState(good *Lists) *state {
@@ -194,6 +196,11 @@ func (s *source) poll(ctx context.Context) bool {
 	}
 	next := newState(good)
 	next.err, next.since = err, last.since
+	next.former = last.former
+	left := func(c *x509.Certificate) bool { return !slices.ContainsFunc(next.signers, c.Equal) }
+	if slices.ContainsFunc(last.signers, left) {
+		next.former = last.good
+	}
 	if err != nil && last.err == nil {
 		next.since = time.Now()
 		s.env.Logger.Warn("cannot update the CRLs of a sibling CA", "sibling", s.Name, "reason", err.Error())

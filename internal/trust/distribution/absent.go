@@ -136,6 +136,12 @@ func distributesRoot(s *document.DomainState) bool {
 	return s.Rotation != nil && s.Rotation.Kind == document.KindRoot && s.Rotation.Phase == document.PhaseDistribute
 }
 
+// mayLeaveAgentsBehind reports whether a new root is distributed with an override, or for a compromise. Any other
+// rotation also waits for an agent that has acknowledged the root, but left before the CRLs under it arrived.
+func mayLeaveAgentsBehind(s *document.DomainState) bool {
+	return distributesRoot(s) && (len(s.Rotation.Overrides) > 0 || !s.Goal().Planned)
+}
+
 // AbsentAgents returns the agents that are not connected here and may still serve SVIDs, but only while their workloads
 // could miss something: a revocation, or a change of keys within maxTTL. After that, their SVIDs have expired.
 func AbsentAgents(d *Distributor, state *document.DomainState, maxTTL time.Duration) []evidence.AbsentAgent {

@@ -304,7 +304,7 @@ func TestSpan(t *testing.T) {
 func TestCatalogue(t *testing.T) {
 	made := idsInCode(t, ".", "../../internal/admin/doctor", "../../internal/admin/status", "../../internal/server",
 		"../../internal/trust/distribution", "../../internal/trust/federation", "../../internal/identity/jwtkeys",
-		"../../internal/state/formats", "../../internal/adminapi", "../../internal/fleet",
+		"../../internal/state/formats", "../../internal/adminapi", "../../internal/fleet", "../../internal/advice",
 		"../../internal/trust/bundlekeys", "../../internal/trust/sources", "../../internal/mesh/control")
 	seen := map[string]bool{}
 	for _, e := range Catalogue {
@@ -347,7 +347,7 @@ func idsInCode(t *testing.T, dirs ...string) map[string]map[string]bool {
 				t.Fatal(err)
 			}
 			ast.Inspect(f, func(n ast.Node) bool {
-				if field, ok := n.(*ast.KeyValueExpr); ok && nameOf(field.Key) == "Id" {
+				if field, ok := n.(*ast.KeyValueExpr); ok && strings.EqualFold(nameOf(field.Key), "id") {
 					if lit, ok := field.Value.(*ast.BasicLit); ok && ids[strings.Trim(lit.Value, `"`)] == nil {
 						ids[strings.Trim(lit.Value, `"`)] = map[string]bool{}
 					}

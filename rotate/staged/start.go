@@ -72,7 +72,8 @@ type leavingParent interface {
 	HasLeft(ctx context.Context, td trust.Domain, root *x509.Certificate) bool
 }
 
-// checkParentSigns refuses a rotation of the issuer that no parent CA can finish. It allows one whose parent is down.
+// checkParentSigns refuses a rotation of the issuer that no parent CA can finish. It allows one whose parent is down,
+// or has a root that this server follows by itself.
 func (m *Manager) checkParentSigns(ctx context.Context) error {
 	a := m.config.Authority
 	parent, canTell := m.config.Parent.(leavingParent)
@@ -84,7 +85,7 @@ func (m *Manager) checkParentSigns(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTime)
 	defer cancel()
 	active := inUse[len(inUse)-1].Certificate
-	if !parent.HasLeft(ctx, a.Present(), active) {
+	if !parent.HasLeft(ctx, a.Present(), active) || m.RootToFollow() != nil {
 		return nil
 	}
 	newRoot := "FILE"

@@ -71,11 +71,10 @@ func exposure(s *statusJSON) (l lines) {
 	case x.ToRoot != "" && x.ToIssuer == "":
 		l.add("No deadline skips the wait for an issuer under the new root. If that takes too long, run")
 		l.add("`%s`.", stolen.Within(stolen.Issuer, 2*time.Minute))
-	case x.Deadline == nil && waitsForReaders(x):
-		l.add("%s", readersDeadline)
 	case x.Deadline == nil:
 		l.add("To shorten that, `chancery rotate deadline 1m` proceeds without lagging consumers after a minute;")
 		l.add("`chancery rotate retire --dry-run` shows who breaks if the root is removed now.")
+		l = append(l, readersWarning(x)...)
 	case x.Deadline.After(s.Time):
 		l.add("The rotation proceeds without lagging consumers in %s, at %s.", in(x.Deadline), stamp(*x.Deadline))
 	default:
@@ -99,18 +98,16 @@ func waitWithoutDeadline(s *statusJSON) (l lines) {
 	} else {
 		l.add("It has no deadline, so the stolen root stays trusted for as long as a consumer lags.")
 	}
-	if waitsForReaders(x) {
-		l.add("%s", readersDeadline)
-	} else {
-		l.add("--deadline shortens that. To set one now, run `chancery rotate deadline 2m`.")
-	}
-	return l
+	l.add("--deadline shortens that. To set one now, run `chancery rotate deadline 2m`.")
+	return append(l, readersWarning(x)...)
 }
 
-const readersDeadline = "A short deadline cuts off federated peers. `chancery status` prints one that suits this CA."
-
-func waitsForReaders(x *rotationJSON) bool {
-	return slices.ContainsFunc(x.Gates, func(g gateJSON) bool { return g.Name == stages.GateReaders && !g.Passed })
+// readersWarning warns against a short deadline while the rotation waits for readers.
+func readersWarning(x *rotationJSON) (l lines) {
+	if slices.ContainsFunc(x.Gates, func(g gateJSON) bool { return g.Name == stages.GateReaders && !g.Passed }) {
+		l.add("So short a deadline cuts off federated peers. `chancery status` prints one that suits this CA.")
+	}
+	return l
 }
 
 // skipped lists the gates that a finished rotation passed because of its deadline.

@@ -75,6 +75,7 @@ func TestStatusSaysHowLongAStolenRootIsTrusted(t *testing.T) {
 	for want, change := range map[string]func(*rotationJSON){
 		"for up to 59 min more":          func(x *rotationJSON) { x.TrustedUntil = new(now.Add(59 * time.Minute)) },
 		"`chancery rotate deadline 1m`":  func(*rotationJSON) {},
+		"cuts off federated peers":       func(*rotationJSON) {},
 		"lagging consumers in 2 min":     func(x *rotationJSON) { x.Deadline = new(now.Add(2 * time.Minute)) },
 		"The deadline passed":            func(x *rotationJSON) { x.Deadline = &now },
 		"as long as the rotation is pau": func(x *rotationJSON) { x.Paused = &now },

@@ -68,6 +68,7 @@ type world struct {
 	tokenFile, serverRoot string
 	base                  csr.Config // of the server
 	resolver              *net.Resolver
+	network               *memoryNetwork // nil for loopback
 }
 
 func newWorld(t testing.TB, changes ...func(*csr.Config)) *world {
@@ -114,7 +115,7 @@ func (w *world) serve(listen string, changes ...func(*csr.Config)) (addr string,
 		f(&c)
 	}
 	s := csr.NewServer(must(csr.NewService(c)), w.own.Load)
-	l := must(net.Listen("tcp", listen))
+	l, addr := w.listen(listen)
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error)
 	go func() { done <- s.Run(ctx, l) }()
@@ -125,7 +126,7 @@ func (w *world) serve(listen string, changes ...func(*csr.Config)) (addr string,
 		}
 	})
 	w.t.Cleanup(stop)
-	return l.Addr().String(), stop
+	return addr, stop
 }
 
 func (w *world) authority() *ca.Created {
@@ -158,7 +159,14 @@ func (w *world) write(path string, data []byte) {
 }
 
 func (w *world) config() client.Config {
-	return client.Config{Servers: []string{w.addr}, Domain: td, ID: web, Roots: client.RootsFile(w.serverRoot), Token: client.TokenFile(w.tokenFile), Resolver: w.resolver}
+	c := client.Config{
+		Servers: []string{w.addr}, Domain: td, ID: web, Roots: client.RootsFile(w.serverRoot),
+		Token: client.TokenFile(w.tokenFile), Resolver: w.resolver,
+	}
+	if w.network != nil {
+		c.Dial = w.network.dial
+	}
+	return c
 }
 
 // token makes a real token of foo/web.

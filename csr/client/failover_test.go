@@ -27,24 +27,29 @@ import (
 )
 
 // hanging returns an address that accepts connections, as a paused server's kernel does, and nothing more.
-func hanging(t testing.TB) string {
-	l := must(net.Listen("tcp", "127.0.0.1:0"))
-	t.Cleanup(func() { l.Close() })
-	return l.Addr().String()
+func (w *world) hanging() string {
+	return w.accept(func(conn net.Conn) { context.AfterFunc(w.t.Context(), func() { conn.Close() }) })
 }
 
 // ended counts connections to an address that ends each at once.
-func ended(t testing.TB) (addr string, connections *atomic.Int32) {
-	l := must(net.Listen("tcp", "127.0.0.1:0"))
-	t.Cleanup(func() { l.Close() })
+func (w *world) ended() (addr string, connections *atomic.Int32) {
 	connections = new(atomic.Int32)
+	return w.accept(func(conn net.Conn) {
+		connections.Add(1)
+		conn.Close()
+	}), connections
+}
+
+// accept returns an address whose connections go to a function.
+func (w *world) accept(handle func(net.Conn)) string {
+	l, addr := w.listen("127.0.0.1:0")
+	w.t.Cleanup(func() { l.Close() })
 	go func() {
 		for conn, err := l.Accept(); err == nil; conn, err = l.Accept() {
-			connections.Add(1)
-			conn.Close()
+			handle(conn)
 		}
 	}()
-	return l.Addr().String(), connections
+	return addr
 }
 
 // silent serves Issue and never answers.
@@ -63,10 +68,10 @@ func (w *world) silent() (*silent, string) {
 	s := new(silent)
 	g := grpc.NewServer(grpc.Creds(credentials.NewTLS(trust.ServerTLS(w.own.Load))))
 	chanceryv1.RegisterIssuanceServer(g, s)
-	l := must(net.Listen("tcp", "127.0.0.1:0"))
+	l, addr := w.listen("127.0.0.1:0")
 	go g.Serve(l)
 	w.t.Cleanup(g.Stop)
-	return s, l.Addr().String()
+	return s, addr
 }
 
 // noSuchName has an empty label, so the resolver refuses it without asking a DNS server, which may be slow or absent.
@@ -100,27 +105,31 @@ func (w *world) wantAll(errs []error) {
 
 // A renewal outlives a server that is dead, one that is paused before or after the connection, one that is not ready, and one
 // that is an impostor, wherever they stand; all in the time that a keeper gives it.
-func TestIssueGoesToTheNextServer(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t)
+func TestIssueGoesToTheNextServer(t *testing.T) { simulate(t, testIssueGoesToTheNextServer) }
+
+func testIssueGoesToTheNextServer(t *testing.T, w *world) {
+	const refused = "127.0.0.1:1"
 	_, quiet := w.silent()
-	dead, _ := ended(t)
+	dead, _ := w.ended()
 	notReady, _ := w.serve("127.0.0.1:0", func(c *csr.Config) {
 		c.Issuer = func() (*ca.Issuer, error) { return nil, errors.New("the store is away") }
 	})
-	foreign := newWorld(t)
-	for name, addr := range map[string]string{
-		"refused": process.FreeAddr(t), "ends connections": dead, "paused": hanging(t), "paused in the call": quiet, "not ready": notReady, "an impostor": foreign.addr,
-		"no such name": noSuchName,
+	foreign := newOfflineWorld(t)
+	foreign.network = w.network
+	impostor, _ := foreign.serve("127.0.0.1:0")
+	for name, others := range map[string][]string{
+		"refused": {refused}, "ends connections": {dead}, "paused": {w.hanging()}, "paused in the call": {quiet},
+		"not ready": {notReady}, "an impostor": {impostor}, "all of them": {refused, dead, notReady, impostor},
 	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			w.wantAll(w.issueWithin(15*time.Second, 8, addr, w.addr))
-		})
+		if err := errors.Join(w.issueWithin(15*time.Second, 8, append(others, w.addr)...)...); err != nil {
+			t.Errorf("%s: %v", name, err)
+		}
 	}
-	t.Run("all of them", func(t *testing.T) {
-		w.wantAll(w.issueWithin(15*time.Second, 8, process.FreeAddr(t), dead, notReady, foreign.addr, w.addr))
-	})
+}
+
+func TestIssuePassesOverAnUnknownName(t *testing.T) {
+	w := newWorld(t)
+	w.wantAll(w.issueWithin(15*time.Second, 1, noSuchName, w.addr))
 }
 
 func TestTheErrorNamesEachServer(t *testing.T) {
@@ -129,7 +138,7 @@ func TestTheErrorNamesEachServer(t *testing.T) {
 	notReady, _ := w.serve("127.0.0.1:0", func(c *csr.Config) {
 		c.Issuer = func() (*ca.Issuer, error) { return nil, errors.New("the store is away") }
 	})
-	dead, paused := process.FreeAddr(t), hanging(t)
+	dead, paused := process.FreeAddr(t), w.hanging()
 	err := w.issueWithin(15*time.Second, 1, dead, paused, notReady, noSuchName)[0]
 	for _, want := range []string{"all servers failed", dead + ": ", "connection refused", paused + ": ", notReady + ": ", csr.ReasonNotReady, noSuchName + ": ", "no such host"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
@@ -189,9 +198,10 @@ func TestRefusalsAreNotTakenElsewhere(t *testing.T) {
 }
 
 // A server that failed comes last for a while, so that its failure costs one call and not each.
-func TestAFailedServerIsAvoided(t *testing.T) {
-	w := newWorld(t)
-	dead, connections := ended(t)
+func TestAFailedServerIsAvoided(t *testing.T) { simulate(t, testAFailedServerIsAvoided) }
+
+func testAFailedServerIsAvoided(t *testing.T, w *world) {
+	dead, connections := w.ended()
 	cfg := w.config()
 	cfg.Servers = []string{dead, w.addr}
 	c := client.New(cfg)
@@ -207,8 +217,9 @@ func TestAFailedServerIsAvoided(t *testing.T) {
 }
 
 // Calls spread over all servers.
-func TestCallsSpread(t *testing.T) {
-	w := newWorld(t)
+func TestCallsSpread(t *testing.T) { simulate(t, testCallsSpread) }
+
+func testCallsSpread(t *testing.T, w *world) {
 	var addrs []string
 	var calls [4]atomic.Int32
 	for i := range calls {
@@ -217,7 +228,7 @@ func TestCallsSpread(t *testing.T) {
 		})
 		addrs = append(addrs, addr)
 	}
-	for range 40 { // 200 handshakes at once could exceed the time to connect
+	for range 40 {
 		w.wantAll(w.issueWithin(20*time.Second, 5, addrs...))
 	}
 	for i := range calls {
@@ -365,12 +376,12 @@ func connected(h *agents.Hub) int { n, _ := h.Counts(); return n }
 
 // Agents spread over the servers; when one stops they move to the other without a word, and come back to the fleet when all
 // have been down.
-func TestSyncMovesOnDrainAndComesBack(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t)
+func TestSyncMovesOnDrainAndComesBack(t *testing.T) { simulate(t, testSyncMovesOnDrainAndComesBack) }
+
+func testSyncMovesOnDrainAndComesBack(t *testing.T, w *world) {
 	hubs := [2]*agents.Hub{agents.New(agents.Config{}), agents.New(agents.Config{})}
-	a, stopA := w.serve(process.FreeAddr(t), withHub(t, w, hubs[0]))
-	b, stopB := w.serve(process.FreeAddr(t), withHub(t, w, hubs[1]))
+	a, stopA := w.serve("127.0.0.1:0", withHub(t, w, hubs[0]))
+	b, stopB := w.serve("127.0.0.1:0", withHub(t, w, hubs[1]))
 	cfg := w.config()
 	cfg.Servers = []string{a, b}
 	const n = 30
@@ -404,9 +415,9 @@ func TestSyncMovesOnDrainAndComesBack(t *testing.T) {
 }
 
 // Streams end before connections grow too old, each at a time of its own, and are opened again without a word.
-func TestStreamsGrowOld(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t)
+func TestStreamsGrowOld(t *testing.T) { simulate(t, testStreamsGrowOld) }
+
+func testStreamsGrowOld(t *testing.T, w *world) {
 	var joined atomic.Int32
 	hub := agents.New(agents.Config{Mark: func() *chanceryv1.DocumentMark { joined.Add(1); return nil }}) // with each update
 	addr, _ := w.serve("127.0.0.1:0", withHub(t, w, hub), func(c *csr.Config) { c.MaxConnectionAge = time.Second })

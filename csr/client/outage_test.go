@@ -57,7 +57,10 @@ func (w *world) replica() *replica {
 }
 
 func TestCutOffReplicasAreTheLastChoice(t *testing.T) {
-	w := newWorld(t)
+	simulate(t, testCutOffReplicasAreTheLastChoice)
+}
+
+func testCutOffReplicasAreTheLastChoice(t *testing.T, w *world) {
 	a, b, synced := w.replica(), w.replica(), w.replica()
 	a.cut()
 	b.cut()
@@ -78,8 +81,9 @@ func TestCutOffReplicasAreTheLastChoice(t *testing.T) {
 	w.wantAll(w.issueWithin(time.Minute, 5, a.addr))
 }
 
-func TestStreamLeavesACutOffReplica(t *testing.T) {
-	w := newWorld(t)
+func TestStreamLeavesACutOffReplica(t *testing.T) { simulate(t, testStreamLeavesACutOffReplica) }
+
+func testStreamLeavesACutOffReplica(t *testing.T, w *world) {
 	replicas := []*replica{w.replica(), w.replica()}
 	cfg := w.config()
 	cfg.Servers = []string{replicas[0].addr, replicas[1].addr}

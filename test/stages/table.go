@@ -193,7 +193,7 @@ var ciStages = []stage{{
 	}}},
 }, {
 	Name: "race", Suite: "ci", Tools: []string{"softhsm2"},
-	beside: []string{"cluster", "rotation", "e2e"},
+	beside: []string{"cluster"}, // beside a busier stage, its handshakes exceed the product's timeouts
 	covers: "the race detector on the concurrent packages and PKCS #11",
 	Steps: []step{
 		{Packages: with(concurrent, except(simulations)...), Except: with(passageModel, slowUnderRace...),

@@ -13,6 +13,7 @@ import (
 	"os"
 	"os/signal"
 	"runtime/debug"
+	"sync"
 	"syscall"
 
 	"github.com/spf13/cobra"
@@ -72,8 +73,7 @@ func execute(ctx context.Context, cmd *cobra.Command, args []string, stdin io.Re
 	cmd.SetIn(stdin)
 	cmd.SetOut(stdout)
 	cmd.SetErr(stderr)
-	tell := func(text string) { fmt.Fprintln(stderr, "Note:", process.Printable(text)) }
-	executed, err := cmd.ExecuteContextC(notice.With(ctx, "", tell))
+	executed, err := cmd.ExecuteContextC(notice.With(ctx, "", noticePrinter(stderr)))
 	switch {
 	case err == nil:
 		return 0
@@ -90,6 +90,20 @@ func execute(ctx context.Context, cmd *cobra.Command, args []string, stdin io.Re
 		return e.Code
 	}
 	return 1
+}
+
+// noticePrinter prints each notice once. A command may repeat a call, or ask several replicas at the same time.
+func noticePrinter(w io.Writer) func(string) {
+	var mu sync.Mutex
+	printed := map[string]bool{}
+	return func(text string) {
+		mu.Lock()
+		defer mu.Unlock()
+		if !printed[text] {
+			printed[text] = true
+			fmt.Fprintln(w, "Note:", process.Printable(text))
+		}
+	}
 }
 
 func newRoot() *cobra.Command {

@@ -10,14 +10,11 @@ import (
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/advice/stolen"
+	"github.com/chancery-project/chancery/trust/federation"
 )
 
-const (
-	// reconnectTime lets agents, which wait up to 30 s between attempts, reconnect and get a new root.
-	reconnectTime = time.Minute
-	// usualRefresh is the default of bundleEndpoint.refreshHint.
-	usualRefresh = 5 * time.Minute
-)
+// reconnectTime lets agents, which wait up to 30 s between attempts, reconnect and get a new root.
+const reconnectTime = time.Minute
 
 // Setup is the part of a server's config on which advice depends. With the zero value, commands have placeholders.
 type Setup struct {
@@ -72,7 +69,7 @@ func (c CA) Deadline() time.Duration {
 	refresh := c.PeerRefresh
 	hasPeers := func(x document.DownstreamServer) bool { return x.Inventory.Endpoint && x.Forgotten.IsZero() }
 	if slices.ContainsFunc(c.State.Downstream, hasPeers) {
-		refresh = max(refresh, usualRefresh)
+		refresh = max(refresh, federation.DefaultEvery) // a cluster does not report its refresh hint
 	}
 	return reconnectTime + refresh
 }

@@ -136,3 +136,24 @@ func TestProblemsLeadARecoveryToItsEnd(t *testing.T) {
 	s.Downstream[0].Contact = now
 	expect("recovery.absent-clusters", false)
 }
+
+func TestPeersAreNamedUntilTheyHadTimeToDropTheStolenRoot(t *testing.T) {
+	ended := theft.Add(time.Hour)
+	s := robbed(false)
+	s.Authorities = nil
+	s.Past = []document.PastRotation{{
+		Rotation: document.Rotation{Reason: document.ReasonCompromised, Started: theft}, Outcome: "done", Ended: ended,
+	}}
+	for _, c := range []struct {
+		refresh, lasts time.Duration
+		command        string
+	}{{5 * time.Minute, 25 * time.Minute, "trust refresh"}, {0, 24 * time.Hour, "trust import"}} {
+		ca := CA{Setup{PeerRefresh: c.refresh}, s}
+		if got := shown(ca, "recovery.unfinished", true, ended.Add(c.lasts)); !strings.Contains(got, c.command) {
+			t.Errorf("%+v: at the limit, status says %q", c, got)
+		}
+		if got := shown(ca, "recovery.unfinished", true, ended.Add(c.lasts+time.Second)); got != "" {
+			t.Errorf("%+v: past the limit, status says %q", c, got)
+		}
+	}
+}

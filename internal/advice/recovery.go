@@ -36,8 +36,12 @@ func (c CA) Problems(peers document.FederatedDomains, now time.Time) (all []Prob
 			tainted = append(tainted, string(a.Kind)+" "+a.ID)
 		}
 	}
+	absent := slices.Concat(c.absentClusters(), c.uncheckedPeers(peers, now))
+	if len(tainted) == 0 {
+		return absent
+	}
 	remedy := c.nextStep()
-	if len(tainted) > 0 && c.recovering() {
+	if c.recovering() {
 		all = append(all, Problem{
 			ID: "recovery.unfinished", Critical: true, Subject: "the recovery of " + text.Time(c.State.Recovered.Time),
 			Text: c.progress(), Remedy: remedy,
@@ -49,7 +53,7 @@ func (c CA) Problems(peers document.FederatedDomains, now time.Time) (all []Prob
 			ID: "authority.tainted", Critical: true, Subject: name, Text: "is tainted", Remedy: remedy,
 		})
 	}
-	return slices.Concat(all, c.absentClusters(), c.uncheckedPeers(peers, now))
+	return append(all, absent...)
 }
 
 // replacing returns the rotation that removes the tainted keys, or nil. One from before a recovery may be the thief's.

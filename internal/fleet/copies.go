@@ -11,6 +11,7 @@ import (
 	"github.com/chancery-project/chancery/internal/advice/stolen"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
+	"github.com/chancery-project/chancery/internal/trust/distribution"
 )
 
 // A restored backup of a cluster has the original's keys, and higher CRL numbers. The parent cannot tell whether the
@@ -95,20 +96,25 @@ func checkKeepsEntries(
 		"cluster adds them by itself; upgrade it if this lasts", c.Issuer, human.Count(lifted, "revoked certificate"))
 }
 
-// copyProblems returns a finding for each cluster of which this replica sees two CAs.
+// copyProblems returns a finding for each cluster of which this replica sees two CAs. Forgetting the cluster
+// closes their streams, but both can still issue, so the finding stays.
 func (s *Service) copyProblems(now time.Time) (out []*chanceryv1.GetStatusResponse_Problem) {
 	state := s.env.Authority.Document().Of(s.env.Domain)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for i := range state.Downstream {
 		x := &state.Downstream[i]
-		if p := s.peers[key{x.Cluster, x.Account}]; p != nil && (p.twins(now) != nil || p.outranked(x, now)) {
-			out = append(out, &chanceryv1.GetStatusResponse_Problem{
-				Id: "downstream.duplicate", Subject: "cluster " + state.DownstreamName(x),
-				Text:   "has two CAs with the same keys",
-				Remedy: stolen.StopCopy + " " + advice.CA{Setup: s.env.Advice, State: state}.ShutOut(x).String(),
-			})
+		p := s.peers[key{x.Cluster, x.Account}]
+		problem := "has two CAs with the same keys"
+		if !x.Forgotten.IsZero() && x.Refused == twinsText && now.Before(distribution.AcceptedUntil(state, x)) {
+			problem = "had two CAs with the same keys when it was forgotten, and their issuer is still valid"
+		} else if p == nil || p.twins(now) == nil && !p.outranked(x, now) {
+			continue
 		}
+		out = append(out, &chanceryv1.GetStatusResponse_Problem{
+			Id: "downstream.duplicate", Subject: "cluster " + state.DownstreamName(x), Text: problem,
+			Remedy: stolen.StopCopy + " " + advice.CA{Setup: s.env.Advice, State: state}.ShutOut(x).String(),
+		})
 	}
 	return out
 }

@@ -68,8 +68,9 @@ func (s *Service) Add(
 	}
 	a.Follow(ctx) // for the newest terms
 	was := a.Document().Of(s.env.Domain).DownstreamOf(q.GetName(), document.JoinedAccount)
-	if isSet := was != nil && was.Join != nil && was.Join.Exact; isSet && q.GetKeepIssuerLifetime() {
-		join.MaxLifetime, join.Exact = was.Join.MaxLifetime, true
+	if was != nil && was.Join != nil && q.GetKeepIssuerLifetime() {
+		join.MaxLifetime = was.Join.MaxLifetime
+		join.Exact = was.Join.Exact
 	}
 	var resp *downstreamv1.AddDownstreamResponse
 	apply := func(next *document.Document) (err error) {

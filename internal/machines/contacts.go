@@ -134,11 +134,11 @@ func (r *Registry) storeContacts(ctx context.Context) error {
 		return nil
 	}
 	all, resolution := r.contacts.snapshot(r.env.Rows), r.resolution()
-	due := dueBatches(r.env.Rows, all, resolution, r.recovered())
+	recovered := r.recovered()
+	due := dueBatches(r.env.Rows, all, resolution, recovered)
 	if len(due) == 0 || !r.env.Replica.Allows(document.FollowedFormat, "storing when machines were last seen") {
 		return nil
 	}
-	recovered := r.recovered()
 	for _, machines := range due {
 		if backlogged(r.env.Rows) {
 			return nil

@@ -1,10 +1,13 @@
 package server
 
 import (
+	"fmt"
+
 	"github.com/chancery-project/chancery/internal/adminapi/access"
 	"github.com/chancery-project/chancery/internal/adminapi/remote"
 	"github.com/chancery-project/chancery/internal/adminapi/scope"
 	"github.com/chancery-project/chancery/internal/lib/pki/endorsement"
+	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/trust/distribution"
 )
 
@@ -59,6 +62,7 @@ func (s *core) openAccess(d *distribution.Distributor) (*adminAccess, error) {
 	a.scopes = &scope.Enforcer{Set: c.scopes, Rows: s.rows, Domain: c.domain} // serveScopes completes it
 	a.guard = access.NewGuard(access.GuardConfig{
 		Authenticators: authenticators, Scopes: a.scopes, Log: s.log, Logger: s.logger, Metrics: s.registry,
+		Outdated: s.outdatedNotice,
 	})
 	a.service, err = remote.NewService(remote.ServiceConfig{
 		SVIDs: svids, Profile: c.Profile, IssuerFor: s.authority.IssuerFor, Ledger: d.Consumers(),
@@ -78,3 +82,13 @@ func (a *adminAccess) AddrLine() string { return a.listener.AddrLine() }
 
 // Close implements listener.
 func (a *adminAccess) Close() { a.listener.Close() }
+
+// outdatedNotice returns a warning for readers while the store does not confirm this server's state, or "".
+func (s *Server) outdatedNotice() string {
+	confirmed, why := s.authority.Fresh()
+	if why == nil {
+		return ""
+	}
+	return fmt.Sprintf("The answers of replica %s may be outdated: the store last confirmed its state at %s.",
+		s.authority.Replica(), text.Time(confirmed))
+}

@@ -108,6 +108,24 @@ func TestTheParentChangesAClustersIssuerLifetime(t *testing.T) {
 	})
 }
 
+func TestANewJoinTokenKeepsTheLifetimeOfTheFirst(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world.World) {
+		parent := startParent(w, 1)
+		for _, c := range []struct {
+			asked, want time.Duration
+			isDefault   bool
+		}{{day, day, true}, {time.Hour, time.Hour, false}, {day, time.Hour, true}} {
+			added := must(parent.servers[0].downstream.Add(t.Context(), "test", &downstreamv1.AddDownstreamRequest{
+				Name: "east", Replace: true, KeepIssuerLifetime: c.isDefault, TokenLifetime: durationpb.New(day),
+				IssuerLifetime: durationpb.New(c.asked),
+			}))
+			if got := added.GetIssuerLifetime().AsDuration(); got != c.want {
+				t.Errorf("%+v: got %s", c, got)
+			}
+		}
+	})
+}
+
 func TestAForgottenClustersRecordGoesButItsKeyStaysRefused(t *testing.T) {
 	onlyInFullSuite(t)
 	t.Parallel()

@@ -124,6 +124,21 @@ func (s *sim) query(c *site, into any, args ...string) bool {
 	return r.code != exitFailed && r.decode(into)
 }
 
+// queryCurrent is like query, but takes no answer that may be outdated. The command must say so after noticeLag.
+func (s *sim) queryCurrent(c *site, into any, args ...string) bool {
+	if len(c.Replicas) > 1 && time.Since(c.lastOutage) < noticeLag {
+		return false
+	}
+	h, args := s.addressed(c, append(slices.Clip(args), "-o", "json"))
+	r := s.exec(h, args...)
+	return r.code != exitFailed && !strings.Contains(r.err, "may be outdated") && r.decode(into)
+}
+
+// answersCurrent only looks: it reports whether a command that reads gives an answer that counts as current.
+func (s *sim) answersCurrent(c *site, command []string) bool {
+	return s.queryCurrent(c, new(json.RawMessage), command...)
+}
+
 // must ends the test unless a command of the set-up has succeeded.
 func (s *sim) must(r reply) reply {
 	if r.code != exitOK {

@@ -14,6 +14,9 @@ const (
 	recoveryLag = 3 * time.Minute  // after any other fault
 )
 
+// noticeLag is the time within which a server notices that it has lost the store (docs/reference/state.md).
+const noticeLag = 30 * time.Second
+
 // fault is a fault that has not ended.
 type fault struct {
 	name  string
@@ -111,6 +114,7 @@ func (s *sim) switchOff(f *fault, sw *world.Switch, how, duration string) bool {
 		return false
 	}
 	sw.Set(world.Fault(mode))
+	f.site.lastOutage = time.Now()
 	f.end = func() { sw.Set(world.Working) }
 	return s.begin(f, duration)
 }

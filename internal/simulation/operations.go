@@ -51,6 +51,8 @@ func rotationOperations() []operation {
 		{"inherits", "<cluster>", "", at((*sim).inherits)},
 		{"follows-peers", "<ca>", "", at((*sim).followsPeers)},
 		{"has-record", "<cluster>", "", at((*sim).hasRecord)},
+		{"answers-current", "<ca> <command>...", "", at((*sim).answersCurrent)},
+		{"finds", "<ca> <finding>", "", at((*sim).finds)},
 		{"rejects-revoked", "", "", (*sim).rejectsRevoked},
 		{"rotate-as-advised", "<ca>", "", at((*sim).rotateAsAdvised)},
 		{"break-files", "<ca>", "", at((*sim).breakFiles)},

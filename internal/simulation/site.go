@@ -22,6 +22,7 @@ type site struct {
 	peerImported  bool      // it has the peer's current bundle
 	followsSPIRE  bool      // or may
 	followedSPIRE bool      // at any time, so that a backup may
+	lastOutage    time.Time // when one of its links or dependencies last began to fail
 
 	sources   map[string]*world.Source // by the ID of their root
 	nextEpoch time.Time                // from when a restore on a new machine gets a version above the earlier ones

@@ -25,6 +25,11 @@ func (s *sim) status(c *site) (r report) {
 	return r
 }
 
+// finds only looks: it reports whether a site's status has the finding with an ID.
+func (s *sim) finds(c *site, args []string) bool {
+	return slices.ContainsFunc(s.status(c).Findings, func(f finding) bool { return f.ID == args[0] })
+}
+
 var ofTestMachine = []string{"disk.low", "place.volatile", "capacity.memory"}
 
 func (r report) clean() bool { return r.Complete && len(r.Findings) == 0 }

@@ -29,8 +29,7 @@ var changesSharing = []string{
 	"restore", "lose-store", "lose-disk", "steal-server", "format",
 }
 
-// aroundSharing takes a step, and then asks the parent which clusters share their keys, unless that is known. It
-// does not ask while a replica may have lost the store, because that one answers from an older state.
+// aroundSharing takes a step, and then asks the parent which clusters share their keys, unless that is known.
 func (s *sim) aroundSharing(name string, do func() bool) bool {
 	if slices.Contains(changesSharing, name) {
 		s.sharing = sharing{}
@@ -38,17 +37,13 @@ func (s *sim) aroundSharing(name string, do func() bool) bool {
 	}
 	done := do()
 	var now sharing
-	main := s.site("main")
-	asks := s.layout.Clusters > 0 && s.sharing.since.IsZero() && !s.mayAnswerStale(main)
-	if asks && s.query(main, &now, "downstream", "defaults") {
+	asks := s.layout.Clusters > 0 && s.sharing.since.IsZero()
+	if asks && s.queryCurrent(s.site("main"), &now, "downstream", "defaults") {
 		now.since = time.Now()
 		s.sharing = now
 	}
 	return done
 }
-
-// mayAnswerStale reports whether one of a site's replicas may lack a change that another has made.
-func (s *sim) mayAnswerStale(c *site) bool { return len(c.Replicas) > 1 && s.isImpaired(c) }
 
 // sharesKeys reports whether the verifier must have the JWT keys of the prover's CA. If known is false, it may or may
 // not: the answer is changing, or a CA may have a format that cannot store them.

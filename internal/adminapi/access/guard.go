@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 
+	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/internal/api/roles"
 	"github.com/chancery-project/chancery/internal/lib/limits"
@@ -43,6 +44,8 @@ type GuardConfig struct {
 	Log            *audit.Log
 	Logger         *slog.Logger
 	Metrics        prometheus.Registerer
+	// Outdated returns a notice if this server's answers may come from an old state, or "". It may be nil.
+	Outdated func() string
 }
 
 // Guard is the interceptor of the admin API, on the socket and over TLS. It authenticates each call, checks the role
@@ -53,13 +56,14 @@ type Guard struct {
 	logger         *slog.Logger
 	refusals       *refusalLog
 	reads          *limits.Rate[string] // of viewers
+	outdated       func() string
 }
 
 // NewGuard returns a guard.
 func NewGuard(c GuardConfig) *Guard {
 	return &Guard{
 		authenticators: c.Authenticators, logger: c.Logger, refusals: newRefusalLog(c.Log, c.Metrics),
-		reads: newReadBudget(c.Log), scopes: c.Scopes,
+		reads: newReadBudget(c.Log), scopes: c.Scopes, outdated: c.Outdated,
 	}
 }
 
@@ -83,12 +87,20 @@ func (g *Guard) unary(
 		return nil, err
 	}
 	caller, _ := CallerOf(ctx)
-	if need, _ := roles.RoleFor(info.FullMethod); caller.Role < need {
+	need, _ := roles.RoleFor(info.FullMethod)
+	if caller.Role < need {
 		ctx = context.WithValue(ctx, confineKey{}, grpc.UnaryServerInterceptor(g.confine))
 	}
-	return handle(notice.With(ctx, caller.Name, func(text string) {
+	tell := func(text string) {
 		_ = grpc.SetTrailer(ctx, metadata.Pairs(notice.Trailer, text)) // fails only if the call is over
-	}), request)
+	}
+	// A change fails without the store, and a status has a finding for it.
+	if need == Viewer && info.FullMethod != chanceryv1.Admin_GetStatus_FullMethodName && g.outdated != nil {
+		if text := g.outdated(); text != "" {
+			tell(text)
+		}
+	}
+	return handle(notice.With(ctx, caller.Name, tell), request)
 }
 
 // recovered must be deferred directly. Without it, a bug in a handler would let a viewer stop the server.

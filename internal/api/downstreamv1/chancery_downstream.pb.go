@@ -362,7 +362,7 @@ type AddDownstreamRequest struct {
 	Replace bool `protobuf:"varint,4,opt,name=replace,proto3" json:"replace,omitempty"`
 	// If absent, the cluster keeps its earlier choice, or follows the fleet's default.
 	ShareJwtKeys *bool `protobuf:"varint,5,opt,name=share_jwt_keys,json=shareJwtKeys,proto3,oneof" json:"share_jwt_keys,omitempty"`
-	// issuer_lifetime is only a default: a lifetime from SetDownstream stays.
+	// issuer_lifetime is only a default: a cluster that has a lifetime keeps it.
 	KeepIssuerLifetime bool `protobuf:"varint,6,opt,name=keep_issuer_lifetime,json=keepIssuerLifetime,proto3" json:"keep_issuer_lifetime,omitempty"`
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache

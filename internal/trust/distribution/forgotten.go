@@ -31,7 +31,7 @@ func forgottenProblems(s *document.DomainState, now time.Time) (out []*chanceryv
 	ca := advice.CA{State: s}
 	for i := range s.Downstream {
 		x := &s.Downstream[i]
-		if until := acceptedUntil(s, x); !x.Counts(now) && now.Before(until) && RevokedSince(s, x.Applied(), now) {
+		if until := AcceptedUntil(s, x); !x.Counts(now) && now.Before(until) && RevokedSince(s, x.Applied(), now) {
 			out = append(out, &chanceryv1.GetStatusResponse_Problem{
 				Id: "downstream.forgotten", Subject: "cluster " + s.DownstreamName(x),
 				Text: fmt.Sprintf("was forgotten and has not applied every revocation, but its issuer is valid until %s",
@@ -44,8 +44,8 @@ func forgottenProblems(s *document.DomainState, now time.Time) (out []*chanceryv
 	return out
 }
 
-// acceptedUntil returns when the last issuer of a cluster expires, of those under a root that is still trusted.
-func acceptedUntil(s *document.DomainState, x *document.DownstreamServer) (until time.Time) {
+// AcceptedUntil returns when the last issuer of a cluster expires, of those under a root that is still trusted.
+func AcceptedUntil(s *document.DomainState, x *document.DownstreamServer) (until time.Time) {
 	for _, c := range x.CRLs {
 		if s.Get(document.KindRoot, c.Root) != nil {
 			until = clock.Later(until, c.Until)

@@ -1,0 +1,37 @@
+package revocation
+
+import (
+	"crypto/x509"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/internal/lib/clock/clocktest"
+)
+
+func TestFutureDatedCertificatesAreRevokedOrReported(t *testing.T) {
+	w := start(t, t.TempDir(), true)
+	ahead := clocktest.New(t)
+	ahead.Set(20 * time.Minute)
+	issue := func(node string, n int) (all []*x509.Certificate) {
+		ahead.Do(func() {
+			for range n {
+				all = append(all, w.issue("spiffe://cluster.local/ns/shop/sa/web", node))
+			}
+		})
+		return all
+	}
+	atLimit := issue("a", 100)
+	pastLimit := issue("b", 101)
+
+	if r := w.revoke(authority.Predicate{Cluster: "east", Node: "a"}); r.Count != 100 || len(r.Unseen) > 0 {
+		t.Errorf("at the limit, %d are revoked, and not searched are %q", r.Count, r.Unseen)
+	}
+	w.expect("at the limit", atLimit, pastLimit)
+
+	r := w.revoke(authority.Predicate{Cluster: "east", Node: "b"})
+	if !strings.Contains(strings.Join(r.Unseen, " "), "correct the clock") {
+		t.Errorf("past the limit, %d are revoked, and not searched are %q", r.Count, r.Unseen)
+	}
+}

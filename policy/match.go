@@ -4,6 +4,8 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+
+	"github.com/chancery-project/chancery/internal/lib/idpath"
 )
 
 // Facts are a query's attributes, prepared for matching. They live on the stack of a decision.
@@ -323,75 +325,32 @@ func (s *valueSet) port(p uint16) bool {
 	return false
 }
 
-// inNamespace tests every segment of the ID that follows an "ns" segment and is not the last, as Envoy's regular
-// expression does. For ztunnel, the ID must be a workload ID.
+// inNamespace reports whether the ID stands for one of the namespaces. For ztunnel, it must be a workload ID.
 func (f *Facts) inNamespace(s *valueSet) bool {
-	if f.principal == "" {
-		return false
-	}
 	if !f.odd {
 		return f.namespace != "" && s.text(f.namespace)
 	}
-	rest := f.principal[len(f.domain):]
-	for {
-		_, after, ok := strings.Cut(rest, "/ns/")
-		if !ok {
-			return false
-		}
-		ns, _, ok := strings.Cut(after, "/")
-		if !ok {
-			return false
-		}
-		if s.text(ns) {
-			return true
-		}
-		rest = rest[len(rest)-len(after)-1:] // keep the slash: in /ns/ns/x/ the second "ns" also counts
-	}
-}
-
-// isAccount reports whether the ID belongs to one of the accounts: it has the segments ns/NAMESPACE, followed later by
-// sa/ACCOUNT, as in Envoy.
-func (f *Facts) isAccount(s *valueSet) bool {
-	if f.principal == "" {
-		return false
-	}
-	for i := range s.list {
-		namespace, name, _ := strings.Cut(s.list[i].Text, "/")
-		if f.odd && accountIn(f.principal[len(f.domain):], namespace, name) || !f.odd && f.namespace == namespace && f.account == name {
+	for namespace := range idpath.Namespaces(f.principal[len(f.domain):]) {
+		if s.text(namespace) {
 			return true
 		}
 	}
 	return false
 }
 
-// accountIn walks the segments of a path.
-func accountIn(path, namespace, account string) bool {
-	const (
-		nowhere = iota
-		afterNS // the segment before was "ns"
-		within  // of the namespace
-		afterSA // within, and the segment before was "sa"
-	)
-	state := nowhere
-	for path != "" {
-		var segment string
-		segment, path = path[1:], ""
-		if i := strings.IndexByte(segment, '/'); i >= 0 {
-			segment, path = segment[:i], segment[i:]
+// isAccount reports whether the ID stands for one of the accounts.
+func (f *Facts) isAccount(s *valueSet) bool {
+	if f.principal == "" {
+		return false
+	}
+	for i := range s.list {
+		namespace, name, _ := strings.Cut(s.list[i].Text, "/")
+		matches := f.namespace == namespace && f.account == name
+		if f.odd {
+			matches = idpath.HasAccount(f.principal[len(f.domain):], namespace, name)
 		}
-		switch {
-		case state == afterSA && segment == account:
+		if matches {
 			return true
-		case state == afterNS && segment == namespace:
-			state = within
-		case state >= within && segment == "sa":
-			state = afterSA
-		case state >= within:
-			state = within
-		case segment == "ns":
-			state = afterNS
-		default:
-			state = nowhere
 		}
 	}
 	return false

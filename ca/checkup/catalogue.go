@@ -558,6 +558,11 @@ var Catalogue = slices.Concat([]Entry{
 			"If the CA was replaced by mistake, restore it (docs/reference/recovery.md). If only its bundle key is " +
 			"new, change the agent's pin (docs/reference/bundle-key.md). For a new CA, update the agent's serverRoots, " +
 			"delete its `bundle` file and restart it; a machine must join again."},
+	{"identity.ambiguous", warns,
+		"Policies find `/ns/NAMESPACE/` and `/sa/ACCOUNT` anywhere in an ID. So these identities get the access of a " +
+			"namespace or a service account with which their path does not begin.",
+		"Delete the entry, and run `chancery revoke ID`. If that access is intended, list the path up to its " +
+			"namespace in a scope's `idPaths` (docs/reference/scopes.md#namespaces-in-a-path)."},
 	{"machine.unknown", warns,
 		"Callers claim to be machines that enrolled after the restored backup. They get no SVIDs and no new " +
 			"roots. The server lacks their keys, so it cannot verify the names.",

@@ -61,7 +61,7 @@ func (s *Server) newReport() *adminapi.Reporter {
 			s.replicas.Problems, s.endorsementProblems, s.clockProblems, s.distributor.Problems, s.machineProblems,
 			s.formats.Problems, s.rotations.Problems, s.checker.Problems, s.checker.SVIDTypeProblems,
 			s.enforcementProblems, s.fileProblems, s.checker.CredentialProblems, s.federation.Problems,
-			s.bundleKeys.Problems, s.sharedNameProblems, s.jwt.Problems, s.theftProblems,
+			s.bundleKeys.Problems, s.sharedNameProblems, s.jwt.Problems, s.theftProblems, s.ambiguousIDProblems,
 		},
 	}
 	for _, k := range s.clusters {

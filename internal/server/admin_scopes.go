@@ -2,12 +2,17 @@ package server
 
 import (
 	"fmt"
+	"slices"
 	"strings"
+	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/adminapi"
 	"github.com/chancery-project/chancery/internal/adminapi/scope"
 	"github.com/chancery-project/chancery/internal/api/operatorv1"
+	"github.com/chancery-project/chancery/internal/health"
+	"github.com/chancery-project/chancery/internal/lib/idpath"
+	"github.com/chancery-project/chancery/internal/machines/rows"
 )
 
 func (s *Settings) parseScopes() (err error) {
@@ -46,4 +51,24 @@ func (s *Settings) privilegedPaths() map[string]string {
 		}
 	}
 	return paths
+}
+
+// ambiguousIDProblems names the stored IDs that policies take for a namespace or an account with which they do not
+// begin. A scope that has both the path and that owner shows that this is intended.
+func (s *Server) ambiguousIDProblems() []*adminapi.Problem {
+	var cases []string
+	collect := func(kind string) func(name, path string) {
+		return func(name, path string) {
+			if !s.settings.scopes.Accepts(path) {
+				owner, _ := idpath.Ambiguous(path)
+				cases = append(cases, fmt.Sprintf("%s of %s %s passes as %s", path, kind, name, owner))
+			}
+		}
+	}
+	now := time.Now()
+	rows.Registrations.EachAmbiguous(s.rows, now, collect("registration"))
+	rows.Machines.EachAmbiguous(s.rows, now, collect("machine"))
+	rows.JoinTokens.EachAmbiguous(s.rows, now, collect("join token"))
+	slices.Sort(cases)
+	return health.Bad("identity.ambiguous", "some IDs", "have a second meaning in policies", cases...)
 }

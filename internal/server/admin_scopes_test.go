@@ -328,3 +328,43 @@ func TestScopedAdminCannotRaiseTheFormat(t *testing.T) {
 	}
 	must(registrationsv1.NewRegistrationsClient(s.socket()).CreateRegistration(t.Context(), q))
 }
+
+func TestStoredAmbiguousIDsAreAFinding(t *testing.T) {
+	t.Parallel()
+	w := startRemote(t, teamScopes+"- {name: east, idPaths: [/east/ns/shop]}\n")
+	put := func(change func(*rows.Tx)) string {
+		must(0, w.rows.Change(t.Context(), func(tx *rows.Tx) error { change(tx); return nil }))
+		for _, p := range must(w.report.Status("test")).GetProblems() {
+			if p.GetId() == "identity.ambiguous" {
+				return p.GetText()
+			}
+		}
+		return ""
+	}
+	register := func(tx *rows.Tx, id, path string) {
+		rows.Registrations.Put(tx, id, &document.Registration{
+			Path: path, Group: "team", Selectors: []string{"uid:5"}, Created: time.Now(),
+		})
+	}
+	if got := put(func(tx *rows.Tx) {
+		register(tx, "plain", "/ns/pay/sa/api")
+		register(tx, "allowed", "/east/ns/shop/sa/web")
+	}); got != "" {
+		t.Errorf("without an ambiguous ID: %s", got)
+	}
+	got := put(func(tx *rows.Tx) {
+		register(tx, "r", "/team/ns/pay/sa/api")
+		rows.Machines.Put(tx, "m", &document.Machine{Path: "/ns/shop/sa/web/sa/db"})
+		rows.JoinTokens.Put(tx, "j", &document.JoinToken{
+			Name: "vm", Path: "/east/ns/shop/ns/bank/vm", Expires: time.Now().Add(time.Hour),
+		})
+	})
+	for _, want := range []string{
+		"/team/ns/pay/sa/api of registration r passes as the service account pay/api",
+		"machine m passes as the service account shop/db", "join token j passes as the namespace bank",
+	} {
+		if !strings.Contains(got, want) {
+			t.Errorf("the finding lacks %q: %s", want, got)
+		}
+	}
+}

@@ -51,7 +51,7 @@ var (
 	teamPaths  = pool{
 		[]string{"/team", "/team/web", "/team/db", "/team/host", "/team/stray"},
 		[]string{"/team2", "/team2/web", "/teams/x", "/team/../team2", "/admin/alice", "/admin/sam", "/admin/tom",
-			"/chancery/server", "/machine/team2-1", "/machine/team-1/x", "/ns/ci/sa/deploy"},
+			"/chancery/server", "/machine/team2-1", "/machine/team-1/x", "/ns/ci/sa/deploy", "/team/ns/ci/sa/deploy"},
 	}
 	teamDNSNames = pool{
 		[]string{"team.example.org", "*.team.example.org"},

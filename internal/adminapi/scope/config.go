@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/lib/idpath"
 	"github.com/chancery-project/chancery/internal/lib/pki/hostname"
 	"github.com/chancery-project/chancery/internal/machines/enroll"
 	"github.com/chancery-project/chancery/trust"
@@ -154,7 +155,7 @@ func parsePath(path string) (string, error) {
 		return "", fmt.Errorf("%.80q is not a path such as /shop, without a wildcard or a final slash", path)
 	case id.Reserved():
 		return "", fmt.Errorf("%s is reserved for Chancery itself", path)
-	case under(machinePath, path):
+	case idpath.Under(machinePath, path):
 		return "", fmt.Errorf("%s belongs to the machines' names; list those in machines instead", path)
 	}
 	return path, nil
@@ -240,6 +241,16 @@ func (set *Set) OfUser(user string, groups []string) (names []string) {
 		}
 	}
 	return names
+}
+
+// Accepts reports whether some scope has a path, and every namespace and account that it stands for.
+func (set *Set) Accepts(path string) bool {
+	for _, s := range set.byName {
+		if s.hasPath(path) { // scopes do not overlap
+			return s.checkPath(path) == nil
+		}
+	}
+	return false
 }
 
 // union returns what the scopes with these names have together.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
+	"github.com/chancery-project/chancery/internal/lib/idpath"
 	"github.com/chancery-project/chancery/internal/machines/rows"
 )
 
@@ -32,7 +33,16 @@ func outside(has bool, what, value string, allowed any) *access.Rejection {
 }
 
 func (s *scope) checkPath(path string) *access.Rejection {
-	return outside(s.hasPath(path), "the path", path, s.paths)
+	if refused := outside(s.hasPath(path), "the path", path, s.paths); refused != nil {
+		return refused
+	}
+	for o := range idpath.Owners(path) {
+		if !s.mayStandFor(o) {
+			return reject("policies take the path %.260q for %.300s, which is outside your scope; choose a path "+
+				"without the segments ns and sa", path, o)
+		}
+	}
+	return nil
 }
 
 func (s *scope) checkName(name string) *access.Rejection {

@@ -14,6 +14,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/lib/idpath"
 	"github.com/chancery-project/chancery/internal/lib/pki/hostname"
 )
 
@@ -40,12 +41,6 @@ func matchesAny(all []pattern, name string) bool {
 	return slices.ContainsFunc(all, func(p pattern) bool { return p.matches(name) })
 }
 
-// under reports whether a path is the prefix or lies below it.
-func under(prefix, path string) bool {
-	rest, ok := strings.CutPrefix(path, prefix)
-	return ok && (rest == "" || rest[0] == '/')
-}
-
 // inZone reports whether a DNS name is the suffix or lies below it. For a wildcard, so does all that it covers.
 func inZone(suffix, name string) bool {
 	rest, ok := strings.CutSuffix(name, suffix)
@@ -62,7 +57,17 @@ func (s *scope) hasPath(path string) bool {
 	if name, ok := strings.CutPrefix(path, machinePath+"/"); ok {
 		return !strings.Contains(name, "/") && s.HasMachine(name)
 	}
-	return slices.ContainsFunc(s.paths, func(prefix string) bool { return under(prefix, path) })
+	return slices.ContainsFunc(s.paths, func(prefix string) bool { return idpath.Under(prefix, path) })
+}
+
+// mayStandFor reports whether the scope's IDs may pass as a namespace or an account. One of its paths must name that
+// owner or include it: /ns/shop and /east/ns/shop have all accounts of shop, and /ns/shop/sa/web has one.
+func (s *scope) mayStandFor(o idpath.Owner) bool {
+	owner := o.Path()
+	return slices.ContainsFunc(s.paths, func(prefix string) bool {
+		prefix = prefix[max(0, strings.Index(prefix, "/ns/")):]
+		return idpath.Under(prefix, owner) || idpath.Under(owner, prefix)
+	})
 }
 
 func (s *scope) hasDNSName(name string) bool {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/lib/idpath"
 	"github.com/chancery-project/chancery/internal/lib/strictjson"
 )
 
@@ -25,6 +26,15 @@ type attributes struct {
 	order   int64  // sorts before the key
 	uid     string // of a machine
 	seen    int64  // of a machine, in Unix seconds
+
+	ambiguous string // the path of its ID, only if idpath.Ambiguous holds
+}
+
+func ifAmbiguous(path string) string {
+	if _, found := idpath.Ambiguous(path); found {
+		return path
+	}
+	return ""
 }
 
 // Tag names a set of entries of one kind. The table has an index of all tags.
@@ -68,7 +78,7 @@ const MethodJoinToken = "join-token"
 // The kinds of entries. Registrations are ordered by their creation time, and the others by name.
 var (
 	Machines = Kind[document.Machine]{document.MachinePrefix, func(m *document.Machine) attributes {
-		a := attributes{expires: expiry(m.Expires), uid: m.UID, seen: m.Seen().Unix()}
+		a := attributes{expires: expiry(m.Expires), uid: m.UID, seen: m.Seen().Unix(), ambiguous: ifAmbiguous(m.Path)}
 		if m.Group != "" {
 			a.tags = append(a.tags, InGroup(m.Group))
 		}
@@ -83,6 +93,7 @@ var (
 		a := attributes{expires: expiry(t.Expires)}
 		if t.Used.IsZero() {
 			a.tags = []Tag{UnusedFor(t.Name)}
+			a.ambiguous = ifAmbiguous(t.Path)
 		}
 		return a
 	}}
@@ -93,7 +104,7 @@ var (
 		return attributes{tags: []Tag{OfSubject(e.Subject)}}
 	}}
 	Registrations = Kind[document.Registration]{document.RegistrationPrefix, func(r *document.Registration) attributes {
-		return attributes{tags: []Tag{TargetOf(r)}, order: r.Created.UnixNano()}
+		return attributes{tags: []Tag{TargetOf(r)}, order: r.Created.UnixNano(), ambiguous: ifAmbiguous(r.Path)}
 	}}
 )
 
@@ -182,6 +193,15 @@ func EachMachine(v View, now time.Time, visit func(name, uid string, seen time.T
 	v.each(Machines.prefix, nil, func(r *row) {
 		if !r.expired(now.UnixMilli()) {
 			visit(r.Key[len(Machines.prefix):], r.uid, time.Unix(r.seen, 0), r.expires != 0)
+		}
+	})
+}
+
+// EachAmbiguous visits the unexpired entries whose path is ambiguous. It decodes nothing.
+func (k Kind[T]) EachAmbiguous(v View, now time.Time, visit func(name, path string)) {
+	v.each(k.prefix, nil, func(r *row) {
+		if r.ambiguous != "" && !r.expired(now.UnixMilli()) {
+			visit(r.Key[len(k.prefix):], r.ambiguous)
 		}
 	})
 }

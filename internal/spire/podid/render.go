@@ -10,6 +10,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/labels"
 
+	"github.com/chancery-project/chancery/internal/lib/idpath"
 	"github.com/chancery-project/chancery/internal/lib/pki/hostname"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -173,7 +174,6 @@ func checkNames(all []string) error {
 // refuses returns why a pod may not have an ID, or nil.
 func (r *Renderer) refuses(id trust.ID, p *Pod) error {
 	namespace, account, isAccount := id.Workload()
-	segments := strings.Split(id.Path(), "/")
 	switch {
 	case isAccount && namespace == p.Meta.Namespace && account == p.Spec.ServiceAccountName:
 		return nil
@@ -182,9 +182,12 @@ func (r *Renderer) refuses(id trust.ID, p *Pod) error {
 	case id.Reserved() || strings.HasPrefix(id.Path()+"/", "/spire/"):
 		return fmt.Errorf("%s is reserved", id)
 	}
-	for i, segment := range segments[:len(segments)-1] {
-		if segment == "ns" && segments[i+1] != p.Meta.Namespace { // policies would take it for that namespace's
+	for o := range idpath.Owners(id.Path() + "/") { // with the slash, a namespace at the end counts too
+		if o.Namespace != p.Meta.Namespace {
 			return fmt.Errorf("%s names another namespace", id)
+		}
+		if o.Account != "" && o.Account != p.Spec.ServiceAccountName {
+			return fmt.Errorf("%s names another service account", id)
 		}
 	}
 	return r.Taken(id)

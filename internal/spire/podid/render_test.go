@@ -149,6 +149,8 @@ func TestRefusalsOverrideSPIREAndYieldNoFallback(t *testing.T) {
 		id("/admin/ann"):               "taken",
 		id("/ns/shop/sa/db"):           "another service account",
 		id("/ns/bank/sa/web"):          "another service account",
+		id("/east/ns/shop/sa/db"):      "another service account",
+		id("/ns/shop/sa/web/sa/db"):    "another service account",
 		id("/ns/shop/a/ns/bank"):       "another namespace",
 		id("/ns/ns/bank/a"):            "another namespace",
 		id("/a") + ", admin: true":     "admin is not supported",

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/lib/idpath"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -80,13 +81,18 @@ func parseIDTemplate(text string) (template, error) {
 	if t[0].claim != "" {
 		return nil, errors.New("the first segment must be fixed, or a claim could select another workload's ID")
 	}
-	var example []string
+	return t, checkPath(t.example())
+}
+
+// example returns the path with "x" for each claim.
+func (t template) example() (path string) {
 	for _, s := range t {
-		if example = append(example, s.prefix); s.claim != "" {
-			example[len(example)-1] += "x" + s.suffix
+		path += "/" + s.prefix
+		if s.claim != "" {
+			path += "x" + s.suffix
 		}
 	}
-	return t, checkPath("/" + strings.Join(example, "/"))
+	return path
 }
 
 func parseNameTemplate(text string) (template, error) {
@@ -112,7 +118,16 @@ func (t template) path(c claims) (string, error) {
 	if err != nil || text == "" {
 		return "", err
 	}
-	return "/" + text, checkPath("/" + text)
+	path := "/" + text
+	if err := checkPath(path); err != nil {
+		return "", err
+	}
+	// A claim may fill in a namespace or an account, but only the template may introduce one.
+	if len(slices.Collect(idpath.Owners(path))) > len(slices.Collect(idpath.Owners(t.example()))) {
+		return "", fmt.Errorf("policies would take %.200q for a namespace or a service account that the template "+
+			"does not name; use the filter hash for the claim with the segment ns or sa", path)
+	}
+	return path, nil
 }
 
 func (t template) render(c claims) (string, error) {

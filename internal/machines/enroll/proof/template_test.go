@@ -9,16 +9,18 @@ func TestIDTemplates(t *testing.T) {
 	c := claims{
 		"repository": "acme/shop", "email": "Ada@Example.org", "groups": []any{"ops", "dev"}, "up": "..", "sub": "a:b",
 		"kubernetes.io": map[string]any{"namespace": "x"}, "https://example.org/team": "red", "climb": "a/../b",
-		"host": "corp.example",
+		"host": "corp.example", "ref": "heads/ns/pay/x", "owner": "ns", "account": "web/sa/db",
 	}
 	for text, want := range map[string]string{
 		"":                                     "",
 		"/ci/{repository|path}":                "/ci/acme/shop",
 		"/u/{email|domain|lower}/{email|user}": "/u/example.org/Ada",
-		"/g/{ groups | first }":                "/g/ops",
-		"/k/{kubernetes.io.namespace}":         "/k/x",
-		"/t/{https://example.org/team}.v1":     "/t/red.v1",
-		"/s/{sub|hash}":                        "/s/6783a31eabf68ccc0660f935c0826282",
+		"/ns/{kubernetes.io.namespace}/sa/{host}": "/ns/x/sa/corp.example",
+		"/ci/{owner}":                      "/ci/ns",
+		"/g/{ groups | first }":            "/g/ops",
+		"/k/{kubernetes.io.namespace}":     "/k/x",
+		"/t/{https://example.org/team}.v1": "/t/red.v1",
+		"/s/{sub|hash}":                    "/s/6783a31eabf68ccc0660f935c0826282",
 	} {
 		template, err := parseIDTemplate(text)
 		if err != nil {
@@ -46,6 +48,9 @@ func TestIDTemplates(t *testing.T) {
 		"/a/{host|domain}":           "does not fit",
 		"/a/{groups}":                "has 2 values",
 		"/a/{absent}":                "is missing",
+		"/ci/{ref|path}":             "does not name",
+		"/ci/{owner}/{host}/job":     "does not name",
+		"/ns/shop/sa/{account|path}": "does not name",
 		"/a/{up}":                    "segment",
 		"/a/{climb|path}":            "segment",
 	} {

@@ -37,6 +37,8 @@ func (a *Keeper) Revoke(ctx context.Context, r Revocation) (Revocation, error) {
 	return have, err
 }
 
+const afterJump = "correct the clock or, if it is right, restart the server"
+
 // checkCutoff refuses a revocation by node or time whose cutoff may be wrongly dated. It cannot be undone, and a cutoff
 // in the future revokes every new certificate until then. A jump may be only a suspension, so it does not block the
 // revocation of one node.
@@ -48,8 +50,7 @@ func (a *Keeper) checkCutoff(r *Revocation) error {
 		return fmt.Errorf("cannot revoke by node or time: %w; use another replica, or revoke by identity", err)
 	}
 	if d := a.Clock().Doubt(); d.Jumped && r.Node == "" && r.IssuedBefore.After(a.Clock().Earliest(r.Time)) {
-		return fmt.Errorf("cannot revoke by a time that may be in the future: %s; correct the clock or, if it is "+
-			"right, restart the server", d.Why)
+		return fmt.Errorf("cannot revoke by a time that may be in the future: %s; %s", d.Why, afterJump)
 	}
 	return nil
 }
@@ -60,6 +61,9 @@ func (a *Keeper) Restore(ctx context.Context, actor string, id trust.ID, now tim
 	now = now.UTC()
 	if err := a.Clock().MaySign(); err != nil { // certificates issued until now stay revoked
 		return fmt.Errorf("cannot restore an identity: %w; use another replica", err)
+	}
+	if d := a.Clock().Doubt(); d.Jumped {
+		return fmt.Errorf("cannot restore an identity: %s; %s", d.Why, afterJump)
 	}
 	if err := c.Log.Append(audit.Record{Event: audit.Admin, Actor: actor, SPIFFEID: id.String(),
 		Detail: "restore " + id.String()}); err != nil {

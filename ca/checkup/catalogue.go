@@ -521,6 +521,9 @@ var Catalogue = slices.Concat([]Entry{
 		"Clocks differ by over a minute, and none has a majority. The replica issues but does not lead, so the " +
 			"issuer may not be renewed.",
 		"Compare each named host with a reliable time source, and correct the wrong one."},
+	{"revocation.future", warns,
+		"A revocation was made while the clock was ahead, or the clock is behind now. It also revokes new certificates.",
+		"Check the clock. If it is right, wait for the stated time, or use another node or identity until then."},
 	{"clock.jumped", warns,
 		"The clock jumped forward or the machine was suspended, and no other clock confirms the time. Root " +
 			"rotations and pruning wait for as long as the jump, up to a day.",

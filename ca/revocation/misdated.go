@@ -29,8 +29,27 @@ func cutsOffNow(r authority.Revocation) bool {
 	return byTime && (r.IssuedBefore == nil || !clock.Future(r.Time, *r.IssuedBefore))
 }
 
-// revokeMisdated revokes the certificates in this replica's log that r selects apart from their future date.
-func (m *Manager) revokeMisdated(ctx context.Context, r authority.Revocation) (revoked []Certificate, _ error) {
+// backdate keeps the cutoff for a node out of the future, after the clock has jumped forward. It revokes by serial what
+// was issued since the earliest time that it may really be, and moves the cutoff there only if that succeeds.
+func (m *Manager) backdate(ctx context.Context, r *authority.Revocation) []Certificate {
+	monitor := m.config.Authority.Clock()
+	mayBeAhead := monitor.Doubt().Jumped && monitor.MaySign() == nil
+	if !mayBeAhead || r.Node == "" || !cutsOffNow(*r) || len(m.unseen()) > 0 || m.sequence() != nil {
+		return nil
+	}
+	earliest := monitor.Earliest(r.Time).UTC()
+	revoked, err := m.revokeMisdated(ctx, *r, earliest)
+	if err != nil {
+		return nil
+	}
+	r.IssuedBefore = new(earliest.Add(time.Nanosecond))
+	return revoked
+}
+
+// revokeMisdated revokes the certificates in this replica's log that r selects apart from their date after now.
+func (m *Manager) revokeMisdated(
+	ctx context.Context, r authority.Revocation, now time.Time,
+) (revoked []Certificate, _ error) {
 	log := m.config.Issuance
 	if log == nil {
 		return nil, nil
@@ -39,15 +58,15 @@ func (m *Manager) revokeMisdated(ctx context.Context, r authority.Revocation) (r
 	if err != nil {
 		return nil, err
 	}
-	from, err := reader.IndexOf(time.Now().Add(-misdatedWithin))
+	from, err := reader.IndexOf(now.Add(-misdatedWithin))
 	if err != nil {
 		return nil, err
 	}
 	r.IssuedBefore = new(r.Time.Add(100 * ca.LeafTTLLimit))
 	p := NewPredicates(m.config.Authority.Document().Names(m.config.Domain), []authority.Revocation{r})
 	var misdated []Certificate
-	_, err = m.scan(ctx, p, from, time.Now(), func(c Certificate) error {
-		if c.issued <= time.Now().UnixNano() {
+	_, err = m.scan(ctx, p, from, now, func(c Certificate) error {
+		if c.issued <= now.UnixNano() {
 			return nil
 		}
 		if misdated = append(misdated, c); len(misdated) > maxMisdated {
@@ -79,7 +98,7 @@ func (m *Manager) keepMisdatedRevoked(ctx context.Context, actor string, id trus
 			continue
 		}
 		r.Actor = actor
-		if _, err := m.revokeMisdated(ctx, r); err != nil {
+		if _, err := m.revokeMisdated(ctx, r, time.Now()); err != nil {
 			return fmt.Errorf("keeping the certificates of %s revoked: %w", id, err)
 		}
 	}

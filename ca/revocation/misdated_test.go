@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/clock/clocktest"
 )
 
@@ -33,5 +34,31 @@ func TestFutureDatedCertificatesAreRevokedOrReported(t *testing.T) {
 	r := w.revoke(authority.Predicate{Cluster: "east", Node: "b"})
 	if !strings.Contains(strings.Join(r.Unseen, " "), "correct the clock") {
 		t.Errorf("past the limit, %d are revoked, and not searched are %q", r.Count, r.Unseen)
+	}
+}
+
+func TestANodesCutoffStaysOutOfTheFutureIfSerialsCoverTheRest(t *testing.T) {
+	const id = "spiffe://cluster.local/ns/shop/sa/web"
+	for later, backdated := range map[int]bool{2: true, 101: false} {
+		w := start(t, t.TempDir(), true)
+		w.keeper.UseClock(clock.NewMonitor())
+		revoked := []*x509.Certificate{w.issue(id, "a")}
+		ahead := clocktest.New(t)
+		ahead.Set(20 * time.Minute)
+		ahead.Do(func() {
+			for range later {
+				revoked = append(revoked, w.issue(id, "a"))
+			}
+			if r := w.revoke(authority.Predicate{Cluster: "east", Node: "a"}); r.Count != uint64(len(revoked)) {
+				t.Errorf("%d of %d are revoked", r.Count, len(revoked))
+			}
+		})
+		fresh := w.issue(id, "a")
+		must(0, w.issuance.Sequence())
+		w.refresh()
+		w.expect("after the correction", revoked, nil)
+		if listed := w.listed()[serial(fresh)]; listed == backdated {
+			t.Errorf("with %d later certificates, a new one is revoked: %t", later, listed)
+		}
 	}
 }

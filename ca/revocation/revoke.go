@@ -57,6 +57,7 @@ func (m *Manager) Revoke(ctx context.Context, r authority.Revocation, dryRun boo
 	case r.SPIFFEID == "":
 		r.Until = new(r.Time.Add(ca.LeafTTLLimit))
 	}
+	misdated := m.backdate(ctx, &r)
 	unsequenced := m.sequence()
 	stored, err := m.config.Authority.Revoke(ctx, r)
 	if err != nil {
@@ -65,9 +66,8 @@ func (m *Manager) Revoke(ctx context.Context, r authority.Revocation, dryRun boo
 	result.Revocation = stored.ID
 	settled := *result
 	if !m.finishes(func() {
-		var misdated []Certificate
 		if cutsOffNow(r) {
-			if misdated, err = m.revokeMisdated(ctx, r); err != nil {
+			if misdated, err = m.revokeMisdated(ctx, r, time.Now()); err != nil {
 				settled.Unseen = []string{"certificates with a future date: " + err.Error()}
 			}
 		}

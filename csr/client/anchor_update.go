@@ -48,8 +48,8 @@ func (a *Anchor) Update(u *chanceryv1.SyncUpdate, last *trust.Bundle, now time.T
 	return bundle.WithCRLs(crls), nil
 }
 
-// fileCRLs verifies the CRLs that an update has only for files. An older CRL than the last is ignored, and does not
-// hold up the update's roots.
+// fileCRLs verifies the CRLs that an update has only for files. An older CRL than the last holds up no new roots. But
+// it may not take the proxies' CRLs away: a replica that has missed the first revocation sends such an update.
 func fileCRLs(u *chanceryv1.SyncUpdate, bundle, last *trust.Bundle, now time.Time) (*trust.CRLs, error) {
 	if last != nil && bundle.SameRoots(last) && last.FileCRLs().Are(u.GetFileCrls()) {
 		return last.FileCRLs(), nil
@@ -61,6 +61,9 @@ func fileCRLs(u *chanceryv1.SyncUpdate, bundle, last *trust.Bundle, now time.Tim
 	crls, err := trust.NextCRLs(bundle, last, u.GetFileCrls(), issuers, now)
 	if err != nil || last == nil {
 		return crls, err
+	}
+	if err := crls.Follows(last.CRLs()); err != nil && bundle.Generation() == last.Generation() {
+		return nil, err
 	}
 	return crls.NoOlderThan(last.FileCRLs(), now), nil
 }

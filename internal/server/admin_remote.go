@@ -84,7 +84,7 @@ func (a *adminAccess) AddrLine() string { return a.listener.AddrLine() }
 func (a *adminAccess) Close() { a.listener.Close() }
 
 // outdatedNotice returns a warning for readers while the store does not confirm this server's state, or "".
-func (s *Server) outdatedNotice() string {
+func (s *core) outdatedNotice() string {
 	confirmed, why := s.authority.Fresh()
 	if why == nil {
 		return ""

@@ -1,12 +1,15 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
 
 	"github.com/chancery-project/chancery/internal/adminapi"
+	"github.com/chancery-project/chancery/internal/health"
 	"github.com/chancery-project/chancery/internal/lib/clock"
+	"github.com/chancery-project/chancery/internal/lib/text"
 )
 
 const (
@@ -93,5 +96,15 @@ func (s *core) clockProblems() (all []*adminapi.Problem) {
 	if doubt := s.clock.Doubt(); doubt.Jumped {
 		all = append(all, &adminapi.Problem{Id: "clock.jumped", Subject: own, Text: "is unconfirmed: " + doubt.Why})
 	}
-	return all
+	var future []string
+	for _, r := range s.authority.Document().Revocations(s.settings.domain) {
+		cutoff := cmp.Or(r.Restored, r.IssuedBefore)
+		if cutoff == nil && r.Node != "" {
+			cutoff = &r.Time
+		}
+		if cutoff != nil && clock.Future(*cutoff, time.Now()) {
+			future = append(future, r.Predicate.String()+" until "+text.Time(*cutoff))
+		}
+	}
+	return append(all, health.Bad("revocation.future", "some revocations", "cover new certificates", future...)...)
 }

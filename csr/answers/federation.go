@@ -4,11 +4,11 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 
 	"google.golang.org/protobuf/proto"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/lib/notify"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -18,7 +18,7 @@ const MaxFederated = 100
 // Federation signs the federated bundles for agents, once per change. The zero value is ready to use, and it is safe
 // for concurrent use.
 type Federation struct {
-	mu      sync.Mutex // guards all below
+	mu      notify.Mutex // guards all below; held while a key store signs
 	own     trust.Domain
 	bundles []*trust.Bundle
 	looked  uint64 // version of the document that said so last

@@ -65,7 +65,7 @@ type Service struct {
 
 	compared comparison
 
-	building sync.Mutex
+	building notify.Mutex
 	signed   *signedState // guarded by building
 
 	mu    sync.Mutex

@@ -81,9 +81,17 @@ func Run(t *testing.T, job Job) (r Result) {
 		if i := max(bytes.Index(out, []byte("panic: ")), bytes.Index(out, []byte("fatal error: "))); i >= 0 {
 			out = out[i:]
 		}
-		r.Failures = append(r.Failures, Failure{"process: crashed", text.Clip(string(out), 6000)})
+		r.Failures = append(r.Failures, Failure{"process: crashed", text.Clip(withoutIdle(string(out)), 6000)})
 	}
 	return r
+}
+
+// withoutIdle drops the stacks that let simulated time pass. After a timeout, one of the others has stopped it.
+func withoutIdle(dump string) string {
+	return strings.Join(slices.DeleteFunc(strings.Split(dump, "\n\n"), func(stack string) bool {
+		header, _, _ := strings.Cut(stack, "\n")
+		return strings.HasPrefix(dump, "panic: test timed out") && strings.Contains(header, "(durable)")
+	}), "\n\n")
 }
 
 // memoryDir returns a directory in memory, or "" for the default one.

@@ -20,7 +20,6 @@ import (
 	"log/slog"
 	"reflect"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -43,6 +42,7 @@ import (
 	"github.com/chancery-project/chancery/csr/evidence"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
 	"github.com/chancery-project/chancery/internal/lib/feed"
+	"github.com/chancery-project/chancery/internal/lib/notify"
 	"github.com/chancery-project/chancery/internal/trust/siblings"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -101,7 +101,7 @@ type Distributor struct {
 
 // sent is the last update sent to agents.
 type sent struct {
-	mu         sync.Mutex // guards all fields; held while sending
+	mu         notify.Mutex // guards all fields; held while signing and sending
 	lists      *revocation.Lists
 	bundle     *chanceryv1.SignedBundle // nil if it was sent without a signature
 	federation federation

@@ -158,7 +158,8 @@ func (a *Keeper) lacksKey(x *Authority) error {
 	err := fmt.Errorf("the authority document names issuer %s, but the files in %s lack its key",
 		x.ID, a.config.Plugged.Dir)
 	if set := a.newest.Load(); set != nil {
-		return fmt.Errorf("%w: they contain issuer %x", err, pki.KeyID(set.Chain[0]))
+		return fmt.Errorf("%w: they contain issuer %x. Give every replica the named issuer's files, or those of a "+
+			"new issuer under root %s, and keep them there until it signs", err, pki.KeyID(set.Chain[0]), x.RootID())
 	}
 	return err
 }

@@ -4,9 +4,10 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 )
 
-// This file lets the operator run the commands that `status` prints for stolen keys.
+// This file lets the operator run the commands that `status` prints for stolen or missing keys.
 
 // printedCommand matches the command of a remedy, up to the flags that select the server.
 var printedCommand = regexp.MustCompile("(At the parent, run|Run) `chancery ([^`]+?)(?: -c \\S+| --admin \\S+)?`\\.")
@@ -45,4 +46,32 @@ func (s *sim) compromiseAsAdvised(c *site, _ []string) bool {
 		s.followSibling(other)
 	}
 	return started != nil
+}
+
+var missingFiles = regexp.MustCompile(`new issuer under root (\w+), and keep them there until it signs`)
+
+// supplyAsAdvised gives a restored site the plugged-in files that its status asks for, until it no longer does. The
+// checks apply meanwhile, so the run fails if that advice does not help.
+func (s *sim) supplyAsAdvised(c *site) {
+	asked := func() (root string) {
+		for _, f := range s.status(c).Findings {
+			if found := missingFiles.FindStringSubmatch(f.Problem); found != nil && !s.banned(found[1]) {
+				return found[1]
+			}
+		}
+		return ""
+	}
+	if !c.Source.Plugged() {
+		return
+	}
+	source := c.sources[asked()]
+	if source == nil {
+		return
+	}
+	s.say("  %s gets the files of %s", c.Name, source.Name)
+	source.Supply(nil, c.Replicas...)
+	for end := time.Now().Add(s.settleLimit()); time.Now().Before(end) && !s.failed() && asked() != ""; {
+		s.wait(5 * time.Second)
+	}
+	c.Source.Supply(nil, c.Replicas...)
 }

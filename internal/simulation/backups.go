@@ -245,6 +245,7 @@ func (s *sim) reviewRestored(c *site) {
 		w.registration, _ = s.registrationID(w)
 		w.admitted = time.Now()
 	}
+	s.supplyAsAdvised(c)
 }
 
 // startCopy takes a backup, and the time for which a copy from it runs beside the original.

@@ -278,7 +278,7 @@ func (s *sim) bansAcceptedBy(w *workload) (all []violation) {
 func (w *workload) issuedWhileBarred() (all []violation) {
 	v, token := w.X509(), w.token.Load()
 	for _, b := range w.bars {
-		after := b.since.Add(deliveryLag)
+		after := later(b.since, b.suspended).Add(deliveryLag)
 		if b.confirmed && v != nil && v.LeafSince.After(after) {
 			all = append(all, violation{check: rejected, reason: issuing, verifier: w, prover: w})
 		}

@@ -195,6 +195,11 @@ func (s *sim) recoverFrom(t *theft) bool {
 		s.repin(c, report.Pin)
 	}
 	s.wait(restartLag)
+	for _, w := range s.behind(t.victims) { // the rival may have lifted their bars until now
+		for _, b := range w.bars {
+			b.suspended = time.Now()
+		}
+	}
 	return s.replaceStolenRoot(t, report.Finish)
 }
 
@@ -271,6 +276,17 @@ func (s *sim) replaceStolenRoot(t *theft, printed string) bool {
 	return !s.failed()
 }
 
+// bearableOutage returns a refresh hint, or less if a site's agents could not renew in time after so long without it.
+func (s *sim) bearableOutage(c *site) time.Duration {
+	outage := refreshHint
+	for _, w := range s.workloads {
+		if w.site == c && w.honest() && s.lacksSVID(w) == nil {
+			outage = min(outage, time.Until(w.X509().Leaf().NotAfter)-restartLag)
+		}
+	}
+	return max(outage, deliveryLag)
+}
+
 // offerRival lets the rival reach all clients, none of which may accept its pod then.
 func (s *sim) offerRival(t *theft) {
 	var hosts []*world.Host
@@ -281,7 +297,7 @@ func (s *sim) offerRival(t *theft) {
 		h.Divert(t.robbed.CA, t.rival.Replicas[0].Host)
 	}
 	s.impair(t.robbed, nil, refreshHint+networkLag)
-	for end := time.Now().Add(refreshHint); time.Now().Before(end) && !s.failed(); s.wait(5 * time.Second) {
+	for end := time.Now().Add(s.bearableOutage(t.robbed)); time.Now().Before(end) && !s.failed(); s.wait(5 * time.Second) {
 		for _, w := range s.workloads {
 			if w.honest() && t.accepts(w) {
 				s.fail("rejected: thief", "%s accepts the rival of %s", w, t.robbed.Name)

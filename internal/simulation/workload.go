@@ -40,7 +40,8 @@ type workload struct {
 // bar is a revocation of a workload's identity, or the eviction of its machine.
 type bar struct {
 	since     time.Time
-	confirmed bool // the command exited with 0
+	confirmed bool      // the command exited with 0
+	suspended time.Time // until when the workload was with a rival
 }
 
 func (w *workload) String() string { return w.Agent.Name }

@@ -51,6 +51,8 @@ type Lists struct {
 	RootCRLs [][]byte
 	// PartialCRLs are those of the other issuers, if CRLs is empty because one has none. They are not for proxies.
 	PartialCRLs [][]byte
+	// Orphaned is set while a revoked certificate of a lost issuer is valid. Only proxies that have CRLs reject it.
+	Orphaned bool
 }
 
 // Manager applies revocations and maintains the CRLs.
@@ -389,6 +391,7 @@ func (m *Manager) publish(next *Lists, signers []authority.CRLSigner, off []stri
 		m.config.Logger.Warn("there are no CRLs", "reason", off)
 	}
 	m.off = off
+	next.Orphaned = len(m.orphans(signers, time.Now())) > 0
 	if len(m.last) > 0 {
 		for _, key := range slices.Sorted(maps.Keys(m.last)) {
 			if len(next.CRLs) == 0 {
@@ -426,6 +429,7 @@ func (l *Lists) same(o *Lists) bool {
 	}
 	return o != nil && l.Bundle.SameRoots(o.Bundle) && l.Bundle.Generation() == o.Bundle.Generation() &&
 		equal(l.CRLs, o.CRLs) && equal(l.FullCRLs, o.FullCRLs) && equal(l.RootCRLs, o.RootCRLs) &&
+		l.Orphaned == o.Orphaned &&
 		equal(l.PartialCRLs, o.PartialCRLs) && equal(l.Issuers, o.Issuers) && slices.Equal(l.Leave, o.Leave)
 }
 

@@ -127,6 +127,7 @@ func (s Shared) Gaps() []string {
 // expired is left out, and affects only its issuer's leaves. So no cluster can lift the revocations of the others.
 func (d Distributor) selectCRLs(l *revocation.Lists, now time.Time) *siblings.Selection {
 	own, t := siblings.Lists{CRLs: l.CRLs, Issuers: l.Issuers}, d.topology(now)
+	t.Orphaned = l.Orphaned
 	s := d.config.Authority.Document().Of(d.config.Domain)
 	if s.Parent == nil && len(s.Downstream) == 0 {
 		return d.siblings.Select(own, l.Bundle, t, now)

@@ -18,6 +18,7 @@ type Topology struct {
 	Downstream   []string // SPIFFE IDs of the servers with an unexpired issuer signed by this CA
 	SPIRE        bool     // the bundle of a SPIRE deployment is followed
 	Hierarchy    bool     // this CA follows a parent or is followed, so its own CRLs include those of the other clusters
+	Orphaned     bool     // see revocation.Lists
 }
 
 // maxCRLs returns how many CRLs proxies may get. Only a hierarchy needs more than agents before 0.4.0 accept.
@@ -34,7 +35,7 @@ type Selection struct {
 	Files Lists // if Lists is empty: own with the usable CRLs of siblings, for programs that read files
 	All   Lists // own with the usable CRLs of siblings, whoever gets them
 
-	Revoking   bool     // some CRL of a shared root has an entry
+	Revoking   bool     // some CRL of a shared root has an entry, or Topology.Orphaned is set
 	Undeclared bool     // the root is external and no sibling is declared
 	Disabled   []string // CAs that by configuration have no CRLs here, so proxies get none
 	Missing    []string // CAs that should have CRLs and are known to have none, so proxies get none
@@ -70,7 +71,7 @@ func (s *Set) Select(own Lists, b *trust.Bundle, t Topology, now time.Time) *Sel
 	if len(s.sources) == 0 && !t.ExternalRoot && len(t.Downstream) == 0 && !t.SPIRE {
 		return &Selection{Lists: own, All: own}
 	}
-	out := &Selection{Undeclared: t.ExternalRoot && len(s.sources) == 0}
+	out := &Selection{Undeclared: t.ExternalRoot && len(s.sources) == 0, Revoking: t.Orphaned}
 	if t.SPIRE {
 		out.Disabled = append(out.Disabled, "SPIRE's bundle is followed, and SPIRE publishes no CRLs")
 	}

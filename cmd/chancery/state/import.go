@@ -356,7 +356,7 @@ func (r *restoring) seen() (uint64, error) {
 		return 0, err
 	}
 	if r.version == 0 && marked == 0 { // a new machine
-		marked = recovery.VersionAt(time.Now())
+		marked = recovery.VersionFor(r.export.Version, r.export.Time, time.Now())
 	}
 	return max(r.version, r.export.Version, marked, r.ask.above), nil
 }

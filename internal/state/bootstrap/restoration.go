@@ -92,7 +92,7 @@ func (r restoration) plan(existing recovery.State, now time.Time) (*document.Doc
 	if existing.Document != nil {
 		others = append(others, existing)
 	}
-	restored, kept, err := recovery.Merge(r.backup, recovery.VersionAt(now),
+	restored, kept, err := recovery.Merge(r.backup, recovery.VersionFor(r.backup.Version, r.export.Time, now),
 		document.Import{Time: now, Actor: restoreActor, Exported: r.export.Time}, append(others, r.latestState()...)...)
 	if err != nil {
 		return nil, nil, err

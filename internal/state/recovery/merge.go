@@ -121,3 +121,12 @@ func Merge(
 func VersionAt(now time.Time) uint64 {
 	return uint64(max(0, now.Sub(time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC))/time.Minute)) << 32
 }
+
+// VersionFor is VersionAt for the restore of an export. If a wrong clock has put the export's version into the future,
+// the minutes count from there. Otherwise all its restores would get the same version.
+func VersionFor(version uint64, exported, now time.Time) uint64 {
+	if version < VersionAt(exported.Add(3*time.Minute)) { // each restore is a minute ahead
+		return VersionAt(now)
+	}
+	return VersionAt(now) + version - VersionAt(exported)
+}

@@ -345,12 +345,8 @@ func (h *Hub) behind() (out []string, reported map[string]bool) {
 // some lists the first few identities, followed by the verb that agrees with their number.
 func some(ids []string, singular, plural string) string {
 	slices.Sort(ids)
-	const most = 5
-	switch n := len(ids); {
-	case n == 1:
+	if len(ids) == 1 {
 		return ids[0] + " " + singular
-	case n > most:
-		return fmt.Sprintf("%s and %d more %s", strings.Join(ids[:most], ", "), n-most, plural)
 	}
-	return strings.Join(ids, ", ") + " " + plural
+	return human.List(ids, 5) + " " + plural
 }

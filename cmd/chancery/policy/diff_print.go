@@ -76,11 +76,8 @@ func (r *diffJSON) print(out io.Writer) {
 				p.Line("  labels %s: %s", when, g.labels[side])
 			}
 		}
-		for _, request := range g.requests[:min(len(g.requests), shownRequests)] {
+		for _, request := range human.First(g.requests, shownRequests) {
 			p.Line("  %s", request)
-		}
-		if n := len(g.requests) - shownRequests; n > 0 {
-			p.Line("  and %d more", n)
 		}
 	})
 	p.First(len(r.Incomplete), "INCOMPLETE workloads", func(i int) {

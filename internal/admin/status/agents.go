@@ -259,8 +259,5 @@ func count(list []string, noun string) string { return human.Count(len(list), no
 // some sorts a list and joins its first entries.
 func some(list []string) string {
 	slices.Sort(list)
-	if n := len(list); n > maxNamed {
-		return fmt.Sprintf("%s; and %d more", strings.Join(list[:maxNamed], "; "), n-maxNamed)
-	}
-	return strings.Join(list, "; ")
+	return strings.Join(human.First(list, maxNamed), "; ")
 }

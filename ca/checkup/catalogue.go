@@ -564,13 +564,14 @@ var Catalogue = slices.Concat([]Entry{
 	{"identity.ambiguous", warns,
 		"Policies find `/ns/NAMESPACE/` and `/sa/ACCOUNT` anywhere in an ID. So these identities get the access of a " +
 			"namespace or a service account with which their path does not begin.",
-		"Delete the entry, and run `chancery revoke ID`. If that access is intended, list the path up to its " +
-			"namespace in a scope's `idPaths` (docs/reference/scopes.md#namespaces-in-a-path)."},
+		"Delete the entry, and run `chancery revoke SPIFFE-ID`. If that access is intended, a scope can allow it, " +
+			"but the scope's admins then get it too (docs/reference/scopes.md#namespaces-in-a-path)."},
 	{"machine.unknown", warns,
 		"Callers claim to be machines that enrolled after the restored backup. They get no SVIDs and no new " +
 			"roots. The server lacks their keys, so it cannot verify the names.",
-		"Enroll each of these machines again if it is yours. Unless you have recovered from a theft since, a later " +
-			"backup also brings them back (docs/reference/recovery.md)."},
+		"Enroll each of these machines again if it is yours, starting with `chancery join-token create --name NAME` " +
+			"(docs/reference/recovery.md#machines-that-enrolled-after-the-backup). Unless you have recovered from a " +
+			"theft since, a later backup also brings them back."},
 	{"agent.disconnected", warns,
 		"The sidecar agent of a running pod is connected to no replica, so it may be unable to renew.",
 		"Read the agent's log, and check the pod's network."},

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
@@ -54,14 +55,8 @@ func (r Remedy) after(first string) Remedy {
 	return r
 }
 
-func sentences(all ...string) (text string) {
-	for _, s := range all {
-		if s != "" && text != "" {
-			text += " "
-		}
-		text += s
-	}
-	return text
+func sentences(all ...string) string {
+	return strings.Join(slices.DeleteFunc(all, func(s string) bool { return s == "" }), " ")
 }
 
 // Deadline returns the shortest deadline with which a compromise rotation cuts off no healthy agent or federated peer.
@@ -164,10 +159,10 @@ func (c CA) ShutOut(x *document.DownstreamServer) Remedy {
 	return c.ReplaceStolen()
 }
 
-const recoverFirst = "A copy of the cluster's state has all its keys, so then first recover the cluster " +
+const recoverFirst = "If the thief has the cluster's state, as a copy does, first recover the cluster " +
 	"(docs/reference/stolen-server.md)."
 
-const addressHint = "HOST:PORT is `parent.chancery.server` in the cluster's config."
+const addressHint = "For `--server`, use `parent.chancery.server` from the cluster's config."
 
 func forgetFirst(name string) string {
 	return "If the thief can still get a token of the cluster's service account, first run `chancery downstream " +
@@ -198,7 +193,8 @@ func (c CA) Readmit(x *document.DownstreamServer) Remedy {
 		allow.Caution = "A key of this fleet was declared stolen. If it was this cluster's, first make sure that the " +
 			"thief gets no more tokens of its service account."
 	default:
-		allow.Caution = "Do not allow a cluster whose keys may be stolen, because its copies return with it."
+		allow.Caution = "The next command also lets any copy of the cluster return. If its keys may be stolen, follow " +
+			"docs/reference/downstream.md#a-clusters-stolen-keys instead."
 	}
 	return allow
 }

@@ -120,7 +120,7 @@ func (c CA) nextStep() string {
 	return step.String()
 }
 
-const absentFirst = "The rotation cuts off the machines that other findings name, until they return or enroll again."
+const absentFirst = "The rotation cuts off the machines that other findings name, so bring them back first if you can."
 
 // afterwards lists the steps of a recovery that no server can check.
 const afterwards = "Afterwards, make a backup with `chancery state export -o FILE`, and replace the old pins " +
@@ -139,7 +139,8 @@ func (c CA) tokenStep() string {
 	if c.State.Parent == nil || c.ByAccount {
 		return ""
 	}
-	return "Then give this CA the new join token, in `parent.chancery.joinTokenFile` or with the printed Helm values."
+	return "Run it only once. The parent refuses this CA until it has the new join token, in " +
+		"`parent.chancery.joinTokenFile` or from the printed Helm values."
 }
 
 // unjoined names the clusters that cannot follow a rotation, because they have not used their new join token.

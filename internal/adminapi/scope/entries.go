@@ -38,8 +38,8 @@ func (s *scope) checkPath(path string) *access.Rejection {
 	}
 	for o := range idpath.Owners(path) {
 		if !s.mayStandFor(o) {
-			return reject("policies take the path %.260q for %.300s, which is outside your scope; choose a path "+
-				"without the segments ns and sa", path, o)
+			return reject("policies take the path %.260q for %.300s, which is outside your scope; add no "+
+				"further segment ns or sa to %v", path, o, s.paths)
 		}
 	}
 	return nil

@@ -160,7 +160,7 @@ func (s *sim) listed(c *site, want bool, part string, args ...string) effect {
 }
 
 // admitsChange matches the errors that say that something was changed, or may have been.
-var admitsChange = regexp.MustCompile(`is stored|may have been|outcome is unknown`)
+var admitsChange = regexp.MustCompile(`is stored|may have been|outcome is unknown|root \w+ is already removed`)
 
 // change runs a command that changes a CA, and applies the third check: if it succeeds, it has taken effect, and if it
 // fails, it has not, or it says so.

@@ -83,7 +83,7 @@ func (a *adminAccess) AddrLine() string { return a.listener.AddrLine() }
 // Close implements listener.
 func (a *adminAccess) Close() { a.listener.Close() }
 
-// outdatedNotice returns a warning for readers while the store does not confirm this server's state, or "".
+// outdatedNotice returns a warning while the store does not confirm this server's state, or "".
 func (s *core) outdatedNotice() string {
 	confirmed, why := s.authority.Fresh()
 	if why == nil {

@@ -130,7 +130,8 @@ func (s *sim) register(w *workload) bool {
 	if w.program == nil || !r.stored() && s.lowered { // an earlier format has no place for probes
 		r = s.change(w.site, s.isRegistered(w, true), args...)
 	}
-	if w.registration == "" { // a refusal may mean that an earlier deletion has failed
+	// A refusal may mean that an earlier deletion has failed, unless it comes from an outdated state.
+	if w.registration == "" && (r.stored() || s.answersCurrent(w.site, []string{"registration", "list"})) {
 		w.registration, _ = s.registrationID(w)
 		w.admitted = time.Now()
 	}

@@ -87,20 +87,19 @@ func (g *Guard) unary(
 		return nil, err
 	}
 	caller, _ := CallerOf(ctx)
-	need, _ := roles.RoleFor(info.FullMethod)
-	if caller.Role < need {
+	if need, _ := roles.RoleFor(info.FullMethod); caller.Role < need {
 		ctx = context.WithValue(ctx, confineKey{}, grpc.UnaryServerInterceptor(g.confine))
 	}
 	tell := func(text string) {
 		_ = grpc.SetTrailer(ctx, metadata.Pairs(notice.Trailer, text)) // fails only if the call is over
 	}
-	// A change fails without the store, and a status has a finding for it.
-	if need == Viewer && info.FullMethod != chanceryv1.Admin_GetStatus_FullMethodName && g.outdated != nil {
+	response, err := handle(notice.With(ctx, caller.Name, tell), request)
+	if g.outdated != nil && info.FullMethod != chanceryv1.Admin_GetStatus_FullMethodName { // which has a finding
 		if text := g.outdated(); text != "" {
 			tell(text)
 		}
 	}
-	return handle(notice.With(ctx, caller.Name, tell), request)
+	return response, err
 }
 
 // recovered must be deferred directly. Without it, a bug in a handler would let a viewer stop the server.

@@ -4,7 +4,6 @@ import (
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
-	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
@@ -191,12 +190,7 @@ func planOf(q *chanceryv1.StartRotationRequest, r *chanceryv1.PlanRotationRespon
 
 func secondsOf(d *durationpb.Duration) float64 { return d.AsDuration().Seconds() }
 
-func timeOf(t *timestamppb.Timestamp) *time.Time {
-	if t == nil {
-		return nil
-	}
-	return new(t.AsTime())
-}
+var timeOf = adminstatus.TimeOf
 
 func orEmpty(s []string) []string {
 	if s == nil {

@@ -18,7 +18,7 @@ import (
 // StateOf converts a status response.
 func StateOf(r *chanceryv1.GetStatusResponse) (*checkup.State, error) {
 	s := &checkup.State{
-		Running: true, Time: r.GetTime().AsTime(), Started: timeOf(r.GetStarted()), TrustDomain: r.GetTrustDomain(),
+		Running: true, Time: r.GetTime().AsTime(), Started: TimeOf(r.GetStarted()), TrustDomain: r.GetTrustDomain(),
 		NotReady: r.GetNotReady(), WasReady: r.GetWasReady(),
 		RenewedBy: r.GetIssuerRenewedBy(), MaxTTL: r.GetMaxTtl().AsDuration().Seconds(), Certs: []checkup.Certificate{},
 		Keys: []checkup.Key{}, Clusters: []checkup.Cluster{},
@@ -26,7 +26,7 @@ func StateOf(r *chanceryv1.GetStatusResponse) (*checkup.State, error) {
 	}
 	if d := r.GetDocument(); d != nil {
 		s.Document = &checkup.Document{Version: d.GetVersion(), Generation: d.GetGeneration(),
-			Requested: timeOf(d.GetRequested()), Logs: []checkup.Log{}}
+			Requested: TimeOf(d.GetRequested()), Logs: []checkup.Log{}}
 		if key := d.GetBundleKey(); len(key) > 0 {
 			s.Document.BundleKey = trust.KeyFingerprint(key)
 		}
@@ -42,14 +42,14 @@ func StateOf(r *chanceryv1.GetStatusResponse) (*checkup.State, error) {
 			return nil, fmt.Errorf("invalid %s certificate in the server's response: %w", c.GetKind(), err)
 		}
 		one := checkup.NewCertificate(c.GetKind(), c.GetState(), c.GetInUse(), cert, s.Time)
-		one.Tainted = timeOf(c.GetTainted())
+		one.Tainted = TimeOf(c.GetTainted())
 		s.Certs = append(s.Certs, one)
 	}
 	for _, k := range r.GetKeys() {
 		s.Keys = append(s.Keys, checkup.Key{
-			Name: k.GetName(), Store: k.GetStore(), Checked: timeOf(k.GetChecked()),
+			Name: k.GetName(), Store: k.GetStore(), Checked: TimeOf(k.GetChecked()),
 			SignSeconds: k.GetTook().AsDuration().Seconds(),
-			Waiting:     timeOf(k.GetWaiting()), Error: k.GetError(),
+			Waiting:     TimeOf(k.GetWaiting()), Error: k.GetError(),
 		})
 	}
 	for _, o := range r.GetOutcomes() {
@@ -61,17 +61,17 @@ func StateOf(r *chanceryv1.GetStatusResponse) (*checkup.State, error) {
 	}
 	if l := r.GetIssuanceLog(); l != nil {
 		s.IssuanceLog = &checkup.IssuanceLog{
-			Dir: l.GetDir(), Size: l.GetSize(), Covered: l.GetCheckpointSize(), Checkpoint: timeOf(l.GetCheckpoint()),
-			Sequenced: timeOf(l.GetSequenced()),
+			Dir: l.GetDir(), Size: l.GetSize(), Covered: l.GetCheckpointSize(), Checkpoint: TimeOf(l.GetCheckpoint()),
+			Sequenced: TimeOf(l.GetSequenced()),
 			Error:     l.GetError(), CheckpointError: l.GetCheckpointError(),
 		}
 	}
 	if c := r.GetCrls(); c != nil {
 		s.CRLs = &checkup.CRLs{
-			Off: c.GetOff(), Stale: c.GetStale(), Error: c.GetError(), Failing: timeOf(c.GetFailing()),
-			Ends: timeOf(c.GetEnds()), Due: timeOf(c.GetDue()), Revocations: c.GetRevocations(),
+			Off: c.GetOff(), Stale: c.GetStale(), Error: c.GetError(), Failing: TimeOf(c.GetFailing()),
+			Ends: TimeOf(c.GetEnds()), Due: TimeOf(c.GetDue()), Revocations: c.GetRevocations(),
 			Certificates: c.GetCertificates(), Agents: c.GetAgents(), Acknowledged: c.GetAcknowledged(),
-			Published: timeOf(c.GetPublished()),
+			Published: TimeOf(c.GetPublished()),
 		}
 	}
 	s.Rotation = rotationOf(r.GetRotation())
@@ -114,14 +114,14 @@ func federationOf(r *chanceryv1.GetStatusResponse) (all []checkup.Federated, e *
 	for _, f := range r.GetFederation() {
 		x := f.GetRelationship()
 		all = append(all, checkup.Federated{
-			TrustDomain: f.GetTrustDomain(), Since: timeOf(f.GetSince()), Roots: int(f.GetRoots()), URL: x.GetUrl(),
+			TrustDomain: f.GetTrustDomain(), Since: TimeOf(f.GetSince()), Roots: int(f.GetRoots()), URL: x.GetUrl(),
 			RefreshHint: x.GetRefreshHint().AsDuration().Seconds(),
-			LastSuccess: timeOf(x.GetLastSuccess()), LastTry: timeOf(x.GetLastTry()), NextTry: timeOf(x.GetNextTry()),
+			LastSuccess: TimeOf(x.GetLastSuccess()), LastTry: TimeOf(x.GetLastTry()), NextTry: TimeOf(x.GetNextTry()),
 			Error: x.GetError(),
 		})
 	}
 	if b := r.GetBundleEndpoint(); b != nil {
-		e = &checkup.BundleEndpoint{Listen: b.GetListen(), Error: b.GetError(), NotAfter: timeOf(b.GetNotAfter())}
+		e = &checkup.BundleEndpoint{Listen: b.GetListen(), Error: b.GetError(), NotAfter: TimeOf(b.GetNotAfter())}
 	}
 	return all, e
 }
@@ -133,8 +133,8 @@ func rotationOf(r *chanceryv1.Rotation) *checkup.Rotation {
 	out := &checkup.Rotation{
 		ID: r.GetId(), Kind: r.GetKind(), Reason: r.GetReason(), FromDomain: r.GetFromDomain(),
 		ToDomain: r.GetToDomain(), Started: r.GetStarted().AsTime(), Phase: r.GetPhase(), Since: r.GetSince().AsTime(),
-		Latest: timeOf(r.GetLatest()), TrustedUntil: timeOf(r.GetTrustedUntil()),
-		Paused: timeOf(r.GetPaused()), PausedBy: r.GetPausedBy(), Back: r.GetBack(), Trouble: r.GetTrouble(),
+		Latest: TimeOf(r.GetLatest()), TrustedUntil: TimeOf(r.GetTrustedUntil()),
+		Paused: TimeOf(r.GetPaused()), PausedBy: r.GetPausedBy(), Back: r.GetBack(), Trouble: r.GetTrouble(),
 		PausedBecause: r.GetPausedBecause(),
 		Gates:         []checkup.Gate{}, Overrides: []checkup.Override{},
 	}
@@ -159,9 +159,9 @@ func storeOf(r *chanceryv1.GetStatusResponse_Store) *checkup.Store {
 		return nil
 	}
 	s := &checkup.Store{
-		Kind: r.GetKind(), Place: r.GetPlace(), Replica: r.GetReplica(), Confirmed: timeOf(r.GetConfirmed()),
-		Error: r.GetError(), Changed: timeOf(r.GetChanged()),
-		Driver: r.GetDriver(), Imported: timeOf(r.GetImported()), By: r.GetImportedBy(), Replicas: []checkup.Replica{},
+		Kind: r.GetKind(), Place: r.GetPlace(), Replica: r.GetReplica(), Confirmed: TimeOf(r.GetConfirmed()),
+		Error: r.GetError(), Changed: TimeOf(r.GetChanged()),
+		Driver: r.GetDriver(), Imported: TimeOf(r.GetImported()), By: r.GetImportedBy(), Replicas: []checkup.Replica{},
 	}
 	for _, one := range r.GetReplicas() {
 		s.Replicas = append(s.Replicas, ReplicaOf(one))
@@ -173,8 +173,8 @@ func storeOf(r *chanceryv1.GetStatusResponse_Store) *checkup.Store {
 func ReplicaOf(r *chanceryv1.Replica) checkup.Replica {
 	one := checkup.Replica{
 		Name: r.GetName(), LogID: r.GetLogId(), LogKey: r.GetLogKey(), Own: r.GetOwn(), Drives: r.GetDrives(),
-		Seen:         timeOf(r.GetSeen()),
-		Acknowledged: r.GetAcknowledged(), DeclaredDead: timeOf(r.GetDeclaredDead()), Format: r.GetFormat(),
+		Seen:         TimeOf(r.GetSeen()),
+		Acknowledged: r.GetAcknowledged(), DeclaredDead: TimeOf(r.GetDeclaredDead()), Format: r.GetFormat(),
 		Trouble: r.GetTrouble(),
 	}
 	if n := r.GetLogSize(); n >= 0 {
@@ -183,12 +183,12 @@ func ReplicaOf(r *chanceryv1.Replica) checkup.Replica {
 	return one
 }
 
-func timeOf(t *timestamppb.Timestamp) *time.Time {
+// TimeOf returns nil for an absent timestamp.
+func TimeOf(t *timestamppb.Timestamp) *time.Time {
 	if t == nil {
 		return nil
 	}
-	at := t.AsTime()
-	return &at
+	return new(t.AsTime())
 }
 
 func capacityOf(limits []*chanceryv1.Capacity) (all []checkup.Capacity) {
@@ -209,7 +209,7 @@ func storageOf(r *chanceryv1.GetStatusResponse) *checkup.Storage {
 		s.Disks = append(s.Disks, checkup.Disk{
 			Path: d.GetPath(), FreeBytes: d.GetFree(), Full: d.GetFull(),
 			DaysLeft: d.DaysLeft, ObservedSeconds: d.GetObserved().GetSeconds(),
-			Pruned: timeOf(d.GetPruned()), Exhausted: d.GetExhausted(),
+			Pruned: TimeOf(d.GetPruned()), Exhausted: d.GetExhausted(),
 		})
 	}
 	return s

@@ -78,6 +78,8 @@ func (v violation) lag() time.Duration {
 		return admissionLag
 	case v.is(world.ErrUnknownKey) && time.Since(v.verifier.admitted) < deliveryLag: // it opens its refused stream again
 		return deliveryLag
+	case v.lacksTrust() && v.verifier.reopensStream():
+		return deliveryLag
 	case v.reason == still && !v.ban.confirmed:
 		return -1
 	case v.reason == still:
@@ -206,6 +208,11 @@ func (s *sim) lacksSVID(w *workload) error {
 func (w *workload) awaitsSVID(v *world.X509View) bool {
 	return v.LeafSince.Before(w.admitted) && time.Since(w.admitted) < admissionLag &&
 		(v.Received.Before(w.agentStarted) || v.Accepts(v.Chain) != nil)
+}
+
+// reopensStream reports whether a workload was just admitted, and has had no response since its stream was refused.
+func (w *workload) reopensStream() bool {
+	return time.Since(w.admitted) < deliveryLag && w.X509().Received.Before(w.admitted)
 }
 
 func (s *sim) between(verifier, prover *workload) (all []violation) {

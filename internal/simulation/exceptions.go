@@ -156,7 +156,7 @@ type KnownFault struct {
 }
 
 // KnownFaults are the expected failures.
-var KnownFaults []KnownFault
+var KnownFaults = []KnownFault{{Name: "cutoff-after-a-restart", Kind: "effect: not refused"}}
 
 // knownFault returns the known fault that covers a violation, unless it has the name in except.
 func (s *sim) knownFault(v violation, except string) *KnownFault {

@@ -227,6 +227,10 @@ func (s *sim) taintJWTKey(c *site, _ []string) bool {
 	}
 	id := before.in("active")[0]
 	s.ban(ban{what: "key", id: id, site: c}) // workloads may drop it before the command returns
+	// The command stores the taint, and then waits for the clusters. Meanwhile the next key signs.
+	running := true
+	defer func() { running = false }()
+	s.windows = append(s.windows, window{name: "tainted JWT key", open: func() bool { return running }})
 	r := s.change(c, func() (bool, bool) {
 		var now jwtKeys
 		known := s.query(c, &now, "jwt", "keys")

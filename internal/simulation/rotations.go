@@ -226,7 +226,7 @@ func (s *sim) override(c *site, _ []string) bool {
 	}
 	name := c.rotation.Rotation.closed()[0].Name
 	r := s.control(c, func(_, now rotation) bool {
-		return slices.Contains(now.Overrides, struct{ Gate string }{name})
+		return slices.Contains(now.Overrides, override{name, "a test"}) // and not a deadline's
 	}, "override", name, "--because", "a test")
 	s.toldOfSkipping("override", c, r)
 	return r.stored()

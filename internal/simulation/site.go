@@ -60,8 +60,10 @@ type rotation struct {
 	PhaseSince                       time.Time
 	RolledBack                       bool
 	Gates                            []gate
-	Overrides                        []struct{ Gate string }
+	Overrides                        []override
 }
+
+type override struct{ Gate, Because string }
 
 type gate struct {
 	Name    string

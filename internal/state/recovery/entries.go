@@ -15,25 +15,26 @@ import (
 
 // This file has the rules for revocations, machines and registrations.
 
+// keepRevocations also keeps those that seem to have expired: nothing checks this clock. A server prunes them later.
 func keepRevocations(p *pair) {
-	for _, r := range missingRevocations(p) {
-		p.s.Revocations = append(p.s.Revocations, r)
+	for _, r := range missingRevocations(p, p.now) {
 		p.keep("%s", describeRevocation(r))
 	}
+	p.s.Revocations = append(p.s.Revocations, missingRevocations(p, time.Time{})...)
 }
 
 func lacksRevocation(p *pair) string {
-	if missing := missingRevocations(p); len(missing) > 0 {
+	if missing := missingRevocations(p, p.now); len(missing) > 0 {
 		return describeRevocation(missing[0])
 	}
 	return ""
 }
 
 // missingRevocations returns the revocations that only the other state has, unless their certificates have expired.
-func missingRevocations(p *pair) (all []document.Revocation) {
+func missingRevocations(p *pair, now time.Time) (all []document.Revocation) {
 	have := revocationsByID(p.s)
 	for _, r := range p.theirs.Revocations {
-		if have[r.ID] == nil && (r.Until == nil || p.now.Before(*r.Until)) {
+		if have[r.ID] == nil && (r.Until == nil || now.Before(*r.Until)) {
 			all = append(all, r)
 		}
 	}

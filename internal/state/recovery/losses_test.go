@@ -156,7 +156,7 @@ func TestRestoreOfRevocations(t *testing.T) {
 	s.Revocations[0].Restored, s.Revocations[2].Until = &now, new(now.Add(-time.Hour))
 	next, kept, lost := replace(backup, State{Document: stored})
 	got := next.Domains[domain].Revocations
-	if len(got) != 2 || got[0].Restored != nil || got[1].ID != "later" || got[1].Version != next.Version ||
+	if len(got) != 3 || got[0].Restored != nil || got[1].ID != "later" || got[1].Version != next.Version ||
 		len(kept) != 1 || !slices.Equal(lost, []string{"the restoration of lifted: restore it again"}) {
 		t.Errorf("revocations %+v, kept %q, lost %q", got, kept, lost)
 	}

@@ -147,16 +147,18 @@ func (s *Set) addFormer(
 ) []*x509.RevocationList {
 	for _, src := range s.sources {
 		st := src.state.Load()
-		if st.former == nil || src.Server == "" || len(b.Roots()) < 2 {
+		if src.Server == "" || len(b.Roots()) < 2 {
 			continue
 		}
-		usable, _ := st.former.current(b, true, now) // none once they have expired
-		for _, crl := range usable {
-			dropped := st.signerOf(crl) == nil && indexOfIssuer(crls, crl) < 0
-			if dropped && len(crl.RevokedCertificateEntries) > 0 {
-				crls = append(crls, crl)
-				for _, der := range st.former.Issuers {
-					all.Issuers = appendNew(all.Issuers, der)
+		for _, former := range st.former {
+			usable, _ := former.current(b, true, now) // none once they have expired
+			for _, crl := range usable {
+				dropped := st.signerOf(crl) == nil && indexOfIssuer(crls, crl) < 0
+				if dropped && len(crl.RevokedCertificateEntries) > 0 {
+					crls = append(crls, crl)
+					for _, der := range former.Issuers {
+						all.Issuers = appendNew(all.Issuers, der)
+					}
 				}
 			}
 		}

@@ -31,6 +31,7 @@ import (
 const (
 	pollInterval = time.Second
 	fetchTimeout = 10 * time.Second
+	maxFormer    = 8 // see state.former
 	// Lead is how long a new issuer waits for a sibling that sends no report to fetch and distribute its CRL.
 	Lead = 3 * pollInterval
 )
@@ -76,7 +77,7 @@ type state struct {
 	signers []*x509.Certificate // of good
 	err     error               // of the last attempt
 	since   time.Time
-	former  *Lists // the last good ones before an issuer left them; nil if none has
+	former  []*Lists // earlier good ones that had entries when an issuer left them, newest first
 }
 
 func newState(good *Lists) *state {
@@ -198,8 +199,8 @@ func (s *source) poll(ctx context.Context) bool {
 	next.err, next.since = err, last.since
 	next.former = last.former
 	left := func(c *x509.Certificate) bool { return !slices.ContainsFunc(next.signers, c.Equal) }
-	if slices.ContainsFunc(last.signers, left) {
-		next.former = last.good
+	if slices.ContainsFunc(last.signers, left) && last.good.revokes() {
+		next.former = append([]*Lists{last.good}, last.former[:min(len(last.former), maxFormer-1)]...)
 	}
 	if err != nil && last.err == nil {
 		next.since = time.Now()

@@ -46,15 +46,17 @@ func Privileged(t testing.TB) {
 	}
 }
 
+// The status is that of the main thread, on which a running test may act as another user. So it is read first.
+var initialStatus, errStatus = os.ReadFile("/proc/self/status")
+
 func have(wanted []capability) error {
 	if os.Geteuid() != 0 {
 		return errors.New("needs root")
 	}
-	status, err := os.ReadFile("/proc/self/status")
-	if err != nil {
-		return err
+	if errStatus != nil {
+		return errStatus
 	}
-	return checkCapabilities(string(status), wanted)
+	return checkCapabilities(string(initialStatus), wanted)
 }
 
 func checkCapabilities(status string, wanted []capability) error {

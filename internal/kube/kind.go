@@ -26,7 +26,7 @@ type KindWatch struct {
 	// Versions has a watch for each version, in order of preference. Run sets their Hint.
 	Versions []*Watch
 	// NotFound is called with the last error if every version returned 404. It returns nil if the kind is absent, and
-	// otherwise the failure to report. Optional; by default the kind is absent.
+	// otherwise the failure to report.
 	NotFound func(ctx context.Context, err error) error
 	// OnAbsent is called when the kind is first found absent, and again only after it was served in between.
 	OnAbsent func()
@@ -105,9 +105,6 @@ func (k *KindWatch) probe(ctx context.Context) (_ *Watch, err error) {
 		} else if !apierrors.IsNotFound(err) {
 			return nil, err
 		}
-	}
-	if k.NotFound == nil {
-		return nil, nil
 	}
 	return nil, k.NotFound(ctx, err)
 }

@@ -48,7 +48,9 @@ type Watch struct {
 
 	Logger *slog.Logger
 
-	working func() // optional; called at the first list of a run and whenever a watch is established, with mu held
+	working func()       // optional; called at the first list of a run and whenever a watch is established, with mu held
+	updated func(*Watch) // optional; called after each change of the state, with mu held
+	shared  *sharedWatch // optional; makes the requests, and never calls Version
 
 	mu      sync.Mutex // guards the rest
 	failing error
@@ -93,6 +95,17 @@ func (w *Watch) Run(ctx context.Context) {
 	running.Store(w, nil)
 	defer running.Delete(w)
 	r := &run{w: w, ctx: ctx}
+	defer r.finish()
+	if w.shared != nil {
+		w.shared.serve(r)
+		return
+	}
+	r.start()
+	<-ctx.Done()
+}
+
+func (r *run) start() {
+	w := r.w
 	source := &cache.ListWatch{ListWithContextFunc: r.list, WatchFuncWithContext: r.watch}
 	quiet := logr.Discard() // the reflector would log every retry
 	reflector := cache.NewReflectorWithOptions(cache.ToListWatcherWithWatchListSemantics(source, r), w.Object, r,
@@ -103,12 +116,19 @@ func (w *Watch) Run(ctx context.Context) {
 				Duration: 500 * time.Millisecond, Factor: 2, Jitter: 0.5, Steps: 6, Cap: 10 * time.Second,
 			},
 		})
-	go reflector.RunWithContext(logr.NewContext(ctx, quiet)) // not awaited: it may sleep out a backoff first
-	<-ctx.Done()
+	go reflector.RunWithContext(logr.NewContext(r.ctx, quiet)) // not awaited: it may sleep out a backoff first
+}
+
+// finish waits for the last callback, and resets the state.
+func (r *run) finish() {
+	w := r.w
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	if w.open {
+		w.current = time.Now()
+	}
 	w.synced, w.open, w.failing = false, false, nil
 }
 
@@ -128,8 +148,12 @@ type run struct {
 func (r *run) update(f func(w *Watch)) {
 	r.w.mu.Lock()
 	defer r.w.mu.Unlock()
-	if r.ctx.Err() == nil {
-		f(r.w)
+	if r.ctx.Err() != nil {
+		return
+	}
+	f(r.w)
+	if r.w.updated != nil {
+		r.w.updated(r.w)
 	}
 }
 

@@ -2,13 +2,11 @@ package policies
 
 import (
 	"fmt"
-	"net/http"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/runtime"
-	"k8s.io/client-go/rest"
 
 	"github.com/chancery-project/chancery/internal/kube"
 	"github.com/chancery-project/chancery/internal/lib/text"
@@ -29,32 +27,18 @@ func namespacesOf(cluster string) string { return sourceOf(cluster) + " (namespa
 // openNamespaces prepares the watches, without contacting any cluster.
 func (d *Controller) openNamespaces() error {
 	for _, c := range d.linkerdClusters() {
-		cfg, client, err := Connect(c.kubeconfig)
-		w := &namespaceWatch{controller: d, source: namespacesOf(c.name)}
-		if err == nil {
-			err = w.open(cfg, client)
-		}
+		view, err := d.env.PodWatch.View(c.name, c.kubeconfig)
 		if err != nil {
 			return fmt.Errorf("linkerd: watching the namespaces of cluster %s: %w", c.name, err)
 		}
-		w.Logger = d.env.Logger.With("cluster", c.name)
+		w := &namespaceWatch{controller: d, source: namespacesOf(c.name)}
+		w.Watch = view.Watch(kube.Namespaces, &kube.Watch{
+			Put: w.put, Drop: func(o runtime.Object) { w.drop(o.(*corev1.Namespace).Name) }, Replace: w.replace,
+			Hint: w.hint, Logger: d.env.Logger.With("cluster", c.name),
+		})
 		d.namespaces = append(d.namespaces, w)
 	}
 	return nil
-}
-
-func (w *namespaceWatch) open(cfg *rest.Config, httpClient *http.Client) error {
-	scheme := runtime.NewScheme()
-	if err := corev1.AddToScheme(scheme); err != nil {
-		return err
-	}
-	client, err := kube.Group(cfg, httpClient, scheme, corev1.SchemeGroupVersion)
-	w.Watch = &kube.Watch{
-		Client: client, Scheme: scheme, Resource: "namespaces",
-		Object: &corev1.Namespace{}, List: func() runtime.Object { return &corev1.NamespaceList{} },
-		Put: w.put, Drop: func(o runtime.Object) { w.drop(o.(*corev1.Namespace).Name) }, Replace: w.replace, Hint: w.hint,
-	}
-	return err
 }
 
 // read parses a Namespace. Its JSON is nil if it sets no defaults.

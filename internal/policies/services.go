@@ -3,6 +3,7 @@ package policies
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"net/netip"
 	"slices"
 	"time"
@@ -11,7 +12,6 @@ import (
 	"google.golang.org/grpc"
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"github.com/chancery-project/chancery/internal/kube"
@@ -27,37 +27,18 @@ func ServeOutbound(
 		return nil
 	}
 	cluster, index := d.env.Proxies, new(outbound.Index)
-	w, err := watchServices(cluster.Kubeconfig, index)
+	view, err := d.env.PodWatch.View(cluster.Name, cluster.Kubeconfig)
 	if err != nil {
 		return fmt.Errorf("linkerd: watching the services of cluster %s: %w", cluster.Name, err)
 	}
-	w.Logger, d.services = d.env.Logger.With("cluster", cluster.Name), w
+	d.services = view.Watch(kube.Services, serviceWatch(index, d.env.Logger.With("cluster", cluster.Name)))
 	pb.RegisterOutboundPoliciesServer(r, &outbound.Service{Index: index, ClusterDomain: clusterDomain, Check: check})
 	return nil
 }
 
-func watchServices(kubeconfig string, index *outbound.Index) (*kube.Watch, error) {
-	cfg, httpClient, err := Connect(kubeconfig)
-	if err != nil {
-		return nil, err
-	}
-	scheme := runtime.NewScheme()
-	if err := corev1.AddToScheme(scheme); err != nil {
-		return nil, err
-	}
-	w := &kube.Watch{
-		Scheme: scheme, Resource: "services", Trim: trimService,
-		Object: &corev1.Service{}, List: func() runtime.Object { return &corev1.ServiceList{} },
-		Put:  func(o runtime.Object) { index.Put(o.(*trimmedService).target) },
-		Drop: func(o runtime.Object) { index.Drop(o.(*trimmedService).target) },
-		Replace: func(list []runtime.Object) {
-			all := make([]*outbound.Target, len(list))
-			for i, o := range list {
-				all[i] = o.(*trimmedService).target
-			}
-			index.Replace(all)
-		},
-	}
+func serviceWatch(index *outbound.Index, logger *slog.Logger) *kube.Watch {
+	reader := kube.Reader[*outbound.Target]{Parse: targetOf, Put: index.Put, Drop: index.Drop, Replace: index.Replace}
+	w := reader.Attach(&kube.Watch{Logger: logger})
 	// The RBAC rules of earlier releases lack the permission, and waiting for it would stop all outbound traffic after
 	// an upgrade. So proxies go on as they did with those releases, and the failure is reported.
 	w.Hint = func(err error) error {
@@ -68,24 +49,11 @@ func watchServices(kubeconfig string, index *outbound.Index) (*kube.Watch, error
 		return fmt.Errorf("all Linkerd proxies reach Services without mutual TLS until the server's service "+
 			"account may list and watch services (see deploy/kubernetes/linkerd): %w", err)
 	}
-	w.Client, err = kube.Group(cfg, httpClient, scheme, corev1.SchemeGroupVersion)
-	return w, err
+	return w
 }
 
-// trimmedService carries a Target through the watch.
-type trimmedService struct {
-	metav1.TypeMeta
-	metav1.ObjectMeta
-	target *outbound.Target
-}
-
-func (s *trimmedService) DeepCopyObject() runtime.Object { return new(*s) }
-
-func trimService(o runtime.Object) runtime.Object {
-	s, ok := o.(*corev1.Service)
-	if !ok {
-		return o
-	}
+func targetOf(o runtime.Object) *outbound.Target {
+	s := o.(*corev1.Service)
 	t := &outbound.Target{Namespace: s.Namespace, Name: s.Name, Protocols: map[uint16]outbound.Protocol{}}
 	for _, text := range append([]string{s.Spec.ClusterIP}, s.Spec.ClusterIPs...) {
 		if a, err := netip.ParseAddr(text); err == nil && !slices.Contains(t.Addresses, a) { // not "None"
@@ -101,7 +69,7 @@ func trimService(o runtime.Object) runtime.Object {
 			t.Protocols[uint16(p.Port)] = outbound.ProtocolOf(*p.AppProtocol)
 		}
 	}
-	return &trimmedService{ObjectMeta: metav1.ObjectMeta{Namespace: s.Namespace, Name: s.Name}, target: t}
+	return t
 }
 
 func (d *Controller) servicesTrouble(long time.Duration) []string {

@@ -29,7 +29,7 @@ func (s *core) openDNSNames(byName map[string]csr.ClusterConfig) (*dnsnames.Guar
 		}
 	}
 	for _, config := range c.Clusters {
-		cluster := dnsnames.Cluster{Name: config.Name, Kubeconfig: config.Kubeconfig}
+		cluster := dnsnames.Cluster{Name: config.Name}
 		if k, ok := byName[config.Name].Cluster.(*kube.Cluster); ok {
 			cluster.Pods, cluster.Pod = k.PodWatch(), func(hash []byte) *podwatch.Pod { return podByHash(k, hash) }
 			cluster.MaxOutage = k.MaxOutage()

@@ -1,18 +1,19 @@
 package server
 
 import (
+	"github.com/chancery-project/chancery/internal/kube/clusters"
 	"github.com/chancery-project/chancery/internal/trust/distribution"
 	"github.com/chancery-project/chancery/internal/trust/publishing"
 	"github.com/chancery-project/chancery/trust"
 )
 
 // openPublishing creates the controller that publishes roots, CRLs and istiod's certificate to Kubernetes.
-func (s *core) openPublishing(d *distribution.Distributor) (*publishing.Publisher, error) {
+func (s *core) openPublishing(d *distribution.Distributor, all []*clusters.Cluster) (*publishing.Publisher, error) {
 	p, err := s.settings.publishing.Open(publishing.Env{
 		Bundle: func() (*trust.Bundle, error) { return s.authority.Document().Bundle(s.settings.domain) },
 		Drives: s.authority.Drives, Pin: d.ServerPin, Logger: s.logger, Metrics: s.registry,
-		LinkerdNamespace: s.settings.linkerd.Mesh.ControlNamespace,
-		Issuer:           s.authority.Issuer, MaxTTL: s.settings.profile.MaxTTL(), Ledger: d.Consumers(),
+		LinkerdNamespace: s.settings.linkerd.Mesh.ControlNamespace, PodWatch: clusters.PodWatches(all),
+		Issuer: s.authority.Issuer, MaxTTL: s.settings.profile.MaxTTL(), Ledger: d.Consumers(),
 		Istio: distribution.IstioOf(d),
 	})
 	d.Agents().SetIstioCRLs(publishing.IstioCRLs(p))

@@ -138,7 +138,7 @@ func (s *Server) assemble(byName map[string]csr.ClusterConfig) error {
 		return err
 	}
 	d := s.openDistribution(src, s.clusters, slices.Collect(maps.Keys(byName)))
-	publisher, err := s.openPublishing(d)
+	publisher, err := s.openPublishing(d, s.clusters)
 	if err != nil {
 		return err
 	}

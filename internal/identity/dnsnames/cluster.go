@@ -6,14 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net/url"
 	"reflect"
 	"slices"
 	"sync"
 	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"github.com/chancery-project/chancery/internal/kube"
@@ -38,43 +36,29 @@ type cluster struct {
 	services map[string]map[string]*object  // by namespace and name
 }
 
-func newCluster(config Cluster, services bool, changed func(), logger *slog.Logger) (*cluster, error) {
-	cfg, transport, err := kube.Client(config.Kubeconfig)
-	if err != nil {
-		return nil, err
-	}
-	cfg.ContentType, cfg.AcceptContentTypes = runtime.ContentTypeJSON, runtime.ContentTypeJSON
+func newCluster(config Cluster, services bool, changed func(), logger *slog.Logger) *cluster {
 	c := &cluster{
 		Cluster: config, changed: changed, called: map[string]map[string][]string{},
 		services: map[string]map[string]*object{},
 	}
-	if u, err := url.Parse(cfg.Host); err == nil {
-		c.apiServer = u.Hostname()
-	}
-	watch := func(k kind, update func(objects []runtime.Object, deleted, all bool)) *kube.Watch {
-		scheme := runtime.NewScheme()
-		scheme.AddKnownTypeWithName(k.GroupVersionKind, &object{})
-		scheme.AddKnownTypeWithName(k.GroupVersion().WithKind(k.Kind+"List"), &objectList{})
-		metav1.AddToGroupVersion(scheme, k.GroupVersion())
-		client, failure := kube.Group(cfg, transport, scheme, k.GroupVersion())
-		err = cmp.Or(err, failure)
-		return &kube.Watch{
-			Client: client, Scheme: scheme, Resource: k.resource, Logger: logger, Trim: trim, Hint: hint,
-			Object: &object{}, List: func() runtime.Object { return &objectList{} },
+	watch := func(k *kube.Kind, update func(objects []runtime.Object, deleted, all bool)) *kube.Watch {
+		return config.Pods.View().Watch(k, &kube.Watch{
+			Logger: logger, Trim: trim, Hint: hint,
 			Put:     func(o runtime.Object) { update([]runtime.Object{o}, false, false) },
 			Drop:    func(o runtime.Object) { update([]runtime.Object{o}, true, false) },
 			Replace: func(list []runtime.Object) { update(list, false, true) },
-		}
+		})
 	}
 	for _, k := range calledKinds {
 		c.calledWatches = append(c.calledWatches, watch(k, func(objects []runtime.Object, deleted, all bool) {
 			c.updateCalled(k.Kind, objects, deleted, all)
 		}))
 	}
+	c.apiServer = c.calledWatches[0].Client.Get().URL().Hostname()
 	if services {
-		c.serviceWatch, c.pods = watch(serviceKind, c.updateServices), c.followPods()
+		c.serviceWatch, c.pods = watch(kube.Services, c.updateServices), c.followPods()
 	}
-	return c, err
+	return c
 }
 
 func hint(err error) error {

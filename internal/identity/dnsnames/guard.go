@@ -37,9 +37,8 @@ type Env struct {
 
 // Cluster is a cluster whose tokens the server accepts.
 type Cluster struct {
-	Name       string
-	Kubeconfig string          // empty for the cluster that the server runs in
-	Pods       *podwatch.Watch // nil if its API server cannot be reached
+	Name string
+	Pods *podwatch.Watch // nil if its API server cannot be reached
 	// Pod returns the pod with a csr.PodHash, or nil.
 	Pod func(hash []byte) *podwatch.Pod
 	// MaxOutage is how long after the pod watch broke the cluster's last state is still used.
@@ -82,10 +81,7 @@ func (s Settings) Open(env Env) (*Guard, error) {
 			g.blind = c.Name
 			continue
 		}
-		watched, err := newCluster(c, s.services, g.changed.Notify, env.Logger.With("cluster", c.Name))
-		if err != nil {
-			return nil, fmt.Errorf("dnsNames: cluster %s: %w", c.Name, err)
-		}
+		watched := newCluster(c, s.services, g.changed.Notify, env.Logger.With("cluster", c.Name))
 		if len(env.Clusters) > 1 {
 			watched.restore(env.HistoryFile+"."+url.PathEscape(c.Name), env.Logger)
 		}

@@ -138,7 +138,7 @@ func mockCluster(t *testing.T, podsDown, othersDown context.Context) Cluster {
 	}
 	pods := must(podwatch.Shared(nil).Open("east", file, quiet))
 	return Cluster{
-		Name: "east", Kubeconfig: file, Pods: pods, MaxOutage: 24 * time.Hour,
+		Name: "east", Pods: pods, MaxOutage: 24 * time.Hour,
 		Pod: func(hash []byte) *podwatch.Pod { return pods.Get("shop", string(hash)) },
 	}
 }

@@ -3,31 +3,22 @@ package dnsnames
 import (
 	"net/url"
 
+	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
-	"k8s.io/apimachinery/pkg/runtime/schema"
+
+	"github.com/chancery-project/chancery/internal/kube"
 )
 
-// kind is a kind of object that is watched.
-type kind struct {
-	schema.GroupVersionKind
-	resource string
-}
+const admissionGroup = "admissionregistration.k8s.io"
 
-func kindOf(group, name, resource string) kind {
-	return kind{schema.GroupVersionKind{Group: group, Version: "v1", Kind: name}, resource}
+// calledKinds name the hosts that an API server calls, and authenticates by their names.
+var calledKinds = []*kube.Kind{
+	kube.JSONKind[object](admissionGroup, "MutatingWebhookConfiguration", "mutatingwebhookconfigurations", "v1"),
+	kube.JSONKind[object](admissionGroup, "ValidatingWebhookConfiguration", "validatingwebhookconfigurations", "v1"),
+	kube.JSONKind[object]("apiextensions.k8s.io", "CustomResourceDefinition", "customresourcedefinitions", "v1"),
+	kube.JSONKind[object]("apiregistration.k8s.io", "APIService", "apiservices", "v1"),
 }
-
-var (
-	serviceKind = kindOf("", "Service", "services")
-	// calledKinds name the hosts that an API server calls, and authenticates by their names.
-	calledKinds = []kind{
-		kindOf("admissionregistration.k8s.io", "MutatingWebhookConfiguration", "mutatingwebhookconfigurations"),
-		kindOf("admissionregistration.k8s.io", "ValidatingWebhookConfiguration", "validatingwebhookconfigurations"),
-		kindOf("apiextensions.k8s.io", "CustomResourceDefinition", "customresourcedefinitions"),
-		kindOf("apiregistration.k8s.io", "APIService", "apiservices"),
-	}
-)
 
 // object has the needed fields of all kinds, so that the schemas of CRDs are never decoded. It is immutable.
 type object struct {
@@ -60,21 +51,19 @@ type serviceRef struct {
 	Name      string `json:"name"`
 }
 
-type objectList struct {
-	metav1.TypeMeta `json:",inline"`
-	metav1.ListMeta `json:"metadata"`
-
-	Items []object `json:"items"`
-}
-
 // DeepCopyObject implements runtime.Object.
 func (o *object) DeepCopyObject() runtime.Object { return new(*o) }
 
-// DeepCopyObject implements runtime.Object.
-func (l *objectList) DeepCopyObject() runtime.Object { return new(*l) }
-
 func trim(in runtime.Object) runtime.Object {
-	o := *in.(*object)
+	var o object
+	if s, isService := in.(*corev1.Service); isService {
+		o.ObjectMeta = s.ObjectMeta
+		o.Spec.Type = string(s.Spec.Type)
+		o.Spec.ClusterIP = s.Spec.ClusterIP
+		o.Spec.Selector = s.Spec.Selector
+	} else {
+		o = *in.(*object)
+	}
 	o.ObjectMeta = metav1.ObjectMeta{Namespace: o.Namespace, Name: o.Name, CreationTimestamp: o.CreationTimestamp}
 	return &o
 }

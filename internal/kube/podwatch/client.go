@@ -14,7 +14,10 @@ import (
 )
 
 // Client reads the pods of one API server.
-type Client struct{ brief, detailed, whole decoder }
+type Client struct {
+	brief, detailed, whole decoder
+	view                   *kube.View
+}
 
 // decoder is a client that decodes the events of a watch into one type.
 type decoder struct {
@@ -36,7 +39,8 @@ func NewClient(cfg *rest.Config, transport *http.Client) (c Client, err error) {
 			return Client{}, err
 		}
 	}
-	return c, nil
+	c.view, err = kube.NewView(cfg, transport)
+	return c, err
 }
 
 // briefPod is a pod whose containers, volumes and managed fields are not decoded from protobuf. They are most of it.

@@ -113,6 +113,18 @@ func (s Shared) Open(cluster, kubeconfig string, log *slog.Logger) (*Watch, erro
 	return NewPrivate(client, log.With("cluster", cluster)), err
 }
 
+// View returns the view through which the owners of the watch read the cluster's other kinds.
+func (w *Watch) View() *kube.View { return w.config.Client.view }
+
+// View is like Open, for a reader that needs no pods.
+func (s Shared) View(cluster, kubeconfig string) (*kube.View, error) {
+	w, err := s.Open(cluster, kubeconfig, slog.Default())
+	if err != nil {
+		return nil, err
+	}
+	return w.View(), nil
+}
+
 // Need adds to what records hold. Call it before Run.
 func (w *Watch) Need(n Needs) {
 	own := &w.needs

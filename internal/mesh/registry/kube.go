@@ -1,6 +1,7 @@
 package registry
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -11,9 +12,7 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
-	"k8s.io/apimachinery/pkg/runtime/schema"
 	exact "k8s.io/apimachinery/pkg/util/json"
-	"k8s.io/client-go/rest"
 
 	"github.com/chancery-project/chancery/internal/kube"
 	"github.com/chancery-project/chancery/internal/kube/podwatch"
@@ -43,12 +42,6 @@ type kindFeed struct {
 
 // NewCluster returns a Cluster, which contacts the API server only in Run. An empty kubeconfig means in-cluster.
 func NewCluster(r *Registry, name, kubeconfig string, shared podwatch.Shared, log *slog.Logger) (*Cluster, error) {
-	protobuf, httpClient, err := kube.Client(kubeconfig)
-	if err != nil {
-		return nil, err
-	}
-	json := rest.CopyConfig(protobuf)
-	json.ContentType, json.AcceptContentTypes = runtime.ContentTypeJSON, runtime.ContentTypeJSON
 	pods, err := shared.Open(name, kubeconfig, log)
 	if err != nil {
 		return nil, err
@@ -65,26 +58,8 @@ func NewCluster(r *Registry, name, kubeconfig string, shared podwatch.Shared, lo
 		f := &kindFeed{part: part{name, kind}, log: log.With("cluster", name, "resource", kind.Resource)}
 		f.gate = &gate{registry: r, part: f.part, limit: limitOf(kind), excess: maxExcess}
 		f.watch = kube.KindWatch{OnAbsent: f.absent, Follow: f.follow, Logger: f.log}
-		if slices.Contains(builtIn, kind) { // never absent
-			f.watch.NotFound = func(_ context.Context, err error) error { return err }
-		}
-		cfg, types := json, [2]runtime.Object{&item{}, &itemList{}}
-		if own, ok := typedKinds[kind]; ok {
-			cfg, types = protobuf, own
-		}
-		for _, version := range kind.Versions {
-			scheme, gv := runtime.NewScheme(), schema.GroupVersion{Group: kind.Group, Version: version}
-			scheme.AddKnownTypeWithName(gv.WithKind(kind.Kind), types[0])
-			scheme.AddKnownTypeWithName(gv.WithKind(kind.Kind+"List"), types[1])
-			metav1.AddToGroupVersion(scheme, gv)
-			w := f.newWatch()
-			w.Scheme, w.Object, w.List = scheme, types[0], types[1].DeepCopyObject
-			w.Client, err = kube.Group(cfg, httpClient, scheme, gv)
-			if err != nil {
-				return nil, err
-			}
-			f.watch.Versions = append(f.watch.Versions, w)
-		}
+		custom := kube.JSONKind[item](kind.Group, kind.Kind, kind.Resource, kind.Versions...)
+		pods.View().WatchKind(cmp.Or(typedKinds[kind], custom), &f.watch, f.newWatch)
 		c.feeds = append(c.feeds, f)
 	}
 	return c, nil
@@ -92,8 +67,8 @@ func NewCluster(r *Registry, name, kubeconfig string, shared podwatch.Shared, lo
 
 func (f *kindFeed) newWatch() *kube.Watch {
 	return &kube.Watch{
-		Resource: f.kind.Resource, Logger: f.log,
-		Trim: func(o runtime.Object) runtime.Object { return f.decode(o) },
+		Logger: f.log,
+		Trim:   func(o runtime.Object) runtime.Object { return f.decode(o) },
 		ListTrim: func() func(runtime.Object) runtime.Object {
 			l := f.gate.listing()
 			return func(o runtime.Object) runtime.Object { return l.add(f.decode(o)) }
@@ -253,14 +228,6 @@ func (o *item) UnmarshalJSON(data []byte) error {
 }
 
 func (o *item) DeepCopyObject() runtime.Object { return new(*o) }
-
-type itemList struct {
-	metav1.TypeMeta `json:",inline"`
-	metav1.ListMeta `json:"metadata"`
-	Items           []item `json:"items"`
-}
-
-func (l *itemList) DeepCopyObject() runtime.Object { return new(*l) }
 
 // decoded carries an Object through the watch.
 type decoded struct {

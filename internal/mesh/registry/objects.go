@@ -11,6 +11,7 @@ import (
 	"time"
 	"unique"
 
+	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 
 	"github.com/chancery-project/chancery/internal/kube/podwatch"
@@ -186,41 +187,32 @@ type ServicePort struct {
 }
 
 func parseService(_ *Object, data []byte) (any, []policy.Problem) {
-	var in struct {
-		Spec struct {
-			Type, ClusterIP, TrafficDistribution, InternalTrafficPolicy string
-			SessionAffinity                                             string
-			ClusterIPs, IPFamilies                                      []string
-			PublishNotReadyAddresses                                    bool
-			Ports                                                       []struct {
-				Name, Protocol, AppProtocol string
-				Port                        uint16
-				TargetPort                  any
-			}
-		}
-	}
+	var in corev1.Service
 	if err := json.Unmarshal(data, &in); err != nil {
 		return nil, Problems(err)
 	}
-	spec := &in.Spec
+	return serviceOf(&in.Spec)
+}
+
+func serviceOf(spec *corev1.ServiceSpec) (any, []policy.Problem) {
 	s := &Service{
 		Headless: spec.ClusterIP == "None", External: spec.Type == "ExternalName",
 		IPv4: slices.Contains(spec.IPFamilies, "IPv4"), IPv6: slices.Contains(spec.IPFamilies, "IPv6"),
-		TrafficDistribution: spec.TrafficDistribution, Sticky: spec.SessionAffinity == "ClientIP",
-		NodeLocal: spec.InternalTrafficPolicy == "Local", PublishNotReady: spec.PublishNotReadyAddresses,
+		TrafficDistribution: valueOr(spec.TrafficDistribution, ""), Sticky: spec.SessionAffinity == "ClientIP",
+		NodeLocal: valueOr(spec.InternalTrafficPolicy, "") == "Local", PublishNotReady: spec.PublishNotReadyAddresses,
 	}
 	for i, p := range spec.Ports {
-		port := ServicePort{Name: p.Name, Number: p.Port, Protocol: protocolOf(cmp.Or(p.AppProtocol, p.Name), p.Port)}
-		port.TargetName, _ = p.TargetPort.(string)
+		port := ServicePort{Name: p.Name, Number: uint16(p.Port), TargetName: p.TargetPort.StrVal}
+		port.Protocol = protocolOf(cmp.Or(valueOr(p.AppProtocol, ""), p.Name), port.Number)
 		if port.TargetName == "" {
-			number, _ := p.TargetPort.(float64)
-			port.Target = cmp.Or(uint16(number), p.Port)
+			port.Target = cmp.Or(uint16(p.TargetPort.IntVal), port.Number)
 		}
+		repeated := slices.ContainsFunc(s.Ports, func(q ServicePort) bool { return q.Number == port.Number })
 		switch {
 		case cmp.Or(p.Protocol, "TCP") != "TCP":
-		case p.Port == 0 || slices.ContainsFunc(s.Ports, func(q ServicePort) bool { return q.Number == p.Port }):
+		case p.Port <= 0 || p.Port > math.MaxUint16 || repeated:
 			return nil, []policy.Problem{{Field: fmt.Sprintf("spec.ports[%d].port", i),
-				Message: "is missing or repeated"}}
+				Message: "is missing or repeated, or above 65535"}}
 		default:
 			s.Ports = append(s.Ports, port)
 		}

@@ -4,17 +4,15 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/runtime"
 
+	"github.com/chancery-project/chancery/internal/kube"
 	"github.com/chancery-project/chancery/internal/kube/podwatch"
 	namingkube "github.com/chancery-project/chancery/trust/naming/kube"
 )
 
-// typedKinds are read from API servers as protobuf, because they are large or change often. Each has an empty object
-// and an empty list.
-var typedKinds = map[*Kind][2]runtime.Object{
-	Slices: {&discoveryv1.EndpointSlice{}, &discoveryv1.EndpointSliceList{}},
-	Nodes:  {&corev1.Node{}, &corev1.NodeList{}},
+// typedKinds are those that the cluster's view decodes.
+var typedKinds = map[*Kind]*kube.Kind{
+	Services: kube.Services, Slices: kube.Slices, Namespaces: kube.Namespaces, Nodes: kube.Nodes,
 }
 
 // decodeTyped is Decode for one of typedKinds.
@@ -27,11 +25,13 @@ func decodeTyped(cluster string, kind *Kind, in metav1.Object) *Object {
 	if kind.ClusterScoped {
 		o.Namespace = ""
 	}
-	if slice, ok := in.(*discoveryv1.EndpointSlice); ok {
-		o.Value, o.Errors = sliceOf(o, slice)
-		if len(o.Errors) == 0 {
-			o.named = namingkube.SliceOf(slice)
-		}
+	switch in := in.(type) {
+	case *discoveryv1.EndpointSlice:
+		o.Value, o.Errors = sliceOf(o, in)
+		o.named = namingkube.SliceOf(in)
+	case *corev1.Service:
+		o.Value, o.Errors = serviceOf(&in.Spec)
+		o.named = namingkube.ServiceOf(in)
 	}
 	return o.finish(nil)
 }

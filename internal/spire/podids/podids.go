@@ -5,7 +5,6 @@
 package podids
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -56,11 +55,12 @@ func (c *Controller) Add(config clusters.Config, pods *podwatch.Watch) (*Cluster
 		c.owners = newOwners(c.env.Rows)
 	}
 	k := &Cluster{env: &c.env, owners: c.owners, name: config.Name, config: config.ClusterSPIFFEIDs, pods: pods}
-	var ignoredErr error
-	k.ignored, ignoredErr = k.config.Ignored()
-	if err := cmp.Or(ignoredErr, k.connect(config.Kubeconfig)); err != nil {
+	var err error
+	k.ignored, err = k.config.Ignored()
+	if err != nil {
 		return nil, fmt.Errorf("cluster %s: clusterSPIFFEIDs: %w", config.Name, err)
 	}
+	k.connect()
 	c.clusters = append(c.clusters, k)
 	return k, nil
 }

@@ -1,7 +1,6 @@
 package podids
 
 import (
-	"cmp"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -14,7 +13,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
-	"k8s.io/client-go/rest"
 
 	"github.com/chancery-project/chancery/internal/kube"
 	"github.com/chancery-project/chancery/internal/kube/podwatch"
@@ -36,18 +34,8 @@ type object struct {
 	} `json:"status"`
 }
 
-type objectList struct {
-	metav1.TypeMeta `json:",inline"`
-	metav1.ListMeta `json:"metadata"`
-
-	Items []object `json:"items"`
-}
-
 // DeepCopyObject implements runtime.Object.
 func (o *object) DeepCopyObject() runtime.Object { return new(*o) }
-
-// DeepCopyObject implements runtime.Object.
-func (l *objectList) DeepCopyObject() runtime.Object { return new(*l) }
 
 // node is what is kept of a node.
 type node struct {
@@ -65,33 +53,17 @@ type snapshot struct {
 }
 
 // connect creates the watches.
-func (k *Cluster) connect(kubeconfig string) error {
-	cfg, transport, err := kube.Client(kubeconfig)
-	if err != nil {
-		return err
-	}
-	scheme := runtime.NewScheme()
-	scheme.AddKnownTypes(corev1.SchemeGroupVersion, &corev1.Namespace{}, &corev1.NamespaceList{}, &corev1.Node{},
-		&corev1.NodeList{})
-	scheme.AddKnownTypeWithName(groupVersion.WithKind("ClusterSPIFFEID"), &object{})
-	scheme.AddKnownTypeWithName(groupVersion.WithKind("ClusterSPIFFEIDList"), &objectList{})
-	metav1.AddToGroupVersion(scheme, corev1.SchemeGroupVersion)
-	metav1.AddToGroupVersion(scheme, groupVersion)
-	asJSON := rest.CopyConfig(cfg)
-	asJSON.ContentType, asJSON.AcceptContentTypes = runtime.ContentTypeJSON, runtime.ContentTypeJSON
-	core, coreErr := kube.Group(cfg, transport, scheme, corev1.SchemeGroupVersion)
-	custom, customErr := kube.Group(asJSON, transport, scheme, groupVersion)
+func (k *Cluster) connect() {
+	view := k.pods.View()
 	logger := k.env.Logger.With("cluster", k.name)
-	watch := func(client rest.Interface, resource string, empty, list runtime.Object) *kube.Watch {
-		return &kube.Watch{
-			Client: client, Scheme: scheme, Resource: resource, Object: empty, List: list.DeepCopyObject,
-			Logger: logger, Hint: hint, Trim: trim,
-		}
-	}
-	k.client = custom
-	k.namespaceWatch = watch(core, "namespaces", &corev1.Namespace{}, &corev1.NamespaceList{})
-	k.nodeWatch = watch(core, "nodes", &corev1.Node{}, &corev1.NodeList{})
-	objects := watch(custom, resource, &object{}, &objectList{})
+	newWatch := func() *kube.Watch { return &kube.Watch{Logger: logger, Hint: hint, Trim: trim} }
+	k.namespaceWatch = view.Watch(kube.Namespaces, newWatch())
+	k.nodeWatch = view.Watch(kube.Nodes, newWatch())
+	k.kind = &kube.KindWatch{Hint: hint, Logger: logger}
+	view.WatchKind(kube.JSONKind[object](groupVersion.Group, "ClusterSPIFFEID", resource, groupVersion.Version),
+		k.kind, newWatch)
+	objects := k.kind.Versions[0]
+	k.client = objects.Client
 	mirror(k, k.namespaceWatch, &k.namespaces, func() { k.changes++ })
 	mirror(k, k.nodeWatch, &k.nodes, func() {
 		if k.parsed.readsNodes {
@@ -99,14 +71,11 @@ func (k *Cluster) connect(kubeconfig string) error {
 		}
 	})
 	mirror(k, objects, &k.objects, k.parse)
-	k.kind = &kube.KindWatch{
-		Versions: []*kube.Watch{objects}, Hint: hint, Logger: logger, OnAbsent: func() { objects.Replace(nil) },
-	}
+	k.kind.OnAbsent = func() { objects.Replace(nil) }
 	touch := func(*podwatch.Pod) { k.podChanges.Add(1) }
 	k.follower = k.pods.Follow("ClusterSPIFFEIDs", podwatch.Needs{Labels: true, Details: true}, podwatch.Handler{
 		Put: touch, Drop: touch, Replace: func([]*podwatch.Pod) { touch(nil) },
 	})
-	return cmp.Or(coreErr, customErr)
 }
 
 func hint(err error) error {

@@ -16,7 +16,6 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
 	"github.com/chancery-project/chancery/internal/health"
-	api "github.com/chancery-project/chancery/internal/kube"
 	"github.com/chancery-project/chancery/internal/kube/clusters"
 	"github.com/chancery-project/chancery/internal/kube/podwatch"
 	"github.com/chancery-project/chancery/internal/lib/limits/capacity"
@@ -91,17 +90,13 @@ func (p *Settings) Open(env Env) (*Controller, error) {
 		if one.fed {
 			continue
 		}
-		cfg, client, err := api.Client(one.kubeconfig)
+		pods, err := env.PodWatch.Open(one.name, one.kubeconfig, env.Logger)
 		if err != nil {
 			return nil, fmt.Errorf("naming.clusters[%d]: %w", i, err)
 		}
-		config := kube.Config{
-			REST: cfg, HTTP: client, Cluster: d.engine.Cluster(one.name), Logger: env.Logger.With("cluster", one.name),
-		}
-		if env.PodWatch != nil {
-			config.Pods = env.PodWatch(one.name)
-		}
-		r, err := kube.New(config)
+		r, err := kube.New(kube.Config{
+			Pods: pods, Cluster: d.engine.Cluster(one.name), Logger: env.Logger.With("cluster", one.name),
+		})
 		if err != nil {
 			return nil, fmt.Errorf("naming.clusters[%d]: %w", i, err)
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/chancery-project/chancery/internal/health"
 	reach "github.com/chancery-project/chancery/internal/kube"
 	"github.com/chancery-project/chancery/internal/kube/clusters"
+	"github.com/chancery-project/chancery/internal/kube/podwatch"
 	"github.com/chancery-project/chancery/internal/lib/pki/endorsement"
 	"github.com/chancery-project/chancery/internal/trust/distribution"
 	"github.com/chancery-project/chancery/internal/trust/siblings"
@@ -25,11 +26,12 @@ import (
 
 // Env holds the parts of a server that a Publisher needs.
 type Env struct {
-	Bundle  func() (*trust.Bundle, error) // of the newest document
-	Pin     func() string                 // the CA pin, or ""
-	Drives  func() bool
-	Logger  *slog.Logger
-	Metrics prometheus.Registerer
+	Bundle   func() (*trust.Bundle, error) // of the newest document
+	Pin      func() string                 // the CA pin, or ""
+	Drives   func() bool
+	Logger   *slog.Logger
+	Metrics  prometheus.Registerer
+	PodWatch podwatch.Shared // optional
 
 	LinkerdNamespace string // used only with Config.Linkerd
 
@@ -76,12 +78,8 @@ func (p *Plan) Open(e Env) (*Publisher, error) {
 	if p == nil {
 		return nil, nil
 	}
-	cfg, client, err := reach.Client(p.cluster.Kubeconfig)
-	if err != nil {
-		return nil, fmt.Errorf("publishing: %w", err)
-	}
 	c := kube.Config{
-		REST: cfg, HTTP: client, Bundle: e.Bundle, Drives: e.Drives, Manager: p.manager, Force: p.force,
+		Bundle: e.Bundle, Drives: e.Drives, Manager: p.manager, Force: p.force,
 		Signer: p.signer, Lead: p.lead, Pin: e.Pin,
 		Namespaces: p.selector, Required: p.neededByIstio, Hint: p.hint, Logger: e.Logger, Metrics: e.Metrics,
 	}
@@ -104,13 +102,13 @@ func (p *Plan) Open(e Env) (*Publisher, error) {
 		crls = e.crlSource(*p.istio, p.floor)
 		c.Istio = p.openIstio(e, crls)
 	}
-	k, err := kube.New(c)
+	k, err := e.open(c, p.cluster)
 	if err != nil {
 		return nil, fmt.Errorf("publishing: %w", err)
 	}
 	out := &Publisher{k, new([]other), crls, p.cluster.Name}
 	for _, cluster := range p.others {
-		k, err := p.openOther(c, cluster)
+		k, err := e.openOther(c, cluster)
 		if err != nil {
 			return nil, fmt.Errorf("publishing.allClusters: %s: %w", cluster.Name, err)
 		}
@@ -119,17 +117,25 @@ func (p *Plan) Open(e Env) (*Publisher, error) {
 	return out, nil
 }
 
-// openOther derives a further cluster's publisher from the config of the first.
-func (p *Plan) openOther(c kube.Config, cluster clusters.Config) (_ *kube.Publisher, err error) {
+// open connects a publisher to a cluster.
+func (e Env) open(c kube.Config, cluster clusters.Config) (_ *kube.Publisher, err error) {
 	c.REST, c.HTTP, err = reach.Client(cluster.Kubeconfig)
+	if err == nil {
+		c.View, err = e.PodWatch.View(cluster.Name, cluster.Kubeconfig)
+	}
 	if err != nil {
 		return nil, err
 	}
+	return kube.New(c)
+}
+
+// openOther derives a further cluster's publisher from the config of the first.
+func (e Env) openOther(c kube.Config, cluster clusters.Config) (*kube.Publisher, error) {
 	c.ConfigMaps = maps.Clone(c.ConfigMaps)
 	delete(c.ConfigMaps, publish.LinkerdConfigMap)
 	c.Signer, c.Only, c.Istio, c.Logger = "", nil, nil, c.Logger.With("cluster", cluster.Name)
 	c.Metrics = prometheus.NewRegistry() // the metrics have no label for the cluster; findings report its failures
-	return kube.New(c)
+	return e.open(c, cluster)
 }
 
 // Run publishes until ctx is canceled.

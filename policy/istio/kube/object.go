@@ -112,20 +112,3 @@ func (o *object) DeepCopyObject() runtime.Object {
 	out.ObjectMeta = *o.ObjectMeta.DeepCopy()
 	return &out
 }
-
-// objects is a list of them.
-type objects struct {
-	metav1.TypeMeta `json:",inline"`
-	metav1.ListMeta `json:"metadata"`
-	Items           []object `json:"items"`
-}
-
-// DeepCopyObject implements runtime.Object.
-func (l *objects) DeepCopyObject() runtime.Object {
-	out := *l
-	out.Items = make([]object, len(l.Items))
-	for i := range l.Items {
-		out.Items[i] = *l.Items[i].DeepCopyObject().(*object)
-	}
-	return &out
-}

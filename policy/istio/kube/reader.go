@@ -15,9 +15,7 @@ import (
 
 	"golang.org/x/time/rate"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
-	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/client-go/rest"
 
 	"github.com/chancery-project/chancery/internal/kube"
@@ -79,29 +77,15 @@ func New(c Config) (*Reader, error) {
 	if len(c.Kinds) > 0 && c.Parse == nil {
 		return nil, errors.New("Config.Kinds needs Config.Parse")
 	}
-	cfg := rest.CopyConfig(c.REST)
-	// Custom resources are served as JSON only.
-	cfg.ContentType, cfg.AcceptContentTypes = runtime.ContentTypeJSON, runtime.ContentTypeJSON
+	view, err := kube.NewView(c.REST, c.HTTP)
+	if err != nil {
+		return nil, fmt.Errorf("creating a client for the policies of %s: %w", c.Source, err)
+	}
 	r := &Reader{config: c, limit: newLimiter(c.StatusesPerSecond), routeLimit: newLimiter(c.StatusesPerSecond)}
 	for _, k := range slices.Concat(istioKinds, c.Kinds) {
-		f := &feed{
-			r: r, kind: k, scheme: runtime.NewScheme(), log: c.Logger.With("resource", k.resourceName()),
-			known: map[policy.Ref]*entry{},
-		}
-		f.watch = kube.KindWatch{
-			NotFound: f.confirmAbsent, OnAbsent: f.miss, Follow: f.follow, Hint: f.hint, Logger: f.log,
-		}
-		for _, version := range k.Versions {
-			v := schema.GroupVersion{Group: k.Group, Version: version}
-			f.scheme.AddKnownTypeWithName(v.WithKind(k.Kind), &object{})
-			f.scheme.AddKnownTypeWithName(v.WithKind(k.Kind+"List"), &objects{})
-			metav1.AddToGroupVersion(f.scheme, v)
-			client, err := kube.Group(cfg, c.HTTP, f.scheme, v)
-			if err != nil {
-				return nil, fmt.Errorf("creating a client for the policies of %s: %w", c.Source, err)
-			}
-			f.watch.Versions = append(f.watch.Versions, f.newWatch(client))
-		}
+		f := &feed{r: r, kind: k, log: c.Logger.With("resource", k.resourceName()), known: map[policy.Ref]*entry{}}
+		f.watch = kube.KindWatch{OnAbsent: f.miss, Follow: f.follow, Hint: f.hint, Logger: f.log}
+		view.WatchKind(kube.JSONKind[object](k.Group, k.Kind, k.Resource, k.Versions...), &f.watch, f.newWatch)
 		if len(k.Versions) == 0 {
 			return nil, fmt.Errorf("kind %s has no versions", k.Name())
 		}
@@ -206,11 +190,10 @@ type lastWrite struct {
 
 // feed follows the objects of one kind.
 type feed struct {
-	r      *Reader
-	kind   Kind
-	watch  kube.KindWatch
-	scheme *runtime.Scheme
-	log    *slog.Logger
+	r     *Reader
+	kind  Kind
+	watch kube.KindWatch
+	log   *slog.Logger
 
 	mu     sync.Mutex // guards the rest
 	read   bool       // it was read once
@@ -220,11 +203,9 @@ type feed struct {
 }
 
 // newWatch returns the watch of one version.
-func (f *feed) newWatch(client *rest.RESTClient) *kube.Watch {
+func (f *feed) newWatch() *kube.Watch {
 	return &kube.Watch{
-		Client: client, Scheme: f.scheme, Resource: f.kind.Resource, Object: &object{},
-		List: func() runtime.Object { return &objects{} }, Logger: f.log,
-		Put: f.put, Drop: f.drop, Replace: f.replace, Version: f.version,
+		Put: f.put, Drop: f.drop, Replace: f.replace, Version: f.version, Logger: f.log,
 		ListTrim: func() func(runtime.Object) runtime.Object { return f.r.budget.begin(f) },
 	}
 }

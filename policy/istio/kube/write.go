@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/rest"
 
+	"github.com/chancery-project/chancery/internal/kube"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -130,7 +131,7 @@ func (w *write) hasStatus(ctx context.Context) (bool, error) {
 	if w.feed.kind.isIstio() {
 		return true, nil
 	}
-	return w.feed.advertised(ctx, w.client.APIVersion().String(), w.feed.kind.Resource+"/status")
+	return kube.Advertised(ctx, w.client, w.client.APIVersion().String(), w.feed.kind.Resource+"/status")
 }
 
 // patch writes one status, if the object is still in the version that it describes.

@@ -21,26 +21,10 @@ type custom struct {
 	Spec              stdjson.RawMessage `json:"spec"`
 }
 
-type customList struct {
-	metav1.TypeMeta `json:",inline"`
-	metav1.ListMeta `json:"metadata"`
-	Items           []custom `json:"items"`
-}
-
 // DeepCopyObject implements runtime.Object.
 func (c *custom) DeepCopyObject() runtime.Object {
 	out := *c
 	out.ObjectMeta = *c.ObjectMeta.DeepCopy()
-	return &out
-}
-
-// DeepCopyObject implements runtime.Object.
-func (l *customList) DeepCopyObject() runtime.Object {
-	out := *l
-	out.Items = make([]custom, len(l.Items))
-	for i := range l.Items {
-		out.Items[i] = *l.Items[i].DeepCopyObject().(*custom)
-	}
 	return &out
 }
 
@@ -53,18 +37,13 @@ const (
 // convert extracts the fields that naming needs. The kind distinguishes Istio's objects.
 func convert(kind naming.Kind, o any) (naming.Object, error) {
 	switch o := o.(type) {
-	case naming.Object:
-		return o, nil // it was converted already
 	case *corev1.Pod:
 		return &naming.Pod{
 			Namespace: o.Namespace, Name: o.Name, UID: naming.UIDOf(string(o.UID)), Account: o.Spec.ServiceAccountName,
 			Ended: o.Status.Phase == corev1.PodSucceeded || o.Status.Phase == corev1.PodFailed, Labels: naming.LabelsOf(o.Labels),
 		}, nil
 	case *corev1.Service:
-		return &naming.Service{
-			Namespace: o.Namespace, Name: o.Name, External: o.Spec.Type == corev1.ServiceTypeExternalName, Selector: naming.LabelsOf(o.Spec.Selector),
-			Accounts: o.Annotations[kubernetesAccounts], IDs: o.Annotations[canonicalAccounts],
-		}, nil
+		return ServiceOf(o), nil
 	case *discoveryv1.EndpointSlice:
 		return SliceOf(o), nil
 	case *custom:
@@ -74,6 +53,15 @@ func convert(kind naming.Kind, o any) (naming.Object, error) {
 		return workloadOf(o), nil
 	}
 	return nil, fmt.Errorf("reading a %s: got %T", kind, o)
+}
+
+// ServiceOf extracts the fields that naming needs from a Service.
+func ServiceOf(o *corev1.Service) *naming.Service {
+	return &naming.Service{
+		Namespace: o.Namespace, Name: o.Name, External: o.Spec.Type == corev1.ServiceTypeExternalName,
+		Selector: naming.LabelsOf(o.Spec.Selector),
+		Accounts: o.Annotations[kubernetesAccounts], IDs: o.Annotations[canonicalAccounts],
+	}
 }
 
 // SliceOf extracts the fields that naming needs from an EndpointSlice.

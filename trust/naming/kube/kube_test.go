@@ -192,6 +192,7 @@ var definitions = schema.GroupVersionResource{Group: "apiextensions.k8s.io", Ver
 // put creates or replaces an object of Istio.
 func (b *bench) put(kind, ns, name, spec string) {
 	b.t.Helper()
+	istio := schema.GroupVersion{Group: "networking.istio.io", Version: "v1"}
 	c := b.dynamic.Resource(istio.WithResource(strings.ToLower(strings.TrimSuffix(kind, "y")) + "ies")).Namespace(ns)
 	o := &unstructured.Unstructured{Object: map[string]any{"apiVersion": istio.String(), "kind": kind, "metadata": map[string]any{"name": name}}}
 	var s any

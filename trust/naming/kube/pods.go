@@ -5,21 +5,14 @@ import (
 	"github.com/chancery-project/chancery/trust/naming"
 )
 
-func followPods(c Config) (*podwatch.Follower, error) {
-	if c.Pods == nil {
-		client, err := podwatch.NewClient(c.REST, c.HTTP)
-		if err != nil {
-			return nil, err
-		}
-		c.Pods = podwatch.NewPrivate(client, c.Logger.With("for", "secure naming"))
-	}
+func followPods(c Config) *podwatch.Follower {
 	return c.Pods.Follow("secure naming", podwatch.Needs{Labels: true}, podwatch.Handler{
 		Put: func(p *podwatch.Pod) { c.Cluster.Put(PodsOf(p)[0]) },
 		Drop: func(p *podwatch.Pod) {
 			c.Cluster.Drop(naming.Key{Kind: naming.KindPod, Namespace: p.Namespace, Name: p.Name})
 		},
 		Replace: func(all []*podwatch.Pod) { c.Cluster.Replace(naming.KindPod, PodsOf(all...)) },
-	}), nil
+	})
 }
 
 // PodsOf extracts the fields that naming needs from the records of pods.

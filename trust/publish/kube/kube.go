@@ -71,6 +71,8 @@ type Config struct {
 	Hint    time.Duration
 	Logger  *slog.Logger
 	Metrics prometheus.Registerer
+	// View is the server's view of the cluster. If it is nil, the Publisher has its own.
+	View *kube.View
 }
 
 // Key is a key of a ConfigMap. It is left out while its value is empty.
@@ -97,8 +99,7 @@ type Publisher struct {
 // New returns a publisher without contacting the API server.
 func New(c Config) (*Publisher, error) {
 	s := runtime.NewScheme()
-	s.AddKnownTypes(corev1.SchemeGroupVersion, &corev1.ConfigMap{}, &corev1.ConfigMapList{}, &corev1.Namespace{},
-		&corev1.NamespaceList{},
+	s.AddKnownTypes(corev1.SchemeGroupVersion, &corev1.ConfigMap{}, &corev1.ConfigMapList{},
 		&corev1.Pod{}, &corev1.PodList{}, &corev1.Secret{}, &corev1.SecretList{})
 	s.AddKnownTypes(certificatesv1.SchemeGroupVersion, &certificatesv1.ClusterTrustBundle{}, &certificatesv1.ClusterTrustBundleList{})
 	s.AddKnownTypes(certificatesv1beta1.SchemeGroupVersion, &certificatesv1beta1.ClusterTrustBundle{}, &certificatesv1beta1.ClusterTrustBundleList{})
@@ -106,6 +107,9 @@ func New(c Config) (*Publisher, error) {
 	metav1.AddToGroupVersion(s, certificatesv1.SchemeGroupVersion)
 	metav1.AddToGroupVersion(s, certificatesv1beta1.SchemeGroupVersion)
 	core, err := kube.Group(c.REST, c.HTTP, s, corev1.SchemeGroupVersion)
+	if err == nil && c.View == nil {
+		c.View, err = kube.NewView(c.REST, c.HTTP)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("creating a client: %w", err)
 	}

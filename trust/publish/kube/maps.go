@@ -80,11 +80,9 @@ type configMaps struct {
 func newMaps(p *Publisher) *configMaps {
 	m := &configMaps{p: p, news: make(chan struct{}, workers), namespaces: map[string]bool{}, objects: map[place]*object{}}
 	m.writable = map[string]bool{}
-	m.watches = append(m.watches, &kube.Watch{
-		Client: p.core, Scheme: p.scheme, Resource: "namespaces", Logger: p.config.Logger, Hint: m.hint,
-		Object: &corev1.Namespace{}, List: func() runtime.Object { return &corev1.NamespaceList{} },
-		Put: m.namespace, Drop: m.namespaceGone, Replace: m.allNamespaces,
-	})
+	m.watches = append(m.watches, p.config.View.Watch(kube.Namespaces, &kube.Watch{
+		Put: m.namespace, Drop: m.namespaceGone, Replace: m.allNamespaces, Logger: p.config.Logger, Hint: m.hint,
+	}))
 	for name := range p.config.ConfigMaps {
 		m.watches = append(m.watches, &kube.Watch{
 			Client: p.core, Scheme: p.scheme, Resource: "configmaps", Namespace: p.config.Only[name],

@@ -1,0 +1,134 @@
+package kube
+
+import (
+	"context"
+	"net/http"
+
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/client-go/rest"
+)
+
+// Kind is a kind of object, and the Go type that it is decoded into.
+type Kind struct {
+	Group, Kind, Resource string
+	versions              []string // in order of preference
+	object, list          runtime.Object
+	protobuf              bool
+}
+
+// The kinds that several parts of a server read. Every API server has them.
+var (
+	Services   = builtIn("", "Service", "services", &corev1.Service{}, &corev1.ServiceList{})
+	Namespaces = builtIn("", "Namespace", "namespaces", &corev1.Namespace{}, &corev1.NamespaceList{})
+	Nodes      = builtIn("", "Node", "nodes", &corev1.Node{}, &corev1.NodeList{})
+	Slices     = builtIn(discoveryv1.GroupName, "EndpointSlice", "endpointslices",
+		&discoveryv1.EndpointSlice{}, &discoveryv1.EndpointSliceList{})
+)
+
+func builtIn(group, kind, resource string, object, list runtime.Object) *Kind {
+	return &Kind{group, kind, resource, []string{"v1"}, object, list, true}
+}
+
+// JSONKind returns a kind whose objects are decoded from JSON into a *T, which must be a runtime.Object.
+func JSONKind[T any](group, kind, resource string, versions ...string) *Kind {
+	return &Kind{group, kind, resource, versions, any(new(T)).(runtime.Object), new(listOf[T]), false}
+}
+
+type listOf[T any] struct {
+	metav1.TypeMeta `json:",inline"`
+	metav1.ListMeta `json:"metadata"`
+	Items           []T `json:"items"`
+}
+
+func (l *listOf[T]) DeepCopyObject() runtime.Object { return new(*l) }
+
+// View is a server's access to the objects of one cluster. However many parts of the server read a kind through it,
+// the API server sees one watch, and each object is decoded once.
+type View struct {
+	config *rest.Config
+	client *http.Client
+	shared map[*Kind]*sharedWatch
+}
+
+// NewView returns a View. It sends no request.
+func NewView(config *rest.Config, client *http.Client) (*View, error) {
+	_, err := Group(config, client, runtime.NewScheme(), corev1.SchemeGroupVersion)
+	return &View{config, client, map[*Kind]*sharedWatch{Services: {}, Namespaces: {}, Nodes: {}, Slices: {}}}, err
+}
+
+// Watch points w at all objects of a kind that every API server has, and returns it. Its callbacks must not modify the
+// objects, nor block for long, because other readers get the same ones in turn.
+func (v *View) Watch(k *Kind, w *Watch) *Watch { return v.bind(k, k.versions[0], w) }
+
+// WatchKind points a KindWatch at a kind. It calls newWatch for the callbacks of each version.
+func (v *View) WatchKind(k *Kind, w *KindWatch, newWatch func() *Watch) {
+	for _, version := range k.versions {
+		w.Versions = append(w.Versions, v.bind(k, version, newWatch()))
+	}
+	w.NotFound = func(ctx context.Context, err error) error {
+		if k.protobuf {
+			return err
+		}
+		return confirmAbsent(ctx, w.Versions[0].Client, k, err)
+	}
+}
+
+func (v *View) bind(k *Kind, version string, w *Watch) *Watch {
+	config := rest.CopyConfig(v.config)
+	if !k.protobuf {
+		config.ContentType = runtime.ContentTypeJSON
+		config.AcceptContentTypes = runtime.ContentTypeJSON
+	}
+	gv := schema.GroupVersion{Group: k.Group, Version: version}
+	w.Scheme = runtime.NewScheme()
+	w.Scheme.AddKnownTypeWithName(gv.WithKind(k.Kind), k.object)
+	w.Scheme.AddKnownTypeWithName(gv.WithKind(k.Kind+"List"), k.list)
+	metav1.AddToGroupVersion(w.Scheme, gv)
+	w.Client, _ = Group(config, v.client, w.Scheme, gv) // only the config can be wrong, and NewView has checked it
+	w.Resource = k.Resource
+	w.Object = k.object
+	w.List = k.list.DeepCopyObject
+	w.shared = v.shared[k]
+	return w
+}
+
+// kept carries a reader's own form of an object through a Watch.
+type kept[T any] struct {
+	metav1.TypeMeta
+	Value T
+}
+
+// DeepCopyObject implements runtime.Object. The value is immutable.
+func (k *kept[T]) DeepCopyObject() runtime.Object { return k }
+
+// Reader receives objects in a form of its own.
+type Reader[T any] struct {
+	// Parse reduces an object to that form. The other fields are as in a Watch.
+	Parse     func(runtime.Object) T
+	Put, Drop func(T)
+	Replace   func([]T)
+}
+
+// Attach sets the callbacks of w, and returns it.
+func (r Reader[T]) Attach(w *Watch) *Watch {
+	w.Trim = func(o runtime.Object) runtime.Object {
+		if _, parsed := o.(*kept[T]); parsed {
+			return o
+		}
+		return &kept[T]{Value: r.Parse(o)}
+	}
+	w.Put = func(o runtime.Object) { r.Put(o.(*kept[T]).Value) }
+	w.Drop = func(o runtime.Object) { r.Drop(o.(*kept[T]).Value) }
+	w.Replace = func(list []runtime.Object) {
+		all := make([]T, len(list))
+		for i, o := range list {
+			all[i] = o.(*kept[T]).Value
+		}
+		r.Replace(all)
+	}
+	return w
+}

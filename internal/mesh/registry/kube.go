@@ -59,7 +59,7 @@ func NewCluster(r *Registry, name, kubeconfig string, shared podwatch.Shared, lo
 		f.gate = &gate{registry: r, part: f.part, limit: limitOf(kind), excess: maxExcess}
 		f.watch = kube.KindWatch{OnAbsent: f.absent, Follow: f.follow, Logger: f.log}
 		custom := kube.JSONKind[item](kind.Group, kind.Kind, kind.Resource, kind.Versions...)
-		pods.View().WatchKind(cmp.Or(typedKinds[kind], custom), &f.watch, f.newWatch)
+		pods.View().WatchKind(cmp.Or(typedKinds[kind.Resource], custom), &f.watch, f.newWatch)
 		c.feeds = append(c.feeds, f)
 	}
 	return c, nil

@@ -1,6 +1,9 @@
 package registry
 
 import (
+	"encoding/json"
+	"slices"
+
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -10,13 +13,17 @@ import (
 	namingkube "github.com/chancery-project/chancery/trust/naming/kube"
 )
 
-// typedKinds are those that the cluster's view decodes.
-var typedKinds = map[*Kind]*kube.Kind{
-	Services: kube.Services, Slices: kube.Slices, Namespaces: kube.Namespaces, Nodes: kube.Nodes,
+// typedKinds are those that the cluster's view decodes, by resource.
+var typedKinds = map[string]*kube.Kind{
+	"services": kube.Services, "endpointslices": kube.Slices, "namespaces": kube.Namespaces, "nodes": kube.Nodes,
 }
 
 // decodeTyped is Decode for one of typedKinds.
 func decodeTyped(cluster string, kind *Kind, in metav1.Object) *Object {
+	if !slices.Contains(builtIn, kind) { // another package's reading of the same objects
+		data, _ := json.Marshal(in) // an API type always encodes
+		return Decode(cluster, kind, data, "")
+	}
 	o := &Object{
 		Key: Key{cluster, kind, Name{podwatch.Intern(in.GetNamespace()), in.GetName()}}, UID: string(in.GetUID()),
 		Created: in.GetCreationTimestamp().UTC(), Labels: podwatch.InternEntries(in.GetLabels()),

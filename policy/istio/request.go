@@ -79,7 +79,10 @@ func checkIssuer(n node, rule *policy.JWTRule) {
 	case rule.Issuer == "":
 		n.r.warn(n.at, "has no issuer: any token that the keys verify is accepted, whatever its issuer")
 	case rule.JWKSURI == "" && rule.JWKS == "":
-		if u, err := url.Parse(rule.Issuer); err != nil || u.Scheme != "https" || u.Hostname() == "" {
+		if u, err := url.Parse(rule.Issuer); err == nil && u.Scheme == "http" {
+			n.r.warn(n.place("issuer"), "%q is not an https URL: its keys are discovered only with "+
+				"policy.jwks.allowHTTP, and otherwise all its tokens are rejected", clip(rule.Issuer))
+		} else if err != nil || u.Scheme != "https" || u.Hostname() == "" {
 			n.r.warn(n.place("issuer"),
 				"%q is not an https URL for key discovery, and neither jwks nor jwksUri is set: all its tokens are "+
 					"rejected", clip(rule.Issuer))

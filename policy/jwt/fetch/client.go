@@ -11,6 +11,8 @@ import (
 	"net/http"
 	"net/netip"
 	"net/url"
+	"slices"
+	"strings"
 	"syscall"
 	"time"
 
@@ -35,18 +37,27 @@ func newClient(c Config) *client {
 	// The SSRF guard runs at dial time, on each resolved address, so DNS rebinding cannot bypass it.
 	check := func(address string) error { return checkAddress(address, c.AllowAddresses) }
 	direct := host.Dialer(&net.Dialer{Control: func(_, address string, _ syscall.RawConn) error { return check(address) }})
-	t := outbound.Dialer{Direct: direct, Check: check}.
-		Transport(&tls.Config{MinVersion: tls.VersionTLS12, RootCAs: c.Roots})
-	if !c.UseProxy {
-		t.DialContext = func(ctx context.Context, network, address string) (net.Conn, error) {
-			conn, err := direct(ctx, network, address)
-			if err != nil && outbound.Proxy(address) != nil {
-				err = fmt.Errorf("%w; HTTPS_PROXY is used only with policy.jwks.useProxy", err)
-			}
-			return conn, err
+	t := &http.Transport{TLSClientConfig: &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: c.Roots}}
+	t.DialContext = func(ctx context.Context, network, address string) (net.Conn, error) {
+		d := outbound.Dialer{Direct: direct, ProxyRoots: c.Roots}
+		name, _, _ := net.SplitHostPort(address)
+		if slices.ContainsFunc(c.ProxyHosts, func(listed string) bool { return strings.EqualFold(listed, name) }) {
+			return d.Dial(ctx, network, address)
 		}
+		dial := direct
+		hint := "HTTPS_PROXY is used only with policy.jwks.useProxy, or for the hosts in policy.jwks.proxyHosts"
+		if c.UseProxy {
+			d.Check = check
+			dial = d.Dial
+			hint = "the proxy is asked for an IP address, unless policy.jwks.proxyHosts lists the host"
+		}
+		conn, err := dial(ctx, network, address)
+		if err != nil && outbound.Proxy(address) != nil {
+			err = fmt.Errorf("%w; %s", err, hint)
+		}
+		return conn, err
 	}
-	t.DisableKeepAlives = true // fetches are minutes apart
+	t.DisableKeepAlives = true // fetches are far apart
 	t.DisableCompression, t.MaxResponseHeaderBytes, t.ForceAttemptHTTP2 = true, maxHeader, true
 	cl := &client{allowHTTP: c.AllowHTTP}
 	cl.oidc.Check = cl.checkURL

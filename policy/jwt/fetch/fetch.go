@@ -28,9 +28,13 @@ import (
 
 // Times and bounds.
 const (
-	// Every is how often a key set is fetched, give or take a tenth.
+	// refresh is how often a key set is fetched, give or take a tenth. A new key thus works within a minute. Tokens with
+	// an unknown key cause no fetch, so clients cannot add load.
+	refresh = 45 * time.Second
+	// Every is the longest time for which an idle Fetcher sleeps.
 	Every = 20 * time.Minute
-	// Retry is the delay after a failure. Each further failure doubles it, up to RetryMost.
+	// Retry is the delay after a failure to fetch a key set for the first time. Each further failure doubles it, up to
+	// RetryMost.
 	Retry     = time.Minute
 	RetryMost = time.Hour
 	// Timeout is the default fetch timeout, and TimeoutMost the limit for a rule's own.
@@ -62,6 +66,8 @@ type Config struct {
 	AllowHTTP bool
 	// UseProxy honors HTTPS_PROXY and NO_PROXY. The proxy may reach networks that this host does not.
 	UseProxy bool
+	// ProxyHosts are DNS names that the proxy is asked for by name, also without UseProxy. Their addresses are not checked.
+	ProxyHosts []string
 	// AllowAddresses are otherwise forbidden networks that may be contacted, such as 127.0.0.0/8. Private networks
 	// (10.0.0.0/8 and the like) are always allowed.
 	AllowAddresses []netip.Prefix
@@ -374,18 +380,21 @@ func (f *Fetcher) fetch(ctx context.Context, s source, st *state, timeout time.D
 	}
 	f.metrics.fetched(err)
 	was := st.err
+	st.next = now.Add(backoff.Jitter(refresh, jitter))
 	if err != nil {
 		st.err = err.Error()
-		if st.err != was {
-			defer f.changed.Notify()
+		if st.keys == "" { // an issuer that has worked may return with a new key
+			st.next = now.Add(retries.Delay(st.failures))
 		}
-		st.next = now.Add(retries.Delay(st.failures))
 		st.failures++
-		f.cfg.Logger.Warn("failed to fetch JWT issuer keys",
-			"source", s.String(), "error", st.err, "have", st.keys != "", "next", st.next)
+		if st.err != was {
+			f.changed.Notify()
+			f.cfg.Logger.Warn("failed to fetch JWT issuer keys",
+				"source", s.String(), "error", st.err, "have", st.keys != "", "next", st.next)
+		}
 		return
 	}
-	st.err, st.fetched, st.next, st.failures = "", now, now.Add(backoff.Jitter(Every, jitter)), 0
+	st.err, st.fetched, st.failures = "", now, 0
 	if keys == st.keys {
 		if was != "" {
 			f.changed.Notify()

@@ -327,7 +327,7 @@ func newPipes(t *testing.T, c Config) (*pipes, *Fetcher) {
 	return p, f
 }
 
-// TestRefreshes: at 20 minutes; after failures at 1, 2, 4, ... 60 minutes; what was last good stays meanwhile; and a hanging server is waited for as long as
+// TestRefreshes: within a minute; before the first success at 1, 2, 4, ... 60 minutes; what was last good stays meanwhile; and a hanging server is waited for as long as
 // the rule says.
 func TestRefreshes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -358,12 +358,12 @@ func TestRefreshes(t *testing.T) {
 		step(94*time.Second, 2, jwt.NoKeys, "not before two minutes less a tenth")
 		step(38*time.Second, 3, written, "two minutes later")
 		<-changed
-		step(17*time.Minute, 3, written, "it keeps that")
-		step(5*time.Minute+10*time.Second, 4, written, "20 minutes later")
+		step(time.Until(f.Status()[0].Fetched.Add(40*time.Second)), 3, written, "it keeps that")
+		step(10*time.Second, 4, written, "50 seconds later")
 		p.say("")
 		failed := f.Changed()
 		for began := time.Now(); p.calls.Load() == 4; synctest.Wait() {
-			if time.Since(began) > 23*time.Minute {
+			if time.Since(began) > time.Minute {
 				t.Fatal("it is not fetched again")
 			}
 			time.Sleep(10 * time.Second)
@@ -380,7 +380,7 @@ func TestRefreshes(t *testing.T) {
 		before := p.calls.Load()
 		time.Sleep(10 * time.Hour)
 		synctest.Wait()
-		if calls := p.calls.Load() - before; calls < 14 || calls > 17 || keys() != written { // 1+2+4+8+16+32 minutes, then each hour
+		if calls := p.calls.Load() - before; calls < 720 || calls > 900 || keys() != written { // every 40 to 50 seconds
 			t.Errorf("%d calls in 10 hours of failures; keys %s", calls, keys())
 		}
 		select {

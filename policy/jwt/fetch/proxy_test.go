@@ -25,4 +25,15 @@ func TestUseProxy(t *testing.T) {
 	if _, err := client.Get("https://10.7.7.7/keys"); len(asked) != 1 || !strings.Contains(fmt.Sprint(err), proxy.URL) {
 		t.Errorf("the proxy was asked %d times; the error is %v", len(asked), err)
 	}
+	<-asked
+
+	client = newClient(Config{ProxyHosts: []string{"Login.example.test", "localhost"}}).oidc.HTTP
+	if _, err := client.Get("https://login.example.test/keys"); len(asked) != 1 || <-asked != "login.example.test:443" {
+		t.Errorf("the proxy was not asked for the listed name: %v", err)
+	}
+	for _, direct := range []string{"169.254.7.7", "localhost:1"} {
+		if _, err := client.Get("https://" + direct); len(asked) > 0 || !strings.Contains(fmt.Sprint(err), "refusing") {
+			t.Errorf("%s: the proxy was asked %d times; the error is %v", direct, len(asked), err)
+		}
+	}
 }

@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/api/bundlekeysv1"
 	"github.com/chancery-project/chancery/internal/api/globalv1"
@@ -292,6 +293,35 @@ func TestAForgottenClustersOpenStreamEnds(t *testing.T) {
 		if took := time.Since(forgotten); status.Code(err) != codes.PermissionDenied || took > 5*time.Second {
 			t.Errorf("after %s, the stream has the error %v", took, err)
 		}
+	})
+}
+
+func TestARevokedServerGetsNoFurtherExports(t *testing.T) {
+	t.Parallel()
+	inWorld(t, func(t *testing.T, w *world.World) {
+		_, east, west := startGlobalFleet(w, 1)
+		stolen := west.servers[0].own()
+		conn := west.dialPeer(east, *stolen.TLSCertificate())
+		defer conn.Close()
+		ctx := metadata.AppendToOutgoingContext(t.Context(), "chancery-endorsement-bin",
+			string(west.servers[0].distributor.Endorse(stolen.Leaf())))
+		watch := func() globalv1.GlobalServices_WatchExportsClient {
+			return must(globalv1.NewGlobalServicesClient(conn).WatchExports(ctx, &globalv1.WatchExportsRequest{Cluster: "east"}))
+		}
+		stream := watch()
+		must(stream.Recv())
+
+		west.roll() // so that the running server has another certificate
+		west.revoke(&chanceryv1.Predicate{Serial: fmt.Sprintf("%x", stolen.Leaf().SerialNumber.Bytes())})
+		var err error
+		for revoked := time.Now(); err == nil && time.Since(revoked) < 10*time.Second; {
+			_, err = stream.Recv()
+		}
+		_, again := watch().Recv()
+		if !strings.Contains(fmt.Sprint(err), "is revoked") || !strings.Contains(fmt.Sprint(again), "is revoked") {
+			t.Errorf("the open stream has the error %v, and a new one %v", err, again)
+		}
+		w.Within(time.Minute, west.hasRemote("10.100.0.1", "10.101.0.1"))
 	})
 }
 

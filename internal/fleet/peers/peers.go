@@ -7,10 +7,14 @@
 package peers
 
 import (
+	"bytes"
 	"context"
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
+	"fmt"
 	"log/slog"
+	"slices"
 	"sync"
 	"time"
 
@@ -75,13 +79,37 @@ func (x *Exchange) pinOf(cluster string) string {
 	return fleet.PinOf(x.env.Authority.Document().Of(x.env.Domain), cluster)
 }
 
-// verifyChain checks that the other side of a connection is a server under the fleet's roots.
+// verifyChain checks that the other side of a connection is a server under the fleet's roots, and that its CA
+// has not revoked it.
 func (x *Exchange) verifyChain(cs tls.ConnectionState) error {
 	bundle, err := x.env.Authority.Document().Bundle(x.env.Domain)
 	if err != nil {
 		return err
 	}
-	return client.VerifyServer(cs.PeerCertificates, bundle)
+	if err := client.VerifyServer(cs.PeerCertificates, bundle); err != nil {
+		return err
+	}
+	leaf := cs.PeerCertificates[0]
+	for _, c := range x.env.Authority.Document().Of(x.env.Domain).HierarchyCRLs() { // verified before they were stored
+		if lists(c.CRL, leaf) {
+			return fmt.Errorf("the server's certificate %x is revoked", leaf.SerialNumber)
+		}
+	}
+	return nil
+}
+
+// lists reports whether a CRL revokes a certificate.
+func lists(der []byte, leaf *x509.Certificate) bool {
+	if !bytes.Contains(der, leaf.SerialNumber.Bytes()) { // parsing each CRL at each heartbeat would be costly
+		return false
+	}
+	crl, err := x509.ParseRevocationList(der)
+	if err != nil || !bytes.Equal(crl.AuthorityKeyId, leaf.AuthorityKeyId) {
+		return false
+	}
+	return slices.ContainsFunc(crl.RevokedCertificateEntries, func(e x509.RevocationListEntry) bool {
+		return e.SerialNumber.Cmp(leaf.SerialNumber) == 0
+	})
 }
 
 // verifyCluster checks that the bundle key of a cluster has endorsed the other side.

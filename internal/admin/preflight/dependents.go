@@ -24,6 +24,9 @@ func (c *check) dependents(ctx context.Context) error {
 	for i, r := range impact.Removals {
 		c.report(Warning, fmt.Sprintf("these values remove %s", r), only(i == len(impact.Removals)-1, fix))
 	}
+	if err := c.spiffeIDs(ctx); err != nil {
+		return err
+	}
 	return c.pass("the values remove no feature that is in use")
 }
 

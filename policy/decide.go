@@ -6,6 +6,7 @@ const (
 	whyPlain       = "plain text, and the port takes mTLS only"
 	whyTLS         = "mTLS, and the port takes plain text only"
 	whyPath        = "the path cannot be normalised: proxies answer 400"
+	whyGateway     = "the gateway refuses this spelling of the host, the path or X-Forwarded-For"
 	whyToken       = "the request has a token that was not taken"
 	whyDeny        = "a rule of a DENY policy matches"
 	whyCustom      = "a rule of a CUSTOM policy matches, and its provider denies it"
@@ -20,7 +21,7 @@ const (
 // headers, because proxies call the provider before they read tokens.
 func (e *Effective) Decide(q Query) Decision {
 	e = e.ForService(q.Service)
-	e.normalize(&q)
+	unreadable := e.normalize(&q)
 	if q.Capability == Linkerd {
 		return e.decideLinkerd(&q)
 	}
@@ -32,6 +33,9 @@ func (e *Effective) Decide(q Query) Decision {
 	var f Facts
 	if !f.Read(&q, e.world(&q, mode)) {
 		return Decision{Outcome: Denied, Rule: -1, Why: whyPath}
+	}
+	if unreadable || e.edge.Refuses(f.host, f.path) {
+		return Decision{Outcome: Denied, Rule: -1, Why: whyGateway}
 	}
 	f.Early()
 	custom, unasked := v.custom.First(&f), v.unasked.First(&f)
@@ -77,12 +81,12 @@ func (e *Effective) Decide(q Query) Decision {
 // identity; ztunnel has no such mode.
 func (e *Effective) world(q *Query, mode Mode) RuleScope {
 	m := &e.set.Mesh
-	return RuleScope{Paths: m.Paths, Domains: m.TrustDomains, Foreign: m.Foreign, NoIdentity: mode == Disable && q.Capability != Ztunnel}
+	return RuleScope{Paths: e.set.pathsAt(e.edge), Domains: m.TrustDomains, Foreign: m.Foreign, NoIdentity: mode == Disable && q.Capability != Ztunnel}
 }
 
 // normalize defaults the capability to HTTP if the query has a request, and drops the request for other capabilities.
-// It also finds the client's address as the workload's proxy does.
-func (e *Effective) normalize(q *Query) {
+// It also finds the client's address and the host as the workload's proxy does, and reports an unreadable address.
+func (e *Effective) normalize(q *Query) (unreadable bool) {
 	if q.Capability == "" {
 		q.Capability = TCP
 		if q.Request != nil {
@@ -92,12 +96,17 @@ func (e *Effective) normalize(q *Query) {
 	if q.Capability != HTTP && q.Capability != Linkerd {
 		q.Request = nil
 	}
+	if q.Capability == HTTP && q.Request != nil && e.edge.Gateway {
+		q.Request = new(*q.Request)
+		q.Request.Host = e.edge.Host(q.Request.Host)
+	}
 	switch {
-	case e.edge.Proxies == 0 && q.Peer.Source.IsValid():
+	case e.edge.Direct() && q.Peer.Source.IsValid():
 		q.Peer.Remote = q.Peer.Source
 	case q.Request != nil && !q.Peer.Remote.IsValid():
-		q.Peer.Remote = e.edge.Client(q.Peer.Source, q.Request.Headers["x-forwarded-for"])
+		q.Peer.Remote, unreadable = e.edge.Client(q.Peer.Source, q.Request.Headers["x-forwarded-for"])
 	}
+	return unreadable
 }
 
 // transport returns the decision that the mTLS mode alone makes. A TCP client may speak TLS to a DISABLE port; it is

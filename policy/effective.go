@@ -53,7 +53,7 @@ func NewEffective(s *Set) (*Effective, error) {
 	}
 	left := maxValues
 	for i, a := range s.Authorizations {
-		e.expanded[i], err = expand(a, aliases, &left)
+		e.expanded[i], err = e.expand(a, &left)
 		if err != nil {
 			return nil, err
 		}
@@ -136,13 +136,18 @@ func parseDomains(field string, names []string) ([]trust.Domain, error) {
 	return out, nil
 }
 
-// expand returns the policy with trust domain aliases expanded, or the policy itself if nothing changes.
-func expand(a *Authorization, aliases trust.Aliases, left *int) (*Authorization, error) {
+// expand returns the policy with trust domain aliases and a gateway's hosts expanded, or the policy itself if nothing
+// changes.
+func (e *Effective) expand(a *Authorization, left *int) (*Authorization, error) {
 	var changed bool
 	clause := func(c Clause) Clause {
 		out := c
 		for i, m := range c {
-			if x, differs := expandMatch(m, aliases, left); differs {
+			x, differs := expandMatch(m, e.aliases, left)
+			if m.Field == FieldHost && e.edge.Gateway {
+				x, differs = withAnyPort(m, a.Action)
+			}
+			if differs {
 				if &out[0] == &c[0] {
 					out = slices.Clone(c)
 				}

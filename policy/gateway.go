@@ -2,6 +2,7 @@ package policy
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/chancery-project/chancery/internal/policies/gateway"
 )
@@ -63,4 +64,32 @@ func (r TargetRef) Reaches(w *Workload, namespace string, root bool) bool {
 	// could mean.
 	return root || namespace == w.Namespace ||
 		slices.ContainsFunc(g.Services, func(s TargetRef) bool { return s.Namespace == namespace })
+}
+
+// Paths returns how the workload's proxy normalizes paths.
+func (s *Set) Paths() PathNormalization {
+	return s.pathsAt(gateway.Of(s.Workload.Labels, s.Workload.IsIngress()))
+}
+
+func (s *Set) pathsAt(edge gateway.Edge) PathNormalization {
+	if edge.StrictPaths {
+		return PathDecodeMerge
+	}
+	return s.Mesh.Paths
+}
+
+// withAnyPort makes the hosts that a match restricts match with any port, since a gateway's clients choose it freely.
+func withAnyPort(m Match, action Action) (_ Match, changed bool) {
+	restricted := &m.Values
+	if action == Allow {
+		restricted = &m.Not
+	}
+	*restricted = slices.Clip(*restricted) // the policy is shared
+	for _, v := range *restricted {
+		if v.Type == Exact && !strings.Contains(v.Text, ":") {
+			*restricted = append(*restricted, Value{Type: Prefix, Text: v.Text + ":"})
+			changed = true
+		}
+	}
+	return m, changed
 }

@@ -167,6 +167,8 @@ type Mesh struct {
 	// Compat "istio" adopts Istio's behavior where it fails open: ztunnel ignores a DENY rule if it can see none of its
 	// fields. By default such a rule denies everything.
 	Compat string `json:"compat,omitempty"`
+	// TLS reaches agents with the destinations, so Encode omits it.
+	TLS MeshTLS `json:"tls,omitzero"`
 }
 
 // Provider is an external authorizer.
@@ -287,8 +289,10 @@ type Object struct {
 	// NoFallback marks an object that only grants access. An invalid update revokes that, instead of leaving the last
 	// valid version in effect.
 	NoFallback bool
-	Errors     []Problem
-	Warnings   []Problem
+	// Advisory marks a dry run or an AUDIT policy. It restricts nothing, so it denies nothing if it is invalid.
+	Advisory bool
+	Errors   []Problem
+	Warnings []Problem
 }
 
 // Status reports whether an object is accepted and what it applies to.
@@ -297,6 +301,7 @@ type Status struct {
 	Source   string    `json:"source,omitempty"`
 	Accepted bool      `json:"accepted"`
 	LastGood bool      `json:"lastGood,omitempty"` // not accepted, and its last valid version is in effect
+	Ignored  bool      `json:"ignored,omitempty"`  // not accepted, and without effect; see Object.Advisory
 	Attached int       `json:"attached"`           // workloads
 	Examples []string  `json:"examples,omitempty"` // at most 5 of them, as NAMESPACE/NAME
 	Errors   []Problem `json:"errors,omitempty"`

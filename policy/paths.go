@@ -1,6 +1,9 @@
 package policy
 
-import "strings"
+import (
+	"slices"
+	"strings"
+)
 
 // PathNormalization is how a proxy normalizes paths before it matches them.
 type PathNormalization string
@@ -112,8 +115,8 @@ func canonicalPath(path string) (string, bool) {
 		case escaped && x == 0, c == 0:
 			return "", false
 		case escaped && pathBytes[x] == unescape:
-			out = append(out, x)
 			i += 3
+			out = defuseEscape(append(out, x), path[i:])
 		case escaped:
 			out = append(out, path[i:i+3]...)
 			i += 3
@@ -129,6 +132,17 @@ func canonicalPath(path string) (string, bool) {
 		}
 	}
 	return string(out), true
+}
+
+// defuseEscape escapes a stray % if it would form an escape with the last character, which has just been unescaped. So
+// %%32F does not become %2F.
+func defuseEscape(out []byte, rest string) []byte {
+	for i := max(len(out)-3, 0); i < len(out)-1; i++ {
+		if _, escape := unhex(string(out[i:]) + rest[:min(len(rest), 1)]); escape {
+			return slices.Insert(out, i+1, '2', '5')
+		}
+	}
+	return out
 }
 
 // dropDotParameters strips path parameters from dot segments, as Envoy does: "/a/..;x=y/b" becomes "/a/../b". A

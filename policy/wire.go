@@ -15,6 +15,7 @@ const MaxSetBytes = 3 << 20
 func (s *Set) Encode() ([]byte, error) {
 	sent := *s
 	sent.Mesh.Lineage = nil // the policies already follow it, and released agents reject unknown fields
+	sent.Mesh.TLS = MeshTLS{}
 	data, err := json.Marshal(&sent)
 	if err != nil {
 		return nil, fmt.Errorf("policies of %s: %w", s.Workload, err)

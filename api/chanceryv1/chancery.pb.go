@@ -738,6 +738,7 @@ type SyncRequest struct {
 	//   - 16: Bundle.followed_roots.
 	//   - 256: SyncUpdate.pod_names.
 	//   - 512: SignedBundle.key_history.
+	//   - 1024: the TLS settings and the refusals of plaintext in SyncUpdate.mesh.
 	Reads uint32 `protobuf:"varint,7,opt,name=reads,proto3" json:"reads,omitempty"`
 	// The services for which the agent wants SyncUpdate.naming, as NAMESPACE/NAME. Sorted, and at most 2,000.
 	Services []string `protobuf:"bytes,8,rep,name=services,proto3" json:"services,omitempty"`

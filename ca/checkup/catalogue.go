@@ -246,7 +246,8 @@ var Catalogue = slices.Concat([]Entry{
 			"replaced, agents accept its policies after 10 minutes (docs/reference/policy.md)."},
 	{"policy.invalid", warns,
 		"A policy is invalid. Its last valid version applies; without one, it denies all requests to its " +
-			"target. An invalid Linkerd authorization or authentication grants nothing.",
+			"target. An invalid Linkerd authorization or authentication grants nothing, and an invalid dry run or " +
+			"AUDIT policy is ignored.",
 		"`chancery policy check` and `chancery policy status` name the invalid field."},
 	{"policy.unresolved", warns,
 		"A Linkerd object refers to one that is missing or invalid, so that reference grants or attaches nothing.",
@@ -256,6 +257,14 @@ var Catalogue = slices.Concat([]Entry{
 		"Give the pods a proxy that enforces it and restart them, or narrow the policy " +
 			"(docs/reference/enforcement.md). At a gateway, set the label that the finding names " +
 			"(docs/reference/ingress.md)."},
+	{"policy.ignored", warns,
+		"A restriction has no effect: Chancery does not implement its kind or setting, or does not read its file.",
+		"Express it in a supported way, or add the file to a kustomization. Then delete what has no effect " +
+			"(docs/reference/enforcement.md#what-cannot-be-honored)."},
+	{"gateway.certificate", warns,
+		"A gateway's HTTPS certificate is about to expire, has expired, is unusable or is not being checked. " +
+			"The proxy serves the last one that passed the check, which may have expired since.",
+		"Renew or correct the named Secret or directory, or start the check (docs/reference/ingress.md#https)."},
 	{"policy.closes", warns,
 		"A policy has parts that the pods' proxy cannot evaluate, so the proxy refuses more than the policy forbids.",
 		"Move the rules about HTTP to a policy for a waypoint, or give the pods an Envoy " +
@@ -441,6 +450,8 @@ var Catalogue = slices.Concat([]Entry{
 			"does not start.",
 		"Import the newest document from a server or an export (docs/reference/recovery.md), and find out who can " +
 			"write to the store."},
+	{"config.blank", warns, "A key of the server's config has no value, so its default applies.",
+		"Give the key a value or remove it, and restart the server."},
 	{"config.other-domain", warns,
 		"The config names a former or future trust domain of this CA. It works, but is misleading.",
 		"After the migration, set `trustDomain` to the current domain. If agents still use the " +

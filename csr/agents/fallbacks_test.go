@@ -49,3 +49,14 @@ func TestUnacknowledgedJWTKeysAreAFallback(t *testing.T) {
 		expect("after the acknowledgment", 0)
 	})
 }
+
+func TestAReleasedAgentWithProxiesIgnoresMeshTLS(t *testing.T) {
+	h, connect := start(t)
+	s := connect("spiffe://td/ns/foo/sa/web")
+	for _, current := range []*chanceryv1.SyncRequest{{}, {Mesh: true, Reads: syncwire.ReadsMeshTLS}} {
+		send(t, s, &chanceryv1.SyncRequest{Mesh: true})
+		until(t, "the agent is named", func() bool { return len(h.IgnoringMeshTLS()) == 1 })
+		send(t, s, current)
+		until(t, "no agent is named", func() bool { return len(h.IgnoringMeshTLS()) == 0 })
+	}
+}

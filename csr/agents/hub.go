@@ -131,6 +131,7 @@ type stream struct {
 	served             servedList
 	bytes              int    // size of served
 	omitted            uint64 // SVIDs of the report that were not kept
+	ignoresMeshTLS     bool
 	notEnforcing       []string
 	schedule           schedule
 	former             []string    // names of former domains that are asked for

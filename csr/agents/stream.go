@@ -241,6 +241,7 @@ func (h *Hub) take(s *stream, m *chanceryv1.SyncRequest) error {
 	}
 	s.refused, s.notEnforcing = text.Shorten(m.GetRefused(), maxText), lines
 	s.reported, s.nodeMode, s.reads = true, m.GetNode(), m.GetReads()
+	s.ignoresMeshTLS = m.GetMesh() && s.reads&syncwire.ReadsMeshTLS == 0
 	s.nearLimits = validLimits(m.GetNearLimits())
 	s.recoveryKey = recoveryKey
 	h.keep(s, m.GetServed(), list)

@@ -15,13 +15,13 @@ func TestARequestAnnouncesWhatTheAgentUses(t *testing.T) {
 		reads         uint32
 		node, machine bool
 	}{
-		"a sidecar":    {reads: 1 + 2 + 16 + 512},
-		"a node agent": {config: SyncConfig{Pods: func(*chanceryv1.NodePods) {}}, reads: 531, node: true},
+		"a sidecar":    {reads: 1 + 2 + 16 + 512 + 1024},
+		"a node agent": {config: SyncConfig{Pods: func(*chanceryv1.NodePods) {}}, reads: 1555, node: true},
 		"a machine agent": {
-			config: SyncConfig{Registrations: func(*chanceryv1.MachineRegistrations) {}}, reads: 531, machine: true,
+			config: SyncConfig{Registrations: func(*chanceryv1.MachineRegistrations) {}}, reads: 1555, machine: true,
 		},
-		"queries":   {config: SyncConfig{Report: func(string) []byte { return nil }}, reads: 531 + 8},
-		"pod names": {config: SyncConfig{Renew: func(*x509.Certificate) {}}, reads: 531 + 256},
+		"queries":   {config: SyncConfig{Report: func(string) []byte { return nil }}, reads: 1555 + 8},
+		"pod names": {config: SyncConfig{Renew: func(*x509.Certificate) {}}, reads: 1555 + 256},
 	} {
 		c.config.Served = func() ([]*trust.Identity, <-chan struct{}) { return nil, nil }
 		w := &syncStream{

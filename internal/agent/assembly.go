@@ -59,7 +59,7 @@ func (s *Settings) assemble(c Credentials, reg prometheus.Registerer, logger *sl
 			}),
 		},
 		Logger: logger, Observe: CountRenewals(reg), Table: table,
-		NotEnforcing: func() []string { return NotEnforcing(a.streams()) },
+		NotEnforcing: func() []string { return append(a.proxies.Complaints(), NotEnforcing(a.streams())...) },
 		Streams:      a.streams, report: reports.report, programs: a.programs,
 	}
 	config.EnableJWT(jwtsvid.NewCache(reg), s.Bundle+suffixJWT)

@@ -17,6 +17,8 @@ const (
 	absentPause  = 15 * time.Second
 	failedPause  = 2 * time.Second
 	restartPause = time.Second
+	// optionalPause replaces the first two for an optional kind, for which nothing waits.
+	optionalPause = time.Minute
 )
 
 // KindWatch watches a kind whose CRD may be installed, removed or changed to another version at any time. It probes for
@@ -28,6 +30,8 @@ type KindWatch struct {
 	// NotFound is called with the last error if every version returned 404. It returns nil if the kind is absent, and
 	// otherwise the failure to report.
 	NotFound func(ctx context.Context, err error) error
+	// Optional also calls NotFound if the list is forbidden, so that a kind without a CRD needs no permission.
+	Optional bool
 	// OnAbsent is called when the kind is first found absent, and again only after it was served in between.
 	OnAbsent func()
 	// Follow replaces the call of w.Run, for work that belongs to one run of a watch. It must call w.Run. Optional.
@@ -87,6 +91,9 @@ func (k *KindWatch) Run(ctx context.Context) {
 		default:
 			k.follow(ctx, w)
 		}
+		if k.Optional && w == nil {
+			pause = optionalPause
+		}
 		select {
 		case <-ctx.Done():
 		case <-time.After(backoff.Jitter(pause, 0.1)):
@@ -102,7 +109,9 @@ func (k *KindWatch) probe(ctx context.Context) (_ *Watch, err error) {
 		cancel()
 		if err == nil {
 			return w, nil
-		} else if !apierrors.IsNotFound(err) {
+		}
+		mayBeAbsent := apierrors.IsNotFound(err) || k.Optional && apierrors.IsForbidden(err)
+		if !mayBeAbsent {
 			return nil, err
 		}
 	}

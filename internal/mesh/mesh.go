@@ -55,6 +55,9 @@ func IsZoneKey(key string) bool { return strings.HasPrefix(key, zonePrefix) }
 type Settings struct {
 	// Passthrough lets connections to unknown addresses leave the proxy unchanged. Otherwise they are closed.
 	Passthrough bool `json:"passthrough,omitempty"`
+	// OnlyTLS13 rules out TLS 1.2 for mesh mTLS. Otherwise CipherSuites, if any, replace the default ones.
+	OnlyTLS13    bool     `json:"onlyTLS13,omitempty"`
+	CipherSuites []string `json:"cipherSuites,omitempty"`
 }
 
 // ProxyLabel marks a pod or an EndpointSlice whose endpoints accept mesh mTLS, if its value is ProxyLabelValue. It is

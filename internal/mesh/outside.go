@@ -1,5 +1,10 @@
 package mesh
 
+import (
+	"cmp"
+	"slices"
+)
+
 // Outside marks a destination that a ServiceEntry opens: one port of one host or address outside the mesh. Clients
 // reach it as they do an External one, but need no permission and use no egress.
 //
@@ -13,10 +18,22 @@ type Outside struct {
 	Namespace string `json:"namespace,omitempty"`
 	// Host is the DNS name that clients dial. It is empty if they dial the destination's address.
 	Host string `json:"host,omitempty"`
+	// TLSOnly is set instead if the destination opens nothing, and refuses the plaintext of the clients for which its
+	// rules close it. It is a DNS name, which may have a leading wildcard, or AnyHost.
+	TLSOnly string `json:"tlsOnly,omitempty"`
 }
 
-// ExistsFor is false if a ServiceEntry opens the destination for other clients only.
+// AnyHost stands for all connections to unknown addresses on a port, whether or not they carry a name.
+const AnyHost = "*"
+
+// OnlyRefuses reports whether the destination has Outside.TLSOnly.
+func (d *Destination) OnlyRefuses() bool { return d.Outside != nil && d.Outside.TLSOnly != "" }
+
+// ExistsFor is false if a destination outside the mesh is for other clients only.
 func (d *Destination) ExistsFor(c Client) bool {
+	if d.OnlyRefuses() && !slices.ContainsFunc(d.withRule(c).Ports, func(p Port) bool { return p.TLS.Mode == Closed }) {
+		return false
+	}
 	o := d.Outside
 	return o == nil || Selector{Cluster: o.Cluster, Namespace: o.Namespace}.Matches(c)
 }
@@ -25,7 +42,7 @@ func (d *Destination) ExistsFor(c Client) bool {
 func (d *Destination) DialedName() string {
 	switch {
 	case d.Outside != nil:
-		return d.Outside.Host
+		return cmp.Or(d.Outside.Host, d.Outside.TLSOnly)
 	case d.External != nil && len(d.Addresses) == 0 && len(d.Hosts) > 0:
 		return d.Hosts[0]
 	}
@@ -37,6 +54,8 @@ func (d *Destination) NameRank() int {
 	switch {
 	case d.Outside == nil:
 		return 0
+	case d.OnlyRefuses():
+		return 3
 	case d.Outside.Namespace == "":
 		return 1
 	}

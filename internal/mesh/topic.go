@@ -87,7 +87,7 @@ func (d *Destination) Topics() []Topic {
 			}
 		}
 	}
-	if o := d.Outside; o != nil && o.Host != "" && o.Namespace != "" {
+	if o := d.Outside; o != nil && d.DialedByName() && o.Namespace != "" {
 		all = append(all, DialedByNameIn(o.Namespace))
 	} else if d.DialedByName() {
 		all = append(all, DialedByName)

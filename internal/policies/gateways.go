@@ -71,9 +71,9 @@ func (e *edge) authorization(a *policy.Authorization) (_ enforcement.Outcome, re
 		return hasField(r, func(f policy.Field) bool { return f == policy.FieldRemoteIP })
 	})
 	switch {
-	case !remote || e.Declared:
+	case !remote || e.Declared && e.Err == nil:
 	case e.Err != nil:
-		return enforcement.NotEnforced, "remoteIpBlocks matches the direct peer, because the " + e.Err.Error()
+		return enforcement.NotEnforced, "remoteIpBlocks may match the direct peer, because the " + e.Err.Error()
 	case e.Gateway:
 		return enforcement.NotEnforced,
 			"the gateway trusts no X-Forwarded-For, so remoteIpBlocks matches the direct peer" + fixProxies

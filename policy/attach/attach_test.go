@@ -281,7 +281,7 @@ func TestWarnings(t *testing.T) {
 		"w-young": "spec.selector: ignored for 1 of 1 workload, which an older PeerAuthentication selects, such as PeerAuthentication shop/w-old",
 		"none":    "attached to nothing",
 		"twice":   "metadata.name: several sources have an object with this name; using the one from one, not the one from two",
-		"http":    "spec.rules[0].when[0].values: a TCP port cannot see header: the field is ignored, so the DENY policy matches more; spec.rules[0].when[0].values: ztunnel cannot see header",
+		"http":    "spec.rules[0].when[0].values: a TCP port cannot see header: the field is ignored, so the DENY policy matches more",
 	} {
 		i := slices.IndexFunc(a.Statuses(nil), func(s policy.Status) bool { return s.Ref.Name == name })
 		s := a.Statuses(nil)[i]

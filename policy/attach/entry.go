@@ -47,11 +47,13 @@ func (e *entry) counts() *policy.Object {
 	return v.newest
 }
 
-// partOf returns what an object adds to a set. An object with errors, of any kind, denies all traffic to its target.
+// partOf returns what an object adds to a set. An object with errors, of any kind, denies all traffic to its target,
+// unless it is advisory.
 func partOf(o *policy.Object, m *policy.Mesh) part {
 	p := part{object: o}
 	switch {
 	case o == nil || o.Spec != nil:
+	case len(o.Errors) > 0 && o.Advisory:
 	case len(o.Errors) > 0:
 		p.auth = broken(o)
 	default:

@@ -81,6 +81,7 @@ func (a *Attacher) status(e *entry, all *places, reviewed map[policy.Ref]*policy
 	v := e.by[source]
 	s := policy.Status{Ref: e.ref, Source: v.newest.Source, Accepted: len(v.newest.Errors) == 0, LastGood: len(v.newest.Errors) > 0 && v.good != nil,
 		Errors: v.newest.Errors, Warnings: slices.Clone(v.newest.Warnings)}
+	s.Ignored = !s.Accepted && !s.LastGood && v.newest.Advisory
 	if why := a.limits.warning(e.ref.Namespace); why != "" {
 		s.Warnings = append(s.Warnings, policy.Problem{Message: why})
 	}
@@ -128,9 +129,7 @@ func (a *Attacher) warnings(e *entry, attached int, all *places) (out []policy.P
 		a.shadowed(p, all, attached, warn)
 	}
 	if x := e.now.auth; x != nil && x.Action != policy.Allow {
-		for _, c := range []policy.Capability{policy.TCP, policy.Ztunnel} {
-			out = append(out, policy.Inexpressible(x, c, a.mesh.Compat)...)
-		}
+		out = append(out, policy.Inexpressible(x, policy.TCP, a.mesh.Compat)...)
 	}
 	return out
 }

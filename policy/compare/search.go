@@ -225,7 +225,7 @@ func (s *search) facts(p *witness.Probe, set *policy.Set) *policy.Facts {
 	s.budget.spend(1)
 	q := p.Query(s.capability, 0, trust.ID{}, set.Requests)
 	f := new(policy.Facts)
-	scope := policy.RuleScope{Paths: set.Mesh.Paths}
+	scope := policy.RuleScope{Paths: set.Paths()}
 	if s.linkerd {
 		scope.Paths = policy.PathNone
 	}

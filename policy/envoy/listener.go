@@ -17,6 +17,7 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/chancery-project/chancery/internal/policies/gateway"
+	"github.com/chancery-project/chancery/internal/policies/gateway/hcm"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -56,13 +57,14 @@ func Listener(e *policy.Effective, o ListenerOptions) (*listenerv3.Listener, *Co
 	if err != nil {
 		return nil, nil, err
 	}
-	w := &e.Set().Workload
-	if edge := gateway.Of(w.Labels, w.IsIngress()); edge.Gateway {
-		o.UseRemoteAddress, o.XFFHops = true, uint32(edge.Proxies)
+	tls := e.Set().Mesh.TLS
+	o.TLS.Min13 = o.TLS.Min13 || tls.Only13()
+	if len(o.TLS.Ciphers) == 0 {
+		o.TLS.Ciphers = tls.CipherSuites
 	}
 	mode, _ := e.Mode(port)
 	chains := ChainOptions{Mode: mode, Protocol: o.Protocol, TLS: o.TLS}
-	chains.HTTP, err = httpFilters(e.Set().Mesh.Paths, config, o)
+	chains.HTTP, err = httpFilters(e, config, o)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -120,7 +122,7 @@ func Inspectors(m policy.Mode, p Protocol) ([]*listenerv3.ListenerFilter, error)
 
 // httpFilters returns the port's connection manager. It sets X-Forwarded-Client-Cert to the verified caller and
 // discards the client's own value.
-func httpFilters(paths policy.PathNormalization, c *Config, o ListenerOptions) ([]*listenerv3.Filter, error) {
+func httpFilters(e *policy.Effective, c *Config, o ListenerOptions) ([]*listenerv3.Filter, error) {
 	router, err := Pack(&routerv3.Router{})
 	if err != nil {
 		return nil, err
@@ -144,7 +146,9 @@ func httpFilters(paths policy.PathNormalization, c *Config, o ListenerOptions) (
 		ForwardClientCertDetails:    hcmv3.HttpConnectionManager_SANITIZE_SET,
 		SetCurrentClientCertDetails: &hcmv3.HttpConnectionManager_SetCurrentClientCertDetails{Uri: true},
 	}
-	PathNormalization(paths, m)
+	w := &e.Set().Workload
+	hcm.Adapt(m, gateway.Of(w.Labels, w.IsIngress()))
+	PathNormalization(e.Set().Paths(), m)
 	a, err := Pack(m)
 	return []*listenerv3.Filter{{
 		Name: "envoy.filters.network.http_connection_manager", ConfigType: &listenerv3.Filter_TypedConfig{TypedConfig: a},

@@ -3,6 +3,7 @@ package istio
 import (
 	"fmt"
 	"regexp"
+	"strconv"
 	"strings"
 	"time"
 
@@ -120,10 +121,12 @@ func (o Options) read(r *reader, n node, out *policy.Object) {
 	n.known("apiVersion", "kind", "metadata", "spec", "status")
 	h := o.head(n, out)
 	spec, _ := n.object("spec")
+	out.Advisory, _ = strconv.ParseBool(h.annotations[dryRunAnnotation]) // another value may not mean a dry run
 	switch h.ref.Kind {
 	case KindAuthorization:
 		out.Authorization = authorization(spec, h)
 		out.Target = out.Authorization.Target
+		out.Advisory = out.Advisory || out.Authorization.Action == policy.Audit
 	case KindPeer:
 		out.Peer = peer(spec, h)
 		out.Target = out.Peer.Target

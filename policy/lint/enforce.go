@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/policies/gateway"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -60,27 +61,47 @@ func reaches(r policy.Rule, port uint16) bool {
 
 // evasions finds denials by path or host that another spelling of the request may bypass.
 func (l *linter) evasions(a *policy.Authorization) {
+	gateways, strict := l.onlyGateways(a)
+	merges := strict || l.Mesh.Paths == policy.PathMerge || l.Mesh.Paths == policy.PathDecodeMerge
 	eachMatch(a, func(_ int, m *policy.Match) {
 		values := m.Not
 		if a.Action == policy.Deny {
 			values = m.Values
 		}
 		for _, v := range values {
-			if v.Type != policy.Exact && v.Type != policy.Prefix {
-				continue
-			}
-			merges := l.Mesh.Paths == policy.PathMerge || l.Mesh.Paths == policy.PathDecodeMerge
-			if m.Field == policy.FieldPath && !merges {
+			path := m.Field == policy.FieldPath && (v.Type == policy.Exact || v.Type == policy.Prefix)
+			bareHost := m.Field == policy.FieldHost && !strings.Contains(v.Text, ":")
+			withPorts := policy.Value{Type: policy.Prefix, Text: v.Text + ":"}
+			switch {
+			case path && !merges:
 				l.add(PathEvades, a.Ref, m.At, fmt.Sprintf(
 					"/%s differs from %q for the proxy, but may not for the workload: path normalization %s keeps double "+
-						"slashes; use an allow list, or MERGE_SLASHES", v.Pattern(), v.Pattern(), l.Mesh.Paths))
-			}
-			if m.Field == policy.FieldHost && v.Type == policy.Exact && !strings.Contains(v.Text, ":") && !slices.Contains(values, policy.Value{Type: policy.Prefix, Text: v.Text + ":"}) {
+						"slashes, except at a gateway; use an allow list, or MERGE_SLASHES",
+					v.Pattern(), v.Pattern(), l.Mesh.Paths))
+			case path && strings.ContainsAny(v.Text, "%!$&'()+,;=:@"):
+				l.add(PathEvades, a.Ref, m.At, fmt.Sprintf(
+					"%q has a character whose escapes the proxy does not decode; use an allow list", v.Pattern()))
+			case bareHost && v.Type == policy.Suffix:
+				l.add(HostEvades, a.Ref, m.At, fmt.Sprintf(
+					"a request that names a port does not match %q; list each host, or use an allow list", v.Pattern()))
+			case bareHost && v.Type == policy.Exact && !gateways && !slices.Contains(values, withPorts):
 				l.add(HostEvades, a.Ref, m.At, fmt.Sprintf("a request for %s:PORT does not match %q; add %q",
 					v.Text, v.Text, v.Text+":*"))
 			}
 		}
 	})
+}
+
+// onlyGateways reports whether a policy has known workloads that are all gateways, and whether all have strict paths.
+func (l *linter) onlyGateways(a *policy.Authorization) (gateways, strict bool) {
+	gateways = len(l.on[a.Ref]) > 0
+	strict = gateways
+	for _, i := range l.on[a.Ref] {
+		edge := gateway.Of(l.Workloads[i].Labels, l.Workloads[i].IsIngress())
+		gateways = gateways && edge.Gateway
+		strict = strict && edge.StrictPaths
+	}
+	return gateways, strict
 }
 
 // provider finds CUSTOM policies without a usable provider.

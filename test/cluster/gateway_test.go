@@ -72,6 +72,7 @@ func testGateway(n *node) {
 	expect("/", token[:strings.LastIndex(token, ".")+1]+strings.Repeat("A", 86), "first 401") // another signature
 	expect("/admin", token, "first 403")
 	n.await("kubectl chancery status 2>&1 || true", "trusts no X-Forwarded-For")
+	n.await("kubectl chancery status -o json || true", "store-tls expires at") // so the sidecar has taken over renewals
 
 	// The node now counts as a proxy in front. The new label also makes the kubelet update the volume.
 	certify("second")

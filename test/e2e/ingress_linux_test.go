@@ -25,6 +25,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
+	"github.com/chancery-project/chancery/internal/mesh/capture"
 )
 
 // guideBlocks returns the code blocks of a language in docs/reference/ingress.md.
@@ -54,8 +55,10 @@ func TestIngressGuide(t *testing.T) {
 		}).Serialize())
 	}
 	blocks := guideBlocks(t, "yaml")
-	var template corev1.PodTemplateSpec
-	check(t, yaml.UnmarshalStrict([]byte(blocks[1]), &template))
+	var deployment struct {
+		Spec struct{ Template corev1.PodTemplateSpec }
+	}
+	check(t, yaml.Unmarshal([]byte(blocks[1]), &deployment))
 	policies := filepath.Join(t.TempDir(), "policies.yaml")
 	writeFile(t, policies, strings.NewReplacer(
 		"edge", edgeNS, "shop", shopNS, "monitoring", monitoringNS, "cluster.local", trustDomain,
@@ -70,8 +73,9 @@ func TestIngressGuide(t *testing.T) {
 	s.Start(t)
 	s.WaitReady(t)
 
+	certificates := gatewayCertificate(t)
 	edge := outside.startPodWith(k, s, edgeNS, "nginx", "node-a", "10.231.0.2",
-		podOptions{labels: template.Labels, certDir: gatewayCertificate(t)})
+		podOptions{labels: deployment.Spec.Template.Labels, certDir: certificates})
 	web := outside.startPod(k, s, shopNS, "web", "node-a", "10.231.0.3")
 	monitor := outside.startPod(k, s, monitoringNS, "prometheus", "node-b", "10.231.0.4")
 	exposePort(t, k, edge, "nginx", "https", 8443, corev1.ServiceInternalTrafficPolicyCluster)
@@ -170,6 +174,14 @@ func TestIngressGuide(t *testing.T) {
 	}
 	exposePort(t, k, edge, "legacy", "https", 9443, corev1.ServiceInternalTrafficPolicyCluster)
 	expectOutput("sees no HTTP on port 9443, so it checks no token", "status")
+
+	writeFile(t, filepath.Join(certificates, "tls.key"), pkitest.KeyPEM(other), 0o644)
+	uid := fmt.Sprint(capture.ProxyUID)
+	edge.start("keeper", "sh", "-c", `exec 9<"$0" 8<"$1" && shift && exec "$@"`, ChanceryBinary(t), edge.agent.dir,
+		"setpriv", "--reuid", uid, "--regid", uid, "--clear-groups", "--pdeathsig", "KILL", "/proc/self/fd/9",
+		"proxy", "certificates", "--socket", "/proc/self/fd/8/"+filepath.Base(edge.agent.Socket),
+		"--bootstrap", filepath.Join(certificates, "envoy.json"), "--https-cert-dir", certificates)
+	expectOutput(certificates+": tls: private key", "status")
 }
 
 // gatewayCertificate returns a directory like the volume of a TLS Secret.

@@ -25,6 +25,8 @@ const (
 	Irrelevant
 	// Unsupported restricts something upstream. An object that sets it closes its targets, or grants nothing.
 	Unsupported
+	// Reported restricts something upstream and has no effect here, which is a finding.
+	Reported
 )
 
 // Table classifies paths. A key that ends in ".*" stands for the field and everything below it. Use that only for

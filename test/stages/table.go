@@ -111,9 +111,10 @@ var (
 	apiServerTools = []string{"kubernetes", "kube-apiserver", "etcd"}
 	nodeTools      = []string{"kubernetes", "etcd", "envoy", "node"}
 	commonTools    = with(apiServerTools, "envoy", "envoy-oldest", "postgresql", "nginx", "swtpm")
-	packageTools   = with(commonTools, "pgbouncer", "prometheus", "chromium", "softhsm2", "openssl35", "nodejs")
-	e2eTools       = with(commonTools, "prometheus", "bao", "py-spiffe", "certificaterequests.yaml", release030)
-	raceTools      = with(apiServerTools, "postgresql", "pgbouncer")
+	packageTools   = with(commonTools, "pgbouncer", "prometheus", "chromium", "softhsm2", "openssl35", "nodejs",
+		"traefik")
+	e2eTools  = with(commonTools, "prometheus", "bao", "py-spiffe", "certificaterequests.yaml", release030)
+	raceTools = with(apiServerTools, "postgresql", "pgbouncer")
 )
 
 const (

@@ -8,7 +8,7 @@
 # Source          Tools
 # PyPI            envoy, envoy-oldest, bao (OpenBao), py-spiffe, py-lint (ruff and mypy), py-mkdocs, protoc
 # conda-forge     kubernetes (with Helm), kube-apiserver (that package's), helm3, packaging (GoReleaser, Syft, Cosign),
-#                 registry (crane, skopeo), actionlint, openssl35, jdk, vault
+#                 registry (crane, skopeo), actionlint, openssl35, jdk, vault, traefik
 # Debian          etcd, postgresql, pgbouncer, softhsm2, prometheus, nginx, swtpm, chromium, shellcheck, runsc (gVisor),
 #                 haproxy, redis, mariadb, nats-server, gnutls, checkstyle
 # Debian, as root node (the root file system of the test cluster's nodes), debian (one with systemd and rpm)
@@ -43,13 +43,14 @@ readonly ACTIONLINT_PACKAGE=actionlint=1.7.12
 readonly OPENSSL_PACKAGE=openssl=3.5.9 # the first line with ML-DSA; Debian 12 has 3.0
 readonly JDK_PACKAGE=openjdk=21.0.10
 readonly VAULT_PACKAGE=vault=2.0.1 # under the Business Source License; only a test runs it
+readonly TRAEFIK_PACKAGE=traefik=3.7.1
 readonly DEBIAN_PACKAGES=systemd,rpm
 readonly NODE_PACKAGES=containerd,runc,containernetworking-plugins,iptables,iproute2,conntrack,mount,procps,jq,busybox-static
 
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 readonly DEFAULT_TOOLS=(envoy envoy-oldest kubernetes kube-apiserver etcd helm3 softhsm2 postgresql pgbouncer prometheus nginx
 	swtpm bao py-spiffe certificaterequests.yaml chromium node nodejs runsc openssl35 haproxy redis mariadb jdk vault
-	nats-server gnutls)
+	nats-server gnutls traefik)
 tools=${CHANCERY_TOOLS:-$(cd "$here/../.." && pwd)/.tools}
 export GOTOOLCHAIN=${GOTOOLCHAIN:-go1.27.3} GOWORK=off GOFLAGS=
 export GOGC=400 # the compiler needs a fifth less CPU time, and writes the same code
@@ -89,6 +90,7 @@ recipe() {
 	openssl35) echo "$OPENSSL_PACKAGE" ;;
 	jdk) echo "$JDK_PACKAGE" ;;
 	vault) echo "$VAULT_PACKAGE" ;;
+	traefik) echo "$TRAEFIK_PACKAGE" ;;
 	node) echo "bookworm $NODE_PACKAGES" ;;
 	debian) echo "bookworm $DEBIAN_PACKAGES" ;;
 	py-spiffe) echo "spiffe==$PY_SPIFFE_VERSION" ;;
@@ -414,6 +416,8 @@ install_jdk() { conda_install jdk "$JDK_PACKAGE"; }
 
 install_vault() { conda_install vault "$VAULT_PACKAGE"; }
 
+install_traefik() { conda_install traefik "$TRAEFIK_PACKAGE"; }
+
 # debian_root NAME PACKAGES: a root file system.
 debian_root() {
 	[[ $(id -u) == 0 ]] && { command -v mmdebstrap >/dev/null || apt_install mmdebstrap; } || return 1
@@ -477,7 +481,7 @@ version_of() {
 	mariadb) "$tools/$1" mariadb --version >/dev/null && "$tools/$1" mariadbd --version ;;
 	gnutls) "$tools/$1" gnutls-cli --version ;;
 	jdk) "$tools/$1/bin/java" --version ;;
-	vault) "$tools/$1/bin/vault" version ;;
+	vault | traefik) "$tools/$1/bin/$1" version ;;
 	node) chroot "$tools/node" containerd --version ;;
 	helm3) "$tools/helm3/bin/helm" version --short ;;
 	debian) chroot "$tools/debian" systemctl --version ;;
@@ -509,7 +513,7 @@ how_to() {
 	spire-server | spire-agent) echo "needs Go 1.26 or newer, a C compiler (for SQLite), and a Go module proxy; try: cd test/tools/spire && GOTOOLCHAIN=$GOTOOLCHAIN go build -o /dev/null github.com/spiffe/spire/cmd/$1" ;;
 	softhsm2) echo "needs the Debian packages softhsm2 and libsofthsm2; see $tools/.apt.log, or install them by hand and run this again" ;;
 	released*) echo "needs commit $(commit_of "$1"); in a shallow clone, run git fetch --unshallow" ;;
-	kubernetes | kube-apiserver | helm3 | packaging | registry | actionlint | openssl35 | jdk | vault) echo "needs micromamba, mamba or conda on PATH" ;;
+	kubernetes | kube-apiserver | helm3 | packaging | registry | actionlint | openssl35 | jdk | vault | traefik) echo "needs micromamba, mamba or conda on PATH" ;;
 	js-lint | nodejs) echo "needs Node.js 20.19 or newer, with npm" ;;
 	shellcheck | chromium) echo "needs the Debian package $1" ;;
 	etcd | prometheus | nginx | swtpm | pgbouncer | runsc | haproxy | redis | mariadb | nats-server | gnutls | checkstyle) echo "needs apt-get and Debian's package repository; see $tools/.apt.log" ;;

@@ -23,6 +23,7 @@ type bootstrapFlags struct {
 	socket, out, admin, ready string
 	ips, inbound, outbound    []string
 	certificates              []string
+	sharedVolume              bool
 	proxy                     ads.Proxy
 }
 
@@ -35,7 +36,7 @@ func bootstrapCommand(defaultSocket string) *cobra.Command {
 		Example: "  chancery proxy bootstrap --out envoy.json\n" +
 			"  chancery proxy bootstrap --inbound 8443=8080 --outbound 5432=shop/db:5432 --out envoy.json",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := b.run(cmd.OutOrStdout()); err != nil {
+			if err := b.run(cmd.OutOrStdout(), cmd.ErrOrStderr()); err != nil {
 				return fmt.Errorf("proxy bootstrap: %w", err)
 			}
 			return nil
@@ -55,11 +56,11 @@ func bootstrapCommand(defaultSocket string) *cobra.Command {
 	f.BoolVar(&b.proxy.Federated, "federated", false, "accept clients of federated trust domains; no CRLs are checked")
 	f.BoolVar(&b.proxy.NoAccessLog, "no-access-log", false, "write no access log")
 	f.BoolVar(&b.proxy.Metrics, "metrics", false, "serve counters by peer identity at /metrics, on the --ready address")
-	b.addCertificateFlag(f)
+	addCertificateFlag(f, &b.certificates)
 	return cmd
 }
 
-func (b *bootstrapFlags) run(stdout io.Writer) (err error) {
+func (b *bootstrapFlags) run(stdout, stderr io.Writer) (err error) {
 	p := &b.proxy
 	p.IPs, err = parseAll("--pod-ip", b.ips, parseIP)
 	if err != nil {
@@ -100,7 +101,7 @@ func (b *bootstrapFlags) run(stdout io.Writer) (err error) {
 	if len(socket) > maxSocketPath {
 		return fmt.Errorf("--socket: the path has %d bytes; the limit is %d", len(socket), maxSocketPath)
 	}
-	p.Certificates, err = b.writeCertificateSources()
+	p.Certificates, err = b.writeCertificateSources(stderr)
 	if err != nil {
 		return fmt.Errorf("--https-cert-dir: %w", err)
 	}

@@ -2,9 +2,15 @@ package proxy
 
 import (
 	"encoding/json"
+	"encoding/pem"
+	"errors"
 	"io"
+	"os"
 	"strings"
 	"testing"
+	"time"
+
+	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 )
 
 func TestBootstrapFlags(t *testing.T) {
@@ -28,7 +34,7 @@ func TestBootstrapFlags(t *testing.T) {
 		"--metrics --ready off":                 "error: --metrics needs",
 		"--metrics --envoy-admin off":           "error: --metrics needs",
 		"--https-cert-dir none":                 "error: it needs --out",
-		"--https-cert-dir none --out none/x":    "error: none/tls.key",
+		"--https-cert-dir none --out none/x":    "error: none/tls.crt",
 		"--ready 15006":                         "error: two listeners use",
 		"--socket /" + strings.Repeat("x", 200): "error: the limit is 107",
 	} {
@@ -45,5 +51,19 @@ func TestBootstrapFlags(t *testing.T) {
 		} else if err != nil || !json.Valid([]byte(out.String())) || !strings.Contains(out.String(), want) {
 			t.Errorf("%s: %v; want %s in %s", args, err, want, &out)
 		}
+	}
+}
+
+func TestBootstrapReplacesNoCertificateWithAnExpiredOne(t *testing.T) {
+	dir := t.TempDir()
+	old := pkitest.New(t, "a", nil, func(s *pkitest.Spec) { s.NotAfter = time.Now().Add(-time.Second) })
+	chain := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: old.Cert.Raw})
+	var said strings.Builder
+	err := errors.Join(os.WriteFile(dir+"/tls.crt", chain, 0o600), os.WriteFile(dir+"/0.json", []byte("good"), 0o600),
+		os.WriteFile(dir+"/tls.key", []byte(pkitest.KeyPEM(old.Key)), 0o600),
+		writeCertificateSource(dir+"/0.json", dir, &said))
+	source := string(pkitest.Must(os.ReadFile(dir + "/0.json")))
+	if err != nil || source != "good" || !strings.Contains(said.String(), "expired at") {
+		t.Errorf("the source is %q, after %q and %v", source, &said, err)
 	}
 }

@@ -50,7 +50,7 @@ func captureCommand(defaultSocket string) *cobra.Command {
 			if err != nil || b.out == "" {
 				return err
 			}
-			return b.run(cmd.OutOrStdout())
+			return b.run(cmd.OutOrStdout(), cmd.ErrOrStderr())
 		},
 	}
 	f := cmd.Flags()
@@ -62,7 +62,9 @@ func captureCommand(defaultSocket string) *cobra.Command {
 	f.StringVar(&b.out, "bootstrap", "", "also write Envoy's bootstrap to this file, as proxy bootstrap does")
 	f.StringSliceVar(&b.ips, "pod-ip", nil, "the pod's addresses, for --bootstrap")
 	f.BoolVar(&b.proxy.Metrics, "metrics", false, "have the proxy serve /metrics, for --bootstrap")
-	b.addCertificateFlag(f)
+	addCertificateFlag(f, &b.certificates)
+	f.BoolVar(&b.sharedVolume, "shared-volume", false,
+		"let every container that mounts the volume of --bootstrap replace the HTTPS certificates")
 	return cmd
 }
 

@@ -1,31 +1,35 @@
 package proxy
 
 import (
-	"crypto"
-	"crypto/ecdsa"
-	"crypto/rsa"
-	"crypto/tls"
+	"cmp"
+	"context"
 	"errors"
 	"fmt"
+	"io"
+	"io/fs"
+	"log/slog"
+	"os"
 	"path/filepath"
 
+	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
 
-	"github.com/chancery-project/chancery/internal/lib/infile"
-	"github.com/chancery-project/chancery/internal/lib/sys"
+	"github.com/chancery-project/chancery/ca/durable"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/mesh/ads"
+	"github.com/chancery-project/chancery/internal/mesh/https"
 	"github.com/chancery-project/chancery/internal/policies/gateway"
 )
 
-const maxCertificateFile = 1 << 20
-
-func (b *bootstrapFlags) addCertificateFlag(f *pflag.FlagSet) {
-	f.StringArrayVar(&b.certificates, "https-cert-dir", nil,
+func addCertificateFlag(f *pflag.FlagSet, dirs *[]string) {
+	f.StringArrayVar(dirs, "https-cert-dir", nil,
 		"directory with tls.crt and tls.key, for the ports in the label "+gateway.HTTPSLabel+"; repeatable")
 }
 
 // writeCertificateSources writes a file for each certificate beside the bootstrap, and returns their paths.
-func (b *bootstrapFlags) writeCertificateSources() (paths []string, _ error) {
+func (b *bootstrapFlags) writeCertificateSources(stderr io.Writer) (paths []string, _ error) {
 	switch n := len(b.certificates); {
 	case n > gateway.MaxCertificates:
 		return nil, fmt.Errorf("%d directories; the limit is %d", n, gateway.MaxCertificates)
@@ -33,9 +37,12 @@ func (b *bootstrapFlags) writeCertificateSources() (paths []string, _ error) {
 		return nil, errors.New("it needs --out, because Envoy reads further files beside the bootstrap")
 	}
 	for i, dir := range b.certificates {
-		path, err := filepath.Abs(fmt.Sprintf("%s.https-%d.json", b.out, i))
+		path, err := filepath.Abs(https.SourceOf(b.out, i))
 		if err == nil {
-			err = writeCertificateSource(path, dir)
+			err = writeCertificateSource(path, dir, stderr)
+		}
+		if err == nil && b.sharedVolume {
+			err = os.Chmod(filepath.Dir(path), 0o777)
 		}
 		if err != nil {
 			return nil, err
@@ -46,40 +53,81 @@ func (b *bootstrapFlags) writeCertificateSources() (paths []string, _ error) {
 }
 
 // writeCertificateSource checks the certificate first, because Envoy would become ready without it.
-func writeCertificateSource(path, dir string) error {
+func writeCertificateSource(path, dir string, stderr io.Writer) error {
 	dir, err := filepath.Abs(dir)
 	if err != nil {
 		return err
 	}
-	chain, chainErr := infile.Read(filepath.Join(dir, ads.CertificateFile), maxCertificateFile)
-	key, keyErr := infile.Read(filepath.Join(dir, ads.KeyFile), maxCertificateFile)
-	if err := errors.Join(chainErr, keyErr); err != nil {
+	pair, err := https.Load(dir)
+	if err != nil {
 		return err
 	}
-	pair, err := tls.X509KeyPair(chain, key)
-	if err == nil {
-		err = checkServable(pair.Leaf.PublicKey)
-	}
-	if err != nil {
-		return fmt.Errorf("%s: %w", dir, err)
+	if err := pair.CheckPeriod(); err != nil {
+		fmt.Fprintf(stderr, "warning: %s %v; the proxy keeps an earlier certificate if it has one\n", dir, err)
+		if _, err := os.Stat(path); err == nil {
+			return nil
+		}
 	}
 	text, err := ads.CertificateSource(dir)
+	if err = cmp.Or(err, os.MkdirAll(filepath.Dir(path), 0o755)); err != nil {
+		return err
+	}
+	return durable.Replace(path, text, 0o644) // a running Envoy notices only a rename
+}
+
+// keepers checks the certificates of one proxy.
+type keepers struct {
+	socket, bootstrap string
+	dirs              []string
+}
+
+func (k *keepers) addFlags(f *pflag.FlagSet, defaultSocket string) {
+	f.StringVar(&k.socket, "socket", defaultSocket, "the agent's socket, for reporting on the certificates")
+	f.StringVar(&k.bootstrap, "bootstrap", "", "the proxy's bootstrap file")
+	addCertificateFlag(f, &k.dirs)
+}
+
+func (k *keepers) run(ctx context.Context, mode fs.FileMode, logger *slog.Logger) {
+	keeper := https.Keeper{Dirs: k.dirs, Mode: mode, Report: k.report, Logger: logger}
+	for i := range k.dirs {
+		keeper.Sources = append(keeper.Sources, https.SourceOf(k.bootstrap, i))
+	}
+	if len(k.dirs) > 0 {
+		keeper.Run(ctx)
+	}
+}
+
+func (k *keepers) report(ctx context.Context, problem string) error {
+	conn, err := grpc.NewClient("unix:"+k.socket, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
 		return err
 	}
-	return sys.WriteFile(path, text, 0o644)
+	defer conn.Close()
+	return ads.Complain(ctx, conn, problem)
 }
 
-func checkServable(key crypto.PublicKey) error {
-	switch k := key.(type) {
-	case *ecdsa.PublicKey:
-		if k.Params().BitSize >= 256 {
+func certificatesCommand(defaultSocket string) *cobra.Command {
+	var k keepers
+	var logs cli.LogFlags
+	cmd := &cobra.Command{
+		Use: "certificates", Short: "Check a gateway's HTTPS certificates while its proxy runs", Args: cli.NoArgs,
+		Long: "Passes each valid renewal on to the proxy, and reports an expired or unusable one to the agent. Run it\n" +
+			"as Envoy's user, with the directories of `proxy bootstrap` in the same order. Injected pods need none.",
+		Example: "  chancery proxy certificates --bootstrap envoy.json --https-cert-dir /etc/store-tls",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			logger, err := logs.Logger(cmd.ErrOrStderr())
+			if err != nil {
+				return err
+			}
+			if _, err := os.Stat(https.SourceOf(k.bootstrap, len(k.dirs)-1)); err != nil {
+				return errors.New("proxy certificates: give the --bootstrap that `proxy bootstrap` wrote, and each of " +
+					"its --https-cert-dir")
+			}
+			k.run(cmd.Context(), 0o600, logger)
 			return nil
-		}
-	case *rsa.PublicKey:
-		if k.N.BitLen() >= 2048 {
-			return nil
-		}
+		},
 	}
-	return errors.New("the proxy cannot serve this key; use ECDSA with at least 256 bits, or RSA with at least 2048")
+	k.addFlags(cmd.Flags(), defaultSocket)
+	logs.Add(cmd)
+	return cmd
 }

@@ -130,7 +130,7 @@ func TestCoverageOfDefaultPoliciesAndInvalidDryRuns(t *testing.T) {
 	wantRows(t, browse(t, a.serve(t), b.serve(t))("mesh"),
 		"cluster 1 0 of 1 1 with plaintext 0 of 1 1 open to all",
 		"deny 1 1 of 1 1 of 1",
-		"invalid 1 0 of 1 1 with plaintext 1 of 1",
+		"invalid 1 0 of 1 1 with plaintext 0 of 1 1 open to all",
 		"mesh 1 1 of 1 0 of 1 1 open to all",
 		"replicas 1 0 of 1 1 on some ports 0 of 1 1 partly restricted",
 		"rollout 1 0 of 1 1 on some ports 0 of 1 1 partly restricted")

@@ -9,4 +9,6 @@ const (
 	NoticeNotServed = "CRLs are not served to "
 	// NoticeFallback reports any other fallback.
 	NoticeFallback = "fallback: "
+	// NoticeCertificate follows NoticeFallback for a problem with a gateway's certificate.
+	NoticeCertificate = "gateway "
 )

@@ -21,6 +21,8 @@ const (
 	ReadsPodNames = 256
 	// ReadsKeyHistory stands for SignedBundle.key_history. An agent without it holds a rotation of the bundle key.
 	ReadsKeyHistory = 512
+	// ReadsMeshTLS stands for the TLS settings in mesh.Settings, and for mesh.Outside.TLSOnly.
+	ReadsMeshTLS = 1024
 )
 
 // FullCRLsHeader is the metadata key by which an agent announces that it accepts updates with full CRLs. This

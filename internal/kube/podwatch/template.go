@@ -98,8 +98,8 @@ func (ts *templates) of(o *corev1.Pod, needs *Needs) *Template {
 		}
 	}
 	if needs.Labels {
-		t.Probe = strings.Clone(text.Clip(o.Annotations["chancery.dev/probe"], maxProbe))
-		t.KeysInMemory = strings.Clone(text.Clip(o.Annotations["chancery.dev/keys-in-memory"], maxProbe))
+		t.Probe = strings.Clone(text.Clip(o.Annotations[choice.Probe], maxProbe))
+		t.KeysInMemory = strings.Clone(text.Clip(o.Annotations[choice.KeysInMemory], maxProbe))
 	}
 	if needs.Mesh {
 		t.HostNetwork, t.Annotations = o.Spec.HostNetwork, MeshEntries(o.Annotations)

@@ -63,7 +63,8 @@ func (s *style) equal(o *style) bool {
 	return s.captured == o.captured && s.noLog == o.noLog && slices.Equal(s.trust.Local, o.trust.Local) &&
 		slices.Equal(s.trust.Former, o.trust.Former) && slices.Equal(s.trust.Federated, o.trust.Federated) &&
 		s.trust.mldsa == o.trust.mldsa && s.trust.MLDSARoot == o.trust.MLDSARoot && s.earlier == o.earlier &&
-		s.released == o.released && s.trust.OwnRoot == o.trust.OwnRoot
+		s.released == o.released && s.trust.OwnRoot == o.trust.OwnRoot && s.trust.onlyTLS13 == o.trust.onlyTLS13 &&
+		slices.Equal(s.trust.cipherSuites, o.trust.cipherSuites)
 }
 
 // catalog follows the mesh table for all proxies of an agent.

@@ -108,6 +108,10 @@ func (o *own) dispatchListener(namedPorts []uint16) *listenerv3.Listener {
 }
 
 func ifDialed(ranges []netip.Prefix, then, otherwise *onMatch) *onMatch {
+	return ifAddress(&inputsv3.DestinationIPInput{}, ranges, then, otherwise)
+}
+
+func ifAddress(address proto.Message, ranges []netip.Prefix, then, otherwise *onMatch) *onMatch {
 	in := &ipv3.Ip{StatPrefix: onDemandChain}
 	for _, p := range ranges {
 		in.CidrRanges = append(in.CidrRanges,
@@ -116,7 +120,7 @@ func ifDialed(ranges []netip.Prefix, then, otherwise *onMatch) *onMatch {
 	dialed := &xdsmatcherv3.Matcher_MatcherList_Predicate{
 		MatchType: &xdsmatcherv3.Matcher_MatcherList_Predicate_SinglePredicate_{
 			SinglePredicate: &xdsmatcherv3.Matcher_MatcherList_Predicate_SinglePredicate{
-				Input: input("ip", &inputsv3.DestinationIPInput{}),
+				Input: input("ip", address),
 				Matcher: &xdsmatcherv3.Matcher_MatcherList_Predicate_SinglePredicate_CustomMatch{
 					CustomMatch: input("ranges", in),
 				},

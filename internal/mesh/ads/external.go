@@ -143,8 +143,20 @@ func (o *own) namedListener(port uint16, all []*mesh.Destination) *listenerv3.Li
 	m := httpProxy("outbound", unknown, logs)
 	for _, d := range all {
 		host, cluster := d.DialedName(), clusterName(d.Name, port)
+		if d.OnlyRefuses() {
+			cluster = blockedCluster
+		}
 		v := httpProxy("", cluster, nil).GetRouteConfig().VirtualHosts[0]
-		v.Name, v.Domains = host, []string{host, fmt.Sprint(host, ":", port)}
+		if host == mesh.AnyHost {
+			m.GetRouteConfig().VirtualHosts[0] = v
+			l.DefaultFilterChain = tcpChain(cluster, logs)
+			chain := tcpChain(unknown, logs)
+			chain.FilterChainMatch = &listenerv3.FilterChainMatch{TransportProtocol: "tls"}
+			l.FilterChains = append(l.FilterChains, chain)
+			continue
+		}
+		v.Name = host
+		v.Domains = []string{host, fmt.Sprint(host, ":", port), host + ".", fmt.Sprint(host, ".:", port)}
 		m.GetRouteConfig().VirtualHosts = append(m.GetRouteConfig().VirtualHosts, v)
 		chain := tcpChain(cluster, logs)
 		chain.FilterChainMatch = &listenerv3.FilterChainMatch{ServerNames: []string{host}}

@@ -21,12 +21,13 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/wasm/closer"
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/policies/gateway"
+	"github.com/chancery-project/chancery/internal/policies/gateway/hcm"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/envoy"
 )
 
-// This file makes a proxy the edge of the mesh. Envoy reads and watches the files of a gateway's certificates itself,
-// so their keys never reach an agent, and a renewal needs neither an agent nor a server.
+// This file makes a proxy the edge of the mesh. Envoy reads a gateway's certificates from files, so their keys never
+// reach an agent, and a renewal needs neither an agent nor a server.
 
 const (
 	// httpsChain terminates the TLS of clients from outside the mesh. A proxy without certificates lacks it, and so
@@ -50,11 +51,24 @@ func CertificateSource(dir string) ([]byte, error) {
 	file := func(name string) *corev3.DataSource {
 		return &corev3.DataSource{Specifier: &corev3.DataSource_Filename{Filename: filepath.Join(dir, name)}}
 	}
+	return certificateSource(&tlsv3.TlsCertificate{
+		CertificateChain: file(CertificateFile), PrivateKey: file(KeyFile),
+		WatchedDirectory: &corev3.WatchedDirectory{Path: dir},
+	})
+}
+
+// CheckedSource is like CertificateSource, but contains the certificate and its key. Envoy reads the file again when it
+// is replaced.
+func CheckedSource(chain, key []byte) ([]byte, error) {
+	inline := func(data []byte) *corev3.DataSource {
+		return &corev3.DataSource{Specifier: &corev3.DataSource_InlineBytes{InlineBytes: data}}
+	}
+	return certificateSource(&tlsv3.TlsCertificate{CertificateChain: inline(chain), PrivateKey: inline(key)})
+}
+
+func certificateSource(c *tlsv3.TlsCertificate) ([]byte, error) {
 	return envoy.JSON(&discoveryv3.DiscoveryResponse{Resources: []*anypb.Any{pack(&tlsv3.Secret{
-		Name: httpsChain, Type: &tlsv3.Secret_TlsCertificate{TlsCertificate: &tlsv3.TlsCertificate{
-			CertificateChain: file(CertificateFile), PrivateKey: file(KeyFile),
-			WatchedDirectory: &corev3.WatchedDirectory{Path: dir},
-		}},
+		Name: httpsChain, Type: &tlsv3.Secret_TlsCertificate{TlsCertificate: c},
 	})}})
 }
 
@@ -102,9 +116,7 @@ func (o *own) terminatingChain(cluster, scope string) *listenerv3.FilterChain {
 
 // atEdge adapts an inbound connection manager to a gateway.
 func (o *own) atEdge(m *hcmv3.HttpConnectionManager, chain, cluster string) {
-	if edge := o.edge(); edge.Gateway {
-		m.UseRemoteAddress, m.XffNumTrustedHops = wrapperspb.Bool(true), uint32(edge.Proxies)
-	}
+	hcm.Adapt(m, o.edge())
 	if chain != httpsChain {
 		return
 	}

@@ -1,22 +1,30 @@
 package ads_test
 
 import (
+	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
 	"fmt"
 	"io"
+	"log/slog"
 	"net/http"
 	"net/netip"
 	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
 
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/internal/mesh/ads"
 	"github.com/chancery-project/chancery/internal/mesh/capture"
+	"github.com/chancery-project/chancery/internal/mesh/https"
 	"github.com/chancery-project/chancery/internal/policies/gateway"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/test/process"
@@ -72,7 +80,7 @@ func (e *edge) mount(name string, certificate, key *trust.Identity) {
 	must(t, os.Rename(filepath.Join(dir, "..next"), filepath.Join(dir, "..data")))
 }
 
-// label gives the gateway pairs of labels and values, and a policy that keeps /admin to the office.
+// label gives the gateway pairs of labels and values, and a policy that keeps /admin and staff.example to the office.
 func (e *edge) label(mode policy.Mode, pairs ...string) {
 	e.web.enforce(policy.PeerModes{Mode: mode}, func(s *policy.Set) {
 		e.set, s.Workload.Labels = s, map[string]string{}
@@ -85,7 +93,10 @@ func (e *edge) label(mode policy.Mode, pairs ...string) {
 				From: []policy.Clause{{{Field: policy.FieldRemoteIP, Not: []policy.Value{
 					{Type: policy.Network, Net: netip.MustParsePrefix(office + "/32")},
 				}}}},
-				To: []policy.Clause{{{Field: policy.FieldPath, Values: []policy.Value{policy.StringValue("/admin")}}}},
+				To: []policy.Clause{
+					{{Field: policy.FieldPath, Values: []policy.Value{policy.StringValue("/admin*")}}},
+					{{Field: policy.FieldHost, Values: []policy.Value{policy.StringValue("staff.example")}}},
+				},
 			}},
 		}}
 	})
@@ -130,7 +141,11 @@ func TestGateway(t *testing.T) {
 		t.Run(tool, func(t *testing.T) {
 			e := newEdge(t, tool)
 			e.checkProtocols()
+			if said := e.web.Complaints(); said != nil {
+				t.Errorf("a keeper has no time to start: %q", said)
+			}
 			e.checkRenewal()
+			e.checkKeepers()
 			e.checkAddresses()
 		})
 	}
@@ -180,6 +195,56 @@ func (e *edge) checkRenewal() {
 	e.web.expect("the correction", "plain true", func() string { return serves(e.browser("a.example"), next.Leaf()) })
 }
 
+// checkKeepers shows that a bad certificate replaces no good one, holds up no other, and is reported.
+func (e *edge) checkKeepers() {
+	t := e.web.t
+	agent := pkitest.Must(grpc.NewClient("unix:"+e.web.socket(), grpc.WithTransportCredentials(insecure.NewCredentials())))
+	defer agent.Close()
+	var running sync.WaitGroup
+	defer running.Wait()
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	e.web.expect("without a keeper", "true", func() string {
+		return fmt.Sprint(strings.Contains(fmt.Sprint(e.web.Complaints()), "nothing checks its certificates"))
+	})
+	a, b := e.web.dir+"/a", e.web.dir+"/b"
+	k := https.Keeper{
+		Dirs: []string{a, b}, Sources: []string{a + ".json", b + ".json"}, Mode: 0o644,
+		Report: func(ctx context.Context, problem string) error { return ads.Complain(ctx, agent, problem) },
+		Logger: slog.New(slog.DiscardHandler),
+	}
+	running.Go(func() { k.Run(ctx) })
+	expect := func(name string, want *trust.Identity, problem string) {
+		t.Helper()
+		e.web.expect(name+" "+problem, "", func() string {
+			r, _ := send(e.browser(name+".example"), httpsURL, nil)
+			said := strings.Join(e.web.Complaints(), "")
+			if r == nil || !r.TLS.PeerCertificates[0].Equal(want.Leaf()) {
+				return "another certificate"
+			} else if !strings.Contains(said, problem) || problem == "" && said != "" {
+				return "the agent has: " + said
+			}
+			return ""
+		})
+	}
+	good, other := issue(e.ca, "a"), issue(e.ca, "b")
+	e.mount("a", good, good)
+	e.web.expect("the keeper's file", "true", func() string {
+		return fmt.Sprint(strings.Contains(string(pkitest.Must(os.ReadFile(e.web.dir+"/a.json"))), "inline"))
+	})
+	expect("a", good, "")
+	old := pkitest.New(t, "a.example", e.ca, func(s *pkitest.Spec) { s.NotAfter = time.Now().Add(-time.Second) })
+	expired := &trust.Identity{Key: old.Key, Chain: []*x509.Certificate{old.Cert}}
+	e.mount("a", expired, expired)
+	expect("a", good, "/a expired at")
+	e.mount("a", good, other)
+	e.mount("b", other, other)
+	expect("b", other, "does not match")
+	good = issue(e.ca, "a")
+	e.mount("a", good, good)
+	expect("a", good, "")
+}
+
 // checkAddresses compares Envoy and Decide with the expected result, on an HTTPS port and a plain one.
 func (e *edge) checkAddresses() {
 	headers := [][]string{
@@ -191,7 +256,7 @@ func (e *edge) checkAddresses() {
 		{gateway.NameLabel, "public", "--------"},
 		{gateway.ProxiesLabel, "2", "--+-++--"},
 		{gateway.ProxiesLabel, "0", "--------"},
-		{gateway.ProxiesLabel, "1", "-+-+----"},
+		{gateway.ProxiesLabel, "1", "-+-+---+"},
 		{gateway.ProxiesLabel, "one", "--------"},
 	} {
 		labels, urls := []string{x.label, x.value}, []string{"http://" + webIP + ":8081"}

@@ -157,6 +157,7 @@ func (o *own) capturedInbound() *listenerv3.Listener {
 	}
 	l := o.inboundListener(netip.AddrPortFrom(netip.IPv4Unspecified(), InboundPort), inboundCluster, "", plaintext)
 	l.FilterChainMatcher = byValue(input("port", &inputsv3.DestinationPortInput{}), cases, others)
+	readProxyProtocolOn(l, o.edge().ProxyProtocol)
 	l.ListenerFilters = slices.Insert(l.ListenerFilters, 0, originalDestination())
 	o.alsoListen(l, netip.AddrPortFrom(netip.IPv6Unspecified(), InboundPort))
 	return l
@@ -170,6 +171,9 @@ func (o *own) explicitInbound(in Inbound, cluster string) *listenerv3.Listener {
 	}
 	l := o.inboundListener(in.Listen, cluster, fmt.Sprint("@", in.Port), mode != policy.Strict)
 	l.FilterChainMatcher = o.portMatcher(in.Port, declared)
+	if slices.Contains(o.edge().ProxyProtocol, in.Port) {
+		l.ListenerFilters = slices.Insert(l.ListenerFilters, 0, proxyProtocol())
+	}
 	return l
 }
 
@@ -256,7 +260,7 @@ func (o *own) inboundHTTP(chain, cluster, scope string) []*listenerv3.Filter {
 	m.ForwardClientCertDetails = hcmv3.HttpConnectionManager_SANITIZE_SET
 	m.SetCurrentClientCertDetails = &hcmv3.HttpConnectionManager_SetCurrentClientCertDetails{Uri: true}
 	o.atEdge(m, chain, cluster)
-	envoy.PathNormalization(o.policies.Set().Mesh.Paths, m)
+	envoy.PathNormalization(o.policies.Set().Paths(), m)
 	return []*listenerv3.Filter{closeFilter.network(""), networkFilter("http", m)}
 }
 

@@ -2,6 +2,7 @@ package ads_test
 
 import (
 	"context"
+	"fmt"
 	"net"
 	"testing"
 
@@ -41,5 +42,34 @@ func TestOneDestinationGetsEachOutsideName(t *testing.T) {
 				return fetch(transport, url)
 			})
 		}
+	})
+}
+
+func TestPlaintextIsRefusedWhereARuleRequiresTLS(t *testing.T) {
+	eachBootstrap(t, func(t *testing.T, w *world, tool string) {
+		refusal := func(namespace, host string, port uint16) *mesh.Destination {
+			return &mesh.Destination{
+				Name: fmt.Sprint("istio.entry/tls-only:", host, "/", port), Outside: &mesh.Outside{TLSOnly: host},
+				Ports: []mesh.Port{{Number: port}},
+				Rules: []mesh.Rule{{Namespaces: []string{namespace}, TLS: mesh.ClosedTLS()}},
+			}
+		}
+		put(w.table, refusal("shop", "bank.example", barePort), refusal("shop", "*.pay.example", barePort),
+			refusal("other", "other.example", barePort), refusal("shop", mesh.AnyHost, bareTLSPort))
+		setPassthrough(w.table, true)
+		w.startCaptured(tool)
+		for host, want := range map[string]string{
+			"bank.example": "503", "BANK.example.": "503", "bank.example.:9080": "503", "a.b.pay.example:9080": "503",
+			"a.pay.example.": "503", "other.example": "plain", "pay.example": "plain",
+		} {
+			w.client.expect(host, want, func() string {
+				return w.client.exchange(captured, webIP+":9080", request("/", host))
+			})
+		}
+		w.client.expectGet(captured, "https://"+webIP+":9443", `tls "" 0`)
+		w.client.expectGet(captured, "http://"+webIP+":9443", "503")
+		w.client.expectGreeting(captured, webIP+":3306", "hello")
+		put(w.table, refusal("shop", mesh.AnyHost, greeterPort))
+		w.client.expectGreeting(captured, webIP+":3306", "closed")
 	})
 }

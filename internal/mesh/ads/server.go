@@ -19,6 +19,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promauto"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/internal/lib/limits"
@@ -73,6 +74,7 @@ type Server struct {
 	starting chan struct{} // holds a value for each proxy that has its turn
 
 	pushes, nacks *prometheus.CounterVec
+	complaints    complaints
 
 	mu       sync.Mutex // guards the rest
 	streams  map[*stream]bool
@@ -168,6 +170,9 @@ func (s *Server) DeltaAggregatedResources(conn deltaConn) error {
 	if err != nil {
 		return err
 	}
+	if len(metadata.ValueFromIncomingContext(conn.Context(), complaintHeader)) > 0 {
+		return s.hearComplaint(conn, w)
+	}
 	s.need.Do(func() { close(s.needed) })
 	st := newStream(conn.Context(), s, w)
 	s.mu.Lock()
@@ -196,6 +201,9 @@ func (s *Server) DeltaAggregatedResources(conn deltaConn) error {
 	st.own.proxy, st.own.mldsa = proxy, xds.AcceptsMLDSA(first.GetNode())
 	if proxy.onDemand() {
 		defer s.attach(st, first.GetNode())()
+	}
+	if len(proxy.Certificates) > 0 {
+		defer s.complaints.add(w, &complaint{problem: unchecked, ofProxy: true})()
 	}
 	defer st.releaseTopics()
 	return st.serve(conn, first, started)

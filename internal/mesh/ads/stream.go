@@ -356,6 +356,10 @@ func (s *stream) read() (u feed.Update[*entry], changed inputs) {
 	client.Cluster = o.client.Cluster
 	next := &style{trust: *trust, captured: o.proxy.captured() && !o.proxy.onDemand(), noLog: o.proxy.NoAccessLog}
 	next.trust.mldsa, client.WholeMesh = o.mldsa, next.captured
+	if e, known := c.entries.Get(mesh.SettingsKey); known && e.settings != nil {
+		next.trust.onlyTLS13 = e.settings.OnlyTLS13
+		next.trust.cipherSuites = e.settings.CipherSuites
+	}
 	if next.captured { // it reports no outbound handshakes, and would get the whole mesh again
 		next.trust.OwnRoot = ""
 	}

@@ -38,6 +38,23 @@ type Trust struct {
 	OwnRoot string
 
 	mldsa bool // the proxy gets the signature algorithms for ML-DSA leaves; see xds.AcceptsMLDSA
+	// As in mesh.Settings.
+	onlyTLS13    bool
+	cipherSuites []string
+}
+
+// parameters returns those of mesh mTLS, for clients and servers.
+func (t Trust) parameters() *tlsv3.TlsParameters {
+	p := &tlsv3.TlsParameters{
+		TlsMinimumProtocolVersion: tlsv3.TlsParameters_TLSv1_2, CipherSuites: envoy.Ciphers,
+		SignatureAlgorithms: t.signatureAlgorithms(),
+	}
+	if t.onlyTLS13 {
+		p.TlsMinimumProtocolVersion = tlsv3.TlsParameters_TLSv1_3
+	} else if len(t.cipherSuites) > 0 {
+		p.CipherSuites = t.cipherSuites
+	}
+	return p
 }
 
 // signatureAlgorithms returns those of mesh mTLS, or nil for Envoy's default. They do not depend on the roots in use:
@@ -120,11 +137,10 @@ func tlsSocket(context proto.Message) *corev3.TransportSocket {
 	}
 }
 
-// clientParameters enable TLS 1.3, which Envoy as a client does not by default.
-func clientParameters(signatureAlgorithms []string) *tlsv3.TlsParameters {
-	return &tlsv3.TlsParameters{
-		TlsMaximumProtocolVersion: tlsv3.TlsParameters_TLSv1_3, SignatureAlgorithms: signatureAlgorithms,
-	}
+// asClient enables TLS 1.3, which Envoy as a client does not by default.
+func asClient(p *tlsv3.TlsParameters) *tlsv3.TlsParameters {
+	p.TlsMaximumProtocolVersion = tlsv3.TlsParameters_TLSv1_3
+	return p
 }
 
 // meshClient returns a transport socket for mesh mTLS to servers with one of the names.
@@ -138,7 +154,7 @@ func meshClient(t Trust, names []string, sni string, protocol mesh.Protocol) *co
 	}
 	sans, roots := t.accepted(names)
 	common := &tlsv3.CommonTlsContext{
-		TlsParams: clientParameters(t.signatureAlgorithms()), AlpnProtocols: alpn,
+		TlsParams: asClient(t.parameters()), AlpnProtocols: alpn,
 		TlsCertificateSdsSecretConfigs: []*tlsv3.SdsSecretConfig{secret(ownCertificate)},
 		ValidationContextType: &tlsv3.CommonTlsContext_CombinedValidationContext{
 			CombinedValidationContext: &tlsv3.CommonTlsContext_CombinedCertificateValidationContext{
@@ -162,7 +178,7 @@ func fileClient(t mesh.TLS, host string) *corev3.TransportSocket {
 	if len(sans) == 0 && name != "" {
 		sans = []string{name}
 	}
-	c := &tlsv3.CommonTlsContext{TlsParams: clientParameters(nil)}
+	c := &tlsv3.CommonTlsContext{TlsParams: asClient(new(tlsv3.TlsParameters))}
 	if !t.SkipVerify {
 		c.ValidationContextType = &tlsv3.CommonTlsContext_ValidationContext{
 			ValidationContext: &tlsv3.CertificateValidationContext{
@@ -185,10 +201,7 @@ func meshServer(t Trust, roots string, alpn ...string) *corev3.TransportSocket {
 	return tlsSocket(&tlsv3.DownstreamTlsContext{
 		RequireClientCertificate: wrapperspb.Bool(true),
 		CommonTlsContext: &tlsv3.CommonTlsContext{
-			TlsParams: &tlsv3.TlsParameters{
-				TlsMinimumProtocolVersion: tlsv3.TlsParameters_TLSv1_2, CipherSuites: envoy.Ciphers,
-				SignatureAlgorithms: t.signatureAlgorithms(),
-			},
+			TlsParams:                      t.parameters(),
 			AlpnProtocols:                  alpn,
 			TlsCertificateSdsSecretConfigs: []*tlsv3.SdsSecretConfig{secret(ownCertificate)},
 			ValidationContextType: &tlsv3.CommonTlsContext_ValidationContextSdsSecretConfig{

@@ -47,20 +47,28 @@ func httpsSecrets(pod *corev1.Pod) ([]string, error) {
 	return names, nil
 }
 
-// mountCertificates gives the Secrets to the proxy and to the container that checks them, and returns their volumes.
+// mountCertificates gives the Secrets to the proxy and to the containers that check them, and returns their volumes.
 // The kubelet keeps these up to date.
 func mountCertificates(secrets []string, containers []corev1.Container) (all []corev1.Volume) {
 	for i, secret := range secrets {
-		name, dir := httpsVolume+strconv.Itoa(i), httpsDir+strconv.Itoa(i)
+		name, dir := httpsVolume+strconv.Itoa(i), httpsDir+strconv.Itoa(i)+"/"+secret
 		all = append(all, corev1.Volume{
 			Name: name, VolumeSource: corev1.VolumeSource{Secret: &corev1.SecretVolumeSource{SecretName: secret}},
 		})
 		for j := range containers {
 			c := &containers[j]
-			if c.Name == initContainer {
+			if i == 0 && c.Name == initContainer {
+				c.Args = append(c.Args, "--shared-volume")
+			}
+			if i == 0 && c.Name == drainContainer {
+				c.Args = append(c.Args, "--bootstrap="+bootstrapFile)
+				c.VolumeMounts = append(c.VolumeMounts,
+					corev1.VolumeMount{Name: socketVolume, MountPath: socketDir, ReadOnly: true})
+			}
+			if c.Name == initContainer || c.Name == drainContainer {
 				c.Args = append(c.Args, "--https-cert-dir="+dir)
 			}
-			if !isHelper(c) {
+			if c.Name != probesContainer {
 				c.VolumeMounts = append(c.VolumeMounts, corev1.VolumeMount{Name: name, MountPath: dir, ReadOnly: true})
 			}
 		}

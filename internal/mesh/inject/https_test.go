@@ -16,7 +16,7 @@ func gatewayPod(labels, annotations string) string {
 
 const httpsPorts = `chancery.dev/https-ports: "8443_9443"`
 
-func TestOnlyTheProxyAndItsSetupGetAGatewaysSecrets(t *testing.T) {
+func TestOnlyTheProxyAndItsCheckersGetAGatewaysSecrets(t *testing.T) {
 	admitted, rejection := admit(gatewayPod(httpsPorts, `chancery.dev/https-secrets: "a, b.example"`))
 	if rejection != "" {
 		t.Fatal(rejection)
@@ -34,8 +34,8 @@ func TestOnlyTheProxyAndItsSetupGetAGatewaysSecrets(t *testing.T) {
 				}
 			}
 		}
-		want := "a chancery-init true, a chancery-proxy false, " +
-			"b.example chancery-init true, b.example chancery-proxy false"
+		want := "a chancery-init true, a chancery-proxy false, a chancery-drain true, " +
+			"b.example chancery-init true, b.example chancery-proxy false, b.example chancery-drain true"
 		if strings.Join(got, ", ") != want {
 			t.Errorf("the Secrets are mounted as %q", got)
 		}

@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/chancery-project/chancery/internal/enforcement"
+	"github.com/chancery-project/chancery/internal/kube/podwatch/choice"
 	"github.com/chancery-project/chancery/internal/lib/tlsprobe"
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/mesh/capture"
@@ -32,8 +33,6 @@ const (
 	excludeOutboundPorts    = annotationPrefix + "exclude-outbound-ports"
 	excludeOutboundNetworks = annotationPrefix + "exclude-outbound-networks"
 )
-
-const probeAnnotation = annotationPrefix + "probe"
 
 // operation is an operation of a JSON patch. A patch keeps the fields that this version's types lack.
 type operation struct {
@@ -91,7 +90,7 @@ func (in *Injector) patch(pod *corev1.Pod, namespace func() *constraints) ([]ope
 
 // directProbes returns the value of capture.DirectLabel.
 func directProbes(annotations map[string]string) string {
-	targets, _ := tlsprobe.ParseAll(annotations[probeAnnotation]) // the agent reports an invalid one
+	targets, _ := tlsprobe.ParseAll(annotations[choice.Probe]) // the agent reports an invalid one
 	excluded, _ := capture.ParsePorts(annotations[excludeInboundPorts])
 	var ports []string
 	for _, t := range targets {

@@ -1,29 +1,54 @@
 package inject
 
 import (
+	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/chancery-project/chancery/internal/kube/podwatch/choice"
 	"github.com/chancery-project/chancery/internal/policies/gateway"
 )
 
 const maxWarnings = 5
 
-var knownAnnotations = []string{
+// knownAnnotations are all that a pod can have. Injection checks the values of its own.
+var knownAnnotations = slices.AppendSeq([]string{
 	excludeInboundPorts, excludeOutboundPorts, excludeOutboundNetworks, metricsAnnotation,
 	cpuRequest, cpuLimit, memoryRequest, memoryLimit, gateway.SecretsAnnotation,
-	probeAnnotation, annotationPrefix + "keys-in-memory", annotationPrefix + "key-type", annotationPrefix + "svid-ttl",
+}, maps.Keys(choice.Checks))
+
+var knownLabels = []string{
+	Label, gateway.ProxiesLabel, gateway.HTTPSLabel, gateway.ProxyProtocolLabel, gateway.KeepPathsLabel,
+	annotationPrefix + "dns-names",
+}
+
+// Review returns the warnings about a pod's metadata, and what injection would refuse of it.
+func Review(labels, annotations map[string]string) []string {
+	pod := new(corev1.Pod)
+	pod.Labels = labels
+	pod.Annotations = annotations
+	_, setupErr := new(Injector).setup(annotations, false)
+	_, resourceErr := parseResourceAnnotations(annotations)
+	if err := cmp.Or(gateway.Of(labels, false).Err, setupErr, resourceErr); err != nil {
+		return append(warnings(pod), err.Error())
+	}
+	return warnings(pod)
 }
 
 // warnings names the settings of an injected pod that have no effect, or an unexpected one. The chart's admission
 // policy covers the objects that the webhook never sees.
 func warnings(pod *corev1.Pod) (all []string) {
-	for key := range pod.Annotations {
+	for key, value := range pod.Annotations {
 		switch {
-		case key == Label || key == gateway.ProxiesLabel || key == gateway.HTTPSLabel:
+		case choice.Checks[key] != nil && value != "":
+			if err := choice.Checks[key](value); err != nil {
+				all = append(all, fmt.Sprintf("annotation %s is %.40q: %.150v", key, value, err))
+			}
+		case slices.Contains(knownLabels, key):
 			all = append(all, key+" has no effect as an annotation; make it a label")
 		case strings.HasPrefix(key, annotationPrefix) && !slices.Contains(knownAnnotations, key):
 			all = append(all, fmt.Sprintf("annotation %.80q is unknown and has no effect", key))

@@ -43,7 +43,7 @@ func Authorization(set *policy.Set) Extent {
 	var allows, allowsAll, denies bool
 	for _, a := range set.Authorizations {
 		switch {
-		case a.Broken != "": // denies everything, even as a dry run
+		case a.Broken != "": // denies everything
 			return All
 		case a.DryRun || a.Action == policy.Audit:
 		case strings.HasPrefix(a.Ref.Name, "chancery:"): // the server's own denial of revoked identities

@@ -1,27 +1,79 @@
 package gateway
 
 import (
+	"fmt"
 	"net/netip"
+	"regexp"
 	"strings"
 )
 
-// Client returns the address that remoteIpBlocks matches, as Envoy derives it from the direct peer's address and the
-// values of X-Forwarded-For. It is the peer's if the header is too short, or has no address in the trusted place.
-func (e Edge) Client(peer netip.Addr, forwardedFor []string) netip.Addr {
-	if e.Proxies == 0 || len(forwardedFor) == 0 {
-		return peer
+// Regular expressions for what a gateway refuses, because applications read it in different ways.
+const (
+	// AmbiguousPath matches a normalized path that has a parameter before its last segment. Java servers drop it.
+	AmbiguousPath = `.*;.*/.*`
+	// ValidHost matches a name without a trailing dot, or an address, with an optional port.
+	ValidHost = `([\w-]+(\.[\w-]+)*|\[[0-9a-fA-F:.]+\])(:\d+)?`
+)
+
+var (
+	ambiguousPath = regexp.MustCompile("^" + AmbiguousPath + "$")
+	validHost     = regexp.MustCompile("^" + ValidHost + "$")
+	withPort      = regexp.MustCompile("^(?:" + AddressWithPort + ")$")
+)
+
+// AddressWithPort matches an entry of X-Forwarded-For as some load balancers write it. One group has the address.
+const AddressWithPort = `([0-9.]+):\d+|\[([0-9a-fA-F:.]+)\](?::\d+)?`
+
+// Host returns a request's host without a trailing dot, if the workload is a gateway.
+func (e Edge) Host(host string) string {
+	if !e.Gateway {
+		return host
 	}
+	if name, dotted := strings.CutSuffix(host, "."); dotted {
+		return name
+	}
+	return strings.Replace(host, ".:", ":", 1)
+}
+
+// Refuses reports whether a gateway refuses a normalized host, which may be unknown, and path.
+func (e Edge) Refuses(host, path string) bool {
+	return e.Gateway && host != "" && !validHost.MatchString(host) || e.StrictPaths && ambiguousPath.MatchString(path)
+}
+
+// Client returns the address that remoteIpBlocks matches, as Envoy derives it from the direct peer's address and the
+// values of X-Forwarded-For. It is the peer's if the header is too short, or has no address in the trusted place. A
+// gateway refuses such a request.
+func (e Edge) Client(peer netip.Addr, forwardedFor []string) (_ netip.Addr, refused bool) {
 	rest, entry, more := strings.Join(forwardedFor, ","), "", true
+	if e.Proxies == 0 || rest == "" {
+		return peer, false
+	}
 	for range e.Proxies {
 		if !more {
-			return peer
+			return peer, e.Gateway
 		}
 		i := strings.LastIndexByte(rest, ',')
 		rest, entry, more = rest[:max(i, 0)], rest[i+1:], i >= 0
 	}
-	client, err := netip.ParseAddr(strings.Trim(entry, " "))
-	if err != nil || client.Zone() != "" {
-		return peer
+	entry = strings.Trim(entry, " ")
+	if e.Gateway {
+		entry = withPort.ReplaceAllString(entry, "$1$2")
 	}
-	return client
+	client, err := netip.ParseAddr(entry)
+	if err != nil || client.Zone() != "" {
+		return peer, e.Gateway
+	}
+	return client, false
+}
+
+// Describe says what a gateway does to requests that another workload's proxy would pass on.
+func (e Edge) Describe() string {
+	said := "its proxy removes its clients' forwarding headers"
+	if e.Proxies > 0 {
+		said = fmt.Sprintf("its proxy refuses an X-Forwarded-For without an address in place %d from the end", e.Proxies)
+	}
+	if e.StrictPaths {
+		said += ", decodes %2F, merges slashes, and refuses a ; before a path's last segment"
+	}
+	return said + " (docs/reference/ingress.md)"
 }

@@ -16,7 +16,11 @@ const (
 	ProxiesLabel = "chancery.dev/trusted-proxies"
 	// HTTPSLabel lists the ports on which the workload's proxy terminates TLS, separated by underscores.
 	HTTPSLabel = "chancery.dev/https-ports"
-	// SecretsAnnotation lists the TLS Secrets that an injected proxy serves on those ports, separated by commas.
+	// ProxyProtocolLabel lists the ports on which each connection starts with a header of the PROXY protocol.
+	ProxyProtocolLabel = "chancery.dev/proxy-protocol-ports"
+	// KeepPathsLabel, with the value true, makes a gateway normalize paths only as the rest of the mesh does.
+	KeepPathsLabel = "chancery.dev/keep-paths"
+	// SecretsAnnotation lists the TLS Secrets that an injected proxy serves for HTTPS, separated by commas.
 	SecretsAnnotation = "chancery.dev/https-secrets"
 
 	// MaxProxies limits ProxiesLabel.
@@ -33,8 +37,10 @@ type Edge struct {
 	// Unless Declared is set, it is 0 for a gateway, and 1 for any other workload, as in Istio.
 	Proxies  int
 	Declared bool
-	// HTTPS has the ports of HTTPSLabel.
-	HTTPS []uint16
+	// HTTPS and ProxyProtocol have the ports of their labels.
+	HTTPS, ProxyProtocol []uint16
+	// StrictPaths is set if escaped slashes are decoded, slashes are merged, and an AmbiguousPath is refused.
+	StrictPaths bool
 	// Err describes an invalid label. The workload is then a gateway, and the label counts as empty.
 	Err error
 }
@@ -42,14 +48,19 @@ type Edge struct {
 // Of reads a workload's labels. Ingress says that it implements a Gateway and is no waypoint.
 func Of(labels map[string]string, ingress bool) Edge {
 	proxies, hasProxies := labels[ProxiesLabel]
-	ports, hasPorts := labels[HTTPSLabel]
-	if !ingress && !hasProxies && !hasPorts {
+	_, hasHTTPS := labels[HTTPSLabel]
+	_, hasProxyProtocol := labels[ProxyProtocolLabel]
+	if !ingress && !hasProxies && !hasHTTPS && !hasProxyProtocol {
 		return Edge{Proxies: 1}
 	}
-	e := Edge{Gateway: true}
-	if hasPorts {
-		e.HTTPS, e.Err = parsePorts(ports)
+	keep := labels[KeepPathsLabel]
+	e := Edge{Gateway: true, StrictPaths: keep != "true"}
+	if keep != "" && keep != "true" && keep != "false" {
+		e.Err = fmt.Errorf("label %s is %.70q; use true or false", KeepPathsLabel, keep)
 	}
+	e.HTTPS = e.parsePorts(labels, HTTPSLabel)
+	e.ProxyProtocol = e.parsePorts(labels, ProxyProtocolLabel)
+	e.Declared = len(e.ProxyProtocol) > 0 && !hasProxies
 	if n, err := strconv.ParseUint(proxies, 10, 8); err == nil && n <= MaxProxies {
 		e.Proxies, e.Declared = int(n), true
 	} else if hasProxies {
@@ -58,20 +69,27 @@ func Of(labels map[string]string, ingress bool) Edge {
 	return e
 }
 
-func parsePorts(list string) (ports []uint16, _ error) {
+func (e *Edge) parsePorts(labels map[string]string, label string) (ports []uint16) {
+	list, has := labels[label]
+	if !has {
+		return nil
+	}
 	for text := range strings.SplitSeq(list, "_") {
 		n, err := strconv.ParseUint(text, 10, 16)
 		if err != nil || n == 0 {
-			return nil, fmt.Errorf("label %s is %.70q; use ports from 1 to 65535, such as 8443 or 8443_9443",
-				HTTPSLabel, list)
+			e.Err = fmt.Errorf("label %s is %.70q; use ports from 1 to 65535, such as 8443 or 8443_9443", label, list)
+			return nil
 		}
 		ports = append(ports, uint16(n))
 	}
-	return ports, nil
+	return ports
 }
 
 // TrustsNone reports whether a workload, as for Of, takes its direct peer for the client.
-func TrustsNone(labels map[string]string, ingress bool) bool { return Of(labels, ingress).Proxies == 0 }
+func TrustsNone(labels map[string]string, ingress bool) bool { return Of(labels, ingress).Direct() }
+
+// Direct reports whether the workload takes its direct peer for the client.
+func (e Edge) Direct() bool { return e.Proxies == 0 && len(e.ProxyProtocol) == 0 }
 
 // Terminates reports whether the workload's proxy terminates TLS on a port.
 func (e Edge) Terminates(port uint16) bool { return slices.Contains(e.HTTPS, port) }

@@ -1,15 +1,31 @@
 package distribution
 
-import "github.com/chancery-project/chancery/internal/health"
+import (
+	"slices"
+	"strings"
+
+	"github.com/chancery-project/chancery/internal/api/syncwire"
+	"github.com/chancery-project/chancery/internal/health"
+)
 
 // fallbackProblems returns the findings about agents that check less than they should.
 func (d Distributor) fallbackProblems() []*health.Result {
-	withheld, others := d.hub.Fallbacks()
+	withheld, all := d.hub.Fallbacks()
+	var certificates, others []string
+	for _, line := range all {
+		if _, notice, _ := strings.Cut(line, ": "); strings.HasPrefix(notice, syncwire.NoticeCertificate) {
+			certificates = append(certificates, notice)
+		} else {
+			others = append(others, line)
+		}
+	}
 	if why := d.federationError(); why != "" {
 		others = append([]string{"the server cannot send its agents the current federated bundles: " + why}, others...)
 	}
-	return append(health.Bad("crl.withheld", "some workloads", "get no CRLs", withheld...),
-		health.Bad("agent.fallback", "some workloads", "may check their peers against outdated data", others...)...)
+	return slices.Concat(
+		health.Bad("gateway.certificate", "some HTTPS certificates", "need attention", certificates...),
+		health.Bad("crl.withheld", "some workloads", "get no CRLs", withheld...),
+		health.Bad("agent.fallback", "some workloads", "may check their peers against outdated data", others...))
 }
 
 func (d Distributor) federationError() string {

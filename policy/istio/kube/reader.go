@@ -37,6 +37,8 @@ type Read struct {
 type Config struct {
 	REST *rest.Config
 	HTTP *http.Client
+	// View is the server's view of the cluster, which replaces REST and HTTP. Optional.
+	View *kube.View
 	// Source is the prefix of each object's Source, such as "cluster east".
 	Source  string
 	Options istio.Options
@@ -77,7 +79,10 @@ func New(c Config) (*Reader, error) {
 	if len(c.Kinds) > 0 && c.Parse == nil {
 		return nil, errors.New("Config.Kinds needs Config.Parse")
 	}
-	view, err := kube.NewView(c.REST, c.HTTP)
+	var err error
+	if c.View == nil {
+		c.View, err = kube.NewView(c.REST, c.HTTP)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("creating a client for the policies of %s: %w", c.Source, err)
 	}
@@ -85,7 +90,7 @@ func New(c Config) (*Reader, error) {
 	for _, k := range slices.Concat(istioKinds, c.Kinds) {
 		f := &feed{r: r, kind: k, log: c.Logger.With("resource", k.resourceName()), known: map[policy.Ref]*entry{}}
 		f.watch = kube.KindWatch{OnAbsent: f.miss, Follow: f.follow, Hint: f.hint, Logger: f.log}
-		view.WatchKind(kube.JSONKind[object](k.Group, k.Kind, k.Resource, k.Versions...), &f.watch, f.newWatch)
+		c.View.WatchKind(kube.JSONKind[object](k.Group, k.Kind, k.Resource, k.Versions...), &f.watch, f.newWatch)
 		if len(k.Versions) == 0 {
 			return nil, fmt.Errorf("kind %s has no versions", k.Name())
 		}

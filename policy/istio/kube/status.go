@@ -150,6 +150,9 @@ func conditions(o Outcome) []condition {
 	case !o.Accepted && o.NoFallback:
 		accepted.Status, accepted.Reason, accepted.Message = "False", "Invalid", words(
 			"invalid, so it grants nothing until it is fixed: ", o.Errors)
+	case o.Ignored:
+		accepted = condition{Type: Accepted, Status: "False", Reason: "Invalid",
+			Message: words("invalid, so it is ignored until it is fixed: ", o.Errors)}
 	case !o.Accepted:
 		accepted.Status, accepted.Reason, accepted.Message = "False", "Invalid", words(
 			"invalid, with no earlier valid version: all traffic to its target is denied until it is fixed: ", o.Errors)

@@ -1,5 +1,5 @@
 // Package mesh parses the parts of Istio's mesh config that affect policies: the root namespace, the trust domain and
-// its aliases, path normalization, and external authorizers.
+// its aliases, path normalization, mesh mTLS, and external authorizers.
 //
 // Other fields are reported and ignored. An unusable authorizer is kept and marked invalid, so that requests which need
 // it are denied.
@@ -33,12 +33,16 @@ type Config struct {
 	Paths         policy.PathNormalization
 	Providers     map[string]policy.Provider // also those that are Invalid
 	Warnings      []policy.Problem
+	TLS           policy.MeshTLS
+	// Unenforced has the settings that restrict traffic in Istio, and do not apply as written.
+	Unenforced []policy.Problem
 }
 
 // Mesh returns the mesh settings, for when no other source defines the trust domains.
 func (c *Config) Mesh() policy.Mesh {
 	return policy.Mesh{
 		RootNamespace: c.RootNamespace, TrustDomains: append([]string{c.TrustDomain}, c.Aliases...), Paths: c.Paths, Providers: maps.Clone(c.Providers),
+		TLS: c.TLS,
 	}
 }
 
@@ -124,9 +128,9 @@ func config(fields map[string]jsontext.Value, text []byte) (*Config, error) {
 		}
 	}
 	var others []string
-	for _, f := range slices.Sorted(maps.Keys(fields)) {
-		if !slices.Contains([]string{"rootNamespace", "trustDomain", "trustDomainAliases", "pathNormalization", "extensionProviders"}, f) {
-			others = append(others, f)
+	for _, name := range slices.Sorted(maps.Keys(fields)) {
+		if !c.review(name, fields[name]) {
+			others = append(others, name)
 		}
 	}
 	if len(others) > 0 {

@@ -1,20 +1,51 @@
-// Package choice reads the annotations with which a pod chooses the key type and the lifetime of its X.509-SVIDs.
+// Package choice has the annotations with which a pod chooses how its X.509-SVIDs are issued and checked.
 package choice
 
 import (
+	"errors"
 	"fmt"
+	"slices"
+	"strconv"
 	"strings"
 	"time"
 
 	"github.com/chancery-project/chancery/internal/lib/text"
+	"github.com/chancery-project/chancery/internal/lib/tlsprobe"
 )
 
+// The annotations.
 const (
+	Probe             = "chancery.dev/probe"
+	KeysInMemory      = "chancery.dev/keys-in-memory"
 	keyTypeAnnotation = "chancery.dev/key-type"
 	ttlAnnotation     = "chancery.dev/svid-ttl"
-	// maxValue is longer than any valid value.
-	maxValue = 40
 )
+
+// maxValue is longer than any valid key type or lifetime.
+const maxValue = 40
+
+// Checks has the check of each annotation's value.
+var Checks = map[string]func(value string) error{
+	Probe: func(v string) error { _, err := tlsprobe.ParseAll(v); return err },
+	KeysInMemory: func(v string) error {
+		if _, err := strconv.ParseBool(v); err != nil {
+			return errors.New("use true or false")
+		}
+		return nil
+	},
+	keyTypeAnnotation: func(v string) error {
+		if !slices.Contains([]string{"p256", "p384", "rsa"}, v) {
+			return errors.New("the pod gets no SVID; use p256, p384 or rsa")
+		}
+		return nil
+	},
+	ttlAnnotation: func(v string) error {
+		if _, _, err := (Annotations{TTL: v}).Parse(); err != nil {
+			return errors.New("the pod gets no SVID; write a lifetime such as 30m or 12h")
+		}
+		return nil
+	},
+}
 
 // Annotations holds the values as the pod has them. The zero value chooses nothing.
 type Annotations struct{ KeyType, TTL string }

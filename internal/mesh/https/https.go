@@ -1,0 +1,168 @@
+// Package https checks a gateway's certificates before its proxy gets them. Envoy itself would become ready without a
+// certificate that it cannot load, and would replace a good one with one that has expired.
+package https
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto"
+	"crypto/ecdsa"
+	"crypto/rsa"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/durable"
+	"github.com/chancery-project/chancery/internal/lib/infile"
+	"github.com/chancery-project/chancery/internal/lib/text"
+	"github.com/chancery-project/chancery/internal/mesh/ads"
+)
+
+const (
+	maxFile = 1 << 20
+	// interval is the time between two checks.
+	interval = 2 * time.Second
+	// retryPause is the time between two attempts to report a problem.
+	retryPause = 10 * time.Second
+)
+
+// SourceOf returns the file that leads the Envoy of a bootstrap to one of its certificates.
+func SourceOf(bootstrap string, i int) string { return fmt.Sprintf("%s.https/%d.json", bootstrap, i) }
+
+// Pair is a certificate that Envoy can load.
+type Pair struct {
+	chain, key []byte
+	leaf       *x509.Certificate
+}
+
+// Load reads the certificate in a directory. It does not check its validity period.
+func Load(dir string) (*Pair, error) {
+	chain, chainErr := infile.Read(filepath.Join(dir, ads.CertificateFile), maxFile)
+	key, keyErr := infile.Read(filepath.Join(dir, ads.KeyFile), maxFile)
+	if err := cmp.Or(chainErr, keyErr); err != nil {
+		return nil, err
+	}
+	pair, err := tls.X509KeyPair(chain, key)
+	if err == nil {
+		_, err = x509.ParseCertificates(bytes.Join(pair.Certificate, nil))
+	}
+	if err == nil && bytes.Count(chain, []byte("BEGIN CERTIFICATE")) != len(pair.Certificate) {
+		err = fmt.Errorf("%s has a malformed certificate, or no line break between two", ads.CertificateFile)
+	}
+	if err == nil {
+		err = checkServable(pair.Leaf.PublicKey)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", dir, err)
+	}
+	return &Pair{chain, key, pair.Leaf}, nil
+}
+
+func checkServable(key crypto.PublicKey) error {
+	switch k := key.(type) {
+	case *ecdsa.PublicKey:
+		if k.Params().BitSize >= 256 {
+			return nil
+		}
+	case *rsa.PublicKey:
+		if k.N.BitLen() >= 2048 {
+			return nil
+		}
+	}
+	return errors.New("the proxy cannot serve this key; use ECDSA with at least 256 bits, or RSA with at least 2048")
+}
+
+// CheckPeriod returns an error unless the certificate is valid now.
+func (p *Pair) CheckPeriod() error {
+	switch now := time.Now(); {
+	case now.After(p.leaf.NotAfter):
+		return errors.New("expired at " + text.Time(p.leaf.NotAfter))
+	case now.Before(p.leaf.NotBefore):
+		return errors.New("is not valid before " + text.Time(p.leaf.NotBefore))
+	}
+	return nil
+}
+
+// Keeper passes the valid certificates that appear in some directories on to Envoy. From a directory's first on, Envoy
+// no longer watches it.
+type Keeper struct {
+	// Sources has the file for each of Dirs. It gets Mode, and contains the key.
+	Dirs, Sources []string
+	Mode          fs.FileMode
+	// Report reports the problems, or "" for none, until its context is canceled.
+	Report func(ctx context.Context, problem string) error
+	Logger *slog.Logger
+}
+
+// Run checks the directories until ctx is canceled.
+func (k Keeper) Run(ctx context.Context) {
+	for problem := k.check(); ctx.Err() == nil; {
+		lasting, end := context.WithCancel(ctx)
+		if problem != "" {
+			k.Logger.Warn("an HTTPS certificate needs to be replaced", "reason", problem)
+		}
+		go k.report(lasting, problem)
+		for was := problem; problem == was && pause(ctx, interval); {
+			problem = k.check()
+		}
+		end()
+	}
+}
+
+func (k Keeper) report(ctx context.Context, problem string) {
+	for first := true; first || pause(ctx, retryPause); first = false {
+		if err := k.Report(ctx, problem); first && ctx.Err() == nil {
+			k.Logger.Warn("cannot report the state of the HTTPS certificates to the agent; retrying", "error", err)
+		}
+	}
+}
+
+func pause(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-ctx.Done():
+	case <-time.After(d):
+	}
+	return ctx.Err() == nil
+}
+
+func (k Keeper) check() string {
+	var problems []string
+	for i, dir := range k.Dirs {
+		if problem := k.pass(dir, k.Sources[i]); problem != "" {
+			problems = append(problems, problem)
+		}
+	}
+	return strings.Join(problems, "; ")
+}
+
+// pass passes a certificate on if it is valid now, and describes any problem.
+func (k Keeper) pass(dir, file string) (problem string) {
+	p, err := Load(dir)
+	if err != nil {
+		return err.Error()
+	}
+	if err := p.CheckPeriod(); err != nil {
+		return dir + " " + err.Error()
+	}
+	source, err := ads.CheckedSource(p.chain, p.key)
+	if current, _ := infile.Read(file, 4*maxFile); err == nil && !bytes.Equal(current, source) {
+		err = durable.Replace(file, source, k.Mode)
+	}
+	switch {
+	case err != nil:
+		if e, ok := errors.AsType[*fs.PathError](err); ok {
+			err = e.Err // its path is random
+		}
+		return fmt.Sprintf("cannot write %s: %v", file, err)
+	case time.Until(p.leaf.NotAfter) < min(p.leaf.NotAfter.Sub(p.leaf.NotBefore)/10, 14*24*time.Hour):
+		return dir + " expires at " + text.Time(p.leaf.NotAfter)
+	}
+	return ""
+}

@@ -143,8 +143,7 @@ var (
 	}
 	LinkerdOutbound = &Restriction{
 		Name: "Linkerd's EgressNetworks and routes of Services", section: outbound,
-		reported: "`policy check` and `policy status`, but only for files. The server does not read these objects " +
-			"from a cluster",
+		reported: "`policy check` and `policy.ignored`. Routes of Services are reported only if they are in files",
 		cells: cells{
 			Injected: unread, OwnEnvoy: unread, Machine: unread, Istio: unread, Ztunnel: unread, None: noOutbound,
 			Linkerd: when(ServesLinkerd,

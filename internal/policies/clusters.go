@@ -48,7 +48,7 @@ func (f *failure) note(err error, now time.Time) (news bool) {
 // openClusters creates a reader for each cluster, without contacting any.
 func (d *Controller) openClusters() error {
 	for i, c := range d.settings.clusters {
-		cfg, client, err := Connect(c.kubeconfig)
+		view, err := d.env.PodWatch.View(c.name, c.kubeconfig)
 		if err != nil {
 			return fmt.Errorf("policy.clusters[%d]: %w", i, err)
 		}
@@ -57,7 +57,7 @@ func (d *Controller) openClusters() error {
 			relisted: map[string]bool{}, routesChanged: make(chan struct{}, 1),
 		}
 		r.Reader, err = kube.New(kube.Config{
-			REST: cfg, HTTP: client, Source: r.source, Logger: d.env.Logger.With("cluster", c.name),
+			View: view, Source: r.source, Logger: d.env.Logger.With("cluster", c.name),
 			Options: d.istioOptions(), Kinds: d.linkerdKinds(),
 			Parse: func(data []byte, source string) (policy.Object, bool) { return parseKnown(d.parse, data, source) },
 			Put:   func(o kube.Read) { d.intake.Put(r.source, ReadObjects{Object: o.Object, JSON: o.JSON}) },
@@ -68,6 +68,7 @@ func (d *Controller) openClusters() error {
 			return fmt.Errorf("policy.clusters[%d]: %w", i, err)
 		}
 		r.dropUnwatched()
+		d.watchIgnored(c.name, view)
 		d.readers = append(d.readers, r)
 		d.revisions.Follow(c.name, r.Failing)
 	}

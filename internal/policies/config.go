@@ -9,6 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"k8s.io/apimachinery/pkg/util/validation"
+
 	"github.com/chancery-project/chancery/internal/kube/clusters"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/internal/process"
@@ -34,7 +36,7 @@ type Config struct {
 	// istio-system.
 	RootNamespace string `json:"rootNamespace,omitempty"`
 	// MeshConfig is an Istio mesh config file, reloaded on change. It supplies rootNamespace, trustDomainAliases,
-	// extensionProviders and pathNormalization; this group takes precedence.
+	// extensionProviders, pathNormalization and meshMTLS; this group takes precedence.
 	MeshConfig string `json:"meshConfig,omitempty"`
 	// Providers are up to 1,000 external authorizers for CUSTOM policies. The path and header keys apply only to type
 	// http.
@@ -45,13 +47,15 @@ type Config struct {
 	// PathNormalization is NONE, BASE, MERGE_SLASHES or DECODE_AND_MERGE_SLASHES. Default: from `meshConfig`, else
 	// BASE.
 	PathNormalization string `json:"pathNormalization,omitempty"`
+	// MeshMTLS restricts the mutual TLS between Envoy proxies. Default: from `meshConfig`.
+	MeshMTLS policy.MeshTLS `json:"meshMTLS,omitzero"`
 	// Compat is `istio` to fail open where Istio does. By default, an attribute that the enforcer cannot see widens a
 	// denial.
 	Compat string `json:"compat,omitempty"`
 	// Waypoints lists up to 1,000 waypoints that may serve Services of other namespaces. Any other workload whose
 	// `gateway.services` names one denies all requests.
 	Waypoints []WaypointConfig `json:"waypoints,omitempty"`
-	// JWKS controls how the server fetches each jwksUri, which it does every 20 minutes. Keys are cached in
+	// JWKS controls how the server fetches each jwksUri, which it does every 45 seconds. Keys are cached in
 	// policy-keys.json in `state.dir`.
 	JWKS JWKSConfig `json:"jwks,omitzero"`
 	// Webhook enables the validating admission webhook (deploy/kubernetes/policy/webhook.yaml).
@@ -117,6 +121,9 @@ type JWKSConfig struct {
 	// UseProxy fetches through HTTPS_PROXY. Policy authors can then reach the private networks behind that proxy. The
 	// server still resolves and checks each name, and asks the proxy for the IP address.
 	UseProxy bool `json:"useProxy,omitempty"`
+	// ProxyHosts lists the DNS names for which HTTPS_PROXY is asked by name, also without `useProxy`. The server neither
+	// resolves nor checks them.
+	ProxyHosts []string `json:"proxyHosts,omitempty"`
 }
 
 // WebhookConfig configures the validating admission webhook.
@@ -223,7 +230,10 @@ func (p *Settings) checkMesh() error {
 	}
 	p.mesh = policy.Mesh{
 		RootNamespace: c.RootNamespace, SeveralProviders: c.SeveralProviders,
-		Paths: policy.PathNormalization(c.PathNormalization), Compat: c.Compat,
+		Paths: policy.PathNormalization(c.PathNormalization), Compat: c.Compat, TLS: c.MeshMTLS,
+	}
+	if err := c.MeshMTLS.Check(); err != nil {
+		return fmt.Errorf(".meshMTLS.%w", err)
 	}
 	all := []policy.PathNormalization{"", policy.PathNone, policy.PathBase, policy.PathMerge, policy.PathDecodeMerge}
 	if !slices.Contains(all, p.mesh.Paths) {
@@ -303,6 +313,11 @@ func parseProvider(c *ProviderConfig) (policy.Provider, error) {
 }
 
 func (p *Settings) checkKeys() error {
+	for i, name := range p.config.JWKS.ProxyHosts {
+		if len(validation.IsDNS1123Subdomain(strings.ToLower(name))) > 0 {
+			return fmt.Errorf(".jwks.proxyHosts[%d]: %.80q must be a DNS name, without a wildcard or a port", i, name)
+		}
+	}
 	if n := len(p.config.JWKS.AllowNetworks); n > maxNetworks {
 		return fmt.Errorf(".jwks.allowNetworks: %d networks; the limit is %d", n, maxNetworks)
 	}

@@ -72,6 +72,7 @@ type Controller struct {
 	pods       *pods.Index // nil without the group `linkerd`, or without clusters
 	podSources []*pods.Source
 	namespaces []*namespaceWatch
+	ignored    []*ignoredKind
 	services   *kube.Watch              // nil unless Linkerd proxies are served
 	texts      map[string][]ReadObjects // by path; owned by followFiles
 	readers    []*reader
@@ -209,17 +210,15 @@ func (d *Controller) Run(ctx context.Context) error {
 	for _, s := range d.podSources {
 		g.Go(func() error { return s.Run(ctx) })
 	}
+	watch := func(run func(context.Context)) { g.Go(func() error { run(ctx); return nil }) }
 	for _, w := range d.namespaces {
-		g.Go(func() error {
-			w.Run(ctx)
-			return nil
-		})
+		watch(w.Run)
+	}
+	for _, k := range d.ignored {
+		watch(k.watch.Run)
 	}
 	if d.services != nil {
-		g.Go(func() error {
-			d.services.Run(ctx)
-			return nil
-		})
+		watch(d.services.Run)
 	}
 	defer time.AfterFunc(clusters.StartupWait, d.intake.useStored).Stop()
 	g.Go(func() error { return d.fetcher.Run(ctx) })

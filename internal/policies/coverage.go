@@ -12,6 +12,7 @@ import (
 	"github.com/chancery-project/chancery/csr/agents"
 	"github.com/chancery-project/chancery/internal/enforcement"
 	"github.com/chancery-project/chancery/internal/kube/podwatch"
+	"github.com/chancery-project/chancery/internal/mesh/registry"
 	"github.com/chancery-project/chancery/internal/policies/pods"
 	"github.com/chancery-project/chancery/policy"
 )
@@ -28,6 +29,8 @@ type Surroundings struct {
 	OptedIn func(cluster, namespace string) bool
 	// OpaquePorts returns a pod's ports that carry no plain HTTP, and whether they may carry HTTPS. It may be nil.
 	OpaquePorts func(cluster, namespace, pod string) map[uint16]bool
+	// Admit returns the warnings for a valid object of the service registry. It may be nil.
+	Admit func(*registry.Object) []policy.Problem
 }
 
 // Observe makes statuses say which proxies enforce each policy. Call it before the watches run. d may be nil.
@@ -81,9 +84,10 @@ type survey struct {
 	objects map[located]*coverage
 	// envoys has the workloads whose Envoy gets its filters from an agent of this replica, and whether it has
 	// acknowledged the latest.
-	envoys  map[podName]bool
-	meshed  map[[2]string]bool // by cluster and namespace
-	proxied map[string]bool    // the clusters in which some workload has a proxy
+	envoys               map[podName]bool
+	meshed               map[[2]string]bool // by cluster and namespace
+	proxied              map[string]bool    // the clusters in which some workload has a proxy
+	withIstio, withAgent map[[2]string]bool // see leftToIstio
 	// required has the authentications of each of Linkerd's authorizations.
 	required map[policy.Ref][]policy.Ref
 }
@@ -103,8 +107,9 @@ func (d *Controller) survey() *survey {
 	s := &survey{
 		Controller: d, objects: map[located]*coverage{}, envoys: map[podName]bool{},
 		meshed: map[[2]string]bool{}, proxied: map[string]bool{}, required: d.intake.required(),
+		withIstio: map[[2]string]bool{}, withAgent: map[[2]string]bool{},
 	}
-	if n, _ := d.intake.Counted(); n == 0 && d.env.Linkerd == nil {
+	if n, _ := d.intake.Counted(); n == 0 && d.env.Linkerd == nil && !d.hasIgnored() {
 		return s
 	}
 	unwatched := map[podName]agents.PolicyReport{}
@@ -128,6 +133,7 @@ func (d *Controller) survey() *survey {
 			if g == nil {
 				g = &members{cohort: c}
 				groups[c] = g
+				s.noteEnvoy(c)
 				if c.enforcer != enforcement.None {
 					s.meshed[[2]string{cluster, p.Namespace}] = true
 				}

@@ -28,7 +28,7 @@ func (d *Controller) Notices(cluster string) func() []events.Notice {
 		if now != seen || time.Since(last) > writeAgain {
 			all, seen, last = r.notices(), now, time.Now()
 		}
-		return all
+		return slices.Concat(all, d.ignoredIn(cluster))
 	}
 }
 
@@ -49,6 +49,8 @@ func (r *reader) notices() (all []events.Notice) {
 			n.Reason, n.Message = events.Warning, events.Message("", s.Warnings)
 		case s.LastGood:
 			n.Message = events.Message("the last valid version remains in effect: ", s.Errors)
+		case s.Ignored:
+			n.Message = events.Message("it is ignored until it is fixed: ", s.Errors)
 		case noFallback:
 			n.Message = events.Message("it grants nothing until it is fixed: ", s.Errors)
 		default:

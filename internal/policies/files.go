@@ -44,7 +44,7 @@ type Watcher struct {
 	trouble map[string]*trouble // by path
 	synced  bool                // every file was loaded in one poll
 
-	warnings map[string]fileWarnings // by the name that Take got
+	warnings map[string]fileWarnings // by the name that Take got, or that of a build
 }
 
 // file is a file that has been read, or the kustomize directories of one path.
@@ -54,7 +54,6 @@ type file struct {
 	inputs  map[string]fingerprint
 	read    time.Time
 	parts   map[string]part // by the name that Take got
-	notes   []string
 	size    int64
 	taken   bool  // at least once
 	refused error // the result for these inputs
@@ -203,12 +202,14 @@ func (w *Watcher) read(s manifests.Source, f *file, room int64) (told bool, err 
 	if err != nil {
 		return false, err
 	}
-	for _, note := range c.Notes {
-		if !slices.Contains(f.notes, note) {
-			w.config.Logger.Warn("a file in a kustomize directory is not in effect", "reason", note)
+	if s.Builds() {
+		var skipped fileWarnings
+		for _, message := range c.Skipped {
+			skipped.add(message, true)
 		}
+		w.warn(s.Name, skipped)
 	}
-	f.size, f.notes = c.Size, c.Notes
+	f.size = c.Size
 	before := f.parts
 	f.parts = map[string]part{}
 	for _, one := range c.Files {
@@ -285,6 +286,7 @@ func (w *Watcher) forget(name string, f *file) bool {
 	w.mu.Lock()
 	delete(w.files, name)
 	delete(w.trouble, name)
+	delete(w.warnings, name)
 	w.mu.Unlock()
 	return w.drop(f.parts)
 }

@@ -24,6 +24,8 @@ type FileSources struct {
 	Policy, Mesh []string
 	// KumaOff is set if mesh.kuma.mode is off.
 	KumaOff bool
+	// Proxies is set if the server has the group `mesh`, and Passthrough is that group's.
+	Proxies, Passthrough bool
 }
 
 // Files returns the paths of policy.files. p may be nil.
@@ -70,8 +72,19 @@ func covers(paths []string, file string) bool {
 
 // fileWarnings holds the first warnings about a file, and their total.
 type fileWarnings struct {
-	first []string
-	total int
+	first        []string
+	total        int
+	restrictions []string // the first that concern one
+}
+
+func (f *fileWarnings) add(message string, restricts bool) {
+	f.total++
+	if len(f.first) < maxFileWarnings {
+		f.first = append(f.first, message)
+	}
+	if restricts && len(f.restrictions) < maxFileWarnings {
+		f.restrictions = append(f.restrictions, message)
+	}
 }
 
 // Review records the documents of a file that the server does not enforce, and logs those that are new. Take calls it
@@ -80,12 +93,13 @@ func (w *Watcher) Review(file string, docs []yamldoc.Document, sources FileSourc
 	var now fileWarnings
 	for _, d := range docs {
 		if why := sources.why(file, d); why != "" {
-			now.total++
-			if len(now.first) < maxFileWarnings {
-				now.first = append(now.first, d.At(file)+": "+unenforced.Describe(d, why))
-			}
+			now.add(d.At(file)+": "+unenforced.Describe(d, why), unenforced.MayRestrict(d))
 		}
 	}
+	w.warn(file, now)
+}
+
+func (w *Watcher) warn(file string, now fileWarnings) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, one := range now.first {
@@ -111,6 +125,19 @@ func (w *Watcher) Warnings() (all []string) {
 	if total > len(all) {
 		all = append(all, fmt.Sprintf("%s not enforced; `chancery policy check` lists all",
 			human.Phrase(total-len(all), "more object in files is", "more objects in files are")))
+	}
+	return all
+}
+
+// Ignored returns those of the Warnings that concern a restriction. w may be nil.
+func (w *Watcher) Ignored() (all []string) {
+	if w == nil {
+		return nil
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, one := range w.warnings {
+		all = append(all, one.restrictions...)
 	}
 	return all
 }

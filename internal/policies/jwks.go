@@ -24,7 +24,7 @@ const maxKeys = 64 << 20
 func (d *Controller) openKeys() {
 	c := fetch.Config{
 		AllowHTTP: d.settings.config.JWKS.AllowHTTP, AllowAddresses: d.settings.networks, Logger: d.env.Logger,
-		Metrics: d.env.Metrics, UseProxy: d.settings.config.JWKS.UseProxy,
+		Metrics: d.env.Metrics, UseProxy: d.settings.config.JWKS.UseProxy, ProxyHosts: d.settings.config.JWKS.ProxyHosts,
 	}
 	if file := d.settings.config.JWKS.Roots; file != "" {
 		c.Roots, d.rootsErr = ReadJWKSRoots(file)

@@ -31,8 +31,9 @@ type meshes struct {
 	proxies Surroundings // see Observe
 	surveys enforcement.Memo[*survey]
 
-	mu   sync.Mutex // guards what follows
-	file policy.Mesh
+	mu         sync.Mutex // guards what follows
+	file       policy.Mesh
+	unenforced []policy.Problem // of the file
 }
 
 // openMesh reads the mesh config file, if any. Its root namespace applies until the next start.
@@ -74,7 +75,7 @@ func (d *Controller) takeMesh(file string, data []byte) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", file, err)
 	}
-	for _, w := range next.Warnings {
+	for _, w := range slices.Concat(next.Warnings, next.Unenforced) {
 		d.env.Logger.Warn("part of Istio's mesh config is not applied", "file", file, "warning", w.String())
 	}
 	if d.mesh.root != "" && d.settings.mesh.RootNamespace == "" && next.RootNamespace != d.mesh.root {
@@ -89,6 +90,7 @@ func (d *Controller) takeMesh(file string, data []byte) error {
 	d.mesh.mu.Lock()
 	defer d.mesh.mu.Unlock()
 	d.mesh.file = next.Mesh()
+	d.mesh.unenforced = next.Unenforced
 	// the authority decides the trust domain; Istio's name for it becomes an alias
 	d.mesh.file.TrustDomains = next.Aliases
 	return nil
@@ -115,6 +117,10 @@ func (d *Controller) meshNow() policy.Mesh {
 	}
 	if next.Paths == "" {
 		next.Paths = policy.PathBase
+	}
+	process.SetDefault(&next.TLS.MinProtocolVersion, m.file.TLS.MinProtocolVersion)
+	if len(next.TLS.CipherSuites) == 0 {
+		next.TLS.CipherSuites = m.file.TLS.CipherSuites
 	}
 	next.TrustDomains = local
 	if lineage := LocalDomains(doc, d.env.Domain, nil); len(lineage) > 1 {

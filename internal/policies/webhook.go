@@ -1,6 +1,7 @@
 package policies
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -13,8 +14,10 @@ import (
 
 	kubeclient "github.com/chancery-project/chancery/internal/kube"
 	"github.com/chancery-project/chancery/internal/kube/webhook"
+	"github.com/chancery-project/chancery/internal/policies/gateway"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/istio/kube"
+	"github.com/chancery-project/chancery/policy/lint"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -51,14 +54,14 @@ func (d *Controller) openHook() error {
 	if c == nil {
 		return nil
 	}
-	cfg, client, err := Connect(d.settings.clusters[d.settings.webhookOf].kubeconfig)
+	cfg, client, err := Connect(d.hookCluster().kubeconfig)
 	if err != nil {
 		return fmt.Errorf("policy.webhook: %w", err)
 	}
 	handler := &kube.Webhook{Options: d.istioOptions(), Check: d.check, Logger: d.env.Logger}
 	handler.Parse = func(data []byte, namespace string) (policy.Object, bool) {
 		// Without the group `linkerd`, its kinds are another controller's.
-		if o, ours := parseMeshObject(data, namespace); ours || d.env.Linkerd == nil {
+		if o, ours := d.parseMeshObject(data, namespace); ours || d.env.Linkerd == nil {
 			return o, ours
 		}
 		p := d.parse
@@ -80,21 +83,39 @@ func (d *Controller) openHook() error {
 	return nil
 }
 
-// check returns warnings about a valid object that depend on the mesh.
+func (d *Controller) hookCluster() cluster { return d.settings.clusters[d.settings.webhookOf] }
+
+// check returns the warnings that `chancery policy check` has for a valid object by itself.
 func (d *Controller) check(o policy.Object) (errors, warnings []policy.Problem) {
-	a := o.Authorization
-	if a == nil || a.Action != policy.Custom {
-		return nil, nil
+	o.Warnings = nil // the webhook adds those
+	mesh := d.meshNow()
+	if o.Authorization != nil && d.selectsOnlyGateways(&o.Target) {
+		mesh.Paths = policy.PathDecodeMerge
 	}
-	switch p, is := d.meshNow().Providers[a.Provider]; {
-	case !is:
-		warnings = append(warnings, policy.Problem{Field: "spec.provider.name", Message: fmt.Sprintf(
-			"provider %q does not exist: requests that match the policy are denied until it does", a.Provider)})
-	case p.Invalid != "":
-		warnings = append(warnings, policy.Problem{Field: "spec.provider.name", Message: fmt.Sprintf(
-			"provider %q is unusable, so requests that match the policy are denied: %s", a.Provider, p.Invalid)})
+	for _, f := range lint.Run(lint.Input{Mesh: mesh, Objects: []policy.Object{o}}) {
+		if f.ID != lint.TokenNotRequired && f.ID != lint.NoTokens { // another object may do that
+			warnings = append(warnings, policy.Problem{Field: f.Field, Message: f.Message})
+		}
 	}
 	return nil, warnings
+}
+
+// selectsOnlyGateways reports whether a target has pods, and all of them normalize paths as gateways do.
+func (d *Controller) selectsOnlyGateways(t *policy.Target) (some bool) {
+	watch := d.mesh.proxies.Pods[d.hookCluster().name]
+	if watch == nil {
+		return false
+	}
+	for _, p := range watch.All() {
+		if cmp.Or(t.Namespace, p.Namespace) != p.Namespace || !t.Selects(p.Labels) {
+			continue
+		}
+		if w := (policy.Workload{Labels: p.Labels}); !gateway.Of(p.Labels, w.IsIngress()).StrictPaths {
+			return false
+		}
+		some = true
+	}
+	return some
 }
 
 // Listen opens the webhook's address, so that one in use is an error before anything runs.

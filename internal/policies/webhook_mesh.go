@@ -1,14 +1,13 @@
 package policies
 
 import (
-	"strings"
-
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	exact "k8s.io/apimachinery/pkg/util/json"
 
 	"github.com/chancery-project/chancery/internal/mesh/destinationrule"
 	"github.com/chancery-project/chancery/internal/mesh/kuma"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
+	"github.com/chancery-project/chancery/internal/policies/unenforced"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -16,18 +15,35 @@ import (
 // depend on the group `mesh`, so that their objects can be written before it is enabled.
 var meshKinds = []*registry.Kind{
 	destinationrule.Kind, kuma.ExternalServices, kuma.TrafficPermissions, kuma.MeshTrafficPermissions,
+	registry.ServiceEntries, registry.WorkloadEntries,
 }
 
-// parseMeshObject returns the name and problems of an object, or false if it is of none of meshKinds.
-func parseMeshObject(data []byte, namespace string) (policy.Object, bool) {
-	var head metav1.TypeMeta
+// parseMeshObject returns the name and problems of an object of meshKinds, or of a kind that is not implemented.
+func (d *Controller) parseMeshObject(data []byte, namespace string) (_ policy.Object, ours bool) {
+	var head metav1.PartialObjectMetadata
 	_ = exact.Unmarshal(data, &head) // without a kind it matches none
+	ref := policy.Ref{Group: head.GroupVersionKind().Group, Kind: head.Kind, Namespace: namespace, Name: head.Name}
+	cluster := d.hookCluster().name
 	for _, k := range meshKinds {
-		if k.Kind == head.Kind && strings.HasPrefix(head.APIVersion, k.Group+"/") {
-			o := registry.Decode("admission", k, data, namespace)
-			ref := policy.Ref{Group: k.Group, Kind: k.Kind, Namespace: o.Namespace, Name: o.Name.Name}
-			return policy.Object{Ref: ref, Errors: o.Errors, Warnings: o.Warnings}, true
+		if k.Kind != ref.Kind || k.Group != ref.Group {
+			continue
 		}
+		o := registry.Decode(cluster, k, data, namespace)
+		ref.Namespace = o.Namespace
+		if admit := d.mesh.proxies.Admit; admit != nil && len(o.Errors) == 0 {
+			o.Warnings = append(o.Warnings, admit(o)...)
+		}
+		return policy.Object{Ref: ref, Errors: o.Errors, Warnings: o.Warnings}, true
+	}
+	for _, k := range unenforced.Kinds {
+		if k.Kind != ref.Kind || k.Group != ref.Group {
+			continue
+		}
+		o := policy.Object{Ref: ref}
+		if d.configures(cluster, k.Group) && !d.surveyed().leftToIstio(cluster, namespace) {
+			o.Warnings = []policy.Problem{{Message: "not enforced: " + unenforced.Why(k.Document(""))}}
+		}
+		return o, true
 	}
 	return policy.Object{}, false
 }

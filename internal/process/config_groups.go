@@ -3,7 +3,9 @@ package process
 import (
 	"encoding/json/jsontext"
 	"fmt"
+	"maps"
 	"reflect"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -22,6 +24,26 @@ func checkBlankGroups(data []byte, config reflect.Value) error {
 		}
 	}
 	return nil
+}
+
+// DescribeBlanks describes the keys of a decoded config that have no value, each with the value that applies. That is
+// the config's own, or else the one that defaults has for the end of its path.
+func DescribeBlanks(data []byte, config any, defaults map[string]string) (all []string) {
+	for _, blank := range yamldoc.Blanks(data, slices.Collect(maps.Keys(defaults))...) {
+		path := yamldoc.FieldPath(blank.Path)
+		applies := "its default"
+		v := valueAt(reflect.ValueOf(config), blank.Path)
+		if v.Kind() == reflect.Bool || v.IsValid() && v.Kind() != reflect.Struct && !v.IsZero() {
+			applies = fmt.Sprint(reflect.Indirect(v))
+		}
+		for end, value := range defaults {
+			if strings.HasSuffix(path, end) {
+				applies = value
+			}
+		}
+		all = append(all, fmt.Sprintf("%s on line %d, so %s applies", path, blank.Line, applies))
+	}
+	return all
 }
 
 // valueAt returns the field at a path through structs and slices, or the zero Value.

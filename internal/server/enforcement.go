@@ -13,7 +13,7 @@ import (
 func (s *Server) observeProxies() {
 	known := policies.Surroundings{
 		Pods: map[string]*podwatch.Watch{}, Ztunnel: s.mesh.Ztunnel, OptedIn: s.mesh.OptedIn,
-		OpaquePorts: s.mesh.OpaquePorts,
+		OpaquePorts: s.mesh.OpaquePorts, Admit: s.mesh.Admit,
 	}
 	for _, c := range s.clusters {
 		if c.Pods != nil {
@@ -27,7 +27,17 @@ func (s *Server) observeProxies() {
 func (s *Server) enforcementProblems() []*health.Result {
 	open, closed := policies.Gaps(s.policies)
 	outbound, plaintext := s.mesh.Gaps()
+	ignored, unread := policies.Ignored(s.policies)
+	if s.mesh.DemandsTLS() {
+		for _, agent := range s.distributor.Agents().IgnoringMeshTLS() {
+			ignored = append(ignored, agent+" must be upgraded to apply meshMTLS, or to refuse plaintext to outside hosts")
+		}
+	}
+	ignored = slices.Compact(slices.Sorted(slices.Values(append(ignored, s.mesh.Ignored()...))))
 	return slices.Concat(
+		health.Bad("policy.ignored", "some restrictions", "have no effect", ignored...),
+		health.Unknown("whether the clusters have restrictions that are not implemented", unread...),
+		health.Bad("config.blank", "some settings", "have no value", s.settings.blanks...),
 		health.Bad("policy.unenforced", "policies", "do not protect every pod", open...),
 		health.Bad("policy.closes", "policies", "are stricter than written", closed...),
 		health.Bad("mesh.unenforced", "outbound restrictions", "have gaps", outbound...),

@@ -71,7 +71,10 @@ func (s *Server) describe() (_ *operatorv1.ServerDescription, err error) {
 		settings["linkerd"] = c.Linkerd.Config
 	}
 	if c.Mesh != nil {
-		settings["mesh"] = map[string]any{"kuma": c.Mesh.Kuma}
+		settings["mesh"] = map[string]any{
+			"kuma": c.Mesh.Kuma, "passthrough": c.Mesh.Passthrough, "rootNamespace": c.Mesh.RootNamespace,
+			"clusterDomain": c.Mesh.ClusterDomain, "egressNamespaces": append([]string{}, c.Mesh.EgressNamespaces...),
+		}
 	}
 	d.PolicySettings, err = json.Marshal(settings)
 	return d, err

@@ -40,6 +40,8 @@ import (
 
 // Settings is a validated config file, with defaults set, paths absolute and values parsed.
 type Settings struct {
+	blanks []string // describe the keys without a value
+
 	Config
 	file      string
 	domain    trust.Domain   // the lineage's name once known; see InLine
@@ -108,7 +110,15 @@ func parseConfig(data []byte, file string) (*Settings, error) {
 			return nil, s.configError(err)
 		}
 	}
+	s.blanks = process.DescribeBlanks(data, &s.Config, laterDefaults)
 	return s, nil
+}
+
+// laterDefaults has the defaults of the security settings that setDefaults leaves empty, by the end of their paths.
+var laterDefaults = map[string]string{
+	"mesh.passthrough": "true", "rotation.crossSign": "true", "kuma.mode": "off", "tokenReview": "never",
+	"pathNormalization": "that of meshConfig, or BASE,", "minProtocolVersion": "that of meshConfig, or TLSV1_2,",
+	"egressNamespaces": "an empty list", "linkerd.defaultPolicy": "all-unauthenticated",
 }
 
 // configError prefixes err with the name of the config file.

@@ -13,6 +13,7 @@ import (
 var versions = map[string]string{
 	"AuthorizationPolicy": "security.istio.io/v1", "PeerAuthentication": "security.istio.io/v1",
 	"RequestAuthentication": "security.istio.io/v1", "DestinationRule": "networking.istio.io/v1",
+	"Sidecar":      "networking.istio.io/v1alpha3",
 	"ServiceEntry": "networking.istio.io/v1", "ExternalService": "kuma.io/v1alpha1",
 	"TrafficPermission": "kuma.io/v1alpha1", "MeshTrafficPermission": "kuma.io/v1alpha1",
 }
@@ -47,9 +48,24 @@ func TestCluster(t *testing.T) {
 		manifest("ServiceEntry", "early", "{hosts: 1}")+
 		manifest("AuthorizationPolicy", "warned", "{action: DENY, rules: [{to: [{operation: {paths: [/a]}}]}]}"),
 		"apply", "-f", "-")
+	w.must(t, "---\n"+`{apiVersion: apiextensions.k8s.io/v1, kind: CustomResourceDefinition,
+  metadata: {name: sidecars.networking.istio.io}, spec: {group: networking.istio.io, scope: Namespaced,
+  names: {kind: Sidecar, plural: sidecars}, versions: [{name: v1alpha3, served: true, storage: true,
+  schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}}]}}`, "create", "-f", "-")
+	w.must(t, "", "wait", "--for", "condition=Established", "crd/sidecars.networking.istio.io")
 	w.must(t, "", "get", "pa,ap,ra,dr,se,we")
 	t.Run("misspelled injection labels give warnings", w.testInjectionWarnings)
+	others := w.watches(t)
 	w.restart(t)
+	process.Eventually(t, timeout, "the server watches each kind once", func() error {
+		all := w.watches(t)
+		for _, resource := range []string{"services", "namespaces", "endpointslices", "serviceentries", "sidecars"} {
+			if own := all[resource] - others[resource]; own != 1 {
+				return fmt.Errorf("it has %d watches of %s", own, resource)
+			}
+		}
+		return nil
+	})
 
 	t.Run("injected pods are admitted", w.testInjection)
 	t.Run("injected pods keep their QoS class", w.testQoS)
@@ -79,6 +95,8 @@ func TestCluster(t *testing.T) {
 			t.Errorf("no warning in:\n%s", out)
 		}
 	})
+
+	t.Run("authors hear what cannot be honored", w.testUnhonored)
 
 	events := func(t *testing.T) {
 		for _, x := range typos {
@@ -138,14 +156,45 @@ func TestCluster(t *testing.T) {
 	})
 }
 
+func (w *world) testUnhonored(t *testing.T) {
+	objects := manifest("Sidecar", "closed", "{outboundTrafficPolicy: {mode: REGISTRY_ONLY}}") +
+		manifest("AuthorizationPolicy", "admin", "{action: DENY, rules: [{to: [{operation: {paths: [/admin]}}]}]}") +
+		manifest("ServiceEntry", "bank", "{hosts: [bank.test], ports: [{name: http, number: 80}]}") +
+		manifest("DestinationRule", "bank", "{host: bank.test, trafficPolicy: {tls: {mode: SIMPLE}}}")
+	objects = strings.ReplaceAll(objects, "networking.istio.io/v1,", "networking.istio.io/v1alpha3,")
+	applied := w.must(t, objects, "apply", "-f", "-")
+	checked, _ := w.chancery("policy", "check", "--kubeconfig", w.AdminKubeconfig, "-o", "json")
+	for _, want := range []string{
+		"does not implement this kind", "//admin differs", "mesh.egressNamespaces does not list", "refuse plain HTTP",
+	} {
+		if !strings.Contains(applied, want) || !strings.Contains(checked, want) || strings.Contains(applied, "ztunnel") {
+			t.Errorf("kubectl or the check lacks %q:\n%s\n%s", want, applied, checked)
+		}
+	}
+	w.awaitEvent(t, "Sidecar", "closed", "is not enforced")
+	for _, exists := range []bool{true, false} {
+		process.Eventually(t, timeout, "the finding follows the Sidecar", func() error {
+			out, _ := w.chancery("status", "-o", "json")
+			blank := strings.Contains(out, "mesh.passthrough on line 11, so true applies") &&
+				strings.Contains(out, "policy.pathNormalization on line 9")
+			if strings.Contains(out, "Sidecar default/closed") != exists || !blank || strings.Contains(out, "cannot read") {
+				return errors.New(out)
+			}
+			return nil
+		})
+		w.must(t, objects, "delete", "--ignore-not-found", "-f", "-")
+	}
+}
+
 func TestWebhookValues(t *testing.T) {
 	const crds = "mesh.enabled=true,mesh.installCRDs=true"
+	const warned = "networking.istio.io, extensions.istio.io, kuma.io"
 	for values, want := range map[string]string{
-		"mesh.enabled=true":                     "",
-		crds:                                    "security.istio.io networking.istio.io",
+		"mesh.enabled=true":                     warned,
+		crds:                                    "security.istio.io networking.istio.io " + warned,
 		crds + ",policy.webhook=false":          "",
 		"kuma.installCRDs=true":                 "kuma.io",
-		"mesh.enabled=true,policy.webhook=true": "security.istio.io",
+		"mesh.enabled=true,policy.webhook=true": "security.istio.io " + warned,
 	} {
 		_, hook, _ := strings.Cut(render(t, values), "kind: ValidatingWebhookConfiguration")
 		hook, _, _ = strings.Cut(hook, "\n---")

@@ -5,7 +5,9 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -85,8 +87,9 @@ serverNames: [localhost]
 state: {sqlite: state.db}
 auditLog: audit.jsonl
 clusters: [{name: c, issuer: %q, audiences: [chancery], kubeconfig: kubeconfig}]
-policy: {clusters: [{name: c, status: none}], webhook: {listen: %q}}
+policy: {clusters: [{name: c, status: none}], pathNormalization: "", webhook: {listen: %q}}
 mesh:
+  passthrough:
   clusters: [{name: c}]
   kuma: {mode: report}
   injection: {listen: %q, pod: {image: chancery, proxyImage: "envoy:1", capture: node, limits: {memory: 512Mi}}}
@@ -152,4 +155,15 @@ func (w *world) awaitEvent(t *testing.T, kind, name, text string) {
 		}
 		return nil
 	})
+}
+
+// watches counts the API server's open watches by resource.
+func (w *world) watches(t *testing.T) map[string]int {
+	counts := map[string]int{}
+	gauge := regexp.MustCompile(`(?m)^apiserver_longrunning_requests{.*,resource="(\w+)".*verb="WATCH".* (\d+)$`)
+	for _, match := range gauge.FindAllStringSubmatch(w.must(t, "", "get", "--raw", "/metrics"), -1) {
+		n, _ := strconv.Atoi(match[2])
+		counts[match[1]] += n
+	}
+	return counts
 }

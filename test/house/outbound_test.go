@@ -21,6 +21,7 @@ const (
 
 // direct lists the files that connect without internal/lib/outbound.
 var direct = map[string]string{
+	"cmd/chancery/proxy/certificates.go":       localSocket,
 	"cmd/chancery/proxy/drain.go":              ownHost,
 	"cmd/chancery/svid/command.go":             localSocket,
 	"internal/admin/client/dial.go":            "its callers supply the dialer",

@@ -9,6 +9,7 @@ import (
 
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
+	"github.com/chancery-project/chancery/internal/policies/gateway"
 	"github.com/chancery-project/chancery/internal/process"
 	model "github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/lint"
@@ -118,6 +119,9 @@ func check(w *World, ztunnel bool, ignore []string) (*report, error) {
 	}
 	settings := w.Parser().LinkerdSettings()
 	for _, one := range w.Workloads {
+		if edge := gateway.Of(one.Labels, one.IsIngress()); edge.Gateway {
+			r.Notes = append(r.Notes, fmt.Sprintf("workload %s is a gateway: %s", one, edge.Describe()))
+		}
 		for _, why := range settings.Warnings(&one.Workload) {
 			if !slices.Contains(ignore, lint.Reading) {
 				r.warn(problemJSON{Lint: lint.Reading, Source: one.Source,

@@ -56,9 +56,18 @@ func (w *World) Read(name string, kinds Kinds) (err error) {
 		}
 		if kinds != OnlyTests {
 			w.Notes = append(w.Notes, c.Notes...)
+			for _, message := range c.Skipped {
+				w.skipped(name, message)
+			}
 		}
 		for _, file := range c.Files {
+			wrong := len(w.Wrong)
 			w.read(file, kinds)
+			named := s.Name == name || s.Builds()
+			if len(w.Wrong) > wrong && !named && manifests.Unrelated(file.Data) {
+				w.Wrong = w.Wrong[:wrong]
+				w.Notes = append(w.Notes, file.Name+" is skipped: it is not a manifest; a server would refuse it")
+			}
 		}
 		w.size += c.Size
 	}
@@ -82,6 +91,7 @@ func (w *World) content(s manifests.Source, name string) (manifests.Content, err
 		return manifests.Content{}, nil
 	}
 	s.Stream = s.Name == name // such as <(helm template)
+	s.Partial = w.registry.wanted
 	return s.Read(room, nil)
 }
 
@@ -150,6 +160,7 @@ func (w *World) document(d yamldoc.Document, file string, kinds Kinds) error {
 		one, err := workloads.Read(d, file, namespace)
 		if err == nil {
 			w.Workloads = append(w.Workloads, one)
+			w.reviewPod(d, d.At(file))
 		}
 		return err
 	case w.addEntry(d, d.At(file), namespace):
@@ -169,7 +180,7 @@ func (w *World) document(d yamldoc.Document, file string, kinds Kinds) error {
 		return err
 	}
 	if why := unenforced.Why(d); why != "" {
-		w.skipped(d, d.At(file), why)
+		w.skipped(d.At(file), unenforced.Describe(d, why))
 	} else if bytes.Contains(d.JSON, []byte(`"containers":[`)) {
 		w.Notes = append(w.Notes, fmt.Sprintf(
 			"%s: %s %s of %s is skipped: it has containers, but is not a known kind of workload",

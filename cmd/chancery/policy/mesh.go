@@ -38,5 +38,11 @@ func (w *World) meshConfig(file string) error {
 	for _, s := range c.Warnings {
 		w.Notes = append(w.Notes, fmt.Sprintf("mesh config %s: %s", file, s))
 	}
+	if w.registry.wanted && (c.TLS.Only13() || len(c.TLS.CipherSuites) > 0) {
+		w.Notes = append(w.Notes, "mesh config "+file+": proxies refuse the peers that cannot meet meshMTLS")
+	}
+	for _, p := range c.Unenforced {
+		w.skipped(file, p.String())
+	}
 	return nil
 }

@@ -3,10 +3,13 @@ package policy
 import (
 	"cmp"
 	"encoding/json"
+	"fmt"
 	"slices"
 
 	"github.com/chancery-project/chancery/internal/lib/yamldoc"
+	"github.com/chancery-project/chancery/internal/mesh/control"
 	"github.com/chancery-project/chancery/internal/mesh/destinationrule"
+	"github.com/chancery-project/chancery/internal/mesh/inject"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
 	"github.com/chancery-project/chancery/internal/mesh/wds"
 	"github.com/chancery-project/chancery/internal/policies/unenforced"
@@ -17,10 +20,12 @@ import (
 // registryObjects holds the objects of the service registry, other than Kuma's, that check validates.
 type registryObjects struct {
 	// wanted is set by check. No other command's result depends on these objects.
-	wanted  bool
-	objects []*registry.Object
-	first   map[registry.Key]string // where each object of a file was first defined
-	rules   int                     // the DestinationRules among objects
+	wanted   bool
+	objects  []*registry.Object
+	first    map[registry.Key]string // where each object of a file was first defined
+	rules    int                     // the DestinationRules among objects
+	config   *control.Config         // the server's, or nil if it is unknown
+	services []*registry.Object
 }
 
 // reported reports whether any object has an error or a warning.
@@ -35,6 +40,9 @@ var checkedKinds = append(unenforced.MeshKinds(), wds.Gateways)
 func (w *World) registryDocument(d yamldoc.Document, source string) bool {
 	d = registry.Typed(d)
 	r, kind := &w.registry, registry.KindOf(checkedKinds, d)
+	if r.wanted && d.Kind == registry.Services.Kind && d.Group() == "" {
+		r.services = append(r.services, registry.Decode("", registry.Services, d.JSON, cmp.Or(w.DefaultNamespace, "default")))
+	}
 	if kind == nil || !r.wanted {
 		return false
 	}
@@ -67,17 +75,44 @@ func (w *World) registryDocument(d yamldoc.Document, source string) bool {
 // registryOfCluster adds objects that were listed.
 func (w *World) registryOfCluster(objects [][]byte) {
 	for _, data := range objects {
-		var head struct{ APIVersion, Kind string }
+		var head struct {
+			APIVersion, Kind string
+			Metadata         registry.Name
+		}
 		if json.Unmarshal(data, &head) == nil {
 			d := yamldoc.Document{APIVersion: head.APIVersion, Kind: head.Kind, JSON: data}
 			w.registryDocument(d, sourceCluster)
+			if why := unenforced.Why(d); why != "" && d.Group() != "" {
+				d.Name = head.Metadata.String()
+				w.skipped(sourceCluster, unenforced.Describe(d, why))
+			}
 		}
 	}
 }
 
-// skipped records a document that is not enforced. It is a warning of check, and a note of other commands.
-func (w *World) skipped(d yamldoc.Document, source, why string) {
-	if message := unenforced.Describe(d, why); w.registry.wanted {
+// template is an object, or a template inside one.
+type template struct {
+	Metadata struct{ Labels, Annotations map[string]string }
+	Spec     struct{ Template, JobTemplate *template }
+}
+
+// reviewPod records what the injection webhook would say about the metadata of a workload's pods.
+func (w *World) reviewPod(d yamldoc.Document, source string) {
+	t := new(template)
+	if !w.registry.wanted || json.Unmarshal(d.JSON, t) != nil {
+		return
+	}
+	for t.Spec.Template != nil || t.Spec.JobTemplate != nil {
+		t = cmp.Or(t.Spec.Template, t.Spec.JobTemplate)
+	}
+	for _, message := range inject.Review(t.Metadata.Labels, t.Metadata.Annotations) {
+		w.skipped(source, about(d)+message)
+	}
+}
+
+// skipped records something that is not enforced. It is a warning of check, and a note of other commands.
+func (w *World) skipped(source, message string) {
+	if w.registry.wanted {
 		w.unenforced = append(w.unenforced, Wrong{source, message})
 	} else {
 		w.Notes = append(w.Notes, source+": "+message)
@@ -90,9 +125,39 @@ func (r *report) checkRegistry(w *World, ignore []string) {
 		ref := &model.Ref{Group: o.Kind.Group, Kind: o.Kind.Kind, Namespace: o.Namespace, Name: o.Name.Name}
 		r.object(o, ref, ignore)
 	}
+	r.checkEgress(w, ignore)
 	for _, one := range w.unenforced {
 		if !slices.Contains(ignore, lint.Ignored) {
 			r.warn(problemJSON{Lint: lint.Ignored, Source: one.At, Message: one.Message})
+		}
+	}
+}
+
+// checkEgress reports what a server would make of the entries and rules together. Without its config, it assumes that
+// every namespace may open hosts, and notes what closes otherwise.
+func (r *report) checkEgress(w *World, ignore []string) {
+	objects := slices.Concat(w.registry.objects, w.registry.services)
+	assumed := control.Config{RootNamespace: w.Mesh.RootNamespace, EgressNamespaces: []string{"*"}}
+	note := func(x control.Remark, condition string) {
+		r.Notes = append(r.Notes, fmt.Sprintf("%s: %s %s: %s%s", x.Source, x.Kind.Kind, x.Name, condition, x.Message))
+	}
+	said := map[control.Remark]bool{}
+	for _, x := range control.Review(*cmp.Or(w.registry.config, &assumed), objects) {
+		said[x] = true
+		if x.Note {
+			note(x, "")
+		} else if !slices.Contains(ignore, lint.Ignored) {
+			ref := &model.Ref{Group: x.Kind.Group, Kind: x.Kind.Kind, Namespace: x.Namespace, Name: x.Name.Name}
+			r.warn(problemJSON{Lint: lint.Ignored, Source: x.Source, Object: ref, Message: x.Message})
+		}
+	}
+	if w.registry.config != nil {
+		return
+	}
+	assumed.EgressNamespaces = nil
+	for _, x := range control.Review(assumed, objects) {
+		if x.Closed && !said[x] {
+			note(x, "unless mesh.egressNamespaces lists the entry's namespace, ")
 		}
 	}
 }

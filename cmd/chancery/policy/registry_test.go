@@ -88,6 +88,7 @@ func TestCheckValidatesRegistryObjects(t *testing.T) {
 func TestCheckNamesFieldsThatAreNotEnforced(t *testing.T) {
 	o := &registry.Object{
 		Key: registry.Key{Kind: destinationrule.Kind}, Warnings: []model.Problem{{Field: "spec.a", Message: "no effect"}},
+		Value: new(destinationrule.Spec),
 	}
 	var r report
 	r.checkRegistry(&World{registry: registryObjects{objects: []*registry.Object{o}}}, nil)

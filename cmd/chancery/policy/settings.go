@@ -12,6 +12,7 @@ import (
 	"github.com/chancery-project/chancery/internal/api/operatorv1"
 	"github.com/chancery-project/chancery/internal/lib/infile"
 	"github.com/chancery-project/chancery/internal/lib/yamldoc"
+	"github.com/chancery-project/chancery/internal/mesh/control"
 	"github.com/chancery-project/chancery/internal/policies/linkerd"
 	"github.com/chancery-project/chancery/internal/server"
 )
@@ -58,8 +59,9 @@ func (w *World) linkerdConfig(file string) error {
 
 // serverConfig is a server's config as JSON, or the part of it that decides how objects are read.
 type serverConfig struct {
-	name string // a file or an admin address
-	text []byte
+	name  string // a file or an admin address
+	text  []byte
+	whole bool
 }
 
 // serverConfig reads the file of -c, or else asks the server of --admin. It returns nil if there is neither, or if the
@@ -73,13 +75,13 @@ func (s *shared) serverConfig(ctx context.Context) (*serverConfig, error) {
 		if err != nil {
 			return nil, fmt.Errorf("config %s: %w", file, err)
 		}
-		s.config = &serverConfig{file, text}
+		s.config = &serverConfig{file, text, true}
 	case address != "":
 		err := server.Target{Address: address}.Operator(ctx,
 			func(ctx context.Context, c operatorv1.OperatorClient) error {
 				d, err := c.DescribeServer(ctx, new(operatorv1.DescribeServerRequest))
 				if err == nil {
-					s.config = &serverConfig{"of " + address, d.GetPolicySettings()}
+					s.config = &serverConfig{"of " + address, d.GetPolicySettings(), false}
 				} else if status.Code(err) == codes.Unimplemented {
 					return nil
 				}
@@ -98,9 +100,13 @@ func (w *World) serverConfig(config *serverConfig) error {
 			RootNamespace    string `json:"rootNamespace"`
 		} `json:"policy"`
 		Linkerd *linkerd.Config `json:"linkerd"`
+		Mesh    *control.Config `json:"mesh"`
 	}
 	if err := (yamldoc.Document{JSON: config.text}).DecodePart(&c); err != nil {
 		return fmt.Errorf("config %s: %w", config.name, err)
+	}
+	if c.Mesh != nil && (config.whole || c.Mesh.EgressNamespaces != nil) { // servers before 0.6.0 do not send it
+		w.registry.config = c.Mesh
 	}
 	s, err := c.Linkerd.Settings()
 	if err != nil {

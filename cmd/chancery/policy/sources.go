@@ -347,6 +347,9 @@ func (w *World) export(e *chanceryv1.ExportPoliciesResponse) error {
 	for _, o := range e.GetObjects() {
 		w.objectOf(p, o, sourceServer)
 	}
+	if w.registry.wanted && w.registry.config != nil {
+		w.Notes = append(w.Notes, "a server exports only policies; `chancery status` reports on its other mesh objects")
+	}
 	for _, message := range e.GetSourceErrors() {
 		if names, is := strings.CutPrefix(message, frontend.ClustersDiffer); is {
 			w.gaps = append(w.gaps, "the server's clusters have different policies; give --cluster with one of "+names)

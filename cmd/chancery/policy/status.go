@@ -210,6 +210,8 @@ func state(p *policyJSON) string {
 	switch {
 	case !p.Accepted && p.LastGood:
 		s = "INVALID, last valid version in effect"
+	case p.Ignored:
+		s = "INVALID, ignored"
 	case !p.Accepted && onlyGrants(p.Ref):
 		s = "INVALID, grants nothing"
 	case !p.Accepted:

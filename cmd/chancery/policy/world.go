@@ -170,6 +170,9 @@ const maxNamed = 5
 
 // denying describes the effect of an invalid object. A server exports the last valid version if it has one.
 func denying(o policy.Object) string {
+	if o.Advisory {
+		return fmt.Sprintf("%s from %s is invalid and ignored: %s", o.Ref, o.Source, o.Errors[0])
+	}
 	if o.Ref.Group != "" {
 		return fmt.Sprintf("%s from %s is invalid and allows nothing: %s", o.Ref, o.Source, o.Errors[0])
 	}

@@ -81,7 +81,7 @@ policy:
   # Leave this off beside an istiod, which writes the same status.
   writeStatus: false
   # Reject invalid objects at admission: true, false, or auto for true with mesh.installCRDs or kuma.installCRDs, whose
-  # kinds it then covers too. linkerd.enabled implies true.
+  # kinds it then covers too. With mesh.enabled alone, auto only warns. linkerd.enabled implies true.
   webhook: auto
   # Its policies and DestinationRules apply to the whole mesh. Empty: istio-system.
   rootNamespace: ""

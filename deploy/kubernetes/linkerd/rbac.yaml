@@ -19,6 +19,8 @@ rules:
 - {apiGroups: [gateway.networking.k8s.io], resources: [httproutes, grpcroutes], verbs: [list, watch]}
 # With `linkerd.listen`: proxies use mutual TLS for a Service only if the server can tell them its name.
 - {apiGroups: [""], resources: [services], verbs: [list, watch]}
+# With `linkerd.listen`: these are not enforced, and the server reports them.
+- {apiGroups: [policy.linkerd.io], resources: [egressnetworks, httplocalratelimitpolicies], verbs: [list, watch]}
 # With `linkerd.listen`: a root rotation reads which roots the proxies have.
 - {apiGroups: [""], resources: [configmaps], resourceNames: [linkerd-identity-trust-roots], verbs: [list, watch]}
 # Not needed with `linkerdStatus: none`.

@@ -55,6 +55,10 @@ func (d *callDiagnosis) checkOutside() bool {
 		if mode := f.Port.TLS.Mode; mode != mesh.Disable {
 			d.add("tls", Note, "", "a DestinationRule makes the proxy start TLS, with the mode %s", mode)
 		}
+	case x.TLSOnly != "":
+		d.add("egress", Problem, "open the host with a ServiceEntry, or use TLS in the application",
+			"the proxy refuses plaintext: a DestinationRule requires TLS for a host of %s, which no entry opens%s",
+			x.TLSOnly, misses)
 	case x.Passthrough && d.Ends.GetService() != "":
 		d.add("egress", Note, "", "the mesh has no service %s/%s, so the name is taken for a host outside it",
 			d.Ends.GetServiceNamespace(), d.Ends.GetService())

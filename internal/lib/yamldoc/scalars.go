@@ -19,9 +19,14 @@ type Blank struct {
 }
 
 // Blanks returns the blank keys of a file, which One must have accepted, so that it is within the limits.
-func Blanks(data []byte) (all []Blank) {
+// A key whose path has one of the ends in strict is also blank with the value null or "".
+func Blanks(data []byte, strict ...string) (all []Blank) {
 	eachScalar(data, func(key, value *yaml.Node, at jsontext.Pointer) {
-		if key != nil && value.Tag == "!!null" && value.Value == "" {
+		null := value.Tag == "!!null"
+		empty := value.Value == ""
+		isEnd := func(end string) bool { return strings.HasSuffix(FieldPath(at), end) }
+		blank := null && empty || (null || empty) && slices.ContainsFunc(strict, isEnd)
+		if key != nil && blank {
 			all = append(all, Blank{key.Line, at})
 		}
 	})

@@ -7,6 +7,8 @@ type Outside struct {
 	// Entry is the ServiceEntry that opens it to the client, and Endpoints are the first of those that it leads to.
 	Entry     string   `json:"entry,omitempty"`
 	Endpoints []string `json:"endpoints,omitempty"`
+	// TLSOnly is the entry or rule because of which the proxy refuses plaintext to it.
+	TLSOnly string `json:"tlsOnly,omitempty"`
 	// Misses say why the entries that name it do not open it.
 	Misses []string `json:"misses,omitempty"`
 }

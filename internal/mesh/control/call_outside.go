@@ -49,6 +49,7 @@ func (t Traffic) describeHost(
 	}
 	f.Outside = &call.Outside{Passthrough: c.settings.passthrough}
 	if !ok {
+		f.Outside.TLSOnly = c.outside.Load().refusal(as, host, uint16(port))
 		f.Outside.Misses = c.misses(client, host, port)
 		return nil
 	}
@@ -107,10 +108,7 @@ func (c *Controller) meshDestination(client mesh.Client, host string) (found *me
 // misses says why the ServiceEntries that name a host or an address do not open its port to a client.
 func (c *Controller) misses(client party, host string, port uint32) (all []string) {
 	ip, _ := netip.ParseAddr(host)
-	names := func(pattern string) bool {
-		suffix, wildcard := strings.CutPrefix(strings.ToLower(pattern), "*")
-		return suffix == host || wildcard && strings.HasSuffix(host, suffix)
-	}
+	names := func(pattern string) bool { return matchesHost(pattern, host) }
 	found := c.outside.Load().found
 	for _, o := range c.registry.List(registry.ServiceEntries) {
 		e := o.Value.(*registry.Entry)

@@ -91,14 +91,19 @@ type Settings struct {
 	globalNames map[string]string // of the own ones, by the name of the watched cluster or "" with only files
 }
 
+func withDefaults(c *Config) *Settings {
+	s := &Settings{config: *c, passthrough: c.Passthrough == nil || *c.Passthrough}
+	s.config.RootNamespace = cmp.Or(c.RootNamespace, "istio-system")
+	s.config.ClusterDomain = cmp.Or(c.ClusterDomain, "cluster.local")
+	return s
+}
+
 // Parse validates the group. It returns nil if the group is absent.
 func Parse(c *Config, known *clusters.Clusters) (*Settings, error) {
 	if c == nil {
 		return nil, nil
 	}
-	s := &Settings{config: *c, passthrough: c.Passthrough == nil || *c.Passthrough}
-	s.config.RootNamespace = cmp.Or(c.RootNamespace, "istio-system")
-	s.config.ClusterDomain = cmp.Or(c.ClusterDomain, "cluster.local")
+	s := withDefaults(c)
 	if err := c.Kuma.Check(); err != nil {
 		return nil, fmt.Errorf("mesh.kuma.%w", err)
 	}

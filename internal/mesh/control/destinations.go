@@ -103,10 +103,22 @@ func (c *Controller) pass(changes registry.Changes, all bool) (err error) {
 	c.markGlobal(changes)
 	next := c.derive(changes, all)
 	c.exchange(next)
-	next[mesh.SettingsKey] = &mesh.Resource{Settings: &mesh.Settings{Passthrough: c.settings.passthrough}}
+	next[mesh.SettingsKey] = &mesh.Resource{Settings: c.proxySettings()}
 	c.publishKuma(changes, next)
 	c.publishOutside(changes, all, next)
 	return c.apply(next)
+}
+
+func (c *Controller) proxySettings() *mesh.Settings {
+	s := &mesh.Settings{Passthrough: c.settings.passthrough}
+	if c.env.Policies != nil {
+		tls := c.env.Policies.TLS()
+		s.OnlyTLS13 = tls.Only13()
+		if !s.OnlyTLS13 {
+			s.CipherSuites = tls.CipherSuites
+		}
+	}
+	return s
 }
 
 // derivation is what the destinations of Services depend on, besides their own objects.
@@ -122,6 +134,13 @@ type derivation struct {
 	unsent sync.Map // a message by the name of each destination that closeEncoded replaced
 }
 
+func (c *Controller) indexRules(all []*registry.Object) *destinationrule.Index {
+	return destinationrule.NewIndex(all, destinationrule.Config{
+		RootNamespace: c.settings.config.RootNamespace, ClusterDomain: c.settings.config.ClusterDomain,
+		Scope: c.scopeOf,
+	})
+}
+
 // derive returns the destinations and pods that changes affect, or all. A removed one is nil.
 func (c *Controller) derive(changes registry.Changes, all bool) map[string]*mesh.Resource {
 	d, dirty := &c.derived, changes.Services
@@ -129,10 +148,7 @@ func (c *Controller) derive(changes registry.Changes, all bool) map[string]*mesh
 	d.addresses.markUsers(changes.Addresses, dirty)
 	allPods := all
 	if before := d.rules.Load(); before == nil || changes.Has(destinationrule.Kind) {
-		rules := destinationrule.NewIndex(c.registry.List(destinationrule.Kind), destinationrule.Config{
-			RootNamespace: c.settings.config.RootNamespace, ClusterDomain: c.settings.config.ClusterDomain,
-			Scope: c.scopeOf,
-		})
+		rules := c.indexRules(c.registry.List(destinationrule.Kind))
 		d.rules.Store(rules)
 		all = before == nil || rules.Changed(before, dirty) || all
 	}

@@ -15,7 +15,9 @@ func (s *Settings) FileSources() policies.FileSources {
 	if s == nil {
 		return policies.FileSources{}
 	}
-	return policies.FileSources{Mesh: s.config.Files, KumaOff: !s.config.Kuma.On()}
+	return policies.FileSources{
+		Mesh: s.config.Files, KumaOff: !s.config.Kuma.On(), Proxies: true, Passthrough: s.passthrough,
+	}
 }
 
 // SetFileNamespace sets the namespace of the files' objects that name none.
@@ -44,4 +46,12 @@ func (c *Controller) readFile(path string, data []byte) ([]*registry.Object, err
 		c.files.Review(path, docs, sources)
 	}
 	return append(all, c.settings.kumaSelectors(docs)...), err
+}
+
+// Ignored describes the restrictions in the files that have no effect. c may be nil.
+func (c *Controller) Ignored() []string {
+	if c == nil {
+		return nil
+	}
+	return c.files.Ignored()
 }

@@ -67,8 +67,8 @@ func TestInvalidRuleClosesAndIsReported(t *testing.T) {
 			t.Errorf("the author's clients see %q", got)
 		}
 		m.expect("web", "80/http 10.1.0.1:8080")
-		m.expectFaulty("acme/r true")
-		got := fmt.Sprint(m.warnings())
+		m.expectFaulty("acme/r true", "web/r true")
+		got := m.reports()
 		if !strings.Contains(got, "retryBudget") || !strings.Contains(got, "example.com") {
 			t.Errorf("warnings: %s", got)
 		}

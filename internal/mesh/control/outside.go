@@ -43,6 +43,11 @@ func checkEgressNamespaces(all []string) error {
 // scope is the clients for which something is open. Empty fields stand for all.
 type scope struct{ cluster, namespace string }
 
+// andWider returns the scopes that contain s, the widest first. Some may be equal.
+func (s scope) andWider() []scope {
+	return []scope{{}, {cluster: s.cluster}, {namespace: s.namespace}, s}
+}
+
 // opening is a port of a host or an IP address, for some clients.
 type opening struct {
 	scope
@@ -56,18 +61,22 @@ func (o opening) name() string {
 
 // outside is one derivation from all entries. It is immutable once it is published.
 type outside struct {
-	opened map[opening]*registry.Object
-	found  []finding
-	rules  map[registry.Key]bool // the DestinationRules that match an opened host
+	opened  map[opening]*registry.Object
+	refused map[opening]*mesh.Destination // see plaintext.go
+	found   []finding
+	notes   []finding             // of refusals that need no correction
+	rules   map[registry.Key]bool // the DestinationRules that match an opened host
 
 	// Its inputs besides the entries and the rules.
 	kuma      *kuma.Mesh
 	kumaHosts map[string]bool
 	addresses map[netip.Addr]bool
 	services  map[registry.Name]bool
+	// externalNames has the result of externalName for each Service that a rule requires TLS for.
+	externalNames map[registry.Name]*registry.Service
 }
 
-func (x *outside) affected(changes registry.Changes, compiled *kuma.Mesh) bool {
+func (x *outside) affected(c *Controller, changes registry.Changes, compiled *kuma.Mesh) bool {
 	if x == nil || changes.Has(registry.ServiceEntries, destinationrule.Kind) {
 		return true
 	}
@@ -77,7 +86,7 @@ func (x *outside) affected(changes registry.Changes, compiled *kuma.Mesh) bool {
 		}
 	}
 	for name := range changes.Services {
-		if x.services[name] {
+		if was, used := x.externalNames[name]; x.services[name] || used && was != c.externalName(name) {
 			return true
 		}
 	}
@@ -87,32 +96,44 @@ func (x *outside) affected(changes registry.Changes, compiled *kuma.Mesh) bool {
 // publishOutside adds the entries' destinations to an update, if the changes may affect them. It follows publishKuma.
 func (c *Controller) publishOutside(changes registry.Changes, all bool, next map[string]*mesh.Resource) {
 	before, compiled := c.outside.Load(), c.kuma.compiled.Load()
-	if !all && !before.affected(changes, compiled) {
+	if !all && !before.affected(c, changes, compiled) {
 		return
-	}
-	b := outsideBuilder{c: c, next: next, outside: &outside{
-		opened: map[opening]*registry.Object{}, rules: map[registry.Key]bool{}, kuma: compiled,
-		addresses: map[netip.Addr]bool{}, services: map[registry.Name]bool{},
-	}}
-	b.budget.Limit = quota.Cost{Count: maxOutsideEndpoints, Bytes: maxOutsideRuleBytes}
-	if compiled != nil {
-		b.kumaHosts = compiled.Hosts()
 	}
 	if before != nil {
 		for at := range before.opened {
 			next[at.name()] = nil
 		}
+		for _, d := range before.refused {
+			next[d.Name] = nil
+		}
 	}
-	entries := slices.DeleteFunc(c.registry.List(registry.ServiceEntries), func(o *registry.Object) bool {
-		return outsideOf(o) == nil
-	})
+	c.outside.Store(c.deriveOutside(c.registry.List(registry.ServiceEntries), compiled, next))
+}
+
+// deriveOutside adds the destinations of some entries to next.
+func (c *Controller) deriveOutside(
+	all []*registry.Object, compiled *kuma.Mesh, next map[string]*mesh.Resource,
+) *outside {
+	b := outsideBuilder{c: c, next: next, outside: &outside{
+		opened: map[opening]*registry.Object{}, rules: map[registry.Key]bool{}, kuma: compiled,
+		addresses: map[netip.Addr]bool{}, services: map[registry.Name]bool{},
+		refused: map[opening]*mesh.Destination{}, externalNames: map[registry.Name]*registry.Service{},
+	}}
+	b.budget.Limit = quota.Cost{Count: maxOutsideEndpoints, Bytes: maxOutsideRuleBytes}
+	if compiled != nil {
+		b.kumaHosts = compiled.Hosts()
+	}
+	entries := slices.DeleteFunc(slices.Clone(all), func(o *registry.Object) bool { return outsideOf(o) == nil })
 	slices.SortStableFunc(entries, func(x, y *registry.Object) int {
 		return cmp.Or(c.outsideRank(x)-c.outsideRank(y), x.Created.Compare(y.Created))
 	})
 	for _, o := range entries {
 		b.addEntry(o)
 	}
-	c.outside.Store(b.outside)
+	if c.settings.passthrough {
+		b.refusePlaintext(all)
+	}
+	return b.outside
 }
 
 func outsideOf(o *registry.Object) *registry.Outside { return o.Value.(*registry.Entry).Outside }
@@ -272,11 +293,12 @@ func (b *outsideBuilder) inCluster(host string) bool {
 
 // open publishes the entry's destinations for some clients, if they fit into those clients' budget.
 func (b *outsideBuilder) open(x *registry.Outside, s scope, dialed []string, size int) {
+	ofAddresses := cmp.Or(b.hostWithTLS(), x.Host)
 	ruleHost := func(host string) string {
 		if slices.Contains(x.Hosts, host) {
 			return host
 		}
-		return x.Host
+		return ofAddresses
 	}
 	rules, bytes, cost := map[string][]mesh.Rule{}, map[string]int{}, quota.Cost{}
 	for _, host := range dialed {
@@ -309,7 +331,7 @@ func (b *outsideBuilder) open(x *registry.Outside, s scope, dialed []string, siz
 
 // openedFor returns the opening that applies to the clients of a scope, with its entry, or nil.
 func (x *outside) openedFor(at opening) (opening, *registry.Object) {
-	for _, s := range []scope{{}, {cluster: at.cluster}, {namespace: at.namespace}, at.scope} {
+	for _, s := range at.andWider() {
 		if wider := (opening{s, at.host, at.port}); x.opened[wider] != nil {
 			return wider, x.opened[wider]
 		}

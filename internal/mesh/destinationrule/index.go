@@ -207,22 +207,45 @@ func (x *Index) Changed(before *Index, services map[registry.Name]bool) (all boo
 	return false
 }
 
-// Unmatched returns the rules that require TLS for a host that no Service has.
-func (x *Index) Unmatched(exists func(registry.Name) bool) (all []Problem) {
+// Demand is a rule that requires TLS for a host that no Service with addresses has, or an invalid one that may.
+type Demand struct {
+	*registry.Object
+	Host string
+	// Service is the one that would have the host, if any.
+	Service registry.Name
+}
+
+// Demands returns the demands, sorted by their objects.
+func (x *Index) Demands(exists func(registry.Name) bool) (all []Demand) {
 	domain := ".svc." + x.config.ClusterDomain
 	for host, byNamespace := range x.groups {
 		suffix, wildcard := strings.CutPrefix(host, "*")
-		if service, ok := x.serviceOf(host); host == "" || ok && (wildcard || exists(service)) ||
-			wildcard && strings.HasSuffix(domain, suffix) {
+		service, inCluster := x.serviceOf(host)
+		matchesServices := wildcard && (inCluster || strings.HasSuffix(domain, suffix))
+		if host == "" || matchesServices || inCluster && exists(service) {
 			continue
+		}
+		if !inCluster {
+			service = registry.Name{}
 		}
 		for _, g := range byNamespace {
 			for _, r := range g.rules {
-				if !isClosed(r) && anyTLS(&r.Rule, restricts) {
-					all = append(all, Problem{r.Object, "spec.host: no Service with addresses has the name " + host,
-						"its TLS settings are not enforced", false})
+				if anyTLS(&r.Rule, restricts) {
+					all = append(all, Demand{r.Object, host, service})
 				}
 			}
+		}
+	}
+	slices.SortFunc(all, func(a, b Demand) int { return cmp.Or(a.Name.Compare(b.Name), cmp.Compare(a.Cluster, b.Cluster)) })
+	return all
+}
+
+// Unmatched describes the demands of valid rules.
+func (x *Index) Unmatched(exists func(registry.Name) bool) (all []Problem) {
+	for _, d := range x.Demands(exists) {
+		if !d.Closed {
+			all = append(all, Problem{d.Object, "spec.host: no Service with addresses has the name " + d.Host,
+				"its TLS settings are not enforced", false})
 		}
 	}
 	return all

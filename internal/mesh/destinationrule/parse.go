@@ -105,6 +105,9 @@ func (p *parser) host(host string) string {
 		p.fail("spec.host", "is %.80q; it should be a name, with an optional leading *", host)
 		return ""
 	}
+	if strings.Count(host, ".") > 1 { // otherwise it would become the short name of a Service
+		host = strings.TrimSuffix(host, ".")
+	}
 	return strings.ToLower(host)
 }
 

@@ -35,3 +35,6 @@ func (x *Index) RequiringTLS() iter.Seq2[*registry.Object, mesh.Rule] {
 		}
 	}
 }
+
+// RequiresTLS reports whether a rule forbids plaintext on a port.
+func RequiresTLS(r mesh.Rule, port uint16) bool { return restricts(at(&r, port)) }

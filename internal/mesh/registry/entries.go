@@ -1,6 +1,7 @@
 package registry
 
 import (
+	"cmp"
 	stdjson "encoding/json"
 	"errors"
 	"fmt"
@@ -35,6 +36,8 @@ type Entry struct {
 	Selected *Service
 	// Outside is set for a ServiceEntry that describes destinations outside the mesh.
 	Outside *Outside
+	// Declared has the ports of a ServiceEntry without a workloadSelector, even if it does not open them.
+	Declared []ServicePort
 }
 
 const tunnelLabel = "networking.istio.io/tunnel"
@@ -141,10 +144,22 @@ func parseServiceEntry(o *Object, data []byte) (any, []policy.Problem) {
 	}
 	if in.Spec.Selector == nil {
 		r.Outside = parseOutside(r, data)
+		r.Declared = declaredPorts(data)
 	} else {
 		r.checkSelecting(data)
 	}
 	return &r.Entry, nil
+}
+
+func declaredPorts(data []byte) (all []ServicePort) {
+	var in struct{ Spec struct{ Ports []entryPort } }
+	_ = stdjson.Unmarshal(data, &in) // parseOutside warns of what cannot be read
+	for _, p := range in.Spec.Ports[:min(len(in.Spec.Ports), maxEntryItems)] {
+		if p.Number != 0 && !strings.EqualFold(p.Protocol, "UDP") {
+			all = append(all, ServicePort{Number: p.Number, Protocol: protocolOf(cmp.Or(p.Protocol, p.Name), p.Number)})
+		}
+	}
+	return all
 }
 
 func parseWorkloadEntry(o *Object, data []byte) (any, []policy.Problem) {

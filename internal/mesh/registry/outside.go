@@ -31,7 +31,7 @@ type Outside struct {
 	Ports  []OutsidePort
 	// Endpoints are where connections go. If there are none, they go to the host or address that was dialed.
 	Endpoints []OutsideEndpoint
-	// Host is the entry's first host, whose DestinationRules apply to Ranges. With ToHost, Ranges also lead to it.
+	// Host is the entry's first host. With ToHost, Ranges lead to it.
 	Host   string
 	ToHost bool
 	// ExportTo has the namespaces that the entry asks to serve, or is nil for all.

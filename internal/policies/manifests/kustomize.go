@@ -33,8 +33,12 @@ func (s Source) build(room int64, visit func(string)) (c Content, err error) {
 	snap := &snapshot{
 		FileSystem: filesys.MakeFsOnDisk(), visit: visit, room: room, data: map[string][]byte{},
 		docs: map[string][]yamldoc.Document{}, included: map[string]bool{}, components: map[string]bool{},
+		partial: s.Partial, lenient: map[string][]byte{}, incomplete: map[string]bool{},
 	}
 	for _, dir := range s.dirs {
+		if root, _ := realPath(dir); snap.included[root] {
+			continue
+		}
 		snap.entries, snap.kinds = 0, nil
 		if err := snap.addDir(dir, nil); err != nil {
 			return c, fmt.Errorf("kustomize: %w", err)
@@ -48,9 +52,20 @@ func (s Source) build(room int64, visit func(string)) (c Content, err error) {
 			return c, err
 		case snap.included[root]:
 		case snap.components[root]:
-			c.Notes = append(c.Notes, dir+" is skipped: no kustomization uses this component")
+			c.Skipped = append(c.Skipped, dir+" is skipped: no kustomization uses this component")
 		default:
+			if below(s.dirs, dir) {
+				c.Notes = append(c.Notes, dir+" is built by itself: the kustomization above it does not include it")
+			}
 			files, err := snap.run(dir, root, seen)
+			if err != nil && snap.incomplete[root] { // a patch may be for an object that was left out
+				c.Skipped = append(c.Skipped,
+					dir+" is built without generators, replacements and patches for missing objects")
+				plain := *snap
+				plain.data = maps.Clone(snap.data)
+				maps.Copy(plain.data, snap.lenient)
+				files, err = plain.run(dir, root, seen)
+			}
 			if err != nil {
 				return c, fmt.Errorf("kustomize: building %s: %w", dir, err)
 			}
@@ -62,6 +77,7 @@ func (s Source) build(room int64, visit func(string)) (c Content, err error) {
 			return c, err
 		}
 	}
+	c.Skipped = append(c.Skipped, slices.Compact(slices.Sorted(slices.Values(snap.omitted)))...)
 	c.Size = snap.size
 	return c, nil
 }
@@ -174,12 +190,17 @@ func (s *snapshot) unlisted(file string, c *Content) error {
 	if len(own) > 0 {
 		c.Files = append(c.Files, File{file, render(own)})
 	}
+	note := file + " is skipped: no kustomization that is built lists it"
+	if len(own) > 0 {
+		note = file + ": only its " + ownGroup + " documents are read: no kustomization lists it"
+	}
+	restricts := func(d yamldoc.Document) bool { return !MeantAsOwn(d) && mayRestrict(d.JSON) }
 	switch {
 	case err == nil && len(own) == len(docs):
-	case len(own) > 0:
-		c.Notes = append(c.Notes, file+": only its "+ownGroup+" documents are read: no kustomization lists it")
+	case err != nil && mayRestrict(data), slices.ContainsFunc(docs, restricts):
+		c.Skipped = append(c.Skipped, note)
 	default:
-		c.Notes = append(c.Notes, file+" is skipped: no kustomization that is built lists it")
+		c.Notes = append(c.Notes, note)
 	}
 	return nil
 }

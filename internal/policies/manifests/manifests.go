@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"path/filepath"
 	"slices"
 
@@ -27,8 +28,10 @@ type Source struct {
 	Name string
 	// Stream lets the file be an inherited pipe, which can be read only once and may block.
 	Stream bool
+	// Partial builds kustomizations without their remote resources and Helm charts, which are otherwise errors.
+	Partial bool
 
-	dirs  []string // the outermost kustomize directories
+	dirs  []string // the kustomize directories
 	files []string // the manifests in and below them
 }
 
@@ -36,8 +39,8 @@ type Source struct {
 type Content struct {
 	// Files are YAML files for yamldoc.Read. A build has one for each resource file, with objects on their first lines.
 	Files []File
-	// Notes name the files that were left out.
-	Notes []string
+	// Skipped describes what was left out and may hold a restriction. Notes describe the rest, and nested builds.
+	Skipped, Notes []string
 	// Size counts towards MaxBytes.
 	Size int64
 }
@@ -65,33 +68,29 @@ func List(path string) ([]Source, error) {
 		}
 	}
 	var all []Source
-	built := Source{Name: "kustomize " + filepath.Clean(path)}
+	built := Source{Name: "kustomize " + filepath.Clean(path), dirs: slices.Sorted(maps.Keys(dirs))}
 	for _, f := range files {
-		dir := outermost(dirs, f)
-		if dir == "" {
+		if below(built.dirs, f) {
+			built.files = append(built.files, f)
+		} else {
 			all = append(all, Source{Name: f})
-			continue
 		}
-		built.dirs, built.files = append(built.dirs, dir), append(built.files, f)
 	}
-	built.dirs = slices.Compact(built.dirs)
 	if len(built.dirs) > 0 {
 		all = append(all, built)
 	}
 	return all, nil
 }
 
-// outermost returns the highest of dirs that contains the file, or "".
-func outermost(dirs map[string]bool, file string) (found string) {
-	for dir := filepath.Dir(file); len(dirs) > 0; dir = filepath.Dir(dir) {
-		if dirs[dir] {
-			found = dir
-		}
-		if filepath.Dir(dir) == dir || filepath.Base(dir) == ".." {
-			break
+// below reports whether a path lies below one of the sorted directories.
+func below(dirs []string, path string) bool {
+	for filepath.Dir(path) != path && filepath.Base(path) != ".." {
+		path = filepath.Dir(path)
+		if _, found := slices.BinarySearch(dirs, path); found {
+			return true
 		}
 	}
-	return found
+	return false
 }
 
 // Count returns an error if the sources of a path, added to have files, exceed MaxFiles. Otherwise it returns the sum.

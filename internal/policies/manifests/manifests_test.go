@@ -48,7 +48,7 @@ func load(path string) (lines []string, text string, err error) {
 				lines, text = append(lines, fmt.Sprintf("%s %s/%s", d.At(f.Name), d.Namespace, d.Name)), text+string(d.JSON)
 			}
 		}
-		lines = append(lines, c.Notes...)
+		lines = slices.Concat(lines, c.Skipped, c.Notes)
 	}
 	return lines, text, nil
 }

@@ -41,6 +41,12 @@ type snapshot struct {
 	docs       map[string][]yamldoc.Document // of resource files
 	included   map[string]bool               // directories that a kustomization names
 	components map[string]bool
+
+	// For Source.Partial.
+	partial    bool
+	omitted    []string
+	incomplete map[string]bool   // the directories that lack something
+	lenient    map[string][]byte // see withOptionalPatches
 }
 
 // ReadFile implements filesys.FileSystem.
@@ -121,14 +127,26 @@ func (s *snapshot) addDir(dir string, within []string) error {
 		first = 0
 	}
 	refs := &references{s, dir, append(within, root)}
+	if s.partial {
+		refs.omitRemote(file, &k)
+	}
 	if err := refs.add(&k); err != nil {
 		return located(file, err)
 	}
 	if err := s.charge(entriesOf(data) + refs.copies(&k, s.kinds[first:])); err != nil {
 		return located(file, err)
 	}
+	refs.omitSchemaPatches(&k)
+	//lint:ignore SA1019 kustomize would print a warning without a file name for each use
+	if common := &k.CommonLabels; len(*common) > 0 {
+		k.Labels = append(k.Labels, types.Label{Pairs: *common, IncludeSelectors: true})
+		*common = nil
+	}
 	k.BuildMetadata = append(k.BuildMetadata, types.OriginAnnotations)
 	s.data[path], err = json.Marshal(k)
+	if s.partial && err == nil {
+		s.lenient[path], err = json.Marshal(refs.withOptionalPatches(&k))
+	}
 	return err
 }
 
@@ -164,9 +182,11 @@ type references struct {
 
 const buildYourself = "run `kustomize build` and use its output instead"
 
+var errHelm = errors.New("helmCharts are not supported, because they run a program; " + buildYourself)
+
 func (r *references) add(k *types.Kustomization) error {
 	if len(k.HelmCharts) > 0 {
-		return errors.New("helmCharts are not supported, because they run a program; " + buildYourself)
+		return errHelm
 	}
 	var errs []error
 	each := func(field string, add func(string) error, names ...string) {

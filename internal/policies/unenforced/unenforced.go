@@ -28,25 +28,6 @@ var projects = map[string]string{
 // ingress lists the Gateway API's kinds that another controller implements.
 var ingress = []string{"Gateway", "GatewayClass", "ListenerSet", "XListenerSet", "ReferenceGrant"}
 
-// effects says what is lost with the kinds that restrict traffic, by project and kind.
-var effects = map[[2]string]string{
-	{"Istio", "Sidecar"}:                    "its limits on outbound traffic and its listeners do not apply",
-	{"Istio", "VirtualService"}:             "requests go to the service that they address",
-	{"Istio", "EnvoyFilter"}:                "its filters do not run",
-	{"Istio", "WasmPlugin"}:                 "its plugin does not run",
-	{"Istio", "TrafficExtension"}:           "its extension does not run",
-	{"Linkerd", "EgressNetwork"}:            "outbound traffic is not restricted by it",
-	{"Linkerd", "HTTPLocalRateLimitPolicy"}: "requests are not rate limited",
-	{"Linkerd", "TrafficTarget"}:            "use a Server and an AuthorizationPolicy",
-	{"Kuma", "Mesh"}:                        "its mTLS and passthrough settings do not apply; see mesh.passthrough",
-	{"Kuma", "MeshExternalService"}:         "use an ExternalService",
-	{"Kuma", "MeshPassthrough"}:             "see mesh.passthrough",
-	{"Kuma", "MeshTLS"}:                     "use a PeerAuthentication",
-	{"Kuma", "MeshRateLimit"}:               "requests are not rate limited",
-	{"Kuma", "RateLimit"}:                   "requests are not rate limited",
-	{"the Gateway API", "BackendTLSPolicy"}: "proxies do not use its TLS settings; use a DestinationRule",
-}
-
 // MeshKinds returns the kinds besides Kubernetes' own that a server reads from mesh.files in some configuration.
 func MeshKinds() []*registry.Kind {
 	return append([]*registry.Kind{destinationrule.Kind, registry.ServiceEntries, registry.WorkloadEntries},
@@ -81,8 +62,8 @@ func Why(d yamldoc.Document) string {
 		return ""
 	}
 	why := "Chancery does not implement this kind of " + project
-	if effect := effects[[2]string{project, d.Kind}]; effect != "" {
-		why += "; " + effect
+	if i := slices.IndexFunc(Kinds, func(k Kind) bool { return k.Group == d.Group() && k.Kind == d.Kind }); i >= 0 {
+		why += "; " + Kinds[i].effect
 	}
 	return why
 }

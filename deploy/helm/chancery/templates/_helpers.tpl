@@ -19,7 +19,7 @@ terminationMessagePolicy: FallbackToLogsOnError
 
 {{- define "chancery.webhook" -}}
 {{- $on := .Values.policy.webhook }}
-{{- if eq (toString $on) "auto" }}{{ $on = or (include "chancery.meshCRDs" .) (.Values.kuma).installCRDs }}{{ end }}
+{{- if eq (toString $on) "auto" }}{{ $on = or (.Values.mesh).enabled (.Values.kuma).installCRDs }}{{ end }}
 {{- if and .Values.policy.enabled (or $on (.Values.linkerd).enabled) (include "chancery.servers" .) }}true{{ end }}
 {{- end }}
 

@@ -41,6 +41,8 @@ spec:
       !('chancery.dev/inject' in object.metadata.?labels.orValue({}) ||
       'chancery.dev/inject' in object.metadata.?annotations.orValue({}))
     message: chancery.dev/inject has no effect on a workload; make it a label of the pod template
+  - expression: variables.annotations[?'chancery.dev/key-type'].orValue('') in ['', 'p256', 'p384', 'rsa']
+    message: the annotation chancery.dev/key-type must be p256, p384 or rsa, or the pod gets no SVID
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

@@ -30,7 +30,7 @@ spec:
   scope: Namespaced
   names: {kind: {{ $kind }}, plural: {{ $parts._0 }}, shortNames: [{{ get $shortNames $kind }}]}
   versions:
-  {{- range list "v1" "v1beta1" }}
+  {{- range compact (list "v1" "v1beta1" (ternary "v1alpha3" "" (eq $parts._1 "networking.istio.io"))) }}
   - name: {{ . }}
     served: true
     storage: {{ eq . "v1" }}

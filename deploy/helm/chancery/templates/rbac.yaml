@@ -74,14 +74,16 @@ rules:
 {{- end }}
 {{- if (.Values.mesh).enabled }}
 - {apiGroups: [""], resources: [nodes], verbs: [list, watch]}
-- {apiGroups: [networking.istio.io], resources: [destinationrules], verbs: [list, watch]}
+- {apiGroups: [networking.istio.io], resources: [destinationrules, sidecars, envoyfilters], verbs: [list, watch]}
+- {apiGroups: [extensions.istio.io], resources: [wasmplugins, trafficextensions], verbs: [list, watch]}
 {{- $mesh := $config.mesh }}
 {{- if hasKey $mesh "ztunnel" }}
 - {apiGroups: [gateway.networking.k8s.io], resources: [gateways], verbs: [list, watch]}
 {{- end }}
 {{- if hasKey $mesh "kuma" }}
 - apiGroups: [kuma.io]
-  resources: [externalservices, trafficpermissions, meshtrafficpermissions]
+  resources: [externalservices, trafficpermissions, meshtrafficpermissions,
+    meshes, meshexternalservices, meshpassthroughs, meshtlses, meshratelimits, ratelimits]
   verbs: [list, watch]
 {{- end }}
 {{- end }}
@@ -118,6 +120,7 @@ rules:
 - {apiGroups: [gateway.networking.k8s.io], resources: [httproutes, grpcroutes], verbs: [list, watch]}
 {{- end }}
 {{- if ($config.linkerd).listen }}
+- {apiGroups: [policy.linkerd.io], resources: [egressnetworks, httplocalratelimitpolicies], verbs: [list, watch]}
 - {apiGroups: [""], resources: [services], verbs: [list, watch]}
 {{- end }}
 {{- if $publishing.linkerd }}

@@ -23,7 +23,7 @@ webhooks:
   clientConfig: # the leader maintains caBundle
     service: {namespace: {{ .Release.Namespace | quote }}, name: chancery-policy, path: /validate}
   rules:
-  {{- /* For Kuma's CRDs alone, Istio's kinds are left out: an istiod may own them. */}}
+  {{- /* Without our CRDs, Istio's kinds are left out: an istiod may own them. */}}
   {{- if or (ne (toString .Values.policy.webhook) "auto") (include "chancery.meshCRDs" .) (.Values.linkerd).enabled }}
   - apiGroups: [security.istio.io]
     apiVersions: [v1, v1beta1]
@@ -33,10 +33,18 @@ webhooks:
   {{- end }}
   {{- if include "chancery.meshCRDs" . }}
   - apiGroups: [networking.istio.io]
-    apiVersions: [v1, v1beta1]
+    apiVersions: [v1, v1beta1, v1alpha3]
     operations: [CREATE, UPDATE]
     resources: [destinationrules]
     scope: Namespaced
+  {{- end }}
+  {{- if (.Values.mesh).enabled }}
+  - apiGroups: [networking.istio.io, extensions.istio.io, kuma.io] # these get only warnings
+    apiVersions: ["*"]
+    operations: [CREATE, UPDATE]
+    resources: [serviceentries, workloadentries, sidecars, envoyfilters, wasmplugins, trafficextensions,
+      meshes, meshexternalservices, meshpassthroughs, meshtlses, meshratelimits, ratelimits]
+    scope: "*"
   {{- end }}
   {{- if (.Values.kuma).installCRDs }}
   - apiGroups: [kuma.io]
@@ -56,6 +64,8 @@ webhooks:
     - networkauthentications
     - serverauthorizations
     - httproutes
+    - egressnetworks
+    - httplocalratelimitpolicies
     scope: Namespaced
   - apiGroups: [gateway.networking.k8s.io]
     apiVersions: ["*"]

@@ -19,6 +19,7 @@ import (
 	"github.com/chancery-project/chancery/internal/mesh/kuma"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
 	"github.com/chancery-project/chancery/internal/policies/frontend"
+	"github.com/chancery-project/chancery/internal/policies/unenforced"
 )
 
 // Bounds on what is read.
@@ -38,7 +39,8 @@ type Cluster struct {
 	// Kuma has Kuma's objects. KumaNotes name their kinds that the user may not list.
 	Kuma      [][]byte
 	KumaNotes []string
-	// Rules are the DestinationRules. RuleNotes say so if the user may not list them.
+	// Rules are the DestinationRules, and the restrictions that are not implemented.
+	// RuleNotes say so if the user may not list them.
 	Rules     [][]byte
 	RuleNotes []string
 }
@@ -111,12 +113,23 @@ func (r *reader) cluster(ctx context.Context) (out *Cluster, err error) {
 		}
 		out.Kuma = append(out.Kuma, objects...)
 	}
-	k := destinationrule.Kind
-	out.Rules, err = r.kind(ctx, frontend.Kind{Group: k.Group, Kind: k.Kind, Resource: k.Resource, Versions: k.Versions})
-	if errors.Is(err, errForbidden) {
-		out.RuleNotes = []string{"the kubeconfig's user may not list " + k.Resource + ": they were not checked"}
-	} else if err != nil {
-		return nil, err
+	rule := destinationrule.Kind
+	kinds := []frontend.Kind{{Group: rule.Group, Kind: rule.Kind, Resource: rule.Resource, Versions: rule.Versions}}
+	for _, k := range unenforced.Kinds {
+		if k.Resource != "" {
+			kinds = append(kinds,
+				frontend.Kind{Group: k.Group, Kind: k.Kind, Resource: k.Resource, Versions: []string{k.Version}})
+		}
+	}
+	for _, k := range kinds {
+		objects, err := r.kind(ctx, k)
+		if errors.Is(err, errForbidden) {
+			out.RuleNotes = append(out.RuleNotes,
+				"the kubeconfig's user may not list "+k.Resource+": they were not checked")
+		} else if err != nil {
+			return nil, err
+		}
+		out.Rules = append(out.Rules, objects...)
 	}
 	return out, nil
 }

@@ -293,7 +293,11 @@ func (b *outsideBuilder) inCluster(host string) bool {
 
 // open publishes the entry's destinations for some clients, if they fit into those clients' budget.
 func (b *outsideBuilder) open(x *registry.Outside, s scope, dialed []string, size int) {
-	ofAddresses := cmp.Or(b.hostWithTLS(), x.Host)
+	withTLS, fits := b.hostWithTLS(s)
+	if !fits {
+		return
+	}
+	ofAddresses := cmp.Or(withTLS, x.Host)
 	ruleHost := func(host string) string {
 		if slices.Contains(x.Hosts, host) {
 			return host

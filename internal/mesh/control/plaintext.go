@@ -23,6 +23,9 @@ var maxRefusals = quota.Cost{Count: 500, Bytes: 1 << 20}
 
 const lookupBytes = 100
 
+// maxTold limits the findings and notes of one rule.
+const maxTold = 50
+
 // target is a host as its clients dial it.
 type target struct {
 	scope
@@ -41,11 +44,14 @@ type refuser struct {
 	budget quota.Quota[scope]
 	full   map[scope]bool
 	said   map[finding]bool
+	told   map[*registry.Object]int
 }
 
 // refusePlaintext follows the opening of all entries.
 func (b *outsideBuilder) refusePlaintext(entries []*registry.Object) {
-	r := refuser{b, quota.Quota[scope]{Limit: maxRefusals}, map[scope]bool{}, map[finding]bool{}}
+	r := refuser{
+		b, quota.Quota[scope]{Limit: maxRefusals}, map[scope]bool{}, map[finding]bool{}, map[*registry.Object]int{},
+	}
 	wildcards := map[opening][]registry.ServicePort{} // without a port
 	inMesh := map[string]bool{}                       // the hosts of entries that select workloads, by NAMESPACE/HOST
 	for _, o := range entries {
@@ -146,6 +152,9 @@ func (r *refuser) refuse(by *registry.Object, t target) {
 		return
 	}
 	rules, used, _ := r.c.derived.rules.Load().ForHost(t.host, t.namespace, len(t.ports)*len(t.names))
+	if !r.afford(by, t.scope, quota.Cost{Bytes: len(t.ports) * (len(used) + len(t.addresses))}) {
+		return
+	}
 	for _, p := range t.ports {
 		requires := func(rule mesh.Rule) bool { return destinationrule.RequiresTLS(rule, p.Number) }
 		if !slices.ContainsFunc(rules, requires) || r.isOpen(t, p.Number) {
@@ -164,7 +173,8 @@ func (r *refuser) refuse(by *registry.Object, t target) {
 			}
 		}
 		for _, o := range used {
-			if requires(ruleOf(o)) {
+			if r.told[o] < maxTold && requires(ruleOf(o)) {
+				r.told[o]++
 				r.tell(o, t.quiet, fmt.Sprintf("no ServiceEntry opens port %d of %s, so proxies cannot start TLS",
 					p.Number, t.host), effect)
 			}
@@ -213,7 +223,7 @@ func (r *refuser) add(by *registry.Object, t target, name string, port uint16, r
 }
 
 func (r *refuser) afford(by *registry.Object, s scope, cost quota.Cost) bool {
-	fits := by.Namespace == r.c.settings.config.RootNamespace || r.budget.Take(s, cost)
+	fits := by.Namespace == r.c.settings.config.RootNamespace || !r.full[s] && r.budget.Take(s, cost)
 	if !fits && !r.full[s] {
 		r.full[s] = true
 		r.found = append(r.found, findingOf(by, "the namespace has too many hosts and ports that no entry opens",
@@ -239,20 +249,27 @@ func (r *refuser) tell(rule *registry.Object, quiet bool, cause, effect string) 
 
 // hostWithTLS returns the first host of the current entry for which its own namespace or the root namespace requires
 // TLS, or "". An address does not show which of the hosts a client means.
-func (b *outsideBuilder) hostWithTLS() string {
+// The search counts towards the budget of the clients.
+func (b *outsideBuilder) hostWithTLS(s scope) (_ string, fits bool) {
 	e := b.entry.Value.(*registry.Entry)
 	if len(e.Addresses) == 0 {
-		return ""
+		return "", true
 	}
 	for _, host := range e.Hosts {
-		rules, _, _ := b.c.derived.rules.Load().ForHost(fullHost(host), b.entry.Namespace, 1)
+		if !isOutsideHost(fullHost(host)) {
+			continue
+		}
+		rules, used, _ := b.c.derived.rules.Load().ForHost(fullHost(host), b.entry.Namespace, 1)
+		if !b.charge(s, quota.Cost{Bytes: len(host) + len(used)*len(e.Declared)}) {
+			return "", false
+		}
 		for _, p := range e.Declared {
 			if slices.ContainsFunc(rules, func(r mesh.Rule) bool { return destinationrule.RequiresTLS(r, p.Number) }) {
-				return fullHost(host)
+				return fullHost(host), true
 			}
 		}
 	}
-	return ""
+	return "", true
 }
 
 // refusal returns the object because of which a client's plaintext to a host is refused, or "".

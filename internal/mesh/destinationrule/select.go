@@ -25,7 +25,8 @@ type share struct {
 func (x *Index) matching(host string, f func(byNamespace map[string]*group, wildcard bool)) {
 	f(x.groups[""], true)
 	f(x.groups[host], false)
-	for i := 0; x.wildcards && i <= len(host); i++ {
+	const longestSuffix = 255 // of a valid rule; the host may be far longer
+	for i := max(len(host)-longestSuffix, 0); x.wildcards && i <= len(host); i++ {
 		f(x.groups["*"+host[i:]], true)
 	}
 }

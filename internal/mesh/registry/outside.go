@@ -275,7 +275,8 @@ func (r *entryReader) outsidePorts(x *Outside, spec *serviceEntrySpec) {
 
 // IsEntryHost reports whether a ServiceEntry may define a host: a DNS name in lower case that is not a Service's.
 func IsEntryHost(host string) bool {
-	return strings.Contains(host, ".") && !strings.Contains(host+".", ".svc.") &&
+	fits := len(host) <= validation.DNS1123SubdomainMaxLength // the validation would scan it all
+	return fits && strings.Contains(host, ".") && !strings.Contains(host+".", ".svc.") &&
 		len(validation.IsDNS1123Subdomain(host)) == 0
 }
 

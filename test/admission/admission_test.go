@@ -188,13 +188,14 @@ func (w *world) testUnhonored(t *testing.T) {
 
 func TestWebhookValues(t *testing.T) {
 	const crds = "mesh.enabled=true,mesh.installCRDs=true"
-	const warned = "networking.istio.io, extensions.istio.io, kuma.io"
+	const warned = "networking.istio.io, extensions.istio.io"
 	for values, want := range map[string]string{
-		"mesh.enabled=true":                     warned,
-		crds:                                    "security.istio.io networking.istio.io " + warned,
-		crds + ",policy.webhook=false":          "",
-		"kuma.installCRDs=true":                 "kuma.io",
-		"mesh.enabled=true,policy.webhook=true": "security.istio.io " + warned,
+		"mesh.enabled=true":            warned,
+		crds:                           "security.istio.io networking.istio.io " + warned,
+		crds + ",policy.webhook=false": "",
+		"mesh.enabled=true,mesh.config.kuma.mode=report": warned + " kuma.io",
+		"kuma.installCRDs=true":                          "kuma.io",
+		"mesh.enabled=true,policy.webhook=true":          "security.istio.io " + warned,
 	} {
 		_, hook, _ := strings.Cut(render(t, values), "kind: ValidatingWebhookConfiguration")
 		hook, _, _ = strings.Cut(hook, "\n---")

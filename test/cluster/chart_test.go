@@ -44,7 +44,7 @@ func TestMeshValues(t *testing.T) {
 		{"mesh=null", nil, []string{"mesh:", "inject"}}, // as after --reuse-values from an older chart
 		{on + "naming.enabled=false", []string{
 			"passthrough: true", "- chancery-inject.ca.svc", "port: 10250}", `["kube-system","ca","chancery-agents"]`,
-			"[services]", "[endpointslices]", "[nodes]", "[destinationrules]", "[events]", "workloadentries",
+			"[services]", "[endpointslices]", "[nodes]", "[destinationrules, sidecars, envoyfilters]", "[events]", "workloadentries",
 		}, []string{"CustomResourceDefinition", "kuma.io", "gateways"}},
 		{on + "mesh.config.ztunnel.x=y", []string{"[gateways]"}, nil},
 		{on + "mesh.injection.enabled=false,mesh.passthrough=false,mesh.config.rootNamespace=root,agent.enabled=false",

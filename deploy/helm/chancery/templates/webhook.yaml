@@ -39,12 +39,18 @@ webhooks:
     scope: Namespaced
   {{- end }}
   {{- if (.Values.mesh).enabled }}
-  - apiGroups: [networking.istio.io, extensions.istio.io, kuma.io] # these get only warnings
+  - apiGroups: [networking.istio.io, extensions.istio.io] # these get only warnings
     apiVersions: ["*"]
     operations: [CREATE, UPDATE]
-    resources: [serviceentries, workloadentries, sidecars, envoyfilters, wasmplugins, trafficextensions,
-      meshes, meshexternalservices, meshpassthroughs, meshtlses, meshratelimits, ratelimits]
+    resources: [serviceentries, workloadentries, sidecars, envoyfilters, wasmplugins, trafficextensions]
+    scope: Namespaced
+  {{- if hasKey (include "chancery.serverConfig" . | fromYaml).mesh "kuma" }}
+  - apiGroups: [kuma.io] # so do these
+    apiVersions: ["*"]
+    operations: [CREATE, UPDATE]
+    resources: [meshes, meshexternalservices, meshpassthroughs, meshtlses, meshratelimits, ratelimits]
     scope: "*"
+  {{- end }}
   {{- end }}
   {{- if (.Values.kuma).installCRDs }}
   - apiGroups: [kuma.io]

@@ -42,6 +42,8 @@ webhooks:
     - networkauthentications
     - serverauthorizations
     - httproutes
+    - egressnetworks
+    - httplocalratelimitpolicies
     scope: Namespaced
   - apiGroups: [gateway.networking.k8s.io]
     apiVersions: ["*"]

@@ -47,7 +47,7 @@ func TestValuesForSeveralClusters(t *testing.T) {
 	}{
 		{alone + mesh + "remoteServers.injectionURL=https://ca.example:10250,monitoring.enabled=true,linkerd.enabled=true,",
 			[]string{"kind: DaemonSet", "- ca.example:8443", "cluster: west", "https://ca.example:10250/inject/west",
-				"kubernetes.io/service-account-token", "[destinationrules]"},
+				"kubernetes.io/service-account-token", "[destinationrules,"},
 			[]string{"StatefulSet", "- prepare", "kind: CronJob", "chancery-state", "chancery-backups", "chancery-viewer",
 				".svc", "ValidatingWebhookConfiguration", "name: chancery-server-metrics"}},
 		{"server.enabled=false,", []string{"Error:", "remoteServers.addresses"}, nil},

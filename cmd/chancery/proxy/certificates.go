@@ -62,8 +62,8 @@ func writeCertificateSource(path, dir string, stderr io.Writer) error {
 	if err != nil {
 		return err
 	}
-	if err := pair.CheckPeriod(); err != nil {
-		fmt.Fprintf(stderr, "warning: %s %v; the proxy keeps an earlier certificate if it has one\n", dir, err)
+	if err := pair.CheckPeriod(dir); err != nil {
+		fmt.Fprintf(stderr, "warning: %v; the proxy keeps an earlier certificate if it has one\n", err)
 		if _, err := os.Stat(path); err == nil {
 			return nil
 		}

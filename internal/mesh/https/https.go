@@ -21,6 +21,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/durable"
 	"github.com/chancery-project/chancery/internal/lib/infile"
+	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/mesh/ads"
 )
@@ -79,15 +80,9 @@ func checkServable(key crypto.PublicKey) error {
 	return errors.New("the proxy cannot serve this key; use ECDSA with at least 256 bits, or RSA with at least 2048")
 }
 
-// CheckPeriod returns an error unless the certificate is valid now.
-func (p *Pair) CheckPeriod() error {
-	switch now := time.Now(); {
-	case now.After(p.leaf.NotAfter):
-		return errors.New("expired at " + text.Time(p.leaf.NotAfter))
-	case now.Before(p.leaf.NotBefore):
-		return errors.New("is not valid before " + text.Time(p.leaf.NotBefore))
-	}
-	return nil
+// CheckPeriod returns an error, which starts with the given name, unless the certificate is valid now.
+func (p *Pair) CheckPeriod(name string) error {
+	return pki.CheckPeriod(name, p.leaf.NotBefore, p.leaf.NotAfter, time.Now())
 }
 
 // Keeper passes the valid certificates that appear in some directories on to Envoy. From a directory's first on, Envoy
@@ -148,8 +143,8 @@ func (k Keeper) pass(dir, file string) (problem string) {
 	if err != nil {
 		return err.Error()
 	}
-	if err := p.CheckPeriod(); err != nil {
-		return dir + " " + err.Error()
+	if err := p.CheckPeriod(dir); err != nil {
+		return err.Error()
 	}
 	source, err := ads.CheckedSource(p.chain, p.key)
 	if current, _ := infile.Read(file, 4*maxFile); err == nil && !bytes.Equal(current, source) {

@@ -167,8 +167,9 @@ type Mesh struct {
 	// Compat "istio" adopts Istio's behavior where it fails open: ztunnel ignores a DENY rule if it can see none of its
 	// fields. By default such a rule denies everything.
 	Compat string `json:"compat,omitempty"`
-	// TLS reaches agents with the destinations, so Encode omits it.
-	TLS MeshTLS `json:"tls,omitzero"`
+	// TLS and RegistryOnly, which is Istio's outboundTrafficPolicy, reach agents with the destinations. Encode omits them.
+	TLS          MeshTLS `json:"tls,omitzero"`
+	RegistryOnly bool    `json:"-"`
 }
 
 // Provider is an external authorizer.

@@ -7,6 +7,7 @@ import (
 
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
 
+	"github.com/chancery-project/chancery/internal/lib/xds"
 	"github.com/chancery-project/chancery/sds/files"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -112,6 +113,10 @@ func (v *View) Answer(f *files.Watcher, name string) Answer {
 	case KindFileCert, KindFileRoot:
 		if v.Pod.Allows(name) {
 			return fileAnswer(f, name)
+		}
+	case KindOther:
+		if s := xds.ProxyFilesSecret(name); s != nil {
+			return known(SecretVersion("proxy", []byte(name)), func() (*tlsv3.Secret, error) { return s, nil })
 		}
 	}
 	return Answer{}

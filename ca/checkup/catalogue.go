@@ -273,6 +273,9 @@ var Catalogue = slices.Concat([]Entry{
 		"Injected pods run, but the server does not configure proxies. They keep stale endpoints, and stay unready " +
 			"after a restart.",
 		"Restore the groups `mesh` and `policy`, or restart the pods without a proxy (docs/reference/injection.md)."},
+	{"proxy.unsupported", warns,
+		"A proxy's Envoy or bootstrap is too old for a destination outside the mesh, which stays closed.",
+		"Restart the pod with a current Envoy (docs/reference/egress.md)."},
 	{"policy.degraded", warns,
 		"An agent is too old for a workload's policies, and denies what it cannot express.", "Upgrade the agent."},
 	{"policy.unwritten", warns,

@@ -18,6 +18,7 @@ import (
 	"github.com/chancery-project/chancery/internal/mesh/ads"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/sds"
+	"github.com/chancery-project/chancery/sds/rbac"
 	"github.com/chancery-project/chancery/sds/socket"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -77,7 +78,7 @@ func (s *Settings) withProxiesPage(pages map[string]func() string, server *ads.S
 func (r *Rules) workload(source sds.Source) *ads.Workload {
 	var root laggingRoot
 	return &ads.Workload{
-		Name: r.Table.Status().Workload.Name, Policies: r.enforced.Watch,
+		Name: r.Table.Status().Workload.Name, Policies: r.enforced.Watch, Close: rbac.Closer(r.enforced),
 		Client: func() (mesh.Client, <-chan struct{}) {
 			_, changed := r.Table.Asked()
 			w := r.Table.Status().Workload

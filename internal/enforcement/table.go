@@ -3,8 +3,8 @@ package enforcement
 // Table lists the rows in the order of the manual. Each must have a cell for every enforcer.
 var Table = []*Restriction{
 	Strict, Authorization, HTTPAllow, HTTPDeny, Custom, Tokens, LinkerdPorts, LinkerdRoutes, DryRun, Audit,
-	OpenConnections, Passthrough, ExternalPermissions, DestinationTLS, LinkerdOutbound, SecureNaming, MTLSToEnvoy,
-	MTLSToZtunnel, MTLSToLinkerd, Revocation, RevokedConnections,
+	OpenConnections, Passthrough, RegistryOnly, ExternalPermissions, DestinationTLS, LinkerdOutbound, SecureNaming,
+	MTLSToEnvoy, MTLSToZtunnel, MTLSToLinkerd, Revocation, RevokedConnections,
 }
 
 // Sections of the manual, and where the product reports their rows.
@@ -121,6 +121,14 @@ var (
 			Ztunnel: notEnforced("ztunnel passes every unknown address through; use a NetworkPolicy"),
 			Linkerd: notEnforced("Linkerd's proxy passes every unknown address through; use a NetworkPolicy"),
 			None:    noOutbound,
+		},
+	}
+	RegistryOnly = &Restriction{
+		Name: "REGISTRY_ONLY", section: outbound, reported: Passthrough.reported,
+		cells: cells{
+			Injected: enforced("the server's config must have `mesh.enforceRegistryOnly`"),
+			OwnEnvoy: bootstrap, Machine: bootstrap, Istio: delegated("istiod configures this proxy"),
+			Ztunnel: Passthrough.cells[Ztunnel], Linkerd: Passthrough.cells[Linkerd], None: noOutbound,
 		},
 	}
 	ExternalPermissions = &Restriction{

@@ -11,6 +11,9 @@ import (
 // SystemRoots is where Envoy's images, and Debian, keep the public roots.
 const SystemRoots = "/etc/ssl/certs/ca-certificates.crt"
 
+// SecretsDir has a directory for each Secret that a pod mounts for its proxy's connections.
+const SecretsDir = "/etc/chancery-secrets/"
+
 // ClosedTLS returns the settings that refuse all connections. An agent that does not know the mode uses mesh mTLS, and
 // then accepts no server, because the name is not a valid URI.
 func ClosedTLS() TLS { return TLS{Mode: Closed, SANs: []string{"://closed"}} }

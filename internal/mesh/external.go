@@ -180,6 +180,18 @@ func (d *Destination) withAccess(c Client) *Destination {
 	return &out
 }
 
+// Permits reports whether a client may use a port of a destination outside the mesh: one backend or, with "", any.
+func (d *Destination) Permits(c Client, port uint16, backend string) bool {
+	x := d.External
+	if x == nil {
+		return slices.ContainsFunc(d.For(c).Ports, func(p Port) bool { return p.Number == port && len(p.Endpoints) > 0 })
+	}
+	return slices.ContainsFunc(x.Backends, func(b Backend) bool {
+		meant := b.Name == backend || backend == "" && b.Port == port
+		return meant && (x.Report || !x.Decide(&b, c).Deny)
+	})
+}
+
 // endpoints returns where a client connects to reach a backend.
 func (x *External) endpoints(b *Backend, c Client) (all []Endpoint) {
 	zone := c.Cluster

@@ -30,6 +30,8 @@ type Resource struct {
 	Pod         *Pod         `json:"pod,omitempty"`
 	Node        string       `json:"node,omitempty"`
 	Zone        string       `json:"zone,omitempty"`
+	// Reserved stands in for a Pod at the address of a Service, or of a pod without a proxy. No subnet opens it.
+	Reserved bool `json:"reserved,omitempty"`
 	// OnDemand is set if the destination is too large only for proxies that get the whole mesh. Destination is then its
 	// closed form, for those proxies and for agents that do not know this field.
 	OnDemand *Destination `json:"onDemand,omitempty"`
@@ -58,6 +60,10 @@ type Settings struct {
 	// OnlyTLS13 rules out TLS 1.2 for mesh mTLS. Otherwise CipherSuites, if any, replace the default ones.
 	OnlyTLS13    bool     `json:"onlyTLS13,omitempty"`
 	CipherSuites []string `json:"cipherSuites,omitempty"`
+	// Egress is set if there can be destinations outside the mesh.
+	Egress bool `json:"egress,omitempty"`
+	// Networks contain the addresses of all pods and Services, if entries can open wildcards.
+	Networks []netip.Prefix `json:"networks,omitempty"`
 }
 
 // ProxyLabel marks a pod or an EndpointSlice whose endpoints accept mesh mTLS, if its value is ProxyLabelValue. It is
@@ -99,6 +105,10 @@ type Destination struct {
 	Outside *Outside `json:"outside,omitempty"`
 	// Hinted marks a service whose endpoints have topology hints (trafficDistribution).
 	Hinted bool `json:"hinted,omitempty"`
+	// Waypoints are the Gateways of its namespace that ztunnel sends its connections to. A waypoint also gets those
+	// to RemoteAddresses, which a global Service has in other clusters.
+	Waypoints       []string     `json:"waypoints,omitempty"`
+	RemoteAddresses []netip.Addr `json:"remoteAddresses,omitempty"`
 	// ForWholeMesh is set by the agent. It replaces the destination for proxies that get the whole mesh.
 	ForWholeMesh *Destination `json:"-"`
 }
@@ -196,12 +206,24 @@ type Client struct {
 	Labels                             map[string]string
 	// WholeMesh marks a proxy that gets every destination, as those do that 0.2.0 injected.
 	WholeMesh bool
+	// Waypoint is the name of the proxy's Gateway, if it is a waypoint behind ztunnel.
+	Waypoint string
 }
 
 // For returns the destination as a client sees it: with its rule applied, and only the endpoints that it may use. It
 // returns d itself if nothing differs, so that proxies can share what is derived from it.
 func (d *Destination) For(c Client) *Destination {
+	if c.Waypoint != "" && d.Outside == nil {
+		d = d.behindZtunnel()
+	}
 	return d.withAccess(c).withRule(c).withoutClosed().inCluster(c.Cluster).withAddresses(c.Cluster)
+}
+
+// behindZtunnel leaves mutual TLS to ztunnel, and removes the endpoints that other clusters export.
+func (d *Destination) behindZtunnel() *Destination {
+	out := *d
+	out.Rules = []Rule{{TLS: TLS{Mode: Disable}}} // see UsableRemote
+	return &out
 }
 
 // withAddresses removes the addresses of other clusters.

@@ -2,7 +2,9 @@ package mesh
 
 import (
 	"cmp"
+	"net/netip"
 	"slices"
+	"strings"
 )
 
 // Outside marks a destination that a ServiceEntry opens: one port of one host or address outside the mesh. Clients
@@ -21,6 +23,19 @@ type Outside struct {
 	// TLSOnly is set instead if the destination opens nothing, and refuses the plaintext of the clients for which its
 	// rules close it. It is a DNS name, which may have a leading wildcard, or AnyHost.
 	TLSOnly string `json:"tlsOnly,omitempty"`
+	// Wildcard is set instead of Host for a wildcard, or a name below one. It must not lead into Settings.Networks.
+	Wildcard string `json:"wildcard,omitempty"`
+	// Resolved is the host's name if clients need not send it. They may dial what the endpoints resolve to.
+	Resolved string `json:"resolved,omitempty"`
+	// Subnet has the addresses that clients may dial. An endpoint that repeats it stands for the dialed address.
+	Subnet netip.Prefix `json:"subnet,omitzero"`
+	// AsDialed is set if the entry changes neither the host nor the port.
+	AsDialed bool `json:"asDialed,omitempty"`
+	// Provider is the name under which an admin's entry stands in for an ext_authz provider.
+	Provider string `json:"provider,omitempty"`
+	// RegistryOnly marks a Sidecar instead of an entry. It turns passthrough off for the clients with the Labels.
+	RegistryOnly bool              `json:"registryOnly,omitempty"`
+	Labels       map[string]string `json:"labels,omitempty"`
 }
 
 // AnyHost stands for all connections to unknown addresses on a port, whether or not they carry a name.
@@ -35,14 +50,34 @@ func (d *Destination) ExistsFor(c Client) bool {
 		return false
 	}
 	o := d.Outside
-	return o == nil || Selector{Cluster: o.Cluster, Namespace: o.Namespace}.Matches(c)
+	return o == nil || Selector{Cluster: o.Cluster, Namespace: o.Namespace, Labels: o.Labels}.Matches(c)
+}
+
+// Preloaded reports whether proxies get the destination before they dial it, because no address leads them to it.
+func (d *Destination) Preloaded() bool {
+	o := cmp.Or(d.Outside, new(Outside))
+	return d.DialedByName() || o.Resolved != "" || o.Subnet.IsValid() || o.RegistryOnly
+}
+
+// Provides reports whether the destination stands in for the ext_authz provider at a host and port.
+func (d *Destination) Provides(host string, port uint16) bool {
+	if d.Outside != nil {
+		return host != "" && d.Outside.Provider == host && d.Ports[0].Number == port
+	}
+	return slices.Contains(d.Hosts, host)
+}
+
+// MatchesHost reports whether a name, which may have a leading wildcard, matches a host in lower case.
+func MatchesHost(pattern, host string) bool {
+	suffix, wildcard := strings.CutPrefix(strings.ToLower(pattern), "*")
+	return suffix == host || wildcard && strings.HasSuffix(host, suffix)
 }
 
 // DialedName returns the DNS name by which proxies recognize the destination, or "" if they do so by its addresses.
 func (d *Destination) DialedName() string {
 	switch {
 	case d.Outside != nil:
-		return cmp.Or(d.Outside.Host, d.Outside.TLSOnly)
+		return cmp.Or(d.Outside.Host, d.Outside.Wildcard, d.Outside.TLSOnly)
 	case d.External != nil && len(d.Addresses) == 0 && len(d.Hosts) > 0:
 		return d.Hosts[0]
 	}

@@ -29,7 +29,7 @@ func hashedTopic(parts ...string) Topic {
 var (
 	// AllDestinations selects every destination, but no pod.
 	AllDestinations = hashedTopic("all")
-	// DialedByName selects the destinations for which Destination.DialedByName holds, except those of one namespace.
+	// DialedByName selects the destinations for which Destination.Preloaded holds, except those of one namespace.
 	DialedByName = hashedTopic("by name")
 )
 
@@ -52,6 +52,9 @@ func EndpointTopic(namespace string, ip netip.Addr) Topic {
 
 // EgressTopic selects the external destinations whose egress has a service account.
 func EgressTopic(namespace, account string) Topic { return hashedTopic("egress", namespace, account) }
+
+// WaypointTopic selects the destinations that use a waypoint.
+func WaypointTopic(namespace, name string) Topic { return hashedTopic("waypoint", namespace, name) }
 
 // Address returns the address of an AddressTopic.
 func (t Topic) Address() (netip.Addr, bool) { return netip.AddrFromSlice([]byte(t)) }
@@ -87,10 +90,16 @@ func (d *Destination) Topics() []Topic {
 			}
 		}
 	}
-	if o := d.Outside; o != nil && d.DialedByName() && o.Namespace != "" {
+	if o := d.Outside; o != nil && d.Preloaded() && o.Namespace != "" {
 		all = append(all, DialedByNameIn(o.Namespace))
-	} else if d.DialedByName() {
+	} else if d.Preloaded() {
 		all = append(all, DialedByName)
+	}
+	if o := d.Outside; o != nil && o.Provider != "" {
+		all = append(all, HostTopic(o.Provider))
+	}
+	for _, name := range d.Waypoints {
+		all = append(all, WaypointTopic(namespace, name))
 	}
 	if x := d.External; x != nil && x.Egress != nil {
 		all = append(all, EgressTopic(x.Egress.Namespace, x.Egress.ServiceAccount))

@@ -26,6 +26,8 @@ type FileSources struct {
 	KumaOff bool
 	// Proxies is set if the server has the group `mesh`, and Passthrough is that group's.
 	Proxies, Passthrough bool
+	// Sidecars is mesh.enforceRegistryOnly.
+	Sidecars bool
 }
 
 // Files returns the paths of policy.files. p may be nil.
@@ -47,6 +49,9 @@ func (d *Controller) review(file string, docs []yamldoc.Document) {
 // why explains that the server does not enforce a document of a file, or returns "".
 func (s FileSources) why(file string, d yamldoc.Document) string {
 	kind := registry.KindOf(unenforced.MeshKinds(), registry.Typed(d))
+	if s.Sidecars && unenforced.IsSidecar(d) {
+		kind = registry.Sidecars
+	}
 	switch {
 	case frontend.Known(d) && !covers(s.Policy, file):
 		return "this kind is read from policy.files, which does not list the file"
@@ -54,6 +59,8 @@ func (s FileSources) why(file string, d yamldoc.Document) string {
 		return "this kind is read from mesh.files, which does not list the file"
 	case kind != nil && kind.Group == kuma.Group && s.KumaOff:
 		return "mesh.kuma.mode is off"
+	case kind == registry.Sidecars:
+		return ""
 	}
 	return unenforced.Why(d)
 }

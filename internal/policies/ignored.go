@@ -46,7 +46,8 @@ func (d *Controller) configures(cluster, group string) bool {
 
 func (d *Controller) watchIgnored(cluster string, view *kube.View) {
 	for _, kind := range unenforced.Kinds {
-		if kind.Resource == "" || !d.configures(cluster, kind.Group) {
+		read := kind.Kind == registry.Sidecars.Kind && d.env.MeshFiles.Sidecars
+		if kind.Resource == "" || read || !d.configures(cluster, kind.Group) {
 			continue
 		}
 		k := &ignoredKind{Kind: kind, cluster: cluster}
@@ -139,8 +140,7 @@ func Ignored(d *Controller) (all, unknown []string) {
 	d.mesh.mu.Lock()
 	defer d.mesh.mu.Unlock()
 	for _, p := range d.mesh.unenforced {
-		closedAnyway := p.Field == "outboundTrafficPolicy" && !d.env.MeshFiles.Passthrough
-		if d.env.MeshFiles.Proxies && !closedAnyway {
+		if d.env.MeshFiles.Proxies {
 			all = append(all, d.settings.config.MeshConfig+": "+p.String())
 		}
 	}

@@ -75,6 +75,11 @@ func (d *Controller) takeMesh(file string, data []byte) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", file, err)
 	}
+	settings := next.Mesh()
+	next.Unenforced = slices.DeleteFunc(next.Unenforced, func(p policy.Problem) bool {
+		closed := d.env.MeshFiles.Sidecars || d.env.MeshFiles.Proxies && !d.env.MeshFiles.Passthrough
+		return p.Field == "outboundTrafficPolicy" && closed
+	})
 	for _, w := range slices.Concat(next.Warnings, next.Unenforced) {
 		d.env.Logger.Warn("part of Istio's mesh config is not applied", "file", file, "warning", w.String())
 	}
@@ -89,7 +94,7 @@ func (d *Controller) takeMesh(file string, data []byte) error {
 	}
 	d.mesh.mu.Lock()
 	defer d.mesh.mu.Unlock()
-	d.mesh.file = next.Mesh()
+	d.mesh.file = settings
 	d.mesh.unenforced = next.Unenforced
 	// the authority decides the trust domain; Istio's name for it becomes an alias
 	d.mesh.file.TrustDomains = next.Aliases
@@ -122,6 +127,7 @@ func (d *Controller) meshNow() policy.Mesh {
 	if len(next.TLS.CipherSuites) == 0 {
 		next.TLS.CipherSuites = m.file.TLS.CipherSuites
 	}
+	next.RegistryOnly = m.file.RegistryOnly
 	next.TrustDomains = local
 	if lineage := LocalDomains(doc, d.env.Domain, nil); len(lineage) > 1 {
 		next.Lineage = lineage

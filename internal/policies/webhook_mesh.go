@@ -15,7 +15,7 @@ import (
 // depend on the group `mesh`, so that their objects can be written before it is enabled.
 var meshKinds = []*registry.Kind{
 	destinationrule.Kind, kuma.ExternalServices, kuma.TrafficPermissions, kuma.MeshTrafficPermissions,
-	registry.ServiceEntries, registry.WorkloadEntries,
+	registry.ServiceEntries, registry.WorkloadEntries, registry.Sidecars,
 }
 
 // parseMeshObject returns the name and problems of an object of meshKinds, or of a kind that is not implemented.
@@ -25,7 +25,7 @@ func (d *Controller) parseMeshObject(data []byte, namespace string) (_ policy.Ob
 	ref := policy.Ref{Group: head.GroupVersionKind().Group, Kind: head.Kind, Namespace: namespace, Name: head.Name}
 	cluster := d.hookCluster().name
 	for _, k := range meshKinds {
-		if k.Kind != ref.Kind || k.Group != ref.Group {
+		if k.Kind != ref.Kind || k.Group != ref.Group || k == registry.Sidecars && !d.env.MeshFiles.Sidecars {
 			continue
 		}
 		o := registry.Decode(cluster, k, data, namespace)

@@ -28,9 +28,9 @@ func (s *Server) enforcementProblems() []*health.Result {
 	open, closed := policies.Gaps(s.policies)
 	outbound, plaintext := s.mesh.Gaps()
 	ignored, unread := policies.Ignored(s.policies)
-	if s.mesh.DemandsTLS() {
+	if s.mesh.NeedsCurrentAgents() {
 		for _, agent := range s.distributor.Agents().IgnoringMeshTLS() {
-			ignored = append(ignored, agent+" must be upgraded to apply meshMTLS, or to refuse plaintext to outside hosts")
+			ignored = append(ignored, agent+" must be upgraded to apply meshMTLS or Sidecars, or to refuse plaintext to outside hosts")
 		}
 	}
 	ignored = slices.Compact(slices.Sorted(slices.Values(append(ignored, s.mesh.Ignored()...))))

@@ -74,6 +74,7 @@ func (s *Server) describe() (_ *operatorv1.ServerDescription, err error) {
 		settings["mesh"] = map[string]any{
 			"kuma": c.Mesh.Kuma, "passthrough": c.Mesh.Passthrough, "rootNamespace": c.Mesh.RootNamespace,
 			"clusterDomain": c.Mesh.ClusterDomain, "egressNamespaces": append([]string{}, c.Mesh.EgressNamespaces...),
+			"enforceRegistryOnly": c.Mesh.EnforceRegistryOnly,
 		}
 	}
 	d.PolicySettings, err = json.Marshal(settings)

@@ -46,6 +46,14 @@ func (w *Workload) close(ctx context.Context, h closer.Handle, reason string) (b
 	}
 }
 
+// Closer returns a function that orders a workload's proxies to close the connection with a handle.
+func Closer(w *Workload) func(_ context.Context, handle [12]byte, reason string) error {
+	return func(ctx context.Context, handle [12]byte, reason string) error {
+		_, err := w.close(ctx, handle, reason)
+		return err
+	}
+}
+
 // order adds an order to the next update. If that is full, it returns a channel that is closed when there is room.
 func (w *Workload) order(h closer.Handle, reason string) (fresh bool, full <-chan struct{}) {
 	w.mu.Lock()

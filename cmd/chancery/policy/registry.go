@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/chancery-project/chancery/internal/lib/yamldoc"
 	"github.com/chancery-project/chancery/internal/mesh/control"
@@ -34,7 +35,7 @@ func (r *registryObjects) reported() bool {
 }
 
 // checkedKinds are the kinds of registryObjects. One of Kuma's gets there only if it is misspelled, and so invalid.
-var checkedKinds = append(unenforced.MeshKinds(), wds.Gateways)
+var checkedKinds = append(unenforced.MeshKinds(), wds.Gateways, registry.Sidecars)
 
 // registryDocument adds a document if it is of a checked kind, and reports whether it counts as a policy.
 func (w *World) registryDocument(d yamldoc.Document, source string) bool {
@@ -120,6 +121,11 @@ func (w *World) skipped(source, message string) {
 }
 
 func (r *report) checkRegistry(w *World, ignore []string) {
+	if c := w.registry.config; c != nil && c.EnforceRegistryOnly { // the config may be read after the files
+		w.unenforced = slices.DeleteFunc(w.unenforced, func(x Wrong) bool {
+			return strings.Contains(x.Message, " mesh.enforceRegistryOnly")
+		})
+	}
 	r.Objects += w.registry.rules
 	for _, o := range w.registry.objects {
 		ref := &model.Ref{Group: o.Kind.Group, Kind: o.Kind.Kind, Namespace: o.Namespace, Name: o.Name.Name}

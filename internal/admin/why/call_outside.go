@@ -11,6 +11,7 @@ import (
 var uncheckedOutside = []string{
 	"whether the host resolves and answers, and the NetworkPolicies and firewalls on the way",
 	"whether the client sends the host's name in HTTP or TLS, and whether its agent is new enough to recognize it",
+	"whether a wildcard's host resolves into the cluster's networks, and whether an address is that of an open TCP host",
 }
 
 // service names what the client calls.
@@ -39,11 +40,12 @@ func (d *callDiagnosis) checkOutside() bool {
 	if len(x.Misses) > 0 {
 		misses = ". " + strings.Join(x.Misses, ". ")
 	}
+	closed := cmp.Or(x.WhyClosed, "mesh.passthrough is false")
 	switch client := f.Client.Enforcer(); {
 	case !client.HasAgent() && x.Passthrough:
 		d.add("egress", Note, "", "ServiceEntries open hosts only for Envoy proxies that have an agent")
 	case !client.HasAgent():
-		d.add("egress", Unknown, "", "mesh.passthrough: false is %s",
+		d.add("egress", Unknown, "", "%s, but that is %s", closed,
 			enforcement.Passthrough.Judge(client, 0, true).Warning())
 	case x.Entry != "" && f.Port.TLS.Mode == mesh.Closed:
 		d.add("egress", Problem, "correct the object that `chancery mesh status` names",
@@ -67,7 +69,7 @@ func (d *callDiagnosis) checkOutside() bool {
 		d.add("egress", OK, "", "it is outside the mesh, and mesh.passthrough lets the connection leave%s", misses)
 	default:
 		d.add("egress", Problem, "add or correct a ServiceEntry, in a namespace that mesh.egressNamespaces lists",
-			"mesh.passthrough is false, and no ServiceEntry opens it to the client%s", misses)
+			"%s, and no ServiceEntry opens it to the client%s", closed, misses)
 	}
 	return true
 }

@@ -11,4 +11,6 @@ const (
 	NoticeFallback = "fallback: "
 	// NoticeCertificate follows NoticeFallback for a problem with a gateway's certificate.
 	NoticeCertificate = "gateway "
+	// NoticeUnsupported follows NoticeFallback for a proxy that cannot apply part of its configuration.
+	NoticeUnsupported = "Envoy of "
 )

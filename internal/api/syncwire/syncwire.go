@@ -21,7 +21,7 @@ const (
 	ReadsPodNames = 256
 	// ReadsKeyHistory stands for SignedBundle.key_history. An agent without it holds a rotation of the bundle key.
 	ReadsKeyHistory = 512
-	// ReadsMeshTLS stands for the TLS settings in mesh.Settings, and for mesh.Outside.TLSOnly.
+	// ReadsMeshTLS stands for the TLS settings in mesh.Settings, and for mesh.Outside.TLSOnly and RegistryOnly.
 	ReadsMeshTLS = 1024
 )
 

@@ -41,20 +41,21 @@ var (
 		"client": "%DOWNSTREAM_DIRECT_REMOTE_ADDRESS%",
 		"server": "%DOWNSTREAM_LOCAL_ADDRESS%",
 	}
+	outboundFields = map[string]string{
+		"direction":        "outbound",
+		"destination":      "%UPSTREAM_CLUSTER%",
+		"dialed":           "%DOWNSTREAM_LOCAL_ADDRESS%",
+		"server":           "%UPSTREAM_HOST%",
+		"client_principal": "%UPSTREAM_LOCAL_URI_SAN%",
+		"server_principal": "%UPSTREAM_PEER_URI_SAN%",
+		"status":           "%RESPONSE_CODE%",
+		"flags":            "%RESPONSE_FLAGS%",
+		"details":          "%RESPONSE_CODE_DETAILS%",
+		"termination":      "%CONNECTION_TERMINATION_DETAILS%",
+		"failure":          "%UPSTREAM_TRANSPORT_FAILURE_REASON%",
+	}
 	outboundLog = sync.OnceValue(func() []*accesslogv3.AccessLog {
-		return []*accesslogv3.AccessLog{accessLog(nil, map[string]string{
-			"direction":        "outbound",
-			"destination":      "%UPSTREAM_CLUSTER%",
-			"dialed":           "%DOWNSTREAM_LOCAL_ADDRESS%",
-			"server":           "%UPSTREAM_HOST%",
-			"client_principal": "%UPSTREAM_LOCAL_URI_SAN%",
-			"server_principal": "%UPSTREAM_PEER_URI_SAN%",
-			"status":           "%RESPONSE_CODE%",
-			"flags":            "%RESPONSE_FLAGS%",
-			"details":          "%RESPONSE_CODE_DETAILS%",
-			"termination":      "%CONNECTION_TERMINATION_DETAILS%",
-			"failure":          "%UPSTREAM_TRANSPORT_FAILURE_REASON%",
-		})}
+		return []*accesslogv3.AccessLog{accessLog(nil, outboundFields)}
 	})
 
 	// whileOpen are the kinds of entries for connections and requests that have not ended.

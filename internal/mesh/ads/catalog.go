@@ -64,7 +64,7 @@ func (s *style) equal(o *style) bool {
 		slices.Equal(s.trust.Former, o.trust.Former) && slices.Equal(s.trust.Federated, o.trust.Federated) &&
 		s.trust.mldsa == o.trust.mldsa && s.trust.MLDSARoot == o.trust.MLDSARoot && s.earlier == o.earlier &&
 		s.released == o.released && s.trust.OwnRoot == o.trust.OwnRoot && s.trust.onlyTLS13 == o.trust.onlyTLS13 &&
-		slices.Equal(s.trust.cipherSuites, o.trust.cipherSuites)
+		slices.Equal(s.trust.cipherSuites, o.trust.cipherSuites) && s.trust.family == o.trust.family && s.explicit == o.explicit
 }
 
 // catalog follows the mesh table for all proxies of an agent.
@@ -149,7 +149,9 @@ func (c *catalog) apply(u feed.Update[*mesh.Resource]) {
 			put[name] = &entry{settings: r.Settings}
 		} else if r.Destination != nil {
 			c.set(name, c.delay(name, withBothForms(r), now), dirty)
-		} else if a, ok := mesh.ParsePodKey(name); ok {
+		} else if a, ok := mesh.ParsePodKey(name); ok && r.Reserved {
+			c.setPod(a, reservedAddress, now)
+		} else if ok {
 			c.setPod(a, r.Pod, now)
 		} else if mesh.IsMark(name) {
 			c.setMark(name, true)

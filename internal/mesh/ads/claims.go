@@ -190,7 +190,7 @@ func (o *own) blockedChains(logs []*accesslogv3.AccessLog) []*listenerv3.FilterC
 	for _, d := range o.related {
 		all = append(append(all, d.Blocked[""]...), d.Blocked[o.client.Cluster]...)
 	}
-	if len(all) == 0 || !o.settings.Passthrough {
+	if len(all) == 0 || !o.passthrough {
 		return nil
 	}
 	slices.SortFunc(all, netip.Addr.Compare)

@@ -30,10 +30,8 @@ var (
 
 	// With automatic mTLS, plaintext is the marked exception.
 	plaintextMark     = &structpb.Struct{Fields: map[string]*structpb.Value{"plaintext": structpb.NewBoolValue(true)}}
-	plaintextMetadata = &corev3.Metadata{
-		FilterMetadata: map[string]*structpb.Struct{"envoy.transport_socket_match": plaintextMark},
-	}
-	plaintextMatch = sync.OnceValue(func() []*clusterv3.Cluster_TransportSocketMatch {
+	plaintextMetadata = metadataOf(socketMatch, plaintextMark)
+	plaintextMatch    = sync.OnceValue(func() []*clusterv3.Cluster_TransportSocketMatch {
 		return []*clusterv3.Cluster_TransportSocketMatch{{
 			Name: "plaintext", Match: plaintextMark, TransportSocket: rawSocket(),
 		}}
@@ -57,12 +55,18 @@ func remoteCluster(name string, kind clusterv3.Cluster_DiscoveryType) *clusterv3
 }
 
 // clusterOf returns a remote cluster for endpoints that it will contain.
-func clusterOf(name string, endpoints []mesh.Endpoint) *clusterv3.Cluster {
+func clusterOf(name string, endpoints []mesh.Endpoint, t Trust) *clusterv3.Cluster {
 	kind := clusterv3.Cluster_STATIC
 	if needsDNS(endpoints) {
 		kind = clusterv3.Cluster_STRICT_DNS
 	}
 	c := remoteCluster(name, kind)
+	if kind == clusterv3.Cluster_STRICT_DNS {
+		c.DnsLookupFamily = t.family
+		//lint:ignore SA1019 Its replacement is another type of cluster.
+		c.RespectDnsTtl = true
+		c.WaitForWarmOnInit = wrapperspb.Bool(false) // a slow resolver must not delay the proxy's start
+	}
 	if kind == clusterv3.Cluster_STRICT_DNS || len(endpoints) > 1 {
 		c.OutlierDetection = ejectUnreachable
 	}
@@ -74,12 +78,8 @@ func newCluster(name string, kind clusterv3.Cluster_DiscoveryType) *clusterv3.Cl
 		Name: name, ClusterDiscoveryType: &clusterv3.Cluster_Type{Type: kind}, CircuitBreakers: noLimits,
 		TypedExtensionProtocolOptions: sameHTTPVersion(),
 	}
-	switch kind {
-	case clusterv3.Cluster_ORIGINAL_DST:
+	if kind == clusterv3.Cluster_ORIGINAL_DST {
 		c.LbPolicy = clusterv3.Cluster_CLUSTER_PROVIDED
-	case clusterv3.Cluster_STRICT_DNS:
-		c.DnsLookupFamily = clusterv3.Cluster_V4_PREFERRED
-		c.WaitForWarmOnInit = wrapperspb.Bool(false) // a slow resolver must not delay the proxy's start
 	}
 	return c
 }
@@ -117,7 +117,7 @@ func secure(c *clusterv3.Cluster, d *mesh.Destination, p *mesh.Port, t Trust) {
 
 // inlineCluster returns a cluster that contains its endpoints, so that Envoy gets them together with their names.
 func inlineCluster(name string, d *mesh.Destination, p *mesh.Port, of []mesh.Endpoint, t Trust) *clusterv3.Cluster {
-	c := clusterOf(name, of)
+	c := clusterOf(name, of, t)
 	c.LoadAssignment = rankedAssignment(name, of)
 	secure(c, d, p, t)
 	return c

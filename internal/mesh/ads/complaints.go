@@ -81,13 +81,18 @@ func (x *complaints) add(w *Workload, c *complaint) (remove func()) {
 
 // Complaints returns lines for SyncRequest.not_enforcing. It has one for each namespace, so that none hides another's.
 func (s *Server) Complaints() []string {
+	last := map[string]string{}
+	for _, p := range s.Proxies() {
+		if p.Unsupported != "" { // one stands for all
+			last[""] = syncwire.NoticeFallback + syncwire.NoticeUnsupported + p.Workload + ": " + p.Unsupported
+		}
+	}
 	s.complaints.mu.Lock()
 	defer s.complaints.mu.Unlock()
 	checked := map[string]bool{}
 	for _, c := range s.complaints.all {
 		checked[c.workload] = checked[c.workload] || !c.ofProxy
 	}
-	last := map[string]string{}
 	for _, c := range s.complaints.all {
 		c.aloneSince = cmp.Or(c.aloneSince, time.Now())
 		early := checked[c.workload] || time.Since(c.aloneSince) < checkerGrace

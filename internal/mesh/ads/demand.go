@@ -11,7 +11,6 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 
 	"github.com/chancery-project/chancery/internal/lib/notify"
-	"github.com/chancery-project/chancery/internal/mesh"
 )
 
 // Limits on the dial targets of one proxy.
@@ -114,7 +113,7 @@ func (s *stream) targets() map[key]*dialTarget {
 // request makes sure that the proxy gets the clusters of an address. If the address is new and the stream is at one of
 // its limits, request blocks until there is room, ctx is canceled or the stream closes.
 func (s *stream) request(ctx context.Context, a netip.AddrPort, inner bool) error {
-	for d := s.demand; ; {
+	for d := s.demand; d != nil; {
 		s.mu.Lock()
 		refreshed := d.refreshed.Next()
 		full := d.targets[keyOf(a.String())] == nil &&
@@ -135,6 +134,7 @@ func (s *stream) request(ctx context.Context, a netip.AddrPort, inner bool) erro
 			return s.ctx.Err()
 		}
 	}
+	return nil
 }
 
 // restoreTargets adds a target for each on-demand cluster that the proxy already had when it connected.
@@ -188,17 +188,13 @@ func (s *stream) refresh(differ func(old, next *resources)) {
 		}
 		if slices.ContainsFunc(t.resources.clusters, func(r *resource) bool {
 			return r.Name == name && !sameDestination(r.Version, s.clusters.held[name])
-		}) && s.sourceOf(a, o.namedPorts()) == t.from {
+		}) && s.sourceOf(a) == t.from {
 			rebuild(t, t.from, message)
 		}
 	}
-	if len(due) == 0 {
-		return
-	}
-	named := o.namedPorts()
 	for _, t := range due {
 		// Until a server has answered, connections wait, or use the clusters that the proxy already has.
-		from := s.sourceOf(t.address, named)
+		from := s.sourceOf(t.address)
 		if d.setPending(t, from.pending); !from.pending && from != t.from {
 			rebuild(t, from, "")
 		}
@@ -206,15 +202,20 @@ func (s *stream) refresh(differ func(old, next *resources)) {
 }
 
 // sourceOf returns the current inputs for the resources of an address.
-func (s *stream) sourceOf(a netip.AddrPort, named map[uint16][]*mesh.Destination) source {
+func (s *stream) sourceOf(a netip.AddrPort) source {
 	o := &s.own
 	from := source{match: s.server.catalog.find(o.client.Namespace, a), style: s.style, cluster: o.client.Cluster}
 	switch {
 	case from.known():
+		from.closable = o.settings.Egress
 	case from.blocked:
 		from.unknown = blockedCluster
 	default:
-		from.unknown, from.byName = o.unknownCluster(), named[a.Port()] != nil
+		from.unknown = o.unknownCluster()
+		from.outside = o.ports[a.Port()]
+		if from.outside != nil {
+			from.unknown = from.outside.others
+		}
 	}
 	return from
 }

@@ -5,11 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/netip"
 	"sync/atomic"
 	"time"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	datav3 "github.com/envoyproxy/go-control-plane/envoy/data/accesslog/v3"
 	alsv3 "github.com/envoyproxy/go-control-plane/envoy/service/accesslog/v3"
 	cdsv3 "github.com/envoyproxy/go-control-plane/envoy/service/cluster/v3"
 	"google.golang.org/grpc"
@@ -41,7 +41,7 @@ const (
 	maxReplayed = 2048
 )
 
-// proxyID links the CDS and access log streams of a proxy to its ADS stream. The kernel identifies the caller, so a pod
+// proxyID links the CDS, RDS and access log streams of a proxy to its ADS stream. The kernel identifies the caller, so a pod
 // cannot request clusters for another pod's proxy.
 type proxyID struct {
 	caller string
@@ -51,10 +51,10 @@ type proxyID struct {
 
 func proxyIDOf(ctx context.Context, p *Proxy) proxyID {
 	peer, _ := socket.PeerOf(ctx)
-	return proxyID{peer.Caller(), peer.PID, keyOf(fmt.Sprint(p.IPs))}
+	return proxyID{peer.Caller(), peer.PID, keyOf(fmt.Sprint(p.IPs, p.Inbound, p.Outbound, p.OnDemand))}
 }
 
-// attach makes st the ADS stream that gets the addresses which its proxy dials, until detach is called.
+// attach makes st the ADS stream that gets its proxy's requests and reports, until detach is called.
 func (s *Server) attach(st *stream, node *corev3.Node) (detach func()) {
 	id := proxyIDOf(st.ctx, st.own.proxy)
 	s.mu.Lock()
@@ -64,14 +64,16 @@ func (s *Server) attach(st *stream, node *corev3.Node) (detach func()) {
 	}
 	streams := s.callers[id.caller]
 	streams.Add(1)
-	st.startOnDemand(node, streams)
-	s.onDemand[id] = st
+	if st.own.proxy.onDemand() {
+		st.startOnDemand(node, streams)
+	}
+	s.byProxy[id] = st
 	s.attached.Notify()
 	return func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if s.onDemand[id] == st {
-			delete(s.onDemand, id)
+		if s.byProxy[id] == st {
+			delete(s.byProxy, id)
 		}
 		if streams.Add(-1) == 0 {
 			delete(s.callers, id.caller)
@@ -92,7 +94,7 @@ func identify(ctx context.Context, node *corev3.Node) (proxyID, error) {
 func (s *Server) streamOf(ctx context.Context, id proxyID) (*stream, error) {
 	for {
 		s.mu.Lock()
-		st, attached := s.onDemand[id], s.attached.Next()
+		st, attached := s.byProxy[id], s.attached.Next()
 		s.mu.Unlock()
 		if st != nil && st.ctx.Err() == nil {
 			return st, nil
@@ -105,6 +107,28 @@ func (s *Server) streamOf(ctx context.Context, id proxyID) (*stream, error) {
 	}
 }
 
+var errADSClosed = status.Error(codes.Unavailable, "the proxy's ADS stream has closed")
+
+// firstRequest attests the caller of a stream beside ADS, and returns its first request and its ADS stream.
+func firstRequest[R interface{ GetNode() *corev3.Node }](s *Server, conn interface {
+	Recv() (R, error)
+	Context() context.Context
+}) (r R, st *stream, err error) {
+	ctx := conn.Context()
+	if _, err := s.attest(ctx); err != nil {
+		return r, nil, err
+	}
+	if r, err = conn.Recv(); err != nil {
+		return r, nil, err
+	}
+	id, err := identify(ctx, r.GetNode())
+	if err != nil {
+		return r, nil, err
+	}
+	st, err = s.streamOf(ctx, id)
+	return r, st, err
+}
+
 // clusterRequests is the CDS service, which receives the names of the clusters that a proxy lacks.
 type clusterRequests struct {
 	cdsv3.UnimplementedClusterDiscoveryServiceServer
@@ -114,25 +138,13 @@ type clusterRequests struct {
 // DeltaClusters passes a proxy's cluster requests to its ADS stream. When that stream closes, this one closes too. The
 // proxy then reconnects and repeats the requests, which reach its next ADS stream.
 func (c clusterRequests) DeltaClusters(conn cdsv3.ClusterDiscoveryService_DeltaClustersServer) error {
-	ctx := conn.Context()
-	if _, err := c.server.attest(ctx); err != nil {
-		return err
-	}
-	r, err := conn.Recv()
-	if err != nil {
-		return err
-	}
-	id, err := identify(ctx, r.GetNode())
+	r, st, err := firstRequest(c.server, conn)
 	if err != nil {
 		return err
 	}
 	names := r.GetResourceNamesSubscribe()
 	if len(names) > maxReplayed {
 		names = nil
-	}
-	st, err := c.server.streamOf(ctx, id)
-	if err != nil {
-		return err
 	}
 	failed := make(chan error, 1)
 	go func() { failed <- forwardRequests(conn, st, names) }()
@@ -143,7 +155,7 @@ func (c clusterRequests) DeltaClusters(conn cdsv3.ClusterDiscoveryService_DeltaC
 		}
 		return err
 	case <-st.ctx.Done():
-		return status.Error(codes.Unavailable, "the proxy's ADS stream has closed")
+		return errADSClosed
 	}
 }
 
@@ -172,8 +184,8 @@ type usageReports struct {
 	other  alsv3.AccessLogServiceServer // handles the streams of all other access logs; may be nil
 }
 
-// StreamAccessLogs marks the destination address of each reported connection as in use. Each worker thread of a proxy
-// has a stream of its own.
+// StreamAccessLogs marks the destination address of each reported connection as in use, or reviews it. Each worker
+// thread of a proxy has a stream of its own.
 func (u *usageReports) StreamAccessLogs(conn alsv3.AccessLogService_StreamAccessLogsServer) error {
 	ctx := conn.Context()
 	if u.other != nil && len(metadata.ValueFromIncomingContext(ctx, usageLogName)) == 0 {
@@ -187,14 +199,13 @@ func (u *usageReports) StreamAccessLogs(conn alsv3.AccessLogService_StreamAccess
 		return err
 	}
 	id, err := identify(ctx, m.GetIdentifier().GetNode())
+	take := u.server.markUsed
+	if m.GetIdentifier().GetLogName() == outsideLogName {
+		take = u.server.reviewOutside
+	}
 	for ; err == nil; m, err = conn.Recv() {
 		for _, e := range m.GetTcpLogs().GetLogEntry() {
-			a := e.GetCommonProperties().GetDownstreamLocalAddress().GetSocketAddress()
-			ip, err := netip.ParseAddr(a.GetAddress())
-			if err != nil || ip.Zone() != "" {
-				continue
-			}
-			if err := u.server.markUsed(ctx, id, netip.AddrPortFrom(ip, uint16(a.GetPortValue()))); err != nil {
+			if err := take(ctx, id, e.GetCommonProperties()); err != nil {
 				return err
 			}
 		}
@@ -205,8 +216,12 @@ func (u *usageReports) StreamAccessLogs(conn alsv3.AccessLogService_StreamAccess
 	return err
 }
 
-// markUsed passes an address to a proxy's ADS stream. If that stream closes first, it waits for the next one.
-func (s *Server) markUsed(ctx context.Context, id proxyID, a netip.AddrPort) error {
+// markUsed passes a dialed address to a proxy's ADS stream. If that stream closes first, it waits for the next one.
+func (s *Server) markUsed(ctx context.Context, id proxyID, e *datav3.AccessLogCommon) error {
+	a := addrPortOf(e.GetDownstreamLocalAddress())
+	if !a.IsValid() || a.Addr().Zone() != "" {
+		return nil
+	}
 	for {
 		st, err := s.streamOf(ctx, id)
 		if err != nil || st.request(ctx, a, false) == nil {

@@ -2,7 +2,6 @@ package ads
 
 import (
 	"fmt"
-	"maps"
 	"net/netip"
 	"slices"
 	"strconv"
@@ -34,6 +33,7 @@ const (
 	byNameChain   = "by-name"
 
 	dialedAddress = "%DOWNSTREAM_LOCAL_ADDRESS%"
+	clusterState  = "envoy.tcp_proxy.cluster"
 
 	// lookupTimeout is how long a connection or request waits for its cluster.
 	lookupTimeout = 30 * time.Second
@@ -53,13 +53,13 @@ var lookups = func() *corev3.ConfigSource {
 
 // addDispatch adds the resources that capture outbound connections for an on-demand proxy.
 func (o *own) addDispatch(r *resources) {
-	listeners, named := o.innerListeners(), o.namedPorts()
-	for _, port := range slices.Sorted(maps.Keys(named)) {
-		name := byNameListener(port)
-		listeners = append(listeners, makeInternal(o.namedListener(port, named[port]), name))
-		r.clusters = append(r.clusters, newResource(name, hopCluster(name, name)))
+	listeners := o.innerListeners()
+	for _, p := range o.namedPorts() {
+		name := byNameListener(p.number)
+		listeners = append(listeners, makeInternal(o.namedListener(p), name))
+		r.clusters = append(r.clusters, newResource(name, outsideHop(name, name, p.others, "")))
 	}
-	for _, l := range append(listeners, o.dispatchListener(slices.Collect(maps.Keys(named)))) {
+	for _, l := range append(listeners, o.dispatchListener()) {
 		r.listeners = append(r.listeners, newResource(l.Name, l))
 	}
 }
@@ -69,14 +69,14 @@ func byNameListener(port uint16) string { return fmt.Sprint(byNameChain, "|", po
 
 // unknownCluster returns the cluster for addresses that are not in the mesh.
 func (o *own) unknownCluster() string {
-	if o.settings.Passthrough {
+	if o.passthrough {
 		return passthroughCluster
 	}
 	return blockedCluster
 }
 
 // dispatchListener returns the listener for captured connections. Changes of the mesh affect only its matcher.
-func (o *own) dispatchListener(namedPorts []uint16) *listenerv3.Listener {
+func (o *own) dispatchListener() *listenerv3.Listener {
 	logs := outboundLogs(o.proxy.NoAccessLog)
 	l := &listenerv3.Listener{
 		Name: captureListener, Address: addressOf(netip.AddrPortFrom(loopback, OutboundPort)),
@@ -94,11 +94,15 @@ func (o *own) dispatchListener(namedPorts []uint16) *listenerv3.Listener {
 		l.FilterChains = append(l.FilterChains, chain)
 	}
 	port, outside := input("port", &inputsv3.DestinationPortInput{}), useChain(o.unknownCluster())
-	if len(namedPorts) > 0 {
-		cases := map[string]*onMatch{}
-		for _, p := range namedPorts {
-			cases[strconv.Itoa(int(p))] = useChain(byNameChain)
+	cases := map[string]*onMatch{}
+	for number, p := range o.ports {
+		others := outside
+		if len(p.names) > 0 {
+			others = useChain(byNameChain)
 		}
+		cases[strconv.Itoa(int(number))] = ifDialed(p.ranges(), useChain(onDemandChain), others)
+	}
+	if len(cases) > 0 {
 		outside = nested(byValue(port, cases, outside))
 	}
 	l.FilterChainMatcher = byValue(port, map[string]*onMatch{strconv.Itoa(OutboundPort): useChain(blockedCluster)},
@@ -112,26 +116,13 @@ func ifDialed(ranges []netip.Prefix, then, otherwise *onMatch) *onMatch {
 }
 
 func ifAddress(address proto.Message, ranges []netip.Prefix, then, otherwise *onMatch) *onMatch {
-	in := &ipv3.Ip{StatPrefix: onDemandChain}
-	for _, p := range ranges {
-		in.CidrRanges = append(in.CidrRanges,
-			&corev3.CidrRange{AddressPrefix: p.Addr().String(), PrefixLen: wrapperspb.UInt32(uint32(p.Bits()))})
+	if len(ranges) == 0 {
+		return otherwise
 	}
-	dialed := &xdsmatcherv3.Matcher_MatcherList_Predicate{
-		MatchType: &xdsmatcherv3.Matcher_MatcherList_Predicate_SinglePredicate_{
-			SinglePredicate: &xdsmatcherv3.Matcher_MatcherList_Predicate_SinglePredicate{
-				Input: input("ip", address),
-				Matcher: &xdsmatcherv3.Matcher_MatcherList_Predicate_SinglePredicate_CustomMatch{
-					CustomMatch: input("ranges", in),
-				},
-			},
-		},
+	in := &xdsmatcherv3.Matcher_MatcherList_Predicate_SinglePredicate_CustomMatch{
+		CustomMatch: input("ranges", &ipv3.Ip{StatPrefix: onDemandChain, CidrRanges: cidrRanges(ranges)}),
 	}
-	return nested(&matcher{OnNoMatch: otherwise, MatcherType: &xdsmatcherv3.Matcher_MatcherList_{
-		MatcherList: &xdsmatcherv3.Matcher_MatcherList{
-			Matchers: []*xdsmatcherv3.Matcher_MatcherList_FieldMatcher{{Predicate: dialed, OnMatch: then}},
-		},
-	}})
+	return firstOf([]*matchCase{caseOf(&condition{Input: input("ip", address), Matcher: in}, then)}, otherwise)
 }
 
 // onDemandChain returns the filter chain for addresses that may be in the mesh. It reports its connections, so that the
@@ -195,8 +186,18 @@ func hopFilters(cluster string, p *tcpproxyv3.TcpProxy) []*listenerv3.Filter {
 // selectCluster returns a filter that overrides the cluster of the TCP proxy after it.
 func selectCluster(format string, more ...*statev3.FilterStateValue) *listenerv3.Filter {
 	return networkFilter("cluster",
-		&tcpstatev3.Config{OnNewConnection: append(more, filterState("envoy.tcp_proxy.cluster", format))})
+		&tcpstatev3.Config{OnNewConnection: append(more, filterState(clusterState, format))})
 }
+
+// textState is like filterState, for a key that has no meaning to Envoy.
+func textState(key, format string) *statev3.FilterStateValue {
+	v := filterState(key, format)
+	v.FactoryKey = "envoy.string"
+	return v
+}
+
+// stateText returns the format string for a value of the filter state.
+func stateText(key string) string { return "%FILTER_STATE(" + key + ":PLAIN)%" }
 
 func filterState(key, format string) *statev3.FilterStateValue {
 	return &statev3.FilterStateValue{

@@ -23,7 +23,7 @@ func (o *own) needsExternal(d *mesh.Destination) bool {
 	if d.External != nil && len(d.External.ServedBy(o.client)) > 0 {
 		return true
 	}
-	return o.proxy.captured() && d.DialedByName() && d.ExistsFor(o.client)
+	return o.proxy.captured() && d.Preloaded() && d.ExistsFor(o.client)
 }
 
 // egressPort returns the port on which the proxy serves as the egress, or 0.
@@ -39,10 +39,12 @@ func (o *own) egressPort() uint16 {
 // addExternal adds the proxy's own resources for external destinations.
 func (o *own) addExternal(r *resources) {
 	if o.proxy.captured() && !o.proxy.onDemand() {
-		for _, l := range o.namedListeners() {
+		for _, p := range o.namedPorts() {
+			l := o.namedListener(p)
 			r.listeners = append(r.listeners, newResource(l.Name, l))
 		}
 	}
+	o.addForwarding(r)
 	if port := o.egressPort(); port != 0 {
 		o.addEgress(r, port)
 	}

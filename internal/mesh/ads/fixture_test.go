@@ -97,7 +97,7 @@ func (a *agent) start(table *mesh.Table) {
 		Table: func() *mesh.Table { return table }, Logger: logger, Metrics: a.metrics,
 		Attest: func(context.Context) (*ads.Workload, error) {
 			return &ads.Workload{
-				Name: a.account, Policies: a.policies.Watch,
+				Name: a.account, Policies: a.policies.Watch, Close: rbac.Closer(a.policies),
 				Client: func() (mesh.Client, <-chan struct{}) {
 					return mesh.Client{Namespace: "shop", ServiceAccount: a.account}, nil
 				},

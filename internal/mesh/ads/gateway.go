@@ -19,6 +19,7 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/chancery-project/chancery/internal/lib/wasm/closer"
+	"github.com/chancery-project/chancery/internal/lib/xds"
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/policies/gateway"
 	"github.com/chancery-project/chancery/internal/policies/gateway/hcm"
@@ -48,11 +49,8 @@ const (
 // CertificateSource returns the content of a file for Proxy.Certificates, which leads Envoy to the certificate in a
 // directory. Envoy reads the certificate again whenever something is renamed into that directory.
 func CertificateSource(dir string) ([]byte, error) {
-	file := func(name string) *corev3.DataSource {
-		return &corev3.DataSource{Specifier: &corev3.DataSource_Filename{Filename: filepath.Join(dir, name)}}
-	}
 	return certificateSource(&tlsv3.TlsCertificate{
-		CertificateChain: file(CertificateFile), PrivateKey: file(KeyFile),
+		CertificateChain: xds.File(filepath.Join(dir, CertificateFile)), PrivateKey: xds.File(filepath.Join(dir, KeyFile)),
 		WatchedDirectory: &corev3.WatchedDirectory{Path: dir},
 	})
 }

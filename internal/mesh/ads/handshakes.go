@@ -14,7 +14,6 @@ import (
 	metadatav3 "github.com/envoyproxy/go-control-plane/envoy/type/metadata/v3"
 	tracingv3 "github.com/envoyproxy/go-control-plane/envoy/type/tracing/v3"
 	"google.golang.org/protobuf/types/known/durationpb"
-	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/chancery-project/chancery/internal/lib/proxytls"
 )
@@ -62,7 +61,7 @@ func handshakeLog(name string, filter *logFilter) *accesslogv3.AccessLog {
 	config := reportConfig("")
 	config.LogName, config.FilterStateObjectsToLog, config.BufferSizeBytes = name, nil, nil
 	if name == proxytls.Outbound {
-		config.CustomTags = []*tracingv3.CustomTag{serverTag()}
+		config.CustomTags = metadataTags(ofCluster, clusterMetadata, proxytls.ServerTag)
 	}
 	log := reportLog(&grpclogv3.TcpGrpcAccessLogConfig{CommonConfig: config})
 	log.Name, log.Filter = "handshakes", filter
@@ -76,23 +75,24 @@ const clusterMetadata = "chancery"
 // certificate. Envoy drains the idle connections of a cluster that changes. Otherwise they would hide a server that
 // rejects the new root until the rotation is over.
 func markCluster(c *clusterv3.Cluster, server string, t Trust) {
-	c.Metadata = &corev3.Metadata{FilterMetadata: map[string]*structpb.Struct{clusterMetadata: {
-		Fields: map[string]*structpb.Value{
-			proxytls.ServerTag: structpb.NewStringValue(server), "root": structpb.NewStringValue(t.OwnRoot),
-		},
+	c.Metadata = metadataOf(clusterMetadata, textStruct(proxytls.ServerTag, server, "root", t.OwnRoot))
+}
+
+var (
+	ofCluster  = &metadatav3.MetadataKind{Kind: &metadatav3.MetadataKind_Cluster_{Cluster: &metadatav3.MetadataKind_Cluster{}}}
+	ofEndpoint = &metadatav3.MetadataKind{Kind: &metadatav3.MetadataKind_Host_{Host: &metadatav3.MetadataKind_Host{}}}
+)
+
+// metadataTags adds one value of metadata to reports, under its key.
+func metadataTags(kind *metadatav3.MetadataKind, namespace, key string) []*tracingv3.CustomTag {
+	return []*tracingv3.CustomTag{{Tag: key, Type: &tracingv3.CustomTag_Metadata_{
+		Metadata: &tracingv3.CustomTag_Metadata{Kind: kind, MetadataKey: metadataPath(namespace, key)},
 	}}}
 }
 
-func serverTag() *tracingv3.CustomTag {
-	return &tracingv3.CustomTag{Tag: proxytls.ServerTag, Type: &tracingv3.CustomTag_Metadata_{
-		Metadata: &tracingv3.CustomTag_Metadata{
-			Kind: &metadatav3.MetadataKind{Kind: &metadatav3.MetadataKind_Cluster_{
-				Cluster: new(metadatav3.MetadataKind_Cluster),
-			}},
-			MetadataKey: &metadatav3.MetadataKey{Key: clusterMetadata, Path: []*metadatav3.MetadataKey_PathSegment{
-				{Segment: &metadatav3.MetadataKey_PathSegment_Key{Key: proxytls.ServerTag}},
-			}},
-		},
+func metadataPath(namespace, key string) *metadatav3.MetadataKey {
+	return &metadatav3.MetadataKey{Key: namespace, Path: []*metadatav3.MetadataKey_PathSegment{
+		{Segment: &metadatav3.MetadataKey_PathSegment_Key{Key: key}},
 	}}
 }
 
@@ -101,11 +101,7 @@ func (o *own) addHandshakeLogs(r *resources) {
 	if o.unreported {
 		return
 	}
-	for i, encoded := range r.listeners {
-		l := new(listenerv3.Listener)
-		if encoded.Resource.UnmarshalTo(l) != nil {
-			continue // Envoy rejects it
-		}
+	r.editListeners(func(l *listenerv3.Listener) {
 		switch l.TrafficDirection {
 		case corev3.TrafficDirection_INBOUND:
 			l.AccessLog = append(l.AccessLog, inboundHandshakes())
@@ -114,8 +110,7 @@ func (o *own) addHandshakeLogs(r *resources) {
 				m.AccessLog = append(m.AccessLog, requestHandshakes())
 			})
 		}
-		r.listeners[i] = newResource(encoded.Name, l)
-	}
+	})
 }
 
 // reportOutboundConnections also has them reported while they are open, because those of a pool may never close.

@@ -40,8 +40,10 @@ const (
 )
 
 type (
-	matcher = xdsmatcherv3.Matcher
-	onMatch = xdsmatcherv3.Matcher_OnMatch
+	matcher   = xdsmatcherv3.Matcher
+	onMatch   = xdsmatcherv3.Matcher_OnMatch
+	matchCase = xdsmatcherv3.Matcher_MatcherList_FieldMatcher
+	condition = xdsmatcherv3.Matcher_MatcherList_Predicate_SinglePredicate
 )
 
 func input(name string, m proto.Message) *xdscorev3.TypedExtensionConfig {
@@ -68,24 +70,31 @@ func byValue(in *xdscorev3.TypedExtensionConfig, cases map[string]*onMatch, othe
 
 // ifALPN selects a chain if the client offers one of the protocols.
 func ifALPN(protocols []string, chain string, otherwise *onMatch) *onMatch {
-	list := new(xdsmatcherv3.Matcher_MatcherList)
-	for _, p := range protocols {
-		list.Matchers = append(list.Matchers, &xdsmatcherv3.Matcher_MatcherList_FieldMatcher{
-			OnMatch: useChain(chain),
-			Predicate: &xdsmatcherv3.Matcher_MatcherList_Predicate{
-				MatchType: &xdsmatcherv3.Matcher_MatcherList_Predicate_SinglePredicate_{
-					SinglePredicate: &xdsmatcherv3.Matcher_MatcherList_Predicate_SinglePredicate{
-						Input: input("alpn", &inputsv3.ApplicationProtocolInput{}), // as 'a','b'
-						Matcher: &xdsmatcherv3.Matcher_MatcherList_Predicate_SinglePredicate_ValueMatch{
-							ValueMatch: &xdsmatcherv3.StringMatcher{
-								MatchPattern: &xdsmatcherv3.StringMatcher_Contains{Contains: "'" + p + "'"},
-							},
-						},
-					},
-				},
-			},
-		})
+	var cases []*matchCase
+	for _, p := range protocols { // the input has the form 'a','b'
+		has := &xdsmatcherv3.StringMatcher{MatchPattern: &xdsmatcherv3.StringMatcher_Contains{Contains: "'" + p + "'"}}
+		cases = append(cases, textCase(input("alpn", &inputsv3.ApplicationProtocolInput{}), has, useChain(chain)))
 	}
+	return firstOf(cases, otherwise)
+}
+
+func textCase(in *xdscorev3.TypedExtensionConfig, text *xdsmatcherv3.StringMatcher, then *onMatch) *matchCase {
+	return caseOf(&condition{
+		Input: in, Matcher: &xdsmatcherv3.Matcher_MatcherList_Predicate_SinglePredicate_ValueMatch{ValueMatch: text},
+	}, then)
+}
+
+func caseOf(c *condition, then *onMatch) *matchCase {
+	return &matchCase{OnMatch: then, Predicate: &xdsmatcherv3.Matcher_MatcherList_Predicate{
+		MatchType: &xdsmatcherv3.Matcher_MatcherList_Predicate_SinglePredicate_{SinglePredicate: c},
+	}}
+}
+
+func firstOf(cases []*matchCase, otherwise *onMatch) *onMatch {
+	if len(cases) == 0 {
+		return otherwise
+	}
+	list := &xdsmatcherv3.Matcher_MatcherList{Matchers: cases}
 	return nested(&matcher{OnNoMatch: otherwise, MatcherType: &xdsmatcherv3.Matcher_MatcherList_{MatcherList: list}})
 }
 

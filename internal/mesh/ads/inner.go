@@ -3,7 +3,6 @@ package ads
 import (
 	"net/netip"
 	"slices"
-	"sync"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	mutationv3 "github.com/envoyproxy/go-control-plane/envoy/config/common/mutation_rules/v3"
@@ -25,6 +24,8 @@ import (
 // detection in internal listeners. All destinations share them. They use the cluster innerPrefix+ADDRESS.
 const (
 	innerPrefix = "inner|"
+	// outsidePrefix starts the names of their twins for destinations outside the mesh, which can close connections.
+	outsidePrefix = "outside|"
 	// clusterHeader carries that name from the connection manager to its router. It is overwritten before a route is
 	// chosen, and removed before the request leaves.
 	clusterHeader = "x-chancery-cluster"
@@ -48,15 +49,23 @@ func innerListenerOf(p *mesh.Port) (name string) {
 	return innerPrefix + name
 }
 
-// innerListeners returns every listener that innerListenerOf can name.
+// innerListeners returns every listener that innerListenerOf can name, and the twins.
 func (o *own) innerListeners() (all []*listenerv3.Listener) {
+	add := func(prefix string, p mesh.Port) {
+		l := outboundListener(netip.AddrPort{}, blockedCluster, &p, style{noLog: o.proxy.NoAccessLog})
+		for _, chain := range l.FilterChains {
+			chain.Filters = o.byAddress(chain.Filters)
+		}
+		all = append(all, makeInternal(l, prefix+innerListenerOf(&p)))
+	}
 	for _, p := range []mesh.Port{{Protocol: mesh.HTTP}, {Number: webPorts[0]}, {}} {
 		for _, p.RewriteHost = range []bool{false, true} {
-			l := outboundListener(netip.AddrPort{}, blockedCluster, &p, style{noLog: o.proxy.NoAccessLog})
-			for _, chain := range l.FilterChains {
-				chain.Filters = o.byAddress(chain.Filters)
-			}
-			all = append(all, makeInternal(l, innerListenerOf(&p)))
+			add("", p)
+		}
+	}
+	if o.settings.Egress {
+		for _, p := range []mesh.Port{{Protocol: mesh.TCP}, {Protocol: mesh.HTTP}, {Protocol: mesh.HTTP, RewriteHost: true}} {
+			add(outsidePrefix, p)
 		}
 	}
 	return all
@@ -79,7 +88,10 @@ func (o *own) byAddress(filters []*listenerv3.Filter) (out []*listenerv3.Filter)
 		case f.GetTypedConfig().UnmarshalTo(tcp) == nil:
 			out = append(out, selectCluster(innerPrefix+dialedAddress), networkFilter(f.Name, waitForCluster(tcp)))
 		case f.GetTypedConfig().UnmarshalTo(http) == nil:
-			routeByAddress(http)
+			routeToCluster(http, innerPrefix+dialedAddress)
+			http.HttpFilters = slices.Insert(http.HttpFilters, 0, httpFilter("wait", &ondemandv3.OnDemand{
+				Odcds: &ondemandv3.OnDemandCds{Source: lookups, Timeout: durationpb.New(lookupTimeout)},
+			}))
 			if !o.requestsOnce { // Envoy 1.36 starts a request again after it has waited
 				http.AccessLog = onlyIf(http.AccessLog,
 					satisfies(`!has(response.code_details) || response.code_details != "internal_redirect"`))
@@ -92,17 +104,12 @@ func (o *own) byAddress(filters []*listenerv3.Filter) (out []*listenerv3.Filter)
 	return out
 }
 
-func routeByAddress(m *hcmv3.HttpConnectionManager) {
-	set := &mutationv3.HeaderMutation{Action: &mutationv3.HeaderMutation_Append{Append: &corev3.HeaderValueOption{
-		Header:       &corev3.HeaderValue{Key: clusterHeader, Value: innerPrefix + dialedAddress},
-		AppendAction: corev3.HeaderValueOption_OVERWRITE_IF_EXISTS_OR_ADD,
-	}}}
+// routeToCluster makes a connection manager use the cluster that a format string gives.
+func routeToCluster(m *hcmv3.HttpConnectionManager, format string) {
+	set := setHeader(clusterHeader, format, corev3.HeaderValueOption_OVERWRITE_IF_EXISTS_OR_ADD)
 	m.EarlyHeaderMutationExtensions = append(m.EarlyHeaderMutationExtensions, &corev3.TypedExtensionConfig{
 		Name: "cluster", TypedConfig: pack(&earlyv3.HeaderMutation{Mutations: []*mutationv3.HeaderMutation{set}}),
 	})
-	m.HttpFilters = slices.Insert(m.HttpFilters, 0, httpFilter("wait", &ondemandv3.OnDemand{
-		Odcds: &ondemandv3.OnDemandCds{Source: lookups, Timeout: durationpb.New(lookupTimeout)},
-	}))
 	config := m.GetRouteConfig()
 	config.RequestHeadersToRemove = append(config.RequestHeadersToRemove, clusterHeader)
 	for _, host := range config.VirtualHosts {
@@ -114,12 +121,12 @@ func routeByAddress(m *hcmv3.HttpConnectionManager) {
 	}
 }
 
-// hopSocket passes the shared filter state on to an internal listener.
-var hopSocket = sync.OnceValue(func() *corev3.TransportSocket {
+// hopSocket passes the shared filter state, and some metadata, on to an internal listener.
+func hopSocket(metadata ...*internalv3.InternalUpstreamTransport_MetadataValueSource) *corev3.TransportSocket {
 	return &corev3.TransportSocket{Name: "internal", ConfigType: &corev3.TransportSocket_TypedConfig{
-		TypedConfig: pack(&internalv3.InternalUpstreamTransport{TransportSocket: rawSocket()}),
+		TypedConfig: pack(&internalv3.InternalUpstreamTransport{TransportSocket: rawSocket(), PassthroughMetadata: metadata}),
 	}}
-})
+}
 
 // hopCluster returns a cluster that leads to an internal listener.
 func hopCluster(name, listener string) *clusterv3.Cluster {
@@ -130,5 +137,16 @@ func hopCluster(name, listener string) *clusterv3.Cluster {
 			AddressNameSpecifier: &corev3.EnvoyInternalAddress_ServerListenerName{ServerListenerName: listener},
 		}},
 	})})
+	return c
+}
+
+// What outsideHop tells an internal listener: the cluster for connections without a known name, and the endpoints that
+// a resolvedCluster may use.
+const othersKey, endpointsKey = "others", "endpoints"
+
+func outsideHop(name, listener, others, endpoints string) *clusterv3.Cluster {
+	c := hopCluster(name, listener)
+	c.Metadata = metadataOf(clusterMetadata, textStruct(othersKey, others, endpointsKey, endpoints))
+	c.TransportSocket = hopSocket(&internalv3.InternalUpstreamTransport_MetadataValueSource{Kind: ofCluster, Name: clusterMetadata})
 	return c
 }

@@ -18,9 +18,14 @@ type match struct {
 	dialed
 	// blocked marks an unknown address that must not pass through.
 	blocked bool
+	// reserved marks the address of a Service, or of a pod without a proxy.
+	reserved bool
 	// pending marks an address about which no server has answered. The other fields are then empty.
 	pending bool
 }
+
+// reservedAddress is what the catalog keeps for mesh.Resource.Reserved.
+var reservedAddress = new(mesh.Pod)
 
 // known reports whether a destination or a pod has the address.
 func (m match) known() bool { return m.entry != nil || m.pod != nil }
@@ -48,6 +53,10 @@ func (c *catalog) find(namespace string, a netip.AddrPort) match {
 		if m.pod == nil {
 			m.pod = c.pods[mesh.PodAddress{IP: a.Addr()}]
 		}
+	}
+	if m.pod == reservedAddress {
+		m.pod = nil
+		m.reserved = true
 	}
 	return m
 }

@@ -26,6 +26,7 @@ type style struct {
 	earlier  bool // those listeners are from an agent before 0.4.0
 	released bool // or from one up to 0.4.0
 	noLog    bool
+	explicit bool // the proxy has no capture
 }
 
 // dialed is an address that clients dial to reach a port of a destination.
@@ -56,7 +57,11 @@ func portOf(d *mesh.Destination, number uint16) *mesh.Port {
 func outbound(d *mesh.Destination, addresses []dialed, s style) *resources {
 	r := new(resources)
 	for i := range d.Ports {
-		r.addPort(d, &d.Ports[i], s.trust)
+		// The other preloaded ports have their clusters among a proxy's own resources, or with a dial target.
+		p := &d.Ports[i]
+		if s.explicit || !d.Preloaded() || d.DialedByName() && !forwarded(p) {
+			r.addPort(d, p, s.trust)
+		}
 	}
 	if !s.captured {
 		return r

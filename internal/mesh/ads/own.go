@@ -42,6 +42,11 @@ type own struct {
 	settings mesh.Settings
 	// related are the destinations for which relates holds, by name, as they are in the table.
 	related map[string]*mesh.Destination
+	// passthrough and ports follow from those; see sortOutside.
+	passthrough bool
+	ports       map[uint16]*outsidePort
+	// unsupported is Status.Unsupported.
+	unsupported string
 	// ready is set once the proxy has accepted its first configuration.
 	ready bool
 	// earlierListeners is set if the proxy got its listeners from an agent before 0.4.0; see upgrade.go.
@@ -62,7 +67,7 @@ func (o *own) relates(d *mesh.Destination) bool {
 		return true
 	}
 	for _, p := range o.policies.Set().Mesh.Providers {
-		if slices.Contains(d.Hosts, providerHost(p)) {
+		if d.Provides(providerHost(p), uint16(p.Port)) {
 			return true
 		}
 	}
@@ -158,6 +163,7 @@ func (o *own) resources() *resources {
 	}
 	o.addHandshakeLogs(r)
 	o.addCounters(r)
+	o.addOutsideReports(r)
 	o.finishListeners(r)
 	return r
 }
@@ -225,7 +231,7 @@ func providerHost(p policy.Provider) string {
 }
 
 // providerCluster returns the cluster of an ext_authz provider, or nil if it needs none or is invalid. A provider in
-// the mesh is reached like any destination, and others by DNS.
+// the mesh, or in an admin's entry, is reached like any destination, and others by DNS.
 func (o *own) providerCluster(p policy.Provider) *clusterv3.Cluster {
 	if envoy.ExtAuthzCheck(p, "", true) != nil {
 		return nil
@@ -235,7 +241,7 @@ func (o *own) providerCluster(p policy.Provider) *clusterv3.Cluster {
 		return nil
 	}
 	for _, name := range slices.Sorted(maps.Keys(o.related)) {
-		if d := o.related[name].For(o.client); slices.Contains(d.Hosts, providerHost(p)) {
+		if d := o.related[name].For(o.client); d.Provides(providerHost(p), uint16(p.Port)) {
 			port := *portOf(d, uint16(p.Port))
 			port.Protocol = mesh.HTTP
 			c := inlineCluster(byDNS.Name, d, &port, readyEndpoints(&port), o.trust)

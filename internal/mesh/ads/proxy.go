@@ -54,7 +54,7 @@ type Proxy struct {
 	// Certificates are the paths of files from CertificateSource, for the workload's HTTPS ports.
 	Certificates []string `json:"certificates,omitempty"`
 
-	counts bool // see countsPeers
+	recent bool // see isRecent
 }
 
 // Inbound is a listener in front of an application's port on 127.0.0.1.
@@ -194,7 +194,7 @@ func proxyOf(node *corev3.Node) (*Proxy, error) {
 	if text == "" {
 		return nil, fmt.Errorf("node metadata has no %q; start Envoy from `chancery proxy bootstrap`", metadataKey)
 	}
-	p := &Proxy{counts: countsPeers(node)}
+	p := &Proxy{recent: isRecent(node)}
 	err := json.Unmarshal([]byte(text), p)
 	if err == nil {
 		err = p.check(netip.AddrPort{})

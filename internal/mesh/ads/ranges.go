@@ -19,7 +19,9 @@ var (
 	privateRanges = prefixes("0.0.0.0/8", "10.0.0.0/8", "100.64.0.0/10", "127.0.0.0/8", "169.254.0.0/16",
 		"172.16.0.0/12", "192.0.0.0/24", "192.0.2.0/24", "192.168.0.0/16", "198.18.0.0/15", "198.51.100.0/24",
 		"203.0.113.0/24", "224.0.0.0/3", "::/3", "2001:db8::/32", "4000::/2", "8000::/1")
-	allRanges = prefixes("0.0.0.0/0", "::/0")
+	// localRanges lead to the pod itself or to its link, or could stand for another IPv4 address.
+	localRanges = prefixes("0.0.0.0/8", "127.0.0.0/8", "169.254.0.0/16", "::/80", "fe80::/10")
+	allRanges   = prefixes("0.0.0.0/0", "::/0")
 )
 
 func prefixes(texts ...string) (all []netip.Prefix) {

@@ -4,12 +4,16 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"net/netip"
+	"slices"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/structpb"
+	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/chancery-project/chancery/policy/envoy"
 )
@@ -68,10 +72,46 @@ func pack(m proto.Message) *anypb.Any {
 
 func addressOf(a netip.AddrPort) *corev3.Address { return hostPort(a.Addr().String(), a.Port()) }
 
+// addrPortOf reverses addressOf. Its result is invalid for anything but an IP address.
+func addrPortOf(a *corev3.Address) netip.AddrPort {
+	ip, _ := netip.ParseAddr(a.GetSocketAddress().GetAddress())
+	return netip.AddrPortFrom(ip, uint16(a.GetSocketAddress().GetPortValue()))
+}
+
 func hostPort(host string, port uint16) *corev3.Address {
 	return &corev3.Address{Address: &corev3.Address_SocketAddress{SocketAddress: socketAddress(host, port)}}
 }
 
 func socketAddress(host string, port uint16) *corev3.SocketAddress {
 	return &corev3.SocketAddress{Address: host, PortSpecifier: &corev3.SocketAddress_PortValue{PortValue: uint32(port)}}
+}
+
+// textStruct takes pairs of a key and a value.
+func textStruct(pairs ...string) *structpb.Struct {
+	s := &structpb.Struct{Fields: map[string]*structpb.Value{}}
+	for pair := range slices.Chunk(pairs, 2) {
+		s.Fields[pair[0]] = structpb.NewStringValue(pair[1])
+	}
+	return s
+}
+
+func metadataOf(namespace string, s *structpb.Struct) *corev3.Metadata {
+	return &corev3.Metadata{FilterMetadata: map[string]*structpb.Struct{namespace: s}}
+}
+
+func cidrRanges(all []netip.Prefix) (out []*corev3.CidrRange) {
+	for _, p := range all {
+		out = append(out, &corev3.CidrRange{AddressPrefix: p.Addr().String(), PrefixLen: wrapperspb.UInt32(uint32(p.Bits()))})
+	}
+	return out
+}
+
+// editListeners changes the listeners that are already encoded.
+func (r *resources) editListeners(edit func(*listenerv3.Listener)) {
+	for i, encoded := range r.listeners {
+		if l := new(listenerv3.Listener); encoded.Resource.UnmarshalTo(l) == nil { // otherwise Envoy rejects it
+			edit(l)
+			r.listeners[i] = newResource(encoded.Name, l)
+		}
+	}
 }

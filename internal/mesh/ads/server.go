@@ -15,6 +15,7 @@ import (
 	alsv3 "github.com/envoyproxy/go-control-plane/envoy/service/accesslog/v3"
 	cdsv3 "github.com/envoyproxy/go-control-plane/envoy/service/cluster/v3"
 	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
+	rdsv3 "github.com/envoyproxy/go-control-plane/envoy/service/route/v3"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
 	"google.golang.org/grpc"
@@ -41,6 +42,8 @@ type Workload struct {
 	Policies func() (*policy.Effective, <-chan struct{})
 	// Trust returns nil while it is unknown.
 	Trust func() (*Trust, <-chan struct{})
+	// Close orders the proxy to close a connection.
+	Close func(_ context.Context, handle [12]byte, reason string) error
 }
 
 // Config configures a Server.
@@ -78,9 +81,9 @@ type Server struct {
 
 	mu       sync.Mutex // guards the rest
 	streams  map[*stream]bool
-	onDemand map[proxyID]*stream
-	callers  map[string]*atomic.Int32 // the number of on-demand streams
-	attached notify.Signal            // of onDemand
+	byProxy  map[proxyID]*stream
+	callers  map[string]*atomic.Int32 // the number of streams
+	attached notify.Signal            // of byProxy
 }
 
 // New returns a server for Register and Run.
@@ -92,7 +95,7 @@ func New(cfg Config) *Server {
 		cfg.Topics = noTopics{}
 	}
 	cfg.KeepUnused = cmp.Or(cfg.KeepUnused, defaultKeepUnused)
-	s := &Server{cfg: cfg, needed: make(chan struct{}), streams: map[*stream]bool{}, onDemand: map[proxyID]*stream{}}
+	s := &Server{cfg: cfg, needed: make(chan struct{}), streams: map[*stream]bool{}, byProxy: map[proxyID]*stream{}}
 	s.callers = map[string]*atomic.Int32{}
 	s.starting = make(chan struct{}, concurrentStarts)
 	s.catalog.cluster.Store(cfg.Cluster)
@@ -125,6 +128,9 @@ func (s *Server) Register(g grpc.ServiceRegistrar) {
 	cds := cdsv3.ClusterDiscoveryService_ServiceDesc
 	cds.Methods = nil // the stub of FetchClusters would read the request of a caller that is not attested
 	g.RegisterService(&cds, clusterRequests{server: s})
+	rds := rdsv3.RouteDiscoveryService_ServiceDesc
+	rds.Methods = nil
+	g.RegisterService(&rds, routeRequests{server: s})
 	reports := &usageReports{server: s}
 	for _, other := range s.cfg.Beside {
 		other.Register(sharedLogRegistrar{g, reports})
@@ -199,9 +205,7 @@ func (s *Server) DeltaAggregatedResources(conn deltaConn) error {
 		return status.Error(codes.InvalidArgument, err.Error())
 	}
 	st.own.proxy, st.own.mldsa = proxy, xds.AcceptsMLDSA(first.GetNode())
-	if proxy.onDemand() {
-		defer s.attach(st, first.GetNode())()
-	}
+	defer s.attach(st, first.GetNode())()
 	if len(proxy.Certificates) > 0 {
 		defer s.complaints.add(w, &complaint{problem: unchecked, ofProxy: true})()
 	}
@@ -239,6 +243,8 @@ type Status struct {
 	Synced bool
 	// Rejections are Envoy's messages about resources that have not changed since.
 	Rejections []string
+	// Unsupported says which part of the mesh's configuration the proxy cannot apply, or is empty.
+	Unsupported string
 	// ClosesAt is when the proxy closes the connections of listeners that changed when it connected, or zero.
 	ClosesAt time.Time
 }

@@ -19,6 +19,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/lib/feed"
 	"github.com/chancery-project/chancery/internal/lib/limits"
+	"github.com/chancery-project/chancery/internal/lib/notify"
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/policy"
 )
@@ -56,6 +57,7 @@ type stream struct {
 	ctx      context.Context
 	logger   *slog.Logger // for records that the proxy can cause at will
 	wake     chan struct{}
+	updated  notify.Signal // after the responses of each update
 
 	mu                             sync.Mutex // guards the rest
 	clusters, endpoints, listeners subscription
@@ -113,6 +115,7 @@ func (s *stream) serve(conn deltaConn, first *discoveryv3.DeltaDiscoveryRequest,
 			}
 			s.server.pushes.WithLabelValues(s.subscription(r.TypeUrl).kind).Inc()
 		}
+		s.updated.Notify()
 		// Only this goroutine writes these. A client that does not begin with clusters is not a starting Envoy.
 		if s.listeners.started || !s.clusters.started && s.waitsFor == "" {
 			started()
@@ -250,7 +253,11 @@ func (s *stream) update() (out []*response, changed inputs) {
 			}
 		}
 	}
-	if s.follow(u, differ); s.demand != nil {
+	s.follow(u, differ)
+	if s.ownStale {
+		s.own.sortOutside()
+	}
+	if s.demand != nil {
 		s.refresh(differ)
 		s.preload()
 		changed.targets = s.demand.catalog
@@ -356,6 +363,8 @@ func (s *stream) read() (u feed.Update[*entry], changed inputs) {
 	client.Cluster = o.client.Cluster
 	next := &style{trust: *trust, captured: o.proxy.captured() && !o.proxy.onDemand(), noLog: o.proxy.NoAccessLog}
 	next.trust.mldsa, client.WholeMesh = o.mldsa, next.captured
+	next.trust.family = familyOf(o.proxy.IPs...)
+	next.explicit = !o.proxy.captured()
 	if e, known := c.entries.Get(mesh.SettingsKey); known && e.settings != nil {
 		next.trust.onlyTLS13 = e.settings.OnlyTLS13
 		next.trust.cipherSuites = e.settings.CipherSuites
@@ -496,6 +505,7 @@ func (s *stream) status() Status {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	st := Status{Workload: s.name(), WaitsFor: s.waitsFor, Synced: s.own.ready && s.waitsFor == ""}
+	st.Unsupported = s.own.unsupported
 	if time.Now().Before(s.closesAt) {
 		st.ClosesAt = s.closesAt
 	}

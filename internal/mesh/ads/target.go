@@ -39,10 +39,12 @@ type source struct {
 	match
 	style   *style // replaced whenever the client changes
 	cluster string // the Kubernetes cluster of the client
-	// For an address outside the mesh, unknown names the Envoy cluster that handles it. byName is set if destinations
-	// that are dialed by name have a listener for its port.
+	// For an address outside the mesh, unknown names the Envoy cluster that handles it. outside is set if
+	// destinations without an address have its port.
 	unknown string
-	byName  bool
+	outside *outsidePort
+	// closable is set if the proxy has the listeners of outsidePrefix.
+	closable bool
 }
 
 // targetBytes is roughly the memory of a target, without its encoded resources.
@@ -64,17 +66,25 @@ func (t *dialTarget) build(client mesh.Client) {
 	r, name := new(resources), t.address.String()
 	var d *mesh.Destination
 	var p *mesh.Port
-	listener := ""
+	var hop, resolved *clusterv3.Cluster
 	if t.from.known() {
 		d, p = t.from.view(client, &t.pin)
-		listener = innerListenerOf(p)
-		t.inner = t.inner || listener != ""
-	} else if t.from.byName {
-		listener = byNameListener(t.address.Port())
+		listener := innerListenerOf(p)
+		if t.from.closable && isOutside(d) {
+			listener = outsidePrefix + listener
+		}
+		if listener != "" {
+			t.inner = true
+			hop = hopCluster(name, listener)
+		}
+	} else if t.from.outside != nil {
+		hop, resolved = t.outsideClusters()
 	}
 	add := func(name string) {
 		var c *clusterv3.Cluster
 		switch {
+		case t.rejection == "" && resolved != nil:
+			c = resolved
 		case t.rejection != "" || t.from.unknown == blockedCluster:
 			c = newCluster(name, clusterv3.Cluster_STATIC)
 			c.AltStatName = blockedCluster
@@ -89,15 +99,40 @@ func (t *dialTarget) build(client mesh.Client) {
 	if t.inner {
 		add(innerPrefix + name)
 	}
-	if listener == "" {
+	if hop == nil {
 		add(name)
 	} else {
-		r.clusters = append(r.clusters, ownedCluster(hopCluster(name, listener)))
+		r.clusters = append(r.clusters, ownedCluster(hop))
 	}
 	t.resources, t.bytes = r, targetBytes
 	for _, x := range slices.Concat(r.clusters, r.endpoints) {
 		t.bytes += proto.Size(x)
 	}
+}
+
+// outsideClusters returns the clusters of an unknown address on an outsidePort. inner is nil unless a subnet or a
+// resolved name may open the address, and hop if no name may either.
+func (t *dialTarget) outsideClusters() (hop, inner *clusterv3.Cluster) {
+	x := t.from.outside
+	name := innerPrefix + t.address.String()
+	endpoints := ""
+	if d := x.subnetOf(t.from.match); d != nil {
+		p := d.Ports[0]
+		if len(p.Endpoints) > 0 && p.Endpoints[0].Address == d.Outside.Subnet.String() {
+			p.Endpoints = []mesh.Endpoint{{Address: t.address.Addr().String(), Port: p.Endpoints[0].Port}}
+		}
+		inner = t.destinationCluster(nil, name, d, &p) // an unknown address is direct
+	} else if len(x.resolved) > 0 {
+		inner, endpoints = x.resolvedCluster(name, t.address.Addr(), t.from.style.trust)
+	}
+	listener := outsidePrefix
+	if len(x.names) > 0 {
+		listener = byNameListener(x.number)
+	} else if inner == nil {
+		return nil, nil
+	}
+	t.inner = true // so that the requests of an open connection follow later changes
+	return outsideHop(t.address.String(), listener, name, endpoints), inner
 }
 
 // destinationCluster returns the cluster of an address in the mesh. If the cluster gets its endpoints by EDS, it adds

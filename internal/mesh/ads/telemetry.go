@@ -39,8 +39,8 @@ const (
 	adminQuery = "/stats/prometheus?filter=^(chancery[.]|server[.]stats_overflow[.]counter$)"
 )
 
-// countsPeers reports whether an Envoy can limit the series of its counters.
-func countsPeers(node *corev3.Node) bool {
+// isRecent reports whether an Envoy can limit the series of its counters, and filter the addresses that it resolves.
+func isRecent(node *corev3.Node) bool {
 	v := node.GetUserAgentBuildVersion().GetVersion()
 	return v.GetMajorNumber() > 1 || v.GetMinorNumber() >= 40
 }
@@ -76,7 +76,7 @@ func (p *Proxy) metricsRoutes() []*routev3.Route {
 	r.Action = &routev3.Route_Route{Route: &routev3.RouteAction{
 		ClusterSpecifier: &routev3.RouteAction_Cluster{Cluster: adminCluster}, PrefixRewrite: adminQuery,
 	}}
-	if !p.counts {
+	if !p.recent {
 		r.Action = &routev3.Route_DirectResponse{DirectResponse: &routev3.DirectResponseAction{
 			Status: http.StatusNotImplemented, Body: &corev3.DataSource{
 				Specifier: &corev3.DataSource_InlineString{InlineString: "metrics need Envoy 1.40 or later\n"},
@@ -88,22 +88,17 @@ func (p *Proxy) metricsRoutes() []*routev3.Route {
 
 // addCounters adds the counters to every listener that carries the application's traffic.
 func (o *own) addCounters(r *resources) {
-	if !o.proxy.Metrics || !o.proxy.counts {
+	if !o.proxy.Metrics || !o.proxy.recent {
 		return
 	}
-	for i, encoded := range r.listeners {
-		l := new(listenerv3.Listener)
-		if encoded.Resource.UnmarshalTo(l) != nil {
-			continue // Envoy rejects it
-		}
+	r.editListeners(func(l *listenerv3.Listener) {
 		switch l.TrafficDirection {
 		case corev3.TrafficDirection_INBOUND:
 			inboundCounters().addTo(l)
 		case corev3.TrafficDirection_OUTBOUND:
 			outboundCounters().addTo(l)
 		}
-		r.listeners[i] = newResource(encoded.Name, l)
-	}
+	})
 }
 
 // counters are the logs for a listener, and for its HTTP and TCP proxies.

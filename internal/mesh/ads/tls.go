@@ -6,12 +6,14 @@ import (
 	"slices"
 	"strings"
 
+	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
+	"github.com/chancery-project/chancery/internal/lib/xds"
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/policy/envoy"
 )
@@ -37,7 +39,8 @@ type Trust struct {
 	// OwnRoot identifies the root of the workload's certificate. It may be empty.
 	OwnRoot string
 
-	mldsa bool // the proxy gets the signature algorithms for ML-DSA leaves; see xds.AcceptsMLDSA
+	mldsa  bool                              // the proxy gets the signature algorithms for ML-DSA leaves; see xds.AcceptsMLDSA
+	family clusterv3.Cluster_DnsLookupFamily // of the pod
 	// As in mesh.Settings.
 	onlyTLS13    bool
 	cipherSuites []string
@@ -156,43 +159,57 @@ func meshClient(t Trust, names []string, sni string, protocol mesh.Protocol) *co
 	common := &tlsv3.CommonTlsContext{
 		TlsParams: asClient(t.parameters()), AlpnProtocols: alpn,
 		TlsCertificateSdsSecretConfigs: []*tlsv3.SdsSecretConfig{secret(ownCertificate)},
-		ValidationContextType: &tlsv3.CommonTlsContext_CombinedValidationContext{
-			CombinedValidationContext: &tlsv3.CommonTlsContext_CombinedCertificateValidationContext{
-				DefaultValidationContext: &tlsv3.CertificateValidationContext{
-					MatchTypedSubjectAltNames: sanMatchers(sans),
-				},
-				ValidationContextSdsSecretConfig: secret(roots),
-			},
-		},
+		ValidationContextType:          validateWith(roots, sans),
 	}
 	return tlsSocket(&tlsv3.UpstreamTlsContext{Sni: sni, MaxSessionKeys: t.maxSessionKeys(), CommonTlsContext: common})
 }
 
-// fileClient returns a transport socket for the modes SIMPLE and MUTUAL. Unless the rule names others, the server must
-// have the name that is sent as SNI, by default host.
-func fileClient(t mesh.TLS, host string) *corev3.TransportSocket {
-	file := func(path string) *corev3.DataSource {
-		return &corev3.DataSource{Specifier: &corev3.DataSource_Filename{Filename: path}}
+func validateWith(roots string, sans []string) *tlsv3.CommonTlsContext_CombinedValidationContext {
+	return &tlsv3.CommonTlsContext_CombinedValidationContext{
+		CombinedValidationContext: &tlsv3.CommonTlsContext_CombinedCertificateValidationContext{
+			DefaultValidationContext:         &tlsv3.CertificateValidationContext{MatchTypedSubjectAltNames: sanMatchers(sans)},
+			ValidationContextSdsSecretConfig: secret(roots),
+		},
 	}
+}
+
+func validationOf(c *tlsv3.UpstreamTlsContext) *tlsv3.CertificateValidationContext {
+	common := c.CommonTlsContext
+	return cmp.Or(common.GetValidationContext(), common.GetCombinedValidationContext().GetDefaultValidationContext())
+}
+
+// fileClient returns a transport socket for the modes SIMPLE and MUTUAL. Unless the rule names others, the server must
+// have the name that is sent as SNI, by default host. A wildcard stands for the name that the proxy has resolved.
+func fileClient(t mesh.TLS, host string) *corev3.TransportSocket {
 	name, sans := cmp.Or(t.SNI, host), t.SANs
 	if len(sans) == 0 && name != "" {
 		sans = []string{name}
 	}
 	c := &tlsv3.CommonTlsContext{TlsParams: asClient(new(tlsv3.TlsParameters))}
-	if !t.SkipVerify {
+	switch {
+	case t.SkipVerify:
+	case t.CAFile != "":
+		c.ValidationContextType = validateWith(xds.ProxyFiles(t.CAFile), sans)
+	default:
 		c.ValidationContextType = &tlsv3.CommonTlsContext_ValidationContext{
 			ValidationContext: &tlsv3.CertificateValidationContext{
-				TrustedCa: file(cmp.Or(t.CAFile, systemRoots)), MatchTypedSubjectAltNames: sanMatchers(sans),
+				TrustedCa: xds.File(systemRoots), MatchTypedSubjectAltNames: sanMatchers(sans),
 			},
 		}
 	}
 	if t.Mode == mesh.Mutual {
-		c.TlsCertificates = []*tlsv3.TlsCertificate{{CertificateChain: file(t.CertFile), PrivateKey: file(t.KeyFile)}}
+		c.TlsCertificateSdsSecretConfigs = []*tlsv3.SdsSecretConfig{secret(xds.ProxyFiles(t.CertFile, t.KeyFile))}
 	}
-	if isIP(name) { // RFC 6066 forbids addresses as SNI
-		name = ""
+	upstream := &tlsv3.UpstreamTlsContext{CommonTlsContext: c}
+	switch {
+	case strings.HasPrefix(name, "*"):
+		upstream.AutoHostSni = true
+		upstream.AutoSniSanValidation = len(t.SANs) == 0 && !t.SkipVerify // it replaces the matchers
+		upstream.MaxSessionKeys = wrapperspb.UInt32(0)                    // a session skips the check of another name
+	case !isIP(name): // RFC 6066 forbids addresses as SNI
+		upstream.Sni = name
 	}
-	return tlsSocket(&tlsv3.UpstreamTlsContext{Sni: name, CommonTlsContext: c})
+	return tlsSocket(upstream)
 }
 
 // meshServer returns a transport socket that requires a client certificate. It never selects istio-peer-exchange, to

@@ -2,8 +2,9 @@ package call
 
 // Outside describes a host or an address outside the mesh. If an entry opens it, Facts.Port is set.
 type Outside struct {
-	// Passthrough is the mesh's setting for what no entry opens.
-	Passthrough bool `json:"passthrough,omitempty"`
+	// Passthrough is the client's setting for what no entry opens. WhyClosed says what turns it off.
+	Passthrough bool   `json:"passthrough,omitempty"`
+	WhyClosed   string `json:"whyClosed,omitempty"`
 	// Entry is the ServiceEntry that opens it to the client, and Endpoints are the first of those that it leads to.
 	Entry     string   `json:"entry,omitempty"`
 	Endpoints []string `json:"endpoints,omitempty"`

@@ -69,6 +69,9 @@ func (t Traffic) DescribeCall(
 		Cilium: c.hasCilium(client),
 	}
 	service := registry.Name{Namespace: q.GetServiceNamespace(), Name: q.GetService()}
+	if x := t.Controller.externalName(service); x != nil && service.Namespace == client.Namespace {
+		q = &trafficv1.DescribeCallRequest{Host: fullHost(x.ExternalName), Port: q.GetPort()}
+	}
 	if r, ok := t.Controller.table.Get(service.String()); ok && r.Destination != nil {
 		if err := t.describeService(ctx, f, client, service, r.Destination, q.GetPort()); err != nil {
 			return nil, err

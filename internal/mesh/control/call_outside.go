@@ -42,23 +42,27 @@ func (t Traffic) describeHost(
 	if port == 0 || port > math.MaxUint16 {
 		return nil // a name without a port is taken for a service's
 	}
-	at, _ := c.outside.Load().openedFor(opening{scope{client.Cluster, client.Namespace}, host, uint16(port)})
-	r, ok := c.table.Get(at.name())
-	if !ok && c.isNamespace(client, q.GetServiceNamespace()) {
+	x := c.outside.Load()
+	d := x.reached(opening{scope{client.Cluster, client.Namespace}, host, uint16(port)})
+	if d == nil && c.isNamespace(client, q.GetServiceNamespace()) {
 		return nil // SERVICE.NAMESPACE, with a service that does not exist
 	}
-	f.Outside = &call.Outside{Passthrough: c.settings.passthrough}
-	if !ok {
-		f.Outside.TLSOnly = c.outside.Load().refusal(as, host, uint16(port))
+	f.Outside = &call.Outside{WhyClosed: x.whyNoPassthrough(c, as)}
+	f.Outside.Passthrough = f.Outside.WhyClosed == ""
+	if d == nil {
+		f.Outside.TLSOnly = x.refusal(as, host, uint16(port))
 		f.Outside.Misses = c.misses(client, host, port)
 		return nil
 	}
-	p := r.Destination.For(as).Ports[0]
+	p := d.For(as).Ports[0]
 	for _, e := range p.Endpoints[:min(len(p.Endpoints), maxListed)] {
+		if strings.ContainsAny(e.Address, "*/") { // a wildcard or a subnet
+			e.Address = host
+		}
 		f.Outside.Endpoints = append(f.Outside.Endpoints, net.JoinHostPort(e.Address, fmt.Sprint(e.Port)))
 	}
 	p.Endpoints = nil
-	f.Found, f.Port, f.Outside.Entry = true, &p, r.Destination.Outside.By
+	f.Found, f.Port, f.Outside.Entry = true, &p, d.Outside.By
 	f.Closures = c.closures(registry.Name{Namespace: client.Namespace}, client.Namespace)
 	return nil
 }
@@ -108,7 +112,7 @@ func (c *Controller) meshDestination(client mesh.Client, host string) (found *me
 // misses says why the ServiceEntries that name a host or an address do not open its port to a client.
 func (c *Controller) misses(client party, host string, port uint32) (all []string) {
 	ip, _ := netip.ParseAddr(host)
-	names := func(pattern string) bool { return matchesHost(pattern, host) }
+	names := func(pattern string) bool { return mesh.MatchesHost(pattern, host) }
 	found := c.outside.Load().found
 	for _, o := range c.registry.List(registry.ServiceEntries) {
 		e := o.Value.(*registry.Entry)

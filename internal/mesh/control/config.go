@@ -30,7 +30,7 @@ type Config struct {
 	// all have synced.
 	Clusters []ClusterConfig `json:"clusters,omitempty"`
 	// Files lists files or directories with further Services, EndpointSlices, pods, ServiceEntries, WorkloadEntries,
-	// DestinationRules and kuma.io objects, which count in every cluster. They are read and reloaded like
+	// DestinationRules, Sidecars and kuma.io objects, which count in every cluster. They are read and reloaded like
 	// `policy.files`.
 	Files []string `json:"files,omitempty"`
 	// Passthrough lets a proxy's connections to unknown addresses leave unchanged. Default true.
@@ -38,6 +38,9 @@ type Config struct {
 	// EgressNamespaces lists the namespaces whose ServiceEntries may open hosts and addresses outside the mesh
 	// (docs/reference/egress.md), or is ["*"] for all. It also applies to files and the root namespace. Default none.
 	EgressNamespaces []string `json:"egressNamespaces,omitempty"`
+	// EnforceRegistryOnly applies the outboundTrafficPolicy REGISTRY_ONLY of Sidecars and of `policy.meshConfig`.
+	// Otherwise it is only reported. `helm install` turns it on.
+	EnforceRegistryOnly bool `json:"enforceRegistryOnly,omitempty"`
 	// Kuma configures Kuma's permissions for external services.
 	Kuma kuma.Config `json:"kuma,omitzero"`
 	// RootNamespace holds the DestinationRules that apply in all namespaces. Default istio-system.

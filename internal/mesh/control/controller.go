@@ -98,6 +98,9 @@ func (s *Settings) Open(env Env) (*Controller, error) {
 	if s.config.Ztunnel != nil {
 		kinds = append(kinds, wds.Gateways)
 	}
+	if s.config.EnforceRegistryOnly {
+		kinds = append(kinds, registry.Sidecars)
+	}
 	c.registry = registry.New(s.Clusters(), append(kinds, s.kumaKinds()...)...)
 	c.registry.Exempt(s.config.RootNamespace, s.config.Kuma.SystemNamespace())
 	c.registry.FeedNaming(env.Naming.Cluster)

@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"github.com/chancery-project/chancery/internal/enforcement"
+	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/mesh/kuma"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
 	"github.com/chancery-project/chancery/policy"
@@ -96,7 +97,7 @@ func (c *Controller) clients() (all []client) {
 
 // coverage is what becomes of the outbound restrictions that are configured.
 type coverage struct {
-	passthrough, permissions enforcement.Shares
+	passthrough, registryOnly, permissions enforcement.Shares
 	// findings are the gaps of Kuma's objects and of DestinationRules. rules describes the latter with their pods.
 	findings []finding
 	rules    []string
@@ -107,7 +108,7 @@ type coverage struct {
 func (c *Controller) covered() *coverage {
 	inputs := []any{c.registry.Version()}
 	for _, v := range c.serving() {
-		inputs = append(inputs, v.derived.rules.Load())
+		inputs = append(inputs, v.derived.rules.Load(), v.outside.Load())
 	}
 	return c.surveys.Of(inputs, c.survey)
 }
@@ -148,6 +149,11 @@ func (c *Controller) survey() *coverage {
 	}
 	if !c.settings.passthrough {
 		out.passthrough = judge(enforcement.Passthrough, "", nil)
+	} else if c.settings.config.EnforceRegistryOnly {
+		out.registryOnly = judge(enforcement.RegistryOnly, "", func(w *client) bool {
+			x := c.viewOf(w.Cluster).outside.Load()
+			return x != nil && x.whyNoPassthrough(c, mesh.Client{Cluster: w.Cluster, Namespace: w.Namespace, Labels: w.labels}) != ""
+		})
 	}
 	if c.settings.config.Kuma.Mode == kuma.Enforce {
 		for i, o := range c.registry.List(kuma.ExternalServices) {
@@ -219,6 +225,9 @@ func plaintextPairs(clients []client) (all []string) {
 func (v *coverage) describe(test func(enforcement.Verdict) bool) (all []string) {
 	for _, s := range v.passthrough.Where(test) {
 		all = append(all, enforcement.Plain(enforcement.Passthrough.Name)+" is "+s.String())
+	}
+	for _, s := range v.registryOnly.Where(test) {
+		all = append(all, enforcement.RegistryOnly.Name+" is "+s.String())
 	}
 	for _, s := range v.permissions.Where(test) {
 		all = append(all, enforcement.ExternalPermissions.Name+" are "+s.String())

@@ -103,16 +103,20 @@ func (c *Controller) pass(changes registry.Changes, all bool) (err error) {
 	c.markGlobal(changes)
 	next := c.derive(changes, all)
 	c.exchange(next)
-	next[mesh.SettingsKey] = &mesh.Resource{Settings: c.proxySettings()}
+	settings := c.proxySettings()
+	settings.Networks = c.derived.networks
+	next[mesh.SettingsKey] = &mesh.Resource{Settings: settings}
 	c.publishKuma(changes, next)
 	c.publishOutside(changes, all, next)
 	return c.apply(next)
 }
 
 func (c *Controller) proxySettings() *mesh.Settings {
-	s := &mesh.Settings{Passthrough: c.settings.passthrough}
+	s := &mesh.Settings{
+		Passthrough: c.passthrough(), Egress: len(c.settings.config.EgressNamespaces) > 0 || c.settings.config.Kuma.On(),
+	}
 	if c.env.Policies != nil {
-		tls := c.env.Policies.TLS()
+		tls := c.env.Policies.Mesh().TLS
 		s.OnlyTLS13 = tls.Only13()
 		if !s.OnlyTLS13 {
 			s.CipherSuites = tls.CipherSuites
@@ -127,6 +131,7 @@ type derivation struct {
 	addresses addressBook
 	budgets   map[string]*budget // by namespace
 	domains   []trust.Domain     // of the pods' identities
+	networks  []netip.Prefix     // see reserve
 
 	usage  budgetUsage
 	rules  atomic.Pointer[destinationrule.Index]
@@ -242,10 +247,9 @@ func (c *Controller) resource(in *input, a *account) *mesh.Resource {
 }
 
 func (c *Controller) destination(in *input, size cost, a allowance) *mesh.Destination {
-	short := in.name.Name + "." + in.name.Namespace
 	d := &mesh.Destination{
 		Name: in.name.String(), Addresses: map[string][]netip.Addr{}, Headless: in.headless,
-		Hosts: []string{short + ".svc." + c.settings.config.ClusterDomain, short + ".svc", short},
+		Hosts: c.namesOf(in.name)[:3],
 	}
 	isEntry := in.instances[0].Kind == registry.ServiceEntries
 	if isEntry { // its author need not own the host, so it must not stand in for an ext_authz provider of that name

@@ -17,6 +17,7 @@ func (s *Settings) FileSources() policies.FileSources {
 	}
 	return policies.FileSources{
 		Mesh: s.config.Files, KumaOff: !s.config.Kuma.On(), Proxies: true, Passthrough: s.passthrough,
+		Sidecars: s.config.EnforceRegistryOnly,
 	}
 }
 
@@ -48,10 +49,16 @@ func (c *Controller) readFile(path string, data []byte) ([]*registry.Object, err
 	return append(all, c.settings.kumaSelectors(docs)...), err
 }
 
-// Ignored describes the restrictions in the files that have no effect. c may be nil.
+// Ignored describes the restrictions in the files and in Sidecars that have no effect. c may be nil.
 func (c *Controller) Ignored() []string {
 	if c == nil {
 		return nil
 	}
-	return c.files.Ignored()
+	all := c.files.Ignored()
+	for _, o := range c.registry.List(registry.Sidecars) {
+		for _, p := range o.Warnings {
+			all = append(all, fmt.Sprintf("Sidecar %s: %s", o.Name, p))
+		}
+	}
+	return all
 }

@@ -156,9 +156,9 @@ func (c *Controller) kumaWarnings() []string {
 		return nil
 	}
 	if c.settings.config.Kuma.Mode != kuma.Report { // only then does the summary name workloads
-		return m.Overview(c.settings.passthrough).Summary()
+		return m.Overview(c.passthrough()).Summary()
 	}
-	return m.Status(c.kumaWorkloads(), c.settings.passthrough).Summary()
+	return m.Status(c.kumaWorkloads(), c.passthrough()).Summary()
 }
 
 // GetExternalServices describes who may reach each external service.
@@ -174,7 +174,7 @@ func (c *Controller) GetExternalServices(
 	} else if m == nil {
 		return nil, status.Error(codes.FailedPrecondition, "the registry has not synced; see `chancery mesh status`")
 	}
-	s := m.Status(c.kumaWorkloads(), c.settings.passthrough)
+	s := m.Status(c.kumaWorkloads(), c.passthrough())
 	s.Exceptions = c.covered().permissions
 	s.Enforced = s.Enforced && len(s.Exceptions.Where(enforcement.Verdict.Gap)) == 0
 	data, err := json.Marshal(s)

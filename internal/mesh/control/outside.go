@@ -22,10 +22,12 @@ import (
 // This file derives the destinations that ServiceEntries open outside the mesh: one for each port of each host and
 // address.
 
-// Limits on what entries open for the clients of one namespace, or for all. Proxies resolve each DNS name periodically.
+// Limits on what entries open for the clients of one namespace, or for all.
 const (
 	maxOutsideEndpoints = 2000
 	maxOutsideRuleBytes = 4 << 20
+	// A range with more host bits is one destination. A smaller one has one for each address, as older agents need.
+	maxRangeBits = 8
 )
 
 // outsidePrefix is part of the names of these destinations. No namespace has a dot, and no Service a slash.
@@ -61,23 +63,25 @@ func (o opening) name() string {
 
 // outside is one derivation from all entries. It is immutable once it is published.
 type outside struct {
-	opened  map[opening]*registry.Object
-	refused map[opening]*mesh.Destination // see plaintext.go
-	found   []finding
-	notes   []finding             // of refusals that need no correction
-	rules   map[registry.Key]bool // the DestinationRules that match an opened host
+	opened    map[opening]*mesh.Destination
+	sidecars  map[string][]*mesh.Destination // by the namespace of their clients
+	refused   map[opening]*mesh.Destination  // see plaintext.go
+	published []string                       // the names of all those
+	found     []finding
+	notes     []finding             // of what needs no correction
+	rules     map[registry.Key]bool // the DestinationRules that match an opened host
 
 	// Its inputs besides the entries and the rules.
 	kuma      *kuma.Mesh
 	kumaHosts map[string]bool
 	addresses map[netip.Addr]bool
 	services  map[registry.Name]bool
-	// externalNames has the result of externalName for each Service that a rule requires TLS for.
+	// externalNames has the result of externalName for each such Service.
 	externalNames map[registry.Name]*registry.Service
 }
 
 func (x *outside) affected(c *Controller, changes registry.Changes, compiled *kuma.Mesh) bool {
-	if x == nil || changes.Has(registry.ServiceEntries, destinationrule.Kind) {
+	if x == nil || changes.Has(registry.ServiceEntries, registry.Sidecars, destinationrule.Kind) {
 		return true
 	}
 	for a := range changes.Addresses {
@@ -86,7 +90,7 @@ func (x *outside) affected(c *Controller, changes registry.Changes, compiled *ku
 		}
 	}
 	for name := range changes.Services {
-		if was, used := x.externalNames[name]; x.services[name] || used && was != c.externalName(name) {
+		if x.services[name] || x.externalNames[name] != c.externalName(name) {
 			return true
 		}
 	}
@@ -100,22 +104,23 @@ func (c *Controller) publishOutside(changes registry.Changes, all bool, next map
 		return
 	}
 	if before != nil {
-		for at := range before.opened {
-			next[at.name()] = nil
-		}
-		for _, d := range before.refused {
-			next[d.Name] = nil
+		for _, name := range before.published {
+			next[name] = nil
 		}
 	}
-	c.outside.Store(c.deriveOutside(c.registry.List(registry.ServiceEntries), compiled, next))
+	own := map[string]*mesh.Resource{}
+	x := c.deriveOutside(c.registry.List, compiled, own)
+	x.published = slices.Collect(maps.Keys(own))
+	maps.Copy(next, own)
+	c.outside.Store(x)
 }
 
-// deriveOutside adds the destinations of some entries to next.
+// deriveOutside adds the destinations of the listed objects to next.
 func (c *Controller) deriveOutside(
-	all []*registry.Object, compiled *kuma.Mesh, next map[string]*mesh.Resource,
+	list func(*registry.Kind) []*registry.Object, compiled *kuma.Mesh, next map[string]*mesh.Resource,
 ) *outside {
 	b := outsideBuilder{c: c, next: next, outside: &outside{
-		opened: map[opening]*registry.Object{}, rules: map[registry.Key]bool{}, kuma: compiled,
+		opened: map[opening]*mesh.Destination{}, rules: map[registry.Key]bool{}, kuma: compiled,
 		addresses: map[netip.Addr]bool{}, services: map[registry.Name]bool{},
 		refused: map[opening]*mesh.Destination{}, externalNames: map[registry.Name]*registry.Service{},
 	}}
@@ -123,6 +128,9 @@ func (c *Controller) deriveOutside(
 	if compiled != nil {
 		b.kumaHosts = compiled.Hosts()
 	}
+	b.byHost = map[string][]entryHost{}
+	b.demands = c.derived.rules.Load().Demands(func(registry.Name) bool { return false })
+	all := list(registry.ServiceEntries)
 	entries := slices.DeleteFunc(slices.Clone(all), func(o *registry.Object) bool { return outsideOf(o) == nil })
 	slices.SortStableFunc(entries, func(x, y *registry.Object) int {
 		return cmp.Or(c.outsideRank(x)-c.outsideRank(y), x.Created.Compare(y.Created))
@@ -130,7 +138,10 @@ func (c *Controller) deriveOutside(
 	for _, o := range entries {
 		b.addEntry(o)
 	}
-	if c.settings.passthrough {
+	b.narrowWildcards()
+	b.openExternalNames(list(registry.Services))
+	b.addSidecars(list(registry.Sidecars))
+	if c.passthrough() {
 		b.refusePlaintext(all)
 	}
 	return b.outside
@@ -160,9 +171,11 @@ func (c *Controller) outsideFindings(unmatched []finding) []finding {
 
 type outsideBuilder struct {
 	*outside
-	c      *Controller
-	next   map[string]*mesh.Resource
-	budget quota.Quota[scope]
+	c       *Controller
+	next    map[string]*mesh.Resource
+	budget  quota.Quota[scope]
+	byHost  map[string][]entryHost
+	demands []destinationrule.Demand
 
 	// Of the current entry.
 	entry    *registry.Object
@@ -179,11 +192,46 @@ func (b *outsideBuilder) report(warning bool, effect, format string, args ...any
 	}
 }
 
+// begin makes an object the one that findings are about.
+func (b *outsideBuilder) begin(o *registry.Object) {
+	b.entry = o
+	b.reported = map[string]bool{}
+	b.usesSANs = false
+}
+
+// byAdmin reports whether no tenant can have written the current entry.
+func (b *outsideBuilder) byAdmin() bool {
+	return b.entry.Cluster == registry.Files || b.entry.Namespace == b.c.settings.config.RootNamespace
+}
+
+// rangeSize returns the number of a range's destinations, and dialedIn their addresses or its subnet.
+func rangeSize(p netip.Prefix) int {
+	if bits := p.Addr().BitLen() - p.Bits(); bits <= maxRangeBits {
+		return 1 << bits
+	}
+	return 1
+}
+
+func dialedIn(p netip.Prefix) (all []string) {
+	if rangeSize(p) == 1 && !p.IsSingleIP() {
+		return []string{p.String()}
+	}
+	for ip := p.Addr(); p.Contains(ip); ip = ip.Next() {
+		all = append(all, ip.String())
+	}
+	return all
+}
+
 func (b *outsideBuilder) addEntry(o *registry.Object) {
-	b.entry, b.reported, b.usesSANs = o, map[string]bool{}, false
+	b.begin(o)
 	x, ips := *outsideOf(o), 0
+	if x.Loopback && !b.byAdmin() {
+		b.report(true, "it opens nothing", "spec.endpoints: only an entry in %s or in mesh.files can name a loopback "+
+			"address, for a CUSTOM provider", b.c.settings.config.RootNamespace)
+		return
+	}
 	for _, p := range x.Ranges {
-		ips += 1 << (p.Addr().BitLen() - p.Bits())
+		ips += rangeSize(p)
 	}
 	// The size includes what is taken, so that no other namespace's pod can move an entry into or out of the budget.
 	size := len(x.Ports) * (len(x.Hosts) + ips) * max(len(x.Endpoints), 1)
@@ -201,9 +249,7 @@ func (b *outsideBuilder) addEntry(o *registry.Object) {
 	}
 	dialed := slices.Clone(x.Hosts)
 	for _, p := range x.Ranges {
-		for ip := p.Addr(); p.Contains(ip); ip = ip.Next() {
-			dialed = append(dialed, ip.String())
-		}
+		dialed = append(dialed, dialedIn(p)...)
 	}
 	listed := len(x.Endpoints)
 	x.Endpoints = slices.DeleteFunc(slices.Clone(x.Endpoints), func(e registry.OutsideEndpoint) bool {
@@ -277,7 +323,10 @@ func (b *outsideBuilder) inCluster(host string) bool {
 			return overlap(o, b.entry) && !(isPod && pod.HostNetwork)
 		})
 	}
-	if !registry.IsEntryHost(host) || strings.HasSuffix("."+host, "."+b.c.settings.config.ClusterDomain) {
+	if strings.Contains(host, "/") {
+		return false // agents leave a subnet's reserved addresses out
+	}
+	if !registry.IsEntryHost(strings.Replace(host, "*", "x", 1)) || strings.HasSuffix("."+host, "."+b.c.settings.config.ClusterDomain) {
 		return true
 	}
 	name, namespace, _ := strings.Cut(host, ".")
@@ -321,20 +370,50 @@ func (b *outsideBuilder) open(x *registry.Outside, s scope, dialed []string, siz
 	}
 	for _, host := range dialed {
 		for _, p := range x.Ports {
-			if !p.ByName && slices.Contains(x.Hosts, host) {
-				continue
-			}
-			if at := (opening{s, host, p.Number}); b.claim(at) {
-				d := b.destination(x, at, p)
+			at := opening{s, host, p.Number}
+			if d := b.destination(x, at, p); d != nil && b.claim(at) {
 				d.Rules = b.portRules(rules[ruleHost(host)], ruleHost(host), p.Number, x.SANs)
-				b.next[d.Name] = &mesh.Resource{Destination: d}
+				b.publish(at, d)
+				b.noteBreadth(d, host)
+				if d.DialedByName() {
+					b.byHost[host] = append(b.byHost[host], entryHost{at, x.SANs})
+				}
 			}
 		}
 	}
 }
 
-// openedFor returns the opening that applies to the clients of a scope, with its entry, or nil.
-func (x *outside) openedFor(at opening) (opening, *registry.Object) {
+func (b *outsideBuilder) publish(at opening, d *mesh.Destination) {
+	b.opened[at] = d
+	b.next[d.Name] = &mesh.Resource{Destination: d}
+}
+
+// noteBreadth lists what an entry opens beyond exact names and addresses, and warns of what passthrough prevents.
+func (b *outsideBuilder) noteBreadth(d *mesh.Destination, host string) {
+	o, port := d.Outside, d.Ports[0].Number
+	switch {
+	case o.Wildcard != "" || o.Subnet.IsValid():
+		b.note(fmt.Sprintf("it opens port %d of %s", port, host), "the cluster's own addresses stay closed")
+	case o.Resolved != "":
+		b.note(fmt.Sprintf("it opens port %d of %s", port, host), "TCP clients can dial its resolved addresses")
+	case !d.DialedByName() && o.Provider != "":
+		b.note("it leads "+host+" to the client's own pod", "only a CUSTOM provider of that name uses it")
+	}
+	if o.Resolved != "" && o.Host == "" && !o.AsDialed {
+		b.report(true, "add spec.addresses to lead clients there", "without a name, the proxy connects only to the "+
+			"address that a TCP client dials, and applies no endpoint or targetPort while that passes through")
+	}
+}
+
+func (b *outsideBuilder) note(cause, effect string) {
+	if !b.reported[cause] {
+		b.reported[cause] = true
+		b.notes = append(b.notes, findingOf(b.entry, cause, effect))
+	}
+}
+
+// openedFor returns the opening that applies to the clients of a scope, with its destination, or nil.
+func (x *outside) openedFor(at opening) (opening, *mesh.Destination) {
 	for _, s := range at.andWider() {
 		if wider := (opening{s, at.host, at.port}); x.opened[wider] != nil {
 			return wider, x.opened[wider]
@@ -345,30 +424,47 @@ func (x *outside) openedFor(at opening) (opening, *registry.Object) {
 
 func (b *outsideBuilder) claim(at opening) bool {
 	_, first := b.openedFor(at)
-	if first == nil {
-		b.opened[at] = b.entry
-	} else if first != b.entry {
-		b.report(true, "that entry applies", "ServiceEntry %s also opens port %d of %s", first.Name, at.port, at.host)
+	if first != nil && first.Outside.By != b.entry.Name.String() {
+		b.report(true, "that entry applies", "ServiceEntry %s also opens port %d of %s", first.Outside.By, at.port, at.host)
 	}
 	return first == nil
 }
 
+// destination returns nil if proxies cannot recognize the host on the port.
 func (b *outsideBuilder) destination(x *registry.Outside, at opening, p registry.OutsidePort) *mesh.Destination {
-	d := &mesh.Destination{
-		Name:    at.name(),
-		Outside: &mesh.Outside{By: b.entry.Name.String(), Cluster: at.cluster, Namespace: at.namespace},
-	}
-	to := at.host
-	if ip, err := netip.ParseAddr(at.host); err != nil {
-		d.Outside.Host = at.host
-	} else if at.namespace == "" {
+	o := &mesh.Outside{By: b.entry.Name.String(), Cluster: at.cluster, Namespace: at.namespace}
+	d := &mesh.Destination{Name: at.name(), Outside: o}
+	named := slices.Contains(x.Hosts, at.host)
+	wildcard := at.host[0] == '*'
+	ip, _ := netip.ParseAddr(at.host)
+	switch {
+	case x.Loopback:
+	case named && !p.ByName && (wildcard || !p.Opaque):
+		return nil
+	case wildcard:
+		o.Wildcard = at.host
+	case named:
+		if p.ByName {
+			o.Host = at.host
+		}
+		if p.Opaque {
+			o.Resolved = at.host
+		}
+	case !ip.IsValid():
+		o.Subnet = netip.MustParsePrefix(at.host) // from dialedIn
+	case at.namespace == "":
 		d.Addresses = map[string][]netip.Addr{at.cluster: {ip}}
-	} else {
+	default:
 		d.LocalAddresses = map[string][]netip.Addr{at.cluster: {ip}}
 	}
-	if x.ToHost && d.Outside.Host == "" {
+	if named && b.byAdmin() {
+		o.Provider = at.host
+	}
+	to := at.host
+	if x.ToHost && !named {
 		to = x.Host
 	}
+	o.AsDialed = to == at.host && len(x.Endpoints) == 0 && p.Target == p.Number
 	var endpoints []mesh.Endpoint
 	for _, e := range x.Endpoints {
 		endpoints = append(endpoints, mesh.Endpoint{Address: e.Address, Port: cmp.Or(e.Ports[p.Name], p.Target)})

@@ -72,7 +72,7 @@ func (b *outsideBuilder) refusePlaintext(entries []*registry.Object) {
 			}
 		}
 	}
-	for _, d := range b.c.derived.rules.Load().Demands(func(registry.Name) bool { return false }) {
+	for _, d := range b.demands {
 		if !inMesh[d.Namespace+"/"+d.Host] {
 			r.refuseFor(d, wildcards)
 		}
@@ -89,16 +89,16 @@ func isOutsideHost(host string) bool {
 }
 
 // scopesOf returns the clients that an entry or a rule may affect.
-func (r *refuser) scopesOf(o *registry.Object) (all []scope) {
+func (b *outsideBuilder) scopesOf(o *registry.Object) (all []scope) {
 	namespaces := []string{o.Namespace}
-	if o.Namespace == r.c.settings.config.RootNamespace {
+	if o.Namespace == b.c.settings.config.RootNamespace {
 		namespaces = []string{""}
 		if o.Kind == registry.ServiceEntries && outsideOf(o) != nil && outsideOf(o).ExportTo != nil {
 			namespaces = outsideOf(o).ExportTo
 		}
 	}
 	for _, namespace := range namespaces {
-		all = append(all, scope{r.c.scopeOf(o.Cluster), namespace})
+		all = append(all, scope{b.c.scopeOf(o.Cluster), namespace})
 	}
 	return all
 }
@@ -108,13 +108,12 @@ func (r *refuser) scopesOf(o *registry.Object) (all []scope) {
 func (r *refuser) refuseFor(d destinationrule.Demand, wildcards map[opening][]registry.ServicePort) {
 	t := target{scope: r.scopesOf(d.Object)[0], host: d.Host, names: []string{d.Host}}
 	if s := d.Service; s.Name != "" {
-		service := r.c.externalName(s)
-		r.externalNames[s] = service
+		service := r.externalNames[s]
 		if service == nil {
 			return
 		}
 		t.ports = slices.Clone(service.Ports)
-		t.names = append(t.names, s.Name, s.Name+"."+s.Namespace, s.Name+"."+s.Namespace+".svc")
+		t.names = r.c.namesOf(s)
 	} else if !isOutsideHost(strings.ReplaceAll(d.Host, "_", "x")) || r.kumaHosts[d.Host] {
 		return
 	}
@@ -172,11 +171,15 @@ func (r *refuser) refuse(by *registry.Object, t target) {
 				return
 			}
 		}
+		cause := fmt.Sprintf("no ServiceEntry opens port %d of %s, so proxies cannot start TLS", p.Number, t.host)
+		_, opened := r.openedFor(opening{t.scope, t.host, p.Number})
+		if opened != nil {
+			cause = fmt.Sprintf("on port %d, proxies recognize %s by its addresses", p.Number, t.host)
+		}
 		for _, o := range used {
 			if r.told[o] < maxTold && requires(ruleOf(o)) {
 				r.told[o]++
-				r.tell(o, t.quiet, fmt.Sprintf("no ServiceEntry opens port %d of %s, so proxies cannot start TLS",
-					p.Number, t.host), effect)
+				r.tell(o, t.quiet || opened != nil, cause, effect)
 			}
 		}
 	}
@@ -185,13 +188,13 @@ func (r *refuser) refuse(by *registry.Object, t target) {
 // isOpen reports whether the target's clients already get a destination that applies its rules.
 func (r *refuser) isOpen(t target, port uint16) bool {
 	closed := func(host string) bool {
-		_, by := r.openedFor(opening{t.scope, host, port})
-		return by == nil
+		_, d := r.openedFor(opening{t.scope, host, port})
+		return d == nil || d.Outside.Resolved != "" // the client may resolve it to another address than its proxy
 	}
 	if len(t.addresses) == 0 {
 		return !closed(t.host)
 	}
-	return !slices.ContainsFunc(t.addresses, func(p netip.Prefix) bool { return closed(p.Addr().String()) })
+	return !slices.ContainsFunc(t.addresses, func(p netip.Prefix) bool { return closed(p.Addr().String()) && closed(p.String()) })
 }
 
 // add publishes one refusal, and reports whether it fits.
@@ -275,24 +278,20 @@ func (b *outsideBuilder) hostWithTLS(s scope) (_ string, fits bool) {
 // refusal returns the object because of which a client's plaintext to a host is refused, or "".
 func (x *outside) refusal(client mesh.Client, host string, port uint16) (by string) {
 	for at, d := range x.refused {
-		if at.port == port && matchesHost(d.Outside.TLSOnly, host) && d.ExistsFor(client) {
+		if at.port == port && mesh.MatchesHost(d.Outside.TLSOnly, host) && d.ExistsFor(client) {
 			by = max(by, d.Outside.By)
 		}
 	}
 	return by
 }
 
-func matchesHost(pattern, host string) bool {
-	suffix, wildcard := strings.CutPrefix(strings.ToLower(pattern), "*")
-	return suffix == host || wildcard && strings.HasSuffix(host, suffix)
-}
-
-// DemandsTLS reports whether proxies must refuse some plaintext to outside hosts, or apply meshMTLS. c may be nil.
-func (c *Controller) DemandsTLS() bool {
+// NeedsCurrentAgents reports whether proxies must apply meshMTLS or a Sidecar, or refuse some plaintext to outside
+// hosts. c may be nil.
+func (c *Controller) NeedsCurrentAgents() bool {
 	if c == nil {
 		return false
 	}
-	refuses := func(v *Controller) bool { x := v.outside.Load(); return x != nil && len(x.refused) > 0 }
+	refuses := func(v *Controller) bool { x := v.outside.Load(); return x != nil && len(x.refused)+len(x.sidecars) > 0 }
 	s := c.proxySettings()
 	return s.OnlyTLS13 || len(s.CipherSuites) > 0 || slices.ContainsFunc(c.serving(), refuses)
 }

@@ -55,8 +55,12 @@ func (c *Controller) derivePods(dirty map[netip.Addr]bool, all bool, next map[st
 	for ip := range dirty {
 		for scope := range scopes {
 			at := mesh.PodAddress{Cluster: scope, IP: ip}
-			if o := p.proxiedPod(at); o != nil {
+			o := p.holder(at)
+			reserved := o != nil && c.reserve(ip)
+			if o != nil && o.Kind == registry.Pods && o.Labels[mesh.ProxyLabel] == mesh.ProxyLabelValue {
 				next[at.Key()] = &mesh.Resource{Pod: p.pod(o, at)}
+			} else if reserved {
+				next[at.Key()] = &mesh.Resource{Reserved: true}
 			} else if c.table.Has(at.Key()) {
 				next[at.Key()] = nil
 			}
@@ -100,18 +104,27 @@ func markRedeclared(before, after *mesh.Resource, dirty map[netip.Addr]bool) {
 	}
 }
 
-// proxiedPod returns the pod that has an address, if it has a proxy. Pods on the host network have no address of their
-// own.
-func (p podPass) proxiedPod(at mesh.PodAddress) *registry.Object {
+// reserve adds the network of a pod's or Service's address to mesh.Settings, and reports whether any entry could open
+// the address. No network is removed, because each change drains the TLS connections to wildcard hosts.
+func (c *Controller) reserve(ip netip.Addr) bool {
+	if len(c.settings.config.EgressNamespaces) == 0 {
+		return false
+	}
+	network := netip.PrefixFrom(ip, min(ip.BitLen()/2, 48)).Masked()
+	if i, known := slices.BinarySearchFunc(c.derived.networks, network, netip.Prefix.Compare); !known {
+		c.derived.networks = slices.Insert(c.derived.networks, i, network)
+	}
+	return true
+}
+
+// holder returns the pod or Service that has an address, or nil. Pods on the host network have no address of their own.
+func (p podPass) holder(at mesh.PodAddress) *registry.Object {
 	var best *registry.Object
 	for _, o := range p.registry.Holders(at.IP) {
 		if pod, _ := o.Value.(*registry.Pod); p.scopeOf(o.Cluster) == at.Cluster && (pod == nil || !pod.HostNetwork) &&
 			(best == nil || compareHolders(o, best) < 0) {
 			best = o
 		}
-	}
-	if best == nil || best.Kind != registry.Pods || best.Labels[mesh.ProxyLabel] != mesh.ProxyLabelValue {
-		return nil
 	}
 	return best
 }

@@ -21,7 +21,7 @@ type Remark struct {
 
 // Review returns the remarks on the ServiceEntries and DestinationRules among some objects of one cluster.
 func Review(config Config, objects []*registry.Object) []Remark {
-	r := registry.New([]string{registry.Files}, destinationrule.Kind)
+	r := registry.New([]string{registry.Files}, destinationrule.Kind, registry.Sidecars)
 	objects = slices.Clone(objects)
 	for i, o := range objects {
 		objects[i] = new(*o)
@@ -35,7 +35,7 @@ func review(s *Settings, r *registry.Registry, list func(*registry.Kind) []*regi
 	c := &Controller{settings: s, registry: r}
 	rules := c.indexRules(list(destinationrule.Kind))
 	c.derived.rules.Store(rules)
-	x := c.deriveOutside(list(registry.ServiceEntries), nil, map[string]*mesh.Resource{})
+	x := c.deriveOutside(list, nil, map[string]*mesh.Resource{})
 	for i, f := range slices.Concat(x.notes, x.found, ruleFindings(rules.Problems)) {
 		all = append(all, Remark{f.Key, f.source, f.cause + "; " + f.effect, f.closed, i < len(x.notes)})
 	}
@@ -45,7 +45,7 @@ func review(s *Settings, r *registry.Registry, list func(*registry.Kind) []*regi
 // Admit returns the warnings for a valid entry or rule that is about to be stored, including those that it causes for
 // the other objects of its namespace. c may be nil.
 func (c *Controller) Admit(o *registry.Object) (warnings []policy.Problem) {
-	if c == nil || o.Kind != registry.ServiceEntries && o.Kind != destinationrule.Kind {
+	if c == nil || !slices.Contains([]*registry.Kind{registry.ServiceEntries, registry.Sidecars, destinationrule.Kind}, o.Kind) {
 		return nil
 	}
 	r := c.viewOf(o.Cluster).registry

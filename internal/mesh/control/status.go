@@ -42,7 +42,7 @@ func (c *Controller) GetMeshStatus(
 	if err := c.admit(ctx); err != nil {
 		return nil, err
 	}
-	resp := &chanceryv1.GetMeshStatusResponse{Passthrough: c.settings.passthrough, SourceErrors: c.trouble(0)}
+	resp := &chanceryv1.GetMeshStatusResponse{Passthrough: c.passthrough(), SourceErrors: c.trouble(0)}
 	ambient := c.ambientAddresses()
 	services := map[string]bool{}
 	count := func(d *mesh.Destination) {

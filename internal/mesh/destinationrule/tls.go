@@ -9,6 +9,7 @@ import (
 	"unicode"
 
 	networking "istio.io/api/networking/v1alpha3"
+	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/chancery-project/chancery/internal/mesh"
 )
@@ -99,7 +100,6 @@ func (p *parser) clientTLS(field string, in *networking.ClientTLSSettings) mesh.
 			p.fail(field+"."+name, "is not supported%s", advice)
 		}
 	}
-	unsupported("credentialName", in.GetCredentialName(), "; mount the Secret and name its files")
 	unsupported("caCertCredentialName", in.GetCaCertCredentialName(), "; mount it and set caCertificates")
 	unsupported("caCrl", in.GetCaCrl(), "")
 	if counts("sni", in.GetSni() != "", mesh.Simple, mesh.Mutual, mesh.MeshMutual) {
@@ -116,6 +116,18 @@ func (p *parser) clientTLS(field string, in *networking.ClientTLSSettings) mesh.
 	t.CertFile = file("clientCertificate", in.GetClientCertificate(), mesh.Mutual)
 	t.KeyFile = file("privateKey", in.GetPrivateKey(), mesh.Mutual)
 	t.SkipVerify = counts("insecureSkipVerify", in.GetInsecureSkipVerify().GetValue(), mesh.Simple, mesh.Mutual)
+	if secret := in.GetCredentialName(); counts("credentialName", secret != "", mesh.Simple, mesh.Mutual) {
+		if len(validation.IsDNS1123Subdomain(secret)) > 0 || t.CertFile+t.KeyFile != "" {
+			p.fail(field+".credentialName", "must be the name of a Secret, without clientCertificate and privateKey")
+		}
+		if t.Mode == mesh.Mutual {
+			t.CertFile = mesh.SecretsDir + secret + "/tls.crt"
+			t.KeyFile = mesh.SecretsDir + secret + "/tls.key"
+		}
+		if in.GetCaCertificates() == "" && !t.SkipVerify {
+			t.CAFile = mesh.SecretsDir + secret + "/ca.crt"
+		}
+	}
 	switch {
 	case t.Mode == mesh.Mutual && in.GetCredentialName() == "" && (t.CertFile == "" || t.KeyFile == ""):
 		p.fail(field+".clientCertificate", "and privateKey are required with mode MUTUAL")

@@ -9,14 +9,17 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/validation"
 
+	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/mesh/capture"
 	"github.com/chancery-project/chancery/internal/policies/gateway"
 )
 
 const (
-	// httpsVolume starts the names of the volumes with a gateway's certificates.
+	// httpsVolume starts the names of the volumes with certificates.
 	httpsVolume = "chancery-proxy-https-"
 	httpsDir    = "/etc/chancery-https/"
+	// egressSecrets lists the Secrets that DestinationRules and ExternalServices may name.
+	egressSecrets = annotationPrefix + "egress-secrets"
 )
 
 // httpsSecrets validates what a pod declares as a gateway, and returns the Secrets with its certificates.
@@ -32,19 +35,42 @@ func httpsSecrets(pod *corev1.Pod) ([]string, error) {
 	case slices.ContainsFunc(excluded, edge.Terminates):
 		return nil, fmt.Errorf("a port of the label %s is also in the annotation %s, so it would bypass the proxy",
 			gateway.HTTPSLabel, excludeInboundPorts)
-	case strings.Count(list, ",") >= gateway.MaxCertificates:
-		return nil, fmt.Errorf("annotation %s names more than %d Secrets",
-			gateway.SecretsAnnotation, gateway.MaxCertificates)
 	}
-	names := strings.Split(list, ",")
-	for i, name := range names {
-		names[i] = strings.TrimSpace(name)
-		if len(validation.IsDNS1123Subdomain(names[i])) > 0 {
-			return nil, fmt.Errorf("annotation %s: %.80q is not the name of a Secret in the pod's namespace",
-				gateway.SecretsAnnotation, name)
+	return secretNames(pod, gateway.SecretsAnnotation)
+}
+
+// secretNames returns the Secrets that an annotation lists.
+func secretNames(pod *corev1.Pod, annotation string) (names []string, _ error) {
+	list := pod.Annotations[annotation]
+	if list == "" {
+		return nil, nil
+	}
+	if strings.Count(list, ",") >= gateway.MaxCertificates {
+		return nil, fmt.Errorf("annotation %s names more than %d Secrets", annotation, gateway.MaxCertificates)
+	}
+	for name := range strings.SplitSeq(list, ",") {
+		names = append(names, strings.TrimSpace(name))
+		if len(validation.IsDNS1123Subdomain(strings.TrimSpace(name))) > 0 {
+			return nil, fmt.Errorf("annotation %s: %.80q is not the name of a Secret in the pod's namespace", annotation, name)
 		}
 	}
 	return names, nil
+}
+
+func secretVolume(name, secret string) corev1.Volume {
+	return corev1.Volume{Name: name, VolumeSource: corev1.VolumeSource{Secret: &corev1.SecretVolumeSource{SecretName: secret}}}
+}
+
+// mountClientSecrets gives the proxy the Secrets for its own connections, and returns their volumes.
+func mountClientSecrets(secrets []string, containers []corev1.Container) (all []corev1.Volume) {
+	proxy := &containers[slices.IndexFunc(containers, func(c corev1.Container) bool { return c.Name == proxyContainer })]
+	for i, secret := range slices.Compact(slices.Sorted(slices.Values(secrets))) {
+		name := fmt.Sprint(httpsVolume, "client-", i)
+		all = append(all, secretVolume(name, secret))
+		proxy.VolumeMounts = append(proxy.VolumeMounts,
+			corev1.VolumeMount{Name: name, MountPath: mesh.SecretsDir + secret, ReadOnly: true})
+	}
+	return all
 }
 
 // mountCertificates gives the Secrets to the proxy and to the containers that check them, and returns their volumes.
@@ -52,9 +78,7 @@ func httpsSecrets(pod *corev1.Pod) ([]string, error) {
 func mountCertificates(secrets []string, containers []corev1.Container) (all []corev1.Volume) {
 	for i, secret := range secrets {
 		name, dir := httpsVolume+strconv.Itoa(i), httpsDir+strconv.Itoa(i)+"/"+secret
-		all = append(all, corev1.Volume{
-			Name: name, VolumeSource: corev1.VolumeSource{Secret: &corev1.SecretVolumeSource{SecretName: secret}},
-		})
+		all = append(all, secretVolume(name, secret))
 		for j := range containers {
 			c := &containers[j]
 			if i == 0 && c.Name == initContainer {

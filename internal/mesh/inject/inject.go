@@ -64,7 +64,11 @@ func (in *Injector) patch(pod *corev1.Pod, namespace func() *constraints) ([]ope
 	if err != nil {
 		return nil, err
 	}
-	allVolumes := slices.Concat(volumes, mountCertificates(secrets, containers))
+	clientSecrets, err := secretNames(pod, egressSecrets)
+	if err != nil {
+		return nil, err
+	}
+	allVolumes := slices.Concat(volumes, mountCertificates(secrets, containers), mountClientSecrets(clientSecrets, containers))
 	annotated, err := parseResourceAnnotations(pod.Annotations)
 	if err != nil {
 		return nil, err

@@ -18,7 +18,7 @@ const maxWarnings = 5
 // knownAnnotations are all that a pod can have. Injection checks the values of its own.
 var knownAnnotations = slices.AppendSeq([]string{
 	excludeInboundPorts, excludeOutboundPorts, excludeOutboundNetworks, metricsAnnotation,
-	cpuRequest, cpuLimit, memoryRequest, memoryLimit, gateway.SecretsAnnotation,
+	cpuRequest, cpuLimit, memoryRequest, memoryLimit, gateway.SecretsAnnotation, egressSecrets,
 }, maps.Keys(choice.Checks))
 
 var knownLabels = []string{
@@ -33,7 +33,8 @@ func Review(labels, annotations map[string]string) []string {
 	pod.Annotations = annotations
 	_, setupErr := new(Injector).setup(annotations, false)
 	_, resourceErr := parseResourceAnnotations(annotations)
-	if err := cmp.Or(gateway.Of(labels, false).Err, setupErr, resourceErr); err != nil {
+	_, secretErr := secretNames(pod, egressSecrets)
+	if err := cmp.Or(gateway.Of(labels, false).Err, setupErr, resourceErr, secretErr); err != nil {
 		return append(warnings(pod), err.Error())
 	}
 	return warnings(pod)

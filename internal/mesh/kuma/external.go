@@ -12,6 +12,8 @@ import (
 	"strconv"
 	"strings"
 
+	"k8s.io/apimachinery/pkg/util/validation"
+
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
 	"github.com/chancery-project/chancery/policy"
@@ -169,9 +171,12 @@ func unbase64(text string) ([]byte, bool) {
 
 // file returns the path of a data source. Destinations are sent to every agent, so they cannot carry a key.
 func (p *parser) file(field string, s *dataSource) string {
+	if len(validation.IsDNS1123Subdomain(s.Secret)) == 0 {
+		return mesh.SecretsDir + s.Secret + "/value"
+	}
 	if !path.IsAbs(s.File) {
-		p.unsupported(field, "must be `file` with an absolute path in the proxy's container; secrets are not read, and "+
-			"only caCert may be inline")
+		p.unsupported(field, "must be a `secret` that the pod mounts, or a `file` with an absolute path in the proxy's "+
+			"container; only caCert may be inline")
 	} else if err := mesh.CheckFile(path.Clean(s.File)); err != nil {
 		p.unsupported(field, err.Error())
 	}

@@ -164,8 +164,9 @@ type Service struct {
 	Headless  bool
 	// IPv4 and IPv6 reflect spec.ipFamilies. A Service in a file may have neither.
 	IPv4, IPv6 bool
-	// External marks type ExternalName.
-	External bool
+	// External marks type ExternalName, and ExternalName is the host that it stands for.
+	External     bool
+	ExternalName string
 	// Ports are the TCP ports.
 	Ports []ServicePort
 	// TrafficDistribution, NodeLocal and PublishNotReady reflect the spec's fields; NodeLocal is internalTrafficPolicy.
@@ -199,7 +200,8 @@ func serviceOf(spec *corev1.ServiceSpec) (any, []policy.Problem) {
 		Headless: spec.ClusterIP == "None", External: spec.Type == "ExternalName",
 		IPv4: slices.Contains(spec.IPFamilies, "IPv4"), IPv6: slices.Contains(spec.IPFamilies, "IPv6"),
 		TrafficDistribution: valueOr(spec.TrafficDistribution, ""), Sticky: spec.SessionAffinity == "ClientIP",
-		NodeLocal: valueOr(spec.InternalTrafficPolicy, "") == "Local", PublishNotReady: spec.PublishNotReadyAddresses,
+		ExternalName: spec.ExternalName,
+		NodeLocal:    valueOr(spec.InternalTrafficPolicy, "") == "Local", PublishNotReady: spec.PublishNotReadyAddresses,
 	}
 	for i, p := range spec.Ports {
 		port := ServicePort{Name: p.Name, Number: uint16(p.Port), TargetName: p.TargetPort.StrVal}

@@ -17,20 +17,19 @@ import (
 // This file reads the ServiceEntries for hosts and addresses outside the mesh. Such an entry only grants access, so one
 // that is not understood opens nothing.
 
-// maxRangeBits limits the host bits of a range. Each of its addresses becomes a destination.
-const maxRangeBits = 8
-
 const opensNothing = "the entry opens nothing"
 
 // Outside is what a ServiceEntry asks to open. It has at least one port, with a host or an address.
 type Outside struct {
-	// Hosts are the DNS names that clients may dial, on the ports marked ByName.
+	// Hosts are the DNS names that clients may dial. Each may have a leading wildcard.
 	Hosts []string
 	// Ranges are the addresses that clients may dial.
 	Ranges []netip.Prefix
 	Ports  []OutsidePort
 	// Endpoints are where connections go. If there are none, they go to the host or address that was dialed.
 	Endpoints []OutsideEndpoint
+	// Loopback is set if the endpoints are in the client's own pod. Only an ext_authz provider can use them.
+	Loopback bool
 	// Host is the entry's first host. With ToHost, Ranges lead to it.
 	Host   string
 	ToHost bool
@@ -43,8 +42,8 @@ type Outside struct {
 // OutsidePort is a port of an Outside.
 type OutsidePort struct {
 	ServicePort
-	// ByName is set if clients send the host's name, in HTTP or TLS.
-	ByName bool
+	// ByName is set if clients send the host's name, in HTTP or TLS. Opaque is set if some may not.
+	ByName, Opaque bool
 }
 
 // OutsideEndpoint has an IP address or a DNS name, and its ports by the name of the entry's port.
@@ -81,23 +80,22 @@ type entryPort struct {
 	TargetPort uint16 `json:"targetPort"`
 }
 
-// entrySpec decodes a ServiceEntry's spec. If a field is unknown or invalid, it warns of the effect and returns nil.
-func (r *entryReader) entrySpec(data []byte, effect string) *serviceEntrySpec {
+// strictSpec decodes an object's spec. If a field is unknown or invalid, it warns of the effect and returns false.
+func (r *entryReader) strictSpec(data []byte, spec any, effect string) bool {
 	var top map[string]jsontext.Value
 	if json.Unmarshal(data, &top) != nil || top["spec"] == nil {
 		r.warn("spec", "is missing or invalid")
-		return nil
+		return false
 	}
 	for name := range top {
 		if !slices.Contains(topFields, name) { // such as an exportTo with the wrong indentation
 			r.warn("spec", "has an unknown field beside it, so %s", effect)
-			return nil
+			return false
 		}
 	}
-	spec := new(serviceEntrySpec)
 	err := json.Unmarshal(top["spec"], spec, json.RejectUnknownMembers(true))
 	if err == nil {
-		return spec
+		return true
 	}
 	field, cause := "spec", "invalid value"
 	if e, ok := errors.AsType[*json.SemanticError](err); ok {
@@ -107,13 +105,13 @@ func (r *entryReader) entrySpec(data []byte, effect string) *serviceEntrySpec {
 		cause = "unknown field"
 	}
 	r.warn(field, "%s, so %s", cause, effect)
-	return nil
+	return false
 }
 
 // parseOutside returns what a ServiceEntry without a workloadSelector opens, or nil. It warns about everything else.
 func parseOutside(r *entryReader, data []byte) *Outside {
-	spec := r.entrySpec(data, opensNothing)
-	if spec == nil || !r.isOutside(spec) {
+	spec := new(serviceEntrySpec)
+	if !r.strictSpec(data, spec, opensNothing) || !r.isOutside(spec) {
 		return nil
 	}
 	x := &Outside{Host: strings.ToLower(spec.Hosts[0]), SANs: spec.SANs}
@@ -154,14 +152,19 @@ func (r *entryReader) isOutside(spec *serviceEntrySpec) bool {
 // resolution sets where connections go, and reports whether they can go anywhere.
 func (r *entryReader) resolution(x *Outside, spec *serviceEntrySpec) bool {
 	mode := cmp.Or(spec.Resolution, "NONE")
-	byDNS := mode == "DNS" || mode == "DNS_ROUND_ROBIN"
+	byDNS := mode == "DNS" || mode == "DNS_ROUND_ROBIN" || mode == "DYNAMIC_DNS"
 	names := map[string]bool{}
 	for _, p := range spec.Ports {
 		names[p.Name] = true
 	}
+	x.Loopback = len(spec.Endpoints) > 0
+	for _, e := range spec.Endpoints {
+		ip, _ := netip.ParseAddr(e.Address)
+		x.Loopback = x.Loopback && ip.IsLoopback() && ip.Zone() == ""
+	}
 	for _, e := range spec.Endpoints {
 		address := strings.ToLower(e.Address)
-		if ip, err := netip.ParseAddr(address); err == nil && isRemote(ip) {
+		if ip, err := netip.ParseAddr(address); err == nil && (isRemote(ip) || x.Loopback) {
 			x.Endpoints = append(x.Endpoints, OutsideEndpoint{ip.Unmap().String(), e.Ports})
 		} else if byDNS && isDNSName(address) {
 			x.Endpoints = append(x.Endpoints, OutsideEndpoint{address, e.Ports})
@@ -221,9 +224,9 @@ func (r *entryReader) exportTo(x *Outside, all []string) bool {
 // dialed sets the hosts and addresses that clients may dial.
 func (r *entryReader) dialed(x *Outside, spec *serviceEntrySpec) {
 	for _, p := range r.Addresses {
-		if p.Addr().BitLen()-p.Bits() > maxRangeBits {
-			r.warn("spec.addresses", "%s is not opened: a range may have at most %d addresses", p, 1<<maxRangeBits)
-		} else if !isRemote(p.Addr()) {
+		// Only an entry that lists it alone opens a link-local address.
+		fromZero := p.Addr().IsUnspecified() && p.Bits() < 8
+		if usable := p.Addr().IsGlobalUnicast() || fromZero || p.IsSingleIP() && isRemote(p.Addr()); !usable {
 			r.warn("spec.addresses", "%s is not opened: it is not the address of another host", p)
 		} else {
 			x.Ranges = append(x.Ranges, p)
@@ -233,9 +236,12 @@ func (r *entryReader) dialed(x *Outside, spec *serviceEntrySpec) {
 		return // the hosts only label the addresses, and may resolve to others
 	}
 	for _, host := range spec.Hosts {
-		if host = strings.ToLower(host); strings.HasPrefix(host, "*") {
-			r.warn("spec.hosts", "%.80q is not opened: a proxy cannot resolve a wildcard; list each host", host)
-		} else if !IsEntryHost(host) || !isDNSName(host) {
+		host = strings.ToLower(host)
+		example := host
+		if suffix, wildcard := strings.CutPrefix(host, "*."); wildcard {
+			example = "x." + suffix
+		}
+		if !IsEntryHost(example) || !isDNSName(example) {
 			r.warn("spec.hosts", "%.80q is not opened: it is not a full DNS name outside the cluster", host)
 		} else if !slices.Contains(x.Hosts, host) {
 			x.Hosts = append(x.Hosts, host)
@@ -252,7 +258,14 @@ func (r *entryReader) outsidePorts(x *Outside, spec *serviceEntrySpec) {
 		declared := strings.ToLower(cmp.Or(p.Protocol, p.Name))
 		word, _, _ := strings.Cut(declared, "-")
 		protocol := protocolOf(declared, p.Number)
-		byName := protocol != mesh.TCP || word == "tls" || word == "https"
+		web := p.Number == 80 || p.Number == 443
+		tcp := protocol == mesh.TCP && word != "tls" && word != "https"
+		byName := !tcp || web && len(x.Ranges) == 0
+		opaque := (tcp || protocol == mesh.Unknown && !web) && len(x.Ranges) == 0
+		if !byName && opaque && slices.ContainsFunc(x.Hosts, func(host string) bool { return host[0] == '*' }) {
+			r.warn("spec.ports", "port %d is not opened for wildcards: TCP carries no host name; list each host, or "+
+				"declare the protocol TLS if clients begin with a TLS handshake", p.Number)
+		}
 		switch {
 		case word == "udp":
 			r.warn("spec.ports.protocol", "port %d has no effect: proxies do not capture UDP", p.Number)
@@ -260,12 +273,9 @@ func (r *entryReader) outsidePorts(x *Outside, spec *serviceEntrySpec) {
 			r.warn("spec.ports.protocol", "port %d is not opened: %.40q is unknown", p.Number, p.Protocol)
 		case seen[p.Number] || slices.Contains(proxyPorts, p.Number):
 			r.warn("spec.ports.number", "port %d is not opened: it is missing, repeated or the proxy's own", p.Number)
-		case !byName && len(x.Ranges) == 0:
-			r.warn("spec.ports", "port %d is not opened: TCP carries no host name; add spec.addresses, or "+
-				"declare the protocol TLS if clients begin with a TLS handshake", p.Number)
 		default:
 			seen[p.Number] = true
-			x.Ports = append(x.Ports, OutsidePort{ByName: byName, ServicePort: ServicePort{
+			x.Ports = append(x.Ports, OutsidePort{ByName: byName, Opaque: opaque, ServicePort: ServicePort{
 				Name: p.Name, Number: p.Number, Target: cmp.Or(p.TargetPort, p.Number),
 				Protocol: cmp.Or(protocol, mesh.TCP), // which also recognizes HTTP by name
 			}})

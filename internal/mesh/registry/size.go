@@ -32,7 +32,7 @@ func (o *Object) measure(data []byte) int {
 	case *Pod:
 		size += len(v.Account) + len(v.Node) + len(v.OwnerKind) + len(v.OwnerName)
 	case *Service:
-		size += len(v.TrafficDistribution)
+		size += len(v.TrafficDistribution) + len(v.ExternalName)
 		for _, p := range v.Ports {
 			size += entryOverhead + len(p.Name) + len(p.TargetName)
 		}

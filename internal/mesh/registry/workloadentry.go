@@ -139,8 +139,8 @@ func parseSelected(r *entryReader, data []byte) *Service {
 
 // checkSelecting warns about the fields that have no effect in a ServiceEntry with a workloadSelector.
 func (r *entryReader) checkSelecting(data []byte) {
-	spec := r.entrySpec(data, "it has no effect")
-	if spec == nil {
+	spec := new(serviceEntrySpec)
+	if !r.strictSpec(data, spec, "it has no effect") {
 		return
 	}
 	if len(spec.Endpoints) > 0 {

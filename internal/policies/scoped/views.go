@@ -39,7 +39,7 @@ type Config struct {
 
 // Views holds the policies of each cluster. It is safe for concurrent use, but one source's changes must not overlap.
 type Views struct {
-	tls      atomic.Value // a policy.MeshTLS
+	mesh     atomic.Value // policy.Mesh
 	all      *attach.Attacher
 	own      map[string]*attach.Attacher // by cluster; empty unless there are several
 	sources  map[string]Source
@@ -73,7 +73,7 @@ func New(c Config) *Views {
 		}
 	}
 	v := Of(attach.NewWith(c.Resolver(), c.Mesh, names...))
-	v.tls.Store(c.Mesh.TLS)
+	v.mesh.Store(c.Mesh)
 	if len(hasPolicies) < 2 {
 		return v
 	}
@@ -219,17 +219,17 @@ func (v *Views) Known(cluster string) bool {
 
 // SetMesh sets the mesh-wide settings.
 func (v *Views) SetMesh(mesh policy.Mesh) {
-	v.tls.Store(mesh.TLS)
+	v.mesh.Store(mesh)
 	defer v.relayPeers()()
 	for _, a := range v.feeds[""] {
 		a.SetMesh(mesh)
 	}
 }
 
-// TLS returns the settings of mesh mTLS. PeersChanged reports their changes.
-func (v *Views) TLS() policy.MeshTLS {
-	tls, _ := v.tls.Load().(policy.MeshTLS)
-	return tls
+// Mesh returns the mesh-wide settings. PeersChanged reports their changes.
+func (v *Views) Mesh() policy.Mesh {
+	mesh, _ := v.mesh.Load().(policy.Mesh)
+	return mesh
 }
 
 // Limit is like that of attach.Attacher.

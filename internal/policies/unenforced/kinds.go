@@ -22,7 +22,7 @@ const istioNetworking, istioExtensions = "networking.istio.io", "extensions.isti
 
 // Kinds are those whose effect is known. The chart lets a server watch them, and sends them to its webhook.
 var Kinds = []Kind{
-	{istioNetworking, "Sidecar", "sidecars", "v1alpha3", "its limits on outbound traffic and its listeners do not apply"},
+	{istioNetworking, "Sidecar", "sidecars", "v1alpha3", ""}, // see IsSidecar
 	{istioNetworking, "EnvoyFilter", "envoyfilters", "v1alpha3", "its filters do not run"},
 	{istioNetworking, "VirtualService", "", "", "requests go to the service that they address"},
 	{istioExtensions, "WasmPlugin", "wasmplugins", "v1alpha1", "its plugin does not run"},

@@ -34,6 +34,11 @@ func MeshKinds() []*registry.Kind {
 		kuma.Kinds...)
 }
 
+// IsSidecar reports whether a document is a Sidecar, which a server reads only with mesh.enforceRegistryOnly.
+func IsSidecar(d yamldoc.Document) bool {
+	return registry.KindOf([]*registry.Kind{registry.Sidecars}, d) != nil
+}
+
 // Why explains that a document is not enforced. It returns "" for kinds that Chancery reads, even if they are
 // invalid, and for objects that do not configure a mesh.
 func Why(d yamldoc.Document) string {
@@ -51,6 +56,8 @@ func Why(d yamldoc.Document) string {
 	switch {
 	case manifests.Resembles(d.Kind, linkerd.KindNamespace) && bytes.Contains(d.JSON, []byte(`"config.linkerd.io/default-in`)):
 		return "config.linkerd.io/default-inbound-policy must be in metadata.annotations of a v1 Namespace; check for typos"
+	case IsSidecar(d):
+		return "its limits on outbound traffic need mesh.enforceRegistryOnly, which applies only outboundTrafficPolicy"
 	case project == "":
 		return ""
 	case strings.HasSuffix(d.Kind, "Route") && d.Group() != kuma.Group:

@@ -11,10 +11,12 @@ import (
 // fallbackProblems returns the findings about agents that check less than they should.
 func (d Distributor) fallbackProblems() []*health.Result {
 	withheld, all := d.hub.Fallbacks()
-	var certificates, others []string
+	var certificates, unsupported, others []string
 	for _, line := range all {
 		if _, notice, _ := strings.Cut(line, ": "); strings.HasPrefix(notice, syncwire.NoticeCertificate) {
 			certificates = append(certificates, notice)
+		} else if strings.HasPrefix(notice, syncwire.NoticeUnsupported) {
+			unsupported = append(unsupported, notice)
 		} else {
 			others = append(others, line)
 		}
@@ -24,6 +26,7 @@ func (d Distributor) fallbackProblems() []*health.Result {
 	}
 	return slices.Concat(
 		health.Bad("gateway.certificate", "some HTTPS certificates", "need attention", certificates...),
+		health.Bad("proxy.unsupported", "some proxies", "close what they cannot serve", unsupported...),
 		health.Bad("crl.withheld", "some workloads", "get no CRLs", withheld...),
 		health.Bad("agent.fallback", "some workloads", "may check their peers against outdated data", others...))
 }

@@ -42,7 +42,8 @@ type Config struct {
 func (c *Config) Mesh() policy.Mesh {
 	return policy.Mesh{
 		RootNamespace: c.RootNamespace, TrustDomains: append([]string{c.TrustDomain}, c.Aliases...), Paths: c.Paths, Providers: maps.Clone(c.Providers),
-		TLS: c.TLS,
+		TLS:          c.TLS,
+		RegistryOnly: slices.ContainsFunc(c.Unenforced, func(p policy.Problem) bool { return p.Field == "outboundTrafficPolicy" }),
 	}
 }
 

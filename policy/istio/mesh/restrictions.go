@@ -21,7 +21,7 @@ var applied = map[string]string{
 
 // unimplemented has the other settings that can restrict traffic, each with what applies instead.
 var unimplemented = map[string]string{
-	"outboundTrafficPolicy":            "only mesh.passthrough closes unknown destinations",
+	"outboundTrafficPolicy":            "it needs mesh.enforceRegistryOnly",
 	"inboundTrafficPolicy":             "proxies connect to the address that the client dialed",
 	"tlsDefaults":                      "TLS to and from outside the mesh has Envoy's defaults",
 	"meshMTLS.ecdhCurves":              "proxies use Envoy's default curves",

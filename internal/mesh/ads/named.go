@@ -1,0 +1,255 @@
+package ads
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"strings"
+
+	xdsmatcherv3 "github.com/cncf/xds/go/xds/type/matcher/v3"
+	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
+	statev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/common/set_filter_state/v3"
+	httpstatev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/set_filter_state/v3"
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+	tcpstatev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/set_filter_state/v3"
+	sniv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/sni_dynamic_forward_proxy/v3"
+	inputsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/matching/common_inputs/network/v3"
+	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
+	rdsv3 "github.com/envoyproxy/go-control-plane/envoy/service/route/v3"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/anypb"
+	"google.golang.org/protobuf/types/known/wrapperspb"
+
+	"github.com/chancery-project/chancery/internal/lib/text"
+	"github.com/chancery-project/chancery/internal/mesh"
+)
+
+// A listener for each port recognizes destinations by the Host of a request or by the TLS server name. The proxy resolves
+// that name itself, so a client gains nothing by sending it to another address. The names are only in the listener's
+// matcher and in its routes, which come by RDS. So a change to one name drains no connection to another.
+const (
+	forwardPrefix = "forward|"
+	// hostState has the name that the client sent, and hostFilter sets it for requests.
+	hostState, hostFilter = "chancery.host", "host"
+	// requestHost is the Host without its port and a final dot.
+	requestHost = `%CEL(re.extract(request.host, r"^([^:]*[^.:])", r"\1"))%`
+)
+
+// hostPath is where a name leads. The names with equal paths share a filter chain and a virtual host.
+type hostPath struct {
+	cluster string
+	// forwardTo is the format string of HOST:PORT, if the path is forwarded. For guarded, see dnsCache.
+	forwardTo string
+	guarded   bool
+}
+
+// pathOf returns the path of a name. Its socket is nil unless it is forwarded.
+func (o *own) pathOf(d *mesh.Destination, port uint16) (_ hostPath, socket *corev3.TransportSocket) {
+	p := portOf(d, port)
+	to := hostPath{cluster: clusterName(d.Name, port), guarded: outsideOf(d).Wildcard != ""}
+	switch {
+	case o.passthrough && !altersTraffic(d):
+		return hostPath{cluster: passthroughCluster}, nil
+	case d.OnlyRefuses() || len(p.Endpoints) == 0 && d.Outside != nil:
+		return hostPath{cluster: blockedCluster}, nil
+	case !forwarded(p):
+		return to, nil
+	case to.guarded && !o.proxy.recent:
+		return hostPath{cluster: blockedCluster, guarded: true}, nil
+	}
+	e := p.Endpoints[0]
+	if e.Address == d.DialedName() {
+		e.Address = stateText(hostState)
+	}
+	to.forwardTo = fmt.Sprint(e.Address, ":", e.Port)
+	socket = socketOf(d, p, o.trust)
+	if socket == rawSocket() && d.Outside != nil { // each cluster has a copy of every host in the cache
+		to.cluster = map[bool]string{false: "hosts", true: "wildcards"}[to.guarded]
+	}
+	to.cluster = forwardPrefix + to.cluster
+	return to, socket
+}
+
+// state returns the filter state for a path, given the format string of the name that the client sent.
+func (to hostPath) state(name string) []*statev3.FilterStateValue {
+	return []*statev3.FilterStateValue{
+		textState(hostState, name), filterState("envoy.upstream.dynamic_host", cmp.Or(to.forwardTo, "-")),
+	}
+}
+
+// addForwarding adds the clusters of the forwarded names, and notes if the proxy cannot serve some.
+func (o *own) addForwarding(r *resources) {
+	o.unsupported = ""
+	added := map[string]bool{}
+	for _, p := range o.ports {
+		if !o.proxy.onDemand() && len(p.ranges()) > 0 {
+			o.unsupported = "subnets and TCP hosts stay closed until the pod restarts with a current bootstrap"
+		}
+		for _, d := range p.names {
+			switch to, socket := o.pathOf(d, p.number); {
+			case to.guarded && to.cluster == blockedCluster:
+				o.unsupported = "wildcard hosts stay closed, because Envoy before 1.40 cannot keep them out of the cluster"
+			case socket != nil && !added[to.cluster]:
+				added[to.cluster] = true
+				r.clusters = append(r.clusters, newResource(to.cluster, o.forwardCluster(to, socket)))
+			}
+		}
+	}
+}
+
+// namedListener returns the listener for the captured connections to a port that no address accounts for.
+func (o *own) namedListener(p *outsidePort) *listenerv3.Listener {
+	address := netip.AddrPortFrom(netip.IPv4Unspecified(), p.number)
+	l := &listenerv3.Listener{
+		Name: "outbound|" + address.String(), Address: addressOf(address), StatPrefix: "outbound",
+		TrafficDirection: corev3.TrafficDirection_OUTBOUND, BindToPort: wrapperspb.Bool(false),
+	}
+	o.alsoListen(l, netip.AddrPortFrom(netip.IPv6Unspecified(), p.number))
+	detect(l, tlsInspector(), httpInspector())
+	if p.waits {
+		l.ListenerFiltersTimeout = noTimeout
+	}
+	chain := func(name string, filters ...*listenerv3.Filter) *onMatch {
+		l.FilterChains = append(l.FilterChains, &listenerv3.FilterChain{Name: name, Filters: filters})
+		return useChain(name)
+	}
+	var logs []*accesslogv3.AccessLog
+	if !o.proxy.NoAccessLog {
+		logs = append(logs, accessLog(nil, outboundFields, map[string]string{"host": stateText(hostState)}))
+	}
+	others := p.others
+	if o.proxy.onDemand() {
+		others = "%DYNAMIC_METADATA(" + clusterMetadata + ":" + othersKey + ")%"
+	}
+	m := httpProxy("outbound", "", logs, httpFilter(hostFilter, &httpstatev3.Config{}))
+	routeToCluster(m, stateText(othersKey))
+	m.RouteSpecifier = &hcmv3.HttpConnectionManager_Rds{
+		Rds: &hcmv3.Rds{RouteConfigName: fmt.Sprint(p.number), ConfigSource: fromAgent},
+	}
+	chain("http", selectCluster(others, textState(othersKey, others)), networkFilter("http", m))
+	// A late request must not pass through.
+	otherTCP := chain("others", selectCluster(others), httpGuard(),
+		networkFilter("tcp", waitForCluster(tcpProxy("outbound", blockedCluster, logs))))
+	otherTLS := otherTCP
+	if o.passthrough && p.others == blockedCluster {
+		otherTLS = chain("tls", tcpChain(passthroughCluster, logs).Filters...)
+	}
+	var cases []*matchCase
+	chains := map[hostPath]*onMatch{}
+	for _, d := range p.names {
+		to, _ := o.pathOf(d, p.number)
+		if portOf(d, p.number).Protocol != mesh.TCP {
+			if d.External == nil {
+				continue
+			}
+			to = hostPath{cluster: o.unknownCluster()} // and not that of a wildcard
+		}
+		if chains[to] == nil {
+			chains[to] = chain(fmt.Sprint(to), o.serverNameFilters(to, logs)...)
+		}
+		cases = append(cases, ifServerName(d.DialedName(), chains[to]))
+	}
+	l.FilterChainMatcher = ifTLS(firstOf(cases, otherTLS), ifALPN(plainHTTP, "http", otherTCP))
+	return l
+}
+
+func ifServerName(name string, then *onMatch) *matchCase {
+	is := &xdsmatcherv3.StringMatcher{MatchPattern: &xdsmatcherv3.StringMatcher_Exact{Exact: name}, IgnoreCase: true}
+	if suffix, wildcard := strings.CutPrefix(name, "*"); wildcard {
+		is.MatchPattern = &xdsmatcherv3.StringMatcher_Suffix{Suffix: suffix}
+	}
+	return textCase(input("name", &inputsv3.ServerNameInput{}), is, then)
+}
+
+func (o *own) serverNameFilters(to hostPath, logs []*accesslogv3.AccessLog) []*listenerv3.Filter {
+	filters := []*listenerv3.Filter{
+		networkFilter(hostFilter, &tcpstatev3.Config{OnNewConnection: to.state("%REQUESTED_SERVER_NAME%")}),
+	}
+	if to.forwardTo != "" { // unlike the router, the TCP proxy cannot wait for DNS
+		filters = append(filters, networkFilter("resolve", &sniv3.FilterConfig{DnsCacheConfig: o.dnsCache(to.guarded)}))
+	}
+	return append(filters, tcpChain(to.cluster, logs).Filters...)
+}
+
+// namedRoutes returns the routes of a port, which may be nil.
+func (o *own) namedRoutes(name string, p *outsidePort) *routev3.RouteConfiguration {
+	m := httpProxy("", "", nil)
+	routeToCluster(m, "")
+	config := m.GetRouteConfig()
+	config.Name = name
+	hosts := map[hostPath]*routev3.VirtualHost{}
+	for _, d := range cmp.Or(p, new(outsidePort)).names {
+		host := d.DialedName()
+		if host == mesh.AnyHost {
+			continue
+		}
+		to, _ := o.pathOf(d, p.number)
+		if hosts[to] == nil {
+			hosts[to] = &routev3.VirtualHost{
+				Name: host, Routes: routesTo(to.cluster, false).RouteConfig.VirtualHosts[0].Routes,
+				TypedPerFilterConfig: map[string]*anypb.Any{
+					hostFilter: pack(&httpstatev3.Config{OnRequestHeaders: to.state(requestHost)}),
+				},
+			}
+			config.VirtualHosts = append(config.VirtualHosts, hosts[to])
+		}
+		hosts[to].Domains = append(hosts[to].Domains, host, host+":"+name, host+".", host+".:"+name)
+	}
+	return config
+}
+
+// routeRequests is the RDS service. It is apart from ADS, whose stream an older agent would end because of it.
+type routeRequests struct {
+	rdsv3.UnimplementedRouteDiscoveryServiceServer
+	server *Server
+}
+
+// StreamRoutes sends the routes of one port, for as long as the proxy's ADS stream lasts.
+func (x routeRequests) StreamRoutes(conn rdsv3.RouteDiscoveryService_StreamRoutesServer) error {
+	r, st, err := firstRequest(x.server, conn)
+	if err != nil {
+		return err
+	}
+	name := strings.Join(r.GetResourceNames(), ",")
+	port, err := parsePort(name)
+	if err != nil {
+		return status.Error(codes.InvalidArgument, "request the routes of one port")
+	}
+	go func() {
+		for r, err := conn.Recv(); err == nil; r, err = conn.Recv() {
+			if nack := r.GetErrorDetail(); nack != nil {
+				x.server.nacks.WithLabelValues("listener").Inc()
+				st.logger.Error("proxy rejected routes", "port", port, "error", text.Clip(nack.Message, maxNACKBytes))
+			}
+		}
+	}()
+	from := new(outsidePort)
+	for {
+		var routes *anypb.Any
+		st.mu.Lock()
+		updated := st.updated.Next()
+		if st.own.ports != nil && st.own.ports[port] != from {
+			from = st.own.ports[port]
+			routes = pack(st.own.namedRoutes(name, from))
+		}
+		st.mu.Unlock()
+		if version := digest(routes); routes != nil && version != r.VersionInfo {
+			r.VersionInfo = version
+			// A failure ends the context.
+			_ = conn.Send(&discoveryv3.DiscoveryResponse{
+				TypeUrl: routes.TypeUrl, VersionInfo: version, Nonce: version, Resources: []*anypb.Any{routes},
+			})
+		}
+		select {
+		case <-updated:
+		case <-conn.Context().Done():
+			return nil
+		case <-st.ctx.Done():
+			return errADSClosed
+		}
+	}
+}

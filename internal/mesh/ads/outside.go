@@ -1,0 +1,144 @@
+package ads
+
+import (
+	"cmp"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/chancery-project/chancery/internal/mesh"
+)
+
+// maxEmptyListeners limits the listeners that stay after their last name is gone.
+const maxEmptyListeners = 32
+
+// outsidePort has the destinations of one port that no single address leads to, as one proxy sees them.
+type outsidePort struct {
+	number uint16
+	// names are recognized in HTTP and TLS, subnets by the dialed address, and resolved by what their endpoints resolve
+	// to. The most specific come first.
+	names, subnets, resolved []*mesh.Destination
+	// others is the cluster for the remaining plaintext.
+	others string
+	// listens is set if the port has a listener for names, and waits if that waits for silent clients.
+	listens, waits bool
+}
+
+// sortOutside derives passthrough and ports from the related destinations.
+func (o *own) sortOutside() {
+	o.passthrough = o.settings.Passthrough
+	byPort := map[uint16][]*mesh.Destination{}
+	for _, d := range slices.SortedFunc(maps.Values(o.related), mostSpecific) {
+		if !o.proxy.captured() || !d.Preloaded() || !d.ExistsFor(o.client) {
+			continue
+		}
+		o.passthrough = o.passthrough && !outsideOf(d).RegistryOnly
+		for _, p := range d.Ports {
+			byPort[p.Number] = append(byPort[p.Number], d.For(o.client))
+		}
+	}
+	for _, port := range []uint16{OutboundPort, InboundPort, o.proxy.Ready.Port(), o.egressPort()} {
+		delete(byPort, port)
+	}
+	before := o.ports
+	o.ports = map[uint16]*outsidePort{}
+	for number, all := range byPort {
+		if !o.passthrough || slices.ContainsFunc(all, altersTraffic) {
+			o.ports[number] = o.outsidePort(number, all)
+		}
+	}
+	// Removing a listener would drain the connections to other hosts.
+	keep := o.passthrough && o.proxy.onDemand() && len(before) <= len(o.ports)+maxEmptyListeners
+	for number, p := range before {
+		if keep && o.ports[number] == nil {
+			o.ports[number] = &outsidePort{number: number, others: passthroughCluster, listens: p.listens, waits: p.waits}
+		}
+	}
+}
+
+func outsideOf(d *mesh.Destination) *mesh.Outside { return cmp.Or(d.Outside, new(mesh.Outside)) }
+
+func mostSpecific(x, y *mesh.Destination) int {
+	length := func(d *mesh.Destination) int { return len(strings.TrimPrefix(d.DialedName(), "*")) }
+	return cmp.Or(length(y)-length(x), outsideOf(y).Subnet.Bits()-outsideOf(x).Subnet.Bits(),
+		x.NameRank()-y.NameRank(), cmp.Compare(x.Name, y.Name))
+}
+
+// altersTraffic reports whether a destination does more than passthrough would.
+func altersTraffic(d *mesh.Destination) bool { return !outsideOf(d).AsDialed || startsTLS(d) }
+
+func startsTLS(d *mesh.Destination) bool {
+	return d.Outside != nil && d.Ports[0].TLS.Mode != mesh.Disable
+}
+
+func (o *own) outsidePort(number uint16, all []*mesh.Destination) *outsidePort {
+	p := &outsidePort{number: number, others: o.unknownCluster(), waits: slices.Contains(webPorts, number)}
+	taken := map[string]bool{"": true} // Envoy rejects a name that is listed twice
+	for _, d := range all {
+		name := d.DialedName()
+		opaque := portOf(d, number).Protocol == mesh.TCP && !slices.Contains(webPorts, number)
+		switch {
+		case name == mesh.AnyHost:
+			p.others = blockedCluster
+		case outsideOf(d).Subnet.IsValid():
+			p.subnets = append(p.subnets, d)
+		case outsideOf(d).Resolved != "" || d.External != nil && opaque:
+			p.resolved = append(p.resolved, d)
+		default:
+			p.waits = true // in HTTP and TLS, the client speaks first
+		}
+		if !taken[name] {
+			taken[name] = true
+			p.names = append(p.names, d)
+		}
+	}
+	p.listens = len(p.names) > 0
+	if slices.ContainsFunc(p.resolved, startsTLS) {
+		p.subnets = nil // they would carry that host's plaintext
+	}
+	p.resolved = slices.DeleteFunc(p.resolved, func(d *mesh.Destination) bool {
+		return p.others != blockedCluster || !dialedDirectly(portOf(d, number)) // see resolvedCluster
+	})
+	return p
+}
+
+// dialedDirectly reports whether a port outside the mesh has endpoints, other than Kuma's egress.
+func dialedDirectly(p *mesh.Port) bool { return len(p.Endpoints) > 0 && !p.Endpoints[0].MTLS }
+
+// namedPorts returns the ports that have a listener for names, in order.
+func (o *own) namedPorts() (all []*outsidePort) {
+	for _, number := range slices.Sorted(maps.Keys(o.ports)) {
+		if p := o.ports[number]; p.listens {
+			all = append(all, p)
+		}
+	}
+	return all
+}
+
+// ranges returns the addresses about which the agent must decide.
+func (p *outsidePort) ranges() (all []netip.Prefix) {
+	if len(p.resolved) > 0 {
+		return allRanges
+	}
+	for _, d := range p.subnets {
+		all = append(all, d.Outside.Subnet)
+	}
+	return all
+}
+
+// subnetOf returns the subnet that opens an unknown address, or nil.
+func (p *outsidePort) subnetOf(m match) *mesh.Destination {
+	ip := m.address.Addr()
+	if m.reserved || slices.ContainsFunc(localRanges, func(r netip.Prefix) bool { return r.Contains(ip) }) {
+		return nil
+	}
+	return first(p.subnets, func(d *mesh.Destination) bool { return d.Outside.Subnet.Contains(ip) })
+}
+
+func first(all []*mesh.Destination, matches func(*mesh.Destination) bool) *mesh.Destination {
+	if i := slices.IndexFunc(all, matches); i >= 0 {
+		return all[i]
+	}
+	return nil
+}

@@ -57,6 +57,7 @@ func TestEveryReportHasJSONOutput(t *testing.T) {
 		"state export":       "the export is JSON, and -o names its file",
 		"backup":             "an alias of state export",
 		"trust export":       "prints a bundle, as JSON by default; has --format",
+		"proxy waypoint":     "prints manifests",
 		"proxy bootstrap":    "prints Envoy's bootstrap, which is JSON",
 		"authority csr":      "prints a PEM request",
 		"recovery-key sign":  "its result is the file of the ticket",

@@ -11,13 +11,14 @@ const (
 	OwnEnvoy Enforcer = "ownEnvoy"
 	Istio    Enforcer = "istio" // a sidecar, gateway or waypoint that istiod configures
 	Ztunnel  Enforcer = "ztunnel"
+	Waypoint Enforcer = "waypoint" // an Envoy behind ztunnel that an agent configures
 	Linkerd  Enforcer = "linkerd"
 	Machine  Enforcer = "machine"
 	None     Enforcer = "none"
 )
 
 // Enforcers lists the columns of the table.
-var Enforcers = []Enforcer{Injected, OwnEnvoy, Istio, Ztunnel, Linkerd, Machine, None}
+var Enforcers = []Enforcer{Injected, OwnEnvoy, Istio, Ztunnel, Waypoint, Linkerd, Machine, None}
 
 // names has each enforcer's heading, and the words for one and for several of its workloads.
 var names = map[Enforcer][3]string{
@@ -25,12 +26,13 @@ var names = map[Enforcer][3]string{
 	OwnEnvoy: {"Own Envoy", "workload with its own Envoy", "workloads with their own Envoy"},
 	Istio:    {"Istio's sidecar", "pod with Istio's proxy", "pods with Istio's proxy"},
 	Ztunnel:  {"ztunnel", "pod with ztunnel", "pods with ztunnel"},
+	Waypoint: {"Waypoint", "waypoint pod", "waypoint pods"},
 	Linkerd:  {"Linkerd's proxy", "pod with Linkerd's proxy", "pods with Linkerd's proxy"},
 	Machine:  {"Machine", "machine", "machines"},
 	None:     {"No proxy", "pod without a proxy", "pods without a proxy"},
 }
 
-// HasAgent reports whether the enforcer is an Envoy that an agent serves.
+// HasAgent reports whether the enforcer is an Envoy that gets its certificate from an agent.
 func (e Enforcer) HasAgent() bool { return e == Injected || e == OwnEnvoy || e == Machine }
 
 // Outcome is what an enforcer does with a restriction. The values appear in JSON.
@@ -127,9 +129,17 @@ type Restriction struct {
 
 type cells = map[Enforcer]Cell
 
+// cell returns an enforcer's cell. What a waypoint does not enforce itself is up to the ztunnel around it.
+func (r *Restriction) cell(e Enforcer) Cell {
+	if c, ok := r.cells[e]; ok || e != Waypoint {
+		return c
+	}
+	return r.cells[Ztunnel]
+}
+
 // On returns what an enforcer does with the restriction.
 func (r *Restriction) On(e Enforcer, s Setup) Cell {
-	c := r.cells[e]
+	c := r.cell(e)
 	for c.condition&^s != 0 {
 		c = *c.otherwise
 	}
@@ -139,7 +149,7 @@ func (r *Restriction) On(e Enforcer, s Setup) Cell {
 // MTLSTo returns the row for calls to a server with an enforcer, or nil if it has no proxy.
 func MTLSTo(server Enforcer) *Restriction {
 	switch server {
-	case Ztunnel:
+	case Ztunnel, Waypoint:
 		return MTLSToZtunnel
 	case Linkerd:
 		return MTLSToLinkerd

@@ -5,7 +5,8 @@ import (
 	"strings"
 )
 
-// OwnProxyLabel declares, with the value "envoy", that a pod runs an Envoy that its owner has configured.
+// OwnProxyLabel declares, with the value "envoy", that a pod runs an Envoy that its owner has configured. The value
+// "waypoint" marks the pods of `chancery proxy waypoint`.
 const OwnProxyLabel = "chancery.dev/proxy"
 
 // InjectLabel asks for Chancery's proxy with the value "enabled", and declines it with "disabled".
@@ -21,6 +22,8 @@ func OfPod(labels, annotations map[string]string) Enforcer {
 		return Injected
 	case labels[OwnProxyLabel] == "envoy":
 		return OwnEnvoy
+	case labels[OwnProxyLabel] == string(Waypoint):
+		return Waypoint
 	case annotations["sidecar.istio.io/status"] != "" || labels["gateway.istio.io/managed"] != "":
 		return Istio
 	case labels["security.istio.io/tlsMode"] == "istio":

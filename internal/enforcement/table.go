@@ -46,6 +46,7 @@ func istioPolicy(name string, ztunnel Cell) *Restriction {
 	return &Restriction{Name: name, section: inbound, reported: byPolicy, cells: cells{
 		Injected: captured, OwnEnvoy: withFilters, Machine: listeners,
 		Istio: byIstiod, Ztunnel: onZtunnel, Linkerd: istioOnly, None: noProxy,
+		Waypoint: enforced("the backends must [admit only the waypoint](../integrations/waypoint.md#set-up)"),
 	}}
 }
 
@@ -97,7 +98,7 @@ var (
 		Name: "A policy change on open connections", section: inbound,
 		reported: "the same as for the policy. `mesh status` also warns of ztunnel's exceptions",
 		cells: cells{
-			Injected: closesOpen, Machine: closesOpen,
+			Injected: closesOpen, Machine: closesOpen, Waypoint: closesOpen,
 			OwnEnvoy: closeFilter,
 			Istio:    delegated("istiod configures this proxy"),
 			Ztunnel: when(ServesZtunnel,
@@ -236,10 +237,11 @@ var (
 // restarts has what replaces a revoked certificate that each enforcer holds. It is empty where an agent does so.
 var restarts = map[Enforcer]string{
 	Injected: "", OwnEnvoy: "", Machine: "",
-	Istio:   "Istio's proxy renews only on its own schedule",
-	Ztunnel: "ztunnel keeps a certificate for half of its lifetime, even if the workload restarts",
-	Linkerd: "Linkerd's proxy renews only at 70% of a certificate's lifetime",
-	None:    "a client without an agent is not told of a revocation",
+	Istio:    "Istio's proxy renews only on its own schedule",
+	Ztunnel:  "ztunnel keeps a certificate for half of its lifetime, even if the workload restarts",
+	Waypoint: "its ztunnel holds the certificate, and keeps it for half of its lifetime",
+	Linkerd:  "Linkerd's proxy renews only at 70% of a certificate's lifetime",
+	None:     "a client without an agent is not told of a revocation",
 }
 
 // RestartReason returns why the holder of a revoked certificate must be restarted, or "" if it need not be.

@@ -223,7 +223,7 @@ func manual() string {
 			}
 			line := []string{r.Name}
 			for _, e := range Enforcers {
-				c := r.cells[e]
+				c := r.cell(e)
 				word := map[Outcome]string{
 					Enforced: "yes", Closes: "**closes**", NotEnforced: "**no**", Delegated: "delegated",
 				}[c.Outcome]

@@ -73,6 +73,9 @@ const (
 	ProxyLabelValue = "istio"
 )
 
+// WaypointPort is where ztunnel hands connections to a waypoint.
+const WaypointPort = 15088
+
 // Destination is a service, merged over all clusters.
 type Destination struct {
 	// Name is NAMESPACE/NAME, as in secure naming.

@@ -29,6 +29,8 @@ type Surroundings struct {
 	OptedIn func(cluster, namespace string) bool
 	// OpaquePorts returns a pod's ports that carry no plain HTTP, and whether they may carry HTTPS. It may be nil.
 	OpaquePorts func(cluster, namespace, pod string) map[uint16]bool
+	// WaypointsOf returns the Gateways in its namespace that a Service uses.
+	WaypointsOf func(cluster string, service registry.Name) []string
 	// Admit returns the warnings for a valid object of the service registry. It may be nil.
 	Admit func(*registry.Object) []policy.Problem
 }
@@ -174,10 +176,11 @@ func (d *Controller) watches(name podName) bool {
 
 func (s *survey) cohortOf(cluster string, p *podwatch.Pod) cohort {
 	c := cohort{Template: p.Template, cluster: cluster, enforcer: enforcement.OfPod(p.Labels, p.Annotations)}
+	c.setup = c.setup.With(enforcement.ServesZtunnel, c.enforcer == enforcement.Waypoint)
 	switch acknowledged, connected := s.envoys[podName{cluster, p.Namespace, p.Name}]; {
 	case connected:
 		c.connected, c.seen = true, acknowledged
-		if !c.enforcer.HasAgent() {
+		if !c.enforcer.HasAgent() && c.enforcer != enforcement.Waypoint {
 			c.enforcer = enforcement.OwnEnvoy
 		}
 	case c.enforcer == enforcement.Ztunnel:
@@ -236,6 +239,7 @@ type use struct {
 	field    string
 	// authorization is the object, if it is of that kind.
 	authorization *policy.Authorization
+	targets       []policy.TargetRef
 
 	enforcement.Verdict
 	outside bool // see coverage
@@ -265,6 +269,9 @@ func (s *survey) judge(c cohort, set *policy.Set) iter.Seq[use] {
 			inCluster := builtIn || source == sourceOf(c.cluster)
 			u.Verdict = c.tableVerdict(u, set, inCluster)
 			u.Verdict = edge.judge(u)
+			if c.enforcer == enforcement.Waypoint && !s.judgeAtWaypoint(c, &u) {
+				continue
+			}
 			if unproxied && !selects && !u.Expected {
 				meshWide := builtIn || u.Ref.Namespace == s.mesh.root
 				u.Expected = c.optedOut()
@@ -319,7 +326,7 @@ func usesOf(set *policy.Set, ztunnel bool, required map[policy.Ref][]policy.Ref)
 		add(useOf(a, ztunnel))
 	}
 	for _, r := range set.Requests {
-		add(use{Ref: r.Ref, row: enforcement.Tokens})
+		add(use{Ref: r.Ref, row: enforcement.Tokens, targets: r.Target.Refs})
 	}
 	for _, mode := range set.Peer.Ports {
 		if mode == policy.Strict && set.Peer.PortsFrom != nil {
@@ -359,6 +366,7 @@ func usesOf(set *policy.Set, ztunnel bool, required map[policy.Ref][]policy.Ref)
 // useOf finds the row of an authorization. Only ztunnel tells the rows of ALLOW and DENY apart.
 func useOf(a *policy.Authorization, ztunnel bool) use {
 	u := use{Ref: a.Ref, row: enforcement.Authorization, harmless: a.Ref.Name == revokedName, authorization: a}
+	u.targets = a.Target.Refs
 	switch {
 	case a.Broken != "":
 	case a.DryRun:

@@ -117,8 +117,8 @@ func TestWhatHasNoEffectIsAFinding(t *testing.T) {
 		w.write("kustomization.yaml", "resources: [a.yaml, forgotten.yaml]")
 		expect("outboundTrafficPolicy", "Sidecar a")
 		sent, _ := w.until("a set", func(s *policy.Set) bool { return s != nil }).Encode()
-		if !w.views.TLS().Only13() || bytes.Contains(sent, []byte(`"tls"`)) {
-			t.Errorf("the mesh has %+v, and released agents must accept %s", w.views.TLS(), sent)
+		if !w.views.Mesh().TLS.Only13() || bytes.Contains(sent, []byte(`"tls"`)) {
+			t.Errorf("the mesh has %+v, and released agents must accept %s", w.views.Mesh().TLS, sent)
 		}
 	})
 }

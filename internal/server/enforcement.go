@@ -13,7 +13,7 @@ import (
 func (s *Server) observeProxies() {
 	known := policies.Surroundings{
 		Pods: map[string]*podwatch.Watch{}, Ztunnel: s.mesh.Ztunnel, OptedIn: s.mesh.OptedIn,
-		OpaquePorts: s.mesh.OpaquePorts, Admit: s.mesh.Admit,
+		OpaquePorts: s.mesh.OpaquePorts, Admit: s.mesh.Admit, WaypointsOf: s.mesh.WaypointsOf,
 	}
 	for _, c := range s.clusters {
 		if c.Pods != nil {

@@ -19,6 +19,8 @@ type Options struct {
 	Service string
 	// AgentCluster is the cluster of the node's agent, for providers of type agent. Default DefaultAgentCluster.
 	AgentCluster string
+	// BehindZtunnel takes the caller from ztunnel's PROXY header. Only the agent's waypoint listener provides that.
+	BehindZtunnel bool
 }
 
 // DefaultAgentCluster is the name that docs/integrations/envoy.md gives to the cluster of the node's agent.

@@ -20,6 +20,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/chancery-project/chancery/internal/policies/gateway/waypoint"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -54,6 +55,8 @@ type AgentProvider struct {
 	Port    uint16   // the workload's port; 0: the listener's
 	Service string   // the waypoint's Service, if any
 	Filters []string // filters whose metadata the policies match on
+	// BehindZtunnel is as in Options. It applies to every gRPC provider.
+	BehindZtunnel bool
 }
 
 // PolicyPrefix returns the name prefix of a provider's RBAC policies.
@@ -189,12 +192,15 @@ func matching(filter, prefix string) *matcherv3.MetadataMatcher {
 func grpc(name string, p policy.Provider, agent AgentProvider) *corev3.GrpcService {
 	s := &corev3.GrpcService_EnvoyGrpc{ClusterName: clusterName(p, agent.Cluster)}
 	g := &corev3.GrpcService{TargetSpecifier: &corev3.GrpcService_EnvoyGrpc_{EnvoyGrpc: s}, Timeout: timeout(p)}
+	tell := func(key, value string) {
+		g.InitialMetadata = append(g.InitialMetadata, &corev3.HeaderValue{Key: key, Value: value})
+	}
+	if agent.BehindZtunnel {
+		tell(waypoint.PeerKey, "%FILTER_STATE("+waypoint.PeerKey+":PLAIN)%")
+	}
 	if p.Type != "agent" {
 		s.Authority = host(p)
 		return g
-	}
-	tell := func(key, value string) {
-		g.InitialMetadata = append(g.InitialMetadata, &corev3.HeaderValue{Key: key, Value: value})
 	}
 	tell(MetadataProvider, strings.ReplaceAll(name, "%", "%%")) // Envoy would take % for the start of a command
 	tell(MetadataRemote, "%DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%")

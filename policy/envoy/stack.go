@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"github.com/chancery-project/chancery/internal/policies/gateway"
+	"github.com/chancery-project/chancery/internal/policies/gateway/waypoint"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -72,11 +73,27 @@ func compile(e *policy.Effective, o Options, as policy.Capability, c *Config) (s
 	if o.PeerInRBAC {
 		maps.Copy(s.deny.active, strict(e.Set().Peer, o.Port))
 	}
+	if o.BehindZtunnel {
+		s.behindZtunnel()
+	}
 	if as != policy.HTTP || len(e.Set().Requests) == 0 {
 		return s, nil
 	}
 	s.jwt = JWTFilter(e.Set().Requests)
 	return s, nil
+}
+
+func (s *stack) behindZtunnel() {
+	s.agent.BehindZtunnel = true
+	all := []map[string]*rbacv3.Policy{s.audit.active, s.deny.active, s.deny.shadow, s.allow.active, s.allow.shadow}
+	for _, c := range s.custom {
+		all = append(all, c.asked, c.denied)
+	}
+	for _, policies := range all {
+		for _, p := range policies {
+			waypoint.Adapt(p.Principals...)
+		}
+	}
 }
 
 // metadata returns the filters whose metadata the policies match on.

@@ -13,6 +13,7 @@ import (
 	authv3 "github.com/envoyproxy/go-control-plane/envoy/service/auth/v3"
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/chancery-project/chancery/internal/policies/gateway/waypoint"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -91,6 +92,13 @@ func (q *asked) read(ctx context.Context) error {
 		if err := policy.CheckService(q.service); err != nil {
 			return fmt.Errorf("metadata %s: %w", MetadataService, err)
 		}
+	}
+	peer, err := metadataOf(ctx, waypoint.PeerKey)
+	if err == nil && peer != "" {
+		q.Peer.ID, err = trust.ParseID(peer)
+	}
+	if err != nil {
+		return fmt.Errorf("metadata %s: %w", waypoint.PeerKey, err)
 	}
 	port, err := metadataOf(ctx, MetadataPort)
 	if err != nil {

@@ -133,7 +133,9 @@ func (p *policies) keep(before *policies, asked map[scope]bool) {
 func (p *policies) compile(in scope) (map[string]*resource, error) {
 	filters := nothing()
 	if p.effective != nil {
-		c, err := envoy.Compile(p.effective, envoy.Options{Port: in.port, Service: in.service, PeerInRBAC: true})
+		c, err := envoy.Compile(p.effective, envoy.Options{
+			Port: in.port, Service: in.service, PeerInRBAC: true, BehindZtunnel: in.ztunnel,
+		})
 		if err != nil {
 			return nil, err
 		}

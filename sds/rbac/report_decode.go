@@ -11,6 +11,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/lib/proxytls"
 	"github.com/chancery-project/chancery/internal/lib/wasm/closer"
+	"github.com/chancery-project/chancery/internal/policies/gateway/waypoint"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/envoy"
 	"github.com/chancery-project/chancery/trust"
@@ -52,6 +53,7 @@ const (
 	certificateName, certificateSubject = 1, 2
 	nameURI, metadataFilters            = 1, 1
 	anyValue, wrappedValue              = 2, 1
+	mapKey                              = 1
 	timeSeconds, timeNanos              = 1, 2
 )
 
@@ -68,6 +70,7 @@ type report struct {
 	tls                         bool
 	serverName                  string
 	local, peer                 certificate
+	caller                      policy.Peer // from ztunnel's header
 
 	// These are for reports of handshakes.
 	upstream                           netip.AddrPort
@@ -167,13 +170,28 @@ func (e *report) readCommon(r *wireReader, common field) {
 				r.lookUp(entry, envoy.TokenMetadata, func(f field) { e.readToken(r, f) })
 			}, metadataFilters)
 		case commonFilterState:
-			r.lookUp(f, closer.HandleKey, func(packed field) {
-				r.find(packed, func(f field) {
-					data, _ := r.content(f, int64(len(e.handle)))
-					e.hasHandle = copy(e.handle[:], data) == len(e.handle)
-				}, anyValue, wrappedValue)
-			})
+			e.readState(r, f)
 		}
+	}
+}
+
+// readState reads an entry of the filter state.
+func (e *report) readState(r *wireReader, entry field) {
+	var key, value string
+	for f := range r.fields(entry) {
+		if f.number == mapKey {
+			key = r.text(f, maxNameBytes)
+		} else {
+			r.find(f, func(f field) { value = r.text(f, maxNameBytes) }, anyValue, wrappedValue)
+		}
+	}
+	switch key {
+	case closer.HandleKey:
+		e.hasHandle = copy(e.handle[:], value) == len(e.handle) && len(value) == len(e.handle)
+	case waypoint.PeerKey:
+		e.caller.ID, _ = trust.ParseID(value)
+	case waypoint.SourceKey:
+		e.caller.Source, _ = netip.ParseAddr(value)
 	}
 }
 

@@ -175,6 +175,10 @@ func (e *report) open(in scope) *open {
 	if in.port != 0 {
 		o.Destination = netip.AddrPortFrom(o.Destination.Addr(), in.port)
 	}
+	if in.ztunnel {
+		o.Peer.ID = e.caller.ID
+		o.Peer.Source = e.caller.Source
+	}
 	o.unknown.serverName = !e.tls // Envoy does not report that of the application's own TLS
 	o.unknown.dnsName = e.tls && o.Peer.ID.IsZero()
 	if e.request == nil {

@@ -57,6 +57,10 @@ func bootstrapCommand(defaultSocket string) *cobra.Command {
 	f.BoolVar(&b.proxy.NoAccessLog, "no-access-log", false, "write no access log")
 	f.BoolVar(&b.proxy.Metrics, "metrics", false, "serve counters by peer identity at /metrics, on the --ready address")
 	addCertificateFlag(f, &b.certificates)
+	f.BoolVar(&b.proxy.Waypoint, "waypoint", false, "be a waypoint behind ztunnel, without capture")
+	for _, other := range []string{"inbound", "outbound", "federated", "metrics", "https-cert-dir"} {
+		cmd.MarkFlagsMutuallyExclusive("waypoint", other)
+	}
 	return cmd
 }
 

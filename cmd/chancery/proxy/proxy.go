@@ -14,6 +14,6 @@ func Command(defaultSocket string) *cobra.Command {
 		Long: "The agent configures a stock Envoy over ADS. docs/reference/proxy.md describes what the proxy does.",
 	}
 	cmd.AddCommand(bootstrapCommand(defaultSocket), plaintextCommand(), captureCommand(defaultSocket), probesCommand(),
-		drainCommand(defaultSocket), certificatesCommand(defaultSocket))
+		drainCommand(defaultSocket), certificatesCommand(defaultSocket), waypointCommand())
 	return cmd
 }

@@ -51,6 +51,7 @@ var checks = []struct {
 	{"release", (*check).release},
 	{"in-use", (*check).dependents},
 	{"crds", (*check).crds},
+	{"linkerd", (*check).linkerdTargets},
 	{"ca", (*check).ca},
 	{"network-policy", (*check).networkPolicy},
 	{"cni", (*check).cni},

@@ -3,6 +3,7 @@ package why
 import (
 	"cmp"
 	"fmt"
+	"path"
 	"slices"
 	"strings"
 
@@ -236,10 +237,38 @@ func (d *callDiagnosis) checkEndpoints() bool {
 			human.Phrase(f.Omitted, "endpoint with other labels was", "endpoints with other labels were"))
 	}
 	if f.Waypoint {
-		d.add("policy", Unknown, "run `chancery policy explain --from ID --to NAMESPACE/WORKLOAD:PORT` for the waypoint",
-			"the call passes a waypoint, whose policies were not evaluated")
+		d.checkWaypoints()
 	}
 	return !f.Waypoint
+}
+
+// checkWaypoints follows the call through each waypoint, and then as the waypoint's own call to the backends.
+func (d *callDiagnosis) checkWaypoints() {
+	const explain = "run `chancery policy explain --from ID --to NAMESPACE/WORKLOAD:PORT` for the waypoint"
+	client := d.f.Client
+	if len(d.f.Waypoints) == 0 {
+		d.add("policy", Unknown, explain, "the call passes a waypoint, whose policies were not evaluated")
+	}
+	for _, w := range d.f.Waypoints {
+		name := path.Join(w.Cluster, w.Namespace, w.Name)
+		if w.Service == "" {
+			d.add("waypoint", Problem, "give the Service a waypoint in its own namespace, in each cluster",
+				"the waypoint %s does not serve the Service, and closes the connection", name)
+			continue
+		}
+		d.add("waypoint", OK, "", "the call passes %s, which calls the backends as %s", name, d.idOf(w.Workload))
+		d.checkBackends(&call.Backends{Workload: w.Workload, Address: w.Address, Count: 1, Port: mesh.WaypointPort, Policies: w.AtZtunnel})
+		d.checkBackends(&w.Backends)
+		if w.Cluster != "" && w.Cluster != client.Cluster {
+			d.add("endpoints", Unknown, "", "the backends in cluster %s were not checked", w.Cluster)
+			continue
+		}
+		d.f.Client = w.Workload
+		for i := range d.f.Backends {
+			d.checkBackends(&d.f.Backends[i])
+		}
+		d.f.Client = client
+	}
 }
 
 func (d *callDiagnosis) checkExternal(effect string) {

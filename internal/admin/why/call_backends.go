@@ -193,7 +193,7 @@ func isRevoked(e *policy.Effective, name string) bool {
 // query returns the call as the server's proxy sees it.
 func (d *callDiagnosis) query(b *call.Backends, mtls bool) policy.Query {
 	ip, _ := netip.ParseAddr(b.Address)
-	q := policy.Query{Capability: policy.TCP, Destination: netip.AddrPortFrom(ip, b.Port)}
+	q := policy.Query{Capability: policy.TCP, Destination: netip.AddrPortFrom(ip, b.Port), Service: b.Service}
 	if mtls {
 		q.Peer.ID, _ = trust.ParseID(d.idOf(d.f.Client))
 		q.Peer.ServerName = d.f.Port.TLS.SNI
@@ -205,7 +205,7 @@ func (d *callDiagnosis) query(b *call.Backends, mtls bool) policy.Query {
 	request := d.Call.Request
 	request.Host = cmp.Or(request.Host, d.f.Host)
 	switch {
-	case b.Proxy == call.Ztunnel:
+	case b.Proxy == call.Ztunnel && b.Service == "":
 		q.Capability = policy.Ztunnel
 	case terminatesTLS(b):
 		q.Capability, q.Request = policy.HTTP, &request

@@ -57,6 +57,10 @@ func (d *callDiagnosis) checkOutside() bool {
 		if mode := f.Port.TLS.Mode; mode != mesh.Disable {
 			d.add("tls", Note, "", "a DestinationRule makes the proxy start TLS, with the mode %s", mode)
 		}
+		if tls := f.Port.TLS; tls.HasFiles() {
+			d.add("tls", Unknown, "list a Secret in the pod's annotation chancery.dev/egress-secrets",
+				"the proxy needs %s, and the server cannot see its files", cmp.Or(tls.CertFile, tls.CAFile))
+		}
 	case x.TLSOnly != "":
 		d.add("egress", Problem, "open the host with a ServiceEntry, or use TLS in the application",
 			"the proxy refuses plaintext: a DestinationRule requires TLS for a host of %s, which no entry opens%s",

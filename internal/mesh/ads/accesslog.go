@@ -12,6 +12,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/lib/wasm/closer"
 	"github.com/chancery-project/chancery/internal/mesh/ads/plaintext"
+	"github.com/chancery-project/chancery/internal/policies/gateway/waypoint"
 	"github.com/chancery-project/chancery/policy/envoy"
 )
 
@@ -106,9 +107,12 @@ func accessLog(filter *logFilter, fields ...map[string]string) *accesslogv3.Acce
 }
 
 func (o *own) logFields(chain string) map[string]string {
-	return map[string]string{
-		"direction": "inbound", "namespace": o.client.Namespace, "workload": o.name, "chain": chain,
+	fields := map[string]string{"direction": "inbound", "namespace": o.client.Namespace, "workload": o.name, "chain": chain}
+	if o.proxy.Waypoint {
+		fields["downstream_peer_uri_san"] = stateText(waypoint.PeerKey)
+		fields["downstream_direct_remote_address"] = stateText(waypoint.SourceKey)
 	}
+	return fields
 }
 
 // inboundLogs returns the logs of an inbound chain. Plaintext TCP connections and HTTP requests are also logged while
@@ -119,7 +123,7 @@ func (o *own) inboundLogs(chain string, more ...map[string]string) []*accesslogv
 		return nil
 	}
 	logs := []*accesslogv3.AccessLog{
-		accessLog(exceptTypes(whileOpen...), append(more, o.logFields(chain), inboundFields)...),
+		accessLog(exceptTypes(whileOpen...), append(more, inboundFields, o.logFields(chain))...),
 	}
 	if chain == plainTCPChain || chain == plainHTTPChain || chain == httpsChain {
 		filter := anyFilter(onlyTypes(connected),
@@ -168,6 +172,6 @@ func (o *own) requestLogs(chain string) []*accesslogv3.AccessLog {
 		return "%DYNAMIC_METADATA(" + envoy.TokenMetadata + ":payload:" + name + ")%"
 	}
 	return append(logs, accessLog(allFilters(hasClaim("sub", true), hasClaim("iss", true), ended),
-		o.logFields(chain), inboundFields, envoy.DecisionFields(true),
+		inboundFields, o.logFields(chain), envoy.DecisionFields(true),
 		map[string]string{"request_principal": claim("iss") + "/" + claim("sub")}))
 }

@@ -8,8 +8,11 @@ import (
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	endpointv3 "github.com/envoyproxy/go-control-plane/envoy/config/endpoint/v3"
+	familyv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/clusters/common/dns/v3"
+	dnsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/clusters/dns/v3"
 	rawv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/raw_buffer/v3"
 	upstreamv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/upstreams/http/v3"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/structpb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
@@ -62,15 +65,20 @@ func clusterOf(name string, endpoints []mesh.Endpoint, t Trust) *clusterv3.Clust
 	}
 	c := remoteCluster(name, kind)
 	if kind == clusterv3.Cluster_STRICT_DNS {
-		c.DnsLookupFamily = t.family
-		//lint:ignore SA1019 Its replacement is another type of cluster.
-		c.RespectDnsTtl = true
+		family := familyv3.DnsLookupFamily(familyv3.DnsLookupFamily_value[t.family.String()])
+		setClusterType(c, "envoy.cluster.dns", &dnsv3.DnsCluster{DnsLookupFamily: family, RespectDnsTtl: true})
 		c.WaitForWarmOnInit = wrapperspb.Bool(false) // a slow resolver must not delay the proxy's start
 	}
 	if kind == clusterv3.Cluster_STRICT_DNS || len(endpoints) > 1 {
 		c.OutlierDetection = ejectUnreachable
 	}
 	return c
+}
+
+func setClusterType(c *clusterv3.Cluster, name string, config proto.Message) {
+	c.ClusterDiscoveryType = &clusterv3.Cluster_ClusterType{
+		ClusterType: &clusterv3.Cluster_CustomClusterType{Name: name, TypedConfig: pack(config)},
+	}
 }
 
 func newCluster(name string, kind clusterv3.Cluster_DiscoveryType) *clusterv3.Cluster {

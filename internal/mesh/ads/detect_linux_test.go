@@ -100,6 +100,11 @@ func TestHTTPNeverPassesAsTCP(t *testing.T) {
 			Name: "external/api", Hosts: []string{"web"}, Ports: []mesh.Port{port(namedPort, mesh.HTTP)},
 			External: &mesh.External{ByAddress: true},
 		})
+		put(w.table, &mesh.Destination{
+			Name: "external/db", Hosts: []string{"db"}, Ports: []mesh.Port{port(namedPort+10, mesh.TCP)},
+			External: &mesh.External{ByAddress: true},
+		})
+		w.web.serveLenient(namedPort + 10)
 		put(w.table, service("web", 1,
 			port(80, mesh.Unknown, web(lenientPort, true)), port(81, mesh.Unknown, web(lenientPort, true)),
 			port(82, mesh.TCP, web(declaredPort, true)), port(3307, mesh.Unknown, web(greeterPort, true))))
@@ -148,6 +153,8 @@ func TestHTTPNeverPassesAsTCP(t *testing.T) {
 			}
 			// Passed through, it would avoid the external service's access rules, and leave the mesh unchanged.
 			check("late to an external host", pkitest.Must(c.dial(captured, fmt.Sprint(webIP, ":", namedPort))),
+				requests["late"], contains("no healthy upstream"))
+			check("late to an external TCP host", pkitest.Must(c.dial(captured, fmt.Sprint(webIP, ":", namedPort+10))),
 				requests["late"], func(got string) bool { return got == "" })
 			check("late on a web port", proxied(80), requests["late"], contains(id("client")))
 			check("declared as TCP", proxied(82), requests["late"], contains("forged"))

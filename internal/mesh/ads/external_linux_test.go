@@ -48,7 +48,7 @@ func TestExternalServicesByName(t *testing.T) {
 		for _, passthrough := range []bool{false, true} {
 			setPassthrough(w.table, passthrough)
 			expect(webIP, "http://other.example:9080", map[bool]string{false: "503", true: "plain"}[passthrough])
-			expect(webIP, "https://other.example:9443",
+			expect("fd00::2", "https://other.example:9443", // a TCP backend opens webIP itself
 				map[bool]string{false: "closed", true: `tls "other.example" 0`}[passthrough])
 			expect(webIP, "http://shut.example:9080", "503")
 			expect(webIP, "https://shut.example:9443", "closed")

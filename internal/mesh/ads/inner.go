@@ -56,6 +56,9 @@ func (o *own) innerListeners() (all []*listenerv3.Listener) {
 		for _, chain := range l.FilterChains {
 			chain.Filters = o.byAddress(chain.Filters)
 		}
+		if prefix == outsidePrefix {
+			editProxies(l, awaitDNS, func(*hcmv3.HttpConnectionManager) {})
+		}
 		all = append(all, makeInternal(l, prefix+innerListenerOf(&p)))
 	}
 	for _, p := range []mesh.Port{{Protocol: mesh.HTTP}, {Number: webPorts[0]}, {}} {
@@ -104,12 +107,17 @@ func (o *own) byAddress(filters []*listenerv3.Filter) (out []*listenerv3.Filter)
 	return out
 }
 
+// setEarly makes a connection manager overwrite a header before any filter sees it.
+func setEarly(m *hcmv3.HttpConnectionManager, name, header, format string) {
+	set := setHeader(header, format, corev3.HeaderValueOption_OVERWRITE_IF_EXISTS_OR_ADD)
+	m.EarlyHeaderMutationExtensions = append(slices.Clip(m.EarlyHeaderMutationExtensions), &corev3.TypedExtensionConfig{
+		Name: name, TypedConfig: pack(&earlyv3.HeaderMutation{Mutations: []*mutationv3.HeaderMutation{set}}),
+	})
+}
+
 // routeToCluster makes a connection manager use the cluster that a format string gives.
 func routeToCluster(m *hcmv3.HttpConnectionManager, format string) {
-	set := setHeader(clusterHeader, format, corev3.HeaderValueOption_OVERWRITE_IF_EXISTS_OR_ADD)
-	m.EarlyHeaderMutationExtensions = append(m.EarlyHeaderMutationExtensions, &corev3.TypedExtensionConfig{
-		Name: "cluster", TypedConfig: pack(&earlyv3.HeaderMutation{Mutations: []*mutationv3.HeaderMutation{set}}),
-	})
+	setEarly(m, "cluster", clusterHeader, format)
 	config := m.GetRouteConfig()
 	config.RequestHeadersToRemove = append(config.RequestHeadersToRemove, clusterHeader)
 	for _, host := range config.VirtualHosts {

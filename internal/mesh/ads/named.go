@@ -35,8 +35,9 @@ const (
 	forwardPrefix = "forward|"
 	// hostState has the name that the client sent, and hostFilter sets it for requests.
 	hostState, hostFilter = "chancery.host", "host"
-	// requestHost is the Host without its port and a final dot.
-	requestHost = `%CEL(re.extract(request.host, r"^([^:]*[^.:])", r"\1"))%`
+	// requestHost is the Host without its port and a final dot. It is "-" for a malformed one, of which a wildcard
+	// may have matched another part than the name.
+	requestHost = `%CEL(re.extract(request.host, r"^([-\w.]*\w)\.?(:\d+)?$", r"\1"))%`
 )
 
 // hostPath is where a name leads. The names with equal paths share a filter chain and a virtual host.
@@ -45,12 +46,15 @@ type hostPath struct {
 	// forwardTo is the format string of HOST:PORT, if the path is forwarded. For guarded, see dnsCache.
 	forwardTo string
 	guarded   bool
+	// namesServer is set if the proxy starts TLS, with the name that the client sent.
+	namesServer bool
 }
 
 // pathOf returns the path of a name. Its socket is nil unless it is forwarded.
 func (o *own) pathOf(d *mesh.Destination, port uint16) (_ hostPath, socket *corev3.TransportSocket) {
 	p := portOf(d, port)
 	to := hostPath{cluster: clusterName(d.Name, port), guarded: outsideOf(d).Wildcard != ""}
+	to.namesServer = to.guarded && startsTLS(d) && p.TLS.SNI == ""
 	switch {
 	case o.passthrough && !altersTraffic(d):
 		return hostPath{cluster: passthroughCluster}, nil
@@ -76,9 +80,13 @@ func (o *own) pathOf(d *mesh.Destination, port uint16) (_ hostPath, socket *core
 
 // state returns the filter state for a path, given the format string of the name that the client sent.
 func (to hostPath) state(name string) []*statev3.FilterStateValue {
-	return []*statev3.FilterStateValue{
+	all := []*statev3.FilterStateValue{
 		textState(hostState, name), filterState("envoy.upstream.dynamic_host", cmp.Or(to.forwardTo, "-")),
 	}
+	if to.namesServer {
+		all = append(all, filterState("envoy.network.upstream_server_name", name))
+	}
+	return all
 }
 
 // addForwarding adds the clusters of the forwarded names, and notes if the proxy cannot serve some.
@@ -131,9 +139,12 @@ func (o *own) namedListener(p *outsidePort) *listenerv3.Listener {
 		Rds: &hcmv3.Rds{RouteConfigName: fmt.Sprint(p.number), ConfigSource: fromAgent},
 	}
 	chain("http", selectCluster(others, textState(othersKey, others)), networkFilter("http", m))
+	byAddress := waitForCluster(tcpProxy("outbound", blockedCluster, logs))
+	if p.others == blockedCluster {
+		awaitDNS(byAddress)
+	}
 	// A late request must not pass through.
-	otherTCP := chain("others", selectCluster(others), httpGuard(),
-		networkFilter("tcp", waitForCluster(tcpProxy("outbound", blockedCluster, logs))))
+	otherTCP := chain("others", selectCluster(others), httpGuard(), networkFilter("tcp", byAddress))
 	otherTLS := otherTCP
 	if o.passthrough && p.others == blockedCluster {
 		otherTLS = chain("tls", tcpChain(passthroughCluster, logs).Filters...)

@@ -62,7 +62,7 @@ type own struct {
 
 // relates reports whether the proxy's own resources depend on a destination.
 func (o *own) relates(d *mesh.Destination) bool {
-	if o.dials(d.Name) || len(o.servedPorts(d)) > 0 || o.needsExternal(d) ||
+	if o.dials(d.Name) || o.serves(d) || len(o.servedPorts(d)) > 0 || o.needsExternal(d) ||
 		len(d.Blocked) > 0 && !o.proxy.onDemand() {
 		return true
 	}
@@ -150,6 +150,9 @@ func (o *own) resources() *resources {
 		r.addReachable(outboundListener(out.Listen, cluster, p, style{noLog: o.proxy.NoAccessLog}))
 	}
 	o.addExternal(r)
+	if o.proxy.Waypoint {
+		r.addReachable(o.waypointListener())
+	}
 	set := o.policies.Set()
 	for _, a := range set.Authorizations {
 		if p, known := set.Mesh.Providers[a.Provider]; known && a.Action == policy.Custom {

@@ -17,6 +17,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -46,6 +47,8 @@ type pod struct {
 	envoy *process.Process
 	// released starts the client's Envoy from the bootstrap of the last release, which gets the whole mesh.
 	released bool
+	// resolver is the file with its resolv.conf, or empty.
+	resolver string
 }
 
 // world is two connected pods.
@@ -149,12 +152,13 @@ func (p *pod) startEnvoy(tool string, proxy ads.Proxy) {
 func (p *pod) runEnvoy(tool, file string) {
 	uid := strconv.Itoa(capture.ProxyUID)
 	// Envoy's user may have no access to the directory of the tools.
-	p.envoy = process.Start(p.t, process.Config{Name: p.account, Path: "sh", Dir: p.dir, Args: append([]string{
+	p.envoy = process.Start(p.t, process.Config{Name: p.account, Path: "sh", Dir: p.dir, Args: slices.Concat([]string{
 		"-c", `exec 9<"$0" && exec "$@"`, process.Tool(p.t, tool),
+	}, process.WithResolver(p.resolver), []string{
 		"nsenter", fmt.Sprintf("--net=/proc/%d/fd/%d", os.Getpid(), p.netns.Fd()),
 		"setpriv", "--reuid", uid, "--regid", uid, "--clear-groups", "--pdeathsig", "KILL", "/proc/self/fd/9",
 		"-c", file, "--concurrency", "1", "--disable-hot-restart", "-l", "warn", "--file-flush-interval-msec", "20",
-	}, drain.EnvoyArgs(p.dir)...)})
+	}, drain.EnvoyArgs(p.dir))})
 }
 
 func (p *pod) awaitReady() {

@@ -53,6 +53,8 @@ type Proxy struct {
 	Metrics bool `json:"metrics,omitempty"`
 	// Certificates are the paths of files from CertificateSource, for the workload's HTTPS ports.
 	Certificates []string `json:"certificates,omitempty"`
+	// Waypoint replaces capture with the listener of a waypoint behind ztunnel.
+	Waypoint bool `json:"waypoint,omitempty"`
 
 	recent bool // see isRecent
 }
@@ -71,7 +73,7 @@ type Outbound struct {
 	Port        uint16         `json:"port"`
 }
 
-func (p *Proxy) captured() bool { return len(p.Inbound)+len(p.Outbound) == 0 }
+func (p *Proxy) captured() bool { return len(p.Inbound)+len(p.Outbound) == 0 && !p.Waypoint }
 
 func (p *Proxy) onDemand() bool { return p.OnDemand && p.captured() }
 

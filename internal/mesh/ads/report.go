@@ -1,6 +1,7 @@
 package ads
 
 import (
+	"strings"
 	"time"
 
 	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
@@ -11,6 +12,7 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/chancery-project/chancery/internal/lib/wasm/closer"
+	"github.com/chancery-project/chancery/internal/policies/gateway/waypoint"
 	"github.com/chancery-project/chancery/policy/envoy"
 )
 
@@ -42,12 +44,16 @@ func reportLog(config proto.Message) *accesslogv3.AccessLog {
 }
 
 func reportConfig(scope string) *grpclogv3.CommonGrpcAccessLogConfig {
+	state := []string{closer.HandleKey}
+	if strings.HasPrefix(scope, waypointScope) {
+		state = append(state, waypoint.PeerKey, waypoint.SourceKey)
+	}
 	return &grpclogv3.CommonGrpcAccessLogConfig{
 		LogName: closer.Filter + scope, TransportApiVersion: corev3.ApiVersion_V3,
 		GrpcService: &corev3.GrpcService{TargetSpecifier: &corev3.GrpcService_EnvoyGrpc_{
 			EnvoyGrpc: &corev3.GrpcService_EnvoyGrpc{ClusterName: envoy.DefaultAgentCluster},
 		}},
-		BufferFlushInterval: durationpb.New(reportEvery / 10), FilterStateObjectsToLog: []string{closer.HandleKey},
+		BufferFlushInterval: durationpb.New(reportEvery / 10), FilterStateObjectsToLog: state,
 		BufferSizeBytes: wrapperspb.UInt32(reportBuffer),
 	}
 }

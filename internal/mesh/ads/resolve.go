@@ -13,6 +13,7 @@ import (
 	endpointv3 "github.com/envoyproxy/go-control-plane/envoy/config/endpoint/v3"
 	forwardv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/clusters/dynamic_forward_proxy/v3"
 	cachev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/common/dynamic_forward_proxy/v3"
+	tcpproxyv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/tcp_proxy/v3"
 	overridev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/load_balancing_policies/override_host/v3"
 	randomv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/load_balancing_policies/random/v3"
 	subsetv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/load_balancing_policies/subset/v3"
@@ -67,18 +68,16 @@ func (o *own) forwardCluster(to hostPath, socket *corev3.TransportSocket) *clust
 	c := remoteCluster(to.cluster, clusterv3.Cluster_ORIGINAL_DST)
 	c.TransportSocket = socket
 	c.AltStatName = strings.TrimPrefix(to.cluster, forwardPrefix)
-	c.ClusterDiscoveryType = &clusterv3.Cluster_ClusterType{ClusterType: &clusterv3.Cluster_CustomClusterType{
-		Name: "envoy.clusters.dynamic_forward_proxy", TypedConfig: pack(&forwardv3.ClusterConfig{
-			ClusterImplementationSpecifier: &forwardv3.ClusterConfig_DnsCacheConfig{DnsCacheConfig: o.dnsCache(to.guarded)},
-			AllowInsecureClusterOptions:    true, // the socket checks the names, which need not be those in a request
-		}),
-	}}
+	setClusterType(c, "envoy.clusters.dynamic_forward_proxy", &forwardv3.ClusterConfig{
+		ClusterImplementationSpecifier: &forwardv3.ClusterConfig_DnsCacheConfig{DnsCacheConfig: o.dnsCache(to.guarded)},
+		AllowInsecureClusterOptions:    true, // the socket checks the names, which need not be those in a request
+	})
 	return c
 }
 
 // resolvedCluster returns the cluster for an address that may belong to one of a port's resolved destinations, and the
 // endpoints for outsideHop. It has the addresses of all those destinations. Its load balancer takes the one that was
-// dialed, and falls back to an empty subset. So it closes every other address, and cannot serve beside passthrough.
+// dialed, and has no fallback. So it closes every other address, and cannot serve beside passthrough.
 func (p *outsidePort) resolvedCluster(name string, dialed netip.Addr, t Trust) (c *clusterv3.Cluster, endpoints string) {
 	t.family = familyOf(dialed)
 	c = clusterOf(name, []mesh.Endpoint{{}}, t)
@@ -99,6 +98,16 @@ func (p *outsidePort) resolvedCluster(name string, dialed netip.Addr, t Trust) (
 			allowed = append(allowed, netip.AddrPortFrom(dialed, e.Port).String())
 		}
 	}
+	allowed = slices.Compact(slices.Sorted(slices.Values(allowed)))
+	if len(all) > 1 {
+		// Envoy uses the cluster as soon as one name has resolved. An endpoint that refuses connections makes it try again.
+		refusing := netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), 0)
+		if dialed.Is6() {
+			refusing = netip.AddrPortFrom(netip.IPv6Loopback(), 0)
+		}
+		all = append(all, endpointAt(addressOf(refusing)))
+		allowed = append(slices.Repeat(append(allowed, refusing.String()), maxTCPAttempts-1), allowed...)
+	}
 	c.LoadAssignment = assignment(name, all)
 	c.LoadBalancingPolicy = balancer("override_host", &overridev3.OverrideHost{
 		OverrideHostSources: []*overridev3.OverrideHost_OverrideHostSource{{Metadata: metadataPath(clusterMetadata, endpointsKey)}},
@@ -107,7 +116,12 @@ func (p *outsidePort) resolvedCluster(name string, dialed netip.Addr, t Trust) (
 			SubsetLbPolicy:  balancer("random", &randomv3.Random{}),
 		}),
 	})
-	return c, strings.Join(slices.Compact(allowed), ",")
+	return c, strings.Join(allowed, ",")
+}
+
+// awaitDNS spreads a proxy's attempts over about two seconds, in which the names of a resolvedCluster can resolve.
+func awaitDNS(p *tcpproxyv3.TcpProxy) {
+	p.BackoffOptions = &corev3.BackoffStrategy{BaseInterval: durationpb.New(25 * time.Millisecond), MaxInterval: durationpb.New(time.Second)}
 }
 
 func balancer(name string, config proto.Message) *clusterv3.LoadBalancingPolicy {

@@ -361,6 +361,7 @@ func (s *stream) read() (u feed.Update[*entry], changed inputs) {
 	}
 	o, client, policies, trust := &s.own, is.client, is.policies, is.trust
 	client.Cluster = o.client.Cluster
+	client.Waypoint = o.proxy.waypointName(policies)
 	next := &style{trust: *trust, captured: o.proxy.captured() && !o.proxy.onDemand(), noLog: o.proxy.NoAccessLog}
 	next.trust.mldsa, client.WholeMesh = o.mldsa, next.captured
 	next.trust.family = familyOf(o.proxy.IPs...)
@@ -425,7 +426,7 @@ func (s *stream) follow(u feed.Update[*entry], differ func(old, next *resources)
 		switch {
 		case e.settings != nil:
 			o.settings, s.ownStale = *e.settings, true
-		case s.style.captured || o.dials(name) || s.demand != nil && e.destination.DialedByName():
+		case s.style.captured, o.dials(name), o.serves(e.destination), s.demand != nil && e.destination.DialedByName():
 			set(name, e.destination, e.resourcesFor(o.client, s.style))
 		default:
 			set(name, e.destination, none)

@@ -179,7 +179,7 @@ func validationOf(c *tlsv3.UpstreamTlsContext) *tlsv3.CertificateValidationConte
 }
 
 // fileClient returns a transport socket for the modes SIMPLE and MUTUAL. Unless the rule names others, the server must
-// have the name that is sent as SNI, by default host. A wildcard stands for the name that the proxy has resolved.
+// have the name that is sent as SNI, by default host. For a wildcard, see hostPath.namesServer.
 func fileClient(t mesh.TLS, host string) *corev3.TransportSocket {
 	name, sans := cmp.Or(t.SNI, host), t.SANs
 	if len(sans) == 0 && name != "" {
@@ -188,12 +188,12 @@ func fileClient(t mesh.TLS, host string) *corev3.TransportSocket {
 	c := &tlsv3.CommonTlsContext{TlsParams: asClient(new(tlsv3.TlsParameters))}
 	switch {
 	case t.SkipVerify:
-	case t.CAFile != "":
+	case t.CAFile != "" && (t.Mode == mesh.Mutual || strings.HasPrefix(t.CAFile, mesh.SecretsDir)):
 		c.ValidationContextType = validateWith(xds.ProxyFiles(t.CAFile), sans)
 	default:
 		c.ValidationContextType = &tlsv3.CommonTlsContext_ValidationContext{
 			ValidationContext: &tlsv3.CertificateValidationContext{
-				TrustedCa: xds.File(systemRoots), MatchTypedSubjectAltNames: sanMatchers(sans),
+				TrustedCa: xds.File(cmp.Or(t.CAFile, systemRoots)), MatchTypedSubjectAltNames: sanMatchers(sans),
 			},
 		}
 	}
@@ -203,7 +203,6 @@ func fileClient(t mesh.TLS, host string) *corev3.TransportSocket {
 	upstream := &tlsv3.UpstreamTlsContext{CommonTlsContext: c}
 	switch {
 	case strings.HasPrefix(name, "*"):
-		upstream.AutoHostSni = true
 		upstream.AutoSniSanValidation = len(t.SANs) == 0 && !t.SkipVerify // it replaces the matchers
 		upstream.MaxSessionKeys = wrapperspb.UInt32(0)                    // a session skips the check of another name
 	case !isIP(name): // RFC 6066 forbids addresses as SNI

@@ -72,6 +72,9 @@ func (p *Proxy) topics(client mesh.Client, policies *policy.Effective) []mesh.To
 	if p.onDemand() {
 		all = append(all, mesh.NameTopic(apiServer))
 	}
+	if name := p.waypointName(policies); name != "" {
+		all = append(all, mesh.WaypointTopic(client.Namespace, name))
+	}
 	for _, ip := range p.IPs {
 		all = append(all, mesh.EndpointTopic(client.Namespace, ip))
 	}

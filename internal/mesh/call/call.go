@@ -63,6 +63,8 @@ type Backends struct {
 	Policies *policy.Set `json:"policies,omitempty"`
 	// Delegated is set if istiod configures the proxy.
 	Delegated bool `json:"delegated,omitempty"`
+	// Service is the one that is called, if these are a waypoint that serves it.
+	Service string `json:"service,omitempty"`
 	// Notices are the policies that the first one's proxy, if it has one, does not enforce as written.
 	Notices []enforcement.Notice `json:"notices,omitempty"`
 }
@@ -122,4 +124,13 @@ type Facts struct {
 	// RouteErrors are the failures of a client's ztunnel. Waypoint is set if it sends the call to one.
 	RouteErrors []string `json:"routeErrors,omitempty"`
 	Waypoint    bool     `json:"waypoint,omitempty"`
+	// Waypoints are those that an agent configures.
+	Waypoints []Waypoint `json:"waypoints,omitempty"`
+}
+
+// Waypoint is a pod of a waypoint, with the address and port that the client dials.
+type Waypoint struct {
+	Backends
+	// AtZtunnel has the policies that ztunnel applies to the pod.
+	AtZtunnel *policy.Set `json:"atZtunnel,omitempty"`
 }

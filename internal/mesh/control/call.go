@@ -44,8 +44,9 @@ type Traffic struct {
 // party is one end of a call.
 type party struct {
 	call.Workload
-	labels map[string]string
-	node   string
+	labels  map[string]string
+	node    string
+	gateway *policy.Gateway // overrides the labels
 }
 
 // DescribeCall returns what the server knows about the path from a pod to a service.
@@ -164,7 +165,7 @@ func proxyOf(o *registry.Object) call.Proxy {
 	switch e := enforcement.OfPod(o.Labels, o.Annotations); {
 	case o.Labels[mesh.ProxyLabel] == mesh.ProxyLabelValue: // this label decides on automatic mTLS
 		return call.Envoy
-	case e == enforcement.Ztunnel:
+	case e == enforcement.Ztunnel || e == enforcement.Waypoint:
 		return call.Ztunnel
 	case e == enforcement.Linkerd:
 		return call.Linkerd
@@ -231,7 +232,10 @@ func (t Traffic) describeService(
 			return err
 		}
 		for _, h := range route.Hops {
-			f.Waypoint = f.Waypoint || h.Waypoint
+			if h.Waypoint {
+				f.Waypoint = true
+				t.describeWaypoint(ctx, f, name, h)
+			}
 			if h.Error != "" && !slices.Contains(f.RouteErrors, h.Error) {
 				f.RouteErrors = append(f.RouteErrors, h.Error)
 			}
@@ -354,7 +358,7 @@ func (t Traffic) policiesOf(ctx context.Context, p party) *policy.Set {
 	}
 	s := t.Follow(policy.Workload{
 		Cluster: cmp.Or(p.Cluster, t.Controller.cluster), Namespace: p.Namespace, Name: p.Name,
-		ServiceAccount: p.Account, Labels: p.labels,
+		ServiceAccount: p.Account, Labels: p.labels, Gateway: p.gateway,
 	})
 	defer s.Close()
 	for {

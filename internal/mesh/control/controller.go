@@ -58,7 +58,8 @@ type Controller struct {
 	watch    *registry.Watch
 	clusters []*registry.Cluster
 	wds      *wds.Server // may be nil
-	// ztunnelDomain is set with wds.
+	// These are set with wds.
+	scopes        wds.Scopes
 	ztunnelDomain func() (name, ignored string)
 
 	injection *webhook.Server // may be nil
@@ -176,6 +177,10 @@ func (c *Controller) Run(ctx context.Context) error {
 		c.restore()
 		changes := c.registry.WatchKinds(c.registry.Persistent())
 		g.Go(func() error { return c.save(ctx, changes) })
+	}
+	if c.settings.config.Ztunnel != nil {
+		changes := c.registry.WatchKinds([]*registry.Kind{registry.Services, registry.Namespaces})
+		g.Go(func() error { return c.followWaypoints(ctx, changes) })
 	}
 	if len(c.global.group) > 0 {
 		g.Go(func() error { return c.maintainGlobal(ctx) })

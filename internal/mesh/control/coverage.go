@@ -71,6 +71,8 @@ func (c *Controller) clients() (all []client) {
 	for o, replicas := range c.registry.AllReplicas() {
 		pod, e := o.Value.(*registry.Pod), enforcement.OfPod(o.Labels, o.Annotations)
 		switch space := [2]string{o.Cluster, o.Namespace}; {
+		case e == enforcement.Waypoint:
+			continue // it dials only its backends
 		case e != enforcement.None:
 			meshed[space] = true
 		case o.Cluster == registry.Files || enforcement.OptedOut(enforcement.Pod{

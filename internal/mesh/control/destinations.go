@@ -260,6 +260,7 @@ func (c *Controller) destination(in *input, size cost, a allowance) *mesh.Destin
 		return d
 	}
 	d.Identities = in.identities
+	c.addWaypoints(d, in.instances[0].Object)
 	if !isEntry {
 		var problems []destinationrule.Problem
 		d.Rules, problems = c.derived.rules.Load().For(in.name, size.ports, size.listeners)

@@ -212,10 +212,10 @@ func TestInvalidObjectsKeepTheLastGoodVersion(t *testing.T) {
 		}
 		m.write(rule("mode: ISTIO_MUTUAL"))
 		for content, want := range map[string]string{
-			rule("mode: MUTUAL"):                    "spec.trafficPolicy.tls.clientCertificate",
-			rule("mode: SIMPLE, credentialName: a"): "spec.trafficPolicy.tls.credentialName",
-			rule("mode: STRICT"):                    `"STRICT"`,
-			rule("mdoe: SIMPLE"):                    `"mdoe"`,
+			rule("mode: MUTUAL"):           "spec.trafficPolicy.tls.clientCertificate",
+			rule("mode: SIMPLE, caCrl: a"): "spec.trafficPolicy.tls.caCrl",
+			rule("mode: STRICT"):           `"STRICT"`,
+			rule("mdoe: SIMPLE"):           `"mdoe"`,
 			strings.Replace(rule("mode: ISTIO_MUTUAL"), "10.96.0.7", "10.96.0", 1): "spec.clusterIP",
 			strings.Replace(rule("mode: ISTIO_MUTUAL"), "10.1.0.1", "cart-0", 1):   "endpoints[0].addresses",
 			rule("mode: SIMPLE") + "a: [":                                          "mesh.yaml",

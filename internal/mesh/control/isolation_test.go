@@ -61,7 +61,7 @@ func TestInvalidRuleClosesAndIsReported(t *testing.T) {
 		m := startFileMesh(t)
 		m.setPolicies("")
 		m.write(cartService + cartPod +
-			destinationRuleYAML("acme", `host: "*", trafficPolicy: {tls: {mode: MUTUAL, credentialName: a}}`) +
+			destinationRuleYAML("acme", `host: "*", trafficPolicy: {tls: {mode: SIMPLE, caCrl: a}}`) +
 			destinationRuleYAML("web", `host: example.com, trafficPolicy: {tls: {mode: SIMPLE}, retryBudget: {}}`))
 		if got := describe(m.Controller, mesh.Client{Namespace: "acme"}); got != "80/httpCLOSED" {
 			t.Errorf("the author's clients see %q", got)

@@ -125,10 +125,11 @@ func (b *outsideBuilder) openExternalNames(services []*registry.Object) {
 		clients := scope{b.c.scopeOf(o.Cluster), o.Namespace}
 		names := b.c.namesOf(o.Name)
 		var rules []mesh.Rule
-		if withTLS["/"+names[0]] || withTLS[o.Namespace+"/"+names[0]] {
-			rules = b.rulesFor(names[0], clients, len(names))
-		}
+		hasRules := withTLS["/"+names[0]] || withTLS[o.Namespace+"/"+names[0]]
 		for from, s := range b.covering(host, clients) {
+			if hasRules && rules == nil {
+				rules = b.rulesFor(names[0], clients, len(names))
+			}
 			for _, name := range names {
 				if d := b.derive(from, s, name, host, rules); d != nil {
 					b.note("ServiceEntry "+d.Outside.By+" opens "+host, "clients can also use this Service's names")

@@ -1,6 +1,7 @@
 package control
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"path/filepath"
@@ -11,7 +12,9 @@ import (
 
 	"github.com/chancery-project/chancery/internal/admin/why"
 	"github.com/chancery-project/chancery/internal/mesh"
+	"github.com/chancery-project/chancery/internal/mesh/destinationrule"
 	"github.com/chancery-project/chancery/internal/mesh/kuma"
+	"github.com/chancery-project/chancery/internal/mesh/registry"
 )
 
 const (
@@ -20,6 +23,10 @@ const (
 	apiHost   = "hosts: [api.example.com], resolution: DNS, " + httpsPort
 	apiOpen   = "api.example.com:443>api.example.com:443"
 
+	payService = `{apiVersion: v1, kind: Service, metadata: {name: pay, namespace: shop},
+ spec: {type: ExternalName, externalName: api.example.com}}
+---
+`
 	ratesService = `{apiVersion: kuma.io/v1alpha1, kind: ExternalService, mesh: default, metadata: {name: rates},
  spec: {tags: {kuma.io/service: rates}, networking: {address: "rates.example.com:443", disableHostDNSEntry: true}}}
 ---
@@ -52,7 +59,10 @@ func (m *fileMesh) opened(namespace string) string {
 		if len(d.Hosts) > 0 || d.Outside.Namespace != "" && len(d.Addresses) > 0 {
 			m.Errorf("an older agent would apply %s to every namespace", d.Name)
 		}
-		dialed := d.DialedName()
+		dialed := cmp.Or(d.DialedName(), d.Outside.Resolved)
+		if d.Outside.Subnet.IsValid() {
+			dialed = d.Outside.Subnet.String()
+		}
 		for _, ip := range slices.Concat(d.Addresses[""], d.LocalAddresses[""]) {
 			dialed += ip.String()
 		}
@@ -110,11 +120,17 @@ func TestEntriesOpenOrAreReported(t *testing.T) {
 			{db + ", addresses: [240.0.0.1], resolution: DNS", "240.0.0.1:5432>db.example.com:5432", ""},
 			{https + ", addresses: ['2001:db8::1']", "2001:db8::1:443>2001:db8::1:443", ""},
 
-			{db + ", resolution: DNS", "", "TCP carries no host name"},
-			{db + ", addresses: [10.0.0.0/8]", "", "at most 256 addresses"},
+			{db + ", resolution: DNS", "db.example.com:5432>db.example.com:5432", ""},
+			{"hosts: ['*.example.com'], " + tcpPort, "", "TCP carries no host name"},
+			{db + static + "[{address: 192.0.2.1}]", "db.example.com:5432>192.0.2.1:5432", "add spec.addresses"},
+			{db + ", addresses: [10.0.0.0/8]", "10.0.0.0/8:5432>10.0.0.0/8:5432", ""},
+			{db + ", addresses: [0.0.0.0/0]", "0.0.0.0/0:5432>0.0.0.0/0:5432", ""},
+			{db + ", addresses: [169.254.169.0/24]", "", "not the address of another host"},
+			{"hosts: ['*'], " + httpsPort, "", "not a full DNS name"},
+			{"hosts: ['*.cluster.local'], " + httpsPort, "", "belongs to a Service or pod"},
 			{db + ", addresses: [127.0.0.1]", "", "not the address of another host"},
 			{db + ", addresses: [x]", "", "invalid IP address"},
-			{"hosts: ['*.example.com', api.example.com], " + httpsPort, apiOpen, "cannot resolve a wildcard"},
+			{"hosts: ['*.example.com', api.example.com], " + httpsPort, "*.example.com:443>*.example.com:443 " + apiOpen, ""},
 			{"hosts: [192.0.2.1], " + httpsPort, "", "not a full DNS name"},
 			{"hosts: [a.example.com], ports: [{number: 53, protocol: UDP}]", "", "do not capture UDP"},
 			{"hosts: [a.example.com], ports: [{number: 443, protocol: HTPS}]", "", `"HTPS" is unknown`},
@@ -124,10 +140,12 @@ func TestEntriesOpenOrAreReported(t *testing.T) {
 			{apiHost + ", location: MESH_INTERNAL", "", "spec.location"},
 			{apiHost + ", endpoint: []", "", "spec.endpoint: unknown field"},
 			{apiHost + ", subjectAltNames: [a.example.com]", apiOpen, "spec.subjectAltNames"},
-			{https + ", resolution: DYNAMIC_DNS", "", "is not supported"},
+			{https + ", resolution: DYNAMIC_DNS", apiOpen, ""},
+			{https + ", resolution: DSN", "", "is not supported"},
 			{https + ", resolution: STATIC", "", "no usable endpoint"},
 			{https + ", endpoints: [{address: 192.0.2.1}]", "", "must be STATIC or DNS"},
-			{https + static + "[{address: 127.0.0.1}]", "", "is ignored"},
+			{https + static + "[{address: 127.0.0.1}]", ":443>127.0.0.1:443", ""}, // only for a provider
+			{https + static + "[{address: 127.0.0.1}, {address: 192.0.2.1}]", "api.example.com:443>192.0.2.1:443", "is ignored"},
 			{https + static + "[{address: 192.0.2.1, labels: {security.istio.io/tlsMode: istio}}]", "",
 				"asks for mTLS"},
 			{https + static + "[{address: 192.0.2.1, weight: 2}]", "api.example.com:443>192.0.2.1:443", "weight"},
@@ -253,9 +271,9 @@ func TestEntriesHaveABudgetForEachNamespace(t *testing.T) {
 func TestCallsToOutsideHostsAreExplained(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := startEgress(t, "shop", "bank")
-		m.write(callers + selectingCart + ratesService + outsideYAML("shop", "api", apiHost+", exportTo: [.]") +
+		m.write(callers + selectingCart + ratesService + payService + outsideYAML("shop", "api", apiHost+", exportTo: [.]") +
 			outsideYAML("shop", "short", "hosts: [example.org, '*.example.net'], "+httpsPort) +
-			outsideYAML("shop", "db", "hosts: [db.example.com], addresses: [192.0.2.0/30], "+tcpPort) +
+			outsideYAML("shop", "db", "hosts: [db.example.com], addresses: [192.0.2.0/30, 198.18.0.0/15], "+tcpPort) +
 			outsideYAML("bank", "e", "hosts: [bank.example.com], "+httpsPort) +
 			outsideYAML("istio-system", "e", "hosts: [root.example.com], "+httpsPort))
 		for _, c := range []struct {
@@ -268,7 +286,9 @@ func TestCallsToOutsideHostsAreExplained(t *testing.T) {
 			{"192.0.2.1:5432", why.Healthy, "is allowed"},
 			{"api.example.com:80", why.Unhealthy, "ServiceEntry shop/api: it does not open port 80"},
 			{"192.0.2.4:5432", why.Unhealthy, "no ServiceEntry opens it"},
-			{"a.example.net:443", why.Unhealthy, "cannot resolve a wildcard"},
+			{"a.example.net:443", why.Healthy, "is allowed"},
+			{"198.19.0.1:5432", why.Healthy, "is allowed"},
+			{"shop/pay:443", why.Healthy, "is allowed"},
 			{"bank.example.com:443", why.Unhealthy, "bank/e serves only its own namespace"},
 			{"root.example.com:443", why.Unhealthy, "does not list the namespace istio-system"},
 			{"rates.mesh:443", why.Unhealthy, "may use no backend"},
@@ -285,4 +305,56 @@ func TestCallsToOutsideHostsAreExplained(t *testing.T) {
 			t.Errorf("without a proxy: %s: %s", verdict, got)
 		}
 	})
+}
+
+func TestNamesFollowFromWildcardsAndExternalNames(t *testing.T) {
+	const ports = "ports: [{name: http, number: 80}]"
+	const wildcard = "*.example.com:80>*.example.com:80"
+	const secured = "api.example.com:80>api.example.com:80,SIMPLE,api.example.com,[]"
+	shared := outsideYAML("istio-system", "e", "hosts: ['*.example.com'], "+ports)
+	own := outsideYAML("shop", "e", "hosts: ['*.example.com'], exportTo: [.], "+ports)
+	rule := func(namespace, host string) string {
+		return destinationRuleYAML(namespace, "host: "+host+", trafficPolicy: {tls: {mode: SIMPLE}}")
+	}
+	aliases := func(to string) string {
+		return fmt.Sprintf(" pay.shop.svc.cluster.local:80>%s pay.shop.svc:80>%[1]s pay.shop:80>%[1]s pay:80>%[1]s", to)
+	}
+	synctest.Test(t, func(t *testing.T) {
+		m := startEgress(t, "*")
+		for _, c := range [][3]string{
+			{shared + rule("shop", "api.example.com"), wildcard + " " + secured, wildcard},
+			{own + rule("istio-system", "api.example.com"), wildcard + " " + secured, ""},
+			{own + ratesService, wildcard + " rates.example.com:80", ""},
+			{shared, wildcard, wildcard},
+			{shared + payService, wildcard + aliases("api.example.com:80"), wildcard},
+			{shared + payService + rule("shop", "pay"), wildcard + aliases("api.example.com:80,SIMPLE,api.example.com,[]"), wildcard},
+			{payService, "", ""},
+		} {
+			m.expectOpened(c[0], "shop", c[1], "")
+			m.expectOpened(c[0], "bank", c[2], "")
+		}
+	})
+}
+
+func TestOnlyAnAdminsEntryStandsInForAProvider(t *testing.T) {
+	for namespace, want := range map[string]bool{"istio-system": true, "shop": false} {
+		for _, endpoint := range []string{"127.0.0.1", "192.0.2.1"} {
+			r := registry.New([]string{"east"}, destinationrule.Kind)
+			r.Replace("east", registry.ServiceEntries, []*registry.Object{registry.Decode("east", registry.ServiceEntries,
+				[]byte(`{"metadata": {"name": "e"}, "spec": {"hosts": ["authz.local"], "resolution": "STATIC",
+				"endpoints": [{"address": "`+endpoint+`"}], "ports": [{"number": 9191, "protocol": "HTTP"}]}}`), namespace)})
+			c := &Controller{settings: withDefaults(&Config{EgressNamespaces: []string{"*"}}), registry: r}
+			c.derived.rules.Store(c.indexRules(nil))
+			provides := false
+			for _, d := range c.deriveOutside(r.List, nil, map[string]*mesh.Resource{}).opened {
+				provides = provides || d.Provides("authz.local", 9191)
+				if endpoint == "127.0.0.1" && d.Preloaded() {
+					t.Errorf("applications can dial %s", d.Name)
+				}
+			}
+			if provides != want {
+				t.Errorf("an entry in %s for %s is the provider: %t", namespace, endpoint, provides)
+			}
+		}
+	}
 }

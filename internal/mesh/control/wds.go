@@ -101,6 +101,7 @@ func (c *Controller) ServeZtunnel(env ZtunnelEnv) []*grpc.ServiceDesc {
 	if env.Policies.Follow != nil {
 		config.Follow = func(w policy.Workload) wds.Subscription { return env.Policies.Follow(w) }
 	}
+	c.scopes = scopes
 	c.wds = wds.New(config)
 	serve := func(ctx context.Context, caller csr.Caller, stream grpc.ServerStream) error {
 		defer c.ztunnels.connect(caller.Cluster, caller.Node)()

@@ -7,10 +7,10 @@ import (
 	"strings"
 	"testing"
 
-	networking "istio.io/api/networking/v1alpha3"
-
 	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
+	networking "istio.io/api/networking/v1alpha3"
 	"sigs.k8s.io/yaml"
 
 	"github.com/chancery-project/chancery/internal/mesh"
@@ -47,10 +47,10 @@ func classes() fields.Table {
 				continue
 			}
 			for _, name := range strings.Fields(
-				"mode clientCertificate privateKey caCertificates subjectAltNames sni insecureSkipVerify") {
+				"mode clientCertificate privateKey caCertificates subjectAltNames sni insecureSkipVerify credentialName") {
 				table[level+"tls."+name] = fields.Enforced
 			}
-			for _, name := range []string{"credentialName", "caCertCredentialName", "caCrl"} {
+			for _, name := range []string{"caCertCredentialName", "caCrl"} {
 				table[level+"tls."+name] = fields.Unsupported
 			}
 		}
@@ -75,7 +75,11 @@ func withField(t *testing.T, path string, set bool) *registry.Object {
 			v.Port = &networking.PortSelector{Number: 80}
 		}
 	}
-	if set {
+	if tls, ok := m.Interface().(*networking.ClientTLSSettings); ok && set && strings.HasSuffix(path, ".credentialName") {
+		proto.Reset(tls)
+		tls.Mode = networking.ClientTLSSettings_MUTUAL
+		tls.CredentialName = "sample"
+	} else if set {
 		setSample(m, m.Descriptor().Fields().ByJSONName(names[len(names)-1]))
 	}
 	spec, err := protojson.Marshal(rule)
@@ -195,4 +199,21 @@ func FuzzParse(f *testing.F) {
 		}
 		index(o).For(cart, 1, 1)
 	})
+}
+
+func TestACredentialNamesAMountedSecret(t *testing.T) {
+	const dir = mesh.SecretsDir + "a/"
+	for tls, want := range map[string]mesh.TLS{
+		`"MUTUAL", "credentialName": "a"`:                             {Mode: mesh.Mutual, CAFile: dir + "ca.crt", CertFile: dir + "tls.crt", KeyFile: dir + "tls.key"},
+		`"MUTUAL", "credentialName": "a", "caCertificates": "system"`: {Mode: mesh.Mutual, CertFile: dir + "tls.crt", KeyFile: dir + "tls.key"},
+		`"SIMPLE", "credentialName": "a"`:                             {Mode: mesh.Simple, CAFile: dir + "ca.crt"},
+		`"MUTUAL", "credentialName": "../a"`:                          mesh.ClosedTLS(),
+		`"MUTUAL", "credentialName": "a", "privateKey": "/key"`:       mesh.ClosedTLS(),
+	} {
+		o := registry.Decode("east", Kind,
+			[]byte(`{"metadata": {"name": "r"}, "spec": {"host": "a", "trafficPolicy": {"tls": {"mode": `+tls+`}}}}`), "shop")
+		if got := o.Value.(*Spec).Rule.TLS; !reflect.DeepEqual(got, want) {
+			t.Errorf("%s: got %+v", tls, got)
+		}
+	}
 }

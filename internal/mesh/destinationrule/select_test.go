@@ -37,7 +37,7 @@ func TestPrecedenceAndReach(t *testing.T) {
 	short := strings.NewReplacer(
 		"MESH", "trafficPolicy: {tls: {mode: ISTIO_MUTUAL}}", "OFF", "trafficPolicy: {tls: {mode: DISABLE}}",
 		"FILES", "trafficPolicy: {tls: {mode: SIMPLE, caCertificates: /ca.pem}}",
-		"BAD", "trafficPolicy: {tls: {mode: MUTUAL, credentialName: a}}",
+		"BAD", "trafficPolicy: {tls: {mode: SIMPLE, caCrl: a}}",
 		"SELECT", "workloadSelector: {matchLabels: {app: a}}", "CART", cartHost)
 	for _, c := range []struct{ rules, want, problem string }{
 		{"shop cart, subsets: [{name: a}]; shop CART, MESH", "MUTUAL MUTUAL MUTUAL MUTUAL", ""},

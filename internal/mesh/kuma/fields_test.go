@@ -81,7 +81,7 @@ func externalServiceFields(t *testing.T) upstream {
 		if source == tls+"caCert." {
 			class = fields.Enforced
 		}
-		u.fields[source+"file"], u.fields[source+"secret"] = enforced("", "/other"), unsupported("s", source+"file")
+		u.fields[source+"file"], u.fields[source+"secret"] = enforced("", "/other"), decision{fields.Enforced, "", "s", source + "file"}
 		u.fields[source+"inline"] = decision{class, "", base64.StdEncoding.EncodeToString(certificate(t)), source + "file"}
 		u.fields[source+"inlineString"] = decision{class, "", fmt.Sprintf("%q", certificate(t)), source + "file"}
 	}

@@ -176,7 +176,7 @@ func TestClosedExternalServiceKeepsItsListeners(t *testing.T) {
 	const tls = "address: 'pay.example:443', tls: "
 	for networking, want := range map[string]string{
 		tls + "{enable: true}":                             "[443]",
-		tls + "{enabled: true, caCert: {secret: s}}":       "[443]",
+		tls + "{enabled: true, caCert: {file: s}}":         "[443]",
 		tls + "{enabled: true, caCert: {inline: '!'}}":     "[443]",
 		tls + "{enabled: true, caCert: {file: /dev/fd/1}}": "[443]",
 		tls + "{enabled: true, clientCert: {file: /a}}":    "[443]",
@@ -202,7 +202,7 @@ func TestClosedExternalServiceKeepsItsListeners(t *testing.T) {
 func TestUnsupportedTLSReplacesAPlaintextVersion(t *testing.T) {
 	r := registry.New([]string{registry.Files}, Kinds...)
 	r.ReplaceFiles(parse(t, httpbin))
-	r.ReplaceFiles(parse(t, strings.Replace(httpbin, ":80'", ":80', tls: {enabled: true, caCert: {secret: s}}", 1)))
+	r.ReplaceFiles(parse(t, strings.Replace(httpbin, ":80'", ":80', tls: {enabled: true, caCert: {file: s}}", 1)))
 	m := compile(t, allowAll, func(in *Input) { in.Objects = append(in.Objects, r.List(ExternalServices)...) })
 	visible(t, m, "", web)
 }

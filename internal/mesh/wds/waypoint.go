@@ -159,15 +159,35 @@ type use struct {
 	from    *registry.Object // has the label: the object or its namespace
 }
 
-// uses returns the waypoint that a label of an object, or else of its namespace, names.
-func (b *builder) uses(o *registry.Object, label string) (u use, ok bool) {
-	namespace := b.namespace(o)
+// choiceOf reads a label of an object, or else of its namespace, which may be nil.
+func choiceOf(o, namespace *registry.Object, label string) (u use, ok bool) {
 	u.from = o
 	if o.Labels[label] == "" && namespace != nil {
 		u.from = namespace
 	}
-	u.name.Namespace, u.name.Name = cmp.Or(u.from.Labels[label+"-namespace"], o.Namespace), u.from.Labels[label]
-	if u.name.Name == "" || u.name.Name == "none" {
+	u.name = registry.Name{Namespace: cmp.Or(u.from.Labels[label+"-namespace"], o.Namespace), Name: u.from.Labels[label]}
+	return u, u.name.Name != "" && u.name.Name != "none"
+}
+
+// WaypointsOf returns the Gateways of a Service's own namespace that its labels, or those of that namespace, name.
+func WaypointsOf(service, namespace *registry.Object) (names []string) {
+	for _, label := range []string{labelWaypoint, labelCanary} {
+		u, ok := choiceOf(service, namespace, label)
+		if !ok {
+			break // a canary needs the other
+		}
+		if u.name.Namespace == service.Namespace {
+			names = append(names, u.name.Name)
+		}
+	}
+	return names
+}
+
+// uses returns the waypoint that choiceOf names.
+func (b *builder) uses(o *registry.Object, label string) (u use, ok bool) {
+	namespace := b.namespace(o)
+	u, ok = choiceOf(o, namespace, label)
+	if !ok {
 		return u, false
 	}
 	w := b.waypointNamed(o.Cluster, u.name)

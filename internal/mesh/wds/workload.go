@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	pb "github.com/chancery-project/chancery/api/istioworkload"
+	"github.com/chancery-project/chancery/internal/enforcement"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
 	"github.com/chancery-project/chancery/policy"
 )
@@ -24,7 +25,8 @@ func (b *builder) workload(cluster, path string) *pb.Workload {
 // nativeTunnel reports whether a pod terminates HBONE itself.
 func nativeTunnel(pod *registry.Object) bool {
 	g := policy.GatewayOf(pod.Labels)
-	return pod.Labels["networking.istio.io/tunnel"] == "http" || g != nil && g.Waypoint
+	behindZtunnel := enforcement.OfPod(pod.Labels, nil) == enforcement.Waypoint
+	return pod.Labels["networking.istio.io/tunnel"] == "http" || g != nil && g.Waypoint && !behindZtunnel
 }
 
 // UsesHBONE reports whether ztunnel reaches a pod with mTLS.

@@ -258,11 +258,12 @@ type reference struct {
 var (
 	kindNamespace      = policy.Ref{Kind: KindNamespace}
 	kindServiceAccount = policy.Ref{Kind: "ServiceAccount"}
+	kindReplicaSet     = policy.Ref{Group: "apps", Kind: "ReplicaSet"}
 
 	// extendedKinds are the targets that select pods. A pod names its Job but not its CronJob.
 	extendedKinds = []policy.Ref{
 		kindServiceAccount, {Group: "apps", Kind: "Deployment"}, {Group: "apps", Kind: "StatefulSet"},
-		{Group: "apps", Kind: "DaemonSet"}, {Group: "batch", Kind: "Job"},
+		{Group: "apps", Kind: "DaemonSet"}, kindReplicaSet, {Group: "batch", Kind: "Job"},
 	}
 )
 

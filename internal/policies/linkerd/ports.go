@@ -14,8 +14,8 @@ import (
 
 // grantsKey names the grants of a port.
 type grantsKey struct {
-	server         *boundServer // nil for a port without one
-	account, owner policy.Ref   // zero unless a policy targets them
+	server                     *boundServer // nil for a port without one
+	account, owner, replicaSet policy.Ref   // zero unless a policy targets them
 }
 
 // Ports implements attach.Resolver. It returns nothing if all ports are open by default, so that a workload which uses
@@ -80,6 +80,10 @@ func (r *Resolver) targets(c *compiled, w *policy.Workload, pod *policy.Pod) (ke
 			key.owner = targeted(policy.Ref{Group: k.Group, Kind: k.Kind, Namespace: w.Namespace, Name: pod.OwnerName})
 		}
 	}
+	if hash := w.Labels["pod-template-hash"]; pod.OwnerKind == "Deployment" && hash != "" {
+		k := kindReplicaSet
+		key.replicaSet = targeted(policy.Ref{Group: k.Group, Kind: k.Kind, Namespace: w.Namespace, Name: pod.OwnerName + "-" + hash})
+	}
 	if r.settings.NamespaceWide {
 		targeted(namespaceRef(w.Namespace))
 	}
@@ -97,7 +101,7 @@ func (r *Resolver) grants(c *compiled, namespace string, key grantsKey) []*polic
 		return all
 	}
 	var lists [][]*policy.Grant
-	for _, target := range []policy.Ref{key.account, key.owner} {
+	for _, target := range []policy.Ref{key.account, key.owner, key.replicaSet} {
 		if target != (policy.Ref{}) {
 			lists = append(lists, c.byTarget[target])
 		}

@@ -48,7 +48,7 @@ func (r *Resolver) Review(workloads []*policy.Workload) map[policy.Ref]*policy.S
 func (v *review) signature(w *policy.Workload) string {
 	c := v.compiled(w.Namespace)
 	key, _ := v.targets(c, w, cmp.Or(w.Pod, &policy.Pod{}))
-	signature := fmt.Sprint(w.Namespace, key.account, key.owner, w.Pod == nil)
+	signature := fmt.Sprint(w.Namespace, key.account, key.owner, key.replicaSet, w.Pod == nil)
 	selecting := c.selecting(w)
 	chosen, _ := choose(selecting, w.Pod)
 	for _, s := range selecting {

@@ -53,6 +53,12 @@ terminationMessagePolicy: FallbackToLogsOnError
 clusters: [{name: {{ .Values.cluster.name | quote }}}]
 clusterDomain: {{ .Values.clusterDomain | quote }}
 passthrough: {{ dig "passthrough" true .Values.mesh }}
+{{- /* An upgrade keeps the installed setting. `helm template` cannot tell a new installation from an existing one. */}}
+{{- $installed := get ((lookup "v1" "ConfigMap" .Release.Namespace "chancery").data | default dict) "server.yaml" | fromYaml }}
+{{- if and (not (include "chancery.rendered" .)) (or (not $installed.mesh) ($installed.mesh).enforceRegistryOnly)
+  (or .Release.IsInstall $installed) }}
+enforceRegistryOnly: true
+{{- end }}
 {{- with (.Values.mesh.global).clusters }}
 global: {clusters: {{ toJson . }}}
 {{- end }}

@@ -7,12 +7,13 @@
   "peerauthentications.security.istio.io" "PeerAuthentication"
   "requestauthentications.security.istio.io" "RequestAuthentication"
   "destinationrules.networking.istio.io" "DestinationRule"
+  "sidecars.networking.istio.io" "Sidecar"
   "serviceentries.networking.istio.io" "ServiceEntry"
   "workloadentries.networking.istio.io" "WorkloadEntry" }}
 {{- $parts := splitn "." 2 $name }}
-{{- /* Earlier charts lacked the two kinds of entries. If an admin has added them, an upgrade uses them as they are. */}}
+{{- /* Earlier charts lacked Sidecar and the entries. If an admin has added them, an upgrade uses them as they are. */}}
 {{- $added := false }}
-{{- if hasSuffix "Entry" $kind }}
+{{- if or (hasSuffix "Entry" $kind) (eq $kind "Sidecar") }}
 {{- with (lookup "apiextensions.k8s.io/v1" "CustomResourceDefinition" "" $name).metadata }}
 {{- $added = not (hasKey (.labels | default dict) "chancery.dev/keep") }}
 {{- end }}

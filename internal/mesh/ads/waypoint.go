@@ -1,0 +1,107 @@
+package ads
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+	tcpproxyv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/tcp_proxy/v3"
+	inputsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/matching/common_inputs/network/v3"
+
+	"github.com/chancery-project/chancery/internal/mesh"
+	"github.com/chancery-project/chancery/internal/policies/gateway/waypoint"
+	"github.com/chancery-project/chancery/policy"
+)
+
+// A waypoint is a proxy behind ztunnel, which terminates mutual TLS and hands each connection over with a PROXY header.
+// The listener trusts that header, so it is on loopback, in a pod that runs nothing else. The address that the client
+// dialed selects the Service. ztunnel also secures the waypoint's connections to the backends.
+const (
+	// waypointScope starts the scope of its policy filters, and the Service follows.
+	waypointScope = "@ztunnel/"
+	// maxWaypointServices keeps the streams of their filters, up to 11 for each, within the limits of the agent's socket.
+	maxWaypointServices = 100
+)
+
+// waypointName returns the Gateway of a proxy that is a waypoint, or "".
+func (p *Proxy) waypointName(policies *policy.Effective) string {
+	if w := &policies.Set().Workload; p.Waypoint && w.IsWaypoint() {
+		return w.EffectiveGateway().Name
+	}
+	return ""
+}
+
+// serves reports whether the proxy is the waypoint of a destination.
+func (o *own) serves(d *mesh.Destination) bool {
+	return namespaceOf(d.Name) == o.client.Namespace && slices.Contains(d.Waypoints, o.client.Waypoint)
+}
+
+func (o *own) waypointListener() *listenerv3.Listener {
+	header, identify := waypoint.Filters()
+	l := &listenerv3.Listener{
+		Name: "inbound|waypoint", Address: addressOf(netip.AddrPortFrom(loopback, mesh.WaypointPort)),
+		TrafficDirection: corev3.TrafficDirection_INBOUND, ListenerFilters: []*listenerv3.ListenerFilter{header},
+		FilterChains: []*listenerv3.FilterChain{{Name: noChain}}, // a listener needs one
+	}
+	o.alsoListen(l, netip.AddrPortFrom(netip.IPv6Loopback(), mesh.WaypointPort))
+	detect(l, tlsInspector(), httpInspector())
+	served := slices.DeleteFunc(slices.Sorted(maps.Keys(o.related)), func(name string) bool { return !o.serves(o.related[name]) })
+	if o.client.Waypoint == "" {
+		o.unsupported = "it was started as a waypoint, and its workload lacks a waypoint's labels"
+	} else if len(served) > maxWaypointServices {
+		o.unsupported = fmt.Sprintf("a waypoint serves %d Services, so %s and those after it stay closed",
+			maxWaypointServices, served[maxWaypointServices])
+		served = served[:maxWaypointServices]
+	}
+	byAddress := map[string]*onMatch{"": useChain(noChain)} // a map needs an entry
+	for _, name := range served {
+		d := o.related[name]
+		byPort := map[string]*onMatch{"": useChain(noChain)}
+		for _, p := range d.Ports {
+			byPort[fmt.Sprint(p.Number)] = o.addWaypointChains(l, identify, d.Name, p)
+		}
+		ports := nested(byValue(input("port", &inputsv3.DestinationPortInput{}), byPort, nil))
+		for _, ip := range d.RemoteAddresses {
+			byAddress[ip.String()] = cmp.Or(byAddress[ip.String()], ports) // no other cluster displaces a local Service
+		}
+		for _, ip := range slices.Concat(d.Addresses[""], d.Addresses[o.client.Cluster]) {
+			byAddress[ip.String()] = ports
+		}
+	}
+	l.FilterChainMatcher = byValue(input("ip", &inputsv3.DestinationIPInput{}), byAddress, nil)
+	return l
+}
+
+// addWaypointChains adds the chains of a Service's port, and returns the choice among them.
+func (o *own) addWaypointChains(l *listenerv3.Listener, identify []*listenerv3.Filter, service string, p mesh.Port) *onMatch {
+	cluster := clusterName(service, p.Number)
+	scope := waypointScope + service
+	peer := stateText(waypoint.PeerKey)
+	add := func(name string, filters []*listenerv3.Filter) *onMatch {
+		chain := &listenerv3.FilterChain{Name: name, Filters: slices.Concat(identify, filters)}
+		l.FilterChains = append(l.FilterChains, chain)
+		editProxies(&listenerv3.Listener{DefaultFilterChain: chain}, func(*tcpproxyv3.TcpProxy) {}, func(m *hcmv3.HttpConnectionManager) {
+			m.RouteSpecifier = routesTo(cluster, false)
+			m.ForwardClientCertDetails = hcmv3.HttpConnectionManager_ALWAYS_FORWARD_ONLY
+			setEarly(m, "caller", "x-forwarded-client-cert", "URI="+peer)
+		})
+		return useChain(name)
+	}
+	// RBAC waits for the client's first bytes. Without a cluster, a caller without an identity gets no greeting either.
+	tcp := slices.Insert(o.inboundTCP("mtls-waypoint-tcp", cluster, scope), 0, selectCluster(
+		`%CEL(filter_state["`+waypoint.PeerKey+`"] > b"spiffe://" ? "" : "none")%`+cluster))
+	if p.Protocol == mesh.TCP {
+		return add("tcp|"+cluster, tcp)
+	}
+	http := add("http|"+cluster, o.inboundHTTP("mtls-waypoint-http", cluster, scope))
+	if p.Protocol != mesh.Unknown {
+		return http
+	}
+	opaque := add("tcp|"+cluster, withGuard(tcp))
+	return nested(ifTLS(opaque, ifALPN(plainHTTP, "http|"+cluster, opaque)))
+}

@@ -1,0 +1,166 @@
+package ads_test
+
+import (
+	"bufio"
+	"cmp"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/netip"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
+	"github.com/chancery-project/chancery/internal/mesh"
+	"github.com/chancery-project/chancery/internal/mesh/ads"
+	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/test/process"
+)
+
+// viaZtunnel connects to a pod's waypoint as its ztunnel does, for a caller at 10.1.0.8.
+func (p *pod) viaZtunnel(caller, dialed string) net.Conn {
+	conn := pkitest.Must(p.dial(uncaptured, fmt.Sprint("127.0.0.1:", mesh.WaypointPort)))
+	p.t.Cleanup(func() { conn.Close() })
+	conn.Write(process.ZtunnelHeader(netip.MustParseAddr(podIP), netip.MustParseAddrPort(dialed), caller))
+	return conn
+}
+
+func (p *pod) askWaypoint(caller, dialed, path string, headers ...string) string {
+	conn := p.viaZtunnel(caller, dialed)
+	defer conn.Close()
+	conn.SetDeadline(time.Now().Add(patience))
+	io.WriteString(conn, request(path, "open.shop", headers...))
+	r, err := http.ReadResponse(bufio.NewReader(conn), nil)
+	if err != nil {
+		return "closed"
+	} else if r.StatusCode != http.StatusOK {
+		return fmt.Sprint(r.StatusCode)
+	}
+	return string(pkitest.Must(io.ReadAll(r.Body)))
+}
+
+// asWaypoint makes a set that of the waypoint wp, with all its policies on the Service web.
+func asWaypoint(s *policy.Set) {
+	s.Workload.Labels = map[string]string{
+		"gateway.networking.k8s.io/gateway-name": "wp", "gateway.istio.io/managed": "istio.io-mesh-controller",
+	}
+	s.Mesh.Providers = map[string]policy.Provider{"opa": {
+		Type: "http", Service: "authz.local", Port: 9191, IncludeRequestHeaders: []string{"x-forwarded-client-cert"},
+	}}
+	refs := []policy.TargetRef{{Kind: "Service", Name: "web"}}
+	for _, a := range s.Authorizations {
+		a.Target.Refs = refs
+		if a.Action == policy.Custom {
+			a.Provider = "opa"
+		}
+	}
+	for _, r := range s.Requests {
+		r.Target.Refs = refs
+	}
+}
+
+func behindWaypoint(name string, n int) *mesh.Destination {
+	d := service(name, n, port(80, mesh.HTTP, web(httpPort, true)), port(81, mesh.Unknown, web(httpPort, true)),
+		port(streamPort, mesh.HTTP, web(streamPort, true)), port(3306, mesh.TCP, web(greeterPort, true)))
+	d.Waypoints = []string{"wp"}
+	return d
+}
+
+func TestWaypointEnforcesPolicies(t *testing.T) {
+	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+		p := w.client
+		w.serveStreams()
+		guarded, remote := behindWaypoint("web", 1), behindWaypoint("remote", 4)
+		guarded.RemoteAddresses = []netip.Addr{netip.MustParseAddr("10.97.0.1"), netip.MustParseAddr("10.96.0.2")}
+		remote.Ports[0].Remote = remote.Ports[0].Endpoints
+		remote.Ports[0].Endpoints = nil
+		provider := opened("127.0.0.1", 9191, mesh.HTTP)
+		provider.Outside = &mesh.Outside{Provider: "authz.local"}
+		put(w.table, guarded, behindWaypoint("open", 2), service("direct", 3, guarded.Ports...), remote, provider)
+		p.serve("127.0.0.1:9191", nil, func(out http.ResponseWriter, r *http.Request) {
+			if r.Header.Get("X-Forwarded-Client-Cert") != "URI="+id("admin") {
+				out.WriteHeader(http.StatusTeapot)
+			}
+		})
+		onPath := func(path string) policy.Rule {
+			r := toPath(path)
+			r.To[0][1].Values = []policy.Value{{Type: policy.Port, Number: 80}, {Type: policy.Port, Number: 81}}
+			return r
+		}
+		secret, token := onPath("/secret"), onPath("/token")
+		secret.From = fromAccount("client").From
+		token.From = []policy.Clause{exactly(policy.FieldRequestPrincipal, "https://login.example/ada")}
+		verify, sign := newIssuer()
+		_, forge := newIssuer()
+		strict := policy.PeerModes{Mode: policy.Strict}
+		p.enforce(strict, verify, authorize("known", policy.Allow, fromAccount("client"), fromAccount("admin"), token),
+			authorize("secret", policy.Deny, secret), authorize("ask", policy.Custom, onPath("/ask")),
+			authorize("watch", policy.Audit, secret), asWaypoint)
+		p.startEnvoy(tool, ads.Proxy{Waypoint: true, IPs: []netip.Addr{netip.MustParseAddr(clientIP)}})
+		p.awaitReady()
+		const at = "10.96.0.1:80"
+		for _, x := range []struct{ caller, dialed, path, header, want string }{
+			{id("client"), at, "/", "", "mtls client"},
+			{id("client"), at, "/", "X-Forwarded-Client-Cert: URI=" + id("admin"), "mtls client"},
+			{id("client"), at, "/secret", "", "403"}, {id("admin"), at, "/secret", "", "mtls admin"},
+			{id("client"), "10.96.0.1:81", "/secret", "", "403"}, {id("client"), "10.96.0.1:81", "/", "", "mtls client"},
+			{id("client"), "10.97.0.1:80", "/secret", "", "403"}, {id("client"), "10.97.0.1:80", "/", "", "mtls client"},
+			{id("other"), at, "/", "", "403"}, {id("other"), "10.96.0.2:80", "/", "", "mtls other"},
+			{id("other"), at, "/token", "Authorization: Bearer " + sign("ada"), "mtls other"},
+			{id("client"), at, "/", "Authorization: Bearer " + forge("ada"), "401"},
+			{id("client"), at, "/ask", "", "418"}, {id("admin"), at, "/ask", "", "mtls admin"},
+			{"", "10.96.0.2:80", "/", "", "closed"}, {"client", "10.96.0.2:80", "/", "", "closed"},
+			{id("admin"), "10.96.0.3:80", "/", "", "closed"}, {id("admin"), "10.96.0.1:82", "/", "", "closed"},
+			{id("admin"), webIP + ":8080", "/", "", "closed"}, {id("admin"), "127.0.0.1:15000", "/", "", "closed"},
+			{id("admin"), "10.96.0.4:80", "/", "", "503"},
+		} {
+			if got := p.askWaypoint(x.caller, x.dialed, x.path, cmp.Or(x.header, "A: b")); got != x.want {
+				t.Errorf("%+v: got %q", x, got)
+			}
+		}
+		p.expectLine("path", "/secret", "downstream_peer_uri_san", id("client"), "downstream_direct_remote_address", podIP,
+			"audit", "watch")
+		if got := readLine(p.viaZtunnel("", "10.96.0.2:3306")); got != "closed" {
+			t.Errorf("a caller without an identity reads %q", got)
+		}
+		if got := p.get(uncaptured, "http://127.0.0.1:15088"); got != "closed" {
+			t.Errorf("a request without a header gets %q", got)
+		}
+		if _, err := w.web.dial(uncaptured, clientIP+":15088"); err == nil {
+			t.Error("another pod reaches the listener")
+		}
+
+		open := func(caller, ip string) map[string]*echo {
+			return map[string]*echo{
+				"tcp":       greeted(t, p.viaZtunnel(id(caller), ip+":3306")),
+				"WebSocket": webSocket(t, p.viaZtunnel(id(caller), fmt.Sprint(ip, ":", streamPort)), "web"),
+			}
+		}
+		denied, allowed, elsewhere := open("client", "10.96.0.1"), open("admin", "10.96.0.1"), open("client", "10.96.0.2")
+		p.enforce(strict, authorize("known", policy.Allow, fromAccount("admin")), asWaypoint)
+		expectClosed(t, "no longer allowed", denied)
+		expectOpen(t, allowed)
+		expectOpen(t, elsewhere)
+	})
+}
+
+func TestWaypointReportsServicesBeyondItsLimit(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	p := w.client
+	for n := 100; n <= 200; n++ {
+		put(w.table, behindWaypoint(fmt.Sprint("s", n), n))
+	}
+	p.enforce(policy.PeerModes{Mode: policy.Permissive}, asWaypoint)
+	p.startEnvoy("envoy", ads.Proxy{Waypoint: true})
+	p.awaitReady()
+	last, beyond := p.askWaypoint(id("a"), "10.96.0.199:80", "/"), p.askWaypoint(id("a"), "10.96.0.200:80", "/")
+	if report := fmt.Sprint(p.Complaints()); last != "mtls a" || beyond != "closed" || !strings.Contains(report, "shop/s200") {
+		t.Errorf("got %q and %q, with the report %s", last, beyond, report)
+	}
+	if got := p.askWaypoint("", "10.96.0.199:80", "/"); got != "closed" {
+		t.Errorf("under PERMISSIVE, a caller without an identity gets %q", got)
+	}
+}

@@ -1,0 +1,94 @@
+package control
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"net/netip"
+	"slices"
+
+	"github.com/chancery-project/chancery/internal/enforcement"
+	"github.com/chancery-project/chancery/internal/mesh"
+	"github.com/chancery-project/chancery/internal/mesh/call"
+	"github.com/chancery-project/chancery/internal/mesh/registry"
+	"github.com/chancery-project/chancery/internal/mesh/wds"
+	"github.com/chancery-project/chancery/internal/mesh/wds/route"
+	"github.com/chancery-project/chancery/policy"
+)
+
+// This file tells waypoints which Services they serve.
+
+// addWaypoints adds the waypoints of a Service. A client in another cluster dials that cluster's address of a global
+// Service, and its ztunnel may choose a waypoint here.
+func (c *Controller) addWaypoints(d *mesh.Destination, service *registry.Object) {
+	if c.settings.config.Ztunnel == nil || service.Kind != registry.Services || d.Headless {
+		return
+	}
+	namespace := c.registry.Get(registry.Key{
+		Cluster: service.Cluster, Kind: registry.Namespaces, Name: registry.Name{Name: service.Namespace},
+	})
+	d.Waypoints = wds.WaypointsOf(service, namespace)
+	if len(d.Waypoints) == 0 || !c.whole.scopes.Global(namespace, service) {
+		return
+	}
+	for _, cluster := range c.whole.registry.Clusters() {
+		o := c.whole.registry.Get(registry.Key{Cluster: cluster, Kind: registry.Services, Name: service.Name})
+		if o != nil && cluster != service.Cluster {
+			d.RemoteAddresses = append(d.RemoteAddresses, o.Value.(*registry.Service).Addresses...)
+		}
+	}
+}
+
+// followWaypoints passes the changes of Namespaces, and of other clusters' Services, on to addWaypoints.
+func (c *Controller) followWaypoints(ctx context.Context, w *registry.Watch) error {
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-w.Wake:
+		}
+		changes := w.Take()
+		if changes.Has(registry.Namespaces) {
+			for _, o := range c.registry.List(registry.Services) {
+				if changes.Objects[registry.Key{Cluster: o.Cluster, Kind: registry.Namespaces, Name: registry.Name{Name: o.Namespace}}] {
+					changes.Services[o.Name] = true
+				}
+			}
+		}
+		for _, v := range c.deriving() {
+			v.watch.Touch(slices.Collect(maps.Keys(changes.Services))...)
+		}
+	}
+}
+
+// WaypointsOf returns the Gateways in its namespace that a Service uses. c may be nil.
+func (c *Controller) WaypointsOf(cluster string, service registry.Name) []string {
+	if c == nil {
+		return nil
+	}
+	r, _ := c.viewOf(cluster).table.Get(service.String())
+	return cmp.Or(r.Current(), new(mesh.Destination)).Waypoints
+}
+
+// describeWaypoint adds the waypoint of a hop to the facts, if an agent configures it. One pod stands for its cluster.
+func (t Traffic) describeWaypoint(ctx context.Context, f *call.Facts, service registry.Name, h route.Hop) {
+	whole := t.Controller.whole
+	p, err := whole.findClient(h.Workload.GetClusterId(), registry.Name{Namespace: h.Workload.GetNamespace(), Name: h.Workload.GetName()})
+	gateway := policy.GatewayOf(p.labels)
+	if err != nil || p.Marked != enforcement.Waypoint || gateway == nil ||
+		slices.ContainsFunc(f.Waypoints, func(w call.Waypoint) bool { return w.Cluster == p.Cluster && w.Account == p.Account }) {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, policiesTimeout)
+	defer cancel()
+	dialed, _ := netip.ParseAddrPort(h.Authority)
+	w := call.Waypoint{Backends: call.Backends{
+		Workload: p.Workload, Address: dialed.Addr().String(), Count: 1, Port: f.Port.Number, Policies: t.policiesOf(ctx, p),
+	}}
+	if p.Namespace == service.Namespace && slices.Contains(whole.WaypointsOf(p.Cluster, service), gateway.Name) {
+		w.Service = service.String()
+	}
+	p.gateway = new(policy.Gateway) // as package wds asks
+	w.AtZtunnel = t.policiesOf(ctx, p)
+	f.Waypoints = append(f.Waypoints, w)
+}

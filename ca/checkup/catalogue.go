@@ -274,8 +274,9 @@ var Catalogue = slices.Concat([]Entry{
 			"after a restart.",
 		"Restore the groups `mesh` and `policy`, or restart the pods without a proxy (docs/reference/injection.md)."},
 	{"proxy.unsupported", warns,
-		"A proxy is too old for a destination outside the mesh, or a waypoint cannot serve a Service.",
-		"Restart the pod with a current Envoy, or correct the waypoint (docs/integrations/waypoint.md#limits)."},
+		"A proxy is too old for a destination outside the mesh or lacks its Secret, or a waypoint cannot serve a Service.",
+		"Restart the pod with a current Envoy and the annotation `chancery.dev/egress-secrets`, or correct the " +
+			"waypoint (docs/integrations/waypoint.md#limits)."},
 	{"policy.degraded", warns,
 		"An agent is too old for a workload's policies, and denies what it cannot express.", "Upgrade the agent."},
 	{"policy.unwritten", warns,

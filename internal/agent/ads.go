@@ -6,14 +6,17 @@ import (
 	"crypto/x509"
 	"encoding/hex"
 	"errors"
+	"fmt"
 	"log/slog"
 	"net/netip"
 	"slices"
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/chancery-project/chancery/internal/api/syncwire"
 	"github.com/chancery-project/chancery/internal/lib/limits/capacity"
 	"github.com/chancery-project/chancery/internal/lib/pki"
+	"github.com/chancery-project/chancery/internal/lib/xds"
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/mesh/ads"
 	"github.com/chancery-project/chancery/policy"
@@ -116,4 +119,19 @@ func trustOf(bundles []*trust.Bundle) *ads.Trust {
 		t.Federated = append(t.Federated, b.Domain().String())
 	}
 	return t
+}
+
+// unreadableFiles returns a notice if a proxy cannot load the files of a TLS rule. One proxy stands for all.
+func unreadableFiles(streams []sds.StreamStatus) []string {
+	for _, st := range streams {
+		if nack := st.LastNACK; nack != nil && len(nack.Names) > 0 && xds.ProxyFilesSecret(nack.Names[0]) != nil {
+			proxy := fmt.Sprint("process ", st.Peer.PID)
+			if st.Peer.PodUID != "" {
+				proxy = "the pod with the UID " + st.Peer.PodUID
+			}
+			return []string{fmt.Sprintf("%s%s%s: it cannot load a certificate for the outside: %.120q",
+				syncwire.NoticeFallback, syncwire.NoticeUnsupported, proxy, nack.Message)}
+		}
+	}
+	return nil
 }

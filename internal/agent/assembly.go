@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"slices"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
@@ -59,8 +60,11 @@ func (s *Settings) assemble(c Credentials, reg prometheus.Registerer, logger *sl
 			}),
 		},
 		Logger: logger, Observe: CountRenewals(reg), Table: table,
-		NotEnforcing: func() []string { return append(a.proxies.Complaints(), NotEnforcing(a.streams())...) },
-		Streams:      a.streams, report: reports.report, programs: a.programs,
+		NotEnforcing: func() []string {
+			streams := a.streams()
+			return slices.Concat(a.proxies.Complaints(), unreadableFiles(streams), NotEnforcing(streams))
+		},
+		Streams: a.streams, report: reports.report, programs: a.programs,
 	}
 	config.EnableJWT(jwtsvid.NewCache(reg), s.Bundle+suffixJWT)
 	a.mode, err = s.newMode(config, reg)

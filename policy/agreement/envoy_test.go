@@ -145,6 +145,8 @@ type world struct {
 	caPEM  []byte
 	server tls.Certificate
 	authz  string // where the provider is asked
+	// asZtunnel makes clients name the caller in a PROXY header.
+	asZtunnel bool
 }
 
 func newWorld(t *testing.T) *world {
@@ -485,6 +487,9 @@ func (c *client) send(q policytest.Query) (*http.Response, error) {
 
 // dial connects from the query's source, with TLS if its peer speaks that.
 func (w *world) dial(q policytest.Query) (net.Conn, error) {
+	if w.asZtunnel {
+		return dialAsZtunnel(q)
+	}
 	d := net.Dialer{Timeout: patience, LocalAddr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(q.Peer.Source, 0))}
 	c, err := d.Dial("tcp", q.Destination.String())
 	if err != nil {

@@ -83,7 +83,8 @@ func (w *Workload) instances() (all []instance) {
 // VolatileIn returns the volatile labels that an object's JSON mentions, and that it may therefore select on.
 func VolatileIn(object []byte) (keys []string) {
 	for _, key := range volatile {
-		if bytes.Contains(object, []byte(`"`+key+`"`)) {
+		namesReplicaSet := key == "pod-template-hash" && bytes.Contains(object, []byte(`"ReplicaSet"`))
+		if namesReplicaSet || bytes.Contains(object, []byte(`"`+key+`"`)) {
 			keys = append(keys, key)
 		}
 	}

@@ -43,6 +43,8 @@ func TestApplications(t *testing.T) {
 	n.run("logged decisions", testLoggedDecisions)
 	n.run("open connection after a DENY", testDenyCloses)
 	n.run("HTTPS gateway", testGateway)
+	n.run("egress", testEgress)
+	n.run("waypoint", testWaypoint)
 	n.run("reader of the published roots", testPublishedRoots)
 }
 
@@ -86,7 +88,8 @@ func deployApplications(n *node) {
 			ctr -n k8s.io images tag images.test/envoy:1 "docker.io/$default"`)
 	}
 	n.sh("kubectl apply -f " + appsData + "namespace.yaml")
-	n.sh(n.documented(injectionGuide, "Enable injection") + " --set server.replicas=1")
+	n.sh(n.documented(injectionGuide, "Enable injection") + " --set server.replicas=1" +
+		` --set-json 'mesh.config={"ztunnel": {}, "egressNamespaces": ["apps"]}'`)
 	n.await(apps+"apply -f "+appsData+"apps.yaml && echo 'all applied'", "all applied")
 	n.sh(apps + "wait --for=condition=Available --timeout=4m deployment --all")
 	n.sh(apps + "wait --for=condition=Ready --timeout=4m pod --all")

@@ -3,13 +3,12 @@ package e2e
 import (
 	"context"
 	"crypto/tls"
-	"encoding/binary"
+	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
 	"net/http/httptest"
-	"net/netip"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -17,52 +16,38 @@ import (
 	"testing"
 	"time"
 
-	"golang.org/x/net/dns/dnsmessage"
+	"github.com/jackc/pgx/v5"
 
+	"github.com/chancery-project/chancery/ca/store/postgres/pgtest"
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
+	"github.com/chancery-project/chancery/test/process"
 )
 
 // Addresses of the test's own network. Proxies treat the range of paymentsIP as public.
 const paymentsIP, databaseIP, strangerIP = "192.88.99.1", "203.0.113.9", "203.0.113.200"
 
-// serveDNS resolves every name to one address, over TCP. It returns the flags that make an Envoy use it.
-func (n *netHost) serveDNS(ip string) []string {
-	l := n.listen(n.t, podGateway+":53")
-	n.t.Cleanup(func() { l.Close() })
-	answer := func(c net.Conn) {
-		defer c.Close()
-		for size := uint16(0); binary.Read(c, binary.BigEndian, &size) == nil; {
-			var m dnsmessage.Message
-			data := make([]byte, size)
-			if _, err := io.ReadFull(c, data); err != nil || m.Unpack(data) != nil || len(m.Questions) != 1 {
-				return
-			}
-			m.Response, m.Additionals = true, nil
-			if q := m.Questions[0]; q.Type == dnsmessage.TypeA {
-				m.Answers = []dnsmessage.Resource{{
-					Header: dnsmessage.ResourceHeader{Name: q.Name, Class: q.Class, TTL: 60},
-					Body:   &dnsmessage.AResource{A: netip.MustParseAddr(ip).As4()},
-				}}
-			}
-			data = pkitest.Must(m.Pack())
-			c.Write(append(binary.BigEndian.AppendUint16(nil, uint16(len(data))), data...))
+const dnsTTL = 3 * time.Second
+
+// serveDNS starts a DNS server, and returns the options of a pod that uses it.
+func (n *netHost) serveDNS() (*process.Nameserver, podOptions) {
+	dns := &process.Nameserver{TTL: uint32(dnsTTL.Seconds())}
+	check(n.t, n.do(func() error {
+		conn, err := net.ListenPacket("udp", podGateway+":53")
+		if err == nil {
+			n.t.Cleanup(func() { conn.Close() })
+			go dns.Serve(conn)
 		}
-	}
-	go func() {
-		for c, err := l.Accept(); err == nil; c, err = l.Accept() {
-			go answer(c)
-		}
-	}()
-	dir := pkitest.Must(os.MkdirTemp("", "dns")) // Envoy's user cannot read the test's directory
-	n.t.Cleanup(func() { os.RemoveAll(dir) })
-	check(n.t, os.Chmod(dir, 0o755))
-	writeFile(n.t, filepath.Join(dir, "dns.yaml"), `typed_dns_resolver_config:
-  name: envoy.network.dns_resolver.cares
-  typed_config:
-    "@type": type.googleapis.com/envoy.extensions.network.dns_resolver.cares.v3.CaresDnsResolverConfig
-    resolvers: [{socket_address: {address: `+podGateway+`, port_value: 53}}]
-    dns_resolver_options: {use_tcp_for_dns_lookups: true, no_default_search_domain: true}`, 0o644)
-	return []string{"-c", filepath.Join(dir, "dns.yaml")}
+		return err
+	}))
+	file := filepath.Join(n.t.TempDir(), "resolv.conf")
+	writeFile(n.t, file, process.ResolvConf(podGateway), 0o644)
+	return dns, podOptions{resolver: file}
+}
+
+// firstManifest returns the first YAML block of a page of the manual.
+func firstManifest(t *testing.T, page string) string {
+	text := pkitest.Must(os.ReadFile(filepath.Join(repoRoot(t), page)))
+	return string(regexp.MustCompile("(?s)```yaml\n(.*?)```").FindSubmatch(text)[1])
 }
 
 // getAt requests a URL from an address, as if its host had resolved to that. It returns what get does.
@@ -130,8 +115,7 @@ func TestEgressByServiceEntry(t *testing.T) {
 	outside, k := newPodNetwork(t), SharedKube(t)
 	shopNS, bankNS := k.Namespace(t, "shop"), k.Namespace(t, "bank")
 	outside.serveOutside()
-	page := pkitest.Must(os.ReadFile(filepath.Join(repoRoot(t), "docs/reference/egress.md")))
-	guide := string(regexp.MustCompile("(?s)```yaml\n(.*?)```").FindSubmatch(page)[1])
+	guide := firstManifest(t, "docs/reference/egress.md")
 	entries, cluster := filepath.Join(t.TempDir(), "entries.yaml"), k.Cluster(k.AdminKubeconfig)
 	namespaces := strings.NewReplacer("namespace: shop", "namespace: "+shopNS, "namespace: bank", "namespace: "+bankNS)
 	writeFile(t, entries, namespaces.Replace(guide+moreEntries), 0o644)
@@ -144,9 +128,15 @@ func TestEgressByServiceEntry(t *testing.T) {
 	})
 	s.Start(t)
 	s.WaitReady(t)
-	resolver := outside.serveDNS(paymentsIP)
-	web := outside.startPod(k, s, shopNS, "web", "node-a", "10.231.0.2", resolver...)
-	ledger := outside.startPod(k, s, bankNS, "ledger", "node-a", "10.231.0.3", resolver...)
+	dns, resolver := outside.serveDNS()
+	for _, host := range []string{"payments", "all", "other", "bank", "eu.storage"} {
+		dns.Set(host+".example.com", paymentsIP)
+	}
+	dns.Set("pod.storage.example.com", "10.231.0.3")
+	dns.Set("db.example.com", databaseIP)
+	web := outside.startPodWith(k, s, shopNS, "web", "node-a", "10.231.0.2", resolver)
+	ledger := outside.startPodWith(k, s, bankNS, "ledger", "node-a", "10.231.0.3", resolver)
+	ledger.serve(80, func(http.ResponseWriter, *http.Request) { t.Error("a wildcard has opened a pod") })
 	await := func(from *netPod, ip, url, want string) {
 		t.Helper()
 		from.envoy.WaitFor(t, time.Minute, url+" at "+ip, func() error {
@@ -160,6 +150,7 @@ func TestEgressByServiceEntry(t *testing.T) {
 	for _, ip := range []string{paymentsIP, strangerIP} { // the proxy resolves the name itself
 		await(web, ip, "http://payments.example.com", paymentsIP+":80")
 		await(web, ip, "https://payments.example.com", paymentsIP+":443 payments.example.com")
+		await(web, ip, "https://eu.storage.example.com", paymentsIP+":443 eu.storage.example.com")
 	}
 	await(web, databaseIP, "http://any:5432", databaseIP+":5432")
 	await(web, paymentsIP, "http://any:5432", paymentsIP+":5432")
@@ -171,6 +162,7 @@ func TestEgressByServiceEntry(t *testing.T) {
 		ip, url, want string
 	}{
 		{web, paymentsIP, "http://other.example.com", "503"},
+		{web, paymentsIP, "http://pod.storage.example.com", "503"},
 		{web, paymentsIP, "https://other.example.com", "closed"},
 		{web, paymentsIP, "https://" + paymentsIP, "closed"},
 		{web, paymentsIP, "http://payments.example.com:8080", "closed"},
@@ -203,4 +195,70 @@ func TestEgressByServiceEntry(t *testing.T) {
 	writeFile(t, entries, namespaces.Replace(moreEntries), 0o644)
 	await(web, paymentsIP, "https://payments.example.com", "closed")
 	await(web, databaseIP, "http://any:5432", "closed")
+}
+
+// A managed database fails over by changing its name's address. The Sidecar closes everything else.
+func TestEgressToPostgreSQLByName(t *testing.T) {
+	t.Parallel()
+	Tool(t, "envoy")
+	outside, k := newPodNetwork(t), SharedKube(t)
+	namespace := k.Namespace(t, "shop")
+	servers := map[string]*pgtest.Cluster{}
+	for _, ip := range []string{databaseIP, paymentsIP} {
+		servers[ip] = pgtest.New(t)
+		servers[ip].Exec(t, "postgres", "CREATE ROLE web LOGIN PASSWORD 'test'")
+		outside.configure("addr add " + ip + "/32 dev br0")
+		go forward(outside.listen(t, ip+":5432"), fmt.Sprint("127.0.0.1:", servers[ip].Port))
+	}
+	entries, cluster := filepath.Join(t.TempDir(), "entries.yaml"), k.Cluster(k.AdminKubeconfig)
+	sidecar := "{apiVersion: networking.istio.io/v1, kind: Sidecar, metadata: {name: default, namespace: " + namespace +
+		"}, spec: {outboundTrafficPolicy: {mode: REGISTRY_ONLY}}}\n---\n"
+	writeFile(t, entries, sidecar+strings.ReplaceAll(firstManifest(t, "docs/reference/egress.md"), "shop", namespace), 0o644)
+	s := NewServer(t, serverYAML{
+		Clusters: []clusterYAML{cluster}, Policy: map[string]any{"files": []string{t.TempDir()}},
+		Mesh: map[string]any{
+			"clusters": []map[string]string{{"name": cluster.Name}}, "files": []string{entries},
+			"egressNamespaces": []string{namespace}, "enforceRegistryOnly": true,
+		},
+	})
+	s.Start(t)
+	s.WaitReady(t)
+	dns, resolver := outside.serveDNS()
+	dns.Set("db.example.com", databaseIP)
+	web := outside.startPodWith(k, s, namespace, "web", "node-a", "10.231.0.4", resolver)
+
+	var conn *pgx.Conn
+	reaches := func(host, ip string) error {
+		config := pkitest.Must(pgx.ParseConfig("user=web password=test dbname=postgres connect_timeout=20 host=" + host))
+		config.DialFunc = func(_ context.Context, network, to string) (net.Conn, error) { return web.Dial(network, to) }
+		config.LookupFunc = (&net.Resolver{PreferGo: true, Dial: func(context.Context, string, string) (net.Conn, error) {
+			return web.Dial("udp", podGateway+":53")
+		}}).LookupHost
+		c, err := pgx.ConnectConfig(t.Context(), config)
+		if err != nil {
+			return err
+		}
+		conn = c
+		t.Cleanup(func() { c.Close(context.Background()) })
+		return c.QueryRow(t.Context(), "SELECT WHERE inet_server_port() = $1", servers[ip].Port).Scan()
+	}
+	web.envoy.WaitFor(t, time.Minute, "reaches the primary", func() error { return reaches("db.example.com", databaseIP) })
+	// After this, the proxy has a fresh answer without the second address, which is the worst case.
+	if reaches(paymentsIP, paymentsIP) == nil {
+		t.Fatal("an address that the name lacks is open")
+	}
+
+	dns.Set("db.example.com", paymentsIP)
+	changed := time.Now()
+	servers[databaseIP].Kill()
+	web.envoy.WaitFor(t, dnsTTL+5*time.Second, "reaches the new primary", func() error { return reaches("db.example.com", paymentsIP) })
+	t.Logf("with a TTL of %v, the client has reconnected after %v", dnsTTL, time.Since(changed))
+
+	writeFile(t, entries, sidecar, 0o644)
+	web.envoy.WaitFor(t, time.Minute, "closes the session without an entry", func() error {
+		if conn.Ping(t.Context()) == nil {
+			return errors.New("it is open")
+		}
+		return nil
+	})
 }

@@ -12,6 +12,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"testing"
 	"time"
@@ -23,6 +24,7 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/mesh/capture"
+	"github.com/chancery-project/chancery/test/process"
 )
 
 const podGateway = "10.231.0.1"
@@ -63,6 +65,11 @@ func (n *netHost) start(name string, command ...string) *Process {
 	})
 }
 
+func (n *netHost) attach(pod *netHost, link, ip string) {
+	n.configure("link add "+link+" type veth peer name eth0 netns "+pod.path(), "link set "+link+" master br0 up")
+	pod.configure("addr add "+ip+"/24 dev eth0", "link set eth0 up", "route add default via "+podGateway)
+}
+
 // startPod adds a pod to the network. Its service account and its label app are its name.
 func (n *netHost) startPod(k *Kube, s *Server, namespace, name, node, ip string, envoyFlags ...string) *netPod {
 	return n.startPodWith(k, s, namespace, name, node, ip, podOptions{envoyFlags: envoyFlags})
@@ -70,6 +77,7 @@ func (n *netHost) startPod(k *Kube, s *Server, namespace, name, node, ip string,
 
 type podOptions struct {
 	envoyFlags []string
+	resolver   string // its resolv.conf
 	labels     map[string]string
 	certDir    string // Envoy's user must have access to it
 }
@@ -78,8 +86,7 @@ func (n *netHost) startPodWith(k *Kube, s *Server, namespace, name, node, ip str
 	t, labels := n.t, map[string]string{"app": name}
 	maps.Copy(labels, o.labels)
 	p := &netPod{netHost: &netHost{newNetns(t), t}, Pod: k.RunPod(t, namespace, name, name, node), addr: ip}
-	n.configure("link add "+name+" type veth peer name eth0 netns "+p.path(), "link set "+name+" master br0 up")
-	p.configure("addr add "+ip+"/24 dev eth0", "link set eth0 up", "route add default via "+podGateway)
+	n.attach(p.netHost, name, ip)
 	out, err := exec.Command("nsenter", "--net="+p.path(), ChanceryBinary(t), "proxy", "capture", "--node-ip",
 		podGateway).CombinedOutput()
 	if err != nil {
@@ -109,11 +116,11 @@ func (n *netHost) startPodWith(k *Kube, s *Server, namespace, name, node, ip str
 			"--https-cert-dir", o.certDir)
 		bootstrap = string(pkitest.Must(os.ReadFile(out)))
 	}
-	p.envoy = p.start(name+"-envoy", append([]string{
+	p.envoy = p.start(name+"-envoy", slices.Concat(process.WithResolver(o.resolver), []string{
 		"sh", "-c", `exec 9<"$0" 8<"$1" && shift && exec "$@"`, Tool(t, "envoy"), a.dir,
 		"setpriv", "--reuid", uid, "--regid", uid, "--clear-groups", "--pdeathsig", "KILL", "/proc/self/fd/9",
 		"--config-yaml", bootstrap, "--concurrency", "1", "--disable-hot-restart", "-l", "warn",
-	}, o.envoyFlags...)...)
+	}, o.envoyFlags)...)
 	return p
 }
 

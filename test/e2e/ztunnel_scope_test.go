@@ -95,7 +95,12 @@ func startScopeCluster(t *testing.T, name string, subnet byte) *scopeCluster {
 	}
 	c.patchPod(t, "waypoint", `{"metadata": {"labels": {"gateway.networking.k8s.io/gateway-name": "waypoint"}}}`)
 	c.setWaypointReady(t, "True")
-	for text := range strings.SplitSeq(gatewayCRD+"---"+fmt.Sprintf(scopeObjects, c.pods[0].addr), "---") {
+	c.applyAll(t, gatewayCRD+"---"+fmt.Sprintf(scopeObjects, c.pods[0].addr))
+	return c
+}
+
+func (c *scopeCluster) applyAll(t *testing.T, manifests string) {
+	for text := range strings.SplitSeq(manifests, "---") {
 		o := new(unstructured.Unstructured)
 		check(t, yaml.Unmarshal([]byte(text), o))
 		if o.GetKind() == "Gateway" {
@@ -106,7 +111,6 @@ func startScopeCluster(t *testing.T, name string, subnet byte) *scopeCluster {
 		}
 		check(t, c.tryApply(t, o))
 	}
-	return c
 }
 
 func (c *scopeCluster) patchPod(t *testing.T, name, patch string, subresource ...string) {

@@ -33,7 +33,7 @@ type kind struct {
 
 // kinds takes the kinds from the server's own tables, so that a new one needs a template.
 func kinds() (all []kind) {
-	for _, k := range registry.New(nil, append(slices.Clone(kuma.Kinds), wds.Gateways, destinationrule.Kind)...).Kinds() {
+	for _, k := range registry.New(nil, append(slices.Clone(kuma.Kinds), wds.Gateways, destinationrule.Kind, registry.Sidecars)...).Kinds() {
 		all = append(all, kind{k.Group, k.Versions[0], k.Kind, k.Resource, k.ClusterScoped})
 	}
 	for _, k := range frontend.Kinds() {

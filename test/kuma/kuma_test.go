@@ -106,7 +106,7 @@ func TestRealEnvoys(t *testing.T) {
 		w.apply(strings.Replace(toDB, "sources", "source", 1))
 		w.says(t, "mesh status", `unknown field "source"`)
 		backend.gets(t, "db", "db")
-		w.kubectl("delete", "trafficpermission", "db")
+		backend.losesConnection(t, "db", func() { w.kubectl("delete", "trafficpermission", "db") })
 		backend.gets(t, "db", "closed")
 	})
 	step("K19", func(t *testing.T) {
@@ -157,6 +157,13 @@ func TestRealEnvoys(t *testing.T) {
 		egress.counts(t, "egress_httpbin.rbac.shadow_denied", web, "httpbin")
 	})
 
+	step("the egress closes a connection without a permission", func(t *testing.T) {
+		onDB := func(lists string) string { return files + strings.Replace(meshPermission(lists), "httpbin", "db", 1) }
+		w.write("mesh.yaml", onDB("allow: [ALL]"))
+		web.gets(t, "db", "db")
+		web.losesConnection(t, "db", func() { w.write("mesh.yaml", onDB("allow: [ALL], deny: [WEB]")) })
+		backend.gets(t, "db", "db")
+	})
 	step("a denial's prefix ends anywhere", func(t *testing.T) {
 		w.write("mesh.yaml", files+meshPermission("allow: [ALL], deny: [BACK]"))
 		egress.counts(t, "egress_httpbin.rbac.denied", backend, "httpbin")
@@ -168,7 +175,7 @@ func TestRealEnvoys(t *testing.T) {
 		w.write("mesh.yaml", files+strings.Replace(typo, "name: m,", "name: typo,", 1))
 		web.gets(t, "httpbin", "403")
 		backend.gets(t, "db", "db")
-		w.apply(service("db", "kuma.io/service: db", db, "tls: {enabled: true, caCert: {secret: ca}}"))
+		w.apply(service("db", "kuma.io/service: db", db, "tls: {enabled: true, caCert: {file: /ca.pem}}"))
 		backend.gets(t, "db", "closed")
 		w.write("mesh.yaml", files+meshPermission("allow: [PART], allowWithShadowDeny: [WEB]"))
 		web.gets(t, "httpbin", httpbin)
@@ -184,5 +191,10 @@ func TestRealEnvoys(t *testing.T) {
 				t.Errorf("%s rejected %d updates:\n%s", p.Name, n, p.Log())
 			}
 		}
+	})
+	step("a Secret that is not mounted", func(t *testing.T) {
+		w.apply(service("db", "kuma.io/service: db", db, "tls: {enabled: true, caCert: {secret: ca}}"))
+		w.says(t, "status", "/etc/chancery-secrets/ca/value")
+		backend.gets(t, "db", "closed")
 	})
 }

@@ -3,6 +3,7 @@ package kuma
 import (
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"os"
 	"os/exec"
@@ -207,4 +208,18 @@ func (p *pod) counts(t *testing.T, filter string, from *pod, service string) {
 		}
 		return nil
 	})
+}
+
+// losesConnection checks that a change closes an open connection.
+func (p *pod) losesConnection(t *testing.T, service string, change func()) {
+	t.Helper()
+	conn := must(net.Dial("tcp", p.listeners[service]))
+	defer conn.Close()
+	conn.SetDeadline(time.Now().Add(timeout))
+	io.WriteString(conn, "GET / HTTP/1.1\r\nHost: a\r\n\r\n")
+	must(conn.Read(make([]byte, 1)))
+	change()
+	if _, err := io.Copy(io.Discard, conn); os.IsTimeout(err) {
+		t.Error("the connection stays open")
+	}
 }

@@ -43,6 +43,7 @@ func TestPlatforms(t *testing.T) {
 	t.Run("Autopilot", func(t *testing.T) { testAutopilot(t, w, released) })
 	t.Run("EKS", func(t *testing.T) { testEKS(t, w) })
 	t.Run("Linkerd's roots", func(t *testing.T) { testLinkerdRoots(t, w) })
+	t.Run("Linkerd's webhook", func(t *testing.T) { testLinkerdWebhook(t, w) })
 }
 
 // TestUpgradeFromLastRelease upgrades a chart that already supports these platforms, so AKS needs no --force-conflicts.

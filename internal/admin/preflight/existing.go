@@ -82,7 +82,7 @@ func (v *Values) crds() map[string][]string {
 	if v.Mesh.Enabled && v.Mesh.InstallCRDs {
 		add("mesh.installCRDs", "security.istio.io",
 			"authorizationpolicies", "peerauthentications", "requestauthentications")
-		add("mesh.installCRDs", "networking.istio.io", "destinationrules", "serviceentries", "workloadentries")
+		add("mesh.installCRDs", "networking.istio.io", "destinationrules", "serviceentries", "sidecars", "workloadentries")
 	}
 	if v.Linkerd.Enabled && v.Linkerd.InstallCRDs {
 		add("linkerd.installCRDs", "policy.linkerd.io", "servers", "authorizationpolicies", "meshtlsauthentications",
@@ -109,8 +109,9 @@ func (c *check) crds(ctx context.Context) error {
 			if err != nil {
 				return err
 			}
-			// The chart uses another installer's ServiceEntry and WorkloadEntry as they are.
-			if crd == nil || c.owns(crd) || strings.HasSuffix(name, "entries.networking.istio.io") {
+			// The chart uses another installer's ServiceEntry, Sidecar and WorkloadEntry as they are.
+			usedAsItIs := strings.HasSuffix(name, ".networking.istio.io") && !strings.HasPrefix(name, "destinationrules.")
+			if crd == nil || c.owns(crd) || usedAsItIs {
 				continue
 			}
 			if _, labeled := crd.Labels["chancery.dev/keep"]; !kept(crd) ||

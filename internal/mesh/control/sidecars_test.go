@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 
 	"github.com/chancery-project/chancery/internal/mesh"
+	"github.com/chancery-project/chancery/policy"
 )
 
 func TestSidecarsOnlyNarrow(t *testing.T) {
@@ -54,6 +55,24 @@ func TestSidecarsOnlyNarrow(t *testing.T) {
 				reports := fmt.Sprint(m.Ignored(), m.warnings(), m.faulty())
 				if strings.Join(closed, " ") != c.closed || !strings.Contains(reports, cmp.Or(c.report, "[] [] []")) {
 					t.Errorf("%scloses %q and reports %s; want %q and %q", c.objects, closed, reports, c.closed, c.report)
+				}
+			}
+		})
+	}
+}
+
+func TestTheMeshConfigTurnsPassthroughOff(t *testing.T) {
+	for _, enforce := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			m := &fileMesh{T: t, file: filepath.Join(t.TempDir(), "mesh.yaml")}
+			m.write(callers)
+			m.Controller, m.policies = startMesh(t, Config{Files: []string{m.file}, EnforceRegistryOnly: enforce})
+			m.setPolicies("")
+			for _, registryOnly := range []bool{true, false} {
+				m.policies.SetMesh(policy.Mesh{RegistryOnly: registryOnly})
+				m.write(callers)
+				if got := m.sent(mesh.SettingsKey).Settings.Passthrough; got == (enforce && registryOnly) {
+					t.Errorf("with REGISTRY_ONLY %t and the setting %t, passthrough is %t", registryOnly, enforce, got)
 				}
 			}
 		})

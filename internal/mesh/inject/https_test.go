@@ -58,3 +58,27 @@ func TestInvalidGatewaysAreRejected(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyTheProxyGetsEgressSecrets(t *testing.T) {
+	admitted, _ := admit(gatewayPod("", `chancery.dev/egress-secrets: "b, a, b"`))
+	copied, _ := admit(strings.Replace(admitted, injectedUID, "", 1))
+	for _, data := range []string{admitted, copied} {
+		pod, _ := decode(data)
+		var got []string
+		for _, c := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
+			for _, m := range c.VolumeMounts {
+				for _, v := range pod.Spec.Volumes {
+					if v.Name == m.Name && v.Secret != nil {
+						got = append(got, c.Name, v.Secret.SecretName, m.MountPath)
+					}
+				}
+			}
+		}
+		if strings.Join(got, " ") != "chancery-proxy a /etc/chancery-secrets/a chancery-proxy b /etc/chancery-secrets/b" {
+			t.Errorf("the Secrets are mounted as %q", got)
+		}
+	}
+	if _, rejection := admit(gatewayPod("", "chancery.dev/egress-secrets: ../a")); !strings.Contains(rejection, "not the name of a Secret") {
+		t.Errorf("the rejection is %q", rejection)
+	}
+}

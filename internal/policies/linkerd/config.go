@@ -27,8 +27,8 @@ type Config struct {
 	// ProbeNetworks are the CIDRs from which a pod's HTTP probes are allowed. Default: all.
 	ProbeNetworks []string `json:"probeNetworks,omitempty"`
 	// ExtendedTargets lets an AuthorizationPolicy target a ServiceAccount, Deployment, ReplicaSet, StatefulSet,
-	// DaemonSet or Job.
-	// Such a policy covers all ports of its pods, and replaces the default policy on those without a Server.
+	// DaemonSet or Job. Such a policy covers all ports of its pods, and replaces the default policy on those without
+	// a Server.
 	ExtendedTargets bool `json:"extendedTargets,omitempty"`
 	// NamespaceWide makes a policy that targets a Namespace also cover the ports without a Server, where it replaces
 	// the default policy.

@@ -41,6 +41,16 @@ var scenarios = []row{
 		w.expect("M W", "U")
 		w.at(9090).expect("M W", "U")
 	}},
+	{"a ReplicaSet, with and without a Deployment", linkerd.Config{ExtendedTargets: true}, func(w *world) {
+		w.workload.Labels = map[string]string{"pod-template-hash": "5d4"}
+		w.pod(ownedPod)
+		w.apply(authorize("older", "{group: apps, kind: ReplicaSet, name: web-111}", byWeb))
+		w.expect("U", "")
+		w.apply(authorize("a", "{group: apps, kind: ReplicaSet, name: web-5d4}", byProm))
+		w.expect("M", "W U")
+		w.pod("{metadata: {ownerReferences: [{kind: ReplicaSet, name: web-111, controller: true}]}}")
+		w.expect("W", "M U")
+	}},
 	{"an unresolved or invalid extended policy keeps its pods closed", linkerd.Config{ExtendedTargets: true}, func(w *world) {
 		w.apply(authorize("a", byWeb, byTLS))
 		w.expect("", "M U")

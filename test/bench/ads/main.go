@@ -1,7 +1,7 @@
 // Command ads measures how long one changed endpoint takes to reach simulated proxies, beside go-control-plane's
 // snapshot cache, and the memory of a real agent that serves the whole mesh to each of its proxies. As root, it also
-// measures real sidecars that load their destinations on demand. Last, it compares the CPU time of an inbound proxy
-// with that of a minimal Envoy with mutual TLS, in alternating rounds.
+// measures real sidecars that load their destinations on demand, and their DNS queries. Last, it compares
+// the CPU time of an inbound proxy with that of a minimal Envoy with mutual TLS, in alternating rounds.
 package main
 
 import (
@@ -25,6 +25,7 @@ var (
 	pods      = flag.Int("pods", 100, "proxies of the agent whose memory is measured; 0 skips this part")
 	among     = flag.Int("among", 10000, "services in the mesh of the real sidecars; 0 skips this part")
 	called    = flag.Int("called", 50, "services that the application calls")
+	hosts     = flag.Int("hosts", 300, "hosts that ServiceEntries open, beside a tenth of them and none; 0 skips this part")
 	rounds    = flag.Int("rounds", 31, "rounds that compare the inbound proxy's CPU time; 0 skips this part")
 )
 
@@ -40,6 +41,10 @@ func main() {
 	}
 	if len(os.Args) > 2 && os.Args[1] == client {
 		callServices(parts.Must(strconv.Atoi(os.Args[2])), os.Args[3:])
+		return
+	}
+	if len(os.Args) == 4 && os.Args[1] == egressPod {
+		runEgressPod(os.Args[2], parts.Must(strconv.Atoi(os.Args[3])))
 		return
 	}
 	flag.Parse()
@@ -68,6 +73,11 @@ func main() {
 	}
 	if *among > 0 {
 		measureSidecars(ctx, dir)
+	}
+	if *hosts > 0 {
+		for _, n := range []int{0, *hosts / 10, *hosts} {
+			measureHosts(ctx, dir, n)
+		}
 	}
 	if *rounds > 0 {
 		measureInbound(ctx, dir)

@@ -33,8 +33,8 @@ const serviceYAML = `---
 // The workload of the agent.
 const namespace, account = "bench", "app"
 
-// startMesh runs a real server with the objects, and a sidecar agent.
-func startMesh(ctx context.Context, parent, objects string) (agent *parts.Process, socket string, stop func()) {
+// startMesh runs a real server with the objects and the mesh's settings, and a sidecar agent.
+func startMesh(ctx context.Context, parent, objects string, settings ...string) (agent *parts.Process, socket string, stop func()) {
 	dir := parts.Must(os.MkdirTemp(parent, ""))
 	parts.Check(os.Chmod(dir, 0o755)) // Envoy runs as another user
 	write := func(name, text string) string {
@@ -48,9 +48,9 @@ func startMesh(ctx context.Context, parent, objects string) (agent *parts.Proces
 	write("token", workload.Token)
 	listen := fmt.Sprint("127.0.0.1:", parts.Must(process.FreePort()))
 	serverConfig := write("server.yaml", fmt.Sprintf(`{trustDomain: %s, listen: %q, metrics: "127.0.0.1:0",
-  state: {sqlite: state.db}, auditLog: audit.jsonl, mesh: {files: [services.yaml]}, policy: {files: [mode.yaml]},
+  state: {sqlite: state.db}, auditLog: audit.jsonl, mesh: {files: [services.yaml], %s}, policy: {files: [mode.yaml]},
   clusters: [{name: %s, issuer: %q, audiences: [%s], jwksFile: jwks.json, tokenReview: never}]}`,
-		parts.TrustDomain, listen, parts.ClusterName, parts.TokenIssuer, parts.TokenAudience))
+		parts.TrustDomain, listen, strings.Join(settings, ", "), parts.ClusterName, parts.TokenIssuer, parts.TokenAudience))
 	agentConfig := write("agent.yaml", fmt.Sprintf(`{server: %q, serverRoots: roots.pem, identity: %q, labels: {},
   tokenFile: token, socket: agent.sock, allowUIDs: [%d], metrics: "127.0.0.1:0"}`,
 		listen, workload.ID, capture.ProxyUID))

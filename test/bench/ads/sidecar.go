@@ -85,16 +85,9 @@ func measureSidecar(ctx context.Context, dir, binary, socket string) {
 			IPs:   []netip.Addr{netip.MustParseAddr(address)},
 			Ready: netip.AddrPortFrom(netip.IPv4Unspecified(), ads.ReadyPort),
 		}
-		own, uid := parts.Must(os.MkdirTemp(dir, "")), strconv.Itoa(capture.ProxyUID)
 		file, admin := filepath.Join(dir, address+".json"), netip.MustParseAddrPort(fmt.Sprint("127.0.0.1:", ads.AdminPort))
 		parts.Check(os.WriteFile(file, parts.Must(proxy.Bootstrap(socket, admin)), 0o644))
-		// Envoy's user may have no access to the directory of the tools.
-		envoys[i] = parts.Must(parts.Start(ctx, own, "sh", append([]string{
-			"-c", `exec 9<"$0" && exec "$@"`, binary,
-			"nsenter", "-n", "-t", strconv.Itoa(pods[i].PID()),
-			"setpriv", "--reuid", uid, "--regid", uid, "--clear-groups", "--pdeathsig", "KILL", "/proc/self/fd/9",
-			"-c", file, "--concurrency", "2", "--disable-hot-restart", "--log-level", "warn",
-		}, drain.EnvoyArgs(dir)...)...))
+		envoys[i] = startEnvoy(ctx, binary, file, "nsenter", "-n", "-t", strconv.Itoa(pods[i].PID()))
 		defer envoys[i].Stop()
 	}
 	for i := range pods {
@@ -113,6 +106,17 @@ func measureSidecar(ctx context.Context, dir, binary, socket string) {
 		*called, m.Private/mebibyte, (m.RSS-m.Private)/mebibyte)
 	m = parts.Must(parts.ReadMemory(envoys[1].PID()))
 	fmt.Printf("  the server's proxy: %.1f MiB private\n", m.Private/mebibyte)
+}
+
+// startEnvoy runs Envoy as it is injected, under a command that enters its pod.
+func startEnvoy(ctx context.Context, binary, bootstrap string, enter ...string) *parts.Process {
+	dir := filepath.Dir(bootstrap)
+	uid := strconv.Itoa(capture.ProxyUID)
+	open := []string{"-c", `exec 9<"$0" && exec "$@"`, binary} // Envoy's user may have no access to the tools
+	return parts.Must(parts.Start(ctx, parts.Must(os.MkdirTemp(dir, "")), "sh", slices.Concat(open, enter, []string{
+		"setpriv", "--reuid", uid, "--regid", uid, "--clear-groups", "--pdeathsig", "KILL", "/proc/self/fd/9",
+		"-c", bootstrap, "--concurrency", "2", "--disable-hot-restart", "--log-level", "warn",
+	}, drain.EnvoyArgs(dir))...))
 }
 
 // serveApplication runs in a new network namespace. It creates a file once it listens.

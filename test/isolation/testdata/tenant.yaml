@@ -137,6 +137,19 @@ spec:
   endpoints: [{address: 203.0.113.66}, {address: $ip}]
 ---
 apiVersion: networking.istio.io/v1
+kind: ServiceEntry
+spec:
+  hosts: [$outsideHost]
+  addresses_: [0.0.0.0/0]
+  exportTo_: [$namespace, "."]
+  ports: [{number: $outsidePort, name: a, protocol: $protocol}]
+  resolution_: DNS
+---
+apiVersion: networking.istio.io/v1
+kind: Sidecar
+spec: {workloadSelector_: {labels: {app: $name}}, outboundTrafficPolicy: {mode: REGISTRY_ONLY}, egress_: [{hosts: [$host]}]}
+---
+apiVersion: networking.istio.io/v1
 kind: WorkloadEntry
 spec: {address: $ip, labels: $labels, serviceAccount: $account, network_: other}
 ---

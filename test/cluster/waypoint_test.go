@@ -1,0 +1,28 @@
+package cluster
+
+import (
+	"encoding/base64"
+	"fmt"
+	"net/netip"
+
+	"github.com/chancery-project/chancery/test/process"
+)
+
+// testWaypoint runs the printed manifests. A forwarded port stands in for ztunnel.
+func testWaypoint(n *node) {
+	n.sh("kubectl apply -f " + appsData + "waypoint.yaml && kubectl wait --for=condition=Established crd --all")
+	n.sh(`chancery proxy waypoint apps/waypoint --backends app=none --image "$IMAGE" | kubectl apply --warnings-as-errors -f -`)
+	n.sh(apps + "wait --for=condition=Available --timeout=4m deployment/waypoint")
+	ip := netip.MustParseAddr(n.sh(apps + "get service guarded -o jsonpath={.spec.clusterIP}"))
+	n.sh("setsid " + apps + "port-forward deployment/waypoint 15088 >/dev/null 2>&1 &")
+	n.await("kubectl chancery policy status || true", "enforced for 2 waypoint pods")
+	for caller, want := range map[string]string{"known": "web-", "other": "RBAC: access denied"} {
+		header := process.ZtunnelHeader(ip, netip.AddrPortFrom(ip, 80), "spiffe://cluster.local/ns/apps/sa/"+caller)
+		request := append(header, "GET / HTTP/1.1\r\nHost: guarded\r\nConnection: close\r\n\r\n"...)
+		n.await(fmt.Sprintf("exec 3<>/dev/tcp/127.0.0.1/15088; base64 -d <<<%s >&3; timeout 20 cat <&3",
+			base64.StdEncoding.EncodeToString(request)), want)
+	}
+	n.Log(n.sh("kubectl chancery policy status; kubectl chancery status || true"))
+	n.sh(apps + "delete deployment waypoint --cascade=foreground --timeout=2m")
+	n.sh("kubectl delete -f " + appsData + "waypoint.yaml")
+}

@@ -1,0 +1,263 @@
+package e2e
+
+import (
+	"bufio"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"net/netip"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/google/nftables"
+	"github.com/google/nftables/binaryutil"
+	"github.com/google/nftables/expr"
+	"golang.org/x/sys/unix"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"sigs.k8s.io/yaml"
+
+	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
+	"github.com/chancery-project/chancery/test/process"
+)
+
+// waypointServices has a local and a global Service. Addresses contain the cluster's number.
+const waypointServices = `
+{apiVersion: v1, kind: Service, metadata: {name: local, namespace: shop, labels: {istio.io/use-waypoint: waypoint}},
+ spec: {clusterIP: 10.0.0.%[1]d1, selector: {app: cart}, ports: [{name: http, port: 80, targetPort: 8080}]}}
+---
+{apiVersion: v1, kind: Service,
+ metadata: {name: cart, namespace: shop, labels: {istio.io/use-waypoint: waypoint, istio.io/global: "true"}},
+ spec: {clusterIP: 10.0.0.%[1]d2, selector: {app: cart}, ports: [{name: http, port: 80, targetPort: 8080}]}}
+`
+
+const waypointSlice = `
+{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, addressType: IPv4,
+ metadata: {name: %[1]s, namespace: shop, labels: {kubernetes.io/service-name: %[1]s}},
+ ports: [%[2]s], endpoints: [{addresses: [%[3]s], targetRef: {kind: Pod, name: %[4]s, namespace: shop}}]}`
+
+// The addresses of c1's Services.
+const localService, globalService = "10.0.0.11:80", "10.0.0.12:80"
+
+// waypointCluster has the pods waypoint, cart, web and stranger.
+type waypointCluster struct {
+	*scopeCluster
+	labels   map[string]string // of the waypoint
+	policies string            // those among its manifests
+	envoy    *Process
+	requests atomic.Int64 // that cart has received
+}
+
+func (c *waypointCluster) pod(t *testing.T, name string) *netHost {
+	return &netHost{c.pods[slices.IndexFunc(c.pods, func(p ambientPod) bool { return p.Pod.Name == name })].netns, t}
+}
+
+// startWaypointCluster applies the printed manifests, and does the work of Kubernetes' controllers.
+func (n *netHost) startWaypointCluster(number int) *waypointCluster {
+	t := n.t
+	c := &waypointCluster{scopeCluster: &scopeCluster{Kube: StartKube(t), name: fmt.Sprint("c", number)}}
+	c.EnsureNamespace(t, "shop")
+	c.token = c.BoundToken(t, c.RunPod(t, "shop", "ztunnel", "ztunnel", c.name), time.Hour, audience)
+	c.applyAll(t, gatewayCRD+"---"+fmt.Sprintf(waypointServices, number))
+	printed := MustRun(t, "proxy", "waypoint", "shop/waypoint", "--backends", "app=cart", "--image", "example.invalid/chancery")
+	for text := range strings.SplitSeq(printed, "---") {
+		o := new(unstructured.Unstructured)
+		check(t, yaml.Unmarshal([]byte(text), o))
+		switch o.GetKind() {
+		case "AuthorizationPolicy":
+			c.policies += "---" + text
+			continue
+		case "Deployment":
+			c.labels, _, _ = unstructured.NestedStringMap(o.Object, "spec", "template", "metadata", "labels")
+		}
+		c.applyAll(t, text)
+	}
+	for i, name := range []string{"waypoint", "cart", "web", "stranger"} {
+		p := ambientPod{c.RunPod(t, "shop", name, name, c.name), newNetns(t), netip.AddrFrom4([4]byte{10, 231, 0, byte(10*number + i)})}
+		c.pods = append(c.pods, p)
+		n.attach(c.pod(t, name), c.name+name, p.addr.String())
+		c.patchPod(t, name, `{"metadata": {"annotations": {"ambient.istio.io/redirection": "enabled"}}}`)
+		c.patchPod(t, name, fmt.Sprintf(`{"status": {"podIP": "%s", "podIPs": [{"ip": "%[1]s"}],
+			"conditions": [{"type": "Ready", "status": "True"}]}}`, p.addr), "status")
+	}
+	c.patchPod(t, "waypoint", fmt.Sprintf(`{"metadata": {"labels": %s}}`, pkitest.Must(json.Marshal(c.labels))))
+	c.applyAll(t, fmt.Sprintf(waypointSlice, "waypoint", "{name: mesh, port: 15008}", c.pods[0].addr, "waypoint"))
+	for _, service := range []string{"local", "cart"} {
+		c.applyAll(t, fmt.Sprintf(waypointSlice, service, "{name: http, port: 8080}", c.pods[1].addr, "cart"))
+	}
+	c.pod(t, "cart").serve(8080, func(w http.ResponseWriter, r *http.Request) {
+		c.requests.Add(1)
+		fmt.Fprint(w, c.name, " ", filepath.Base(r.Header.Get("X-Forwarded-Client-Cert")))
+	})
+	return c
+}
+
+func (c *waypointCluster) startEnvoy(t *testing.T, s *Server) {
+	p := c.pods[0]
+	a := StartAgent(t, s, AgentConfig{
+		Pod: p.Pod, Cluster: c.name, Token: c.BoundToken(t, p.Pod, time.Hour, audience), TTL: time.Hour, Labels: c.labels,
+	})
+	c.envoy = c.pod(t, "waypoint").start(c.name+"-waypoint", Tool(t, "envoy"), "--concurrency", "1", "--disable-hot-restart",
+		"-l", "warn", "--config-yaml", MustRun(t, "proxy", "bootstrap", "--waypoint", "--socket", a.Socket, "--pod-ip", p.addr.String()))
+}
+
+// expectWithHeader sends the waypoint what its ztunnel would.
+func (c *waypointCluster) expectWithHeader(t *testing.T, caller, dialed, path, want string) {
+	t.Helper()
+	c.envoy.WaitFor(t, time.Minute, caller+" calls "+dialed+path, func() error {
+		conn, err := c.pods[0].Dial("tcp", "127.0.0.1:15088")
+		if err != nil {
+			return err
+		}
+		defer conn.Close()
+		conn.SetDeadline(time.Now().Add(20 * time.Second))
+		conn.Write(process.ZtunnelHeader(c.pods[2].addr, netip.MustParseAddrPort(dialed), "spiffe://"+trustDomain+"/ns/shop/sa/"+caller))
+		fmt.Fprintf(conn, "GET %s HTTP/1.1\r\nHost: cart\r\nConnection: close\r\n\r\n", path)
+		got := []byte("closed")
+		if r, err := http.ReadResponse(bufio.NewReader(conn), nil); err == nil {
+			got, _ = io.ReadAll(r.Body)
+		}
+		if string(got) != want {
+			return fmt.Errorf("got %q, want %q", got, want)
+		}
+		return nil
+	})
+}
+
+// captureForZtunnel sends a pod's outgoing connections to its ztunnel, as Istio's CNI plugin does.
+func (n netns) captureForZtunnel(t *testing.T) {
+	const ztunnelMark, outboundPort = 1337, 15001
+	c := pkitest.Must(nftables.New(nftables.WithNetNSFd(int(n.Fd()))))
+	table := c.AddTable(&nftables.Table{Family: nftables.TableFamilyIPv4, Name: "test"})
+	c.AddRule(&nftables.Rule{Table: table, Chain: c.AddChain(&nftables.Chain{
+		Name: "out", Table: table, Type: nftables.ChainTypeNAT, Hooknum: nftables.ChainHookOutput,
+		Priority: nftables.ChainPriorityNATDest,
+	}), Exprs: []expr.Any{
+		&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: 1},
+		&expr.Cmp{Register: 1, Data: []byte{unix.IPPROTO_TCP}},
+		&expr.Meta{Key: expr.MetaKeyMARK, Register: 1},
+		&expr.Cmp{Op: expr.CmpOpNeq, Register: 1, Data: binaryutil.NativeEndian.PutUint32(ztunnelMark)},
+		&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: 16, Len: 1},
+		&expr.Cmp{Op: expr.CmpOpNeq, Register: 1, Data: []byte{127}},
+		&expr.Immediate{Register: 1, Data: binaryutil.BigEndian.PutUint16(outboundPort)},
+		&expr.Redir{RegisterProtoMin: 1},
+	}})
+	check(t, c.Flush())
+}
+
+// TestWaypointsOnTwoClusters follows docs/integrations/waypoint.md. The pods are network namespaces.
+func TestWaypointsOnTwoClusters(t *testing.T) {
+	skipShort(t)
+	t.Parallel()
+	Tool(t, "envoy")
+	network := newPodNetwork(t)
+	c1, c2 := network.startWaypointCluster(1), network.startWaypointCluster(2)
+	policies := filepath.Join(t.TempDir(), "policies.yaml")
+	writeFile(t, policies, firstManifest(t, "docs/integrations/waypoint.md")+c1.policies, 0o600)
+	s := NewServer(t, serverYAML{
+		Clusters: []clusterYAML{c1.config(t), c2.config(t)}, Policy: map[string]any{"files": []string{policies}},
+		Mesh: map[string]any{"clusters": []map[string]string{{"name": "c1"}, {"name": "c2"}}, "ztunnel": struct{}{}},
+	})
+	s.Start(t)
+	s.WaitReady(t)
+	for _, c := range []*waypointCluster{c1, c2} {
+		c.startEnvoy(t, s)
+		c.expectWithHeader(t, "web", globalService, "/items", c.name+" web")
+		c.expectWithHeader(t, "web", globalService, "/admin", "RBAC: access denied")
+		c.expectWithHeader(t, "stranger", globalService, "/items", "RBAC: access denied")
+	}
+	c1.expectWithHeader(t, "stranger", localService, "/admin", "c1 stranger")
+	c2.expectWithHeader(t, "web", localService, "/items", "closed")
+
+	for _, x := range [][4]string{
+		{"web", "local", "/items", "is allowed, and"},
+		{"web", "cart", "/items", "no known obstacle, but the backends in cluster c2 were not checked"},
+		{"web", "cart", "/admin", "has a problem: shop/waypoint:80: GET /admin is denied"},
+		{"stranger", "cart", "/items", "has a problem: shop/waypoint:80: GET /items is denied"},
+	} {
+		out, stderr, _ := Run(t, "", "why", "-c", s.Config, "--cluster", "c1", "--from", "shop/"+x[0],
+			"--to", "shop/"+x[1]+":80", "--path", x[2])
+		if !strings.Contains(out, x[3]) {
+			t.Errorf("why, for %q:\n%s%s", x, out, stderr)
+		}
+	}
+	t.Run("real ztunnels", func(t *testing.T) { testWaypointsWithZtunnels(t, s, &netHost{network.netns, t}, c1, c2) })
+}
+
+func testWaypointsWithZtunnels(t *testing.T, s *Server, outsider *netHost, c1, c2 *waypointCluster) {
+	needZtunnel(t)
+	for _, c := range []*waypointCluster{c1, c2} {
+		c.envoy.Kill() // its connections predate the capture
+		for _, p := range c.pods {
+			p.captureForZtunnel(t)
+		}
+		c.pods[0].redirect(t, 15088, 15006)
+		c.pods[1].redirect(t, 8080, 15006)
+		startZtunnel(t, s, newNetns(t), c.token, c.pods, "CA_ROOT_CA="+s.Roots, "XDS_ROOT_CA="+s.Roots,
+			"XDS_ADDRESS=https://localhost:8443", "ISTIO_META_CLUSTER_ID="+c.name)
+		c.startEnvoy(t, s)
+	}
+	web, stranger := c1.pod(t, "web"), c1.pod(t, "stranger")
+	expect := func(from *netHost, target, want string) {
+		t.Helper()
+		c2.envoy.WaitFor(t, time.Minute, target+" answers alike 20 times", func() error {
+			for range 20 {
+				if got := from.get("http://" + target); got != want {
+					return fmt.Errorf("got %q, want %q", got, want)
+				}
+			}
+			return nil
+		})
+	}
+	denialsHold := func() {
+		t.Helper()
+		before := c1.requests.Load() + c2.requests.Load()
+		expect(web, globalService+"/admin", "403")
+		expect(stranger, globalService+"/items", "403")
+		if c1.requests.Load()+c2.requests.Load() != before {
+			t.Error("a denied request has reached a backend")
+		}
+	}
+	bothServe := func() {
+		t.Helper()
+		web.expect(c1.envoy, "http://"+globalService+"/items", "c1 web")
+		web.expect(c2.envoy, "http://"+globalService+"/items", "c2 web")
+	}
+	bothServe()
+	denialsHold()
+	expect(web, localService, "c1 web")
+
+	before := c1.requests.Load() + c2.requests.Load()
+	forged := process.ZtunnelHeader(c1.pods[2].addr, netip.MustParseAddrPort(globalService), c1.pods[2].SPIFFEID(trustDomain))
+	for _, from := range []*netHost{stranger, outsider} {
+		expect(from, c1.pods[1].addr.String()+":8080/items", "closed")
+		for _, to := range []string{c1.pods[0].addr.String() + ":15088", globalService} {
+			if conn, err := from.Dial("tcp", to); err == nil {
+				conn.SetDeadline(time.Now().Add(20 * time.Second))
+				fmt.Fprintf(conn, "%sGET /items HTTP/1.1\r\nHost: cart\r\nConnection: close\r\n\r\n", forged)
+				io.Copy(io.Discard, conn)
+				conn.Close()
+			}
+		}
+	}
+	if c1.requests.Load()+c2.requests.Load() != before {
+		t.Error("a client has reached the backend past the waypoint, or with a header of its own")
+	}
+
+	c1.envoy.Kill()
+	c1.setWaypointReady(t, "False")
+	expect(web, globalService+"/items", "c2 web")
+	denialsHold()
+	before = c2.requests.Load()
+	if expect(web, localService, "closed"); c2.requests.Load() != before {
+		t.Error("a call to the local Service has left its cluster")
+	}
+
+	c1.startEnvoy(t, s)
+	c1.setWaypointReady(t, "True")
+	bothServe()
+}

@@ -1,0 +1,32 @@
+package platforms
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// testLinkerdWebhook follows "Wider targets beside Linkerd" in the manual.
+func testLinkerdWebhook(t *testing.T, w *world) {
+	const webhook = `{apiVersion: admissionregistration.k8s.io/v1, kind: ValidatingWebhookConfiguration,
+  metadata: {name: linkerd-policy-validator-webhook-config},
+  webhooks: [{name: linkerd-policy-validator.linkerd.io, sideEffects: None, admissionReviewVersions: [v1],
+    clientConfig: {service: {name: linkerd-policy-validator, namespace: linkerd}}, namespaceSelector: %s}]}`
+	for selector, want := range map[string]string{
+		"{}": "refuses policies for ServiceAccounts and workloads in ",
+		"{matchLabels: {kubernetes.io/metadata.name: default}}": "and workloads in default\"",
+		"{matchLabels: {chancery.dev/never: matches}}":          "no webhook of Linkerd refuses",
+	} {
+		file := filepath.Join(t.TempDir(), "webhook.yaml")
+		check(t, os.WriteFile(file, fmt.Appendf([]byte("---\n"), webhook, selector), 0o600))
+		w.apply(t, file)
+		out, _ := exec.Command(w.binary, "preflight", "--kubeconfig", w.AdminKubeconfig, "-o", "json",
+			"--set", "image=chancery,linkerd.enabled=true,linkerd.config.extendedTargets=true").CombinedOutput()
+		if !strings.Contains(string(out), want) {
+			t.Errorf("with the selector %s, want %q, got:\n%s", selector, want, out)
+		}
+	}
+}

@@ -18,4 +18,5 @@
 //	service:NS/NAME      a validation context that accepts only the service's identities
 //	file-cert:CERT~KEY   a chain and key from files
 //	file-root:CA         a validation context with the roots in a file
+//	proxy-files:[PATHS]  the names of files that the proxy reads and reloads itself
 package sds

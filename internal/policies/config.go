@@ -36,7 +36,7 @@ type Config struct {
 	// istio-system.
 	RootNamespace string `json:"rootNamespace,omitempty"`
 	// MeshConfig is an Istio mesh config file, reloaded on change. It supplies rootNamespace, trustDomainAliases,
-	// extensionProviders, pathNormalization and meshMTLS; this group takes precedence.
+	// extensionProviders, pathNormalization, meshMTLS and outboundTrafficPolicy; this group takes precedence.
 	MeshConfig string `json:"meshConfig,omitempty"`
 	// Providers are up to 1,000 external authorizers for CUSTOM policies. The path and header keys apply only to type
 	// http.

@@ -121,18 +121,27 @@ func (n *node) documented(page, heading string) string {
 
 // dial connects to an IP address inside the node's network namespace.
 func (n *node) dial(ctx context.Context, network, addr string) (conn net.Conn, err error) {
+	err = n.inside(func() (err error) {
+		conn, err = new(net.Dialer).DialContext(ctx, network, addr)
+		return err
+	})
+	return conn, err
+}
+
+// inside runs f in the node's network namespace.
+func (n *node) inside(f func() error) error {
 	ns, err := os.Open(fmt.Sprintf("/proc/%d/ns/net", n.pid))
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer ns.Close()
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		runtime.LockOSThread() // never unlocked, so the thread exits with the goroutine
 		if err = unix.Setns(int(ns.Fd()), unix.CLONE_NEWNET); err == nil {
-			conn, err = new(net.Dialer).DialContext(ctx, network, addr)
+			err = f()
 		}
 	})
 	wg.Wait()
-	return conn, err
+	return err
 }

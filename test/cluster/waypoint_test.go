@@ -4,6 +4,7 @@ import (
 	"encoding/base64"
 	"fmt"
 	"net/netip"
+	"strings"
 
 	"github.com/chancery-project/chancery/test/process"
 )
@@ -11,8 +12,12 @@ import (
 // testWaypoint runs the printed manifests. A forwarded port stands in for ztunnel.
 func testWaypoint(n *node) {
 	n.sh("kubectl apply -f " + appsData + "waypoint.yaml && kubectl wait --for=condition=Established crd --all")
-	n.sh(`chancery proxy waypoint apps/waypoint --backends app=none --image "$IMAGE" | kubectl apply --warnings-as-errors -f -`)
-	n.sh(apps + "wait --for=condition=Available --timeout=4m deployment/waypoint")
+	n.sh(`kubectl chancery proxy waypoint apps/waypoint --backends app=none --image "$IMAGE" >/tmp/waypoint.yaml`)
+	if out := n.sh("kubectl apply --warnings-as-errors -f /tmp/waypoint.yaml -l '!chancery.dev/only-waypoint'"); strings.Contains(out, "only-") {
+		n.Errorf("the backends close before the waypoint runs:\n%s", out)
+	}
+	n.sh(apps + "rollout status --timeout=4m deployment/waypoint")
+	n.sh("kubectl apply -f /tmp/waypoint.yaml")
 	ip := netip.MustParseAddr(n.sh(apps + "get service guarded -o jsonpath={.spec.clusterIP}"))
 	n.sh("setsid " + apps + "port-forward deployment/waypoint 15088 >/dev/null 2>&1 &")
 	n.await("kubectl chancery policy status || true", "enforced for 2 waypoint pods")
@@ -23,6 +28,6 @@ func testWaypoint(n *node) {
 			base64.StdEncoding.EncodeToString(request)), want)
 	}
 	n.Log(n.sh("kubectl chancery policy status; kubectl chancery status || true"))
-	n.sh(apps + "delete deployment waypoint --cascade=foreground --timeout=2m")
+	n.sh("kubectl delete -f /tmp/waypoint.yaml --cascade=foreground --timeout=2m")
 	n.sh("kubectl delete -f " + appsData + "waypoint.yaml")
 }

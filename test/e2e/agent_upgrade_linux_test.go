@@ -108,3 +108,63 @@ func TestAnAgentsUpgradeKeepsSocketsAndOutboundConnections(t *testing.T) {
 		}
 	}
 }
+
+// An agent of 0.5.0 keeps closed what it does not know. Its upgrade closes no connection to a Service.
+func TestAnAgentsUpgradeWithEntries(t *testing.T) {
+	t.Parallel()
+	skipShort(t)
+	released := filepath.Join(Tool(t, "released-33f4ec55"), "chancery")
+	outside, k := newPodNetwork(t), SharedKube(t)
+	outside.serveOutside()
+	go serveEcho(outside.listen(t, "0.0.0.0:6379"))
+	namespace, cluster := k.Namespace(t, "upgrade"), k.Cluster(k.AdminKubeconfig)
+	objects := filepath.Join(t.TempDir(), "mesh.yaml")
+	writeFile(t, objects, strings.ReplaceAll(firstManifest(t, "docs/reference/egress.md")+`---
+{apiVersion: v1, kind: Service, metadata: {name: cache, namespace: shop}, spec: {clusterIP: 10.96.7.7, ports: [{name: tcp, port: 5432}]}}
+---
+{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, ports: [{name: tcp, port: 6379}], endpoints: [{addresses: [`+podGateway+`]}],
+ metadata: {name: cache, namespace: shop, labels: {kubernetes.io/service-name: cache}}}`, "shop", namespace), 0o644)
+	s := NewServer(t, serverYAML{
+		Clusters: []clusterYAML{cluster}, Policy: map[string]any{"files": []string{t.TempDir()}},
+		Mesh: map[string]any{
+			"clusters": []map[string]string{{"name": cluster.Name}}, "files": []string{objects}, "passthrough": false,
+			"egressNamespaces": []string{namespace},
+		},
+	})
+	s.Start(t)
+	s.WaitReady(t)
+	dns, options := outside.serveDNS()
+	for _, host := range []string{"payments", "eu.storage", "db"} {
+		dns.Set(host+".example.com", paymentsIP)
+	}
+	options.envoyFlags = []string{"--drain-time-s", "1"}
+	p := outside.startPodWith(k, s, namespace, "web", "node-a", "10.231.0.5", options)
+	expect := func(wildcard, database string) {
+		t.Helper()
+		for url, want := range map[string]string{
+			"payments.example.com": paymentsIP + ":80", "eu.storage.example.com": wildcard, "a:5432": database,
+		} {
+			p.envoy.WaitFor(t, time.Minute, url, func() error {
+				if got := p.getAt(paymentsIP, "http://"+url); got != want {
+					return fmt.Errorf("got %q, want %q", got, want)
+				}
+				return nil
+			})
+		}
+		p.awaitDrained()
+	}
+	expect(paymentsIP+":80", paymentsIP+":5432")
+	conn := awaitEcho(t, p.netns, "10.96.7.7:5432")
+
+	p.agent.Kill()
+	p.agent.Process = StartProcess(t, ProcessConfig{
+		Name: "released-agent", Path: released, Dir: p.agent.dir, Args: []string{"agent", "-c", "agent.yaml"},
+	})
+	expect("503", "closed")
+	check(t, carriesData(conn))
+
+	p.agent.Kill()
+	p.agent.Start(t)
+	expect(paymentsIP+":80", paymentsIP+":5432")
+	check(t, carriesData(conn))
+}

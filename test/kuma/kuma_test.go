@@ -175,7 +175,7 @@ func TestRealEnvoys(t *testing.T) {
 		w.write("mesh.yaml", files+strings.Replace(typo, "name: m,", "name: typo,", 1))
 		web.gets(t, "httpbin", "403")
 		backend.gets(t, "db", "db")
-		w.apply(service("db", "kuma.io/service: db", db, "tls: {enabled: true, caCert: {file: /ca.pem}}"))
+		w.apply(service("db", "kuma.io/service: db", db, "tls: {enabled: true, caCert: {file: relative.pem}}"))
 		backend.gets(t, "db", "closed")
 		w.write("mesh.yaml", files+meshPermission("allow: [PART], allowWithShadowDeny: [WEB]"))
 		web.gets(t, "httpbin", httpbin)
@@ -192,9 +192,13 @@ func TestRealEnvoys(t *testing.T) {
 			}
 		}
 	})
-	step("a Secret that is not mounted", func(t *testing.T) {
-		w.apply(service("db", "kuma.io/service: db", db, "tls: {enabled: true, caCert: {secret: ca}}"))
-		w.says(t, "status", "/etc/chancery-secrets/ca/value")
-		backend.gets(t, "db", "closed")
+	step("missing roots leave no plaintext", func(t *testing.T) {
+		for source, file := range map[string]string{"secret: ca": "/etc/chancery-secrets/ca/value", "file: /none/ca": "/none/ca"} {
+			w.apply(service("db", "kuma.io/service: db", db, ""))
+			backend.gets(t, "db", "db")
+			w.apply(service("db", "kuma.io/service: db", db, "tls: {enabled: true, caCert: {"+source+"}}"))
+			w.says(t, "status", file)
+			backend.gets(t, "db", "closed")
+		}
 	})
 }

@@ -147,7 +147,7 @@ func testPermissions(c cluster) {
 	c.check(c.api.WriteKubeconfig(c.kubeconfig, &clientcmdapi.AuthInfo{Token: token}))
 	const all = mesh + ",mesh.installCRDs=true"
 	c.expect(all, "permissions", failed, "clusterroles")
-	const checks = "platform nodes storage token-keys pod-security release in-use crds ca network-policy cni"
+	const checks = "platform nodes storage token-keys pod-security release in-use crds linkerd ca network-policy cni"
 	for check := range strings.FieldsSeq(checks) {
 		c.expect(all, check, unknown, "a user with that permission")
 	}

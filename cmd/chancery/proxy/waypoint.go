@@ -29,7 +29,7 @@ func waypointCommand() *cobra.Command {
 		Use: "waypoint NAMESPACE/NAME", Short: "Print the manifests of a waypoint behind ztunnel", Args: cli.OneArg,
 		Long: "Prints a waypoint that enforces the policies of its namespace's Services, and policies that make their\n" +
 			"pods admit only the waypoint. See docs/integrations/waypoint.md.",
-		Example: "  chancery proxy waypoint shop/waypoint --backends app=cart --image IMAGE | kubectl apply -f -",
+		Example: "  chancery proxy waypoint shop/waypoint --backends app=cart --image IMAGE >waypoint.yaml",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := printWaypoint(cmd.OutOrStdout(), args[0], backends, config); err != nil {
 				return fmt.Errorf("proxy waypoint: %w", err)

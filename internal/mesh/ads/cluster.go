@@ -107,7 +107,7 @@ func secure(c *clusterv3.Cluster, d *mesh.Destination, p *mesh.Port, t Trust) {
 		} else if len(p.Endpoints) > 0 {
 			host = p.Endpoints[0].Address
 		}
-		c.TransportSocket = fileClient(p.TLS, host)
+		c.TransportSocket = fileClient(p.TLS, host, d.Outside != nil)
 	default: // a mode from a newer server must not mean plaintext
 		names := d.Identities
 		if len(p.TLS.SANs) > 0 {

@@ -70,7 +70,7 @@ func backendSocket(b *mesh.Backend) *corev3.TransportSocket {
 	if b.TLS.Mode == mesh.Disable {
 		return rawSocket()
 	}
-	socket, c := fileClient(b.TLS, ""), new(tlsv3.UpstreamTlsContext)
+	socket, c := fileClient(b.TLS, "", true), new(tlsv3.UpstreamTlsContext)
 	if socket.GetTypedConfig().UnmarshalTo(c) != nil || b.TLS.SkipVerify {
 		return socket
 	}

@@ -180,7 +180,7 @@ func validationOf(c *tlsv3.UpstreamTlsContext) *tlsv3.CertificateValidationConte
 
 // fileClient returns a transport socket for the modes SIMPLE and MUTUAL. Unless the rule names others, the server must
 // have the name that is sent as SNI, by default host. For a wildcard, see hostPath.namesServer.
-func fileClient(t mesh.TLS, host string) *corev3.TransportSocket {
+func fileClient(t mesh.TLS, host string, outside bool) *corev3.TransportSocket {
 	name, sans := cmp.Or(t.SNI, host), t.SANs
 	if len(sans) == 0 && name != "" {
 		sans = []string{name}
@@ -188,7 +188,8 @@ func fileClient(t mesh.TLS, host string) *corev3.TransportSocket {
 	c := &tlsv3.CommonTlsContext{TlsParams: asClient(new(tlsv3.TlsParameters))}
 	switch {
 	case t.SkipVerify:
-	case t.CAFile != "" && (t.Mode == mesh.Mutual || strings.HasPrefix(t.CAFile, mesh.SecretsDir)):
+	case t.CAFile != "" && (outside || t.Mode == mesh.Mutual || strings.HasPrefix(t.CAFile, mesh.SecretsDir)):
+		// If the file is missing, this fails the connections. Otherwise Envoy would keep the cluster's previous version.
 		c.ValidationContextType = validateWith(xds.ProxyFiles(t.CAFile), sans)
 	default:
 		c.ValidationContextType = &tlsv3.CommonTlsContext_ValidationContext{

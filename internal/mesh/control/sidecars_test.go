@@ -69,7 +69,7 @@ func TestTheMeshConfigTurnsPassthroughOff(t *testing.T) {
 			m.Controller, m.policies = startMesh(t, Config{Files: []string{m.file}, EnforceRegistryOnly: enforce})
 			m.setPolicies("")
 			for _, registryOnly := range []bool{true, false} {
-				m.policies.SetMesh(policy.Mesh{RegistryOnly: registryOnly})
+				m.env.Policies.SetMesh(policy.Mesh{RegistryOnly: registryOnly})
 				m.write(callers)
 				if got := m.sent(mesh.SettingsKey).Settings.Passthrough; got == (enforce && registryOnly) {
 					t.Errorf("with REGISTRY_ONLY %t and the setting %t, passthrough is %t", registryOnly, enforce, got)

@@ -3,7 +3,7 @@ apiVersion: networking.istio.io/v1
 kind: ServiceEntry
 metadata: {name: partner}
 spec:
-  hosts: [partner.example]
+  hosts: [example.com]
   exportTo: ["."]
   resolution: STATIC
   ports: [{name: http, number: 80, targetPort: 9444}]
@@ -13,7 +13,7 @@ apiVersion: networking.istio.io/v1
 kind: DestinationRule
 metadata: {name: partner}
 spec:
-  host: partner.example
+  host: example.com
   exportTo: ["."]
   workloadSelector: {matchLabels: {app: buyer}}
   trafficPolicy: {tls: {mode: MUTUAL, credentialName: partner}}

@@ -3,6 +3,7 @@ package e2e
 import (
 	"bufio"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -181,11 +182,20 @@ func TestWaypointsOnTwoClusters(t *testing.T) {
 	} {
 		out, stderr, _ := Run(t, "", "why", "-c", s.Config, "--cluster", "c1", "--from", "shop/"+x[0],
 			"--to", "shop/"+x[1]+":80", "--path", x[2])
-		if !strings.Contains(out, x[3]) {
+		if !strings.Contains(out, x[3]) || strings.Contains(out, "can avoid") {
 			t.Errorf("why, for %q:\n%s%s", x, out, stderr)
 		}
 	}
 	t.Run("real ztunnels", func(t *testing.T) { testWaypointsWithZtunnels(t, s, &netHost{network.netns, t}, c1, c2) })
+
+	writeFile(t, policies, firstManifest(t, "docs/integrations/waypoint.md"), 0o600)
+	Eventually(t, phaseTime, "why names the way past the waypoint", func() error {
+		out, _, _ := Run(t, "", "why", "-c", s.Config, "--cluster", "c1", "--from", "shop/stranger", "--to", "shop/cart:80")
+		if !strings.Contains(out, "can avoid the waypoint's policies by dialing shop/cart:8080") {
+			return errors.New(out)
+		}
+		return nil
+	})
 }
 
 func testWaypointsWithZtunnels(t *testing.T, s *Server, outsider *netHost, c1, c2 *waypointCluster) {

@@ -81,7 +81,7 @@ var layers = map[string][]string{
 var shared = []string{
 	"internal/advice/stolen", "internal/api/delivery", "internal/api/syncwire", "internal/enforcement", "internal/kube",
 	"internal/kube/podwatch", "internal/kube/podwatch/choice", "internal/mesh", "internal/mesh/meshsync",
-	"internal/policies/gateway", "internal/policies/gateway/hcm",
+	"internal/policies/gateway", "internal/policies/gateway/hcm", "internal/policies/gateway/waypoint",
 }
 
 // serverOnly matches the server and its components.
@@ -174,7 +174,7 @@ func TestRestrictedLibraries(t *testing.T) {
 		{"k8s.io/api/", usesKubernetes, "it is not listed in usesKubernetes"},
 		{"github.com/envoyproxy/go-control-plane", func(r string) bool {
 			return r == "sds" || strings.HasPrefix(r, "sds/") || r == "internal/lib/xds" || r == "policy/envoy" ||
-				r == "internal/policies/gateway/hcm" ||
+				r == "internal/policies/gateway/hcm" || r == "internal/policies/gateway/waypoint" ||
 				strings.HasPrefix(r, "internal/mesh/ads") || strings.Contains(r, "/wds") || strings.HasPrefix(r, "policy/envoy/")
 		}, "Envoy's API is known only in the packages that serve or compile xDS"},
 		{"github.com/jackc/", func(r string) bool { return r == "ca/store/postgres" || r == "ca/store/postgres/pgtest" }, "only the store knows its engine"},

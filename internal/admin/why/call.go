@@ -269,6 +269,20 @@ func (d *callDiagnosis) checkWaypoints() {
 		}
 		d.f.Client = client
 	}
+	for _, b := range d.f.Backends {
+		if d.admitsClient(&b) {
+			d.add("waypoint", Note, "make the pod admit only the waypoint, as `chancery proxy waypoint --backends` does",
+				"the client can avoid the waypoint's policies by dialing %s directly", describeBackends(&b))
+		}
+	}
+}
+
+func (d *callDiagnosis) admitsClient(b *call.Backends) bool {
+	if b.Proxy == call.None || b.Policies == nil {
+		return b.Proxy == call.None
+	}
+	e, err := policy.NewEffective(b.Policies)
+	return err == nil && e.Decide(d.query(b, d.usesMTLS(b))).Outcome == policy.Allowed
 }
 
 func (d *callDiagnosis) checkExternal(effect string) {

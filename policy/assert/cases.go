@@ -185,7 +185,8 @@ func (c *Call) ServiceOf(w *workloads.Workload) (string, error) {
 	case !w.IsWaypoint():
 		return "", fmt.Errorf("service: %s is not a waypoint, so its policies do not depend on the Service", w)
 	case !w.Serves(service):
-		return "", fmt.Errorf("service: waypoint %s does not serve %s; list it in gateway.services", w, service)
+		return "", fmt.Errorf("service: waypoint %s does not serve %s; give it the label istio.io/use-waypoint, or list "+
+			"it in gateway.services", w, service)
 	}
 	return service, nil
 }

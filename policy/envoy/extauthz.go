@@ -55,7 +55,7 @@ type AgentProvider struct {
 	Port    uint16   // the workload's port; 0: the listener's
 	Service string   // the waypoint's Service, if any
 	Filters []string // filters whose metadata the policies match on
-	// BehindZtunnel is as in Options. It applies to every gRPC provider.
+	// BehindZtunnel is as in Options. It applies to every provider.
 	BehindZtunnel bool
 }
 
@@ -114,6 +114,9 @@ func ExtAuthzHTTP(name string, p policy.Provider, agent AgentProvider) *httpv3.E
 		ServerUri: &corev3.HttpUri{
 			Uri: "http://" + host(p), HttpUpstreamType: &corev3.HttpUri_Cluster{Cluster: clusterName(p, "")}, Timeout: timeout(p),
 		},
+	}
+	if agent.BehindZtunnel {
+		p.IncludeRequestHeaders = append(slices.Clone(p.IncludeRequestHeaders), "x-forwarded-client-cert")
 	}
 	f.AllowedHeaders = patterns(p.IncludeRequestHeaders)
 	if len(p.IncludeAdditionalHeaders) > 0 {

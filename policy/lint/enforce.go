@@ -28,7 +28,7 @@ func (l *linter) capabilities(a *policy.Authorization) {
 			}
 		}
 	}
-	if l.Ztunnel {
+	if l.Ztunnel && len(a.Target.Refs) == 0 { // the others are for waypoints and gateways
 		for _, p := range policy.Inexpressible(a, policy.Ztunnel, l.Mesh.Compat) {
 			l.add(id, a.Ref, p.Field, "where ztunnel enforces it: "+p.Message)
 		}
@@ -263,7 +263,7 @@ func (l *linter) peerPorts(p *policy.PeerAuthentication) {
 func (l *linter) listens(on []int) (known bool, ports map[uint16]bool) {
 	ports = map[uint16]bool{}
 	for _, i := range on {
-		if len(l.Workloads[i].Ports) == 0 {
+		if w := l.Workloads[i]; len(w.Ports) == 0 || w.IsWaypoint() { // a waypoint has the ports of its Services
 			return false, nil
 		}
 		for _, p := range l.Workloads[i].Ports {

@@ -160,8 +160,9 @@ func TestWaypointsOnTwoClusters(t *testing.T) {
 	policies := filepath.Join(t.TempDir(), "policies.yaml")
 	writeFile(t, policies, firstManifest(t, "docs/integrations/waypoint.md")+c1.policies, 0o600)
 	s := NewServer(t, serverYAML{
-		Clusters: []clusterYAML{c1.config(t), c2.config(t)}, Policy: map[string]any{"files": []string{policies}},
-		Mesh: map[string]any{"clusters": []map[string]string{{"name": "c1"}, {"name": "c2"}}, "ztunnel": struct{}{}},
+		Clusters: []clusterYAML{c1.config(t), c2.config(t)},
+		Policy:   map[string]any{"files": []string{policies}, "providers": []map[string]string{{"name": "node", "type": "agent"}}},
+		Mesh:     map[string]any{"clusters": []map[string]string{{"name": "c1"}, {"name": "c2"}}, "ztunnel": struct{}{}},
 	})
 	s.Start(t)
 	s.WaitReady(t)
@@ -186,9 +187,12 @@ func TestWaypointsOnTwoClusters(t *testing.T) {
 			t.Errorf("why, for %q:\n%s%s", x, out, stderr)
 		}
 	}
-	t.Run("real ztunnels", func(t *testing.T) { testWaypointsWithZtunnels(t, s, &netHost{network.netns, t}, c1, c2) })
 
-	writeFile(t, policies, firstManifest(t, "docs/integrations/waypoint.md"), 0o600)
+	// Now the agent decides too, as a CUSTOM provider, and the backends admit everyone.
+	writeFile(t, policies, strings.Replace(firstManifest(t, "docs/integrations/waypoint.md"), "/items", "/asked", 1)+`---
+{apiVersion: security.istio.io/v1, kind: AuthorizationPolicy, metadata: {name: ask, namespace: shop},
+ spec: {targetRefs: [{kind: Service, name: cart}], action: CUSTOM, provider: {name: node}, rules: [{}]}}`, 0o600)
+	c1.expectWithHeader(t, "web", globalService, "/asked", "c1 web")
 	Eventually(t, phaseTime, "why names the way past the waypoint", func() error {
 		out, _, _ := Run(t, "", "why", "-c", s.Config, "--cluster", "c1", "--from", "shop/stranger", "--to", "shop/cart:80")
 		if !strings.Contains(out, "can avoid the waypoint's policies by dialing shop/cart:8080") {
@@ -196,6 +200,9 @@ func TestWaypointsOnTwoClusters(t *testing.T) {
 		}
 		return nil
 	})
+
+	writeFile(t, policies, firstManifest(t, "docs/integrations/waypoint.md")+c1.policies, 0o600)
+	t.Run("real ztunnels", func(t *testing.T) { testWaypointsWithZtunnels(t, s, &netHost{network.netns, t}, c1, c2) })
 }
 
 func testWaypointsWithZtunnels(t *testing.T, s *Server, outsider *netHost, c1, c2 *waypointCluster) {

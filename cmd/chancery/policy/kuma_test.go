@@ -32,8 +32,8 @@ func TestKuma(t *testing.T) {
 	dryRun := from("dry-run", "kuma.io/effect: shadow", "")
 	byOwner := from("by-owner", "", ", {targetRef: {kind: MeshService, name: cart_shop_svc}, default: {action: Deny}}")
 	nobody := from("nobody", "", ", {targetRef: {kind: MeshService, name: x_shop_svc}, default: {action: Deny}}")
-	secret := write(t, dir, "secret.yaml",
-		strings.Replace(crds, "5432'", "5432', tls: {enabled: true, caCert: {secret: s}}", 1))
+	unsupported := write(t, dir, "unsupported.yaml",
+		strings.Replace(crds, "5432'", "5432', tls: {enabled: true, caCert: {file: relative}}", 1))
 	for _, c := range []struct {
 		args []string
 		want string
@@ -54,7 +54,7 @@ func TestKuma(t *testing.T) {
 		{[]string{"diff", closed, dryRun}, "external services: 0 changes", 0},
 		{[]string{"diff", closed, byOwner}, "external services: 0 changes", 0},
 		{[]string{"check", nobody}, "x_shop_svc matches no client", 0},
-		{[]string{"check", secret}, "the service is closed", 1},
+		{[]string{"check", unsupported}, "the service is closed", 1},
 		{[]string{"diff", one, typo}, `unknown field "source"`, 1},
 	} {
 		if out, code := outputAndCode(c.args...); code != c.code || !strings.Contains(out, c.want) {

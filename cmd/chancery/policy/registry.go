@@ -29,9 +29,11 @@ type registryObjects struct {
 	services []*registry.Object
 }
 
-// reported reports whether any object has an error or a warning.
+// reported reports whether any object decides on egress, or has an error or a warning.
 func (r *registryObjects) reported() bool {
-	return slices.ContainsFunc(r.objects, func(o *registry.Object) bool { return len(o.Errors)+len(o.Warnings) > 0 })
+	return slices.ContainsFunc(r.objects, func(o *registry.Object) bool {
+		return o.Kind == registry.ServiceEntries || o.Kind == registry.Sidecars || len(o.Errors)+len(o.Warnings) > 0
+	})
 }
 
 // checkedKinds are the kinds of registryObjects. One of Kuma's gets there only if it is misspelled, and so invalid.
@@ -43,6 +45,7 @@ func (w *World) registryDocument(d yamldoc.Document, source string) bool {
 	r, kind := &w.registry, registry.KindOf(checkedKinds, d)
 	if r.wanted && d.Kind == registry.Services.Kind && d.Group() == "" {
 		r.services = append(r.services, registry.Decode("", registry.Services, d.JSON, cmp.Or(w.DefaultNamespace, "default")))
+		r.services[len(r.services)-1].Source = source
 	}
 	if kind == nil || !r.wanted {
 		return false

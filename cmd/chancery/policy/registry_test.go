@@ -25,7 +25,7 @@ func TestCheckNamesWhatIsNotEnforced(t *testing.T) {
 		object("linkerd.io/v1alpha2", "ServiceProfile"):                  "ServiceProfile" + implement,
 		object("kuma.io/v1alpha1", "MeshExternalService"):                "use an ExternalService",
 		object("kuma.io/v1alpha1", "MeshHTTPRoute"):                      "MeshHTTPRoute" + implement,
-		object("networking.istio.io/v1", "Sidecar"):                      "Sidecar" + implement,
+		object("networking.istio.io/v1", "Sidecar"):                      "Sidecar x is not enforced: its limits",
 		object("extensions.istio.io/v1", "NewKind"):                      "NewKind" + implement,
 		object("gateway.networking.k8s.io/v1", "BackendTLSPolicy"):       "use a DestinationRule",
 		"--- {type: Mesh, name: x}\n":                                    "Mesh" + implement,
@@ -95,5 +95,33 @@ func TestCheckNamesFieldsThatAreNotEnforced(t *testing.T) {
 	var out bytes.Buffer
 	if err := r.finish(&out, "text", true); err == nil || !strings.Contains(out.String(), "spec.a: warning reading") {
 		t.Errorf("got %v:\n%s", err, &out)
+	}
+}
+
+func TestCheckListsWhatEntriesOpen(t *testing.T) {
+	entry := func(name, spec string) string {
+		return manifest("networking.istio.io/v1", "ServiceEntry", "name: "+name, `spec: {exportTo: ["."], `+spec+"}")
+	}
+	out, code := outputAndCode("check", "--strict", write(t, t.TempDir(), "a.yaml",
+		entry("a", `hosts: ["*.example.com"], ports: [{name: tls, number: 443}]`)+
+			entry("b", "hosts: [db.example.org], resolution: DNS, ports: [{name: tcp, number: 5432}]")+
+			entry("c", "hosts: [c.example.org], addresses: [198.18.0.0/15], ports: [{name: tcp, number: 22}]")+
+			manifest("v1", "Service", "name: d", "spec: {type: ExternalName, externalName: d.example.com}")))
+	for _, want := range []string{"443 of *.example.com", "5432 of db.example.org", "22 of 198.18.0.0/15", "Service default/d"} {
+		if code != 0 || !strings.Contains(out, want) || strings.Contains(out, ": : ") {
+			t.Errorf("exit code %d, want 0 and %q:\n%s", code, want, out)
+		}
+	}
+}
+
+func TestCheckLeavesAServicesRulesToItsWaypoint(t *testing.T) {
+	out, code := outputAndCode("check", "--strict", "--ztunnel", write(t, t.TempDir(), "a.yaml",
+		manifest("v1", "Pod", "name: w, labels: {gateway.networking.k8s.io/gateway-name: w, "+
+			"gateway.istio.io/managed: istio.io-mesh-controller}", "spec: {containers: [{name: a, ports: [{containerPort: 15008}]}]}")+
+			manifest("v1", "Service", "name: cart, labels: {istio.io/use-waypoint: w}", "spec: {ports: [{port: 80}]}")+
+			manifest("security.istio.io/v1", "AuthorizationPolicy", "name: a", `spec: {targetRefs: [{kind: Service, name: cart}],
+  rules: [{from: [{source: {namespaces: [a]}}], to: [{operation: {methods: [GET], ports: ["80"]}}]}]}`)))
+	if code != 0 {
+		t.Errorf("exit code %d:\n%s", code, out)
 	}
 }

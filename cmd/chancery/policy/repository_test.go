@@ -80,7 +80,12 @@ func TestEveryPolicyOfTheManualPassesTheStrictCheck(t *testing.T) {
 		}
 		checked++
 		file := write(t, t.TempDir(), "page.yaml", objects)
-		if out, code := outputAndCode("check", "--strict", "--allow-empty", "--ignore", "unattached", file); code != 0 {
+		args := []string{"check", "--strict", "--allow-empty", "--ignore", "unattached", file}
+		if filepath.Base(page) == "egress.md" { // with the settings that it asks for
+			args = append(args, "-c", write(t, t.TempDir(), "server.yaml",
+				"{policy: {files: [a]}, mesh: {files: [a], egressNamespaces: [shop], enforceRegistryOnly: true}}"))
+		}
+		if out, code := outputAndCode(args...); code != 0 {
 			t.Errorf("%s:\n%s", page, out)
 		}
 	}

@@ -51,9 +51,12 @@ func (o *own) waypointListener() *listenerv3.Listener {
 	o.alsoListen(l, netip.AddrPortFrom(netip.IPv6Loopback(), mesh.WaypointPort))
 	detect(l, tlsInspector(), httpInspector())
 	served := slices.DeleteFunc(slices.Sorted(maps.Keys(o.related)), func(name string) bool { return !o.serves(o.related[name]) })
-	if o.client.Waypoint == "" {
+	switch {
+	case o.client.Waypoint == "":
 		o.unsupported = "it was started as a waypoint, and its workload lacks a waypoint's labels"
-	} else if len(served) > maxWaypointServices {
+	case len(served) == 0:
+		o.unsupported = "no Service uses this waypoint, or the server's config lacks mesh.ztunnel"
+	case len(served) > maxWaypointServices:
 		o.unsupported = fmt.Sprintf("a waypoint serves %d Services, so %s and those after it stay closed",
 			maxWaypointServices, served[maxWaypointServices])
 		served = served[:maxWaypointServices]

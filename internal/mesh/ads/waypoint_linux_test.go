@@ -46,9 +46,7 @@ func asWaypoint(s *policy.Set) {
 	s.Workload.Labels = map[string]string{
 		"gateway.networking.k8s.io/gateway-name": "wp", "gateway.istio.io/managed": "istio.io-mesh-controller",
 	}
-	s.Mesh.Providers = map[string]policy.Provider{"opa": {
-		Type: "http", Service: "authz.local", Port: 9191, IncludeRequestHeaders: []string{"x-forwarded-client-cert"},
-	}}
+	s.Mesh.Providers = map[string]policy.Provider{"opa": {Type: "http", Service: "authz.local", Port: 9191}}
 	refs := []policy.TargetRef{{Kind: "Service", Name: "web"}}
 	for _, a := range s.Authorizations {
 		a.Target.Refs = refs
@@ -150,12 +148,19 @@ func TestWaypointReportsServicesBeyondItsLimit(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	p := w.client
+	setEgress(w.table, true)
+	var all []*mesh.Destination
 	for n := 100; n <= 200; n++ {
-		put(w.table, behindWaypoint(fmt.Sprint("s", n), n))
+		all = append(all, behindWaypoint(fmt.Sprint("s", n), n))
 	}
 	p.enforce(policy.PeerModes{Mode: policy.Permissive}, asWaypoint)
 	p.startEnvoy("envoy", ads.Proxy{Waypoint: true})
 	p.awaitReady()
+	if report := fmt.Sprint(p.Complaints()); !strings.Contains(report, "no Service uses") {
+		t.Errorf("without Services, the agent reports %s", report)
+	}
+	put(w.table, all...)
+	p.expect("the last Service", "mtls a", func() string { return p.askWaypoint(id("a"), "10.96.0.199:80", "/") })
 	last, beyond := p.askWaypoint(id("a"), "10.96.0.199:80", "/"), p.askWaypoint(id("a"), "10.96.0.200:80", "/")
 	if report := fmt.Sprint(p.Complaints()); last != "mtls a" || beyond != "closed" || !strings.Contains(report, "shop/s200") {
 		t.Errorf("got %q and %q, with the report %s", last, beyond, report)

@@ -397,7 +397,8 @@ func (b *outsideBuilder) noteBreadth(d *mesh.Destination, host string) {
 	case o.Resolved != "":
 		b.note(fmt.Sprintf("it opens port %d of %s", port, host), "TCP clients can dial its resolved addresses")
 	case !d.DialedByName() && o.Provider != "":
-		b.note("it leads "+host+" to the client's own pod", "only a CUSTOM provider of that name uses it")
+		b.note("it leads "+host+" to the client's own pod", "only a CUSTOM provider of that name uses it, and in a "+
+			"cluster the entry must be in "+b.c.settings.config.RootNamespace)
 	}
 	if o.Resolved != "" && o.Host == "" && !o.AsDialed {
 		b.report(true, "add spec.addresses to lead clients there", "without a name, the proxy connects only to the "+

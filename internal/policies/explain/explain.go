@@ -69,7 +69,7 @@ func Explain(q Question) *Explanation {
 	if q.Token && len(set.Requests) == 0 {
 		x.Notes = append(x.Notes, "no RequestAuthentication applies to this workload: its proxy ignores the token")
 	}
-	if port := query.Destination.Port(); len(one.Ports) > 0 && !one.Listens(port) {
+	if port := query.Destination.Port(); len(one.Ports) > 0 && !one.Listens(port) && !one.IsWaypoint() {
 		x.Notes = append(x.Notes, fmt.Sprintf(
 			"%s does not declare port %d; use the workload's port, not the Service's: %s", one, port, one.Known()))
 	}

@@ -83,7 +83,9 @@ func TestEveryPolicyOfTheManualPassesTheStrictCheck(t *testing.T) {
 		args := []string{"check", "--strict", "--allow-empty", "--ignore", "unattached", file}
 		if filepath.Base(page) == "egress.md" { // with the settings that it asks for
 			args = append(args, "-c", write(t, t.TempDir(), "server.yaml",
-				"{policy: {files: [a]}, mesh: {files: [a], egressNamespaces: [shop], enforceRegistryOnly: true}}"))
+				"{trustDomain: cluster.local, state: {sqlite: db}, auditLog: log, policy: {files: [a]}, "+
+					"clusters: [{name: c, issuer: i, audiences: [a], inCluster: true}], "+
+					"mesh: {files: [a], egressNamespaces: [shop], enforceRegistryOnly: true}}"))
 		}
 		if out, code := outputAndCode(args...); code != 0 {
 			t.Errorf("%s:\n%s", page, out)

@@ -145,7 +145,7 @@ func testPermissions(c cluster) {
 	c.check(err)
 	c.kubeconfig = filepath.Join(c.TempDir(), "kubeconfig")
 	c.check(c.api.WriteKubeconfig(c.kubeconfig, &clientcmdapi.AuthInfo{Token: token}))
-	const all = mesh + ",mesh.installCRDs=true"
+	const all = mesh + ",mesh.installCRDs=true,linkerd.enabled=true,linkerd.config.extendedTargets=true"
 	c.expect(all, "permissions", failed, "clusterroles")
 	const checks = "platform nodes storage token-keys pod-security release in-use crds linkerd ca network-policy cni"
 	for check := range strings.FieldsSeq(checks) {

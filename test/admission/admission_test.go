@@ -48,10 +48,6 @@ func TestCluster(t *testing.T) {
 		manifest("ServiceEntry", "early", "{hosts: 1}")+
 		manifest("AuthorizationPolicy", "warned", "{action: DENY, rules: [{to: [{operation: {paths: [/a]}}]}]}"),
 		"apply", "-f", "-")
-	w.must(t, "---\n"+`{apiVersion: apiextensions.k8s.io/v1, kind: CustomResourceDefinition,
-  metadata: {name: sidecars.networking.istio.io}, spec: {group: networking.istio.io, scope: Namespaced,
-  names: {kind: Sidecar, plural: sidecars}, versions: [{name: v1alpha3, served: true, storage: true,
-  schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}}]}}`, "create", "-f", "-")
 	w.must(t, "", "wait", "--for", "condition=Established", "crd/sidecars.networking.istio.io")
 	w.must(t, "", "get", "pa,ap,ra,dr,se,we")
 	t.Run("misspelled injection labels give warnings", w.testInjectionWarnings)
@@ -165,7 +161,7 @@ func (w *world) testUnhonored(t *testing.T) {
 	applied := w.must(t, objects, "apply", "-f", "-")
 	checked, _ := w.chancery("policy", "check", "--kubeconfig", w.AdminKubeconfig, "-o", "json")
 	for _, want := range []string{
-		"does not implement this kind", "//admin differs", "mesh.egressNamespaces does not list", "refuse plain HTTP",
+		"need mesh.enforceRegistryOnly", "//admin differs", "mesh.egressNamespaces does not list", "refuse plain HTTP",
 	} {
 		if !strings.Contains(applied, want) || !strings.Contains(checked, want) || strings.Contains(applied, "ztunnel") {
 			t.Errorf("kubectl or the check lacks %q:\n%s\n%s", want, applied, checked)

@@ -223,6 +223,12 @@ func TestEgressToPostgreSQLByName(t *testing.T) {
 	})
 	s.Start(t)
 	s.WaitReady(t)
+	Eventually(t, time.Minute, "the manifests pass the strict check", func() error {
+		if out, stderr, err := Run(t, "", "policy", "check", "--strict", "-c", s.Config, entries); err != nil {
+			return errors.New(out + stderr)
+		}
+		return nil
+	})
 	dns, resolver := outside.serveDNS()
 	dns.Set("db.example.com", databaseIP)
 	web := outside.startPodWith(k, s, namespace, "web", "node-a", "10.231.0.4", resolver)

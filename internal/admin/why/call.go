@@ -257,7 +257,9 @@ func (d *callDiagnosis) checkWaypoints() {
 			continue
 		}
 		d.add("waypoint", OK, "", "the call passes %s, which calls the backends as %s", name, d.idOf(w.Workload))
-		d.checkBackends(&call.Backends{Workload: w.Workload, Address: w.Address, Count: 1, Port: mesh.WaypointPort, Policies: w.AtZtunnel})
+		d.checkBackends(&call.Backends{
+			Workload: w.Workload, Address: w.Address, Count: 1, Port: mesh.WaypointPort, Policies: w.AtZtunnel,
+		})
 		d.checkBackends(&w.Backends)
 		if w.Cluster != "" && w.Cluster != client.Cluster {
 			d.add("endpoints", Unknown, "", "the backends in cluster %s were not checked", w.Cluster)

@@ -121,7 +121,9 @@ func (p *outsidePort) resolvedCluster(name string, dialed netip.Addr, t Trust) (
 
 // awaitDNS spreads a proxy's attempts over about two seconds, in which the names of a resolvedCluster can resolve.
 func awaitDNS(p *tcpproxyv3.TcpProxy) {
-	p.BackoffOptions = &corev3.BackoffStrategy{BaseInterval: durationpb.New(25 * time.Millisecond), MaxInterval: durationpb.New(time.Second / 2)}
+	p.BackoffOptions = &corev3.BackoffStrategy{
+		BaseInterval: durationpb.New(25 * time.Millisecond), MaxInterval: durationpb.New(time.Second / 2),
+	}
 }
 
 func balancer(name string, config proto.Message) *clusterv3.LoadBalancingPolicy {

@@ -144,8 +144,8 @@ func TestWaypointEnforcesPolicies(t *testing.T) {
 	})
 }
 
+// The test runs alone, because Envoy opens over a thousand streams at once.
 func TestWaypointReportsServicesBeyondItsLimit(t *testing.T) {
-	t.Parallel()
 	w := newWorld(t)
 	p := w.client
 	setEgress(w.table, true)

@@ -326,7 +326,8 @@ func (b *outsideBuilder) inCluster(host string) bool {
 	if strings.Contains(host, "/") {
 		return false // agents leave a subnet's reserved addresses out
 	}
-	if !registry.IsEntryHost(strings.Replace(host, "*", "x", 1)) || strings.HasSuffix("."+host, "."+b.c.settings.config.ClusterDomain) {
+	inClusterDomain := strings.HasSuffix("."+host, "."+b.c.settings.config.ClusterDomain)
+	if inClusterDomain || !registry.IsEntryHost(strings.Replace(host, "*", "x", 1)) {
 		return true
 	}
 	name, namespace, _ := strings.Cut(host, ".")

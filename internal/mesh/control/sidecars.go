@@ -42,7 +42,8 @@ func (b *outsideBuilder) addSidecars(all []*registry.Object) {
 	for _, o := range all {
 		if s := o.Value.(*registry.Sidecar); s.Mode == registry.AllowAny {
 			b.begin(o)
-			if why := b.whyNoPassthrough(b.c, mesh.Client{Cluster: o.Cluster, Namespace: o.Namespace, Labels: s.Labels}); why != "" {
+			client := mesh.Client{Cluster: o.Cluster, Namespace: o.Namespace, Labels: s.Labels}
+			if why := b.whyNoPassthrough(b.c, client); why != "" {
 				b.report(true, "a Sidecar can only narrow what is allowed", "ALLOW_ANY has no effect, because %s", why)
 			}
 		}

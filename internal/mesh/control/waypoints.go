@@ -24,9 +24,7 @@ func (c *Controller) addWaypoints(d *mesh.Destination, service *registry.Object)
 	if c.settings.config.Ztunnel == nil || service.Kind != registry.Services || d.Headless {
 		return
 	}
-	namespace := c.registry.Get(registry.Key{
-		Cluster: service.Cluster, Kind: registry.Namespaces, Name: registry.Name{Name: service.Namespace},
-	})
+	namespace := c.registry.Get(namespaceKey(service))
 	d.Waypoints = wds.WaypointsOf(service, namespace)
 	if len(d.Waypoints) == 0 || !c.whole.scopes.Global(namespace, service) {
 		return
@@ -37,6 +35,10 @@ func (c *Controller) addWaypoints(d *mesh.Destination, service *registry.Object)
 			d.RemoteAddresses = append(d.RemoteAddresses, o.Value.(*registry.Service).Addresses...)
 		}
 	}
+}
+
+func namespaceKey(o *registry.Object) registry.Key {
+	return registry.Key{Cluster: o.Cluster, Kind: registry.Namespaces, Name: registry.Name{Name: o.Namespace}}
 }
 
 // followWaypoints passes the changes of Namespaces, and of other clusters' Services, on to addWaypoints.
@@ -50,7 +52,7 @@ func (c *Controller) followWaypoints(ctx context.Context, w *registry.Watch) err
 		changes := w.Take()
 		if changes.Has(registry.Namespaces) {
 			for _, o := range c.registry.List(registry.Services) {
-				if changes.Objects[registry.Key{Cluster: o.Cluster, Kind: registry.Namespaces, Name: registry.Name{Name: o.Namespace}}] {
+				if changes.Objects[namespaceKey(o)] {
 					changes.Services[o.Name] = true
 				}
 			}
@@ -73,10 +75,12 @@ func (c *Controller) WaypointsOf(cluster string, service registry.Name) []string
 // describeWaypoint adds the waypoint of a hop to the facts, if an agent configures it. One pod stands for its cluster.
 func (t Traffic) describeWaypoint(ctx context.Context, f *call.Facts, service registry.Name, h route.Hop) {
 	whole := t.Controller.whole
-	p, err := whole.findClient(h.Workload.GetClusterId(), registry.Name{Namespace: h.Workload.GetNamespace(), Name: h.Workload.GetName()})
+	pod := registry.Name{Namespace: h.Workload.GetNamespace(), Name: h.Workload.GetName()}
+	p, err := whole.findClient(h.Workload.GetClusterId(), pod)
 	gateway := policy.GatewayOf(p.labels)
-	if err != nil || p.Marked != enforcement.Waypoint || gateway == nil ||
-		slices.ContainsFunc(f.Waypoints, func(w call.Waypoint) bool { return w.Cluster == p.Cluster && w.Account == p.Account }) {
+	ours := err == nil && p.Marked == enforcement.Waypoint && gateway != nil
+	alike := func(w call.Waypoint) bool { return w.Cluster == p.Cluster && w.Account == p.Account }
+	if !ours || slices.ContainsFunc(f.Waypoints, alike) {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, policiesTimeout)

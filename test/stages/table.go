@@ -202,7 +202,7 @@ var ciStages = []stage{{
 		{Packages: []string{"..."}, Race: true, Tags: []string{"pkcs11"}, Kind: taggedTests},
 	},
 }, {
-	Name: "e2e", Suite: "ci", Tools: with(e2eTools, "runsc", "haproxy", "redis"), Root: true, Binary: true,
+	Name: "e2e", Suite: "ci", Tools: with(e2eTools, "runsc", "haproxy", "redis", newestRelease), Root: true, Binary: true,
 	covers: "the binary with real Envoy, Kubernetes, PostgreSQL and OpenBao",
 	Steps: []step{{Packages: e2e, Flags: manyTests,
 		Except: slices.Concat(rings, slowEndToEnd, []string{"TestRingSoak"})}},

@@ -477,6 +477,13 @@ func TestPolicyTokens(t *testing.T) {
 		return nil
 	}
 	m.wait("tokens are verified", all)
+	m.wait("the server has saved the keys", func() error { // it uses them before that
+		data, err := os.ReadFile(filepath.Join(m.server.Dir, "policy-keys.json"))
+		if !strings.Contains(string(data), keys.URL) {
+			return fmt.Errorf("the file has %d bytes: %v", len(data), err)
+		}
+		return nil
+	})
 	keys.Close()
 	m.server.Kill()
 	m.server.Start(t)

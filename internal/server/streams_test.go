@@ -55,6 +55,11 @@ var streams = map[string]string{
 	"envoy.service.cluster.v3.ClusterDiscoveryService.DeltaClusters":  onAgent,
 	"envoy.service.cluster.v3.ClusterDiscoveryService.StreamClusters": notServed,
 
+	"envoy.service.route.v3.RouteDiscoveryService.StreamRoutes": "it follows the proxy's ADS stream, and ends with it",
+	"envoy.service.route.v3.RouteDiscoveryService.DeltaRoutes":  notServed,
+	"envoy.service.route.v3.VirtualHostDiscoveryService":        notServed,
+	"envoy.service.route.v3.ScopedRoutesDiscoveryService":       notServed,
+
 	"spiffe.broker.API.SubscribeToX509SVID":    onBroker,
 	"spiffe.broker.API.SubscribeToX509Bundles": onBroker,
 	"spiffe.broker.API.SubscribeToJWTBundles":  onBroker,

@@ -17,6 +17,13 @@ import (
 	"strings"
 	"testing"
 
+	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
+	rdsv3 "github.com/envoyproxy/go-control-plane/envoy/service/route/v3"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/status"
+
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/mesh/ads"
@@ -382,4 +389,27 @@ func TestClientCertificatesReload(t *testing.T) {
 		c.writePEM("ca.crt", "CERTIFICATE", pkitest.New(t, "other", nil).Cert.Raw)
 		await("own.example", "503")
 	})
+}
+
+func TestRoutesEndWithTheADSStream(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	put(w.table, opened("api.test", 80, mesh.HTTP))
+	setEgress(w.table, false)
+	conn := pkitest.Must(grpc.NewClient("unix://"+w.client.socket(), grpc.WithTransportCredentials(insecure.NewCredentials())))
+	defer conn.Close()
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	node := pkitest.Must(new(ads.Proxy).Node())
+	main := pkitest.Must(discoveryv3.NewAggregatedDiscoveryServiceClient(conn).DeltaAggregatedResources(ctx))
+	must(t, main.Send(&discoveryv3.DeltaDiscoveryRequest{Node: node, TypeUrl: ads.ClusterType}))
+	routes := pkitest.Must(rdsv3.NewRouteDiscoveryServiceClient(conn).StreamRoutes(ctx))
+	must(t, routes.Send(&discoveryv3.DiscoveryRequest{Node: node, ResourceNames: []string{"80"}}))
+	if r, err := routes.Recv(); !strings.Contains(r.String(), "api.test") {
+		t.Fatalf("got %v, %v", r, err)
+	}
+	must(t, main.CloseSend())
+	if _, err := routes.Recv(); status.Code(err) != codes.Unavailable {
+		t.Errorf("after the ADS stream, got %v", err)
+	}
 }

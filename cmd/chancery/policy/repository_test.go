@@ -82,7 +82,8 @@ func TestEveryPolicyOfTheManualPassesTheStrictCheck(t *testing.T) {
 		file := write(t, t.TempDir(), "page.yaml", objects)
 		out, code := outputAndCode("check", "--strict", "--allow-empty", "--ignore", "unattached", file)
 		// Only a server can confirm that it enforces a Sidecar.
-		needsServer := strings.Contains(out, "0 errors, 1 warning;") && strings.Contains(out, "need mesh.enforceRegistryOnly")
+		onlySidecar := strings.Contains(out, "0 errors, 1 warning;") && strings.Contains(out, "need mesh.enforceRegistryOnly")
+		needsServer := filepath.Base(page) == "egress.md" && onlySidecar
 		if code != 0 && !needsServer {
 			t.Errorf("%s:\n%s", page, out)
 		}

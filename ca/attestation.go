@@ -31,6 +31,15 @@ type Attestation struct {
 	AccountUID string
 }
 
+// MintedCluster is the Cluster of an SVID that an admin has minted. No cluster has this name, so no server renews it.
+const MintedCluster = "@minted"
+
+// IsMinted reports whether an admin has minted a certificate.
+func IsMinted(c *x509.Certificate) bool {
+	a, _ := AttestationOf(c)
+	return a != nil && a.Cluster == MintedCluster
+}
+
 const attestationPrefix = "chancery-attestation-v1:"
 
 func (a *Attestation) marshal() (string, error) {

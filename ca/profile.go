@@ -1,11 +1,13 @@
 package ca
 
 import (
+	"cmp"
 	"crypto/x509"
 	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/chancery-project/chancery/ca/audit"
@@ -52,7 +54,7 @@ type ProfileConfig struct {
 	KeyEncipherment bool `json:"keyEncipherment,omitempty"`
 }
 
-// Profile is a validated set of rules for one kind of certificate. It is immutable.
+// Profile is a validated set of rules for one kind of certificate. Only SetDefaultTTL changes it.
 type Profile struct {
 	name                         string
 	defaultTTL, maxTTL, backdate time.Duration
@@ -65,11 +67,14 @@ type Profile struct {
 	ca                           bool      // signing certificates: only the root and issuer profiles
 	required                     pki.Names // see Requiring
 	dnsIdentity                  string    // the sample of ForLinkerd; empty in other profiles
+
+	changedTTL *atomic.Int64 // replaces defaultTTL unless it is nil or 0; shared with the derived profiles
 }
 
 // NewProfile checks a profile; name goes into errors and the audit log.
 func NewProfile(name string, c ProfileConfig) (*Profile, error) {
 	p := &Profile{name: name, keyEncipherment: c.KeyEncipherment, defaultPaths: len(c.IDPaths) == 0}
+	p.changedTTL = new(atomic.Int64)
 	var err error
 	p.maxTTL, err = duration(c.MaxTTL, DefaultMaxTTL)
 	if err != nil {
@@ -146,7 +151,16 @@ func signingProfile(name string, ttl time.Duration) *Profile {
 func (p *Profile) Name() string { return p.name }
 
 // DefaultTTL returns the lifetime of a certificate whose request names none.
-func (p *Profile) DefaultTTL() time.Duration { return p.defaultTTL }
+func (p *Profile) DefaultTTL() time.Duration {
+	if p.changedTTL == nil {
+		return p.defaultTTL
+	}
+	return cmp.Or(time.Duration(p.changedTTL.Load()), p.defaultTTL)
+}
+
+// SetDefaultTTL changes the default lifetime of a profile from NewProfile, and of those derived from it. It clamps the
+// value as Lifetime does, and is safe for concurrent use.
+func (p *Profile) SetDefaultTTL(ttl time.Duration) { p.changedTTL.Store(int64(p.Lifetime(ttl))) }
 
 // MaxTTL returns the longest lifetime that the profile gives.
 func (p *Profile) MaxTTL() time.Duration { return p.maxTTL }
@@ -168,7 +182,7 @@ func LeafLifetime(notBefore, notAfter time.Time) time.Duration {
 // requested.
 func (p *Profile) Lifetime(asked time.Duration) time.Duration {
 	if asked <= 0 {
-		return p.defaultTTL
+		return p.DefaultTTL()
 	}
 	return min(max(asked, MinTTL), p.maxTTL)
 }

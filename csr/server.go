@@ -90,6 +90,8 @@ func (s *Service) methodLimits() func(string) limits.Method {
 			return limits.Method{Message: maxPublicMessage, Slots: bundles}
 		case service == chanceryv1.Siblings_ServiceDesc.ServiceName:
 			return limits.Method{Message: maxSiblingMessage, Slots: siblings}
+		case service == "chancery.v1.Relay": // a large answer to a replica must not displace the calls of agents
+			return limits.Method{Message: maxMessage, Broadcast: true}
 		case strings.HasPrefix(service, "grpc."):
 			return limits.Method{Message: maxPublicMessage, Slots: standard}
 		case slices.Contains(s.nodes.services, service):

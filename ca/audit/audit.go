@@ -27,6 +27,7 @@ import (
 type Log struct {
 	path   string
 	mirror func([]Record) error // nil for none; set before the first record
+	copy   io.Writer            // likewise
 
 	serials *serials.Sequence // see UseSerialKey; nil for random ones
 
@@ -98,6 +99,10 @@ func newBatch() *batch { return &batch{done: make(chan struct{}), urgent: make(c
 // Mirror also sends every batch to a second log, in order. Append returns once both logs have the record, and fails if
 // either fails. Call it before the first record.
 func (l *Log) Mirror(write func([]Record) error) { l.mirror = write }
+
+// CopyTo also writes every line to w, once it is durable. w must not block, and its errors are ignored. Call CopyTo
+// before the first record.
+func (l *Log) CopyTo(w io.Writer) { l.copy = w }
 
 // Restrict makes Append and Note fail for the records that reject returns an error for. Nil accepts all again.
 func (l *Log) Restrict(reject func(Record) error) {
@@ -275,6 +280,9 @@ func (l *Log) write(lines []byte) error {
 		l.file.Close()
 		l.file = nil
 		return fmt.Errorf("writing audit log %s: %w", l.path, err)
+	}
+	if l.copy != nil {
+		_, _ = l.copy.Write(lines)
 	}
 	return nil
 }

@@ -93,6 +93,7 @@ type Keeper struct {
 	failed        atomic.Pointer[error]       // error of the last reconcile, if any
 	newest        atomic.Pointer[files.Set]   // plugged-in files that passed all checks
 	filesErr      atomic.Pointer[error]       // why the plugged-in files were last rejected
+	changedTTLs   atomic.Pointer[lifetimes]   // see SetLifetimes
 
 	warned  time.Time // time of the last warning; owned by reconcileLoop
 	running time.Time // when reconcileLoop started; owned by it
@@ -546,7 +547,7 @@ func (a *Keeper) createSuccessor(
 	if err != nil {
 		return err
 	}
-	cert, key, err := a.held.NewIssuer(ctx, doc, "", c.IssuerTTL)
+	cert, key, err := a.held.NewIssuer(ctx, doc, "", a.lifetimes().issuer)
 	if err != nil {
 		a.deleteUnusedKeys(ctx, key) // or each retry would leave one behind while the root key fails
 		return fmt.Errorf("creating the next issuer: %w", err)

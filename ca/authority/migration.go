@@ -145,7 +145,8 @@ func (a *Keeper) reconcileSecond(ctx context.Context, now time.Time) {
 		return
 	}
 	err := ReconcileSecond(ctx, SecondConfig{
-		Domain: c.Domain, Sealer: c.Sealer, TTL: c.IssuerTTL, Held: a.held, Drive: a.Drive, Drop: a.deleteUnusedKeys,
+		Domain: c.Domain, Sealer: c.Sealer, TTL: a.lifetimes().issuer, Held: a.held,
+		Drive: a.Drive, Drop: a.deleteUnusedKeys,
 		Ready: func(next *Authority, using *x509.Certificate) (bool, error) {
 			if !next.Wanted && !a.due(next, using, now) {
 				return false, nil

@@ -92,8 +92,9 @@ func (a *Keeper) makeSuccessors(ctx context.Context, doc *Document, r *document.
 		return err
 	}
 	root, issuer, made, err := a.held.Successors(ctx, doc, r, Lifetimes{
-		KeyType: a.config.KeyType, Root: a.config.RootTTL, Issuer: a.config.IssuerTTL, rootBackdate: a.rootBackdate(doc),
-		svids: a.config.SVIDKeyType,
+		KeyType: a.config.KeyType, Root: a.lifetimes().root, Issuer: a.lifetimes().issuer,
+		rootBackdate: a.rootBackdate(doc),
+		svids:        a.config.SVIDKeyType,
 	})
 	var cross *document.CrossSigned
 	if err == nil && signer != nil {

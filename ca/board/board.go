@@ -93,6 +93,7 @@ type Board struct {
 	hurry   bool              // the next write need not wait for evidenceEvery
 	last    func()            // see Last
 	stopped string            // for Evidence.stopped
+	address string            // for Evidence.addresses
 	twin    time.Time         // when another process's note was found in place of ours; zero: never
 	twinSum [sha256.Size]byte // of that note
 }
@@ -516,6 +517,7 @@ func (b *Board) write(ctx context.Context, beat bool) error {
 	b.hurry = false
 	n := b.own
 	n.Evidence.stopped = b.stopped
+	n.Evidence.addresses = b.address
 	b.mu.Unlock()
 	n.Evidence.ZtunnelDomain = b.config.ZtunnelDomain
 	data, shown, err := b.encode(&n)

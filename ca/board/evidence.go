@@ -54,7 +54,8 @@ type Evidence struct {
 	// Unverified if the replica does not know. A change of Unverified's count alone waits for the next heartbeat.
 	Stale, Unverified string
 
-	stopped string // not empty in the last record of a process; the Board sets it in what it writes
+	stopped   string // not empty in the last record of a process; the Board sets it in what it writes
+	addresses string // see Board.SetAddresses
 }
 
 // Behind is a consumer that has not reached the goal.

@@ -399,6 +399,10 @@ var Catalogue = slices.Concat([]Entry{
 	// Logs.
 	{"audit-log.failed", criticals, "Without the audit log nothing is signed.",
 		"Free disk space or make the path writable. The server retries every second."},
+	{"audit-log.gap", warns,
+		"The reader of the server's standard output was too slow, or has gone. The audit log itself has every record.",
+		"Repair the log collector, and get the missing records with `chancery log events`. The finding ends an hour " +
+			"after the last loss."},
 	{"audit-log.moved", criticals, "Records go to a file that was moved or deleted, and may be lost.",
 		"Send the server SIGHUP after moving the file (postrotate in logrotate)."},
 	{"audit-log.unusable", criticals, "The audit log is not writable, so a server would not start.",
@@ -454,6 +458,10 @@ var Catalogue = slices.Concat([]Entry{
 			"does not start.",
 		"Import the newest document from a server or an export (docs/reference/recovery.md), and find out who can " +
 			"write to the store."},
+	{"config.unapplied", warns, "The server runs with other settings than its config file has.",
+		"Reload or restart the server, as the finding says. `systemctl reload chancery-server` or SIGHUP reloads it."},
+	{"config.invalid", warns, "The server cannot use its config file. A reload changes nothing, and a restart would fail.",
+		"Correct the file, and reload the server."},
 	{"config.blank", warns, "A key of the server's config has no value, so its default applies.",
 		"Give the key a value or remove it, and restart the server."},
 	{"config.other-domain", warns,

@@ -12,6 +12,8 @@ var presenceEntries = []Entry{
 			"and their SVIDs expire.",
 		"Run `chancery doctor` on the machine. If it is gone for good, run `chancery machine evict NAME`. If such " +
 			"machines come and go, give their method a `lifetime`, or set `machines.purgeAfter`."},
+	{"scope.unhealthy", warns, "A machine or pod in your scope has a problem. Only a scoped admin gets this finding.",
+		"Run `chancery why NAME` for all its checks."},
 	{"recovery.absent-machines", warns,
 		"These machines have not reached the CA since its recovery from a theft. They still trust the stolen root, " +
 			"and may be connected to the thief.",

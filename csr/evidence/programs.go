@@ -243,3 +243,23 @@ func (l *Ledger) Assurance(now time.Time, limit int) (proven, acknowledged int, 
 	})
 	return proven, acknowledged, delivered, omitted
 }
+
+// Assurances returns the consumers of connected agents that match. Why says what shows that each uses new roots.
+func (l *Ledger) Assurances(match func(Laggard) bool) (all []Laggard) {
+	l.each(func(_ uint64, e *entry) {
+		for _, x := range e.reports {
+			for _, d := range x.details {
+				one := e.locate(Laggard{Process: d.Name, Why: d.assurance})
+				one.Pod = cmp.Or(d.Pod, one.Pod)
+				if x.stream == nil || d.assurance == "" || !match(one) {
+					continue
+				}
+				if d.unconfirmed != "" {
+					one.Why += ": " + d.unconfirmed
+				}
+				all = append(all, one)
+			}
+		}
+	})
+	return all
+}

@@ -37,15 +37,17 @@ type Env struct {
 	Domain   trust.Domain
 	Aliases  []trust.Domain // trustDomainAliases
 	Foreign  []trust.Domain // federated trust domains in the config
-	ActorOf  access.ActorFunc
-	Note     access.NoteFunc
-	Pods     func() []policy.Workload // known pods, besides subscribed workloads
-	KeysFile string                   // JWKS cache
-	GoodFile string                   // last valid version of each object
-	Drives   func() bool              // whether this server is the leader
-	Own      func() *trust.Identity
-	Logger   *slog.Logger
-	Metrics  prometheus.Registerer
+	// Federated replaces Foreign, for a config that can be reloaded. It is optional.
+	Federated func() []trust.Domain
+	ActorOf   access.ActorFunc
+	Note      access.NoteFunc
+	Pods      func() []policy.Workload // known pods, besides subscribed workloads
+	KeysFile  string                   // JWKS cache
+	GoodFile  string                   // last valid version of each object
+	Drives    func() bool              // whether this server is the leader
+	Own       func() *trust.Identity
+	Logger    *slog.Logger
+	Metrics   prometheus.Registerer
 	// Linkerd is nil without the group `linkerd`. Linkerd's objects are then read only from files, with the defaults.
 	Linkerd *linkerd.Settings
 	// Proxies is the cluster of the Linkerd proxies; zero if none are served.

@@ -163,7 +163,11 @@ func LocalDomains(doc *document.Document, configured trust.Domain, aliases []tru
 // foreign returns the configured and imported federated trust domains, sorted.
 func (d *Controller) foreign() (all []string) {
 	all = slices.Collect(maps.Keys(d.env.Document().Foreign))
-	for _, f := range d.env.Foreign {
+	configured := d.env.Foreign
+	if d.env.Federated != nil {
+		configured = d.env.Federated()
+	}
+	for _, f := range configured {
 		all = append(all, f.String())
 	}
 	slices.Sort(all)

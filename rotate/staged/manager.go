@@ -46,6 +46,7 @@ type Config struct {
 	CheckFormat func(next *document.Document) error
 	LeafTTL     time.Duration // maximum leaf lifetime
 	Typical     time.Duration // typical leaf lifetime, for estimates; zero means LeafTTL
+	Profile     *ca.Profile   // if it is set, its default lifetime replaces Typical
 	// RootMaxAge is the age at which the root is rotated automatically; 0 for never. Only an admin sets it (decision
 	// D11).
 	RootMaxAge time.Duration

@@ -1,6 +1,7 @@
 package staged
 
 import (
+	"cmp"
 	"crypto/x509"
 	"errors"
 	"fmt"
@@ -166,10 +167,10 @@ func (m *Manager) longestLifetime(now time.Time) time.Duration {
 }
 
 func (m *Manager) typicalLifetime() time.Duration {
-	if m.config.Typical > 0 {
-		return m.config.Typical
+	if m.config.Profile != nil {
+		return m.config.Profile.DefaultTTL()
 	}
-	return m.config.LeafTTL
+	return cmp.Or(m.config.Typical, m.config.LeafTTL)
 }
 
 // distributePhase plans the phase distribute. Issuer rotations wait for readers too, because published copies include

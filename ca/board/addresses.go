@@ -1,0 +1,16 @@
+package board
+
+import "strings"
+
+// SetAddresses publishes where other replicas may reach this one, as far as the list fits. Call it before Run.
+func (b *Board) SetAddresses(all []string) {
+	for len(strings.Join(all, " ")) > MaxWhy {
+		all = all[:len(all)-1]
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.address = strings.Join(all, " ")
+}
+
+// Addresses returns those that the replica has published. Releases up to 0.5.0 publish none.
+func (n *Note) Addresses() []string { return strings.Fields(n.Evidence.addresses) }

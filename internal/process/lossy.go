@@ -1,0 +1,128 @@
+package process
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"os/signal"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/chancery-project/chancery/internal/lib/text"
+)
+
+const (
+	// maxQueuedOutput is how much output may wait for a slow reader.
+	maxQueuedOutput = 8 << 20
+	// flushTime is how long a stopping process waits for that reader.
+	flushTime = 2 * time.Second
+)
+
+// LossyWriter passes whole lines to a writer that may block or fail, and never does either itself. Where it has dropped
+// lines, it writes a JSON record with their number.
+type LossyWriter struct {
+	out io.Writer
+
+	mu       sync.Mutex // guards the rest
+	queue    []byte
+	overflow uint64        // lines that were dropped after those in queue
+	writing  chan struct{} // closed when drain returns; nil while it does not run
+	dropped  uint64
+	lastDrop time.Time
+
+	gap uint64 // dropped lines that the reader has not been told of; owned by drain
+}
+
+// NewLossyWriter returns a writer to out. From then on, a closed pipe no longer ends the process.
+func NewLossyWriter(out io.Writer) *LossyWriter {
+	signal.Ignore(syscall.SIGPIPE)
+	return &LossyWriter{out: out}
+}
+
+// Write queues or drops lines.
+func (w *LossyWriter) Write(lines []byte) (int, error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if len(w.queue) < maxQueuedOutput {
+		w.queue = append(w.queue, lines...)
+	} else {
+		n := uint64(bytes.Count(lines, []byte("\n")))
+		w.overflow += n
+		w.countDropped(n)
+	}
+	if w.writing == nil {
+		w.writing = make(chan struct{})
+		go w.drain()
+	}
+	return len(lines), nil
+}
+
+// countDropped must be called with mu held.
+func (w *LossyWriter) countDropped(n uint64) {
+	if n > 0 {
+		w.dropped += n
+		w.lastDrop = time.Now()
+	}
+}
+
+// drain writes until the queue is empty.
+func (w *LossyWriter) drain() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for len(w.queue) > 0 {
+		lines := w.queue
+		overflow := w.overflow
+		w.queue = nil
+		w.overflow = 0
+		w.mu.Unlock()
+		failed := w.writeEach(lines)
+		w.gap += overflow
+		w.reportGap()
+		w.mu.Lock()
+		w.countDropped(failed)
+	}
+	close(w.writing)
+	w.writing = nil
+}
+
+// writeEach writes each line by itself, because standard output and standard error may be one pipe.
+func (w *LossyWriter) writeEach(lines []byte) (failed uint64) {
+	for line := range bytes.Lines(lines) {
+		w.reportGap()
+		if _, err := w.out.Write(line); err != nil {
+			w.gap++
+			failed++
+		}
+	}
+	return failed
+}
+
+func (w *LossyWriter) reportGap() {
+	if w.gap == 0 {
+		return
+	}
+	if _, err := fmt.Fprintf(w.out, `{"time":%q,"event":"gap","dropped":%d}`+"\n", text.Time(time.Now()), w.gap); err == nil {
+		w.gap = 0
+	}
+}
+
+// Dropped returns how many lines were dropped, and when the last one was.
+func (w *LossyWriter) Dropped() (uint64, time.Time) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.dropped, w.lastDrop
+}
+
+// Flush waits briefly for the queued lines.
+func (w *LossyWriter) Flush() {
+	w.mu.Lock()
+	done := w.writing
+	w.mu.Unlock()
+	if done != nil {
+		select {
+		case <-done:
+		case <-time.After(flushTime):
+		}
+	}
+}

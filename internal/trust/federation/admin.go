@@ -62,10 +62,10 @@ func (d *Controller) RefreshTrust(
 	switch {
 	case err != nil:
 		return nil, err
-	case td.IsZero() && len(d.relation) == 0:
+	case td.IsZero() && len(d.peers.Load().relation) == 0:
 		return nil, status.Error(codes.FailedPrecondition,
 			"the config has no `federation` entries, so there is nothing to fetch")
-	case !td.IsZero() && d.relation[td] == nil:
+	case !td.IsZero() && d.peers.Load().relation[td] == nil:
 		return nil, status.Errorf(codes.FailedPrecondition,
 			"trust domain %s is not in `federation` in the config, so it has no bundle endpoint; use `chancery "+
 				"trust import %[1]s FILE` to load its bundle from a file", td)
@@ -73,7 +73,7 @@ func (d *Controller) RefreshTrust(
 	if err := access.Record(d.config.Log, actor, strings.TrimSpace("trust refresh "+td.String())); err != nil {
 		return nil, err
 	}
-	_ = d.poller.Refresh(ctx, td) // errors are reported per trust domain
+	_ = d.peers.Load().poller.Refresh(ctx, td) // errors are reported per trust domain
 	if err := ctx.Err(); err != nil {
 		return nil, status.FromContextError(err).Err()
 	}
@@ -139,7 +139,7 @@ func (d *Controller) ImportTrust(
 func (d *Controller) forgetFor(
 	ctx context.Context, actor string, td trust.Domain, q *chanceryv1.ImportTrustRequest,
 ) (*chanceryv1.ImportTrustResponse, error) {
-	r := d.relation[td]
+	r := d.peers.Load().relation[td]
 	switch {
 	case len(q.GetBundle()) > 0 || q.GetOlder():
 		return nil, status.Error(codes.InvalidArgument,
@@ -186,14 +186,14 @@ func (d *Controller) domains(only trust.Domain) ([]*chanceryv1.TrustedDomain, er
 		return nil, status.Error(codes.Internal, err.Error())
 	}
 	relations := map[trust.Domain]federation.Status{}
-	for _, s := range d.poller.Status() {
+	for _, s := range d.peers.Load().poller.Status() {
 		relations[s.Relationship.Domain] = s
 	}
 	names := map[trust.Domain]bool{}
 	for td := range k.foreign {
 		names[td] = true
 	}
-	for td := range d.relation {
+	for td := range d.peers.Load().relation {
 		names[td] = true
 	}
 	byName := func(x, y trust.Domain) int { return strings.Compare(x.String(), y.String()) }
@@ -206,7 +206,7 @@ func (d *Controller) domains(only trust.Domain) ([]*chanceryv1.TrustedDomain, er
 				one.Sequence = f.bundle.Sequence
 			}
 		}
-		if d.relation[td] != nil {
+		if d.peers.Load().relation[td] != nil {
 			one.Relationship = d.relationship(relations[td])
 		}
 		all = append(all, one)

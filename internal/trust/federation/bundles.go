@@ -13,6 +13,7 @@ import (
 
 // known holds the parsed bundles of one version of the document.
 type known struct {
+	peers    *Peers
 	document *document.Document
 	own      *trust.Bundle          // with migration bundles; nil if invalid
 	served   []*spiffebundle.Bundle // the same with the JWT keys, the current trust domain first
@@ -31,10 +32,11 @@ type federated struct {
 func (d *Controller) known() *known {
 	doc := d.config.Authority.Document()
 	was := d.last.Load()
-	if was != nil && was.document == doc {
+	peers := d.peers.Load()
+	if was != nil && was.document == doc && was.peers == peers {
 		return was
 	}
-	k := &known{document: doc, foreign: map[trust.Domain]*federated{}}
+	k := &known{document: doc, peers: peers, foreign: map[trust.Domain]*federated{}}
 	k.own, k.ownErr = doc.Bundle(d.config.Domain)
 	if k.ownErr == nil && was != nil && was.own != nil &&
 		was.own.Generation() == k.own.Generation() && was.own.SameRoots(k.own) {

@@ -11,7 +11,9 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"iter"
 	"log/slog"
+	"maps"
 	"net"
 	"net/http"
 	"sync"
@@ -57,8 +59,7 @@ type Config struct {
 // Controller fetches federated bundles and serves the bundle endpoint.
 type Controller struct {
 	config   Config
-	poller   *federation.Poller
-	relation map[trust.Domain]*relation
+	peers    atomic.Pointer[Peers]
 	pair     *keyPair // nil without an https_web endpoint
 	listener net.Listener
 	last     atomic.Pointer[known]
@@ -82,24 +83,12 @@ const (
 
 // Open creates a Controller. It fails if a required file is unusable.
 func Open(c Config) (*Controller, error) {
-	d := &Controller{config: c, relation: map[trust.Domain]*relation{}, readers: earlierReaders{since: time.Now()}}
-	d.inherited = make(chan struct{}, 1)
-	var clients []*federation.Client
-	for i := range c.Place.relations {
-		r := &c.Place.relations[i]
-		client, err := federation.NewClient(federation.ClientConfig{
-			Relationship: r.Relationship, Roots: r.pool, Pin: func() string { return d.pinForFetch(r) },
-			Endorsed: func(cs tls.ConnectionState) error { return d.verifyEndpoint(r, cs) },
-			Bundle:   func(of trust.Domain) (*trust.Bundle, error) { return d.verifier(r, of) },
-		})
-		if err != nil {
-			return nil, fmt.Errorf("federation[%d].%w", i, err)
-		}
-		if err := d.refuseOurs(c.Authority.Document(), r.Domain); err != nil {
-			return nil, fmt.Errorf("federation[%d].trustDomain: %w", i, err)
-		}
-		d.relation[r.Domain], clients = r, append(clients, client)
+	d := &Controller{config: c, readers: earlierReaders{since: time.Now()}, inherited: make(chan struct{}, 1)}
+	peers, err := d.NewPeers(c.Place)
+	if err != nil {
+		return nil, err
 	}
+	d.peers.Store(peers)
 	for i, a := range c.Aliases {
 		if stored := c.Authority.Document().Foreign[a.String()]; stored.Inherited() {
 			return nil, fmt.Errorf("trustDomainAliases[%d]: the parent federates with %s, and a federated trust domain "+
@@ -111,9 +100,6 @@ func Open(c Config) (*Controller, error) {
 					"trust forget %[2]s` and add it again", i, a)
 		}
 	}
-	d.poller = federation.NewPoller(federation.PollerConfig{
-		Clients: clients, Polls: c.Authority.Drives, Hint: d.hint, Take: d.take, Logger: c.Logger,
-	})
 	if e := c.Place.endpoint; e != nil && e.Certificate != "" {
 		d.pair = &keyPair{certificate: e.Certificate, key: e.Key, logger: c.Logger}
 		if err := d.pair.read(); err != nil {
@@ -174,7 +160,7 @@ func (d *Controller) Close() {
 // Run polls and serves the bundle endpoint until ctx is canceled.
 func (d *Controller) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { return d.poller.Run(ctx) })
+	g.Go(func() error { return d.poll(ctx) })
 	g.Go(func() error { return d.dropLeft(ctx) })
 	g.Go(func() error { return d.keepInherited(ctx) })
 	if d.listener != nil {
@@ -215,7 +201,7 @@ func (d *Controller) tls() *tls.Config {
 
 // Unknown schedules a rate-limited fetch for a federated trust domain whose peer presented a certificate under an
 // unknown root. It does not block.
-func (d *Controller) Unknown(td trust.Domain) { d.poller.Unknown(td) }
+func (d *Controller) Unknown(td trust.Domain) { d.peers.Load().poller.Unknown(td) }
 
 // hint returns the refresh hint of the stored bundle of a trust domain.
 func (d *Controller) hint(td trust.Domain) (time.Duration, bool) {
@@ -233,13 +219,17 @@ func (d *Controller) take(
 	ctx, cancel := context.WithTimeout(ctx, storeTime)
 	defer cancel()
 	a := d.config.Authority
+	configured := d.peers.Load().relation[r.Domain]
+	if configured == nil || configured.Relationship != r {
+		return false, errors.New("the config changed during the fetch; its result is discarded")
+	}
 	d.skipped.Store(r.Domain, b.Ignored)
-	b, err := d.underPin(b)
+	b, err := d.underPin(configured, b)
 	if err != nil {
 		return false, err
 	}
 	v, err := document.CheckFederated(a.Document().Foreign, b)
-	if repinned, _ := d.checkPin(a.Document(), b); repinned && errors.Is(err, document.ErrOlderBundle) {
+	if repinned, _ := d.checkPin(a.Document(), configured, b); repinned && errors.Is(err, document.ErrOlderBundle) {
 		err = nil
 	}
 	if err == nil {
@@ -269,7 +259,7 @@ func (d *Controller) take(
 		if err := d.refuses(next, r.Domain); err != nil {
 			return err
 		}
-		repinned, err := d.checkPin(next, b)
+		repinned, err := d.checkPin(next, configured, b)
 		if err != nil {
 			return err
 		}
@@ -340,19 +330,22 @@ func (d *Controller) dropLeft(ctx context.Context) error {
 		case driving.IsZero():
 			driving = time.Now()
 		case time.Since(driving) >= leaveAfter:
-			d.drop(ctx)
+			d.drop(ctx, maps.Keys(d.known().foreign), d.config.Authority.Drive)
 		}
 	}
 }
 
-func (d *Controller) drop(ctx context.Context) {
-	for td, f := range d.known().foreign {
-		if d.relation[td] != nil || !f.stored.Fetched() {
+// drop removes the fetched bundles of some trust domains, unless they are configured.
+func (d *Controller) drop(
+	ctx context.Context, domains iter.Seq[trust.Domain], change func(context.Context, func(*document.Document) error) error,
+) {
+	for td := range domains {
+		if f := d.known().foreign[td]; f == nil || !f.stored.Fetched() || d.peers.Load().relation[td] != nil {
 			continue
 		}
 		err := d.forget(ctx, td, "server "+d.config.Authority.Replica(),
 			"federation: forget "+td.String()+", with which the config does not federate any more",
-			d.config.Authority.Drive, (*document.FederatedDomain).Fetched)
+			change, (*document.FederatedDomain).Fetched)
 		if err != nil {
 			d.config.Logger.Warn("cannot yet remove a federated trust domain that is no longer in the config",
 				"trust_domain", td.String(), "reason", err.Error())

@@ -160,7 +160,7 @@ func TestReplicasThatReadNone(t *testing.T) {
 	}
 	const why = "replica b has not reported support for federated trust domains (document format 4)"
 	for what, err := range map[string]error{
-		"a fetch": a.poller.Refresh(t.Context(), partner),
+		"a fetch": a.peers.Load().poller.Refresh(t.Context(), partner),
 		"an import": func() error {
 			ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond) // an admin need not wait
 			defer cancel()
@@ -175,12 +175,12 @@ func TestReplicasThatReadNone(t *testing.T) {
 	mu.Lock()
 	next = []board.Note{{Replica: "b", Format: 4}} // its report arrives while an admin waits
 	mu.Unlock()
-	if err := a.poller.Refresh(t.Context(), partner); err != nil || a.k.Document().Needs() != 4 {
+	if err := a.peers.Load().poller.Refresh(t.Context(), partner); err != nil || a.k.Document().Needs() != 4 {
 		t.Fatalf("%v; the document has format %d", err, a.k.Document().Needs())
 	}
 	notes, next = nil, nil
 	w.show(8, root("second"))
-	if err := a.poller.Refresh(t.Context(), partner); err != nil || a.stored().Sequence != 8 {
+	if err := a.peers.Load().poller.Refresh(t.Context(), partner); err != nil || a.stored().Sequence != 8 {
 		t.Errorf("the next one: %v", err)
 	}
 }
@@ -248,7 +248,7 @@ func TestDriverPolls(t *testing.T) {
 	}
 	a.run(t)
 	b.run(t)
-	until(t, "a stores the bundle", func() bool { return a.stored() != nil && !a.poller.Status()[0].LastSuccess.IsZero() })
+	until(t, "a stores the bundle", func() bool { return a.stored() != nil && !a.peers.Load().poller.Status()[0].LastSuccess.IsZero() })
 	if n := w.asked.Load(); n != 1 || a.stored().Sequence != 7 {
 		t.Errorf("asked %d times, %+v", n, a.stored())
 	}
@@ -319,7 +319,7 @@ func TestInvariant10AuditBeforeTrust(t *testing.T) {
 	}
 	version := a.k.Document().Version
 	a.log.Close()
-	if err := a.poller.Refresh(t.Context(), partner); err == nil {
+	if err := a.peers.Load().poller.Refresh(t.Context(), partner); err == nil {
 		t.Error("a bundle is taken over without a line")
 	}
 	for _, q := range []*chanceryv1.ImportTrustRequest{{TrustDomain: "d.example", Bundle: w.json()}, {TrustDomain: "c.example", Forget: true}} {
@@ -395,7 +395,7 @@ func TestD24OursIsNotForeign(t *testing.T) {
 		next.State(own).Rotation = &document.Rotation{ID: "m", Kind: document.KindRoot, Phase: document.PhaseDistribute, Migration: &document.Migration{From: "cluster.local", To: "b.example"}}
 		return nil
 	}))
-	if err := a.poller.Refresh(t.Context(), partner); err == nil || !strings.Contains(err.Error(), "through a migration") || a.stored() != nil {
+	if err := a.peers.Load().poller.Refresh(t.Context(), partner); err == nil || !strings.Contains(err.Error(), "through a migration") || a.stored() != nil {
 		t.Errorf("a migration to it: %v", err)
 	}
 	if s := w.server("c", w.federated()); s.err == nil || !strings.Contains(s.err.Error(), "federation[0].trustDomain: trust domain b.example belongs to this CA") {
@@ -419,13 +419,13 @@ func TestBootstrap(t *testing.T) {
 	}
 	c := []RelationshipConfig{{TrustDomain: "b.example", URL: "https://b.example/", Profile: "https_spiffe", EndpointID: "spiffe://b.example/server", Bootstrap: file}}
 	a := w.server("a", c)
-	if b := must(a.verifier(a.relation[partner], partner)); !b.SameRoots(w.shown) {
+	if b := must(a.verifier(a.peers.Load().relation[partner], partner)); !b.SameRoots(w.shown) {
 		t.Errorf("%v", b)
 	}
-	if b := must(a.verifier(a.relation[partner], own)); b == nil || b.Domain() != own {
+	if b := must(a.verifier(a.peers.Load().relation[partner], own)); b == nil || b.Domain() != own {
 		t.Errorf("of our own: %v", b)
 	}
-	if b, err := a.verifier(a.relation[partner], must(trust.ParseDomain("c.example"))); b != nil || err != nil {
+	if b, err := a.verifier(a.peers.Load().relation[partner], must(trust.ParseDomain("c.example"))); b != nil || err != nil {
 		t.Errorf("of a third one: %v, %v", b, err)
 	}
 	w.show(8, root("second"))
@@ -436,7 +436,7 @@ func TestBootstrap(t *testing.T) {
 		t.Fatal(err)
 	}
 	again := w.server("a", c)
-	if b := must(again.verifier(again.relation[partner], partner)); !b.SameRoots(w.shown) {
+	if b := must(again.verifier(again.peers.Load().relation[partner], partner)); !b.SameRoots(w.shown) {
 		t.Errorf("after a restart: %v", b)
 	}
 	other := w.server("b", c)
@@ -448,13 +448,13 @@ func TestBootstrap(t *testing.T) {
 		t.Fatal(err)
 	}
 	other.k.Follow(t.Context())
-	if _, err := other.verifier(other.relation[partner], partner); err == nil || !strings.Contains(err.Error(), "bootstrap "+file+": SPIFFE bundle of b.example") {
+	if _, err := other.verifier(other.peers.Load().relation[partner], partner); err == nil || !strings.Contains(err.Error(), "bootstrap "+file+": SPIFFE bundle of b.example") {
 		t.Errorf("a broken bootstrap: %v", err)
 	}
 	if err := os.Remove(file); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := other.verifier(other.relation[partner], partner); err == nil || !strings.Contains(err.Error(), "`chancery trust import b.example FILE`") {
+	if _, err := other.verifier(other.peers.Load().relation[partner], partner); err == nil || !strings.Contains(err.Error(), "`chancery trust import b.example FILE`") {
 		t.Errorf("no bootstrap: %v", err)
 	}
 }
@@ -511,11 +511,11 @@ func TestRelationshipThatLeft(t *testing.T) {
 func TestMetrics(t *testing.T) {
 	w := newWorld(t).serve()
 	a := w.server("a", w.federated())
-	if err := a.poller.Refresh(t.Context(), partner); err != nil {
+	if err := a.peers.Load().poller.Refresh(t.Context(), partner); err != nil {
 		t.Fatal(err)
 	}
 	w.show(6, root("older"))
-	if err := a.poller.Refresh(t.Context(), partner); err == nil || !strings.Contains(err.Error(), "its sequence number decreased") {
+	if err := a.peers.Load().poller.Refresh(t.Context(), partner); err == nil || !strings.Contains(err.Error(), "its sequence number decreased") {
 		t.Errorf("%v", err)
 	}
 	must(0, a.k.Change(t.Context(), func(next *document.Document) error {

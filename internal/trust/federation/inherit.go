@@ -73,7 +73,7 @@ func (d *Controller) toInherit(doc *document.Document) (bundles map[string][]byt
 	}
 	configured := func(name string) bool {
 		td, err := trust.ParseDomain(name)
-		return err == nil && d.relation[td] != nil
+		return err == nil && d.peers.Load().relation[td] != nil
 	}
 	for _, name := range slices.Sorted(maps.Keys(doc.Foreign)) { // first, because that makes room
 		if doc.Foreign[name].Inherited() && bundles[name] == nil && !configured(name) {
@@ -173,7 +173,7 @@ func (d *Controller) inheritanceProblems() (all []*chanceryv1.GetStatusResponse_
 	bundles, _ := d.toInherit(k.document)
 	for td, f := range k.foreign {
 		data := bundles[td.String()]
-		if data == nil || f.bundle == nil || f.stored.Inherited() || d.relation[td] != nil {
+		if data == nil || f.bundle == nil || f.stored.Inherited() || d.peers.Load().relation[td] != nil {
 			continue
 		}
 		if theirs, err := spiffebundle.Parse(td, data); err == nil && !theirs.Same(f.bundle) {

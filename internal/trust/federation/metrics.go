@@ -55,7 +55,7 @@ func (m metrics) Collect(ch chan<- prometheus.Metric) {
 		send(sinceDesc, prometheus.GaugeValue, float64(f.stored.Since.Unix()), td)
 	}
 	truth := map[bool]float64{true: 1}
-	fetches := m.controller.poller.Status()
+	fetches := m.controller.peers.Load().poller.Status()
 	if followed := m.controller.config.Followed; followed != nil {
 		fetches = append(fetches, followed()...)
 	}

@@ -76,7 +76,7 @@ func (d *Controller) verifiedBy(td trust.Domain) fetchKeys {
 
 // underPin returns a fetched bundle as it is stored. Only a key history changes its keys. An endpoint can withdraw its
 // pin, as after `state downgrade`, unless the config has it or a recovery key is known.
-func (d *Controller) underPin(b *spiffebundle.Bundle) (*spiffebundle.Bundle, error) {
+func (d *Controller) underPin(r *relation, b *spiffebundle.Bundle) (*spiffebundle.Bundle, error) {
 	keys := d.verifiedBy(b.Domain).after
 	switch {
 	case keys.Pin == "":
@@ -89,7 +89,7 @@ func (d *Controller) underPin(b *spiffebundle.Bundle) (*spiffebundle.Bundle, err
 	if keys.Learned() {
 		pinned.Learned = keys
 	}
-	if keys.Learned() || d.relation[b.Domain].bundleKey != "" {
+	if keys.Learned() || r.bundleKey != "" {
 		pinned.Pin = keys.Pin
 	}
 	return &pinned, nil
@@ -97,8 +97,8 @@ func (d *Controller) underPin(b *spiffebundle.Bundle) (*spiffebundle.Bundle, err
 
 // checkPin fails if the pin has changed since a fetch began. It reports whether the stored bundle has another key than
 // the fetched one. Its sequence then does not count: it is another CA's, or a thief may have raised it.
-func (d *Controller) checkPin(doc *document.Document, b *spiffebundle.Bundle) (repinned bool, _ error) {
-	r, k := d.relation[b.Domain], d.verifiedBy(b.Domain)
+func (d *Controller) checkPin(doc *document.Document, r *relation, b *spiffebundle.Bundle) (repinned bool, _ error) {
+	k := d.verifiedBy(b.Domain)
 	stored, err := document.ReadFederatedBundle(doc.Foreign, b.Domain)
 	if err != nil || stored == nil {
 		return false, err
@@ -112,7 +112,7 @@ func (d *Controller) checkPin(doc *document.Document, b *spiffebundle.Bundle) (r
 // advertise adds this CA's keys to its bundles, and the pins of the peers that it follows through any rotation.
 func (d *Controller) advertise(k *known) {
 	var follows []string
-	for td, r := range d.relation {
+	for td, r := range d.peers.Load().relation {
 		if b := k.bundleOf(td); b != nil && b.Pin != "" && r.servedByChancery() {
 			follows = append(follows, r.keys(b).Pin)
 		}
@@ -134,7 +134,7 @@ func (d *Controller) RotationNotes(urgent bool) []string {
 	const remedy = "give each the output of `chancery trust export` for `chancery trust import`"
 	k, e := d.known(), d.config.Place.endpoint
 	switch {
-	case e == nil && len(k.foreign)+len(d.relation) > 0:
+	case e == nil && len(k.foreign)+len(d.peers.Load().relation) > 0:
 		return []string{fmt.Sprintf("this CA has no bundleEndpoint, so federated peers that trust it need an import: "+
 			"%s. In distribute and again in retire, "+remedy, strings.Join(d.unpinned(k), ", "))}
 	case e == nil || !urgent || federation.Profile(e.Profile) != federation.SPIFFE:
@@ -157,7 +157,7 @@ func (d *Controller) RotationNotes(urgent bool) []string {
 // unpinned returns the sorted names of the peers whose bundles do not say that they follow one of the pins.
 func (d *Controller) unpinned(k *known, pins ...string) (names []string) {
 	isOurs := func(pin string) bool { return pin != "" && slices.Contains(pins, pin) }
-	for _, td := range slices.AppendSeq(slices.Collect(maps.Keys(k.foreign)), maps.Keys(d.relation)) {
+	for _, td := range slices.AppendSeq(slices.Collect(maps.Keys(k.foreign)), maps.Keys(d.peers.Load().relation)) {
 		if b := k.bundleOf(td); b == nil || !slices.ContainsFunc(b.Follows, isOurs) {
 			names = append(names, td.String())
 		}

@@ -19,12 +19,11 @@ import (
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 
-	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/api/globalv1"
+	"github.com/chancery-project/chancery/internal/identity/servercert"
 	"github.com/chancery-project/chancery/internal/lib/backoff"
 	"github.com/chancery-project/chancery/internal/lib/host"
 	"github.com/chancery-project/chancery/internal/lib/outbound"
-	"github.com/chancery-project/chancery/internal/lib/pki/endorsement"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/mesh/global"
 	"github.com/chancery-project/chancery/trust"
@@ -101,13 +100,8 @@ func (x *Exchange) dial(ctx context.Context, s *global.Source, own *trust.Identi
 	if err != nil {
 		return nil, err
 	}
-	config := &tls.Config{
-		MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{*own.TLSCertificate()},
-		NextProtos:         endorsement.Ask("h2", chanceryv1.ALPNFollowsBundle),
-		InsecureSkipVerify: true, // VerifyConnection checks the SPIFFE ID and the bundle key instead of a host name
-		VerifyConnection:   func(cs tls.ConnectionState) error { return x.verifyServer(cs, s.Name) },
-	}
-	return grpc.NewClient("passthrough:///"+address, grpc.WithTransportCredentials(credentials.NewTLS(config)),
+	verify := func(cs tls.ConnectionState) error { return x.verifyServer(cs, s.Name) }
+	return grpc.NewClient("passthrough:///"+address, servercert.Credentials(own, verify),
 		grpc.WithContextDialer(outbound.New().To(s.Server)), grpc.WithAuthority(s.Server))
 }
 
@@ -137,7 +131,7 @@ func (x *Exchange) watch(ctx context.Context, s *global.Source, budget *rate.Lim
 		return err
 	}
 	defer conn.Close()
-	ctx = metadata.AppendToOutgoingContext(ctx, endorsementHeader, string(staple))
+	ctx = metadata.AppendToOutgoingContext(ctx, servercert.EndorsementHeader, string(staple))
 	stream, err := globalv1.NewGlobalServicesClient(conn).WatchExports(ctx,
 		&globalv1.WatchExportsRequest{Cluster: s.Name}, grpc.MaxCallRecvMsgSize(maxResponse))
 	if err != nil {

@@ -27,7 +27,6 @@ import (
 )
 
 const (
-	endorsementHeader = "chancery-endorsement-bin"
 	// heartbeat is how often a server sends an empty change, and silence how long its peer waits for any response.
 	heartbeat, silence = 3 * time.Second, 10 * time.Second
 	// batchCost is the global.Export.Cost after which a response is sent, and maxResponse is what that can take.

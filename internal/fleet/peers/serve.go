@@ -2,18 +2,15 @@ package peers
 
 import (
 	"context"
-	"crypto/tls"
 	"encoding/json"
 	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/credentials"
-	"google.golang.org/grpc/metadata"
-	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/internal/api/globalv1"
+	"github.com/chancery-project/chancery/internal/identity/servercert"
 	"github.com/chancery-project/chancery/internal/mesh/global"
 )
 
@@ -64,19 +61,13 @@ func (x *Exchange) countStream(cluster string, n int) int {
 
 // authenticate returns the peer that the caller is a server of.
 func (x *Exchange) authenticate(ctx context.Context) (cluster string, _ error) {
-	var cs tls.ConnectionState
-	if p, ok := peer.FromContext(ctx); ok {
-		info, _ := p.AuthInfo.(credentials.TLSInfo)
-		cs = info.State
+	cs, err := servercert.OfCaller(ctx)
+	if err == nil {
+		err = x.verifyChain(cs)
 	}
-	staples := metadata.ValueFromIncomingContext(ctx, endorsementHeader)
-	if len(staples) != 1 || len(cs.PeerCertificates) == 0 {
-		return "", status.Error(codes.Unauthenticated, "the caller needs a server's certificate and its endorsement")
-	}
-	if err := x.verifyChain(cs); err != nil {
+	if err != nil {
 		return "", status.Error(codes.Unauthenticated, err.Error())
 	}
-	cs.OCSPResponse = []byte(staples[0])
 	for _, s := range x.env.Group {
 		if !s.Own() && x.verifyCluster(cs, s.Name) == nil {
 			return s.Name, nil

@@ -4,6 +4,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/chancery-project/chancery/internal/adminapi"
+	"github.com/chancery-project/chancery/internal/adminapi/remote"
 	"github.com/chancery-project/chancery/internal/api/accessv1"
 	"github.com/chancery-project/chancery/internal/api/bundlekeysv1"
 	"github.com/chancery-project/chancery/internal/api/downstreamv1"
@@ -11,6 +12,7 @@ import (
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
 	"github.com/chancery-project/chancery/internal/api/jwtv1"
 	"github.com/chancery-project/chancery/internal/api/machinesv1"
+	"github.com/chancery-project/chancery/internal/api/operatorv1"
 	"github.com/chancery-project/chancery/internal/api/registrationsv1"
 	"github.com/chancery-project/chancery/internal/api/spirev1"
 	"github.com/chancery-project/chancery/internal/health"
@@ -34,6 +36,11 @@ func (s *Server) service() adminapi.Service {
 			&spirev1.SPIRE_ServiceDesc:                 s.podIDs.Admin(s.following.Admin()),
 			&downstreamv1.Downstream_ServiceDesc:       s.downstream.Admin(s.follower),
 			&fleetv1.Fleet_ServiceDesc:                 s.fleet,
+			&operatorv1.Relay_ServiceDesc:              s.relay,
+			&accessv1.Mint_ServiceDesc: &remote.Minter{
+				Access: s.access.service, Registrations: s.registrations, Issuance: s.issuer, JWTKeys: s.jwt,
+				DerivesNames: s.derivesNames, Privileged: s.unmintablePaths,
+			},
 		},
 	})
 }
@@ -62,6 +69,7 @@ func (s *Server) newReport() *adminapi.Reporter {
 			s.formats.Problems, s.rotations.Problems, s.checker.Problems, s.checker.SVIDTypeProblems,
 			s.enforcementProblems, s.fileProblems, s.checker.CredentialProblems, s.federation.Problems,
 			s.bundleKeys.Problems, s.sharedNameProblems, s.jwt.Problems, s.theftProblems, s.ambiguousIDProblems,
+			s.configProblems, s.mirrorProblems,
 		},
 	}
 	for _, k := range s.clusters {

@@ -24,8 +24,8 @@ func (s *Settings) adminCluster() (*clusters.Config, error) {
 }
 
 // authenticators returns svids and, if configured, the authenticator of Kubernetes users.
-func (s *Settings) authenticators(svids access.Authenticator) ([]access.Authenticator, error) {
-	cluster, err := s.adminCluster()
+func (s *core) authenticators(svids access.Authenticator) ([]access.Authenticator, error) {
+	cluster, err := s.settings.adminCluster()
 	if cluster == nil || err != nil {
 		return []access.Authenticator{svids}, err
 	}
@@ -33,6 +33,6 @@ func (s *Settings) authenticators(svids access.Authenticator) ([]access.Authenti
 	if err != nil {
 		return nil, fmt.Errorf("kubernetesAdmins: %w", err)
 	}
-	users.ScopesOf = s.scopes.OfUser
+	users.ScopesOf = func(user string, groups []string) []string { return s.scopes().OfUser(user, groups) }
 	return []access.Authenticator{svids, users}, nil
 }

@@ -1,7 +1,9 @@
 package server
 
 import (
+	"context"
 	"fmt"
+	"sync/atomic"
 
 	"github.com/chancery-project/chancery/internal/adminapi/access"
 	"github.com/chancery-project/chancery/internal/adminapi/remote"
@@ -18,7 +20,8 @@ type adminAccess struct {
 	guard    *access.Guard
 	scopes   *scope.Enforcer
 	service  *remote.Service
-	listener *remote.Listener // set by Listen; nil if not configured
+	listener atomic.Pointer[remote.Listener] // nil until the config needs one
+	listens  chan struct{}                   // closed once there is one
 	endorse  endorsement.Func
 }
 
@@ -50,38 +53,59 @@ func (s *Settings) ownClusters() (names []string) {
 func (s *core) openAccess(d *distribution.Distributor) (*adminAccess, error) {
 	c := s.settings
 	svids := &remote.SVIDs{
-		Settings: c.remote, Domain: c.domain, Document: s.authority.Document, Revocations: d.Revoked,
+		Settings: func() *remote.Settings { return s.current().remote },
+		Domain:   c.domain, Document: s.authority.Document, Revocations: d.Revoked,
 		Tainted: d.Tainted, OwnIssuer: d.OwnIssuer, OwnClusters: c.ownClusters(),
 	}
 	svids.Warn(s.logger)
-	authenticators, err := c.authenticators(svids)
+	authenticators, err := s.authenticators(svids)
 	if err != nil {
 		return nil, err
 	}
-	a := &adminAccess{settings: c.remote, svids: svids, endorse: d.Endorse}
-	a.scopes = &scope.Enforcer{Set: c.scopes, Rows: s.rows, Domain: c.domain} // serveScopes completes it
+	a := &adminAccess{settings: c.remote, svids: svids, endorse: d.Endorse, listens: make(chan struct{})}
+	a.scopes = &scope.Enforcer{Set: s.scopes, Rows: s.rows, Domain: c.domain} // serveScopes completes it
 	a.guard = access.NewGuard(access.GuardConfig{
 		Authenticators: authenticators, Scopes: a.scopes, Log: s.log, Logger: s.logger, Metrics: s.registry,
 		Outdated: s.outdatedNotice,
 	})
 	a.service, err = remote.NewService(remote.ServiceConfig{
-		SVIDs: svids, Profile: c.Profile, IssuerFor: s.authority.IssuerFor, Ledger: d.Consumers(),
+		SVIDs: svids, Profile: c.Profile, Workloads: c.profile, IssuerFor: s.authority.IssuerFor, Ledger: d.Consumers(),
 		Replica: c.stateStore.Replica(), Log: s.log, ActorOf: access.ActorOf, State: s.authority.Hold,
 	})
 	return a, err
 }
 
 // Listen implements listener.
-func (a *adminAccess) Listen() (err error) {
-	a.listener, err = remote.Listen(a.settings, a.endorse)
+func (a *adminAccess) Listen() error { return a.listen(a.settings) }
+
+// listen opens the listener if the settings need one, unless it is open.
+func (a *adminAccess) listen(s *remote.Settings) error {
+	if a.listener.Load() != nil {
+		return nil
+	}
+	l, err := remote.Listen(s, a.endorse)
+	if l != nil {
+		a.listener.Store(l)
+		close(a.listens)
+	}
 	return err
 }
 
+// serveRemoteAdmins serves the admin API over TLS once it has a listener, until ctx is canceled.
+func (s *Server) serveRemoteAdmins(ctx context.Context) error {
+	select {
+	case <-ctx.Done():
+		return nil
+	case <-s.access.listens:
+		return s.access.listener.Load().Serve(ctx, s.adminAPI, s.access.guard, s.onDemand.ForAdmin)
+	}
+}
+
 // AddrLine implements listener.
-func (a *adminAccess) AddrLine() string { return a.listener.AddrLine() }
+func (a *adminAccess) AddrLine() string { return a.listener.Load().AddrLine() }
 
 // Close implements listener.
-func (a *adminAccess) Close() { a.listener.Close() }
+func (a *adminAccess) Close() { a.listener.Load().Close() }
 
 // outdatedNotice returns a warning while the store does not confirm this server's state, or "".
 func (s *core) outdatedNotice() string {

@@ -86,7 +86,7 @@ func (s remoteServer) valid(id string) *tls.Certificate { return s.svid(id, time
 func (s remoteServer) dial(cert *tls.Certificate) *grpc.ClientConn {
 	config := trust.ClientTLS(s.own().ID, s.own().Bundle.Of, nil)
 	config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return cert, nil }
-	conn := must(grpc.NewClient(s.access.listener.Addr().String(),
+	conn := must(grpc.NewClient(s.access.listener.Load().Addr().String(),
 		grpc.WithTransportCredentials(credentials.NewTLS(config))))
 	s.t.Cleanup(func() { conn.Close() })
 	return conn
@@ -298,7 +298,7 @@ func (s remoteServer) create(identity string) (context.Context, adminclient.Dire
 	return adminclient.WithOptions(s.t.Context(), adminclient.Options{Credentials: string(dir)}), dir
 }
 
-func (s remoteServer) address() string { return "tls://" + s.access.listener.Addr().String() }
+func (s remoteServer) address() string { return "tls://" + s.access.listener.Load().Addr().String() }
 
 func TestAdminCertificateRequests(t *testing.T) {
 	s := startRemote(t, "")
@@ -368,7 +368,7 @@ func TestClientVerifiesTheServer(t *testing.T) {
 		t.Errorf("with another ID: %v", err)
 	}
 	down := process.FreeAddr(t)
-	both := "tls://" + down + "," + s.access.listener.Addr().String()
+	both := "tls://" + down + "," + s.access.listener.Load().Addr().String()
 	conn := must(adminclient.Dial(ctx, both))
 	defer conn.Close()
 	s.wantCaller(conn, alice+" admin")

@@ -13,6 +13,7 @@ import (
 	"github.com/chancery-project/chancery/internal/health"
 	"github.com/chancery-project/chancery/internal/lib/idpath"
 	"github.com/chancery-project/chancery/internal/machines/rows"
+	"github.com/chancery-project/chancery/trust"
 )
 
 func (s *Settings) parseScopes() (err error) {
@@ -21,9 +22,16 @@ func (s *Settings) parseScopes() (err error) {
 			return fmt.Errorf("scopes[%d]: kubernetesUsers and kubernetesGroups need kubernetesAdmins", i)
 		}
 	}
+	for i, id := range s.Brokers {
+		if _, err := trust.ParseID(id); err != nil {
+			return fmt.Errorf("brokers[%d]: %w", i, err)
+		}
+	}
 	s.scopes, err = scope.Parse(s.Scopes, s.privilegedPaths())
 	return err
 }
+
+func (s *core) scopes() *scope.Set { return s.current().scopes }
 
 // serveScopes gives the enforcer of scopes the dry run of revocations, which is assembled after the guard.
 func (s *Server) serveScopes(service adminapi.Service) {
@@ -53,13 +61,22 @@ func (s *Settings) privilegedPaths() map[string]string {
 	return paths
 }
 
+// unmintablePaths is privilegedPaths with the brokers, which a team may have in its own scope.
+func (s *core) unmintablePaths() map[string]string {
+	paths := s.current().privilegedPaths()
+	for _, id := range s.current().Brokers {
+		paths[document.IdentityPath(id)] = "brokers"
+	}
+	return paths
+}
+
 // ambiguousIDProblems names the stored IDs that policies take for a namespace or an account with which they do not
 // begin. A scope that has both the path and that owner shows that this is intended.
 func (s *Server) ambiguousIDProblems() []*adminapi.Problem {
 	var cases []string
 	collect := func(kind string) func(name, path string) {
 		return func(name, path string) {
-			if !s.settings.scopes.Accepts(path) {
+			if !s.scopes().Accepts(path) {
 				owner, _ := idpath.Ambiguous(path)
 				cases = append(cases, fmt.Sprintf("%s of %s %s passes as %s", path, kind, name, owner))
 			}

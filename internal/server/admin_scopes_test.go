@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+	"crypto/x509"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -24,7 +25,9 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
 	"github.com/chancery-project/chancery/internal/adminapi/scope"
+	"github.com/chancery-project/chancery/internal/api/accessv1"
 	"github.com/chancery-project/chancery/internal/api/machinesv1"
+	"github.com/chancery-project/chancery/internal/api/operatorv1"
 	"github.com/chancery-project/chancery/internal/api/registrationsv1"
 	"github.com/chancery-project/chancery/internal/machines/rows"
 )
@@ -74,6 +77,9 @@ func TestD14ScopedAdminStaysInItsScope(t *testing.T) {
 		w.populate()
 		g.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
 		for _, r := range all {
+			if r.name == operatorv1.Relay_Call_FullMethodName { // see TestRelayKeepsTheCallersScope
+				continue
+			}
 			if !w.access.scopes.Covers(r.name) {
 				if _, err := r.call(t.Context(), conn, g.fill(r.in.New())); status.Code(err) != codes.PermissionDenied {
 					t.Fatalf("%s has no rule, and returned %v", r.name, err)
@@ -83,7 +89,8 @@ func TestD14ScopedAdminStaysInItsScope(t *testing.T) {
 			for range 1 + 3*r.in.Descriptor().Fields().Len() {
 				request, entries, revoked := g.fill(r.in.New()), w.entries(), w.revocations()
 				response, err := r.call(t.Context(), conn, request)
-				problems := slices.Concat(w.escapes(entries), w.blocks(revoked), leaks(request, response, err))
+				problems := slices.Concat(w.escapes(entries), w.blocks(revoked), leaks(request, response, err),
+					mintedForOthers(response))
 				if len(problems) > 0 || status.Code(err) == codes.Internal {
 					t.Fatalf("%s {%v} returned {%v}, %v: %q", r.name, request, response, err, problems)
 				} else if err == nil {
@@ -108,6 +115,23 @@ func TestD14ScopedAdminStaysInItsScope(t *testing.T) {
 	if w.audited(func(r audit.Record) bool { return r.Reason == access.ReasonScope && r.Actor == sam }) == nil {
 		t.Error("no refusal was recorded")
 	}
+}
+
+// mintedForOthers describes a minted SVID that the scope could not have registered, or that is a machine's.
+func mintedForOthers(response proto.Message) []string {
+	minted, _ := response.(*accessv1.MintedSVID)
+	if len(minted.GetChain()) == 0 {
+		return nil
+	}
+	leaf := must(x509.ParseCertificate(minted.Chain[0]))
+	r := &document.Registration{Path: leaf.URIs[0].Path, Group: "team", DNSNames: leaf.DNSNames}
+	if name := leaf.Subject.CommonName; !strings.HasPrefix(name, "spiffe:team") {
+		r.CommonName = name
+	}
+	if teamEntry("", r) && r.Path != "/team/stray" {
+		return nil
+	}
+	return []string{fmt.Sprintf("it has minted %+v", r)}
 }
 
 // rest returns what no scoped admin may change in the document.

@@ -19,6 +19,7 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/csr/evidence"
 	"github.com/chancery-project/chancery/internal/api/registrationsv1"
 	"github.com/chancery-project/chancery/internal/machines/rows"
 	"github.com/chancery-project/chancery/trust"
@@ -98,9 +99,19 @@ func startTeams(t *testing.T) *teamWorld {
 	} {
 		token := must(issuer.Prepare(w.settings.profile.ForMachines(), ca.Request{
 			ID: must(trust.ParseID(local + c[0])), PublicKey: key.Public(),
-			Requester: audit.Requester{Cluster: csr.MachineCluster, Node: c[1]},
+			Requester:   audit.Requester{Cluster: csr.MachineCluster, Node: c[1]},
+			Attestation: &ca.Attestation{Cluster: csr.MachineCluster, Node: c[1], Time: time.Now()},
 		}))
 		w.leaves = append(w.leaves, must(x509.ParseCertificate(must(issuer.Issue(t.Context(), token)).DER)))
+		id := must(trust.ParseID(local + c[0]))
+		leaf := evidence.Leaf{Serial: fmt.Sprintf("%x", w.leaves[len(w.leaves)-1].SerialNumber.Bytes()),
+			Issuer: issuer.SKI(), NotAfter: time.Now().Add(time.Hour)}
+		caller := csr.Caller{ID: id, Cluster: csr.MachineCluster, Node: c[1], Machine: c[1]}
+		w.inspection.IssuedToAgent(csr.AgentCertificate{Caller: caller, ID: id, Leaf: leaf})
+		w.inspection.Refused(csr.RefusedRequest{Caller: caller, Requested: id.String(), Denial: new(csr.Denial)})
+		w.distributor.Consumers().ToClient(evidence.Client{
+			Cluster: csr.MachineCluster, Place: csr.MachineCluster + "/" + c[1], Identity: id.String(), API: "native",
+		}, leaf)
 	}
 	for _, p := range []*chanceryv1.Predicate{
 		{SpiffeId: local + "/team2"}, {SpiffeId: local + "/team2/revoked-secret"}, {Node: "@machines/team2-old-secret"},
@@ -219,6 +230,10 @@ func (g requests) value(m protoreflect.Message, f protoreflect.FieldDescriptor) 
 	case name == "entries" && f.Kind() == protoreflect.BytesKind:
 		entry := g.fill(new(registrationsv1.FileEntry).ProtoReflect()).(*registrationsv1.FileEntry)
 		return protoreflect.ValueOf(must(registrationsv1.PackEntries([]*registrationsv1.FileEntry{entry})))
+	case name == "csr":
+		return protoreflect.ValueOf(requestFor(must(ca.GenerateKey(ca.P256))))
+	case name == "limit" && f.Kind() == protoreflect.Uint32Kind:
+		return protoreflect.ValueOf(uint32(100))
 	case name == "page_size":
 		return protoreflect.ValueOf(g.Uint32N(3))
 	case f.Message() != nil && !f.IsList():
@@ -248,11 +263,12 @@ func (g requests) text(message, field string) string {
 	return map[string]string{
 		"spiffe_id": local + g.from(teamPaths), "identity": g.oneOf(alice, sam),
 		"name": g.from(teamMachines), "machine": g.from(teamMachines), "group": g.oneOf("", g.from(teamGroups)),
-		"node":        g.oneOf("@machines/", "@machines/", "@machines/", "") + g.oneOf(g.from(teamMachines), "team-former"),
-		"serial":      fmt.Sprintf("%x", g.w.leaves[g.IntN(len(g.w.leaves))].SerialNumber.Bytes()),
-		"selectors":   g.oneOf("uid:1", "uid:2"),
-		"dns_names":   g.oneOf("", "", g.from(teamDNSNames), g.oneOf(teamDNSNames.out...)),
-		"common_name": g.oneOf("", "", g.from(teamCommonNames), g.oneOf(teamCommonNames.out...)),
-		"fields":      g.oneOf("spiffe_id", "machine", "group", "dns_names", "common_name", "selectors"),
+		"node":           g.oneOf("@machines/", "@machines/", "@machines/", "") + g.oneOf(g.from(teamMachines), "team-former"),
+		"serial":         fmt.Sprintf("%x", g.w.leaves[g.IntN(len(g.w.leaves))].SerialNumber.Bytes()),
+		"prune_prefixes": g.oneOf("", g.from(teamPaths)),
+		"selectors":      g.oneOf("uid:1", "uid:2"),
+		"dns_names":      g.oneOf("", "", g.from(teamDNSNames), g.oneOf(teamDNSNames.out...)),
+		"common_name":    g.oneOf("", "", g.from(teamCommonNames), g.oneOf(teamCommonNames.out...)),
+		"fields":         g.oneOf("spiffe_id", "machine", "group", "dns_names", "common_name", "selectors"),
 	}[field]
 }

@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/peer"
+	reflection "google.golang.org/grpc/reflection/grpc_reflection_v1"
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
@@ -93,5 +94,19 @@ func TestD14AdminSocket(t *testing.T) {
 	lines, err := os.ReadFile(s.AuditLog)
 	if err != nil || bytes.Count(lines, []byte(`"detail":"authority show"`)) != 1 {
 		t.Errorf("the audit log has not one line of it (%v):\n%s", err, lines)
+	}
+}
+
+func TestAdminSocketHasReflection(t *testing.T) {
+	t.Parallel()
+	s := startRemote(t, "")
+	stream := must(reflection.NewServerReflectionClient(s.socket()).ServerReflectionInfo(t.Context()))
+	for service := range access.NewServer(s.adminAPI).GetServiceInfo() {
+		must(0, stream.Send(&reflection.ServerReflectionRequest{
+			MessageRequest: &reflection.ServerReflectionRequest_FileContainingSymbol{FileContainingSymbol: service},
+		}))
+		if answer := must(stream.Recv()); answer.GetFileDescriptorResponse() == nil {
+			t.Errorf("%s: %v", service, answer)
+		}
 	}
 }

@@ -2,13 +2,20 @@ package server
 
 import (
 	"context"
+	"fmt"
 	"log/slog"
 	"os"
 	"os/signal"
+	"strings"
 	"syscall"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/internal/health"
+	"github.com/chancery-project/chancery/internal/lib/text"
+	"github.com/chancery-project/chancery/internal/process"
 )
 
 // RetryAuditLog probes a failed audit log by writing to it. A server that is not ready gets no requests, so nothing
@@ -32,6 +39,14 @@ func RetryAuditLog(ctx context.Context, log *audit.Log, logger *slog.Logger) {
 
 // ReopenAuditLog reopens the audit log on SIGHUP, for external log rotation.
 func ReopenAuditLog(ctx context.Context, log *audit.Log, logger *slog.Logger) error {
+	return onHangup(ctx, func() {
+		log.Reopen()
+		logger.Info("audit log reopened")
+	})
+}
+
+// onHangup calls f for each SIGHUP, until ctx is canceled.
+func onHangup(ctx context.Context, f func()) error {
 	hup := make(chan os.Signal, 1)
 	signal.Notify(hup, syscall.SIGHUP)
 	defer signal.Stop(hup)
@@ -40,8 +55,44 @@ func ReopenAuditLog(ctx context.Context, log *audit.Log, logger *slog.Logger) er
 		case <-ctx.Done():
 			return nil
 		case <-hup:
-			log.Reopen()
-			logger.Info("audit log reopened")
+			f()
 		}
 	}
+}
+
+// explainAuditLog adds a remedy to an error of the audit log, which may be nil.
+func (s *Settings) explainAuditLog(err error) error {
+	if err != nil && strings.HasPrefix(s.AuditLog, "/dev/std") {
+		return fmt.Errorf("%w; auditLog must be a file, and `auditStdout: true` copies it to standard output", err)
+	}
+	return err
+}
+
+// openMirror copies the audit log to standard output, if that is configured.
+func (s *core) openMirror() {
+	if !s.settings.AuditStdout {
+		return
+	}
+	s.mirror = process.NewLossyWriter(os.Stdout)
+	s.log.CopyTo(s.mirror)
+	s.registry.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{
+		Name: "chancery_ca_audit_stdout_dropped_total",
+		Help: "Audit records that the reader of standard output has missed.",
+	}, func() float64 {
+		dropped, _ := s.mirror.Dropped()
+		return float64(dropped)
+	}))
+}
+
+// mirrorProblems reports the records that standard output lacks, until an hour after the last.
+func (s *core) mirrorProblems() []*health.Result {
+	if s.mirror == nil {
+		return nil
+	}
+	dropped, last := s.mirror.Dropped()
+	if time.Since(last) > time.Hour {
+		return nil
+	}
+	return health.Bad("audit-log.gap", "standard output", "lacks audit records",
+		fmt.Sprintf("%d since the server started, the last at %s", dropped, text.Time(last)))
 }

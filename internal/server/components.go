@@ -58,7 +58,7 @@ func (s *core) openFeeds(all []*clusters.Cluster) (src feeds, err error) {
 	}
 	src.policies, err = c.policies.Open(policies.Env{
 		Linkerd: mesh, Proxies: proxies, MeshFiles: c.mesh.FileSources(), PodWatch: pods,
-		Document: s.authority.Document, Domain: c.domain, Aliases: c.aliases, Foreign: c.federation.Domains(),
+		Document: s.authority.Document, Domain: c.domain, Aliases: c.aliases, Federated: s.federated,
 		ActorOf: access.ActorOf, Note: s.notes.Note, NextDocument: s.authority.NextDocument,
 		Pods: src.naming.Pods, KeysFile: c.PolicyKeys(), GoodFile: c.PolicyObjects(), Drives: s.authority.Drives,
 		Own: s.own, Logger: s.logger, Metrics: s.registry,
@@ -134,11 +134,12 @@ func (s *Server) openRotation(
 	m := staged.New(staged.Config{
 		Domain: c.domain, Authority: s.authority, Notes: s.board.All, Changed: s.board.Changed,
 		Floor: c.rotation.Readers, Propagation: c.publishing.Floor(), MigrationFloor: migrationFloor,
-		Unpublished: publisher.Unpublished, LeafTTL: c.profile.MaxTTL(), Typical: c.profile.DefaultTTL(),
+		Unpublished: publisher.Unpublished, LeafTTL: c.profile.MaxTTL(), Profile: c.profile,
 		RootMaxAge: c.rotation.RootMaxAge, Holders: c.linkerd.WatchRoots(byName), MigrationBreaks: s.migrationBreaks,
 		Former:  func(from trust.Domain) []staged.Use { return former(from, d, src) },
 		Blind:   func() []string { return d.Agents().NotEnforcing(time.Now()) },
-		Refuses: adminapi.RefusesMigration(c.aliases, c.federation.Domains()), Log: s.log, Logger: s.logger,
+		Refuses: func(to trust.Domain) error { return adminapi.RefusesMigration(c.aliases, s.federated())(to) },
+		Log:     s.log, Logger: s.logger,
 		Metrics: s.registry, ReissueTime: d.ReissueTime, CheckFormat: s.board.CheckFormat,
 		KeyType: c.keys.Type(), Verifiers: d.Consumers().Verifiers, DerivesNames: s.derivesNames,
 		UndoFor: c.rotation.UndoFor, TokenTTL: c.jwt.LongestTTL(), Names: names,
@@ -152,6 +153,9 @@ func (s *Server) openRotation(
 	s.add(m)
 	return m
 }
+
+// federated returns the trust domains under `federation`.
+func (s *core) federated() []trust.Domain { return s.current().federation.Domains() }
 
 func (s *core) openFederation(
 	d *distribution.Distributor, jwt *jwtkeys.Controller, followed *following.Controller,

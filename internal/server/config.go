@@ -50,6 +50,8 @@ type Config struct {
 	// Scopes lets teams manage the registrations, join tokens, machines and revocations within their own names
 	// (docs/reference/scopes.md). Scopes may not overlap.
 	Scopes []scope.Config `json:"scopes,omitempty"`
+	// Brokers lists the SPIFFE IDs in the agents' `broker.ids`, so that `chancery svid mint` refuses them.
+	Brokers []string `json:"brokers,omitempty"`
 	// KubernetesAdmins admits the users of a cluster, with roles from its RBAC (docs/reference/admin.md); `{}` uses the
 	// default.
 	// Anyone who can create ClusterRoleBindings there, or impersonate an admin, controls the CA.
@@ -67,6 +69,9 @@ type Config struct {
 	// AuditLog is the audit log file (JSON lines). Required. Nothing is signed while it is unwritable. SIGHUP reopens
 	// it. Write access allows hiding issuance.
 	AuditLog string `json:"auditLog"`
+	// AuditStdout also writes each audit record to standard output, for a log collector (docs/reference/log.md). A slow
+	// reader misses records, and delays nothing.
+	AuditStdout bool `json:"auditStdout,omitempty"`
 	// IssuanceLog is the directory of the optional issuance log (docs/reference/log.md), which `chancery authority
 	// init` creates.
 	// From then on the server does not start without it, and signs nothing while it is unwritable. Write access allows

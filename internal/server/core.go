@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"sync/atomic"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -20,6 +21,7 @@ import (
 	"github.com/chancery-project/chancery/internal/identity/servercert"
 	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/machines/rows"
+	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/state/formats"
 	"github.com/chancery-project/chancery/internal/state/logs"
 	"github.com/chancery-project/chancery/internal/trust/sources"
@@ -31,7 +33,9 @@ import (
 // Each open method of core creates one component and adds it to components. It gets the other components that it needs
 // as arguments, so the compiler checks the order in which Open calls them.
 type core struct {
-	settings    *Settings
+	settings    *Settings                // as at the start
+	reloaded    atomic.Pointer[Settings] // see current
+	mirror      *process.LossyWriter     // of the audit log; nil without auditStdout
 	logger      *slog.Logger
 	registry    *prometheus.Registry
 	log         *audit.Log
@@ -81,8 +85,7 @@ func (s *core) open(ctx context.Context) error {
 	s.health = keys.NewHealth(keys.HealthConfig{Keys: s.authority.Keys, Logger: s.logger, Metrics: s.registry})
 	s.certificate = s.newCertificate()
 	s.add(s.authority, s.logs, s.board, s.rows, s.parent, s.health, s.rootsFile(),
-		componentFunc(s.watchStore), componentFunc(s.renewOwn),
-		componentFunc(func(ctx context.Context) error { return ReopenAuditLog(ctx, s.log, s.logger) }))
+		componentFunc(s.watchStore), componentFunc(s.renewOwn))
 	return nil
 }
 
@@ -127,6 +130,7 @@ func (s *core) openState(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+	s.openMirror()
 	opener, err := s.prepareDisk(ctx)
 	if err != nil {
 		return err
@@ -143,7 +147,7 @@ func (s *core) openState(ctx context.Context) (err error) {
 	if err := s.log.Append(audit.Record{
 		Event: audit.Started, Detail: "server of trust domain " + c.TrustDomain,
 	}); err != nil {
-		return err
+		return c.explainAuditLog(err)
 	}
 	s.keys = sources.OpenKeyStores(ctx, c.keys, c.previousKeys, opener, s.logger)
 	s.authority, err = authority.Open(ctx, authority.Config{
@@ -223,6 +227,9 @@ func (s *core) prepareDisk(ctx context.Context) (*keys.Sealer, error) {
 func (s *core) close() {
 	if s.log != nil {
 		s.log.Close()
+	}
+	if s.mirror != nil {
+		s.mirror.Flush()
 	}
 	if s.issuance != nil { // after the log that it mirrors
 		if err := s.issuance.Close(); err != nil {

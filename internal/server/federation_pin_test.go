@@ -34,7 +34,9 @@ func startFederated(t *testing.T, dir, domain, config string) *federatedCA {
 	t.Helper()
 	text := fmt.Sprintf("trustDomain: %s\nstate: {sqlite: state.db}\nauditLog: audit.jsonl\n"+
 		"listen: 127.0.0.1:0\nmetrics: 127.0.0.1:0\n%s\n", domain, config)
-	settings := must(parseConfig([]byte(text), filepath.Join(dir, "server.yaml")))
+	file := filepath.Join(dir, "server.yaml")
+	must(0, os.WriteFile(file, []byte(text), 0o600))
+	settings := must(Load(file))
 	if _, err := os.Stat(filepath.Join(dir, "state.db")); errors.Is(err, os.ErrNotExist) {
 		must(0, Init(t.Context(), settings, io.Discard))
 	}

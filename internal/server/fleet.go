@@ -16,7 +16,7 @@ type observers struct {
 func (s *Server) openFleet(d *distribution.Distributor, clusters map[string]csr.ClusterConfig) *agenthealth.Service {
 	f := agenthealth.New(agenthealth.Config{
 		Agents: d.Agents().Agents, Clusters: clusters, Revocations: d.Revoked,
-		Domain: s.authority.Present, DefaultTTL: s.settings.profile.DefaultTTL(),
+		Domain: s.authority.Present, DefaultTTL: s.settings.profile.DefaultTTL,
 		Sampled: d.Agents().AgentsWithoutSVIDs, Scan: d.Agents().Scan, Machines: s.machines.Survey,
 		Recorded: func() []evidence.AbsentAgent { return distribution.RecordedAgents(d) },
 		Absent: func() []evidence.AbsentAgent {

@@ -26,7 +26,8 @@ type Examination struct {
 	Status   *chanceryv1.GetStatusResponse
 	JWT      *jwtv1.JWTKeyList
 	SPIRE    *spirev1.FollowedStatus
-	Routine  bool // the checks are repeated for the metrics, so they skip the many files of the issuance log
+	Scraped  time.Time // when the metrics were last read
+	Routine  bool      // the checks are repeated for the metrics, so they skip the many files of the issuance log
 }
 
 // Doctor runs the checks of `chancery doctor` inside a server, and returns the report as JSON.
@@ -41,7 +42,7 @@ func (s *Server) withOperator(service adminapi.Service) adminapi.Service {
 	service.More[&operatorv1.Operator_ServiceDesc] = operator.New(operator.Config{
 		ActorOf: access.ActorOf, Note: s.notes.Note, Admin: service, Describe: s.describe, Diagnose: s.diagnose,
 		SealingKey: c.State.SealingKey, AuditLog: c.AuditLog, LogDir: c.IssuanceLog, LogKey: s.logKey(),
-		ChangeFormat: s.formats.Change,
+		ChangeFormat: s.formats.Change, Inspection: s.inspection, MaxTTL: c.MaxTTL(), Exported: c.RecordBackup,
 	})
 	return service
 }
@@ -97,7 +98,7 @@ func (s *Server) diagnose(ctx context.Context) (*operatorv1.Diagnosis, error) {
 
 // examination collects the server's health, without an audit record.
 func (s *Server) examination() (e Examination, err error) {
-	e = Examination{Settings: s.settings, JWT: jwtkeys.StatusOf(s.jwt)}
+	e = Examination{Settings: s.settings, JWT: jwtkeys.StatusOf(s.jwt), Scraped: time.Unix(s.scraped.Load(), 0)}
 	e.Config, err = filepath.Abs(s.settings.file)
 	if err != nil {
 		return e, err

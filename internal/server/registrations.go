@@ -10,7 +10,7 @@ import (
 func (s *core) openRegistrations(names registrations.Names, d *distribution.Distributor) *registrations.Registry {
 	r := registrations.New(registrations.Config{
 		Rows: s.rows, Domain: s.authority.Domain(), Profile: s.settings.profile, Log: s.log,
-		ActorOf: access.ActorOf, Note: s.notes.Note,
+		ActorOf: access.ActorOf, Note: s.notes.Note, Scopes: s.scopes,
 		Names: names, Issuer: s.authority.Issuer, JWTTTL: s.settings.jwt.TokenTTL(), CheckFormat: s.board.CheckFormat,
 		Revoked: func(id string) bool { return d.Revoked().Identity(id) },
 	})

@@ -9,17 +9,21 @@ import (
 	"maps"
 	"net"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	dto "github.com/prometheus/client_model/go"
 	"golang.org/x/sync/errgroup"
+	"google.golang.org/grpc"
 
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/adminapi"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
 	"github.com/chancery-project/chancery/internal/adminapi/agenthealth"
 	"github.com/chancery-project/chancery/internal/adminapi/inspection"
+	"github.com/chancery-project/chancery/internal/adminapi/relay"
 	"github.com/chancery-project/chancery/internal/fleet"
 	"github.com/chancery-project/chancery/internal/fleet/peers"
 	"github.com/chancery-project/chancery/internal/identity/dnsnames"
@@ -77,6 +81,9 @@ type Server struct {
 	downstream    *fleet.Service  // for the servers that follow this one
 	follower      *fleet.Follower // of this server's parent
 	peers         *peers.Exchange
+	relay         *relay.Relay
+	issuer        *csr.Service
+	adminAPI      adminapi.Service // one for all listeners, so that they share its limits
 	grpc          *csr.Server
 	retired       atomic.Pointer[error]   // why grpc was stopped early, or nil
 	proxies       *serverlinkerd.Endpoint // serves Linkerd proxies; may be nil
@@ -86,7 +93,11 @@ type Server struct {
 	admin     net.Listener // set by Listen
 	listeners []listener
 
-	wasReady atomic.Bool // at least once since startup
+	wasReady atomic.Bool  // at least once since startup
+	scraped  atomic.Int64 // when the metrics were last read, in Unix seconds
+
+	reloading sync.Mutex
+	reloadErr atomic.Pointer[error] // of the last reload
 }
 
 // listener is a component with an optional address. Its methods do nothing if that is not configured.
@@ -126,7 +137,6 @@ func Open(ctx context.Context, settings *Settings, logger *slog.Logger) (_ *Serv
 		return nil, err
 	}
 	s.listeners = []listener{s.access, s.federation, s.policies, s.proxies, s.mesh.Injection(), s.jwt}
-	s.report = s.newReport()
 	s.registerMetrics()
 	return s, nil
 }
@@ -210,12 +220,25 @@ func (s *Server) assembleIssuance(byName map[string]csr.ClusterConfig) error {
 		Authority: s.authority, Replicas: s.board.Others,
 	})...)
 	more = append(more, service.EnrollmentService(s.machines.Enroll), service.JWTService(s.jwt), d.SiblingService())
-	s.grpc = csr.NewServer(service, s.own, append(more, s.peers.Desc())...)
 	s.proxies, err = s.openLinkerd(service, s.policies)
 	if err != nil {
 		return c.configError(err)
 	}
+	s.issuer = service
+	s.grpc = csr.NewServer(service, s.own, append(more, s.peers.Desc(), s.assembleAdmin())...)
 	return nil
+}
+
+// assembleAdmin opens the admin API, and returns the service by which other replicas reach it.
+func (s *Server) assembleAdmin() *grpc.ServiceDesc {
+	s.relay = &relay.Relay{
+		Authority: s.authority, Board: s.board, Own: s.own, Endorse: s.distributor.Endorse,
+		Revocations: s.distributor.Revoked,
+	}
+	s.report = s.newReport()
+	s.adminAPI = s.service()
+	s.serveScopes(s.adminAPI)
+	return s.relay.Desc(access.NewRelayed(s.access.guard, s.adminAPI))
 }
 
 // Registry returns where the server's metrics are registered.
@@ -285,6 +308,9 @@ func (s *Server) Listen() (listen, metrics net.Addr, err error) {
 	if err != nil {
 		return nil, nil, s.settings.configError(err)
 	}
+	if s.settings.stateStore.Shared() {
+		s.board.SetAddresses(relay.Addresses(s.listener.Addr().(*net.TCPAddr)))
+	}
 	s.metrics, err = process.Listen("metrics", s.settings.Metrics)
 	if err != nil {
 		return nil, nil, s.settings.configError(err)
@@ -320,11 +346,14 @@ func (s *Server) Run(stopCtx context.Context, started func()) error {
 	for _, c := range s.components {
 		g.Go(func() error { return c.Run(ctx) })
 	}
-	g.Go(func() error { return process.HTTP{Metrics: s.registry, Ready: s.readyToServe}.Run(ctx, s.metrics) })
-	service := s.service() // one for both listeners, so that they share its limits
-	s.serveScopes(service)
-	g.Go(func() error { return access.Serve(ctx, s.admin, service, s.access.guard.Options()...) })
-	g.Go(func() error { return s.access.listener.Serve(ctx, service, s.access.guard, s.onDemand.ForAdmin) })
+	metrics := prometheus.GathererFunc(func() ([]*dto.MetricFamily, error) {
+		s.scraped.Store(time.Now().Unix())
+		return s.registry.Gather()
+	})
+	g.Go(func() error { return process.HTTP{Metrics: metrics, Ready: s.readyToServe}.Run(ctx, s.metrics) })
+	g.Go(func() error { return access.Serve(ctx, s.admin, s.adminAPI, s.access.guard.Options()...) })
+	g.Go(func() error { return s.serveRemoteAdmins(ctx) })
+	g.Go(func() error { return s.reloadOnHangup(ctx) })
 	go RetryAuditLog(ctx, s.log, s.logger) // not waited for: a write to a hung disk never returns
 	g.Go(func() error { return s.watchReady(serving, started) })
 	g.Go(func() error {
@@ -337,14 +366,18 @@ func (s *Server) Run(stopCtx context.Context, started func()) error {
 	return g.Wait()
 }
 
-// watchReady keeps gRPC health in step with readiness and writes the address file.
-func (s *Server) watchReady(ctx context.Context, started func()) error {
+func (s *Server) writeAddrFile() error {
 	var addrs string
 	for _, l := range s.listeners {
 		addrs += l.AddrLine()
 	}
 	addrs += fmt.Sprintf("listen=%s\nmetrics=%s\n", s.listener.Addr(), s.metrics.Addr())
-	if err := process.WriteAddrFile(s.settings.AddrFile, addrs); err != nil {
+	return process.WriteAddrFile(s.settings.AddrFile, addrs)
+}
+
+// watchReady keeps gRPC health in step with readiness and writes the address file.
+func (s *Server) watchReady(ctx context.Context, started func()) error {
+	if err := s.writeAddrFile(); err != nil {
 		return err
 	}
 	WatchReadiness(ctx, ReadinessConfig{

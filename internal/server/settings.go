@@ -41,6 +41,7 @@ import (
 // Settings is a validated config file, with defaults set, paths absolute and values parsed.
 type Settings struct {
 	blanks []string // describe the keys without a value
+	source []byte   // the contents of the file, if it can be read again
 
 	Config
 	file      string
@@ -88,16 +89,22 @@ func Load(file string) (*Settings, error) {
 	if err != nil {
 		return nil, err
 	}
+	if info, err := os.Stat(file); err == nil && info.Mode().IsRegular() {
+		s.source = data
+	}
 	sys.KeepOwner(s.State.Dir, s.State.SQLite, s.State.SealingKey, s.AuditLog, s.IssuanceLog, s.Keys.Dir, s.AddrFile,
 		s.Previous.Keys.Dir)
 	return s, nil
 }
 
-// parseConfig parses data as the contents of file.
-func parseConfig(data []byte, file string) (*Settings, error) {
+// parseConfig parses data as the contents of file. It applies the edits before it validates anything.
+func parseConfig(data []byte, file string, edits ...func(*Config)) (*Settings, error) {
 	s := &Settings{file: file}
 	if err := process.DecodeConfig(data, &s.Config); err != nil {
 		return nil, s.configError(err)
+	}
+	for _, edit := range edits {
+		edit(&s.Config)
 	}
 	if err := s.setDefaults(file); err != nil {
 		return nil, s.configError(err)

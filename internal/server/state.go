@@ -101,5 +101,6 @@ func (s *Settings) OpenAuditLog() (*audit.Log, error) {
 	if err := logs.MarkIfNew(s.AuditLog, s.stateStore.Mark()); err != nil {
 		return nil, err
 	}
-	return audit.Open(s.AuditLog)
+	log, err := audit.Open(s.AuditLog)
+	return log, s.explainAuditLog(err)
 }

@@ -29,6 +29,7 @@ import (
 var streams = map[string]string{
 	"chancery.v1.Operator.SearchLog": "access.Guard",
 	"chancery.v1.Operator.CopyLog":   "access.Guard",
+	"chancery.v1.Relay.Call":         "access.Guard",
 	"chancery.v1.Issuance.Sync":      "agents.Access",
 	"chancery.v1.Parent.Follow":      "as csr.Service.NodeStream, and when its cluster is forgotten",
 
@@ -136,7 +137,7 @@ func TestD14OpenAdminStreamsEnd(t *testing.T) {
 			t.Errorf("got %v, want %q", err, why)
 		}
 	}
-	if len(open) != 4 {
+	if len(open) != 6 {
 		t.Errorf("%d streams were opened", len(open))
 	}
 }

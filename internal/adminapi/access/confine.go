@@ -8,8 +8,6 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
-
-	"github.com/chancery-project/chancery/internal/lib/limits"
 )
 
 // Scopes confines the calls for which a caller's role is not enough to the caller's scopes.
@@ -38,7 +36,7 @@ func (g *Guard) confine(
 }
 
 // confining registers services so that each unary call runs its second interceptor, if it has one.
-type confining struct{ server *limits.Server }
+type confining struct{ server grpc.ServiceRegistrar }
 
 func (r confining) RegisterService(desc *grpc.ServiceDesc, implementation any) {
 	wrapped := *desc

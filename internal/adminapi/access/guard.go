@@ -153,6 +153,9 @@ func (g *Guard) admit(ctx context.Context, method string, confinable bool) (cont
 }
 
 func (g *Guard) identify(ctx context.Context, from *peer.Peer) (Caller, *Refusal) {
+	if caller, ok := ctx.Value(relayedKey{}).(Caller); ok {
+		return caller, nil
+	}
 	info, overTLS := from.AuthInfo.(credentials.TLSInfo)
 	if !overTLS {
 		return SocketCaller(ctx)

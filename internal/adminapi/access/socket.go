@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/reflection"
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
@@ -32,9 +33,14 @@ func Listen(path string) (net.Listener, error) {
 
 // NewServer returns a gRPC server with all services of the admin API. See limits.Server for its interceptors.
 func NewServer(admin chanceryv1.AdminServer, options ...grpc.ServerOption) *grpc.Server {
-	g := confining{limits.NewServer(limits.Config{
+	g := limits.NewServer(limits.Config{
 		Method: func(string) limits.Method { return limits.Method{Message: maxRequest} }, Budget: 8 * maxRequest,
-	}, options...)}
+	}, options...)
+	register(confining{g}, admin)
+	return g.Server
+}
+
+func register(g grpc.ServiceRegistrar, admin chanceryv1.AdminServer) {
 	chanceryv1.RegisterAdminServer(g, admin)
 	if mesh, ok := admin.(interface{ MeshServer() chanceryv1.MeshServer }); ok {
 		chanceryv1.RegisterMeshServer(g, mesh.MeshServer())
@@ -45,12 +51,12 @@ func NewServer(admin chanceryv1.AdminServer, options ...grpc.ServerOption) *grpc
 	if more, ok := admin.(interface{ Register(grpc.ServiceRegistrar) }); ok {
 		more.Register(g)
 	}
-	return g.server.Server
 }
 
 // Serve serves the admin API on the socket until ctx is canceled. The options are those of a Guard.
 func Serve(ctx context.Context, l net.Listener, admin chanceryv1.AdminServer, options ...grpc.ServerOption) error {
 	g := NewServer(admin, append(slices.Clip(options), grpc.Creds(socket.Credentials{}))...)
+	reflection.Register(g)
 	stop := context.AfterFunc(ctx, g.Stop)
 	defer stop()
 	if err := g.Serve(l); err != nil {

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 )
 
@@ -25,13 +26,20 @@ func (g *Guard) stream(
 	if err != nil {
 		return err
 	}
+	first, _ := CallerOf(ctx)
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer func() { cancel(err) }()
 	recheck := func() error {
 		limited, stop := context.WithTimeout(stream.Context(), recheckTimeout)
 		defer stop()
-		_, err := g.admit(limited, info.FullMethod, false)
-		return err
+		admitted, err := g.admit(limited, info.FullMethod, false)
+		if err != nil {
+			return err
+		}
+		if now, _ := CallerOf(admitted); now.Role < first.Role { // another replica may be serving the first role
+			return status.Errorf(codes.PermissionDenied, "%s has lost the role %s", now.Name, first.Role)
+		}
+		return nil
 	}
 	done := make(chan error, 1)
 	go func() {

@@ -67,7 +67,7 @@ func (s *Service) checkRenewals(ctx context.Context, connected []agents.Agent, o
 
 // suspectsOf returns an agent's suspects, the earliest expiry first. Revoked identities are meant to have no SVID.
 func (s *Service) suspectsOf(a agents.Agent) (all []suspect) {
-	overdue, revocations := time.Now().Add(s.config.DefaultTTL/overdueDivisor), s.config.Revocations()
+	overdue, revocations := time.Now().Add(s.config.DefaultTTL()/overdueDivisor), s.config.Revocations()
 	if !a.NodeMode {
 		if len(a.Served) == 0 { // a machine's agent may have only its own SVID
 			all = append(all, suspect{})

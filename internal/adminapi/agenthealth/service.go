@@ -40,7 +40,7 @@ type Config struct {
 	Clusters    map[string]csr.ClusterConfig
 	Revocations func() *revocation.Set
 	Domain      func() trust.Domain
-	DefaultTTL  time.Duration
+	DefaultTTL  func() time.Duration
 	// Sampled is a cheaper form of Agents for Run, which reads no SVIDs. Optional.
 	Sampled func() []agents.Agent
 	// Scan is a form of Agents that keeps none in memory, for summaries.

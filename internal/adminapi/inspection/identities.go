@@ -3,6 +3,7 @@ package inspection
 import (
 	"cmp"
 	"context"
+	"crypto/x509"
 	"hash/maphash"
 	"slices"
 	"strings"
@@ -15,13 +16,16 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/agents"
 	"github.com/chancery-project/chancery/csr/evidence"
 	"github.com/chancery-project/chancery/internal/admin/paging"
+	"github.com/chancery-project/chancery/internal/adminapi/scope"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/rotate/stages"
+	"github.com/chancery-project/chancery/trust"
 )
 
 const (
@@ -33,7 +37,7 @@ const (
 
 // ListIdentities returns the SVIDs that connected agents report, and the last certificate of each direct client.
 func (s *Service) ListIdentities(
-	_ context.Context, q *inspectionv1.ListIdentitiesRequest,
+	ctx context.Context, q *inspectionv1.ListIdentitiesRequest,
 ) (*inspectionv1.ListIdentitiesResponse, error) {
 	now, revoked := time.Now(), s.config.Revocations()
 	resp := &inspectionv1.ListIdentitiesResponse{Replica: s.config.Replica, Time: timestamppb.New(now)}
@@ -42,7 +46,7 @@ func (s *Service) ListIdentities(
 		if err != nil {
 			return nil, status.Error(codes.InvalidArgument, err.Error())
 		}
-		resp.Omitted = s.eachIdentity(now, func(x *inspectionv1.IdentityInUse) {
+		resp.Omitted = s.eachIdentity(ctx, now, func(x *inspectionv1.IdentityInUse) {
 			if query.GetSearch() != "" { // otherwise only the page needs it
 				x.Revoked, _ = isRevoked(revoked, x.Serial)
 			}
@@ -51,7 +55,7 @@ func (s *Service) ListIdentities(
 		resp.Identities, resp.Counts = selector.Result()
 	} else {
 		size := 0
-		unknown := s.eachIdentity(now, func(x *inspectionv1.IdentityInUse) {
+		unknown := s.eachIdentity(ctx, now, func(x *inspectionv1.IdentityInUse) {
 			if size += 90 + len(x.SpiffeId) + len(x.Pod) + len(x.Node) + len(x.Cluster); size > maxIdentityBytes {
 				resp.Omitted++
 			} else {
@@ -68,11 +72,13 @@ func (s *Service) ListIdentities(
 
 // eachIdentity calls visit for each certificate in use, with a message that is valid only during the call. It returns
 // the number of SVIDs that agents reported and the server had no room for.
-func (s *Service) eachIdentity(now time.Time, visit func(*inspectionv1.IdentityInUse)) (omitted uint64) {
+func (s *Service) eachIdentity(
+	ctx context.Context, now time.Time, visit func(*inspectionv1.IdentityInUse),
+) (omitted uint64) {
 	row, seed, listed := new(inspectionv1.IdentityInUse), maphash.MakeSeed(), map[uint64]struct{}{}
 	once := func() { // an agent without a consumer table is also in the ledger
 		key := maphash.Bytes(seed, row.Serial)
-		if _, repeated := listed[key]; !repeated {
+		if _, repeated := listed[key]; !repeated && scope.ShowsSVID(ctx, row) {
 			listed[key] = struct{}{}
 			visit(row)
 		}
@@ -123,6 +129,30 @@ func (s *Service) describeClient(out *inspectionv1.IdentityInUse, h evidence.Hol
 	if c.Cluster != csr.MachineCluster {
 		out.Cluster = c.Cluster
 	}
+}
+
+// DescribeLogged describes a certificate from the issuance log. It returns nil unless that is a workload's SVID which
+// the caller may see.
+func (s *Service) DescribeLogged(ctx context.Context, c *x509.Certificate) *inspectionv1.IdentityInUse {
+	id, err := trust.LeafID(c)
+	if err != nil || id.Reserved() {
+		return nil
+	}
+	x := &inspectionv1.IdentityInUse{
+		SpiffeId: id.String(), Serial: c.SerialNumber.Bytes(), NotAfter: timestamppb.New(c.NotAfter),
+	}
+	x.Revoked, _ = isRevoked(s.config.Revocations(), x.Serial)
+	if a, _ := ca.AttestationOf(c); a != nil {
+		x.Node = a.Node
+		if s.clusters[a.Cluster] != nil {
+			x.Cluster = a.Cluster
+			x.Pod, _ = s.podByHash(a.Cluster, a.PodHash)
+		}
+	}
+	if !scope.ShowsSVID(ctx, x) {
+		return nil
+	}
+	return x
 }
 
 // podByHash returns NAMESPACE/NAME and the node of a watched pod, or empty strings.

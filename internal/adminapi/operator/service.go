@@ -6,6 +6,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -14,6 +15,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
+	"github.com/chancery-project/chancery/internal/adminapi/inspection"
 	"github.com/chancery-project/chancery/internal/api/operatorv1"
 )
 
@@ -27,6 +29,11 @@ type Config struct {
 	Diagnose func(context.Context) (*operatorv1.Diagnosis, error)
 	// ChangeFormat audits the change itself.
 	ChangeFormat func(context.Context, *operatorv1.ChangeFormatRequest) (*operatorv1.FormatChange, error)
+
+	Inspection *inspection.Service
+	MaxTTL     time.Duration // of SVIDs
+	// Exported is told of each export that a command gets as a backup.
+	Exported func(export []byte)
 
 	SealingKey, AuditLog string
 	// LogDir and LogKey are empty without an issuance log.
@@ -94,6 +101,7 @@ func (s *Service) ExportCheckedState(
 	if err != nil {
 		return nil, status.Error(codes.FailedPrecondition, err.Error())
 	}
+	s.config.Exported(checked.GetExport())
 	return checked, nil
 }
 

@@ -2,6 +2,7 @@ package remote
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto"
 	"crypto/sha256"
@@ -44,6 +45,7 @@ const (
 type ServiceConfig struct {
 	SVIDs     *SVIDs
 	Profile   ca.ProfileConfig // of workloads, whose lifetimes and key types also apply to admins
+	Workloads *ca.Profile      // the same, with the current default lifetime
 	IssuerFor func(trust.ID) (*ca.Issuer, trust.ID, error)
 	Ledger    *evidence.Ledger
 	State     *replica.Hold // records the certificates
@@ -62,6 +64,7 @@ type Service struct {
 	config    ServiceConfig
 	profile   *ca.Profile
 	refreshes *limits.Rate[string] // by the path of a listed identity
+	mints     *limits.Rate[string] // by actor
 }
 
 // NewService returns the service.
@@ -72,7 +75,8 @@ func NewService(c ServiceConfig) (*Service, error) {
 		return nil, err
 	}
 	refreshes := limits.NewSeparateRate[string](rate.Every(time.Minute), refreshBurst, maxPeople)
-	return &Service{config: c, profile: profile.ForMachines(), refreshes: refreshes}, nil
+	mints := limits.NewSeparateRate[string](1, mintBurst, maxPeople)
+	return &Service{config: c, profile: profile.ForMachines(), refreshes: refreshes, mints: mints}, nil
 }
 
 // WhoAmI returns the caller.
@@ -107,7 +111,8 @@ func (s *Service) IssueAdminCertificate(
 	if err != nil {
 		return nil, status.Error(codes.InvalidArgument, err.Error())
 	}
-	if ttl != 0 && (ttl < ca.MinTTL || ttl > s.profile.MaxTTL()) {
+	ttl = cmp.Or(ttl, s.config.Workloads.DefaultTTL())
+	if ttl < ca.MinTTL || ttl > s.profile.MaxTTL() {
 		return nil, status.Errorf(codes.InvalidArgument, "the lifetime %s must be between %s and profile.maxTTL, %s",
 			human.FlagValue(ttl), ca.MinTTL, human.FlagValue(s.profile.MaxTTL()))
 	}
@@ -161,7 +166,7 @@ func (s *Service) issuable(id trust.ID) error {
 	case !svids.local(id.Domain()):
 		problem = fmt.Sprintf("is not in trust domain %s; get its certificate from its own CA", s.present())
 	case svids.roleOf(id) == 0:
-		problem = "is not listed in admins, viewers or scopes; add it to the config of every server, and restart them"
+		problem = "is not listed in admins, viewers or scopes; add it to the config of every server, and reload them"
 	case workload:
 		problem = "is a service account, whose SVID must come from an agent; give people IDs such as /admin/NAME"
 	case svids.Revocations().Identity(id.String()):
@@ -255,14 +260,22 @@ func peerChain(ctx context.Context) []*x509.Certificate {
 }
 
 func (s *Service) issue(ctx context.Context, issuer *ca.Issuer, r ca.Request) (*x509.Certificate, error) {
-	until, err := s.config.Ledger.Reserve(ctx, time.Now().Add(s.profile.Lifetime(r.TTL)+time.Second))
+	leaf, err := s.sign(ctx, issuer, s.profile, r)
+	if err == nil {
+		s.record(issuer, r.ID, leaf, false)
+	}
+	return leaf, err
+}
+
+func (s *Service) sign(ctx context.Context, issuer *ca.Issuer, p *ca.Profile, r ca.Request) (*x509.Certificate, error) {
+	until, err := s.config.Ledger.Reserve(ctx, time.Now().Add(p.Lifetime(r.TTL)+time.Second))
 	if err != nil {
 		return nil, status.Error(codes.Unavailable, err.Error())
 	}
 	if !until.IsZero() && until.Before(issuer.NotAfter()) {
 		issuer = issuer.Until(until)
 	}
-	token, err := issuer.Prepare(s.profile, r)
+	token, err := issuer.Prepare(p, r)
 	if err != nil {
 		return nil, issuanceError(err)
 	}
@@ -274,7 +287,6 @@ func (s *Service) issue(ctx context.Context, issuer *ca.Issuer, r ca.Request) (*
 	if err != nil {
 		return nil, issuanceError(err)
 	}
-	s.record(issuer, r.ID, leaf, false)
 	return leaf, nil
 }
 
@@ -308,7 +320,7 @@ func (s *Service) record(issuer *ca.Issuer, id trust.ID, leaf *x509.Certificate,
 	}
 	key, serial := sha256.Sum256(leaf.RawSubjectPublicKeyInfo), hex.EncodeToString(leaf.SerialNumber.Bytes())
 	holder := evidence.Client{
-		Pod: key[:], Identity: id.String(), Caller: id.String(),
+		Pod: key[:], Identity: id.String(), Caller: id.String(), API: "admin-cert",
 		Remote: "an admin-cert directory, which its next command updates",
 	}
 	if shown {

@@ -30,7 +30,7 @@ const getAnother = "get a new one from an agent, or with `chancery admin-cert cr
 // SVIDs authenticates callers by their X.509-SVIDs, against the current roots, issuers, revocations and taints. A
 // recorded certificate needs no chain.
 type SVIDs struct {
-	Settings    *Settings
+	Settings    func() *Settings
 	Domain      trust.Domain // any name of the CA
 	Document    func() *document.Document
 	Revocations func() *revocation.Set
@@ -58,7 +58,7 @@ func (s *SVIDs) local(d trust.Domain) bool { return slices.Contains(s.Document()
 // it follows a migration.
 func (s *SVIDs) roleOf(id trust.ID) (role access.Role) {
 	for _, listed := range s.listings(id) {
-		role = max(role, s.Settings.roles[listed])
+		role = max(role, s.Settings().roles[listed])
 	}
 	return role
 }
@@ -66,7 +66,7 @@ func (s *SVIDs) roleOf(id trust.ID) (role access.Role) {
 // scopesOf returns the names of an identity's scopes, which follow a migration too.
 func (s *SVIDs) scopesOf(id trust.ID) (names []string) {
 	for _, listed := range s.listings(id) {
-		names = append(names, s.Settings.scopes[listed]...)
+		names = append(names, s.Settings().scopes[listed]...)
 	}
 	slices.Sort(names)
 	return slices.Compact(names)
@@ -122,6 +122,8 @@ func (s *SVIDs) verify(chain []*x509.Certificate) (trust.ID, *access.Refusal) {
 		return refuse(ReasonExpired, "the certificate of %s expired at %s; %s", id, text.Time(at), getAnother)
 	case !trust.ForTLS(leaf, x509.ExtKeyUsageClientAuth):
 		return refuse(ReasonUntrusted, "the certificate of %s is not valid for TLS clients", id)
+	case ca.IsMinted(leaf): // its ID may have become an admin's since, or be one at a federated CA
+		return refuse(ReasonUntrusted, "the certificate of %s was minted for a test; %s", id, getAnother)
 	case !s.local(id.Domain()): // issuers, revocations and taints concern only this CA
 		return id, nil
 	}
@@ -166,7 +168,7 @@ func (s *SVIDs) fromDownstreamCluster(leaf *x509.Certificate) bool {
 
 // Warn logs the entries that are probably mistakes.
 func (s *SVIDs) Warn(logger *slog.Logger) {
-	for id, role := range s.Settings.roles {
+	for id, role := range s.Settings().roles {
 		if _, _, workload := id.Workload(); workload && role == access.Admin {
 			logger.Warn("a service account is an admin: anyone who can run a pod with it, and the node of such a pod, "+
 				"controls the CA", "spiffe_id", id.String())

@@ -14,7 +14,7 @@ import (
 
 // Enforcer implements access.Scopes.
 type Enforcer struct {
-	Set    *Set
+	Set    func() *Set
 	Rows   *rows.Table
 	Domain trust.Domain // any name of the CA
 	// Plan is Operator.PlanRevocation, which limits the searches of the issuance log.
@@ -54,6 +54,14 @@ var rules = map[string]func(call, context.Context, any) (any, error){
 	"/chancery.v1.Admin/ListRevocations":   call.listRevocations,
 	"/chancery.v1.Operator/PlanRevocation": call.planRevocation,
 	"/chancery.v1.Operator/DescribeServer": call.describeServer,
+
+	// Their handlers use CheckRegistration and ShowsSVID.
+	"/chancery.v1.Mint/MintSVID":             call.pass,
+	"/chancery.v1.Inspection/ListIdentities": call.pass,
+	"/chancery.v1.Operator/ListSVIDs":        call.pass,
+
+	"/chancery.v1.Admin/ListReplicas":         call.listReplicas,
+	"/chancery.v1.Inspection/InspectWorkload": call.inspectWorkload,
 }
 
 // Covers implements access.Scopes.
@@ -62,7 +70,7 @@ func (*Enforcer) Covers(method string) bool { return rules[method] != nil }
 // Call implements access.Scopes.
 func (e *Enforcer) Call(ctx context.Context, method string, request any, handle grpc.UnaryHandler) (any, error) {
 	caller, _ := access.CallerOf(ctx)
-	s := e.Set.union(caller.Scopes)
+	s := e.Set().union(caller.Scopes)
 	return rules[method](call{e, s, caller, handle}, rows.WithLimit(ctx, s), request)
 }
 

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/lib/idpath"
 	"github.com/chancery-project/chancery/internal/lib/pki/hostname"
 	"github.com/chancery-project/chancery/internal/machines/enroll"
@@ -251,6 +252,19 @@ func (set *Set) Accepts(path string) bool {
 		}
 	}
 	return false
+}
+
+// TeamOf returns the scope that has a registration's machine or group, if anybody manages it. It also reports whether
+// the whole registration is within that scope.
+func (set *Set) TeamOf(r *document.Registration) (name string, within bool) {
+	for _, c := range set.configs {
+		s := set.byName[c.Name]
+		managed := len(c.Admins)+len(c.KubernetesUsers)+len(c.KubernetesGroups) > 0
+		if managed && (s.HasMachine(r.Machine) || s.HasGroup(r.Group)) {
+			return c.Name, s.Shows("", r)
+		}
+	}
+	return "", false
 }
 
 // union returns what the scopes with these names have together.

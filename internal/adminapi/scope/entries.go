@@ -67,7 +67,7 @@ func (s *scope) checkEntry(name string, entry any) *access.Rejection {
 		return s.checkName(name)
 	case *document.Registration:
 		refused := cmp.Or(s.checkPath(e.Path), s.checkGroup(e.Group))
-		if e.Group == "" {
+		if e.Machine != "" { // a minted identity has no target
 			refused = cmp.Or(refused, s.checkName(e.Machine))
 		}
 		for _, dns := range e.DNSNames {

@@ -9,12 +9,14 @@
 package accessv1
 
 import (
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
-	durationpb "google.golang.org/protobuf/types/known/durationpb"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
+
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
+	durationpb "google.golang.org/protobuf/types/known/durationpb"
+	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
 )
 
 const (
@@ -24,6 +26,166 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type MintSVIDRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	SpiffeId      string                 `protobuf:"bytes,1,opt,name=spiffe_id,json=spiffeId,proto3" json:"spiffe_id,omitempty"` // or only its path
+	Ttl           *durationpb.Duration   `protobuf:"bytes,2,opt,name=ttl,proto3" json:"ttl,omitempty"`                           // unset: 10 minutes
+	Audiences     []string               `protobuf:"bytes,3,rep,name=audiences,proto3" json:"audiences,omitempty"`               // for a JWT-SVID; the other fields are for an X.509-SVID
+	Csr           []byte                 `protobuf:"bytes,4,opt,name=csr,proto3" json:"csr,omitempty"`                           // DER; only its public key is used
+	DnsNames      []string               `protobuf:"bytes,5,rep,name=dns_names,json=dnsNames,proto3" json:"dns_names,omitempty"`
+	CommonName    string                 `protobuf:"bytes,6,opt,name=common_name,json=commonName,proto3" json:"common_name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MintSVIDRequest) Reset() {
+	*x = MintSVIDRequest{}
+	mi := &file_chancery_access_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MintSVIDRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MintSVIDRequest) ProtoMessage() {}
+
+func (x *MintSVIDRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_access_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MintSVIDRequest.ProtoReflect.Descriptor instead.
+func (*MintSVIDRequest) Descriptor() ([]byte, []int) {
+	return file_chancery_access_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *MintSVIDRequest) GetSpiffeId() string {
+	if x != nil {
+		return x.SpiffeId
+	}
+	return ""
+}
+
+func (x *MintSVIDRequest) GetTtl() *durationpb.Duration {
+	if x != nil {
+		return x.Ttl
+	}
+	return nil
+}
+
+func (x *MintSVIDRequest) GetAudiences() []string {
+	if x != nil {
+		return x.Audiences
+	}
+	return nil
+}
+
+func (x *MintSVIDRequest) GetCsr() []byte {
+	if x != nil {
+		return x.Csr
+	}
+	return nil
+}
+
+func (x *MintSVIDRequest) GetDnsNames() []string {
+	if x != nil {
+		return x.DnsNames
+	}
+	return nil
+}
+
+func (x *MintSVIDRequest) GetCommonName() string {
+	if x != nil {
+		return x.CommonName
+	}
+	return ""
+}
+
+type MintedSVID struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	SpiffeId      string                 `protobuf:"bytes,1,opt,name=spiffe_id,json=spiffeId,proto3" json:"spiffe_id,omitempty"`
+	Expires       *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=expires,proto3" json:"expires,omitempty"`
+	Token         string                 `protobuf:"bytes,3,opt,name=token,proto3" json:"token,omitempty"`
+	Chain         [][]byte               `protobuf:"bytes,4,rep,name=chain,proto3" json:"chain,omitempty"` // DER, leaf first
+	Roots         [][]byte               `protobuf:"bytes,5,rep,name=roots,proto3" json:"roots,omitempty"` // DER
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MintedSVID) Reset() {
+	*x = MintedSVID{}
+	mi := &file_chancery_access_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MintedSVID) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MintedSVID) ProtoMessage() {}
+
+func (x *MintedSVID) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_access_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MintedSVID.ProtoReflect.Descriptor instead.
+func (*MintedSVID) Descriptor() ([]byte, []int) {
+	return file_chancery_access_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *MintedSVID) GetSpiffeId() string {
+	if x != nil {
+		return x.SpiffeId
+	}
+	return ""
+}
+
+func (x *MintedSVID) GetExpires() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Expires
+	}
+	return nil
+}
+
+func (x *MintedSVID) GetToken() string {
+	if x != nil {
+		return x.Token
+	}
+	return ""
+}
+
+func (x *MintedSVID) GetChain() [][]byte {
+	if x != nil {
+		return x.Chain
+	}
+	return nil
+}
+
+func (x *MintedSVID) GetRoots() [][]byte {
+	if x != nil {
+		return x.Roots
+	}
+	return nil
+}
+
 type WhoAmIRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -32,7 +194,7 @@ type WhoAmIRequest struct {
 
 func (x *WhoAmIRequest) Reset() {
 	*x = WhoAmIRequest{}
-	mi := &file_chancery_access_proto_msgTypes[0]
+	mi := &file_chancery_access_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -44,7 +206,7 @@ func (x *WhoAmIRequest) String() string {
 func (*WhoAmIRequest) ProtoMessage() {}
 
 func (x *WhoAmIRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_access_proto_msgTypes[0]
+	mi := &file_chancery_access_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -57,7 +219,7 @@ func (x *WhoAmIRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WhoAmIRequest.ProtoReflect.Descriptor instead.
 func (*WhoAmIRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_access_proto_rawDescGZIP(), []int{0}
+	return file_chancery_access_proto_rawDescGZIP(), []int{2}
 }
 
 type WhoAmIResponse struct {
@@ -73,7 +235,7 @@ type WhoAmIResponse struct {
 
 func (x *WhoAmIResponse) Reset() {
 	*x = WhoAmIResponse{}
-	mi := &file_chancery_access_proto_msgTypes[1]
+	mi := &file_chancery_access_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -85,7 +247,7 @@ func (x *WhoAmIResponse) String() string {
 func (*WhoAmIResponse) ProtoMessage() {}
 
 func (x *WhoAmIResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_access_proto_msgTypes[1]
+	mi := &file_chancery_access_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -98,7 +260,7 @@ func (x *WhoAmIResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WhoAmIResponse.ProtoReflect.Descriptor instead.
 func (*WhoAmIResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_access_proto_rawDescGZIP(), []int{1}
+	return file_chancery_access_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *WhoAmIResponse) GetName() string {
@@ -147,7 +309,7 @@ type IssueAdminCertificateRequest struct {
 
 func (x *IssueAdminCertificateRequest) Reset() {
 	*x = IssueAdminCertificateRequest{}
-	mi := &file_chancery_access_proto_msgTypes[2]
+	mi := &file_chancery_access_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -159,7 +321,7 @@ func (x *IssueAdminCertificateRequest) String() string {
 func (*IssueAdminCertificateRequest) ProtoMessage() {}
 
 func (x *IssueAdminCertificateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_access_proto_msgTypes[2]
+	mi := &file_chancery_access_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -172,7 +334,7 @@ func (x *IssueAdminCertificateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IssueAdminCertificateRequest.ProtoReflect.Descriptor instead.
 func (*IssueAdminCertificateRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_access_proto_rawDescGZIP(), []int{2}
+	return file_chancery_access_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *IssueAdminCertificateRequest) GetIdentity() string {
@@ -205,7 +367,7 @@ type RefreshAdminCertificateRequest struct {
 
 func (x *RefreshAdminCertificateRequest) Reset() {
 	*x = RefreshAdminCertificateRequest{}
-	mi := &file_chancery_access_proto_msgTypes[3]
+	mi := &file_chancery_access_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -217,7 +379,7 @@ func (x *RefreshAdminCertificateRequest) String() string {
 func (*RefreshAdminCertificateRequest) ProtoMessage() {}
 
 func (x *RefreshAdminCertificateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_access_proto_msgTypes[3]
+	mi := &file_chancery_access_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -230,7 +392,7 @@ func (x *RefreshAdminCertificateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefreshAdminCertificateRequest.ProtoReflect.Descriptor instead.
 func (*RefreshAdminCertificateRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_access_proto_rawDescGZIP(), []int{3}
+	return file_chancery_access_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *RefreshAdminCertificateRequest) GetRoots() [][]byte {
@@ -252,7 +414,7 @@ type AdminCertificate struct {
 
 func (x *AdminCertificate) Reset() {
 	*x = AdminCertificate{}
-	mi := &file_chancery_access_proto_msgTypes[4]
+	mi := &file_chancery_access_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -264,7 +426,7 @@ func (x *AdminCertificate) String() string {
 func (*AdminCertificate) ProtoMessage() {}
 
 func (x *AdminCertificate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_access_proto_msgTypes[4]
+	mi := &file_chancery_access_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -277,7 +439,7 @@ func (x *AdminCertificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdminCertificate.ProtoReflect.Descriptor instead.
 func (*AdminCertificate) Descriptor() ([]byte, []int) {
-	return file_chancery_access_proto_rawDescGZIP(), []int{4}
+	return file_chancery_access_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *AdminCertificate) GetChain() [][]byte {
@@ -312,7 +474,22 @@ var File_chancery_access_proto protoreflect.FileDescriptor
 
 const file_chancery_access_proto_rawDesc = "" +
 	"\n" +
-	"\x15chancery_access.proto\x12\vchancery.v1\x1a\x1egoogle/protobuf/duration.proto\"\x0f\n" +
+	"\x15chancery_access.proto\x12\vchancery.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\xc9\x01\n" +
+	"\x0fMintSVIDRequest\x12\x1b\n" +
+	"\tspiffe_id\x18\x01 \x01(\tR\bspiffeId\x12+\n" +
+	"\x03ttl\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x03ttl\x12\x1c\n" +
+	"\taudiences\x18\x03 \x03(\tR\taudiences\x12\x10\n" +
+	"\x03csr\x18\x04 \x01(\fR\x03csr\x12\x1b\n" +
+	"\tdns_names\x18\x05 \x03(\tR\bdnsNames\x12\x1f\n" +
+	"\vcommon_name\x18\x06 \x01(\tR\n" +
+	"commonName\"\xa1\x01\n" +
+	"\n" +
+	"MintedSVID\x12\x1b\n" +
+	"\tspiffe_id\x18\x01 \x01(\tR\bspiffeId\x124\n" +
+	"\aexpires\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\aexpires\x12\x14\n" +
+	"\x05token\x18\x03 \x01(\tR\x05token\x12\x14\n" +
+	"\x05chain\x18\x04 \x03(\fR\x05chain\x12\x14\n" +
+	"\x05roots\x18\x05 \x03(\fR\x05roots\"\x0f\n" +
 	"\rWhoAmIRequest\"\x8d\x01\n" +
 	"\x0eWhoAmIResponse\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
@@ -334,7 +511,9 @@ const file_chancery_access_proto_rawDesc = "" +
 	"\x06Access\x12A\n" +
 	"\x06WhoAmI\x12\x1a.chancery.v1.WhoAmIRequest\x1a\x1b.chancery.v1.WhoAmIResponse\x12a\n" +
 	"\x15IssueAdminCertificate\x12).chancery.v1.IssueAdminCertificateRequest\x1a\x1d.chancery.v1.AdminCertificate\x12e\n" +
-	"\x17RefreshAdminCertificate\x12+.chancery.v1.RefreshAdminCertificateRequest\x1a\x1d.chancery.v1.AdminCertificateB<Z:github.com/chancery-project/chancery/internal/api/accessv1b\x06proto3"
+	"\x17RefreshAdminCertificate\x12+.chancery.v1.RefreshAdminCertificateRequest\x1a\x1d.chancery.v1.AdminCertificate2I\n" +
+	"\x04Mint\x12A\n" +
+	"\bMintSVID\x12\x1c.chancery.v1.MintSVIDRequest\x1a\x17.chancery.v1.MintedSVIDB<Z:github.com/chancery-project/chancery/internal/api/accessv1b\x06proto3"
 
 var (
 	file_chancery_access_proto_rawDescOnce sync.Once
@@ -348,28 +527,35 @@ func file_chancery_access_proto_rawDescGZIP() []byte {
 	return file_chancery_access_proto_rawDescData
 }
 
-var file_chancery_access_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
+var file_chancery_access_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
 var file_chancery_access_proto_goTypes = []any{
-	(*WhoAmIRequest)(nil),                  // 0: chancery.v1.WhoAmIRequest
-	(*WhoAmIResponse)(nil),                 // 1: chancery.v1.WhoAmIResponse
-	(*IssueAdminCertificateRequest)(nil),   // 2: chancery.v1.IssueAdminCertificateRequest
-	(*RefreshAdminCertificateRequest)(nil), // 3: chancery.v1.RefreshAdminCertificateRequest
-	(*AdminCertificate)(nil),               // 4: chancery.v1.AdminCertificate
-	(*durationpb.Duration)(nil),            // 5: google.protobuf.Duration
+	(*MintSVIDRequest)(nil),                // 0: chancery.v1.MintSVIDRequest
+	(*MintedSVID)(nil),                     // 1: chancery.v1.MintedSVID
+	(*WhoAmIRequest)(nil),                  // 2: chancery.v1.WhoAmIRequest
+	(*WhoAmIResponse)(nil),                 // 3: chancery.v1.WhoAmIResponse
+	(*IssueAdminCertificateRequest)(nil),   // 4: chancery.v1.IssueAdminCertificateRequest
+	(*RefreshAdminCertificateRequest)(nil), // 5: chancery.v1.RefreshAdminCertificateRequest
+	(*AdminCertificate)(nil),               // 6: chancery.v1.AdminCertificate
+	(*durationpb.Duration)(nil),            // 7: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),          // 8: google.protobuf.Timestamp
 }
 var file_chancery_access_proto_depIdxs = []int32{
-	5, // 0: chancery.v1.IssueAdminCertificateRequest.ttl:type_name -> google.protobuf.Duration
-	0, // 1: chancery.v1.Access.WhoAmI:input_type -> chancery.v1.WhoAmIRequest
-	2, // 2: chancery.v1.Access.IssueAdminCertificate:input_type -> chancery.v1.IssueAdminCertificateRequest
-	3, // 3: chancery.v1.Access.RefreshAdminCertificate:input_type -> chancery.v1.RefreshAdminCertificateRequest
-	1, // 4: chancery.v1.Access.WhoAmI:output_type -> chancery.v1.WhoAmIResponse
-	4, // 5: chancery.v1.Access.IssueAdminCertificate:output_type -> chancery.v1.AdminCertificate
-	4, // 6: chancery.v1.Access.RefreshAdminCertificate:output_type -> chancery.v1.AdminCertificate
-	4, // [4:7] is the sub-list for method output_type
-	1, // [1:4] is the sub-list for method input_type
-	1, // [1:1] is the sub-list for extension type_name
-	1, // [1:1] is the sub-list for extension extendee
-	0, // [0:1] is the sub-list for field type_name
+	7, // 0: chancery.v1.MintSVIDRequest.ttl:type_name -> google.protobuf.Duration
+	8, // 1: chancery.v1.MintedSVID.expires:type_name -> google.protobuf.Timestamp
+	7, // 2: chancery.v1.IssueAdminCertificateRequest.ttl:type_name -> google.protobuf.Duration
+	2, // 3: chancery.v1.Access.WhoAmI:input_type -> chancery.v1.WhoAmIRequest
+	4, // 4: chancery.v1.Access.IssueAdminCertificate:input_type -> chancery.v1.IssueAdminCertificateRequest
+	5, // 5: chancery.v1.Access.RefreshAdminCertificate:input_type -> chancery.v1.RefreshAdminCertificateRequest
+	0, // 6: chancery.v1.Mint.MintSVID:input_type -> chancery.v1.MintSVIDRequest
+	3, // 7: chancery.v1.Access.WhoAmI:output_type -> chancery.v1.WhoAmIResponse
+	6, // 8: chancery.v1.Access.IssueAdminCertificate:output_type -> chancery.v1.AdminCertificate
+	6, // 9: chancery.v1.Access.RefreshAdminCertificate:output_type -> chancery.v1.AdminCertificate
+	1, // 10: chancery.v1.Mint.MintSVID:output_type -> chancery.v1.MintedSVID
+	7, // [7:11] is the sub-list for method output_type
+	3, // [3:7] is the sub-list for method input_type
+	3, // [3:3] is the sub-list for extension type_name
+	3, // [3:3] is the sub-list for extension extendee
+	0, // [0:3] is the sub-list for field type_name
 }
 
 func init() { file_chancery_access_proto_init() }
@@ -383,9 +569,9 @@ func file_chancery_access_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_access_proto_rawDesc), len(file_chancery_access_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   5,
+			NumMessages:   7,
 			NumExtensions: 0,
-			NumServices:   1,
+			NumServices:   2,
 		},
 		GoTypes:           file_chancery_access_proto_goTypes,
 		DependencyIndexes: file_chancery_access_proto_depIdxs,

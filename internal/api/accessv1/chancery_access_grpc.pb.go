@@ -10,6 +10,7 @@ package accessv1
 
 import (
 	context "context"
+
 	grpc "google.golang.org/grpc"
 	codes "google.golang.org/grpc/codes"
 	status "google.golang.org/grpc/status"
@@ -204,6 +205,114 @@ var Access_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "RefreshAdminCertificate",
 			Handler:    _Access_RefreshAdminCertificate_Handler,
+		},
+	},
+	Streams:  []grpc.StreamDesc{},
+	Metadata: "chancery_access.proto",
+}
+
+const (
+	Mint_MintSVID_FullMethodName = "/chancery.v1.Mint/MintSVID"
+)
+
+// MintClient is the client API for Mint service.
+//
+// For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
+//
+// Mint is part of the admin API.
+type MintClient interface {
+	// MintSVID issues a short-lived SVID for a test. It cannot be renewed.
+	MintSVID(ctx context.Context, in *MintSVIDRequest, opts ...grpc.CallOption) (*MintedSVID, error)
+}
+
+type mintClient struct {
+	cc grpc.ClientConnInterface
+}
+
+func NewMintClient(cc grpc.ClientConnInterface) MintClient {
+	return &mintClient{cc}
+}
+
+func (c *mintClient) MintSVID(ctx context.Context, in *MintSVIDRequest, opts ...grpc.CallOption) (*MintedSVID, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(MintedSVID)
+	err := c.cc.Invoke(ctx, Mint_MintSVID_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+// MintServer is the server API for Mint service.
+// All implementations must embed UnimplementedMintServer
+// for forward compatibility.
+//
+// Mint is part of the admin API.
+type MintServer interface {
+	// MintSVID issues a short-lived SVID for a test. It cannot be renewed.
+	MintSVID(context.Context, *MintSVIDRequest) (*MintedSVID, error)
+	mustEmbedUnimplementedMintServer()
+}
+
+// UnimplementedMintServer must be embedded to have
+// forward compatible implementations.
+//
+// NOTE: this should be embedded by value instead of pointer to avoid a nil
+// pointer dereference when methods are called.
+type UnimplementedMintServer struct{}
+
+func (UnimplementedMintServer) MintSVID(context.Context, *MintSVIDRequest) (*MintedSVID, error) {
+	return nil, status.Error(codes.Unimplemented, "method MintSVID not implemented")
+}
+func (UnimplementedMintServer) mustEmbedUnimplementedMintServer() {}
+func (UnimplementedMintServer) testEmbeddedByValue()              {}
+
+// UnsafeMintServer may be embedded to opt out of forward compatibility for this service.
+// Use of this interface is not recommended, as added methods to MintServer will
+// result in compilation errors.
+type UnsafeMintServer interface {
+	mustEmbedUnimplementedMintServer()
+}
+
+func RegisterMintServer(s grpc.ServiceRegistrar, srv MintServer) {
+	// If the following call panics, it indicates UnimplementedMintServer was
+	// embedded by pointer and is nil.  This will cause panics if an
+	// unimplemented method is ever invoked, so we test this at initialization
+	// time to prevent it from happening at runtime later due to I/O.
+	if t, ok := srv.(interface{ testEmbeddedByValue() }); ok {
+		t.testEmbeddedByValue()
+	}
+	s.RegisterService(&Mint_ServiceDesc, srv)
+}
+
+func _Mint_MintSVID_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(MintSVIDRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(MintServer).MintSVID(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Mint_MintSVID_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(MintServer).MintSVID(ctx, req.(*MintSVIDRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+// Mint_ServiceDesc is the grpc.ServiceDesc for Mint service.
+// It's only intended for direct use with grpc.RegisterService,
+// and not to be introspected or modified (even as a copy)
+var Mint_ServiceDesc = grpc.ServiceDesc{
+	ServiceName: "chancery.v1.Mint",
+	HandlerType: (*MintServer)(nil),
+	Methods: []grpc.MethodDesc{
+		{
+			MethodName: "MintSVID",
+			Handler:    _Mint_MintSVID_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -9,13 +9,14 @@
 package jwtv1
 
 import (
+	reflect "reflect"
+	sync "sync"
+	unsafe "unsafe"
+
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	durationpb "google.golang.org/protobuf/types/known/durationpb"
 	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
-	reflect "reflect"
-	sync "sync"
-	unsafe "unsafe"
 )
 
 const (
@@ -28,7 +29,9 @@ const (
 type ListJWTKeysRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Also return the documents of OIDC discovery, or fail if there are none.
-	Discovery     bool `protobuf:"varint,1,opt,name=discovery,proto3" json:"discovery,omitempty"`
+	Discovery bool `protobuf:"varint,1,opt,name=discovery,proto3" json:"discovery,omitempty"`
+	// The ID of a tainted key. The server then waits for its agents, as TaintJWTKey does.
+	AwaitTaint    string `protobuf:"bytes,2,opt,name=await_taint,json=awaitTaint,proto3" json:"await_taint,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -68,6 +71,13 @@ func (x *ListJWTKeysRequest) GetDiscovery() bool {
 		return x.Discovery
 	}
 	return false
+}
+
+func (x *ListJWTKeysRequest) GetAwaitTaint() string {
+	if x != nil {
+		return x.AwaitTaint
+	}
+	return ""
 }
 
 type RotateJWTKeyRequest struct {
@@ -526,9 +536,11 @@ var File_chancery_jwtkeys_proto protoreflect.FileDescriptor
 
 const file_chancery_jwtkeys_proto_rawDesc = "" +
 	"\n" +
-	"\x16chancery_jwtkeys.proto\x12\vchancery.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"2\n" +
+	"\x16chancery_jwtkeys.proto\x12\vchancery.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"S\n" +
 	"\x12ListJWTKeysRequest\x12\x1c\n" +
-	"\tdiscovery\x18\x01 \x01(\bR\tdiscovery\"\x15\n" +
+	"\tdiscovery\x18\x01 \x01(\bR\tdiscovery\x12\x1f\n" +
+	"\vawait_taint\x18\x02 \x01(\tR\n" +
+	"awaitTaint\"\x15\n" +
 	"\x13RotateJWTKeyRequest\"$\n" +
 	"\x12TaintJWTKeyRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\"\xfa\x02\n" +

@@ -7,13 +7,15 @@
 package operatorv1
 
 import (
-	chanceryv1 "github.com/chancery-project/chancery/api/chanceryv1"
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
-	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
+
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
+	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
+
+	chanceryv1 "github.com/chancery-project/chancery/api/chanceryv1"
 )
 
 const (
@@ -23,6 +25,251 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// Relayed stands for the request or a response of the named RPC.
+type Relayed struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Relayed) Reset() {
+	*x = Relayed{}
+	mi := &file_chancery_operator_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Relayed) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Relayed) ProtoMessage() {}
+
+func (x *Relayed) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_operator_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Relayed.ProtoReflect.Descriptor instead.
+func (*Relayed) Descriptor() ([]byte, []int) {
+	return file_chancery_operator_proto_rawDescGZIP(), []int{0}
+}
+
+type ListSVIDsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListSVIDsRequest) Reset() {
+	*x = ListSVIDsRequest{}
+	mi := &file_chancery_operator_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListSVIDsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListSVIDsRequest) ProtoMessage() {}
+
+func (x *ListSVIDsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_operator_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListSVIDsRequest.ProtoReflect.Descriptor instead.
+func (*ListSVIDsRequest) Descriptor() ([]byte, []int) {
+	return file_chancery_operator_proto_rawDescGZIP(), []int{1}
+}
+
+type SVIDList struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Svids []*ListedSVID          `protobuf:"bytes,1,rep,name=svids,proto3" json:"svids,omitempty"`
+	// Why some are missing. Empty if none is.
+	Incomplete    string `protobuf:"bytes,2,opt,name=incomplete,proto3" json:"incomplete,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SVIDList) Reset() {
+	*x = SVIDList{}
+	mi := &file_chancery_operator_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SVIDList) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SVIDList) ProtoMessage() {}
+
+func (x *SVIDList) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_operator_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SVIDList.ProtoReflect.Descriptor instead.
+func (*SVIDList) Descriptor() ([]byte, []int) {
+	return file_chancery_operator_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *SVIDList) GetSvids() []*ListedSVID {
+	if x != nil {
+		return x.Svids
+	}
+	return nil
+}
+
+func (x *SVIDList) GetIncomplete() string {
+	if x != nil {
+		return x.Incomplete
+	}
+	return ""
+}
+
+// ListedSVID is a certificate. One replica may report its use, while another has it in its log.
+type ListedSVID struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	SpiffeId string                 `protobuf:"bytes,1,opt,name=spiffe_id,json=spiffeId,proto3" json:"spiffe_id,omitempty"`
+	Serial   []byte                 `protobuf:"bytes,2,opt,name=serial,proto3" json:"serial,omitempty"`
+	NotAfter *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=not_after,json=notAfter,proto3" json:"not_after,omitempty"`
+	Revoked  bool                   `protobuf:"varint,4,opt,name=revoked,proto3" json:"revoked,omitempty"`
+	// As in IdentityInUse. via is empty unless the certificate is in use at this replica.
+	Cluster string `protobuf:"bytes,5,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	Pod     string `protobuf:"bytes,6,opt,name=pod,proto3" json:"pod,omitempty"`
+	Node    string `protobuf:"bytes,7,opt,name=node,proto3" json:"node,omitempty"`
+	Via     string `protobuf:"bytes,8,opt,name=via,proto3" json:"via,omitempty"`
+	// From the log. A renewal has the same holder.
+	Subject       string `protobuf:"bytes,9,opt,name=subject,proto3" json:"subject,omitempty"`
+	Holder        uint64 `protobuf:"fixed64,10,opt,name=holder,proto3" json:"holder,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListedSVID) Reset() {
+	*x = ListedSVID{}
+	mi := &file_chancery_operator_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListedSVID) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListedSVID) ProtoMessage() {}
+
+func (x *ListedSVID) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_operator_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListedSVID.ProtoReflect.Descriptor instead.
+func (*ListedSVID) Descriptor() ([]byte, []int) {
+	return file_chancery_operator_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *ListedSVID) GetSpiffeId() string {
+	if x != nil {
+		return x.SpiffeId
+	}
+	return ""
+}
+
+func (x *ListedSVID) GetSerial() []byte {
+	if x != nil {
+		return x.Serial
+	}
+	return nil
+}
+
+func (x *ListedSVID) GetNotAfter() *timestamppb.Timestamp {
+	if x != nil {
+		return x.NotAfter
+	}
+	return nil
+}
+
+func (x *ListedSVID) GetRevoked() bool {
+	if x != nil {
+		return x.Revoked
+	}
+	return false
+}
+
+func (x *ListedSVID) GetCluster() string {
+	if x != nil {
+		return x.Cluster
+	}
+	return ""
+}
+
+func (x *ListedSVID) GetPod() string {
+	if x != nil {
+		return x.Pod
+	}
+	return ""
+}
+
+func (x *ListedSVID) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *ListedSVID) GetVia() string {
+	if x != nil {
+		return x.Via
+	}
+	return ""
+}
+
+func (x *ListedSVID) GetSubject() string {
+	if x != nil {
+		return x.Subject
+	}
+	return ""
+}
+
+func (x *ListedSVID) GetHolder() uint64 {
+	if x != nil {
+		return x.Holder
+	}
+	return 0
+}
+
 type DescribeServerRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -31,7 +278,7 @@ type DescribeServerRequest struct {
 
 func (x *DescribeServerRequest) Reset() {
 	*x = DescribeServerRequest{}
-	mi := &file_chancery_operator_proto_msgTypes[0]
+	mi := &file_chancery_operator_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -43,7 +290,7 @@ func (x *DescribeServerRequest) String() string {
 func (*DescribeServerRequest) ProtoMessage() {}
 
 func (x *DescribeServerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_operator_proto_msgTypes[0]
+	mi := &file_chancery_operator_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -56,7 +303,7 @@ func (x *DescribeServerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeServerRequest.ProtoReflect.Descriptor instead.
 func (*DescribeServerRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_operator_proto_rawDescGZIP(), []int{0}
+	return file_chancery_operator_proto_rawDescGZIP(), []int{4}
 }
 
 type ServerDescription struct {
@@ -82,7 +329,7 @@ type ServerDescription struct {
 
 func (x *ServerDescription) Reset() {
 	*x = ServerDescription{}
-	mi := &file_chancery_operator_proto_msgTypes[1]
+	mi := &file_chancery_operator_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -94,7 +341,7 @@ func (x *ServerDescription) String() string {
 func (*ServerDescription) ProtoMessage() {}
 
 func (x *ServerDescription) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_operator_proto_msgTypes[1]
+	mi := &file_chancery_operator_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -107,7 +354,7 @@ func (x *ServerDescription) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServerDescription.ProtoReflect.Descriptor instead.
 func (*ServerDescription) Descriptor() ([]byte, []int) {
-	return file_chancery_operator_proto_rawDescGZIP(), []int{1}
+	return file_chancery_operator_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ServerDescription) GetReplica() string {
@@ -185,7 +432,7 @@ type ListedReplica struct {
 
 func (x *ListedReplica) Reset() {
 	*x = ListedReplica{}
-	mi := &file_chancery_operator_proto_msgTypes[2]
+	mi := &file_chancery_operator_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -197,7 +444,7 @@ func (x *ListedReplica) String() string {
 func (*ListedReplica) ProtoMessage() {}
 
 func (x *ListedReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_operator_proto_msgTypes[2]
+	mi := &file_chancery_operator_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -210,7 +457,7 @@ func (x *ListedReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListedReplica.ProtoReflect.Descriptor instead.
 func (*ListedReplica) Descriptor() ([]byte, []int) {
-	return file_chancery_operator_proto_rawDescGZIP(), []int{2}
+	return file_chancery_operator_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ListedReplica) GetName() string {
@@ -242,7 +489,7 @@ type DiagnoseRequest struct {
 
 func (x *DiagnoseRequest) Reset() {
 	*x = DiagnoseRequest{}
-	mi := &file_chancery_operator_proto_msgTypes[3]
+	mi := &file_chancery_operator_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -254,7 +501,7 @@ func (x *DiagnoseRequest) String() string {
 func (*DiagnoseRequest) ProtoMessage() {}
 
 func (x *DiagnoseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_operator_proto_msgTypes[3]
+	mi := &file_chancery_operator_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -267,7 +514,7 @@ func (x *DiagnoseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DiagnoseRequest.ProtoReflect.Descriptor instead.
 func (*DiagnoseRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_operator_proto_rawDescGZIP(), []int{3}
+	return file_chancery_operator_proto_rawDescGZIP(), []int{7}
 }
 
 type Diagnosis struct {
@@ -282,7 +529,7 @@ type Diagnosis struct {
 
 func (x *Diagnosis) Reset() {
 	*x = Diagnosis{}
-	mi := &file_chancery_operator_proto_msgTypes[4]
+	mi := &file_chancery_operator_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -294,7 +541,7 @@ func (x *Diagnosis) String() string {
 func (*Diagnosis) ProtoMessage() {}
 
 func (x *Diagnosis) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_operator_proto_msgTypes[4]
+	mi := &file_chancery_operator_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -307,7 +554,7 @@ func (x *Diagnosis) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Diagnosis.ProtoReflect.Descriptor instead.
 func (*Diagnosis) Descriptor() ([]byte, []int) {
-	return file_chancery_operator_proto_rawDescGZIP(), []int{4}
+	return file_chancery_operator_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Diagnosis) GetReport() []byte {
@@ -339,7 +586,7 @@ type ExportCheckedStateRequest struct {
 
 func (x *ExportCheckedStateRequest) Reset() {
 	*x = ExportCheckedStateRequest{}
-	mi := &file_chancery_operator_proto_msgTypes[5]
+	mi := &file_chancery_operator_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -351,7 +598,7 @@ func (x *ExportCheckedStateRequest) String() string {
 func (*ExportCheckedStateRequest) ProtoMessage() {}
 
 func (x *ExportCheckedStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_operator_proto_msgTypes[5]
+	mi := &file_chancery_operator_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -364,7 +611,7 @@ func (x *ExportCheckedStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportCheckedStateRequest.ProtoReflect.Descriptor instead.
 func (*ExportCheckedStateRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_operator_proto_rawDescGZIP(), []int{5}
+	return file_chancery_operator_proto_rawDescGZIP(), []int{9}
 }
 
 type CheckedExport struct {
@@ -379,7 +626,7 @@ type CheckedExport struct {
 
 func (x *CheckedExport) Reset() {
 	*x = CheckedExport{}
-	mi := &file_chancery_operator_proto_msgTypes[6]
+	mi := &file_chancery_operator_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -391,7 +638,7 @@ func (x *CheckedExport) String() string {
 func (*CheckedExport) ProtoMessage() {}
 
 func (x *CheckedExport) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_operator_proto_msgTypes[6]
+	mi := &file_chancery_operator_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -404,7 +651,7 @@ func (x *CheckedExport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckedExport.ProtoReflect.Descriptor instead.
 func (*CheckedExport) Descriptor() ([]byte, []int) {
-	return file_chancery_operator_proto_rawDescGZIP(), []int{6}
+	return file_chancery_operator_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *CheckedExport) GetExport() []byte {
@@ -440,7 +687,7 @@ type SearchLogRequest struct {
 
 func (x *SearchLogRequest) Reset() {
 	*x = SearchLogRequest{}
-	mi := &file_chancery_operator_proto_msgTypes[7]
+	mi := &file_chancery_operator_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -452,7 +699,7 @@ func (x *SearchLogRequest) String() string {
 func (*SearchLogRequest) ProtoMessage() {}
 
 func (x *SearchLogRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_operator_proto_msgTypes[7]
+	mi := &file_chancery_operator_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -465,7 +712,7 @@ func (x *SearchLogRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SearchLogRequest.ProtoReflect.Descriptor instead.
 func (*SearchLogRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_operator_proto_rawDescGZIP(), []int{7}
+	return file_chancery_operator_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *SearchLogRequest) GetSerials() []string {
@@ -499,7 +746,7 @@ type LogEntry struct {
 
 func (x *LogEntry) Reset() {
 	*x = LogEntry{}
-	mi := &file_chancery_operator_proto_msgTypes[8]
+	mi := &file_chancery_operator_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -511,7 +758,7 @@ func (x *LogEntry) String() string {
 func (*LogEntry) ProtoMessage() {}
 
 func (x *LogEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_operator_proto_msgTypes[8]
+	mi := &file_chancery_operator_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -524,7 +771,7 @@ func (x *LogEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogEntry.ProtoReflect.Descriptor instead.
 func (*LogEntry) Descriptor() ([]byte, []int) {
-	return file_chancery_operator_proto_rawDescGZIP(), []int{8}
+	return file_chancery_operator_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *LogEntry) GetIndex() int64 {
@@ -550,7 +797,7 @@ type ProveSerialRequest struct {
 
 func (x *ProveSerialRequest) Reset() {
 	*x = ProveSerialRequest{}
-	mi := &file_chancery_operator_proto_msgTypes[9]
+	mi := &file_chancery_operator_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -562,7 +809,7 @@ func (x *ProveSerialRequest) String() string {
 func (*ProveSerialRequest) ProtoMessage() {}
 
 func (x *ProveSerialRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_operator_proto_msgTypes[9]
+	mi := &file_chancery_operator_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -575,7 +822,7 @@ func (x *ProveSerialRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProveSerialRequest.ProtoReflect.Descriptor instead.
 func (*ProveSerialRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_operator_proto_rawDescGZIP(), []int{9}
+	return file_chancery_operator_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ProveSerialRequest) GetSerial() string {
@@ -597,7 +844,7 @@ type SerialProof struct {
 
 func (x *SerialProof) Reset() {
 	*x = SerialProof{}
-	mi := &file_chancery_operator_proto_msgTypes[10]
+	mi := &file_chancery_operator_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -609,7 +856,7 @@ func (x *SerialProof) String() string {
 func (*SerialProof) ProtoMessage() {}
 
 func (x *SerialProof) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_operator_proto_msgTypes[10]
+	mi := &file_chancery_operator_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -622,7 +869,7 @@ func (x *SerialProof) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SerialProof.ProtoReflect.Descriptor instead.
 func (*SerialProof) Descriptor() ([]byte, []int) {
-	return file_chancery_operator_proto_rawDescGZIP(), []int{10}
+	return file_chancery_operator_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *SerialProof) GetProof() []byte {
@@ -647,7 +894,7 @@ type CopyLogRequest struct {
 
 func (x *CopyLogRequest) Reset() {
 	*x = CopyLogRequest{}
-	mi := &file_chancery_operator_proto_msgTypes[11]
+	mi := &file_chancery_operator_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -659,7 +906,7 @@ func (x *CopyLogRequest) String() string {
 func (*CopyLogRequest) ProtoMessage() {}
 
 func (x *CopyLogRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_operator_proto_msgTypes[11]
+	mi := &file_chancery_operator_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -672,7 +919,7 @@ func (x *CopyLogRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CopyLogRequest.ProtoReflect.Descriptor instead.
 func (*CopyLogRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_operator_proto_rawDescGZIP(), []int{11}
+	return file_chancery_operator_proto_rawDescGZIP(), []int{15}
 }
 
 // LogFilePart continues the file of the previous part if it has the same name.
@@ -687,7 +934,7 @@ type LogFilePart struct {
 
 func (x *LogFilePart) Reset() {
 	*x = LogFilePart{}
-	mi := &file_chancery_operator_proto_msgTypes[12]
+	mi := &file_chancery_operator_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -699,7 +946,7 @@ func (x *LogFilePart) String() string {
 func (*LogFilePart) ProtoMessage() {}
 
 func (x *LogFilePart) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_operator_proto_msgTypes[12]
+	mi := &file_chancery_operator_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -712,7 +959,7 @@ func (x *LogFilePart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogFilePart.ProtoReflect.Descriptor instead.
 func (*LogFilePart) Descriptor() ([]byte, []int) {
-	return file_chancery_operator_proto_rawDescGZIP(), []int{12}
+	return file_chancery_operator_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *LogFilePart) GetName() string {
@@ -743,7 +990,7 @@ type ListAuditRecordsRequest struct {
 
 func (x *ListAuditRecordsRequest) Reset() {
 	*x = ListAuditRecordsRequest{}
-	mi := &file_chancery_operator_proto_msgTypes[13]
+	mi := &file_chancery_operator_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -755,7 +1002,7 @@ func (x *ListAuditRecordsRequest) String() string {
 func (*ListAuditRecordsRequest) ProtoMessage() {}
 
 func (x *ListAuditRecordsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_operator_proto_msgTypes[13]
+	mi := &file_chancery_operator_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -768,7 +1015,7 @@ func (x *ListAuditRecordsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuditRecordsRequest.ProtoReflect.Descriptor instead.
 func (*ListAuditRecordsRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_operator_proto_rawDescGZIP(), []int{13}
+	return file_chancery_operator_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ListAuditRecordsRequest) GetSince() *timestamppb.Timestamp {
@@ -813,7 +1060,7 @@ type AuditRecords struct {
 
 func (x *AuditRecords) Reset() {
 	*x = AuditRecords{}
-	mi := &file_chancery_operator_proto_msgTypes[14]
+	mi := &file_chancery_operator_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -825,7 +1072,7 @@ func (x *AuditRecords) String() string {
 func (*AuditRecords) ProtoMessage() {}
 
 func (x *AuditRecords) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_operator_proto_msgTypes[14]
+	mi := &file_chancery_operator_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -838,7 +1085,7 @@ func (x *AuditRecords) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditRecords.ProtoReflect.Descriptor instead.
 func (*AuditRecords) Descriptor() ([]byte, []int) {
-	return file_chancery_operator_proto_rawDescGZIP(), []int{14}
+	return file_chancery_operator_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *AuditRecords) GetRecords() [][]byte {
@@ -875,7 +1122,7 @@ type ChangeFormatRequest struct {
 
 func (x *ChangeFormatRequest) Reset() {
 	*x = ChangeFormatRequest{}
-	mi := &file_chancery_operator_proto_msgTypes[15]
+	mi := &file_chancery_operator_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -887,7 +1134,7 @@ func (x *ChangeFormatRequest) String() string {
 func (*ChangeFormatRequest) ProtoMessage() {}
 
 func (x *ChangeFormatRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_operator_proto_msgTypes[15]
+	mi := &file_chancery_operator_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -900,7 +1147,7 @@ func (x *ChangeFormatRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeFormatRequest.ProtoReflect.Descriptor instead.
 func (*ChangeFormatRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_operator_proto_rawDescGZIP(), []int{15}
+	return file_chancery_operator_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ChangeFormatRequest) GetFormat() uint32 {
@@ -938,7 +1185,7 @@ type FormatChange struct {
 
 func (x *FormatChange) Reset() {
 	*x = FormatChange{}
-	mi := &file_chancery_operator_proto_msgTypes[16]
+	mi := &file_chancery_operator_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -950,7 +1197,7 @@ func (x *FormatChange) String() string {
 func (*FormatChange) ProtoMessage() {}
 
 func (x *FormatChange) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_operator_proto_msgTypes[16]
+	mi := &file_chancery_operator_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -963,7 +1210,7 @@ func (x *FormatChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FormatChange.ProtoReflect.Descriptor instead.
 func (*FormatChange) Descriptor() ([]byte, []int) {
-	return file_chancery_operator_proto_rawDescGZIP(), []int{16}
+	return file_chancery_operator_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *FormatChange) GetFrom() uint32 {
@@ -998,7 +1245,27 @@ var File_chancery_operator_proto protoreflect.FileDescriptor
 
 const file_chancery_operator_proto_rawDesc = "" +
 	"\n" +
-	"\x17chancery_operator.proto\x12\vchancery.v1\x1a\x0echancery.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\x17\n" +
+	"\x17chancery_operator.proto\x12\vchancery.v1\x1a\x0echancery.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"\t\n" +
+	"\aRelayed\"\x12\n" +
+	"\x10ListSVIDsRequest\"Y\n" +
+	"\bSVIDList\x12-\n" +
+	"\x05svids\x18\x01 \x03(\v2\x17.chancery.v1.ListedSVIDR\x05svids\x12\x1e\n" +
+	"\n" +
+	"incomplete\x18\x02 \x01(\tR\n" +
+	"incomplete\"\x98\x02\n" +
+	"\n" +
+	"ListedSVID\x12\x1b\n" +
+	"\tspiffe_id\x18\x01 \x01(\tR\bspiffeId\x12\x16\n" +
+	"\x06serial\x18\x02 \x01(\fR\x06serial\x127\n" +
+	"\tnot_after\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\bnotAfter\x12\x18\n" +
+	"\arevoked\x18\x04 \x01(\bR\arevoked\x12\x18\n" +
+	"\acluster\x18\x05 \x01(\tR\acluster\x12\x10\n" +
+	"\x03pod\x18\x06 \x01(\tR\x03pod\x12\x12\n" +
+	"\x04node\x18\a \x01(\tR\x04node\x12\x10\n" +
+	"\x03via\x18\b \x01(\tR\x03via\x12\x18\n" +
+	"\asubject\x18\t \x01(\tR\asubject\x12\x16\n" +
+	"\x06holder\x18\n" +
+	" \x01(\x06R\x06holder\"\x17\n" +
 	"\x15DescribeServerRequest\"\xe9\x02\n" +
 	"\x11ServerDescription\x12\x18\n" +
 	"\areplica\x18\x01 \x01(\tR\areplica\x12!\n" +
@@ -1062,7 +1329,7 @@ const file_chancery_operator_proto_rawDesc = "" +
 	"\x04from\x18\x01 \x01(\rR\x04from\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\rR\x02to\x12\x16\n" +
 	"\x06newest\x18\x03 \x01(\rR\x06newest\x12\x16\n" +
-	"\x06effect\x18\x04 \x01(\tR\x06effect2\xbc\x05\n" +
+	"\x06effect\x18\x04 \x01(\tR\x06effect2\xff\x05\n" +
 	"\bOperator\x12T\n" +
 	"\x0eDescribeServer\x12\".chancery.v1.DescribeServerRequest\x1a\x1e.chancery.v1.ServerDescription\x12@\n" +
 	"\bDiagnose\x12\x1c.chancery.v1.DiagnoseRequest\x1a\x16.chancery.v1.Diagnosis\x12X\n" +
@@ -1072,7 +1339,10 @@ const file_chancery_operator_proto_rawDesc = "" +
 	"\vProveSerial\x12\x1f.chancery.v1.ProveSerialRequest\x1a\x18.chancery.v1.SerialProof\x12B\n" +
 	"\aCopyLog\x12\x1b.chancery.v1.CopyLogRequest\x1a\x18.chancery.v1.LogFilePart0\x01\x12S\n" +
 	"\x10ListAuditRecords\x12$.chancery.v1.ListAuditRecordsRequest\x1a\x19.chancery.v1.AuditRecords\x12K\n" +
-	"\fChangeFormat\x12 .chancery.v1.ChangeFormatRequest\x1a\x19.chancery.v1.FormatChangeB>Z<github.com/chancery-project/chancery/internal/api/operatorv1b\x06proto3"
+	"\fChangeFormat\x12 .chancery.v1.ChangeFormatRequest\x1a\x19.chancery.v1.FormatChange\x12A\n" +
+	"\tListSVIDs\x12\x1d.chancery.v1.ListSVIDsRequest\x1a\x15.chancery.v1.SVIDList2=\n" +
+	"\x05Relay\x124\n" +
+	"\x04Call\x12\x14.chancery.v1.Relayed\x1a\x14.chancery.v1.Relayed0\x01B>Z<github.com/chancery-project/chancery/internal/api/operatorv1b\x06proto3"
 
 var (
 	file_chancery_operator_proto_rawDescOnce sync.Once
@@ -1086,56 +1356,66 @@ func file_chancery_operator_proto_rawDescGZIP() []byte {
 	return file_chancery_operator_proto_rawDescData
 }
 
-var file_chancery_operator_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
+var file_chancery_operator_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
 var file_chancery_operator_proto_goTypes = []any{
-	(*DescribeServerRequest)(nil),     // 0: chancery.v1.DescribeServerRequest
-	(*ServerDescription)(nil),         // 1: chancery.v1.ServerDescription
-	(*ListedReplica)(nil),             // 2: chancery.v1.ListedReplica
-	(*DiagnoseRequest)(nil),           // 3: chancery.v1.DiagnoseRequest
-	(*Diagnosis)(nil),                 // 4: chancery.v1.Diagnosis
-	(*ExportCheckedStateRequest)(nil), // 5: chancery.v1.ExportCheckedStateRequest
-	(*CheckedExport)(nil),             // 6: chancery.v1.CheckedExport
-	(*SearchLogRequest)(nil),          // 7: chancery.v1.SearchLogRequest
-	(*LogEntry)(nil),                  // 8: chancery.v1.LogEntry
-	(*ProveSerialRequest)(nil),        // 9: chancery.v1.ProveSerialRequest
-	(*SerialProof)(nil),               // 10: chancery.v1.SerialProof
-	(*CopyLogRequest)(nil),            // 11: chancery.v1.CopyLogRequest
-	(*LogFilePart)(nil),               // 12: chancery.v1.LogFilePart
-	(*ListAuditRecordsRequest)(nil),   // 13: chancery.v1.ListAuditRecordsRequest
-	(*AuditRecords)(nil),              // 14: chancery.v1.AuditRecords
-	(*ChangeFormatRequest)(nil),       // 15: chancery.v1.ChangeFormatRequest
-	(*FormatChange)(nil),              // 16: chancery.v1.FormatChange
-	(*timestamppb.Timestamp)(nil),     // 17: google.protobuf.Timestamp
-	(*chanceryv1.RevokeRequest)(nil),  // 18: chancery.v1.RevokeRequest
-	(*chanceryv1.RevokeResponse)(nil), // 19: chancery.v1.RevokeResponse
+	(*Relayed)(nil),                   // 0: chancery.v1.Relayed
+	(*ListSVIDsRequest)(nil),          // 1: chancery.v1.ListSVIDsRequest
+	(*SVIDList)(nil),                  // 2: chancery.v1.SVIDList
+	(*ListedSVID)(nil),                // 3: chancery.v1.ListedSVID
+	(*DescribeServerRequest)(nil),     // 4: chancery.v1.DescribeServerRequest
+	(*ServerDescription)(nil),         // 5: chancery.v1.ServerDescription
+	(*ListedReplica)(nil),             // 6: chancery.v1.ListedReplica
+	(*DiagnoseRequest)(nil),           // 7: chancery.v1.DiagnoseRequest
+	(*Diagnosis)(nil),                 // 8: chancery.v1.Diagnosis
+	(*ExportCheckedStateRequest)(nil), // 9: chancery.v1.ExportCheckedStateRequest
+	(*CheckedExport)(nil),             // 10: chancery.v1.CheckedExport
+	(*SearchLogRequest)(nil),          // 11: chancery.v1.SearchLogRequest
+	(*LogEntry)(nil),                  // 12: chancery.v1.LogEntry
+	(*ProveSerialRequest)(nil),        // 13: chancery.v1.ProveSerialRequest
+	(*SerialProof)(nil),               // 14: chancery.v1.SerialProof
+	(*CopyLogRequest)(nil),            // 15: chancery.v1.CopyLogRequest
+	(*LogFilePart)(nil),               // 16: chancery.v1.LogFilePart
+	(*ListAuditRecordsRequest)(nil),   // 17: chancery.v1.ListAuditRecordsRequest
+	(*AuditRecords)(nil),              // 18: chancery.v1.AuditRecords
+	(*ChangeFormatRequest)(nil),       // 19: chancery.v1.ChangeFormatRequest
+	(*FormatChange)(nil),              // 20: chancery.v1.FormatChange
+	(*timestamppb.Timestamp)(nil),     // 21: google.protobuf.Timestamp
+	(*chanceryv1.RevokeRequest)(nil),  // 22: chancery.v1.RevokeRequest
+	(*chanceryv1.RevokeResponse)(nil), // 23: chancery.v1.RevokeResponse
 }
 var file_chancery_operator_proto_depIdxs = []int32{
-	2,  // 0: chancery.v1.ServerDescription.replicas:type_name -> chancery.v1.ListedReplica
-	17, // 1: chancery.v1.SearchLogRequest.since:type_name -> google.protobuf.Timestamp
-	17, // 2: chancery.v1.ListAuditRecordsRequest.since:type_name -> google.protobuf.Timestamp
-	0,  // 3: chancery.v1.Operator.DescribeServer:input_type -> chancery.v1.DescribeServerRequest
-	3,  // 4: chancery.v1.Operator.Diagnose:input_type -> chancery.v1.DiagnoseRequest
-	5,  // 5: chancery.v1.Operator.ExportCheckedState:input_type -> chancery.v1.ExportCheckedStateRequest
-	18, // 6: chancery.v1.Operator.PlanRevocation:input_type -> chancery.v1.RevokeRequest
-	7,  // 7: chancery.v1.Operator.SearchLog:input_type -> chancery.v1.SearchLogRequest
-	9,  // 8: chancery.v1.Operator.ProveSerial:input_type -> chancery.v1.ProveSerialRequest
-	11, // 9: chancery.v1.Operator.CopyLog:input_type -> chancery.v1.CopyLogRequest
-	13, // 10: chancery.v1.Operator.ListAuditRecords:input_type -> chancery.v1.ListAuditRecordsRequest
-	15, // 11: chancery.v1.Operator.ChangeFormat:input_type -> chancery.v1.ChangeFormatRequest
-	1,  // 12: chancery.v1.Operator.DescribeServer:output_type -> chancery.v1.ServerDescription
-	4,  // 13: chancery.v1.Operator.Diagnose:output_type -> chancery.v1.Diagnosis
-	6,  // 14: chancery.v1.Operator.ExportCheckedState:output_type -> chancery.v1.CheckedExport
-	19, // 15: chancery.v1.Operator.PlanRevocation:output_type -> chancery.v1.RevokeResponse
-	8,  // 16: chancery.v1.Operator.SearchLog:output_type -> chancery.v1.LogEntry
-	10, // 17: chancery.v1.Operator.ProveSerial:output_type -> chancery.v1.SerialProof
-	12, // 18: chancery.v1.Operator.CopyLog:output_type -> chancery.v1.LogFilePart
-	14, // 19: chancery.v1.Operator.ListAuditRecords:output_type -> chancery.v1.AuditRecords
-	16, // 20: chancery.v1.Operator.ChangeFormat:output_type -> chancery.v1.FormatChange
-	12, // [12:21] is the sub-list for method output_type
-	3,  // [3:12] is the sub-list for method input_type
-	3,  // [3:3] is the sub-list for extension type_name
-	3,  // [3:3] is the sub-list for extension extendee
-	0,  // [0:3] is the sub-list for field type_name
+	3,  // 0: chancery.v1.SVIDList.svids:type_name -> chancery.v1.ListedSVID
+	21, // 1: chancery.v1.ListedSVID.not_after:type_name -> google.protobuf.Timestamp
+	6,  // 2: chancery.v1.ServerDescription.replicas:type_name -> chancery.v1.ListedReplica
+	21, // 3: chancery.v1.SearchLogRequest.since:type_name -> google.protobuf.Timestamp
+	21, // 4: chancery.v1.ListAuditRecordsRequest.since:type_name -> google.protobuf.Timestamp
+	4,  // 5: chancery.v1.Operator.DescribeServer:input_type -> chancery.v1.DescribeServerRequest
+	7,  // 6: chancery.v1.Operator.Diagnose:input_type -> chancery.v1.DiagnoseRequest
+	9,  // 7: chancery.v1.Operator.ExportCheckedState:input_type -> chancery.v1.ExportCheckedStateRequest
+	22, // 8: chancery.v1.Operator.PlanRevocation:input_type -> chancery.v1.RevokeRequest
+	11, // 9: chancery.v1.Operator.SearchLog:input_type -> chancery.v1.SearchLogRequest
+	13, // 10: chancery.v1.Operator.ProveSerial:input_type -> chancery.v1.ProveSerialRequest
+	15, // 11: chancery.v1.Operator.CopyLog:input_type -> chancery.v1.CopyLogRequest
+	17, // 12: chancery.v1.Operator.ListAuditRecords:input_type -> chancery.v1.ListAuditRecordsRequest
+	19, // 13: chancery.v1.Operator.ChangeFormat:input_type -> chancery.v1.ChangeFormatRequest
+	1,  // 14: chancery.v1.Operator.ListSVIDs:input_type -> chancery.v1.ListSVIDsRequest
+	0,  // 15: chancery.v1.Relay.Call:input_type -> chancery.v1.Relayed
+	5,  // 16: chancery.v1.Operator.DescribeServer:output_type -> chancery.v1.ServerDescription
+	8,  // 17: chancery.v1.Operator.Diagnose:output_type -> chancery.v1.Diagnosis
+	10, // 18: chancery.v1.Operator.ExportCheckedState:output_type -> chancery.v1.CheckedExport
+	23, // 19: chancery.v1.Operator.PlanRevocation:output_type -> chancery.v1.RevokeResponse
+	12, // 20: chancery.v1.Operator.SearchLog:output_type -> chancery.v1.LogEntry
+	14, // 21: chancery.v1.Operator.ProveSerial:output_type -> chancery.v1.SerialProof
+	16, // 22: chancery.v1.Operator.CopyLog:output_type -> chancery.v1.LogFilePart
+	18, // 23: chancery.v1.Operator.ListAuditRecords:output_type -> chancery.v1.AuditRecords
+	20, // 24: chancery.v1.Operator.ChangeFormat:output_type -> chancery.v1.FormatChange
+	2,  // 25: chancery.v1.Operator.ListSVIDs:output_type -> chancery.v1.SVIDList
+	0,  // 26: chancery.v1.Relay.Call:output_type -> chancery.v1.Relayed
+	16, // [16:27] is the sub-list for method output_type
+	5,  // [5:16] is the sub-list for method input_type
+	5,  // [5:5] is the sub-list for extension type_name
+	5,  // [5:5] is the sub-list for extension extendee
+	0,  // [0:5] is the sub-list for field type_name
 }
 
 func init() { file_chancery_operator_proto_init() }
@@ -1143,16 +1423,16 @@ func file_chancery_operator_proto_init() {
 	if File_chancery_operator_proto != nil {
 		return
 	}
-	file_chancery_operator_proto_msgTypes[1].OneofWrappers = []any{}
+	file_chancery_operator_proto_msgTypes[5].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_operator_proto_rawDesc), len(file_chancery_operator_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   17,
+			NumMessages:   21,
 			NumExtensions: 0,
-			NumServices:   1,
+			NumServices:   2,
 		},
 		GoTypes:           file_chancery_operator_proto_goTypes,
 		DependencyIndexes: file_chancery_operator_proto_depIdxs,

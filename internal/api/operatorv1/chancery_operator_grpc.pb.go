@@ -8,10 +8,12 @@ package operatorv1
 
 import (
 	context "context"
-	chanceryv1 "github.com/chancery-project/chancery/api/chanceryv1"
+
 	grpc "google.golang.org/grpc"
 	codes "google.golang.org/grpc/codes"
 	status "google.golang.org/grpc/status"
+
+	chanceryv1 "github.com/chancery-project/chancery/api/chanceryv1"
 )
 
 // This is a compile-time assertion to ensure that this generated file
@@ -29,6 +31,7 @@ const (
 	Operator_CopyLog_FullMethodName            = "/chancery.v1.Operator/CopyLog"
 	Operator_ListAuditRecords_FullMethodName   = "/chancery.v1.Operator/ListAuditRecords"
 	Operator_ChangeFormat_FullMethodName       = "/chancery.v1.Operator/ChangeFormat"
+	Operator_ListSVIDs_FullMethodName          = "/chancery.v1.Operator/ListSVIDs"
 )
 
 // OperatorClient is the client API for Operator service.
@@ -55,6 +58,8 @@ type OperatorClient interface {
 	ListAuditRecords(ctx context.Context, in *ListAuditRecordsRequest, opts ...grpc.CallOption) (*AuditRecords, error)
 	// ChangeFormat raises the format of the stored state to finish an upgrade, or lowers it for a rollback.
 	ChangeFormat(ctx context.Context, in *ChangeFormatRequest, opts ...grpc.CallOption) (*FormatChange, error)
+	// ListSVIDs returns the X.509-SVIDs that this replica's agents and clients use, and the unexpired ones in its log.
+	ListSVIDs(ctx context.Context, in *ListSVIDsRequest, opts ...grpc.CallOption) (*SVIDList, error)
 }
 
 type operatorClient struct {
@@ -173,6 +178,16 @@ func (c *operatorClient) ChangeFormat(ctx context.Context, in *ChangeFormatReque
 	return out, nil
 }
 
+func (c *operatorClient) ListSVIDs(ctx context.Context, in *ListSVIDsRequest, opts ...grpc.CallOption) (*SVIDList, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SVIDList)
+	err := c.cc.Invoke(ctx, Operator_ListSVIDs_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // OperatorServer is the server API for Operator service.
 // All implementations must embed UnimplementedOperatorServer
 // for forward compatibility.
@@ -197,6 +212,8 @@ type OperatorServer interface {
 	ListAuditRecords(context.Context, *ListAuditRecordsRequest) (*AuditRecords, error)
 	// ChangeFormat raises the format of the stored state to finish an upgrade, or lowers it for a rollback.
 	ChangeFormat(context.Context, *ChangeFormatRequest) (*FormatChange, error)
+	// ListSVIDs returns the X.509-SVIDs that this replica's agents and clients use, and the unexpired ones in its log.
+	ListSVIDs(context.Context, *ListSVIDsRequest) (*SVIDList, error)
 	mustEmbedUnimplementedOperatorServer()
 }
 
@@ -233,6 +250,9 @@ func (UnimplementedOperatorServer) ListAuditRecords(context.Context, *ListAuditR
 }
 func (UnimplementedOperatorServer) ChangeFormat(context.Context, *ChangeFormatRequest) (*FormatChange, error) {
 	return nil, status.Error(codes.Unimplemented, "method ChangeFormat not implemented")
+}
+func (UnimplementedOperatorServer) ListSVIDs(context.Context, *ListSVIDsRequest) (*SVIDList, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListSVIDs not implemented")
 }
 func (UnimplementedOperatorServer) mustEmbedUnimplementedOperatorServer() {}
 func (UnimplementedOperatorServer) testEmbeddedByValue()                  {}
@@ -403,6 +423,24 @@ func _Operator_ChangeFormat_Handler(srv interface{}, ctx context.Context, dec fu
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Operator_ListSVIDs_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListSVIDsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(OperatorServer).ListSVIDs(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Operator_ListSVIDs_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(OperatorServer).ListSVIDs(ctx, req.(*ListSVIDsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Operator_ServiceDesc is the grpc.ServiceDesc for Operator service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -438,6 +476,10 @@ var Operator_ServiceDesc = grpc.ServiceDesc{
 			MethodName: "ChangeFormat",
 			Handler:    _Operator_ChangeFormat_Handler,
 		},
+		{
+			MethodName: "ListSVIDs",
+			Handler:    _Operator_ListSVIDs_Handler,
+		},
 	},
 	Streams: []grpc.StreamDesc{
 		{
@@ -448,6 +490,117 @@ var Operator_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "CopyLog",
 			Handler:       _Operator_CopyLog_Handler,
+			ServerStreams: true,
+		},
+	},
+	Metadata: "chancery_operator.proto",
+}
+
+const (
+	Relay_Call_FullMethodName = "/chancery.v1.Relay/Call"
+)
+
+// RelayClient is the client API for Relay service.
+//
+// For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
+//
+// Relay lets one replica answer for another. It is served to admins and, on the issuance port, to other replicas.
+type RelayClient interface {
+	// Call runs a read-only RPC at a replica. The metadata chancery-method and chancery-replica name both.
+	Call(ctx context.Context, in *Relayed, opts ...grpc.CallOption) (grpc.ServerStreamingClient[Relayed], error)
+}
+
+type relayClient struct {
+	cc grpc.ClientConnInterface
+}
+
+func NewRelayClient(cc grpc.ClientConnInterface) RelayClient {
+	return &relayClient{cc}
+}
+
+func (c *relayClient) Call(ctx context.Context, in *Relayed, opts ...grpc.CallOption) (grpc.ServerStreamingClient[Relayed], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Relay_ServiceDesc.Streams[0], Relay_Call_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[Relayed, Relayed]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Relay_CallClient = grpc.ServerStreamingClient[Relayed]
+
+// RelayServer is the server API for Relay service.
+// All implementations must embed UnimplementedRelayServer
+// for forward compatibility.
+//
+// Relay lets one replica answer for another. It is served to admins and, on the issuance port, to other replicas.
+type RelayServer interface {
+	// Call runs a read-only RPC at a replica. The metadata chancery-method and chancery-replica name both.
+	Call(*Relayed, grpc.ServerStreamingServer[Relayed]) error
+	mustEmbedUnimplementedRelayServer()
+}
+
+// UnimplementedRelayServer must be embedded to have
+// forward compatible implementations.
+//
+// NOTE: this should be embedded by value instead of pointer to avoid a nil
+// pointer dereference when methods are called.
+type UnimplementedRelayServer struct{}
+
+func (UnimplementedRelayServer) Call(*Relayed, grpc.ServerStreamingServer[Relayed]) error {
+	return status.Error(codes.Unimplemented, "method Call not implemented")
+}
+func (UnimplementedRelayServer) mustEmbedUnimplementedRelayServer() {}
+func (UnimplementedRelayServer) testEmbeddedByValue()               {}
+
+// UnsafeRelayServer may be embedded to opt out of forward compatibility for this service.
+// Use of this interface is not recommended, as added methods to RelayServer will
+// result in compilation errors.
+type UnsafeRelayServer interface {
+	mustEmbedUnimplementedRelayServer()
+}
+
+func RegisterRelayServer(s grpc.ServiceRegistrar, srv RelayServer) {
+	// If the following call panics, it indicates UnimplementedRelayServer was
+	// embedded by pointer and is nil.  This will cause panics if an
+	// unimplemented method is ever invoked, so we test this at initialization
+	// time to prevent it from happening at runtime later due to I/O.
+	if t, ok := srv.(interface{ testEmbeddedByValue() }); ok {
+		t.testEmbeddedByValue()
+	}
+	s.RegisterService(&Relay_ServiceDesc, srv)
+}
+
+func _Relay_Call_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(Relayed)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(RelayServer).Call(m, &grpc.GenericServerStream[Relayed, Relayed]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Relay_CallServer = grpc.ServerStreamingServer[Relayed]
+
+// Relay_ServiceDesc is the grpc.ServiceDesc for Relay service.
+// It's only intended for direct use with grpc.RegisterService,
+// and not to be introspected or modified (even as a copy)
+var Relay_ServiceDesc = grpc.ServiceDesc{
+	ServiceName: "chancery.v1.Relay",
+	HandlerType: (*RelayServer)(nil),
+	Methods:     []grpc.MethodDesc{},
+	Streams: []grpc.StreamDesc{
+		{
+			StreamName:    "Call",
+			Handler:       _Relay_Call_Handler,
 			ServerStreams: true,
 		},
 	},

@@ -7,12 +7,13 @@
 package registrationsv1
 
 import (
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
-	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
+
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
+	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
 )
 
 const (
@@ -742,7 +743,9 @@ type ApplyRegistrationsRequest struct {
 	// Why the client cannot use the file. If set, the server audits the refusal and changes nothing.
 	FileError string `protobuf:"bytes,4,opt,name=file_error,json=fileError,proto3" json:"file_error,omitempty"`
 	// The file is valid, but has entries that cannot be carried over.
-	Unsupported   bool `protobuf:"varint,5,opt,name=unsupported,proto3" json:"unsupported,omitempty"`
+	Unsupported bool `protobuf:"varint,5,opt,name=unsupported,proto3" json:"unsupported,omitempty"`
+	// Prune, but only at and below these paths. Leave prune unset, because servers up to 0.5.0 ignore this field.
+	PrunePrefixes []string `protobuf:"bytes,6,rep,name=prune_prefixes,json=prunePrefixes,proto3" json:"prune_prefixes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -812,6 +815,13 @@ func (x *ApplyRegistrationsRequest) GetUnsupported() bool {
 	return false
 }
 
+func (x *ApplyRegistrationsRequest) GetPrunePrefixes() []string {
+	if x != nil {
+		return x.PrunePrefixes
+	}
+	return nil
+}
+
 type FileEntry struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Where it is in the file, for messages.
@@ -870,9 +880,11 @@ type ApplyRegistrationsResponse struct {
 	Changes   []*RegistrationChange  `protobuf:"bytes,1,rep,name=changes,proto3" json:"changes,omitempty"`
 	Unchanged uint32                 `protobuf:"varint,2,opt,name=unchanged,proto3" json:"unchanged,omitempty"`
 	// How many registrations remain that are not among the entries.
-	Unlisted      uint32 `protobuf:"varint,3,opt,name=unlisted,proto3" json:"unlisted,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Unlisted uint32 `protobuf:"varint,3,opt,name=unlisted,proto3" json:"unlisted,omitempty"`
+	// The request had prune_prefixes.
+	PrunedByPrefix bool `protobuf:"varint,4,opt,name=pruned_by_prefix,json=prunedByPrefix,proto3" json:"pruned_by_prefix,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ApplyRegistrationsResponse) Reset() {
@@ -924,6 +936,13 @@ func (x *ApplyRegistrationsResponse) GetUnlisted() uint32 {
 		return x.Unlisted
 	}
 	return 0
+}
+
+func (x *ApplyRegistrationsResponse) GetPrunedByPrefix() bool {
+	if x != nil {
+		return x.PrunedByPrefix
+	}
+	return false
 }
 
 var File_chancery_registrations_admin_proto protoreflect.FileDescriptor
@@ -992,21 +1011,23 @@ const file_chancery_registrations_admin_proto_rawDesc = "" +
 	"\x12RegistrationChange\x125\n" +
 	"\x06before\x18\x01 \x01(\v2\x1d.chancery.v1.RegistrationInfoR\x06before\x123\n" +
 	"\x05after\x18\x02 \x01(\v2\x1d.chancery.v1.RegistrationInfoR\x05after\x12\x1a\n" +
-	"\bwarnings\x18\x03 \x03(\tR\bwarnings\"\xa5\x01\n" +
+	"\bwarnings\x18\x03 \x03(\tR\bwarnings\"\xcc\x01\n" +
 	"\x19ApplyRegistrationsRequest\x12\x18\n" +
 	"\aentries\x18\x01 \x01(\fR\aentries\x12\x14\n" +
 	"\x05prune\x18\x02 \x01(\bR\x05prune\x12\x17\n" +
 	"\adry_run\x18\x03 \x01(\bR\x06dryRun\x12\x1d\n" +
 	"\n" +
 	"file_error\x18\x04 \x01(\tR\tfileError\x12 \n" +
-	"\vunsupported\x18\x05 \x01(\bR\vunsupported\"o\n" +
+	"\vunsupported\x18\x05 \x01(\bR\vunsupported\x12%\n" +
+	"\x0eprune_prefixes\x18\x06 \x03(\tR\rprunePrefixes\"o\n" +
 	"\tFileEntry\x12\x16\n" +
 	"\x06source\x18\x01 \x01(\tR\x06source\x12J\n" +
-	"\fregistration\x18\x02 \x01(\v2&.chancery.v1.CreateRegistrationRequestR\fregistration\"\x91\x01\n" +
+	"\fregistration\x18\x02 \x01(\v2&.chancery.v1.CreateRegistrationRequestR\fregistration\"\xbb\x01\n" +
 	"\x1aApplyRegistrationsResponse\x129\n" +
 	"\achanges\x18\x01 \x03(\v2\x1f.chancery.v1.RegistrationChangeR\achanges\x12\x1c\n" +
 	"\tunchanged\x18\x02 \x01(\rR\tunchanged\x12\x1a\n" +
-	"\bunlisted\x18\x03 \x01(\rR\bunlisted2\x87\x04\n" +
+	"\bunlisted\x18\x03 \x01(\rR\bunlisted\x12(\n" +
+	"\x10pruned_by_prefix\x18\x04 \x01(\bR\x0eprunedByPrefix2\x87\x04\n" +
 	"\rRegistrations\x12e\n" +
 	"\x12CreateRegistration\x12&.chancery.v1.CreateRegistrationRequest\x1a'.chancery.v1.CreateRegistrationResponse\x12b\n" +
 	"\x11ListRegistrations\x12%.chancery.v1.ListRegistrationsRequest\x1a&.chancery.v1.ListRegistrationsResponse\x12e\n" +

@@ -78,3 +78,10 @@ func UnpackEntries(packed []byte) iter.Seq2[*FileEntry, error] {
 		}
 	}
 }
+
+// A command that can ask its user sends the metadata AskFirst. The server then rejects a change that harms a team with
+// ReasonAffectsTeam, instead of only warning of it.
+const (
+	AskFirst          = "chancery-ask-first"
+	ReasonAffectsTeam = "AFFECTS_TEAM"
+)

@@ -67,6 +67,8 @@ var roles = map[string]Role{
 	"Mesh/ExplainRoute":        Viewer,
 	"Mesh/GetExternalServices": Viewer,
 
+	"Mint/MintSVID": Admin,
+
 	"Operator/ChangeFormat":       Admin,
 	"Operator/DescribeServer":     Viewer,
 	"Operator/Diagnose":           Viewer,
@@ -76,12 +78,15 @@ var roles = map[string]Role{
 	"Operator/ProveSerial":        Viewer,
 	"Operator/CopyLog":            Viewer,
 	"Operator/ListAuditRecords":   Viewer,
+	"Operator/ListSVIDs":          Viewer,
 
 	"Registrations/CreateRegistration": Admin,
 	"Registrations/ListRegistrations":  Viewer,
 	"Registrations/DeleteRegistration": Admin,
 	"Registrations/UpdateRegistration": Admin,
 	"Registrations/ApplyRegistrations": Admin,
+
+	"Relay/Call": Scoped, // the other replica checks the role that the relayed RPC needs
 
 	"Sealing/ResealState": Admin,
 
@@ -95,10 +100,26 @@ var roles = map[string]Role{
 
 // RoleFor returns the role that an RPC needs, given its full name, such as /chancery.v1.Admin/Revoke.
 func RoleFor(method string) (Role, bool) {
+	if strings.HasPrefix(method, "/grpc.reflection.") { // served only on the socket
+		return Admin, true
+	}
 	name, ours := strings.CutPrefix(method, "/chancery.v1.")
 	role, listed := roles[name]
 	if !ours || !listed {
 		return 0, false
 	}
 	return role, true
+}
+
+// The metadata of Relay/Call.
+const (
+	RelayMethod  = "chancery-method"
+	RelayReplica = "chancery-replica"
+)
+
+// Relayed reports whether one replica may pass an RPC to another. These are the RPCs of viewers, except for those about
+// the caller's own credential.
+func Relayed(method string) bool {
+	role, _ := RoleFor(method)
+	return role == Viewer && !strings.HasPrefix(method, "/chancery.v1.Access/")
 }

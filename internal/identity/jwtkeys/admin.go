@@ -42,6 +42,9 @@ func (s service) ListJWTKeys(ctx context.Context, q *jwtv1.ListJWTKeysRequest) (
 	if err := access.Noted(ctx, s.env.ActorOf, s.env.Note, "status"); err != nil {
 		return nil, err
 	}
+	if id := q.GetAwaitTaint(); id != "" {
+		return s.awaitTaint(ctx, id, s.env.Authority.Document().Version), nil
+	}
 	list := s.list()
 	if q.GetDiscovery() {
 		documents, err := s.documents()

@@ -33,6 +33,9 @@ func (g *Registry) CreateRegistration(
 	}
 	id := idOf(r)
 	creation := change{after: entry{Name: id, Value: r}}
+	if err := g.warnOfTeams(ctx, creation); err != nil {
+		return nil, g.failed(actor, command, err)
+	}
 	if err := access.Record(g.config.Log, actor, creation.String()); err != nil {
 		return nil, err
 	}

@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
 	"github.com/chancery-project/chancery/internal/api/registrationsv1"
+	"github.com/chancery-project/chancery/internal/lib/idpath"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/machines/rows"
 )
@@ -31,8 +33,13 @@ func (g *Registry) ApplyRegistrations(
 		return nil, g.failed(actor, command, refused)
 	}
 	resp, now := new(registrationsv1.ApplyRegistrationsResponse), time.Now().UTC()
+	resp.PrunedByPrefix = len(q.GetPrunePrefixes()) > 0
+	prune := func(e entry) bool {
+		covers := func(prefix string) bool { return prefix != "" && idpath.Under(prefix, e.Value.Path) }
+		return q.GetPrune() && !resp.PrunedByPrefix || slices.ContainsFunc(q.GetPrunePrefixes(), covers)
+	}
 	changes, err := g.transact(ctx, actor, command, q.GetDryRun(), func(tx *rows.Tx) ([]change, error) {
-		p := planApply(rows.Registrations.Find(tx), wanted, q.GetPrune(), now)
+		p := planApply(rows.Registrations.Find(tx), wanted, prune, now)
 		resp.Unchanged, resp.Unlisted = uint32(p.unchanged), uint32(p.unlisted)
 		return p.changes, nil
 	})
@@ -108,7 +115,7 @@ type applyPlan struct {
 // planApply compares the existing registrations, oldest first, with the wanted ones. A wanted one takes the place of an
 // existing one with the same SPIFFE ID, target and selectors, or else of a pruned one with the same SPIFFE ID and
 // target. The others come last, in the order of the file.
-func planApply(existing, wanted []entry, prune bool, now time.Time) (p applyPlan) {
+func planApply(existing, wanted []entry, prune func(entry) bool, now time.Time) (p applyPlan) {
 	byKey, listed := make(map[string]entry, len(existing)), make(map[string]bool, len(wanted))
 	for _, w := range wanted {
 		listed[keyOf(w.Value)] = true
@@ -118,7 +125,7 @@ func planApply(existing, wanted []entry, prune bool, now time.Time) (p applyPlan
 	for _, e := range existing {
 		if key := keyOf(e.Value); listed[key] {
 			byKey[key] = e
-		} else if unlisted = append(unlisted, e); prune {
+		} else if unlisted = append(unlisted, e); prune(e) {
 			pruned[grantOf(e.Value)] = append(pruned[grantOf(e.Value)], e)
 		}
 	}
@@ -140,7 +147,7 @@ func planApply(existing, wanted []entry, prune bool, now time.Time) (p applyPlan
 		}
 	}
 	for _, e := range unlisted {
-		if !prune {
+		if !prune(e) {
 			p.unlisted++
 		} else if !replaced[e.Name] {
 			p.changes = append(p.changes, change{before: e})

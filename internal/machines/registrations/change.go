@@ -102,6 +102,9 @@ func (g *Registry) transact(
 		}
 		return g.write(tx, changes)
 	})
+	if err == nil {
+		err = g.warnOfTeams(ctx, changes...)
+	}
 	if err != nil {
 		return nil, g.failed(actor, command, err)
 	}

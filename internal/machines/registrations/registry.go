@@ -14,6 +14,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
+	"github.com/chancery-project/chancery/internal/adminapi/scope"
 	"github.com/chancery-project/chancery/internal/api/registrationsv1"
 	"github.com/chancery-project/chancery/internal/lib/notify"
 	"github.com/chancery-project/chancery/internal/machines/rows"
@@ -36,6 +37,8 @@ type Config struct {
 	CheckFormat func(*document.Document) error
 	// Revoked reports whether an identity is revoked. It is optional.
 	Revoked func(id string) bool
+	// Scopes returns those of the config. It is optional.
+	Scopes func() *scope.Set
 }
 
 // Registry implements csr.Registrations and the service chancery.v1.Registrations.

@@ -13,10 +13,13 @@ import (
 	"github.com/chancery-project/chancery/internal/adminapi/access"
 	"github.com/chancery-project/chancery/internal/adminapi/scope"
 	"github.com/chancery-project/chancery/internal/api/registrationsv1"
+	"github.com/chancery-project/chancery/internal/lib/idpath"
 	"github.com/chancery-project/chancery/internal/lib/pki/hostname"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/internal/lib/tlsprobe"
+	"github.com/chancery-project/chancery/internal/machines/machineid"
 	"github.com/chancery-project/chancery/internal/machines/rows"
+	"github.com/chancery-project/chancery/trust"
 )
 
 // Names decides which names registrations may have.
@@ -110,23 +113,53 @@ func (g *Registry) validate(
 	if err != nil {
 		return nil, invalid(ReasonInvalid, err)
 	}
+	return r, g.checkNames(ctx, r)
+}
+
+// CheckIdentity applies the rules of a registration to an identity that has no machine, and returns a request with its
+// ID and names.
+func (g *Registry) CheckIdentity(
+	ctx context.Context, identity string, dns []string, commonName string,
+) (ca.Request, *access.Rejection) {
+	domains := g.config.Rows.Document().Names(g.config.Domain)
+	id, err := machineid.Parse(identity, domains, g.config.Profile)
+	r := &document.Registration{Path: id.Path()}
+	if err == nil {
+		err = parseTerms(&registrationsv1.CreateRegistrationRequest{DnsNames: dns, CommonName: commonName}, r)
+	}
+	if err != nil {
+		return ca.Request{}, invalid(ReasonInvalid, err)
+	}
+	return ca.Request{ID: id.WithDomain(domains[0]), DNSNames: r.DNSNames, CommonName: r.CommonName}, g.checkNames(ctx, r)
+}
+
+// IsMachine reports whether an ID is, or may become, a machine's own.
+func (g *Registry) IsMachine(id trust.ID) bool {
+	hasID := func(m rows.Entry[document.Machine]) bool { return m.Value.Path == id.Path() }
+	givesID := func(t rows.Entry[document.JoinToken]) bool { return t.Value.Path == id.Path() && t.Value.Used.IsZero() }
+	return idpath.Under("/machine", id.Path()) || slices.ContainsFunc(rows.Machines.Find(g.config.Rows), hasID) ||
+		slices.ContainsFunc(rows.JoinTokens.Find(g.config.Rows), givesID)
+}
+
+// checkNames checks a registration against the caller's scope, and then against the limits of all names.
+func (g *Registry) checkNames(ctx context.Context, r *document.Registration) *access.Rejection {
 	if refused := scope.CheckRegistration(ctx, r); refused != nil {
-		return nil, refused
+		return refused
 	}
 	if len(r.DNSNames) == 0 && r.CommonName == "" {
-		return r, nil
+		return nil
 	}
 	g.config.Names.Await(ctx)
 	if d := g.config.Names.Check(r.DNSNames, r.CommonName); d != nil {
 		// Clients take other codes for a failure of the connection or of their own credential.
-		return nil, access.Reject(d.Reason, "%s", d.Detail)
+		return access.Reject(d.Reason, "%s", d.Detail)
 	}
 	if issuer, err := g.config.Issuer(); err == nil {
 		if err := issuer.CheckNames(r.DNSNames, r.CommonName); err != nil {
-			return nil, access.Reject(csr.ReasonNameNotAllowed, "%v", err)
+			return access.Reject(csr.ReasonNameNotAllowed, "%v", err)
 		}
 	}
-	return r, nil
+	return nil
 }
 
 // warnings names the lifetimes of a registration that the server's config shortens.

@@ -1,0 +1,175 @@
+// Package relay lets any replica answer for all. It passes an admin's read-only call to another replica's issuance
+// port, with the caller's name, role and scopes.
+//
+// Both sides require a server's certificate that the current bundle key has endorsed. The called replica runs the RPC
+// itself or refuses it, so a call makes one hop. Each call has its own connection, and nothing else uses this package.
+package relay
+
+import (
+	"context"
+	"crypto/tls"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/resolver"
+	"google.golang.org/grpc/resolver/manual"
+	"google.golang.org/grpc/status"
+
+	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/ca/board"
+	"github.com/chancery-project/chancery/ca/revocation"
+	"github.com/chancery-project/chancery/csr/client"
+	adminclient "github.com/chancery-project/chancery/internal/admin/client"
+	"github.com/chancery-project/chancery/internal/adminapi/access"
+	"github.com/chancery-project/chancery/internal/api/operatorv1"
+	"github.com/chancery-project/chancery/internal/api/roles"
+	"github.com/chancery-project/chancery/internal/api/rpcerror"
+	"github.com/chancery-project/chancery/internal/identity/servercert"
+	"github.com/chancery-project/chancery/internal/lib/host"
+	"github.com/chancery-project/chancery/internal/lib/notice"
+	"github.com/chancery-project/chancery/internal/lib/pki/endorsement"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// callerHeader has the access.Caller, as JSON.
+const callerHeader = "chancery-caller-bin"
+
+// Relay is both sides of chancery.v1.Relay.
+type Relay struct {
+	operatorv1.UnimplementedRelayServer
+	Authority   *authority.Keeper
+	Board       *board.Board
+	Own         func() *trust.Identity // the server's certificate, or nil
+	Endorse     endorsement.Func
+	Revocations func() *revocation.Set
+}
+
+func header(ctx context.Context, name string) string {
+	return strings.Join(metadata.ValueFromIncomingContext(ctx, name), ",")
+}
+
+// verify checks that the other side of a connection is another replica of this CA.
+func (r *Relay) verify(cs tls.ConnectionState) error {
+	doc := r.Authority.Document()
+	bundle, err := doc.Bundle(r.Authority.Domain())
+	if err != nil {
+		return err
+	}
+	if err := client.VerifyServer(cs.PeerCertificates, bundle); err != nil {
+		return err
+	}
+	leaf := cs.PeerCertificates[0]
+	if revoked, _ := r.Revocations().Certificate(leaf); revoked {
+		return fmt.Errorf("the server's certificate %x is revoked", leaf.SerialNumber)
+	}
+	if own := r.Own(); own != nil && own.Leaf().Equal(leaf) { // hosts may share an address, such as a bridge's
+		return errors.New("the address leads back to this replica")
+	}
+	return endorsement.Pinned(doc.Of(r.Authority.Domain()).BundleKey.Pin()).Verify(cs)
+}
+
+// Call passes the call of an admitted caller to another replica.
+func (r *Relay) Call(request *operatorv1.Relayed, out grpc.ServerStreamingServer[operatorv1.Relayed]) error {
+	ctx := out.Context()
+	replica := header(ctx, roles.RelayReplica)
+	own := r.Own()
+	conn, err := r.dial(replica, own)
+	if err != nil {
+		return status.Error(codes.FailedPrecondition, err.Error())
+	}
+	defer conn.Close()
+	caller, _ := access.CallerOf(ctx)
+	encoded, _ := json.Marshal(caller) // strings and a number always encode
+	ctx = metadata.NewOutgoingContext(ctx, metadata.Pairs(
+		roles.RelayReplica, replica, roles.RelayMethod, header(ctx, roles.RelayMethod), callerHeader, string(encoded),
+		servercert.EndorsementHeader, string(r.Endorse(own.Leaf()))))
+	in, err := operatorv1.NewRelayClient(conn).Call(ctx, request)
+	for err == nil {
+		var response *operatorv1.Relayed
+		if response, err = in.Recv(); err == nil {
+			err = out.Send(response)
+		}
+	}
+	switch {
+	case err == io.EOF:
+		out.SetTrailer(metadata.MD{notice.Trailer: in.Trailer().Get(notice.Trailer)})
+		return nil
+	case status.Code(err) == codes.Unavailable: // the client would blame its own connection
+		return status.Error(codes.FailedPrecondition, rpcerror.Cause(err))
+	}
+	return err
+}
+
+// dial returns a connection that uses the first of a replica's addresses at which a replica answers.
+func (r *Relay) dial(replica string, own *trust.Identity) (*adminclient.Conn, error) {
+	notes := r.Board.Others()
+	i := slices.IndexFunc(notes, func(n board.Note) bool { return n.Replica == replica })
+	switch {
+	case own == nil:
+		return nil, errors.New("this server has no certificate yet")
+	case i < 0 || len(notes[i].Addresses()) == 0:
+		return nil, errors.New("it has published no address; it may be starting, or run an earlier release")
+	}
+	var state resolver.State
+	for _, address := range notes[i].Addresses() {
+		state.Addresses = append(state.Addresses, resolver.Address{Addr: address})
+	}
+	addresses := manual.NewBuilderWithScheme("replica")
+	addresses.InitialState(state)
+	dial := host.Dialer(new(net.Dialer))
+	return adminclient.NewConn(replica, "replica:///replica", grpc.WithResolvers(addresses),
+		servercert.Credentials(own, r.verify),
+		grpc.WithContextDialer(func(ctx context.Context, to string) (net.Conn, error) { return dial(ctx, "tcp", to) }))
+}
+
+// Desc describes the service for other replicas. It authenticates a replica before it reads the request.
+func (r *Relay) Desc(handlers *access.Relayed) *grpc.ServiceDesc {
+	serve := func(_ any, stream grpc.ServerStream) error {
+		ctx := stream.Context()
+		cs, err := servercert.OfCaller(ctx)
+		if err == nil {
+			err = r.verify(cs)
+		}
+		var caller access.Caller
+		if err == nil {
+			err = json.Unmarshal([]byte(header(ctx, callerHeader)), &caller)
+		}
+		switch own := r.Board.Replica(); {
+		case err != nil:
+			return status.Errorf(codes.PermissionDenied, "only a replica of this CA may relay calls: %v", err)
+		case header(ctx, roles.RelayReplica) != own:
+			return status.Errorf(codes.FailedPrecondition, "replica %s answers at its address", own)
+		}
+		return handlers.Serve(caller, header(ctx, roles.RelayMethod), stream)
+	}
+	desc := operatorv1.Relay_ServiceDesc
+	desc.Streams = []grpc.StreamDesc{{StreamName: "Call", ServerStreams: true, Handler: serve}}
+	return &desc
+}
+
+// Addresses returns where other hosts may reach a listener. If it listens on all addresses, those are the host's, and
+// then its name.
+func Addresses(listener *net.TCPAddr) (all []string) {
+	if !listener.IP.IsUnspecified() {
+		return []string{listener.String()}
+	}
+	port := strconv.Itoa(listener.Port)
+	networks, _ := net.InterfaceAddrs() // a sandbox may forbid this, which leaves the name
+	for _, a := range networks {
+		if n, ok := a.(*net.IPNet); ok && n.IP.IsGlobalUnicast() {
+			all = append(all, net.JoinHostPort(n.IP.String(), port))
+		}
+	}
+	name, _ := os.Hostname()
+	return append(all, net.JoinHostPort(name, port), net.JoinHostPort("127.0.0.1", port))
+}

@@ -1,0 +1,47 @@
+package registrations
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"google.golang.org/grpc/metadata"
+
+	"github.com/chancery-project/chancery/internal/adminapi/access"
+	"github.com/chancery-project/chancery/internal/api/registrationsv1"
+	"github.com/chancery-project/chancery/internal/lib/notice"
+	"github.com/chancery-project/chancery/internal/lib/text"
+	"github.com/chancery-project/chancery/internal/machines/rows"
+)
+
+// warnOfTeams tells a central admin of the changes that lock a team out, or prune its registrations. If the command can
+// ask its user, it rejects them instead.
+func (g *Registry) warnOfTeams(ctx context.Context, changes ...change) error {
+	if g.config.Scopes == nil || rows.LimitOf(ctx) != nil {
+		return nil
+	}
+	var effects []string
+	for _, c := range changes {
+		r := cmp.Or(c.after.Value, c.before.Value)
+		switch team, within := g.config.Scopes().TeamOf(r); {
+		case team == "":
+		case c.after.Value != nil && !within:
+			effects = append(effects, fmt.Sprintf("%s is outside scope %s, so it locks that team out of %s", r.Path,
+				team, targetOf(r)))
+		case c.after.Value == nil && within:
+			effects = append(effects, fmt.Sprintf("--prune without a narrower --prefix deletes registrations of scope %s", team))
+		}
+	}
+	if len(effects) == 0 {
+		return nil
+	}
+	slices.Sort(effects)
+	warning := text.Shorten(strings.Join(slices.Compact(effects), "; "), 2000) + " (docs/reference/scopes.md)"
+	if len(metadata.ValueFromIncomingContext(ctx, registrationsv1.AskFirst)) > 0 {
+		return access.Reject(registrationsv1.ReasonAffectsTeam, "%s", warning)
+	}
+	notice.Tell(ctx, warning+".")
+	return nil
+}

@@ -29,14 +29,14 @@ const discoveryHelp = "Commands find the server by -c FILE or --admin ADDRESS, t
 	"directory, then by\n/etc/chancery/server.yaml. On a host that runs only an agent, `doctor` uses " +
 	"/etc/chancery/agent.yaml. An address is\nan admin socket or a remote server (docs/reference/admin.md).\n" +
 	"Without a flag, a command that changes or exports state names the server on standard error.\n`server`, " +
-	"`authority init`, `bootstrap init` and `state import` use neither the dev server nor /etc/chancery."
+	"`authority init`, `bootstrap init`, `state import` and `state move`\nuse neither the dev server nor /etc/chancery."
 
 var (
 	// otherConfig lists the commands whose -c is not a server's config.
 	otherConfig = []string{"agent", "authority ceremony"}
 
 	// neverDev lists the commands that create or overwrite state. They do not use the package's config either.
-	neverDev = []string{"server", "authority init", "bootstrap init", "state import"}
+	neverDev = []string{"server", "authority init", "bootstrap init", "state import", "state move"}
 
 	// unannounced lists the commands that do not name a server found by fallback: those that only read, and `server`,
 	// whose standard error is its log. A new command is announced until it is added here.
@@ -48,7 +48,7 @@ var (
 		"policy check", "policy compile", "policy diff", "policy explain", "policy simulate", "policy status",
 		"registration list",
 		"replica list", "revoke list", "rotate plan", "rotate status", "server", "spire pods", "spire status",
-		"status", "trust diff",
+		"status", "svid list", "trust diff",
 		"trust export", "trust list", "trust migrate plan", "trust migrate status", "trust show", "why",
 		"whoami",
 	}

@@ -15,6 +15,7 @@ var hostOnly = map[string]string{
 	"authority init": "it creates the state before a server can start",
 	"bootstrap init": "it creates the state before a server can start",
 	"state import":   "it replaces the state while the servers are stopped",
+	"state move":     "it copies the state while the servers are stopped",
 	"state recover":  "it replaces the state while the servers are stopped",
 }
 

@@ -73,6 +73,7 @@ func execute(ctx context.Context, cmd *cobra.Command, args []string, stdin io.Re
 	cmd.SetIn(stdin)
 	cmd.SetOut(stdout)
 	cmd.SetErr(stderr)
+	handleRepeatedFlags(cmd, args)
 	executed, err := cmd.ExecuteContextC(notice.With(ctx, "", noticePrinter(stderr)))
 	switch {
 	case err == nil:

@@ -633,13 +633,26 @@ func moveTest(t *testing.T, blocks []string) {
 	s := initialized(t, "")
 	server := s.serve()
 	s.sh("chancery revoke " + revoked + "early -c server.yaml --wait 0s")
+	s.sh("chancery join-token create --name vm -c server.yaml")
 	s.sh(blocks[0])
+	refused := func(command, want string) {
+		t.Helper()
+		if out, err := s.try(command); err == nil || !strings.Contains(out, want) {
+			t.Errorf("want %q, got %v: %s", want, err, out)
+		}
+	}
+	refused(blocks[1], "a server is running")
 	server.stop()
 	_, _, state := database(t)
 	text := s.sh("cat server.yaml")
 	s.write("server.yaml", regexp.MustCompile(`(?m)^state: .*$`).ReplaceAllString(text, "state: "+state("server")))
+	s.sh("sed 's/replica: server/replica: other/' server.yaml >renamed.yaml")
+	refused("chancery state move -c renamed.yaml --from old.yaml", "state.replica to server")
 	s.sh(blocks[1])
+	refused(blocks[1], "moved already")
+	refused("chancery state move -c old.yaml --from server.yaml --stopped server", "already has a state")
 	s.serve()
+	s.sh("chancery join-token list -c server.yaml | grep vm")
 	if list := s.sh("chancery revoke list -c server.yaml"); !strings.Contains(list, revoked+"early") {
 		t.Error(list)
 	}

@@ -92,6 +92,7 @@ var remoteReads = []remoteCase{
 	{"status", 0, `^trust domain +cluster.local$`},
 	{"trust diff cluster.local own.json", 0, ""},
 	{"trust export", 0, `x509-svid`},
+	{"svid list", 0, `/sa/web .* agent +CN=spiffe:ns:foo:sa:web`},
 	{"spire status", 0, `is not followed`},
 	{"spire pods", 1, `reads no ClusterSPIFFEIDs`},
 	{"spire drop", 0, `is not followed`},
@@ -126,6 +127,7 @@ var remoteChanges = []remoteCase{
 	{"restore /ns/foo/sa/path", 0, `spiffe://cluster.local/ns/foo/sa/path`},
 	{"spire follow other.json", 1, `BUNDLE_EMPTY`}, // it has only a Chancery's roots
 	{"spire share --spire-socket none.sock", 1, `is not followed`},
+	{"svid mint /test --jwt --audience billing", 0, `^ey`},
 	{"state export -o backup", 0, `^Exported version \d+ of the authority document of cluster.local\.$`},
 	{"backup -o backup2", 0, `^Exported version \d+ of the authority document of cluster.local\.$`},
 	{"state reseal", 0, `^The state is sealed with the first key`},

@@ -25,7 +25,15 @@ func TestCommandsAskThreeReplicas(t *testing.T) {
 
 	viewer.expect("revoke "+revoked+"web --dry-run", 0, `would affect 3 certificates(?s:.*)`+all)
 	viewer.expect("revoke "+serials[2]+" --dry-run", 0, `would affect 1 certificate\.`)
-	local.expect("revoke "+revoked+"web --dry-run", 2, `^Unknown: the certificates and the agents of replica ca-2, ca-3`)
+	first.until("the first replica knows the others", func() bool { return local.run("svid list").code == 0 },
+		func() string { return local.run("svid list").stderr })
+	local.expect("revoke "+revoked+"web --dry-run", 0, `would affect 3 certificates(?s:.*)`+all)
+	local.expect("log search "+serials[2], 0, ` issued `)
+	local.expect("log prove "+serials[1], 0, `signed a tree`)
+	local.expect("log events --event started", 0, `ca-3`)
+	local.expect("log audit --against agents", 0, `^3 agents serve 3 certificates; 0 of`)
+	local.expect("status", 0, ` 3 issued and 0 refused in the last hour$`)
+	viewer.expect("log verify --admin tls://"+first.adminAddress(), 0, `(?s)clean.*clean.*clean`)
 	if o := viewer.run("status"); !strings.Contains(o.stdout, " 3 issued and 0 refused in the last hour\n") {
 		t.Errorf("status: %+v", o)
 	}
@@ -34,16 +42,17 @@ func TestCommandsAskThreeReplicas(t *testing.T) {
 		t.Errorf("policy status: %+v", o)
 	}
 	viewer.expect("policy check", 0, `^1 polic`)
-	local.expect("policy check", 0, `workloads that only their agents report are missing for replica ca-2, ca-3`)
-	local.expect("policy status", 0, `^unknown: the proxies of replica ca-2, ca-3`)
 
 	admin.expect("revoke "+revoked+"gone --wait 30s", 0, all+"3 of them have")
-	local.expect("revoke "+revoked+"lost --wait 30s", 0, `^Unknown: the agents of replica ca-2, ca-3`)
-	local.expect("restore "+revoked+"lost", 0, `the clients of replica ca-2, ca-3`)
+	local.expect("revoke "+revoked+"lost --wait 30s", 0, all+"3 of them have")
 
 	const activeKey = `$(chancery jwt keys | awk '/ active / {print $1}')`
 	admin.expect("jwt taint "+activeKey, 0, "tainted")
-	local.expect("jwt taint "+activeKey, 0, `^Unknown: the agents of replica ca-2, ca-3`)
+	for _, line := range []string{"policy check", "policy status", "restore " + revoked + "lost", "jwt taint " + activeKey} {
+		if o := local.expect(line, 0, ""); strings.Contains(o.stdout+o.stderr, "replica ca-") {
+			t.Errorf("%s is incomplete: %+v", line, o)
+		}
+	}
 
 	signal := func(s syscall.Signal) {
 		if err := agents[2].cmd.Process.Signal(s); err != nil {
@@ -63,4 +72,9 @@ func TestCommandsAskThreeReplicas(t *testing.T) {
 	viewer.expect("revoke "+revoked+"web --dry-run", 2, `would affect 2 certificates(?s:.*)`+silent)
 	viewer.expect("policy status", 0, `^unknown: the proxies of `+silent)
 	viewer.expect("status", 2, ` 2 issued and 0 refused in the last hour; without replica ca-3$`)
+	local.expect("revoke "+revoked+"web --dry-run", 2, `^Unknown: the certificates and the agents of replica ca-3`)
+	local.expect("policy check", 0, `workloads that only their agents report are missing for replica ca-3`)
+	local.expect("policy status", 0, `^unknown: the proxies of replica ca-3`)
+	local.expect("log search "+serials[2], 2, `cannot ask replica ca-3: .*refused(?s:.*)INCOMPLETE`)
+	local.expect("svid list", 2, `INCOMPLETE: the SVIDs of replica ca-3`)
 }

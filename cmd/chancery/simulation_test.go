@@ -52,7 +52,7 @@ var notSimulated = map[string]string{
 
 func TestSimulationRunsEveryCommand(t *testing.T) {
 	var ran []string
-	for _, name := range []string{"every-command", "every-fleet-command", "fixed/stolen-replica"} {
+	for _, name := range []string{"every-command", "every-fleet-command", "daily-work", "fixed/stolen-replica"} {
 		ran = append(ran, simulation.Replay(t, simulationDir+"/testdata/"+name+".sim").Commands...)
 	}
 	walk(newRoot(), func(cmd *cobra.Command) {

@@ -53,6 +53,7 @@ func rotationOperations() []operation {
 		{"has-record", "<cluster>", "", at((*sim).hasRecord)},
 		{"answers-current", "<ca> <command>...", "", at((*sim).answersCurrent)},
 		{"finds", "<ca> <finding>", "", at((*sim).finds)},
+		{"accepts-minted", "", "", (*sim).acceptsMinted},
 		{"rejects-revoked", "", "", (*sim).rejectsRevoked},
 		{"rotate-as-advised", "<ca>", "", at((*sim).rotateAsAdvised)},
 		{"break-files", "<ca>", "", at((*sim).breakFiles)},
@@ -102,6 +103,9 @@ func stateOperations() []operation {
 		{"join-token", "<ca> [delete]", "credential", at((*sim).spareToken)},
 		{"admin-cert", "<ca>", "credential", at((*sim).issueAdminCertificate)},
 
+		{"mint", "<ca>", "", at((*sim).mint)},
+		{"reload", "<ca> <duration>", "", at((*sim).reload)},
+		{"move-store", "<ca>", "", at((*sim).moveStore)},
 		{"backup", "<ca>", "backup", at(func(s *sim, c *site, _ []string) bool { return s.backUp(c) })},
 		{"restore", "<ca> <backup>", "restore", at((*sim).restoreBackup)},
 		{"copy", "<ca> <backup> <duration>", "copy", at((*sim).startCopy)},

@@ -2,11 +2,13 @@ package simulation
 
 import (
 	"context"
+	"crypto/x509"
 	"fmt"
 	"io"
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -55,6 +57,8 @@ type sim struct {
 
 	admin         *world.Host // runs remote commands
 	sites         []*site
+	servers       sync.Map              // the latest *server.Server of each *world.Replica
+	minted        [][]*x509.Certificate // the chains from `svid mint`
 	workloads     []*workload
 	external      []*pkitest.CA // the roots that no server has generated, oldest first
 	siblingsAgree bool          // on their root, as far as the operator has seen
@@ -110,14 +114,15 @@ func play(t *testing.T, main Main, job Job, save func(Result)) {
 			s.echo = t.Output()
 			w.EchoLog(func(line string) { io.WriteString(s.echo, line) })
 		}
-		w.Serve = serve
+		w.Serve = s.serve
 		s.build()
 		for _, step := range script.Steps {
 			report()
 			s.take(step)
 		}
+		daily := dailySteps{rand.New(rand.NewPCG(job.Seed, 17))}
 		for c := newChooser(job.Seed); s.result.Operations < job.Operations && !s.failed(); {
-			for _, next := range []func(*sim) []Step{c.next, more.next, sources.next, keys.next, shared.next} {
+			for _, next := range []func(*sim) []Step{c.next, more.next, sources.next, keys.next, shared.next, daily.next} {
 				for _, step := range next(s) {
 					script.Steps = append(script.Steps, step)
 					report()
@@ -133,21 +138,22 @@ func play(t *testing.T, main Main, job Job, save func(Result)) {
 }
 
 // serve is `chancery server`, without its settings for the whole process.
-func serve(ctx context.Context, r *world.Replica, listening func()) error {
+func (s *sim) serve(ctx context.Context, r *world.Replica, listening func()) error {
 	settings, err := server.Load(r.ConfigFile())
 	if err != nil {
 		return err
 	}
-	s, err := server.Open(ctx, settings, r.Logger)
+	running, err := server.Open(ctx, settings, r.Logger)
 	if err != nil {
 		return err
 	}
-	defer s.Close()
-	if _, _, err := s.Listen(); err != nil {
+	defer running.Close()
+	if _, _, err := running.Listen(); err != nil {
 		return err
 	}
+	s.servers.Store(r, running)
 	listening()
-	return s.Run(ctx, nil)
+	return running.Run(ctx, nil)
 }
 
 // take takes one step, unless a check has failed. It reports whether the step was carried out.

@@ -32,7 +32,7 @@ func Command() *cobra.Command {
 			"machine, as the same\n" +
 			"user or root; anything that it lacks permission to check is also a finding.\n" +
 			"\n" +
-			"With --admin, each replica that the address reaches checks its own config and host. For a server, the\n" +
+			"With --admin, each replica checks its own config and host. For a server, the\n" +
 			"checks of `chancery status` are included.\n" +
 			"\n" + status.ExitCodes,
 		RunE: func(cmd *cobra.Command, _ []string) error {

@@ -19,7 +19,7 @@ import (
 
 // block is one PEM block, as `inspect -o json` has it.
 type block struct {
-	Type        string     `json:"type"` // certificate, request, CRL, private key (not shown), or the PEM type
+	Type        string     `json:"type"` // certificate, request, CRL, JWT-SVID, SPIFFE bundle, private key (not shown), or the PEM type
 	SPIFFEID    string     `json:"spiffeId,omitempty"`
 	Names       []string   `json:"names,omitempty"` // DNS names, IPs, email addresses, other URIs
 	Subject     string     `json:"subject,omitempty"`
@@ -37,6 +37,9 @@ type block struct {
 	ThisUpdate  *time.Time `json:"thisUpdate,omitempty"`
 	NextUpdate  *time.Time `json:"nextUpdate,omitempty"`
 	Revoked     []entry    `json:"revoked,omitempty"`
+	Audiences   []string   `json:"audiences,omitempty"`
+	Keys        []string   `json:"keys,omitempty"` // of a bundle, as USE:ID
+	RefreshHint string     `json:"refreshHint,omitempty"`
 	Findings    []string   `json:"findings,omitempty"`
 	Warnings    []string   `json:"warnings,omitempty"`
 }
@@ -52,7 +55,7 @@ type entry struct {
 func decode(data []byte) ([]block, error) {
 	blocks, err := pki.Decode(data)
 	if err != nil {
-		return nil, err
+		return decodeJOSE(strings.TrimSpace(pki.Text(data)), err)
 	}
 	all := make([]block, len(blocks))
 	var cas, roots []*x509.Certificate
@@ -125,6 +128,8 @@ func inspectCertificate(c *x509.Certificate, now time.Time) block {
 	}
 	if a, err := ca.AttestationOf(c); err != nil {
 		b.find("%v", err)
+	} else if ca.IsMinted(c) {
+		b.Attestation = "no: an admin has minted it"
 	} else if a != nil {
 		b.Attestation = fmt.Sprintf("token seen %s, cluster %s", a.Time.UTC().Format(time.RFC3339), a.Cluster)
 		if a.Node != "" { // tokens that are bound to no pod have none
@@ -230,9 +235,14 @@ func (b block) print(out io.Writer) {
 	line("subject", b.Subject)
 	line("issuer", b.Issuer)
 	line("serial", b.Serial)
-	if b.NotAfter != nil {
+	if b.NotBefore != nil && b.NotAfter != nil {
 		line("valid", b.NotBefore.Format(time.RFC3339)+" to "+b.NotAfter.Format(time.RFC3339))
+	} else if b.NotAfter != nil {
+		line("valid", "until "+b.NotAfter.Format(time.RFC3339))
 	}
+	line("audiences", strings.Join(b.Audiences, ", "))
+	line("keys", strings.Join(b.Keys, ", "))
+	line("refresh", b.RefreshHint)
 	line("number", b.Number)
 	if b.ThisUpdate != nil {
 		valid := "from " + b.ThisUpdate.Format(time.RFC3339)

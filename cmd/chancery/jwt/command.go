@@ -167,6 +167,9 @@ func (o *options) confirmTaint(ctx context.Context, key string, list *jwtv1.JWTK
 			if len(replicas.Reached) == 1 {
 				return list, nil
 			}
+			if r.Conn.Relayed {
+				return jwtv1.NewJWTKeysClient(r.Conn).ListJWTKeys(ctx, &jwtv1.ListJWTKeysRequest{AwaitTaint: key})
+			}
 			return jwtv1.NewJWTKeysClient(r.Conn).TaintJWTKey(ctx, &jwtv1.TaintJWTKeyRequest{Id: key})
 		})
 	if err == nil { // otherwise silent names them all

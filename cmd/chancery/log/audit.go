@@ -59,6 +59,9 @@ func auditCommand() *cobra.Command {
 
 // served returns the SVIDs that agents report. An agent reports only to the replica that it is connected to.
 func (s *sources) served(ctx context.Context) (all *chanceryv1.ListServedResponse, err error) {
+	if len(s.dirs) == 0 {
+		preferServer(ctx, &s.server)
+	}
 	if !s.remote() && !adminclient.IsRemote(s.server.Socket) {
 		err = s.server.Call(ctx, time.Minute, func(ctx context.Context, c chanceryv1.AdminClient) (err error) {
 			all, err = c.ListServed(ctx, new(chanceryv1.ListServedRequest))

@@ -26,8 +26,7 @@ func Command() *cobra.Command {
 		Args: cli.Group, RunE: cli.Help,
 		Long: "Reads issuance logs (the issuanceLog directory in a server's config), even while the server is " +
 			"running.\n" +
-			"With --admin, the commands ask every replica that the address reaches, and name those that it does " +
-			"not.\n" +
+			"The commands ask every replica, and name those that do not answer.\n" +
 			"docs/reference/log.md describes the format.",
 	}
 	cmd.AddCommand(verifyCommand(), proveCommand(), checkProofCommand(), searchCommand(), auditCommand(),

@@ -36,10 +36,8 @@ func eventsCommand() *cobra.Command {
 	q := new(operatorv1.ListAuditRecordsRequest)
 	cmd := &cobra.Command{
 		Use: "events -c FILE|--admin ADDRESS", Short: "Show recent records of the audit log", Args: cli.NoArgs,
-		Long: "Prints the newest matching audit records, oldest first. `--event admin` shows who did what. With " +
-			"--admin, it\n" +
-			"merges the records of all replicas; with -c, it reads that server's file, even if the server is " +
-			"stopped.\n" +
+		Long: "Prints the newest matching audit records, oldest first. `--event admin` shows who did what. It merges\n" +
+			"the records of all replicas. If the server of -c is stopped, it reads that server's file.\n" +
 			"\n" +
 			"Exit code 2: some replicas could not be asked, or a log was too large to search (each is listed).",
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -95,6 +93,7 @@ type events struct {
 
 func readEvents(ctx context.Context, selected *admin.Flags, q *operatorv1.ListAuditRecordsRequest) (*events, error) {
 	found := new(events)
+	preferServer(ctx, selected)
 	if selected.Socket != "" {
 		all, err := dialReplicas(ctx, selected.Socket)
 		if err != nil {
@@ -119,7 +118,7 @@ func readEvents(ctx context.Context, selected *admin.Flags, q *operatorv1.ListAu
 	if settings.Place().Shared() {
 		if listed, err := settings.Listed(ctx); err != nil || len(listed) > 1 {
 			found.missing = append(found.missing, errors.New(
-				"the audit logs of other replicas were not read; use --admin with an address that reaches all of them"))
+				"the audit logs of other replicas were not read; ask a running server"))
 		}
 	}
 	return found, found.add(settings.Place().Replica(), resp)

@@ -13,6 +13,7 @@ import (
 	"github.com/chancery-project/chancery/ca/issuelog/verify"
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/adminapi/operator"
 	"github.com/chancery-project/chancery/internal/api/operatorv1"
 	"github.com/chancery-project/chancery/internal/server"
@@ -37,6 +38,18 @@ func (s *sources) add(cmd *cobra.Command) {
 // remote reports whether the logs are read through running servers.
 func (s *sources) remote() bool {
 	return s.server.Socket != "" && s.server.Config == "" && len(s.dirs) == 0
+}
+
+// preferServer replaces a config with the socket of its running server, if other replicas may have logs too.
+func preferServer(ctx context.Context, f *admin.Flags) {
+	settings, err := server.Load(f.Config)
+	if err != nil || f.Socket != "" || !settings.Place().Shared() {
+		return
+	}
+	if socket := settings.AdminSocket(); adminclient.Probe(ctx, socket) == nil {
+		f.Socket = socket
+		f.Config = ""
+	}
 }
 
 // exclusive fails if both files and an address are given. Only `log audit` has a use for both.
@@ -101,6 +114,9 @@ func incomplete(missing []error) error {
 func (s *sources) open(ctx context.Context) (readers []reader, missing []error, err error) {
 	keys := map[string]string{} // by directory; with -c, the keys come from the authority document
 	dirs := s.dirs
+	if len(dirs) == 0 {
+		preferServer(ctx, &s.server)
+	}
 	switch {
 	case s.remote():
 		all, err := s.connect(ctx)

@@ -35,7 +35,7 @@ func StatusCommand() *cobra.Command {
 			"unresolved\n" +
 			"reference, a proxy rejects its compiled configuration, an older agent denies more, a source cannot be " +
 			"read, or\n" +
-			"the named object does not exist. Every replica that the address reaches is asked; the output names the " +
+			"the named object does not exist. Every replica that answers is counted; the output names the " +
 			"others.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := process.CheckFormat(format, "text", "json"); err != nil {

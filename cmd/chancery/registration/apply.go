@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"strings"
 
@@ -12,7 +11,6 @@ import (
 
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	pb "github.com/chancery-project/chancery/internal/api/registrationsv1"
-	"github.com/chancery-project/chancery/internal/lib/infile"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/machines/regfile"
 	"github.com/chancery-project/chancery/internal/process"
@@ -21,14 +19,14 @@ import (
 // applyFlags holds the flags of `registration apply`.
 type applyFlags struct {
 	common
-	files, parents      []string
-	dryRun, prune, skip bool
+	files, parents, prefixes []string
+	dryRun, prune, skip      bool
 }
 
 func applyCommand() *cobra.Command {
 	a := new(applyFlags)
 	cmd := &cobra.Command{
-		Use:   "apply -f FILE -c FILE|--admin ADDRESS",
+		Use:   "apply -f FILE|DIR -c FILE|--admin ADDRESS",
 		Short: "Create and update registrations from a file", Args: cli.NoArgs,
 		Long: "Makes all changes that a YAML or JSON file needs, or none. The file lists registrations, or is the " +
 			"output of\n`spire-server entry show -output json`, or a file for `spire-server entry create -data`. " +
@@ -37,9 +35,11 @@ func applyCommand() *cobra.Command {
 		RunE:    func(cmd *cobra.Command, _ []string) error { return a.run(cmd) },
 	}
 	flags := cmd.Flags()
-	flags.StringArrayVarP(&a.files, "file", "f", nil, "file with registrations, or - for standard input (repeatable)")
+	flags.StringArrayVarP(&a.files, "file", "f", nil,
+		"file with registrations, directory tree of such .yaml, .yml and .json files, or - for standard input (repeatable)")
 	flags.BoolVar(&a.dryRun, "dry-run", false, "show the changes without making them")
 	flags.BoolVar(&a.prune, "prune", false, "delete every registration that is not in the files")
+	flags.StringArrayVar(&a.prefixes, "prefix", nil, "prune only the IDs at or below this path, such as /shop (repeatable)")
 	flags.BoolVar(&a.skip, "skip-unsupported", false, "leave out the entries of SPIRE's that cannot be carried over")
 	flags.StringArrayVar(&a.parents, "parent", nil,
 		"target for a parent ID of SPIRE's, as ID=machine:NAME or ID=group:NAME (repeatable)")
@@ -55,7 +55,17 @@ func (a *applyFlags) run(cmd *cobra.Command) error {
 	if err != nil {
 		return fmt.Errorf("registration apply: --parent: %w", err)
 	}
-	q := &pb.ApplyRegistrationsRequest{Prune: a.prune, DryRun: a.dryRun}
+	q := &pb.ApplyRegistrationsRequest{Prune: a.prune && len(a.prefixes) == 0, DryRun: a.dryRun}
+	for _, prefix := range a.prefixes {
+		path := strings.TrimSuffix(prefix, "/")
+		if !a.prune || !strings.HasPrefix(path, "/") || cli.CheckID(path) != nil {
+			return fmt.Errorf("registration apply: --prefix %.80q needs --prune, and a path such as /shop", prefix)
+		}
+		q.PrunePrefixes = append(q.PrunePrefixes, path)
+	}
+	if a.files, err = expand(a.files); err != nil {
+		return fmt.Errorf("registration apply: %w", err)
+	}
 	f, err := a.read(cmd.InOrStdin(), parents)
 	if _, unreadable := errors.AsType[*fs.PathError](err); unreadable {
 		return fmt.Errorf("registration apply: %w", err)
@@ -78,37 +88,10 @@ func (a *applyFlags) run(cmd *cobra.Command) error {
 	if err != nil {
 		return err
 	}
-	return a.print(cmd, resp, f)
-}
-
-// read joins the files.
-func (a *applyFlags) read(stdin io.Reader, parents map[string]regfile.Target) (*regfile.File, error) {
-	all := new(regfile.File)
-	for _, name := range a.files {
-		var data []byte
-		var err error
-		if name == "-" {
-			name = "standard input"
-			data, err = infile.ReadAll(name, stdin, regfile.MaxSize)
-		} else {
-			data, err = infile.Read(name, regfile.MaxSize)
-		}
-		if err != nil {
-			return nil, err
-		}
-		f, err := regfile.Parse(data, parents)
-		if err != nil {
-			return nil, fmt.Errorf("%s: %w", name, err)
-		}
-		for _, e := range f.Entries {
-			if len(a.files) > 1 {
-				e.Source = strings.ToValidUTF8(name, "?") + ", " + e.Source
-			}
-		}
-		all.Entries, all.Notes = append(all.Entries, f.Entries...), append(all.Notes, f.Notes...)
-		all.Unsupported = append(all.Unsupported, f.Unsupported...)
+	if len(a.prefixes) > 0 && !resp.GetPrunedByPrefix() {
+		err = errors.New("registration apply: the server is too old for --prefix, and prunes nothing")
 	}
-	return all, nil
+	return errors.Join(a.print(cmd, resp, f), err)
 }
 
 // refuse has the server audit the refusal of a file. The error names the cause even if no server answers.
@@ -174,7 +157,7 @@ func (a *applyFlags) print(cmd *cobra.Command, resp *pb.ApplyRegistrationsRespon
 		summary = "Dry run: %d to create, %d to update, %d to delete, %d unchanged.\n"
 	}
 	fmt.Fprintf(&out, summary, len(result.Created), len(result.Updated), len(result.Deleted), result.Unchanged)
-	if result.Unlisted > 0 {
+	if result.Unlisted > 0 && !a.prune {
 		fmt.Fprintf(&out, "Not in the file: %d, which --prune deletes.\n", result.Unlisted)
 	}
 	_, err := out.WriteTo(cmd.OutOrStdout())

@@ -42,10 +42,17 @@ func call[Request, Response any](
 	cmd *cobra.Command, c *common, request Request,
 	method func(pb.RegistrationsClient, context.Context, Request, ...grpc.CallOption) (Response, error),
 ) (resp Response, err error) {
-	err = c.server.CallConn(cmd.Context(), timeout, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
-		resp, err = method(pb.NewRegistrationsClient(conn), ctx, request)
-		return err
-	})
+	send := func(ctx context.Context) error {
+		return c.server.CallConn(ctx, timeout, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
+			resp, err = method(pb.NewRegistrationsClient(conn), ctx, request)
+			return err
+		})
+	}
+	if dryRun, _ := cmd.Flags().GetBool("dry-run"); !dryRun && isTerminal(cmd.InOrStdin()) && isTerminal(cmd.ErrOrStderr()) {
+		err = sendConfirmed(cmd, send)
+	} else {
+		err = send(cmd.Context())
+	}
 	if err != nil {
 		err = fmt.Errorf("registration %s: %w", cmd.Name(), err)
 	}

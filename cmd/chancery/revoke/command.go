@@ -19,16 +19,16 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/admin/revoking"
+	"github.com/chancery-project/chancery/internal/adminapi"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/trust/distribution"
 )
 
 const incompleteHelp = "Exit code 2 (INCOMPLETE): the revocation is stored, but a replica or a connected agent has " +
 	"not confirmed it,\n" +
-	"a log was not searched, or a certificate is not on the published CRLs. Every replica that the address\n" +
-	"reaches is asked; the output names the others."
+	"a log was not searched, or a certificate is not on the published CRLs. The output names each replica that\n" +
+	"could not be asked."
 
 // Command returns `chancery revoke`.
 func Command() *cobra.Command {
@@ -108,10 +108,10 @@ func send(
 		return revoking.Plan(ctx, address, req)
 	}
 	resp, delivery, err := revoking.Revoke(ctx, address, req)
-	if err == nil && adminclient.IsRemote(address) { // each replica knows only its own clients
+	if err == nil { // each replica knows only its own clients
 		resp.Warnings = append(resp.Warnings, restarts(ctx, server, resp.Warnings)...)
 	}
-	if err == nil && adminclient.IsRemote(address) && req.GetPredicate().GetNode() != "" { // and its own nodes
+	if err == nil && req.GetPredicate().GetNode() != "" { // and its own nodes
 		dry := &chanceryv1.RevokeRequest{Predicate: req.GetPredicate(), DryRun: true}
 		plan, _, _ := revoking.Plan(ctx, address, dry) // delivery names the replicas that do not answer
 		if node := plan.GetServerNode(); node != "" && resp.GetServerNode() == "" {
@@ -156,6 +156,9 @@ func (a *options) request(args []string, now time.Time) (*chanceryv1.RevokeReque
 		p.IssuedBefore = timestamppb.New(t)
 	}
 	p.Node = a.node
+	if a.reason == adminapi.Compromised { // the word of `chancery rotate`
+		a.reason = "keyCompromise"
+	}
 	if a.wait < 0 {
 		return nil, fmt.Errorf("--wait %s is negative; use 0s to 30s", a.wait)
 	}

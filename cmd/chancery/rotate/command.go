@@ -138,6 +138,9 @@ func (w *rotationFlags) add(cmd *cobra.Command) {
 
 // request validates the flags and returns their request.
 func (w *rotationFlags) request() (*chanceryv1.StartRotationRequest, error) {
+	if w.reason == "keyCompromise" { // the word of `chancery revoke`
+		w.reason = adminapi.Compromised
+	}
 	q := &chanceryv1.StartRotationRequest{Kind: "root", Reason: w.reason}
 	switch {
 	case w.root == w.issuer:

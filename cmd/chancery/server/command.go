@@ -25,6 +25,11 @@ func Command() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			if settings.AuditStdout { // one slow reader may get both streams, as under systemd
+				stderr := process.NewLossyWriter(cmd.ErrOrStderr())
+				defer stderr.Flush()
+				logger, _ = logs.Logger(stderr) // the flags are valid
+			}
 			settings.SetDoctor(doctor.Inside)
 			return process.Ended(cmd.Context(), server.Serve(cmd.Context(), settings, logger))
 		},

@@ -1,5 +1,5 @@
-// Package state implements `chancery state`, which exports, imports, recovers, reseals and upgrades the authority
-// document.
+// Package state implements `chancery state`, which exports, imports, moves, recovers, reseals and upgrades the
+// authority document.
 //
 // An import requires an administrator's name, the trust domain as confirmation, an export of the same CA, and a store
 // that no server is using. It never creates a sealing key: an export needs the key that sealed it.
@@ -37,7 +37,8 @@ import (
 func Command() *cobra.Command {
 	cmd := &cobra.Command{Use: "state", Short: "Export, restore and upgrade the state of a server", Args: cli.Group,
 		RunE: cli.Help}
-	cmd.AddCommand(exportCommand(), importCommand(), recoverCommand(), resealCommand(), upgradeCommand(), downgradeCommand())
+	cmd.AddCommand(exportCommand(), importCommand(), moveCommand(), recoverCommand(), resealCommand(),
+		upgradeCommand(), downgradeCommand())
 	return cmd
 }
 
@@ -143,6 +144,9 @@ func export(ctx context.Context, t server.Target, path string, stdout, stderr io
 	}
 	if err != nil {
 		return err
+	}
+	if t.Address == "" { // otherwise the server has recorded it
+		t.Settings.RecordBackup(data)
 	}
 	fmt.Fprintf(say, "Exported version %d of the authority document of %s.\n", e.Version,
 		strings.Join(e.TrustDomains, ", "))

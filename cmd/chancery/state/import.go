@@ -61,7 +61,7 @@ func importCommand() *cobra.Command {
 			"kept. Other changes since the export are lost; the command lists those in the store and in the audit " +
 			"log.\n" +
 			"--dry-run prints what would happen and changes nothing. docs/reference/recovery.md has the full " +
-			"procedure.",
+			"procedure.\nFor a planned change of the store, use `chancery state move`.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			s, err := server.Load(file)
 			if err != nil {
@@ -104,7 +104,7 @@ func (a *options) check(td string) error {
 	return nil
 }
 
-// restoring is an import in progress.
+// restoring is an import in progress, or one side of a move.
 type restoring struct {
 	settings *server.Settings
 	ask      options
@@ -184,7 +184,9 @@ func restore(ctx context.Context, s *server.Settings, path string, ask options, 
 	if ask.dryRun {
 		fmt.Fprintln(text, "Nothing was changed (--dry-run).")
 	} else {
-		if err := r.write(ctx, next, actor); err != nil {
+		action := fmt.Sprintf("state import of version %d, exported by replica %s at %s", r.export.Version,
+			r.export.Replica, r.export.Time.Format(time.RFC3339))
+		if err := r.write(ctx, next, actor, action); err != nil {
 			return err
 		}
 		fmt.Fprintf(text, "Restored as version %d, by %s. Start the servers, unless one was stolen: then recover "+
@@ -361,16 +363,15 @@ func (r *restoring) seen() (uint64, error) {
 	return max(r.version, r.export.Version, marked, r.ask.above), nil
 }
 
-// write stores the document.
-func (r *restoring) write(ctx context.Context, next *document.Document, actor string) error {
+// write records an action in the audit log, and stores the document.
+func (r *restoring) write(ctx context.Context, next *document.Document, actor, action string) error {
 	log, err := r.settings.OpenAuditLog()
 	if err != nil {
 		return err
 	}
 	defer log.Close()
 	if err := log.Append(audit.Record{Event: audit.Admin, Actor: actor,
-		Detail: fmt.Sprintf("state import of version %d, exported by replica %s at %s, as version %d in state format %d",
-			r.export.Version, r.export.Replica, r.export.Time.Format(time.RFC3339), next.Version, next.Format)}); err != nil {
+		Detail: fmt.Sprintf("%s, as version %d in state format %d", action, next.Version, next.Format)}); err != nil {
 		return err
 	}
 	data, err := r.replace(ctx, next, r.sealer)

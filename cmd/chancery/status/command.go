@@ -5,6 +5,7 @@ package status
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 
@@ -29,10 +30,10 @@ func Command() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "status -c FILE|--admin ADDRESS", Short: "Show the health of the servers and their agents",
 		Args: cli.NoArgs,
-		Long: "Queries every replica that the address reaches, and prints the problems of servers, nodes and\n" +
+		Long: "Queries every replica, and prints the problems of servers, nodes and\n" +
 			"agents, what is still unknown, and a summary of the expiries, the rotation and the agents.\n" +
 			"--verbose adds all certificates, keys, replicas, clusters, logs and disks.\n" +
-			"The viewer role is enough. An admin socket reaches one replica, as root or the server's user.\n" +
+			"The viewer role is enough. A scoped admin gets the problems and probes of its own machines and pods.\n" +
 			"`chancery doctor` also checks files and hosts.\n" +
 			"\n" + ExitCodes,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -52,6 +53,9 @@ func Command() *cobra.Command {
 // run prints the status of the server at socket. again has the flags that select that server.
 func run(ctx context.Context, socket, again, format string, verbose bool, out io.Writer) error {
 	survey, err := adminstatus.Survey(ctx, socket, nil)
+	if errors.Is(err, adminstatus.ErrScoped) {
+		return runScoped(ctx, socket, format, out)
+	}
 	r := (*Report)(survey)
 	if f, ok := FindingOf(err, socket); ok {
 		r = NewReport([]checkup.Finding{f})

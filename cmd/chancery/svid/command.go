@@ -38,8 +38,8 @@ var reconnect = grpc.ConnectParams{
 
 // Command returns `chancery svid`. If no socket is specified, it tries the given default sockets in order.
 func Command(usual ...string) *cobra.Command {
-	cmd := &cobra.Command{Use: "svid", Short: "Fetch SVIDs from an agent's SPIFFE Workload API", Args: cli.Group,
-		RunE: cli.Help}
+	cmd := &cobra.Command{Use: "svid", Short: "Fetch, list and mint SVIDs", Args: cli.Group, RunE: cli.Help}
+	cmd.AddCommand(listCommand(), mintCommand())
 	f := flags{usual: usual}
 	fetch := &cobra.Command{
 		Use: "fetch [-- RELOAD-COMMAND...]", Short: "Print the caller's SVIDs and bundles once",

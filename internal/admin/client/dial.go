@@ -1,9 +1,9 @@
 // Package client connects to the admin API of running servers. An address is the path of an admin socket, or has
 // the form SCHEME://..., such as tls://HOST:PORT, and may then reach several replicas.
 //
-// Replicas never call each other. A command that needs what only one replica knows, such as its agents or its log, must
-// ask all of them and name those that it could not reach. An agent counts as missing only if every replica has reported
-// and none has its stream.
+// A command that needs what only one replica knows, such as its agents or its log, must ask all of them and name those
+// that it could not reach. It asks those that the address omits through one that it names. An agent counts as missing
+// only if every replica has reported and none has its stream.
 package client
 
 import (
@@ -31,6 +31,8 @@ type Conn struct {
 	Name string
 	// OnClose releases what the connection depends on, such as a tunnel. It is optional.
 	OnClose func()
+	// Relayed is set if another replica passes the calls on. Only read-only calls then work.
+	Relayed bool
 }
 
 // NewConn returns a connection to a gRPC target, with the options that every admin connection needs.
@@ -122,18 +124,19 @@ func Dial(ctx context.Context, address string) (*Conn, error) {
 	return nil, errors.Join(failures...)
 }
 
-// DialAll connects to every server of an address. If some are unreachable, it returns the connections to the others
-// and an error that names those that failed.
+// DialAll connects to every server of an address, and through them to the other replicas. If some of its servers are
+// unreachable, it returns the connections to the others and an error that names those that failed.
 func DialAll(ctx context.Context, address string) ([]*Conn, error) {
-	return dialExcept(ctx, address, func(Target) bool { return false })
+	return dialExcept(ctx, address, nil)
 }
 
-func dialExcept(ctx context.Context, address string, skip func(Target) bool) ([]*Conn, error) {
-	targets, err := resolve(ctx, address)
+// dialExcept is DialAll for a caller that has one of the connections already, unless open is nil.
+func dialExcept(ctx context.Context, address string, open *Conn) ([]*Conn, error) {
+	all, err := resolve(ctx, address)
 	if err != nil {
 		return nil, err
 	}
-	targets = slices.DeleteFunc(slices.Clone(targets), skip)
+	targets := slices.DeleteFunc(slices.Clone(all), func(t Target) bool { return open != nil && t.Name == open.Name })
 	conns, failures := make([]*Conn, len(targets)), make([]error, len(targets))
 	var wg sync.WaitGroup
 	for i, t := range targets {
@@ -147,7 +150,14 @@ func dialExcept(ctx context.Context, address string, skip func(Target) bool) ([]
 		})
 	}
 	wg.Wait()
-	return slices.DeleteFunc(conns, func(c *Conn) bool { return c == nil }), errors.Join(failures...)
+	if err := errors.Join(failures...); err != nil {
+		return slices.DeleteFunc(conns, func(c *Conn) bool { return c == nil }), err
+	}
+	direct := conns
+	if open != nil {
+		direct = append([]*Conn{open}, conns...)
+	}
+	return append(conns, dialRelayed(ctx, all[0], direct)...), nil
 }
 
 // naming adds the target's name to an error that lacks it.

@@ -64,9 +64,11 @@ func DialPeers(ctx context.Context, address string, first *Replica) *Replicas {
 func dialReplicas(ctx context.Context, address string, first *Replica) *Replicas {
 	dialing, cancel := context.WithTimeout(ctx, describeTimeout)
 	defer cancel()
-	conns, failure := dialExcept(dialing, address, func(t Target) bool {
-		return first != nil && t.Name == first.Conn.Name
-	})
+	var open *Conn
+	if first != nil {
+		open = first.Conn
+	}
+	conns, failure := dialExcept(dialing, address, open)
 	described, errs := parallel(ctx, conns, describeTimeout, Identify)
 	all := &Replicas{Address: address, Failure: failure, borrowed: first}
 	if first != nil {

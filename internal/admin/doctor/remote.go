@@ -26,34 +26,50 @@ func Inside(ctx context.Context, in server.Examination) ([]byte, error) {
 	}
 	state.JWT, state.SPIRE = status.JWTOf(in.JWT), status.SPIREOf(in.SPIRE)
 	e := &exam{settings: in.Settings, config: in.Config, routine: in.Routine, now: time.Now(), state: state}
-	return json.Marshal(e.run(ctx))
+	r := e.run(ctx)
+	r.Production = productionOf(in)
+	return json.Marshal(r)
 }
 
 // diagnoseTimeout bounds the checks of one server.
 const diagnoseTimeout = time.Minute
 
+// diagnoses collects the reports of servers that check themselves.
+type diagnoses struct {
+	address string
+
+	mu              sync.Mutex // guards the rest
+	places, checked []string
+	production      []*status.Production
+}
+
+// ask is a status.Examiner.
+func (d *diagnoses) ask(ctx context.Context, conn *adminclient.Conn, _ *checkup.State) ([]checkup.Finding, error) {
+	ctx, cancel := context.WithTimeout(ctx, diagnoseTimeout)
+	defer cancel()
+	answer, err := operatorv1.NewOperatorClient(conn).Diagnose(ctx, new(operatorv1.DiagnoseRequest))
+	if err != nil {
+		return nil, adminclient.Explain(d.address, err)
+	}
+	var own status.Report
+	if err := json.Unmarshal(answer.GetReport(), &own); err != nil {
+		return nil, fmt.Errorf("server response: %w", err)
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.checked = own.Checked
+	d.places = append(d.places, fmt.Sprintf("The checks ran on the server (replica %s), for its own config %s.",
+		answer.GetReplica(), answer.GetConfigFile()))
+	if own.Production != nil {
+		d.production = append(d.production, own.Production)
+	}
+	return own.Findings, nil
+}
+
 // ExamineRemote has every replica of an address check itself, and writes to notes where the checks ran.
 func ExamineRemote(ctx context.Context, address string, notes io.Writer) (*status.Report, error) {
-	var mu sync.Mutex
-	var places, checked []string
-	diagnose := func(ctx context.Context, conn *adminclient.Conn, _ *checkup.State) ([]checkup.Finding, error) {
-		ctx, cancel := context.WithTimeout(ctx, diagnoseTimeout)
-		defer cancel()
-		d, err := operatorv1.NewOperatorClient(conn).Diagnose(ctx, new(operatorv1.DiagnoseRequest))
-		if err != nil {
-			return nil, adminclient.Explain(address, err)
-		}
-		var own status.Report
-		if err := json.Unmarshal(d.GetReport(), &own); err != nil {
-			return nil, fmt.Errorf("server response: %w", err)
-		}
-		mu.Lock()
-		defer mu.Unlock()
-		checked, places = own.Checked, append(places, fmt.Sprintf(
-			"The checks ran on the server (replica %s), for its own config %s.", d.GetReplica(), d.GetConfigFile()))
-		return own.Findings, nil
-	}
-	r, err := status.Survey(ctx, address, diagnose)
+	d := &diagnoses{address: address}
+	r, err := status.Survey(ctx, address, d.ask)
 	if f, ok := status.FindingOf(err, address); ok {
 		fmt.Fprintln(notes, "Only a running server can check itself; run `chancery doctor -c FILE` on its host.")
 		r = status.NewReport([]checkup.Finding{f})
@@ -62,9 +78,11 @@ func ExamineRemote(ctx context.Context, address string, notes io.Writer) (*statu
 	} else if err != nil {
 		return nil, fmt.Errorf("doctor: %w", err)
 	}
-	r.Checked, r.Advice = append(checked, checkedInstallation), advice(r.CA, r.Findings)
-	slices.Sort(places)
-	for _, place := range slices.Compact(places) {
+	r.Checked = append(d.checked, checkedInstallation)
+	r.Advice = advice(r.CA, r.Findings)
+	d.addProductionAdvice(ctx, r)
+	slices.Sort(d.places)
+	for _, place := range slices.Compact(d.places) {
 		fmt.Fprintln(notes, process.Printable(place))
 	}
 	var others []string

@@ -36,6 +36,7 @@ type exam struct {
 
 	state    *checkup.State // nil if nothing is known
 	survey   *status.Report // of the installation, without the findings of state; nil unless the server answered
+	servers  diagnoses
 	findings []checkup.Finding
 	checked  []string
 
@@ -86,16 +87,32 @@ func (e *exam) run(ctx context.Context) *status.Report {
 		check.run(ctx)
 		e.checked = append(e.checked, check.name)
 	}
-	r := status.NewReport(e.findings)
+	r := status.NewReport(append(e.findings, e.othersFindings()...))
 	r.CA, r.Checked = e.state, e.checked
 	r.Advice = advice(e.state, e.findings)
 	if e.survey != nil {
 		r.Installation, r.Checked = e.survey.Installation, append(r.Checked, checkedInstallation)
 		r.AddUnknown(e.survey.Unknown...)
+		e.servers.addProductionAdvice(ctx, r)
 	} else if e.offline {
 		r.AddUnknown("the running server, other replicas and agents, because of --offline")
 	}
+	if e.isOtherUser() && checkup.Worst(r.Findings) != checkup.OK {
+		r.Advice = append(r.Advice, "Only root and the server's user can check everything. Run this with sudo.")
+	}
 	return r
+}
+
+// othersFindings returns the findings of the installation and of other replicas, unless this server has them too.
+func (e *exam) othersFindings() []checkup.Finding {
+	if e.survey == nil {
+		return nil
+	}
+	return slices.DeleteFunc(e.survey.Findings, func(f checkup.Finding) bool {
+		return slices.ContainsFunc(e.findings, func(own checkup.Finding) bool {
+			return own.ID == f.ID && own.Subject == f.Subject && strings.HasPrefix(f.Problem, own.Problem)
+		})
+	})
 }
 
 func (e *exam) found(id string, s checkup.Severity, subject, problem string, args ...any) {
@@ -112,12 +129,18 @@ func (e *exam) askServer(ctx context.Context) {
 		return
 	}
 	socket := e.settings.AdminSocket()
-	judgedLater := func(context.Context, *adminclient.Conn, *checkup.State) ([]checkup.Finding, error) {
-		return nil, nil
+	e.servers.address = socket
+	examine := func(ctx context.Context, conn *adminclient.Conn, s *checkup.State) ([]checkup.Finding, error) {
+		findings, err := e.servers.ask(ctx, conn, s)
+		if !conn.Relayed { // this process checks the local server
+			return nil, nil
+		}
+		return findings, err
 	}
-	survey, err := status.Survey(ctx, socket, judgedLater)
+	survey, err := status.Survey(ctx, socket, examine)
 	if err == nil {
-		e.state, e.survey, e.findings = survey.CA, survey, append(e.findings, survey.Findings...)
+		e.state = survey.CA
+		e.survey = survey
 	} else if f, ok := status.FindingOf(err, socket); ok {
 		e.findings = append(e.findings, f)
 	} else {

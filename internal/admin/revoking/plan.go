@@ -29,7 +29,7 @@ func Plan(
 	defer all.Close()
 	plans, silent, err := adminclient.Ask(ctx, all, Timeout,
 		func(ctx context.Context, r *adminclient.Replica) (*chanceryv1.RevokeResponse, error) {
-			if adminclient.IsRemote(address) { // a viewer may call this one
+			if adminclient.IsRemote(address) || r.Conn.Relayed { // a viewer may call this one
 				return operatorv1.NewOperatorClient(r.Conn).PlanRevocation(ctx, q)
 			}
 			return chanceryv1.NewAdminClient(r.Conn).Revoke(ctx, q)

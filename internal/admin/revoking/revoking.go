@@ -107,7 +107,7 @@ func Revoke(
 	}
 	defer all.Close()
 	for _, r := range all.Reached[1:] {
-		if refused && r.GetScoped() {
+		if refused && r.GetScoped() && !r.Conn.Relayed {
 			resp, d, err = followAt(ctx, r.Conn, address, q.GetWait(), call)
 		}
 	}

@@ -27,6 +27,8 @@ var (
 	ErrDown = adminclient.ErrDown
 	// ErrSilent means that the server is listening but did not respond in time.
 	ErrSilent = errors.New("the server did not respond")
+	// ErrScoped means that the caller may read only its scopes.
+	ErrScoped = errors.New("you manage only a scope, and this needs the role viewer")
 )
 
 // Ask queries the health of one running server at an admin address. Survey covers all replicas.
@@ -60,6 +62,11 @@ func probe(ctx context.Context, address string) error {
 }
 
 func askState(ctx context.Context, address string, conn *adminclient.Conn) (*checkup.State, error) {
+	if adminclient.IsRemote(address) { // so that a team's status causes no refusal in the audit log
+		if r, _ := adminclient.Identify(ctx, conn); r.GetScoped() {
+			return nil, ErrScoped
+		}
+	}
 	resp, err := chanceryv1.NewAdminClient(conn).GetStatus(ctx, new(chanceryv1.GetStatusRequest))
 	switch {
 	case status.Code(err) == codes.DeadlineExceeded:

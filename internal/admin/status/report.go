@@ -2,6 +2,7 @@ package status
 
 import (
 	"slices"
+	"time"
 
 	"github.com/chancery-project/chancery/ca/checkup"
 )
@@ -19,6 +20,15 @@ type Report struct {
 	Agent    any            `json:"agent,omitempty"`   // set by doctor for an agent
 
 	Installation *Installation `json:"installation,omitempty"` // absent if no server answered
+	Production   *Production   `json:"production,omitempty"`   // set by a server's own checks
+}
+
+// Production is what one server knows of the list in docs/guides/production.md.
+type Production struct {
+	Kubernetes  bool      `json:"kubernetes,omitempty"` // its store; the cluster then knows of the backups
+	LastBackup  time.Time `json:"lastBackup,omitzero"`  // with the current recovery key
+	Scraped     bool      `json:"scraped"`              // its metrics were read recently
+	AuditStdout bool      `json:"auditStdout"`
 }
 
 // NewReport sorts the findings, the worst first.

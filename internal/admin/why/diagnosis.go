@@ -172,7 +172,7 @@ func (d *diagnosis) conclude() {
 }
 
 func (d *diagnosis) checkReplicas() {
-	const fix = "use an admin address that reaches every replica"
+	const fix = "start that replica, let the servers reach each other, or name all of them in --admin"
 	errors := strings.Join(d.Errors, "; ")
 	switch {
 	case len(d.Unasked) > 0 && errors != "":

@@ -51,28 +51,15 @@ func RunIdentity(ctx context.Context, address, id string) (Report, error) {
 	if err := f.readState(ctx, all.Reached[0].Conn); err != nil {
 		return Report{}, adminclient.Explain(address, err)
 	}
-	var conns []*adminclient.Conn
-	for _, r := range all.Reached {
-		conns = append(conns, r.Conn)
-	}
 	slices.SortFunc(f.holders, func(a, b *holder) int {
 		return cmp.Or(cmp.Compare(a.name, b.name), cmp.Compare(a.cluster, b.cluster))
 	})
 	for _, h := range f.holders[:min(len(f.holders), maxDiagnosed)] {
-		if h.name == "" {
-			continue
+		if h.name != "" {
+			h.report = new(h.diagnose(ctx, all))
 		}
-		q, err := ParseSubject(h.name, h.cluster)
-		if err != nil {
-			return Report{}, err
-		}
-		report, err := Run(ctx, address, conns, all.Failure, q)
-		if err != nil {
-			return Report{}, err
-		}
-		h.report = &report
 	}
-	return diagnoseIdentity(f), nil
+	return diagnoseIdentity(f), ctx.Err()
 }
 
 // add returns the holder of that name, which it adds if it is new.
@@ -94,7 +81,7 @@ func (f *identityFacts) findCertificates(ctx context.Context, all *adminclient.R
 	f.silent = silent.All()
 	for _, a := range answers {
 		for _, x := range a.Value.GetIdentities() {
-			if x.GetSpiffeId() != f.id {
+			if x.GetSpiffeId() != f.id || x.GetVia() == "mint" {
 				continue
 			}
 			name := x.GetPod()

@@ -1,0 +1,89 @@
+package registration
+
+import (
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/chancery-project/chancery/internal/lib/infile"
+	"github.com/chancery-project/chancery/internal/machines/regfile"
+)
+
+// expand replaces each directory with the files below it. One without any is an error, because of --prune.
+func expand(names []string) (files []string, _ error) {
+	for _, name := range names {
+		if name == "-" || !isDir(name) {
+			files = append(files, name)
+			continue
+		}
+		found, err := filesBelow(name, nil)
+		if err != nil {
+			return nil, err
+		} else if len(found) == 0 {
+			return nil, fmt.Errorf("directory %s has no .yaml, .yml or .json file", name)
+		}
+		files = append(files, found...)
+	}
+	return files, nil
+}
+
+func isDir(path string) bool {
+	info, err := os.Stat(path)
+	return err == nil && info.IsDir()
+}
+
+// filesBelow follows links, and skips hidden entries such as .git. parents are the resolved directories above dir.
+func filesBelow(dir string, parents []string) (files []string, _ error) {
+	resolved, err := filepath.EvalSymlinks(dir)
+	if err != nil || slices.Contains(parents, resolved) {
+		return nil, err
+	}
+	entries, err := os.ReadDir(dir)
+	for _, e := range entries {
+		switch path := filepath.Join(dir, e.Name()); {
+		case strings.HasPrefix(e.Name(), "."):
+		case isDir(path):
+			below, err := filesBelow(path, append(parents, resolved))
+			if err != nil {
+				return nil, err
+			}
+			files = append(files, below...)
+		case slices.Contains([]string{".yaml", ".yml", ".json"}, strings.ToLower(filepath.Ext(path))):
+			files = append(files, path)
+		}
+	}
+	return files, err
+}
+
+// read joins the files.
+func (a *applyFlags) read(stdin io.Reader, parents map[string]regfile.Target) (*regfile.File, error) {
+	all := new(regfile.File)
+	for _, name := range a.files {
+		var data []byte
+		var err error
+		if name == "-" {
+			name = "standard input"
+			data, err = infile.ReadAll(name, stdin, regfile.MaxSize)
+		} else {
+			data, err = infile.Read(name, regfile.MaxSize)
+		}
+		if err != nil {
+			return nil, err
+		}
+		f, err := regfile.Parse(data, parents)
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", name, err)
+		}
+		for _, e := range f.Entries {
+			if len(a.files) > 1 {
+				e.Source = strings.ToValidUTF8(name, "?") + ", " + e.Source
+			}
+		}
+		all.Entries, all.Notes = append(all.Entries, f.Entries...), append(all.Notes, f.Notes...)
+		all.Unsupported = append(all.Unsupported, f.Unsupported...)
+	}
+	return all, nil
+}

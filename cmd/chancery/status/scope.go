@@ -1,0 +1,57 @@
+package status
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/chancery-project/chancery/ca/checkup"
+	adminclient "github.com/chancery-project/chancery/internal/admin/client"
+	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
+	"github.com/chancery-project/chancery/internal/admin/why"
+	"github.com/chancery-project/chancery/internal/process"
+)
+
+// runScoped prints the status of the caller's scopes.
+func runScoped(ctx context.Context, address, format string, out io.Writer) error {
+	replicas, err := adminclient.DialReplicas(ctx, address)
+	if err != nil {
+		return fmt.Errorf("status: %w", err)
+	}
+	defer replicas.Close()
+	workloads, unknown, err := why.RunScope(ctx, replicas)
+	if err != nil {
+		return fmt.Errorf("status: %w", err)
+	}
+	var findings []checkup.Finding
+	var programs strings.Builder
+	for _, w := range workloads {
+		if w.Verdict == why.Incomplete {
+			unknown = append(unknown, w.Summary)
+		}
+		for _, c := range w.Checks {
+			if c.Status == why.Problem {
+				f := checkup.Found("scope.unhealthy", checkup.Warning, w.Subject, "has a problem: %s", c.Text)
+				f.Remedy = cmp.Or(c.Fix, f.Remedy)
+				findings = append(findings, f)
+			} else if c.Name == "program" || c.Name == "rotation" {
+				fmt.Fprintf(&programs, "%s: %s\n", process.Printable(w.Subject), c.Text)
+			}
+		}
+	}
+	r := NewReport(findings)
+	(*adminstatus.Report)(r).AddUnknown(unknown...)
+	if format == "json" {
+		err = process.WriteJSON(out, struct {
+			*Report
+			Workloads []why.Report `json:"workloads"`
+		}{r, workloads})
+	} else {
+		r.PrintProblems(out)
+		_, err = fmt.Fprintf(out, "\nChecked only your scope: its machines, and its pods with a valid SVID (%d in all).\n%s",
+			len(workloads), &programs)
+	}
+	return cmp.Or(err, r.Err("status"))
+}

@@ -1,0 +1,88 @@
+package svid
+
+import (
+	"cmp"
+	"encoding/hex"
+	"fmt"
+	"io"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/chancery-project/chancery/cmd/chancery/admin"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	adminclient "github.com/chancery-project/chancery/internal/admin/client"
+	"github.com/chancery-project/chancery/internal/admin/status"
+	"github.com/chancery-project/chancery/internal/api/operatorv1"
+	"github.com/chancery-project/chancery/internal/lib/text"
+	"github.com/chancery-project/chancery/internal/process"
+)
+
+// listed is an entry of `svid list -o json`.
+type listed struct {
+	NotAfter time.Time `json:"notAfter"`
+	SPIFFEID string    `json:"spiffeId"`
+	Subject  string    `json:"subject,omitempty"`
+	Serial   string    `json:"serial"`
+	Via      string    `json:"via"`
+	Revoked  bool      `json:"revoked,omitempty"`
+	Cluster  string    `json:"cluster,omitempty"`
+	Pod      string    `json:"pod,omitempty"`
+	Node     string    `json:"node,omitempty"`
+}
+
+func listCommand() *cobra.Command {
+	var server admin.Flags
+	var format string
+	cmd := &cobra.Command{
+		Use: "list -c FILE|--admin ADDRESS", Short: "List the valid X.509-SVIDs, the next to expire first",
+		Args: cli.NoArgs,
+		Long: "Asks every replica for the SVIDs in use, and adds the last one of each other holder from the issuance\n" +
+			"logs. Those are marked absent: the agent is not connected, or the workload has gone.\n\n" +
+			"Exit code 2: the list is incomplete.",
+		Example: "  chancery svid list | head",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			replicas, err := adminclient.FindReplicas(cmd.Context(), server.Path)
+			if err != nil {
+				return fmt.Errorf("svid list: %w", err)
+			}
+			defer replicas.Close()
+			svids, missing, err := status.ListSVIDs(cmd.Context(), replicas)
+			if err != nil {
+				return fmt.Errorf("svid list: %w", err)
+			}
+			if err := printListed(cmd.OutOrStdout(), format, svids); err != nil || len(missing) == 0 {
+				return err
+			}
+			return &cli.ExitError{Code: 2, Err: fmt.Errorf("svid list: INCOMPLETE: %s", strings.Join(missing, "; "))}
+		},
+	}
+	server.Add(cmd)
+	cli.AddFormat(cmd, &format)
+	return cmd
+}
+
+func printListed(out io.Writer, format string, svids []*operatorv1.ListedSVID) error {
+	all := make([]listed, len(svids))
+	for i, x := range svids {
+		all[i] = listed{
+			NotAfter: x.NotAfter.AsTime(), SPIFFEID: x.SpiffeId, Subject: x.Subject, Serial: hex.EncodeToString(x.Serial),
+			Via: cmp.Or(x.Via, "absent"), Revoked: x.Revoked, Cluster: x.Cluster, Pod: x.Pod, Node: x.Node,
+		}
+	}
+	if format == "json" {
+		return process.WriteJSON(out, all)
+	}
+	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(table, "EXPIRES\tSPIFFE ID\tHOLDER\tVIA\tSUBJECT\tSERIAL")
+	for _, x := range all {
+		if x.Revoked {
+			x.Via += ",revoked"
+		}
+		fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\t%s\n", text.Time(x.NotAfter), process.Printable(x.SPIFFEID),
+			process.Printable(cmp.Or(x.Pod, x.Node, "-")), x.Via, process.Printable(cmp.Or(x.Subject, "-")), x.Serial)
+	}
+	return table.Flush()
+}

@@ -1,0 +1,149 @@
+package svid
+
+import (
+	"context"
+	"crypto/rand"
+	"crypto/x509"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/cmd/chancery/admin"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	adminclient "github.com/chancery-project/chancery/internal/admin/client"
+	"github.com/chancery-project/chancery/internal/api/accessv1"
+	"github.com/chancery-project/chancery/internal/lib/sys"
+	"github.com/chancery-project/chancery/internal/lib/text"
+	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/trust"
+)
+
+// mintFlags holds the flags of `svid mint`.
+type mintFlags struct {
+	server               admin.Flags
+	request              accessv1.MintSVIDRequest
+	dir, keyType, format string
+	ttl                  time.Duration
+	jwt                  bool
+}
+
+func mintCommand() *cobra.Command {
+	f := new(mintFlags)
+	cmd := &cobra.Command{
+		Use:   "mint SPIFFE-ID --write DIR|--jwt --audience NAME -c FILE|--admin ADDRESS",
+		Short: "Issue a short-lived SVID for a test, without an agent", Args: cli.OneArg,
+		Long: "Writes svid.pem, svid_key.pem and bundle.pem to DIR, or prints a JWT-SVID. The ID may be only a path.\n" +
+			"The rules and scopes of registrations apply, and the IDs of servers, agents, brokers and admins are\n" +
+			"refused. The SVID is logged, and cannot be renewed. A rotation waits until it has expired.",
+		Example: "  chancery svid mint /shop/web --write web --dns-name web.example.org\n" +
+			"  chancery svid mint /shop/web --jwt --audience billing",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			f.request.SpiffeId = strings.TrimSpace(args[0])
+			f.request.Ttl = durationpb.New(f.ttl)
+			mint := f.certificate
+			if len(f.request.Audiences) > 0 {
+				mint = f.token
+			}
+			if err := mint(cmd); err != nil {
+				return fmt.Errorf("svid mint: %w", err)
+			}
+			return nil
+		},
+	}
+	f.server.Add(cmd)
+	cli.AddFormat(cmd, &f.format)
+	cli.AddDuration(cmd, &f.ttl, "ttl", 0, "lifetime, at most 1h; profile.maxTTL or jwt.ttl may shorten it (default: 10m)")
+	flags := cmd.Flags()
+	flags.StringVar(&f.dir, "write", "", "directory for an X.509-SVID")
+	flags.StringSliceVar(&f.request.DnsNames, "dns-name", nil, "DNS name to add to the certificate (repeatable)")
+	flags.StringVar(&f.request.CommonName, "common-name", "", "common name of the certificate")
+	flags.StringVar(&f.keyType, "key-type", string(ca.P256), "type of the key, such as p384 or rsa")
+	flags.BoolVar(&f.jwt, "jwt", false, "print a JWT-SVID")
+	flags.StringArrayVar(&f.request.Audiences, "audience", nil, "audience of the JWT-SVID (repeatable)")
+	cmd.MarkFlagsRequiredTogether("jwt", "audience")
+	for _, name := range []string{"write", "dns-name", "common-name", "key-type"} {
+		cmd.MarkFlagsMutuallyExclusive("jwt", name)
+	}
+	return cmd
+}
+
+func (f *mintFlags) call(ctx context.Context) (minted *accessv1.MintedSVID, err error) {
+	err = f.server.CallConn(ctx, time.Minute, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
+		minted, err = accessv1.NewMintClient(conn).MintSVID(ctx, &f.request)
+		return err
+	})
+	return minted, err
+}
+
+func (f *mintFlags) token(cmd *cobra.Command) error {
+	minted, err := f.call(cmd.Context())
+	if err != nil {
+		return err
+	}
+	expires := text.Time(minted.GetExpires().AsTime())
+	fmt.Fprintf(cmd.ErrOrStderr(), "The token expires at %s. It delays no rotation, and cannot be revoked.\n", expires)
+	if f.format == "json" {
+		return process.WriteJSON(cmd.OutOrStdout(),
+			map[string]string{"spiffeId": minted.GetSpiffeId(), "notAfter": expires, "token": minted.GetToken()})
+	}
+	_, err = fmt.Fprintln(cmd.OutOrStdout(), minted.GetToken())
+	return err
+}
+
+func (f *mintFlags) certificate(cmd *cobra.Command) error {
+	if err := f.prepareDirectory(); err != nil {
+		return err
+	}
+	key, err := ca.GenerateKey(ca.KeyType(f.keyType))
+	if err == nil {
+		f.request.Csr, err = x509.CreateCertificateRequest(rand.Reader, new(x509.CertificateRequest), key)
+	}
+	if err != nil {
+		return fmt.Errorf("--key-type: %w", err)
+	}
+	minted, err := f.call(cmd.Context())
+	if err != nil {
+		return err
+	}
+	dir := adminclient.Directory(f.dir)
+	leaf, err := dir.Write(&accessv1.AdminCertificate{Chain: minted.GetChain(), Roots: minted.GetRoots()}, key.Public())
+	if err == nil {
+		err = dir.WriteKey(key)
+	}
+	if err != nil {
+		return err
+	}
+	serial := hex.EncodeToString(leaf.SerialNumber.Bytes())
+	if f.format == "json" {
+		return process.WriteJSON(cmd.OutOrStdout(),
+			map[string]any{"spiffeId": minted.GetSpiffeId(), "notAfter": leaf.NotAfter, "serial": serial, "dir": f.dir})
+	}
+	_, err = fmt.Fprintf(cmd.OutOrStdout(), "Wrote an SVID of %s with serial %s to %s.\n"+
+		"It expires at %s, and cannot be renewed.\nNothing updates these files, so a rotation waits until then.\n",
+		minted.GetSpiffeId(), serial, f.dir, text.Time(leaf.NotAfter))
+	return err
+}
+
+// prepareDirectory creates the directory of --write. It refuses one with files that this command has not written.
+func (f *mintFlags) prepareDirectory() error {
+	if f.dir == "" {
+		return errors.New("specify --write DIR, or --jwt --audience NAME")
+	}
+	chain, _ := adminclient.ReadFile(filepath.Join(f.dir, "svid.pem"), trust.ParseCertificates)
+	minted := len(chain) > 0 && ca.IsMinted(chain[0])
+	for _, name := range []string{"svid.pem", "svid_key.pem", "bundle.pem"} {
+		if _, err := os.Lstat(filepath.Join(f.dir, name)); err == nil && !minted {
+			return fmt.Errorf("%s has a %s that was not minted; choose another directory", f.dir, name)
+		}
+	}
+	return sys.MkdirAll(f.dir, 0o700)
+}

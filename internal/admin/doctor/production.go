@@ -1,0 +1,71 @@
+package doctor
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	kubeadmin "github.com/chancery-project/chancery/internal/admin/kube"
+	"github.com/chancery-project/chancery/internal/admin/status"
+	"github.com/chancery-project/chancery/internal/lib/clock"
+	"github.com/chancery-project/chancery/internal/server"
+)
+
+const (
+	// maxBackupAge allows for a daily backup.
+	maxBackupAge = 26 * time.Hour
+	// maxScrapeAge is how recently something must have read the metrics.
+	maxScrapeAge = 10 * time.Minute
+	// checkedProduction names the checks of productionAdvice.
+	checkedProduction = "production list (except alert rules, and where backups and logs go)"
+)
+
+func productionOf(in server.Examination) *status.Production {
+	return &status.Production{
+		Kubernetes: in.Settings.State.Kubernetes != nil, AuditStdout: in.Settings.AuditStdout,
+		LastBackup: in.Settings.LastBackup(in.Status.GetDocument().GetRecoveryKey()),
+		Scraped:    time.Since(in.Scraped) < maxScrapeAge,
+	}
+}
+
+// addProductionAdvice names what a running CA lacks of the production guide, after the recovery key and in its order.
+func (d *diagnoses) addProductionAdvice(ctx context.Context, r *status.Report) {
+	if len(d.production) == 0 { // the servers are of an earlier release, or did not answer
+		return
+	}
+	all := status.Production{Scraped: true, AuditStdout: true}
+	for _, p := range d.production {
+		all.Kubernetes = p.Kubernetes
+		all.LastBackup = clock.Later(all.LastBackup, p.LastBackup)
+		all.Scraped = all.Scraped && p.Scraped
+		all.AuditStdout = all.AuditStdout && p.AuditStdout
+	}
+	advise := func(missing bool, problem, onHosts, withHelm string) {
+		remedy := onHosts
+		if all.Kubernetes {
+			remedy = withHelm
+		}
+		if missing {
+			r.Advice = append(r.Advice, problem+". "+remedy+" (docs/guides/production.md).")
+		}
+	}
+	var cluster kubeadmin.Protection
+	var unread error
+	if all.Kubernetes {
+		cluster, unread = kubeadmin.ProtectionOf(ctx, d.address)
+	}
+	advise(unread != nil, fmt.Sprint("The backups and the namespaces' protection were not checked: ", unread), "",
+		"Run `kubectl chancery doctor` as a cluster admin")
+	advise(unread == nil && time.Since(clock.Later(all.LastBackup, cluster.LastBackup)) > maxBackupAge,
+		"There is no backup from the last day, or it lacks the recovery key",
+		"Run `chancery backup -o FILE`, or enable chancery-backup.timer", "Run the CronJob chancery-backup")
+	advise(len(r.Installation.Replicas) < 2, "This CA has one server, so its outage stops all renewals",
+		"Add a second one", "Raise server.replicas")
+	advise(all.Kubernetes && unread == nil && !cluster.Namespaces, "Deleting a namespace can destroy this CA", "",
+		"Set protectNamespaces=true")
+	advise(!all.Scraped, "Not every server's metrics were read in the last 10 minutes, so alerts may not fire",
+		"Give Prometheus the targets and the rules", "Set monitoring.enabled=true")
+	advise(!all.AuditStdout, "Not every server exports its audit log",
+		"Set `auditStdout: true`, unless a collector reads the file", "Set logging.audit=true")
+	r.Checked = append(r.Checked, checkedProduction)
+}

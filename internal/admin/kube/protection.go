@@ -1,0 +1,51 @@
+package kube
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"time"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+)
+
+// Protection is what keeps a release from losing its CA.
+type Protection struct {
+	LastBackup time.Time // the last success of the chart's CronJob, or zero
+	Namespaces bool      // an admission policy refuses their deletion
+}
+
+// ProtectionOf reads the cluster of an address, as the user.
+func ProtectionOf(ctx context.Context, address string) (p Protection, _ error) {
+	if !strings.HasPrefix(address, Scheme) {
+		return p, errors.New("this address does not reach the cluster")
+	}
+	a, err := Parse(address)
+	if err != nil {
+		return p, err
+	}
+	c, err := open(ctx, a)
+	if err != nil {
+		return p, err
+	}
+	var job struct {
+		Status struct {
+			LastSuccessfulTime time.Time `json:"lastSuccessfulTime"`
+		} `json:"status"`
+	}
+	err = c.cluster.get(ctx, &job, "/apis/batch/v1/namespaces", c.cluster.namespace, "cronjobs/chancery-backup")
+	if err != nil && !apierrors.IsNotFound(err) {
+		return p, err
+	}
+	p.LastBackup = job.Status.LastSuccessfulTime
+	for _, kind := range []string{"validatingadmissionpolicies", "validatingadmissionpolicybindings"} {
+		err := c.cluster.get(ctx, new(struct{}), "/apis/admissionregistration.k8s.io/v1", kind, "chancery-keep")
+		if apierrors.IsNotFound(err) {
+			return p, nil
+		} else if err != nil {
+			return p, err
+		}
+	}
+	p.Namespaces = true
+	return p, nil
+}

@@ -1,0 +1,63 @@
+package status
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	adminclient "github.com/chancery-project/chancery/internal/admin/client"
+	"github.com/chancery-project/chancery/internal/api/operatorv1"
+)
+
+// listTimeout allows for a replica that reads a day of its issuance log.
+const listTimeout = 10 * time.Minute
+
+// ListSVIDs returns the SVIDs in use, and the last one of each other holder, by expiry. Only those in use have a Via.
+// missing describes what the list may lack.
+func ListSVIDs(ctx context.Context, all *adminclient.Replicas) (svids []*operatorv1.ListedSVID, missing []string, _ error) {
+	answers, silent, err := adminclient.Ask(ctx, all, listTimeout,
+		func(ctx context.Context, r *adminclient.Replica) (*operatorv1.SVIDList, error) {
+			return operatorv1.NewOperatorClient(r.Conn).ListSVIDs(ctx, new(operatorv1.ListSVIDsRequest))
+		})
+	for _, replica := range silent.All() {
+		missing = append(missing, "the SVIDs of "+replica)
+	}
+	bySerial := map[string]*operatorv1.ListedSVID{}
+	for _, a := range answers {
+		if why := a.Value.GetIncomplete(); why != "" {
+			missing = append(missing, "replica "+a.GetReplica()+": "+why)
+		}
+		for _, x := range a.Value.GetSvids() {
+			if same := bySerial[string(x.Serial)]; same != nil {
+				proto.Merge(same, x)
+			} else {
+				bySerial[string(x.Serial)] = x
+			}
+		}
+	}
+	return withoutReplaced(slices.Collect(maps.Values(bySerial))), missing, err
+}
+
+// withoutReplaced sorts SVIDs by expiry, and drops those whose holder has another. An agent reports what it serves. Of
+// any other holder, only the last to expire is known to matter.
+func withoutReplaced(all []*operatorv1.ListedSVID) []*operatorv1.ListedSVID {
+	slices.SortFunc(all, func(a, b *operatorv1.ListedSVID) int {
+		return cmp.Or(cmp.Compare(a.NotAfter.GetSeconds(), b.NotAfter.GetSeconds()),
+			cmp.Compare(a.SpiffeId, b.SpiffeId), bytes.Compare(a.Serial, b.Serial))
+	})
+	served := func(x *operatorv1.ListedSVID) bool { return x.GetVia() == "agent" || x.GetVia() == "machine" }
+	last := map[uint64]*operatorv1.ListedSVID{}
+	for _, x := range all {
+		if x.Via != "" || last[x.Holder].GetVia() == "" {
+			last[x.Holder] = x
+		}
+	}
+	return slices.DeleteFunc(all, func(x *operatorv1.ListedSVID) bool {
+		return x.Holder != 0 && !served(x) && last[x.Holder] != x
+	})
+}

@@ -1,0 +1,74 @@
+package why
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"golang.org/x/sync/errgroup"
+
+	adminclient "github.com/chancery-project/chancery/internal/admin/client"
+	"github.com/chancery-project/chancery/internal/admin/status"
+	"github.com/chancery-project/chancery/internal/api/machinesv1"
+)
+
+// RunScope diagnoses at most maxInScope machines and pods, and scopeWorkers at a time.
+const (
+	maxInScope   = 500
+	scopeWorkers = 16
+)
+
+// RunScope diagnoses the machines that the caller can see, and the pods that have a valid SVID. unknown describes what
+// it could not check.
+func RunScope(ctx context.Context, all *adminclient.Replicas) (reports []Report, unknown []string, _ error) {
+	svids, unknown, err := status.ListSVIDs(ctx, all)
+	if err != nil {
+		return nil, nil, err
+	}
+	machines, err := machinesv1.NewMachinesClient(all.Reached[0].Conn).ListMachines(ctx, new(machinesv1.ListMachinesRequest))
+	if err != nil {
+		return nil, nil, adminclient.Explain(all.Address, err)
+	}
+	var holders []holder
+	for _, m := range machines.GetMachines() {
+		holders = append(holders, holder{name: m.GetName()})
+	}
+	for _, x := range svids {
+		if x.GetPod() != "" {
+			holders = append(holders, holder{cluster: x.GetCluster(), name: x.GetPod()})
+		}
+	}
+	slices.SortFunc(holders, func(a, b holder) int { return cmp.Compare(a.cluster+" "+a.name, b.cluster+" "+b.name) })
+	if holders = slices.Compact(holders); len(holders) > maxInScope {
+		unknown = append(unknown, fmt.Sprintf("%d more machines and pods; ask `chancery why` about each",
+			len(holders)-maxInScope))
+	}
+	reports = make([]Report, min(len(holders), maxInScope))
+	var workers errgroup.Group
+	workers.SetLimit(scopeWorkers)
+	for i, h := range holders[:len(reports)] {
+		workers.Go(func() error {
+			reports[i] = h.diagnose(ctx, all)
+			return ctx.Err()
+		})
+	}
+	return reports, unknown, workers.Wait()
+}
+
+// diagnose is Run for one of several holders. A failure makes only its own report incomplete.
+func (h holder) diagnose(ctx context.Context, all *adminclient.Replicas) (report Report) {
+	var conns []*adminclient.Conn
+	for _, r := range all.Reached {
+		conns = append(conns, r.Conn)
+	}
+	q, err := ParseSubject(h.name, h.cluster)
+	if err == nil {
+		report, err = Run(ctx, all.Address, conns, all.Failure, q)
+	}
+	if err != nil {
+		failure := Check{Name: "holder", Status: Unknown, Text: plain(err.Error())}
+		return Report{Subject: h.name, Verdict: Incomplete, Summary: h.name + ": " + failure.Text, Checks: []Check{failure}}
+	}
+	return report
+}

@@ -29,3 +29,8 @@ spec:
   - ports: # the API server, which no selector can name; put its addresses here where they are known
     - {protocol: TCP, port: 443}
     - {protocol: TCP, port: 6443}
+  - to: # any replica answers for all
+    - podSelector:
+        matchLabels: {app.kubernetes.io/name: chancery}
+    ports:
+    - {protocol: TCP, port: 8443}

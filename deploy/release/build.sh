@@ -34,7 +34,7 @@ mkdir -p "$work/units"
 trap 'rm -rf "$work"' EXIT
 
 # Packages own /usr/bin, and installs by hand /usr/local/bin.
-for unit in deploy/systemd/*.service; do
+for unit in deploy/systemd/*.service deploy/systemd/*.timer; do
 	sed 's|/usr/local/bin/|/usr/bin/|' "$unit" >"$work/units/${unit##*/}"
 done
 goreleaser release --snapshot --timeout 2h --config deploy/release/goreleaser.yaml

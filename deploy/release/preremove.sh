@@ -3,8 +3,8 @@
 set -e
 [ "$1" = remove ] || [ "$1" = 0 ] || exit 0
 if [ -d /run/systemd/system ]; then
-	systemctl stop 'chancery-files@*.service' chancery-agent.service chancery-server.service
+	systemctl stop chancery-backup.timer 'chancery-files@*.service' chancery-agent.service chancery-server.service
 fi
 if command -v systemctl >/dev/null; then
-	systemctl --no-reload disable chancery-files@.service chancery-agent.service chancery-server.service
+	systemctl --no-reload disable chancery-backup.timer chancery-files@.service chancery-agent.service chancery-server.service
 fi

@@ -21,6 +21,10 @@ func TestBrokers(t *testing.T) {
 		strings.Count(on[agents], "/run/chancery-broker") != 2 {
 		t.Errorf("broker.ids is %q, with this DaemonSet:\n%s", ids, on[agents])
 	}
+	listed, _, _ := unstructured.NestedStringSlice(configOf(t, on, "chancery", "server.yaml"), "brokers")
+	if !slices.Equal(listed, ids) {
+		t.Errorf("the servers know the brokers %q", listed)
+	}
 	if _, err := tryRender(t, "--set", "agent.brokers={proxy}"); err == nil {
 		t.Error("a broker without a namespace was accepted")
 	}

@@ -35,8 +35,17 @@ func TestReleasePackages(t *testing.T) {
 			roots := m.sh(showRoots)
 
 			t.Log("reload")
-			m.sh("systemctl reload chancery-server")
-			m.await("journalctl -u chancery-server", "audit log reopened")
+			m.sh("echo 'profile: {defaultTTL: long}' >>/etc/chancery/server.yaml")
+			m.expect("systemctl reload chancery-server || echo refused", "refused")
+			m.sh("sed -i 's/: long}/: 2h}/' /etc/chancery/server.yaml; systemctl reload chancery-server")
+			m.await("journalctl -u chancery-server", "config reloaded")
+
+			t.Log("backups")
+			m.sh("touch -d yesterday $(seq -f /var/backups/chancery/backup-old-%g.json 50)")
+			m.sh(commands(t, "guides/production.md", "Schedule backups")[0])
+			m.await("ls /var/backups/chancery | wc -l", "48")
+			m.expect("chancery state import --dry-run /var/backups/chancery/backup-2*"+config, "The export is valid")
+			m.expect("chancery doctor | grep -c 'no backup' || true", "0")
 
 			t.Log("upgrade")
 			const invocations = "systemctl show --value -p InvocationID" + units

@@ -20,6 +20,18 @@ force: ""
 # Render for OpenShift (docs/integrations/platforms.md): true, false, or auto for true if the cluster has its API.
 openshift: auto
 
+# Refuse the deletion of the namespaces with the CA's key, state and backups, and of the chart's CRDs
+# (docs/guides/production.md). Uninstalling keeps this admission policy. `helm template` always renders it.
+protectNamespaces: false
+
+logging:
+  # Of servers and agents: debug, info, warn or error.
+  level: info
+  # text or json.
+  format: text
+  # The servers also write their audit records to standard output, as JSON (docs/reference/log.md).
+  audit: false
+
 # Scheduled backups of the state, as Secrets (docs/reference/recovery.md). They do not include the sealing key.
 backup:
   enabled: true

@@ -132,6 +132,15 @@ state:
   format: {{ int . }}
   {{- end }}
 auditLog: /var/lib/chancery/data/audit.jsonl
+{{- if (.Values.logging).audit }}
+auditStdout: true
+{{- end }}
+{{- with .Values.agent.brokers }}
+brokers:
+{{- range . }}
+- {{ printf "spiffe://%s/ns/%s" $.Values.trustDomain (replace "/" "/sa/" .) | quote }}
+{{- end }}
+{{- end }}
 issuanceLog: /var/lib/chancery/data/log
 connections: {drainDelay: 10s}
 clusters:

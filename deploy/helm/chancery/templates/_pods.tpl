@@ -166,3 +166,11 @@ nodeAffinity:
       - {key: eks.amazonaws.com/compute-type, operator: NotIn, values: [fargate]}
       - {key: type, operator: NotIn, values: [virtual-kubelet]}
 {{- end }}
+
+{{/* Continues a list of arguments with the logging flags that differ from the defaults. */}}
+{{- define "chancery.logFlags" -}}
+{{- range $key, $default := dict "level" "info" "format" "text" }}
+{{- $value := get ($.Values.logging | default dict) $key | default $default }}
+{{- if ne $value $default }}, --log-{{ $key }}={{ $value }}{{ end }}
+{{- end }}
+{{- end }}

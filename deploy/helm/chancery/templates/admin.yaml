@@ -48,6 +48,13 @@ rules:
 - {apiGroups: [""], resources: [configmaps], resourceNames: [{{ quote $roots }}], verbs: [get]}
 - {apiGroups: [""], resources: [pods], resourceNames: {{ toJson $pods }}, verbs: [get]}
 - {apiGroups: [""], resources: [pods/portforward], resourceNames: {{ toJson $pods }}, verbs: [get, create]}
+{{- if ne $role "scoped" }}{{/* for `doctor` */}}
+- {apiGroups: [batch], resources: [cronjobs], resourceNames: [chancery-backup], verbs: [get]}
+- apiGroups: [admissionregistration.k8s.io]
+  resources: [validatingadmissionpolicies, validatingadmissionpolicybindings]
+  resourceNames: [chancery-keep]
+  verbs: [get]
+{{- end }}
 {{- $bound := get $admin (printf "%ss" $role) | default dict }}
 {{- if eq $role "scoped" }}{{ $bound = $scoped }}{{ end }}
 {{- if or $bound.users $bound.groups }}

@@ -81,7 +81,7 @@ spec:
       containers:
       - name: agent
         {{- include "chancery.image" . | nindent 8 }}
-        args: [agent, -c, /etc/chancery/config/agent.yaml]
+        args: [agent, -c, /etc/chancery/config/agent.yaml{{ include "chancery.logFlags" . }}]
         ports: [{name: metrics, containerPort: {{ include "chancery.agentMetricsPort" . }}}]
         {{- include "chancery.env" .Values.agent | nindent 8 }}
         livenessProbe:
@@ -114,7 +114,7 @@ spec:
       # A separate container, so that the process that pods talk to is not privileged.
       - name: csi
         {{- include "chancery.image" . | nindent 8 }}
-        args: [csi, --node, $(NODE_NAME), --kubelet-dir, {{ quote $kubelet }}
+        args: [csi, --node, $(NODE_NAME), --kubelet-dir, {{ quote $kubelet }}{{ include "chancery.logFlags" . }}
           {{- if (.Values.spire).csiDriver }}, --spiffe-driver{{ end }}
           {{- if $capture }}, --capture-socket, /run/chancery-capture/installer.sock, --node-ip, $(NODE_IP){{ end }}]
         env:

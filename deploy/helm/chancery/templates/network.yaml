@@ -32,6 +32,8 @@ spec:
     {{- range include "chancery.egressPorts" . | fromJsonArray }}
     - {protocol: TCP, port: {{ . }}}
     {{- end }}
+  - to: [{podSelector: {matchLabels: {app.kubernetes.io/name: chancery}}}] # any replica answers for all
+    ports: [{protocol: TCP, port: {{ $ports.grpc }}}]
   {{- range .Values.networkPolicy.extraEgress }}
   - {{ toJson . }}
   {{- end }}

@@ -91,7 +91,7 @@ spec:
         {{- include "chancery.serverContainer" . | nindent 8 }}
       containers:
       - name: server
-        args: [server, -c, /etc/chancery/config/server.yaml]
+        args: [server, -c, /etc/chancery/config/server.yaml{{ include "chancery.logFlags" . }}]
         ports:
         {{- range $name, $port := $ports }}
         - {name: {{ $name }}, containerPort: {{ $port }}}

@@ -9,8 +9,10 @@ metadata:
   annotations:
     argocd.argoproj.io/sync-wave: "-2"
     {{- include "chancery.keep" . | nindent 4 }}
+{{- end }}
+{{- if or (include "chancery.rendered" .) .Values.protectNamespaces }}
 ---
-# kubectl ignores those annotations, so its delete and --prune would destroy the CA.
+# kubectl ignores the annotations that keep an object, so its delete and --prune would destroy the CA.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -28,7 +30,7 @@ spec:
       resources: [customresourcedefinitions]
   validations:
   - expression: >-
-      oldObject.metadata.name != {{ .Release.Namespace | quote }} &&
+      !(oldObject.metadata.name in {{ list .Release.Namespace .Values.stateNamespace (include "chancery.backupNamespace" .) | toJson }}) &&
       !(has(oldObject.metadata.labels) && "chancery.dev/keep" in oldObject.metadata.labels)
     reason: Forbidden
     message: deleting it can destroy Chancery's CA or policies; see docs/integrations/gitops.md

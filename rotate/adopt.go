@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/notify"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -176,8 +177,5 @@ func (k *Keeper) signalIfRevoked(id *trust.Identity, crls *trust.CRLs) {
 	k.revokedLeaf = id.Leaf()
 	k.config.Logger.Error("the current SVID was revoked; requesting a new one",
 		"spiffe_id", k.config.ID.String(), "reason", err.Error())
-	select {
-	case k.revoked <- struct{}{}:
-	default:
-	}
+	notify.Wake(k.revoked)
 }

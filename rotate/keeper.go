@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/notify"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/trust"
@@ -154,9 +155,7 @@ func (k *Keeper) Restore(got Issued, key crypto.Signer, received time.Time) erro
 	if err != nil {
 		return err
 	}
-	if received.Before(id.ReceivedAt) {
-		id.ReceivedAt = received
-	}
+	id.ReceivedAt = clock.Earlier(id.ReceivedAt, received)
 	if t, err := ca.TypeOf(key.Public()); err == nil {
 		k.keyType = t
 	}

@@ -132,7 +132,7 @@ func (b *Board) Own(change func(*Note)) {
 	b.ready = true
 	b.mu.Unlock()
 	if !same {
-		b.poke()
+		notify.Wake(b.wake)
 	}
 }
 
@@ -144,7 +144,7 @@ func (b *Board) Vouch(change func(*Evidence)) {
 	same := b.own.Evidence.says(&before)
 	b.mu.Unlock()
 	if !same {
-		b.poke()
+		notify.Wake(b.wake)
 	}
 }
 
@@ -153,7 +153,7 @@ func (b *Board) Hurry() {
 	b.mu.Lock()
 	b.hurry = true
 	b.mu.Unlock()
-	b.poke()
+	notify.Wake(b.wake)
 }
 
 // Announced returns the stored Evidence.Ahead in Unix seconds, or 0 before the first write. It is cheap enough to call
@@ -213,14 +213,7 @@ func (b *Board) Wake() {
 	b.mu.Lock()
 	b.news = true
 	b.mu.Unlock()
-	b.poke()
-}
-
-func (b *Board) poke() {
-	select {
-	case b.wake <- struct{}{}:
-	default:
-	}
+	notify.Wake(b.wake)
 }
 
 // Err returns an error if another live process writes under this replica's name. The replica must not serve then.
@@ -631,9 +624,7 @@ func (b *Board) Run(ctx context.Context) error {
 		retry.Reset()
 		write, read = b.due(now)
 		next := write
-		if read.Before(next) {
-			next = read
-		}
+		next = clock.Earlier(next, read)
 		timer.Reset(max(time.Until(next), time.Millisecond))
 	}
 }

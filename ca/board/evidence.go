@@ -11,6 +11,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 )
 
 // Evidence is what a replica knows of the consumers that it serves: agents and direct clients. It lists the consumers
@@ -148,9 +149,7 @@ func (e Evidence) trim(room int) Evidence {
 // cut keeps the first n consumers of Behind.
 func (e Evidence) cut(n int) Evidence {
 	for _, b := range e.Behind[n:] {
-		if b.Until.After(e.Lost) {
-			e.Lost = b.Until
-		}
+		e.Lost = clock.Later(e.Lost, b.Until)
 	}
 	e.Behind = e.Behind[:n]
 	return e

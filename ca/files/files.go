@@ -21,6 +21,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -219,15 +220,8 @@ type Watcher struct {
 // Run watches until ctx is canceled. A set that cannot be read or applied is retried at each poll, and logged when the
 // reason changes.
 func (w *Watcher) Run(ctx context.Context) error {
-	ticker := time.NewTicker(pollEvery)
-	defer ticker.Stop()
 	var reported string
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-ticker.C:
-		}
+	for range clock.Ticks(ctx, pollEvery) {
 		err := w.check()
 		if w.Report != nil {
 			w.Report(err)
@@ -240,6 +234,7 @@ func (w *Watcher) Run(ctx context.Context) error {
 			w.Logger.Error("new issuer files rejected; the last good ones stay in use", "reason", reported)
 		}
 	}
+	return nil
 }
 
 func (w *Watcher) check() error {

@@ -22,6 +22,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/durable"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/infile"
 	"github.com/chancery-project/chancery/internal/lib/sys"
 )
@@ -235,15 +236,8 @@ func (l *Log) Write(records []audit.Record) error {
 
 // Run adds entries to the tree every second until ctx is canceled.
 func (l *Log) Run(ctx context.Context) error {
-	ticker := time.NewTicker(sequenceEvery)
-	defer ticker.Stop()
 	failing := false
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-ticker.C:
-		}
+	for range clock.Ticks(ctx, sequenceEvery) {
 		err := l.Sequence()
 		switch {
 		case err != nil && !failing:
@@ -253,6 +247,7 @@ func (l *Log) Run(ctx context.Context) error {
 		}
 		failing = err != nil
 	}
+	return nil
 }
 
 // Sequence puts what the journals hold into the tree and signs a checkpoint. If an earlier write failed it recovers.

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/durable"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/infile"
 	"github.com/chancery-project/chancery/internal/lib/sys"
 )
@@ -173,9 +174,7 @@ func (l *Log) ages(n int64) (written, expiry time.Time, err error) {
 		if cert, err := x509.ParseCertificate(e.Certificate); err == nil {
 			e.NotAfter = &cert.NotAfter
 		}
-		if e.Time.After(written) {
-			written = e.Time
-		}
+		written = clock.Later(written, e.Time)
 		if e.NotAfter != nil && e.NotAfter.After(expiry) {
 			expiry = *e.NotAfter
 		}

@@ -24,16 +24,7 @@ var ErrWoken = errors.New("this server was suspended and has not checked the sto
 
 // keepPulse records that the process is running, until ctx is canceled.
 func (h *Hold) keepPulse(ctx context.Context) {
-	ticker := time.NewTicker(pulseEvery)
-	defer ticker.Stop()
-	for {
-		h.pulse(time.Now())
-		select {
-		case <-ctx.Done():
-			return
-		case <-ticker.C:
-		}
-	}
+	clock.Repeat(ctx, pulseEvery, func() { h.pulse(time.Now()) })
 }
 
 func (h *Hold) pulse(now time.Time) {

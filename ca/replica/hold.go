@@ -336,10 +336,8 @@ func (h *Hold) change(ctx context.Context, quiet bool, f func(next *document.Doc
 		if !errors.Is(err, store.ErrConflict) || n == maxTries {
 			return err
 		}
-		select {
-		case <-ctx.Done():
+		if !clock.Sleep(ctx, retry.Next()) {
 			return errors.Join(err, ctx.Err())
-		case <-time.After(retry.Next()):
 		}
 		if n > 1 { // under steady writes by others, the document would be stale after every pause
 			_ = h.reload(ctx) // the write reports a failure

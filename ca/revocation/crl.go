@@ -15,6 +15,7 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
@@ -224,9 +225,7 @@ func (l *listing) request(issuer *ca.Issuer) ca.CRLRequest {
 		Number: new(big.Int).SetUint64(l.Number), ThisUpdate: l.Time.Add(-crlBackdate), NextUpdate: l.Until,
 		UserCertsOnly: l.legacy, Requester: audit.Requester{Method: "revocation"},
 	}
-	if end := issuer.NotAfter(); r.NextUpdate.After(end) {
-		r.NextUpdate = end
-	}
+	r.NextUpdate = clock.Earlier(r.NextUpdate, issuer.NotAfter())
 	return r
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/internal/advice/stolen"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 )
@@ -35,9 +36,7 @@ type gap struct {
 }
 
 func (g gap) plus(o gap) gap {
-	if o.until.After(g.until) {
-		g.until = o.until
-	}
+	g.until = clock.Later(g.until, o.until)
 	return gap{g.count + o.count, g.until}
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -149,9 +150,7 @@ func (m *Manager) preview(ctx context.Context, r authority.Revocation, out *Resu
 		if out.Count <= maxListed {
 			out.Certificates = append(out.Certificates, c)
 		}
-		if c.NotAfter.After(ends) {
-			ends = c.NotAfter
-		}
+		ends = clock.Later(ends, c.NotAfter)
 		return nil
 	})
 	if err != nil || r.Serial == "" || out.Count > 0 {
@@ -160,9 +159,7 @@ func (m *Manager) preview(ctx context.Context, r authority.Revocation, out *Resu
 	// it may have been signed without being logged: list it until all issuers expire
 	signers, err := m.config.Authority.CRLSigners(ctx)
 	for _, s := range signers {
-		if s.NotAfter.After(ends) {
-			ends = s.NotAfter
-		}
+		ends = clock.Later(ends, s.NotAfter)
 	}
 	return ends, err
 }

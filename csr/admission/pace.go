@@ -4,6 +4,8 @@ import (
 	"math"
 	mrand "math/rand/v2"
 	"time"
+
+	"github.com/chancery-project/chancery/internal/lib/clock"
 )
 
 // maxLookahead limits retry hints, in units of MaxWait, so that a brief stall or callers that never return do not delay
@@ -68,9 +70,7 @@ func (p *pace) retry(now time.Time, queued int, maxWait time.Duration) time.Dura
 		return spread(most)
 	}
 	at := now.Add(time.Duration(ahead * float64(time.Second)))
-	if at.Before(p.expected) {
-		at = p.expected
-	}
+	at = clock.Later(at, p.expected)
 	at = at.Add(time.Duration(min(1/perSecond, most.Seconds()) * float64(time.Second)))
 	wait := at.Sub(now)
 	if wait >= most {

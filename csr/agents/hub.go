@@ -15,6 +15,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/csr/evidence"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/feed"
 	"github.com/chancery-project/chancery/internal/lib/limits/capacity"
 	"github.com/chancery-project/chancery/internal/lib/notify"
@@ -302,10 +303,7 @@ func (h *Hub) Wait(ctx context.Context) (agents, acknowledged int) {
 	ticker := time.NewTicker(20 * time.Millisecond)
 	defer ticker.Stop()
 	for ctx.Err() == nil && !h.answered() {
-		select {
-		case <-ctx.Done():
-		case <-ticker.C:
-		}
+		clock.Await(ctx, ticker.C)
 	}
 	return h.Counts() // after the wait, to include the last acknowledgements
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/api/syncwire"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 )
 
 // podNamesInterval is the minimum time between two evaluations for one stream.
@@ -50,10 +51,7 @@ func (p *podNamesStream) watch(ctx context.Context) {
 			p.send(names)
 			last = names
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(podNamesInterval):
-		}
+		clock.Sleep(ctx, podNamesInterval)
 		if names != nil { // the end of an outage is not signaled
 			select {
 			case <-ctx.Done():

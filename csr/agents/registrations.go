@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 )
 
 const (
@@ -69,10 +70,7 @@ func (r *registrationsStream) watch(ctx context.Context) {
 		skipped := changes <= catchUpChanges && list.GetVersion() > last.GetVersion()+1
 		if last == nil || skipped || !sameRegistrations(list, last) {
 			r.send(list)
-			select {
-			case <-ctx.Done():
-			case <-time.After(registrationsInterval):
-			}
+			clock.Sleep(ctx, registrationsInterval)
 		}
 		last = list
 		select {

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 )
 
 // A reissue request asks agents to replace the SVIDs of some issuers. The hub sends it to one agent after another, and
@@ -183,9 +184,7 @@ func (p *reissuer) grantTo(s *stream, now time.Time) int {
 		return 0
 	}
 	g.until, p.window[g] = now.Add(within+g.lease()), struct{}{}
-	if earliest := now.Add(-rateSlack); p.next.Before(earliest) {
-		p.next = earliest
-	}
+	p.next = clock.Later(p.next, now.Add(-rateSlack))
 	p.next = p.next.Add(share)
 	return n + grantOverhead
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/notify"
 	"github.com/chancery-project/chancery/internal/lib/strictjson"
 	"github.com/chancery-project/chancery/trust"
@@ -318,18 +319,12 @@ func (t *NamingTable) Take(all []*chanceryv1.ServiceIdentities) {
 
 // Run saves the file and removes unused services until ctx is canceled.
 func (t *NamingTable) Run(ctx context.Context) error {
-	ticker := time.NewTicker(namingSaveInterval)
-	defer ticker.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			t.save()
-			return nil
-		case now := <-ticker.C:
-			t.sweep(now)
-			t.save()
-		}
+	for now := range clock.Ticks(ctx, namingSaveInterval) {
+		t.sweep(now)
+		t.save()
 	}
+	t.save()
+	return nil
 }
 
 func (t *NamingTable) sweep(now time.Time) {

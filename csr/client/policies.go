@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/notify"
 	"github.com/chancery-project/chancery/internal/lib/strictjson"
 	"github.com/chancery-project/chancery/internal/lib/text"
@@ -365,10 +366,8 @@ func (t *PolicyTable) Run(ctx context.Context) error {
 
 // pause waits for a while, and then for a signal.
 func pause(ctx context.Context, d time.Duration, wake <-chan struct{}) {
-	select {
-	case <-ctx.Done():
+	if !clock.Sleep(ctx, d) {
 		return
-	case <-time.After(d):
 	}
 	select {
 	case <-ctx.Done():
@@ -385,10 +384,7 @@ func (t *PolicyTable) save() {
 
 // requestSave wakes Run.
 func (t *PolicyTable) requestSave() {
-	select {
-	case t.wake <- struct{}{}:
-	default:
-	}
+	notify.Wake(t.wake)
 }
 
 // snapshot returns the contents of the cache file.

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/lib/notify"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/istio"
 )
@@ -189,10 +190,7 @@ func (t *PolicyTable) postpone(s *chanceryv1.PolicySet, why *olderError) bool {
 	if end := t.graceEnd(); !end.IsZero() && !now.Before(end) {
 		return false
 	}
-	select {
-	case t.olderChanged <- struct{}{}:
-	default:
-	}
+	notify.Wake(t.olderChanged)
 	return true
 }
 

@@ -27,6 +27,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/api/syncwire"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -160,10 +161,7 @@ func (c *Client) Sync(ctx context.Context, s SyncConfig) error {
 			c.config.Logger.Debug("Sync stream closed; reconnecting", "reason", err.Error(), "retry_in",
 				wait.Round(time.Millisecond).String())
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(wait):
-		}
+		clock.Sleep(ctx, wait)
 	}
 	return nil
 }

@@ -6,6 +6,8 @@ import (
 	"maps"
 	"sync"
 	"time"
+
+	"github.com/chancery-project/chancery/internal/lib/clock"
 )
 
 const (
@@ -54,17 +56,10 @@ func (c *tokenCache) put(d *digest, v *verifiedToken) {
 
 // sweep drops expired entries once a minute until ctx is canceled, to free the memory of a burst of callers.
 func (c *tokenCache) sweep(ctx context.Context) {
-	tick := time.NewTicker(maxCacheAge)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case now := <-tick.C:
-			c.mu.Lock()
-			maps.DeleteFunc(c.m, func(_ digest, v *verifiedToken) bool { return !now.Before(v.cacheUntil) })
-			c.mu.Unlock()
-		}
+	for now := range clock.Ticks(ctx, maxCacheAge) {
+		c.mu.Lock()
+		maps.DeleteFunc(c.m, func(_ digest, v *verifiedToken) bool { return !now.Before(v.cacheUntil) })
+		c.mu.Unlock()
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 )
 
 // wireClaims holds the claims of a service-account token that this package uses.
@@ -91,9 +92,7 @@ func (w *wireClaims) times() (expires, notBefore time.Time, err error) {
 		if err != nil {
 			return expires, notBefore, err
 		}
-		if d.After(notBefore) {
-			notBefore = d
-		}
+		notBefore = clock.Later(notBefore, d)
 	}
 	return expires, notBefore, nil
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/lib/backoff"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 )
 
 const (
@@ -48,10 +49,8 @@ func (r *keyring) run(ctx context.Context) {
 		if err := r.reload(ctx, r.last.Load()); err != nil {
 			wait = min(wait, minReload)
 		}
-		select {
-		case <-ctx.Done():
+		if !clock.Sleep(ctx, backoff.Jitter(wait*9/10, 1.0/9)) { // 80% to 100% of wait
 			return
-		case <-time.After(backoff.Jitter(wait*9/10, 1.0/9)): // 80% to 100% of wait
 		}
 	}
 }

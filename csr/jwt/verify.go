@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/text"
 )
 
@@ -268,7 +269,7 @@ func (v *Verifier) verify(ctx context.Context, p *parsedToken, since, now time.T
 		return v.review(ctx, p, since, now)
 	}
 	t.key = k
-	t.cacheUntil = earlier(t.expires, now.Add(maxCacheAge))
+	t.cacheUntil = clock.Earlier(t.expires, now.Add(maxCacheAge))
 	return t, nil
 }
 
@@ -295,7 +296,7 @@ func (v *Verifier) review(ctx context.Context, p *parsedToken, since, now time.T
 		return nil, err
 	}
 	t.caller, t.audiences = answer.Caller, answer.Audiences
-	t.cacheUntil = earlier(t.expires, now.Add(maxCacheAge))
+	t.cacheUntil = clock.Earlier(t.expires, now.Add(maxCacheAge))
 	return t, nil
 }
 
@@ -322,13 +323,6 @@ func (t *verifiedToken) validAt(at time.Time) bool {
 // Expired returns the denial for a token that expired at the given time.
 func Expired(at time.Time) error {
 	return refuse(csr.ReasonTokenExpired, "the token expired at %s", text.Time(at))
-}
-
-func earlier(a, b time.Time) time.Time {
-	if a.Before(b) {
-		return a
-	}
-	return b
 }
 
 // refuse returns the denial of a token. Its detail must not quote the token.

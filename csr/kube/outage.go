@@ -8,6 +8,7 @@ import (
 
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/jwt"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 )
 
 const (
@@ -88,14 +89,8 @@ func (c *Cluster) UntilCutOff() context.Context { return c.connected.context() }
 
 // announceOutages cancels the contexts of UntilCutOff at the start of each outage, until ctx is canceled.
 func (c *Cluster) announceOutages(ctx context.Context) {
-	tick := time.NewTicker(maxNodeLag)
-	defer tick.Stop()
-	for was := false; ; {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
+	was := false
+	for range clock.Ticks(ctx, maxNodeLag) {
 		is := c.CutOff()
 		if is && !was {
 			c.connected.end()

@@ -17,6 +17,7 @@ import (
 	"github.com/chancery-project/chancery/csr/answers"
 	"github.com/chancery-project/chancery/csr/evidence"
 	"github.com/chancery-project/chancery/csr/internal/refusals"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/trust"
@@ -241,13 +242,8 @@ func (s *Signer) result(
 func refreshAt(notBefore, notAfter, now time.Time) time.Time {
 	left := notAfter.Sub(now)
 	at := now.Add(left*2/5 + rand.N(left/5+1)).Truncate(time.Second)
-	if earliest := notBefore.Add(refreshMargin); at.Before(earliest) {
-		at = earliest
-	}
-	if latest := notAfter.Add(-refreshMargin); at.After(latest) {
-		at = latest
-	}
-	return at
+	at = clock.Later(at, notBefore.Add(refreshMargin))
+	return clock.Earlier(at, notAfter.Add(-refreshMargin))
 }
 
 // refusalOf maps an error of package ca to a refusal. Errors that depend on the config are not final.

@@ -11,6 +11,7 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/lib/pki/endorsement"
 	"github.com/chancery-project/chancery/internal/trust/distribution"
@@ -259,8 +260,5 @@ func (f *Follower) unfollow(ctx context.Context) {
 		return
 	}
 	f.config.Logger.Error("cannot remove the parent's state; retrying", "reason", err.Error())
-	select {
-	case <-ctx.Done():
-	case <-time.After(heartbeat):
-	}
+	clock.Sleep(ctx, heartbeat)
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/chancery-project/chancery/internal/api/downstreamv1"
 	"github.com/chancery-project/chancery/internal/identity/jwtkeys"
 	"github.com/chancery-project/chancery/internal/lib/backoff"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/notify"
 	"github.com/chancery-project/chancery/internal/lib/pki/endorsement"
 	"github.com/chancery-project/chancery/internal/trust/federation"
@@ -168,10 +169,8 @@ func (f *Follower) connect(ctx context.Context) {
 		if time.Since(began) > answerTime+maxReconnect {
 			retry.Reset()
 		}
-		select {
-		case <-ctx.Done():
+		if !clock.Sleep(ctx, retry.Next()) {
 			return
-		case <-time.After(retry.Next()):
 		}
 	}
 }

@@ -56,10 +56,7 @@ func (s *Service) Run(ctx context.Context) error {
 			wait = 2 * tick
 			notify.Wake(s.wake)
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(wait):
-		}
+		clock.Sleep(ctx, wait)
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
 	"github.com/chancery-project/chancery/internal/lib/backoff"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 )
 
 const (
@@ -94,10 +95,7 @@ func (k *KindWatch) Run(ctx context.Context) {
 		if k.Optional && w == nil {
 			pause = optionalPause
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(backoff.Jitter(pause, 0.1)):
-		}
+		clock.Sleep(ctx, backoff.Jitter(pause, 0.1))
 	}
 }
 

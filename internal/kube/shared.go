@@ -7,6 +7,8 @@ import (
 	"sync"
 
 	"k8s.io/apimachinery/pkg/runtime"
+
+	"github.com/chancery-project/chancery/internal/lib/clock"
 )
 
 // sharedWatch feeds several Watches of one kind from one request. It holds no objects, since each reader keeps only the
@@ -116,9 +118,7 @@ func (all readers) mirror(source *Watch) {
 			if source.open && source.failing == nil {
 				r.established(w)
 			}
-			if source.current.After(w.current) {
-				w.current = source.current
-			}
+			w.current = clock.Later(w.current, source.current)
 		})
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/lib/notify"
 	"github.com/chancery-project/chancery/internal/machines/rows"
 )
 
@@ -35,10 +36,7 @@ func (r *Registry) Seen(name, uid string) {
 func (r *Registry) returned(name string, m *document.Machine) {
 	r.Seen(name, m.UID)
 	if after := r.document().Purge.After; after > 0 && time.Since(m.Seen()) > after/2 {
-		select {
-		case r.contacts.overdue <- struct{}{}:
-		default:
-		}
+		notify.Wake(r.contacts.overdue)
 	}
 }
 

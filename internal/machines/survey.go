@@ -9,6 +9,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/api/fleetv1"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/machines/rows"
 )
 
@@ -42,9 +43,7 @@ func (r *Registry) Survey(ctx context.Context, connected func(name string) bool)
 		}
 		contact := contacts[enrollment{name, uid}]
 		returned := contact.After(recovered) || seen.After(recovered) && seen.Sub(now) <= maxSilence
-		if contact.After(seen) {
-			seen = contact
-		}
+		seen = clock.Later(seen, contact)
 		out.Unconnected = append(out.Unconnected, &fleetv1.UnconnectedMachine{
 			Name: name, UnseenSeconds: max(0, now.Unix()-seen.Unix()), Expires: expires,
 			MissedRecovery: !recovered.IsZero() && !returned,

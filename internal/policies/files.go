@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/sys"
 	"github.com/chancery-project/chancery/internal/policies/manifests"
 )
@@ -94,16 +95,8 @@ func NewWatcher(c FilesConfig) *Watcher {
 
 // Run polls every second until ctx is canceled.
 func (w *Watcher) Run(ctx context.Context) error {
-	tick := time.NewTicker(pollEvery)
-	defer tick.Stop()
-	for {
-		w.Look()
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-tick.C:
-		}
-	}
+	clock.Repeat(ctx, pollEvery, func() { w.Look() })
+	return nil
 }
 
 // Whole reports whether every file has been loaded once.

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+
+	"github.com/chancery-project/chancery/internal/lib/notify"
 )
 
 // This file keeps a cluster that cannot be read at startup from delaying the policies of the others.
@@ -22,10 +24,7 @@ func (in *Intake) markComplete(source string) {
 	}
 	in.complete[source] = true
 	in.touched()
-	select {
-	case in.completed <- struct{}{}:
-	default:
-	}
+	notify.Wake(in.completed)
 }
 
 // completeSources returns the sources of which the intake has all objects, as of some time.

@@ -4,6 +4,8 @@ import (
 	"context"
 	"slices"
 	"time"
+
+	"github.com/chancery-project/chancery/internal/lib/clock"
 )
 
 // relistPause is the least time between two lists of a cluster that a tenant can cause.
@@ -22,10 +24,8 @@ func (r *reader) watch(ctx context.Context) error {
 			tick := time.NewTicker(pollInterval)
 			defer tick.Stop()
 			for time.Now().Before(earliest) || r.listing() || !r.controller.intake.needsList(r.source) {
-				select {
-				case <-run.Done():
+				if !clock.Await(run, tick.C) {
 					return
-				case <-tick.C:
 				}
 			}
 		}(next)

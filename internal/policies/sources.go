@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/yamldoc"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
 	"github.com/chancery-project/chancery/internal/policies/frontend"
@@ -46,10 +47,8 @@ func (d *Controller) followFiles(ctx context.Context) error {
 			ready = true
 			d.intake.ready(sourceFiles)
 		}
-		select {
-		case <-ctx.Done():
+		if !clock.Await(ctx, tick.C) {
 			return nil
-		case <-tick.C:
 		}
 	}
 }
@@ -57,19 +56,14 @@ func (d *Controller) followFiles(ctx context.Context) error {
 // Follow polls until ctx is canceled. It calls changed once every file has been loaded, and after each later change
 // has settled.
 func (w *Watcher) Follow(ctx context.Context, changed func()) error {
-	tick := time.NewTicker(pollInterval)
-	defer tick.Stop()
-	for ready := false; ; {
+	ready := false
+	clock.Repeat(ctx, pollInterval, func() {
 		if told := look(ctx, w); ctx.Err() == nil && (ready && told || !ready && w.Whole()) {
 			ready = true
 			changed()
 		}
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-tick.C:
-		}
-	}
+	})
+	return nil
 }
 
 // look polls until the files stop changing, because a half-written file would lack policies. It reports whether
@@ -77,10 +71,8 @@ func (w *Watcher) Follow(ctx context.Context, changed func()) error {
 func look(ctx context.Context, w *Watcher) (told bool) {
 	for n := 0; n < mostSettles && w.Look(); n++ {
 		told = true
-		select {
-		case <-ctx.Done():
+		if !clock.Sleep(ctx, settle) {
 			return told
-		case <-time.After(settle):
 		}
 	}
 	return told

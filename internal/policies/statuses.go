@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/internal/enforcement"
+	"github.com/chancery-project/chancery/internal/lib/notify"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/policies/linkerd"
 	"github.com/chancery-project/chancery/policy"
@@ -30,10 +31,7 @@ func (r *reader) changed(kind string) {
 	r.changes.Add(1)
 	if name, _, _ := strings.Cut(kind, "."); slices.Contains(
 		[]string{linkerd.KindServer, linkerd.KindHTTPRoute, linkerd.KindGRPCRoute}, name) {
-		select {
-		case r.routesChanged <- struct{}{}:
-		default:
-		}
+		notify.Wake(r.routesChanged)
 	}
 }
 

@@ -86,9 +86,7 @@ func redate(doc *document.Document, r *document.Rotation, now time.Time) {
 		r.Since = now
 	}
 	r.Spread = time.Time{}
-	if r.NotBefore.After(now.Add(maxWindow)) {
-		r.NotBefore = now.Add(maxWindow)
-	}
+	r.NotBefore = clock.Earlier(r.NotBefore, now.Add(maxWindow))
 	for i := range doc.Logs {
 		if l := &doc.Logs[i]; l.DeclaredDead != nil && clock.Future(*l.DeclaredDead, now) {
 			l.DeclaredDead = &now

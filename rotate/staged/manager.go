@@ -157,13 +157,6 @@ func (m *Manager) Run(ctx context.Context) error {
 	}
 }
 
-func (m *Manager) wakeUp() {
-	select {
-	case m.wake <- struct{}{}:
-	default:
-	}
-}
-
 // reconcile runs one pass of the rotation loop.
 func (m *Manager) reconcile(ctx context.Context, now time.Time) {
 	a := m.config.Authority

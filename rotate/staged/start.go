@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/lib/notify"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/rotate/stages"
@@ -176,7 +177,7 @@ func (m *Manager) start(
 	if err := change(ctx, m.keepingKeys(do)); err != nil {
 		return err
 	}
-	m.wakeUp()
+	notify.Wake(m.wake)
 	return nil
 }
 
@@ -295,7 +296,7 @@ func (m *Manager) store(ctx context.Context, actor, detail string, do func(*docu
 	if err := m.config.Authority.Change(ctx, do); err != nil {
 		return err
 	}
-	m.wakeUp()
+	notify.Wake(m.wake)
 	return nil
 }
 

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/rotate/stages"
@@ -25,9 +26,7 @@ func extendPhase(phases []PlannedPhase, phase document.Phase, since, until time.
 // lostUntil returns until when consumers count that a replica has lost track of.
 func (m *Manager) lostUntil() (until time.Time) {
 	for _, n := range m.config.Notes() {
-		if n.Evidence.Lost.After(until) {
-			until = n.Evidence.Lost
-		}
+		until = clock.Later(until, n.Evidence.Lost)
 	}
 	return until
 }

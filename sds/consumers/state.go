@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/text"
 )
 
@@ -74,9 +75,7 @@ func (t *Table) State(newest uint64) State {
 			s.Generation = generation
 		}
 		s.Consumers += n
-		if until.After(s.Until) {
-			s.Until = until
-		}
+		s.Until = clock.Later(s.Until, until)
 		d := Detail{
 			Name: c.name(), Pod: c.Pod, Generation: generation, Connected: len(c.streams) > 0, Verifier: c.verifier,
 		}
@@ -134,9 +133,7 @@ func (t *Table) inUse(c *consumer, now moment) (issuers map[string]time.Time, un
 		if h.ended(now) || rejected && len(c.streams) == 0 {
 			continue
 		}
-		if h.NotAfter.After(until) {
-			until = h.NotAfter
-		}
+		until = clock.Later(until, h.NotAfter)
 		if key := string(h.Issuer); !rejected && h.NotAfter.After(issuers[key]) {
 			issuers[key] = h.NotAfter
 		}
@@ -153,9 +150,7 @@ func addHolders(all map[string]*Held, issuer string, until time.Time, n int, pod
 	}
 	h.Consumers += n
 	h.Pod = max(h.Pod, pod) // a deterministic choice
-	if until.After(h.Until) {
-		h.Until = until
-	}
+	h.Until = clock.Later(h.Until, until)
 }
 
 // why explains why a consumer is lagging.

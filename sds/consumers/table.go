@@ -19,6 +19,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/notify"
 	"github.com/chancery-project/chancery/internal/lib/sys"
 	"github.com/chancery-project/chancery/internal/lib/text"
@@ -446,20 +447,14 @@ func (s *Stream) Leave() {
 
 // Run drops expired entries and saves the table periodically, until ctx is canceled.
 func (t *Table) Run(ctx context.Context) error {
-	tick := time.NewTicker(time.Second)
-	defer tick.Stop()
-	for {
-		select {
-		case <-tick.C:
-			t.look(t.now(), saveEvery)
-		case <-ctx.Done():
-			if b := t.look(t.now(), 0); b != nil {
-				<-b.done
-				return b.err
-			}
-			return nil
-		}
+	for range clock.Ticks(ctx, time.Second) {
+		t.look(t.now(), saveEvery)
 	}
+	if b := t.look(t.now(), 0); b != nil {
+		<-b.done
+		return b.err
+	}
+	return nil
 }
 
 func (t *Table) now() moment {

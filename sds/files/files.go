@@ -22,6 +22,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/notify"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -82,14 +83,7 @@ func New(cfg Config) (*Watcher, error) {
 
 // Run rereads the held files every 5s until ctx is canceled.
 func (w *Watcher) Run(ctx context.Context) {
-	tick := time.NewTicker(pollInterval)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
+	for range clock.Ticks(ctx, pollInterval) {
 		w.mu.Lock()
 		refs := slices.Collect(maps.Keys(w.watched))
 		w.mu.Unlock()

@@ -18,6 +18,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -87,13 +88,9 @@ func end(paths [][]*x509.Certificate) time.Time {
 	for _, path := range paths {
 		first := path[0].NotAfter
 		for _, c := range path[1:] {
-			if c.NotAfter.Before(first) {
-				first = c.NotAfter
-			}
+			first = clock.Earlier(first, c.NotAfter)
 		}
-		if first.After(last) {
-			last = first
-		}
+		last = clock.Later(last, first)
 	}
 	return last
 }

@@ -9,6 +9,7 @@ import (
 	"net"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -190,14 +191,8 @@ func (e *Endpoint) Open() int {
 // Run rechecks open connections periodically until ctx is canceled, to catch unannounced changes. Connections are
 // closed at their peer's expiry even without it.
 func (e *Endpoint) Run(ctx context.Context) error {
-	tick := time.NewTicker(e.config.Every)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-tick.C:
-			e.Recheck()
-		}
+	for range clock.Ticks(ctx, e.config.Every) {
+		e.Recheck()
 	}
+	return ctx.Err()
 }

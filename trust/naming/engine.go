@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/notify"
 	"github.com/chancery-project/chancery/internal/lib/quota"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -277,10 +278,7 @@ func (e *Engine) updateGrace(s *serviceState, now time.Time) {
 			s.leaving = append(s.leaving, graceEntry{t.id, until})
 			e.leaving = append(e.leaving, graceExpiry{until, s, t.id})
 			if len(e.leaving) == 1 {
-				select {
-				case e.wake <- struct{}{}:
-				default:
-				}
+				notify.Wake(e.wake)
 			}
 		}
 		return true

@@ -30,6 +30,7 @@ import (
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/internal/kube"
 	"github.com/chancery-project/chancery/internal/lib/backoff"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 )
 
 // Secret types. They identify the data layout, so that a later layout can be recognized.
@@ -323,10 +324,5 @@ const (
 // pause waits before the n-th retry, with jitter. It returns false if ctx is canceled.
 func pause(ctx context.Context, n int) bool {
 	retry := backoff.Backoff{Initial: retryFirst, Max: retryMost, Jitter: 0.5}
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(retry.Delay(n)):
-		return true
-	}
+	return clock.Sleep(ctx, retry.Delay(n))
 }

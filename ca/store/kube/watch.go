@@ -10,6 +10,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/internal/kube"
+	"github.com/chancery-project/chancery/internal/lib/notify"
 )
 
 // Watch implements store.Store. Errors are logged once and retried, since even a missing permission may be granted
@@ -17,10 +18,7 @@ import (
 func (s *Store) Watch(ctx context.Context, changed func()) error {
 	news := make(chan struct{}, 1) // one pending signal covers all changes
 	tell := func() {
-		select {
-		case news <- struct{}{}:
-		default:
-		}
+		notify.Wake(news)
 	}
 	done := make(chan error, 1)
 	go func() { done <- s.WatchEach(ctx, tell, tell) }()

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/store"
+	"github.com/chancery-project/chancery/internal/lib/notify"
 )
 
 // watcher is a running Watch. It loads after each call, as its users do.
@@ -25,10 +26,7 @@ func watching(t *testing.T, s store.Store) *watcher {
 	w := &watcher{s: s, news: make(chan struct{}, 1), done: make(chan error, 1), stop: stop}
 	go func() {
 		w.done <- s.Watch(ctx, func() {
-			select {
-			case w.news <- struct{}{}:
-			default:
-			}
+			notify.Wake(w.news)
 		})
 	}()
 	t.Cleanup(stop)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/store"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 )
 
 // documentOf returns a document that says which version it is, in each part, so that a mix shows.
@@ -70,10 +71,8 @@ func (h *History) Write(ctx context.Context, s store.Document, writer, n int) er
 		case !h.Patient || ctx.Err() != nil:
 			return err
 		default:
-			select {
-			case <-ctx.Done():
+			if !clock.Sleep(ctx, 10*time.Millisecond) {
 				return err
-			case <-time.After(10 * time.Millisecond):
 			}
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/api/bundlekeysv1"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/pki/endorsement"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/process"
@@ -112,10 +113,8 @@ func (o *options) await(ctx context.Context, st *status, progress io.Writer) (_ 
 	var shown []string
 	pin := st.GetNextPin()
 	for pin != "" && st.GetNextPin() == pin {
-		select {
-		case <-ctx.Done():
+		if !clock.Sleep(ctx, time.Second) {
 			return nil, fmt.Errorf("stopped waiting; the rotation goes on, as `chancery bundle-key show` shows: %w", ctx.Err())
-		case <-time.After(time.Second):
 		}
 		if st, err = o.get(ctx); err != nil {
 			return nil, err

@@ -16,6 +16,7 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/api/jwtv1"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/internal/process"
 )
@@ -127,10 +128,8 @@ func (o *options) awaitActive(
 			said = now
 			fmt.Fprintf(progress, "Key %s %s.\n", id, now)
 		}
-		select {
-		case <-ctx.Done():
+		if !clock.Sleep(ctx, waitEvery) {
 			return nil, ctx.Err()
-		case <-time.After(waitEvery):
 		}
 		var err error
 		if list, err = o.list(ctx); err != nil {

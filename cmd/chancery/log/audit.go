@@ -20,6 +20,7 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/api/operatorv1"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/internal/process"
 )
@@ -124,10 +125,8 @@ func (s *sources) audit(ctx context.Context, served *chanceryv1.ListServedRespon
 		if !slices.ContainsFunc(certs, func(c *inUse) bool { return c.fault() != "" }) || try == 1 {
 			break
 		}
-		select {
-		case <-ctx.Done():
+		if !clock.Sleep(ctx, lag) {
 			return ctx.Err()
-		case <-time.After(lag):
 		}
 	}
 	v := audited{Agents: len(served.GetAgents()), Certificates: len(certs), NotLogged: []*inUse{},

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/process"
 )
 
@@ -50,10 +51,8 @@ func (c *Asker) watch(ctx context.Context, out io.Writer) error {
 				return err
 			}
 		}
-		select {
-		case <-ctx.Done():
+		if !clock.Await(ctx, ticker.C) {
 			return ctx.Err()
-		case <-ticker.C:
 		}
 	}
 }

@@ -28,6 +28,7 @@ import (
 
 	"github.com/chancery-project/chancery/csr/signers"
 	"github.com/chancery-project/chancery/internal/kube"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 )
 
 // callTimeout bounds each status update.
@@ -101,10 +102,8 @@ func waitUntil(ctx context.Context, condition func() bool) bool {
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()
 	for !condition() {
-		select {
-		case <-ctx.Done():
+		if !clock.Await(ctx, ticker.C) {
 			return false
-		case <-ticker.C:
 		}
 	}
 	return ctx.Err() == nil

@@ -19,6 +19,7 @@ import (
 	"github.com/chancery-project/chancery/internal/admin/paging"
 	"github.com/chancery-project/chancery/internal/api/fleetv1"
 	"github.com/chancery-project/chancery/internal/api/machinesv1"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 )
 
 // nodeStates are the states of a node, in the order of the page.
@@ -173,9 +174,7 @@ func (t nodeTable) addMachines(ctx context.Context, f *fleet) {
 		for _, m := range a.GetMachines() {
 			n := t.get(csr.MachineCluster, m.GetName())
 			n.Machine = true
-			if timeOf(m.LastSeen).After(n.LastSeen) {
-				n.LastSeen = timeOf(m.LastSeen)
-			}
+			n.LastSeen = clock.Later(n.LastSeen, timeOf(m.LastSeen))
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/admin/paging"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 )
 
 type refusal struct {
@@ -32,9 +33,7 @@ func loadRefusals(ctx context.Context, f *fleet, query url.Values) (any, error) 
 	v, total := &refusals{Search: query.Get("q")}, len(all)
 	for _, a := range answers {
 		total += int(a.GetOmitted())
-		if since := timeOf(a.GetSince()); since.After(v.Since) {
-			v.Since = since
-		}
+		v.Since = clock.Later(v.Since, timeOf(a.GetSince()))
 	}
 	v.listing = paginateFirst(all, total, "refusals", query)
 	return v, nil

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/host"
 	"github.com/chancery-project/chancery/internal/lib/pki/verifiers"
 )
@@ -81,9 +82,7 @@ func (c *Client) Watch(ctx context.Context, w workloadapi.X509ContextWatcher) er
 			pause = 0
 		}
 		pause = min(pause+time.Second, maxPause)
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
+		if !clock.Sleep(ctx, pause) {
 			return ctx.Err()
 		}
 	}

@@ -5,6 +5,8 @@ import (
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+
+	"github.com/chancery-project/chancery/internal/lib/clock"
 )
 
 // drainTime is how long an injected Envoy keeps the connections of a listener that its agent has changed.
@@ -61,9 +63,7 @@ func (s *drainSurvey) draining(now time.Time) (d Draining) {
 		if d.First.IsZero() || closes.Before(d.First) {
 			d.First = closes
 		}
-		if closes.After(d.Last) {
-			d.Last = closes
-		}
+		d.Last = clock.Later(d.Last, closes)
 	}
 	return d
 }

@@ -18,6 +18,7 @@ import (
 	"golang.org/x/time/rate"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/limits"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/policy"
@@ -105,16 +106,12 @@ func newRecorder(
 
 // Run writes Events until ctx is canceled.
 func (r *Recorder) Run(ctx context.Context) error {
-	for tick := time.Tick(pollInterval); ; {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-tick:
-		}
+	for range clock.Ticks(ctx, pollInterval) {
 		if r.leader() {
 			r.writeDue(ctx)
 		}
 	}
+	return nil
 }
 
 // writeDue lets the namespaces take turns, until each has nothing due or has reached its limit.

@@ -7,6 +7,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/clock"
+	"github.com/chancery-project/chancery/internal/lib/notify"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 )
 
@@ -55,19 +57,12 @@ func (f *Follower) enqueue(c Change) {
 		return
 	}
 	f.queue = append(f.queue, c)
-	f.signal()
+	notify.Wake(f.wake)
 }
 
 func (f *Follower) restart() {
 	f.queue, f.all = nil, true
-	f.signal()
-}
-
-func (f *Follower) signal() {
-	select {
-	case f.wake <- struct{}{}:
-	default:
-	}
+	notify.Wake(f.wake)
 }
 
 // Run calls the handler until ctx is canceled. If the handler panics, it gets all pods again after a pause.
@@ -89,10 +84,7 @@ func (f *Follower) Run(ctx context.Context) {
 		if f.deliver() {
 			continue
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(faultPause):
-		}
+		clock.Sleep(ctx, faultPause)
 	}
 }
 

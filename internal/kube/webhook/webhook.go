@@ -17,6 +17,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -109,10 +110,7 @@ func (s *Server) maintain(ctx context.Context) {
 		} else if roots := trust.EncodeCertificates(b.All()...); !bytes.Equal(roots, last) || time.Now().After(due) {
 			last, due = roots, time.Now().Add(s.update(ctx, roots))
 		}
-		select {
-		case <-ctx.Done():
-		case <-tick:
-		}
+		clock.Await(ctx, tick)
 	}
 }
 

@@ -1,4 +1,4 @@
-// Package clock detects a wrong wall clock, and has helpers for code that must survive a jump of it.
+// Package clock detects a wrong wall clock, and has helpers for waiting and for code that must survive a jump of it.
 //
 // Go compares two times by the monotonic clock if both have a reading of it, and otherwise by the wall clock. Times
 // from certificates and from the store have none. The monotonic clock never jumps, but stops while a machine is
@@ -39,6 +39,14 @@ func Later(a, b time.Time) time.Time {
 	return a
 }
 
+// Earlier returns the earlier of two times.
+func Earlier(a, b time.Time) time.Time {
+	if b.Before(a) {
+		return b
+	}
+	return a
+}
+
 // checkEvery is how often At reads the wall clock.
 const checkEvery = 10 * time.Second
 
@@ -47,10 +55,8 @@ func At(t time.Time, f func()) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	go func() {
 		for t = t.Round(0); time.Now().Before(t); {
-			select {
-			case <-ctx.Done():
+			if !Sleep(ctx, min(time.Until(t), checkEvery)) {
 				return
-			case <-time.After(min(time.Until(t), checkEvery)):
 			}
 		}
 		if ctx.Err() == nil {

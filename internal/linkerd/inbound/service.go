@@ -21,6 +21,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/policies/linkerd"
 	"github.com/chancery-project/chancery/internal/policies/pods"
 	"github.com/chancery-project/chancery/internal/policies/scoped"
@@ -99,10 +100,7 @@ func (s *Service) WatchPort(spec *pb.PortSpec, stream pb.InboundServerPolicies_W
 		}
 	}
 	if refuse(err); denied(err) { // leaves time for closedPort, after which a proxy calls again without a backoff
-		select {
-		case <-stream.Context().Done():
-		case <-time.After(recheckInterval):
-		}
+		clock.Sleep(stream.Context(), recheckInterval)
 	}
 	return err
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/chancery-project/chancery/internal/api/machinesv1"
 	"github.com/chancery-project/chancery/internal/api/rpcerror"
 	"github.com/chancery-project/chancery/internal/lib/backoff"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/notice"
 	"github.com/chancery-project/chancery/internal/lib/pki/endorsement"
 	"github.com/chancery-project/chancery/internal/lib/strictjson"
@@ -249,9 +250,7 @@ func (j *joiner) retry(ctx context.Context) (*enrollment, error) {
 		if !again {
 			return nil, errors.Join(failed...)
 		}
-		select {
-		case <-time.After(pause.Next()):
-		case <-ctx.Done():
+		if !clock.Sleep(ctx, pause.Next()) {
 			return nil, fmt.Errorf("no server enrolled the machine (%w): %w", ctx.Err(), errors.Join(failed...))
 		}
 	}

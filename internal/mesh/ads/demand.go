@@ -120,7 +120,7 @@ func (s *stream) request(ctx context.Context, a netip.AddrPort, inner bool) erro
 			(len(d.unbuilt) >= maxUnbuiltTargets || d.unknown > 2*maxUnknownTargets || d.bytes > d.maxBytes()*5/4 ||
 				d.pending >= maxPendingTargets && s.server.catalog.find("", a).pending)
 		if !full && d.touch(a, inner) {
-			s.wakeUp()
+			notify.Wake(s.wake)
 		}
 		s.mu.Unlock()
 		if !full {

@@ -1,6 +1,10 @@
 package ads
 
-import "net/netip"
+import (
+	"net/netip"
+
+	"github.com/chancery-project/chancery/internal/lib/notify"
+)
 
 const (
 	// apiServer is the Service of the Kubernetes API.
@@ -25,7 +29,7 @@ func (s *stream) preload() {
 		}
 		d.preloaded = append(d.preloaded, a)
 		if d.touch(a, false) {
-			s.wakeUp()
+			notify.Wake(s.wake)
 		}
 	}
 	for _, a := range e.addresses {

@@ -212,16 +212,9 @@ func (s *stream) handle(r *discoveryv3.DeltaDiscoveryRequest) error {
 		}
 	}
 	if due {
-		s.wakeUp()
+		notify.Wake(s.wake)
 	}
 	return nil
-}
-
-func (s *stream) wakeUp() {
-	select {
-	case s.wake <- struct{}{}:
-	default:
-	}
 }
 
 // account reports what the proxy's requests make the stream keep.

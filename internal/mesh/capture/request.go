@@ -11,6 +11,8 @@ import (
 	"path/filepath"
 	"slices"
 	"time"
+
+	"github.com/chancery-project/chancery/internal/lib/clock"
 )
 
 // SocketName is the socket, beside the node agent's own, on which a pod requests capture.
@@ -55,10 +57,8 @@ func Request(ctx context.Context, socket string, e Exclusions, waiting func(erro
 			last = err.Error()
 			waiting(err)
 		}
-		select {
-		case <-ctx.Done():
+		if !clock.Sleep(ctx, retryInterval) {
 			return ctx.Err()
-		case <-time.After(retryInterval):
 		}
 	}
 }

@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/time/rate"
 
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/mesh/destinationrule"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
@@ -83,10 +84,8 @@ func (c *Controller) persist(ctx context.Context, changes registry.Changes, all 
 			c.env.Logger.Error("internal error while updating the destinations; retrying. Please report this",
 				"reason", err.Error())
 		}
-		select {
-		case <-ctx.Done():
+		if !clock.Sleep(ctx, faultPause) {
 			return
-		case <-time.After(faultPause):
 		}
 		changes.Add(c.watch.Take())
 	}

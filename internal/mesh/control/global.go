@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/mesh/global"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
 	"github.com/chancery-project/chancery/internal/mesh/wds"
@@ -160,10 +161,7 @@ func (c *Controller) maintainGlobal(ctx context.Context) error {
 	defer tick.Stop()
 	domains := c.env.Naming.Domains()
 	for failing := false; ctx.Err() == nil; {
-		select {
-		case <-ctx.Done():
-		case <-tick.C:
-		}
+		clock.Await(ctx, tick.C)
 		if now := c.env.Naming.Domains(); !slices.Equal(now, domains) {
 			domains = now
 			for _, s := range c.global.group {

@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/strictjson"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
 	"github.com/chancery-project/chancery/internal/process"
@@ -39,10 +40,7 @@ func (c *Controller) save(ctx context.Context, w *registry.Watch) error {
 	tick := time.NewTicker(saveInterval)
 	defer tick.Stop()
 	for dirty, failing := true, false; ctx.Err() == nil; {
-		select {
-		case <-ctx.Done():
-		case <-tick.C:
-		}
+		clock.Await(ctx, tick.C)
 		if dirty = w.Take().Has(c.registry.Persistent()...) || dirty; !dirty || !c.registry.Synced() {
 			continue
 		}

@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/durable"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/infile"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/lib/text"
@@ -120,11 +121,7 @@ func (k Keeper) report(ctx context.Context, problem string) {
 }
 
 func pause(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
-	return ctx.Err() == nil
+	return clock.Sleep(ctx, d) && ctx.Err() == nil
 }
 
 func (k Keeper) check() string {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/kube"
 	"github.com/chancery-project/chancery/internal/kube/podwatch"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/text"
 )
 
@@ -112,12 +113,7 @@ func (f *kindFeed) replace(all []*decoded) {
 
 // refill lists a namespace again when objects that were over its quota may fit, until ctx is canceled.
 func (f *kindFeed) refill(ctx context.Context, w *kube.Watch) {
-	for pause := refillPause; ; {
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(pause):
-		}
+	for pause := refillPause; clock.Sleep(ctx, pause); {
 		began := time.Now()
 		for _, namespace := range f.gate.stale() {
 			err := f.gate.refill(namespace, func(visit func(*Object)) error {

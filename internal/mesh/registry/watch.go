@@ -5,6 +5,8 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+
+	"github.com/chancery-project/chancery/internal/lib/notify"
 )
 
 // Watch collects the changes of a Registry for one consumer.
@@ -100,8 +102,5 @@ func (w *Watch) add(key Key, services []Name, addresses []netip.Addr) {
 }
 
 func (w *Watch) wake() {
-	select {
-	case w.signal <- struct{}{}:
-	default:
-	}
+	notify.Wake(w.signal)
 }

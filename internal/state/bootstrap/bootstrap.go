@@ -25,6 +25,7 @@ import (
 	"github.com/chancery-project/chancery/ca/keys"
 	statestore "github.com/chancery-project/chancery/ca/store/kube"
 	"github.com/chancery-project/chancery/internal/kube/layout"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/server"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -182,10 +183,8 @@ func Init(ctx context.Context, s *server.Settings, readRoots func() ([]*x509.Cer
 			}
 			continue
 		}
-		select {
-		case <-ctx.Done():
+		if !clock.Sleep(ctx, time.Second) {
 			return ctx.Err()
-		case <-time.After(time.Second):
 		}
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/internal/api/operatorv1"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/machines/rows"
 )
 
@@ -40,12 +41,7 @@ func (c *Controller) Run(ctx context.Context) error {
 		c.Logger.Info("the state keeps its format so that you can roll back; `chancery state upgrade` raises it",
 			"format", d.Format, "newest", document.NewestFormat())
 	}
-	for tick := time.Tick(checkEvery); c.Configured != 0; {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-tick:
-		}
+	for tick := time.Tick(checkEvery); c.Configured != 0 && clock.Await(ctx, tick); {
 		if err := c.reconcile(ctx); err == nil || errors.Is(err, replica.ErrNotDriver) {
 			c.failure.Store(nil)
 		} else if was := c.failure.Swap(new(err.Error())); ctx.Err() == nil && (was == nil || *was != err.Error()) {

@@ -100,13 +100,8 @@ func (m *Manager) Run(ctx context.Context) error {
 }
 
 func every(ctx context.Context, interval time.Duration, f func(time.Time)) {
-	for tick := time.Tick(interval); ; {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick:
-			f(time.Now())
-		}
+	for range clock.Ticks(ctx, interval) {
+		f(time.Now())
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/trust/sources"
 )
 
@@ -62,10 +63,8 @@ func Run(ctx context.Context, e Env) (remaining []string, err error) {
 func (e Env) awaitReplicas(ctx context.Context, names []string) error {
 	version := e.Authority.Document().Version
 	for tick := time.Tick(100 * time.Millisecond); len(names) > 0; {
-		select {
-		case <-ctx.Done():
+		if !clock.Await(ctx, tick) {
 			return fmt.Errorf("replicas %v have not adopted the resealed state; keep the old key and try again", names)
-		case <-tick:
 		}
 		for _, n := range e.Board.All() {
 			names = slices.DeleteFunc(names, func(name string) bool {

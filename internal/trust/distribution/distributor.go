@@ -41,6 +41,7 @@ import (
 	"github.com/chancery-project/chancery/csr/answers"
 	"github.com/chancery-project/chancery/csr/evidence"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/feed"
 	"github.com/chancery-project/chancery/internal/lib/notify"
 	"github.com/chancery-project/chancery/internal/trust/siblings"
@@ -230,16 +231,8 @@ func (d Distributor) Run(ctx context.Context) error {
 }
 
 func eachSecond(ctx context.Context, do func()) error {
-	ticker := time.NewTicker(time.Second)
-	defer ticker.Stop()
-	for {
-		do()
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-ticker.C:
-		}
-	}
+	clock.Repeat(ctx, time.Second, do)
+	return nil
 }
 
 // publish sends a new state to the agents.

@@ -7,6 +7,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/revocation"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 )
 
@@ -61,10 +62,8 @@ func (d Distributor) awaitPublished(ctx context.Context, number uint64, wait tim
 		if have >= number && len(d.crlGaps()) == 0 && d.manager.State().Err == nil {
 			break
 		}
-		select {
-		case <-ctx.Done():
+		if !clock.Sleep(ctx, publishedPoll) {
 			return
-		case <-time.After(publishedPoll):
 		}
 	}
 	d.hub.Wait(ctx)

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/trust/siblings"
 )
 
@@ -105,9 +106,6 @@ func (d Distributor) awaitSiblings(ctx context.Context) {
 	wait := time.Until(d.sent.newIssuer.Add(siblings.Lead))
 	d.sent.mu.Unlock()
 	if wait > 0 && len(d.siblings.Unreported(d.state(), time.Now())) > 0 {
-		select {
-		case <-ctx.Done():
-		case <-time.After(wait):
-		}
+		clock.Sleep(ctx, wait)
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/trust/siblings"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -107,10 +108,7 @@ func (d *Distributor) awaitSiblingReports(ctx context.Context) {
 		return
 	}
 	for ctx.Err() == nil && d.siblings.CheckIssuer(d.state(), next, time.Now()) != nil {
-		select {
-		case <-ctx.Done():
-		case <-time.After(100 * time.Millisecond):
-		}
+		clock.Sleep(ctx, 100*time.Millisecond)
 	}
 }
 

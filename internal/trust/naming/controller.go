@@ -18,6 +18,7 @@ import (
 	"github.com/chancery-project/chancery/internal/health"
 	"github.com/chancery-project/chancery/internal/kube/clusters"
 	"github.com/chancery-project/chancery/internal/kube/podwatch"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/limits/capacity"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
 	"github.com/chancery-project/chancery/internal/policies/frontend"
@@ -282,9 +283,7 @@ func (w *snapshot) take(r *document.Revocation) {
 		if r.Until != nil {
 			until = *r.Until
 		}
-		if until.After(w.before) {
-			w.before = until
-		}
+		w.before = clock.Later(w.before, until)
 	}
 }
 

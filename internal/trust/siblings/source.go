@@ -22,6 +22,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/durable"
 	"github.com/chancery-project/chancery/csr/client"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/outbound"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/lib/sys"
@@ -90,9 +91,7 @@ func newState(good *Lists) *state {
 // expiry returns when the last known issuer expires, or zero if none is known.
 func (s *state) expiry() (last time.Time) {
 	for _, c := range s.signers {
-		if c.NotAfter.After(last) {
-			last = c.NotAfter
-		}
+		last = clock.Later(last, c.NotAfter)
 	}
 	return last
 }
@@ -152,10 +151,7 @@ func (s *Set) Run(ctx context.Context) error {
 				if first {
 					close(src.tried)
 				}
-				select {
-				case <-ctx.Done():
-				case <-time.After(pollInterval):
-				}
+				clock.Sleep(ctx, pollInterval)
 			}
 		})
 	}

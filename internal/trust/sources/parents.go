@@ -16,6 +16,7 @@ import (
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/parent/renewal"
 	"github.com/chancery-project/chancery/csr/client"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/rotate/staged"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -87,10 +88,8 @@ func (p *ParentSettings) Open(e ParentEnv) (*Renewer, error) { return openParent
 // Wait blocks until the server has its first issuer, so that callers do not fail and back off meanwhile.
 func (*Renewer) Wait(ctx context.Context, a *authority.Keeper) {
 	for a.InUse() == nil {
-		select {
-		case <-ctx.Done():
+		if !clock.Sleep(ctx, 100*time.Millisecond) {
 			return
-		case <-time.After(100 * time.Millisecond):
 		}
 	}
 }

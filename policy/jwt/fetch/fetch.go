@@ -166,7 +166,7 @@ func (f *Fetcher) Want(requests []*policy.RequestAuthentication) {
 		f.refused = refused
 		f.changed.Notify()
 	}
-	f.wakeUp()
+	notify.Wake(f.wake)
 }
 
 // room reports whether there is room for one more source; those that nobody wants make room.
@@ -194,13 +194,6 @@ func (f *Fetcher) forget(now time.Time) {
 func (f *Fetcher) drop(s source) {
 	f.total -= len(f.sources[s].keys)
 	delete(f.sources, s)
-}
-
-func (f *Fetcher) wakeUp() {
-	select {
-	case f.wake <- struct{}{}:
-	default:
-	}
 }
 
 // Fill returns the object with the last fetched keys in each rule that has no inline keys. Rules whose keys were never
@@ -362,7 +355,7 @@ func (f *Fetcher) finish(namespace string) {
 	if f.running[namespace] == 0 {
 		delete(f.running, namespace)
 	}
-	f.wakeUp()
+	notify.Wake(f.wake)
 }
 
 // fetch fetches one key set and records the result.

@@ -16,6 +16,8 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/chancery-project/chancery/internal/kube"
+	"github.com/chancery-project/chancery/internal/lib/clock"
+	"github.com/chancery-project/chancery/internal/lib/notify"
 	"github.com/chancery-project/chancery/trust/publish"
 )
 
@@ -60,7 +62,7 @@ func (b *bundles) run(ctx context.Context) {
 			break
 		}
 		b.fail(err)
-		if !sleep(ctx, retry.Delay(tries)) {
+		if !clock.Sleep(ctx, retry.Delay(tries)) {
 			return
 		}
 	}
@@ -86,7 +88,7 @@ func (b *bundles) run(ctx context.Context) {
 		case <-ctx.Done():
 		case <-time.After(pause):
 		case <-b.wake:
-			sleep(ctx, 50*time.Millisecond) // several changes at once are one
+			clock.Sleep(ctx, 50*time.Millisecond) // several changes at once are one
 		}
 	}
 	g.Wait()
@@ -142,7 +144,7 @@ func (b *bundles) watch(version string) *kube.Watch {
 		b.found[version] = f
 		b.told[version]++
 		b.mu.Unlock()
-		b.tell()
+		notify.Wake(b.wake)
 	}
 	w := &kube.Watch{
 		Client: b.client, Scheme: b.p.scheme, Resource: trustBundles, Fields: "metadata.name=" + publish.BundleName(b.p.config.Signer, version), Logger: b.p.config.Logger,
@@ -160,13 +162,6 @@ func (b *bundles) watch(version string) *kube.Watch {
 		w.Object, w.List = &certificatesv1beta1.ClusterTrustBundle{}, func() runtime.Object { return &certificatesv1beta1.ClusterTrustBundleList{} }
 	}
 	return w
-}
-
-func (b *bundles) tell() {
-	select {
-	case b.wake <- struct{}{}:
-	default:
-	}
 }
 
 func (b *bundles) read(o runtime.Object) *found {

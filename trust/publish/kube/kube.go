@@ -31,6 +31,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/chancery-project/chancery/internal/kube"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/publish"
 )
@@ -141,10 +142,7 @@ func (p *Publisher) Run(ctx context.Context) error {
 }
 
 func (p *Publisher) pause(ctx context.Context) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(time.Second):
-	}
+	clock.Sleep(ctx, time.Second)
 }
 
 // drive publishes until this replica stops being the leader.

@@ -17,6 +17,8 @@ import (
 
 	"github.com/chancery-project/chancery/internal/kube"
 	"github.com/chancery-project/chancery/internal/lib/backoff"
+	"github.com/chancery-project/chancery/internal/lib/clock"
+	"github.com/chancery-project/chancery/internal/lib/notify"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/trust/publish"
 )
@@ -32,15 +34,6 @@ const (
 
 // retry is the delay after a failed write.
 var retry = backoff.Backoff{Initial: time.Second, Max: time.Minute, Jitter: 0.5}
-
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
-	}
-}
 
 type place struct{ namespace, name string }
 
@@ -314,17 +307,14 @@ func (m *configMaps) push(at place, o *object) {
 	}
 	o.queued = true
 	m.queue = append(m.queue, at)
-	select {
-	case m.news <- struct{}{}:
-	default:
-	}
+	notify.Wake(m.news)
 }
 
 func (m *configMaps) work(ctx context.Context) {
 	for ctx.Err() == nil {
 		// Before the sync, an existing ConfigMap would look missing and its owner would be overlooked.
 		if m.unknown() != nil {
-			sleep(ctx, 200*time.Millisecond)
+			clock.Sleep(ctx, 200*time.Millisecond)
 			continue
 		}
 		m.mu.Lock()

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/internal/lib/backoff"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/notice"
 	"github.com/chancery-project/chancery/internal/lib/oidc"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
@@ -33,9 +34,7 @@ func retry[T any](ctx context.Context, request func(context.Context) (T, error))
 		if attempts == 1 && ctx.Err() == nil {
 			notice.Tell(ctx, fmt.Sprintf("Still trying to get the credential: %v.", err))
 		}
-		select {
-		case <-time.After(pause.Next()):
-		case <-ctx.Done():
+		if !clock.Sleep(ctx, pause.Next()) {
 			return v, fmt.Errorf("%w; gave up after %s", cause, human.Count(attempts, "attempt"))
 		}
 	}

@@ -20,6 +20,7 @@ import (
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
 
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 )
 
@@ -143,9 +144,7 @@ func (s *Scanner) add(line []byte) bool {
 		sender.Refused++
 	}
 	sender.Entries++
-	if e.Start.After(sender.Last) {
-		sender.Last = e.Start
-	}
+	sender.Last = clock.Later(sender.Last, e.Start)
 	s.workloads[workload] = true
 	return true
 }

@@ -18,6 +18,8 @@ import (
 	"path/filepath"
 	"strings"
 	"time"
+
+	"github.com/chancery-project/chancery/internal/lib/clock"
 )
 
 const (
@@ -104,10 +106,8 @@ func (p *Proxy) Finish(ctx context.Context) error {
 			p.Logger.Info("the application has exited; waiting until its data is delivered", "pending", pending)
 			logged = true
 		}
-		select {
-		case <-ctx.Done():
+		if !clock.Sleep(ctx, pollInterval) {
 			return ctx.Err()
-		case <-time.After(pollInterval):
 		}
 	}
 }

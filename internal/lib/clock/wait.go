@@ -1,0 +1,47 @@
+package clock
+
+import (
+	"context"
+	"iter"
+	"time"
+)
+
+// Sleep waits for d. It returns false if ctx ends first.
+func Sleep(ctx context.Context, d time.Duration) bool { return Await(ctx, time.After(d)) }
+
+// Await waits for a timer's or a ticker's channel. It returns false if ctx ends first.
+func Await(ctx context.Context, c <-chan time.Time) bool {
+	select {
+	case <-ctx.Done():
+		return false
+	case <-c:
+		return true
+	}
+}
+
+// Ticks yields the ticks of a time.Ticker until ctx ends. The first comes after one interval.
+func Ticks(ctx context.Context, interval time.Duration) iter.Seq[time.Time] {
+	return func(yield func(time.Time) bool) {
+		ticker := time.NewTicker(interval)
+		defer ticker.Stop()
+		for {
+			select {
+			case <-ctx.Done():
+				return
+			case now := <-ticker.C:
+				if !yield(now) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// Repeat calls f at once, even if ctx has ended, and then at each interval until ctx ends.
+func Repeat(ctx context.Context, interval time.Duration, f func()) {
+	tick := time.Tick(interval)
+	f()
+	for Await(ctx, tick) {
+		f()
+	}
+}

@@ -129,8 +129,7 @@ func (e *Effective) dryRun(q Query) *Decision {
 	if err != nil {
 		return nil // unreachable: the set was accepted, and this one differs only by a flag
 	}
-	d := x.Decide(q)
-	return &d
+	return new(x.Decide(q))
 }
 
 // reason explains the decision in one sentence.

@@ -1,6 +1,7 @@
 package policy
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -168,10 +169,7 @@ func enforcerName(c Capability) string {
 }
 
 func (d *dropper) problem(m Match, rule string) {
-	field := m.At
-	if field == "" {
-		field = rule
-	}
+	field := cmp.Or(m.At, rule)
 	does := "the field is ignored, so the " + string(d.action) + " policy matches more"
 	switch {
 	case d.action == Allow:

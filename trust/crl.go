@@ -2,6 +2,7 @@ package trust
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"crypto/x509"
 	"encoding/asn1"
@@ -158,15 +159,6 @@ func sumOf(lists []crl) [sha256.Size]byte {
 	return [sha256.Size]byte(h.Sum(nil))
 }
 
-func cmpFirst(order ...int) int {
-	for _, o := range order {
-		if o != 0 {
-			return o
-		}
-	}
-	return 0
-}
-
 // parseVersion2 explains why a CRL of version 1 is of no use to proxies.
 func parseVersion2(der []byte) (*x509.RevocationList, error) {
 	list, err := x509.ParseRevocationList(der)
@@ -268,7 +260,7 @@ func compact(l *x509.RevocationList) crl {
 }
 
 func byIssuer(x, y crl) int {
-	return cmpFirst(bytes.Compare(x.name, y.name), bytes.Compare(x.keyID, y.keyID))
+	return cmp.Or(bytes.Compare(x.name, y.name), bytes.Compare(x.keyID, y.keyID))
 }
 
 // KeepingIssuerOf returns c with the CRL that last has for a certificate's issuer, if c has CRLs but not that one.

@@ -7,6 +7,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"slices"
 	"sync/atomic"
 
 	"github.com/chancery-project/chancery/internal/lib/pki/endorsement"
@@ -51,10 +52,7 @@ func SignFederation(key ed25519.PrivateKey, federation []byte) SignedFederation 
 
 func signedText(prefix string, key ed25519.PublicKey, content []byte) []byte {
 	sum := sha256.Sum256(key)
-	text := make([]byte, 0, len(prefix)+len(sum)+len(content))
-	text = append(text, prefix...)
-	text = append(text, sum[:]...)
-	return append(text, content...)
+	return slices.Concat([]byte(prefix), sum[:], content)
 }
 
 // Verify checks the signature with the pinned key. If that is nil, it uses the enclosed key, for callers that are

@@ -11,6 +11,7 @@ package cfssl
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/x509"
 	"encoding/json/jsontext"
 	"encoding/json/v2"
@@ -345,8 +346,5 @@ func decode(data []byte, into any) error {
 }
 
 func where(p jsontext.Pointer) string {
-	if p == "" {
-		return "the value"
-	}
-	return string(p)
+	return cmp.Or(string(p), "the value")
 }

@@ -215,8 +215,7 @@ func clone[T any](p *T) *T {
 	if p == nil {
 		return nil
 	}
-	n := *p
-	return &n
+	return new(*p)
 }
 
 func cloneMap[T any](m map[string]*T, clone func(*T) *T) map[string]*T {

@@ -15,6 +15,8 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"fmt"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/chancery-project/chancery/ca/keys"
@@ -227,11 +229,7 @@ func (d *Document) KeyRefs() map[string]bool {
 }
 
 func (d *Document) domainNames() []string {
-	var out []string
-	for name := range d.Domains {
-		out = append(out, name)
-	}
-	return out
+	return slices.Collect(maps.Keys(d.Domains))
 }
 
 // envelope is how a document is stored.

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -41,10 +42,7 @@ func (c *formatChange) check(ctx context.Context, before, next *document.Documen
 	if h.config.Log == nil || detail == c.audited {
 		return nil
 	}
-	actor := notice.Actor(ctx)
-	if actor == "" {
-		actor = "server " + h.config.Name
-	}
+	actor := cmp.Or(notice.Actor(ctx), "server "+h.config.Name)
 	c.audited = detail
 	return h.config.Log.Append(audit.Record{Event: audit.Admin, Actor: actor, Detail: detail})
 }

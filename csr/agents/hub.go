@@ -300,10 +300,9 @@ func (h *Hub) counts() (agents, acknowledged int) {
 // Wait blocks until every connected agent has acknowledged or rejected the latest bundle and CRLs, or ctx is canceled.
 // It then returns Counts.
 func (h *Hub) Wait(ctx context.Context) (agents, acknowledged int) {
-	ticker := time.NewTicker(20 * time.Millisecond)
-	defer ticker.Stop()
+	ticker := time.Tick(20 * time.Millisecond)
 	for ctx.Err() == nil && !h.answered() {
-		clock.Await(ctx, ticker.C)
+		clock.Await(ctx, ticker)
 	}
 	return h.Counts() // after the wait, to include the last acknowledgements
 }

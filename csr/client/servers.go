@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	mrand "math/rand/v2"
 	"net"
 	"slices"
@@ -114,11 +115,7 @@ func (s *Servers) Note(a Address, bad bool) {
 		return
 	}
 	now := time.Now()
-	for addr, until := range s.avoid {
-		if now.After(until) {
-			delete(s.avoid, addr)
-		}
-	}
+	maps.DeleteFunc(s.avoid, func(_ string, until time.Time) bool { return now.After(until) })
 	if s.avoid == nil {
 		s.avoid = map[string]time.Time{}
 	}
@@ -177,10 +174,7 @@ func (u *Untrusted) Error() string {
 	if cause, is := errors.AsType[*unendorsed](u.Cause); is {
 		return cause.Error()
 	}
-	file := u.File
-	if file == "" {
-		file = "the agent's serverRoots"
-	}
+	file := cmp.Or(u.File, "the agent's serverRoots")
 	return fmt.Sprintf(
 		"the server's certificate is not under a known root (%v): if the roots have changed, run `chancery "+
 			"authority show -o pem -c SERVER.yaml` on a server and put its output into %s", u.Cause, file)

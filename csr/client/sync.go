@@ -232,8 +232,7 @@ func (c *Client) runStream(
 	}
 	silence := time.NewTimer(timeout)
 	defer silence.Stop()
-	again := time.NewTicker(reportInterval)
-	defer again.Stop()
+	again := time.Tick(reportInterval)
 	connected := c.config.Metrics.connected
 	for {
 		next, err := w.sendRequest()
@@ -267,7 +266,7 @@ func (c *Client) runStream(
 			if s.servesMany() {
 				w.retry() // changes of the served SVIDs were not watched meanwhile
 			}
-		case <-again.C:
+		case <-again:
 			w.retry()
 			w.recheckEndorsement()
 		case err := <-ended:

@@ -136,8 +136,7 @@ func (f *Follower) lead(ctx context.Context) {
 		f.latest = nil
 	}()
 	wg.Go(func() { f.connect(ctx) })
-	ticker := time.NewTicker(tick)
-	defer ticker.Stop()
+	ticker := time.Tick(tick)
 	var w writer
 	for ctx.Err() == nil && a.Drives() {
 		next, statuses := a.NextDocument(), f.config.Board.Changed()
@@ -148,7 +147,7 @@ func (f *Follower) lead(ctx context.Context) {
 		case <-f.wake:
 		case <-next:
 		case <-statuses:
-		case <-ticker.C:
+		case <-ticker:
 		}
 	}
 }

@@ -35,13 +35,12 @@ const (
 
 // Run stores the reports until ctx is canceled.
 func (s *Service) Run(ctx context.Context) error {
-	expiry := time.NewTicker(expireEvery)
-	defer expiry.Stop()
+	expiry := time.Tick(expireEvery)
 	for failing := false; ; {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-expiry.C:
+		case <-expiry:
 			s.expire(ctx)
 			continue
 		case <-s.wake:

@@ -120,8 +120,7 @@ func (s *Service) Follow(ctx context.Context, c csr.Caller, stream grpc.ServerSt
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	go func() { cancel(s.receive(ctx, p, c.ID.String(), stream)) }()
-	ticker := time.NewTicker(tick)
-	defer ticker.Stop()
+	ticker := time.Tick(tick)
 	var sent *signedState
 	var base *responses // of the next delta
 	for {
@@ -151,7 +150,7 @@ func (s *Service) Follow(ctx context.Context, c csr.Caller, stream grpc.ServerSt
 			return context.Cause(ctx)
 		case <-document:
 		case <-statuses:
-		case <-ticker.C:
+		case <-ticker:
 		}
 	}
 }

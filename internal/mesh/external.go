@@ -1,6 +1,7 @@
 package mesh
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 )
@@ -194,10 +195,7 @@ func (d *Destination) Permits(c Client, port uint16, backend string) bool {
 
 // endpoints returns where a client connects to reach a backend.
 func (x *External) endpoints(b *Backend, c Client) (all []Endpoint) {
-	zone := c.Cluster
-	if b.Zone != "" {
-		zone = b.Zone
-	}
+	zone := cmp.Or(b.Zone, c.Cluster)
 	if x.Egress == nil {
 		if zone != c.Cluster {
 			return nil

@@ -1,6 +1,7 @@
 package policies
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -113,16 +114,9 @@ func (d *Controller) meshNow() policy.Mesh {
 	next.Providers = map[string]policy.Provider{}
 	// the config takes precedence
 	for _, from := range []map[string]policy.Provider{m.file.Providers, d.settings.mesh.Providers} {
-		for name, p := range from {
-			next.Providers[name] = p
-		}
+		maps.Copy(next.Providers, from)
 	}
-	if next.Paths == "" {
-		next.Paths = m.file.Paths
-	}
-	if next.Paths == "" {
-		next.Paths = policy.PathBase
-	}
+	next.Paths = cmp.Or(next.Paths, m.file.Paths, policy.PathBase)
 	process.SetDefault(&next.TLS.MinProtocolVersion, m.file.TLS.MinProtocolVersion)
 	if len(next.TLS.CipherSuites) == 0 {
 		next.TLS.CipherSuites = m.file.TLS.CipherSuites
@@ -177,8 +171,7 @@ func (d *Controller) foreign() (all []string) {
 // followMesh passes changes of the mesh-wide settings to the attacher. Only the mesh config file needs polling.
 func (d *Controller) followMesh(ctx context.Context) error {
 	var told policy.Mesh
-	tick := time.NewTicker(pollInterval)
-	defer tick.Stop()
+	tick := time.Tick(pollInterval)
 	for {
 		var adopted <-chan struct{}
 		if d.env.NextDocument != nil {
@@ -196,7 +189,7 @@ func (d *Controller) followMesh(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-adopted:
-		case <-tick.C:
+		case <-tick:
 		}
 	}
 }

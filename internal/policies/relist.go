@@ -21,10 +21,9 @@ func (r *reader) watch(ctx context.Context) error {
 		run, stop := context.WithCancel(ctx)
 		go func(earliest time.Time) {
 			defer stop()
-			tick := time.NewTicker(pollInterval)
-			defer tick.Stop()
+			tick := time.Tick(pollInterval)
 			for time.Now().Before(earliest) || r.listing() || !r.controller.intake.needsList(r.source) {
-				if !clock.Await(run, tick.C) {
+				if !clock.Await(run, tick) {
 					return
 				}
 			}

@@ -26,8 +26,7 @@ const (
 
 // followFiles polls the policy files.
 func (d *Controller) followFiles(ctx context.Context) error {
-	tick := time.NewTicker(pollInterval)
-	defer tick.Stop()
+	tick := time.Tick(pollInterval)
 	ready := false
 	for {
 		told := look(ctx, d.files)
@@ -47,7 +46,7 @@ func (d *Controller) followFiles(ctx context.Context) error {
 			ready = true
 			d.intake.ready(sourceFiles)
 		}
-		if !clock.Await(ctx, tick.C) {
+		if !clock.Await(ctx, tick) {
 			return nil
 		}
 	}

@@ -46,15 +46,14 @@ func (r *reader) keepStatuses(
 	ctx context.Context, failed *failure, urgent <-chan struct{}, ready func() bool,
 	write func(context.Context, func() []kube.Outcome) error,
 ) {
-	tick := time.NewTicker(writeEvery)
-	defer tick.Stop()
+	tick := time.Tick(writeEvery)
 	var seen string
 	var last time.Time
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-tick.C:
+		case <-tick:
 		case <-urgent:
 			time.Sleep(writeSettle)
 		}

@@ -1,6 +1,7 @@
 package assert
 
 import (
+	"cmp"
 	"encoding/json/jsontext"
 	"encoding/json/v2"
 	"fmt"
@@ -161,9 +162,7 @@ func (a *Assertion) inherit(d *Assertion) {
 		{&a.SNI, &d.SNI}, {&a.External, &d.External}, {&a.Want, &d.Want}, {&a.By, &d.By}, {&a.Why, &d.Why},
 		{&a.Service, &d.Service},
 	} {
-		if *f.own == "" {
-			*f.own = *f.from
-		}
+		*f.own = cmp.Or(*f.own, *f.from)
 	}
 	for _, f := range []struct{ own, from *Strings }{{&a.To, &d.To}, {&a.From, &d.From}, {&a.Methods, &d.Methods}, {&a.Paths, &d.Paths}} {
 		if *f.own == nil {

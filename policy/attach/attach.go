@@ -6,6 +6,7 @@
 package attach
 
 import (
+	"cmp"
 	"fmt"
 	"reflect"
 	"slices"
@@ -47,12 +48,8 @@ func New(mesh policy.Mesh, sources ...string) *Attacher {
 const DefaultRoot = "istio-system"
 
 func withDefaults(m policy.Mesh) policy.Mesh {
-	if m.RootNamespace == "" {
-		m.RootNamespace = DefaultRoot
-	}
-	if m.Paths == "" {
-		m.Paths = policy.PathBase
-	}
+	m.RootNamespace = cmp.Or(m.RootNamespace, DefaultRoot)
+	m.Paths = cmp.Or(m.Paths, policy.PathBase)
 	return m
 }
 

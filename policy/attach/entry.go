@@ -41,10 +41,7 @@ func (e *entry) counts() *policy.Object {
 		return nil
 	}
 	v := e.by[e.source()]
-	if v.good != nil {
-		return v.good
-	}
-	return v.newest
+	return cmp.Or(v.good, v.newest)
 }
 
 // partOf returns what an object adds to a set. An object with errors, of any kind, denies all traffic to its target,

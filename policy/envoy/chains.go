@@ -1,6 +1,7 @@
 package envoy
 
 import (
+	"cmp"
 	"fmt"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
@@ -154,9 +155,7 @@ func (t InboundTLS) socket(http bool) (*corev3.TransportSocket, error) {
 		}
 	}
 	secret := func(name, otherwise string) *tlsv3.SdsSecretConfig {
-		if name == "" {
-			name = otherwise
-		}
+		name = cmp.Or(name, otherwise)
 		return &tlsv3.SdsSecretConfig{Name: name, SdsConfig: source}
 	}
 	ciphers := t.Ciphers

@@ -1,6 +1,8 @@
 package envoy
 
 import (
+	"cmp"
+
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
@@ -44,9 +46,7 @@ type Config struct {
 // Compile returns the Envoy configuration for a workload. The same set and options give the same bytes, so a restart
 // changes nothing for a proxy.
 func Compile(e *policy.Effective, o Options) (*Config, error) {
-	if o.AgentCluster == "" {
-		o.AgentCluster = DefaultAgentCluster
-	}
+	o.AgentCluster = cmp.Or(o.AgentCluster, DefaultAgentCluster)
 	e = e.ForService(o.Service)
 	c := &Config{}
 	var err error

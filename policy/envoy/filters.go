@@ -2,6 +2,7 @@ package envoy
 
 import (
 	"fmt"
+	"maps"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
@@ -225,9 +226,7 @@ func (s *stack) namedAudit() filter {
 func (s *stack) single() (denied map[string]*rbacv3.Policy, one *custom) {
 	denied = map[string]*rbacv3.Policy{}
 	for i, c := range s.custom {
-		for name, p := range c.denied {
-			denied[name] = p
-		}
+		maps.Copy(denied, c.denied)
 		switch {
 		case len(c.asked) == 0:
 		case one == nil:

@@ -1,6 +1,7 @@
 package istio
 
 import (
+	"cmp"
 	"fmt"
 	"regexp"
 	"strconv"
@@ -42,12 +43,8 @@ type Options struct {
 }
 
 func (o Options) withDefaults() Options {
-	if o.DefaultNamespace == "" {
-		o.DefaultNamespace = "default"
-	}
-	if o.RootNamespace == "" {
-		o.RootNamespace = DefaultRootNamespace
-	}
+	o.DefaultNamespace = cmp.Or(o.DefaultNamespace, "default")
+	o.RootNamespace = cmp.Or(o.RootNamespace, DefaultRootNamespace)
 	return o
 }
 

@@ -102,12 +102,8 @@ func headerKey(n node, name string) (field, []string, bool) {
 
 // isHeader says whether a name is a token of RFC 9110.
 func isHeader(name string) bool {
-	for _, c := range name {
-		if c <= ' ' || c >= 0x7f || strings.ContainsRune(`()<>@,:;\"/[]?={}`, c) {
-			return false
-		}
-	}
-	return name != "" && len(name) <= 256
+	invalid := func(c rune) bool { return c <= ' ' || c >= 0x7f || strings.ContainsRune(`()<>@,:;\"/[]?={}`, c) }
+	return name != "" && len(name) <= 256 && !strings.ContainsFunc(name, invalid)
 }
 
 // claimPath parses a][b. As in Istio, other brackets are part of a name.

@@ -5,6 +5,7 @@
 package jwt
 
 import (
+	"maps"
 	"net/http"
 	"slices"
 	"strings"
@@ -195,9 +196,7 @@ func (p *pass) own() {
 		p.request.Before = map[string][]string{}
 	}
 	headers := make(map[string][]string, len(p.request.Headers)+1)
-	for k, v := range p.request.Headers {
-		headers[k] = v
-	}
+	maps.Copy(headers, p.request.Headers)
 	p.request.Headers = headers
 }
 

@@ -1,7 +1,9 @@
 package replay
 
 import (
+	"cmp"
 	"fmt"
+	"maps"
 	"net/netip"
 	"reflect"
 	"slices"
@@ -86,9 +88,7 @@ type Verdict struct {
 // Decide evaluates a line. port is the workload's port; if neither it nor the line gives one, the result may depend on
 // it.
 func (j *Judge) Decide(r *Record, port uint16) Verdict {
-	if port == 0 {
-		port = r.Port
-	}
+	port = cmp.Or(port, r.Port)
 	base := policy.Query{Capability: policy.HTTP, Destination: netip.AddrPortFrom(r.Destination, port), Request: r.Request(),
 		Peer: policy.Peer{ID: r.Peer, Source: r.Source, Remote: r.Remote, ServerName: r.ServerName}}
 	if r.TCP {
@@ -184,11 +184,7 @@ func (j *Judge) vary(base policy.Query, r *Record) (all []policy.Query, lacks []
 }
 
 func (j *Judge) varyRequest(r *Record, by func(string, int, func(*policy.Query, int))) {
-	names := make([]string, 0, len(j.headers))
-	for name := range j.headers {
-		names = append(names, name)
-	}
-	slices.Sort(names)
+	names := slices.Sorted(maps.Keys(j.headers))
 	for _, name := range names {
 		if _, said := r.Headers[name]; said {
 			continue
@@ -196,9 +192,7 @@ func (j *Judge) varyRequest(r *Record, by func(string, int, func(*policy.Query, 
 		values := j.headers[name]
 		by("header "+name+" (headers)", len(values)+1, func(q *policy.Query, i int) {
 			headers := map[string][]string{}
-			for k, v := range q.Request.Headers {
-				headers[k] = v
-			}
+			maps.Copy(headers, q.Request.Headers)
 			if i < len(values) {
 				headers[name] = []string{values[i]}
 			}

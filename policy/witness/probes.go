@@ -1,8 +1,10 @@
 package witness
 
 import (
+	"cmp"
 	"fmt"
 	"iter"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -58,10 +60,10 @@ func (p *Probe) String() string {
 	if p.Host != defaultHost {
 		add("host", p.Host)
 	}
-	for _, name := range sortedKeys(p.Headers) {
+	for _, name := range slices.Sorted(maps.Keys(p.Headers)) {
 		add(name, strings.Join(p.Headers[name], ","))
 	}
-	for _, name := range sortedKeys(p.Claims) {
+	for _, name := range slices.Sorted(maps.Keys(p.Claims)) {
 		add("claim "+name, fmt.Sprint(p.Claims[name]))
 	}
 	return s + p.Connection()
@@ -87,21 +89,12 @@ func (p *Probe) Connection() string {
 	if p.Destination.IsValid() {
 		add("destination", p.Destination.String())
 	}
-	for _, filter := range sortedKeys(p.Metadata) {
-		for _, key := range sortedKeys(p.Metadata[filter]) {
+	for _, filter := range slices.Sorted(maps.Keys(p.Metadata)) {
+		for _, key := range slices.Sorted(maps.Keys(p.Metadata[filter])) {
 			add(filter+"/"+key, p.Metadata[filter][key])
 		}
 	}
 	return s
-}
-
-func sortedKeys[V any](m map[string]V) []string {
-	keys := make([]string, 0, len(m))
-	for k := range m {
-		keys = append(keys, k)
-	}
-	slices.Sort(keys)
-	return keys
 }
 
 // Defaults for a probe: a method, path, host and address that policies rarely name.
@@ -241,12 +234,12 @@ func (p *Probe) put(m *policy.Match, v policy.Value, set *policy.Set) {
 			p.header(strings.ToLower(m.Key[0]), text)
 		}
 	case policy.FieldRequestPrincipal:
-		iss, sub := cutLast(text)
+		iss, sub, _ := strings.CutLast(text, "/")
 		if sub == "" || v.Type == policy.Present || v.Type == policy.Suffix {
 			iss = anyIssuer(set, iss)
 		}
 		p.claim([]string{"iss"}, iss)
-		p.claim([]string{"sub"}, or(sub, "someone"))
+		p.claim([]string{"sub"}, cmp.Or(sub, "someone"))
 	case policy.FieldAudience:
 		p.token(set)
 		p.claim([]string{"aud"}, text)
@@ -344,22 +337,7 @@ func anyIssuer(set *policy.Set, def string) string {
 			return rule.Issuer
 		}
 	}
-	return or(def, "issuer")
-}
-
-func or(s, def string) string {
-	if s == "" {
-		return def
-	}
-	return s
-}
-
-func cutLast(s string) (before, after string) {
-	i := strings.LastIndexByte(s, '/')
-	if i < 0 {
-		return s, ""
-	}
-	return s[:i], s[i+1:]
+	return cmp.Or(def, "issuer")
 }
 
 func (p *Probe) header(name, v string) {
@@ -380,9 +358,7 @@ func (p *Probe) claim(path []string, v any) {
 			inner = map[string]any{}
 		}
 		copied := map[string]any{}
-		for k, v := range inner {
-			copied[k] = v
-		}
+		maps.Copy(copied, inner)
 		m[k] = copied
 		m = copied
 	}
@@ -427,9 +403,7 @@ func Text(v policy.Value) string {
 func Ports(known []uint16, sets ...*policy.Set) []uint16 {
 	out := slices.Clone(known)
 	for _, set := range sets {
-		for port := range set.Peer.Ports {
-			out = append(out, port)
-		}
+		out = slices.AppendSeq(out, maps.Keys(set.Peer.Ports))
 		for _, p := range set.Ports {
 			if p.Port != 0 {
 				out = append(out, p.Port)

@@ -191,9 +191,7 @@ func Read(d yamldoc.Document, source, namespace string) (*Workload, error) {
 	if err != nil {
 		return nil, err
 	}
-	if w.Namespace == "" {
-		w.Namespace = namespace
-	}
+	w.Namespace = cmp.Or(w.Namespace, namespace)
 	w.Source = d.At(source)
 	return w, check(w)
 }

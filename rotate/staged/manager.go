@@ -142,15 +142,14 @@ const (
 
 // Run logs the progress of rotations, and advances them while this replica is the leader, until ctx is canceled.
 func (m *Manager) Run(ctx context.Context) error {
-	ticker := time.NewTicker(tick)
-	defer ticker.Stop()
+	ticker := time.Tick(tick)
 	for {
 		changed := m.config.Changed()
 		m.reconcile(ctx, time.Now())
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-ticker.C:
+		case <-ticker:
 		case <-m.wake:
 		case <-changed:
 		}

@@ -1,6 +1,7 @@
 package staged
 
 import (
+	"cmp"
 	"context"
 	"crypto/x509"
 	"errors"
@@ -78,10 +79,7 @@ func (n NewRoot) String() string {
 	if n.Certificate != nil {
 		return pki.Fingerprint(n.Certificate)
 	}
-	if n.Name == "" {
-		return Generate
-	}
-	return n.Name
+	return cmp.Or(n.Name, Generate)
 }
 
 // Parent tells a Manager about the parent CA.

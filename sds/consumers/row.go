@@ -2,6 +2,7 @@ package consumers
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/hex"
 	"errors"
 	"fmt"
@@ -107,17 +108,8 @@ func (r *row) generation() uint64 {
 	if len(r.Contexts) == 0 || len(r.Rejected) > 0 {
 		return 0
 	}
-	return slices.MinFunc(r.Contexts, func(a, b trusts) int { return compare(a.Generation, b.Generation) }).Generation
-}
-
-func compare(a, b uint64) int {
-	switch {
-	case a < b:
-		return -1
-	case a > b:
-		return 1
-	}
-	return 0
+	oldest := slices.MinFunc(r.Contexts, func(a, b trusts) int { return cmp.Compare(a.Generation, b.Generation) })
+	return oldest.Generation
 }
 
 // merge adds another row, keeping the lowest generation and each issuer's last SVID to expire.

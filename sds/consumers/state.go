@@ -170,7 +170,7 @@ func (c *consumer) why(until time.Time) string {
 	case len(c.Contexts) == 0:
 		return "has an SVID but no validation context from this agent; its SVID expires at " + end
 	}
-	oldest := slices.MinFunc(c.Contexts, func(a, b trusts) int { return compare(a.Generation, b.Generation) })
+	oldest := slices.MinFunc(c.Contexts, func(a, b trusts) int { return cmp.Compare(a.Generation, b.Generation) })
 	return "has not acknowledged the latest roots in " + text.Clip(oldest.Name, maxNode)
 }
 

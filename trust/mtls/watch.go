@@ -6,7 +6,9 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
+	"slices"
 	"time"
 
 	"github.com/chancery-project/chancery/internal/lib/clock"
@@ -171,10 +173,7 @@ func (e *Endpoint) cut(c *conn) {
 // bundles, CRLs or the authorizer's inputs change.
 func (e *Endpoint) Recheck() {
 	e.mu.Lock()
-	all := make([]*conn, 0, len(e.conns))
-	for c := range e.conns {
-		all = append(all, c)
-	}
+	all := slices.Collect(maps.Keys(e.conns))
 	e.mu.Unlock()
 	for _, c := range all {
 		e.cut(c)

@@ -1,6 +1,7 @@
 package naming
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -163,10 +164,7 @@ func (c *Cluster) put(o Object) {
 			c.drop(k)
 			return
 		}
-		account := o.Account
-		if account == "" {
-			account = "default"
-		}
+		account := cmp.Or(o.Account, "default")
 		sp.setPod(sp.pods, o.Name, o.UID, classKey{account, o.Labels})
 	case *Workload:
 		sp.setWorkload(o)

@@ -12,6 +12,7 @@ import (
 	"encoding/json/v2"
 	"errors"
 	"fmt"
+	"maps"
 	"math/big"
 	"strings"
 )
@@ -95,11 +96,7 @@ type jwk struct {
 // members returns those that depend on the key.
 func (j *jwk) members() map[string]string {
 	all := map[string]string{"crv": j.Crv, "x": j.X, "y": j.Y, "n": j.N, "e": j.E, "pub": j.Pub}
-	for name, value := range all {
-		if value == "" {
-			delete(all, name)
-		}
-	}
+	maps.DeleteFunc(all, func(_, value string) bool { return value == "" })
 	return all
 }
 

@@ -6,6 +6,7 @@
 package verify
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -57,10 +58,7 @@ func (f Finding) String() string {
 	if f.Index < 0 {
 		return fmt.Sprintf("%s: %s", f.File, f.Problem)
 	}
-	serial := f.Serial
-	if serial == "" {
-		serial = "unreadable"
-	}
+	serial := cmp.Or(f.Serial, "unreadable")
 	return fmt.Sprintf("%s: entry %d, serial %s: %s", f.File, f.Index, serial, f.Problem)
 }
 

@@ -9,6 +9,7 @@
 package kube
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -168,9 +169,7 @@ func connect(c Config, log *slog.Logger) (*Store, error) {
 	s := &Store{
 		namespace: c.Namespace, name: c.Name, scheme: scheme, client: client, log: log,
 	}
-	if s.name == "" {
-		s.name = DefaultName
-	}
+	s.name = cmp.Or(s.name, DefaultName)
 	if s.log == nil {
 		s.log = slog.New(slog.DiscardHandler)
 	}

@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/binary"
 	"errors"
@@ -65,10 +66,7 @@ type target struct {
 
 // parse validates the config and fills in the URL's defaults.
 func (c Config) parse() (target, error) {
-	t := target{passwordFile: c.PasswordFile, schema: c.Schema}
-	if t.schema == "" {
-		t.schema = "chancery"
-	}
+	t := target{passwordFile: c.PasswordFile, schema: cmp.Or(c.Schema, "chancery")}
 	if !schemaName.MatchString(t.schema) || strings.HasPrefix(t.schema, "pg_") || t.schema == "information_schema" {
 		return t, fmt.Errorf(
 			"schema %.80q: must be 1 to 63 characters of a-z, 0-9 and _, must not start with a digit, and must "+
@@ -223,9 +221,7 @@ func (t target) connConfig() (*pgx.ConnConfig, error) {
 		c.ConnectTimeout = share
 	}
 	c.ConnectTimeout = min(c.ConnectTimeout, callTimeout)
-	if c.RuntimeParams["application_name"] == "" {
-		c.RuntimeParams["application_name"] = "chancery"
-	}
+	c.RuntimeParams["application_name"] = cmp.Or(c.RuntimeParams["application_name"], "chancery")
 	maps.Copy(c.RuntimeParams, overrides)
 	c.DefaultQueryExecMode = pgx.QueryExecModeExec // nothing is prepared, so nothing is kept
 	c.StatementCacheCapacity, c.DescriptionCacheCapacity = 0, 0

@@ -126,8 +126,7 @@ func (s *Store) migrateFrom(ctx context.Context, tx pgx.Tx, v int) error {
 
 // refusedBy names the failed statement. The usual cause is a role that may not create tables.
 func refusedBy(err error) error {
-	var pg *pgconn.PgError
-	if errors.As(err, &pg) && pg.Code == "42501" {
+	if pg, ok := errors.AsType[*pgconn.PgError](err); ok && pg.Code == "42501" {
 		return fmt.Errorf("%w; migration requires the role that owns the tables", err)
 	}
 	return err

@@ -4,6 +4,7 @@ package storetest
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -34,12 +35,8 @@ const waitTimeout = 60 * time.Second
 
 // Run runs the suite.
 func Run(t *testing.T, c Config) {
-	if c.MaxDocument == 0 {
-		c.MaxDocument = store.MaxDocument
-	}
-	if c.MaxNote == 0 {
-		c.MaxNote = store.MaxNote
-	}
+	c.MaxDocument = cmp.Or(c.MaxDocument, store.MaxDocument)
+	c.MaxNote = cmp.Or(c.MaxNote, store.MaxNote)
 	for _, part := range []struct {
 		name string
 		run  func(*testing.T, Config)

@@ -141,8 +141,7 @@ func shape(s *chanceryv1.NamedService, why bool) serviceJSON {
 			one.Because, one.More = id.GetBecause(), id.GetMore()
 		}
 		if id.GetUntil() != nil {
-			until := id.GetUntil().AsTime()
-			one.Until = &until
+			one.Until = new(id.GetUntil().AsTime())
 		}
 		out.Identities = append(out.Identities, one)
 	}

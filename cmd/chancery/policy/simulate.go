@@ -284,9 +284,7 @@ func (r *replayer) line(text []byte) {
 	v := j.judge.Decide(record, port)
 	g := &replayGroup{To: j.workload.String(), From: peerOf(record), Request: "connection", Then: record.Then,
 		Decision: v.Decision, Lacks: v.Lacks, Line: r.number}
-	if port == 0 {
-		port = record.Port
-	}
+	port = cmp.Or(port, record.Port)
 	if port != 0 {
 		g.To += fmt.Sprintf(":%d", port)
 	}
@@ -368,10 +366,7 @@ func (r *replayer) finish() *simulation {
 			r.to))
 	}
 	unlisted := r.out.Unread
-	r.out.Groups = []*replayGroup{}
-	for _, g := range r.groups {
-		r.out.Groups = append(r.out.Groups, g)
-	}
+	r.out.Groups = slices.AppendSeq([]*replayGroup{}, maps.Values(r.groups))
 	for _, why := range slices.SortedFunc(maps.Keys(r.problems), func(a, b string) int { return cmp.Compare(r.problems[a].line, r.problems[b].line) }) {
 		said := fmt.Sprintf("line %d: %s", r.problems[why].line, why)
 		if n := r.problems[why].more; n > 0 {

@@ -285,18 +285,12 @@ func (w *World) completeMesh(domain string, aliases []string, root, compat strin
 		}
 		w.Mesh.RootNamespace = root
 	}
-	if w.Mesh.RootNamespace == "" {
-		w.Mesh.RootNamespace = istio.DefaultRootNamespace
-	}
+	w.Mesh.RootNamespace = cmp.Or(w.Mesh.RootNamespace, istio.DefaultRootNamespace)
 	if compat != "" && compat != policy.CompatIstio {
 		return fmt.Errorf("invalid --compat %q; the only value is istio", compat)
 	}
-	if compat != "" {
-		w.Mesh.Compat = compat
-	}
-	if w.Mesh.Paths == "" {
-		w.Mesh.Paths = policy.PathBase
-	}
+	w.Mesh.Compat = cmp.Or(compat, w.Mesh.Compat)
+	w.Mesh.Paths = cmp.Or(w.Mesh.Paths, policy.PathBase)
 	return nil
 }
 

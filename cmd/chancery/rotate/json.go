@@ -1,6 +1,7 @@
 package rotate
 
 import (
+	"cmp"
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -126,8 +127,7 @@ func statusOf(r *chanceryv1.RotationStatus) statusJSON {
 	s := statusJSON{TrustDomain: r.GetTrustDomain(), Time: r.GetTime().AsTime(), Version: r.GetVersion(),
 		Past: []rotationJSON{}, Notes: r.GetNotes()}
 	if x := r.GetRotation(); x != nil {
-		one := rotationOf(x)
-		s.Rotation = &one
+		s.Rotation = new(rotationOf(x))
 	}
 	for _, x := range r.GetPast() {
 		s.Past = append(s.Past, rotationOf(x))
@@ -173,9 +173,7 @@ func rotationOf(x *chanceryv1.Rotation) rotationJSON {
 func planOf(q *chanceryv1.StartRotationRequest, r *chanceryv1.PlanRotationResponse) planJSON {
 	p := planJSON{Kind: q.GetKind(), Reason: q.GetReason(), ToDomain: q.GetToDomain(), FromRoot: r.GetFromRoot(),
 		FromIssuer: r.GetFromIssuer(), NewRoot: r.GetNewRoot(), Phases: []phaseJSON{}, Notes: orEmpty(r.GetNotes())}
-	if p.Reason == "" {
-		p.Reason = "asked"
-	}
+	p.Reason = cmp.Or(p.Reason, "asked")
 	if p.FromRoot != "" { // a compromised issuer rotates its root too
 		p.Kind = "root"
 	}

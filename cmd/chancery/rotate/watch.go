@@ -25,8 +25,7 @@ const (
 func (c *Asker) watch(ctx context.Context, out io.Writer) error {
 	w := &watcher{name: c.name, format: c.format, out: out, screen: screenOf(out)}
 	w.consumers = func() *assuranceJSON { return c.askAssurance(ctx) }
-	ticker := time.NewTicker(pollInterval)
-	defer ticker.Stop()
+	ticker := time.Tick(pollInterval)
 	var failing time.Time // when the server stopped responding; zero while it responds
 	for first := true; ; first = false {
 		r, err := c.status(ctx)
@@ -51,7 +50,7 @@ func (c *Asker) watch(ctx context.Context, out io.Writer) error {
 				return err
 			}
 		}
-		if !clock.Await(ctx, ticker.C) {
+		if !clock.Await(ctx, ticker) {
 			return ctx.Err()
 		}
 	}

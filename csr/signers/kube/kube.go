@@ -99,10 +99,9 @@ func (c *Controller) Run(ctx context.Context) error {
 
 // waitUntil polls a condition every second. It returns false if ctx is canceled.
 func waitUntil(ctx context.Context, condition func() bool) bool {
-	ticker := time.NewTicker(time.Second)
-	defer ticker.Stop()
+	ticker := time.Tick(time.Second)
 	for !condition() {
-		if !clock.Await(ctx, ticker.C) {
+		if !clock.Await(ctx, ticker) {
 			return false
 		}
 	}

@@ -104,8 +104,7 @@ func (w *Writer) Follow(ctx context.Context, jobs <-chan func() error) {
 	var job func() error
 	var failed, restorable bool // of its last run; one that could not write is left to the backoff
 	var retry, sweep <-chan time.Time
-	check := time.NewTicker(checkEvery)
-	defer check.Stop()
+	check := time.Tick(checkEvery)
 	for {
 		select {
 		case <-ctx.Done():
@@ -113,7 +112,7 @@ func (w *Writer) Follow(ctx context.Context, jobs <-chan func() error) {
 		case <-sweep:
 			w.sweep()
 			continue
-		case <-check.C:
+		case <-check:
 			switch {
 			case job == nil || failed && !restorable:
 				continue

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"runtime/debug"
+	"slices"
 	"sync"
 	"time"
 
@@ -106,9 +107,7 @@ func (f *Follower) deliver() (ok bool) {
 		if replace = f.all && f.watch.listed; replace {
 			f.all = false
 			for _, names := range f.watch.pods {
-				for p := range names.All() {
-					pods = append(pods, p)
-				}
+				pods = slices.AppendSeq(pods, names.All())
 			}
 		}
 	})

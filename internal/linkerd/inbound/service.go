@@ -89,13 +89,12 @@ func (s *Service) WatchPort(spec *pb.PortSpec, stream pb.InboundServerPolicies_W
 		}
 		done <- err
 	}()
-	tick := time.NewTicker(recheckInterval)
-	defer tick.Stop()
+	tick := time.Tick(recheckInterval)
 	var err error
 	for err == nil {
 		select {
 		case err = <-done:
-		case <-tick.C:
+		case <-tick:
 			err = recheck()
 		}
 	}

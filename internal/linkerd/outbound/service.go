@@ -54,8 +54,7 @@ func (s *Service) Watch(spec *pb.TrafficSpec, stream pb.OutboundPolicies_WatchSe
 		return err
 	}
 	address, t, changed, err := s.lookup(spec)
-	tick := time.NewTicker(recheckInterval)
-	defer tick.Stop()
+	tick := time.Tick(recheckInterval)
 	for sent := (*Target)(nil); err == nil; err = check() {
 		if t != nil && t != sent {
 			if err := stream.Send(encode(t, address.Port(), s.clusterDomain(ctx))); err != nil {
@@ -66,7 +65,7 @@ func (s *Service) Watch(spec *pb.TrafficSpec, stream pb.OutboundPolicies_WatchSe
 		select {
 		case <-ctx.Done():
 			return status.FromContextError(ctx.Err()).Err()
-		case <-tick.C:
+		case <-tick:
 		case <-changed:
 			t, _, changed = s.Index.find(address.Addr())
 		}

@@ -22,8 +22,7 @@ const (
 // Run moves entries from the document to the store's rows and repairs damaged shards, while this replica is the leader
 // and until ctx is canceled.
 func (t *Table) Run(ctx context.Context) error {
-	check := time.NewTicker(checkEvery)
-	defer check.Stop()
+	check := time.Tick(checkEvery)
 	var failure string // that was logged last
 	for checked := -1; ; {
 		changed, retry := t.config.Replica.NextDocument(), (<-chan time.Time)(nil)
@@ -44,7 +43,7 @@ func (t *Table) Run(ctx context.Context) error {
 			return nil
 		case <-changed:
 		case <-retry:
-		case <-check.C:
+		case <-check:
 			if t.config.Replica.Drives() {
 				checked = t.checkNext(ctx, checked)
 			}

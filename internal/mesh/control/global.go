@@ -157,11 +157,10 @@ func (c *Controller) restoreGlobal() {
 // maintainGlobal keeps the file of exports current until ctx is canceled. It also derives the remote identities again
 // when a migration adds or removes a trust domain.
 func (c *Controller) maintainGlobal(ctx context.Context) error {
-	tick := time.NewTicker(saveInterval)
-	defer tick.Stop()
+	tick := time.Tick(saveInterval)
 	domains := c.env.Naming.Domains()
 	for failing := false; ctx.Err() == nil; {
-		clock.Await(ctx, tick.C)
+		clock.Await(ctx, tick)
 		if now := c.env.Naming.Domains(); !slices.Equal(now, domains) {
 			domains = now
 			for _, s := range c.global.group {

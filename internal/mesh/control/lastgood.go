@@ -37,10 +37,9 @@ func (c *Controller) restore() {
 
 // save keeps the file current until ctx is canceled.
 func (c *Controller) save(ctx context.Context, w *registry.Watch) error {
-	tick := time.NewTicker(saveInterval)
-	defer tick.Stop()
+	tick := time.Tick(saveInterval)
 	for dirty, failing := true, false; ctx.Err() == nil; {
-		clock.Await(ctx, tick.C)
+		clock.Await(ctx, tick)
 		if dirty = w.Take().Has(c.registry.Persistent()...) || dirty; !dirty || !c.registry.Synced() {
 			continue
 		}

@@ -34,10 +34,8 @@ type Changes struct {
 // Has reports whether an object of one of the kinds has changed.
 func (c Changes) Has(kinds ...*Kind) bool {
 	for key := range c.Objects {
-		for _, k := range kinds {
-			if key.Kind == k {
-				return true
-			}
+		if slices.Contains(kinds, key.Kind) {
+			return true
 		}
 	}
 	return false

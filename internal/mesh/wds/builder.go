@@ -107,15 +107,14 @@ func (b *builder) run(ctx context.Context) {
 	if !b.awaitPolicies(ctx) {
 		return
 	}
-	tick := time.NewTicker(pollInterval)
-	defer tick.Stop()
+	tick := time.Tick(pollInterval)
 	var domainChanged <-chan struct{}
 	for published := false; ; {
 		select {
 		case <-ctx.Done():
 			return
 		case <-watch.Wake:
-		case <-tick.C:
+		case <-tick:
 		case <-domainChanged: // ztunnels reject each other until all replicas have switched, so this must not wait
 		}
 		if b.DomainChanged != nil {

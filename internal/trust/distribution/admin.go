@@ -171,8 +171,7 @@ func (d Distributor) predicate(p *chanceryv1.Predicate) (out authority.Predicate
 		if err := t.CheckValid(); err != nil {
 			return out, fmt.Errorf("issued_before: %w", err)
 		}
-		at := t.AsTime()
-		out.IssuedBefore = &at
+		out.IssuedBefore = new(t.AsTime())
 	}
 	node := p.GetNode()
 	if node == "" {

@@ -203,8 +203,7 @@ const pollInterval = time.Second
 
 // follow applies the document's changes to aliases and revocations.
 func (d *Controller) follow(ctx context.Context) error {
-	ticker := time.NewTicker(pollInterval)
-	defer ticker.Stop()
+	ticker := time.Tick(pollInterval)
 	var seen uint64
 	for {
 		var adopted <-chan struct{}
@@ -221,7 +220,7 @@ func (d *Controller) follow(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-adopted:
-		case <-ticker.C:
+		case <-ticker:
 		}
 	}
 }

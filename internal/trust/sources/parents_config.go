@@ -1,6 +1,7 @@
 package sources
 
 import (
+	"cmp"
 	"crypto/x509"
 	"errors"
 	"fmt"
@@ -274,9 +275,7 @@ func (p *ParentSettings) parseLifetime() error {
 	if err != nil {
 		return err
 	}
-	if d != 0 {
-		p.lifetime = d
-	}
+	p.lifetime = cmp.Or(d, p.lifetime)
 	return CheckLifetime("parent.lifetime", p.lifetime)
 }
 

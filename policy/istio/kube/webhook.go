@@ -1,6 +1,7 @@
 package kube
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -128,9 +129,7 @@ func (h *Webhook) answer(q *admissionv1.AdmissionRequest, logger *slog.Logger) *
 
 func (h *Webhook) parse(q *admissionv1.AdmissionRequest) (_ policy.Object, ours bool) {
 	o := h.Options
-	if q.Namespace != "" {
-		o.DefaultNamespace = q.Namespace
-	}
+	o.DefaultNamespace = cmp.Or(q.Namespace, o.DefaultNamespace)
 	switch {
 	case q.Kind.Group == istio.Group:
 		return o.ParseJSON(q.Object.Raw, "admission"), true

@@ -6,6 +6,7 @@
 package mesh
 
 import (
+	"cmp"
 	"encoding/json/jsontext"
 	"encoding/json/v2"
 	"errors"
@@ -103,12 +104,8 @@ func config(fields map[string]jsontext.Value, text []byte) (*Config, error) {
 		}
 	}
 	c := &Config{RootNamespace: k.RootNamespace, TrustDomain: k.TrustDomain, Aliases: k.TrustDomainAliases, Providers: map[string]policy.Provider{}}
-	if c.RootNamespace == "" {
-		c.RootNamespace = DefaultRootNamespace
-	}
-	if c.TrustDomain == "" {
-		c.TrustDomain = DefaultTrustDomain
-	}
+	c.RootNamespace = cmp.Or(c.RootNamespace, DefaultRootNamespace)
+	c.TrustDomain = cmp.Or(c.TrustDomain, DefaultTrustDomain)
 	if err := domains(c); err != nil {
 		return nil, err
 	}

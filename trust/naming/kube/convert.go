@@ -4,6 +4,7 @@ import (
 	stdjson "encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
@@ -144,9 +145,7 @@ func workloadOf(o *custom) *naming.Workload {
 		return out
 	}
 	labels := map[string]string{}
-	for k, v := range spec.Labels {
-		labels[k] = v
-	}
+	maps.Copy(labels, spec.Labels)
 	for k, v := range o.Labels { // the object's own labels take precedence, as in Istio
 		labels[k] = v
 	}

@@ -1,6 +1,7 @@
 package proof
 
 import (
+	"cmp"
 	"crypto/rsa"
 	"crypto/x509"
 	"encoding/json"
@@ -93,9 +94,7 @@ func NewAWS(c AWSConfig) (a *AWS, err error) {
 			return nil, fmt.Errorf("maxAge: %.40q is not a positive duration, such as 1h or 30d", c.MaxAge)
 		}
 	}
-	if c.Name == "" {
-		c.Name = "{instanceId}"
-	}
+	c.Name = cmp.Or(c.Name, "{instanceId}")
 	a.rules, err = newRules(c.Claims, c.ID, c.Name)
 	if err != nil {
 		return nil, err

@@ -12,6 +12,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"maps"
 	"net"
 	"net/http"
 	"net/netip"
@@ -128,9 +129,7 @@ func (t Target) get(ctx context.Context, address string) error {
 		return err
 	}
 	r.Header = http.Header{"User-Agent": {"kube-probe/chancery"}, "Accept": {"*/*"}}
-	for name, values := range t.Header {
-		r.Header[name] = values
-	}
+	maps.Copy(r.Header, t.Header)
 	if strings.Join(r.Header["Accept"], "") == "" {
 		r.Header.Del("Accept")
 	}

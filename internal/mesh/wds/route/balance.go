@@ -1,6 +1,7 @@
 package route
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -132,8 +133,5 @@ func place(w *pb.Workload, scope pb.LoadBalancing_Scope) string {
 	case pb.LoadBalancing_NETWORK:
 		return w.Network
 	}
-	if w.ClusterId == "" {
-		return "Kubernetes" // ztunnel's default
-	}
-	return w.ClusterId
+	return cmp.Or(w.ClusterId, "Kubernetes") // ztunnel's default
 }

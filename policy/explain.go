@@ -3,6 +3,8 @@ package policy
 import (
 	"fmt"
 	"slices"
+
+	"github.com/chancery-project/chancery/internal/lib/text/human"
 )
 
 // Trace is a decision and the steps that led to it.
@@ -152,7 +154,7 @@ func (t *Trace) reason(e *Effective, q *Query, v *ready) string {
 	case d.Why == whyToken:
 		return fmt.Sprintf("denied: %s rejects the request's token: %s", policy, q.Request.BadToken)
 	case d.Why == whyNoneMatches:
-		return fmt.Sprintf("denied: %s and none matches", count(v.allows, "ALLOW policy applies",
+		return fmt.Sprintf("denied: %s and none matches", human.Phrase(v.allows, "ALLOW policy applies",
 			"ALLOW policies apply")+
 			" to this workload,")
 	case d.Why == whyCustom:
@@ -170,11 +172,4 @@ func (t *Trace) reason(e *Effective, q *Query, v *ready) string {
 		return "allowed: no AuthorizationPolicy applies to this workload"
 	}
 	return "allowed: no policy denies it, and no ALLOW policy applies to this workload"
-}
-
-func count(n int, one, many string) string {
-	if n == 1 {
-		return "1 " + one
-	}
-	return fmt.Sprint(n, " ", many)
 }

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"sync"
+
+	"github.com/chancery-project/chancery/internal/lib/text/human"
 )
 
 // A waypoint's set has the policies of all its Services, and each request is decided by those of its own. A Service is
@@ -224,6 +226,6 @@ func (s *Set) unknownService() string {
 	if len(services) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("the Service is not known, so the policies of %s can only deny", count(len(services),
+	return fmt.Sprintf("the Service is not known, so the policies of %s can only deny", human.Phrase(len(services),
 		"Service", "Services"))
 }

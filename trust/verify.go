@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/trust/san"
 )
 
@@ -65,10 +66,7 @@ func Verify(chain []*x509.Certificate, bundleOf func(Domain) *Bundle, now time.T
 	if b == nil {
 		return ID{}, nil, fmt.Errorf("certificate of %s: trust domain %s is not trusted", id, id.Domain())
 	}
-	intermediates := x509.NewCertPool()
-	for _, c := range chain[1:] {
-		intermediates.AddCert(c)
-	}
+	intermediates := pki.Pool(chain[1:])
 	options := x509.VerifyOptions{Roots: b.poolFor(chain), Intermediates: intermediates, CurrentTime: now, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}}
 	var chains [][]*x509.Certificate
 	// Narrow the roots by key identifier first: crypto/x509 tries every root of the same name, even after a match, and
@@ -94,10 +92,7 @@ func Verify(chain []*x509.Certificate, bundleOf func(Domain) *Bundle, now time.T
 // bundle, both included. crypto/x509 treats the first certificate as the leaf, so constraints on certificates below it
 // are not checked.
 func (b *Bundle) PathTo(chain []*x509.Certificate, now time.Time) ([]*x509.Certificate, error) {
-	intermediates := x509.NewCertPool()
-	for _, c := range chain[1:] {
-		intermediates.AddCert(c)
-	}
+	intermediates := pki.Pool(chain[1:])
 	paths, err := chain[0].Verify(x509.VerifyOptions{
 		Roots: b.pool, Intermediates: intermediates, CurrentTime: now, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny},
 	})

@@ -88,12 +88,7 @@ func (s *DomainState) RecordedAdmin(leaf *x509.Certificate) (recorded, revoked b
 }
 
 func (d *Document) hasAdminCertificates() bool {
-	for _, s := range d.Domains {
-		if s != nil && len(s.AdminCertificates) > 0 {
-			return true
-		}
-	}
-	return false
+	return d.anyDomain(func(s *DomainState) bool { return len(s.AdminCertificates) > 0 })
 }
 
 func (d *Document) forgetAdminCertificates() {

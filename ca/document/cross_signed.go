@@ -177,12 +177,9 @@ func (d *Document) hasCrossSigning() bool {
 	needsCross := func(x DownstreamServer) bool {
 		return x.Report != nil && (x.Report.NeedsCross || x.Report.Unfinished)
 	}
-	for _, s := range d.Domains {
-		if s != nil && (len(s.AllCrossSigned()) > 0 || slices.ContainsFunc(s.Downstream, needsCross)) {
-			return true
-		}
-	}
-	return d.CrossSigns
+	return d.CrossSigns || d.anyDomain(func(s *DomainState) bool {
+		return len(s.AllCrossSigned()) > 0 || slices.ContainsFunc(s.Downstream, needsCross)
+	})
 }
 
 func (d *Document) forgetCrossSigning() {

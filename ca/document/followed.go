@@ -94,10 +94,5 @@ func (f *Followed) retiring(id string) *Followed {
 }
 
 func (d *Document) hasFollowed() bool {
-	for _, s := range d.Domains {
-		if s != nil && s.Followed != nil {
-			return true
-		}
-	}
-	return false
+	return d.anyDomain(func(s *DomainState) bool { return s.Followed != nil })
 }

@@ -98,10 +98,8 @@ func (d *Document) Needs() int {
 	if len(d.Foreign) > 0 {
 		return Format
 	}
-	for _, s := range d.Domains {
-		if s != nil && s.hasMigration() {
-			return Format
-		}
+	if d.anyDomain((*DomainState).hasMigration) {
+		return Format
 	}
 	return legacyFormat
 }
@@ -263,4 +261,14 @@ func errNewerFormat(format int) error {
 	return fmt.Errorf("authority document has format %d; this binary supports up to %d: use a newer one. To go back "+
 		"to this release, run `chancery state downgrade --to %[2]d` with the newer one, or import an export from "+
 		"before the upgrade into an empty store (docs/reference/upgrades.md#roll-back)", format, NewestFormat())
+}
+
+// anyDomain reports whether the state of some trust domain matches. It skips the nil states of an unchecked document.
+func (d *Document) anyDomain(match func(*DomainState) bool) bool {
+	for _, s := range d.Domains {
+		if s != nil && match(s) {
+			return true
+		}
+	}
+	return false
 }

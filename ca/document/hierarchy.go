@@ -230,12 +230,7 @@ func (s *DomainState) Revoking(now time.Time) bool {
 
 // hasHierarchy reports whether a CA follows a parent, or is followed.
 func (d *Document) hasHierarchy() bool {
-	for _, s := range d.Domains {
-		if s != nil && (s.Parent != nil || len(s.Downstream) > 0) {
-			return true
-		}
-	}
-	return false
+	return d.anyDomain(func(s *DomainState) bool { return s.Parent != nil || len(s.Downstream) > 0 })
 }
 
 func (x *DownstreamServer) unshare() {

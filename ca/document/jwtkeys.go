@@ -187,12 +187,7 @@ func (s *DomainState) keepJWTTaints(replaced *DomainState, version uint64) (kept
 }
 
 func (d *Document) hasJWTKeys() bool {
-	for _, s := range d.Domains {
-		if s != nil && (len(s.JWTKeys) > 0 || s.JWTChanges > 0) {
-			return true
-		}
-	}
-	return false
+	return d.anyDomain(func(s *DomainState) bool { return len(s.JWTKeys) > 0 || s.JWTChanges > 0 })
 }
 
 func cloneJWTKeys(keys []JWTKey) []JWTKey {

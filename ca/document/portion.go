@@ -93,10 +93,7 @@ func (r *Rotation) checkPartial() error {
 
 // hasPartial reports whether a root rotation has a portion. A finished one keeps none.
 func (d *Document) hasPartial() bool {
-	for _, s := range d.Domains {
-		if s != nil && slices.ContainsFunc(s.rotations(), func(r PastRotation) bool { return r.Partial != nil }) {
-			return true
-		}
-	}
-	return false
+	return d.anyDomain(func(s *DomainState) bool {
+		return slices.ContainsFunc(s.rotations(), func(r PastRotation) bool { return r.Partial != nil })
+	})
 }

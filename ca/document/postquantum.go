@@ -18,14 +18,11 @@ func (s *DomainState) SVIDKeyType(x *Authority) string {
 
 // hasPostQuantum reports whether a server of 0.3.0 would fail to sign as the document says.
 func (d *Document) hasPostQuantum() bool {
-	for _, s := range d.Domains {
-		if s != nil && slices.ContainsFunc(s.Authorities, func(a Authority) bool {
+	return d.anyDomain(func(s *DomainState) bool {
+		return slices.ContainsFunc(s.Authorities, func(a Authority) bool {
 			return a.SVIDKeyType != "" || a.signsWithMLDSA87()
-		}) {
-			return true
-		}
-	}
-	return false
+		})
+	})
 }
 
 // signsWithMLDSA87 is false for an external root, which servers only verify against.

@@ -131,20 +131,14 @@ func (u *Undo) clone() *Undo {
 
 func (d *Document) hasUndo() bool {
 	uses := func(p PastRotation) bool { return p.Held || p.Theft != nil || len(p.Exposed)+len(p.Readmitted) > 0 }
-	for _, s := range d.Domains {
-		if s == nil {
-			continue
-		}
+	return d.anyDomain(func(s *DomainState) bool {
 		if s.Parent.hasSigners() {
 			return true
 		}
 		hasSecondRequest := s.RequestedNext != nil || s.Requested != nil && s.Requested.ByAdmin
 		hasKeyNews := s.hasReplacedCredentials() || s.hasKeyHistory() || s.hasFleetChoices() || s.hasSharedJWTKeys()
-		if s.Undo != nil || hasSecondRequest || hasKeyNews || slices.ContainsFunc(s.rotations(), uses) {
-			return true
-		}
-	}
-	return false
+		return s.Undo != nil || hasSecondRequest || hasKeyNews || slices.ContainsFunc(s.rotations(), uses)
+	})
 }
 
 func (d *Document) forgetUndo() {

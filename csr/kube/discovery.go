@@ -73,9 +73,5 @@ func (d discovery) roots() (*x509.CertPool, error) {
 		return nil, err
 	}
 	certs, err := pki.ParseCAFile(data)
-	pool := x509.NewCertPool()
-	for _, c := range certs {
-		pool.AddCert(c)
-	}
-	return pool, err
+	return pki.Pool(certs), err
 }

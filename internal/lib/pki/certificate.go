@@ -133,3 +133,12 @@ func CheckCA(c *x509.Certificate, now time.Time) error {
 	}
 	return nil
 }
+
+// Pool returns a pool of the certificates. It is never nil, which would stand for the system's roots.
+func Pool(certs []*x509.Certificate) *x509.CertPool {
+	pool := x509.NewCertPool()
+	for _, c := range certs {
+		pool.AddCert(c)
+	}
+	return pool
+}

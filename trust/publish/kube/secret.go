@@ -239,11 +239,8 @@ func verify(data map[string][]byte, roots string) error {
 	if len(chain) == 0 {
 		return errors.New("no certificate")
 	}
-	o := x509.VerifyOptions{Roots: x509.NewCertPool(), Intermediates: x509.NewCertPool()}
+	o := x509.VerifyOptions{Roots: x509.NewCertPool(), Intermediates: pki.Pool(chain[1:])}
 	o.Roots.AppendCertsFromPEM([]byte(roots))
-	for _, c := range chain[1:] {
-		o.Intermediates.AddCert(c)
-	}
 	_, err := chain[0].Verify(o)
 	return err
 }

@@ -27,15 +27,7 @@ func readRoots(path string) (*x509.CertPool, error) {
 	if err != nil {
 		return nil, fmt.Errorf("roots: %w", err)
 	}
-	return poolOf(certs), nil
-}
-
-func poolOf(certs []*x509.Certificate) *x509.CertPool {
-	pool := x509.NewCertPool()
-	for _, c := range certs {
-		pool.AddCert(c)
-	}
-	return pool
+	return pki.Pool(certs), nil
 }
 
 // crlFile is a file of CRLs. It is parsed only when it has changed, because it may be large and anyone can ask to enroll.

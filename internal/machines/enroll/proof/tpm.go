@@ -213,7 +213,7 @@ func (t *TPM) roots() (*x509.CertPool, error) {
 	if err != nil {
 		return nil, fmt.Errorf("roots: %s: %w", t.config.Roots, err)
 	}
-	pool := poolOf(certs)
+	pool := pki.Pool(certs)
 	t.parsed.Store(&manufacturers{data, pool})
 	return pool, nil
 }

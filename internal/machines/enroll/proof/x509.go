@@ -154,7 +154,7 @@ func findPaths(
 	certs []*x509.Certificate, roots *x509.CertPool, usage x509.ExtKeyUsage, now time.Time,
 ) ([][]*x509.Certificate, error) {
 	paths, err := certs[0].Verify(x509.VerifyOptions{
-		Roots: roots, Intermediates: poolOf(certs[1:]), CurrentTime: now,
+		Roots: roots, Intermediates: pki.Pool(certs[1:]), CurrentTime: now,
 		KeyUsages: []x509.ExtKeyUsage{usage},
 	})
 	if invalid, ok := errors.AsType[x509.CertificateInvalidError](err); ok && invalid.Reason == x509.Expired {

@@ -71,17 +71,6 @@ const (
 	SidecarCRLs
 )
 
-// conditions has the words that follow "If" in the manual.
-var conditions = map[Setup]string{
-	ServesZtunnel: "the server's config has `mesh.ztunnel`",
-	ServesLinkerd: "the server's config has `linkerd.listen` and `policy`",
-	InCluster:     "the object is in the pod's cluster",
-	FailsClosed:   "`policy.compat` is not `istio`",
-	ZtunnelCRLs:   "the server [publishes CRLs for ztunnel](../integrations/istio.md#revocation)",
-	SidecarCRLs: "[sidecars get CRLs](../integrations/istio.md#crls-for-sidecars), as they do by default under a " +
-		"generated root",
-}
-
 // With returns the setup with a circumstance added if it holds.
 func (s Setup) With(circumstance Setup, holds bool) Setup {
 	if holds {

@@ -288,3 +288,14 @@ func TestManualHasTheTable(t *testing.T) {
 		t.Errorf("%s is out of date; run go test ./internal/enforcement -update", page)
 	}
 }
+
+// conditions has the words that follow "If" in the manual.
+var conditions = map[Setup]string{
+	ServesZtunnel: "the server's config has `mesh.ztunnel`",
+	ServesLinkerd: "the server's config has `linkerd.listen` and `policy`",
+	InCluster:     "the object is in the pod's cluster",
+	FailsClosed:   "`policy.compat` is not `istio`",
+	ZtunnelCRLs:   "the server [publishes CRLs for ztunnel](../integrations/istio.md#revocation)",
+	SidecarCRLs: "[sidecars get CRLs](../integrations/istio.md#crls-for-sidecars), as they do by default under a " +
+		"generated root",
+}

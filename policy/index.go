@@ -5,6 +5,8 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+
+	"github.com/chancery-project/chancery/internal/lib/lists"
 )
 
 // RuleLayer holds all rules of one action, in policy order. When there are many, each rule is indexed by the values
@@ -97,9 +99,7 @@ func (x *index) seal() {
 	}
 	for _, n := range []*networks{&x.sources, &x.remotes, &x.destinations} {
 		for p := range n.by {
-			if !slices.Contains(n.bits, p.Bits()) {
-				n.bits = append(n.bits, p.Bits())
-			}
+			n.bits = lists.AppendNew(n.bits, p.Bits())
 		}
 	}
 }
@@ -281,9 +281,7 @@ func appendOnce(rules []int32, rule int32) []int32 {
 func lengths(m map[string][]int32) []int {
 	var out []int
 	for s := range m {
-		if !slices.Contains(out, len(s)) {
-			out = append(out, len(s))
-		}
+		out = lists.AppendNew(out, len(s))
 	}
 	slices.Sort(out)
 	return out

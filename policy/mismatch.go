@@ -2,10 +2,12 @@ package policy
 
 import (
 	"fmt"
-	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"net/netip"
 	"slices"
 	"strings"
+
+	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/internal/lib/text/human"
 )
 
 // Fails returns the rule's fields that do not match, and a description that is empty if all match.
@@ -52,10 +54,7 @@ func (c *condition) mismatch(f *Facts) string {
 // formatValues formats at most five values for a message.
 func formatValues(values []Value) string {
 	const most = 5
-	var out []string
-	for _, v := range values[:min(len(values), most)] {
-		out = append(out, v.Pattern())
-	}
+	out := lists.Map(values[:min(len(values), most)], Value.Pattern)
 	if n := len(values); n > most {
 		return fmt.Sprintf("%s or %d more", strings.Join(out, ", "), n-most)
 	}

@@ -6,6 +6,8 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+
+	"github.com/chancery-project/chancery/internal/lib/lists"
 )
 
 // Reasons that port policies give.
@@ -52,10 +54,7 @@ func (s Scope) Labels() []Label {
 
 // String returns the labels as NAME=VALUE, separated by commas.
 func (s Scope) String() string {
-	var pairs []string
-	for _, l := range s.Labels() {
-		pairs = append(pairs, l.Name+"="+l.Value)
-	}
+	pairs := lists.Map(s.Labels(), func(l Label) string { return l.Name + "=" + l.Value })
 	return strings.Join(pairs, ",")
 }
 
@@ -164,9 +163,7 @@ func (e *Effective) portProblems() (out []Problem) {
 				Field:   p.Routes[s.Route].Ref.String() + ": spec.rules",
 				Message: s.Unsupported + ": requests that meet the match's other conditions are denied there",
 			}
-			if !slices.Contains(out, x) {
-				out = append(out, x)
-			}
+			out = lists.AppendNew(out, x)
 		}
 	}
 	return out
@@ -308,9 +305,6 @@ func (g *Grant) requirement() string {
 	case ClientsAuthenticated:
 		return "an mTLS identity"
 	}
-	var values []Value
-	for _, s := range slices.Concat(g.Names, g.IDs) {
-		values = append(values, Value{Type: Exact, Text: s})
-	}
+	values := lists.Map(slices.Concat(g.Names, g.IDs), func(s string) Value { return Value{Type: Exact, Text: s} })
 	return "the identity " + formatValues(values)
 }

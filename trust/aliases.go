@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/chancery-project/chancery/internal/lib/lists"
 )
 
 // MaxAliases limits the number of equivalent trust domains.
@@ -108,9 +110,7 @@ func (a Aliases) Principals(pattern string) []string {
 		if hasWildSuffix(d.name, domain) {
 			p = pattern // stays, as it matches that domain by itself
 		}
-		if !slices.Contains(out, p) {
-			out = append(out, p)
-		}
+		out = lists.AppendNew(out, p)
 	}
 	return out
 }
@@ -142,9 +142,7 @@ func hasWildSuffix(s, pattern string) bool {
 func (a Aliases) Domains(values ...string) []string {
 	out := make([]string, 0, len(values))
 	add := func(s string) {
-		if !slices.Contains(out, s) {
-			out = append(out, s)
-		}
+		out = lists.AppendNew(out, s)
 	}
 	for _, v := range values {
 		if !slices.ContainsFunc(a.domains, func(d Domain) bool { return d.name == v }) {

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 )
 
@@ -149,12 +150,7 @@ func (b *Bundle) Of(d Domain) *Bundle {
 	if b.domain == d {
 		return b
 	}
-	for _, k := range b.kin {
-		if k.domain == d {
-			return k
-		}
-	}
-	return nil
+	return lists.Find(b.kin, func(k *Bundle) bool { return k.domain == d })
 }
 
 // All returns the domain's roots followed by those of its migration bundles, for verifiers with a single pool, such as

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"slices"
 	"strings"
+
+	"github.com/chancery-project/chancery/internal/lib/lists"
 )
 
 // Sharing is a choice whether something holds in the whole fleet. It is empty if nobody has made one.
@@ -35,9 +37,7 @@ func (f *Fleet) Retire(j *DownstreamJoin) {
 	}
 	all := strings.Fields(f.Retired)
 	for pin := range strings.FieldsSeq(j.Replaced + " " + j.Pin) {
-		if !slices.Contains(all, pin) {
-			all = append(all, pin)
-		}
+		all = lists.AppendNew(all, pin)
 	}
 	f.Retired = strings.Join(all[max(len(all)-maxRetired, 0):], " ")
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -64,10 +65,7 @@ func (p *Predicate) Names(id trust.ID) bool {
 }
 
 func domains(line []trust.Domain) string {
-	var names []string
-	for _, d := range line {
-		names = append(names, d.String())
-	}
+	names := lists.Map(line, trust.Domain.String)
 	return strings.Join(names, " or ")
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/store"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 )
 
 // LogState is a replica's entry in the document. Each live replica has a unique name and log ID.
@@ -57,13 +58,7 @@ func OwnReplica(logs []LogState, name, key string) *LogState {
 
 // LiveReplicas returns the replicas that are not declared dead.
 func LiveReplicas(logs []LogState) []LogState {
-	var live []LogState
-	for _, l := range logs {
-		if l.DeclaredDead == nil {
-			live = append(live, l)
-		}
-	}
-	return live
+	return lists.Filter(logs, func(l LogState) bool { return l.DeclaredDead == nil })
 }
 
 // RegisterReplica adds a replica, or revives and renames its entry. have is its issuance log. Without a log only
@@ -157,11 +152,7 @@ func ForgetReplica(logs []LogState, name string, now time.Time) (bool, error) {
 }
 
 func replicaNames(logs []LogState) []string {
-	var names []string
-	for _, l := range logs {
-		names = append(names, l.Replica)
-	}
-	return names
+	return lists.Map(logs, func(l LogState) string { return l.Replica })
 }
 
 // DropDeadReplicas removes replicas that were declared dead so long ago that their certificates have expired. It also

@@ -6,6 +6,7 @@ import (
 	"time"
 	"unicode"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/text"
 )
 
@@ -96,11 +97,8 @@ func (r Report) Bounded() Report {
 	return r
 }
 
-func firstLines(all []string, lines, length int) (out []string) {
-	for _, line := range all[:min(len(all), lines)] {
-		out = append(out, printable(line, length))
-	}
-	return out
+func firstLines(all []string, lines, length int) []string {
+	return lists.Map(all[:min(len(all), lines)], func(line string) string { return printable(line, length) })
 }
 
 // printable returns one line of at most length bytes.

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/internal/lib/host"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/outbound"
 )
 
@@ -142,10 +143,7 @@ type Failures []Failure
 
 // Error names each server and its error.
 func (f Failures) Error() string {
-	var all []string
-	for _, x := range f {
-		all = append(all, x.Who+": "+x.Err.Error())
-	}
+	all := lists.Map(f, func(x Failure) string { return x.Who + ": " + x.Err.Error() })
 	if len(all) == 1 {
 		return "server " + all[0]
 	}
@@ -154,11 +152,7 @@ func (f Failures) Error() string {
 
 // Unwrap returns the errors one by one.
 func (f Failures) Unwrap() []error {
-	var all []error
-	for _, x := range f {
-		all = append(all, x.Err)
-	}
-	return all
+	return lists.Map(f, func(x Failure) error { return x.Err })
 }
 
 // Untrusted is the error for a server whose certificate is not under a known root: the agent or the server has missed a

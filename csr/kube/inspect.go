@@ -13,6 +13,7 @@ import (
 
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/enforcement"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 )
 
 // PodRef identifies a pod in the watch.
@@ -131,11 +132,8 @@ func (c *Cluster) lookUp(ctx context.Context, n podName) (*corev1.Pod, error) {
 	return o, nil
 }
 
-func addressesOf(o *corev1.Pod) (all []string) {
-	for _, ip := range o.Status.PodIPs {
-		all = append(all, ip.IP)
-	}
-	return all
+func addressesOf(o *corev1.Pod) []string {
+	return lists.Map(o.Status.PodIPs, func(ip corev1.PodIP) string { return ip.IP })
 }
 
 // agentsOn returns the node agents of a node that run as one of the service accounts, which are NAMESPACE/NAME.

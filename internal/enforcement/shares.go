@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 )
 
@@ -146,10 +147,7 @@ func (all Shares) Total() (g Group) {
 
 // String describes the shares in one line.
 func (all Shares) String() string {
-	texts := make([]string, len(all))
-	for i, s := range all {
-		texts[i] = s.String()
-	}
+	texts := lists.Map(all, Share.String)
 	return strings.Join(texts, "; ")
 }
 

@@ -19,6 +19,7 @@ import (
 	"github.com/chancery-project/chancery/internal/kube/podwatch"
 	"github.com/chancery-project/chancery/internal/kube/webhook"
 	"github.com/chancery-project/chancery/internal/lib/limits/capacity"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/policies/frontend"
 	"github.com/chancery-project/chancery/internal/policies/linkerd"
 	"github.com/chancery-project/chancery/internal/policies/pods"
@@ -129,10 +130,7 @@ func (p *Settings) Open(env Env) (*Controller, error) {
 	d.intake.limit(d.mesh.root, env.Logger)
 	d.denyRevoked()
 	d.good = LastGood{File: env.GoodFile, Logger: env.Logger}
-	var names []string
-	for _, s := range sources {
-		names = append(names, s.Name)
-	}
+	names := lists.Map(sources, func(s scoped.Source) string { return s.Name })
 	d.good.Restore(d.intake, d.parse.ParseJSON, names)
 	if err := d.openClusters(); err != nil {
 		return nil, err

@@ -15,6 +15,7 @@ import (
 	"github.com/chancery-project/chancery/ca/durable"
 	"github.com/chancery-project/chancery/internal/enforcement"
 	"github.com/chancery-project/chancery/internal/lib/infile"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/yamldoc"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/policy"
@@ -147,9 +148,7 @@ func LocalDomains(doc *document.Document, configured trust.Domain, aliases []tru
 		}
 	}
 	for _, d := range append(all, aliases...) {
-		if !slices.Contains(names, d.String()) {
-			names = append(names, d.String())
-		}
+		names = lists.AppendNew(names, d.String())
 	}
 	return names
 }

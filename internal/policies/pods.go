@@ -9,6 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/grpc"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/linkerd/inbound"
 	"github.com/chancery-project/chancery/internal/policies/pods"
 	"github.com/chancery-project/chancery/policy"
@@ -34,10 +35,7 @@ func (d *Controller) openPods() error {
 	if len(clusters) == 0 {
 		return nil
 	}
-	var names []string
-	for _, c := range clusters {
-		names = append(names, c.name)
-	}
+	names := lists.Map(clusters, func(c cluster) string { return c.name })
 	d.pods = pods.NewIndex(names...)
 	for _, c := range clusters {
 		watch, err := d.env.PodWatch.Open(c.name, c.kubeconfig, d.env.Logger)

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -74,10 +75,7 @@ func (p part) same(q part) bool {
 // broken returns the denial that replaces an invalid object with no earlier valid version.
 func broken(o *policy.Object) *policy.Authorization {
 	const most = 3
-	why := make([]string, 0, most)
-	for _, p := range o.Errors[:min(len(o.Errors), most)] {
-		why = append(why, p.String())
-	}
+	why := lists.Map(o.Errors[:min(len(o.Errors), most)], policy.Problem.String)
 	return &policy.Authorization{Ref: o.Ref, Target: o.Target, Action: policy.Deny, Broken: strings.Join(why, "; ")}
 }
 

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/witness"
 	"github.com/chancery-project/chancery/policy/workloads"
@@ -151,10 +152,7 @@ func (c *comparison) run(ctx context.Context, o Options, peers *peers, limit int
 		result: Result{Changed: map[policy.Outcome]Count{}}, listed: map[portPeer]int{},
 		changed: map[portOutcome][]span{}}
 	b := &budget{ctx: ctx, left: o.MaxSteps}
-	var known []uint16
-	for _, port := range c.Workload.Ports {
-		known = append(known, port.Number)
-	}
+	known := lists.Map(c.Workload.Ports, func(port workloads.Port) uint16 { return port.Number })
 	ports := witness.Ports(known, c.Old.Set(), c.New.Set())
 	slices.Sort(ports)
 	t.result.Pairs = len(ports) * len(peers.list)

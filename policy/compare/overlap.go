@@ -6,6 +6,7 @@ import (
 	"sort"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -102,10 +103,7 @@ func stemsOf(clause policy.Clause) map[axis][]stem {
 			axes = append(axes, axis{field: m.Field, segment: i})
 		}
 		for _, a := range axes {
-			var stems []stem
-			for _, v := range m.Values {
-				stems = append(stems, stemOf(a, v))
-			}
+			stems := lists.Map(m.Values, func(v policy.Value) stem { return stemOf(a, v) })
 			if len(stems) > 0 && !slices.Contains(stems, stem{}) {
 				out[a] = stems
 			}
@@ -192,11 +190,7 @@ func (o *overlaps) with(axes map[axis][]stem) []*shape {
 		}
 	}
 	slices.Sort(positions)
-	var out []*shape
-	for _, i := range slices.Compact(positions) {
-		out = append(out, o.list[i])
-	}
-	return out
+	return lists.Map(slices.Compact(positions), func(i int) *shape { return o.list[i] })
 }
 
 // compatible returns the runs of an axis whose stems can start the same text as one of the given stems.

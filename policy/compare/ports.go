@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/witness"
 )
@@ -77,10 +78,7 @@ func grantClauses(g *policy.Grant, mesh *policy.Mesh) (out []policy.Clause) {
 	case policy.ClientsAll:
 		identities = []policy.Clause{nil}
 	case policy.ClientsListed:
-		var names []policy.Value
-		for _, name := range g.Names {
-			names = append(names, policy.StringValue(name))
-		}
+		names := lists.Map(g.Names, policy.StringValue)
 		for _, m := range []policy.Match{
 			{Field: policy.FieldPrincipal, Values: g.Principals(mesh)}, {Field: fieldDNS, Values: names},
 		} {

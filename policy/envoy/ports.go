@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -86,11 +87,8 @@ func (s *stack) addPort(e *policy.Effective, p *policy.PortPolicy, port uint16, 
 	}
 }
 
-func routeRefs(p *policy.PortPolicy) (refs []policy.Ref) {
-	for _, r := range p.Routes {
-		refs = append(refs, r.Ref)
-	}
-	return refs
+func routeRefs(p *policy.PortPolicy) []policy.Ref {
+	return lists.Map(p.Routes, func(r *policy.Route) policy.Ref { return r.Ref })
 }
 
 // require denies the traffic that no grant admits, or marks it for the access log if an audit grant does.

@@ -11,6 +11,7 @@ import (
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 	"google.golang.org/protobuf/types/known/anypb"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/policies/gateway"
 	"github.com/chancery-project/chancery/internal/policies/gateway/waypoint"
 	"github.com/chancery-project/chancery/policy"
@@ -159,9 +160,7 @@ func (s *stack) add(p *policy.Enforced, e *policy.Effective, o Options, as polic
 
 func (c *Config) problem(p *policy.Enforced, field, message string) {
 	x := policy.Problem{Field: p.Ref.String() + ": " + field, Message: message}
-	if !slices.Contains(c.Problems, x) {
-		c.Problems = append(c.Problems, x)
-	}
+	c.Problems = lists.AppendNew(c.Problems, x)
 }
 
 // strict denies peers without an identity on the ports that are STRICT.

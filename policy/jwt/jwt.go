@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -177,9 +178,7 @@ func (p *pass) take(r *rule, f found) *bad {
 	case f.header != "":
 		p.remove(f.header)
 	case f.param != "":
-		if !slices.Contains(p.outcome.RemoveParams, f.param) {
-			p.outcome.RemoveParams = append(p.outcome.RemoveParams, f.param)
-		}
+		p.outcome.RemoveParams = lists.AppendNew(p.outcome.RemoveParams, f.param)
 	}
 	p.claims = r.normalised(t.claims)
 	return nil
@@ -208,9 +207,7 @@ func (p *pass) remove(name string) {
 	}
 	p.own()
 	delete(p.request.Headers, name)
-	if !slices.Contains(p.outcome.RemoveHeaders, name) {
-		p.outcome.RemoveHeaders = append(p.outcome.RemoveHeaders, name)
-	}
+	p.outcome.RemoveHeaders = lists.AppendNew(p.outcome.RemoveHeaders, name)
 }
 
 func (p *pass) add(name, value string) {

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -72,9 +73,7 @@ func (x *coverIndex) file(t term, rule int) {
 	case kindExcludes:
 		x.file(term{t.field, t.key, kindExcluder, ""}, rule)
 	case policy.Prefix, policy.Suffix, policy.Network:
-		if !slices.Contains(x.lengths[group], len(t.text)) {
-			x.lengths[group] = append(x.lengths[group], len(t.text))
-		}
+		x.lengths[group] = lists.AppendNew(x.lengths[group], len(t.text))
 	}
 }
 
@@ -93,10 +92,7 @@ func conditionsOf(target policy.Target, way policy.Clause) [][]term {
 	for i := range way {
 		m := &way[i]
 		for part := range parts(m.Field) {
-			var terms []term
-			for _, v := range m.Values {
-				terms = append(terms, termOf(m, v, part))
-			}
+			terms := lists.Map(m.Values, func(v policy.Value) term { return termOf(m, v, part) })
 			if terms != nil {
 				out = append(out, terms)
 			}

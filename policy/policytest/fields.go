@@ -4,6 +4,7 @@ import (
 	"net/netip"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -48,11 +49,8 @@ var (
 	remotes       = addrs("10.1.2.3", "10.1.9.8", "192.168.7.7", "203.0.113.4", "2001:db8::7")
 )
 
-func addrs(texts ...string) (all []netip.Addr) {
-	for _, t := range texts {
-		all = append(all, netip.MustParseAddr(t))
-	}
-	return all
+func addrs(texts ...string) []netip.Addr {
+	return lists.Map(texts, netip.MustParseAddr)
 }
 
 func mustIDs(texts ...string) (all []trust.ID) {
@@ -69,11 +67,8 @@ func mustIDs(texts ...string) (all []trust.ID) {
 // IDs are those that peers have.
 func IDs() []trust.ID { return append([]trust.ID(nil), ids...) }
 
-func prefixes(texts ...string) (all []netip.Prefix) {
-	for _, t := range texts {
-		all = append(all, netip.MustParsePrefix(t))
-	}
-	return all
+func prefixes(texts ...string) []netip.Prefix {
+	return lists.Map(texts, netip.MustParsePrefix)
 }
 
 // fields are all of the model's.

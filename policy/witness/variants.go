@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -123,13 +124,7 @@ func Outside(n netip.Prefix) []netip.Addr {
 		b[i/8] |= 0x80 >> (i % 8)
 	}
 	last, _ := netip.AddrFromSlice(b)
-	var out []netip.Addr
-	for _, a := range []netip.Addr{last.Next(), n.Masked().Addr().Prev()} {
-		if a.IsValid() {
-			out = append(out, a)
-		}
-	}
-	return out
+	return lists.Filter([]netip.Addr{last.Next(), n.Masked().Addr().Prev()}, netip.Addr.IsValid)
 }
 
 func (p *Probe) address(f policy.Field) netip.Addr {

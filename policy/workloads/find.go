@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -43,12 +44,7 @@ func Find(all []*Workload, name string) (*Workload, error) {
 		func(w *Workload) bool { return w.ServiceAccount == short },
 		func(w *Workload) bool { return w.Labels["app"] == short },
 	} {
-		var found []*Workload
-		for _, w := range all {
-			if w.Namespace == namespace && by(w) {
-				found = append(found, w)
-			}
-		}
+		found := lists.Filter(all, func(w *Workload) bool { return w.Namespace == namespace && by(w) })
 		switch {
 		case len(found) > 0 && !slices.ContainsFunc(found, func(w *Workload) bool { return !w.same(found[0]) }):
 			return found[0], nil // policies cannot distinguish it from the others

@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/yamldoc"
 	"github.com/chancery-project/chancery/internal/policies/gateway"
 	"github.com/chancery-project/chancery/policy"
@@ -64,10 +65,7 @@ func (w *Workload) Listens(port uint16) bool {
 
 // Known describes the declared ports.
 func (w *Workload) Known() string {
-	all := make([]string, len(w.Ports))
-	for i, p := range w.Ports {
-		all[i] = strconv.Itoa(int(p.Number))
-	}
+	all := lists.Map(w.Ports, func(p Port) string { return strconv.Itoa(int(p.Number)) })
 	return strings.Join(all, ", ")
 }
 
@@ -351,11 +349,7 @@ next:
 		key := w.String()
 		for _, o := range seen[key] {
 			if o.same(w) {
-				for _, p := range w.Ports {
-					if !slices.Contains(o.Ports, p) {
-						o.Ports = append(o.Ports, p)
-					}
-				}
+				o.Ports = lists.AppendNew(o.Ports, w.Ports...)
 				o.pods, o.Pod = append(o.pods, w.pods...), cmp.Or(o.Pod, w.Pod)
 				if o.Gateway != nil && len(o.Gateway.Services) == 0 {
 					o.Gateway = w.Gateway

@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/chancery-project/chancery/api/istiosecurity"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -186,9 +187,5 @@ func addresses(values []policy.Value) []*istiosecurity.Address {
 }
 
 func ports(values []policy.Value) []uint32 {
-	var out []uint32
-	for _, v := range values {
-		out = append(out, uint32(v.Number))
-	}
-	return out
+	return lists.Map(values, func(v policy.Value) uint32 { return uint32(v.Number) })
 }

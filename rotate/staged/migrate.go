@@ -9,6 +9,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/rotate/stages"
 	"github.com/chancery-project/chancery/trust"
@@ -42,10 +43,7 @@ func (m *Manager) checkServers(doc *document.Document, to trust.Domain) error {
 			return err
 		}
 	}
-	var live []string
-	for _, l := range doc.Live() {
-		live = append(live, l.Replica)
-	}
+	live := lists.Map(doc.Live(), func(l document.LogState) string { return l.Replica })
 	if outdated := board.Lagging(live, m.config.Notes(), document.Format); len(outdated) > 0 {
 		return fmt.Errorf(
 			"replica %s does not support migrations (document format %d); upgrade every server first, or remove a "+

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/rotate/stages"
 	"github.com/chancery-project/chancery/trust"
@@ -180,12 +181,7 @@ func (m *Manager) offeredRoots() []*x509.Certificate {
 }
 
 func withFingerprint(roots []*x509.Certificate, fingerprint string) *x509.Certificate {
-	for _, root := range roots {
-		if pki.Fingerprint(root) == fingerprint {
-			return root
-		}
-	}
-	return nil
+	return lists.Find(roots, func(root *x509.Certificate) bool { return pki.Fingerprint(root) == fingerprint })
 }
 
 // errNoNewRoot lists the choices of a server that does not hold its root's key.

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/policies/gateway"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/jwt"
@@ -183,9 +184,5 @@ func without(a *policy.Authorization, b blind) *policy.Authorization {
 }
 
 func visible(clauses []policy.Clause, hidden func(policy.Match) bool) []policy.Clause {
-	var out []policy.Clause
-	for _, c := range clauses {
-		out = append(out, slices.DeleteFunc(slices.Clone(c), hidden))
-	}
-	return out
+	return lists.Map(clauses, func(c policy.Clause) policy.Clause { return slices.DeleteFunc(slices.Clone(c), hidden) })
 }

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/chancery-project/chancery/internal/lib/backoff"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/spiffebundle"
 )
@@ -287,12 +288,7 @@ func (p *Poller) refresh(ctx context.Context, r *relation) error {
 }
 
 func (p *Poller) of(td trust.Domain) *relation {
-	for _, r := range p.order {
-		if r.client.Relationship().Domain == td {
-			return r
-		}
-	}
-	return nil
+	return lists.Find(p.order, func(r *relation) bool { return r.client.Relationship().Domain == td })
 }
 
 // Status returns the state of each relationship, in the order of the clients.

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -64,11 +65,6 @@ func Lookup(own func() *trust.Bundle, federated func() []*trust.Bundle) func(tru
 		if b := own().Of(d); b != nil {
 			return b
 		}
-		for _, b := range federated() {
-			if b.Domain() == d {
-				return b
-			}
-		}
-		return nil
+		return lists.Find(federated(), func(b *trust.Bundle) bool { return b.Domain() == d })
 	}
 }

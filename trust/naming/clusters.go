@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -125,12 +126,7 @@ func (s *source) countIn(t *serviceState, id trust.ID, by int32) {
 
 // part returns a cluster's part of a service, or nil.
 func (s *serviceState) part(c *Cluster) *serviceState {
-	for _, p := range s.parts {
-		if p.cluster == c {
-			return p
-		}
-	}
-	return nil
+	return lists.Find(s.parts, func(p *serviceState) bool { return p.cluster == c })
 }
 
 // countedIn returns the number of identities that count towards a cluster's limit for the service.

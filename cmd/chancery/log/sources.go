@@ -16,6 +16,7 @@ import (
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/adminapi/operator"
 	"github.com/chancery-project/chancery/internal/api/operatorv1"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/server"
 )
 
@@ -102,10 +103,7 @@ func incomplete(missing []error) error {
 	if len(missing) == 0 {
 		return nil
 	}
-	var words []string
-	for _, err := range missing {
-		words = append(words, err.Error())
-	}
+	words := lists.Map(missing, error.Error)
 	return &cli.ExitError{Code: 2, Err: fmt.Errorf("INCOMPLETE: not all logs could be read: %s",
 		strings.Join(words, "; "))}
 }

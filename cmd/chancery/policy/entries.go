@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/yamldoc"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
 	model "github.com/chancery-project/chancery/policy"
@@ -26,10 +27,7 @@ func (w *World) addEntry(d yamldoc.Document, source, namespace string) bool {
 	o := registry.DecodeDocument(registry.Files, registry.WorkloadEntries, d, namespace)
 	e, ok := o.Value.(*registry.Entry)
 	if !ok || e.Unreadable || len(o.Errors) > 0 {
-		var problems []string
-		for _, p := range slices.Concat(o.Errors, o.Warnings) {
-			problems = append(problems, p.String())
-		}
+		problems := lists.Map(slices.Concat(o.Errors, o.Warnings), model.Problem.String)
 		why := w.skipEntry(o, source, "is invalid: "+strings.Join(problems, "; "))
 		if !w.registry.wanted { // check reports each problem itself
 			w.Notes = append(w.Notes, why)

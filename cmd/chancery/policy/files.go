@@ -9,6 +9,7 @@ import (
 	"reflect"
 	"slices"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/yamldoc"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
 	"github.com/chancery-project/chancery/internal/policies/frontend"
@@ -191,11 +192,7 @@ func (w *World) document(d yamldoc.Document, file string, kinds Kinds) error {
 
 // mentions records the volatile labels that a policy may select on.
 func (w *World) mentions(object []byte) {
-	for _, key := range workloads.VolatileIn(object) {
-		if !slices.Contains(w.volatile, key) {
-			w.volatile = append(w.volatile, key)
-		}
-	}
+	w.volatile = lists.AppendNew(w.volatile, workloads.VolatileIn(object)...)
 }
 
 func about(d yamldoc.Document) string {
@@ -273,11 +270,7 @@ func FilesOf(t *assert.Test) []string {
 	if len(t.Files) == 0 {
 		return []string{t.File}
 	}
-	var files []string
-	for _, f := range t.Files {
-		files = append(files, beside(t.File, f))
-	}
-	return files
+	return lists.Map(t.Files, func(f string) string { return beside(t.File, f) })
 }
 
 // beside resolves a path that is written in a file.

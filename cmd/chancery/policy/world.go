@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/internal/policies/frontend"
 	"github.com/chancery-project/chancery/internal/policies/linkerd"
@@ -78,11 +79,7 @@ func (w *World) resolve(volatile []string) {
 				"loaded workload has it; use --kubeconfig or --labels", key))
 		}
 	}
-	for _, note := range notes {
-		if !slices.Contains(w.Notes, note) {
-			w.Notes = append(w.Notes, note)
-		}
-	}
+	w.Notes = lists.AppendNew(w.Notes, notes...)
 }
 
 // Own returns the local trust domain.
@@ -149,9 +146,7 @@ func (w *World) Empty(names []string) error {
 	}
 	var kinds []string
 	for _, k := range frontend.Kinds() {
-		if !slices.Contains(kinds, k.Group) {
-			kinds = append(kinds, k.Group)
-		}
+		kinds = lists.AppendNew(kinds, k.Group)
 	}
 	if len(w.unenforced) > 0 {
 		other += " (" + w.unenforced[0].At + ": " + w.unenforced[0].Message + ")"

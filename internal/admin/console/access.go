@@ -8,6 +8,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/admin/paging"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/policies/coverage"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/workloads"
@@ -87,9 +88,6 @@ func (m *mesh) targetOf(w *workloads.Workload, set *policy.Set) target {
 // IsOpen reports whether no policy restricts who may call the workload.
 func (t target) IsOpen() bool { return coverage.Authorization(t.Set) == coverage.None }
 
-func labelsOf(w *workloads.Workload) (out []string) {
-	for _, key := range slices.Sorted(maps.Keys(w.Labels)) {
-		out = append(out, key+"="+w.Labels[key])
-	}
-	return out
+func labelsOf(w *workloads.Workload) []string {
+	return lists.Map(slices.Sorted(maps.Keys(w.Labels)), func(key string) string { return key + "=" + w.Labels[key] })
 }

@@ -17,6 +17,7 @@ import (
 	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
 	"github.com/chancery-project/chancery/internal/api/fleetv1"
 	"github.com/chancery-project/chancery/internal/api/jwtv1"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 )
 
 // statusTimeout leaves time for the page if one replica hangs.
@@ -212,12 +213,7 @@ func (f *fleet) State() *checkup.State {
 
 // Replica returns the named replica if it answered.
 func (f *fleet) Replica(name string) *replica {
-	for _, r := range f.Replicas {
-		if r.Name == name {
-			return r
-		}
-	}
-	return nil
+	return lists.Find(f.Replicas, func(r *replica) bool { return r.Name == name })
 }
 
 // Now returns the server's clock, which is the one that decides expiry.
@@ -263,7 +259,5 @@ func gather[R any](f *fleet, call func(*adminclient.Conn) (R, error)) ([]R, erro
 func (f *fleet) addGap(gap string) {
 	f.gapsMu.Lock()
 	defer f.gapsMu.Unlock()
-	if !slices.Contains(f.Gaps, gap) {
-		f.Gaps = append(f.Gaps, gap)
-	}
+	f.Gaps = lists.AppendNew(f.Gaps, gap)
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 )
 
 const (
@@ -50,11 +51,8 @@ var barEnds = func() (all []time.Duration) {
 }()
 
 // expiryBounds returns barEnds for a query.
-func expiryBounds(now time.Time) (all []int64) {
-	for _, end := range barEnds {
-		all = append(all, now.Add(end).Unix())
-	}
-	return all
+func expiryBounds(now time.Time) []int64 {
+	return lists.Map(barEnds, func(end time.Duration) int64 { return now.Add(end).Unix() })
 }
 
 // newHistogram takes the counts of a query with expiryBounds(now).

@@ -14,6 +14,7 @@ import (
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/admin/paging"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 )
 
 // largeResponse admits the longest lists that a server sends.
@@ -154,10 +155,7 @@ func askIdentities(
 
 // removeSuperseded repeats the query at the replicas that list a holder whose latest certificate is at another.
 func removeSuperseded(ctx context.Context, sources []*identitySource, q *inspectionv1.IdentityQuery) error {
-	var counts []*inspectionv1.IdentityCounts
-	for _, s := range sources {
-		counts = append(counts, s.counts)
-	}
+	counts := lists.Map(sources, func(s *identitySource) *inspectionv1.IdentityCounts { return s.counts })
 	superseded := paging.Superseded(counts)
 	_, errs := each(sources, func(s *identitySource) (struct{}, error) {
 		again := proto.CloneOf(q)

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -93,10 +94,7 @@ func clauseText(c policy.Clause) string {
 }
 
 func patterns(values []policy.Value, separator string) string {
-	texts := make([]string, len(values))
-	for i, v := range values {
-		texts[i] = v.Pattern()
-	}
+	texts := lists.Map(values, policy.Value.Pattern)
 	return strings.Join(texts, separator)
 }
 

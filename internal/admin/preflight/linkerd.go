@@ -7,6 +7,7 @@ import (
 	admissionv1 "k8s.io/api/admissionregistration/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 )
 
@@ -29,10 +30,7 @@ func (c *check) linkerdTargets(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		var names []string
-		for _, o := range all {
-			names = append(names, o.Name)
-		}
+		names := lists.Map(all, func(o object) string { return o.Name })
 		if len(names) > 0 {
 			c.report(Warning, "Linkerd's webhook refuses policies for ServiceAccounts and workloads in "+human.List(names, 10),
 				"set policyValidator.namespaceSelector in Linkerd's chart (docs/integrations/linkerd.md#wider-targets-beside-linkerd)")

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/chancery-project/chancery/internal/lib/lists"
 )
 
 // networkPolicy checks that the servers may reach the API server. The policy applies to its port behind the Service,
@@ -27,10 +29,7 @@ func (c *check) networkPolicy(ctx context.Context) error {
 	}
 	port := slice.Ports[0].Port
 	if !slices.Contains(policy.EgressPorts, port) {
-		var ports []string
-		for _, p := range slices.Concat(policy.EgressPorts, []int{port}) {
-			ports = append(ports, strconv.Itoa(p))
-		}
+		ports := lists.Map(slices.Concat(policy.EgressPorts, []int{port}), strconv.Itoa)
 		c.report(Warning, fmt.Sprintf("with `helm template`, the NetworkPolicy closes the API server's port %d", port),
 			fmt.Sprintf("--set 'networkPolicy.egressPorts={%s}'", strings.Join(ports, ",")))
 	}

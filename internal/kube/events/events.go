@@ -20,6 +20,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/limits"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/policy"
 )
@@ -56,10 +57,7 @@ type Notice struct {
 
 // Message joins problems after an introduction.
 func Message(intro string, problems []policy.Problem) string {
-	all := make([]string, len(problems))
-	for i, p := range problems {
-		all[i] = p.String()
-	}
+	all := lists.Map(problems, policy.Problem.String)
 	return text.Shorten(intro+strings.Join(all, "; "), maxMessage)
 }
 

@@ -11,9 +11,10 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/chancery-project/chancery/internal/lib/lists"
 )
 
 // The protocols that precede a handshake.
@@ -82,9 +83,7 @@ func ParseAll(texts ...string) (all []Target, _ error) {
 		if err != nil {
 			return nil, err
 		}
-		if !slices.Contains(all, t) {
-			all = append(all, t)
-		}
+		all = lists.AppendNew(all, t)
 		if len(all) > MaxTargets {
 			return nil, fmt.Errorf("too many probes; the limit is %d", MaxTargets)
 		}

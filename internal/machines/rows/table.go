@@ -10,6 +10,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/ca/store"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 )
 
 // Config configures a Table.
@@ -94,10 +95,7 @@ func (t *Table) prepare(ctx context.Context, d *document.Document) (adopt func()
 		if len(t.watchers) == 0 {
 			return
 		}
-		var changes []Changed
-		for _, r := range slices.Concat(removed, added) {
-			changes = append(changes, Changed{r.Key, r.tags})
-		}
+		changes := lists.Map(slices.Concat(removed, added), func(r *row) Changed { return Changed{r.Key, r.tags} })
 		for _, f := range t.watchers {
 			f(d, changes)
 		}

@@ -17,6 +17,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/text/pattern"
 )
 
@@ -155,9 +156,5 @@ func ParseAll(texts []string) (Set, error) {
 
 // Strings returns the selectors as TYPE:VALUE.
 func (set Set) Strings() []string {
-	var texts []string
-	for _, s := range set {
-		texts = append(texts, s.String())
-	}
-	return texts
+	return lists.Map(set, Selector.String)
 }

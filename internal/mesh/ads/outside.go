@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/mesh"
 )
 
@@ -133,12 +134,5 @@ func (p *outsidePort) subnetOf(m match) *mesh.Destination {
 	if m.reserved || slices.ContainsFunc(localRanges, func(r netip.Prefix) bool { return r.Contains(ip) }) {
 		return nil
 	}
-	return first(p.subnets, func(d *mesh.Destination) bool { return d.Outside.Subnet.Contains(ip) })
-}
-
-func first(all []*mesh.Destination, matches func(*mesh.Destination) bool) *mesh.Destination {
-	if i := slices.IndexFunc(all, matches); i >= 0 {
-		return all[i]
-	}
-	return nil
+	return lists.Find(p.subnets, func(d *mesh.Destination) bool { return d.Outside.Subnet.Contains(ip) })
 }

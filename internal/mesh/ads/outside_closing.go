@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/wasm/closer"
 	"github.com/chancery-project/chancery/internal/mesh"
 )
@@ -108,7 +109,7 @@ func (s *stream) allows(e *datav3.AccessLogCommon) bool {
 	p := cmp.Or(o.ports[dialed.Port()], new(outsidePort))
 	switch m := s.server.catalog.find(o.client.Namespace, dialed); {
 	case e.GetFilterStateObjects()[hostState].UnmarshalTo(&host) == nil:
-		d = first(p.names, func(d *mesh.Destination) bool {
+		d = lists.Find(p.names, func(d *mesh.Destination) bool {
 			return !d.OnlyRefuses() && mesh.MatchesHost(d.DialedName(), strings.ToLower(host.Value))
 		})
 	case m.pending:
@@ -116,7 +117,7 @@ func (s *stream) allows(e *datav3.AccessLogCommon) bool {
 	case m.entry != nil:
 		d = m.entry.destination
 	default:
-		d = cmp.Or(p.subnetOf(m), first(p.resolved, func(d *mesh.Destination) bool { return d.Name == backend }))
+		d = cmp.Or(p.subnetOf(m), lists.Find(p.resolved, func(d *mesh.Destination) bool { return d.Name == backend }))
 		backend = ""
 	}
 	if d == nil || o.passthrough && e.GetUpstreamCluster() == passthroughCluster {

@@ -12,6 +12,7 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/mesh/capture"
 	"github.com/chancery-project/chancery/internal/policies/gateway"
@@ -147,12 +148,7 @@ func (p *Proxy) check(admin netip.AddrPort) error {
 	if n := len(p.Certificates); n > gateway.MaxCertificates {
 		return fmt.Errorf("%d certificates; the limit is %d", n, gateway.MaxCertificates)
 	}
-	var all []netip.AddrPort
-	for _, a := range []netip.AddrPort{p.Ready, admin} {
-		if a.IsValid() {
-			all = append(all, a)
-		}
-	}
+	all := lists.Filter([]netip.AddrPort{p.Ready, admin}, netip.AddrPort.IsValid)
 	if p.captured() {
 		all = append(all, netip.AddrPortFrom(loopback, OutboundPort),
 			netip.AddrPortFrom(netip.IPv4Unspecified(), InboundPort))

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/mesh"
 )
 
@@ -24,11 +25,8 @@ var (
 	allRanges   = prefixes("0.0.0.0/0", "::/0")
 )
 
-func prefixes(texts ...string) (all []netip.Prefix) {
-	for _, text := range texts {
-		all = append(all, netip.MustParsePrefix(text))
-	}
-	return all
+func prefixes(texts ...string) []netip.Prefix {
+	return lists.Map(texts, netip.MustParsePrefix)
 }
 
 // ranges counts the mesh's addresses in each public range, by mesh.Range.Namespace.

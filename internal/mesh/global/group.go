@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+
+	"github.com/chancery-project/chancery/internal/lib/lists"
 )
 
 // Cluster is a cluster as the local config declares it.
@@ -42,10 +44,7 @@ func NewGroup(clusters []Cluster, changed func(from *Source, services []string))
 
 // Get returns the source of a cluster, or nil.
 func (g Group) Get(cluster string) *Source {
-	if i := slices.IndexFunc(g, func(s *Source) bool { return s.Name == cluster }); i >= 0 {
-		return g[i]
-	}
-	return nil
+	return lists.Find(g, func(s *Source) bool { return s.Name == cluster })
 }
 
 // Overlaps describes each pair of clusters whose pod ranges overlap.

@@ -15,6 +15,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/text/pattern"
 	"github.com/chancery-project/chancery/internal/lib/yamldoc"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
@@ -61,12 +62,7 @@ func KindOf(d yamldoc.Document) *registry.Kind {
 	} else if d.Group() != Group {
 		return nil
 	}
-	for _, k := range Kinds {
-		if k.Kind == name {
-			return k
-		}
-	}
-	return nil
+	return lists.Find(Kinds, func(k *registry.Kind) bool { return k.Kind == name })
 }
 
 // meta is what all values have.

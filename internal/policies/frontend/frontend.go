@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/yamldoc"
 	"github.com/chancery-project/chancery/internal/policies/linkerd"
 	"github.com/chancery-project/chancery/policy"
@@ -52,12 +53,7 @@ func Kinds() (all []Kind) {
 func Known(d yamldoc.Document) bool { return claiming(d) != nil }
 
 func claiming(d yamldoc.Document) Frontend {
-	for _, f := range frontends {
-		if f.Claims(d) {
-			return f
-		}
-	}
-	return nil
+	return lists.Find(frontends, func(f Frontend) bool { return f.Claims(d) })
 }
 
 // KnownJSON is Known for one object in JSON.

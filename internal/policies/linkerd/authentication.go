@@ -7,6 +7,7 @@ import (
 	"github.com/spiffe/go-spiffe/v2/spiffeid"
 	"k8s.io/apimachinery/pkg/util/validation"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -129,9 +130,6 @@ func (p *parser) networks(field string, all []network) (out []policy.Subnet) {
 	return out
 }
 
-func subnets(all []netip.Prefix) (out []policy.Subnet) {
-	for _, n := range all {
-		out = append(out, policy.Subnet{Net: n})
-	}
-	return out
+func subnets(all []netip.Prefix) []policy.Subnet {
+	return lists.Map(all, func(n netip.Prefix) policy.Subnet { return policy.Subnet{Net: n} })
 }

@@ -4,6 +4,7 @@ import (
 	"reflect"
 	"slices"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/policies/linkerd"
 	"github.com/chancery-project/chancery/policy"
 )
@@ -14,10 +15,7 @@ func (o *Outcome) ports(own, all *policy.Set, annotated bool) []policy.PortPolic
 	if reflect.DeepEqual(own.Ports, all.Ports) {
 		return own.Ports
 	}
-	var numbers []uint16
-	for _, p := range slices.Concat(own.Ports, all.Ports) {
-		numbers = append(numbers, p.Port)
-	}
+	numbers := lists.Map(slices.Concat(own.Ports, all.Ports), func(p policy.PortPolicy) uint16 { return p.Port })
 	slices.Sort(numbers)
 	namespace := policy.Ref{Kind: linkerd.KindNamespace, Namespace: own.Workload.Namespace, Name: own.Workload.Namespace}
 	var out []policy.PortPolicy

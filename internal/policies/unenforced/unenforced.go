@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/yamldoc"
 	"github.com/chancery-project/chancery/internal/mesh/destinationrule"
 	"github.com/chancery-project/chancery/internal/mesh/kuma"
@@ -102,10 +103,7 @@ func Misspelled(kinds []*registry.Kind, d yamldoc.Document) *registry.Kind {
 
 // resembled returns the enforced kind that a document names with a typo.
 func resembled(d yamldoc.Document) (group, kind string, ok bool) {
-	var kinds [][2]string
-	for _, k := range frontend.Kinds() {
-		kinds = append(kinds, [2]string{k.Group, k.Kind})
-	}
+	kinds := lists.Map(frontend.Kinds(), func(k frontend.Kind) [2]string { return [2]string{k.Group, k.Kind} })
 	for _, k := range MeshKinds() {
 		kinds = append(kinds, [2]string{k.Group, k.Kind})
 	}

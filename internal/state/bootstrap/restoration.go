@@ -12,6 +12,7 @@ import (
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/internal/kube/layout"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/machines/rows"
 	"github.com/chancery-project/chancery/internal/state/recovery"
@@ -208,16 +209,10 @@ func damageLines(existing recovery.State) []string {
 	}
 }
 
-func keptLines(kept []string) (lines []string) {
-	for _, what := range kept {
-		lines = append(lines, "  kept: "+what)
-	}
-	return lines
+func keptLines(kept []string) []string {
+	return lists.Map(kept, func(what string) string { return "  kept: " + what })
 }
 
-func lostLines(losses []recovery.Loss) (lines []string) {
-	for _, loss := range losses {
-		lines = append(lines, "  lost: "+loss.Text)
-	}
-	return lines
+func lostLines(losses []recovery.Loss) []string {
+	return lists.Map(losses, func(loss recovery.Loss) string { return "  lost: " + loss.Text })
 }

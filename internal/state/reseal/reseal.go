@@ -15,6 +15,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/internal/lib/clock"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/trust/sources"
 )
 
@@ -39,10 +40,7 @@ func Run(ctx context.Context, e Env) (remaining []string, err error) {
 		return nil, fmt.Errorf("the first key in %s has changed since this server started; restart it first",
 			e.KeyFile)
 	}
-	var live []string
-	for _, l := range e.Authority.Document().Live() {
-		live = append(live, l.Replica)
-	}
+	live := lists.Map(e.Authority.Document().Live(), func(l document.LogState) string { return l.Replica })
 	if err := e.Board.Reseal(ctx, live); err != nil {
 		return nil, err
 	}

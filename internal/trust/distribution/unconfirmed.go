@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 )
 
 // lag is a replica and the first revocation that it has not confirmed.
@@ -36,11 +37,8 @@ func (d Distributor) lagging() (out []lag) {
 }
 
 // unconfirmed names the replicas that may still issue what is revoked.
-func (d Distributor) unconfirmed() (names []string) {
-	for _, l := range d.lagging() {
-		names = append(names, l.replica)
-	}
-	return names
+func (d Distributor) unconfirmed() []string {
+	return lists.Map(d.lagging(), func(l lag) string { return l.replica })
 }
 
 // awaitReplicas waits until every live replica has confirmed the revocations, or ctx is canceled.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -42,10 +43,7 @@ func (s *Set) AddSidecars(out *Selection, own *document.DomainState, b *trust.Bu
 	}
 	for i := range own.Downstream {
 		if x := &own.Downstream[i]; x.Counts(now) && len(x.CRLs) > 0 {
-			var ids []string
-			for _, c := range x.CRLs {
-				ids = append(ids, c.Issuer)
-			}
+			ids := lists.Map(x.CRLs, func(c document.IssuerCRL) string { return c.Issuer })
 			out.Roots.CAs = append(out.Roots.CAs, ids)
 		}
 	}
@@ -112,11 +110,8 @@ func (s *source) gapInputs() string {
 	return string(r.encode())
 }
 
-func idsOf(certs []*x509.Certificate) (ids []string) {
-	for _, c := range certs {
-		ids = append(ids, pki.ID(c))
-	}
-	return ids
+func idsOf(certs []*x509.Certificate) []string {
+	return lists.Map(certs, pki.ID)
 }
 
 // newestOfRoots returns for each root the valid CRL with the highest number, if there is one.

@@ -19,6 +19,7 @@ import (
 	"k8s.io/client-go/rest"
 
 	"github.com/chancery-project/chancery/internal/kube"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/istio"
@@ -100,11 +101,8 @@ func New(c Config) (*Reader, error) {
 }
 
 // Kinds names the watched kinds.
-func (r *Reader) Kinds() (kinds []string) {
-	for _, f := range r.feeds {
-		kinds = append(kinds, f.kind.Name())
-	}
-	return kinds
+func (r *Reader) Kinds() []string {
+	return lists.Map(r.feeds, func(f *feed) string { return f.kind.Name() })
 }
 
 // Run watches until ctx is canceled.

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/policy"
@@ -207,10 +208,7 @@ func resolved(o Outcome) condition {
 }
 
 func words(head string, problems []policy.Problem) string {
-	var all []string
-	for _, p := range problems {
-		all = append(all, p.String())
-	}
+	all := lists.Map(problems, policy.Problem.String)
 	return clip(head + strings.Join(all, "; "))
 }
 

@@ -9,6 +9,8 @@ import (
 	"unicode/utf8"
 
 	"golang.org/x/net/idna"
+
+	"github.com/chancery-project/chancery/internal/lib/lists"
 )
 
 // Limits of a certificate's names.
@@ -83,12 +85,7 @@ func CheckCommonName(text string) error {
 
 // FirstThatFits returns the first DNS name that is short enough for a common name, or "".
 func FirstThatFits(dns []string) string {
-	for _, name := range dns {
-		if len(name) <= MaxCommonName {
-			return name
-		}
-	}
-	return ""
+	return lists.Find(dns, func(name string) bool { return len(name) <= MaxCommonName })
 }
 
 // LooksLikeHost reports whether OpenSSL applies DNS constraints to a common name, in a certificate without DNS names.

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/machines/enroll/tpm"
@@ -236,9 +237,6 @@ func subjectOf(c *x509.Certificate) string {
 	return "key " + digest(c.RawSubjectPublicKeyInfo)
 }
 
-func stringsOf[T fmt.Stringer](values []T) (out []string) {
-	for _, v := range values {
-		out = append(out, v.String())
-	}
-	return out
+func stringsOf[T fmt.Stringer](values []T) []string {
+	return lists.Map(values, T.String)
 }

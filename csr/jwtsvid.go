@@ -52,7 +52,7 @@ type JWTKeySource interface {
 
 // audienceLifetimes is a JWTKeySource whose tokens' lifetimes depend on their audiences. Its key has the longest.
 type audienceLifetimes interface {
-	Lifetime(audiences []string) time.Duration
+	Lifetime(audiences []string, chosen time.Duration) time.Duration
 }
 
 // JWTService describes chancery.v1.JWTIssuance, for NewServer.
@@ -116,7 +116,7 @@ func (s *Service) issueJWT(
 	}
 	key = new(*key) // its TTL may only shrink: a retired key stays published for that long
 	if source, ok := keys.(audienceLifetimes); ok {
-		key.TTL = min(key.TTL, source.Lifetime(r.GetAudiences()))
+		key.TTL = min(key.TTL, source.Lifetime(r.GetAudiences(), g.terms.JWTTTL))
 	}
 	if ttl := g.terms.JWTTTL; ttl > 0 {
 		key.TTL = min(key.TTL, ttl)

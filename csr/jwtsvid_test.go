@@ -55,7 +55,7 @@ func (k *jwtKeys) Active() (*csr.JWTKey, error) {
 }
 
 // Lifetime takes an audience such as "1m" as a lifetime.
-func (k *jwtKeys) Lifetime(audiences []string) time.Duration {
+func (k *jwtKeys) Lifetime(audiences []string, _ time.Duration) time.Duration {
 	if ttl, err := time.ParseDuration(audiences[0]); err == nil {
 		return ttl
 	}

@@ -42,7 +42,7 @@ func (s *Settings) LongestTTL() time.Duration {
 	if s == nil {
 		return 0
 	}
-	longest := s.ttl
+	longest := s.TokenTTL()
 	for _, ttl := range s.audiences {
 		longest = max(longest, ttl)
 	}
@@ -50,11 +50,13 @@ func (s *Settings) LongestTTL() time.Duration {
 }
 
 // Lifetime returns the lifetime of a token for these audiences. It is the shortest of theirs, so that a caller cannot
-// get a longer token for one audience by adding another. JWT-SVIDs must be enabled.
-func (c *Controller) Lifetime(audiences []string) time.Duration {
+// get a longer token for one audience by adding another. chosen is a registration's lifetime, or 0. It replaces the
+// default. JWT-SVIDs must be enabled.
+func (c *Controller) Lifetime(audiences []string, chosen time.Duration) time.Duration {
+	unlisted := min(cmp.Or(chosen, c.settings.ttl), c.settings.TokenTTL())
 	shortest := c.settings.LongestTTL()
 	for _, a := range audiences {
-		shortest = min(shortest, cmp.Or(c.settings.audiences[a], c.settings.ttl))
+		shortest = min(shortest, cmp.Or(c.settings.audiences[a], unlisted))
 	}
 	return shortest
 }

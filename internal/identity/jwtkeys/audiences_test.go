@@ -15,8 +15,27 @@ func TestATokenGetsTheShortestLifetimeOfItsAudiences(t *testing.T) {
 		"other": 5 * time.Minute, "Cloud": 5 * time.Minute, "cloud": time.Hour, "bank": 30 * time.Second,
 		"cloud batch": 20 * time.Minute, "cloud other": 5 * time.Minute, "bank cloud": 30 * time.Second,
 	} {
-		if got := c.Lifetime(strings.Fields(audiences)); got != want {
+		if got := c.Lifetime(strings.Fields(audiences), 0); got != want {
 			t.Errorf("%s: got %s, want %s", audiences, got, want)
+		}
+	}
+}
+
+func TestAChosenLifetimeCountsUpToMaxTTL(t *testing.T) {
+	for _, c := range []struct {
+		maxTTL, audience string
+		chosen, want     time.Duration
+	}{
+		{"", "other", time.Hour, 5 * time.Minute},
+		{"1m", "other", time.Hour, 5 * time.Minute},
+		{"2h", "other", 0, 5 * time.Minute},
+		{"2h", "other", time.Hour, time.Hour},
+		{"2h", "other", day, 2 * time.Hour},
+		{"2h", "bank", time.Hour, 30 * time.Second},
+	} {
+		s := must(Parse(&Config{MaxTTL: c.maxTTL, Audiences: withAudiences.Audiences}))
+		if got := s.Open(Env{}).Lifetime([]string{c.audience}, c.chosen); got != c.want || got > s.LongestTTL() {
+			t.Errorf("%v: got %s, with keys for %s", c, got, s.LongestTTL())
 		}
 	}
 }

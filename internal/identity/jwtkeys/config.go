@@ -20,6 +20,9 @@ import (
 type Config struct {
 	// TTL is the lifetime of a token: 2s to 24h. Default 5m. A token cannot be revoked, so keep it short.
 	TTL string `json:"ttl,omitempty"`
+	// MaxTTL is the longest lifetime that a registration or a ClusterSPIFFEID may choose for its tokens, up to 24h. It
+	// has no effect below `ttl`, which is the default.
+	MaxTTL string `json:"maxTTL,omitempty"`
 	// Audiences gives the tokens for some audiences another lifetime than `ttl`. A token for several audiences gets the
 	// shortest of their lifetimes.
 	Audiences *[]AudienceConfig `json:"audiences,omitempty"` // a pointer, because the released type is comparable
@@ -53,6 +56,7 @@ const (
 // Settings is a validated Config. Nil means that JWT-SVIDs are not enabled.
 type Settings struct {
 	ttl, keyLifetime time.Duration
+	maxTTL           time.Duration
 	audiences        map[string]time.Duration // the lifetimes that replace ttl
 	algorithm        jose.SignatureAlgorithm
 	issuer           string
@@ -74,6 +78,10 @@ func Parse(c *Config) (*Settings, error) {
 	}
 	var err error
 	s.ttl, err = seconds("jwt.ttl", cmp.Or(c.TTL, "5m"), minTTL, day)
+	if err != nil {
+		return nil, err
+	}
+	s.maxTTL, err = seconds("jwt.maxTTL", cmp.Or(c.MaxTTL, s.ttl.String()), minTTL, day)
 	if err != nil {
 		return nil, err
 	}
@@ -136,10 +144,10 @@ func parseIssuer(issuer string) (string, error) {
 	return p, nil
 }
 
-// TokenTTL returns the default token lifetime, or 0 if JWT-SVIDs are not enabled.
+// TokenTTL returns the longest lifetime that a registration may choose, or 0 if JWT-SVIDs are not enabled.
 func (s *Settings) TokenTTL() time.Duration {
 	if s == nil {
 		return 0
 	}
-	return s.ttl
+	return max(s.ttl, s.maxTTL)
 }

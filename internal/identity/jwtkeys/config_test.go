@@ -8,7 +8,7 @@ import (
 )
 
 func TestParse(t *testing.T) {
-	want := Settings{ttl: 5 * time.Minute, keyLifetime: day, algorithm: "ES256", maxAge: 5 * time.Minute}
+	want := Settings{ttl: 5 * time.Minute, maxTTL: 5 * time.Minute, keyLifetime: day, algorithm: "ES256", maxAge: 5 * time.Minute}
 	if got := *must(Parse(&Config{})); !reflect.DeepEqual(got, want) {
 		t.Errorf("the defaults are %+v", got)
 	}

@@ -169,7 +169,7 @@ func (g *Registry) warnings(r *document.Registration) (all []string) {
 			human.FlagValue(limit), human.FlagValue(seconds(r.TTL))))
 	}
 	if limit := g.config.JWTTTL; limit > 0 && seconds(r.JWTTTL) > limit {
-		all = append(all, fmt.Sprintf("JWT-SVIDs of %s last %s, not %s, because of jwt.ttl", r.Path,
+		all = append(all, fmt.Sprintf("JWT-SVIDs of %s last %s, not %s, because of jwt.maxTTL", r.Path,
 			human.FlagValue(limit), human.FlagValue(seconds(r.JWTTTL))))
 	}
 	return all

@@ -96,7 +96,7 @@ func TestSPIREsEntries(t *testing.T) {
 	f := must(Parse(data, nil))
 	const want = "spiffe://example.org/web group nodes-web [unit:web.service gid:33] [] / 0 0\n" +
 		"spiffe://example.org/job machine abc [uid:7] [] / 0 0\n" +
-		"spiffe://example.org/db machine db-1 [user:postgres] [db.example.org db] /main 7200 60\n"
+		"spiffe://example.org/db machine db-1 [user:postgres] [db.example.org db] db.example.org/main 7200 60\n"
 	if got := describe(f); got != want {
 		t.Errorf("got, and want in the order of SPIRE's entry IDs:\n%s\n%s", got, want)
 	}

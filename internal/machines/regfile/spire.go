@@ -218,6 +218,9 @@ func convert(e *spireEntry) (q *pb.CreateRegistrationRequest, notes []string, er
 		SpiffeId: e.SPIFFEID.String(), Hint: e.Hint, DnsNames: e.DNSNames, TtlSeconds: int64(e.TTL),
 		JwtTtlSeconds: int64(e.JWTTTL),
 	}
+	if len(e.DNSNames) > 0 && hostname.CheckCommonName(e.DNSNames[0]) == nil {
+		q.CommonName = e.DNSNames[0]
+	}
 	for _, s := range e.Selectors {
 		key, value, _ := strings.Cut(s.Value, ":")
 		switch start := selectorTypes[s.Type+":"+key+":"]; {

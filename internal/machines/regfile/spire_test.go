@@ -9,7 +9,7 @@ import (
 
 func TestFileForSPIREsEntryCreate(t *testing.T) {
 	f := must(Parse(must(os.ReadFile("testdata/spire-create.json")), nil))
-	const want = "spiffe://example.org/web group nodes-web [uid:33] [web.example.org] /main 7200 60\n" +
+	const want = "spiffe://example.org/web group nodes-web [uid:33] [web.example.org] web.example.org/main 7200 60\n" +
 		"spiffe://example.org/job machine abc [uid:7] [] / 0 0\n"
 	if got := describe(f); got != want || len(f.Unsupported) > 0 || f.Entries[1].GetSource() != "entry job (/job)" {
 		t.Errorf("got\n%s%q", got, f.Unsupported)

@@ -9,12 +9,13 @@
 package inspectionv1
 
 import (
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
-	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
+
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
+	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
 )
 
 const (
@@ -1288,6 +1289,8 @@ type InspectedPod struct {
 	// The cluster's nodeAgents, and the pods of those service accounts on this pod's node.
 	NodeAgents    []string `protobuf:"bytes,14,rep,name=node_agents,json=nodeAgents,proto3" json:"node_agents,omitempty"`
 	NodeAgentPods []string `protobuf:"bytes,15,rep,name=node_agent_pods,json=nodeAgentPods,proto3" json:"node_agent_pods,omitempty"`
+	// In the order of the Workload API.
+	Ids           []*PodID `protobuf:"bytes,16,rep,name=ids,proto3" json:"ids,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1427,6 +1430,84 @@ func (x *InspectedPod) GetNodeAgentPods() []string {
 	return nil
 }
 
+func (x *InspectedPod) GetIds() []*PodID {
+	if x != nil {
+		return x.Ids
+	}
+	return nil
+}
+
+// PodID is the outcome of a ClusterSPIFFEID that selects a pod.
+type PodID struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Object string                 `protobuf:"bytes,1,opt,name=object,proto3" json:"object,omitempty"`
+	// Empty if the template failed.
+	SpiffeId string `protobuf:"bytes,2,opt,name=spiffe_id,json=spiffeId,proto3" json:"spiffe_id,omitempty"`
+	// Why the pod does not get it.
+	Error         string `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
+	Revoked       bool   `protobuf:"varint,4,opt,name=revoked,proto3" json:"revoked,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PodID) Reset() {
+	*x = PodID{}
+	mi := &file_chancery_inspection_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PodID) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PodID) ProtoMessage() {}
+
+func (x *PodID) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_inspection_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PodID.ProtoReflect.Descriptor instead.
+func (*PodID) Descriptor() ([]byte, []int) {
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *PodID) GetObject() string {
+	if x != nil {
+		return x.Object
+	}
+	return ""
+}
+
+func (x *PodID) GetSpiffeId() string {
+	if x != nil {
+		return x.SpiffeId
+	}
+	return ""
+}
+
+func (x *PodID) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
+func (x *PodID) GetRevoked() bool {
+	if x != nil {
+		return x.Revoked
+	}
+	return false
+}
+
 type InspectedMachine struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Enrolled      bool                   `protobuf:"varint,1,opt,name=enrolled,proto3" json:"enrolled,omitempty"`
@@ -1436,7 +1517,7 @@ type InspectedMachine struct {
 
 func (x *InspectedMachine) Reset() {
 	*x = InspectedMachine{}
-	mi := &file_chancery_inspection_proto_msgTypes[14]
+	mi := &file_chancery_inspection_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1448,7 +1529,7 @@ func (x *InspectedMachine) String() string {
 func (*InspectedMachine) ProtoMessage() {}
 
 func (x *InspectedMachine) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_inspection_proto_msgTypes[14]
+	mi := &file_chancery_inspection_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1461,7 +1542,7 @@ func (x *InspectedMachine) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectedMachine.ProtoReflect.Descriptor instead.
 func (*InspectedMachine) Descriptor() ([]byte, []int) {
-	return file_chancery_inspection_proto_rawDescGZIP(), []int{14}
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *InspectedMachine) GetEnrolled() bool {
@@ -1501,7 +1582,7 @@ type InspectedAgent struct {
 
 func (x *InspectedAgent) Reset() {
 	*x = InspectedAgent{}
-	mi := &file_chancery_inspection_proto_msgTypes[15]
+	mi := &file_chancery_inspection_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1513,7 +1594,7 @@ func (x *InspectedAgent) String() string {
 func (*InspectedAgent) ProtoMessage() {}
 
 func (x *InspectedAgent) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_inspection_proto_msgTypes[15]
+	mi := &file_chancery_inspection_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1526,7 +1607,7 @@ func (x *InspectedAgent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectedAgent.ProtoReflect.Descriptor instead.
 func (*InspectedAgent) Descriptor() ([]byte, []int) {
-	return file_chancery_inspection_proto_rawDescGZIP(), []int{15}
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *InspectedAgent) GetKind() string {
@@ -1642,7 +1723,7 @@ type InspectedCertificate struct {
 
 func (x *InspectedCertificate) Reset() {
 	*x = InspectedCertificate{}
-	mi := &file_chancery_inspection_proto_msgTypes[16]
+	mi := &file_chancery_inspection_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1654,7 +1735,7 @@ func (x *InspectedCertificate) String() string {
 func (*InspectedCertificate) ProtoMessage() {}
 
 func (x *InspectedCertificate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_inspection_proto_msgTypes[16]
+	mi := &file_chancery_inspection_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1667,7 +1748,7 @@ func (x *InspectedCertificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectedCertificate.ProtoReflect.Descriptor instead.
 func (*InspectedCertificate) Descriptor() ([]byte, []int) {
-	return file_chancery_inspection_proto_rawDescGZIP(), []int{16}
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *InspectedCertificate) GetSpiffeId() string {
@@ -1750,14 +1831,16 @@ type AgentReport struct {
 	// not be attributed to any pod.
 	Refusals []*RecentRefusal `protobuf:"bytes,6,rep,name=refusals,proto3" json:"refusals,omitempty"`
 	// The agent's clock. It also keeps a report from being empty.
-	Time          *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=time,proto3" json:"time,omitempty"`
+	Time *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=time,proto3" json:"time,omitempty"`
+	// A pod's SVIDs from ClusterSPIFFEIDs. Older commands expect only the service account's ID in identities.
+	Registered    []*AgentIdentity `protobuf:"bytes,8,rep,name=registered,proto3" json:"registered,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *AgentReport) Reset() {
 	*x = AgentReport{}
-	mi := &file_chancery_inspection_proto_msgTypes[17]
+	mi := &file_chancery_inspection_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1769,7 +1852,7 @@ func (x *AgentReport) String() string {
 func (*AgentReport) ProtoMessage() {}
 
 func (x *AgentReport) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_inspection_proto_msgTypes[17]
+	mi := &file_chancery_inspection_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1782,7 +1865,7 @@ func (x *AgentReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AgentReport.ProtoReflect.Descriptor instead.
 func (*AgentReport) Descriptor() ([]byte, []int) {
-	return file_chancery_inspection_proto_rawDescGZIP(), []int{17}
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *AgentReport) GetIdentities() []*AgentIdentity {
@@ -1834,9 +1917,16 @@ func (x *AgentReport) GetTime() *timestamppb.Timestamp {
 	return nil
 }
 
+func (x *AgentReport) GetRegistered() []*AgentIdentity {
+	if x != nil {
+		return x.Registered
+	}
+	return nil
+}
+
 type AgentIdentity struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The registration, on a machine.
+	// The registration on a machine, or the path of a pod's.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// Absent before the first.
 	Svid             *InspectedCertificate `protobuf:"bytes,2,opt,name=svid,proto3" json:"svid,omitempty"`
@@ -1849,7 +1939,7 @@ type AgentIdentity struct {
 
 func (x *AgentIdentity) Reset() {
 	*x = AgentIdentity{}
-	mi := &file_chancery_inspection_proto_msgTypes[18]
+	mi := &file_chancery_inspection_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1861,7 +1951,7 @@ func (x *AgentIdentity) String() string {
 func (*AgentIdentity) ProtoMessage() {}
 
 func (x *AgentIdentity) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_inspection_proto_msgTypes[18]
+	mi := &file_chancery_inspection_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1874,7 +1964,7 @@ func (x *AgentIdentity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AgentIdentity.ProtoReflect.Descriptor instead.
 func (*AgentIdentity) Descriptor() ([]byte, []int) {
-	return file_chancery_inspection_proto_rawDescGZIP(), []int{18}
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *AgentIdentity) GetName() string {
@@ -1927,7 +2017,7 @@ type AgentConsumer struct {
 
 func (x *AgentConsumer) Reset() {
 	*x = AgentConsumer{}
-	mi := &file_chancery_inspection_proto_msgTypes[19]
+	mi := &file_chancery_inspection_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1939,7 +2029,7 @@ func (x *AgentConsumer) String() string {
 func (*AgentConsumer) ProtoMessage() {}
 
 func (x *AgentConsumer) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_inspection_proto_msgTypes[19]
+	mi := &file_chancery_inspection_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1952,7 +2042,7 @@ func (x *AgentConsumer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AgentConsumer.ProtoReflect.Descriptor instead.
 func (*AgentConsumer) Descriptor() ([]byte, []int) {
-	return file_chancery_inspection_proto_rawDescGZIP(), []int{19}
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *AgentConsumer) GetName() string {
@@ -2023,7 +2113,7 @@ type ProxyRejection struct {
 
 func (x *ProxyRejection) Reset() {
 	*x = ProxyRejection{}
-	mi := &file_chancery_inspection_proto_msgTypes[20]
+	mi := &file_chancery_inspection_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2035,7 +2125,7 @@ func (x *ProxyRejection) String() string {
 func (*ProxyRejection) ProtoMessage() {}
 
 func (x *ProxyRejection) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_inspection_proto_msgTypes[20]
+	mi := &file_chancery_inspection_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2048,7 +2138,7 @@ func (x *ProxyRejection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProxyRejection.ProtoReflect.Descriptor instead.
 func (*ProxyRejection) Descriptor() ([]byte, []int) {
-	return file_chancery_inspection_proto_rawDescGZIP(), []int{20}
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ProxyRejection) GetResource() string {
@@ -2088,7 +2178,7 @@ type AgentPolicies struct {
 
 func (x *AgentPolicies) Reset() {
 	*x = AgentPolicies{}
-	mi := &file_chancery_inspection_proto_msgTypes[21]
+	mi := &file_chancery_inspection_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2100,7 +2190,7 @@ func (x *AgentPolicies) String() string {
 func (*AgentPolicies) ProtoMessage() {}
 
 func (x *AgentPolicies) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_inspection_proto_msgTypes[21]
+	mi := &file_chancery_inspection_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2113,7 +2203,7 @@ func (x *AgentPolicies) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AgentPolicies.ProtoReflect.Descriptor instead.
 func (*AgentPolicies) Descriptor() ([]byte, []int) {
-	return file_chancery_inspection_proto_rawDescGZIP(), []int{21}
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *AgentPolicies) GetKnown() bool {
@@ -2171,7 +2261,7 @@ type ListLaggingResponse_Assurance struct {
 
 func (x *ListLaggingResponse_Assurance) Reset() {
 	*x = ListLaggingResponse_Assurance{}
-	mi := &file_chancery_inspection_proto_msgTypes[22]
+	mi := &file_chancery_inspection_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2183,7 +2273,7 @@ func (x *ListLaggingResponse_Assurance) String() string {
 func (*ListLaggingResponse_Assurance) ProtoMessage() {}
 
 func (x *ListLaggingResponse_Assurance) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_inspection_proto_msgTypes[22]
+	mi := &file_chancery_inspection_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2232,7 +2322,7 @@ type ListLaggingResponse_RootUse struct {
 
 func (x *ListLaggingResponse_RootUse) Reset() {
 	*x = ListLaggingResponse_RootUse{}
-	mi := &file_chancery_inspection_proto_msgTypes[23]
+	mi := &file_chancery_inspection_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2244,7 +2334,7 @@ func (x *ListLaggingResponse_RootUse) String() string {
 func (*ListLaggingResponse_RootUse) ProtoMessage() {}
 
 func (x *ListLaggingResponse_RootUse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_inspection_proto_msgTypes[23]
+	mi := &file_chancery_inspection_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2404,7 +2494,7 @@ const file_chancery_inspection_proto_rawDesc = "" +
 	"\venforcement\x18\x0e \x01(\fR\venforcement\x12\x1a\n" +
 	"\brotation\x18\x0f \x01(\tR\brotation\x12\x14\n" +
 	"\x05holds\x18\x10 \x03(\tR\x05holds\x12)\n" +
-	"\x10program_failures\x18\x11 \x03(\tR\x0fprogramFailures\"\xc7\x03\n" +
+	"\x10program_failures\x18\x11 \x03(\tR\x0fprogramFailures\"\xed\x03\n" +
 	"\fInspectedPod\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x18\n" +
 	"\awatched\x18\x02 \x01(\bR\awatched\x12\x1f\n" +
@@ -2423,7 +2513,13 @@ const file_chancery_inspection_proto_rawDesc = "" +
 	"\raccount_error\x18\r \x01(\tR\faccountError\x12\x1f\n" +
 	"\vnode_agents\x18\x0e \x03(\tR\n" +
 	"nodeAgents\x12&\n" +
-	"\x0fnode_agent_pods\x18\x0f \x03(\tR\rnodeAgentPods\".\n" +
+	"\x0fnode_agent_pods\x18\x0f \x03(\tR\rnodeAgentPods\x12$\n" +
+	"\x03ids\x18\x10 \x03(\v2\x12.chancery.v1.PodIDR\x03ids\"l\n" +
+	"\x05PodID\x12\x16\n" +
+	"\x06object\x18\x01 \x01(\tR\x06object\x12\x1b\n" +
+	"\tspiffe_id\x18\x02 \x01(\tR\bspiffeId\x12\x14\n" +
+	"\x05error\x18\x03 \x01(\tR\x05error\x12\x18\n" +
+	"\arevoked\x18\x04 \x01(\bR\arevoked\".\n" +
 	"\x10InspectedMachine\x12\x1a\n" +
 	"\benrolled\x18\x01 \x01(\bR\benrolled\"\xcb\x03\n" +
 	"\x0eInspectedAgent\x12\x12\n" +
@@ -2450,7 +2546,7 @@ const file_chancery_inspection_proto_rawDesc = "" +
 	"\x12revocation_unknown\x18\x06 \x01(\bR\x11revocationUnknown\x12\x10\n" +
 	"\x03via\x18\a \x01(\tR\x03via\x122\n" +
 	"\x06issued\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\x06issued\x12\"\n" +
-	"\facknowledged\x18\t \x01(\bR\facknowledged\"\xdc\x02\n" +
+	"\facknowledged\x18\t \x01(\bR\facknowledged\"\x98\x03\n" +
 	"\vAgentReport\x12:\n" +
 	"\n" +
 	"identities\x18\x01 \x03(\v2\x1a.chancery.v1.AgentIdentityR\n" +
@@ -2461,7 +2557,10 @@ const file_chancery_inspection_proto_rawDesc = "" +
 	"\aomitted\x18\x04 \x01(\rR\aomitted\x126\n" +
 	"\bpolicies\x18\x05 \x01(\v2\x1a.chancery.v1.AgentPoliciesR\bpolicies\x126\n" +
 	"\brefusals\x18\x06 \x03(\v2\x1a.chancery.v1.RecentRefusalR\brefusals\x12.\n" +
-	"\x04time\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\x04time\"\x9d\x01\n" +
+	"\x04time\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12:\n" +
+	"\n" +
+	"registered\x18\b \x03(\v2\x1a.chancery.v1.AgentIdentityR\n" +
+	"registered\"\x9d\x01\n" +
 	"\rAgentIdentity\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x125\n" +
 	"\x04svid\x18\x02 \x01(\v2!.chancery.v1.InspectedCertificateR\x04svid\x12+\n" +
@@ -2512,7 +2611,7 @@ func file_chancery_inspection_proto_rawDescGZIP() []byte {
 	return file_chancery_inspection_proto_rawDescData
 }
 
-var file_chancery_inspection_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
+var file_chancery_inspection_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
 var file_chancery_inspection_proto_goTypes = []any{
 	(*ListIdentitiesRequest)(nil),         // 0: chancery.v1.ListIdentitiesRequest
 	(*IdentityQuery)(nil),                 // 1: chancery.v1.IdentityQuery
@@ -2528,65 +2627,68 @@ var file_chancery_inspection_proto_goTypes = []any{
 	(*InspectWorkloadRequest)(nil),        // 11: chancery.v1.InspectWorkloadRequest
 	(*InspectWorkloadResponse)(nil),       // 12: chancery.v1.InspectWorkloadResponse
 	(*InspectedPod)(nil),                  // 13: chancery.v1.InspectedPod
-	(*InspectedMachine)(nil),              // 14: chancery.v1.InspectedMachine
-	(*InspectedAgent)(nil),                // 15: chancery.v1.InspectedAgent
-	(*InspectedCertificate)(nil),          // 16: chancery.v1.InspectedCertificate
-	(*AgentReport)(nil),                   // 17: chancery.v1.AgentReport
-	(*AgentIdentity)(nil),                 // 18: chancery.v1.AgentIdentity
-	(*AgentConsumer)(nil),                 // 19: chancery.v1.AgentConsumer
-	(*ProxyRejection)(nil),                // 20: chancery.v1.ProxyRejection
-	(*AgentPolicies)(nil),                 // 21: chancery.v1.AgentPolicies
-	(*ListLaggingResponse_Assurance)(nil), // 22: chancery.v1.ListLaggingResponse.Assurance
-	(*ListLaggingResponse_RootUse)(nil),   // 23: chancery.v1.ListLaggingResponse.RootUse
-	(*timestamppb.Timestamp)(nil),         // 24: google.protobuf.Timestamp
+	(*PodID)(nil),                         // 14: chancery.v1.PodID
+	(*InspectedMachine)(nil),              // 15: chancery.v1.InspectedMachine
+	(*InspectedAgent)(nil),                // 16: chancery.v1.InspectedAgent
+	(*InspectedCertificate)(nil),          // 17: chancery.v1.InspectedCertificate
+	(*AgentReport)(nil),                   // 18: chancery.v1.AgentReport
+	(*AgentIdentity)(nil),                 // 19: chancery.v1.AgentIdentity
+	(*AgentConsumer)(nil),                 // 20: chancery.v1.AgentConsumer
+	(*ProxyRejection)(nil),                // 21: chancery.v1.ProxyRejection
+	(*AgentPolicies)(nil),                 // 22: chancery.v1.AgentPolicies
+	(*ListLaggingResponse_Assurance)(nil), // 23: chancery.v1.ListLaggingResponse.Assurance
+	(*ListLaggingResponse_RootUse)(nil),   // 24: chancery.v1.ListLaggingResponse.RootUse
+	(*timestamppb.Timestamp)(nil),         // 25: google.protobuf.Timestamp
 }
 var file_chancery_inspection_proto_depIdxs = []int32{
 	1,  // 0: chancery.v1.ListIdentitiesRequest.query:type_name -> chancery.v1.IdentityQuery
 	4,  // 1: chancery.v1.IdentityQuery.cursor:type_name -> chancery.v1.IdentityInUse
-	24, // 2: chancery.v1.ListIdentitiesResponse.time:type_name -> google.protobuf.Timestamp
+	25, // 2: chancery.v1.ListIdentitiesResponse.time:type_name -> google.protobuf.Timestamp
 	4,  // 3: chancery.v1.ListIdentitiesResponse.identities:type_name -> chancery.v1.IdentityInUse
 	2,  // 4: chancery.v1.ListIdentitiesResponse.counts:type_name -> chancery.v1.IdentityCounts
-	24, // 5: chancery.v1.IdentityInUse.not_after:type_name -> google.protobuf.Timestamp
-	24, // 6: chancery.v1.ListRefusalsResponse.since:type_name -> google.protobuf.Timestamp
+	25, // 5: chancery.v1.IdentityInUse.not_after:type_name -> google.protobuf.Timestamp
+	25, // 6: chancery.v1.ListRefusalsResponse.since:type_name -> google.protobuf.Timestamp
 	7,  // 7: chancery.v1.ListRefusalsResponse.refusals:type_name -> chancery.v1.RecentRefusal
-	24, // 8: chancery.v1.RecentRefusal.first:type_name -> google.protobuf.Timestamp
-	24, // 9: chancery.v1.RecentRefusal.last:type_name -> google.protobuf.Timestamp
+	25, // 8: chancery.v1.RecentRefusal.first:type_name -> google.protobuf.Timestamp
+	25, // 9: chancery.v1.RecentRefusal.last:type_name -> google.protobuf.Timestamp
 	10, // 10: chancery.v1.ListLaggingResponse.laggards:type_name -> chancery.v1.Laggard
-	22, // 11: chancery.v1.ListLaggingResponse.assurance:type_name -> chancery.v1.ListLaggingResponse.Assurance
-	24, // 12: chancery.v1.Laggard.until:type_name -> google.protobuf.Timestamp
-	24, // 13: chancery.v1.InspectWorkloadResponse.time:type_name -> google.protobuf.Timestamp
+	23, // 11: chancery.v1.ListLaggingResponse.assurance:type_name -> chancery.v1.ListLaggingResponse.Assurance
+	25, // 12: chancery.v1.Laggard.until:type_name -> google.protobuf.Timestamp
+	25, // 13: chancery.v1.InspectWorkloadResponse.time:type_name -> google.protobuf.Timestamp
 	13, // 14: chancery.v1.InspectWorkloadResponse.pod:type_name -> chancery.v1.InspectedPod
-	14, // 15: chancery.v1.InspectWorkloadResponse.machine:type_name -> chancery.v1.InspectedMachine
-	15, // 16: chancery.v1.InspectWorkloadResponse.agents:type_name -> chancery.v1.InspectedAgent
-	16, // 17: chancery.v1.InspectWorkloadResponse.issued:type_name -> chancery.v1.InspectedCertificate
+	15, // 15: chancery.v1.InspectWorkloadResponse.machine:type_name -> chancery.v1.InspectedMachine
+	16, // 16: chancery.v1.InspectWorkloadResponse.agents:type_name -> chancery.v1.InspectedAgent
+	17, // 17: chancery.v1.InspectWorkloadResponse.issued:type_name -> chancery.v1.InspectedCertificate
 	7,  // 18: chancery.v1.InspectWorkloadResponse.refusals:type_name -> chancery.v1.RecentRefusal
-	17, // 19: chancery.v1.InspectedAgent.report:type_name -> chancery.v1.AgentReport
-	16, // 20: chancery.v1.InspectedAgent.served:type_name -> chancery.v1.InspectedCertificate
-	24, // 21: chancery.v1.InspectedCertificate.not_after:type_name -> google.protobuf.Timestamp
-	24, // 22: chancery.v1.InspectedCertificate.issued:type_name -> google.protobuf.Timestamp
-	18, // 23: chancery.v1.AgentReport.identities:type_name -> chancery.v1.AgentIdentity
-	19, // 24: chancery.v1.AgentReport.consumers:type_name -> chancery.v1.AgentConsumer
-	21, // 25: chancery.v1.AgentReport.policies:type_name -> chancery.v1.AgentPolicies
-	7,  // 26: chancery.v1.AgentReport.refusals:type_name -> chancery.v1.RecentRefusal
-	24, // 27: chancery.v1.AgentReport.time:type_name -> google.protobuf.Timestamp
-	16, // 28: chancery.v1.AgentIdentity.svid:type_name -> chancery.v1.InspectedCertificate
-	16, // 29: chancery.v1.AgentConsumer.svids:type_name -> chancery.v1.InspectedCertificate
-	20, // 30: chancery.v1.AgentConsumer.rejections:type_name -> chancery.v1.ProxyRejection
-	20, // 31: chancery.v1.AgentPolicies.rejections:type_name -> chancery.v1.ProxyRejection
-	23, // 32: chancery.v1.ListLaggingResponse.Assurance.root_use:type_name -> chancery.v1.ListLaggingResponse.RootUse
-	0,  // 33: chancery.v1.Inspection.ListIdentities:input_type -> chancery.v1.ListIdentitiesRequest
-	5,  // 34: chancery.v1.Inspection.ListRefusals:input_type -> chancery.v1.ListRefusalsRequest
-	8,  // 35: chancery.v1.Inspection.ListLagging:input_type -> chancery.v1.ListLaggingRequest
-	11, // 36: chancery.v1.Inspection.InspectWorkload:input_type -> chancery.v1.InspectWorkloadRequest
-	3,  // 37: chancery.v1.Inspection.ListIdentities:output_type -> chancery.v1.ListIdentitiesResponse
-	6,  // 38: chancery.v1.Inspection.ListRefusals:output_type -> chancery.v1.ListRefusalsResponse
-	9,  // 39: chancery.v1.Inspection.ListLagging:output_type -> chancery.v1.ListLaggingResponse
-	12, // 40: chancery.v1.Inspection.InspectWorkload:output_type -> chancery.v1.InspectWorkloadResponse
-	37, // [37:41] is the sub-list for method output_type
-	33, // [33:37] is the sub-list for method input_type
-	33, // [33:33] is the sub-list for extension type_name
-	33, // [33:33] is the sub-list for extension extendee
-	0,  // [0:33] is the sub-list for field type_name
+	14, // 19: chancery.v1.InspectedPod.ids:type_name -> chancery.v1.PodID
+	18, // 20: chancery.v1.InspectedAgent.report:type_name -> chancery.v1.AgentReport
+	17, // 21: chancery.v1.InspectedAgent.served:type_name -> chancery.v1.InspectedCertificate
+	25, // 22: chancery.v1.InspectedCertificate.not_after:type_name -> google.protobuf.Timestamp
+	25, // 23: chancery.v1.InspectedCertificate.issued:type_name -> google.protobuf.Timestamp
+	19, // 24: chancery.v1.AgentReport.identities:type_name -> chancery.v1.AgentIdentity
+	20, // 25: chancery.v1.AgentReport.consumers:type_name -> chancery.v1.AgentConsumer
+	22, // 26: chancery.v1.AgentReport.policies:type_name -> chancery.v1.AgentPolicies
+	7,  // 27: chancery.v1.AgentReport.refusals:type_name -> chancery.v1.RecentRefusal
+	25, // 28: chancery.v1.AgentReport.time:type_name -> google.protobuf.Timestamp
+	19, // 29: chancery.v1.AgentReport.registered:type_name -> chancery.v1.AgentIdentity
+	17, // 30: chancery.v1.AgentIdentity.svid:type_name -> chancery.v1.InspectedCertificate
+	17, // 31: chancery.v1.AgentConsumer.svids:type_name -> chancery.v1.InspectedCertificate
+	21, // 32: chancery.v1.AgentConsumer.rejections:type_name -> chancery.v1.ProxyRejection
+	21, // 33: chancery.v1.AgentPolicies.rejections:type_name -> chancery.v1.ProxyRejection
+	24, // 34: chancery.v1.ListLaggingResponse.Assurance.root_use:type_name -> chancery.v1.ListLaggingResponse.RootUse
+	0,  // 35: chancery.v1.Inspection.ListIdentities:input_type -> chancery.v1.ListIdentitiesRequest
+	5,  // 36: chancery.v1.Inspection.ListRefusals:input_type -> chancery.v1.ListRefusalsRequest
+	8,  // 37: chancery.v1.Inspection.ListLagging:input_type -> chancery.v1.ListLaggingRequest
+	11, // 38: chancery.v1.Inspection.InspectWorkload:input_type -> chancery.v1.InspectWorkloadRequest
+	3,  // 39: chancery.v1.Inspection.ListIdentities:output_type -> chancery.v1.ListIdentitiesResponse
+	6,  // 40: chancery.v1.Inspection.ListRefusals:output_type -> chancery.v1.ListRefusalsResponse
+	9,  // 41: chancery.v1.Inspection.ListLagging:output_type -> chancery.v1.ListLaggingResponse
+	12, // 42: chancery.v1.Inspection.InspectWorkload:output_type -> chancery.v1.InspectWorkloadResponse
+	39, // [39:43] is the sub-list for method output_type
+	35, // [35:39] is the sub-list for method input_type
+	35, // [35:35] is the sub-list for extension type_name
+	35, // [35:35] is the sub-list for extension extendee
+	0,  // [0:35] is the sub-list for field type_name
 }
 
 func init() { file_chancery_inspection_proto_init() }
@@ -2600,7 +2702,7 @@ func file_chancery_inspection_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_inspection_proto_rawDesc), len(file_chancery_inspection_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   24,
+			NumMessages:   25,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -10,6 +10,7 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/csr/agents"
+	"github.com/chancery-project/chancery/internal/lib/pki/hostname"
 )
 
 // Reasons for refusing a DNS name or a common name.
@@ -64,6 +65,9 @@ func (s *Service) addNames(c caller, o *order) *Denial {
 		}
 		if d := s.names.Check(dns, commonName); d != nil {
 			return d
+		}
+		if !o.account.IsZero() && hostname.FirstThatFits(dns) != "" {
+			o.request.DeriveName = false // a pod's registration chooses its common name by its DNS names, as in SPIRE
 		}
 	case s.names != nil && c.Machine == "" && o.att != nil && len(o.att.PodHash) > 0:
 		var omitted, failure *Denial

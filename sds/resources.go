@@ -1,6 +1,7 @@
 package sds
 
 import (
+	"cmp"
 	"crypto/x509"
 	"slices"
 	"strings"
@@ -99,10 +100,14 @@ func known(version string, build func() (*tlsv3.Secret, error)) Answer {
 func (v *View) Answer(f *files.Watcher, name string) Answer {
 	switch k := KindOf(name); k {
 	case KindDefault, KindIdentity:
-		if id := v.identity(name); id != nil {
+		preferred := v
+		if k == KindIdentity && v.Workload != nil {
+			preferred = v.Workload
+		}
+		if id := cmp.Or(preferred.identity(name), v.identity(name)); id != nil {
 			return identityAnswer(id)
 		}
-		if len(v.Identities) == 0 {
+		if len(preferred.Identities) == 0 {
 			return Answer{Standing: AnswerPending}
 		}
 	case KindRoots, KindDomain, KindAll, KindService:

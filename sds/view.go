@@ -39,7 +39,8 @@ type View struct {
 	// Pod is the caller's pod, in node mode. It is the same in all views of one caller.
 	Pod *Pod
 
-	// Workload, if set, is what the Workload API serves instead of this view. SDS never uses it.
+	// Workload, if set, is what the Workload API serves instead of this view. SDS serves its identities by their
+	// SPIFFE IDs, but never as NameDefault.
 	Workload *View
 
 	// KeysInMemory is set if the caller's registration or pod says what HeaderKeysInMemory does.

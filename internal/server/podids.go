@@ -16,7 +16,7 @@ func (s *Server) openPodIDs(byName map[string]csr.ClusterConfig) (*podids.Contro
 	ids := podids.New(podids.Env{
 		Domain: c.domain, Federated: c.federation.Domains(), Rows: s.rows, Profile: c.profile, Names: s.names,
 		IsAdmin: s.access.svids.Listed, Leader: s.authority.Drives, ActorOf: access.ActorOf, Note: s.notes.Note,
-		Logger: s.logger,
+		TokenTTL: c.jwt.TokenTTL, Issuer: s.authority.Issuer, Logger: s.logger,
 	})
 	for i, cluster := range s.clusters {
 		registrar, err := ids.Add(c.Clusters[i], cluster.Pods)

@@ -19,7 +19,7 @@ import (
 func podsCommand(o *options) *cobra.Command {
 	q := new(spirev1.ComparePodsRequest)
 	cmd := &cobra.Command{
-		Use: "pods", Short: "List the pods whose IDs, DNS names or federated bundles would change", Args: cli.NoArgs,
+		Use: "pods", Short: "List the pods whose IDs, names, lifetimes or bundles would change", Args: cli.NoArgs,
 		Long: "Compares what each pod gets from this CA with what SPIRE derives from the same ClusterSPIFFEID " +
 			"objects.\nIt does not see entries from other sources.\n" +
 			"Exit code: 0 no pod changes, 2 some do, 1 an error.",
@@ -42,11 +42,20 @@ func podsCommand(o *options) *cobra.Command {
 	return cmd
 }
 
+// podNotes are the differences that apply to every pod, or that the objects do not show.
+var podNotes = []string{
+	"Subjects lack O=SPIRE,C=US. Without DNS names, the common name follows the server's defaultCommonName.",
+	"Without ttl or jwtTtl, the server's default lifetimes apply. Its jwt.audiences and jwt.issuer always do.",
+	"The SDS name `default` is the service account's plain SVID. Request an object's SVID by its SPIFFE ID.",
+	"ClusterStaticEntry and ClusterFederatedTrustDomain objects are not read; use registrations and `federation`.",
+}
+
 type podsJSON struct {
 	Compared        uint32    `json:"compared"`
 	Changed         uint32    `json:"changed"`
 	Pods            []podJSON `json:"pods"`
 	SkippedClusters []string  `json:"skippedClusters,omitempty"`
+	Notes           []string  `json:"notes"`
 }
 
 type podJSON struct {
@@ -57,7 +66,7 @@ type podJSON struct {
 }
 
 func printPods(w io.Writer, format string, resp *spirev1.ComparePodsResponse) error {
-	all := podsJSON{resp.GetCompared(), resp.GetChanged(), []podJSON{}, resp.GetSkippedClusters()}
+	all := podsJSON{resp.GetCompared(), resp.GetChanged(), []podJSON{}, resp.GetSkippedClusters(), podNotes}
 	var out bytes.Buffer
 	line := func(format string, args ...any) { fmt.Fprintln(&out, process.Printable(fmt.Sprintf(format, args...))) }
 	for _, p := range resp.GetPods() {
@@ -77,6 +86,7 @@ func printPods(w io.Writer, format string, resp *spirev1.ComparePodsResponse) er
 	if len(all.SkippedClusters) > 0 {
 		line("Not compared, because they have no clusterSPIFFEIDs: %s.", strings.Join(all.SkippedClusters, ", "))
 	}
+	fmt.Fprintf(&out, "For all pods:\n  %s\n", strings.Join(all.Notes, "\n  "))
 	_, err := out.WriteTo(w)
 	return err
 }

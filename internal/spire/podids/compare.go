@@ -15,6 +15,9 @@ import (
 	"github.com/chancery-project/chancery/internal/adminapi/access"
 	"github.com/chancery-project/chancery/internal/api/spirev1"
 	"github.com/chancery-project/chancery/internal/kube/podwatch"
+	"github.com/chancery-project/chancery/internal/lib/pki/hostname"
+	"github.com/chancery-project/chancery/internal/lib/text/human"
+	"github.com/chancery-project/chancery/internal/spire/podid"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -105,7 +108,9 @@ func (k *Cluster) compare(p *podwatch.Pod) (changes []string, _ error) {
 		names, d, omitted := k.allowedNames(&r)
 		if d != nil {
 			return nil, d
-		} else if omitted != nil {
+		}
+		k.compareTerms(&r, names, add)
+		if omitted != nil {
 			lost := slices.DeleteFunc(r.DNSNames, func(name string) bool { return slices.Contains(names, name) })
 			add("loses DNS names of %s (%s): %v", r.ID, cmp.Or(strings.Join(lost, ", "), "its Services'"), omitted)
 		}
@@ -119,7 +124,10 @@ func (k *Cluster) compare(p *podwatch.Pod) (changes []string, _ error) {
 	case !hadAccount && served == 0:
 		add("gains %s, as its default", own)
 	case !hadAccount:
-		add("gains %s, after its other IDs; proxies get only this one", own)
+		add("gains %s, after its other IDs; the mesh and the SDS name `default` use this one", own)
+	}
+	if k.env.TokenTTL() == 0 {
+		add("gets no JWT-SVIDs; set jwt.enabled in the chart, or `jwt` in the server's config")
 	}
 	if served > 1 {
 		add("may get another default ID: that of the oldest ClusterSPIFFEID comes first")
@@ -131,6 +139,26 @@ func (k *Cluster) compare(p *podwatch.Pod) (changes []string, _ error) {
 		add("loses the bundles of %s; add them to the server's `federation`", strings.Join(lost, ", "))
 	}
 	return changes, nil
+}
+
+// compareTerms adds the differences in a served result's common name and lifetimes. names are its allowed DNS names.
+func (k *Cluster) compareTerms(r *podid.Result, names []string, add func(format string, args ...any)) {
+	commonName := hostname.FirstThatFits(names)
+	if len(r.DNSNames) > 0 && r.DNSNames[0] != commonName {
+		add("loses the common name %s of %s", r.DNSNames[0], r.ID)
+	}
+	if issuer, err := k.env.Issuer(); err != nil {
+		add("gets no SVID for %s now: %v", r.ID, err)
+	} else if err := issuer.CheckNames(names, strings.TrimPrefix(commonName, "*.")); err != nil {
+		add("cannot get the names of %s: %v", r.ID, err)
+	}
+	const shorter = "gets %s of %s for %s, not %s; raise %s"
+	if limit := k.env.Profile.MaxTTL(); r.TTL > limit {
+		add(shorter, "X.509-SVIDs", r.ID, human.FlagValue(limit), human.FlagValue(r.TTL), "profile.maxTTL")
+	}
+	if limit := k.env.TokenTTL(); limit > 0 && r.JWTTTL > limit {
+		add(shorter, "JWT-SVIDs", r.ID, human.FlagValue(limit), human.FlagValue(r.JWTTTL), "jwt.maxTTL")
+	}
 }
 
 // lacking returns the sorted names of the wanted trust domains that are not among some others.

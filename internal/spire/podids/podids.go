@@ -5,13 +5,17 @@
 package podids
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
+	"strings"
 	"sync"
+	"time"
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
+	"github.com/chancery-project/chancery/internal/api/inspectionv1"
 	"github.com/chancery-project/chancery/internal/identity/dnsnames"
 	"github.com/chancery-project/chancery/internal/kube/clusters"
 	"github.com/chancery-project/chancery/internal/kube/podwatch"
@@ -26,6 +30,8 @@ type Env struct {
 	Federated []trust.Domain
 	Rows      *rows.Table
 	Profile   *ca.Profile
+	TokenTTL  func() time.Duration // the longest that an object may choose; 0 if JWT-SVIDs are not enabled
+	Issuer    func() (*ca.Issuer, error)
 	Names     *dnsnames.Guard
 	IsAdmin   func(trust.ID) bool
 	Leader    func() bool
@@ -95,6 +101,25 @@ func (c *Controller) Names(f func(holder string, dns []string, commonName string
 			}
 		}
 	}
+}
+
+// Inspect returns the outcome of each object that selects a pod.
+func (c *Controller) Inspect(cluster, namespace, name string) (all []*inspectionv1.PodID) {
+	for _, k := range c.clusters {
+		p := k.pods.Get(namespace, name)
+		if k.name != cluster || p == nil {
+			continue
+		}
+		results, _ := k.render(p)
+		for _, r := range results {
+			id := &inspectionv1.PodID{Object: r.Name, SpiffeId: r.ID.String()}
+			if err := cmp.Or(r.Failed, r.Refused); err != nil {
+				id.Error = strings.ToValidUTF8(err.Error(), "?")
+			}
+			all = append(all, id)
+		}
+	}
+	return all
 }
 
 // MigrationBreaks describes the objects that would give a pod another path or other DNS names in a trust domain.

@@ -14,6 +14,6 @@ func (s *Server) openInspection(
 		Replica: s.settings.stateStore.Replica(), Domain: s.settings.domain, Document: s.authority.Document,
 		Rows:    s.rows,
 		Issuers: s.authority.Issuers, Ready: ready, Revocations: d.Revoked, Profile: s.settings.profile,
-		Agents: d.Agents(), Clusters: clusters, Notices: policies.Notifier(s.policies),
+		Agents: d.Agents(), Clusters: clusters, Notices: policies.Notifier(s.policies), PodIDs: s.podIDs.Inspect,
 	})
 }

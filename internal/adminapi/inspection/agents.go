@@ -84,7 +84,7 @@ func (s *Service) inspectAgent(ctx context.Context, w *subject, a agents.Agent) 
 	var err error
 	out.Report, err = query(ctx, a, w.uid)
 	if err == nil {
-		for _, id := range out.Report.GetIdentities() {
+		for _, id := range slices.Concat(out.Report.GetIdentities(), out.Report.GetRegistered()) {
 			if id.GetSvid() != nil {
 				s.withRevocation(id.GetSvid())
 			}

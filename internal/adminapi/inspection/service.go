@@ -43,6 +43,8 @@ type Config struct {
 	Clusters    map[string]csr.ClusterConfig
 	// Notices returns the policies that a pod's proxy does not enforce as written. Optional.
 	Notices func(cluster, namespace, pod string) []enforcement.Notice
+	// PodIDs returns the outcomes of the ClusterSPIFFEIDs that select a pod. Optional.
+	PodIDs func(cluster, namespace, pod string) []*inspectionv1.PodID
 }
 
 // Service implements inspectionv1.InspectionServer and csr.Observer. It is safe for concurrent use.

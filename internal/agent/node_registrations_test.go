@@ -5,8 +5,11 @@ import (
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
+	"crypto/tls"
 	"errors"
 	"fmt"
+	"net"
+	"os"
 	"os/exec"
 	"strings"
 	"testing"
@@ -119,7 +122,7 @@ func TestNodeServesClusterSPIFFEIDs(t *testing.T) {
 	s.spiffeID("web", "spire", "/app/{{ .PodMeta.Annotations.app }}", onlyWeb+", hint: web, ttl: 10m, jwtTtl: 1m")
 	s.spiffeID("foreign", "other", "/foreign", "")
 	s.write("server.yaml", fmt.Sprintf(`{trustDomain: cluster.local, listen: %q, metrics: %q, state: {sqlite: state.db},
-  auditLog: audit.jsonl, issuanceLog: log, jwt: {}, dnsNames: {services: true, deny: [bank.example]},
+  auditLog: audit.jsonl, issuanceLog: log, jwt: {maxTTL: 1h}, dnsNames: {services: true, deny: [bank.example]},
   admins: [spiffe://cluster.local/app/admin], adminListen: "127.0.0.1:0",
   clusters: [{name: k, issuer: %q, audiences: [chancery], kubeconfig: %q, nodeAgents: [default/agent],
     clusterSPIFFEIDs: {className: spire}}]}`, s.listen, s.metrics, s.api.Issuer, s.api.AdminKubeconfig))
@@ -147,8 +150,23 @@ func TestNodeServesClusterSPIFFEIDs(t *testing.T) {
 		t.Errorf("got a token for %s until %s", token.ID, token.Expiry)
 	}
 	s.checkDefaultSecret(first[1])
+	envoyServes := s.startEnvoy(web, first[0].ID.String())
+	s.awaitText("CN=spiffe:app:shop []", envoyServes)
+	for _, want := range []string{"web gives it spiffe://cluster.local/app/shop", "holds, for spiffe://cluster.local/app/shop", "proxy agree"} {
+		s.awaitOutput(want, "why", "default/web")
+	}
+	s.awaitOutput("pod default/web has a certificate for it", "why", "spiffe://cluster.local/app/shop")
 	s.awaitSVIDs(db, "/ns/default/sa/db(default)[]")
 	s.awaitStatus("web", "Pods with an ID: 2")
+
+	t.Log("the account's ID keeps the common name and the token lifetime of its object")
+	s.spiffeID("default", "spire", "/ns/{{ .PodMeta.Namespace }}/sa/{{ .PodSpec.ServiceAccountName }}",
+		"fallback: true, dnsNameTemplates: [billing], jwtTtl: 30m")
+	if got := s.awaitSVIDs(db, "/ns/default/sa/db()[billing]")[0].Certificates[0].Subject.String(); got != "CN=billing" {
+		t.Errorf("the subject is %s", got)
+	}
+	s.checkTokenLifetime(30 * time.Minute)
+	s.awaitOutput("and also the last that the server issued", "why", "default/db")
 
 	t.Log("an agent cannot choose an ID")
 	s.checkRegistered(agent, web, "/app/remote", csr.ReasonRegistration)
@@ -158,6 +176,7 @@ func TestNodeServesClusterSPIFFEIDs(t *testing.T) {
 
 	t.Log("the cache has the SVID")
 	stop()
+	s.caller.Store(string(web.UID)) // Envoy reconnects
 	s.server.Kill()
 	defer s.startAgent("node: {stateDir: state}")()
 	if again := s.awaitSVIDs(web, "/app/shop(web)[] "+account); !again[0].Certificates[0].Equal(first[0].Certificates[0]) {
@@ -167,14 +186,19 @@ func TestNodeServesClusterSPIFFEIDs(t *testing.T) {
 
 	t.Log("names follow the object and the Services, except for a reserved one")
 	s.spiffeID("web", "spire", "/app/{{ .PodMeta.Annotations.app }}",
-		onlyWeb+", dnsNameTemplates: [bank.example, shop.example], autoPopulateDNSNames: true, federatesWith: [partner.example]")
+		onlyWeb+", ttl: 48h, jwtTtl: 2h, dnsNameTemplates: [bank.example, shop.example], autoPopulateDNSNames: true, federatesWith: [partner.example]")
 	s.awaitSVIDs(web, "/app/shop()[shop.example] "+account)
+	s.awaitText("CN=shop.example [shop.example]", envoyServes)
+	s.checkTokenLifetime(time.Hour)
 	s.apply("/api/v1/namespaces/default/services/s",
 		"{apiVersion: v1, kind: Service, metadata: {name: s}, spec: {clusterIP: None, selector: {role: front}}}")
 	const names = "()[shop.example s s.default s.default.svc s.default.svc.cluster.local] "
 	s.awaitSVIDs(web, "/app/shop"+names+account)
 	s.awaitStatus("web", "is reserved by dnsNames.deny")
-	for _, want := range []string{"(bank.example)", "loses the bundles of partner.example", "2 of 4 pods would change"} {
+	for _, want := range []string{
+		"(bank.example)", "loses the bundles of partner.example", "2 of 4 pods would change", "ClusterStaticEntry",
+		"loses the common name bank.example", "for 1h, not 2h; raise jwt.maxTTL", "raise profile.maxTTL",
+	} {
 		s.awaitOutput(want, "spire", "pods")
 	}
 
@@ -182,6 +206,7 @@ func TestNodeServesClusterSPIFFEIDs(t *testing.T) {
 	annotate(web, "admin")
 	s.awaitSVIDs(web, account)
 	s.awaitOutput("loses spiffe://cluster.local/app/admin", "spire", "pods")
+	s.awaitOutput("a problem: ClusterSPIFFEID web cannot give it spiffe://cluster.local/app/admin", "why", "default/web")
 	annotate(web, "batch")
 	s.awaitSVIDs(web, "/app/batch"+names+account)
 	s.admin("registration", "create", "--id", "/app/batch", "--group", "g", "--selector", "uid:1")
@@ -198,6 +223,62 @@ func TestNodeServesClusterSPIFFEIDs(t *testing.T) {
 		t.Errorf("the revocation lacks the certificate of /app/last:\n%s", out)
 	}
 	s.checkRegistered(agent, web, "/app/last", csr.ReasonRevoked)
+
+	t.Log("a server without JWT-SVIDs says so")
+	s.server.Kill()
+	s.write("server.yaml", strings.Replace(string(must(os.ReadFile(s.dir+"/server.yaml"))), "jwt: {maxTTL: 1h},", "", 1))
+	s.startServer()
+	s.awaitOutput("gets no JWT-SVIDs", "spire", "pods")
+}
+
+// checkTokenLifetime checks the default JWT-SVID of the last caller.
+func (s *nodeSite) checkTokenLifetime(want time.Duration) {
+	s.Helper()
+	token := must(workloadapi.FetchJWTSVID(s.Context(), jwtsvid.Params{Audience: "b"}, workloadapi.WithAddr("unix://"+s.dir+"/s/a.sock")))
+	if got := token.Claims["exp"].(float64) - token.Claims["iat"].(float64); got != want.Seconds() {
+		s.Errorf("the token lasts %v s, want %s", got, want)
+	}
+}
+
+// startEnvoy runs a pod's own Envoy, which names its secrets as it would for SPIRE. The result describes the
+// certificate that it serves.
+func (s *nodeSite) startEnvoy(p *corev1.Pod, id string) func() ([]byte, error) {
+	const source = "sds_config: {api_config_source: {api_type: GRPC, grpc_services: [{envoy_grpc: {cluster_name: agent}}]}}"
+	s.write("envoy.yaml", fmt.Sprintf(`node: {id: own, cluster: own}
+static_resources:
+  clusters:
+  - name: agent
+    http2_protocol_options: {}
+    load_assignment: {cluster_name: agent, endpoints: [{lb_endpoints: [{endpoint: {address: {pipe: {path: s/a.sock}}}}]}]}
+  listeners:
+  - address: {pipe: {path: envoy.sock}}
+    filter_chains:
+    - filters:
+      - name: echo
+        typed_config: {"@type": type.googleapis.com/envoy.extensions.filters.network.echo.v3.Echo}
+      transport_socket:
+        name: tls
+        typed_config:
+          "@type": type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.DownstreamTlsContext
+          common_tls_context:
+            tls_certificate_sds_secret_configs: [{name: %q, %s}]
+            validation_context_sds_secret_config: {name: "spiffe://cluster.local", %[2]s}
+`, id, source))
+	s.caller.Store(string(p.UID))
+	process.Start(s, process.Config{
+		Name: "envoy", Path: process.Tool(s, "envoy"), Dir: s.dir,
+		Args: []string{"-c", "envoy.yaml", "--disable-hot-restart", "--concurrency", "1"},
+	})
+	return func() ([]byte, error) {
+		dialer := &net.Dialer{Timeout: 5 * time.Second}
+		conn, err := tls.DialWithDialer(dialer, "unix", s.dir+"/envoy.sock", &tls.Config{InsecureSkipVerify: true})
+		if err != nil {
+			return nil, err
+		}
+		defer conn.Close()
+		leaf := conn.ConnectionState().PeerCertificates[0]
+		return fmt.Append(nil, leaf.Subject, leaf.DNSNames), nil
+	}
 }
 
 // checkDefaultSecret checks the SVID that SDS gives the last caller.

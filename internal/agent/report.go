@@ -156,6 +156,13 @@ func (n *node) describe(podUID string, out *inspectionv1.AgentReport) {
 		return
 	}
 	out.Identities = append(out.Identities, p.describe(""))
+	p.registered.mu.Lock()
+	for _, x := range p.registered.all {
+		if x.registeredSVID != nil {
+			out.Registered = append(out.Registered, x.describe(x.Path))
+		}
+	}
+	p.registered.mu.Unlock()
 	n.policies.mu.Lock()
 	r := n.policies.pods[podUID]
 	n.policies.mu.Unlock()

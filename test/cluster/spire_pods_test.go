@@ -33,6 +33,10 @@ func testPodsForSPIRE(n *node) {
 	if got, want := fmt.Sprint(leaf.URIs, leaf.DNSNames), "["+id+"] [greeter.example.org]"; got != want {
 		n.Errorf("the pod's default SVID is for %s, want %s", got, want)
 	}
+	if got := leaf.Subject.CommonName; got != "greeter.example.org" {
+		n.Errorf("its common name is %s", got)
+	}
+	n.await("kubectl chancery why default/greeter || true", "ClusterSPIFFEID greeter gives it "+id)
 	for _, name := range []string{"socket", "api.sock"} {
 		n.await("kubectl exec greeter -- /chancery svid fetch --socket /spiffe-workload-api/"+name, id)
 	}

@@ -24,7 +24,10 @@ func (d *diagnosis) checkAgent(from *answer, a *inspectionv1.InspectedAgent) {
 		d.add("proxy", Unknown, "upgrade the agent if it is older than the server; otherwise read its log",
 			"the agent did not report on its proxies, roots and policies: %s", a.GetNoReport())
 		for _, c := range a.GetServed() {
-			d.checkHeld(a.GetKind(), c)
+			registered := slices.ContainsFunc(d.pod().GetIds(), func(x *inspectionv1.PodID) bool {
+				return pathOf(x.GetSpiffeId()) == pathOf(c.GetSpiffeId())
+			})
+			d.checkHeld(a.GetKind(), c, registered)
 		}
 		d.checkUpdate(a)
 		return
@@ -34,13 +37,24 @@ func (d *diagnosis) checkAgent(from *answer, a *inspectionv1.InspectedAgent) {
 	} else if len(r.GetIdentities()) == 0 {
 		d.behind("svid", fixAgentLog, "the agent does not know it yet")
 	}
-	for _, id := range r.GetIdentities() {
+	reported := map[string]bool{pathOf(d.report.SPIFFEID): true}
+	for _, id := range identitiesOf(r) {
 		d.checkAgentIdentity(a.GetKind(), id)
+		reported[pathOf(cmp.Or(id.GetSvid().GetSpiffeId(), id.GetName()))] = true
+	}
+	for _, x := range d.pod().GetIds() {
+		if a.GetKind() == kindNode && x.GetError() == "" && !reported[pathOf(x.GetSpiffeId())] {
+			d.add("svid", Unknown, "ask again, or upgrade the agent", "the agent did not report on %s", x.GetSpiffeId())
+		}
 	}
 	d.checkBundle(a)
 	d.checkConsumers(r)
 	d.checkPolicies(a)
 	d.checkAttestation(a)
+}
+
+func identitiesOf(r *inspectionv1.AgentReport) []*inspectionv1.AgentIdentity {
+	return slices.Concat(r.GetIdentities(), r.GetRegistered())
 }
 
 func (d *diagnosis) checkAgentIdentity(kind string, id *inspectionv1.AgentIdentity) {
@@ -53,7 +67,7 @@ func (d *diagnosis) checkAgentIdentity(kind string, id *inspectionv1.AgentIdenti
 			cmp.Or(id.GetError(), "its first request has not been answered"))
 		return
 	}
-	d.checkHeld(kind, id.GetSvid())
+	d.checkHeld(kind, id.GetSvid(), id.GetName() != "")
 	if id.GetError() != "" {
 		d.add("svid", Problem, "fix the cause before the SVID expires; the agent keeps trying",
 			"the agent's last renewal%s failed: %s", of, id.GetError())
@@ -61,15 +75,16 @@ func (d *diagnosis) checkAgentIdentity(kind string, id *inspectionv1.AgentIdenti
 }
 
 // checkHeld compares an agent's SVID with the last one that any replica issued for it.
-func (d *diagnosis) checkHeld(kind string, held *certificate) {
+func (d *diagnosis) checkHeld(kind string, held *certificate, registered bool) {
 	who := "the agent holds"
-	if kind == kindMachine {
+	registered = registered || kind == kindMachine
+	if registered {
 		who += ", for " + held.GetSpiffeId() + ","
 	}
 	if !d.checkUsable(held, who, "the agent renews it as soon as it may; if it does not, read its log") {
 		return
 	}
-	if expected := d.report.SPIFFEID; kind != kindMachine && expected != "" && held.GetSpiffeId() != expected {
+	if expected := d.report.SPIFFEID; !registered && expected != "" && held.GetSpiffeId() != expected {
 		status, fix := Problem, "restart the agent without its cache"
 		if pathOf(held.GetSpiffeId()) == pathOf(expected) {
 			status, fix = Note, "" // a migration takes effect with the next renewal
@@ -79,10 +94,14 @@ func (d *diagnosis) checkHeld(kind string, held *certificate) {
 	i := slices.IndexFunc(d.issued, func(c *certificate) bool {
 		return c.GetVia() == kind && pathOf(c.GetSpiffeId()) == pathOf(held.GetSpiffeId())
 	})
+	isLast := func(c *certificate) bool { return bytes.Equal(d.issued[i].GetSerial(), c.GetSerial()) }
+	others := d.sharingIdentity(held)
 	switch {
-	case i >= 0 && bytes.Equal(d.issued[i].GetSerial(), held.GetSerial()):
+	case i >= 0 && isLast(held):
 		d.add("svid", OK, "", "%s %s, the last that the server issued", who, d.describe(held))
-	case i >= 0 && kind == kindMachine && d.sharesIdentity(held):
+	case i >= 0 && kind == kindNode && slices.ContainsFunc(others, isLast):
+		d.add("svid", OK, "", "%s %s, and also the last that the server issued for this ID", who, d.describe(held))
+	case i >= 0 && kind == kindMachine && len(others) > 0:
 		d.add("svid", Unknown, "", "%s %s; several registrations have this identity, and the server remembers only "+
 			"the last certificate", who, d.describe(held))
 	case i >= 0 && !d.issued[i].GetNotAfter().AsTime().Before(held.GetNotAfter().AsTime()):
@@ -94,18 +113,18 @@ func (d *diagnosis) checkHeld(kind string, held *certificate) {
 	}
 }
 
-// sharesIdentity reports whether an agent holds another SVID of the same identity.
-func (d *diagnosis) sharesIdentity(held *certificate) bool {
+// sharingIdentity returns the other SVIDs of the same identity that agents hold.
+func (d *diagnosis) sharingIdentity(held *certificate) (others []*certificate) {
 	for _, from := range d.Answers {
 		for _, a := range from.GetAgents() {
-			if slices.ContainsFunc(a.GetReport().GetIdentities(), func(o *inspectionv1.AgentIdentity) bool {
-				return o.GetSvid() != held && o.GetSvid().GetSpiffeId() == held.GetSpiffeId()
-			}) {
-				return true
+			for _, o := range identitiesOf(a.GetReport()) {
+				if o.GetSvid() != held && o.GetSvid().GetSpiffeId() == held.GetSpiffeId() {
+					others = append(others, o.GetSvid())
+				}
 			}
 		}
 	}
-	return false
+	return others
 }
 
 // checkUpdate reports whether the agent has acknowledged the last roots and CRLs, and adds a finding if not.

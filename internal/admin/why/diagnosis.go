@@ -102,6 +102,7 @@ func Diagnose(f Facts) Report {
 	})
 	if len(f.Answers) > 0 && d.checkSubject() {
 		d.checkIdentity()
+		d.checkPodIDs()
 		d.checkServers()
 		d.checkHolders()
 		d.checkPrograms()

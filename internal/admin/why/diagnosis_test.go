@@ -73,6 +73,19 @@ func (s *site) replica() *answer {
 	return b
 }
 
+const shop = "spiffe://example.org/shop"
+
+// register gives the pod an SVID from a ClusterSPIFFEID, which is the only one that its proxy uses.
+func (s *site) register(id string) *pb.AgentIdentity {
+	c := svid(7, 1, kindNode)
+	c.SpiffeId = id
+	s.Pod.Ids = []*pb.PodID{{Object: "o", SpiffeId: id}}
+	s.Issued = append(s.Issued, c)
+	s.proxy.Svids = []*certificate{c}
+	s.agent.Report.Registered = []*pb.AgentIdentity{{Name: "/" + pathOf(id), Svid: c, BundleGeneration: 3}}
+	return s.agent.Report.Registered[0]
+}
+
 func refusal(caller, pod, reason string, age int) []*pb.RecentRefusal {
 	return []*pb.RecentRefusal{{Caller: caller, Pod: pod, Reason: reason, Count: 2, Last: at(-age)}}
 }
@@ -86,6 +99,18 @@ var cases = []struct {
 	{"healthy", func(*site) {}, Healthy, "Server, agent and proxy agree"},
 	{"no proxy", func(s *site) { s.agent.Report.Consumers = nil }, Healthy, "Server and agent agree; no proxy"},
 	{"agent on another replica", func(s *site) { s.replica() }, Healthy, "on replica a"},
+
+	{"ID from an object", func(s *site) { s.register(shop) }, Healthy, "ClusterSPIFFEID o gives it " + shop},
+	{"account's ID from an object", func(s *site) { s.register(web) }, Healthy, "and also the last"},
+	{"object's ID without an SVID", func(s *site) { s.register(shop).Svid = nil }, Unhealthy, "no SVID for registration /shop"},
+	{"object's ID revoked", func(s *site) { s.register(shop); s.Pod.Ids[0].Revoked = true }, Unhealthy, "o is revoked"},
+	{"object's ID refused", func(s *site) { s.Pod.Ids = []*pb.PodID{{Object: "o", Error: "reserved"}} },
+		Unhealthy, "o cannot give it an ID: reserved"},
+	{"object's ID not reported", func(s *site) { s.Pod.Ids = []*pb.PodID{{SpiffeId: shop}} }, Incomplete, "report on " + shop},
+	{"object's ID without a report", func(s *site) {
+		s.agent.Served = []*certificate{s.register(shop).Svid}
+		s.agent.Report = nil
+	}, Incomplete, "the agent holds, for " + shop},
 
 	{"no such pod", func(s *site) { s.Pod.Found = false }, Unhealthy, "no usable identity: there is no such pod"},
 	{"terminated", func(s *site) { s.Pod.Live, s.Pod.Phase = false, "Failed" }, Unhealthy, "has terminated"},

@@ -16,7 +16,7 @@ const fixProxyLog = "check that the proxy is not stuck, and read its log"
 // checkConsumers compares each process on the agent's socket with the agent.
 func (d *diagnosis) checkConsumers(r *inspectionv1.AgentReport) {
 	current := func(c *certificate) bool {
-		return slices.ContainsFunc(r.GetIdentities(), func(id *inspectionv1.AgentIdentity) bool {
+		return slices.ContainsFunc(identitiesOf(r), func(id *inspectionv1.AgentIdentity) bool {
 			return id.GetSvid() != nil && bytes.Equal(id.GetSvid().GetSerial(), c.GetSerial())
 		})
 	}

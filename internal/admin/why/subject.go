@@ -121,6 +121,23 @@ func (d *diagnosis) checkIdentity() {
 	}
 }
 
+// checkPodIDs names the IDs from ClusterSPIFFEIDs, and checks that the pod may have them.
+func (d *diagnosis) checkPodIDs() {
+	for _, x := range d.pod().GetIds() {
+		id := cmp.Or(x.GetSpiffeId(), "an ID")
+		switch {
+		case x.GetError() != "":
+			d.add("identity", Problem, "correct the object or the pod; see docs/integrations/spire-pods.md",
+				"ClusterSPIFFEID %s cannot give it %s: %s", x.GetObject(), id, x.GetError())
+		case x.GetRevoked():
+			d.add("revocation", Problem, "if that is no longer intended, run `chancery restore "+id+"`",
+				"%s of ClusterSPIFFEID %s is revoked", id, x.GetObject())
+		default:
+			d.add("identity", OK, "", "ClusterSPIFFEID %s gives it %s", x.GetObject(), id)
+		}
+	}
+}
+
 // checkServers checks that some replica can issue. Callers fail over to it.
 func (d *diagnosis) checkServers() {
 	ready := 0

@@ -127,6 +127,12 @@ func (s *Service) findPod(
 	if !p.Found {
 		return w, nil
 	}
+	if s.config.PodIDs != nil {
+		resp.Pod.Ids = s.config.PodIDs(w.cluster, w.namespace, w.name)
+	}
+	for _, id := range resp.Pod.Ids {
+		id.Revoked = s.config.Revocations().Identity(id.SpiffeId)
+	}
 	w.uid, w.hash, w.node = p.UID, string(csr.PodHash(w.cluster, p.UID)), p.Node
 	w.addresses, w.nodeAgents, w.nodeAgentPods = p.Addresses, p.NodeAgents, p.NodeAgentPods
 	var err error

@@ -7,7 +7,6 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/chancery-project/chancery/ca/parent/https"
 	"github.com/chancery-project/chancery/internal/lib/text"
 )
 
@@ -101,7 +100,7 @@ func (p *Parent) renew(ctx context.Context, l *lease, now time.Time) {
 		} `json:"auth"`
 	}
 	err := p.call(ctx, "v1/auth/token/lookup-self", l.token, nil, &out)
-	if status, ok := errors.AsType[*https.StatusError](err); ok && status.Status == http.StatusForbidden {
+	if hasStatus(err, http.StatusForbidden) {
 		l.refusal = err
 	}
 	if err != nil {

@@ -127,3 +127,49 @@ func TestLoginWithAppRoleOrCertificate(t *testing.T) {
 		}
 	}
 }
+
+func TestRefusedSecretIDIsNotSentAgain(t *testing.T) {
+	for status, want := range map[int]int32{http.StatusBadRequest: 1, http.StatusForbidden: 1, http.StatusServiceUnavailable: 6} {
+		var logins atomic.Int32
+		s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			logins.Add(1)
+			w.WriteHeader(status)
+		}))
+		defer s.Close()
+		file := filepath.Join(t.TempDir(), "secret")
+		p := newParent(t, Config{Address: s.URL, Mount: "pki", AppRole: &AppRole{"r", file, "approle"}})
+		try := func(secret string) {
+			t.Helper()
+			write(t, file, secret, 0o600)
+			for range 6 {
+				p.token(t.Context())
+			}
+			if got := logins.Swap(0); got != want {
+				t.Fatalf("status %d: %d logins, want %d", status, got, want)
+			}
+		}
+		try("first")
+		try("second")
+		if want == 1 {
+			if err := p.maintain(t.Context(), new(lease), time.Now()); !strings.Contains(fmt.Sprint(err), "lockout") {
+				t.Errorf("status %d is reported as %v", status, err)
+			}
+			p.refused.Load().until = time.Now()
+			try("second")
+		}
+	}
+}
+
+func TestStandbyIsAskedAgainWithTheSameToken(t *testing.T) {
+	var calls atomic.Int32
+	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if calls.Add(1) == 1 || r.Header.Get("X-Vault-Token") != loginToken {
+			w.WriteHeader(http.StatusPreconditionFailed)
+		}
+	}))
+	defer s.Close()
+	p := newParent(t, Config{Address: s.URL, Mount: "pki", TokenFile: "unused"})
+	if err := p.call(t.Context(), "v1/pki/root/sign-intermediate", loginToken, request{}, nil); err != nil {
+		t.Error(err)
+	}
+}

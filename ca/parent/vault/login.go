@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"strings"
 	"time"
 
@@ -11,9 +12,22 @@ import (
 	"github.com/chancery-project/chancery/ca/parent/https"
 	"github.com/chancery-project/chancery/internal/lib/infile"
 	"github.com/chancery-project/chancery/internal/lib/pki"
+	"github.com/chancery-project/chancery/internal/lib/text"
 )
 
 const maxJWT = 16 << 10
+
+// refusedPause is how long a refused secret ID is not sent again. By default, Vault locks an AppRole after five failed
+// logins, and forgets them after 15 minutes without one. This leaves that gap even if two parents share the role.
+// The other auth methods here have no lockout.
+const refusedPause = 35 * time.Minute
+
+// refusal is a login that Vault has refused.
+type refusal struct {
+	secret string
+	until  time.Time
+	err    error
+}
 
 // token returns a Vault token and a function to call when it is no longer needed.
 func (p *Parent) token(ctx context.Context) (string, func(), error) {
@@ -32,8 +46,15 @@ func (p *Parent) token(ctx context.Context) (string, func(), error) {
 	}
 	path := "v1/auth/" + l.mount + "/login"
 	if err := p.call(ctx, path, "", l.body, &out); err != nil {
-		return "", nil, fmt.Errorf("logging in at %s/%s%s: %s",
-			p.config.Address, path, l.as, https.Clean(err.Error(), l.secret))
+		refused := hasStatus(err, http.StatusBadRequest, http.StatusForbidden)
+		err = fmt.Errorf("logging in at %s/%s%s: %s", p.config.Address, path, l.as, https.Clean(err.Error(), l.secret))
+		if a := p.config.AppRole; a != nil && refused {
+			until := time.Now().Add(refusedPause)
+			err = fmt.Errorf("%w; the secret ID is invalid, or failed logins have locked the role; to avoid a lockout, "+
+				"the next login waits until %s changes, or until %s", err, a.SecretIDFile, text.Time(until))
+			p.refused.Store(&refusal{l.secret, until, err})
+		}
+		return "", nil, err
 	}
 	if out.Auth.Token == "" {
 		return "", nil, fmt.Errorf("logging in at %s/%s: response contains no token", p.config.Address, path)
@@ -49,10 +70,13 @@ type login struct {
 	secret string // redacted from errors
 }
 
-// credentials reads the files of the configured auth method.
+// credentials reads the files of the configured auth method. It fails for a secret ID that was lately refused.
 func (p *Parent) credentials() (login, error) {
 	if a := p.config.AppRole; a != nil {
 		id, err := readSecret("Vault secret ID file", a.SecretIDFile)
+		if r := p.refused.Load(); r != nil && r.secret == id && time.Now().Before(r.until) {
+			return login{}, r.err
+		}
 		return login{mount: a.Mount, body: map[string]string{"role_id": a.RoleID, "secret_id": id}, secret: id}, err
 	}
 	if c := p.config.Cert; c != nil {

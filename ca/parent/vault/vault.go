@@ -11,8 +11,10 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
+	"net/http"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/chancery-project/chancery/ca/parent"
@@ -61,6 +63,7 @@ type Cert struct {
 type Parent struct {
 	config   Config
 	endpoint *https.Endpoint
+	refused  atomic.Pointer[refusal]
 }
 
 // New validates a config without contacting the server.
@@ -96,7 +99,7 @@ func New(c Config) (*Parent, error) {
 		return nil, errors.New(
 			"kubernetes: role and tokenFile are required, and mount must be a path such as kubernetes")
 	}
-	return &Parent{c, e}, nil
+	return &Parent{config: c, endpoint: e}, nil
 }
 
 // cleanPath rejects paths that would escape /v1/.
@@ -205,6 +208,15 @@ func (p *Parent) call(ctx context.Context, path, token string, in, out any) erro
 		send = p.endpoint.Get
 	}
 	err := send(ctx, c, out)
+	// A standby of Vault Enterprise answers 412 until it knows a new token. Another login would meet the same delay.
+	for wait := time.Second / 8; wait <= 4*time.Second && hasStatus(err, http.StatusPreconditionFailed); wait *= 2 {
+		select {
+		case <-ctx.Done():
+			return err
+		case <-time.After(wait):
+			err = send(ctx, c, out)
+		}
+	}
 	status, ok := errors.AsType[*https.StatusError](err)
 	if !ok {
 		return err
@@ -216,4 +228,9 @@ func (p *Parent) call(ctx context.Context, path, token string, in, out any) erro
 		return err
 	}
 	return fmt.Errorf("%w: %s", err, https.Clean(strings.Join(said.Errors, "; "), token))
+}
+
+func hasStatus(err error, codes ...int) bool {
+	status, ok := errors.AsType[*https.StatusError](err)
+	return ok && slices.Contains(codes, status.Status)
 }

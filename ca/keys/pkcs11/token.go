@@ -21,6 +21,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/internal/lib/backoff"
 )
 
 const (
@@ -112,7 +113,7 @@ func (t *token) open() (*kms.PKCS11, error) {
 	}
 	if code, ok := errors.AsType[p11.Error](err); ok && isPIN(code) {
 		t.refused = state
-		return nil, fmt.Errorf("the token rejected the PIN in %s: %w", t.config.URI.pinSource, err)
+		return nil, fmt.Errorf("the token rejected the PIN in %s: %w; %w", t.config.URI.pinSource, err, backoff.ErrLockout)
 	}
 	return nil, err
 }

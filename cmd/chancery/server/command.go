@@ -2,10 +2,13 @@
 package server
 
 import (
+	"errors"
+
 	"github.com/spf13/cobra"
 
 	"github.com/chancery-project/chancery/cmd/chancery/doctor"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/lib/backoff"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/server"
 )
@@ -16,6 +19,7 @@ func Command() *cobra.Command {
 	var logs cli.LogFlags
 	cmd := &cobra.Command{
 		Use: "server -c FILE", Short: "Run the certificate authority", Args: cli.NoArgs,
+		Long: "Runs the certificate authority.\nExit code: 77 a PKCS#11 token rejected the PIN, 1 another error.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			logger, err := logs.Logger(cmd.ErrOrStderr())
 			if err != nil {
@@ -31,7 +35,11 @@ func Command() *cobra.Command {
 				logger, _ = logs.Logger(stderr) // the flags are valid
 			}
 			settings.SetDoctor(doctor.Inside)
-			return process.Ended(cmd.Context(), server.Serve(cmd.Context(), settings, logger))
+			err = server.Serve(cmd.Context(), settings, logger)
+			if errors.Is(err, backoff.ErrLockout) {
+				return &cli.ExitError{Code: 77, Err: err} // the unit's RestartPreventExitStatus
+			}
+			return process.Ended(cmd.Context(), err)
 		},
 	}
 	cmd.Flags().StringVarP(&file, "config", "c", "", "config file (YAML)")

@@ -2,6 +2,7 @@
 package backoff
 
 import (
+	"errors"
 	"math/rand/v2"
 	"time"
 )
@@ -37,3 +38,6 @@ func (b *Backoff) Reset() { b.failures = 0 }
 func Jitter(d time.Duration, fraction float64) time.Duration {
 	return d + time.Duration(float64(d)*fraction*(2*rand.Float64()-1))
 }
+
+// ErrLockout marks a refused credential that a restart of the process must not try again.
+var ErrLockout = errors.New("further attempts may cause a lockout")

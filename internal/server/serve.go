@@ -1,14 +1,20 @@
 package server
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"log/slog"
 	"os"
 	"runtime"
+	"time"
 
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/process/memlimit"
 )
+
+// startPatience is how long a server lets systemd wait for its readiness. It may be waiting for a parent or an admin.
+const startPatience = 30 * time.Second
 
 // Serve runs a server as the main job of this process, until ctx is canceled.
 func Serve(ctx context.Context, settings *Settings, logger *slog.Logger) error {
@@ -24,11 +30,13 @@ func Serve(ctx context.Context, settings *Settings, logger *slog.Logger) error {
 	memlimit.Declare(s.registry)
 	go memlimit.BoundGarbage(ctx)
 	defer process.SayStopping(ctx, logger)()
-	return s.Run(ctx, func() {
-		if err := process.NotifyReady(); err != nil {
-			logger.Warn("cannot report readiness", "reason", err.Error())
+	go process.NotifyWhenReady(ctx, func() error {
+		if s.wasReady.Load() {
+			return nil
 		}
-	})
+		return cmp.Or(s.ready(), errors.New("the server is starting"))
+	}, startPatience, logger)
+	return s.Run(ctx, nil)
 }
 
 // tuneRuntime tunes the runtime for throughput, as measured by test/bench/csr.

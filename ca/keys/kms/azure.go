@@ -5,12 +5,19 @@ package kms
 import (
 	"context"
 	"crypto"
+	"crypto/ecdsa"
+	"crypto/rsa"
+	"encoding/asn1"
 	"errors"
 	"fmt"
+	"io"
+	"math/big"
 	"net/http"
 	"strings"
+	"time"
 
 	"github.com/Azure/azure-sdk-for-go/sdk/azcore"
+	"github.com/Azure/azure-sdk-for-go/sdk/azcore/policy"
 	"github.com/Azure/azure-sdk-for-go/sdk/azidentity"
 	"github.com/Azure/azure-sdk-for-go/sdk/security/keyvault/azkeys"
 	"go.step.sm/crypto/kms/apiv1"
@@ -21,7 +28,7 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/text/pattern"
 )
 
-// azureService makes keys and signers by go.step.sm/crypto, and deletes keys by a client of its own, which that lacks.
+// azureService makes and finds keys by go.step.sm/crypto. It signs and deletes by a client of its own.
 type azureService struct {
 	vault  *azurekms.KeyVault
 	client *azkeys.Client
@@ -79,14 +86,45 @@ func (s azureService) keyName(ref string) (string, error) {
 }
 
 func (s azureService) open(_ context.Context, ref string) (crypto.Signer, error) {
-	if _, err := s.keyName(ref); err != nil {
+	name, err := s.keyName(ref)
+	if err != nil {
 		return nil, err
 	}
 	key, err := s.vault.CreateSigner(&apiv1.CreateSignerRequest{SigningKey: ref})
 	if err != nil {
 		return nil, azureGone(err)
 	}
-	return key, nil
+	_, version, _ := strings.Cut(ref, "?version=")
+	return azureSigner{key, s.client, name, version}, nil
+}
+
+// azureSigner leaves throttled requests to the pacer. The libraries would repeat them until the health check fails.
+type azureSigner struct {
+	crypto.Signer
+	client        *azkeys.Client
+	name, version string
+}
+
+func (s azureSigner) Sign(_ io.Reader, digest []byte, opts crypto.SignerOpts) ([]byte, error) {
+	family := "RS"
+	if _, is := s.Public().(*ecdsa.PublicKey); is {
+		family = "ES"
+	} else if _, is := opts.(*rsa.PSSOptions); is {
+		family = "PS"
+	}
+	algorithm := azkeys.SignatureAlgorithm(family + strings.TrimPrefix(opts.HashFunc().String(), "SHA-"))
+	ctx, cancel := context.WithTimeout(context.Background(), 15*time.Second)
+	defer cancel()
+	ctx = policy.WithRetryOptions(ctx, policy.RetryOptions{StatusCodes: []int{408, 500, 502, 503, 504}})
+	signed, err := s.client.Sign(ctx, s.name, s.version, azkeys.SignParameters{Algorithm: &algorithm, Value: digest}, nil)
+	if err != nil || family != "ES" {
+		return signed.Result, err
+	}
+	half := len(signed.Result) / 2 // r and s, as in RFC 7518, section 3.4
+	if half != len(digest) {
+		return nil, fmt.Errorf("the %s signature has %d bytes", algorithm, len(signed.Result))
+	}
+	return asn1.Marshal([]*big.Int{new(big.Int).SetBytes(signed.Result[:half]), new(big.Int).SetBytes(signed.Result[half:])})
 }
 
 func (s azureService) destroy(ctx context.Context, ref string) error {

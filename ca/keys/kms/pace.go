@@ -132,7 +132,7 @@ func (u *URI) budget(kt ca.KeyType) float64 {
 	quota := 1000.0
 	switch {
 	case u.attrs["protection-level"] == "hsm":
-		quota = 50
+		quota = 50 // Google's limit is lower, but soft: it refuses requests only under load
 	case u.attrs["hsm"] == "true":
 		quota = 200
 	case u.scheme == "azurekms":

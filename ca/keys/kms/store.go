@@ -15,7 +15,7 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/backoff"
 )
 
-// callTimeout limits each call that creates, finds or deletes a key. go.step.sm/crypto limits signatures to 15 s.
+// callTimeout limits each call that creates, finds or deletes a key. Signatures are limited to 15 s.
 const callTimeout = 30 * time.Second
 
 // settleTimeout limits the wait for a new key. AWS takes up to five minutes to authorize calls by a new key's tags.

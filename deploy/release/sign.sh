@@ -28,7 +28,10 @@ else
 	# Cosign takes any other name for one on Docker Hub.
 	[[ $image =~ ^[^/]*[.:][^/]*/ ]] ||
 		fail "${image%@*} names no registry; set IMAGE_REPOSITORY to the repository to which you pushed the image"
-	cosign sign "${with_key[@]}" --recursive "$image" ||
-		fail "cannot sign $image; Cosign needs a usable key, and the image pushed there with its digest preserved"
+	# By default, Kyverno and policy-controller read only the format of Cosign 2.
+	for new in true false; do
+		cosign sign "${with_key[@]}" --new-bundle-format=$new --recursive "$image" ||
+			fail "cannot sign $image; Cosign needs a usable key, and the image pushed there with its digest preserved"
+	done
 	echo "Signed $image."
 fi

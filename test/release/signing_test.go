@@ -125,6 +125,7 @@ func TestReleaseSignedImage(t *testing.T) {
 	s.refuses(verify, "no signatures found")
 	s.passes(sign)
 	s.passes(verify)
+	s.passes(strings.Replace(verify, "cosign verify", "cosign verify --new-bundle-format=false", 1))
 	s.passes("cosign generate-key-pair --output-key-prefix other")
 	s.refuses(strings.Replace(verify, "cosign.pub", "other.pub", 1), "signature")
 

@@ -62,6 +62,8 @@ jobs:
           archive=oci-archive:chancery_${version}_image.tar image=$(cat "chancery_${version}_image.txt")
           skopeo copy --all --preserve-digests "$archive" "docker://$image"
           cosign sign --yes --recursive "$image"
+          # By default, Kyverno and policy-controller read only the format of Cosign 2.
+          cosign sign --yes --recursive --new-bundle-format=false --use-signing-config=false "$image"
           skopeo copy --all --preserve-digests "$archive" "docker://$IMAGE_REPOSITORY:$version"
       - name: Sign the checksums
         run: cosign sign-blob --yes --bundle SHA256SUMS.sigstore.json SHA256SUMS

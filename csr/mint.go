@@ -28,7 +28,7 @@ func (s *Service) MintJWT(
 	key = new(*key)
 	key.TTL = min(key.TTL, ttl)
 	if source, ok := keys.(audienceLifetimes); ok {
-		key.TTL = min(key.TTL, source.Lifetime(audiences))
+		key.TTL = min(key.TTL, source.Lifetime(audiences, ttl))
 	}
 	token, d := s.signJWT(key, caller{Caller: Caller{Method: "svid mint"}}, id, audiences, now)
 	if d != nil {

@@ -70,9 +70,11 @@ func TestADownstreamClustersTokensReachNoOtherRole(t *testing.T) {
 		parent.Check(parent.requestIssuer("west", "server"))
 		server, key := parent.servers[0], must(ca.GenerateKey(ca.P256))
 		svids := &remote.SVIDs{
-			Settings: must(remote.Parse(remote.Config{
-				Admins: []string{"spiffe://cluster.local/ns/ops/sa/ci"}, Listen: server.settings.Listen,
-			})),
+			Settings: func() *remote.Settings {
+				return must(remote.Parse(remote.Config{
+					Admins: []string{"spiffe://cluster.local/ns/ops/sa/ci"}, Listen: server.settings.Listen,
+				}))
+			},
 			Domain: parent.domain(), Document: server.authority.Document, Revocations: server.distributor.Revoked,
 			Tainted: server.distributor.Tainted, OwnIssuer: server.distributor.OwnIssuer,
 		}

@@ -14,7 +14,7 @@ import (
 func (s *Server) openPodIDs(byName map[string]csr.ClusterConfig) (*podids.Controller, error) {
 	c := s.settings
 	ids := podids.New(podids.Env{
-		Domain: c.domain, Federated: c.federation.Domains(), Rows: s.rows, Profile: c.profile, Names: s.names,
+		Domain: c.domain, Federated: s.federated, Rows: s.rows, Profile: c.profile, Names: s.names,
 		IsAdmin: s.access.svids.Listed, Leader: s.authority.Drives, ActorOf: access.ActorOf, Note: s.notes.Note,
 		TokenTTL: c.jwt.TokenTTL, Issuer: s.authority.Issuer, Logger: s.logger,
 	})

@@ -61,7 +61,7 @@ func mintCommand() *cobra.Command {
 	}
 	f.server.Add(cmd)
 	cli.AddFormat(cmd, &f.format)
-	cli.AddDuration(cmd, &f.ttl, "ttl", 0, "lifetime, at most 1h; profile.maxTTL or jwt.ttl may shorten it (default: 10m)")
+	cli.AddDuration(cmd, &f.ttl, "ttl", 0, "lifetime, at most 1h; profile.maxTTL or jwt.maxTTL may shorten it (default: 10m)")
 	flags := cmd.Flags()
 	flags.StringVar(&f.dir, "write", "", "directory for an X.509-SVID")
 	flags.StringSliceVar(&f.request.DnsNames, "dns-name", nil, "DNS name to add to the certificate (repeatable)")

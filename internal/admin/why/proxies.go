@@ -106,6 +106,9 @@ func (d *diagnosis) checkPrograms() {
 			}
 			seen[failure] = true
 		}
+		for _, assurance := range a.GetAssurances() {
+			d.add("program", Note, "", "%s", assurance)
+		}
 		for _, reason := range a.GetHolds() {
 			status := Note
 			if strings.Contains(reason, board.NeedsAction) {

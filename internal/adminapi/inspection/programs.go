@@ -3,18 +3,23 @@ package inspection
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/chancery-project/chancery/csr/evidence"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
 	"github.com/chancery-project/chancery/internal/api/syncwire"
+	"github.com/chancery-project/chancery/internal/lib/text/human"
 )
 
 // maxWorkloadPrograms limits the failures and the reasons to wait that are listed for one workload.
 const maxWorkloadPrograms = 10
 
-// describePrograms adds the failures of a workload's programs, and why a rotation waits for it.
+// maxAssurances limits the programs that are described for one workload.
+const maxAssurances = 100
+
+// describePrograms adds the probes and failures of a workload's programs, and why a rotation waits for it.
 func (s *Service) describePrograms(w *subject, resp *inspectionv1.InspectWorkloadResponse) {
 	ledger := s.config.Agents.Ledger()
 	for _, f := range ledger.Failures() {
@@ -22,6 +27,11 @@ func (s *Service) describePrograms(w *subject, resp *inspectionv1.InspectWorkloa
 			resp.ProgramFailures = append(resp.ProgramFailures, f.Process+" "+f.Why)
 		}
 	}
+	for _, p := range ledger.Assurances(w.owns) {
+		resp.Assurances = append(resp.Assurances, p.Process+": "+p.Why)
+	}
+	slices.Sort(resp.Assurances)
+	resp.Assurances = human.First(resp.Assurances, maxAssurances)
 	state := s.config.Document().Of(s.config.Domain)
 	if state == nil || state.Rotation == nil || state.Goal().Shown {
 		return

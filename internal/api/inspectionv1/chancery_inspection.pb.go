@@ -1112,8 +1112,10 @@ type InspectWorkloadResponse struct {
 	Holds    []string `protobuf:"bytes,16,rep,name=holds,proto3" json:"holds,omitempty"`
 	// The failures of its programs.
 	ProgramFailures []string `protobuf:"bytes,17,rep,name=program_failures,json=programFailures,proto3" json:"program_failures,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// What shows that each of its programs uses new roots, such as a probe.
+	Assurances    []string `protobuf:"bytes,18,rep,name=assurances,proto3" json:"assurances,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *InspectWorkloadResponse) Reset() {
@@ -1261,6 +1263,13 @@ func (x *InspectWorkloadResponse) GetHolds() []string {
 func (x *InspectWorkloadResponse) GetProgramFailures() []string {
 	if x != nil {
 		return x.ProgramFailures
+	}
+	return nil
+}
+
+func (x *InspectWorkloadResponse) GetAssurances() []string {
+	if x != nil {
+		return x.Assurances
 	}
 	return nil
 }
@@ -2475,7 +2484,7 @@ const file_chancery_inspection_proto_rawDesc = "" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x10\n" +
 	"\x03pod\x18\x03 \x01(\tR\x03pod\x12\x18\n" +
-	"\amachine\x18\x04 \x01(\tR\amachine\"\xb6\x05\n" +
+	"\amachine\x18\x04 \x01(\tR\amachine\"\xd6\x05\n" +
 	"\x17InspectWorkloadResponse\x12\x18\n" +
 	"\areplica\x18\x01 \x01(\tR\areplica\x12.\n" +
 	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x1b\n" +
@@ -2494,7 +2503,10 @@ const file_chancery_inspection_proto_rawDesc = "" +
 	"\venforcement\x18\x0e \x01(\fR\venforcement\x12\x1a\n" +
 	"\brotation\x18\x0f \x01(\tR\brotation\x12\x14\n" +
 	"\x05holds\x18\x10 \x03(\tR\x05holds\x12)\n" +
-	"\x10program_failures\x18\x11 \x03(\tR\x0fprogramFailures\"\xed\x03\n" +
+	"\x10program_failures\x18\x11 \x03(\tR\x0fprogramFailures\x12\x1e\n" +
+	"\n" +
+	"assurances\x18\x12 \x03(\tR\n" +
+	"assurances\"\xed\x03\n" +
 	"\fInspectedPod\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x18\n" +
 	"\awatched\x18\x02 \x01(\bR\awatched\x12\x1f\n" +

@@ -132,10 +132,10 @@ func (k *Cluster) compare(p *podwatch.Pod) (changes []string, _ error) {
 	if served > 1 {
 		add("may get another default ID: that of the oldest ClusterSPIFFEID comes first")
 	}
-	if gained := lacking(k.env.Federated, federated); gained != nil {
+	if gained := lacking(k.env.Federated(), federated); gained != nil {
 		add("gains the bundles of %s", strings.Join(gained, ", "))
 	}
-	if lost := lacking(federated, k.env.Federated); lost != nil {
+	if lost := lacking(federated, k.env.Federated()); lost != nil {
 		add("loses the bundles of %s; add them to the server's `federation`", strings.Join(lost, ", "))
 	}
 	return changes, nil

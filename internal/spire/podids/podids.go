@@ -27,7 +27,7 @@ import (
 // Env is what a Controller needs from the server.
 type Env struct {
 	Domain    trust.Domain // the key of the lineage
-	Federated []trust.Domain
+	Federated func() []trust.Domain
 	Rows      *rows.Table
 	Profile   *ca.Profile
 	TokenTTL  func() time.Duration // the longest that an object may choose; 0 if JWT-SVIDs are not enabled

@@ -74,7 +74,7 @@ func (k *Cluster) conditionOf(o *podid.Object, t tally) metav1.Condition {
 	}
 	if len(o.FederatesWith) > 0 {
 		c.Message += ". federatesWith has no effect: every pod gets the bundles of the server's `federation`"
-		if missing := lacking(o.FederatesWith, k.env.Federated); missing != nil {
+		if missing := lacking(o.FederatesWith, k.env.Federated()); missing != nil {
 			c.Message += ", which lacks " + strings.Join(missing, ", ")
 			if c.Status == metav1.ConditionTrue {
 				c.Status, c.Reason = metav1.ConditionFalse, "NotFederated"

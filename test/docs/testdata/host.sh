@@ -18,6 +18,10 @@ systemctl() {
 		wait "$(cat "$HOST/$name.pid")"
 		return
 	fi
+	if [ "$1" = reload ]; then
+		kill -HUP "$(cat "$HOST/$name.pid")"
+		return
+	fi
 	local socket=$HOST/$name.notify listener=
 	if grep -qx Type=notify "$UNITS/chancery-$name.service"; then
 		rm -f "$socket"

@@ -5,6 +5,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -30,9 +31,7 @@ func issuerInvalid(doc *document.Document, td trust.Domain, now time.Time) bool 
 func checkValidity(i *ca.Issuer, now time.Time) error {
 	from := i.Certificate().NotBefore
 	for _, c := range i.Chain() {
-		if c.NotBefore.After(from) {
-			from = c.NotBefore
-		}
+		from = clock.Later(from, c.NotBefore)
 	}
 	return pki.CheckPeriod("the issuer's chain", from, i.NotAfter(), now)
 }

@@ -26,6 +26,7 @@ import (
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/ca/store"
+	"github.com/chancery-project/chancery/internal/lib/notify"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -421,10 +422,7 @@ func (a *Keeper) Mind(ctx context.Context) {
 }
 
 func (a *Keeper) wakeReconcile() {
-	select {
-	case a.wake <- struct{}{}:
-	default:
-	}
+	notify.Wake(a.wake)
 }
 
 // warnEvery is the interval between warnings about an issuer that only an admin can renew.

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/chancery-project/chancery/internal/lib/notify"
 )
 
 const (
@@ -185,10 +187,7 @@ func (h *Health) check(ctx context.Context, k Watched, v *verdict) {
 		h.seconds.WithLabelValues(k.Name).Set(took.Seconds())
 		h.judge(k.Name, v, err)
 	}
-	select {
-	case h.wake <- struct{}{}:
-	default:
-	}
+	notify.Wake(h.wake)
 }
 
 // judge records a result and logs it if it changed. Caller holds mu.

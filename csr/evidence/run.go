@@ -13,6 +13,7 @@ import (
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/lib/clock"
+	"github.com/chancery-project/chancery/internal/lib/notify"
 )
 
 const (
@@ -158,9 +159,7 @@ func (l *Ledger) announceLater(notAfter time.Time) bool {
 		}
 		ahead := l.nextMaxNotAfter(now)
 		l.config.Board.Vouch(func(e *board.Evidence) {
-			if ahead.After(e.Ahead) {
-				e.Ahead = ahead
-			}
+			e.Ahead = clock.Later(e.Ahead, ahead)
 		})
 		l.config.Board.Hurry()
 	}
@@ -321,10 +320,7 @@ func (l *Ledger) touch() {
 	if l.dirty.Load() || l.dirty.Swap(true) {
 		return
 	}
-	select {
-	case l.touched <- struct{}{}:
-	default:
-	}
+	notify.Wake(l.touched)
 }
 
 // rest returns the minimum time between two scans. The caller holds mu.
@@ -475,9 +471,7 @@ func (l *Ledger) close() {
 	}
 	if !signing {
 		e.Ahead = time.Unix(max(l.latestExpiry(now).Unix(), now.Unix()), 0).UTC()
-		if l.previous.ahead.After(e.Ahead) {
-			e.Ahead = l.previous.ahead
-		}
+		e.Ahead = clock.Later(e.Ahead, l.previous.ahead)
 		if err := l.save(now); err != nil {
 			l.config.Logger.Warn("cannot save the consumers; after the restart, rotations may wait for longer",
 				"reason", err.Error())

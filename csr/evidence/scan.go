@@ -10,6 +10,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/text"
 )
 
@@ -365,14 +366,10 @@ func (l *Ledger) fitToRecord(e *board.Evidence, sample []board.Laggard, a *targe
 	if !l.inherits() && l.previous.unlisted.After(lost) {
 		lost = l.previous.unlisted
 	}
-	if l.previous.lost.After(lost) {
-		lost = l.previous.lost
-	}
+	lost = clock.Later(lost, l.previous.lost)
 	if len(e.Behind) > behind {
 		for _, b := range e.Behind[behind:] {
-			if b.Until.After(lost) {
-				lost = b.Until
-			}
+			lost = clock.Later(lost, b.Until)
 		}
 		e.Behind = slices.Clone(e.Behind[:behind])
 	}

@@ -19,6 +19,7 @@ import (
 	"github.com/chancery-project/chancery/ca/checkup"
 	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/state/stores"
 )
 
@@ -62,10 +63,8 @@ func (d *Replicas) Run(ctx context.Context) error {
 	for {
 		d.note(d.config.Authority.Document().Version)
 		d.Problems()
-		select {
-		case <-ctx.Done():
+		if !clock.Await(ctx, ticker.C) {
 			return nil
-		case <-ticker.C:
 		}
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/infile"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/trust"
@@ -114,10 +115,8 @@ func watchLabels(
 	logged := ""
 	var before, next map[string]string
 	for {
-		select {
-		case <-ctx.Done():
+		if !clock.Await(ctx, ticker.C) {
 			return nil
-		case <-ticker.C:
 		}
 		var err error
 		before = next

@@ -9,6 +9,8 @@ import (
 	"os"
 	"strings"
 	"time"
+
+	"github.com/chancery-project/chancery/internal/lib/clock"
 )
 
 // notifySocketEnv is set by systemd for a unit with Type=notify.
@@ -43,10 +45,8 @@ func NotifyWhenReady(ctx context.Context, ready func() error, patience time.Dura
 			notify(fmt.Sprintf("not ready: %.500s", err))
 			pause = time.Second
 		}
-		select {
-		case <-ctx.Done():
+		if !clock.Sleep(ctx, pause) {
 			return
-		case <-time.After(pause):
 		}
 	}
 }

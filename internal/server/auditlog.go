@@ -14,6 +14,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/internal/health"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/process"
 )
@@ -21,14 +22,7 @@ import (
 // RetryAuditLog probes a failed audit log by writing to it. A server that is not ready gets no requests, so nothing
 // else would show that the disk has space again. A hung disk blocks only this function.
 func RetryAuditLog(ctx context.Context, log *audit.Log, logger *slog.Logger) {
-	ticker := time.NewTicker(time.Second)
-	defer ticker.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-ticker.C:
-		}
+	for range clock.Ticks(ctx, time.Second) {
 		if log.Err() != nil && log.Append(audit.Record{
 			Event: audit.Started, Detail: "the audit log is writable again",
 		}) == nil {

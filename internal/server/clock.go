@@ -67,10 +67,8 @@ func (s *core) watchClock(ctx context.Context) error {
 			s.logger.Info("root rotations and the deletion of expired data wait for now", "reason", doubt.Why)
 		}
 		objected, doubted = err != nil, doubt.Ahead > 0
-		select {
-		case <-ctx.Done():
+		if !clock.Await(ctx, ticker.C) {
 			return nil
-		case <-ticker.C:
 		}
 		s.readStoreClock(ctx)
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/internal/kube/clusters"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 )
 
 // ReadinessConfig configures WatchReadiness.
@@ -65,10 +66,8 @@ func WatchReadiness(ctx context.Context, c ReadinessConfig) {
 			c.Logger.Warn("not ready", "reason", err.Error())
 		}
 		was = err
-		select {
-		case <-ctx.Done():
+		if !clock.Await(ctx, ticker.C) {
 			return
-		case <-ticker.C:
 		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/replica"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 )
 
 // A server that has missed a recovery still signs with the stolen keys, and its agents would never leave it. So it
@@ -30,14 +31,7 @@ func (s *Server) serveUntilRetired(ctx context.Context) error {
 }
 
 func (s *Server) awaitRetirement(ctx context.Context) {
-	ticker := time.NewTicker(time.Second)
-	defer ticker.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-ticker.C:
-		}
+	for range clock.Ticks(ctx, time.Second) {
 		if _, why := s.authority.Fresh(); errors.Is(why, replica.ErrSuperseded) {
 			s.retired.Store(new(fmt.Errorf("%w, so this server has closed its port; after a recovery, copy the "+
 				"sealing key from a recovered server to %s, and restart this one", replica.ErrSuperseded,

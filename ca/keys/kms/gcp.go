@@ -18,6 +18,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/text/pattern"
 )
 
@@ -71,10 +72,8 @@ func (s gcpService) create(ctx context.Context, kt ca.KeyType) (string, error) {
 		case v.GetState() != kmspb.CryptoKeyVersion_PENDING_GENERATION:
 			return "", fmt.Errorf("%s is in state %s", version, v.GetState())
 		}
-		select {
-		case <-ctx.Done():
+		if !clock.Sleep(ctx, gcpPoll) {
 			return "", fmt.Errorf("waiting until %s can be used: %w", version, ctx.Err())
-		case <-time.After(gcpPoll):
 		}
 	}
 }

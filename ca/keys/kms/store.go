@@ -13,6 +13,7 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/internal/lib/backoff"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 )
 
 // callTimeout limits each call that creates, finds or deletes a key. Signatures are limited to 15 s.
@@ -227,10 +228,8 @@ func untilSettled(ctx context.Context, f func() error) error {
 		if !errors.Is(err, keys.ErrNotFound) && !errors.Is(err, keys.ErrThrottled) && !errors.Is(err, errUnsettled) {
 			return err
 		}
-		select {
-		case <-ctx.Done():
+		if !clock.Sleep(ctx, retry.Next()) {
 			return err
-		case <-time.After(retry.Next()):
 		}
 	}
 }

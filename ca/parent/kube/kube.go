@@ -28,6 +28,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/parent/https"
 	"github.com/chancery-project/chancery/internal/lib/backoff"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -100,10 +101,8 @@ func (p *Parent) Sign(ctx context.Context, der []byte) ([]*x509.Certificate, err
 			}
 			last = err
 		}
-		select {
-		case <-ctx.Done():
+		if !clock.Sleep(ctx, poll.Next()) {
 			return nil, p.failed(ctx, where, "waiting for the request", ctx.Err(), last)
-		case <-time.After(poll.Next()):
 		}
 	}
 }

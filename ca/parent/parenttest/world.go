@@ -30,6 +30,7 @@ import (
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/parent/renewal"
 	castore "github.com/chancery-project/chancery/ca/store"
+	"github.com/chancery-project/chancery/internal/lib/notify"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -312,10 +313,7 @@ func (p *Peer) Fault() Fault {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.fault == Hanging {
-		select {
-		case p.hung <- struct{}{}:
-		default:
-		}
+		notify.Wake(p.hung)
 	}
 	return p.fault
 }

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/text"
 )
 
@@ -31,10 +32,8 @@ func (p *Parent) Maintain(ctx context.Context, report func(error)) {
 		if left := time.Until(l.due); left > 0 {
 			wait = min(wait, left)
 		}
-		select {
-		case <-ctx.Done():
+		if !clock.Sleep(ctx, wait) {
 			return
-		case <-time.After(wait):
 		}
 	}
 }

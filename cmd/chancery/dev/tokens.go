@@ -17,6 +17,7 @@ import (
 	"github.com/go-jose/go-jose/v4/jwt"
 
 	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/infile"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/trust"
@@ -147,10 +148,8 @@ func (t *tokens) keepFile(ctx context.Context, path, account string, logger *slo
 		return err
 	}
 	for {
-		select {
-		case <-ctx.Done():
+		if !clock.Await(ctx, ticker.C) {
 			return nil
-		case <-ticker.C:
 		}
 		if err := t.writeFile(path, account); err != nil {
 			logger.Warn("failed to refresh the token file", "reason", err.Error())

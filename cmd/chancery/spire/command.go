@@ -13,6 +13,7 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/api/spirev1"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/spire/spireapi"
 	"github.com/chancery-project/chancery/trust"
@@ -128,10 +129,8 @@ type step func(context.Context, *spirev1.FollowedStatus) (*spirev1.FollowedStatu
 func (o *options) keepUp(cmd *cobra.Command, next step) error {
 	ctx, failure := cmd.Context(), ""
 	for {
-		select {
-		case <-ctx.Done():
+		if !clock.Sleep(ctx, watchEvery) {
 			return nil
-		case <-time.After(watchEvery):
 		}
 		st, err := o.status(ctx)
 		if err == nil && !st.GetFollowing() {

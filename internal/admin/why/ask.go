@@ -13,6 +13,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 )
 
 const (
@@ -50,10 +51,8 @@ func Run(
 		if report := Diagnose(facts); last || !(report.Settling || report.agentAbsent) {
 			return report, nil
 		}
-		select {
-		case <-ctx.Done():
+		if !clock.Sleep(ctx, settleTime) {
 			return Report{}, ctx.Err()
-		case <-time.After(settleTime):
 		}
 	}
 }

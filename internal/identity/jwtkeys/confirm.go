@@ -7,6 +7,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 )
 
 const (
@@ -78,9 +79,7 @@ func (c *Controller) confirmKeys(s *document.DomainState, delivered string) (cha
 			continue
 		}
 		k.Replicas, changed = append(k.Replicas, self), true
-		if until.After(k.Until) {
-			k.Until = until
-		}
+		k.Until = clock.Later(k.Until, until)
 	}
 	return changed
 }

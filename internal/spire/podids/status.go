@@ -13,6 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/spire/podid"
 )
@@ -97,10 +98,8 @@ func (k *Cluster) report(ctx context.Context) {
 	var conditions map[*podid.Object]metav1.Condition
 	var sent map[*podid.Object]written
 	for pause := surveyInterval; ; {
-		select {
-		case <-ctx.Done():
+		if !clock.Sleep(ctx, pause) {
 			return
-		case <-time.After(pause):
 		}
 		pause = surveyInterval
 		epoch, err := k.Epoch()

@@ -29,6 +29,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/lib/pki/endorsement"
 	"github.com/chancery-project/chancery/internal/process"
@@ -126,11 +127,7 @@ func (r *relation) pool() (*x509.CertPool, error) {
 	if err != nil {
 		return nil, fmt.Errorf("roots %s: %w", r.roots, err)
 	}
-	pool := x509.NewCertPool()
-	for _, c := range certs {
-		pool.AddCert(c)
-	}
-	return pool, nil
+	return pki.Pool(certs), nil
 }
 
 // Listen opens the address of the bundle endpoint, if there is one, so that one in use is an error before anything
@@ -315,15 +312,8 @@ func describe(b *spiffebundle.Bundle) string {
 
 // dropLeft removes fetched bundles that are no longer configured. Imported ones stay until an admin forgets them.
 func (d *Controller) dropLeft(ctx context.Context) error {
-	ticker := time.NewTicker(leaveEvery)
-	defer ticker.Stop()
 	var driving time.Time
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-ticker.C:
-		}
+	for range clock.Ticks(ctx, leaveEvery) {
 		switch {
 		case !d.config.Authority.Drives():
 			driving = time.Time{}
@@ -333,6 +323,7 @@ func (d *Controller) dropLeft(ctx context.Context) error {
 			d.drop(ctx, maps.Keys(d.known().foreign), d.config.Authority.Drive)
 		}
 	}
+	return nil
 }
 
 // drop removes the fetched bundles of some trust domains, unless they are configured.

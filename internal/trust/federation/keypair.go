@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/infile"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/lib/text"
@@ -89,10 +90,8 @@ func (k *keyPair) run(ctx context.Context) {
 	defer ticker.Stop()
 	was := k.current.Load()
 	for {
-		select {
-		case <-ctx.Done():
+		if !clock.Await(ctx, ticker.C) {
 			return
-		case <-ticker.C:
 		}
 		err := k.read()
 		if before := k.err(); err != nil && (before == nil || before.Error() != err.Error()) {

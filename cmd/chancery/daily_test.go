@@ -109,7 +109,7 @@ func TestTeamSeesOnlyItsOwnHealth(t *testing.T) {
 
 	_, port, _ := strings.Cut(s.metrics, ":") // it does not speak TLS
 	sam.expect(fmt.Sprint("registration create --id /shop/web --machine shop-1 --probe ", port, " --selector uid:", os.Getuid()), 0, "")
-	sam.await("svid list", "/shop/web")
+	sam.await("svid fetch --socket "+s.path("shop-1.sock"), "/shop/web")
 	s.start("svid", "watch", "--id", "/shop/web", "--write", "web", "--socket", s.path("shop-1.sock"))
 	sam.await("status", `machine shop-1.*`+port)
 	own.kill()

@@ -121,6 +121,9 @@ func send(
 	return resp, delivery, err
 }
 
+// keyCompromise is the name in RFC 5280 for what `chancery rotate` calls compromised.
+const keyCompromise = "keyCompromise"
+
 // options holds the flags of `chancery revoke`.
 type options struct {
 	before, node, reason string
@@ -156,8 +159,8 @@ func (a *options) request(args []string, now time.Time) (*chanceryv1.RevokeReque
 		p.IssuedBefore = timestamppb.New(t)
 	}
 	p.Node = a.node
-	if a.reason == adminapi.Compromised { // the word of `chancery rotate`
-		a.reason = "keyCompromise"
+	if a.reason == adminapi.Compromised {
+		a.reason = keyCompromise
 	}
 	if a.wait < 0 {
 		return nil, fmt.Errorf("--wait %s is negative; use 0s to 30s", a.wait)

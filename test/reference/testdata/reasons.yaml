@@ -433,6 +433,12 @@ sections:
   - code: OUT_OF_SCOPE
     cause: A value is outside the caller's [scopes](scopes.md), or others also use the machine or group.
     remedy: Use the scope's names, or ask an admin.
+  - code: AFFECTS_TEAM
+    cause: A change would [lock a team out](scopes.md#shared-machines), or prune its registrations.
+    remedy: Answer the command's question.
+  - code: MINT_REFUSED
+    cause: The ID is revoked, or belongs to an admin, a server, an agent or a broker.
+    remedy: Mint another ID.
   - code: ENTRY_UNSUPPORTED
     cause: An entry that was exported from SPIRE has no equivalent.
     remedy: Change the entry, or apply the others with `--skip-unsupported`.

@@ -98,7 +98,7 @@ func exitCodesInSource(t *testing.T) exitCodes {
 
 func TestExitCodesAreDocumented(t *testing.T) {
 	documented, inHelp := documentedExitCodes(t), exitCodes{}
-	number := regexp.MustCompile(`\b\d\b`)
+	number := regexp.MustCompile(`\b(\d|77)\b`)
 	for name, cmd := range leafCommands() {
 		_, text, _ := strings.Cut(strings.ToLower(strings.ReplaceAll(cmd.Long, "\n", " ")), "exit code")
 		inHelp.add(name, number.FindAllString(text, -1)...)

@@ -390,16 +390,17 @@ func TestLogsOfSeveralReplicasFromALaptop(t *testing.T) {
 		t.Errorf("doctor: %+v", o)
 	}
 	one := " --admin tls://" + first.adminAddress()
-	if o := viewer.run("doctor" + one); !strings.Contains(o.stderr, "replicas were not checked: ca-2") {
-		t.Errorf("doctor of one replica: %+v", o)
-	}
+	viewer.await("doctor"+one, `checks ran on the server \(replica ca-2\)`)
 	viewer.expect("status", 0,
 		`^replicas +2 of 2 answered, 2 ready(?s:.*)^agents +1 connected, \d with the latest roots and CRLs$`)
-	viewer.expect("status"+one, 0, `\ANo findings so far(?s:.*)^unknown +the health and the agents of replica ca-2`)
+	viewer.expect("status"+one, 0, `^replicas +2 of 2 answered`)
+	viewer.expect("log search "+serial+one, 0, ` issued `+serial)
 
 	const unasked = `INCOMPLETE: .*replica ca-2 was not asked`
-	viewer.expect("log search "+serial+" --admin tls://"+first.adminAddress(), 2, unasked)
 	stopping.stop()
+	viewer.await("doctor"+one, "replicas were not checked: ca-2")
+	viewer.expect("status"+one, 0, `\ANo findings so far(?s:.*)^unknown +the health and the agents of replica ca-2`)
+	viewer.expect("log search "+serial+one, 2, unasked)
 	viewer.expect("status", 2, `^warning +replica.unreachable +replica ca-2 did not answer`)
 	for _, line := range []string{"search " + serial, "prove " + serial, "verify", "events", "audit --against agents"} {
 		viewer.expect("log "+line, 2, unasked)

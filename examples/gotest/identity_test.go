@@ -1,4 +1,5 @@
 // This example gives identities to your own Go tests. It needs only the chancery binary and go-spiffe.
+
 package gotest
 
 import (

@@ -27,6 +27,7 @@ var direct = map[string]string{
 	"internal/admin/client/dial.go":            "its callers supply the dialer",
 	"internal/admin/client/socket.go":          localSocket,
 	"internal/admin/client/with.go":            localSocket,
+	"internal/adminapi/relay/relay.go":         "other replicas, at addresses that no config names for NO_PROXY",
 	"internal/lib/tlsprobe/probe.go":           ownHost,
 	"internal/admin/doctor/agent.go":           ownHost,
 	"internal/admin/doctor/capacity.go":        ownHost,

@@ -21,6 +21,7 @@ const (
 // rpm.
 func TestReleasePackages(t *testing.T) {
 	d := openDist(t)
+	scheduleBackups := commands(t, "guides/production.md", "Schedule backups")[0]
 	for format, commands := range map[string]struct{ install, reinstall, remove string }{
 		"deb": {"apt-get install -y", "apt-get install -y --reinstall", "apt-get purge -y chancery"},
 		"rpm": {"rpm --nodeps --install", "rpm --nodeps --reinstall", "rpm --erase chancery"},
@@ -42,7 +43,7 @@ func TestReleasePackages(t *testing.T) {
 
 			t.Log("backups")
 			m.sh("touch -d yesterday $(seq -f /var/backups/chancery/backup-old-%g.json 50)")
-			m.sh(commands(t, "guides/production.md", "Schedule backups")[0])
+			m.sh(scheduleBackups)
 			m.await("ls /var/backups/chancery | wc -l", "48")
 			m.expect("chancery state import --dry-run /var/backups/chancery/backup-2*"+config, "The export is valid")
 			m.expect("chancery doctor | grep -c 'no backup' || true", "0")

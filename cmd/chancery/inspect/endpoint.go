@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/outbound"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -33,17 +34,22 @@ func endpointOf(arg string) string {
 
 // fetchChain returns the certificates of an endpoint as PEM, even if it then asks for a client's. It sends no data.
 func fetchChain(ctx context.Context, address string) (chain []byte, _ error) {
-	dialer := tls.Dialer{NetDialer: &net.Dialer{Timeout: dialTimeout}, Config: &tls.Config{
-		InsecureSkipVerify: true,
+	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+	defer cancel()
+	raw, err := outbound.New().Dial(ctx, "tcp", address)
+	if err != nil {
+		return nil, err
+	}
+	name, _, _ := net.SplitHostPort(address)
+	conn := tls.Client(raw, &tls.Config{
+		ServerName: name, InsecureSkipVerify: true,
 		VerifyConnection: func(cs tls.ConnectionState) error {
 			chain = trust.EncodeCertificates(cs.PeerCertificates...)
 			return nil
 		},
-	}}
-	conn, err := dialer.DialContext(ctx, "tcp", address)
-	if err == nil {
-		conn.Close()
-	} else if chain == nil {
+	})
+	defer conn.Close()
+	if err := conn.HandshakeContext(ctx); chain == nil {
 		return nil, fmt.Errorf("no TLS handshake with %s: %w", address, err)
 	}
 	return chain, nil

@@ -63,7 +63,8 @@ func (a *applyFlags) run(cmd *cobra.Command) error {
 		}
 		q.PrunePrefixes = append(q.PrunePrefixes, path)
 	}
-	if a.files, err = expand(a.files); err != nil {
+	a.files, err = expand(a.files)
+	if err != nil {
 		return fmt.Errorf("registration apply: %w", err)
 	}
 	f, err := a.read(cmd.InOrStdin(), parents)

@@ -41,6 +41,10 @@ func moveCommand() *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("state move: %w", err)
 			}
+			if ask.format == "json" {
+				return process.WriteJSON(cmd.OutOrStdout(),
+					map[string]string{"from": old.Place().String(), "to": to.Place().String()})
+			}
 			fmt.Fprintf(cmd.OutOrStdout(), "Moved the state to %s. Give every server the new config, and start them.\n"+
 				"Then delete %s, which still has the sealed keys.\n", to.Place(), old.Place())
 			return nil
@@ -50,6 +54,7 @@ func moveCommand() *cobra.Command {
 	cmd.Flags().StringVar(&from, "from", "", "config file of the same server, with the old store")
 	cmd.Flags().StringSliceVar(&ask.stopped, "stopped", nil,
 		"name of a replica that was seen recently but is known to be stopped")
+	cli.AddFormat(cmd, &ask.format)
 	return cmd
 }
 
@@ -117,7 +122,8 @@ func (r *restoring) successor(ctx context.Context) (*document.Document, error) {
 
 // openEmpty opens or creates a store without a document.
 func (r *restoring) openEmpty(ctx context.Context) (err error) {
-	if r.dirs, err = r.planFiles(); err != nil {
+	r.dirs, err = r.planFiles()
+	if err != nil {
 		return err
 	}
 	return r.withStore(ctx, func(st store.Document) error {

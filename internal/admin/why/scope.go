@@ -41,7 +41,7 @@ func RunScope(ctx context.Context, all *adminclient.Replicas) (reports []Report,
 	}
 	slices.SortFunc(holders, func(a, b holder) int { return cmp.Compare(a.cluster+" "+a.name, b.cluster+" "+b.name) })
 	if holders = slices.Compact(holders); len(holders) > maxInScope {
-		unknown = append(unknown, fmt.Sprintf("%d more machines and pods; ask `chancery why` about each",
+		unknown = append(unknown, fmt.Sprintf("%d more machines and pods; ask `chancery why NAME` about each",
 			len(holders)-maxInScope))
 	}
 	reports = make([]Report, min(len(holders), maxInScope))

@@ -112,7 +112,8 @@ func (m *Minter) certificate(ctx context.Context, r ca.Request) (_ *accessv1.Min
 	c := m.Access.config
 	var calls *evidence.Calls
 	issuer := evidence.Enter(c.Ledger, func() (issuer *ca.Issuer, _ *evidence.Calls) {
-		if issuer, r.ID, err = c.IssuerFor(r.ID); err == nil {
+		issuer, r.ID, err = c.IssuerFor(r.ID)
+		if err == nil {
 			calls = c.Ledger.Calls(issuer.SKI(), issuer.Bundle().Generation())
 		}
 		return issuer, calls

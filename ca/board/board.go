@@ -94,6 +94,7 @@ type Board struct {
 	last    func()            // see Last
 	stopped string            // for Evidence.stopped
 	address string            // for Evidence.addresses
+	digests string            // for Evidence.config
 	twin    time.Time         // when another process's note was found in place of ours; zero: never
 	twinSum [sha256.Size]byte // of that note
 }
@@ -511,6 +512,7 @@ func (b *Board) write(ctx context.Context, beat bool) error {
 	n := b.own
 	n.Evidence.stopped = b.stopped
 	n.Evidence.addresses = b.address
+	n.Evidence.config = b.digests
 	b.mu.Unlock()
 	n.Evidence.ZtunnelDomain = b.config.ZtunnelDomain
 	data, shown, err := b.encode(&n)

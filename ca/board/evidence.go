@@ -57,6 +57,7 @@ type Evidence struct {
 
 	stopped   string // not empty in the last record of a process; the Board sets it in what it writes
 	addresses string // see Board.SetAddresses
+	config    string // see Board.SetConfig
 }
 
 // Behind is a consumer that has not reached the goal.

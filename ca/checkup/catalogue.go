@@ -460,6 +460,8 @@ var Catalogue = slices.Concat([]Entry{
 			"write to the store."},
 	{"config.unapplied", warns, "The server runs with other settings than its config file has.",
 		"Reload or restart the server, as the finding says. `systemctl reload chancery-server` or SIGHUP reloads it."},
+	{"config.differs", warns, "The replicas trust different people or domains. An admin whom only one lists still has access.",
+		"Give every server the same value of the named key, and reload each."},
 	{"config.invalid", warns, "The server cannot use its config file. A reload changes nothing, and a restart would fail.",
 		"Correct the file, and reload the server."},
 	{"config.blank", warns, "A key of the server's config has no value, so its default applies.",

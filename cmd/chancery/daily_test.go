@@ -101,6 +101,7 @@ func TestTeamSeesOnlyItsOwnHealth(t *testing.T) {
 	sam.await("why shop-1", "Server and agent agree")
 	sam.expect("why /machine/shop-1", 0, "is in use")
 	sam.expect("why bank-1", 1, "outside your scope")
+	sam.expect("why /machine/bank-1", 1, "outside your scope")
 	sam.expect("why foo/other", 1, "outside your scope")
 	sam.expect("why bank/web", 1, "outside your scope")
 	if o := sam.expect("status -o json", 0, `(?s)machine shop-1.*pod foo/`); strings.Contains(o.stdout, "bank") {
@@ -114,6 +115,8 @@ func TestTeamSeesOnlyItsOwnHealth(t *testing.T) {
 	sam.await("status", `machine shop-1.*`+port)
 	own.kill()
 	sam.await("status", `^warning +scope.unhealthy +machine shop-1 .*agent`)
+	local.expect("registration create --id /monitoring --machine shop-1 --selector uid:1", 0, "")
+	sam.expect("status", 2, "shop-1 is also used outside your scope")
 }
 
 func TestRegistrationsFromADirectory(t *testing.T) {
@@ -231,6 +234,12 @@ func TestAuditStdoutNeverStopsIssuance(t *testing.T) {
 	s.trusts()
 	local.expect("status", 0, "")
 	pipe.Close()
-	local.await("status", `audit-log.gap .* lacks audit records: \d+ since`)
+	local.await("status", `audit-log.gap .* lacks audit records: \d+`)
 	s.trusts()
+	pkitest.Must(0, server.Process.Signal(syscall.SIGTERM))
+	pkitest.Must(0, server.Wait())
+	next := s.serve()
+	s.until("the next process tells its reader", func() bool { return strings.Contains(next.out.String(), `"event":"gap"`) },
+		next.out.String)
+	local.expect("status", 2, "audit-log.gap")
 }

@@ -6,6 +6,7 @@ import (
 	"io"
 	"os/signal"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -22,32 +23,38 @@ const (
 // LossyWriter passes whole lines to a writer that may block or fail, and never does either itself. Where it has dropped
 // lines, it writes a JSON record with their number.
 type LossyWriter struct {
-	out io.Writer
+	out    io.Writer
+	untold atomic.Int64 // lines that the reader has neither got nor been told of
 
 	mu       sync.Mutex // guards the rest
 	queue    []byte
-	overflow uint64        // lines that were dropped after those in queue
+	overflow int64         // lines that were dropped after those in queue
 	writing  chan struct{} // closed when drain returns; nil while it does not run
-	dropped  uint64
+	dropped  int64
 	lastDrop time.Time
 
-	gap uint64 // dropped lines that the reader has not been told of; owned by drain
+	gap int64 // dropped lines that the reader has not been told of; owned by drain
 }
 
-// NewLossyWriter returns a writer to out. From then on, a closed pipe no longer ends the process.
-func NewLossyWriter(out io.Writer) *LossyWriter {
+// NewLossyWriter returns a writer to out. It counts the lines that an earlier process has left as dropped. From then
+// on, a closed pipe no longer ends the process.
+func NewLossyWriter(out io.Writer, left int64) *LossyWriter {
 	signal.Ignore(syscall.SIGPIPE)
-	return &LossyWriter{out: out}
+	w := &LossyWriter{out: out, gap: left}
+	w.untold.Store(left)
+	w.countDropped(left)
+	return w
 }
 
 // Write queues or drops lines.
 func (w *LossyWriter) Write(lines []byte) (int, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	n := int64(bytes.Count(lines, []byte("\n")))
+	w.untold.Add(n)
 	if len(w.queue) < maxQueuedOutput {
 		w.queue = append(w.queue, lines...)
 	} else {
-		n := uint64(bytes.Count(lines, []byte("\n")))
 		w.overflow += n
 		w.countDropped(n)
 	}
@@ -59,7 +66,7 @@ func (w *LossyWriter) Write(lines []byte) (int, error) {
 }
 
 // countDropped must be called with mu held.
-func (w *LossyWriter) countDropped(n uint64) {
+func (w *LossyWriter) countDropped(n int64) {
 	if n > 0 {
 		w.dropped += n
 		w.lastDrop = time.Now()
@@ -87,12 +94,14 @@ func (w *LossyWriter) drain() {
 }
 
 // writeEach writes each line by itself, because standard output and standard error may be one pipe.
-func (w *LossyWriter) writeEach(lines []byte) (failed uint64) {
+func (w *LossyWriter) writeEach(lines []byte) (failed int64) {
 	for line := range bytes.Lines(lines) {
 		w.reportGap()
 		if _, err := w.out.Write(line); err != nil {
 			w.gap++
 			failed++
+		} else {
+			w.untold.Add(-1)
 		}
 	}
 	return failed
@@ -103,19 +112,20 @@ func (w *LossyWriter) reportGap() {
 		return
 	}
 	if _, err := fmt.Fprintf(w.out, `{"time":%q,"event":"gap","dropped":%d}`+"\n", text.Time(time.Now()), w.gap); err == nil {
+		w.untold.Add(-w.gap)
 		w.gap = 0
 	}
 }
 
 // Dropped returns how many lines were dropped, and when the last one was.
-func (w *LossyWriter) Dropped() (uint64, time.Time) {
+func (w *LossyWriter) Dropped() (int64, time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.dropped, w.lastDrop
 }
 
-// Flush waits briefly for the queued lines.
-func (w *LossyWriter) Flush() {
+// Flush waits briefly for the queued lines, and returns how many it leaves without a trace.
+func (w *LossyWriter) Flush() (left int64) {
 	w.mu.Lock()
 	done := w.writing
 	w.mu.Unlock()
@@ -125,4 +135,5 @@ func (w *LossyWriter) Flush() {
 		case <-time.After(flushTime):
 		}
 	}
+	return w.untold.Load()
 }

@@ -53,7 +53,7 @@ func TestLossyWriterAccountsForEveryLine(t *testing.T) {
 			gaps += min(1, r.Dropped)
 			missing += r.Dropped
 		}
-		if dropped, _ := w.Dropped(); next != written || gaps < 2 || int(dropped) != missing {
+		if dropped, _ := w.Dropped(); next != written || gaps < 2 || int(dropped) != missing || w.Flush() != 0 {
 			t.Errorf("%d of %d lines are accounted for; %d gaps have %d, and %d were counted", next, written, gaps, missing, dropped)
 		}
 	})

@@ -69,7 +69,7 @@ func (s *Server) newReport() *adminapi.Reporter {
 			s.formats.Problems, s.rotations.Problems, s.checker.Problems, s.checker.SVIDTypeProblems,
 			s.enforcementProblems, s.fileProblems, s.checker.CredentialProblems, s.federation.Problems,
 			s.bundleKeys.Problems, s.sharedNameProblems, s.jwt.Problems, s.theftProblems, s.ambiguousIDProblems,
-			s.configProblems, s.mirrorProblems,
+			s.configProblems, s.sharedConfigProblems, s.mirrorProblems,
 		},
 	}
 	for _, k := range s.clusters {

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"os"
 	"os/signal"
+	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/ca/durable"
 	"github.com/chancery-project/chancery/internal/health"
 	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/text"
@@ -67,7 +69,10 @@ func (s *core) openMirror() {
 	if !s.settings.AuditStdout {
 		return
 	}
-	s.mirror = process.NewLossyWriter(os.Stdout)
+	saved, _ := os.ReadFile(s.gapFile())
+	left, _ := strconv.ParseInt(string(saved), 10, 64)
+	_ = durable.RemoveFile(s.gapFile()) // usually there is none
+	s.mirror = process.NewLossyWriter(os.Stdout, left)
 	s.log.CopyTo(s.mirror)
 	s.registry.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{
 		Name: "chancery_ca_audit_stdout_dropped_total",
@@ -76,6 +81,15 @@ func (s *core) openMirror() {
 		dropped, _ := s.mirror.Dropped()
 		return float64(dropped)
 	}))
+}
+
+// gapFile has the number of records that standard output still lacked when the server stopped.
+func (s *core) gapFile() string { return s.settings.stateStore.Beside("audit-gap") }
+
+func (s *core) closeMirror() {
+	if left := s.mirror.Flush(); left > 0 {
+		_ = process.ReplaceFile(s.gapFile(), strconv.AppendInt(nil, left, 10), 0o600) // nobody reads the log
+	}
 }
 
 // mirrorProblems reports the records that standard output lacks, until an hour after the last.
@@ -88,5 +102,5 @@ func (s *core) mirrorProblems() []*health.Result {
 		return nil
 	}
 	return health.Bad("audit-log.gap", "standard output", "lacks audit records",
-		fmt.Sprintf("%d since the server started, the last at %s", dropped, text.Time(last)))
+		fmt.Sprintf("%d, noticed last at %s", dropped, text.Time(last)))
 }

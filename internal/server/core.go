@@ -229,7 +229,7 @@ func (s *core) close() {
 		s.log.Close()
 	}
 	if s.mirror != nil {
-		s.mirror.Flush()
+		s.closeMirror()
 	}
 	if s.issuance != nil { // after the log that it mirrors
 		if err := s.issuance.Close(); err != nil {

@@ -137,6 +137,7 @@ func TestRelayVerifiesTheCalledReplica(t *testing.T) {
 		real := m.Replicas[2].Server()
 		for addresses, want := range map[string]string{
 			real: "", m.Replicas[0].Server() + " " + other.Replicas[0].Server() + " " + real: "",
+			m.Replicas[0].Server():     "no address of its own",
 			m.Replicas[1].Server():     "replica main-1 answers at its address",
 			other.Replicas[0].Server(): "cannot ask replica main-2",
 		} {

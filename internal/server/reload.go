@@ -151,6 +151,7 @@ func (s *Server) reload() error {
 		return err
 	}
 	s.reloaded.Store(next)
+	s.board.SetConfig(next.sharedDigests())
 	s.settings.profile.SetDefaultTTL(next.profile.DefaultTTL())
 	s.authority.SetLifetimes(next.lifetimes.Root, next.lifetimes.Issuer)
 	if slices.Contains(change.reload, "federation") {

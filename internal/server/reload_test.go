@@ -149,3 +149,20 @@ func TestReloadAppliesLifetimes(t *testing.T) {
 		}
 	})
 }
+
+func TestAnAdminWhoStaysAtOneReplicaIsAFinding(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world.World) {
+		m := newCA(w, "main", 3, "admins: ["+alice+", "+victor+", "+sam+"]")
+		m.create()
+		m.startReplicas()
+		for i, want := range []string{"admins at replica main-1; admins at replica main-2", ": admins at replica main-2", ""} {
+			m.configure("admins: [" + []string{alice + ", " + sam, sam + ", " + alice}[i%2] + "]")
+			m.Replicas[i].WriteConfig()
+			m.Check(m.on(i, m.servers[i].Reload))
+			time.Sleep(15 * time.Second)
+			if got := strings.Join(m.findings(0, "config."), ""); !strings.HasSuffix(got, want) || want == "" && got != "" {
+				t.Errorf("after %d reloads: %q", i+1, got)
+			}
+		}
+	})
+}

@@ -310,6 +310,7 @@ func (s *Server) Listen() (listen, metrics net.Addr, err error) {
 	}
 	if s.settings.stateStore.Shared() {
 		s.board.SetAddresses(relay.Addresses(s.listener.Addr().(*net.TCPAddr)))
+		s.board.SetConfig(s.settings.sharedDigests())
 	}
 	s.metrics, err = process.Listen("metrics", s.settings.Metrics)
 	if err != nil {

@@ -135,7 +135,8 @@ func (s *Settings) configError(err error) error { return fmt.Errorf("config %s: 
 func (s *Settings) explainStore(err error) error {
 	if seen := replica.CheckUnseen(s.stateStore.Mark(), s.domain, s.State.SealingKey); seen != nil &&
 		errors.Is(err, store.ErrMissing) {
-		return fmt.Errorf("%w: %w", err, seen)
+		return fmt.Errorf("%w: %w. If you have only changed the store in the config, run `chancery state move --from "+
+			"OLD-FILE` instead", err, seen)
 	}
 	return s.stateStore.Explain(err, s.file)
 }

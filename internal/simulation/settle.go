@@ -11,6 +11,7 @@ import (
 // themselves.
 var remedies = map[string][]struct{ says, step string }{
 	"config.other-domain":   {{"set `trustDomain` to the current domain", "rename-domain CA"}},
+	"config.differs":        {{"Give every server the same", "restart CA"}},
 	"config.unapplied":      {{"restart the server", "restart CA"}},
 	"upgrade.unfinished":    {{"chancery state upgrade", "format CA newest"}},
 	"servers.unbound":       {{"chancery state upgrade", "format CA newest"}},

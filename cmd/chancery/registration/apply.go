@@ -58,8 +58,10 @@ func (a *applyFlags) run(cmd *cobra.Command) error {
 	q := &pb.ApplyRegistrationsRequest{Prune: a.prune && len(a.prefixes) == 0, DryRun: a.dryRun}
 	for _, prefix := range a.prefixes {
 		path := strings.TrimSuffix(prefix, "/")
-		if !a.prune || !strings.HasPrefix(path, "/") || cli.CheckID(path) != nil {
-			return fmt.Errorf("registration apply: --prefix %.80q needs --prune, and a path such as /shop", prefix)
+		if !a.prune {
+			return errors.New("registration apply: --prefix needs --prune")
+		} else if !strings.HasPrefix(path, "/") || cli.CheckID(path) != nil {
+			return fmt.Errorf("registration apply: --prefix %.80q is not a path such as /shop", prefix)
 		}
 		q.PrunePrefixes = append(q.PrunePrefixes, path)
 	}

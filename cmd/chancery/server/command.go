@@ -30,7 +30,7 @@ func Command() *cobra.Command {
 				return err
 			}
 			if settings.AuditStdout { // one slow reader may get both streams, as under systemd
-				stderr := process.NewLossyWriter(cmd.ErrOrStderr())
+				stderr := process.NewLossyWriter(cmd.ErrOrStderr(), 0)
 				defer stderr.Flush()
 				logger, _ = logs.Logger(stderr) // the flags are valid
 			}

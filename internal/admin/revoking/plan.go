@@ -55,6 +55,11 @@ func Plan(
 		})
 		return strings.Contains(line, notSearched) && (searched || foundSerial)
 	})
+	for i, line := range sum.MissingLogs {
+		if log, _, found := strings.Cut(line, notSearched); found {
+			sum.MissingLogs[i] = log + ": its replica did not answer"
+		}
+	}
 	d := DeliveryOf(sum)
 	d.Scoped = plans[0].GetScoped()
 	d.count(answers)

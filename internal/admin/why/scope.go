@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	"golang.org/x/sync/errgroup"
 
@@ -68,6 +69,10 @@ func (h holder) diagnose(ctx context.Context, all *adminclient.Replicas) (report
 	}
 	if err != nil {
 		failure := Check{Name: "holder", Status: Unknown, Text: plain(err.Error())}
+		if lockedOut := strings.HasPrefix(failure.Text, "OUT_OF_SCOPE") && q.GetMachine() != ""; lockedOut {
+			failure.Status = Problem
+			failure.Fix = "ask an admin to remove the entries of others (docs/reference/scopes.md)"
+		}
 		return Report{Subject: h.name, Verdict: Incomplete, Summary: h.name + ": " + failure.Text, Checks: []Check{failure}}
 	}
 	return report

@@ -58,7 +58,7 @@ func header(ctx context.Context, name string) string {
 	return strings.Join(metadata.ValueFromIncomingContext(ctx, name), ",")
 }
 
-// verify checks that the other side of a connection is another replica of this CA.
+// verify checks that the other side of a connection is a replica of this CA.
 func (r *Relay) verify(cs tls.ConnectionState) error {
 	doc := r.Authority.Document()
 	bundle, err := doc.Bundle(r.Authority.Domain())
@@ -71,9 +71,6 @@ func (r *Relay) verify(cs tls.ConnectionState) error {
 	leaf := cs.PeerCertificates[0]
 	if revoked, _ := r.Revocations().Certificate(leaf); revoked {
 		return fmt.Errorf("the server's certificate %x is revoked", leaf.SerialNumber)
-	}
-	if own := r.Own(); own != nil && own.Leaf().Equal(leaf) { // hosts may share an address, such as a bridge's
-		return errors.New("the address leads back to this replica")
 	}
 	return endorsement.Pinned(doc.Of(r.Authority.Domain()).BundleKey.Pin()).Verify(cs)
 }
@@ -112,17 +109,21 @@ func (r *Relay) Call(request *operatorv1.Relayed, out grpc.ServerStreamingServer
 
 // dial returns a connection that uses the first of a replica's addresses at which a replica answers.
 func (r *Relay) dial(replica string, own *trust.Identity) (*adminclient.Conn, error) {
-	notes := r.Board.Others()
-	i := slices.IndexFunc(notes, func(n board.Note) bool { return n.Replica == replica })
+	published := map[string][]string{}
+	for _, n := range r.Board.All() {
+		published[n.Replica] = n.Addresses()
+	}
+	var state resolver.State
+	for _, address := range published[replica] {
+		if !slices.Contains(published[r.Board.Replica()], address) { // hosts may share one, such as a bridge's
+			state.Addresses = append(state.Addresses, resolver.Address{Addr: address})
+		}
+	}
 	switch {
 	case own == nil:
 		return nil, errors.New("this server has no certificate yet")
-	case i < 0 || len(notes[i].Addresses()) == 0:
-		return nil, errors.New("it has published no address; it may be starting, or run an earlier release")
-	}
-	var state resolver.State
-	for _, address := range notes[i].Addresses() {
-		state.Addresses = append(state.Addresses, resolver.Address{Addr: address})
+	case len(state.Addresses) == 0:
+		return nil, errors.New("it has published no address of its own; it may be starting, or run an earlier release")
 	}
 	addresses := manual.NewBuilderWithScheme("replica")
 	addresses.InitialState(state)
@@ -171,5 +172,5 @@ func Addresses(listener *net.TCPAddr) (all []string) {
 		}
 	}
 	name, _ := os.Hostname()
-	return append(all, net.JoinHostPort(name, port), net.JoinHostPort("127.0.0.1", port))
+	return append(all, net.JoinHostPort(name, port))
 }

@@ -94,7 +94,7 @@ func (m *Minter) checkUnprivileged(id trust.ID) *access.Rejection {
 	var problem string
 	switch key := m.Privileged()[id.Path()]; {
 	case svids.Listed(id):
-		problem = "may use the admin API; `chancery admin-cert create` issues its certificates"
+		problem = "may use the admin API; `chancery admin-cert create SPIFFE-ID` issues its certificates"
 	case key != "":
 		problem = "is listed in " + key
 	case m.Registrations.IsMachine(id):

@@ -57,7 +57,7 @@ var rules = map[string]func(call, context.Context, any) (any, error){
 
 	// Their handlers use CheckRegistration and ShowsSVID.
 	"/chancery.v1.Mint/MintSVID":             call.pass,
-	"/chancery.v1.Inspection/ListIdentities": call.pass,
+	"/chancery.v1.Inspection/ListIdentities": call.listIdentities,
 	"/chancery.v1.Operator/ListSVIDs":        call.pass,
 
 	"/chancery.v1.Admin/ListReplicas":         call.listReplicas,

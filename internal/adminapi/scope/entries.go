@@ -176,5 +176,5 @@ func closed(foreign bool, what, name string) *access.Rejection {
 	if !foreign {
 		return nil
 	}
-	return reject("%s %s is also used outside your scope, so only an admin may make this change", what, name)
+	return reject("%s %s is also used outside your scope, so only an admin may change or diagnose it", what, name)
 }

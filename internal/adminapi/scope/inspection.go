@@ -28,6 +28,15 @@ func ShowsSVID(ctx context.Context, x *inspectionv1.IdentityInUse) bool {
 	return s.hasPath(document.IdentityPath(x.SpiffeId))
 }
 
+// listIdentities refuses the search for an ID outside the scope, which would look as if it were unused.
+func (c call) listIdentities(ctx context.Context, request any) (any, error) {
+	id := request.(*inspectionv1.ListIdentitiesRequest).GetQuery().GetSearch()
+	if strings.HasPrefix(id, "spiffe://") && !c.hasID(id) {
+		return nil, outside(false, "the SPIFFE ID", id, c.paths).Status()
+	}
+	return c.handle(ctx, request)
+}
+
 // listReplicas keeps what `why` needs to name the replicas that it could not ask.
 func (c call) listReplicas(ctx context.Context, request any) (any, error) {
 	response, err := c.handle(ctx, request)

@@ -14,3 +14,14 @@ func (b *Board) SetAddresses(all []string) {
 
 // Addresses returns those that the replica has published. Releases up to 0.5.0 publish none.
 func (n *Note) Addresses() []string { return strings.Fields(n.Evidence.addresses) }
+
+// SetConfig publishes digests of the settings that all replicas should share. None may contain a space.
+func (b *Board) SetConfig(digests []string) {
+	b.mu.Lock()
+	b.digests = strings.Join(digests, " ")
+	b.mu.Unlock()
+	b.Hurry()
+}
+
+// Config returns those digests, if the replica has published them.
+func (n *Note) Config() []string { return strings.Fields(n.Evidence.config) }

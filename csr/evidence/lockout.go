@@ -3,7 +3,6 @@ package evidence
 import (
 	"fmt"
 	"maps"
-	"net"
 	"slices"
 	"strings"
 	"sync"
@@ -11,6 +10,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/board"
+	"github.com/chancery-project/chancery/internal/lib/limits"
 )
 
 // This file keeps a root rotation from finishing while it has locked clients out. A client without an agent normally
@@ -53,7 +53,7 @@ func (l *Ledger) WatchPods(running func(Client) (running, known bool)) {
 // Failed records a failed TLS handshake or a refused request. The caller need not be authenticated: a failure only
 // prolongs the wait for clients that were issued a certificate at that address and are due to renew it.
 func (l *Ledger) Failed(remote, reason string) {
-	recordFailure(l, l.failures.byHost, host(remote), failure{Reason: shorten(reason, board.MaxWhy/2)})
+	recordFailure(l, l.failures.byHost, limits.Host(remote), failure{Reason: shorten(reason, board.MaxWhy/2)})
 }
 
 // RefusedDomain records that a client asked by name for an identity in a trust domain that is not issued now.
@@ -81,10 +81,10 @@ func (fs *failures) recovered(c *Client) {
 	}
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
-	if f, ok := fs.byHost[host(c.Remote)]; ok {
+	if f, ok := fs.byHost[limits.Host(c.Remote)]; ok {
 		if f.Recovered == nil {
 			f.Recovered = map[string]bool{}
-			fs.byHost[host(c.Remote)] = f
+			fs.byHost[limits.Host(c.Remote)] = f
 		}
 		f.Recovered[c.Identity] = true
 	}
@@ -94,7 +94,7 @@ func (fs *failures) recovered(c *Client) {
 func (fs *failures) reasonFor(e *entry) string {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
-	if f := fs.byHost[host(e.client.Remote)]; f.At.UnixMilli() >= e.confirmAfter && !f.Recovered[e.client.Identity] {
+	if f := fs.byHost[limits.Host(e.client.Remote)]; f.At.UnixMilli() >= e.confirmAfter && !f.Recovered[e.client.Identity] {
 		return f.Reason
 	}
 	return ""
@@ -110,13 +110,6 @@ func (fs *failures) expire(now time.Time) (refused []*Client) {
 		refused = append(refused, f.Client)
 	}
 	return refused
-}
-
-func host(remote string) string {
-	if h, _, err := net.SplitHostPort(remote); err == nil {
-		return h
-	}
-	return remote
 }
 
 // heldUntil returns until when a live client counts. It moves in steps, so that the status record does not change every

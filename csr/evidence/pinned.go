@@ -5,6 +5,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/lib/limits"
 )
 
 // pinned finds the clients that depend on the trust domain that a migration leaves, because they ask for identities
@@ -26,7 +27,7 @@ type pin struct {
 func (c *Client) nameKey() uint64 {
 	holder := string(c.Pod)
 	if holder == "" {
-		holder = host(c.Remote)
+		holder = limits.Host(c.Remote)
 	}
 	return hash("name", c.Cluster, holder, document.IdentityPath(c.Identity))
 }

@@ -15,13 +15,9 @@ import (
 	"github.com/chancery-project/chancery/internal/trust/sources"
 )
 
-// RequestIssuer creates a CSR for the next issuer, through the running server or directly in the state.
-func RequestIssuer(ctx context.Context, t Target, fresh bool) ([]byte, error) {
-	return RequestIssuerUnder(ctx, t, "", fresh)
-}
-
-// RequestIssuerUnder is RequestIssuer for one root of a rotation; see authority.Keeper.RequestUnder.
-func RequestIssuerUnder(ctx context.Context, t Target, root string, fresh bool) (der []byte, err error) {
+// RequestIssuer creates a CSR for the next issuer, through the running server or directly in the state. The root may
+// name one root of a rotation; see authority.Keeper.RequestUnder.
+func RequestIssuer(ctx context.Context, t Target, root string, fresh bool) (der []byte, err error) {
 	err = t.eitherWay(ctx, sources.KeyTimeout, func() error {
 		return t.Settings.withAuthority(ctx, func(c authority.Config, actor string) error {
 			der, err = authority.RequestUnder(ctx, c, actor, root, fresh)

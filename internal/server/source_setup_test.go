@@ -79,7 +79,7 @@ func (m *testCA) startPods() {
 func (m *testCA) importOffline() {
 	m.Check(m.on(0, func() error {
 		ctx, target := m.T.Context(), Target{Settings: m.settings(0)}
-		_, err := ImportIssuer(ctx, target, must(m.Source.Sign(ctx, must(RequestIssuer(ctx, target, false)))))
+		_, err := ImportIssuer(ctx, target, must(m.Source.Sign(ctx, must(RequestIssuer(ctx, target, "", false)))))
 		return err
 	}))
 }

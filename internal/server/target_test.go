@@ -29,7 +29,7 @@ func TestIssuerRequestOutwaitsACloudKMS(t *testing.T) {
 		t.Fatal(err)
 	}
 	go access.Serve(t.Context(), l, deadlineAdmin{})
-	answer, err := RequestIssuer(t.Context(), Target{Address: socket}, false)
+	answer, err := RequestIssuer(t.Context(), Target{Address: socket}, "", false)
 	if allowed, _ := time.ParseDuration(string(answer)); err != nil || allowed <= 6*time.Minute {
 		t.Errorf("the call may take %s: %v", answer, err)
 	}

@@ -369,5 +369,5 @@ func TestJWTCommandsWithDev(t *testing.T) {
 	badInput(t, "--format", append(fetch, "--write", dir, "--format", "pem")...)
 	badInput(t, "matches --id", append(fetch, "--id", "/other")...)
 	badInput(t, "is not spiffe://other.test/a", append(fetch, "--id", "spiffe://other.test/a")...)
-	badInput(t, "no agent is listening", append(fetch, "--socket", dir+"/none.sock")...)
+	badInput(t, "no agent is listening", "svid", "fetch", "--jwt", "--audience", "a", "--socket", dir+"/none.sock")
 }

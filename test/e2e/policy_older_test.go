@@ -91,7 +91,7 @@ func TestOlderPoliciesAreRefused(t *testing.T) {
 
 	api.to("")
 	m.wait("the stale server knows that it cannot read the cluster", func() error {
-		if out, _, _ := Run(t, "", "policy", "status", "-c", stale.Config); !strings.Contains(out, "problem: cannot read authorizationpolicies from cluster east") {
+		if out, _, _ := Run(t, "", "policy", "status", "-c", stale.Config); !strings.Contains(out, "cannot read authorizationpolicies from cluster east") {
 			return errors.New(out)
 		}
 		return nil

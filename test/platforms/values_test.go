@@ -80,13 +80,21 @@ func admits(t *testing.T, policies, pods objects, port int32) bool {
 func wantEgress(t *testing.T, all objects, want string) {
 	t.Helper()
 	var ports []string
+	reachesReplicas := false
 	for _, rule := range get[networkingv1.NetworkPolicy](t, all, "NetworkPolicy/chancery").Spec.Egress {
+		if len(rule.To) == 1 && rule.To[0].PodSelector != nil && len(rule.Ports) == 1 {
+			reachesReplicas = rule.Ports[0].Port.IntVal == listeners(t, all)["Service/chancery"]
+			continue
+		}
 		for _, p := range rule.Ports {
 			ports = append(ports, fmt.Sprintf("%s/%s", *p.Protocol, p.Port))
 		}
 	}
 	if got := strings.Join(ports, " "); got != want {
 		t.Errorf("egress: got %s, want %s", got, want)
+	}
+	if !reachesReplicas {
+		t.Error("egress: a server cannot reach the other replicas")
 	}
 }
 

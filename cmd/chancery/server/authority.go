@@ -85,7 +85,7 @@ func csrCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			der, err := server.RequestIssuerUnder(cmd.Context(), s, root, fresh)
+			der, err := server.RequestIssuer(cmd.Context(), s, root, fresh)
 			if err != nil {
 				return err
 			}

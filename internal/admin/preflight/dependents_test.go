@@ -62,7 +62,7 @@ func TestEverySwitchIsGuarded(t *testing.T) {
 		"installCRDs": "the CRDs are kept", "createNamespace": "it is kept", "createRootNamespace": "it is kept",
 		"writeStatus": "enforcement does not depend on it", "istio.sidecarCRLs": "`revoke` reports who enforces it",
 		"istio.noSidecarCRLs": "`revoke` reports who enforces it", "mesh.injection.metrics": "it carries no traffic",
-		"installCRD": "the CRD is kept",
+		"installCRD": "the CRD is kept", "protectNamespaces": "no pod uses it", "logging": "no pod uses it",
 	}
 	data, err := os.ReadFile(chartFile(t, "values.yaml"))
 	if err != nil {

@@ -32,12 +32,12 @@ func Listen(path string) (net.Listener, error) {
 }
 
 // NewServer returns a gRPC server with all services of the admin API. See limits.Server for its interceptors.
-func NewServer(admin chanceryv1.AdminServer, options ...grpc.ServerOption) *grpc.Server {
+func NewServer(admin chanceryv1.AdminServer, options ...grpc.ServerOption) *limits.Server {
 	g := limits.NewServer(limits.Config{
 		Method: func(string) limits.Method { return limits.Method{Message: maxRequest} }, Budget: 8 * maxRequest,
 	}, options...)
 	register(confining{g}, admin)
-	return g.Server
+	return g
 }
 
 func register(g grpc.ServiceRegistrar, admin chanceryv1.AdminServer) {

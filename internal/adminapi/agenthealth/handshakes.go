@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/chancery-project/chancery/internal/api/fleetv1"
+	"github.com/chancery-project/chancery/internal/lib/limits"
 )
 
 const (
@@ -29,7 +30,7 @@ type rejections struct {
 }
 
 // CertificateRejected implements csr.HandshakeObserver.
-func (s *Service) CertificateRejected(remote string) { s.handshakes.add(hostOf(remote)) }
+func (s *Service) CertificateRejected(remote string) { s.handshakes.add(limits.Host(remote)) }
 
 func (t *handshakeTable) add(host string) {
 	t.mu.Lock()

@@ -8,7 +8,6 @@ import (
 	"encoding/hex"
 	"fmt"
 	"iter"
-	"net"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -22,6 +21,7 @@ import (
 	"github.com/chancery-project/chancery/csr/evidence"
 	"github.com/chancery-project/chancery/csr/kube"
 	"github.com/chancery-project/chancery/internal/api/fleetv1"
+	"github.com/chancery-project/chancery/internal/lib/limits"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -132,7 +132,7 @@ func (s *Service) SurveyAgents(
 		key, name := s.identify(a)
 		listed[key] = true
 		one := &fleetv1.SurveyedAgent{
-			Key: key, Name: name, Host: hostOf(a.Remote), Pending: a.Pending, Rejection: a.Rejected,
+			Key: key, Name: name, Host: limits.Host(a.Remote), Pending: a.Pending, Rejection: a.Rejected,
 		}
 		if since, ok := s.rejecting[key]; ok {
 			one.RejectingFor = durationpb.New(time.Since(since))
@@ -256,7 +256,7 @@ func (s *Service) identify(a agents.Agent) (key, name string) {
 	case a.Pod != "" && o.PodName != "": // an SVID, unlike a token, does not name the pod
 		return key, "pod " + o.PodName + s.ofCluster(o.Cluster)
 	}
-	return key, a.ID + " at " + hostOf(a.Remote)
+	return key, a.ID + " at " + limits.Host(a.Remote)
 }
 
 func appendKey(to []byte, a agents.Agent) []byte {
@@ -282,11 +282,4 @@ func (s *Service) ofCluster(name string) string {
 		return ""
 	}
 	return " of cluster " + name
-}
-
-func hostOf(remote string) string {
-	if host, _, err := net.SplitHostPort(remote); err == nil {
-		return host
-	}
-	return remote
 }

@@ -4,7 +4,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/chancery-project/chancery/trust/federation"
 	"github.com/chancery-project/chancery/trust/spiffebundle"
 )
 
@@ -19,7 +18,7 @@ func TestBundleWithoutAUsableKeyIsReported(t *testing.T) {
 		{`{"spiffe_sequence": 2, "keys": []}`, false},
 		{string(w.json()), false},
 	} {
-		r := federation.Relationship{Domain: partner, URL: w.web}
+		r := a.peers.Load().relation[partner].Relationship
 		must(a.take(t.Context(), r, must(spiffebundle.Parse(partner, []byte(c.bundle))), false))
 		all := a.Problems()
 		if reported := len(all) == 1 && strings.Contains(all[0].GetText(), "no usable key"); reported != c.reported {

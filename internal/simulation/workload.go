@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/simulation/world"
 )
 
@@ -81,7 +82,7 @@ func (s *sim) addWorkload(c *site, of *world.Workload) *workload {
 	}
 	s.workloads, c.agents = append(s.workloads, w), append(c.agents, w.Agent)
 	s.Background(func(ctx context.Context) error {
-		for ok := true; ok; ok = world.Sleep(ctx, tokenInterval) {
+		for ok := true; ok; ok = clock.Sleep(ctx, tokenInterval) {
 			if err := w.fetchToken(ctx); err != nil {
 				return err
 			}

@@ -19,6 +19,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/parent"
 	"github.com/chancery-project/chancery/ca/parent/https"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -210,12 +211,10 @@ func (p *Parent) call(ctx context.Context, path, token string, in, out any) erro
 	err := send(ctx, c, out)
 	// A standby of Vault Enterprise answers 412 until it knows a new token. Another login would meet the same delay.
 	for wait := time.Second / 8; wait <= 4*time.Second && hasStatus(err, http.StatusPreconditionFailed); wait *= 2 {
-		select {
-		case <-ctx.Done():
+		if !clock.Sleep(ctx, wait) {
 			return err
-		case <-time.After(wait):
-			err = send(ctx, c, out)
 		}
+		err = send(ctx, c, out)
 	}
 	status, ok := errors.AsType[*https.StatusError](err)
 	if !ok {

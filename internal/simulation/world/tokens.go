@@ -11,6 +11,7 @@ import (
 	"github.com/go-jose/go-jose/v4"
 
 	"github.com/chancery-project/chancery/csr/jwt/jwttest"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 )
 
 // tokenRefresh is how often token files are replaced. A token lasts an hour.
@@ -70,7 +71,7 @@ func (w *World) RefreshTokens() (err error) {
 }
 
 func (w *World) refreshTokens(ctx context.Context) error {
-	for Sleep(ctx, tokenRefresh) {
+	for clock.Sleep(ctx, tokenRefresh) {
 		if err := w.RefreshTokens(); err != nil {
 			return err
 		}

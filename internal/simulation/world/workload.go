@@ -13,6 +13,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/metadata"
+
+	"github.com/chancery-project/chancery/internal/lib/clock"
 )
 
 const (
@@ -44,7 +46,7 @@ func (a *Agent) NewWorkload(path string, uid uint32) *Workload {
 	w := &Workload{Agent: a, Path: path, UID: uid}
 	a.Workloads = append(a.Workloads, w)
 	w.Exit = a.world.Background(func(ctx context.Context) error {
-		for ok := true; ok; ok = Sleep(ctx, reconnectInterval) {
+		for ok := true; ok; ok = clock.Sleep(ctx, reconnectInterval) {
 			if err := w.connect(ctx); err != nil {
 				return err
 			}
@@ -143,7 +145,7 @@ func follow[Request, Response, View any](ctx context.Context,
 	open func(context.Context, *Request, ...grpc.CallOption) (grpc.ServerStreamingClient[Response], error),
 	parse func(*Response) (*View, error), into *atomic.Pointer[View],
 ) error {
-	for ok := true; ok; ok = Sleep(ctx, 5*reconnectInterval) {
+	for ok := true; ok; ok = clock.Sleep(ctx, 5*reconnectInterval) {
 		stream, err := open(ctx, new(Request))
 		for err == nil {
 			var response *Response

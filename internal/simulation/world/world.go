@@ -15,6 +15,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/clock/clocktest"
 )
 
@@ -111,16 +112,6 @@ func (w *World) Background(f func(context.Context) error) (stop func()) {
 	return stop
 }
 
-// Sleep waits for a time, and reports whether ctx is still alive.
-func Sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
-	}
-}
-
 // Within waits until each condition has held, and ends the test if that takes longer than limit.
 func (w *World) Within(limit time.Duration, conditions ...func() error) {
 	w.T.Helper()
@@ -150,7 +141,7 @@ func (w *World) Throughout(end time.Time, conditions ...func() error) {
 // Always fails the test if a condition does not hold at some time before the returned function is called.
 func (w *World) Always(holds func() error) (stop func()) {
 	return w.Background(func(ctx context.Context) error {
-		for ok := true; ok; ok = Sleep(ctx, time.Second/2) {
+		for ok := true; ok; ok = clock.Sleep(ctx, time.Second/2) {
 			if err := holds(); err != nil {
 				return fmt.Errorf("after %s: %w", time.Since(w.Began), err)
 			}

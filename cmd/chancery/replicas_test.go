@@ -69,7 +69,7 @@ func TestCommandsAskThreeReplicas(t *testing.T) {
 	servers[2].kill()
 	const silent = `replica ca-3, which did not answer`
 	viewer.expect("revoke list", 2, `INCOMPLETE: .*the agents of `+silent)
-	viewer.expect("revoke "+revoked+"web --dry-run", 2, `would affect 2 certificates(?s:.*)`+silent)
+	viewer.expect("revoke "+revoked+"web --dry-run", 2, `would affect 2 certificates in the logs that were searched(?s:.*)`+silent)
 	viewer.expect("policy status", 0, `^unknown: the proxies of `+silent)
 	viewer.expect("status", 2, ` 2 issued and 0 refused in the last hour; without replica ca-3$`)
 	local.expect("revoke "+revoked+"web --dry-run", 2, `^Unknown: the certificates and the agents of replica ca-3`)

@@ -196,10 +196,7 @@ func (e *Endpoint) client() (*http.Client, error) {
 		if err != nil {
 			return nil, err
 		}
-		config.RootCAs = x509.NewCertPool()
-		for _, c := range certs {
-			config.RootCAs.AddCert(c)
-		}
+		config.RootCAs = pki.Pool(certs)
 	}
 	own, err := e.ClientCertificate()
 	if err != nil {

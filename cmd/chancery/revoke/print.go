@@ -93,7 +93,11 @@ func printRevoked(
 	} else {
 		fmt.Fprintf(out, "Revoked: %s (revocation %s). This affects ", v.Predicate, v.Revocation)
 	}
-	fmt.Fprintf(out, "%s.\n", certificates(v.Count))
+	affected := certificates(v.Count)
+	if v.DryRun && len(v.MissingLogs) > 0 {
+		affected += " in the logs that were searched, and perhaps others"
+	}
+	fmt.Fprintf(out, "%s.\n", affected)
 	for _, c := range v.Certificates {
 		node := ""
 		if c.Node != "" {

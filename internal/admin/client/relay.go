@@ -24,7 +24,7 @@ const relayTimeout = 3 * time.Second
 // dialRelayed connects through a server to the live replicas that the direct connections do not reach. One that does not
 // answer is no failure of the address: the user is told why, and the command names it as not asked.
 func dialRelayed(ctx context.Context, through Target, direct []*Conn) (relayed []*Conn) {
-	reached, errs := parallel(ctx, direct, relayTimeout, Identify)
+	reached, errs := Parallel(ctx, direct, relayTimeout, Identify)
 	if errors.Join(errs...) != nil {
 		return nil // the command's own call reports that
 	}
@@ -32,7 +32,7 @@ func dialRelayed(ctx context.Context, through Target, direct []*Conn) (relayed [
 	dial := func(ctx context.Context, l *operatorv1.ListedReplica) (*Conn, error) {
 		return relayTo(ctx, through, l.GetName())
 	}
-	conns, errs := parallel(ctx, others, relayTimeout, dial)
+	conns, errs := Parallel(ctx, others, relayTimeout, dial)
 	for i, err := range errs {
 		if err == nil {
 			relayed = append(relayed, conns[i])

@@ -69,7 +69,7 @@ func dialReplicas(ctx context.Context, address string, first *Replica) *Replicas
 		open = first.Conn
 	}
 	conns, failure := dialExcept(dialing, address, open)
-	described, errs := parallel(ctx, conns, describeTimeout, Identify)
+	described, errs := Parallel(ctx, conns, describeTimeout, Identify)
 	all := &Replicas{Address: address, Failure: failure, borrowed: first}
 	if first != nil {
 		all.Reached = []*Replica{first}
@@ -145,7 +145,7 @@ func (s Silence) All() []string { return slices.Concat(s.Failed, s.Unasked) }
 func Ask[T any](
 	ctx context.Context, all *Replicas, timeout time.Duration, call func(context.Context, *Replica) (T, error),
 ) (answers []Answer[T], s Silence, _ error) {
-	values, errs := parallel(ctx, all.Reached, timeout, call)
+	values, errs := Parallel(ctx, all.Reached, timeout, call)
 	for i, r := range all.Reached {
 		if errs[i] == nil {
 			answers = append(answers, Answer[T]{r, values[i]})
@@ -200,7 +200,8 @@ func Lines[T any](answers []Answer[T], of func(T) []string) (all []string) {
 	return all
 }
 
-func parallel[E, T any](
+// Parallel makes a call for each item, all at once and within one timeout.
+func Parallel[E, T any](
 	ctx context.Context, all []E, timeout time.Duration, call func(context.Context, E) (T, error),
 ) ([]T, []error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)

@@ -16,7 +16,7 @@ const (
 	maxBackupAge = 26 * time.Hour
 	// maxScrapeAge is how recently something must have read the metrics.
 	maxScrapeAge = 10 * time.Minute
-	// checkedProduction names the checks of productionAdvice.
+	// checkedProduction names the checks of addProductionAdvice.
 	checkedProduction = "production list (except alert rules, and where backups and logs go)"
 )
 

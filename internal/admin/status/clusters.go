@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"google.golang.org/grpc"
@@ -195,19 +194,13 @@ func askHierarchy(ctx context.Context, conn grpc.ClientConnInterface) (*downstre
 // SurveyClusters asks every replica that an address reaches for its downstream clusters. It fails only if none answers.
 func SurveyClusters(ctx context.Context, address string, now time.Time) ([]Cluster, error) {
 	conns, failures := dialAll(ctx, address)
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
-	defer cancel()
-	answers, errs := make([]*downstreamv1.ListDownstreamResponse, len(conns)), make([]error, len(conns))
-	var wg sync.WaitGroup
-	for i, conn := range conns {
-		wg.Go(func() {
+	answers, errs := adminclient.Parallel(ctx, conns, askTimeout,
+		func(ctx context.Context, conn *adminclient.Conn) (*downstreamv1.ListDownstreamResponse, error) {
 			defer conn.Close()
-			if answers[i], errs[i] = askHierarchy(ctx, conn); errs[i] != nil {
-				errs[i] = adminclient.Explain(address, errs[i])
-			}
+			answer, err := askHierarchy(ctx, conn)
+			return answer, adminclient.Explain(address, err)
 		})
-	}
-	if wg.Wait(); !slices.Contains(errs, nil) {
+	if !slices.Contains(errs, nil) {
 		return nil, errors.Join(append(failures, errs...)...)
 	}
 	return mergeAnswers(answers, now), nil

@@ -43,20 +43,18 @@ func diagnoseIdentity(f *identityFacts) Report {
 
 // checkInUse checks that some pod or machine has a certificate for the identity.
 func (d *diagnosis) checkInUse(f *identityFacts) {
-	status := Problem
-	if len(f.silent) > 0 {
-		status = Unknown
-	}
 	switch {
 	case slices.ContainsFunc(f.holders, func(h *holder) bool { return h.holds }):
 		d.add("identity", OK, "", "a certificate for it is in use")
+	case len(f.silent) > 0:
+		d.add("identity", Unknown, "ask again when every replica answers", "no replica that answered knows of its use")
 	case len(f.holders) > 0:
-		d.add("identity", status, "start the program, and compare it with the selectors; the agent's refusals follow",
+		d.add("identity", Problem, "start the program, and compare it with the selectors; the agent's refusals follow",
 			"no connected agent has a certificate for it")
 	case len(f.registrations) > 0:
-		d.add("identity", status, "see `chancery machine list`", "no enrolled machine is in its group")
+		d.add("identity", Problem, "see `chancery machine list`", "no enrolled machine is in its group")
 	default:
-		d.add("identity", status, "check its spelling, or add a registration; for a pod, ask about NAMESPACE/POD",
+		d.add("identity", Problem, "check its spelling, or add a registration; for a pod, ask about NAMESPACE/POD",
 			"no registration gives it, and no connected agent or client has a certificate for it")
 	}
 }

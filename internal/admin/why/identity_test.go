@@ -21,14 +21,15 @@ func TestDiagnoseIdentity(t *testing.T) {
 		facts   identityFacts
 		verdict Verdict
 	}{
-		"is in use":                 {identityFacts{holders: []*holder{good}}, Healthy},
-		"it is revoked":             {identityFacts{holders: []*holder{good}, revoked: true}, Unhealthy},
-		"no registration gives it":  {identityFacts{}, Unhealthy},
-		"clients of replica b":      {identityFacts{silent: []string{"replica b"}}, Incomplete},
-		"2 more pods or machines":   {identityFacts{holders: slices.Repeat([]*holder{good}, 7)}, Incomplete},
-		"does not know the pod":     {identityFacts{holders: []*holder{{holds: true}}}, Incomplete},
-		"for another pod":           {identityFacts{holders: []*holder{ztunnel}}, Incomplete},
-		"web-1: the server cannot ": {identityFacts{holders: []*holder{stuck}}, Unhealthy},
+		"is in use":                  {identityFacts{holders: []*holder{good}}, Healthy},
+		"it is revoked":              {identityFacts{holders: []*holder{good}, revoked: true}, Unhealthy},
+		"no registration gives it":   {identityFacts{}, Unhealthy},
+		"clients of replica b":       {identityFacts{silent: []string{"replica b"}}, Incomplete},
+		"when every replica answers": {identityFacts{silent: []string{"replica b"}}, Incomplete},
+		"2 more pods or machines":    {identityFacts{holders: slices.Repeat([]*holder{good}, 7)}, Incomplete},
+		"does not know the pod":      {identityFacts{holders: []*holder{{holds: true}}}, Incomplete},
+		"for another pod":            {identityFacts{holders: []*holder{ztunnel}}, Incomplete},
+		"web-1: the server cannot ":  {identityFacts{holders: []*holder{stuck}}, Unhealthy},
 	} {
 		c.facts.id = web
 		if got := diagnoseIdentity(&c.facts); got.Verdict != c.verdict || !strings.Contains(fmt.Sprint(got), want) {

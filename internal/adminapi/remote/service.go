@@ -28,6 +28,7 @@ import (
 	"github.com/chancery-project/chancery/internal/adminapi/access"
 	"github.com/chancery-project/chancery/internal/api/accessv1"
 	"github.com/chancery-project/chancery/internal/lib/limits"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -331,9 +332,6 @@ func (s *Service) record(issuer *ca.Issuer, id trust.ID, leaf *x509.Certificate,
 	})
 }
 
-func rawOf(certs []*x509.Certificate) (der [][]byte) {
-	for _, c := range certs {
-		der = append(der, c.Raw)
-	}
-	return der
+func rawOf(certs []*x509.Certificate) [][]byte {
+	return lists.Map(certs, func(c *x509.Certificate) []byte { return c.Raw })
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
+	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/federation"
@@ -172,10 +173,7 @@ func (c *Controller) client(e document.FollowedEndpoint, known func() *document.
 		if err != nil {
 			return nil, access.Reject(ReasonEndpoint, "the endpoint's roots: %v", err)
 		}
-		pool := x509.NewCertPool()
-		for _, root := range roots {
-			pool.AddCert(root)
-		}
+		pool := pki.Pool(roots)
 		config.Roots = func() (*x509.CertPool, error) { return pool, nil }
 	}
 	client, err := federation.NewClient(config)

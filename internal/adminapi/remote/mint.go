@@ -94,7 +94,7 @@ func (m *Minter) checkUnprivileged(id trust.ID) *access.Rejection {
 	var problem string
 	switch key := m.Privileged()[id.Path()]; {
 	case svids.Listed(id):
-		problem = "may use the admin API; `chancery admin-cert create SPIFFE-ID` issues its certificates"
+		problem = "may use the admin API; use `chancery admin-cert create SPIFFE-ID --write DIR`"
 	case key != "":
 		problem = "is listed in " + key
 	case m.Registrations.IsMachine(id):

@@ -8,12 +8,10 @@ package operatorv1
 
 import (
 	context "context"
-
+	chanceryv1 "github.com/chancery-project/chancery/api/chanceryv1"
 	grpc "google.golang.org/grpc"
 	codes "google.golang.org/grpc/codes"
 	status "google.golang.org/grpc/status"
-
-	chanceryv1 "github.com/chancery-project/chancery/api/chanceryv1"
 )
 
 // This is a compile-time assertion to ensure that this generated file

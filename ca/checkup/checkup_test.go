@@ -305,7 +305,8 @@ func TestCatalogue(t *testing.T) {
 	made := idsInCode(t, ".", "../../internal/admin/doctor", "../../internal/admin/status", "../../internal/server",
 		"../../internal/trust/distribution", "../../internal/trust/federation", "../../internal/identity/jwtkeys",
 		"../../internal/state/formats", "../../internal/adminapi", "../../internal/fleet", "../../internal/advice",
-		"../../internal/trust/bundlekeys", "../../internal/trust/sources", "../../internal/mesh/control")
+		"../../internal/trust/bundlekeys", "../../internal/trust/sources", "../../internal/mesh/control",
+		"../../cmd/chancery/status")
 	seen := map[string]bool{}
 	for _, e := range Catalogue {
 		for s := range made[e.ID] {

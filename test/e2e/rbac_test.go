@@ -149,8 +149,14 @@ func (k *Kube) tryApply(t *testing.T, o *unstructured.Unstructured, dryRun ...st
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, err = k.resource(t, o).Patch(t.Context(), o.GetName(), types.ApplyPatchType, data,
-		metav1.PatchOptions{FieldManager: "e2e", FieldValidation: "Strict", DryRun: dryRun})
+	// The first write to a new CRD can hang in the API server until it times out. An apply is safe to repeat.
+	for range 3 {
+		_, err = k.resource(t, o).Patch(t.Context(), o.GetName(), types.ApplyPatchType, data,
+			metav1.PatchOptions{FieldManager: "e2e", FieldValidation: "Strict", DryRun: dryRun})
+		if !apierrors.IsTimeout(err) {
+			break
+		}
+	}
 	return err
 }
 

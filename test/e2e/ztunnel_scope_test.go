@@ -106,6 +106,9 @@ func (c *scopeCluster) applyAll(t *testing.T, manifests string) {
 		if o.GetKind() == "Gateway" {
 			Eventually(t, phaseTime, "the CRD is served", func() error {
 				_, err := c.Client.Discovery().ServerResourcesForGroupVersion(o.GetAPIVersion())
+				if err == nil { // discovery lists a kind before its storage is ready
+					_, err = c.resource(t, o).List(t.Context(), metav1.ListOptions{})
+				}
 				return err
 			})
 		}

@@ -28,7 +28,7 @@ type batchItem struct {
 	limit  admission.Scope // of the rate limit that refused it, if any
 }
 
-// batch issues the certificates of one call with one admission slot and one sync of the logs.
+// batch issues the certificates of one call, of any API, with one admission slot and one sync of the logs.
 type batch struct {
 	*Service
 	call   *IssuerCall
@@ -36,8 +36,16 @@ type batch struct {
 	items  []*batchItem
 
 	reissue bool      // the server asked for these renewals
-	urgent  bool      // one of the requests is
+	urgent  bool      // one of the requests is urgent
 	cutoff  time.Time // no request but the first is begun after it; zero for none
+}
+
+// issueOne runs a batch of one, for the APIs whose calls have a single request.
+func (s *Service) issueOne(ctx context.Context, call *IssuerCall, c caller, r certRequest) *batchItem {
+	item := &batchItem{request: r, ends: c.svidEnds}
+	b := &batch{Service: s, call: call, caller: c, items: []*batchItem{item}}
+	b.run(ctx)
+	return item
 }
 
 // run completes every item that has no denial yet.
@@ -67,6 +75,10 @@ func (b *batch) pending() []*batchItem {
 func (b *batch) admit(ctx context.Context) bool {
 	var first *admission.Request
 	for _, x := range b.pending() {
+		if err := ctx.Err(); err != nil { // a canceled call uses up no rate limit
+			x.denial = notAdmitted(err)
+			continue
+		}
 		r := b.admissionRequest(b.caller)
 		r.Ends = x.ends
 		if refused, scope := b.admission.Allow(r, b.reissue); refused != nil {
@@ -94,7 +106,8 @@ func (b *batch) proceed(ctx context.Context, n int) *Denial {
 	if !b.urgent {
 		b.admission.Yield()
 	}
-	if ctx.Err() != nil || !b.cutoff.IsZero() && time.Now().After(b.cutoff) {
+	late := !b.cutoff.IsZero() && time.Now().After(b.cutoff)
+	if late || ctx.Err() != nil {
 		return busy(defaultRetry, "the call ran out of time before this request of its batch")
 	}
 	return nil

@@ -3,10 +3,12 @@ package csr
 import (
 	"context"
 	"crypto/sha256"
+	"net"
 	"time"
 
 	"google.golang.org/grpc/codes"
 
+	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/internal/lib/limits"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -119,4 +121,31 @@ func (c caller) source() string {
 		return c.Cluster + " " + c.Node
 	}
 	return c.Cluster + "/" + c.Namespace // a tenant can create any number of identities
+}
+
+// requester describes the caller for the audit log.
+func (c caller) requester() audit.Requester {
+	return audit.Requester{
+		Remote: c.remote, Method: c.Method, SPIFFEID: c.ID.String(), Cluster: c.Cluster, Namespace: c.Namespace,
+		ServiceAccount: c.ServiceAccount, Pod: c.PodName, PodUID: c.PodUID, Node: c.Node, CredentialID: c.CredentialID,
+	}
+}
+
+// nodeKey identifies the caller's node for admission. It includes the cluster, because node names can repeat across
+// clusters. It is empty if the node is not known.
+func (c caller) nodeKey() string {
+	if c.Node == "" {
+		return ""
+	}
+	return c.Cluster + "/" + c.Node
+}
+
+// place tells apart the agents of one identity.
+func (c caller) place() string {
+	place := c.nodeKey() + " " + c.PodUID
+	if c.PodUID == "" {
+		host, _, _ := net.SplitHostPort(c.remote)
+		place += host
+	}
+	return place
 }

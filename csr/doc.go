@@ -1,9 +1,10 @@
 // Package csr implements the certificate signing endpoint: it authenticates callers, authorizes the requested identity,
 // and has the certificate issued.
 //
-// A request passes through these files: authenticate.go turns a token or client certificate into a Caller; identity.go
-// derives the SPIFFE ID; admit.go waits for a slot; request.go parses the CSR; issue.go signs. istio.go, native.go and
-// downstream.go are the gRPC services, method.go is their shared code, and server.go serves them.
+// native.go, istio.go and linkerd.go are the gRPC services for workloads, and server.go serves them. Each service
+// authenticates its caller (authenticate.go), and then runs the call's requests as a batch (batch.go), even if there is
+// only one. The batch waits for an admission slot, authorizes each request (authorize.go), has package ca sign it, and
+// records who got it (record.go). downstream.go signs the issuers of other servers.
 //
 // The identity never comes from the CSR. Only its public key is used, and a CSR with names that differ from the derived
 // identity is denied. Every denial has a stable reason, which is the same in the audit log, the metrics and the status

@@ -69,12 +69,11 @@ func (s *Service) istioChain(
 	if d != nil {
 		return nil, d
 	}
-	shared, cert, _, d := s.issue(ctx, call, c,
-		certRequest{csr: der, identity: impersonated(r), lifetime: ttl, api: apiIstio})
-	if d != nil {
-		return nil, d
+	item := s.issueOne(ctx, call, c, certRequest{csr: der, identity: impersonated(r), lifetime: ttl, api: apiIstio})
+	if item.denial != nil {
+		return nil, item.denial
 	}
-	return shared.Istio(cert.DER), nil
+	return item.order.by.Istio(item.cert.DER), nil
 }
 
 // impersonated returns the requested identity, or "" for the caller's own. A value that is not a string yields an

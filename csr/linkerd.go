@@ -111,15 +111,15 @@ func (s *certifier) sign(
 		return nil, &Denial{Code: codes.FailedPrecondition, Reason: ReasonIdentity, Detail: fmt.Sprintf(
 			"requested identity did not match provided token: requested=%.253s; found=%s", r.GetIdentity(), name)}
 	}
-	chains, cert, _, d := s.issue(ctx, call, *c, certRequest{
+	item := s.issueOne(ctx, call, *c, certRequest{
 		api: apiLinkerd, linkerd: &linkerdRequest{request, name, s.config.Profile},
 	})
-	if d != nil {
-		return nil, d
+	if item.denial != nil {
+		return nil, item.denial
 	}
 	return &identity.CertifyResponse{
-		LeafCertificate: cert.DER, IntermediateCertificates: chains.Native(nil)[1:],
-		ValidUntil: timestamppb.New(cert.NotAfter),
+		LeafCertificate: item.cert.DER, IntermediateCertificates: item.order.by.Native(nil)[1:],
+		ValidUntil: timestamppb.New(item.cert.NotAfter),
 	}, nil
 }
 

@@ -1,0 +1,87 @@
+package csr
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/internal/lib/text"
+	"github.com/chancery-project/chancery/trust"
+)
+
+func revoked(id trust.ID) *Denial {
+	return &Denial{Code: codes.PermissionDenied, Reason: ReasonRevoked, Detail: fmt.Sprintf(
+		"%s is revoked; it gets no certificate until an admin restores it", id)}
+}
+
+// refusal maps the errors of package ca.
+func refusal(err error) *Denial {
+	switch {
+	case errors.Is(err, ca.ErrKey):
+		return badCSR("%v", err)
+	case errors.Is(err, ca.ErrName):
+		return notAllowed("%v", err)
+	case errors.Is(err, ca.ErrNotReady):
+		return notReady(err)
+	}
+	return &Denial{Code: codes.Internal, Reason: ReasonInternal, Detail: err.Error()}
+}
+
+// denied writes a denial to the audit log and the server log. Nothing was signed, so it does not wait for the disk.
+// Anyone can cause denials, so their rate is limited and the excess is summarized. Server errors have a separate limit,
+// so that unauthenticated callers cannot hide them.
+func (s *Service) denied(c caller, asked string, d *Denial) {
+	s.recordRefusal(c, asked, d)
+	s.observeRefused(c, asked, d)
+	bound, level := s.denials, slog.LevelInfo
+	summary := &s.unlogged
+	if d.Code == codes.Internal || d.Code == codes.Unavailable {
+		bound, level = s.faults, slog.LevelError
+	} else if c.ID.IsZero() && d.Reason == ReasonMachineUnknown {
+		bound = s.unenrolled
+		summary = &s.unenrolledCounts
+	} else if c.ID.IsZero() {
+		bound = s.anonymous
+	}
+	if !bound.Allow(c.source()) {
+		s.metrics.deniedUnlogged.Inc()
+		summary.Add(s.log, d.Reason, c.remote)
+		return
+	}
+	who := c.requester()
+	err := s.log.Note(audit.Record{
+		Event: audit.Denied, SPIFFEID: shorten(asked), Reason: d.Reason, Detail: shorten(d.Detail), Requester: who,
+	})
+	if err != nil {
+		s.logger.Error("refusal not written to the audit log", "reason", err.Error())
+	}
+	s.logger.Log(context.Background(), level, "certificate request refused", "reason", d.Reason, "detail",
+		shorten(d.Detail),
+		"remote", who.Remote, "spiffe_id", who.SPIFFEID, "asked", shorten(asked))
+}
+
+// shorten bounds text that came from the network before it goes into a log.
+func shorten(s string) string { return text.Shorten(s, 500) }
+
+// outcome is the metric label of a result.
+func outcome(d *Denial) string {
+	if d == nil {
+		return "ok"
+	}
+	return d.Reason
+}
+
+// status returns the gRPC status of a denial, with the message, the stable reason and the retry hint.
+func (d *Denial) status(message string) error {
+	st, err := status.New(d.Code, message).WithDetails(d.details()...)
+	if err != nil { // only for code OK, which no denial has
+		return status.Error(d.Code, message)
+	}
+	return st.Err()
+}

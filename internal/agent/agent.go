@@ -23,14 +23,16 @@ import (
 // that it has cached, so its unit must not fail.
 const startPatience = 10 * time.Second
 
-// mode is the part of an agent that differs between sidecar, node and machine mode.
+// mode is the part of an agent that differs between the modes: a *sidecar, a *node or a *machine.
 type mode interface {
-	// configure adds the attestation of callers and the policy services.
+	// attest identifies a caller of the socket, and returns the source of what it may see.
+	attest(context.Context, sds.Peer) (sds.Source, error)
+	// configure adds the policy services, and what the socket must learn about its callers.
 	configure(*sds.Config)
 	rulesOf(sds.Peer) (*Rules, error)
 	// revocationOf returns a function that reports whether a proxy's identity is revoked, until ctx is canceled.
 	revocationOf(context.Context, sds.Peer) func() bool
-	keepers() []*Keeper
+	managers() []*IdentityManager
 	workloads() []workload
 	ready() error
 	// pages are plain-text pages of the metrics endpoint, by path.

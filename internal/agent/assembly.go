@@ -26,13 +26,14 @@ type Credentials struct {
 
 // assembly is an agent without its socket and its metrics endpoint.
 type assembly struct {
-	mode         mode
-	table        *consumers.Table
-	client       *client.Metrics
-	programs     *programs
-	server       *sds.Server
-	proxies      *ads.Server
-	serveBrokers func(context.Context) error
+	mode     mode
+	table    *consumers.Table
+	client   *client.Metrics
+	programs *programs
+	server   *sds.Server
+	proxies  *ads.Server
+	brokers  *brokerEndpoint // nil if none is configured
+	refusals refusalLog
 }
 
 // assemble opens the agent's files and connects its parts. The caller must close the result's table.
@@ -46,11 +47,11 @@ func (s *Settings) assemble(c Credentials, reg prometheus.Registerer, logger *sl
 			table.Close()
 		}
 	}()
-	a := &assembly{table: table, client: client.NewMetrics(reg), programs: newPrograms(table)}
+	a := &assembly{table: table, client: client.NewMetrics(reg)}
+	a.programs = newPrograms(table, a)
 	named := client.OpenNaming(client.NamingConfig{File: s.Bundle + suffixNaming, Logger: logger})
 	destinations := newMeshTable(logger)
-	reports := &reporter{table: table, streams: a.streams}
-	config := KeeperConfig{
+	config := IdentityConfig{
 		Client: client.Config{
 			Servers: s.Addresses(), Domain: s.domain, Cluster: s.Cluster, ID: s.id, TTL: s.ttl,
 			Roots: c.Roots, RootsAt: "serverRoots, " + s.ServerRoots, Token: c.Token,
@@ -60,39 +61,47 @@ func (s *Settings) assemble(c Credentials, reg prometheus.Registerer, logger *sl
 			}),
 		},
 		Logger: logger, Observe: CountRenewals(reg), Table: table,
-		NotEnforcing: func() []string {
-			streams := a.streams()
-			return slices.Concat(a.proxies.Complaints(), unreadableFiles(streams), NotEnforcing(streams))
-		},
-		Streams: a.streams, report: reports.report, programs: a.programs,
+		NotEnforcing: a.notEnforcing, Streams: a.streams, agent: a, programs: a.programs,
 	}
 	config.EnableJWT(jwtsvid.NewCache(reg), s.Bundle+suffixJWT)
 	a.mode, err = s.newMode(config, reg)
 	if err != nil {
 		return nil, err
 	}
-	a.programs.workloads = a.mode.workloads
-	reports.mode = a.mode
 
 	serving := sds.Config{
 		Files: s.Files, Logger: logger, Metrics: sds.NewMetrics(reg), Services: services{named, s.naming},
-		Consumers: func(sds.Peer) *consumers.Table { return table },
+		Attest: a.attest, Consumers: func(sds.Peer) *consumers.Table { return table },
 	}
 	a.mode.configure(&serving)
-	serving.Attest = reports.refusals.recording(serving.Attest)
 	a.proxies = s.addADS(&serving, a.mode, destinations, reg, logger)
 	a.server, err = sds.NewServer(serving)
 	if err != nil {
 		return nil, s.configError(err)
 	}
-	a.serveBrokers, err = s.listenForBrokers(a.mode, a.server, reg, config)
+	a.brokers, err = s.listenForBrokers(a.mode, a.server, reg, config)
 	if err != nil {
 		return nil, s.configError(err)
 	}
 	declareLimits(reg, table, named, a.server)
-	reg.MustRegister(Expiries(a.mode.keepers)...)
-	reg.MustRegister(append(Evidence(a.mode.keepers), healthCollector{a.mode}, a.programs)...)
+	reg.MustRegister(Expiries(a.mode.managers)...)
+	reg.MustRegister(append(Evidence(a.mode.managers), healthCollector{a.mode}, a.programs)...)
 	return a, nil
+}
+
+// attest identifies a caller of the socket, and records a refusal for `chancery why`.
+func (a *assembly) attest(ctx context.Context, peer sds.Peer) (sds.Source, error) {
+	source, err := a.mode.attest(ctx, peer)
+	if err != nil && ctx.Err() == nil {
+		a.refusals.add(peer, err)
+	}
+	return source, err
+}
+
+// notEnforcing returns the notices about proxies that do not apply all that they were sent.
+func (a *assembly) notEnforcing() []string {
+	streams := a.streams()
+	return slices.Concat(a.proxies.Complaints(), unreadableFiles(streams), NotEnforcing(streams))
 }
 
 func (a *assembly) streams() []sds.StreamStatus { return a.server.Streams() }
@@ -104,22 +113,20 @@ func (a *assembly) serve(ctx context.Context, l net.Listener) error {
 	g.Go(func() error { a.proxies.Run(ctx); return nil })
 	g.Go(func() error { return a.programs.run(ctx) })
 	g.Go(func() error { return a.server.Run(ctx, l) })
-	g.Go(func() error { return a.serveBrokers(ctx) })
+	if a.brokers != nil {
+		g.Go(func() error { return a.brokers.server.Run(ctx, a.brokers.socket) })
+	}
 	return g.Wait()
 }
 
-func (s *Settings) newMode(c KeeperConfig, reg prometheus.Registerer) (mode, error) {
-	cache, err := openCache(s.Cache, c.Logger)
-	if err != nil {
-		return nil, s.configError(err)
-	}
+func (s *Settings) newMode(c IdentityConfig, reg prometheus.Registerer) (mode, error) {
 	if s.Node != nil {
-		return newNode(s, c, cache, reg)
+		return newNode(s, c, reg)
 	}
 	if s.Machine != nil {
-		return newMachine(s, c, cache, reg)
+		return newMachine(s, c, reg)
 	}
-	return newSidecar(s, c, cache, reg)
+	return newSidecar(s, c, reg)
 }
 
 // open loads the state that persists across restarts.

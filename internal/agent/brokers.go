@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"path/filepath"
 	"sync/atomic"
 	"time"
@@ -56,12 +57,18 @@ func (s *Settings) parseBroker() error {
 	return nil
 }
 
-// listenForBrokers opens the Broker Endpoint, if it is configured, and returns the function that serves it.
+// brokerEndpoint is the Broker API's server with its socket.
+type brokerEndpoint struct {
+	server *broker.Server
+	socket net.Listener
+}
+
+// listenForBrokers opens the Broker Endpoint. It returns nil if none is configured.
 func (s *Settings) listenForBrokers(
-	m mode, workloads *sds.Server, reg prometheus.Registerer, k KeeperConfig,
-) (func(context.Context) error, error) {
+	m mode, workloads *sds.Server, reg prometheus.Registerer, k IdentityConfig,
+) (*brokerEndpoint, error) {
 	if s.Broker == nil {
-		return func(context.Context) error { return nil }, nil
+		return nil, nil
 	}
 	c := broker.Config{
 		IDs: s.brokers, Workloads: workloads, Consumers: k.Table, Logger: k.Logger, Metrics: reg,
@@ -79,8 +86,7 @@ func (s *Settings) listenForBrokers(
 		return nil, fmt.Errorf("broker.socket: %w", err)
 	}
 	k.Logger.Info("serving the SPIFFE Broker API", "socket", s.Broker.Socket, "brokers", s.Broker.IDs)
-	server := broker.New(c)
-	return func(ctx context.Context) error { return server.Run(ctx, l) }, nil
+	return &brokerEndpoint{server: broker.New(c), socket: l}, nil
 }
 
 // notReady turns a refusal that only reflects the agent's own state into an error that brokers retry.
@@ -106,7 +112,7 @@ func (h *nodeHost) Own() *trust.Identity {
 		}
 		h.uid.Store(&uid)
 	}
-	if k := h.node.keeperOf(sds.Peer{PodUID: *h.uid.Load()}); k != nil {
+	if k := h.node.managerOf(sds.Peer{PodUID: *h.uid.Load()}); k != nil {
 		id, _ := k.Current()
 		return id
 	}

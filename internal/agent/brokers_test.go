@@ -9,7 +9,7 @@ import (
 func TestABrokerFindsAPodByItsCurrentName(t *testing.T) {
 	web := &pod{uid: "1"}
 	web.spec.Store(&podSpec{UID: "1", Namespace: "shop", Name: "cached"})
-	n := &node{pods: map[string]*pod{"1": web}}
+	n := &node{pool: new(pool), pods: map[string]*pod{"1": web}}
 	n.settings = new(Settings)
 	n.settings.Node = &NodeConfig{StateDir: t.TempDir()}
 	n.policies = &nodePolicies{node: n, budget: newPolicyBudget(), pods: map[string]*podRules{}}

@@ -45,12 +45,17 @@ type svidCache struct {
 	// full holds the update's full CRLs, which are signed, and too large to write with each SVID.
 	full   *client.CacheFile
 	sealer *keys.Sealer
-	// entries returns what to save, and a channel that is closed when it changes.
-	entries func() ([]cacheEntry, <-chan struct{})
+	source cacheSource
 
 	mu      sync.Mutex // guards update and fullSum, and serializes writes
 	fullSum []byte     // identifies the content of full; nil if the update has no full CRLs
 	update  []byte     // an encoded SyncUpdate with the current roots and CRLs
+}
+
+// cacheSource is a *sidecar, a *node or a *machine.
+type cacheSource interface {
+	// cacheEntries returns what to save, and a channel that is closed when it changes.
+	cacheEntries() ([]cacheEntry, <-chan struct{})
 }
 
 type cacheContent struct {
@@ -72,7 +77,7 @@ type cacheEntry struct {
 }
 
 // openCache returns nil if c is nil.
-func openCache(c *CacheConfig, logger *slog.Logger) (*svidCache, error) {
+func openCache(c *CacheConfig, source cacheSource, logger *slog.Logger) (*svidCache, error) {
 	if c == nil {
 		return nil, nil
 	}
@@ -91,7 +96,7 @@ func openCache(c *CacheConfig, logger *slog.Logger) (*svidCache, error) {
 			Path: path, Logger: logger, Useless: "ignoring the SVID cache", Lost: "cannot write the SVID cache",
 		}
 	}
-	return &svidCache{sealer: sealer, file: file(c.File), full: file(c.File + ".crls")}, nil
+	return &svidCache{sealer: sealer, source: source, file: file(c.File), full: file(c.File + ".crls")}, nil
 }
 
 // load returns the cached bundle and entries, or nothing.
@@ -146,8 +151,8 @@ func (c *svidCache) loadFull(sum []byte) ([][]byte, error) {
 	return u.GetFullCrls(), nil
 }
 
-// restore gives a keeper the cached SVID if it is still valid.
-func (e *cacheEntry) restore(k *Keeper, bundle *trust.Bundle) {
+// restore gives a manager the cached SVID if it is still valid.
+func (e *cacheEntry) restore(k *IdentityManager, bundle *trust.Bundle) {
 	if len(e.Chain) == 0 {
 		return
 	}
@@ -189,7 +194,7 @@ func (c *svidCache) setUpdate(u *chanceryv1.SyncUpdate) {
 func (c *svidCache) save() <-chan struct{} {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	entries, changed := c.entries()
+	entries, changed := c.source.cacheEntries()
 	if c.update != nil && !c.file.Write(func() ([]byte, error) { return c.encode(entries) }) {
 		sys.Remove(c.file.Path) // no cache is safer than one with old CRLs
 	}

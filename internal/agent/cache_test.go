@@ -13,11 +13,10 @@ import (
 func TestFullCRLsAreCachedInTheirOwnFile(t *testing.T) {
 	dir := t.TempDir()
 	config := &CacheConfig{File: filepath.Join(dir, "cache"), KeyFile: filepath.Join(dir, "key")}
-	c, err := openCache(config, slog.New(slog.DiscardHandler))
+	c, err := openCache(config, &node{pool: new(pool)}, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.entries = func() ([]cacheEntry, <-chan struct{}) { return nil, nil }
 	full := [][]byte{append(make([]byte, 1<<16), '\n')}
 	c.setUpdate(&chanceryv1.SyncUpdate{Crls: [][]byte{{1}}, FullCrls: full})
 	sum := c.fullSum

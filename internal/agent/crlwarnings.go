@@ -68,7 +68,7 @@ func carriesCRLs(name string) bool {
 
 // withheld returns why a workload gets no CRLs, or "". One without a usable SVID does not count, because peers reject
 // it anyway and its issuer may be gone for good.
-func (k *Keeper) withheld() string {
+func (k *IdentityManager) withheld() string {
 	if why := k.Withheld(); why != "" && !k.revoked() && ready(k) == nil {
 		return why
 	}
@@ -76,7 +76,7 @@ func (k *Keeper) withheld() string {
 }
 
 // notices returns the NotEnforcing messages, preceded by the fallbacks that are in effect.
-func (k *Keeper) notices() []string {
+func (k *IdentityManager) notices() []string {
 	var out []string
 	if why := k.withheld(); why != "" {
 		out = append(out, syncwire.NoticeWithheld+", which would otherwise reject peers that are not revoked: "+why)
@@ -84,8 +84,8 @@ func (k *Keeper) notices() []string {
 	if why, _ := k.labelsError.Load().(string); why != "" {
 		out = append(out, syncwire.NoticeFallback+"policies use the labels last read: "+why)
 	}
-	if k.notEnforcing != nil {
-		out = append(out, k.notEnforcing()...)
+	if k.config.NotEnforcing != nil {
+		out = append(out, k.config.NotEnforcing()...)
 	}
 	return out
 }

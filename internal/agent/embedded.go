@@ -41,5 +41,5 @@ func (e *Embedded) Serve(ctx context.Context, l net.Listener) error {
 
 // Current returns the agent's identity, which is nil at first, and a channel that is closed when it changes.
 func (e *Embedded) Current() (*trust.Identity, <-chan struct{}) {
-	return e.parts.mode.keepers()[0].Current()
+	return e.parts.mode.managers()[0].Current()
 }

@@ -21,7 +21,7 @@ import (
 
 const (
 	// unfitSpread is the window for renewing an SVID that does not verify against new roots. The renewal is spread out
-	// because the whole fleet may get those roots at once.
+	// because all agents may get those roots at once.
 	unfitSpread = 5 * time.Second
 	// unfitTime is how long such roots wait for the renewal.
 	unfitTime = time.Minute
@@ -34,10 +34,10 @@ var repeatSpread = backoff.Backoff{Initial: 10 * time.Second, Max: 10 * time.Min
 // take effect with it. If none arrives within unfitTime, roots signed by the pinned bundle key are enforced anyway:
 // peers that have them already reject this SVID, and a possibly compromised root must not stay trusted. They
 // are enforced at once if the SVID no longer works anyway.
-func (k *Keeper) apply(b *trust.Bundle) error {
-	if k.table != nil {
+func (k *IdentityManager) apply(b *trust.Bundle) error {
+	if k.config.Table != nil {
 		served, _ := k.Current()
-		k.table.SetBundle(b, served)
+		k.config.Table.SetBundle(b, served)
 	}
 	err := k.Adopt(b)
 	_, unfit := errors.AsType[*rotate.Unfit](err)
@@ -52,7 +52,9 @@ func (k *Keeper) apply(b *trust.Bundle) error {
 		k.unfit, k.since = b.Generation(), time.Now()
 	}
 	k.renewEarly(id, unfitSpread)
-	if !k.pinned() || time.Since(k.since) < unfitTime && k.works(id) {
+	pinned := k.anchor != nil && k.anchor.Pinned()
+	canWait := time.Since(k.since) < unfitTime && k.works(id)
+	if !pinned || canWait {
 		return err
 	}
 	k.logger.Error(
@@ -63,15 +65,15 @@ func (k *Keeper) apply(b *trust.Bundle) error {
 }
 
 // works reports whether an SVID is not revoked, and verifies against the roots that are served with it.
-func (k *Keeper) works(id *trust.Identity) bool {
+func (k *IdentityManager) works(id *trust.Identity) bool {
 	_, err := id.WithBundle(id.Bundle, time.Now())
 	return err == nil && !k.revoked()
 }
 
 // renewEarly schedules one early renewal of an SVID. If the previous early renewal returned an SVID with the same
-// chain, the signing server is behind the one that requests renewal. The window then grows, so that the fleet does not
+// chain, the signing server is behind the one that requests renewal. The window then grows, so that agents do not
 // renew in a loop. mu is held.
-func (k *Keeper) renewEarly(id *trust.Identity, within time.Duration) {
+func (k *IdentityManager) renewEarly(id *trust.Identity, within time.Duration) {
 	if k.renewing == id.Leaf() {
 		return
 	}
@@ -91,7 +93,7 @@ func chainID(id *trust.Identity) []byte {
 }
 
 // toReissue returns the SVID if one of these issuers signed it and its renewal is not scheduled yet, or else nil.
-func (k *Keeper) toReissue(issuers [][]byte) *trust.Identity {
+func (k *IdentityManager) toReissue(issuers [][]byte) *trust.Identity {
 	id, _ := k.Current()
 	if id == nil || !slices.ContainsFunc(issuers, func(i []byte) bool {
 		return bytes.Equal(i, id.Leaf().AuthorityKeyId) || bytes.Equal(i, chainID(id))
@@ -107,7 +109,7 @@ func (k *Keeper) toReissue(issuers [][]byte) *trust.Identity {
 }
 
 // reissue renews the SVID within the given time if one of these issuers signed it.
-func (k *Keeper) reissue(issuers [][]byte, within time.Duration) {
+func (k *IdentityManager) reissue(issuers [][]byte, within time.Duration) {
 	id := k.toReissue(issuers)
 	if id == nil {
 		return
@@ -120,21 +122,21 @@ func (k *Keeper) reissue(issuers [][]byte, within time.Duration) {
 }
 
 // reissueSome is reissue for a rotation that moves only some identities.
-func (k *Keeper) reissueSome(issuers [][]byte, within time.Duration, share int, namespaces []string) {
+func (k *IdentityManager) reissueSome(issuers [][]byte, within time.Duration, share int, namespaces []string) {
 	if id, _ := k.Current(); id != nil && (document.Portion{Share: share, Namespaces: namespaces}).Takes(id.ID) {
 		k.reissue(issuers, within)
 	}
 }
 
 // evidence returns the report to the server on the agent and its consumers, which rotation gates rely on.
-func (k *Keeper) evidence() (*chanceryv1.ConsumersState, <-chan struct{}) {
-	changed := k.table.Changed() // before reading, so that no change is missed
+func (k *IdentityManager) evidence() (*chanceryv1.ConsumersState, <-chan struct{}) {
+	changed := k.config.Table.Changed() // before reading, so that no change is missed
 	id, _ := k.Current()
 	var own uint64
 	if id != nil {
 		own = id.Bundle.Generation()
 	}
-	s := consumersState(k.table, own)
+	s := consumersState(k.config.Table, own)
 	addHeld(s, id, "")
 	s.Programs = k.programs.report(own)
 	return s, changed

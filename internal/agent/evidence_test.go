@@ -58,7 +58,7 @@ func bundleOf(generation uint64, all ...authority) *trust.Bundle {
 
 // world is a keeper in a bubble, and who issues to it.
 type world struct {
-	*Keeper
+	*IdentityManager
 	pinned bool
 
 	mu     sync.Mutex // guards all below
@@ -99,15 +99,17 @@ func (w *world) issue(_ context.Context, key crypto.Signer) (rotate.Issued, erro
 	return rotate.Issued{Chain: []*x509.Certificate{must(x509.ParseCertificate(der))}, Bundle: w.bundle}, nil
 }
 
+func (w *world) Pinned() bool { return w.pinned }
+
 // startWorld runs a keeper that has an SVID of an authority, and the first generation of its bundle.
 func startWorld(t *testing.T, by authority) *world {
 	t.Helper()
 	w := &world{by: by, bundle: bundleOf(1, by)}
-	w.Keeper = &Keeper{logger: slog.New(slog.DiscardHandler), Keeper: rotate.NewKeeper(rotate.KeeperConfig{ID: web, Logger: slog.New(slog.DiscardHandler), Issue: w.issue})}
-	w.Keeper.pinned = func() bool { return w.pinned }
+	w.IdentityManager = &IdentityManager{logger: slog.New(slog.DiscardHandler), Keeper: rotate.NewKeeper(rotate.KeeperConfig{ID: web, Logger: slog.New(slog.DiscardHandler), Issue: w.issue})}
+	w.anchor = w
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error)
-	go func() { done <- w.Keeper.Keeper.Run(ctx) }()
+	go func() { done <- w.Keeper.Run(ctx) }()
 	t.Cleanup(func() { cancel(); <-done })
 	synctest.Wait()
 	if err := w.apply(bundleOf(1, by)); err != nil {
@@ -273,7 +275,7 @@ func TestD1WhatIsReported(t *testing.T) {
 		defer table.Close()
 		own, other := newAuthority("own"), newAuthority("other")
 		w := startWorld(t, own)
-		w.table = table
+		w.config.Table = table
 		s, changed := w.evidence()
 		id, _ := w.Current()
 		if !bytes.Equal(s.GetAgent(), table.ID()) || s.GetGeneration() != 1 || s.GetConsumers() != 0 || len(s.GetHeld()) != 1 || !s.GetUntil().AsTime().Equal(id.NotAfter()) {
@@ -295,7 +297,7 @@ func TestD1WhatIsReported(t *testing.T) {
 		if s, _ = w.evidence(); s.GetGeneration() != 1 || len(s.GetLagging()) != 0 {
 			t.Errorf("with one that has acknowledged it says %v", s)
 		}
-		for _, c := range Evidence(func() []*Keeper { return []*Keeper{w.Keeper} }) {
+		for _, c := range Evidence(func() []*IdentityManager { return []*IdentityManager{w.IdentityManager} }) {
 			if c == nil {
 				t.Error("no collector")
 			}

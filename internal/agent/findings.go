@@ -35,7 +35,7 @@ func (s *Settings) exportFindings(
 	}
 	gauge := findings.NewGauge(func(ctx context.Context) ([]checkup.Finding, error) {
 		h := Health{NotReady: ready(), Connected: connected(), Limits: capacity.Read(reg)}
-		for _, k := range m.keepers() {
+		for _, k := range m.managers() {
 			if id, _ := k.Current(); id != nil {
 				h.SVIDs = append(h.SVIDs, id.Leaf())
 			}

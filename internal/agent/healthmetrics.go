@@ -30,7 +30,7 @@ func (c healthCollector) Collect(ch chan<- prometheus.Metric) {
 	ch <- prometheus.MustNewConstMetric(timeDesc, prometheus.GaugeValue, process.UnixSeconds())
 	ch <- prometheus.MustNewConstMetric(readyDesc, prometheus.GaugeValue, process.Truth(c.mode.ready() == nil))
 	lowest := map[string]float64{}
-	for _, k := range c.mode.keepers() {
+	for _, k := range c.mode.managers() {
 		if id, _ := k.Current(); id != nil {
 			name, ratio := id.ID.String(), process.RemainingRatio(id.Leaf())
 			if other, ok := lowest[name]; !ok || ratio < other {

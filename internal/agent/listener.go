@@ -50,11 +50,17 @@ var (
 // acceptedControls paces the controls of a listener that accepts them. It may only have been slow to refuse.
 var acceptedControls = backoff.Backoff{Initial: 5 * time.Second, Max: 10 * time.Minute}
 
+// trialIssuer is a *requester.
+type trialIssuer interface {
+	issueTrial(context.Context, crypto.Signer) ([]*x509.Certificate, uint64, error)
+}
+
 // listener probes one address of a workload: with a trial certificate before a rotation's successor signs, and with
 // each new SVID to see what the program serves.
 type listener struct {
 	listenerKey
-	stop func()
+	trials trialIssuer
+	stop   context.CancelFunc
 
 	// Only run uses these.
 	trial    trial
@@ -131,7 +137,7 @@ func (l *listener) update(change func(*seen)) {
 // run probes after each change of the SVID or the roots, and repeats that until the result is good.
 func (l *listener) run(ctx context.Context) {
 	for tries, again := 0, false; ctx.Err() == nil; {
-		id, changed := l.keeper.Current()
+		id, changed := l.manager.Current()
 		last := l.last
 		news := id != nil &&
 			(last == nil || id.Leaf() != last.Leaf() || id.Bundle.Generation() != last.Bundle.Generation())
@@ -215,7 +221,7 @@ func (l *listener) follow(id *trust.Identity) {
 // probe runs one round.
 func (l *listener) probe(ctx context.Context, id *trust.Identity) {
 	l.follow(id)
-	if !l.keeper.works(id) {
+	if !l.manager.works(id) {
 		l.update(func(s *seen) {
 			*s = seen{tested: id.Bundle.Generation(), down: refusal{"the agent has no valid SVID for it", time.Now()}}
 		})
@@ -266,7 +272,7 @@ func (l *listener) fetchTrial(ctx context.Context, id *trust.Identity) bool {
 	case refused && r.Code == codes.PermissionDenied: // it gets no SVID either
 		t.generation = id.Bundle.Generation()
 	case err != nil:
-		l.keeper.logger.Debug("cannot get a trial certificate; retrying", "reason", err.Error())
+		l.manager.logger.Debug("cannot get a trial certificate; retrying", "reason", err.Error())
 		return false
 	case t.chain != nil:
 		t.renew = time.Now().Add(time.Until(t.chain[0].NotAfter) / 2)
@@ -283,7 +289,7 @@ func (l *listener) fetchTrial(ctx context.Context, id *trust.Identity) bool {
 func (l *listener) requestTrial(ctx context.Context, keyType ca.KeyType, t *trial) (err error) {
 	t.key, err = ca.GenerateKey(keyType)
 	if err == nil {
-		t.chain, t.generation, err = l.keeper.issueTrial(ctx, t.key)
+		t.chain, t.generation, err = l.trials.issueTrial(ctx, t.key)
 	}
 	return err
 }

@@ -48,16 +48,10 @@ func newProbedProgram(t *testing.T) *probedProgram {
 	p.roots, p.auth = []*pkitest.CA{p.old}, tls.RequireAndVerifyClientCert
 	p.id = p.svid(p.old, "/web", nil)
 	p.id.Bundle = must(trust.NewBundle(domainOf("td"), 1, []*x509.Certificate{p.old.Cert}))
-	k := &Keeper{Keeper: rotate.NewKeeper(rotate.KeeperConfig{}), logger: slog.New(slog.DiscardHandler)}
-	k.issueTrial = func(_ context.Context, key crypto.Signer) (chain []*x509.Certificate, _ uint64, _ error) {
-		if p.successor != nil {
-			chain = p.svid(p.successor, "/web", key).Chain
-		}
-		return chain, p.id.Bundle.Generation(), nil
-	}
+	k := &IdentityManager{Keeper: rotate.NewKeeper(rotate.KeeperConfig{}), logger: slog.New(slog.DiscardHandler)}
 	socket := must(net.Listen("tcp", "127.0.0.1:0"))
-	p.l = &listener{listenerKey: listenerKey{
-		keeper: k, protocol: tlsprobe.TLS, address: netip.MustParseAddrPort(socket.Addr().String()), onHost: true,
+	p.l = &listener{trials: p, listenerKey: listenerKey{
+		manager: k, protocol: tlsprobe.TLS, address: netip.MustParseAddrPort(socket.Addr().String()), onHost: true,
 	}}
 	p.mu.Lock()
 	t.Cleanup(func() { socket.Close(); p.mu.Unlock() })
@@ -70,6 +64,13 @@ func newProbedProgram(t *testing.T) *probedProgram {
 		}
 	}()
 	return p
+}
+
+func (p *probedProgram) issueTrial(_ context.Context, key crypto.Signer) (chain []*x509.Certificate, _ uint64, _ error) {
+	if p.successor != nil {
+		chain = p.svid(p.successor, "/web", key).Chain
+	}
+	return chain, p.id.Bundle.Generation(), nil
 }
 
 func (p *probedProgram) serve(raw net.Conn) {

@@ -25,7 +25,7 @@ const refusalNotEnrolled = "MACHINE_NOT_ENROLLED"
 
 // machine serves the registrations of an enrolled machine over one Sync stream.
 type machine struct {
-	pool
+	*pool
 	attestor    selector.Attestor
 	policies    *machinePolicies
 	viewChanged notify.Signal // the view of some caller may have changed
@@ -42,36 +42,22 @@ type registrationList struct {
 	replaced chan struct{} // closed when there is a newer list
 }
 
-func newMachine(s *Settings, c KeeperConfig, cache *svidCache, reg prometheus.Registerer) (_ *machine, err error) {
+func newMachine(s *Settings, c IdentityConfig, reg prometheus.Registerer) (_ *machine, err error) {
 	c.Client.Token, c.Client.RootsAt = s.enrolled.Token, "the enrollment, "+s.ServerRoots
-	m := &machine{
-		pool: pool{
-			settings: s, config: c, cache: cache,
-			listErr: errors.New("no server has listed the registrations of this machine yet"),
-		},
-		list: &registrationList{replaced: make(chan struct{})},
-	}
+	m := &machine{list: &registrationList{replaced: make(chan struct{})}}
 	m.attestor.ContainerSockets = s.Machine.ContainerSockets
 	if m.attestor.ContainerSockets == nil {
 		m.attestor.ContainerSockets = selector.DefaultContainerSockets()
 	}
-	m.policies, err = newMachinePolicies(m, reg)
+	m.policies, err = newMachinePolicies(m, s.rulesConfig(c, reg))
 	if err != nil {
 		return nil, err
 	}
-	m.config.Client.Policies = m.policies
-	m.connect()
-	m.members = func() (all []*poolMember) {
-		m.mu.Lock()
-		defer m.mu.Unlock()
-		for _, r := range m.list.all {
-			if r.poolMember != nil {
-				all = append(all, r.poolMember)
-			}
-		}
-		return all
+	c.Client.Policies = m.policies
+	m.pool, err = newPool(s, c, m, errors.New("no server has listed the registrations of this machine yet"))
+	if err != nil {
+		return nil, err
 	}
-	cache.entries = m.cacheEntries
 	reg.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "chancery_agent_registrations",
 		Help: "Registrations that the agent serves, including the machine's own identity (machine mode).",
@@ -128,6 +114,17 @@ func (m *machine) replaceList(next *registrationList) {
 	close(m.list.replaced)
 	m.list = next
 	m.changed.Notify()
+}
+
+func (m *machine) members() (all []*poolMember) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, r := range m.list.all {
+		if r.poolMember != nil {
+			all = append(all, r.poolMember)
+		}
+	}
+	return all
 }
 
 func (m *machine) cacheEntries() (entries []cacheEntry, changed <-chan struct{}) {
@@ -208,8 +205,7 @@ func (m *machine) setRegistrations(ctx context.Context, list *chanceryv1.Machine
 func (m *machine) evict(why string, version uint64) {
 	err := fmt.Errorf("machine %s was evicted, or its enrollment expired or was replaced (%s). It returns by itself "+
 		"if a restore or a recovery admits it; otherwise enroll again with `chancery join TOKEN --force` and restart "+
-		"the "+
-		"agent", m.settings.enrolled.Name, why)
+		"the agent", m.settings.enrolled.Name, why)
 	m.mu.Lock()
 	old := m.list
 	old.version = max(old.version, version)
@@ -231,7 +227,7 @@ func (m *machine) evict(why string, version uint64) {
 }
 
 func (m *machine) configure(c *sds.Config) {
-	c.Attest, c.Also, c.Withdraws, c.Executables = m.attest, m.policies.services, true, true
+	c.Also, c.Withdraws, c.Executables = m.policies.services, true, true
 }
 
 func (m *machine) rulesOf(peer sds.Peer) (*Rules, error) { return m.policies.of(peer) }

@@ -59,8 +59,8 @@ func offlineMachine(t *testing.T) (*machine, func(version uint64, selectors ...s
 	s.enrolled = &enroll.Machine{Name: "vm1"}
 	logger, reg := slog.New(slog.DiscardHandler), prometheus.NewRegistry()
 	table := must(consumers.Open(consumers.Config{File: s.Consumers, Logger: logger}))
-	config := KeeperConfig{Logger: logger, Table: table, Observe: func(error) {}}
-	m := must(newMachine(s, config, must(openCache(s.Cache, logger)), reg))
+	config := IdentityConfig{Logger: logger, Table: table, Observe: func(error) {}}
+	m := must(newMachine(s, config, reg))
 	m.client = client.New(client.Config{Domain: domainOf("own.test"), Token: func(context.Context) (string, error) {
 		return "", errors.New("offline")
 	}})

@@ -13,8 +13,6 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
 	"github.com/chancery-project/chancery/internal/lib/infile"
@@ -49,18 +47,16 @@ type machineRules struct {
 	waiting context.Context // canceled once policies are known, or after firstPoliciesWait
 }
 
-func newMachinePolicies(m *machine, reg prometheus.Registerer) (_ *machinePolicies, err error) {
+func newMachinePolicies(m *machine, c RulesConfig) (_ *machinePolicies, err error) {
 	p := &machinePolicies{machine: m, workloads: map[string]*machineRules{}, proxies: map[consumers.Process]string{}}
-	reg.MustRegister(RuleCollectors(func() (all []*Rules) {
+	c.Metrics.MustRegister(RuleCollectors(func() (all []*Rules) {
 		for _, r := range p.all() {
 			all = append(all, r.Rules)
 		}
 		return all
 	})...)
-	p.services, err = RuleServices(RulesConfig{
-		Of: p.of, Tell: m.settings.DenialsNamePolicies, Logger: m.config.Logger, Metrics: reg,
-		programs: m.config.programs,
-	})
+	c.Of = p.of
+	p.services, err = RuleServices(c)
 	return p, err
 }
 

@@ -11,14 +11,14 @@ import (
 	"github.com/chancery-project/chancery/internal/process"
 )
 
-// Expiries returns collectors for the remaining lifetime of the keepers' SVIDs, roots and CRLs.
-func Expiries(keepers func() []*Keeper) []prometheus.Collector {
+// Expiries returns collectors for the remaining lifetime of the managers' SVIDs, roots and CRLs.
+func Expiries(managers func() []*IdentityManager) []prometheus.Collector {
 	crls := process.Expiries{
 		Name: "chancery_agent_crl_expiry_seconds",
 		Help: "Seconds until the next update of each served CRL, by the issuer's key (label certificate).",
 		Read: func() map[string]time.Time {
 			out := map[string]time.Time{}
-			for _, k := range keepers() {
+			for _, k := range managers() {
 				if id, _ := k.Current(); id != nil {
 					maps.Copy(out, id.Bundle.CRLs().Ends())
 				}
@@ -32,23 +32,23 @@ func Expiries(keepers func() []*Keeper) []prometheus.Collector {
 			"peers that are not revoked.",
 	}, func() float64 {
 		n := 0
-		for _, k := range keepers() {
+		for _, k := range managers() {
 			if k.Withheld() != "" {
 				n++
 			}
 		}
 		return float64(n)
 	})
-	return []prometheus.Collector{svidExpiries(keepers), crls, withheld}
+	return []prometheus.Collector{svidExpiries(managers), crls, withheld}
 }
 
-func svidExpiries(keepers func() []*Keeper) prometheus.Collector {
+func svidExpiries(managers func() []*IdentityManager) prometheus.Collector {
 	return process.Expiries{
 		Name: "chancery_agent_svid_expiry_seconds",
 		Help: "Seconds until an SVID or root expires, by certificate (a SPIFFE ID, or root and its key identifier).",
 		Read: func() map[string]time.Time {
 			out := map[string]time.Time{}
-			for _, k := range keepers() {
+			for _, k := range managers() {
 				id, _ := k.Current()
 				if id == nil {
 					continue
@@ -85,22 +85,22 @@ func CountRenewals(reg prometheus.Registerer) func(error) {
 	}
 }
 
-// Evidence returns collectors for the state of the keepers' consumers.
-func Evidence(keepers func() []*Keeper) []prometheus.Collector {
+// Evidence returns collectors for the state of the managers' consumers.
+func Evidence(managers func() []*IdentityManager) []prometheus.Collector {
 	gauge := func(name, help string, read func() float64) prometheus.Collector {
 		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, read)
 	}
 	states := func() (consumers, lowest, newest uint64) {
 		counted := map[any]bool{} // the pods of a node share one table
-		for i, k := range keepers() {
+		for i, k := range managers() {
 			var own uint64
 			if id, _ := k.Current(); id != nil {
 				own = id.Bundle.Generation()
 			}
 			acknowledged := own
-			if k.table != nil && !counted[k.table] {
-				counted[k.table] = true
-				s := k.table.State(own)
+			if k.config.Table != nil && !counted[k.config.Table] {
+				counted[k.config.Table] = true
+				s := k.config.Table.State(own)
 				if consumers += uint64(s.Consumers); s.Consumers > 0 {
 					acknowledged = min(own, s.Generation)
 				}

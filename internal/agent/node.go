@@ -1,7 +1,6 @@
 package agent
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -31,7 +30,7 @@ const (
 
 // node serves every pod of a node over one Sync stream.
 type node struct {
-	pool
+	*pool
 	conns     *socket.Pods
 	policies  *nodePolicies
 	latency   prometheus.Histogram
@@ -42,30 +41,23 @@ type node struct {
 	named map[[2]string]*pod // pods by namespace and name; nil until a broker asks after a change; guarded by mu
 }
 
-func newNode(s *Settings, c KeeperConfig, cache *svidCache, reg prometheus.Registerer) (_ *node, err error) {
+func newNode(s *Settings, c IdentityConfig, reg prometheus.Registerer) (_ *node, err error) {
 	n := &node{
-		pool: pool{
-			settings: s, config: c, cache: cache, listErr: errors.New("no server has listed the pods of this node yet"),
-		},
 		conns: &socket.Pods{Of: s.podUID}, reconnect: make(chan struct{}), pods: map[string]*pod{},
 		latency: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name: "chancery_agent_pod_ready_seconds",
 			Help: "Seconds from learning of a pod to receiving its first SVID (node mode).",
 		}),
 	}
-	n.policies, err = newNodePolicies(n, reg)
+	n.policies, err = newNodePolicies(n, s.rulesConfig(c, reg))
 	if err != nil {
 		return nil, err
 	}
-	n.config.Client.Policies = n.policies
-	n.connect()
-	n.members = func() (all []*poolMember) {
-		for _, p := range n.all() {
-			all = append(append(all, p.poolMember), p.registered.members()...)
-		}
-		return all
+	c.Client.Policies = n.policies
+	n.pool, err = newPool(s, c, n, errors.New("no server has listed the pods of this node yet"))
+	if err != nil {
+		return nil, err
 	}
-	cache.entries = n.cacheEntries
 	n.declareLimits(reg)
 	reg.MustRegister(n.latency, n.podsWithoutSVID(), prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "chancery_agent_pods", Help: "Pods that the agent serves on this node (node mode).",
@@ -96,6 +88,14 @@ func (n *node) all() []*pod {
 	n.mu.Unlock()
 	slices.SortFunc(pods, func(a, b *pod) int { return strings.Compare(a.uid, b.uid) })
 	return pods
+}
+
+func (n *node) members() (all []*poolMember) {
+	for _, p := range n.all() {
+		all = append(all, p.poolMember)
+		all = append(all, p.registered.members()...)
+	}
+	return all
 }
 
 func (n *node) cacheEntries() (entries []cacheEntry, changed <-chan struct{}) {
@@ -195,22 +195,14 @@ func (n *node) podOf(ctx context.Context, peer sds.Peer) (*pod, error) {
 
 func (n *node) configure(c *sds.Config) {
 	c.Pods, c.Also = n.conns, n.policies.services
-	c.Attest = func(ctx context.Context, peer sds.Peer) (sds.Source, error) {
-		p, err := n.podOf(ctx, peer)
-		if err != nil {
-			return nil, err
-		}
-		return func() (*sds.View, <-chan struct{}) {
-			v, changed := p.current()
-			if p.spec.Load().KeysInMemory {
-				inMemory := *cmp.Or(v.Workload, v)
-				inMemory.KeysInMemory = true
-				v = new(*v)
-				v.Workload = &inMemory
-			}
-			return v, changed
-		}, nil
+}
+
+func (n *node) attest(ctx context.Context, peer sds.Peer) (sds.Source, error) {
+	p, err := n.podOf(ctx, peer)
+	if err != nil {
+		return nil, err
 	}
+	return p.source, nil
 }
 
 func (n *node) ready() error { return n.readyFor(kindPod) }

@@ -13,7 +13,7 @@ import (
 )
 
 func TestOneNamespacesPoliciesCannotFillANodeAgent(t *testing.T) {
-	p := &nodePolicies{node: &node{}, budget: newPolicyBudget(), pods: map[string]*podRules{}, listed: true}
+	p := &nodePolicies{node: &node{pool: new(pool)}, budget: newPolicyBudget(), pods: map[string]*podRules{}, listed: true}
 	logger := slog.New(slog.DiscardHandler)
 	p.node.config.Logger = logger
 	asked := func(uid string) *chanceryv1.PolicyWorkload {
@@ -62,7 +62,7 @@ func TestOneNamespacesPoliciesCannotFillANodeAgent(t *testing.T) {
 }
 
 func TestPodsBeyondTheLimitDoNotCostTheOthersTheirStream(t *testing.T) {
-	p := &nodePolicies{node: &node{}, budget: newPolicyBudget(), pods: map[string]*podRules{}, listed: true}
+	p := &nodePolicies{node: &node{pool: new(pool)}, budget: newPolicyBudget(), pods: map[string]*podRules{}, listed: true}
 	for i := range maxNodePods + 1 {
 		uid, w := fmt.Sprintf("%04d", maxNodePods-i), policy.Workload{Namespace: "shop", ServiceAccount: "web"}
 		p.budget.add(uid, w.Namespace)

@@ -23,7 +23,7 @@ func TestOnlyInjectedPodsReachTheInstaller(t *testing.T) {
 	s := must(parseConfig([]byte(`{server: "localhost:1", serverRoots: r, trustDomain: td, tokenFile: t, socket: s/a,
   node: {stateDir: ., captureInstaller: i}}`), dir+"/agent.yaml"))
 	var caller atomic.Value
-	n := &node{pods: map[string]*pod{}, conns: &socket.Pods{Of: func(sds.Peer) (string, error) {
+	n := &node{pool: new(pool), pods: map[string]*pod{}, conns: &socket.Pods{Of: func(sds.Peer) (string, error) {
 		if uid := caller.Load().(string); uid != "" {
 			return uid, nil
 		}

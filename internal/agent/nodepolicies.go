@@ -12,8 +12,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/lib/notify"
 	"github.com/chancery-project/chancery/internal/lib/sys"
@@ -48,18 +46,16 @@ type podRules struct {
 // policyDir has one file per pod with its last accepted policies.
 func (s *Settings) policyDir() string { return filepath.Join(s.Node.StateDir, "policies") }
 
-func newNodePolicies(n *node, reg prometheus.Registerer) (_ *nodePolicies, err error) {
+func newNodePolicies(n *node, c RulesConfig) (_ *nodePolicies, err error) {
 	p := &nodePolicies{node: n, budget: newPolicyBudget(), pods: map[string]*podRules{}}
-	reg.MustRegister(RuleCollectors(func() (all []*Rules) {
+	c.Metrics.MustRegister(RuleCollectors(func() (all []*Rules) {
 		for _, r := range p.all() {
 			all = append(all, r.Rules)
 		}
 		return all
 	})...)
-	p.services, err = RuleServices(RulesConfig{
-		Of: p.of, Tell: n.settings.DenialsNamePolicies, Logger: n.config.Logger, Metrics: reg,
-		programs: n.config.programs,
-	})
+	c.Of = p.of
+	p.services, err = RuleServices(c)
 	return p, err
 }
 

@@ -1,13 +1,14 @@
 package agent
 
 import (
+	"cmp"
 	"context"
-	"crypto"
 	"path/filepath"
 	"sync/atomic"
 	"time"
 
-	"github.com/chancery-project/chancery/csr/client"
+	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/trust"
@@ -43,6 +44,10 @@ type pod struct {
 	spec atomic.Pointer[podSpec]
 
 	registered podRegistrations
+
+	// Only renewed uses these.
+	latency      prometheus.Observer
+	waitingSince time.Time // zero once the pod has had an SVID
 }
 
 // addPod starts keeping an SVID for e.Pod, beginning with the cached one if e has one. n.mu is held.
@@ -54,29 +59,39 @@ func (n *node) addPod(ctx context.Context, e cacheEntry) {
 		n.config.Logger.Error("pod has no valid SPIFFE ID", "pod", name, "reason", err.Error())
 		return
 	}
-	p := &pod{uid: spec.UID}
+	p := &pod{uid: spec.UID, latency: n.latency}
 	p.spec.Store(spec)
-	seen, first := time.Now(), len(e.Chain) == 0
-	p.poolMember = n.start(ctx, memberConfig{
-		kind: kindPod, name: name, id: id, podUID: p.uid, cached: e,
-		issue: func(ctx context.Context, key crypto.Signer, old *trust.Identity) (certificates, *trust.Bundle, error) {
-			return n.client.IssuePod(ctx, client.PodRequest{
-				ID: id, UID: p.uid, Key: key, Replaces: expiryOf(old), Current: old,
-			})
-		},
-		observe: func(err error) {
-			if err == nil && first {
-				first = false
-				n.latency.Observe(time.Since(seen).Seconds())
-			}
-		},
-	})
+	if len(e.Chain) == 0 {
+		p.waitingSince = time.Now()
+	}
 	served := &sds.Pod{Name: name}
 	for _, dir := range n.settings.Files {
 		served.Dirs = append(served.Dirs, filepath.Join(dir, spec.Namespace, spec.ServiceAccount))
 	}
-	p.views.view.Pod = served
-	p.views.also = &p.registered.changed
+	p.poolMember = n.start(ctx, memberConfig{
+		subject: subject{kind: kindPod, id: id, podUID: p.uid},
+		name:    name, cached: e, observer: p, pod: served, registrations: &p.registered.changed,
+	})
 	n.setRegistrations(p, e.Registered)
 	n.pods[p.uid], n.named = p, nil
+}
+
+// renewed implements renewalObserver. It measures the wait for the pod's first SVID.
+func (p *pod) renewed(err error) {
+	if err == nil && !p.waitingSince.IsZero() {
+		p.latency.Observe(time.Since(p.waitingSince).Seconds())
+		p.waitingSince = time.Time{}
+	}
+}
+
+// source is the pod's sds.Source.
+func (p *pod) source() (*sds.View, <-chan struct{}) {
+	view, changed := p.current()
+	if p.spec.Load().KeysInMemory {
+		inMemory := *cmp.Or(view.Workload, view)
+		inMemory.KeysInMemory = true
+		view = new(*view)
+		view.Workload = &inMemory
+	}
+	return view, changed
 }

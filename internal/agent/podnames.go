@@ -9,7 +9,7 @@ import (
 const renameSpread = 2 * time.Second
 
 // rename implements client.SyncConfig.Renew for one identity.
-func (k *Keeper) rename(leaf *x509.Certificate) {
+func (k *IdentityManager) rename(leaf *x509.Certificate) {
 	if id, _ := k.Current(); id != nil && id.Leaf().Equal(leaf) {
 		k.logger.Info("the pod's DNS names have changed; renewing its SVID")
 		k.Renew(renameSpread)

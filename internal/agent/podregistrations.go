@@ -1,8 +1,6 @@
 package agent
 
 import (
-	"context"
-	"crypto"
 	"errors"
 	"slices"
 	"sync"
@@ -45,8 +43,9 @@ type podRegistration struct {
 // registeredSVID outlives changes of its registration's hint and terms.
 type registeredSVID struct {
 	*poolMember
-	since  time.Time
-	denied atomic.Bool // a server has refused it since its last SVID; the keeper still retries
+	changed *notify.Signal // that of the pod's registrations
+	since   time.Time
+	denied  atomic.Bool // a server has refused it since its last SVID; the manager still retries
 }
 
 // podRegistrations holds the registrations of one pod.
@@ -109,29 +108,15 @@ func (n *node) keepRegistered(p *pod, path string, cached *cacheEntry) *register
 	if cached == nil {
 		cached = new(cacheEntry)
 	}
-	s, changed := &registeredSVID{since: time.Now()}, &p.registered.changed
+	s := &registeredSVID{since: time.Now(), changed: &p.registered.changed}
 	s.poolMember = n.start(p.ctx, memberConfig{
-		kind: kindPod, name: p.name, id: id, podUID: p.uid, registration: syncwire.PodRegistration, cached: *cached,
-		issue: func(ctx context.Context, key crypto.Signer, old *trust.Identity) (certificates, *trust.Bundle, error) {
-			return n.client.IssuePod(ctx, client.PodRequest{
-				ID: id, UID: p.uid, Key: key, Replaces: expiryOf(old), Current: old, Registered: true,
-			})
-		},
-		observe: func(err error) {
-			// A replica that does not know the registration is behind the one that listed it.
-			r, refused := errors.AsType[*client.Refused](err)
-			if refused && r.Code == codes.PermissionDenied && r.Reason != refusalNoRegistration {
-				s.denied.Store(true)
-				changed.Notify()
-			} else if err == nil {
-				s.denied.Store(false)
-			}
-		},
+		subject: subject{kind: kindPod, id: id, podUID: p.uid, registration: syncwire.PodRegistration},
+		name:    p.name, cached: *cached, observer: s,
 	})
 	n.workers.Go(func() {
 		for waited := time.After(firstAnswerWait); s.ctx.Err() == nil; {
 			_, next := s.views.current()
-			changed.Notify()
+			s.changed.Notify()
 			select {
 			case <-next:
 			case <-waited:
@@ -140,6 +125,18 @@ func (n *node) keepRegistered(p *pod, path string, cached *cacheEntry) *register
 		}
 	})
 	return s
+}
+
+// renewed implements renewalObserver.
+func (s *registeredSVID) renewed(err error) {
+	// A replica that does not know the registration is behind the one that listed it.
+	r, refused := errors.AsType[*client.Refused](err)
+	if refused && r.Code == codes.PermissionDenied && r.Reason != refusalNoRegistration {
+		s.denied.Store(true)
+		s.changed.Notify()
+	} else if err == nil {
+		s.denied.Store(false)
+	}
 }
 
 // members returns those with an SVID of their own.
@@ -165,7 +162,7 @@ func (r *podRegistrations) cached() map[string]*cacheEntry {
 	return entries
 }
 
-// current implements sds.Source. The view has the service account's SVID, and its Workload has all of the pod's.
+// current returns the pod's view. It has the service account's SVID, and its Workload has all of the pod's.
 //
 // A program takes the first SVID as its identity, so the Workload API serves nothing until the pod has its own SVID,
 // and each registration has one or was denied. A later registration delays updates by at most firstAnswerWait.

@@ -3,8 +3,6 @@ package agent
 import (
 	"cmp"
 	"context"
-	"crypto"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"strings"
@@ -13,29 +11,25 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
-	"google.golang.org/grpc/codes"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/csr/client"
-	"github.com/chancery-project/chancery/internal/agent/jwtsvid"
 	"github.com/chancery-project/chancery/internal/api/syncwire"
 	"github.com/chancery-project/chancery/internal/lib/notify"
-	"github.com/chancery-project/chancery/rotate"
 	"github.com/chancery-project/chancery/trust"
 )
 
 // pool keeps the SVIDs of many identities, with one Sync stream and one cache. Node mode and machine mode embed it.
 type pool struct {
 	settings *Settings
-	config   KeeperConfig
+	config   IdentityConfig
 	client   *client.Client
 	cache    *svidCache
-	members  func() []*poolMember // in a stable order; it takes mu
+	owner    poolOwner
 
 	workers sync.WaitGroup // the goroutines of all members
 	changed notify.Signal  // a member or an SVID changed
-	keyType atomic.Value   // the ca.KeyType of the last SVID, which saves a new member a request
+	keyType atomic.Value   // see requester.lastKeyType
 
 	mu       sync.Mutex    // guards the rest, and the embedding mode's members
 	bundle   *trust.Bundle // the latest from Sync or the cache
@@ -43,89 +37,20 @@ type pool struct {
 	trustErr error         // why the agent rejects the CA
 }
 
-// poolMember is one identity of a pool.
-type poolMember struct {
-	*Keeper
-	kind, name string          // "pod" and NAMESPACE/NAME, or "registration" and its ID
-	ctx        context.Context // canceled on eviction and on shutdown
-	evict      func()
-	views      *views
-	failure    atomic.Pointer[error] // see recordResult
+// poolOwner is the *node or *machine that embeds a pool.
+type poolOwner interface {
+	cacheSource
+	// members returns the pool's members in a stable order. It takes the pool's mu.
+	members() []*poolMember
 }
 
-const kindPod = "pod"
-
-func (m *poolMember) String() string { return m.kind + " " + m.name }
-
-func (m *poolMember) identity() *trust.Identity {
-	id, _ := m.Current()
-	return id
-}
-
-type certificates = []*x509.Certificate
-
-// memberConfig describes a new member.
-type memberConfig struct {
-	kind, name string
-	id         trust.ID
-	cached     cacheEntry // the SVID to begin with, if any
-	// podUID or registration selects the identity in requests for JWT-SVIDs.
-	podUID, registration string
-	// issue requests a certificate. current is the SVID that it replaces, or nil.
-	issue   func(_ context.Context, _ crypto.Signer, current *trust.Identity) (certificates, *trust.Bundle, error)
-	observe func(error) // receives the result of each attempt
-}
-
-// connect creates the client. The caller has finished p.config.Client.
-func (p *pool) connect() {
-	c := p.config.Client
-	c.Agent, c.Logger, c.KeyTypes = p.config.Table.ID(), p.config.Logger, rotate.KeyTypes()
-	p.client = client.New(c)
-}
-
-// start begins to keep an SVID, until the member is evicted or ctx is canceled. p.mu is held.
-func (p *pool) start(ctx context.Context, c memberConfig) *poolMember {
-	m := &poolMember{Keeper: unconnectedKeeper(p.config), kind: c.kind, name: c.name}
-	m.logger = m.logger.With(c.kind, c.name)
-	m.issueTrial = func(ctx context.Context, key crypto.Signer) ([]*x509.Certificate, uint64, error) {
-		return p.client.IssueTrial(ctx, c.id, c.podUID, c.registration, key)
+// newPool returns an empty pool. Until a server lists the members, the agent is not ready, for the reason unlisted.
+func newPool(s *Settings, c IdentityConfig, owner poolOwner, unlisted error) (*pool, error) {
+	cache, err := openCache(s.Cache, owner, c.Logger)
+	if err != nil {
+		return nil, s.configError(err)
 	}
-	keyType, _ := p.keyType.Load().(ca.KeyType)
-	m.Keeper.Keeper = rotate.NewKeeper(rotate.KeeperConfig{
-		ID: c.id, Logger: m.logger, KeyType: keyType,
-		Issue: func(ctx context.Context, key crypto.Signer) (rotate.Issued, error) {
-			chain, bundle, err := c.issue(ctx, key, m.identity())
-			// An RSA key costs far more than the request that it may save.
-			if t, _ := ca.TypeOf(key.Public()); err == nil && t != ca.RSA {
-				p.keyType.Store(t)
-			}
-			return rotate.Issued{Chain: chain, Bundle: bundle}, err
-		},
-		Observe: func(err error) {
-			p.config.Observe(err)
-			m.observe(err)
-			m.recordResult(err)
-			if c.observe(err); err == nil {
-				p.changed.Notify()
-			}
-		},
-	})
-	if p.bundle != nil {
-		m.Adopt(p.bundle) // cannot fail: the bundle is verified and there is no SVID yet
-		c.cached.restore(m.Keeper, p.bundle)
-	}
-
-	// Shutdown is not eviction: it must not tell workloads that their identity was withdrawn.
-	evicted := make(chan struct{})
-	m.stopped = ctx.Done()
-	ctx, cancel := context.WithCancel(ctx)
-	m.ctx, m.evict = ctx, func() { cancel(); close(evicted) }
-	m.jwt = p.config.jwtSource(ctx,
-		jwtsvid.Identity{ID: c.id, PodUID: c.podUID, Registration: c.registration}, p.client, m.logger)
-	m.views = newViews(m.Keeper, p.settings.naming)
-	m.views.evicted = evicted
-	p.workers.Go(func() { m.Keeper.Keeper.Run(ctx) })
-	return m
+	return &pool{settings: s, config: c, client: c.newClient(), cache: cache, owner: owner, listErr: unlisted}, nil
 }
 
 // restore loads the cache, and calls add for each entry with p.mu held.
@@ -144,7 +69,7 @@ func (p *pool) restore(add func(cacheEntry)) {
 func (p *pool) follow(ctx context.Context, g *errgroup.Group, s client.SyncConfig) {
 	s.Apply, s.Applied, s.Reissue, s.Connected = p.apply, p.cache.setUpdate, p.reissue, p.reconnected
 	s.Served, s.Consumers, s.NotEnforcing, s.Names = p.served, p.evidence, p.notices, p.names
-	s.Report, s.Trust, s.ReissueSome = p.config.report, p.setTrust, p.reissueSome
+	s.Report, s.Trust, s.ReissueSome = p.config.agent.report, p.setTrust, p.reissueSome
 	g.Go(func() error { return p.cache.run(ctx) })
 	g.Go(func() error { return p.config.Table.Run(ctx) })
 	g.Go(func() error { return p.config.Client.Naming.Run(ctx) })
@@ -156,7 +81,7 @@ func (p *pool) apply(b *trust.Bundle) (first error) {
 	p.mu.Lock()
 	p.bundle = b
 	p.mu.Unlock()
-	for _, m := range p.members() {
+	for _, m := range p.owner.members() {
 		if err := m.apply(b); err != nil && first == nil {
 			first = fmt.Errorf("%s: %w", m, err)
 		}
@@ -181,7 +106,7 @@ func (p *pool) latestBundle() *trust.Bundle {
 
 func (p *pool) reissue(issuers [][]byte, within time.Duration) {
 	var due []*poolMember
-	for _, m := range p.members() {
+	for _, m := range p.owner.members() {
 		if m.toReissue(issuers) != nil {
 			due = append(due, m)
 		}
@@ -195,28 +120,20 @@ func (p *pool) reissue(issuers [][]byte, within time.Duration) {
 }
 
 func (p *pool) reissueSome(issuers [][]byte, within time.Duration, share int, namespaces []string) {
-	for _, m := range p.members() {
+	for _, m := range p.owner.members() {
 		m.reissueSome(issuers, within, share, namespaces)
 	}
 }
 
-// expiryOf returns when an SVID expires, or zero if there is none.
-func expiryOf(id *trust.Identity) time.Time {
-	if id == nil {
-		return time.Time{}
-	}
-	return id.NotAfter()
-}
-
 func (p *pool) reconnected() {
-	for _, m := range p.members() {
+	for _, m := range p.owner.members() {
 		m.reconnected()
 	}
 }
 
 func (p *pool) served() (ids []*trust.Identity, changed <-chan struct{}) {
 	changed = p.changed.Next()
-	for _, m := range p.members() {
+	for _, m := range p.owner.members() {
 		if id := m.identity(); id != nil {
 			ids = append(ids, id)
 		}
@@ -232,7 +149,7 @@ func (p *pool) evidence() (*chanceryv1.ConsumersState, <-chan struct{}) {
 		generation = b.Generation()
 	}
 	// SVIDs are read before the table: one that is handed out and replaced in between then appears in the table.
-	members := p.members()
+	members := p.owner.members()
 	ids := make([]*trust.Identity, len(members))
 	for i, m := range members {
 		if ids[i] = m.identity(); ids[i] != nil {
@@ -253,7 +170,7 @@ func (p *pool) evidence() (*chanceryv1.ConsumersState, <-chan struct{}) {
 
 func (p *pool) notices() []string {
 	out := p.config.NotEnforcing()
-	for _, m := range p.members() {
+	for _, m := range p.owner.members() {
 		if why := m.withheld(); why != "" {
 			out = append(out, fmt.Sprintf("%s%s: %s", syncwire.NoticeNotServed, m, why))
 		}
@@ -265,11 +182,11 @@ func (p *pool) names() (unknown, former []string) {
 	return namesOf(p.config.Streams(), p.latestBundle())
 }
 
-// keepers returns those that have an SVID.
-func (p *pool) keepers() (all []*Keeper) {
-	for _, m := range p.members() {
+// managers returns those that have an SVID.
+func (p *pool) managers() (all []*IdentityManager) {
+	for _, m := range p.owner.members() {
 		if m.identity() != nil {
-			all = append(all, m.Keeper)
+			all = append(all, m.IdentityManager)
 		}
 	}
 	return all
@@ -286,9 +203,9 @@ func (p *pool) readyFor(kind string) error {
 		return err
 	}
 	anyValid := false
-	for _, m := range p.members() {
+	for _, m := range p.owner.members() {
 		failure := m.failure.Load()
-		if ready(m.Keeper) == nil {
+		if ready(m.IdentityManager) == nil {
 			anyValid = true
 		} else if failure != nil {
 			return fmt.Errorf("%s has no valid SVID: %w", m, *failure)
@@ -298,15 +215,6 @@ func (p *pool) readyFor(kind string) error {
 		return errors.New("no " + kind + " has a valid SVID")
 	}
 	return nil
-}
-
-// recordResult remembers a failed request for an SVID, unless the server denied this workload in particular.
-func (m *poolMember) recordResult(err error) {
-	if r, refused := errors.AsType[*client.Refused](err); err == nil || refused && r.Code == codes.PermissionDenied {
-		m.failure.Store(nil)
-	} else {
-		m.failure.Store(&err)
-	}
 }
 
 func (p *pool) checkpoints() string { return strings.Join(p.client.Checkpoints(), "\n") }

@@ -40,7 +40,7 @@ const (
 
 // workload is one identity of the agent, with what its pod or registration declares.
 type workload struct {
-	*Keeper
+	*IdentityManager
 	pod, podUID string // empty outside node mode
 	podIP       netip.Addr
 	probes      string // separated by commas
@@ -49,10 +49,13 @@ type workload struct {
 	proxied    func(port uint16) bool // whether a sidecar terminates the mesh's TLS; nil outside node mode
 }
 
+// workloadLister is an *assembly, or an *IdentityManager that runs alone.
+type workloadLister interface{ workloads() []workload }
+
 // programs watches whether the programs behind an agent use their SVIDs and roots. Delivery shows only that they could.
 type programs struct {
 	table      *consumers.Table
-	workloads  func() []workload
+	owner      workloadLister
 	handshakes proxytls.Log
 	started    time.Time
 	probing    sync.WaitGroup
@@ -61,7 +64,7 @@ type programs struct {
 	ctx       context.Context // of run; nil before it
 	listeners map[listenerKey]*listener
 	rejecting map[string]rejecting // by consumer
-	svids     map[*Keeper]*trust.Identity
+	svids     map[*IdentityManager]*trust.Identity
 	moved     time.Time // when an SVID last moved to another root
 	movedFrom []byte    // that SVID's earlier issuer
 	last      []*chanceryv1.ReportedProgram
@@ -69,7 +72,7 @@ type programs struct {
 }
 
 type listenerKey struct {
-	keeper   *Keeper
+	manager  *IdentityManager
 	protocol string
 	address  netip.AddrPort
 
@@ -82,8 +85,8 @@ type rejecting struct {
 	worked bool
 }
 
-func newPrograms(table *consumers.Table) *programs {
-	return &programs{table: table, started: time.Now(), listeners: map[listenerKey]*listener{}}
+func newPrograms(table *consumers.Table, owner workloadLister) *programs {
+	return &programs{table: table, owner: owner, started: time.Now(), listeners: map[listenerKey]*listener{}}
 }
 
 func age(since time.Time) *durationpb.Duration {
@@ -117,7 +120,7 @@ func (p *programs) report(generation uint64) []*chanceryv1.ReportedProgram {
 	if p == nil {
 		return nil
 	}
-	workloads := p.workloads()
+	workloads := p.owner.workloads()
 	declared, failing := p.table.Programs()
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -161,7 +164,7 @@ func (p *programs) ofListeners(
 				continue
 			}
 			key := listenerKey{
-				keeper: w.Keeper, protocol: t.Protocol, address: address, otherPaths: w.otherPaths,
+				manager: w.IdentityManager, protocol: t.Protocol, address: address, otherPaths: w.otherPaths,
 				onHost: w.podUID == "", proxied: w.proxied != nil && w.proxied(t.Port),
 			}
 			l := p.listenerFor(key)
@@ -222,7 +225,7 @@ func (p *programs) listenerFor(key listenerKey) *listener {
 	if l != nil {
 		return l
 	}
-	l = &listener{listenerKey: key}
+	l = &listener{listenerKey: key, trials: key.manager.requester}
 	if p.ctx != nil {
 		ctx, stop := context.WithCancel(p.ctx)
 		l.stop, p.listeners[key] = stop, l
@@ -286,20 +289,20 @@ func (p *programs) ofRenewals(workloads []workload) (all []*chanceryv1.ReportedP
 // which could otherwise remove the old root before the first call fails. mu is held.
 func (p *programs) ofProxies(workloads []workload) (all []*chanceryv1.ReportedProgram) {
 	pods, before := map[string]workload{}, p.svids
-	p.svids = make(map[*Keeper]*trust.Identity, len(workloads))
+	p.svids = make(map[*IdentityManager]*trust.Identity, len(workloads))
 	for _, w := range workloads {
 		pods[w.podUID] = w
 		id, _ := w.Current()
 		if id == nil {
 			continue
 		}
-		p.svids[w.Keeper] = id
-		if old := before[w.Keeper]; old != nil && old != id && !bytes.Equal(rootsAbove(old), rootsAbove(id)) {
+		p.svids[w.IdentityManager] = id
+		if old := before[w.IdentityManager]; old != nil && old != id && !bytes.Equal(rootsAbove(old), rootsAbove(id)) {
 			p.moved, p.movedFrom = time.Now(), old.Leaf().AuthorityKeyId
 			p.handshakes.Moved(w.podUID)
 		}
 	}
-	for _, f := range p.handshakes.Failures(func(podUID string) bool { return pods[podUID].Keeper != nil }) {
+	for _, f := range p.handshakes.Failures(func(podUID string) bool { return pods[podUID].IdentityManager != nil }) {
 		if w := pods[f.Workload]; !w.revoked() {
 			all = append(all, &chanceryv1.ReportedProgram{
 				Name: f.Who, Pod: w.pod, Why: f.Does, Failure: syncwire.FailedHandshake, FailingFor: age(f.Since),
@@ -341,7 +344,11 @@ func (p *programs) Collect(ch chan<- prometheus.Metric) {
 	}
 }
 
-func (s *sidecar) workloads() []workload { return []workload{{Keeper: s.keeper}} }
+func (a *assembly) workloads() []workload { return a.mode.workloads() }
+
+func (k *IdentityManager) workloads() []workload { return []workload{{IdentityManager: k}} }
+
+func (s *sidecar) workloads() []workload { return s.manager.workloads() }
 
 func (n *node) workloads() (all []workload) {
 	for _, p := range n.all() {
@@ -351,14 +358,14 @@ func (n *node) workloads() (all []workload) {
 		w.proxied = func(port uint16) bool { return n.proxied(spec, port) }
 		var paths []string
 		for _, m := range p.registered.members() { // first, because the last of a pod stands for its proxy
-			w.Keeper = m.Keeper
+			w.IdentityManager = m.IdentityManager
 			all = append(all, w)
 			if id, _ := m.Current(); id != nil {
 				paths = append(paths, id.ID.Path())
 			}
 		}
 		slices.Sort(paths)
-		w.Keeper, w.probes, w.otherPaths = p.Keeper, spec.Probe, strings.Join(paths, " ")
+		w.IdentityManager, w.probes, w.otherPaths = p.IdentityManager, spec.Probe, strings.Join(paths, " ")
 		all = append(all, w)
 	}
 	return all
@@ -385,7 +392,7 @@ func (n *node) proxied(spec *podSpec, port uint16) bool {
 func (m *machine) workloads() (all []workload) {
 	for _, r := range m.current().all {
 		if member := m.memberOf(r); member != nil {
-			all = append(all, workload{Keeper: member.Keeper, probes: strings.Join(r.spec.Probes, ",")})
+			all = append(all, workload{IdentityManager: member.IdentityManager, probes: strings.Join(r.spec.Probes, ",")})
 		}
 	}
 	return all

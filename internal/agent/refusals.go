@@ -1,7 +1,6 @@
 package agent
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -30,17 +29,6 @@ type refusalRow struct {
 	podUID, reason, detail string
 	count                  uint64
 	first, last            time.Time
-}
-
-// recording returns attest, changed to record its refusals.
-func (l *refusalLog) recording(attest sds.Attest) sds.Attest {
-	return func(ctx context.Context, p sds.Peer) (sds.Source, error) {
-		source, err := attest(ctx, p)
-		if err != nil && ctx.Err() == nil {
-			l.add(p, err)
-		}
-		return source, err
-	}
 }
 
 func (l *refusalLog) add(p sds.Peer, err error) {

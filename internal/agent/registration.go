@@ -2,13 +2,11 @@ package agent
 
 import (
 	"context"
-	"crypto"
 	"fmt"
 	"os"
 	"slices"
 	"sync"
 
-	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/internal/machines/selector"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/trust"
@@ -41,6 +39,7 @@ type registration struct {
 	selectors selector.Set
 	running   context.Context // the machine's
 	tried     chan struct{}   // closed once there is an SVID, or the first request has failed
+	triedOnce sync.Once
 
 	// The machine's mu guards these. A caller may use poolMember once need has succeeded.
 	*poolMember // nil until a process needs the SVID
@@ -97,18 +96,12 @@ func (r *registration) remove() bool {
 
 // keep starts keeping a registration's SVID, beginning with the cached one if e has one. m.mu is held.
 func (m *machine) keep(r *registration, e cacheEntry) {
-	tried := sync.OnceFunc(func() { close(r.tried) })
 	r.poolMember = m.start(r.running, memberConfig{
-		kind: kindRegistration, name: r.spec.ID, id: r.id, registration: r.spec.ID, cached: e,
-		observe: func(error) { tried() },
-		issue: func(ctx context.Context, key crypto.Signer, old *trust.Identity) (certificates, *trust.Bundle, error) {
-			return m.client.IssueRegistration(ctx, client.RegistrationRequest{
-				ID: r.id, Registration: r.spec.ID, Key: key, Replaces: expiryOf(old), Current: old,
-			})
-		},
+		subject: subject{kind: kindRegistration, id: r.id, registration: r.spec.ID},
+		name:    r.spec.ID, cached: e, observer: r,
 	})
 	if r.identity() != nil {
-		tried()
+		r.renewed(nil)
 	}
 	m.workers.Go(func() {
 		for r.ctx.Err() == nil {
@@ -122,8 +115,11 @@ func (m *machine) keep(r *registration, e cacheEntry) {
 	})
 }
 
+// renewed implements renewalObserver. Any result ends the wait of the first callers.
+func (r *registration) renewed(error) { r.triedOnce.Do(func() { close(r.tried) }) }
+
 // is reports whether spec describes this registration. A migration changes only the trust domain, which a running
-// keeper follows by itself. The machine's mu is held.
+// manager follows by itself. The machine's mu is held.
 func (r *registration) is(spec *registrationSpec) bool {
 	if r.poolMember == nil && spec.SPIFFEID != r.spec.SPIFFEID {
 		return false

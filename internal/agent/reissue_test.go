@@ -49,7 +49,7 @@ type renewing struct {
 	listener counted
 	logPath  string
 	log      *audit.Log
-	keepers  []*Keeper
+	keepers  []*IdentityManager
 }
 
 func newRenewing(t *testing.T, n int, limits admission.Config) *renewing {
@@ -83,7 +83,7 @@ func newRenewing(t *testing.T, n int, limits admission.Config) *renewing {
 	g.Go(func() error { return server.Run(ctx, u.listener) })
 	for i := range n {
 		jwt := token(signer, i%10, i)
-		k := NewKeeper(KeeperConfig{Logger: slog.New(slog.DiscardHandler), Client: client.Config{
+		k := NewIdentityManager(IdentityConfig{Logger: slog.New(slog.DiscardHandler), Client: client.Config{
 			Servers: []string{"127.0.0.1:8443"}, Domain: u.domain, ID: must(trust.WorkloadID(u.domain, "foo", fmt.Sprint("web-", i))),
 			Roots: func() ([]*x509.Certificate, error) { return u.bundle.Roots(), nil },
 			Token: func(context.Context) (string, error) { return jwt, nil },
@@ -135,7 +135,7 @@ func (u *renewing) await(what string, holds func() bool) {
 
 // allBy reports whether each agent has an SVID by one of the authorities.
 func (u *renewing) allBy(by int) bool {
-	return !slices.ContainsFunc(u.keepers, func(k *Keeper) bool {
+	return !slices.ContainsFunc(u.keepers, func(k *IdentityManager) bool {
 		id, _ := k.Current()
 		return id == nil || !bytes.Equal(id.Leaf().AuthorityKeyId, u.made[by].Issuer.SubjectKeyId)
 	})

@@ -28,23 +28,16 @@ const (
 	maxReportedText       = 500
 )
 
-// reporter answers a server's queries about a workload, for `chancery why`.
-type reporter struct {
-	mode     mode
-	table    *consumers.Table
-	streams  func() []sds.StreamStatus
-	refusals refusalLog
-}
-
-// report returns an encoded inspectionv1.AgentReport, or nil. It holds no key and no token.
-func (r *reporter) report(podUID string) []byte {
+// report answers a server's query about a workload, for `chancery why`. It returns an encoded
+// inspectionv1.AgentReport, or nil. The report holds no key and no token.
+func (a *assembly) report(podUID string) []byte {
 	out := &inspectionv1.AgentReport{Time: timestamppb.Now()}
-	if _, isNode := r.mode.(*node); !isNode {
+	if _, isNode := a.mode.(*node); !isNode {
 		podUID = ""
 	}
-	r.mode.describe(podUID, out)
-	out.Refusals = r.refusals.list(podUID)
-	all, streams := r.table.Consumers(podUID), r.streams()
+	a.mode.describe(podUID, out)
+	out.Refusals = a.refusals.list(podUID)
+	all, streams := a.table.Consumers(podUID), a.streams()
 	slices.SortFunc(all, func(a, b consumers.Consumer) int {
 		return cmp.Or(urgency(b)-urgency(a), strings.Compare(a.Name, b.Name))
 	})
@@ -96,7 +89,7 @@ func describeConsumer(c consumers.Consumer, streams []sds.StreamStatus) *inspect
 }
 
 // observe records the result of a request for an SVID.
-func (k *Keeper) observe(err error) {
+func (k *IdentityManager) observe(err error) {
 	message := ""
 	if err != nil {
 		message = text.Shorten(err.Error(), maxReportedText)
@@ -110,7 +103,7 @@ func (k *Keeper) observe(err error) {
 	}
 }
 
-func (k *Keeper) describe(name string) *inspectionv1.AgentIdentity {
+func (k *IdentityManager) describe(name string) *inspectionv1.AgentIdentity {
 	out := &inspectionv1.AgentIdentity{Name: text.Clip(name, maxReportedName)}
 	out.Error, _ = k.lastError.Load().(string)
 	if id, _ := k.Current(); id != nil {
@@ -141,7 +134,7 @@ func (r *Rules) describe() *inspectionv1.AgentPolicies {
 }
 
 func (s *sidecar) describe(_ string, out *inspectionv1.AgentReport) {
-	out.Identities = append(out.Identities, s.keeper.describe(""))
+	out.Identities = append(out.Identities, s.manager.describe(""))
 	if r := s.policies.rules; r != nil {
 		out.Policies = r.describe()
 	}

@@ -16,7 +16,7 @@ const refusalRevoked = "IDENTITY_REVOKED"
 type revocation struct{ leaf *x509.Certificate } // nil if there was no SVID
 
 // observeRevocation takes the result of a request for an SVID.
-func (k *Keeper) observeRevocation(err error) {
+func (k *IdentityManager) observeRevocation(err error) {
 	if r, ok := errors.AsType[*client.Refused](err); ok && r.Reason == refusalRevoked {
 		var at revocation
 		if id, _ := k.Current(); id != nil {
@@ -28,7 +28,7 @@ func (k *Keeper) observeRevocation(err error) {
 
 // revoked reports whether the current SVID or its identity is revoked. That lasts until a new SVID arrives, even after
 // the old one has expired and left the CRL.
-func (k *Keeper) revoked() bool {
+func (k *IdentityManager) revoked() bool {
 	id, _ := k.Current()
 	refused := k.revocation.Load()
 	if id == nil {
@@ -49,23 +49,23 @@ func unlessRevoked(revoked func() bool, source sds.Source) sds.Source {
 	}
 }
 
-func (s *sidecar) revocationOf(context.Context, sds.Peer) func() bool { return s.keeper.revoked }
+func (s *sidecar) revocationOf(context.Context, sds.Peer) func() bool { return s.manager.revoked }
 
 func (n *node) revocationOf(_ context.Context, peer sds.Peer) func() bool {
-	k := n.keeperOf(peer)
+	k := n.managerOf(peer)
 	return func() bool { return k == nil || k.revoked() }
 }
 
-func (n *node) keeperOf(peer sds.Peer) *Keeper {
+func (n *node) managerOf(peer sds.Peer) *IdentityManager {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if p := n.pods[peer.PodUID]; p != nil {
-		return p.Keeper
+		return p.IdentityManager
 	}
 	return nil
 }
 
-// revocationOf follows the process's default registration, because an update replaces that and its keeper.
+// revocationOf follows the process's default registration, because an update replaces that and its manager.
 func (m *machine) revocationOf(ctx context.Context, peer sds.Peer) func() bool {
 	c, list, err := m.callerOf(ctx, peer)
 	if err != nil {

@@ -33,7 +33,8 @@ func TestRevokedPodLearnsNothingNew(t *testing.T) {
 			Bundle: must(trust.NewBundle(domain, 1, []*x509.Certificate{made.Root})),
 		}))
 		var revoked atomic.Bool
-		k := &Keeper{logger: slog.New(slog.DiscardHandler), naming: client.OpenNaming(client.NamingConfig{})}
+		k := &IdentityManager{logger: slog.New(slog.DiscardHandler)}
+		k.config.Client.Naming = client.OpenNaming(client.NamingConfig{})
 		k.Keeper = rotate.NewKeeper(rotate.KeeperConfig{ID: id, Logger: k.logger, Observe: k.observe,
 			Issue: func(ctx context.Context, key crypto.Signer) (rotate.Issued, error) {
 				if revoked.Load() {
@@ -47,7 +48,7 @@ func TestRevokedPodLearnsNothingNew(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		go k.Keeper.Run(ctx)
 		source := SourceOf(k, nil)
-		must(0, k.naming.Hold("bank/db"))
+		must(0, k.config.Client.Naming.Hold("bank/db"))
 		var ids []string
 		for _, step := range []struct {
 			revoked bool
@@ -56,7 +57,7 @@ func TestRevokedPodLearnsNothingNew(t *testing.T) {
 			revoked.Store(step.revoked)
 			time.Sleep(2 * time.Hour) // longer than an SVID's lifetime
 			ids = append(ids, fmt.Sprint("spiffe://td/db", len(ids)))
-			k.naming.Take([]*chanceryv1.ServiceIdentities{{Service: "bank/db", SpiffeIds: ids}})
+			k.config.Client.Naming.Take([]*chanceryv1.ServiceIdentities{{Service: "bank/db", SpiffeIds: ids}})
 			view, _ := source()
 			forADS, _ := unlessRevoked(k.revoked, source)()
 			if len(view.Naming["bank/db"]) != step.names || len(view.Bundles) != 1 ||
@@ -64,7 +65,7 @@ func TestRevokedPodLearnsNothingNew(t *testing.T) {
 				t.Errorf("%+v: SDS has %v and %d bundles, ADS %d", step, view.Naming, len(view.Bundles), len(forADS.Bundles))
 			}
 		}
-		k.naming.Take([]*chanceryv1.ServiceIdentities{{Service: "bank/db"}}) // ends the view's goroutine
+		k.config.Client.Naming.Take([]*chanceryv1.ServiceIdentities{{Service: "bank/db"}}) // ends the view's goroutine
 		cancel()
 	})
 }

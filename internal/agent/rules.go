@@ -73,6 +73,11 @@ type RulesConfig struct {
 	programs *programs // optional
 }
 
+// rulesConfig returns what all modes share. The mode adds Of.
+func (s *Settings) rulesConfig(c IdentityConfig, reg prometheus.Registerer) RulesConfig {
+	return RulesConfig{Tell: s.DenialsNamePolicies, Logger: c.Logger, Metrics: reg, programs: c.programs}
+}
+
 // RuleServices returns the ECDS and ext_authz services.
 func RuleServices(c RulesConfig) ([]sds.Service, error) {
 	of := func(p sds.Peer) (*rbac.Workload, error) {

@@ -13,50 +13,57 @@ import (
 // sidecar serves one configured identity.
 type sidecar struct {
 	settings *Settings
-	keeper   *Keeper
+	manager  *IdentityManager
 	policies *sidecarPolicies
+	views    *views
 	stopped  chan struct{}
 }
 
-func newSidecar(s *Settings, c KeeperConfig, cache *svidCache, reg prometheus.Registerer) (*sidecar, error) {
-	policies, err := s.newSidecarPolicies(reg, c.Logger, c.programs)
+func newSidecar(settings *Settings, c IdentityConfig, reg prometheus.Registerer) (*sidecar, error) {
+	policies, err := settings.newSidecarPolicies(settings.rulesConfig(c, reg))
 	if err != nil {
 		return nil, err
 	}
+	s := &sidecar{settings: settings, policies: policies, stopped: make(chan struct{})}
 	c.Client.Policies = policies.client()
-	k := NewKeeper(c)
-	stopped := make(chan struct{})
-	k.cache, k.stopped, policies.labelsError = cache, stopped, &k.labelsError
-	if cache != nil {
-		cache.entries = func() ([]cacheEntry, <-chan struct{}) {
-			id, changed := k.Current()
-			return []cacheEntry{{id: id}}, changed
-		}
-		if bundle, entries := cache.load(k.client); len(entries) == 1 {
-			entries[0].restore(k, bundle)
+	c.stopped = s.stopped
+	c.cache, err = openCache(settings.Cache, s, c.Logger)
+	if err != nil {
+		return nil, settings.configError(err)
+	}
+	s.manager = NewIdentityManager(c)
+	s.views = newViews(s.manager, viewsConfig{naming: settings.naming})
+	if c.cache != nil {
+		if bundle, entries := c.cache.load(s.manager.requester.client); len(entries) == 1 {
+			entries[0].restore(s.manager, bundle)
 		}
 	}
-	return &sidecar{s, k, policies, stopped}, nil
+	return s, nil
 }
 
-func (s *sidecar) configure(c *sds.Config) {
-	source := SourceOf(s.keeper, s.settings.naming)
-	c.Also = s.policies.services
-	c.Attest = func(_ context.Context, p sds.Peer) (sds.Source, error) { return source, s.settings.admit(p) }
+func (s *sidecar) cacheEntries() ([]cacheEntry, <-chan struct{}) {
+	id, changed := s.manager.Current()
+	return []cacheEntry{{id: id}}, changed
 }
 
-func (s *sidecar) keepers() []*Keeper { return []*Keeper{s.keeper} }
+func (s *sidecar) configure(c *sds.Config) { c.Also = s.policies.services }
 
-func (s *sidecar) ready() error { return cmp.Or(ready(s.keeper), s.policies.ready()) }
+func (s *sidecar) attest(_ context.Context, peer sds.Peer) (sds.Source, error) {
+	return s.views.current, s.settings.admit(peer)
+}
+
+func (s *sidecar) managers() []*IdentityManager { return []*IdentityManager{s.manager} }
+
+func (s *sidecar) ready() error { return cmp.Or(ready(s.manager), s.policies.ready()) }
 
 func (s *sidecar) pages() map[string]func() string {
-	return map[string]func() string{"/checkpoints": s.keeper.checkpoints, "/policies": s.policies.String}
+	return map[string]func() string{"/checkpoints": s.manager.checkpoints, "/policies": s.policies.String}
 }
 
 func (s *sidecar) run(ctx context.Context) error {
 	defer close(s.stopped)
 	g, ctx := errgroup.WithContext(ctx)
-	g.Go(func() error { return s.keeper.Run(ctx) })
-	g.Go(func() error { return s.policies.run(ctx) })
+	g.Go(func() error { return s.manager.Run(ctx) })
+	g.Go(func() error { return s.policies.run(ctx, &s.manager.labelsError) })
 	return g.Wait()
 }

@@ -8,7 +8,6 @@ import (
 	"os"
 	"sync/atomic"
 
-	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/chancery-project/chancery/csr/client"
@@ -22,8 +21,6 @@ type sidecarPolicies struct {
 	logger   *slog.Logger
 	rules    *Rules // nil if the config has no labels
 	services []sds.Service
-
-	labelsError *atomic.Value // the keeper's field of that name
 }
 
 var errNoWorkload = errors.New(
@@ -77,17 +74,14 @@ func (s *Settings) parseWorkload() (err error) {
 }
 
 // newSidecarPolicies creates the policy services. Cached policies take effect immediately.
-func (s *Settings) newSidecarPolicies(
-	reg prometheus.Registerer, logger *slog.Logger, watched *programs,
-) (_ *sidecarPolicies, err error) {
-	p := &sidecarPolicies{settings: s, logger: logger}
+func (s *Settings) newSidecarPolicies(c RulesConfig) (_ *sidecarPolicies, err error) {
+	p := &sidecarPolicies{settings: s, logger: c.Logger}
 	if s.rules != nil {
-		p.rules = NewRules(s.Bundle+suffixPolicies, *s.rules, logger)
-		reg.MustRegister(RuleCollectors(func() []*Rules { return []*Rules{p.rules} })...)
+		p.rules = NewRules(s.Bundle+suffixPolicies, *s.rules, c.Logger)
+		c.Metrics.MustRegister(RuleCollectors(func() []*Rules { return []*Rules{p.rules} })...)
 	}
-	p.services, err = RuleServices(RulesConfig{
-		Of: p.of, Tell: s.DenialsNamePolicies, Logger: logger, Metrics: reg, programs: watched,
-	})
+	c.Of = p.of
+	p.services, err = RuleServices(c)
 	return p, err
 }
 
@@ -119,7 +113,7 @@ func (p *sidecarPolicies) client() client.Policies {
 }
 
 // run maintains the policy cache and watches the labels file, until ctx is canceled.
-func (p *sidecarPolicies) run(ctx context.Context) error {
+func (p *sidecarPolicies) run(ctx context.Context, labelsError *atomic.Value) error {
 	if p.rules == nil {
 		return nil
 	}
@@ -131,7 +125,7 @@ func (p *sidecarPolicies) run(ctx context.Context) error {
 			return watchLabels(ctx, file, w.Labels, p.logger, func(labels map[string]string) {
 				w.Labels = labels
 				p.rules.Table.SetWorkload(w)
-			}, p.labelsError)
+			}, labelsError)
 		})
 	}
 	return g.Wait()

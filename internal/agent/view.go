@@ -13,15 +13,24 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// SourceOf returns views of a keeper's identity, the federated bundles and the services' identities. Entries in naming
+// SourceOf returns views of a manager's identity, the federated bundles and the services' identities. Entries in naming
 // override the server's.
-func SourceOf(k *Keeper, naming map[string][]trust.ID) sds.Source {
-	return newViews(k, naming).current
+func SourceOf(k *IdentityManager, naming map[string][]trust.ID) sds.Source {
+	return newViews(k, viewsConfig{naming: naming}).current
 }
 
-func newViews(k *Keeper, naming map[string][]trust.ID) *views {
+// viewsConfig has what a view contains besides the identity. All fields are optional.
+type viewsConfig struct {
+	naming        map[string][]trust.ID // from the agent's config
+	evicted       <-chan struct{}       // closed when a pool's member is gone
+	pod           *sds.Pod
+	registrations *notify.Signal // the pod's registrations have changed, which also closes the channel of current
+}
+
+func newViews(k *IdentityManager, c viewsConfig) *views {
 	v := &views{
-		keeper: k, naming: naming, view: &sds.View{Naming: naming, Asks: k.naming != nil}, logged: map[string]string{},
+		viewsConfig: c, manager: k, logged: map[string]string{},
+		view: &sds.View{Naming: c.naming, Asks: k.config.Client.Naming != nil, Pod: c.pod},
 	}
 	if k.jwt != nil {
 		v.view.JWTKeys = k.jwt
@@ -31,10 +40,8 @@ func newViews(k *Keeper, naming map[string][]trust.ID) *views {
 
 // views builds one view per change.
 type views struct {
-	keeper  *Keeper
-	naming  map[string][]trust.ID // from the config
-	evicted <-chan struct{}       // closed when the member is gone; nil in sidecar mode
-	also    *notify.Signal        // also closes the channel of current; may be nil
+	manager *IdentityManager
+	viewsConfig
 
 	mu      sync.Mutex // guards all below
 	of      inputs
@@ -45,14 +52,14 @@ type views struct {
 
 // inputs are the sources of a view. Each change replaces a channel, so comparing channels detects changes.
 type inputs struct {
-	id               *trust.Identity
-	foreign          []*trust.Bundle
-	known            map[string][]trust.ID
-	federated, named <-chan struct{}
+	id                      *trust.Identity
+	foreign                 []*trust.Bundle
+	known                   map[string][]trust.ID
+	federatedChanged, named <-chan struct{}
 }
 
 func (i *inputs) same(o *inputs) bool {
-	return i.id == o.id && i.federated == o.federated && i.named == o.named
+	return i.id == o.id && i.federatedChanged == o.federatedChanged && i.named == o.named
 }
 
 // current returns the current view, and a channel that is closed when it may have changed.
@@ -67,20 +74,20 @@ func (v *views) current() (*sds.View, <-chan struct{}) {
 		return &sds.View{Pod: &sds.Pod{Name: v.view.Pod.Name}}, nil
 	default:
 	}
-	k := v.keeper
+	k := v.manager
 	var in inputs
 	var renewed <-chan struct{}
 	in.id, renewed = k.Current() // under the lock, so that generations follow the order of identities
-	if k.foreign == nil && k.naming == nil && v.also == nil {
-		return v.make(in), renewed
+	if k.config.Client.Foreign == nil && k.config.Client.Naming == nil && v.registrations == nil {
+		return v.build(in), renewed
 	}
-	if k.foreign != nil {
-		in.foreign, in.federated = k.foreign.Bundles()
+	if k.config.Client.Foreign != nil {
+		in.foreign, in.federatedChanged = k.config.Client.Foreign.Bundles()
 	}
 	if k.revoked() {
 		in.known = v.of.known // a revoked identity learns nothing new about services
-	} else if k.naming != nil {
-		in.known, in.named = k.naming.Known()
+	} else if k.config.Client.Naming != nil {
+		in.known, in.named = k.config.Client.Naming.Known()
 	}
 	select {
 	case <-v.changed:
@@ -89,28 +96,28 @@ func (v *views) current() (*sds.View, <-chan struct{}) {
 	}
 	if v.changed == nil {
 		v.changed = make(chan struct{})
-		var also <-chan struct{}
-		if v.also != nil {
-			also = v.also.Next()
+		var registered <-chan struct{}
+		if v.registrations != nil {
+			registered = v.registrations.Next()
 		}
 		go func(changed chan struct{}) { // runs until the next change
 			select {
-			case <-k.stopped:
+			case <-k.config.stopped:
 				return
 			case <-v.evicted:
 			case <-renewed:
-			case <-in.federated:
+			case <-in.federatedChanged:
 			case <-in.named:
-			case <-also:
+			case <-registered:
 			}
 			close(changed)
 		}(v.changed)
 	}
-	return v.make(in), v.changed
+	return v.build(in), v.changed
 }
 
-// make returns the view for in, reusing the last one if nothing changed. mu is held.
-func (v *views) make(in inputs) *sds.View {
+// build returns the view for in, reusing the last one if nothing changed. mu is held.
+func (v *views) build(in inputs) *sds.View {
 	if in.same(&v.of) {
 		return v.view
 	}
@@ -127,7 +134,7 @@ func (v *views) make(in inputs) *sds.View {
 	if id := in.id; id != nil {
 		next.Identities, next.Bundles = []*trust.Identity{id}, []*trust.Bundle{id.Bundle.ForPeers()}
 		if next.JWTKeys != nil {
-			next.JWT = []sds.JWTSource{v.keeper.jwt}
+			next.JWT = []sds.JWTSource{v.manager.jwt}
 		}
 		for _, b := range in.foreign {
 			if id.Bundle.Of(b.Domain()) == nil { // a trust domain that became local is verified by local roots only
@@ -149,7 +156,7 @@ func (v *views) warn(next *sds.View) {
 		}
 		v.logged[service] = left
 		if left != "" {
-			v.keeper.logger.Warn(
+			v.manager.logger.Warn(
 				"federated identities omitted from a service's validation context: their trust domain is unknown, or "+
 					"the service also has local identities, whose roots must not validate federated ones",
 				"service", service, "left_out", left)
@@ -233,10 +240,10 @@ func namesOf(streams []sds.StreamStatus, own *trust.Bundle) (unknown, former []s
 }
 
 // names returns the names to report to the server; see namesOf.
-func (k *Keeper) names() (unknown, former []string) {
+func (k *IdentityManager) names() (unknown, former []string) {
 	id, _ := k.Current()
-	if id == nil || k.streams == nil {
+	if id == nil || k.config.Streams == nil {
 		return nil, nil
 	}
-	return namesOf(k.streams(), id.Bundle)
+	return namesOf(k.config.Streams(), id.Bundle)
 }

@@ -45,8 +45,11 @@ func TestD24AViewOfAllThatIsKnown(t *testing.T) {
 	must(kept.Take(nil, &chanceryv1.SignedBundle{Bundle: signed.Bundle, Signature: signed.Signature, Key: signed.Key}))
 	var said bytes.Buffer
 	config := map[string][]trust.ID{"foo/fixed": {must(trust.ParseID("spiffe://own.test/fixed"))}}
-	k := &Keeper{
-		logger: slog.New(slog.NewTextHandler(&said, nil)), foreign: client.OpenFederation(client.FederationConfig{Anchor: kept}), naming: client.OpenNaming(client.NamingConfig{}),
+	k := &IdentityManager{
+		logger: slog.New(slog.NewTextHandler(&said, nil)),
+		config: IdentityConfig{Client: client.Config{
+			Foreign: client.OpenFederation(client.FederationConfig{Anchor: kept}), Naming: client.OpenNaming(client.NamingConfig{}),
+		}},
 		Keeper: rotate.NewKeeper(rotate.KeeperConfig{ID: must(trust.ParseID("spiffe://own.test/web")), Logger: slog.New(slog.DiscardHandler)}),
 	}
 	source := SourceOf(k, config)
@@ -80,7 +83,7 @@ func TestD24AViewOfAllThatIsKnown(t *testing.T) {
 			m.Bundles = append(m.Bundles, &chanceryv1.ForeignBundle{TrustDomain: d, Sequence: 1, Roots: [][]byte{other.Raw}})
 		}
 		x := trust.SignFederation(key, must(proto.Marshal(m)))
-		if err := k.foreign.Take(&chanceryv1.SignedFederation{Federation: x.Federation, Signature: x.Signature, Key: x.Key}); err != nil {
+		if err := k.config.Client.Foreign.Take(&chanceryv1.SignedFederation{Federation: x.Federation, Signature: x.Signature, Key: x.Key}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -93,30 +96,30 @@ func TestD24AViewOfAllThatIsKnown(t *testing.T) {
 	woken("a foreign domain", changed)
 	want("as long as there is no identity", "foo/fixed=1")
 
-	s := services{k.naming, config}
+	s := services{k.config.Client.Naming, config}
 	for _, name := range []string{"foo/api", "foo/fixed"} {
 		if err := s.Hold(name); err != nil {
 			t.Fatal(err)
 		}
 		defer s.Drop(name)
 	}
-	if asked, _ := k.naming.Asked(); len(asked) != 1 || asked[0] != "foo/api" {
+	if asked, _ := k.config.Client.Naming.Asked(); len(asked) != 1 || asked[0] != "foo/api" {
 		t.Errorf("the server is asked for %v", asked)
 	}
 	_, changed = source()
-	k.naming.Take([]*chanceryv1.ServiceIdentities{{Service: "foo/api", SpiffeIds: []string{"spiffe://own.test/a", "spiffe://foreign.test/b"}}})
+	k.config.Client.Naming.Take([]*chanceryv1.ServiceIdentities{{Service: "foo/api", SpiffeIds: []string{"spiffe://own.test/a", "spiffe://foreign.test/b"}}})
 	woken("who serves a service", changed)
 	want("with naming", "foo/api=2 foo/fixed=1")
 
-	v := &views{keeper: k, naming: config, view: &sds.View{Asks: true}, logged: map[string]string{}}
+	v := &views{manager: k, naming: config, view: &sds.View{Asks: true}, logged: map[string]string{}}
 	line := must(must(trust.NewBundle(domainOf("own.test"), 2, []*x509.Certificate{own})).WithKin(must(trust.NewBundle(domainOf("next.test"), 2, []*x509.Certificate{next}))))
 	federation(2, "foreign.test", "next.test")
-	bundles, federated := k.foreign.Bundles()
-	known, named := k.naming.Known()
+	bundles, federated := k.config.Client.Foreign.Bundles()
+	known, named := k.config.Client.Naming.Known()
 	id := &trust.Identity{ID: must(trust.ParseID("spiffe://own.test/web")), Bundle: line}
-	in := inputs{id: id, foreign: bundles, known: known, federated: federated, named: named}
+	in := inputs{id: id, foreign: bundles, known: known, federatedChanged: federated, named: named}
 	for range 2 {
-		if got := text(v.make(in)); got != "own.test+1 foreign.test+0 foo/api=2 foo/fixed=1" {
+		if got := text(v.build(in)); got != "own.test+1 foreign.test+0 foo/api=2 foo/fixed=1" {
 			t.Errorf("with an identity the view is %q", got)
 		}
 	}

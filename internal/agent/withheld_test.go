@@ -62,7 +62,7 @@ func TestD23WithheldCRLsAreTold(t *testing.T) {
 		must(err)
 		return plain.WithCRLs(crls)
 	}
-	k := &Keeper{notEnforcing: func() []string { return []string{"a proxy"} }}
+	k := &IdentityManager{config: IdentityConfig{NotEnforcing: func() []string { return []string{"a proxy"} }}}
 	k.Keeper = rotate.NewKeeper(rotate.KeeperConfig{ID: id, Logger: slog.New(slog.DiscardHandler), Issue: func(_ context.Context, key crypto.Signer) (rotate.Issued, error) {
 		x := &x509.Certificate{
 			SerialNumber: big.NewInt(2), NotBefore: time.Now().Add(-time.Minute), NotAfter: time.Now().Add(time.Hour),

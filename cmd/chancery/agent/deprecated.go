@@ -42,14 +42,14 @@ func Evidence(keepers func() []*Keeper) []prometheus.Collector {
 }
 
 // Deprecated: Keeper is not supported API.
-type Keeper = agent.Keeper
+type Keeper = agent.IdentityManager
 
 // Deprecated: KeeperConfig is not supported API.
-type KeeperConfig = agent.KeeperConfig
+type KeeperConfig = agent.IdentityConfig
 
 // Deprecated: NewKeeper is not supported API.
 func NewKeeper(c KeeperConfig) *Keeper {
-	return agent.NewKeeper(c)
+	return agent.NewIdentityManager(c)
 }
 
 // Deprecated: Expiries is not supported API.

@@ -52,7 +52,7 @@ type server struct {
 type cluster struct {
 	*server
 	name      string
-	agent     *agent.Keeper
+	agent     *agent.IdentityManager
 	stopAgent func()
 	checked   [2]*trust.Identity // its own and the next agent's, at the last check
 	rejection error              // the result of that check
@@ -150,7 +150,7 @@ func (f *fleet) startCluster(ctx context.Context, dir, name string) (*cluster, e
 	table := parts.Must(consumers.Open(consumers.Config{File: filepath.Join(dir, "agent.consumers"), Logger: logger}))
 	config := c.clientConfig(f.workload("bench", c.name))
 	config.Anchor = parts.Must(client.OpenAnchor(client.AnchorConfig{Domain: config.Domain, Logger: logger}))
-	c.agent = agent.NewKeeper(agent.KeeperConfig{Client: config, Logger: logger, Table: table})
+	c.agent = agent.NewIdentityManager(agent.IdentityConfig{Client: config, Logger: logger, Table: table})
 	ctx, cancel := context.WithCancel(ctx)
 	var running sync.WaitGroup
 	running.Go(func() { _ = c.agent.Run(ctx) }) // a measurement times out if it stops

@@ -235,7 +235,7 @@ func (p *player) agent(ctx context.Context, i int) error {
 	if err != nil {
 		return err
 	}
-	k := agent.NewKeeper(agent.KeeperConfig{
+	k := agent.NewIdentityManager(agent.IdentityConfig{
 		Client: client.Config{
 			Servers: []string{p.share.Server}, Domain: p.domain, ID: id, Cluster: parts.ClusterName, Anchor: kept,
 			Roots: func() ([]*x509.Certificate, error) { return p.roots, nil },
@@ -253,7 +253,7 @@ func (p *player) agent(ctx context.Context, i int) error {
 }
 
 // watch counts the SVIDs of an agent.
-func (p *player) watch(ctx context.Context, k *agent.Keeper) {
+func (p *player) watch(ctx context.Context, k *agent.IdentityManager) {
 	last, svids, safe := "", 0, false
 	for { // what changes may be roots or CRLs alone
 		id, changed := k.Current()

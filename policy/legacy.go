@@ -72,7 +72,8 @@ func passesEveryRequest(routes []*Route) (passes bool) {
 		if s.linkerdOnly {
 			return false
 		}
-		passes = passes || s.Host == "" && s.Method == "" && len(s.Paths)+len(s.Headers)+len(s.Query) == 0
+		matchesAll := s.Host == "" && s.Method == "" && len(s.Paths)+len(s.Headers)+len(s.Query) == 0
+		passes = passes || matchesAll
 	}
 	return passes
 }

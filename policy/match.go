@@ -212,7 +212,8 @@ func every(conditions []condition, f *Facts) bool {
 }
 
 func (c *condition) holds(f *Facts) bool {
-	return (len(c.match.Values) == 0 || c.fits(&c.values, f)) && (len(c.match.Not) == 0 || !c.fits(&c.not, f))
+	included := len(c.match.Values) == 0 || c.fits(&c.values, f)
+	return included && (len(c.match.Not) == 0 || !c.fits(&c.not, f))
 }
 
 // fits reports whether the query's field matches one of the values.
@@ -226,7 +227,8 @@ func (c *condition) fits(s *valueSet, f *Facts) bool {
 	case FieldServiceAccount:
 		return f.isAccount(s)
 	case FieldTrustDomain:
-		return f.domain != "" && s.text(f.domain) && (!f.stranger || s.butSuffix(f.domain))
+		named := f.domain != "" && s.text(f.domain)
+		return named && (!f.stranger || s.butSuffix(f.domain))
 	case FieldSourceIP:
 		return s.address(f.source)
 	case FieldRemoteIP:

@@ -187,7 +187,7 @@ func dot(s string) int {
 	if s[0] == '.' {
 		return 1
 	}
-	if len(s) >= 3 && s[0] == '%' && s[1] == '2' && (s[2] == 'e' || s[2] == 'E') {
+	if strings.HasPrefix(s, "%2e") || strings.HasPrefix(s, "%2E") {
 		return 3
 	}
 	return 0
@@ -301,5 +301,8 @@ func FitsTemplate(template, path string) bool {
 
 // pathChar reports whether template operators match a character.
 func pathChar(c byte) bool {
-	return c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9' || strings.IndexByte("-._~%!$&'()*+,;:@=", c) >= 0
+	lower := c >= 'a' && c <= 'z'
+	upper := c >= 'A' && c <= 'Z'
+	digit := c >= '0' && c <= '9'
+	return lower || upper || digit || strings.IndexByte("-._~%!$&'()*+,;:@=", c) >= 0
 }

@@ -235,8 +235,13 @@ func (p patterns) fits(v Value, text string) bool {
 // matches reports whether a request matches. Linkerd's proxy decodes the query, and Envoy does not.
 func (s *Selector) matches(f *Facts, p patterns) bool {
 	r := f.query.Request
-	if s.Method != "" && s.Method != r.Method || s.Host != "" && !hostMatches(s.Host, f.host) ||
-		len(s.Paths) > 0 && !slices.ContainsFunc(s.Paths, func(v Value) bool { return p.fits(v, f.path) }) {
+	if s.Method != "" && s.Method != r.Method {
+		return false
+	}
+	if s.Host != "" && !hostMatches(s.Host, f.host) {
+		return false
+	}
+	if len(s.Paths) > 0 && !slices.ContainsFunc(s.Paths, func(v Value) bool { return p.fits(v, f.path) }) {
 		return false
 	}
 	for _, h := range s.Headers {
@@ -252,7 +257,9 @@ func (s *Selector) matches(f *Facts, p patterns) bool {
 			if f.query.Capability == Linkerd {
 				name, value, complete = decodeQuery(name), decodeQuery(value), true
 			}
-			found = found || complete && name == q.Name && p.fits(q.Value, value)
+			if !found && complete && name == q.Name {
+				found = p.fits(q.Value, value)
+			}
 		}
 		if !found {
 			return false

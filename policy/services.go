@@ -71,7 +71,8 @@ func (w *Workload) ServiceOfHost(host string) string {
 		labels = append(labels, w.Namespace)
 	}
 	service := labels[1] + "/" + labels[0]
-	if len(labels) > 2 && labels[2] != "svc" || CheckService(service) != nil || !w.Serves(service) {
+	outside := len(labels) > 2 && labels[2] != "svc"
+	if outside || CheckService(service) != nil || !w.Serves(service) {
 		return ""
 	}
 	return service

@@ -221,7 +221,8 @@ func (s *Server) currentOf(api string, e *entry, name string, a Answer) *Secret 
 	case a.Standing == AnswerUnknown:
 		// Replace only a context that was sent on this stream: an agent that has just started may not yet have
 		// every bundle that its clients remember.
-		if has == nil || !KindOf(name).Validates() || has.Version == NobodyVersion && api == APIDelta {
+		alreadyClosed := has != nil && has.Version == NobodyVersion && api == APIDelta
+		if has == nil || !KindOf(name).Validates() || alreadyClosed {
 			return nil
 		}
 		a = NobodyAnswer

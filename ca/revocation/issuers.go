@@ -72,7 +72,8 @@ func (s *issuerSet) underRetiringRoot(issuer string, issued time.Time) bool {
 
 // underRemovedRoot reports whether a certificate is known to be under a root that a finished rotation has removed.
 func (s *issuerSet) underRemovedRoot(issuer string, issued time.Time) bool {
-	return s.removed(issuer) && issued.Before(s.rotated) && (issuer == s.replaced || !s.mayBeLost(issued))
+	accountedFor := issuer == s.replaced || !s.mayBeLost(issued)
+	return s.removed(issuer) && issued.Before(s.rotated) && accountedFor
 }
 
 // mayBeLost reports whether the last restore may have dropped a certificate's issuer, although its root is trusted.

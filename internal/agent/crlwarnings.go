@@ -63,7 +63,8 @@ func NotEnforcing(streams []sds.StreamStatus) []string {
 // carriesCRLs reports whether SDS resources of this name are validation contexts that have CRLs.
 func carriesCRLs(name string) bool {
 	domain, isID := strings.CutPrefix(name, "spiffe://")
-	return name == sds.NameRoots || strings.HasPrefix(name, sds.PrefixService) || isID && !strings.Contains(domain, "/")
+	isTrustDomain := isID && !strings.Contains(domain, "/")
+	return name == sds.NameRoots || strings.HasPrefix(name, sds.PrefixService) || isTrustDomain
 }
 
 // withheld returns why a workload gets no CRLs, or "". One without a usable SVID does not count, because peers reject

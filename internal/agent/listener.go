@@ -149,9 +149,11 @@ func (l *listener) run(ctx context.Context) {
 			skipped := time.Now().Before(l.lockout.Until())
 			l.probe(ctx, id)
 			s := l.result()
-			awaited := s.tested < id.Bundle.Generation() || s.issuerBehind(id) || s.worked && s.current.how != "" ||
-				!s.worked && !s.unproven.lasts(startTime)
-			again = awaited || skipped || s.fault() != "" || s.served != nil && !s.served.Equal(id.Leaf())
+			broke := s.worked && s.current.how != ""
+			starting := !s.worked && !s.unproven.lasts(startTime)
+			awaited := s.tested < id.Bundle.Generation() || s.issuerBehind(id) || broke || starting
+			servesOld := s.served != nil && !s.served.Equal(id.Leaf())
+			again = awaited || skipped || s.fault() != "" || servesOld
 			if pace := otherProbes; again {
 				if awaited || l.trial.chain != nil {
 					pace = awaitedProbes

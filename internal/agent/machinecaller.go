@@ -201,7 +201,8 @@ func mergeViews(parts []*sds.View, hintOf func(i int) string) *sds.View {
 	var tokens []sds.JWTSource
 	seen := map[string]bool{}
 	for i, part := range parts {
-		if i == 0 || part.Own() != nil && (view.Own() == nil || part.Own().Generation() > view.Own().Generation()) {
+		newer := part.Own() != nil && (view.Own() == nil || part.Own().Generation() > view.Own().Generation())
+		if i == 0 || newer {
 			view = *part
 		}
 		if len(part.Identities) > 0 && !seen[part.Identities[0].ID.Path()] {

@@ -69,8 +69,8 @@ func (p Pod) beyondInjection() bool {
 
 // OptedIn reports whether the labels of a Namespace or a pod ask for proxies.
 func OptedIn(labels map[string]string) bool {
-	return labels[InjectLabel] == "enabled" || labels["istio-injection"] == "enabled" ||
-		labels["istio.io/rev"] != "" && labels["istio-injection"] != "disabled" ||
+	byRevision := labels["istio.io/rev"] != "" && labels["istio-injection"] != "disabled"
+	return labels[InjectLabel] == "enabled" || labels["istio-injection"] == "enabled" || byRevision ||
 		labels["sidecar.istio.io/inject"] == "true" || labels["istio.io/dataplane-mode"] == "ambient"
 }
 

@@ -93,7 +93,8 @@ func (s issuerSigner) signingRoot(doc *document.Document, id string) (*document.
 	case id != "" && r != nil && r.ToRoot == id && doc.Allows(document.FleetFormat):
 		root = doc.Of(s.domain).Get(document.KindRoot, id)
 	}
-	if root == nil || root.Tainted != nil || id != "" && root.ID != id {
+	otherRoot := root != nil && id != "" && root.ID != id
+	if root == nil || root.Tainted != nil || otherRoot {
 		return nil, fmt.Errorf("root %.80s no longer signs", cmp.Or(id, "of the active issuer"))
 	}
 	if _, err := doc.ClusterSigner(s.domain, root); err != nil {

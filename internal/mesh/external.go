@@ -77,8 +77,10 @@ type Selector struct {
 
 // Matches reports whether the selector selects a client.
 func (s Selector) Matches(c Client) bool {
-	if s.Cluster != "" && s.Cluster != c.Cluster || s.Namespace != "" && s.Namespace != c.Namespace ||
-		s.ServiceAccount != "" && s.ServiceAccount != c.ServiceAccount {
+	otherCluster := s.Cluster != "" && s.Cluster != c.Cluster
+	otherNamespace := s.Namespace != "" && s.Namespace != c.Namespace
+	otherAccount := s.ServiceAccount != "" && s.ServiceAccount != c.ServiceAccount
+	if otherCluster || otherNamespace || otherAccount {
 		return false
 	}
 	for k, v := range s.Labels {

@@ -21,8 +21,10 @@ func (r *Rule) applies(c Client) bool {
 			return false
 		}
 	}
-	return (r.Cluster == "" || r.Cluster == c.Cluster) && (!r.WholeMesh || c.WholeMesh) &&
-		(len(r.Namespaces) == 0 || slices.Contains(r.Namespaces, c.Namespace))
+	inCluster := r.Cluster == "" || r.Cluster == c.Cluster
+	inReach := !r.WholeMesh || c.WholeMesh
+	inNamespace := len(r.Namespaces) == 0 || slices.Contains(r.Namespaces, c.Namespace)
+	return inCluster && inReach && inNamespace
 }
 
 // withRule applies the first rule for the client. The result has no rules, so it does not depend on other clients'.

@@ -48,8 +48,9 @@ func Needed(d *Controller, name string) error {
 	}
 	complete := d.intake.completeSources()
 	hasPolicies := slices.ContainsFunc(d.settings.clusters, func(c cluster) bool { return c.name == name })
-	if (!hasPolicies || slices.Contains(complete, sourceOf(name))) &&
-		(d.env.Linkerd == nil || slices.Contains(complete, namespacesOf(name))) {
+	policiesRead := !hasPolicies || slices.Contains(complete, sourceOf(name))
+	namespacesRead := d.env.Linkerd == nil || slices.Contains(complete, namespacesOf(name))
+	if policiesRead && namespacesRead {
 		return nil
 	}
 	return fmt.Errorf("other clusters inherit the restrictions of cluster %s, and this replica has never read them; "+

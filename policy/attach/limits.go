@@ -49,7 +49,10 @@ func (a *Attacher) Limit() {
 func (a *Attacher) CloseNamespace(namespace, why string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if was := a.limits.closed[namespace]; was == nil && why == "" || was != nil && was.Broken == why {
+	was := a.limits.closed[namespace]
+	staysOpen := was == nil && why == ""
+	staysClosed := was != nil && was.Broken == why
+	if staysOpen || staysClosed {
 		return
 	}
 	a.limits.closed[namespace] = policy.OverLimit(namespace, why)

@@ -221,9 +221,10 @@ func overlap(x, y *policy.Selector) bool {
 	}
 	for _, a := range x.Paths {
 		for _, b := range y.Paths {
-			if a.Type == policy.Regex || b.Type == policy.Regex || a.Text == b.Text ||
-				a.Type == policy.Prefix && strings.HasPrefix(b.Text, a.Text) ||
-				b.Type == policy.Prefix && strings.HasPrefix(a.Text, b.Text) {
+			undecidable := a.Type == policy.Regex || b.Type == policy.Regex
+			aCoversB := a.Type == policy.Prefix && strings.HasPrefix(b.Text, a.Text)
+			bCoversA := b.Type == policy.Prefix && strings.HasPrefix(a.Text, b.Text)
+			if undecidable || a.Text == b.Text || aCoversB || bCoversA {
 				return true
 			}
 		}

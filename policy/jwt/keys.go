@@ -320,7 +320,9 @@ func (f fields) secret(algorithm string) ([]byte, error) {
 func (s *KeySet) verify(t *token) string {
 	tried := false
 	for _, k := range s.keys {
-		if t.keyID != "" && k.id != "" && k.id != t.keyID || k.algorithm != "" && k.algorithm != t.algorithm {
+		otherKey := t.keyID != "" && k.id != "" && k.id != t.keyID
+		otherAlgorithm := k.algorithm != "" && k.algorithm != t.algorithm
+		if otherKey || otherAlgorithm {
 			continue
 		}
 		tried = true

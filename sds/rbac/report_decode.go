@@ -251,7 +251,8 @@ func (e *report) readCertificate(r *wireReader, properties field) (c certificate
 		}
 	}
 	for f := range r.fields(properties) {
-		c.present = c.present || f.number == certificateName || f.number == certificateSubject && f.size > 0
+		hasSubject := f.number == certificateSubject && f.size > 0
+		c.present = c.present || f.number == certificateName || hasSubject
 		if f.number == certificateName {
 			r.find(f, addURI, nameURI)
 		}

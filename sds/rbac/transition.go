@@ -340,7 +340,9 @@ func newPlan(c chain, from, to map[string]*resource) plan {
 	}
 	if changed(jwt) {
 		p.steps[jwt] = appears(from[jwt], to[jwt], c.in)
-		if changes++; p.steps[jwt] == first && readsTokens(from) || p.steps[jwt] == last && readsTokens(to) {
+		oldRulesSeeTokens := p.steps[jwt] == first && readsTokens(from)
+		newRulesSeeTokens := p.steps[jwt] == last && readsTokens(to)
+		if changes++; oldRulesSeeTokens || newRulesSeeTokens {
 			// The rules of the set that verifies no tokens would start to match the other set's tokens. The only safe
 			// intermediate form denies everything.
 			p.steps[jwt] = middle

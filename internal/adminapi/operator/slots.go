@@ -31,7 +31,8 @@ func (s *slots) take(ctx context.Context) (release func(), err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	viewer := limited(caller)
-	if s.all >= maxReaders || viewer && (s.viewers >= maxViewerReaders || s.byViewer[caller.Name] >= maxOwnReaders) {
+	viewersFull := viewer && (s.viewers >= maxViewerReaders || s.byViewer[caller.Name] >= maxOwnReaders)
+	if s.all >= maxReaders || viewersFull {
 		return nil, status.Errorf(codes.Unavailable,
 			"the server is already reading its logs for %d commands; retry later", s.all)
 	}

@@ -148,7 +148,8 @@ func (t targets) checkWrite(w rows.Write) *access.Rejection {
 // checkMachine rejects a machine name under which an identity outside the scope is or would be issued.
 func (t targets) checkMachine(name string) *access.Rejection {
 	m := rows.Machines.Get(t.all, name)
-	foreign := m != nil && !t.Shows(name, m) || hasForeign(t, rows.JoinTokens, rows.UnusedFor(name)) ||
+	hidden := m != nil && !t.Shows(name, m)
+	foreign := hidden || hasForeign(t, rows.JoinTokens, rows.UnusedFor(name)) ||
 		hasForeign(t, rows.Registrations, rows.OnMachine(name))
 	if refused := cmp.Or(t.checkName(name), closed(foreign, "machine", name)); refused != nil || m == nil {
 		return refused

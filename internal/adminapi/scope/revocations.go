@@ -139,7 +139,8 @@ func (c call) listRevocations(ctx context.Context, request any) (any, error) {
 	for _, r := range all.Revocations {
 		p, byCaller := r.GetPredicate(), r.Actor == c.caller.Name
 		onMachine := c.hasNode(p.GetNode()) && t.checkMachine(strings.TrimPrefix(p.GetNode(), machineNode)) == nil
-		if c.hasID(p.GetSpiffeId()) || onMachine || p.GetSerial() != "" && byCaller {
+		ownSerial := p.GetSerial() != "" && byCaller
+		if c.hasID(p.GetSpiffeId()) || onMachine || ownSerial {
 			own = append(own, r)
 		}
 		if !byCaller {

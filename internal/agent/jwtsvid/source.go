@@ -205,10 +205,11 @@ func (s *Source) lookup(key string, current *trust.Identity) *entry {
 	revoked := func(leaf *x509.Certificate) bool {
 		return current.Bundle.CRLs().Check(leaf) != nil || s.signer.Revoked(leaf)
 	}
-	if s.ctx.Err() != nil || time.Until(e.expires) < minRemaining ||
-		clock.Jump(e.received, time.Now()) < -clock.Tolerance || // the server's clock may have been ahead too
-		!s.config.Bundles.current.Load().has(e.subject.Domain(), e.keyID) ||
-		revoked(e.leaf) || e.leaf != current.Leaf() && revoked(current.Leaf()) {
+	expiring := time.Until(e.expires) < minRemaining
+	clockSetBack := clock.Jump(e.received, time.Now()) < -clock.Tolerance // the server's may have been ahead too
+	keyWithdrawn := !s.config.Bundles.current.Load().has(e.subject.Domain(), e.keyID)
+	svidRevoked := revoked(e.leaf) || e.leaf != current.Leaf() && revoked(current.Leaf())
+	if s.ctx.Err() != nil || expiring || clockSetBack || keyWithdrawn || svidRevoked {
 		s.config.Cache.remove(&s.tokens, s.tokens.byKey[key])
 		return nil
 	}

@@ -58,5 +58,6 @@ func (c *cluster) lostButKnown(now time.Time) bool {
 	lag, listed := c.Pods.Lag(now)
 	c.mu.RLock()
 	defer c.mu.RUnlock()
-	return c.stored.names != nil && (lag > 0 || !listed) && now.Sub(c.stored.opened) >= clusters.StartupWait
+	lost := lag > 0 || !listed
+	return c.stored.names != nil && lost && now.Sub(c.stored.opened) >= clusters.StartupWait
 }

@@ -132,7 +132,8 @@ func (o *OnDemand) certificateIn(d trust.Domain) *trust.Identity {
 	c, now := &o.second, time.Now()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.issuer == issuer.SKI() && now.Before(c.renew) && (c.id == nil || pki.Current(c.id.Leaf(), now)) {
+	fresh := c.issuer == issuer.SKI() && now.Before(c.renew)
+	if fresh && (c.id == nil || pki.Current(c.id.Leaf(), now)) {
 		return c.id
 	}
 	c.issuer, c.renew = issuer.SKI(), now.Add(outgoingRetry)

@@ -30,7 +30,9 @@ func HasID(certs []*x509.Certificate, id []byte) bool {
 
 // IsCA reports whether c is a CA certificate. A version 1 root is one, although it has no extension to say so.
 func IsCA(c *x509.Certificate) bool {
-	return c.BasicConstraintsValid && c.IsCA || c.Version == 1 && bytes.Equal(c.RawSubject, c.RawIssuer)
+	declared := c.BasicConstraintsValid && c.IsCA
+	version1Root := c.Version == 1 && bytes.Equal(c.RawSubject, c.RawIssuer)
+	return declared || version1Root
 }
 
 // Allows reports whether c's key may be used for usage. A certificate without keyUsage allows everything.
@@ -87,7 +89,11 @@ func SelfSignedOf(certs []*x509.Certificate) []*x509.Certificate {
 // Only an anchor that is an intermediate may be renewed by one. Its signer is unknown, so the caller must trust its source.
 func Renews(next, old *x509.Certificate, now time.Time) bool {
 	outlives := SameCA(next, old) && next.NotAfter.After(old.NotAfter)
-	return outlives && (Issued(next, next) || !SelfSigned(old)) && CheckCA(next, now) == nil
+	if !outlives {
+		return false
+	}
+	rootStaysRoot := Issued(next, next) || !SelfSigned(old)
+	return rootStaysRoot && CheckCA(next, now) == nil
 }
 
 // Intermediate reports whether c is not self-signed and leads to a self-signed certificate among certs.

@@ -53,8 +53,8 @@ func extends(line, pool []*x509.Certificate, now time.Time) bool {
 	}
 	known := false
 	for _, c := range pool {
-		named := bytes.Equal(c.RawSubject, last.RawIssuer) && !SameCA(c, last) &&
-			(len(last.AuthorityKeyId) == 0 || bytes.Equal(KeyID(c), last.AuthorityKeyId))
+		keyFits := len(last.AuthorityKeyId) == 0 || bytes.Equal(KeyID(c), last.AuthorityKeyId)
+		named := bytes.Equal(c.RawSubject, last.RawIssuer) && !SameCA(c, last) && keyFits
 		if named && Issued(c, last) && checkPath(append(slices.Clip(line), c), Names{}, now) == nil {
 			return true
 		}

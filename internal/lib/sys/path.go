@@ -19,7 +19,12 @@ var ErrForeignLink = errors.New("root does not follow another user's symlink; us
 // Shared reports whether another user can replace this user's entries in a directory.
 func Shared(dir fs.FileInfo) bool {
 	id, ok := IDOf(dir)
-	return ok && (id.UID != 0 && int(id.UID) != os.Geteuid() || dir.Mode()&0o022 != 0 && dir.Mode()&fs.ModeSticky == 0)
+	if !ok {
+		return false
+	}
+	otherOwner := id.UID != 0 && int(id.UID) != os.Geteuid()
+	othersCanReplace := dir.Mode()&0o022 != 0 && dir.Mode()&fs.ModeSticky == 0
+	return otherOwner || othersCanReplace
 }
 
 // At calls do with a name for path whose directories no other user can redirect. The last element is not resolved, so

@@ -72,10 +72,12 @@ func (w *walker) open(name string, flag int, mode uint32) (int, error) {
 		return -1, err
 	}
 	writable := dir.Uid != 0 || dir.Mode&0o022 != 0
-	w.exposed = w.exposed || writable && (dir.Uid != 0 || dir.Mode&unix.S_ISVTX == 0)
+	replaceable := writable && (dir.Uid != 0 || dir.Mode&unix.S_ISVTX == 0)
+	w.exposed = w.exposed || replaceable
 	fd, failed := openat(w.dir, name, flag|unix.O_NOFOLLOW, mode)
 	// With O_CREAT, the kernel answers EACCES for another user's link in a sticky directory.
-	if flag&unix.O_NOFOLLOW != 0 || failed != unix.ELOOP && failed != unix.ENOTDIR && failed != unix.EACCES {
+	mayBeLink := failed == unix.ELOOP || failed == unix.ENOTDIR || failed == unix.EACCES
+	if flag&unix.O_NOFOLLOW != 0 || !mayBeLink {
 		return fd, failed
 	}
 	link, err := openat(w.dir, name, unix.O_PATH|unix.O_NOFOLLOW, 0) // so that owner and target are those of one link

@@ -84,7 +84,9 @@ func (v limited) shows(r *row) bool {
 	case Registrations.prefix:
 		group, onGroup := strings.CutPrefix(string(r.tags[0]), string(OnGroup("")))
 		machine, onMachine := strings.CutPrefix(string(r.tags[0]), string(OnMachine("")))
-		possible = onGroup && v.limit.HasGroup(group) || onMachine && v.limit.HasMachine(machine)
+		ownGroup := onGroup && v.limit.HasGroup(group)
+		ownMachine := onMachine && v.limit.HasMachine(machine)
+		possible = ownGroup || ownMachine
 	}
 	return possible && v.limit.Shows(name, entryOf(r))
 }

@@ -186,9 +186,10 @@ func fileClient(t mesh.TLS, host string, outside bool) *corev3.TransportSocket {
 		sans = []string{name}
 	}
 	c := &tlsv3.CommonTlsContext{TlsParams: asClient(new(tlsv3.TlsParameters))}
+	caOverSDS := outside || t.Mode == mesh.Mutual || strings.HasPrefix(t.CAFile, mesh.SecretsDir)
 	switch {
 	case t.SkipVerify:
-	case t.CAFile != "" && (outside || t.Mode == mesh.Mutual || strings.HasPrefix(t.CAFile, mesh.SecretsDir)):
+	case t.CAFile != "" && caOverSDS:
 		// If the file is missing, this fails the connections. Otherwise Envoy would keep the cluster's previous version.
 		c.ValidationContextType = validateWith(xds.ProxyFiles(t.CAFile), sans)
 	default:

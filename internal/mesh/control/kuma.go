@@ -49,8 +49,11 @@ func (s *Settings) kumaSelectors(docs []yamldoc.Document) (all []*registry.Objec
 
 // kumaReady reports whether a view has the objects that it inherits from other clusters: listed, or else saved.
 func (c *Controller) kumaReady() bool {
-	return c.kumaWatch == nil || c.whole.registry.Synced() ||
-		!time.Now().Before(c.whole.waitUntil) && (c.env.Isolated || c.whole.restored.Load())
+	if c.kumaWatch == nil || c.whole.registry.Synced() {
+		return true
+	}
+	waited := !time.Now().Before(c.whole.waitUntil)
+	return waited && (c.env.Isolated || c.whole.restored.Load())
 }
 
 // publishKuma adds the external destinations to an update, if the changes may affect them.

@@ -174,7 +174,8 @@ func (x *Index) expand(namespace string, g *group) {
 			}
 		}
 		// As in Istio, the root namespace's defaults do not override a service's rule for the clients there.
-		if private || !root && (out.Namespaces == nil || slices.Contains(out.Namespaces, namespace)) {
+		exportedHere := out.Namespaces == nil || slices.Contains(out.Namespaces, namespace)
+		if private || !root && exportedHere {
 			own := out
 			own.Namespaces = []string{namespace}
 			g.own, g.ownSize = append(g.own, own), g.ownSize+sizeOf(&own)

@@ -48,7 +48,9 @@ func (in inbound) clients(source Tags, denies bool) (out mesh.Selector, ok bool)
 			ok = false
 		default:
 			got, fixed = labels[key]
-			ok = in.labels && (denies || !reserved(key)) && (!fixed || want == "*" || want == got)
+			usable := denies || !reserved(key)
+			fits := !fixed || want == "*" || want == got
+			ok = in.labels && usable && fits
 			if !fixed {
 				labels[key] = want
 			}
@@ -142,8 +144,9 @@ func (m *Mesh) selectOwned(to *selection, in inbound, source Tags) bool {
 
 // named reports whether Kuma may name a workload so. The Jobs of a CronJob have its name and a number.
 func (w Workload) named(name string) bool {
+	numbered := ok && len(number) >= 8 && strings.Trim(number, "0123456789") == ""
 	return slices.ContainsFunc(w.Aliases, func(alias string) bool {
 		number, ok := strings.CutPrefix(alias, name+"-")
-		return alias == name || ok && len(number) >= 8 && strings.Trim(number, "0123456789") == ""
+		return alias == name || numbered
 	})
 }

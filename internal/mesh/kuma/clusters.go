@@ -185,8 +185,9 @@ func commonIDs(xs, ys []string) (out []string) {
 func (m *Mesh) selectorsOf(patterns []string) (out []mesh.Selector) {
 	for _, pattern := range patterns {
 		path, local := strings.CutPrefix(pattern, everyone+m.in.TrustDomains[0]+"/")
+		wholeDomain := local && (path == "" || path == "ns/")
 		switch parts := strings.Split(path, "/"); {
-		case pattern == everyone || local && (path == "" || path == "ns/"):
+		case pattern == everyone || wholeDomain:
 			out = append(out, mesh.Selector{})
 		case !local || parts[0] != "ns":
 		case len(parts) == 3 && parts[2] == "":

@@ -196,8 +196,11 @@ func (m *meshPermission) withoutAllows() *meshPermission {
 
 // coversZones reports whether all clients are in the zone to which a policy is limited. Kuma calls a sole zone default.
 func (m *Mesh) coversZones(o *registry.Object, zone string) bool {
-	return zone == "" || len(m.in.Zones) <= 1 &&
-		(o.Cluster != registry.Files || zone == "default" || slices.Contains(m.in.Zones, zone))
+	if zone == "" {
+		return true
+	}
+	ownZone := o.Cluster != registry.Files || zone == "default" || slices.Contains(m.in.Zones, zone)
+	return len(m.in.Zones) <= 1 && ownZone
 }
 
 func (m *Mesh) addDataplane(d *dataplane) {

@@ -143,7 +143,8 @@ func (m *Mesh) peers(selectors []mesh.Selector, denies bool) []string {
 	var exact []mesh.Selector
 	pods := newSelection(denies)
 	for _, s := range selectors {
-		if len(s.Labels) == 0 && s.Cluster == "" && (s.Namespace != "" || s.ServiceAccount == "") {
+		isIDPrefix := s.Namespace != "" || s.ServiceAccount == ""
+		if len(s.Labels) == 0 && s.Cluster == "" && isIDPrefix {
 			exact = append(exact, s)
 			continue
 		}

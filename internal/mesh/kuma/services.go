@@ -106,7 +106,9 @@ func (x *serviceIndex) selectPods(to *selection, source Tags) (found bool) {
 	for _, o := range x.byName[key] {
 		s := o.Value.(*selecting)
 		number, ok := s.port(port)
-		if !ok || len(s.Selector) == 0 || s.Ignored && !to.denies || namespace != "*" && namespace != o.Namespace {
+		ignored := s.Ignored && !to.denies
+		otherNamespace := namespace != "*" && namespace != o.Namespace
+		if !ok || len(s.Selector) == 0 || ignored || otherNamespace {
 			continue
 		}
 		if found = true; len(s.Selector) > maxSelectorLabels {

@@ -226,7 +226,8 @@ func (r *entryReader) dialed(x *Outside, spec *serviceEntrySpec) {
 	for _, p := range r.Addresses {
 		// Only an entry that lists it alone opens a link-local address.
 		fromZero := p.Addr().IsUnspecified() && p.Bits() < 8
-		if usable := p.Addr().IsGlobalUnicast() || fromZero || p.IsSingleIP() && isRemote(p.Addr()); !usable {
+		remoteHost := p.IsSingleIP() && isRemote(p.Addr())
+		if usable := p.Addr().IsGlobalUnicast() || fromZero || remoteHost; !usable {
 			r.warn("spec.addresses", "%s is not opened: it is not the address of another host", p)
 		} else {
 			x.Ranges = append(x.Ranges, p)
@@ -297,5 +298,6 @@ func isDNSName(host string) bool {
 }
 
 func isRemote(ip netip.Addr) bool {
-	return ip.Zone() == "" && (ip.IsGlobalUnicast() || ip.Unmap().Is4() && ip.IsLinkLocalUnicast())
+	linkLocal4 := ip.Unmap().Is4() && ip.IsLinkLocalUnicast()
+	return ip.Zone() == "" && (ip.IsGlobalUnicast() || linkLocal4)
 }

@@ -26,7 +26,8 @@ func (b *builder) workload(cluster, path string) *pb.Workload {
 func nativeTunnel(pod *registry.Object) bool {
 	g := policy.GatewayOf(pod.Labels)
 	behindZtunnel := enforcement.OfPod(pod.Labels, nil) == enforcement.Waypoint
-	return pod.Labels["networking.istio.io/tunnel"] == "http" || g != nil && g.Waypoint && !behindZtunnel
+	bareWaypoint := g != nil && g.Waypoint && !behindZtunnel
+	return pod.Labels["networking.istio.io/tunnel"] == "http" || bareWaypoint
 }
 
 // UsesHBONE reports whether ztunnel reaches a pod with mTLS.

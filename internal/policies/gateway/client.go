@@ -37,7 +37,9 @@ func (e Edge) Host(host string) string {
 
 // Refuses reports whether a gateway refuses a normalized host, which may be unknown, and path.
 func (e Edge) Refuses(host, path string) bool {
-	return e.Gateway && host != "" && !validHost.MatchString(host) || e.StrictPaths && ambiguousPath.MatchString(path)
+	badHost := e.Gateway && host != "" && !validHost.MatchString(host)
+	badPath := e.StrictPaths && ambiguousPath.MatchString(path)
+	return badHost || badPath
 }
 
 // Client returns the address that remoteIpBlocks matches, as Envoy derives it from the direct peer's address and the

@@ -141,7 +141,8 @@ func (c *combiner) narrowClients(g, to *policy.Grant) bool {
 	})
 	g.Accounts = narrower(g.Accounts, to.Accounts, func(pattern, account string) bool {
 		prefix, wild := strings.CutSuffix(pattern, "*")
-		return pattern == account || pattern == "*/*" || wild && strings.HasPrefix(account, prefix)
+		byPrefix := wild && strings.HasPrefix(account, prefix)
+		return pattern == account || pattern == "*/*" || byPrefix
 	})
 	return clientEntries(g) > 0
 }

@@ -238,8 +238,8 @@ func (c *compiled) bindRoutes(routes []*Route) {
 		bound.Grants = sorted(c.byTarget[route.Ref])
 		for _, p := range route.Parents {
 			switch s := c.byName[p.Server]; {
-			case s == nil || s.broken != "" || !carries(s.Protocol, route.Ref.Kind) ||
-				len(s.routes) > 0 && s.routes[len(s.routes)-1] == &bound:
+			case s == nil || s.broken != "" || !carries(s.Protocol, route.Ref.Kind): // no Server can take it
+			case len(s.routes) > 0 && s.routes[len(s.routes)-1] == &bound: // it names this Server twice
 			case route.Broken != "":
 				// Without this route, its requests would fall to another that may admit more.
 				s.routes, s.broken = []*policy.Route{&bound}, route.Broken

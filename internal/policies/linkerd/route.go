@@ -164,9 +164,10 @@ func (p *parser) accepted(server string) bool {
 	_ = jsonv1.Unmarshal(p.Status, &status) // an unreadable status accepts nothing
 	for _, s := range status.Parents {
 		r := &s.ParentRef
-		if s.ControllerName != Controller || !r.isServer() || r.Name != server || r.Port != nil ||
-			r.SectionName != "" ||
-			r.Namespace != "" && r.Namespace != p.out.Ref.Namespace {
+		otherServer := !r.isServer() || r.Name != server
+		partOfServer := r.Port != nil || r.SectionName != ""
+		otherNamespace := r.Namespace != "" && r.Namespace != p.out.Ref.Namespace
+		if s.ControllerName != Controller || otherServer || partOfServer || otherNamespace {
 			continue
 		}
 		for _, c := range s.Conditions {

@@ -84,7 +84,8 @@ func New(c Config) *Views {
 	for cluster, has := range hasPolicies {
 		names = nil
 		for _, s := range c.Sources {
-			if s.Cluster == "" || s.Cluster == cluster || !has && !s.Namespaces {
+			inherited := !has && !s.Namespaces
+			if s.Cluster == "" || s.Cluster == cluster || inherited {
 				names = append(names, s.Name)
 			}
 		}

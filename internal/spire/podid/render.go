@@ -98,7 +98,9 @@ func Lost(before, after []Result) (all []*Object) {
 
 // maskedBy reports whether an earlier result has the same hint, or serves the same ID.
 func (r *Result) maskedBy(earlier Result) bool {
-	return earlier.Failed == nil && r.Hint != "" && r.Hint == earlier.Hint || earlier.Served() && r.ID == earlier.ID
+	sameHint := earlier.Failed == nil && r.Hint != "" && r.Hint == earlier.Hint
+	sameID := earlier.Served() && r.ID == earlier.ID
+	return sameHint || sameID
 }
 
 // render executes an object's templates. matches is false if a workload selector excludes the pod.

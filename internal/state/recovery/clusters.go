@@ -73,7 +73,9 @@ func keepJoins(p *pair) {
 		}
 		// The record of a joined cluster is deleted only after its key was replaced by a token that nobody used.
 		o := p.theirs.DownstreamOf(x.Cluster, x.Account)
-		if o == nil && p.relation == Later || o != nil && o.Join.Refuses(x.Join.Pin) {
+		deleted := o == nil && p.relation == Later
+		keyRefused := o != nil && o.Join.Refuses(x.Join.Pin)
+		if deleted || keyRefused {
 			x.Join = x.Join.After(x.Join)
 			x.Join.Pin = ""
 			x.Join.Expires = x.Join.Created
@@ -145,7 +147,10 @@ func keepForgotten(p *pair) {
 func loseReadmissions(p *pair) {
 	for _, x := range p.s.Downstream {
 		o := p.theirs.DownstreamOf(x.Cluster, x.Account)
-		allowed := o == nil && x.Join == nil || o != nil && o.Forgotten.IsZero()
+		allowed := x.Join == nil
+		if o != nil {
+			allowed = o.Forgotten.IsZero()
+		}
 		if allowed && !x.Forgotten.IsZero() && p.relation == Later {
 			p.returns("the readmission of the forgotten cluster %s, which is refused again", p.s.DownstreamName(&x))
 		}
@@ -175,7 +180,8 @@ func eachFleetChoice(p *pair, f func(own *document.Sharing, theirs document.Shar
 func keepFleetChoices(p *pair) {
 	eachFleetChoice(p, func(own *document.Sharing, theirs document.Sharing, flag string) {
 		ended := *own == document.Shared && theirs == document.Separate && !p.relation.Precedes()
-		if ended || *own == "" && theirs != "" && p.grants() {
+		firstChoice := *own == "" && theirs != "" && p.grants()
+		if ended || firstChoice {
 			*own = theirs
 			p.keep("`downstream defaults %s=%t`", flag, theirs == document.Shared)
 		}

@@ -101,7 +101,8 @@ func keepCredential(p *pair) {
 	if theirs == nil || p.stolen {
 		return
 	}
-	if own == nil || p.relation == Later || !p.relation.Precedes() && theirs.Created.After(own.Created) {
+	newer := own != nil && !p.relation.Precedes() && theirs.Created.After(own.Created)
+	if own == nil || p.relation == Later || newer {
 		p.s.Credential = theirs
 	}
 }

@@ -292,7 +292,8 @@ func (d *Controller) aliases(id trust.ID) []trust.ID { return d.snapshot.Load().
 // or the identity or everything issued before some time is revoked.
 func (d *Controller) revoked(id trust.ID) bool {
 	w := d.snapshot.Load()
-	return w.aliases.Has(id.Domain()) && (w.tainted || w.revoked[id] || time.Now().Before(w.before))
+	barred := w.tainted || w.revoked[id] || time.Now().Before(w.before)
+	return w.aliases.Has(id.Domain()) && barred
 }
 
 // maxFormer limits the uses that Former lists.

@@ -82,7 +82,8 @@ func (h *Webhook) ServeHTTP(w http.ResponseWriter, q *http.Request) {
 
 func (h *Webhook) answer(q *admissionv1.AdmissionRequest, logger *slog.Logger) *admissionv1.AdmissionResponse {
 	changes := q.Operation == admissionv1.Create || q.Operation == admissionv1.Update
-	if !changes || q.SubResource != "" || q.Operation == admissionv1.Update && deleted(q.Object.Raw) {
+	finalizing := q.Operation == admissionv1.Update && deleted(q.Object.Raw)
+	if !changes || q.SubResource != "" || finalizing {
 		return &admissionv1.AdmissionResponse{Allowed: true}
 	}
 	object, ours := h.parse(q)

@@ -101,7 +101,8 @@ func checkAddress(address string, allowed []netip.Prefix) error {
 		}
 	}
 	for _, inner := range []netip.Addr{a, embedded(a)} {
-		bad := inner.IsValid() && (inner.IsLoopback() || inner.IsUnspecified() || inner.IsMulticast() || inner.IsLinkLocalUnicast())
+		local := inner.IsLoopback() || inner.IsUnspecified() || inner.IsMulticast() || inner.IsLinkLocalUnicast()
+		bad := inner.IsValid() && local
 		for _, p := range forbidden {
 			bad = bad || p.Contains(inner)
 		}
@@ -193,7 +194,9 @@ func Public(body []byte) (string, error) {
 
 // discover asks an issuer where its keys are (OpenID Connect Discovery 1.0, section 4).
 func (c *client) discover(ctx context.Context, issuer string) (string, error) {
-	if u, err := url.Parse(issuer); err != nil || u.Scheme != "https" && u.Scheme != "http" || u.RawQuery != "" || u.Fragment != "" {
+	u, err := url.Parse(issuer)
+	isHTTP := err == nil && (u.Scheme == "https" || u.Scheme == "http")
+	if !isHTTP || u.RawQuery != "" || u.Fragment != "" {
 		return "", fmt.Errorf("issuer %.200q is not a URL usable for discovery; set jwksUri or jwks", issuer)
 	}
 	return c.oidc.KeysURL(ctx, issuer)

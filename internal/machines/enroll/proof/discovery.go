@@ -33,7 +33,8 @@ func checkURL(s string) error {
 		return fmt.Errorf("%s is not %s", oidc.Redact(u), example)
 	}
 	ip, _ := netip.ParseAddr(u.Hostname())
-	if u.Scheme != "https" && (u.Scheme != "http" || !ip.IsLoopback() && u.Hostname() != "localhost") {
+	localHTTP := u.Scheme == "http" && (ip.IsLoopback() || u.Hostname() == "localhost")
+	if u.Scheme != "https" && !localHTTP {
 		return fmt.Errorf("%.100s must use https; plain HTTP is allowed only on loopback", u.Scheme+"://"+u.Host)
 	}
 	return nil

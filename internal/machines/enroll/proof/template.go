@@ -97,7 +97,8 @@ func (t template) example() (path string) {
 
 func parseNameTemplate(text string) (template, error) {
 	t, err := parseTemplate(text)
-	if len(t) > 1 || len(t) == 1 && (t[0].claim == "" || slices.Contains(t[0].filters, "path")) {
+	unfit := len(t) == 1 && (t[0].claim == "" || slices.Contains(t[0].filters, "path"))
+	if len(t) > 1 || unfit {
 		return nil, errors.New("a name needs one {CLAIM} and cannot have slashes")
 	}
 	return t, err

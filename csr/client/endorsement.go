@@ -24,6 +24,7 @@ func (u *unendorsed) Unwrap() error { return u.cause }
 //
 // A new pin in the pin file overrules every learned key, so it also frees an agent that once pinned an impostor's.
 func (a *Anchor) VerifyEndorsement(cs tls.ConnectionState) (err error) {
+	server := endorsement.ServerOf(cs)
 	pin, roots := a.config.Pin, a.config.RootsFile
 	u := &unendorsed{remedy: "; check the server's address and the configured pin"}
 	if pin == "" && roots != "" {
@@ -32,20 +33,20 @@ func (a *Anchor) VerifyEndorsement(cs tls.ConnectionState) (err error) {
 	}
 	a.mu.Lock()
 	a.configure(pin)
-	a.follow(endorsement.HistoryOf(cs))
+	a.follow(endorsement.HistoryOf(server))
 	keys, required := a.keys.Trust, a.endorsed || a.keys.Overruled || a.keys.Recovery != ""
 	a.mu.Unlock()
 	if pin == "" {
 		u.remedy, u.byBundle = a.pinRemedy(), true
 	}
 	if pin != "" || required {
-		u.cause = keys.Verify(cs)
+		u.cause = keys.Verify(server)
 		if u.cause != nil {
 			return u
 		}
 		return nil
 	}
-	if err == nil && roots != "" && endorsement.SharedRoot(cs) {
+	if err == nil && roots != "" && endorsement.SharedRoot(server) {
 		a.unpinned.Do(func() {
 			a.config.Logger.Warn("verified the server only by a root that other CAs may share; add the CA pin, so that "+
 				"none of them can pose as the server", "file", endorsement.PinFile(roots))

@@ -227,7 +227,7 @@ func (c *Client) tls() (*tls.Config, error) {
 func (c *Client) endorsedBy(pin string) *tls.Config {
 	verify := c.config.Endorsed
 	if verify == nil {
-		verify = func(cs tls.ConnectionState) error { return endorsement.Verify(cs, pin) }
+		verify = func(cs tls.ConnectionState) error { return endorsement.Verify(endorsement.ServerOf(cs), pin) }
 	}
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13, NextProtos: endorsement.Ask("http/1.1"),

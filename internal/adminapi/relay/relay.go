@@ -7,7 +7,6 @@ package relay
 
 import (
 	"context"
-	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -59,20 +58,20 @@ func header(ctx context.Context, name string) string {
 }
 
 // verify checks that the other side of a connection is a replica of this CA.
-func (r *Relay) verify(cs tls.ConnectionState) error {
+func (r *Relay) verify(other endorsement.Peer) error {
 	doc := r.Authority.Document()
 	bundle, err := doc.Bundle(r.Authority.Domain())
 	if err != nil {
 		return err
 	}
-	if err := client.VerifyServer(cs.PeerCertificates, bundle); err != nil {
+	if err := client.VerifyServer(other.Chain, bundle); err != nil {
 		return err
 	}
-	leaf := cs.PeerCertificates[0]
+	leaf := other.Chain[0]
 	if revoked, _ := r.Revocations().Certificate(leaf); revoked {
 		return fmt.Errorf("the server's certificate %x is revoked", leaf.SerialNumber)
 	}
-	return endorsement.Pinned(doc.Of(r.Authority.Domain()).BundleKey.Pin()).Verify(cs)
+	return endorsement.Pinned(doc.Of(r.Authority.Domain()).BundleKey.Pin()).Verify(other)
 }
 
 // Call passes the call of an admitted caller to another replica.
@@ -137,9 +136,9 @@ func (r *Relay) dial(replica string, own *trust.Identity) (*adminclient.Conn, er
 func (r *Relay) Desc(handlers *access.Relayed) *grpc.ServiceDesc {
 	serve := func(_ any, stream grpc.ServerStream) error {
 		ctx := stream.Context()
-		cs, err := servercert.OfCaller(ctx)
+		other, err := servercert.OfCaller(ctx)
 		if err == nil {
-			err = r.verify(cs)
+			err = r.verify(other)
 		}
 		var caller access.Caller
 		if err == nil {

@@ -3,7 +3,6 @@ package peers
 import (
 	"cmp"
 	"context"
-	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -24,6 +23,7 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/backoff"
 	"github.com/chancery-project/chancery/internal/lib/host"
 	"github.com/chancery-project/chancery/internal/lib/outbound"
+	"github.com/chancery-project/chancery/internal/lib/pki/endorsement"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/mesh/global"
 	"github.com/chancery-project/chancery/trust"
@@ -100,16 +100,16 @@ func (x *Exchange) dial(ctx context.Context, s *global.Source, own *trust.Identi
 	if err != nil {
 		return nil, err
 	}
-	verify := func(cs tls.ConnectionState) error { return x.verifyServer(cs, s.Name) }
+	verify := func(other endorsement.Peer) error { return x.verifyServer(other, s.Name) }
 	return grpc.NewClient("passthrough:///"+address, servercert.Credentials(own, verify),
 		grpc.WithContextDialer(outbound.New().To(s.Server)), grpc.WithAuthority(s.Server))
 }
 
-func (x *Exchange) verifyServer(cs tls.ConnectionState, cluster string) error {
-	if err := x.verifyChain(cs); err != nil {
+func (x *Exchange) verifyServer(other endorsement.Peer, cluster string) error {
+	if err := x.verifyChain(other); err != nil {
 		return err
 	}
-	return x.verifyCluster(cs, cluster)
+	return x.verifyCluster(other, cluster)
 }
 
 // watch applies the changes of one stream, and returns the error that ends it.
@@ -146,7 +146,8 @@ func (x *Exchange) watch(ctx context.Context, s *global.Source, budget *rate.Lim
 			return cmp.Or(context.Cause(ctx), err)
 		}
 		server, _ := peer.FromContext(stream.Context())
-		if err := x.verifyServer(server.AuthInfo.(credentials.TLSInfo).State, s.Name); err != nil {
+		other := endorsement.ServerOf(server.AuthInfo.(credentials.TLSInfo).State)
+		if err := x.verifyServer(other, s.Name); err != nil {
 			return err
 		}
 		if err := in.take(resp); err != nil {

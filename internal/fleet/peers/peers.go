@@ -9,7 +9,6 @@ package peers
 import (
 	"bytes"
 	"context"
-	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
@@ -80,15 +79,15 @@ func (x *Exchange) pinOf(cluster string) string {
 
 // verifyChain checks that the other side of a connection is a server under the fleet's roots, and that its CA
 // has not revoked it.
-func (x *Exchange) verifyChain(cs tls.ConnectionState) error {
+func (x *Exchange) verifyChain(other endorsement.Peer) error {
 	bundle, err := x.env.Authority.Document().Bundle(x.env.Domain)
 	if err != nil {
 		return err
 	}
-	if err := client.VerifyServer(cs.PeerCertificates, bundle); err != nil {
+	if err := client.VerifyServer(other.Chain, bundle); err != nil {
 		return err
 	}
-	leaf := cs.PeerCertificates[0]
+	leaf := other.Chain[0]
 	for _, c := range x.env.Authority.Document().Of(x.env.Domain).HierarchyCRLs() { // verified before they were stored
 		if lists(c.CRL, leaf) {
 			return fmt.Errorf("the server's certificate %x is revoked", leaf.SerialNumber)
@@ -112,12 +111,12 @@ func lists(der []byte, leaf *x509.Certificate) bool {
 }
 
 // verifyCluster checks that the bundle key of a cluster has endorsed the other side.
-func (x *Exchange) verifyCluster(cs tls.ConnectionState, cluster string) error {
+func (x *Exchange) verifyCluster(other endorsement.Peer, cluster string) error {
 	pin := x.pinOf(cluster)
 	if pin == "" {
 		return errUnlisted
 	}
-	return endorsement.Verify(cs, pin)
+	return endorsement.Verify(other, pin)
 }
 
 var errUnlisted = errors.New("the fleet lists no such cluster; it must have joined under that name and have " +

@@ -61,15 +61,15 @@ func (x *Exchange) countStream(cluster string, n int) int {
 
 // authenticate returns the peer that the caller is a server of.
 func (x *Exchange) authenticate(ctx context.Context) (cluster string, _ error) {
-	cs, err := servercert.OfCaller(ctx)
+	other, err := servercert.OfCaller(ctx)
 	if err == nil {
-		err = x.verifyChain(cs)
+		err = x.verifyChain(other)
 	}
 	if err != nil {
 		return "", status.Error(codes.Unauthenticated, err.Error())
 	}
 	for _, s := range x.env.Group {
-		if !s.Own() && x.verifyCluster(cs, s.Name) == nil {
+		if !s.Own() && x.verifyCluster(other, s.Name) == nil {
 			return s.Name, nil
 		}
 	}

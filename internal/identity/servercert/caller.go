@@ -19,25 +19,26 @@ import (
 const EndorsementHeader = "chancery-endorsement-bin"
 
 // OfCaller returns the unverified certificates and endorsement of a calling server. TLS has a place only for the
-// endorsement of the called side, so the result has the caller's in that place, and one check serves both sides.
-func OfCaller(ctx context.Context) (tls.ConnectionState, error) {
+// endorsement of the called side, so the caller's comes in EndorsementHeader.
+func OfCaller(ctx context.Context) (endorsement.Peer, error) {
 	var info credentials.TLSInfo
 	if p, ok := peer.FromContext(ctx); ok {
 		info, _ = p.AuthInfo.(credentials.TLSInfo)
 	}
 	staples := metadata.ValueFromIncomingContext(ctx, EndorsementHeader)
 	if len(staples) != 1 || len(info.State.PeerCertificates) == 0 {
-		return tls.ConnectionState{}, errors.New("the caller needs a server's certificate and its endorsement")
+		return endorsement.Peer{}, errors.New("the caller needs a server's certificate and its endorsement")
 	}
-	return tls.ConnectionState{PeerCertificates: info.State.PeerCertificates, OCSPResponse: []byte(staples[0])}, nil
+	return endorsement.Peer{Chain: info.State.PeerCertificates, Staple: []byte(staples[0])}, nil
 }
 
 // Credentials returns those with which a server calls another. verify checks the SPIFFE ID and the endorsement, in the
 // place of a host name.
-func Credentials(own *trust.Identity, verify func(tls.ConnectionState) error) grpc.DialOption {
+func Credentials(own *trust.Identity, verify func(endorsement.Peer) error) grpc.DialOption {
 	return grpc.WithTransportCredentials(credentials.NewTLS(&tls.Config{
 		MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{*own.TLSCertificate()},
 		NextProtos:         endorsement.Ask("h2", chanceryv1.ALPNFollowsBundle),
-		InsecureSkipVerify: true, VerifyConnection: verify,
+		InsecureSkipVerify: true,
+		VerifyConnection:   func(cs tls.ConnectionState) error { return verify(endorsement.ServerOf(cs)) },
 	}))
 }

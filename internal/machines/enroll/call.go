@@ -44,7 +44,7 @@ func (e *enrollment) verify(cs tls.ConnectionState) error {
 	if err := client.VerifyServer(cs.PeerCertificates, e.bundle); err != nil || !e.endorsed {
 		return err
 	}
-	return endorsement.Verify(cs, trust.KeyFingerprint(e.signed.GetKey()))
+	return endorsement.Verify(endorsement.ServerOf(cs), trust.KeyFingerprint(e.signed.GetKey()))
 }
 
 // enroll fetches the bundle without credentials, and sends the request on a second connection that the bundle verifies.
@@ -102,7 +102,7 @@ func (j *joiner) fetchBundle(ctx context.Context, server string) (*enrollment, e
 	if got := trust.KeyFingerprint(signed.GetKey()); err == nil && j.pin != "" && got != want {
 		err = fmt.Errorf("it belongs to another CA: its pin is %s; expected %s", got, j.pin)
 	}
-	e := &enrollment{signed: signed, sharedRoot: endorsement.SharedRoot(info.State)}
+	e := &enrollment{signed: signed, sharedRoot: endorsement.SharedRoot(endorsement.ServerOf(info.State))}
 	if err == nil {
 		err = j.parseBundle(e)
 	}

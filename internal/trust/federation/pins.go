@@ -63,9 +63,10 @@ func (d *Controller) pinForFetch(r *relation) string {
 // verifyEndpoint follows an endpoint's key history, and checks its endorsement.
 func (d *Controller) verifyEndpoint(r *relation, cs tls.ConnectionState) error {
 	k := d.verifiedBy(r.Domain)
-	k.after = k.after.Follow(endorsement.HistoryOf(cs))
+	server := endorsement.ServerOf(cs)
+	k.after = k.after.Follow(endorsement.HistoryOf(server))
 	d.verified.Store(r.Domain, k)
-	return k.after.Verify(cs)
+	return k.after.Verify(server)
 }
 
 func (d *Controller) verifiedBy(td trust.Domain) fetchKeys {

@@ -114,9 +114,20 @@ func Attach(c *tls.Certificate, hello *tls.ClientHelloInfo, endorse Func) *tls.C
 	return c
 }
 
+// Peer is what the other side of a connection has presented. None of it is verified.
+type Peer struct {
+	Chain  []*x509.Certificate // leaf first
+	Staple []byte              // its endorsement and key history; see Staple
+}
+
+// ServerOf returns what a server has presented in a handshake; see Attach.
+func ServerOf(cs tls.ConnectionState) Peer {
+	return Peer{Chain: cs.PeerCertificates, Staple: cs.OCSPResponse}
+}
+
 // HistoryOf returns the key history that the peer has sent, if any.
-func HistoryOf(cs tls.ConnectionState) []byte {
-	_, history := split(cs.OCSPResponse)
+func HistoryOf(p Peer) []byte {
+	_, history := split(p.Staple)
 	return history
 }
 
@@ -137,8 +148,8 @@ func (e *Error) Error() string {
 }
 
 // parts returns the key with its flags, and the signature, of the peer's endorsement. Both are nil if it has none.
-func parts(cs tls.ConnectionState) (header, signature []byte) {
-	e, _ := split(cs.OCSPResponse)
+func parts(p Peer) (header, signature []byte) {
+	e, _ := split(p.Staple)
 	at := len(e) - SignatureSize
 	if at < 1 || !IsKey(e[:at-1]) {
 		return nil, nil
@@ -147,13 +158,13 @@ func parts(cs tls.ConnectionState) (header, signature []byte) {
 }
 
 // signer returns the pin of the key that endorsed the peer, or "".
-func signer(cs tls.ConnectionState) string {
-	header, signature := parts(cs)
-	if header == nil || len(cs.PeerCertificates) == 0 {
+func signer(p Peer) string {
+	header, signature := parts(p)
+	if header == nil || len(p.Chain) == 0 {
 		return ""
 	}
 	key := header[:len(header)-1]
-	if !VerifyText(key, signedText(header, cs.PeerCertificates[0]), signature) {
+	if !VerifyText(key, signedText(header, p.Chain[0]), signature) {
 		return ""
 	}
 	return PinOf(key)
@@ -162,23 +173,23 @@ func signer(cs tls.ConnectionState) string {
 // Verify returns an *Error unless the key with this pin, or its successor in the peer's history, endorsed the peer's
 // certificate. An empty pin accepts any peer. The caller also verifies the chain, which limits an endorsement to the
 // certificate's lifetime.
-func Verify(cs tls.ConnectionState, pin string) error {
+func Verify(p Peer, pin string) error {
 	if pin == "" {
 		return nil
 	}
-	return Pinned(pin).Follow(HistoryOf(cs)).Verify(cs)
+	return Pinned(pin).Follow(HistoryOf(p)).Verify(p)
 }
 
 // Verify returns an *Error unless the key that t accepts now endorsed the peer's certificate.
-func (t Trust) Verify(cs tls.ConnectionState) error {
-	if got := signer(cs); got == "" || got != t.Pin {
+func (t Trust) Verify(p Peer) error {
+	if got := signer(p); got == "" || got != t.Pin {
 		return &Error{Want: t.Pin, Got: got}
 	}
 	return nil
 }
 
 // SharedRoot reports whether the peer claims that other CAs may be under its root. It is only a reason for a warning.
-func SharedRoot(cs tls.ConnectionState) bool {
-	header, _ := parts(cs)
+func SharedRoot(p Peer) bool {
+	header, _ := parts(p)
 	return header != nil && header[len(header)-1]&sharedRoot != 0
 }

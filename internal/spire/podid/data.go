@@ -3,8 +3,6 @@ package podid
 import (
 	"errors"
 	"fmt"
-	"reflect"
-	"regexp"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
@@ -58,15 +56,6 @@ type data struct {
 // errUnsupported marks a template that would work in SPIRE.
 var errUnsupported = errors.New("is not supported")
 
-var (
-	missingField = regexp.MustCompile(`can't evaluate field (\w+) in type \*?podid\.(\w+)`)
-	// wholeTypes has the types that SPIRE's templates get, by the name of their part.
-	wholeTypes = map[string]reflect.Type{
-		"Meta": reflect.TypeFor[*metav1.ObjectMeta](), "Spec": reflect.TypeFor[*corev1.PodSpec](),
-		"Container": reflect.TypeFor[*corev1.Container](),
-	}
-)
-
 func (d *data) execute(t boundedTemplate) (string, error) {
 	if t.refused != nil {
 		return "", t.refused
@@ -76,11 +65,8 @@ func (d *data) execute(t boundedTemplate) (string, error) {
 	if err == nil {
 		return out.String(), nil
 	}
-	if m := missingField.FindStringSubmatch(err.Error()); m != nil && wholeTypes[m[2]] != nil {
-		_, isField := wholeTypes[m[2]].Elem().FieldByName(m[1])
-		if isField || strings.HasPrefix(m[1], "Get") {
-			return "", fmt.Errorf("%s: the field %s %w", t.Name(), m[1], errUnsupported)
-		}
+	if t.missing != "" {
+		return "", fmt.Errorf("%s: the field %s %w", t.Name(), t.missing, errUnsupported)
 	}
 	return "", err
 }

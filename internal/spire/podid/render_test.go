@@ -159,6 +159,8 @@ func TestRefusalsOverrideSPIREAndYieldNoFallback(t *testing.T) {
 
 		"spiffeIDTemplate: spiffe://former.org/admin/ann":                    "taken",
 		id("/{{ .PodMeta.Annotations.escape }}"):                             "another namespace",
+		id("/{{ with $s := .PodSpec }}{{ print $s.HostPID }}{{ end }}"):      "HostPID is not supported",
+		id("/{{ if false }}{{ else }}{{ (.PodMeta).GetName }}{{ end }}"):     "GetName is not supported",
 		id("/{{ .PodSpec.PriorityClassName }}"):                              "PriorityClassName is not supported",
 		id("/a") + ", workloadSelectorTemplates: ['k8s:container-name:app']": `"k8s:container-name" is not supported`,
 	} {

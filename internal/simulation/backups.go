@@ -73,7 +73,7 @@ func (c *site) noteRecovery() {
 	c.keysChanged = true
 }
 
-// checkStolenKeys fails if a restore has brought back a stolen bundle key. The bans cover roots and JWT keys.
+// checkStolenKeys fails if a restore has brought back a stolen bundle key. The withdrawals cover roots and JWT keys.
 func (s *sim) checkStolenKeys(c *site) {
 	if len(c.stolenPins) == 0 {
 		return
@@ -168,7 +168,7 @@ func (s *sim) restore(c *site, b backup, storeLost bool) bool {
 		s.say("    %.200s", strings.TrimSpace(line))
 	}
 	if strings.Contains(losses.out, peerDomain) && s.told("lost revocations", losses, 0, nil) {
-		s.bans = slices.DeleteFunc(s.bans, func(b *ban) bool { return b.imported })
+		s.withdrawals = slices.DeleteFunc(s.withdrawals, func(b *withdrawal) bool { return b.imported })
 	}
 	if storeLost {
 		if s.told("lost revocations", losses, 0, nil) {
@@ -187,8 +187,8 @@ func (s *sim) restore(c *site, b backup, storeLost bool) bool {
 		if w.site == c && w.isMachine() {
 			w.registration = ""
 		}
-		if w.site.follows(c) && w.bars[c] == nil {
-			w.bars[c] = new(bar)
+		if w.site.follows(c) && w.exclusions[c] == nil {
+			w.exclusions[c] = new(exclusion)
 		}
 	}
 	c.restored, s.siblingsAgree, s.dormant = true, false, nil
@@ -215,12 +215,12 @@ func (s *sim) configureRestored(c *site) {
 
 // forgetSince drops what a site has revoked or tainted since a time, as a restore into an empty store does.
 func (s *sim) forgetSince(c *site, taken time.Time) {
-	s.bans = slices.DeleteFunc(s.bans, func(b *ban) bool {
+	s.withdrawals = slices.DeleteFunc(s.withdrawals, func(b *withdrawal) bool {
 		sharedRoot := b.what == "root" && b.site == s.siblingOf(c)
 		return (b.site == c || b.site == c.parent || sharedRoot) && !b.since.Before(taken)
 	})
 	for _, w := range s.workloads {
-		for at, b := range w.bars {
+		for at, b := range w.exclusions {
 			if w.site.follows(c) && (at == c || at == c.parent) && !b.since.Before(taken) {
 				b.confirmed = false
 			}
@@ -235,7 +235,7 @@ func (s *sim) reviewRestored(c *site) {
 	}
 	c.restored = false
 	s.checkStolenKeys(c)
-	s.syncBars(c)
+	s.syncExclusions(c)
 	s.reviewClusters(c)
 	for _, w := range s.workloads {
 		if w.site != c || !w.isMachine() {

@@ -28,20 +28,20 @@ const (
 
 	again   = "again"         // a workload had rejected it
 	still   = "still"         // a workload has not rejected it yet
-	issuing = "still issuing" // a barred workload got a new SVID
+	issuing = "still issuing" // an excluded workload got a new SVID
 )
 
 // violation is something that a workload accepts or rejects wrongly.
 type violation struct {
 	check, reason    string
-	verifier, prover *workload // the prover is nil for a root or a key
-	token            bool      // it is about a JWT-SVID
-	ban              *ban      // nil for the check accepted
+	verifier, prover *workload   // the prover is nil for a root or a key
+	token            bool        // it is about a JWT-SVID
+	withdrawal       *withdrawal // nil for the check accepted
 }
 
 func (v violation) kind() string {
-	if v.ban != nil {
-		return fmt.Sprintf("%s: %s %s", v.check, v.ban.what, v.reason)
+	if v.withdrawal != nil {
+		return fmt.Sprintf("%s: %s %s", v.check, v.withdrawal.what, v.reason)
 	}
 	return v.check + ": " + v.reason
 }
@@ -52,8 +52,8 @@ func (v violation) String() string {
 		svid = "JWT-SVID"
 	}
 	switch {
-	case v.ban != nil:
-		return fmt.Sprintf("%s %s accepts %s", v.verifier, v.reason, v.ban)
+	case v.withdrawal != nil:
+		return fmt.Sprintf("%s %s accepts %s", v.verifier, v.reason, v.withdrawal)
 	case v.reason == unshared:
 		return fmt.Sprintf("%s has the JWT key of %s, whose cluster does not share it", v.verifier, v.prover)
 	case v.verifier == v.prover:
@@ -80,7 +80,7 @@ func (v violation) lag() time.Duration {
 		return deliveryLag
 	case v.lacksTrust() && v.verifier.reopensStream():
 		return deliveryLag
-	case v.reason == still && !v.ban.confirmed:
+	case v.reason == still && !v.withdrawal.confirmed:
 		return -1
 	case v.reason == still:
 		return deliveryLag
@@ -88,8 +88,8 @@ func (v violation) lag() time.Duration {
 	return time.Second
 }
 
-// ban is a certificate, a root or a JWT key that a command has revoked or tainted.
-type ban struct {
+// withdrawal is a certificate, a root or a JWT key that a command has revoked or tainted.
+type withdrawal struct {
 	what      string // "certificate", "root" or "key"
 	id        string
 	chain     []*x509.Certificate // of a certificate
@@ -102,12 +102,12 @@ type ban struct {
 	accepts map[*workload]bool // whether a workload did when it was last seen; absent if it has not been seen to
 }
 
-func (b *ban) String() string {
+func (b *withdrawal) String() string {
 	return fmt.Sprintf("%s %.8s, withdrawn at %s at %s", b.what, b.id, b.site.Name, b.since.UTC().Format(time.TimeOnly))
 }
 
-func (s *sim) ban(b ban) {
-	for _, old := range s.bans {
+func (s *sim) recordWithdrawal(b withdrawal) {
+	for _, old := range s.withdrawals {
 		if old.id == b.id {
 			if b.confirmed && !old.confirmed {
 				old.confirmed, old.site, old.since = true, b.site, time.Now()
@@ -116,15 +116,15 @@ func (s *sim) ban(b ban) {
 		}
 	}
 	b.since, b.accepts = time.Now(), map[*workload]bool{}
-	s.bans = append(s.bans, &b)
+	s.withdrawals = append(s.withdrawals, &b)
 }
 
 func (s *sim) banned(id string) bool {
-	return slices.ContainsFunc(s.bans, func(b *ban) bool { return b.id == id })
+	return slices.ContainsFunc(s.withdrawals, func(b *withdrawal) bool { return b.id == id })
 }
 
 // acceptedBy reports whether a workload accepts what is banned, and whether it clearly rejects it.
-func (b *ban) acceptedBy(w *workload) (accepts, rejects bool) {
+func (b *withdrawal) acceptedBy(w *workload) (accepts, rejects bool) {
 	switch b.what {
 	case "certificate":
 		err := w.X509().Accepts(b.chain)
@@ -169,7 +169,7 @@ func (s *sim) violations() iter.Seq[violation] {
 		if w.captured {
 			continue
 		} else if !w.honest() {
-			all = append(all, w.issuedWhileBarred()...)
+			all = append(all, w.issuedWhileExcluded()...)
 		} else if err := s.lacksSVID(w); err != nil {
 			all = append(all, violation{check: accepted, reason: err.Error(), verifier: w, prover: w})
 		} else {
@@ -262,7 +262,7 @@ func (s *sim) usable(w *workload, token *world.JWT) bool {
 }
 
 func (s *sim) bansAcceptedBy(w *workload) (all []violation) {
-	for _, b := range s.bans {
+	for _, b := range s.withdrawals {
 		if b.chain != nil && time.Now().After(b.chain[0].NotAfter) {
 			continue
 		}
@@ -272,19 +272,19 @@ func (s *sim) bansAcceptedBy(w *workload) (all []violation) {
 		case rejects:
 			b.accepts[w] = false
 		case accepts && seen && !acceptedLast:
-			all = append(all, violation{check: rejected, reason: again, verifier: w, prover: b.holder, ban: b})
+			all = append(all, violation{check: rejected, reason: again, verifier: w, prover: b.holder, withdrawal: b})
 		case accepts:
 			b.accepts[w] = true
-			all = append(all, violation{check: rejected, reason: still, verifier: w, prover: b.holder, ban: b})
+			all = append(all, violation{check: rejected, reason: still, verifier: w, prover: b.holder, withdrawal: b})
 		}
 	}
 	return all
 }
 
-// issuedWhileBarred returns a violation if the workload has an SVID from after a command has confirmed its bar.
-func (w *workload) issuedWhileBarred() (all []violation) {
+// issuedWhileExcluded returns a violation if the workload has an SVID from after a command has confirmed its exclusion.
+func (w *workload) issuedWhileExcluded() (all []violation) {
 	v, token := w.X509(), w.token.Load()
-	for _, b := range w.bars {
+	for _, b := range w.exclusions {
 		after := later(b.since, b.suspended).Add(deliveryLag)
 		if b.confirmed && v != nil && v.LeafSince.After(after) {
 			all = append(all, violation{check: rejected, reason: issuing, verifier: w, prover: w})

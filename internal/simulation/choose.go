@@ -169,7 +169,7 @@ func (c *chooser) revocations(s *sim, at *site) {
 	c.add(0.7, !w.site.gone, "revoke-node %s", w)
 	c.add(0.4, true, "revoke-all %s", at.Name)
 	for _, w := range below {
-		c.add(2, w.bars[at] != nil, "restore-identity %s %s", at.Name, w)
+		c.add(2, w.exclusions[at] != nil, "restore-identity %s %s", at.Name, w)
 		machine := w.isMachine() && w.site == at
 		c.add(1, machine && w.enrollment != "", "evict %s %s", w, c.one("", "--revoke"))
 		c.add(0.3, machine, "enroll %s", w)

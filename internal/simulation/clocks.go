@@ -39,9 +39,9 @@ func (s *sim) causedByClock(v violation) bool {
 	case v.lacksTrust(): // a root or a CRL has wrong dates, or an agent is cut off
 		return affected(v.prover) || affected(v.verifier)
 	case v.reason == still: // the news does not arrive
-		return affected(v.verifier) || s.mistimedCA(v.ban.site)
+		return affected(v.verifier) || s.mistimedCA(v.withdrawal.site)
 	case v.reason == again: // an agent serves no CRLs while one is not yet valid; a root or a key never comes back
-		return v.ban.what == "certificate" && len(v.verifier.X509().CRLs) == 0 && affected(v.verifier)
+		return v.withdrawal.what == "certificate" && len(v.verifier.X509().CRLs) == 0 && affected(v.verifier)
 	case v.reason == issuing: // the token is older than its date
 		return v.token && s.mistimedCA(v.prover.site)
 	}

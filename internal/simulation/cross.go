@@ -54,10 +54,10 @@ func (s *sim) observeCross() {
 	}
 }
 
-// banRoot bans a stolen root, and the roots under which its thief can sign through cross-certificates.
+// banRoot withdrawals a stolen root, and the roots under which its thief can sign through cross-certificates.
 func (s *sim) banRoot(c *site, id string) {
 	for ; id != ""; id = s.crossSigner[id] {
-		s.ban(ban{what: "root", id: id, site: c})
+		s.recordWithdrawal(withdrawal{what: "root", id: id, site: c})
 	}
 }
 

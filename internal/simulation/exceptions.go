@@ -29,7 +29,7 @@ var Exceptions = []Exception{{
 	Name: "peer without CRLs", Page: "docs/reference/revocation.md", Says: "federated trust domains",
 	Told: `(?i)federated`,
 	covers: func(_ *sim, v violation) bool {
-		return v.ban != nil && v.ban.holder != nil && v.verifier.foreignTo(v.ban.holder)
+		return v.withdrawal != nil && v.withdrawal.holder != nil && v.verifier.foreignTo(v.withdrawal.holder)
 	},
 }, {
 	Name: "outage", Page: "docs/reference/outages.md", Says: "Until the SVIDs expire",
@@ -45,7 +45,7 @@ var Exceptions = []Exception{{
 		lateKey := v.token && v.is(world.ErrUnknownKey)
 		lateImport := v.check == accepted && v.prover.site.Name == "peer" && v.verifier != v.prover
 		late := v.reason == still || lateKey || lateImport
-		notSent := v.ban != nil && s.disturbed(v.ban.site)
+		notSent := v.withdrawal != nil && s.disturbed(v.withdrawal.site)
 		missedTaint := lateKey && s.inWindow("tainted JWT key") && s.cutOff(v.prover)
 		return late && (s.cutOff(v.verifier) || notSent || missedTaint)
 	},
@@ -55,7 +55,7 @@ var Exceptions = []Exception{{
 }, {
 	Name: "tainted JWT key", Page: "docs/reference/jwt.md", Says: "until they next fetch the keys", Told: `.`,
 	covers: func(s *sim, v violation) bool {
-		aboutKey := v.token && v.check == accepted || v.ban != nil && v.ban.what == "key" && v.reason == still
+		aboutKey := v.token && v.check == accepted || v.withdrawal != nil && v.withdrawal.what == "key" && v.reason == still
 		return aboutKey && v.verifier.site.Name == "peer"
 	},
 }, {
@@ -95,7 +95,7 @@ var Exceptions = []Exception{{
 }, {
 	Name: "lost issuance log", Page: "docs/reference/recovery.md", Says: "issuance log is gone",
 	covers: func(s *sim, v violation) bool {
-		return v.ban != nil && v.ban.what == "certificate" && s.inWindow("lost issuance log")
+		return v.withdrawal != nil && v.withdrawal.what == "certificate" && s.inWindow("lost issuance log")
 	},
 }, {
 	Name: "forgotten cluster", Page: "docs/reference/downstream.md",
@@ -128,16 +128,16 @@ var Exceptions = []Exception{{
 }, {
 	Name: "tainted root", Page: "docs/reference/rotation.md", Says: "workloads trust whatever the thief signs",
 	covers: func(s *sim, v violation) bool {
-		if v.ban == nil || v.ban.chain == nil || s.strict { // revocations hold throughout a recovery
+		if v.withdrawal == nil || v.withdrawal.chain == nil || s.strict { // revocations hold throughout a recovery
 			return false
 		}
-		root := v.verifier.X509().RootOf(v.ban.chain)
+		root := v.verifier.X509().RootOf(v.withdrawal.chain)
 		return root != nil && s.banned(idOf(root))
 	},
 }, {
 	Name: "followed SPIRE", Page: "docs/reference/revocation.md", Says: "A revocation only prevents renewal",
 	covers: func(s *sim, v violation) bool {
-		return v.ban != nil && v.ban.what == "certificate" && s.inWindow("followed SPIRE")
+		return v.withdrawal != nil && v.withdrawal.what == "certificate" && s.inWindow("followed SPIRE")
 	},
 }, {
 	Name: "absent agent", Page: "docs/reference/operations.md", Says: "from one that was switched off", ByDoctor: true,

@@ -201,7 +201,7 @@ func (s *sim) replaceAgent(w *workload) bool {
 	s.await(w.Agent.LoseDisk)
 	w.Restart()
 	w.token.Store(nil)
-	for _, b := range s.bans {
+	for _, b := range s.withdrawals {
 		delete(b.accepts, w)
 	}
 	w.admitted, w.enrollment = time.Now(), ""

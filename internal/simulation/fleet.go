@@ -71,7 +71,7 @@ func (s *sim) hasRecord(c *site, _ []string) bool {
 
 // forgetInherited lets a restored cluster return to the inherited bundle of its backup, until it hears from its parent.
 func (s *sim) forgetInherited(c *site) {
-	for _, b := range s.bans {
+	for _, b := range s.withdrawals {
 		for w := range b.accepts {
 			if b.imported && c.parent != nil && w.site == c {
 				delete(b.accepts, w)

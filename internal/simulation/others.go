@@ -117,7 +117,7 @@ func (s *sim) rebuildCluster(c *site, _ []string) bool {
 // decommission ends a site's programs for good.
 func (s *sim) decommission(c *site) {
 	c.gone = true
-	s.bans = slices.DeleteFunc(s.bans, func(b *ban) bool { return b.site == c && !b.confirmed }) // it had said so
+	s.withdrawals = slices.DeleteFunc(s.withdrawals, func(b *withdrawal) bool { return b.site == c && !b.confirmed }) // it had said so
 	s.await(c.Retire)
 }
 
@@ -159,7 +159,7 @@ func (s *sim) changePeer(args []string) bool {
 			}
 		}
 		if s.importPeer(main).code == exitOK {
-			s.ban(ban{what: "root", id: started.FromRoot, site: main, imported: true, confirmed: true})
+			s.recordWithdrawal(withdrawal{what: "root", id: started.FromRoot, site: main, imported: true, confirmed: true})
 		}
 		return true
 	}

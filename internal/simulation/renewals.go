@@ -58,12 +58,12 @@ func (s *sim) readmitRoot(c *site, _ []string) bool {
 		return false
 	}
 	source := c.sources[id]
-	at := slices.IndexFunc(s.bans, func(b *ban) bool { return b.id == id })
-	if source == nil || !source.Parented() || at < 0 || time.Since(s.bans[at].since) < source.Lifetime/2 {
+	at := slices.IndexFunc(s.withdrawals, func(b *withdrawal) bool { return b.id == id })
+	if source == nil || !source.Parented() || at < 0 || time.Since(s.withdrawals[at].since) < source.Lifetime/2 {
 		s.fail("rejected: readmitted", "%s has readmitted root %.8s, whose stolen issuer may be valid", c.Name, id)
 		return true
 	}
-	s.bans = slices.Delete(s.bans, at, at+1)
+	s.withdrawals = slices.Delete(s.withdrawals, at, at+1)
 	s.useSources(c, source, c.Source)
 	_, r := s.startRotation(c, "rotate", "start", "--root", "--new-root", source.RootFile())
 	return r.stored()

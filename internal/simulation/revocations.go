@@ -43,7 +43,7 @@ func (w *workload) hasID(id string) bool {
 
 // revoke runs a command that revokes the current certificates of some workloads. It returns those workloads.
 func (s *sim) revoke(c *site, done effect, selects func(*workload) bool, args ...string) (reply, []*workload) {
-	var bans []ban
+	var withdrawals []withdrawal
 	var selected []*workload
 	for _, w := range s.workloads {
 		if !selects(w) {
@@ -51,39 +51,33 @@ func (s *sim) revoke(c *site, done effect, selects func(*workload) bool, args ..
 		}
 		selected = append(selected, w)
 		if v := w.X509(); v != nil && world.Valid(v.Leaf()) {
-			bans = append(bans, ban{what: "certificate", id: serialOf(v.Leaf()), chain: v.Chain, holder: w, site: c})
+			withdrawals = append(withdrawals, withdrawal{what: "certificate", id: serialOf(v.Leaf()), chain: v.Chain, holder: w, site: c})
 		}
 	}
 	s.sleep(time.Second) // so that a revocation by time selects them
-	var early []*bar
-	for _, w := range selected { // they may lose their SVIDs before the command returns
-		if w.bars[nil] == nil {
-			w.bars[nil] = new(bar)
-			early = append(early, w.bars[nil])
-		}
+	for _, w := range selected {
+		w.revoking++
 	}
 	r := s.change(c, done, args...)
 	for _, w := range selected {
-		if slices.Contains(early, w.bars[nil]) {
-			delete(w.bars, nil)
-		}
+		w.revoking--
 	}
 	if !r.stored() {
 		return r, nil
 	}
-	for _, b := range bans {
+	for _, b := range withdrawals {
 		b.confirmed = r.code == exitOK
-		s.ban(b)
+		s.recordWithdrawal(b)
 		b.holder.admitted = time.Now()
 	}
 	for _, w := range selected {
-		if left := w.moved.left; left != nil && !slices.ContainsFunc(bans, func(b ban) bool { return b.id == args[1] }) {
-			b := ban{
+		if left := w.moved.left; left != nil && !slices.ContainsFunc(withdrawals, func(b withdrawal) bool { return b.id == args[1] }) {
+			b := withdrawal{
 				what: "certificate", id: serialOf(left[0]), chain: left, holder: w, site: c, confirmed: r.code == exitOK,
 			}
 			s.dormant = append(s.dormant, b)
 			if onlyThroughCross(w.X509(), left) {
-				s.ban(b)
+				s.recordWithdrawal(b)
 			}
 		}
 	}
@@ -101,8 +95,8 @@ func (s *sim) revokeIdentity(c *site, args []string) bool {
 		return w.Path == of.Path && w.site.follows(c)
 	}, "revoke", of.id())
 	for _, w := range selected {
-		if old := w.bars[c]; old == nil || !old.confirmed {
-			w.bars[c] = &bar{since: time.Now(), confirmed: r.code == exitOK && !w.site.gone}
+		if old := w.exclusions[c]; old == nil || !old.confirmed {
+			w.exclusions[c] = &exclusion{since: time.Now(), confirmed: r.code == exitOK && !w.site.gone}
 		}
 	}
 	return r.stored()
@@ -115,8 +109,8 @@ func (s *sim) restoreIdentity(c *site, args []string) bool {
 		return false
 	}
 	for _, w := range s.workloads {
-		for at, b := range w.bars {
-			if at != nil && at.follows(c) && w.Path == of.Path {
+		for at, b := range w.exclusions {
+			if at.follows(c) && w.Path == of.Path {
 				b.confirmed = false // its agent may renew before the command returns
 			}
 		}
@@ -125,12 +119,12 @@ func (s *sim) restoreIdentity(c *site, args []string) bool {
 	s.query(c, &list, "revoke", "list")
 	ids := slices.DeleteFunc(list.blocked(), func(id string) bool { return !of.hasID(id) })
 	r := s.change(c, s.isBlocked(c, of, len(ids) > 1), "restore", append(ids, of.id())[0])
-	s.syncBars(c)
+	s.syncExclusions(c)
 	return r.stored()
 }
 
-// syncBars takes from `revoke list` which identities a site has revoked, after a command may have lifted some.
-func (s *sim) syncBars(c *site) {
+// syncExclusions takes from `revoke list` which identities a site has revoked, after a command may have lifted some.
+func (s *sim) syncExclusions(c *site) {
 	var list revocationList
 	if !s.query(c, &list, "revoke", "list") {
 		return
@@ -138,10 +132,10 @@ func (s *sim) syncBars(c *site) {
 	for _, w := range s.workloads {
 		switch blocked := slices.ContainsFunc(list.blocked(), w.hasID); {
 		case !w.site.follows(c):
-		case blocked && w.bars[c] == nil && w.bars[c.parent] == nil:
-			w.bars[c] = &bar{since: time.Now()}
-		case !blocked && w.bars[c] != nil && !w.bars[c].confirmed:
-			delete(w.bars, c)
+		case blocked && w.exclusions[c] == nil && w.exclusions[c.parent] == nil:
+			w.exclusions[c] = &exclusion{since: time.Now()}
+		case !blocked && w.exclusions[c] != nil && !w.exclusions[c].confirmed:
+			delete(w.exclusions, c)
 			w.admitted = time.Now()
 		}
 	}
@@ -194,55 +188,6 @@ func (s *sim) revokeAll(c *site, _ []string) bool {
 	r, _ := s.revoke(c, s.hasNewRevocation(c), func(w *workload) bool { return w.site.follows(c) },
 		"revoke", "--issued-before", time.Now().Add(time.Second).UTC().Format(time.RFC3339))
 	return r.stored()
-}
-
-// jwtKeys is the output of `jwt keys -o json`.
-type jwtKeys struct{ Keys []struct{ ID, State string } }
-
-func (k jwtKeys) in(state string) (ids []string) {
-	for _, key := range k.Keys {
-		if key.State == state {
-			ids = append(ids, key.ID)
-		}
-	}
-	return ids
-}
-
-func (s *sim) rotateJWTKey(c *site, _ []string) bool {
-	var before jwtKeys
-	if !s.query(c, &before, "jwt", "keys") {
-		return false
-	}
-	return s.change(c, func() (bool, bool) {
-		var now jwtKeys
-		known := s.query(c, &now, "jwt", "keys")
-		return len(now.in("prepared")) > 0 || !slices.Equal(now.in("active"), before.in("active")), known
-	}, "jwt", "rotate").stored()
-}
-
-func (s *sim) taintJWTKey(c *site, _ []string) bool {
-	var before jwtKeys
-	if !s.query(c, &before, "jwt", "keys") || len(before.in("active")) == 0 {
-		return false
-	}
-	id := before.in("active")[0]
-	s.ban(ban{what: "key", id: id, site: c}) // workloads may drop it before the command returns
-	// The command stores the taint, and then waits for the clusters. Meanwhile the next key signs.
-	running := true
-	defer func() { running = false }()
-	s.windows = append(s.windows, window{name: "tainted JWT key", open: func() bool { return running }})
-	r := s.change(c, func() (bool, bool) {
-		var now jwtKeys
-		known := s.query(c, &now, "jwt", "keys")
-		return slices.Contains(now.in("tainted"), id), known
-	}, "jwt", "taint", id)
-	if !r.stored() {
-		s.bans = slices.DeleteFunc(s.bans, func(b *ban) bool { return b.id == id && b.site == c && !b.confirmed })
-		return false
-	}
-	s.ban(ban{what: "key", id: id, site: c, confirmed: r.code == exitOK})
-	s.told("tainted JWT key", r, 2*refreshHint, s.anyDisturbance)
-	return true
 }
 
 func uidSelector(uid uint32) string { return "uid:" + strconv.Itoa(int(uid)) }

@@ -66,7 +66,7 @@ func (s *sim) undo() (left []string, progress bool) {
 	var steps []Step
 	for _, c := range s.family() {
 		if c.parent != nil {
-			s.syncBars(c) // it keeps a revocation that its restored parent has lost
+			s.syncExclusions(c) // it keeps a revocation that its restored parent has lost
 			if c.unknown {
 				steps = append(steps, Step{"rejoin-cluster", c.Name})
 			} else if listed, _ := s.clusterIs(c, true)(); listed || c.forgotten {
@@ -83,7 +83,7 @@ func (s *sim) undo() (left []string, progress bool) {
 	}
 	for _, w := range s.workloads {
 		for _, c := range s.family() {
-			if b := w.bars[c]; b != nil {
+			if b := w.exclusions[c]; b != nil {
 				steps = append(steps, Step{"restore-identity", c.Name, w.Agent.Name})
 			}
 		}

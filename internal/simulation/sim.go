@@ -70,8 +70,8 @@ type sim struct {
 	faults        []*fault
 	impaired      map[any]time.Time // until when a *world.Host or a *site may not work
 	windows       []window
-	bans          []*ban
-	dormant       []ban // of SVIDs under earlier roots, which matter again after an undo
+	withdrawals   []*withdrawal
+	dormant       []withdrawal // of SVIDs under earlier roots, which matter again after an undo
 
 	crossSigner map[string]string // by the ID of each root whose cross-certificate an SVID has carried
 	standing    map[violation]*standing

@@ -195,23 +195,23 @@ func (s *sim) recoverFrom(t *theft) bool {
 		s.repin(c, report.Pin)
 	}
 	s.wait(restartLag)
-	for _, w := range s.behind(t.victims) { // the rival may have lifted their bars until now
-		for _, b := range w.bars {
+	for _, w := range s.behind(t.victims) { // the rival may have lifted their exclusions until now
+		for _, b := range w.exclusions {
 			b.suspended = time.Now()
 		}
 	}
 	return s.replaceStolenRoot(t, report.Finish)
 }
 
-// noteTaints bans the roots and the JWT keys that a recovery has tainted.
+// noteTaints withdrawals the roots and the JWT keys that a recovery has tainted.
 func (s *sim) noteTaints(c *site, r reply, roots, keys []string) {
 	s.voidKeys = append(s.voidKeys, keys...)
 	s.told("tainted JWT key", r, 2*refreshHint, s.anyDisturbance)
 	for _, id := range roots {
-		s.ban(ban{what: "root", id: id, site: c})
+		s.recordWithdrawal(withdrawal{what: "root", id: id, site: c})
 	}
 	for _, id := range keys {
-		s.ban(ban{what: "key", id: id, site: c})
+		s.recordWithdrawal(withdrawal{what: "key", id: id, site: c})
 	}
 }
 

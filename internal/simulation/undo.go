@@ -61,7 +61,7 @@ func (s *sim) returnToKept(c *site, command string) bool {
 		s.fail("effect: wrong root", "%s kept %v, and `rotate %s` has started a %s", c.Name, kept, command, started)
 	}
 	for _, b := range s.dormant {
-		s.ban(b)
+		s.recordWithdrawal(b)
 	}
 	s.dormant = nil
 	if source := c.sources[started.ToRoot]; source != nil && source.Root != nil { // the operator's latest choice
@@ -85,7 +85,7 @@ func (s *sim) commit(c *site, _ []string) bool {
 // rejectsRevoked reports whether no workload accepts a revoked certificate now, whatever the exceptions allow.
 func (s *sim) rejectsRevoked([]string) bool {
 	for v := range s.standing {
-		if v.ban != nil && v.ban.what == "certificate" {
+		if v.withdrawal != nil && v.withdrawal.what == "certificate" {
 			return false
 		}
 	}

@@ -26,11 +26,12 @@ type workload struct {
 	site  *site
 	token atomic.Pointer[world.JWT] // the last that it got
 
-	enrollment   string // the UID of a machine that is enrolled
-	joined       string // the UID whose key its agent has, even after an eviction
-	registration string // the ID of its registration on such a machine
-	bars         map[*site]*bar
-	admitted     time.Time // since when it may get SVIDs
+	enrollment   string               // the UID of a machine that is enrolled
+	joined       string               // the UID whose key its agent has, even after an eviction
+	registration string               // the ID of its registration on such a machine
+	exclusions   map[*site]*exclusion // by the site that imposed them
+	revoking     int                  // running commands that revoke its SVID, which it may lose before they return
+	admitted     time.Time            // since when it may get SVIDs
 	agentStarted time.Time
 	captured     bool // by a rival, directly or through its CA
 
@@ -38,8 +39,8 @@ type workload struct {
 	moved   move
 }
 
-// bar is a revocation of a workload's identity, or the eviction of its machine.
-type bar struct {
+// exclusion is a revocation of a workload's identity, or the eviction of its machine.
+type exclusion struct {
 	since     time.Time
 	confirmed bool      // the command exited with 0
 	suspended time.Time // until when the workload was with a rival
@@ -52,7 +53,7 @@ func (w *workload) isMachine() bool { return w.Agent.Account == "" }
 // honest reports whether the workload is entitled to an SVID.
 func (w *workload) honest() bool {
 	unregistered := w.isMachine() && (w.enrollment == "" || w.registration == "")
-	return len(w.bars) == 0 && !unregistered && !w.site.gone && !w.captured
+	return len(w.exclusions) == 0 && w.revoking == 0 && !unregistered && !w.site.gone && !w.captured
 }
 
 // id returns the workload's SPIFFE ID, in the trust domain of its SVID.
@@ -74,10 +75,10 @@ func (s *sim) workloadOn(agent string) (found *workload) {
 }
 
 func (s *sim) addWorkload(c *site, of *world.Workload) *workload {
-	w := &workload{Workload: of, site: c, bars: map[*site]*bar{}, admitted: time.Now()}
+	w := &workload{Workload: of, site: c, exclusions: map[*site]*exclusion{}, admitted: time.Now()}
 	for _, other := range s.workloads {
-		if b := other.bars[c.parent]; b != nil && other.Path == w.Path {
-			w.bars[c.parent] = &bar{since: time.Now()}
+		if b := other.exclusions[c.parent]; b != nil && other.Path == w.Path {
+			w.exclusions[c.parent] = &exclusion{since: time.Now()}
 		}
 	}
 	s.workloads, c.agents = append(s.workloads, w), append(c.agents, w.Agent)

@@ -105,8 +105,11 @@ func TestOnlyAGlobalServiceCrossesClusters(t *testing.T) {
 					t.Errorf("its identities are %q", r.Destination.Identities)
 				}
 				status := pkitest.Must(m.GetMeshStatus(t.Context(), &chanceryv1.GetMeshStatusRequest{}))
-				if !strings.Contains(fmt.Sprint(status.Warnings, status.SourceErrors), x.status) ||
-					int(status.RemoteEndpoints) != x.remote || status.GlobalClusters[1].Endpoints != 3 {
+				problems := strings.Join(slices.Concat(status.Warnings, status.SourceErrors), "\n")
+				if !strings.Contains(problems, x.status) || x.status == "" && problems != "" {
+					t.Errorf("the problems are %q, want %q", problems, x.status)
+				}
+				if int(status.RemoteEndpoints) != x.remote || status.GlobalClusters[1].Endpoints != 3 {
 					t.Errorf("the status is %v", status)
 				}
 			})

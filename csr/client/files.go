@@ -3,13 +3,12 @@ package client
 import (
 	"context"
 	"crypto/x509"
-	"encoding/base64"
-	"encoding/json"
 	"fmt"
 	"strings"
 	"time"
 
 	"github.com/chancery-project/chancery/internal/lib/infile"
+	"github.com/chancery-project/chancery/internal/lib/oidc"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -48,15 +47,10 @@ func RootsFile(path string) func() ([]*x509.Certificate, error) {
 
 // TokenExpiry reads a JWT's exp claim without verifying the token.
 func TokenExpiry(token string) (time.Time, bool) {
-	parts := strings.Split(token, ".")
-	if len(parts) != 3 {
-		return time.Time{}, false
-	}
-	payload, err := base64.RawURLEncoding.DecodeString(parts[1])
 	var claims struct {
 		Exp float64 `json:"exp"`
 	}
-	if err != nil || json.Unmarshal(payload, &claims) != nil || claims.Exp <= 0 {
+	if oidc.UnverifiedClaims(token, &claims) != nil || claims.Exp <= 0 {
 		return time.Time{}, false
 	}
 	return time.Unix(int64(claims.Exp), 0), true

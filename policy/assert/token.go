@@ -1,8 +1,6 @@
 package assert
 
 import (
-	"encoding/base64"
-	"encoding/json/v2"
 	"errors"
 	"fmt"
 	"maps"
@@ -10,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/oidc"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/jwt"
 	"github.com/chancery-project/chancery/policy/witness"
@@ -93,20 +92,11 @@ const maxToken = 64 << 10
 
 // issuerOf returns a token's unverified issuer. The error does not quote the token.
 func issuerOf(token string) (string, error) {
-	wrong := errors.New("the token is not a JWT; it should be three base64url parts separated by dots")
-	parts := strings.Split(token, ".")
-	if len(parts) != 3 || len(token) > maxToken {
-		return "", wrong
-	}
-	payload, err := base64.RawURLEncoding.DecodeString(parts[1])
-	if err != nil {
-		return "", wrong
-	}
 	var claims struct {
 		Issuer string `json:"iss"`
 	}
-	if json.Unmarshal(payload, &claims) != nil {
-		return "", wrong
+	if len(token) > maxToken || oidc.UnverifiedClaims(token, &claims) != nil {
+		return "", errors.New("the token is not a JWT; it should be three base64url parts separated by dots")
 	}
 	return claims.Issuer, nil
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -76,18 +77,14 @@ func Find(all []*Workload, name string) (*Workload, error) {
 
 func describe(all []*Workload) string {
 	var names []string
-	for i, w := range all {
-		if i == maxNamed {
-			names = append(names, fmt.Sprintf("and %d more", len(all)-maxNamed))
-			break
-		}
+	for _, w := range all {
 		s := w.String()
 		if w.Source != "" {
 			s += " (" + w.Source + ")"
 		}
 		names = append(names, s)
 	}
-	return strings.Join(names, ", ")
+	return strings.Join(human.First(names, maxNamed), ", ")
 }
 
 // MayMatch reports whether Find would consider a pod's workload for a name, so that other pods need not be loaded.

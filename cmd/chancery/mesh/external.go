@@ -63,11 +63,8 @@ func printExternal(out io.Writer, s *kuma.Status) {
 	for _, one := range s.Services {
 		line("%s (%s at %s): %s allowed; %s", one.Name, one.Host, one.VirtualIP, human.Count(one.Allowed, "workload"),
 			cmp.Or(one.By, "no permission matches"))
-		if more := one.Denied - len(one.DeniedWorkloads); more > 0 {
-			one.DeniedWorkloads = append(one.DeniedWorkloads, fmt.Sprintf("and %d more", more))
-		}
 		if one.Denied > 0 {
-			line("  %s: %s", denied, strings.Join(one.DeniedWorkloads, ", "))
+			line("  %s: %s", denied, human.Sample(one.DeniedWorkloads, one.Denied))
 		}
 		if len(one.ShadowDenied) > 0 {
 			line("  allowed with shadow deny: %s", strings.Join(one.ShadowDenied, ", "))

@@ -153,7 +153,7 @@ func printStatus(out io.Writer, all *listJSON) {
 		p := &all.Policies[i]
 		line("%s: %s (%s)", p.Ref, state(p), p.Source)
 		if len(p.Examples) > 0 {
-			line("  selects %s", strings.Join(p.Examples, ", ")+more(p.Attached-len(p.Examples)))
+			line("  selects %s", human.Sample(p.Examples, p.Attached))
 		}
 		for _, share := range p.Enforcement {
 			line("  %s", share)
@@ -190,13 +190,6 @@ func printStatus(out io.Writer, all *listJSON) {
 	for _, what := range all.Unknown {
 		line("unknown: %s", what)
 	}
-}
-
-func more(n int) string {
-	if n <= 0 {
-		return ""
-	}
-	return fmt.Sprintf(" and %d more", n)
 }
 
 // onlyGrants reports whether an object is a Linkerd authorization or authentication.

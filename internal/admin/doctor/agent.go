@@ -4,8 +4,6 @@ import (
 	"bytes"
 	"context"
 	"crypto/tls"
-	"encoding/base64"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -17,6 +15,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/go-jose/go-jose/v4/jwt"
 	"google.golang.org/grpc/codes"
 	grpcstatus "google.golang.org/grpc/status"
 
@@ -113,38 +112,11 @@ func examineAgent(ctx context.Context, s *agent.Settings, offline bool) *status.
 
 // claims are a token's unverified claims. Only the server can verify them.
 type claims struct {
-	Issuer   string   `json:"iss"`
-	Subject  string   `json:"sub"`
-	Audience audience `json:"aud"`
-	Expires  float64  `json:"exp"`
-	Issued   float64  `json:"iat"`
-}
-
-// audience is one string or a list.
-type audience []string
-
-// UnmarshalJSON implements json.Unmarshaler.
-func (a *audience) UnmarshalJSON(data []byte) error {
-	var one string
-	if json.Unmarshal(data, &one) == nil {
-		*a = audience{one}
-		return nil
-	}
-	return json.Unmarshal(data, (*[]string)(a))
-}
-
-// claimsOf parses a token. Its error never contains the token.
-func claimsOf(token string) (*claims, error) {
-	parts := strings.Split(token, ".")
-	if len(parts) != 3 {
-		return nil, errors.New("it is not a JWT (three parts separated by dots)")
-	}
-	payload, err := base64.RawURLEncoding.DecodeString(parts[1])
-	c := new(claims)
-	if err != nil || json.Unmarshal(payload, c) != nil {
-		return nil, errors.New("it is not a JWT (its claims are malformed)")
-	}
-	return c, nil
+	Issuer   string       `json:"iss"`
+	Subject  string       `json:"sub"`
+	Audience jwt.Audience `json:"aud"`
+	Expires  float64      `json:"exp"`
+	Issued   float64      `json:"iat"`
 }
 
 func (e *agentExam) checkToken(ctx context.Context) {

@@ -275,7 +275,7 @@ func clusterNames(all []Cluster) string {
 	case last == 0:
 		return "cluster " + names[0]
 	case len(all) > maxNamed:
-		return fmt.Sprintf("clusters %s and %d more", strings.Join(names, ", "), len(all)-maxNamed)
+		return "clusters " + human.Sample(names, len(all))
 	default:
 		return "clusters " + strings.Join(names[:last], ", ") + " and " + names[last]
 	}

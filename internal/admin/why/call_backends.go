@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/chancery-project/chancery/internal/enforcement"
+	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/mesh/call"
 	"github.com/chancery-project/chancery/internal/policies/gateway"
@@ -29,10 +30,7 @@ func backendsName(b *call.Backends) string {
 }
 
 func describeBackends(b *call.Backends) string {
-	if b.Count > 1 {
-		return fmt.Sprintf("%s and %d more", backendsName(b), b.Count-1)
-	}
-	return backendsName(b)
+	return human.Sample([]string{backendsName(b)}, b.Count)
 }
 
 // checkBackends follows the call to one kind of endpoint.

@@ -23,11 +23,7 @@ func (s *Pods) add(p *pod) { s.Group = s.With(p.Namespace, p.Name) }
 
 // String returns, for example, "2 pods: shop/db, shop/web".
 func (s Pods) String() string {
-	text := human.Count(s.Workloads, "pod") + ": " + strings.Join(s.Examples, ", ")
-	if more := s.Workloads - len(s.Examples); more > 0 {
-		text += fmt.Sprintf(" and %d more", more)
-	}
-	return text
+	return human.Count(s.Workloads, "pod") + ": " + human.Sample(s.Examples, s.Workloads)
 }
 
 // Removal is a feature that is, or would be, taken from its users.

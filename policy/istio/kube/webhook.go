@@ -16,6 +16,8 @@ import (
 	exact "k8s.io/apimachinery/pkg/util/json"
 
 	"github.com/chancery-project/chancery/internal/lib/limits"
+	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/istio"
 )
@@ -115,13 +117,8 @@ func (h *Webhook) answer(q *admissionv1.AdmissionRequest, logger *slog.Logger) *
 	status := &metav1.Status{Status: metav1.StatusFailure, Code: http.StatusUnprocessableEntity, Reason: metav1.StatusReasonInvalid, Details: &metav1.StatusDetails{
 		Name: q.Name, Group: q.Kind.Group, Kind: q.Kind.Kind,
 	}}
-	var all []string
-	for i, p := range errors {
-		if i == maxCauses {
-			all = append(all, fmt.Sprintf("and %d more", len(errors)-i))
-			break
-		}
-		all = append(all, p.String())
+	all := human.First(lists.Map(errors, policy.Problem.String), maxCauses)
+	for _, p := range errors[:min(len(errors), maxCauses)] {
 		status.Details.Causes = append(status.Details.Causes, metav1.StatusCause{Type: metav1.CauseTypeFieldValueInvalid, Field: p.Field, Message: p.Message})
 	}
 	status.Message = fmt.Sprintf("%s is invalid: %s", name, strings.Join(all, "; "))

@@ -32,10 +32,15 @@ func Phrase[N integer](n N, singular, plural string) string {
 
 // List joins the first items with commas, and counts those beyond most, as in "a, b and 3 more".
 func List(items []string, most int) string {
-	if len(items) <= most {
+	return Sample(items[:min(len(items), most)], len(items))
+}
+
+// Sample is List for a caller that has only some of the items, and knows their total.
+func Sample(items []string, total int) string {
+	if total <= len(items) {
 		return strings.Join(items, ", ")
 	}
-	return fmt.Sprintf("%s and %d more", strings.Join(items[:most], ", "), len(items)-most)
+	return fmt.Sprintf("%s and %d more", strings.Join(items, ", "), total-len(items))
 }
 
 // First returns the first items, followed by one such as "and 3 more" if there are more than most.

@@ -2,7 +2,6 @@ package server
 
 import (
 	"context"
-	"crypto/tls"
 	"encoding/json"
 	"fmt"
 	"net"
@@ -40,7 +39,7 @@ func (m *testCA) relayAs(
 ) error {
 	to := m.Replicas[1]
 	conn := must(grpc.NewClient("passthrough:///"+to.Server(),
-		servercert.Credentials(own, func(tls.ConnectionState) error { return nil }),
+		servercert.Credentials(own, func(endorsement.Peer) error { return nil }),
 		grpc.WithContextDialer(func(ctx context.Context, a string) (net.Conn, error) { return m.visitor.Dial(ctx, "tcp", a) })))
 	defer conn.Close()
 	ctx := metadata.AppendToOutgoingContext(m.T.Context(), servercert.EndorsementHeader, string(staple),

@@ -81,8 +81,8 @@ func TestExportsOfEveryKindAreFound(t *testing.T) {
 	} {
 		files[name] = &fstest.MapFile{Data: []byte(source)}
 	}
-	want := "a Alias, a Alias.Field, a Alias.Method, a C, a F, a G, a G.Method, a I, a I.Method, a Public, a T, " +
-		"a T.Field, a T.ID, a T.Method, a T.Promoted, a T.T, a V, a Windows, trust/sub F"
+	want := "a Alias, a Alias.Field, a C, a F, a G, a I, a I.Method, a Public, a T, " +
+		"a T.Field, a T.ID, a T.Promoted, a T.T, a V, a Windows, trust/sub F"
 	if got := strings.Join(unsupportedExports(sources(t, files)), ", "); got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
 	}
@@ -106,11 +106,12 @@ func (s symbol) public() bool {
 
 // declarations are the top-level names of all packages.
 type declarations struct {
-	members map[symbol][]string // the fields and methods of each type; other names have none
+	members map[symbol][]string // the fields of a struct, or the methods of an interface
 	bases   map[symbol][]symbol // the types that a type is an alias of, is defined as, or embeds
 }
 
-// unsupportedExports returns sorted lines of the forms "DIRECTORY Name" and "DIRECTORY Type.Member".
+// unsupportedExports returns sorted lines of the forms "DIRECTORY Name" and "DIRECTORY Type.Member". It omits
+// the methods of concrete types, which any type may gain.
 func unsupportedExports(files []source) (lines []string) {
 	d := declarations{map[symbol][]string{}, map[symbol][]symbol{}}
 	for _, f := range files {
@@ -156,8 +157,6 @@ func (d declarations) addFile(f source) {
 		case *ast.FuncDecl:
 			if decl.Recv == nil {
 				d.add(symbol{dir, decl.Name.Name})
-			} else {
-				d.add(f.typeName(decl.Recv.List[0].Type), decl.Name.Name)
 			}
 		case *ast.GenDecl:
 			for _, spec := range decl.Specs {

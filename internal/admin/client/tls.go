@@ -126,14 +126,14 @@ func verifyCA(s tls.ConnectionState, pin string, c *credential, o Options) error
 		o.Warn(fmt.Errorf("the server has another issuer than your certificate, and only its root was verified; set "+
 			"%s to the output of `chancery machine ca-pin` to rule out another CA under that root", EnvCAPin))
 	}
-	return endorsement.Verify(s, pin)
+	return endorsement.Verify(endorsement.ServerOf(s), pin)
 }
 
 // endorsedServer reports whether the pinned key has endorsed a server of any trust domain. That is enough for a
 // directory from `admin-cert create` that has missed a rotation or a migration, as it is for an agent. Its first call
 // gets the new roots.
 func endorsedServer(s tls.ConnectionState, pin string, o Options, from source) bool {
-	if f, _ := from.(files); f.managed == "" || pin == "" || endorsement.Verify(s, pin) != nil {
+	if f, _ := from.(files); f.managed == "" || pin == "" || endorsement.Verify(endorsement.ServerOf(s), pin) != nil {
 		return false
 	}
 	leaf := s.PeerCertificates[0]

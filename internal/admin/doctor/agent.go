@@ -26,6 +26,7 @@ import (
 	"github.com/chancery-project/chancery/internal/agent"
 	"github.com/chancery-project/chancery/internal/identity/svidclient"
 	"github.com/chancery-project/chancery/internal/lib/host"
+	"github.com/chancery-project/chancery/internal/lib/oidc"
 	"github.com/chancery-project/chancery/internal/lib/pki/endorsement"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -117,6 +118,12 @@ type claims struct {
 	Audience jwt.Audience `json:"aud"`
 	Expires  float64      `json:"exp"`
 	Issued   float64      `json:"iat"`
+}
+
+// claimsOf parses a token. Its error never contains the token.
+func claimsOf(token string) (*claims, error) {
+	c := new(claims)
+	return c, oidc.UnverifiedClaims(token, c)
 }
 
 func (e *agentExam) checkToken(ctx context.Context) {

@@ -15,7 +15,7 @@ import (
 )
 
 // jwt returns a token with these claims and a fake signature.
-func jwt(claims string) string {
+func tokenWith(claims string) string {
 	b64 := base64.RawURLEncoding.EncodeToString
 	return b64([]byte(`{"alg":"ES256"}`)) + "." + b64([]byte(claims)) + "." + b64([]byte("signature-of-the-token"))
 }
@@ -45,7 +45,7 @@ func TestToken(t *testing.T) {
 		`{"sub":"system:serviceaccount:istio-system:ztunnel","iat":1,"exp":2}`:                    {"critical token.ending", "warning token.other-account"},
 		`{` + good + `,"aud":["a","b"],"iat":999000.5,"exp":1003600.5,"kubernetes.io":{"pod":1}}`: {},
 	} {
-		c, err := claimsOf(jwt(claims))
+		c, err := claimsOf(tokenWith(claims))
 		if err != nil {
 			t.Errorf("%s: %v", claims, err)
 			continue
@@ -54,7 +54,7 @@ func TestToken(t *testing.T) {
 			t.Errorf("%s: %v, want %v", claims, got, want)
 		}
 	}
-	for _, bad := range []string{"", "hello", "a.b.c", jwt("[]"), jwt(`{"aud":{"x":1}}`), jwt(`{"exp":"soon"}`)} {
+	for _, bad := range []string{"", "hello", "a.b.c", tokenWith("[]"), tokenWith(`{"aud":{"x":1}}`), tokenWith(`{"exp":"soon"}`)} {
 		if _, err := claimsOf(bad); err == nil || bad != "" && strings.Contains(err.Error(), bad) {
 			t.Errorf("%q: %v", bad, err)
 		}
@@ -127,7 +127,7 @@ files: [nowhere]
 	p.write("agent.yaml", strings.Replace(string(single), "server: 127.0.0.1:1", "servers: [127.0.0.1:1, "+l.Addr().String()+"]", 1), 0o600)
 	want("one of two servers answers, but is not a Chancery server", examine(true), "critical token.unusable", "critical server.unverified", "warning server.unreachable")
 	p.write("agent.yaml", string(single), 0o600)
-	p.write("token", jwt(`{"sub":"system:serviceaccount:foo:web","exp":99999999999}`)+"\n", 0o600)
+	p.write("token", tokenWith(`{"sub":"system:serviceaccount:foo:web","exp":99999999999}`)+"\n", 0o600)
 	want("a token", examine(true), "critical server.unreachable")
 	p.must(os.Chmod(p.path("socket"), 0o777))
 	want("a world-writable directory", examine(true), "critical server.unreachable", "warning folder.writable")

@@ -144,9 +144,9 @@ func (m *Mesh) selectOwned(to *selection, in inbound, source Tags) bool {
 
 // named reports whether Kuma may name a workload so. The Jobs of a CronJob have its name and a number.
 func (w Workload) named(name string) bool {
-	numbered := ok && len(number) >= 8 && strings.Trim(number, "0123456789") == ""
 	return slices.ContainsFunc(w.Aliases, func(alias string) bool {
 		number, ok := strings.CutPrefix(alias, name+"-")
+		numbered := ok && len(number) >= 8 && strings.Trim(number, "0123456789") == ""
 		return alias == name || numbered
 	})
 }

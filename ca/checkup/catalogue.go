@@ -311,7 +311,7 @@ var Catalogue = slices.Concat([]Entry{
 		"One issuer has no CRL, so none is published. Replicas that have applied a revocation refuse renewal, " +
 			"but peers accept revoked certificates until they expire.",
 		"A plugged-in issuer needs the cRLSign key usage, a key store must respond, and sibling CAs need " +
-			"CRLs. An issuer retired by an older version expires by itself."},
+			"CRLs. An issuer retired without a CRL expires by itself."},
 	{"crl.incomplete", warns,
 		"A CRL may lack revoked certificates, because it has no room, or an issuer's key or a server's issuance " +
 			"log is unavailable. Replicas that have applied the revocation refuse renewal, but peers may accept " +
@@ -347,7 +347,7 @@ var Catalogue = slices.Concat([]Entry{
 	{"sibling.no-report", warns,
 		"A sibling sends no evidence. A root rotation waits for an override, and a new issuer may sign before the " +
 			"sibling has its CRL.",
-		"Upgrade the sibling's servers to 0.4.0 or later."},
+		"Upgrade the sibling's servers (docs/reference/upgrades.md)."},
 	{"sibling.other-root", criticals,
 		"This CA or a sibling signs under a root that the other lacks, so calls between their workloads fail.",
 		"Finish the rotation to the same root at both, or roll it back. If each waits for the other, override the gate " +
@@ -518,7 +518,7 @@ var Catalogue = slices.Concat([]Entry{
 	{"file.unreadable", both, "A file is missing or unreadable. Critical if the server cannot start without it.",
 		"Create it, and give the server's user read permission."},
 	{"file.owner", warns,
-		"The file has another owner than the state, usually because root copied it or ran an older version. The " +
+		"The file has another owner than the state, usually because root copied it or ran a command. The " +
 			"server or agent may be unable to open it.",
 		"As root, run `chown -h USER: FILE` with the state's owner."},
 	{"folder.writable", warns, "Other users can replace the files in the directory, including admin.sock.",

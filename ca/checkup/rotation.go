@@ -151,8 +151,11 @@ func (r *Rotation) phaseTimeout() time.Duration {
 
 // Awaited says what a gate waits for, after the words "waiting for". Most gates are named after that.
 func (g Gate) Awaited() string {
-	if g.Name == "wait" {
-		return "old certificates to expire (gate wait)"
+	switch g.Name {
+	case "wait":
+		return "old certificates to expire"
+	case "stragglers":
+		return "a lost replica's certificates to expire"
 	}
 	return g.Name
 }

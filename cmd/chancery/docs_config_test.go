@@ -17,14 +17,21 @@ import (
 func configReference(t *testing.T, title string, config reflect.Type) string {
 	const header = "\n| Key | Type | Description |\n| --- | --- | --- |\n"
 	var plain, groups strings.Builder
-	for _, k := range configKeys(t, config, "") {
+	keys := configKeys(t, config, "")
+	describedAt := map[reflect.Type]string{}
+	for _, k := range keys {
+		if k.kind == "group" {
+			describedAt[k.group] = k.path
+		}
+	}
+	for _, k := range keys {
 		if k.group == nil {
-			plain.WriteString(k.rows(t))
+			plain.WriteString(k.rows(t, describedAt))
 			continue
 		}
 		fmt.Fprintf(&groups, "\n### %s\n\n%s%s", k.path, k.doc, header)
 		for _, child := range k.children(t) {
-			groups.WriteString(child.rows(t))
+			groups.WriteString(child.rows(t, describedAt))
 		}
 	}
 	return "\n## " + title + "\n" + header + plain.String() + groups.String()
@@ -45,11 +52,18 @@ func (k configKey) children(t *testing.T) []configKey {
 	return configKeys(t, k.group, k.path+".")
 }
 
-// rows returns the table rows of the key and of all keys below it.
-func (k configKey) rows(t *testing.T) string {
+// rows returns the table rows of the key and of all keys below it. A group whose type is in describedAt refers to that
+// place instead, in a sentence that test/compat reads.
+func (k configKey) rows(t *testing.T, describedAt map[reflect.Type]string) string {
+	if k.kind == "group" {
+		if first, ok := describedAt[k.group]; ok {
+			return fmt.Sprintf("| `%s` | group | %s It is configured like `%s`. |\n", k.path, markdownCell(k.doc), first)
+		}
+		describedAt[k.group] = k.path
+	}
 	out := fmt.Sprintf("| `%s` | %s | %s |\n", k.path, k.kind, markdownCell(k.doc))
 	for _, child := range k.children(t) {
-		out += child.rows(t)
+		out += child.rows(t, describedAt)
 	}
 	return out
 }

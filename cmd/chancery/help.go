@@ -13,20 +13,24 @@ import (
 // helpWidth is the longest line of a command's description.
 const helpWidth = 120
 
-// groups are the sections of `chancery --help`. Every top-level command belongs to one.
+// groups are the sections of `chancery --help`, which start with the three main jobs. Every top-level command belongs
+// to one, unless it is hidden.
 var groups = []struct {
 	title    string
 	commands []string
 }{
-	{"Run", []string{"agent", "bootstrap", "csi", "dev", "server"}},
+	{"Issue certificates", []string{"authority", "dev", "server"}},
+	{"Serve them to proxies and programs", []string{"agent", "proxy", "svid"}},
+	{"Replace certificates, roots and trust domains", []string{"revoke", "rotate", "trust"}},
 	{"Diagnose", []string{"doctor", "inspect", "log", "preflight", "status", "ui", "why"}},
-	{"Certificate authority", []string{
-		"authority", "bundle-key", "downstream", "jwt", "recovery-key", "restore", "revoke", "rotate", "trust",
-	}},
-	{"Machines and workloads", []string{"join", "join-token", "machine", "registration", "spire", "svid"}},
-	{"Mesh and policy", []string{"mesh", "naming", "policy", "proxy"}},
+	{"Manage the CA", []string{"bundle-key", "downstream", "jwt", "recovery-key", "restore"}},
+	{"Machines and workloads", []string{"join", "join-token", "machine", "registration", "spire"}},
+	{"Mesh and policy", []string{"mesh", "naming", "policy"}},
 	{"Administration", []string{"admin-cert", "backup", "replica", "state", "version", "whoami"}},
 }
+
+// hidden are the commands that only the chart and its injected containers run. No list in the help has them.
+var hidden = []string{"bootstrap", "csi", "proxy drain", "proxy probes"}
 
 // addGroups sorts the top-level commands into groups. Cobra's own commands join the last one.
 func addGroups(root *cobra.Command) {
@@ -43,12 +47,26 @@ func addGroups(root *cobra.Command) {
 	root.SetCompletionCommandGroupID(last)
 }
 
+// addFooter ends the root command's help with how commands find the server.
+func addFooter(root *cobra.Command) {
+	help := root.HelpFunc()
+	root.SetHelpFunc(func(cmd *cobra.Command, args []string) {
+		help(cmd, args)
+		if cmd.Name() == pluginName {
+			cmd.Println("\n" + pluginHelp)
+		} else if cmd == root {
+			cmd.Println("\n" + formatHelp(discoveryHelp))
+		}
+	})
+}
+
 // serverChoice matches the alternatives in a usage line that findServer makes optional.
 var serverChoice = regexp.MustCompile(` ((?:DIR\||-f FILE\.\.\.\|--kubeconfig FILE\|)?-c FILE\|--admin ADDRESS)`)
 
 // completeHelp applies to a command's help what all commands share, and adds its examples.
 func completeHelp(cmd *cobra.Command) {
 	cmd.Use = serverChoice.ReplaceAllString(cmd.Use, " [$1]")
+	cmd.Hidden = slices.Contains(hidden, commandName(cmd))
 	cmd.Long = formatHelp(cmd.Long)
 	for _, example := range examples[commandName(cmd)] {
 		cmd.Example = strings.TrimLeft(cmd.Example+"\n  "+example, "\n")

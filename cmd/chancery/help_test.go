@@ -31,6 +31,38 @@ func TestEveryCommandHasAGroup(t *testing.T) {
 	}
 }
 
+func TestHelpStartsWithTheMainJobs(t *testing.T) {
+	front, rest, _ := strings.Cut(stdoutOf(t, "--help"), "\nDiagnose:")
+	for _, name := range []string{"server", "agent", "rotate"} {
+		if !strings.Contains(front, "\n  "+name+" ") {
+			t.Errorf("the help does not start with %s:\n%s", name, front)
+		}
+	}
+	if n := strings.Count(front, "\n"); n > 24 {
+		t.Errorf("the main jobs take %d lines, which is more than one screen", n)
+	}
+	if !strings.HasSuffix(rest, formatHelp(discoveryHelp)+"\n") {
+		t.Errorf("the help does not say how commands find the server:\n%s", rest)
+	}
+}
+
+func TestCommandsOfTheChartAreHiddenButDocumented(t *testing.T) {
+	reference := cliReference()
+	for _, name := range []string{"bootstrap", "csi", "proxy drain", "proxy probes"} {
+		words := strings.Fields(name)
+		last := len(words) - 1
+		if list := stdoutOf(t, append(words[:last:last], "--help")...); strings.Contains(list, "\n  "+words[last]+" ") {
+			t.Errorf("the help lists %s:\n%s", name, list)
+		}
+		if help := stdoutOf(t, append(words, "--help")...); !strings.Contains(help, "Usage:\n  chancery "+name) {
+			t.Errorf("%s has no help of its own:\n%s", name, help)
+		}
+		if !strings.Contains(reference, "\n`chancery "+name) {
+			t.Errorf("the reference lacks %s", name)
+		}
+	}
+}
+
 var (
 	shellNoise = regexp.MustCompile(`(?m)\\\n|(^| )#.*`) // line continuations and comments
 	shellValue = regexp.MustCompile(`\$\([^)]*\)|"[^"]*"|'[^']*'`)

@@ -32,7 +32,6 @@ func asPlugin(root *cobra.Command, stderr io.Writer) io.Writer {
 	suggest := suggester(root)
 	root.Use = pluginName
 	root.Annotations = map[string]string{cobra.CommandDisplayNameAnnotation: "kubectl chancery"}
-	root.Long = strings.Replace(root.Long, formatHelp(discoveryHelp), pluginHelp, 1)
 	root.PersistentFlags().String("kubeconfig", "", "kubeconfig file (default: $KUBECONFIG, else ~/.kube/config)")
 	root.PersistentFlags().String("context", "", "context of the kubeconfig (default: the current one)")
 	root.PersistentPreRunE = func(cmd *cobra.Command, args []string) error {

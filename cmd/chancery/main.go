@@ -110,6 +110,7 @@ func noticePrinter(w io.Writer) func(string) {
 func newRoot() *cobra.Command {
 	root := newCommands()
 	addGroups(root)
+	addFooter(root)
 	walk(root, completeHelp)
 	walk(root, addCompletions)
 	return root
@@ -123,11 +124,8 @@ func newCommands() *cobra.Command {
 	root := &cobra.Command{
 		Use:   "chancery",
 		Short: "Certificate authority and identity service for service meshes",
-		Long: "Chancery issues X.509-SVIDs and JWT-SVIDs to Kubernetes pods and to the processes of enrolled\n" +
-			"machines. It serves them over SDS and the SPIFFE Workload API, rotates and revokes them, and\n" +
-			"configures proxies with authorization policies.\n" +
-			"The manual is at docs/README.md.\n\n" +
-			"To try it on this machine, run `chancery dev`.\n\n" + discoveryHelp,
+		Long: "Chancery is a certificate authority for service meshes. To try it on this machine, run `chancery dev`.\n" +
+			"The manual is at docs/README.md.",
 		SilenceErrors: true, SilenceUsage: true, Version: b.String(), Args: cli.Group, RunE: cli.Help,
 		PersistentPreRunE: findServer,
 	}

@@ -3,8 +3,10 @@ package main
 import (
 	"flag"
 	"fmt"
+	"maps"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -21,12 +23,14 @@ const cliReferenceIntro = `# Command reference
 
 %s
 
-These flags are not repeated in the flag lists below:
+These flags are not repeated in the flag lists below. 'SERVER' in a usage line stands for the first four.
 
 | Flag | Meaning |
 | --- | --- |
 | '-c', '--config FILE' | Config file of the server. The 'agent', 'doctor' and 'ceremony' entries describe their own |
 | '--admin ADDRESS' | Admin socket of the server, or a remote address |
+| '--admin-credentials PATH' | For 'tls://', a directory with your SVID, or the socket of an agent |
+| '--admin-server-id ID' | For 'tls://', the SPIFFE ID of the server, if it is in another trust domain |
 | '-o', '--output FORMAT' | 'text' (default) or 'json', unless the entry lists other formats |
 
 Durations take the units 's', 'm', 'h', 'd' (24 hours), 'w' (7 days) and 'y' (365 days), as in '90s' or '1d12h'.
@@ -34,14 +38,81 @@ Times are RFC 3339, a date such as '2026-11-30' (midnight UTC), or a duration ag
 'chancery completion bash|zsh|fish|powershell' prints a script that completes commands, flags and values.
 `
 
-// commonFlag matches the help of the flags that the introduction describes.
-var commonFlag = regexp.MustCompile(`^(--admin |-o, --output string +text or json \(default)`)
+var (
+	// commonOutput matches the help of -o as the introduction describes it.
+	commonOutput = regexp.MustCompile(`^(output format: )?text or json \(default`)
+	// serverUsage matches the flags of a usage line that SERVER stands for.
+	serverUsage = regexp.MustCompile(`-c FILE\|--admin ADDRESS|--admin ADDRESS\] \[-c FILE`)
+)
+
+// flagHelp is a flag's entry in a command's help.
+type flagHelp struct{ names, text string }
+
+func flagsOf(cmd *cobra.Command) (all []flagHelp) {
+	for line := range strings.Lines(cmd.Flags().FlagUsages()) {
+		line = strings.TrimSpace(line)
+		if names, text, ok := strings.Cut(line, "  "); ok && strings.HasPrefix(line, "-") {
+			all = append(all, flagHelp{names, strings.TrimSpace(text)})
+		} else {
+			all[len(all)-1].text += " " + line
+		}
+	}
+	return all
+}
+
+// usageAndFlags returns a command's usage line, and the flags that the introduction does not describe.
+func usageAndFlags(cmd *cobra.Command) (usage string, own []flagHelp) {
+	usage = cmd.Parent().CommandPath() + " " + cmd.Use
+	mention := func(name, value string) {
+		if !strings.Contains(usage, name+" ") {
+			usage += " [" + name + " " + value + "]"
+		}
+	}
+	serverConfig := usesServer(cmd) && commandName(cmd) != "doctor"
+	for _, f := range flagsOf(cmd) {
+		switch name := strings.Fields(f.names)[0]; {
+		case name == "--admin-credentials", name == "--admin-server-id": // they come with --admin
+		case name == "--admin":
+			mention("--admin", "ADDRESS")
+		case name == "-c," && serverConfig:
+			mention("-c", "FILE")
+		case name == "-o," && commonOutput.MatchString(f.text):
+			mention("-o", "json")
+		default:
+			own = append(own, f)
+		}
+	}
+	return serverUsage.ReplaceAllString(usage, "SERVER"), own
+}
+
+// flagType matches the type after a flag's names.
+var flagType = regexp.MustCompile(` \w+$`)
+
+// flagList describes a command's flags. For a flag that an earlier command has with the same text, it refers to that
+// command, which it finds in describedAt.
+func flagList(command string, flags []flagHelp, describedAt map[flagHelp]string) (list string) {
+	shared := map[string][]string{}
+	for _, f := range flags {
+		if first, ok := describedAt[f]; ok {
+			shared[first] = append(shared[first], flagType.ReplaceAllString(f.names, ""))
+			continue
+		}
+		describedAt[f] = command
+		list += fmt.Sprintf("- `%s`: %s\n", f.names, f.text)
+	}
+	for _, first := range slices.Sorted(maps.Keys(shared)) {
+		list += fmt.Sprintf("- `%s`: as for [`%s`](#%s)\n",
+			strings.Join(shared[first], "`, `"), first, strings.Fields(first)[0])
+	}
+	return list
+}
 
 // cliReference renders docs/reference/cli.md.
 func cliReference() string {
 	var b strings.Builder
-	fmt.Fprintf(&b, strings.ReplaceAll(cliReferenceIntro, "'", "`"), discoveryHelp)
+	fmt.Fprintf(&b, strings.ReplaceAll(cliReferenceIntro, "'", "`"), markdownText(discoveryHelp))
 	leaves := leafCommands()
+	describedAt := map[flagHelp]string{}
 	walk(newRoot(), func(cmd *cobra.Command) {
 		name := commandName(cmd)
 		if cmd.HasParent() && !cmd.Parent().HasParent() {
@@ -50,35 +121,20 @@ func cliReference() string {
 		if leaves[name] == nil {
 			return
 		}
-		usage := cmd.Parent().CommandPath() + " " + cmd.Use
-		var flags strings.Builder
-		for line := range strings.Lines(cmd.Flags().FlagUsages()) {
-			line = strings.TrimSpace(line)
-			serverConfig := strings.HasPrefix(line, "-c, ") && usesServer(cmd) && name != "doctor"
-			switch names, help, isFlag := strings.Cut(line, "  "); {
-			case serverConfig || commonFlag.MatchString(line):
-				if short, _, _ := strings.Cut(strings.Fields(line)[0], ","); !strings.Contains(usage, short+" ") {
-					usage += " [" + short + map[string]string{"-c": " FILE]", "--admin": " ADDRESS]", "-o": " json]"}[short]
-				}
-			case isFlag && strings.HasPrefix(line, "-"):
-				fmt.Fprintf(&flags, "\n- `%s`: %s", names, strings.TrimSpace(help))
-			default: // the help of the previous flag continues
-				flags.WriteString(" " + line)
-			}
-		}
+		usage, flags := usageAndFlags(cmd)
 		fmt.Fprintf(&b, "\n`%s`\n\n%s.\n", usage, cmd.Short)
-		if flags.Len() > 0 {
-			fmt.Fprintln(&b, flags.String())
+		if len(flags) > 0 {
+			b.WriteString("\n" + flagList(name, flags, describedAt))
 		}
 	})
-	// The default of `dev --dir` depends on the user.
-	return strings.ReplaceAll(b.String(), os.Getenv("XDG_STATE_HOME"), "~/.local/state")
+	return b.String()
 }
 
 func TestCLIReference(t *testing.T) {
 	const file = "../../docs/reference/cli.md"
 	t.Setenv("XDG_STATE_HOME", "/xdg-state-home")
-	want := cliReference()
+	// The default of `dev --dir` depends on the user.
+	want := strings.ReplaceAll(cliReference(), os.Getenv("XDG_STATE_HOME"), "~/.local/state")
 	if *update {
 		if err := os.WriteFile(file, []byte(want), 0o644); err != nil {
 			t.Fatal(err)

@@ -334,10 +334,10 @@ func checkGate(s *staged.Status, gate string) error {
 	for _, g := range s.Gates {
 		if stages.Risk(s.Rotation.Phase, g.Name) == "" {
 			if g.Name == gate && g.Passed {
-				return status.Errorf(codes.FailedPrecondition, "gate %s has already passed", gate)
+				return status.Errorf(codes.FailedPrecondition, "gate %q has already passed", gate)
 			}
 			if g.Name == gate {
-				return status.Errorf(codes.FailedPrecondition, "gate %s of phase %s cannot be overridden: %s", gate,
+				return status.Errorf(codes.FailedPrecondition, "gate %q of phase %s cannot be overridden: %s", gate,
 					s.Rotation.Phase, strings.Join(g.Waiting, "; "))
 			}
 			continue

@@ -24,9 +24,10 @@ type RotationConfig struct {
 	// keys stay sealed that long. At most 168h; `0s` deletes them at once. Default 24h.
 	UndoFor string `json:"undoFor,omitempty"`
 	// CrossSign makes the old root certify a generated new one, so that programs which keep the old root still accept
-	// their peers (docs/integrations/cross-signing.md). Default: true if the CA was created by 0.6.0 or later.
+	// their peers (docs/integrations/cross-signing.md). Default: true in a new installation; for an upgraded one, see
+	// docs/reference/upgrades.md.
 	CrossSign *bool `json:"crossSign,omitempty"`
-	// AwaitDelivered makes a planned root rotation wait for the consumers that are merely delivered to, which neither
+	// AwaitDelivered makes a planned root rotation wait for the consumers that count as delivered, which neither
 	// acknowledge new roots nor have a probe (docs/reference/programs.md). Default false.
 	AwaitDelivered bool `json:"awaitDelivered,omitempty"`
 	// Replace starts one root rotation or migration, for servers that are managed only through their config

@@ -99,7 +99,7 @@ func TestBadRequestsAreRefused(t *testing.T) {
 	s := &staged.Status{Rotation: &document.Rotation{Phase: document.PhaseReissue}, Gates: []stages.Gate{{Name: stages.GateConsumers, Passed: true}, {Name: stages.GateWait, Waiting: []string{"until noon"}}}}
 	for gate, want := range map[string]string{
 		"":               `phase reissue has no gate ""; it has consumers, which have passed`,
-		stages.GateWait:  "gate wait of phase reissue cannot be overridden: until noon",
+		stages.GateWait:  `gate "wait" of phase reissue cannot be overridden: until noon`,
 		"replicas\x1b":   `no gate "replicas\x1b"`,
 		"consumers":      "",
 		"no gate at all": `no gate "no gate at all"`,

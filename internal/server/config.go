@@ -121,8 +121,8 @@ type Config struct {
 	// Linkerd sets the names and defaults of Linkerd's policies, and serves Linkerd proxies
 	// (docs/integrations/linkerd-identity.md).
 	Linkerd *serverlinkerd.Config `json:"linkerd,omitempty"`
-	// JWT enables JWT-SVIDs (docs/reference/jwt.md); `jwt: {}` uses the defaults. Once a key exists, servers of
-	// versions without JWT-SVIDs cannot read the state.
+	// JWT enables JWT-SVIDs (docs/reference/jwt.md); `jwt: {}` uses the defaults. The first key may raise the
+	// state's format (docs/reference/upgrades.md).
 	JWT *jwtkeys.Config `json:"jwt,omitempty"`
 	// Profile sets the lifetimes and key types of workload certificates.
 	Profile ca.ProfileConfig `json:"profile,omitzero"`
@@ -130,8 +130,8 @@ type Config struct {
 	// (docs/reference/dns-names.md).
 	DNSNames *dnsnames.Config `json:"dnsNames,omitempty"`
 	// DefaultCommonName is the common name of an SVID without a chosen one: `derived` for a name that is derived from
-	// its ID, or `dns` for its first DNS name, if any (docs/reference/dns-names.md). Default: `derived`, but `dns` in
-	// an installation that release 0.4.0 or an earlier one has created.
+	// its ID, or `dns` for its first DNS name, if any (docs/reference/dns-names.md). Default: `derived` in a new
+	// installation; an upgraded one may keep `dns` (docs/reference/upgrades.md).
 	DefaultCommonName string `json:"defaultCommonName,omitempty"`
 	// Machines configures the enrollment of machines outside Kubernetes (docs/reference/machines.md). Join tokens need
 	// none.

@@ -237,6 +237,8 @@ func (m *Manager) issuerPhases(reason document.Reason, now time.Time) []PlannedP
 // maxNamed bounds the names in a note.
 const maxNamed = 5
 
+// planNotes returns what an admin should know beforehand. Word a wait that the estimates omit as "gate NAME waits":
+// the verdict of `rotate plan` looks for that.
 func (m *Manager) planNotes(doc *document.Document, q Asked, now time.Time) (notes []string) {
 	add := func(format string, args ...any) { notes = append(notes, fmt.Sprintf(format, args...)) }
 	kind, reason := q.Kind, q.Reason

@@ -70,6 +70,7 @@ var (
 // commandLines returns each command of the reference alone, and with each of its flags.
 func commandLines(reference string) (lines []string) {
 	_, reference, _ = strings.Cut(reference, "\n## ")
+	reference = strings.ReplaceAll(reference, "SERVER]", "-c --admin --admin-credentials --admin-server-id]")
 	command := ""
 	for line := range strings.Lines(reference) {
 		if m := usageLine.FindStringSubmatch(line); m != nil {
@@ -102,8 +103,23 @@ func referenceRows(reference string, cells int) (rows []string) {
 func TestConfigKeys(t *testing.T) {
 	eachRelease(t, machinesRelease, func(t *testing.T, r release) {
 		released, current := references(t, r, "config.md")
-		checkKept(t, referenceRows(released, 2), referenceRows(current, 2))
+		checkKept(t, configKeys(released), configKeys(current))
 	})
+}
+
+var sharedGroup = regexp.MustCompile("(?m)^\\| `(\\S+)` .* It is configured like `(\\S+)`")
+
+// configKeys returns each key with its type, including those of the groups that only refer to another group.
+func configKeys(reference string) []string {
+	keys := referenceRows(reference, 2)
+	for _, m := range sharedGroup.FindAllStringSubmatch(reference, -1) {
+		for _, key := range keys {
+			if section, rest, ok := strings.Cut(key, "`"+m[2]+"."); ok {
+				keys = append(keys, section+"`"+m[1]+"."+rest)
+			}
+		}
+	}
+	return keys
 }
 
 func TestMetrics(t *testing.T) {

@@ -7,7 +7,7 @@ import re
 from pathlib import Path
 
 from mkdocs.config.defaults import MkDocsConfig
-from mkdocs.structure.files import Files, InclusionLevel
+from mkdocs.structure.files import File, Files, InclusionLevel
 from mkdocs.structure.pages import Page
 
 log = logging.getLogger("mkdocs.hooks")
@@ -16,6 +16,10 @@ INDEX = "README.md"
 LINK = re.compile(r"(?<=\]\()([^)#\s:]+)(?=[)#])")
 ITEM = re.compile(r"([-*]|\d+\.) +")
 CODE = re.compile(r"`[^`]+`")
+INLINE_CODE = re.compile(r"<code>([^<\n]+)</code>")
+WORD = re.compile(r"\S+")
+SEPARATOR = re.compile(r"(?<=[./_])")
+LONG_WORD = 32
 
 
 def is_old_name(path: str) -> bool:
@@ -40,6 +44,22 @@ def on_files(files: Files, config: MkDocsConfig) -> None:
     for file in files:
         if is_old_name(file.src_uri):
             file.inclusion = InclusionLevel.NOT_IN_NAV
+    files.append(File("site.css", str(Path(__file__).parent), config.site_dir, config.use_directory_urls))
+
+
+def on_page_content(html: str, page: Page, config: MkDocsConfig, files: Files) -> str:
+    """Keeps each word of inline code on one line. Browsers would otherwise break `audit-log.gap` at its hyphen."""
+
+    def wrap(code: re.Match[str]) -> str:
+        return "<code>" + WORD.sub(unbroken, code[1]) + "</code>"
+
+    return INLINE_CODE.sub(wrap, html)
+
+
+def unbroken(word: re.Match[str]) -> str:
+    """A word that would crowd out the rest of a table may break, but only after a dot, a slash or an underscore."""
+    parts = SEPARATOR.split(word[0]) if len(word[0]) > LONG_WORD else [word[0]]
+    return "<wbr>".join(f'<span class="word">{part}</span>' for part in parts)
 
 
 def on_page_markdown(markdown: str, page: Page, config: MkDocsConfig, files: Files) -> str:

@@ -6,6 +6,7 @@ site_dir: ../../bin/site
 use_directory_urls: false # any static file server will do
 strict: true
 hooks: [hooks.py]
+extra_css: [site.css] # hooks.py adds it from this directory
 
 extra:
   source: https://github.com/chancery-project/chancery/blob/main/ # for links that leave docs/

@@ -132,7 +132,7 @@ func signCommand() *cobra.Command {
 			"it secret, and delete it after the recovery. This command needs no server, so FILE can stay offline.",
 	}
 	out := cmd.Flags().String("ticket", "", "file to create")
-	after := cmd.Flags().Uint64("after", 0, "number that `chancery state recover` asks for if a clock was wrong")
+	after := cmd.Flags().Uint64("after", 0, "number that 'chancery state recover' asks for if a clock was wrong")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if *out == "" {
 			return errors.New("recovery-key sign: no file for the ticket specified; use --ticket OUT")

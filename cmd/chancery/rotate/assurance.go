@@ -9,7 +9,7 @@ import (
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
 )
 
-// maxDelivered is how many consumers the text names of those that are merely delivered to.
+// maxDelivered is how many consumers the text names of those that count as delivered.
 const maxDelivered = 10
 
 // assuranceJSON counts the consumers by what shows that they use new roots.
@@ -88,7 +88,7 @@ func (a *assuranceJSON) lines() (l lines) {
 	if a == nil {
 		return nil
 	}
-	l.add("Consumers: %d proven by a probe, %d acknowledged, %d merely delivered to.",
+	l.add("Consumers: %d proven by a probe, %d acknowledged, %d only delivered.",
 		a.Proven, a.Acknowledged, a.Delivered)
 	shown := a.DeliveredTo[:min(len(a.DeliveredTo), maxDelivered)]
 	for _, x := range shown {

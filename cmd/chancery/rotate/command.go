@@ -172,9 +172,8 @@ func planCommand(c *Asker) *cobra.Command {
 			"-c FILE|--admin ADDRESS",
 		Short: "Show what a rotation would do, and how long it may take",
 		Args:  cli.NoArgs,
-		Long: "Prints the phases of a rotation, what each waits for, and how long it may take with the current " +
-			"lifetimes.\n" +
-			"It changes nothing.",
+		Long: "Prints a verdict, the expected time and who is at risk. It then lists the phases, what each waits for,\n" +
+			"and how long it may take with the current lifetimes. It changes nothing.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			q, err := w.request()
 			if err != nil {

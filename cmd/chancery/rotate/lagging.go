@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
@@ -59,8 +58,7 @@ func (l laggardJSON) String() string {
 }
 
 // fullStatus returns the status with every lagging consumer. A status record has room for only a few names, so this
-// asks
-// each replica that the address reaches.
+// asks each replica that the address reaches.
 func (c *Asker) fullStatus(ctx context.Context) (statusJSON, error) {
 	resp, err := c.status(ctx)
 	if err != nil {
@@ -96,24 +94,19 @@ func askLagging(
 	dialing, cancel := context.WithTimeout(ctx, laggingTimeout)
 	defer cancel()
 	conns, dialErr := adminclient.DialAll(dialing, address)
-	ctx, cancel = context.WithTimeout(ctx, laggingTimeout)
-	defer cancel()
-	answers, errs := make([]*inspectionv1.ListLaggingResponse, len(conns)), make([]error, len(conns))
-	var wg sync.WaitGroup
-	for i, conn := range conns {
-		wg.Go(func() {
-			defer conn.Close()
-			answers[i], errs[i] = inspectionv1.NewInspectionClient(conn).ListLagging(ctx, q)
-			ignored := answers[i].GetVerifiers() != q.GetVerifiers() ||
-				q.GetAssurance() && answers[i].GetAssurance() == nil
-			if errs[i] != nil {
-				errs[i] = fmt.Errorf("%s: %w", conn.Name, adminclient.Explain(address, errs[i]))
-			} else if ignored {
-				answers[i], errs[i] = nil, fmt.Errorf("%s: its version does not report programs", conn.Name)
-			}
-		})
+	ask := func(ctx context.Context, conn *adminclient.Conn) (*inspectionv1.ListLaggingResponse, error) {
+		defer conn.Close()
+		answer, err := inspectionv1.NewInspectionClient(conn).ListLagging(ctx, q)
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", conn.Name, adminclient.Explain(address, err))
+		}
+		lacksAssurance := q.GetAssurance() && answer.GetAssurance() == nil
+		if lacksAssurance || answer.GetVerifiers() != q.GetVerifiers() {
+			return nil, fmt.Errorf("%s: its version does not report programs", conn.Name)
+		}
+		return answer, nil
 	}
-	wg.Wait()
+	answers, errs := adminclient.Parallel(ctx, conns, laggingTimeout, ask)
 	return answers, errors.Join(append(errs, dialErr)...)
 }
 
@@ -210,9 +203,10 @@ func waitsFor(s *statusJSON, g *gateJSON) (all []string) {
 	}
 	all = append(all, sample...)
 	if len(lagging.Errors) == 0 {
-		return append(all, fmt.Sprintf("INCOMPLETE: %d of these may be described only by a status record, which "+
-			"can be some seconds old. If the CA has further replicas, give --admin the address of each", lagging.Unlisted))
+		return append(all, fmt.Sprintf("INCOMPLETE: %d of these may be known only from a replica's last report, "+
+			"which can be some seconds old. If the CA has further replicas, give --admin the address of each",
+			lagging.Unlisted))
 	}
-	return append(all, fmt.Sprintf("INCOMPLETE: %d of these may be described only by a status record: %s",
+	return append(all, fmt.Sprintf("INCOMPLETE: %d of these may be known only from a replica's last report: %s",
 		lagging.Unlisted, strings.Join(lagging.Errors, "; ")))
 }

@@ -36,18 +36,18 @@ func lagging() *statusJSON {
 
 func TestOverrideDryRunNamesWhoBreaks(t *testing.T) {
 	got, err := overrideImpact(lagging(), "", "consumers")
-	want := `If gate consumers of phase distribute is overridden, lagging consumers reject certificates of the new root or issuer. It waits for:
+	want := `If gate "consumers" of phase distribute is overridden, lagging consumers reject certificates of the new root or issuer. It waits for:
   - replica c has not reported its consumers yet
   - node east/n2, pod demo/dead, pid 7: not connected
   - node east/n2, pod demo/web, pid 7: rejected ` + "\uFFFD" + `[2J
   - machine vm1 (spiffe://a/web) at 192.0.2.3:1: disconnected
   - client 3: silent
-  - INCOMPLETE: 1 of these may be described only by a status record: c: timeout
+  - INCOMPLETE: 1 of these may be known only from a replica's last report: c: timeout
 Nothing has been changed.`
 	if err != nil || strings.Join(got, "\n") != want {
 		t.Errorf("got %v\n%s", err, strings.Join(got, "\n"))
 	}
-	if all, _ := overrideImpact(lagging(), "", ""); !strings.Contains(strings.Join(all, "\n"), "If gate readers") {
+	if all, _ := overrideImpact(lagging(), "", ""); !strings.Contains(strings.Join(all, "\n"), `If gate "readers"`) {
 		t.Errorf("without a gate: %q", all)
 	}
 	for _, c := range [][3]string{{"", "typo", "it has replicas, consumers"}, {"ff", "consumers", "is not in progress"}} {

@@ -85,13 +85,13 @@ func overrideImpact(s *statusJSON, rotation, gate string) (l lines, _ error) {
 		switch risk := stages.Risk(document.Phase(x.Phase), g.Name); {
 		case gate != g.Name && (gate != "" || g.Passed):
 		case risk == "" && gate != "":
-			return nil, fmt.Errorf("gate %s of phase %s cannot be overridden", gate, process.Printable(x.Phase))
+			return nil, fmt.Errorf("gate %q of phase %s cannot be overridden", gate, process.Printable(x.Phase))
 		case risk == "":
-			l.add("Gate %s of phase %s cannot be overridden.", g.Name, x.Phase)
+			l.add("Gate %q of phase %s cannot be overridden.", g.Name, x.Phase)
 		case g.Passed:
-			l.add("Gate %s of phase %s has passed; an override would break nothing now.", g.Name, x.Phase)
+			l.add("Gate %q of phase %s has passed; an override would break nothing now.", g.Name, x.Phase)
 		default:
-			l.add("If gate %s of phase %s is overridden, %s. It waits for:", g.Name, x.Phase, risk)
+			l.add("If gate %q of phase %s is overridden, %s. It waits for:", g.Name, x.Phase, risk)
 			for _, who := range waitsFor(s, g) {
 				l.add("  - %s", who)
 			}

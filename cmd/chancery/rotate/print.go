@@ -42,7 +42,7 @@ func printPlan(out io.Writer, format, flags string, q *chanceryv1.StartRotationR
 	if format == "json" {
 		return process.WriteJSON(out, p)
 	}
-	var l lines
+	l := planSummary(q, &p, consumers)
 	if p.ToDomain != "" {
 		l.add("A migration to %s would replace%s. Nothing has been changed.", p.ToDomain,
 			authorities(p.FromRoot, p.FromIssuer))
@@ -151,7 +151,7 @@ func printChanged(out io.Writer, format, flags, action string, r *chanceryv1.Rot
 		l.add("The previous root's keys are deleted, so its rotation can no longer be undone.")
 	case strings.HasSuffix(action, "-cross-certificate"):
 		l = s.Cross.lines()
-		l.add("Agents of 0.6.0 and later are told to renew now. Other clients get the change at their next renewal.")
+		l.add("Up-to-date agents are told to renew now. Other clients get the change at their next renewal.")
 	case x == nil && len(s.Past) > 0: // such as after an abort
 		l.add("%s", pastLine(&s.Past[0]))
 		l = append(l, nextSteps(&s.Past[0])...)

@@ -230,7 +230,11 @@ func TestPlanOutput(t *testing.T) {
 	if err := printPlan(&out, "text", " -c server.yaml", q, r, nil); err != nil {
 		t.Fatal(err)
 	}
-	want := `A rotation of the root would replace root aa01 and issuer aa02. Nothing has been changed.
+	want := `Verdict: incomplete, because not every replica reported its consumers.
+Time:    unknown; the estimate of 1 s to 1 h 1 min may omit some waits.
+At risk: unknown.
+
+A rotation of the root would replace root aa01 and issuer aa02. Nothing has been changed.
 1. prepare     makes a root
    takes:      a moment
 2. distribute  hands it out

@@ -67,7 +67,7 @@ func recoverCommand() *cobra.Command {
 	f := cmd.Flags()
 	f.StringVarP(&file, "config", "c", "", "config file of the server (YAML)")
 	f.StringVar(&since, "since", "", "earliest time of the theft: RFC 3339, a date, or a duration ago such as 2h or 7d")
-	f.StringVar(&ticket, "ticket", "", "file from `chancery recovery-key sign`")
+	f.StringVar(&ticket, "ticket", "", "file from 'chancery recovery-key sign'")
 	f.BoolVar(&theft.Force, "force", false, "proceed although the ticket, or its lack, does not fit the state's recovery key")
 	f.StringVar(&ask.as, "as", "", "name of the administrator, for the audit log")
 	f.StringVar(&ask.confirm, "confirm", "", "trust domain name, to confirm the recovery")

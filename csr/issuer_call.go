@@ -102,7 +102,7 @@ func (c *IssuerCall) Check(id trust.ID) error {
 func (c *IssuerCall) names() []string {
 	b := c.pair.First.Bundle()
 	names := []string{b.Domain().String()}
-	for _, k := range b.Kin() {
+	for _, k := range b.MigrationBundles() {
 		names = append(names, k.Domain().String())
 	}
 	return names

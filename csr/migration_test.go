@@ -30,7 +30,7 @@ var newDomain = must(trust.ParseDomain("new.example"))
 // moving is a world whose CA is in a real store, and migrates from cluster.local to new.example.
 type moving struct {
 	*world
-	keeper  *authority.Keeper
+	keeper  *authority.Manager
 	ledger  *evidence.Ledger
 	revoked *revocation.Set
 }
@@ -106,7 +106,7 @@ func (m *moving) read(chain []*x509.Certificate) *trust.Identity {
 	for _, c := range chain[1:] {
 		between.AddCert(c)
 	}
-	for _, of := range append(b.Kin(), b) {
+	for _, of := range append(b.MigrationBundles(), b) {
 		roots := x509.NewCertPool()
 		for _, r := range of.Roots() {
 			roots.AddCert(r)

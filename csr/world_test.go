@@ -40,7 +40,7 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/csr"
-	"github.com/chancery-project/chancery/csr/kube"
+	kubeauth "github.com/chancery-project/chancery/csr/kube"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -201,14 +201,14 @@ func fresh(cluster string) *ca.Attestation {
 	return &ca.Attestation{Cluster: cluster, Node: "node-1", Time: time.Now()}
 }
 
-func newKubeCluster(t testing.TB, name string) *kube.Cluster {
+func newKubeCluster(t testing.TB, name string) *kubeauth.Cluster {
 	t.Helper()
 	set := jose.JSONWebKeySet{Keys: []jose.JSONWebKey{{KeyID: name, Key: tokenKeys["good"].Public(), Use: "sig"}}}
 	file := filepath.Join(t.TempDir(), "jwks.json")
 	if err := os.WriteFile(file, must(json.Marshal(set)), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	return must(kube.New(kube.Config{Name: name, Issuer: tokenIssuer, Audiences: []string{"istio-ca"}, JWKSFile: file}))
+	return must(kubeauth.New(kubeauth.Config{Name: name, Issuer: tokenIssuer, Audiences: []string{"istio-ca"}, JWKSFile: file}))
 }
 
 // pod is a pod that runs.
@@ -217,7 +217,7 @@ type pod struct{ uid, namespace, account, node string }
 // podCluster knows the pods of its cluster, in memory: tokens are verified as everywhere, and count only while their
 // pod is there.
 type podCluster struct {
-	*kube.Cluster
+	*kubeauth.Cluster
 	name   string
 	agents []string // "namespace/account"
 

@@ -113,11 +113,11 @@ func (m *Mesh) aliases() (trust.Aliases, error) {
 	if err != nil {
 		return trust.Aliases{}, fmt.Errorf("mesh.trustDomains: %w", err)
 	}
-	foreign, err := parseDomains("foreign", m.Foreign)
+	federated, err := parseDomains("foreign", m.Foreign)
 	if err != nil {
 		return trust.Aliases{}, err
 	}
-	a, err = a.WithForeign(foreign...)
+	a, err = a.WithFederated(federated...)
 	if err != nil {
 		return trust.Aliases{}, fmt.Errorf("mesh.foreign: %w", err)
 	}

@@ -18,7 +18,7 @@ import (
 // migrationBundle returns a trust domain's bundle together with migration bundles. A nil authority gives a domain no
 // roots.
 func migrationBundle(
-	t *testing.T, generation uint64, domain string, root *authority, kin map[string]*authority,
+	t *testing.T, generation uint64, domain string, root *authority, migrationBundles map[string]*authority,
 ) *trust.Bundle {
 	t.Helper()
 	one := func(name string, a *authority) *trust.Bundle {
@@ -37,10 +37,10 @@ func migrationBundle(
 		return b
 	}
 	var all []*trust.Bundle
-	for name, a := range kin {
+	for name, a := range migrationBundles {
 		all = append(all, one(name, a))
 	}
-	b, err := one(domain, root).WithKin(all...)
+	b, err := one(domain, root).WithMigrationBundles(all...)
 	if err != nil {
 		t.Fatal(err)
 	}

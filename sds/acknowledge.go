@@ -62,7 +62,7 @@ func (a *acknowledgments) attach(response any, v *View) error {
 		if own.CRLs() == nil {
 			r.Crl = append(r.Crl, own.FileCRLs().DER()...)
 		}
-		for _, b := range own.Kin() {
+		for _, b := range own.MigrationBundles() {
 			d.LocalDomains = append(d.LocalDomains, b.Domain().String())
 		}
 	}

@@ -18,9 +18,9 @@ import (
 )
 
 // line is a bundle with kin: both domains of a migration, and former ones without roots.
-func line(t *testing.T, own *testCA, kin ...*trust.Bundle) *trust.Bundle {
+func line(t *testing.T, own *testCA, migrationBundles ...*trust.Bundle) *trust.Bundle {
 	t.Helper()
-	b, err := own.bundle().WithKin(kin...)
+	b, err := own.bundle().WithMigrationBundles(migrationBundles...)
 	must(t, err)
 	return b
 }
@@ -190,7 +190,7 @@ func TestD1ContextsOfOneDomainDuringAMigration(t *testing.T) {
 			}
 		}
 		if strings.Join(got, " ") != c.want {
-			t.Errorf("with %d kin an ACK counts of %v; want %s", len(c.own.Kin()), got, c.want)
+			t.Errorf("with %d kin an ACK counts of %v; want %s", len(c.own.MigrationBundles()), got, c.want)
 		}
 	}
 }

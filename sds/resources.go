@@ -187,9 +187,9 @@ func IsService(name string) (service string, ok bool) {
 
 // serviceIDs holds the identities that may serve a service, grouped by the roots that verify them.
 type serviceIDs struct {
-	own     []string        // in the CA's trust domains
-	foreign []string        // in federated trust domains
-	bundles []*trust.Bundle // of those federated trust domains
+	own       []string        // in the CA's trust domains
+	federated []string        // in federated trust domains
+	bundles   []*trust.Bundle // of those federated trust domains
 }
 
 // servedBy groups a service's identities. A local identity also stands for the same path in the CA's other current
@@ -199,7 +199,7 @@ func (v *View) servedBy(ids []trust.ID) (p serviceIDs) {
 	for _, id := range ids {
 		if own.Of(id.Domain()) != nil {
 			p.own = append(p.own, id.String(), id.WithDomain(own.Domain()).String())
-			for _, k := range own.Kin() {
+			for _, k := range own.MigrationBundles() {
 				if !v.isFormer(k) {
 					p.own = append(p.own, id.WithDomain(k.Domain()).String())
 				}
@@ -212,14 +212,14 @@ func (v *View) servedBy(ids []trust.ID) (p serviceIDs) {
 		if i < 0 {
 			continue
 		}
-		p.foreign = append(p.foreign, id.String())
+		p.federated = append(p.federated, id.String())
 		if !slices.Contains(p.bundles, v.Bundles[i]) {
 			p.bundles = append(p.bundles, v.Bundles[i])
 		}
 	}
 	slices.Sort(p.own)
-	slices.Sort(p.foreign)
-	p.own, p.foreign = slices.Compact(p.own), slices.Compact(p.foreign)
+	slices.Sort(p.federated)
+	p.own, p.federated = slices.Compact(p.own), slices.Compact(p.federated)
 	return p
 }
 
@@ -241,8 +241,8 @@ func serviceAnswer(v *View, service string) Answer {
 	switch {
 	case len(p.own) > 0:
 		return rootsAnswer(v.Own().All(), v.Own().CRLs(), p.own)
-	case len(p.foreign) > 0:
-		return spiffeAnswer(p.bundles, p.foreign)
+	case len(p.federated) > 0:
+		return spiffeAnswer(p.bundles, p.federated)
 	}
 	return NobodyAnswer
 }
@@ -257,7 +257,7 @@ func (v *View) LeftOut(service string) (out []string) {
 	for _, id := range v.Naming[service] {
 		text := id.String()
 		switch {
-		case v.Own().Of(id.Domain()) != nil || len(p.own) == 0 && slices.Contains(p.foreign, text):
+		case v.Own().Of(id.Domain()) != nil || len(p.own) == 0 && slices.Contains(p.federated, text):
 		case v.isAlias(p, id):
 		default:
 			out = append(out, text)

@@ -85,7 +85,7 @@ func (v *View) domains() []*trust.Bundle {
 	if v.Own() == nil {
 		return nil
 	}
-	out := append([]*trust.Bundle{v.Own()}, v.Own().Kin()...)
+	out := append([]*trust.Bundle{v.Own()}, v.Own().MigrationBundles()...)
 	for _, b := range v.Bundles[1:] {
 		if v.Own().Of(b.Domain()) == nil {
 			out = append(out, b)
@@ -145,7 +145,7 @@ func (v *View) TrustsOwn(name string) bool {
 		if own == nil {
 			return false
 		}
-		for _, b := range append([]*trust.Bundle{own}, own.Kin()...) {
+		for _, b := range append([]*trust.Bundle{own}, own.MigrationBundles()...) {
 			if b.Domain().URI() == name {
 				return len(b.Roots()) == len(own.All())
 			}

@@ -20,8 +20,8 @@ const clusterLocal = "cluster.local"
 // disagree. It concerns only names: each domain still verifies against its own roots in the Bundle, and federated
 // domains are not aliases. The zero value has no domains.
 type Aliases struct {
-	domains []Domain // the local domain first
-	foreign []Domain
+	domains   []Domain // the local domain first
+	federated []Domain
 }
 
 // NewAliases returns the local domain followed by the others, without duplicates.
@@ -44,17 +44,17 @@ func NewAliases(own Domain, others ...Domain) (Aliases, error) {
 	return a, nil
 }
 
-// WithForeign sets the federated trust domains, none of which may also be an alias. If one is named cluster.local, that
+// WithFederated sets the federated trust domains, none of which may also be an alias. If one is named cluster.local, that
 // name no longer stands for the local domain.
-func (a Aliases) WithForeign(foreign ...Domain) (Aliases, error) {
-	for _, d := range foreign {
+func (a Aliases) WithFederated(federated ...Domain) (Aliases, error) {
+	for _, d := range federated {
 		if a.Has(d) {
 			return Aliases{}, fmt.Errorf(
 				"trust domain %s is both federated and an alias of %s; an alias's identities are local and a "+
 					"federated domain's are not, so remove it from one of the two", d, a.domains[0])
 		}
 	}
-	return Aliases{domains: a.domains, foreign: slices.Clone(foreign)}, nil
+	return Aliases{domains: a.domains, federated: slices.Clone(federated)}, nil
 }
 
 // Own returns the local domain.
@@ -118,7 +118,7 @@ func (a Aliases) Principals(pattern string) []string {
 // means reports whether a principal's domain refers to a local one.
 func (a Aliases) means(domain string) bool {
 	if domain == clusterLocal {
-		return !slices.Contains(a.foreign, Domain{clusterLocal}) && len(a.domains) > 0
+		return !slices.Contains(a.federated, Domain{clusterLocal}) && len(a.domains) > 0
 	}
 	return slices.ContainsFunc(a.domains, func(d Domain) bool {
 		return d.name == domain || hasWildPrefix(d.name, domain) || hasWildSuffix(d.name, domain)

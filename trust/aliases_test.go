@@ -131,10 +131,10 @@ func TestAliasesAreOneIdentity(t *testing.T) {
 
 func TestD24AliasAndFederatedIsAnError(t *testing.T) {
 	a := aliases(t, "td1", "td2")
-	if _, err := a.WithForeign(domains(t, "other", "td2")...); err == nil || !strings.Contains(err.Error(), "td2") {
+	if _, err := a.WithFederated(domains(t, "other", "td2")...); err == nil || !strings.Contains(err.Error(), "td2") {
 		t.Errorf("td2 is both: %v", err)
 	}
-	if _, err := a.WithForeign(domains(t, "td1")...); err == nil {
+	if _, err := a.WithFederated(domains(t, "td1")...); err == nil {
 		t.Error("the own domain is federated")
 	}
 	const p = "cluster.local/ns/a/sa/b"
@@ -142,7 +142,7 @@ func TestD24AliasAndFederatedIsAnError(t *testing.T) {
 		foreign string
 		want    []string
 	}{{"other", []string{"td1/ns/a/sa/b", "td2/ns/a/sa/b"}}, {"cluster.local", []string{p}}} {
-		with, err := a.WithForeign(domains(t, tc.foreign)...)
+		with, err := a.WithFederated(domains(t, tc.foreign)...)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -13,17 +13,17 @@ import (
 )
 
 // Bundle is the set of root certificates of one trust domain, with its issuers' CRLs if known, and the bundles of the
-// authority's other domains (WithKin). It is immutable; a change of roots yields a new bundle with a higher generation.
+// authority's other domains (WithMigrationBundles). It is immutable; a change of roots yields a new bundle with a higher generation.
 type Bundle struct {
-	domain     Domain
-	generation uint64
-	epoch      uint64 // see WithEpoch
-	roots      []*x509.Certificate
-	pool       *x509.CertPool
-	byKey      map[string]*x509.CertPool // the roots of each subject key identifier
-	crls       *CRLs
-	fileCRLs   *CRLs     // see WithFileCRLs
-	kin        []*Bundle // migration bundles of the same authority; not nested
+	domain           Domain
+	generation       uint64
+	epoch            uint64 // see WithEpoch
+	roots            []*x509.Certificate
+	pool             *x509.CertPool
+	byKey            map[string]*x509.CertPool // the roots of each subject key identifier
+	crls             *CRLs
+	fileCRLs         *CRLs     // see WithFileCRLs
+	migrationBundles []*Bundle // migration bundles of the same authority; not nested
 
 	followed []*x509.Certificate // see WithFollowed
 	peers    *Bundle             // the roots and the followed ones; nil if none are followed
@@ -104,20 +104,20 @@ func (b *Bundle) CRLs() *CRLs { return b.crls }
 func (b *Bundle) WithCRLs(c *CRLs) *Bundle {
 	next := *b
 	next.crls = c
-	next.kin = nil
-	for _, k := range b.kin {
-		next.kin = append(next.kin, k.WithCRLs(c))
+	next.migrationBundles = nil
+	for _, k := range b.migrationBundles {
+		next.migrationBundles = append(next.migrationBundles, k.WithCRLs(c))
 	}
 	return &next
 }
 
-// WithKin returns the bundle with its migration bundles ("kin"): those of the same authority's other trust domains,
+// WithMigrationBundles returns the bundle with its migration bundles ("kin"): those of the same authority's other trust domains,
 // either the other side of a migration or former domains, which have no roots. Identities are equivalent across them
 // (Aliases), but each root is valid only for its own domain. They take the generation and CRLs of b.
-func (b *Bundle) WithKin(kin ...*Bundle) (*Bundle, error) {
+func (b *Bundle) WithMigrationBundles(migrationBundles ...*Bundle) (*Bundle, error) {
 	next := *b
-	next.kin = nil
-	for _, k := range kin {
+	next.migrationBundles = nil
+	for _, k := range migrationBundles {
 		if k.domain == b.domain || next.Of(k.domain) != nil {
 			return nil, fmt.Errorf("bundle of %s: trust domain %s occurs twice", b.domain, k.domain)
 		}
@@ -128,19 +128,19 @@ func (b *Bundle) WithKin(kin ...*Bundle) (*Bundle, error) {
 			}
 		}
 		own := *k
-		own.kin, own.generation, own.crls = nil, b.generation, b.crls
-		next.kin = append(next.kin, &own)
+		own.migrationBundles, own.generation, own.crls = nil, b.generation, b.crls
+		next.migrationBundles = append(next.migrationBundles, &own)
 	}
 	if n := len(next.All()); n > MaxCertificates {
 		return nil, fmt.Errorf("bundle of %s has %d roots including its migration bundles; at most %d are allowed",
 			b.domain, n, MaxCertificates)
 	}
-	slices.SortFunc(next.kin, func(x, y *Bundle) int { return strings.Compare(x.domain.name, y.domain.name) })
+	slices.SortFunc(next.migrationBundles, func(x, y *Bundle) int { return strings.Compare(x.domain.name, y.domain.name) })
 	return &next, nil
 }
 
-// Kin returns the migration bundles, sorted by trust domain. Callers must not modify the slice.
-func (b *Bundle) Kin() []*Bundle { return slices.Clip(b.kin) }
+// MigrationBundles returns the migration bundles, sorted by trust domain. Callers must not modify the slice.
+func (b *Bundle) MigrationBundles() []*Bundle { return slices.Clip(b.migrationBundles) }
 
 // Of returns b or the migration bundle for a trust domain, or nil.
 func (b *Bundle) Of(d Domain) *Bundle {
@@ -150,14 +150,14 @@ func (b *Bundle) Of(d Domain) *Bundle {
 	if b.domain == d {
 		return b
 	}
-	return lists.Find(b.kin, func(k *Bundle) bool { return k.domain == d })
+	return lists.Find(b.migrationBundles, func(k *Bundle) bool { return k.domain == d })
 }
 
 // All returns the domain's roots followed by those of its migration bundles, for verifiers with a single pool, such as
 // Envoy's plain validation contexts.
 func (b *Bundle) All() []*x509.Certificate {
 	all := slices.Clone(b.roots)
-	for _, k := range b.kin {
+	for _, k := range b.migrationBundles {
 		all = append(all, k.roots...)
 	}
 	return all
@@ -172,9 +172,9 @@ func (b *Bundle) HasRoot(c *x509.Certificate) bool {
 func (b *Bundle) WithGeneration(n uint64) *Bundle {
 	next := *b
 	next.generation = n
-	next.kin = nil
-	for _, k := range b.kin {
-		next.kin = append(next.kin, k.WithGeneration(n))
+	next.migrationBundles = nil
+	for _, k := range b.migrationBundles {
+		next.migrationBundles = append(next.migrationBundles, k.WithGeneration(n))
 	}
 	return &next
 }
@@ -190,7 +190,7 @@ func (b *Bundle) SameRoots(o *Bundle) bool {
 	return o != nil && b.domain == o.domain &&
 		slices.EqualFunc(b.roots, o.roots, func(x, y *x509.Certificate) bool { return x.Equal(y) }) &&
 		slices.EqualFunc(b.followed, o.followed, (*x509.Certificate).Equal) &&
-		slices.EqualFunc(b.kin, o.kin, (*Bundle).SameRoots)
+		slices.EqualFunc(b.migrationBundles, o.migrationBundles, (*Bundle).SameRoots)
 }
 
 // ConcatDER returns the DER bytes of the certificates, one after the other.

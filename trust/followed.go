@@ -37,6 +37,6 @@ func (b *Bundle) ForPeers() *Bundle {
 		return b
 	}
 	next := *b.peers
-	next.generation, next.crls, next.fileCRLs, next.kin = b.generation, b.crls, b.fileCRLs, b.kin
+	next.generation, next.crls, next.fileCRLs, next.migrationBundles = b.generation, b.crls, b.fileCRLs, b.migrationBundles
 	return &next
 }

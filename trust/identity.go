@@ -24,7 +24,7 @@ type Identity struct {
 }
 
 // NewIdentity returns an identity after checking that the key matches the leaf, that the leaf is an SVID for want or
-// for the same path in another domain of the bundle (WithKin), and that the chain verifies against the bundle at time
+// for the same path in another domain of the bundle (WithMigrationBundles), and that the chain verifies against the bundle at time
 // now.
 func NewIdentity(want ID, chain []*x509.Certificate, key crypto.Signer, b *Bundle, now time.Time) (*Identity, error) {
 	if len(chain) == 0 {

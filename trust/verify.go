@@ -96,7 +96,7 @@ func (b *Bundle) PathTo(chain []*x509.Certificate, now time.Time) ([]*x509.Certi
 	paths, err := chain[0].Verify(x509.VerifyOptions{
 		Roots: b.pool, Intermediates: intermediates, CurrentTime: now, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny},
 	})
-	for _, k := range b.kin {
+	for _, k := range b.migrationBundles {
 		if err == nil {
 			break
 		}

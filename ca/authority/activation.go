@@ -20,13 +20,13 @@ const reconnect = 2 * time.Minute
 
 // due reports whether a prepared issuer should be activated. That is once every consumer last seen before it was
 // prepared, which may lack its CRL, has only expired leaves; or sooner if the active issuer is about to expire.
-func (a *Keeper) due(next *Authority, using *x509.Certificate, now time.Time) bool {
+func (a *Manager) due(next *Authority, using *x509.Certificate, now time.Time) bool {
 	lead := a.lead(using)
 	return now.Sub(next.Created) >= lead && now.Sub(a.running) >= reconnect || using.NotAfter.Sub(now) < lead
 }
 
 // announced returns an error if the next issuer's CRL is not distributed yet and there is still time to wait.
-func (a *Keeper) announced(ctx context.Context, next *Authority, using *x509.Certificate, now time.Time) error {
+func (a *Manager) announced(ctx context.Context, next *Authority, using *x509.Certificate, now time.Time) error {
 	why := a.announce(ctx)
 	if why == nil && a.siblings != nil {
 		why = a.siblings.CheckIssuer(next)
@@ -38,13 +38,13 @@ func (a *Keeper) announced(ctx context.Context, next *Authority, using *x509.Cer
 }
 
 // lead is how long an issuer is prepared before it signs.
-func (a *Keeper) lead(cert *x509.Certificate) time.Duration {
+func (a *Manager) lead(cert *x509.Certificate) time.Duration {
 	return min(MaxTTL(a.config.Profiles), cert.NotAfter.Sub(cert.NotBefore)/6)
 }
 
 // prepare creates the next issuer under the active root. Verifiers need only its CRL in advance, because each leaf is
 // sent with its issuer.
-func (a *Keeper) prepare(ctx context.Context) error {
+func (a *Manager) prepare(ctx context.Context) error {
 	err := a.createSuccessor(ctx, func(next *Document, key Key, cert *x509.Certificate) (*Authority, error) {
 		err := next.Prepare(a.config.Domain, key, a.config.Sealer, cert)
 		return next.Prepared(a.config.Domain), err
@@ -60,7 +60,7 @@ type changer func(ctx context.Context, f func(next *Document) error) error
 
 // activate makes a prepared issuer the active one. After a crash it is either still prepared or active at the next
 // start.
-func (a *Keeper) activate(ctx context.Context, change changer, id string) error {
+func (a *Manager) activate(ctx context.Context, change changer, id string) error {
 	if err := a.vetPrepared(id); err != nil {
 		return err
 	}
@@ -91,7 +91,7 @@ func (a *Keeper) activate(ctx context.Context, change changer, id string) error 
 
 // Vet sets the function that reports why consumers would reject an issuer that is activated outside a rotation. Call it
 // before Run.
-func (a *Keeper) Vet(f func(doc *Document, next *Authority) error) { a.vet = f }
+func (a *Manager) Vet(f func(doc *Document, next *Authority) error) { a.vet = f }
 
 // Siblings knows about the other CAs under the same roots. Its errors name them.
 type Siblings interface {
@@ -102,10 +102,10 @@ type Siblings interface {
 }
 
 // WaitFor makes the changes that need no rotation wait for siblings. Call it before Run.
-func (a *Keeper) WaitFor(s Siblings) { a.siblings = s }
+func (a *Manager) WaitFor(s Siblings) { a.siblings = s }
 
 // siblingsUse reports whether a root that was removed from the plugged-in files has to stay for a sibling.
-func (a *Keeper) siblingsUse(root string) bool {
+func (a *Manager) siblingsUse(root string) bool {
 	if a.siblings == nil {
 		return false
 	}
@@ -120,7 +120,7 @@ func (a *Keeper) siblingsUse(root string) bool {
 type rejectedError struct{ error }
 
 // vetPrepared holds back a prepared issuer that consumers would reject, for as long as the active one can sign.
-func (a *Keeper) vetPrepared(id string) error {
+func (a *Manager) vetPrepared(id string) error {
 	doc, using, now := a.Document(), a.issuer.Load(), time.Now()
 	next := doc.Prepared(a.config.Domain)
 	if next == nil || next.ID != id || using == nil || issuerInvalid(doc, a.config.Domain, now) ||
@@ -145,10 +145,10 @@ func (a *Keeper) vetPrepared(id string) error {
 
 // Announce sets the function that is called before an issuer is activated. It should return nil once the CRLs of all
 // CRLSigners are distributed, or the reason why they are not. Call it before Run.
-func (a *Keeper) Announce(f func(context.Context) error) { a.announce = f }
+func (a *Manager) Announce(f func(context.Context) error) { a.announce = f }
 
 // warnUnannounced logs that an issuer is activated although its CRL is not distributed.
-func (a *Keeper) warnUnannounced(why error) {
+func (a *Manager) warnUnannounced(why error) {
 	if why != nil {
 		a.config.Logger.Error(
 			"activating the new issuer before its CRL is distributed; verifiers may briefly reject its first "+
@@ -158,7 +158,7 @@ func (a *Keeper) warnUnannounced(why error) {
 
 // HoldsPrepared returns an error if this server cannot open a prepared issuer, or has yet to store a plugged-in key that
 // a rotation needs. A replica acknowledges a document only after that, so the leader does not take the key for lost.
-func (a *Keeper) HoldsPrepared(ctx context.Context) error {
+func (a *Manager) HoldsPrepared(ctx context.Context) error {
 	doc := a.Document()
 	if x := a.unsealedKey(doc); x != nil {
 		return fmt.Errorf("this server has not yet stored the key of plugged-in issuer %s for the rotation", x.ID)
@@ -179,7 +179,7 @@ func (a *Keeper) HoldsPrepared(ctx context.Context) error {
 }
 
 // CRLSigners returns the issuers whose CRLs verifiers need, one for each name and key.
-func (a *Keeper) CRLSigners(ctx context.Context) ([]CRLSigner, error) {
+func (a *Manager) CRLSigners(ctx context.Context) ([]CRLSigner, error) {
 	if err := a.MaySign(); err != nil {
 		return nil, err
 	}

@@ -59,8 +59,8 @@ func TestD22IssuerIsPreparedBeforeItSigns(t *testing.T) {
 		t.Error("a day after it was prepared, and a minute after a start, it should wait for agents to be back")
 	}
 	k.running = time.Time{}
-	announced, trouble := "", errors.New("the issuance log cannot be read")
-	k.Announce(func(context.Context) error { announced = k.issuer.Load().SKI(); return trouble })
+	announced, failure := "", errors.New("the issuance log cannot be read")
+	k.Announce(func(context.Context) error { announced = k.issuer.Load().SKI(); return failure })
 	k.reconcileIssuer(t.Context(), time.Now().Add(25*time.Hour))
 	if k.issuer.Load() != first {
 		t.Error("it signs, though its CRL is not out")

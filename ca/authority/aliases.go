@@ -4,7 +4,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 )
 
-// Aliases of types in package document, for users of a Keeper.
+// Aliases of types in package document, for users of a Manager.
 type (
 	// Document is the authority document.
 	Document = document.Document

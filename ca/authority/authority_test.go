@@ -55,21 +55,21 @@ func setup(t *testing.T, dir string) Config {
 }
 
 // driving is open for a server that drives changes.
-func driving(t *testing.T, c Config) *Keeper {
+func driving(t *testing.T, c Config) *Manager {
 	t.Helper()
 	k := open(t, c)
 	drive(t, k)
 	return k
 }
 
-func drive(t *testing.T, k *Keeper) {
+func drive(t *testing.T, k *Manager) {
 	t.Helper()
 	if !k.TakeLease(t.Context()) {
 		t.Fatalf("replica %s does not drive", k.Replica())
 	}
 }
 
-func open(t *testing.T, c Config) *Keeper {
+func open(t *testing.T, c Config) *Manager {
 	t.Helper()
 	k, err := Open(t.Context(), c)
 	if err != nil {

@@ -27,7 +27,7 @@ func withClock(t *testing.T, f func(*testing.T, Config, *clocktest.Clock)) {
 	})
 }
 
-func expectUnusable(t *testing.T, k *Keeper, reason string) {
+func expectUnusable(t *testing.T, k *Manager, reason string) {
 	t.Helper()
 	if _, err := k.Issuer(); err == nil || !strings.Contains(err.Error(), reason) {
 		t.Errorf("the issuer's error is %v; want %q", err, reason)

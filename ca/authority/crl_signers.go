@@ -75,7 +75,7 @@ func (h *Issuers) CRLSigners(ctx context.Context, doc *document.Document) ([]CRL
 }
 
 // RootSigner opens the key of a root, to sign its CRL. The key is not kept.
-func (a *Keeper) RootSigner(ctx context.Context, doc *document.Document, id string) (*ca.Issuer, error) {
+func (a *Manager) RootSigner(ctx context.Context, doc *document.Document, id string) (*ca.Issuer, error) {
 	root, _, err := a.held.Root(ctx, doc, id)
 	return root, err
 }

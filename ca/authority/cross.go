@@ -53,6 +53,6 @@ func rootWithID(roots []*x509.Certificate, id string) []*x509.Certificate {
 }
 
 // pluggedFiles returns the last accepted files with the path that applies now, or nil.
-func (a *Keeper) pluggedFiles() *files.Set {
+func (a *Manager) pluggedFiles() *files.Set {
 	return withPathInUse(a.newest.Load(), a.Document(), a.config.Domain)
 }

@@ -19,7 +19,7 @@ import (
 var ErrCrossSignOff = errors.New("rotation.crossSign is off")
 
 // CheckCrossSign returns why the active root will not cross-sign the root that a rotation generates, or nil.
-func (a *Keeper) CheckCrossSign(doc *Document, r *document.Rotation) error {
+func (a *Manager) CheckCrossSign(doc *Document, r *document.Rotation) error {
 	old, err := doc.Active(a.config.Domain, KindRoot)
 	if err != nil {
 		return err
@@ -54,7 +54,7 @@ func (a *Keeper) CheckCrossSign(doc *Document, r *document.Rotation) error {
 
 // crossSigner opens the root that must cross-sign the one that a rotation is about to generate, or returns nil. A key
 // that fails holds the rotation, because the plan has promised a cross-certificate. --force does not use that key.
-func (a *Keeper) crossSigner(ctx context.Context, doc *Document, r *document.Rotation) (*ca.Issuer, error) {
+func (a *Manager) crossSigner(ctx context.Context, doc *Document, r *document.Rotation) (*ca.Issuer, error) {
 	generatesRoot := r.Kind == KindRoot && r.ToRoot == ""
 	forced := slices.ContainsFunc(r.Overrides, func(o document.Override) bool { return o.Gate == "chain" })
 	if !generatesRoot || forced || a.CheckCrossSign(doc, r) != nil {
@@ -73,7 +73,7 @@ func crossSignError(err error) error {
 }
 
 // crossSign certifies a generated root. If the result is never stored, neither is that root's key.
-func (a *Keeper) crossSign(
+func (a *Manager) crossSign(
 	ctx context.Context, signer *ca.Issuer, root *x509.Certificate, r *document.Rotation,
 ) (*document.CrossSigned, error) {
 	cert, err := signer.CrossSign(ctx, root, audit.Requester{Method: "rotation " + r.ID, User: r.Actor})

@@ -14,7 +14,7 @@ import (
 )
 
 // SignsIssuers returns an error if this server cannot sign issuers for downstream CAs.
-func (a *Keeper) SignsIssuers() error {
+func (a *Manager) SignsIssuers() error {
 	doc := a.Document()
 	root, err := doc.Active(a.config.Domain, KindRoot)
 	if err != nil {
@@ -28,7 +28,7 @@ func (a *Keeper) SignsIssuers() error {
 
 // SignIssuer signs a downstream CA's issuer under the active root, and returns its chain without the root. It does not
 // change the document, and holds no lock while signing.
-func (a *Keeper) SignIssuer(
+func (a *Manager) SignIssuer(
 	ctx context.Context, pub crypto.PublicKey, terms ca.IssuerTerms, who audit.Requester,
 ) ([]*x509.Certificate, error) {
 	doc := a.Document()
@@ -48,7 +48,7 @@ func (a *Keeper) SignIssuer(
 }
 
 // ClusterSigner opens what Document.ClusterSigner returns.
-func (a *Keeper) ClusterSigner(ctx context.Context, doc *Document, root *Authority) (*ca.Issuer, error) {
+func (a *Manager) ClusterSigner(ctx context.Context, doc *Document, root *Authority) (*ca.Issuer, error) {
 	x, err := doc.ClusterSigner(a.config.Domain, root)
 	switch {
 	case err != nil:
@@ -65,7 +65,7 @@ func (a *Keeper) ClusterSigner(ctx context.Context, doc *Document, root *Authori
 
 // checkFitsClusters refuses an imported issuer that could not sign those of the clusters. path lacks the root. One that
 // is needed to keep this CA's own workloads running is accepted.
-func (a *Keeper) checkFitsClusters(doc *Document, root string, path []*x509.Certificate, now time.Time) error {
+func (a *Manager) checkFitsClusters(doc *Document, root string, path []*x509.Certificate, now time.Time) error {
 	state := a.stateOf(doc)
 	x := state.Get(KindRoot, root)
 	if x == nil || !state.NeedsIntermediate(now) {
@@ -93,7 +93,7 @@ func runsOut(x *Authority, now time.Time) bool {
 }
 
 // checkKeepsSigning holds back a prepared issuer that cannot sign those of the clusters, while the active one can.
-func (a *Keeper) checkKeepsSigning(doc *Document, next *Authority, now time.Time) error {
+func (a *Manager) checkKeepsSigning(doc *Document, next *Authority, now time.Time) error {
 	td := a.config.Domain
 	if !a.offline() || !a.stateOf(doc).NeedsIntermediate(now) || a.SignsIssuers() != nil {
 		return nil

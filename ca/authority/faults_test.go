@@ -71,7 +71,7 @@ func whole(t *testing.T, name, dir string, c Config, least uint64, before []byte
 }
 
 // stored is the stored form of the document in use.
-func stored(t *testing.T, k *Keeper) []byte {
+func stored(t *testing.T, k *Manager) []byte {
 	t.Helper()
 	data, err := k.Document().Encode(k.config.Sealer)
 	if err != nil {
@@ -108,17 +108,17 @@ func TestChangeFaultsAtEachStep(t *testing.T) {
 	root, rootCert := parentCA(t)
 	changes := map[string]struct {
 		prepare func(t *testing.T, c *Config)
-		do      func(t *testing.T, k *Keeper) error
+		do      func(t *testing.T, k *Manager) error
 		least   int
 	}{
 		"renewal": {
 			prepare: func(*testing.T, *Config) {},
-			do:      func(t *testing.T, k *Keeper) error { return k.renew(t.Context()) },
+			do:      func(t *testing.T, k *Manager) error { return k.renew(t.Context()) },
 			least:   3, // plus two, if the result has been logged by then
 		},
 		"request and import": {
 			prepare: func(_ *testing.T, c *Config) { c.Roots = []*x509.Certificate{rootCert} },
-			do: func(t *testing.T, k *Keeper) error {
+			do: func(t *testing.T, k *Manager) error {
 				der, err := k.Request(t.Context(), "test", false)
 				if err != nil {
 					return err

@@ -112,7 +112,7 @@ type Lifetimes struct {
 	KeyType      ca.KeyType
 	Root, Issuer time.Duration
 
-	rootBackdate time.Duration // see Keeper.rootBackdate
+	rootBackdate time.Duration // see Manager.rootBackdate
 	svids        ca.KeyType    // see Config.SVIDKeyType
 }
 

@@ -14,7 +14,7 @@ var errUndistributed = errors.New("the parent has not confirmed that every clust
 
 // awaitClusters holds back a prepared issuer while another cluster of the hierarchy may lack its CRL, and the issuer
 // in use has time left.
-func (a *Keeper) awaitClusters(id string, using *x509.Certificate, now time.Time) error {
+func (a *Manager) awaitClusters(id string, using *x509.Certificate, now time.Time) error {
 	if now.Before(using.NotBefore) || using.NotAfter.Sub(now) < a.lead(using) {
 		return nil
 	}

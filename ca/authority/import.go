@@ -20,7 +20,7 @@ import (
 )
 
 // Import activates the chain that a parent signed for the pending request, issuing certificate first. A chain that
-// fails a check changes nothing. No server may have the store open; a running server uses Keeper.Import.
+// fails a check changes nothing. No server may have the store open; a running server uses Manager.Import.
 func Import(ctx context.Context, c Config, actor string, chain []*x509.Certificate) error {
 	c.Idle = true
 	a, err := load(ctx, c)
@@ -32,14 +32,14 @@ func Import(ctx context.Context, c Config, actor string, chain []*x509.Certifica
 
 // Import is the function Import in a running server. The new issuer signs at once if there is no other, and otherwise
 // after its CRL is distributed. If other replicas do not have it yet, the error reports that it is waiting.
-func (a *Keeper) Import(ctx context.Context, actor string, chain []*x509.Certificate) error {
+func (a *Manager) Import(ctx context.Context, actor string, chain []*x509.Certificate) error {
 	return a.importBy(ctx, a.Change, actor, chain)
 }
 
-// ImportByDriver is like Import, but only the leader may call it. It is for parent CAs. An issuer that waits for other
+// ImportAsLeader is like Import, but only the leader may call it. It is for parent CAs. An issuer that waits for other
 // replicas is not an error: it stays prepared and is activated later.
-func (a *Keeper) ImportByDriver(ctx context.Context, actor string, chain []*x509.Certificate) error {
-	err := a.importBy(ctx, a.Drive, actor, chain)
+func (a *Manager) ImportAsLeader(ctx context.Context, actor string, chain []*x509.Certificate) error {
+	err := a.importBy(ctx, a.ChangeAsLeader, actor, chain)
 	if waits, ok := errors.AsType[*pendingError](err); ok {
 		a.config.Logger.Info("issuer imported", "reason", waits.Error())
 		return nil
@@ -71,7 +71,7 @@ func (e *pendingError) Error() string {
 // Unwrap returns the reason for waiting.
 func (e *pendingError) Unwrap() error { return e.why }
 
-func (a *Keeper) importBy(ctx context.Context, change changer, actor string, chain []*x509.Certificate) error {
+func (a *Manager) importBy(ctx context.Context, change changer, actor string, chain []*x509.Certificate) error {
 	id, err := a.prepareImport(ctx, change, actor, chain)
 	if err != nil || id == "" {
 		return err
@@ -87,7 +87,7 @@ func (a *Keeper) importBy(ctx context.Context, change changer, actor string, cha
 }
 
 // prepareImport stores the imported issuer. It returns the issuer's ID if it still has to be activated.
-func (a *Keeper) prepareImport(
+func (a *Manager) prepareImport(
 	ctx context.Context, change changer, actor string, chain []*x509.Certificate,
 ) (id string, _ error) {
 	c := a.config
@@ -187,7 +187,7 @@ func checkNotGivenUp(state *document.DomainState, root string) error {
 
 // checkImport checks a chain against the pending request, and returns the request and the certificates that are sent
 // after the issuer's.
-func (a *Keeper) checkImport(ctx context.Context, chain []*x509.Certificate) (requested, []*x509.Certificate, error) {
+func (a *Manager) checkImport(ctx context.Context, chain []*x509.Certificate) (requested, []*x509.Certificate, error) {
 	c, doc := a.config, a.Document().Clone()
 	roots, err := a.importingRoots()
 	if err != nil {

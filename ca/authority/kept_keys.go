@@ -23,7 +23,7 @@ const keptKeyGrace = 10 * time.Minute
 
 // KeepSigningKeys seals the plugged-in keys that the rotation in progress needs. Every replica calls it when the
 // document or its files change.
-func (a *Keeper) KeepSigningKeys(ctx context.Context) error {
+func (a *Manager) KeepSigningKeys(ctx context.Context) error {
 	if a.unsealedKey(a.Document()) == nil {
 		return nil
 	}
@@ -41,7 +41,7 @@ func (a *Keeper) KeepSigningKeys(ctx context.Context) error {
 
 // SealSigningKeys is KeepSigningKeys as part of another change. A change that makes a rotation need a key calls it, so
 // that no stop between two writes can lose the key. A change that is retried may repeat the audit record.
-func (a *Keeper) SealSigningKeys(next *Document) error {
+func (a *Manager) SealSigningKeys(next *Document) error {
 	for _, x := range a.keysToKeep(next) {
 		key := a.heldKey(x)
 		if key == nil {
@@ -59,7 +59,7 @@ func (a *Keeper) SealSigningKeys(next *Document) error {
 }
 
 // unsealedKey returns an issuer whose key this process can seal into the document and should, or nil.
-func (a *Keeper) unsealedKey(doc *Document) *Authority {
+func (a *Manager) unsealedKey(doc *Document) *Authority {
 	for _, x := range a.keysToKeep(doc) {
 		if a.heldKey(x) != nil {
 			return x
@@ -69,7 +69,7 @@ func (a *Keeper) unsealedKey(doc *Document) *Authority {
 }
 
 // heldKey returns an issuer's key if this process has it, and otherwise nil.
-func (a *Keeper) heldKey(x *Authority) crypto.Signer {
+func (a *Manager) heldKey(x *Authority) crypto.Signer {
 	have, ok := a.held.Get(x.ID)
 	if cert, err := x.X509(); !ok || err != nil || !trust.SameKey(cert.PublicKey, have.Key.Public()) {
 		return nil
@@ -78,7 +78,7 @@ func (a *Keeper) heldKey(x *Authority) crypto.Signer {
 }
 
 // keysToKeep returns the plugged-in issuers whose keys belong in the document and are not there yet.
-func (a *Keeper) keysToKeep(doc *Document) (all []*Authority) {
+func (a *Manager) keysToKeep(doc *Document) (all []*Authority) {
 	state, set := a.stateOf(doc), a.pluggedFiles()
 	r := state.Rotation
 	if r == nil || r.Kind != KindRoot || set == nil {
@@ -98,11 +98,11 @@ func (a *Keeper) keysToKeep(doc *Document) (all []*Authority) {
 }
 
 // dropKeptKeys removes the kept keys that are no longer needed. Only the leader calls it.
-func (a *Keeper) dropKeptKeys(ctx context.Context, now time.Time) error {
+func (a *Manager) dropKeptKeys(ctx context.Context, now time.Time) error {
 	if len(a.needlessKeys(a.Document(), now)) == 0 {
 		return nil
 	}
-	return a.Drive(ctx, func(next *Document) error {
+	return a.ChangeAsLeader(ctx, func(next *Document) error {
 		all := a.needlessKeys(next, now)
 		if len(all) == 0 {
 			return replica.ErrUnchanged
@@ -115,7 +115,7 @@ func (a *Keeper) dropKeptKeys(ctx context.Context, now time.Time) error {
 }
 
 // needlessKeys returns the plugged-in issuers whose kept key is in the files again, or has no valid certificates left.
-func (a *Keeper) needlessKeys(doc *Document, now time.Time) (all []*Authority) {
+func (a *Manager) needlessKeys(doc *Document, now time.Time) (all []*Authority) {
 	state, set, seen := a.stateOf(doc), a.pluggedFiles(), a.seen.Load()
 	if set == nil || seen == nil || state.Rotation != nil || len(state.Past) == 0 ||
 		now.Sub(state.Past[0].Ended) < keptKeyGrace {

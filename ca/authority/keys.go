@@ -12,14 +12,14 @@ import (
 const deleteWait = 5 * time.Second
 
 // dropKeys deletes the keys that a change by this replica made unnecessary.
-func (a *Keeper) dropKeys(ctx context.Context, before, after *Document) {
+func (a *Manager) dropKeys(ctx context.Context, before, after *Document) {
 	if a.config.Keys != nil {
 		a.deleteKeys(ctx, before.KeyRefs(), after.KeyRefs())
 	}
 }
 
 // deleteKeys deletes the keys that are not needed. It leaves those for which the time is too short to retryDeletions.
-func (a *Keeper) deleteKeys(ctx context.Context, have, needed map[string]bool) {
+func (a *Manager) deleteKeys(ctx context.Context, have, needed map[string]bool) {
 	ctx, cancel := context.WithTimeout(ctx, deleteWait)
 	defer cancel()
 	for ref := range have {
@@ -30,7 +30,7 @@ func (a *Keeper) deleteKeys(ctx context.Context, have, needed map[string]bool) {
 	}
 }
 
-func (a *Keeper) retryDeletions(ctx context.Context) {
+func (a *Manager) retryDeletions(ctx context.Context) {
 	left := map[string]bool{}
 	for ref := range a.undeleted.Range {
 		a.undeleted.Delete(ref)
@@ -43,7 +43,7 @@ func (a *Keeper) retryDeletions(ctx context.Context) {
 
 // Keys returns the keys to health-check: those of the signing issuers, which the server needs, and those of their roots
 // unless they are external. A bundle key in the key store is checked too.
-func (a *Keeper) Keys() []keys.Watched {
+func (a *Manager) Keys() []keys.Watched {
 	out := []keys.Watched{}
 	if in := a.inUse.Load(); in != nil {
 		out = append(out, keys.Watched{
@@ -78,7 +78,7 @@ func (a *Keeper) Keys() []keys.Watched {
 }
 
 // SecondKey names the key of the issuer of a migration's other trust domain, as in Keys; empty if none signs.
-func (a *Keeper) SecondKey() string {
+func (a *Manager) SecondKey() string {
 	if p := a.pair.Load(); p != nil && p.Second.Issuer != nil {
 		return "issuer " + p.Second.SKI()
 	}
@@ -86,7 +86,7 @@ func (a *Keeper) SecondKey() string {
 }
 
 // KeyName names the active issuer's key, as in Keys.
-func (a *Keeper) KeyName() string {
+func (a *Manager) KeyName() string {
 	if in := a.inUse.Load(); in != nil {
 		return "issuer " + in.SKI()
 	}
@@ -94,7 +94,7 @@ func (a *Keeper) KeyName() string {
 }
 
 // KeyPlace describes where new keys are stored.
-func (a *Keeper) KeyPlace() string {
+func (a *Manager) KeyPlace() string {
 	if sealsNewKeys(a.config.Keys) {
 		return "sealed individually in the authority document"
 	}

@@ -38,7 +38,7 @@ func stores(t *testing.T) map[string]keys.Store {
 }
 
 // issue issues one certificate, as a client sees it.
-func issue(t *testing.T, k *Keeper) *x509.Certificate {
+func issue(t *testing.T, k *Manager) *x509.Certificate {
 	t.Helper()
 	issuer, err := k.Issuer()
 	if err != nil {
@@ -204,7 +204,7 @@ func (s slowKey) Sign(random io.Reader, digest []byte, opts crypto.SignerOpts) (
 // not who wants to see the document, not the other signatures of the same token.
 func TestSlowTokenBlocksNobody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var all []*Keeper
+		var all []*Manager
 		for _, store := range []keys.Store{slowStore{keys.NewMemory(), 10 * time.Second}, keys.NewMemory()} {
 			c := setup(t, t.TempDir())
 			c.Keys = store

@@ -6,11 +6,11 @@ import "time"
 type lifetimes struct{ root, issuer time.Duration }
 
 // SetLifetimes replaces Config.RootTTL and Config.IssuerTTL. Existing authorities keep their lifetimes.
-func (a *Keeper) SetLifetimes(root, issuer time.Duration) {
+func (a *Manager) SetLifetimes(root, issuer time.Duration) {
 	a.changedTTLs.Store(&lifetimes{root, issuer})
 }
 
-func (a *Keeper) lifetimes() lifetimes {
+func (a *Manager) lifetimes() lifetimes {
 	if changed := a.changedTTLs.Load(); changed != nil {
 		return *changed
 	}

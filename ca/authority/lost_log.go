@@ -4,6 +4,6 @@ import "time"
 
 // LastExpiry returns the time by which all certificates of a replica that was declared dead have expired, or zero if
 // their roots have left the bundle.
-func (a *Keeper) LastExpiry(doc *Document, dead *LogState) time.Time {
+func (a *Manager) LastExpiry(doc *Document, dead *LogState) time.Time {
 	return doc.LastExpiry(a.config.Domain, dead, MaxTTL(a.config.Profiles))
 }

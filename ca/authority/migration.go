@@ -19,7 +19,7 @@ import (
 // During a trust domain migration two issuers sign, each for its share of the identities.
 
 // updatePair pairs the active issuer with the migration's second issuer, according to the current document.
-func (a *Keeper) updatePair(ctx context.Context) {
+func (a *Manager) updatePair(ctx context.Context) {
 	was := a.pair.Load()
 	next := a.held.Pair(ctx, a.Document(), *a.inUse.Load(), was)
 	a.pair.Store(next)
@@ -36,7 +36,7 @@ func (a *Keeper) updatePair(ctx context.Context) {
 
 // Issuers returns the signing issuers: one, or one for each trust domain of a migration, both from the same document
 // version. The error explains why nothing can be issued.
-func (a *Keeper) Issuers() (*Pair, error) {
+func (a *Manager) Issuers() (*Pair, error) {
 	p := a.pair.Load()
 	if p == nil {
 		_, err := a.usable(nil, nil)
@@ -63,7 +63,7 @@ func (a *Keeper) Issuers() (*Pair, error) {
 
 // IssuerFor maps an identity in any of the CA's trust domains to the domain in which it now gets certificates, and
 // returns the issuer for it.
-func (a *Keeper) IssuerFor(id trust.ID) (*ca.Issuer, trust.ID, error) {
+func (a *Manager) IssuerFor(id trust.ID) (*ca.Issuer, trust.ID, error) {
 	p, err := a.Issuers()
 	if err != nil {
 		return nil, id, err
@@ -72,13 +72,13 @@ func (a *Keeper) IssuerFor(id trust.ID) (*ca.Issuer, trust.ID, error) {
 }
 
 // Names returns the CA's trust domains, the current one first.
-func (a *Keeper) Names() []trust.Domain { return a.Document().Names(a.config.Domain) }
+func (a *Manager) Names() []trust.Domain { return a.Document().Names(a.config.Domain) }
 
 // Present returns the CA's current trust domain.
-func (a *Keeper) Present() trust.Domain { return a.Document().Present(a.config.Domain) }
+func (a *Manager) Present() trust.Domain { return a.Document().Present(a.config.Domain) }
 
 // Whole returns an error if a migration's second issuer is unusable.
-func (a *Keeper) Whole() error {
+func (a *Manager) Whole() error {
 	if p := a.pair.Load(); p != nil {
 		return p.Lacks
 	}
@@ -86,7 +86,7 @@ func (a *Keeper) Whole() error {
 }
 
 // Migratable returns an error, with the alternative, if this server cannot migrate to the trust domain.
-func (a *Keeper) Migratable(to trust.Domain) error {
+func (a *Manager) Migratable(to trust.Domain) error {
 	return checkMigration(a.Document(), a.config.Domain, to, time.Now())
 }
 
@@ -110,7 +110,7 @@ func checkMigration(d *Document, td, to trust.Domain, now time.Time) error {
 }
 
 // preparePluggedSecond makes a new issuer in the files the successor of the second issuer.
-func (a *Keeper) preparePluggedSecond(ctx context.Context) error {
+func (a *Manager) preparePluggedSecond(ctx context.Context) error {
 	isNew := func(doc *Document) *files.Set {
 		state := a.stateOf(doc)
 		if state.Second() == nil {
@@ -125,7 +125,7 @@ func (a *Keeper) preparePluggedSecond(ctx context.Context) error {
 	if isNew(a.Document()) == nil {
 		return nil
 	}
-	return a.Drive(ctx, func(next *Document) error {
+	return a.ChangeAsLeader(ctx, func(next *Document) error {
 		set := isNew(next)
 		if set == nil {
 			return replica.ErrUnchanged
@@ -138,7 +138,7 @@ func (a *Keeper) preparePluggedSecond(ctx context.Context) error {
 }
 
 // reconcileSecond renews a migration's second issuer in time. Only the leader calls it.
-func (a *Keeper) reconcileSecond(ctx context.Context, now time.Time) {
+func (a *Manager) reconcileSecond(ctx context.Context, now time.Time) {
 	failed := a.preparePluggedSecond(ctx)
 	c, doc := a.config, a.Document()
 	if a.stateOf(doc).Second() == nil {
@@ -146,7 +146,7 @@ func (a *Keeper) reconcileSecond(ctx context.Context, now time.Time) {
 	}
 	err := ReconcileSecond(ctx, SecondConfig{
 		Domain: c.Domain, Sealer: c.Sealer, TTL: a.lifetimes().issuer, Held: a.held,
-		Drive: a.Drive, Drop: a.deleteUnusedKeys,
+		Drive: a.ChangeAsLeader, Drop: a.deleteUnusedKeys,
 		Ready: func(next *Authority, using *x509.Certificate) (bool, error) {
 			if !next.Wanted && !a.due(next, using, now) {
 				return false, nil

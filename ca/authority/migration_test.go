@@ -36,7 +36,7 @@ func parseID(t *testing.T, text string) trust.ID {
 }
 
 // change changes what the document has of the line.
-func change(t *testing.T, k *Keeper, f func(next *Document, s *document.DomainState)) {
+func change(t *testing.T, k *Manager, f func(next *Document, s *document.DomainState)) {
 	t.Helper()
 	if err := k.Change(t.Context(), func(next *Document) error { f(next, next.State(k.config.Domain)); return nil }); err != nil {
 		t.Fatal(err)
@@ -44,7 +44,7 @@ func change(t *testing.T, k *Keeper, f func(next *Document, s *document.DomainSt
 }
 
 // migrate brings a line to where both trust domains sign: identities of the namespace "moved" get the new one.
-func migrate(t *testing.T, k *Keeper) {
+func migrate(t *testing.T, k *Manager) {
 	t.Helper()
 	rotating(t, k, KindRoot)
 	change(t, k, func(_ *Document, s *document.DomainState) {
@@ -57,13 +57,13 @@ func migrate(t *testing.T, k *Keeper) {
 	phase(t, k, document.PhaseIssue)
 }
 
-func phase(t *testing.T, k *Keeper, p document.Phase) {
+func phase(t *testing.T, k *Manager, p document.Phase) {
 	t.Helper()
 	change(t, k, func(_ *Document, s *document.DomainState) { s.Rotation.Phase = p })
 }
 
 // give issues what an identity gets now.
-func give(t *testing.T, k *Keeper, id trust.ID) (trust.ID, []*x509.Certificate) {
+func give(t *testing.T, k *Manager, id trust.ID) (trust.ID, []*x509.Certificate) {
 	t.Helper()
 	issuer, as, err := k.IssuerFor(id)
 	if err != nil {
@@ -120,7 +120,7 @@ func TestD10MigrationIssuesEachDomainUnderItsOwnRoot(t *testing.T) {
 		if err != nil || got != as || as != id.WithDomain(want) {
 			t.Errorf("%s came as %s, %s, %v; want it in %s", id, as, got, err, want)
 		}
-		for _, other := range append(b.Kin(), b) {
+		for _, other := range append(b.MigrationBundles(), b) {
 			if verifies(other, chain) != (other.Domain() == want) {
 				t.Errorf("%s verifies by the roots of %s: %t", as, other.Domain(), !(other.Domain() == want))
 			}
@@ -200,8 +200,8 @@ func TestD10MigrationIssuesEachDomainUnderItsOwnRoot(t *testing.T) {
 	})
 	check(web, to)
 	denied(web, "no longer issued, or not yet; request "+web.WithDomain(to).String())
-	if b := k.issuer.Load().Bundle(); b.Domain() != to || len(b.Roots()) != 1 || len(b.Kin()) != 1 || len(b.Kin()[0].Roots()) != 0 || k.Present() != to {
-		t.Errorf("in the end the bundle is of %s, with %d roots and kin %v", b.Domain(), len(b.Roots()), b.Kin())
+	if b := k.issuer.Load().Bundle(); b.Domain() != to || len(b.Roots()) != 1 || len(b.MigrationBundles()) != 1 || len(b.MigrationBundles()[0].Roots()) != 0 || k.Present() != to {
+		t.Errorf("in the end the bundle is of %s, with %d roots and kin %v", b.Domain(), len(b.Roots()), b.MigrationBundles())
 	}
 	// After a restart, by each name; the mark is the line's.
 	for _, name := range []trust.Domain{to, from} {
@@ -228,8 +228,8 @@ func TestSecondIssuerIsRenewed(t *testing.T) {
 	k := driving(t, c)
 	migrate(t, k)
 	announced := 0
-	trouble := errors.New("the CRL is not out")
-	k.Announce(func(context.Context) error { announced++; return trouble })
+	failure := errors.New("the CRL is not out")
+	k.Announce(func(context.Context) error { announced++; return failure })
 	const day = 24 * time.Hour
 	begin := time.Now()
 	second := func() string { return k.pair.Load().Second.SKI() }
@@ -253,7 +253,7 @@ func TestSecondIssuerIsRenewed(t *testing.T) {
 	if announced == 0 || second() != was {
 		t.Fatalf("it signs before its CRL is out, after %d looks", announced)
 	}
-	trouble = nil
+	failure = nil
 	k.reconcileSecond(t.Context(), begin.Add(5*day+time.Hour))
 	if second() != next.ID || k.stateOf(k.Document()).Get(KindIssuer, was).State != StateRetiring {
 		t.Fatalf("%s signs, want %s", second(), next.ID)

@@ -23,12 +23,12 @@ import (
 
 // Request returns a DER certificate signing request for the next issuer, whose key it generates. A pending request is
 // returned again unless fresh is set, which discards its key. No server may have the store open; a running server uses
-// Keeper.Request.
+// Manager.Request.
 func Request(ctx context.Context, c Config, actor string, fresh bool) ([]byte, error) {
 	return RequestUnder(ctx, c, actor, "", fresh)
 }
 
-// RequestUnder is Request for the root with an ID; see Keeper.RequestUnder.
+// RequestUnder is Request for the root with an ID; see Manager.RequestUnder.
 func RequestUnder(ctx context.Context, c Config, actor, root string, fresh bool) ([]byte, error) {
 	c.Idle = true
 	a, err := load(ctx, c)
@@ -39,13 +39,13 @@ func RequestUnder(ctx context.Context, c Config, actor, root string, fresh bool)
 }
 
 // Request is the function Request in a running server.
-func (a *Keeper) Request(ctx context.Context, actor string, fresh bool) ([]byte, error) {
+func (a *Manager) Request(ctx context.Context, actor string, fresh bool) ([]byte, error) {
 	return a.RequestUnder(ctx, actor, "", fresh)
 }
 
 // RequestUnder is Request for one of the two roots of a rotation, each of which has its own pending request. Without
 // an ID, it takes the root whose issuer is needed sooner.
-func (a *Keeper) RequestUnder(ctx context.Context, actor, id string, fresh bool) ([]byte, error) {
+func (a *Manager) RequestUnder(ctx context.Context, actor, id string, fresh bool) ([]byte, error) {
 	roots, err := a.importingRoots()
 	if err != nil {
 		return nil, err
@@ -70,19 +70,19 @@ func byRenewal(x, y ExternalRoot) int {
 	return middle(x.Issuer).Compare(middle(y.Issuer))
 }
 
-// RequestByDriver is RequestFor the current trust domain.
-func (a *Keeper) RequestByDriver(ctx context.Context, actor string) ([]byte, error) {
+// RequestAsLeader is RequestFor the current trust domain.
+func (a *Manager) RequestAsLeader(ctx context.Context, actor string) ([]byte, error) {
 	return a.RequestFor(ctx, actor, a.Present())
 }
 
 // RequestFor is RequestOfParent for the active root, with a request that names a trust domain.
-func (a *Keeper) RequestFor(ctx context.Context, actor string, td trust.Domain) ([]byte, error) {
+func (a *Manager) RequestFor(ctx context.Context, actor string, td trust.Domain) ([]byte, error) {
 	return a.RequestOfParent(ctx, actor, ExternalRoot{Domain: td})
 }
 
 // RequestOfParent is like RequestUnder, but only the leader may call it. It replaces a pending request whose key cannot
 // be opened, as after a change of the key store.
-func (a *Keeper) RequestOfParent(ctx context.Context, actor string, root ExternalRoot) ([]byte, error) {
+func (a *Manager) RequestOfParent(ctx context.Context, actor string, root ExternalRoot) ([]byte, error) {
 	if _, err := a.importingRoots(); err != nil {
 		return nil, err
 	}
@@ -91,7 +91,7 @@ func (a *Keeper) RequestOfParent(ctx context.Context, actor string, root Externa
 		_, err := open.Open(ctx, c.Domain, c.Sealer, c.Keys)
 		q.fresh = err != nil
 	}
-	return a.request(ctx, a.Drive, q)
+	return a.request(ctx, a.ChangeAsLeader, q)
 }
 
 // request asks for an issuer under a root.
@@ -102,7 +102,7 @@ type request struct {
 }
 
 // slot returns where a document has the pending request for a root.
-func (a *Keeper) slot(doc *Document, root ExternalRoot) **document.RequestedIssuer {
+func (a *Manager) slot(doc *Document, root ExternalRoot) **document.RequestedIssuer {
 	state := a.stateOf(doc)
 	if root.Successor && doc.Allows(document.UndoFormat) {
 		return &state.RequestedNext
@@ -110,7 +110,7 @@ func (a *Keeper) slot(doc *Document, root ExternalRoot) **document.RequestedIssu
 	return &state.Requested
 }
 
-func (a *Keeper) request(ctx context.Context, change changer, q request) ([]byte, error) {
+func (a *Manager) request(ctx context.Context, change changer, q request) ([]byte, error) {
 	c, doc := a.config, a.Document()
 	var key Key
 	var err error
@@ -132,7 +132,7 @@ func (a *Keeper) request(ctx context.Context, change changer, q request) ([]byte
 }
 
 // importingRoots returns ExternalRoots, or why there is none.
-func (a *Keeper) importingRoots() ([]ExternalRoot, error) {
+func (a *Manager) importingRoots() ([]ExternalRoot, error) {
 	switch roots := a.ExternalRoots(); {
 	case len(roots) > 0:
 		return roots, nil
@@ -148,7 +148,7 @@ func (a *Keeper) importingRoots() ([]ExternalRoot, error) {
 }
 
 // newRequest generates the key and stores the request, replacing any pending one.
-func (a *Keeper) newRequest(
+func (a *Manager) newRequest(
 	ctx context.Context, change changer, q request, open *document.RequestedIssuer,
 ) (Key, error) {
 	c := a.config
@@ -184,7 +184,7 @@ func (a *Keeper) newRequest(
 
 // dropNeedlessRequest removes the requests that a rotation has left behind, with their keys. One stays if the root is
 // external.
-func (a *Keeper) dropNeedlessRequest(ctx context.Context) {
+func (a *Manager) dropNeedlessRequest(ctx context.Context) {
 	generated := func(doc *Document) bool {
 		root, err := doc.Active(a.config.Domain, KindRoot)
 		return err == nil && root.HasKey()
@@ -199,7 +199,7 @@ func (a *Keeper) dropNeedlessRequest(ctx context.Context) {
 	if !needless(a.Document()) {
 		return
 	}
-	a.logResult(a.Drive(ctx, func(next *Document) error {
+	a.logResult(a.ChangeAsLeader(ctx, func(next *Document) error {
 		if !needless(next) {
 			return replica.ErrUnchanged
 		}

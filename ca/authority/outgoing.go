@@ -11,7 +11,7 @@ import (
 
 // OutgoingRoot returns the ID of the root that a rotation has stopped issuing under but has not retired yet, or "".
 // A root whose keys may be stolen is not returned, nor is the new root that a rollback removes.
-func (a *Keeper) OutgoingRoot() string {
+func (a *Manager) OutgoingRoot() string {
 	r := a.stateOf(a.Document()).Rotation
 	if r == nil || r.Kind != KindRoot {
 		return ""
@@ -25,7 +25,7 @@ func (a *Keeper) OutgoingRoot() string {
 
 // OutgoingIssuer returns the last issuer under OutgoingRoot. It is for the server's own certificate only: the
 // rotation does not wait for what it signs.
-func (a *Keeper) OutgoingIssuer(ctx context.Context) (*ca.Issuer, error) {
+func (a *Manager) OutgoingIssuer(ctx context.Context) (*ca.Issuer, error) {
 	if err := a.MaySign(); err != nil {
 		return nil, err
 	}

@@ -28,7 +28,7 @@ var errPlugged = errors.New(
 
 // openPlugged reads the files, if any, and returns why they are rejected. If their issuer differs from the document's,
 // Run handles it. One that is not yet valid is no error, and Run retries it: the clock may not be synchronized yet.
-func (a *Keeper) openPlugged() error {
+func (a *Manager) openPlugged() error {
 	c := a.config.Plugged
 	if c == nil {
 		return nil
@@ -53,7 +53,7 @@ func (a *Keeper) openPlugged() error {
 
 // openPrevious caches the issuer in the previous files if the document lists it. The server is then in the same state
 // as one whose files changed while it ran. The previous files ask for nothing, so their roots are ignored.
-func (a *Keeper) openPrevious() error {
+func (a *Manager) openPrevious() error {
 	c, doc := a.config, a.Document()
 	if c.Plugged.Previous == nil {
 		return nil
@@ -78,7 +78,7 @@ func (a *Keeper) openPrevious() error {
 
 // TakeFiles accepts changed plugged-in files, or returns why they are rejected. Run calls it when the directory
 // changes.
-func (a *Keeper) TakeFiles(ctx context.Context, set *files.Set) error {
+func (a *Manager) TakeFiles(ctx context.Context, set *files.Set) error {
 	if err := a.acceptFiles(set); err != nil {
 		return err
 	}
@@ -89,7 +89,7 @@ func (a *Keeper) TakeFiles(ctx context.Context, set *files.Set) error {
 
 // acceptFiles validates a set of files and caches its issuer. The rotation controller handles a change of
 // the roots; see Swap.
-func (a *Keeper) acceptFiles(set *files.Set) error {
+func (a *Manager) acceptFiles(set *files.Set) error {
 	c := a.config
 	have, err := a.Document().Bundle(c.Domain)
 	if err != nil {
@@ -127,7 +127,7 @@ func (a *Keeper) acceptFiles(set *files.Set) error {
 
 // signsWith reports whether a set has the active issuer. If so, a root that was added or removed too early must not
 // fail a start, because there is no earlier set to fall back on.
-func (a *Keeper) signsWith(set *files.Set) bool {
+func (a *Manager) signsWith(set *files.Set) bool {
 	x, err := a.Document().Active(a.config.Domain, KindIssuer)
 	if err != nil {
 		return false
@@ -138,7 +138,7 @@ func (a *Keeper) signsWith(set *files.Set) bool {
 
 // Swap returns the last accepted plugged-in files and the root change that they request. The set is nil if there are
 // none.
-func (a *Keeper) Swap(now time.Time) (*files.Set, SwapStep, error) {
+func (a *Manager) Swap(now time.Time) (*files.Set, SwapStep, error) {
 	set, seen := a.pluggedFiles(), a.seen.Load()
 	if set == nil || seen == nil {
 		return nil, SwapStep{}, nil
@@ -148,7 +148,7 @@ func (a *Keeper) Swap(now time.Time) (*files.Set, SwapStep, error) {
 }
 
 // lacksKey returns the error for a plugged-in issuer that is missing from this server's files.
-func (a *Keeper) lacksKey(x *Authority) error {
+func (a *Manager) lacksKey(x *Authority) error {
 	if a.config.Plugged == nil {
 		return errPlugged
 	}
@@ -166,7 +166,7 @@ func (a *Keeper) lacksKey(x *Authority) error {
 
 // filesApply reports whether the files' issuer may replace the active one without a rotation: it is under the active
 // root, or under a spare one if the files are in use.
-func (a *Keeper) filesApply(doc *Document) bool {
+func (a *Manager) filesApply(doc *Document) bool {
 	set, state := a.pluggedFiles(), a.stateOf(doc)
 	using, err := doc.Active(a.config.Domain, KindIssuer)
 	if set == nil || err != nil {
@@ -184,7 +184,7 @@ func (a *Keeper) filesApply(doc *Document) bool {
 
 // checkFilesCurrent returns an error if the files went back to a root that a rotation has stopped using, so that a
 // replica with current files leads.
-func (a *Keeper) checkFilesCurrent(doc *Document) error {
+func (a *Manager) checkFilesCurrent(doc *Document) error {
 	r := a.stateOf(doc).Rotation
 	if r == nil || r.Back || !r.HasSigned() || r.Phase == document.PhaseIssue || a.filesUnder(r.FromRoot) == nil {
 		return nil
@@ -197,7 +197,7 @@ func (a *Keeper) checkFilesCurrent(doc *Document) error {
 // reconcilePlugged is reconcileIssuer for plugged-in files. A new issuer is prepared, and activated once every replica
 // has its key and its CRL is distributed. A single server activates it regardless, because that is what its admin asked
 // for.
-func (a *Keeper) reconcilePlugged(ctx context.Context, doc *Document, now time.Time) error {
+func (a *Manager) reconcilePlugged(ctx context.Context, doc *Document, now time.Time) error {
 	c, set := a.config, a.pluggedFiles()
 	if a.syncFiles(doc.Clone(), set, now) == nil {
 		if err := a.storeFiles(ctx, set, now); err != nil {
@@ -235,13 +235,13 @@ func (a *Keeper) reconcilePlugged(ctx context.Context, doc *Document, now time.T
 		}
 		a.warnUnannounced(why)
 	}
-	return a.activate(ctx, a.Drive, id)
+	return a.activate(ctx, a.ChangeAsLeader, id)
 }
 
 // preparePlugged adds the files' issuer to the document as prepared, unless it already is.
-func (a *Keeper) preparePlugged(ctx context.Context, set *files.Set) error {
+func (a *Manager) preparePlugged(ctx context.Context, set *files.Set) error {
 	c, cert := a.config, set.Chain[0]
-	return a.Drive(ctx, func(next *Document) error {
+	return a.ChangeAsLeader(ctx, func(next *Document) error {
 		if p := next.Prepared(c.Domain); p != nil {
 			if have, err := p.X509(); err == nil && have.Equal(cert) {
 				return replica.ErrUnchanged
@@ -253,7 +253,7 @@ func (a *Keeper) preparePlugged(ctx context.Context, set *files.Set) error {
 
 // syncFiles applies the changes in plugged-in files that need no rotation: renewed roots and middle CAs, and removed
 // roots under which no certificate can be valid. It returns replica.ErrUnchanged if there are none.
-func (a *Keeper) syncFiles(doc *Document, set *files.Set, now time.Time) error {
+func (a *Manager) syncFiles(doc *Document, set *files.Set, now time.Time) error {
 	state := doc.State(a.config.Domain)
 	changed := state.RenewRoots(set.Roots, now)
 	changed = state.UpdateChains(set.Served(), now) || changed
@@ -278,7 +278,7 @@ func (a *Keeper) syncFiles(doc *Document, set *files.Set, now time.Time) error {
 	return nil
 }
 
-func (a *Keeper) storeFiles(ctx context.Context, set *files.Set, now time.Time) error {
+func (a *Manager) storeFiles(ctx context.Context, set *files.Set, now time.Time) error {
 	detail := "updating roots and chains from the issuer files, which have"
 	for _, r := range set.Roots {
 		detail += fmt.Sprintf(" root %s until %s", pki.ID(r), text.Time(r.NotAfter))
@@ -286,17 +286,17 @@ func (a *Keeper) storeFiles(ctx context.Context, set *files.Set, now time.Time) 
 	if err := a.config.Log.Append(audit.Record{Event: audit.Admin, Actor: "files", Detail: detail}); err != nil {
 		return err
 	}
-	return a.Drive(ctx, func(next *Document) error { return a.syncFiles(next, set, now) })
+	return a.ChangeAsLeader(ctx, func(next *Document) error { return a.syncFiles(next, set, now) })
 }
 
-func (a *Keeper) warnWeak(certs ...*x509.Certificate) {
+func (a *Manager) warnWeak(certs ...*x509.Certificate) {
 	for _, warning := range pki.Warnings(a.config.Domain.String(), certs...) {
 		a.config.Logger.Warn("weak CA certificate", "reason", warning)
 	}
 }
 
 // FilesError returns why the current plugged-in files were rejected, or nil. The last good issuer stays in use.
-func (a *Keeper) FilesError() error {
+func (a *Manager) FilesError() error {
 	if err := a.filesErr.Load(); err != nil && *err != nil {
 		return *err
 	}

@@ -42,7 +42,7 @@ func issuerType(root, svids ca.KeyType) ca.KeyType {
 
 // SetSVIDKeyType records Config.SVIDKeyType in the new root of the rotation in progress. Only the change that adds that
 // root may call it.
-func (a *Keeper) SetSVIDKeyType(next *Document) {
+func (a *Manager) SetSVIDKeyType(next *Document) {
 	state := next.State(a.config.Domain)
 	if root := pendingRoot(state); root != nil {
 		setSVIDKeyType(root, a.config.SVIDKeyType)
@@ -53,7 +53,7 @@ func (a *Keeper) SetSVIDKeyType(next *Document) {
 }
 
 // requestType returns the key type for an issuer request. The request serves the root whose issuer is needed sooner.
-func (a *Keeper) requestType() ca.KeyType {
+func (a *Manager) requestType() ca.KeyType {
 	svids := ""
 	if roots := a.ExternalRoots(); len(roots) > 0 {
 		state := a.stateOf(a.Document())
@@ -63,7 +63,7 @@ func (a *Keeper) requestType() ca.KeyType {
 }
 
 // NextSVIDKeyType returns the key type of SVIDs under a new root, or under a generated one if root is nil.
-func (a *Keeper) NextSVIDKeyType(root *x509.Certificate) ca.KeyType {
+func (a *Manager) NextSVIDKeyType(root *x509.Certificate) ca.KeyType {
 	if kt := a.config.SVIDKeyType; kt.PostQuantum() && (root == nil || svidKeyTypeUnder(root, kt) != "") {
 		return kt
 	}

@@ -134,12 +134,12 @@ func TestEveryChangeIsTriedAgain(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	revoke := func(k *Keeper) error {
+	revoke := func(k *Manager) error {
 		_, err := k.Revoke(t.Context(), Revocation{Predicate: Predicate{SPIFFEID: id.String()}, Time: time.Now(), Actor: who})
 		return err
 	}
 	offline := func(c *Config) { c.Roots, c.Parented = []*x509.Certificate{rootCert}, true }
-	request := func(k *Keeper) []*x509.Certificate {
+	request := func(k *Manager) []*x509.Certificate {
 		der, err := k.Request(t.Context(), who, false)
 		if err != nil {
 			t.Fatal(err)
@@ -149,24 +149,24 @@ func TestEveryChangeIsTriedAgain(t *testing.T) {
 	var chain []*x509.Certificate
 	for name, tc := range map[string]struct {
 		config func(*Config)
-		before func(k *Keeper)
-		do     func(k *Keeper) error
+		before func(k *Manager)
+		do     func(k *Manager) error
 		done   func(d *Document) bool
 	}{
 		"revoke":  {do: revoke, done: func(d *Document) bool { return d.Revocations(id.Domain())[1].SPIFFEID == id.String() }},
-		"restore": {before: func(k *Keeper) { _ = revoke(k) }, do: func(k *Keeper) error { return k.Restore(t.Context(), who, id, time.Now()) }, done: func(d *Document) bool { return d.Revocations(id.Domain())[0].Restored != nil }},
-		"forget":  {do: func(k *Keeper) error { return k.Forget(t.Context(), who, "c") }, done: func(d *Document) bool { return len(d.Live()) == 2 }},
-		"prepare": {do: func(k *Keeper) error { return k.prepare(t.Context()) }, done: func(d *Document) bool { return d.Prepared(id.Domain()) != nil }},
-		"activate": {before: func(k *Keeper) { _ = k.prepare(t.Context()) }, do: func(k *Keeper) error {
-			return k.activate(t.Context(), k.Drive, k.Document().Prepared(id.Domain()).ID)
+		"restore": {before: func(k *Manager) { _ = revoke(k) }, do: func(k *Manager) error { return k.Restore(t.Context(), who, id, time.Now()) }, done: func(d *Document) bool { return d.Revocations(id.Domain())[0].Restored != nil }},
+		"forget":  {do: func(k *Manager) error { return k.Forget(t.Context(), who, "c") }, done: func(d *Document) bool { return len(d.Live()) == 2 }},
+		"prepare": {do: func(k *Manager) error { return k.prepare(t.Context()) }, done: func(d *Document) bool { return d.Prepared(id.Domain()) != nil }},
+		"activate": {before: func(k *Manager) { _ = k.prepare(t.Context()) }, do: func(k *Manager) error {
+			return k.activate(t.Context(), k.ChangeAsLeader, k.Document().Prepared(id.Domain()).ID)
 		}, done: func(d *Document) bool {
 			return len(d.State(id.Domain()).Authorities) == 3 && d.Prepared(id.Domain()) == nil
 		}},
-		"renew":             {do: func(k *Keeper) error { return k.renew(t.Context()) }, done: func(d *Document) bool { return len(d.State(id.Domain()).Authorities) == 3 }},
-		"request":           {config: offline, do: func(k *Keeper) error { request(k); return nil }, done: func(d *Document) bool { return d.State(id.Domain()).Requested != nil }},
-		"import":            {config: offline, before: func(k *Keeper) { chain = request(k) }, do: func(k *Keeper) error { return k.Import(t.Context(), who, chain) }, done: func(d *Document) bool { return d.State(id.Domain()).Requested == nil }},
-		"request by driver": {config: offline, do: func(k *Keeper) error { _, err := k.RequestByDriver(t.Context(), who); return err }, done: func(d *Document) bool { return d.State(id.Domain()).Requested != nil }},
-		"import by driver":  {config: offline, before: func(k *Keeper) { chain = request(k) }, do: func(k *Keeper) error { return k.ImportByDriver(t.Context(), who, chain) }, done: func(d *Document) bool { return d.State(id.Domain()).Requested == nil }},
+		"renew":             {do: func(k *Manager) error { return k.renew(t.Context()) }, done: func(d *Document) bool { return len(d.State(id.Domain()).Authorities) == 3 }},
+		"request":           {config: offline, do: func(k *Manager) error { request(k); return nil }, done: func(d *Document) bool { return d.State(id.Domain()).Requested != nil }},
+		"import":            {config: offline, before: func(k *Manager) { chain = request(k) }, do: func(k *Manager) error { return k.Import(t.Context(), who, chain) }, done: func(d *Document) bool { return d.State(id.Domain()).Requested == nil }},
+		"request by driver": {config: offline, do: func(k *Manager) error { _, err := k.RequestAsLeader(t.Context(), who); return err }, done: func(d *Document) bool { return d.State(id.Domain()).Requested != nil }},
+		"import by driver":  {config: offline, before: func(k *Manager) { chain = request(k) }, do: func(k *Manager) error { return k.ImportAsLeader(t.Context(), who, chain) }, done: func(d *Document) bool { return d.State(id.Domain()).Requested == nil }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c, r := record(quick(t, t.TempDir()))
@@ -221,7 +221,7 @@ func TestActivatedTwice(t *testing.T) {
 		t.Fatal(err)
 	}
 	id := a.Document().Prepared(c.Domain).ID
-	for _, err := range []error{a.activate(t.Context(), a.Drive, id), b.activate(t.Context(), b.Change, id)} {
+	for _, err := range []error{a.activate(t.Context(), a.ChangeAsLeader, id), b.activate(t.Context(), b.Change, id)} {
 		if err != nil {
 			t.Error(err)
 		}
@@ -298,7 +298,7 @@ func TestFollowerSwapsIssuersWithoutAGap(t *testing.T) {
 		if err := a.prepare(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		if err := a.activate(t.Context(), a.Drive, a.Document().Prepared(c.Domain).ID); err != nil {
+		if err := a.activate(t.Context(), a.ChangeAsLeader, a.Document().Prepared(c.Domain).ID); err != nil {
 			t.Fatal(err)
 		}
 		for want := a.issuer.Load().SKI(); issuing.Load() != want && !t.Failed(); {
@@ -429,7 +429,7 @@ func TestStoreDownAndBack(t *testing.T) {
 		a, b := open(t, c), open(t, beside(t, c, "b"))
 		var running sync.WaitGroup
 		ctx, cancel := context.WithCancel(t.Context())
-		for _, k := range []*Keeper{a, b} {
+		for _, k := range []*Manager{a, b} {
 			running.Go(func() {
 				if err := k.Run(ctx); err != nil {
 					t.Error(err)
@@ -442,12 +442,12 @@ func TestStoreDownAndBack(t *testing.T) {
 		first := a.issuer.Load()
 		// Half of its week passes, and more: weeks of polls would take long, so the clock is what jumps.
 		time.Sleep(20 * time.Minute)
-		for _, k := range []*Keeper{a, b} {
+		for _, k := range []*Manager{a, b} {
 			k.reconcileIssuer(t.Context(), time.Now().Add(4*24*time.Hour))
 			issue(t, k)
 			at, why := k.Fresh()
-			if !errors.Is(why, errDown) || at.After(began) || k.Err() != nil || k.Drives() {
-				t.Errorf("confirmed at %s, %v; %v; drives %v", at, why, k.Err(), k.Drives())
+			if !errors.Is(why, errDown) || at.After(began) || k.Err() != nil || k.IsLeader() {
+				t.Errorf("confirmed at %s, %v; %v; drives %v", at, why, k.Err(), k.IsLeader())
 			}
 			if _, err := k.Revoke(t.Context(), Revocation{Predicate: Predicate{Serial: "01"}, Time: time.Now(), Actor: "test"}); !errors.Is(err, errDown) {
 				t.Errorf("a revocation that nobody stored: %v", err)
@@ -461,7 +461,7 @@ func TestStoreDownAndBack(t *testing.T) {
 		}
 		r.down.Store(false)
 		time.Sleep(30 * time.Second)
-		for _, k := range []*Keeper{a, b} {
+		for _, k := range []*Manager{a, b} {
 			if _, why := k.Fresh(); why != nil {
 				t.Error(why)
 			}
@@ -490,7 +490,7 @@ func TestNoStoreCallOnTheIssuingPath(t *testing.T) {
 		issue(t, k)
 		_, _ = k.Fresh()
 		_, _, _ = k.Mark()
-		if k.Err() != nil || k.Document() == nil || !k.Drives() {
+		if k.Err() != nil || k.Document() == nil || !k.IsLeader() {
 			t.Fatal("not well")
 		}
 	}
@@ -505,7 +505,7 @@ func TestD7PluggedInFilesOfSeveralReplicas(t *testing.T) {
 	c := quick(t, t.TempDir())
 	made := newCA(t, c)
 	var next ca.Created
-	var ks []*Keeper
+	var ks []*Manager
 	var cs []Config
 	for i, name := range []string{"a", "b"} {
 		own := c
@@ -534,7 +534,7 @@ func TestD7PluggedInFilesOfSeveralReplicas(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	change := func(k *Keeper, made *ca.Created) {
+	change := func(k *Manager, made *ca.Created) {
 		t.Helper()
 		p := k.config.Plugged
 		plugged(t, p.Dir, made, made.Root)
@@ -649,7 +649,7 @@ func TestD4ImportWaitsForReplicas(t *testing.T) {
 			if !errors.Is(err, lacks) || !strings.Contains(err.Error(), "is prepared; it starts signing once") || a.issuer.Load().SKI() != first {
 				t.Errorf("it is used, or nobody is told that it waits: %v", err)
 			}
-			if err := a.ImportByDriver(t.Context(), "test", ask()); err != nil || a.issuer.Load().SKI() != first {
+			if err := a.ImportAsLeader(t.Context(), "test", ask()); err != nil || a.issuer.Load().SKI() != first {
 				t.Errorf("a parent's: %v", err)
 			}
 			next := a.Document().Prepared(c.Domain).ID
@@ -663,14 +663,14 @@ func TestD4ImportWaitsForReplicas(t *testing.T) {
 			if a.issuer.Load().SKI() != next {
 				t.Error("it is not used, though all have it")
 			}
-			if err := a.ImportByDriver(t.Context(), "test", ask()); err != nil {
+			if err := a.ImportAsLeader(t.Context(), "test", ask()); err != nil {
 				t.Fatal(err)
 			}
 			why, last := lacks, a.Document()
 			if p := last.Prepared(c.Domain); p != nil { // why was nil: it was used at once
 				t.Errorf("prepared %s", p.ID)
 			}
-			if err := a.ImportByDriver(t.Context(), "test", ask()); err != nil {
+			if err := a.ImportAsLeader(t.Context(), "test", ask()); err != nil {
 				t.Fatal(err)
 			}
 			next = a.Document().Prepared(c.Domain).ID
@@ -792,7 +792,7 @@ func TestFormat1(t *testing.T) {
 	if err != nil || was.Format != 1 {
 		t.Fatal(was, err)
 	}
-	ks := make([]*Keeper, 3)
+	ks := make([]*Manager, 3)
 	var wg sync.WaitGroup
 	for i := range ks {
 		own := beside(t, c, fmt.Sprintf("r%d", i))
@@ -817,7 +817,7 @@ func TestFormat1(t *testing.T) {
 		t.Errorf("something of the document is lost: %+v", state)
 	}
 	drive(t, ks[1])
-	if err := ks[1].activate(t.Context(), ks[1].Drive, doc.Prepared(c.Domain).ID); err != nil {
+	if err := ks[1].activate(t.Context(), ks[1].ChangeAsLeader, doc.Prepared(c.Domain).ID); err != nil {
 		t.Fatal(err)
 	}
 	for _, k := range ks {
@@ -847,7 +847,7 @@ func interleave(t *testing.T, rng *rand.Rand) {
 			t.Fatal(err)
 		}
 		names := []string{"a", "b", "c"}
-		configs, ks := map[string]Config{}, map[string]*Keeper{}
+		configs, ks := map[string]Config{}, map[string]*Manager{}
 		for _, name := range names {
 			configs[name] = beside(t, c, name)
 			ks[name] = open(t, configs[name])
@@ -858,7 +858,7 @@ func interleave(t *testing.T, rng *rand.Rand) {
 		}
 		var signed []signature
 		clock := time.Now()
-		step := func(k *Keeper) {
+		step := func(k *Manager) {
 			switch rng.IntN(10) {
 			case 9: // the answer to the next change is lost
 				r.lose.Store(true)
@@ -876,13 +876,13 @@ func interleave(t *testing.T, rng *rand.Rand) {
 				k.reconcileIssuer(t.Context(), clock)
 			case 7:
 				if next := k.Document().Prepared(c.Domain); next != nil {
-					err := k.activate(t.Context(), k.Drive, next.ID)
-					if err != nil && !errors.Is(err, replica.ErrNotDriver) && !strings.Contains(err.Error(), "is no longer prepared") {
+					err := k.activate(t.Context(), k.ChangeAsLeader, next.ID)
+					if err != nil && !errors.Is(err, replica.ErrNotLeader) && !strings.Contains(err.Error(), "is no longer prepared") {
 						t.Error(err)
 					}
 				}
 			case 8:
-				if err := k.prepare(t.Context()); err != nil && !errors.Is(err, replica.ErrNotDriver) {
+				if err := k.prepare(t.Context()); err != nil && !errors.Is(err, replica.ErrNotLeader) {
 					t.Error(err)
 				}
 			}

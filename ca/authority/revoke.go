@@ -14,7 +14,7 @@ import (
 
 // Revoke writes the actor to the audit log, then stores a revocation and returns it. If an equal one is in effect, it
 // returns that. Package revocation finds the matching certificates.
-func (a *Keeper) Revoke(ctx context.Context, r Revocation) (Revocation, error) {
+func (a *Manager) Revoke(ctx context.Context, r Revocation) (Revocation, error) {
 	c := a.config
 	r.Time = r.Time.UTC()
 	if err := r.Check(a.Document().Names(c.Domain), r.Time); err != nil {
@@ -42,7 +42,7 @@ const afterJump = "correct the clock or, if it is right, restart the server"
 // checkCutoff refuses a revocation by node or time whose cutoff may be wrongly dated. It cannot be undone, and a cutoff
 // in the future revokes every new certificate until then. A jump may be only a suspension, so it does not block the
 // revocation of one node.
-func (a *Keeper) checkCutoff(r *Revocation) error {
+func (a *Manager) checkCutoff(r *Revocation) error {
 	if r.Serial != "" || r.SPIFFEID != "" {
 		return nil
 	}
@@ -56,7 +56,7 @@ func (a *Keeper) checkCutoff(r *Revocation) error {
 }
 
 // Restore lets an identity get certificates again. Revoked certificates stay revoked.
-func (a *Keeper) Restore(ctx context.Context, actor string, id trust.ID, now time.Time) error {
+func (a *Manager) Restore(ctx context.Context, actor string, id trust.ID, now time.Time) error {
 	c := a.config
 	now = now.UTC()
 	if err := a.Clock().MaySign(); err != nil { // certificates issued until now stay revoked
@@ -77,7 +77,7 @@ var ErrMoved = errors.New("the authority document was changed concurrently")
 
 // TakeCRL allocates the next CRL number for the content c, and stores it before anything is signed with it. If seen is
 // not the newest document, it returns ErrMoved, and Document then returns a newer one.
-func (a *Keeper) TakeCRL(ctx context.Context, seen *Document, c document.CRL) error {
+func (a *Manager) TakeCRL(ctx context.Context, seen *Document, c document.CRL) error {
 	return a.ChangeQuietly(ctx, func(next *Document) error {
 		if next.Version != seen.Version+1 {
 			return ErrMoved
@@ -89,7 +89,7 @@ func (a *Keeper) TakeCRL(ctx context.Context, seen *Document, c document.CRL) er
 
 // KeepCRLs stores, by issuer ID, the last CRL of issuers whose key may become unavailable, unless another replica
 // already has.
-func (a *Keeper) KeepCRLs(ctx context.Context, crls map[string][]byte) error {
+func (a *Manager) KeepCRLs(ctx context.Context, crls map[string][]byte) error {
 	if len(crls) == 0 {
 		return nil
 	}

@@ -12,14 +12,14 @@ import (
 	"github.com/chancery-project/chancery/ca/replica"
 )
 
-// This file has the Keeper's part of a rotation. Package rotate/stages decides the next step.
+// This file has the Manager's part of a rotation. Package rotate/stages decides the next step.
 
 // Staged declares that package rotate/staged rotates the issuers by policy. Otherwise Run renews them at half of their
 // lifetime. Call it before Run.
-func (a *Keeper) Staged() { a.staged = true }
+func (a *Manager) Staged() { a.staged = true }
 
 // stateOf returns the document's state for this CA, never nil. Callers must not change it.
-func (a *Keeper) stateOf(doc *Document) *document.DomainState {
+func (a *Manager) stateOf(doc *Document) *document.DomainState {
 	if state := doc.Of(a.config.Domain); state != nil {
 		return state
 	}
@@ -29,14 +29,14 @@ func (a *Keeper) stateOf(doc *Document) *document.DomainState {
 // leftToRotation reports whether a rotation, and not reconcileIssuer, prepares the next issuer. During a root rotation
 // no issuer rotation can start, and a gate may wait longer than an issuer's lifetime, so the issuer is renewed as
 // usual.
-func (a *Keeper) leftToRotation(doc *Document) bool {
+func (a *Manager) leftToRotation(doc *Document) bool {
 	r := a.stateOf(doc).Rotation
 	return a.staged && (r == nil || r.Kind != KindRoot)
 }
 
 // isStray reports whether a prepared issuer cannot sign: it is outside its validity period, has left the plugged-in
 // files, or is under a root that a rotation has since deactivated.
-func (a *Keeper) isStray(doc *Document, x *Authority) bool {
+func (a *Manager) isStray(doc *Document, x *Authority) bool {
 	if outsideValidity(x, time.Now()) || a.leftFiles(x) {
 		return true
 	}
@@ -46,14 +46,14 @@ func (a *Keeper) isStray(doc *Document, x *Authority) bool {
 
 // leftFiles reports whether a prepared issuer, which may be nil, came from plugged-in files that have another one now.
 // A replica that never read it could neither sign its CRL nor acknowledge the document.
-func (a *Keeper) leftFiles(x *Authority) bool {
+func (a *Manager) leftFiles(x *Authority) bool {
 	set := a.pluggedFiles()
 	return x != nil && !x.HasKey() && set != nil && x.ID != CertificateID(set.Chain[0])
 }
 
 // dropStray forgets a prepared issuer that will not sign.
-func (a *Keeper) dropStray(ctx context.Context) error {
-	return a.Drive(ctx, func(next *Document) error {
+func (a *Manager) dropStray(ctx context.Context) error {
+	return a.ChangeAsLeader(ctx, func(next *Document) error {
 		x := next.Prepared(a.config.Domain)
 		if x == nil || !a.isStray(next, x) {
 			return replica.ErrUnchanged
@@ -66,13 +66,13 @@ func (a *Keeper) dropStray(ctx context.Context) error {
 // MakeSuccessors creates the target of a rotation and adds it to the document atomically: a root with an issuer, or
 // only an issuer under the existing root. Each gets a new key. An issuer that has waited for most of its lifetime is
 // replaced. It does nothing if the rotation has what it needs.
-func (a *Keeper) MakeSuccessors(ctx context.Context, rotation string) error {
+func (a *Manager) MakeSuccessors(ctx context.Context, rotation string) error {
 	doc := a.Document()
 	if !a.stateOf(doc).LacksSuccessor(rotation, time.Now()) {
 		return nil
 	}
 	err := a.makeSuccessors(ctx, doc, a.stateOf(doc).Rotation)
-	if err != nil && !errors.Is(err, replica.ErrNotDriver) && ctx.Err() == nil {
+	if err != nil && !errors.Is(err, replica.ErrNotLeader) && ctx.Err() == nil {
 		a.making.Store(&makeFailure{rotation, err}) // another replica may succeed
 		return err
 	}
@@ -86,7 +86,7 @@ type makeFailure struct {
 	err      error
 }
 
-func (a *Keeper) makeSuccessors(ctx context.Context, doc *Document, r *document.Rotation) error {
+func (a *Manager) makeSuccessors(ctx context.Context, doc *Document, r *document.Rotation) error {
 	signer, err := a.crossSigner(ctx, doc, r)
 	if err != nil {
 		return err
@@ -109,7 +109,7 @@ func (a *Keeper) makeSuccessors(ctx context.Context, doc *Document, r *document.
 
 // rootBackdate returns how far the clock may be ahead. A compromised root is replaced even then, and its successor must
 // be valid after a correction. The right time is not before the active root's creation.
-func (a *Keeper) rootBackdate(doc *Document) time.Duration {
+func (a *Manager) rootBackdate(doc *Document) time.Duration {
 	ahead := a.Clock().Doubt().Ahead
 	if root, err := doc.Active(a.config.Domain, KindRoot); err == nil {
 		if cert, err := root.X509(); err == nil {
@@ -120,16 +120,16 @@ func (a *Keeper) rootBackdate(doc *Document) time.Duration {
 }
 
 // LacksSuccessor reports whether MakeSuccessors has something to do.
-func (a *Keeper) LacksSuccessor(rotation string, now time.Time) bool {
+func (a *Manager) LacksSuccessor(rotation string, now time.Time) bool {
 	return a.stateOf(a.Document()).LacksSuccessor(rotation, now)
 }
 
 // addSuccessors checks the successors and adds them to the document. It deletes keys that no document can refer to.
-func (a *Keeper) addSuccessors(
+func (a *Manager) addSuccessors(
 	ctx context.Context, was *document.Rotation, root, issuer *document.Made, cross *document.CrossSigned,
 ) error {
 	td, tried := a.config.Domain, false
-	err := a.Drive(ctx, func(next *Document) error {
+	err := a.ChangeAsLeader(ctx, func(next *Document) error {
 		state := next.State(td)
 		r := state.Rotation
 		if r == nil || r.ToRoot != was.ToRoot || r.ToIssuer != was.ToIssuer ||
@@ -164,19 +164,19 @@ func (a *Keeper) addSuccessors(
 	return err
 }
 
-func (a *Keeper) underOtherRoot(doc *Document, issuer *x509.Certificate) bool {
+func (a *Manager) underOtherRoot(doc *Document, issuer *x509.Certificate) bool {
 	root, err := doc.Active(a.config.Domain, KindRoot)
 	return err != nil || document.RootOf([]*x509.Certificate{issuer}) != root.ID
 }
 
 // deleteUnusedKeys deletes generated keys that were never stored in the document.
-func (a *Keeper) deleteUnusedKeys(ctx context.Context, made ...Key) {
+func (a *Manager) deleteUnusedKeys(ctx context.Context, made ...Key) {
 	DropKeys(ctx, a.config.Keys, a.config.Logger, made...)
 }
 
 // Rotatable returns an error, with the alternative, if this server cannot rotate the issuer under the same root. Every
 // root can be rotated.
-func (a *Keeper) Rotatable(kind document.AuthorityKind) error {
+func (a *Manager) Rotatable(kind document.AuthorityKind) error {
 	if kind == KindRoot {
 		return nil
 	}
@@ -188,7 +188,7 @@ func (a *Keeper) Rotatable(kind document.AuthorityKind) error {
 }
 
 // bounded caps an issuer if the store has not confirmed the document; see Issuers.Bounded.
-func (a *Keeper) bounded(i *ca.Issuer, now time.Time) (*ca.Issuer, error) {
+func (a *Manager) bounded(i *ca.Issuer, now time.Time) (*ca.Issuer, error) {
 	confirmed, _ := a.Fresh()
 	return a.held.Bounded(i, a.stateOf(a.Document()), confirmed, now)
 }

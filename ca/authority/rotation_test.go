@@ -15,7 +15,7 @@ import (
 )
 
 // rotating puts a rotation that begins into the document, as package rotate/stages does.
-func rotating(t *testing.T, k *Keeper, kind document.AuthorityKind) {
+func rotating(t *testing.T, k *Manager, kind document.AuthorityKind) {
 	t.Helper()
 	err := k.Change(t.Context(), func(next *Document) error {
 		from, err := next.Active(k.config.Domain, KindIssuer)

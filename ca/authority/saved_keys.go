@@ -58,7 +58,7 @@ func (c Config) worthSaving(doc *Document) (all []*Authority) {
 }
 
 // openSavedKeys caches the document's issuers whose keys were saved.
-func (a *Keeper) openSavedKeys() error {
+func (a *Manager) openSavedKeys() error {
 	doc := a.Document()
 	saved, err := a.config.usableSavedKeys(doc)
 	for x, key := range saved {
@@ -72,7 +72,7 @@ func (a *Keeper) openSavedKeys() error {
 }
 
 // keepPlugged caches an issuer whose key came from a directory.
-func (a *Keeper) keepPlugged(use KeyedIssuer, dir string) {
+func (a *Manager) keepPlugged(use KeyedIssuer, dir string) {
 	a.saver.dirs.Store(use.SKI(), dir)
 	a.held.Keep(use)
 }
@@ -124,7 +124,7 @@ func (c Config) readSavedKeys() (saved []savedKey, err error) {
 	return saved, err
 }
 
-// keySaver is what a Keeper remembers about the file.
+// keySaver is what a Manager remembers about the file.
 type keySaver struct {
 	dirs sync.Map // by issuer ID, the directory that had its key
 
@@ -136,7 +136,7 @@ type keySaver struct {
 
 // saveKeys brings the file up to date, or removes it. A crash leaves the old or the new file, and the next start
 // ignores the keys in it that the document does not need.
-func (a *Keeper) saveKeys() {
+func (a *Manager) saveKeys() {
 	c, s := a.config, &a.saver
 	if c.SavedKeys == "" {
 		return
@@ -161,7 +161,7 @@ func (a *Keeper) saveKeys() {
 	s.started, s.ids, s.err = true, ids, err
 }
 
-func (a *Keeper) writeSavedKeys(held []savedKey) error {
+func (a *Manager) writeSavedKeys(held []savedKey) error {
 	c := a.config
 	if len(held) == 0 {
 		if err := os.Remove(c.SavedKeys); !errors.Is(err, fs.ErrNotExist) {
@@ -184,7 +184,7 @@ func (a *Keeper) writeSavedKeys(held []savedKey) error {
 }
 
 // SavedKeysError returns why the file that Config.SavedKeys names is out of date, or nil.
-func (a *Keeper) SavedKeysError() error {
+func (a *Manager) SavedKeysError() error {
 	a.saver.mu.Lock()
 	defer a.saver.mu.Unlock()
 	return a.saver.err

@@ -31,7 +31,7 @@ type ExternalRoot struct {
 }
 
 // ExternalRoots returns the roots that need imported issuers: the new root of a rotation first, then the active one.
-func (a *Keeper) ExternalRoots() (all []ExternalRoot) {
+func (a *Manager) ExternalRoots() (all []ExternalRoot) {
 	doc := a.Document()
 	state, present := a.stateOf(doc), doc.Present(a.config.Domain)
 	add := func(root, issuer *Authority, successor, unused bool) {
@@ -77,7 +77,7 @@ func pendingRoot(state *document.DomainState) *Authority {
 }
 
 // filesUnder returns the plugged-in files if their issuer is under a root, and otherwise nil.
-func (a *Keeper) filesUnder(root string) *files.Set {
+func (a *Manager) filesUnder(root string) *files.Set {
 	if set := a.pluggedFiles(); set != nil && FilesRootID(set) == root {
 		return set
 	}
@@ -85,7 +85,7 @@ func (a *Keeper) filesUnder(root string) *files.Set {
 }
 
 // UsesFiles reports whether the plugged-in files supply the issuers under the active root.
-func (a *Keeper) UsesFiles() bool {
+func (a *Manager) UsesFiles() bool {
 	if a.config.Plugged == nil {
 		return false
 	}
@@ -95,7 +95,7 @@ func (a *Keeper) UsesFiles() bool {
 }
 
 // FilesRoots returns the roots that are in the plugged-in files now, even if the files were rejected.
-func (a *Keeper) FilesRoots() []*x509.Certificate {
+func (a *Manager) FilesRoots() []*x509.Certificate {
 	if p := a.config.Plugged; p != nil {
 		if set, err := files.Read(p.Dir, p.Layout); err == nil {
 			return set.Roots
@@ -106,7 +106,7 @@ func (a *Keeper) FilesRoots() []*x509.Certificate {
 
 // HoldsRootKey reports whether the active root's key is on this server: it was generated, or the root itself is
 // plugged in. Generating the next root then does not move a root key to a less protected place.
-func (a *Keeper) HoldsRootKey() bool {
+func (a *Manager) HoldsRootKey() bool {
 	doc := a.Document()
 	root, err := doc.Active(a.config.Domain, KindRoot)
 	if err != nil || root.HasKey() {
@@ -118,7 +118,7 @@ func (a *Keeper) HoldsRootKey() bool {
 
 // IsNewRoot reports whether a rotation could accept a root that a source offers. It is false for the roots in use, and
 // for those that were tainted or that a finished rotation removed.
-func (a *Keeper) IsNewRoot(root *x509.Certificate) bool {
+func (a *Manager) IsNewRoot(root *x509.Certificate) bool {
 	state, id := a.stateOf(a.Document()), pki.ID(root)
 	if have := state.Get(KindRoot, id); have != nil {
 		return have.State == StateRetiring && state.Rotation == nil
@@ -146,7 +146,7 @@ func checkIssuerRotation(d *document.Document, td trust.Domain, plugged string, 
 }
 
 // FilesPath returns the path from the issuer in the plugged-in files to a root, or nil if they have another root.
-func (a *Keeper) FilesPath(root *x509.Certificate) []*x509.Certificate {
+func (a *Manager) FilesPath(root *x509.Certificate) []*x509.Certificate {
 	set := a.filesUnder(pki.ID(root))
 	if set == nil {
 		return nil

@@ -24,7 +24,7 @@ type cas = []*pkitest.CA
 
 // existing is a keeper with plugged-in files.
 type existing struct {
-	*Keeper
+	*Manager
 	t *testing.T
 	c Config
 }
@@ -42,7 +42,7 @@ func adoptExisting(t *testing.T, chain cas, roots ...*pkitest.CA) *existing {
 	if _, err := Init(t.Context(), e.c, "test"); err != nil {
 		t.Fatal(err)
 	}
-	e.Keeper = driving(t, e.c)
+	e.Manager = driving(t, e.c)
 	return e
 }
 
@@ -179,7 +179,7 @@ func TestOlderDocumentsWithPluggedInFiles(t *testing.T) {
 			if err := e.c.Store.Create(t.Context(), 1, pkitest.Must(doc.Encode(e.c.Sealer))); err != nil {
 				t.Fatal(err)
 			}
-			e.Keeper = driving(t, e.c)
+			e.Manager = driving(t, e.c)
 			e.Mind(t.Context())
 			e.expect(c.sent, c.after...)
 			if err := e.FilesError(); err != nil {
@@ -213,7 +213,7 @@ func TestImportUnderSeveralRootsAndARenewedOne(t *testing.T) {
 		if err := Import(t.Context(), e.c, "test", []*x509.Certificate{issuer.Cert, top.Cert, middle.Cert}); err != nil {
 			t.Fatal(err)
 		}
-		e.Keeper = open(t, e.c)
+		e.Manager = open(t, e.c)
 		e.expect(cas{issuer, middle}, top, spare)
 	}
 }

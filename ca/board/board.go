@@ -101,10 +101,10 @@ type Board struct {
 
 // other is what is known of another replica's note.
 type other struct {
-	sum     [sha256.Size]byte // of the stored bytes; zero if the note is missing
-	note    *Note             // the last good one; nil: none yet
-	raw     []byte            // its stored bytes
-	trouble string            // why the stored note is rejected, if it is
+	sum       [sha256.Size]byte // of the stored bytes; zero if the note is missing
+	note      *Note             // the last good one; nil: none yet
+	raw       []byte            // its stored bytes
+	rejection string            // why the stored note is rejected, if it is
 }
 
 // Open returns a Board. It does not access the store.
@@ -236,14 +236,14 @@ func (b *Board) Fresh() (read time.Time, why error) {
 	return b.read, errors.Join(b.failing[:]...)
 }
 
-// Trouble returns, by replica, why its stored note is rejected. Its previous note stays in effect.
-func (b *Board) Trouble() map[string]string {
+// Rejections returns, by replica, why its stored note is rejected. Its previous note stays in effect.
+func (b *Board) Rejections() map[string]string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	out := map[string]string{}
 	for name, o := range b.others {
-		if o.trouble != "" {
-			out[name] = o.trouble
+		if o.rejection != "" {
+			out[name] = o.rejection
 		}
 	}
 	return out
@@ -417,7 +417,7 @@ func (b *Board) take(all map[string][]byte, asked time.Time) {
 			delete(b.others, name)
 		}
 		if o.sum != [sha256.Size]byte{} {
-			o.sum, o.trouble = [sha256.Size]byte{}, "it is missing from the store"
+			o.sum, o.rejection = [sha256.Size]byte{}, "it is missing from the store"
 			anew = true
 		}
 	}
@@ -447,14 +447,14 @@ func (b *Board) adopt(name string, o *other, raw []byte) {
 	if err == nil && o.note != nil && n.Instance == o.note.Instance && n.Sequence < o.note.Sequence {
 		err = errors.New("it is older than one read earlier: it was rolled back")
 	}
-	before := o.trouble
+	before := o.rejection
 	if err == nil {
-		o.note, o.raw, o.trouble = n, raw, ""
+		o.note, o.raw, o.rejection = n, raw, ""
 		return
 	}
-	o.trouble = err.Error()
-	if o.trouble != before {
-		b.config.Logger.Error("rejected the status record of another replica", "replica", name, "reason", o.trouble)
+	o.rejection = err.Error()
+	if o.rejection != before {
+		b.config.Logger.Error("rejected the status record of another replica", "replica", name, "reason", o.rejection)
 	}
 }
 

@@ -135,8 +135,8 @@ func TestD13NotesReachAll(t *testing.T) {
 			if len(all) != 2 || all[0].Replica != "a" || all[0].LogID != 5 || all[0].Resolved != 8 || len(all[0].Revoked) != 3 || all[0].Format != 2 {
 				t.Errorf("%s has %+v", b.Replica(), all)
 			}
-			if err := b.Err(); err != nil || len(b.Trouble()) > 0 {
-				t.Error(err, b.Trouble())
+			if err := b.Err(); err != nil || len(b.Rejections()) > 0 {
+				t.Error(err, b.Rejections())
 			}
 		}
 	})
@@ -288,26 +288,26 @@ func TestD2NotesOutliveTheirReplica(t *testing.T) {
 		a.Own(func(n *Note) { n.Revoked, n.Checkpoint = many(5, 1), "last words" })
 		stop() // what was not written yet is, at the end
 		sleep(2 * time.Second)
-		knows := func(what, trouble string) {
+		knows := func(what, rejection string) {
 			t.Helper()
 			sleep(2 * time.Second)
 			if all := b.Others(); len(all) != 1 || len(all[0].Revoked) != 5 || all[0].Checkpoint != "last words" {
 				t.Errorf("%s: got %+v", what, all)
 			}
-			if got := b.Trouble()["a"]; (got != "") != (trouble != "") || !strings.Contains(got, trouble) {
-				t.Errorf("%s: it says %q; want %q", what, got, trouble)
+			if got := b.Rejections()["a"]; (got != "") != (rejection != "") || !strings.Contains(got, rejection) {
+				t.Errorf("%s: it says %q; want %q", what, got, rejection)
 			}
 		}
 		knows("the replica ended", "")
 		good := must(y.shop.SQLite.Notes(y.ctx))["a"]
 		for _, c := range []struct {
-			what, trouble string
-			data          []byte
+			what, rejection string
+			data            []byte
 		}{{"put back", "older", old}, {"spoilt", "modified", append([]byte{1}, good...)}, {"another's", "modified", must(y.shop.SQLite.Notes(y.ctx))["b"]}, {"good again", "", good}} {
 			if err := y.shop.SQLite.PutNote(y.ctx, "a", c.data); err != nil {
 				t.Fatal(err)
 			}
-			knows(c.what, c.trouble)
+			knows(c.what, c.rejection)
 		}
 		if err := y.shop.DropNote(y.ctx, "a"); err != nil {
 			t.Fatal(err)
@@ -317,8 +317,8 @@ func TestD2NotesOutliveTheirReplica(t *testing.T) {
 		again.Own(func(n *Note) { n.Resolved = 4 })
 		stop = y.run(again)
 		sleep(2 * time.Second)
-		if all := b.Others(); len(all) != 1 || all[0].Resolved != 4 || len(b.Trouble()) > 0 {
-			t.Errorf("got %+v, %v", all, b.Trouble())
+		if all := b.Others(); len(all) != 1 || all[0].Resolved != 4 || len(b.Rejections()) > 0 {
+			t.Errorf("got %+v, %v", all, b.Rejections())
 		}
 		stop()
 		b.Keep(func(name string) bool { return name != "a" })
@@ -347,8 +347,8 @@ func TestStrangersNotes(t *testing.T) {
 			}
 		}
 		sleep(2 * time.Second)
-		if len(b.Others()) != 0 || len(b.Trouble()) != 2 {
-			t.Errorf("%v, %v", b.Others(), b.Trouble())
+		if len(b.Others()) != 0 || len(b.Rejections()) != 2 {
+			t.Errorf("%v, %v", b.Others(), b.Rejections())
 		}
 		for _, name := range []string{"x", "y"} {
 			if err := y.shop.DropNote(y.ctx, name); err != nil {
@@ -356,8 +356,8 @@ func TestStrangersNotes(t *testing.T) {
 			}
 		}
 		sleep(2 * time.Second)
-		if len(b.Trouble()) != 0 {
-			t.Error(b.Trouble())
+		if len(b.Rejections()) != 0 {
+			t.Error(b.Rejections())
 		}
 	})
 }

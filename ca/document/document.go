@@ -39,7 +39,7 @@ type Document struct {
 	Before []string `json:"before,omitempty"`
 	// By names the replica and process that wrote this version, so that no two write the same bytes.
 	By       string  `json:"by,omitempty"`
-	Driver   *Driver `json:"driver,omitempty"`   // the leader; nil before the first term
+	Driver   *Leader `json:"driver,omitempty"`   // the leader; nil before the first term
 	Imported *Import `json:"imported,omitempty"` // the last restore
 	// Foreign holds the bundles of federated trust domains, by name.
 	Foreign map[string]*FederatedDomain `json:"foreign,omitempty"`

@@ -17,8 +17,8 @@ import (
 // keeps the name of its first trust domain forever, because sealed keys, status records and high-water marks are bound
 // to that name. The config may name any of its domains.
 
-// MaxForeign limits the federated trust domains that a decoded document may have.
-const MaxForeign = 128
+// MaxFederated limits the federated trust domains that a decoded document may have.
+const MaxFederated = 128
 
 // Line returns the key of the lineage that contains a trust domain.
 func (d *Document) Line(td trust.Domain) (key trust.Domain, ok bool) {
@@ -239,8 +239,8 @@ func (d *Document) checkLineages() error {
 			taken[name] = key
 		}
 	}
-	if len(d.Foreign) > MaxForeign {
-		return fmt.Errorf("it has bundles of %d federated trust domains; the limit is %d", len(d.Foreign), MaxForeign)
+	if len(d.Foreign) > MaxFederated {
+		return fmt.Errorf("it has bundles of %d federated trust domains; the limit is %d", len(d.Foreign), MaxFederated)
 	}
 	for _, name := range slices.Sorted(maps.Keys(d.Foreign)) {
 		if _, err := trust.ParseDomain(name); err != nil {
@@ -318,7 +318,7 @@ func (d *Document) Bundle(td trust.Domain) (*trust.Bundle, error) {
 	if err != nil {
 		return nil, err
 	}
-	var kin []*trust.Bundle
+	var migrationBundles []*trust.Bundle
 	for of, theirs := range roots {
 		if of == present {
 			continue
@@ -327,10 +327,10 @@ func (d *Document) Bundle(td trust.Domain) (*trust.Bundle, error) {
 		if err != nil {
 			return nil, err
 		}
-		kin = append(kin, b)
+		migrationBundles = append(migrationBundles, b)
 	}
-	if len(kin) == 0 {
+	if len(migrationBundles) == 0 {
 		return own, nil
 	}
-	return own.WithKin(kin...)
+	return own.WithMigrationBundles(migrationBundles...)
 }

@@ -49,7 +49,7 @@ func migrating(t *testing.T, phase Phase) (*Document, *keys.Sealer) {
 func TestD10AMigrationHasTwoRootsThatAreNotShared(t *testing.T) {
 	d, sealer := migrating(t, PhaseIssue)
 	to := domain("new.example")
-	check := func(of trust.Domain, kin string, roots int) {
+	check := func(of trust.Domain, migrationBundles string, roots int) {
 		t.Helper()
 		for _, by := range []trust.Domain{td, to} {
 			b, err := d.Bundle(by)
@@ -57,10 +57,10 @@ func TestD10AMigrationHasTwoRootsThatAreNotShared(t *testing.T) {
 				t.Fatal(err)
 			}
 			var names []string
-			for _, k := range b.Kin() {
+			for _, k := range b.MigrationBundles() {
 				names = append(names, fmt.Sprintf("%s/%d", k.Domain(), len(k.Roots())))
 			}
-			if b.Domain() != of || len(b.Roots()) != roots || strings.Join(names, " ") != kin || b.Generation() != d.State(td).Generation {
+			if b.Domain() != of || len(b.Roots()) != roots || strings.Join(names, " ") != migrationBundles || b.Generation() != d.State(td).Generation {
 				t.Errorf("by %s: bundle of %s with %d roots, kin %v, generation %d", by, b.Domain(), len(b.Roots()), names, b.Generation())
 			}
 		}
@@ -252,7 +252,7 @@ func TestOddLinesAreRefused(t *testing.T) {
 		"cannot both be federated and belong to": func(d *Document, _ *DomainState) { d.Foreign = map[string]*FederatedDomain{"new.example": {}} },
 		"null for federated":                     func(d *Document, _ *DomainState) { d.Foreign = map[string]*FederatedDomain{"partner": nil} },
 		"federated trust domain":                 func(d *Document, _ *DomainState) { d.Foreign = map[string]*FederatedDomain{"Partner": {}} },
-		"129 federated trust domains":            func(d *Document, _ *DomainState) { d.Foreign = strangers(MaxForeign + 1) },
+		"129 federated trust domains":            func(d *Document, _ *DomainState) { d.Foreign = strangers(MaxFederated + 1) },
 		"the migration's source trust domain": func(_ *Document, s *DomainState) {
 			s.Past = []PastRotation{{Rotation: Rotation{Migration: &Migration{}}}}
 		},

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// Driver is the leader. Its term is a fencing token that grows with each change of leadership.
-type Driver struct {
+// Leader is the leader. Its term is a fencing token that grows with each change of leadership.
+type Leader struct {
 	Replica string `json:"replica"`
 	Term    uint64 `json:"term"`
 }

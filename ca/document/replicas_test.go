@@ -62,7 +62,7 @@ func TestD9ReissueIsAboveAllThatWasSeen(t *testing.T) {
 	d := New()
 	d.Version = 57
 	d.State(td).CRLNumber, d.State(td).Generation = 900, 3
-	d.Driver = &Driver{"a", 4}
+	d.Driver = &Leader{"a", 4}
 	var seen, sequenceText, generation uint64
 	for i := range 3 {
 		n := must(d.Reissue(seen)) // the same backup each time

@@ -198,7 +198,7 @@ func MakeDirs(path string) error {
 func MakeDirsUnsynced(path string) error { return makeDirs(path, func(string) error { return nil }) }
 
 func makeDirs(path string, then func(made string) error) error {
-	if err := sys.CheckDirectory(path); path != "" && (err == nil || errors.Is(err, sys.ErrForeignLink)) {
+	if err := sys.CheckDirectory(path); path != "" && (err == nil || errors.Is(err, sys.ErrOtherUsersLink)) {
 		return err
 	}
 	if up := filepath.Dir(path); up != path {

@@ -32,7 +32,7 @@ func TestRootFollowsNoLinkOfAnotherUser(t *testing.T) {
 		durable.RenameFree("home/dir/file", "home/new"), durable.LinkFile("home/dir/file", "home/new"),
 		durable.SyncDirectory("home/dir"),
 	} {
-		if !errors.Is(err, sys.ErrForeignLink) {
+		if !errors.Is(err, sys.ErrOtherUsersLink) {
 			t.Errorf("operation %d: %v", i, err)
 		}
 	}

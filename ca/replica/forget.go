@@ -53,7 +53,7 @@ func (h *Hold) DropDead(ctx context.Context, now time.Time) {
 		return
 	}
 	var gone []string
-	err := h.Drive(ctx, func(next *document.Document) error {
+	err := h.ChangeAsLeader(ctx, func(next *document.Document) error {
 		gone = next.DropDead(now)
 		return nil
 	})

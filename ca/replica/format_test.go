@@ -36,7 +36,7 @@ func TestNoChangeRaisesTheFormatByAccident(t *testing.T) {
 	h := w.open(w.config("a"))
 	h.TakeLease(t.Context())
 	for path, change := range map[string]func(context.Context, func(*document.Document) error) error{
-		"Change": h.Change, "ChangeQuietly": h.ChangeQuietly, "Drive": h.Drive,
+		"Change": h.Change, "ChangeQuietly": h.ChangeQuietly, "Drive": h.ChangeAsLeader,
 		"offline": func(ctx context.Context, f func(*document.Document) error) error {
 			return Change(ctx, w.store, w.sealer, f)
 		},

@@ -66,7 +66,7 @@ func TestStoreThatHangs(t *testing.T) {
 		var wg sync.WaitGroup
 		wg.Go(func() { h.Run(ctx) })
 		time.Sleep(time.Minute)
-		if !h.Drives() {
+		if !h.IsLeader() {
 			t.Fatal("it does not drive")
 		}
 		s.hangs.Store(true)
@@ -86,7 +86,7 @@ func TestStoreThatHangs(t *testing.T) {
 			now := time.Now()
 			h.Document()
 			h.Fresh()
-			h.Drives()
+			h.IsLeader()
 			h.Mark()
 			if err := h.Err(); err != nil {
 				t.Errorf("a store that hangs is no reason not to serve: %v", err)
@@ -95,7 +95,7 @@ func TestStoreThatHangs(t *testing.T) {
 				t.Error("who only looks waits for the store")
 			}
 		}
-		if time.Sleep(loadTimeout + writeTimeout - 11*time.Second); h.Drives() { // the next change is on its way
+		if time.Sleep(loadTimeout + writeTimeout - 11*time.Second); h.IsLeader() { // the next change is on its way
 			t.Error("it drives without a lease")
 		}
 		if _, why := h.Fresh(); !errors.Is(why, context.DeadlineExceeded) {

@@ -45,8 +45,8 @@ var (
 	// ErrUnchanged is returned by a change function that has nothing to change. Nothing is written, and Change
 	// succeeds if the store confirms the document.
 	ErrUnchanged = errors.New("nothing to change")
-	// ErrNotDriver means that another replica, or none, is the leader.
-	ErrNotDriver = errors.New("this replica is not the leader")
+	// ErrNotLeader means that another replica, or none, is the leader.
+	ErrNotLeader = errors.New("this replica is not the leader")
 	// ErrRolledBack means that the stored document is older than one seen before, or from a different history.
 	ErrRolledBack = errors.New("the authority document was rolled back or replaced")
 	// ErrSuperseded means that the stored document is from a later restore or recovery, and that this replica cannot
@@ -87,12 +87,12 @@ type Hold struct {
 	changed  chan struct{} // see Changed
 	wake     chan struct{} // see Wake
 	reported chan struct{} // the store has reported a change of the document; see Watch
-	driving  chan struct{} // see Driving
+	elected  chan struct{} // see Elected
 	adopted  notify.Signal // see NextDocument
 	waiting  sync.Map      // the format that each piece of work needs; see Waiting
 
 	clock *clock.Monitor // see UseClock
-	unfit func() error   // see OnDrive
+	unfit func() error   // see SetLeaderCheck
 	term  uint64         // this process's last term as leader, or 0; owned by TakeLease
 	rest  time.Time      // no attempt to lead before this time; owned by TakeLease
 
@@ -124,7 +124,7 @@ func Open(ctx context.Context, c Config) (*Hold, error) {
 	}
 	h := &Hold{
 		config: c, by: fmt.Sprintf("%s %08x", c.Name, rand.Uint32()), changed: make(chan struct{}, 1),
-		wake: make(chan struct{}, 1), driving: make(chan struct{}, 1), lock: make(chan struct{}, 1),
+		wake: make(chan struct{}, 1), elected: make(chan struct{}, 1), lock: make(chan struct{}, 1),
 		reported: make(chan struct{}, 1),
 	}
 	data, version, err := c.Store.Load(ctx)

@@ -23,7 +23,7 @@ func TestPausedDriverThatWakesWritesNothing(t *testing.T) {
 				if !a.TakeLease(t.Context()) || b.TakeLease(t.Context()) {
 					t.Fatal("the first one should drive")
 				}
-				if err := a.Drive(t.Context(), count); err != nil {
+				if err := a.ChangeAsLeader(t.Context(), count); err != nil {
 					t.Fatal(err)
 				}
 				time.Sleep(leaseLife + time.Second) // a is paused
@@ -35,7 +35,7 @@ func TestPausedDriverThatWakesWritesNothing(t *testing.T) {
 				if !b.TakeLease(t.Context()) {
 					t.Fatal("nobody drives")
 				}
-				if err := b.Drive(t.Context(), count); err != nil {
+				if err := b.ChangeAsLeader(t.Context(), count); err != nil {
 					t.Fatal(err)
 				}
 				before, _ := w.stored()
@@ -43,17 +43,17 @@ func TestPausedDriverThatWakesWritesNothing(t *testing.T) {
 					t.Fatal("the paused one knows of what happened")
 				}
 				for range 2 {
-					if err := a.Drive(t.Context(), count); !errors.Is(err, ErrNotDriver) {
+					if err := a.ChangeAsLeader(t.Context(), count); !errors.Is(err, ErrNotLeader) {
 						t.Errorf("the paused one wrote: %v", err)
 					}
 				}
-				if after, _ := w.stored(); after.Version != before.Version || a.Drives() || *after.Driver != (document.Driver{Replica: "b", Term: 2}) {
-					t.Errorf("version %d became %d, driver %+v; a believes that it drives: %v", before.Version, after.Version, after.Driver, a.Drives())
+				if after, _ := w.stored(); after.Version != before.Version || a.IsLeader() || *after.Driver != (document.Leader{Replica: "b", Term: 2}) {
+					t.Errorf("version %d became %d, driver %+v; a believes that it drives: %v", before.Version, after.Version, after.Driver, a.IsLeader())
 				}
 				if clockStood && a.Document().Version != before.Version {
 					t.Error("it did not learn by the conflict")
 				}
-				if !b.Drives() || a.TakeLease(t.Context()) {
+				if !b.IsLeader() || a.TakeLease(t.Context()) {
 					t.Error("the lease went back")
 				}
 			})
@@ -72,10 +72,10 @@ func TestPausedBeforeItsTerm(t *testing.T) {
 		if !b.TakeLease(t.Context()) {
 			t.Fatal("nobody drives")
 		}
-		if err := a.beginTerm(t.Context(), until); !errors.Is(err, ErrNotDriver) {
+		if err := a.beginTerm(t.Context(), until); !errors.Is(err, ErrNotLeader) {
 			t.Errorf("got %v", err)
 		}
-		if doc, _ := w.stored(); doc.Driver.Replica != "b" || !b.Drives() {
+		if doc, _ := w.stored(); doc.Driver.Replica != "b" || !b.IsLeader() {
 			t.Errorf("driver %+v", doc.Driver)
 		}
 	})
@@ -97,9 +97,9 @@ func TestLeaseGoesOn(t *testing.T) {
 		driver := func() (one *Hold) {
 			t.Helper()
 			for _, h := range holds {
-				if h.Drives() && one != nil {
+				if h.IsLeader() && one != nil {
 					t.Fatalf("%s and %s drive", h.Replica(), one.Replica())
-				} else if h.Drives() {
+				} else if h.IsLeader() {
 					one = h
 				}
 			}
@@ -113,7 +113,7 @@ func TestLeaseGoesOn(t *testing.T) {
 			t.Errorf("%s drives", first.Replica())
 		}
 		select {
-		case <-first.Driving():
+		case <-first.Elected():
 		default:
 			t.Error("it is not told that it drives")
 		}
@@ -151,10 +151,10 @@ func TestSameReplicaAgain(t *testing.T) {
 	if !after.TakeLease(t.Context()) {
 		t.Fatal("it does not drive")
 	}
-	if err := before.Drive(t.Context(), count); !errors.Is(err, ErrNotDriver) {
+	if err := before.ChangeAsLeader(t.Context(), count); !errors.Is(err, ErrNotLeader) {
 		t.Errorf("got %v", err)
 	}
-	if err := after.Drive(t.Context(), count); err != nil {
+	if err := after.ChangeAsLeader(t.Context(), count); err != nil {
 		t.Error(err)
 	}
 }
@@ -176,7 +176,7 @@ func TestTwoUnderOneNameDoNotTakeTurns(t *testing.T) {
 		if doc.Driver.Term > 6 {
 			t.Errorf("in ten minutes they took %d terms", doc.Driver.Term)
 		}
-		if before.Drives() && after.Drives() {
+		if before.IsLeader() && after.IsLeader() {
 			t.Error("both drive")
 		}
 		cancel()
@@ -191,7 +191,7 @@ func TestDriverThatCannotLeavesItToOthers(t *testing.T) {
 		w := newWorld(t)
 		a, b := w.open(w.config("a")), w.open(w.config("b"))
 		var broken atomic.Bool
-		a.OnDrive(func() error {
+		a.SetLeaderCheck(func() error {
 			if broken.Load() {
 				return errors.New("its key cannot be opened")
 			}
@@ -201,7 +201,7 @@ func TestDriverThatCannotLeavesItToOthers(t *testing.T) {
 		var wg sync.WaitGroup
 		wg.Go(func() { a.Run(ctx) })
 		time.Sleep(time.Minute)
-		if !a.Drives() {
+		if !a.IsLeader() {
 			t.Fatal("it does not drive")
 		}
 		before, _ := w.stored()
@@ -214,12 +214,12 @@ func TestDriverThatCannotLeavesItToOthers(t *testing.T) {
 		}
 		wg.Go(func() { b.Run(ctx) })
 		time.Sleep(standBack + 2*leaseEvery)
-		if !b.Drives() || a.Drives() {
-			t.Errorf("a, which cannot, drives: %v; b, which can: %v", a.Drives(), b.Drives())
+		if !b.IsLeader() || a.IsLeader() {
+			t.Errorf("a, which cannot, drives: %v; b, which can: %v", a.IsLeader(), b.IsLeader())
 		}
 		broken.Store(false)
 		time.Sleep(2 * standBack)
-		if !b.Drives() || a.Drives() {
+		if !b.IsLeader() || a.IsLeader() {
 			t.Error("the lease went back though its holder lives")
 		}
 		cancel()
@@ -231,7 +231,7 @@ func TestDriverThatCannotLeavesItToOthers(t *testing.T) {
 func TestAloneItDrivesWhateverIsWrong(t *testing.T) {
 	w := newWorld(t)
 	h := w.open(w.config("a"))
-	h.OnDrive(func() error { return errors.New("its key cannot be opened") })
+	h.SetLeaderCheck(func() error { return errors.New("its key cannot be opened") })
 	for range 3 {
 		if !h.TakeLease(t.Context()) {
 			t.Fatal("it does not drive")
@@ -275,7 +275,7 @@ func TestReplicaThatCannotChangeTheDocumentHoldsNoLease(t *testing.T) {
 				b.giveUp(ctx)
 				st.set(func() { st.load, st.replace = nil, nil })
 				time.Sleep(2 * leaseEvery)
-				if !a.Drives() {
+				if !a.IsLeader() {
 					t.Error("it does not lead after the fault")
 				}
 			})

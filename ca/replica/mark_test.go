@@ -115,12 +115,12 @@ func TestD9WhoIsBehindDoesNotDrive(t *testing.T) {
 		t.Fatal("nobody drives")
 	}
 	_, old := w.stored()
-	if err := a.Drive(t.Context(), count); err != nil {
+	if err := a.ChangeAsLeader(t.Context(), count); err != nil {
 		t.Fatal(err)
 	}
 	st.to(old, a.Document().Version-1)
 	a.Follow(t.Context())
-	if a.TakeLease(t.Context()) || a.Drives() {
+	if a.TakeLease(t.Context()) || a.IsLeader() {
 		t.Error("it drives on")
 	}
 	st.to(nil, 0)

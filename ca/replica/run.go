@@ -112,33 +112,33 @@ func (h *Hold) Follow(ctx context.Context) {
 	}
 }
 
-// Driving is signaled when this replica becomes the leader.
-func (h *Hold) Driving() <-chan struct{} { return h.driving }
+// Elected is signaled when this replica becomes the leader.
+func (h *Hold) Elected() <-chan struct{} { return h.elected }
 
-// Drives reports whether this replica is the leader. Drive checks that again for each change.
-func (h *Hold) Drives() bool { return h.mayDrive(h.Document()) == nil }
+// IsLeader reports whether this replica is the leader. ChangeAsLeader checks that again for each change.
+func (h *Hold) IsLeader() bool { return h.checkLeader(h.Document()) == nil }
 
-func (h *Hold) mayDrive(d *document.Document) error {
+func (h *Hold) checkLeader(d *document.Document) error {
 	l := h.lease.Load()
 	switch {
 	case d.Driver == nil || l == nil || l.term == 0:
-		return ErrNotDriver
-	case *d.Driver != document.Driver{Replica: h.config.Name, Term: l.term}:
-		return fmt.Errorf("%w: the leader is %s", ErrNotDriver, d.Driver.Replica)
+		return ErrNotLeader
+	case *d.Driver != document.Leader{Replica: h.config.Name, Term: l.term}:
+		return fmt.Errorf("%w: the leader is %s", ErrNotLeader, d.Driver.Replica)
 	case !time.Now().Before(l.until):
-		return ErrNotDriver
+		return ErrNotLeader
 	}
 	if err := h.clock.MayLead(); err != nil {
-		return fmt.Errorf("%w: %w", ErrNotDriver, err)
+		return fmt.Errorf("%w: %w", ErrNotLeader, err)
 	}
 	return nil
 }
 
-// Drive is like Change, for changes that only the leader may make. It returns ErrNotDriver unless this replica has the
+// ChangeAsLeader is like Change, for changes that only the leader may make. It returns ErrNotLeader unless this replica has the
 // lease and the document names it as leader.
-func (h *Hold) Drive(ctx context.Context, f func(next *document.Document) error) error {
+func (h *Hold) ChangeAsLeader(ctx context.Context, f func(next *document.Document) error) error {
 	return h.Change(ctx, func(next *document.Document) error {
-		if err := h.mayDrive(next); err != nil {
+		if err := h.checkLeader(next); err != nil {
 			return err
 		}
 		return f(next)
@@ -159,9 +159,9 @@ func (h *Hold) keepLease(ctx context.Context) {
 	}
 }
 
-// OnDrive sets a function that returns an error if this replica cannot act as leader, for example because a key does
+// SetLeaderCheck sets a function that returns an error if this replica cannot act as leader, for example because a key does
 // not open. It then leaves the lease to other replicas for a while, if there are any. Call it before Run.
-func (h *Hold) OnDrive(unfit func() error) { h.unfit = unfit }
+func (h *Hold) SetLeaderCheck(unfit func() error) { h.unfit = unfit }
 
 // TakeLease tries once to acquire or renew the lease, and reports whether this replica is the leader. Run calls it
 // periodically.
@@ -186,7 +186,7 @@ func (h *Hold) TakeLease(ctx context.Context) bool {
 	switch {
 	case err != nil: // the lease expires on its own
 		h.config.Logger.Debug("failed to acquire the lease", "reason", err.Error())
-		return h.Drives()
+		return h.IsLeader()
 	case !held:
 		if h.lease.Store(nil); was != nil {
 			h.config.Logger.Info("another replica is the leader", "replica", by)
@@ -201,9 +201,9 @@ func (h *Hold) TakeLease(ctx context.Context) bool {
 		}
 		now.term = h.term // no other leader has started a term since
 	}
-	if h.lease.Store(now); h.Drives() {
+	if h.lease.Store(now); h.IsLeader() {
 		if was == nil {
-			notify.Wake(h.driving)
+			notify.Wake(h.elected)
 		}
 		return true
 	}
@@ -213,7 +213,7 @@ func (h *Hold) TakeLease(ctx context.Context) bool {
 			"reason", err.Error())
 		h.giveUp(ctx)
 	}
-	return h.Drives()
+	return h.IsLeader()
 }
 
 // LeaseHolder returns the replica that had the lease at the last call of TakeLease, or "" if that call did not tell.
@@ -266,13 +266,13 @@ func (h *Hold) beginTerm(ctx context.Context, until time.Time) error {
 	var term uint64
 	err := h.Change(ctx, func(next *document.Document) error {
 		if !time.Now().Before(until) {
-			return ErrNotDriver
+			return ErrNotLeader
 		}
 		term = 1
 		if next.Driver != nil {
 			term = next.Driver.Term + 1
 		}
-		next.Driver = &document.Driver{Replica: h.config.Name, Term: term}
+		next.Driver = &document.Leader{Replica: h.config.Name, Term: term}
 		return nil
 	})
 	if err != nil {
@@ -281,7 +281,7 @@ func (h *Hold) beginTerm(ctx context.Context, until time.Time) error {
 	h.term = term
 	h.lease.Store(&lease{until, term})
 	h.config.Logger.Info("this replica is the leader", "replica", h.config.Name, "term", term)
-	notify.Wake(h.driving)
+	notify.Wake(h.elected)
 	return nil
 }
 

@@ -68,7 +68,7 @@ func TestD22BothDomainsOfAMigrationAreRevoked(t *testing.T) {
 	all := []*x509.Certificate{oldDB, newDB}
 	l := w.refresh()
 	if len(l.CRLs) != 2 || l.Bundle.Of(to) == nil {
-		t.Fatalf("%d CRLs, and a bundle of %s with kin %v", len(l.CRLs), l.Bundle.Domain(), l.Bundle.Kin())
+		t.Fatalf("%d CRLs, and a bundle of %s with kin %v", len(l.CRLs), l.Bundle.Domain(), l.Bundle.MigrationBundles())
 	}
 	if r := w.revoke(authority.Predicate{SPIFFEID: "spiffe://new.example/ns/foo/sa/web"}); r.Count != 2 {
 		t.Errorf("it means %d certificates, want both", r.Count)

@@ -170,7 +170,7 @@ func testD13PluggedInIssuerThatOneReplicaLacks(t *testing.T) {
 	}
 	a := f.open("a")
 	a.run()
-	wait(t, "a drives", a.keeper.Drives)
+	wait(t, "a drives", a.keeper.IsLeader)
 	b := f.open("b")
 	b.run()
 	f.settled("start")

@@ -25,7 +25,7 @@ import (
 // Config configures a Manager.
 type Config struct {
 	Domain    trust.Domain
-	Authority *authority.Keeper
+	Authority *authority.Manager
 	Issuance  *issuelog.Log // nil without one
 	Board     *board.Board  // replica status store; nil for a single server
 	Logger    *slog.Logger

@@ -326,14 +326,14 @@ func nameOf(l *authority.LogState) string {
 func (m *Manager) missingLogs(doc *authority.Document) (out []string) {
 	add := func(format string, args ...any) { out = append(out, fmt.Sprintf(format, args...)) }
 	need := max(doc.Domains[m.config.Domain.String()].NeedsResolved(), 1)
-	var trouble map[string]string
+	var rejections map[string]string
 	if m.config.Board != nil {
-		trouble = m.config.Board.Trouble()
+		rejections = m.config.Board.Rejections()
 	}
 	for _, l := range m.others(doc) {
 		n := m.peers.statusOf(l)
 		why := ""
-		if t := trouble[l.Replica]; t != "" {
+		if t := rejections[l.Replica]; t != "" {
 			why = ": its status record was rejected because " + t
 		}
 		until, valid := m.mayBeValid(doc, l)

@@ -103,7 +103,7 @@ type replica struct {
 	name     string
 	log      *audit.Log
 	issuance *issuelog.Log
-	keeper   *authority.Keeper
+	keeper   *authority.Manager
 	board    *board.Board
 	manager  *Manager
 	last     atomic.Pointer[Lists]

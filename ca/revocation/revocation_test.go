@@ -49,7 +49,7 @@ type world struct {
 	config    authority.Config
 	log       *audit.Log
 	issuance  *issuelog.Log
-	keeper    *authority.Keeper
+	keeper    *authority.Manager
 	manager   *Manager
 	published []*Lists
 	profile   *ca.Profile

@@ -27,7 +27,7 @@ func TestRootOpensNoDatabaseThroughAnotherUsersLink(t *testing.T) {
 			} {
 				if s, err := open(); err == nil { // SQLite removes some side files that it does not expect
 					s.Close()
-				} else if name == "state.db" && !errors.Is(err, sys.ErrForeignLink) {
+				} else if name == "state.db" && !errors.Is(err, sys.ErrOtherUsersLink) {
 					t.Error(err)
 				}
 			}

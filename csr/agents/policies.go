@@ -134,8 +134,8 @@ func (it *policyItem) workload() policy.Workload {
 	return w
 }
 
-// trouble returns a copy of the item's problem, which is zero if it has none.
-func (it *policyItem) trouble() policyProblem {
+// failure returns a copy of the item's problem, which is zero if it has none.
+func (it *policyItem) failure() policyProblem {
 	if it.problem == nil {
 		return policyProblem{}
 	}
@@ -302,7 +302,7 @@ func (d *PolicyRegistry) add(s *PolicyStream, w *chanceryv1.PolicyWorkload) (*po
 func (d *PolicyRegistry) release(it *policyItem) {
 	it.subscription.Close()
 	delete(d.problems, it)
-	d.leave(it.stream.place, it.entry, it.size()+it.trouble().size())
+	d.leave(it.stream.place, it.entry, it.size()+it.failure().size())
 }
 
 // report records an agent's report on a set. The caller holds mu.
@@ -311,9 +311,9 @@ func (d *PolicyRegistry) report(it *policyItem, w *chanceryv1.PolicyWorkload) {
 	if g := w.GetAcknowledged(); it.sent != nil && g <= it.sent.Generation {
 		it.acknowledged = g
 	}
-	p, namespace := it.trouble(), it.entry.workload.Namespace
+	p, namespace := it.failure(), it.entry.workload.Namespace
 	p.rejections, p.newer = w.GetRejections(), w.GetNewer()
-	size := p.size() - it.trouble().size()
+	size := p.size() - it.failure().size()
 	if size > d.bytes.available(it.stream.place) || !d.withinShare(namespace, 0, size) {
 		return
 	}
@@ -347,7 +347,7 @@ func (s *PolicyStream) Parts() mem.BufferSlice {
 		if sets[i] == nil || sets[i] == it.sent && !it.resend {
 			continue
 		}
-		p := it.trouble()
+		p := it.failure()
 		set, err := d.encode(sets[i], !s.ports)
 		if err != nil { // the agent keeps its current set; a partial one could drop a DENY
 			it.resend, p.failure = false, err.Error()
@@ -424,7 +424,7 @@ func (d *PolicyRegistry) setProblem(it *policyItem, p policyProblem) {
 }
 
 func (it *policyItem) describe() PolicyReport {
-	p := it.trouble()
+	p := it.failure()
 	return PolicyReport{
 		Agent: it.stream.agent, Remote: it.stream.remote, Workload: it.workload(), Set: it.sent,
 		Trouble: p.failure, Acknowledged: it.acknowledged, Degraded: p.degraded, Consumers: int(it.consumers),

@@ -44,11 +44,11 @@ func ofCluster(all []Reading, cluster string) []Reading {
 	if first < 0 {
 		return all
 	}
-	foreign := func(r Reading) bool { return r.Cluster != cluster }
-	if !slices.ContainsFunc(all, foreign) {
+	ofOtherCluster := func(r Reading) bool { return r.Cluster != cluster }
+	if !slices.ContainsFunc(all, ofOtherCluster) {
 		return all // streams share it
 	}
-	return slices.DeleteFunc(slices.Clone(all[first:]), foreign)
+	return slices.DeleteFunc(slices.Clone(all[first:]), ofOtherCluster)
 }
 
 func encodeReadings(all []Reading) []byte {
@@ -108,7 +108,7 @@ func (d *PolicyRegistry) current(items []*policyItem) (sets []*policy.Set, read 
 // resendWhenCaughtUp arranges to resend a set that the agent rejected as older, once the server has caught up. The
 // caller holds mu.
 func (d *PolicyRegistry) resendWhenCaughtUp(it *policyItem) {
-	if len(it.trouble().newer) > 0 && d.config.At != nil && !d.waiting {
+	if len(it.failure().newer) > 0 && d.config.At != nil && !d.waiting {
 		d.waiting = true
 		go d.pollRevisions()
 	}

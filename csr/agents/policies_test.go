@@ -306,17 +306,17 @@ func TestPoliciesBounds(t *testing.T) {
 		if messages < 2 {
 			t.Errorf("all came in %d messages", messages)
 		}
-		trouble := 0
+		failure := 0
 		eq(t, "problems", len(w.registry.problemReports()), 1)
 		for _, r := range w.registry.Reports() {
 			if r.Trouble != "" {
-				trouble++
+				failure++
 				if r.Set != nil || !strings.Contains(r.Trouble, "bytes") || r.Workload.Labels["app"] != "huge" {
 					t.Errorf("in trouble is %+v", r)
 				}
 			}
 		}
-		eq(t, "in trouble", trouble, 1)
+		eq(t, "in trouble", failure, 1)
 		if !strings.Contains(w.log.String(), "cannot send a workload's policies") {
 			t.Errorf("the log has %s", &w.log)
 		}

@@ -18,7 +18,7 @@ func Roots(b *trust.Bundle) *chanceryv1.Bundle {
 	for _, root := range b.Followed() {
 		m.FollowedRoots = append(m.FollowedRoots, root.Raw)
 	}
-	for _, k := range b.Kin() {
+	for _, k := range b.MigrationBundles() {
 		m.Kin = append(m.Kin, &chanceryv1.DomainRoots{TrustDomain: k.Domain().String(), Roots: raw(k)})
 	}
 	return m

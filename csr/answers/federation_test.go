@@ -88,7 +88,7 @@ func TestD6FederationIsSignedOnce(t *testing.T) {
 
 // TestRootsWithKin: each of the authority's trust domains goes with its own roots.
 func TestRootsWithKin(t *testing.T) {
-	b := must(must(trust.NewBundle(td, 4, []*x509.Certificate{root(1)})).WithKin(
+	b := must(must(trust.NewBundle(td, 4, []*x509.Certificate{root(1)})).WithMigrationBundles(
 		must(trust.NewBundle(must(trust.ParseDomain("z.test")), 1, []*x509.Certificate{root(2), root(3)})),
 		must(trust.NewBundle(must(trust.ParseDomain("a.test")), 1, nil))))
 	m := Roots(b)

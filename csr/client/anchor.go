@@ -176,11 +176,11 @@ func ParseBundle(domain trust.Domain, b *chanceryv1.Bundle) (*trust.Bundle, erro
 	if err != nil {
 		return nil, err
 	}
-	kin, err := parseMigrationBundles(b)
+	migrationBundles, err := parseMigrationBundles(b)
 	if err != nil {
 		return nil, fmt.Errorf("reading bundle of %s: %w", own, err)
 	}
-	if bundle, err = bundle.WithKin(kin...); err != nil {
+	if bundle, err = bundle.WithMigrationBundles(migrationBundles...); err != nil {
 		return nil, err
 	}
 	if bundle.Of(domain) == nil {

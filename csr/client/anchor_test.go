@@ -219,7 +219,10 @@ func TestD10TheLine(t *testing.T) {
 	domain := func(d string, roots ...*x509.Certificate) *chanceryv1.DomainRoots {
 		return &chanceryv1.DomainRoots{TrustDomain: d, Roots: bundle(0, roots...).GetRoots()}
 	}
-	with := func(b *chanceryv1.Bundle, kin ...*chanceryv1.DomainRoots) *chanceryv1.Bundle { b.Kin = kin; return b }
+	with := func(b *chanceryv1.Bundle, migrationBundles ...*chanceryv1.DomainRoots) *chanceryv1.Bundle {
+		b.Kin = migrationBundles
+		return b
+	}
 	file := filepath.Join(t.TempDir(), "bundle")
 	open := func() *Anchor { return must(OpenAnchor(AnchorConfig{File: file, Domain: old})) }
 	a := open()
@@ -228,7 +231,7 @@ func TestD10TheLine(t *testing.T) {
 	if _, err := a.Take(with(bundle(1, r2), domain("old", r1)), nil); err == nil || !strings.Contains(err.Error(), "no signed bundle shows a trust domain migration") {
 		t.Errorf("a server's word that the domain is another one: %v", err)
 	}
-	if b, err := a.Take(with(first, domain("new", r2)), nil); err != nil || len(b.Kin()) != 1 {
+	if b, err := a.Take(with(first, domain("new", r2)), nil); err != nil || len(b.MigrationBundles()) != 1 {
 		t.Errorf("a server's word of kin, before a key is pinned: %v, %v", b, err)
 	}
 	first.Kin = nil

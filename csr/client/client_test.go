@@ -36,7 +36,7 @@ import (
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/admission"
 	"github.com/chancery-project/chancery/csr/client"
-	"github.com/chancery-project/chancery/csr/kube"
+	kubeauth "github.com/chancery-project/chancery/csr/kube"
 	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -93,7 +93,7 @@ func newOfflineWorld(t testing.TB, changes ...func(*csr.Config)) *world {
 
 	jwks := filepath.Join(dir, "jwks.json")
 	w.write(jwks, must(json.Marshal(jose.JSONWebKeySet{Keys: []jose.JSONWebKey{{KeyID: "k", Key: tokenKey.Public(), Use: "sig"}}})))
-	cluster := must(kube.New(kube.Config{Name: "Kubernetes", Issuer: "https://k8s.test", Audiences: []string{"chancery"}, JWKSFile: jwks}))
+	cluster := must(kubeauth.New(kubeauth.Config{Name: "Kubernetes", Issuer: "https://k8s.test", Audiences: []string{"chancery"}, JWKSFile: jwks}))
 	c := csr.Config{
 		Domain: td, Issuer: func() (*ca.Issuer, error) { return w.issuer.Load(), nil }, Profile: must(ca.NewProfile("workload", ca.ProfileConfig{})),
 		Clusters: map[string]csr.ClusterConfig{"Kubernetes": {Cluster: cluster}},

@@ -19,11 +19,11 @@ var nextDomain = must(trust.ParseDomain("next.test"))
 
 // migrated is a bundle of the next domain, with what is left of the old one.
 func migrated(generation uint64, next *x509.Certificate, old ...*x509.Certificate) *chanceryv1.Bundle {
-	kin := &chanceryv1.DomainRoots{TrustDomain: td.String()}
+	migrationBundles := &chanceryv1.DomainRoots{TrustDomain: td.String()}
 	for _, r := range old {
-		kin.Roots = append(kin.Roots, r.Raw)
+		migrationBundles.Roots = append(migrationBundles.Roots, r.Raw)
 	}
-	return &chanceryv1.Bundle{TrustDomain: nextDomain.String(), Generation: generation, Roots: [][]byte{next.Raw}, Kin: []*chanceryv1.DomainRoots{kin}}
+	return &chanceryv1.Bundle{TrustDomain: nextDomain.String(), Generation: generation, Roots: [][]byte{next.Raw}, Kin: []*chanceryv1.DomainRoots{migrationBundles}}
 }
 
 // lineAgent has pinned a key of the first world.

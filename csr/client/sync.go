@@ -361,7 +361,7 @@ func (w *syncStream) sendRequest() (next wakeups, err error) {
 	var served []*trust.Identity
 	served, next.served = w.config.Served()
 	// The resource types add their own bits.
-	w.state.Reads = syncwire.ReadsKin | syncwire.ReadsPorts | syncwire.ReadsFollowed | syncwire.ReadsKeyHistory |
+	w.state.Reads = syncwire.ReadsMigrationBundles | syncwire.ReadsPorts | syncwire.ReadsFollowed | syncwire.ReadsKeyHistory |
 		syncwire.ReadsMeshTLS
 	w.state.Served, w.state.NotEnforcing, w.state.DocumentMark = servedOf(served), w.notices(), w.highest()
 	w.state.NearLimits = w.Client.config.Metrics.nearLimits()

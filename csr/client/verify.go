@@ -61,7 +61,7 @@ func JoinRoots(configured trust.Domain, newest *trust.Bundle, file []*x509.Certi
 	}
 	file = slices.DeleteFunc(slices.Clone(file), newest.HasRoot)
 	var all []*trust.Bundle
-	for _, b := range append([]*trust.Bundle{newest}, newest.Kin()...) {
+	for _, b := range append([]*trust.Bundle{newest}, newest.MigrationBundles()...) {
 		roots := b.Roots()
 		if b.Domain() == td {
 			roots = append(roots, file...)
@@ -72,5 +72,5 @@ func JoinRoots(configured trust.Domain, newest *trust.Bundle, file []*x509.Certi
 		}
 		all = append(all, next)
 	}
-	return all[0].WithKin(all[1:]...)
+	return all[0].WithMigrationBundles(all[1:]...)
 }

@@ -73,16 +73,16 @@ func Check(m *chanceryv1.ConsumersState, now time.Time) error {
 
 // report is an agent's latest report on one stream.
 type report struct {
-	stream      *Stream           // nil once it has closed
-	opened      int64             // when the stream opened, in nanoseconds; orders two streams
-	at          int64             // when it was received, in milliseconds; with noTable, when the stream closed
-	noTable     bool              // the agent keeps no consumer table, so its consumers are unknown
-	readsKin    bool              // the agent supports migration bundles
-	maxLifetime uint32            // with noTable, the longest lifetime of its certificates, in seconds
-	generation  uint64            // the lowest bundle generation among the agent and its consumers
-	expiry      uint32            // of the last certificate that it holds
-	held        []leaf            // the last expiry for each issuer
-	pods        map[uint64]string // by issuer, one pod that holds an SVID from it
+	stream         *Stream           // nil once it has closed
+	opened         int64             // when the stream opened, in nanoseconds; orders two streams
+	at             int64             // when it was received, in milliseconds; with noTable, when the stream closed
+	noTable        bool              // the agent keeps no consumer table, so its consumers are unknown
+	readsMigration bool              // the agent supports migration bundles
+	maxLifetime    uint32            // with noTable, the longest lifetime of its certificates, in seconds
+	generation     uint64            // the lowest bundle generation among the agent and its consumers
+	expiry         uint32            // of the last certificate that it holds
+	held           []leaf            // the last expiry for each issuer
+	pods           map[uint64]string // by issuer, one pod that holds an SVID from it
 
 	details []detail // its consumers, for display
 	omitted int      // consumers that are not in details
@@ -129,7 +129,7 @@ type Stream struct {
 }
 
 // ReadsKin is the bit of SyncRequest.reads that stands for Bundle.kin.
-const ReadsKin = syncwire.ReadsKin
+const ReadsKin = syncwire.ReadsMigrationBundles
 
 // Reads records which parts of an update the agent supports. It takes effect with the next report.
 func (s *Stream) Reads(bits uint32) { s.reads = bits }
@@ -202,7 +202,7 @@ func (x *report) covers(g leaf) bool {
 
 func (s *Stream) newReport(m *chanceryv1.ConsumersState, now time.Time) report {
 	x := report{
-		stream: s, opened: s.opened, readsKin: s.reads&ReadsKin != 0, at: now.UnixMilli(), noTable: m == nil,
+		stream: s, opened: s.opened, readsMigration: s.reads&ReadsKin != 0, at: now.UnixMilli(), noTable: m == nil,
 		generation: m.GetGeneration(), expiry: uint32(max(0, m.GetUntil().GetSeconds())),
 	}
 	x.readsKeyHistory = s.reads&syncwire.ReadsKeyHistory != 0

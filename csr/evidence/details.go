@@ -124,7 +124,7 @@ func (x *report) summary(a *target) string {
 	case x.noTable:
 		parts = append(parts, "its version does not report consumers, so it blocks the gate as long as it renews: "+
 			"upgrade it, or override the gate")
-	case x.stream != nil && a.kin && !x.readsKin:
+	case x.stream != nil && a.migrating && !x.readsMigration:
 		return "its version does not support trust domain migration: upgrade it"
 	}
 	if x.stream == nil {

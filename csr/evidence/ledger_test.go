@@ -79,8 +79,8 @@ func TestD1SilenceIsNoAcknowledgement(t *testing.T) {
 // ignores that domain and would reject its certificates.
 func TestD1AgentWithoutMigrationSupportLags(t *testing.T) {
 	inWorld(t, func(w *world) {
-		var kin atomic.Bool
-		r := w.start("a", func(c *evidence.Config) { c.Kin = kin.Load })
+		var migrationBundles atomic.Bool
+		r := w.start("a", func(c *evidence.Config) { c.Kin = migrationBundles.Load })
 		reads, old := r.open(1), r.open(2)
 		reads.Reads(evidence.ReadsKin)
 		r.report(reads, state(1, 2, i2))
@@ -88,7 +88,7 @@ func TestD1AgentWithoutMigrationSupportLags(t *testing.T) {
 		r.acknowledge(5, trustNewBundle)
 		sleep(2 * time.Second)
 		r.expect("as long as there is no kin", 0, 0)
-		kin.Store(true)
+		migrationBundles.Store(true)
 		r.acknowledge(6, document.Goal{Generation: 2, Leave: []string{i1}})
 		sleep(2 * time.Second)
 		if e := r.expect("with kin", 1, 0); !named(e, nameOf(2), "does not support trust domain migration") || named(e, nameOf(1), "") {

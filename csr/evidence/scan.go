@@ -18,7 +18,7 @@ import (
 type target struct {
 	generation uint64
 	leave      []uint64
-	kin        bool  // the bundle includes migration bundles
+	migrating  bool  // the bundle includes migration bundles
 	now        int64 // milliseconds
 
 	from       string // see document.Goal
@@ -35,7 +35,7 @@ func (l *Ledger) targetOf(g document.Goal, now time.Time) target {
 		return a
 	}
 	a.planned, a.live, a.awaitDelivered = g.Planned, g.Live, g.Switching && l.config.AwaitDelivered
-	a.generation, a.kin = g.Generation, !g.IsZero() && l.config.Kin != nil && l.config.Kin()
+	a.generation, a.migrating = g.Generation, !g.IsZero() && l.config.Kin != nil && l.config.Kin()
 	for _, id := range g.Leave {
 		a.leave = append(a.leave, Leaf{Issuer: id}.key())
 	}
@@ -101,7 +101,7 @@ func (e *entry) judge(a *target, explain bool) (v verdict) {
 		x := &e.reports[i]
 		reported := func() string { return x.summary(a) }
 		unknownConsumers := x.noTable && (a.generation > 0 || len(a.leave) > 0)
-		lacksMigrationBundles := a.kin && !x.readsKin
+		lacksMigrationBundles := a.migrating && !x.readsMigration
 		lacksGeneration := a.generation > 0 && x.generation < a.generation
 		if unknownConsumers || lacksMigrationBundles || lacksGeneration {
 			behind(v.lastExpiry, x.stream != nil, reported)

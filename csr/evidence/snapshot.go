@@ -98,7 +98,7 @@ func (e *entry) saved(now time.Time) savedEntry {
 		}
 		x = x.withProgramsHeld()
 		s.Said = append(s.Said, savedReport{
-			Began: x.opened, At: x.at, Blind: x.noTable, Kin: x.readsKin, Life: x.maxLifetime, Ends: x.expiry,
+			Began: x.opened, At: x.at, Blind: x.noTable, Kin: x.readsMigration, Life: x.maxLifetime, Ends: x.expiry,
 			Low: x.generation, Held: saveLeaves(x.held), Details: x.details, Omitted: x.omitted, Groups: x.groups,
 			Keys: x.readsKeyHistory,
 		})
@@ -116,7 +116,7 @@ func (s *savedEntry) load() *entry {
 	}
 	for _, x := range s.Said {
 		e.reports = append(e.reports, report{
-			opened: x.Began, at: x.At, noTable: x.Blind, readsKin: x.Kin, maxLifetime: x.Life, expiry: x.Ends,
+			opened: x.Began, at: x.At, noTable: x.Blind, readsMigration: x.Kin, maxLifetime: x.Life, expiry: x.Ends,
 			generation: x.Low, held: loadLeaves(x.Held), details: x.Details, omitted: x.Omitted, groups: x.Groups,
 			readsKeyHistory: x.Keys,
 		})

@@ -60,13 +60,13 @@ type Answer struct {
 // Verifier verifies the tokens of one cluster. It is safe for concurrent use. Until Run is called, keys are loaded on
 // demand.
 type Verifier struct {
-	issuers   []string
-	foreign   []string
-	ownKeys   map[string]*keyring // of additional issuers that do not share keys
-	audiences []string
-	keys      *keyring // nil without Config.Keys
-	ask       func(context.Context, string) (Answer, error)
-	cache     *tokenCache
+	issuers      []string
+	otherIssuers []string
+	ownKeys      map[string]*keyring // of additional issuers that do not share keys
+	audiences    []string
+	keys         *keyring // nil without Config.Keys
+	ask          func(context.Context, string) (Answer, error)
+	cache        *tokenCache
 
 	scope string // separates the cache entries of verifiers that share the cache
 
@@ -79,7 +79,7 @@ func New(cfg Config) (*Verifier, error) {
 		return nil, err
 	}
 	v := &Verifier{
-		issuers: []string{cfg.Issuer}, foreign: slices.Clone(cfg.Foreign), ownKeys: map[string]*keyring{},
+		issuers: []string{cfg.Issuer}, otherIssuers: slices.Clone(cfg.Foreign), ownKeys: map[string]*keyring{},
 		audiences: slices.Clone(cfg.Audiences), ask: cfg.Ask, cache: newTokenCache(maxCacheEntries),
 		hits: new(atomic.Uint64), misses: new(atomic.Uint64),
 	}

@@ -26,7 +26,7 @@ import (
 // ReplicasConfig configures Replicas.
 type ReplicasConfig struct {
 	Place     *stores.Settings
-	Authority *authority.Keeper
+	Authority *authority.Manager
 	Board     *board.Board
 	Log       *audit.Log
 	ActorOf   access.ActorFunc
@@ -85,7 +85,7 @@ const leaderlessAfter = 30 * time.Second
 func (d *Replicas) Problems() []*Problem {
 	a := d.config.Authority
 	holder := a.LeaseHolder()
-	leads := a.Drives() || slices.ContainsFunc(d.list(), func(r *chanceryv1.Replica) bool {
+	leads := a.IsLeader() || slices.ContainsFunc(d.list(), func(r *chanceryv1.Replica) bool {
 		return r.GetName() == holder && r.GetDrives() && !r.GetOwn() && r.GetTrouble() == ""
 	})
 	d.mu.Lock()
@@ -117,7 +117,7 @@ func (d *Replicas) List(
 }
 
 func (d *Replicas) list() []*chanceryv1.Replica {
-	return ListReplicas(d.config.Authority.Document(), d.config.Place.Replica(), d.notes(), d.config.Board.Trouble())
+	return ListReplicas(d.config.Authority.Document(), d.config.Place.Replica(), d.notes(), d.config.Board.Rejections())
 }
 
 // notes returns the status records of all replicas, including this one.
@@ -161,7 +161,7 @@ func (d *Replicas) Status() *chanceryv1.GetStatusResponse_Store {
 
 // ListReplicas returns the replicas in a document, sorted by name, with their last status. own names this replica.
 func ListReplicas(
-	doc *authority.Document, own string, notes []board.Note, trouble map[string]string,
+	doc *authority.Document, own string, notes []board.Note, rejections map[string]string,
 ) []*chanceryv1.Replica {
 	var all []*chanceryv1.Replica
 	for _, l := range doc.Logs {
@@ -170,7 +170,7 @@ func ListReplicas(
 			r.DeclaredDead = timestamppb.New(*l.DeclaredDead)
 		} else {
 			r.Own, r.Drives, r.Trouble = l.Replica == own, doc.Driver != nil && doc.Driver.Replica == l.Replica,
-				trouble[l.Replica]
+				rejections[l.Replica]
 		}
 		for i := range notes { // match by log ID: names change, and a lost log's last record is stored elsewhere
 			if n := &notes[i]; n.LogID == l.ID && (r.Seen == nil || n.Seen.After(r.Seen.AsTime())) {

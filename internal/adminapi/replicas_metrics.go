@@ -20,7 +20,7 @@ var (
 		"1 if the last read of the store failed or returned a document that was rejected, else 0.", nil, nil)
 	versionDesc = prometheus.NewDesc("chancery_ca_document_version",
 		"Version of the authority document that this server uses.", nil, nil)
-	drivesDesc = prometheus.NewDesc("chancery_ca_drives",
+	leaderDesc = prometheus.NewDesc("chancery_ca_drives",
 		"1 if the authority document names this server as the leader, else 0.", nil, nil)
 	seenDesc = prometheus.NewDesc("chancery_ca_replica_seen_timestamp_seconds",
 		"Last heartbeat of another replica, by that replica's clock; 0 if there was none.",
@@ -29,7 +29,7 @@ var (
 
 // Describe implements prometheus.Collector.
 func (m metrics) Describe(ch chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{confirmedDesc, failingDesc, versionDesc, drivesDesc, seenDesc} {
+	for _, d := range []*prometheus.Desc{confirmedDesc, failingDesc, versionDesc, leaderDesc, seenDesc} {
 		ch <- d
 	}
 }
@@ -44,7 +44,7 @@ func (m metrics) Collect(ch chan<- prometheus.Metric) {
 	send(confirmedDesc, float64(s.GetConfirmed().GetSeconds()))
 	send(failingDesc, truth[s.GetError() != ""])
 	send(versionDesc, float64(m.document().Version))
-	send(drivesDesc, truth[s.GetDriver() == s.GetReplica()])
+	send(leaderDesc, truth[s.GetDriver() == s.GetReplica()])
 	sent := map[string]bool{}
 	for _, r := range s.GetReplicas() {
 		// a name can briefly be listed twice

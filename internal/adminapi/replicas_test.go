@@ -38,7 +38,7 @@ func TestList(t *testing.T) {
 	now := time.Now().UTC()
 	dead := now.Add(-time.Hour)
 	doc := document.New()
-	doc.Driver = &document.Driver{Replica: "ca-2", Term: 3}
+	doc.Driver = &document.Leader{Replica: "ca-2", Term: 3}
 	doc.Logs = []authority.LogState{
 		{ID: 1<<24 + 2, Replica: "ca-2"}, {ID: 1<<24 + 1, Replica: "ca-1", Key: l.PublicKey()}, {ID: 1<<24 + 3, Replica: "ca-2", DeclaredDead: &dead},
 	}

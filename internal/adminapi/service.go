@@ -27,7 +27,7 @@ type Service struct {
 	Policies   *policies.Controller // nil if not configured
 	Mesh       *control.Controller  // nil if not configured
 	Federation *serverfederation.Controller
-	Authority  *authority.Keeper
+	Authority  *authority.Manager
 	Log        *audit.Log
 	Report     *Reporter
 	Replicas   *Replicas
@@ -41,7 +41,7 @@ type Service struct {
 // Register registers chancery.v1.Traffic and the services in More.
 func (s Service) Register(r grpc.ServiceRegistrar) {
 	trafficv1.RegisterTrafficServer(r, control.Traffic{
-		Controller: s.Mesh, Follow: s.Policies.Follow().Follow, Notices: policies.Notifier(s.Policies),
+		Controller: s.Mesh, Follow: s.Policies.Follow().Follow, Notices: s.Policies.Notifier(),
 	})
 	for desc, implementation := range s.More {
 		r.RegisterService(desc, implementation)

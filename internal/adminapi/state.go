@@ -23,7 +23,7 @@ const exportTimeout = 5 * time.Second
 // Exporter exports the authority document.
 type Exporter struct {
 	Store     store.Store
-	Authority *authority.Keeper
+	Authority *authority.Manager
 	Sealer    *keys.Sealer
 	Replica   string // name of this server
 	Logger    *slog.Logger

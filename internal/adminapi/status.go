@@ -36,7 +36,7 @@ type ReportConfig struct {
 	Parented    bool          // a parent CA is configured
 	Ready       func() error
 	WasReady    func() bool
-	Authority   *authority.Keeper
+	Authority   *authority.Manager
 	Health      *keys.Health
 	Own         func() *trust.Identity
 	Recent      *csr.Tally
@@ -58,7 +58,7 @@ type ReportConfig struct {
 	Signing    func() string                        // Deprecated: use Checks
 	Publishing func() string                        // Deprecated: use Checks
 	Mesh       func() string                        // Deprecated: use Checks
-	Naming     func() (trouble string, unread bool) // Deprecated: use Checks
+	Naming     func() (failure string, unread bool) // Deprecated: use Checks
 	Failures   []func() []string                    // Deprecated: use Checks
 	Problems   []func() []*Problem                  // Deprecated: use Checks
 }
@@ -109,11 +109,11 @@ func NewReporter(c ReportConfig) *Reporter {
 // Status returns the server's health. The actor is recorded in the audit log once an hour.
 func (r *Reporter) Status(actor string) (*chanceryv1.GetStatusResponse, error) {
 	r.config.Notes.Note(actor, "status")
-	return StatusOf(r)
+	return r.Health()
 }
 
-// StatusOf returns the server's health for its own use, without an audit record.
-func StatusOf(r *Reporter) (*chanceryv1.GetStatusResponse, error) {
+// Health returns the server's health for its own use, without an audit record.
+func (r *Reporter) Health() (*chanceryv1.GetStatusResponse, error) {
 	c, now := r.config, time.Now()
 	resp := health.StatusOf(slices.Concat(c.Checks, c.Problems)...)
 	c.addDeprecated(resp)

@@ -108,7 +108,7 @@ func trustOf(bundles []*trust.Bundle) *ads.Trust {
 	t.MLDSARoot = slices.ContainsFunc(bundles[0].All(), func(root *x509.Certificate) bool {
 		return root.PublicKeyAlgorithm == x509.MLDSA
 	})
-	for _, b := range bundles[0].Kin() {
+	for _, b := range bundles[0].MigrationBundles() {
 		if len(b.Roots()) > 0 {
 			t.Local = append(t.Local, b.Domain().String())
 		} else {

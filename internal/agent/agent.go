@@ -19,9 +19,9 @@ import (
 	"github.com/chancery-project/chancery/sds"
 )
 
-// startPatience is how long an agent lets systemd wait for its readiness. Without a server it still serves the SVIDs
+// startTimeout is how long an agent lets systemd wait for its readiness. Without a server it still serves the SVIDs
 // that it has cached, so its unit must not fail.
-const startPatience = 10 * time.Second
+const startTimeout = 10 * time.Second
 
 // mode is the part of an agent that differs between the modes: a *sidecar, a *node or a *machine.
 type mode interface {
@@ -80,7 +80,7 @@ func Run(ctx context.Context, s *Settings, logger *slog.Logger) error {
 	pages := s.withProxiesPage(a.mode.pages(), a.proxies)
 	g.Go(func() error { return process.HTTP{Metrics: registry, Ready: ready, Texts: pages}.Run(ctx, metrics) })
 	g.Go(func() error { return l.run(ctx, logger) })
-	g.Go(func() error { process.NotifyWhenReady(ctx, ready, startPatience, logger); return nil })
+	g.Go(func() error { process.NotifyWhenReady(ctx, ready, startTimeout, logger); return nil })
 	return g.Wait()
 }
 

@@ -24,7 +24,7 @@ type Health struct {
 type Doctor func(context.Context, Health) []checkup.Finding
 
 // SetDoctor makes an agent export its findings as metrics. The checks are in a package that imports this one.
-func SetDoctor(s *Settings, d Doctor) { s.doctor = d }
+func (s *Settings) SetDoctor(d Doctor) { s.doctor = d }
 
 // exportFindings registers the gauge of the findings, and returns the function that runs it.
 func (s *Settings) exportFindings(

@@ -36,7 +36,7 @@ import (
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/admission"
 	"github.com/chancery-project/chancery/csr/client"
-	"github.com/chancery-project/chancery/csr/kube"
+	kubeauth "github.com/chancery-project/chancery/csr/kube"
 	"github.com/chancery-project/chancery/rotate"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -196,7 +196,7 @@ func TestFleetServer(t *testing.T) {
 	log := must(audit.Open(filepath.Join(dir, "server.jsonl")))
 	defer log.Close()
 	f.issuer = f.newIssuer(slowKey{must(x509.ParsePKCS8PrivateKey(file("issuer.key"))).(crypto.Signer)}, must(x509.ParseCertificate(file("issuer"))), log)
-	cluster := must(kube.New(kube.Config{Name: "Kubernetes", Issuer: "https://k8s.test", Audiences: []string{"chancery"}, JWKSFile: filepath.Join(dir, "jwks.json")}))
+	cluster := must(kubeauth.New(kubeauth.Config{Name: "Kubernetes", Issuer: "https://k8s.test", Audiences: []string{"chancery"}, JWKSFile: filepath.Join(dir, "jwks.json")}))
 	own := f.identity(trust.SystemID(f.domain, "server"), 0)
 	registry := prometheus.NewRegistry()
 	server := csr.NewServer(must(csr.NewService(csr.Config{

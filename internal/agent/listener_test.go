@@ -339,7 +339,7 @@ func TestListenerThatKeepsARemovedRootIsNamed(t *testing.T) {
 func TestListenerIsNotProvenForAMigration(t *testing.T) {
 	p := newProbedProgram(t)
 	other := must(trust.NewBundle(domainOf("other"), 1, []*x509.Certificate{p.new.Cert}))
-	p.id.Bundle = must(p.id.Bundle.WithKin(other))
+	p.id.Bundle = must(p.id.Bundle.WithMigrationBundles(other))
 	p.expect("", "new IDs of its clients")
 }
 

@@ -33,7 +33,7 @@ import (
 	"github.com/chancery-project/chancery/csr/admission"
 	"github.com/chancery-project/chancery/csr/agents"
 	"github.com/chancery-project/chancery/csr/client"
-	"github.com/chancery-project/chancery/csr/kube"
+	kubeauth "github.com/chancery-project/chancery/csr/kube"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -69,7 +69,7 @@ func newRenewing(t *testing.T, n int, limits admission.Config) *renewing {
 	own := (&fleet{t: t, domain: u.domain, issuer: u.issuer.Load()}).identity(trust.SystemID(u.domain, "server"), 0)
 	server := csr.NewServer(must(csr.NewService(csr.Config{
 		Domain: u.domain, Issuer: func() (*ca.Issuer, error) { return u.issuer.Load(), nil }, Profile: must(ca.NewProfile("workload", ca.ProfileConfig{})),
-		Clusters: map[string]csr.ClusterConfig{"Kubernetes": {Cluster: must(kube.New(kube.Config{
+		Clusters: map[string]csr.ClusterConfig{"Kubernetes": {Cluster: must(kubeauth.New(kubeauth.Config{
 			Name: "Kubernetes", Issuer: "https://k8s.test", Audiences: []string{"chancery"}, JWKSFile: jwks,
 		}))}},
 		Log: u.log, Sampler: &ca.Sampler{}, Logger: slog.New(slog.DiscardHandler), Metrics: csr.NewMetrics(prometheus.NewRegistry()), Agents: u.hub,

@@ -53,7 +53,7 @@ type views struct {
 // inputs are the sources of a view. Each change replaces a channel, so comparing channels detects changes.
 type inputs struct {
 	id                      *trust.Identity
-	foreign                 []*trust.Bundle
+	federated               []*trust.Bundle
 	known                   map[string][]trust.ID
 	federatedChanged, named <-chan struct{}
 }
@@ -82,7 +82,7 @@ func (v *views) current() (*sds.View, <-chan struct{}) {
 		return v.build(in), renewed
 	}
 	if k.config.Client.Foreign != nil {
-		in.foreign, in.federatedChanged = k.config.Client.Foreign.Bundles()
+		in.federated, in.federatedChanged = k.config.Client.Foreign.Bundles()
 	}
 	if k.revoked() {
 		in.known = v.of.known // a revoked identity learns nothing new about services
@@ -136,7 +136,7 @@ func (v *views) build(in inputs) *sds.View {
 		if next.JWTKeys != nil {
 			next.JWT = []sds.JWTSource{v.manager.jwt}
 		}
-		for _, b := range in.foreign {
+		for _, b := range in.federated {
 			if id.Bundle.Of(b.Domain()) == nil { // a trust domain that became local is verified by local roots only
 				next.Bundles = append(next.Bundles, b)
 			}
@@ -199,7 +199,7 @@ func namesOf(streams []sds.StreamStatus, own *trust.Bundle) (unknown, former []s
 	if own == nil {
 		return nil, nil
 	}
-	migrating := slices.ContainsFunc(own.Kin(), func(b *trust.Bundle) bool { return len(b.Roots()) > 0 })
+	migrating := slices.ContainsFunc(own.MigrationBundles(), func(b *trust.Bundle) bool { return len(b.Roots()) > 0 })
 	rank := func(d trust.Domain) int { // trust domains without roots come first
 		switch b := own.Of(d); {
 		case len(b.Roots()) == 0:

@@ -56,7 +56,7 @@ func TestD24AViewOfAllThatIsKnown(t *testing.T) {
 	text := func(v *sds.View) string {
 		var out []string
 		for _, b := range v.Bundles {
-			out = append(out, fmt.Sprintf("%s+%d", b.Domain(), len(b.Kin())))
+			out = append(out, fmt.Sprintf("%s+%d", b.Domain(), len(b.MigrationBundles())))
 		}
 		for _, s := range slices.Sorted(maps.Keys(v.Naming)) {
 			out = append(out, fmt.Sprintf("%s=%d", s, len(v.Naming[s])))
@@ -112,12 +112,12 @@ func TestD24AViewOfAllThatIsKnown(t *testing.T) {
 	want("with naming", "foo/api=2 foo/fixed=1")
 
 	v := &views{manager: k, naming: config, view: &sds.View{Asks: true}, logged: map[string]string{}}
-	line := must(must(trust.NewBundle(domainOf("own.test"), 2, []*x509.Certificate{own})).WithKin(must(trust.NewBundle(domainOf("next.test"), 2, []*x509.Certificate{next}))))
+	line := must(must(trust.NewBundle(domainOf("own.test"), 2, []*x509.Certificate{own})).WithMigrationBundles(must(trust.NewBundle(domainOf("next.test"), 2, []*x509.Certificate{next}))))
 	federation(2, "foreign.test", "next.test")
 	bundles, federated := k.config.Client.Foreign.Bundles()
 	known, named := k.config.Client.Naming.Known()
 	id := &trust.Identity{ID: must(trust.ParseID("spiffe://own.test/web")), Bundle: line}
-	in := inputs{id: id, foreign: bundles, known: known, federatedChanged: federated, named: named}
+	in := inputs{id: id, federated: bundles, known: known, federatedChanged: federated, named: named}
 	for range 2 {
 		if got := text(v.build(in)); got != "own.test+1 foreign.test+0 foo/api=2 foo/fixed=1" {
 			t.Errorf("with an identity the view is %q", got)
@@ -150,8 +150,8 @@ func TestWhatIsNamed(t *testing.T) {
 	}{
 		"nothing yet":          {nil, "", ""},
 		"one domain":           {bundle("old.test", old), "nowhere.test", ""},
-		"a former one":         {must(bundle("next.test", next).WithKin(bundle("gone.test"), bundle("old.test"))), "nowhere.test", "spiffe://gone.test/x spiffe://old.test spiffe://old.test/ns/a/sa/b"},
-		"during the migration": {must(bundle("old.test", old).WithKin(bundle("gone.test"), bundle("next.test", next))), "nowhere.test", "spiffe://gone.test/x spiffe://old.test spiffe://old.test/ns/a/sa/b spiffe://next.test"},
+		"a former one":         {must(bundle("next.test", next).WithMigrationBundles(bundle("gone.test"), bundle("old.test"))), "nowhere.test", "spiffe://gone.test/x spiffe://old.test spiffe://old.test/ns/a/sa/b"},
+		"during the migration": {must(bundle("old.test", old).WithMigrationBundles(bundle("gone.test"), bundle("next.test", next))), "nowhere.test", "spiffe://gone.test/x spiffe://old.test spiffe://old.test/ns/a/sa/b spiffe://next.test"},
 	} {
 		unknown, former := namesOf([]sds.StreamStatus{st, st}, c.own)
 		if strings.Join(unknown, " ") != c.unknown || strings.Join(former, " ") != c.want {
@@ -163,12 +163,12 @@ func TestWhatIsNamed(t *testing.T) {
 		many.Resources = append(many.Resources, sds.ResourceStatus{Name: fmt.Sprintf("spiffe://td%d", i), Unknown: true},
 			sds.ResourceStatus{Name: fmt.Sprintf("spiffe://gone.test/%d%s", i, strings.Repeat("x", 500))})
 	}
-	unknown, former := namesOf([]sds.StreamStatus{many}, must(bundle("next.test", next).WithKin(bundle("gone.test"))))
+	unknown, former := namesOf([]sds.StreamStatus{many}, must(bundle("next.test", next).WithMigrationBundles(bundle("gone.test"))))
 	if len(unknown) != maxNames || len(former) != maxNames || len(former[0]) != maxNameBytes {
 		t.Errorf("%d unknown, %d former names of %d bytes", len(unknown), len(former), len(former[0]))
 	}
 	unicode := sds.StreamStatus{Resources: []sds.ResourceStatus{{Name: "spiffe://gone.test/" + strings.Repeat("ü", 500)}}}
-	_, former = namesOf([]sds.StreamStatus{unicode}, must(bundle("next.test", next).WithKin(bundle("gone.test"))))
+	_, former = namesOf([]sds.StreamStatus{unicode}, must(bundle("next.test", next).WithMigrationBundles(bundle("gone.test"))))
 	if len(former) != 1 || !utf8.ValidString(former[0]) || len(former[0]) > maxNameBytes {
 		t.Errorf("a name that is cut in a letter is %q", former)
 	}

@@ -42,7 +42,7 @@ var errUnaudited = errors.New("the authority document changed concurrently")
 // steps have to wait for an issuer or for the time.
 func (f *Follower) apply(ctx context.Context, w *writer, now time.Time) {
 	f.mu.Lock()
-	st, before := f.incoming, f.trouble
+	st, before := f.incoming, f.failure
 	f.mu.Unlock()
 	doc := f.config.Authority.Document()
 	crls := f.config.Distribution.Shared()
@@ -57,25 +57,25 @@ func (f *Follower) apply(ctx context.Context, w *writer, now time.Time) {
 	if awaitsRetry || idle {
 		return
 	}
-	trouble, err := f.write(ctx, w, st, now)
+	failure, err := f.write(ctx, w, st, now)
 	if err != nil && st != nil && len(st.CRLs) > 0 { // they may not fit, which must not hold up the roots
 		without := *st
 		without.CRLs, without.Revision = nil, 0
 		_, _ = f.write(ctx, w, &without, now) // the first error is reported
 	}
 	w.doc, w.crls, w.at, w.failed = doc, crls, now, err != nil
-	if errors.Is(err, replica.ErrNotDriver) || errors.Is(err, errUnaudited) || ctx.Err() != nil {
+	if errors.Is(err, replica.ErrNotLeader) || errors.Is(err, errUnaudited) || ctx.Err() != nil {
 		return
 	}
 	if err != nil {
-		trouble = fmt.Errorf("storing its state: %w", err)
+		failure = fmt.Errorf("storing its state: %w", err)
 	}
-	if trouble != nil && fmt.Sprint(trouble) != fmt.Sprint(before) {
-		f.config.Logger.Error("cannot follow the parent", "reason", trouble.Error())
+	if failure != nil && fmt.Sprint(failure) != fmt.Sprint(before) {
+		f.config.Logger.Error("cannot follow the parent", "reason", failure.Error())
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.trouble = trouble
+	f.failure = failure
 	if err == nil && w.refused == nil && f.incoming == st { // a refused revocation may only be ahead of this clock
 		f.incoming = nil
 	}
@@ -83,13 +83,13 @@ func (f *Follower) apply(ctx context.Context, w *writer, now time.Time) {
 
 // write audits and stores the change that a state needs, if any. st is nil for the stored one. trouble is the part that
 // cannot be followed.
-func (f *Follower) write(ctx context.Context, w *writer, st *state, now time.Time) (trouble, err error) {
+func (f *Follower) write(ctx context.Context, w *writer, st *state, now time.Time) (failure, err error) {
 	a := f.config.Authority
 	trial := a.Document().Clone()
 	trial.Version++
-	events, changed, trouble := f.follow(trial, w, st, now)
+	events, changed, failure := f.follow(trial, w, st, now)
 	if !changed {
-		return trouble, nil
+		return failure, nil
 	}
 	for _, event := range events {
 		if w.audited[event] {
@@ -104,8 +104,8 @@ func (f *Follower) write(ctx context.Context, w *writer, st *state, now time.Tim
 		}
 		w.audited[event] = true
 	}
-	err = a.Drive(ctx, func(next *document.Document) error {
-		switch events, changed, trouble = f.follow(next, w, st, now); {
+	err = a.ChangeAsLeader(ctx, func(next *document.Document) error {
+		switch events, changed, failure = f.follow(next, w, st, now); {
 		case !changed:
 			return replica.ErrUnchanged
 		case slices.ContainsFunc(events, func(event string) bool { return !w.audited[event] }):
@@ -123,13 +123,13 @@ func (f *Follower) write(ctx context.Context, w *writer, st *state, now time.Tim
 	for _, event := range events {
 		f.config.Logger.Info(event)
 	}
-	return trouble, nil
+	return failure, nil
 }
 
 // follow makes a document follow a state, or the stored one if st is nil.
 func (f *Follower) follow(
 	d *document.Document, w *writer, st *state, now time.Time,
-) (events []string, changed bool, trouble error) {
+) (events []string, changed bool, failure error) {
 	c := f.config
 	s := d.State(c.Domain)
 	have := s.Parent
@@ -247,7 +247,7 @@ func (f *Follower) unfollow(ctx context.Context) {
 	const event = "no longer following the parent, because parent.chancery.bundleKey is not set"
 	err := f.config.Log.Append(audit.Record{Event: audit.Admin, Actor: document.ActorConfig, Detail: event})
 	if err == nil {
-		err = a.Drive(ctx, func(next *document.Document) error {
+		err = a.ChangeAsLeader(ctx, func(next *document.Document) error {
 			if !removable(next) {
 				return replica.ErrUnchanged
 			}

@@ -39,13 +39,13 @@ func (s *Service) expire(ctx context.Context) {
 	a := s.env.Authority
 	doc, now := a.Document(), a.Clock().Earliest(time.Now())
 	for _, old := range doc.Of(s.env.Domain).Downstream {
-		if !obsolete(doc, &old, now) || !a.Drives() {
+		if !obsolete(doc, &old, now) || !a.IsLeader() {
 			continue
 		}
 		event := "removing the record of cluster " + old.Cluster + ", which has no valid issuer and cannot get one"
 		err := s.env.Log.Append(audit.Record{Event: audit.Admin, Actor: "server " + a.Replica(), Detail: event})
 		if err == nil {
-			err = a.Drive(ctx, func(next *document.Document) error {
+			err = a.ChangeAsLeader(ctx, func(next *document.Document) error {
 				state := next.State(s.env.Domain)
 				x := state.DownstreamOf(old.Cluster, old.Account)
 				if x == nil || !obsolete(next, x, now) {
@@ -62,7 +62,7 @@ func (s *Service) expire(ctx context.Context) {
 		}
 		if err == nil {
 			s.env.Logger.Info(event)
-		} else if ctx.Err() == nil && !errors.Is(err, replica.ErrNotDriver) {
+		} else if ctx.Err() == nil && !errors.Is(err, replica.ErrNotLeader) {
 			s.env.Logger.Warn("cannot yet remove the record of a cluster", "cluster", old.Cluster, "reason", err.Error())
 			return
 		}

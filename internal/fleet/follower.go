@@ -37,8 +37,8 @@ const (
 	answerTime = 15 * time.Second
 	// maxReconnect is the longest pause between attempts to connect.
 	maxReconnect = 5 * time.Second
-	// troubleAfter is how long the parent may be unreachable without a finding.
-	troubleAfter = time.Minute
+	// reportFailureAfter is how long the parent may be unreachable without a finding.
+	reportFailureAfter = time.Minute
 )
 
 // FollowerConfig configures a Follower.
@@ -74,7 +74,7 @@ type Follower struct {
 	lost     error      // why there is no stream
 	lostAt   time.Time  // since when
 	contact  time.Time  // when a state last arrived; zero before the first of this leadership
-	trouble  error      // why the parent's state cannot be followed
+	failure  error      // why the parent's state cannot be followed
 }
 
 // outgoing is a report with the CRLs that belong to it.
@@ -106,7 +106,7 @@ func (f *Follower) Run(ctx context.Context) error {
 			poll = time.After(tick)
 		}
 		switch {
-		case !a.Drives():
+		case !a.IsLeader():
 		case f.config.Pin == "":
 			f.unfollow(ctx)
 		default:
@@ -132,13 +132,13 @@ func (f *Follower) lead(ctx context.Context) {
 		f.inherit(nil)
 		f.mu.Lock()
 		defer f.mu.Unlock()
-		f.incoming, f.outgoing, f.lost, f.trouble, f.contact = nil, nil, nil, nil, time.Time{}
+		f.incoming, f.outgoing, f.lost, f.failure, f.contact = nil, nil, nil, nil, time.Time{}
 		f.latest = nil
 	}()
 	wg.Go(func() { f.connect(ctx) })
 	ticker := time.Tick(tick)
 	var w writer
-	for ctx.Err() == nil && a.Drives() {
+	for ctx.Err() == nil && a.IsLeader() {
 		next, statuses := a.NextDocument(), f.config.Board.Changed()
 		f.apply(ctx, &w, time.Now())
 		f.report(ctx, time.Now())
@@ -181,7 +181,7 @@ func (f *Follower) replaceCredential(ctx context.Context) error {
 	c := f.config
 	err := c.Log.Append(audit.Record{Event: audit.Admin, Actor: document.ActorParent, Detail: event})
 	if err == nil {
-		err = c.Authority.Drive(ctx, func(next *document.Document) error { return next.ReplaceCredential(c.Domain, c.Sealer) })
+		err = c.Authority.ChangeAsLeader(ctx, func(next *document.Document) error { return next.ReplaceCredential(c.Domain, c.Sealer) })
 	}
 	if err != nil {
 		return fmt.Errorf("storing a new credential for the parent: %w", err)
@@ -297,7 +297,7 @@ func (f *Follower) sendReports(ctx context.Context, stream downstreamv1.Parent_F
 func (f *Follower) report(ctx context.Context, now time.Time) {
 	c := f.config
 	f.mu.Lock()
-	last, trouble := f.outgoing, f.trouble
+	last, failure := f.outgoing, f.failure
 	f.mu.Unlock()
 	if last == nil {
 		last = new(outgoing)
@@ -318,8 +318,8 @@ func (f *Follower) report(ctx context.Context, now time.Time) {
 	doc := c.Authority.Document()
 	r.JWTKeys = jwtkeys.Reported(doc, doc.Of(c.Domain))
 	r.Unfinished = !doc.Allows(document.UndoFormat)
-	if trouble != nil {
-		r.Trouble = trouble.Error()
+	if failure != nil {
+		r.Trouble = failure.Error()
 	}
 	every := heartbeat
 	if was := &last.report; r.Signing != was.Signing || !r.IssuerExpiry.Equal(was.IssuerExpiry) ||

@@ -22,7 +22,7 @@ func (f *Follower) AwaitFirstState(ctx context.Context) error {
 			return nil
 		}
 		f.mu.Lock()
-		err := cmp.Or(f.lost, f.trouble, ctx.Err())
+		err := cmp.Or(f.lost, f.failure, ctx.Err())
 		f.mu.Unlock()
 		if status.Code(err) == codes.FailedPrecondition {
 			return nil

@@ -31,14 +31,14 @@ func (f *Follower) Problems() (out []*chanceryv1.GetStatusResponse_Problem) {
 	case !c.GetLeader() || c.GetConnected():
 	case f.lost == nil:
 		out = append(out, health.Retrying("connecting to the parent, which has not answered yet")...)
-	case time.Since(f.lostAt) < troubleAfter:
+	case time.Since(f.lostAt) < reportFailureAfter:
 		out = append(out, health.Retrying("connecting to the parent: "+f.lost.Error())...)
 	}
 	p := &chanceryv1.GetStatusResponse_Problem{Id: "parent.unfollowed", Subject: "the parent"}
 	switch {
-	case f.trouble != nil:
-		p.Critical, p.Text = true, "cannot be followed: "+text.Shorten(f.trouble.Error(), 1000)
-	case f.lost != nil && time.Since(f.lostAt) >= troubleAfter:
+	case f.failure != nil:
+		p.Critical, p.Text = true, "cannot be followed: "+text.Shorten(f.failure.Error(), 1000)
+	case f.lost != nil && time.Since(f.lostAt) >= reportFailureAfter:
 		p.Text = fmt.Sprintf("has been unreachable since %s: %s", text.Time(f.lostAt), text.Shorten(f.lost.Error(), 1000))
 	default:
 		return out
@@ -49,12 +49,12 @@ func (f *Follower) Problems() (out []*chanceryv1.GetStatusResponse_Problem) {
 // CutOff reports whether the other clusters may have new issuers that the leader has not heard of. They may stop
 // waiting for it five minutes after its last report, and withdrawing the CRLs from Istio's sidecars takes three.
 func (f *Follower) CutOff() bool {
-	if f.config.Pin == "" || !f.config.Authority.Drives() {
+	if f.config.Pin == "" || !f.config.Authority.IsLeader() {
 		return false
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.contact.IsZero() || f.lost != nil && time.Since(f.lostAt) >= troubleAfter
+	return f.contact.IsZero() || f.lost != nil && time.Since(f.lostAt) >= reportFailureAfter
 }
 
 // connection describes the stream to the parent. It is nil if this server does not follow one.
@@ -63,7 +63,7 @@ func (f *Follower) connection() *downstreamv1.ParentConnection {
 	if c.Pin == "" {
 		return nil
 	}
-	out := &downstreamv1.ParentConnection{Server: c.Server, Cluster: c.Cluster, Leader: c.Authority.Drives()}
+	out := &downstreamv1.ParentConnection{Server: c.Server, Cluster: c.Cluster, Leader: c.Authority.IsLeader()}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	out.Connected, out.LastContact = f.lost == nil && !f.contact.IsZero(), timestamp(f.contact)

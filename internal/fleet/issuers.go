@@ -26,7 +26,7 @@ import (
 // by which they follow this one. It fails if there are grants that this server cannot sign for, unless a rotation has
 // caused that: each request then fails.
 func Services(
-	service *csr.Service, td trust.Domain, a *authority.Keeper, grants map[trust.ID]csr.DownstreamGrant,
+	service *csr.Service, td trust.Domain, a *authority.Manager, grants map[trust.ID]csr.DownstreamGrant,
 	followed *Service,
 ) ([]*grpc.ServiceDesc, error) {
 	if len(grants) == 0 && followed == nil { // otherwise an admin can add a cluster at any time
@@ -54,7 +54,7 @@ func Services(
 // so that no replica retires its root, even months later.
 type issuerSigner struct {
 	domain    trust.Domain
-	authority *authority.Keeper
+	authority *authority.Manager
 }
 
 // sign signs under the active root, for a server that does not follow this one.
@@ -159,7 +159,7 @@ func cannotSign(err error) *csr.Denial {
 
 // checkSignsIssuers returns an error unless a server can sign issuers, or will once it has its own. followed may be
 // nil.
-func checkSignsIssuers(a *authority.Keeper, followed *Service) error {
+func checkSignsIssuers(a *authority.Manager, followed *Service) error {
 	if followed == nil {
 		return a.SignsIssuers()
 	}

@@ -32,7 +32,7 @@ import (
 // Env holds the parts of a server that both sides need.
 type Env struct {
 	Domain       trust.Domain
-	Authority    *authority.Keeper
+	Authority    *authority.Manager
 	Board        *board.Board
 	Distribution distribution.Hierarchy
 	JWT          *jwtkeys.Controller

@@ -6,7 +6,7 @@ import (
 	"net"
 
 	"github.com/chancery-project/chancery/csr"
-	"github.com/chancery-project/chancery/csr/kube"
+	kubeauth "github.com/chancery-project/chancery/csr/kube"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/publish"
@@ -36,7 +36,7 @@ func (s Settings) Open(service *csr.Service, own func() *trust.Identity) (*Endpo
 // WatchRoots makes the proxies' cluster track their roots, and returns the function that lists them. It returns nil if
 // no proxies are served or pods are not watched. Call it before the cluster runs.
 func (s Settings) WatchRoots(clusters map[string]csr.ClusterConfig) func() ([]publish.Holder, error) {
-	c, ok := clusters[s.Cluster].Cluster.(*kube.Cluster)
+	c, ok := clusters[s.Cluster].Cluster.(*kubeauth.Cluster)
 	if !ok || !c.WatchLinkerd(s.Mesh.ControlNamespace) {
 		return nil
 	}

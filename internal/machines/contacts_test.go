@@ -22,7 +22,7 @@ import (
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/ca/store"
-	"github.com/chancery-project/chancery/ca/store/kube"
+	kubestore "github.com/chancery-project/chancery/ca/store/kube"
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/internal/machines/rows"
 	"github.com/chancery-project/chancery/test/apiserver"
@@ -193,8 +193,8 @@ func BenchmarkIdleMachines(b *testing.B) {
 		{"chancery", (*Registry).storeContacts, 6 * time.Hour, 24 * time.Hour},
 	} {
 		b.Run(c.name, func(b *testing.B) {
-			st := pkitest.Must(kube.Create(b.Context(),
-				kube.Config{Namespace: "kube-system", Name: c.name, Kubeconfig: api.AdminKubeconfig}, nil))
+			st := pkitest.Must(kubestore.Create(b.Context(),
+				kubestore.Config{Namespace: "kube-system", Name: c.name, Kubeconfig: api.AdminKubeconfig}, nil))
 			defer st.Close()
 			f := newIdleFleet(b, st, 10000)
 			f.spread()

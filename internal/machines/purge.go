@@ -84,7 +84,7 @@ func (r *Registry) purge(ctx context.Context, now time.Time) error {
 // has a recent status record.
 func (r *Registry) confirmReplicas(ctx context.Context) error {
 	var version uint64
-	if err := r.env.Replica.Drive(ctx, func(d *document.Document) error {
+	if err := r.env.Replica.ChangeAsLeader(ctx, func(d *document.Document) error {
 		version = d.Version
 		return nil
 	}); err != nil {
@@ -119,7 +119,7 @@ func (r *Registry) keepWatch(ctx context.Context, now time.Time) error {
 	default:
 		next.Since = old.Since
 	}
-	err := r.env.Replica.Drive(ctx, func(d *document.Document) error {
+	err := r.env.Replica.ChangeAsLeader(ctx, func(d *document.Document) error {
 		if d.Purge.After != old.After || !d.Purge.Until.Equal(old.Until) {
 			return replica.ErrUnchanged
 		}

@@ -168,7 +168,7 @@ func (r *Registry) Run(ctx context.Context) error {
 		}
 		overdue = r.contacts.overdue
 		failed(notStored, r.storeContacts(ctx))
-		if r.env.Replica.Drives() {
+		if r.env.Replica.IsLeader() {
 			earliest := r.env.Replica.Clock().Earliest(time.Now())
 			failed("cannot remove expired machines and join tokens", r.prune(ctx, earliest))
 			failed("not purging stale machines", r.purge(ctx, time.Now()))

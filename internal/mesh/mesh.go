@@ -231,12 +231,12 @@ func (d *Destination) behindZtunnel() *Destination {
 
 // withAddresses removes the addresses of other clusters.
 func (d *Destination) withAddresses(cluster string) *Destination {
-	foreign := func(of string, _ []netip.Addr) bool { return of != "" && of != cluster }
+	ofOtherCluster := func(of string, _ []netip.Addr) bool { return of != "" && of != cluster }
 	for of := range d.Addresses {
-		if foreign(of, nil) {
+		if ofOtherCluster(of, nil) {
 			out := *d
 			out.Addresses = maps.Clone(d.Addresses)
-			maps.DeleteFunc(out.Addresses, foreign)
+			maps.DeleteFunc(out.Addresses, ofOtherCluster)
 			return &out
 		}
 	}

@@ -40,7 +40,7 @@ func (d *Controller) ListPolicies(
 	said := d.reports()
 	_, older := Older(said)
 	resp := &chanceryv1.ListPoliciesResponse{
-		Trouble: append(d.trouble(0), older...), Generation: d.views.Generation(), Warnings: d.files.Warnings(),
+		Trouble: append(d.failures(0), older...), Generation: d.views.Generation(), Warnings: d.files.Warnings(),
 	}
 	_, resp.Degraded = Degraded(said)
 	reached := d.rollouts(said)
@@ -85,7 +85,7 @@ func (d *Controller) Status() *chanceryv1.GetStatusResponse_Policies {
 	if out.Unread {
 		long = 0
 	}
-	for _, t := range d.trouble(long) {
+	for _, t := range d.failures(long) {
 		if out.Error != "" {
 			out.Error += "; "
 		}
@@ -110,7 +110,7 @@ func (d *Controller) Problems() []*health.Result {
 	if d == nil {
 		return nil
 	}
-	all := d.trouble(0)
+	all := d.failures(0)
 	if why := d.unwritten(0); why != "" {
 		all = append(all, why)
 	}
@@ -162,7 +162,7 @@ func (d *Controller) register() {
 		})
 	gauge("chancery_policy_failing",
 		"Policy files and resource kinds that cannot be read. Cached data is used for them.",
-		nil, func() float64 { return float64(len(d.trouble(0))) })
+		nil, func() float64 { return float64(len(d.failures(0))) })
 	gauge("chancery_policy_workloads", "Workloads for which agents subscribe to policies.",
 		nil, func() float64 { return float64(d.views.Subscribed()) })
 	gauge("chancery_policy_rejected", "Workloads whose proxies reject their compiled policies.", nil, func() float64 {

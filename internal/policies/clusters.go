@@ -11,7 +11,7 @@ import (
 	"github.com/chancery-project/chancery/internal/policies/frontend"
 	"github.com/chancery-project/chancery/internal/policies/linkerd"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/policy/istio/kube"
+	kubepolicy "github.com/chancery-project/chancery/policy/istio/kube"
 )
 
 // reader watches the policies of one cluster.
@@ -19,7 +19,7 @@ type reader struct {
 	cluster
 	source     string
 	controller *Controller
-	*kube.Reader
+	*kubepolicy.Reader
 
 	changes       atomic.Uint64 // that may outdate a status
 	routesChanged chan struct{}
@@ -56,11 +56,11 @@ func (d *Controller) openClusters() error {
 			cluster: c, source: sourceOf(c.name), controller: d, read: map[string]bool{},
 			relisted: map[string]bool{}, routesChanged: make(chan struct{}, 1),
 		}
-		r.Reader, err = kube.New(kube.Config{
+		r.Reader, err = kubepolicy.New(kubepolicy.Config{
 			View: view, Source: r.source, Logger: d.env.Logger.With("cluster", c.name),
 			Options: d.istioOptions(), Kinds: d.linkerdKinds(),
 			Parse: func(data []byte, source string) (policy.Object, bool) { return parseKnown(d.parse, data, source) },
-			Put:   func(o kube.Read) { d.intake.Put(r.source, ReadObjects{Object: o.Object, JSON: o.JSON}) },
+			Put:   func(o kubepolicy.Read) { d.intake.Put(r.source, ReadObjects{Object: o.Object, JSON: o.JSON}) },
 			Drop:  func(ref policy.Ref) { d.intake.Drop(r.source, ref) }, Replace: r.replace,
 			Tell: d.revisions.Tell(c.name), Changed: r.changed,
 		})
@@ -77,12 +77,12 @@ func (d *Controller) openClusters() error {
 
 // linkerdKinds returns the kinds to watch besides Istio's. They need further permissions, so there are none without the
 // group `linkerd`.
-func (d *Controller) linkerdKinds() (all []kube.Kind) {
+func (d *Controller) linkerdKinds() (all []kubepolicy.Kind) {
 	if d.env.Linkerd == nil {
 		return nil
 	}
 	for _, k := range linkerd.Kinds {
-		kind := kube.Kind{Group: k.Group, Kind: k.Kind, Resource: k.Resource, Versions: k.Versions}
+		kind := kubepolicy.Kind{Group: k.Group, Kind: k.Kind, Resource: k.Resource, Versions: k.Versions}
 		if k.Kind == linkerd.KindHTTPRoute || k.Kind == linkerd.KindGRPCRoute {
 			kind.Controller, kind.ParentKind = linkerd.Controller, linkerd.KindServer
 		}
@@ -109,7 +109,7 @@ func (r *reader) dropUnwatched() {
 }
 
 // replace replaces all objects of a kind, and marks the cluster as ready once every kind has been listed.
-func (r *reader) replace(kind string, all []kube.Read) {
+func (r *reader) replace(kind string, all []kubepolicy.Read) {
 	objects := make([]ReadObjects, 0, len(all))
 	for _, o := range all {
 		objects = append(objects, ReadObjects{Object: o.Object, JSON: o.JSON})
@@ -143,9 +143,9 @@ func (r *reader) run(ctx context.Context) error {
 	return r.watch(ctx)
 }
 
-// trouble lists the watches that have failed for at least long, or have not synced.
-func (r *reader) trouble(long time.Duration) []string {
-	all := r.Trouble(long)
+// failures lists the watches that have failed for at least long, or have not synced.
+func (r *reader) failures(long time.Duration) []string {
+	all := r.Failures(long)
 	if len(all) == 0 && !r.synced() {
 		all = append(all, r.source+": not synced yet")
 	}

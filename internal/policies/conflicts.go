@@ -19,7 +19,7 @@ import (
 
 // Conflicts describes the objects on which clusters disagree, and those that restrict another cluster's workloads. Both
 // lists are sorted. d may be nil.
-func Conflicts(d *Controller) (conflicts, inherited []string) {
+func (d *Controller) Conflicts() (conflicts, inherited []string) {
 	if d == nil || !d.views.Inherits() && len(d.views.Unassigned()) == 0 {
 		return nil, nil
 	}

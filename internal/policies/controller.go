@@ -169,8 +169,8 @@ func (d *Controller) Attacher() *attach.Attacher {
 	return d.views.All()
 }
 
-// ViewsOf returns the policies of each cluster, or nil if policies are not configured.
-func ViewsOf(d *Controller) *scoped.Views {
+// Views returns the policies of each cluster, or nil if policies are not configured.
+func (d *Controller) Views() *scoped.Views {
 	if d == nil {
 		return nil
 	}
@@ -232,10 +232,10 @@ func (d *Controller) Run(ctx context.Context) error {
 // failureGrace is how long a read may fail before it is reported, to allow for an API server restart.
 const failureGrace = time.Minute
 
-// trouble lists the sources that have failed for at least long, or have not synced.
-func (d *Controller) trouble(long time.Duration) (all []string) {
+// failures lists the sources that have failed for at least long, or have not synced.
+func (d *Controller) failures(long time.Duration) (all []string) {
 	if d.files != nil {
-		all = append(all, d.files.Trouble(long)...)
+		all = append(all, d.files.Failures(long)...)
 		if len(all) == 0 && !d.files.Whole() {
 			all = append(all, "files: not synced yet")
 		}
@@ -244,20 +244,20 @@ func (d *Controller) trouble(long time.Duration) (all []string) {
 		all = append(all, *duplicates...)
 	}
 	if d.meshFile != nil {
-		all = append(all, d.meshFile.Trouble(long)...)
+		all = append(all, d.meshFile.Failures(long)...)
 	}
 	for _, r := range d.readers {
-		all = append(all, r.trouble(long)...)
+		all = append(all, r.failures(long)...)
 	}
 	for _, s := range d.podSources {
-		if why := s.Trouble(long); why != "" {
+		if why := s.Failure(long); why != "" {
 			all = append(all, why)
 		}
 	}
 	for _, w := range d.namespaces {
-		all = append(all, w.trouble(long)...)
+		all = append(all, w.failures(long)...)
 	}
-	all = append(all, d.servicesTrouble(long)...)
+	all = append(all, d.serviceFailures(long)...)
 	all = append(all, d.unserved()...)
 	closed := d.views.Closed()
 	all = append(all, closed[:min(len(closed), maxNamed)]...)

@@ -130,7 +130,7 @@ func (w *world) until(what string, ok func(*policy.Set) bool) *policy.Set {
 		select {
 		case <-changed:
 		case <-end:
-			w.t.Fatalf("not within 30 s: %s; have %+v, trouble %q", what, set, w.trouble(0))
+			w.t.Fatalf("not within 30 s: %s; have %+v, trouble %q", what, set, w.failures(0))
 		}
 	}
 }
@@ -187,13 +187,13 @@ func TestD26LastGood(t *testing.T) {
 	w.run()
 	w.until("the first set", func(s *policy.Set) bool { return s != nil && len(s.Authorizations) == 1 })
 	w.write("a.yaml", good+"{{ not yaml")
-	for deadline := time.Now().Add(30 * time.Second); len(w.trouble(0)) == 0; time.Sleep(10 * time.Millisecond) {
+	for deadline := time.Now().Add(30 * time.Second); len(w.failures(0)) == 0; time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatal("a file that is no YAML is no trouble")
 		}
 	}
-	if trouble := strings.Join(w.trouble(0), "; "); !strings.Contains(trouble, filepath.Join(w.dir, "a.yaml")+":") {
-		t.Errorf("%q names no line", trouble)
+	if failure := strings.Join(w.failures(0), "; "); !strings.Contains(failure, filepath.Join(w.dir, "a.yaml")+":") {
+		t.Errorf("%q names no line", failure)
 	}
 	if s := w.Status(); s.GetUnread() || s.GetInvalid() != 0 || s.GetObjects() != 1 {
 		t.Errorf("%v", s)
@@ -271,7 +271,7 @@ func TestD26LastGoodOverRestarts(t *testing.T) {
 			// The file with the broken object is read after another one, which is read only later.
 			w := newWorld(t, &Config{}, map[string]string{"b.yaml": broken, "c.yaml": "{{ not yaml"}, file)
 			w.run()
-			for deadline := time.Now().Add(30 * time.Second); len(w.trouble(0)) == 0 || w.Status().GetObjects() == 0; time.Sleep(10 * time.Millisecond) {
+			for deadline := time.Now().Add(30 * time.Second); len(w.failures(0)) == 0 || w.Status().GetObjects() == 0; time.Sleep(10 * time.Millisecond) {
 				if time.Now().After(deadline) {
 					t.Fatal("a file that is no YAML is no trouble")
 				}
@@ -316,8 +316,8 @@ func TestTwice(t *testing.T) {
 	if len(set.Authorizations) != 1 || set.Authorizations[0].Action != policy.Deny {
 		t.Errorf("%+v", set.Authorizations)
 	}
-	if trouble := strings.Join(w.trouble(0), "; "); !strings.Contains(trouble, "b.yaml:1: AuthorizationPolicy shop/web is also defined at "+filepath.Join(w.dir, "a.yaml")+":1, which takes precedence") {
-		t.Errorf("%q", trouble)
+	if failure := strings.Join(w.failures(0), "; "); !strings.Contains(failure, "b.yaml:1: AuthorizationPolicy shop/web is also defined at "+filepath.Join(w.dir, "a.yaml")+":1, which takes precedence") {
+		t.Errorf("%q", failure)
 	}
 }
 
@@ -439,7 +439,7 @@ func TestMeshConfig(t *testing.T) {
 	}
 	for _, bad := range []string{strings.Replace(text, "root\n", "other\n", 1), "{{"} {
 		write(bad)
-		for deadline := time.Now().Add(30 * time.Second); len(w.trouble(0)) == 0; time.Sleep(10 * time.Millisecond) {
+		for deadline := time.Now().Add(30 * time.Second); len(w.failures(0)) == 0; time.Sleep(10 * time.Millisecond) {
 			if time.Now().After(deadline) {
 				t.Fatalf("%q is no trouble", bad)
 			}

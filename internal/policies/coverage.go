@@ -36,7 +36,7 @@ type Surroundings struct {
 }
 
 // Observe makes statuses say which proxies enforce each policy. Call it before the watches run. d may be nil.
-func Observe(d *Controller, s Surroundings) {
+func (d *Controller) Observe(s Surroundings) {
 	if d == nil {
 		return
 	}
@@ -419,7 +419,7 @@ func (in *Intake) locate(cluster string, ref policy.Ref) (source string, selects
 
 // Notifier returns a function that lists the policies of a pod that its proxy, if it has one, does not enforce as
 // written. d may be nil.
-func Notifier(d *Controller) func(cluster, namespace, pod string) []enforcement.Notice {
+func (d *Controller) Notifier() func(cluster, namespace, pod string) []enforcement.Notice {
 	return func(cluster, namespace, pod string) []enforcement.Notice {
 		return d.notifier()(cluster, namespace, pod)
 	}

@@ -76,7 +76,7 @@ func (s *survey) digest() (sum uint64) {
 
 // Gaps describes the policies that some pods' proxies do not enforce, and those for which they close traffic. Both
 // lists are sorted. d may be nil.
-func Gaps(d *Controller) (open, closed []string) {
+func (d *Controller) Gaps() (open, closed []string) {
 	if d == nil {
 		return nil, nil
 	}

@@ -33,7 +33,7 @@ var marks = map[string][2]string{
 func coveredWorld(t *testing.T, manifest string, pods ...string) *world {
 	w := newWorld(t, &Config{}, map[string]string{"a.yaml": manifest})
 	watch := podwatch.New(podwatch.Config{Logger: slog.New(slog.DiscardHandler)})
-	Observe(w.Controller, Surroundings{
+	w.Controller.Observe(Surroundings{
 		Pods:    map[string]*podwatch.Watch{"c": watch},
 		Ztunnel: func(string, string) (bool, bool) { return true, true },
 		OptedIn: func(_, namespace string) bool { return namespace == "labeled" },
@@ -122,12 +122,12 @@ func TestStatusNamesTheEnforcerOfEachPod(t *testing.T) {
 			t.Parallel()
 			w := coveredWorld(t, x.manifest, strings.Fields(x.pods)...)
 			s, got := w.covered(), []string(nil)
-			open, closed := Gaps(w.Controller)
+			open, closed := w.Controller.Gaps()
 			for _, share := range s.Enforcement {
 				got = append(got, map[bool]string{true: "!"}[share.Gap()]+string(share.Outcome)+":"+
 					strings.Join(share.Examples, ","))
 				namespace, name, _ := strings.Cut(share.Examples[0], "/")
-				notices := Notifier(w.Controller)("c", namespace, name)
+				notices := w.Controller.Notifier()("c", namespace, name)
 				if share.Gap() != strings.Contains(fmt.Sprint(open, closed), share.String()) ||
 					share.Expected != strings.HasSuffix(share.String(), "(raises no finding)") ||
 					share.Gap() != (len(notices) > 0 && notices[0].Gap()) ||

@@ -39,7 +39,7 @@ func (d *Controller) ExportPolicies(
 	}
 	resp := &chanceryv1.ExportPoliciesResponse{
 		Mesh: text, Generation: d.views.Generation(), Objects: d.intake.Raw(),
-		DefaultNamespace: d.settings.config.DefaultNamespace, SourceErrors: d.trouble(0),
+		DefaultNamespace: d.settings.config.DefaultNamespace, SourceErrors: d.failures(0),
 	}
 	within := func(all iter.Seq[policy.Workload]) iter.Seq[policy.Workload] { return d.withWatched(cluster, all) }
 	if cluster != "" {
@@ -99,7 +99,7 @@ func (d *Controller) exportedCluster(ctx context.Context) (cluster string, _ err
 		}
 	}
 	if d.unread() || cluster != "" && !d.serves(cluster) {
-		return "", status.Errorf(codes.FailedPrecondition, "policy sources are not synced yet: %q", d.trouble(0))
+		return "", status.Errorf(codes.FailedPrecondition, "policy sources are not synced yet: %q", d.failures(0))
 	}
 	if cluster != "" && d.views.Inherits() {
 		return cluster, grpc.SetHeader(ctx, metadata.Pairs(frontend.InheritsHeader, "true"))

@@ -40,10 +40,10 @@ type Watcher struct {
 	config FilesConfig
 	look   sync.Mutex // held while files are read and reported
 
-	mu      sync.Mutex // guards what follows
-	files   map[string]*file
-	trouble map[string]*trouble // by path
-	synced  bool                // every file was loaded in one poll
+	mu       sync.Mutex // guards what follows
+	files    map[string]*file
+	failures map[string]*loadFailure // by path
+	synced   bool                    // every file was loaded in one poll
 
 	warnings map[string]fileWarnings // by the name that Take got, or that of a build
 }
@@ -81,7 +81,7 @@ type fingerprint struct {
 	mode          os.FileMode
 }
 
-type trouble struct {
+type loadFailure struct {
 	why   string
 	since time.Time
 }
@@ -89,7 +89,7 @@ type trouble struct {
 // NewWatcher returns a watcher that has read nothing yet.
 func NewWatcher(c FilesConfig) *Watcher {
 	return &Watcher{
-		config: c, files: map[string]*file{}, trouble: map[string]*trouble{}, warnings: map[string]fileWarnings{},
+		config: c, files: map[string]*file{}, failures: map[string]*loadFailure{}, warnings: map[string]fileWarnings{},
 	}
 }
 
@@ -106,12 +106,12 @@ func (w *Watcher) Whole() bool {
 	return w.synced
 }
 
-// Trouble returns the errors of the files that have failed to load for at least long.
-func (w *Watcher) Trouble(long time.Duration) (all []string) {
+// Failures returns the errors of the files that have failed to load for at least long.
+func (w *Watcher) Failures(long time.Duration) (all []string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for _, path := range slices.Sorted(maps.Keys(w.trouble)) {
-		if t := w.trouble[path]; time.Since(t.since) >= long {
+	for _, path := range slices.Sorted(maps.Keys(w.failures)) {
+		if t := w.failures[path]; time.Since(t.since) >= long {
 			all = append(all, t.why)
 		}
 	}
@@ -244,13 +244,13 @@ func printOf(name string) fingerprint {
 func (w *Watcher) note(path string, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	was := w.trouble[path]
+	was := w.failures[path]
 	switch {
 	case err == nil && was != nil:
-		delete(w.trouble, path)
+		delete(w.failures, path)
 		w.config.Logger.Info("policy file is readable again", "file", path)
 	case err != nil && was == nil:
-		w.trouble[path] = &trouble{err.Error(), time.Now()}
+		w.failures[path] = &loadFailure{err.Error(), time.Now()}
 	case err != nil && was.why != err.Error():
 		was.why = err.Error()
 	default:
@@ -278,7 +278,7 @@ func (w *Watcher) failureMessage(path string) string {
 func (w *Watcher) forget(name string, f *file) bool {
 	w.mu.Lock()
 	delete(w.files, name)
-	delete(w.trouble, name)
+	delete(w.failures, name)
 	delete(w.warnings, name)
 	w.mu.Unlock()
 	return w.drop(f.parts)

@@ -51,7 +51,7 @@ func (p *place) write(name, data string) {
 	}
 }
 
-func (p *place) look(told bool, trouble string, want ...string) {
+func (p *place) look(told bool, failure string, want ...string) {
 	p.t.Helper()
 	if got := p.w.Look(); got != told {
 		p.t.Errorf("told %t, want %t", got, told)
@@ -63,9 +63,9 @@ func (p *place) look(told bool, trouble string, want ...string) {
 	if !slices.Equal(have, want) {
 		p.t.Errorf("have %q, want %q", have, want)
 	}
-	got := strings.Join(p.w.Trouble(0), "; ")
-	if trouble == "" != (got == "") || !strings.Contains(got, trouble) {
-		p.t.Errorf("trouble %q, want %q", got, trouble)
+	got := strings.Join(p.w.Failures(0), "; ")
+	if failure == "" != (got == "") || !strings.Contains(got, failure) {
+		p.t.Errorf("trouble %q, want %q", got, failure)
 	}
 }
 
@@ -125,7 +125,7 @@ func TestLastGood(t *testing.T) {
 	p.write("a.yaml", "2")
 	p.write(p.file, "z")
 	p.look(true, "", "a.yaml=2", "one=z")
-	if got := p.w.Trouble(time.Hour); len(got) > 0 {
+	if got := p.w.Failures(time.Hour); len(got) > 0 {
 		t.Errorf("%q", got)
 	}
 }
@@ -146,9 +146,9 @@ func TestTroubleLastsAsLongAsItsCause(t *testing.T) {
 	p.write(p.file, "x")
 	all := []string{"a.yaml=1", "b.yaml=2", "one=x"}
 	p.look(true, "", all...)
-	for target, trouble := range map[string]string{volume: "team is a broken symlink", linked: "b.yaml: no such file", p.file: "one: no such file"} {
+	for target, failure := range map[string]string{volume: "team is a broken symlink", linked: "b.yaml: no such file", p.file: "one: no such file"} {
 		must(os.Rename(target, target+"-away"))
-		p.look(false, trouble, all...)
+		p.look(false, failure, all...)
 		must(os.Rename(target+"-away", target))
 		p.look(false, "", all...)
 	}

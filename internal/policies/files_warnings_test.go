@@ -108,7 +108,7 @@ func TestWhatHasNoEffectIsAFinding(t *testing.T) {
 			t.Helper()
 			time.Sleep(time.Minute)
 			synctest.Wait()
-			got, _ := Ignored(w.Controller)
+			got, _ := w.Controller.Ignored()
 			if slices.Sort(got); !slices.EqualFunc(got, want, strings.Contains) {
 				t.Errorf("got %q; want %q", got, want)
 			}

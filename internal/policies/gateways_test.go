@@ -48,7 +48,7 @@ func TestGapsAtAGateway(t *testing.T) {
 			t.Parallel()
 			w := newWorld(t, &Config{}, map[string]string{"a.yaml": x.manifest})
 			watch := podwatch.New(podwatch.Config{Logger: slog.New(slog.DiscardHandler)})
-			Observe(w.Controller, Surroundings{
+			w.Controller.Observe(Surroundings{
 				Pods: map[string]*podwatch.Watch{"c": watch},
 				OpaquePorts: func(_, _, pod string) map[uint16]bool {
 					return map[uint16]bool{8443: pod == "p", 9000: false}
@@ -64,8 +64,8 @@ func TestGapsAtAGateway(t *testing.T) {
 			}))
 			w.run()
 			w.until("the first set", func(s *policy.Set) bool { return s != nil })
-			open, closed := Gaps(w.Controller)
-			notices := Notifier(w.Controller)("c", "a", "p")
+			open, closed := w.Controller.Gaps()
+			notices := w.Controller.Notifier()("c", "a", "p")
 			has := func(got []string, want string) bool {
 				return (len(got) == 0) == (want == "") && strings.Contains(fmt.Sprint(got), want)
 			}

@@ -122,7 +122,7 @@ func (d *Controller) ignoredIn(cluster string) (all []events.Notice) {
 
 // Ignored describes the restrictions in clusters, files and Istio's mesh config that have no effect, and the kinds of
 // which that is not known. d may be nil.
-func Ignored(d *Controller) (all, unknown []string) {
+func (d *Controller) Ignored() (all, unknown []string) {
 	if d == nil {
 		return nil, nil
 	}

@@ -42,7 +42,7 @@ func (in *Intake) useStored() {
 }
 
 // Needed returns why the server cannot give other clusters their policies without a cluster, or nil. d may be nil.
-func Needed(d *Controller, name string) error {
+func (d *Controller) Needed(name string) error {
 	if d == nil || !d.views.Inherits() || !slices.Contains(d.views.Clusters(), name) {
 		return nil
 	}

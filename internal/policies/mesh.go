@@ -127,7 +127,7 @@ func (d *Controller) meshNow() policy.Mesh {
 	if lineage := LocalDomains(doc, d.env.Domain, nil); len(lineage) > 1 {
 		next.Lineage = lineage
 	}
-	next.Foreign = d.foreign()
+	next.Foreign = d.federated()
 	for _, o := range m.file.TrustDomains {
 		// a federated trust domain is never an alias
 		if !slices.Contains(next.TrustDomains, o) && !slices.Contains(next.Foreign, o) {
@@ -143,7 +143,7 @@ func LocalDomains(doc *document.Document, configured trust.Domain, aliases []tru
 	all := []trust.Domain{doc.Present(configured), configured}
 	if b, err := doc.Bundle(configured); err == nil {
 		all = append(all, b.Domain())
-		for _, k := range b.Kin() {
+		for _, k := range b.MigrationBundles() {
 			all = append(all, k.Domain())
 		}
 	}
@@ -153,8 +153,8 @@ func LocalDomains(doc *document.Document, configured trust.Domain, aliases []tru
 	return names
 }
 
-// foreign returns the configured and imported federated trust domains, sorted.
-func (d *Controller) foreign() (all []string) {
+// federated returns the configured and imported federated trust domains, sorted.
+func (d *Controller) federated() (all []string) {
 	all = slices.Collect(maps.Keys(d.env.Document().Foreign))
 	configured := d.env.Foreign
 	if d.env.Federated != nil {

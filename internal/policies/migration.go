@@ -95,7 +95,7 @@ func namedIn(m *policy.Match, domain string) string {
 }
 
 // MigrationBreaks describes the policies whose decisions a migration to a trust domain would change. d may be nil.
-func MigrationBreaks(d *Controller, to trust.Domain) (all []string) {
+func (d *Controller) MigrationBreaks(to trust.Domain) (all []string) {
 	if d == nil {
 		return nil
 	}

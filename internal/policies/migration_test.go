@@ -78,7 +78,7 @@ func TestMigrationBreaks(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			w, to := newWorld(t, &Config{}, map[string]string{"p.yaml": text}), domain(t, "new.test")
-			if got := fmt.Sprint(MigrationBreaks(w.Controller, to)); !strings.Contains(got, "cannot be checked") {
+			if got := fmt.Sprint(w.Controller.MigrationBreaks(to)); !strings.Contains(got, "cannot be checked") {
 				t.Errorf("before the files are read: %s", got)
 			}
 			w.run()
@@ -87,7 +87,7 @@ func TestMigrationBreaks(t *testing.T) {
 			if errs := w.views.Objects()[0].Errors; errs != nil {
 				t.Fatal(errs)
 			}
-			got := strings.Join(MigrationBreaks(w.Controller, to), "\n")
+			got := strings.Join(w.Controller.MigrationBreaks(to), "\n")
 			if !strings.Contains(got, want) || want == "" && got != "" {
 				t.Errorf("%.300s: got %q, want %q", text, got, want)
 			}

@@ -90,12 +90,12 @@ func (w *namespaceWatch) hint(err error) error {
 		"watch namespaces (see deploy/kubernetes/linkerd): %w", err)
 }
 
-func (w *namespaceWatch) trouble(long time.Duration) []string {
-	return watchTrouble(w.Watch, w.source, long)
+func (w *namespaceWatch) failures(long time.Duration) []string {
+	return watchFailures(w.Watch, w.source, long)
 }
 
-// watchTrouble describes a watch that has not listed its objects yet, or has failed for at least long.
-func watchTrouble(w *kube.Watch, source string, long time.Duration) []string {
+// watchFailures describes a watch that has not listed its objects yet, or has failed for at least long.
+func watchFailures(w *kube.Watch, source string, long time.Duration) []string {
 	since, err := w.Failing()
 	switch _, listed := w.Lag(time.Now()); {
 	case err != nil && (!listed || time.Since(since) >= long):

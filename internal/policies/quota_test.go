@@ -137,7 +137,7 @@ func (w *world) eventually(what string, ok func() bool) {
 	w.t.Helper()
 	for deadline := time.Now().Add(time.Minute); !ok(); time.Sleep(20 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			w.t.Fatalf("not within a minute: %s; trouble is %q", what, w.trouble(0))
+			w.t.Fatalf("not within a minute: %s; trouble is %q", what, w.failures(0))
 		}
 	}
 }
@@ -160,7 +160,7 @@ func TestClustersNamespaceDefaultsAndQuota(t *testing.T) {
 	w.Controller, err = w.settings.Open(env)
 	c.must(err)
 	w.sub = w.Attacher().Follow(policy.Workload{Namespace: "shop"})
-	troubled := func(text string) bool { return strings.Contains(strings.Join(w.trouble(0), "\n"), text) }
+	troubled := func(text string) bool { return strings.Contains(strings.Join(w.failures(0), "\n"), text) }
 	shop := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{
 		Name: "shop", Annotations: map[string]string{"config.linkerd.io/default-inbound-policy": "deny"},
 	}}

@@ -106,7 +106,7 @@ func TestRights(t *testing.T) {
 		}
 	}
 	until("it is said what cannot be read", func() (string, bool) {
-		all := strings.Join(w.trouble(0), "\n")
+		all := strings.Join(w.failures(0), "\n")
 		return all, strings.Count(all, "forbidden") == 3 && strings.Contains(all, "needs get, list and watch") && w.Status().GetUnread()
 	})
 	if set, _, _ := w.sub.Set(); set != nil {

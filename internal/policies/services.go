@@ -20,8 +20,8 @@ import (
 
 // ServeOutbound registers OutboundPolicies wherever InboundServerPolicies is served, because a Linkerd proxy has one
 // address for both. The arguments are those of outbound.Service. Call it before Run.
-func ServeOutbound(
-	d *Controller, r grpc.ServiceRegistrar, clusterDomain string, check func(context.Context) func() error,
+func (d *Controller) ServeOutbound(
+	r grpc.ServiceRegistrar, clusterDomain string, check func(context.Context) func() error,
 ) error {
 	if d == nil || d.env.Proxies.Name == "" {
 		return nil
@@ -72,9 +72,9 @@ func targetOf(o runtime.Object) *outbound.Target {
 	return t
 }
 
-func (d *Controller) servicesTrouble(long time.Duration) []string {
+func (d *Controller) serviceFailures(long time.Duration) []string {
 	if d.services == nil {
 		return nil
 	}
-	return watchTrouble(d.services, sourceOf(d.env.Proxies.Name)+" (services)", long)
+	return watchFailures(d.services, sourceOf(d.env.Proxies.Name)+" (services)", long)
 }

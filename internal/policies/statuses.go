@@ -12,7 +12,7 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/policies/linkerd"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/policy/istio/kube"
+	kubepolicy "github.com/chancery-project/chancery/policy/istio/kube"
 )
 
 const (
@@ -44,7 +44,7 @@ func (r *reader) knowsServers() bool {
 // keepStatuses keeps statuses current while this server is the leader, and ready.
 func (r *reader) keepStatuses(
 	ctx context.Context, failed *failure, urgent <-chan struct{}, ready func() bool,
-	write func(context.Context, func() []kube.Outcome) error,
+	write func(context.Context, func() []kubepolicy.Outcome) error,
 ) {
 	tick := time.Tick(writeEvery)
 	var seen string
@@ -109,14 +109,14 @@ func (r *reader) state() string {
 }
 
 // outcomes returns the statuses to write to the cluster's objects.
-func (r *reader) outcomes() (all []kube.Outcome) {
+func (r *reader) outcomes() (all []kubepolicy.Outcome) {
 	d := r.controller
 	reached := d.rollouts(d.reports())(r.source)
 	for _, s := range d.cover(append(d.views.StatusesOf(r.name, d.env.Pods()), d.intake.refusedStatuses()...)) {
 		if istio := s.Ref.Group == ""; s.Source != r.source || istio && !r.status || !istio && !r.linkerdStatus {
 			continue
 		}
-		o := kube.Outcome{
+		o := kubepolicy.Outcome{
 			Status: s.Status, Proxies: s.Enforcement.String(),
 			Enforced:   s.held,
 			Unenforced: s.Enforcement.Where(enforcement.Verdict.Open).Total().Workloads,
@@ -137,7 +137,7 @@ func (r *reader) outcomes() (all []kube.Outcome) {
 }
 
 // describe returns whether an object has NoFallback and, for a route, its references to Servers.
-func (in *Intake) describe(source string, ref policy.Ref) (noFallback bool, parents []kube.Parent) {
+func (in *Intake) describe(source string, ref policy.Ref) (noFallback bool, parents []kubepolicy.Parent) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	k := in.objects[source][ref]
@@ -149,7 +149,7 @@ func (in *Intake) describe(source string, ref policy.Ref) (noFallback bool, pare
 		return k.now.NoFallback, nil
 	}
 	for _, p := range route.Parents {
-		parent, server := kube.Parent{Index: p.Index}, serverKind
+		parent, server := kubepolicy.Parent{Index: p.Index}, serverKind
 		server.Namespace, server.Name = ref.Namespace, p.Server
 		if !in.has(source, server) {
 			parent.Unmatched = server.String() + " does not exist"
@@ -159,8 +159,8 @@ func (in *Intake) describe(source string, ref policy.Ref) (noFallback bool, pare
 	for _, w := range k.now.Warnings { // the parser ignored these references
 		var i int
 		if _, err := fmt.Sscanf(w.Field, "spec.parentRefs[%d]", &i); err == nil &&
-			!slices.ContainsFunc(parents, func(p kube.Parent) bool { return p.Index == i }) {
-			parents = append(parents, kube.Parent{Index: i, Unmatched: w.String()})
+			!slices.ContainsFunc(parents, func(p kubepolicy.Parent) bool { return p.Index == i }) {
+			parents = append(parents, kubepolicy.Parent{Index: i, Unmatched: w.String()})
 		}
 	}
 	return false, parents

@@ -16,7 +16,7 @@ import (
 	"github.com/chancery-project/chancery/internal/kube/webhook"
 	"github.com/chancery-project/chancery/internal/policies/gateway"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/policy/istio/kube"
+	kubepolicy "github.com/chancery-project/chancery/policy/istio/kube"
 	"github.com/chancery-project/chancery/policy/lint"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -58,7 +58,7 @@ func (d *Controller) openHook() error {
 	if err != nil {
 		return fmt.Errorf("policy.webhook: %w", err)
 	}
-	handler := &kube.Webhook{Options: d.istioOptions(), Check: d.check, Logger: d.env.Logger}
+	handler := &kubepolicy.Webhook{Options: d.istioOptions(), Check: d.check, Logger: d.env.Logger}
 	handler.Parse = func(data []byte, namespace string) (policy.Object, bool) {
 		// Without the group `linkerd`, its kinds are another controller's.
 		if o, ours := d.parseMeshObject(data, namespace); ours || d.env.Linkerd == nil {

@@ -22,7 +22,7 @@ func NotifyReady() error { return notifySystemd("READY=1") }
 // NotifyWhenReady is NotifyReady for a process that must keep running even if it is not ready, which systemd would end
 // after its start timeout. It notifies once ready returns nil, or else after patience. In that case the unit's status
 // has the reason until the process is ready.
-func NotifyWhenReady(ctx context.Context, ready func() error, patience time.Duration, logger *slog.Logger) {
+func NotifyWhenReady(ctx context.Context, ready func() error, timeout time.Duration, logger *slog.Logger) {
 	if os.Getenv(notifySocketEnv) == "" {
 		return
 	}
@@ -41,7 +41,7 @@ func NotifyWhenReady(ctx context.Context, ready func() error, patience time.Dura
 			notify("")
 			return
 		}
-		if time.Since(start) >= patience {
+		if time.Since(start) >= timeout {
 			notify(fmt.Sprintf("not ready: %.500s", err))
 			pause = time.Second
 		}

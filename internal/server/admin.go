@@ -35,7 +35,7 @@ func (s *Server) service() adminapi.Service {
 			&inspectionv1.Inspection_ServiceDesc:       s.inspection,
 			&spirev1.SPIRE_ServiceDesc:                 s.podIDs.Admin(s.following.Admin()),
 			&downstreamv1.Downstream_ServiceDesc:       s.downstream.Admin(s.follower),
-			&fleetv1.Fleet_ServiceDesc:                 s.fleet,
+			&fleetv1.Fleet_ServiceDesc:                 s.agentHealth,
 			&operatorv1.Relay_ServiceDesc:              s.relay,
 			&accessv1.Mint_ServiceDesc: &remote.Minter{
 				Access: s.access.service, Registrations: s.registrations, Issuance: s.issuer, JWTKeys: s.jwt,

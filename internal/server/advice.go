@@ -5,15 +5,13 @@ import (
 
 	"github.com/chancery-project/chancery/internal/advice"
 	"github.com/chancery-project/chancery/internal/health"
-	"github.com/chancery-project/chancery/internal/trust/federation"
-	"github.com/chancery-project/chancery/internal/trust/sources"
 )
 
 // AdviceSetup returns what advice needs to know of a config.
-func AdviceSetup(s *Settings) advice.Setup {
-	parent := sources.FollowedOf(s.parent)
+func (s *Settings) AdviceSetup() advice.Setup {
+	parent := s.parent.Followed()
 	return advice.Setup{
-		PeerRefresh: federation.RefreshOf(s.BundleEndpoint), Siblings: len(s.Siblings) > 0,
+		PeerRefresh: s.BundleEndpoint.RefreshInterval(), Siblings: len(s.Siblings) > 0,
 		ParentAddress: parent.Server, Cluster: parent.Cluster, ByAccount: parent.Pin != "" && !parent.Joins,
 	}
 }
@@ -23,13 +21,13 @@ func AdviceSetupOf(s *Sources) advice.Setup {
 	if s == nil {
 		return advice.Setup{}
 	}
-	return AdviceSetup(&s.settings)
+	return (&s.settings).AdviceSetup()
 }
 
 // theftProblems reports what is left to do after a theft.
 func (s *Server) theftProblems() (all []*health.Result) {
 	doc := s.authority.Document()
-	ca := advice.CA{Setup: AdviceSetup(s.settings), State: doc.Of(s.settings.domain)}
+	ca := advice.CA{Setup: s.settings.AdviceSetup(), State: doc.Of(s.settings.domain)}
 	for _, p := range ca.Problems(doc.Foreign, time.Now()) {
 		all = append(all, &health.Result{
 			Id: p.ID, Subject: p.Subject, Text: p.Text, Remedy: p.Remedy, Critical: p.Critical, Unknown: p.Unknown,

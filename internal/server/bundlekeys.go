@@ -15,14 +15,13 @@ import (
 	"github.com/chancery-project/chancery/internal/trust/bundlekeys"
 	"github.com/chancery-project/chancery/internal/trust/distribution"
 	"github.com/chancery-project/chancery/internal/trust/federation"
-	"github.com/chancery-project/chancery/internal/trust/sources"
 )
 
 func (s *core) openBundleKeys(d *distribution.Distributor, peers *federation.Controller) *bundlekeys.Controller {
 	c := bundlekeys.New(bundlekeys.Env{
 		Authority: s.authority, Board: s.board, Consumers: d.Consumers(), Sealer: s.sealer,
 		Keys: s.keys.Store(), InStore: !s.keys.SealsNewKeys(), Readers: peers.EarlierReaders,
-		Joins: sources.FollowedOf(s.settings.parent).Joins, RecoveryKeys: d.Agents().RecoveryKeys,
+		Joins: s.settings.parent.Followed().Joins, RecoveryKeys: d.Agents().RecoveryKeys,
 		Log: s.log, Note: s.notes.Note, Logger: s.logger,
 	})
 	s.add(c)
@@ -31,7 +30,7 @@ func (s *core) openBundleKeys(d *distribution.Distributor, peers *federation.Con
 
 // MarkPredatesRecovery reports whether the high-water mark was written with a sealing key that a recovery, which may be
 // nil, has replaced. The server removes such a mark when it starts.
-func MarkPredatesRecovery(s *Settings, r *document.Recovered, sealer *keys.Sealer) bool {
+func (s *Settings) MarkPredatesRecovery(r *document.Recovered, sealer *keys.Sealer) bool {
 	text, _ := r.FormerKeys(sealer)
 	former, err := keys.ParseSealer(text, "")
 	if err == nil {
@@ -59,7 +58,7 @@ func (s *core) afterRecovery(r *document.Recovered) (*keys.Sealer, error) {
 		}
 		s.logger.Warn("the issuance log from before the recovery is closed", "moved_to", aside)
 	}
-	if MarkPredatesRecovery(c, r, s.sealer) {
+	if c.MarkPredatesRecovery(r, s.sealer) {
 		in := func(name string) string { return filepath.Join(c.State.Dir, name) }
 		// The mark goes last, so that the next start finishes after a crash.
 		for _, path := range []string{in("consumers.sealed"), in("consumers.journal"), c.SavedKeys(), c.stateStore.Mark()} {
@@ -71,13 +70,13 @@ func (s *core) afterRecovery(r *document.Recovered) (*keys.Sealer, error) {
 	return s.sealer.With(former), nil
 }
 
-// ForeignSecrets names the settings with secrets that a server holds, and that a recovery cannot replace.
-func (s *Settings) ForeignSecrets() []string { return recovery.ForeignSecrets(&s.Config) }
+// ExternalSecrets names the settings with secrets that a server holds, and that a recovery cannot replace.
+func (s *Settings) ExternalSecrets() []string { return recovery.ExternalSecrets(&s.Config) }
 
-// ForeignSecrets is Settings.ForeignSecrets for the groups that s has. s may be nil.
-func (s *Sources) ForeignSecrets() []string {
+// ExternalSecrets is Settings.ForeignSecrets for the groups that s has. s may be nil.
+func (s *Sources) ExternalSecrets() []string {
 	if s == nil {
 		return nil
 	}
-	return s.settings.ForeignSecrets()
+	return s.settings.ExternalSecrets()
 }

@@ -24,7 +24,6 @@ import (
 	"github.com/chancery-project/chancery/internal/trust/naming"
 	"github.com/chancery-project/chancery/internal/trust/publishing"
 	"github.com/chancery-project/chancery/internal/trust/siblings"
-	"github.com/chancery-project/chancery/internal/trust/sources"
 	"github.com/chancery-project/chancery/rotate/staged"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -60,7 +59,7 @@ func (s *core) openFeeds(all []*clusters.Cluster) (src feeds, err error) {
 		Linkerd: mesh, Proxies: proxies, MeshFiles: c.mesh.FileSources(), PodWatch: pods,
 		Document: s.authority.Document, Domain: c.domain, Aliases: c.aliases, Federated: s.federated,
 		ActorOf: access.ActorOf, Note: s.notes.Note, NextDocument: s.authority.NextDocument,
-		Pods: src.naming.Pods, KeysFile: c.PolicyKeys(), GoodFile: c.PolicyObjects(), Drives: s.authority.Drives,
+		Pods: src.naming.Pods, KeysFile: c.PolicyKeys(), GoodFile: c.PolicyObjects(), Drives: s.authority.IsLeader,
 		Own: s.own, Logger: s.logger, Metrics: s.registry,
 	})
 	if err != nil {
@@ -69,12 +68,12 @@ func (s *core) openFeeds(all []*clusters.Cluster) (src feeds, err error) {
 	src.mesh, err = c.mesh.Open(control.Env{
 		Isolated: c.Policy != nil && c.Policy.IsolateClusters, GlobalFile: c.globalExports(),
 		GoodFile: c.meshObjects(), PolicyFiles: c.policies.Files(), PodWatch: pods,
-		Naming: src.naming, Policies: policies.ViewsOf(src.policies), ActorOf: access.ActorOf, Logger: s.logger,
+		Naming: src.naming, Policies: src.policies.Views(), ActorOf: access.ActorOf, Logger: s.logger,
 		Metrics:      s.registry,
 		NextDocument: s.authority.NextDocument,
 		TrustDomains: func() []string { return policies.LocalDomains(s.authority.Document(), c.domain, c.aliases) },
 		Webhook: webhook.Env{
-			Own: s.own, Leader: s.authority.Drives, Logger: s.logger,
+			Own: s.own, Leader: s.authority.IsLeader, Logger: s.logger,
 			Roots: func() (*trust.Bundle, error) { return s.authority.Document().Bundle(c.domain) },
 		},
 	})
@@ -91,7 +90,7 @@ func (s *core) openDistribution(src feeds, all []*clusters.Cluster, clusterNames
 	d := distribution.Open(distribution.Config{
 		Domain: c.domain, Authority: s.authority, Sealer: s.sealer, Issuance: s.issuance, Board: s.board,
 		Keys: s.keys.Store(), Log: s.log, Clusters: clusterNames,
-		ActorOf: access.ActorOf, NamingIn: naming.SourceIn(src.naming), Policies: src.policies.Follow(),
+		ActorOf: access.ActorOf, NamingIn: src.naming.SourceIn(), Policies: src.policies.Follow(),
 		Own: s.certificate.Serial, MeshIn: src.mesh.ResourcesIn(),
 		Leaf: s.certificate.Leaf, Profile: c.profile, Logger: s.logger, Metrics: s.registry,
 		ConsumersFile: filepath.Join(c.State.Dir, "consumers.sealed"),
@@ -122,7 +121,7 @@ func former(from trust.Domain, d *distribution.Distributor, src feeds) []staged.
 
 // migrationBreaks describes what cannot follow a migration to a trust domain.
 func (s *Server) migrationBreaks(to trust.Domain) []string {
-	return slices.Concat(policies.MigrationBreaks(s.policies, to), naming.MigrationBreaks(s.naming, to),
+	return slices.Concat(s.policies.MigrationBreaks(to), s.naming.MigrationBreaks(to),
 		control.MigrationBreaks(s.mesh, to.String()), s.podIDs.MigrationBreaks(to))
 }
 
@@ -144,12 +143,12 @@ func (s *Server) openRotation(
 		KeyType: c.keys.Type(), Verifiers: d.Consumers().Verifiers, DerivesNames: s.derivesNames,
 		UndoFor: c.rotation.UndoFor, TokenTTL: c.jwt.LongestTTL(), Names: names,
 		Webhooks: c.Mesh != nil && c.Mesh.Injection != nil || c.Policy != nil && c.Policy.Webhook != nil,
-		Siblings: distribution.SiblingsOf(d).Set(), LoadingCRLs: distribution.IstioOf(d).Loading,
+		Siblings: d.Siblings().Set(), LoadingCRLs: d.Istio().Loading,
 		FollowRoots: c.Parent != nil && c.Parent.FollowRoots,
-		Parent:      sources.ForRotations(s.parent), Replacement: c.replacement,
-		Follows: sources.FollowedOf(c.parent).Pin != "",
+		Parent:      s.parent.ForRotations(), Replacement: c.replacement,
+		Follows: c.parent.Followed().Pin != "",
 	})
-	distribution.SiblingsOf(d).Exchange(siblings.Caller{Own: s.own}, m.ReportForSiblings)
+	d.Siblings().Exchange(siblings.Caller{Own: s.own}, m.ReportForSiblings)
 	s.add(m)
 	return m
 }

@@ -47,13 +47,13 @@ type core struct {
 	sealer      *keys.Sealer
 	keys        *sources.KeyStores
 	health      *keys.Health
-	authority   *authority.Keeper
+	authority   *authority.Manager
 	board       *board.Board // replica status records
 	rows        *rows.Table  // machines, join tokens and registrations
 	formats     *formats.Controller
 	parent      *sources.Renewer // nil without one
 	parentErr   error            // why the parent's client could not be created at the start
-	certificate *servercert.Keeper
+	certificate *servercert.Manager
 
 	components []component
 }
@@ -91,7 +91,7 @@ func (s *core) open(ctx context.Context) error {
 
 func (s *core) watchStore(ctx context.Context) error { return s.authority.Watch(ctx, s.board.Wake) }
 
-func (s *core) newCertificate() *servercert.Keeper {
+func (s *core) newCertificate() *servercert.Manager {
 	c := s.settings
 	return servercert.New(servercert.Config{Authority: s.authority, DNS: c.dns, IPs: c.ips, Logger: s.logger})
 }
@@ -153,7 +153,7 @@ func (s *core) openState(ctx context.Context) (err error) {
 	s.authority, err = authority.Open(ctx, authority.Config{
 		Domain: c.domain, Store: s.store, Sealer: s.sealer, Log: s.log, Logger: s.logger,
 		Replica: c.stateStore.Replica(), Mark: c.stateStore.Mark(), Plugged: c.plugged(), Keys: s.keys.Store(),
-		KeyType: c.keys.Type(), SVIDKeyType: sources.SVIDKeyType(c.keys),
+		KeyType: c.keys.Type(), SVIDKeyType: c.keys.SVIDKeyType(),
 		RootTTL: c.lifetimes.Root, IssuerTTL: c.lifetimes.Issuer, IssuanceLog: listed, Profiles: c.Profiles(),
 		Parented: c.parent != nil, Idle: true, SavedKeys: c.SavedKeys(), CrossSign: c.Rotation.CrossSign,
 	})

@@ -4,7 +4,7 @@ import (
 	"net/url"
 
 	"github.com/chancery-project/chancery/csr"
-	"github.com/chancery-project/chancery/csr/kube"
+	kubeauth "github.com/chancery-project/chancery/csr/kube"
 	"github.com/chancery-project/chancery/internal/identity/dnsnames"
 	"github.com/chancery-project/chancery/internal/kube/podwatch"
 )
@@ -30,7 +30,7 @@ func (s *core) openDNSNames(byName map[string]csr.ClusterConfig) (*dnsnames.Guar
 	}
 	for _, config := range c.Clusters {
 		cluster := dnsnames.Cluster{Name: config.Name}
-		if k, ok := byName[config.Name].Cluster.(*kube.Cluster); ok {
+		if k, ok := byName[config.Name].Cluster.(*kubeauth.Cluster); ok {
 			cluster.Pods, cluster.Pod = k.PodWatch(), func(hash []byte) *podwatch.Pod { return podByHash(k, hash) }
 			cluster.MaxOutage = k.MaxOutage()
 		}
@@ -44,7 +44,7 @@ func (s *core) openDNSNames(byName map[string]csr.ClusterConfig) (*dnsnames.Guar
 	return guard, nil
 }
 
-func podByHash(k *kube.Cluster, hash []byte) *podwatch.Pod {
+func podByHash(k *kubeauth.Cluster, hash []byte) *podwatch.Pod {
 	ref, found := k.PodByHash(hash)
 	if !found {
 		return nil

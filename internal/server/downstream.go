@@ -60,7 +60,7 @@ func ParseDownstream(all []DownstreamConfig, td trust.Domain) (map[trust.ID]csr.
 // DownstreamServices returns the gRPC service that signs issuers for downstream servers, if the config lists any. It
 // fails if this server cannot sign them, unless a rotation has caused that: each request then fails.
 func DownstreamServices(
-	service *csr.Service, td trust.Domain, a *authority.Keeper, grants map[trust.ID]csr.DownstreamGrant,
+	service *csr.Service, td trust.Domain, a *authority.Manager, grants map[trust.ID]csr.DownstreamGrant,
 ) ([]*grpc.ServiceDesc, error) {
 	return fleet.Services(service, td, a, grants, nil)
 }

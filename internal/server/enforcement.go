@@ -20,14 +20,14 @@ func (s *Server) observeProxies() {
 			known.Pods[c.Name] = c.Pods
 		}
 	}
-	policies.Observe(s.policies, known)
+	s.policies.Observe(known)
 }
 
 // enforcementProblems returns the findings about restrictions that some workloads' proxies do not enforce as written.
 func (s *Server) enforcementProblems() []*health.Result {
-	open, closed := policies.Gaps(s.policies)
+	open, closed := s.policies.Gaps()
 	outbound, plaintext := s.mesh.Gaps()
-	ignored, unread := policies.Ignored(s.policies)
+	ignored, unread := s.policies.Ignored()
 	if s.mesh.NeedsCurrentAgents() {
 		for _, agent := range s.distributor.Agents().IgnoringMeshTLS() {
 			ignored = append(ignored, agent+" must be upgraded to apply meshMTLS or Sidecars, or to refuse plaintext to outside hosts")

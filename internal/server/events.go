@@ -16,7 +16,7 @@ func (s *core) openEvents(src feeds) error {
 		policies := src.policies.Notices(c.Name)
 		r, err := events.New(c.Kubeconfig, func() []events.Notice {
 			return slices.Concat(policies(), src.mesh.Notices(c.Name), src.naming.Notices(c.Name))
-		}, s.authority.Drives, s.logger.With("cluster", c.Name))
+		}, s.authority.IsLeader, s.logger.With("cluster", c.Name))
 		if err != nil {
 			return fmt.Errorf("clusters[%d]: %w", i, err)
 		}

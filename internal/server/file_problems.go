@@ -17,7 +17,7 @@ type InvalidFile struct {
 }
 
 // InvalidFiles returns the files that a server would report if it started now.
-func InvalidFiles(c *Settings) ([]InvalidFile, error) {
+func (c *Settings) InvalidFiles() ([]InvalidFile, error) {
 	var rootsErr error
 	if p := c.Policy; p != nil && p.JWKS.Roots != "" {
 		_, rootsErr = policies.ReadJWKSRoots(p.JWKS.Roots)

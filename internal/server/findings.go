@@ -82,7 +82,7 @@ func (c findingsCheck) ownFindings(
 
 // surveyAgents returns the agents that may have a problem, and those that show a node or a host to be connected.
 func (c findingsCheck) surveyAgents(ctx context.Context) (*fleetv1.SurveyAgentsResponse, error) {
-	r, err := c.fleet.SurveyAgents(ctx, &fleetv1.SurveyAgentsRequest{Summarize: true})
+	r, err := c.agentHealth.SurveyAgents(ctx, &fleetv1.SurveyAgentsRequest{Summarize: true})
 	if err != nil {
 		return nil, err
 	}

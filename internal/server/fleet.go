@@ -1,28 +1,58 @@
 package server
 
 import (
-	"github.com/chancery-project/chancery/csr"
-	"github.com/chancery-project/chancery/csr/evidence"
-	"github.com/chancery-project/chancery/internal/adminapi/agenthealth"
+	"fmt"
+
+	"github.com/chancery-project/chancery/ca/checkup"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/admin/status"
+	"github.com/chancery-project/chancery/internal/fleet"
+	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/trust/distribution"
+	"github.com/chancery-project/chancery/rotate/staged"
 )
 
-// observers passes the outcomes of requests and of handshakes to the components that report them.
-type observers struct {
-	csr.Observer
-	csr.HandshakeObserver
+// openFleet opens both sides: the service for the servers that follow this one, and the follower of its parent.
+func (s *Server) openFleet(d *distribution.Distributor, rotation *staged.Manager) {
+	c, parent := s.settings, s.settings.parent.Followed()
+	env := fleet.Env{
+		Domain: c.domain, Authority: s.authority, Board: s.board, Distribution: d.Hierarchy(), Log: s.log,
+		Note: s.notes.Note, Logger: s.logger, JWT: s.jwt, CheckSigner: rotation.CheckSignsIssuers,
+		Machines: fleet.WatchMachines(s.rows), Global: c.mesh.GlobalNames(), Advice: c.AdviceSetup(),
+	}
+	follower := fleet.FollowerConfig{
+		Env: env, Pin: parent.Pin, LeafTTL: c.profile.MaxTTL(), Version: process.Version(),
+		Report: rotation.ReportForParent, Findings: s.reportedFindings,
+		Federation: s.federation, DeclaresSiblings: c.Siblings != nil,
+	}
+	if follower.Pin != "" {
+		follower.Parent, follower.Server, follower.Cluster = s.parent.FollowedClient(), parent.Server, parent.Cluster
+		follower.Stolen, follower.Sealer = parent.Stolen, s.sealer
+	}
+	s.downstream, s.follower = fleet.NewService(env), fleet.NewFollower(follower)
+	s.parent.SetFollower(s.follower)
+	env.Distribution.Follows(s.follower.CutOff)
+	s.add(s.downstream, s.follower)
 }
 
-func (s *Server) openFleet(d *distribution.Distributor, clusters map[string]csr.ClusterConfig) *agenthealth.Service {
-	f := agenthealth.New(agenthealth.Config{
-		Agents: d.Agents().Agents, Clusters: clusters, Revocations: d.Revoked,
-		Domain: s.authority.Present, DefaultTTL: s.settings.profile.DefaultTTL,
-		Sampled: d.Agents().AgentsWithoutSVIDs, Scan: d.Agents().Scan, Machines: s.machines.Survey,
-		Recorded: func() []evidence.AbsentAgent { return distribution.RecordedAgents(d) },
-		Absent: func() []evidence.AbsentAgent {
-			return distribution.AbsentAgents(d, s.authority.Document().Of(s.settings.domain), s.settings.profile.MaxTTL())
-		},
-	})
-	s.add(f)
-	return f
+// reportedFindings returns what `chancery status` would show for this replica, the most severe first.
+func (s *Server) reportedFindings() (out []document.ReportedFinding) {
+	resp, err := s.report.Status(document.ActorParent)
+	var state *checkup.State
+	if err == nil {
+		state, err = status.StateOf(resp)
+	}
+	if err != nil {
+		return []document.ReportedFinding{
+			{ID: "unchecked", Subject: "the server", Problem: fmt.Sprintf("could not be checked: %v", err)},
+		}
+	}
+	all := checkup.Judge(state)
+	checkup.Sort(all)
+	for _, f := range all {
+		out = append(out, document.ReportedFinding{
+			ID: f.ID, Critical: f.Severity == checkup.Critical, Subject: f.Subject, Problem: f.Problem,
+		})
+	}
+	return out
 }

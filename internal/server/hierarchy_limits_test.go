@@ -16,7 +16,6 @@ import (
 	"github.com/chancery-project/chancery/internal/adminapi/remote"
 	"github.com/chancery-project/chancery/internal/kube/clusters"
 	"github.com/chancery-project/chancery/internal/simulation/world"
-	"github.com/chancery-project/chancery/internal/trust/sources"
 	"github.com/chancery-project/chancery/rotate/staged"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -124,7 +123,7 @@ func TestOnlyAServerThatHasNeverFollowedRenewsWithoutAnEndorsement(t *testing.T)
 		east := parent.newDownstream("east", 1)
 		expect := func(when string, want bool) {
 			s := east.servers[0]
-			if sources.RenewsUnpinned(s.settings.parent, s.authority, east.domain(), parent.activeRoot()) != want {
+			if s.settings.parent.RenewsUnpinned(s.authority, east.domain(), parent.activeRoot()) != want {
 				t.Errorf("%s: it accepts a parent without an endorsement: %t", when, !want)
 			}
 		}

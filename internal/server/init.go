@@ -25,7 +25,6 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/pki/endorsement"
 	"github.com/chancery-project/chancery/internal/lib/pki/verifiers"
 	"github.com/chancery-project/chancery/internal/process"
-	"github.com/chancery-project/chancery/internal/trust/sources"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -94,7 +93,7 @@ func InitWithRoots(ctx context.Context, s *Settings, roots []*x509.Certificate, 
 		Domain: s.domain, Store: st, Sealer: sealer, Log: log, Logger: slog.New(slog.DiscardHandler),
 		Replica: s.stateStore.Replica(), Mark: s.stateStore.Mark(),
 		Plugged: s.Issuer.plugged(), IssuanceLog: listed, Keys: kept, KeyType: s.keys.Type(), RootTTL: s.lifetimes.Root,
-		IssuerTTL: s.lifetimes.Issuer, Roots: roots, SVIDKeyType: sources.SVIDKeyType(s.keys),
+		IssuerTTL: s.lifetimes.Issuer, Roots: roots, SVIDKeyType: s.keys.SVIDKeyType(),
 		Profiles: s.Profiles(), DerivedNames: true, CrossSign: new(true),
 	}, process.UserName(uint32(os.Getuid())))
 	if err != nil {
@@ -240,7 +239,7 @@ func (s *Settings) printWarnings(out io.Writer, doc *authority.Document, roots [
 func (s *Settings) printSVIDType(out io.Writer, doc *authority.Document) {
 	root, err := doc.Active(s.domain, authority.KindRoot)
 	switch {
-	case err != nil || !sources.SVIDKeyType(s.keys).PostQuantum():
+	case err != nil || !s.keys.SVIDKeyType().PostQuantum():
 	case root.SVIDKeyType == "":
 		fmt.Fprintln(out, "Warning: keys.svidType does not apply, because the root has a classical key.")
 	default:

@@ -3,7 +3,6 @@ package server
 import (
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/adminapi/inspection"
-	"github.com/chancery-project/chancery/internal/policies"
 	"github.com/chancery-project/chancery/internal/trust/distribution"
 )
 
@@ -14,6 +13,6 @@ func (s *Server) openInspection(
 		Replica: s.settings.stateStore.Replica(), Domain: s.settings.domain, Document: s.authority.Document,
 		Rows:    s.rows,
 		Issuers: s.authority.Issuers, Ready: ready, Revocations: d.Revoked, Profile: s.settings.profile,
-		Agents: d.Agents(), Clusters: clusters, Notices: policies.Notifier(s.policies), PodIDs: s.podIDs.Inspect,
+		Agents: d.Agents(), Clusters: clusters, Notices: s.policies.Notifier(), PodIDs: s.podIDs.Inspect,
 	})
 }

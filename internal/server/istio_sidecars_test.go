@@ -22,7 +22,6 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/internal/simulation/world"
-	"github.com/chancery-project/chancery/internal/trust/distribution"
 	"github.com/chancery-project/chancery/internal/trust/publishing"
 )
 
@@ -45,7 +44,7 @@ func (m *testCA) istioSidecar() *istioSidecar {
 	s := &istioSidecar{name: m.Name}
 	s.crls.Store(new([]*x509.RevocationList))
 	for _, server := range slices.Backward(m.servers) {
-		view := distribution.IstioOf(server.distributor)
+		view := server.distributor.Istio()
 		s.source = publishing.NewCRLSource(publishing.IstioConfig{}, view.CRLs, func() bool { return false }, propagation)
 		view.WaitFor(s.source)
 		s.roots = func() []*x509.Certificate { return view.CRLs().Bundle.All() }

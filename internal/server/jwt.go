@@ -4,11 +4,10 @@ import (
 	"github.com/chancery-project/chancery/internal/adminapi/access"
 	"github.com/chancery-project/chancery/internal/identity/jwtkeys"
 	"github.com/chancery-project/chancery/internal/trust/distribution"
-	"github.com/chancery-project/chancery/internal/trust/sources"
 )
 
 func (s *core) openJWT(d *distribution.Distributor) *jwtkeys.Controller {
-	parent := sources.FollowedOf(s.settings.parent)
+	parent := s.settings.parent.Followed()
 	c := s.settings.jwt.Open(jwtkeys.Env{
 		Authority: s.authority, Agents: d.Agents(), Replicas: s.board, Sealer: s.sealer, Clock: s.clock,
 		BundleSigner: d.BundleSigner, Readers: s.settings.federation.Readers(),

@@ -4,7 +4,6 @@ import (
 	"testing"
 
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/internal/trust/distribution"
 )
 
 // Removing the last JWT key raises the generation outside a rotation, which the issuer and the CRLs must follow.
@@ -23,7 +22,7 @@ func TestServerFollowsTheRemovalOfJWTKeys(t *testing.T) {
 	}
 	soon(t, "the new generation is in use and acknowledged", func() bool {
 		b, err := srv.Bundle()
-		crls := distribution.IstioOf(srv.distributor).CRLs().Bundle
+		crls := srv.distributor.Istio().CRLs().Bundle
 		return err == nil && b.Generation() == 6 && crls != nil && crls.Generation() == 6 &&
 			srv.board.Mine().Acknowledged == srv.authority.Document().Version && srv.ready() == nil
 	})

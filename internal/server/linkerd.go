@@ -21,7 +21,7 @@ func (s *core) openLinkerd(service *csr.Service, controller *policies.Controller
 		p, err := e.Server.PolicyPeer(ctx)
 		return p.Namespace, p.ServiceAccount, err
 	}, e.Server.Recheck)
-	return e, policies.ServeOutbound(controller, e.Server, s.settings.linkerd.ClusterDomain, e.Server.Recheck)
+	return e, controller.ServeOutbound(e.Server, s.settings.linkerd.ClusterDomain, e.Server.Recheck)
 }
 
 // linkerdPolicies returns the settings of the group `linkerd`, or nil, and the cluster whose proxies get policies.

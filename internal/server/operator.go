@@ -103,7 +103,7 @@ func (s *Server) examination() (e Examination, err error) {
 	if err != nil {
 		return e, err
 	}
-	e.Status, err = adminapi.StatusOf(s.report)
+	e.Status, err = s.report.Health()
 	if err != nil {
 		return e, err
 	}

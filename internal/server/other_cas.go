@@ -4,13 +4,12 @@ import (
 	"slices"
 
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/internal/trust/distribution"
 )
 
 // otherCANotes says what a rotation of the root needs from siblings, and from the federated peers of this CA and
 // of its clusters.
 func (s *Server) otherCANotes(compromised bool) []string {
-	return slices.Concat(distribution.SiblingsOf(s.distributor).RotationNotes(), s.federation.RotationNotes(compromised),
+	return slices.Concat(s.distributor.Siblings().RotationNotes(), s.federation.RotationNotes(compromised),
 		s.downstream.RotationNotes(compromised))
 }
 

@@ -4,7 +4,7 @@ import (
 	"cmp"
 
 	"github.com/chancery-project/chancery/csr"
-	"github.com/chancery-project/chancery/csr/kube"
+	kubeauth "github.com/chancery-project/chancery/csr/kube"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
 	"github.com/chancery-project/chancery/internal/health"
 	"github.com/chancery-project/chancery/internal/spire/podids"
@@ -15,7 +15,7 @@ func (s *Server) openPodIDs(byName map[string]csr.ClusterConfig) (*podids.Contro
 	c := s.settings
 	ids := podids.New(podids.Env{
 		Domain: c.domain, Federated: s.federated, Rows: s.rows, Profile: c.profile, Names: s.names,
-		IsAdmin: s.access.svids.Listed, Leader: s.authority.Drives, ActorOf: access.ActorOf, Note: s.notes.Note,
+		IsAdmin: s.access.svids.Listed, Leader: s.authority.IsLeader, ActorOf: access.ActorOf, Note: s.notes.Note,
 		TokenTTL: c.jwt.TokenTTL, Issuer: s.authority.Issuer, Logger: s.logger,
 	})
 	for i, cluster := range s.clusters {
@@ -23,7 +23,7 @@ func (s *Server) openPodIDs(byName map[string]csr.ClusterConfig) (*podids.Contro
 		if err != nil {
 			return nil, err
 		}
-		if k, ok := byName[cluster.Name].Cluster.(*kube.Cluster); ok && registrar != nil {
+		if k, ok := byName[cluster.Name].Cluster.(*kubeauth.Cluster); ok && registrar != nil {
 			k.SetRegistrar(registrar)
 			cluster.Ready = func() error { return cmp.Or(k.Ready(), registrar.Ready()) }
 		}

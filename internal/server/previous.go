@@ -33,8 +33,8 @@ func (s *Settings) parsePrevious() (err error) {
 	if err != nil {
 		return fmt.Errorf("previous.%w", err)
 	}
-	sources.SetDomain(s.parent, s.domain)
-	if sources.FollowedOf(s.previousParent).Pin != "" {
+	s.parent.SetDomain(s.domain)
+	if s.previousParent.Followed().Pin != "" {
 		return errors.New("previous.parent.chancery.bundleKey: only `parent` can be followed; set serverRoots instead")
 	}
 	if s.parent == nil { // nothing has replaced it

@@ -11,12 +11,12 @@ import (
 func (s *core) openPublishing(d *distribution.Distributor, all []*clusters.Cluster) (*publishing.Publisher, error) {
 	p, err := s.settings.publishing.Open(publishing.Env{
 		Bundle: func() (*trust.Bundle, error) { return s.authority.Document().Bundle(s.settings.domain) },
-		Drives: s.authority.Drives, Pin: d.ServerPin, Logger: s.logger, Metrics: s.registry,
+		Drives: s.authority.IsLeader, Pin: d.ServerPin, Logger: s.logger, Metrics: s.registry,
 		LinkerdNamespace: s.settings.linkerd.Mesh.ControlNamespace, PodWatch: clusters.PodWatches(all),
 		Issuer: s.authority.Issuer, MaxTTL: s.settings.profile.MaxTTL(), Ledger: d.Consumers(),
-		Istio: distribution.IstioOf(d),
+		Istio: d.Istio(),
 	})
-	d.Agents().SetIstioCRLs(publishing.IstioCRLs(p))
+	d.Agents().SetIstioCRLs(p.IstioCRLs())
 	s.add(p)
 	return p, err
 }

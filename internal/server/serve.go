@@ -13,8 +13,8 @@ import (
 	"github.com/chancery-project/chancery/internal/process/memlimit"
 )
 
-// startPatience is how long a server lets systemd wait for its readiness. It may be waiting for a parent or an admin.
-const startPatience = 30 * time.Second
+// startTimeout is how long a server lets systemd wait for its readiness. It may be waiting for a parent or an admin.
+const startTimeout = 30 * time.Second
 
 // Serve runs a server as the main job of this process, until ctx is canceled.
 func Serve(ctx context.Context, settings *Settings, logger *slog.Logger) error {
@@ -35,7 +35,7 @@ func Serve(ctx context.Context, settings *Settings, logger *slog.Logger) error {
 			return nil
 		}
 		return cmp.Or(s.ready(), errors.New("the server is starting"))
-	}, startPatience, logger)
+	}, startTimeout, logger)
 	return s.Run(ctx, nil)
 }
 

@@ -37,7 +37,6 @@ import (
 	"github.com/chancery-project/chancery/internal/machines"
 	"github.com/chancery-project/chancery/internal/machines/registrations"
 	"github.com/chancery-project/chancery/internal/mesh/control"
-	"github.com/chancery-project/chancery/internal/policies"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/spire/following"
 	"github.com/chancery-project/chancery/internal/spire/podids"
@@ -72,7 +71,7 @@ type Server struct {
 	names         *dnsnames.Guard
 	podIDs        *podids.Controller
 	inspection    *inspection.Service
-	fleet         *agenthealth.Service
+	agentHealth   *agenthealth.Service
 	access        *adminAccess
 	requests      *csr.Metrics
 	checker       *sources.Checker
@@ -180,11 +179,11 @@ func (s *Server) assemble(byName map[string]csr.ClusterConfig) error {
 	if err != nil {
 		return err
 	}
-	s.openHierarchy(d, rotation)
+	s.openFleet(d, rotation)
 	s.peers = s.openPeers()
 	s.bundleKeys = s.openBundleKeys(d, s.federation)
 	s.replicas, s.registrations = s.openReplicas(), s.openRegistrations(s.names, d)
-	s.fleet, s.inspection = s.openFleet(d, byName), s.openInspection(d, byName, s.ready)
+	s.agentHealth, s.inspection = s.openAgentHealth(d, byName), s.openInspection(d, byName, s.ready)
 	return nil
 }
 
@@ -200,7 +199,7 @@ func (s *Server) assembleIssuance(byName map[string]csr.ClusterConfig) error {
 		Bundles: d.Bundles(), Tainted: d.Tainted, OwnIssuer: d.OwnIssuer, Endorse: d.Endorse,
 		MaxConnectionAge: c.connections.MaxAge, DrainDelay: c.connections.DrainDelay,
 		Outgoing: s.onDemand.Outgoing, MinTLSVersion: c.minTLS, Registrations: s.registrations, Machines: s.machines,
-		Observer: observers{s.inspection, s.fleet}, Names: s.names, DerivesNames: s.derivesNames,
+		Observer: observers{s.inspection, s.agentHealth}, Names: s.names, DerivesNames: s.derivesNames,
 	})
 	if err != nil {
 		return err
@@ -284,7 +283,7 @@ func (s *Server) ready() error {
 			return err
 		}
 	}
-	needed := func(cluster string) error { return policies.Needed(s.policies, cluster) }
+	needed := func(cluster string) error { return s.policies.Needed(cluster) }
 	if err := clusters.Blocking(s.clusters, needed); err != nil {
 		return err
 	}

@@ -425,4 +425,4 @@ func (s *Settings) Domain() trust.Domain { return s.domain }
 func (s *Settings) KeyPlace() *sources.KeySettings { return s.keys }
 
 // MeshSettings returns the settings of the mesh, or nil if it is not configured.
-func MeshSettings(s *Settings) *control.Settings { return s.mesh }
+func (s *Settings) MeshSettings() *control.Settings { return s.mesh }

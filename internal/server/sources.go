@@ -9,7 +9,7 @@ func (s *core) newSourceChecker(rotation *staged.Manager) *sources.Checker {
 	c := s.settings
 	return &sources.Checker{
 		Domain: c.domain, Authority: s.authority, Rotation: rotation, Keys: s.keys, Parent: s.parent,
-		ParentErr: s.parentErr, SVIDKeyType: sources.SVIDKeyType(c.keys),
+		ParentErr: s.parentErr, SVIDKeyType: c.keys.SVIDKeyType(),
 		HasIssuer: c.Issuer != nil, HasPreviousIssuer: c.Previous.Issuer != nil,
 		HasParent: c.Parent != nil, HasPreviousParent: c.previousParent != nil,
 	}

@@ -261,7 +261,7 @@ func (m *testCA) phase() document.Phase {
 func (m *testCA) leaders() (all []int) {
 	for i, s := range m.servers {
 		m.Replicas[i].Do(func() {
-			if s.authority.Drives() {
+			if s.authority.IsLeader() {
 				all = append(all, i)
 			}
 		})

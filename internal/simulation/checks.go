@@ -128,7 +128,7 @@ func (b *withdrawal) acceptedBy(w *workload) (accepts, rejects bool) {
 	switch b.what {
 	case "certificate":
 		err := w.X509().Accepts(b.chain)
-		if w.foreignTo(b.holder) {
+		if w.federatedWith(b.holder) {
 			err = w.X509().Trusts(b.chain)
 		}
 		if errors.Is(err, world.ErrUnknownRoot) { // if a restore brings the root back, the CRLs may follow it
@@ -157,7 +157,7 @@ func (w *workload) hasKey(id string) bool {
 	return false
 }
 
-func (w *workload) foreignTo(other *workload) bool {
+func (w *workload) federatedWith(other *workload) bool {
 	return (w.site.Name == "peer") != (other.site.Name == "peer")
 }
 
@@ -227,7 +227,7 @@ func (s *sim) between(verifier, prover *workload) (all []violation) {
 			})
 		}
 	}
-	if chain := prover.X509().Chain; verifier.foreignTo(prover) {
+	if chain := prover.X509().Chain; verifier.federatedWith(prover) {
 		add(verifier.X509().Trusts(chain), false)
 	} else {
 		add(verifier.X509().Accepts(chain), false)

@@ -29,7 +29,7 @@ var Exceptions = []Exception{{
 	Name: "peer without CRLs", Page: "docs/reference/revocation.md", Says: "federated trust domains",
 	Told: `(?i)federated`,
 	covers: func(_ *sim, v violation) bool {
-		return v.withdrawal != nil && v.withdrawal.holder != nil && v.verifier.foreignTo(v.withdrawal.holder)
+		return v.withdrawal != nil && v.withdrawal.holder != nil && v.verifier.federatedWith(v.withdrawal.holder)
 	},
 }, {
 	Name: "outage", Page: "docs/reference/outages.md", Says: "Until the SVIDs expire",
@@ -179,7 +179,7 @@ func (s *sim) excuse(v violation) (x excuse) {
 	if f := s.knownFault(v, s.expected); f != nil {
 		return excuse{name: f.Name, hidden: true}
 	}
-	if s.strict && v.check == accepted && !v.token && !v.verifier.foreignTo(v.prover) {
+	if s.strict && v.check == accepted && !v.token && !v.verifier.federatedWith(v.prover) {
 		return x
 	}
 	for _, e := range Exceptions {

@@ -56,7 +56,7 @@ func (s *sim) changeProgram(args []string) bool {
 func (s *sim) refusedBy(w *workload) *workload {
 	for _, client := range s.workloads {
 		v := client.X509()
-		if v == nil || !client.honest() || client.foreignTo(w) {
+		if v == nil || !client.honest() || client.federatedWith(w) {
 			continue
 		}
 		if w.X509().Trusts(v.Chain) == nil && w.program.Trusts(v.Chain) != nil {

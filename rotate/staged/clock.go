@@ -39,7 +39,7 @@ func (m *Manager) redateRotation(ctx context.Context, now time.Time) error {
 	a, td := m.config.Authority, m.config.Domain
 	jumped := !m.redated.IsZero() && clock.Jumped(m.redated, now)
 	if doc := a.Document(); doc.Rotating(td) != nil && (jumped || isPostdated(doc, td, now)) {
-		if err := a.Drive(ctx, func(next *document.Document) error {
+		if err := a.ChangeAsLeader(ctx, func(next *document.Document) error {
 			if next.Rotating(td) == nil {
 				return replica.ErrUnchanged
 			}

@@ -35,10 +35,10 @@ func (m *Manager) startFromFiles(ctx context.Context, now time.Time) (asked bool
 	}
 	if authority.FilesRootID(set) != authority.CertificateID(step.Root) {
 		active, err := a.Document().Active(m.config.Domain, document.KindIssuer)
-		if err != nil || !a.Drives() || active.ID != authority.CertificateID(set.Chain[0]) {
+		if err != nil || !a.IsLeader() || active.ID != authority.CertificateID(set.Chain[0]) {
 			return true, err
 		}
-		change = a.Drive
+		change = a.ChangeAsLeader
 	}
 	if !m.startRetry.isDue(now) {
 		return true, m.startRetry.last
@@ -100,7 +100,7 @@ func (m *Manager) takeSuccessor(ctx context.Context, r *document.Rotation, set *
 		fmt.Sprintf("rotation %s of the root: the issuer files contain issuer %s", r.ID, id)); err != nil {
 		return err
 	}
-	return a.Drive(ctx, m.keepingKeys(func(next *document.Document) error {
+	return a.ChangeAsLeader(ctx, m.keepingKeys(func(next *document.Document) error {
 		if now := next.Rotating(td); now == nil || now.ID != r.ID || now.Phase != document.PhaseDistribute ||
 			now.ToIssuer != r.ToIssuer {
 			return replica.ErrUnchanged
@@ -150,7 +150,7 @@ func (m *Manager) abortFromFiles(ctx context.Context, r *document.Rotation, now 
 		r.ID, r.ToRoot)); err != nil {
 		return err
 	}
-	return m.config.Authority.Drive(ctx, func(next *document.Document) error {
+	return m.config.Authority.ChangeAsLeader(ctx, func(next *document.Document) error {
 		if now := next.Rotating(m.config.Domain); now == nil || now.ID != r.ID {
 			return replica.ErrUnchanged
 		}

@@ -49,7 +49,7 @@ func TestFullStoreDoesNotFillTheAuditLog(t *testing.T) {
 		hour := func() {
 			f.full = true
 			for range 360 {
-				if !a.k.Drives() {
+				if !a.k.IsLeader() {
 					w.makeLeader("a")
 				}
 				a.m.reconcile(t.Context(), time.Now())

@@ -25,7 +25,7 @@ import (
 // Config configures a Manager.
 type Config struct {
 	Domain    trust.Domain
-	Authority *authority.Keeper
+	Authority *authority.Manager
 	Notes     func() []board.Note    // see stages.Evidence
 	Changed   func() <-chan struct{} // closed when Notes changes; called before Notes
 	Floor     time.Duration          // see stages.Evidence
@@ -161,13 +161,13 @@ func (m *Manager) reconcile(ctx context.Context, now time.Time) {
 	a := m.config.Authority
 	m.logChanges(a.Document(), now)
 	m.followConfig(ctx, now)
-	if !a.Drives() {
+	if !a.IsLeader() {
 		_, err := m.startFromFiles(ctx, now)
 		m.setLastError(err)
 		return
 	}
 	err := m.lead(ctx, now)
-	if errors.Is(err, replica.ErrNotDriver) || ctx.Err() != nil {
+	if errors.Is(err, replica.ErrNotLeader) || ctx.Err() != nil {
 		return
 	}
 	m.setLastError(err)
@@ -288,7 +288,7 @@ func (m *Manager) advance(ctx context.Context, e stages.Evidence, now time.Time)
 	if next == doc {
 		return false, nil
 	}
-	err := a.Drive(ctx, func(n *document.Document) error {
+	err := a.ChangeAsLeader(ctx, func(n *document.Document) error {
 		if r := n.Rotating(td); r != nil && r.ID != doc.Rotating(td).ID {
 			return errConcurrentChange
 		}

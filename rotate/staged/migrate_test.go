@@ -39,8 +39,8 @@ func TestMigration(t *testing.T) {
 		w.checkKeyStore()
 		s := w.state()
 		bundle := must(a.k.Document().Bundle(td))
-		if s.Generation != 2 || bundle.Domain() != td || len(bundle.Roots()) != 1 || len(bundle.Kin()) != 1 || bundle.Kin()[0].Domain() != newTD || len(bundle.Kin()[0].Roots()) != 1 {
-			t.Fatalf("generation %d: %v with kin %v", s.Generation, bundle.Domain(), bundle.Kin())
+		if s.Generation != 2 || bundle.Domain() != td || len(bundle.Roots()) != 1 || len(bundle.MigrationBundles()) != 1 || bundle.MigrationBundles()[0].Domain() != newTD || len(bundle.MigrationBundles()[0].Roots()) != 1 {
+			t.Fatalf("generation %d: %v with kin %v", s.Generation, bundle.Domain(), bundle.MigrationBundles())
 		}
 		w.behind = []board.Behind{{Consumer: 7, Until: time.Now().Add(300 * time.Minute)}}
 		for range 3 {

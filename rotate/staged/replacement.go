@@ -88,17 +88,17 @@ func (m *Manager) followConfig(ctx context.Context, now time.Time) {
 	}
 	var err error
 	switch doc := a.Document(); {
-	case !a.Drives() && (a.InUse() != nil || !p.pending(doc.Of(m.config.Domain))):
+	case !a.IsLeader() && (a.InUse() != nil || !p.pending(doc.Of(m.config.Domain))):
 		m.configRetry = retry{}
 	case !m.configRetry.isDue(now):
 		return
 	case p.pending(doc.Of(m.config.Domain)):
 		err = m.startReplacement(ctx, p)
 	}
-	if err == nil && a.Drives() {
+	if err == nil && a.IsLeader() {
 		err = m.steerReplacement(ctx, p)
 	}
-	if errors.Is(err, replica.ErrNotDriver) || ctx.Err() != nil {
+	if errors.Is(err, replica.ErrNotLeader) || ctx.Err() != nil {
 		return
 	}
 	m.configRetry.record(err, now)
@@ -216,7 +216,7 @@ func (m *Manager) ReplacementError() error {
 	if state := doc.Of(m.config.Domain); !p.pending(state) {
 		return p.checkRollback(state)
 	}
-	if err := m.checkRoot(doc, p); err != nil || m.config.Authority.Drives() {
+	if err := m.checkRoot(doc, p); err != nil || m.config.Authority.IsLeader() {
 		return err
 	}
 	return errors.New("the leader has not started it; its config may be older, or its status has the reason")

@@ -68,7 +68,7 @@ func (w *world) failOver(all map[string]*runningServer) {
 	w.t.Helper()
 	for range 600 {
 		for name, s := range all {
-			if s.k.Drives() {
+			if s.k.IsLeader() {
 				s.stop()
 				all[name] = w.run(name)
 				return

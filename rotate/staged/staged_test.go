@@ -408,8 +408,8 @@ func TestAbortDuringTheLeadersPass(t *testing.T) {
 			return notes()
 		}
 		w.makeLeader("a").m.reconcile(t.Context(), time.Now())
-		if r, trouble := w.state().Rotation, a.m.Status().Trouble; r != nil || trouble != "" {
-			t.Errorf("rotation = %+v, error = %q; want neither", r, trouble)
+		if r, failure := w.state().Rotation, a.m.Status().Trouble; r != nil || failure != "" {
+			t.Errorf("rotation = %+v, error = %q; want neither", r, failure)
 		}
 	})
 }

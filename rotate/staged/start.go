@@ -337,7 +337,7 @@ func (m *Manager) startIfDue(ctx context.Context, doc *document.Document, now ti
 	if !m.startRetry.isDue(now) {
 		return m.startRetry.last
 	}
-	err := m.startRetry.record(m.start(ctx, m.config.Authority.Drive, q, nil), now)
+	err := m.startRetry.record(m.start(ctx, m.config.Authority.ChangeAsLeader, q, nil), now)
 	if err == nil {
 		m.config.Logger.Info("rotation started by policy", "kind", string(q.Kind), "reason", why)
 	}

@@ -67,7 +67,7 @@ func (m *Manager) expireUndo(ctx context.Context, now time.Time) error {
 	if !due(a.Document()) || a.Clock().Doubt().Ahead != 0 {
 		return nil
 	}
-	return a.Drive(ctx, func(next *document.Document) error {
+	return a.ChangeAsLeader(ctx, func(next *document.Document) error {
 		if !due(next) {
 			return replica.ErrUnchanged
 		}

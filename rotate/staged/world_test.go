@@ -129,7 +129,7 @@ type world struct {
 
 type server struct {
 	name    string
-	k       *authority.Keeper
+	k       *authority.Manager
 	m       *Manager
 	log     *bytes.Buffer
 	audit   string

@@ -260,7 +260,7 @@ func TestLaggingLeaderIsNamed(t *testing.T) {
 	d := document.New()
 	d.Logs = []document.LogState{{ID: 1 << 24, Replica: "a"}, {ID: 1<<24 + 1, Replica: "b"}}
 	d.State(td).Rotation = &document.Rotation{ID: "r", Kind: document.KindRoot, Phase: document.PhasePrepare, Version: 5}
-	d.Driver = &document.Driver{Replica: "a", Term: 1}
+	d.Driver = &document.Leader{Replica: "a", Term: 1}
 	for _, c := range []struct {
 		notes []board.Note
 		says  string

@@ -325,11 +325,11 @@ func (w *world) writeNote(s *state, i int) {
 func hash(x, life int) uint64 { return uint64(2*x + life + 1) }
 
 // behind returns until when a consumer lags behind a goal, or -1 if it has reached it.
-func (e *entry) behind(g document.Goal, kin bool) int16 {
+func (e *entry) behind(g document.Goal, migrationBundles bool) int16 {
 	if g.PinnedOnly { // no consumer of the model asks by name
 		return -1
 	}
-	if g.Generation != 0 && (uint64(e.gen) < g.Generation || kin && e.noKin) {
+	if g.Generation != 0 && (uint64(e.gen) < g.Generation || migrationBundles && e.noKin) {
 		return e.until
 	}
 	until := int16(-1)

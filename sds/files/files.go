@@ -62,7 +62,7 @@ type watch struct {
 	holders int
 	good    *Content
 	sum     [sha256.Size]byte // of good
-	trouble string            // last error, so that it is logged once
+	failure string            // last error, so that it is logged once
 }
 
 // New returns a watcher that reads nothing until a ref is held. The directories need not exist yet.
@@ -170,14 +170,14 @@ func (w *Watcher) load(r Ref) (changed bool) {
 		return false
 	}
 	if err != nil {
-		if text := err.Error(); text != held.trouble {
-			held.trouble = text
+		if text := err.Error(); text != held.failure {
+			held.failure = text
 			w.log.Warn("cannot read certificate files; serving the last valid content",
 				"certificates", r.Certificates, "key", r.Key, "reason", text)
 		}
 		return false
 	}
-	held.trouble = ""
+	held.failure = ""
 	sum := sha256.Sum256(append(slices.Clone(c.Certificates), c.Key...))
 	if held.good != nil && sum == held.sum {
 		return false

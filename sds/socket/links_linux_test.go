@@ -18,7 +18,7 @@ func TestRootListensInAnotherUsersDirectory(t *testing.T) {
 		os.Symlink("../private", "home/link"), os.Lchown("home/link", 1, 1)); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := socket.Listen("home/link/a.sock"); !errors.Is(err, sys.ErrForeignLink) {
+	if _, err := socket.Listen("home/link/a.sock"); !errors.Is(err, sys.ErrOtherUsersLink) {
 		t.Errorf("through the user's link: %v", err)
 	}
 	const path = "home/dir/a.sock"

@@ -54,7 +54,7 @@ func (s site) evidence() (e board.Evidence, err error) {
 		}
 		notes := b.Others()
 		if len(notes) != 1 {
-			return fmt.Errorf("no record was accepted: %v", b.Trouble())
+			return fmt.Errorf("no record was accepted: %v", b.Rejections())
 		}
 		e = notes[0].Evidence
 		return nil

@@ -70,7 +70,7 @@ func TestD24ForeignRootsInEnvoy(t *testing.T) {
 		}
 		w.clients[client] = files
 	}
-	line, err := bundleOf(t, trustDomain, root["own"]).WithKin(bundleOf(t, "kin.test", root["kin"]), bundleOf(t, "former.test"))
+	line, err := bundleOf(t, trustDomain, root["own"]).WithMigrationBundles(bundleOf(t, "kin.test", root["kin"]), bundleOf(t, "former.test"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -90,7 +90,7 @@ func watched(file string) error {
 		},
 	})
 	if w.Look(); !w.Whole() {
-		return errors.New(strings.Join(w.Trouble(0), "; "))
+		return errors.New(strings.Join(w.Failures(0), "; "))
 	}
 	return nil
 }

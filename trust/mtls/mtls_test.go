@@ -327,9 +327,9 @@ var troubles = map[string]struct {
 
 // A session can be resumed, and is not once the server may not be trusted: crypto/tls verifies no certificate then, VerifyConnection does.
 func TestResumptionChecksTheServer(t *testing.T) {
-	for name, trouble := range troubles {
+	for name, failure := range troubles {
 		for _, dial := range []func(*testing.T, *bufconn.Listener, *party, *tls.Config) (*tls.Conn, error){dial, dialPlain} {
-			resumesAndIsRefused(t, name, trouble.want, trouble.change, dial)
+			resumesAndIsRefused(t, name, failure.want, failure.change, dial)
 		}
 	}
 }
@@ -365,7 +365,7 @@ func resumesAndIsRefused(t *testing.T, name, want string, change func(*bundles, 
 
 // The ticket of a client that may not be trusted any more opens nothing; a client that has renewed comes in with what it has now.
 func TestResumptionChecksTheClient(t *testing.T) {
-	for name, trouble := range troubles {
+	for name, failure := range troubles {
 		synctest.Test(t, func(t *testing.T) {
 			td, mine := newAuthority(t, "td"), newAuthority(t, "mine")
 			b := trusted(td.bundle(1), mine.bundle(1))
@@ -383,7 +383,7 @@ func TestResumptionChecksTheClient(t *testing.T) {
 				}
 				c.Close()
 			}
-			trouble.change(b, td, client.own.Load())
+			failure.change(b, td, client.own.Load())
 			if _, err := dial(t, l, client, config); err == nil || !strings.Contains(err.Error(), "bad certificate") {
 				t.Errorf("%s: %v", name, err)
 			}
@@ -442,7 +442,7 @@ func TestResumptionVerifiesOnTheServer(t *testing.T) {
 
 // Open connections end with what made them: on the side of servers and of clients.
 func TestOpenConnectionsAreClosed(t *testing.T) {
-	for name, trouble := range troubles {
+	for name, failure := range troubles {
 		for _, side := range []string{"server", "client"} {
 			synctest.Test(t, func(t *testing.T) {
 				td, mine := newAuthority(t, "td"), newAuthority(t, "mine")
@@ -472,9 +472,9 @@ func TestOpenConnectionsAreClosed(t *testing.T) {
 					t.Fatalf("%s, %s: closed too early: %v", name, side, err)
 				}
 				begun := time.Now()
-				trouble.change(peers, td, bad)
+				failure.change(peers, td, bad)
 				why := <-judge.closed
-				if !strings.Contains(why.Error(), trouble.want) {
+				if !strings.Contains(why.Error(), failure.want) {
 					t.Errorf("%s, %s: %v", name, side, why)
 				}
 				if waited := time.Since(begun); name != "ended" && waited > 30*time.Second {
@@ -615,7 +615,7 @@ func TestEquivalentAndLookup(t *testing.T) {
 			t.Errorf("%s: %v", s, err)
 		}
 	}
-	own, err := now.bundle(1).WithKin(old.bundle(1))
+	own, err := now.bundle(1).WithMigrationBundles(old.bundle(1))
 	if err != nil {
 		t.Fatal(err)
 	}

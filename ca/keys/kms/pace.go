@@ -18,8 +18,8 @@ import (
 // a budget. When the service throttles it anyway, it drops below the rate that it achieved, and then speeds up slowly.
 
 const (
-	// patience is how long a signature waits for its turn.
-	patience = 5 * time.Second
+	// timeout is how long a signature waits for its turn.
+	timeout = 5 * time.Second
 	// slowDown multiplies the achieved rate after a refusal, and speedUp the rate in each second without one.
 	slowDown, speedUp = 0.7, 1.05
 	// throttledFor is how long a refusal is remembered.
@@ -51,7 +51,7 @@ func (p *pacer) lower(budget float64) {
 
 // do calls sign in its turn, and again if the service throttles it.
 func (p *pacer) do(sign func() error) error {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	for p.adjust().Wait(ctx) == nil {
 		err := sign()

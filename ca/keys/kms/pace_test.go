@@ -102,7 +102,7 @@ func TestThrottledKeyStaysHealthy(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 		defer cancel()
 		health.Run(ctx)
-		time.Sleep(patience)
+		time.Sleep(timeout)
 		if err := health.Err("issuer"); err != nil || s.refused.Load() < 5 {
 			t.Errorf("after %d refusals, the key's health is %v", s.refused.Load(), err)
 		}

@@ -21,8 +21,8 @@ type Config struct {
 	Secrets []string
 }
 
-// trouble is one way in which a parent can fail.
-type trouble struct {
+// failure is one way in which a parent can fail.
+type failure struct {
 	name    string
 	sign    func(*x509.CertificateRequest) ([]*x509.Certificate, error) // default: a good one
 	fault   Fault
@@ -34,7 +34,7 @@ type trouble struct {
 // Run runs the suite.
 func Run(t *testing.T, c Config) {
 	t.Run("signs and is asked again", func(t *testing.T) { good(t, c) })
-	t.Run("trouble never touches the issuer in use", func(t *testing.T) { troubles(t, c) })
+	t.Run("trouble never touches the issuer in use", func(t *testing.T) { failures(t, c) })
 	t.Run("hanging", func(t *testing.T) { hanging(t, c) })
 	t.Run("moves to a new root", func(t *testing.T) { newRoot(t, c) })
 }
@@ -82,7 +82,7 @@ func good(t *testing.T, c Config) {
 }
 
 // list has the troubles; inUse ends when the issuer in use does.
-func list(t *testing.T, w *World, inUse time.Time) []trouble {
+func list(t *testing.T, w *World, inUse time.Time) []failure {
 	stranger := NewCA(t, "above", NewCA(t, "root", nil, nil), nil) // of the same names
 	narrow := NewCA(t, "narrow", w.Root, func(c *x509.Certificate) { c.MaxPathLen, c.MaxPathLenZero = 0, true })
 	other, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -93,7 +93,7 @@ func list(t *testing.T, w *World, inUse time.Time) []trouble {
 	changed := func(f func(*x509.Certificate)) func(*x509.CertificateRequest) ([]*x509.Certificate, error) {
 		return issues(w.Above, long, f)
 	}
-	return []trouble{
+	return []failure{
 		{name: "other key", outcome: "refused", want: "does not match the requested key", sign: func(csr *x509.CertificateRequest) ([]*x509.Certificate, error) {
 			forged := *csr
 			forged.PublicKey = other.Public()
@@ -116,7 +116,7 @@ func list(t *testing.T, w *World, inUse time.Time) []trouble {
 	}
 }
 
-func troubles(t *testing.T, c Config) {
+func failures(t *testing.T, c Config) {
 	w, p, r := start(t, c)
 	// The first issuer: refused if it is too short for what it will sign.
 	p.set(issues(w.Above, 10*time.Minute, nil), "")

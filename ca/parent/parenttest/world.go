@@ -92,7 +92,7 @@ type World struct {
 	Root     *CA // pinned
 	Above    *CA // signs issuers
 	Log      *audit.Log
-	Keeper   *authority.Keeper
+	Keeper   *authority.Manager
 	Store    *castore.SQLite
 	Registry *prometheus.Registry
 	Logged   *Text // what the server logs

@@ -165,7 +165,7 @@ func (r *Renewer) probeIfDue(ctx context.Context) {
 	switch open := cmp.Or(state.Requested, state.RequestedNext); {
 	case renews && open != nil && open.ByAdmin:
 		return
-	case renews && open != nil && a.Drives():
+	case renews && open != nil && a.IsLeader():
 		return
 	case renews && open != nil && time.Since(open.Created) >= stuckAfter:
 		every = probeStuck

@@ -80,7 +80,7 @@ type connectedParent interface {
 type Config struct {
 	Name      string // of the kind of parent, for logs and metrics
 	Parent    Parent
-	Authority *authority.Keeper // opened with Parented
+	Authority *authority.Manager // opened with Parented
 	Domain    trust.Domain
 	Asked     time.Duration // requested lifetime; 0 if the parent decides
 	// MinLife is the minimum lifetime of a first issuer, though half of Asked is enough. A successor only has to
@@ -164,7 +164,7 @@ func (r *Renewer) Run(ctx context.Context) error {
 	for ctx.Err() == nil {
 		r.abandonDiscarded(ctx)
 		r.probeIfDue(ctx)
-		if !r.config.Authority.Drives() { // the leader renews, and this replica's last result is stale
+		if !r.config.Authority.IsLeader() { // the leader renews, and this replica's last result is stale
 			r.note(nil)
 			r.up.Reset()
 			sleep(ctx, lookEvery)
@@ -444,7 +444,7 @@ func (r *Renewer) ask(ctx context.Context, root authority.ExternalRoot, previous
 	if err != nil {
 		return name, errUnfit{fmt.Errorf("parent %s: issuing certificate %q: %w", name, chain[0].Subject, err)}
 	}
-	if err := a.ImportByDriver(ctx, actor, chain); errors.Is(err, replica.ErrNotDriver) {
+	if err := a.ImportAsLeader(ctx, actor, chain); errors.Is(err, replica.ErrNotLeader) {
 		return name, errOurs{err}
 	} else if err != nil {
 		return name, errUnfit{fmt.Errorf("parent %s: %w", name, err)}

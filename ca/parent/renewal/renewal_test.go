@@ -166,8 +166,8 @@ func TestFaultOfWhoDroveBefore(t *testing.T) {
 			t.Fatalf("%s has the lease, %v", by, err)
 		}
 		time.Sleep(45 * time.Second)
-		if c.w.Keeper.Drives() || r.Err() != nil {
-			t.Errorf("it drives: %v; its fault: %v", c.w.Keeper.Drives(), r.Err())
+		if c.w.Keeper.IsLeader() || r.Err() != nil {
+			t.Errorf("it drives: %v; its fault: %v", c.w.Keeper.IsLeader(), r.Err())
 		}
 	})
 }

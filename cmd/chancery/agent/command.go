@@ -45,7 +45,7 @@ func Command() *cobra.Command {
 					return process.Ended(ctx, err)
 				}
 			}
-			agent.SetDoctor(settings, doctor.InsideAgent(settings))
+			settings.SetDoctor(doctor.InsideAgent(settings))
 			return process.Ended(ctx, agent.Serve(ctx, settings, logger))
 		},
 	}

@@ -131,7 +131,7 @@ func (d *dev) open(ctx context.Context) (*server.Server, error) {
 		return nil, err
 	}
 	settings.SetDoctor(doctor.Inside)
-	server.MeshSettings(settings).SetFileNamespace(namespace)
+	settings.MeshSettings().SetFileNamespace(namespace)
 	return server.Open(ctx, settings, d.logger)
 }
 

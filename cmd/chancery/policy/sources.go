@@ -15,7 +15,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
-	"github.com/chancery-project/chancery/cmd/chancery/policy/source/kube"
+	kubesource "github.com/chancery-project/chancery/cmd/chancery/policy/source/kube"
 	"github.com/chancery-project/chancery/internal/lib/yamldoc"
 	"github.com/chancery-project/chancery/internal/policies/frontend"
 	"github.com/chancery-project/chancery/internal/policies/linkerd"
@@ -218,7 +218,7 @@ func (f *SourceFlags) settings(
 
 // cluster adds the policies, pods and Services of a cluster.
 func (w *World) cluster(ctx context.Context, kubeconfig string) error {
-	c, err := kube.List(ctx, kubeconfig)
+	c, err := kubesource.List(ctx, kubeconfig)
 	if err != nil {
 		return err
 	}

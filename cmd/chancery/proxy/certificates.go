@@ -88,7 +88,7 @@ func (k *keepers) addFlags(f *pflag.FlagSet, defaultSocket string) {
 }
 
 func (k *keepers) run(ctx context.Context, mode fs.FileMode, logger *slog.Logger) {
-	keeper := https.Keeper{Dirs: k.dirs, Mode: mode, Report: k.report, Logger: logger}
+	keeper := https.Watcher{Dirs: k.dirs, Mode: mode, Report: k.report, Logger: logger}
 	for i := range k.dirs {
 		keeper.Sources = append(keeper.Sources, https.SourceOf(k.bootstrap, i))
 	}

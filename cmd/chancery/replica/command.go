@@ -93,7 +93,7 @@ func list(ctx context.Context, s server.Target) (resp *chanceryv1.ListReplicasRe
 				return err
 			}
 			resp = &chanceryv1.ListReplicasResponse{Version: st.Document.Version,
-				Replicas: adminapi.ListReplicas(st.Document, "", b.Others(), b.Trouble())}
+				Replicas: adminapi.ListReplicas(st.Document, "", b.Others(), b.Rejections())}
 			return nil
 		})
 	}, func(ctx context.Context, c chanceryv1.AdminClient) (err error) {

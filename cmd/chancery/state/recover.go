@@ -177,9 +177,9 @@ func (r recovering) openStolen(ctx context.Context, t *recovery.Theft) (err erro
 	s.InLine(r.present)
 	now := time.Now().UTC().Truncate(time.Second)
 	actor := fmt.Sprintf("%s (%s)", cmp.Or(r.ask.as, "nobody"), process.UserName(uint32(os.Getuid())))
-	t.Domain, t.By, t.Secrets = s.Domain(), document.Import{Time: now, Actor: actor, Exported: now}, s.ForeignSecrets()
+	t.Domain, t.By, t.Secrets = s.Domain(), document.Import{Time: now, Actor: actor, Exported: now}, s.ExternalSecrets()
 	t.StolenKeys, t.SealingKey = string(stolen), keys.NewSealingKey()
-	t.Setup = server.AdviceSetup(s)
+	t.Setup = s.AdviceSetup()
 	t.ServerFlags = r.again
 	return nil
 }

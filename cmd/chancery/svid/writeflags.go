@@ -115,8 +115,8 @@ func ownProbes(texts []string) (probes []string, _ error) {
 		err = errors.New("it is empty; give the program's port")
 	}
 	for _, t := range targets {
-		if _, foreign := t.OnHost(); foreign != nil {
-			return nil, foreign
+		if _, notLocal := t.OnHost(); notLocal != nil {
+			return nil, notLocal
 		}
 		probes = append(probes, t.String())
 	}

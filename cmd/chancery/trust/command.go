@@ -18,7 +18,7 @@ import (
 
 // Timeouts. An import writes to the store, and a refresh may fetch many domains, a few at a time.
 const (
-	patience    = 30 * time.Second
+	timeout     = 30 * time.Second
 	longerStill = 3 * time.Minute
 )
 
@@ -47,7 +47,7 @@ func (a *asking) ask(ctx context.Context, name string, time time.Duration, do fu
 
 // list asks for one trust domain, or for all of them.
 func (a *asking) list(ctx context.Context, name, domain string) (resp *chanceryv1.ListTrustResponse, err error) {
-	err = a.ask(ctx, name, patience, func(ctx context.Context, c chanceryv1.AdminClient) (err error) {
+	err = a.ask(ctx, name, timeout, func(ctx context.Context, c chanceryv1.AdminClient) (err error) {
 		resp, err = c.ListTrust(ctx, &chanceryv1.ListTrustRequest{TrustDomain: domain})
 		return err
 	})
@@ -179,7 +179,7 @@ func importCommand(a *asking) *cobra.Command {
 				return fmt.Errorf("trust import: %w", err)
 			}
 			var resp *chanceryv1.ImportTrustResponse
-			err = a.ask(cmd.Context(), "import", patience, func(ctx context.Context, c chanceryv1.AdminClient) (err error) {
+			err = a.ask(cmd.Context(), "import", timeout, func(ctx context.Context, c chanceryv1.AdminClient) (err error) {
 				resp, err = c.ImportTrust(ctx, &chanceryv1.ImportTrustRequest{TrustDomain: args[0], Bundle: data, Older: older})
 				return err
 			})
@@ -253,7 +253,7 @@ func forgetCommand(a *asking) *cobra.Command {
 			if err := checkDomain("forget", args[0]); err != nil {
 				return err
 			}
-			err := a.ask(cmd.Context(), "forget", patience, func(ctx context.Context, c chanceryv1.AdminClient) error {
+			err := a.ask(cmd.Context(), "forget", timeout, func(ctx context.Context, c chanceryv1.AdminClient) error {
 				_, err := c.ImportTrust(ctx, &chanceryv1.ImportTrustRequest{TrustDomain: args[0], Forget: true})
 				return err
 			})

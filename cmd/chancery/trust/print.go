@@ -116,7 +116,7 @@ func printList(out io.Writer, format string, domains []*chanceryv1.TrustedDomain
 	fmt.Fprintln(w, "TRUST DOMAIN\tRELATION\tROOTS\tSEQUENCE\tAGE\tNEXT REFRESH\tERROR")
 	for i := range all {
 		x := &all[i]
-		fmt.Fprintf(w, "%s\t%s\t%d\t%s\t%s\t%s\t%s\n", text(x.TrustDomain), text(x.Standing), len(x.Roots), x.number(), x.age(now), x.next(now), x.trouble())
+		fmt.Fprintf(w, "%s\t%s\t%d\t%s\t%s\t%s\t%s\n", text(x.TrustDomain), text(x.Standing), len(x.Roots), x.number(), x.age(now), x.next(now), x.failure())
 	}
 	return w.Flush()
 }
@@ -150,7 +150,7 @@ func (x *domainJSON) next(now time.Time) string {
 	}
 }
 
-func (x *domainJSON) trouble() string {
+func (x *domainJSON) failure() string {
 	switch r := x.Relationship; {
 	case x.Trouble != "":
 		return text(x.Trouble)
@@ -212,7 +212,7 @@ func printDomain(out io.Writer, format string, d *chanceryv1.TrustedDomain, now 
 	if x.BundleKey != "" {
 		l.add("  pin       bundle key %s", x.BundleKey)
 	}
-	if t := x.trouble(); t != "-" {
+	if t := x.failure(); t != "-" {
 		l.add("  error     %s", t)
 	}
 	for i := range x.Roots {

@@ -120,8 +120,8 @@ func (c *Controller) runAsLeader(ctx context.Context) {
 	_ = g.Wait() // the goroutines return no errors
 }
 
-// Trouble returns the errors that block signing, by signer name. It is nil if this replica is not the leader.
-func (c *Controller) Trouble() map[string]error {
+// Failures returns the errors that block signing, by signer name. It is nil if this replica is not the leader.
+func (c *Controller) Failures() map[string]error {
 	if !c.config.Drives() {
 		return nil
 	}

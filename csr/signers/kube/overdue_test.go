@@ -18,7 +18,7 @@ func TestOverdueRequestsAreReported(t *testing.T) {
 		refused := func(reason string) error { return &signers.Refusal{Reason: reason, Detail: "detail"} }
 		for name, c := range map[string]struct {
 			err     error
-			trouble string
+			failure string
 		}{
 			"pod gone":         {refused(csr.ReasonPodGone), ""},
 			"identity revoked": {refused(csr.ReasonRevoked), ""},
@@ -34,8 +34,8 @@ func TestOverdueRequestsAreReported(t *testing.T) {
 				t.Errorf("%s: at once: %v", name, err)
 			}
 			time.Sleep(overdueAfter)
-			if err := l.overdueError(); (err != nil) != (c.trouble != "") || err != nil && !strings.Contains(err.Error(), c.trouble) {
-				t.Errorf("%s: %v, want %q", name, err, c.trouble)
+			if err := l.overdueError(); (err != nil) != (c.failure != "") || err != nil && !strings.Contains(err.Error(), c.failure) {
+				t.Errorf("%s: %v, want %q", name, err, c.failure)
 			}
 		}
 	})

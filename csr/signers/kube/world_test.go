@@ -40,7 +40,7 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/csr/evidence"
-	pods2 "github.com/chancery-project/chancery/csr/kube"
+	kubeauth "github.com/chancery-project/chancery/csr/kube"
 	"github.com/chancery-project/chancery/csr/signers"
 	"github.com/chancery-project/chancery/test/apiserver"
 	"github.com/chancery-project/chancery/test/process"
@@ -189,8 +189,8 @@ func newWorld(t testing.TB, options ...option) *world {
 	w.profile = must(ca.NewProfile("workload", ca.ProfileConfig{}))
 	w.ledger = evidence.New(evidence.Config{Life: w.profile.DefaultTTL(), MaxLife: w.profile.MaxTTL()})
 	logger := slog.New(slog.NewTextHandler(t.Output(), nil))
-	cluster := must(pods2.New(pods2.Config{
-		Name: "Kubernetes", Issuer: s.Issuer, Audiences: []string{"istio-ca"}, Client: must(pods2.NewClient(w.kubeconfig)), Logger: logger, Metrics: prometheus.NewRegistry(),
+	cluster := must(kubeauth.New(kubeauth.Config{
+		Name: "Kubernetes", Issuer: s.Issuer, Audiences: []string{"istio-ca"}, Client: must(kubeauth.NewClient(w.kubeconfig)), Logger: logger, Metrics: prometheus.NewRegistry(),
 	}))
 	c := Config{Kubeconfig: w.kubeconfig, PodSigner: w.podSigner, NamedSigner: w.namedSigner, Drives: w.leader.Load, Logger: logger, Metrics: prometheus.NewRegistry()}
 	sc := signers.Config{

@@ -18,7 +18,7 @@ func TestInsideAgent(t *testing.T) {
 	p := newServerDir(t, config)
 	p.write("agent.yaml", `{server: "127.0.0.1:1", serverRoots: roots.pem, tokenFile: token, socket: socket/agent.sock,
   identity: spiffe://cluster.local/ns/foo/sa/web}`, 0o600)
-	p.write("token", jwt(`{"sub":"system:serviceaccount:foo:web","exp":99999999999}`), 0o600)
+	p.write("token", tokenWith(`{"sub":"system:serviceaccount:foo:web","exp":99999999999}`), 0o600)
 	p.write("roots.pem", "no roots", 0o644) // the check of the servers finds this before it dials
 	s, err := agent.Load(p.path("agent.yaml"))
 	p.must(err)

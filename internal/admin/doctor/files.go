@@ -17,7 +17,6 @@ import (
 	"github.com/chancery-project/chancery/ca/keys/pkcs11"
 	"github.com/chancery-project/chancery/internal/lib/infile"
 	"github.com/chancery-project/chancery/internal/lib/sys"
-	"github.com/chancery-project/chancery/internal/server"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -138,7 +137,7 @@ func (e *exam) checkFiles(ctx context.Context) {
 
 // checkOptionalFiles reads the files of optional features as a server does, unless the server has reported them itself.
 func (e *exam) checkOptionalFiles() {
-	invalid, err := server.InvalidFiles(e.settings)
+	invalid, err := e.settings.InvalidFiles()
 	if err != nil {
 		e.unchecked("files of machines.methods", err)
 	}

@@ -59,7 +59,7 @@ func TestAgentOfAFormerDomain(t *testing.T) {
 		}
 	}()
 	p.must(os.Mkdir(p.path("socket"), 0o700))
-	p.write("token", jwt(`{"sub":"system:serviceaccount:foo:web","exp":99999999999}`)+"\n", 0o600)
+	p.write("token", tokenWith(`{"sub":"system:serviceaccount:foo:web","exp":99999999999}`)+"\n", 0o600)
 	p.write("agent.yaml", "server: "+l.Addr().String()+`
 serverRoots: state/roots.pem
 tokenFile: token

@@ -312,7 +312,7 @@ func (e *exam) checkMark(context.Context) {
 			e.found("mark.unusable", checkup.Critical, subject,
 				"is missing, and the authority document lists this server, %s", e.settings.Place().Replica())
 		}
-	case err != nil && server.MarkPredatesRecovery(e.settings, e.recovered, sealer):
+	case err != nil && e.settings.MarkPredatesRecovery(e.recovered, sealer):
 	case err != nil:
 		e.found("mark.unusable", checkup.Critical, subject, "cannot be used: %v", err)
 	case e.state.Document.Version < m.Version:

@@ -103,7 +103,7 @@ func (c *check) crds(ctx context.Context) error {
 		return c.skip("the values install no CRDs")
 	}
 	for _, value := range slices.Sorted(maps.Keys(wanted)) {
-		var foreign []string
+		var unowned []string
 		for _, name := range wanted[value] {
 			crd, err := c.metadata(ctx, "/apis/apiextensions.k8s.io/v1/customresourcedefinitions/"+name)
 			if err != nil {
@@ -116,11 +116,11 @@ func (c *check) crds(ctx context.Context) error {
 			}
 			if _, labeled := crd.Labels["chancery.dev/keep"]; !kept(crd) ||
 				!labeled && crd.Annotations[ownerNamespace] != c.Namespace {
-				foreign = append(foreign, name)
+				unowned = append(unowned, name)
 			}
 		}
-		if len(foreign) > 0 {
-			c.report(Failed, "another installer owns "+strings.Join(foreign, ", "), "--set "+value+"=false")
+		if len(unowned) > 0 {
+			c.report(Failed, "another installer owns "+strings.Join(unowned, ", "), "--set "+value+"=false")
 		}
 	}
 	return c.pass("no other installer owns the CRDs")

@@ -19,7 +19,7 @@ import (
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/agents"
 	"github.com/chancery-project/chancery/csr/evidence"
-	"github.com/chancery-project/chancery/csr/kube"
+	kubeauth "github.com/chancery-project/chancery/csr/kube"
 	"github.com/chancery-project/chancery/internal/api/fleetv1"
 	"github.com/chancery-project/chancery/internal/lib/limits"
 	"github.com/chancery-project/chancery/trust"
@@ -30,7 +30,7 @@ const sampleInterval = 5 * time.Second
 
 // Cluster is the part of a *kube.Cluster that describes nodes and pods.
 type Cluster interface {
-	NodesNeedingAgents() (nodes []kube.NodeWithPods, synced bool)
+	NodesNeedingAgents() (nodes []kubeauth.NodeWithPods, synced bool)
 	Running(hash []byte, namespace, account string) (running, known bool)
 }
 

@@ -8,14 +8,14 @@ import (
 
 	"github.com/chancery-project/chancery/ca/revocation"
 	"github.com/chancery-project/chancery/csr/agents"
-	"github.com/chancery-project/chancery/csr/kube"
+	kubeauth "github.com/chancery-project/chancery/csr/kube"
 	"github.com/chancery-project/chancery/internal/api/fleetv1"
 )
 
 type oneNode struct{ agentPod string }
 
-func (n *oneNode) NodesNeedingAgents() ([]kube.NodeWithPods, bool) {
-	return []kube.NodeWithPods{{Name: "a", AgentPod: n.agentPod}}, true
+func (n *oneNode) NodesNeedingAgents() ([]kubeauth.NodeWithPods, bool) {
+	return []kubeauth.NodeWithPods{{Name: "a", AgentPod: n.agentPod}}, true
 }
 
 func (*oneNode) Running([]byte, string, string) (running, known bool) { return true, true }

@@ -15,33 +15,35 @@ import (
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/agents"
 	"github.com/chancery-project/chancery/csr/evidence"
-	"github.com/chancery-project/chancery/csr/kube"
+	kubeauth "github.com/chancery-project/chancery/csr/kube"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
 	"github.com/chancery-project/chancery/trust"
 )
 
 // podList is a watch with fixed pods. The e2e tests use a real API server.
-type podList []kube.PodRef
+type podList []kubeauth.PodRef
 
-func (l podList) Pods() []kube.PodRef { return slices.Clone(l) }
+func (l podList) Pods() []kubeauth.PodRef { return slices.Clone(l) }
 
-func (l podList) PodByHash(hash []byte) (kube.PodRef, bool) {
+func (l podList) PodByHash(hash []byte) (kubeauth.PodRef, bool) {
 	for _, p := range l {
 		if string(p.Hash[:]) == string(hash) {
 			return p, true
 		}
 	}
-	return kube.PodRef{}, false
+	return kubeauth.PodRef{}, false
 }
 
-func (podList) InspectPod(context.Context, string, string) kube.PodState { return kube.PodState{} }
+func (podList) InspectPod(context.Context, string, string) kubeauth.PodState {
+	return kubeauth.PodState{}
+}
 
 // newService watches the pods foo/web-N, whose UID is N. All but the first are on node n1.
 func newService(pods int) *Service {
 	s := New(Config{Agents: agents.New(agents.Config{}), Revocations: func() *revocation.Set { return nil }})
 	var list podList
 	for i := range pods {
-		list = append(list, kube.PodRef{
+		list = append(list, kubeauth.PodRef{
 			Namespace: "foo", Name: fmt.Sprint("web-", i), Node: fmt.Sprint("n", min(i, 1)), Hash: [16]byte(hashOf(i)),
 		})
 	}

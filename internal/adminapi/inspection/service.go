@@ -15,7 +15,7 @@ import (
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/agents"
 	"github.com/chancery-project/chancery/csr/evidence"
-	"github.com/chancery-project/chancery/csr/kube"
+	kubeauth "github.com/chancery-project/chancery/csr/kube"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
 	"github.com/chancery-project/chancery/internal/enforcement"
 	"github.com/chancery-project/chancery/internal/machines/rows"
@@ -24,9 +24,9 @@ import (
 
 // Cluster is the part of a *kube.Cluster that describes pods.
 type Cluster interface {
-	Pods() []kube.PodRef
-	PodByHash(hash []byte) (kube.PodRef, bool)
-	InspectPod(ctx context.Context, namespace, name string) kube.PodState
+	Pods() []kubeauth.PodRef
+	PodByHash(hash []byte) (kubeauth.PodRef, bool)
+	InspectPod(ctx context.Context, namespace, name string) kubeauth.PodState
 }
 
 // Config connects a Service to the server's components.
@@ -69,8 +69,8 @@ func New(c Config) *Service {
 }
 
 // pods returns the watched pods of all clusters, by evidence.PodKey.
-func (s *Service) pods() map[uint64]*kube.PodRef {
-	all := map[uint64]*kube.PodRef{}
+func (s *Service) pods() map[uint64]*kubeauth.PodRef {
+	all := map[uint64]*kubeauth.PodRef{}
 	for _, cluster := range s.clusters {
 		pods := cluster.Pods()
 		for i := range pods {

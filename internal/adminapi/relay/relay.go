@@ -46,7 +46,7 @@ const callerHeader = "chancery-caller-bin"
 // Relay is both sides of chancery.v1.Relay.
 type Relay struct {
 	operatorv1.UnimplementedRelayServer
-	Authority   *authority.Keeper
+	Authority   *authority.Manager
 	Board       *board.Board
 	Own         func() *trust.Identity // the server's certificate, or nil
 	Endorse     endorsement.Func

@@ -105,8 +105,8 @@ func (s *scope) Check(all rows.View, writes []rows.Write) error {
 // targets finds the machine names and groups of a scope that are closed to it.
 type targets struct {
 	*scope
-	all     rows.View
-	foreign map[rows.Tag]bool // a cache
+	all        rows.View
+	outOfScope map[rows.Tag]bool // a cache
 }
 
 func (s *scope) targets(all rows.View) targets { return targets{s, all, map[rows.Tag]bool{}} }
@@ -133,7 +133,7 @@ func (t targets) checkWrite(w rows.Write) *access.Rejection {
 		if e.Group == "" {
 			return t.checkMachine(e.Machine)
 		}
-		members := hasForeign(t, rows.Machines, rows.InGroup(e.Group))
+		members := hasOutOfScope(t, rows.Machines, rows.InGroup(e.Group))
 		return cmp.Or(t.checkGrants(e.Group), closed(members, "group", e.Group))
 	case *document.Machine:
 		return reject("only an enrollment may store a machine")
@@ -149,9 +149,9 @@ func (t targets) checkWrite(w rows.Write) *access.Rejection {
 func (t targets) checkMachine(name string) *access.Rejection {
 	m := rows.Machines.Get(t.all, name)
 	hidden := m != nil && !t.Shows(name, m)
-	foreign := hidden || hasForeign(t, rows.JoinTokens, rows.UnusedFor(name)) ||
-		hasForeign(t, rows.Registrations, rows.OnMachine(name))
-	if refused := cmp.Or(t.checkName(name), closed(foreign, "machine", name)); refused != nil || m == nil {
+	outOfScope := hidden || hasOutOfScope(t, rows.JoinTokens, rows.UnusedFor(name)) ||
+		hasOutOfScope(t, rows.Registrations, rows.OnMachine(name))
+	if refused := cmp.Or(t.checkName(name), closed(outOfScope, "machine", name)); refused != nil || m == nil {
 		return refused
 	}
 	return t.checkGrants(m.Group)
@@ -159,22 +159,22 @@ func (t targets) checkMachine(name string) *access.Rejection {
 
 // checkGrants rejects a group that has a registration outside the scope.
 func (t targets) checkGrants(group string) *access.Rejection {
-	return closed(group != "" && hasForeign(t, rows.Registrations, rows.OnGroup(group)), "group", group)
+	return closed(group != "" && hasOutOfScope(t, rows.Registrations, rows.OnGroup(group)), "group", group)
 }
 
-// hasForeign reports whether an entry with a tag is outside the scope.
-func hasForeign[T any](t targets, kind rows.Kind[T], tag rows.Tag) bool {
-	foreign, known := t.foreign[tag]
+// hasOutOfScope reports whether an entry with a tag is outside the scope.
+func hasOutOfScope[T any](t targets, kind rows.Kind[T], tag rows.Tag) bool {
+	outOfScope, known := t.outOfScope[tag]
 	if !known {
-		foreign = slices.ContainsFunc(kind.Find(t.all, tag),
+		outOfScope = slices.ContainsFunc(kind.Find(t.all, tag),
 			func(e rows.Entry[T]) bool { return !t.Shows(e.Name, e.Value) })
-		t.foreign[tag] = foreign
+		t.outOfScope[tag] = outOfScope
 	}
-	return foreign
+	return outOfScope
 }
 
-func closed(foreign bool, what, name string) *access.Rejection {
-	if !foreign {
+func closed(outOfScope bool, what, name string) *access.Rejection {
+	if !outOfScope {
 		return nil
 	}
 	return reject("%s %s is also used outside your scope, so only an admin may change or diagnose it", what, name)

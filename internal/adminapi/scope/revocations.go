@@ -69,15 +69,15 @@ func (c call) plan(ctx context.Context, q *chanceryv1.RevokeRequest) (*chanceryv
 		return nil, refused.Status()
 	}
 	plan, err := c.Plan(ctx, q)
-	foreign := slices.ContainsFunc(plan.GetCertificates(),
+	outOfScope := slices.ContainsFunc(plan.GetCertificates(),
 		func(x *chanceryv1.RevokedCertificate) bool { return !c.hasID(x.GetSpiffeId()) })
 	switch {
 	case err != nil:
 		return nil, err
-	case p.GetSerial() != "" && (foreign || plan.GetCount() == 0):
+	case p.GetSerial() != "" && (outOfScope || plan.GetCount() == 0):
 		return nil, reject("this replica's log has no unexpired certificate of your scope with that serial; revoke " +
 			"its SPIFFE ID, or add the replica that issued it to the address").Status()
-	case foreign:
+	case outOfScope:
 		return nil, closed(true, "machine", machine).Status()
 	case isMachine && plan.GetCount() > uint64(len(plan.GetCertificates())):
 		return nil, reject("machine %s has too many certificates to check; revoke their SPIFFE IDs, or ask an admin",

@@ -7,8 +7,8 @@ import "google.golang.org/grpc/mem"
 // The capabilities of an agent, as bits of SyncRequest.reads. Each stands for a part of an update that older agents
 // would ignore.
 const (
-	// ReadsKin stands for Bundle.kin. An agent without it counts as behind during a migration.
-	ReadsKin = 1
+	// ReadsMigrationBundles stands for Bundle.kin. An agent without it counts as behind during a migration.
+	ReadsMigrationBundles = 1
 	// ReadsPorts stands for the port policies of a set. An agent without it gets them as DENY policies.
 	ReadsPorts = 2
 	// ReadsJWT stands for SyncUpdate.jwt.

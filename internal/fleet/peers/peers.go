@@ -36,7 +36,7 @@ const (
 type Env struct {
 	Group     global.Group // empty if no cluster has opted in
 	Domain    trust.Domain
-	Authority *authority.Keeper
+	Authority *authority.Manager
 	Own       func() *trust.Identity // the server's certificate, or nil
 	Endorse   endorsement.Func
 	Logger    *slog.Logger

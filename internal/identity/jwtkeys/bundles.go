@@ -77,7 +77,7 @@ func SPIFFEBundles(doc *document.Document, td trust.Domain, hint time.Duration) 
 	}
 	slices.SortFunc(keys, func(a, b spiffebundle.Key) int { return strings.Compare(a.ID, b.ID) })
 	var all []*spiffebundle.Bundle
-	for _, roots := range append([]*trust.Bundle{own}, own.Kin()...) {
+	for _, roots := range append([]*trust.Bundle{own}, own.MigrationBundles()...) {
 		b := spiffebundle.FromTrust(roots, hint)
 		b.Sequence = state.Sequence()
 		if len(b.Roots) > 0 {

@@ -31,9 +31,9 @@ type Authority interface {
 	Document() *document.Document
 	NextDocument() <-chan struct{}
 	Err() error
-	Drives() bool
+	IsLeader() bool
 	Change(context.Context, func(*document.Document) error) error
-	Drive(context.Context, func(*document.Document) error) error
+	ChangeAsLeader(context.Context, func(*document.Document) error) error
 }
 
 // Agents delivers JWT bundles; see agents.Hub.
@@ -167,7 +167,7 @@ func (c *Controller) reconcile(ctx context.Context) error {
 	} else if c.settings == nil && len(c.stateOf(doc).JWTKeys) == 0 {
 		err = nil // there is no bundle key, which is reported elsewhere
 	}
-	if led := c.lead(ctx); !errors.Is(led, replica.ErrNotDriver) {
+	if led := c.lead(ctx); !errors.Is(led, replica.ErrNotLeader) {
 		err = errors.Join(err, led)
 	}
 	return err

@@ -51,9 +51,9 @@ type member struct {
 	oldReplica bool // a live replica cannot read format 5
 }
 
-func (m *member) Drives() bool { return m.leader }
+func (m *member) IsLeader() bool { return m.leader }
 
-func (m *member) Drive(ctx context.Context, f func(*document.Document) error) error {
+func (m *member) ChangeAsLeader(ctx context.Context, f func(*document.Document) error) error {
 	return m.Change(ctx, f)
 }
 

@@ -126,7 +126,7 @@ func (t step) apply(s *document.DomainState, fresh document.JWTKey, now time.Tim
 // lead audits and makes the change that is due, if this replica is the leader.
 func (c *Controller) lead(ctx context.Context) (err error) {
 	a := c.env.Authority
-	if !a.Drives() {
+	if !a.IsLeader() {
 		c.leading = time.Time{}
 		return nil
 	}
@@ -156,7 +156,7 @@ func (c *Controller) lead(ctx context.Context) (err error) {
 		return err
 	}
 	changed := false
-	err = a.Drive(ctx, func(next *document.Document) error {
+	err = a.ChangeAsLeader(ctx, func(next *document.Document) error {
 		now := time.Now()
 		if changed = c.nextStep(next, now) == t; !changed {
 			return replica.ErrUnchanged

@@ -21,8 +21,8 @@ const (
 
 // OnDemand holds the server's further certificates, which are issued during a handshake.
 type OnDemand struct {
-	own       *Keeper
-	authority *authority.Keeper
+	own       *Manager
+	authority *authority.Manager
 	logger    *slog.Logger
 	revoked   func() *revocation.Set
 	outgoing  outgoingCertificate
@@ -30,7 +30,7 @@ type OnDemand struct {
 }
 
 // OnDemand returns an empty holder of further certificates for the same names.
-func (k *Keeper) OnDemand(revoked func() *revocation.Set) *OnDemand {
+func (k *Manager) OnDemand(revoked func() *revocation.Set) *OnDemand {
 	return &OnDemand{own: k, authority: k.config.Authority, logger: k.config.Logger, revoked: revoked}
 }
 

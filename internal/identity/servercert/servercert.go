@@ -18,21 +18,21 @@ import (
 
 // Config says who signs the server's certificates, and for which names.
 type Config struct {
-	Authority *authority.Keeper
+	Authority *authority.Manager
 	DNS       []string
 	IPs       []netip.Addr
 	Logger    *slog.Logger
 }
 
-// Keeper holds the server's certificate.
-type Keeper struct {
+// Manager holds the server's certificate.
+type Manager struct {
 	config Config
 	keeper *rotate.Keeper
 }
 
 // New returns a keeper, which has no certificate until it runs.
-func New(c Config) *Keeper {
-	k := &Keeper{config: c}
+func New(c Config) *Manager {
+	k := &Manager{config: c}
 	k.keeper = rotate.NewKeeper(rotate.KeeperConfig{
 		ID: trust.SystemID(c.Authority.Present(), "server"), Issue: k.Issue, Logger: c.Logger,
 	})
@@ -40,13 +40,13 @@ func New(c Config) *Keeper {
 }
 
 // Run renews the certificate until ctx is canceled.
-func (k *Keeper) Run(ctx context.Context) error { return k.keeper.Run(ctx) }
+func (k *Manager) Run(ctx context.Context) error { return k.keeper.Run(ctx) }
 
 // Renew makes Run replace the certificate now.
-func (k *Keeper) Renew() { k.keeper.Renew(0) }
+func (k *Manager) Renew() { k.keeper.Renew(0) }
 
 // Issue issues the server's certificate under the active issuer.
-func (k *Keeper) Issue(ctx context.Context, key crypto.Signer) (rotate.Issued, error) {
+func (k *Manager) Issue(ctx context.Context, key crypto.Signer) (rotate.Issued, error) {
 	issuer, err := k.config.Authority.Issuer()
 	if err != nil {
 		return rotate.Issued{}, err
@@ -63,7 +63,7 @@ type wrongKeyType ca.KeyType
 func (t wrongKeyType) Error() string   { return "the issuer needs a key of type " + string(t) }
 func (t wrongKeyType) KeyType() string { return string(t) }
 
-func (k *Keeper) issueBy(ctx context.Context, issuer *ca.Issuer, key crypto.Signer) (rotate.Issued, error) {
+func (k *Manager) issueBy(ctx context.Context, issuer *ca.Issuer, key crypto.Signer) (rotate.Issued, error) {
 	token, err := issuer.Prepare(ca.ServerProfile(), ca.Request{
 		ID: trust.SystemID(issuer.Domain(), "server"), PublicKey: key.Public(), DNSNames: k.config.DNS,
 		IPs:       k.config.IPs,
@@ -84,13 +84,13 @@ func (k *Keeper) issueBy(ctx context.Context, issuer *ca.Issuer, key crypto.Sign
 }
 
 // Current returns the certificate with its key, or nil before the first one is issued.
-func (k *Keeper) Current() *trust.Identity {
+func (k *Manager) Current() *trust.Identity {
 	id, _ := k.keeper.Current()
 	return id
 }
 
 // Leaf returns the current leaf, or nil.
-func (k *Keeper) Leaf() *x509.Certificate {
+func (k *Manager) Leaf() *x509.Certificate {
 	if own := k.Current(); own != nil {
 		return own.Leaf()
 	}
@@ -98,7 +98,7 @@ func (k *Keeper) Leaf() *x509.Certificate {
 }
 
 // Serial returns the serial number of the current leaf, or "".
-func (k *Keeper) Serial() string {
+func (k *Manager) Serial() string {
 	if own := k.Current(); own != nil {
 		return own.Serial()
 	}

@@ -16,7 +16,7 @@ import (
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/agents"
 	"github.com/chancery-project/chancery/csr/signers"
-	"github.com/chancery-project/chancery/csr/signers/kube"
+	kubesigners "github.com/chancery-project/chancery/csr/signers/kube"
 	"github.com/chancery-project/chancery/internal/health"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -24,7 +24,7 @@ import (
 // Env holds the parts of a server that a Signer needs.
 type Env struct {
 	Domain      trust.Domain
-	Authority   *authority.Keeper
+	Authority   *authority.Manager
 	Profile     *ca.Profile
 	Clusters    map[string]csr.ClusterConfig
 	Log         *audit.Log
@@ -38,7 +38,7 @@ type Env struct {
 }
 
 // Signer signs Kubernetes certificate requests. A nil Signer does nothing.
-type Signer struct{ controller *kube.Controller }
+type Signer struct{ controller *kubesigners.Controller }
 
 // Open creates the signer without contacting the API server. A nil Plan returns nil.
 func (p *Plan) Open(e Env) (*Signer, error) {
@@ -51,8 +51,8 @@ func (p *Plan) Open(e Env) (*Signer, error) {
 		Requesters: p.requesters, Root: p.root, Log: e.Log, Sampler: e.Sampler, Ledger: e.Agents.Ledger(),
 		Issued: e.Agents.Issued, Revocations: e.Revocations, Logger: e.Logger, DerivesNames: e.DerivesNames,
 	})
-	c, err := kube.New(kube.Config{
-		Kubeconfig: p.cluster.Kubeconfig, PodSigner: p.pods, NamedSigner: p.named, Drives: e.Authority.Drives,
+	c, err := kubesigners.New(kubesigners.Config{
+		Kubeconfig: p.cluster.Kubeconfig, PodSigner: p.pods, NamedSigner: p.named, Drives: e.Authority.IsLeader,
 		Logger: e.Logger, Metrics: e.Metrics,
 	}, signer)
 	if err != nil {
@@ -91,7 +91,7 @@ func (s *Signer) Problems() []*health.Result {
 	if s == nil {
 		return nil
 	}
-	all := s.controller.Trouble()
+	all := s.controller.Failures()
 	var out []string
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		out = append(out, fmt.Sprintf("signer %s: %v", name, all[name]))

@@ -132,7 +132,7 @@ func (d *directory) write(files []file) error {
 	if err := d.open(); err != nil {
 		return err
 	}
-	if err := cmp.Or(d.checkKind(files), d.checkForeign(files)); err != nil {
+	if err := cmp.Or(d.checkKind(files), d.checkUnmanaged(files)); err != nil {
 		return err
 	}
 	// Links to new names dangle until the swap, and so appear together with the rest.
@@ -164,8 +164,8 @@ func (d *directory) isLink(name string) bool {
 	return err == nil && target == filepath.Join(currentLink, name)
 }
 
-// checkForeign fails if a name that is needed is taken by a file that this package did not create.
-func (d *directory) checkForeign(files []file) error {
+// checkUnmanaged fails if a name that is needed is taken by a file that this package did not create.
+func (d *directory) checkUnmanaged(files []file) error {
 	names := []string{currentLink, nextLink}
 	for _, f := range files {
 		names = append(names, f.name)

@@ -75,7 +75,7 @@ func TestPIDFileIsNotAnotherUsersLink(t *testing.T) {
 	t.Chdir(t.TempDir())
 	must(t, errors.Join(os.WriteFile("roots.pid", []byte("12345\n"), 0o644), os.Mkdir("run", 0o755),
 		os.Chown("run", 1, 1), os.Symlink("../roots.pid", "run/web.pid"), os.Lchown("run/web.pid", 1, 1)))
-	if pid, _, err := readPID("run/web.pid"); !errors.Is(err, sys.ErrForeignLink) {
+	if pid, _, err := readPID("run/web.pid"); !errors.Is(err, sys.ErrOtherUsersLink) {
 		t.Errorf("got %d, %v", pid, err)
 	}
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/chancery-project/chancery/csr"
-	"github.com/chancery-project/chancery/csr/kube"
+	kubeauth "github.com/chancery-project/chancery/csr/kube"
 	api "github.com/chancery-project/chancery/internal/kube"
 	"github.com/chancery-project/chancery/internal/kube/podwatch"
 )
@@ -67,9 +67,9 @@ func (cs *Clusters) Open(
 // SurviveFiles makes an invalid jwksFile or kubeconfig stop only its cluster, as it does in a running server.
 func (cs *Clusters) SurviveFiles() { cs.survives = true }
 
-func (cs *Clusters) open(i int, logger *slog.Logger, reg prometheus.Registerer) (*kube.Cluster, error) {
+func (cs *Clusters) open(i int, logger *slog.Logger, reg prometheus.Registerer) (*kubeauth.Cluster, error) {
 	c := cs.configs[i]
-	cfg := kube.Config{
+	cfg := kubeauth.Config{
 		Name: c.Name, Issuer: c.Issuer, Audiences: c.Audiences, JWKSFile: c.JWKSFile, TokenReview: cs.reviews[i],
 		NodeAgents: c.NodeAgents, MaxOutage: cs.outages[i],
 		AllowUnboundTokens: c.AllowUnboundTokens, Logger: logger, Metrics: reg,
@@ -80,7 +80,7 @@ func (cs *Clusters) open(i int, logger *slog.Logger, reg prometheus.Registerer) 
 		api.Tolerate(c.Kubeconfig)
 	}
 	if c.Kubeconfig != "" || c.InCluster {
-		client, err := kube.NewClient(c.Kubeconfig)
+		client, err := kubeauth.NewClient(c.Kubeconfig)
 		if err != nil {
 			return nil, err
 		}
@@ -93,7 +93,7 @@ func (cs *Clusters) open(i int, logger *slog.Logger, reg prometheus.Registerer) 
 			return nil, fmt.Errorf("issuer is not set and has no default: %w", err)
 		}
 	}
-	return kube.New(cfg)
+	return kubeauth.New(cfg)
 }
 
 // PodWatches looks up the pod watches of some clusters by name.

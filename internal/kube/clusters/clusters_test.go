@@ -10,7 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/chancery-project/chancery/csr/kube"
+	kubeauth "github.com/chancery-project/chancery/csr/kube"
 )
 
 // TestWhatTheConfigSaysOfTokens: the review of tokens is off unless it is asked for, and each cluster has its own.
@@ -22,7 +22,7 @@ func TestWhatTheConfigSaysOfTokens(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !slices.Equal(all.reviews, []kube.Mode{kube.Fallback, kube.Always, kube.Never}) {
+	if !slices.Equal(all.reviews, []kubeauth.Mode{kubeauth.Fallback, kubeauth.Always, kubeauth.Never}) {
 		t.Errorf("reviews: %v", all.reviews)
 	}
 	if !slices.Equal(all.renewalAges, []time.Duration{2 * time.Hour, 0, 0}) { // csr takes its default for 0, 24h

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/csr"
-	"github.com/chancery-project/chancery/csr/kube"
+	kubeauth "github.com/chancery-project/chancery/csr/kube"
 	"github.com/chancery-project/chancery/internal/process"
 )
 
@@ -87,7 +87,7 @@ func (c *Config) readable() bool {
 type Clusters struct {
 	survives    bool // see SurviveFiles
 	configs     []Config
-	reviews     []kube.Mode     // parallel to configs
+	reviews     []kubeauth.Mode // parallel to configs
 	renewalAges []time.Duration // likewise; 0 = the default
 	outages     []time.Duration // likewise
 }
@@ -115,7 +115,7 @@ func Parse(configs []Config) (*Clusters, error) {
 		if err := c.checkSPIFFEIDs(); err != nil {
 			return nil, fmt.Errorf("%s.clusterSPIFFEIDs: %w", field, err)
 		}
-		mode, err := kube.ParseMode(c.TokenReview)
+		mode, err := kubeauth.ParseMode(c.TokenReview)
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", field, err)
 		}
@@ -127,7 +127,7 @@ func Parse(configs []Config) (*Clusters, error) {
 		if err != nil {
 			return nil, err
 		}
-		if c.MaxOutage != "" && outage < kube.MinMaxOutage {
+		if c.MaxOutage != "" && outage < kubeauth.MinMaxOutage {
 			return nil, fmt.Errorf("%s.maxOutage: %s is below the minimum, 1m", field, c.MaxOutage)
 		}
 		all.outages = append(all.outages, outage)
@@ -172,7 +172,7 @@ func (cs *Clusters) WithServer(field, name string) (Config, error) {
 }
 
 // Others returns the named clusters, which must have API server access and differ from each other and from first.
-func Others(cs *Clusters, field string, names []string, first Config) (all []Config, _ error) {
+func (cs *Clusters) Others(field string, names []string, first Config) (all []Config, _ error) {
 	for i, name := range names {
 		at := fmt.Sprintf("%s[%d]", field, i)
 		if name == "" || name == first.Name || slices.Contains(names[:i], name) {
@@ -188,7 +188,7 @@ func Others(cs *Clusters, field string, names []string, first Config) (all []Con
 }
 
 // Besides returns the clusters with API server access, except one.
-func Besides(cs *Clusters, one Config) []Config {
+func (cs *Clusters) Besides(one Config) []Config {
 	return slices.DeleteFunc(slices.Clone(cs.configs), func(c Config) bool {
 		return c.Name == one.Name || !c.readable()
 	})

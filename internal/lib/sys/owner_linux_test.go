@@ -50,11 +50,11 @@ func TestLinksGetTheOwnerNoneOfRootsFiles(t *testing.T) {
 	link(t, "../private/new", "home/dangling", otherUser)
 	link(t, "../private", "home/dir", otherUser)
 	for _, path := range []string{"home/existing", "home/dangling", "home/dir/new"} {
-		if err := WriteFile(path, nil, 0o600); !errors.Is(err, ErrForeignLink) {
+		if err := WriteFile(path, nil, 0o600); !errors.Is(err, ErrOtherUsersLink) {
 			t.Errorf("%s: %v", path, err)
 		}
 	}
-	if err := MkdirAll("home/dir/new", 0o700); !errors.Is(err, ErrForeignLink) {
+	if err := MkdirAll("home/dir/new", 0o700); !errors.Is(err, ErrOtherUsersLink) {
 		t.Errorf("a directory: %v", err)
 	}
 	must(t, os.Link("private/file", "home/hard"), os.MkdirAll("home/moved/secret", 0o700), giveDirectory("home/moved"))

@@ -9,12 +9,12 @@ import (
 )
 
 // The functions of this file are those of package os, with one difference for root on Linux: they fail with
-// ErrForeignLink instead of following a symlink that another user owns in a directory that not only root can write.
+// ErrOtherUsersLink instead of following a symlink that another user owns in a directory that not only root can write.
 // Each directory on the way stays open until the operation is done, so the check cannot be raced. Links that root made,
 // such as /var/run and those in the kubelet's volumes, are followed.
 
-// ErrForeignLink means that root was about to follow another user's symlink.
-var ErrForeignLink = errors.New("root does not follow another user's symlink; use the path that it points to")
+// ErrOtherUsersLink means that root was about to follow another user's symlink.
+var ErrOtherUsersLink = errors.New("root does not follow another user's symlink; use the path that it points to")
 
 // Shared reports whether another user can replace this user's entries in a directory.
 func Shared(dir fs.FileInfo) bool {

@@ -93,7 +93,7 @@ func (w *walker) open(name string, flag int, mode uint32) (int, error) {
 	// In a user namespace, /proc/self belongs to an unmapped user.
 	proc := unix.Fstatfs(link, &system) == nil && system.Type == unix.PROC_SUPER_MAGIC
 	if info.Uid != 0 && writable && !(proc && name == "self") {
-		return -1, fmt.Errorf("%s belongs to uid %d: %w", name, info.Uid, ErrForeignLink)
+		return -1, fmt.Errorf("%s belongs to uid %d: %w", name, info.Uid, ErrOtherUsersLink)
 	}
 	if proc { // a link such as /proc/self/fd/1 has no target that could be opened by name
 		return openat(w.dir, name, flag, mode)
@@ -135,7 +135,7 @@ func pin(path string) (name string, release func(), err error) {
 	return "", nil, &fs.PathError{Op: "open", Path: path, Err: err}
 }
 
-// OpenFile is like os.OpenFile; see ErrForeignLink and KeepOwner.
+// OpenFile is like os.OpenFile; see ErrOtherUsersLink and KeepOwner.
 func OpenFile(path string, flag int, mode fs.FileMode) (*os.File, error) {
 	if os.Geteuid() != 0 {
 		return os.OpenFile(path, flag, mode)

@@ -63,7 +63,7 @@ func TestRootFollowsNoLinkOfAnotherUser(t *testing.T) {
 				MkdirAll("home/dir", 0o700), MkdirAll("home/dir/a/b", 0o700), ChmodSocket("home/dir/file", 0o666),
 				Between("own", "home/dir/file", os.Rename), Between("home/dir/file", "stolen", os.Link),
 			} {
-				if !errors.Is(err, ErrForeignLink) {
+				if !errors.Is(err, ErrOtherUsersLink) {
 					t.Errorf("operation %d: %v", i, err)
 				}
 			}

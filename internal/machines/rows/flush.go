@@ -27,7 +27,7 @@ func (t *Table) Run(ctx context.Context) error {
 	for checked := -1; ; {
 		changed, retry := t.config.Replica.NextDocument(), (<-chan time.Time)(nil)
 		var err error
-		if t.due() && t.config.Replica.Drives() {
+		if t.due() && t.config.Replica.IsLeader() {
 			err = t.Flush(ctx)
 		}
 		if _, waits := errors.AsType[*document.FormatError](err); err == nil || waits { // a finding reports the wait
@@ -44,7 +44,7 @@ func (t *Table) Run(ctx context.Context) error {
 		case <-changed:
 		case <-retry:
 		case <-check:
-			if t.config.Replica.Drives() {
+			if t.config.Replica.IsLeader() {
 				checked = t.checkNext(ctx, checked)
 			}
 		}

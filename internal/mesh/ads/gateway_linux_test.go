@@ -208,7 +208,7 @@ func (e *edge) checkKeepers() {
 		return fmt.Sprint(strings.Contains(fmt.Sprint(e.web.Complaints()), "nothing checks its certificates"))
 	})
 	a, b := e.web.dir+"/a", e.web.dir+"/b"
-	k := https.Keeper{
+	k := https.Watcher{
 		Dirs: []string{a, b}, Sources: []string{a + ".json", b + ".json"}, Mode: 0o644,
 		Report: func(ctx context.Context, problem string) error { return ads.Complain(ctx, agent, problem) },
 		Logger: slog.New(slog.DiscardHandler),

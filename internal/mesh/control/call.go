@@ -60,13 +60,13 @@ func (t Traffic) DescribeCall(
 	client, err := c.findClient(q.GetCluster(), registry.Name{Namespace: q.GetPodNamespace(), Name: q.GetPod()})
 	t.Controller = c.viewOf(cmp.Or(client.Cluster, q.GetCluster()))
 	if !t.Controller.published() && (err == nil || !slices.ContainsFunc(c.views, (*Controller).published)) {
-		return nil, status.Errorf(codes.FailedPrecondition, "the mesh's sources are not synced yet: %q", c.trouble(0))
+		return nil, status.Errorf(codes.FailedPrecondition, "the mesh's sources are not synced yet: %q", c.failures(0))
 	}
 	if err != nil {
 		return nil, err
 	}
 	f := &call.Facts{
-		Client: client.Workload, TrustDomains: c.env.TrustDomains(), SourceErrors: c.trouble(0),
+		Client: client.Workload, TrustDomains: c.env.TrustDomains(), SourceErrors: c.failures(0),
 		Cilium: c.hasCilium(client),
 	}
 	service := registry.Name{Namespace: q.GetServiceNamespace(), Name: q.GetService()}

@@ -35,7 +35,7 @@ func TestRegistryFollowsAnAPIServer(t *testing.T) {
 		t.Helper()
 		process.Eventually(t, time.Minute, want, func() error {
 			if got := describe(c, mesh.Client{Cluster: cluster}); got != want {
-				return fmt.Errorf("got %q (%v)", got, c.trouble(0))
+				return fmt.Errorf("got %q (%v)", got, c.failures(0))
 			}
 			return nil
 		})
@@ -66,7 +66,7 @@ func TestRegistryFollowsAnAPIServer(t *testing.T) {
 		t.Fatal(err)
 	}
 	expect("east", "nothing")
-	if trouble := c.trouble(0); len(trouble) > 0 {
-		t.Errorf("sources fail: %v", trouble)
+	if failure := c.failures(0); len(failure) > 0 {
+		t.Errorf("sources fail: %v", failure)
 	}
 }

@@ -138,7 +138,7 @@ func (s *Settings) Open(env Env) (*Controller, error) {
 	env.Metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "chancery_mesh_failing",
 		Help: "Failures of the service registry's sources and of the injection webhook, as in `chancery mesh status`.",
-	}, func() float64 { return float64(len(c.trouble(0))) }))
+	}, func() float64 { return float64(len(c.failures(0))) }))
 	return c, nil
 }
 
@@ -215,13 +215,13 @@ func (c *Controller) filesChanged() {
 	c.duplicates.Store(new(c.registry.ReplaceFiles(all)))
 }
 
-// trouble lists the sources that have not synced, or have failed for at least long.
-func (c *Controller) trouble(long time.Duration) (all []string) {
+// failures lists the sources that have not synced, or have failed for at least long.
+func (c *Controller) failures(long time.Duration) (all []string) {
 	for _, cluster := range c.clusters {
-		all = append(all, cluster.Trouble(long)...)
+		all = append(all, cluster.Failures(long)...)
 	}
 	if c.files != nil {
-		all = append(all, c.files.Trouble(long)...)
+		all = append(all, c.files.Failures(long)...)
 	}
 	if err := c.injection.Failure(long); err != nil {
 		all = append(all, err.Error())

@@ -18,7 +18,6 @@ import (
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/mesh/destinationrule"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
-	"github.com/chancery-project/chancery/internal/trust/naming"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -231,7 +230,7 @@ func (c *Controller) inputOf(name registry.Name) *input {
 	in.instances, in.found = c.instancesOf(name)
 	in.instances = slices.DeleteFunc(in.instances, func(i registry.Instance) bool { return i.External })
 	in.headless = slices.ContainsFunc(in.instances, func(i registry.Instance) bool { return i.Headless })
-	in.identities, _ = naming.SourceIn(c.env.Naming)(c.cluster, name.String())
+	in.identities, _ = c.env.Naming.SourceIn()(c.cluster, name.String())
 	slices.Sort(in.identities)
 	return in
 }

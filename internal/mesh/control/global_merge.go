@@ -9,7 +9,6 @@ import (
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/mesh/global"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
-	"github.com/chancery-project/chancery/internal/trust/naming"
 )
 
 // globalPart is a global Service in one pass, with its destination before that has anything remote.
@@ -73,7 +72,7 @@ func (c *Controller) dropInheritedIdentities(p globalPart) {
 	}
 	p.Identities = slices.DeleteFunc(slices.Clone(p.Identities), func(id string) bool {
 		_, inNamespace := c.serviceAccountOf(p, id)
-		return !inNamespace && naming.InheritsIn(c.env.Naming, c.cluster, p.Name, id)
+		return !inNamespace && c.env.Naming.InheritsIn(c.cluster, p.Name, id)
 	})
 }
 

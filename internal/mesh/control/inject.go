@@ -54,7 +54,7 @@ func parseInjection(c *InjectionConfig, known *clusters.Clusters) (*injection, e
 		return nil, err
 	}
 	in.kubeconfig = cluster.Kubeconfig
-	in.others, err = clusters.Others(known, "mesh.injection.otherClusters", c.OtherClusters, cluster)
+	in.others, err = known.Others("mesh.injection.otherClusters", c.OtherClusters, cluster)
 	if err != nil {
 		return nil, err
 	}

@@ -42,7 +42,7 @@ func (c *Controller) GetMeshStatus(
 	if err := c.admit(ctx); err != nil {
 		return nil, err
 	}
-	resp := &chanceryv1.GetMeshStatusResponse{Passthrough: c.passthrough(), SourceErrors: c.trouble(0)}
+	resp := &chanceryv1.GetMeshStatusResponse{Passthrough: c.passthrough(), SourceErrors: c.failures(0)}
 	ambient := c.ambientAddresses()
 	services := map[string]bool{}
 	count := func(d *mesh.Destination) {
@@ -160,7 +160,7 @@ func (c *Controller) Problems() []*health.Result {
 	if c == nil {
 		return nil
 	}
-	all := c.trouble(time.Minute)
+	all := c.failures(time.Minute)
 	if faulty := c.faulty(); len(faulty) > 0 {
 		o := faulty[0]
 		all = append(all, fmt.Sprintf("%s, such as %s %s: %s", human.Count(len(faulty), "invalid object"), o.Kind,
@@ -168,7 +168,7 @@ func (c *Controller) Problems() []*health.Result {
 	}
 	overlaps, unreachable, ignored := c.GlobalProblems(time.Minute)
 	return slices.Concat(
-		health.Retrying(append(c.trouble(0), c.unreachablePeers(0)...)...),
+		health.Retrying(append(c.failures(0), c.unreachablePeers(0)...)...),
 		health.Bad("mesh.failing", "service registry", "is incomplete or stale", all...),
 		health.Bad("mesh.overlap", "pod networks", "overlap", overlaps...),
 		health.Bad("mesh.peer-unreachable", "remote endpoints", "may be stale", unreachable...),

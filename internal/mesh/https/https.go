@@ -86,9 +86,9 @@ func (p *Pair) CheckPeriod(name string) error {
 	return pki.CheckPeriod(name, p.leaf.NotBefore, p.leaf.NotAfter, time.Now())
 }
 
-// Keeper passes the valid certificates that appear in some directories on to Envoy. From a directory's first on, Envoy
+// Watcher passes the valid certificates that appear in some directories on to Envoy. From a directory's first on, Envoy
 // no longer watches it.
-type Keeper struct {
+type Watcher struct {
 	// Sources has the file for each of Dirs. It gets Mode, and contains the key.
 	Dirs, Sources []string
 	Mode          fs.FileMode
@@ -98,7 +98,7 @@ type Keeper struct {
 }
 
 // Run checks the directories until ctx is canceled.
-func (k Keeper) Run(ctx context.Context) {
+func (k Watcher) Run(ctx context.Context) {
 	for problem := k.check(); ctx.Err() == nil; {
 		lasting, end := context.WithCancel(ctx)
 		if problem != "" {
@@ -112,7 +112,7 @@ func (k Keeper) Run(ctx context.Context) {
 	}
 }
 
-func (k Keeper) report(ctx context.Context, problem string) {
+func (k Watcher) report(ctx context.Context, problem string) {
 	for first := true; first || pause(ctx, retryPause); first = false {
 		if err := k.Report(ctx, problem); first && ctx.Err() == nil {
 			k.Logger.Warn("cannot report the state of the HTTPS certificates to the agent; retrying", "error", err)
@@ -124,7 +124,7 @@ func pause(ctx context.Context, d time.Duration) bool {
 	return clock.Sleep(ctx, d) && ctx.Err() == nil
 }
 
-func (k Keeper) check() string {
+func (k Watcher) check() string {
 	var problems []string
 	for i, dir := range k.Dirs {
 		if problem := k.pass(dir, k.Sources[i]); problem != "" {
@@ -135,7 +135,7 @@ func (k Keeper) check() string {
 }
 
 // pass passes a certificate on if it is valid now, and describes any problem.
-func (k Keeper) pass(dir, file string) (problem string) {
+func (k Watcher) pass(dir, file string) (problem string) {
 	p, err := Load(dir)
 	if err != nil {
 		return err.Error()

@@ -16,7 +16,7 @@ import (
 // needs both to allow it. For another cluster's service on which the cluster has no permission, the second suffices.
 func compileFor(in Input) *Mesh {
 	isOwn := func(cluster string) bool { return cluster == in.Cluster || cluster == registry.Files || cluster == "" }
-	var own, foreign, selectors []*registry.Object
+	var own, inherited, selectors []*registry.Object
 	for _, o := range in.Objects {
 		switch {
 		case isOwn(o.Cluster):
@@ -24,10 +24,10 @@ func compileFor(in Input) *Mesh {
 		case o.Kind == Selectors:
 			selectors = append(selectors, o)
 		case !in.Isolated:
-			foreign = append(foreign, o)
+			inherited = append(inherited, o)
 		}
 	}
-	services, permissions, conflicts := in.sift(own, foreign)
+	services, permissions, conflicts := in.sift(own, inherited)
 	mine, all := in, in
 	mine.Objects = slices.Concat(own, services)
 	all.Objects = slices.Concat(mine.Objects, permissions, selectors)
@@ -52,7 +52,7 @@ func (in *Input) offered(o *registry.Object) bool {
 
 // sift returns the external services of other clusters that leave the cluster's own alone, and the permissions that are
 // no copies of its own.
-func (in *Input) sift(own, foreign []*registry.Object) (services, permissions []*registry.Object, conflicts []string) {
+func (in *Input) sift(own, inherited []*registry.Object) (services, permissions []*registry.Object, conflicts []string) {
 	named, taken := map[string]*registry.Object{}, map[string]*registry.Object{}
 	for _, o := range own {
 		if named[o.Kind.Kind+" "+o.Name.String()] = o; o.Kind == ExternalServices {
@@ -61,7 +61,7 @@ func (in *Input) sift(own, foreign []*registry.Object) (services, permissions []
 			}
 		}
 	}
-	for _, o := range foreign {
+	for _, o := range inherited {
 		rival := named[o.Kind.Kind+" "+o.Name.String()]
 		if rival != nil && sameValue(rival.Value, o.Value) {
 			continue

@@ -154,8 +154,8 @@ func (f *kindFeed) absent() {
 	}
 }
 
-// Trouble describes the kinds that have not been listed yet, or have failed for at least long.
-func (c *Cluster) Trouble(long time.Duration) (all []string) {
+// Failures describes the kinds that have not been listed yet, or have failed for at least long.
+func (c *Cluster) Failures(long time.Duration) (all []string) {
 	describe := func(kind *Kind, listed bool, since time.Time, err error) {
 		if err != nil && (!listed || time.Since(since) >= long) {
 			all = append(all, fmt.Sprintf("cannot read %s from cluster %s since %s: %.300s",

@@ -13,7 +13,7 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/trust/naming"
-	namingkube "github.com/chancery-project/chancery/trust/naming/kube"
+	kubenaming "github.com/chancery-project/chancery/trust/naming/kube"
 )
 
 // podSet holds the pods of a watched cluster. They are the records of the server's pod watch, and become an Object
@@ -213,7 +213,7 @@ func (s *podSet) change(name Name, p *podwatch.Pod) {
 	}
 	for _, one := range affected {
 		if now := s.get(Name{one.Namespace, one.Name}); now != nil {
-			to.Put(namingkube.PodsOf(now)[0])
+			to.Put(kubenaming.PodsOf(now)[0])
 		} else {
 			to.Drop(naming.Key{Kind: naming.KindPod, Namespace: one.Namespace, Name: one.Name})
 		}
@@ -248,7 +248,7 @@ func (s *podSet) replace(all []*podwatch.Pod) {
 		s.set(Name{p.Namespace, p.Name}, p)
 	}
 	if to := r.namingOf(s.cluster, Pods); to != nil {
-		to.Replace(naming.KindPod, namingkube.PodsOf(s.all()...))
+		to.Replace(naming.KindPod, kubenaming.PodsOf(s.all()...))
 	}
 }
 

@@ -14,7 +14,7 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 
 	"github.com/chancery-project/chancery/internal/kube/podwatch"
-	namingkube "github.com/chancery-project/chancery/trust/naming/kube"
+	kubenaming "github.com/chancery-project/chancery/trust/naming/kube"
 )
 
 func parsed[T any](t *testing.T, text string) *T {
@@ -46,7 +46,7 @@ func TestWatchedObjectsEqualDecodedOnes(t *testing.T) {
 	r := New([]string{"c"})
 	r.podHandler("c").Replace([]*podwatch.Pod{record(t, text)})
 	want := Decode("c", Pods, []byte(text), "")
-	if named := namingkube.PodsOf(record(t, text))[0]; !reflect.DeepEqual(named, want.named) {
+	if named := kubenaming.PodsOf(record(t, text))[0]; !reflect.DeepEqual(named, want.named) {
 		t.Errorf("naming gets %+v, want %+v", named, want.named)
 	}
 	want.named = nil
@@ -64,7 +64,7 @@ func TestWatchedObjectsEqualDecodedOnes(t *testing.T) {
 		if want := Decode("c", Slices, []byte(text), ""); !got.same(want) || got.size != want.size {
 			t.Errorf("got %+v, want %+v", got, want)
 		}
-		if got, want := fmt.Sprint(got.forNaming()), fmt.Sprint(namingkube.SliceOf(slice)); got != want {
+		if got, want := fmt.Sprint(got.forNaming()), fmt.Sprint(kubenaming.SliceOf(slice)); got != want {
 			t.Errorf("naming gets %s, want %s", got, want)
 		}
 	}

@@ -10,7 +10,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/kube"
 	"github.com/chancery-project/chancery/internal/kube/podwatch"
-	namingkube "github.com/chancery-project/chancery/trust/naming/kube"
+	kubenaming "github.com/chancery-project/chancery/trust/naming/kube"
 )
 
 // typedKinds are those that the cluster's view decodes, by resource.
@@ -35,10 +35,10 @@ func decodeTyped(cluster string, kind *Kind, in metav1.Object) *Object {
 	switch in := in.(type) {
 	case *discoveryv1.EndpointSlice:
 		o.Value, o.Errors = sliceOf(o, in)
-		o.named = namingkube.SliceOf(in)
+		o.named = kubenaming.SliceOf(in)
 	case *corev1.Service:
 		o.Value, o.Errors = serviceOf(&in.Spec)
-		o.named = namingkube.ServiceOf(in)
+		o.named = kubenaming.ServiceOf(in)
 	}
 	return o.finish(nil)
 }

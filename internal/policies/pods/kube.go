@@ -59,8 +59,8 @@ func (s *Source) Run(ctx context.Context) error {
 	return nil
 }
 
-// Trouble describes a watch that has not listed the pods yet, or has failed for at least long. Otherwise it is empty.
-func (s *Source) Trouble(long time.Duration) string {
+// Failure describes a watch that has not listed the pods yet, or has failed for at least long. Otherwise it is empty.
+func (s *Source) Failure(long time.Duration) string {
 	since, err := s.follower.Failing()
 	switch listed := s.follower.Synced(); {
 	case err != nil && (!listed || time.Since(since) >= long):

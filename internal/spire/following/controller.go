@@ -29,7 +29,7 @@ type Authority interface {
 	Domain() trust.Domain
 	Document() *document.Document
 	NextDocument() <-chan struct{}
-	Drives() bool
+	IsLeader() bool
 	Change(context.Context, func(*document.Document) error) error
 }
 
@@ -114,7 +114,7 @@ func (c *Controller) poll(ctx context.Context, e document.FollowedEndpoint) (sto
 		return func() {}
 	}
 	p := federation.NewPoller(federation.PollerConfig{
-		Clients: []*federation.Client{client}, Polls: c.env.Authority.Drives, Logger: c.env.Logger,
+		Clients: []*federation.Client{client}, Polls: c.env.Authority.IsLeader, Logger: c.env.Logger,
 		// Always the shortest interval: a new root of SPIRE's is needed by all workloads, not only by partners.
 		Hint: func(trust.Domain) (time.Duration, bool) { return federation.Shortest, true },
 		Take: func(ctx context.Context, _ federation.Relationship, b *spiffebundle.Bundle, _ bool) (bool, error) {

@@ -49,7 +49,7 @@ type site struct {
 func (s *site) Replica() string                { return "a" }
 func (s *site) Domain() trust.Domain           { return td }
 func (s *site) NextDocument() <-chan struct{}  { return nil }
-func (s *site) Drives() bool                   { return true }
+func (s *site) IsLeader() bool                 { return true }
 func (s *site) WithoutFollowedRoots() []string { return nil }
 func (s *site) Counts() (int, int)             { return 0, 0 }
 

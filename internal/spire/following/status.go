@@ -57,7 +57,7 @@ func (c *Controller) Status(now time.Time) (*spirev1.FollowedStatus, error) {
 		if !fetch.LastSuccess.IsZero() {
 			st.LastSuccess = timestamppb.New(fetch.LastSuccess)
 		}
-		if fetch.Error != "" && fetch.LastTry.After(f.Since) && c.env.Authority.Drives() { // else it is outdated
+		if fetch.Error != "" && fetch.LastTry.After(f.Since) && c.env.Authority.IsLeader() { // else it is outdated
 			st.Problems = append(st.Problems, "the last fetch failed: "+fetch.Error)
 		}
 	}

@@ -30,8 +30,8 @@ const (
 
 // tally counts the outcomes of one object.
 type tally struct {
-	served, troubled int
-	example          string // the first in alphabetical order, so that it is stable
+	served, failing int
+	example         string // the first in alphabetical order, so that it is stable
 }
 
 // survey renders all pods, and returns each object's condition.
@@ -47,7 +47,7 @@ func (k *Cluster) survey() map[*podid.Object]metav1.Condition {
 			}
 			if why != nil {
 				example := fmt.Sprintf("%s/%s: %v", p.Namespace, p.Name, why)
-				t.troubled, t.example = t.troubled+1, min(example, cmp.Or(t.example, example))
+				t.failing, t.example = t.failing+1, min(example, cmp.Or(t.example, example))
 			}
 			tallies[r.UID] = t
 		}
@@ -66,10 +66,10 @@ func (k *Cluster) conditionOf(o *podid.Object, t tally) metav1.Condition {
 		c.Reason, c.Message = "Invalid", "No pod gets an ID: "+o.Invalid.Error()
 	case o.Unsupported != nil:
 		c.Reason, c.Message = "UnsupportedField", "No pod gets an ID: "+o.Unsupported.Error()
-	case t.troubled > 0:
+	case t.failing > 0:
 		c.Reason = "PodsRefused"
 		c.Message = fmt.Sprintf("Pods with an ID: %d. Pods that lack the ID or a name: %d, such as %s",
-			t.served, t.troubled, t.example)
+			t.served, t.failing, t.example)
 	default:
 		c.Status, c.Reason, c.Message = metav1.ConditionTrue, "Accepted", fmt.Sprintf("Pods with an ID: %d", t.served)
 	}

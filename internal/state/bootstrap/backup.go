@@ -14,7 +14,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
-	statestore "github.com/chancery-project/chancery/ca/store/kube"
+	kubestore "github.com/chancery-project/chancery/ca/store/kube"
 	"github.com/chancery-project/chancery/internal/kube/layout"
 	"github.com/chancery-project/chancery/internal/machines/rows"
 	"github.com/chancery-project/chancery/internal/state/exportfile"
@@ -128,7 +128,7 @@ func checkLatest(c Config, state *document.Document, latest []byte, sealer *keys
 
 // exportState returns a compressed export of the stored document.
 func exportState(ctx context.Context, c Config, sealer *keys.Sealer, now time.Time) ([]byte, error) {
-	st, err := statestore.Open(ctx, c.State, nil)
+	st, err := kubestore.Open(ctx, c.State, nil)
 	if err != nil {
 		return nil, err
 	}

@@ -23,7 +23,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
-	statestore "github.com/chancery-project/chancery/ca/store/kube"
+	kubestore "github.com/chancery-project/chancery/ca/store/kube"
 	"github.com/chancery-project/chancery/internal/kube/layout"
 	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/server"
@@ -37,7 +37,7 @@ const keyField = "state.key"
 type Config struct {
 	Domain    trust.Domain
 	Namespace string // of the servers and the sealing key
-	State     statestore.Config
+	State     kubestore.Config
 
 	BackupNamespace string
 	RestoreFrom     string // Secret in Namespace with a backup; if set, no CA is ever created
@@ -109,7 +109,7 @@ func Prepare(ctx context.Context, c Config, out io.Writer) error {
 
 // openState reads the stored document.
 func openState(ctx context.Context, c Config, sealer *keys.Sealer) (*document.Document, error) {
-	st, err := statestore.Create(ctx, c.State, nil) // a restored backup may lack the Lease
+	st, err := kubestore.Create(ctx, c.State, nil) // a restored backup may lack the Lease
 	if err != nil {
 		return nil, err
 	}

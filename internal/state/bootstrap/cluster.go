@@ -15,7 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/rest"
 
-	statestore "github.com/chancery-project/chancery/ca/store/kube"
+	kubestore "github.com/chancery-project/chancery/ca/store/kube"
 	"github.com/chancery-project/chancery/internal/kube"
 	"github.com/chancery-project/chancery/internal/kube/layout"
 )
@@ -23,10 +23,10 @@ import (
 // cluster makes the API requests of this package.
 type cluster struct {
 	core   rest.Interface
-	config statestore.Config
+	config kubestore.Config
 }
 
-func connect(c statestore.Config) (*cluster, error) {
+func connect(c kubestore.Config) (*cluster, error) {
 	cfg, client, err := kube.Client(c.Kubeconfig)
 	if err != nil {
 		return nil, err
@@ -38,7 +38,7 @@ func connect(c statestore.Config) (*cluster, error) {
 	core, err := kube.Group(cfg, &http.Client{
 		Transport: client.Transport, Timeout: 30 * time.Second,
 	}, scheme, corev1.SchemeGroupVersion)
-	c.Name = cmp.Or(c.Name, statestore.DefaultName)
+	c.Name = cmp.Or(c.Name, kubestore.DefaultName)
 	return &cluster{core, c}, err
 }
 
@@ -76,7 +76,7 @@ func (k *cluster) createState(ctx context.Context) error {
 	if err := k.createNamespace(ctx); err != nil {
 		return err
 	}
-	st, err := statestore.Create(ctx, k.config, nil)
+	st, err := kubestore.Create(ctx, k.config, nil)
 	if err != nil {
 		return err
 	}

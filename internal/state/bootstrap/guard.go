@@ -6,7 +6,7 @@ import (
 	"io"
 	"slices"
 
-	statestore "github.com/chancery-project/chancery/ca/store/kube"
+	kubestore "github.com/chancery-project/chancery/ca/store/kube"
 	"github.com/chancery-project/chancery/internal/kube/dependents"
 )
 
@@ -16,7 +16,7 @@ func Guard(ctx context.Context, kubeconfig, command string, plan *dependents.Pla
 	if !slices.Contains([]string{"upgrade", "rollback", "uninstall"}, command) {
 		return fmt.Errorf("unknown Helm command %.40q; use upgrade, rollback or uninstall", command)
 	}
-	k, err := connect(statestore.Config{Kubeconfig: kubeconfig})
+	k, err := connect(kubestore.Config{Kubeconfig: kubeconfig})
 	if err != nil {
 		return err
 	}

@@ -9,7 +9,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
-	statestore "github.com/chancery-project/chancery/ca/store/kube"
+	kubestore "github.com/chancery-project/chancery/ca/store/kube"
 	"github.com/chancery-project/chancery/internal/kube/layout"
 	"github.com/chancery-project/chancery/internal/machines/rows"
 )
@@ -48,7 +48,7 @@ func (r *release) largeState() {
 	r.put(partName(layout.RestoreSecret, 1), "part", data(parts[0]))
 
 	for _, lose := range []func(){
-		func() { r.remove(r.c.State.Namespace, statestore.ShardNames(statestore.DefaultName)[0]) },
+		func() { r.remove(r.c.State.Namespace, kubestore.ShardNames(kubestore.DefaultName)[0]) },
 		func() {},
 		r.loseState,
 	} {

@@ -13,7 +13,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
-	statestore "github.com/chancery-project/chancery/ca/store/kube"
+	kubestore "github.com/chancery-project/chancery/ca/store/kube"
 	"github.com/chancery-project/chancery/internal/kube/layout"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/lib/pki/endorsement"
@@ -64,7 +64,7 @@ func (k *cluster) recoverTheft(ctx context.Context, c Config, key *corev1.Secret
 	case !found:
 		return false, fmt.Errorf("recoverFrom names %s, which does not exist (docs/reference/stolen-server.md)", name)
 	}
-	st, err := statestore.Create(ctx, k.config, nil)
+	st, err := kubestore.Create(ctx, k.config, nil)
 	if err != nil {
 		return false, err
 	}
@@ -106,7 +106,7 @@ func theftOf(c Config, source *corev1.Secret) (t recovery.Theft, err error) {
 	t = recovery.Theft{
 		Domain: c.Domain, Force: value("force") == "true", By: document.Import{Time: now, Actor: recoverActor, Exported: now},
 		Setup: server.AdviceSetupOf(c.Sources),
-		Secrets: append(c.Sources.ForeignSecrets(),
+		Secrets: append(c.Sources.ExternalSecrets(),
 			"any Secret that remoteClusters, server.env, server.envFrom or server.extraVolumes names"),
 	}
 	t.Since, err = text.TimeOrAgo("since", value("since"), now)

@@ -16,7 +16,7 @@ import (
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/ca/store"
-	statestore "github.com/chancery-project/chancery/ca/store/kube"
+	kubestore "github.com/chancery-project/chancery/ca/store/kube"
 	"github.com/chancery-project/chancery/internal/kube/layout"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/server"
@@ -104,7 +104,7 @@ func (k *cluster) writeRestored(ctx context.Context, r restoration) (report stri
 	if err := k.createNamespace(ctx); err != nil {
 		return "", err
 	}
-	st, err := statestore.Create(ctx, k.config, nil)
+	st, err := kubestore.Create(ctx, k.config, nil)
 	if err != nil {
 		return "", err
 	}

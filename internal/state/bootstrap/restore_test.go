@@ -22,7 +22,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/replica"
-	statestore "github.com/chancery-project/chancery/ca/store/kube"
+	kubestore "github.com/chancery-project/chancery/ca/store/kube"
 	"github.com/chancery-project/chancery/internal/kube/layout"
 	"github.com/chancery-project/chancery/internal/server"
 	"github.com/chancery-project/chancery/internal/state/exportfile"
@@ -52,7 +52,7 @@ type release struct {
 func emptyRelease(t *testing.T, api *apiserver.Server, name string) *release {
 	return &release{T: t, api: api, dir: t.TempDir(), c: Config{
 		Domain: must(trust.ParseDomain("cluster.local")), Namespace: name, BackupNamespace: name + "-backups",
-		State: statestore.Config{Namespace: name + "-state", Kubeconfig: api.AdminKubeconfig},
+		State: kubestore.Config{Namespace: name + "-state", Kubeconfig: api.AdminKubeconfig},
 	}}
 }
 
@@ -117,7 +117,7 @@ func (r *release) remove(namespace, name string) {
 	_ = r.api.Client.CoreV1().Secrets(namespace).Delete(r.Context(), name, metav1.DeleteOptions{})
 }
 
-func (r *release) loseState() { r.remove(r.c.State.Namespace, statestore.DefaultName) }
+func (r *release) loseState() { r.remove(r.c.State.Namespace, kubestore.DefaultName) }
 
 func (r *release) put(name, field string, data []byte) {
 	r.remove(r.c.Namespace, name)

@@ -9,7 +9,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
-	statestore "github.com/chancery-project/chancery/ca/store/kube"
+	kubestore "github.com/chancery-project/chancery/ca/store/kube"
 	"github.com/chancery-project/chancery/internal/kube/layout"
 	"github.com/chancery-project/chancery/internal/server"
 	"github.com/chancery-project/chancery/test/apiserver"
@@ -32,7 +32,7 @@ func TestChangedSources(t *testing.T) {
 	c, doc := r.as("chancery-prepare"), r.document()
 	c.Sources = must(server.ParseSources([]byte("{}")))
 	must(doc.Active(c.Domain, document.KindIssuer)).KeyRef = "secret:1"
-	st := must(statestore.Open(t.Context(), r.c.State, nil))
+	st := must(kubestore.Open(t.Context(), r.c.State, nil))
 	defer st.Close()
 	r.check(checkSources(t.Context(), c, doc))
 	if held, _, err := st.Hold(t.Context(), layout.FirstServer, time.Minute); !held {

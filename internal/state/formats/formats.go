@@ -42,7 +42,7 @@ func (c *Controller) Run(ctx context.Context) error {
 			"format", d.Format, "newest", document.NewestFormat())
 	}
 	for tick := time.Tick(checkEvery); c.Configured != 0 && clock.Await(ctx, tick); {
-		if err := c.reconcile(ctx); err == nil || errors.Is(err, replica.ErrNotDriver) {
+		if err := c.reconcile(ctx); err == nil || errors.Is(err, replica.ErrNotLeader) {
 			c.failure.Store(nil)
 		} else if was := c.failure.Swap(new(err.Error())); ctx.Err() == nil && (was == nil || *was != err.Error()) {
 			c.Logger.Warn("cannot raise the state's format to state.format yet", "reason", err.Error())
@@ -53,10 +53,10 @@ func (c *Controller) Run(ctx context.Context) error {
 }
 
 func (c *Controller) reconcile(ctx context.Context) error {
-	if c.Replica.Document().Format >= c.Configured || !c.Replica.Drives() {
+	if c.Replica.Document().Format >= c.Configured || !c.Replica.IsLeader() {
 		return nil
 	}
-	return c.Replica.Drive(ctx, func(next *document.Document) error {
+	return c.Replica.ChangeAsLeader(ctx, func(next *document.Document) error {
 		if next.Format >= c.Configured {
 			return replica.ErrUnchanged
 		}

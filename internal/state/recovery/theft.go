@@ -29,7 +29,7 @@ type Theft struct {
 	By    document.Import
 	// StolenKeys is the text of the sealing key file, and SealingKey that of the file which replaces it.
 	StolenKeys, SealingKey string
-	Secrets                []string // see ForeignSecrets
+	Secrets                []string // see ExternalSecrets
 
 	Setup       advice.Setup
 	ServerFlags string // select this CA's server in an advised command, with a leading space; may be empty

@@ -25,7 +25,7 @@ type TheftReport struct {
 	// OldPins must be replaced. Clients with those in StrandedPins do not find the new key by themselves.
 	OldPins      []string `json:"oldPins"`
 	StrandedPins []string `json:"strandedPins"`
-	Secrets      []string `json:"secrets"` // see ForeignSecrets
+	Secrets      []string `json:"secrets"` // see ExternalSecrets
 	// Finish is the command that replaces the tainted root and issuer. With AtParent, it runs at the parent CA.
 	Finish   string `json:"finish"`
 	AtParent bool   `json:"atParent"`
@@ -122,8 +122,8 @@ var secretSettings = []string{
 	"key", "pkcs11", "kms", "cacerts", "tls", "postgres.url",
 }
 
-// ForeignSecrets returns the settings of a server's config that lead to a secret which the CA did not make.
-func ForeignSecrets(config any) (names []string) {
+// ExternalSecrets returns the settings of a server's config that lead to a secret which the CA did not make.
+func ExternalSecrets(config any) (names []string) {
 	var tree any
 	data, _ := json.Marshal(config) // it was decoded from JSON
 	_ = json.Unmarshal(data, &tree)

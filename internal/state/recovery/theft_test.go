@@ -87,7 +87,7 @@ func TestARecoveryEndsWhatTheThiefHolds(t *testing.T) {
 
 func TestForeignSecrets(t *testing.T) {
 	type tree = map[string]any
-	got := ForeignSecrets(tree{
+	got := ExternalSecrets(tree{
 		"state":          tree{"sealingKey": "k", "postgres": tree{"url": "u", "passwordFile": "p"}},
 		"clusters":       []tree{{"name": "a"}, {"kubeconfig": "k"}},
 		"bundleEndpoint": tree{"key": "k", "certificate": "c"},

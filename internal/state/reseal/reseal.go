@@ -23,7 +23,7 @@ import (
 type Env struct {
 	KeyFile   string       // the sealing key file
 	Sealer    *keys.Sealer // from that file, as it was at the server's start
-	Authority *authority.Keeper
+	Authority *authority.Manager
 	Board     *board.Board
 	KeyStores []*sources.KeySettings // any of them may be nil
 	Logger    *slog.Logger
@@ -78,7 +78,7 @@ func (e Env) awaitReplicas(ctx context.Context, names []string) error {
 func (e Env) staleKeys(ctx context.Context) (refs []string, err error) {
 	var stores []sources.KeyStore
 	for _, place := range e.KeyStores {
-		if !sources.InSecrets(place) {
+		if !place.InSecrets() {
 			continue
 		}
 		store, err := place.Open(ctx, e.Sealer.Primary(), e.Logger)

@@ -9,7 +9,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/store"
-	"github.com/chancery-project/chancery/ca/store/kube"
+	kubestore "github.com/chancery-project/chancery/ca/store/kube"
 	"github.com/chancery-project/chancery/ca/store/postgres"
 	"github.com/chancery-project/chancery/internal/process"
 )
@@ -21,7 +21,7 @@ type Config struct {
 	// Postgres is a PostgreSQL database.
 	Postgres *postgres.Config `json:"postgres,omitempty"`
 	// Kubernetes is a set of Secrets and a Lease.
-	Kubernetes *kube.Config `json:"kubernetes,omitempty"`
+	Kubernetes *kubestore.Config `json:"kubernetes,omitempty"`
 	// SealingKey is the file (mode 0600) of the key that seals private keys and authenticates the state. Keep it
 	// separate from the state and its backups. Required for a shared store, and the same on every server. Default:
 	// state.key next to `sqlite`.
@@ -63,7 +63,7 @@ func (c *Config) SetDefaults(auditLog string) error {
 		process.SetDefault(&c.Postgres.Schema, "chancery")
 	}
 	if c.Kubernetes != nil {
-		process.SetDefault(&c.Kubernetes.Name, kube.DefaultName)
+		process.SetDefault(&c.Kubernetes.Name, kubestore.DefaultName)
 	}
 	switch host, err := os.Hostname(); {
 	case !c.shared():

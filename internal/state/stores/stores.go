@@ -13,7 +13,7 @@ import (
 	"path/filepath"
 
 	"github.com/chancery-project/chancery/ca/store"
-	"github.com/chancery-project/chancery/ca/store/kube"
+	kubestore "github.com/chancery-project/chancery/ca/store/kube"
 	"github.com/chancery-project/chancery/ca/store/postgres"
 	"github.com/chancery-project/chancery/internal/lib/host"
 )
@@ -105,9 +105,9 @@ func (p *Settings) open(ctx context.Context, logger *slog.Logger, create bool) (
 		}
 		return some(st, err)
 	case c.Kubernetes != nil && create:
-		return some(kube.Create(ctx, *c.Kubernetes, logger))
+		return some(kubestore.Create(ctx, *c.Kubernetes, logger))
 	case c.Kubernetes != nil:
-		return some(kube.Open(ctx, *c.Kubernetes, logger))
+		return some(kubestore.Open(ctx, *c.Kubernetes, logger))
 	case create:
 		return some(store.CreateSQLite(ctx, c.SQLite))
 	}

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/chancery-project/chancery/ca/store"
-	"github.com/chancery-project/chancery/ca/store/kube"
+	kubestore "github.com/chancery-project/chancery/ca/store/kube"
 	"github.com/chancery-project/chancery/ca/store/postgres"
 	"github.com/chancery-project/chancery/ca/store/postgres/pgtest"
 )
@@ -49,7 +49,7 @@ func TestDefaults(t *testing.T) {
 		{Config{SQLite: "/s/state.db"}, "sqlite", "/s/state.db", "server", "/s", "state.sqlite", false},
 		{Config{SQLite: "/s/state.db", Replica: "a", Dir: "/d"}, "sqlite", "/s/state.db", "a", "/d", "state.sqlite", false},
 		{Config{Postgres: &postgres.Config{URL: "postgres://u@h/d?sslmode=verify-full"}, SealingKey: "/k"}, "postgres", "schema chancery of postgres://u@h/d", host, "/var/log", "state.postgres", true},
-		{Config{Kubernetes: &kube.Config{Namespace: "ca", InCluster: true}, SealingKey: "/k", Replica: "b.c-1"}, "kubernetes", "Secret ca/chancery-state", "b.c-1", "/var/log", "state.kubernetes.name", true},
+		{Config{Kubernetes: &kubestore.Config{Namespace: "ca", InCluster: true}, SealingKey: "/k", Replica: "b.c-1"}, "kubernetes", "Secret ca/chancery-state", "b.c-1", "/var/log", "state.kubernetes.name", true},
 	} {
 		p := parsed(t, c.config)
 		if p.Kind() != c.kind || p.String() != c.words || p.Replica() != c.replica || p.Shared() != c.shared || !strings.Contains(p.Another(), c.another) {
@@ -70,15 +70,15 @@ func TestErrors(t *testing.T) {
 	}{
 		{Config{}, "state: set one of sqlite, postgres and kubernetes"},
 		{Config{SQLite: "s", Postgres: pg}, "state: more than one of"},
-		{Config{Postgres: pg, Kubernetes: new(kube.Config)}, "state: more than one of"},
+		{Config{Postgres: pg, Kubernetes: new(kubestore.Config)}, "state: more than one of"},
 		{Config{Postgres: pg}, "state.sealingKey is missing"},
-		{Config{Kubernetes: &kube.Config{Namespace: "n", InCluster: true}}, "state.sealingKey is missing"},
+		{Config{Kubernetes: &kubestore.Config{Namespace: "n", InCluster: true}}, "state.sealingKey is missing"},
 		{Config{SQLite: "s", Replica: "A"}, `state.replica: "A" is not a valid replica name`},
 		{Config{SQLite: "s", Replica: "a_b"}, "use one such as server-1"},
 		{Config{SQLite: "s", Replica: strings.Repeat("a", 254)}, "1 to 253"},
 		{Config{Postgres: &postgres.Config{URL: "postgres://u:secret@h/d"}, SealingKey: "k"}, "state.postgres: url"},
-		{Config{Kubernetes: &kube.Config{Namespace: "n"}, SealingKey: "k"}, "state.kubernetes: neither kubeconfig nor inCluster"},
-		{Config{Kubernetes: &kube.Config{Namespace: "N", InCluster: true}, SealingKey: "k"}, "state.kubernetes: namespace"},
+		{Config{Kubernetes: &kubestore.Config{Namespace: "n"}, SealingKey: "k"}, "state.kubernetes: neither kubeconfig nor inCluster"},
+		{Config{Kubernetes: &kubestore.Config{Namespace: "N", InCluster: true}, SealingKey: "k"}, "state.kubernetes: namespace"},
 	} {
 		if err := c.config.SetDefaults("/a"); err != nil {
 			t.Fatal(err)

@@ -35,13 +35,13 @@ const (
 	stepTimeout = 30 * time.Second
 	// retryTime spaces failed activations, each of which is audited.
 	retryTime = 30 * time.Second
-	// patience is how long a rotation may wait without a finding.
-	patience = 5 * time.Minute
+	// overdueAfter is how long a rotation may wait without a finding.
+	overdueAfter = 5 * time.Minute
 )
 
 // Env holds the parts of a server that a Controller needs.
 type Env struct {
-	Authority *authority.Keeper
+	Authority *authority.Manager
 	Board     *board.Board
 	Consumers *evidence.Ledger
 	Sealer    *keys.Sealer
@@ -100,10 +100,10 @@ func (c *Controller) step(ctx context.Context) bool {
 		return false
 	}
 	c.env.Consumers.SetNextBundleKey(c.readiness(ctx, next, now).String())
-	if !c.env.Authority.Drives() || now.Before(c.retry) || len(c.waiting()) > 0 {
+	if !c.env.Authority.IsLeader() || now.Before(c.retry) || len(c.waiting()) > 0 {
 		return true
 	}
-	if err := c.activate(ctx, next); err != nil && !errors.Is(err, replica.ErrNotDriver) {
+	if err := c.activate(ctx, next); err != nil && !errors.Is(err, replica.ErrNotLeader) {
 		c.retry = now.Add(retryTime)
 		c.env.Logger.Error("cannot activate the next bundle key; retrying", "reason", err.Error())
 	}
@@ -206,7 +206,7 @@ func (c *Controller) activate(ctx context.Context, next *document.NextBundleKey)
 	if err := e.Log.Append(audit.Record{Event: audit.Admin, Actor: "server", Detail: detail}); err != nil {
 		return err
 	}
-	return e.Authority.Drive(ctx, func(d *document.Document) error {
+	return e.Authority.ChangeAsLeader(ctx, func(d *document.Document) error {
 		state := d.State(td)
 		if state.NextBundleKey == nil || state.NextBundleKey.Pin() != next.Pin() ||
 			!slices.Equal(state.KeyHistory, was.KeyHistory) {
@@ -228,7 +228,7 @@ func (c *Controller) Problems() []*adminapi.Problem {
 
 func (c *Controller) rotationProblems() []*adminapi.Problem {
 	next, now := c.state().NextBundleKey, time.Now()
-	if next == nil || now.Sub(next.Created) < patience {
+	if next == nil || now.Sub(next.Created) < overdueAfter {
 		return nil
 	}
 	why := cmp.Or(strings.Join(c.waiting(), "; "), "the leader has not activated it, and logs why")

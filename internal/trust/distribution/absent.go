@@ -144,7 +144,7 @@ func mayLeaveAgentsBehind(s *document.DomainState) bool {
 
 // AbsentAgents returns the agents that are not connected here and may still serve SVIDs, but only while their workloads
 // could miss something: a revocation, or a change of keys within maxTTL. After that, their SVIDs have expired.
-func AbsentAgents(d *Distributor, state *document.DomainState, maxTTL time.Duration) []evidence.AbsentAgent {
+func (d *Distributor) AbsentAgents(state *document.DomainState, maxTTL time.Duration) []evidence.AbsentAgent {
 	now, revoking := time.Now(), d.selection().Revoking
 	for _, n := range d.manager.State().Counts {
 		revoking = revoking || n > 0
@@ -170,6 +170,6 @@ func AbsentAgents(d *Distributor, state *document.DomainState, maxTTL time.Durat
 }
 
 // RecordedAgents returns the agents that are not connected here and may still serve SVIDs.
-func RecordedAgents(d *Distributor) []evidence.AbsentAgent {
+func (d *Distributor) RecordedAgents() []evidence.AbsentAgent {
 	return d.ledger.AbsentAgents(time.Now())
 }

@@ -21,7 +21,7 @@ import (
 // BundlesConfig configures a BundleSource.
 type BundlesConfig struct {
 	Domain    trust.Domain
-	Authority *authority.Keeper
+	Authority *authority.Manager
 	Sealer    *keys.Sealer
 	Keys      keys.Store // nil without one
 	Log       *audit.Log
@@ -166,9 +166,9 @@ func (s *BundleSource) Mind(ctx context.Context) {
 		return
 	}
 	err := k.noKey
-	if now := time.Now(); errors.Is(err, ErrNoBundleKey) && s.config.Authority.Drives() && !now.Before(s.next) {
+	if now := time.Now(); errors.Is(err, ErrNoBundleKey) && s.config.Authority.IsLeader() && !now.Before(s.next) {
 		s.next = now.Add(keyRetryInterval)
-		if err = s.make(ctx); err == nil || errors.Is(err, replica.ErrNotDriver) {
+		if err = s.make(ctx); err == nil || errors.Is(err, replica.ErrNotLeader) {
 			return
 		}
 	}
@@ -198,7 +198,7 @@ func (s *BundleSource) make(ctx context.Context) error {
 	}); err != nil {
 		return err
 	}
-	err := c.Authority.Drive(ctx, func(next *authority.Document) error {
+	err := c.Authority.ChangeAsLeader(ctx, func(next *authority.Document) error {
 		made, err := document.MakeBundleKey(next, c.Domain, c.Sealer)
 		if err == nil && !made {
 			err = replica.ErrUnchanged

@@ -68,7 +68,7 @@ func (w *world) config(name string, st store.Store) authority.Config {
 
 // bundlesServer is a replica, and where its audit log lies.
 type bundlesServer struct {
-	*authority.Keeper
+	*authority.Manager
 	source *BundleSource
 	log    string
 }

@@ -38,7 +38,7 @@ func (d *Distributor) consumers() evidence.Config {
 	}
 	c.Kin = func() bool {
 		b, err := d.source.Bundle()
-		return err == nil && len(b.Kin()) > 0
+		return err == nil && len(b.MigrationBundles()) > 0
 	}
 	if p := d.config.Profile; p != nil {
 		c.Life, c.MaxLife = p.DefaultTTL(), p.MaxTTL()

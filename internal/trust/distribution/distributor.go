@@ -51,7 +51,7 @@ import (
 // Config configures a Distributor.
 type Config struct {
 	Domain         trust.Domain
-	Authority      *authority.Keeper
+	Authority      *authority.Manager
 	Sealer         *keys.Sealer  // opens the bundle key
 	Keys           keys.Store    // or holds it; nil without one
 	Issuance       *issuelog.Log // nil without one
@@ -106,7 +106,7 @@ type sent struct {
 	lists      *revocation.Lists
 	bundle     *chanceryv1.SignedBundle // nil if it was sent without a signature
 	federation federation
-	foreign    *chanceryv1.SignedFederation // that was sent; nil if none was
+	federated  *chanceryv1.SignedFederation // that was sent; nil if none was
 	newIssuer  time.Time                    // when the CRL of an issuer first appeared, other than at the start
 	portion    *document.Portion            // that was told to move at once; nil if there is none
 	selected   selected
@@ -260,7 +260,7 @@ func (d Distributor) resend() {
 	}
 	signed, err := d.bundles.Signed(d.sent.lists.Bundle)
 	bundlesChanged := func() bool {
-		return err == nil && (!proto.Equal(signed, d.sent.bundle) || d.federation() != d.sent.foreign)
+		return err == nil && (!proto.Equal(signed, d.sent.bundle) || d.federation() != d.sent.federated)
 	}
 	if d.reselect() || !reflect.DeepEqual(d.hurriedPortion(), d.sent.portion) || bundlesChanged() {
 		d.send(signed)
@@ -270,7 +270,7 @@ func (d Distributor) resend() {
 // send sends the lists to the agents. The caller holds sent.mu.
 func (d Distributor) send(signed *chanceryv1.SignedBundle) {
 	l, crls := d.sent.lists, d.selection()
-	d.sent.bundle, d.sent.foreign = signed, d.federation()
+	d.sent.bundle, d.sent.federated = signed, d.federation()
 	m := &chanceryv1.SyncUpdate{Bundle: answers.Roots(l.Bundle), SignedBundle: signed}
 	m.Crls, m.Issuers = inOrder(crls.CRLs), inOrder(crls.Issuers)
 	m.FullCrls = d.fullCRLs()
@@ -284,7 +284,7 @@ func (d Distributor) send(signed *chanceryv1.SignedBundle) {
 	if len(m.Crls)+len(m.FileCrls) > 0 {
 		m.RootCrls = l.RootCRLs
 	}
-	m.Federation, d.sent.portion = d.sent.foreign, d.hurriedPortion()
+	m.Federation, d.sent.portion = d.sent.federated, d.hurriedPortion()
 	m.Reissue = d.reissue(l.Leave)
 	if m.Reissue != nil {
 		d.hub.SetReissueRate(d.reissueLimit())

@@ -34,7 +34,7 @@ var td = must(trust.ParseDomain("cluster.local"))
 // server is what a desk stands on, of one replica.
 type server struct {
 	*Distributor
-	keeper *authority.Keeper
+	keeper *authority.Manager
 	log    *issuelog.Log
 	stop   func()
 }

@@ -84,10 +84,10 @@ func TestD24AgentsAreToldOfForeignDomains(t *testing.T) {
 	}
 	a.sent.mu.Lock()
 	m := a.federation()
-	trouble := a.sent.federation.lastError
+	failure := a.sent.federation.lastError
 	a.sent.mu.Unlock()
-	if m == nil || trouble == "" {
-		t.Errorf("of a bundle that cannot be read it says %q", trouble)
+	if m == nil || failure == "" {
+		t.Errorf("of a bundle that cannot be read it says %q", failure)
 	}
 	set(nil)
 	update("")
@@ -102,14 +102,14 @@ func TestD1WithASecondDomain(t *testing.T) {
 	st := must(store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db")))
 	t.Cleanup(func() { st.Close() })
 	a := start(t, dir, st, must(keys.CreateSealer(filepath.Join(dir, "k"))), "a", 20_000_000)
-	kin := a.consumers().Kin
-	if kin() {
+	migrationBundles := a.consumers().Kin
+	if migrationBundles() {
 		t.Error("there is one from the start")
 	}
 	if err := a.keeper.Change(t.Context(), func(d *authority.Document) error { d.State(td).Former = []string{"former.test"}; return nil }); err != nil {
 		t.Fatal(err)
 	}
-	if !kin() {
+	if !migrationBundles() {
 		t.Error("a former domain is none")
 	}
 }

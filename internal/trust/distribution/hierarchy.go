@@ -23,8 +23,8 @@ import (
 // Hierarchy is a Distributor as package fleet uses it.
 type Hierarchy struct{ d *Distributor }
 
-// HierarchyOf returns that view.
-func HierarchyOf(d *Distributor) Hierarchy { return Hierarchy{d} }
+// Hierarchy returns that view.
+func (d *Distributor) Hierarchy() Hierarchy { return Hierarchy{d} }
 
 // Signer returns the signer of the bundle key, or why it cannot sign.
 func (h Hierarchy) Signer() (*trust.BundleSigner, error) { return h.d.source.Signer() }

@@ -36,8 +36,8 @@ type Sidecars interface {
 // Istio is a Distributor as the publisher for Istio uses it.
 type Istio struct{ d *Distributor }
 
-// IstioOf returns that view.
-func IstioOf(d *Distributor) Istio { return Istio{d} }
+// Istio returns that view.
+func (d *Distributor) Istio() Istio { return Istio{d} }
 
 // CRLs returns the current ones.
 func (i Istio) CRLs() IstioCRLs {
@@ -68,14 +68,14 @@ func (i Istio) CRLs() IstioCRLs {
 // CRLBundle returns the bundle for which CRLs were last published, or nil before the first time.
 //
 // Deprecated: Use Istio.CRLs.
-func (d Distributor) CRLBundle() *trust.Bundle { return IstioOf(&d).CRLs().Bundle }
+func (d Distributor) CRLBundle() *trust.Bundle { return (&d).Istio().CRLs().Bundle }
 
 // ProxyCRLs returns the CRLs that are safe to publish for Istio's proxies. They are empty if proxies must have none.
 // Before the first CRLs are signed, known is false, and a publisher should leave in place what it published before.
 //
 // Deprecated: Use Istio.CRLs.
 func (d Distributor) ProxyCRLs() (_ siblings.Lists, known bool) {
-	crls := IstioOf(&d).CRLs()
+	crls := (&d).Istio().CRLs()
 	if crls.Idle {
 		return siblings.Lists{}, true
 	}

@@ -21,8 +21,8 @@ const siblingGrace = time.Minute
 // Siblings connects a Distributor's siblings to the rotations. It implements authority.Siblings.
 type Siblings struct{ d *Distributor }
 
-// SiblingsOf returns the siblings of a Distributor.
-func SiblingsOf(d *Distributor) Siblings { return Siblings{d} }
+// Siblings returns the siblings of a Distributor.
+func (d *Distributor) Siblings() Siblings { return Siblings{d} }
 
 // Set returns what is known about them.
 func (s Siblings) Set() *siblings.Set { return s.d.siblings }

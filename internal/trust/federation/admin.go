@@ -25,7 +25,7 @@ import (
 // The relation of a trust domain to this CA.
 const (
 	Own       = "own"
-	Kin       = "kin"    // the other end of a migration
+	Migration = "kin"    // the other end of a migration
 	Former    = "former" // local before a migration
 	Federated = "federated"
 )
@@ -190,7 +190,7 @@ func (d *Controller) domains(only trust.Domain) ([]*chanceryv1.TrustedDomain, er
 		relations[s.Relationship.Domain] = s
 	}
 	names := map[trust.Domain]bool{}
-	for td := range k.foreign {
+	for td := range k.byDomain {
 		names[td] = true
 	}
 	for td := range d.peers.Load().relation {
@@ -199,7 +199,7 @@ func (d *Controller) domains(only trust.Domain) ([]*chanceryv1.TrustedDomain, er
 	byName := func(x, y trust.Domain) int { return strings.Compare(x.String(), y.String()) }
 	for _, td := range slices.SortedFunc(maps.Keys(names), byName) {
 		one := &chanceryv1.TrustedDomain{TrustDomain: td.String(), Standing: Federated}
-		if f := k.foreign[td]; f != nil {
+		if f := k.byDomain[td]; f != nil {
 			one.Bundle, one.Previous, one.Since = f.stored.Bundle, f.stored.Previous, timestamppb.New(f.stored.Since)
 			one.Actor = f.stored.Actor
 			if f.bundle != nil {
@@ -234,7 +234,7 @@ func (d *Controller) ours(k *known) (all []*chanceryv1.TrustedDomain, err error)
 	}
 	for i, b := range k.served {
 		one := &chanceryv1.TrustedDomain{
-			TrustDomain: b.Domain.String(), Standing: Kin, Sequence: b.Sequence, Since: timestamppb.New(since),
+			TrustDomain: b.Domain.String(), Standing: Migration, Sequence: b.Sequence, Since: timestamppb.New(since),
 		}
 		switch {
 		case i == 0:
@@ -288,9 +288,9 @@ func (d *Controller) Report() (
 		one := &chanceryv1.GetStatusResponse_Federated{
 			TrustDomain: x.GetTrustDomain(), Since: x.GetSince(), Relationship: x.GetRelationship(),
 		}
-		if td, err := trust.ParseDomain(x.GetTrustDomain()); err == nil && k.foreign[td] != nil &&
-			k.foreign[td].bundle != nil {
-			one.Roots = uint32(len(k.foreign[td].bundle.Roots))
+		if td, err := trust.ParseDomain(x.GetTrustDomain()); err == nil && k.byDomain[td] != nil &&
+			k.byDomain[td].bundle != nil {
+			one.Roots = uint32(len(k.byDomain[td].bundle.Roots))
 		}
 		all = append(all, one)
 	}

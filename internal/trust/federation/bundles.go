@@ -19,7 +19,7 @@ type known struct {
 	served   []*spiffebundle.Bundle // the same with the JWT keys, the current trust domain first
 	endpoint []*spiffebundle.Bundle // the same with the followed roots and keys
 	ownErr   error
-	foreign  map[trust.Domain]*federated
+	byDomain map[trust.Domain]*federated
 }
 
 type federated struct {
@@ -36,7 +36,7 @@ func (d *Controller) known() *known {
 	if was != nil && was.document == doc && was.peers == peers {
 		return was
 	}
-	k := &known{document: doc, peers: peers, foreign: map[trust.Domain]*federated{}}
+	k := &known{document: doc, peers: peers, byDomain: map[trust.Domain]*federated{}}
 	k.own, k.ownErr = doc.Bundle(d.config.Domain)
 	if k.ownErr == nil && was != nil && was.own != nil &&
 		was.own.Generation() == k.own.Generation() && was.own.SameRoots(k.own) {
@@ -59,8 +59,8 @@ func (d *Controller) known() *known {
 				"reason", err.Error())
 			continue
 		}
-		if was != nil && was.foreign[td] != nil && slices.Equal(was.foreign[td].stored.Bundle, stored.Bundle) {
-			k.foreign[td] = &federated{stored, was.foreign[td].bundle, was.foreign[td].err}
+		if was != nil && was.byDomain[td] != nil && slices.Equal(was.byDomain[td].stored.Bundle, stored.Bundle) {
+			k.byDomain[td] = &federated{stored, was.byDomain[td].bundle, was.byDomain[td].err}
 			continue
 		}
 		one := &federated{stored: stored}
@@ -68,7 +68,7 @@ func (d *Controller) known() *known {
 		if one.err != nil {
 			d.config.Logger.Error("cannot parse a stored federated bundle", "reason", one.err.Error())
 		}
-		k.foreign[td] = one
+		k.byDomain[td] = one
 	}
 	d.advertise(k)
 	d.last.Store(k)
@@ -100,7 +100,7 @@ func (d *Controller) verifier(r *relation, of trust.Domain) (*trust.Bundle, erro
 	if b := k.own.Of(of); b != nil {
 		return b, nil
 	}
-	switch f := k.foreign[of]; {
+	switch f := k.byDomain[of]; {
 	case f != nil && f.err != nil:
 		return nil, f.err
 	case f != nil:

@@ -204,8 +204,8 @@ func (p *Settings) Domains() (all []trust.Domain) {
 	return all
 }
 
-// RefreshOf returns how often peers fetch from an endpoint, or 0 if c is nil. Parse reports an invalid value.
-func RefreshOf(c *EndpointConfig) time.Duration {
+// RefreshInterval returns how often peers fetch from an endpoint, or 0 if c is nil. Parse reports an invalid value.
+func (c *EndpointConfig) RefreshInterval() time.Duration {
 	if c == nil {
 		return 0
 	}

@@ -44,7 +44,7 @@ type Config struct {
 	Place     *Settings
 	Domain    trust.Domain   // the server's
 	Aliases   []trust.Domain // trustDomainAliases
-	Authority *authority.Keeper
+	Authority *authority.Manager
 	Log       *audit.Log
 	Own       func() *trust.Identity // the server's own certificate; nil if it has none
 	Endorse   endorsement.Func       // of that certificate; optional
@@ -202,7 +202,7 @@ func (d *Controller) Unknown(td trust.Domain) { d.peers.Load().poller.Unknown(td
 
 // hint returns the refresh hint of the stored bundle of a trust domain.
 func (d *Controller) hint(td trust.Domain) (time.Duration, bool) {
-	f := d.known().foreign[td]
+	f := d.known().byDomain[td]
 	if f == nil || f.bundle == nil {
 		return 0, false
 	}
@@ -237,8 +237,8 @@ func (d *Controller) take(
 	}
 	change := a.Change
 	if polled {
-		change = a.Drive
-		if !a.Drives() {
+		change = a.ChangeAsLeader
+		if !a.IsLeader() {
 			return false, federation.ErrElsewhere
 		}
 	}
@@ -268,7 +268,7 @@ func (d *Controller) take(
 		return err
 	})
 	switch {
-	case errors.Is(err, replica.ErrNotDriver):
+	case errors.Is(err, replica.ErrNotLeader):
 		return false, federation.ErrElsewhere
 	case err != nil:
 		return false, err
@@ -312,15 +312,15 @@ func describe(b *spiffebundle.Bundle) string {
 
 // dropLeft removes fetched bundles that are no longer configured. Imported ones stay until an admin forgets them.
 func (d *Controller) dropLeft(ctx context.Context) error {
-	var driving time.Time
+	var leaderSince time.Time
 	for range clock.Ticks(ctx, leaveEvery) {
 		switch {
-		case !d.config.Authority.Drives():
-			driving = time.Time{}
-		case driving.IsZero():
-			driving = time.Now()
-		case time.Since(driving) >= leaveAfter:
-			d.drop(ctx, maps.Keys(d.known().foreign), d.config.Authority.Drive)
+		case !d.config.Authority.IsLeader():
+			leaderSince = time.Time{}
+		case leaderSince.IsZero():
+			leaderSince = time.Now()
+		case time.Since(leaderSince) >= leaveAfter:
+			d.drop(ctx, maps.Keys(d.known().byDomain), d.config.Authority.ChangeAsLeader)
 		}
 	}
 	return nil
@@ -331,7 +331,7 @@ func (d *Controller) drop(
 	ctx context.Context, domains iter.Seq[trust.Domain], change func(context.Context, func(*document.Document) error) error,
 ) {
 	for td := range domains {
-		if f := d.known().foreign[td]; f == nil || !f.stored.Fetched() || d.peers.Load().relation[td] != nil {
+		if f := d.known().byDomain[td]; f == nil || !f.stored.Fetched() || d.peers.Load().relation[td] != nil {
 			continue
 		}
 		err := d.forget(ctx, td, "server "+d.config.Authority.Replica(),

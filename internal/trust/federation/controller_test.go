@@ -130,7 +130,7 @@ func (w *world) config(name string) authority.Config {
 // server is one of them.
 type server struct {
 	*Controller
-	k     *authority.Keeper
+	k     *authority.Manager
 	log   *audit.Log
 	audit string
 	reg   *prometheus.Registry
@@ -224,7 +224,7 @@ func until(t *testing.T, what string, f func() bool) {
 }
 
 func (s *server) stored() *spiffebundle.Bundle {
-	if f := s.known().foreign[partner]; f != nil {
+	if f := s.known().byDomain[partner]; f != nil {
 		return f.bundle
 	}
 	return nil
@@ -302,7 +302,7 @@ func TestUnknownAuthority(t *testing.T) {
 	b.Unknown(own)
 	b.Unknown(partner)
 	until(t, "b stores the bundle", func() bool { return b.stored() != nil })
-	if b.k.Drives() {
+	if b.k.IsLeader() {
 		t.Error("b drives")
 	}
 }

@@ -96,13 +96,13 @@ func (d *Controller) mirror(ctx context.Context) (done bool) {
 	bundles, differing := d.toInherit(a.Document())
 	left := len(differing)
 	for _, name := range differing {
-		if !a.Drives() {
+		if !a.IsLeader() {
 			break
 		}
 		err := d.inheritOne(ctx, name, bundles[name])
 		if err == nil {
 			left--
-		} else if ctx.Err() == nil && !errors.Is(err, replica.ErrNotDriver) {
+		} else if ctx.Err() == nil && !errors.Is(err, replica.ErrNotLeader) {
 			failed[name] = err
 		}
 	}
@@ -118,7 +118,7 @@ func (d *Controller) inheritOne(ctx context.Context, name string, data []byte) e
 		return err
 	} else if data == nil {
 		return d.forget(ctx, td, document.ActorParent, "federation: forget "+name+", which is no longer inherited",
-			a.Drive, (*document.FederatedDomain).Inherited)
+			a.ChangeAsLeader, (*document.FederatedDomain).Inherited)
 	}
 	b, err := spiffebundle.Parse(td, data)
 	if err != nil {
@@ -149,7 +149,7 @@ func (d *Controller) inheritOne(ctx context.Context, name string, data []byte) e
 	}
 	ctx, cancel := context.WithTimeout(ctx, storeTime)
 	defer cancel()
-	if err := a.Drive(ctx, apply); err != nil {
+	if err := a.ChangeAsLeader(ctx, apply); err != nil {
 		return err
 	}
 	d.logUpdate(b, document.FederationVerdict{})
@@ -171,7 +171,7 @@ func (d *Controller) inheritanceProblems() (all []*chanceryv1.GetStatusResponse_
 	}
 	k := d.known()
 	bundles, _ := d.toInherit(k.document)
-	for td, f := range k.foreign {
+	for td, f := range k.byDomain {
 		data := bundles[td.String()]
 		if data == nil || f.bundle == nil || f.stored.Inherited() || d.peers.Load().relation[td] != nil {
 			continue

@@ -41,12 +41,12 @@ func (m metrics) Collect(ch chan<- prometheus.Metric) {
 	k := m.controller.known()
 	if k.own != nil { // not k.served, which an invalid JWT key empties
 		sequence := k.document.Of(m.controller.config.Domain).Sequence()
-		for _, b := range append([]*trust.Bundle{k.own}, k.own.Kin()...) {
+		for _, b := range append([]*trust.Bundle{k.own}, k.own.MigrationBundles()...) {
 			send(rootsDesc, prometheus.GaugeValue, float64(len(b.Roots())), b.Domain())
 			send(sequenceDesc, prometheus.GaugeValue, float64(sequence), b.Domain())
 		}
 	}
-	for td, f := range k.foreign {
+	for td, f := range k.byDomain {
 		if k.own.Of(td) != nil || f.bundle == nil {
 			continue
 		}

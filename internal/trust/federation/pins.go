@@ -44,7 +44,7 @@ func (r *relation) keys(stored *spiffebundle.Bundle) (t endorsement.Trust) {
 
 // bundleOf returns the bundle of a federated trust domain, or nil.
 func (k *known) bundleOf(td trust.Domain) *spiffebundle.Bundle {
-	if f := k.foreign[td]; f != nil {
+	if f := k.byDomain[td]; f != nil {
 		return f.bundle
 	}
 	return nil
@@ -135,7 +135,7 @@ func (d *Controller) RotationNotes(urgent bool) []string {
 	const remedy = "give each the output of `chancery trust export` for `chancery trust import`"
 	k, e := d.known(), d.config.Place.endpoint
 	switch {
-	case e == nil && len(k.foreign)+len(d.peers.Load().relation) > 0:
+	case e == nil && len(k.byDomain)+len(d.peers.Load().relation) > 0:
 		return []string{fmt.Sprintf("this CA has no bundleEndpoint, so federated peers that trust it need an import: "+
 			"%s. In distribute and again in retire, "+remedy, strings.Join(d.unpinned(k), ", "))}
 	case e == nil || !urgent || federation.Profile(e.Profile) != federation.SPIFFE:
@@ -158,7 +158,7 @@ func (d *Controller) RotationNotes(urgent bool) []string {
 // unpinned returns the sorted names of the peers whose bundles do not say that they follow one of the pins.
 func (d *Controller) unpinned(k *known, pins ...string) (names []string) {
 	isOurs := func(pin string) bool { return pin != "" && slices.Contains(pins, pin) }
-	for _, td := range slices.AppendSeq(slices.Collect(maps.Keys(k.foreign)), maps.Keys(d.peers.Load().relation)) {
+	for _, td := range slices.AppendSeq(slices.Collect(maps.Keys(k.byDomain)), maps.Keys(d.peers.Load().relation)) {
 		if b := k.bundleOf(td); b == nil || !slices.ContainsFunc(b.Follows, isOurs) {
 			names = append(names, td.String())
 		}

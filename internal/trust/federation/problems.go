@@ -11,7 +11,7 @@ import (
 // Problems reports the endpoints that serve keys, none of which is usable. A bundle without any entry is not reported,
 // because that is how a peer withdraws a trust domain.
 func (d *Controller) Problems() (all []*chanceryv1.GetStatusResponse_Problem) {
-	for td, f := range d.known().foreign {
+	for td, f := range d.known().byDomain {
 		value, _ := d.skipped.Load(td)
 		why, _ := value.([]string)
 		if len(why) == 0 || f.bundle == nil || len(f.bundle.Roots)+len(f.bundle.Keys) > 0 {

@@ -35,7 +35,7 @@ func (d *Controller) ShowNaming(
 		}
 	}
 	d.env.Note(actor, "naming show")
-	resp := &chanceryv1.ShowNamingResponse{Trouble: d.trouble(0)}
+	resp := &chanceryv1.ShowNamingResponse{Trouble: d.failures(0)}
 	if _, standing := d.engine.Naming().Lookup(service); standing == trust.NamingUnread {
 		return nil, status.Error(codes.FailedPrecondition,
 			"secure naming data is not available until every cluster has synced; "+strings.Join(resp.Trouble, "; "))

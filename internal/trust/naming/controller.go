@@ -26,7 +26,7 @@ import (
 	"github.com/chancery-project/chancery/rotate/staged"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/naming"
-	"github.com/chancery-project/chancery/trust/naming/kube"
+	kubenaming "github.com/chancery-project/chancery/trust/naming/kube"
 )
 
 // Env holds the parts of a server that a Controller needs.
@@ -57,7 +57,7 @@ type Controller struct {
 type reader struct {
 	name    string
 	cluster *naming.Cluster
-	*kube.Reader
+	*kubenaming.Reader
 }
 
 // Open creates a Controller. It contacts no API server before Run.
@@ -95,7 +95,7 @@ func (p *Settings) Open(env Env) (*Controller, error) {
 		if err != nil {
 			return nil, fmt.Errorf("naming.clusters[%d]: %w", i, err)
 		}
-		r, err := kube.New(kube.Config{
+		r, err := kubenaming.New(kubenaming.Config{
 			Pods: pods, Cluster: d.engine.Cluster(one.name), Logger: env.Logger.With("cluster", one.name),
 		})
 		if err != nil {
@@ -122,13 +122,13 @@ func (d *Controller) Source() func(service string) (ids []string, known bool) {
 		return nil
 	}
 	return func(service string) ([]string, bool) {
-		ids, standing := SourceIn(d)("", service)
+		ids, standing := d.SourceIn()("", service)
 		return ids, standing == trust.NamingKnown
 	}
 }
 
 // SourceIn is like Controller.Source for the clients of one cluster.
-func SourceIn(d *Controller) func(cluster, service string) ([]string, trust.NamingStanding) {
+func (d *Controller) SourceIn() func(cluster, service string) ([]string, trust.NamingStanding) {
 	if d == nil {
 		return nil
 	}
@@ -143,12 +143,12 @@ func SourceIn(d *Controller) func(cluster, service string) ([]string, trust.Nami
 }
 
 // InheritsIn is naming.Engine.InheritsIn. d may be nil.
-func InheritsIn(d *Controller, cluster, service, id string) bool {
+func (d *Controller) InheritsIn(cluster, service, id string) bool {
 	return d != nil && d.engine.InheritsIn(cluster, service, id)
 }
 
 // Conflicts describes the services whose identities differ between clusters, sorted. d may be nil.
-func Conflicts(d *Controller) []string {
+func (d *Controller) Conflicts() []string {
 	if d == nil {
 		return nil
 	}
@@ -239,7 +239,7 @@ func (d *Controller) update() (news bool) {
 	others := slices.Clone(d.env.Aliases)
 	if b, err := doc.Bundle(d.env.Domain); err == nil {
 		others = append(others, b.Domain())
-		for _, k := range b.Kin() {
+		for _, k := range b.MigrationBundles() {
 			others = append(others, k.Domain())
 		}
 	}
@@ -353,18 +353,18 @@ func (d *Controller) Problems() []*health.Result {
 	if d == nil {
 		return nil
 	}
-	all, grace := health.Retrying(d.trouble(0)...), failureGrace
+	all, grace := health.Retrying(d.failures(0)...), failureGrace
 	if _, standing := d.engine.Naming().Lookup(""); standing == trust.NamingUnread {
 		all = append(all, &health.Result{Id: health.NamingUnread, Unknown: true})
 		grace = 0
 	}
-	return append(all, health.Bad("naming.failing", "secure naming", "is stale", d.trouble(grace)...)...)
+	return append(all, health.Bad("naming.failing", "secure naming", "is stale", d.failures(grace)...)...)
 }
 
 // Trouble describes lasting watch failures, if any, and reports whether naming has yet to sync.
 //
 // Deprecated: use Problems.
-func (d *Controller) Trouble() (trouble string, unread bool) {
+func (d *Controller) Trouble() (failures string, unread bool) {
 	s := health.StatusOf(d.Problems)
 	return s.GetNamingError(), s.GetNamingUnread()
 }
@@ -374,14 +374,14 @@ func (d *Controller) Trouble() (trouble string, unread bool) {
 // Deprecated: use Problems.
 func (d *Controller) Failures() []string { return health.StatusOf(d.Problems).GetRetrying() }
 
-// trouble lists the watches that have failed for at least long, or have not synced.
-func (d *Controller) trouble(long time.Duration) (all []string) {
+// failures lists the watches that have failed for at least long, or have not synced.
+func (d *Controller) failures(long time.Duration) (all []string) {
 	for _, r := range d.readers {
-		trouble := r.Trouble(long)
-		for _, t := range trouble {
+		failures := r.Failures(long)
+		for _, t := range failures {
 			all = append(all, "cluster "+r.name+": "+t)
 		}
-		if unread := r.cluster.Unread(); len(unread) > 0 && len(trouble) == 0 {
+		if unread := r.cluster.Unread(); len(unread) > 0 && len(failures) == 0 {
 			all = append(all, fmt.Sprintf("cluster %s: not synced yet: %v", r.name, unread))
 		}
 	}
@@ -415,7 +415,7 @@ func (d *Controller) register() {
 		gauge("chancery_naming_cluster_failing",
 			"Resource kinds of the cluster whose watch is failing. Cached data is used for them.",
 			labels, func() float64 {
-				return float64(len(r.Trouble(0)))
+				return float64(len(r.Failures(0)))
 			})
 	}
 }
@@ -424,7 +424,7 @@ func (d *Controller) register() {
 const maxListed = 1000
 
 // MigrationBreaks describes the services that other identities could serve after a migration. d may be nil.
-func MigrationBreaks(d *Controller, to trust.Domain) (all []string) {
+func (d *Controller) MigrationBreaks(to trust.Domain) (all []string) {
 	if d == nil || slices.Contains(d.Domains(), to) {
 		return nil
 	}

@@ -52,7 +52,7 @@ func TestMigrationBreaks(t *testing.T) {
 			Aliases: aliases, Metrics: prometheus.NewRegistry(),
 		}))
 	}
-	got := slices.Sorted(slices.Values(MigrationBreaks(open(), domain(t, "new"))))
+	got := slices.Sorted(slices.Values(open().MigrationBreaks(domain(t, "new"))))
 	if len(got) != 2 || !strings.Contains(got[0], "a/early: spiffe://new/x") || !strings.Contains(got[1], "a/large") {
 		t.Errorf("got %q", got)
 	}

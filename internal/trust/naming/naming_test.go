@@ -233,8 +233,8 @@ func TestShowNaming(t *testing.T) {
 		t.Errorf("%v, %v", resp, err)
 	}
 	for _, one := range []*Controller{d, nil} {
-		if trouble, unread := one.Trouble(); trouble != "" || unread {
-			t.Errorf("%q, unread %t", trouble, unread)
+		if failure, unread := one.Trouble(); failure != "" || unread {
+			t.Errorf("%q, unread %t", failure, unread)
 		}
 	}
 }
@@ -287,8 +287,8 @@ func TestAClusterThatWasNeverRead(t *testing.T) {
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
-	if trouble, unread := d.Trouble(); !unread || !strings.Contains(trouble, "cluster east: pods unreadable since") {
-		t.Errorf("%q, unread %t", trouble, unread)
+	if failure, unread := d.Trouble(); !unread || !strings.Contains(failure, "cluster east: pods unreadable since") {
+		t.Errorf("%q, unread %t", failure, unread)
 	}
 	families, err := reg.Gather()
 	if err != nil {

@@ -114,7 +114,7 @@ func Parse(c *Config, td trust.Domain, all *clusters.Clusters) (*Plan, error) {
 	if c.AllClusters && c.ConfigMaps == nil && c.Istio == nil {
 		return nil, fmt.Errorf("publishing.allClusters: other clusters get only ConfigMaps; set publishing.configMaps")
 	} else if c.AllClusters {
-		p.others = clusters.Besides(all, p.cluster)
+		p.others = all.Besides(p.cluster)
 	}
 	if len(p.manager) > 128 || strings.ContainsFunc(p.manager, func(r rune) bool { return r <= ' ' || r > '~' }) {
 		return nil, fmt.Errorf("publishing.fieldManager: %.140q must be at most 128 printable characters", p.manager)

@@ -18,7 +18,7 @@ import (
 	"github.com/chancery-project/chancery/internal/trust/distribution"
 	"github.com/chancery-project/chancery/internal/trust/siblings"
 	"github.com/chancery-project/chancery/trust"
-	"github.com/chancery-project/chancery/trust/publish/kube"
+	kubepublish "github.com/chancery-project/chancery/trust/publish/kube"
 )
 
 const (
@@ -55,7 +55,7 @@ type CRLSource struct {
 
 // crlSet is the result of one computation.
 type crlSet struct {
-	*kube.IstioCRLs
+	*kubepublish.IstioCRLs
 	issuers    []string // of the CRLs for sidecars
 	unenforced string   // why sidecars get no CRLs, even if something is revoked
 	revoking   bool
@@ -69,7 +69,7 @@ func NewCRLSource(
 }
 
 // Current returns what to publish. It is nil until that is known.
-func (s *CRLSource) Current() *kube.IstioCRLs {
+func (s *CRLSource) Current() *kubepublish.IstioCRLs {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.update()
@@ -137,7 +137,7 @@ func (s *CRLSource) update() {
 }
 
 func (s *CRLSource) compute(in distribution.IstioCRLs, now time.Time) crlSet {
-	out := crlSet{IstioCRLs: &kube.IstioCRLs{Generation: in.Bundle.Generation()}}
+	out := crlSet{IstioCRLs: &kubepublish.IstioCRLs{Generation: in.Bundle.Generation()}}
 	full, issuers, revoking := withRoots(in.Lists, in.Roots)
 	all := encodeCRLs(full.CRLs)
 	s.size.Store(int64(len(all)))

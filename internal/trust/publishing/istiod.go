@@ -19,7 +19,7 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/limits/capacity"
 	"github.com/chancery-project/chancery/internal/lib/pki/verifiers"
 	"github.com/chancery-project/chancery/trust"
-	"github.com/chancery-project/chancery/trust/publish/kube"
+	kubepublish "github.com/chancery-project/chancery/trust/publish/kube"
 )
 
 // istiod issues istiod's certificate and represents it among the consumers that rotations wait for. It reports like an
@@ -34,7 +34,7 @@ type istiod struct {
 	crls    *CRLSource
 }
 
-func (p *Plan) openIstio(e Env, crls *CRLSource) *kube.Istio {
+func (p *Plan) openIstio(e Env, crls *CRLSource) *kubepublish.Istio {
 	capacity.Declare(e.Metrics, "istio_crl_bytes", func() (used, limit int64) { return crls.size.Load(), maxCRLText })
 	// Even with short workload certificates, a renewal must reach istiod well before the previous one expires.
 	lifetime := max(min(e.MaxTTL, ca.DefaultMaxTTL), 10*p.hint)
@@ -42,7 +42,7 @@ func (p *Plan) openIstio(e Env, crls *CRLSource) *kube.Istio {
 	sum := sha256.Sum256([]byte(p.cluster.Name + "/" + p.istio.Namespace))
 	d.id = sum[:evidence.AgentID]
 	d.stream = e.Ledger.Open(d.name, "", "namespace "+p.istio.Namespace)
-	return &kube.Istio{
+	return &kubepublish.Istio{
 		Namespace: p.istio.Namespace, ZtunnelNamespace: p.istio.ZtunnelNamespace, DNSNames: p.istio.DNSNames,
 		Lifetime: lifetime, Propagation: p.floor, Issuer: d.issuer, Issue: d.issue, CRLs: crls.Current,
 		Report: d.report,
@@ -89,7 +89,7 @@ func (d *istiod) issue(ctx context.Context, key crypto.PublicKey) ([]*x509.Certi
 	return append([]*x509.Certificate{leaf}, issuer.Chain()...), nil
 }
 
-func (d *istiod) report(p *kube.IstioProgress) {
+func (d *istiod) report(p *kubepublish.IstioProgress) {
 	if p == nil {
 		d.stream.Close()
 		return
@@ -106,7 +106,7 @@ func (d *istiod) report(p *kube.IstioProgress) {
 		}
 	}
 	// The ConfigMap holds the roots of both trust domains of a migration, and istiod pins no bundle key.
-	d.stream.Reads(syncwire.ReadsKin | syncwire.ReadsKeyHistory)
+	d.stream.Reads(syncwire.ReadsMigrationBundles | syncwire.ReadsKeyHistory)
 	if err := d.stream.Say(m); err != nil {
 		d.env.Logger.Error("cannot record istiod as a consumer", "reason", err.Error())
 	}

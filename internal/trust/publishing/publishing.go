@@ -21,7 +21,7 @@ import (
 	"github.com/chancery-project/chancery/internal/trust/siblings"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/publish"
-	"github.com/chancery-project/chancery/trust/publish/kube"
+	kubepublish "github.com/chancery-project/chancery/trust/publish/kube"
 )
 
 // Env holds the parts of a server that a Publisher needs.
@@ -61,7 +61,7 @@ func (e Env) crlSource(c IstioConfig, floor time.Duration) *CRLSource {
 
 // Publisher publishes roots. A nil Publisher does nothing.
 type Publisher struct {
-	publisher *kube.Publisher
+	publisher *kubepublish.Publisher
 	others    *[]other   // a pointer keeps the type comparable
 	crls      *CRLSource // nil without `istio`
 	cluster   string
@@ -70,7 +70,7 @@ type Publisher struct {
 // other publishes the ConfigMaps in a further cluster.
 type other struct {
 	name string
-	*kube.Publisher
+	*kubepublish.Publisher
 }
 
 // Open creates the publisher without contacting the API server. A nil Plan returns nil.
@@ -78,23 +78,23 @@ func (p *Plan) Open(e Env) (*Publisher, error) {
 	if p == nil {
 		return nil, nil
 	}
-	c := kube.Config{
+	c := kubepublish.Config{
 		Bundle: e.Bundle, Drives: e.Drives, Manager: p.manager, Force: p.force,
 		Signer: p.signer, Lead: p.lead, Pin: e.Pin,
 		Namespaces: p.selector, Required: p.neededByIstio, Hint: p.hint, Logger: e.Logger, Metrics: e.Metrics,
 	}
-	c.ConfigMaps = map[string][]kube.Key{}
+	c.ConfigMaps = map[string][]kubepublish.Key{}
 	roots := func(c publish.Contents) string { return c.Roots }
 	if p.linkerd {
-		c.ConfigMaps[publish.LinkerdConfigMap] = []kube.Key{{Name: publish.LinkerdKey, Of: roots}}
+		c.ConfigMaps[publish.LinkerdConfigMap] = []kubepublish.Key{{Name: publish.LinkerdKey, Of: roots}}
 		c.Only = map[string]string{publish.LinkerdConfigMap: e.LinkerdNamespace}
 	}
 	if p.maps != nil {
-		c.ConfigMaps[p.maps.Name] = []kube.Key{{Name: "roots.pem", Of: roots},
+		c.ConfigMaps[p.maps.Name] = []kubepublish.Key{{Name: "roots.pem", Of: roots},
 			{Name: endorsement.PinFile("roots.pem"), Of: func(c publish.Contents) string { return c.Pin }},
 			{Name: "bundle.json", Of: func(c publish.Contents) string { return c.Bundle }}}
 		if p.maps.Istio {
-			c.ConfigMaps[IstioName] = []kube.Key{{Name: "root-cert.pem", Of: roots}}
+			c.ConfigMaps[IstioName] = []kubepublish.Key{{Name: "root-cert.pem", Of: roots}}
 		}
 	}
 	var crls *CRLSource
@@ -118,7 +118,7 @@ func (p *Plan) Open(e Env) (*Publisher, error) {
 }
 
 // open connects a publisher to a cluster.
-func (e Env) open(c kube.Config, cluster clusters.Config) (_ *kube.Publisher, err error) {
+func (e Env) open(c kubepublish.Config, cluster clusters.Config) (_ *kubepublish.Publisher, err error) {
 	c.REST, c.HTTP, err = reach.Client(cluster.Kubeconfig)
 	if err == nil {
 		c.View, err = e.PodWatch.View(cluster.Name, cluster.Kubeconfig)
@@ -126,11 +126,11 @@ func (e Env) open(c kube.Config, cluster clusters.Config) (_ *kube.Publisher, er
 	if err != nil {
 		return nil, err
 	}
-	return kube.New(c)
+	return kubepublish.New(c)
 }
 
 // openOther derives a further cluster's publisher from the config of the first.
-func (e Env) openOther(c kube.Config, cluster clusters.Config) (*kube.Publisher, error) {
+func (e Env) openOther(c kubepublish.Config, cluster clusters.Config) (*kubepublish.Publisher, error) {
 	c.ConfigMaps = maps.Clone(c.ConfigMaps)
 	delete(c.ConfigMaps, publish.LinkerdConfigMap)
 	c.Signer, c.Only, c.Istio, c.Logger = "", nil, nil, c.Logger.With("cluster", cluster.Name)
@@ -176,11 +176,11 @@ func (p *Publisher) Problems() []*health.Result {
 		return nil
 	}
 	var all []string
-	if err := p.publisher.Trouble(); err != nil {
+	if err := p.publisher.Err(); err != nil {
 		all = append(all, err.Error())
 	}
 	for _, o := range *p.others {
-		if err := o.Trouble(); err != nil {
+		if err := o.Err(); err != nil {
 			all = append(all, "cluster "+o.name+": "+err.Error())
 		}
 	}

@@ -1,7 +1,7 @@
 package publishing
 
 // IstioCRLs returns a function that reports which of a cluster's Istio proxies get CRLs. p may be nil.
-func IstioCRLs(p *Publisher) func(cluster string) (ztunnel, sidecars bool) {
+func (p *Publisher) IstioCRLs() func(cluster string) (ztunnel, sidecars bool) {
 	return func(cluster string) (ztunnel, sidecars bool) {
 		if p == nil || p.crls == nil || p.cluster != cluster {
 			return false, false

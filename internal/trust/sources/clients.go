@@ -11,7 +11,7 @@ import (
 	"github.com/chancery-project/chancery/ca/files"
 	"github.com/chancery-project/chancery/ca/parent/cfssl"
 	parentfiles "github.com/chancery-project/chancery/ca/parent/files"
-	parentkube "github.com/chancery-project/chancery/ca/parent/kube"
+	kubeparent "github.com/chancery-project/chancery/ca/parent/kube"
 	"github.com/chancery-project/chancery/ca/parent/renewal"
 	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/internal/kube"
@@ -53,7 +53,7 @@ func (p *parentClients) Sign(ctx context.Context, der []byte) ([]*x509.Certifica
 // Abandon withdraws a request from a parent that keeps unanswered ones.
 func (p *parentClients) Abandon(ctx context.Context, der []byte) error {
 	if parent, err := p.clientFor(der); err == nil {
-		if keeper, ok := parent.(*parentkube.Parent); ok {
+		if keeper, ok := parent.(*kubeparent.Parent); ok {
 			return keeper.Abandon(ctx, der)
 		}
 	}
@@ -92,12 +92,12 @@ func (p *ParentSettings) open(e ParentEnv) (renewal.Parent, error) {
 		if err != nil {
 			return nil, err
 		}
-		cfg := parentkube.Config{API: api, Namespace: c.CertManager.Namespace, Issuer: c.CertManager.Issuer,
+		cfg := kubeparent.Config{API: api, Namespace: c.CertManager.Namespace, Issuer: c.CertManager.Issuer,
 			Kind:  c.CertManager.Kind,
 			Group: c.CertManager.Group, TTL: p.lifetime}
 		process.SetDefault(&cfg.Kind, "Issuer")
 		process.SetDefault(&cfg.Group, "cert-manager.io")
-		return parentkube.New(cfg)
+		return kubeparent.New(cfg)
 	}
 	return p.webFor(e.Domain)
 }

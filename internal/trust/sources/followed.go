@@ -25,8 +25,8 @@ type Followed struct {
 	Joins   bool // with a join token
 }
 
-// FollowedOf returns the parent that a server with these settings follows. p may be nil.
-func FollowedOf(p *ParentSettings) Followed {
+// Followed returns the parent that a server with these settings follows. p may be nil.
+func (p *ParentSettings) Followed() Followed {
 	if p == nil || p.pin == "" {
 		return Followed{}
 	}
@@ -35,10 +35,10 @@ func FollowedOf(p *ParentSettings) Followed {
 }
 
 // FollowedClient returns the renewer's client of a followed parent.
-func FollowedClient(r *Renewer) *client.Parent { return r.followed }
+func (r *Renewer) FollowedClient() *client.Parent { return r.followed }
 
 // SetFollower tells the renewer, which may be nil, of the stream to a followed parent. Call it before anything runs.
-func SetFollower(r *Renewer, f *fleet.Follower) {
+func (r *Renewer) SetFollower(f *fleet.Follower) {
 	if r != nil && r.stream != nil {
 		r.stream.Follower = f
 	}
@@ -79,7 +79,7 @@ func (p followedParent) Sign(ctx context.Context, der []byte) ([]*x509.Certifica
 	}
 	chain, err := p.client.SignUnder(ctx, der, p.root)
 	e := p.unpinned.env
-	if lacksEndorsement(err) && RenewsUnpinned(p.unpinned.settings, e.Authority, e.Domain, p.root) {
+	if lacksEndorsement(err) && p.unpinned.settings.RenewsUnpinned(e.Authority, e.Domain, p.root) {
 		return p.unpinned.Sign(ctx, der)
 	}
 	return chain, err
@@ -97,7 +97,7 @@ func lacksEndorsement(err error) bool {
 // RenewsUnpinned reports whether a server that has an issuer under a root was given the pin, and has not heard from
 // that key yet. A parent before 0.4.0 shows no endorsement, so such a server renews as it did without the pin. The
 // first signed state ends that.
-func RenewsUnpinned(p *ParentSettings, a *authority.Keeper, td trust.Domain, root string) bool {
+func (p *ParentSettings) RenewsUnpinned(a *authority.Manager, td trust.Domain, root string) bool {
 	doc, c := a.Document(), p.config.Chancery
 	issuer, err := doc.Active(td, document.KindIssuer)
 	neverFollowed := err == nil && issuer.RootID() == root && doc.Of(td).Parent == nil

@@ -11,7 +11,7 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/keys/kms"
-	"github.com/chancery-project/chancery/ca/keys/kube"
+	kubekeys "github.com/chancery-project/chancery/ca/keys/kube"
 	"github.com/chancery-project/chancery/ca/keys/pkcs11"
 	"github.com/chancery-project/chancery/internal/lib/host"
 )
@@ -153,7 +153,7 @@ func (c *SecretsConfig) check() error {
 	if (c.Kubeconfig != "") == c.InCluster {
 		return errors.New("keys.secrets: set exactly one of kubeconfig and inCluster, to reach the API server")
 	}
-	if err := kube.CheckNamespace(c.Namespace); err != nil {
+	if err := kubekeys.CheckNamespace(c.Namespace); err != nil {
 		return fmt.Errorf("keys.secrets.namespace: %w", err)
 	}
 	return nil
@@ -163,10 +163,10 @@ func (c *SecretsConfig) check() error {
 func (p *KeySettings) Type() ca.KeyType { return p.kind }
 
 // SVIDKeyType returns the key type of the SVIDs under the next root; empty means the default.
-func SVIDKeyType(p *KeySettings) ca.KeyType { return p.svids }
+func (p *KeySettings) SVIDKeyType() ca.KeyType { return p.svids }
 
 // InSecrets reports whether keys are in Kubernetes Secrets. p may be nil.
-func InSecrets(p *KeySettings) bool { return p != nil && p.config.Secrets != nil }
+func (p *KeySettings) InSecrets() bool { return p != nil && p.config.Secrets != nil }
 
 // Local reports whether new keys would be inaccessible to other servers.
 func (p *KeySettings) Local() bool { return p.config.Dir != "" }
@@ -178,7 +178,7 @@ func (p *KeySettings) Open(ctx context.Context, sealer *keys.Sealer, logger *slo
 		if standIn, ok := host.StandIn[KeyStore](p.config.Secrets.Namespace); ok {
 			return standIn, nil
 		}
-		store, err = kube.Open(kube.Config{
+		store, err = kubekeys.Open(kubekeys.Config{
 			Namespace: p.config.Secrets.Namespace, Kubeconfig: p.config.Secrets.Kubeconfig, Sealer: sealer,
 		})
 	case p.config.Dir != "":

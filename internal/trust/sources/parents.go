@@ -24,7 +24,7 @@ import (
 // ParentEnv holds the parts of a server that a Renewer needs.
 type ParentEnv struct {
 	Domain    trust.Domain
-	Authority *authority.Keeper
+	Authority *authority.Manager
 	Log       *audit.Log
 	Logger    *slog.Logger
 	Metrics   prometheus.Registerer
@@ -86,7 +86,7 @@ func openParents(current, previous *ParentSettings, e ParentEnv) (*Renewer, erro
 func (p *ParentSettings) Open(e ParentEnv) (*Renewer, error) { return openParents(p, nil, e) }
 
 // Wait blocks until the server has its first issuer, so that callers do not fail and back off meanwhile.
-func (*Renewer) Wait(ctx context.Context, a *authority.Keeper) {
+func (*Renewer) Wait(ctx context.Context, a *authority.Manager) {
 	for a.InUse() == nil {
 		if !clock.Sleep(ctx, 100*time.Millisecond) {
 			return
@@ -95,7 +95,7 @@ func (*Renewer) Wait(ctx context.Context, a *authority.Keeper) {
 }
 
 // ForRotations returns the renewer as rotations use it, or nil.
-func ForRotations(r *Renewer) staged.Parent {
+func (r *Renewer) ForRotations() staged.Parent {
 	if r == nil {
 		return nil
 	}
@@ -155,7 +155,7 @@ func (r *Renewer) Run(ctx context.Context) error {
 	defer wg.Wait()
 	for _, v := range r.vaults {
 		if v != nil {
-			wg.Go(func() { v.parent.Maintain(ctx, func(err error) { v.trouble.Store(&err) }) })
+			wg.Go(func() { v.parent.Maintain(ctx, func(err error) { v.failure.Store(&err) }) })
 		}
 	}
 	return r.renewer.Run(ctx)

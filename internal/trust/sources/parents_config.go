@@ -224,7 +224,7 @@ type ParentSettings struct {
 }
 
 // SetDomain sets the trust domain that the config names. p may be nil.
-func SetDomain(p *ParentSettings, td trust.Domain) {
+func (p *ParentSettings) SetDomain(td trust.Domain) {
 	if p != nil {
 		p.domain = td
 	}

@@ -24,7 +24,7 @@ import (
 // Checker reports where the config and the authority document disagree about the sources of roots, issuers and keys.
 type Checker struct {
 	Domain    trust.Domain
-	Authority *authority.Keeper
+	Authority *authority.Manager
 	Rotation  *staged.Manager
 	Keys      *KeyStores
 	Parent    *Renewer // nil without one
@@ -223,7 +223,7 @@ func (c *Checker) CredentialProblems() (all []*adminapi.Problem) {
 		if v == nil {
 			continue
 		}
-		if err := v.trouble.Load(); err != nil && *err != nil {
+		if err := v.failure.Load(); err != nil && *err != nil {
 			all = append(all, &adminapi.Problem{
 				Id: "parent.credential", Subject: "Vault at " + v.address,
 				Text: "needs another credential: " + renewal.Shorten(*err),

@@ -39,7 +39,7 @@ func (v *VaultConfig) open(td trust.Domain, lifetime time.Duration) (*vault.Pare
 type vaultCredential struct {
 	address string
 	parent  *vault.Parent
-	trouble atomic.Pointer[error]
+	failure atomic.Pointer[error]
 }
 
 func vaultCredentials(current, previous *ParentSettings) (all [2]*vaultCredential) {

@@ -269,8 +269,8 @@ func TestFollow(t *testing.T) {
 	b := open(t, apiserver.Start(t, ""))
 	b.follow(b.rest)
 	b.wait("the cluster is known to have no such definitions", func() bool { return b.reader.Whole() && len(b.reader.Absent()) == 3 })
-	if trouble := b.reader.Trouble(0); len(trouble) > 0 {
-		t.Errorf("no definitions are trouble: %v", trouble)
+	if failure := b.reader.Failures(0); len(failure) > 0 {
+		t.Errorf("no definitions are trouble: %v", failure)
 	}
 	b.define()
 	b.create(istio.KindAuthorization, "a", "{action: DENY, rules: [{from: [{source: {namespaces: [bad]}}]}]}")
@@ -311,7 +311,7 @@ func TestFollow(t *testing.T) {
 	})
 
 	b.server.APIServer().Kill()
-	b.wait("an API server that is away is told", func() bool { return len(b.reader.Trouble(0)) == 3 })
+	b.wait("an API server that is away is told", func() bool { return len(b.reader.Failures(0)) == 3 })
 	if _, there := b.get(istio.KindRequest, "r"); !there || !b.reader.Whole() {
 		t.Error("what was known is not kept")
 	}
@@ -319,7 +319,7 @@ func TestFollow(t *testing.T) {
 	b.create(istio.KindPeer, "q", "{}")
 	b.wait("it is followed again", func() bool {
 		_, there := b.get(istio.KindPeer, "q")
-		return there && len(b.reader.Trouble(0)) == 0
+		return there && len(b.reader.Failures(0)) == 0
 	})
 	b.must(b.dynamic.Resource(definitions).Delete(t.Context(), "peerauthentications."+istio.Group, metav1.DeleteOptions{}))
 	b.wait("a definition that is gone is told, with its objects", func() bool {
@@ -572,7 +572,7 @@ func TestNoAPIServer(t *testing.T) {
 			defer s.Close()
 			b := &bench{t: t, log: new(lockedBuffer), told: map[policy.Ref]Read{}, whole: map[string]int{}}
 			b.follow(&rest.Config{Host: s.URL, QPS: -1})
-			b.wait("it is trouble", func() bool { return len(b.reader.Trouble(0)) == 3 })
+			b.wait("it is trouble", func() bool { return len(b.reader.Failures(0)) == 3 })
 			b.mu.Lock()
 			defer b.mu.Unlock()
 			if b.reader.Whole() || len(b.whole) > 0 || len(b.reader.Absent()) > 0 {
@@ -589,8 +589,8 @@ func testRights(t *testing.T, s *apiserver.Server) {
 	cfg.Impersonate.UserName = "nobody"
 	b.follow(cfg)
 	b.wait("the right that lacks is told", func() bool {
-		trouble := b.reader.Trouble(0)
-		return len(trouble) == 3 && strings.Contains(trouble[0], "cannot read authorizationpolicies from cluster east since ") && strings.Contains(trouble[0], "the server's service account needs get, list and watch")
+		failure := b.reader.Failures(0)
+		return len(failure) == 3 && strings.Contains(failure[0], "cannot read authorizationpolicies from cluster east since ") && strings.Contains(failure[0], "the server's service account needs get, list and watch")
 	})
 	if b.reader.Whole() {
 		t.Error("nothing was read, and all is known")

@@ -124,10 +124,10 @@ func (r *Reader) Whole() bool {
 	})
 }
 
-// Trouble describes the kinds that have been unreadable for at least long.
-func (r *Reader) Trouble(long time.Duration) (all []string) {
+// Failures describes the kinds that have been unreadable for at least long.
+func (r *Reader) Failures(long time.Duration) (all []string) {
 	for _, f := range r.feeds {
-		if why := f.trouble(long); why != "" {
+		if why := f.failure(long); why != "" {
 			all = append(all, why)
 		}
 	}
@@ -137,7 +137,7 @@ func (r *Reader) Trouble(long time.Duration) (all []string) {
 // Failing names the kinds that cannot be read now, or were not yet.
 func (r *Reader) Failing() (kinds []string) {
 	for _, f := range r.feeds {
-		failing := f.trouble(0) != ""
+		failing := f.failure(0) != ""
 		f.mu.Lock()
 		if failing || !f.read {
 			kinds = append(kinds, f.kind.Name())
@@ -240,7 +240,7 @@ func (f *feed) hint(err error) error {
 	return err
 }
 
-func (f *feed) trouble(long time.Duration) string {
+func (f *feed) failure(long time.Duration) string {
 	since, err := f.watch.Failing()
 	if err == nil || time.Since(since) < long {
 		return ""

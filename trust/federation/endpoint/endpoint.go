@@ -113,7 +113,7 @@ func (h *Handler) current() (*pages, error) {
 		return have, nil
 	}
 	var all []*spiffebundle.Bundle
-	for _, one := range append([]*trust.Bundle{b}, b.Kin()...) {
+	for _, one := range append([]*trust.Bundle{b}, b.MigrationBundles()...) {
 		all = append(all, spiffebundle.FromTrust(one, h.config.RefreshHint))
 	}
 	return h.render(b, all)

@@ -85,9 +85,9 @@ func (s *shown) bundle() (*trust.Bundle, error) {
 // TestAnswers: what is served at which path, to which method, with which headers.
 func TestAnswers(t *testing.T) {
 	old, present := newCA("old"), newCA("new")
-	kin := must(trust.NewBundle(domain("old.example"), 1, []*x509.Certificate{old.cert}))
+	migrationBundles := must(trust.NewBundle(domain("old.example"), 1, []*x509.Certificate{old.cert}))
 	gone := must(trust.NewBundle(domain("gone.example"), 1, nil))
-	s := &shown{must(must(trust.NewBundle(domain("new.example"), 42, []*x509.Certificate{present.cert})).WithKin(kin, gone))}
+	s := &shown{must(must(trust.NewBundle(domain("new.example"), 42, []*x509.Certificate{present.cert})).WithMigrationBundles(migrationBundles, gone))}
 	h := New(Config{Bundle: s.bundle, RefreshHint: 90 * time.Second, Logger: quiet})
 	ask := func(method, path string, header ...string) *http.Response {
 		r := httptest.NewRequest(method, path, nil)

@@ -84,8 +84,8 @@ func (r *Reader) Run(ctx context.Context) error {
 	return nil
 }
 
-// Trouble returns the resources that have been unreadable for at least the given time, in order.
-func (r *Reader) Trouble(long time.Duration) (all []string) {
+// Failures returns the resources that have been unreadable for at least the given time, in order.
+func (r *Reader) Failures(long time.Duration) (all []string) {
 	for resource, f := range r.feeds {
 		if since, err := f.Failing(); err != nil && time.Since(since) >= long {
 			all = append(all, fmt.Sprintf("%s unreadable since %s: %.300s",

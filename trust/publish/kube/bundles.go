@@ -295,7 +295,7 @@ func (b *bundles) unpublished(want publish.Contents) []string {
 	return nil
 }
 
-func (b *bundles) trouble() error {
+func (b *bundles) failure() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.err

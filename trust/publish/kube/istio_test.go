@@ -186,7 +186,7 @@ func TestIstiodCertificate(t *testing.T) {
 	x.reports("only the second issuer is held", func(p *IstioProgress) bool {
 		return len(p.Issuers) == 1 && p.Issuers[b].Equal(leaf.NotAfter)
 	})
-	x.drives.Store(false)
+	x.isLeader.Store(false)
 	x.await("a follower reports nothing", func() error {
 		if p := x.progress.Load(); p != nil {
 			return fmt.Errorf("the progress is %+v", p)

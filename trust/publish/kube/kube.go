@@ -135,7 +135,7 @@ func (p *Publisher) Run(ctx context.Context) error {
 			continue
 		}
 		p.config.Logger.Info("started publishing roots in Kubernetes")
-		p.drive(ctx)
+		p.lead(ctx)
 		p.config.Logger.Info("stopped publishing roots in Kubernetes")
 	}
 	return nil
@@ -145,8 +145,8 @@ func (p *Publisher) pause(ctx context.Context) {
 	clock.Sleep(ctx, time.Second)
 }
 
-// drive publishes until this replica stops being the leader.
-func (p *Publisher) drive(ctx context.Context) {
+// lead publishes until this replica stops being the leader.
+func (p *Publisher) lead(ctx context.Context) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	p.look()
@@ -245,8 +245,8 @@ func (p *Publisher) Unpublished() []string {
 	return out
 }
 
-// Trouble returns why roots cannot be published. It is nil if they can, or if this replica is not the leader.
-func (p *Publisher) Trouble() error {
+// Err returns why roots cannot be published. It is nil if they can, or if this replica is not the leader.
+func (p *Publisher) Err() error {
 	if !p.config.Drives() {
 		return nil
 	}
@@ -256,10 +256,10 @@ func (p *Publisher) Trouble() error {
 	}
 	b, m := p.parts()
 	if b != nil {
-		errs = append(errs, b.trouble())
+		errs = append(errs, b.failure())
 	}
 	if m != nil {
-		errs = append(errs, m.trouble())
+		errs = append(errs, m.failure())
 	}
 	if m != nil && m.mesh != nil {
 		errs = append(errs, m.mesh.problems()...)

@@ -498,7 +498,7 @@ func some(all []string) string {
 	return strings.Join(all[:min(len(all), maxNamed)], ", ")
 }
 
-func (m *configMaps) trouble() error {
+func (m *configMaps) failure() error {
 	if err := m.unknown(); err != nil {
 		return err
 	}

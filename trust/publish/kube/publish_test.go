@@ -35,7 +35,7 @@ func TestPublish(t *testing.T) {
 		t.Errorf("the canary is of %s with labels %v", b.Spec.SignerName, b.Labels)
 	}
 	w.published()
-	process.Eventually(t, 90*time.Second, "there is no trouble", w.publisher.Trouble)
+	process.Eventually(t, 90*time.Second, "there is no trouble", w.publisher.Err)
 	if _, err := w.configMap(out, w.names[0]); err == nil {
 		t.Error("a namespace that is not selected has one")
 	}
@@ -111,14 +111,14 @@ func TestCanaryThenLive(t *testing.T) {
 		t.Error("a rotation would go on, though most do not have the new roots")
 	}
 	since := must(time.Parse(time.RFC3339, canary.Annotations[publish.SinceAnnotation]))
-	w.drives.Store(false)
+	w.isLeader.Store(false)
 	process.Eventually(t, 20*time.Second, "it lets go", func() error {
 		if b, _ := w.publisher.parts(); b != nil {
 			return errAgain
 		}
 		return nil
 	})
-	w.drives.Store(true)
+	w.isLeader.Store(true)
 	w.trusts(publish.Live, pemOf(one, two))
 	if now := time.Now(); now.Before(since.Add(lead)) {
 		t.Errorf("the live one has the new roots at %s, the canary since %s", now, since)
@@ -137,8 +137,8 @@ func TestD24OwnRootsOnly(t *testing.T) {
 	ns := w.namespace(true)
 	w.has(ns, w.names[0], "root-cert.pem", pemOf(one))
 	other := must(trust.ParseDomain("new.example"))
-	kin := must(must(trust.NewBundle(td, 2, []*x509.Certificate{one})).WithKin(must(trust.NewBundle(other, 2, []*x509.Certificate{two}))))
-	w.bundle.Store(kin)
+	migrationBundles := must(must(trust.NewBundle(td, 2, []*x509.Certificate{one})).WithMigrationBundles(must(trust.NewBundle(other, 2, []*x509.Certificate{two}))))
+	w.bundle.Store(migrationBundles)
 	both := string(trust.EncodeCertificates(one, two))
 	w.has(ns, w.names[0], "root-cert.pem", both)
 	own := w.has(ns, w.names[1], "roots.pem", both)

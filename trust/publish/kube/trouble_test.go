@@ -95,5 +95,5 @@ func TestAPIServerAway(t *testing.T) {
 	w.has(ns, w.names[0], "root-cert.pem", pemOf(one, two))
 	w.trusts(publish.Live, pemOf(one, two))
 	w.published()
-	process.Eventually(t, 90*time.Second, "there is no trouble", w.publisher.Trouble)
+	process.Eventually(t, 90*time.Second, "there is no trouble", w.publisher.Err)
 }

@@ -116,7 +116,7 @@ type world struct {
 	label     string
 	names     []string // of its ConfigMaps: istio's and our own
 	bundle    atomic.Pointer[trust.Bundle]
-	drives    atomic.Bool
+	isLeader  atomic.Bool
 	publisher *Publisher
 	registry  *prometheus.Registry
 	stop      func()
@@ -189,9 +189,9 @@ func newWorld(t testing.TB, s *apiserver.Server, roots []*x509.Certificate, opti
 		names: []string{fmt.Sprintf("%s-%d", istioMap, n), fmt.Sprintf("%s-%d", ownMap, n)},
 	}
 	w.set(1, roots...)
-	w.drives.Store(true)
+	w.isLeader.Store(true)
 	c := Config{
-		Bundle: func() (*trust.Bundle, error) { return w.bundle.Load(), nil }, Drives: w.drives.Load, Manager: "chancery-cluster.local", Signer: w.signer, Lead: 0,
+		Bundle: func() (*trust.Bundle, error) { return w.bundle.Load(), nil }, Drives: w.isLeader.Load, Manager: "chancery-cluster.local", Signer: w.signer, Lead: 0,
 		ConfigMaps: map[string][]Key{
 			w.names[0]: {{"root-cert.pem", func(c publish.Contents) string { return c.Roots }}},
 			w.names[1]: {{"roots.pem", func(c publish.Contents) string { return c.Roots }}, {"bundle.json", func(c publish.Contents) string { return c.Bundle }}},
@@ -276,7 +276,7 @@ func (w *world) published() {
 func (w *world) troubled(words ...string) {
 	w.t.Helper()
 	process.Eventually(w.t, 40*time.Second, "the trouble is told", func() error {
-		err := w.publisher.Trouble()
+		err := w.publisher.Err()
 		for _, x := range words {
 			if err == nil || !strings.Contains(err.Error(), x) {
 				return fmt.Errorf("%q is not in: %w", x, errors.Join(errors.New("trouble"), err))

@@ -12,7 +12,7 @@ import (
 const Own = federation.Own
 
 // Deprecated: Kin is not supported API.
-const Kin = federation.Kin
+const Kin = federation.Migration
 
 // Deprecated: Former is not supported API.
 const Former = federation.Former

@@ -57,6 +57,6 @@ type Env = sources.ParentEnv
 type Renewer = sources.Renewer
 
 // Deprecated: Below is not supported API.
-func Below(service *csr.Service, td trust.Domain, a *authority.Keeper, grants map[trust.ID]csr.DownstreamGrant) ([]*grpc.ServiceDesc, error) {
+func Below(service *csr.Service, td trust.Domain, a *authority.Manager, grants map[trust.ID]csr.DownstreamGrant) ([]*grpc.ServiceDesc, error) {
 	return server.DownstreamServices(service, td, a, grants)
 }

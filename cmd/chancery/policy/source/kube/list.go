@@ -24,7 +24,7 @@ import (
 
 // Bounds on what is read.
 const (
-	patience   = 60 * time.Second
+	timeout    = 60 * time.Second
 	maxAnswer  = 64 << 20
 	maxObjects = 200_000
 )
@@ -56,7 +56,7 @@ var errForbidden = errors.New("the kubeconfig's user needs permission to list po
 
 // List reads a cluster with a kubeconfig.
 func List(ctx context.Context, kubeconfig string) (*Cluster, error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	cfg, client, err := kube.Client(kubeconfig)
 	if err != nil {

@@ -31,7 +31,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// Config configures a Keeper.
+// Config configures a Manager.
 type Config struct {
 	Domain    trust.Domain
 	Store     store.Store
@@ -63,7 +63,7 @@ type Config struct {
 	// Parented is set if a parent CA signs the issuers under external roots (package parent/renewal). Open then needs
 	// no issuer.
 	Parented bool
-	// Idle promises that the caller signs no SVID before it calls Keeper.Serve; see replica.Config.
+	// Idle promises that the caller signs no SVID before it calls Manager.Serve; see replica.Config.
 	Idle bool
 }
 
@@ -83,8 +83,8 @@ func (c Config) name() string { return cmp.Or(c.Replica, "server") }
 // Own returns the entry of this server in a document; nil if it is not registered there.
 func (c Config) Own(d *Document) *LogState { return d.Own(c.name(), c.IssuanceLog.Key) }
 
-// Keeper manages the CA. It holds the issuer that the newest authority document marks active.
-type Keeper struct {
+// Manager manages the CA. It holds the issuer that the newest authority document marks active.
+type Manager struct {
 	*replica.Hold // the replica's copy of the document
 	config        Config
 	issuer        atomic.Pointer[ca.Issuer]
@@ -178,7 +178,7 @@ func Init(ctx context.Context, c Config, actor string) (*Document, error) {
 
 // Open loads the document, registers this server in it, and opens the active issuer. If the document is missing, the
 // error names the command to run. An issuer that is expired or not yet valid is left for Run to replace.
-func Open(ctx context.Context, c Config) (*Keeper, error) {
+func Open(ctx context.Context, c Config) (*Manager, error) {
 	a, err := load(ctx, c)
 	if err != nil {
 		return nil, err
@@ -195,7 +195,7 @@ func Open(ctx context.Context, c Config) (*Keeper, error) {
 
 // openActive opens the active issuer. The server starts without one if a source or a rotation can still supply one.
 // rejected is why the plugged-in files cannot be used, which matters only if they must have the key.
-func (a *Keeper) openActive(ctx context.Context, rejected error) error {
+func (a *Manager) openActive(ctx context.Context, rejected error) error {
 	c, doc, now := a.config, a.Document(), time.Now()
 	issuer, err := doc.Active(c.Domain, KindIssuer)
 	switch {
@@ -224,8 +224,8 @@ func (a *Keeper) openActive(ctx context.Context, rejected error) error {
 }
 
 // load opens the document without opening an issuer.
-func load(ctx context.Context, c Config) (*Keeper, error) {
-	a := &Keeper{
+func load(ctx context.Context, c Config) (*Manager, error) {
+	a := &Manager{
 		config: c, announce: func(context.Context) error { return nil }, wake: make(chan struct{}, 1), used: func() {},
 	}
 	var err error
@@ -240,12 +240,12 @@ func load(ctx context.Context, c Config) (*Keeper, error) {
 	a.held = a.newIssuers()
 	a.OnTake(a.take)
 	a.OnWrite(a.dropKeys)
-	a.OnDrive(a.checkCanLead)
+	a.SetLeaderCheck(a.checkCanLead)
 	return a, nil
 }
 
 // newIssuers returns an empty issuer cache.
-func (a *Keeper) newIssuers() *Issuers {
+func (a *Manager) newIssuers() *Issuers {
 	c := a.config
 	return NewIssuers(IssuersConfig{
 		Domain: c.Domain, Sealer: c.Sealer, Keys: c.Keys, Log: c.Log, Profiles: c.Profiles,
@@ -255,16 +255,16 @@ func (a *Keeper) newIssuers() *Issuers {
 }
 
 // offline reports whether the root key is external.
-func (a *Keeper) offline() bool {
+func (a *Manager) offline() bool {
 	root, err := a.Document().Active(a.config.Domain, KindRoot)
 	return err == nil && !root.HasKey()
 }
 
 // Issuer returns the active issuer, or the reason why nothing can be issued.
-func (a *Keeper) Issuer() (*ca.Issuer, error) { return a.usable(a.issuer.Load(), nil) }
+func (a *Manager) Issuer() (*ca.Issuer, error) { return a.usable(a.issuer.Load(), nil) }
 
 // usable checks that an issuer may sign now, and caps it if necessary. A non-nil err explains why i is nil.
-func (a *Keeper) usable(i *ca.Issuer, err error) (*ca.Issuer, error) {
+func (a *Manager) usable(i *ca.Issuer, err error) (*ca.Issuer, error) {
 	if why := a.MaySign(); why != nil {
 		return nil, why
 	}
@@ -283,10 +283,10 @@ func (a *Keeper) usable(i *ca.Issuer, err error) (*ca.Issuer, error) {
 }
 
 // InUse returns the active issuer, even if it has expired, or nil if there is none. It is not for signing.
-func (a *Keeper) InUse() *ca.Issuer { return a.issuer.Load() }
+func (a *Manager) InUse() *ca.Issuer { return a.issuer.Load() }
 
 // swap starts using an issuer. The caller holds the change lock or has exclusive access.
-func (a *Keeper) swap(ctx context.Context, use KeyedIssuer) {
+func (a *Manager) swap(ctx context.Context, use KeyedIssuer) {
 	i := use.Issuer
 	a.held.Keep(use)
 	a.inUse.Store(&use)
@@ -298,11 +298,11 @@ func (a *Keeper) swap(ctx context.Context, use KeyedIssuer) {
 }
 
 // OnUse sets a function that is called whenever the issuer or its roots change. It must not block. Call it before Run.
-func (a *Keeper) OnUse(f func()) { a.used = f }
+func (a *Manager) OnUse(f func()) { a.used = f }
 
 // take switches to the active issuer of a newly adopted document. If that issuer cannot be opened, issuing stops: a
 // server never falls back to another issuer.
-func (a *Keeper) take(ctx context.Context, doc *Document) {
+func (a *Manager) take(ctx context.Context, doc *Document) {
 	if a.taken != doc.Version {
 		defer a.wakeReconcile()
 		a.evictIssuers(doc)
@@ -331,7 +331,7 @@ func (a *Keeper) take(ctx context.Context, doc *Document) {
 }
 
 // evictIssuers forgets the issuers, with their keys, that are neither in the document nor in the plugged-in files.
-func (a *Keeper) evictIssuers(doc *Document) {
+func (a *Manager) evictIssuers(doc *Document) {
 	keep := map[string]bool{}
 	for _, state := range doc.Domains {
 		for i := range state.Authorities {
@@ -345,7 +345,7 @@ func (a *Keeper) evictIssuers(doc *Document) {
 }
 
 // activeOf opens and checks the document's active issuer, reusing the current one if it matches.
-func (a *Keeper) activeOf(ctx context.Context, doc *Document) (KeyedIssuer, error) {
+func (a *Manager) activeOf(ctx context.Context, doc *Document) (KeyedIssuer, error) {
 	x, err := doc.Active(a.config.Domain, KindIssuer)
 	if err == nil {
 		err = a.Ours(doc)
@@ -365,7 +365,7 @@ func (a *Keeper) activeOf(ctx context.Context, doc *Document) (KeyedIssuer, erro
 
 // Run watches the document and the plugged-in files until ctx is canceled. While this server is the leader, it renews
 // the issuer at half of its lifetime and activates new issuers from the files.
-func (a *Keeper) Run(ctx context.Context) error {
+func (a *Manager) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { a.reconcileLoop(ctx) })
@@ -383,7 +383,7 @@ func (a *Keeper) Run(ctx context.Context) error {
 // reconcileEvery is the longest time between reconciles. It is shortened for short-lived issuers.
 const reconcileEvery = time.Minute
 
-func (a *Keeper) reconcileLoop(ctx context.Context) {
+func (a *Manager) reconcileLoop(ctx context.Context) {
 	a.running = time.Now()
 	for {
 		a.Mind(ctx)
@@ -397,7 +397,7 @@ func (a *Keeper) reconcileLoop(ctx context.Context) {
 		case <-ctx.Done():
 			timer.Stop()
 			return
-		case <-a.Driving():
+		case <-a.Elected():
 		case <-a.wake:
 		case <-timer.C:
 		}
@@ -407,12 +407,12 @@ func (a *Keeper) reconcileLoop(ctx context.Context) {
 
 // Mind runs one pass of the leader's work. Other replicas only keep the keys that a rotation needs. Run calls it
 // periodically.
-func (a *Keeper) Mind(ctx context.Context) {
+func (a *Manager) Mind(ctx context.Context) {
 	defer a.saveKeys()
 	if err := a.KeepSigningKeys(ctx); err != nil && ctx.Err() == nil {
 		a.config.Logger.Error("cannot store a key that the rotation needs; retrying", "reason", err.Error())
 	}
-	if a.Drives() {
+	if a.IsLeader() {
 		a.DropDead(ctx, a.Clock().Earliest(time.Now()))
 		a.reconcileIssuer(ctx, time.Now())
 		a.reconcileSecond(ctx, time.Now())
@@ -421,7 +421,7 @@ func (a *Keeper) Mind(ctx context.Context) {
 	a.retryDeletions(ctx)
 }
 
-func (a *Keeper) wakeReconcile() {
+func (a *Manager) wakeReconcile() {
 	notify.Wake(a.wake)
 }
 
@@ -430,7 +430,7 @@ const warnEvery = time.Hour
 
 // reconcileIssuer replaces an issuer that is past half of its lifetime, or warns if the root key is external. Only the
 // leader calls it.
-func (a *Keeper) reconcileIssuer(ctx context.Context, now time.Time) {
+func (a *Manager) reconcileIssuer(ctx context.Context, now time.Time) {
 	i, doc := a.issuer.Load(), a.Document()
 	next, over := doc.Prepared(a.config.Domain), issuerInvalid(doc, a.config.Domain, now)
 	a.failed.Store(nil) // an attempt may outlast the next checkCanLead
@@ -443,12 +443,12 @@ func (a *Keeper) reconcileIssuer(ctx context.Context, now time.Time) {
 	case next != nil && a.isStray(doc, next):
 		err = a.dropStray(ctx)
 	case next != nil && over: // no leaf is valid any more, so there is no CRL to wait for
-		err = a.activate(ctx, a.Drive, next.ID)
+		err = a.activate(ctx, a.ChangeAsLeader, next.ID)
 	case i == nil && !over: // other replicas may sign with it; the local failure was logged
 		return
 	case next != nil && (next.Wanted || a.due(next, i.Certificate(), now)):
 		if err = a.announced(ctx, next, i.Certificate(), now); err == nil {
-			err = a.activate(ctx, a.Drive, next.ID)
+			err = a.activate(ctx, a.ChangeAsLeader, next.ID)
 		}
 	case next != nil || a.config.Parented && a.offline(): // package renewal asks the parent
 		return
@@ -465,10 +465,10 @@ func (a *Keeper) reconcileIssuer(ctx context.Context, now time.Time) {
 }
 
 // logResult logs the outcome of a reconcile.
-func (a *Keeper) logResult(err error, i *ca.Issuer, now time.Time) {
+func (a *Manager) logResult(err error, i *ca.Issuer, now time.Time) {
 	waits, isWaiting := errors.AsType[*pendingError](err)
 	switch {
-	case err == nil || errors.Is(err, replica.ErrNotDriver): // the new leader takes over
+	case err == nil || errors.Is(err, replica.ErrNotLeader): // the new leader takes over
 	case isWaiting && now.Sub(a.warned) < warnEvery:
 	case isWaiting:
 		a.warned = now
@@ -486,7 +486,7 @@ func (a *Keeper) logResult(err error, i *ca.Issuer, now time.Time) {
 // checkCanLead returns an error if this server could not manage the issuer as leader: it cannot open the active issuer,
 // or the last attempt failed, for example because the root key does not open. Plugged-in files may lack the active
 // issuer's key and still supply the next one.
-func (a *Keeper) checkCanLead() error {
+func (a *Manager) checkCanLead() error {
 	active, err := a.Document().Active(a.config.Domain, KindIssuer)
 	replacing := err == nil && !active.HasKey() && pendingRoot(a.stateOf(a.Document())) != nil // no replica may have it
 	if a.issuer.Load() == nil && !replacing && !a.mayReplaceIssuer() {
@@ -508,7 +508,7 @@ func (a *Keeper) checkCanLead() error {
 
 // mayReplaceIssuer reports whether a server that has no issuer could supply the next one: its plugged-in files have
 // one, or the active issuer is invalid, so that no replica could use it.
-func (a *Keeper) mayReplaceIssuer() bool {
+func (a *Manager) mayReplaceIssuer() bool {
 	if a.UsesFiles() {
 		return a.newest.Load() != nil
 	}
@@ -517,7 +517,7 @@ func (a *Keeper) mayReplaceIssuer() bool {
 
 // renew creates an issuer under the active root and activates it at once. It is for when no issuer works; otherwise see
 // prepare.
-func (a *Keeper) renew(ctx context.Context) error {
+func (a *Manager) renew(ctx context.Context) error {
 	return a.createSuccessor(ctx, func(next *Document, key Key, cert *x509.Certificate) (*Authority, error) {
 		old, err := next.Active(a.config.Domain, KindIssuer)
 		if err != nil {
@@ -537,7 +537,7 @@ func (a *Keeper) renew(ctx context.Context) error {
 
 // createSuccessor creates the next issuer and calls put to add it to the document. The issuer is checked before the
 // document is stored, so that the next start never finds an unusable one.
-func (a *Keeper) createSuccessor(
+func (a *Manager) createSuccessor(
 	ctx context.Context, put func(next *Document, key Key, cert *x509.Certificate) (*Authority, error),
 ) error {
 	c, doc := a.config, a.Document()
@@ -551,7 +551,7 @@ func (a *Keeper) createSuccessor(
 		return fmt.Errorf("creating the next issuer: %w", err)
 	}
 	tried := false
-	err = a.Drive(ctx, func(next *Document) error {
+	err = a.ChangeAsLeader(ctx, func(next *Document) error {
 		now, err := next.Active(c.Domain, KindIssuer)
 		if err != nil || now.ID != before.ID || next.Prepared(c.Domain) != nil || a.underOtherRoot(next, cert) {
 			return cmp.Or(err, replica.ErrUnchanged) // another one was created concurrently
@@ -570,4 +570,4 @@ func (a *Keeper) createSuccessor(
 }
 
 // Expiries returns the expiry of each certificate that the CA depends on, by its name in metrics.
-func (a *Keeper) Expiries() map[string]time.Time { return a.pair.Load().Expiries() }
+func (a *Manager) Expiries() map[string]time.Time { return a.pair.Load().Expiries() }

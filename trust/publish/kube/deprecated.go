@@ -1,0 +1,6 @@
+package kube
+
+// Trouble is Err.
+//
+// Deprecated: use Err.
+func (p *Publisher) Trouble() error { return p.Err() }

@@ -23,7 +23,7 @@ type View struct {
 	JWTKeys JWTKeys
 
 	// Bundles lists the trust bundles with their CRLs: first the local one, which includes the CA's other trust domains
-	// (Kin), then the federated ones.
+	// (MigrationBundles), then the federated ones.
 	Bundles []*trust.Bundle
 
 	// Naming maps a service, "NS/NAME", to the identities that may serve it. An empty list allows none.

@@ -4941,7 +4941,7 @@ func (x *Rotation) GetPartial() bool {
 // Gate is a condition that must hold before a rotation enters its next phase.
 type Gate struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The gate's name, such as "replicas" or "consumers". docs/reference/rotation.md lists the gates.
+	// The gate's name, such as "replicas" or "consumers". docs/reference/rotation-details.md lists the gates.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// The gate does not hold the rotation back.
 	Passed bool `protobuf:"varint,2,opt,name=passed,proto3" json:"passed,omitempty"`

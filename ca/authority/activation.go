@@ -55,7 +55,7 @@ func (a *Manager) prepare(ctx context.Context) error {
 	return err
 }
 
-// changer changes the document. It is Change or Drive.
+// changer changes the document. It is Change or ChangeAsLeader.
 type changer func(ctx context.Context, f func(next *Document) error) error
 
 // activate makes a prepared issuer the active one. After a crash it is either still prepared or active at the next

@@ -68,12 +68,12 @@ var Catalogue = slices.Concat([]Entry{
 		"The certificate has expired, so nothing under it verifies. Only a warning if the server renews it at " +
 			"start.",
 		"Issuer: start the server, import a new one, or replace the plugged-in files. Root: set up the trust " +
-			"domain again (docs/reference/recovery.md)."},
+			"domain again (docs/reference/recovery-cases.md)."},
 	{"certificate.ending", both,
 		"Less than a third of the lifetime is left (a quarter for plugged-in files), so renewal is failing. " +
 			"Critical below a tenth.",
 		"Issuer: check the log, the parent, or the tool that writes the files, or import a new one. Root: " +
-			"`chancery rotate plan --root` if Chancery has its key; otherwise see docs/reference/rotation.md."},
+			"`chancery rotate plan --root` if Chancery has its key; otherwise see docs/reference/root-sources.md."},
 	{"certificate.not-begun", criticals,
 		"The certificate is not yet valid. This clock is behind, or the one that issued it was ahead.",
 		"Check the clock (`timedatectl`). If it is right, a running server replaces its own certificate, and an " +
@@ -98,7 +98,7 @@ var Catalogue = slices.Concat([]Entry{
 		"The parent CA, or files that are not in use, have a root that is not trusted. Nothing changes until you " +
 			"accept it, and a parent that has moved no longer renews the issuer.",
 		"Confirm the fingerprint with the root's owner, and run the command in the finding " +
-			"(docs/reference/rotation.md#change-the-source)."},
+			"(docs/reference/root-sources.md#change-the-source)."},
 	{"file.invalid", warns,
 		"A file of an optional feature cannot be read or parsed. That feature refuses, and the CA keeps issuing.",
 		"Correct the named file. For policy.jwks.roots, then restart the server."},
@@ -111,12 +111,12 @@ var Catalogue = slices.Concat([]Entry{
 	{"source.missing", warns,
 		"The config lacks a working source of keys or issuers that the CA needs now, or will need for its next issuer.",
 		"Correct the named key of the config, or rotate to another source " +
-			"(docs/reference/rotation.md#change-the-source)."},
+			"(docs/reference/root-sources.md#change-the-source)."},
 	{"source.unused", warns,
 		"The config names a source of keys or issuers that the CA does not use, usually after a rotation.",
-		"Remove it from the config of every server (docs/reference/rotation.md#change-the-source)."},
+		"Remove it from the config of every server (docs/reference/root-sources.md#change-the-source)."},
 	{"rotation.config", warns, "The rotation that `rotation.replace` asks for has not started, or cannot be changed.",
-		"Fix the stated cause, or remove `rotation.replace` (docs/reference/rotation.md#from-the-config)."},
+		"Fix the stated cause, or remove `rotation.replace` (docs/reference/root-sources.md#from-the-config)."},
 	{"keys.svid-type", warns,
 		"SVIDs do not have the keys that `keys.svidType` names, or their chain has a classical CA.",
 		"Rotate the root, or correct the config; replace a classical issuer (docs/reference/post-quantum.md)."},
@@ -370,7 +370,7 @@ var Catalogue = slices.Concat([]Entry{
 	{"rotation.waiting", warns,
 		"A rotation gate has waited twice as long as estimated (at least 10 minutes; a day without an " +
 			"estimate).",
-		"`chancery rotate status` shows what it waits for; docs/reference/rotation.md explains each gate."},
+		"`chancery rotate status` shows what it waits for; docs/reference/rotation-details.md explains each gate."},
 	{"rotation.paused", warns,
 		"A rotation has paused because programs fail, or has been paused for over a day (an hour after a compromise).",
 		"Correct what fails and run `chancery rotate resume`, or go back with `abort` or `rollback`."},
@@ -456,8 +456,8 @@ var Catalogue = slices.Concat([]Entry{
 	{"state.rolled-back", criticals,
 		"The store has an older document than this server has seen, which could undo revocations. The server " +
 			"does not start.",
-		"Import the newest document from a server or an export (docs/reference/recovery.md), and find out who can " +
-			"write to the store."},
+		"Import the newest document from a server or an export (docs/reference/recovery-cases.md), and find out " +
+			"who can write to the store."},
 	{"config.unapplied", warns, "The server runs with other settings than its config file has.",
 		"Reload or restart the server, as the finding says. `systemctl reload chancery-server` or SIGHUP reloads it."},
 	{"config.differs", warns, "The replicas trust different people or domains. An admin whom only one lists still has access.",
@@ -478,7 +478,7 @@ var Catalogue = slices.Concat([]Entry{
 		"The high-water mark is unusable, so a rollback of the store could go unnoticed. The server does not " +
 			"start.",
 		"Restore the file. If it is lost, remove it and run `chancery replica forget NAME` for this server " +
-			"(docs/reference/recovery.md)."},
+			"(docs/reference/recovery-cases.md)."},
 	{"state.unreachable", criticals, "The shared store is unreachable from here, so a server does not start.",
 		"Check the address, password, certificates and permissions (docs/integrations/postgres.md, " +
 			"docs/reference/kubernetes-state.md), and the store itself."},
@@ -487,7 +487,7 @@ var Catalogue = slices.Concat([]Entry{
 		"Restore it from its backup, with mode 0600, owned by the server's user."},
 	{"bundle-key.unusable", criticals,
 		"Bundles are not signed. Agents that pinned the bundle key keep their last roots and CRLs.",
-		"Restore an export from before the damage (docs/reference/recovery.md). Issuance continues meanwhile."},
+		"Restore an export from before the damage (docs/reference/recovery-cases.md). Issuance continues meanwhile."},
 	{"bundle-key.waiting", warns, "The old bundle key stays in use. Nothing fails meanwhile.",
 		"Upgrade the named clients, or start or forget the named replicas. `chancery bundle-key rotate --force` goes on " +
 			"without those clients, which then stop renewing until they are upgraded. `chancery bundle-key abort` gives up."},
@@ -513,7 +513,7 @@ var Catalogue = slices.Concat([]Entry{
 	// Host.
 	{"file.exposed", both, "Other users can read a secret (critical; the server refuses most such files) or a log.",
 		"`chmod` it to the stated mode. Treat a secret in it as compromised."},
-	{"file.writable", warns, "Other users can write a file that the CA depends on (docs/reference/security.md).",
+	{"file.writable", warns, "Other users can write a file that the CA depends on (docs/reference/security-access.md).",
 		"`chmod` it to the stated mode."},
 	{"file.unreadable", both, "A file is missing or unreadable. Critical if the server cannot start without it.",
 		"Create it, and give the server's user read permission."},
@@ -595,7 +595,8 @@ var Catalogue = slices.Concat([]Entry{
 		"Callers claim to be machines that enrolled after the restored backup. They get no SVIDs and no new " +
 			"roots. The server lacks their keys, so it cannot verify the names.",
 		"Enroll each of these machines again if it is yours, starting with `chancery join-token create --name NAME` " +
-			"(docs/reference/recovery.md#machines-that-enrolled-after-the-backup). Unless you have recovered from a " +
+			"(docs/reference/restore-details.md#machines-that-enrolled-after-the-backup). " +
+			"Unless you have recovered from a " +
 			"theft since, a later backup also brings them back."},
 	{"agent.disconnected", warns,
 		"The sidecar agent of a running pod is connected to no replica, so it may be unable to renew.",

@@ -28,7 +28,7 @@ import (
 	"github.com/chancery-project/chancery/test/process"
 )
 
-// The blocks of docs/reference/recovery.md and docs/reference/state.md that are marked `sh` begin with "# NAME" or "#
+// The blocks of recovery.md, recovery-cases.md and state.md that are marked `sh` begin with "# NAME" or "#
 // NAME: when"; those of one name are run by the test of that name, as they stand there. Of upgrades.md, only the
 // blocks named "upgrade" are run.
 
@@ -36,7 +36,10 @@ func allBlocks(t *testing.T) map[string][]string {
 	t.Helper()
 	all := map[string][]string{}
 	const upgrades = "../../docs/reference/upgrades.md"
-	for _, file := range []string{"../../docs/reference/recovery.md", "../../docs/reference/state.md", upgrades} {
+	for _, file := range []string{
+		"../../docs/reference/recovery.md", "../../docs/reference/recovery-cases.md",
+		"../../docs/reference/state.md", upgrades,
+	} {
 		data, err := os.ReadFile(file)
 		if err != nil {
 			t.Fatal(err)
@@ -65,7 +68,7 @@ var recoveries = map[string]func(t *testing.T, blocks []string){
 	"machine-lost": machineLostTest, "sqlite-lost": sqliteLostTest, "reseal": resealTest, "upgrade": upgradeTest,
 }
 
-// TestRecovery runs the commands of docs/reference/recovery.md and docs/reference/state.md, each where it is meant for,
+// TestRecovery runs the commands of recovery.md, recovery-cases.md and state.md, each where it is meant for,
 // and looks what they lead to.
 func TestRecovery(t *testing.T) {
 	if testing.Short() {

@@ -31,7 +31,7 @@ type RotationConfig struct {
 	// acknowledge new roots nor have a probe (docs/reference/programs.md). Default false.
 	AwaitDelivered bool `json:"awaitDelivered,omitempty"`
 	// Replace starts one root rotation or migration, for servers that are managed only through their config
-	// (docs/reference/rotation.md#from-the-config). It starts once, and may stay in the config afterwards.
+	// (docs/reference/root-sources.md#from-the-config). It starts once, and may stay in the config afterwards.
 	Replace *ReplaceConfig `json:"replace,omitempty"`
 }
 

@@ -83,15 +83,15 @@ type Config struct {
 	// Issuer plugs in an existing issuer from files (docs/integrations/existing-ca.md). Set exactly one key. Write
 	// access to the directory gives control of the CA. Changed files are reloaded; invalid ones are ignored. A new
 	// issuer under the same root is used once every server has it and every agent has its CRL. Files with a new root
-	// start a rotation (docs/reference/rotation.md#plugged-in-files). Under the root of the files, they take precedence
-	// over `parent`.
+	// start a rotation (docs/reference/root-sources.md#plugged-in-files). Under the root of the files, they take
+	// precedence over `parent`.
 	Issuer *IssuerConfig `json:"issuer,omitempty"`
 	// Parent is an external CA that signs and renews this server's issuer (docs/integrations/parents.md). Set exactly
 	// one kind. Each issuer is verified against the roots given to `authority init --root` or to a rotation, and a
 	// failing parent never affects the issuer in use. Credential and root files are reread for each request.
 	Parent *sources.ParentConfig `json:"parent,omitempty"`
 	// Previous keeps the former `parent` or `keys` available until a rotation has replaced what depends on it
-	// (docs/reference/rotation.md#change-the-source).
+	// (docs/reference/root-sources.md#change-the-source).
 	Previous PreviousConfig `json:"previous,omitzero"`
 	// Issuers lists the downstream servers that may obtain an issuer from this server. It signs with the root's key, or
 	// with an intermediate (docs/reference/company-root.md). Each can then issue any identity of the trust domain. They

@@ -16,7 +16,7 @@ import (
 )
 
 // RequestIssuer creates a CSR for the next issuer, through the running server or directly in the state. The root may
-// name one root of a rotation; see authority.Keeper.RequestUnder.
+// name one root of a rotation; see authority.Manager.RequestUnder.
 func RequestIssuer(ctx context.Context, t Target, root string, fresh bool) (der []byte, err error) {
 	err = t.eitherWay(ctx, sources.KeyTimeout, func() error {
 		return t.Settings.withAuthority(ctx, func(c authority.Config, actor string) error {

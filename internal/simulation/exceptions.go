@@ -65,7 +65,8 @@ var Exceptions = []Exception{{
 		return ofCluster && s.inWindow(unreportedKeys) && (s.disturbed(v.prover.site) || v.verifier.site.Name == "peer")
 	},
 }, {
-	Name: "deadline", Page: "docs/reference/rotation.md", Says: "After the deadline, the rotation skips every gate",
+	Name: "deadline", Page: "docs/reference/rotation-details.md",
+	Says: "After the deadline, the rotation skips every gate",
 	Told: `"deadline"`,
 	covers: func(s *sim, v violation) bool {
 		lags := func(w *workload) bool { return s.cutOff(w) || w.site.Name == "peer" }
@@ -75,7 +76,8 @@ var Exceptions = []Exception{{
 		return lags(v.verifier) || lags(v.prover) || s.layout.Sibling && v.verifier.site != v.prover.site
 	},
 }, {
-	Name: "override", Page: "docs/reference/rotation.md", Says: "Risk of an override", Told: `"overrides": \[\s*\{`,
+	Name: "override", Page: "docs/reference/rotation-details.md",
+	Says: "Risk of an override", Told: `"overrides": \[\s*\{`,
 	covers: func(_ *sim, v violation) bool { return v.lacksTrust() },
 }, {
 	Name: "peer that cannot fetch", Page: "docs/reference/outages.md", Says: "Trust in its last bundle",
@@ -84,12 +86,13 @@ var Exceptions = []Exception{{
 			(s.cutOff(v.verifier) || s.disturbed(s.site("main")))
 	},
 }, {
-	Name: "lost authority", Page: "docs/reference/recovery.md", Says: "that was created after the backup is lost",
+	Name: "lost authority", Page: "docs/reference/restore-details.md",
+	Says:   "that was created after the backup is lost",
 	Told:   `(?m)^(root|issuer|JWT key|the migration|the removal of root|Roots, issuers and JWT keys)`,
 	covers: func(_ *sim, v violation) bool { return v.lacksTrust() },
 }, {
 	// The checks forget these revocations and taints, so that no violation is left to cover.
-	Name: "lost revocations", Page: "docs/reference/recovery.md", Says: "If the store is empty",
+	Name: "lost revocations", Page: "docs/reference/restore-details.md", Says: "If the store is empty",
 	Told:   `Revocations made after the export are lost|the removal of trust domain`,
 	covers: func(*sim, violation) bool { return false },
 }, {

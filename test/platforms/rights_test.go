@@ -20,14 +20,14 @@ func rules(t *testing.T, all objects, kind string) (rules []rbacv1.PolicyRule) {
 }
 
 func TestTheManualListsEveryResourceThatARoleNames(t *testing.T) {
-	page, err := os.ReadFile("../../docs/reference/security.md")
+	page, err := os.ReadFile("../../docs/reference/security-access.md")
 	check(t, err)
 	all := render(t, "--set=mesh.enabled=true,linkerd.enabled=true,dnsNames.enabled=true,policy.writeStatus=true,istio.enabled=true",
 		"--set-json=mesh.config={\"kuma\": {}}", "--set=spire.clusterSPIFFEIDs.enabled=true")
 	for _, rule := range slices.Concat(rules(t, all, "Role"), rules(t, all, "ClusterRole")) {
 		for _, resource := range rule.Resources {
 			if name := "`" + strings.TrimSuffix(resource, "/status") + "`"; !strings.Contains(string(page), name) {
-				t.Errorf("security.md lacks the right to %v %s", rule.Verbs, name)
+				t.Errorf("security-access.md lacks the right to %v %s", rule.Verbs, name)
 			}
 		}
 	}

@@ -14,16 +14,25 @@ import (
 	"github.com/chancery-project/chancery/rotate/stages"
 )
 
+// page returns the manual's pages on rotation as one text, which ends with the section on JSON.
 func page(t *testing.T) string {
 	t.Helper()
-	data, err := os.ReadFile("../../../docs/reference/rotation.md")
-	if err != nil {
-		t.Fatal(err)
+	var text strings.Builder
+	for _, path := range []string{
+		"../../../docs/reference/rotation.md",
+		"../../../docs/reference/root-sources.md",
+		"../../../docs/reference/rotation-details.md",
+	} {
+		data, err := os.ReadFile(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		text.Write(data)
 	}
-	return string(data)
+	return text.String()
 }
 
-// TestD3GatesAreDocumented checks that docs/reference/rotation.md has a row for each gate, including the minimum wait
+// TestD3GatesAreDocumented checks that the manual has a row for each gate, including the minimum wait
 // for readers, and quotes the risk of each override as rotate/stages states it.
 func TestD3GatesAreDocumented(t *testing.T) {
 	text := page(t)
@@ -57,7 +66,7 @@ func TestD3GatesAreDocumented(t *testing.T) {
 	}
 }
 
-// TestFieldsAreDocumented checks that docs/reference/rotation.md lists every field of -o json.
+// TestFieldsAreDocumented checks that the manual lists every field of -o json.
 func TestFieldsAreDocumented(t *testing.T) {
 	_, section, _ := strings.Cut(page(t), "\n## JSON\n")
 	for _, v := range []any{statusJSON{}, rotationJSON{}, gateJSON{}, overrideJSON{}, planJSON{}, phaseJSON{},
@@ -71,7 +80,7 @@ func TestFieldsAreDocumented(t *testing.T) {
 	}
 }
 
-// TestCommandsOfTheDocs checks that docs/reference/rotation.md shows every subcommand, and only commands and flags that
+// TestCommandsOfTheDocs checks that the manual shows every subcommand, and only commands and flags that
 // exist.
 func TestCommandsOfTheDocs(t *testing.T) {
 	seen := map[string]bool{}
@@ -92,7 +101,7 @@ func TestCommandsOfTheDocs(t *testing.T) {
 	}
 	for _, cmd := range Command("").Commands() {
 		if !seen[cmd.Name()] {
-			t.Errorf("docs/reference/rotation.md does not show `chancery rotate %s`", cmd.Name())
+			t.Errorf("the pages on rotation do not show `chancery rotate %s`", cmd.Name())
 		}
 		checkHelp(t, cmd)
 	}

@@ -10,7 +10,7 @@ import (
 	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
 )
 
-// The output of -o json, which docs/reference/rotation.md documents. Fields are added, never changed.
+// The output of -o json, which docs/reference/rotation-details.md documents. Fields are added, never changed.
 
 // statusJSON is the output of `chancery rotate status` and of the commands that change a rotation.
 type statusJSON struct {

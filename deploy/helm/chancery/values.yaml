@@ -5,7 +5,7 @@ imagePullPolicy: IfNotPresent
 imagePullSecrets: []
 
 # To change it after the first install, first migrate with server.config.rotation.replace
-# (docs/reference/rotation.md#with-helm).
+# (docs/reference/root-sources.md#with-helm).
 trustDomain: cluster.local
 # The DNS domain of Services.
 clusterDomain: cluster.local
@@ -238,7 +238,7 @@ server:
   # Merged over the generated server.yaml (docs/reference/config.md). `parent`, `keys` and `previous` are sources of the
   # root, and get their permissions, tokens and egress ports from the chart. `rotation.replace` replaces the root, such
   # as with {root: ID, with: generate}. Keep the old source until that rotation is done and needs no undo
-  # (docs/reference/rotation.md#with-helm).
+  # (docs/reference/root-sources.md#with-helm).
   config: {}
   # Files beside server.yaml, by name, such as new-root.pem for config.rotation.replace.with. They are stored in a
   # ConfigMap, so mount secrets with extraVolumes instead.

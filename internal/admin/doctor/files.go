@@ -29,7 +29,8 @@ type file struct {
 	own        bool // it should belong to the server's user
 }
 
-// serverFiles returns the files that the config names. docs/reference/security.md says what access to each allows.
+// serverFiles returns the files that the config names. docs/reference/security-access.md says what access to each
+// allows.
 func (e *exam) serverFiles() []file {
 	c := e.settings.Config
 	all := []file{

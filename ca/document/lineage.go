@@ -281,8 +281,8 @@ func (s *DomainState) checkLineage() error {
 	return is.Check()
 }
 
-// Bundle returns the trusted roots of the current trust domain. Its migration bundles are the other domain, and the
-// former domains, which have no roots. A tainted root stays trusted until its leaves have been replaced.
+// Bundle returns the trusted roots of the current trust domain. Its migration bundles are those of a migration's other
+// domain and of former domains, which have no roots. A tainted root stays trusted until its leaves have been replaced.
 func (d *Document) Bundle(td trust.Domain) (*trust.Bundle, error) {
 	key, ok := d.Line(td)
 	if !ok {

@@ -33,7 +33,8 @@ func newIssuer(t testing.TB, c CreateConfig) (*Issuer, *Created, string) {
 	if c.Domain.IsZero() {
 		c.Domain = domain(t, "cluster.local")
 	}
-	c.Log, c.LogID = log, MinLogID+7
+	c.Log = log
+	c.LogID = MinLogID + 7
 	made, err := Create(t.Context(), c)
 	if err != nil {
 		t.Fatal(err)
@@ -263,7 +264,8 @@ func TestLogHasIntentAndResult(t *testing.T) {
 	}
 	i.log.Close()
 	records := readLog(t, path)
-	intent, result := records[len(records)-2], records[len(records)-1]
+	intent := records[len(records)-2]
+	result := records[len(records)-1]
 	if intent.Event != audit.Intent || result.Event != audit.Issued || intent.Serial != result.Serial {
 		t.Fatalf("last two records are %+v and %+v", intent, result)
 	}
@@ -280,7 +282,10 @@ func TestIssuerBelowAPathLengthOfZeroIsRefused(t *testing.T) {
 		t.Fatal(err)
 	}
 	template := *made.Issuer
-	template.MaxPathLen, template.MaxPathLenZero, template.SubjectKeyId, template.AuthorityKeyId = -1, false, []byte{1}, nil
+	template.MaxPathLen = -1
+	template.MaxPathLenZero = false
+	template.SubjectKeyId = []byte{1}
+	template.AuthorityKeyId = nil
 	template.Subject.CommonName = "below"
 	der, err := x509.CreateCertificate(rand.Reader, &template, made.Issuer, key.Public(), made.IssuerKey)
 	if err != nil {

@@ -69,7 +69,8 @@ func Create(ctx context.Context, c CreateConfig) (*Created, error) {
 	if err != nil {
 		return nil, fmt.Errorf("generating issuer key: %w", err)
 	}
-	now, profile := time.Now(), rootProfile(c.RootTTL)
+	now := time.Now()
+	profile := rootProfile(c.RootTTL)
 	profile.backdate += max(c.RootBackdate, 0)
 	self, err := NewSelfIssuer(SelfConfig{
 		Domain: c.Domain, Key: rootKey, CommonName: "root", NotBefore: now.Add(-profile.backdate),
@@ -217,10 +218,13 @@ func (i *Issuer) signCA(ctx context.Context, p *Profile, r Request) (*x509.Certi
 
 // signing turns a leaf template into one of a signing certificate.
 func signing(t *tbs.Template, r *CARequest) (err error) {
-	t.CA, t.PathLen, t.URI = true, r.PathLen, r.Domain.URI()
+	t.CA = true
+	t.PathLen = r.PathLen
+	t.URI = r.Domain.URI()
 	t.KeyUsage = x509.KeyUsageCertSign | x509.KeyUsageCRLSign
 	if r.Existing != nil {
-		t.Subject, t.SKI = r.Existing.RawSubject, pki.KeyID(r.Existing)
+		t.Subject = r.Existing.RawSubject
+		t.SKI = pki.KeyID(r.Existing)
 		return r.crossable()
 	}
 	t.Subject, err = signingName(r, t.SKI)

@@ -95,7 +95,8 @@ func TestSigningDatesOutsideTheIssuerAreRefused(t *testing.T) {
 		"after its issuer's chain": {NotAfter: time.Now().Add(2 * time.Hour)},
 		"before its issuer":        {NotAfter: time.Now().Add(time.Minute), NotBefore: time.Now().Add(-time.Hour)},
 	} {
-		ca.Domain, ca.CommonName = i.domain, "issuer"
+		ca.Domain = i.domain
+		ca.CommonName = "issuer"
 		_, err := i.Draft(CeremonyProfile("issuer"), Request{PublicKey: publicKey(t, P256), CA: ca})
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("want %q: %v", want, err)
@@ -233,7 +234,8 @@ func TestMLDSARootInGoTLS(t *testing.T) {
 	if back, err := trust.ParseKey(encoded); err != nil || !trust.SameKey(back.Public(), made.Root.PublicKey) {
 		t.Errorf("the key does not come back from PEM: %v", err)
 	}
-	server, client := tlsIdentity(t, i, "server"), tlsIdentity(t, i, "client")
+	server := tlsIdentity(t, i, "server")
+	client := tlsIdentity(t, i, "client")
 	if err := handshake(t, trust.ServerTLS(func() *trust.Identity { return server }), server.ID, client); err != nil {
 		t.Error(err)
 	}

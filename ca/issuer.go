@@ -150,7 +150,8 @@ func (i *Issuer) Chain() []*x509.Certificate { return i.served }
 // Istio's agent does. GnuTLS refuses that list if a cross-certificate's signer is in it, or if another root comes
 // before the issuer's. A cross-certificate that no admin has supplied must not break such a peer.
 func (i *Issuer) ChainAndRoots() (chain, roots []*x509.Certificate) {
-	roots, own := i.bundle.ForPeers().All(), i.path[len(i.path)-1]
+	roots = i.bundle.ForPeers().All()
+	own := i.path[len(i.path)-1]
 	if !i.ownCross || len(i.served) == len(i.chain) {
 		return i.served, roots
 	}
@@ -255,11 +256,15 @@ func (i *Issuer) redeem(t *Token) ([]byte, error) {
 	}
 	result := audit.Record{Event: audit.Issued, Serial: t.intent.Serial, SPIFFEID: t.intent.SPIFFEID}
 	if t.crl {
-		result.Profile, result.Issuer, result.Detail = t.intent.Profile, t.intent.Issuer, t.intent.Detail
+		result.Profile = t.intent.Profile
+		result.Issuer = t.intent.Issuer
+		result.Detail = t.intent.Detail
 	}
 	der, err := i.sign(t.message)
 	if err != nil {
-		result.Event, result.Reason, result.Detail = audit.Failed, "SIGNING_FAILED", err.Error()
+		result.Event = audit.Failed
+		result.Reason = "SIGNING_FAILED"
+		result.Detail = err.Error()
 		what := "certificate " + t.intent.Serial
 		if t.crl {
 			what = t.intent.Detail
@@ -341,7 +346,8 @@ func (i *Issuer) subject(c *lint.Contents, p *Profile, r *Request, spki []byte, 
 		s.AskedDNS++
 	}
 	if r.CA != nil {
-		s.AskedID, s.Existing = r.CA.Domain.URI(), r.CA.Existing
+		s.AskedID = r.CA.Domain.URI()
+		s.Existing = r.CA.Existing
 	}
 	return s
 }

@@ -6,6 +6,9 @@ import "time"
 // spiffe://TD/chancery/istiod, which is accepted neither as a Chancery server nor as a workload.
 func IstiodProfile(ttl time.Duration) *Profile {
 	p := ServerProfile()
-	p.name, p.defaultTTL, p.maxTTL, p.paths = "istiod", ttl, ttl, [][]string{{"chancery", "istiod"}}
+	p.name = "istiod"
+	p.defaultTTL = ttl
+	p.maxTTL = ttl
+	p.paths = [][]string{{"chancery", "istiod"}}
 	return p
 }

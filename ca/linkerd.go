@@ -16,7 +16,8 @@ func (p *Profile) ForLinkerd(sample string) (*Profile, error) {
 		return nil, fmt.Errorf("profile %s: keyTypes must include p256, which Linkerd proxies use", p.name)
 	}
 	next := *p
-	next.keyTypes, next.dnsIdentity = []KeyType{P256}, sample
+	next.keyTypes = []KeyType{P256}
+	next.dnsIdentity = sample
 	return &next, nil
 }
 

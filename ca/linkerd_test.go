@@ -25,9 +25,12 @@ func constrainedIssuer(t *testing.T, kt KeyType, root x509.Certificate) *Issuer 
 	base, _, _ := newIssuer(t, CreateConfig{})
 	key, err := GenerateKey(kt)
 	check(err)
-	root.Subject, root.IsCA, root.BasicConstraintsValid = pkix.Name{CommonName: "root"}, true, true
+	root.Subject = pkix.Name{CommonName: "root"}
+	root.IsCA = true
+	root.BasicConstraintsValid = true
 	root.KeyUsage = x509.KeyUsageCertSign | x509.KeyUsageCRLSign
-	root.NotBefore, root.NotAfter = time.Now().Add(-time.Hour), time.Now().Add(48*time.Hour)
+	root.NotBefore = time.Now().Add(-time.Hour)
+	root.NotAfter = time.Now().Add(48 * time.Hour)
 	der, err := x509.CreateCertificate(rand.Reader, &root, &root, key.Public(), key)
 	check(err)
 	chain, err := x509.ParseCertificates(der)

@@ -95,12 +95,14 @@ func TestEachLintRefusesItsViolation(t *testing.T) {
 	i, _, _ := newIssuer(t, CreateConfig{})
 	caught := map[string]bool{}
 	for _, v := range violations {
-		p, r := profile(t, ProfileConfig{}), &Request{ID: id(t, "spiffe://cluster.local/ns/a/sa/b"), PublicKey: publicKey(t, P256)}
+		p := profile(t, ProfileConfig{})
+		r := &Request{ID: id(t, "spiffe://cluster.local/ns/a/sa/b"), PublicKey: publicKey(t, P256)}
 		if v.key != "" {
 			r.PublicKey = publicKey(t, v.key)
 		}
 		if v.ca {
-			p, r.CA = issuerProfile(time.Hour), &CARequest{Domain: i.domain, CommonName: "x"}
+			p = issuerProfile(time.Hour)
+			r.CA = &CARequest{Domain: i.domain, CommonName: "x"}
 		}
 		l := violate(t, i, p, r, v)
 		err := l.Run()

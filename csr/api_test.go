@@ -146,17 +146,23 @@ func chainOf(t *testing.T, w *world) (*ca.Issuer, []*x509.Certificate) {
 	for range 2 {
 		roots = append(roots, must(ca.Create(t.Context(), ca.CreateConfig{Domain: td, LogID: ca.MinLogID + 1, Log: w.log})).Root)
 	}
-	parent, parentKey := *w.made.Root, w.made.RootKey
+	parent := *w.made.Root
+	parentKey := w.made.RootKey
 	var chain []*x509.Certificate
 	for i := range 3 {
 		key := newKey()
 		c := *w.made.Issuer
-		c.MaxPathLen, c.MaxPathLenZero, c.ExtraExtensions = -1, false, nil
-		c.SubjectKeyId, c.RawSubject, c.Subject.CommonName = []byte{byte(i), 1, 2, 3}, nil, fmt.Sprint("level ", i)
+		c.MaxPathLen = -1
+		c.MaxPathLenZero = false
+		c.ExtraExtensions = nil
+		c.SubjectKeyId = []byte{byte(i), 1, 2, 3}
+		c.RawSubject = nil
+		c.Subject.CommonName = fmt.Sprint("level ", i)
 		der := must(x509.CreateCertificate(rand.Reader, &c, &parent, key.Public(), parentKey))
 		cert := must(x509.ParseCertificate(der))
 		chain = append([]*x509.Certificate{cert}, chain...)
-		parent, parentKey = *cert, key
+		parent = *cert
+		parentKey = key
 	}
 	i, err := ca.NewIssuer(ca.IssuerConfig{
 		Domain: td, Key: parentKey, Chain: chain, Bundle: must(trust.NewBundle(td, 9, roots)), LogID: ca.MinLogID + 1, Log: w.log,
@@ -303,7 +309,8 @@ func TestD19RefusalsSayWhenToTryAgain(t *testing.T) {
 	w := newWorld(t, func(w *world, c *csr.Config) {
 		c.Admission = admission.Config{PerIdentity: admission.Rate{PerSecond: 0.001, Burst: 2}}
 	})
-	me, other := bearer(token(claims{})), bearer(token(claims{account: "db"}))
+	me := bearer(token(claims{}))
+	other := bearer(token(claims{account: "db"}))
 	resp, err := w.native(me, askNative(""), askNative(""), askNative(""))
 	if err != nil {
 		t.Fatal(err)
@@ -386,7 +393,9 @@ func TestSharedPartsStayAsTheyAre(t *testing.T) {
 	if !bytes.Equal(first.GetBundle().GetRoots()[0], again.GetBundle().GetRoots()[0]) {
 		t.Error("the bundles differ")
 	}
-	a, b, c := first.GetResults()[0].GetCertificate(), first.GetResults()[1].GetCertificate(), again.GetResults()[0].GetCertificate()
+	a := first.GetResults()[0].GetCertificate()
+	b := first.GetResults()[1].GetCertificate()
+	c := again.GetResults()[0].GetCertificate()
 	if bytes.Equal(a.GetChain()[0], b.GetChain()[0]) || !bytes.Equal(a.GetChain()[1], c.GetChain()[1]) {
 		t.Error("leaves are the same, or intermediates differ")
 	}

@@ -159,7 +159,8 @@ func (s *Service) authenticateApart(ctx context.Context) (c caller, d *Denial) {
 		defer func() { failed = recover() }()
 		c, d = s.authenticate(ctx)
 	}()
-	if <-done; failed != nil {
+	<-done
+	if failed != nil {
 		panic(failed) // in the calling goroutine
 	}
 	return c, d
@@ -190,7 +191,8 @@ func (s *Service) byToken(ctx context.Context, cred credentialsOf) (caller, *Den
 // tokenCaller completes a caller whose token the named cluster has verified.
 func (s *Service) tokenCaller(who Caller, name string, cred credentialsOf) (caller, *Denial) {
 	var err error
-	who.Cluster, who.Method = name, MethodToken
+	who.Cluster = name
+	who.Method = MethodToken
 	who.ID, err = trust.WorkloadID(s.present(), who.Namespace, who.ServiceAccount)
 	if err != nil {
 		return caller{}, unauthenticated(ReasonTokenMalformed,

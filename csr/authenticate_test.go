@@ -73,7 +73,8 @@ func TestD18ClusterComesFromTheHeader(t *testing.T) {
 		c.Clusters["west"] = csr.ClusterConfig{Cluster: newKubeCluster(t, "west")}
 	})
 	nameless := newWorld(t, func(w *world, c *csr.Config) { c.Clusters[""] = c.Clusters["Kubernetes"] })
-	good, west := token(claims{}), token(claims{kid: "west"})
+	good := token(claims{})
+	west := token(claims{kid: "west"})
 	for _, tc := range []struct {
 		name   string
 		w      *world
@@ -99,7 +100,8 @@ func TestD18ClusterComesFromTheHeader(t *testing.T) {
 
 // ended changes an identity so that it has ended.
 func ended(c *x509.Certificate) {
-	c.NotBefore, c.NotAfter = time.Now().Add(-2*time.Hour), time.Now().Add(-time.Second)
+	c.NotBefore = time.Now().Add(-2 * time.Hour)
+	c.NotAfter = time.Now().Add(-time.Second)
 }
 
 func TestD16RenewalByCertificate(t *testing.T) {

@@ -82,7 +82,8 @@ func (b *batch) admit(ctx context.Context) bool {
 		r := b.admissionRequest(b.caller)
 		r.Ends = x.ends
 		if refused, scope := b.admission.Allow(r, b.reissue); refused != nil {
-			x.denial, x.limit = busy(refused.RetryAfter, refused.Detail), scope
+			x.denial = busy(refused.RetryAfter, refused.Detail)
+			x.limit = scope
 		} else if first == nil || r.Ends.Before(first.Ends) {
 			first = &r
 		}

@@ -73,7 +73,9 @@ func TestInvariant10ABatchIsSyncedOnceBeforeItsFirstSignature(t *testing.T) {
 		return nil
 	})
 	w.useExternalKey(log, func() {
-		if c, i := commits.Load(), intents.Load(); c != 1 || i != n {
+		c := commits.Load()
+		i := intents.Load()
+		if c != 1 || i != n {
 			t.Errorf("signing after %d commits of %d intents", c, i)
 		}
 	})
@@ -136,7 +138,8 @@ func TestD19ANewPodOvertakesABatchThatHoldsTheOnlySlot(t *testing.T) {
 func TestABusyAnswerToAReissueHasNoHintAndSparesNewPods(t *testing.T) {
 	hub := agents.New(agents.Config{})
 	w := newWorld(t, func(_ *world, c *csr.Config) {
-		c.Agents, c.Admission.Global = hub, admission.Rate{PerSecond: 1e-3, Burst: 4}
+		c.Agents = hub
+		c.Admission.Global = admission.Rate{PerSecond: 1e-3, Burst: 4}
 	})
 	agent := bearer(token(claims{}))
 	ctx, cancel := context.WithCancel(w.context(agent))

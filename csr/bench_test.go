@@ -61,7 +61,8 @@ func BenchmarkIssueNative(b *testing.B) {
 			c := bearer(token(claims{}))
 			ctx := peer.NewContext(b.Context(), &peer.Peer{Addr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 1}})
 			ctx = metadata.NewIncomingContext(ctx, metadata.Pairs(c.headers...))
-			api, r := w.service, &chanceryv1.IssueRequest{Requests: []*chanceryv1.CertificateRequest{askNative("")}}
+			api := w.service
+			r := &chanceryv1.IssueRequest{Requests: []*chanceryv1.CertificateRequest{askNative("")}}
 			b.ReportAllocs()
 			b.SetParallelism(32)
 			b.ResetTimer()

@@ -130,7 +130,8 @@ func TestD6AnswersCarryTheSignedBundle(t *testing.T) {
 
 // Unauthenticated GetBundle calls are bounded, and block neither health checks nor authenticated callers.
 func TestBoundOfOpenMethods(t *testing.T) {
-	held, begun := make(chan struct{}), make(chan struct{}, csr.MaxPublicCalls)
+	held := make(chan struct{})
+	begun := make(chan struct{}, csr.MaxPublicCalls)
 	var s signing
 	w := newWorld(t, s.in, func(w *world, c *csr.Config) {
 		own := w.issuer.Load().Bundle()
@@ -198,13 +199,15 @@ func (w *world) second() (root *x509.Certificate, issuer func(generation uint64,
 // certificate under a removed root cannot be renewed.
 func TestInvariant6ClientsFollowTheBundle(t *testing.T) {
 	w := newWorld(t, withPods)
-	root1, first := w.made.Root, w.issuer.Load()
+	root1 := w.made.Root
+	first := w.issuer.Load()
 	root2, issuer2 := w.second()
 	att := freshPod("uid-web")
 	old := w.svid(webURI, att)
 	w.issuer.Store(issuer2(2, root1, root2))
 	next := w.svid(webURI, att)
-	oldConn, nextConn := chanceryv1.NewIssuanceClient(w.dial(old)), chanceryv1.NewIssuanceClient(w.dial(next))
+	oldConn := chanceryv1.NewIssuanceClient(w.dial(old))
+	nextConn := chanceryv1.NewIssuanceClient(w.dial(next))
 	renew := func(c chanceryv1.IssuanceClient) error {
 		_, err := c.Issue(w.context(call{}), &chanceryv1.IssueRequest{Requests: []*chanceryv1.CertificateRequest{askNative("")}})
 		return err
@@ -271,7 +274,8 @@ func (x *taints) in(_ *world, c *csr.Config) {
 func TestD16TaintedIssuer(t *testing.T) {
 	var x taints
 	w := newWorld(t, withPods, x.in)
-	root1, issuer1 := w.made.Root, w.made.Issuer
+	root1 := w.made.Root
+	issuer1 := w.made.Issuer
 	root2, issuer2 := w.second()
 	att := freshPod("uid-web")
 	old := w.svid(webURI, att)

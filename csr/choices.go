@@ -52,7 +52,8 @@ func (s *Service) podChoices(ctx context.Context, c caller, a certRequest, g *gr
 	if !ofPod || !knows || a.linkerd != nil {
 		return choice.Annotations{}, nil
 	}
-	namespace, name := c.Namespace, c.PodName
+	namespace := c.Namespace
+	name := c.PodName
 	if a.pod != "" {
 		namespace, _, _ = cmp.Or(g.account, g.id).Workload()
 		name = ""

@@ -19,7 +19,8 @@ type choosingHost struct {
 func (h choosingHost) Terms(string) (csr.Terms, bool) { return csr.Terms{KeyType: h.keyType}, true }
 
 func TestAnAgentIsAskedForTheChosenKeyTypeOrOneThatTheProfileAccepts(t *testing.T) {
-	current, released := rotate.KeyTypes(), []string{"p256", "mldsa65", "mldsa87"}
+	current := rotate.KeyTypes()
+	released := []string{"p256", "mldsa65", "mldsa87"}
 	for _, tc := range []struct {
 		profile             []string
 		issuer, chosen, key ca.KeyType
@@ -43,7 +44,8 @@ func TestAnAgentIsAskedForTheChosenKeyTypeOrOneThatTheProfileAccepts(t *testing.
 	} {
 		w := newWorld(t, withRegisteredHost, func(_ *world, c *csr.Config) {
 			c.Profile = must(ca.NewProfile("workload", ca.ProfileConfig{KeyTypes: tc.profile}))
-			c.Registrations, c.DerivesNames = choosingHost{keyType: tc.chosen}, func() bool { return true }
+			c.Registrations = choosingHost{keyType: tc.chosen}
+			c.DerivesNames = func() bool { return true }
 		})
 		if tc.issuer != "" {
 			w.useMLDSA(tc.issuer, 1)

@@ -39,10 +39,12 @@ func refusal(err error) *Denial {
 func (s *Service) denied(c caller, asked string, d *Denial) {
 	s.recordRefusal(c, asked, d)
 	s.observeRefused(c, asked, d)
-	bound, level := s.denials, slog.LevelInfo
+	bound := s.denials
+	level := slog.LevelInfo
 	summary := &s.unlogged
 	if d.Code == codes.Internal || d.Code == codes.Unavailable {
-		bound, level = s.faults, slog.LevelError
+		bound = s.faults
+		level = slog.LevelError
 	} else if c.ID.IsZero() && d.Reason == ReasonMachineUnknown {
 		bound = s.unenrolled
 		summary = &s.unenrolledCounts

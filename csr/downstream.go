@@ -106,7 +106,8 @@ func (c DownstreamConfig) sign(ctx context.Context, call Call) (proto.Message, *
 	if d != nil {
 		return nil, d
 	}
-	td, sign := c.Domain, c.Sign
+	td := c.Domain
+	sign := c.Sign
 	if c.Present != nil {
 		td = c.Present()
 	}

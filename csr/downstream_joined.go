@@ -44,6 +44,7 @@ func byJoinedKey(ctx context.Context, joined JoinedServers, cred credentialsOf) 
 	if err != nil {
 		return caller{remote: cred.remote}, asDenial(err)
 	}
-	who.Method, who.AttestedAt = MethodJoined, time.Now()
+	who.Method = MethodJoined
+	who.AttestedAt = time.Now()
 	return caller{Caller: who, remote: cred.remote}, nil
 }

@@ -73,7 +73,8 @@ func issuersNewWorld(t *testing.T) *issuersWorld {
 	newIssuer := func(key crypto.Signer, cert *x509.Certificate) *ca.Issuer {
 		return must(ca.NewIssuer(ca.IssuerConfig{Domain: issuersTd, Key: key, Chain: []*x509.Certificate{cert}, Bundle: w.roots, LogID: ca.MinLogID + 1, Log: w.log}))
 	}
-	w.root, w.issuer = newIssuer(w.made.RootKey, w.made.Root), newIssuer(w.made.IssuerKey, w.made.Issuer)
+	w.root = newIssuer(w.made.RootKey, w.made.Root)
+	w.issuer = newIssuer(w.made.IssuerKey, w.made.Issuer)
 	jwks := filepath.Join(dir, "jwks.json")
 	data := must(json.Marshal(jose.JSONWebKeySet{Keys: []jose.JSONWebKey{{KeyID: "k", Key: tokenKey.Public(), Use: "sig"}}}))
 	if err := os.WriteFile(jwks, data, 0o600); err != nil {
@@ -221,7 +222,9 @@ func TestNobodyElseGetsAnIssuer(t *testing.T) {
 	profile := must(ca.NewProfile("workload", ca.ProfileConfig{}))
 	request := issuersNewCSR(must(ca.GenerateKey(ca.P256)))
 	svid := w.identity(east, profile)
-	good, bad := issuersToken(east), issuersToken(web) // the claims of one under the signature of the other
+	// the claims of one under the signature of the other
+	good := issuersToken(east)
+	bad := issuersToken(web)
 	forged := good[:strings.LastIndex(good, ".")] + bad[strings.LastIndex(bad, "."):]
 	intents := func() int { return strings.Count(string(must(os.ReadFile(w.logPath))), `"event":"intent"`) }
 	before := intents()

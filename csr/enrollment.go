@@ -30,7 +30,9 @@ type EnrollCall struct {
 // Verified names the machine that the call's credential is for. Later denials are audited with that name, and their
 // detail is sent to the caller.
 func (e *EnrollCall) Verified(name string, id trust.ID, credential string) {
-	e.caller.ID, e.caller.Node, e.caller.CredentialID = id, name, credential
+	e.caller.ID = id
+	e.caller.Node = name
+	e.caller.CredentialID = credential
 }
 
 // Requester describes the caller for the audit log.

@@ -138,7 +138,8 @@ func TestSignJWTRefusals(t *testing.T) {
 	w := newWorld(t, withPods, r.in)
 	keys := w.serveJWT()
 	r.set.Store(revocation.NewSet([]string{dbURI}, nil, true))
-	web, api := bearer(token(claims{uid: "uid-web"})), []string{"api"}
+	web := bearer(token(claims{uid: "uid-web"}))
+	api := []string{"api"}
 	type request = chanceryv1.SignJWTRequest
 	cases := []struct {
 		name    string

@@ -38,7 +38,8 @@ func (w *world) useMLDSA(kt ca.KeyType, n int) {
 
 func TestTheIssuerDecidesTheKeyTypeOfClientsThatOfferAChoice(t *testing.T) {
 	all := []string{"p256", "mldsa65", "mldsa87"}
-	w, denials := newWorld(t), 0
+	w := newWorld(t)
+	denials := 0
 	for _, tc := range []struct {
 		issuer, key  ca.KeyType
 		offered      []string
@@ -88,7 +89,8 @@ func TestAFullBatchOfTheLongestMLDSAChainsReachesTheAgent(t *testing.T) {
 	const n = 100
 	w := newWorld(t, func(_ *world, c *csr.Config) { c.Admission = admission.Config{} })
 	w.useMLDSA(ca.MLDSA87, 6)
-	id, key := must(trust.ParseID(webURI)), must(ca.GenerateKey(ca.MLDSA87))
+	id := must(trust.ParseID(webURI))
+	key := must(ca.GenerateKey(ca.MLDSA87))
 	c := client.New(client.Config{
 		Servers: []string{w.addr}, Domain: td, ID: id, KeyTypes: []string{"mldsa87"},
 		Roots: func() ([]*x509.Certificate, error) { return []*x509.Certificate{w.made.Root}, nil },

@@ -185,12 +185,14 @@ func onlyDNS(r *pkcs10.Request, name string) error {
 // linkerdError returns a denial with the status code that Linkerd's identity service uses for it. The reason is in the
 // status details.
 func linkerdError(c caller, d *Denial, hasIssuer bool) error {
-	as, message := *d, d.message(c)
+	as := *d
+	message := d.message(c)
 	switch {
 	case d.Reason == ReasonTokenMalformed:
 		as.Code = codes.InvalidArgument
 	case d.Code == codes.Unauthenticated:
-		as.Code, message = codes.FailedPrecondition, "authentication token could not be authenticated: "+d.Reason
+		as.Code = codes.FailedPrecondition
+		message = "authentication token could not be authenticated: " + d.Reason
 	case d.Code == codes.Unavailable && hasIssuer && c.ID.IsZero(): // the token could not be checked
 		as.Code = codes.Internal
 	case d.Code == codes.InvalidArgument || d.Code == codes.FailedPrecondition: // describes only the request

@@ -51,7 +51,8 @@ func NewLinkerdServer(s *Service, own func() *trust.Identity, c LinkerdConfig) (
 	}
 	s.ledger.WatchRoots(func(client evidence.Client) bool { return tokens.ShowsRoots(client.Pod) })
 	config := s.tlsConfig(own)
-	config.MinVersion, config.NextProtos = tls.VersionTLS13, []string{"h2"}
+	config.MinVersion = tls.VersionTLS13
+	config.NextProtos = []string{"h2"}
 	creds := observed{
 		optionalALPN{credentials.NewTLS(config), config}, s.ledger.Failed, "restart its pod with the current roots",
 	}
@@ -138,7 +139,8 @@ func (s *Service) verifyPeer(ctx context.Context, check peerCheck) (LinkerdPeer,
 	p := LinkerdPeer{ID: id}
 	p.Namespace, p.ServiceAccount, _ = id.Workload()
 	if att, err := ca.AttestationOf(certs[0]); err == nil && att != nil {
-		p.Cluster, p.PodHash = att.Cluster, att.PodHash
+		p.Cluster = att.Cluster
+		p.PodHash = att.PodHash
 	}
 	return p, nil
 }

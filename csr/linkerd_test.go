@@ -93,7 +93,8 @@ func certifyRequest(
 }
 
 func TestCertify(t *testing.T) {
-	w, key := newWorld(t), newKey()
+	w := newWorld(t)
+	key := newKey()
 	conn, _ := w.dialLinkerd(nil)
 	request := certifyRequest(claims{uid: "uid-web"}, webName, key,
 		func(r *x509.CertificateRequest) { r.Subject.Organization = []string{"system:masters"} })
@@ -127,7 +128,8 @@ func TestCertify(t *testing.T) {
 
 func TestCertifyRefusals(t *testing.T) {
 	var revoked revoking
-	w, key := newWorld(t, revoked.in), newKey()
+	w := newWorld(t, revoked.in)
+	key := newKey()
 	revoked.set.Store(revocation.NewSet([]string{dbURI}, nil, true))
 	conn, _ := w.dialLinkerd(nil)
 	client := identity.NewIdentityClient(conn)

@@ -51,8 +51,11 @@ func (s *Service) byMachine(ctx context.Context, cred credentialsOf) (caller, *D
 	if err != nil {
 		return caller{remote: cred.remote}, asDenial(err)
 	}
-	who.Method, who.Cluster, who.Node = MethodMachine, MachineCluster, who.Machine
-	who.CredentialID, who.AttestedAt = "UID="+who.MachineUID, time.Now()
+	who.Method = MethodMachine
+	who.Cluster = MachineCluster
+	who.Node = who.Machine
+	who.CredentialID = "UID=" + who.MachineUID
+	who.AttestedAt = time.Now()
 	c := caller{
 		Caller: who, remote: cred.remote,
 		attestation: ca.Attestation{Cluster: MachineCluster, Node: who.Machine, Time: who.AttestedAt},

@@ -23,7 +23,8 @@ const (
 
 // markOf returns the mark in a call's metadata, or nil.
 func markOf(ctx context.Context) *chanceryv1.DocumentMark {
-	v, m := metadata.ValueFromIncomingContext(ctx, markHeader), new(chanceryv1.DocumentMark)
+	v := metadata.ValueFromIncomingContext(ctx, markHeader)
+	m := new(chanceryv1.DocumentMark)
 	if len(v) != 1 || proto.Unmarshal([]byte(v[0]), m) != nil {
 		return nil
 	}
@@ -50,7 +51,8 @@ func (s *Service) takeFirstMark(g grpc.ServerStream) {
 	if _, d := s.authenticate(ctx); d != nil {
 		return
 	}
-	first, read := new(chanceryv1.SyncRequest), make(chan error, 1)
+	first := new(chanceryv1.SyncRequest)
+	read := make(chan error, 1)
 	go func() { read <- g.RecvMsg(first) }() // returns at the latest when the call does
 	select {
 	case err := <-read:

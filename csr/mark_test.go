@@ -46,7 +46,8 @@ func TestMarksReachACutOffReplica(t *testing.T) {
 		return append(more, "chancery-document-mark-bin", string(must(proto.Marshal(m))))
 	}
 	prefer := []string{"chancery-prefer-synced", "1"}
-	good, bad := token(claims{}), token(claims{audience: "other"})
+	good := token(claims{})
+	bad := token(claims{audience: "other"})
 	for name, c := range map[string]struct {
 		do     func(call, *chanceryv1.DocumentMark) error
 		call   call

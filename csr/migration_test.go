@@ -52,7 +52,9 @@ func newMoving(t *testing.T, changes ...func(*world, *csr.Config)) *moving {
 		t.Fatal("it does not drive")
 	}
 	m.world = newWorld(t, withPods, func(w *world, c *csr.Config) {
-		c.Issuer, c.Issuers, c.Present = nil, m.keeper.Issuers, m.keeper.Present
+		c.Issuer = nil
+		c.Issuers = m.keeper.Issuers
+		c.Present = m.keeper.Present
 		c.Aliases = []trust.Domain{must(trust.ParseDomain("legacy.example"))}
 		c.Agents = agents.New(agents.Config{Ledger: m.ledger})
 		c.Revocations = func() *revocation.Set { return m.revoked }
@@ -61,7 +63,8 @@ func newMoving(t *testing.T, changes ...func(*world, *csr.Config)) *moving {
 		}
 	})
 	m.change(func(_ *document.Document, s *document.DomainState) {
-		root, issuer := s.Authorities[0].ID, s.Authorities[1].ID
+		root := s.Authorities[0].ID
+		issuer := s.Authorities[1].ID
 		s.Rotation = &document.Rotation{
 			ID: "m", Kind: document.KindRoot, FromRoot: root, FromIssuer: issuer, Phase: document.PhasePrepare, Started: time.Now(), Since: time.Now(),
 			Migration: &document.Migration{From: "cluster.local", To: "new.example"},
@@ -160,7 +163,8 @@ func (m *moving) istioHas(c call, asked, want string) {
 	if got := m.read(chain).ID.String(); got != want {
 		m.t.Errorf("%q: got %s, want %s", asked, got, want)
 	}
-	roots, b := must(trust.ParseCertificates([]byte(all[len(all)-1]))), must(m.keeper.Document().Bundle(td))
+	roots := must(trust.ParseCertificates([]byte(all[len(all)-1])))
+	b := must(m.keeper.Document().Bundle(td))
 	if !slices.EqualFunc(roots, b.All(), (*x509.Certificate).Equal) {
 		m.t.Errorf("%q: the answer has %d roots, the authority %d", asked, len(roots), len(b.All()))
 	}
@@ -179,8 +183,10 @@ func in(d trust.Domain, uri string) string { return must(trust.ParseID(uri)).Wit
 // exactly that or is told what to ask for; by token and by certificate, over both APIs.
 func TestD17MigrationIssuesByThePlanOrExactly(t *testing.T) {
 	m := newMoving(t)
-	web, zt := bearer(token(claims{uid: "uid-web"})), bearer(ztunnel())
-	newWeb, newDB := in(newDomain, webURI), in(newDomain, dbURI)
+	web := bearer(token(claims{uid: "uid-web"}))
+	zt := bearer(ztunnel())
+	newWeb := in(newDomain, webURI)
+	newDB := in(newDomain, dbURI)
 
 	// All consumers must trust the new trust domain, but none is issued it yet.
 	m.istioHas(web, "", webURI)

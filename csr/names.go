@@ -57,7 +57,8 @@ func (t Terms) lifetime(asked time.Duration) time.Duration {
 // addNames gives an order the names of its registration or its pod. They are decided anew for each certificate, so a
 // renewal inherits nothing from the SVID that authenticates it.
 func (s *Service) addNames(c caller, o *order) *Denial {
-	dns, commonName := o.terms.DNSNames, o.terms.CommonName
+	dns := o.terms.DNSNames
+	commonName := o.terms.CommonName
 	switch {
 	case len(dns) > 0 || commonName != "":
 		if s.names == nil {
@@ -83,7 +84,9 @@ func (s *Service) addNames(c caller, o *order) *Denial {
 	if err := o.by.Issuer().CheckNames(dns, commonName); err != nil {
 		return &Denial{Code: codes.PermissionDenied, Reason: ReasonNameNotAllowed, Detail: err.Error()}
 	}
-	o.profile, o.request.DNSNames, o.request.CommonName = o.profile.WithNames(), dns, commonName
+	o.profile = o.profile.WithNames()
+	o.request.DNSNames = dns
+	o.request.CommonName = commonName
 	return nil
 }
 
@@ -123,7 +126,8 @@ type callerPods struct {
 }
 
 func (p *callerPods) PodNames() (*chanceryv1.PodNames, <-chan struct{}) {
-	changed, hashes := p.names.PodsChanged(), [][]byte{p.own}
+	changed := p.names.PodsChanged()
+	hashes := [][]byte{p.own}
 	if p.node != nil {
 		list, _ := p.node.Pods()
 		if list.GetError() != "" {

@@ -43,6 +43,7 @@ func (s *Service) podRegistration(ctx context.Context, call *IssuerCall, c calle
 		return grant{}, d
 	}
 	g, d := planned(call, id, own.att)
-	g.terms, g.account = terms, account
+	g.terms = terms
+	g.account = account
 	return g, d
 }

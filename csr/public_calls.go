@@ -21,7 +21,8 @@ const MaxPublicCalls = 64
 //
 // NewServer does not use it: its limits are also shared fairly among hosts.
 func LimitPublicCalls(open []string, ours ...string) tap.ServerInHandle {
-	slots, opened := make(chan struct{}, MaxPublicCalls), make(chan struct{}, MaxPublicCalls)
+	slots := make(chan struct{}, MaxPublicCalls)
+	opened := make(chan struct{}, MaxPublicCalls)
 	return func(ctx context.Context, info *tap.Info) (context.Context, error) {
 		if slices.Contains(open, info.FullMethodName) {
 			return takeSlot(ctx, opened, "%d calls of this method are in progress; try again later")

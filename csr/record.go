@@ -45,9 +45,13 @@ func (s *Service) recordIssued(ctx context.Context, c caller, g grant, a certReq
 		leaf.Generation = 0 // stays behind until it has called on a new connection
 	}
 	who := c.client(g.id.String(), g.exact)
-	who.API, who.CallerPod = a.api, c.pod()
+	who.API = a.api
+	who.CallerPod = c.pod()
 	if a.linkerd != nil {
-		who.FixedRoots, who.PodName, leaf.Generation = true, c.PodName, 0 // the response has no roots
+		// the response has no roots
+		who.FixedRoots = true
+		who.PodName = c.PodName
+		leaf.Generation = 0
 	}
 	if c.shown != nil {
 		who.Shown = hex.EncodeToString(c.shown.SerialNumber.Bytes())

@@ -28,7 +28,8 @@ var (
 )
 
 func withRegisteredHost(_ *world, c *csr.Config) {
-	c.Machines, c.Registrations = registeredHost{}, registeredHost{}
+	c.Machines = registeredHost{}
+	c.Registrations = registeredHost{}
 }
 
 func (registeredHost) Authenticate(context.Context, string) (csr.Caller, error) {
@@ -49,7 +50,8 @@ func (registeredHost) Of(machine, uid string) (*chanceryv1.MachineRegistrations,
 // issuedOrReason returns the SPIFFE ID that a request yields, or the reason of its refusal.
 func (w *world) issuedOrReason(c call, registration, id, pod string) string {
 	q := askNative(id)
-	q.Registration, q.PodUid = registration, pod
+	q.Registration = registration
+	q.PodUid = pod
 	resp, err := w.native(c, q)
 	if err != nil {
 		_, reason, _ := refusal(err)

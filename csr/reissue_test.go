@@ -16,10 +16,12 @@ import (
 // Agents that were asked to replace SVIDs with hours left come over connections that show no SVID, or an old one. Those that wait
 // for a slot let new pods go first, of either API, and those whose SVID is about to end.
 func TestD19ARenewalWithHoursLeftComesAfterANewPod(t *testing.T) {
-	begun, goOn := make(chan struct{}), make(chan struct{})
+	begun := make(chan struct{})
+	goOn := make(chan struct{})
 	w := newWorld(t, withPods, func(w *world, c *csr.Config) {
 		c.Clusters["Kubernetes"] = csr.ClusterConfig{Cluster: waitsOnNode{w.pods, begun, goOn}}
-		c.Admission.MaxInFlight, c.Admission.MaxWait = 1, time.Minute
+		c.Admission.MaxInFlight = 1
+		c.Admission.MaxWait = time.Minute
 	})
 	answered := make(chan error)
 	add := func(waiting int, do func() error) {

@@ -111,7 +111,8 @@ func dotted(octets []byte) string {
 // onlyURI parses the subject alternative names itself, because crypto/x509 silently skips some name types, and drops an
 // empty fragment and the scheme's case from URIs.
 func onlyURI(value []byte, id trust.ID, says func(name string) bool) error {
-	der, names := cryptobyte.String(value), cryptobyte.String(nil)
+	der := cryptobyte.String(value)
+	names := cryptobyte.String(nil)
 	if !der.ReadASN1(&names, cbasn1.SEQUENCE) || !der.Empty() {
 		return fmt.Errorf("cannot parse the CSR's subject alternative names")
 	}

@@ -75,11 +75,13 @@ func freshPod(uid string) *ca.Attestation {
 func TestD16RevokedCertificateRenewsNothing(t *testing.T) {
 	var r revoking
 	w := newWorld(t, withPods, r.in)
-	stolen, other := w.svid(webURI, freshPod("uid-web")), w.svid(webURI, freshPod("uid-web"))
+	stolen := w.svid(webURI, freshPod("uid-web"))
+	other := w.svid(webURI, freshPod("uid-web"))
 	r.set.Store(revocation.NewSet(nil, []string{serialOf(stolen)}, true))
 	w.expect(t, shows(stolen), "", csr.ReasonSVIDRevoked)
 	w.expect(t, shows(other), webURI, "")
-	good, bad := token(claims{uid: "uid-web"}), token(claims{uid: "uid-web", audience: "other"})
+	good := token(claims{uid: "uid-web"})
+	bad := token(claims{uid: "uid-web", audience: "other"})
 	w.expect(t, shows(stolen, "authorization", "Bearer "+good), webURI, "")
 	w.expect(t, shows(stolen, "authorization", "Bearer "+bad), "", csr.ReasonTokenAudience) // the token's reason says more; it is refused
 

@@ -260,11 +260,14 @@ func TestBoundOfStrangersMessages(t *testing.T) {
 
 // A call that is under way when the server is told to stop is finished, on a connection that was told to go.
 func TestCallsUnderWayAreFinished(t *testing.T) {
-	begun, goOn := make(chan struct{}), make(chan struct{})
+	begun := make(chan struct{})
+	goOn := make(chan struct{})
 	w := newWorld(t, withPods, func(w *world, c *csr.Config) {
 		c.Clusters["Kubernetes"] = csr.ClusterConfig{Cluster: waitsOnNode{w.pods, begun, goOn}}
 	})
-	conn, ctx, answered := w.dial(nil), w.context(bearer(ztunnel())), make(chan error, 1)
+	conn := w.dial(nil)
+	ctx := w.context(bearer(ztunnel()))
+	answered := make(chan error, 1)
 	go func() {
 		_, err := istio.NewIstioCertificateServiceClient(conn).CreateCertificate(ctx, ask(webURI))
 		answered <- err

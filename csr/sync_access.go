@@ -36,7 +36,8 @@ func (a *syncAccess) Check() error {
 // denial repeats the parts of the authentication that can change and need no lookup. A token stays valid when its
 // identity is revoked.
 func (a *syncAccess) denial() *Denial {
-	s, c := a.service, &a.caller
+	s := a.service
+	c := &a.caller
 	if c.Method == MethodMachine {
 		if err := s.machines.Enrolled(c.Machine, c.MachineUID); err != nil {
 			return asDenial(err)

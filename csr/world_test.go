@@ -167,7 +167,8 @@ func (w *world) newIssuer(log *audit.Log, generation uint64, roots ...*x509.Cert
 }
 
 func (w *world) serverIdentity() *trust.Identity {
-	key, i := newKey(), w.issuer.Load()
+	key := newKey()
+	i := w.issuer.Load()
 	cert := w.certify(ca.ServerProfile(), ca.Request{ID: trust.SystemID(td, "server"), PublicKey: key.Public(), DNSNames: []string{"localhost"}})
 	return must(trust.NewIdentity(trust.SystemID(td, "server"), append([]*x509.Certificate{cert}, i.Chain()...), key, i.Bundle(), time.Now()))
 }

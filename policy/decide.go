@@ -38,7 +38,8 @@ func (e *Effective) Decide(q Query) Decision {
 		return Decision{Outcome: Denied, Rule: -1, Why: whyGateway}
 	}
 	f.Early()
-	custom, unasked := v.custom.First(&f), v.unasked.First(&f)
+	custom := v.custom.First(&f)
+	unasked := v.unasked.First(&f)
 	f.Late()
 	if unasked != nil {
 		p := v.policies[unasked.Policy]

@@ -16,7 +16,9 @@ func BenchmarkDecide(b *testing.B) {
 	}
 	e := effective(b, set(policies...))
 	q := request(b)
-	q.Request.Host, q.Peer.ServerName = "api.example.com", "api.example.com" // another case is changed first
+	// another case is changed first
+	q.Request.Host = "api.example.com"
+	q.Peer.ServerName = "api.example.com"
 	q.Peer.ID = id(b, "spiffe://cluster.local/ns/n500/sa/web")
 	b.ReportAllocs()
 	for b.Loop() {

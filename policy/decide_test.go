@@ -37,7 +37,8 @@ func broken(name string) *policy.Authorization {
 // TestOrder: mTLS, CUSTOM, tokens, DENY, ALLOW; of several that match the first by name and rule.
 func TestOrder(t *testing.T) {
 	grpc := map[string]policy.Provider{"a": {Type: "grpc", Service: "x", Port: 9000}, "b": {Type: "grpc", Service: "y", Port: 9000}, "bad": {Type: "grpc", Invalid: "it has no port"}}
-	get, post := to(on(policy.FieldMethod, "GET")), to(on(policy.FieldMethod, "POST"))
+	get := to(on(policy.FieldMethod, "GET"))
+	post := to(on(policy.FieldMethod, "POST"))
 	for _, c := range []struct {
 		name     string
 		policies []*policy.Authorization
@@ -86,16 +87,21 @@ func TestOrder(t *testing.T) {
 		}, policy.Denied, "mtls", -1},
 		{"STRICT, mTLS", nil, func(s *policy.Set, _ *policy.Query) { s.Peer.Mode = policy.Strict }, policy.Allowed, "", -1},
 		{"STRICT on the port", nil, func(s *policy.Set, q *policy.Query) {
-			s.Peer.Ports, s.Peer.PortsFrom = map[uint16]policy.Mode{8080: policy.Strict}, &policy.Ref{Name: "ports"}
+			s.Peer.Ports = map[uint16]policy.Mode{8080: policy.Strict}
+			s.Peer.PortsFrom = &policy.Ref{Name: "ports"}
 			q.Peer = policy.Peer{}
 		}, policy.Denied, "ports", -1},
 		{"DISABLE, mTLS", nil, func(s *policy.Set, _ *policy.Query) {
 			s.Peer = policy.PeerModes{Mode: policy.Disable, From: &policy.Ref{Name: "off"}}
 		}, policy.Denied, "off", -1},
 		{"path of a 400", nil, func(_ *policy.Set, q *policy.Query) { q.Request.Path = "/a%00" }, policy.Denied, "", -1},
-		{"path of a 400, not normalised", nil, func(s *policy.Set, q *policy.Query) { q.Request.Path, s.Mesh.Paths = "/a%00", policy.PathNone }, policy.Allowed, "", -1},
+		{"path of a 400, not normalised", nil, func(s *policy.Set, q *policy.Query) {
+			q.Request.Path = "/a%00"
+			s.Mesh.Paths = policy.PathNone
+		}, policy.Allowed, "", -1},
 	} {
-		s, q := set(c.policies...), request(t)
+		s := set(c.policies...)
+		q := request(t)
 		s.Mesh.Providers = grpc
 		if c.change != nil {
 			c.change(s, &q)
@@ -134,7 +140,9 @@ func TestD26_BrokenDenies(t *testing.T) {
 		for _, compat := range []string{"", policy.CompatIstio} {
 			for _, action := range []policy.Action{policy.Allow, policy.Deny, policy.Audit, policy.Custom} {
 				b := broken("b")
-				b.Action, b.DryRun, b.Provider = action, true, "none"
+				b.Action = action
+				b.DryRun = true
+				b.Provider = "none"
 				s := set(b, authz(policy.Allow, "p", everything))
 				s.Mesh.Compat = compat
 				q := request(t)
@@ -155,7 +163,8 @@ func TestD26_BrokenDenies(t *testing.T) {
 // TestD27_Capabilities: an ALLOW rule that needs what an enforcer cannot see never matches; of others the field alone is left out, so that they match more.
 func TestD27_Capabilities(t *testing.T) {
 	header := policy.Match{Field: policy.FieldHeader, Key: []string{"x"}, Values: values("y"), At: "spec.rules[0].when[0].values"}
-	method, sni := on(policy.FieldMethod, "DELETE"), on(policy.FieldSNI, "none")
+	method := on(policy.FieldMethod, "DELETE")
+	sni := on(policy.FieldSNI, "none")
 	for _, c := range []struct {
 		name       string
 		capability policy.Capability
@@ -187,8 +196,11 @@ func TestD27_Capabilities(t *testing.T) {
 		{"compat: everything is everything", policy.Ztunnel, "istio", authz(policy.Deny, "p", everything), policy.Denied, ""},
 		{"compat is for ztunnel", policy.TCP, "istio", authz(policy.Deny, "p", to(method)), policy.Denied, "the field is ignored"},
 	} {
-		s, q := set(c.policy), request(t)
-		s.Mesh.Compat, s.Mesh.Providers, q.Capability = c.compat, map[string]policy.Provider{"a": {Type: "agent"}}, c.capability
+		s := set(c.policy)
+		q := request(t)
+		s.Mesh.Compat = c.compat
+		s.Mesh.Providers = map[string]policy.Provider{"a": {Type: "agent"}}
+		q.Capability = c.capability
 		e := effective(t, s)
 		if d := e.Decide(q); d.Outcome != c.want {
 			t.Errorf("%s: %+v; want %s", c.name, d, c.want)
@@ -206,7 +218,8 @@ func TestD27_Capabilities(t *testing.T) {
 
 // TestHTTPProviderOnTCP: a provider that speaks HTTP cannot be asked about connections, so that what is to be asked is denied there.
 func TestHTTPProviderOnTCP(t *testing.T) {
-	s, q := set(custom("c", "web", from(on(policy.FieldNamespace, "shop")))), request(t)
+	s := set(custom("c", "web", from(on(policy.FieldNamespace, "shop"))))
+	q := request(t)
 	s.Mesh.Providers = map[string]policy.Provider{"web": {Type: "http", Service: "x", Port: 80}}
 	e := effective(t, s)
 	if d := e.Decide(q); d.Outcome != policy.NeedsExternal {
@@ -232,8 +245,11 @@ func TestStrangersInZtunnel(t *testing.T) {
 		{policy.Ztunnel, "*", "spiffe://cluster.local.evil/ns/a/sa/b", true},
 		{policy.TCP, "*.evil", "spiffe://cluster.local.evil/ns/a/sa/b", true},
 	} {
-		s, q := set(authz(policy.Deny, "p", from(on(policy.FieldTrustDomain, c.pattern)))), request(t)
-		s.Mesh.Foreign, q.Capability, q.Peer.ID = []string{"foreign.evil"}, c.capability, id(t, c.id)
+		s := set(authz(policy.Deny, "p", from(on(policy.FieldTrustDomain, c.pattern))))
+		q := request(t)
+		s.Mesh.Foreign = []string{"foreign.evil"}
+		q.Capability = c.capability
+		q.Peer.ID = id(t, c.id)
 		if d := effective(t, s).Decide(q); (d.Outcome == policy.Denied) != c.fits {
 			t.Errorf("%+v: %s", c, d.Outcome)
 		}
@@ -242,7 +258,8 @@ func TestStrangersInZtunnel(t *testing.T) {
 
 // TestRuleNumbers: a rule keeps its number where others are left out.
 func TestRuleNumbers(t *testing.T) {
-	s, q := set(authz(policy.Allow, "p", to(on(policy.FieldMethod, "GET")), from(on(policy.FieldNamespace, "shop")))), request(t)
+	s := set(authz(policy.Allow, "p", to(on(policy.FieldMethod, "GET")), from(on(policy.FieldNamespace, "shop"))))
+	q := request(t)
 	q.Capability = policy.TCP
 	if d := effective(t, s).Decide(q); d.Rule != 1 {
 		t.Errorf("%+v; want rule 1", d)
@@ -269,9 +286,11 @@ func TestAliases(t *testing.T) {
 		{on(policy.FieldTrustDomain, "old*"), "spiffe://new-td/ns/shop/sa/web", false},
 	} {
 		for _, capability := range []policy.Capability{policy.HTTP, policy.TCP, policy.Ztunnel} {
-			s, q := set(authz(policy.Allow, "p", from(c.match))), request(t)
+			s := set(authz(policy.Allow, "p", from(c.match)))
+			q := request(t)
 			s.Mesh.TrustDomains = []string{"new-td", "old-td"}
-			q.Capability, q.Peer.ID = capability, id(t, c.id)
+			q.Capability = capability
+			q.Peer.ID = id(t, c.id)
 			if d := effective(t, s).Decide(q); (d.Outcome == policy.Allowed) != c.fits {
 				t.Errorf("%s: %+v and %s: %s", capability, c.match.Values, c.id, d.Outcome)
 			}
@@ -284,7 +303,8 @@ func TestAliases(t *testing.T) {
 		}
 	}
 	s := set()
-	s.Mesh.TrustDomains, s.Mesh.Foreign = []string{"a", "b"}, []string{"b"}
+	s.Mesh.TrustDomains = []string{"a", "b"}
+	s.Mesh.Foreign = []string{"b"}
 	if _, err := policy.NewEffective(s); err == nil || !strings.Contains(err.Error(), "federated") {
 		t.Errorf("an alias that is federated, too: %v (D24)", err)
 	}
@@ -366,7 +386,8 @@ func TestIndexDecidesAsALinearSearch(t *testing.T) {
 			if i := rng.IntN(len(ids) + 1); i < len(ids) {
 				q.Peer.ID = id(t, ids[i])
 			}
-			d, x := e.Decide(q), e.Explain(q)
+			d := e.Decide(q)
+			x := e.Explain(q)
 			outcomes[d.Outcome]++
 			want := linear(x)
 			if d.Outcome != want.Outcome || d.Rule != want.Rule || (d.Policy == nil) != (want.Policy == nil) || d.Policy != nil && *d.Policy != *want.Policy {
@@ -409,7 +430,9 @@ func TestDecideAllocatesNothing(t *testing.T) {
 	policies = append(policies, authz(policy.Deny, "z", from(policy.Match{Field: policy.FieldNamespace, Not: values("shop")})))
 	e := effective(t, set(policies...))
 	q := request(t)
-	q.Request.Host, q.Peer.ServerName = "api.example.com", "api.example.com" // another case is changed first
+	// another case is changed first
+	q.Request.Host = "api.example.com"
+	q.Peer.ServerName = "api.example.com"
 	for _, peer := range []string{"spiffe://cluster.local/ns/n50/sa/web", "spiffe://cluster.local/ns/shop/sa/web"} {
 		q.Peer.ID = id(t, peer)
 		if n := testing.AllocsPerRun(100, func() { e.Decide(q) }); n != 0 {

@@ -46,7 +46,8 @@ func NewEffective(s *Set) (*Effective, error) {
 		return nil, err
 	}
 	e := &Effective{set: s, aliases: aliases, expanded: make([]*Authorization, len(s.Authorizations))}
-	e.edge, e.services.limited = gateway.Of(s.Workload.Labels, s.Workload.IsIngress()), s.Services()
+	e.edge = gateway.Of(s.Workload.Labels, s.Workload.IsIngress())
+	e.services.limited = s.Services()
 	e.ports = make([]portView, len(s.Ports))
 	for i := range s.Ports {
 		e.ports[i].PortPolicy = &s.Ports[i]
@@ -151,7 +152,8 @@ func (e *Effective) expand(a *Authorization, left *int) (*Authorization, error) 
 				if &out[0] == &c[0] {
 					out = slices.Clone(c)
 				}
-				out[i], changed = x, true
+				out[i] = x
+				changed = true
 			}
 		}
 		return out
@@ -192,7 +194,8 @@ func expandMatch(m Match, aliases trust.Aliases, left *int) (Match, bool) {
 	}
 	values, a := expandValues(m.Values, of, left)
 	not, b := expandValues(m.Not, of, left)
-	m.Values, m.Not = values, not
+	m.Values = values
+	m.Not = not
 	return m, a || b
 }
 

@@ -82,7 +82,8 @@ func (t *Trace) try(v *ready, f *Facts) {
 			if p.Action != action {
 				continue
 			}
-			if f.Late(); p.Authorization.Action == Custom {
+			f.Late()
+			if p.Authorization.Action == Custom {
 				f.Early()
 			}
 			base := Tried{Policy: p.Ref, Action: action, DryRun: p.DryRun, Rule: -1}

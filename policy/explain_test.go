@@ -72,16 +72,22 @@ func TestExplainWords(t *testing.T) {
 		{[]*policy.Authorization{custom("c", "ext", everything)}, func(_ *policy.Set, q *policy.Query) { q.External = policy.ExternalDenies }, "denied: rule 0 of AuthorizationPolicy shop/c matches, and provider ext denies it"},
 		{[]*policy.Authorization{custom("c", "none", everything)}, nil, `denied: provider "none" is not there; extensionProviders of the mesh config should have it: what AuthorizationPolicy shop/c matches is denied`},
 		{nil, func(s *policy.Set, q *policy.Query) {
-			s.Peer.Mode, s.Peer.From, q.Peer = policy.Strict, &mtls, policy.Peer{}
+			s.Peer.Mode = policy.Strict
+			s.Peer.From = &mtls
+			q.Peer = policy.Peer{}
 		}, "denied: the connection is plaintext, and PeerAuthentication shop/mtls requires mTLS on port 8080 (STRICT)"},
-		{nil, func(s *policy.Set, _ *policy.Query) { s.Peer.Mode, s.Peer.From = policy.Disable, &mtls }, "denied: the connection is mTLS, and PeerAuthentication shop/mtls requires plaintext on port 8080 (DISABLE)"},
+		{nil, func(s *policy.Set, _ *policy.Query) {
+			s.Peer.Mode = policy.Disable
+			s.Peer.From = &mtls
+		}, "denied: the connection is mTLS, and PeerAuthentication shop/mtls requires plaintext on port 8080 (DISABLE)"},
 		{nil, func(_ *policy.Set, q *policy.Query) { q.Request.Path = "/%00" }, "denied: the path cannot be normalised: proxies answer 400"},
 		{nil, func(s *policy.Set, q *policy.Query) {
 			s.Requests = []*policy.RequestAuthentication{{Ref: policy.Ref{Kind: "RequestAuthentication", Namespace: "shop", Name: "jwt"}}}
 			q.Request.BadToken = "it expired"
 		}, "denied: RequestAuthentication shop/jwt rejects the request's token: it expired"},
 	} {
-		s, q := set(c.policies...), request(t)
+		s := set(c.policies...)
+		q := request(t)
 		s.Mesh.Providers = map[string]policy.Provider{"ext": {Type: "agent"}}
 		if c.change != nil {
 			c.change(s, &q)

@@ -154,7 +154,8 @@ func TestFields(t *testing.T) {
 					if among { // others never match, but are filed by the same field
 						for i := range 20 {
 							other := m
-							other.Values, other.Not = []policy.Value{v}, nil
+							other.Values = []policy.Value{v}
+							other.Not = nil
 							if v.Type == policy.Exact {
 								other.Values = slices.Concat([]policy.Value{v}, many[:i])
 							}

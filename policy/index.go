@@ -81,7 +81,8 @@ func (l *RuleLayer) Build() {
 				most = max(most, counts[k])
 			}
 			if len(keys) > 0 && (best == nil || most < least) {
-				best, least = keys, most
+				best = keys
+				least = most
 			}
 		}
 		l.by.file(best, int32(i))
@@ -92,10 +93,12 @@ func (l *RuleLayer) Build() {
 // seal records the prefix lengths to look up, once all rules are indexed.
 func (x *index) seal() {
 	for _, t := range append(slices.Collect(maps.Values(x.headers)), &x.principals, &x.namespaces, &x.paths, &x.hosts, &x.names) {
-		t.prefixes, t.suffixes = lengths(t.prefix), lengths(t.suffix)
+		t.prefixes = lengths(t.prefix)
+		t.suffixes = lengths(t.suffix)
 	}
 	for _, c := range x.claims {
-		c.prefixes, c.suffixes = lengths(c.prefix), lengths(c.suffix)
+		c.prefixes = lengths(c.prefix)
+		c.suffixes = lengths(c.suffix)
 	}
 	for _, n := range []*networks{&x.sources, &x.remotes, &x.destinations} {
 		for p := range n.by {
@@ -187,20 +190,26 @@ func keyOf(m *Match, v Value, tail bool) key {
 			k.kind = Present // a name contains the separator
 		}
 	case FieldAudience:
-		k.field, k.name = FieldClaim, "aud"
+		k.field = FieldClaim
+		k.name = "aud"
 	case FieldPresenter:
-		k.field, k.name = FieldClaim, "azp"
+		k.field = FieldClaim
+		k.name = "azp"
 	case FieldRequestPrincipal:
 		part, subject := v.RequestPrincipal()
 		k.name = "iss"
 		if tail {
-			part, k.name = subject, "sub"
+			part = subject
+			k.name = "sub"
 		}
-		k.field, k.kind, k.text = FieldClaim, part.Type, part.Text
+		k.field = FieldClaim
+		k.kind = part.Type
+		k.text = part.Text
 	}
 	switch {
 	case v.Type == Template && tail:
-		k.kind, k.text = Suffix, v.Text[strings.LastIndexByte(v.Text, '}')+1:]
+		k.kind = Suffix
+		k.text = v.Text[strings.LastIndexByte(v.Text, '}')+1:]
 	case v.Type == Template:
 		k.kind = Prefix
 		k.text, _, _ = strings.Cut(v.Text, "{")
@@ -290,7 +299,8 @@ func lengths(m map[string][]int32) []int {
 // First returns the first rule that matches; nil if none does.
 func (l *RuleLayer) First(f *Facts) *CompiledRules {
 	s := search{rules: l.rules, best: len(l.rules)}
-	if s.run(l.by, f); s.best < len(l.rules) {
+	s.run(l.by, f)
+	if s.best < len(l.rules) {
 		return &l.rules[s.best]
 	}
 	return nil

@@ -26,7 +26,8 @@ func (s *Set) Legacy() (*Set, string) {
 		loss += "; "
 	}
 	loss += services
-	out.Ports, out.Authorizations = nil, slices.Concat(s.Authorizations, denials)
+	out.Ports = nil
+	out.Authorizations = slices.Concat(s.Authorizations, denials)
 	return &out, loss
 }
 

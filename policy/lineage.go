@@ -51,7 +51,8 @@ func (m *Mesh) Follow(a *Authorization) *Authorization {
 // Gains reports the lists of a policy that match more identities of a trust domain with these settings than with
 // earlier ones, which have fewer local domains or a shorter lineage.
 func (m *Mesh) Gains(before *Mesh, a *Authorization, domain string) (all []Problem) {
-	was, is := before.localNames(), m.localNames()
+	was := before.localNames()
+	is := m.localNames()
 	for _, r := range a.Rules {
 		for _, x := range append(slices.Concat(r.From...), r.When...) {
 			if !x.namesIdentity() {
@@ -182,7 +183,8 @@ func (n localNames) follow(m Match) (_ Clause, differs bool) {
 	if !m.namesIdentity() {
 		return nil, false
 	}
-	values, not := n.missing(&m, m.Values), n.missing(&m, m.Not)
+	values := n.missing(&m, m.Values)
+	not := n.missing(&m, m.Not)
 	if len(values)+len(not) == 0 {
 		return nil, false
 	}

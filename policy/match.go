@@ -46,13 +46,15 @@ type RuleScope struct {
 func (f *Facts) Read(q *Query, w RuleScope) bool {
 	f.query = *q
 	f.serverName = lower(q.Peer.ServerName)
-	f.source, f.remote = q.Peer.Source.Unmap(), q.Peer.Remote.Unmap()
+	f.source = q.Peer.Source.Unmap()
+	f.remote = q.Peer.Remote.Unmap()
 	if !f.remote.IsValid() {
 		f.remote = f.source
 	}
 	f.workload = q.Capability == Ztunnel
 	if !w.NoIdentity {
-		f.dns, f.tls = q.Peer.DNS, q.Peer.encrypted()
+		f.dns = q.Peer.DNS
+		f.tls = q.Peer.encrypted()
 	}
 	if id := q.Peer.ID; !id.IsZero() && !w.NoIdentity {
 		f.principal = id.String()[len(scheme):]

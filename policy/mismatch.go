@@ -40,7 +40,8 @@ func (r *CompiledRules) Fails(f *Facts) ([]string, string) {
 
 // mismatch describes why a condition does not match.
 func (c *condition) mismatch(f *Facts) string {
-	has, m := f.has(c.match), c.match
+	has := f.has(c.match)
+	m := c.match
 	name := string(m.Field)
 	if len(m.Key) > 0 {
 		name += "[" + strings.Join(m.Key, "][") + "]"

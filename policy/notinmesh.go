@@ -7,7 +7,8 @@ const kindNotInMesh = "NotInMesh"
 // everything, and reveal nothing about the namespace.
 func NotInMesh(namespace, account, why string) *Set {
 	denial := OverLimit(namespace, why)
-	denial.Ref.Kind, denial.Ref.Name = kindNotInMesh, account
+	denial.Ref.Kind = kindNotInMesh
+	denial.Ref.Name = account
 	set := &Set{Generation: 1, Workload: Workload{Namespace: namespace, ServiceAccount: account}}
 	return set.Denying(denial)
 }

@@ -237,7 +237,8 @@ func unhex(s string) (byte, bool) {
 	if len(s) < 3 || s[0] != '%' {
 		return 0, false
 	}
-	hi, lo := hexDigit(s[1]), hexDigit(s[2])
+	hi := hexDigit(s[1])
+	lo := hexDigit(s[2])
 	return hi<<4 | lo, hi < 16 && lo < 16
 }
 
@@ -269,7 +270,8 @@ func FitsTemplate(template, path string) bool {
 			if path == "" || path[0] != head[0] {
 				return false
 			}
-			head, path = head[1:], path[1:]
+			head = head[1:]
+			path = path[1:]
 			continue
 		}
 		head = head[len(oneSegment):]

@@ -67,7 +67,8 @@ func TestEnvoyNormalizesTheSame(t *testing.T) {
 		t.Fatal(err)
 	}
 	p := process.Start(t, process.Config{Name: "envoy", Path: envoy, Args: []string{"-c", file, "--use-dynamic-base-id", "--concurrency", "1", "--log-level", "warning", "--admin-address-path", admin}})
-	compared, refused := 0, 0
+	compared := 0
+	refused := 0
 	for how, address := range addresses {
 		p.WaitFor(t, 20*time.Second, "listener "+string(how), func() error {
 			c, err := net.Dial("tcp", address)

@@ -41,9 +41,11 @@ func TestTemplates(t *testing.T) {
 	const class = "a-zA-Z0-9-._~%!$&'()*+,;:@="
 	rng := rand.New(rand.NewPCG(3, 4))
 	pick := func(from ...string) string { return from[rng.IntN(len(from))] }
-	fits, misses := 0, 0
+	fits := 0
+	misses := 0
 	for range 20_000 {
-		template, expression := "", ""
+		template := ""
+		expression := ""
 		segments := 1 + rng.IntN(3)
 		several := false
 		for i := range segments {

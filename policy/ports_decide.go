@@ -44,7 +44,8 @@ func (s Scope) Labels() []Label {
 		out = append(out, Label{prefix + "_group", r.Group}, Label{prefix + "_kind", kind},
 			Label{prefix + "_name", r.Name})
 	}
-	if add("srv", s.Server); s.Port != 0 {
+	add("srv", s.Server)
+	if s.Port != 0 {
 		out = append(out, Label{"srv_port", strconv.Itoa(int(s.Port))})
 	}
 	add("route", s.Route)
@@ -73,7 +74,9 @@ type portView struct {
 
 func (v *portView) prepare(m *Mesh) *portView {
 	v.once.Do(func() {
-		v.linkerd, v.patterns, v.principals = selectors(v.Routes), patterns{}, map[*Grant]*valueSet{}
+		v.linkerd = selectors(v.Routes)
+		v.patterns = patterns{}
+		v.principals = map[*Grant]*valueSet{}
 		for i := range v.linkerd {
 			v.patterns.add(&v.linkerd[i])
 			v.envoy = append(v.envoy, v.linkerd[i].forEnvoy())
@@ -95,9 +98,11 @@ func (v *portView) prepare(m *Mesh) *portView {
 func (v *portView) index(m *Mesh) {
 	v.named = map[string][]int{}
 	for i, g := range v.Grants {
-		keys, exact := slices.Clone(g.Names), g.Clients == ClientsListed
+		keys := slices.Clone(g.Names)
+		exact := g.Clients == ClientsListed
 		for _, p := range g.Principals(m) {
-			keys, exact = append(keys, scheme+p.Text), exact && p.Type == Exact
+			keys = append(keys, scheme+p.Text)
+			exact = exact && p.Type == Exact
 		}
 		if !exact || slices.ContainsFunc(g.Names, func(name string) bool { return name[0] == '*' }) {
 			v.scanned = append(v.scanned, i)
@@ -187,18 +192,24 @@ func (v *portView) decide(f *Facts) Decision {
 	if f.query.Request != nil && len(v.Routes) > 0 {
 		s := v.route(f)
 		if s == nil {
-			d.Why, d.Scope.NoRoute = whyNoRoute, true
+			d.Why = whyNoRoute
+			d.Scope.NoRoute = true
 			return d
 		}
 		route := v.Routes[s.Route]
-		own, d.Scope.Route = route.Grants, &route.Ref
+		own = route.Grants
+		d.Scope.Route = &route.Ref
 		if s.Unsupported != "" {
-			d.Policy, d.Why = &route.Ref, s.Unsupported
+			d.Policy = &route.Ref
+			d.Why = s.Unsupported
 			return d
 		}
 	}
 	if g := v.first(own, f); g != nil {
-		d.Outcome, d.Policy, d.Why, d.Scope.Grant = Allowed, &g.Ref, whyGrant, &g.Ref
+		d.Outcome = Allowed
+		d.Policy = &g.Ref
+		d.Why = whyGrant
+		d.Scope.Grant = &g.Ref
 	}
 	return d
 }
@@ -284,14 +295,17 @@ func (t *Trace) tryGrants(v *portView, f *Facts) {
 		x := Tried{Policy: g.Ref, Action: Allow, Rule: -1, Decided: t.Decision.Policy == &g.Ref}
 		switch {
 		case !g.Covers(f.source) && !f.source.IsValid():
-			x.Fields, x.Why = []string{string(FieldSourceIP)},
-				"it admits only some networks, and the address is unknown"
+			x.Fields = []string{string(FieldSourceIP)}
+			x.Why = "it admits only some networks, and the address is unknown"
 		case !g.Covers(f.source):
-			x.Fields, x.Why = []string{string(FieldSourceIP)}, fmt.Sprintf("%s is not in its networks", f.source)
+			x.Fields = []string{string(FieldSourceIP)}
+			x.Why = fmt.Sprintf("%s is not in its networks", f.source)
 		case !v.authenticates(g, f):
-			x.Fields, x.Why = []string{string(FieldPrincipal)}, "it requires "+g.requirement()
+			x.Fields = []string{string(FieldPrincipal)}
+			x.Why = "it requires " + g.requirement()
 		default:
-			x.Matched, x.Why = true, "matches"
+			x.Matched = true
+			x.Why = "matches"
 		}
 		t.Tried = append(t.Tried, x)
 	}

@@ -108,7 +108,9 @@ func selectors(routes []*Route) []Selector {
 		for _, rule := range r.Rules {
 			for _, s := range rule.selectors() {
 				for _, host := range hosts {
-					s.Route, s.Host, s.rank[0] = i, host, len(host)
+					s.Route = i
+					s.Host = host
+					s.rank[0] = len(host)
 					if host != "" && host[0] != '*' {
 						s.rank[0] = math.MaxInt
 					}
@@ -255,7 +257,9 @@ func (s *Selector) matches(f *Facts, p patterns) bool {
 		for pair := range strings.SplitSeq(query, "&") {
 			name, value, complete := strings.Cut(pair, "=")
 			if f.query.Capability == Linkerd {
-				name, value, complete = decodeQuery(name), decodeQuery(value), true
+				name = decodeQuery(name)
+				value = decodeQuery(value)
+				complete = true
 			}
 			if !found && complete && name == q.Name {
 				found = p.fits(q.Value, value)

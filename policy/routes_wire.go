@@ -39,7 +39,8 @@ func (r *RouteRule) UnmarshalJSON(data []byte) error {
 	for i := range r.Matches {
 		m := &r.Matches[i]
 		if at := slices.Index(m.Query, linkerdOnly); at >= 0 {
-			r.LinkerdOnly, m.Query = true, slices.Delete(m.Query, at, at+1)
+			r.LinkerdOnly = true
+			m.Query = slices.Delete(m.Query, at, at+1)
 		}
 	}
 	return nil

@@ -192,9 +192,11 @@ func (v Value) Pattern() string {
 // RequestPrincipal splits a FieldRequestPrincipal value into issuer and subject, which enforcers match separately.
 func (v Value) RequestPrincipal() (issuer, subject Value) {
 	slash := strings.LastIndexByte(v.Text, '/')
-	before, after := v.Text, ""
+	before := v.Text
+	after := ""
 	if slash >= 0 {
-		before, after = v.Text[:slash], v.Text[slash+1:]
+		before = v.Text[:slash]
+		after = v.Text[slash+1:]
 	}
 	exact := func(s string) Value { return Value{Type: Exact, Text: s} }
 	wild := func(kind, s string) Value {

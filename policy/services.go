@@ -127,7 +127,8 @@ func (s *Set) ForService(service string) *Set {
 		return s
 	}
 	out := *s
-	out.Authorizations, out.Requests = nil, nil
+	out.Authorizations = nil
+	out.Requests = nil
 	for _, a := range s.Authorizations {
 		switch only := s.limitedTo(a.Ref, &a.Target); {
 		case only == nil:
@@ -160,7 +161,8 @@ func (s *Set) ForService(service string) *Set {
 func (s *Set) closed() *Set {
 	out := *s
 	ref := Ref{Kind: kindUnknownService, Namespace: s.Workload.Namespace, Name: "deny"}
-	out.Authorizations, out.Requests = []*Authorization{{Ref: ref, Action: Deny, Rules: []Rule{{}}}}, nil
+	out.Authorizations = []*Authorization{{Ref: ref, Action: Deny, Rules: []Rule{{}}}}
+	out.Requests = nil
 	return &out
 }
 

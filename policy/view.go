@@ -48,7 +48,8 @@ func enforced(a *Authorization, c Capability, compat string) (*Enforced, []Probl
 		denies := *a
 		denies.DryRun = false // an invalid policy denies even if it is marked as a dry run
 		e.Authorization = &denies
-		e.Action, e.Rules = Deny, []EnforcedRule{{}}
+		e.Action = Deny
+		e.Rules = []EnforcedRule{{}}
 		e.Instead = a.Ref.String() + " is invalid, with no earlier valid version: all traffic to its target is denied. " + a.Broken
 		return e, nil
 	}
@@ -63,9 +64,12 @@ func enforced(a *Authorization, c Capability, compat string) (*Enforced, []Probl
 	}
 	if c == Ztunnel && (a.Action == Custom || a.Action == Audit) {
 		p := Problem{Field: "spec.action", Message: "ztunnel cannot call a provider: connections that match the policy are denied there"}
-		e.Action, e.Instead = Deny, a.Ref.String()+" asks a provider, which ztunnel cannot"
+		e.Action = Deny
+		e.Instead = a.Ref.String() + " asks a provider, which ztunnel cannot"
 		if a.Action == Audit {
-			e.Action, e.Instead, e.Rules = Audit, "", nil
+			e.Action = Audit
+			e.Instead = ""
+			e.Rules = nil
 			p.Message = "ztunnel does not support AUDIT: the policy has no effect there"
 		}
 		d.problems = append([]Problem{p}, d.problems...)
@@ -244,7 +248,8 @@ func newView(e *Effective, c Capability) *view {
 	for _, a := range policies {
 		p, problems := enforced(a, c, e.set.Mesh.Compat)
 		if why := bad[a.Provider]; a.Action == Custom && p.Action == Custom && why != "" {
-			p.Action, p.Instead = Deny, why+": what "+a.Ref.String()+" matches is denied"
+			p.Action = Deny
+			p.Instead = why + ": what " + a.Ref.String() + " matches is denied"
 			problems = append(problems, Problem{Field: "spec.provider.name", Message: why +
 				": requests that match the policy are denied"})
 		}

@@ -48,7 +48,9 @@ func TestEncodeSet(t *testing.T) {
 		t.Errorf("went out as\n%+v\ncame back as\n%+v", s, back)
 	}
 	q := request(t)
-	if x, y := effective(t, s).Decide(q), effective(t, back).Decide(q); x.Outcome != y.Outcome || x.Rule != y.Rule || x.Why != y.Why {
+	x := effective(t, s).Decide(q)
+	y := effective(t, back).Decide(q)
+	if x.Outcome != y.Outcome || x.Rule != y.Rule || x.Why != y.Why {
 		t.Errorf("decides %+v, and after the wire %+v", x, y)
 	}
 	s.Authorizations[0].Broken = strings.Repeat("x", policy.MaxSetBytes)
@@ -129,7 +131,8 @@ func FuzzDecodeSet(f *testing.F) {
 		for _, c := range []policy.Capability{policy.HTTP, policy.TCP, policy.Ztunnel} {
 			q := q
 			q.Capability = c
-			d, x := e.Decide(q), e.Explain(q)
+			d := e.Decide(q)
+			x := e.Explain(q)
 			if d.Outcome != x.Decision.Outcome || x.Why == "" {
 				t.Errorf("decides %+v, and explains %+v", d, x)
 			}

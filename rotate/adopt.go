@@ -55,7 +55,8 @@ func (k *Keeper) adopt(b *trust.Bundle, enforce bool) error {
 		return k.olderError(b)
 	}
 	if k.current == nil {
-		k.adopted, k.rootsVersion = b, versionOf(b)
+		k.adopted = b
+		k.rootsVersion = versionOf(b)
 		return nil
 	}
 	next, err := k.current.WithBundle(b, time.Now())
@@ -65,7 +66,8 @@ func (k *Keeper) adopt(b *trust.Bundle, enforce bool) error {
 	if err != nil {
 		next = k.current
 	}
-	k.adopted, k.rootsVersion = b, versionOf(b)
+	k.adopted = b
+	k.rootsVersion = versionOf(b)
 	k.swap(next, b)
 	return nil
 }

@@ -145,7 +145,8 @@ func TestAdoptedBundlesAreKeptOverRenewals(t *testing.T) {
 // reported only after Adopt. Otherwise a rotation could advance before the new issuer's CRL has arrived.
 func TestD22ResponseDoesNotAdvanceTheGeneration(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, other := newAuthority(t, time.Hour), newAuthority(t, time.Hour)
+		a := newAuthority(t, time.Hour)
+		other := newAuthority(t, time.Hour)
 		k := startKeeper(t, a, nil)
 		if id, _ := k.Current(); id.Bundle.Generation() != 0 {
 			t.Errorf("before anything was adopted generation %d is shown", id.Bundle.Generation())
@@ -172,7 +173,8 @@ func TestD22ResponseDoesNotAdvanceTheGeneration(t *testing.T) {
 // stays.
 func TestD4ResponsesOfAStaleServerAreRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		old, next := newAuthority(t, time.Hour), newAuthority(t, time.Hour)
+		old := newAuthority(t, time.Hour)
+		next := newAuthority(t, time.Hour)
 		var mu sync.Mutex // guards both
 		sleeps := false
 		var refused []error
@@ -226,7 +228,8 @@ func TestD4ResponsesOfAStaleServerAreRejected(t *testing.T) {
 // Adopt rejects roots against which the current SVID does not verify (invariant 7), but Enforce accepts them.
 func TestD6EnforcedRootsAreServed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, other := newAuthority(t, time.Hour), newAuthority(t, time.Hour)
+		a := newAuthority(t, time.Hour)
+		other := newAuthority(t, time.Hour)
 		k := startKeeper(t, a, nil)
 		before, changed := k.Current()
 		b := other.bundle(9, 48*time.Hour, []*authority{other})

@@ -8,7 +8,8 @@ import (
 
 func TestUncoveredSVIDIsRenewedAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, other := newAuthority(t, 48*time.Hour), newAuthority(t, time.Hour)
+		a := newAuthority(t, 48*time.Hour)
+		other := newAuthority(t, time.Hour)
 		k := startKeeper(t, a, nil)
 		expect := func(when string, least, most int) {
 			t.Helper()

@@ -161,7 +161,8 @@ func (k *Keeper) Restore(got Issued, key crypto.Signer, received time.Time) erro
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.adopted, k.rootsVersion = got.Bundle, versionOf(got.Bundle)
+	k.adopted = got.Bundle
+	k.rootsVersion = versionOf(got.Bundle)
 	k.swap(id, got.Bundle)
 	return nil
 }
@@ -197,7 +198,9 @@ func (k *Keeper) Run(ctx context.Context) error {
 			k.failing = !tries.retryAfter
 			k.logFailure(err, wait)
 			if k.sleep(ctx, wait, time.Time{}, time.Time{}) {
-				tries, synced = Tries{}, true // conditions have changed, so reset the backoff
+				// conditions have changed, so reset the backoff
+				tries = Tries{}
+				synced = true
 			}
 			continue
 		}
@@ -333,7 +336,8 @@ func (k *Keeper) sleep(ctx context.Context, least time.Duration, from, until tim
 	var sooner time.Time
 	for {
 		now := time.Now()
-		left, setBack := rested.Sub(now), now.Before(from)
+		left := rested.Sub(now)
+		setBack := now.Before(from)
 		if now.Before(until) && !setBack {
 			left = max(left, until.Sub(now))
 		}
@@ -366,7 +370,8 @@ func (k *Keeper) sleep(ctx context.Context, least time.Duration, from, until tim
 		timer.Stop()
 		if within >= 0 {
 			if at := time.Now().Add(mrand.N(within + 1)); !hurried || at.Before(sooner) {
-				sooner, hurried = at, true
+				sooner = at
+				hurried = true
 			}
 		}
 		k.recheckCRLs()

@@ -101,7 +101,8 @@ func (a *authority) issue(ctx context.Context, key crypto.Signer) (Issued, error
 func (a *authority) set(fail error, other bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.fail, a.other = fail, other
+	a.fail = fail
+	a.other = other
 }
 
 // respondWith sets the bundle in all responses.
@@ -281,7 +282,8 @@ func TestRenewalsSpread(t *testing.T) {
 	life := time.Hour
 	counts := make([]int, lives*parts)
 	for range agents {
-		at, together := begin, true
+		at := begin
+		together := true
 		for {
 			at = renewAt(at, at.Add(life), together, mrand.Float64())
 			together = false
@@ -293,7 +295,8 @@ func TestRenewalsSpread(t *testing.T) {
 		}
 	}
 	for i := range lives {
-		one, sum := counts[i*parts:(i+1)*parts], 0
+		one := counts[i*parts : (i+1)*parts]
+		sum := 0
 		for _, n := range one {
 			sum += n
 		}

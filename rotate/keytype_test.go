@@ -32,7 +32,8 @@ func TestKeeperGeneratesTheKeyTypeThatTheIssuerWants(t *testing.T) {
 	k := NewKeeper(config)
 	renew := func(issuer, requests types, ok bool) {
 		t.Helper()
-		sent, wanted = nil, issuer
+		sent = nil
+		wanted = issuer
 		if _, err := k.renew(t.Context()); (err == nil) != ok || !slices.Equal(sent, requests) {
 			t.Errorf("an issuer that wants %v got %v, with the result %v; want %v", issuer, sent, err, requests)
 		}

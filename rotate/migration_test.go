@@ -51,7 +51,8 @@ func migrationBundle(
 // follows to the new domain and back, and still rejects unknown domains, other paths and older bundles.
 func TestD10KeeperFollowsAMigration(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		old, next := newAuthority(t, time.Hour), newAuthority(t, time.Hour)
+		old := newAuthority(t, time.Hour)
+		next := newAuthority(t, time.Hour)
 		next.host = "new"
 		var by atomic.Pointer[authority]
 		by.Store(old)
@@ -106,7 +107,8 @@ func TestD10KeeperFollowsAMigration(t *testing.T) {
 		if now, _ := k.Current(); now.Bundle.Domain().String() != "new" {
 			t.Errorf("the bundle is of %s", now.Bundle.Domain())
 		}
-		older, err := (*trust.Older)(nil), k.Adopt(both)
+		older := (*trust.Older)(nil)
+		err := k.Adopt(both)
 		if !errors.As(err, &older) {
 			t.Errorf("the bundle before: %v", err)
 		}
@@ -114,7 +116,8 @@ func TestD10KeeperFollowsAMigration(t *testing.T) {
 			!strings.Contains(err.Error(), "expected td") {
 			t.Errorf("a bundle that has forgotten the own domain: %v", err)
 		}
-		unfit, err := (*Unfit)(nil), k.Adopt(migrationBundle(t, 4, "td", old, map[string]*authority{"new": nil}))
+		unfit := (*Unfit)(nil)
+		err = k.Adopt(migrationBundle(t, 4, "td", old, map[string]*authority{"new": nil}))
 		if !errors.As(err, &unfit) {
 			t.Errorf("roots that do not vouch for the SVID in use: %v", err)
 		}

@@ -51,7 +51,8 @@ func TestPause(t *testing.T) {
 // Failures double the pause, up to a minute. A RetryAfter that follows other errors resets the backoff, which doubles
 // again if the server keeps asking for short pauses.
 func TestBackoffResetsWhenAServerIsBack(t *testing.T) {
-	down, busy := errors.New("down"), fmt.Errorf("asking: %w", askedToWait{time.Millisecond})
+	down := errors.New("down")
+	busy := fmt.Errorf("asking: %w", askedToWait{time.Millisecond})
 	var tries Tries
 	want := func(step string, err error, most time.Duration) {
 		t.Helper()

@@ -58,7 +58,8 @@ func (a *acknowledgments) attach(response any, v *View) error {
 	}
 	d := &delivery.DeliveryDetails{Receipt: rand.Text()}
 	if own := v.Own(); own != nil {
-		d.LocalDomains, d.RootCrls = []string{own.Domain().String()}, own.FileCRLs().RootCRLs()
+		d.LocalDomains = []string{own.Domain().String()}
+		d.RootCrls = own.FileCRLs().RootCRLs()
 		if own.CRLs() == nil {
 			r.Crl = append(r.Crl, own.FileCRLs().DER()...)
 		}
@@ -70,7 +71,9 @@ func (a *acknowledgments) attach(response any, v *View) error {
 	defer a.mu.Unlock()
 	a.sub.server.receipts.Delete(a.receipt)
 	a.sub.server.receipts.Store(d.Receipt, a)
-	a.receipt, a.latest, a.accepted = d.Receipt, nil, false
+	a.receipt = d.Receipt
+	a.latest = nil
+	a.accepted = false
 	return delivery.Attach(r, d)
 }
 
@@ -105,7 +108,8 @@ func (a *acknowledgments) answer(ctx context.Context, r *delivery.AcknowledgeReq
 		a.sub.server.logger(a.sub.peer).Info("a workload cannot use its SVID or roots; rotations wait for it",
 			"uid", a.sub.peer.UID, "pid", a.sub.peer.PID, "reason", failure)
 	}
-	a.accepted, a.rejected = failure == "", failure
+	a.accepted = failure == ""
+	a.rejected = failure
 	recordDirectory(ctx, a.sub)
 	if a.sub.consumer != nil { // first, so that no report has the ACK without the probes
 		a.sub.consumer.Feeds(r)

@@ -28,13 +28,15 @@ func (a *agent) fetchDetails(headers ...string) func() *delivery.DeliveryDetails
 }
 
 func TestInvariant4OnlyAcknowledgedResponsesCount(t *testing.T) {
-	old, next := newCA(t, "old.example"), newCA(t, "new.example")
+	old := newCA(t, "old.example")
+	next := newCA(t, "new.example")
 	view := func(id *trust.Identity, b *trust.Bundle, generation uint64) View {
 		return View{Identities: []*trust.Identity{id}, Generation: generation,
 			Bundles: []*trust.Bundle{b.WithGeneration(generation), newCA(t, "partner.example").bundle()}}
 	}
 	first := view(old.identity("/web"), old.bundle(), 1)
-	box, table := newBox(&first), openTable(t, t.TempDir())
+	box := newBox(&first)
+	table := openTable(t, t.TempDir())
 	a := start(t, withTable(box, table))
 	answer := func(d *delivery.DeliveryDetails, failure string) error {
 		_, err := delivery.NewDeliveryClient(a.conn).Acknowledge(a.context(),

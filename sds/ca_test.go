@@ -27,7 +27,8 @@ func newCA(t *testing.T, domain string) *testCA {
 	t.Helper()
 	d, err := trust.ParseDomain(domain)
 	must(t, err)
-	rootKey, key := newKey(t), newKey(t)
+	rootKey := newKey(t)
+	key := newKey(t)
 	ca := &testCA{t: t, domain: d, key: key}
 	ca.root = ca.sign(caTemplate(domain+" root"), nil, rootKey, rootKey)
 	ca.issuer = ca.sign(caTemplate(domain+" issuer"), ca.root, key, rootKey)

@@ -36,9 +36,11 @@ func crlOf(s *tlsv3.Secret) string {
 
 // Roots and CRLs come in one push, for leaves only; without CRLs there is no field, for Envoy takes an empty one amiss.
 func TestD22CRLsComeWithTheRoots(t *testing.T) {
-	ca, other := newCA(t, "cluster.local"), newCA(t, "other.test")
+	ca := newCA(t, "cluster.local")
+	other := newCA(t, "other.test")
 	web := ca.identity("/ns/foo/sa/web")
-	plain, foreign := ca.bundle(), other.bundle()
+	plain := ca.bundle()
+	foreign := other.bundle()
 	with := func(b *trust.Bundle) View {
 		return View{Identities: []*trust.Identity{web}, Bundles: []*trust.Bundle{b, foreign}, Naming: map[string][]trust.ID{"foo/web": {web.ID}}}
 	}
@@ -74,7 +76,8 @@ func TestD22CRLsComeWithTheRoots(t *testing.T) {
 // Envoy's SPIFFE validator ignores CRLs: ALL carries none, and a change of CRLs is no change of it.
 func TestD23AllCarriesNoCRL(t *testing.T) {
 	ca := newCA(t, "cluster.local")
-	web, plain := ca.identity("/ns/foo/sa/web"), ca.bundle()
+	web := ca.identity("/ns/foo/sa/web")
+	plain := ca.bundle()
 	box := newBox(&View{Identities: []*trust.Identity{web}, Bundles: []*trust.Bundle{plain}})
 	a := start(t, Config{Attest: box.attest})
 	d := a.delta(nil, "ALL", "ROOTCA")
@@ -93,7 +96,8 @@ func TestD23AllCarriesNoCRL(t *testing.T) {
 
 func TestWorkloadAPIHasCRLs(t *testing.T) {
 	ca := newCA(t, "cluster.local")
-	web, plain := ca.identity("/ns/foo/sa/web"), ca.bundle()
+	web := ca.identity("/ns/foo/sa/web")
+	plain := ca.bundle()
 	box := newBox(&View{Identities: []*trust.Identity{web}, Bundles: []*trust.Bundle{plain}})
 	a := start(t, Config{Attest: box.attest})
 	ctx := metadata.AppendToOutgoingContext(a.context(), socket.SecurityHeader, "true")

@@ -80,8 +80,12 @@ func answer(t *testing.T, v *View, name string) string {
 // Both domains of a migration belong to one CA. Plain contexts have the roots of both, a domain's context only its own,
 // and a former domain's none. Federated roots appear only under their own names and in ALL (decision D24).
 func TestD24KinAndForeignDomainsInEachContext(t *testing.T) {
-	old, next, gone, foreign := newCA(t, "old.test"), newCA(t, "new.test"), former(t, "gone.test"), newCA(t, "foreign.test")
-	web, moved := old.identity("/ns/foo/sa/web"), next.identity("/ns/foo/sa/web")
+	old := newCA(t, "old.test")
+	next := newCA(t, "new.test")
+	gone := former(t, "gone.test")
+	foreign := newCA(t, "foreign.test")
+	web := old.identity("/ns/foo/sa/web")
+	moved := next.identity("/ns/foo/sa/web")
 	naming := map[string][]trust.ID{"foo/web": {web.ID}}
 	v := &View{Identities: []*trust.Identity{web}, Bundles: []*trust.Bundle{line(t, old, next.bundle(), gone), foreign.bundle()}, Naming: naming}
 	const nobody = "nobody is trusted"
@@ -132,13 +136,19 @@ func TestD24KinAndForeignDomainsInEachContext(t *testing.T) {
 // A plain context cannot bind a root to a domain: a service with own identities has the own roots and matchers for these alone; foreign ones
 // alone are taken by Envoy's SPIFFE validator, each by its own roots.
 func TestD24ServicesOfForeignIdentities(t *testing.T) {
-	own, one, two := newCA(t, "own.test"), newCA(t, "one.test"), newCA(t, "two.test")
+	own := newCA(t, "own.test")
+	one := newCA(t, "one.test")
+	two := newCA(t, "two.test")
 	id := func(text string) trust.ID {
 		id, err := trust.ParseID(text)
 		must(t, err)
 		return id
 	}
-	a, b, c, d, lost := id("spiffe://own.test/a"), id("spiffe://one.test/b"), id("spiffe://two.test/c"), id("spiffe://empty.test/d"), id("spiffe://lost.test/e")
+	a := id("spiffe://own.test/a")
+	b := id("spiffe://one.test/b")
+	c := id("spiffe://two.test/c")
+	d := id("spiffe://empty.test/d")
+	lost := id("spiffe://lost.test/e")
 	v := &View{
 		Identities: []*trust.Identity{own.identity("/web")}, Bundles: []*trust.Bundle{own.bundle(), one.bundle(), two.bundle(), newCA(t, "empty.test").emptyBundle()},
 		Naming: map[string][]trust.ID{"s/own": {a, a}, "s/mixed": {b, a}, "s/one": {b}, "s/two": {c, b, lost}, "s/empty": {d}, "s/lost": {lost}, "s/none": {},
@@ -172,7 +182,9 @@ func TestD24ServicesOfForeignIdentities(t *testing.T) {
 // During a migration, a context for one of the two domains does not show that the proxy has the roots of both, so it is
 // no evidence for the rotation (decision D1).
 func TestD1ContextsOfOneDomainDuringAMigration(t *testing.T) {
-	old, next, gone := newCA(t, "old.test"), newCA(t, "new.test"), former(t, "gone.test")
+	old := newCA(t, "old.test")
+	next := newCA(t, "new.test")
+	gone := former(t, "gone.test")
 	for _, c := range []struct {
 		own  *trust.Bundle
 		want string
@@ -198,8 +210,10 @@ func TestD1ContextsOfOneDomainDuringAMigration(t *testing.T) {
 // A proxy that goes by the old domain's roots alone in one of its contexts would refuse peers there that have moved: it is behind as long as the
 // migration has both, though it has acknowledged all that it was sent (decision D1).
 func TestD1AContextThatAMigrationNarrows(t *testing.T) {
-	old, next := newCA(t, "old.test"), newCA(t, "new.test")
-	web, moved := old.identity("/web"), next.identity("/web")
+	old := newCA(t, "old.test")
+	next := newCA(t, "new.test")
+	web := old.identity("/web")
+	moved := next.identity("/web")
 	at := func(b *trust.Bundle, n uint64) View {
 		id := web
 		if b.Domain() == next.domain {
@@ -240,9 +254,12 @@ func TestD1AContextThatAMigrationNarrows(t *testing.T) {
 
 // D5 holds with kin: a leaf of the new domain waits until its root is acknowledged, and works as long as that is there.
 func TestD5ALeafOfTheOtherDomainWaits(t *testing.T) {
-	old, next := newCA(t, "old.test"), newCA(t, "new.test")
-	web, moved := old.identity("/ns/foo/sa/web"), next.identity("/ns/foo/sa/web")
-	alone, both := old.bundle(), line(t, old, next.bundle())
+	old := newCA(t, "old.test")
+	next := newCA(t, "new.test")
+	web := old.identity("/ns/foo/sa/web")
+	moved := next.identity("/ns/foo/sa/web")
+	alone := old.bundle()
+	both := line(t, old, next.bundle())
 	box := newBox(&View{Identities: []*trust.Identity{web}, Bundles: []*trust.Bundle{alone}, Generation: 1})
 	a := start(t, Config{Attest: box.attest})
 	c := a.sotw("default", "ROOTCA")
@@ -291,7 +308,9 @@ func forged(t *testing.T, by *testCA, text string) *trust.Identity {
 // A foreign root vouches for identities of its own domain only: whatever else it signs is refused by who has the bundles from the Workload
 // API, and by our own verifier.
 func TestD24AForeignRootSignsAnOwnIdentity(t *testing.T) {
-	old, next, foreign := newCA(t, "old.test"), newCA(t, "new.test"), newCA(t, "foreign.test")
+	old := newCA(t, "old.test")
+	next := newCA(t, "new.test")
+	foreign := newCA(t, "foreign.test")
 	own := line(t, old, next.bundle())
 	box := newBox(&View{Identities: []*trust.Identity{old.identity("/web")}, Bundles: []*trust.Bundle{own, foreign.bundle()}})
 	a := start(t, Config{Attest: box.attest})
@@ -328,8 +347,10 @@ func TestD24AForeignRootSignsAnOwnIdentity(t *testing.T) {
 
 // What the Workload API says of kin: each domain has a bundle of its own, a former one none; the SVID comes with that of its own domain.
 func TestWorkloadAPIWithKin(t *testing.T) {
-	old, next := newCA(t, "old.test"), newCA(t, "new.test")
-	web, moved := old.identity("/web"), next.identity("/web")
+	old := newCA(t, "old.test")
+	next := newCA(t, "new.test")
+	web := old.identity("/web")
+	moved := next.identity("/web")
 	box := newBox(&View{Identities: []*trust.Identity{web}, Bundles: []*trust.Bundle{old.bundle()}})
 	a := start(t, Config{Attest: box.attest})
 	seen := func() string {
@@ -405,7 +426,8 @@ func TestD25AServiceIsAskedFor(t *testing.T) {
 	ca := newCA(t, "own.test")
 	web := ca.identity("/web")
 	base := View{Identities: []*trust.Identity{web}, Bundles: []*trust.Bundle{ca.bundle()}, Asks: true}
-	box, h := newBox(&base), &holder{holds: map[string]int{}}
+	box := newBox(&base)
+	h := &holder{holds: map[string]int{}}
 	a := start(t, Config{Attest: box.attest, Services: h})
 	d := a.delta(nil, "service:foo/web", "service:foo", "service:foo/full")
 	want(t, "names", namesOf(d.next()), "")

@@ -60,7 +60,8 @@ func (s *Server) addStream(sub *subscription) {
 
 func (s *Server) removeStream(sub *subscription) {
 	p := consumers.ProcessOf(sub.peer)
-	if delete(s.processes[p], sub); len(s.processes[p]) == 0 {
+	delete(s.processes[p], sub)
+	if len(s.processes[p]) == 0 {
 		delete(s.processes, p)
 	}
 }
@@ -96,7 +97,8 @@ func (sub *subscription) wantedSVIDs(s *Server, v *View) []wantedSVID {
 		}
 		d := wantedSVID{name: name, version: a.Version, id: a.Identity}
 		if e := sub.Names[name]; e != nil && e.Sent != nil {
-			d.has, d.chain = e.Sent.Version, e.chain
+			d.has = e.Sent.Version
+			d.chain = e.chain
 		}
 		out = append(out, d)
 	}
@@ -120,12 +122,14 @@ func (sub *subscription) wantedSVIDs(s *Server, v *View) []wantedSVID {
 // prepare decides which SVIDs a stream may be sent now: the proxy must have acknowledged their roots, and the consumer
 // table must have recorded them. The others are withheld, and a retry is scheduled.
 func (s *Server) prepare(sub *subscription, v *View) {
-	withheld, again := map[string]bool{}, time.Duration(0)
+	withheld := map[string]bool{}
+	again := time.Duration(0)
 	var entries []consumers.SVID
 	var fresh []string // names with a new version
 	for _, d := range sub.wantedSVIDs(s, v) {
 		if d.has != "" && d.has != d.version && s.mustWithhold(sub, v, d) {
-			withheld[d.name], again = true, retryAfter
+			withheld[d.name] = true
+			again = retryAfter
 			continue
 		}
 		if d.has != d.version {
@@ -178,7 +182,8 @@ func (s *Server) mustWithhold(sub *subscription, v *View, d wantedSVID) bool {
 	if own := v.Own(); own != nil {
 		roots = own.All()
 	}
-	root, now := pki.NearestRoot(d.id.Chain, roots), time.Now()
+	root := pki.NearestRoot(d.id.Chain, roots)
+	now := time.Now()
 	lacks := false
 	// An ordinary renewal keeps the root and is never withheld.
 	sameRoot := len(d.chain) > 0 && bytes.Equal(pki.NearestRoot(d.chain, roots), root)
@@ -194,7 +199,8 @@ func (s *Server) mustWithhold(sub *subscription, v *View, d wantedSVID) bool {
 		return false
 	}
 	if !lacks {
-		e.since, e.warned = time.Time{}, false
+		e.since = time.Time{}
+		e.warned = false
 		return false
 	}
 	if e.since.IsZero() {
@@ -213,7 +219,8 @@ func (s *Server) mustWithhold(sub *subscription, v *View, d wantedSVID) bool {
 		s.logger(sub.peer).Warn(
 			"sending a new SVID although the proxy has not acknowledged its root: the current SVID is no longer "+
 				"usable", args...)
-		e.since, e.warned = time.Time{}, false
+		e.since = time.Time{}
+		e.warned = false
 	case waited >= rootACKTimeout && !e.warned:
 		e.warned = true
 		s.logger(sub.peer).Warn(
@@ -244,7 +251,8 @@ func (s *Server) observe(sub *subscription, v *View) {
 	for name, e := range sub.Names {
 		k := KindOf(name)
 		narrowed := v.Narrowed(name) // its earlier ACK remains on record, so the consumer lags
-		svid, context := k == KindDefault || k == KindIdentity, v.TrustsOwn(name) || narrowed
+		svid := k == KindDefault || k == KindIdentity
+		context := v.TrustsOwn(name) || narrowed
 		switch {
 		case !svid && !context:
 			continue

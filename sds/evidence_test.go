@@ -73,7 +73,8 @@ func (a *agent) sent(name string) (all []string) {
 // validation contexts that it asks for, over all of its streams; a rejection is in its own words; who has no context is unknown.
 func TestD1WhatAConsumerHas(t *testing.T) {
 	ca := newCA(t, "cluster.local")
-	web, bundle := ca.identity("/ns/foo/sa/web"), ca.bundle()
+	web := ca.identity("/ns/foo/sa/web")
+	bundle := ca.bundle()
 	g := bundle.Generation()
 	box := newBox(&View{Identities: []*trust.Identity{web}, Bundles: []*trust.Bundle{bundle}, Naming: map[string][]trust.ID{"foo/web": {web.ID}}})
 	table := openTable(t, t.TempDir())
@@ -93,7 +94,8 @@ func TestD1WhatAConsumerHas(t *testing.T) {
 		t.Errorf("it is behind since %q", s.Lagging[0].Why)
 	}
 
-	roots, service := a.sotw("ROOTCA"), a.sotw("service:foo/web")
+	roots := a.sotw("ROOTCA")
+	service := a.sotw("service:foo/web")
 	roots.next()
 	roots.ack()
 	service.next()
@@ -119,7 +121,8 @@ func TestD1WhatAConsumerHas(t *testing.T) {
 	waitState(t, table, "nothing was sent, all have it", again.Generation(), func(s consumers.State) bool { return s.Generation == again.Generation() })
 
 	// A workload counts by delivery, and beyond its connection.
-	client, w := a.workload(), newWatcher()
+	client := a.workload()
+	w := newWatcher()
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
 	go func() { ended <- client.WatchX509Context(ctx, w) }()
@@ -138,12 +141,14 @@ func TestD1WhatAConsumerHas(t *testing.T) {
 // TestD1ReplacedOnceAcknowledged: an SVID counts until its successor is acknowledged, on each stream that has it.
 func TestD1ReplacedOnceAcknowledged(t *testing.T) {
 	ca := newCA(t, "cluster.local")
-	old, next := ca.identity("/ns/foo/sa/web"), newCA(t, "cluster.local").identity("/ns/foo/sa/web")
+	old := ca.identity("/ns/foo/sa/web")
+	next := newCA(t, "cluster.local").identity("/ns/foo/sa/web")
 	bundle := ca.bundle(next.Bundle.Roots()...)
 	box := newBox(&View{Identities: []*trust.Identity{old}, Bundles: []*trust.Bundle{bundle}})
 	table := openTable(t, t.TempDir())
 	a := start(t, withTable(box, table))
-	one, two := a.sotw("default"), a.sotw(old.ID.String())
+	one := a.sotw("default")
+	two := a.sotw(old.ID.String())
 	for _, c := range []*sotw{one, two} {
 		c.next()
 		c.ack()
@@ -179,17 +184,20 @@ func TestD1ReplacedOnceAcknowledged(t *testing.T) {
 // the disk recovers, all get their SVIDs without asking again.
 func TestD1AFullDisk(t *testing.T) {
 	ca := newCA(t, "cluster.local")
-	old, next := ca.identity("/ns/foo/sa/web"), ca.identity("/ns/foo/sa/web")
+	old := ca.identity("/ns/foo/sa/web")
+	next := ca.identity("/ns/foo/sa/web")
 	box := newBox(&View{Identities: []*trust.Identity{old}, Bundles: []*trust.Bundle{ca.bundle()}})
 	dir := t.TempDir()
 	table := openTable(t, dir)
 	a := start(t, withTable(box, table))
-	c, roots := a.sotw("default"), a.sotw("ROOTCA")
+	c := a.sotw("default")
+	roots := a.sotw("ROOTCA")
 	wantIdentity(t, c.next()["default"], old)
 	c.ack()
 	roots.next()
 	roots.ack()
-	client, w := a.workload(), newWatcher()
+	client := a.workload()
+	w := newWatcher()
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
 	go func() { ended <- client.WatchX509Context(ctx, w) }()
@@ -234,8 +242,10 @@ func TestD1AFullDisk(t *testing.T) {
 // acknowledged the new root. It gets the new SVID regardless once the old one stops working.
 func TestD5RootsBeforeTheLeafThatNeedsThem(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		ca, other := newCA(t, "cluster.local"), newCA(t, "cluster.local")
-		old, next := ca.identity("/ns/foo/sa/web"), other.identity("/ns/foo/sa/web")
+		ca := newCA(t, "cluster.local")
+		other := newCA(t, "cluster.local")
+		old := ca.identity("/ns/foo/sa/web")
+		next := other.identity("/ns/foo/sa/web")
 		box := newBox(&View{Identities: []*trust.Identity{old}, Bundles: []*trust.Bundle{ca.bundle()}})
 		a := startInBubble(t, Config{Attest: box.attest})
 		open := func(name string) *sotw {
@@ -247,7 +257,8 @@ func TestD5RootsBeforeTheLeafThatNeedsThem(t *testing.T) {
 			c.ack()
 			return c
 		}
-		leaf, roots := open("default"), open("ROOTCA")
+		leaf := open("default")
+		roots := open("ROOTCA")
 		sent := func() string {
 			synctest.Wait()
 			return a.sent(NameDefault)[0]

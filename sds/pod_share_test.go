@@ -23,7 +23,8 @@ func TestAPodCannotTakeAllSubscriptions(t *testing.T) {
 			t.Fatalf("name %d: held is %t", i, held)
 		}
 	}
-	same, other := s.newSubscription(APIDelta, Peer{PodUID: "a"}, nil), s.newSubscription(APIDelta, Peer{PodUID: "b"}, nil)
+	same := s.newSubscription(APIDelta, Peer{PodUID: "a"}, nil)
+	other := s.newSubscription(APIDelta, Peer{PodUID: "b"}, nil)
 	if !same.Add(name(0)).held || !other.Add(name(-1)).held {
 		t.Error("a name that the pod already has, or one of another pod, was refused")
 	}

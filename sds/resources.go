@@ -219,7 +219,8 @@ func (v *View) servedBy(ids []trust.ID) (p serviceIDs) {
 	}
 	slices.Sort(p.own)
 	slices.Sort(p.federated)
-	p.own, p.federated = slices.Compact(p.own), slices.Compact(p.federated)
+	p.own = slices.Compact(p.own)
+	p.federated = slices.Compact(p.federated)
 	return p
 }
 

@@ -275,7 +275,8 @@ func wantIdentity(t *testing.T, s *tlsv3.Secret, id *trust.Identity) {
 // trustedCA returns the roots of a context, in the SPIFFE validator those of all its domains.
 func trustedCA(s *tlsv3.Secret) string {
 	if typed := s.GetValidationContext().GetCustomValidatorConfig().GetTypedConfig(); typed != nil {
-		cfg, all := new(tlsv3.SPIFFECertValidatorConfig), ""
+		cfg := new(tlsv3.SPIFFECertValidatorConfig)
+		all := ""
 		if err := typed.UnmarshalTo(cfg); err != nil {
 			return err.Error()
 		}
@@ -310,8 +311,10 @@ func (a *agent) waitForAll(what string, n int, cond func(StreamStatus) bool) []S
 func anyState(StreamStatus) bool { return true }
 
 func TestNames(t *testing.T) {
-	ca, other := newCA(t, "cluster.local"), newCA(t, "other.test")
-	web, api := ca.identity("/ns/foo/sa/web"), ca.identity("/ns/foo/sa/api")
+	ca := newCA(t, "cluster.local")
+	other := newCA(t, "other.test")
+	web := ca.identity("/ns/foo/sa/web")
+	api := ca.identity("/ns/foo/sa/api")
 	v := &View{
 		Identities: []*trust.Identity{web, api},
 		Bundles:    []*trust.Bundle{ca.bundle(), other.bundle()},
@@ -384,8 +387,10 @@ func TestUnknownNamesAreAnsweredOneByOne(t *testing.T) {
 }
 
 func TestStateOfTheWorldSendsOnlyChanges(t *testing.T) {
-	ca, other := newCA(t, "cluster.local"), newCA(t, "other.test")
-	old, renewed := ca.identity("/ns/foo/sa/web"), ca.identity("/ns/foo/sa/web")
+	ca := newCA(t, "cluster.local")
+	other := newCA(t, "other.test")
+	old := ca.identity("/ns/foo/sa/web")
+	renewed := ca.identity("/ns/foo/sa/web")
 	bundle := ca.bundle()
 	box := newBox(&View{Identities: []*trust.Identity{old}, Bundles: []*trust.Bundle{bundle}, Generation: 1})
 	a := start(t, Config{Attest: box.attest})
@@ -426,7 +431,8 @@ func TestStateOfTheWorldSendsOnlyChanges(t *testing.T) {
 
 func TestWildcard(t *testing.T) {
 	ca := newCA(t, "cluster.local")
-	web, api := ca.identity("/ns/foo/sa/web"), ca.identity("/ns/foo/sa/api")
+	web := ca.identity("/ns/foo/sa/web")
+	api := ca.identity("/ns/foo/sa/api")
 	box := newBox(&View{Identities: []*trust.Identity{web, api}, Bundles: []*trust.Bundle{ca.bundle()}})
 	a := start(t, Config{Attest: box.attest})
 	all := strings.Join([]string{"ROOTCA", "default", api.ID.String(), web.ID.String()}, " ")
@@ -456,7 +462,8 @@ func TestPendingNamesWait(t *testing.T) {
 		ca := newCA(t, "cluster.local")
 		box := newBox(new(View))
 		a := startInBubble(t, Config{Attest: box.attest})
-		c, d := a.sotw("default", "ROOTCA"), a.delta(map[string]string{"default": "kept from before"}, "default")
+		c := a.sotw("default", "ROOTCA")
+		d := a.delta(map[string]string{"default": "kept from before"}, "default")
 		_, err := a.fetch("default")
 		wantCode(t, err, codes.Unavailable, "no identity has been issued")
 		synctest.Wait()
@@ -585,9 +592,12 @@ func (d *delta) ack() {
 func (d *delta) removed() string { return strings.Join(d.last.GetRemovedResources(), " ") }
 
 func TestDelta(t *testing.T) {
-	ca, other := newCA(t, "cluster.local"), newCA(t, "other.test")
-	old, renewed := ca.identity("/ns/foo/sa/web"), ca.identity("/ns/foo/sa/web")
-	ownBundle, otherBundle := ca.bundle(), other.bundle()
+	ca := newCA(t, "cluster.local")
+	other := newCA(t, "other.test")
+	old := ca.identity("/ns/foo/sa/web")
+	renewed := ca.identity("/ns/foo/sa/web")
+	ownBundle := ca.bundle()
+	otherBundle := other.bundle()
 	both := []*trust.Bundle{ownBundle, otherBundle}
 	box := newBox(&View{Identities: []*trust.Identity{old}, Bundles: both, Generation: 1})
 	a := start(t, Config{Attest: box.attest})
@@ -654,7 +664,8 @@ func TestDeltaReconnect(t *testing.T) {
 }
 
 func TestContextsThatTrustNobody(t *testing.T) {
-	ca, other := newCA(t, "cluster.local"), newCA(t, "other.test")
+	ca := newCA(t, "cluster.local")
+	other := newCA(t, "other.test")
 	web := ca.identity("/ns/foo/sa/web")
 	ids := []*trust.Identity{web}
 	naming := map[string][]trust.ID{"foo/web": {web.ID}}
@@ -701,7 +712,8 @@ func TestSharedMarshalling(t *testing.T) {
 
 func TestFilesByName(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		dir, outside := t.TempDir(), t.TempDir()
+		dir := t.TempDir()
+		outside := t.TempDir()
 		ca := newCA(t, "cluster.local")
 		write := func(dir, name string, data []byte) {
 			t.Helper()
@@ -714,12 +726,15 @@ func TestFilesByName(t *testing.T) {
 			write(dir, "cert.pem", trust.EncodeCertificates(id.Chain...))
 			write(dir, "key.pem", key)
 		}
-		first, second := ca.identity("/files/one"), ca.identity("/files/two")
+		first := ca.identity("/files/one")
+		second := ca.identity("/files/two")
 		pair(dir, first)
 		pair(outside, first)
 		must(t, os.Symlink(filepath.Join(outside, "cert.pem"), filepath.Join(dir, "link.pem")))
 		nameIn := func(dir string) string { return "file-cert:" + dir + "/cert.pem~" + dir + "/key.pem" }
-		name, roots, later := nameIn(dir), "file-root:"+dir+"/cert.pem", "file-root:"+dir+"/later.pem"
+		name := nameIn(dir)
+		roots := "file-root:" + dir + "/cert.pem"
+		later := "file-root:" + dir + "/later.pem"
 		box := newBox(&View{Bundles: []*trust.Bundle{ca.bundle()}})
 		a := startInBubble(t, Config{Attest: box.attest, Files: []string{dir}})
 

@@ -48,7 +48,8 @@ func RootsSecret(roots []*x509.Certificate, crls *trust.CRLs, peers []string) *t
 		TrustedCa: inline(trust.EncodeCertificates(orNobody(roots)...)), MatchTypedSubjectAltNames: matchers(peers),
 	}
 	if crls := crls.PEM(); len(crls) > 0 {
-		c.Crl, c.OnlyVerifyLeafCertCrl = inline(crls), true
+		c.Crl = inline(crls)
+		c.OnlyVerifyLeafCertCrl = true
 	}
 	return validation(c)
 }

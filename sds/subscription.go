@@ -120,9 +120,12 @@ func (sub *subscription) OnAnswer(items []item, nack *rpcstatus.Status) {
 		if e == nil || e.Sent == nil { // unsubscribed or removed since
 			continue
 		}
-		e.acked, e.trusts, e.rejected = Confirmed{it.version, it.generation}, it.own, ""
+		e.acked = Confirmed{it.version, it.generation}
+		e.trusts = it.own
+		e.rejected = ""
 		if e.Sent.Version == it.version {
-			e.acked.Generation, e.trusts = e.current, e.own
+			e.acked.Generation = e.current
+			e.trusts = e.own
 		}
 	}
 }
@@ -200,12 +203,14 @@ func (e *entry) confirm(v *View, a Answer) {
 	if e.Sent.Version != a.Version {
 		return
 	}
-	e.current, e.own = v.Generation, v.Own()
+	e.current = v.Generation
+	e.own = v.Own()
 	if a.Identity != nil && e.Sent.Packed != nil {
 		e.chain = a.Identity.Chain
 	}
 	if e.acked.Version == a.Version {
-		e.acked.Generation, e.trusts = v.Generation, v.Own()
+		e.acked.Generation = v.Generation
+		e.trusts = v.Own()
 	}
 }
 

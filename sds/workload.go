@@ -75,7 +75,8 @@ func deliver[T any](
 	sent := ""
 	for {
 		seen, changed := source()
-		now, kept := version(seen), false
+		now := version(seen)
+		kept := false
 		switch {
 		case seen.Withdrawn != "":
 			return s.denied(seen.Withdrawn)

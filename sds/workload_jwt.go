@@ -65,11 +65,13 @@ func (s *workloadService) FetchJWTSVID(
 	if err != nil {
 		return nil, err
 	}
-	svids, errs := make([]*workload.JWTSVID, len(selected)), make([]error, len(selected))
+	svids := make([]*workload.JWTSVID, len(selected))
+	errs := make([]error, len(selected))
 	fetch := func(n int) {
 		i := selected[n]
 		subject, token, err := view.JWT[i].Token(ctx, view.Identities[i], audiences)
-		svids[n], errs[n] = &workload.JWTSVID{SpiffeId: subject.String(), Svid: token, Hint: view.Hint(i)}, err
+		svids[n] = &workload.JWTSVID{SpiffeId: subject.String(), Svid: token, Hint: view.Hint(i)}
+		errs[n] = err
 	}
 	var others sync.WaitGroup
 	for n := 1; n < len(selected); n++ {
@@ -79,7 +81,8 @@ func (s *workloadService) FetchJWTSVID(
 	others.Wait()
 
 	latest, _ := source()
-	resp, denial := new(workload.JWTSVIDResponse), errWithdrawn
+	resp := new(workload.JWTSVIDResponse)
+	denial := errWithdrawn
 	for n, err := range errs {
 		switch {
 		case status.Code(err) == codes.PermissionDenied: // the caller's other identities are still authorized

@@ -114,7 +114,8 @@ func TestFetchJWTSVID(t *testing.T) {
 }
 
 func TestFetchJWTSVIDOmitsOnlyUnauthorizedIdentities(t *testing.T) {
-	ca, box := newCA(t, "own.test"), newBox(new(View))
+	ca := newCA(t, "own.test")
+	box := newBox(new(View))
 	a := start(t, Config{Attest: box.attest})
 	failing := func(code codes.Code) JWTSource {
 		return &stubJWT{sign: func() error { return status.Error(code, "from the server") }}
@@ -139,7 +140,8 @@ func TestFetchJWTSVIDOmitsOnlyUnauthorizedIdentities(t *testing.T) {
 
 func TestFetchJWTSVIDWaitsForTheFirstIdentity(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		box, view := newBox(new(View)), jwtViewOf(newCA(t, "own.test"), new(stubJWT))
+		box := newBox(new(View))
+		view := jwtViewOf(newCA(t, "own.test"), new(stubJWT))
 		a := startInBubble(t, Config{Attest: box.attest})
 		_, err := a.fetchJWT("", "a")
 		wantCode(t, err, codes.Unavailable, "no identity for the caller yet")
@@ -150,7 +152,9 @@ func TestFetchJWTSVIDWaitsForTheFirstIdentity(t *testing.T) {
 }
 
 func TestFetchJWTBundles(t *testing.T) {
-	own, partner, keys := newCA(t, "own.test"), newCA(t, "partner.test"), new(stubJWT)
+	own := newCA(t, "own.test")
+	partner := newCA(t, "partner.test")
+	keys := new(stubJWT)
 	view := jwtViewOf(own, keys)
 	box := newBox(&view)
 	a := start(t, Config{Attest: box.attest})

@@ -50,12 +50,16 @@ func (a *agent) workload() *workloadapi.Client {
 }
 
 func TestWorkloadAPIWithGoSpiffe(t *testing.T) {
-	ca, other := newCA(t, "cluster.local"), newCA(t, "other.test")
-	web, api := ca.identity("/ns/foo/sa/web"), ca.identity("/ns/foo/sa/api")
-	ownBundle, otherBundle := ca.bundle(), other.bundle()
+	ca := newCA(t, "cluster.local")
+	other := newCA(t, "other.test")
+	web := ca.identity("/ns/foo/sa/web")
+	api := ca.identity("/ns/foo/sa/api")
+	ownBundle := ca.bundle()
+	otherBundle := other.bundle()
 	box := newBox(new(View))
 	a := start(t, Config{Attest: box.attest})
-	client, w := a.workload(), newWatcher()
+	client := a.workload()
+	w := newWatcher()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	ended := make(chan error, 2)

@@ -40,7 +40,8 @@ func NewBundle(d Domain, generation uint64, roots []*x509.Certificate) (*Bundle,
 	}
 	sorted := slices.Clone(roots)
 	slices.SortFunc(sorted, func(a, b *x509.Certificate) int { return bytes.Compare(a.Raw, b.Raw) })
-	pool, byKey := x509.NewCertPool(), map[string]*x509.CertPool{}
+	pool := x509.NewCertPool()
+	byKey := map[string]*x509.CertPool{}
 	for i, c := range sorted {
 		if !pki.IsCA(c) {
 			return nil, fmt.Errorf("bundle of %s: certificate %q is not a CA certificate", d, c.Subject)
@@ -128,7 +129,9 @@ func (b *Bundle) WithMigrationBundles(migrationBundles ...*Bundle) (*Bundle, err
 			}
 		}
 		own := *k
-		own.migrationBundles, own.generation, own.crls = nil, b.generation, b.crls
+		own.migrationBundles = nil
+		own.generation = b.generation
+		own.crls = b.crls
 		next.migrationBundles = append(next.migrationBundles, &own)
 	}
 	if n := len(next.All()); n > MaxCertificates {

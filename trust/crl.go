@@ -140,7 +140,9 @@ func verifiedCRLs(b, last *Bundle) (map[string]*crl, map[[sha256.Size]byte]bool)
 	if !b.SameRoots(last) || last.FileCRLs() == nil {
 		return nil, nil
 	}
-	lists, out, signers := last.FileCRLs().lists, map[string]*crl{}, map[[sha256.Size]byte]bool{}
+	lists := last.FileCRLs().lists
+	out := map[string]*crl{}
+	signers := map[[sha256.Size]byte]bool{}
 	for i := range lists {
 		signers[lists[i].signer] = true
 		if l := &lists[i]; l.full == nil { // otherwise its entries are those of another CRL
@@ -371,7 +373,9 @@ func (c *CRLs) Follows(last *CRLs) error {
 	}
 	for i := range c.lists {
 		for j := range last.lists {
-			if n, o := &c.lists[i], &last.lists[j]; n.sameIssuer(o) && n.number.Cmp(o.number) < 0 {
+			n := &c.lists[i]
+			o := &last.lists[j]
+			if n.sameIssuer(o) && n.number.Cmp(o.number) < 0 {
 				return &Older{fmt.Sprintf(
 					"CRL of the issuer with key %x has number %s, lower than the previous number %s",
 					n.keyID, n.number, o.number)}

@@ -14,8 +14,10 @@ import (
 )
 
 func TestCRLsForFiles(t *testing.T) {
-	root, now := pkitest.New(t, "root", nil), time.Now()
-	a, b := pkitest.New(t, "a", root), pkitest.New(t, "b", root)
+	root := pkitest.New(t, "root", nil)
+	now := time.Now()
+	a := pkitest.New(t, "a", root)
+	b := pkitest.New(t, "b", root)
 	bundle := pkitest.Must(trust.NewBundle(pkitest.Must(trust.ParseDomain("td")), 1, []*x509.Certificate{root.Cert}))
 	sign := func(ca *pkitest.CA, number int64) []byte {
 		list := &x509.RevocationList{Number: big.NewInt(number), NextUpdate: now.Add(time.Hour)}
@@ -24,8 +26,10 @@ func TestCRLsForFiles(t *testing.T) {
 	set := func(ders ...[]byte) *trust.CRLs {
 		return pkitest.Must(trust.NewCRLs(bundle, ders, []*x509.Certificate{a.Cert, b.Cert}, now))
 	}
-	a2, b1 := sign(a, 2), sign(b, 1)
-	last, stale := set(a2), set(sign(a, 1), b1)
+	a2 := sign(a, 2)
+	b1 := sign(b, 1)
+	last := set(a2)
+	stale := set(sign(a, 1), b1)
 	if !stale.NoOlderThan(last, now).Equal(set(a2, b1)) || !set(sign(a, 2)).NoOlderThan(last, now).Equal(last) {
 		t.Error("another replica's CRL replaced a newer or equal one")
 	}

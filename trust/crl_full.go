@@ -32,7 +32,8 @@ func (c *CRLs) WithFull(b *Bundle, ders [][]byte, issuers []*x509.Certificate, n
 		return nil, fmt.Errorf("%d full CRLs of %d bytes; at most one for each of the %d CRLs and %d bytes are allowed",
 			len(ders), size, len(c.DER()), MaxFullCRLBytes)
 	}
-	out, known := &CRLs{lists: slices.Clone(c.lists)}, slices.Concat(issuers, b.All())
+	out := &CRLs{lists: slices.Clone(c.lists)}
+	known := slices.Concat(issuers, b.All())
 	for i, der := range ders {
 		list, revoked, err := parseLargeCRL(der)
 		if err == nil {
@@ -49,7 +50,9 @@ func (c *CRLs) WithFull(b *Bundle, ders [][]byte, issuers []*x509.Certificate, n
 			return nil, fmt.Errorf("full CRL %d, of %q: no other CRL has its issuer and number", i, list.Issuer)
 		}
 		l := &out.lists[at]
-		l.full, l.revoked, l.signed = full.der, revoked, sha256.Sum256(slices.Concat(l.signed[:], full.signed[:]))
+		l.full = full.der
+		l.revoked = revoked
+		l.signed = sha256.Sum256(slices.Concat(l.signed[:], full.signed[:]))
 	}
 	h := sha256.New()
 	h.Write(c.sum[:])
@@ -65,7 +68,8 @@ func (c *CRLs) FullAre(ders [][]byte) bool {
 	n := 0
 	for i := 0; c != nil && i < len(c.lists); i++ {
 		if full := c.lists[i].full; full != nil {
-			if n++; !slices.ContainsFunc(ders, func(der []byte) bool { return bytes.Equal(der, full) }) {
+			n++
+			if !slices.ContainsFunc(ders, func(der []byte) bool { return bytes.Equal(der, full) }) {
 				return false
 			}
 		}
@@ -105,9 +109,11 @@ func parseLargeCRL(der []byte) (*x509.RevocationList, []revocation, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	list.Raw, list.RawTBSRevocationList = der, signed
+	list.Raw = der
+	list.RawTBSRevocationList = signed
 	const entryBytes = 39 // with a serial of 20 bytes and no reason
-	revoked, serial := make([]revocation, 0, len(entries)/entryBytes), new(big.Int)
+	revoked := make([]revocation, 0, len(entries)/entryBytes)
+	serial := new(big.Int)
 	for !entries.Empty() {
 		r, ok := readCRLEntry(&entries, serial)
 		if !ok {
@@ -134,7 +140,8 @@ func readCRLEntry(entries *cryptobyte.String, serial *big.Int) (r revocation, ok
 		ok = entry.ReadASN1GeneralizedTime(&at)
 	}
 	if code, found := bytes.CutPrefix(entry, reasonPrefix); found && len(code) == 1 {
-		r.reason, entry = code[0], nil
+		r.reason = code[0]
+		entry = nil
 	}
 	r.time = at.Unix()
 	if ok {

@@ -14,7 +14,8 @@ import (
 
 func TestFullCRLs(t *testing.T) {
 	ca := newCRLCA(t, "issuer", signsBoth)
-	short, full := ca.crls(t, ca.issuer.crl(t, nil)), ca.issuer.crl(t, revoking(2))
+	short := ca.crls(t, ca.issuer.crl(t, nil))
+	full := ca.issuer.crl(t, revoking(2))
 	with := func(ders ...[]byte) (*CRLs, error) {
 		return short.WithFull(ca.root.bundle(t, "td"), ders, []*x509.Certificate{ca.issuer.cert}, time.Now())
 	}

@@ -10,8 +10,10 @@ import (
 func TestNextCRLsVerifiesOnlyWhatIsNew(t *testing.T) {
 	ca := newCRLCA(t, "issuer", signsBoth)
 	other := ca.root.issuer(t, "other", signsBoth)
-	same, added := ca.issuer.crl(t, revoking(2)), other.crl(t, nil)
-	b, have := ca.root.bundle(t, "td"), ca.crls(t, same)
+	same := ca.issuer.crl(t, revoking(2))
+	added := other.crl(t, nil)
+	b := ca.root.bundle(t, "td")
+	have := ca.crls(t, same)
 	want, err := NewCRLs(b, [][]byte{same, added}, []*x509.Certificate{ca.issuer.cert, other.cert}, time.Now())
 	if err != nil {
 		t.Fatal(err)
@@ -42,7 +44,8 @@ func TestNextCRLsVerifiesOnlyWhatIsNew(t *testing.T) {
 // The test withholds an intermediate, so a new CRL passes only if its issuer's chain is not verified again.
 func TestNextCRLsVerifiesAnIssuerOnce(t *testing.T) {
 	ca := newCRLCA(t, "intermediate", signsBoth)
-	issuer, stranger := ca.issuer.issuer(t, "issuer", signsBoth), newCRLCA(t, "issuer", signsBoth).issuer
+	issuer := ca.issuer.issuer(t, "issuer", signsBoth)
+	stranger := newCRLCA(t, "issuer", signsBoth).issuer
 	b := ca.root.bundle(t, "td")
 	have, err := NewCRLs(b, [][]byte{issuer.crl(t, nil)}, []*x509.Certificate{issuer.cert, ca.issuer.cert}, time.Now())
 	if err != nil {

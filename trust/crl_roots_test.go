@@ -14,7 +14,9 @@ import (
 )
 
 func TestRootCRLsAreKeptApartFromThoseOfProxies(t *testing.T) {
-	old, next, now := pkitest.New(t, "old", nil), pkitest.New(t, "next", nil), time.Now()
+	old := pkitest.New(t, "old", nil)
+	next := pkitest.New(t, "next", nil)
+	now := time.Now()
 	issuer := pkitest.New(t, "issuer", next)
 	sign := func(ca *pkitest.CA, number int64) []byte {
 		list := &x509.RevocationList{Number: big.NewInt(number), NextUpdate: now.Add(time.Hour)}
@@ -35,7 +37,9 @@ func TestRootCRLsAreKeptApartFromThoseOfProxies(t *testing.T) {
 			t.Errorf("%s: the CRLs for proxies changed", when)
 		}
 	}
-	old2, next2, next3 := sign(old, 2), sign(next, 2), sign(next, 3)
+	old2 := sign(old, 2)
+	next2 := sign(next, 2)
+	next3 := sign(next, 3)
 	step("at first", both, [][]byte{old2, next2}, old2, next2)
 	step("from other replicas", both, [][]byte{sign(old, 1), sign(next, 2)}, old2, next2)
 	step("without the old root's key", both, [][]byte{next3}, old2, next3)

@@ -247,7 +247,8 @@ func TestD22Covers(t *testing.T) {
 	leaf, _ := ca.issuer.leaf(t, "spiffe://td/ns/a/sa/b", nil)
 	old := ca.root.issuer(t, "old", signsBoth)
 	future := old.crl(t, func(l *x509.RevocationList) {
-		l.ThisUpdate, l.NextUpdate = time.Now().Add(10*time.Minute), time.Now().Add(20*time.Minute)
+		l.ThisUpdate = time.Now().Add(10 * time.Minute)
+		l.NextUpdate = time.Now().Add(20 * time.Minute)
 	})
 	both := func(ders ...[]byte) *CRLs {
 		c, err := NewCRLs(ca.root.bundle(t, "td"), ders, []*x509.Certificate{ca.issuer.cert, old.cert}, time.Now())
@@ -283,7 +284,8 @@ func TestD22Covers(t *testing.T) {
 
 func TestCRLNumbersDoNotGoBack(t *testing.T) {
 	ca := newCRLCA(t, "issuer", signsBoth)
-	five, six := ca.crls(t, ca.issuer.crl(t, numbered(5))), ca.crls(t, ca.issuer.crl(t, numbered(6)))
+	five := ca.crls(t, ca.issuer.crl(t, numbered(5)))
+	six := ca.crls(t, ca.issuer.crl(t, numbered(6)))
 	again := ca.crls(t, ca.issuer.crl(t, numbered(5)))
 	for _, tc := range []struct {
 		next, last *CRLs
@@ -304,7 +306,9 @@ func TestCRLNumbersDoNotGoBack(t *testing.T) {
 		t.Fatal(err)
 	}
 	signedAgain := ca.crls(t, ca.issuer.crl(t, func(l *x509.RevocationList) {
-		l.Number, l.ThisUpdate, l.NextUpdate = parsed.Number, parsed.ThisUpdate, parsed.NextUpdate
+		l.Number = parsed.Number
+		l.ThisUpdate = parsed.ThisUpdate
+		l.NextUpdate = parsed.NextUpdate
 	}))
 	if !signedAgain.Says(five) || signedAgain.Equal(five) {
 		t.Error("what differs in its signatures only should say the same")
@@ -349,8 +353,10 @@ func FuzzNewCRLs(f *testing.F) {
 			_ = checkForm(list)
 			c := compact(list)
 			set := &CRLs{lists: []crl{c}}
-			_, _ = set.Check(leaf), set.Covers(leaf, time.Now())
-			_, _ = set.Ends(), set.PEM()
+			_ = set.Check(leaf)
+			_ = set.Covers(leaf, time.Now())
+			_ = set.Ends()
+			_ = set.PEM()
 		}
 		crls, err := NewCRLs(b, [][]byte{der}, []*x509.Certificate{ca.issuer.cert}, time.Now())
 		if err == nil && !crls.Are([][]byte{der}) {

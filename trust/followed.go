@@ -12,7 +12,8 @@ import (
 func (b *Bundle) WithFollowed(roots []*x509.Certificate) (*Bundle, error) {
 	roots = slices.DeleteFunc(slices.Clone(roots), b.HasRoot)
 	next := *b
-	next.followed, next.peers = nil, nil
+	next.followed = nil
+	next.peers = nil
 	if len(roots) == 0 {
 		return &next, nil
 	}
@@ -24,7 +25,8 @@ func (b *Bundle) WithFollowed(roots []*x509.Certificate) (*Bundle, error) {
 	if err != nil {
 		return nil, err
 	}
-	next.followed, next.peers = slices.DeleteFunc(slices.Clone(peers.roots), b.HasRoot), peers
+	next.followed = slices.DeleteFunc(slices.Clone(peers.roots), b.HasRoot)
+	next.peers = peers
 	return &next, nil
 }
 
@@ -37,6 +39,9 @@ func (b *Bundle) ForPeers() *Bundle {
 		return b
 	}
 	next := *b.peers
-	next.generation, next.crls, next.fileCRLs, next.migrationBundles = b.generation, b.crls, b.fileCRLs, b.migrationBundles
+	next.generation = b.generation
+	next.crls = b.crls
+	next.fileCRLs = b.fileCRLs
+	next.migrationBundles = b.migrationBundles
 	return &next
 }

@@ -20,7 +20,9 @@ func idOf(t testing.TB, s string) ID {
 // authorizes a peer.
 func TestNaming(t *testing.T) {
 	n := NewNaming()
-	a, b, c := idOf(t, "spiffe://td/a"), idOf(t, "spiffe://td/b"), idOf(t, "spiffe://td/c")
+	a := idOf(t, "spiffe://td/a")
+	b := idOf(t, "spiffe://td/b")
+	c := idOf(t, "spiffe://td/c")
 	check := func(service string, standing NamingStanding, says string, ids ...ID) {
 		t.Helper()
 		got, is := n.Lookup(service)
@@ -57,7 +59,8 @@ func TestNaming(t *testing.T) {
 // TestNamingIsLive: readers see lists as a whole while they change. It is for the race detector, too.
 func TestNamingIsLive(t *testing.T) {
 	n := NewNaming()
-	a, b := idOf(t, "spiffe://td/a"), idOf(t, "spiffe://td/b")
+	a := idOf(t, "spiffe://td/a")
+	b := idOf(t, "spiffe://td/b")
 	var wg sync.WaitGroup
 	for range 4 {
 		wg.Go(func() {

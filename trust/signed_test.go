@@ -15,7 +15,8 @@ func bundleKey(n byte) ed25519.PrivateKey {
 
 // TestD6SignedBundle holds that only the pinned key's signature over these very bytes is taken.
 func TestD6SignedBundle(t *testing.T) {
-	key, other := bundleKey(1), bundleKey(2)
+	key := bundleKey(1)
+	other := bundleKey(2)
 	pinned := key.Public().(ed25519.PublicKey)
 	good := SignBundle(key, []byte("roots"))
 	for _, p := range []ed25519.PublicKey{nil, pinned} {
@@ -79,9 +80,11 @@ func FuzzSignedBundle(f *testing.F) {
 // TestD6SignedFederation holds that what is said of foreign trust domains counts by the pinned key alone, and that no signature of one kind
 // passes for the other.
 func TestD6SignedFederation(t *testing.T) {
-	key, other := bundleKey(1), bundleKey(2)
+	key := bundleKey(1)
+	other := bundleKey(2)
 	pinned := key.Public().(ed25519.PublicKey)
-	good, bundle := SignFederation(key, []byte("foreign")), SignBundle(key, []byte("foreign"))
+	good := SignFederation(key, []byte("foreign"))
+	bundle := SignBundle(key, []byte("foreign"))
 	if err := good.Verify(pinned); err != nil {
 		t.Error(err)
 	}

@@ -174,7 +174,8 @@ func (c *testCA) bundle(t testing.TB, td string) *Bundle {
 
 // Each MUST on a validator, in X509-SVID sections 2, 3.2 and 5.2.
 func TestVerify(t *testing.T) {
-	c, foreign := newTestCA(t, "root"), newTestCA(t, "foreign")
+	c := newTestCA(t, "root")
+	foreign := newTestCA(t, "foreign")
 	second := &url.URL{Scheme: "spiffe", Host: "td", Path: "/second"}
 	for name, tc := range map[string]struct {
 		uri    string
@@ -197,7 +198,8 @@ func TestVerify(t *testing.T) {
 			x.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageCodeSigning}
 		}, "invalid for TLS"},
 		"for an unknown purpose": {"spiffe://td/a", c, func(x *x509.Certificate) {
-			x.ExtKeyUsage, x.UnknownExtKeyUsage = nil, []asn1.ObjectIdentifier{{1, 2, 3}}
+			x.ExtKeyUsage = nil
+			x.UnknownExtKeyUsage = []asn1.ObjectIdentifier{{1, 2, 3}}
 		}, "invalid for TLS"},
 		"for all purposes":     {"spiffe://td/a", c, func(x *x509.Certificate) { x.ExtKeyUsage = nil }, ""},
 		"for clients":          {"spiffe://td/a", c, func(x *x509.Certificate) { x.ExtKeyUsage = x.ExtKeyUsage[:1] }, ""},
@@ -259,12 +261,19 @@ func (c *testCA) intermediate(t testing.TB, name string, change func(*x509.Certi
 
 // Path validation follows RFC 5280 (X509-SVID section 5.1), and what authenticates is a leaf (section 3.2).
 func TestVerifyPaths(t *testing.T) {
-	root, other := newTestCA(t, "root"), newTestCA(t, "other")
+	root := newTestCA(t, "root")
+	other := newTestCA(t, "other")
 	ca := func(change func(*x509.Certificate)) *testCA { return root.intermediate(t, "issuer", change) }
 	good := ca(nil)
-	below := ca(func(x *x509.Certificate) { x.MaxPathLen, x.MaxPathLenZero = 0, true })
+	below := ca(func(x *x509.Certificate) {
+		x.MaxPathLen = 0
+		x.MaxPathLenZero = true
+	})
 	uri := func(host string) func(*x509.Certificate) {
-		return func(x *x509.Certificate) { x.PermittedURIDomains, x.PermittedDNSDomainsCritical = []string{host}, true }
+		return func(x *x509.Certificate) {
+			x.PermittedURIDomains = []string{host}
+			x.PermittedDNSDomainsCritical = true
+		}
 	}
 	leaf := func(by *testCA, id string) *x509.Certificate {
 		cert, _ := by.leaf(t, id, nil)
@@ -273,11 +282,15 @@ func TestVerifyPaths(t *testing.T) {
 	deep := below.intermediate(t, "deep", nil)
 	expired := ca(func(x *x509.Certificate) { x.NotAfter = time.Now().Add(-time.Minute) })
 	noSign := ca(func(x *x509.Certificate) { x.KeyUsage = x509.KeyUsageCRLSign })
-	noCA := ca(func(x *x509.Certificate) { x.IsCA, x.KeyUsage = false, x509.KeyUsageDigitalSignature })
+	noCA := ca(func(x *x509.Certificate) {
+		x.IsCA = false
+		x.KeyUsage = x509.KeyUsageDigitalSignature
+	})
 	critical := ca(func(x *x509.Certificate) {
 		x.ExtraExtensions = []pkix.Extension{{Id: asn1.ObjectIdentifier{1, 2, 3}, Critical: true, Value: []byte{5, 0}}}
 	})
-	own, foreign := ca(uri("td.example")), ca(uri("other.example"))
+	own := ca(uri("td.example"))
+	foreign := ca(uri("other.example"))
 	svid := ca(func(x *x509.Certificate) { x.URIs = []*url.URL{{Scheme: "spiffe", Host: "td"}} })
 	for name, tc := range map[string]struct {
 		chain []*x509.Certificate
@@ -307,7 +320,8 @@ func TestVerifyPaths(t *testing.T) {
 }
 
 func TestInvariant7NewIdentity(t *testing.T) {
-	c, foreign := newTestCA(t, "root"), newTestCA(t, "foreign")
+	c := newTestCA(t, "root")
+	foreign := newTestCA(t, "foreign")
 	cert, key := c.leaf(t, "spiffe://td/a", nil)
 	want, err := ParseID("spiffe://td/a")
 	if err != nil {
@@ -351,7 +365,8 @@ func TestNewBundleRefuses(t *testing.T) {
 			t.Errorf("%s was accepted", name)
 		}
 	}
-	a, b := newTestCA(t, "a"), newTestCA(t, "b")
+	a := newTestCA(t, "a")
+	b := newTestCA(t, "b")
 	x, err := NewBundle(Domain{"td"}, 1, []*x509.Certificate{a.cert, b.cert})
 	if err != nil {
 		t.Fatal(err)
@@ -397,7 +412,8 @@ func handshake(t *testing.T, client, server *tls.Config) (clientErr, serverErr e
 }
 
 func TestClientTLSAcceptsOneServerOnly(t *testing.T) {
-	c, foreign := newTestCA(t, "root"), newTestCA(t, "foreign")
+	c := newTestCA(t, "root")
+	foreign := newTestCA(t, "foreign")
 	identity := func(by *testCA, uri string) *Identity {
 		cert, key := by.leaf(t, uri, nil)
 		id, err := ParseID(uri)
@@ -469,7 +485,8 @@ func TestParseKey(t *testing.T) {
 
 // The standard library's decoder skips a block that it cannot read; a bundle must not lose a root that way.
 func TestParseCertificatesRefusesDamage(t *testing.T) {
-	a, b := string(EncodeCertificates(newTestCA(t, "a").cert)), string(EncodeCertificates(newTestCA(t, "b").cert))
+	a := string(EncodeCertificates(newTestCA(t, "a").cert))
+	b := string(EncodeCertificates(newTestCA(t, "b").cert))
 	damaged := strings.Replace(a, "\n", "\n?", 1)
 	for name, text := range map[string]string{
 		"first": damaged + b, "in the middle": b + damaged + b, "last": b + damaged, "cut off": b + a[:len(a)/2], "cut off before another": a[:len(a)/2] + "\n" + b,
@@ -547,7 +564,8 @@ func FuzzParseKey(f *testing.F) {
 
 // Key identifiers are only hints: they order the search, but exclude no root of the bundle.
 func TestVerifyWhateverKeyIdentifiersSay(t *testing.T) {
-	root, other := newTestCA(t, "one name"), newTestCA(t, "one name")
+	root := newTestCA(t, "one name")
+	other := newTestCA(t, "one name")
 	cas := map[string]*testCA{
 		"of the root":  root.intermediate(t, "issuer", nil),
 		"of another":   {root.key, root.cert},

@@ -191,7 +191,8 @@ func (l *Log) flush() {
 		l.mu.Unlock()
 		l.await(b)
 		l.mu.Lock()
-		l.writing, l.pending = b, newBatch()
+		l.writing = b
+		l.pending = newBatch()
 		l.mu.Unlock()
 		begun := time.Now()
 		b.err = l.commit(b)
@@ -207,7 +208,8 @@ func (l *Log) flush() {
 func (b *batch) recycle() {
 	if cap(b.lines) <= maxSpare {
 		clear(b.copies)
-		b.lines, b.copies = b.lines[:0], b.copies[:0]
+		b.lines = b.lines[:0]
+		b.copies = b.copies[:0]
 		spares.Put(b.buffers)
 	}
 	b.buffers = nil
@@ -227,7 +229,8 @@ func (l *Log) await(b *batch) {
 // rest keeps the spacing between commits, and reports whether nothing is pending after it; then flush must return.
 // written is the last batch.
 func (l *Log) rest(begun time.Time, written *batch) (idle bool) {
-	took, spacing := time.Since(begun), commitSpacing
+	took := time.Since(begun)
+	spacing := commitSpacing
 	l.mu.Lock()
 	if written.waiters > 1 || written.waiters == 1 && l.pending.waiters > 1 {
 		spacing = max(spacing, min(busyFactor*took, busySpacing))
@@ -257,7 +260,8 @@ func (l *Log) commit(b *batch) error {
 	}
 	err = errors.Join(l.write(b.lines), err)
 	l.mu.Lock()
-	l.begun, l.failed = time.Time{}, err
+	l.begun = time.Time{}
+	l.failed = err
 	l.mu.Unlock()
 	return err
 }

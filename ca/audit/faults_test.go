@@ -100,7 +100,8 @@ func oneFault(t *testing.T, n int, mode durabletest.Mode) (steps int) {
 	case len(confirmed) < 4 || n < 0 && len(confirmed) < 5:
 		t.Errorf("%s: after one fault only %d of 5 records could be written", d.Failed(), len(confirmed))
 	}
-	steps, name := d.Steps(), d.Failed()
+	steps = d.Steps()
+	name := d.Failed()
 	d.FailAt(-1, "")
 	next(t, name, filepath.Join(d.Copy(), "audit.jsonl"), confirmed)
 	return steps

@@ -121,7 +121,9 @@ type rejectedError struct{ error }
 
 // vetPrepared holds back a prepared issuer that consumers would reject, for as long as the active one can sign.
 func (a *Manager) vetPrepared(id string) error {
-	doc, using, now := a.Document(), a.issuer.Load(), time.Now()
+	doc := a.Document()
+	using := a.issuer.Load()
+	now := time.Now()
 	next := doc.Prepared(a.config.Domain)
 	if next == nil || next.ID != id || using == nil || issuerInvalid(doc, a.config.Domain, now) ||
 		using.NotAfter().Sub(now) < a.lead(using.Certificate()) {

@@ -59,7 +59,8 @@ func TestD22IssuerIsPreparedBeforeItSigns(t *testing.T) {
 		t.Error("a day after it was prepared, and a minute after a start, it should wait for agents to be back")
 	}
 	k.running = time.Time{}
-	announced, failure := "", errors.New("the issuance log cannot be read")
+	announced := ""
+	failure := errors.New("the issuance log cannot be read")
 	k.Announce(func(context.Context) error { announced = k.issuer.Load().SKI(); return failure })
 	k.reconcileIssuer(t.Context(), time.Now().Add(25*time.Hour))
 	if k.issuer.Load() != first {
@@ -123,7 +124,9 @@ func TestIssuerRetiredByAnOlderVersion(t *testing.T) {
 			for i := range as {
 				switch {
 				case as[i].State == StateRetiring:
-					as[i].Retired, as[i].Key, as[i].Created = nil, nil, time.Now().Add(-50*time.Hour)
+					as[i].Retired = nil
+					as[i].Key = nil
+					as[i].Created = time.Now().Add(-50 * time.Hour)
 				case as[i].Kind == KindIssuer:
 					as[i].Created = time.Now().Add(-tc.renewed)
 				}

@@ -372,7 +372,9 @@ func TestRootThatEndedBesideTheOneInUse(t *testing.T) {
 	made := newCA(t, c)
 	other := newCA(t, c)
 	template := *other.Root
-	template.NotBefore, template.NotAfter, template.AuthorityKeyId = time.Now().Add(-time.Hour), time.Now().Add(-time.Minute), nil
+	template.NotBefore = time.Now().Add(-time.Hour)
+	template.NotAfter = time.Now().Add(-time.Minute)
+	template.AuthorityKeyId = nil
 	der, err := x509.CreateCertificate(rand.Reader, &template, &template, other.RootKey.Public(), other.RootKey)
 	if err != nil {
 		t.Fatal(err)

@@ -19,10 +19,13 @@ func TestD6EveryInitMakesABundleKey(t *testing.T) {
 		"key store": func(_ *testing.T, c *Config) { c.Keys = stores["files"] },
 		"offline":   func(_ *testing.T, c *Config) { c.Roots = []*x509.Certificate{root} },
 		"parented": func(_ *testing.T, c *Config) {
-			c.Roots, c.Parented, c.Keys = []*x509.Certificate{root}, true, stores["memory"]
+			c.Roots = []*x509.Certificate{root}
+			c.Parented = true
+			c.Keys = stores["memory"]
 		},
 		"plugged": func(t *testing.T, c *Config) {
-			dir, made := t.TempDir(), newCA(t, *c)
+			dir := t.TempDir()
+			made := newCA(t, *c)
 			plugged(t, dir, made, made.Root)
 			c.Plugged = &Plugged{Dir: dir, Layout: files.CACerts}
 		},

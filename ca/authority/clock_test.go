@@ -143,7 +143,9 @@ func TestSecondIssuerFromTheFutureIsReplaced(t *testing.T) {
 func TestWrongClockDatesNoCutoff(t *testing.T) {
 	withClock(t, func(t *testing.T, c Config, wall *clocktest.Clock) {
 		pkitest.Must(Init(t.Context(), c, "test"))
-		k, m, before := open(t, c), clock.NewMonitor(), time.Now().UTC()
+		k := open(t, c)
+		m := clock.NewMonitor()
+		before := time.Now().UTC()
 		k.UseClock(m)
 		id := parseID(t, "spiffe://cluster.local/ns/shop/sa/cart")
 		expect := func(accepted bool, p document.Predicate) {

@@ -41,7 +41,8 @@ func (h *Issuers) CRLSigners(ctx context.Context, doc *document.Document) ([]CRL
 		}
 	}
 	var out []CRLSigner
-	now, maxTTL := time.Now(), MaxTTL(c.Profiles)
+	now := time.Now()
+	maxTTL := MaxTTL(c.Profiles)
 	for _, want := range []document.AuthorityState{document.StateActive, document.StatePrepared,
 		document.StateRetiring} {
 		for i := range state.Authorities {

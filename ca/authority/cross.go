@@ -16,7 +16,8 @@ func withPathInUse(set *files.Set, doc *Document, td trust.Domain) *files.Set {
 		return nil
 	}
 	if r := doc.Rotating(td); r != nil {
-		next, old := set.Under(r.ToRoot), set.Under(r.FromRoot)
+		next := set.Under(r.ToRoot)
+		old := set.Under(r.FromRoot)
 		if next != nil && (old == nil || !pki.Crosses(next.Chain, rootWithID(set.Roots, r.FromRoot))) {
 			return next
 		}

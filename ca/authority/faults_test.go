@@ -148,8 +148,10 @@ func TestChangeFaultsAtEachStep(t *testing.T) {
 			d := durabletest.Watch(t, dir)
 			d.FailAt(n, mode)
 			err = change.do(t, k)
-			steps, name := d.Steps(), fmt.Sprintf("%s: %s (%v)", what, d.Failed(), err)
-			confirmed, before := k.Document().Version, stored(t, k)
+			steps := d.Steps()
+			name := fmt.Sprintf("%s: %s (%v)", what, d.Failed(), err)
+			confirmed := k.Document().Version
+			before := stored(t, k)
 			d.FailAt(-1, "")
 			if d.Dead() {
 				left := d.Copy()
@@ -195,7 +197,8 @@ func TestRenewalWithKeyFilesAfterACrash(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		c.Keys, c.KeyType = f, ca.P256
+		c.Keys = f
+		c.KeyType = ca.P256
 		return c
 	}
 	one := func(t *testing.T, n int) int {
@@ -212,7 +215,8 @@ func TestRenewalWithKeyFilesAfterACrash(t *testing.T) {
 		left := d.Copy()
 		least := uint64(2) // the driver is in it
 		if err == nil {
-			least, before = 3, stored(t, k)
+			least = 3
+			before = stored(t, k)
 		}
 		whole(t, d.Failed(), left, withFiles(t, left), least, before)
 		return d.Steps()

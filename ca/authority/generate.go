@@ -143,7 +143,8 @@ func (h *Issuers) Successors(
 			return nil, nil, made, err
 		}
 	}
-	of, what := d.Present(c.Domain), "rotation "
+	of := d.Present(c.Domain)
+	what := "rotation "
 	if r.Migration != nil {
 		if of, err = trust.ParseDomain(r.Migration.To); err != nil {
 			return nil, nil, made, err

@@ -188,7 +188,8 @@ func checkNotGivenUp(state *document.DomainState, root string) error {
 // checkImport checks a chain against the pending request, and returns the request and the certificates that are sent
 // after the issuer's.
 func (a *Manager) checkImport(ctx context.Context, chain []*x509.Certificate) (requested, []*x509.Certificate, error) {
-	c, doc := a.config, a.Document().Clone()
+	c := a.config
+	doc := a.Document().Clone()
 	roots, err := a.importingRoots()
 	if err != nil {
 		return requested{}, nil, err

@@ -89,7 +89,8 @@ func (h *Issuers) Is(i *ca.Issuer, doc *document.Document, x *document.Authority
 		return false
 	}
 	unlisted := func(c *x509.Certificate) bool { return !slices.ContainsFunc(chain, c.Equal) }
-	state, below := doc.Of(h.config.Domain), len(i.Path())-1
+	state := doc.Of(h.config.Domain)
+	below := len(i.Path()) - 1
 	otherPath := len(chain) > 1 && slices.ContainsFunc(i.Path()[:below], unlisted)
 	otherRoot := pki.ID(i.Path()[below]) != x.Root && state.Get(document.KindRoot, x.Root) != nil
 	if otherPath || otherRoot ||

@@ -79,7 +79,8 @@ func (a *Manager) heldKey(x *Authority) crypto.Signer {
 
 // keysToKeep returns the plugged-in issuers whose keys belong in the document and are not there yet.
 func (a *Manager) keysToKeep(doc *Document) (all []*Authority) {
-	state, set := a.stateOf(doc), a.pluggedFiles()
+	state := a.stateOf(doc)
+	set := a.pluggedFiles()
 	r := state.Rotation
 	if r == nil || r.Kind != KindRoot || set == nil {
 		return nil
@@ -116,7 +117,9 @@ func (a *Manager) dropKeptKeys(ctx context.Context, now time.Time) error {
 
 // needlessKeys returns the plugged-in issuers whose kept key is in the files again, or has no valid certificates left.
 func (a *Manager) needlessKeys(doc *Document, now time.Time) (all []*Authority) {
-	state, set, seen := a.stateOf(doc), a.pluggedFiles(), a.seen.Load()
+	state := a.stateOf(doc)
+	set := a.pluggedFiles()
+	seen := a.seen.Load()
 	if set == nil || seen == nil || state.Rotation != nil || len(state.Past) == 0 ||
 		now.Sub(state.Past[0].Ended) < keptKeyGrace {
 		return nil

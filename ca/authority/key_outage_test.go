@@ -46,7 +46,8 @@ func (disabledKey) Sign(io.Reader, []byte, crypto.SignerOpts) ([]byte, error) {
 
 // A renewal is retried every minute, and a KMS charges for each key.
 func TestFailedRenewalLeavesNoKey(t *testing.T) {
-	c, store := setup(t, t.TempDir()), &partlyDownKeys{Store: keys.NewMemory()}
+	c := setup(t, t.TempDir())
+	store := &partlyDownKeys{Store: keys.NewMemory()}
 	c.Keys = store
 	doc, err := Init(t.Context(), c, "test")
 	if err != nil {
@@ -89,7 +90,8 @@ func (s *hangingKeys) Delete(ctx context.Context, ref string) error {
 
 func TestAKeyStoreThatHangsHoldsUpNoChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, store := setup(t, t.TempDir()), &hangingKeys{counting: counting{Memory: keys.NewMemory()}}
+		c := setup(t, t.TempDir())
+		store := &hangingKeys{counting: counting{Memory: keys.NewMemory()}}
 		c.Keys = store
 		if _, err := Init(t.Context(), c, "test"); err != nil {
 			t.Fatal(err)

@@ -76,7 +76,8 @@ func TestKeysLieWhereTheyShould(t *testing.T) {
 	for name, store := range stores(t) {
 		t.Run(name, func(t *testing.T) {
 			c := setup(t, t.TempDir())
-			c.Keys, c.KeyType = store, ca.P384
+			c.Keys = store
+			c.KeyType = ca.P384
 			if _, err := Init(t.Context(), c, "test"); err != nil {
 				t.Fatal(err)
 			}
@@ -281,7 +282,8 @@ func TestOfflineRoot(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			root, cert := parentCA(t)
 			c := setup(t, t.TempDir())
-			c.Keys, c.Roots = store, []*x509.Certificate{cert}
+			c.Keys = store
+			c.Roots = []*x509.Certificate{cert}
 			doc, err := Init(t.Context(), c, "test")
 			if err != nil {
 				t.Fatal(err)
@@ -410,7 +412,8 @@ func TestRootsThatInitRefuses(t *testing.T) {
 	if doc, err := Init(t.Context(), twice, "test"); err != nil || len(doc.Of(c.Domain).Authorities) != 1 {
 		t.Errorf("a repeated root should be adopted once: %v", err)
 	}
-	c.Roots, c.Plugged = []*x509.Certificate{cert}, &Plugged{}
+	c.Roots = []*x509.Certificate{cert}
+	c.Plugged = &Plugged{}
 	if _, err := Init(t.Context(), c, "test"); err == nil || !strings.Contains(err.Error(), "supplies its own roots") {
 		t.Errorf("beside a plugged-in issuer: %v", err)
 	}

@@ -11,7 +11,8 @@ import (
 // Lifetimes hold for what Init makes and for every issuer after it.
 func TestLifetimes(t *testing.T) {
 	c := setup(t, t.TempDir())
-	c.RootTTL, c.IssuerTTL = 90*24*time.Hour, 36*time.Hour
+	c.RootTTL = 90 * 24 * time.Hour
+	c.IssuerTTL = 36 * time.Hour
 	doc, err := Init(t.Context(), c, "test")
 	if err != nil {
 		t.Fatal(err)

@@ -196,7 +196,9 @@ func Open(ctx context.Context, c Config) (*Manager, error) {
 // openActive opens the active issuer. The server starts without one if a source or a rotation can still supply one.
 // rejected is why the plugged-in files cannot be used, which matters only if they must have the key.
 func (a *Manager) openActive(ctx context.Context, rejected error) error {
-	c, doc, now := a.config, a.Document(), time.Now()
+	c := a.config
+	doc := a.Document()
+	now := time.Now()
 	issuer, err := doc.Active(c.Domain, KindIssuer)
 	switch {
 	case err != nil && a.offline() && c.Parented:
@@ -431,8 +433,10 @@ const warnEvery = time.Hour
 // reconcileIssuer replaces an issuer that is past half of its lifetime, or warns if the root key is external. Only the
 // leader calls it.
 func (a *Manager) reconcileIssuer(ctx context.Context, now time.Time) {
-	i, doc := a.issuer.Load(), a.Document()
-	next, over := doc.Prepared(a.config.Domain), issuerInvalid(doc, a.config.Domain, now)
+	i := a.issuer.Load()
+	doc := a.Document()
+	next := doc.Prepared(a.config.Domain)
+	over := issuerInvalid(doc, a.config.Domain, now)
 	a.failed.Store(nil) // an attempt may outlast the next checkCanLead
 	var err error
 	switch {
@@ -540,7 +544,8 @@ func (a *Manager) renew(ctx context.Context) error {
 func (a *Manager) createSuccessor(
 	ctx context.Context, put func(next *Document, key Key, cert *x509.Certificate) (*Authority, error),
 ) error {
-	c, doc := a.config, a.Document()
+	c := a.config
+	doc := a.Document()
 	before, err := doc.Active(c.Domain, KindIssuer)
 	if err != nil {
 		return err
@@ -560,7 +565,8 @@ func (a *Manager) createSuccessor(
 		if err != nil {
 			return err
 		}
-		tried, err = true, a.held.Try(ctx, next, x)
+		tried = true
+		err = a.held.Try(ctx, next, x)
 		return err
 	})
 	if !tried { // no document can refer to the key

@@ -140,7 +140,8 @@ func (a *Manager) preparePluggedSecond(ctx context.Context) error {
 // reconcileSecond renews a migration's second issuer in time. Only the leader calls it.
 func (a *Manager) reconcileSecond(ctx context.Context, now time.Time) {
 	failed := a.preparePluggedSecond(ctx)
-	c, doc := a.config, a.Document()
+	c := a.config
+	doc := a.Document()
 	if a.stateOf(doc).Second() == nil {
 		return
 	}

@@ -90,7 +90,8 @@ func give(t *testing.T, k *Manager, id trust.ID) (trust.ID, []*x509.Certificate)
 
 // verifies reports whether a chain leads to the roots of a trust domain, as verifiers see it that know no trust domains.
 func verifies(b *trust.Bundle, chain []*x509.Certificate) bool {
-	roots, between := x509.NewCertPool(), x509.NewCertPool()
+	roots := x509.NewCertPool()
+	between := x509.NewCertPool()
 	for _, r := range b.Roots() {
 		roots.AddCert(r)
 	}
@@ -110,8 +111,10 @@ func TestD10MigrationIssuesEachDomainUnderItsOwnRoot(t *testing.T) {
 		t.Fatal(err)
 	}
 	k := driving(t, c)
-	from, to := c.Domain, parse(t, "new.example")
-	web, moved := parseID(t, "spiffe://cluster.local/ns/stays/sa/web"), parseID(t, "spiffe://cluster.local/ns/moved/sa/web")
+	from := c.Domain
+	to := parse(t, "new.example")
+	web := parseID(t, "spiffe://cluster.local/ns/stays/sa/web")
+	moved := parseID(t, "spiffe://cluster.local/ns/moved/sa/web")
 	check := func(id trust.ID, want trust.Domain) {
 		t.Helper()
 		as, chain := give(t, k, id)
@@ -146,7 +149,8 @@ func TestD10MigrationIssuesEachDomainUnderItsOwnRoot(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := k.Document().State(from)
-	root, issuer := s.Get(KindRoot, s.Rotation.ToRoot), s.Get(KindIssuer, s.Rotation.ToIssuer)
+	root := s.Get(KindRoot, s.Rotation.ToRoot)
+	issuer := s.Get(KindIssuer, s.Rotation.ToIssuer)
 	if root == nil || issuer == nil || root.Domain != "new.example" || issuer.Domain != "new.example" || issuer.RootID() != root.ID || s.Generation == before {
 		t.Fatalf("the successors are %+v and %+v, generation %d", root, issuer, s.Generation)
 	}
@@ -279,7 +283,8 @@ func TestMigrationGoesOnWhereASecondIssuerCannotBeOpened(t *testing.T) {
 	}
 	change(t, k, func(_ *Document, s *document.DomainState) {
 		x := s.Get(KindIssuer, s.Rotation.ToIssuer)
-		x.Key, x.KeyRef = nil, "token:gone"
+		x.Key = nil
+		x.KeyRef = "token:gone"
 	})
 	k = open(t, c)
 	if err := k.Whole(); err == nil || !strings.Contains(err.Error(), "trust domain new.example") {

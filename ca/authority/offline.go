@@ -86,7 +86,8 @@ func (a *Manager) RequestOfParent(ctx context.Context, actor string, root Extern
 	if _, err := a.importingRoots(); err != nil {
 		return nil, err
 	}
-	c, q := a.config, request{root: root, actor: actor}
+	c := a.config
+	q := request{root: root, actor: actor}
 	if open := *a.slot(a.Document(), root); open != nil {
 		_, err := open.Open(ctx, c.Domain, c.Sealer, c.Keys)
 		q.fresh = err != nil
@@ -111,7 +112,8 @@ func (a *Manager) slot(doc *Document, root ExternalRoot) **document.RequestedIss
 }
 
 func (a *Manager) request(ctx context.Context, change changer, q request) ([]byte, error) {
-	c, doc := a.config, a.Document()
+	c := a.config
+	doc := a.Document()
 	var key Key
 	var err error
 	open := *a.slot(doc, q.root)

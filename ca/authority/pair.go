@@ -31,7 +31,8 @@ func (p *Pair) Held() *ca.Issuer { return p.held }
 
 // Moved reports whether an issuer, given by its ID, is on the successor's side of the rotation in progress.
 func (p *Pair) Moved(issuer string) bool {
-	r, x := p.state.Rotation, p.state.Get(document.KindIssuer, issuer)
+	r := p.state.Rotation
+	x := p.state.Get(document.KindIssuer, issuer)
 	if r == nil || x == nil {
 		return false
 	}
@@ -97,7 +98,8 @@ func (h *Issuers) Pair(ctx context.Context, d *document.Document, first KeyedIss
 		if p.state.Rotation.Migration == nil {
 			of = "the new root"
 		}
-		p.Second, p.Lacks = KeyedIssuer{}, fmt.Errorf("the issuer of %s cannot be used on this server: %w", of, err)
+		p.Second = KeyedIssuer{}
+		p.Lacks = fmt.Errorf("the issuer of %s cannot be used on this server: %w", of, err)
 	}
 	return p
 }
@@ -113,7 +115,9 @@ func (p *Pair) With(first, second *ca.Issuer, lacks error) *Pair {
 		return p
 	}
 	next := *p
-	next.First.Issuer, next.Second.Issuer, next.Lacks = first, second, lacks
+	next.First.Issuer = first
+	next.Second.Issuer = second
+	next.Lacks = lacks
 	return &next
 }
 

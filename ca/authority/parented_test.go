@@ -18,7 +18,8 @@ func TestParentedOpensWithoutAnIssuer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		root, cert := parentCA(t)
 		c := setup(t, t.TempDir())
-		c.Roots, c.Parented = []*x509.Certificate{cert}, true
+		c.Roots = []*x509.Certificate{cert}
+		c.Parented = true
 		if _, err := Init(t.Context(), c, "test"); err != nil {
 			t.Fatal(err)
 		}
@@ -73,7 +74,8 @@ func TestPluggedInGoesOverToAParent(t *testing.T) {
 	if _, err := Init(t.Context(), c, "test"); err != nil {
 		t.Fatal(err)
 	}
-	c.Plugged, c.Parented = nil, true
+	c.Plugged = nil
+	c.Parented = true
 	k := open(t, c)
 	der, err := k.Request(t.Context(), "test", false)
 	if err != nil {
@@ -135,7 +137,8 @@ func TestSignsIssuersOfOthers(t *testing.T) {
 
 	_, elsewhere := parentCA(t)
 	off := setup(t, t.TempDir())
-	off.Roots, off.Parented = []*x509.Certificate{elsewhere}, true
+	off.Roots = []*x509.Certificate{elsewhere}
+	off.Parented = true
 	if _, err := Init(t.Context(), off, "test"); err != nil {
 		t.Fatal(err)
 	}
@@ -153,7 +156,8 @@ func TestParentedTakesUpAPreparedIssuer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		root, cert := parentCA(t)
 		c := setup(t, t.TempDir())
-		c.Roots, c.Parented = []*x509.Certificate{cert}, true
+		c.Roots = []*x509.Certificate{cert}
+		c.Parented = true
 		if _, err := Init(t.Context(), c, "test"); err != nil {
 			t.Fatal(err)
 		}
@@ -187,7 +191,8 @@ func TestIssuerUnderASecondPinnedRoot(t *testing.T) {
 	first, firstCert := parentCA(t)
 	second, secondCert := parentCA(t)
 	c := setup(t, t.TempDir())
-	c.Roots, c.Parented = []*x509.Certificate{firstCert, secondCert}, true
+	c.Roots = []*x509.Certificate{firstCert, secondCert}
+	c.Parented = true
 	must(Init(t.Context(), c, "test"))
 	k := driving(t, c)
 	ask := func(root *ca.Issuer) []*x509.Certificate {

@@ -54,7 +54,8 @@ func (a *Manager) openPlugged() error {
 // openPrevious caches the issuer in the previous files if the document lists it. The server is then in the same state
 // as one whose files changed while it ran. The previous files ask for nothing, so their roots are ignored.
 func (a *Manager) openPrevious() error {
-	c, doc := a.config, a.Document()
+	c := a.config
+	doc := a.Document()
 	if c.Plugged.Previous == nil {
 		return nil
 	}
@@ -95,7 +96,8 @@ func (a *Manager) acceptFiles(set *files.Set) error {
 	if err != nil {
 		return err
 	}
-	td, set := have.Domain(), withPathInUse(set, a.Document(), c.Domain)
+	td := have.Domain()
+	set = withPathInUse(set, a.Document(), c.Domain)
 	if root := a.stateOf(a.Document()).Get(KindRoot, FilesRootID(set)); root != nil {
 		td = root.DomainOf(td)
 	}
@@ -103,7 +105,8 @@ func (a *Manager) acceptFiles(set *files.Set) error {
 	if err != nil {
 		return err
 	}
-	seen, now := SwapHistory{}, time.Now()
+	seen := SwapHistory{}
+	now := time.Now()
 	if was := a.seen.Load(); was != nil {
 		seen = *was
 	}
@@ -139,7 +142,8 @@ func (a *Manager) signsWith(set *files.Set) bool {
 // Swap returns the last accepted plugged-in files and the root change that they request. The set is nil if there are
 // none.
 func (a *Manager) Swap(now time.Time) (*files.Set, SwapStep, error) {
-	set, seen := a.pluggedFiles(), a.seen.Load()
+	set := a.pluggedFiles()
+	seen := a.seen.Load()
 	if set == nil || seen == nil {
 		return nil, SwapStep{}, nil
 	}
@@ -167,7 +171,8 @@ func (a *Manager) lacksKey(x *Authority) error {
 // filesApply reports whether the files' issuer may replace the active one without a rotation: it is under the active
 // root, or under a spare one if the files are in use.
 func (a *Manager) filesApply(doc *Document) bool {
-	set, state := a.pluggedFiles(), a.stateOf(doc)
+	set := a.pluggedFiles()
+	state := a.stateOf(doc)
 	using, err := doc.Active(a.config.Domain, KindIssuer)
 	if set == nil || err != nil {
 		return false
@@ -198,14 +203,16 @@ func (a *Manager) checkFilesCurrent(doc *Document) error {
 // has its key and its CRL is distributed. A single server activates it regardless, because that is what its admin asked
 // for.
 func (a *Manager) reconcilePlugged(ctx context.Context, doc *Document, now time.Time) error {
-	c, set := a.config, a.pluggedFiles()
+	c := a.config
+	set := a.pluggedFiles()
 	if a.syncFiles(doc.Clone(), set, now) == nil {
 		if err := a.storeFiles(ctx, set, now); err != nil {
 			return err
 		}
 		doc = a.Document()
 	}
-	cert, id := set.Chain[0], pki.ID(set.Chain[0])
+	cert := set.Chain[0]
+	id := pki.ID(set.Chain[0])
 	using, err := doc.Active(c.Domain, KindIssuer)
 	if err != nil {
 		return err
@@ -240,7 +247,8 @@ func (a *Manager) reconcilePlugged(ctx context.Context, doc *Document, now time.
 
 // preparePlugged adds the files' issuer to the document as prepared, unless it already is.
 func (a *Manager) preparePlugged(ctx context.Context, set *files.Set) error {
-	c, cert := a.config, set.Chain[0]
+	c := a.config
+	cert := set.Chain[0]
 	return a.ChangeAsLeader(ctx, func(next *Document) error {
 		if p := next.Prepared(c.Domain); p != nil {
 			if have, err := p.X509(); err == nil && have.Equal(cert) {

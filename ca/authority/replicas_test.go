@@ -39,7 +39,9 @@ func beside(t *testing.T, c Config, name string) Config {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { log.Close() })
-	c.Replica, c.Log, c.Mark = name, log, filepath.Join(t.TempDir(), "state.mark")
+	c.Replica = name
+	c.Log = log
+	c.Mark = filepath.Join(t.TempDir(), "state.mark")
 	return c
 }
 
@@ -138,7 +140,10 @@ func TestEveryChangeIsTriedAgain(t *testing.T) {
 		_, err := k.Revoke(t.Context(), Revocation{Predicate: Predicate{SPIFFEID: id.String()}, Time: time.Now(), Actor: who})
 		return err
 	}
-	offline := func(c *Config) { c.Roots, c.Parented = []*x509.Certificate{rootCert}, true }
+	offline := func(c *Config) {
+		c.Roots = []*x509.Certificate{rootCert}
+		c.Parented = true
+	}
 	request := func(k *Manager) []*x509.Certificate {
 		der, err := k.Request(t.Context(), who, false)
 		if err != nil {
@@ -177,7 +182,8 @@ func TestEveryChangeIsTriedAgain(t *testing.T) {
 			if _, err := Init(t.Context(), c, who); err != nil {
 				t.Fatal(err)
 			}
-			a, b := open(t, c), open(t, beside(t, c, "b"))
+			a := open(t, c)
+			b := open(t, beside(t, c, "b"))
 			open(t, beside(t, c, "c"))
 			drive(t, a)
 			if tc.before != nil {
@@ -216,7 +222,8 @@ func TestActivatedTwice(t *testing.T) {
 	if _, err := Init(t.Context(), c, "test"); err != nil {
 		t.Fatal(err)
 	}
-	a, b := driving(t, c), open(t, beside(t, c, "b"))
+	a := driving(t, c)
+	b := open(t, beside(t, c, "b"))
 	if err := a.prepare(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -239,11 +246,13 @@ func TestActivatedTwice(t *testing.T) {
 func TestRequestsAtTheSameTime(t *testing.T) {
 	root, rootCert := parentCA(t)
 	c := quick(t, t.TempDir())
-	c.Roots, c.Parented = []*x509.Certificate{rootCert}, true
+	c.Roots = []*x509.Certificate{rootCert}
+	c.Parented = true
 	if _, err := Init(t.Context(), c, "test"); err != nil {
 		t.Fatal(err)
 	}
-	a, b := open(t, c), open(t, beside(t, c, "b"))
+	a := open(t, c)
+	b := open(t, beside(t, c, "b"))
 	der, err := b.Request(t.Context(), "test", false)
 	if err != nil {
 		t.Fatal(err)
@@ -271,7 +280,8 @@ func TestFollowerSwapsIssuersWithoutAGap(t *testing.T) {
 	if _, err := Init(t.Context(), c, "test"); err != nil {
 		t.Fatal(err)
 	}
-	a, b := driving(t, c), open(t, beside(t, c, "b"))
+	a := driving(t, c)
+	b := open(t, beside(t, c, "b"))
 	go c.Store.Watch(t.Context(), b.Wake)
 	done := make(chan struct{})
 	var running sync.WaitGroup
@@ -426,7 +436,8 @@ func TestStoreDownAndBack(t *testing.T) {
 		if _, err := Init(t.Context(), c, "test"); err != nil {
 			t.Fatal(err)
 		}
-		a, b := open(t, c), open(t, beside(t, c, "b"))
+		a := open(t, c)
+		b := open(t, beside(t, c, "b"))
 		var running sync.WaitGroup
 		ctx, cancel := context.WithCancel(t.Context())
 		for _, k := range []*Manager{a, b} {
@@ -438,7 +449,8 @@ func TestStoreDownAndBack(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		r.down.Store(true)
-		began, stored := time.Now(), len(r.history(t, c))
+		began := time.Now()
+		stored := len(r.history(t, c))
 		first := a.issuer.Load()
 		// Half of its week passes, and more: weeks of polls would take long, so the clock is what jumps.
 		time.Sleep(20 * time.Minute)
@@ -512,16 +524,19 @@ func TestD7PluggedInFilesOfSeveralReplicas(t *testing.T) {
 		if i > 0 {
 			own = beside(t, c, name)
 		}
-		own.Replica, own.Plugged = name, &Plugged{Dir: t.TempDir(), Layout: files.CACerts}
+		own.Replica = name
+		own.Plugged = &Plugged{Dir: t.TempDir(), Layout: files.CACerts}
 		plugged(t, own.Plugged.Dir, made, made.Root)
 		if i == 0 {
 			if _, err := Init(t.Context(), own, "test"); err != nil {
 				t.Fatal(err)
 			}
 		}
-		ks, cs = append(ks, open(t, own)), append(cs, own)
+		ks = append(ks, open(t, own))
+		cs = append(cs, own)
 	}
-	a, b := ks[0], ks[1]
+	a := ks[0]
+	b := ks[1]
 	issue(t, b)
 	drive(t, a)
 	a.Announce(func(ctx context.Context) error { b.Follow(ctx); return b.HoldsPrepared(ctx) })
@@ -546,7 +561,8 @@ func TestD7PluggedInFilesOfSeveralReplicas(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	first, second := hex.EncodeToString(made.Issuer.SubjectKeyId), hex.EncodeToString(next.Issuer.SubjectKeyId)
+	first := hex.EncodeToString(made.Issuer.SubjectKeyId)
+	second := hex.EncodeToString(next.Issuer.SubjectKeyId)
 	expect := func(when, active string, prepared bool) {
 		t.Helper()
 		for _, k := range ks {
@@ -616,7 +632,8 @@ func TestD4ImportWaitsForReplicas(t *testing.T) {
 		t.Run(fmt.Sprint("alone ", alone), func(t *testing.T) {
 			root, rootCert := parentCA(t)
 			c := quick(t, t.TempDir())
-			c.Roots, c.Parented = []*x509.Certificate{rootCert}, true
+			c.Roots = []*x509.Certificate{rootCert}
+			c.Parented = true
 			if _, err := Init(t.Context(), c, "test"); err != nil {
 				t.Fatal(err)
 			}
@@ -666,7 +683,8 @@ func TestD4ImportWaitsForReplicas(t *testing.T) {
 			if err := a.ImportAsLeader(t.Context(), "test", ask()); err != nil {
 				t.Fatal(err)
 			}
-			why, last := lacks, a.Document()
+			why = lacks
+			last := a.Document()
 			if p := last.Prepared(c.Domain); p != nil { // why was nil: it was used at once
 				t.Errorf("prepared %s", p.ID)
 			}
@@ -847,7 +865,8 @@ func interleave(t *testing.T, rng *rand.Rand) {
 			t.Fatal(err)
 		}
 		names := []string{"a", "b", "c"}
-		configs, ks := map[string]Config{}, map[string]*Manager{}
+		configs := map[string]Config{}
+		ks := map[string]*Manager{}
 		for _, name := range names {
 			configs[name] = beside(t, c, name)
 			ks[name] = open(t, configs[name])

@@ -273,14 +273,16 @@ func (j *swapCheck) during(r *document.Rotation) (step SwapStep) {
 		step.Hint = fmt.Sprintf("root %s is being distributed by rotation %s, but the root file in %s lacks it: "+
 			"add it there too, or run `chancery rotate rollback`", r.ToRoot, r.ID, j.dir)
 	case follows && r.Phase == document.PhaseReissue && !j.lists(r.FromRoot):
-		step.Kind, step.Root = SwapRemove, j.certificateOf(r.FromRoot)
+		step.Kind = SwapRemove
+		step.Root = j.certificateOf(r.FromRoot)
 	}
 	return step
 }
 
 // replacesSuccessor reports whether the files hold a CA that is newer than the rotation's successor.
 func (j *swapCheck) replacesSuccessor(r *document.Rotation) bool {
-	root, successor := j.addedAbove(), j.certificateOf(r.ToRoot)
+	root := j.addedAbove()
+	successor := j.certificateOf(r.ToRoot)
 	return root != nil && successor != nil && root.NotBefore.After(successor.NotBefore)
 }
 

@@ -33,7 +33,9 @@ func TestD7Judge(t *testing.T) {
 		return must(ca.Create(t.Context(), ca.CreateConfig{Domain: td, LogID: ca.MinLogID, Log: log}))
 	}
 	sealer := must(keys.CreateSealer(filepath.Join(t.TempDir(), "key")))
-	one, two, three := made(), made(), made()
+	one := made()
+	two := made()
+	three := made()
 	short := must(ca.Create(t.Context(), ca.CreateConfig{Domain: td, LogID: ca.MinLogID, Log: log, RootTTL: time.Hour, IssuerTTL: time.Hour}))
 	now := time.Now()
 
@@ -157,7 +159,10 @@ func TestD7RootWithTheSameKey(t *testing.T) {
 	log := must(audit.Open(filepath.Join(t.TempDir(), "audit.jsonl")))
 	defer log.Close()
 	one := must(ca.Create(t.Context(), ca.CreateConfig{Domain: td, LogID: ca.MinLogID, Log: log}))
-	again := pkitest.New(t, "again", nil, func(s *pkitest.Spec) { s.Key, s.SubjectKeyId = one.RootKey, one.Root.SubjectKeyId })
+	again := pkitest.New(t, "again", nil, func(s *pkitest.Spec) {
+		s.Key = one.RootKey
+		s.SubjectKeyId = one.Root.SubjectKeyId
+	})
 	d := document.New()
 	if err := d.Add(td, document.KindRoot, document.Key{}, nil, one.Root); err != nil {
 		t.Fatal(err)

@@ -128,7 +128,8 @@ func (a *Manager) LacksSuccessor(rotation string, now time.Time) bool {
 func (a *Manager) addSuccessors(
 	ctx context.Context, was *document.Rotation, root, issuer *document.Made, cross *document.CrossSigned,
 ) error {
-	td, tried := a.config.Domain, false
+	td := a.config.Domain
+	tried := false
 	err := a.ChangeAsLeader(ctx, func(next *Document) error {
 		state := next.State(td)
 		r := state.Rotation

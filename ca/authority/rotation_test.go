@@ -85,9 +85,12 @@ func TestD4UnconfirmedReplicaSignsNothingThatOutlivesItsRoot(t *testing.T) {
 
 		// What is not under that root has nothing to fear.
 		for name, change := range map[string]func(*document.Rotation){
-			"the rotation of an issuer": func(r *document.Rotation) { r.Kind, r.FromRoot = KindIssuer, "" },
-			"another root's":            func(r *document.Rotation) { r.FromRoot = "aa" },
-			"one that was activated":    func(r *document.Rotation) { r.Phase = document.PhaseReissue },
+			"the rotation of an issuer": func(r *document.Rotation) {
+				r.Kind = KindIssuer
+				r.FromRoot = ""
+			},
+			"another root's":         func(r *document.Rotation) { r.FromRoot = "aa" },
+			"one that was activated": func(r *document.Rotation) { r.Phase = document.PhaseReissue },
 		} {
 			if err := k.Change(t.Context(), func(next *Document) error { change(next.State(c.Domain).Rotation); return nil }); err != nil {
 				t.Fatal(err)
@@ -104,7 +107,8 @@ func TestD4UnconfirmedReplicaSignsNothingThatOutlivesItsRoot(t *testing.T) {
 		// Issuance continues if the store fails after a rotation has started but before the leader's first step.
 		begun = time.Now()
 		if err := k.Change(t.Context(), func(next *Document) error {
-			next.State(c.Domain).Rotation.Since, next.State(c.Domain).Rotation.NotBefore = begun, time.Time{}
+			next.State(c.Domain).Rotation.Since = begun
+			next.State(c.Domain).Rotation.NotBefore = time.Time{}
 			return nil
 		}); err != nil {
 			t.Fatal(err)
@@ -126,7 +130,10 @@ func TestSuccessorsAreMadeOnceAndWait(t *testing.T) {
 		for _, kind := range []document.AuthorityKind{KindRoot, KindIssuer} {
 			test := func(t *testing.T) {
 				c := quick(t, t.TempDir())
-				c.Keys, c.KeyType, c.RootTTL, c.IssuerTTL = st, ca.P256, 100*time.Hour, 10*time.Hour
+				c.Keys = st
+				c.KeyType = ca.P256
+				c.RootTTL = 100 * time.Hour
+				c.IssuerTTL = 10 * time.Hour
 				if _, err := Init(t.Context(), c, "test"); err != nil {
 					t.Fatal(err)
 				}
@@ -211,8 +218,10 @@ func TestSuccessorsFaultsAtEachStep(t *testing.T) {
 			d := durabletest.Watch(t, dir)
 			d.FailAt(n, mode)
 			err := k.MakeSuccessors(t.Context(), "0123456789abcdef")
-			steps, name := d.Steps(), fmt.Sprintf("%s: %s (%v)", kind, d.Failed(), err)
-			confirmed, before := k.Document().Version, stored(t, k)
+			steps := d.Steps()
+			name := fmt.Sprintf("%s: %s (%v)", kind, d.Failed(), err)
+			confirmed := k.Document().Version
+			before := stored(t, k)
 			d.FailAt(-1, "")
 			if d.Dead() {
 				dir = d.Copy()

@@ -42,7 +42,8 @@ func (p *Plugged) savesFrom(dir string) bool {
 // worthSaving returns the plugged-in issuers that may sign. A tainted one may not: if the rotation that replaces it
 // needs its key, the document has that.
 func (c Config) worthSaving(doc *Document) (all []*Authority) {
-	state, now := cmp.Or(doc.Of(c.Domain), new(document.DomainState)), time.Now()
+	state := cmp.Or(doc.Of(c.Domain), new(document.DomainState))
+	now := time.Now()
 	for i := range state.Authorities {
 		x := &state.Authorities[i]
 		if x.Kind != KindIssuer || x.State == StateRetiring || x.HasKey() || x.Ended(now) {
@@ -137,7 +138,8 @@ type keySaver struct {
 // saveKeys brings the file up to date, or removes it. A crash leaves the old or the new file, and the next start
 // ignores the keys in it that the document does not need.
 func (a *Manager) saveKeys() {
-	c, s := a.config, &a.saver
+	c := a.config
+	s := &a.saver
 	if c.SavedKeys == "" {
 		return
 	}
@@ -148,7 +150,8 @@ func (a *Manager) saveKeys() {
 	for _, x := range c.worthSaving(a.Document()) {
 		dir, plugged := s.dirs.Load(x.ID)
 		if key := a.heldKey(x); key != nil && plugged && c.Plugged.savesFrom(dir.(string)) {
-			held, ids = append(held, savedKey{Dir: dir.(string), signer: key}), ids+x.ID+dir.(string)
+			held = append(held, savedKey{Dir: dir.(string), signer: key})
+			ids = ids + x.ID + dir.(string)
 		}
 	}
 	if s.started && s.err == nil && ids == s.ids {
@@ -158,7 +161,9 @@ func (a *Manager) saveKeys() {
 	if err != nil && s.err == nil {
 		c.Logger.Error("cannot update the saved key of the plugged-in issuer; retrying", "reason", err.Error())
 	}
-	s.started, s.ids, s.err = true, ids, err
+	s.started = true
+	s.ids = ids
+	s.err = err
 }
 
 func (a *Manager) writeSavedKeys(held []savedKey) error {

@@ -32,7 +32,8 @@ type SecondConfig struct {
 // calls it.
 func ReconcileSecond(ctx context.Context, c SecondConfig, doc *document.Document, now time.Time) error {
 	state := doc.State(c.Domain)
-	x, next := state.Second(), state.NextSecond()
+	x := state.Second()
+	next := state.NextSecond()
 	if x == nil {
 		return nil
 	}

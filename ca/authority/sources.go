@@ -33,7 +33,8 @@ type ExternalRoot struct {
 // ExternalRoots returns the roots that need imported issuers: the new root of a rotation first, then the active one.
 func (a *Manager) ExternalRoots() (all []ExternalRoot) {
 	doc := a.Document()
-	state, present := a.stateOf(doc), doc.Present(a.config.Domain)
+	state := a.stateOf(doc)
+	present := doc.Present(a.config.Domain)
 	add := func(root, issuer *Authority, successor, unused bool) {
 		cert, err := root.X509()
 		if err != nil || root.HasKey() || a.filesUnder(root.ID) != nil {
@@ -119,7 +120,8 @@ func (a *Manager) HoldsRootKey() bool {
 // IsNewRoot reports whether a rotation could accept a root that a source offers. It is false for the roots in use, and
 // for those that were tainted or that a finished rotation removed.
 func (a *Manager) IsNewRoot(root *x509.Certificate) bool {
-	state, id := a.stateOf(a.Document()), pki.ID(root)
+	state := a.stateOf(a.Document())
+	id := pki.ID(root)
 	if have := state.Get(KindRoot, id); have != nil {
 		return have.State == StateRetiring && state.Rotation == nil
 	}

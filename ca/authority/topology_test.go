@@ -88,16 +88,20 @@ func (e *existing) follows(chain cas, roots ...*pkitest.CA) {
 }
 
 func TestRootsInAnyOrder(t *testing.T) {
-	root, spare := pkitest.New(t, "root", nil), pkitest.New(t, "spare", nil)
-	renewed, issuer := pkitest.New(t, "", nil, pkitest.Renews(root)), pkitest.New(t, "issuer", root)
+	root := pkitest.New(t, "root", nil)
+	spare := pkitest.New(t, "spare", nil)
+	renewed := pkitest.New(t, "", nil, pkitest.Renews(root))
+	issuer := pkitest.New(t, "issuer", root)
 	for _, roots := range []cas{{root, renewed, spare}, {spare, renewed, root}, {spare, issuer, root, spare, renewed}} {
 		adoptExisting(t, cas{issuer}, roots...).expect(cas{issuer}, renewed, spare)
 	}
 }
 
 func TestRemovedRootStaysWhileItsLeavesAreValid(t *testing.T) {
-	root, spare := pkitest.New(t, "root", nil), pkitest.New(t, "spare", nil)
-	first, second := cas{pkitest.New(t, "first", root)}, cas{pkitest.New(t, "second", spare)}
+	root := pkitest.New(t, "root", nil)
+	spare := pkitest.New(t, "spare", nil)
+	first := cas{pkitest.New(t, "first", root)}
+	second := cas{pkitest.New(t, "second", spare)}
 	e := adoptExisting(t, first, spare, root)
 	e.follows(second, spare)
 	e.expect(second, spare, root)
@@ -155,7 +159,8 @@ func TestOlderDocumentsWithPluggedInFiles(t *testing.T) {
 	root := pkitest.New(t, "root", nil, func(s *pkitest.Spec) { s.NoSKI = true })
 	renewed := pkitest.New(t, "", nil, pkitest.Renews(root), func(s *pkitest.Spec) { s.NoSKI = true })
 	middle := pkitest.New(t, "middle", root)
-	issuer, next := pkitest.New(t, "issuer", middle), pkitest.New(t, "next", middle)
+	issuer := pkitest.New(t, "issuer", middle)
+	next := pkitest.New(t, "next", middle)
 	for name, c := range map[string]struct{ roots, sent, after cas }{
 		"three tiers":               {cas{root}, cas{issuer, middle}, cas{root}},
 		"a root and its renewal":    {cas{root, renewed}, cas{issuer, middle}, cas{renewed}},
@@ -197,8 +202,10 @@ func TestOlderDocumentsWithPluggedInFiles(t *testing.T) {
 }
 
 func TestImportUnderSeveralRootsAndARenewedOne(t *testing.T) {
-	root, spare := pkitest.New(t, "root", nil), pkitest.New(t, "spare", nil)
-	renewed, middle := pkitest.New(t, "", nil, pkitest.Renews(root)), pkitest.New(t, "middle", root)
+	root := pkitest.New(t, "root", nil)
+	spare := pkitest.New(t, "spare", nil)
+	renewed := pkitest.New(t, "", nil, pkitest.Renews(root))
+	middle := pkitest.New(t, "middle", root)
 	e := &existing{t: t, c: setup(t, t.TempDir())}
 	e.c.Roots = []*x509.Certificate{pkitest.New(t, "expired", nil, pkitest.Expired).Cert, spare.Cert, root.Cert}
 	if _, err := Init(t.Context(), e.c, "test"); err != nil {

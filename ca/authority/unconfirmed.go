@@ -41,7 +41,8 @@ func (h *Issuers) Bounded(i *ca.Issuer, state *document.DomainState, confirmed, 
 	if x == nil || !mayBeRemoved(x.RootID()) {
 		return i, nil
 	}
-	root, last := x.RootID(), &h.capped
+	root := x.RootID()
+	last := &h.capped
 	if root != r.FromRoot {
 		last = &h.cappedSecond
 	}

@@ -127,8 +127,10 @@ func (b *Board) Own(change func(*Note)) {
 	b.mu.Lock()
 	before := b.own
 	change(&b.own)
-	b.own.Replica, b.own.Instance = before.Replica, before.Instance
-	b.own.Sequence, b.own.Seen = before.Sequence, before.Seen
+	b.own.Replica = before.Replica
+	b.own.Instance = before.Instance
+	b.own.Sequence = before.Sequence
+	b.own.Seen = before.Seen
 	same := b.own.says(&before) && b.ready
 	b.ready = true
 	b.mu.Unlock()
@@ -385,7 +387,8 @@ func (b *Board) take(all map[string][]byte, asked time.Time) {
 	// A note that has changed since a read a moment ago shows what its writer's clock says now. The start of that
 	// read counts, because this process may have been paused before it saw the answer.
 	prompt := now.Sub(b.asked) <= 2*readEvery && !clock.Jumped(b.asked, now)
-	b.read, b.asked = now, asked
+	b.read = now
+	b.asked = asked
 	b.remember(all[b.config.Replica])
 	anew := false
 	for name, raw := range all {
@@ -417,7 +420,8 @@ func (b *Board) take(all map[string][]byte, asked time.Time) {
 			delete(b.others, name)
 		}
 		if o.sum != [sha256.Size]byte{} {
-			o.sum, o.rejection = [sha256.Size]byte{}, "it is missing from the store"
+			o.sum = [sha256.Size]byte{}
+			o.rejection = "it is missing from the store"
 			anew = true
 		}
 	}
@@ -449,7 +453,9 @@ func (b *Board) adopt(name string, o *other, raw []byte) {
 	}
 	before := o.rejection
 	if err == nil {
-		o.note, o.raw, o.rejection = n, raw, ""
+		o.note = n
+		o.raw = raw
+		o.rejection = ""
 		return
 	}
 	o.rejection = err.Error()
@@ -477,7 +483,8 @@ func (b *Board) look(raw []byte) bool {
 		return false
 	}
 	first := b.twin.IsZero() || time.Since(b.twin) > twinTime
-	b.twin, b.twinSum = time.Now(), sum
+	b.twin = time.Now()
+	b.twinSum = sum
 	if first {
 		b.config.Logger.Error("another process is writing to the store under this replica's name",
 			"replica", b.config.Replica)
@@ -497,7 +504,8 @@ func (b *Board) write(ctx context.Context, beat bool) error {
 		b.mu.Unlock()
 		return nil
 	}
-	logID, first := b.own.LogID, b.wrote.IsZero()
+	logID := b.own.LogID
+	first := b.wrote.IsZero()
 	b.mu.Unlock()
 	if first {
 		if err := b.bequeath(ctx, logID); err != nil {
@@ -525,7 +533,10 @@ func (b *Board) write(ctx context.Context, beat bool) error {
 			b.changed.Notify()
 		}
 		// jitter lets two processes with one name detect each other
-		b.stored, b.written, b.wrote, b.beat = &n, *shown, time.Now(), Beat-mrand.N(Beat/10)
+		b.stored = &n
+		b.written = *shown
+		b.wrote = time.Now()
+		b.beat = Beat - mrand.N(Beat/10)
 		b.raw = data
 		unused := min(max(b.wrote.Sub(b.paced), 0), writeBurst*writeEvery)
 		b.paced = b.wrote.Add(writeEvery - unused)
@@ -542,7 +553,8 @@ func (b *Board) encode(n *Note) (data []byte, shown *Note, err error) {
 	if data, err = n.encode(b.config.Sealer, b.config.Domain); err != nil || len(data) <= most {
 		return data, n, err
 	}
-	less, none := *n, *n
+	less := *n
+	none := *n
 	none.Evidence = Evidence{}
 	if data, err = none.encode(b.config.Sealer, b.config.Domain); err != nil {
 		return nil, nil, err
@@ -567,7 +579,8 @@ func (b *Board) result(ctx context.Context, which int, err error) {
 	after := errors.Join(b.failing[:]...)
 	switch {
 	case after != nil && before == nil:
-		b.since, b.loud = time.Now(), false
+		b.since = time.Now()
+		b.loud = false
 		b.config.Logger.Warn("cannot exchange replica status records; retrying", "reason", after.Error())
 	case after != nil && !b.loud && time.Since(b.since) > downAfter:
 		b.loud = true

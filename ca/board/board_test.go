@@ -79,7 +79,8 @@ func TestD2NothingIsUnsaidByAStart(t *testing.T) {
 		first := y.open("a")
 		first.Own(func(n *Note) { n.Revoked = many(3, 1) })
 		y.run(first)()
-		second, b := Open(first.config), y.open("b")
+		second := Open(first.config)
+		b := y.open("b")
 		y.run(second)
 		y.run(b)
 		if sleep(5 * time.Minute); second.Write(y.ctx) != nil || len(b.Others()) != 1 || len(b.Others()[0].Revoked) != 3 || len(second.Others()) != 1 {
@@ -121,8 +122,13 @@ func TestD13NotesReachAll(t *testing.T) {
 		sleep(2 * time.Second)
 		changed := boards[2].Changed()
 		boards[0].Own(func(n *Note) {
-			n.LogID, n.Resolved, n.Acknowledged, n.Revoked = 5, 8, 9, many(3, 1)
-			n.Replica, n.Instance = "z", 1 // not for others to say
+			n.LogID = 5
+			n.Resolved = 8
+			n.Acknowledged = 9
+			n.Revoked = many(3, 1)
+			// not for others to say
+			n.Replica = "z"
+			n.Instance = 1
 		})
 		sleep(time.Second)
 		select {
@@ -150,12 +156,14 @@ func (narrow) NoteRoom() int { return 64 << 10 }
 // TestNoteFitsANarrowStore: what a store has no room for is left out and counted, and what is left is written.
 func TestNoteFitsANarrowStore(t *testing.T) {
 	inYard(t, func(y *yard) {
-		a, b := y.open("a"), y.open("b")
+		a := y.open("a")
+		b := y.open("b")
 		wide, omitted := a.Fit(many(5000, 3))
 		if len(wide) != 5000 || omitted != 0 {
 			t.Errorf("%d fit into a note of 1 MiB, %d do not", len(wide), omitted)
 		}
-		a.config.Store, b.config.Store = narrow{y.shop}, narrow{y.shop}
+		a.config.Store = narrow{y.shop}
+		b.config.Store = narrow{y.shop}
 		y.run(a)
 		y.run(b)
 		fit, omitted := a.Fit(many(5000, 3))
@@ -163,7 +171,9 @@ func TestNoteFitsANarrowStore(t *testing.T) {
 			t.Fatalf("%d fit into a note of 64 KiB, %d do not", len(fit), omitted)
 		}
 		a.Own(func(note *Note) {
-			note.Checkpoint, note.Revoked, note.Omitted = strings.Repeat("x", MaxCheckpoint), fit, uint64(omitted)
+			note.Checkpoint = strings.Repeat("x", MaxCheckpoint)
+			note.Revoked = fit
+			note.Omitted = uint64(omitted)
 		})
 		sleep(2 * time.Second)
 		if lies := must(y.shop.SQLite.Notes(y.ctx))["a"]; len(lies) > 64<<10 || len(lies) < 58<<10 {
@@ -179,7 +189,8 @@ func TestNoteFitsANarrowStore(t *testing.T) {
 // said once a minute.
 func TestWritesAreFew(t *testing.T) {
 	inYard(t, func(y *yard) {
-		a, b := y.open("a"), y.open("b")
+		a := y.open("a")
+		b := y.open("b")
 		y.run(a)
 		stop := y.run(b)
 		sleep(2 * time.Second)
@@ -211,7 +222,8 @@ func TestWritesAreFew(t *testing.T) {
 // TestStoreOutOfReach: it is tried again, not too often, and all is said once the store is back.
 func TestStoreOutOfReach(t *testing.T) {
 	inYard(t, func(y *yard) {
-		a, b := y.open("a"), y.open("b")
+		a := y.open("a")
+		b := y.open("b")
 		y.run(a)
 		y.run(b)
 		sleep(2 * time.Second)
@@ -279,13 +291,17 @@ func TestTwinIsFound(t *testing.T) {
 // unsaid.
 func TestD2NotesOutliveTheirReplica(t *testing.T) {
 	inYard(t, func(y *yard) {
-		a, b := y.open("a"), y.open("b")
+		a := y.open("a")
+		b := y.open("b")
 		stop := y.run(a)
 		y.run(b)
 		a.Own(func(n *Note) { n.Revoked = many(3, 1) })
 		sleep(2 * time.Second)
 		old := must(y.shop.SQLite.Notes(y.ctx))["a"]
-		a.Own(func(n *Note) { n.Revoked, n.Checkpoint = many(5, 1), "last words" })
+		a.Own(func(n *Note) {
+			n.Revoked = many(5, 1)
+			n.Checkpoint = "last words"
+		})
 		stop() // what was not written yet is, at the end
 		sleep(2 * time.Second)
 		knows := func(what, rejection string) {
@@ -366,7 +382,8 @@ func TestStrangersNotes(t *testing.T) {
 // then knows what was revoked.
 func TestD2NotesThatAreLostArePutBack(t *testing.T) {
 	inYard(t, func(y *yard) {
-		a, b := y.open("a"), y.open("b")
+		a := y.open("a")
+		b := y.open("b")
 		a.Own(func(n *Note) { n.Revoked = many(3, 1) })
 		stop := y.run(a)
 		y.run(b)
@@ -406,11 +423,15 @@ func TestD2NotesThatAreLostArePutBack(t *testing.T) {
 func TestD2AnotherLogUnderTheSameName(t *testing.T) {
 	inYard(t, func(y *yard) {
 		first := y.open("a")
-		first.Own(func(n *Note) { n.LogID, n.Revoked = 20_000_000, many(3, 1) })
+		first.Own(func(n *Note) {
+			n.LogID = 20_000_000
+			n.Revoked = many(3, 1)
+		})
 		stop := y.run(first)
 		sleep(2 * time.Second)
 		stop()
-		second, b := y.open("a"), y.open("b")
+		second := y.open("a")
+		b := y.open("b")
 		second.Own(func(n *Note) { n.LogID = 20_000_001 })
 		y.run(second)
 		y.run(b)

@@ -13,10 +13,12 @@ func TestOnlyACompromiseWritesInABurst(t *testing.T) {
 			a := y.open("a")
 			y.run(a)
 			sleep(30 * time.Second)
-			before, changed := y.shop.puts.Load(), a.Changed()
+			before := y.shop.puts.Load()
+			changed := a.Changed()
 			for i := range uint64(1000) {
 				a.Own(func(n *Note) {
-					n.Acknowledged, n.Evidence.Goal = i+1, document.Goal{Generation: i + 1, Compromised: compromised}
+					n.Acknowledged = i + 1
+					n.Evidence.Goal = document.Goal{Generation: i + 1, Compromised: compromised}
 				})
 				sleep(10 * time.Millisecond)
 				if got := a.All()[0].Acknowledged; compromised && i < writeBurst && got != i+1 {

@@ -25,8 +25,12 @@ func (s *pausing) Notes(ctx context.Context) (map[string][]byte, error) {
 
 func TestPauseDuringAReadBlamesNoClock(t *testing.T) {
 	inYard(t, func(y *yard) {
-		a, b, st, m := y.open("a"), y.open("b"), &pausing{shop: y.shop}, clock.NewMonitor()
-		a.config.Store, a.config.Clock = st, m
+		a := y.open("a")
+		b := y.open("b")
+		st := &pausing{shop: y.shop}
+		m := clock.NewMonitor()
+		a.config.Store = st
+		a.config.Clock = m
 		check := func(err error) {
 			if err != nil {
 				t.Fatal(err)

@@ -133,10 +133,14 @@ func (e Evidence) trim(room int) Evidence {
 		e.Sample = nil
 	}
 	if over() > 0 {
-		e.Stale, e.Unverified = "", ""
+		e.Stale = ""
+		e.Unverified = ""
 	}
 	if over() > 0 {
-		e.Verifiers, e.SiblingCRLs, e.NextBundleKey = nil, "", "" // the gates then wait for this replica
+		// the gates then wait for this replica
+		e.Verifiers = nil
+		e.SiblingCRLs = ""
+		e.NextBundleKey = ""
 	}
 	if n := over(); n > 0 {
 		e.Settled = e.Settled[:max(0, len(e.Settled)-(n+7)/8)]
@@ -163,7 +167,8 @@ func (e *Evidence) append(b []byte) ([]byte, error) {
 		return nil, fmt.Errorf("status record lists %d programs; the limit is %d", len(e.Verifiers), MaxVerifiers)
 	}
 	stored := *e
-	stored.Sample, e = e.storedSample(), &stored
+	stored.Sample = e.storedSample()
+	e = &stored
 	if err := e.check(); err != nil {
 		return nil, err
 	}
@@ -293,7 +298,9 @@ func (r *reader) evidence() (e Evidence) {
 		}
 		e.Goal.Leave = append(e.Goal.Leave, id)
 	}
-	e.Ahead, e.Lost, e.Total = r.moment(), r.moment(), r.number(math.MaxUint64)
+	e.Ahead = r.moment()
+	e.Lost = r.moment()
+	e.Total = r.number(math.MaxUint64)
 	e.Behind = r.behind()
 	n := int(r.number(MaxBehind))
 	if 8*n > len(r.rest) {
@@ -323,14 +330,16 @@ func (r *reader) behind() (all []Behind) {
 		r.bad = r.bad || n > 0
 		return nil
 	}
-	first, least := int64(r.number(maxTime)), int64(math.MaxInt64)
+	first := int64(r.number(maxTime))
+	least := int64(math.MaxInt64)
 	all = make([]Behind, 0, n)
 	for i := 0; i < n && !r.bad; i++ {
 		x := Behind{Consumer: binary.BigEndian.Uint64(r.take(8))}
 		more := r.number(2*(maxTime-uint64(first)) + 1)
 		at := first + int64(more>>1)
 		least = min(least, at)
-		x.Until, x.Here = time.Unix(at, 0).UTC(), more&1 != 0
+		x.Until = time.Unix(at, 0).UTC()
+		x.Here = more&1 != 0
 		if i > 0 && x.Consumer <= all[i-1].Consumer {
 			r.bad = true
 		}

@@ -53,7 +53,8 @@ func TestD2TenThousandConsumersInANote(t *testing.T) {
 // gates go by.
 func TestD2EvidenceOutlivesItsProcess(t *testing.T) {
 	inYard(t, func(y *yard) {
-		first, b := Open(y.open("a").config), y.open("b")
+		first := Open(y.open("a").config)
+		b := y.open("b")
 		y.run(b)
 		ahead := time.Now().Add(time.Hour).Truncate(time.Second).UTC()
 		said := Evidence{Goal: document.Goal{Generation: 4}, Behind: behindOf(3), Ahead: ahead}
@@ -62,7 +63,10 @@ func TestD2EvidenceOutlivesItsProcess(t *testing.T) {
 		if n, known := first.Former(); n != nil || !known || first.Announced() != 0 || len(first.All()) != 1 {
 			t.Errorf("at first: %v, %v, %d, %v", n, known, first.Announced(), first.All())
 		}
-		first.Own(func(n *Note) { n.Acknowledged, n.Evidence = 7, said })
+		first.Own(func(n *Note) {
+			n.Acknowledged = 7
+			n.Evidence = said
+		})
 		sleep(2 * time.Second)
 		if all := first.All(); first.Announced() != ahead.Unix() || len(all) != 2 || len(all[1].Evidence.Behind) != 3 || all[1].Replica != "a" {
 			t.Errorf("announced is %d, and all are %+v", first.Announced(), all)
@@ -105,7 +109,10 @@ func TestEvidenceIsWrittenSeldom(t *testing.T) {
 		before := y.shop.puts.Load()
 		all := behindOf(600)
 		for i := range 600 {
-			a.Own(func(n *Note) { n.Evidence.Behind, n.Evidence.Ahead = all[:600-i], time.Now().Add(time.Hour) })
+			a.Own(func(n *Note) {
+				n.Evidence.Behind = all[:600-i]
+				n.Evidence.Ahead = time.Now().Add(time.Hour)
+			})
 			sleep(100 * time.Millisecond)
 		}
 		if n := y.shop.puts.Load() - before; n < 5 || n > 7 {
@@ -131,7 +138,8 @@ func TestNewReasonDoesNotWaitForTheHeartbeat(t *testing.T) {
 		behind := behindOf(1)
 		for _, why := range []string{"has not acknowledged the roots", "rejected the roots", "disconnected"} {
 			a.Own(func(n *Note) {
-				n.Evidence.Behind, n.Evidence.Sample = behind, []Laggard{{Consumer: behind[0].Consumer, Why: why}}
+				n.Evidence.Behind = behind
+				n.Evidence.Sample = []Laggard{{Consumer: behind[0].Consumer, Why: why}}
 			})
 			sleep(evidenceEvery + time.Second)
 			if got := a.All()[0].Evidence.Sample; len(got) != 1 || got[0].Why != why {
@@ -149,7 +157,9 @@ func TestEvidenceFitsANarrowStore(t *testing.T) {
 		y.run(a)
 		fit, _ := a.Fit(many(2000, 3))
 		a.Own(func(n *Note) {
-			n.Revoked, n.Evidence.Behind, n.Evidence.Settled = fit, behindOf(10_000), settledOf(10_000)
+			n.Revoked = fit
+			n.Evidence.Behind = behindOf(10_000)
+			n.Evidence.Settled = settledOf(10_000)
 		})
 		sleep(2 * time.Second)
 		n := a.All()[0]

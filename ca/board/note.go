@@ -110,7 +110,8 @@ func unhex(s string) ([]byte, bool) {
 // Certificates are grouped by revocation and issuer, and a serial omits the prefix that it shares with the previous
 // one, so that each takes about 20 bytes.
 func (n *Note) encode(s *keys.Sealer, td trust.Domain) ([]byte, error) {
-	plain, packed := n.Revoked, n.packing()
+	plain := n.Revoked
+	packed := n.packing()
 	if packed != nil {
 		plain = packed.plain
 	}
@@ -263,7 +264,8 @@ func decodeAfter(previous *Note, data []byte, s *keys.Sealer, td trust.Domain, r
 	if len(data) > store.MaxNote || len(data) < 1+macBytes {
 		return nil, fmt.Errorf("it has %d bytes; expected %d to %d", len(data), 1+macBytes, store.MaxNote)
 	}
-	body, have := data[:len(data)-macBytes], data[len(data)-macBytes:]
+	body := data[:len(data)-macBytes]
+	have := data[len(data)-macBytes:]
 	if !s.CheckMAC(bound(td, replica, body), have) {
 		return nil, errors.New(
 			"it was not written with this sealing key for this replica and trust domain, or was modified")
@@ -279,7 +281,9 @@ func decodeAfter(previous *Note, data []byte, s *keys.Sealer, td trust.Domain, r
 	n.Sequence = r.number(math.MaxUint64)
 	n.Seen = time.UnixMilli(int64(r.number(maxTime * 1000))).UTC()
 	n.Format = int(r.number(math.MaxInt32))
-	n.Acknowledged, n.Resolved, n.Omitted = r.number(math.MaxUint64), r.number(math.MaxUint64), r.number(math.MaxUint64)
+	n.Acknowledged = r.number(math.MaxUint64)
+	n.Resolved = r.number(math.MaxUint64)
+	n.Omitted = r.number(math.MaxUint64)
 	n.Checkpoint = string(r.take(int(r.number(MaxCheckpoint))))
 	if body[0] > 1 {
 		n.Evidence = r.evidence()
@@ -377,8 +381,10 @@ func (r *reader) group(all []Revoked, base int64, least *int64) []Revoked {
 		}
 		*least = min(*least, at)
 		one := head
-		one.Serial, one.NotAfter = hex.EncodeToString(serial), time.Unix(at, 0).UTC()
-		all, last = append(all, one), serial
+		one.Serial = hex.EncodeToString(serial)
+		one.NotAfter = time.Unix(at, 0).UTC()
+		all = append(all, one)
+		last = serial
 	}
 	return all
 }
@@ -386,7 +392,8 @@ func (r *reader) group(all []Revoked, base int64, least *int64) []Revoked {
 // serial reads the serial that follows another.
 func (r *reader) serial(last []byte) []byte {
 	mark := r.take(1)[0]
-	same, more := int(mark>>5), int(mark&0x1f)
+	same := int(mark >> 5)
+	more := int(mark & 0x1f)
 	if same == 7 {
 		same += int(r.take(1)[0])
 	}

@@ -42,7 +42,10 @@ type Shared struct {
 
 // Share sets a note's revoked certificates.
 func (n *Note) Share(s Shared) {
-	n.Revoked, n.Omitted, n.packed, n.sharedBytes = s.Revoked, uint64(s.Omitted), s.packed, s.Bytes
+	n.Revoked = s.Revoked
+	n.Omitted = uint64(s.Omitted)
+	n.packed = s.packed
+	n.sharedBytes = s.Bytes
 }
 
 // packing is a list of certificates with the serials of one key stored by their positions. It is immutable.
@@ -98,7 +101,8 @@ func (l *located) compareGroup(o *located) int {
 
 // pack returns no packing if the key has generated none of the serials.
 func pack(all []Revoked, key serials.Key, room int) Shared {
-	p, cipher := &packing{key: key}, key.Cipher()
+	p := &packing{key: key}
+	cipher := key.Cipher()
 	found := make([]located, 0, len(all))
 	var serial []byte
 	for i := range all {
@@ -113,7 +117,8 @@ func pack(all []Revoked, key serials.Key, room int) Shared {
 		p.plain = append(p.plain, *r)
 	}
 	slices.SortFunc(found, func(a, b located) int { return cmp.Or(a.compareGroup(&b), cmp.Compare(a.Index, b.Index)) })
-	found, room = found[:min(len(found), MaxPacked)], room-packedOverhead
+	found = found[:min(len(found), MaxPacked)]
+	room = room - packedOverhead
 	for ; ; found = found[:len(found)*room/len(p.data)*99/100] {
 		var err error
 		p.data, err = encodeLocated(found)
@@ -142,7 +147,8 @@ func pack(all []Revoked, key serials.Key, room int) Shared {
 func encodeLocated(all []located) ([]byte, error) {
 	var b []byte
 	for len(all) > 0 {
-		head, n := &all[0], 1
+		head := &all[0]
+		n := 1
 		for n < len(all) && head.compareGroup(&all[n]) == 0 {
 			n++
 		}
@@ -152,12 +158,15 @@ func encodeLocated(all []located) ([]byte, error) {
 		}
 		b = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint32(b, head.logID), head.Run)
 		b = binary.AppendUvarint(b, uint64(n))
-		index, expiry := uint64(0), int64(0)
+		index := uint64(0)
+		expiry := int64(0)
 		for _, l := range all[:n] {
-			b, index = binary.AppendUvarint(b, l.Index-index), l.Index
+			b = binary.AppendUvarint(b, l.Index-index)
+			index = l.Index
 		}
 		for _, l := range all[:n] {
-			b, expiry = binary.AppendVarint(b, l.NotAfter.Unix()-expiry), l.NotAfter.Unix()
+			b = binary.AppendVarint(b, l.NotAfter.Unix()-expiry)
+			expiry = l.NotAfter.Unix()
 		}
 		all = all[n:]
 	}
@@ -217,7 +226,8 @@ func (r *reader) located(all []Revoked, cipher serials.Cipher) []Revoked {
 	head := r.head()
 	serial := append(bytes.Clone(r.take(logIDBytes)), make([]byte, serials.Size)...)
 	at := serials.Position{Run: binary.BigEndian.Uint64(r.take(8))}
-	first, count := len(all), int(r.number(uint64(MaxPacked-len(all))))
+	first := len(all)
+	count := int(r.number(uint64(MaxPacked - len(all))))
 	all = slices.Grow(all, count)
 	for range count {
 		at.Index += r.number(math.MaxInt64)

@@ -16,7 +16,8 @@ var serialKey = serials.Key{1, 2, 3, 4, 5, 6, 7, 8, 9}
 
 // issued returns certificates that three processes issued over a day with three lifetimes. One in every is revoked.
 func issued(n, every int) (all []Revoked) {
-	r, serial := rand.New(rand.NewPCG(1, 2)), make([]byte, 20)
+	r := rand.New(rand.NewPCG(1, 2))
+	serial := make([]byte, 20)
 	for range 3 {
 		s := serials.New(serialKey)
 		for i := 0; i < n/3; {
@@ -33,15 +34,18 @@ func issued(n, every int) (all []Revoked) {
 }
 
 func TestPackedListFitsKubernetes(t *testing.T) {
-	n, room := 15_000, 20<<10
+	n := 15_000
+	room := 20 << 10
 	if process.Full() {
-		n, room = 201_000, 256<<10-restOfNote
+		n = 201_000
+		room = 256<<10 - restOfNote
 	}
 	sealer := newSealer(t)
 	for _, every := range []int{1, 3} {
 		all := append(issued(n, every), many(50, 2)...) // also of an earlier release
 		slices.SortFunc(all, compare)
-		shared, note := pack(slices.Clone(all), serialKey, room), sample()
+		shared := pack(slices.Clone(all), serialKey, room)
+		note := sample()
 		note.Share(shared)
 		data := must(note.encode(sealer, td))
 		t.Logf("one in %d revoked: %d bytes for %d", every, len(data), len(all))
@@ -61,7 +65,9 @@ func TestPackedListFitsKubernetes(t *testing.T) {
 }
 
 func TestPackedListCountsWhatDoesNotFit(t *testing.T) {
-	all, sealer, note := append(issued(6000, 50), many(100, 1)...), newSealer(t), sample()
+	all := append(issued(6000, 50), many(100, 1)...)
+	sealer := newSealer(t)
+	note := sample()
 	slices.SortFunc(all, compare)
 	shared := pack(slices.Clone(all), serialKey, 4<<10)
 	note.Share(shared)
@@ -75,7 +81,8 @@ func TestPackedListCountsWhatDoesNotFit(t *testing.T) {
 // Released replicas reject a packed list, so it is written only on request and when it is needed.
 func TestShortListsStayPlain(t *testing.T) {
 	inYard(t, func(y *yard) {
-		b, key := y.open("a"), [32]byte(serialKey)
+		b := y.open("a")
+		key := [32]byte(serialKey)
 		b.config.Store = narrow{y.shop}
 		for _, c := range []struct {
 			n      int

@@ -22,7 +22,8 @@ func (b *Board) Reseal(ctx context.Context, live []string) error {
 	if err != nil {
 		return err
 	}
-	sealer, td := b.config.Sealer, b.config.Domain
+	sealer := b.config.Sealer
+	td := b.config.Domain
 	for _, name := range live {
 		if _, err := decode(all[name], sealer.Primary(), td, name); err != nil {
 			return fmt.Errorf(

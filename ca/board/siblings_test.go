@@ -13,7 +13,8 @@ func TestSiblingCRLsAreStoredAsASample(t *testing.T) {
 	programs := []VerifierCount{{Verifier: "envoy/1.40", Count: 2}}
 	for _, e := range []Evidence{{}, {Verifiers: programs}, {Sample: full}, {Sample: full, Verifiers: programs}} {
 		for _, texts := range [][2]string{{"0a0b0c 010203", ""}, {"0a0b0c", "mesh.example"}, {"", "mesh.example"}} {
-			e.SiblingCRLs, e.ZtunnelDomain = texts[0], texts[1]
+			e.SiblingCRLs = texts[0]
+			e.ZtunnelDomain = texts[1]
 			data, err := e.append(nil)
 			if err != nil {
 				t.Fatal(err)

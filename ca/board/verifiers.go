@@ -94,7 +94,8 @@ func (e *Evidence) splitSample() {
 	for _, s := range slices.Backward(e.textSlots()) {
 		if n := len(e.Sample) - 1; n >= 0 {
 			if l := e.Sample[n]; l.Consumer == s.id && l.Name == s.name && l.Why != "" {
-				e.Sample, *s.value = append([]Laggard(nil), e.Sample[:n]...), l.Why
+				e.Sample = append([]Laggard(nil), e.Sample[:n]...)
+				*s.value = l.Why
 			}
 		}
 	}
@@ -118,7 +119,8 @@ func (e *Evidence) splitVerifiers() {
 		}
 		all = append(all, c)
 	}
-	e.Sample, e.Verifiers = append([]Laggard(nil), e.Sample[:first]...), all
+	e.Sample = append([]Laggard(nil), e.Sample[:first]...)
+	e.Verifiers = all
 }
 
 // SameVerifiers reports whether both list the same programs and versions, whatever their counts and names.

@@ -187,7 +187,10 @@ func checkMade(t *testing.T, dir string) {
 		}
 		return certs[0]
 	}
-	root, issuer, cross, oldRoot := read("made/root.pem"), read("made/issuer.pem"), read("made/issuer-under-old.pem"), read("old/old-root.pem")
+	root := read("made/root.pem")
+	issuer := read("made/issuer.pem")
+	cross := read("made/issuer-under-old.pem")
+	oldRoot := read("old/old-root.pem")
 	if err := errors.Join(issuer.CheckSignatureFrom(root), cross.CheckSignatureFrom(oldRoot), root.CheckSignatureFrom(root)); err != nil {
 		t.Error(err)
 	}
@@ -203,7 +206,8 @@ func checkMade(t *testing.T, dir string) {
 	if err != nil || crl.CheckSignatureFrom(oldRoot) != nil || len(crl.RevokedCertificateEntries) != 2 || crl.Number.Int64() != 4 {
 		t.Errorf("CRL %+v, %v", crl, err)
 	}
-	intents, results := 0, 0
+	intents := 0
+	results := 0
 	for _, r := range auditLines(t, filepath.Join(dir, "audit.jsonl")) {
 		switch r.Event {
 		case audit.Intent:

@@ -96,7 +96,8 @@ func takeName(taken map[string]bool, name string) error {
 	if taken[name] || taken[name+"-key"] {
 		return fmt.Errorf("%q, or the name of its key file, is already in use", name)
 	}
-	taken[name], taken[name+"-key"] = true, true
+	taken[name] = true
+	taken[name+"-key"] = true
 	return nil
 }
 

@@ -128,7 +128,8 @@ func (p *Plan) addExisting(e *ExistingConfig) error {
 	if err != nil {
 		return fmt.Errorf("certificate %s: %w", e.Certificate, err)
 	}
-	cert, root := chain[0], chain[len(chain)-1]
+	cert := chain[0]
+	root := chain[len(chain)-1]
 	for _, c := range chain {
 		for _, u := range c.URIs {
 			if u.String() != p.domain.URI() {

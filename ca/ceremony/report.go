@@ -87,14 +87,19 @@ func (p *Plan) Report() Report {
 		step := StepReport{Name: s.Name, Kind: s.Kind, By: s.By, Of: s.Of, File: s.Name + ".pem"}
 		if s.Kind == kindCRL {
 			c := s.made.draft.CRL()
-			step.Issuer, step.IssuerKeyID = c.Issuer.String(), hex.EncodeToString(c.AuthorityKeyId)
-			step.Signature, step.CRL = c.SignatureAlgorithm.String(), p.reportCRL(s, c)
+			step.Issuer = c.Issuer.String()
+			step.IssuerKeyID = hex.EncodeToString(c.AuthorityKeyId)
+			step.Signature = c.SignatureAlgorithm.String()
+			step.CRL = p.reportCRL(s, c)
 		} else {
 			c := s.made.draft.Certificate()
-			step.Issuer, step.IssuerKeyID = c.Issuer.String(), hex.EncodeToString(c.AuthorityKeyId)
-			step.Signature, step.Certificate = c.SignatureAlgorithm.String(), p.reportCertificate(s, c)
+			step.Issuer = c.Issuer.String()
+			step.IssuerKeyID = hex.EncodeToString(c.AuthorityKeyId)
+			step.Signature = c.SignatureAlgorithm.String()
+			step.Certificate = p.reportCertificate(s, c)
 		}
-		step.Issuer, step.IssuerKeyID = p.masked(step.Issuer), p.masked(step.IssuerKeyID)
+		step.Issuer = p.masked(step.Issuer)
+		step.IssuerKeyID = p.masked(step.IssuerKeyID)
 		r.Steps = append(r.Steps, step)
 	}
 	r.Warnings = p.warnings()
@@ -137,7 +142,8 @@ func (p *Plan) reportCertificate(s *step, c *x509.Certificate) *CertificateRepor
 	case s.Key.File != "":
 		r.KeyFile = s.Key.File
 	default:
-		r.KeyFile, r.KeyGenerated = s.Name+"-key.pem", true
+		r.KeyFile = s.Name + "-key.pem"
+		r.KeyGenerated = true
 	}
 	return r
 }

@@ -29,7 +29,8 @@ steps:
 	request := func(domain string) []byte {
 		return pkitest.Must(parent.Request(pkitest.Must(trust.ParseDomain(domain)), key))
 	}
-	der, damaged := request("example.org"), request("example.org")
+	der := request("example.org")
+	damaged := request("example.org")
 	damaged[len(damaged)-1] ^= 1
 	text := string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: der}))
 	for name, c := range map[string]struct{ file, more, refusal string }{

@@ -103,7 +103,8 @@ func (s *step) sign(ctx context.Context) error {
 
 // verify checks the results as a third party would: every signature, and a path from each certificate to a root.
 func (p *Plan) verify() error {
-	roots, others := x509.NewCertPool(), x509.NewCertPool()
+	roots := x509.NewCertPool()
+	others := x509.NewCertPool()
 	signers := map[string]*x509.Certificate{}
 	var certs []*x509.Certificate
 	for name, a := range p.known {
@@ -120,7 +121,8 @@ func (p *Plan) verify() error {
 		if err != nil {
 			return fmt.Errorf("%s: %w", s.Name, err)
 		}
-		certs, signers[s.Name] = append(certs, c), c
+		certs = append(certs, c)
+		signers[s.Name] = c
 	}
 	for _, c := range certs {
 		if bytes.Equal(c.RawSubject, c.RawIssuer) {

@@ -67,7 +67,8 @@ func Import(data []byte, name string) ([]Profile, error) {
 	if name != "" {
 		s, ok := chosen[name]
 		if !ok && name == "default" && f.Signing.Default != nil {
-			s, ok = f.Signing.Default, true
+			s = f.Signing.Default
+			ok = true
 		}
 		if !ok {
 			return nil, fmt.Errorf("profile %q not found; available profiles: %s",
@@ -250,7 +251,8 @@ func readExpiry(i *importer, field string, value jsontext.Value) {
 	case d < ca.MinTTL:
 		i.refuse(field, "%s is below the minimum of %s", human.FlagValue(d), ca.MinTTL)
 	}
-	i.Config.DefaultTTL, i.Config.MaxTTL = d.String(), d.String()
+	i.Config.DefaultTTL = d.String()
+	i.Config.MaxTTL = d.String()
 }
 
 func readBackdate(i *importer, field string, value jsontext.Value) {

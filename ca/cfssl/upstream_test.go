@@ -51,7 +51,8 @@ func TestImportIsSilentAndAgreesWithCFSSL(t *testing.T) {
 		t.Fatal(err)
 	}
 	var logged bytes.Buffer
-	level, writer := cfssllog.Level, log.Writer()
+	level := cfssllog.Level
+	writer := log.Writer()
 	t.Cleanup(func() { cfssllog.Level = level; log.SetOutput(writer) })
 	cfssllog.Level = cfssllog.LevelDebug
 	log.SetOutput(&logged)

@@ -38,7 +38,8 @@ func JudgeCapacity(limits []Capacity) (all []Finding) {
 		if !u.Near() {
 			continue
 		}
-		severity, where := Warning, ""
+		severity := Warning
+		where := ""
 		if float64(c.Used)/float64(c.Limit) >= nearlyFull {
 			severity = Critical
 		}

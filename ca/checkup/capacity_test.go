@@ -31,7 +31,9 @@ func TestLogsThatDoNotFit(t *testing.T) {
 	s.Storage = &Storage{Disks: []Disk{
 		{Pruned: new(s.Time.Add(-25 * time.Hour))}, {Pruned: new(s.Time.Add(-time.Hour))}, {Exhausted: true},
 	}}
-	if got, want := judged(t, s), []string{"warning logs.pruned-early", "warning disk.low"}; !slices.Equal(got, want) {
+	got := judged(t, s)
+	want := []string{"warning logs.pruned-early", "warning disk.low"}
+	if !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }

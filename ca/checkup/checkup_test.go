@@ -61,7 +61,9 @@ func caWith(t *testing.T, renewedBy string, lifetimes ...lifetime) *State {
 	if len(lifetimes) == 0 {
 		lifetimes = []lifetime{{KindRoot, 365 * day, 3650 * day}, {KindIssuer, time.Hour, 7 * day}, {KindServer, time.Hour, day}}
 	}
-	started, checked, sequenced := now.Add(-time.Hour), now.Add(-30*time.Second), now.Add(-time.Second)
+	started := now.Add(-time.Hour)
+	checked := now.Add(-30 * time.Second)
+	sequenced := now.Add(-time.Second)
 	s := &State{
 		Time: now, Running: true, WasReady: true, Started: &started, TrustDomain: "cluster.local", RenewedBy: renewedBy, MaxTTL: day.Seconds(),
 		Document: &Document{Version: 1, Generation: 1, Logs: []Log{{ID: 1 << 24}}, BundleKey: "ab"},
@@ -92,7 +94,9 @@ func judged(t *testing.T, s *State) []string {
 // TestExpiryThresholds checks the expiry thresholds with realistic lifetimes: 10-year roots, 7-day issuers, 24-hour server
 // certificates, and 90-day issuers from cert-manager or an offline root.
 func TestExpiryThresholds(t *testing.T) {
-	root, issuer, own := lifetime{KindRoot, 365 * day, 3650 * day}, lifetime{KindIssuer, 0, 7 * day}, lifetime{KindServer, 0, day}
+	root := lifetime{KindRoot, 365 * day, 3650 * day}
+	issuer := lifetime{KindIssuer, 0, 7 * day}
+	own := lifetime{KindServer, 0, day}
 	at := func(l lifetime, age time.Duration) lifetime { l.age = age; return l }
 	for _, c := range []struct {
 		name      string
@@ -170,11 +174,15 @@ func TestJudge(t *testing.T) {
 			s.NotReady, s.Started, s.WasReady = "no certificate yet", ago(s, 10*time.Second), false
 		}, "warning server.not-ready"},
 		{"not ready any more", func(s *State) { s.NotReady, s.Started = "the disk is full", ago(s, 10*time.Second) }, "critical server.not-ready"},
-		{"never ready", func(s *State) { s.NotReady, s.WasReady = "no certificate yet", false }, "critical server.not-ready"},
+		{"never ready", func(s *State) {
+			s.NotReady = "no certificate yet"
+			s.WasReady = false
+		}, "critical server.not-ready"},
 		{"no issuer", func(s *State) { s.Certs = s.Certs[:1]; s.Certs[0].InUse = false }, "critical issuer.missing"},
 		{"the root issues", func(s *State) { s.Certs = s.Certs[:1] }, ""},
 		{"retired issuer has expired", func(s *State) {
-			s.Certs[1].InUse, s.Certs[1].NotAfter = false, s.Time.Add(-day)
+			s.Certs[1].InUse = false
+			s.Certs[1].NotAfter = s.Time.Add(-day)
 			s.Certs[0].InUse = true
 		}, ""},
 		{"another trusted root has expired", func(s *State) {
@@ -183,9 +191,18 @@ func TestJudge(t *testing.T) {
 		{"a tainted root has expired", func(s *State) {
 			s.Certs = append(s.Certs, Certificate{Kind: KindRoot, State: "retiring", Tainted: ago(s, time.Hour), NotAfter: s.Time.Add(-day)})
 		}, "warning root.ended"},
-		{"issuer expired while the server is down", func(s *State) { s.Running, s.Certs[1].NotAfter = false, s.Time.Add(-day) }, "warning certificate.ended"},
-		{"issuer past half while the server is down", func(s *State) { s.Running, s.Certs[1].NotBefore = false, s.Time.Add(-8*day) }, ""},
-		{"issuer past half as the server starts", func(s *State) { s.Started, s.Certs[1].NotBefore = ago(s, time.Second), s.Time.Add(-8*day) }, ""},
+		{"issuer expired while the server is down", func(s *State) {
+			s.Running = false
+			s.Certs[1].NotAfter = s.Time.Add(-day)
+		}, "warning certificate.ended"},
+		{"issuer past half while the server is down", func(s *State) {
+			s.Running = false
+			s.Certs[1].NotBefore = s.Time.Add(-8 * day)
+		}, ""},
+		{"issuer past half as the server starts", func(s *State) {
+			s.Started = ago(s, time.Second)
+			s.Certs[1].NotBefore = s.Time.Add(-8 * day)
+		}, ""},
 		{"issuer's key fails", func(s *State) { s.Keys[0].Error = "the token is gone" }, "critical key.failed"},
 		{"root's key fails", func(s *State) { s.Keys[1].Error = "the token is gone" }, "warning key.failed"},
 		{"key takes long", func(s *State) { s.Keys[0].SignSeconds = 1.5 }, "warning key.slow"},
@@ -201,7 +218,10 @@ func TestJudge(t *testing.T) {
 		{"issuance log fails", func(s *State) { s.IssuanceLog.Error = "no space left" }, "critical issuance-log.failed"},
 		{"no checkpoint", func(s *State) { s.IssuanceLog.CheckpointError = "no space left" }, "warning issuance-log.late"},
 		{"checkpoint late", func(s *State) { s.IssuanceLog.Sequenced = ago(s, 2*time.Minute) }, "warning issuance-log.late"},
-		{"old checkpoint over all", func(s *State) { s.IssuanceLog.Sequenced, s.IssuanceLog.Covered = ago(s, time.Hour), 10 }, ""},
+		{"old checkpoint over all", func(s *State) {
+			s.IssuanceLog.Sequenced = ago(s, time.Hour)
+			s.IssuanceLog.Covered = 10
+		}, ""},
 		{"no issuance log", func(s *State) { s.IssuanceLog = nil }, ""},
 		{"tainted issuer that signs", func(s *State) { s.Certs[1].Tainted = ago(s, time.Hour) }, "critical authority.tainted"},
 		{"tainted root", func(s *State) { s.Certs[0].Tainted = ago(s, time.Hour) }, "critical authority.tainted"},
@@ -211,7 +231,10 @@ func TestJudge(t *testing.T) {
 		}, "critical authority.tainted, critical authority.tainted"},
 		{"no bundle key", func(s *State) { s.Document.BundleKey = "" }, "warning bundle-key.missing"},
 		{"no bundle key yet", func(s *State) { s.Document.BundleKey, s.Started = "", ago(s, time.Second) }, ""},
-		{"no bundle key in files", func(s *State) { s.Document.BundleKey, s.Running = "", false }, ""},
+		{"no bundle key in files", func(s *State) {
+			s.Document.BundleKey = ""
+			s.Running = false
+		}, ""},
 		{"bundle key does not open", func(s *State) { s.Document.BundleKeyError = "it was changed" }, "critical bundle-key.unusable"},
 		{"cluster never ready", func(s *State) { s.Clusters[0] = Cluster{Name: "east", NotReady: "no keys"} }, "critical cluster.not-ready"},
 		{"cluster not ready yet", func(s *State) {
@@ -221,7 +244,10 @@ func TestJudge(t *testing.T) {
 		{"the registry is stale", func(s *State) { s.Kubernetes.Mesh = "forbidden" }, "warning mesh.failing"},
 		{"roots are not published", func(s *State) { s.Kubernetes.Publishing = "forbidden" }, "warning publishing.failing"},
 		{"naming is behind", func(s *State) { s.Kubernetes.Naming = "forbidden" }, "warning naming.failing"},
-		{"naming knows nothing", func(s *State) { s.Kubernetes.Naming, s.Kubernetes.Unread = "forbidden", true }, "critical naming.failing"},
+		{"naming knows nothing", func(s *State) {
+			s.Kubernetes.Naming = "forbidden"
+			s.Kubernetes.Unread = true
+		}, "critical naming.failing"},
 		{"naming knows nothing yet", func(s *State) {
 			s.Kubernetes.Naming, s.Kubernetes.Unread, s.Started = "not read yet", true, ago(s, time.Second)
 		}, ""},
@@ -420,7 +446,8 @@ func TestIssuerExpiredWhileServerWasDown(t *testing.T) {
 		RenewedByServer: "warning certificate.ended", RenewedByParent: "warning certificate.ended", RenewedByImport: "critical certificate.ended",
 	} {
 		s := caWith(t, renewedBy, lifetime{KindRoot, 365 * day, 3650 * day}, lifetime{KindIssuer, 8 * day, 7 * day})
-		s.Running, s.Started = false, nil
+		s.Running = false
+		s.Started = nil
 		if got := judged(t, s); !slices.Contains(got, want) {
 			t.Errorf("renewed by %s: %v, want %s", renewedBy, got, want)
 		}

@@ -9,7 +9,8 @@ import (
 // TestCRLs checks the findings about revocation.
 func TestCRLs(t *testing.T) {
 	healthy := func(s *State) *CRLs {
-		ends, published := s.Time.Add(3*day+12*time.Hour), s.Time.Add(-time.Hour)
+		ends := s.Time.Add(3*day + 12*time.Hour)
+		published := s.Time.Add(-time.Hour)
 		return &CRLs{Ends: &ends, Published: &published, Agents: 3, Acknowledged: 3}
 	}
 	for _, c := range []struct {
@@ -18,12 +19,27 @@ func TestCRLs(t *testing.T) {
 		want   []string
 	}{
 		{"healthy", func(*State, *CRLs) {}, nil},
-		{"off", func(_ *State, c *CRLs) { c.Off, c.Ends = []string{"no cRLSign"}, nil }, []string{"warning crl.off"}},
+		{"off", func(_ *State, c *CRLs) {
+			c.Off = []string{"no cRLSign"}
+			c.Ends = nil
+		}, []string{"warning crl.off"}},
 		{"off, with CRLs that run out unseen", func(s *State, c *CRLs) { c.Off = []string{"x"}; *c.Ends = s.Time }, []string{"warning crl.off"}},
 		{"lacking", func(_ *State, c *CRLs) { c.Stale = []string{"lacks 1"} }, []string{"warning crl.incomplete"}},
-		{"failed once", func(s *State, c *CRLs) { at := s.Time.Add(-time.Second); c.Error, c.Failing = "x", &at }, nil},
-		{"retried in vain", func(s *State, c *CRLs) { at := s.Time.Add(-retryCRL); c.Error, c.Failing = "x", &at }, []string{"warning crl.stale"}},
-		{"failing", func(s *State, c *CRLs) { at := s.Time.Add(-5 * time.Minute); c.Error, c.Failing = "x", &at }, []string{"critical crl.stale"}},
+		{"failed once", func(s *State, c *CRLs) {
+			at := s.Time.Add(-time.Second)
+			c.Error = "x"
+			c.Failing = &at
+		}, nil},
+		{"retried in vain", func(s *State, c *CRLs) {
+			at := s.Time.Add(-retryCRL)
+			c.Error = "x"
+			c.Failing = &at
+		}, []string{"warning crl.stale"}},
+		{"failing", func(s *State, c *CRLs) {
+			at := s.Time.Add(-5 * time.Minute)
+			c.Error = "x"
+			c.Failing = &at
+		}, []string{"critical crl.stale"}},
 		{"less than three days", func(s *State, c *CRLs) { *c.Ends = s.Time.Add(3*day - time.Minute) }, []string{"warning crl.stale"}},
 		{"less than a day", func(s *State, c *CRLs) { *c.Ends = s.Time.Add(day - time.Minute) }, []string{"critical crl.stale"}},
 		{"ended", func(s *State, c *CRLs) { *c.Ends = s.Time.Add(-time.Minute) }, []string{"critical crl.stale"}},
@@ -41,7 +57,11 @@ func TestCRLs(t *testing.T) {
 		{"an agent is behind", func(_ *State, c *CRLs) { c.Acknowledged = 2 }, []string{"warning crl.unacknowledged"}},
 		{"an agent is behind for a moment", func(s *State, c *CRLs) { *c.Published = s.Time.Add(-time.Minute); c.Acknowledged = 2 }, nil},
 		{"counts that make no sense", func(_ *State, c *CRLs) { c.Acknowledged = 9 }, nil},
-		{"nothing was published", func(_ *State, c *CRLs) { c.Published, c.Ends, c.Acknowledged = nil, nil, 0 }, nil},
+		{"nothing was published", func(_ *State, c *CRLs) {
+			c.Published = nil
+			c.Ends = nil
+			c.Acknowledged = 0
+		}, nil},
 	} {
 		s := caWith(t, RenewedByServer)
 		s.CRLs = healthy(s)

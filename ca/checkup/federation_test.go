@@ -15,21 +15,38 @@ func TestFederation(t *testing.T) {
 		{"fetched in time", func(*State, *Federated) {}, nil},
 		{"one failure", func(s *State, f *Federated) { f.Error = "refused" }, nil},
 		{"late by the default", func(s *State, f *Federated) {
-			f.Error, f.LastSuccess = "refused", new(s.Time.Add(-15*time.Minute-time.Second))
+			f.Error = "refused"
+			f.LastSuccess = new(s.Time.Add(-15*time.Minute - time.Second))
 		}, []string{"warning federation.failing"}},
 		{"not late by its hint", func(s *State, f *Federated) {
-			f.Error, f.LastSuccess, f.RefreshHint = "refused", new(s.Time.Add(-29*time.Minute)), 600
+			f.Error = "refused"
+			f.LastSuccess = new(s.Time.Add(-29 * time.Minute))
+			f.RefreshHint = 600
 		}, nil},
 		{"late whatever its hint", func(s *State, f *Federated) {
-			f.Error, f.RefreshHint, f.LastSuccess = "refused", 365*day.Seconds(), new(s.Time.Add(-181*time.Minute))
+			f.Error = "refused"
+			f.RefreshHint = 365 * day.Seconds()
+			f.LastSuccess = new(s.Time.Add(-181 * time.Minute))
 		}, []string{"warning federation.failing"}},
-		{"not since the start", func(s *State, f *Federated) { f.Error, f.LastSuccess = "refused", nil }, []string{"warning federation.failing"}},
-		{"never", func(s *State, f *Federated) { f.Error, f.LastSuccess, f.Since = "refused", nil, nil }, []string{"warning federation.failing"}},
+		{"not since the start", func(s *State, f *Federated) {
+			f.Error = "refused"
+			f.LastSuccess = nil
+		}, []string{"warning federation.failing"}},
+		{"never", func(s *State, f *Federated) {
+			f.Error = "refused"
+			f.LastSuccess = nil
+			f.Since = nil
+		}, []string{"warning federation.failing"}},
 		{"not yet", func(s *State, f *Federated) {
 			s.Started = new(s.Time.Add(-time.Second))
-			f.Error, f.LastSuccess, f.Since = "refused", nil, nil
+			f.Error = "refused"
+			f.LastSuccess = nil
+			f.Since = nil
 		}, nil},
-		{"by another server", func(s *State, f *Federated) { f.LastSuccess, f.LastTry = nil, nil }, nil},
+		{"by another server", func(s *State, f *Federated) {
+			f.LastSuccess = nil
+			f.LastTry = nil
+		}, nil},
 		{"imported", func(s *State, f *Federated) {
 			*f = Federated{TrustDomain: "b.example", Since: new(s.Time.Add(-1000 * day)), Roots: 1}
 		}, nil},

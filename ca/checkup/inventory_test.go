@@ -164,7 +164,9 @@ func TestTakeOfARootThatIssues(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got, want := briefly(inv), []string{"root active in use", "issuer active"}; !slices.Equal(got, want) {
+	got := briefly(inv)
+	want := []string{"root active in use", "issuer active"}
+	if !slices.Equal(got, want) {
 		t.Errorf("a root that issues itself: %v, want %v", got, want)
 	}
 }

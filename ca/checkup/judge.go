@@ -117,7 +117,8 @@ func (s *State) judgeCertificate(c *Certificate) []Finding {
 }
 
 func (s *State) judgeLifetime(c *Certificate, left time.Duration) []Finding {
-	lifetime, self := c.lifetime(), s.RenewedBy == RenewedByServer
+	lifetime := c.lifetime()
+	self := s.RenewedBy == RenewedByServer
 	warn := warnShare
 	if s.RenewedBy == RenewedByFiles && c.Kind != KindServer {
 		warn = warnFiles

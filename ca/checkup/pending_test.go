@@ -29,7 +29,8 @@ func TestNoFailureIsSilent(t *testing.T) {
 		}, "warning policy.failing", ""},
 		{"policy file just broke", func(s *State) { s.Retrying = []string{"a.yaml: line 1"} }, "", "a.yaml: line 1"},
 		{"policy file stays broken", func(s *State) {
-			s.Retrying, s.Policies = []string{"a.yaml: line 1"}, &Policies{Error: "a.yaml: line 1"}
+			s.Retrying = []string{"a.yaml: line 1"}
+			s.Policies = &Policies{Error: "a.yaml: line 1"}
 		}, "warning policy.failing", ""},
 		{"naming loading", func(s *State) {
 			justStarted(s)
@@ -51,7 +52,8 @@ func TestNoFailureIsSilent(t *testing.T) {
 	} {
 		s := caWith(t, RenewedByServer)
 		c.change(s)
-		finding, pending := strings.Join(judged(t, s), ", "), strings.Join(Pending(s), "\n")
+		finding := strings.Join(judged(t, s), ", ")
+		pending := strings.Join(Pending(s), "\n")
 		if finding != c.finding || !strings.Contains(pending, c.pending) || (pending == "") != (c.pending == "") {
 			t.Errorf("%s: finding %q, pending %q; want %q and %q", c.name, finding, pending, c.finding, c.pending)
 		}

@@ -62,10 +62,12 @@ func RotationOf(d *document.DomainState) *Rotation {
 		Gates: []Gate{}, Overrides: []Override{},
 	}
 	if failure := r.PausedFor(); failure != "" {
-		out.PausedBy, out.PausedBecause = document.ActorFailures, failure
+		out.PausedBy = document.ActorFailures
+		out.PausedBecause = failure
 	}
 	if m := r.Migration; m != nil {
-		out.FromDomain, out.ToDomain = m.From, m.To
+		out.FromDomain = m.From
+		out.ToDomain = m.To
 	}
 	for _, o := range r.Overrides {
 		out.Overrides = append(out.Overrides, Override{o.Gate, string(o.Phase), o.Because, o.Actor, o.Time})
@@ -128,7 +130,8 @@ func (r *Rotation) exposure(now time.Time) string {
 
 // Name returns the subject of findings about the rotation.
 func (r *Rotation) Name() string {
-	from, to := r.FromDomain, r.ToDomain
+	from := r.FromDomain
+	to := r.ToDomain
 	if r.Back { // a rollback swaps the domains; name the original direction
 		from, to = to, from
 	}

@@ -21,22 +21,38 @@ func TestRotations(t *testing.T) {
 		{"within twice the estimate", func(s *State, r *Rotation) { r.Since = s.Time.Add(-2 * time.Hour) }, nil},
 		{"beyond it", func(s *State, r *Rotation) { r.Since = s.Time.Add(-2*time.Hour - time.Second) }, []string{"warning rotation.waiting"}},
 		{"a short estimate", func(s *State, r *Rotation) { *r.PhaseEstimate, r.Since = 1, s.Time.Add(-9*time.Minute) }, nil},
-		{"no estimate", func(s *State, r *Rotation) { r.PhaseEstimate, r.Since = nil, s.Time.Add(-23*time.Hour) }, nil},
-		{"a migration in issue, as long as an admin wants", func(s *State, r *Rotation) {
-			r.PhaseEstimate, r.Since, r.Phase, r.FromDomain, r.ToDomain = nil, s.Time.Add(-999*time.Hour), "issue", "old", "new"
+		{"no estimate", func(s *State, r *Rotation) {
+			r.PhaseEstimate = nil
+			r.Since = s.Time.Add(-23 * time.Hour)
 		}, nil},
-		{"no estimate, for more than a day", func(s *State, r *Rotation) { r.PhaseEstimate, r.Since = nil, s.Time.Add(-25*time.Hour) }, []string{"warning rotation.waiting"}},
+		{"a migration in issue, as long as an admin wants", func(s *State, r *Rotation) {
+			r.PhaseEstimate = nil
+			r.Since = s.Time.Add(-999 * time.Hour)
+			r.Phase = "issue"
+			r.FromDomain = "old"
+			r.ToDomain = "new"
+		}, nil},
+		{"no estimate, for more than a day", func(s *State, r *Rotation) {
+			r.PhaseEstimate = nil
+			r.Since = s.Time.Add(-25 * time.Hour)
+		}, []string{"warning rotation.waiting"}},
 		{"paused over night", func(s *State, r *Rotation) {
-			r.Since, r.Paused = s.Time.Add(-23*time.Hour), new(s.Time.Add(-23*time.Hour))
+			r.Since = s.Time.Add(-23 * time.Hour)
+			r.Paused = new(s.Time.Add(-23 * time.Hour))
 		}, nil},
 		{"paused for long", func(s *State, r *Rotation) {
-			r.Since, r.Paused = s.Time.Add(-25*time.Hour), new(s.Time.Add(-25*time.Hour))
+			r.Since = s.Time.Add(-25 * time.Hour)
+			r.Paused = new(s.Time.Add(-25 * time.Hour))
 		}, []string{"warning rotation.paused"}},
 		{"paused after a compromise", func(s *State, r *Rotation) {
-			r.Reason, r.Paused = string(document.ReasonCompromised), new(s.Time.Add(-61*time.Minute))
+			r.Reason = string(document.ReasonCompromised)
+			r.Paused = new(s.Time.Add(-61 * time.Minute))
 		}, []string{"warning rotation.paused"}},
 		{"failing briefly", func(_ *State, r *Rotation) { r.Trouble = "no key" }, nil},
-		{"failing", func(s *State, r *Rotation) { r.Trouble, r.Since = "no key", s.Time.Add(-3*time.Minute) }, []string{"warning rotation.failing"}},
+		{"failing", func(s *State, r *Rotation) {
+			r.Trouble = "no key"
+			r.Since = s.Time.Add(-3 * time.Minute)
+		}, []string{"warning rotation.failing"}},
 		{"overridden", func(s *State, r *Rotation) {
 			r.Overrides = []Override{{"consumers", "distribute", "they are gone", "unix:eve", s.Time}}
 		}, []string{"warning rotation.overridden"}},

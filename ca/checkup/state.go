@@ -145,7 +145,8 @@ type Certificate struct {
 
 // NewCertificate describes a certificate.
 func NewCertificate(kind, state string, inUse bool, c *x509.Certificate, now time.Time) Certificate {
-	left, lifetime := c.NotAfter.Sub(now), usableLifetime(kind, c.NotAfter.Sub(c.NotBefore))
+	left := c.NotAfter.Sub(now)
+	lifetime := usableLifetime(kind, c.NotAfter.Sub(c.NotBefore))
 	share := 0.0
 	if lifetime > 0 {
 		share = min(max(left.Seconds()/lifetime.Seconds(), 0), 1)

@@ -75,7 +75,8 @@ func (s *DomainState) RecordedAdmin(leaf *x509.Certificate) (recorded, revoked b
 	if at < 0 {
 		return false, false
 	}
-	c, serial := s.AdminCertificates[at], hex.EncodeToString(leaf.SerialNumber.Bytes())
+	c := s.AdminCertificates[at]
+	serial := hex.EncodeToString(leaf.SerialNumber.Bytes())
 	return true, slices.ContainsFunc(s.Revocations, func(r Revocation) bool {
 		switch {
 		case r.Serial != "":

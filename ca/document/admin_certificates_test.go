@@ -17,7 +17,8 @@ func adminLeaf(path string, serial int, notAfter time.Time) *x509.Certificate {
 }
 
 func TestRecordedAdminCertificatesAreBounded(t *testing.T) {
-	s, now := &DomainState{Authorities: []Authority{{Kind: KindIssuer, ID: "01"}}}, time.Now()
+	s := &DomainState{Authorities: []Authority{{Kind: KindIssuer, ID: "01"}}}
+	now := time.Now()
 	end := now.Add(time.Hour)
 	recorded := func(path string, serial int) bool { is, _ := s.RecordedAdmin(adminLeaf(path, serial, end)); return is }
 	must(0, s.RecordAdminCertificate(adminLeaf("/alice", 1, end), now, now))
@@ -48,7 +49,8 @@ func TestRecordedAdminCertificatesAreBounded(t *testing.T) {
 
 func TestRevocationsCoverRecordedAdmins(t *testing.T) {
 	now := time.Now()
-	before, after := new(now.Add(-time.Second)), new(now.Add(time.Second))
+	before := new(now.Add(-time.Second))
+	after := new(now.Add(time.Second))
 	leaf := adminLeaf("/alice", 0x7f, now.Add(time.Hour))
 	for name, c := range map[string]struct {
 		Revocation

@@ -160,7 +160,8 @@ func (s *DomainState) keepBundleKey(replaced *DomainState) (kept []string) {
 	if key := replaced.History().Last().Recovery; !bytes.Equal(key, s.History().Last().Recovery) {
 		kept = append(kept, "the recovery key "+trust.KeyFingerprint(key))
 	}
-	s.BundleKey, s.KeyHistory = replaced.BundleKey, replaced.KeyHistory
+	s.BundleKey = replaced.BundleKey
+	s.KeyHistory = replaced.KeyHistory
 	return kept
 }
 

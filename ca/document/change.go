@@ -26,10 +26,13 @@ func (s *DomainState) Activate(kind AuthorityKind, id string, now time.Time) boo
 	for i := range s.Authorities {
 		if a := &s.Authorities[i]; a.Kind == kind && a.State == StateActive && a != next {
 			at := now.UTC().Truncate(time.Second)
-			a.State, a.Retired = StateRetiring, &at
+			a.State = StateRetiring
+			a.Retired = &at
 		}
 	}
-	next.State, next.Retired, next.Wanted = StateActive, nil, false
+	next.State = StateActive
+	next.Retired = nil
+	next.Wanted = false
 	return true
 }
 
@@ -38,7 +41,9 @@ func (s *DomainState) Activate(kind AuthorityKind, id string, now time.Time) boo
 func (s *DomainState) Retire(kind AuthorityKind, id string, now time.Time) {
 	if a := s.Get(kind, id); a != nil && a.State != StateRetiring {
 		at := now.UTC().Truncate(time.Second)
-		a.State, a.Retired, a.Wanted = StateRetiring, &at, false
+		a.State = StateRetiring
+		a.Retired = &at
+		a.Wanted = false
 	}
 }
 
@@ -104,7 +109,11 @@ func (s *DomainState) EndHold(now time.Time) {
 }
 
 // dropNewerFields lets the document return to the format that it had before a rotation.
-func (r *Rotation) dropNewerFields() { r.Deadline, r.Partial, r.Held = time.Time{}, nil, false }
+func (r *Rotation) dropNewerFields() {
+	r.Deadline = time.Time{}
+	r.Partial = nil
+	r.Held = false
+}
 
 // reissue moves a rotation into the epoch of a restored document and restarts the gates of its phase. Earlier
 // acknowledgments may refer to a different version history.
@@ -131,11 +140,13 @@ func (s *DomainState) reissue(version uint64, now time.Time) {
 // Clone returns a deep copy. Byte slices are shared, because they are never changed in place.
 func (d *Document) Clone() *Document {
 	n := *d
-	n.Logs, n.Before = slices.Clone(d.Logs), slices.Clone(d.Before)
+	n.Logs = slices.Clone(d.Logs)
+	n.Before = slices.Clone(d.Before)
 	for i := range n.Logs {
 		n.Logs[i].DeclaredDead = clone(n.Logs[i].DeclaredDead)
 	}
-	n.Driver, n.Imported = clone(d.Driver), clone(d.Imported)
+	n.Driver = clone(d.Driver)
+	n.Imported = clone(d.Imported)
 	n.Foreign = cloneMap(d.Foreign, clone)
 	n.unshareEnrollment()
 	n.Registrations = cloneMap(d.Registrations, (*Registration).clone)
@@ -155,14 +166,19 @@ func (s *DomainState) clone() *DomainState {
 		return nil
 	}
 	n := *s
-	n.Authorities, n.Below, n.Undo = cloneAuthorities(s.Authorities), slices.Clone(s.Below), s.Undo.clone()
+	n.Authorities = cloneAuthorities(s.Authorities)
+	n.Below = slices.Clone(s.Below)
+	n.Undo = s.Undo.clone()
 	n.CrossSigned = slices.Clone(s.CrossSigned)
 	n.Revocations = slices.Clone(s.Revocations)
 	for i := range n.Revocations {
 		r := &n.Revocations[i]
-		r.IssuedBefore, r.Restored, r.Until = clone(r.IssuedBefore), clone(r.Restored), clone(r.Until)
+		r.IssuedBefore = clone(r.IssuedBefore)
+		r.Restored = clone(r.Restored)
+		r.Until = clone(r.Until)
 	}
-	n.AdminCertificates, n.Downstream = slices.Clone(s.AdminCertificates), slices.Clone(s.Downstream)
+	n.AdminCertificates = slices.Clone(s.AdminCertificates)
+	n.Downstream = slices.Clone(s.Downstream)
 	for i := range n.Downstream {
 		n.Downstream[i].unshare()
 	}
@@ -170,26 +186,35 @@ func (s *DomainState) clone() *DomainState {
 	if n.Parent != nil {
 		n.Parent.unshare()
 	}
-	n.Former, n.JWTKeys = slices.Clone(s.Former), cloneJWTKeys(s.JWTKeys)
+	n.Former = slices.Clone(s.Former)
+	n.JWTKeys = cloneJWTKeys(s.JWTKeys)
 	n.Followed = clone(s.Followed)
 	if n.Followed != nil {
 		f := n.Followed
-		f.Roots, f.JWTKeys = slices.Clone(f.Roots), slices.Clone(f.JWTKeys)
-		f.Ours, f.Retired = maps.Clone(f.Ours), slices.Clone(f.Retired)
+		f.Roots = slices.Clone(f.Roots)
+		f.JWTKeys = slices.Clone(f.JWTKeys)
+		f.Ours = maps.Clone(f.Ours)
+		f.Retired = slices.Clone(f.Retired)
 	}
-	n.Requested, n.CRL, n.BundleKey = clone(s.Requested), clone(s.CRL), clone(s.BundleKey)
-	n.NextBundleKey, n.Recovered = clone(s.NextBundleKey), clone(s.Recovered)
+	n.Requested = clone(s.Requested)
+	n.CRL = clone(s.CRL)
+	n.BundleKey = clone(s.BundleKey)
+	n.NextBundleKey = clone(s.NextBundleKey)
+	n.Recovered = clone(s.Recovered)
 	if n.Recovered != nil {
 		n.Recovered.Logs = slices.Clone(n.Recovered.Logs)
 	}
-	n.RequestedNext, n.Credential, n.Rotation = clone(s.RequestedNext), clone(s.Credential), clone(s.Rotation)
+	n.RequestedNext = clone(s.RequestedNext)
+	n.Credential = clone(s.Credential)
+	n.Rotation = clone(s.Rotation)
 	if n.Rotation != nil {
 		n.Rotation.unshare()
 	}
 	n.Past = slices.Clone(s.Past)
 	for i := range n.Past {
 		n.Past[i].unshare()
-		n.Past[i].Exposed, n.Past[i].Readmitted = slices.Clone(n.Past[i].Exposed), slices.Clone(n.Past[i].Readmitted)
+		n.Past[i].Exposed = slices.Clone(n.Past[i].Exposed)
+		n.Past[i].Readmitted = slices.Clone(n.Past[i].Readmitted)
 	}
 	return &n
 }
@@ -198,13 +223,16 @@ func cloneAuthorities(all []Authority) []Authority {
 	all = slices.Clone(all)
 	for i := range all {
 		a := &all[i]
-		a.Retired, a.Tainted = clone(a.Retired), clone(a.Tainted)
+		a.Retired = clone(a.Retired)
+		a.Tainted = clone(a.Tainted)
 	}
 	return all
 }
 
 func (r *Rotation) unshare() {
-	r.Paused, r.Overrides, r.Migration = clone(r.Paused), slices.Clone(r.Overrides), r.Migration.Clone()
+	r.Paused = clone(r.Paused)
+	r.Overrides = slices.Clone(r.Overrides)
+	r.Migration = r.Migration.Clone()
 	r.Theft = clone(r.Theft)
 	if p := r.Partial; p != nil {
 		r.Partial = &Portion{slices.Clone(p.Namespaces), p.Share}

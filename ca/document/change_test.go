@@ -98,7 +98,9 @@ func TestCloneIsACopy(t *testing.T) {
 	fill(reflect.ValueOf(d).Elem())
 	for _, doc := range []*Document{d, New(), {}, {Domains: map[string]*DomainState{"td": nil}}} {
 		c := doc.Clone()
-		if a, b := must(json.Marshal(doc)), must(json.Marshal(c)); string(a) != string(b) || !reflect.DeepEqual(doc, c) {
+		a := must(json.Marshal(doc))
+		b := must(json.Marshal(c))
+		if string(a) != string(b) || !reflect.DeepEqual(doc, c) {
 			t.Errorf("%s\nbecame\n%s", a, b)
 		}
 		if p := shares(reflect.ValueOf(doc), reflect.ValueOf(c), "document"); p != "" {
@@ -109,7 +111,8 @@ func TestCloneIsACopy(t *testing.T) {
 
 // TestARotationIsTakenIntoTheNextEpoch: what was acknowledged before a restore was another document's.
 func TestARotationIsTakenIntoTheNextEpoch(t *testing.T) {
-	d, now := New(), time.Now()
+	d := New()
+	now := time.Now()
 	s := d.State(td)
 	s.Generation = 2
 	s.Rotation = &Rotation{Phase: PhaseDistribute, Version: 1, Generation: 2, Since: now.Add(-time.Hour), Spread: now.Add(-time.Hour),
@@ -126,7 +129,8 @@ func TestARotationIsTakenIntoTheNextEpoch(t *testing.T) {
 
 // TestRootsLeaveWithTheirIssuers: an issuer under a root that is dropped disappears, of whatever state, and the generation grows.
 func TestRootsLeaveWithTheirIssuers(t *testing.T) {
-	d, now := New(), time.Now()
+	d := New()
+	now := time.Now()
 	s := d.State(td)
 	s.Authorities = []Authority{
 		{ID: "R1", Kind: KindRoot, State: StateActive}, {ID: "I1", Kind: KindIssuer, State: StateActive, Root: "R1"},

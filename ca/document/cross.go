@@ -166,7 +166,8 @@ func (s *DomainState) KeepsRootKey() bool {
 	if r == nil {
 		return false
 	}
-	from, to := s.Get(KindRoot, r.FromRoot), s.Get(KindRoot, r.ToRoot)
+	from := s.Get(KindRoot, r.FromRoot)
+	to := s.Get(KindRoot, r.ToRoot)
 	if from == nil || to == nil {
 		return false
 	}
@@ -184,7 +185,8 @@ func (s *DomainState) leadsTo(chain []*x509.Certificate, root string) bool {
 func (s *DomainState) placeUnder(root string) {
 	a := &s.Authorities[len(s.Authorities)-1]
 	if chain, err := a.Certificates(); err == nil && a.Root != root && s.leadsTo(chain, root) {
-		a.Root, a.Domain = root, s.Get(KindRoot, root).Domain
+		a.Root = root
+		a.Domain = s.Get(KindRoot, root).Domain
 	}
 }
 

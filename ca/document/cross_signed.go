@@ -41,7 +41,8 @@ func (s *DomainState) AddCrossSigned(c CrossSigned) {
 	for a := range s.Keyed() {
 		present[a.ID] = true
 	}
-	all, excess := append(slices.Clip(s.CrossSigned), c), len(s.CrossSigned)+1-maxCrossSigned
+	all := append(slices.Clip(s.CrossSigned), c)
+	excess := len(s.CrossSigned) + 1 - maxCrossSigned
 	s.CrossSigned = nil
 	for _, x := range all {
 		if excess > 0 && !present[x.Root] {

@@ -245,7 +245,8 @@ func (d *Document) Encode(s *keys.Sealer) ([]byte, error) {
 	}
 	if need := d.Needs(); d.Format < need { // older servers must reject it rather than misread it
 		as := *d
-		as.Format, d = need, &as
+		as.Format = need
+		d = &as
 	}
 	raw, err := json.Marshal(d)
 	if err != nil {
@@ -314,7 +315,8 @@ func (d *Document) Next(data []byte) (*Document, error) {
 	if err := json.Unmarshal(raw, n); err != nil {
 		return nil, fmt.Errorf("copying authority document: %w", err)
 	}
-	n.Version, n.Previous = d.Version+1, Hash(data)
+	n.Version = d.Version + 1
+	n.Previous = Hash(data)
 	if d.Previous != "" {
 		n.Before = append([]string{short(d.Previous)}, d.Before[:min(len(d.Before), maxBefore-1)]...)
 	}

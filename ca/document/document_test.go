@@ -55,7 +55,9 @@ func TestDocumentFromBeforeRevocationsLoads(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if a, b := must(json.Marshal(d.Revocations(td))), must(json.Marshal(back.Revocations(td))); string(a) != string(b) {
+	a := must(json.Marshal(d.Revocations(td)))
+	b := must(json.Marshal(back.Revocations(td)))
+	if string(a) != string(b) {
 		t.Errorf("%s became %s", a, b)
 	}
 }
@@ -175,7 +177,8 @@ func TestD22RetiredIssuersKeepTheirKeyForTheirCRL(t *testing.T) {
 }
 
 func TestOtherRevocationsLeaveRoomForIdentities(t *testing.T) {
-	d, now := New(), time.Now().UTC()
+	d := New()
+	now := time.Now().UTC()
 	state := d.State(td)
 	for i := range MaxRevocations {
 		state.Revocations = append(state.Revocations, Revocation{Predicate: Predicate{Serial: fmt.Sprintf("%08x", i+1<<24)}})

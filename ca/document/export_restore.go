@@ -15,12 +15,14 @@ import (
 // each item that it kept, except those records and names.
 func KeepExport(restored, replaced *Document) (kept []string) {
 	for _, name := range slices.Sorted(maps.Keys(restored.Domains)) {
-		state, old := restored.Domains[name], replaced.Domains[name]
+		state := restored.Domains[name]
+		old := replaced.Domains[name]
 		if old == nil {
 			continue
 		}
 		kept = append(kept, state.keepJWTTaints(old, restored.Version)...)
-		tainted, known := old.EverTainted(), state.EverTainted()
+		tainted := old.EverTainted()
+		known := state.EverTainted()
 		state.keepCrossSigned(old)
 		maps.Copy(tainted, known) // one state may have the taint, and the other the cross-certificate
 		state.taintSigners(tainted)
@@ -31,7 +33,8 @@ func KeepExport(restored, replaced *Document) (kept []string) {
 				since = old.taintOf(cert, tainted) // the key may have had another identifier since
 			}
 			if since != nil && known[string(a.Kind)+a.ID] == nil {
-				a.Tainted, state.TaintedAt = since, restored.Version
+				a.Tainted = since
+				state.TaintedAt = restored.Version
 				state.taintJWTKeys(*since)
 				kept = append(kept, fmt.Sprintf("the taint of %s %s, set at %s: rotate it",
 					a.Kind, a.ID, text.Time(*since)))

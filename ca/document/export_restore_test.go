@@ -63,7 +63,8 @@ func TestD6RestoringForgetsNoTaint(t *testing.T) {
 }
 
 func TestD6RestoringDuringRetireKeepsTheTaint(t *testing.T) {
-	old, now := New(), New()
+	old := New()
+	now := New()
 	old.State(backupTd).Authorities = []Authority{{ID: "r1", Kind: KindRoot}, {ID: "i1", Kind: KindIssuer}}
 	now.State(backupTd).Authorities = []Authority{{ID: "r2", Kind: KindRoot}}
 	now.State(backupTd).Rotation = &Rotation{

@@ -62,7 +62,9 @@ func (s *DomainState) RenewRoots(certs []*x509.Certificate, now time.Time) (chan
 		isRoot := a.RootID() == a.ID || pki.SelfSigned(cert) // also the issuer entry of a root that issues directly
 		for _, next := range certs {
 			if isRoot && s.renews(next, cert, now) {
-				cert, a.Certificate, changed = next, string(trust.EncodeCertificates(next)), true
+				cert = next
+				a.Certificate = string(trust.EncodeCertificates(next))
+				changed = true
 			}
 		}
 		// Older versions stored no ID for a root without a key identifier.
@@ -164,7 +166,8 @@ func (s *DomainState) UpdateChains(certs []*x509.Certificate, now time.Time) (ch
 		chain := string(trust.EncodeCertificates(slices.Concat(path[1:max(1, len(path)-1)], cross)...))
 		root := pki.ID(path[len(path)-1])
 		changed = changed || a.Chain != chain || a.Root != root
-		a.Chain, a.Root = chain, root
+		a.Chain = chain
+		a.Root = root
 	}
 	return changed
 }

@@ -138,7 +138,8 @@ func checkSize(all FederatedDomains, name string) error {
 	if len(all) > MaxDomains {
 		return fmt.Errorf("there would be %d federated trust domains; the limit is %d", len(all), MaxDomains)
 	}
-	one, total := all[name], 0
+	one := all[name]
+	total := 0
 	for _, d := range all {
 		total += len(d.Bundle) + len(d.Previous)
 	}

@@ -55,14 +55,16 @@ func root(t testing.TB, size int) *x509.Certificate {
 func numbered(t testing.TB, n int, roots ...*x509.Certificate) *spiffebundle.Bundle {
 	b := &spiffebundle.Bundle{Domain: foreignDomain(t, "b.example"), Roots: roots}
 	if n >= 0 {
-		b.Sequence, b.HasSequence = uint64(n), true
+		b.Sequence = uint64(n)
+		b.HasSequence = true
 	}
 	return b
 }
 
 // TestSequenceNeverGoesBack checks each pair of a stored and an incoming bundle.
 func TestSequenceNeverGoesBack(t *testing.T) {
-	one, two := root(t, 1), root(t, 1)
+	one := root(t, 1)
+	two := root(t, 1)
 	for _, c := range []struct {
 		name              string
 		have, come        *spiffebundle.Bundle
@@ -121,7 +123,8 @@ func TestSequenceNeverGoesBack(t *testing.T) {
 
 // An admin's word takes what is older; nothing else of it is different.
 func TestOlderOnAnAdminsWord(t *testing.T) {
-	one, two := root(t, 1), root(t, 1)
+	one := root(t, 1)
+	two := root(t, 1)
 	all, _, err := StoreFederated(nil, numbered(t, 7, one), "https://b.example/", false, now)
 	if err != nil {
 		t.Fatal(err)
@@ -140,7 +143,8 @@ func TestOlderOnAnAdminsWord(t *testing.T) {
 
 // The roots before the present ones stay to compare with, however often a number or a hint alone changes.
 func TestPreviousAreOtherRoots(t *testing.T) {
-	one, two := root(t, 1), root(t, 1)
+	one := root(t, 1)
+	two := root(t, 1)
 	var all FederatedDomains
 	for n, r := range []*x509.Certificate{one, two, two, two} {
 		var err error

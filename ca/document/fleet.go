@@ -48,7 +48,8 @@ func (f Fleet) Refuses(pin string) bool { return slices.Contains(strings.Fields(
 // BeginFleet makes sharing the default if this CA is about to get its first cluster. It keeps an admin's choices.
 func (d *Document) BeginFleet(s *DomainState) {
 	if d.Allows(UndoFormat) && len(s.Downstream)+len(s.Below) == 0 {
-		s.Fleet.JWTKeys, s.Fleet.Federation = cmp.Or(s.Fleet.JWTKeys, Shared), cmp.Or(s.Fleet.Federation, Shared)
+		s.Fleet.JWTKeys = cmp.Or(s.Fleet.JWTKeys, Shared)
+		s.Fleet.Federation = cmp.Or(s.Fleet.Federation, Shared)
 	}
 }
 
@@ -74,6 +75,7 @@ func (s *DomainState) forgetFleetChoices() {
 		s.Parent.Pins = nil
 	}
 	for i := range s.Downstream {
-		s.Downstream[i].JWTKeys, s.Downstream[i].Inventory = "", Inventory{}
+		s.Downstream[i].JWTKeys = ""
+		s.Downstream[i].Inventory = Inventory{}
 	}
 }

@@ -49,7 +49,8 @@ func (d *Document) Follow(td trust.Domain, f *Followed) {
 	// A rotation then waits for the new generation, but its readers keep the time that has passed. Otherwise SPIRE's
 	// rotations could hold it forever.
 	if r := s.Rotation; r != nil && r.Phase == PhaseDistribute && r.Generation == s.Generation {
-		r.Generation, r.Version = s.Generation+1, d.Version
+		r.Generation = s.Generation + 1
+		r.Version = d.Version
 	}
 	s.Generation++
 }

@@ -140,13 +140,15 @@ type formatIntent struct {
 // has asked for or configured may call it. reason completes "raised for".
 func (d *Document) PermitFormat(format int, reason string) {
 	if format > d.intent.permit {
-		d.intent.permit, d.intent.reason = format, reason
+		d.intent.permit = format
+		d.intent.reason = reason
 	}
 }
 
 // SetFormat makes the change in progress raise or lower the stored format to exactly format.
 func (d *Document) SetFormat(format int, reason string) {
-	d.intent.set, d.intent.reason = format, reason
+	d.intent.set = format
+	d.intent.reason = reason
 }
 
 // CountRow subjects an entry that the change in progress writes to rows to SettleFormat, because Needs cannot see it.
@@ -167,7 +169,8 @@ func (d *Document) CountRow(r store.Row) error {
 func (d *Document) SettleFormat(before *Document) (reason string, err error) {
 	intent := d.intent
 	need := max(d.Needs(), intent.rowsUse)
-	d.intent, d.Format = formatIntent{}, max(before.Format, need)
+	d.intent = formatIntent{}
+	d.Format = max(before.Format, need)
 	switch {
 	case intent.set > NewestFormat():
 		return "", fmt.Errorf("format %d is unknown; this binary supports up to %d", intent.set, NewestFormat())

@@ -234,7 +234,9 @@ func (d *Document) hasHierarchy() bool {
 }
 
 func (x *DownstreamServer) unshare() {
-	x.Report, x.Join, x.CRLs = clone(x.Report), clone(x.Join), cloneCRLs(x.CRLs)
+	x.Report = clone(x.Report)
+	x.Join = clone(x.Join)
+	x.CRLs = cloneCRLs(x.CRLs)
 	x.JWT.Keys = slices.Clone(x.JWT.Keys)
 	if x.Report != nil {
 		x.Report.unshare()
@@ -242,9 +244,13 @@ func (x *DownstreamServer) unshare() {
 }
 
 func (p *Parent) unshare() {
-	p.Roots, p.Rotation, p.CRLs = slices.Clone(p.Roots), clone(p.Rotation), cloneCRLs(p.CRLs)
-	p.RootCRLs, p.JWTKeys = cloneCRLs(p.RootCRLs), slices.Clone(p.JWTKeys)
-	p.Readmitted, p.Pins = slices.Clone(p.Readmitted), maps.Clone(p.Pins)
+	p.Roots = slices.Clone(p.Roots)
+	p.Rotation = clone(p.Rotation)
+	p.CRLs = cloneCRLs(p.CRLs)
+	p.RootCRLs = cloneCRLs(p.RootCRLs)
+	p.JWTKeys = slices.Clone(p.JWTKeys)
+	p.Readmitted = slices.Clone(p.Readmitted)
+	p.Pins = maps.Clone(p.Pins)
 	p.CrossSigned = slices.Clone(p.CrossSigned)
 	for _, list := range []*[]string{&p.Tainted, &p.Former, &p.Pending, &p.Withheld, &p.Gaps, &p.Replaced, &p.Revoked} {
 		*list = slices.Clone(*list)

@@ -53,7 +53,8 @@ func (s *DomainState) forgetReplacedCredentials() {
 	for i := range s.Downstream {
 		if x := &s.Downstream[i]; x.Join != nil {
 			x.Join = new(*x.Join)
-			x.Join.Replaced, x.Join.Exact = "", false
+			x.Join.Replaced = ""
+			x.Join.Exact = false
 		}
 	}
 }

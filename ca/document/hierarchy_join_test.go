@@ -13,7 +13,8 @@ func TestAParentIsDowngradedOnceItsClustersAreRemoved(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	joined, now := &DownstreamJoin{Pin: "pin"}, time.Now()
+	joined := &DownstreamJoin{Pin: "pin"}
+	now := time.Now()
 	for _, c := range []struct {
 		name    string
 		cluster DownstreamServer
@@ -24,7 +25,8 @@ func TestAParentIsDowngradedOnceItsClustersAreRemoved(t *testing.T) {
 		{"by account and forgotten", DownstreamServer{Account: "ca/ca", Forgotten: now}, "downstream allow east"},
 	} {
 		before := New()
-		c.cluster.Cluster, before.Format = "east", FleetFormat
+		c.cluster.Cluster = "east"
+		before.Format = FleetFormat
 		before.State(td).Downstream = []DownstreamServer{c.cluster}
 		next := before.Clone()
 		next.DropOptional(FollowedFormat)

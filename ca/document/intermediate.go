@@ -98,8 +98,10 @@ func (p *Parent) ForgetSigners() {
 	if !p.hasSigners() {
 		return
 	}
-	p.Roots, p.Readmitted = slices.Clone(p.Roots), nil
+	p.Roots = slices.Clone(p.Roots)
+	p.Readmitted = nil
 	for i := range p.Roots {
-		p.Roots[i].Signer, p.Roots[i].SignerExpiry = "", time.Time{}
+		p.Roots[i].Signer = ""
+		p.Roots[i].SignerExpiry = time.Time{}
 	}
 }

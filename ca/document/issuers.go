@@ -29,7 +29,8 @@ func (d *Document) retire(td trust.Domain) error {
 		return err
 	}
 	now := time.Now().UTC().Truncate(time.Second)
-	retired, expiredBy := now, now
+	retired := now
+	expiredBy := now
 	// If the old issuer is not valid now, the clock may be wrong. Earlier issuers may then still have valid leaves,
 	// which need CRLs once the clock is corrected.
 	switch {
@@ -38,7 +39,8 @@ func (d *Document) retire(td trust.Domain) error {
 	case old.Ended(now) && old.Created.Before(now):
 		expiredBy = old.Created
 	}
-	old.State, old.Retired = StateRetiring, &retired
+	old.State = StateRetiring
+	old.Retired = &retired
 	d.DropEndedIssuers(td, expiredBy)
 	d.DropPrepared(td)
 	return nil
@@ -55,7 +57,9 @@ func (d *Document) DropEndedIssuers(td trust.Domain, now time.Time) {
 				continue
 			}
 			if a.Retired != nil && now.After(a.Retired.Add(ca.LeafTTLLimit)) {
-				a.Key, a.KeyRef, a.CRL = nil, "", nil
+				a.Key = nil
+				a.KeyRef = ""
+				a.CRL = nil
 			}
 		}
 		kept = append(kept, a)
@@ -116,7 +120,8 @@ func (d *Document) Promote(td trust.Domain, id string) error {
 		return fmt.Errorf("issuer %s is no longer prepared", id)
 	}
 	up := state.Authorities[at]
-	up.State, up.Wanted = StateActive, false
+	up.State = StateActive
+	up.Wanted = false
 	state.Authorities = slices.Delete(state.Authorities, at, at+1)
 	if err := d.retire(td); err != nil {
 		return err

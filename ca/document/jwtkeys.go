@@ -92,7 +92,11 @@ func (k *JWTKey) Reseal(line trust.Domain, s *keys.Sealer) (err error) {
 
 // Enter moves the key to a state that no replica has confirmed yet.
 func (k *JWTKey) Enter(state JWTKeyState, now time.Time) {
-	k.State, k.Since, k.Replicas, k.Until, k.Arrived = state, now.UTC(), nil, time.Time{}, time.Time{}
+	k.State = state
+	k.Since = now.UTC()
+	k.Replicas = nil
+	k.Until = time.Time{}
+	k.Arrived = time.Time{}
 	if state == JWTRetiring || state == JWTTainted {
 		k.Key = nil
 	}
@@ -138,7 +142,9 @@ func (s *DomainState) DropJWTKey(id string) {
 // ClearJWTKeys removes all that needs format 5 for JWT keys, without lowering Sequence. It raises the bundle's
 // generation, so it must not be called during a rotation.
 func (s *DomainState) ClearJWTKeys() {
-	s.Generation, s.JWTChanges, s.JWTKeys = s.Sequence()+1, 0, nil
+	s.Generation = s.Sequence() + 1
+	s.JWTChanges = 0
+	s.JWTKeys = nil
 }
 
 // TaintJWTKey withdraws a key from all bundles, and reports whether it was published. Pointers to keys become invalid.

@@ -94,7 +94,8 @@ func (j *ClusterJWT) Published() (ids []string) {
 
 // Withdraw removes the keys that are not tainted. The cluster may report them again.
 func (j *ClusterJWT) Withdraw() {
-	j.Keys, j.Refused = slices.DeleteFunc(j.Keys, func(k ClusterJWTKey) bool { return !k.Tainted }), ""
+	j.Keys = slices.DeleteFunc(j.Keys, func(k ClusterJWTKey) bool { return !k.Tainted })
+	j.Refused = ""
 }
 
 // TaintClusterJWTKeys withdraws the keys of all clusters for good. It does not wait for their reports, because the
@@ -159,7 +160,11 @@ func (s *DomainState) jwtRevision() (last uint64) {
 }
 
 // ForgetJWTKeys removes all that the parent has said about JWT-SVIDs.
-func (p *Parent) ForgetJWTKeys() { p.JWTKeys, p.JWTIssuer, p.JWTLead = nil, "", 0 }
+func (p *Parent) ForgetJWTKeys() {
+	p.JWTKeys = nil
+	p.JWTIssuer = ""
+	p.JWTLead = 0
+}
 
 func (s *DomainState) hasSharedJWTKeys() bool {
 	inherited := func(p *Parent) bool { return len(p.JWTKeys) > 0 || p.JWTIssuer != "" || p.JWTLead != 0 }
@@ -178,6 +183,7 @@ func (s *DomainState) forgetSharedJWTKeys() {
 		s.Downstream[i].JWT = ClusterJWT{}
 	}
 	for i := range s.JWTKeys {
-		s.JWTKeys[i].Shared, s.JWTKeys[i].Arrived = 0, time.Time{}
+		s.JWTKeys[i].Shared = 0
+		s.JWTKeys[i].Arrived = time.Time{}
 	}
 }

@@ -28,7 +28,8 @@ func (d *Document) Line(td trust.Domain) (key trust.Domain, ok bool) {
 	name, ok := d.keyOf(td.String())
 	for other, s := range d.Domains {
 		if !ok && s != nil && slices.Contains(d.withdrawn(other), td.String()) {
-			name, ok = other, true
+			name = other
+			ok = true
 		}
 	}
 	if !ok {
@@ -110,7 +111,8 @@ func (d *Document) Present(td trust.Domain) trust.Domain {
 
 // DomainFor returns the trust domain in which an identity now gets its certificates. key is the lineage's key.
 func (s *DomainState) DomainFor(key trust.Domain, id trust.ID) trust.Domain {
-	r, present := s.Rotation, s.Present(key)
+	r := s.Rotation
+	present := s.Present(key)
 	if r == nil || r.Migration == nil || !r.Gives(id) {
 		return present
 	}
@@ -174,7 +176,8 @@ func (d *Document) PromoteSecond(td trust.Domain, now time.Time) (*Authority, er
 		return nil, errors.New("no issuer is prepared for the other trust domain of the migration")
 	}
 	was := state.Rotation.ToIssuer
-	state.Rotation.ToIssuer, next.Wanted = next.ID, false
+	state.Rotation.ToIssuer = next.ID
+	next.Wanted = false
 	state.Retire(KindIssuer, was, now)
 	return next, nil
 }

@@ -113,7 +113,8 @@ func TestD10AMigrationHasTwoRootsThatAreNotShared(t *testing.T) {
 // grows to all. After a rollback none does.
 func TestD17WhoGetsWhichDomain(t *testing.T) {
 	d, _ := migrating(t, PhasePrepare)
-	s, to := d.State(td), domain("new.example")
+	s := d.State(td)
+	to := domain("new.example")
 	id := func(i int) trust.ID {
 		return must(trust.WorkloadID(td, fmt.Sprintf("ns%d", i%7), fmt.Sprintf("a%d", i)))
 	}
@@ -150,7 +151,8 @@ func TestD17WhoGetsWhichDomain(t *testing.T) {
 			t.Errorf("a share of %d is %d of 1000", share, n)
 		}
 	}
-	s.Rotation.Migration.Share, s.Rotation.Migration.Namespaces = 0, []string{"ns3"}
+	s.Rotation.Migration.Share = 0
+	s.Rotation.Migration.Namespaces = []string{"ns3"}
 	for i := range 1000 {
 		if gets := s.DomainFor(td, id(i)) == to; gets != (i%7 == 3) {
 			t.Fatalf("%s: %t", id(i), gets)

@@ -48,7 +48,8 @@ func (d *Document) hasMaxTTLs() bool {
 
 func (d *Document) forgetMaxTTLs() {
 	for i := range d.Logs {
-		d.Logs[i].MaxTTL, d.Logs[i].Until = 0, time.Time{}
+		d.Logs[i].MaxTTL = 0
+		d.Logs[i].Until = time.Time{}
 	}
 }
 

@@ -10,7 +10,8 @@ import (
 
 func TestLastExpiryOfADeadReplica(t *testing.T) {
 	const day = 24 * time.Hour
-	domain, d := must(trust.ParseDomain("td")), New()
+	domain := must(trust.ParseDomain("td"))
+	d := New()
 	add := func(name string, created time.Time) (root, issuer *pkitest.CA) {
 		root = pkitest.New(t, name, nil)
 		issuer = pkitest.New(t, name+" issuer", root)
@@ -22,7 +23,8 @@ func TestLastExpiryOfADeadReplica(t *testing.T) {
 			}
 		}
 		all := d.Of(domain).Authorities
-		all[len(all)-2].Created, all[len(all)-1].Created = created, created
+		all[len(all)-2].Created = created
+		all[len(all)-1].Created = created
 		return root, issuer
 	}
 	// It is declared dead in the second in which the CA was created, and in which its root is replaced.

@@ -106,7 +106,8 @@ func (d *Document) keepRefusals(replaced *Document) (kept []string) {
 	maps.Copy(d.UsedTokens, replaced.UsedTokens)
 	for _, name := range slices.Sorted(maps.Keys(replaced.Evictions)) {
 		e := replaced.Evictions[name]
-		m, known := d.Machines[name], d.Evictions[name]
+		m := d.Machines[name]
+		known := d.Evictions[name]
 		alreadyKnown := known != nil && !known.Time.Before(e.Time)
 		enrolledSince := m != nil && m.Enrolled.After(e.Time)
 		if alreadyKnown || enrolledSince {
@@ -124,6 +125,8 @@ func (d *Document) keepRefusals(replaced *Document) (kept []string) {
 
 // unshareEnrollment replaces the state of machine enrollment with a deep copy.
 func (d *Document) unshareEnrollment() {
-	d.Machines, d.JoinTokens = cloneMap(d.Machines, (*Machine).clone), cloneMap(d.JoinTokens, (*JoinToken).clone)
-	d.UsedTokens, d.Evictions = maps.Clone(d.UsedTokens), cloneMap(d.Evictions, clone)
+	d.Machines = cloneMap(d.Machines, (*Machine).clone)
+	d.JoinTokens = cloneMap(d.JoinTokens, (*JoinToken).clone)
+	d.UsedTokens = maps.Clone(d.UsedTokens)
+	d.Evictions = cloneMap(d.Evictions, clone)
 }

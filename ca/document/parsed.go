@@ -45,7 +45,8 @@ func (c *certificateCache) add(text string, certs []*x509.Certificate) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.byText == nil || c.size+len(text) > maxParsed {
-		c.byText, c.size = map[string][]*x509.Certificate{}, 0
+		c.byText = map[string][]*x509.Certificate{}
+		c.size = 0
 	}
 	c.byText[text] = certs
 	c.size += len(text)

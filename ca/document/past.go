@@ -24,7 +24,8 @@ func (s *DomainState) trimPast() {
 		configured = s.Past[i].ID
 	}
 	var kept []PastRotation
-	room, abandoned := maxPastTaints, map[string]bool{}
+	room := maxPastTaints
+	abandoned := map[string]bool{}
 	for i, r := range s.Past {
 		name := r.abandoned()
 		recordsDomain := name != "" && !abandoned[name] && len(abandoned) < maxWithdrawn
@@ -37,7 +38,8 @@ func (s *DomainState) trimPast() {
 		case i < MaxPast || recordsDomain || undoable:
 			kept = append(kept, r)
 		case room > 0 && (len(r.tainted()) > 0 || lastConfigured):
-			kept, room = append(kept, r), room-1
+			kept = append(kept, r)
+			room = room - 1
 		}
 	}
 	s.Past = kept
@@ -45,7 +47,8 @@ func (s *DomainState) trimPast() {
 
 // tainted returns the kinds and IDs of the authorities that the rotation gave up as compromised.
 func (r *PastRotation) tainted() []string {
-	root, issuer := string(KindRoot), string(KindIssuer)
+	root := string(KindRoot)
+	issuer := string(KindIssuer)
 	var keys []string
 	switch {
 	case r.Outcome == OutcomePreempted:
@@ -90,7 +93,9 @@ func (s *DomainState) keepPastTaints(replaced *DomainState) {
 	known := s.EverTainted()
 	for _, r := range replaced.rotations() {
 		if slices.ContainsFunc(r.tainted(), func(key string) bool { return known[key] == nil }) {
-			r.Paused, r.Overrides, r.Migration = nil, nil, nil
+			r.Paused = nil
+			r.Overrides = nil
+			r.Migration = nil
 			r.dropNewerFields()
 			s.Past = append(slices.Clip(s.Past), r)
 		}

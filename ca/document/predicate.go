@@ -131,9 +131,12 @@ func (p *Predicate) String() string {
 
 // Equal reports whether two predicates are equivalent. It compares identities by path.
 func (p *Predicate) Equal(o *Predicate) bool {
-	a, b := *p, *o
-	a.IssuedBefore, b.IssuedBefore = nil, nil
-	a.SPIFFEID, b.SPIFFEID = IdentityPath(a.SPIFFEID), IdentityPath(b.SPIFFEID)
+	a := *p
+	b := *o
+	a.IssuedBefore = nil
+	b.IssuedBefore = nil
+	a.SPIFFEID = IdentityPath(a.SPIFFEID)
+	b.SPIFFEID = IdentityPath(b.SPIFFEID)
 	if p.IssuedBefore == nil || o.IssuedBefore == nil {
 		return a == b && p.IssuedBefore == o.IssuedBefore
 	}

@@ -43,13 +43,15 @@ func (s *DomainState) noteTheft(r *Rotation, root *Authority, rootStolen bool) {
 	for i := range s.Authorities {
 		a := &s.Authorities[i]
 		if cert, err := a.X509(); err == nil && a.Kind == KindIssuer && a.RootID() == root.ID {
-			t.Root, t.Until = t.Root || root.hasKeyOf(cert), clock.Later(t.Until, cert.NotAfter.UTC())
+			t.Root = t.Root || root.hasKeyOf(cert)
+			t.Until = clock.Later(t.Until, cert.NotAfter.UTC())
 		}
 	}
 	for i := range s.Downstream { // an issuer that a cluster had before it joined may outlast this CA's
 		t.Until = clock.Later(t.Until, s.Downstream[i].Until)
 	}
-	t.RootKey, t.IssuerKey = root.keyHash(), cmp.Or(t.IssuerKey, s.Get(KindIssuer, r.FromIssuer).keyHash())
+	t.RootKey = root.keyHash()
+	t.IssuerKey = cmp.Or(t.IssuerKey, s.Get(KindIssuer, r.FromIssuer).keyHash())
 	r.Theft = &t
 }
 
@@ -67,7 +69,8 @@ func (a *Authority) keyHash() string {
 
 // gaveUp reports whether the rotation's Theft has the key of a certificate.
 func (p *PastRotation) gaveUp(c *x509.Certificate) bool {
-	t, key := p.Theft, Hash(c.RawSubjectPublicKeyInfo)
+	t := p.Theft
+	key := Hash(c.RawSubjectPublicKeyInfo)
 	if t == nil {
 		return false
 	}

@@ -57,6 +57,8 @@ func (d *Document) hasRegistrationTerms() bool {
 
 func (r *Registration) clone() *Registration {
 	n := *r
-	n.Selectors, n.DNSNames, n.Probes = slices.Clone(r.Selectors), slices.Clone(r.DNSNames), slices.Clone(r.Probes)
+	n.Selectors = slices.Clone(r.Selectors)
+	n.DNSNames = slices.Clone(r.DNSNames)
+	n.Probes = slices.Clone(r.Probes)
 	return &n
 }

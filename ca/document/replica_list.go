@@ -85,7 +85,8 @@ func RegisterReplica(logs []LogState, name string, have LogState) ([]LogState, e
 				name, l.ID)
 		}
 	}
-	own.Replica, own.DeclaredDead = name, nil
+	own.Replica = name
+	own.DeclaredDead = nil
 	return logs, nil
 }
 

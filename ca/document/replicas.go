@@ -50,13 +50,18 @@ func (d *Document) Reissue(seen uint64) (*Document, error) {
 	if epoch >= 1<<(62-epochBits) { // a store's version has 62 bits
 		return nil, fmt.Errorf("version %d is in the last possible epoch", max(d.Version, seen))
 	}
-	n.Format, n.Version, n.By, n.Driver = max(n.Format, n.Needs()), epoch<<epochBits, "", nil
-	n.Previous, n.Before = "", nil
+	n.Format = max(n.Format, n.Needs())
+	n.Version = epoch << epochBits
+	n.By = ""
+	n.Driver = nil
+	n.Previous = ""
+	n.Before = nil
 	for _, state := range n.Domains {
 		// Clearing the content forces a new CRL number at once, which replaces CRLs from before the restore.
 		// A cluster may have taken over the numbers of a copy, which are in a later epoch than its own.
 		number := state.LastCRL().Number
-		state.CRL, state.CRLNumber = nil, max(epoch, number>>epochBits+1)<<epochBits|number&(1<<epochBits-1)
+		state.CRL = nil
+		state.CRLNumber = max(epoch, number>>epochBits+1)<<epochBits | number&(1<<epochBits-1)
 		if state.TaintedAt != 0 { // a replica with an older document cannot know whether it has the same taints
 			state.TaintedAt = n.Version
 		}

@@ -15,7 +15,8 @@ func TestD9FollowsTellsLinesApart(t *testing.T) {
 	line := func(d *Document, by string, n int) (all []*Document, hashes []string) {
 		for range n {
 			data := must(d.Encode(sealer))
-			all, hashes = append(all, d), append(hashes, Hash(data))
+			all = append(all, d)
+			hashes = append(hashes, Hash(data))
 			d = must(d.Next(data))
 			d.By = by
 		}
@@ -26,7 +27,9 @@ func TestD9FollowsTellsLinesApart(t *testing.T) {
 	forked, other := line(all[10], "b", n)
 	for i, d := range all {
 		for seen := range all {
-			if got, want := d.Follows(uint64(seen+1), hashes[seen]), seen < i; got != want {
+			got := d.Follows(uint64(seen+1), hashes[seen])
+			want := seen < i
+			if got != want {
 				t.Fatalf("version %d after %d: %v", i+1, seen+1, got)
 			}
 		}
@@ -61,7 +64,8 @@ func TestD9FollowsTellsLinesApart(t *testing.T) {
 func TestD9ReissueIsAboveAllThatWasSeen(t *testing.T) {
 	d := New()
 	d.Version = 57
-	d.State(td).CRLNumber, d.State(td).Generation = 900, 3
+	d.State(td).CRLNumber = 900
+	d.State(td).Generation = 3
 	d.Driver = &Leader{"a", 4}
 	var seen, sequenceText, generation uint64
 	for i := range 3 {
@@ -73,7 +77,9 @@ func TestD9ReissueIsAboveAllThatWasSeen(t *testing.T) {
 		if n.Version>>32 != uint64(i+1) || n.Version&(1<<32-1) != 0 {
 			t.Errorf("version %x is not the first of epoch %d", n.Version, i+1)
 		}
-		seen, sequenceText, generation = n.Version+1000, s.LastCRL().Number+1000, s.Generation+1000
+		seen = n.Version + 1000
+		sequenceText = s.LastCRL().Number + 1000
+		generation = s.Generation + 1000
 	}
 	for _, seen := range []uint64{1<<62 - 1, 1 << 63} {
 		if _, err := d.Reissue(seen); err == nil {

@@ -69,14 +69,17 @@ const (
 
 // Bounded returns a copy whose lists and texts are short, and free of control characters.
 func (r Report) Bounded() Report {
-	r.Version, r.Domain = printable(r.Version, maxReportedName), printable(r.Domain, maxReportedText)
-	r.Signing, r.IssuerExpiry = printable(r.Signing, maxReportedName), r.IssuerExpiry.UTC()
+	r.Version = printable(r.Version, maxReportedName)
+	r.Domain = printable(r.Domain, maxReportedText)
+	r.Signing = printable(r.Signing, maxReportedName)
+	r.IssuerExpiry = r.IssuerExpiry.UTC()
 	if year := r.IssuerExpiry.Year(); year < 1 || year > 9999 { // it could not be encoded again
 		r.IssuerExpiry = time.Time{}
 	}
 	r.Roots = firstLines(r.Roots, maxReportedRoots, maxReportedName)
 	r.Lagging = firstLines(r.Lagging, maxReportedLines, maxReportedName)
-	r.Trouble, r.Unenforced = printable(r.Trouble, maxReportedText), printable(r.Unenforced, maxReportedText)
+	r.Trouble = printable(r.Trouble, maxReportedText)
+	r.Unenforced = printable(r.Unenforced, maxReportedText)
 	if p := r.Progress; p != nil {
 		r.Progress = &Progress{
 			ToRoot: printable(p.ToRoot, maxReportedName), Phase: Phase(printable(string(p.Phase), maxReportedName)),
@@ -116,8 +119,11 @@ func printable(s string, length int) string {
 }
 
 func (r *Report) unshare() {
-	r.Roots, r.Lagging, r.Findings = slices.Clone(r.Roots), slices.Clone(r.Lagging), slices.Clone(r.Findings)
-	r.Progress, r.JWTKeys = clone(r.Progress), slices.Clone(r.JWTKeys)
+	r.Roots = slices.Clone(r.Roots)
+	r.Lagging = slices.Clone(r.Lagging)
+	r.Findings = slices.Clone(r.Findings)
+	r.Progress = clone(r.Progress)
+	r.JWTKeys = slices.Clone(r.JWTKeys)
 	if r.Progress != nil {
 		r.Progress.Waiting = slices.Clone(r.Progress.Waiting)
 	}

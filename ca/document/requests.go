@@ -40,7 +40,8 @@ func (s *DomainState) DropRequests(drop func(*RequestedIssuer) bool) {
 func (s *DomainState) MergeRequests() {
 	if r := s.RequestedNext; r != nil {
 		r.ByAdmin = false
-		s.Requested, s.RequestedNext = r, nil
+		s.Requested = r
+		s.RequestedNext = nil
 	}
 }
 

@@ -16,7 +16,8 @@ func TestD9RestoredIsAboveAllThatWasSeen(t *testing.T) {
 	d := New()
 	d.Version = 7
 	d.Logs = append(d.Logs, LogState{ID: 1 << 25, Replica: "ca-2", DeclaredDead: &time.Time{}})
-	d.State(td).Generation, d.State(td).CRL = 3, &CRL{Number: 12, Content: "ab"}
+	d.State(td).Generation = 3
+	d.State(td).CRL = &CRL{Number: 12, Content: "ab"}
 	by := Import{Time: time.Now().UTC(), Actor: "alice (unix:root)", Exported: time.Now().Add(-time.Hour).UTC()}
 
 	first, err := d.ReissueBy(9, by)

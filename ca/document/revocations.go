@@ -28,7 +28,8 @@ func (s *DomainState) LastCRL() CRL {
 // NextCRL allocates the next CRL number for the content c.
 func (s *DomainState) NextCRL(c CRL) CRL {
 	c.Number = s.LastCRL().Number + 1
-	s.CRL, s.CRLNumber = &c, 0
+	s.CRL = &c
+	s.CRLNumber = 0
 	return c
 }
 
@@ -106,7 +107,8 @@ func (d *Document) RevokeAt(td trust.Domain, r Revocation, earliest time.Time) (
 	}
 	b := make([]byte, 8)
 	rand.Read(b) // never fails
-	r.ID, r.Version = hex.EncodeToString(b), d.Version
+	r.ID = hex.EncodeToString(b)
+	r.Version = d.Version
 	state.Revocations = append(state.Revocations, r)
 	return r, nil
 }
@@ -118,7 +120,9 @@ func (d *Document) Restore(td trust.Domain, id trust.ID, now time.Time) error {
 	state := d.State(td)
 	for i := range state.Revocations {
 		if r := &state.Revocations[i]; r.Names(id) && r.Restored == nil {
-			r.Restored, r.Until, found = &now, &until, true
+			r.Restored = &now
+			r.Until = &until
+			found = true
 		}
 	}
 	if !found {

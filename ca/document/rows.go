@@ -108,7 +108,11 @@ func setEntry[T any](entries *map[string]T, name string, r store.Row) error {
 
 // ClearInline removes all inline entries.
 func (d *Document) ClearInline() {
-	d.Machines, d.JoinTokens, d.UsedTokens, d.Evictions, d.Registrations = nil, nil, nil, nil, nil
+	d.Machines = nil
+	d.JoinTokens = nil
+	d.UsedTokens = nil
+	d.Evictions = nil
+	d.Registrations = nil
 }
 
 // WithInline returns a copy of the document that has these rows as its inline entries, instead of Rows.

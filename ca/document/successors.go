@@ -28,7 +28,8 @@ func (d *Document) AddSuccessors(td trust.Domain, s *keys.Sealer, root, issuer *
 	if r == nil {
 		return errors.New("no rotation is in progress")
 	}
-	secondRoot, secondIssuer := root != nil && r.ToRoot != "", issuer != nil && r.ToIssuer != ""
+	secondRoot := root != nil && r.ToRoot != ""
+	secondIssuer := issuer != nil && r.ToIssuer != ""
 	if secondRoot || secondIssuer {
 		return fmt.Errorf("rotation %s already has a successor", r.ID)
 	}
@@ -42,7 +43,8 @@ func (d *Document) AddSuccessors(td trust.Domain, s *keys.Sealer, root, issuer *
 	}
 	defer func() {
 		if r.Phase == PhaseDistribute { // earlier acknowledgments did not include the successor
-			r.Generation, r.Version = state.Generation, d.Version
+			r.Generation = state.Generation
+			r.Version = d.Version
 		}
 	}()
 	if root != nil {
@@ -93,7 +95,8 @@ func (s *DomainState) ExternalSuccessor() bool {
 // issuer replaces it. While it signs for a share, the issuer becomes NextSecond.
 func (d *Document) SupplySuccessor(td trust.Domain, s *keys.Sealer, issuer *Made) (*Authority, error) {
 	state := d.State(td)
-	r, chain := state.Rotation, append([]*x509.Certificate{issuer.Certificate}, issuer.Chain...)
+	r := state.Rotation
+	chain := append([]*x509.Certificate{issuer.Certificate}, issuer.Chain...)
 	if !state.ExternalSuccessor() || r.HasSigned() && r.Phase != PhaseIssue {
 		return nil, errors.New("no rotation is waiting for an issuer")
 	}
@@ -167,7 +170,8 @@ func (s *DomainState) needsNewSuccessor(now time.Time) bool {
 
 // Renewed updates the current rotation after its old or new issuer was renewed under the same root.
 func (s *DomainState) Renewed(old, now string) {
-	b, r := s.Get(KindIssuer, now), s.Rotation
+	b := s.Get(KindIssuer, now)
+	r := s.Rotation
 	if r == nil || b == nil {
 		return
 	}

@@ -31,7 +31,8 @@ func (s *DomainState) KeepForUndo(until time.Time) {
 		}
 	}
 	for i := range s.Downstream { // they move, because a copy may not fit into the document
-		x, kept := &s.Downstream[i], DownstreamServer{Cluster: s.Downstream[i].Cluster, Account: s.Downstream[i].Account}
+		x := &s.Downstream[i]
+		kept := DownstreamServer{Cluster: s.Downstream[i].Cluster, Account: s.Downstream[i].Account}
 		x.CRLs = slices.DeleteFunc(slices.Clone(x.CRLs), func(c IssuerCRL) bool {
 			moves := c.Root == r.FromRoot && c.Entries > 0
 			if moves {
@@ -52,7 +53,8 @@ func (s *DomainState) KeepForUndo(until time.Time) {
 // The last issuer becomes the successor's, because programs that never reloaded have its CRL. If it is too old to last
 // through a rotation, the usual sources supply a new one.
 func (s *DomainState) Reinstate(now time.Time) {
-	r, u := s.Rotation, s.Undo.clone()
+	r := s.Rotation
+	u := s.Undo.clone()
 	s.Authorities = slices.DeleteFunc(s.Authorities, func(a Authority) bool { return a.RootID() == u.Root })
 	renewable := slices.ContainsFunc(u.Authorities, func(a Authority) bool { return a.Kind == KindRoot && a.HasKey() })
 	for _, a := range u.Authorities {
@@ -62,7 +64,9 @@ func (s *DomainState) Reinstate(now time.Time) {
 		lasts := err == nil && (young || bestAvailable)
 		switch {
 		case a.Kind == KindRoot:
-			a.State, a.Retired, r.ToRoot = StatePrepared, nil, a.ID
+			a.State = StatePrepared
+			a.Retired = nil
+			r.ToRoot = a.ID
 		case a.Ended(now), a.ID == r.FromIssuer: // a key that both roots certify needs a new certificate
 			continue
 		case a.ID == u.Issuer && a.HasKey() && lasts:
@@ -94,7 +98,8 @@ func (s *DomainState) endUndoAsStolen() {
 	if i < 0 || !slices.ContainsFunc(u.Authorities, func(a Authority) bool { return a.HasKey() }) {
 		return
 	}
-	p, kept := &s.Past[i], DomainState{Authorities: u.Authorities}
+	p := &s.Past[i]
+	kept := DomainState{Authorities: u.Authorities}
 	for _, a := range u.Authorities {
 		exposed := a.Kind == KindRoot || a.ID == u.Issuer && a.HasKey()
 		if exposed && s.Get(a.Kind, a.ID) == nil {
@@ -121,7 +126,8 @@ func (s *DomainState) Keyed() iter.Seq[*Authority] {
 
 func (u *Undo) clone() *Undo {
 	if u = clone(u); u != nil {
-		u.Authorities, u.Downstream = cloneAuthorities(u.Authorities), slices.Clone(u.Downstream)
+		u.Authorities = cloneAuthorities(u.Authorities)
+		u.Downstream = slices.Clone(u.Downstream)
 		for i := range u.Downstream {
 			u.Downstream[i].unshare()
 		}

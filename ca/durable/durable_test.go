@@ -152,7 +152,8 @@ func TestModelFindsWhatIsNotSynced(t *testing.T) {
 // TestInjectConcernsItsFolderOnly: what one test does is no other's fault.
 func TestInjectConcernsItsFolderOnly(t *testing.T) {
 	dir := t.TempDir()
-	a, b := filepath.Join(dir, "a"), filepath.Join(dir, "ab")
+	a := filepath.Join(dir, "a")
+	b := filepath.Join(dir, "ab")
 	remove := durable.Inject(a, func(durable.Step, func(int) error) error { return durabletest.ErrInjected })
 	if err := durable.MakeDirs(b); err != nil {
 		t.Errorf("beside it: %v", err)

@@ -23,7 +23,8 @@ func TestReplaceSharedIsAtomic(t *testing.T) {
 
 func TestReplaceSharedSurvivesAnotherWriterAtEachStep(t *testing.T) {
 	for _, kind := range []durable.Kind{durable.Create, durable.Write, durable.Sync, durable.Rename} {
-		dir, interrupted := t.TempDir(), false
+		dir := t.TempDir()
+		interrupted := false
 		path := filepath.Join(dir, "f")
 		var inner error
 		remove := durable.Inject(dir, func(s durable.Step, do func(int) error) error {
@@ -42,7 +43,8 @@ func TestReplaceSharedSurvivesAnotherWriterAtEachStep(t *testing.T) {
 }
 
 func TestReplaceSharedRemovesOnlyOldLeftovers(t *testing.T) {
-	dir, old := t.TempDir(), time.Now().Add(-2*time.Hour)
+	dir := t.TempDir()
+	old := time.Now().Add(-2 * time.Hour)
 	temporary := func(letter string) string { return "f." + strings.Repeat(letter, 26) + ".new" }
 	for name, modified := range map[string]time.Time{
 		"f.new": old, temporary("A"): old, temporary("B"): time.Now(), "f.mine.new": old, "f2.new": old,

@@ -83,7 +83,8 @@ func (s *Set) Under(root string) *Set {
 		return nil
 	}
 	under := *s
-	under.Chain, under.Cross = p.chain, p.cross
+	under.Chain = p.chain
+	under.Cross = p.cross
 	return &under
 }
 
@@ -97,7 +98,8 @@ func Read(dir string, l Layout) (*Set, error) {
 		return nil, fmt.Errorf("opening issuer directory: %w", err)
 	}
 	l = l.in(dir)
-	s, sum := new(Set), sha256.New()
+	s := new(Set)
+	sum := sha256.New()
 	certs := map[string][]*x509.Certificate{}
 	var missing error // of the root file
 	for _, name := range []string{l.cert, l.key, l.chain, l.roots} {
@@ -111,7 +113,8 @@ func Read(dir string, l Layout) (*Set, error) {
 		switch {
 		case optional && absent:
 			if name == l.roots {
-				s.RootsImplied, missing = true, err
+				s.RootsImplied = true
+				missing = err
 			}
 			continue
 		case err != nil:
@@ -196,7 +199,8 @@ func (s *Set) arrange(chain, roots []*x509.Certificate, now time.Time) {
 	}
 	if path, err := pki.Verify(chain, s.Roots, pki.Names{}, now); err == nil {
 		p := complete(path)
-		s.Chain, s.Cross = p.chain, p.cross
+		s.Chain = p.chain
+		s.Cross = p.cross
 		return
 	}
 	s.Chain = chain[:1:1] // ca.NewIssuer reports why there is no path
@@ -243,7 +247,8 @@ func (w *Watcher) check() error {
 		return err
 	}
 	// The same files give another set once a renewed certificate in them becomes valid.
-	now, before := slices.Concat(s.Served(), s.Roots), slices.Concat(w.Last.Served(), w.Last.Roots)
+	now := slices.Concat(s.Served(), s.Roots)
+	before := slices.Concat(w.Last.Served(), w.Last.Roots)
 	if s.digest == w.Last.digest && slices.EqualFunc(now, before, (*x509.Certificate).Equal) {
 		return nil
 	}

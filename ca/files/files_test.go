@@ -93,7 +93,8 @@ func with(m map[string]string, name, text string) map[string]string { m[name] = 
 
 // Each error names the file and does not hold its content.
 func TestReadRefuses(t *testing.T) {
-	c, other := newCA(t), newCA(t)
+	c := newCA(t)
+	other := newCA(t)
 	secret := keyPEM(t, c.IssuerKey)
 	for name, tc := range map[string]struct{ file, text, want string }{
 		"missing key":           {"ca-key.pem", "", "ca-key.pem"},
@@ -123,7 +124,8 @@ func TestReadRefuses(t *testing.T) {
 }
 
 func TestWatcherAppliesNewContentAndKeepsTheLastGood(t *testing.T) {
-	c, next := newCA(t), newCA(t)
+	c := newCA(t)
+	next := newCA(t)
 	dir := t.TempDir()
 	write(t, dir, cacerts(t, c))
 	first, err := Read(dir, CACerts)

@@ -48,7 +48,8 @@ func TestFilesAsPeopleSaveThem(t *testing.T) {
 		"UTF-16 without a BOM": utf16(unicode.LittleEndian, unicode.IgnoreBOM),
 		"DER":                  der, "base64": encode, "base64 of DER": func(s string) string { return encode(der(s)) },
 	} {
-		dir, content := t.TempDir(), plain()
+		dir := t.TempDir()
+		content := plain()
 		for file, text := range content {
 			content[file] = save(text)
 		}
@@ -67,7 +68,8 @@ func TestFilesAsPeopleSaveThem(t *testing.T) {
 		write(t, dir, content)
 		check(name, dir)
 	}
-	dir, elsewhere := t.TempDir(), t.TempDir()
+	dir := t.TempDir()
+	elsewhere := t.TempDir()
 	write(t, elsewhere, plain())
 	for file := range plain() {
 		if err := os.Symlink(filepath.Join(elsewhere, file), filepath.Join(dir, file)); err != nil {

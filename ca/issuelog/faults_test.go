@@ -54,7 +54,8 @@ func work(c issuelog.Config, h *history, told func(history)) (*issuelog.Log, err
 			return
 		}
 		if data, err := os.ReadFile(filepath.Join(c.Dir, issuelog.CheckpointFile)); err == nil {
-			h.sequenced, h.checkpoint = len(h.written), data
+			h.sequenced = len(h.written)
+			h.checkpoint = data
 			told(*h)
 		}
 	}
@@ -75,9 +76,11 @@ func work(c issuelog.Config, h *history, told func(history)) (*issuelog.Log, err
 func afterwards(t *testing.T, name, dir string, h history, machine bool) {
 	t.Helper()
 	c := issuelog.Config{Dir: filepath.Join(dir, "log"), Logger: slog.New(slog.DiscardHandler)}
-	boot, expected := "first", h.written
+	boot := "first"
+	expected := h.written
 	if machine {
-		boot, expected = "second", h.written[:h.sequenced]
+		boot = "second"
+		expected = h.written[:h.sequenced]
 	}
 	defer issuelog.SetBootID(boot)()
 	l, err := issuelog.Open(c)
@@ -142,7 +145,8 @@ func oneFault(t *testing.T, n int, mode durabletest.Mode) (steps int) {
 	if err != nil && !d.Dead() {
 		l, err = work(faultConfig(dir), &h, func(history) {}) // as the next start does
 	}
-	steps, name := d.Steps(), d.Failed()
+	steps = d.Steps()
+	name := d.Failed()
 	switch {
 	case d.Dead():
 	case err != nil:
@@ -211,7 +215,8 @@ func TestLossInAJournal(t *testing.T) {
 				}
 				write(t, l, 6, 2)
 				l.Kill()
-				older, newer := filepath.Join(c.Dir, issuelog.JournalFiles[0]), filepath.Join(c.Dir, issuelog.JournalFiles[1])
+				older := filepath.Join(c.Dir, issuelog.JournalFiles[0])
+				newer := filepath.Join(c.Dir, issuelog.JournalFiles[1])
 				if err := os.WriteFile(older, lose(read(t, older)), 0o600); err != nil {
 					t.Fatal(err)
 				}

@@ -138,7 +138,8 @@ func (m *mint) audited(t *testing.T, name, dir string, certs []*x509.Certificate
 	}
 	var serials []string
 	for _, c := range certs {
-		serial, sum := hex.EncodeToString(c.SerialNumber.Bytes()), sha256.Sum256(c.RawTBSCertificate)
+		serial := hex.EncodeToString(c.SerialNumber.Bytes())
+		sum := sha256.Sum256(c.RawTBSCertificate)
 		if intents[serial] != hex.EncodeToString(sum[:]) {
 			t.Errorf("%s: serial %s was handed out, and the audit log has intent %q", name, serial, intents[serial])
 		}

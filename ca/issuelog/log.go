@@ -102,7 +102,8 @@ func Open(c Config) (_ *Log, err error) {
 	if err := sys.TryLock(l.lock.File); err != nil {
 		return nil, fmt.Errorf("another process is writing to it (%w)", err)
 	}
-	here, there := bootID(), l.bootOfLock()
+	here := bootID()
+	there := l.bootOfLock()
 	l.restarted = here != "" && there != "" && here != there
 	if err := l.Sequence(); err != nil {
 		return nil, err
@@ -282,7 +283,8 @@ func (l *Log) sequence() error {
 			l.journals[0], l.journals[1] = l.journals[1], l.journals[0]
 			l.bytes[0], l.bytes[1] = 0, l.bytes[0]
 		}
-		drained, size := l.journals[1], l.bytes[1]
+		drained := l.journals[1]
+		size := l.bytes[1]
 		l.mu.Unlock()
 		if size == 0 {
 			return nil
@@ -322,7 +324,9 @@ func (l *Log) recover() error {
 		return err
 	}
 	order := l.journals
-	if a, b := firstIndex(order[0]), firstIndex(order[1]); b >= 0 && (a < 0 || b < a) {
+	a := firstIndex(order[0])
+	b := firstIndex(order[1])
+	if b >= 0 && (a < 0 || b < a) {
 		order[0], order[1] = order[1], order[0]
 	}
 	for _, f := range order {
@@ -330,7 +334,9 @@ func (l *Log) recover() error {
 			return err
 		}
 	}
-	l.bytes, l.next, l.broken = [2]int64{}, l.tree.Size, nil
+	l.bytes = [2]int64{}
+	l.next = l.tree.Size
+	l.broken = nil
 	return nil
 }
 

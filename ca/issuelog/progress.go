@@ -17,7 +17,8 @@ func (p *Progress) note(size int64, now time.Time) {
 	if size != p.Covered {
 		p.Checkpoint = now
 	}
-	p.Covered, p.Sequenced = size, now
+	p.Covered = size
+	p.Sequenced = now
 }
 
 // Progress returns the log's status. It does not wait for the disk.
@@ -25,6 +26,8 @@ func (l *Log) Progress() Progress {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	p := l.progress
-	p.Size, p.Err, p.Failed = l.next, l.writeError(), l.sequenceFail
+	p.Size = l.next
+	p.Err = l.writeError()
+	p.Failed = l.sequenceFail
 	return p
 }

@@ -38,7 +38,8 @@ func (p *Pruned) Lacks(bundle int64) bool {
 
 // ReadPruned reads and verifies a log's record of pruning. It is empty if nothing was pruned.
 func ReadPruned(dir, publicKey string) (*Pruned, error) {
-	p, path := &Pruned{Kept: map[int64]time.Time{}}, filepath.Join(dir, prunedFile)
+	p := &Pruned{Kept: map[int64]time.Time{}}
+	path := filepath.Join(dir, prunedFile)
 	data, err := infile.Read(path, 64<<20)
 	if errors.Is(err, fs.ErrNotExist) {
 		return p, nil

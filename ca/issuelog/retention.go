@@ -103,7 +103,8 @@ func (l *Log) expire(ctx context.Context, p *Pruned, end int64, r Retention, now
 		return err
 	}
 	p.Last = nil
-	from, expired := p.Entries, now.Add(-min(r.Entries, expiryGrace))
+	from := p.Entries
+	expired := now.Add(-min(r.Entries, expiryGrace))
 	for ; p.Entries < min(end, from+maxPruned) && ctx.Err() == nil; p.Entries++ {
 		var written, expiry time.Time
 		if written, expiry, stuck = l.ages(p.Entries); stuck != nil || now.Sub(written) < r.Entries {

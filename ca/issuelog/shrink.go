@@ -39,12 +39,16 @@ func (l *Log) Shrink(ctx context.Context, bytes int64, c Cut, now time.Time) (fr
 		return 0, err
 	}
 	p.Last = nil
-	from, expired := p.Entries, now.Add(-expiryGrace)
+	from := p.Entries
+	expired := now.Add(-expiryGrace)
 	if c.Recent {
 		expired = now
 	}
 	more := func() bool { return freed < bytes && ctx.Err() == nil }
-	drop := func(name string) { p.Last, freed = append(p.Last, name), freed+l.sizeOf(name) }
+	drop := func(name string) {
+		p.Last = append(p.Last, name)
+		freed = freed + l.sizeOf(name)
+	}
 	dropHashes := func(n int64) {
 		if p.Lacks(n) && !needed[n] {
 			drop(TilePath(0, n, TileWidth))
@@ -53,7 +57,8 @@ func (l *Log) Shrink(ctx context.Context, bytes int64, c Cut, now time.Time) (fr
 	dropExpired := func(n int64) {
 		if p.Kept[n].Before(expired) {
 			delete(p.Kept, n)
-			if drop(BundlePath(n, TileWidth)); n < p.Hashes {
+			drop(BundlePath(n, TileWidth))
+			if n < p.Hashes {
 				dropHashes(n)
 			}
 		}

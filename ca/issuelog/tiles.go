@@ -79,7 +79,8 @@ func (t *TileTree) Root() tlog.Hash {
 			if have {
 				root = tlog.NodeHash(sub, root)
 			} else {
-				root, have = sub, true
+				root = sub
+				have = true
 			}
 			n -= width
 		}

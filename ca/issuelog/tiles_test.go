@@ -60,7 +60,8 @@ func TestTreeIsThatOfTlog(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		r.hashes, r.size = append(r.hashes, hashes...), r.size+1
+		r.hashes = append(r.hashes, hashes...)
+		r.size = r.size + 1
 		if err := tree.Add(tlog.RecordHash(leaf), func(level int, n int64, hashes []tlog.Hash) error {
 			full++
 			tile(level, n, hashes)

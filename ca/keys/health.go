@@ -182,7 +182,8 @@ func (h *Health) check(ctx context.Context, k Watched, v *verdict) {
 	if errors.Is(err, ErrThrottled) { // that says nothing about the key, and every replica would fail at once
 		return
 	}
-	v.checked, v.took = time.Now(), took
+	v.checked = time.Now()
+	v.took = took
 	if h.keys[k.Name] == v { // else the key went away meanwhile
 		h.seconds.WithLabelValues(k.Name).Set(took.Seconds())
 		h.judge(k.Name, v, err)

@@ -149,7 +149,9 @@ func TestHealthFindsWrongSignatures(t *testing.T) {
 // started again beside itself.
 func TestHealthOfSlowAndHangingKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		slowKey, hanging, quick := newSlow(t, 3*time.Second), newSlow(t, 10*time.Minute), newSlow(t, 0)
+		slowKey := newSlow(t, 3*time.Second)
+		hanging := newSlow(t, 10*time.Minute)
+		quick := newSlow(t, 0)
 		h, _, _ := health(t, func() []keys.Watched {
 			return []keys.Watched{watched("hanging", hanging), watched("slow", slowKey), watched("quick", quick)}
 		})
@@ -193,7 +195,8 @@ func TestHealthForgetsKeysThatAreGone(t *testing.T) {
 
 func TestVerdicts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		good, bad := newSlow(t, 2*time.Second), newSlow(t, 0)
+		good := newSlow(t, 2*time.Second)
+		bad := newSlow(t, 0)
 		why := errors.New("the token is gone")
 		bad.err.Store(&why)
 		start := time.Now()

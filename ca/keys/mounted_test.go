@@ -60,7 +60,8 @@ func TestSecretThatKubernetesMounts(t *testing.T) {
 			t.Fatal(err)
 		}
 		cmd := exec.Command("/proc/self/exe", "-test.run=^"+t.Name()+"$") // the child's own: where the file lies it may not look
-		cmd.Env, cmd.Dir = []string{"CHANCERY_TEST_SECRET=" + path}, "/"
+		cmd.Env = []string{"CHANCERY_TEST_SECRET=" + path}
+		cmd.Dir = "/"
 		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: tc.as, Gid: tc.as, Groups: []uint32{podGroup}}}
 		out, err := cmd.CombinedOutput()
 		if err != nil {

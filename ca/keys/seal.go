@@ -80,7 +80,8 @@ func ParseSealer(text, path string) (*Sealer, error) {
 	if len(all) == 0 {
 		return nil, fmt.Errorf("sealing key file %s is empty; expected one base64-encoded %d-byte key", path, keyBytes)
 	}
-	all[0].file, all[0].others = path, all[1:]
+	all[0].file = path
+	all[0].others = all[1:]
 	return all[0], nil
 }
 

@@ -28,7 +28,9 @@ func Client(path string) (*rest.Config, *http.Client, error) {
 // Deprecated: Group is not supported API.
 func Group(cfg *rest.Config, client *http.Client, scheme *runtime.Scheme, gv schema.GroupVersion, path string) (*rest.RESTClient, error) {
 	c := rest.CopyConfig(cfg)
-	c.QPS, c.GroupVersion, c.APIPath = -1, &gv, path
+	c.QPS = -1
+	c.GroupVersion = &gv
+	c.APIPath = path
 	c.NegotiatedSerializer = serializer.NewCodecFactory(scheme).WithoutConversion()
 	return rest.RESTClientForConfigAndClient(c, client)
 }

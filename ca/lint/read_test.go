@@ -38,11 +38,21 @@ func templates(t testing.TB) map[string]*tbs.Template {
 		Serial: []byte{1, 2, 3}, Algorithm: alg.ID, Issuer: name, Subject: tbs.EmptyName, NotBefore: now, NotAfter: now.Add(time.Hour),
 		SPKI: spki, SKI: []byte{4}, AKI: []byte{5}, KeyUsage: x509.KeyUsageDigitalSignature, URI: "spiffe://td/ns/a/sa/b",
 	}
-	named, ca, unbound, late := leaf, leaf, leaf, leaf
-	named.DNS, named.IPs = []string{"a.example"}, []netip.Addr{netip.MustParseAddr("127.0.0.1"), netip.MustParseAddr("::1")}
+	named := leaf
+	ca := leaf
+	unbound := leaf
+	late := leaf
+	named.DNS = []string{"a.example"}
+	named.IPs = []netip.Addr{netip.MustParseAddr("127.0.0.1"), netip.MustParseAddr("::1")}
 	named.Attestation = []byte{0x05, 0x00}
-	ca.CA, ca.PathLen, ca.Subject, ca.URI, ca.KeyUsage = true, 3, name, "spiffe://td", x509.KeyUsageCertSign|x509.KeyUsageCRLSign
-	unbound.CA, unbound.PathLen, unbound.KeyUsage = true, -1, x509.KeyUsageDecipherOnly
+	ca.CA = true
+	ca.PathLen = 3
+	ca.Subject = name
+	ca.URI = "spiffe://td"
+	ca.KeyUsage = x509.KeyUsageCertSign | x509.KeyUsageCRLSign
+	unbound.CA = true
+	unbound.PathLen = -1
+	unbound.KeyUsage = x509.KeyUsageDecipherOnly
 	late.NotAfter = now.AddDate(30, 0, 0)
 	return map[string]*tbs.Template{"leaf": &leaf, "named": &named, "ca": &ca, "unbound": &unbound, "late": &late}
 }
@@ -93,9 +103,11 @@ func compare(t *testing.T, message []byte) bool {
 		}
 		return true
 	}
-	server, client := false, false
+	server := false
+	client := false
 	for _, u := range x.ExtKeyUsage {
-		server, client = server || u == x509.ExtKeyUsageServerAuth, client || u == x509.ExtKeyUsageClientAuth
+		server = server || u == x509.ExtKeyUsageServerAuth
+		client = client || u == x509.ExtKeyUsageClientAuth
 	}
 	pathLen := x.MaxPathLen
 	if !x.BasicConstraintsValid || pathLen == 0 && !x.MaxPathLenZero {

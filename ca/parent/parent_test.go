@@ -57,9 +57,11 @@ func template(name string) *x509.Certificate {
 // sign signs a template for a key; the zero authority signs itself.
 func (a authority) sign(t testing.TB, tmpl *x509.Certificate, key crypto.Signer) authority {
 	t.Helper()
-	by, signer := a.cert, a.key
+	by := a.cert
+	signer := a.key
 	if by == nil {
-		by, signer = tmpl, key
+		by = tmpl
+		signer = key
 	}
 	der, err := x509.CreateCertificate(rand.Reader, tmpl, by, key.Public(), signer)
 	if err != nil {
@@ -105,7 +107,11 @@ func TestRequest(t *testing.T) {
 		// A CA that copies the extensions gives what Check wants to see.
 		root := authority{}.sign(t, template("root"), newKey(t))
 		tmpl := template("")
-		tmpl.RawSubject, tmpl.IsCA, tmpl.BasicConstraintsValid, tmpl.KeyUsage, tmpl.ExtraExtensions = csr.RawSubject, false, false, 0, csr.Extensions
+		tmpl.RawSubject = csr.RawSubject
+		tmpl.IsCA = false
+		tmpl.BasicConstraintsValid = false
+		tmpl.KeyUsage = 0
+		tmpl.ExtraExtensions = csr.Extensions
 		tmpl.SubjectKeyId = []byte("12345678901234567890")
 		if _, err := Check(domain(t), key.Public(), []*x509.Certificate{root.sign(t, tmpl, key).cert}, bundle(t, root.cert), time.Now()); err != nil {
 			t.Errorf("%s: %v", kt, err)
@@ -155,7 +161,10 @@ func TestCheckRefuses(t *testing.T) {
 		issuer, between func(*x509.Certificate)
 		want            string
 	}{
-		"not a CA":            {func(c *x509.Certificate) { c.IsCA, c.MaxPathLen = false, 0 }, none, "not a CA certificate"},
+		"not a CA": {func(c *x509.Certificate) {
+			c.IsCA = false
+			c.MaxPathLen = 0
+		}, none, "not a CA certificate"},
 		"no basicConstraints": {func(c *x509.Certificate) { c.BasicConstraintsValid = false }, none, "not a CA certificate"},
 		"no keyCertSign":      {func(c *x509.Certificate) { c.KeyUsage = x509.KeyUsageCRLSign }, none, "lacks keyCertSign"},
 		"no cRLSign":          {func(c *x509.Certificate) { c.KeyUsage = x509.KeyUsageCertSign }, none, ""},
@@ -169,14 +178,22 @@ func TestCheckRefuses(t *testing.T) {
 		"serverAuth only":     {func(c *x509.Certificate) { c.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth} }, none, "both serverAuth and clientAuth"},
 		"code signing above": {none, func(c *x509.Certificate) { c.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageCodeSigning} },
 			"both serverAuth and clientAuth"},
-		"no room below":       {none, func(c *x509.Certificate) { c.MaxPathLen, c.MaxPathLenZero = 0, true }, "path length of 0"},
-		"the parent ended":    {none, func(c *x509.Certificate) { c.NotAfter = time.Now().Add(-time.Minute) }, `between" in the chain: it expired`},
-		"the parent is no CA": {none, func(c *x509.Certificate) { c.IsCA, c.MaxPathLen = false, 0 }, `between" in the chain: it is not a CA`},
+		"no room below": {none, func(c *x509.Certificate) {
+			c.MaxPathLen = 0
+			c.MaxPathLenZero = true
+		}, "path length of 0"},
+		"the parent ended": {none, func(c *x509.Certificate) { c.NotAfter = time.Now().Add(-time.Minute) }, `between" in the chain: it expired`},
+		"the parent is no CA": {none, func(c *x509.Certificate) {
+			c.IsCA = false
+			c.MaxPathLen = 0
+		}, `between" in the chain: it is not a CA`},
 		"permitted elsewhere": {none, func(c *x509.Certificate) {
-			c.PermittedURIDomains, c.PermittedDNSDomainsCritical = []string{"other"}, true
+			c.PermittedURIDomains = []string{"other"}
+			c.PermittedDNSDomainsCritical = true
 		}, "permit URIs of [other] only"},
 		"excluded": {none, func(c *x509.Certificate) {
-			c.ExcludedURIDomains, c.PermittedDNSDomainsCritical = []string{"cluster.local"}, true
+			c.ExcludedURIDomains = []string{"cluster.local"}
+			c.PermittedDNSDomainsCritical = true
 		}, "exclude URIs"},
 		"a long serial": {func(c *x509.Certificate) {
 			c.SubjectKeyId = []byte("12345678901234567890")
@@ -184,13 +201,16 @@ func TestCheckRefuses(t *testing.T) {
 			c.SerialNumber = new(big.Int).Lsh(big.NewInt(1), 160)
 		}, none, ""},
 		"all of it is in order": {func(c *x509.Certificate) { c.URIs = uris("spiffe://cluster.local") }, func(c *x509.Certificate) {
-			c.PermittedURIDomains, c.PermittedDNSDomainsCritical, c.MaxPathLen = []string{"cluster.local"}, true, 1
+			c.PermittedURIDomains = []string{"cluster.local"}
+			c.PermittedDNSDomainsCritical = true
+			c.MaxPathLen = 1
 			c.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}
 		}, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			root := authority{}.sign(t, template("root"), newKey(t))
-			above, own := template("between"), template("issuer")
+			above := template("between")
+			own := template("issuer")
 			tc.between(above)
 			tc.issuer(own)
 			parent := root.sign(t, above, newKey(t))

@@ -12,7 +12,8 @@ func TestD4WokenReplicaAsksFirst(t *testing.T) {
 	w := newWorld(t)
 	s := &hung{Store: w.store}
 	w.store = s
-	a, b := w.open(w.config("a")), w.open(w.config("b"))
+	a := w.open(w.config("a"))
+	b := w.open(w.config("b"))
 	sleep := func() (woken time.Time) {
 		t.Helper()
 		a.beat.Store(time.Now().Add(-doze - time.Second).UnixNano())

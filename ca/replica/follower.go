@@ -72,14 +72,17 @@ func (h *Hold) reload(ctx context.Context) error {
 		case mismatch != nil && version == tried:
 			err = mismatch
 		case n == maxTries:
-			err, answered = errOutpaced, false
+			err = errOutpaced
+			answered = false
 		default:
 			next, err = h.newer(data, version)
 		}
 		if next != nil {
 			var adopt func()
 			if adopt, err = h.prepare(ctx, next); errors.Is(err, ErrRolledBack) {
-				mismatch, tried = err, version // an error only if the document has not changed meanwhile
+				// an error only if the document has not changed meanwhile
+				mismatch = err
+				tried = version
 				continue
 			}
 			if answered = err == nil; answered {

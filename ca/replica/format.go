@@ -60,9 +60,11 @@ func (c *formatChange) announce(ctx context.Context, before, next *document.Docu
 }
 
 func (h *Hold) logFormat(before, next *document.Document, more ...any) {
-	level, args := slog.LevelInfo, append([]any{"from", before.Format, "to", next.Format}, more...)
+	level := slog.LevelInfo
+	args := append([]any{"from", before.Format, "to", next.Format}, more...)
 	if effect := document.FormatEffect(before.Format, next.Format); effect != "" {
-		level, args = slog.LevelWarn, append(args, "effect", effect)
+		level = slog.LevelWarn
+		args = append(args, "effect", effect)
 	}
 	h.config.Logger.Log(context.Background(), level, "the state's format changed", args...)
 }

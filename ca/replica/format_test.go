@@ -65,11 +65,15 @@ func TestAPermittedRaiseWaitsForReplicasAndIsReported(t *testing.T) {
 	w := upgraded(t, 5)
 	var logged, followed strings.Builder
 	var told string
-	c, other, auditFile := w.config("a"), w.config("b"), filepath.Join(w.dir, "audit.jsonl")
-	c.Log, c.Logger = must(audit.Open(auditFile)), slog.New(slog.NewTextHandler(&logged, nil))
+	c := w.config("a")
+	other := w.config("b")
+	auditFile := filepath.Join(w.dir, "audit.jsonl")
+	c.Log = must(audit.Open(auditFile))
+	c.Logger = slog.New(slog.NewTextHandler(&logged, nil))
 	other.Logger = slog.New(slog.NewTextHandler(&followed, nil))
 	defer c.Log.Close()
-	a, b := w.open(c), w.open(other)
+	a := w.open(c)
+	b := w.open(other)
 	a.Follow(t.Context())
 	raise := func(bReads int) error {
 		records := board.Open(board.Config{

@@ -143,7 +143,10 @@ func TestRolledBackStaysSo(t *testing.T) {
 	if _, why := h.Fresh(); !errors.Is(why, down) || !errors.Is(h.Err(), ErrRolledBack) {
 		t.Errorf("the store: %v; may it serve: %v", why, h.Err())
 	}
-	f.set(func() { f.load, f.Store = nil, good })
+	f.set(func() {
+		f.load = nil
+		f.Store = good
+	})
 	if h.Follow(t.Context()); h.Err() != nil {
 		t.Errorf("the store has the right one again: %v", h.Err())
 	}

@@ -144,7 +144,8 @@ func Open(ctx context.Context, c Config) (*Hold, error) {
 	if err := h.checkMark(doc, data); err != nil {
 		return nil, err
 	}
-	h.data, h.unused = data, c.Idle && h.first
+	h.data = data
+	h.unused = c.Idle && h.first
 	h.size.Store(int64(len(data)))
 	h.snapshot.Store(doc)
 	h.fresh.Store(&freshness{confirmed: time.Now()})
@@ -233,7 +234,8 @@ func (h *Hold) Ours(d *document.Document) error {
 
 // register ensures that the document lists this replica as live, under its name and with its longest lifetime.
 func (h *Hold) register(ctx context.Context) error {
-	doc, c := h.snapshot.Load(), h.config
+	doc := h.snapshot.Load()
+	c := h.config
 	if c.MaxTTL > ca.DefaultMaxTTL {
 		h.Allows(document.MaxTTLFormat, "storing this server's longest certificate lifetime") // for the finding
 	}
@@ -515,7 +517,8 @@ func (h *Hold) confirm(begun time.Time, err error, answered bool) {
 		now.back = err
 	}
 	if err == nil {
-		now.confirmed, now.back = begun, nil
+		now.confirmed = begun
+		now.back = nil
 	} else if answered || time.Since(now.confirmed) > downAfter {
 		level = slog.LevelError
 	}

@@ -147,7 +147,8 @@ func TestNothingIsLostWhenSeveralChange(t *testing.T) {
 // TestChangeSeesTheNewestDocument, not the one that the replica had; an error of the change writes nothing.
 func TestChangeSeesTheNewestDocument(t *testing.T) {
 	w := newWorld(t)
-	a, b := w.open(w.config("a")), w.open(w.config("b"))
+	a := w.open(w.config("a"))
+	b := w.open(w.config("b"))
 	if err := b.Change(t.Context(), count); err != nil {
 		t.Fatal(err)
 	}
@@ -257,11 +258,17 @@ func TestWriteThatFailedAndHappened(t *testing.T) {
 	if err := a.Change(t.Context(), count); err != nil || number() != 7 {
 		t.Errorf("what happened, before several changes of another: %v, %d", err, number())
 	}
-	f.set(func() { f.after, f.load = nil, lost })
+	f.set(func() {
+		f.after = nil
+		f.load = lost
+	})
 	if err := a.Change(t.Context(), count); !errors.Is(err, lost) || !strings.Contains(err.Error(), "the outcome of the write is unknown") || errors.Is(err, store.ErrConflict) {
 		t.Errorf("what nobody knows: %v", err)
 	}
-	f.set(func() { f.replace, f.load = nil, nil })
+	f.set(func() {
+		f.replace = nil
+		f.load = nil
+	})
 	if err := a.Change(t.Context(), count); err != nil || number() != 8 { // the same change of the same document: it has happened
 		t.Errorf("the next one: %v, %d", err, number())
 	}
@@ -274,7 +281,8 @@ func TestWriteThatFailedAndHappened(t *testing.T) {
 // other wrote for its own.
 func TestSameChangeUnderOneName(t *testing.T) {
 	w := newWorld(t)
-	before, after := w.open(w.config("a")), w.open(w.config("a"))
+	before := w.open(w.config("a"))
+	after := w.open(w.config("a"))
 	for _, h := range []*Hold{before, after} {
 		if err := h.Change(t.Context(), count); err != nil {
 			t.Fatal(err)
@@ -289,7 +297,8 @@ func TestSameChangeUnderOneName(t *testing.T) {
 func TestFollowsWhatOthersChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
-		a, b := w.open(w.config("a")), w.open(w.config("b"))
+		a := w.open(w.config("a"))
+		b := w.open(w.config("b"))
 		taken := uint64(0)
 		b.OnTake(func(_ context.Context, d *document.Document) { taken = d.Version })
 		ctx, cancel := context.WithCancel(t.Context())
@@ -350,9 +359,15 @@ func TestOutageInTheLog(t *testing.T) {
 		}{{3 * pollEvery, "WARN INFO"}, {time.Hour, "WARN ERROR INFO"}, {2 * pollEvery, "WARN INFO"}} {
 			time.Sleep(time.Minute)
 			out.take()
-			f.set(func() { f.load, f.replace = down, down })
+			f.set(func() {
+				f.load = down
+				f.replace = down
+			})
 			time.Sleep(c.off)
-			f.set(func() { f.load, f.replace = nil, nil })
+			f.set(func() {
+				f.load = nil
+				f.replace = nil
+			})
 			time.Sleep(time.Minute)
 			var levels []string
 			for line := range strings.Lines(out.take()) {
@@ -402,8 +417,12 @@ func TestStoreThatIsDown(t *testing.T) {
 			t.Errorf("confirmed at %s, %v", at, why)
 		}
 		down := errors.New("the store is down")
-		f.set(func() { f.load, f.replace = down, down })
-		began, before := time.Now(), h.Document()
+		f.set(func() {
+			f.load = down
+			f.replace = down
+		})
+		began := time.Now()
+		before := h.Document()
 		time.Sleep(time.Hour)
 		at, why := h.Fresh()
 		if !errors.Is(why, down) || at.After(began) || began.Sub(at) > pollEvery*11/10 {
@@ -422,7 +441,10 @@ func TestStoreThatIsDown(t *testing.T) {
 		if h.Document() != before || h.Err() != nil {
 			t.Errorf("the document changed, or it should not serve: %v", h.Err())
 		}
-		f.set(func() { f.load, f.replace = nil, nil })
+		f.set(func() {
+			f.load = nil
+			f.replace = nil
+		})
 		time.Sleep(pollEvery * 11 / 10)
 		if at, why := h.Fresh(); why != nil || at.Before(began) {
 			t.Errorf("after it is back: confirmed at %s, %v", at, why)

@@ -19,7 +19,8 @@ func TestPausedDriverThatWakesWritesNothing(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := newWorld(t)
-				a, b := w.open(w.config("a")), w.open(w.config("b"))
+				a := w.open(w.config("a"))
+				b := w.open(w.config("b"))
 				if !a.TakeLease(t.Context()) || b.TakeLease(t.Context()) {
 					t.Fatal("the first one should drive")
 				}
@@ -66,7 +67,8 @@ func TestPausedDriverThatWakesWritesNothing(t *testing.T) {
 func TestPausedBeforeItsTerm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
-		a, b := w.open(w.config("a")), w.open(w.config("b"))
+		a := w.open(w.config("a"))
+		b := w.open(w.config("b"))
 		until := time.Now().Add(leaseLife)
 		time.Sleep(leaseLife + time.Second)
 		if !b.TakeLease(t.Context()) {
@@ -90,7 +92,8 @@ func TestLeaseGoesOn(t *testing.T) {
 		for _, name := range []string{"a", "b", "c"} {
 			h := w.open(w.config(name))
 			ctx, cancel := context.WithCancel(t.Context())
-			holds[name], stop[name] = h, cancel
+			holds[name] = h
+			stop[name] = cancel
 			go h.Run(ctx)
 			time.Sleep(100 * time.Millisecond)
 		}
@@ -164,7 +167,8 @@ func TestSameReplicaAgain(t *testing.T) {
 func TestTwoUnderOneNameDoNotTakeTurns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
-		before, after := w.open(w.config("a")), w.open(w.config("a"))
+		before := w.open(w.config("a"))
+		after := w.open(w.config("a"))
 		ctx, cancel := context.WithCancel(t.Context())
 		var wg sync.WaitGroup
 		for _, h := range []*Hold{before, after} {
@@ -189,7 +193,8 @@ func TestTwoUnderOneNameDoNotTakeTurns(t *testing.T) {
 func TestDriverThatCannotLeavesItToOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
-		a, b := w.open(w.config("a")), w.open(w.config("b"))
+		a := w.open(w.config("a"))
+		b := w.open(w.config("b"))
 		var broken atomic.Bool
 		a.SetLeaderCheck(func() error {
 			if broken.Load() {
@@ -251,9 +256,11 @@ func TestReplicaThatCannotChangeTheDocumentHoldsNoLease(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := newWorld(t)
-				config, st := w.config("a"), &faulty{Store: w.store}
+				config := w.config("a")
+				st := &faulty{Store: w.store}
 				config.Store = st
-				a, b := w.open(config), w.open(w.config("b"))
+				a := w.open(config)
+				b := w.open(w.config("b"))
 				if c.leads && !a.TakeLease(t.Context()) {
 					t.Fatal("it does not lead")
 				}
@@ -273,7 +280,10 @@ func TestReplicaThatCannotChangeTheDocumentHoldsNoLease(t *testing.T) {
 					t.Fatal("the faulty replica has taken the lease again")
 				}
 				b.giveUp(ctx)
-				st.set(func() { st.load, st.replace = nil, nil })
+				st.set(func() {
+					st.load = nil
+					st.replace = nil
+				})
 				time.Sleep(2 * leaseEvery)
 				if !a.IsLeader() {
 					t.Error("it does not lead after the fault")

@@ -152,7 +152,8 @@ func (h *Hold) checkMark(d *document.Document, data []byte) error {
 		return rolledBack(has, fmt.Sprintf("a version %d from a different history", d.Version), m.Version, c.Mark)
 	}
 	if !misnamed { // otherwise putMark corrects the name
-		h.marked, h.first = m.Version, m.Version == 0
+		h.marked = m.Version
+		h.first = m.Version == 0
 	}
 	return nil
 }
@@ -232,7 +233,8 @@ func (h *Hold) Mark() (version, tainted uint64, mac []byte) {
 	d := h.Document()
 	m := h.stamp.Load()
 	if m == nil || m.of != d { // cached, because every message to an agent includes it
-		version, tainted = d.Version, d.TaintedAt(h.config.Domain)
+		version = d.Version
+		tainted = d.TaintedAt(h.config.Domain)
 		m = &stamp{d, version, tainted, h.config.Sealer.MAC(h.markText(version, tainted))}
 		h.stamp.Store(m)
 	}
@@ -253,7 +255,9 @@ func (h *Hold) CheckMark(version, tainted uint64, mac []byte) error {
 		return fmt.Errorf("the high-water mark for document version %d was not created with this sealing key", version)
 	}
 	for {
-		have, old, was := h.Document().Version, h.told.Load(), told{}
+		have := h.Document().Version
+		old := h.told.Load()
+		was := told{}
 		if old != nil {
 			was = *old
 		}
@@ -309,7 +313,8 @@ func (h *Hold) caughtUp() {
 
 // behind returns an error if an agent has seen a version that this replica cannot load.
 func (h *Hold) behind(now time.Time) error {
-	t, have := h.told.Load(), h.Document().Version
+	t := h.told.Load()
+	have := h.Document().Version
 	if t == nil || t.version <= have {
 		return nil
 	}

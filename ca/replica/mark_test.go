@@ -35,7 +35,10 @@ func (r *rollback) Load(ctx context.Context) ([]byte, uint64, error) {
 	return r.Store.Load(ctx)
 }
 
-func (r *rollback) to(data []byte, version uint64) { r.data, r.version = data, version }
+func (r *rollback) to(data []byte, version uint64) {
+	r.data = data
+	r.version = version
+}
 
 // An older document is refused at startup and by a running server, which keeps its current one.
 func TestD9OlderDocumentIsRefused(t *testing.T) {
@@ -110,7 +113,8 @@ func TestD9WhoIsBehindDoesNotDrive(t *testing.T) {
 	w := newWorld(t)
 	st := &rollback{Store: w.store}
 	w.store = st
-	a, b := w.open(w.config("a")), w.open(w.config("b"))
+	a := w.open(w.config("a"))
+	b := w.open(w.config("b"))
 	if !a.TakeLease(t.Context()) {
 		t.Fatal("nobody drives")
 	}
@@ -133,7 +137,8 @@ func TestD9WhoIsBehindDoesNotDrive(t *testing.T) {
 // names no document, and an unregistered replica has applied none.
 func TestD2FirstStart(t *testing.T) {
 	w := newWorld(t)
-	init, new := w.config("a"), w.config("b")
+	init := w.config("a")
+	new := w.config("b")
 	if err := WriteMark(init.Mark, td, w.sealer, Mark{}); err != nil {
 		t.Fatal(err)
 	}
@@ -342,7 +347,8 @@ func lastOf(marks []any) any {
 func TestD9AgentsKnowBetter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
-		a, b := w.open(w.config("a")), w.open(w.config("b"))
+		a := w.open(w.config("a"))
+		b := w.open(w.config("b"))
 		go b.Run(t.Context())
 		time.Sleep(time.Second)
 		if err := a.Change(t.Context(), count); err != nil {

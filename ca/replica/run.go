@@ -188,7 +188,8 @@ func (h *Hold) TakeLease(ctx context.Context) bool {
 		h.config.Logger.Debug("failed to acquire the lease", "reason", err.Error())
 		return h.IsLeader()
 	case !held:
-		if h.lease.Store(nil); was != nil {
+		h.lease.Store(nil)
+		if was != nil {
 			h.config.Logger.Info("another replica is the leader", "replica", by)
 		}
 		return false
@@ -201,7 +202,8 @@ func (h *Hold) TakeLease(ctx context.Context) bool {
 		}
 		now.term = h.term // no other leader has started a term since
 	}
-	if h.lease.Store(now); h.IsLeader() {
+	h.lease.Store(now)
+	if h.IsLeader() {
 		if was == nil {
 			notify.Wake(h.elected)
 		}
@@ -255,7 +257,8 @@ func (h *Hold) outOfTouch(ctx context.Context) bool {
 // paused. Otherwise they would take terms from each other. The lease is not released, because they share it.
 func (h *Hold) leaveToTwin() {
 	h.lease.Store(nil)
-	h.term, h.rest = 0, time.Now().Add(twinRest)
+	h.term = 0
+	h.rest = time.Now().Add(twinRest)
 	h.config.Logger.Error(
 		"another process is the leader under this replica's name: each needs its own name (state.replica)",
 		"replica", h.config.Name)

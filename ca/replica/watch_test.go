@@ -25,9 +25,11 @@ func (s *loadCounter) Load(ctx context.Context) ([]byte, uint64, error) {
 func TestOnlyAnotherReplicasDocumentIsLoaded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
-		st, c := &loadCounter{SQLite: w.store.(*store.SQLite)}, w.config("a")
+		st := &loadCounter{SQLite: w.store.(*store.SQLite)}
+		c := w.config("a")
 		c.Store = st
-		other, h := w.open(w.config("b")), w.open(c)
+		other := w.open(w.config("b"))
+		h := w.open(c)
 		ctx, cancel := context.WithCancel(t.Context())
 		var running sync.WaitGroup
 		defer running.Wait()
@@ -39,7 +41,9 @@ func TestOnlyAnotherReplicasDocumentIsLoaded(t *testing.T) {
 		expect := func(what string, err error, loads, reads int64) {
 			t.Helper()
 			synctest.Wait()
-			if l, n := st.loads.Swap(0), notes.Swap(0); err != nil || l != loads || n != reads {
+			l := st.loads.Swap(0)
+			n := notes.Swap(0)
+			if err != nil || l != loads || n != reads {
 				t.Errorf("%s: %d loads and %d reads of the status records; want %d and %d; %v", what, l, n, loads, reads, err)
 			}
 		}

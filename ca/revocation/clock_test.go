@@ -14,7 +14,8 @@ import (
 // would refuse it and with it every certificate, nor do they race it for numbers.
 func TestClockThatIsAhead(t *testing.T) {
 	f := newFleet(t, "a", "b")
-	a, b := f.replicas["a"], f.replicas["b"]
+	a := f.replicas["a"]
+	b := f.replicas["b"]
 	b.manager.numbers.gather = 0
 	cert := b.issue("spiffe://cluster.local/ns/prod/sa/web", "")
 	if _, err := b.revoke(authority.Predicate{Serial: serials(cert)[0]}); err != nil {
@@ -22,7 +23,8 @@ func TestClockThatIsAhead(t *testing.T) {
 	}
 	ahead := func() {
 		a.keeper.Follow(t.Context())
-		doc, at := a.keeper.Document(), time.Now().Add(365*24*time.Hour).UTC().Truncate(time.Second)
+		doc := a.keeper.Document()
+		at := time.Now().Add(365 * 24 * time.Hour).UTC().Truncate(time.Second)
 		c := document.CRL{Time: at, Until: at.Add(crlLifetime), Content: (&Manager{}).emptyAt(at)}
 		if err := a.keeper.TakeCRL(t.Context(), doc, c); err != nil {
 			t.Fatal(err)

@@ -84,7 +84,8 @@ func (m *Manager) crls(
 			}
 		}
 	}
-	m.stale, m.last = append(r.stale, m.orphans(signers, now)...), r.last
+	m.stale = append(r.stale, m.orphans(signers, now)...)
+	m.last = r.last
 	if err := m.config.Authority.KeepCRLs(ctx, r.keep); err != nil {
 		for key := range r.last { // so that they are stored next time
 			if _, ok := r.keep[key[:strings.IndexByte(key, ' ')]]; ok {
@@ -118,7 +119,10 @@ func (m *Manager) crls(
 func (m *Manager) addCRL(ctx context.Context, r *round, s *authority.CRLSigner) error {
 	key := keyOf(s)
 	have, ok := m.last[key]
-	use := func(x signed) { r.last[key], r.lists = x, append(r.lists, x.der) }
+	use := func(x signed) {
+		r.last[key] = x
+		r.lists = append(r.lists, x.der)
+	}
 	if ok && have.number == m.at.Number {
 		use(have)
 		return nil
@@ -126,7 +130,8 @@ func (m *Manager) addCRL(ctx context.Context, r *round, s *authority.CRLSigner) 
 	if s.Issuer == nil {
 		x, lacks, found := stored(s, entriesOf(s.ID, m.at.entries, m.at.more), r.now)
 		if found && (!ok || have.number <= x.number) { // another replica may have signed it
-			have, ok = x, true
+			have = x
+			ok = true
 		}
 		switch {
 		case found && lacks > 0 && !s.Retry:

@@ -45,7 +45,10 @@ func TestD22BothDomainsOfAMigrationAreRevoked(t *testing.T) {
 		chains[leaf] = append([]*x509.Certificate{leaf}, i.Chain()...)
 		return leaf
 	}
-	oldWeb, newWeb, oldDB, newDB := issue(web), issue("spiffe://new.example/ns/foo/sa/web"), issue(db), issue("spiffe://new.example/ns/foo/sa/db")
+	oldWeb := issue(web)
+	newWeb := issue("spiffe://new.example/ns/foo/sa/web")
+	oldDB := issue(db)
+	newDB := issue("spiffe://new.example/ns/foo/sa/db")
 	check := func(what string, revoked, good []*x509.Certificate) {
 		t.Helper()
 		l := w.refresh()

@@ -68,7 +68,9 @@ func TestD22IssuerThatFailsHoldsUpNoOther(t *testing.T) {
 	signers := must(w.keeper.CRLSigners(t.Context()))
 	for i := range signers {
 		if signers[i].ID == first {
-			signers[i].Issuer, signers[i].Retry, signers[i].Why = nil, true, os.ErrDeadlineExceeded
+			signers[i].Issuer = nil
+			signers[i].Retry = true
+			signers[i].Why = os.ErrDeadlineExceeded
 		}
 	}
 	w.revoke(authority.Predicate{Serial: serial(bad)})
@@ -99,7 +101,8 @@ func TestD22IssuerThatFailsHoldsUpNoOther(t *testing.T) {
 // are behind, and RFC 5280 section 5.1.2 wants it.
 func TestEndedCertificatesStayOnTheCRL(t *testing.T) {
 	w := start(t, t.TempDir(), true)
-	bad, other := w.issue(web, "n1"), w.issue(db, "n1")
+	bad := w.issue(web, "n1")
+	other := w.issue(db, "n1")
 	w.revoke(authority.Predicate{SPIFFEID: web})
 	since := func(ago time.Duration) map[string]bool { // the CRLs of a number that is taken so long after its end
 		w.manager.mu.Lock()
@@ -119,7 +122,8 @@ func TestEndedCertificatesStayOnTheCRL(t *testing.T) {
 		t.Error("it stays for ever")
 	}
 	// Time alone makes no new CRL.
-	n, version := len(w.published), w.keeper.Document().Version
+	n := len(w.published)
+	version := w.keeper.Document().Version
 	w.manager.at.Time = bad.NotAfter.Add(2 * expiryGrace)
 	w.manager.prune(w.manager.at.Time)
 	if len(w.manager.found) != 0 {
@@ -183,7 +187,8 @@ func TestFoundAsAnotherEnds(t *testing.T) {
 	w.revoke(authority.Predicate{SPIFFEID: web})
 	c := w.manager.found[serial(first)]
 	c.NotAfter = time.Now().Add(-2 * expiryGrace)
-	w.manager.found[serial(first)], w.manager.all = c, nil
+	w.manager.found[serial(first)] = c
+	w.manager.all = nil
 	second := w.issue(web, "n1") // its request passed the check before
 	if err := w.issuance.Sequence(); err != nil {
 		t.Fatal(err)
@@ -221,7 +226,8 @@ func TestD22OneKeyUnderTwoNames(t *testing.T) {
 	root := must(trust.ParseCertificates(must(os.ReadFile(filepath.Join(dir, "cacerts/root-cert.pem")))))[0]
 	rootKey := must(trust.ParseKey(must(os.ReadFile(filepath.Join(dir, "root-key.pem")))))
 	x := *must(w.keeper.Issuer()).Chain()[0]
-	x.SerialNumber, x.RawSubject = big.NewInt(77), nil
+	x.SerialNumber = big.NewInt(77)
+	x.RawSubject = nil
 	x.Subject.CommonName = "the same key under another name"
 	der := must(x509.CreateCertificate(rand.Reader, &x, root, x.PublicKey, rootKey))
 	for _, name := range []string{"ca-cert.pem", "cert-chain.pem"} {

@@ -67,15 +67,19 @@ func (g gaps) count(now time.Time) (n int) {
 
 // unlisted describes the revoked certificates that do not fit on the CRLs. Caller holds mu.
 func (m *Manager) unlisted(doc *authority.Document) (out []string) {
-	now, all := time.Now(), []gaps{m.dropped, m.own.unshared}
+	now := time.Now()
+	all := []gaps{m.dropped, m.own.unshared}
 	if m.at != nil && m.at.predicates == m.predicates { // otherwise its indexes mean other revocations
 		all = append(all, m.at.overflow)
 	}
-	byHolder, byRevocation, largest := gaps{}, map[int]gap{}, map[int]holder{}
+	byHolder := gaps{}
+	byRevocation := map[int]gap{}
+	largest := map[int]holder{}
 	for _, g := range all {
 		for h, x := range g {
 			if x.open(now) {
-				byHolder[h], byRevocation[h.revocation] = byHolder[h].plus(x), byRevocation[h.revocation].plus(x)
+				byHolder[h] = byHolder[h].plus(x)
+				byRevocation[h.revocation] = byRevocation[h.revocation].plus(x)
 			}
 		}
 	}
@@ -88,7 +92,9 @@ func (m *Manager) unlisted(doc *authority.Document) (out []string) {
 		return cmp.Or(cmp.Compare(byRevocation[b].count, byRevocation[a].count), cmp.Compare(a, b))
 	})
 	for _, i := range order[:min(len(order), maxGapLines)] {
-		r, g, mostly := &m.predicates.All[i], byRevocation[i], ""
+		r := &m.predicates.All[i]
+		g := byRevocation[i]
+		mostly := ""
 		if h, ok := largest[i]; ok && r.SPIFFEID == "" {
 			mostly = fmt.Sprintf(" Most belong to one identity, which `chancery revoke %s` blocks.", h.identity)
 		}

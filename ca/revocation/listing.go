@@ -61,7 +61,8 @@ func fewer(entries []entry, n int) []entry {
 	if len(entries) <= n {
 		return entries
 	}
-	list, keep := make([]Certificate, len(entries)), map[string]bool{}
+	list := make([]Certificate, len(entries))
+	keep := map[string]bool{}
 	for i, e := range entries {
 		list[i] = Certificate{Serial: e.serial, Revocation: e.revocation}
 	}
@@ -150,7 +151,8 @@ func (m *Manager) listingOf(doc *authority.Document, c document.CRL) *listing {
 //	current  maxEntries     it has that hash, all certificates fit, or the number cannot have a new form
 //	full     maxFull        otherwise
 func (m *Manager) listingFrom(doc *authority.Document, c document.CRL, list []Certificate) *listing {
-	current, legacy := sha256.New(), sha256.New()
+	current := sha256.New()
+	legacy := sha256.New()
 	fmt.Fprintln(current, "chancery CRL content 2")
 	fmt.Fprintln(legacy, "chancery CRL content 1")
 	l := &listing{CRL: c, union: m.unions, predicates: m.predicates, short: len(list) > m.maxEntries}
@@ -159,13 +161,15 @@ func (m *Manager) listingFrom(doc *authority.Document, c document.CRL, list []Ce
 	l.sum = hex.EncodeToString(current.Sum(nil))
 	switch {
 	case hex.EncodeToString(legacy.Sum(nil)) == c.Content:
-		l.sum, l.legacy = c.Content, true
+		l.sum = c.Content
+		l.legacy = true
 	case l.reproduces() || !l.short || !m.mayUseNewForms(doc, c): // current
 	default: // full
 		// A reason would add a third to an entry's size, and more to a proxy's memory.
 		fit = min(len(list), m.maxFull)
 		l.more = m.hashEntries(list[m.maxEntries:fit], c.Time, false, current)
-		l.sum, l.short = hex.EncodeToString(current.Sum(nil)), false
+		l.sum = hex.EncodeToString(current.Sum(nil))
+		l.short = false
 	}
 	if fit < len(list) {
 		first := slices.MinFunc(list, func(a, b Certificate) int { return a.NotAfter.Compare(b.NotAfter) })
@@ -201,7 +205,8 @@ func (m *Manager) hashEntries(list []Certificate, at time.Time, reasons bool, h 
 
 // improvable reports whether a new number would give better CRLs of the same revocations. Caller holds mu.
 func (m *Manager) improvable(doc *authority.Document, now time.Time) bool {
-	l, upgraded := m.at, m.upgraded(doc)
+	l := m.at
+	upgraded := m.upgraded(doc)
 	canListMore := l.short && upgraded
 	canLeaveLegacy := l.legacy && now.Sub(m.numbers.took) >= upgradeEvery
 	canTakeTurns := l.oldestFirst && upgraded && now.Sub(m.numbers.reordered) >= upgradeEvery

@@ -22,7 +22,8 @@ import (
 // have for a while, and then says what its CRLs may lack.
 func TestD2WhatANoteSaidIsWaitedFor(t *testing.T) {
 	f := newFleet(t, "a", "b")
-	b1, a1 := f.replicas["b"].issue(web, "n1"), f.replicas["a"].issue(db, "n1")
+	b1 := f.replicas["b"].issue(web, "n1")
+	a1 := f.replicas["a"].issue(db, "n1")
 	f.run()
 	f.settled("start")
 	must(f.replicas["a"].revoke(authority.Predicate{SPIFFEID: web}))
@@ -59,7 +60,8 @@ func TestD2WhatANoteSaidIsWaitedFor(t *testing.T) {
 // it had found in the first.
 func TestD2WhatALostLogHadStaysRevoked(t *testing.T) {
 	f := newFleet(t, "a", "b")
-	a, b1 := f.replicas["a"], f.replicas["b"].issue(web, "n1")
+	a := f.replicas["a"]
+	b1 := f.replicas["b"].issue(web, "n1")
 	f.run()
 	f.settled("start")
 	must(a.revoke(authority.Predicate{SPIFFEID: web}))
@@ -132,7 +134,8 @@ func testD13AllAtOnce(t *testing.T) {
 	began = f.shop.writes.Load()
 	if err := f.replicas["a"].keeper.Change(t.Context(), func(d *authority.Document) error {
 		c := *d.State(td).CRL
-		c.Time, c.Until = c.Time.Add(-crlLifetime/2), c.Until.Add(-crlLifetime/2)
+		c.Time = c.Time.Add(-crlLifetime / 2)
+		c.Until = c.Until.Add(-crlLifetime / 2)
 		d.State(td).NextCRL(c)
 		return nil
 	}); err != nil {
@@ -197,7 +200,8 @@ func testD13PluggedInIssuerThatOneReplicaLacks(t *testing.T) {
 // TestD16CertificateOfALogThatIsBehind: by identity, node and time a certificate is judged by what it says, where nobody has told its serial.
 func TestD16CertificateOfALogThatIsBehind(t *testing.T) {
 	f := newFleet(t, "a", "b")
-	a, b := f.replicas["a"], f.replicas["b"]
+	a := f.replicas["a"]
+	b := f.replicas["b"]
 	i := must(b.keeper.Issuer())
 	token := must(i.Prepare(b.profile, ca.Request{
 		ID: must(trust.ParseID(web)), PublicKey: newKey().Public(), Attestation: &ca.Attestation{Cluster: "east", Node: "n1", Time: time.Now()},

@@ -127,13 +127,15 @@ func New(c Config) *Manager {
 // Set returns what is revoked now. It follows the document even while a search of the log delays Refresh.
 func (m *Manager) Set() *Set {
 	for {
-		s, doc := m.set.Load(), m.config.Authority.Document()
+		s := m.set.Load()
+		doc := m.config.Authority.Document()
 		if s.version >= doc.Version {
 			return s
 		}
 		next := *s
 		next.version = doc.Version
-		all, names := doc.Revocations(m.config.Domain), doc.Names(m.config.Domain)
+		all := doc.Revocations(m.config.Domain)
+		names := doc.Names(m.config.Domain)
 		if !s.predicates.Of(names) || !sameRevocations(all, s.predicates.All) {
 			next.use(NewPredicates(names, all))
 		}
@@ -143,7 +145,8 @@ func (m *Manager) Set() *Set {
 
 // State returns the current status. Like Set, it has revocations that Refresh has not finished with.
 func (m *Manager) State() *State {
-	s, all := m.state.Load(), m.config.Authority.Document().Revocations(m.config.Domain)
+	s := m.state.Load()
+	all := m.config.Authority.Document().Revocations(m.config.Domain)
 	if sameRevocations(all, s.Revocations) {
 		return s
 	}
@@ -151,11 +154,14 @@ func (m *Manager) State() *State {
 	for i, r := range s.Revocations {
 		counts[r.ID] = s.Counts[i]
 	}
-	next, searched := *s, true
-	next.Revocations, next.Counts = all, make([]uint64, len(all))
+	next := *s
+	searched := true
+	next.Revocations = all
+	next.Counts = make([]uint64, len(all))
 	for i, r := range all {
 		n, ok := counts[r.ID]
-		next.Counts[i], searched = n, searched && ok
+		next.Counts[i] = n
+		searched = searched && ok
 	}
 	if !searched {
 		next.MissingLogs = append(slices.Clone(s.MissingLogs),
@@ -186,13 +192,16 @@ func (m *Manager) loadDocument(doc *authority.Document) {
 		return
 	}
 	// issuers and replicas may have changed
-	m.version, m.dirty, m.peers.demands = doc.Version, true, nil
+	m.version = doc.Version
+	m.dirty = true
+	m.peers.demands = nil
 	logs := ""
 	for _, l := range m.others(doc) {
 		logs += fmt.Sprintln(l.ID, l.Replica)
 	}
 	if logs != m.logs {
-		m.logs, m.all = logs, nil
+		m.logs = logs
+		m.all = nil
 	}
 	// these CRLs list certificates that were pruned
 	if state := doc.Domains[m.config.Domain.String()]; state != nil && state.LastCRL().Time.Before(m.pruned) {
@@ -203,7 +212,8 @@ func (m *Manager) loadDocument(doc *authority.Document) {
 	if !m.issuers.equal(&before) {
 		m.forget()
 	}
-	all, names := doc.Revocations(m.config.Domain), doc.Names(m.config.Domain)
+	all := doc.Revocations(m.config.Domain)
+	names := doc.Names(m.config.Domain)
 	old := m.predicates
 	extends := old != nil && old.Of(names) && len(all) >= len(old.All) && sameRevocations(all[:len(old.All)], old.All)
 	if extends && len(all) == len(old.All) {
@@ -214,7 +224,8 @@ func (m *Manager) loadDocument(doc *authority.Document) {
 	for h := range m.dropped {
 		extends = extends && old.All[h.revocation].SPIFFEID != ""
 	}
-	m.predicates, m.resolved = NewPredicates(names, all), false
+	m.predicates = NewPredicates(names, all)
+	m.resolved = false
 	if !extends || !old.NeedLog() {
 		m.forget()
 	}
@@ -223,8 +234,15 @@ func (m *Manager) loadDocument(doc *authority.Document) {
 
 // forget forces a new search of the log. Caller holds mu.
 func (m *Manager) forget() {
-	m.found, m.dropped, m.own.unshared, m.own.shared, m.all = map[string]Certificate{}, nil, nil, nil, nil
-	m.resolved, m.searched, m.upTo, m.pruned = false, 0, 0, time.Time{}
+	m.found = map[string]Certificate{}
+	m.dropped = nil
+	m.own.unshared = nil
+	m.own.shared = nil
+	m.all = nil
+	m.resolved = false
+	m.searched = 0
+	m.upTo = 0
+	m.pruned = time.Time{}
 }
 
 // storeSet makes a new Set. Caller holds mu.
@@ -259,7 +277,8 @@ const (
 func (m *Manager) Run(ctx context.Context) error {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
-	failing, retry := false, backoff.Backoff{Initial: 2 * tick, Max: maxTick}
+	failing := false
+	retry := backoff.Backoff{Initial: 2 * tick, Max: maxTick}
 	for {
 		select {
 		case <-ctx.Done():
@@ -451,7 +470,8 @@ func (m *Manager) describe(err error) {
 	}
 	s.Limit = m.limit(doc)
 	if m.own.shared != nil {
-		s.Shared, s.SharedMax = m.own.shared.Bytes, m.config.Board.Room()
+		s.Shared = m.own.shared.Bytes
+		s.SharedMax = m.config.Board.Room()
 		if m.own.full {
 			s.Shared = s.SharedMax
 		}

@@ -38,7 +38,8 @@ func NewPredicates(line []trust.Domain, all []document.Revocation) *Predicates {
 			p.ids[path] = append(p.ids[path], i)
 		case r.Node != "":
 			at := [2]string{r.Cluster, r.Node}
-			p.nodes[at], p.names[r.Node] = append(p.nodes[at], i), true
+			p.nodes[at] = append(p.nodes[at], i)
+			p.names[r.Node] = true
 		case p.before < 0 || r.IssuedBefore.After(*all[p.before].IssuedBefore):
 			p.before = i
 		}

@@ -16,7 +16,8 @@ import (
 
 // recoverOn recovers from a theft, and starts only one replica again, as a server does.
 func (f *fleet) recoverOn(name string, logID uint32) *replica {
-	ctx, keyFile := f.t.Context(), filepath.Join(f.dir, "state.key")
+	ctx := f.t.Context()
+	keyFile := filepath.Join(f.dir, "state.key")
 	for _, r := range f.replicas {
 		r.end()
 	}
@@ -44,8 +45,12 @@ func (f *fleet) recoverOn(name string, logID uint32) *replica {
 func TestRevocationsHoldThroughoutARecovery(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet(t, "a", "b")
-		a, b := f.replicas["a"], f.replicas["b"]
-		a1, b1, b2, later := a.issue(web, "n1"), b.issue(web, "n1"), b.issue(db, "n2"), a.issue(db, "n3")
+		a := f.replicas["a"]
+		b := f.replicas["b"]
+		a1 := a.issue(web, "n1")
+		b1 := b.issue(web, "n1")
+		b2 := b.issue(db, "n2")
+		later := a.issue(db, "n3")
 		f.run()
 		f.settled("start")
 		must(a.revoke(authority.Predicate{SPIFFEID: web}))

@@ -36,7 +36,8 @@ func (p *peerRecords) load(b *board.Board) (differ bool) {
 		return false
 	}
 	before := p.notes
-	p.changed, p.notes = changed, b.Others()
+	p.changed = changed
+	p.notes = b.Others()
 	return !slices.EqualFunc(before, p.notes, func(a, b board.Note) bool {
 		return a.LogID == b.LogID && a.Resolved == b.Resolved && a.Omitted == b.Omitted && a.Format == b.Format &&
 			slices.Equal(a.Revoked, b.Revoked)

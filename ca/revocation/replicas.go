@@ -45,7 +45,9 @@ const (
 // loadStatus loads the status records of other replicas. Caller holds mu.
 func (m *Manager) loadStatus() {
 	if b := m.config.Board; b != nil && m.peers.load(b) {
-		m.all, m.peers.demands, m.dirty = nil, nil, true
+		m.all = nil
+		m.peers.demands = nil
+		m.dirty = true
 		m.storeSet(m.resolved)
 	}
 }
@@ -83,7 +85,8 @@ func (m *Manager) publishStatus(doc *authority.Document) {
 		m.peers.listed = doc.Version
 		names := map[string]bool{}
 		for _, l := range doc.Logs {
-			names[l.Replica], names[board.HeirName(l.Replica, l.ID)] = true, true
+			names[l.Replica] = true
+			names[board.HeirName(l.Replica, l.ID)] = true
 		}
 		b.Keep(func(note string) bool { return names[note] })
 	}
@@ -211,7 +214,8 @@ func (m *Manager) adoptListing(doc *authority.Document, last document.CRL) bool 
 	if m.at == nil || m.at.Number != last.Number || m.at.sum != l.sum {
 		m.prune(last.Time)
 	}
-	m.at, m.numbers.differs = l, time.Time{}
+	m.at = l
+	m.numbers.differs = time.Time{}
 	return true
 }
 
@@ -221,7 +225,8 @@ func (m *Manager) prune(at time.Time) {
 	for serial, c := range m.found {
 		if _, named := m.predicates.Serials[serial]; !named && c.gone(at) {
 			delete(m.found, serial)
-			m.own.shared, m.all = nil, nil
+			m.own.shared = nil
+			m.all = nil
 		}
 	}
 	m.pruned = at
@@ -376,7 +381,8 @@ func (m *Manager) acknowledge(ctx context.Context, doc *authority.Document) {
 	if b == nil || m.ack.version >= doc.Version {
 		return
 	}
-	now, before := time.Now(), m.ack.blocked
+	now := time.Now()
+	before := m.ack.blocked
 	m.ack.blocked = m.config.Authority.HoldsPrepared(ctx)
 	if m.ack.blocked == nil {
 		m.ack.blocked = m.checkIssuerCurrent(doc)
@@ -387,7 +393,8 @@ func (m *Manager) acknowledge(ctx context.Context, doc *authority.Document) {
 	if m.ack.blocked != nil {
 		m.due = now.Add(2 * gather)
 		if before == nil {
-			m.ack.blockedSince, m.ack.blockedLogged = now, false
+			m.ack.blockedSince = now
+			m.ack.blockedLogged = false
 		}
 		// An issuer comes into use a moment after its document.
 		if soon := m.ack.blockedSince.Add(gather / 4); now.Before(soon) {

@@ -202,7 +202,8 @@ func (r *replica) publish(l *Lists) {
 // run starts what a server runs.
 func (r *replica) run() {
 	ctx, cancel := context.WithCancel(context.Background())
-	r.stop, r.running = cancel, true
+	r.stop = cancel
+	r.running = true
 	for _, f := range []func(context.Context) error{r.keeper.Run, r.board.Run, r.manager.Run, func(ctx context.Context) error {
 		return r.shop.Watch(ctx, func() { r.keeper.Wake(); r.board.Wake() })
 	}} {
@@ -321,8 +322,13 @@ func TestD13RevokedOnAllReplicas(t *testing.T) {
 
 func testD13RevokedOnAllReplicas(t *testing.T) {
 	f := newFleet(t, "a", "b", "c")
-	a, b, c := f.replicas["a"], f.replicas["b"], f.replicas["c"]
-	a1, b1, b2, c1 := a.issue(web, "n1"), b.issue(web, "n1"), b.issue(db, "n2"), c.issue(db, "n1")
+	a := f.replicas["a"]
+	b := f.replicas["b"]
+	c := f.replicas["c"]
+	a1 := a.issue(web, "n1")
+	b1 := b.issue(web, "n1")
+	b2 := b.issue(db, "n2")
+	c1 := c.issue(db, "n1")
 	f.run()
 	f.settled("start")
 	version := f.shop.writes.Load()
@@ -366,8 +372,12 @@ func testD13RevokedOnAllReplicas(t *testing.T) {
 // back, all is on all.
 func TestD13ReplicaThatIsDown(t *testing.T) {
 	f := newFleet(t, "a", "b", "c")
-	a, c := f.replicas["a"], f.replicas["c"]
-	a1, c1, c2, c3 := a.issue(web, "n1"), c.issue(web, "n1"), c.issue(db, "n1"), c.issue("spiffe://cluster.local/ns/foo/sa/x", "n1")
+	a := f.replicas["a"]
+	c := f.replicas["c"]
+	a1 := a.issue(web, "n1")
+	c1 := c.issue(web, "n1")
+	c2 := c.issue(db, "n1")
+	c3 := c.issue("spiffe://cluster.local/ns/foo/sa/x", "n1")
 	f.run()
 	f.settled("start")
 	must(a.revoke(authority.Predicate{SPIFFEID: web}))
@@ -414,8 +424,10 @@ func TestD13ReplicaThatIsDown(t *testing.T) {
 // TestD13StoreThatIsDown: nothing is revoked and nothing taken back; when it is here again, all goes on.
 func TestD13StoreThatIsDown(t *testing.T) {
 	f := newFleet(t, "a", "b")
-	a, b := f.replicas["a"], f.replicas["b"]
-	a1, b1 := a.issue(web, "n1"), b.issue(db, "n1")
+	a := f.replicas["a"]
+	b := f.replicas["b"]
+	a1 := a.issue(web, "n1")
+	b1 := b.issue(db, "n1")
 	f.run()
 	f.settled("start")
 	must(b.revoke(authority.Predicate{SPIFFEID: web}))
@@ -548,7 +560,8 @@ func (o *order) pick() *replica { return o.replicas[o.names[o.random.IntN(len(o.
 
 // step does one thing at one replica.
 func (o *order) step() error {
-	r, ctx := o.pick(), o.t.Context()
+	r := o.pick()
+	ctx := o.t.Context()
 	ids := []string{web, db, "spiffe://cluster.local/ns/foo/sa/x", "spiffe://cluster.local/ns/foo/sa/y"}
 	id := ids[o.random.IntN(len(ids))]
 	switch o.random.IntN(9) {
@@ -642,7 +655,9 @@ func TestVersionThatAppearsDuringARefreshIsNotSkipped(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if got, want := a.board.Mine().Acknowledged, a.keeper.Document().Version; got != want || want == before {
+	got := a.board.Mine().Acknowledged
+	want := a.keeper.Document().Version
+	if got != want || want == before {
 		t.Errorf("acknowledged version %d; the document went from %d to %d", got, before, want)
 	}
 }

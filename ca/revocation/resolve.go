@@ -45,7 +45,8 @@ var errNoLog = errors.New(
 
 // resolve searches the log for new revocations, and new log entries for all. Caller holds mu.
 func (m *Manager) resolve(ctx context.Context) error {
-	log, p := m.config.Issuance, m.predicates
+	log := m.config.Issuance
+	p := m.predicates
 	hasNewEntries := func() bool { return p.NeedLog() && log != nil && log.Size() != m.upTo }
 	if m.resolved && !hasNewEntries() {
 		return nil
@@ -62,7 +63,8 @@ func (m *Manager) resolve(ctx context.Context) error {
 	}
 	changed := !m.resolved
 	keep := func(c Certificate) error {
-		m.found[c.Serial], changed = c.interned(), true
+		m.found[c.Serial] = c.interned()
+		changed = true
 		m.bound()
 		return nil
 	}
@@ -84,7 +86,9 @@ func (m *Manager) resolve(ctx context.Context) error {
 		end, err = m.scan(ctx, p, m.upTo, since, keep)
 	}
 	if changed {
-		m.dirty, m.own.shared, m.all = true, nil, nil
+		m.dirty = true
+		m.own.shared = nil
+		m.all = nil
 		m.storeSet(err == nil || m.resolved)
 	}
 	if err != nil {
@@ -93,7 +97,9 @@ func (m *Manager) resolve(ctx context.Context) error {
 		}
 		return err
 	}
-	m.resolved, m.searched, m.upTo = true, len(p.All), end
+	m.resolved = true
+	m.searched = len(p.All)
+	m.upTo = end
 	return nil
 }
 

@@ -258,7 +258,8 @@ func TestD13PredicatesAreResolvedAgainstTheLog(t *testing.T) {
 // TestKilledBetweenDocumentAndCRL: once the document has it, nothing is lost, wherever the process ends.
 func TestKilledBetweenDocumentAndCRL(t *testing.T) {
 	w := start(t, t.TempDir(), true)
-	bad, good := w.issue(web, "n1"), w.issue(db, "n1")
+	bad := w.issue(web, "n1")
+	good := w.issue(db, "n1")
 	w.refresh()
 	number := w.crls()[must(w.keeper.Issuer()).SKI()].Number
 	must(w.keeper.Revoke(t.Context(), authority.Revocation{Predicate: authority.Predicate{SPIFFEID: web}, Time: time.Now(), Actor: "unix:test"}))
@@ -428,7 +429,8 @@ func (w *world) activate(id string) *world {
 func TestCRLsAreSignedEarly(t *testing.T) {
 	w := start(t, t.TempDir(), true)
 	w.refresh()
-	n, version := len(w.published), w.keeper.Document().Version
+	n := len(w.published)
+	version := w.keeper.Document().Version
 	for range 3 {
 		w.manager.due = time.Time{} // look again
 		w.refresh()
@@ -445,7 +447,8 @@ func TestCRLsAreSignedEarly(t *testing.T) {
 	}
 	w = w.change(func(d *authority.Document) error {
 		c := d.State(td).CRL
-		c.Time, c.Until = c.Time.Add(-crlLifetime/2), c.Until.Add(-crlLifetime/2)
+		c.Time = c.Time.Add(-crlLifetime / 2)
+		c.Until = c.Until.Add(-crlLifetime / 2)
 		return nil
 	})
 	w.refresh()
@@ -476,7 +479,8 @@ func TestNumbersOfFormat1GoOn(t *testing.T) {
 // TestWithoutAnIssuanceLog: a serial and an identity can be revoked; the others are refused with what to do.
 func TestWithoutAnIssuanceLog(t *testing.T) {
 	w := start(t, t.TempDir(), false)
-	cert, other := w.issue(web, "n1"), w.issue(db, "n1")
+	cert := w.issue(web, "n1")
+	other := w.issue(db, "n1")
 	now := time.Now()
 	for _, p := range []authority.Predicate{{IssuedBefore: &now}, {Cluster: "east", Node: "n1"}} {
 		if _, err := w.manager.Revoke(t.Context(), authority.Revocation{Predicate: p, Time: now, Actor: "a"}, false); err == nil || !strings.Contains(err.Error(), "set `issuanceLog`") {
@@ -559,7 +563,8 @@ func TestD22PluggedInIssuerIsChanged(t *testing.T) {
 	with := plug(t, dir, x509.KeyUsageCertSign|x509.KeyUsageCRLSign)
 	w := start(t, dir, true, with)
 	first := must(w.keeper.Issuer())
-	gone, live := w.issue(web, "n1"), w.issue(db, "n1")
+	gone := w.issue(web, "n1")
+	live := w.issue(db, "n1")
 	w.revoke(authority.Predicate{Serial: serial(gone)})
 	replug(t, dir, x509.KeyUsageCertSign|x509.KeyUsageCRLSign)
 	w = w.restart(with)

@@ -190,11 +190,13 @@ func (m *Manager) count(r *Result) {
 	if !ok {
 		return
 	}
-	now, p := time.Now(), NewPredicates(m.predicates.line, m.predicates.All[i:i+1])
+	now := time.Now()
+	p := NewPredicates(m.predicates.line, m.predicates.All[i:i+1])
 	var all []Certificate
 	var count uint64
 	add := func(c Certificate) {
-		if count++; count <= maxListed {
+		count++
+		if count <= maxListed {
 			all = append(all, c)
 		}
 	}
@@ -222,7 +224,8 @@ func (m *Manager) count(r *Result) {
 			return cmp.Or(a.NotAfter.Compare(b.NotAfter), cmp.Compare(a.issued, b.issued),
 				cmp.Compare(a.Serial, b.Serial))
 		})
-		r.Certificates, r.Count = all, count
+		r.Certificates = all
+		r.Count = count
 	}
 }
 

@@ -31,7 +31,8 @@ func inTurns(all []Certificate) []Certificate {
 	var queues [][]Certificate
 	for start, i := 0, 1; i <= len(all); i++ {
 		if i == len(all) || all[i].Revocation != all[start].Revocation || all[i].SPIFFEID != all[start].SPIFFEID {
-			queues, start = append(queues, all[start:i]), i
+			queues = append(queues, all[start:i])
+			start = i
 		}
 	}
 	out := make([]Certificate, 0, len(all))
@@ -77,7 +78,8 @@ func (m *Manager) demands(doc *authority.Document) map[uint32]demand {
 		if n == nil {
 			continue
 		}
-		counts, live := make([]int, len(m.predicates.All)), 0
+		counts := make([]int, len(m.predicates.All))
+		live := 0
 		for _, r := range n.Revoked {
 			i, ok := m.predicates.ByID[r.Revocation]
 			if ok && !now.After(r.NotAfter.Add(expiryGrace)) && !m.issuers.removed(r.Issuer) {
@@ -102,7 +104,8 @@ func (m *Manager) quota(doc *authority.Document) int {
 	slices.Sort(others)
 	left := max(0, m.limit(doc)-len(m.predicates.Serials)) // those are listed even if no log has them
 	for len(others) > 0 && others[0] <= left/(len(others)+1) {
-		left, others = left-others[0], others[1:]
+		left = left - others[0]
+		others = others[1:]
 	}
 	return left / (len(others) + 1)
 }
@@ -110,7 +113,8 @@ func (m *Manager) quota(doc *authority.Document) int {
 // sharedRevoked returns as much of found as fits into the quota and the status record. It requires a board. Caller
 // holds mu.
 func (m *Manager) sharedRevoked(doc *authority.Document) *board.Shared {
-	packs, quota := m.config.Issuance != nil && len(m.outdated(doc)) == 0, m.quota(doc)
+	packs := m.config.Issuance != nil && len(m.outdated(doc)) == 0
+	quota := m.quota(doc)
 	if m.own.shared != nil && m.own.packs == packs && len(m.own.shared.Revoked) <= quota {
 		return m.own.shared
 	}
@@ -128,22 +132,28 @@ func (m *Manager) sharedRevoked(doc *authority.Document) *board.Shared {
 		}
 		return m.config.Board.Pack(all, key)
 	}
-	now, list := time.Now(), slices.Collect(maps.Values(m.found))
+	now := time.Now()
+	list := slices.Collect(maps.Values(m.found))
 	var shared board.Shared
 	if len(list) <= quota { // expired certificates leave the CRLs with the next number
 		shared = pack(list)
 	}
-	m.own.unshared, m.own.full = nil, false
+	m.own.unshared = nil
+	m.own.full = false
 	if len(shared.Revoked) < len(list) {
 		list = inTurns(slices.DeleteFunc(list, func(c Certificate) bool { return c.gone(now) }))
 		n := min(len(list), quota)
 		for shared = pack(list[:n]); shared.Omitted > 0; shared = pack(list[:n]) { // Pack omits arbitrary ones
-			n, m.own.full = len(shared.Revoked)*99/100, true
+			n = len(shared.Revoked) * 99 / 100
+			m.own.full = true
 		}
 		m.own.unshared = m.own.unshared.add(list[n:])
 	}
 	shared.Omitted = m.own.unshared.count(now) + m.dropped.count(now)
-	m.own.shared, m.own.refilled, m.all, m.dirty = &shared, now, nil, true
+	m.own.shared = &shared
+	m.own.refilled = now
+	m.all = nil
+	m.dirty = true
 	return m.own.shared
 }
 
@@ -152,7 +162,8 @@ func (m *Manager) refill(now time.Time) {
 	if now.Sub(m.own.refilled).Abs() < refillEvery {
 		return
 	}
-	m.own.refilled, m.peers.demands = now, nil
+	m.own.refilled = now
+	m.peers.demands = nil
 	if m.own.shared != nil && m.own.shared.Omitted > 0 {
 		m.own.shared = nil
 	}

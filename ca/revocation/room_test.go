@@ -30,11 +30,14 @@ const (
 // smallFleet opens replicas whose CRLs have the given limits. They do not run; see converge.
 func smallFleet(t *testing.T, short, full int, names ...string) *fleet {
 	f := newFleet(t)
-	f.formats, f.gather = map[string]int{}, 0
+	f.formats = map[string]int{}
+	f.gather = 0
 	for _, name := range names {
 		f.formats[name] = board.PackedFormat
 		r := f.open(name)
-		r.manager.maxSmall, r.manager.maxEntries, r.manager.maxFull = min(short*3/4, smallEntries), short, full
+		r.manager.maxSmall = min(short*3/4, smallEntries)
+		r.manager.maxEntries = short
+		r.manager.maxFull = full
 	}
 	f.converge()
 	return f
@@ -54,7 +57,8 @@ func (f *fleet) converge() {
 		return s
 	}
 	for range 10 {
-		before, ctx := state(), f.t.Context()
+		before := state()
+		ctx := f.t.Context()
 		for _, r := range f.replicas {
 			r.keeper.Follow(ctx)
 			must(0, errors.Join(r.board.Read(ctx), r.manager.Refresh(ctx), r.board.Write(ctx)))
@@ -117,7 +121,8 @@ func TestCRLEntriesAreBounded(t *testing.T) {
 
 func testFlood(t *testing.T, maxShort, maxFull, n int) {
 	f := smallFleet(t, maxShort, maxFull, "a", "b")
-	a, b := f.replicas["a"], f.replicas["b"]
+	a := f.replicas["a"]
+	b := f.replicas["b"]
 	earlier := slices.Concat(a.seedFor(web, 2, time.Hour), b.seedFor(web, 2, time.Hour))
 	a.seedFor(flooder, n, day)
 	last := a.issue(flooder, "n1") // it expires first, so it gets no room
@@ -170,7 +175,8 @@ func TestFloodInsideAWiderRevocation(t *testing.T) {
 				r.seedFor(flooder, 300, day)
 				others = append(others, r.seedFor(web, 5, time.Hour)...)
 			}
-			a, p := f.replicas["a"], authority.Predicate{Cluster: "east", Node: "n1"}
+			a := f.replicas["a"]
+			p := authority.Predicate{Cluster: "east", Node: "n1"}
 			if kind == "time" {
 				p = authority.Predicate{IssuedBefore: new(time.Now())}
 			}
@@ -194,7 +200,8 @@ func TestFloodInsideAWiderRevocation(t *testing.T) {
 func TestFloodOnAReplicaThatIsDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := smallFleet(t, 20, 100, "a", "b")
-		a, b := f.replicas["a"], f.replicas["b"]
+		a := f.replicas["a"]
+		b := f.replicas["b"]
 		b.seedFor(flooder, 150, time.Hour)
 		a.mustRevoke(authority.Predicate{SPIFFEID: flooder})
 		b.end()
@@ -281,11 +288,14 @@ func TestOrderOfOlderReleaseIsReproduced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := smallFleet(t, 20, 100, "a")
 		a := f.replicas["a"]
-		first, second := a.seedFor(web, 30, day), a.seedFor(db, 2, day)
+		first := a.seedFor(web, 30, day)
+		second := a.seedFor(db, 2, day)
 		a.mustRevoke(authority.Predicate{SPIFFEID: web})
 		a.mustRevoke(authority.Predicate{SPIFFEID: db})
 		slices.Sort(first)
-		h, now, issuer := sha256.New(), time.Now().UTC().Truncate(time.Second), must(a.keeper.Issuer()).SKI()
+		h := sha256.New()
+		now := time.Now().UTC().Truncate(time.Second)
+		issuer := must(a.keeper.Issuer()).SKI()
 		fmt.Fprintln(h, "chancery CRL content 2")
 		for _, s := range first[:20] {
 			fmt.Fprintln(h, s, issuer, 1, now.Unix())
@@ -315,11 +325,13 @@ func TestOrderOfOlderReleaseIsReproduced(t *testing.T) {
 func TestRevokingDoesNotWaitForASearch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := start(t, t.TempDir(), true)
-		bad, good := w.issue(web, "n1"), w.issue(db, "n1")
+		bad := w.issue(web, "n1")
+		good := w.issue(db, "n1")
 		w.refresh()
 		w.manager.mu.Lock() // as a search does
 		r := w.revoke(authority.Predicate{SPIFFEID: web})
-		s, set := w.manager.State(), w.manager.Set()
+		s := w.manager.State()
+		set := w.manager.Set()
 		if !errors.Is(r.Delayed, errSearching) || !set.Identity(web) || len(s.Revocations) != 1 || len(s.MissingLogs) != 1 {
 			t.Errorf("result %+v, state %+v", r, s)
 		}
@@ -357,7 +369,8 @@ func TestSearchForAddedRevocationsAgreesWithAFullOne(t *testing.T) {
 	w := start(t, t.TempDir(), true)
 	var all []*x509.Certificate
 	for range 30 {
-		id, node := fmt.Sprint(web, random.IntN(8)), fmt.Sprint("n", random.IntN(4))
+		id := fmt.Sprint(web, random.IntN(8))
+		node := fmt.Sprint("n", random.IntN(4))
 		all = append(all, w.issue(id, node), w.issue(db, node))
 		switch random.IntN(6) {
 		case 0:

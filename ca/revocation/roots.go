@@ -116,6 +116,7 @@ func (m *Manager) collect(r rootCRL, id string, now time.Time) rootCRL {
 		m.config.Logger.Warn("cannot sign a root's CRL, which nginx and libpq need; retrying",
 			"root", id, "reason", r.attempt.err.Error())
 	}
-	r.failed, r.attempt = now, nil
+	r.failed = now
+	r.attempt = nil
 	return r
 }

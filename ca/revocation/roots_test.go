@@ -41,7 +41,8 @@ func TestRootCRL(t *testing.T) {
 	if len(first.RootCRLs) != 1 || len(first.CRLs) != 1 {
 		t.Fatalf("%d CRLs of roots and %d of issuers", len(first.RootCRLs), len(first.CRLs))
 	}
-	crl, issuers := must(x509.ParseRevocationList(first.RootCRLs[0])), must(x509.ParseRevocationList(first.CRLs[0]))
+	crl := must(x509.ParseRevocationList(first.RootCRLs[0]))
+	issuers := must(x509.ParseRevocationList(first.CRLs[0]))
 	if err := crl.CheckSignatureFrom(must(root.X509())); err != nil || crl.Number.Cmp(issuers.Number) != 0 ||
 		crl.NextUpdate.Unix() != w.manager.at.Until.Unix() { // the issuer's own end may cut its CRL shorter
 		t.Errorf("CRL %s until %s: %v", crl.Number, crl.NextUpdate, err)

@@ -64,8 +64,10 @@ func TestD13FleetWideRevocationThroughAnUpgrade(t *testing.T) {
 		n = 200_000
 	}
 	f := newFleet(t)
-	f.formats, f.gather = map[string]int{"a": board.PackedFormat, "b": 5}, 0
-	a, b := f.open("a"), f.open("b")
+	f.formats = map[string]int{"a": board.PackedFormat, "b": 5}
+	f.gather = 0
+	a := f.open("a")
+	b := f.open("b")
 	a.seed(n)
 	last := a.issue(db, "n1")
 	refresh := func(replicas ...*replica) {
@@ -94,13 +96,17 @@ func TestD13FleetWideRevocationThroughAnUpgrade(t *testing.T) {
 	b.end()
 	f.formats["b"] = board.PackedFormat
 	b = f.open("b")
-	b.board.Own(func(n *board.Note) { n.LogID, n.Resolved = b.keeper.LogID(), b.keeper.Document().Version })
+	b.board.Own(func(n *board.Note) {
+		n.LogID = b.keeper.LogID()
+		n.Resolved = b.keeper.Document().Version
+	})
 	must(0, b.board.Write(t.Context()))
 	refresh(a, b)
 	if raw := must(f.shop.Notes(t.Context()))["a"]; len(raw) > 64<<10 {
 		t.Errorf("the status record has %d bytes", len(raw))
 	}
-	ours, theirs := a.agentCRLs(), b.agentCRLs()
+	ours := a.agentCRLs()
+	theirs := b.agentCRLs()
 	if s := b.manager.State(); len(s.MissingLogs) > 0 || s.Entries != n+1 || s.Limit != MaxFullEntries {
 		t.Errorf("%d of %d entries; missing: %q", s.Entries, s.Limit, s.MissingLogs)
 	}

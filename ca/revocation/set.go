@@ -46,7 +46,9 @@ func NewSet(identities, serials []string, complete bool) *Set {
 
 // use sets the predicates of a new set. Their certificates are not known yet.
 func (s *Set) use(p *Predicates) {
-	s.predicates, s.identities, s.complete = p, map[string]bool{}, !p.NeedLog()
+	s.predicates = p
+	s.identities = map[string]bool{}
+	s.complete = !p.NeedLog()
 	for _, r := range p.All {
 		if r.SPIFFEID != "" && r.Restored == nil {
 			s.identities[document.IdentityPath(r.SPIFFEID)] = true
@@ -89,7 +91,8 @@ func (s *Set) Certificate(c *x509.Certificate) (is, sure bool) {
 	}
 	e := audit.Record{Serial: hex.EncodeToString(serial), SPIFFEID: c.URIs[0].String(), Time: c.NotBefore}
 	if at, err := ca.AttestationOf(c); err == nil && at != nil {
-		e.Requester.Cluster, e.Requester.Node = at.Cluster, at.Node
+		e.Requester.Cluster = at.Cluster
+		e.Requester.Node = at.Node
 	}
 	if s.predicates.Match(&e) >= 0 {
 		return behind, sure

@@ -35,9 +35,11 @@ func (s *tightShop) Replace(ctx context.Context, old, next uint64, data []byte) 
 
 // The document keeps the last CRL of a plugged-in issuer, whose size a workload can choose.
 func TestAFloodDoesNotFillTheDocument(t *testing.T) {
-	dir, f := t.TempDir(), newFleet(t)
+	dir := t.TempDir()
+	f := newFleet(t)
 	plug(t, dir, x509.KeyUsageCertSign|x509.KeyUsageCRLSign)
-	f.formats, f.gather = map[string]int{"a": board.PackedFormat}, 0
+	f.formats = map[string]int{"a": board.PackedFormat}
+	f.gather = 0
 	f.config = func(_ string, c *authority.Config) {
 		c.Store = &tightShop{shop: f.shop}
 		c.Plugged = &authority.Plugged{Dir: filepath.Join(dir, "cacerts"), Layout: files.CACerts}
@@ -45,7 +47,8 @@ func TestAFloodDoesNotFillTheDocument(t *testing.T) {
 	a := f.open("a")
 	a.manager.maxSmall = 20
 	f.converge()
-	flood, others := a.seedFor(flooder, 1000, day), a.seedFor(web, 2, time.Hour)
+	flood := a.seedFor(flooder, 1000, day)
+	others := a.seedFor(web, 2, time.Hour)
 	for _, id := range []string{flooder, web} {
 		if r := a.mustRevoke(authority.Predicate{SPIFFEID: id}); r.Delayed != nil {
 			t.Fatalf("%s: %v", id, r.Delayed)

@@ -16,7 +16,8 @@ import (
 // withoutSigner describes the valid certificates whose issuer is none of the signers, as after a restore from before
 // that issuer. No CRL lists them.
 func withoutSigner(all []Certificate, signers []authority.CRLSigner, issuers issuerSet, now time.Time) (out []string) {
-	known, byIssuer := map[string]bool{"": true}, map[string]gap{}
+	known := map[string]bool{"": true}
+	byIssuer := map[string]gap{}
 	for i := range signers {
 		known[signers[i].ID] = true
 	}

@@ -45,9 +45,12 @@ func TestCertificateOfALostIssuerIsOnNoCRL(t *testing.T) {
 	if got := w.manager.orphans(signers, cert.NotAfter.Add(time.Second)); len(got) > 0 {
 		t.Errorf("after the certificate's expiry: %q", got)
 	}
-	earlier, later := time.Now().Add(-time.Hour), time.Now().Add(time.Second)
+	earlier := time.Now().Add(-time.Hour)
+	later := time.Now().Add(time.Second)
 	retiring := func(r document.Rotation) issuerSet {
-		r.Kind, r.Phase, r.Since = document.KindRoot, document.PhaseRetire, later
+		r.Kind = document.KindRoot
+		r.Phase = document.PhaseRetire
+		r.Since = later
 		return issuersOf(&document.DomainState{Rotation: &r}, nil)
 	}
 	restore := document.Import{Exported: earlier, Time: later}

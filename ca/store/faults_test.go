@@ -31,7 +31,8 @@ func writeForever(path string) error {
 	}
 	_, v, err := s.Load(ctx)
 	if errors.Is(err, ErrMissing) {
-		v, err = 1, s.Create(ctx, 1, documentOf(1))
+		v = 1
+		err = s.Create(ctx, 1, documentOf(1))
 	}
 	for ; err == nil; v++ {
 		fmt.Println("have", v)
@@ -64,7 +65,8 @@ func TestKillWhileReplacing(t *testing.T) {
 			t.Fatal(err)
 		}
 		lines := bufio.NewScanner(out)
-		told, begun := last, false
+		told := last
+		begun := false
 		for lines.Scan() {
 			if _, err := fmt.Sscanf(lines.Text(), "have %d", &told); err != nil {
 				t.Fatalf("the process says %q", lines.Text())
@@ -110,7 +112,8 @@ func TestStoreOnAFullDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	remove := durabletest.Fill(t, dir)
-	version, failures := uint64(1), 0
+	version := uint64(1)
+	failures := 0
 	for range 40 {
 		switch err := s.Replace(t.Context(), version, version+1, documentOf(version+1)); {
 		case err == nil:

@@ -146,8 +146,11 @@ func (s *SQLite) watch(ctx context.Context, changed func(document, notes bool)) 
 	var version, noted uint64
 	for first := true; ; first = false {
 		s.mu.Lock()
-		next, document, notes := s.changed.Next(), first || version != s.version, first || noted != s.noted
-		version, noted = s.version, s.noted
+		next := s.changed.Next()
+		document := first || version != s.version
+		notes := first || noted != s.noted
+		version = s.version
+		noted = s.noted
 		s.mu.Unlock()
 		changed(document, notes)
 		select {
@@ -248,7 +251,8 @@ func CheckName(s string) error {
 		return fmt.Errorf("length of %d bytes is out of range (1 to %d)", len(s), MaxName)
 	}
 	for i, c := range []byte(s) {
-		letter, digit := 'a' <= c && c <= 'z', '0' <= c && c <= '9'
+		letter := 'a' <= c && c <= 'z'
+		digit := '0' <= c && c <= '9'
 		inner := i > 0 && i < len(s)-1
 		separator := inner && (c == '-' || c == '.')
 		if !letter && !digit && !separator {

@@ -89,9 +89,11 @@ func (e *encoder) time(t time.Time) {
 		e.err = fmt.Errorf("cannot encode the time %v: the year must be 1950 to 9999", t)
 		return
 	}
-	tag, pairs := cbasn1.GeneralizedTime, []int{year / 100, year % 100, int(month), day, hour, minute, second}
+	tag := cbasn1.GeneralizedTime
+	pairs := []int{year / 100, year % 100, int(month), day, hour, minute, second}
 	if year < 2050 {
-		tag, pairs = cbasn1.UTCTime, pairs[1:]
+		tag = cbasn1.UTCTime
+		pairs = pairs[1:]
 	}
 	e.element(tag, func() {
 		for _, n := range pairs {

@@ -71,16 +71,20 @@ func AlgorithmOf(pub crypto.PublicKey) (Algorithm, error) {
 	case *ecdsa.PublicKey:
 		switch k.Curve {
 		case elliptic.P256():
-			id.Algorithm, hash = asn1.ObjectIdentifier{1, 2, 840, 10045, 4, 3, 2}, crypto.SHA256
+			id.Algorithm = asn1.ObjectIdentifier{1, 2, 840, 10045, 4, 3, 2}
+			hash = crypto.SHA256
 		case elliptic.P384():
-			id.Algorithm, hash = asn1.ObjectIdentifier{1, 2, 840, 10045, 4, 3, 3}, crypto.SHA384
+			id.Algorithm = asn1.ObjectIdentifier{1, 2, 840, 10045, 4, 3, 3}
+			hash = crypto.SHA384
 		case elliptic.P521():
-			id.Algorithm, hash = asn1.ObjectIdentifier{1, 2, 840, 10045, 4, 3, 4}, crypto.SHA512
+			id.Algorithm = asn1.ObjectIdentifier{1, 2, 840, 10045, 4, 3, 4}
+			hash = crypto.SHA512
 		}
 	case ed25519.PublicKey:
 		id.Algorithm = asn1.ObjectIdentifier{1, 3, 101, 112}
 	case *rsa.PublicKey:
-		id.Algorithm, hash = asn1.ObjectIdentifier{1, 2, 840, 113549, 1, 1, 11}, crypto.SHA256
+		id.Algorithm = asn1.ObjectIdentifier{1, 2, 840, 113549, 1, 1, 11}
+		hash = crypto.SHA256
 		id.Parameters = asn1.NullRawValue
 	case *mldsa.PublicKey: // RFC 9881: no parameters, and the message itself is signed, not a hash of it
 		switch k.Parameters() {

@@ -22,13 +22,15 @@ func walkConfig(config reflect.Type, prefix string, visit func(path string, typ 
 		if f.Anonymous || !f.IsExported() {
 			continue
 		}
-		path, typ := prefix+jsonName(f), f.Type
+		path := prefix + jsonName(f)
+		typ := f.Type
 		visit(path, typ)
 		if typ.Kind() == reflect.Pointer {
 			typ = typ.Elem()
 		}
 		if typ.Kind() == reflect.Slice {
-			path, typ = path+"[]", typ.Elem()
+			path = path + "[]"
+			typ = typ.Elem()
 		}
 		if typ.Kind() == reflect.Pointer {
 			typ = typ.Elem()

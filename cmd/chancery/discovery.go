@@ -96,15 +96,18 @@ func findServer(cmd *cobra.Command, args []string) error {
 	if !needsServer(cmd, args) {
 		return nil
 	}
-	name, flags := commandName(cmd), cmd.Flags()
-	announce, address := !slices.Contains(unannounced, name), strings.TrimSpace(os.Getenv(cli.AdminEnv))
+	name := commandName(cmd)
+	flags := cmd.Flags()
+	announce := !slices.Contains(unannounced, name)
+	address := strings.TrimSpace(os.Getenv(cli.AdminEnv))
 	if address != "" && flags.Lookup("admin") != nil {
 		if announce {
 			fmt.Fprintf(cmd.ErrOrStderr(), "Using the server %s (from %s).\n", adminclient.Describe(address), cli.AdminEnv)
 		}
 		return flags.Lookup("admin").Value.Set(address)
 	}
-	config, socket := os.Getenv(cli.ConfigEnv), ""
+	config := os.Getenv(cli.ConfigEnv)
+	socket := ""
 	found := fmt.Sprintf("the server configured in %s (from %s)", config, cli.ConfigEnv)
 	switch {
 	case config != "":
@@ -145,7 +148,8 @@ func findServer(cmd *cobra.Command, args []string) error {
 // packageConfig returns the package's config for a command, or "" if there is none. The package installs both configs
 // on every host, so that of the server does not count where only the agent has been set up.
 func packageConfig(command string) string {
-	serverFile, agentFile := filepath.Join(packageDir, "server.yaml"), filepath.Join(packageDir, "agent.yaml")
+	serverFile := filepath.Join(packageDir, "server.yaml")
+	agentFile := filepath.Join(packageDir, "agent.yaml")
 	switch onlyAgent := !hasServerState(serverFile) && agentIsSetUp(agentFile); {
 	case onlyAgent && command == "doctor":
 		return agentFile

@@ -76,7 +76,8 @@ var configKinds = map[reflect.Kind]string{
 func configKeys(t *testing.T, config reflect.Type, prefix string) (keys []configKey) {
 	comments := fieldComments(t, config)
 	for f := range config.Fields() {
-		name, typ := jsonName(f), f.Type
+		name := jsonName(f)
+		typ := f.Type
 		if f.Anonymous {
 			keys = append(keys, configKeys(t, typ, prefix)...)
 			continue

@@ -35,7 +35,8 @@ func metricsReference(t *testing.T, root string) string {
 		t.Fatal(err)
 	}
 	const header = "\n\n| Name | Type | Labels | Description |\n| --- | --- | --- | --- |\n"
-	server, agent := "\n## Server"+header, "\n## Agent"+header
+	server := "\n## Server" + header
+	agent := "\n## Agent" + header
 	for _, name := range slices.Sorted(maps.Keys(rows)) {
 		if strings.HasPrefix(name, "chancery_agent_") {
 			agent += rows[name]
@@ -63,7 +64,8 @@ func scanMetrics(path string, rows map[string]string) error {
 	if err != nil {
 		return err
 	}
-	s, scope := metricScan{rows: rows, resolved: map[token.Pos]bool{}}, metricScope{}
+	s := metricScan{rows: rows, resolved: map[token.Pos]bool{}}
+	scope := metricScope{}
 	for n := range ast.Preorder(file) {
 		switch n := n.(type) {
 		case *ast.FuncDecl:
@@ -117,13 +119,16 @@ func (s *metricScan) definition(call *ast.CallExpr, scope metricScope) {
 		if _, field := call.Args[0].(*ast.SelectorExpr); field { // process.Expiries, which is read where it is used
 			return
 		}
-		name, kind := scope.text(call.Args[0]), "gauge"
+		name := scope.text(call.Args[0])
+		kind := "gauge"
 		if strings.HasSuffix(name, "_total") { // a Desc has no type
 			kind = "counter"
 		}
 		s.add(call, kind, name, scope.text(call.Args[1]), scope.labels(call.Args[2], call.Args[3]))
 	} else if opts, ok := call.Args[0].(*ast.CompositeLit); ok && opts.Type != nil {
-		if m, f := metricOpts.FindStringSubmatch(types.ExprString(opts.Type)), literalFields(opts); m != nil {
+		m := metricOpts.FindStringSubmatch(types.ExprString(opts.Type))
+		f := literalFields(opts)
+		if m != nil {
 			labels := scope.labels(append([]ast.Expr{f["ConstLabels"]}, call.Args[1:]...)...)
 			s.add(call, strings.ToLower(m[1]), scope.text(f["Name"]), scope.text(f["Help"]), labels)
 		}
@@ -145,7 +150,8 @@ func (scope metricScope) bind(helper *ast.FuncLit, args []ast.Expr) metricScope 
 	for _, param := range helper.Type.Params.List {
 		for _, name := range param.Names {
 			if len(args) > 0 {
-				inner[name.Name], args = scope.resolve(args[0]), args[1:]
+				inner[name.Name] = scope.resolve(args[0])
+				args = args[1:]
 			}
 		}
 	}
@@ -166,7 +172,9 @@ func (scope metricScope) text(e ast.Expr) string {
 		s, _ := strconv.Unquote(e.Value)
 		return s
 	case *ast.BinaryExpr:
-		if x, y := scope.text(e.X), scope.text(e.Y); x != "" && y != "" {
+		x := scope.text(e.X)
+		y := scope.text(e.Y)
+		if x != "" && y != "" {
 			return x + y
 		}
 	}

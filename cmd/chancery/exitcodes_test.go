@@ -37,7 +37,8 @@ func documentedExitCodes(t *testing.T) exitCodes {
 	}
 	_, section, _ := strings.Cut(string(page), "\n## Exit codes\n")
 	section, _, _ = strings.Cut(section, "\n## ")
-	codes, command := exitCodes{}, regexp.MustCompile("`([a-z -]+?)(?: -w)?`")
+	codes := exitCodes{}
+	command := regexp.MustCompile("`([a-z -]+?)(?: -w)?`")
 	for _, row := range regexp.MustCompile(`(?m)^\| (\d+) \| ([^|]*) \|`).FindAllStringSubmatch(section, -1) {
 		for _, name := range command.FindAllStringSubmatch(row[2], -1) {
 			codes.add(name[1], row[1])
@@ -52,7 +53,8 @@ func exitCodesInSource(t *testing.T) exitCodes {
 	t.Helper()
 	files, _ := filepath.Glob("*/*.go")
 	nested, _ := filepath.Glob("*/*/*.go")
-	expressions, constants := exitCodes{}, map[string]string{}
+	expressions := exitCodes{}
+	constants := map[string]string{}
 	for _, file := range slices.Concat(files, nested) {
 		source, err := os.ReadFile(file)
 		if err != nil {
@@ -62,7 +64,8 @@ func exitCodesInSource(t *testing.T) exitCodes {
 		if err != nil {
 			t.Fatal(err)
 		}
-		dir, exits := filepath.Dir(file), strings.Contains(string(source), "cli.ExitError{")
+		dir := filepath.Dir(file)
+		exits := strings.Contains(string(source), "cli.ExitError{")
 		ast.Inspect(f, func(n ast.Node) bool {
 			switch n := n.(type) {
 			case *ast.ValueSpec:
@@ -97,7 +100,8 @@ func exitCodesInSource(t *testing.T) exitCodes {
 }
 
 func TestExitCodesAreDocumented(t *testing.T) {
-	documented, inHelp := documentedExitCodes(t), exitCodes{}
+	documented := documentedExitCodes(t)
+	inHelp := exitCodes{}
 	number := regexp.MustCompile(`\b(\d|77)\b`)
 	for name, cmd := range leafCommands() {
 		_, text, _ := strings.Cut(strings.ToLower(strings.ReplaceAll(cmd.Long, "\n", " ")), "exit code")

@@ -149,14 +149,16 @@ func TestLinksHaveTheTagOfTheRelease(t *testing.T) {
 	const chart = "../../deploy/helm/chancery/"
 	metadata := pkitest.Must(os.ReadFile(chart + "Chart.yaml"))
 	version := regexp.MustCompile(`(?m)^version: .*?(\S+)$`).FindSubmatch(metadata)
-	alerts, want := string(pkitest.Must(os.ReadFile(chart+"files/alerts.yaml"))), cli.ProjectURL(string(version[1]))
+	alerts := string(pkitest.Must(os.ReadFile(chart + "files/alerts.yaml")))
+	want := cli.ProjectURL(string(version[1]))
 	if n := strings.Count(alerts, "runbook_url: "+want); n == 0 || n != strings.Count(alerts, "runbook_url:") {
 		t.Errorf("each runbook_url in the chart's files/alerts.yaml must start with %s", want)
 	}
 }
 
 func TestFormatHelpKeepsEveryWord(t *testing.T) {
-	words, word := strings.Repeat("word ", 22), strings.Repeat("x", helpWidth+1)
+	words := strings.Repeat("word ", 22)
+	word := strings.Repeat("x", helpWidth+1)
 	for text, want := range map[string]string{
 		words + "docs/a.md says\nmore.": words[:len(words)-1] + "\n" + projectURL() + "docs/a.md says more.",
 		words + "docs/a.md.\nExit code": words[:len(words)-1] + "\n" + projectURL() + "docs/a.md.\nExit code",

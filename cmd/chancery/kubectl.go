@@ -42,7 +42,8 @@ func asPlugin(root *cobra.Command, stderr io.Writer) io.Writer {
 		return findCluster(cmd, args)
 	}
 	walk(root, func(cmd *cobra.Command) {
-		cmd.Long, cmd.Example = suggest(cmd.Long), suggest(cmd.Example)
+		cmd.Long = suggest(cmd.Long)
+		cmd.Example = suggest(cmd.Example)
 	})
 	return pluginWriter{stderr, suggest}
 }

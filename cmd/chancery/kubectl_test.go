@@ -27,7 +27,8 @@ func TestPluginSuggestions(t *testing.T) {
 }
 
 func TestPluginLeavesTheClusterToPreflight(t *testing.T) {
-	root, file := newRoot(), filepath.Join(t.TempDir(), "missing")
+	root := newRoot()
+	file := filepath.Join(t.TempDir(), "missing")
 	asPlugin(root, io.Discard)
 	root.SetArgs([]string{"--context", "a", "preflight", "--kubeconfig", file})
 	if err := root.ExecuteContext(t.Context()); err == nil || !strings.Contains(err.Error(), file) {

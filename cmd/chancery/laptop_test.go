@@ -34,7 +34,9 @@ func (l laptop) run(line string) outcome {
 	l.t.Helper()
 	var stdout, stderr bytes.Buffer
 	cmd := exec.Command("sh", "-c", "chancery "+line)
-	cmd.Dir, cmd.Stdout, cmd.Stderr = l.dir, &stdout, &stderr
+	cmd.Dir = l.dir
+	cmd.Stdout = &stdout
+	cmd.Stderr = &stderr
 	cmd.Env = append(slices.Clip(l.env), "PATH="+os.Getenv("PATH"), "HOME="+l.dir, "TMPDIR="+l.path("tmp"))
 	if err := cmd.Run(); err != nil && !errors.As(err, new(*exec.ExitError)) {
 		l.t.Fatal(err)

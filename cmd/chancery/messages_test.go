@@ -77,7 +77,8 @@ func goMessages(fset *token.FileSet, files []*ast.File) (all []message) {
 				if n.Op != token.ADD {
 					return true
 				}
-				parts[n.X], parts[n.Y] = true, true
+				parts[n.X] = true
+				parts[n.Y] = true
 			case *ast.BasicLit:
 			default:
 				return true
@@ -110,12 +111,14 @@ func isHelp(stack []ast.Node) bool {
 var readMessages = sync.OnceValues(func() (all []message, err error) {
 	const top = "../.."
 	notShown := []string{"bin", "dist", "docs", "deploy/samples", "deploy/image", "internal/simulation"}
-	fset, packages := token.NewFileSet(), map[string][]*ast.File{}
+	fset := token.NewFileSet()
+	packages := map[string][]*ast.File{}
 	err = filepath.WalkDir(top, func(path string, entry fs.DirEntry, err error) error {
 		if err != nil || path == top {
 			return err
 		}
-		rel, name := strings.TrimPrefix(path, top+"/"), entry.Name()
+		rel := strings.TrimPrefix(path, top+"/")
+		name := entry.Name()
 		switch {
 		case entry.IsDir() && (name[0] == '.' || strings.HasSuffix(name, "test") || name == "testdata" ||
 			slices.Contains(notShown, rel)):

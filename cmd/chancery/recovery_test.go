@@ -187,7 +187,9 @@ func (b *syncBuffer) String() string {
 func (s *site) start(args ...string) *program {
 	s.t.Helper()
 	p := &program{t: s.t, cmd: exec.Command("chancery", args...), out: new(syncBuffer), done: make(chan struct{})}
-	p.cmd.Dir, p.cmd.Stdout, p.cmd.Stderr = s.dir, p.out, p.out
+	p.cmd.Dir = s.dir
+	p.cmd.Stdout = p.out
+	p.cmd.Stderr = p.out
 	p.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := p.cmd.Start(); err != nil {
 		s.t.Fatal(err)
@@ -753,7 +755,8 @@ func resealTest(t *testing.T, blocks []string) {
 	_, _, state := database(t)
 	s := initialized(t, state("ca-1"))
 	other := s.second(state("ca-2"))
-	first, second := s.serve(), other.serve()
+	first := s.serve()
+	second := other.serve()
 	s.trusts()
 	old := s.sh("cat secret/state.key")
 	tooEarly := func(step int, want string) {

@@ -101,7 +101,8 @@ func (s suggestion) check(cmd *cobra.Command, words []string) error {
 		if i < 0 {
 			break
 		}
-		cmd, words = cmd.Commands()[i], words[1:]
+		cmd = cmd.Commands()[i]
+		words = words[1:]
 	}
 	if cmd.HasSubCommands() && len(words) > 0 && words[0] == hole && cmd.ValidateArgs(words[:1]) != nil {
 		return nil // a computed subcommand
@@ -125,7 +126,8 @@ func (s suggestion) check(cmd *cobra.Command, words []string) error {
 func parseSuggested(cmd *cobra.Command, words []string) (given map[string]bool, args []string, err error) {
 	given = map[string]bool{}
 	if i := slices.Index(words, "--"+hole); i >= 0 {
-		given[hole], words = true, slices.Delete(slices.Clone(words), i, i+1)
+		given[hole] = true
+		words = slices.Delete(slices.Clone(words), i, i+1)
 	}
 	words = slices.Clone(words)
 	for i, word := range words {
@@ -318,7 +320,8 @@ func TestEveryPageThatAMessageNamesExists(t *testing.T) {
 
 // TestEveryConfigKeyThatAMessageNamesExists checks the dotted names that start with a group of a config file.
 func TestEveryConfigKeyThatAMessageNamesExists(t *testing.T) {
-	known, groups := map[string]bool{}, map[string]bool{}
+	known := map[string]bool{}
+	groups := map[string]bool{}
 	for _, config := range configTypes {
 		walkConfig(config, "", func(path string, _ reflect.Type) {
 			path = strings.ReplaceAll(path, "[]", "")

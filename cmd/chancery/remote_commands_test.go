@@ -280,7 +280,9 @@ func checkRemoteDoctor(s *site, local, viewer laptop) {
 		s.t.Errorf("doctor differs:\nlocal %s\nviewer %s", here.stdout, there.stdout)
 	}
 	keys := regexp.MustCompile(`"\w+":`)
-	if a, b := keys.FindAllString(here.stdout, -1), keys.FindAllString(there.stdout, -1); !slices.Equal(a, b) {
+	a := keys.FindAllString(here.stdout, -1)
+	b := keys.FindAllString(there.stdout, -1)
+	if !slices.Equal(a, b) {
 		s.t.Errorf("the keys of doctor differ:\nlocal %s\nviewer %s", a, b)
 	}
 	viewer.expect("doctor", 3, `^critical +file\.exposed +sealing key(?s:.*)^checked: server, state, `)

@@ -18,7 +18,8 @@ func TestCommandsAskThreeReplicas(t *testing.T) {
 		s.write("policy.yaml", readsPolicy)
 		s.sh("sed -i '/^profile:/d' server.yaml")
 		servers = append(servers, s.withRoles("jwt: {}\npolicy: {files: [policy.yaml], defaultNamespace: foo}\n").serve())
-		agents, serials = append(agents, s.agent()), append(serials, s.serial())
+		agents = append(agents, s.agent())
+		serials = append(serials, s.serial())
 	}
 	local, admin, viewer := first.laptops(sites[1].adminAddress(), sites[2].adminAddress())
 	const all = `^Agents: 3 connected to 3 replicas \(ca-1, ca-2, ca-3\), `

@@ -41,7 +41,8 @@ func TestScopedAdmin(t *testing.T) {
 			t.Skip("it starts an API server; set CHANCERY_FULL=1")
 		}
 		t.Parallel()
-		api, s := apiserver.Start(t, ""), initialized(t, "")
+		api := apiserver.Start(t, "")
+		s := initialized(t, "")
 		tools := filepath.Join(process.Tool(t, "kubernetes"), "bin")
 		scopes := scopes + "  kubernetesGroups: [shoppers]\n"
 		s.write("values.json", `{"image": "chancery", "server": {"config": {"scopes": `+

@@ -30,9 +30,14 @@ func TestVersionFromBuildInfo(t *testing.T) {
 }
 
 func TestVersionCommand(t *testing.T) {
-	oldVersion, oldCommit := version, commit
-	t.Cleanup(func() { version, commit = oldVersion, oldCommit })
-	version, commit = "v1.2.3", "0123abc"
+	oldVersion := version
+	oldCommit := commit
+	t.Cleanup(func() {
+		version = oldVersion
+		commit = oldCommit
+	})
+	version = "v1.2.3"
+	commit = "0123abc"
 	text := stdoutOf(t, "version")
 	if !strings.HasPrefix(text, "chancery version v1.2.3, revision 0123abc") || text != stdoutOf(t, "--version") {
 		t.Errorf("version prints %q, --version %q", text, stdoutOf(t, "--version"))

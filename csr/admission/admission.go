@@ -179,7 +179,9 @@ func (a *Admission) wait(ctx context.Context, item *Item[chan bool]) error {
 	dueWithoutSVID := a.maxWaitFor(ctx)
 	timer := time.NewTimer(dueWithoutSVID)
 	defer timer.Stop()
-	told, mine, late := false, false, false
+	told := false
+	mine := false
+	late := false
 	select {
 	case mine = <-item.Value:
 		told = true

@@ -111,7 +111,9 @@ func TestD19InFlightIsBounded(t *testing.T) {
 		begun := time.Now()
 		for time.Sleep(time.Millisecond); now.Load() > 0; time.Sleep(time.Second) {
 		}
-		if n, took := most.Load(), time.Since(begun); n != 3 || took > 18*time.Second {
+		n := most.Load()
+		took := time.Since(begun)
+		if n != 3 || took > 18*time.Second {
 			t.Errorf("at most %d at a time, done after %s; want 3 and 17 s", n, took)
 		}
 		wantIdle(t, a)
@@ -407,8 +409,10 @@ func randomCallers(t *testing.T, seed uint64) {
 	var now, admitted atomic.Int32
 	var wg sync.WaitGroup
 	for range 300 {
-		node, identity := fmt.Sprint(rnd.IntN(4)), fmt.Sprint(rnd.IntN(3))
-		arrives, dueWithoutSVID := time.Duration(rnd.IntN(100))*time.Millisecond, time.Duration(rnd.IntN(40))*time.Millisecond
+		node := fmt.Sprint(rnd.IntN(4))
+		identity := fmt.Sprint(rnd.IntN(3))
+		arrives := time.Duration(rnd.IntN(100)) * time.Millisecond
+		dueWithoutSVID := time.Duration(rnd.IntN(40)) * time.Millisecond
 		works := time.Duration(rnd.IntN(4)) * time.Millisecond
 		wg.Go(func() {
 			time.Sleep(arrives)
@@ -468,7 +472,9 @@ func TestD19WhatEndsFirstComesFirst(t *testing.T) {
 		time.Sleep(30 * time.Second)                        // who has waited has not more time than before
 		r.addEnding("node-8", "x", "later", 29*time.Second) // 59 s after the first
 		r.addEnding("node-9", "x", "new3", 0)               // due 45 s after the first
-		if got, want := strings.Join(r.drain(9), " "), "now soon new ended new2 new3 later minute hour"; got != want {
+		got := strings.Join(r.drain(9), " ")
+		want := "now soon new ended new2 new3 later minute hour"
+		if got != want {
 			t.Errorf("admitted in the order %s, want %s", got, want)
 		}
 		wantIdle(t, a)
@@ -491,7 +497,8 @@ func TestD19NobodyWithoutACertificateStarvesOthers(t *testing.T) {
 				a := New(Config{MaxInFlight: 1, MaxWait: time.Hour})
 				a.acquire(t.Context(), "holder", "holder")
 				var ended atomic.Bool
-				count, before := 0, 0
+				count := 0
+				before := 0
 				for i := range 20 {
 					for range 2 { // so that there is always one that waits
 						go func() {
@@ -544,7 +551,9 @@ func TestD19RefusalsSpreadThoseWhoComeAgain(t *testing.T) {
 		}
 		within := func(what string, all []time.Duration, least, most time.Duration) {
 			t.Helper()
-			if a, b := slices.Min(all), slices.Max(all); a < least || b > most || b-a < (most-least)/2 {
+			a := slices.Min(all)
+			b := slices.Max(all)
+			if a < least || b > most || b-a < (most-least)/2 {
 				t.Errorf("%s: they come after %s to %s; want %s to %s", what, a, b, least, most)
 			}
 		}

@@ -90,7 +90,8 @@ func (c *conn) Read(p []byte) (int, error) {
 		c.limitedCredentials.config.Refused()
 		return 0, errBusy
 	}
-	c.begun, c.holds = true, true
+	c.begun = true
+	c.holds = true
 	return n, nil
 }
 

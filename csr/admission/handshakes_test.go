@@ -84,7 +84,9 @@ func TestD19HandshakesAtOnceAreBounded(t *testing.T) {
 		}
 		w.wait.Wait()
 		// 20 rounds of three. The last handshakes may leave slots unused between their two steps.
-		if n, took := w.most.Load(), time.Since(begun); n != 3 || took < 200*time.Millisecond || took > 220*time.Millisecond || len(w.did) != 60 {
+		n := w.most.Load()
+		took := time.Since(begun)
+		if n != 3 || took < 200*time.Millisecond || took > 220*time.Millisecond || len(w.did) != 60 {
 			t.Errorf("%d at a time, %d steps, in %s; want 3, 60, 200ms to 220ms", n, len(w.did), took)
 		}
 	})

@@ -29,14 +29,18 @@ type pace struct {
 }
 
 // begin starts a window when the queue stops being empty. The earlier rate is only the initial estimate.
-func (p *pace) begin(now time.Time) { p.since, p.count = now, 0 }
+func (p *pace) begin(now time.Time) {
+	p.since = now
+	p.count = 0
+}
 
 // served records that a queued request got a slot.
 func (p *pace) served(now time.Time) {
 	p.count++
 	if now.Sub(p.since) >= window {
 		p.last, _ = p.perSecond(now)
-		p.since, p.count = now, 0
+		p.since = now
+		p.count = 0
 	}
 }
 

@@ -94,7 +94,8 @@ func (q *Queue[T]) Remove(item *Item[T]) {
 	last := len(q.all) - 1
 	q.all[item.reposition] = q.all[last]
 	q.all[item.reposition].reposition = item.reposition
-	q.all[last], q.all = nil, q.all[:last]
+	q.all[last] = nil
+	q.all = q.all[:last]
 	if len(i.items) > 0 {
 		n.identities.reposition(i)
 	} else {
@@ -106,7 +107,8 @@ func (q *Queue[T]) Remove(item *Item[T]) {
 		q.nodes.drop(n)
 	}
 	if len(q.nodes.order) == 0 { // empty: reset the rounds and release the maps, which never shrink
-		q.nodes, q.all = level[T]{}, nil
+		q.nodes = level[T]{}
+		q.all = nil
 	}
 }
 
@@ -127,7 +129,9 @@ func (q *Queue[T]) GivesWay(node string, due time.Time) *Item[T] {
 		item := q.all[rand.N(len(q.all))]
 		n := q.nodes.byKey[item.node].count
 		if crowded(n, crowd) || !crowded(crowd, n) && item.due.After(due) {
-			last, crowd, due = item, n, item.due
+			last = item
+			crowd = n
+			due = item.due
 		}
 	}
 	return last
@@ -221,7 +225,8 @@ func (h entries[T]) Less(a, b int) bool {
 }
 func (h entries[T]) Swap(a, b int) {
 	h[a], h[b] = h[b], h[a]
-	h[a].index, h[b].index = a, b
+	h[a].index = a
+	h[b].index = b
 }
 func (h *entries[T]) Push(x any) {
 	e := x.(*entry[T])
@@ -231,7 +236,8 @@ func (h *entries[T]) Push(x any) {
 func (h *entries[T]) Pop() any {
 	last := len(*h) - 1
 	e := (*h)[last]
-	(*h)[last], *h = nil, (*h)[:last]
+	(*h)[last] = nil
+	*h = (*h)[:last]
 	return e
 }
 
@@ -249,7 +255,8 @@ func (h items[T]) Len() int           { return len(h) }
 func (h items[T]) Less(a, b int) bool { return h[a].before(h[b]) }
 func (h items[T]) Swap(a, b int) {
 	h[a], h[b] = h[b], h[a]
-	h[a].index, h[b].index = a, b
+	h[a].index = a
+	h[b].index = b
 }
 func (h *items[T]) Push(x any) {
 	i := x.(*Item[T])
@@ -259,6 +266,7 @@ func (h *items[T]) Push(x any) {
 func (h *items[T]) Pop() any {
 	last := len(*h) - 1
 	i := (*h)[last]
-	(*h)[last], *h = nil, (*h)[:last]
+	(*h)[last] = nil
+	*h = (*h)[:last]
 	return i
 }

@@ -53,7 +53,8 @@ func (m *model) next() (name string, item *Item[int]) {
 			})
 		}
 		if best := m.keys[name]; item == nil || k.round < best.round || k.round == best.round && first.before(item) {
-			name, item = n, first
+			name = n
+			item = first
 		}
 	}
 	return name, item
@@ -88,12 +89,14 @@ func (m *model) remove(item *Item[int]) {
 func TestQueueAgainstModel(t *testing.T) {
 	for seed := range uint64(300) {
 		rnd := rand.New(rand.NewPCG(seed, 2))
-		q, m := NewQueue[int](), newModel()
+		q := NewQueue[int]()
+		m := newModel()
 		var in []*Item[int]
 		for step := range 300 {
 			switch rnd.IntN(5) {
 			case 0, 1:
-				node, identity := fmt.Sprint(rnd.IntN(5)), fmt.Sprint(rnd.IntN(3))
+				node := fmt.Sprint(rnd.IntN(5))
+				identity := fmt.Sprint(rnd.IntN(3))
 				item := q.Push(node, identity, start.Add(time.Duration(rnd.IntN(20))*time.Second), step)
 				n := m.key(node)
 				if n.below == nil {

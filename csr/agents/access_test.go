@@ -76,7 +76,8 @@ func (a *scripted) SendMsg(m any) error {
 	for _, set := range u.GetPolicies() {
 		a.got["policies:"+set.GetKey()] = true
 	}
-	u.Policies, u.Version = nil, 0
+	u.Policies = nil
+	u.Version = 0
 	if len(u.GetNode().GetPods()) == 0 {
 		u.Node = nil
 	}
@@ -99,7 +100,8 @@ func (a *scripted) received() string {
 func TestRevokedAgentGetsOnlyTrustAndItsOwnPolicies(t *testing.T) {
 	for _, machine := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			source, mesh := attach.New(policy.Mesh{TrustDomains: []string{"td"}}, "files"), new(feed.Table[[]byte])
+			source := attach.New(policy.Mesh{TrustDomains: []string{"td"}}, "files")
+			mesh := new(feed.Table[[]byte])
 			var version atomic.Uint64
 			text := func() string { return strings.Repeat("a", int(version.Load())) }
 			h := New(Config{
@@ -130,7 +132,10 @@ func TestRevokedAgentGetsOnlyTrustAndItsOwnPolicies(t *testing.T) {
 			const kept = "crls jwt policies:own"
 			restored := "mesh naming node policies:pod"
 			if machine {
-				caller.Node, caller.Machine, request.Machine, request.Mesh = nil, a, true, false
+				caller.Node = nil
+				caller.Machine = a
+				request.Machine = true
+				request.Mesh = false
 				restored = "naming registrations"
 			}
 			ended := make(chan error, 1)

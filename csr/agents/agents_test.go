@@ -128,7 +128,8 @@ func crl(s string) *chanceryv1.SyncUpdate { return &chanceryv1.SyncUpdate{Crls: 
 // TestASlowAgentHoldsUpNobody: each gets the newest, and skips what came in between.
 func TestASlowAgentHoldsUpNobody(t *testing.T) {
 	h, dial := start(t)
-	slow, fast := dial("slow"), dial("fast")
+	slow := dial("slow")
+	fast := dial("fast")
 	until(t, "both are there", func() bool { n, _ := h.Counts(); return n == 2 })
 	const rounds = 50
 	large := strings.Repeat("x", 1<<20) // several fill what the connection takes without being read
@@ -209,7 +210,8 @@ func testSlowAgentsShareWhatTheyAreSent(t *testing.T) {
 func TestAcknowledgements(t *testing.T) {
 	h, dial := start(t)
 	publish(t, h, crl("1"))
-	a, b := dial("a"), dial("b")
+	a := dial("a")
+	b := dial("b")
 	u := recv(t, a)
 	recv(t, b)
 	send(t, a, &chanceryv1.SyncRequest{Acknowledged: u.GetVersion() + 1}) // never sent

@@ -41,7 +41,9 @@ func (h *Hub) NearLimits() (all []*chanceryv1.Capacity) {
 			}
 			f.Agents++
 			if share(c) > share(f) {
-				f.Used, f.Limit, f.Agent = c.GetUsed(), c.GetLimit(), s.id+" at "+s.remote
+				f.Used = c.GetUsed()
+				f.Limit = c.GetLimit()
+				f.Agent = s.id + " at " + s.remote
 			}
 		}
 	}

@@ -39,7 +39,10 @@ func (l *idleLink) RecvMsg(m any) error {
 		<-l.ctx.Done()
 	}
 	r := m.(*chanceryv1.SyncRequest)
-	l.requested, r.Node, r.Mesh, r.MeshInterest = true, true, true, new(chanceryv1.MeshInterest)
+	l.requested = true
+	r.Node = true
+	r.Mesh = true
+	r.MeshInterest = new(chanceryv1.MeshInterest)
 	return l.ctx.Err()
 }
 
@@ -77,7 +80,8 @@ func TestTheFrameOfAWaitingStreamStaysSmall(t *testing.T) {
 	growStack(1)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	link, pointers := &idleLink{ctx: ctx}, make(chan uintptr, 100)
+	link := &idleLink{ctx: ctx}
+	pointers := make(chan uintptr, 100)
 	link.onContext = func() { pointers <- stackPointer() }
 	var transport grpc.ServerStream = link
 	transport.Context()

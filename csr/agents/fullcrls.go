@@ -23,7 +23,8 @@ func (s *stream) readable(shared []byte) (parts mem.BufferSlice) {
 	for at := 0; !s.fullCRLs && at < len(shared); {
 		field, _, size := protowire.ConsumeField(shared[at:]) // valid, since Publish encoded it
 		if field == fullCRLsField {
-			parts, from = append(parts, mem.SliceBuffer(shared[from:at])), at+size
+			parts = append(parts, mem.SliceBuffer(shared[from:at]))
+			from = at + size
 		}
 		at += size
 	}

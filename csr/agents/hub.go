@@ -267,7 +267,8 @@ func (h *Hub) requestReports() {
 // PushCheckpoints sends the checkpoints and the high-water mark if they have changed: at most every 10 s, less often if
 // updates are large, and spread over the streams. Call it about once a second.
 func (h *Hub) PushCheckpoints(now time.Time) {
-	all, mark := h.config.Checkpoints(), h.config.Mark().GetVersion()
+	all := h.config.Checkpoints()
+	mark := h.config.Mark().GetVersion()
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	unchanged := slices.Equal(h.checkpoints, all) && h.markVersion == mark
@@ -277,7 +278,10 @@ func (h *Hub) PushCheckpoints(now time.Time) {
 	if now.Sub(h.pushed) < checkpointTime*time.Duration(1+len(h.current.shared)/checkpointBytes) {
 		return
 	}
-	h.pushed, h.checkpoints, h.markVersion, h.wantReports = now, all, mark, false
+	h.pushed = now
+	h.checkpoints = all
+	h.markVersion = mark
+	h.wantReports = false
 	h.set(&update{h.nextVersion(), h.current.content, h.current.shared})
 }
 
@@ -328,7 +332,8 @@ func (h *Hub) Served() (all []*chanceryv1.ServedByAgent, omitted uint64) {
 	var lists []servedList
 	h.mu.Lock()
 	for s := range h.streams {
-		all, lists = append(all, &chanceryv1.ServedByAgent{SpiffeId: s.id, Remote: s.remote}), append(lists, s.served)
+		all = append(all, &chanceryv1.ServedByAgent{SpiffeId: s.id, Remote: s.remote})
+		lists = append(lists, s.served)
 		omitted += s.omitted
 	}
 	h.mu.Unlock()

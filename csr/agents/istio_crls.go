@@ -23,7 +23,8 @@ func (h *Hub) IstioCRLs(cluster string) (ztunnel, sidecars bool) {
 // istioNotEnforcing describes those of the Istio API's identities whose proxies may not enforce CRLs.
 func (h *Hub) istioNotEnforcing(ids []string, now time.Time) (lines []string) {
 	type holders struct{ any, blind, sidecar bool }
-	byID, setups := map[string]holders{}, map[string]enforcement.Setup{}
+	byID := map[string]holders{}
+	setups := map[string]enforcement.Setup{}
 	if len(ids) > 0 && h.Ledger() != nil {
 		for _, holding := range h.Ledger().Holdings(now) {
 			c := holding.Client
@@ -33,7 +34,8 @@ func (h *Hub) istioNotEnforcing(ids []string, now time.Time) (lines []string) {
 			if _, known := setups[c.Cluster]; !known {
 				setups[c.Cluster] = enforcement.CRLs(h.IstioCRLs(c.Cluster))
 			}
-			e, was := enforcement.OfClient(c.API, c.Caller, c.Identity), byID[c.Identity]
+			e := enforcement.OfClient(c.API, c.Caller, c.Identity)
+			was := byID[c.Identity]
 			blind := enforcement.Revocation.On(e, setups[c.Cluster]).Outcome != enforcement.Enforced
 			byID[c.Identity] = holders{true, was.blind || blind, was.sidecar || e == enforcement.Istio}
 		}

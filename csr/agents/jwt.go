@@ -46,7 +46,8 @@ func (h *Hub) PublishJWT(u JWTUpdate) error {
 	t := &h.jwt
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.current, t.encoded = u, encoded
+	t.current = u
+	t.encoded = encoded
 	for s := range t.streams {
 		if s.due() {
 			s.wake()
@@ -102,7 +103,8 @@ func (s *jwtStream) subscribe(m *chanceryv1.SyncRequest) {
 	if t.streams == nil {
 		t.streams = map[*jwtStream]struct{}{}
 	}
-	t.streams[s], s.have = struct{}{}, m.GetJwtVersion()
+	t.streams[s] = struct{}{}
+	s.have = m.GetJwtVersion()
 	if s.have >= t.current.Since {
 		s.awaited = time.Time{}
 	}

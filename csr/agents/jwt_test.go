@@ -47,7 +47,8 @@ func TestJWTBundlesGoToTheAgentsThatNeedThem(t *testing.T) {
 		}
 	}
 
-	old, fresh := connect(3, 0), connect(syncwire.ReadsJWT, 0)
+	old := connect(3, 0)
+	fresh := connect(syncwire.ReadsJWT, 0)
 	publish(1, 1, true)
 	expect("without keys", fresh, 0)
 	behind("without keys", 1, 0)

@@ -77,7 +77,9 @@ func (a Agent) Policies(namespace, pod string) (generation uint64, problem strin
 		if a.NodeMode && (it.entry.workload.Namespace != namespace || it.name != pod) {
 			continue
 		}
-		if set, p := it.current(), it.failure(); set != nil {
+		set := it.current()
+		p := it.failure()
+		if set != nil {
 			return set.Generation, cmp.Or(p.failure, p.degraded)
 		}
 	}

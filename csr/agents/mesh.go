@@ -40,7 +40,9 @@ func (t *meshType) open(s *stream, wake func()) subscriber {
 	a := meshsync.Agent{QuotaKey: s.place, Cluster: s.origin.Cluster, Node: s.origin.Node, Wake: wake}
 	if s.machine != nil || s.origin.Machine != "" {
 		// A machine is in no cluster and on no node. It reads the mesh only while one of its workloads is a member.
-		a.Cluster, a.Node, a.Admitted = "", "", s.policies.inMesh
+		a.Cluster = ""
+		a.Node = ""
+		a.Admitted = s.policies.inMesh
 	}
 	switch {
 	case t.tableOf == nil:

@@ -37,7 +37,8 @@ func (n *naming) encodeService(cluster, name string) []byte {
 		if standing == trust.NamingUnread {
 			return nil
 		}
-		m.Unknown, m.SpiffeIds = standing != trust.NamingKnown, slices.Compact(slices.Sorted(slices.Values(ids)))
+		m.Unknown = standing != trust.NamingKnown
+		m.SpiffeIds = slices.Compact(slices.Sorted(slices.Values(ids)))
 	} else if n.source != nil {
 		ids, known := n.source(name)
 		m.Unknown = !known

@@ -63,7 +63,9 @@ func TestNamingGoesToThoseWhoAsk(t *testing.T) {
 	h, connect := start(t)
 	b := newBook(h)
 	publish(t, h, crl("1"))
-	web, other, none := connect("web"), connect("other"), connect("none")
+	web := connect("web")
+	other := connect("other")
+	none := connect("none")
 	for _, s := range []chanceryv1.Issuance_SyncClient{web, other, none} {
 		if u := recv(t, s); said(u) != "" {
 			t.Errorf("nobody has asked, and is told %s", said(u))
@@ -158,7 +160,9 @@ func TestNamingIsEncodedOnce(t *testing.T) {
 // What changes often is told a stream in one, and a little later.
 func TestNamingIsCoalesced(t *testing.T) {
 	c := newCrowd(t, 1)
-	b, s, now := newBook(c.Hub), c.streams[0], time.Now()
+	b := newBook(c.Hub)
+	s := c.streams[0]
+	now := time.Now()
 	c.NamingChanged()
 	ask(s, []string{"foo/web"})
 	if n, _, _ := c.next(s, now); !n.resources {
@@ -235,7 +239,9 @@ func TestNamingHasBounds(t *testing.T) {
 	}
 	s = c.come()
 	ask(s, many(100, "big/%03d"))
-	told, messages, now := 0, 0, time.Now()
+	told := 0
+	messages := 0
+	now := time.Now()
 	for ; messages < 10; messages++ { // what does not fit into one message comes with another, and nothing twice
 		n, _, _ := c.next(s, now)
 		if !n.resources {

@@ -34,7 +34,8 @@ type podsType struct{}
 func (podsType) check(*chanceryv1.SyncRequest) error { return nil }
 
 func (podsType) open(s *stream, _ func()) subscriber {
-	s.pods.stream, s.pods.timer = s, time.NewTimer(time.Hour)
+	s.pods.stream = s
+	s.pods.timer = time.NewTimer(time.Hour)
 	s.pods.timer.Stop()
 	return &s.pods
 }
@@ -75,7 +76,8 @@ func (p *podsStream) refresh() {
 	s := p.stream
 	list, changed := s.node.Pods()
 	if s.revoked() { // the agent keeps the pods that it has
-		list, changed = &chanceryv1.NodePods{Node: list.GetNode(), Error: "the agent's identity is revoked"}, nil
+		list = &chanceryv1.NodePods{Node: list.GetNode(), Error: "the agent's identity is revoked"}
+		changed = nil
 	}
 	if samePods(list, p.last) {
 		p.changed = changed
@@ -86,7 +88,9 @@ func (p *podsStream) refresh() {
 	if list.GetError() == "" || len(list.GetPods()) > 0 {
 		s.policies.SetPods(list.GetPods()) // before the agent can request their policies
 	}
-	p.last, p.unsent, p.changed = list, encodePods(list), nil
+	p.last = list
+	p.unsent = encodePods(list)
+	p.changed = nil
 	p.timer.Reset(podsInterval)
 }
 
@@ -138,7 +142,8 @@ func appendMessage(data []byte, field protowire.Number, message []byte) []byte {
 
 // Parts implements subscriber.
 func (p *podsStream) Parts() (parts mem.BufferSlice) {
-	parts, p.unsent = p.unsent, nil
+	parts = p.unsent
+	p.unsent = nil
 	return parts
 }
 

@@ -32,7 +32,8 @@ func (l *busyLink) RecvMsg(m any) error {
 	if l.asked {
 		<-l.ctx.Done()
 	}
-	l.asked, m.(*chanceryv1.SyncRequest).Node = true, true
+	l.asked = true
+	m.(*chanceryv1.SyncRequest).Node = true
 	return l.ctx.Err()
 }
 
@@ -51,7 +52,8 @@ func TestAStreamThatIsNeverIdleGetsItsPods(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		const messages = 10
-		link, lists := &busyLink{ctx: ctx}, 0
+		link := &busyLink{ctx: ctx}
+		lists := 0
 		link.send = func(u *chanceryv1.SyncUpdate) {
 			if u.GetNode() != nil {
 				lists++

@@ -94,14 +94,17 @@ func (h *Hub) next(s *stream, now time.Time) (n message, changed <-chan struct{}
 		return message{}, h.changed.Next(), again
 	}
 	if n.resources {
-		s.pending, s.paused = false, now.Add(resourceInterval)
+		s.pending = false
+		s.paused = now.Add(resourceInterval)
 	}
 	if !due {
 		return n, nil, time.Time{}
 	}
 	n.update = u
-	s.sent, s.schedule.checkpointsAt = u.version, time.Time{}
-	n.reissue, s.schedule.told = s.schedule.reissue, s.schedule.reissue != nil
+	s.sent = u.version
+	s.schedule.checkpointsAt = time.Time{}
+	n.reissue = s.schedule.reissue
+	s.schedule.told = s.schedule.reissue != nil
 	return n, nil, time.Time{}
 }
 

@@ -130,7 +130,8 @@ type policyProblem struct {
 
 func (it *policyItem) workload() policy.Workload {
 	w := it.entry.workload
-	w.Name, w.Cluster = it.name, it.stream.cluster
+	w.Name = it.name
+	w.Cluster = it.stream.cluster
 	return w
 }
 
@@ -180,7 +181,8 @@ func (d *PolicyRegistry) check(m *chanceryv1.SyncRequest) error {
 
 func (d *PolicyRegistry) open(s *stream, wake func()) subscriber {
 	s.policies = d.Open(s.id, s.remote, s.place, wake)
-	s.policies.revoked, s.policies.cluster = s.revoked, s.origin.Cluster
+	s.policies.revoked = s.revoked
+	s.policies.cluster = s.origin.Cluster
 	if s.machine != nil {
 		s.policies.machine = &machinePolicies{Machine: s.machine, name: s.origin.Machine}
 	}
@@ -202,7 +204,8 @@ func (s *PolicyStream) Close() {
 	for _, it := range s.items {
 		d.release(it)
 	}
-	s.items, s.closed = nil, true
+	s.items = nil
+	s.closed = true
 	delete(d.streams, s)
 }
 
@@ -307,12 +310,15 @@ func (d *PolicyRegistry) release(it *policyItem) {
 
 // report records an agent's report on a set. The caller holds mu.
 func (d *PolicyRegistry) report(it *policyItem, w *chanceryv1.PolicyWorkload) {
-	it.acknowledged, it.consumers = 0, w.GetConsumers()
+	it.acknowledged = 0
+	it.consumers = w.GetConsumers()
 	if g := w.GetAcknowledged(); it.sent != nil && g <= it.sent.Generation {
 		it.acknowledged = g
 	}
-	p, namespace := it.failure(), it.entry.workload.Namespace
-	p.rejections, p.newer = w.GetRejections(), w.GetNewer()
+	p := it.failure()
+	namespace := it.entry.workload.Namespace
+	p.rejections = w.GetRejections()
+	p.newer = w.GetNewer()
 	size := p.size() - it.failure().size()
 	if size > d.bytes.available(it.stream.place) || !d.withinShare(namespace, 0, size) {
 		return
@@ -327,7 +333,8 @@ func (d *PolicyRegistry) report(it *policyItem, w *chanceryv1.PolicyWorkload) {
 // Parts returns the pending sets as parts of an update. Those that do not fit in one message stay pending, as do
 // those of a revoked node agent's pods.
 func (s *PolicyStream) Parts() mem.BufferSlice {
-	d, revoked := s.registry, s.revoked != nil && s.revoked()
+	d := s.registry
+	revoked := s.revoked != nil && s.revoked()
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	var due []*policyItem
@@ -350,7 +357,8 @@ func (s *PolicyStream) Parts() mem.BufferSlice {
 		p := it.failure()
 		set, err := d.encode(sets[i], !s.ports)
 		if err != nil { // the agent keeps its current set; a partial one could drop a DENY
-			it.resend, p.failure = false, err.Error()
+			it.resend = false
+			p.failure = err.Error()
 			d.setProblem(it, p)
 			d.warnings.Do(func() {
 				d.config.Logger.Warn("cannot send a workload's policies to an agent",
@@ -365,7 +373,11 @@ func (s *PolicyStream) Parts() mem.BufferSlice {
 			s.wake()
 			break
 		}
-		it.resend, it.sent, it.read, p.failure, p.degraded = false, sets[i], read, "", set.loss
+		it.resend = false
+		it.sent = sets[i]
+		it.read = read
+		p.failure = ""
+		p.degraded = set.loss
 		d.setProblem(it, p)
 	}
 	return b.Parts
@@ -416,7 +428,8 @@ func (d *PolicyRegistry) problemReports() (out []PolicyReport) {
 // setProblem records an item's problem, or that it has none. The caller holds mu.
 func (d *PolicyRegistry) setProblem(it *policyItem, p policyProblem) {
 	if p.failure != "" || p.degraded != "" || len(p.rejections)+len(p.newer) > 0 {
-		it.problem, d.problems[it] = new(p), struct{}{}
+		it.problem = new(p)
+		d.problems[it] = struct{}{}
 	} else if it.problem != nil {
 		it.problem = nil
 		delete(d.problems, it)

@@ -32,7 +32,8 @@ func (d *PolicyRegistry) encode(set *policy.Set, legacy bool) (*encodedSet, erro
 	if e := d.cache[key].Value(); e != nil && e.legacy == legacy && sameButName(e.set, set) {
 		return e, nil
 	}
-	sent, loss := set, ""
+	sent := set
+	loss := ""
 	if legacy {
 		sent, loss = set.Legacy()
 	}
@@ -68,8 +69,10 @@ func hashOf(set *policy.Set) uint64 {
 }
 
 func sameButName(a, b *policy.Set) bool {
-	v, w := a.Workload, b.Workload
-	v.Name, w.Name = "", ""
+	v := a.Workload
+	w := b.Workload
+	v.Name = ""
+	w.Name = ""
 	return a.Generation == b.Generation && slices.Equal(a.Authorizations, b.Authorizations) &&
 		slices.Equal(a.Requests, b.Requests) &&
 		reflect.DeepEqual(a.Peer, b.Peer) && reflect.DeepEqual(v, w) && reflect.DeepEqual(a.Mesh, b.Mesh) &&

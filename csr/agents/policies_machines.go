@@ -76,7 +76,10 @@ func (s *PolicyStream) ofMachine(
 		if key := [2]string{w.GetNamespace(), w.GetServiceAccount()}; unused[key] {
 			delete(unused, key)
 			// No pod has this name, so the workload never gets a pod's annotations or ports.
-			w.Name, w.Labels, w.Gateway, w.PodUid = "machine:"+s.machine.name, nil, "", ""
+			w.Name = "machine:" + s.machine.name
+			w.Labels = nil
+			w.Gateway = ""
+			w.PodUid = ""
 			kept = append(kept, w)
 		}
 	}
@@ -129,7 +132,8 @@ func (m *machineSubscription) OnChange(announce func()) { go m.run(announce) }
 
 func (m *machineSubscription) run(announce func()) {
 	defer m.use(nil)
-	namespace, account := m.workload.Namespace, m.workload.ServiceAccount
+	namespace := m.workload.Namespace
+	account := m.workload.ServiceAccount
 	list, relisted := m.machine.Registrations()
 	var last *policy.Set
 	for registered := registers(list, namespace, account); ; {
@@ -158,7 +162,8 @@ func (m *machineSubscription) run(announce func()) {
 
 // use switches to the policies of an entry, or to none.
 func (m *machineSubscription) use(e *MachineEntry) {
-	old, next := m.state.Load(), &machineState{entry: e}
+	old := m.state.Load()
+	next := &machineState{entry: e}
 	switch w := m.workload; {
 	case e == nil:
 	case old.entry != nil && old.entry.Problem == e.Problem && old.entry.Cluster == e.Cluster &&
@@ -167,7 +172,9 @@ func (m *machineSubscription) use(e *MachineEntry) {
 	case e.Problem != "":
 		next.denial = policy.NotInMesh(w.Namespace, w.ServiceAccount, e.Problem)
 	default:
-		w.Cluster, w.Labels, w.Gateway = e.Cluster, e.Labels, policy.GatewayOf(e.Labels)
+		w.Cluster = e.Cluster
+		w.Labels = e.Labels
+		w.Gateway = policy.GatewayOf(e.Labels)
 		next.policies = m.follow(w)
 		m.machine.cluster.CompareAndSwap(nil, &e.Cluster)
 		m.machine.members.Add(1)

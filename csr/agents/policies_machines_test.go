@@ -25,7 +25,8 @@ func sentTo(t *testing.T, s *stream) string {
 	synctest.Wait()
 	var all []string
 	for _, sub := range s.subscribers {
-		data, u := sub.Parts().Materialize(), new(chanceryv1.SyncUpdate)
+		data := sub.Parts().Materialize()
+		u := new(chanceryv1.SyncUpdate)
 		if err := proto.Unmarshal(data, u); err != nil {
 			t.Fatal(err)
 		}
@@ -48,7 +49,8 @@ func sentTo(t *testing.T, s *stream) string {
 
 func TestAMachineGetsOnlyWhatItsRegistrationsAndEntriesGrant(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		source, table := attach.New(policy.Mesh{TrustDomains: []string{"td"}}, "files"), new(feed.Table[[]byte])
+		source := attach.New(policy.Mesh{TrustDomains: []string{"td"}}, "files")
+		table := new(feed.Table[[]byte])
 		source.Put("files", deny("foo", "for-web", "web", "x"))
 		source.Put("files", deny("foo", "for-api", "api", "x"))
 		source.Put("files", deny("bank", "secret", "", "x"))
@@ -109,7 +111,8 @@ func TestAMachinesSubscriptionIsNotTakenForASidecars(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		w.attacher.Ready("files")
-		a, asked := w.open("a"), workload("1", "web", "")
+		a := w.open("a")
+		asked := workload("1", "web", "")
 		asked.PodUid = mesh.MachinePodUID
 		a.Ask([]*chanceryv1.PolicyWorkload{asked})
 		eq(t, "sent", a.told(), "")

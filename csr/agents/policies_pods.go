@@ -26,8 +26,11 @@ func (s *PolicyStream) describePod(w *chanceryv1.PolicyWorkload) bool {
 		return false
 	}
 	p := s.pods[i]
-	w.Namespace, w.ServiceAccount, w.Name = p.GetNamespace(), p.GetServiceAccount(), p.GetName()
-	w.Labels, w.Gateway = p.GetLabels(), ""
+	w.Namespace = p.GetNamespace()
+	w.ServiceAccount = p.GetServiceAccount()
+	w.Name = p.GetName()
+	w.Labels = p.GetLabels()
+	w.Gateway = ""
 	if g := policy.GatewayOf(p.GetLabels()); g != nil {
 		text, _ := json.Marshal(g) // only strings and a bool
 		w.Gateway = string(text)

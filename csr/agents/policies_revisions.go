@@ -72,7 +72,9 @@ func checkReadings(all []*chanceryv1.PolicyReading) error {
 		return fmt.Errorf("%d resource versions reported; the limit is %d", n, MaxReadings)
 	}
 	for _, r := range all {
-		if c, k := len(r.GetCluster()), len(r.GetKind()); c == 0 || c > maxName || k == 0 || k > maxKind {
+		c := len(r.GetCluster())
+		k := len(r.GetKind())
+		if c == 0 || c > maxName || k == 0 || k > maxKind {
 			return fmt.Errorf(
 				"resource version has a cluster name of %d bytes and a kind of %d bytes; expected 1 to %d and 1 to %d",
 				c, k, maxName, maxKind)

@@ -69,7 +69,8 @@ func TestSetsSayHowFarWasRead(t *testing.T) {
 			a.PolicyStream = registry.Open("spiffe://td/ns/foo/sa/sa", "192.0.2.1:1", "a", func() { a.news++ })
 			return a
 		}
-		one, other := open(), open()
+		one := open()
+		other := open()
 		ask := func(a *agent, newer ...*chanceryv1.PolicyReading) {
 			w := workload("k", "web", "web-1")
 			w.Newer = newer
@@ -162,7 +163,9 @@ func TestSetAndReadingAreOfOneMoment(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if n, r := len(set.Authorizations), said.GetReadings()[0].GetRevision(); uint64(n) != r {
+			n := len(set.Authorizations)
+			r := said.GetReadings()[0].GetRevision()
+			if uint64(n) != r {
 				t.Fatalf("a set of %d policies is said to be read up to %d", n, r)
 			} else if n == most {
 				return

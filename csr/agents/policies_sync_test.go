@@ -19,7 +19,8 @@ func TestPoliciesGoToThoseWhoAsk(t *testing.T) {
 	h.policies = NewPolicyRegistry(PolicyConfig{Follow: func(w policy.Workload) PolicySubscription { return a.Follow(w) }})
 	a.Ready("files")
 	publish(t, h, crl("1"))
-	one, none := connect("spiffe://td/ns/foo/sa/web"), connect("none")
+	one := connect("spiffe://td/ns/foo/sa/web")
+	none := connect("none")
 	recv(t, one)
 	recv(t, none)
 	said := &chanceryv1.PolicyWorkload{Key: "k", Namespace: "foo", ServiceAccount: "web", Labels: map[string]string{"app": "web"}}
@@ -35,7 +36,8 @@ func TestPoliciesGoToThoseWhoAsk(t *testing.T) {
 	if err != nil || len(set.Authorizations) != 1 || set.Authorizations[0].Ref != ref {
 		t.Fatalf("a change comes as %+v, %v", set, err)
 	}
-	said.Acknowledged, said.Consumers = set.Generation, 1
+	said.Acknowledged = set.Generation
+	said.Consumers = 1
 	send(t, one, &chanceryv1.SyncRequest{Workloads: []*chanceryv1.PolicyWorkload{said}})
 	until(t, "the acknowledgement is known", func() bool {
 		all := h.Policies()
@@ -60,7 +62,8 @@ func TestPoliciesGoToThoseWhoAsk(t *testing.T) {
 
 // Several clusters can have a pod of one name, and each has its own defaults.
 func TestPoliciesAreFollowedInTheAgentsCluster(t *testing.T) {
-	a, followed := attach.New(policy.Mesh{TrustDomains: []string{"td"}}), "nothing"
+	a := attach.New(policy.Mesh{TrustDomains: []string{"td"}})
+	followed := "nothing"
 	registry := NewPolicyRegistry(PolicyConfig{Follow: func(w policy.Workload) PolicySubscription {
 		followed = w.Cluster + " " + w.Name
 		return a.Follow(w)

@@ -108,7 +108,9 @@ func eq[T comparable](t *testing.T, what string, got, want T) {
 func TestD26SilenceUntilAllIsRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
-		a, b, none := w.open("a"), w.open("b"), w.open("none")
+		a := w.open("a")
+		b := w.open("b")
+		none := w.open("none")
 		a.Ask([]*chanceryv1.PolicyWorkload{workload("1", "web", "web-1"), workload("2", "api", "")})
 		b.Ask([]*chanceryv1.PolicyWorkload{workload("1", "api", "api-1")})
 		none.Ask(nil)
@@ -184,7 +186,8 @@ func TestReports(t *testing.T) {
 		a := w.open("a")
 		defer a.Close()
 		say := workload("1", "web", "web-1")
-		say.Acknowledged, say.Consumers = 1<<40, 3
+		say.Acknowledged = 1 << 40
+		say.Consumers = 3
 		a.Ask([]*chanceryv1.PolicyWorkload{say})
 		if all := w.registry.Reports(); len(all) != 1 || all[0].Set != nil || all[0].Acknowledged != 0 || all[0].Consumers != 3 || all[0].Workload.Name != "web-1" || all[0].Agent != "spiffe://td/ns/foo/sa/sa" {
 			t.Errorf("before it is told, it is %+v", all)
@@ -291,7 +294,8 @@ func TestPoliciesBounds(t *testing.T) {
 		defer a.Close()
 		a.Ask([]*chanceryv1.PolicyWorkload{workload("1", "huge", ""), workload("2", "large", "1"), workload("3", "large", "2"), workload("4", "large", "3"), workload("5", "small", "")})
 		synctest.Wait()
-		messages, sets := 0, 0
+		messages := 0
+		sets := 0
 		for {
 			parts := a.Parts()
 			if len(parts) == 0 {
@@ -300,7 +304,8 @@ func TestPoliciesBounds(t *testing.T) {
 			if n := parts.Len(); n > syncwire.MaxBatch+1<<10 {
 				t.Errorf("a message has %d bytes", n)
 			}
-			messages, sets = messages+1, sets+len(parts)/2
+			messages = messages + 1
+			sets = sets + len(parts)/2
 		}
 		eq(t, "sets", sets, 4)
 		if messages < 2 {

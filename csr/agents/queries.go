@@ -77,7 +77,8 @@ func (q *queryStream) Parts() mem.BufferSlice {
 	var unsent []*chanceryv1.AgentQuery
 	for id, x := range q.open {
 		if !x.sent {
-			x.sent, unsent = true, append(unsent, &chanceryv1.AgentQuery{Id: id, PodUid: x.podUID})
+			x.sent = true
+			unsent = append(unsent, &chanceryv1.AgentQuery{Id: id, PodUid: x.podUID})
 		}
 	}
 	if unsent == nil {
@@ -96,7 +97,8 @@ func (q *queryStream) Close() {
 	for _, x := range q.open {
 		close(x.answer)
 	}
-	q.open, q.closed = nil, true
+	q.open = nil
+	q.closed = true
 }
 
 func (q *queryStream) add(x *query) (id uint64, err error) {
@@ -119,7 +121,8 @@ func (q *queryStream) add(x *query) (id uint64, err error) {
 
 // Query asks the agent about a workload and returns its report, which is self-reported. podUID is for node agents.
 func (a Agent) Query(ctx context.Context, podUID string) ([]byte, error) {
-	q, x := &a.stream.queries, &query{podUID: podUID, answer: make(chan []byte, 1)}
+	q := &a.stream.queries
+	x := &query{podUID: podUID, answer: make(chan []byte, 1)}
 	id, err := q.add(x)
 	if err != nil {
 		return nil, err

@@ -57,7 +57,9 @@ func (r *receiver) run() {
 }
 
 func (r *receiver) receive() error {
-	h, s, ctx := r.hub, r.stream, r.transport.Context()
+	h := r.hub
+	s := r.stream
+	ctx := r.transport.Context()
 	if err := r.pace.Wait(ctx); err != nil {
 		return err
 	}

@@ -90,7 +90,8 @@ func sameRegistrations(a, b *chanceryv1.MachineRegistrations) bool {
 
 // send does not wait for resourceInterval, because a workload may be waiting for its identity.
 func (r *registrationsStream) send(list *chanceryv1.MachineRegistrations) {
-	h, s := r.hub, r.stream
+	h := r.hub
+	s := r.stream
 	data, err := proto.Marshal(&chanceryv1.SyncUpdate{Registrations: list})
 	if err != nil {
 		h.config.Logger.Error("cannot encode a machine's registrations", "spiffe_id", s.id, "reason", err.Error())
@@ -99,6 +100,7 @@ func (r *registrationsStream) send(list *chanceryv1.MachineRegistrations) {
 	r.set(data)
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	s.pending, s.paused = true, time.Time{}
+	s.pending = true
+	s.paused = time.Time{}
 	s.timer.Reset(0)
 }

@@ -35,7 +35,8 @@ func (m *testMachine) set(version uint64, id string) {
 
 // subscribeMachine opens a stream, and returns a function that describes the list that is due on it at once.
 func subscribeMachine(t *testing.T, m Machine) (next func() string) {
-	h, s := New(Config{}), &stream{machine: m, timer: time.NewTimer(time.Hour)}
+	h := New(Config{})
+	s := &stream{machine: m, timer: time.NewTimer(time.Hour)}
 	publish(t, h, crl("a"))
 	if err := h.join(s); err != nil {
 		t.Fatal(err)

@@ -91,8 +91,12 @@ func (h *Hub) startReissue(r *chanceryv1.Reissue) {
 	if p.request == r {
 		return
 	}
-	p.request, p.waiting, p.next, p.derived = r, nil, time.Time{}, math.Inf(1)
-	p.granted, p.window = map[string]*grant{}, map[*grant]struct{}{}
+	p.request = r
+	p.waiting = nil
+	p.next = time.Time{}
+	p.derived = math.Inf(1)
+	p.granted = map[string]*grant{}
+	p.window = map[*grant]struct{}{}
 	if within := r.GetWithin().AsDuration(); within > 0 {
 		p.derived = float64(max(1, len(h.streams), h.kept)) / within.Seconds()
 	}
@@ -109,7 +113,8 @@ func (h *Hub) enqueue(s *stream) bool {
 	if h.reissuer.request == nil || s.schedule.queued {
 		return false
 	}
-	s.schedule.queued, h.reissuer.waiting = true, append(h.reissuer.waiting, s)
+	s.schedule.queued = true
+	h.reissuer.waiting = append(h.reissuer.waiting, s)
 	return true
 }
 
@@ -126,7 +131,8 @@ func (h *Hub) dequeue(s *stream) {
 
 // grantReissue grants as many turns as the window and the rate allow. The caller holds mu.
 func (h *Hub) grantReissue() {
-	p, now := &h.reissuer, time.Now()
+	p := &h.reissuer
+	now := time.Now()
 	load := 0
 	for g := range p.window {
 		if g.calls == 0 && !now.Before(g.until) {
@@ -137,7 +143,8 @@ func (h *Hub) grantReissue() {
 	}
 	for len(p.waiting) > 0 && load < reissueWindow && !now.Before(p.next) {
 		s := p.waiting[0]
-		p.waiting[0], p.waiting = nil, p.waiting[1:]
+		p.waiting[0] = nil
+		p.waiting = p.waiting[1:]
 		if _, open := h.streams[s]; open {
 			load += p.grantTo(s, now)
 		}
@@ -179,11 +186,13 @@ func (p *reissuer) grantTo(s *stream, now time.Time) int {
 	}
 	s.timer.Reset(0)
 	g := &grant{place: s.place, svids: n, left: n}
-	s.schedule.grant, p.granted[s.place] = g, g
+	s.schedule.grant = g
+	p.granted[s.place] = g
 	if n == 0 {
 		return 0
 	}
-	g.until, p.window[g] = now.Add(within+g.lease()), struct{}{}
+	g.until = now.Add(within + g.lease())
+	p.window[g] = struct{}{}
 	p.next = clock.Later(p.next, now.Add(-rateSlack))
 	p.next = p.next.Add(share)
 	return n + grantOverhead
@@ -243,7 +252,8 @@ func (c *ReissueCall) Done(answered int, busy bool) {
 	if c == nil || !c.held {
 		return
 	}
-	h, g := c.hub, c.grant
+	h := c.hub
+	g := c.grant
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	g.calls--

@@ -81,7 +81,8 @@ func (f *reissueFleet) serve(svids int, capacity time.Duration) (took time.Durat
 		}
 		time.Sleep(time.Duration(svids) * time.Second / capacity)
 		calls[0].Done(svids, false)
-		calls, left = calls[1:], left-1
+		calls = calls[1:]
+		left = left - 1
 	}
 	return time.Since(start), backlog
 }
@@ -153,7 +154,9 @@ func TestReissueIsWeighedByWhatAnAgentMayServe(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newReissueFleet(t, 0, 0, 10)
 		f.request("1", 0)
-		done, liar, node := f.connect(50, "new", true), f.connect(1000, "old", false), f.connect(50, "", true)
+		done := f.connect(50, "new", true)
+		liar := f.connect(1000, "old", false)
+		node := f.connect(50, "", true)
 		time.Sleep(100 * time.Millisecond)
 		if told := f.told(); len(told) != 3 {
 			t.Fatalf("%d of 3 agents were told in the time for one SVID", len(told))

@@ -89,7 +89,8 @@ func (l *listStream) set(update []byte) {
 func (l *listStream) Parts() (parts mem.BufferSlice) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	parts, l.unsent = l.unsent, nil
+	parts = l.unsent
+	l.unsent = nil
 	return parts
 }
 

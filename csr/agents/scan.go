@@ -29,7 +29,9 @@ func (h *Hub) Scan() iter.Seq[Agent] {
 		var buffer []*chanceryv1.ServedSvid
 		for _, s := range streams {
 			h.mu.Lock()
-			a, served, reported := h.describe(s), s.served, s.reported
+			a := h.describe(s)
+			served := s.served
+			reported := s.reported
 			h.mu.Unlock()
 			if !reported {
 				continue

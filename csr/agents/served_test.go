@@ -39,7 +39,8 @@ func TestServedListKeepsEverySVID(t *testing.T) {
 
 func TestAMigratedHolderIsNamedOnceByItsNewID(t *testing.T) {
 	const old, migrated = "spiffe://cluster.local/ns/shop/sa/web", "spiffe://shop.example/ns/shop/sa/web"
-	h, now := New(Config{}), time.Now()
+	h := New(Config{})
+	now := time.Now()
 	h.Issued(Native, old, now.Add(time.Hour))
 	h.Issued(Native, migrated, now.Add(time.Hour))
 	want := []string{migrated + " has a certificate that no agent connected to this server reports serving"}

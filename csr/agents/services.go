@@ -143,7 +143,8 @@ func (r *serviceRegistry) refresh(x *service) bool {
 	if bytes.Equal(next, x.encoded) {
 		return false
 	}
-	x.encoded, x.part = next, mem.SliceBuffer(next)
+	x.encoded = next
+	x.part = mem.SliceBuffer(next)
 	return next != nil
 }
 
@@ -171,13 +172,15 @@ func (s *serviceSubscriber) subscribe(m *chanceryv1.SyncRequest) {
 			key := serviceKey{s.cluster, strings.Clone(name)}
 			x = &service{serviceKey: key, subscribers: map[*serviceSubscriber]struct{}{}}
 			r.refresh(x)
-			r.all[key], r.clusters[s.cluster] = x, true
+			r.all[key] = x
+			r.clusters[s.cluster] = true
 		}
 		if _, subscribed := x.subscribers[s]; !subscribed {
 			x.subscribers[s] = struct{}{}
 			s.markPending(x)
 		}
-		next, keep[x] = append(next, x), true
+		next = append(next, x)
+		keep[x] = true
 	}
 	s.release(keep)
 	s.services = next

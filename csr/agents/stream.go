@@ -96,8 +96,11 @@ func (h *Hub) ServeCaller(c *Caller, g grpc.ServerStream) error {
 // newStream returns a caller's stream, and the timer of its end.
 func newStream(c *Caller, g grpc.ServerStream) (s *stream, over *time.Timer) {
 	s = &stream{id: c.ID, node: c.Node, machine: c.Machine, remote: c.Remote, place: c.ID + " " + c.Place}
-	s.origin, s.pod, s.access = c.Origin, c.Pod, c.Access
-	s.fullCRLs, s.podNames = readsFullCRLs(g.Context()), c.PodNames
+	s.origin = c.Origin
+	s.pod = c.Pod
+	s.access = c.Access
+	s.fullCRLs = readsFullCRLs(g.Context())
+	s.podNames = c.PodNames
 	s.timer = time.NewTimer(time.Hour) // reset whenever something is due
 	return s, time.NewTimer(c.lifetime(time.Now()))
 }
@@ -239,8 +242,11 @@ func (h *Hub) take(s *stream, m *chanceryv1.SyncRequest) error {
 	if m.GetRefused() != "" && s.refused == "" && h.rejected != nil {
 		h.rejected.Inc()
 	}
-	s.refused, s.notEnforcing = text.Shorten(m.GetRefused(), maxText), lines
-	s.reported, s.nodeMode, s.reads = true, m.GetNode(), m.GetReads()
+	s.refused = text.Shorten(m.GetRefused(), maxText)
+	s.notEnforcing = lines
+	s.reported = true
+	s.nodeMode = m.GetNode()
+	s.reads = m.GetReads()
 	s.ignoresMeshTLS = m.GetMesh() && s.reads&syncwire.ReadsMeshTLS == 0
 	s.nearLimits = validLimits(m.GetNearLimits())
 	s.recoveryKey = recoveryKey
@@ -267,7 +273,8 @@ func (h *Hub) keep(s *stream, served []*chanceryv1.ServedSvid, list servedList) 
 	for s.bytes = 0; n < len(served) && h.kept+n < maxReported && s.bytes+sizeOf(served[n]) <= room; n++ {
 		s.bytes += sizeOf(served[n])
 	}
-	s.served, s.omitted = list, uint64(len(served)-n)
+	s.served = list
+	s.omitted = uint64(len(served) - n)
 	if n < len(served) {
 		s.served = newServedList(served[:n])
 	}

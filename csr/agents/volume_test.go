@@ -7,7 +7,8 @@ import (
 )
 
 func TestLargeHoldersAreFoundAmongManyIdentities(t *testing.T) {
-	h, now := New(Config{}), time.Now()
+	h := New(Config{})
+	now := time.Now()
 	for i := range 20_000 {
 		h.Issued(Native, fmt.Sprint("spiffe://td/", i), now.Add(time.Hour))
 		if i%4 == 0 {

@@ -45,7 +45,8 @@ func signer(n byte) *trust.BundleSigner {
 
 // TestD6BundlesAreSignedOnce for all who ask, and anew for another generation, other roots, or another key.
 func TestD6BundlesAreSignedOnce(t *testing.T) {
-	r1, r2 := root(1), root(2)
+	r1 := root(1)
+	r2 := root(2)
 	one := must(trust.NewBundle(td, 1, []*x509.Certificate{r1}))
 	by := signer(1)
 	failing := errors.New("no key")

@@ -58,7 +58,10 @@ func (f *Federation) Signed(own trust.Domain, version uint64, bundles []*trust.B
 	if err := by.Err(x.Signature); err != nil {
 		return nil, err
 	}
-	f.own, f.bundles, f.by, f.looked = own, sorted, by, version
+	f.own = own
+	f.bundles = sorted
+	f.by = by
+	f.looked = version
 	f.message = &chanceryv1.SignedFederation{Federation: x.Federation, Signature: x.Signature, Key: x.Key}
 	return f.message, nil
 }

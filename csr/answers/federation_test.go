@@ -16,7 +16,8 @@ import (
 // alone makes none.
 func TestD6FederationIsSignedOnce(t *testing.T) {
 	domain := func(name string) trust.Domain { return must(trust.ParseDomain(name)) }
-	r1, r2 := root(1), root(2)
+	r1 := root(1)
+	r2 := root(2)
 	one := func(sequence uint64, roots ...*x509.Certificate) *trust.Bundle {
 		return must(trust.NewBundle(domain("one.test"), sequence, roots))
 	}

@@ -38,12 +38,14 @@ type ActiveConnection struct {
 func (l *ActiveConnection) Join(c *Connection) (leave func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.current, l.issuers = c, nil
+	l.current = c
+	l.issuers = nil
 	return func() {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		if l.current == c {
-			l.current, l.issuers = nil, nil
+			l.current = nil
+			l.issuers = nil
 		}
 	}
 }

@@ -81,7 +81,8 @@ func (b *addressBook) remember(name string, all []Address) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.last == nil {
-		b.last, b.stale = map[string][]Address{}, map[string]bool{}
+		b.last = map[string][]Address{}
+		b.stale = map[string]bool{}
 	}
 	b.last[name] = all
 }

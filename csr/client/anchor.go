@@ -143,7 +143,11 @@ func (a *Anchor) parse(data []byte) error {
 		}
 		left = append(left, [sha256.Size]byte(l))
 	}
-	a.key, a.signed, a.bundle, a.endorsed, a.removed = signed.Key, signed, bundle, endorsed, left
+	a.key = signed.Key
+	a.signed = signed
+	a.bundle = bundle
+	a.endorsed = endorsed
+	a.removed = left
 	a.keys.Pin = trust.KeyFingerprint(a.key)
 	return nil
 }
@@ -300,7 +304,8 @@ func (a *Anchor) Offer(signed *chanceryv1.SignedBundle) (newer bool, err error) 
 
 // take verifies a signed bundle and keeps it if it is newer. The caller holds mu.
 func (a *Anchor) take(m *chanceryv1.SignedBundle) (b *trust.Bundle, newer bool, err error) {
-	s, history := signedOf(m), m.GetKeyHistory()
+	s := signedOf(m)
+	history := m.GetKeyHistory()
 	known := bytes.Equal(history, a.keys.History)
 	a.follow(history)
 	held := a.bundle != nil && bytes.Equal(s.Bundle, a.signed.Bundle) && bytes.Equal(s.Key, a.key) &&
@@ -329,11 +334,16 @@ func (a *Anchor) take(m *chanceryv1.SignedBundle) (b *trust.Bundle, newer bool, 
 	if newer || endorsed && !a.endorsed {
 		a.recordRemoved(b)
 		a.keysDirty = a.keysDirty || a.keys.Overruled || !bytes.Equal(a.key, s.Key)
-		a.key, a.signed, a.bundle, a.endorsed, a.dirty = bytes.Clone(s.Key), s, b, endorsed, true
+		a.key = bytes.Clone(s.Key)
+		a.signed = s
+		a.bundle = b
+		a.endorsed = endorsed
+		a.dirty = true
 		a.keys.Overruled = false
 	}
 	if h, err := endorsement.ParseHistory(history); !known && err == nil && bytes.Equal(h.Last().Key, s.Key) {
-		a.keys.History, a.keysDirty = bytes.Clone(history), true
+		a.keys.History = bytes.Clone(history)
+		a.keysDirty = true
 	}
 	a.save()
 	return b, newer, nil

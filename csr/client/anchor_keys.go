@@ -76,17 +76,20 @@ func (a *Anchor) saveKeys() error {
 
 // setKeys changes the accepted keys. If the earlier ones are overruled, it ends all calls. The caller holds mu.
 func (a *Anchor) setKeys(next endorsement.Trust, overruled bool) {
-	was, logger := a.keys.Trust, a.config.Logger
+	was := a.keys.Trust
+	logger := a.config.Logger
 	if next == was {
 		return
 	}
-	a.keys.Trust, a.keysDirty = next, true
+	a.keys.Trust = next
+	a.keysDirty = true
 	switch {
 	case next.Pin == was.Pin || was.Pin == "":
 	case overruled:
 		logger.Warn("the recovery key or a new pin has replaced the bundle key; discarding what earlier keys have signed",
 			"key", next.Pin, "earlier", was.Pin)
-		a.keys.Overruled, a.former = a.bundle != nil, ""
+		a.keys.Overruled = a.bundle != nil
+		a.former = ""
 		a.endEra()
 		a.era, a.endEra = context.WithCancel(context.Background())
 	default:

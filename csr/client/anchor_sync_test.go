@@ -124,13 +124,16 @@ func bundleKey() ed25519.PrivateKey {
 // no longer trusted, although serverRoots still has it. Without a pinned key, or with another one, the error names the
 // remedy and the server gets no token.
 func TestD6RotationSleptThrough(t *testing.T) {
-	before, after := newWorld(t), newWorld(t)
+	before := newWorld(t)
+	after := newWorld(t)
 	key := bundleKey()
 	file := filepath.Join(t.TempDir(), "bundle")
 	var log safeLog
 	agent := func(file string, s *signing, roots ...*x509.Certificate) *client.Client {
 		c := before.config()
-		c.Servers, c.Logger, c.RootsAt = []string{s.addr}, slog.New(slog.NewTextHandler(&log, nil)), "serverRoots, roots.pem"
+		c.Servers = []string{s.addr}
+		c.Logger = slog.New(slog.NewTextHandler(&log, nil))
+		c.RootsAt = "serverRoots, roots.pem"
 		c.Anchor = must(client.OpenAnchor(client.AnchorConfig{File: file, Domain: td, Logger: c.Logger}))
 		if len(roots) > 0 {
 			c.Roots = func() ([]*x509.Certificate, error) { return roots, nil }
@@ -199,7 +202,8 @@ func pinned(t *testing.T, w *world, key ed25519.PrivateKey) string {
 // TestD6SyncGoesByThePinnedKey: over Sync as in answers, unsigned and otherwise signed roots are refused, and what is signed counts.
 func TestD6SyncGoesByThePinnedKey(t *testing.T) {
 	w := newWorld(t)
-	key, other := bundleKey(), w.authority()
+	key := bundleKey()
+	other := w.authority()
 	s := w.newSigning(key, 2, w.made.Root)
 	c := w.config()
 	c.Servers = []string{s.addr}
@@ -249,7 +253,8 @@ func TestD1ConsumersAreReported(t *testing.T) {
 	key := bundleKey()
 	s := w.newSigning(key, 7, w.made.Root)
 	c := w.config()
-	c.Servers, c.Agent = []string{s.addr}, bytes.Repeat([]byte{7}, 16)
+	c.Servers = []string{s.addr}
+	c.Agent = bytes.Repeat([]byte{7}, 16)
 	wantIssued(t, client.New(c))
 	if !bytes.Equal(s.agents[0], c.Agent) {
 		t.Errorf("the call named the table %x", s.agents[0])
@@ -289,7 +294,8 @@ func TestD1ConsumersAreReported(t *testing.T) {
 		t.Errorf("first it says %v", r)
 	}
 	u := w.update(1, 1)
-	u.Bundle.Generation, u.Reissue = 7, &chanceryv1.Reissue{Issuers: [][]byte{w.made.Issuer.SubjectKeyId}, Within: durationpb.New(3 * time.Second)}
+	u.Bundle.Generation = 7
+	u.Reissue = &chanceryv1.Reissue{Issuers: [][]byte{w.made.Issuer.SubjectKeyId}, Within: durationpb.New(3 * time.Second)}
 	if r := st.push(u); r.GetAcknowledged() != 1 {
 		t.Errorf("it says %v", r)
 	}
@@ -321,12 +327,16 @@ func TestD1ConsumersAreReported(t *testing.T) {
 // server's answers are refused, and others are asked.
 func TestD4AnswersOfAServerThatIsBehind(t *testing.T) {
 	w := newWorld(t)
-	next, key := w.authority(), bundleKey()
-	ahead, behind, other := w.newSigning(key, 2, w.made.Root, next.Root), w.newSigning(key, 1, w.made.Root), w.newSigning(key, 1, w.made.Root)
+	next := w.authority()
+	key := bundleKey()
+	ahead := w.newSigning(key, 2, w.made.Root, next.Root)
+	behind := w.newSigning(key, 1, w.made.Root)
+	other := w.newSigning(key, 1, w.made.Root)
 	kept := must(client.OpenAnchor(client.AnchorConfig{File: filepath.Join(t.TempDir(), "bundle"), Domain: td}))
 	agent := func(all ...*signing) *client.Client {
 		c := w.config()
-		c.Anchor, c.Servers = kept, nil
+		c.Anchor = kept
+		c.Servers = nil
 		for _, s := range all {
 			c.Servers = append(c.Servers, s.addr)
 		}
@@ -359,15 +369,18 @@ func TestD4AnswersOfAServerThatIsBehind(t *testing.T) {
 // that knows of newer roots, by the answers of others, or of newer CRLs goes to another server after a while.
 func TestD13AgentLeavesAServerThatStaysBehind(t *testing.T) {
 	w := newWorld(t)
-	key, next := bundleKey(), w.authority()
-	a, b := w.newSigning(key, 1, w.made.Root), w.newSigning(key, 1, w.made.Root)
+	key := bundleKey()
+	next := w.authority()
+	a := w.newSigning(key, 1, w.made.Root)
+	b := w.newSigning(key, 1, w.made.Root)
 	c := w.config()
 	c.Servers = []string{a.addr, b.addr}
 	c.Anchor = must(client.OpenAnchor(client.AnchorConfig{Domain: td}))
 	agent := w.startSync(client.Behind(c, 200*time.Millisecond))
 	push := func(st *syncStream, s *signing, version uint64, number int64) *chanceryv1.SyncRequest {
 		u := w.update(version, number)
-		u.Bundle, u.SignedBundle = s.bundle, s.signed()
+		u.Bundle = s.bundle
+		u.SignedBundle = s.signed()
 		return st.push(u)
 	}
 	st, at := nextOf(t, a, b)
@@ -403,7 +416,8 @@ func TestD13AgentLeavesAServerThatStaysBehind(t *testing.T) {
 // The key of a retired root cannot be used to impersonate the server, on new connections or on existing streams.
 func TestD6AStreamUnderARootThatLeft(t *testing.T) {
 	w := newWorld(t)
-	key, next := bundleKey(), w.authority()
+	key := bundleKey()
+	next := w.authority()
 	s := w.newSigning(key, 1, w.made.Root)
 	c := w.config()
 	c.Servers = []string{s.addr}
@@ -413,7 +427,8 @@ func TestD6AStreamUnderARootThatLeft(t *testing.T) {
 	for i, roots := range [][]*x509.Certificate{{w.made.Root}, {w.made.Root, next.Root}} {
 		s.bundle = w.newSigning(key, uint64(i+1), roots...).bundle
 		u := w.update(uint64(i+1), 1)
-		u.Bundle, u.SignedBundle = s.bundle, s.signed()
+		u.Bundle = s.bundle
+		u.SignedBundle = s.signed()
 		if r := st.push(u); r.GetAcknowledged() != u.GetVersion() {
 			t.Fatalf("it says %v", r)
 		}

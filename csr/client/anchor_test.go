@@ -69,8 +69,10 @@ func open(t *testing.T, dir string) (*Anchor, *strings.Builder) {
 func TestD6OncePinned(t *testing.T) {
 	dir := t.TempDir()
 	a, _ := open(t, dir)
-	one, two := newRoot("one"), newRoot("two")
-	key, other := newKey(), newKey()
+	one := newRoot("one")
+	two := newRoot("two")
+	key := newKey()
+	other := newKey()
 
 	if b := must(a.Take(bundle(9, one), nil)); b.Generation() != 9 || a.Pinned() || a.Bundle() != nil {
 		t.Error("a server without a bundle key is taken at its word, and nothing is kept")
@@ -137,7 +139,9 @@ func is[E error](err error) bool {
 func TestD6ARootThatLeft(t *testing.T) {
 	dir := t.TempDir()
 	a, _ := open(t, dir)
-	one, two, never := newRoot("one"), newRoot("two"), newRoot("never")
+	one := newRoot("one")
+	two := newRoot("two")
+	never := newRoot("never")
 	key := newKey()
 	must(a.Take(nil, sign(key, bundle(1, one))))
 	must(a.Take(nil, sign(key, bundle(2, one, two))))
@@ -178,7 +182,8 @@ func TestAFileOfNoUse(t *testing.T) {
 
 // Each step of a write fails in each way: what is in the file is the bundle before or the one after, and the next bundle mends it.
 func TestFaultsOfTheFile(t *testing.T) {
-	key, root := newKey(), newRoot("one")
+	key := newKey()
+	root := newRoot("one")
 	one := func(n int, mode durabletest.Mode) int {
 		dir := t.TempDir()
 		a, log := open(t, dir)
@@ -214,7 +219,9 @@ func TestFaultsOfTheFile(t *testing.T) {
 // agent's own domain as a migration bundle. Each domain's roots verify only its own identities. Only the pinned key can
 // make that change.
 func TestD10TheLine(t *testing.T) {
-	key, r1, r2 := newKey(), newRoot("r1"), newRoot("r2")
+	key := newKey()
+	r1 := newRoot("r1")
+	r2 := newRoot("r2")
 	old := must(trust.ParseDomain("old"))
 	domain := func(d string, roots ...*x509.Certificate) *chanceryv1.DomainRoots {
 		return &chanceryv1.DomainRoots{TrustDomain: d, Roots: bundle(0, roots...).GetRoots()}

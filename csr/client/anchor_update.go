@@ -118,7 +118,8 @@ func issuerCRLs(u *chanceryv1.SyncUpdate, bundle, last *trust.Bundle, now time.T
 // wait for a newer one would hold back the roots for as long as that issuer is valid.
 func restoredSince(b *trust.Bundle, crls, held *trust.CRLs) bool {
 	const epochBits = 32 // the higher bits of a CRL number count restores; a generation has half as many low bits
-	numbers, epoch := map[string]uint64{}, b.Generation()>>(epochBits/2)
+	numbers := map[string]uint64{}
+	epoch := b.Generation() >> (epochBits / 2)
 	for _, der := range crls.DER() {
 		if l := pki.ParseCRL(der); pki.CRLNumber(l) > 0 {
 			numbers[string(l.AuthorityKeyId)] = pki.CRLNumber(l)

@@ -70,7 +70,8 @@ func (c *Client) IssuePod(ctx context.Context, r PodRequest) ([]*x509.Certificat
 	if err != nil {
 		return nil, nil, err
 	}
-	req.PodUid, req.ReplacesIssuer = r.UID, issuerOf(r.Current)
+	req.PodUid = r.UID
+	req.ReplacesIssuer = issuerOf(r.Current)
 	if r.Registered {
 		req.Registration = syncwire.PodRegistration
 	}
@@ -94,7 +95,8 @@ func (c *Client) issueBatched(
 	if !replaces.IsZero() {
 		req.ReplacesUntil = timestamppb.New(replaces)
 	}
-	item, q := &queued{ctx: ctx, req: req, done: make(chan struct{})}, &c.batches
+	item := &queued{ctx: ctx, req: req, done: make(chan struct{})}
+	q := &c.batches
 	q.mu.Lock()
 	if q.expected > 0 && !replaces.IsZero() {
 		q.gathered = append(q.gathered, item)
@@ -149,7 +151,8 @@ func (c *Client) sendGathered() {
 	for batch := range slices.Chunk(q.gathered, maxGathered) {
 		go c.sendBatch(batch)
 	}
-	q.expected, q.gathered = 0, nil
+	q.expected = 0
+	q.gathered = nil
 }
 
 // next removes a batch from the queue, first SVIDs before renewals. If it is empty, the calling sender must exit.
@@ -183,7 +186,8 @@ func (c *Client) sendBatch(pending []*queued) {
 		for i, x := range pending {
 			x.chain, x.bundle, x.err = c.read(resp, i)
 			if retryable(x.err) {
-				retry, err = append(retry, x), x.err
+				retry = append(retry, x)
+				err = x.err
 			} else {
 				close(x.done)
 			}

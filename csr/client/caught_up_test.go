@@ -24,7 +24,8 @@ func (s *sendCounter) Send(*chanceryv1.SyncRequest) error {
 // No time passes, so only the reports that a gate waits for are sent.
 func TestTheLastConsumerToCatchUpIsReportedAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		old, stream := []byte("old issuer"), new(sendCounter)
+		old := []byte("old issuer")
+		stream := new(sendCounter)
 		var state *chanceryv1.ConsumersState
 		w := &syncStream{
 			Client: New(Config{}), stream: stream, state: new(chanceryv1.SyncRequest), unwatch: func() {}, newest: 2,

@@ -287,7 +287,8 @@ func (c *Client) read(resp *chanceryv1.IssueResponse, i int) ([]*x509.Certificat
 	var crls, forFiles *trust.CRLs // only Sync brings them
 	first := c.last == nil || c.last.Epoch() < bundle.Epoch()
 	if !first {
-		crls, forFiles = c.last.CRLs(), c.last.FileCRLs()
+		crls = c.last.CRLs()
+		forFiles = c.last.FileCRLs()
 	}
 	noOlder := first || bundle.Epoch() == c.last.Epoch() && bundle.Generation() >= c.last.Generation()
 	if noOlder || !c.config.Anchor.Pinned() {

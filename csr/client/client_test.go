@@ -142,7 +142,9 @@ func (w *world) newIssuer(made *ca.Created, generation uint64, roots ...*x509.Ce
 
 // identity issues an identity past the server, as the server does for itself.
 func (w *world) identity(id trust.ID) *trust.Identity {
-	p, key, i := ca.ServerProfile(), newKey(), w.issuer.Load()
+	p := ca.ServerProfile()
+	key := newKey()
+	i := w.issuer.Load()
 	r := ca.Request{ID: id, PublicKey: key.Public()}
 	if !id.Reserved() {
 		p = must(ca.NewProfile("workload", ca.ProfileConfig{}))
@@ -227,7 +229,8 @@ func (w *world) askers() []string {
 func TestIssue(t *testing.T) {
 	w := newWorld(t)
 	cfg := w.config()
-	cfg.TTL, cfg.Cluster = 2*time.Hour, "Kubernetes"
+	cfg.TTL = 2 * time.Hour
+	cfg.Cluster = "Kubernetes"
 	i := wantIssued(t, client.New(cfg))
 	if left := time.Until(i.NotAfter()); left > 2*time.Hour || left < 119*time.Minute {
 		t.Errorf("it ends in %s, want 2 h", left)
@@ -255,7 +258,9 @@ func TestTokenFileIsReadEachTime(t *testing.T) {
 		w.write(w.tokenFile, []byte("\n"+token(jti, time.Hour)+" \n"))
 		wantIssued(t, c)
 	}
-	if got, want := w.askers(), []string{"token JTI=one", "token JTI=two", "token JTI=three"}; !slices.Equal(got, want) {
+	got := w.askers()
+	want := []string{"token JTI=one", "token JTI=two", "token JTI=three"}
+	if !slices.Equal(got, want) {
 		t.Errorf("the server saw %q, want %q", got, want)
 	}
 }
@@ -311,7 +316,8 @@ func TestD16RenewalWithoutAGoodToken(t *testing.T) {
 			w := newWorld(t)
 			own := w.identity(web)
 			cfg := w.config()
-			cfg.Token, cfg.Current = tc.token, func() *trust.Identity { return own }
+			cfg.Token = tc.token
+			cfg.Current = func() *trust.Identity { return own }
 			var log strings.Builder
 			cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
 			wantIssued(t, client.New(cfg))
@@ -340,7 +346,8 @@ func TestAnSVIDThatHasEndedIsNotShown(t *testing.T) {
 	}
 	w.write(w.tokenFile, []byte(token("new", time.Hour)))
 	wantIssued(t, client.New(cfg))
-	cfg.Current, cfg.Token = func() *trust.Identity { return nil }, nil
+	cfg.Current = func() *trust.Identity { return nil }
+	cfg.Token = nil
 	_, err := issue(t, client.New(cfg))
 	wantRefused(t, err, codes.Unauthenticated, csr.ReasonNoCredential, false)
 }
@@ -397,7 +404,8 @@ func TestRootsOfTheLastAnswerCount(t *testing.T) {
 	w := newWorld(t)
 	next := w.authority()
 	w.issuer.Store(w.newIssuer(w.made, 2, w.made.Root, next.Root))
-	c, late := client.New(w.config()), client.New(w.config())
+	c := client.New(w.config())
+	late := client.New(w.config())
 	if i := wantIssued(t, c); i.Bundle.Generation() != 2 || len(i.Bundle.Roots()) != 2 {
 		t.Errorf("bundle %d with %d roots", i.Bundle.Generation(), len(i.Bundle.Roots()))
 	}
@@ -534,7 +542,8 @@ func TestAnswersThatAreWrong(t *testing.T) {
 			go s.Serve(l)
 			defer s.Stop()
 			cfg := w.config()
-			cfg.Servers, cfg.Cluster = []string{l.Addr().String()}, "west"
+			cfg.Servers = []string{l.Addr().String()}
+			cfg.Cluster = "west"
 			c := client.New(cfg)
 			_, err := issue(t, c)
 			if err == nil || !strings.Contains(err.Error(), tc.want) {

@@ -46,7 +46,8 @@ func (c *Client) dial(a Address, own *trust.Identity, untrusted *atomic.Pointer[
 	}
 	config.VerifyConnection = func(cs tls.ConnectionState) error {
 		anchor := c.config.Anchor
-		refusal, err := anchor.VerifyEndorsement(cs), VerifyServer(cs.PeerCertificates, bundle)
+		refusal := anchor.VerifyEndorsement(cs)
+		err := VerifyServer(cs.PeerCertificates, bundle)
 		if err == nil || anchor.config.Pin != "" { // a wrong pin also explains an unknown root
 			err = cmp.Or(refusal, err)
 		}
@@ -137,7 +138,8 @@ func (c *Client) recover(ctx context.Context, a Address, cause error) bool {
 	if soon {
 		return false
 	}
-	news, err := false, error(nil)
+	news := false
+	err := error(nil)
 	if !pinned {
 		if err = c.introduce(ctx, a); err != nil {
 			c.config.Logger.Warn(

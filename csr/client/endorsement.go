@@ -25,7 +25,8 @@ func (u *unendorsed) Unwrap() error { return u.cause }
 // A new pin in the pin file overrules every learned key, so it also frees an agent that once pinned an impostor's.
 func (a *Anchor) VerifyEndorsement(cs tls.ConnectionState) (err error) {
 	server := endorsement.ServerOf(cs)
-	pin, roots := a.config.Pin, a.config.RootsFile
+	pin := a.config.Pin
+	roots := a.config.RootsFile
 	u := &unendorsed{remedy: "; check the server's address and the configured pin"}
 	if pin == "" && roots != "" {
 		pin, err = endorsement.ReadPin(roots)
@@ -34,10 +35,12 @@ func (a *Anchor) VerifyEndorsement(cs tls.ConnectionState) (err error) {
 	a.mu.Lock()
 	a.configure(pin)
 	a.follow(endorsement.HistoryOf(server))
-	keys, required := a.keys.Trust, a.endorsed || a.keys.Overruled || a.keys.Recovery != ""
+	keys := a.keys.Trust
+	required := a.endorsed || a.keys.Overruled || a.keys.Recovery != ""
 	a.mu.Unlock()
 	if pin == "" {
-		u.remedy, u.byBundle = a.pinRemedy(), true
+		u.remedy = a.pinRemedy()
+		u.byBundle = true
 	}
 	if pin != "" || required {
 		u.cause = keys.Verify(server)

@@ -83,7 +83,8 @@ func (c *Client) askAll(
 	if len(all) == 0 {
 		return failed
 	}
-	servers, prefer := len(all), c.prefersSynced()
+	servers := len(all)
+	prefer := c.prefersSynced()
 	preferring := servers // the attempts that only a synced replica may serve
 	if servers == 1 {
 		preferring = balancerDraws

@@ -138,7 +138,8 @@ func TestTheErrorNamesEachServer(t *testing.T) {
 	notReady, _ := w.serve("127.0.0.1:0", func(c *csr.Config) {
 		c.Issuer = func() (*ca.Issuer, error) { return nil, errors.New("the store is away") }
 	})
-	dead, paused := process.FreeAddr(t), w.hanging()
+	dead := process.FreeAddr(t)
+	paused := w.hanging()
 	err := w.issueWithin(15*time.Second, 1, dead, paused, notReady, noSuchName)[0]
 	for _, want := range []string{"all servers failed", dead + ": ", "connection refused", paused + ": ", notReady + ": ", csr.ReasonNotReady, noSuchName + ": ", "no such host"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
@@ -248,7 +249,8 @@ type nameServer struct {
 func (n *nameServer) set(mute bool, hosts ...string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.mute, n.hosts = mute, hosts
+	n.mute = mute
+	n.hosts = hosts
 }
 
 func (n *nameServer) answer(query []byte) []byte {
@@ -259,7 +261,8 @@ func (n *nameServer) answer(query []byte) []byte {
 		return nil
 	}
 	q := m.Questions[0]
-	m.Header.Response, m.Additionals = true, nil
+	m.Header.Response = true
+	m.Additionals = nil
 	if q.Type == dnsmessage.TypeA {
 		for _, h := range n.hosts {
 			m.Answers = append(m.Answers, dnsmessage.Resource{
@@ -473,7 +476,8 @@ func TestD9AgentsCarryTheHighestMark(t *testing.T) {
 			},
 		})
 	}
-	ahead, behind := make(chan string, 10), make(chan string, 10)
+	ahead := make(chan string, 10)
+	behind := make(chan string, 10)
 	first := hub(1<<32+7, ahead)
 	a, stop := w.serve(process.FreeAddr(t), withHub(t, w, first))
 	cfg := w.config()

@@ -84,7 +84,8 @@ func (d *Federation) parse(data []byte) error {
 	if err != nil {
 		return err
 	}
-	d.signed, d.current = s, w
+	d.signed = s
+	d.current = w
 	return nil
 }
 
@@ -110,7 +111,9 @@ func (d *Federation) read(s trust.SignedFederation) (*federationState, error) {
 	if err != nil {
 		return nil, fmt.Errorf("reading signed federation: %w", err)
 	}
-	m.Version, m.TrustDomain = 0, "" // a migration changes the name
+	// a migration changes the name
+	m.Version = 0
+	m.TrustDomain = ""
 	w.content, err = proto.MarshalOptions{Deterministic: true}.Marshal(&m)
 	if err != nil {
 		return nil, fmt.Errorf("reading signed federation: %w", err)
@@ -174,7 +177,8 @@ func (d *Federation) Take(m *chanceryv1.SignedFederation) error {
 	default:
 		return fmt.Errorf("the same key signed two different sets of federated bundles of version %d", next.version)
 	}
-	d.signed, d.current = s, next
+	d.signed = s
+	d.current = next
 	d.file.dirty.Store(true)
 	if !same {
 		d.changed.Notify()

@@ -54,7 +54,8 @@ func TestD6WhatIsSaidOfForeignDomains(t *testing.T) {
 	key := newKey()
 	c := FederationConfig{File: filepath.Join(t.TempDir(), "federation"), Anchor: pinned(key)}
 	d := OpenFederation(c)
-	a, b := newRoot("a"), newRoot("b")
+	a := newRoot("a")
+	b := newRoot("b")
 	take := func(m *chanceryv1.SignedFederation, want string) {
 		t.Helper()
 		_, before := d.Bundles()
@@ -125,7 +126,8 @@ func TestD6WhatIsSaidOfForeignDomains(t *testing.T) {
 	}
 
 	var log strings.Builder
-	c.Anchor, c.Logger = pinned(newKey()), slog.New(slog.NewTextHandler(&log, nil))
+	c.Anchor = pinned(newKey())
+	c.Logger = slog.New(slog.NewTextHandler(&log, nil))
 	if d = OpenFederation(c); d.current != nil || !strings.Contains(log.String(), "cannot load the cached") {
 		t.Errorf("what another key has signed counts; the log has %s", &log)
 	}
@@ -138,7 +140,9 @@ func TestD6WhatIsSaidOfForeignDomains(t *testing.T) {
 // TestForeignFaultsOfTheFile: whatever fails, the file has the word before or the new one, and what counts is the new one.
 func TestForeignFaultsOfTheFile(t *testing.T) {
 	key := newKey()
-	kept, first, second := pinned(key), signFederation(key, "new.test", 1), signFederation(key, "new.test", 2, foreignBundle("a.test", 1, newRoot("a")))
+	kept := pinned(key)
+	first := signFederation(key, "new.test", 1)
+	second := signFederation(key, "new.test", 2, foreignBundle("a.test", 1, newRoot("a")))
 	in := func(dir string) *Federation {
 		return OpenFederation(FederationConfig{File: filepath.Join(dir, "federation"), Anchor: kept})
 	}

@@ -15,7 +15,8 @@ import (
 
 func TestFollowedRootsVerifyWorkloadsButNoServer(t *testing.T) {
 	domain := pkitest.Must(trust.ParseDomain("example.org"))
-	ours, spire := pkitest.New(t, "ours", nil), pkitest.New(t, "spire", nil)
+	ours := pkitest.New(t, "ours", nil)
+	spire := pkitest.New(t, "spire", nil)
 	own := pkitest.Must(trust.NewBundle(domain, 1, []*x509.Certificate{ours.Cert}))
 	sent := pkitest.Must(own.WithFollowed([]*x509.Certificate{spire.Cert, ours.Cert}))
 	b := pkitest.Must(ParseBundle(domain, answers.Roots(sent)))

@@ -25,7 +25,8 @@ func TestPacing(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	down, unknown := errors.New("connection refused"), status.Error(codes.Unimplemented, "unknown method Sync")
+	down := errors.New("connection refused")
+	unknown := status.Error(codes.Unimplemented, "unknown method Sync")
 	for range 200 { // of random draws
 		var p pacing
 		step := func(what string, err error, lived, least, most time.Duration, says bool) {
@@ -76,7 +77,8 @@ func TestD21OvertakenCheckpointIsNoAlarm(t *testing.T) {
 	}
 	var log bytes.Buffer
 	c := New(Config{Logger: slog.New(slog.NewTextHandler(&log, nil))})
-	early, stream := c.seen(), c.seen()
+	early := c.seen()
+	stream := c.seen()
 	c.seeCheckpoints(checkpoint(11, "b"), stream)
 	c.seeCheckpoints(checkpoint(10, "a"), early) // overtaken
 	c.seeCheckpoints(checkpoint(12, "c"), c.seen())

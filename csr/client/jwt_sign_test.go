@@ -60,9 +60,12 @@ func TestSignJWTReusesItsConnectionAndToken(t *testing.T) {
 		read := cfg.Token
 		cfg.Servers = []string{addr}
 		cfg.Token = func(ctx context.Context) (string, error) { reads.Add(1); return read(ctx) }
-		c, most := client.New(cfg), int32(2) // the first call's connection, and the spare one
+		// the first call's connection, and the spare one
+		c := client.New(cfg)
+		most := int32(2)
 		if withSync {
-			c, most = w.startSync(cfg, w.identity(web)).Client, 1
+			c = w.startSync(cfg, w.identity(web)).Client
+			most = 1
 			if err := hub.Publish(w.update(1, 1)); err != nil {
 				t.Fatal(err)
 			}

@@ -36,7 +36,8 @@ type jwtResource struct {
 
 func (r *jwtResource) receive(u *chanceryv1.SyncUpdate) {
 	if u.GetJwt() != nil || r.latest == nil && u.GetVersion() != 0 {
-		r.latest, r.pending = u.GetJwt(), true
+		r.latest = u.GetJwt()
+		r.pending = true
 	}
 	r.apply()
 }
@@ -52,7 +53,8 @@ func (r *jwtResource) apply() {
 	}
 	before := r.err
 	r.key = key
-	r.pending, r.err = false, r.table.Take(r.latest)
+	r.pending = false
+	r.err = r.table.Take(r.latest)
 	if r.err == nil || before != nil && before.Error() == r.err.Error() {
 		return
 	}

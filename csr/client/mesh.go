@@ -32,7 +32,8 @@ func (r meshResource) subscribe(m *chanceryv1.SyncRequest) <-chan struct{} {
 		if table, ok := r.table.(SelectiveMesh); ok && !m.Mesh {
 			m.MeshInterest = table.FirstInterest()
 		}
-		m.Mesh, m.MeshPods = true, true
+		m.Mesh = true
+		m.MeshPods = true
 		return nil
 	default:
 		return r.table.Wanted()

@@ -37,7 +37,8 @@ func lineAgent(t *testing.T, w *world, key ed25519.PrivateKey, s *signing) clien
 // TestD15AServerOfTheNextDomain: a server shows a certificate of any of the authority's trust domains, under a root of that domain; an agent
 // that slept through a migration finds out by the word of the pinned key alone.
 func TestD15AServerOfTheNextDomain(t *testing.T) {
-	before, after := newWorld(t), newWorld(t)
+	before := newWorld(t)
+	after := newWorld(t)
 	key := bundleKey()
 	own := before.own.Load()
 	server := func(domain trust.Domain, by *world, b *chanceryv1.Bundle) *signing {
@@ -95,7 +96,9 @@ func TestD15AServerOfTheNextDomain(t *testing.T) {
 // TestD15AFirstContactDuringAMigration: an agent that has pinned no key yet, and is told the one domain of the line by its config, takes a server of the
 // other, if the configured roots vouch for it and its bundle says that both are of one authority. It shows nothing before.
 func TestD15AFirstContactDuringAMigration(t *testing.T) {
-	before, after, strange := newWorld(t), newWorld(t), newWorld(t)
+	before := newWorld(t)
+	after := newWorld(t)
+	strange := newWorld(t)
 	key := bundleKey()
 	alone := migrated(3, after.made.Root)
 	alone.Kin = nil

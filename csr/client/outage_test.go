@@ -61,7 +61,9 @@ func TestCutOffReplicasAreTheLastChoice(t *testing.T) {
 }
 
 func testCutOffReplicasAreTheLastChoice(t *testing.T, w *world) {
-	a, b, synced := w.replica(), w.replica(), w.replica()
+	a := w.replica()
+	b := w.replica()
+	synced := w.replica()
 	a.cut()
 	b.cut()
 	all := []string{a.addr, b.addr, synced.addr}
@@ -126,7 +128,8 @@ func TestRenewalByCertificateWhileTheTokenIsUnusable(t *testing.T) {
 	} {
 		t.Run(denial.Reason, func(t *testing.T) {
 			w := newWorld(t)
-			r, cfg := w.replica(), w.config()
+			r := w.replica()
+			cfg := w.config()
 			cfg.Servers = []string{r.addr}
 			fresh := wantIssued(t, client.New(cfg))
 			cfg.TTL = 5 * time.Minute

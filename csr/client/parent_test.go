@@ -66,7 +66,10 @@ func (a *above) serve(addr string) *grpc.Server {
 	w := a.peer.World
 	key := newKey()
 	leaf := parenttest.Template("", time.Hour)
-	leaf.IsCA, leaf.MaxPathLen, leaf.KeyUsage, leaf.URIs = false, 0, x509.KeyUsageDigitalSignature, []*url.URL{trust.SystemID(w.Domain, "server").URL()}
+	leaf.IsCA = false
+	leaf.MaxPathLen = 0
+	leaf.KeyUsage = x509.KeyUsageDigitalSignature
+	leaf.URIs = []*url.URL{trust.SystemID(w.Domain, "server").URL()}
 	leaf.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}
 	cert := must(w.Above.Sign(leaf, key.Public()))
 	own := must(trust.NewIdentity(trust.SystemID(w.Domain, "server"), []*x509.Certificate{cert, w.Above.Cert}, key,
@@ -108,7 +111,8 @@ func TestParentNeedsAToken(t *testing.T) {
 		"token expired at":              func(context.Context) (string, error) { return token("old", -time.Hour), nil },
 	} {
 		c := w.config()
-		c.Token, c.Current = source, w.own.Load
+		c.Token = source
+		c.Current = w.own.Load
 		if _, err := client.NewParent(c).Sign(t.Context(), nil); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %s", err, want)
 		}

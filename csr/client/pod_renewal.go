@@ -35,7 +35,8 @@ func (c *Client) renewByCertificate(
 	if err != nil {
 		return nil, nil, err
 	}
-	req.ReplacesUntil, req.ReplacesIssuer = timestamppb.New(r.Current.NotAfter()), issuerOf(r.Current)
+	req.ReplacesUntil = timestamppb.New(r.Current.NotAfter())
+	req.ReplacesIssuer = issuerOf(r.Current)
 	err = c.askAll(c.withCluster(ctx), r.Current, func(ctx context.Context, conn *grpc.ClientConn, t attempt) error {
 		resp, err := c.send(ctx, conn, t, &chanceryv1.IssueRequest{Requests: []*chanceryv1.CertificateRequest{req}})
 		if err == nil {

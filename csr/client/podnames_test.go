@@ -13,12 +13,16 @@ import (
 // Each renewal returns an SVID that still has other names than the pod, as it would from replicas that disagree.
 func TestRenewalsForNamesAreLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		leaf, renewals := new(x509.Certificate), 0
+		leaf := new(x509.Certificate)
+		renewals := 0
 		p := &podNamesResource{
 			served: func() ([]*trust.Identity, <-chan struct{}) {
 				return []*trust.Identity{{Chain: []*x509.Certificate{leaf}}}, nil
 			},
-			renew: func(*x509.Certificate) { leaf, renewals = new(x509.Certificate), renewals+1 },
+			renew: func(*x509.Certificate) {
+				leaf = new(x509.Certificate)
+				renewals = renewals + 1
+			},
 		}
 		pods := []*chanceryv1.PodNames_Pod{{DnsNames: []string{"web.shop.svc"}}}
 		p.receive(&chanceryv1.SyncUpdate{PodNames: &chanceryv1.PodNames{Pods: pods}})

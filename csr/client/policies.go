@@ -97,7 +97,8 @@ func OpenPolicies(c PolicyConfig) *PolicyTable {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
 	t := &PolicyTable{config: c, wake: make(chan struct{}, 1), olderChanged: make(chan struct{}, 1)}
-	t.workload, t.key = c.Workload, keyOf(c.Workload)
+	t.workload = c.Workload
+	t.key = keyOf(c.Workload)
 	t.file.CacheFile = CacheFile{
 		Path: c.File, Logger: c.Logger,
 		Useless: "cannot load the cached policies; all requests are denied until a server sends policies",
@@ -115,7 +116,8 @@ func (t *PolicyTable) load(data []byte) error {
 	}
 	t.number, err = t.config.Enforce(set)
 	if err == nil {
-		t.set, t.known = set, known
+		t.set = set
+		t.known = known
 	}
 	return err
 }
@@ -173,7 +175,8 @@ func (t *PolicyTable) SetWorkload(w policy.Workload) {
 	if t.workload.Name == w.Name && t.key == keyOf(w) {
 		return
 	}
-	t.workload, t.key = w, keyOf(w)
+	t.workload = w
+	t.key = keyOf(w)
 	t.forget()
 }
 
@@ -187,7 +190,9 @@ func (t *PolicyTable) Leave() {
 
 // forget drops the state of the server's last update. The caller holds mu.
 func (t *PolicyTable) forget() {
-	t.fromServer, t.acknowledged, t.refused = false, 0, nil
+	t.fromServer = false
+	t.acknowledged = 0
+	t.refused = nil
 	t.stopWaiting()
 	t.askedChanged.Notify()
 }
@@ -272,7 +277,8 @@ func (t *PolicyTable) take(s *chanceryv1.PolicySet) {
 			overruled = why
 		}
 	}
-	differs, number := t.set == nil || err == nil && !same(t.set, set), t.number
+	differs := t.set == nil || err == nil && !same(t.set, set)
+	number := t.number
 	if err == nil && differs {
 		number, err = t.config.Enforce(set)
 	}
@@ -291,7 +297,11 @@ func (t *PolicyTable) take(s *chanceryv1.PolicySet) {
 		t.file.dirty.Store(true)
 		t.requestSave()
 	}
-	t.set, t.number, t.fromServer, t.refused, t.known = set, number, true, nil, known
+	t.set = set
+	t.number = number
+	t.fromServer = true
+	t.refused = nil
+	t.known = known
 	t.stopWaiting()
 	// A server with a failing watch still has the data from before a restore, so its set does not rule one out.
 	if overruled != nil || !slices.ContainsFunc(s.GetReadings(), (*chanceryv1.PolicyReading).GetFailing) {
@@ -317,8 +327,10 @@ func (t *PolicyTable) refuse(generation uint64, err error) {
 
 // same reports whether two sets differ only in their generation.
 func same(a, b *policy.Set) bool {
-	x, y := *a, *b
-	x.Generation, y.Generation = 0, 0
+	x := *a
+	y := *b
+	x.Generation = 0
+	y.Generation = 0
 	return reflect.DeepEqual(&x, &y)
 }
 
@@ -390,7 +402,8 @@ func (t *PolicyTable) requestSave() {
 // snapshot returns the contents of the cache file.
 func (t *PolicyTable) snapshot() (any, error) {
 	t.mu.Lock()
-	set, known := t.set, t.known
+	set := t.set
+	known := t.known
 	t.mu.Unlock()
 	data, err := set.Encode()
 	if err != nil {

@@ -261,7 +261,8 @@ func alike(before, now *policy.Set, kind string) bool {
 	if !slices.Contains(istioKinds, kind) && !samePorts(before, now) {
 		return false
 	}
-	x, y := objectsOf(before, kind, now.Workload.Labels), objectsOf(now, kind, before.Workload.Labels)
+	x := objectsOf(before, kind, now.Workload.Labels)
+	y := objectsOf(now, kind, before.Workload.Labels)
 	if !maps.Equal(before.Workload.Labels, now.Workload.Labels) && asStrict(x.peer, y.peer) {
 		y.peer = x.peer
 	}
@@ -279,8 +280,10 @@ var (
 func samePorts(before, now *policy.Set) bool {
 	relabeled := !maps.Equal(before.Workload.Labels, now.Workload.Labels)
 	for _, p := range slices.Concat(before.Ports, now.Ports) {
-		was, is := *before.Port(p.Port), *now.Port(p.Port)
-		was.Port, is.Port = 0, 0
+		was := *before.Port(p.Port)
+		is := *now.Port(p.Port)
+		was.Port = 0
+		is.Port = 0
 		moved := relabeled && is.Ref != was.Ref && is.Ref.Kind != policy.KindDefault
 		if !moved && !reflect.DeepEqual(was, is) {
 			return false

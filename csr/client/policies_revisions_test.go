@@ -127,7 +127,8 @@ func TestOlderIsByClusterAndKind(t *testing.T) {
 	eq(t, "one that is not valid is of its own kind", p.enforced(), "[d]")
 
 	mesh := setFor(web, 11, "d")
-	mesh.Peer.Mode, mesh.Mesh.TrustDomains = policy.Strict, []string{"td", "alias"}
+	mesh.Peer.Mode = policy.Strict
+	mesh.Mesh.TrustDomains = []string{"td", "alias"}
 	n.hear(t, mesh, at("east", 1), of(istio.KindPeer, 1), of(istio.KindRequest, 1))
 	eq(t, "the mesh is not read there", len(p.set.Mesh.TrustDomains), 2)
 	n.hear(t, setFor(web, 12, "e"), of("Other", 300), at("east", 300))

@@ -23,10 +23,12 @@ func TestPoliciesOverSync(t *testing.T) {
 	s, addr := w.newSyncing()
 	own := w.identity(web)
 	c := w.config()
-	c.Servers, c.Current = []string{addr}, func() *trust.Identity { return own }
+	c.Servers = []string{addr}
+	c.Current = func() *trust.Identity { return own }
 	var mu sync.Mutex
 	var enforced *policy.Set
-	state, changed := client.PolicyState{Consumers: 1}, make(chan struct{})
+	state := client.PolicyState{Consumers: 1}
+	changed := make(chan struct{})
 	workload := policy.Workload{Namespace: "foo", ServiceAccount: "web", Labels: map[string]string{"app": "web"}}
 	table := client.OpenPolicies(client.PolicyConfig{
 		Workload: workload,
@@ -109,10 +111,12 @@ func TestPoliciesOverSync(t *testing.T) {
 func TestAgentLeavesAServerWithOlderPolicies(t *testing.T) {
 	w := newWorld(t)
 	key := bundleKey()
-	a, b := w.newSigning(key, 1, w.made.Root), w.newSigning(key, 1, w.made.Root)
+	a := w.newSigning(key, 1, w.made.Root)
+	b := w.newSigning(key, 1, w.made.Root)
 	own := w.identity(web)
 	c := w.config()
-	c.Servers, c.Current = []string{a.addr, b.addr}, func() *trust.Identity { return own }
+	c.Servers = []string{a.addr, b.addr}
+	c.Current = func() *trust.Identity { return own }
 	workload := policy.Workload{Namespace: "foo", ServiceAccount: "web"}
 	var mode policy.Mode
 	var mu sync.Mutex // guards mode

@@ -27,7 +27,8 @@ func (c *Client) IssueRegistration(
 	if err != nil {
 		return nil, nil, err
 	}
-	req.Registration, req.ReplacesIssuer = r.Registration, issuerOf(r.Current)
+	req.Registration = r.Registration
+	req.ReplacesIssuer = issuerOf(r.Current)
 	return c.issueBatched(ctx, req, r.Replaces)
 }
 

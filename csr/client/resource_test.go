@@ -47,7 +47,8 @@ func TestAnswersStayWithinTheLimits(t *testing.T) {
 	}}
 	r.receive(&chanceryv1.SyncUpdate{Queries: []*chanceryv1.AgentQuery{{Id: 1, PodUid: "a"}, {Id: 2, PodUid: "large"}}})
 	r.receive(&chanceryv1.SyncUpdate{Queries: []*chanceryv1.AgentQuery{{Id: 3}, {Id: 4}, {Id: 5}}})
-	first, second := new(chanceryv1.SyncRequest), new(chanceryv1.SyncRequest)
+	first := new(chanceryv1.SyncRequest)
+	second := new(chanceryv1.SyncRequest)
 	r.subscribe(first)
 	r.subscribe(second)
 	all := first.GetAnswers()

@@ -22,16 +22,20 @@ func TestStopsWithAnUpdateInHand(t *testing.T) {
 }
 
 func testStopsWithAnUpdateInHand(t *testing.T) {
-	w, l := newOfflineWorld(t), bufconn.Listen(64<<10)
+	w := newOfflineWorld(t)
+	l := bufconn.Listen(64 << 10)
 	s := w.newSyncingOn(l)
 	own := w.identity(web)
 	c := w.config()
-	c.Servers, c.Current = []string{"127.0.0.1:1"}, func() *trust.Identity { return own }
+	c.Servers = []string{"127.0.0.1:1"}
+	c.Current = func() *trust.Identity { return own }
 	c.Dial = func(ctx context.Context, _ string) (net.Conn, error) { return l.DialContext(ctx) }
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	var said atomic.Int32
-	busy, free, ended := make(chan struct{}), make(chan struct{}), make(chan error, 1)
+	busy := make(chan struct{})
+	free := make(chan struct{})
+	ended := make(chan error, 1)
 	go func() {
 		ended <- client.New(c).Sync(ctx, client.SyncConfig{
 			Served: func() ([]*trust.Identity, <-chan struct{}) { return []*trust.Identity{own}, nil },

@@ -44,7 +44,8 @@ func TestD19AReissueGoesOverTheStream(t *testing.T) {
 	var own atomic.Pointer[trust.Identity]
 	own.Store(w.identity(web))
 	cfg := w.config()
-	cfg.Servers, cfg.Current = []string{addr}, own.Load
+	cfg.Servers = []string{addr}
+	cfg.Current = own.Load
 	a := w.startSync(cfg, own.Load())
 	publish := func(u *chanceryv1.SyncUpdate) {
 		t.Helper()
@@ -54,7 +55,8 @@ func TestD19AReissueGoesOverTheStream(t *testing.T) {
 		wait(t, "the agent has it", func() bool { agents, acknowledged := hub.Counts(); return agents == 1 && acknowledged == 1 })
 	}
 	connections := int32(1) // the stream's
-	mine, other := own.Load().Leaf().AuthorityKeyId, []byte("another issuer")
+	mine := own.Load().Leaf().AuthorityKeyId
+	other := []byte("another issuer")
 	for i, tc := range []struct {
 		name    string
 		issuers [][]byte
@@ -174,7 +176,8 @@ func TestAReissueFindsAnotherWay(t *testing.T) {
 			addr, n := counting(t, server)
 			own := w.identity(web)
 			cfg := w.config()
-			cfg.Servers, cfg.Current = []string{addr}, func() *trust.Identity { return own }
+			cfg.Servers = []string{addr}
+			cfg.Current = func() *trust.Identity { return own }
 			a := w.startSync(cfg, own)
 			st := f.next(t)
 			st.request()
@@ -202,7 +205,8 @@ func TestAReissueOutlivesItsStream(t *testing.T) {
 	f, addr := w.newFickle(hangs)
 	own := w.identity(web)
 	cfg := w.config()
-	cfg.Servers, cfg.Current = []string{addr}, func() *trust.Identity { return own }
+	cfg.Servers = []string{addr}
+	cfg.Current = func() *trust.Identity { return own }
 	a := w.startSync(cfg, own)
 	st := f.next(t)
 	st.request()
@@ -229,7 +233,8 @@ func TestAReissueGoesToTheNextServer(t *testing.T) {
 	hub := agents.New(agents.Config{})
 	hub.Close()
 	next, _ := w.serve("127.0.0.1:0", func(c *csr.Config) { c.Agents = hub })
-	cfg.Servers, cfg.Current = []string{addr, next}, func() *trust.Identity { return own }
+	cfg.Servers = []string{addr, next}
+	cfg.Current = func() *trust.Identity { return own }
 	a := w.startSync(cfg, own)
 	st := f.next(t)
 	st.request()

@@ -290,7 +290,9 @@ func (c *Client) forgetOverruled(s SyncConfig) {
 	c.mu.Lock()
 	ended := c.era != era
 	if ended {
-		c.era, c.mark, c.checkpoints = era, nil, nil
+		c.era = era
+		c.mark = nil
+		c.checkpoints = nil
 	}
 	c.mu.Unlock()
 	if table, ok := c.config.Policies.(interface{ ForgetRevisions() }); ok && ended {
@@ -363,7 +365,9 @@ func (w *syncStream) sendRequest() (next wakeups, err error) {
 	// The resource types add their own bits.
 	w.state.Reads = syncwire.ReadsMigrationBundles | syncwire.ReadsPorts | syncwire.ReadsFollowed | syncwire.ReadsKeyHistory |
 		syncwire.ReadsMeshTLS
-	w.state.Served, w.state.NotEnforcing, w.state.DocumentMark = servedOf(served), w.notices(), w.highest()
+	w.state.Served = servedOf(served)
+	w.state.NotEnforcing = w.notices()
+	w.state.DocumentMark = w.highest()
 	w.state.NearLimits = w.Client.config.Metrics.nearLimits()
 	w.state.RecoveryKey = w.Client.config.Anchor.recoveryKey()
 	if w.config.Consumers != nil {
@@ -373,8 +377,8 @@ func (w *syncStream) sendRequest() (next wakeups, err error) {
 	next.subscriptions, w.unwatch = subscribe(w.types, w.state)
 	if w.config.Names != nil {
 		unknown, former := w.config.Names()
-		w.state.UnknownAuthorities, w.state.FormerNames = unknown[:min(len(unknown), maxNames)],
-			former[:min(len(former), maxNames)]
+		w.state.UnknownAuthorities = unknown[:min(len(unknown), maxNames)]
+		w.state.FormerNames = former[:min(len(former), maxNames)]
 	}
 	if w.sent != nil && proto.Equal(w.sent, w.state) {
 		return next, nil
@@ -385,7 +389,8 @@ func (w *syncStream) sendRequest() (next wakeups, err error) {
 		case !w.lacksRoots(w.sent) && !w.holdsOutgoing(w.sent): // no consumer lags, so no change can be urgent
 			next.consumers = nil
 		case w.config.servesMany(): // a report for each consumer's acknowledgment would cost too much
-			next.consumers, left = nil, min(left, nodeReportInterval)
+			next.consumers = nil
+			left = min(left, nodeReportInterval)
 		}
 		next.wait = time.After(left)
 		return next, nil
@@ -393,8 +398,10 @@ func (w *syncStream) sendRequest() (next wakeups, err error) {
 	if err := w.stream.Send(w.state); err != nil {
 		return wakeups{}, err
 	}
-	w.state.Answers, w.state.MeshInterest = nil, nil
-	w.sent, w.sentAt = proto.CloneOf(w.state), time.Now()
+	w.state.Answers = nil
+	w.state.MeshInterest = nil
+	w.sent = proto.CloneOf(w.state)
+	w.sentAt = time.Now()
 	return next, nil
 }
 
@@ -462,7 +469,8 @@ func drain(updates <-chan *chanceryv1.SyncUpdate, ended <-chan error) error {
 func receive(
 	ctx context.Context, stream grpc.BidiStreamingClient[chanceryv1.SyncRequest, chanceryv1.SyncUpdate],
 ) (<-chan *chanceryv1.SyncUpdate, <-chan error) {
-	updates, ended := make(chan *chanceryv1.SyncUpdate), make(chan error, 1)
+	updates := make(chan *chanceryv1.SyncUpdate)
+	ended := make(chan error, 1)
 	go func() {
 		for {
 			u, err := stream.Recv()
@@ -515,7 +523,8 @@ func (w *syncStream) retry() {
 func (w *syncStream) applyTrust(u *chanceryv1.SyncUpdate) {
 	w.reissue = u.GetReissue()
 	w.requestReissue()
-	metrics, logger := w.Client.config.Metrics, w.Client.config.Logger
+	metrics := w.Client.config.Metrics
+	logger := w.Client.config.Logger
 	bundle, err := w.readUpdate(u, time.Now())
 	if _, behind := errors.AsType[*trust.Older](err); !behind && w.config.Trust != nil {
 		w.config.Trust(err)
@@ -537,7 +546,8 @@ func (w *syncStream) applyTrust(u *chanceryv1.SyncUpdate) {
 	}
 	if err != nil {
 		again := w.unapplied == u && w.state.GetRefused() != ""
-		w.unapplied, w.state.Refused = u, text.Clip(err.Error(), maxRefusal)
+		w.unapplied = u
+		w.state.Refused = text.Clip(err.Error(), maxRefusal)
 		if !again || w.loggedReason != err.Error() {
 			metrics.updates.WithLabelValues("refused").Inc()
 			logger.Error("rejected roots and CRLs from the server; keeping the last good ones",
@@ -552,8 +562,11 @@ func (w *syncStream) applyTrust(u *chanceryv1.SyncUpdate) {
 	if w.config.Applied != nil {
 		w.config.Applied(u)
 	}
-	w.unapplied, w.loggedReason, w.newest = nil, "", bundle.Generation()
-	w.state.Acknowledged, w.state.Refused = u.GetVersion(), ""
+	w.unapplied = nil
+	w.loggedReason = ""
+	w.newest = bundle.Generation()
+	w.state.Acknowledged = u.GetVersion()
+	w.state.Refused = ""
 	metrics.updates.WithLabelValues("applied").Inc()
 	metrics.lastUpdate.SetToCurrentTime()
 	w.reverifyServer()

@@ -142,7 +142,8 @@ func (l *safeLog) String() string {
 func (w *world) startSync(c client.Config, own ...*trust.Identity) *syncAgent {
 	w.t.Helper()
 	a := &syncAgent{log: new(safeLog), metrics: prometheus.NewRegistry(), served: own, changed: make(chan struct{})}
-	c.Logger, c.Metrics = slog.New(slog.NewTextHandler(a.log, nil)), client.NewMetrics(a.metrics)
+	c.Logger = slog.New(slog.NewTextHandler(a.log, nil))
+	c.Metrics = client.NewMetrics(a.metrics)
 	a.Client = client.New(c)
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
@@ -183,7 +184,8 @@ func (a *syncAgent) apply(b *trust.Bundle) error {
 func (a *syncAgent) set(refuse error, served ...*trust.Identity) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.refuse, a.served = refuse, served
+	a.refuse = refuse
+	a.served = served
 	close(a.changed)
 	a.changed = make(chan struct{})
 }
@@ -216,7 +218,8 @@ func TestSync(t *testing.T) {
 	w := newWorld(t)
 	s, addr := w.newSyncing()
 	c := w.config()
-	c.Servers, c.Cluster = []string{addr}, "west"
+	c.Servers = []string{addr}
+	c.Cluster = "west"
 	a := w.startSync(c)
 	st := s.next(t)
 	md, _ := metadata.FromIncomingContext(st.Context())
@@ -256,7 +259,8 @@ func TestSync(t *testing.T) {
 		t.Errorf("it says %v", r)
 	}
 	none := w.update(9, 1)
-	none.Crls, none.Issuers = nil, nil
+	none.Crls = nil
+	none.Issuers = nil
 	if r := st.push(none); r.GetAcknowledged() != 9 {
 		t.Errorf("it says %v", r)
 	}
@@ -340,7 +344,8 @@ func TestSyncComesBack(t *testing.T) {
 	s, addr := w.newSyncing()
 	own := w.identity(web)
 	c := w.config()
-	c.Servers, c.Current = []string{addr}, func() *trust.Identity { return own }
+	c.Servers = []string{addr}
+	c.Current = func() *trust.Identity { return own }
 	w.startSync(c, own)
 	st := s.next(t)
 	st.request()
@@ -473,7 +478,8 @@ func TestD21CheckpointsAreHeldAgainstTheLast(t *testing.T) {
 	a := w.startSync(c)
 	st := s.next(t)
 	st.request()
-	one, two := newIssueLog("log.test/one"), newIssueLog("log.test/two")
+	one := newIssueLog("log.test/one")
+	two := newIssueLog("log.test/two")
 	rekeyed := newIssueLog("log.test/one")
 	twice := must(note.Sign(&note.Note{Text: "log.test/one\n12\n" + base64.StdEncoding.EncodeToString(make([]byte, 32)) + "\n"}, rekeyed.signer, one.signer))
 	kept := map[string]string{}

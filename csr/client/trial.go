@@ -22,7 +22,9 @@ func (c *Client) IssueTrial(
 	if err != nil {
 		return nil, 0, err
 	}
-	req.Trial, req.PodUid, req.Registration = true, podUID, registration
+	req.Trial = true
+	req.PodUid = podUID
+	req.Registration = registration
 	ctx, who, err := c.withCredentials(ctx)
 	if err != nil {
 		return nil, 0, err

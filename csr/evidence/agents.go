@@ -170,7 +170,9 @@ func (s *Stream) Say(m *chanceryv1.ConsumersState) error {
 		l.raiseExpiry(&l.overflowExpiry, time.Unix(int64(x.lastExpiry(now.UnixMilli())), 0))
 		return nil
 	}
-	e.agent, e.identity, e.origin = true, s.identity, s.origin
+	e.agent = true
+	e.identity = s.identity
+	e.origin = s.origin
 	e.setPod([]byte(s.pod))
 	e.name = shorten(name, board.MaxName)
 	x.keepStarts(e.reports)
@@ -237,7 +239,8 @@ func (s *Stream) newReport(m *chanceryv1.ConsumersState, now time.Time) report {
 			x.omittedDelivered++
 		}
 	}
-	x.groups, x.watched = groupsOf(m), programsOf(m, now)
+	x.groups = groupsOf(m)
+	x.watched = programsOf(m, now)
 	return x
 }
 

@@ -29,7 +29,8 @@ func TestWhenEachKindOfConsumerIsReleased(t *testing.T) {
 		}
 	}
 	client := func(c evidence.Client) func(*replica) {
-		c.Identity, c.Caller = nameOf(1), nameOf(1)
+		c.Identity = nameOf(1)
+		c.Caller = nameOf(1)
 		return func(r *replica) { r.ToClient(c, leaf(i1, 1, time.Hour)) }
 	}
 	const silent, exited, forceDeleted, evicted, revoked, expired = "silent", "pod exited", "pod or node force-deleted",

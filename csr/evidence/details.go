@@ -131,7 +131,8 @@ func (x *report) summary(a *target) string {
 		parts = append(parts, fmt.Sprintf("disconnected since %s; its last reported certificate expires at %s",
 			formatMillis(max(x.at, x.closed)), formatSeconds(x.lastExpiry(a.now))))
 	}
-	lagging, code := x.lagging(a), ""
+	lagging := x.lagging(a)
+	code := ""
 	mayRun := func(d detail) bool { return !d.Disconnected }
 	if len(parts) == 0 && !slices.ContainsFunc(lagging, mayRun) {
 		code = board.OnlyExited

@@ -21,7 +21,8 @@ func TestAReasonHasTheCodeOnlyIfAllLaggingProgramsHaveExited(t *testing.T) {
 		{"not connected; its SVID expires", []bool{false, true}, false},
 	} {
 		inWorld(t, func(w *world) {
-			r, m := w.start("a"), state(1, 0, i1)
+			r := w.start("a")
+			m := state(1, 0, i1)
 			for i, connected := range c.connected {
 				m.Details = append(m.Details, &chanceryv1.ReportedConsumer{
 					Name: "pid " + string(rune('1'+i)), Issuers: [][]byte{unhex(i1)}, Why: c.why, Connected: connected,

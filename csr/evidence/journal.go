@@ -166,7 +166,8 @@ func (j *journal) sync(sequence uint64) bool {
 // flush appends the pending records. The caller holds writing.
 func (j *journal) flush() {
 	j.mu.Lock()
-	records, sequence := j.pending, j.sequence
+	records := j.pending
+	sequence := j.sequence
 	j.pending = nil
 	j.mu.Unlock()
 	if j.compacting {
@@ -221,7 +222,8 @@ func (j *journal) compact() {
 	j.mu.Lock()
 	tail := append(j.tail, journalRecord{Coverage: new(j.covered)})
 	j.mu.Unlock()
-	j.compacting, j.tail = false, nil
+	j.compacting = false
+	j.tail = nil
 	if err == nil {
 		err = errors.Join(j.write(next, tail), next.file.Close())
 	}
@@ -233,7 +235,8 @@ func (j *journal) compact() {
 	} else {
 		durable.RemoveFile(j.file + newSuffix)
 	}
-	j.size, j.compacted = next.size, next.size
+	j.size = next.size
+	j.compacted = next.size
 	j.check(err)
 }
 
@@ -257,7 +260,8 @@ func (j *journal) writeEntries() (*replacement, error) {
 	for shard := 0; shard < shards && err == nil; shard++ {
 		if records = j.entries(records, shard); len(records) >= recordsPerLine ||
 			shard == shards-1 && len(records) > 0 {
-			err, records = j.write(next, records), records[:0]
+			err = j.write(next, records)
+			records = records[:0]
 		}
 	}
 	if err != nil {

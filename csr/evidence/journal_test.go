@@ -16,7 +16,9 @@ import (
 // journaled keeps a replica's consumers in dir.
 func (w *world) journaled(dir string) func(*evidence.Config) {
 	return func(c *evidence.Config) {
-		c.File, c.Journal, c.Sealer = filepath.Join(dir, "sealed"), filepath.Join(dir, "journal"), w.sealer
+		c.File = filepath.Join(dir, "sealed")
+		c.Journal = filepath.Join(dir, "journal")
+		c.Sealer = w.sealer
 	}
 }
 

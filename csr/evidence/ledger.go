@@ -238,7 +238,8 @@ func New(c Config) *Ledger {
 		urgentWrites: rate.NewLimiter(rate.Every(urgentInterval), urgentBurst), touched: make(chan struct{}, 1),
 		peerLagging: map[uint64]time.Time{}, terminated: map[uint64]termination{},
 	}
-	l.failures.byHost, l.failures.byName = map[string]failure{}, map[uint64]failure{}
+	l.failures.byHost = map[string]failure{}
+	l.failures.byName = map[uint64]failure{}
 	l.limit.Store(maxConsumers)
 	l.maxLifetime.Store(int64(c.Life))
 	for i := range l.shards {
@@ -338,7 +339,9 @@ func (l *Ledger) ToAgentInPod(identity string, id, pod []byte, x Leaf) {
 func (l *Ledger) ToAgentFrom(identity string, id, pod []byte, o Origin, x Leaf) {
 	l.record(Agent(l.canonicalID(identity), id), x, func() string { return o.agentName(identity) }, func(e *entry) {
 		o.NodeAgent = o.NodeAgent || e.origin.NodeAgent
-		e.agent, e.identity, e.origin = true, identity, o
+		e.agent = true
+		e.identity = identity
+		e.origin = o
 		e.setPod(pod)
 		e.addIssued(leaf{x.key(), uint32(x.NotAfter.Unix()), time.Now().UnixMilli()})
 	})
@@ -376,7 +379,8 @@ func (e *entry) addIssued(x leaf) {
 		e.issued = slices.Delete(e.issued, i, i+1)
 	}
 	if len(e.issued) >= maxIssued {
-		e.issued[1].until, e.issued[1].issuer = max(e.issued[0].until, e.issued[1].until), 0
+		e.issued[1].until = max(e.issued[0].until, e.issued[1].until)
+		e.issued[1].issuer = 0
 		e.issued = slices.Delete(e.issued, 0, 1)
 	}
 	e.issued = append(e.issued, x)
@@ -389,7 +393,8 @@ func (l *Ledger) ToClient(c Client, x Leaf) {
 	if !c.Exact {
 		identity = l.canonicalID(identity)
 	}
-	consumer, predecessor := c.consumer(identity), uint64(0)
+	consumer := c.consumer(identity)
+	predecessor := uint64(0)
 	if len(c.Pod) == 0 {
 		consumer = bearerID(x.Serial)
 		if c.Shown != "" {
@@ -402,7 +407,9 @@ func (l *Ledger) ToClient(c Client, x Leaf) {
 	}
 	l.record(consumer, x, func() string { return "" }, func(e *entry) {
 		e.recordResponse(c.Shown, x, now)
-		e.predecessor, e.holder, e.latest = predecessor, &c, &x
+		e.predecessor = predecessor
+		e.holder = &c
+		e.latest = &x
 		if c.Renews {
 			e.client = &c
 			l.failures.recovered(&c)
@@ -418,13 +425,16 @@ func (e *entry) recordResponse(shown string, x Leaf, now int64) {
 	noRetry := now >= e.confirmAfter || setBack
 	presentsLast := func() bool { return shown != "" && serialKey(shown) == e.serial }
 	if e.respondedAt > 0 && (noRetry || presentsLast()) {
-		e.minGeneration, e.confirmedAt = e.lastGeneration, e.respondedAt
+		e.minGeneration = e.lastGeneration
+		e.confirmedAt = e.respondedAt
 		e.issued = e.issued[max(0, len(e.issued)-1):]
 	}
 	if e.respondedAt == 0 || x.Generation < e.minGeneration { // if its first response is lost, it has no certificate
 		e.minGeneration = x.Generation
 	}
-	e.lastGeneration, e.respondedAt, e.serial = x.Generation, now, serialKey(x.Serial)
+	e.lastGeneration = x.Generation
+	e.respondedAt = now
+	e.serial = serialKey(x.Serial)
 	// An earlier call may be a retry after a lost response.
 	e.confirmAfter = now + max(x.NotAfter.UnixMilli()-now, 0)/4
 	e.addIssued(leaf{x.key(), uint32(x.NotAfter.Unix()), now})
@@ -449,8 +459,12 @@ func (l *Ledger) confirmDelivery(consumer uint64, now int64) {
 		s.mu.Unlock()
 		return
 	}
-	e.minGeneration, e.confirmedAt = e.lastGeneration, e.respondedAt
-	predecessor, last, sent, keep := e.predecessor, e.lastGeneration, e.respondedAt, e.lastExpiry(now)
+	e.minGeneration = e.lastGeneration
+	e.confirmedAt = e.respondedAt
+	predecessor := e.predecessor
+	last := e.lastGeneration
+	sent := e.respondedAt
+	keep := e.lastExpiry(now)
 	s.mu.Unlock()
 	if predecessor == 0 {
 		return
@@ -462,8 +476,11 @@ func (l *Ledger) confirmDelivery(consumer uint64, now int64) {
 		e = l.add(s, predecessor, "")
 	}
 	if e != nil {
-		e.minGeneration, e.lastGeneration, e.confirmedAt = last, last, sent
-		e.issued, e.keepUntil = nil, max(e.keepUntil, keep)
+		e.minGeneration = last
+		e.lastGeneration = last
+		e.confirmedAt = sent
+		e.issued = nil
+		e.keepUntil = max(e.keepUntil, keep)
 	}
 }
 

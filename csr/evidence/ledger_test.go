@@ -24,7 +24,10 @@ import (
 func TestD1SilenceIsNoAcknowledgement(t *testing.T) {
 	inWorld(t, func(w *world) {
 		r := w.start("a")
-		given, old, gone, blind := r.open(1), r.open(2), r.open(3), r.open(4)
+		given := r.open(1)
+		old := r.open(2)
+		gone := r.open(3)
+		blind := r.open(4)
 		for i := 1; i <= 3; i++ {
 			r.ToAgent(nameOf(i), agentID(i), leaf(i1, 1, time.Hour))
 		}
@@ -81,7 +84,8 @@ func TestD1AgentWithoutMigrationSupportLags(t *testing.T) {
 	inWorld(t, func(w *world) {
 		var migrationBundles atomic.Bool
 		r := w.start("a", func(c *evidence.Config) { c.Kin = migrationBundles.Load })
-		reads, old := r.open(1), r.open(2)
+		reads := r.open(1)
+		old := r.open(2)
 		reads.Reads(evidence.ReadsKin)
 		r.report(reads, state(1, 2, i2))
 		r.report(old, state(2, 2, i2))
@@ -157,7 +161,9 @@ func TestD3LeavesAreReplacedByTheirSuccessor(t *testing.T) {
 		vm := func(shown string) evidence.Client {
 			return evidence.Client{Cluster: "vms", Identity: nameOf(5), Caller: nameOf(5), Shown: shown}
 		}
-		mtls, first, second := pod(2), leaf(i1, 1, time.Hour), leaf(i1, 1, time.Hour)
+		mtls := pod(2)
+		first := leaf(i1, 1, time.Hour)
+		second := leaf(i1, 1, time.Hour)
 		r.ToClient(pod(1), leaf(i1, 1, time.Hour))
 		r.ToClient(mtls, leaf(i1, 1, time.Hour))
 		r.ToClient(vm(""), first)
@@ -165,7 +171,8 @@ func TestD3LeavesAreReplacedByTheirSuccessor(t *testing.T) {
 		r.acknowledge(5, leaveOldIssuer)
 		sleep(2 * time.Second)
 		r.expect("at first", 4, 0)
-		next, own := leaf(i2, 1, time.Hour), leaf(i2, 1, time.Hour)
+		next := leaf(i2, 1, time.Hour)
+		own := leaf(i2, 1, time.Hour)
 		r.ToClient(pod(1), leaf(i2, 1, time.Hour))
 		r.ToClient(mtls, next)
 		r.ToClient(vm(first.Serial), own)

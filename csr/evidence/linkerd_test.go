@@ -12,8 +12,10 @@ import (
 func TestProxyWithUnknownRootsHoldsARootRotation(t *testing.T) {
 	inWorld(t, func(w *world) {
 		var shown atomic.Bool
-		r, proxy := w.start("a"), sidecar(1)
-		proxy.FixedRoots, proxy.PodName = true, "web-0"
+		r := w.start("a")
+		proxy := sidecar(1)
+		proxy.FixedRoots = true
+		proxy.PodName = "web-0"
 		r.WatchRoots(func(evidence.Client) bool { return shown.Load() })
 		r.ToClient(proxy, leaf(i1, 0, time.Hour))
 		r.acknowledge(2, document.Goal{Generation: 2})

@@ -103,9 +103,11 @@ func (l *Ledger) settledElsewhere(consumer uint64) bool {
 
 // locate adds the consumer's node, machine and pod.
 func (e *entry) locate(whole Laggard) Laggard {
-	whole.Node, whole.Machine = e.origin.node(), e.origin.Machine
+	whole.Node = e.origin.node()
+	whole.Machine = e.origin.Machine
 	if e.holder != nil {
-		whole.Pod, whole.Machine = e.holder.CallerPod, e.holder.Machine
+		whole.Pod = e.holder.CallerPod
+		whole.Machine = e.holder.Machine
 		if whole.Machine == "" {
 			whole.Node = e.holder.Place
 		}
@@ -126,9 +128,11 @@ func (e *entry) laggards(a *target, whole Laggard) (out []Laggard) {
 		x := &e.reports[i]
 		for _, d := range x.lagging(a) {
 			one := whole
-			one.Process, one.Why = d.Name, d.Why
+			one.Process = d.Name
+			one.Why = d.Why
 			if d.Pod != "" {
-				one.Pod, one.PodKey = d.Pod, 0
+				one.Pod = d.Pod
+				one.PodKey = 0
 			}
 			if x.stream == nil {
 				one.Why = "its agent has been disconnected since " + formatMillis(max(x.at, x.closed))

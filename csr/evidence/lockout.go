@@ -145,7 +145,8 @@ func (l *Ledger) prolong(e *entry, a *target, v *verdict) {
 	if !a.mustRenew(e) || l.goal.Urgent {
 		return
 	}
-	v.behind, v.until = true, v.lastExpiry
+	v.behind = true
+	v.until = v.lastExpiry
 	switch {
 	case failed != "":
 		v.why = board.NeedsAction + fmt.Sprintf("it cannot renew (%s); its certificate's expiry is %s", failed,

@@ -23,14 +23,16 @@ var (
 // sidecar returns a renewing client with its own address.
 func sidecar(n int) evidence.Client {
 	c := pod(n)
-	c.Renews, c.Remote = true, fmt.Sprintf("192.0.2.%d:4000", n)
+	c.Renews = true
+	c.Remote = fmt.Sprintf("192.0.2.%d:4000", n)
 	return c
 }
 
 // ztunnel asks by name for a workload's identity in a trust domain.
 func ztunnel(domain string) evidence.Client {
 	c := sidecar(9)
-	c.Exact, c.Identity = true, strings.Replace(nameOf(1), "cluster.local", domain, 1)
+	c.Exact = true
+	c.Identity = strings.Replace(nameOf(1), "cluster.local", domain, 1)
 	return c
 }
 
@@ -108,7 +110,12 @@ func TestClientThatExpiresBetweenPhasesIsRemembered(t *testing.T) {
 func TestFailingClientCountsWhileItRetries(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "consumers")
 	inWorld(t, func(w *world) {
-		start := func() *replica { return w.start("a", func(c *evidence.Config) { c.File, c.Sealer = file, w.sealer }) }
+		start := func() *replica {
+			return w.start("a", func(c *evidence.Config) {
+				c.File = file
+				c.Sealer = w.sealer
+			})
+		}
 		r := start()
 		r.ToClient(sidecar(1), leaf(i1, 1, time.Hour))
 		r.ToClient(sidecar(2), leaf(i1, 1, time.Hour)) // silent
@@ -147,7 +154,8 @@ func TestFailuresOfOthersAtAnAddress(t *testing.T) {
 
 func TestMigrationWaitsForClientsThatAskByName(t *testing.T) {
 	inWorld(t, func(w *world) {
-		a, b := w.start("a"), w.start("b")
+		a := w.start("a")
+		b := w.start("b")
 		a.ToClient(sidecar(2), leaf(i1, 1, time.Hour)) // gets the new domain without asking
 		a.report(a.open(3), state(3, 1, i1))
 		a.ToClient(ztunnel("cluster.local"), leaf(i1, 1, time.Hour))
@@ -159,7 +167,9 @@ func TestMigrationWaitsForClientsThatAskByName(t *testing.T) {
 		b.ToClient(ztunnel("mesh.example"), leaf(i2, 1, time.Hour))
 		a.ToClient(ztunnel("cluster.local"), leaf(i1, 1, time.Hour)) // it keeps renewing the old name
 		sleep(time.Minute)
-		if behind, settled := a.expect("moved elsewhere", 1, 0), b.expect("moved here", 0, 1); !t.Failed() &&
+		behind := a.expect("moved elsewhere", 1, 0)
+		settled := b.expect("moved here", 0, 1)
+		if !t.Failed() &&
 			behind.Behind[0].Consumer != settled.Settled[0] {
 			t.Error("the replicas name the client differently")
 		}

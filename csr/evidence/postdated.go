@@ -46,8 +46,11 @@ func (l *Ledger) followClock(now time.Time) {
 		slices.SortFunc(all, time.Time.Compare)
 		return all[1]
 	}
-	p, was := &l.previous, &l.asInherited
-	p.lost, p.ahead, p.unlisted = move(was.lost), move(was.ahead), move(was.unlisted)
+	p := &l.previous
+	was := &l.asInherited
+	p.lost = move(was.lost)
+	p.ahead = move(was.ahead)
+	p.unlisted = move(was.unlisted)
 }
 
 // earlierExpiry returns when any certificate has expired that was signed before the start, with today's lifetimes.
@@ -77,7 +80,10 @@ func redated(n *board.Note, now time.Time) *board.Note {
 	}
 	moved := *n
 	e := &moved.Evidence
-	moved.Seen, e.Ahead, e.Lost, e.Behind = now, move(e.Ahead), move(e.Lost), slices.Clone(e.Behind)
+	moved.Seen = now
+	e.Ahead = move(e.Ahead)
+	e.Lost = move(e.Lost)
+	e.Behind = slices.Clone(e.Behind)
 	for i := range e.Behind {
 		e.Behind[i].Until = move(e.Behind[i].Until)
 	}

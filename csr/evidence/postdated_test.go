@@ -26,7 +26,8 @@ func TestEvidenceFromTheFutureDelaysNothing(t *testing.T) {
 				}
 				r.acknowledge(2, document.Goal{Leave: []string{"aa"}})
 				sleep(2 * time.Minute)
-				e, limit := r.expect("after the correction", 0, 0), time.Now().Add(25*time.Hour)
+				e := r.expect("after the correction", 0, 0)
+				limit := time.Now().Add(25 * time.Hour)
 				if e.Ahead.After(limit) || e.Lost.After(limit) {
 					w.t.Errorf("crash %t: certificates count until %s, and lost ones until %s", crash, e.Ahead, e.Lost)
 				}

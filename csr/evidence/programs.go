@@ -98,7 +98,9 @@ const merelyDelivered = board.NeedsAction + "nothing shows that it has loaded th
 // certificates, which is the outage that the gate must not hide.
 func (e *entry) holdForPrograms(a *target, v *verdict) {
 	if a.awaitDelivered && e.client != nil && len(e.issued) > 0 && !v.behind {
-		v.behind, v.until, v.why = true, v.lastExpiry, merelyDelivered
+		v.behind = true
+		v.until = v.lastExpiry
+		v.why = merelyDelivered
 	}
 	for i := range e.reports {
 		x := &e.reports[i]
@@ -107,9 +109,12 @@ func (e *entry) holdForPrograms(a *target, v *verdict) {
 			continue
 		}
 		if x.stream != nil {
-			v.lastExpiry, v.here = max(v.lastExpiry, a.heldUntil()), true
+			v.lastExpiry = max(v.lastExpiry, a.heldUntil())
+			v.here = true
 		}
-		v.behind, v.until, v.why = true, v.lastExpiry, x.summary(a)
+		v.behind = true
+		v.until = v.lastExpiry
+		v.why = x.summary(a)
 	}
 }
 
@@ -156,7 +161,9 @@ func (e *entry) programs(match func(program) bool) (all []Failure) {
 		for _, p := range x.watched {
 			if x.stream != nil && match(p) {
 				f := Failure{e.locate(Laggard{Name: e.displayName(), Connected: true}), p.failure, p.since}
-				f.Process, f.Why, f.Pod = p.name, p.why, cmp.Or(p.pod, f.Pod)
+				f.Process = p.name
+				f.Why = p.why
+				f.Pod = cmp.Or(p.pod, f.Pod)
 				all = append(all, f)
 			}
 		}
@@ -224,7 +231,8 @@ func (l *Ledger) Assurance(now time.Time, limit int) (proven, acknowledged int, 
 			if x.stream == nil {
 				continue
 			}
-			proven, acknowledged = proven+x.omittedProven, acknowledged+x.omittedAcknowledged
+			proven = proven + x.omittedProven
+			acknowledged = acknowledged + x.omittedAcknowledged
 			omitted += x.omitted - x.omittedProven - x.omittedAcknowledged
 			for _, d := range x.details {
 				switch d.assurance {
@@ -234,7 +242,8 @@ func (l *Ledger) Assurance(now time.Time, limit int) (proven, acknowledged int, 
 					acknowledged++
 				default:
 					one := whole
-					one.Process, one.Why = d.Name, cmp.Or(d.unconfirmed, d.Why, "nothing shows that it loads new roots")
+					one.Process = d.Name
+					one.Why = cmp.Or(d.unconfirmed, d.Why, "nothing shows that it loads new roots")
 					one.Pod = cmp.Or(d.Pod, one.Pod)
 					add(one)
 				}

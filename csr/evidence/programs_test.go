@@ -15,7 +15,8 @@ import (
 )
 
 func withProgram(m *chanceryv1.ConsumersState, p *chanceryv1.ReportedProgram) *chanceryv1.ConsumersState {
-	p.Name, p.Why = "listener", "fails"
+	p.Name = "listener"
+	p.Why = "fails"
 	m.Programs = append(m.Programs, p)
 	return m
 }
@@ -84,7 +85,8 @@ func TestWhichRotationsProgramsHold(t *testing.T) {
 
 func TestTheRecordHasTheNewestFailureOfAProgramThatWorked(t *testing.T) {
 	inWorld(t, func(w *world) {
-		r, failing := w.start("a"), func(n int, age time.Duration) *chanceryv1.ConsumersState {
+		r := w.start("a")
+		failing := func(n int, age time.Duration) *chanceryv1.ConsumersState {
 			return withProgram(state(n, 2), &chanceryv1.ReportedProgram{
 				Failure: syncwire.FailedHandshake, FailingFor: durationpb.New(age),
 			})
@@ -110,7 +112,8 @@ func TestTheRecordHasTheNewestFailureOfAProgramThatWorked(t *testing.T) {
 func TestConsumersThatAreMerelyDeliveredTo(t *testing.T) {
 	for _, await := range []bool{false, true} {
 		inWorld(t, func(w *world) {
-			r, m := w.start("a", func(c *evidence.Config) { c.AwaitDelivered = await }), state(1, 2)
+			r := w.start("a", func(c *evidence.Config) { c.AwaitDelivered = await })
+			m := state(1, 2)
 			for _, a := range []string{syncwire.Proven, syncwire.Acknowledged, syncwire.Acknowledged, syncwire.Delivered} {
 				m.Details = append(m.Details, &chanceryv1.ReportedConsumer{Name: a, Generation: 2, Connected: true, Assurance: a})
 			}
@@ -132,7 +135,8 @@ func TestConsumersThatAreMerelyDeliveredTo(t *testing.T) {
 
 func TestConsumersCountBeyondThoseThatAreKeptByName(t *testing.T) {
 	inWorld(t, func(w *world) {
-		r, m := w.start("a"), state(1, 2)
+		r := w.start("a")
+		m := state(1, 2)
 		for range 10 {
 			for _, a := range []string{syncwire.Proven, syncwire.Acknowledged, syncwire.Delivered} {
 				m.Details = append(m.Details, &chanceryv1.ReportedConsumer{Name: a, Generation: 2, Connected: true, Assurance: a})

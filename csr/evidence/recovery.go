@@ -52,11 +52,17 @@ func (l *Ledger) replay(records []journalRecord) {
 				e = &entry{recovered: true}
 				s.all[r.Consumer] = e
 			}
-			e.name, e.pod, e.holder = r.Name, r.Pod, r.Client
-			e.agent, e.identity, e.origin = r.Agent, r.Identity, r.Origin
+			e.name = r.Name
+			e.pod = r.Pod
+			e.holder = r.Client
+			e.agent = r.Agent
+			e.identity = r.Identity
+			e.origin = r.Origin
 			e.addIssued(leaf{x.Issuer, x.Until, start})
 			if !e.agent {
-				e.respondedAt, e.confirmAfter = start, start+(int64(x.Until)*1000-start)/4 // see recordResponse
+				// see recordResponse
+				e.respondedAt = start
+				e.confirmAfter = start + (int64(x.Until)*1000-start)/4
 			}
 			if r.Client != nil && r.Client.Renews {
 				e.client = r.Client

@@ -48,7 +48,12 @@ func TestSnapshot(t *testing.T) {
 		t.Run(between, func(t *testing.T) {
 			file := filepath.Join(t.TempDir(), "consumers")
 			inWorld(t, func(w *world) {
-				start := func() *replica { return w.start("a", func(c *evidence.Config) { c.File, c.Sealer = file, w.sealer }) }
+				start := func() *replica {
+					return w.start("a", func(c *evidence.Config) {
+						c.File = file
+						c.Sealer = w.sealer
+					})
+				}
 				r := start()
 				r.ToClient(pod(1), leaf(i1, 1, time.Hour))
 				r.report(r.open(2), state(2, 1, i1))

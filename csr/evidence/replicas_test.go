@@ -33,7 +33,8 @@ func stillLagging(a, b board.Evidence) (n int) {
 // based on a confirmation that is newer than the first one's listing.
 func TestD2AnotherReplicaSettlesALaggingConsumer(t *testing.T) {
 	inWorld(t, func(w *world) {
-		a, b := w.start("a"), w.start("b")
+		a := w.start("a")
+		b := w.start("b")
 		s := b.open(1)
 		b.report(s, state(1, 1, i1))
 		a.ToAgent(nameOf(1), agentID(1), leaf(i1, 1, time.Hour))
@@ -67,7 +68,8 @@ func TestD2AnotherReplicaSettlesALaggingConsumer(t *testing.T) {
 // A report from before another replica listed the agent proves nothing, so a new report is requested.
 func TestD2SettledIsNewerThanBehind(t *testing.T) {
 	inWorld(t, func(w *world) {
-		a, b := w.start("a"), w.start("b")
+		a := w.start("a")
+		b := w.start("b")
 		s := b.open(1)
 		b.report(s, state(1, 1, i2))
 		sleep(time.Minute)
@@ -190,7 +192,10 @@ func TestD2EvidenceDoesNotVanish(t *testing.T) {
 // announced. Without the store, few requests wait, and only briefly.
 func TestD2MaximumNotAfterIsAnnounced(t *testing.T) {
 	inWorld(t, func(w *world) {
-		r := w.start("a", func(c *evidence.Config) { c.Life, c.MaxLife = time.Hour, 24*time.Hour })
+		r := w.start("a", func(c *evidence.Config) {
+			c.Life = time.Hour
+			c.MaxLife = 24 * time.Hour
+		})
 		sleep(2 * time.Second)
 		reserve := func(life time.Duration) time.Duration {
 			t.Helper()
@@ -205,7 +210,8 @@ func TestD2MaximumNotAfterIsAnnounced(t *testing.T) {
 			return time.Since(begun)
 		}
 		for range 4 * 60 { // over four hours
-			puts, reads := w.store.puts.Load(), w.store.reads.Load()
+			puts := w.store.puts.Load()
+			reads := w.store.reads.Load()
 			for range 100 {
 				if d := reserve(time.Hour); d != 0 {
 					t.Fatalf("a usual certificate waits for %s", d)
@@ -254,7 +260,8 @@ func TestD2MaximumNotAfterIsAnnounced(t *testing.T) {
 func TestD2TenThousandAgentsCostTheStoreTenWritesAMinute(t *testing.T) {
 	inWorld(t, func(w *world) {
 		const agents = 10_000
-		a, b := w.start("a"), w.start("b")
+		a := w.start("a")
+		b := w.start("b")
 		streams := make([]*evidence.Stream, agents)
 		for i := range streams {
 			r := []*replica{a, b}[i%2]
@@ -263,7 +270,8 @@ func TestD2TenThousandAgentsCostTheStoreTenWritesAMinute(t *testing.T) {
 			a.ToAgent(nameOf(i), agentID(i), leaf(i1, 1, time.Hour))
 		}
 		sleep(2 * time.Minute)
-		begun, before := time.Now(), w.store.puts.Load()
+		begun := time.Now()
+		before := w.store.puts.Load()
 		for version, phase := range []struct {
 			goal       document.Goal
 			generation uint64
@@ -286,7 +294,8 @@ func TestD2TenThousandAgentsCostTheStoreTenWritesAMinute(t *testing.T) {
 				t.Errorf("%d are left: %d and %d behind, %d and %d settled", n, len(a.stored().Behind), len(b.stored().Behind), len(a.stored().Settled), len(b.stored().Settled))
 			}
 		}
-		minutes, writes := time.Since(begun).Minutes(), w.store.puts.Load()-before
+		minutes := time.Since(begun).Minutes()
+		writes := w.store.puts.Load() - before
 		t.Logf("%d agents, twice, in %.1f minutes: %d writes of 2 replicas, %.1f a minute each", agents, minutes, writes, float64(writes)/2/minutes)
 		if float64(writes)/2/minutes >= 10 {
 			t.Errorf("%d writes in %.1f minutes", writes, minutes)

@@ -59,8 +59,10 @@ func (e *entry) tallyName(consumer string) string {
 // countRootUse adds an entry's consumers. A disconnected agent counts only while no other replica can be expected to
 // have a newer report. The caller holds mu and the shard.
 func (l *Ledger) countRootUse(u *rootUse, e *entry, now time.Time) {
-	alone, silentAgent := len(l.peerRecords) == 0, e.agent
-	before, named := u.unverified.Count, len(u.unverified.Names)
+	alone := len(l.peerRecords) == 0
+	silentAgent := e.agent
+	before := u.unverified.Count
+	named := len(u.unverified.Names)
 	for i := range e.reports {
 		x := &e.reports[i]
 		silentAgent = silentAgent && x.stream == nil && x.closed == 0

@@ -28,8 +28,11 @@ func assured(n int, assurances ...string) *chanceryv1.ConsumersState {
 
 func TestEveryReplicaKnowsWhoKeepsOldRoots(t *testing.T) {
 	inWorld(t, func(w *world) {
-		a, b, c := w.start("a"), w.start("b"), w.start("c")
-		all, live := []*replica{a, b, c}, []document.LogState{{Replica: "a"}, {Replica: "b"}, {Replica: "c"}}
+		a := w.start("a")
+		b := w.start("b")
+		c := w.start("c")
+		all := []*replica{a, b, c}
+		live := []document.LogState{{Replica: "a"}, {Replica: "b"}, {Replica: "c"}}
 		expect := func(when, want string) {
 			t.Helper()
 			for _, r := range all {
@@ -83,7 +86,9 @@ func TestAProbeWithoutAControlVerifiesNothing(t *testing.T) {
 		r.acknowledge(0, document.Goal{})
 		r.report(r.open(1), assured(1, syncwire.ProvenWithControl, syncwire.Proven))
 		u := r.RootUse([]document.LogState{{Replica: "a"}}, time.Now())
-		if got, want := u.Unverified.String(), "program 1, of agent "+nameOf(1); got != want {
+		got := u.Unverified.String()
+		want := "program 1, of agent " + nameOf(1)
+		if got != want {
 			t.Errorf("not verified: %s; want %s", got, want)
 		}
 	})
@@ -91,12 +96,15 @@ func TestAProbeWithoutAControlVerifiesNothing(t *testing.T) {
 
 func TestAnAbsentAgentsProgramMayBeStaleUntilItsSVIDExpires(t *testing.T) {
 	inWorld(t, func(w *world) {
-		a, b, c := w.start("a"), w.start("b"), w.start("c")
+		a := w.start("a")
+		b := w.start("b")
+		c := w.start("c")
 		live := []document.LogState{{Replica: "a"}, {Replica: "b"}, {Replica: "c"}}
 		for _, r := range []*replica{a, b, c} {
 			r.acknowledge(0, document.Goal{})
 		}
-		s, m := a.open(1), assured(1, stale)
+		s := a.open(1)
+		m := assured(1, stale)
 		a.report(s, m)
 		s.Close()
 		sleep(time.Until(m.GetUntil().AsTime()) - time.Minute)
@@ -113,8 +121,12 @@ func TestAnAbsentAgentsProgramMayBeStaleUntilItsSVIDExpires(t *testing.T) {
 func TestRootUseIsUnknownUntilAgentsReportAfterARestart(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "consumers")
 	inWorld(t, func(w *world) {
-		saving := func(c *evidence.Config) { c.File, c.Sealer = file, w.sealer }
-		r, live := w.start("a", saving), []document.LogState{{Replica: "a"}}
+		saving := func(c *evidence.Config) {
+			c.File = file
+			c.Sealer = w.sealer
+		}
+		r := w.start("a", saving)
+		live := []document.LogState{{Replica: "a"}}
 		r.acknowledge(0, document.Goal{})
 		r.report(r.open(1), assured(1, stale))
 		r.stop()

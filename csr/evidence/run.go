@@ -208,7 +208,9 @@ func (l *Ledger) Acknowledge(ctx context.Context, version, since uint64, goal do
 	}
 	if !l.acknowledged || !l.goal.Equal(goal) || l.since != since {
 		l.phase = phase{true, goal, since}
-		l.peerLagging, l.changed, l.window = map[uint64]time.Time{}, nil, window{}
+		l.peerLagging = map[uint64]time.Time{}
+		l.changed = nil
+		l.window = window{}
 		l.resume()
 		if goal.Compromised { // each other replica's first record for the phase may need one more write
 			l.urgentWrites = rate.NewLimiter(rate.Every(urgentInterval), urgentBurst+len(b.Others()))
@@ -218,7 +220,10 @@ func (l *Ledger) Acknowledge(ctx context.Context, version, since uint64, goal do
 	l.failures.enabled.Store(goal.Live)
 	l.readPeers(now)
 	e := l.buildEvidence(now)
-	b.Own(func(n *board.Note) { n.Acknowledged, n.Evidence = version, e.Evidence })
+	b.Own(func(n *board.Note) {
+		n.Acknowledged = version
+		n.Evidence = e.Evidence
+	})
 	if goal.Compromised {
 		l.touch() // Run begins to follow the other replicas' records
 	}
@@ -290,7 +295,9 @@ func (l *Ledger) buildEvidence(now time.Time) scanResult {
 	l.lastScan = now
 	l.followClock(now)
 	e := l.scan(now)
-	e.Ahead, e.SiblingCRLs, e.NextBundleKey = l.nextMaxNotAfter(now), l.siblingCRLs, l.nextBundleKey
+	e.Ahead = l.nextMaxNotAfter(now)
+	e.SiblingCRLs = l.siblingCRLs
+	e.NextBundleKey = l.nextBundleKey
 	l.awaited = e.awaited
 	if l.goal.Compromised && e.untracked {
 		l.touch()
@@ -385,7 +392,8 @@ func (l *Ledger) updateRecord(now time.Time) {
 	}
 	if due {
 		awaited := l.awaited
-		e, unblocked := l.buildEvidence(now), false
+		e := l.buildEvidence(now)
+		unblocked := false
 		b.Vouch(func(record *board.Evidence) {
 			unblocked = l.mayUnblock(&e, record, awaited)
 			*record = e.Evidence

@@ -22,7 +22,8 @@ func (r *replica) call(first, end int, issuer string, generation uint64) {
 
 // waits reports whether the consumers gate would wait for a replica's consumers.
 func (r *replica) waits(other *replica) bool {
-	e, settled := r.stored(), map[uint64]bool{}
+	e := r.stored()
+	settled := map[uint64]bool{}
 	for _, c := range other.stored().Settled {
 		settled[c] = true
 	}
@@ -37,13 +38,17 @@ func (r *replica) waits(other *replica) bool {
 // Clients that renew at another replica release a rotation long before their old certificates expire, although a status
 // record lists only a small part of them. A single client that stays behind holds it.
 func TestD2ClientsBeyondAStatusRecordAreSettled(t *testing.T) {
-	clients, room := 3000, 24<<10
+	clients := 3000
+	room := 24 << 10
 	if process.Full() {
-		clients, room = 200_000, 256<<10 // as in Kubernetes
+		// as in Kubernetes
+		clients = 200_000
+		room = 256 << 10
 	}
 	inWorld(t, func(w *world) {
 		w.store.maxRecord = room
-		a, b := w.start("a"), w.start("b")
+		a := w.start("a")
+		b := w.start("b")
 		for i := range clients {
 			a.ToClient(pod(i), leaf(i1, 1, 20*time.Hour))
 		}
@@ -56,7 +61,8 @@ func TestD2ClientsBeyondAStatusRecordAreSettled(t *testing.T) {
 		}
 		renew := func(first, end int) { // the second call shows that the first response arrived
 			for i := first; i < end; i++ {
-				c, x := pod(i), leaf(i1, 2, time.Hour)
+				c := pod(i)
+				x := leaf(i1, 2, time.Hour)
 				b.ToClient(c, x)
 				c.Shown = x.Serial
 				b.ToClient(c, leaf(i1, 2, time.Hour))
@@ -87,7 +93,9 @@ func TestD2ManyClientsSurviveARestartAndACrash(t *testing.T) {
 	defer durabletest.WithoutSyncs(dir)()
 	inWorld(t, func(w *world) {
 		files := func(c *evidence.Config) {
-			c.File, c.Journal, c.Sealer = filepath.Join(dir, "sealed"), filepath.Join(dir, "journal"), w.sealer
+			c.File = filepath.Join(dir, "sealed")
+			c.Journal = filepath.Join(dir, "journal")
+			c.Sealer = w.sealer
 		}
 		known := func(when string, r *replica) {
 			if _, n := r.Goal(); n != clients {

@@ -34,8 +34,11 @@ func (l *Ledger) targetOf(g document.Goal, now time.Time) target {
 	if g.PinnedOnly {
 		return a
 	}
-	a.planned, a.live, a.awaitDelivered = g.Planned, g.Live, g.Switching && l.config.AwaitDelivered
-	a.generation, a.migrating = g.Generation, !g.IsZero() && l.config.Kin != nil && l.config.Kin()
+	a.planned = g.Planned
+	a.live = g.Live
+	a.awaitDelivered = g.Switching && l.config.AwaitDelivered
+	a.generation = g.Generation
+	a.migrating = !g.IsZero() && l.config.Kin != nil && l.config.Kin()
 	for _, id := range g.Leave {
 		a.leave = append(a.leave, Leaf{Issuer: id}.key())
 	}
@@ -83,7 +86,9 @@ func (e *entry) judge(a *target, explain bool) (v verdict) {
 		return v
 	}
 	behind := func(until uint32, here bool, why func() string) {
-		v.behind, v.until, v.here = true, max(v.until, until), v.here || here
+		v.behind = true
+		v.until = max(v.until, until)
+		v.here = v.here || here
 		if explain && v.why == "" {
 			v.why = why()
 		}
@@ -173,7 +178,8 @@ func (l *Ledger) scan(now time.Time) (out scanResult) {
 	var sample []board.Laggard
 	// Calls in progress come first: one that has finished by now has its entry in the shards.
 	l.addUntracked(&out, &sample, now)
-	out.awaited, out.untracked = len(out.Behind), len(out.Behind) > 0
+	out.awaited = len(out.Behind)
+	out.untracked = len(out.Behind) > 0
 	// For each consumer that the previous process listed, judged is set if this process has newer evidence.
 	judged := map[uint64]bool{}
 	inherits := l.inherits() && !l.previous.listed
@@ -221,7 +227,8 @@ func (l *Ledger) scan(now time.Time) (out scanResult) {
 			default:
 				l.addIfSettled(&out, consumer, e)
 			}
-			if pins.add(e, v.lastExpiry); l.verifiesHere(consumer, e, v) {
+			pins.add(e, v.lastExpiry)
+			if l.verifiesHere(consumer, e, v) {
 				programs.add(consumer, e)
 				l.countRootUse(&use, e, now)
 			}
@@ -239,7 +246,9 @@ func (l *Ledger) scan(now time.Time) (out scanResult) {
 	}
 	maps.DeleteFunc(l.terminated, func(_ uint64, t termination) bool { return now.Sub(t.at) > terminationMemory })
 	l.fitToRecord(&out.Evidence, sample, &a, now)
-	out.unsettled, out.Verifiers, out.Failure = len(l.peerLagging)-len(out.Settled), programs.counts(), failed.record()
+	out.unsettled = len(l.peerLagging) - len(out.Settled)
+	out.Verifiers = programs.counts()
+	out.Failure = failed.record()
 	use.record(&out.Evidence)
 	return out
 }

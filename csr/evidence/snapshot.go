@@ -134,7 +134,8 @@ func (l *Ledger) save(now time.Time) error {
 		Unlisted: l.unlisted(),
 	}
 	l.failures.mu.Lock()
-	s.Failed, s.Refused = maps.Clone(l.failures.byHost), maps.Clone(l.failures.byName)
+	s.Failed = maps.Clone(l.failures.byHost)
+	s.Refused = maps.Clone(l.failures.byName)
 	l.failures.mu.Unlock()
 	encode := l.encodeWhole
 	if l.count.Load() > maxSinglePartEntries {

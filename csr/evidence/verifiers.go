@@ -118,7 +118,8 @@ func (c *census) add(consumer uint64, e *entry) {
 func (c *census) count(consumer uint64, e *entry, g group) {
 	i := slices.IndexFunc(*c, func(p programCount) bool { return p.Verifier == g.Verifier })
 	if i < 0 {
-		i, *c = len(*c), append(*c, programCount{VerifierCount: board.VerifierCount{Verifier: g.Verifier}})
+		i = len(*c)
+		*c = append(*c, programCount{VerifierCount: board.VerifierCount{Verifier: g.Verifier}})
 	}
 	p := &(*c)[i]
 	p.Count += uint64(g.Count)
@@ -162,7 +163,8 @@ func (c census) counts() []board.VerifierCount {
 	for len(all) > board.MaxVerifiers {
 		last := all[len(all)-1]
 		all = all[:len(all)-1]
-		all[0].Count, all[0].Names = all[0].Count+last.Count, append(all[0].Names, last.Names...)
+		all[0].Count = all[0].Count + last.Count
+		all[0].Names = append(all[0].Names, last.Names...)
 	}
 	return all
 }
@@ -195,16 +197,19 @@ func (l *Ledger) Unfit(needs verifiers.Features, now time.Time, limit int) (all 
 		})
 		add := func(verifier, process, pod string) {
 			program := verifiers.Parse(verifier)
-			one, d := whole, program.Check(needs)
+			one := whole
+			d := program.Check(needs)
 			if d.OK() {
 				return
 			} else if len(all) >= limit {
 				omitted++
 				return
 			}
-			one.Process, one.Why = process, program.String()+" "+d.String()
+			one.Process = process
+			one.Why = program.String() + " " + d.String()
 			if pod != "" {
-				one.Pod, one.PodKey = pod, 0
+				one.Pod = pod
+				one.PodKey = 0
 			}
 			all = append(all, one)
 		}

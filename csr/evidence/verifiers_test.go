@@ -44,15 +44,24 @@ func expectPrograms(t *testing.T, when string, all []board.VerifierCount, want s
 func TestCensusOfPrograms(t *testing.T) {
 	inWorld(t, func(w *world) {
 		file := filepath.Join(t.TempDir(), "consumers")
-		saved := func(c *evidence.Config) { c.File, c.Sealer = file, w.sealer }
-		a, b := w.start("a", saved), w.start("b")
+		saved := func(c *evidence.Config) {
+			c.File = file
+			c.Sealer = w.sealer
+		}
+		a := w.start("a", saved)
+		b := w.start("b")
 		a.acknowledge(1, document.Goal{})
 		m := running(1, 1, "envoy/1.36.4", "envoy/1.36.2", "envoy/1.38", "nginx/1.0")
 		m.Omitted = 2
 		a.report(a.open(1), m)
 		a.report(a.open(2), state(2, 1, i1)) // an older agent
-		sidecar, ztunnel, linkerd := pod(3), pod(4), pod(5)
-		sidecar.API, ztunnel.API, ztunnel.Exact, linkerd.FixedRoots = "istio", "istio", true, true
+		sidecar := pod(3)
+		ztunnel := pod(4)
+		linkerd := pod(5)
+		sidecar.API = "istio"
+		ztunnel.API = "istio"
+		ztunnel.Exact = true
+		linkerd.FixedRoots = true
 		for _, c := range []evidence.Client{sidecar, ztunnel, linkerd, pod(6)} {
 			a.ToClient(c, leaf(i1, 1, time.Hour))
 		}
@@ -81,7 +90,8 @@ func TestCensusOfPrograms(t *testing.T) {
 // An agent that has moved counts as it last reported, until the replica that it moved to has heard from it.
 func TestCensusFollowsAnAgentToAnotherReplica(t *testing.T) {
 	inWorld(t, func(w *world) {
-		a, b := w.start("a"), w.start("b")
+		a := w.start("a")
+		b := w.start("b")
 		s := a.open(1)
 		a.report(s, running(1, 1, "envoy/1.36"))
 		s.Close()
@@ -99,14 +109,16 @@ func TestCensusFollowsAnAgentToAnotherReplica(t *testing.T) {
 // However many programs and lagging consumers there are, the record is written and counts every consumer.
 func TestCensusFitsBesideAFullSample(t *testing.T) {
 	inWorld(t, func(w *world) {
-		a, b := w.start("a"), w.start("b")
+		a := w.start("a")
+		b := w.start("b")
 		const agents = 2 * board.MaxSample
 		for n := range agents {
 			a.report(a.open(n), running(n, 1, fmt.Sprint("envoy/1.", 20+n), fmt.Sprint("go/1.", n), fmt.Sprint("openssl/3.", n)))
 		}
 		a.acknowledge(2, trustNewBundle)
 		sleep(30 * time.Second)
-		e, total := b.board.Others()[0].Evidence, uint64(0)
+		e := b.board.Others()[0].Evidence
+		total := uint64(0)
 		for _, c := range e.Verifiers {
 			total += c.Count
 		}

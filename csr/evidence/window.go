@@ -33,7 +33,8 @@ func (w *window) observe(n *board.Note, now time.Time) {
 		w.reporters = map[string]bool{}
 	}
 	if !w.reporters[n.Replica] {
-		w.reporters[n.Replica], w.lastJoined = true, now
+		w.reporters[n.Replica] = true
+		w.lastJoined = now
 	}
 	w.partial = w.partial || !n.Evidence.Lost.IsZero()
 }

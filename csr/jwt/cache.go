@@ -70,9 +70,11 @@ func (c *tokenCache) evict() {
 	n := 0
 	for d, v := range c.m {
 		if n == 0 || v.cacheUntil.Before(until) {
-			first, until = d, v.cacheUntil
+			first = d
+			until = v.cacheUntil
 		}
-		if n++; n == 8 {
+		n++
+		if n == 8 {
 			break
 		}
 	}

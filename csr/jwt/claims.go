@@ -121,9 +121,12 @@ func (w *wireClaims) caller() (csr.Caller, error) {
 	if contradicts(k.Namespace, ns) || contradicts(k.ServiceAccount.Name, sa) {
 		return c, errors.New("sub and kubernetes.io name different service accounts")
 	}
-	c.Namespace, c.ServiceAccount, c.ServiceAccountUID = ns, sa, k.ServiceAccount.UID
+	c.Namespace = ns
+	c.ServiceAccount = sa
+	c.ServiceAccountUID = k.ServiceAccount.UID
 	if k.Pod != nil {
-		c.PodName, c.PodUID = k.Pod.Name, k.Pod.UID
+		c.PodName = k.Pod.Name
+		c.PodUID = k.Pod.UID
 		if err := CheckPod(k.Pod.Name, k.Pod.UID); err != nil {
 			return c, fmt.Errorf("kubernetes.io pod: %w", err)
 		}

@@ -115,7 +115,8 @@ func stdVerify(t *testing.T, token string) bool {
 	sum := sha256.Sum256(input)
 	switch h.Alg {
 	case "ES256":
-		r, s := new(big.Int).SetBytes(sig[:32]), new(big.Int).SetBytes(sig[32:])
+		r := new(big.Int).SetBytes(sig[:32])
+		s := new(big.Int).SetBytes(sig[32:])
 		return ecdsa.Verify(jwttest.Keys()["p256"].Public().(*ecdsa.PublicKey), sum[:], r, s)
 	case "EdDSA":
 		return ed25519.Verify(jwttest.Keys()["ed"].Public().(ed25519.PublicKey), input, sig)

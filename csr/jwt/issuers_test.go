@@ -17,7 +17,8 @@ func TestSeveralIssuers(t *testing.T) {
 		Additional: []Issuer{{Name: "shared"}, {Name: "own", Keys: opener(jwttest.File(t, jwttest.KeySet(t, "p384")))}},
 		Foreign:    []string{"shared", "other cluster"},
 	}
-	offline, asked := newVerifier(t, cfg), 0
+	offline := newVerifier(t, cfg)
+	asked := 0
 	cfg.Ask = func(context.Context, string) (Answer, error) {
 		asked++
 		return Answer{}, refuse(csr.ReasonTokenReview, "refused")

@@ -42,7 +42,8 @@ func (s *source) open(context.Context) (io.ReadCloser, error) {
 func (s *source) set(data []byte, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.data, s.err = data, err
+	s.data = data
+	s.err = err
 }
 
 func (s *source) count() int {
@@ -118,7 +119,8 @@ func TestD18CachedTokenIsDroppedWithItsKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		file := jwttest.File(t, jwttest.KeySet(t, "p256", "rsa"))
 		c := newVerifier(t, Config{Keys: opener(file)})
-		es, rs := jwttest.Sign(t, "p256", "p256", jose.ES256, jwttest.Claims()), jwttest.Sign(t, "rsa", "rsa", jose.RS256, jwttest.Claims())
+		es := jwttest.Sign(t, "p256", "p256", jose.ES256, jwttest.Claims())
+		rs := jwttest.Sign(t, "rsa", "rsa", jose.RS256, jwttest.Claims())
 		both := func(reason string) {
 			t.Helper()
 			_, err := verify(t, c, es)

@@ -65,6 +65,8 @@ func parseToken(token string) (*parsedToken, error) {
 	if _, ok := h.ExtraHeaders["crit"]; ok {
 		return nil, malformed("its header has critical extensions")
 	}
-	p.jws, p.kid, p.alg = jws, h.KeyID, jose.SignatureAlgorithm(h.Algorithm)
+	p.jws = jws
+	p.kid = h.KeyID
+	p.alg = jose.SignatureAlgorithm(h.Algorithm)
 	return p, nil
 }

@@ -102,7 +102,8 @@ func New(cfg Config) (*Verifier, error) {
 // calls ask where v would call Config.Ask.
 func (v *Verifier) For(audience string, ask func(ctx context.Context, token string) (Answer, error)) *Verifier {
 	other := *v
-	other.audiences, other.scope = []string{audience}, audience+" "
+	other.audiences = []string{audience}
+	other.scope = audience + " "
 	if v.ask != nil {
 		other.ask = ask
 	}
@@ -295,7 +296,8 @@ func (v *Verifier) review(ctx context.Context, p *parsedToken, since, now time.T
 	if err != nil {
 		return nil, err
 	}
-	t.caller, t.audiences = answer.Caller, answer.Audiences
+	t.caller = answer.Caller
+	t.audiences = answer.Audiences
 	t.cacheUntil = clock.Earlier(t.expires, now.Add(maxCacheAge))
 	return t, nil
 }

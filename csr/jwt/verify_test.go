@@ -28,7 +28,9 @@ func fileVerifier(t testing.TB, ids ...string) *Verifier {
 
 func newVerifier(t testing.TB, cfg Config) *Verifier {
 	t.Helper()
-	cfg.Issuer, cfg.Audiences, cfg.Poll = jwttest.Issuer, []string{jwttest.Audience, "chancery"}, 5*time.Minute
+	cfg.Issuer = jwttest.Issuer
+	cfg.Audiences = []string{jwttest.Audience, "chancery"}
+	cfg.Poll = 5 * time.Minute
 	v, err := New(cfg)
 	if err != nil {
 		t.Fatal(err)

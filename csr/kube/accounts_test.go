@@ -29,7 +29,8 @@ func testVM(t *testing.T, api *apiserver.Server) {
 			t.Fatal(err)
 		}
 	}
-	ctx, accounts := t.Context(), api.Client.CoreV1().ServiceAccounts("default")
+	ctx := t.Context()
+	accounts := api.Client.CoreV1().ServiceAccounts("default")
 	create := func() string {
 		vm := &corev1.ServiceAccount{ObjectMeta: metav1.ObjectMeta{Name: "vm"}}
 		a, err := accounts.Create(ctx, vm, metav1.CreateOptions{})
@@ -46,7 +47,8 @@ func testVM(t *testing.T, api *apiserver.Server) {
 		check(err)
 		return c
 	}
-	uid, c := create(), open(api.AdminKubeconfig, true)
+	uid := create()
+	c := open(api.AdminKubeconfig, true)
 	token, err := api.RequestToken(ctx, "default", "vm", authn.TokenRequestSpec{Audiences: []string{"chancery"}})
 	check(err)
 	if caller, err := c.Authenticate(ctx, token); err != nil || caller.ServiceAccountUID != uid {

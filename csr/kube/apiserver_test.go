@@ -96,7 +96,9 @@ func (s *apiServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	s.mu.Lock()
 	s.calls[kind]++
-	down, hang, mute := s.down, s.hang, s.mute
+	down := s.down
+	hang := s.hang
+	mute := s.mute
 	s.mu.Unlock()
 	switch {
 	case down:
@@ -203,7 +205,8 @@ func living(p *corev1.Pod) bool {
 
 func event(kind string, p *corev1.Pod) metav1.WatchEvent {
 	p = p.DeepCopy()
-	p.APIVersion, p.Kind = "v1", "Pod"
+	p.APIVersion = "v1"
+	p.Kind = "Pod"
 	raw, _ := json.Marshal(p)
 	e := metav1.WatchEvent{Type: kind}
 	e.Object.Raw = raw
@@ -214,7 +217,8 @@ func (s *apiServer) reply(w http.ResponseWriter, code int, o any, version, kind 
 	b, _ := json.Marshal(o)
 	var m map[string]any
 	json.Unmarshal(b, &m)
-	m["apiVersion"], m["kind"] = version, kind
+	m["apiVersion"] = version
+	m["kind"] = kind
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(code)
 	json.NewEncoder(w).Encode(m)
@@ -290,7 +294,10 @@ func testPod(changes ...func(*corev1.Pod)) *corev1.Pod {
 
 func podAs(name, uid, node, account string) *corev1.Pod {
 	return testPod(func(p *corev1.Pod) {
-		p.Name, p.UID, p.Spec.NodeName, p.Spec.ServiceAccountName = name, types.UID(uid), node, account
+		p.Name = name
+		p.UID = types.UID(uid)
+		p.Spec.NodeName = node
+		p.Spec.ServiceAccountName = account
 	})
 }
 

@@ -25,7 +25,8 @@ func (c *Cluster) NodesNeedingAgents() (nodes []NodeWithPods, synced bool) {
 			accounts[[2]string{namespace, account}] = true
 		}
 	}
-	w, now := c.pods, time.Now()
+	w := c.pods
+	now := time.Now()
 	if w == nil || len(accounts) == 0 {
 		return nil, true
 	}

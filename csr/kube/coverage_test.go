@@ -12,8 +12,10 @@ import (
 
 func TestNodesNeedingAgentsFollowTheAgentPods(t *testing.T) {
 	c := newCluster(t, Config{JWKSFile: jwttest.File(t, jwttest.KeySet(t, "rsa"))})
-	c.pods, c.agents = newPodWatch("Kubernetes", &Client{}, c.log), map[string]bool{"foo/agent": true}
-	c.pods.watch, c.pods.nodeAgents = openWatch{}, c.agents
+	c.pods = newPodWatch("Kubernetes", &Client{}, c.log)
+	c.agents = map[string]bool{"foo/agent": true}
+	c.pods.watch = openWatch{}
+	c.pods.nodeAgents = c.agents
 	pods := c.pods.shared
 	expect := func(step string, want ...NodeWithPods) {
 		t.Helper()
@@ -26,7 +28,8 @@ func TestNodesNeedingAgentsFollowTheAgentPods(t *testing.T) {
 	pods.Put(pods.Record(podAs("app", "2", "node-1", "app")))
 	expect("no agent", NodeWithPods{Name: "node-1"})
 
-	old, next := podAs("agent-b", "3", "node-1", "agent"), podAs("agent-a", "4", "node-1", "agent")
+	old := podAs("agent-b", "3", "node-1", "agent")
+	next := podAs("agent-a", "4", "node-1", "agent")
 	pods.Put(pods.Record(old))
 	pods.Put(pods.Record(next))
 	expect("two agents", NodeWithPods{"node-1", "foo/agent-b"})

@@ -24,8 +24,9 @@ func TestFollowersOfThePodWatchCannotStopIssuance(t *testing.T) {
 			go f.Run(t.Context())
 			return f
 		}
-		stalled, faulty, sound := follow(func() { <-t.Context().Done() }), follow(func() { panic("a bug") }),
-			follow(func() {})
+		stalled := follow(func() { <-t.Context().Done() })
+		faulty := follow(func() { panic("a bug") })
+		sound := follow(func() {})
 		run(t, c)
 		synctest.Wait()
 		if n := s.count("watch"); n != 1 {

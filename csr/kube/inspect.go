@@ -71,7 +71,8 @@ type PodState struct {
 
 // InspectPod describes a pod. It asks the API server too, because the watch does not have terminated pods.
 func (c *Cluster) InspectPod(ctx context.Context, namespace, name string) PodState {
-	w, now := c.pods, time.Now()
+	w := c.pods
+	now := time.Now()
 	if w == nil {
 		return PodState{}
 	}
@@ -82,9 +83,12 @@ func (c *Cluster) InspectPod(ctx context.Context, namespace, name string) PodSta
 	watched := (*pod)(w.shared.Get(namespace, name))
 	var p *pod
 	if o, err := c.lookUp(ctx, podName{namespace, name}); err != nil {
-		p, s.LookupError = watched, err.Error()
+		p = watched
+		s.LookupError = err.Error()
 	} else if o != nil {
-		p, s.Phase, s.Addresses = c.pods.podOf(o), string(o.Status.Phase), addressesOf(o)
+		p = c.pods.podOf(o)
+		s.Phase = string(o.Status.Phase)
+		s.Addresses = addressesOf(o)
 		if enforcement.OfPod(nil, o.Annotations) != enforcement.Ztunnel {
 			s.NodeAgents = slices.DeleteFunc(s.NodeAgents, func(account string) bool {
 				return path.Base(account) == enforcement.ZtunnelAccount
@@ -94,8 +98,12 @@ func (c *Cluster) InspectPod(ctx context.Context, namespace, name string) PodSta
 	if p == nil {
 		return s
 	}
-	s.Found, s.InWatch, s.Live = true, watched != nil && watched.UID == p.UID, p.alive(now)
-	s.UID, s.Node, s.ServiceAccount = p.UID, p.Node, p.Account
+	s.Found = true
+	s.InWatch = watched != nil && watched.UID == p.UID
+	s.Live = p.alive(now)
+	s.UID = p.UID
+	s.Node = p.Node
+	s.ServiceAccount = p.Account
 	if c.accounts != nil && p.Account != "" {
 		if d, ok := errors.AsType[*csr.Denial](c.accounts.check(ctx, namespace, p.Account, "")); ok {
 			s.AccountDeleted = d.Reason == csr.ReasonAccountGone

@@ -226,12 +226,14 @@ func (c *Cluster) tokensConfig(cfg Config) jwt.Config {
 	switch {
 	case c.mode == Always:
 	case cfg.Discovery:
-		out.Poll, out.Keys = apiPoll, discovery{cfg.Issuer, cfg.DiscoveryCAFile}.keySet
+		out.Poll = apiPoll
+		out.Keys = discovery{cfg.Issuer, cfg.DiscoveryCAFile}.keySet
 	case cfg.JWKSFile != "":
 		out.Poll = filePoll
 		out.Keys = func(context.Context) (io.ReadCloser, error) { return infile.Open(cfg.JWKSFile) }
 	default:
-		out.Poll, out.Keys = apiPoll, c.client.keySet
+		out.Poll = apiPoll
+		out.Keys = c.client.keySet
 	}
 	if c.mode != Never {
 		out.Ask = c.reviewer(c.audiences)

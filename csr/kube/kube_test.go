@@ -15,7 +15,9 @@ import (
 
 func newCluster(t testing.TB, cfg Config) *Cluster {
 	t.Helper()
-	cfg.Name, cfg.Issuer, cfg.Audiences = "Kubernetes", jwttest.Issuer, []string{jwttest.Audience, "chancery"}
+	cfg.Name = "Kubernetes"
+	cfg.Issuer = jwttest.Issuer
+	cfg.Audiences = []string{jwttest.Audience, "chancery"}
 	cfg.Metrics = prometheus.NewRegistry()
 	c, err := New(cfg)
 	if err != nil {
@@ -48,12 +50,15 @@ func TestNewRefuses(t *testing.T) {
 		"no source":         {func(c *Config) { c.JWKSFile = "" }, "neither jwksFile nor kubeconfig"},
 		"fallback":          {func(c *Config) { c.TokenReview = Fallback }, "fallback needs kubeconfig"},
 		"always":            {func(c *Config) { c.TokenReview = Always }, "always needs kubeconfig"},
-		"always and a file": {func(c *Config) { c.TokenReview, c.Client = Always, client }, "remove one of them"},
-		"mode":              {func(c *Config) { c.TokenReview = 7 }, "tokenReview must be"},
-		"short outage":      {func(c *Config) { c.MaxOutage = time.Second }, "maxOutage is 1s"},
-		"node agent":        {func(c *Config) { c.NodeAgents = []string{"ztunnel"} }, `nodeAgents: "ztunnel"`},
-		"missing file":      {func(c *Config) { c.JWKSFile = "/nonexistent/jwks" }, "jwksFile: open /nonexistent/jwks"},
-		"private key":       {func(c *Config) { c.JWKSFile = jwttest.File(t, private) }, "private or symmetric key"},
+		"always and a file": {func(c *Config) {
+			c.TokenReview = Always
+			c.Client = client
+		}, "remove one of them"},
+		"mode":         {func(c *Config) { c.TokenReview = 7 }, "tokenReview must be"},
+		"short outage": {func(c *Config) { c.MaxOutage = time.Second }, "maxOutage is 1s"},
+		"node agent":   {func(c *Config) { c.NodeAgents = []string{"ztunnel"} }, `nodeAgents: "ztunnel"`},
+		"missing file": {func(c *Config) { c.JWKSFile = "/nonexistent/jwks" }, "jwksFile: open /nonexistent/jwks"},
+		"private key":  {func(c *Config) { c.JWKSFile = jwttest.File(t, private) }, "private or symmetric key"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			cfg := Config{Name: "Kubernetes", Issuer: jwttest.Issuer, Audiences: []string{jwttest.Audience}, JWKSFile: good}

@@ -12,8 +12,10 @@ import (
 
 func TestAPodWithTooManyLabelsIsLeftOutOfItsNode(t *testing.T) {
 	c := newCluster(t, Config{JWKSFile: jwttest.File(t, jwttest.KeySet(t, "rsa"))})
-	c.pods, c.agents = newPodWatch("Kubernetes", &Client{}, c.log), map[string]bool{"foo/agent": true}
-	c.pods.watch, c.pods.nodeAgents = openWatch{}, c.agents
+	c.pods = newPodWatch("Kubernetes", &Client{}, c.log)
+	c.agents = map[string]bool{"foo/agent": true}
+	c.pods.watch = openWatch{}
+	c.pods.nodeAgents = c.agents
 	c.pods.shared.Need(podwatch.Needs{Labels: true})
 	for name, labels := range map[string]int{"agent": 1, "many": 200, "more": 400, "too-many": 10_000} {
 		p := podAs(name, name, "node-1", name)

@@ -22,7 +22,8 @@ import (
 )
 
 func TestLifecycleOnARealAPIServer(t *testing.T) {
-	api, ctx := apiserver.Start(t, ""), t.Context()
+	api := apiserver.Start(t, "")
+	ctx := t.Context()
 	check := func(err error) {
 		t.Helper()
 		if err != nil {
@@ -42,7 +43,8 @@ func TestLifecycleOnARealAPIServer(t *testing.T) {
 	finish := func(name string, phase corev1.PodPhase, state corev1.ContainerState) []byte {
 		p, err := api.CreatePod(ctx, apiserver.NewPod(name, "job", "n"))
 		check(err)
-		p.Status.Phase, p.Status.ContainerStatuses = phase, []corev1.ContainerStatus{{Name: p.Spec.Containers[0].Name, State: state}}
+		p.Status.Phase = phase
+		p.Status.ContainerStatuses = []corev1.ContainerStatus{{Name: p.Spec.Containers[0].Name, State: state}}
 		_, err = pods.UpdateStatus(ctx, p, metav1.UpdateOptions{})
 		check(errors.Join(err, pods.Delete(ctx, name, *metav1.NewDeleteOptions(0))))
 		return csr.PodHash("k", string(p.UID))

@@ -70,7 +70,8 @@ func (c *Cluster) WatchLinkerd(namespace string) bool {
 		},
 	}
 	c.pods.shared.Need(podwatch.Needs{Proxies: l.proxiesOf})
-	c.pods.linkerd, c.watches = l, append(c.watches, l.watch)
+	c.pods.linkerd = l
+	c.watches = append(c.watches, l.watch)
 	return true
 }
 
@@ -158,7 +159,8 @@ func (l *linkerdRoots) configMap() (roots []string, changed time.Time) {
 // LinkerdHolders returns Linkerd's ConfigMap and the live pods with proxies, including pods that have yet to start. It
 // returns an error if some may be missing.
 func (c *Cluster) LinkerdHolders() ([]publish.Holder, error) {
-	w, now := c.pods, time.Now()
+	w := c.pods
+	now := time.Now()
 	if w == nil || w.linkerd == nil {
 		return nil, errors.New("the pods of Linkerd proxies are not watched")
 	}
@@ -184,7 +186,8 @@ func (c *Cluster) LinkerdHolders() ([]publish.Holder, error) {
 				if x.Started.IsZero() { // it reads the ConfigMap when it starts, which may be just now
 					x.Started = now
 				}
-				h.Roots, h.Stale = roots, x.Started.Before(changed.Add(startMargin))
+				h.Roots = roots
+				h.Stale = x.Started.Before(changed.Add(startMargin))
 			}
 			all = append(all, h)
 		}

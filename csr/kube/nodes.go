@@ -80,14 +80,16 @@ func (w *podWatch) putOnNode(old, p *pod) {
 		n = new(nodeIndex)
 		w.byNode[p.Node] = n
 	}
-	if n.dropAgent(p.UID); w.nodeAgents[p.Namespace+"/"+p.Account] {
+	n.dropAgent(p.UID)
+	if w.nodeAgents[p.Namespace+"/"+p.Account] {
 		n.agents = append(n.agents, p)
 	}
 	i, found := n.find(p.UID)
 	if !found {
 		n.pods = slices.Insert(n.pods, i, p)
 	} else {
-		old, n.pods[i] = n.pods[i], p
+		old = n.pods[i]
+		n.pods[i] = p
 		sameDetails := (*podwatch.Pod)(old).SameDetails((*podwatch.Pod)(p))
 		if old.Template == p.Template && probedAddress(old) == probedAddress(p) && sameDetails {
 			return // the agent's list has nothing else that can change
@@ -186,7 +188,8 @@ func (c *Cluster) NodePods(caller csr.Caller) (*chanceryv1.NodePods, <-chan stru
 	list := n.list.Load()
 	if list == nil || list.epoch != epoch {
 		list = &nodeList{epoch: epoch}
-		list.Node, list.Pods = caller.Node, make([]*chanceryv1.NodePod, 0, len(n.pods))
+		list.Node = caller.Node
+		list.Pods = make([]*chanceryv1.NodePod, 0, len(n.pods))
 		for _, p := range n.pods {
 			if p.Account != "" && !p.tooManyLabels() { // static pods have no account
 				list.Pods = append(list.Pods, &chanceryv1.NodePod{

@@ -153,12 +153,15 @@ func (w watching) knownPodChecks() []error {
 func TestD18KnownPodsAreServedForADay(t *testing.T) {
 	for failure := range linkFailures {
 		t.Run(failure, func(t *testing.T) {
-			limit, configured := 24*time.Hour, time.Duration(0)
+			limit := 24 * time.Hour
+			configured := time.Duration(0)
 			if failure != "packets dropped" && !process.Full() { // a day of quick failures is many retries
-				limit, configured = 3*time.Hour, 3*time.Hour
+				limit = 3 * time.Hour
+				configured = 3 * time.Hour
 			}
 			linked(t, func(w watching, l *link) {
-				token, linkerd := w.token(), w.token(jwttest.Set("aud", []string{csr.LinkerdAudience}))
+				token := w.token()
+				linkerd := w.token(jwttest.Set("aud", []string{csr.LinkerdAudience}))
 				connected := w.c.UntilCutOff()
 				l.cut(failure)
 				began := time.Now()
@@ -260,7 +263,8 @@ func TestD18EndOfAnOutage(t *testing.T) {
 	linked(t, func(w watching, l *link) {
 		w.s.put(podAs("web-1", "uid-1", "node-1", "web"))
 		synctest.Wait()
-		kept, deleted := w.token(), w.token(ofPod("web-1", "uid-1"), jwttest.Set("exp", time.Now().Unix()+86400))
+		kept := w.token()
+		deleted := w.token(ofPod("web-1", "uid-1"), jwttest.Set("exp", time.Now().Unix()+86400))
 		l.cut("balancer without backends")
 		w.s.remove("foo", "web-1")
 		time.Sleep(2 * time.Hour)
@@ -303,7 +307,8 @@ func TestD18TokenReviewDuringAnOutage(t *testing.T) {
 	for failure := range linkFailures {
 		t.Run(failure, func(t *testing.T) {
 			linked(t, func(w watching, l *link) {
-				replaced, reviewed := w.token(jwttest.Set("jti", "a")), w.token(jwttest.Set("jti", "b"))
+				replaced := w.token(jwttest.Set("jti", "a"))
+				reviewed := w.token(jwttest.Set("jti", "b"))
 				unseen := w.token(jwttest.Set("jti", "c"))
 				w.present(replaced, 0, "")
 				w.present(reviewed, 0, "")
@@ -322,7 +327,8 @@ func TestD18TokenReviewDuringAnOutage(t *testing.T) {
 				time.Sleep(time.Minute)
 				w.present(reviewed, codes.Unauthenticated, csr.ReasonTokenExpired)
 			}, func(s *apiServer, c *Config) {
-				c.TokenReview, c.MaxOutage = Always, 2*time.Hour
+				c.TokenReview = Always
+				c.MaxOutage = 2 * time.Hour
 				s.review = func(spec authn.TokenReviewSpec) authn.TokenReviewStatus {
 					return authn.TokenReviewStatus{Authenticated: true, Audiences: spec.Audiences, User: authn.UserInfo{
 						Username: "system:serviceaccount:foo:web",

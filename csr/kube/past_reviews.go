@@ -43,11 +43,13 @@ func (r *pastReviews) forget(audiences, token string) {
 
 // put replaces a pod's answer. Whenever the table has doubled, it drops the pods for which exists is false.
 func (r *pastReviews) put(audiences, token string, a jwt.Answer, exists func(uid string) bool) {
-	pod, digest := reviewedPod{a.Caller.PodUID, audiences}, reviewDigest(audiences, token)
+	pod := reviewedPod{a.Caller.PodUID, audiences}
+	digest := reviewDigest(audiences, token)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.answers == nil {
-		r.answers, r.latest = map[[sha256.Size]byte]jwt.Answer{}, map[reviewedPod][sha256.Size]byte{}
+		r.answers = map[[sha256.Size]byte]jwt.Answer{}
+		r.latest = map[reviewedPod][sha256.Size]byte{}
 	}
 	if len(r.latest) >= max(r.pruneAt, minPrune) {
 		maps.DeleteFunc(r.latest, func(p reviewedPod, digest [sha256.Size]byte) bool {
@@ -60,5 +62,6 @@ func (r *pastReviews) put(audiences, token string, a jwt.Answer, exists func(uid
 		r.pruneAt = 2 * len(r.latest)
 	}
 	delete(r.answers, r.latest[pod])
-	r.answers[digest], r.latest[pod] = a, digest
+	r.answers[digest] = a
+	r.latest[pod] = digest
 }

@@ -166,7 +166,8 @@ func (w *podWatch) apply(changes []podwatch.Change) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, c := range changes {
-		old, p := (*pod)(c.Old), (*pod)(c.New)
+		old := (*pod)(c.Old)
+		p := (*pod)(c.New)
 		if old != nil && (p == nil || p.UID != old.UID) {
 			if known := w.byHash.Get(old.Hash); known != nil {
 				w.removeFromNode(known)

@@ -170,7 +170,10 @@ func TestD18PodNotSeenYet(t *testing.T) {
 		if took := time.Since(start); took > podTimeout {
 			w.Errorf("it took %v", took)
 		}
-		w.s.with(func() { w.s.hang, w.s.down = false, true })
+		w.s.with(func() {
+			w.s.hang = false
+			w.s.down = true
+		})
 		w.auth(codes.Unavailable, csr.ReasonPodUnknown, pod1)
 		w.auth(0, "") // a known pod needs no lookup
 	})

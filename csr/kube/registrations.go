@@ -54,7 +54,8 @@ func (c *Cluster) PodRegistration(
 	case gone || p.Node != caller.Node:
 		err = refuse(csr.ReasonNotOnNode, "node %s runs no live pod with UID %.80q", caller.Node, uid)
 	default:
-		namespace, account = p.Namespace, p.Account
+		namespace = p.Namespace
+		account = p.Account
 		terms, err = c.registrar.Terms((*podwatch.Pod)(p), path)
 	}
 	return namespace, account, terms, err

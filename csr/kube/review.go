@@ -34,9 +34,11 @@ func (c *Cluster) reviewer(audiences []string) func(context.Context, string) (jw
 
 // review asks the API server about a token. If there is no answer during an outage, the last one for the token stands.
 func (c *Cluster) review(ctx context.Context, token string, audiences []string) (jwt.Answer, error) {
-	start, scope := time.Now(), strings.Join(audiences, " ")
+	start := time.Now()
+	scope := strings.Join(audiences, " ")
 	_, outage := c.pods.outage(start)
-	a, err := jwt.Answer{}, errReviewHung
+	a := jwt.Answer{}
+	err := errReviewHung
 	if !outage || start.Sub(time.Unix(0, c.reviewHung.Load())) > reviewPause {
 		a, err = c.requestReview(ctx, token, audiences)
 	}

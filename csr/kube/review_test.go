@@ -32,7 +32,10 @@ func approve(authn.TokenReviewSpec) authn.TokenReviewStatus {
 }
 
 func reviewing(mode Mode, review func(authn.TokenReviewSpec) authn.TokenReviewStatus) func(*apiServer, *Config) {
-	return func(s *apiServer, cfg *Config) { cfg.TokenReview, s.review = mode, review }
+	return func(s *apiServer, cfg *Config) {
+		cfg.TokenReview = mode
+		s.review = review
+	}
 }
 
 // reviews checks how many TokenReviews there were.
@@ -129,7 +132,8 @@ func TestD18AlwaysAsksEachTime(t *testing.T) {
 			if got.Ends.Before(time.Now()) {
 				w.Errorf("the token is said to end at %s", got.Ends)
 			}
-			got.AttestedAt, got.Ends = time.Time{}, time.Time{}
+			got.AttestedAt = time.Time{}
+			got.Ends = time.Time{}
 			want := csr.Caller{Namespace: "foo", ServiceAccount: "web", PodName: "web-0", PodUID: "uid-0", Node: "node-1", CredentialID: "JTI=1"}
 			if got != want {
 				w.Errorf("got %+v, want %+v", got, want)
@@ -161,7 +165,10 @@ func TestReviewAnswers(t *testing.T) {
 		change func(*authn.TokenReviewStatus)
 		reason string
 	}{
-		"refused":            {func(s *authn.TokenReviewStatus) { s.Authenticated, s.Error = false, "token has been invalidated" }, csr.ReasonTokenReview},
+		"refused": {func(s *authn.TokenReviewStatus) {
+			s.Authenticated = false
+			s.Error = "token has been invalidated"
+		}, csr.ReasonTokenReview},
 		"no audiences":       {func(s *authn.TokenReviewStatus) { s.Audiences = nil }, csr.ReasonTokenAudience},
 		"other audiences":    {func(s *authn.TokenReviewStatus) { s.Audiences = []string{"vault"} }, csr.ReasonTokenAudience},
 		"a user":             {func(s *authn.TokenReviewStatus) { s.User.Username = "admin" }, csr.ReasonTokenReview},
@@ -195,7 +202,10 @@ func TestReviewFailuresAreOurs(t *testing.T) {
 			w.s.with(func() { w.s.down = true })
 			_, err := w.c.Authenticate(w.Context(), token)
 			jwttest.WantDenial(w, err, codes.Unavailable, csr.ReasonNotReady)
-			w.s.with(func() { w.s.down, w.s.hang = false, true })
+			w.s.with(func() {
+				w.s.down = false
+				w.s.hang = true
+			})
 			done := make(chan error, 200)
 			start := time.Now()
 			for range 2 * maxReviews {

@@ -5,7 +5,8 @@ import "time"
 // Running implements csr.PodIndex. It uses the last known state while the watch is broken, and assumes that a pod
 // runs until pods have been listed.
 func (c *Cluster) Running(hash []byte, namespace, account string) (running, known bool) {
-	w, now := c.pods, time.Now()
+	w := c.pods
+	now := time.Now()
 	if w == nil || len(hash) != len(podHash{}) {
 		return false, false
 	}

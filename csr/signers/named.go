@@ -154,7 +154,8 @@ func namesOf(req *pkcs10.Request) (uris []string, err error) {
 	if req.SAN == nil {
 		return nil, nil
 	}
-	der, names := cryptobyte.String(req.SAN), cryptobyte.String(nil)
+	der := cryptobyte.String(req.SAN)
+	names := cryptobyte.String(nil)
 	if !der.ReadASN1(&names, cbasn1.SEQUENCE) || !der.Empty() {
 		return nil, errors.New("cannot parse the request's subject alternative names")
 	}

@@ -98,7 +98,8 @@ func (s Service) ImportIssuer(
 // AwaitedBy returns the ID of the rotation that will activate an imported issuer, or "" if it is not a successor.
 func AwaitedBy(d *authority.Document, issuer *x509.Certificate) string {
 	for _, state := range d.Domains {
-		x, r := state.Get(authority.KindIssuer, pki.ID(issuer)), state.Rotation
+		x := state.Get(authority.KindIssuer, pki.ID(issuer))
+		r := state.Rotation
 		if x != nil && r != nil && x.State == authority.StatePrepared && (x.RootID() == r.ToRoot || x.ID == r.ToIssuer) {
 			return r.ID
 		}

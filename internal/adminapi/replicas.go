@@ -73,7 +73,8 @@ func (d *Replicas) note(version uint64) time.Time {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.version != version {
-		d.version, d.changed = version, time.Now()
+		d.version = version
+		d.changed = time.Now()
 	}
 	return d.changed
 }
@@ -141,7 +142,8 @@ func (d *Replicas) Forget(
 
 // Status reports the health of the store without blocking.
 func (d *Replicas) Status() *chanceryv1.GetStatusResponse_Store {
-	doc, c := d.config.Authority.Document(), d.config
+	doc := d.config.Authority.Document()
+	c := d.config
 	confirmed, why := c.Authority.Fresh()
 	out := &chanceryv1.GetStatusResponse_Store{
 		Kind: c.Place.Kind(), Place: c.Place.String(), Replica: c.Place.Replica(),
@@ -154,7 +156,8 @@ func (d *Replicas) Status() *chanceryv1.GetStatusResponse_Store {
 		out.Driver = doc.Driver.Replica
 	}
 	if doc.Imported != nil {
-		out.Imported, out.ImportedBy = timestamppb.New(doc.Imported.Time), doc.Imported.Actor
+		out.Imported = timestamppb.New(doc.Imported.Time)
+		out.ImportedBy = doc.Imported.Actor
 	}
 	return out
 }
@@ -169,8 +172,9 @@ func ListReplicas(
 		if l.DeclaredDead != nil {
 			r.DeclaredDead = timestamppb.New(*l.DeclaredDead)
 		} else {
-			r.Own, r.Drives, r.Trouble = l.Replica == own, doc.Driver != nil && doc.Driver.Replica == l.Replica,
-				rejections[l.Replica]
+			r.Own = l.Replica == own
+			r.Drives = doc.Driver != nil && doc.Driver.Replica == l.Replica
+			r.Trouble = rejections[l.Replica]
 		}
 		for i := range notes { // match by log ID: names change, and a lost log's last record is stored elsewhere
 			if n := &notes[i]; n.LogID == l.ID && (r.Seen == nil || n.Seen.After(r.Seen.AsTime())) {
@@ -187,7 +191,8 @@ func ListReplicas(
 
 // addStatus copies a replica's status record into r.
 func addStatus(r *chanceryv1.Replica, n *board.Note) {
-	r.Acknowledged, r.Format = n.Acknowledged, uint32(n.Format)
+	r.Acknowledged = n.Acknowledged
+	r.Format = uint32(n.Format)
 	if !n.Seen.IsZero() {
 		r.Seen = timestamppb.New(n.Seen)
 	}

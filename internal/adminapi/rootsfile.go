@@ -32,7 +32,8 @@ func (r RootsFile) Run(ctx context.Context) error {
 	ticker := time.NewTicker(rootsPollInterval)
 	defer ticker.Stop()
 	var written []byte // nil: not known
-	writtenPin, logged := "", false
+	writtenPin := ""
+	logged := false
 	for {
 		last := ctx.Err() != nil
 		var changed <-chan struct{}
@@ -45,7 +46,8 @@ func (r RootsFile) Run(ctx context.Context) error {
 			if pem = trust.EncodeCertificates(b.All()...); written == nil || !bytes.Equal(pem, written) ||
 				pin != writtenPin {
 				if err = r.update(pem, pin); err == nil {
-					written, writtenPin = pem, pin
+					written = pem
+					writtenPin = pin
 				}
 			}
 		}

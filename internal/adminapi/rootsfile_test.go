@@ -54,7 +54,8 @@ func bundleOf(t *testing.T, n int) *trust.Bundle {
 // TestRootsFileFollows: it is made, written anew when the roots change, left alone when they do not, and tried again when that fails,
 // with one word in the log.
 func TestRootsFileFollows(t *testing.T) {
-	one, two := bundleOf(t, 1), bundleOf(t, 2)
+	one := bundleOf(t, 1)
+	two := bundleOf(t, 2)
 	synctest.Test(t, func(t *testing.T) {
 		path := filepath.Join(t.TempDir(), "roots.pem")
 		var log bytes.Buffer
@@ -104,7 +105,8 @@ func TestRootsFileFollows(t *testing.T) {
 
 // The rotation of a compromised root can finish between two polls.
 func TestRootsFileFollowsTheDocumentAtOnce(t *testing.T) {
-	one, two := bundleOf(t, 1), bundleOf(t, 2)
+	one := bundleOf(t, 1)
+	two := bundleOf(t, 2)
 	synctest.Test(t, func(t *testing.T) {
 		path := filepath.Join(t.TempDir(), "roots.pem")
 		var now atomic.Pointer[trust.Bundle]

@@ -81,7 +81,8 @@ func (d *Rotations) PlanRotation(
 	}
 	resp := &chanceryv1.PlanRotationResponse{FromRoot: plan.FromRoot, FromIssuer: plan.FromIssuer, Notes: plan.Notes}
 	resp.Breaks = plan.Breaks
-	resp.NewRoot, resp.Notes = plan.NewRoot, append(resp.Notes, d.elsewhere(what.Kind, what.Reason)...)
+	resp.NewRoot = plan.NewRoot
+	resp.Notes = append(resp.Notes, d.elsewhere(what.Kind, what.Reason)...)
 	if !hasOwnRecord {
 		resp.Notes = append(resp.Notes, "this server has not written its status record yet, so the rotation may wait "+
 			"longer than shown; check `chancery status`, and plan again")

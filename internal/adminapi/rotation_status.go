@@ -17,7 +17,8 @@ import (
 
 // Describe returns the current rotation and past ones.
 func (d *Rotations) Describe() *chanceryv1.RotationStatus {
-	s, now := d.config.Manager.Status(), time.Now()
+	s := d.config.Manager.Status()
+	now := time.Now()
 	resp := &chanceryv1.RotationStatus{
 		Time: timestamppb.New(now), Version: s.Version, TrustDomain: s.Domain.String(), Rotation: d.current(&s, now),
 	}
@@ -37,7 +38,8 @@ func (d *Rotations) Describe() *chanceryv1.RotationStatus {
 	for i := range s.Past {
 		p := &s.Past[i]
 		one := describe(&p.Rotation)
-		one.Ended, one.Outcome = timestamppb.New(p.Ended), p.Outcome
+		one.Ended = timestamppb.New(p.Ended)
+		one.Outcome = p.Outcome
 		resp.Past = append(resp.Past, one)
 	}
 	return resp
@@ -126,13 +128,17 @@ func describe(r *document.Rotation) *chanceryv1.Rotation {
 		PausedBy: r.PausedBy, Back: r.Back,
 	}
 	if failure := r.PausedFor(); failure != "" {
-		out.PausedBy, out.PausedBecause = document.ActorFailures, failure
+		out.PausedBy = document.ActorFailures
+		out.PausedBecause = failure
 	}
 	if m := r.Migration; m != nil {
-		out.FromDomain, out.ToDomain = m.From, m.To
+		out.FromDomain = m.From
+		out.ToDomain = m.To
 	}
 	portion, _ := r.Portion()
-	out.Partial, out.Share, out.Namespaces = r.Partial != nil, uint32(max(0, portion.Share)), portion.Namespaces
+	out.Partial = r.Partial != nil
+	out.Share = uint32(max(0, portion.Share))
+	out.Namespaces = portion.Namespaces
 	if !r.Deadline.IsZero() {
 		out.Deadline = timestamppb.New(r.Deadline)
 	}

@@ -26,7 +26,8 @@ func TestLatestEnd(t *testing.T) {
 	plan := []staged.PlannedPhase{
 		{Phase: document.PhasePrepare}, {Phase: document.PhaseDistribute, Most: time.Hour}, {Phase: document.PhaseActivate, Most: time.Minute}, {Phase: document.PhaseReissue, Most: time.Hour},
 	}
-	open, until := stages.Gate{Name: stages.GateConsumers}, stages.Gate{Name: stages.GateReaders, Until: now.Add(10 * time.Minute)}
+	open := stages.Gate{Name: stages.GateConsumers}
+	until := stages.Gate{Name: stages.GateReaders, Until: now.Add(10 * time.Minute)}
 	for _, c := range []struct {
 		name  string
 		phase document.Phase

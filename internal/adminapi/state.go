@@ -55,7 +55,8 @@ func (e Exporter) Export(ctx context.Context) ([]byte, error) {
 	if err != nil {
 		e.warn(err)
 		known := e.Authority.Document()
-		source, version = document.ExportFromServer, known.Version
+		source = document.ExportFromServer
+		version = known.Version
 		if data, err = known.Encode(e.Sealer); err != nil {
 			return nil, err
 		}

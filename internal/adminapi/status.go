@@ -114,7 +114,8 @@ func (r *Reporter) Status(actor string) (*chanceryv1.GetStatusResponse, error) {
 
 // Health returns the server's health for its own use, without an audit record.
 func (r *Reporter) Health() (*chanceryv1.GetStatusResponse, error) {
-	c, now := r.config, time.Now()
+	c := r.config
+	now := time.Now()
 	resp := health.StatusOf(slices.Concat(c.Checks, c.Problems)...)
 	c.addDeprecated(resp)
 	resp.Time = timestamppb.New(now)
@@ -175,7 +176,8 @@ func (r *Reporter) authorities(resp *chanceryv1.GetStatusResponse, now time.Time
 	c := r.config
 	var chain, roots []*x509.Certificate
 	if i := c.Authority.InUse(); i != nil {
-		chain, roots = chainOf(i), i.Bundle().All()
+		chain = chainOf(i)
+		roots = i.Bundle().All()
 	}
 	plugged := c.Authority.UsesFiles()
 	inv, err := checkup.Take(c.Authority.Document(), c.Domain, chain, roots, plugged, now)
@@ -195,9 +197,11 @@ func (r *Reporter) authorities(resp *chanceryv1.GetStatusResponse, now time.Time
 	}
 	if c.BundleKey != nil {
 		key, err := c.BundleKey()
-		d.BundleKey, d.BundleKeyError = key, errorText(err)
+		d.BundleKey = key
+		d.BundleKeyError = errorText(err)
 	}
-	resp.Document, resp.IssuerRenewedBy = d, inv.RenewedBy
+	resp.Document = d
+	resp.IssuerRenewedBy = inv.RenewedBy
 	if own := c.Own(); own != nil {
 		inv.Certs = append(inv.Certs, checkup.NewCertificate(checkup.KindServer, "active", true, own.Leaf(), now))
 	}

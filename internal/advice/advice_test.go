@@ -98,7 +98,8 @@ func shown(c CA, id string, unknown bool, now time.Time) (text string) {
 
 func TestProblemsLeadARecoveryToItsEnd(t *testing.T) {
 	c := CA{Setup{PeerRefresh: time.Minute}, robbed(false)}
-	s, now := c.State, theft.Add(time.Minute)
+	s := c.State
+	now := theft.Add(time.Minute)
 	expect := func(id string, unknown bool, parts ...string) {
 		t.Helper()
 		got := shown(c, id, unknown, now)

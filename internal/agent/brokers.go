@@ -77,9 +77,13 @@ func (s *Settings) listenForBrokers(
 	var stateDir string
 	switch m := m.(type) {
 	case *node:
-		c.Host, c.Credentials.Pods, stateDir = &nodeHost{node: m}, m.conns, s.Node.StateDir
+		c.Host = &nodeHost{node: m}
+		c.Credentials.Pods = m.conns
+		stateDir = s.Node.StateDir
 	case *machine:
-		c.Host, c.Credentials.Executables, stateDir = machineHost{m}, true, s.Machine.StateDir
+		c.Host = machineHost{m}
+		c.Credentials.Executables = true
+		stateDir = s.Machine.StateDir
 	}
 	l, err := socket.ListenWithLock(s.Broker.Socket, filepath.Join(stateDir, "broker.lock"))
 	if err != nil {

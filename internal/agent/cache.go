@@ -119,7 +119,9 @@ func (c *svidCache) load(verifier *client.Client) (bundle *trust.Bundle, entries
 			return err
 		}
 		if bundle, err = verifier.Restore(update); err == nil {
-			c.update, c.fullSum, entries = content.Update, content.FullSum, content.Entries
+			c.update = content.Update
+			c.fullSum = content.FullSum
+			entries = content.Entries
 		}
 		return err
 	})
@@ -183,7 +185,8 @@ func (c *svidCache) setUpdate(u *chanceryv1.SyncUpdate) {
 		c.full.Write(func() ([]byte, error) { return proto.Marshal(&chanceryv1.SyncUpdate{FullCrls: u.GetFullCrls()}) })
 	}
 	same := sameFull && bytes.Equal(c.update, update)
-	c.update, c.fullSum = update, sum
+	c.update = update
+	c.fullSum = sum
 	c.mu.Unlock()
 	if !same {
 		c.save()
@@ -204,7 +207,8 @@ func (c *svidCache) save() <-chan struct{} {
 // fill sets the stored fields from id.
 func (e *cacheEntry) fill() (err error) {
 	if e.id != nil {
-		e.Chain, e.Received = sds.RawOf(e.id.Chain), e.id.ReceivedAt
+		e.Chain = sds.RawOf(e.id.Chain)
+		e.Received = e.id.ReceivedAt
 		e.Key, err = x509.MarshalPKCS8PrivateKey(e.id.Key)
 	}
 	for _, r := range e.Registered {

@@ -16,10 +16,13 @@ import (
 
 // All three modes judge their SVIDs with ready, and restore them from the cache with Restore.
 func TestSVIDFromTheFutureIsNeitherReadyNorRestored(t *testing.T) {
-	id, root := pkitest.Must(trust.ParseID("spiffe://td/web")), pkitest.New(t, "root", nil)
+	id := pkitest.Must(trust.ParseID("spiffe://td/web"))
+	root := pkitest.New(t, "root", nil)
 	leaf := pkitest.New(t, "leaf", root, func(s *pkitest.Spec) {
-		s.IsCA, s.KeyUsage = false, x509.KeyUsageDigitalSignature
-		s.URIs, s.NotBefore = []*url.URL{pkitest.Must(url.Parse(id.String()))}, time.Now().Add(-time.Minute)
+		s.IsCA = false
+		s.KeyUsage = x509.KeyUsageDigitalSignature
+		s.URIs = []*url.URL{pkitest.Must(url.Parse(id.String()))}
+		s.NotBefore = time.Now().Add(-time.Minute)
 	})
 	cached := rotate.Issued{
 		Chain:  []*x509.Certificate{leaf.Cert},

@@ -15,7 +15,8 @@ func NotEnforcing(streams []sds.StreamStatus) []string {
 		node string
 	}
 	type state struct{ served, validates bool }
-	all, workloads := 0, 0
+	all := 0
+	workloads := 0
 	proxies := map[process]state{} // across all its streams: Envoy opens one per secret
 	for _, st := range streams {
 		if st.API == sds.APIX509SVID || st.API == sds.APIX509Bundles {

@@ -49,7 +49,8 @@ func (k *IdentityManager) apply(b *trust.Bundle) error {
 		return err
 	}
 	if k.since.IsZero() || k.unfit != b.Generation() {
-		k.unfit, k.since = b.Generation(), time.Now()
+		k.unfit = b.Generation()
+		k.since = time.Now()
 	}
 	k.renewEarly(id, unfitSpread)
 	pinned := k.anchor != nil && k.anchor.Pinned()
@@ -148,7 +149,8 @@ func consumersState(table *consumers.Table, own uint64) *chanceryv1.ConsumersSta
 	s := &chanceryv1.ConsumersState{Agent: known.Agent[:], Generation: own, Consumers: uint32(known.Consumers)}
 	s.Verifier = verifiers.Self().ID()
 	if known.Consumers > 0 {
-		s.Generation, s.Until = min(own, known.Generation), timestamppb.New(known.Until)
+		s.Generation = min(own, known.Generation)
+		s.Until = timestamppb.New(known.Until)
 	}
 	for _, h := range known.Held {
 		s.Held = append(s.Held, &chanceryv1.HeldIssuer{
@@ -173,7 +175,8 @@ func addHeld(s *chanceryv1.ConsumersState, id *trust.Identity, pod string) {
 	if id == nil || !time.Now().Before(id.NotAfter()) || id.Bundle.CRLs().Check(id.Leaf()) != nil {
 		return
 	}
-	issuer, expiry := id.Leaf().AuthorityKeyId, timestamppb.New(id.NotAfter())
+	issuer := id.Leaf().AuthorityKeyId
+	expiry := timestamppb.New(id.NotAfter())
 	if id.NotAfter().After(s.GetUntil().AsTime()) {
 		s.Until = expiry
 	}

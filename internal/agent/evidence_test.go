@@ -71,7 +71,9 @@ type world struct {
 func (w *world) set(by authority, b *trust.Bundle, fail error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.by, w.bundle, w.fail = by, b, fail
+	w.by = by
+	w.bundle = b
+	w.fail = fail
 }
 
 func (w *world) issued() int64 {
@@ -131,7 +133,8 @@ func (w *world) shows(t *testing.T, generation uint64, leaf, root authority) {
 // bundle comes with it: a working identity is not taken apart, and the agent is not stuck.
 func TestD6AnAgentThatMissedTheReissue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		old, next := newAuthority("old"), newAuthority("next")
+		old := newAuthority("old")
+		next := newAuthority("next")
 		w := startWorld(t, old)
 		w.set(next, bundleOf(3, next), nil)
 		_, changed := w.Current()
@@ -157,7 +160,8 @@ func TestD6AnAgentThatMissedTheReissue(t *testing.T) {
 func TestD6RootsDoNotWaitForEver(t *testing.T) {
 	for _, pinned := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
-			old, next := newAuthority("old"), newAuthority("next")
+			old := newAuthority("old")
+			next := newAuthority("next")
 			w := startWorld(t, old)
 			w.pinned = pinned
 			w.set(next, nil, errors.New("this issuer is tainted: come with a token"))
@@ -191,7 +195,8 @@ func TestD6RootsDoNotWaitForEver(t *testing.T) {
 func TestRootsDoNotWaitForARevokedIdentity(t *testing.T) {
 	for _, pinned := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
-			old, next := newAuthority("old"), newAuthority("next")
+			old := newAuthority("old")
+			next := newAuthority("next")
 			w := startWorld(t, old)
 			w.pinned = pinned
 			refusal := &client.Refused{Reason: refusalRevoked}
@@ -212,7 +217,8 @@ func TestRootsDoNotWaitForARevokedIdentity(t *testing.T) {
 // TestD6ReissueOnceForEachSVID: of a named issuer's SVIDs each is replaced once, within the time that was given; others stay.
 func TestD6ReissueOnceForEachSVID(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		old, next := newAuthority("old"), newAuthority("next")
+		old := newAuthority("old")
+		next := newAuthority("next")
 		w := startWorld(t, old)
 		w.reissue([][]byte{next.root.SubjectKeyId}, time.Second)
 		time.Sleep(time.Minute)
@@ -246,7 +252,8 @@ func TestD6ReissueOnceForEachSVID(t *testing.T) {
 // ever more seldom, and is as quick as before once the new issuer is there.
 func TestD6ReissueDoesNotGoRound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		old, next := newAuthority("old"), newAuthority("next")
+		old := newAuthority("old")
+		next := newAuthority("next")
 		w := startWorld(t, old)
 		issuers := [][]byte{old.root.SubjectKeyId}
 		for range 600 { // Sync says it whenever the SVID changes
@@ -273,7 +280,8 @@ func TestD1WhatIsReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		table := must(consumers.Open(consumers.Config{File: filepath.Join(t.TempDir(), "consumers")}))
 		defer table.Close()
-		own, other := newAuthority("own"), newAuthority("other")
+		own := newAuthority("own")
+		other := newAuthority("other")
 		w := startWorld(t, own)
 		w.config.Table = table
 		s, changed := w.evidence()

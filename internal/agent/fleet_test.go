@@ -155,7 +155,8 @@ func (f *fleet) start(dir string, n int, files map[string][]byte) {
 	cmd.Env = append(os.Environ(), "FLEET_SERVER="+dir, fmt.Sprint("FLEET_SLOTS=", slotsFor(n)), fmt.Sprint("FLEET_QUEUE=", max(n/maxQueue, 10)),
 		fmt.Sprint("FLEET_WAIT=", min(max(time.Duration(n)*time.Second/2000, time.Second), 5*time.Second))) // the default; less for few
 	cmd.Stderr = os.Stderr
-	in, out := must(cmd.StdinPipe()), bufio.NewReader(must(cmd.StdoutPipe()))
+	in := must(cmd.StdinPipe())
+	out := bufio.NewReader(must(cmd.StdoutPipe()))
 	if err := cmd.Start(); err != nil {
 		f.t.Fatal(err)
 	}
@@ -261,7 +262,8 @@ func takes(agents int) time.Duration { return signing * time.Duration(agents/slo
 
 // identity issues past the server.
 func (f *fleet) identity(id trust.ID, ttl time.Duration) *trust.Identity {
-	p, key := ca.ServerProfile(), must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
+	p := ca.ServerProfile()
+	key := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
 	r := ca.Request{ID: id, PublicKey: key.Public(), TTL: ttl}
 	if !id.Reserved() {
 		p = must(ca.NewProfile("workload", ca.ProfileConfig{}))
@@ -338,7 +340,8 @@ func (f *fleet) run(ctx context.Context, m *member, count *atomic.Int64) error {
 		cancel()
 		begun()
 		if err == nil {
-			m.served, m.order = time.Now(), count.Add(1)
+			m.served = time.Now()
+			m.order = count.Add(1)
 			if m.order%checked != 0 {
 				return nil
 			}
@@ -408,9 +411,13 @@ func (f *fleet) judgeWork(all []*member) {
 	n := len(all)
 	said := f.end()
 	out := said.Answers
-	attempts, most, refusals := 0, 0, 0
+	attempts := 0
+	most := 0
+	refusals := 0
 	for _, m := range all {
-		attempts, most, refusals = attempts+m.attempts, max(most, m.attempts), refusals+m.refusals
+		attempts = attempts + m.attempts
+		most = max(most, m.attempts)
+		refusals = refusals + m.refusals
 	}
 	handshakes := said.Accepted - said.NotBegun
 	f.t.Logf("%d attempts, at most %d of one agent, %d of them refused with an answer; %d connections, %d not begun; answers %v",
@@ -449,7 +456,9 @@ func (f *fleet) judgeOrder(all []*member) {
 		return m.own != nil && m.ends.After(m.first) && served.After(m.ends)
 	}
 	var moments []time.Time
-	really, inTurn, best := 0, 0, 0
+	really := 0
+	inTurn := 0
+	best := 0
 	for _, m := range all {
 		moments = append(moments, m.served)
 		if lost(m, m.served) {
@@ -491,7 +500,8 @@ func (f *fleet) judgeOrder(all []*member) {
 
 // watch looks at the memory in use until its end is asked for.
 func watch() (peak func() uint64) {
-	stop, done := make(chan struct{}), make(chan uint64)
+	stop := make(chan struct{})
+	done := make(chan uint64)
 	go func() {
 		var most uint64
 		for {

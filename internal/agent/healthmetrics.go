@@ -32,7 +32,8 @@ func (c healthCollector) Collect(ch chan<- prometheus.Metric) {
 	lowest := map[string]float64{}
 	for _, k := range c.mode.managers() {
 		if id, _ := k.Current(); id != nil {
-			name, ratio := id.ID.String(), process.RemainingRatio(id.Leaf())
+			name := id.ID.String()
+			ratio := process.RemainingRatio(id.Leaf())
 			if other, ok := lowest[name]; !ok || ratio < other {
 				lowest[name] = ratio
 			}

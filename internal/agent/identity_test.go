@@ -11,7 +11,8 @@ import (
 // after there was one.
 func TestInvariant6ViewOfOneIdentity(t *testing.T) {
 	bundle := new(trust.Bundle)
-	a, b := &trust.Identity{Bundle: bundle}, &trust.Identity{Bundle: new(trust.Bundle)}
+	a := &trust.Identity{Bundle: bundle}
+	b := &trust.Identity{Bundle: new(trust.Bundle)}
 	v := &views{view: new(sds.View)}
 	var last uint64
 	for i, step := range []struct {

@@ -8,5 +8,6 @@ import (
 // Client.Anchor and Logger must be set.
 func (c *IdentityConfig) EnableJWT(cache *jwtsvid.Cache, file string) {
 	bundles := jwtsvid.OpenBundles(file, c.Client.Anchor.Key, c.Logger)
-	c.jwt, c.Client.JWT = &jwtsvid.Config{Cache: cache, Bundles: bundles}, bundles
+	c.jwt = &jwtsvid.Config{Cache: cache, Bundles: bundles}
+	c.Client.JWT = bundles
 }

@@ -112,7 +112,9 @@ func TestFollow(t *testing.T) {
 		if err := <-ended; err != nil {
 			t.Error(err)
 		}
-		if got, want := strings.Join(told, " "), "map[app:api] map[] map[app:api]"; got != want {
+		got := strings.Join(told, " ")
+		want := "map[app:api] map[] map[app:api]"
+		if got != want {
 			t.Errorf("told is %s, want %s", got, want)
 		}
 		if n := strings.Count(log.String(), "cannot read the workload"); n != 2 {

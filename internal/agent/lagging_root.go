@@ -22,7 +22,8 @@ func (l *laggingRoot) follow(root string, changed <-chan struct{}) (string, <-ch
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if root != l.next {
-		l.next, l.due = root, time.Now().Add(rootLag)
+		l.next = root
+		l.due = time.Now().Add(rootLag)
 	}
 	left := time.Until(l.due)
 	if l.shown == "" || l.shown == root || left <= 0 {

@@ -180,7 +180,8 @@ const onlyWithCross = "accepts the current SVID only with its cross-certificate"
 
 // whyUnproven returns why the listener does not count as proven, or "" if it does.
 func (l *listener) whyUnproven(id *trust.Identity) string {
-	s, name := l.result(), "listener "+l.address.String()
+	s := l.result()
+	name := "listener " + l.address.String()
 	why := s.fault()
 	switch {
 	case s.needsCross.how != "":
@@ -270,7 +271,8 @@ func (l *listener) fetchTrial(ctx context.Context, id *trust.Identity) bool {
 	r, refused := errors.AsType[*client.Refused](err)
 	switch {
 	case refusedForChain(err):
-		t.refusal, t.renew = "gets no certificate under the new chain: "+r.Message, time.Now().Add(failingAfter)
+		t.refusal = "gets no certificate under the new chain: " + r.Message
+		t.renew = time.Now().Add(failingAfter)
 	case refused && r.Code == codes.PermissionDenied: // it gets no SVID either
 		t.generation = id.Bundle.Generation()
 	case err != nil:
@@ -280,7 +282,9 @@ func (l *listener) fetchTrial(ctx context.Context, id *trust.Identity) bool {
 		t.renew = time.Now().Add(time.Until(t.chain[0].NotAfter) / 2)
 	case old.chain != nil: // peers may have such chains now, unless the rotation was aborted
 		if _, _, err := trust.Verify(old.chain, trust.Only(id.Bundle), time.Now().Add(startTime)); err == nil {
-			t.chain, t.key, t.signs = old.chain, old.key, true
+			t.chain = old.chain
+			t.key = old.key
+			t.signs = true
 			t.renew = time.Now().Add(activationInterval)
 		}
 	}
@@ -307,7 +311,9 @@ func (l *listener) report(id *trust.Identity, generation uint64) *chanceryv1.Rep
 	s := l.result()
 	p := &chanceryv1.ReportedProgram{Untested: s.tested < generation}
 	if s.issuerBehind(id) {
-		p.Stuck, p.Issuer, p.Why = true, s.served.AuthorityKeyId, "still serves a certificate of the old issuer"
+		p.Stuck = true
+		p.Issuer = s.served.AuthorityKeyId
+		p.Why = "still serves a certificate of the old issuer"
 	}
 	notes := func(r refusal, grace time.Duration, why string) {
 		p.Why = why
@@ -318,10 +324,12 @@ func (l *listener) report(id *trust.Identity, generation uint64) *chanceryv1.Rep
 	pauses := func(r refusal, why string) {
 		p.Why = why
 		if !r.lasts(2 * failingAfter) { // until the failure can have paused the rotation
-			p.Stuck, p.Issuer = true, nil
+			p.Stuck = true
+			p.Issuer = nil
 		}
 		if r.lasts(failingAfter) {
-			p.Failure, p.FailingFor = syncwire.FailedHandshake, age(r.since)
+			p.Failure = syncwire.FailedHandshake
+			p.FailingFor = age(r.since)
 		}
 	}
 	replaced := s.served != nil && !s.served.Equal(id.Leaf())
@@ -331,7 +339,8 @@ func (l *listener) report(id *trust.Identity, generation uint64) *chanceryv1.Rep
 		notes(s.down, startTime, "does not answer: "+s.down.how)
 	case s.down.how != "":
 	case replaced && !rests && time.Now().After(s.served.NotAfter) && s.newChain.how == "":
-		p.Failure, p.Why = syncwire.Expired, "serves a certificate that expired at "+text.Time(s.served.NotAfter)
+		p.Failure = syncwire.Expired
+		p.Why = "serves a certificate that expired at " + text.Time(s.served.NotAfter)
 	case s.worked && s.current.how != "":
 		pauses(s.current, "refuses the current SVID: "+s.current.how)
 	case s.newChain.how != "":

@@ -93,9 +93,11 @@ func (r *round) run(ctx context.Context, answered bool) {
 
 // checkCurrent judges the answer to the current SVID.
 func (r *round) checkCurrent() {
-	how, err := r.first.Refusal(), r.first.Err
+	how := r.first.Refusal()
+	err := r.first.Err
 	if how == tlsprobe.Closed && r.control.refusal != how { // it does not refuse certificates that way
-		how, err = "", errors.New("it closes the connection after the handshake; its backend may be down, "+
+		how = ""
+		err = errors.New("it closes the connection after the handshake; its backend may be down, " +
 			"or it may not admit its own identity")
 	}
 	r.current.set(how)

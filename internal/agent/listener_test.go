@@ -45,7 +45,8 @@ type probedProgram struct {
 func newProbedProgram(t *testing.T) *probedProgram {
 	p := &probedProgram{T: t, old: pkitest.New(t, "old", nil), new: pkitest.New(t, "new", nil)}
 	p.cross = pkitest.New(t, "new", p.old, pkitest.Renews(p.new))
-	p.roots, p.auth = []*pkitest.CA{p.old}, tls.RequireAndVerifyClientCert
+	p.roots = []*pkitest.CA{p.old}
+	p.auth = tls.RequireAndVerifyClientCert
 	p.id = p.svid(p.old, "/web", nil)
 	p.id.Bundle = must(trust.NewBundle(domainOf("td"), 1, []*x509.Certificate{p.old.Cert}))
 	k := &IdentityManager{Keeper: rotate.NewKeeper(rotate.KeeperConfig{}), logger: slog.New(slog.DiscardHandler)}
@@ -109,7 +110,8 @@ func (p *probedProgram) serve(raw net.Conn) {
 func (p *probedProgram) svid(root *pkitest.CA, path string, key crypto.Signer) *trust.Identity {
 	issuer := pkitest.New(p, "issuer", root)
 	leaf := pkitest.New(p, "leaf", issuer, func(s *pkitest.Spec) {
-		s.IsCA, s.KeyUsage = false, x509.KeyUsageDigitalSignature
+		s.IsCA = false
+		s.KeyUsage = x509.KeyUsageDigitalSignature
 		s.URIs = []*url.URL{{Scheme: "spiffe", Host: "td", Path: path}}
 		if key != nil {
 			s.Key = key
@@ -136,7 +138,8 @@ func (p *probedProgram) publish(successor *pkitest.CA, roots ...*pkitest.CA) {
 func (p *probedProgram) move() {
 	next := p.svid(p.successor, "/web", nil)
 	next.Bundle = p.id.Bundle
-	p.id, p.successor = next, nil
+	p.id = next
+	p.successor = nil
 }
 
 // pass makes all results older.
@@ -159,7 +162,8 @@ func (p *probedProgram) expect(effects, reason string) {
 	}
 	p.mu.Lock()
 	p.pass(startTime)
-	report, why := p.l.report(p.id, p.id.Bundle.Generation()), p.l.whyUnproven(p.id)
+	report := p.l.report(p.id, p.id.Bundle.Generation())
+	why := p.l.whyUnproven(p.id)
 	var got []string
 	add := func(effect string, has bool) {
 		if has {

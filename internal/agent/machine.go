@@ -43,7 +43,8 @@ type registrationList struct {
 }
 
 func newMachine(s *Settings, c IdentityConfig, reg prometheus.Registerer) (_ *machine, err error) {
-	c.Client.Token, c.Client.RootsAt = s.enrolled.Token, "the enrollment, "+s.ServerRoots
+	c.Client.Token = s.enrolled.Token
+	c.Client.RootsAt = "the enrollment, " + s.ServerRoots
 	m := &machine{list: &registrationList{replaced: make(chan struct{})}}
 	m.attestor.ContainerSockets = s.Machine.ContainerSockets
 	if m.attestor.ContainerSockets == nil {
@@ -171,7 +172,8 @@ func (m *machine) setRegistrations(ctx context.Context, list *chanceryv1.Machine
 	for _, r := range m.list.all {
 		gone[r.spec.ID] = r
 	}
-	next, seen := &registrationList{version: list.GetVersion(), known: true}, map[string]bool{}
+	next := &registrationList{version: list.GetVersion(), known: true}
+	seen := map[string]bool{}
 	for _, x := range list.GetRegistrations() {
 		spec := &registrationSpec{
 			m.settings.enrolled.UID(), x.GetId(), x.GetSpiffeId(), x.GetSelectors(), x.GetHint(), x.GetProbes(),
@@ -227,7 +229,9 @@ func (m *machine) evict(why string, version uint64) {
 }
 
 func (m *machine) configure(c *sds.Config) {
-	c.Also, c.Withdraws, c.Executables = m.policies.services, true, true
+	c.Also = m.policies.services
+	c.Withdraws = true
+	c.Executables = true
 }
 
 func (m *machine) rulesOf(peer sds.Peer) (*Rules, error) { return m.policies.of(peer) }
@@ -237,7 +241,8 @@ func (m *machine) ready() error { return m.readyFor(kindRegistration) }
 func (m *machine) pages() map[string]func() string {
 	pages := map[string]func() string{"/checkpoints": m.checkpoints}
 	if addr, err := netip.ParseAddrPort(m.settings.Metrics); err == nil && addr.Addr().IsLoopback() {
-		pages["/registrations"], pages["/policies"] = m.String, m.policies.String
+		pages["/registrations"] = m.String
+		pages["/policies"] = m.policies.String
 	}
 	return pages
 }

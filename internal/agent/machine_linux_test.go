@@ -57,7 +57,8 @@ func TestMachineConfig(t *testing.T) {
 func offlineMachine(t *testing.T) (*machine, func(version uint64, selectors ...string)) {
 	s := must(FromConfig(Config{Machine: &MachineConfig{StateDir: t.TempDir()}}))
 	s.enrolled = &enroll.Machine{Name: "vm1"}
-	logger, reg := slog.New(slog.DiscardHandler), prometheus.NewRegistry()
+	logger := slog.New(slog.DiscardHandler)
+	reg := prometheus.NewRegistry()
 	table := must(consumers.Open(consumers.Config{File: s.Consumers, Logger: logger}))
 	config := IdentityConfig{Logger: logger, Table: table, Observe: func(error) {}}
 	m := must(newMachine(s, config, reg))

@@ -144,7 +144,9 @@ func (c *caller) follow(ctx context.Context, list *registrationList) {
 		c.mu.Lock()
 		same := slices.Equal(c.matched, matched) && c.evicted == (list.evicted != nil)
 		if !same {
-			c.matched, c.evicted, c.parts = matched, list.evicted != nil, nil
+			c.matched = matched
+			c.evicted = list.evicted != nil
+			c.parts = nil
 		}
 		c.mu.Unlock()
 		if !same {
@@ -178,7 +180,8 @@ func (c *caller) current() (*sds.View, <-chan struct{}) {
 	case len(c.matched) == 0 || len(c.view.Identities) > 0:
 		next.Withdrawn = reasonWithdrawn
 	}
-	c.parts, c.view = parts, next
+	c.parts = parts
+	c.view = next
 	return next, changed
 }
 
@@ -207,10 +210,13 @@ func mergeViews(parts []*sds.View, hintOf func(i int) string) *sds.View {
 		}
 		if len(part.Identities) > 0 && !seen[part.Identities[0].ID.Path()] {
 			seen[part.Identities[0].ID.Path()] = true
-			ids, hints = append(ids, part.Identities[0]), append(hints, hintOf(i))
+			ids = append(ids, part.Identities[0])
+			hints = append(hints, hintOf(i))
 			tokens = append(tokens, part.JWT...)
 		}
 	}
-	view.Identities, view.Hints, view.JWT = ids, hints, tokens
+	view.Identities = ids
+	view.Hints = hints
+	view.JWT = tokens
 	return &view
 }

@@ -95,6 +95,10 @@ func (s *Settings) LoadEnrollment() (*enroll.Machine, error) {
 	if len(s.Addresses()) == 0 {
 		s.Servers = m.Servers
 	}
-	s.enrolled, s.domain, s.Cluster, s.ServerRoots, s.Bundle = m, m.Domain, m.Cluster, m.RootsFile(), m.BundleFile()
+	s.enrolled = m
+	s.domain = m.Domain
+	s.Cluster = m.Cluster
+	s.ServerRoots = m.RootsFile()
+	s.Bundle = m.BundleFile()
 	return m, nil
 }

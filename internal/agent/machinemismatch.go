@@ -26,7 +26,8 @@ func (u unmatched) explain() error {
 	for i, r := range u.registrations {
 		sets[i] = r.selectors
 	}
-	parts, all := []string{fmt.Sprintf("%v (%s)", u, u.process.Describe())}, u.process.Mismatches(sets)
+	parts := []string{fmt.Sprintf("%v (%s)", u, u.process.Describe())}
+	all := u.process.Mismatches(sets)
 	for _, m := range all[:min(len(all), maxMismatches)] {
 		parts = append(parts, fmt.Sprintf("%s needs %s, but the process has %s",
 			u.registrations[m.Set].id.Path(), m.Wanted, m.Actual))

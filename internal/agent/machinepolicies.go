@@ -123,7 +123,8 @@ func cachedWorkload(file string, w policy.Workload) policy.Workload {
 func withLabelsOf(set []byte, w policy.Workload) policy.Workload {
 	var head struct{ Workload policy.Workload }
 	if json.Unmarshal(set, &head) == nil {
-		w.Labels, w.Gateway = head.Workload.Labels, head.Workload.Gateway
+		w.Labels = head.Workload.Labels
+		w.Gateway = head.Workload.Gateway
 	}
 	return w
 }
@@ -216,7 +217,10 @@ func (p *machinePolicies) Asked() (all []*chanceryv1.PolicyWorkload, changed <-c
 	for _, r := range p.all() {
 		asked, _ := r.Table.Asked()
 		w := asked[0]
-		w.Key, w.PodUid, w.Labels, w.Gateway = fmt.Sprint(r.path, "+", lists), mesh.MachinePodUID, nil, ""
+		w.Key = fmt.Sprint(r.path, "+", lists)
+		w.PodUid = mesh.MachinePodUID
+		w.Labels = nil
+		w.Gateway = ""
 		if p.registered(r) && len(w.Key) <= maxKey && max(len(w.Namespace), len(w.ServiceAccount)) <= maxName {
 			all = append(all, w) // a server would close the stream for a longer one
 		}
@@ -254,7 +258,8 @@ func (p *machinePolicies) describe() (out *inspectionv1.AgentPolicies) {
 	var rejections []*inspectionv1.ProxyRejection
 	for _, r := range slices.DeleteFunc(p.all(), func(r *machineRules) bool { return !p.registered(r) }) {
 		one := r.describe()
-		out, rejections = cmp.Or(out, one), append(rejections, one.Rejections...)
+		out = cmp.Or(out, one)
+		rejections = append(rejections, one.Rejections...)
 		if why := policy.WhyNotInMesh(r.Table.Status().Set); why != "" {
 			rejections = append(rejections, &inspectionv1.ProxyRejection{
 				By: mesh.NotInMeshRejecter, Resource: "the proxy of " + text.Clip(r.path, maxReportedName),

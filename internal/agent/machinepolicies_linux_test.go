@@ -23,7 +23,8 @@ func TestAProxyOnAMachineKeepsTheIdentityOfItsPolicies(t *testing.T) {
 		}
 		m.setRegistrations(t.Context(), l)
 	}
-	proxy, other := sds.Peer{UID: 7, PID: 1}, sds.Peer{UID: 7, PID: 2}
+	proxy := sds.Peer{UID: 7, PID: 1}
+	other := sds.Peer{UID: 7, PID: 2}
 	expect := func(peer sds.Peer, want string) {
 		t.Helper()
 		var got []*registration

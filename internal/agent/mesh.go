@@ -45,8 +45,11 @@ func newMeshTable(logger *slog.Logger) *meshTable {
 
 // begin starts an update.
 func (t *meshTable) begin(reset bool) {
-	t.pending, t.pods, t.reset = map[string]*mesh.Resource{}, map[string]*mesh.Resource{}, reset
-	t.received, t.broken = map[string][]byte{}, nil
+	t.pending = map[string]*mesh.Resource{}
+	t.pods = map[string]*mesh.Resource{}
+	t.reset = reset
+	t.received = map[string][]byte{}
+	t.broken = nil
 }
 
 // Follow returns the table, and subscribes to it.

@@ -36,7 +36,8 @@ func (t *meshTable) NextInterest() (*chanceryv1.MeshInterest, <-chan struct{}) {
 	if !s.selective || s.whole || s.asked != nil {
 		return nil, nil
 	}
-	if t.topics.expire(time.Now()); s.changed != nil && !s.lost {
+	t.topics.expire(time.Now())
+	if s.changed != nil && !s.lost {
 		select {
 		case <-s.changed:
 		default:
@@ -52,7 +53,8 @@ func (t *meshTable) NextInterest() (*chanceryv1.MeshInterest, <-chan struct{}) {
 
 // ask returns the interest that brings the subscription up to date, or nil if it is.
 func (t *meshTable) ask() *chanceryv1.MeshInterest {
-	s, answered := &t.session, t.answered
+	s := &t.session
+	answered := t.answered
 	if s.lost {
 		answered = nil
 	}
@@ -69,7 +71,8 @@ func (t *meshTable) ask() *chanceryv1.MeshInterest {
 		for key, value := range t.values {
 			if len(s.offered) < mesh.MaxHeld {
 				digest := mesh.DigestOf(key, value)
-				s.offered, in.Held = append(s.offered, key), append(in.Held, digest[:]...)
+				s.offered = append(s.offered, key)
+				in.Held = append(in.Held, digest[:]...)
 			}
 		}
 	case len(in.Add)+len(in.Remove) == 0:
@@ -82,23 +85,29 @@ func (t *meshTable) ask() *chanceryv1.MeshInterest {
 // applyAnswer adds the effects of a server's answer to the pending update: the resources that stay, and the marks of
 // the topics. The marks change together with the resources, so no reader takes a missing answer for an unknown address.
 func (t *meshTable) applyAnswer(kept []byte) {
-	s, mark := &t.session, new(mesh.Resource)
+	s := &t.session
+	mark := new(mesh.Resource)
 	if s.asked.GetRestart() {
-		t.reset, t.answered, t.pending[mesh.PartialKey] = true, map[mesh.Topic]bool{}, mark
+		t.reset = true
+		t.answered = map[mesh.Topic]bool{}
+		t.pending[mesh.PartialKey] = mark
 		for i, key := range s.offered {
 			if _, sent := t.pending[key]; !sent && i/8 < len(kept) && kept[i/8]&(1<<(i%8)) != 0 {
 				t.pending[key], _ = t.table.Get(key)
 				t.received[key] = t.values[key]
 			}
 		}
-		s.lost, s.offered = false, nil
+		s.lost = false
+		s.offered = nil
 	}
 	for _, topic := range s.asked.GetAdd() {
-		t.answered[mesh.Topic(topic)], t.pending[mesh.Topic(topic).Key()] = true, mark
+		t.answered[mesh.Topic(topic)] = true
+		t.pending[mesh.Topic(topic).Key()] = mark
 	}
 	for _, topic := range s.asked.GetRemove() {
 		delete(t.answered, mesh.Topic(topic))
 		t.pending[mesh.Topic(topic).Key()] = nil
 	}
-	s.asked, s.selective = nil, true
+	s.asked = nil
+	s.selective = true
 }

@@ -261,7 +261,9 @@ func TestAgentWithTooManyTopicsReceivesEverything(t *testing.T) {
 // The agent's table must come to equal the server's, as far as its topics go, whatever happens in whichever order.
 func TestMeshSubscriptionConverges(t *testing.T) {
 	inMeshWorld(t, func(t *testing.T, w *meshWorld) {
-		random, held, released := rand.New(rand.NewPCG(1, 2)), map[mesh.Topic]bool{}, false
+		random := rand.New(rand.NewPCG(1, 2))
+		held := map[mesh.Topic]bool{}
+		released := false
 		w.put(meshService(0))
 		w.connect(0, false)
 		for step := range 3000 {
@@ -300,7 +302,8 @@ func TestMeshSubscriptionConverges(t *testing.T) {
 			want, _ := w.table.Since(0)
 			got, _ := w.agent.table.Since(0)
 			for key, value := range want.Put {
-				r, topics := new(mesh.Resource), []mesh.Topic(nil)
+				r := new(mesh.Resource)
+				topics := []mesh.Topic(nil)
 				if err := json.Unmarshal(value, r); err != nil {
 					t.Fatal(err)
 				}

@@ -12,7 +12,8 @@ import (
 
 func TestMeshUpdatesApplyWhenComplete(t *testing.T) {
 	received := newMeshTable(slog.New(slog.DiscardHandler))
-	table, version := received.Follow(), uint64(0)
+	table := received.Follow()
+	version := uint64(0)
 	// Each word is a marker, or a key with its value.
 	take := func(changes, want string) {
 		t.Helper()

@@ -74,7 +74,8 @@ func CountRenewals(reg prometheus.Registerer) func(error) {
 		Name: "chancery_agent_renewals_total", Help: "SVID renewal attempts, by result (ok, error).",
 	}, []string{"result"})
 	reg.MustRegister(last, tries)
-	succeeded, failed := tries.WithLabelValues("ok"), tries.WithLabelValues("error")
+	succeeded := tries.WithLabelValues("ok")
+	failed := tries.WithLabelValues("error")
 	return func(err error) {
 		if err != nil {
 			failed.Inc()

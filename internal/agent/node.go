@@ -134,7 +134,9 @@ func (n *node) setPods(ctx context.Context, list *chanceryv1.NodePods) {
 		}
 	}
 	maps.DeleteFunc(n.pods, func(uid string, _ *pod) bool { return gone[uid] != nil })
-	n.listErr, n.listed, n.named = nil, true, nil
+	n.listErr = nil
+	n.listed = true
+	n.named = nil
 	n.mu.Unlock()
 	for _, p := range gone {
 		p.evict()
@@ -169,7 +171,8 @@ func (n *node) podOf(ctx context.Context, peer sds.Peer) (*pod, error) {
 	for deadline := time.Now().Add(unknownPodWait); ; {
 		changed := n.changed.Next()
 		n.mu.Lock()
-		p, listErr := n.pods[peer.PodUID], n.listErr
+		p := n.pods[peer.PodUID]
+		listErr := n.listErr
 		n.mu.Unlock()
 		if p != nil {
 			return p, nil
@@ -194,7 +197,8 @@ func (n *node) podOf(ctx context.Context, peer sds.Peer) (*pod, error) {
 }
 
 func (n *node) configure(c *sds.Config) {
-	c.Pods, c.Also = n.conns, n.policies.services
+	c.Pods = n.conns
+	c.Also = n.policies.services
 }
 
 func (n *node) attest(ctx context.Context, peer sds.Peer) (sds.Source, error) {

@@ -28,7 +28,9 @@ import (
 // checkBroker checks the Broker API with real pods. The function that it returns checks a later root rotation.
 func (s *nodeSite) checkBroker(agent, web, remote *corev1.Pod) (checkEvidence func()) {
 	s.Log("a broker gets the SVIDs of its node's pods")
-	proxy, held, brief := s.pod("proxy", "proxy", "a"), s.pod("held", "held", "a"), s.pod("brief", "held", "a")
+	proxy := s.pod("proxy", "proxy", "a")
+	held := s.pod("held", "held", "a")
+	brief := s.pod("brief", "held", "a")
 	own := s.svid(proxy)
 	conn := must(grpc.NewClient("unix://"+s.dir+"/b/broker.sock", grpc.WithTransportCredentials(credentials.NewTLS(
 		tlsconfig.MTLSClientConfig(own, must(workloadapi.FetchX509Bundles(s.Context(), s.as(proxy))),

@@ -17,7 +17,8 @@ import (
 
 func TestPodsChooseKeysAndLifetimesAndKeepTheirSubjects(t *testing.T) {
 	s := &nodeSite{T: t, api: apiserver.Start(t, ""), dir: t.TempDir(), listen: process.FreeAddr(t)}
-	s.metrics, s.binary = process.FreeAddr(t), must(parts.Binary(t.Context(), t.TempDir()))
+	s.metrics = process.FreeAddr(t)
+	s.binary = must(parts.Binary(t.Context(), t.TempDir()))
 	configure := func(more string) {
 		s.write("server.yaml", fmt.Sprintf(`{trustDomain: cluster.local, listen: %q, metrics: %q,
   state: {sqlite: state.db}, auditLog: audit.jsonl, dnsNames: {services: true}, profile: {keyTypes: [rsa, p384]},
@@ -51,7 +52,8 @@ func TestPodsChooseKeysAndLifetimesAndKeepTheirSubjects(t *testing.T) {
 		{"short", "p384", "1s", ca.P384, time.Minute},
 	} {
 		leaf := s.svid(create(tc.name, tc.keyType, tc.ttl)).Certificates[0]
-		keyType, ttl := must(ca.TypeOf(leaf.PublicKey)), ca.LeafLifetime(leaf.NotBefore, leaf.NotAfter)
+		keyType := must(ca.TypeOf(leaf.PublicKey))
+		ttl := ca.LeafLifetime(leaf.NotBefore, leaf.NotAfter)
 		if keyType != tc.wantKey || (ttl-tc.wantTTL).Abs() > 2*time.Second {
 			t.Errorf("%+v: got a %s key for %s", tc, keyType, ttl)
 		}

@@ -26,7 +26,8 @@ func (s *nodeSite) validJWT(validator *corev1.Pod, token string, subject *corev1
 // checkJWT returns a token of web1.
 func (s *nodeSite) checkJWT(web1, web2, db *corev1.Pod) string {
 	s.Log("a pod gets only its own JWT-SVIDs")
-	params, tokens := jwtsvid.Params{Audience: "api"}, map[*corev1.Pod]string{}
+	params := jwtsvid.Params{Audience: "api"}
+	tokens := map[*corev1.Pod]string{}
 	for _, p := range []*corev1.Pod{web1, web2, db} {
 		tokens[p] = must(workloadapi.FetchJWTSVID(s.Context(), params, s.as(p))).Marshal()
 		s.validJWT(db, tokens[p], p)

@@ -62,13 +62,16 @@ func TestNodeAgentProbesAnAnnotatedPod(t *testing.T) {
 		p := apiserver.NewPod(name, name, "a")
 		p.Annotations = map[string]string{"chancery.dev/probe": probe, "chancery.dev/keys-in-memory": "true"}
 		p = must(s.api.CreatePod(t.Context(), p))
-		p.Status.Phase, p.Status.PodIP, p.Status.PodIPs = corev1.PodRunning, podIP, []corev1.PodIP{{IP: podIP}}
+		p.Status.Phase = corev1.PodRunning
+		p.Status.PodIP = podIP
+		p.Status.PodIPs = []corev1.PodIP{{IP: podIP}}
 		return must(s.api.Client.CoreV1().Pods(p.Namespace).UpdateStatus(t.Context(), p, metav1.UpdateOptions{}))
 	}
 	web := annotated("web", port)
 	var config atomic.Pointer[tls.Config]
 	reload := func() {
-		svid, roots := s.svid(web), x509.NewCertPool()
+		svid := s.svid(web)
+		roots := x509.NewCertPool()
 		roots.AppendCertsFromPEM(must(os.ReadFile(s.dir + "/roots.pem")))
 		own := tls.Certificate{PrivateKey: svid.PrivateKey}
 		for _, c := range svid.Certificates {

@@ -127,7 +127,10 @@ func TestNodeServesClusterSPIFFEIDs(t *testing.T) {
   clusters: [{name: k, issuer: %q, audiences: [chancery], kubeconfig: %q, nodeAgents: [default/agent],
     clusterSPIFFEIDs: {className: spire}}]}`, s.listen, s.metrics, s.api.Issuer, s.api.AdminKubeconfig))
 	s.admin("authority", "init")
-	agent, db, web, remote := s.pod("agent", "agent", "a"), s.pod("db", "db", "a"), s.pod("web", "web", "a"), s.pod("remote", "web", "b")
+	agent := s.pod("agent", "agent", "a")
+	db := s.pod("db", "db", "a")
+	web := s.pod("web", "web", "a")
+	remote := s.pod("remote", "web", "b")
 	annotate := func(p *corev1.Pod, app string) {
 		must(s.api.Client.CoreV1().Pods("default").Patch(t.Context(), p.Name, types.MergePatchType,
 			fmt.Appendf(nil, `{"metadata": {"labels": {"role": "front"}, "annotations": {"app": %q}}}`, app), metav1.PatchOptions{}))

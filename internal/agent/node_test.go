@@ -153,8 +153,11 @@ func TestNode(t *testing.T) {
 		s.listen, s.metrics, s.api.Issuer, s.api.AdminKubeconfig))
 	s.admin("authority", "init")
 	s.startServer()
-	agent, remote := s.pod("agent", "agent", "a"), s.pod("remote", "web", "b")
-	web1, web2, db := s.pod("web-1", "web", "a"), s.pod("web-2", "web", "a"), s.pod("db", "db", "a")
+	agent := s.pod("agent", "agent", "a")
+	remote := s.pod("remote", "web", "b")
+	web1 := s.pod("web-1", "web", "a")
+	web2 := s.pod("web-2", "web", "a")
+	db := s.pod("db", "db", "a")
 	s.write("token", must(s.api.PodToken(t.Context(), agent)))
 	s.checkAuthorization(agent, web1, db, remote)
 	const nodeMode = "node: {stateDir: state}, " +

@@ -75,7 +75,8 @@ func (b *policyBudget) admit(uid string, size int) bool {
 	if !known {
 		return false
 	}
-	c.set, c.refused = decodedSize*size, 0
+	c.set = decodedSize * size
+	c.refused = 0
 	if !b.fits(uid, c.set) {
 		c.set, c.compiled, c.refused = 0, 0, c.set
 	}
@@ -117,7 +118,9 @@ func (b *policyBudget) state(uid string) (attempt int, refused bool) {
 	defer b.mu.Unlock()
 	c := b.pods[uid]
 	if c.refused > 0 && b.fits(uid, c.refused) {
-		c.set, c.refused, c.attempt = c.refused, 0, c.attempt+1
+		c.set = c.refused
+		c.refused = 0
+		c.attempt = c.attempt + 1
 		b.charge(uid, c)
 	}
 	return c.attempt, c.refused > 0

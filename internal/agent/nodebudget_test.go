@@ -64,7 +64,8 @@ func TestOneNamespacesPoliciesCannotFillANodeAgent(t *testing.T) {
 func TestPodsBeyondTheLimitDoNotCostTheOthersTheirStream(t *testing.T) {
 	p := &nodePolicies{node: &node{pool: new(pool)}, budget: newPolicyBudget(), pods: map[string]*podRules{}, listed: true}
 	for i := range maxNodePods + 1 {
-		uid, w := fmt.Sprintf("%04d", maxNodePods-i), policy.Workload{Namespace: "shop", ServiceAccount: "web"}
+		uid := fmt.Sprintf("%04d", maxNodePods-i)
+		w := policy.Workload{Namespace: "shop", ServiceAccount: "web"}
 		p.budget.add(uid, w.Namespace)
 		p.pods[uid] = &podRules{Rules: NewRules("", w, slog.New(slog.DiscardHandler)), pod: &pod{uid: uid}, order: uint64(i)}
 	}

@@ -29,7 +29,8 @@ func TestOnlyInjectedPodsReachTheInstaller(t *testing.T) {
 		}
 		return "", errors.New("not in a pod")
 	}}}
-	n.settings, n.config.Logger = s, slog.New(slog.DiscardHandler)
+	n.settings = s
+	n.config.Logger = slog.New(slog.DiscardHandler)
 	for uid, mode := range map[string]string{"injected": capture.ByNode, "privileged": capture.ByPod, "plain": ""} {
 		n.pods[uid] = &pod{uid: uid}
 		n.pods[uid].spec.Store(&podSpec{Labels: map[string]string{capture.Label: mode}})

@@ -43,7 +43,8 @@ func (s *Settings) setStateDefaults() (paths []*string) {
 	prefix := s.Socket
 	if s.Node != nil {
 		process.SetDefault(&s.Node.StateDir, "/var/lib/chancery-agent")
-		prefix, paths = filepath.Join(s.Node.StateDir, "agent"), append(paths, &s.Node.StateDir)
+		prefix = filepath.Join(s.Node.StateDir, "agent")
+		paths = append(paths, &s.Node.StateDir)
 		s.Cache = cmp.Or(s.Cache, &CacheConfig{})
 		if s.Node.CaptureInstaller != "" {
 			paths = append(paths, &s.Node.CaptureInstaller)
@@ -51,7 +52,8 @@ func (s *Settings) setStateDefaults() (paths []*string) {
 	}
 	if m := s.Machine; m != nil {
 		process.SetDefault(&m.StateDir, enroll.DefaultStateDir)
-		prefix, paths = filepath.Join(m.StateDir, "agent"), append(paths, &m.StateDir)
+		prefix = filepath.Join(m.StateDir, "agent")
+		paths = append(paths, &m.StateDir)
 		s.Cache = cmp.Or(s.Cache, &CacheConfig{})
 		process.SetDefault(&s.Cache.File, prefix+".cache")
 		process.SetDefault(&s.Cache.KeyFile, filepath.Join(m.StateDir, "cache.key"))

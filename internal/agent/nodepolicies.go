@@ -159,7 +159,9 @@ func (p *nodePolicies) Asked() (all []*chanceryv1.PolicyWorkload, changed <-chan
 		attempt, refused := p.budget.state(r.pod.uid)
 		for _, w := range asked {
 			w.Key = fmt.Sprintf("%s+%d/%s", r.pod.uid, attempt, w.GetKey())
-			w.PodUid, w.Labels, w.Gateway = r.pod.uid, nil, ""
+			w.PodUid = r.pod.uid
+			w.Labels = nil
+			w.Gateway = ""
 			if refused {
 				w.Acknowledged = 0
 				w.Rejections = []*chanceryv1.PolicyRejection{{Consumer: "the agent", Why: errPolicyBudget.Error()}}

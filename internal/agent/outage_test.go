@@ -47,17 +47,22 @@ func TestAPIServerOutage(t *testing.T) {
 	}
 	t.Parallel()
 	const lifetime = 30 * time.Second
-	api, binary := apiserver.Start(t, ""), must(parts.Binary(t.Context(), t.TempDir()))
+	api := apiserver.Start(t, "")
+	binary := must(parts.Binary(t.Context(), t.TempDir()))
 	site := func() *nodeSite { return &nodeSite{T: t, api: api, binary: binary, dir: t.TempDir()} }
-	node, sidecar := site(), site()
-	node.listen, node.metrics = process.FreeAddr(t), process.FreeAddr(t)
+	node := site()
+	sidecar := site()
+	node.listen = process.FreeAddr(t)
+	node.metrics = process.FreeAddr(t)
 	node.write("server.yaml", fmt.Sprintf(`{trustDomain: cluster.local, listen: %q, metrics: %q, jwt: {},
   state: {kubernetes: {namespace: default, kubeconfig: %[3]q}, sealingKey: state.key, replica: a},
   auditLog: audit.jsonl, issuanceLog: log, profile: {defaultTTL: %[4]s, maxTTL: %[4]s},
   clusters: [{name: k, issuer: %[5]q, audiences: [chancery], kubeconfig: %[3]q, nodeAgents: [default/agent]}]}`,
 		node.listen, node.metrics, api.AdminKubeconfig, lifetime, api.Issuer))
 	node.admin("authority", "init")
-	agent, web, db := node.pod("agent", "agent", "a"), node.pod("web", "web", "a"), node.pod("db", "db", "b")
+	agent := node.pod("agent", "agent", "a")
+	web := node.pod("web", "web", "a")
+	db := node.pod("db", "db", "b")
 	node.startServer()
 	sidecar.listen = node.listen
 	sidecar.write("roots.pem", string(must(os.ReadFile(node.dir+"/roots.pem"))))

@@ -73,7 +73,8 @@ func (n *node) addPod(ctx context.Context, e cacheEntry) {
 		name:    name, cached: e, observer: p, pod: served, registrations: &p.registered.changed,
 	})
 	n.setRegistrations(p, e.Registered)
-	n.pods[p.uid], n.named = p, nil
+	n.pods[p.uid] = p
+	n.named = nil
 }
 
 // renewed implements renewalObserver. It measures the wait for the pod's first SVID.

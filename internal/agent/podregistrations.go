@@ -61,7 +61,8 @@ type podRegistrations struct {
 
 // setRegistrations follows the pod's spec. cached may be nil. n.mu is held.
 func (n *node) setRegistrations(p *pod, cached map[string]*cacheEntry) {
-	r, specs := &p.registered, p.spec.Load().Registrations
+	r := &p.registered
+	specs := p.spec.Load().Registrations
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if slices.EqualFunc(r.all, specs, func(a podRegistration, b podRegistrationSpec) bool {
@@ -76,7 +77,8 @@ func (n *node) setRegistrations(p *pod, cached map[string]*cacheEntry) {
 	for _, old := range r.all {
 		gone[old.Path] = old
 	}
-	r.all, r.parts = nil, nil
+	r.all = nil
+	r.parts = nil
 	for _, spec := range specs {
 		old, known := gone[spec.Path]
 		delete(gone, spec.Path)
@@ -204,7 +206,8 @@ func (p *pod) buildView() (*sds.View, <-chan struct{}) {
 	view.Workload = r.workload
 	if r.workload == nil {
 		view.Workload = new(*own)
-		view.Workload.Identities, view.Workload.JWT = nil, nil
+		view.Workload.Identities = nil
+		view.Workload.JWT = nil
 	}
 	return view, changed
 }
@@ -218,6 +221,9 @@ func (r *podRegistrations) merge(parts []*sds.View) {
 		return r.all[i].Hint
 	})
 	own := parts[len(parts)-1]
-	next.Pod, next.JWTKeys, next.Generation = own.Pod, own.JWTKeys, own.Generation
-	r.parts, r.workload = parts, next
+	next.Pod = own.Pod
+	next.JWTKeys = own.JWTKeys
+	next.Generation = own.Generation
+	r.parts = parts
+	r.workload = next
 }

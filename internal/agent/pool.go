@@ -67,9 +67,17 @@ func (p *pool) restore(add func(cacheEntry)) {
 
 // follow runs the Sync stream and saves the agent's state until ctx is canceled. s has the mode's own callbacks.
 func (p *pool) follow(ctx context.Context, g *errgroup.Group, s client.SyncConfig) {
-	s.Apply, s.Applied, s.Reissue, s.Connected = p.apply, p.cache.setUpdate, p.reissue, p.reconnected
-	s.Served, s.Consumers, s.NotEnforcing, s.Names = p.served, p.evidence, p.notices, p.names
-	s.Report, s.Trust, s.ReissueSome = p.config.agent.report, p.setTrust, p.reissueSome
+	s.Apply = p.apply
+	s.Applied = p.cache.setUpdate
+	s.Reissue = p.reissue
+	s.Connected = p.reconnected
+	s.Served = p.served
+	s.Consumers = p.evidence
+	s.NotEnforcing = p.notices
+	s.Names = p.names
+	s.Report = p.config.agent.report
+	s.Trust = p.setTrust
+	s.ReissueSome = p.reissueSome
 	g.Go(func() error { return p.cache.run(ctx) })
 	g.Go(func() error { return p.config.Table.Run(ctx) })
 	g.Go(func() error { return p.config.Client.Naming.Run(ctx) })

@@ -127,7 +127,8 @@ func (p *programs) report(generation uint64) []*chanceryv1.ReportedProgram {
 	all, probed := p.ofListeners(workloads, declared, generation)
 	all = slices.Concat(all, p.ofConsumers(failing), p.ofRenewals(workloads), p.ofProxies(workloads))
 	for _, x := range all {
-		x.Name, x.Pod = text.Clip(x.Name, maxReportedName), text.Clip(x.Pod, maxReportedName)
+		x.Name = text.Clip(x.Name, maxReportedName)
+		x.Pod = text.Clip(x.Pod, maxReportedName)
 		x.Why = text.Clip(x.Why, maxWhy)
 	}
 	// If some do not fit, those that hold a gate must.
@@ -144,7 +145,8 @@ func (p *programs) report(generation uint64) []*chanceryv1.ReportedProgram {
 	if !same || !maps.Equal(probed, p.probed) {
 		p.table.SetProbed(probed)
 	}
-	p.last, p.probed = all, probed
+	p.last = all
+	p.probed = probed
 	return all[:min(len(all), syncwire.MaxPrograms)]
 }
 
@@ -155,7 +157,8 @@ const maxWhy = 300
 func (p *programs) ofListeners(
 	workloads []workload, declared []consumers.Listeners, generation uint64,
 ) (all []*chanceryv1.ReportedProgram, probed map[consumers.Listeners]string) {
-	wanted, probed := map[listenerKey]bool{}, map[consumers.Listeners]string{}
+	wanted := map[listenerKey]bool{}
+	probed = map[consumers.Listeners]string{}
 	follow := func(w workload, id *trust.Identity, probes string) (unproven string) {
 		targets, err := tlsprobe.ParseAll(probes)
 		for _, t := range targets {
@@ -169,7 +172,8 @@ func (p *programs) ofListeners(
 			}
 			l := p.listenerFor(key)
 			if x := l.report(id, max(generation, id.Bundle.Generation())); x != nil && !wanted[key] {
-				x.Name, x.Pod = fmt.Sprintf("listener %s of %s", address, id.ID), w.pod
+				x.Name = fmt.Sprintf("listener %s of %s", address, id.ID)
+				x.Pod = w.pod
 				all = append(all, x)
 			}
 			wanted[key] = true
@@ -228,7 +232,8 @@ func (p *programs) listenerFor(key listenerKey) *listener {
 	l = &listener{listenerKey: key, trials: key.manager.requester}
 	if p.ctx != nil {
 		ctx, stop := context.WithCancel(p.ctx)
-		l.stop, p.listeners[key] = stop, l
+		l.stop = stop
+		p.listeners[key] = l
 		p.probing.Go(func() { l.run(ctx) })
 	}
 	return l
@@ -253,7 +258,8 @@ func (p *programs) ofConsumers(failing []consumers.Failing) (all []*chanceryv1.R
 			Why: "rejects its update: " + c.Message,
 		}
 		if c.Writer {
-			x.Failure, x.Why = syncwire.FailedReload, "cannot be put to use: "+c.Message
+			x.Failure = syncwire.FailedReload
+			x.Why = "cannot be put to use: " + c.Message
 		}
 		if c.Writer && r.worked {
 			x.FailingFor = age(r.since)
@@ -270,15 +276,18 @@ func (p *programs) ofRenewals(workloads []workload) (all []*chanceryv1.ReportedP
 		if id == nil {
 			continue
 		}
-		refused, expired := w.refusedRenewal.Load(), time.Now().After(id.NotAfter())
+		refused := w.refusedRenewal.Load()
+		expired := time.Now().After(id.NotAfter())
 		if refused == nil && !expired || w.revoked() {
 			continue
 		}
 		x := &chanceryv1.ReportedProgram{Name: id.ID.String(), Pod: w.pod, Failure: syncwire.FailedRenewal}
-		x.Stuck, x.Issuer = p.table.Serves(w.podUID, strings.TrimPrefix(id.ID.Path(), "/")), id.Leaf().AuthorityKeyId
+		x.Stuck = p.table.Serves(w.podUID, strings.TrimPrefix(id.ID.Path(), "/"))
+		x.Issuer = id.Leaf().AuthorityKeyId
 		x.Why = "cannot renew its SVID, which expired at " + text.Time(id.NotAfter())
 		if refused != nil {
-			x.Why, x.FailingFor = "is refused a new SVID: "+refused.how, age(refused.since)
+			x.Why = "is refused a new SVID: " + refused.how
+			x.FailingFor = age(refused.since)
 		}
 		all = append(all, x)
 	}
@@ -288,7 +297,8 @@ func (p *programs) ofRenewals(workloads []workload) (all []*chanceryv1.ReportedP
 // ofProxies reports failed handshakes. After an SVID has moved to another root, it holds the rotation for watchTime,
 // which could otherwise remove the old root before the first call fails. mu is held.
 func (p *programs) ofProxies(workloads []workload) (all []*chanceryv1.ReportedProgram) {
-	pods, before := map[string]workload{}, p.svids
+	pods := map[string]workload{}
+	before := p.svids
 	p.svids = make(map[*IdentityManager]*trust.Identity, len(workloads))
 	for _, w := range workloads {
 		pods[w.podUID] = w
@@ -298,7 +308,8 @@ func (p *programs) ofProxies(workloads []workload) (all []*chanceryv1.ReportedPr
 		}
 		p.svids[w.IdentityManager] = id
 		if old := before[w.IdentityManager]; old != nil && old != id && !bytes.Equal(rootsAbove(old), rootsAbove(id)) {
-			p.moved, p.movedFrom = time.Now(), old.Leaf().AuthorityKeyId
+			p.moved = time.Now()
+			p.movedFrom = old.Leaf().AuthorityKeyId
 			p.handshakes.Moved(w.podUID)
 		}
 	}
@@ -365,7 +376,9 @@ func (n *node) workloads() (all []workload) {
 			}
 		}
 		slices.Sort(paths)
-		w.IdentityManager, w.probes, w.otherPaths = p.IdentityManager, spec.Probe, strings.Join(paths, " ")
+		w.IdentityManager = p.IdentityManager
+		w.probes = spec.Probe
+		w.otherPaths = strings.Join(paths, " ")
 		all = append(all, w)
 	}
 	return all

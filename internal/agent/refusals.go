@@ -35,7 +35,8 @@ func (l *refusalLog) add(p sds.Peer, err error) {
 	now := time.Now()
 	row := refusalRow{podUID: p.PodUID, reason: "not_attested", first: now, last: now, count: 1}
 	if r, ok := errors.AsType[*sds.Refused](err); ok && r.Err != nil {
-		row.reason, err = r.Reason, r.Err
+		row.reason = r.Reason
+		err = r.Err
 	} else if ok {
 		row.reason = r.Reason
 	}
@@ -44,7 +45,8 @@ func (l *refusalLog) add(p sds.Peer, err error) {
 	defer l.mu.Unlock()
 	i := slices.IndexFunc(l.rows, func(o refusalRow) bool { return o.podUID == row.podUID && o.reason == row.reason })
 	if i >= 0 {
-		row.first, row.count = l.rows[i].first, l.rows[i].count+1
+		row.first = l.rows[i].first
+		row.count = l.rows[i].count + 1
 		l.rows = slices.Delete(l.rows, i, i+1)
 	} else if len(l.rows) >= maxRefusals {
 		l.rows = slices.Delete(l.rows, 0, 1)

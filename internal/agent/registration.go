@@ -78,7 +78,8 @@ func (m *machine) need(r *registration) error {
 	if err := r.running.Err(); err != nil {
 		return err
 	}
-	if m.keep(r, cacheEntry{}); r.removed {
+	m.keep(r, cacheEntry{})
+	if r.removed {
 		r.evict()
 	}
 	m.changed.Notify()

@@ -37,7 +37,8 @@ func (a *assembly) report(podUID string) []byte {
 	}
 	a.mode.describe(podUID, out)
 	out.Refusals = a.refusals.list(podUID)
-	all, streams := a.table.Consumers(podUID), a.streams()
+	all := a.table.Consumers(podUID)
+	streams := a.streams()
 	slices.SortFunc(all, func(a, b consumers.Consumer) int {
 		return cmp.Or(urgency(b)-urgency(a), strings.Compare(a.Name, b.Name))
 	})
@@ -118,7 +119,8 @@ func (k *IdentityManager) describe(name string) *inspectionv1.AgentIdentity {
 
 func (r *Rules) describe() *inspectionv1.AgentPolicies {
 	asked, _ := r.Table.Asked()
-	s, w := r.Table.Status(), asked[0]
+	s := r.Table.Status()
+	w := asked[0]
 	out := &inspectionv1.AgentPolicies{
 		Known: s.Set != nil, Confirmed: s.Said, Proxies: w.GetConsumers(), Acknowledged: w.GetAcknowledged(),
 	}
@@ -165,7 +167,8 @@ func (n *node) describe(podUID string, out *inspectionv1.AgentReport) {
 }
 
 func (m *machine) describe(_ string, out *inspectionv1.AgentReport) {
-	out.ListError, out.Policies = m.listError(), m.policies.describe()
+	out.ListError = m.listError()
+	out.Policies = m.policies.describe()
 	all := m.members()
 	for _, r := range all[:min(len(all), maxReportedIdentities)] {
 		out.Identities = append(out.Identities, r.describe(r.name))

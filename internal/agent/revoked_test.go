@@ -26,7 +26,8 @@ func TestRevokedPodLearnsNothingNew(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log := must(audit.Open(filepath.Join(t.TempDir(), "audit.jsonl")))
 		defer log.Close()
-		domain, id := domainOf("td"), must(trust.ParseID("spiffe://td/ns/foo/sa/web"))
+		domain := domainOf("td")
+		id := must(trust.ParseID("spiffe://td/ns/foo/sa/web"))
 		made := must(ca.Create(t.Context(), ca.CreateConfig{Domain: domain, LogID: ca.MinLogID + 1, Log: log}))
 		issuer := must(ca.NewIssuer(ca.IssuerConfig{
 			Domain: domain, Key: made.IssuerKey, Chain: []*x509.Certificate{made.Issuer}, LogID: ca.MinLogID + 1, Log: log,

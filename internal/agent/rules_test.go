@@ -132,7 +132,8 @@ func TestServices(t *testing.T) {
 			t.Error(err)
 		}
 	}()
-	filters, checks := extensionv3.NewExtensionConfigDiscoveryServiceClient(conn), authv3.NewAuthorizationClient(conn)
+	filters := extensionv3.NewExtensionConfigDiscoveryServiceClient(conn)
+	checks := authv3.NewAuthorizationClient(conn)
 	ask := &discoveryv3.DiscoveryRequest{ResourceNames: []string{"chancery.http.deny"}}
 	if got, err := filters.FetchExtensionConfigs(t.Context(), ask); err != nil || len(got.GetResources()) != 1 {
 		t.Errorf("filters are %v, %v", got, err)

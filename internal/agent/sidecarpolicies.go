@@ -44,7 +44,8 @@ func (s *Settings) parseWorkload() (err error) {
 	if err != nil {
 		return fmt.Errorf("labels: %w", err)
 	}
-	w.Labels, err = s.Labels, CheckLabels(s.Labels)
+	w.Labels = s.Labels
+	err = CheckLabels(s.Labels)
 	if err != nil {
 		return fmt.Errorf("labels: %w", err)
 	}

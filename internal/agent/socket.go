@@ -128,7 +128,8 @@ func (k *keptSocket) Close() (err error) {
 	if k.current != nil {
 		err = k.current.Close()
 	}
-	k.current, k.closed = nil, true
+	k.current = nil
+	k.closed = true
 	k.changed.Broadcast()
 	return err
 }

@@ -18,7 +18,8 @@ func TestRemovedSocketIsCreatedAgain(t *testing.T) {
 		}
 	}
 	dir := filepath.Join(t.TempDir(), "run")
-	path, logger := filepath.Join(dir, "a.sock"), slog.New(slog.DiscardHandler)
+	path := filepath.Join(dir, "a.sock")
+	logger := slog.New(slog.DiscardHandler)
 	k, err := keepSocket(path, path+".lock")
 	check(err)
 	defer k.Close()

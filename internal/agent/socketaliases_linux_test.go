@@ -28,7 +28,8 @@ func TestSocketAliases(t *testing.T) {
 	}
 	for _, name := range []string{"", ".", "..", "a/b", "/a", "agent.sock"} {
 		s := new(Settings)
-		s.Socket, s.SocketAliases = DefaultSocket, []string{name}
+		s.Socket = DefaultSocket
+		s.SocketAliases = []string{name}
 		if s.parseAliases() == nil {
 			t.Errorf("%q is accepted", name)
 		}

@@ -73,7 +73,8 @@ func TestStatusAndReadinessOfNodes(t *testing.T) {
 	s.reports("status", 0, `\ANo findings so far`, `^unknown .*may be starting: node a$`)
 
 	metrics := process.FreeAddr(t)
-	readyz, healthz := "http://"+metrics+"/readyz", "http://"+metrics+"/healthz"
+	readyz := "http://" + metrics + "/readyz"
+	healthz := "http://" + metrics + "/healthz"
 	settings := must(parseConfig(fmt.Appendf(nil, `{server: %q, serverRoots: roots.pem, trustDomain: cluster.local,
   tokenFile: token, socket: s/a.sock, metrics: %q, node: {stateDir: state}}`, s.listen, metrics), s.dir+"/agent.yaml"))
 	ctx, cancel := context.WithCancel(t.Context())

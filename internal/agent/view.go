@@ -132,7 +132,8 @@ func (v *views) build(in inputs) *sds.View {
 		maps.Copy(next.Naming, v.naming)
 	}
 	if id := in.id; id != nil {
-		next.Identities, next.Bundles = []*trust.Identity{id}, []*trust.Bundle{id.Bundle.ForPeers()}
+		next.Identities = []*trust.Identity{id}
+		next.Bundles = []*trust.Bundle{id.Bundle.ForPeers()}
 		if next.JWTKeys != nil {
 			next.JWT = []sds.JWTSource{v.manager.jwt}
 		}
@@ -142,7 +143,8 @@ func (v *views) build(in inputs) *sds.View {
 			}
 		}
 	}
-	v.of, v.view = in, next
+	v.of = in
+	v.view = next
 	v.warn(next)
 	return next
 }

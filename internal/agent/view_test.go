@@ -37,7 +37,9 @@ func rootOf(t *testing.T, log *audit.Log, name string) *x509.Certificate {
 func TestD24AViewOfAllThatIsKnown(t *testing.T) {
 	log := must(audit.Open(filepath.Join(t.TempDir(), "audit.jsonl")))
 	defer log.Close()
-	own, next, other := rootOf(t, log, "own.test"), rootOf(t, log, "next.test"), rootOf(t, log, "other.test")
+	own := rootOf(t, log, "own.test")
+	next := rootOf(t, log, "next.test")
+	other := rootOf(t, log, "other.test")
 	_, key, err := ed25519.GenerateKey(nil)
 	must(key, err)
 	kept := must(client.OpenAnchor(client.AnchorConfig{Domain: domainOf("own.test")}))
@@ -135,7 +137,8 @@ func TestWhatIsNamed(t *testing.T) {
 	bundle := func(name string, roots ...*x509.Certificate) *trust.Bundle {
 		return must(trust.NewBundle(domainOf(name), 1, roots))
 	}
-	old, next := rootOf(t, log, "old.test"), rootOf(t, log, "next.test")
+	old := rootOf(t, log, "old.test")
+	next := rootOf(t, log, "next.test")
 	names := []string{
 		"default", "ROOTCA", "spiffe://old.test", "spiffe://old.test/ns/a/sa/b", "spiffe://next.test", "spiffe://gone.test/x", "service:old.test/x",
 		"spiffe://nowhere.test", "spiffe://nowhere.test/id", "spiffe://foreign.test", "spiffe://", "spiffe://UPPER",

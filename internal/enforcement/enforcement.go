@@ -100,7 +100,8 @@ func notEnforced(note string) Cell { return Cell{Outcome: NotEnforced, Note: not
 func delegated(note string) Cell   { return Cell{Outcome: Delegated, Note: note} }
 
 func when(condition Setup, then, otherwise Cell) Cell {
-	then.condition, then.otherwise = condition, &otherwise
+	then.condition = condition
+	then.otherwise = &otherwise
 	return then
 }
 

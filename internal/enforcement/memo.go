@@ -30,7 +30,8 @@ func (m *Memo[T]) Of(inputs []any, survey func() T) T {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if start := time.Now(); !start.Before(m.until) && (inputs == nil || !slices.Equal(inputs, m.of)) {
-		m.value, m.of = survey(), inputs
+		m.value = survey()
+		m.of = inputs
 		if took := time.Since(start); took > quickSurvey {
 			m.until = start.Add(min(reuseFactor*took, maxReuse))
 		}

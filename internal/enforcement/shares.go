@@ -50,11 +50,14 @@ func (r *Restriction) Judge(e Enforcer, s Setup, seen bool) Verdict {
 	switch {
 	case c.Outcome != Enforced:
 	case c.ByHand:
-		v.Outcome, v.Reason = Unconfirmed, Plain(c.Note)
+		v.Outcome = Unconfirmed
+		v.Reason = Plain(c.Note)
 	case !seen:
-		v.Outcome, v.Reason = Unconfirmed, NoEvidence
+		v.Outcome = Unconfirmed
+		v.Reason = NoEvidence
 	case r.Advisory:
-		v.Outcome, v.Reason = Logged, ""
+		v.Outcome = Logged
+		v.Reason = ""
 	default:
 		v.Reason = ""
 	}

@@ -70,7 +70,8 @@ func onHTTP(r *Restriction) *Restriction {
 }
 
 func advisory(r *Restriction) *Restriction {
-	r.Advisory, r.reported = true, byStatus
+	r.Advisory = true
+	r.reported = byStatus
 	return r
 }
 

@@ -177,7 +177,8 @@ func describe(c Cell) string {
 		text := describeOutcome(c)
 		return "**" + strings.ToUpper(text[2:3]) + text[3:]
 	}
-	text, start := "This depends on the setup:", "If "
+	text := "This depends on the setup:"
+	start := "If "
 	for ; c.otherwise != nil; c, start = *c.otherwise, "Otherwise, if " {
 		var needs []string
 		for s := Setup(1); s <= SidecarCRLs; s <<= 1 {
@@ -212,7 +213,8 @@ func manual() string {
 	}
 	for _, section := range []string{inbound, outbound, revocation} {
 		fmt.Fprintf(&b, "\n## %s\n\n", section)
-		headings, notes := []string{"Restriction"}, []string(nil)
+		headings := []string{"Restriction"}
+		notes := []string(nil)
 		for _, e := range Enforcers {
 			headings = append(headings, names[e][0])
 		}

@@ -103,7 +103,8 @@ func (g *Gauge) update(ctx context.Context) {
 	if g.failed {
 		return
 	}
-	g.counts, g.checked = map[series]int{}, began
+	g.counts = map[series]int{}
+	g.checked = began
 	for _, f := range all {
 		g.counts[series{f.ID, f.Severity}]++
 	}

@@ -18,7 +18,8 @@ import (
 
 // start runs a gauge, and returns a function that scrapes it and compares the series.
 func start(t *testing.T, check Check) (expect func(want string)) {
-	g, registry := NewGauge(check, slog.New(slog.DiscardHandler)), prometheus.NewPedanticRegistry()
+	g := NewGauge(check, slog.New(slog.DiscardHandler))
+	registry := prometheus.NewPedanticRegistry()
 	registry.MustRegister(g)
 	go g.Run(t.Context())
 	return func(want string) {

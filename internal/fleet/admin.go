@@ -22,7 +22,8 @@ import (
 
 // List describes the downstream servers, sorted by name. It does not block.
 func (s *Service) List() []*downstreamv1.DownstreamCluster {
-	doc, now := s.env.Authority.Document(), time.Now()
+	doc := s.env.Authority.Document()
+	now := time.Now()
 	state := doc.Of(s.env.Domain)
 	var all []*downstreamv1.DownstreamCluster
 	for i := range state.Downstream {
@@ -34,7 +35,8 @@ func (s *Service) List() []*downstreamv1.DownstreamCluster {
 		}
 		i := slices.IndexFunc(all, func(c *downstreamv1.DownstreamCluster) bool { return c.GetName() == b.To })
 		if i < 0 {
-			i, all = len(all), append(all, &downstreamv1.DownstreamCluster{Name: b.To, Identity: b.To})
+			i = len(all)
+			all = append(all, &downstreamv1.DownstreamCluster{Name: b.To, Identity: b.To})
 		}
 		all[i].CountsUntil = timestamp(clock.Later(b.Until, all[i].GetCountsUntil().AsTime()))
 	}
@@ -82,10 +84,15 @@ func (s *Service) describe(doc *document.Document, x *document.DownstreamServer)
 	if r == nil {
 		return out
 	}
-	out.Version, out.TrustDomain, out.IssuerExpiry = r.Version, r.Domain, timestamp(r.IssuerExpiry)
-	out.Roots, out.SigningRoot, out.AllFindings = r.Roots, r.Signing, uint32(r.AllFindings)
+	out.Version = r.Version
+	out.TrustDomain = r.Domain
+	out.IssuerExpiry = timestamp(r.IssuerExpiry)
+	out.Roots = r.Roots
+	out.SigningRoot = r.Signing
+	out.AllFindings = uint32(r.AllFindings)
 	if p := r.Progress; p != nil {
-		out.Phase, out.Waiting = string(p.Phase), p.Waiting
+		out.Phase = string(p.Phase)
+		out.Waiting = p.Waiting
 	}
 	for _, f := range r.Findings {
 		out.Findings = append(out.Findings,
@@ -112,7 +119,8 @@ func (s adminService) ListDownstream(
 		return nil, err
 	}
 	a := s.env.Authority
-	doc, clusters := a.Document(), s.List()
+	doc := a.Document()
+	clusters := s.List()
 	for _, c := range clusters {
 		c.DocumentVersion = doc.Version
 	}
@@ -177,7 +185,8 @@ func (s *Service) Allow(ctx context.Context, actor, name string) (*downstreamv1.
 		if ca := (advice.CA{State: state}); ca.MayBeStolen(x) {
 			return fmt.Errorf("a copy of cluster %s could return with it. %s", name, ca.Readmit(x))
 		}
-		cluster, account := x.Cluster, x.Account
+		cluster := x.Cluster
+		account := x.Account
 		if x.Join.Joined() { // it has no other way to authenticate
 			// Its CRLs stay, so that its revocations do, and so that its issuers are known.
 			*x = document.DownstreamServer{

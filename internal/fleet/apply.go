@@ -42,7 +42,8 @@ var errUnaudited = errors.New("the authority document changed concurrently")
 // steps have to wait for an issuer or for the time.
 func (f *Follower) apply(ctx context.Context, w *writer, now time.Time) {
 	f.mu.Lock()
-	st, before := f.incoming, f.failure
+	st := f.incoming
+	before := f.failure
 	f.mu.Unlock()
 	doc := f.config.Authority.Document()
 	crls := f.config.Distribution.Shared()
@@ -60,10 +61,14 @@ func (f *Follower) apply(ctx context.Context, w *writer, now time.Time) {
 	failure, err := f.write(ctx, w, st, now)
 	if err != nil && st != nil && len(st.CRLs) > 0 { // they may not fit, which must not hold up the roots
 		without := *st
-		without.CRLs, without.Revision = nil, 0
+		without.CRLs = nil
+		without.Revision = 0
 		_, _ = f.write(ctx, w, &without, now) // the first error is reported
 	}
-	w.doc, w.crls, w.at, w.failed = doc, crls, now, err != nil
+	w.doc = doc
+	w.crls = crls
+	w.at = now
+	w.failed = err != nil
 	if errors.Is(err, replica.ErrNotLeader) || errors.Is(err, errUnaudited) || ctx.Err() != nil {
 		return
 	}
@@ -117,7 +122,8 @@ func (f *Follower) write(ctx context.Context, w *writer, st *state, now time.Tim
 	if err != nil {
 		return nil, err
 	}
-	if clear(w.audited); w.raising {
+	clear(w.audited)
+	if w.raising {
 		w.raised = now
 	}
 	for _, event := range events {
@@ -184,7 +190,10 @@ func sameState(a, b document.Parent) bool {
 		// The other fields follow from these.
 		return x.Added == y.Added && bytes.Equal(x.CRL, y.CRL) && slices.EqualFunc(x.Chain, y.Chain, bytes.Equal)
 	})
-	a.Version, a.CRLs, b.Version, b.CRLs = 0, nil, 0, nil
+	a.Version = 0
+	a.CRLs = nil
+	b.Version = 0
+	b.CRLs = nil
 	return sameCRLs && sameJSON(a, b)
 }
 
@@ -192,7 +201,11 @@ func sameState(a, b document.Parent) bool {
 // the recovery key has overruled that.
 func withLocalFields(st *state, have *document.Parent, pin string, d *document.Document, now time.Time) *document.Parent {
 	p := st.Parent
-	p.Pin, p.Replaced, p.Stored, p.Revoked, p.Keys = pin, nil, d.Version, nil, endorsement.Trust{}
+	p.Pin = pin
+	p.Replaced = nil
+	p.Stored = d.Version
+	p.Revoked = nil
+	p.Keys = endorsement.Trust{}
 	if st.keys.Epoch > 0 { // an overrule must be applied exactly once, and no earlier release follows it anyway
 		d.PermitFormat(document.UndoFormat, "the parent's recovery from a theft")
 	}
@@ -213,10 +226,13 @@ func withLocalFields(st *state, have *document.Parent, pin string, d *document.D
 	case have.Pin != pin || p.Overrules(have):
 		p.Replaced = have.Replaced
 	default:
-		p.Replaced, crls, ofRoots = have.Replaced, have.CRLs, have.RootCRLs
+		p.Replaced = have.Replaced
+		crls = have.CRLs
+		ofRoots = have.RootCRLs
 		p.KeepCrossSigned(have)
 		if p.Revision <= have.Revision {
-			p.Revision, p.Stored = have.Revision, have.Stored
+			p.Revision = have.Revision
+			p.Stored = have.Stored
 		}
 	}
 	p.CRLs, _ = merge(crls, st.CRLs, func(root string) bool { return p.Root(root) != nil }, now, nil)
@@ -233,7 +249,8 @@ func withLocalFields(st *state, have *document.Parent, pin string, d *document.D
 // unfollow removes the parent's state once the pin has been removed from the config. A root rotation keeps it until it
 // finishes, because its gate parent would otherwise pass while a new config is rolled out.
 func (f *Follower) unfollow(ctx context.Context) {
-	a, td := f.config.Authority, f.config.Domain
+	a := f.config.Authority
+	td := f.config.Domain
 	removable := func(d *document.Document) bool {
 		s := d.Of(td)
 		if s == nil || s.Parent == nil {

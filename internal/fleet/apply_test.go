@@ -10,12 +10,14 @@ import (
 
 // A cluster that was upgraded keeps its format for a recovery key, but raises it to record an overrule.
 func TestAnOverruleCountsOnceInAnEarlierFormat(t *testing.T) {
-	d, have := &document.Document{Format: document.FleetFormat}, &document.Parent{Pin: "stolen"}
+	d := &document.Document{Format: document.FleetFormat}
+	have := &document.Parent{Pin: "stolen"}
 	st := &state{keys: endorsement.Trust{Origin: "stolen", Pin: "stolen", Recovery: "offline"}}
 	if p := withLocalFields(st, have, "stolen", d, time.Now()); p.Keys != (endorsement.Trust{}) {
 		t.Errorf("format %d cannot store %+v", d.Format, p.Keys)
 	}
-	st.keys.Pin, st.keys.Epoch = "new", 7
+	st.keys.Pin = "new"
+	st.keys.Epoch = 7
 	p := withLocalFields(st, have, "stolen", d, time.Now())
 	if !p.Overrules(have) || withLocalFields(st, p, "stolen", d, time.Now()).Overrules(p) {
 		t.Errorf("the overrule does not count exactly once: %+v", p.Keys)

@@ -36,9 +36,12 @@ type link struct {
 // heard stores the request of a stream for Run.
 func (p *peer) heard(l *link, r received, now time.Time) {
 	if l.first.IsZero() {
-		l.first, p.links = now, append(p.links, l)
+		l.first = now
+		p.links = append(p.links, l)
 	}
-	l.last, l.received, p.contact = now, r, now.UTC()
+	l.last = now
+	l.received = r
+	p.contact = now.UTC()
 	p.submit(l, now)
 }
 
@@ -55,7 +58,8 @@ func (p *peer) submit(l *link, now time.Time) {
 	r := l.received
 	for _, o := range p.twins(now) {
 		if o != l {
-			r.twins, r.crls = true, slices.Concat(r.crls, o.received.crls)
+			r.twins = true
+			r.crls = slices.Concat(r.crls, o.received.crls)
 		}
 	}
 	p.received = &r

@@ -170,7 +170,8 @@ func merge(
 			next[i] = c
 		}
 		if fits == nil || fits(next) {
-			out, took = next, true
+			out = next
+			took = true
 		}
 	}
 	return out, took
@@ -185,7 +186,8 @@ func entriesOf(crls []document.IssuerCRL) (n int) {
 
 // allowance returns how many entries the CRLs of a server may have: what the others neither use nor have reserved.
 func allowance(s *document.DomainState, x *document.DownstreamServer) int {
-	reserved, left := maxEntries/2/len(s.Downstream), maxEntries
+	reserved := maxEntries / 2 / len(s.Downstream)
+	left := maxEntries
 	for i := range s.Downstream {
 		if o := &s.Downstream[i]; o != x {
 			left -= max(reserved, entriesOf(o.CRLs))

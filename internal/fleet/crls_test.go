@@ -36,9 +36,12 @@ type parentState struct {
 }
 
 func newParentState(t *testing.T) *parentState {
-	p, td, d := &parentState{t: t, root: pkitest.New(t, "root", nil)}, must(trust.ParseDomain("cluster.local")), document.New()
+	p := &parentState{t: t, root: pkitest.New(t, "root", nil)}
+	td := must(trust.ParseDomain("cluster.local"))
+	d := document.New()
 	must(0, d.Add(td, document.KindRoot, document.Key{}, nil, p.root.Cert))
-	p.bundle, p.state = must(d.Bundle(td)), d.Of(td)
+	p.bundle = must(d.Bundle(td))
+	p.state = d.Of(td)
 	return p
 }
 
@@ -59,7 +62,8 @@ func listsOf(issuer *pkitest.CA, number int64, entries int, changes ...func(*x50
 
 // send records a cluster's CRLs, and returns its record.
 func (p *parentState) send(cluster string, l siblings.Lists) *document.DownstreamServer {
-	r, k := &received{identity: "spiffe://cluster.local/ns/chancery/sa/server"}, key{cluster, "chancery/server"}
+	r := &received{identity: "spiffe://cluster.local/ns/chancery/sa/server"}
+	k := key{cluster, "chancery/server"}
 	r.crls, r.refused = verify(l, p.bundle, time.Now())
 	p.version++
 	recordPeer(p.state, k, peer{contact: time.Now(), received: r}, p.version, false, time.Now())
@@ -116,7 +120,8 @@ func TestAClusterCannotTakeACRLBack(t *testing.T) {
 
 func TestAClusterCannotCrowdOutTheOthers(t *testing.T) {
 	p := newParentState(t)
-	east, west := pkitest.New(t, "east", p.root), pkitest.New(t, "west", p.root)
+	east := pkitest.New(t, "east", p.root)
+	west := pkitest.New(t, "west", p.root)
 	p.send("east", listsOf(east, 1, 0))
 	const reserved = maxEntries / 2 / 2
 	if x := p.send("west", listsOf(west, 1, maxEntries-reserved)); x.Refused != "" {
@@ -147,7 +152,9 @@ func TestAForgottenClusterChangesNothing(t *testing.T) {
 }
 
 func TestAParentCannotRevokeTheFuture(t *testing.T) {
-	d, td, now := document.New(), must(trust.ParseDomain("cluster.local")), time.Now()
+	d := document.New()
+	td := must(trust.ParseDomain("cluster.local"))
+	now := time.Now()
 	events, refused := followRevocations(d, td, []document.Revocation{
 		{ID: "0000000000000001", Predicate: document.Predicate{IssuedBefore: new(now.Add(ca.LeafTTLLimit))}},
 		{ID: "0000000000000002", Predicate: document.Predicate{SPIFFEID: "spiffe://next.example/ns/a/sa/b"}},

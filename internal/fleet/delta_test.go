@@ -30,7 +30,8 @@ func TestOneChangeIsSmallInEveryFleet(t *testing.T) {
 			st.CRLs = append(st.CRLs, document.IssuerCRL{Chain: [][]byte{random(500)}, CRL: random(300)})
 		}
 		before := encode(st)
-		st.CRLs[clusters/2].CRL, st.Version = random(340), 100
+		st.CRLs[clusters/2].CRL = random(340)
+		st.Version = 100
 		next := encode(st)
 		for previous, most := range map[*responses]int{before: 2000, nil: trust.MaxParentState} {
 			var got downstreamv1.FollowResponse

@@ -37,7 +37,8 @@ func obsolete(d *document.Document, x *document.DownstreamServer, now time.Time)
 // expire removes the obsolete records, if this replica is the leader.
 func (s *Service) expire(ctx context.Context) {
 	a := s.env.Authority
-	doc, now := a.Document(), a.Clock().Earliest(time.Now())
+	doc := a.Document()
+	now := a.Clock().Earliest(time.Now())
 	for _, old := range doc.Of(s.env.Domain).Downstream {
 		if !obsolete(doc, &old, now) || !a.IsLeader() {
 			continue

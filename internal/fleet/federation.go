@@ -49,7 +49,8 @@ func (f *Follower) inherit(st *state) {
 // RotationNotes names the clusters' own federated peers that need an import if the root is replaced. With urgent, the
 // rotation may finish before their next fetch. A forgotten cluster's peers still trust the root, so they count too.
 func (s *Service) RotationNotes(urgent bool) (notes []string) {
-	state, now := s.env.Authority.Document().Of(s.env.Domain), time.Now()
+	state := s.env.Authority.Document().Of(s.env.Domain)
+	now := time.Now()
 	clustersOf := map[string][]string{}
 	var unknown []string
 	for i := range state.Downstream {

@@ -132,14 +132,19 @@ func (f *Follower) lead(ctx context.Context) {
 		f.inherit(nil)
 		f.mu.Lock()
 		defer f.mu.Unlock()
-		f.incoming, f.outgoing, f.lost, f.failure, f.contact = nil, nil, nil, nil, time.Time{}
+		f.incoming = nil
+		f.outgoing = nil
+		f.lost = nil
+		f.failure = nil
+		f.contact = time.Time{}
 		f.latest = nil
 	}()
 	wg.Go(func() { f.connect(ctx) })
 	ticker := time.Tick(tick)
 	var w writer
 	for ctx.Err() == nil && a.IsLeader() {
-		next, statuses := a.NextDocument(), f.config.Board.Changed()
+		next := a.NextDocument()
+		statuses := f.config.Board.Changed()
 		f.apply(ctx, &w, time.Now())
 		f.report(ctx, time.Now())
 		select {
@@ -237,7 +242,8 @@ func (f *Follower) stream(ctx context.Context, conn *grpc.ClientConn) (answered 
 		f.setLost(nil)
 		f.inherit(st)
 		f.mu.Lock()
-		f.incoming, f.contact = st, time.Now()
+		f.incoming = st
+		f.contact = time.Now()
 		f.latest = st
 		f.mu.Unlock()
 		notify.Wake(f.wake)
@@ -276,7 +282,8 @@ func (f *Follower) sendReports(ctx context.Context, stream downstreamv1.Parent_F
 			q := new(downstreamv1.FollowRequest)
 			q.Report, _ = json.Marshal(next.report) // Bounded has removed what could fail
 			if sent == nil || !sent.crls.Equal(&next.crls) {
-				q.Crls, q.Issuers = next.crls.CRLs, next.crls.Issuers
+				q.Crls = next.crls.CRLs
+				q.Issuers = next.crls.Issuers
 			}
 			if sent == nil || sent.inventory != next.inventory {
 				q.Inventory, _ = json.Marshal(next.inventory) // it has only strings and bytes
@@ -297,7 +304,8 @@ func (f *Follower) sendReports(ctx context.Context, stream downstreamv1.Parent_F
 func (f *Follower) report(ctx context.Context, now time.Time) {
 	c := f.config
 	f.mu.Lock()
-	last, failure := f.outgoing, f.failure
+	last := f.outgoing
+	failure := f.failure
 	f.mu.Unlock()
 	if last == nil {
 		last = new(outgoing)
@@ -314,7 +322,9 @@ func (f *Follower) report(ctx context.Context, now time.Time) {
 	}
 	next.crls = c.Distribution.Shared().Own() // at least as new as the evidence
 	r.LoadingCRLs = c.Distribution.LoadingCRLs()
-	r.Version, r.Unenforced, r.FollowsKeys = c.Version, c.Distribution.Unenforced(), true
+	r.Version = c.Version
+	r.Unenforced = c.Distribution.Unenforced()
+	r.FollowsKeys = true
 	doc := c.Authority.Document()
 	r.JWTKeys = jwtkeys.Reported(doc, doc.Of(c.Domain))
 	r.Unfinished = !doc.Allows(document.UndoFormat)
@@ -324,13 +334,17 @@ func (f *Follower) report(ctx context.Context, now time.Time) {
 	every := heartbeat
 	if was := &last.report; r.Signing != was.Signing || !r.IssuerExpiry.Equal(was.IssuerExpiry) ||
 		!slices.Equal(r.Roots, was.Roots) { // the earlier findings may contradict this report
-		every, next.settled = 0, now.Add(settleTime)
+		every = 0
+		next.settled = now.Add(settleTime)
 	} else if last.findings.Before(last.settled) {
 		every = tick
 	}
-	r.Findings, r.AllFindings = last.report.Findings, last.report.AllFindings
+	r.Findings = last.report.Findings
+	r.AllFindings = last.report.AllFindings
 	if now.Sub(last.findings) >= every {
-		r.Findings, r.AllFindings, next.findings = c.Findings(), 0, now
+		r.Findings = c.Findings()
+		r.AllFindings = 0
+		next.findings = now
 	}
 	*r = r.Bounded()
 	if next.repeats(last) {

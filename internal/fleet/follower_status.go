@@ -37,7 +37,8 @@ func (f *Follower) Problems() (out []*chanceryv1.GetStatusResponse_Problem) {
 	p := &chanceryv1.GetStatusResponse_Problem{Id: "parent.unfollowed", Subject: "the parent"}
 	switch {
 	case f.failure != nil:
-		p.Critical, p.Text = true, "cannot be followed: "+text.Shorten(f.failure.Error(), 1000)
+		p.Critical = true
+		p.Text = "cannot be followed: " + text.Shorten(f.failure.Error(), 1000)
 	case f.lost != nil && time.Since(f.lostAt) >= reportFailureAfter:
 		p.Text = fmt.Sprintf("has been unreachable since %s: %s", text.Time(f.lostAt), text.Shorten(f.lost.Error(), 1000))
 	default:
@@ -66,6 +67,7 @@ func (f *Follower) connection() *downstreamv1.ParentConnection {
 	out := &downstreamv1.ParentConnection{Server: c.Server, Cluster: c.Cluster, Leader: c.Authority.IsLeader()}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	out.Connected, out.LastContact = f.lost == nil && !f.contact.IsZero(), timestamp(f.contact)
+	out.Connected = f.lost == nil && !f.contact.IsZero()
+	out.LastContact = timestamp(f.contact)
 	return out
 }

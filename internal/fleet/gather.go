@@ -29,19 +29,23 @@ func (s *Service) gather(ctx context.Context) {
 // expectsReports reports whether more than a tenth of a large fleet has yet to confirm the newest revision. A few
 // clusters that are stuck cause no delay.
 func (s *Service) expectsReports(state *document.DomainState) bool {
-	revision, connected, behind := state.Revision(), 0, 0
+	revision := state.Revision()
+	connected := 0
+	behind := 0
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for i := range state.Downstream {
 		x := &state.Downstream[i]
-		p, applied := s.peers[key{x.Cluster, x.Account}], x.Applied()
+		p := s.peers[key{x.Cluster, x.Account}]
+		applied := x.Applied()
 		if p == nil || p.streams == 0 {
 			continue
 		}
 		if p.received != nil {
 			applied = p.received.report.Applied
 		}
-		if connected++; applied < revision {
+		connected++
+		if applied < revision {
 			behind++
 		}
 	}

@@ -18,7 +18,8 @@ func TestOnlyALargeBusyFleetDelaysAWrite(t *testing.T) {
 		"a few stuck":   {current: 90, behind: 10},
 		"many absent":   {current: 50, absent: 50},
 	} {
-		s, state := NewService(Env{}), new(document.DomainState)
+		s := NewService(Env{})
+		state := new(document.DomainState)
 		add := func(n int, stored uint64, p peer) {
 			for range n {
 				cluster := fmt.Sprint(len(state.Downstream))

@@ -30,7 +30,8 @@ func (f *Follower) inventory(last *document.Inventory, now time.Time) *document.
 		Pin: f.config.ownPin(f.config.Authority.Document().Of(f.config.Domain)),
 	}
 	if len(next.Machines) > maxMachineBytes {
-		next.Machines, next.Omitted = nil, true
+		next.Machines = nil
+		next.Omitted = true
 	}
 	if last != nil && last.Equal(next) {
 		return last
@@ -49,10 +50,12 @@ func parseInventory(data []byte, last document.Inventory) (v document.Inventory)
 		_, err := trust.ParseDomain(name)
 		return err != nil
 	})
-	v.Reported, v.Peers = true, strings.Join(peers[:min(len(peers), maxPeers)], " ")
+	v.Reported = true
+	v.Peers = strings.Join(peers[:min(len(peers), maxPeers)], " ")
 	v.Pin, _ = endorsement.ParsePin(v.Pin)
 	if _, err := unpackPaths(v.Machines); err != nil || len(v.Machines) > maxMachineBytes {
-		v.Machines, v.Omitted = nil, true
+		v.Machines = nil
+		v.Omitted = true
 	}
 	return v
 }
@@ -64,14 +67,16 @@ func recordInventory(d *document.Document, s *document.DomainState, k key, r *re
 	if r == nil || x == nil || !x.Forgotten.IsZero() || !d.Allows(document.UndoFormat) {
 		return false
 	}
-	v, room := r.inventory, min(int(limit/8), maxFleetMachineBytes)
+	v := r.inventory
+	room := min(int(limit/8), maxFleetMachineBytes)
 	for i := range s.Downstream {
 		if other := &s.Downstream[i]; other != x {
 			room -= len(other.Inventory.Machines)
 		}
 	}
 	if len(v.Machines) > max(room, 0) {
-		v.Machines, v.Omitted = nil, true
+		v.Machines = nil
+		v.Omitted = true
 	}
 	if x.Join != nil && !x.Join.Joined() { // a late report of the CA that an admin has just replaced
 		v.Pin = ""

@@ -51,7 +51,8 @@ func TestMachineIDsTakeOnlyTheirShareOfTheDocument(t *testing.T) {
 			t.Errorf("the inventory of %s must cause exactly one write", name)
 		}
 	}
-	east, west := s.Downstream[0].Inventory, s.Downstream[1].Inventory
+	east := s.Downstream[0].Inventory
+	west := s.Downstream[1].Inventory
 	if east.Omitted || !west.Omitted || west.Machines != nil {
 		t.Errorf("east has %+v, and west %+v", east, west)
 	}
@@ -59,8 +60,10 @@ func TestMachineIDsTakeOnlyTheirShareOfTheDocument(t *testing.T) {
 
 func TestOnlyARecordThatNoLongerMattersIsObsolete(t *testing.T) {
 	now := time.Now()
-	long, lately := now.Add(-keepExpired-time.Hour), now.Add(-2*keepForgotten)
-	joined, unused := &document.DownstreamJoin{Pin: "pin"}, &document.DownstreamJoin{Expires: long}
+	long := now.Add(-keepExpired - time.Hour)
+	lately := now.Add(-2 * keepForgotten)
+	joined := &document.DownstreamJoin{Pin: "pin"}
+	unused := &document.DownstreamJoin{Expires: long}
 	type record = document.DownstreamServer
 	for name, c := range map[string]struct {
 		x               record
@@ -77,7 +80,8 @@ func TestOnlyARecordThatNoLongerMattersIsObsolete(t *testing.T) {
 		"the same, with an exclusion": {record{Until: long, JWTKeys: document.Separate}, false, false},
 	} {
 		earlier := &document.Document{Format: document.FleetFormat}
-		got, old := obsolete(document.New(), &c.x, now), obsolete(earlier, &c.x, now)
+		got := obsolete(document.New(), &c.x, now)
+		old := obsolete(earlier, &c.x, now)
 		if got != c.want || old != c.inEarlier {
 			t.Errorf("%s: obsolete is %t, and %t in the earlier format", name, got, old)
 		}

@@ -46,7 +46,8 @@ func Services(
 	if followed == nil {
 		return []*grpc.ServiceDesc{csr.DownstreamService(service, c)}, nil
 	}
-	c.Under, c.Joined = s.under, followed
+	c.Under = s.under
+	c.Joined = followed
 	return []*grpc.ServiceDesc{csr.DownstreamService(service, c), csr.FollowService(service, c, followed.Follow)}, nil
 }
 

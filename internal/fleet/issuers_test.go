@@ -34,7 +34,8 @@ func (l *lame) Replace(ctx context.Context, old, next uint64, data []byte) error
 // TestIssuersBelowAreNotedBeforeTheyAreGiven: each is in the document by then, where it outlives this process and is seen by all replicas;
 // without the store, or under a root that is not in use any more, none is given.
 func TestIssuersBelowAreNotedBeforeTheyAreGiven(t *testing.T) {
-	dir, td := t.TempDir(), must(trust.ParseDomain("cluster.local"))
+	dir := t.TempDir()
+	td := must(trust.ParseDomain("cluster.local"))
 	st := &lame{Store: must(store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db")))}
 	t.Cleanup(func() { st.Close() })
 	c := authority.Config{

@@ -53,7 +53,8 @@ func (s adminService) AddDownstream(
 func (s *Service) Add(
 	ctx context.Context, actor string, q *downstreamv1.AddDownstreamRequest,
 ) (*downstreamv1.AddDownstreamResponse, error) {
-	ttl, lifetime := q.GetTokenLifetime().AsDuration(), q.GetIssuerLifetime().AsDuration()
+	ttl := q.GetTokenLifetime().AsDuration()
+	lifetime := q.GetIssuerLifetime().AsDuration()
 	if err := cmp.Or(CheckName(q.GetName()), checkLifetime("the join token", ttl, maxTokenLifetime),
 		checkLifetime("the issuers", lifetime, maxIssuerLifetime)); err != nil {
 		return nil, status.Error(codes.InvalidArgument, err.Error())
@@ -61,8 +62,10 @@ func (s *Service) Add(
 	if err := s.checkAdmits(ctx); err != nil {
 		return nil, err
 	}
-	a, token := s.env.Authority, joinTokenPrefix+rand.Text()
-	sum, now := sha256.Sum256([]byte(token)), time.Now().UTC()
+	a := s.env.Authority
+	token := joinTokenPrefix + rand.Text()
+	sum := sha256.Sum256([]byte(token))
+	now := time.Now().UTC()
 	join := &document.DownstreamJoin{
 		Token: sum[:], Created: now, Expires: now.Add(ttl).Truncate(time.Second), MaxLifetime: lifetime,
 	}
@@ -94,7 +97,8 @@ func (s *Service) Add(
 	if err := s.commit(ctx, actor, detail+choiceText("share-jwt-keys", q.ShareJwtKeys), apply); err != nil {
 		return nil, err
 	}
-	resp.JoinToken, resp.Expires = token, timestamp(join.Expires)
+	resp.JoinToken = token
+	resp.Expires = timestamp(join.Expires)
 	resp.IssuerLifetime = durationpb.New(join.MaxLifetime)
 	resp.RefusesReplaced = a.Document().Allows(document.UndoFormat)
 	return resp, nil
@@ -149,7 +153,9 @@ func permitJoin(d *document.Document, td trust.Domain, name string, join *docume
 	if d.Allows(document.UndoFormat) {
 		join = join.After(x.Join)
 	}
-	x.Join, x.Forgotten, x.Inventory.Pin = join, time.Time{}, ""
+	x.Join = join
+	x.Forgotten = time.Time{}
+	x.Inventory.Pin = ""
 	return nil
 }
 
@@ -167,7 +173,8 @@ func (s *Service) Authenticate(ctx context.Context, token string) (csr.Caller, e
 	if err != nil {
 		return csr.Caller{}, unauthenticated(csr.ReasonTokenMalformed, "%v", err)
 	}
-	doc, now := s.env.Authority.Document(), time.Now()
+	doc := s.env.Authority.Document()
+	now := time.Now()
 	joined, err := checkClaims(doc.Of(s.env.Domain), c, now)
 	if err == nil && !joined {
 		err = s.useJoinToken(ctx, c, now)
@@ -183,7 +190,8 @@ func (s *Service) Authenticate(ctx context.Context, token string) (csr.Caller, e
 
 // checkClaims accepts the key that has joined, and another key only with an unused join token.
 func checkClaims(s *document.DomainState, c claims, now time.Time) (joined bool, _ error) {
-	x, sum := s.DownstreamOf(c.Cluster, document.JoinedAccount), sha256.Sum256([]byte(c.Join))
+	x := s.DownstreamOf(c.Cluster, document.JoinedAccount)
+	sum := sha256.Sum256([]byte(c.Join))
 	switch {
 	case s.BundleKey == nil || !namesParent(s, c.Parent):
 		return false, unauthenticated(csr.ReasonTokenMalformed, "the token of cluster %s is for another parent", c.Cluster)
@@ -233,7 +241,8 @@ func (s *Service) useJoinToken(ctx context.Context, c claims, now time.Time) err
 			}
 			x := state.DownstreamOf(c.Cluster, document.JoinedAccount)
 			join := *x.Join
-			join.Pin, x.Join = pin, &join
+			join.Pin = pin
+			x.Join = &join
 			return nil
 		})
 	}

@@ -82,7 +82,8 @@ func SignedTokens(
 	return func(ctx context.Context) (string, error) {
 		join, err := client.TokenFile(joinTokenFile)(ctx)
 		if err == nil && !joinTokenForm.MatchString(join) {
-			join, err = "", fmt.Errorf("%s does not hold a join token from `chancery downstream add`: expected only %s "+
+			join = ""
+			err = fmt.Errorf("%s does not hold a join token from `chancery downstream add`: expected only %s "+
 				"followed by 26 or more capital letters and digits", joinTokenFile, joinTokenPrefix)
 		}
 		if err != nil && !errors.Is(err, fs.ErrNotExist) && !joined() {

@@ -60,7 +60,8 @@ func (m *MachineIDs) packed(now time.Time) []byte {
 	if now.Before(m.next) || m.current.Swap(true) {
 		return m.paths
 	}
-	all, holders := rows.Machines.Find(m.table), map[string]int{}
+	all := rows.Machines.Find(m.table)
+	holders := map[string]int{}
 	for _, e := range all {
 		if !e.Value.Expired(now) {
 			holders[e.Value.Path]++
@@ -161,13 +162,15 @@ func (c *comparison) of(lists []machineList) []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if inputs := [sha256.Size]byte(sum.Sum(nil)); inputs != c.inputs {
-		c.inputs, c.shared = inputs, sharedPaths(lists)
+		c.inputs = inputs
+		c.shared = sharedPaths(lists)
 	}
 	return c.shared
 }
 
 func sharedPaths(lists []machineList) (out []string) {
-	last, holders := map[string]int{}, map[string][]string{}
+	last := map[string]int{}
+	holders := map[string][]string{}
 	for i, l := range lists {
 		plain, _ := unpackPaths(l.packed) // parseInventory has checked it
 		for path := range strings.FieldsSeq(plain) {

@@ -43,7 +43,8 @@ func lagOf(s *document.DomainState, x *document.DownstreamServer, now time.Time)
 	if x.Report == nil {
 		return status.Lag{}
 	}
-	r, overdue := s.Rotation, func(since time.Time) bool { return now.Sub(since) > lagAfter }
+	r := s.Rotation
+	overdue := func(since time.Time) bool { return now.Sub(since) > lagAfter }
 	for _, id := range x.Report.Roots {
 		removedAsStolen := s.Get(document.KindRoot, id) == nil && s.EverTainted()[string(document.KindRoot)+id] != nil
 		if removedAsStolen && (r == nil || overdue(r.Since)) {

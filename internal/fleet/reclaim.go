@@ -41,7 +41,8 @@ func crlFinder(own siblings.Lists) func(other *x509.RevocationList) []byte {
 func adoptEntries(
 	d *document.Document, s *document.DomainState, before []document.IssuerCRL, own siblings.Lists,
 ) (events []string) {
-	revoked, ownCRL := map[string]bool{}, crlFinder(own)
+	revoked := map[string]bool{}
+	ownCRL := crlFinder(own)
 	for _, r := range s.Revocations {
 		revoked[r.Serial] = true
 	}
@@ -64,7 +65,9 @@ func adoptEntries(
 				Version: d.Version,
 			}
 			if !revoked[serial] && len(s.Revocations) < document.MaxRevocations && r.Check(nil, r.Time) == nil {
-				s.Revocations, revoked[serial], adopted = append(s.Revocations, r), true, adopted+1
+				s.Revocations = append(s.Revocations, r)
+				revoked[serial] = true
+				adopted = adopted + 1
 			}
 		}
 		if adopted > 0 {
@@ -78,7 +81,8 @@ func adoptEntries(
 
 // restoredSince reports whether this CA was restored after it signed a CRL.
 func restoredSince(s *document.DomainState, c *document.IssuerCRL) bool {
-	number, last := pki.CRLNumber(pki.ParseCRL(c.CRL)), s.LastCRL().Number
+	number := pki.CRLNumber(pki.ParseCRL(c.CRL))
+	last := s.LastCRL().Number
 	return number < last && !document.SameEpoch(number, last)
 }
 
@@ -91,7 +95,8 @@ func raiseNumber(s *document.DomainState, own siblings.Lists, mayOutbid bool) (e
 			continue
 		}
 		crl := pki.ParseCRL(c.CRL)
-		theirs, last := pki.CRLNumber(crl), s.LastCRL()
+		theirs := pki.CRLNumber(crl)
+		last := s.LastCRL()
 		if theirs < last.Number || theirs > maxCRLNumber {
 			continue
 		}
@@ -99,7 +104,8 @@ func raiseNumber(s *document.DomainState, own siblings.Lists, mayOutbid bool) (e
 		current := last.Content != "" && pki.CRLNumber(pki.ParseCRL(mine)) == last.Number
 		lacksEntry := current && len(onlyOn(mine, c.CRL)) > 0
 		if lacksEntry || mayOutbid && theirs > last.Number {
-			s.CRL, s.CRLNumber = nil, theirs
+			s.CRL = nil
+			s.CRLNumber = theirs
 			events = append(events, fmt.Sprintf("following the parent: CRL numbers continue after %d, which a copy "+
 				"or an earlier state of this CA has used", theirs))
 		}

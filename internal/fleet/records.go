@@ -61,7 +61,9 @@ func (s *Service) Run(ctx context.Context) error {
 
 // store writes what this replica has received, if the document lacks it.
 func (s *Service) store(ctx context.Context) error {
-	a, now, peers := s.env.Authority, time.Now(), map[key]peer{}
+	a := s.env.Authority
+	now := time.Now()
+	peers := map[key]peer{}
 	s.mu.Lock()
 	for k, p := range s.peers {
 		peers[k] = *p
@@ -69,7 +71,8 @@ func (s *Service) store(ctx context.Context) error {
 	s.mu.Unlock()
 	used, limit := a.Size()
 	record := func(next *document.Document) error {
-		state, changed := next.State(s.env.Domain), false
+		state := next.State(s.env.Domain)
+		changed := false
 		for _, k := range slices.SortedFunc(maps.Keys(peers), compareKeys) {
 			p := peers[k]
 			if p.received != nil && !next.Allows(document.CrossFormat) {
@@ -109,7 +112,8 @@ func compareKeys(a, b key) int {
 // recordPeer updates the record of one server, and reports whether that is worth a write. If the document is full, its
 // CRLs may not grow.
 func recordPeer(s *document.DomainState, k key, p peer, version uint64, full bool, now time.Time) (changed bool) {
-	x, r := s.DownstreamOf(k.cluster, k.account), p.received
+	x := s.DownstreamOf(k.cluster, k.account)
+	r := p.received
 	if x == nil && r != nil {
 		x = addRecord(s, k, r.identity)
 	}
@@ -121,12 +125,15 @@ func recordPeer(s *document.DomainState, k key, p peer, version uint64, full boo
 	if r == nil {
 		return changed
 	}
-	refused, most := r.refused, allowance(s, x)
+	refused := r.refused
+	most := allowance(s, x)
 	if r.twins {
 		refused = twinsText
 	}
 	fits := func(all []document.IssuerCRL) bool {
-		switch n, had := entriesOf(all), entriesOf(x.CRLs); {
+		n := entriesOf(all)
+		had := entriesOf(x.CRLs)
+		switch {
 		case len(all) > maxIssuers:
 			refused = fmt.Sprintf("it has had more than %d unexpired issuers", maxIssuers)
 		case n > had && full:
@@ -140,7 +147,8 @@ func recordPeer(s *document.DomainState, k key, p peer, version uint64, full boo
 	}
 	more := slices.Clone(r.crls)
 	for i := range more {
-		more[i].Added, x.Until = version, clock.Later(x.Until, more[i].Until)
+		more[i].Added = version
+		x.Until = clock.Later(x.Until, more[i].Until)
 	}
 	more = slices.DeleteFunc(more, func(c document.IssuerCRL) bool {
 		why := checkKeepsEntries(s, x, r, c, now)
@@ -166,7 +174,9 @@ func recordPeer(s *document.DomainState, k key, p peer, version uint64, full boo
 	}
 	refused = cmp.Or(refused, unlisted(crls, r.crls), lostIssuer(s, x, crls, r, now))
 	changed = changed || took || refused != x.Refused || !sameJSON(x.Report, &r.report)
-	x.CRLs, x.Refused, x.Report = crls, refused, &r.report
+	x.CRLs = crls
+	x.Refused = refused
+	x.Report = &r.report
 	return changed
 }
 
@@ -233,10 +243,12 @@ func RecordIssuer(
 	k := keyOf(who)
 	x := s.DownstreamOf(k.cluster, k.account)
 	if x == nil && follows {
-		x, changed = addRecord(s, k, who.SPIFFEID), true
+		x = addRecord(s, k, who.SPIFFEID)
+		changed = true
 	}
 	if x != nil && x.Until.Before(issuer.NotAfter) { // a little later, so that repeated requests cause no write
-		x.Until, changed = issuer.NotAfter.Add(issuer.NotAfter.Sub(now)/16).UTC(), true
+		x.Until = issuer.NotAfter.Add(issuer.NotAfter.Sub(now) / 16).UTC()
+		changed = true
 	}
 	return changed, x != nil
 }

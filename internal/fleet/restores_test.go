@@ -17,7 +17,8 @@ import (
 const restoredNumber = 1<<32 + 1
 
 func TestAClusterMirrorsTheContentOfARevocation(t *testing.T) {
-	td, now := must(trust.ParseDomain("cluster.local")), time.Now()
+	td := must(trust.ParseDomain("cluster.local"))
+	now := time.Now()
 	revocation := func(id string, restored time.Duration) []document.Revocation {
 		r := document.Revocation{ID: strings.Repeat(id, 16), Time: now.Add(-time.Hour)}
 		r.SPIFFEID = "spiffe://cluster.local/ns/a/sa/b"
@@ -42,7 +43,8 @@ func TestAClusterMirrorsTheContentOfARevocation(t *testing.T) {
 		must(followRevocations(d, td, c.first, now))
 		d.Version++
 		must(followRevocations(d, td, c.then, now))
-		got, restored := d.Revocations(td)[0], time.Duration(0)
+		got := d.Revocations(td)[0]
+		restored := time.Duration(0)
 		if got.Restored != nil {
 			restored = got.Restored.Sub(now)
 		}
@@ -53,7 +55,8 @@ func TestAClusterMirrorsTheContentOfARevocation(t *testing.T) {
 }
 
 func TestClustersConfirmAgainAfterTheParentIsRestored(t *testing.T) {
-	d, td := document.New(), must(trust.ParseDomain("cluster.local"))
+	d := document.New()
+	td := must(trust.ParseDomain("cluster.local"))
 	d.State(td).Downstream = []document.DownstreamServer{{Report: &document.Report{Applied: 100}}}
 	if s := must(d.Reissue(0)).Of(td); s.Downstream[0].Applied() >= s.Revision() {
 		t.Error("the report in the backup counts")
@@ -62,7 +65,8 @@ func TestClustersConfirmAgainAfterTheParentIsRestored(t *testing.T) {
 
 // report records a request of the cluster west, which has applied everything.
 func (p *parentState) report(l siblings.Lists, discarded ...string) *document.DownstreamServer {
-	r, k := &received{report: document.Report{Applied: p.version}, discarded: discarded}, key{"west", "chancery/server"}
+	r := &received{report: document.Report{Applied: p.version}, discarded: discarded}
+	k := key{"west", "chancery/server"}
 	r.crls, r.refused = verify(l, p.bundle, time.Now())
 	p.version++
 	recordPeer(p.state, k, peer{contact: time.Now(), received: r}, p.version, false, time.Now())
@@ -72,7 +76,8 @@ func (p *parentState) report(l siblings.Lists, discarded ...string) *document.Do
 // A rollback brings back an issuer that the cluster had discarded.
 func TestAnIssuerThatReturnsCountsAgain(t *testing.T) {
 	p := newParentState(t)
-	issuer, next := pkitest.New(t, "issuer", p.root), pkitest.New(t, "next", p.root)
+	issuer := pkitest.New(t, "issuer", p.root)
+	next := pkitest.New(t, "next", p.root)
 	id := pki.ID(issuer.Cert)
 	p.report(listsOf(issuer, 5, 0))
 	if x := p.report(listsOf(next, 6, 0), id); crlOf(x.CRLs, id).Added != 0 {
@@ -115,7 +120,8 @@ func TestACopyOfAClusterLiftsNoRevocation(t *testing.T) {
 }
 
 func TestAClusterTakesOverTheParentsCopyOfItsCRL(t *testing.T) {
-	p, td := newParentState(t), must(trust.ParseDomain("cluster.local"))
+	p := newParentState(t)
+	td := must(trust.ParseDomain("cluster.local"))
 	issuer := pkitest.New(t, "issuer", p.root)
 	stored := func(number int64, entries int) []document.IssuerCRL {
 		crls, _ := verify(listsOf(issuer, number, entries), p.bundle, time.Now())
@@ -137,8 +143,10 @@ func TestAClusterTakesOverTheParentsCopyOfItsCRL(t *testing.T) {
 		d := document.New()
 		must(0, d.Add(td, document.KindRoot, document.Key{}, nil, p.root.Cert))
 		must(0, d.Add(td, document.KindIssuer, document.Key{Ref: "issuer"}, nil, issuer.Cert))
-		s, own := d.State(td), listsOf(issuer, c.number, c.entries)
-		s.Parent, s.CRL = &document.Parent{CRLs: c.theirs}, &document.CRL{Number: uint64(c.number), Content: "any"}
+		s := d.State(td)
+		own := listsOf(issuer, c.number, c.entries)
+		s.Parent = &document.Parent{CRLs: c.theirs}
+		s.CRL = &document.CRL{Number: uint64(c.number), Content: "any"}
 		adoptEntries(d, s, c.before, own)
 		raised := len(raiseNumber(s, own, c.mayOutbid)) > 0
 		if len(s.Revocations) != c.adopted || raised != c.raises ||
@@ -150,7 +158,9 @@ func TestAClusterTakesOverTheParentsCopyOfItsCRL(t *testing.T) {
 
 func TestTwoCAsUnderOneNameAreNoticed(t *testing.T) {
 	var p peer
-	original, other, now := new(link), new(link), time.Now()
+	original := new(link)
+	other := new(link)
+	now := time.Now()
 	p.heard(original, received{}, now)
 	if p.heard(other, received{}, now.Add(time.Second)); p.received.twins {
 		t.Error("a change of the leader counts as a copy")
@@ -166,7 +176,8 @@ func TestTwoCAsUnderOneNameAreNoticed(t *testing.T) {
 func TestARevocationIsIncompleteWhileALostIssuerIsValid(t *testing.T) {
 	for _, discarded := range []bool{false, true} {
 		p := newParentState(t)
-		old, lists := pkitest.New(t, "old", p.root), listsOf(pkitest.New(t, "new", p.root), 1, 0)
+		old := pkitest.New(t, "old", p.root)
+		lists := listsOf(pkitest.New(t, "new", p.root), 1, 0)
 		p.report(listsOf(old, 1, 0))
 		var ids []string
 		if discarded {

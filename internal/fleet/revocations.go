@@ -28,7 +28,8 @@ const (
 func followRevocations(
 	d *document.Document, td trust.Domain, theirs []document.Revocation, now time.Time,
 ) (events []string, refused error) {
-	s, index := d.State(td), map[string]int{}
+	s := d.State(td)
+	index := map[string]int{}
 	for i, r := range s.Revocations {
 		index[r.ID] = i
 	}
@@ -41,8 +42,10 @@ func followRevocations(
 			refused = fmt.Errorf("its revocation %.40q: %w", r.ID, err)
 			continue
 		}
-		r.Version, r.Actor = d.Version, text.Clip(fromParent+r.Actor, 256)
-		index[r.ID], s.Revocations = len(s.Revocations), append(s.Revocations, r)
+		r.Version = d.Version
+		r.Actor = text.Clip(fromParent+r.Actor, 256)
+		index[r.ID] = len(s.Revocations)
+		s.Revocations = append(s.Revocations, r)
 		events = append(events, fmt.Sprintf("following the parent: revoke %s (reason %s)",
 			r.Predicate.String(), trust.ReasonName(r.Reason)))
 	}
@@ -79,19 +82,23 @@ func mirror(own *document.Revocation, theirs document.Revocation, version uint64
 	case own.Restored == nil && theirs.Restored != nil:
 		event = "restore " + own.SPIFFEID
 	case own.Restored != nil && theirs.Restored == nil:
-		own.Version, event = version, "revoke "+own.SPIFFEID+" again"
+		own.Version = version
+		event = "revoke " + own.SPIFFEID + " again"
 	case own.Restored != nil && theirs.Restored.After(*own.Restored):
-		own.Version, event = version, "revoke "+own.SPIFFEID+" up to "+text.Time(*theirs.Restored)
+		own.Version = version
+		event = "revoke " + own.SPIFFEID + " up to " + text.Time(*theirs.Restored)
 	default:
 		return nil
 	}
-	own.Restored, own.Until = theirs.Restored, theirs.Until
+	own.Restored = theirs.Restored
+	own.Until = theirs.Until
 	return []string{"following the parent: " + event}
 }
 
 // restoreLost ends the followed revocations that the parent has lost, once it has restored their identity since.
 func restoreLost(s *document.DomainState, theirs []document.Revocation) (events []string) {
-	listed, restorations := map[string]bool{}, map[string]document.Revocation{}
+	listed := map[string]bool{}
+	restorations := map[string]document.Revocation{}
 	for _, r := range theirs {
 		listed[r.ID] = true
 		if r.SPIFFEID != "" && r.Restored != nil {

@@ -124,7 +124,8 @@ func (s *Service) Follow(ctx context.Context, c csr.Caller, stream grpc.ServerSt
 	var sent *signedState
 	var base *responses // of the next delta
 	for {
-		document, statuses := s.env.Authority.NextDocument(), s.env.Board.Changed()
+		document := s.env.Authority.NextDocument()
+		statuses := s.env.Board.Changed()
 		if err := s.checkServes(k, c.CredentialID); err != nil {
 			return err
 		}
@@ -192,7 +193,8 @@ func (s *Service) leave(p *peer) {
 func (s *Service) receive(ctx context.Context, p *peer, identity string, stream grpc.ServerStream) error {
 	var lists siblings.Lists
 	var generation uint64 // of the bundle that last has verified lists against
-	last, l := received{identity: identity}, new(link)
+	last := received{identity: identity}
+	l := new(link)
 	defer func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -212,7 +214,9 @@ func (s *Service) receive(ctx context.Context, p *peer, identity string, stream 
 		}
 		limiter := p.reports
 		if len(q.GetCrls()) > 0 {
-			limiter, lists, generation = p.crls, siblings.Lists{CRLs: q.GetCrls(), Issuers: q.GetIssuers()}, 0
+			limiter = p.crls
+			lists = siblings.Lists{CRLs: q.GetCrls(), Issuers: q.GetIssuers()}
+			generation = 0
 		}
 		if err := limiter.Wait(ctx); err != nil {
 			return err
@@ -221,7 +225,8 @@ func (s *Service) receive(ctx context.Context, p *peer, identity string, stream 
 		if err != nil {
 			return status.Error(codes.Unavailable, err.Error())
 		}
-		last.jwtKeys, report.JWTKeys = report.JWTKeys, nil
+		last.jwtKeys = report.JWTKeys
+		report.JWTKeys = nil
 		last.report = report.Bounded()
 		last.inventory = parseInventory(q.GetInventory(), last.inventory)
 		if generation != bundle.Generation() || last.refused != "" {

@@ -28,7 +28,8 @@ func (s *Service) checkAdmits(ctx context.Context) error {
 // signerProblems reports a parent whose clusters cannot renew their issuers, now or with its next intermediate. The
 // rotation reports a compromised one.
 func (s *Service) signerProblems(now time.Time) []*chanceryv1.GetStatusResponse_Problem {
-	doc, td := s.env.Authority.Document(), s.env.Domain
+	doc := s.env.Authority.Document()
+	td := s.env.Domain
 	state := doc.Of(td)
 	root, err := doc.Active(td, document.KindRoot)
 	if err != nil || root.HasKey() {
@@ -46,7 +47,8 @@ func (s *Service) signerProblems(now time.Time) []*chanceryv1.GetStatusResponse_
 	}
 	p := &chanceryv1.GetStatusResponse_Problem{Id: "downstream.intermediate", Subject: "this CA"}
 	if _, err := doc.ClusterSigner(td, root); err != nil {
-		p.Critical, p.Text = counts, "cannot sign the issuers of its clusters: "+err.Error()
+		p.Critical = counts
+		p.Text = "cannot sign the issuers of its clusters: " + err.Error()
 	} else if next := doc.Prepared(td); next == nil {
 		return nil
 	} else if err := doc.CheckIntermediate(td, next); err != nil {

@@ -61,11 +61,14 @@ func (s *Service) current(now time.Time) (*signedState, error) {
 	}
 	in := inputs{doc: s.env.Authority.Document(), own: s.env.Board.Mine().Acknowledged}
 	revision := in.doc.Of(s.env.Domain).Revision()
-	in.crls, in.own = s.env.Distribution.Shared(), min(in.own, revision) // the CRLs are at least as new
+	// the CRLs are at least as new
+	in.crls = s.env.Distribution.Shared()
+	in.own = min(in.own, revision)
 	if !in.crls.Ready() {
 		return nil, errors.New("its CRLs are not signed yet")
 	}
-	in.lowest, in.loading = in.own, s.env.Distribution.LoadingCRLs()
+	in.lowest = in.own
+	in.loading = s.env.Distribution.LoadingCRLs()
 	for _, n := range s.env.Board.Others() {
 		if slices.ContainsFunc(in.doc.Live(), func(l document.LogState) bool { return l.Replica == n.Replica }) {
 			in.lowest = min(in.lowest, n.Acknowledged)
@@ -86,7 +89,8 @@ func (s *Service) current(now time.Time) (*signedState, error) {
 	if err != nil {
 		return nil, err
 	}
-	signature, history := signer.SignParentState(payload), in.doc.Of(s.env.Domain).KeyHistory
+	signature := signer.SignParentState(payload)
+	history := in.doc.Of(s.env.Domain).KeyHistory
 	if err := signer.Err(signature); err != nil {
 		return nil, err
 	}
@@ -111,9 +115,11 @@ func stateOf(in inputs, td trust.Domain, now time.Time) (*state, error) {
 	if err != nil {
 		return nil, err
 	}
-	s, out := in.doc.Of(td), &state{Parent: *p, Federated: federatedOf(in.doc, in.doc.Of(td))}
+	s := in.doc.Of(td)
+	out := &state{Parent: *p, Federated: federatedOf(in.doc, in.doc.Of(td))}
 	// This replica has signed the CRLs of the versions that it has acknowledged.
-	out.Revision, out.Withheld = in.own, in.crls.Withheld()
+	out.Revision = in.own
+	out.Withheld = in.crls.Withheld()
 	listed := func(root string) bool { return p.Root(root) != nil }
 	known := s.HierarchyCRLs()
 	own := in.crls.OwnAndSiblings(known)
@@ -126,7 +132,8 @@ func stateOf(in inputs, td trust.Domain, now time.Time) (*state, error) {
 	out.CRLs, _ = merge(nil, append(out.CRLs, known...), listed, now, nil)
 	for _, der := range in.crls.RootCRLs() {
 		if crl, _, err := describe(der, bundle.All(), bundle, now); err == nil {
-			crl.Chain, crl.Until = nil, crl.Next
+			crl.Chain = nil
+			crl.Until = crl.Next
 			out.RootCRLs = append(out.RootCRLs, crl)
 		}
 	}
@@ -148,7 +155,8 @@ func stateOf(in inputs, td trust.Domain, now time.Time) (*state, error) {
 // pending lists the issuers of downstream servers whose CRL a replica of the parent, or another cluster, may lack.
 // Sidecars that are still loading CRLs, and absent agents, may lack any.
 func pending(s *document.DomainState, replicas uint64, now time.Time) (ids []string) {
-	everywhere, revoking := uint64(math.MaxUint64), s.Revoking(now)
+	everywhere := uint64(math.MaxUint64)
+	revoking := s.Revoking(now)
 	for i := range s.Downstream {
 		if x := &s.Downstream[i]; x.NeedsCRLs(revoking, now) {
 			if everywhere = min(everywhere, x.Applied()); x.Report != nil && x.Report.LoadingCRLs {

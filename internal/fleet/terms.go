@@ -34,7 +34,8 @@ func (s adminService) SetDownstream(
 func (s *Service) Set(
 	ctx context.Context, actor string, q *downstreamv1.SetDownstreamRequest,
 ) (after *downstreamv1.DownstreamCluster, _ error) {
-	lifetime, detail := q.GetIssuerLifetime().AsDuration(), choiceText("share-jwt-keys", q.ShareJwtKeys)
+	lifetime := q.GetIssuerLifetime().AsDuration()
+	detail := choiceText("share-jwt-keys", q.ShareJwtKeys)
 	if q.GetIssuerLifetime() != nil {
 		if err := checkLifetime("the issuers", lifetime, maxIssuerLifetime); err != nil {
 			return nil, status.Error(codes.InvalidArgument, err.Error())
@@ -73,7 +74,8 @@ func setLifetime(d *document.Document, x *document.DownstreamServer, lifetime ti
 			"shorter issuer; upgrade it, or lower its own parent.lifetime", x.Cluster)
 	}
 	x.Join = new(*x.Join)
-	x.Join.MaxLifetime, x.Join.Exact = lifetime, true
+	x.Join.MaxLifetime = lifetime
+	x.Join.Exact = true
 	return nil
 }
 

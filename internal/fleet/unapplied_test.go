@@ -11,7 +11,8 @@ import (
 func TestSettingsCountOnlyWhereTheyHaveEffect(t *testing.T) {
 	jwt := document.Fleet{JWTKeys: document.Shared}
 	federation := document.Fleet{Federation: document.Shared}
-	current, earlier := &document.Report{FollowsKeys: true}, new(document.Report)
+	current := &document.Report{FollowsKeys: true}
+	earlier := new(document.Report)
 	unfinished := &document.Report{FollowsKeys: true, Unfinished: true}
 	keys := document.ClusterJWT{Keys: []document.ClusterJWTKey{{ID: "k"}}}
 	for name, c := range map[string]struct {
@@ -44,7 +45,8 @@ func TestSettingsCountOnlyWhereTheyHaveEffect(t *testing.T) {
 }
 
 func TestAClusterReportsHowItDiffersFromItsParent(t *testing.T) {
-	first, second := []byte("first"), []byte("second")
+	first := []byte("first")
+	second := []byte("second")
 	followsFirst := endorsement.Trust{Recovery: endorsement.PinOf(first)}
 	withKeys := state{Parent: document.Parent{JWTKeys: []document.SharedJWTKey{{ID: "k"}}}}
 	for name, c := range map[string]struct {

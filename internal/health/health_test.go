@@ -11,7 +11,8 @@ import (
 )
 
 func TestReleasedFieldsAreDerived(t *testing.T) {
-	mesh, other := Bad("mesh.failing", "registry", "is stale", "a: b", "c"), Bad("other", "part", "fails", "why")
+	mesh := Bad("mesh.failing", "registry", "is stale", "a: b", "c")
+	other := Bad("other", "part", "fails", "why")
 	unknown := Unknown("whether it works", "not asked")
 	got := StatusOf(
 		func() []*Result { return slices.Concat(mesh, other, unknown, Retrying("a watch")) },

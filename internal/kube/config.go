@@ -59,7 +59,9 @@ func Group(
 	cfg *rest.Config, client *http.Client, scheme *runtime.Scheme, gv schema.GroupVersion,
 ) (*rest.RESTClient, error) {
 	c := rest.CopyConfig(cfg)
-	c.QPS, c.GroupVersion, c.APIPath = -1, &gv, "/apis"
+	c.QPS = -1
+	c.GroupVersion = &gv
+	c.APIPath = "/apis"
 	c.WarningHandler = rest.NoWarnings{} // they would bypass the logger and go to standard error
 	if gv.Group == "" {
 		c.APIPath = "/api"

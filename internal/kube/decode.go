@@ -32,8 +32,10 @@ func newCodecs(scheme *runtime.Scheme) codecs {
 				jsonserializer.SerializerOptions{})
 		} else if info := &c.infos[i]; info.MediaType == runtime.ContentTypeProtobuf {
 			stream := *info.StreamSerializer
-			stream.Serializer, stream.Framer = eventDecoder{stream.Serializer}, bufferedFramer{stream.Framer}
-			info.Serializer, info.StreamSerializer = objectDecoder{info.Serializer, scheme}, &stream
+			stream.Serializer = eventDecoder{stream.Serializer}
+			stream.Framer = bufferedFramer{stream.Framer}
+			info.Serializer = objectDecoder{info.Serializer, scheme}
+			info.StreamSerializer = &stream
 		}
 	}
 	return c
@@ -47,7 +49,9 @@ func (c codecs) SupportedMediaTypes() []runtime.SerializerInfo {
 		if info := &infos[i]; info.MediaType == runtime.ContentTypeJSON {
 			stream := *info.StreamSerializer
 			own := &jsonStream{Framer: stream.Framer, Serializer: stream.Serializer}
-			stream.Framer, stream.Serializer, info.StreamSerializer = own, own, &stream
+			stream.Framer = own
+			stream.Serializer = own
+			info.StreamSerializer = &stream
 		}
 	}
 	return infos
@@ -97,7 +101,8 @@ func (b *shallowBody) Read(p []byte) (int, error) {
 		case b.escaped:
 			b.escaped = false
 		case b.quoted:
-			b.quoted, b.escaped = c != '"', c == '\\'
+			b.quoted = c != '"'
+			b.escaped = c == '\\'
 		case c == '"':
 			b.quoted = true
 		case c == '{' || c == '[':

@@ -47,9 +47,11 @@ func TestLargePagesAreSplit(t *testing.T) {
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		from, _ := strconv.Atoi(r.URL.Query().Get("continue"))
 		limit, _ := strconv.Atoi(r.URL.Query().Get("limit"))
-		next, to := strconv.Itoa(from+limit), from+limit
+		next := strconv.Itoa(from + limit)
+		to := from + limit
 		if to >= all {
-			next, to = "", all
+			next = ""
+			to = all
 		}
 		w.Header().Set("Content-Type", "application/json")
 		fmt.Fprintf(w, `{"kind":"ConfigMapList","apiVersion":"v1","metadata":{"continue":%q},"items":[`, next)
@@ -69,7 +71,9 @@ func TestLargePagesAreSplit(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	seen, pages, firstPage := 0, 0, 0
+	seen := 0
+	pages := 0
+	firstPage := 0
 	w := &Watch{Client: client, Scheme: scheme.Scheme, Resource: "configmaps", List: func() runtime.Object {
 		pages++
 		return &corev1.ConfigMapList{}

@@ -30,7 +30,8 @@ func (s *jsonStream) Decode(
 	frame []byte, defaults *schema.GroupVersionKind, into runtime.Object,
 ) (runtime.Object, *schema.GroupVersionKind, error) {
 	if s.large != nil {
-		frame, s.large = s.large, nil
+		frame = s.large
+		s.large = nil
 	}
 	return s.Serializer.Decode(frame, defaults, into)
 }
@@ -52,7 +53,9 @@ func (r *frameReader) Read(p []byte) (int, error) {
 		}
 		r.rest = event
 		if len(event) > largeEvent {
-			r.stream.large, r.rest = event, []byte("0") // a frame that no other decoder accepts
+			// a frame that no other decoder accepts
+			r.stream.large = event
+			r.rest = []byte("0")
 			ahead, _ := io.ReadAll(r.decoder.Buffered())
 			r.source = io.MultiReader(bytes.NewReader(ahead), r.source)
 			r.decoder = json.NewDecoder(r.source)

@@ -73,7 +73,8 @@ func (k *KindWatch) Absent() bool {
 // Run probes and watches until ctx is canceled. Callbacks are never concurrent, and none is called after it returns.
 func (k *KindWatch) Run(ctx context.Context) {
 	for _, w := range k.Versions {
-		w.Hint, w.working = k.watchFailed, k.ClearFailure
+		w.Hint = k.watchFailed
+		w.working = k.ClearFailure
 	}
 	for ctx.Err() == nil {
 		w, err := k.probe(ctx)
@@ -119,7 +120,8 @@ func (k *KindWatch) probe(ctx context.Context) (_ *Watch, err error) {
 func (k *KindWatch) markAbsent() {
 	k.mu.Lock()
 	first := !k.absent
-	k.absent, k.failed = true, nil
+	k.absent = true
+	k.failed = nil
 	k.mu.Unlock()
 	if first {
 		k.OnAbsent()
@@ -131,7 +133,8 @@ func (k *KindWatch) follow(ctx context.Context, w *Watch) {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	k.mu.Lock()
-	k.absent, k.stop = false, stop
+	k.absent = false
+	k.stop = stop
 	k.mu.Unlock()
 	if k.Follow != nil {
 		k.Follow(ctx, w)

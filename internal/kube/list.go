@@ -28,7 +28,8 @@ var errPageTooLarge = errors.New("the page is too large")
 // list reads all pages and trims each before it requests the next. It ignores the reflector's options: at
 // resourceVersion 0 an API server disregards the limit and sends everything in one response.
 func (r *run) list(ctx context.Context, _ metav1.ListOptions) (_ runtime.Object, err error) {
-	all, trim := &internalversion.List{}, r.listTrim()
+	all := &internalversion.List{}
+	trim := r.listTrim()
 	if r.w.List == nil {
 		return all, nil
 	}

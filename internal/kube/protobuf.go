@@ -37,7 +37,9 @@ func (d eventDecoder) Decode(
 	data []byte, defaults *schema.GroupVersionKind, into runtime.Object,
 ) (runtime.Object, *schema.GroupVersionKind, error) {
 	if event, ok := into.(*metav1.WatchEvent); ok {
-		if kind, object := Field(data, 1), Field(Field(data, 2), 1); kind != nil && object != nil {
+		kind := Field(data, 1)
+		object := Field(Field(data, 2), 1)
+		if kind != nil && object != nil {
 			*event = metav1.WatchEvent{Type: string(kind), Object: runtime.RawExtension{Raw: object}}
 			return event, &schema.GroupVersionKind{}, nil
 		}
@@ -55,7 +57,8 @@ func (d objectDecoder) Decode(
 	data []byte, defaults *schema.GroupVersionKind, into runtime.Object,
 ) (runtime.Object, *schema.GroupVersionKind, error) {
 	if envelope, ok := bytes.CutPrefix(data, []byte(protobufPrefix)); ok && into == nil {
-		head, body := Field(envelope, 1), Field(envelope, 2)
+		head := Field(envelope, 1)
+		body := Field(envelope, 2)
 		kind := schema.FromAPIVersionAndKind(string(Field(head, 1)), string(Field(head, 2)))
 		o, _ := d.scheme.New(kind)
 		if u, ok := o.(interface{ Unmarshal([]byte) error }); ok && body != nil && u.Unmarshal(body) == nil {

@@ -54,7 +54,8 @@ func TestWaitingEventsAreReadAtOnce(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	frames, frame := info.StreamSerializer.NewFrameReader(io.NopCloser(&body)), make([]byte, size)
+	frames := info.StreamSerializer.NewFrameReader(io.NopCloser(&body))
+	frame := make([]byte, size)
 	for i := range byte(events) {
 		if n, err := frames.Read(frame); err != nil || bytes.Count(frame[:n], []byte{i}) != size || body.Len() > 0 {
 			t.Fatalf("event %d: %d bytes, error %v; %d bytes are unread", i, n, err, body.Len())

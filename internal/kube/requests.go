@@ -72,7 +72,8 @@ func (r *run) watch(ctx context.Context, o metav1.ListOptions) (watch.Interface,
 	}
 	r.update(func(w *Watch) {
 		w.synced = w.synced || w.List == nil
-		r.streaming, r.incomplete = listing, listing
+		r.streaming = listing
+		r.incomplete = listing
 		if !listing && !r.suspect {
 			r.established(w)
 		}
@@ -85,7 +86,10 @@ func (r *run) watch(ctx context.Context, o metav1.ListOptions) (watch.Interface,
 // takeIncomplete reports whether the last streaming list ended early. An API server ends one silently at an object that
 // it cannot encode as an event, and the reflector would request it again forever.
 func (r *run) takeIncomplete() (was bool) {
-	r.update(func(*Watch) { was, r.incomplete = r.incomplete, false })
+	r.update(func(*Watch) {
+		was = r.incomplete
+		r.incomplete = false
+	})
 	return was
 }
 
@@ -95,7 +99,8 @@ func (r *run) open(ctx context.Context, o metav1.ListOptions) (watch.Interface, 
 		// An API server with streaming lists turns this request into one, which fails on an older etcd. One without
 		// them rejects the parameter that prevents that.
 		fromNow := o
-		fromNow.SendInitialEvents, fromNow.ResourceVersionMatch = new(false), metav1.ResourceVersionMatchNotOlderThan
+		fromNow.SendInitialEvents = new(false)
+		fromNow.ResourceVersionMatch = metav1.ResourceVersionMatchNotOlderThan
 		if w, err := r.w.request(r.w.Namespace, fromNow).Watch(ctx); !apierrors.IsInvalid(err) && !apierrors.IsBadRequest(err) {
 			return w, err
 		}
@@ -109,14 +114,18 @@ func expired(err error) bool { return apierrors.IsResourceExpired(err) || apierr
 func (r *run) relay(ctx context.Context, inner watch.Interface, out chan<- watch.Event, listing bool) {
 	defer close(out)
 	defer inner.Stop()
-	received, rejected := false, false // a watch that begins with an error has not caught up with anything
+	// a watch that begins with an error has not caught up with anything
+	received := false
+	rejected := false
 	defer r.update(func(w *Watch) {
 		if w.open && !rejected {
 			w.current = time.Now()
 		}
-		w.open, r.streaming = false, false
+		w.open = false
+		r.streaming = false
 	})
-	opened, silence := time.Now(), time.NewTimer(maxSilence)
+	opened := time.Now()
+	silence := time.NewTimer(maxSilence)
 	defer silence.Stop()
 	var proven <-chan time.Time
 	if !listing {
@@ -135,7 +144,8 @@ func (r *run) relay(ctx context.Context, inner watch.Interface, out chan<- watch
 				return
 			}
 			if !received {
-				received, rejected = true, e.Type == watch.Error && time.Since(opened) < probation
+				received = true
+				rejected = e.Type == watch.Error && time.Since(opened) < probation
 			}
 			if e.Type == watch.Error && !listing && ctx.Err() == nil {
 				if err := apierrors.FromObject(e.Object); !expired(err) {

@@ -63,7 +63,10 @@ func runUntilEvent(t *testing.T, w *Watch, refuse func(http.ResponseWriter, url.
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	w.Client, w.Scheme, w.Resource, w.Logger = client, scheme.Scheme, "configmaps", slog.New(slog.DiscardHandler)
+	w.Client = client
+	w.Scheme = scheme.Scheme
+	w.Resource = "configmaps"
+	w.Logger = slog.New(slog.DiscardHandler)
 	w.Hint = func(err error) error {
 		t.Errorf("reported as a failure: %v", err)
 		cancel()

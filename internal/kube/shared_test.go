@@ -94,7 +94,8 @@ func TestReadersShareAWatchAndKnowItsHealth(t *testing.T) {
 			}
 		}
 		server.status.Store(200)
-		a, b := join("a"), join("b")
+		a := join("a")
+		b := join("b")
 		expect("start", 200, 1)
 		late := join("late")
 		expect("a late reader", 200, 1)

@@ -129,7 +129,9 @@ func (r *run) finish() {
 	if w.open {
 		w.current = time.Now()
 	}
-	w.synced, w.open, w.failing = false, false, nil
+	w.synced = false
+	w.open = false
+	w.failing = nil
 }
 
 // run is one call of Run. It is both the reflector's source and its store.
@@ -177,7 +179,9 @@ func (r *run) established(w *Watch) {
 	if w.failing != nil {
 		w.Logger.Info("Kubernetes watch recovered", "resource", w.Resource)
 	}
-	w.open, w.failing, r.suspect = true, nil, false
+	w.open = true
+	w.failing = nil
+	r.suspect = false
 	if w.working != nil {
 		w.working()
 	}
@@ -245,7 +249,9 @@ func (r *run) Replace(list []any, version string) error {
 		}
 		r.w.Replace(all)
 		r.update(func(w *Watch) {
-			w.synced, w.current, r.incomplete = true, time.Now(), false
+			w.synced = true
+			w.current = time.Now()
+			r.incomplete = false
 			if r.streaming {
 				r.established(w)
 			}

@@ -69,7 +69,8 @@ func Parse(c *Config, workload *ca.Profile, all []clusters.Config) (s Settings, 
 	if err != nil {
 		return s, err
 	}
-	s.Listen, s.ClusterDomain = c.Listen, c.ClusterDomain
+	s.Listen = c.Listen
+	s.ClusterDomain = c.ClusterDomain
 	if s.ClusterDomain != "" && len(validation.IsDNS1123Subdomain(s.ClusterDomain)) > 0 {
 		return s, fmt.Errorf("linkerd.clusterDomain: invalid DNS name %.80q", s.ClusterDomain)
 	}

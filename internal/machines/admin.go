@@ -55,7 +55,8 @@ func (s Service) ListMachines(
 		for _, m := range page {
 			resp.Machines = append(resp.Machines, s.describe(m.Name, m.Value))
 		}
-		token, resp.NextPageToken = "", next
+		token = ""
+		resp.NextPageToken = next
 		if next != "" {
 			return resp, nil
 		}

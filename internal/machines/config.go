@@ -111,10 +111,12 @@ func (c MethodConfig) parse(logger *slog.Logger) (m *method, err error) {
 	case len(slices.DeleteFunc(kinds, func(set bool) bool { return !set })) != 1:
 		return nil, errors.New("set exactly one of oidc, x509, aws and tpm")
 	case c.OIDC != nil:
-		m.kind, m.sharesSubjects = "oidc", c.OIDC.Name != ""
+		m.kind = "oidc"
+		m.sharesSubjects = c.OIDC.Name != ""
 		m.oidc, err = proof.NewOIDC(*c.OIDC, logger)
 	case c.X509 != nil:
-		m.kind, m.sharesSubjects = "x509", c.X509.Name != ""
+		m.kind = "x509"
+		m.sharesSubjects = c.X509.Name != ""
 		m.x509, err = proof.NewX509(*c.X509)
 	case c.AWS != nil:
 		m.kind = "aws"

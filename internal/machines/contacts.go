@@ -131,7 +131,8 @@ func (r *Registry) storeContacts(ctx context.Context) error {
 	if r.env.Replica.Clock().MayLead() != nil { // it would replace true times with wrong ones
 		return nil
 	}
-	all, resolution := r.contacts.snapshot(r.env.Rows), r.resolution()
+	all := r.contacts.snapshot(r.env.Rows)
+	resolution := r.resolution()
 	recovered := r.recovered()
 	due := dueBatches(r.env.Rows, all, resolution, recovered)
 	if len(due) == 0 || !r.env.Replica.Allows(document.FollowedFormat, "storing when machines were last seen") {

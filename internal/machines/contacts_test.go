@@ -40,9 +40,11 @@ type idleFleet struct {
 }
 
 func newIdleFleet(tb testing.TB, st store.Store, size int) *idleFleet {
-	ctx, td := tb.Context(), pkitest.Must(trust.ParseDomain("example.org"))
+	ctx := tb.Context()
+	td := pkitest.Must(trust.ParseDomain("example.org"))
 	f := &idleFleet{tb: tb, now: time.Now().UTC().Truncate(time.Second).AddDate(0, 0, -7)}
-	sealer, doc := pkitest.Must(keys.CreateSealer(filepath.Join(tb.TempDir(), "key"))), document.New()
+	sealer := pkitest.Must(keys.CreateSealer(filepath.Join(tb.TempDir(), "key")))
+	doc := document.New()
 	pkitest.Must(document.MakeBundleKey(doc, td, sealer))
 	names := []string{"a", "b", "c"}
 	for _, name := range names {
@@ -73,7 +75,8 @@ func (f *idleFleet) check(err error) {
 func (f *idleFleet) enroll(n int) {
 	f.check(f.replicas[0].env.Rows.Change(f.tb.Context(), func(tx *rows.Tx) error {
 		for range n {
-			i, key := len(f.machines), make([]byte, ed25519.PublicKeySize)
+			i := len(f.machines)
+			key := make([]byte, ed25519.PublicKeySize)
 			e := enrollment{fmt.Sprintf("vm-%06d", i), rand.Text()[:16]}
 			rand.Read(key)
 			f.machines = append(f.machines, e)
@@ -165,7 +168,8 @@ func TestContactsAreStoredShardByShard(t *testing.T) {
 	st := &countedShards{SQLite: pkitest.Must(store.CreateSQLite(t.Context(), filepath.Join(t.TempDir(), "state.db")))}
 	defer st.Close()
 	f := newIdleFleet(t, st, 2400)
-	resolution, shards := f.replicas[0].resolution(), len(f.replicas[0].document().Rows.Shards)
+	resolution := f.replicas[0].resolution()
+	shards := len(f.replicas[0].document().Rows.Shards)
 	if shards < 2 {
 		t.Fatalf("the fleet fits in %d shard", shards)
 	}

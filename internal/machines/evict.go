@@ -29,7 +29,8 @@ const (
 func (s Service) EvictMachine(
 	ctx context.Context, q *machinesv1.EvictMachineRequest,
 ) (*machinesv1.EvictMachineResponse, error) {
-	name, note := q.GetName(), ""
+	name := q.GetName()
+	note := ""
 	if q.GetBlockSubject() {
 		note = " --block-subject"
 	}
@@ -46,7 +47,8 @@ func (s Service) EvictMachine(
 		for _, t := range rows.JoinTokens.Find(tx, rows.UnusedFor(name)) { // it would let the machine back in
 			rows.JoinTokens.Delete(tx, t.Name)
 		}
-		resp, version = &machinesv1.EvictMachineResponse{Node: node}, tx.Document().Version
+		resp = &machinesv1.EvictMachineResponse{Node: node}
+		version = tx.Document().Version
 		if m.Method == methodJoinToken {
 			return nil
 		}
@@ -56,7 +58,8 @@ func (s Service) EvictMachine(
 				e.Subject = ""
 			}
 			rows.Evictions.Put(tx, name, e)
-			resp.Blocked, resp.SubjectBlocked = true, e.Subject != ""
+			resp.Blocked = true
+			resp.SubjectBlocked = e.Subject != ""
 			if method := s.methods[e.Method]; resp.SubjectBlocked && method != nil && method.sharesSubjects {
 				resp.ExemptMethod = e.Method
 			}

@@ -121,8 +121,10 @@ func (s Service) CreateJoinToken(
 	if err != nil {
 		return nil, status.Error(codes.FailedPrecondition, err.Error())
 	}
-	d, td := s.document(), s.env.Replica.Domain()
-	content.TrustDomain, content.Generation = d.Present(td).String(), d.Of(td).Generation
+	d := s.document()
+	td := s.env.Replica.Domain()
+	content.TrustDomain = d.Present(td).String()
+	content.Generation = d.Of(td).Generation
 	content.Pin, _ = hex.DecodeString(trust.KeyFingerprint(key))
 	content.ServersEndorsed = d.ServerPin(td) != ""
 	printed, err := enroll.EncodeJoinToken(content)

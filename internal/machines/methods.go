@@ -119,7 +119,8 @@ func (r *Registry) byMethod(ctx context.Context, q *machinesv1.EnrollRequest) (*
 		spend: func(tx *rows.Tx, _ time.Time) { rows.UsedTokens.Put(tx, got.Use, new(got.Expires.UTC())) },
 	}
 	if m.aws != nil {
-		c.replaces, c.spend = false, func(*rows.Tx, time.Time) {}
+		c.replaces = false
+		c.spend = func(*rows.Tx, time.Time) {}
 		c.check = func(v rows.View, now time.Time) (bool, *csr.Denial) {
 			retried, taken := c.checkInstance(v, now)
 			return retried, cmp.Or(m.checkEvictions(v, name, got), taken)

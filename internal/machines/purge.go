@@ -99,8 +99,10 @@ func (r *Registry) confirmReplicas(ctx context.Context) error {
 // keepWatch advances the document's watch, starts it again, or removes it.
 func (r *Registry) keepWatch(ctx context.Context, now time.Time) error {
 	now = now.UTC().Truncate(time.Second) // compare by the wall clock, which can jump
-	old, step := r.document().Purge, r.purgeAfter/purgeSteps
-	next, why := document.PurgeWatch{After: r.purgeAfter, Since: now, Until: now}, ""
+	old := r.document().Purge
+	step := r.purgeAfter / purgeSteps
+	next := document.PurgeWatch{After: r.purgeAfter, Since: now, Until: now}
+	why := ""
 	switch gap := now.Sub(old.Until); {
 	case r.purgeAfter == 0 && old.After == 0:
 		return nil
@@ -164,7 +166,8 @@ func (r *Registry) remove(ctx context.Context, names []string, watch document.Pu
 	for _, name := range names {
 		if m := rows.Machines.Get(r.env.Rows, name); m != nil && r.lastSeen(name, m).Before(cutoff) {
 			id, _ := r.id(m.Path)
-			uids[name], records = m.UID, append(records, audit.Record{
+			uids[name] = m.UID
+			records = append(records, audit.Record{
 				Event: EventPurging, SPIFFEID: id.String(),
 				Requester: audit.Requester{Method: "purge", Cluster: csr.MachineCluster, Node: name},
 				Detail: fmt.Sprintf("machine %s (UID %s) by method %s as %s, last seen %s", name, m.UID, m.Method,

@@ -96,7 +96,8 @@ func TestInterruptionsPurgeNothing(t *testing.T) {
 	shift := func(by time.Duration) func(fleet) {
 		return func(f fleet) {
 			f.change(func(d *document.Document) {
-				d.Purge.Since, d.Purge.Until = d.Purge.Since.Add(by), d.Purge.Until.Add(by)
+				d.Purge.Since = d.Purge.Since.Add(by)
+				d.Purge.Until = d.Purge.Until.Add(by)
 			})
 		}
 	}
@@ -110,7 +111,10 @@ func TestInterruptionsPurgeNothing(t *testing.T) {
 			if restored.Needs() != document.MaxFormat {
 				f.t.Errorf("the restored document keeps last-seen times, and needs format %d", restored.Needs())
 			}
-			f.change(func(d *document.Document) { d.Machines, d.Purge = restored.Machines, restored.Purge })
+			f.change(func(d *document.Document) {
+				d.Machines = restored.Machines
+				d.Purge = restored.Purge
+			})
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -187,7 +191,8 @@ func TestLastSeenIsStoredCoarselyAndPurgesNothingByDefault(t *testing.T) {
 		}
 		s := Service{Registry: f.Registry}
 		list := pkitest.Must(s.ListMachines(t.Context(), new(machinesv1.ListMachinesRequest)))
-		off, up := list.Machines[0], list.Machines[1]
+		off := list.Machines[0]
+		up := list.Machines[1]
 		if !off.LastSeen.AsTime().Equal(off.Enrolled.AsTime()) || time.Since(up.LastSeen.AsTime()) > 3*time.Second {
 			t.Errorf("listed %v", list)
 		}

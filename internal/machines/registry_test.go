@@ -58,7 +58,9 @@ func put[V any](m *map[string]V, key string, v V) {
 }
 
 func newFixture(t *testing.T) fixture {
-	dir, td, logger := t.TempDir(), pkitest.Must(trust.ParseDomain("example.org")), slog.New(slog.DiscardHandler)
+	dir := t.TempDir()
+	td := pkitest.Must(trust.ParseDomain("example.org"))
+	logger := slog.New(slog.DiscardHandler)
 	sealer := pkitest.Must(keys.CreateSealer(filepath.Join(dir, "key")))
 	st := pkitest.Must(store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db")))
 	log := pkitest.Must(audit.Open(filepath.Join(dir, "audit.jsonl")))
@@ -157,7 +159,8 @@ func TestListsHavePages(t *testing.T) {
 			for _, e := range page.Evicted {
 				got = append(got, e.Name)
 			}
-			got, q.PageToken = append(got, "|"), page.NextPageToken
+			got = append(got, "|")
+			q.PageToken = page.NextPageToken
 		}
 		if strings.Join(got, " ") != want {
 			t.Errorf("pages of %d: %q, want %q", size, got, want)

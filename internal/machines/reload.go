@@ -60,7 +60,8 @@ func (r *reloader) wait(ctx context.Context) {
 func (r *reloader) run() {
 	r.mu.Lock()
 	done := r.next
-	r.next, r.last = nil, time.Now()
+	r.next = nil
+	r.last = time.Now()
 	r.mu.Unlock()
 	defer close(done)
 	ctx, cancel := context.WithTimeout(context.Background(), reloadTimeout)

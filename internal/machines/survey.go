@@ -35,7 +35,8 @@ func (r *Registry) Survey(ctx context.Context, connected func(name string) bool)
 	if r.document().Format >= document.FollowedFormat {
 		out.Lag = durationpb.New(r.resolution() + 2*r.round())
 	}
-	now, recovered := time.Now(), r.recovered()
+	now := time.Now()
+	recovered := r.recovered()
 	rows.EachMachine(r.env.Rows.For(ctx), now, func(name, uid string, seen time.Time, expires bool) {
 		out.Enrolled++
 		if connected(name) {

@@ -13,7 +13,8 @@ import (
 
 func TestSurveyCountsFromTheState(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f, began := newFixture(t), time.Now()
+		f := newFixture(t)
+		began := time.Now()
 		change := func(change func(*document.Document)) {
 			f.elsewhere(t, change)
 			f.env.Replica.Follow(t.Context())

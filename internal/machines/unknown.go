@@ -31,7 +31,8 @@ type unknown struct {
 
 // noteUnknown records the refusal of an enrollment, if the last restore can explain it.
 func (r *Registry) noteUnknown(c enroll.Claims) {
-	d, now := r.document(), time.Now()
+	d := r.document()
+	now := time.Now()
 	if d.Imported == nil || now.Sub(d.Imported.Time) > reportUnknownBy || !enroll.ValidName(c.Name) {
 		return
 	}
@@ -58,7 +59,9 @@ func (r *Registry) forgetUnknown(now time.Time) {
 
 // Unknown describes the machines that this replica refuses since a restore, or returns "" if there are none.
 func (r *Registry) Unknown() string {
-	by, now, u := r.document().Imported, time.Now(), &r.unknown
+	by := r.document().Imported
+	now := time.Now()
+	u := &r.unknown
 	if by == nil {
 		return ""
 	}

@@ -245,7 +245,8 @@ func (d *Destination) withAddresses(cluster string) *Destination {
 
 // filter returns the destination with only the endpoints that keep accepts, or d itself if that is all of them.
 func (d *Destination) filter(keep func(*Endpoint) bool) *Destination {
-	out, same := *d, true
+	out := *d
+	same := true
 	out.Ports = make([]Port, len(d.Ports))
 	for i, p := range d.Ports {
 		out.Ports[i] = p

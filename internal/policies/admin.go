@@ -66,7 +66,9 @@ func (d *Controller) ListPolicies(
 		}
 		one := &chanceryv1.PolicyStatus{Status: text}
 		if r := reached(s.Source)[s.Ref]; r != nil {
-			one.Agents, one.Acknowledged, one.Rejections = r.Agents, r.Acknowledged, r.Rejections
+			one.Agents = r.Agents
+			one.Acknowledged = r.Acknowledged
+			one.Rejections = r.Rejections
 		}
 		resp.Policies = append(resp.Policies, one)
 	}
@@ -92,7 +94,8 @@ func (d *Controller) Status() *chanceryv1.GetStatusResponse_Policies {
 		out.Error = text.Shorten(out.Error+t, 10*maxMessage)
 	}
 	n, invalid := d.intake.Counted()
-	out.Objects, out.Invalid = uint32(n), uint32(len(invalid))
+	out.Objects = uint32(n)
+	out.Invalid = uint32(len(invalid))
 	for _, r := range invalid[:min(len(invalid), maxNamed)] {
 		out.InvalidNames = append(out.InvalidNames,
 			text.Shorten(fmt.Sprintf("%s at %s: %s", r.Ref, r.Source, r.Errors[0]), maxMessage))
@@ -131,7 +134,8 @@ func (d *Controller) unresolved() (n uint32, some []string) {
 		if len(s.Unresolved) == 0 {
 			continue
 		}
-		if n++; len(some) < maxNamed {
+		n++
+		if len(some) < maxNamed {
 			some = append(some, text.Shorten(fmt.Sprintf("%s: %s", s.Ref, s.Unresolved[0]), maxMessage))
 		}
 	}

@@ -84,7 +84,8 @@ func (d *Controller) linkerdKinds() (all []kubepolicy.Kind) {
 	for _, k := range linkerd.Kinds {
 		kind := kubepolicy.Kind{Group: k.Group, Kind: k.Kind, Resource: k.Resource, Versions: k.Versions}
 		if k.Kind == linkerd.KindHTTPRoute || k.Kind == linkerd.KindGRPCRoute {
-			kind.Controller, kind.ParentKind = linkerd.Controller, linkerd.KindServer
+			kind.Controller = linkerd.Controller
+			kind.ParentKind = linkerd.KindServer
 		}
 		all = append(all, kind)
 	}
@@ -116,7 +117,8 @@ func (r *reader) replace(kind string, all []kubepolicy.Read) {
 	}
 	r.controller.intake.Replace(r.source, kind, objects)
 	r.mu.Lock()
-	r.read[kind], r.relisted[kind] = true, true
+	r.read[kind] = true
+	r.relisted[kind] = true
 	synced := len(r.read) == len(r.Kinds())
 	r.mu.Unlock()
 	if synced {

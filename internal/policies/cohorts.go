@@ -40,6 +40,7 @@ func (l *cohortList) add(m *members) int {
 	if len(m.pods) == 0 {
 		c.Workloads = m.Examples
 	}
-	l.index[m], l.All = len(l.All), append(l.All, c)
+	l.index[m] = len(l.All)
+	l.All = append(l.All, c)
 	return l.index[m]
 }

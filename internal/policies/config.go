@@ -287,7 +287,8 @@ func parseProvider(c *ProviderConfig) (policy.Provider, error) {
 		len(c.HeadersToDownstreamOnDeny) > 0
 	ns, host, named := strings.Cut(c.Service, "/")
 	if !named {
-		ns, host = "x", c.Service
+		ns = "x"
+		host = c.Service
 	}
 	switch {
 	case !slices.Contains([]string{"grpc", "http", "agent"}, c.Type):

@@ -67,11 +67,14 @@ func TestParse(t *testing.T) {
 		"provider, port":     {provider(func(p *ProviderConfig) { p.Port = 65536 }), "policy.providers[0].port: 65536"},
 		"provider, of agent": {provider(func(p *ProviderConfig) { p.Type = "agent" }), "runs on the node itself"},
 		"provider, http":     {provider(func(p *ProviderConfig) { p.PathPrefix = "/x" }), "apply only to type http; remove them for grpc"},
-		"provider, prefix":   {provider(func(p *ProviderConfig) { p.Type, p.PathPrefix = "http", "x" }), "pathPrefix: \"x\" must start with /"},
-		"provider, code":     {provider(func(p *ProviderConfig) { p.StatusOnError = 99 }), "statusOnError: 99"},
-		"provider, timeout":  {provider(func(p *ProviderConfig) { p.Timeout = "1x" }), `timeout: "1x" is not a duration`},
-		"provider, patient":  {provider(func(p *ProviderConfig) { p.Timeout = "2h" }), "timeout: 2h must be at most"},
-		"provider, no body":  {provider(func(p *ProviderConfig) { p.PartialBody = true }), "no body is sent without maxBodyBytes"},
+		"provider, prefix": {provider(func(p *ProviderConfig) {
+			p.Type = "http"
+			p.PathPrefix = "x"
+		}), "pathPrefix: \"x\" must start with /"},
+		"provider, code":    {provider(func(p *ProviderConfig) { p.StatusOnError = 99 }), "statusOnError: 99"},
+		"provider, timeout": {provider(func(p *ProviderConfig) { p.Timeout = "1x" }), `timeout: "1x" is not a duration`},
+		"provider, patient": {provider(func(p *ProviderConfig) { p.Timeout = "2h" }), "timeout: 2h must be at most"},
+		"provider, no body": {provider(func(p *ProviderConfig) { p.PartialBody = true }), "no body is sent without maxBodyBytes"},
 		"provider twice": {files(func(c *Config) {
 			c.Providers = []ProviderConfig{{Name: "a", Type: "agent"}, {Name: "a", Type: "agent"}}
 		}), `policy.providers[1].name: "a" is listed twice`},

@@ -67,7 +67,8 @@ func (n *namesakes) of(in *Intake) map[policy.Ref][]string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if version := in.Version(); version != n.version {
-		n.version, n.differing = version, map[policy.Ref][]string{}
+		n.version = version
+		n.differing = map[policy.Ref][]string{}
 		for ref, versions := range in.versions() {
 			for _, v := range versions[1:] {
 				if n.differing[ref] == nil && contentOf(ref, v.raw) != contentOf(ref, versions[0].raw) {
@@ -114,7 +115,8 @@ func contentOf(ref policy.Ref, data []byte) string {
 
 // rollouts returns a function that aggregates the reports of the agents that get a source's objects.
 func (d *Controller) rollouts(reports []agents.PolicyReport) func(source string) map[policy.Ref]*Rollout {
-	required, bySource := d.intake.required(), map[string]map[policy.Ref]*Rollout{}
+	required := d.intake.required()
+	bySource := map[string]map[policy.Ref]*Rollout{}
 	return func(source string) map[policy.Ref]*Rollout {
 		if !strings.HasPrefix(source, sourceOf("")) {
 			source = sourceFiles

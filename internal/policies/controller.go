@@ -183,7 +183,8 @@ func (d *Controller) Reported(reports func() []agents.PolicyReport) { d.Reported
 // ReportedBy is Reported with a cheaper source for health checks, which need only the reports of a problem.
 func (d *Controller) ReportedBy(all, problems func() []agents.PolicyReport) {
 	if d != nil {
-		d.reports, d.problems = all, problems
+		d.reports = all
+		d.problems = problems
 	}
 }
 

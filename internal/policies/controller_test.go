@@ -231,7 +231,8 @@ func TestD26LastGood(t *testing.T) {
 // TestD26LastGoodOverRestarts: an object that was valid before the server stopped, and is not when it starts again, counts as it was; what is gone
 // meanwhile is gone, and what has no state before denies. A file that lies on disk torn is no trouble for what is valid.
 func TestD26LastGoodOverRestarts(t *testing.T) {
-	good, gone := authorization("shop", "web", "ALLOW", "td/ns/shop/sa/front"), authorization("shop", "gone", "ALLOW", "td/ns/shop/sa/gone")
+	good := authorization("shop", "web", "ALLOW", "td/ns/shop/sa/front")
+	gone := authorization("shop", "gone", "ALLOW", "td/ns/shop/sa/gone")
 	first := newWorld(t, &Config{}, map[string]string{"a.yaml": gone, "b.yaml": good})
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
@@ -475,7 +476,8 @@ func TestMigrating(t *testing.T) {
 // TestMetricsAreDocumented: docs/reference/metrics.md has each policy metric that is registered, and no other.
 func TestMetricsAreDocumented(t *testing.T) {
 	w := newWorld(t, &Config{}, nil)
-	w.env.Proxies.Name, w.env.Linkerd = "east", new(linkerd.Defaults())
+	w.env.Proxies.Name = "east"
+	w.env.Linkerd = new(linkerd.Defaults())
 	w.ServeLinkerd(grpc.NewServer(), nil)
 	data, err := os.ReadFile("../../docs/reference/metrics.md")
 	if err != nil {
@@ -501,7 +503,8 @@ func TestMetricsAreDocumented(t *testing.T) {
 
 // TestHalfWritten: a file that is emptied and then written anew has never nothing in it, and an object that goes from one file to another is never gone.
 func TestHalfWritten(t *testing.T) {
-	one, two := authorization("shop", "one", "DENY", "td/a"), authorization("shop", "two", "DENY", "td/a")
+	one := authorization("shop", "one", "DENY", "td/a")
+	two := authorization("shop", "two", "DENY", "td/a")
 	w := newWorld(t, &Config{}, map[string]string{"a.yaml": one, "b.yaml": two})
 	var step atomic.Int32
 	w.files = NewWatcher(FilesConfig{Paths: []string{w.dir}, Gone: w.fileGone, Logger: slog.New(slog.DiscardHandler),

@@ -140,7 +140,8 @@ func (d *Controller) survey() *survey {
 					s.meshed[[2]string{cluster, p.Namespace}] = true
 				}
 			}
-			g.Group, g.pods = g.With(p.Namespace, p.Name), append(g.pods, p)
+			g.Group = g.With(p.Namespace, p.Name)
+			g.pods = append(g.pods, p)
 			delete(unwatched, podName{cluster, p.Namespace, p.Name}) // it may have come meanwhile
 		}
 	}
@@ -179,7 +180,8 @@ func (s *survey) cohortOf(cluster string, p *podwatch.Pod) cohort {
 	c.setup = c.setup.With(enforcement.ServesZtunnel, c.enforcer == enforcement.Waypoint)
 	switch acknowledged, connected := s.envoys[podName{cluster, p.Namespace, p.Name}]; {
 	case connected:
-		c.connected, c.seen = true, acknowledged
+		c.connected = true
+		c.seen = acknowledged
 		if !c.enforcer.HasAgent() && c.enforcer != enforcement.Waypoint {
 			c.enforcer = enforcement.OwnEnvoy
 		}
@@ -204,7 +206,8 @@ func (s *survey) setOf(cluster string, p *podwatch.Pod) *policy.Set {
 }
 
 func (s *survey) count(m *members, set *policy.Set) {
-	c, g := m.cohort, m.Group
+	c := m.cohort
+	g := m.Group
 	if c.enforcer != enforcement.None {
 		s.proxied[c.cluster] = true
 	}
@@ -319,7 +322,8 @@ func usesOf(set *policy.Set, ztunnel bool, required map[policy.Ref][]policy.Ref)
 	seen := map[policy.Ref]bool{}
 	add := func(u use) {
 		if !seen[u.Ref] {
-			seen[u.Ref], all = true, append(all, u)
+			seen[u.Ref] = true
+			all = append(all, u)
 		}
 	}
 	for _, a := range set.Authorizations {
@@ -343,7 +347,8 @@ func usesOf(set *policy.Set, ztunnel bool, required map[policy.Ref][]policy.Ref)
 		if p.Ref != policy.Default("all-unauthenticated") && p.Ref != policy.Default("audit") {
 			add(use{Ref: p.Ref, row: enforcement.LinkerdPorts})
 		}
-		row, grants := enforcement.LinkerdPorts, slices.Clip(p.Grants)
+		row := enforcement.LinkerdPorts
+		grants := slices.Clip(p.Grants)
 		if ztunnel && closedByRoutes(set, &p) {
 			row = enforcement.LinkerdRoutes
 		}
@@ -377,7 +382,8 @@ func useOf(a *policy.Authorization, ztunnel bool) use {
 		u.row = enforcement.Custom
 	case ztunnel:
 		if unseen := policy.Inexpressible(a, policy.Ztunnel, ""); len(unseen) > 0 {
-			u.row, u.field = enforcement.HTTPDeny, unseen[0].Field
+			u.row = enforcement.HTTPDeny
+			u.field = unseen[0].Field
 			if a.Action == policy.Allow {
 				u.row = enforcement.HTTPAllow
 			}
@@ -427,7 +433,8 @@ func (d *Controller) Notifier() func(cluster, namespace, pod string) []enforceme
 
 // notifier is Notifier for many pods at one time. Its result is not safe for concurrent use.
 func (d *Controller) notifier() func(cluster, namespace, pod string) []enforcement.Notice {
-	surveyed, known := sync.OnceValue(d.surveyed), map[cohort][]enforcement.Notice{}
+	surveyed := sync.OnceValue(d.surveyed)
+	known := map[cohort][]enforcement.Notice{}
 	return func(cluster, namespace, name string) []enforcement.Notice {
 		if d == nil || d.mesh.proxies.Pods[cluster] == nil {
 			return nil

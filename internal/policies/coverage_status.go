@@ -20,28 +20,34 @@ type coveredStatus struct {
 
 // cover adds each object's enforcers to its status, and a warning for each gap.
 func (d *Controller) cover(statuses []policy.Status) []coveredStatus {
-	byRef, s := map[policy.Ref][]located{}, d.surveyed()
+	byRef := map[policy.Ref][]located{}
+	s := d.surveyed()
 	for at := range s.objects {
 		byRef[at.Ref] = append(byRef[at.Ref], at)
 	}
 	all := make([]coveredStatus, len(statuses))
 	for i, status := range statuses {
-		c, source, field := &all[i], status.Source, ""
+		c := &all[i]
+		source := status.Source
+		field := ""
 		if !strings.HasPrefix(source, sourceOf("")) {
 			source = sourceFiles
 		}
 		for _, at := range byRef[status.Ref] {
 			if o := s.objects[at]; d.views.Owns(at.cluster, source) {
-				field, c.held = max(field, o.field), c.held+o.held
+				field = max(field, o.field)
+				c.held = c.held + o.held
 				c.sources = append(c.sources, o)
 				for _, share := range o.shares {
 					c.Enforcement.Add(share.Verdict, share.Group)
 				}
 			}
 		}
-		c.Status, c.Warnings = status, slices.Clone(status.Warnings)
+		c.Status = status
+		c.Warnings = slices.Clone(status.Warnings)
 		if total := c.Enforcement.Total(); total.Workloads > c.Attached { // without naming, only agents report pods
-			c.Attached, c.Examples = total.Workloads, total.Examples
+			c.Attached = total.Workloads
+			c.Examples = total.Examples
 			c.Warnings = slices.DeleteFunc(c.Warnings, func(p policy.Problem) bool {
 				return strings.HasPrefix(p.Message, enforcement.AttachedToNothing)
 			})

@@ -121,7 +121,8 @@ func TestStatusNamesTheEnforcerOfEachPod(t *testing.T) {
 		t.Run(x.name, func(t *testing.T) {
 			t.Parallel()
 			w := coveredWorld(t, x.manifest, strings.Fields(x.pods)...)
-			s, got := w.covered(), []string(nil)
+			s := w.covered()
+			got := []string(nil)
 			open, closed := w.Controller.Gaps()
 			for _, share := range s.Enforcement {
 				got = append(got, map[bool]string{true: "!"}[share.Gap()]+string(share.Outcome)+":"+
@@ -175,7 +176,8 @@ func TestOnlyAnEnvoyThatHasThePolicyCountsAsAnEnforcer(t *testing.T) {
 func TestAPolicyThatClosesTrafficIsProgrammedOnlyWithAConnectedZtunnel(t *testing.T) {
 	w := coveredWorld(t, istioObject("AuthorizationPolicy", "a", "rules: [{to: [{operation: {methods: [GET]}}]}]"),
 		"a/ambient")
-	status, digests := w.covered().Status, map[uint64]bool{}
+	status := w.covered().Status
+	digests := map[uint64]bool{}
 	for want, connected := range []bool{false, true} {
 		w.mesh.proxies.Ztunnel = func(string, string) (bool, bool) { return true, connected }
 		w.mesh.surveys = enforcement.Memo[*survey]{}

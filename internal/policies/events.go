@@ -26,7 +26,9 @@ func (d *Controller) Notices(cluster string) func() []events.Notice {
 		r := d.readers[i]
 		now := [3]uint64{r.changes.Load(), d.intake.Version(), d.surveyed().digest()}
 		if now != seen || time.Since(last) > writeAgain {
-			all, seen, last = r.notices(), now, time.Now()
+			all = r.notices()
+			seen = now
+			last = time.Now()
 		}
 		return slices.Concat(all, d.ignoredIn(cluster))
 	}
@@ -46,7 +48,8 @@ func (r *reader) notices() (all []events.Notice) {
 		}
 		switch noFallback, _ := d.intake.describe(r.source, s.Ref); {
 		case s.Accepted:
-			n.Reason, n.Message = events.Warning, events.Message("", s.Warnings)
+			n.Reason = events.Warning
+			n.Message = events.Message("", s.Warnings)
 		case s.LastGood:
 			n.Message = events.Message("the last valid version remains in effect: ", s.Errors)
 		case s.Ignored:

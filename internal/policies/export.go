@@ -91,7 +91,8 @@ func (d *Controller) ExportPolicies(
 
 // exportedCluster returns the cluster whose own objects and workloads a call asks for, or "" for those of all.
 func (d *Controller) exportedCluster(ctx context.Context) (cluster string, _ error) {
-	asked, all := metadata.ValueFromIncomingContext(ctx, frontend.ClusterHeader), d.views.Clusters()
+	asked := metadata.ValueFromIncomingContext(ctx, frontend.ClusterHeader)
+	all := d.views.Clusters()
 	if len(asked) > 0 && len(all) > 0 {
 		if cluster = asked[0]; !slices.Contains(all, cluster) {
 			return "", status.Errorf(codes.InvalidArgument, "cluster %.80q has no policies of its own; these do: %s",

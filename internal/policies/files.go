@@ -161,7 +161,8 @@ func (w *Watcher) Look() (told bool) {
 
 // list returns the existing sources by name, and the paths that could not be listed.
 func (w *Watcher) list() (sources map[string]found, bad map[string]bool) {
-	sources, bad = map[string]found{}, map[string]bool{}
+	sources = map[string]found{}
+	bad = map[string]bool{}
 	count := 0
 	for _, path := range w.config.Paths {
 		all, err := manifests.List(path)
@@ -189,7 +190,9 @@ func (w *Watcher) read(s manifests.Source, f *file, room int64) (told bool, err 
 	if time.Since(f.read) < rereadEvery && slices.Equal(f.listed, s.Listed()) && unchanged(f.inputs) {
 		return false, f.refused
 	}
-	f.listed, f.inputs, f.read = s.Listed(), map[string]fingerprint{}, time.Now()
+	f.listed = s.Listed()
+	f.inputs = map[string]fingerprint{}
+	f.read = time.Now()
 	c, err := s.Read(room, func(name string) { f.inputs[name] = printOf(name) })
 	f.refused = err
 	if err != nil {
@@ -208,10 +211,13 @@ func (w *Watcher) read(s manifests.Source, f *file, room int64) (told bool, err 
 	for _, one := range c.Files {
 		p := before[one.Name]
 		if sum := sha256.Sum256(one.Data); sum != p.sum {
-			p.sum, p.refused = sum, w.config.Take(one.Name, one.Data)
-			p.taken, told = p.taken || p.refused == nil, told || p.refused == nil
+			p.sum = sum
+			p.refused = w.config.Take(one.Name, one.Data)
+			p.taken = p.taken || p.refused == nil
+			told = told || p.refused == nil
 		}
-		f.parts[one.Name], f.refused = p, errors.Join(f.refused, p.refused)
+		f.parts[one.Name] = p
+		f.refused = errors.Join(f.refused, p.refused)
 		delete(before, one.Name)
 	}
 	f.taken = f.taken || f.refused == nil
@@ -235,7 +241,8 @@ func printOf(name string) fingerprint {
 	}
 	p := fingerprint{size: info.Size(), modified: info.ModTime(), mode: info.Mode()}
 	if s, ok := sys.IDOf(info); ok {
-		p.inode, p.device = s.Inode, s.Device
+		p.inode = s.Inode
+		p.device = s.Device
 	}
 	return p
 }
@@ -303,7 +310,9 @@ func (w *Watcher) drop(parts map[string]part) (told bool) {
 func (w *Watcher) reclaim(name string) (has bool) {
 	for _, f := range w.files {
 		if _, ok := f.parts[name]; ok {
-			f.parts[name], f.read, has = part{taken: true}, time.Time{}, true
+			f.parts[name] = part{taken: true}
+			f.read = time.Time{}
+			has = true
 		}
 	}
 	return has

@@ -139,7 +139,8 @@ func TestTroubleLastsAsLongAsItsCause(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	volume, linked := t.TempDir(), filepath.Join(t.TempDir(), "b")
+	volume := t.TempDir()
+	linked := filepath.Join(t.TempDir(), "b")
 	must(os.Symlink(volume, filepath.Join(p.dir, "team")), os.Symlink(linked, filepath.Join(p.dir, "b.yaml")))
 	p.write("team/a.yaml", "1")
 	p.write("b.yaml", "2")
@@ -175,7 +176,8 @@ func TestSwappedFolders(t *testing.T) {
 		if err := os.Chtimes(filepath.Join(dir, "a.yaml"), at, at); err != nil {
 			t.Fatal(err)
 		}
-		next, data := filepath.Join(p.dir, "..next"), filepath.Join(p.dir, "..data")
+		next := filepath.Join(p.dir, "..next")
+		data := filepath.Join(p.dir, "..data")
 		if err := errors.Join(os.Symlink("..v"+v, next), os.Rename(next, data)); err != nil {
 			t.Fatal(err)
 		}

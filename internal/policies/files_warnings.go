@@ -127,7 +127,8 @@ func (w *Watcher) Warnings() (all []string) {
 	total := 0
 	for _, file := range slices.Sorted(maps.Keys(w.warnings)) {
 		one := w.warnings[file]
-		all, total = append(all, one.first[:min(len(one.first), maxFileWarnings-len(all))]...), total+one.total
+		all = append(all, one.first[:min(len(one.first), maxFileWarnings-len(all))]...)
+		total = total + one.total
 	}
 	if total > len(all) {
 		all = append(all, fmt.Sprintf("%s not enforced; `chancery policy check` lists all",

@@ -48,7 +48,8 @@ func (e *edge) judge(u use) enforcement.Verdict {
 	if e == nil || u.row.Advisory || v.Gap() {
 		return v
 	}
-	outcome, reason := enforcement.NotEnforced, ""
+	outcome := enforcement.NotEnforced
+	reason := ""
 	if u.row == enforcement.Tokens {
 		for _, port := range slices.Sorted(maps.Keys(e.opaque)) {
 			if e.opaque[port] {
@@ -60,7 +61,8 @@ func (e *edge) judge(u use) enforcement.Verdict {
 		outcome, reason = e.authorization(u.authorization)
 	}
 	if reason != "" {
-		v.Outcome, v.Reason = outcome, reason
+		v.Outcome = outcome
+		v.Reason = reason
 	}
 	return v
 }

@@ -23,8 +23,8 @@ func TestGapsAtAGateway(t *testing.T) {
 	rule := func(action, rule string) string {
 		return istioObject("AuthorizationPolicy", "a", "action: "+action+", rules: [{"+rule+"}]")
 	}
-	remote, tokens := rule("ALLOW", "from: [{source: {remoteIpBlocks: [10.0.0.0/8]}}]"),
-		istioObject("RequestAuthentication", "a", "")
+	remote := rule("ALLOW", "from: [{source: {remoteIpBlocks: [10.0.0.0/8]}}]")
+	tokens := istioObject("RequestAuthentication", "a", "")
 	strict := "\n---\n" + istioObject("PeerAuthentication", "a", "mtls: {mode: STRICT}")
 	// The pod has HTTPS on port 8443, and TCP on port 9000.
 	for name, x := range map[string]struct{ manifest, labels, open, closed string }{

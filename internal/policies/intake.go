@@ -82,7 +82,8 @@ func (in *Intake) Put(source string, r ReadObjects) {
 // holds mu.
 func (in *Intake) admit(source string, r ReadObjects) *kept {
 	k := in.keep(source, r)
-	if in.remove(source, r.Ref); !in.quotas.admit(source, k) {
+	in.remove(source, r.Ref)
+	if !in.quotas.admit(source, k) {
 		return nil
 	}
 	in.source(source)[r.Ref] = k
@@ -169,7 +170,10 @@ func (in *Intake) keep(source string, r ReadObjects) *kept {
 			k.good = was.good
 		}
 		if !k.synced && was.synced && !r.NoFallback {
-			k.raw, k.synced, k.goodCost, k.cost = was.raw, true, was.goodCost, k.cost+was.goodCost
+			k.raw = was.raw
+			k.synced = true
+			k.goodCost = was.goodCost
+			k.cost = k.cost + was.goodCost
 		}
 	}
 	return k
@@ -219,7 +223,9 @@ func (in *Intake) Refill() {
 			if k.now.Request == nil { // invalid now: the last valid version gets the new keys
 				good := k.now.Object
 				// not the location of the invalid version
-				good.Request, good.Target, good.Errors = next, next.Target, nil
+				good.Request = next
+				good.Target = next.Target
+				good.Errors = nil
 				put = append(put, good)
 			}
 			put = append(put, in.filled(k))

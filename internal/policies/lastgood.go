@@ -130,7 +130,8 @@ func (g *LastGood) store(in *Intake) error {
 
 // withinFile omits the namespaces with the most bytes until the others fit, so that none can cost the others theirs.
 func withinFile(all []goodObject, limit int) (_ []goodObject, omitted []string) {
-	sizes, total := map[string]int{}, framing
+	sizes := map[string]int{}
+	total := framing
 	for _, o := range all {
 		sizes[o.namespace] += o.size()
 		total += o.size()
@@ -139,7 +140,8 @@ func withinFile(all []goodObject, limit int) (_ []goodObject, omitted []string) 
 		return cmp.Or(sizes[b]-sizes[a], strings.Compare(a, b))
 	}) {
 		if total > limit {
-			total, omitted = total-sizes[namespace], append(omitted, namespace)
+			total = total - sizes[namespace]
+			omitted = append(omitted, namespace)
 		}
 	}
 	return slices.DeleteFunc(all, func(o goodObject) bool { return slices.Contains(omitted, o.namespace) }), omitted

@@ -24,7 +24,8 @@ func FormerUses(objects []policy.Object, from trust.Domain) (uses []staged.Use) 
 		if detail == "" {
 			continue
 		}
-		if all++; all <= MaxFormerUses {
+		all++
+		if all <= MaxFormerUses {
 			uses = append(uses, staged.Use{Kind: "allows", Who: o.Ref.String(), Detail: detail})
 		}
 	}
@@ -102,7 +103,8 @@ func (d *Controller) MigrationBreaks(to trust.Domain) (all []string) {
 	if !d.views.Known("") {
 		return []string{"the policies cannot be checked, because their sources have not synced"}
 	}
-	before, name := d.meshNow(), to.String()
+	before := d.meshNow()
+	name := to.String()
 	others := slices.DeleteFunc(slices.Clone(before.TrustDomains), func(d string) bool { return d == name })
 	after := before
 	after.TrustDomains = append(slices.Clip(others), name)

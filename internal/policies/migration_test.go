@@ -77,7 +77,8 @@ func TestMigrationBreaks(t *testing.T) {
 		large: "namespace shop would exceed",
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			w, to := newWorld(t, &Config{}, map[string]string{"p.yaml": text}), domain(t, "new.test")
+			w := newWorld(t, &Config{}, map[string]string{"p.yaml": text})
+			to := domain(t, "new.test")
 			if got := fmt.Sprint(w.Controller.MigrationBreaks(to)); !strings.Contains(got, "cannot be checked") {
 				t.Errorf("before the files are read: %s", got)
 			}

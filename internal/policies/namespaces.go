@@ -72,7 +72,8 @@ func (w *namespaceWatch) replace(list []runtime.Object) {
 	var all []ReadObjects
 	for _, o := range list {
 		if name, r := w.read(o); r.JSON != nil {
-			w.known[name], all = string(r.JSON), append(all, r)
+			w.known[name] = string(r.JSON)
+			all = append(all, r)
 		}
 	}
 	w.controller.intake.Replace(w.source, "", all)

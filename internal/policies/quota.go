@@ -92,7 +92,8 @@ func (q *quotas) counts(source string, ref policy.Ref) bool {
 
 // admit charges an object, after release, and reports whether it may be kept. If not, its namespace is now closed.
 func (q *quotas) admit(source string, k *kept) bool {
-	ref, at := k.now.Ref, space{source, k.now.Ref.Namespace}
+	ref := k.now.Ref
+	at := space{source, k.now.Ref.Namespace}
 	if !q.counts(source, ref) {
 		return true
 	}
@@ -128,7 +129,8 @@ func (q *quotas) release(source string, ref policy.Ref, k *kept) {
 		q.used.Release(at, objectCost(k.cost))
 		q.wanted.Release(at, objectCost(k.cost))
 	} else if q.isRefused(source, ref) {
-		r, name := q.refused[at], maphash.String(q.seed, ref.Name)
+		r := q.refused[at]
+		name := maphash.String(q.seed, ref.Name)
 		costs := r.costs[ref.GroupKind()]
 		q.wanted.Release(at, objectCost(costs[name]))
 		delete(costs, name)

@@ -92,11 +92,14 @@ func TestQuotaCountsObjectsPerNamespace(t *testing.T) {
 func TestClosureDoesNotDependOnOrder(t *testing.T) {
 	const limit = 5
 	for seed := range uint64(20) {
-		random, a := rand.New(rand.NewPCG(seed, 0)), attach.New(policy.Mesh{})
+		random := rand.New(rand.NewPCG(seed, 0))
+		a := attach.New(policy.Mesh{})
 		in := NewIntake(a, fetch.New(fetch.Config{}))
 		in.limit(defaultRoot, slog.New(slog.DiscardHandler))
-		in.quotas.used.Limit.Count, in.quotas.wanted.Limit.Count = limit, limit
-		tenant, bank := a.Follow(policy.Workload{Namespace: "tenant"}), a.Follow(policy.Workload{Namespace: "bank"})
+		in.quotas.used.Limit.Count = limit
+		in.quotas.wanted.Limit.Count = limit
+		tenant := a.Follow(policy.Workload{Namespace: "tenant"})
+		bank := a.Follow(policy.Workload{Namespace: "bank"})
 		untouched, _, _ := bank.Set()
 		live := map[policy.Ref]ReadObjects{}
 		for step := range 60 {
@@ -155,7 +158,8 @@ func TestClustersNamespaceDefaultsAndQuota(t *testing.T) {
 	w := newWorldOf(t, &Config{Clusters: []ClusterConfig{{Name: "east"}}},
 		[]clusters.Config{{Name: "east", Kubeconfig: c.kubeconfig}})
 	env := w.env
-	env.Linkerd, env.Metrics = new(linkerd.Defaults()), prometheus.NewRegistry()
+	env.Linkerd = new(linkerd.Defaults())
+	env.Metrics = prometheus.NewRegistry()
 	var err error
 	w.Controller, err = w.settings.Open(env)
 	c.must(err)

@@ -29,7 +29,8 @@ func (r *reader) watch(ctx context.Context) error {
 			}
 		}(next)
 		err := r.Run(run)
-		if stop(); err != nil {
+		stop()
+		if err != nil {
 			return err
 		}
 	}

@@ -26,7 +26,8 @@ func TestRevisions(t *testing.T) {
 		}
 	}
 	wants()
-	east, west := b.Tell("east"), b.Tell("west")
+	east := b.Tell("east")
+	west := b.Tell("west")
 	told := false
 	east("K", "100", true, func() { told = true })
 	if !told {
@@ -39,7 +40,8 @@ func TestRevisions(t *testing.T) {
 	east("K", "", false, nothing)
 	east("K", "x", false, nothing)
 	wants(agents.Reading{Cluster: "east", Kind: "K", Revision: 100}, agents.Reading{Cluster: "west", Kind: "L", Revision: 7})
-	first, second := b.At(nothing), b.At(nothing)
+	first := b.At(nothing)
+	second := b.At(nothing)
 	if &first[0] != &second[0] {
 		t.Error("those who are told the same do not share it")
 	}

@@ -26,7 +26,8 @@ func (d *Controller) ServeOutbound(
 	if d == nil || d.env.Proxies.Name == "" {
 		return nil
 	}
-	cluster, index := d.env.Proxies, new(outbound.Index)
+	cluster := d.env.Proxies
+	index := new(outbound.Index)
 	view, err := d.env.PodWatch.View(cluster.Name, cluster.Kubeconfig)
 	if err != nil {
 		return fmt.Errorf("linkerd: watching the services of cluster %s: %w", cluster.Name, err)

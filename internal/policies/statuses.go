@@ -66,8 +66,10 @@ func (r *reader) keepStatuses(
 			if ctx.Err() != nil {
 				return
 			}
-			if r.note(failed, err); err == nil {
-				seen, last = now, time.Now()
+			r.note(failed, err)
+			if err == nil {
+				seen = now
+				last = time.Now()
 			}
 		}
 	}
@@ -96,7 +98,8 @@ func (r *reader) unwritten(long time.Duration) string {
 // state returns a value that changes when any status would.
 func (r *reader) state() string {
 	d := r.controller
-	took, rejected := uint64(0), 0
+	took := uint64(0)
+	rejected := 0
 	all := d.reports()
 	for _, r := range all {
 		if r.Set != nil && r.Acknowledged >= r.Set.Generation {
@@ -126,7 +129,8 @@ func (r *reader) outcomes() (all []kubepolicy.Outcome) {
 			continue // its parents are unknown, and it must still be attached when its namespace reopens
 		}
 		if r := reached[s.Ref]; r != nil {
-			o.Took, o.Of = int(r.Acknowledged), int(r.Agents)
+			o.Took = int(r.Acknowledged)
+			o.Of = int(r.Agents)
 			for _, j := range r.Rejections {
 				o.Rejections = append(o.Rejections, text.Shorten(j.GetResource()+": "+j.GetWhy(), maxMessage))
 			}
@@ -149,8 +153,10 @@ func (in *Intake) describe(source string, ref policy.Ref) (noFallback bool, pare
 		return k.now.NoFallback, nil
 	}
 	for _, p := range route.Parents {
-		parent, server := kubepolicy.Parent{Index: p.Index}, serverKind
-		server.Namespace, server.Name = ref.Namespace, p.Server
+		parent := kubepolicy.Parent{Index: p.Index}
+		server := serverKind
+		server.Namespace = ref.Namespace
+		server.Name = p.Server
 		if !in.has(source, server) {
 			parent.Unmatched = server.String() + " does not exist"
 		}

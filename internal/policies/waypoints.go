@@ -90,8 +90,10 @@ func (d *Controller) checkingWaypoints(
 				"list it in policy.waypoints if it should serve them",
 				"service_account", w.Namespace+"/"+w.ServiceAccount, "namespace", fmt.Sprintf("%.63s", namespace))
 		})
-		claimed, own := w.Gateway, *w.Gateway
-		own.Services, w.Gateway = nil, &own
+		claimed := w.Gateway
+		own := *w.Gateway
+		own.Services = nil
+		w.Gateway = &own
 		return &closedSubscription{subscription: follow(w), claimed: claimed}
 	}
 }
@@ -115,9 +117,11 @@ func (s *closedSubscription) Set() (*policy.Set, uint64, <-chan struct{}) {
 	if set != s.of {
 		closed := *set
 		ref := policy.Ref{Kind: "AuthorizationPolicy", Namespace: set.Workload.Namespace, Name: unlistedWaypoint}
-		closed.Workload.Gateway, closed.Requests = s.claimed, nil
+		closed.Workload.Gateway = s.claimed
+		closed.Requests = nil
 		closed.Authorizations = []*policy.Authorization{{Ref: ref, Action: policy.Deny, Rules: []policy.Rule{{}}}}
-		s.of, s.closed = set, &closed
+		s.of = set
+		s.closed = &closed
 	}
 	return s.closed, generation, changed
 }

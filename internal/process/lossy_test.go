@@ -43,7 +43,9 @@ func TestLossyWriterAccountsForEveryLine(t *testing.T) {
 		out.err = nil
 		write(1)
 
-		next, gaps, missing := 0, 0, 0
+		next := 0
+		gaps := 0
+		missing := 0
 		for line := range bytes.Lines(out.Bytes()) {
 			var r struct{ N, Dropped int }
 			if err := json.Unmarshal(line, &r); err != nil || r.Dropped == 0 && r.N != next {

@@ -109,7 +109,9 @@ func TestValues(t *testing.T) {
 			t.Errorf("%q: got %v", addr, err)
 		}
 	}
-	rel, abs, none := "a/b", "/c", ""
+	rel := "a/b"
+	abs := "/c"
+	none := ""
 	t.Chdir(t.TempDir())
 	if err := Absolute("conf/server.yaml", &rel, &abs, &none); err != nil {
 		t.Fatal(err)
@@ -192,7 +194,8 @@ func TestSayStopping(t *testing.T) {
 }
 
 func TestReplaceFileSurvivesAnotherCommand(t *testing.T) {
-	dir, interrupted := t.TempDir(), false
+	dir := t.TempDir()
+	interrupted := false
 	path := filepath.Join(dir, "f")
 	var other error
 	defer durable.Inject(dir, func(s durable.Step, do func(int) error) error {

@@ -36,7 +36,8 @@ func NotifyWhenReady(ctx context.Context, ready func() error, timeout time.Durat
 		}
 	}
 	for start := time.Now(); ; {
-		err, pause := ready(), 50*time.Millisecond
+		err := ready()
+		pause := 50 * time.Millisecond
 		if err == nil {
 			notify("")
 			return

@@ -188,7 +188,8 @@ func TestD14EveryRPCForEveryRole(t *testing.T) {
 		{victor, s.valid(victor), access.Viewer, codes.PermissionDenied, access.ReasonViewer},
 		{alice, s.valid(alice), access.Admin, codes.OK, ""},
 	} {
-		before, refused := content(), 0
+		before := content()
+		refused := 0
 		for _, method := range methods {
 			need, listed := roles.RoleFor(method)
 			if !listed {
@@ -226,7 +227,8 @@ func TestD14EveryRPCForEveryRole(t *testing.T) {
 
 func TestD14CredentialsAreCheckedOnEveryCall(t *testing.T) {
 	s := startRemote(t, "")
-	ctx, admin := t.Context(), chanceryv1.NewAdminClient(s.socket())
+	ctx := t.Context()
+	admin := chanceryv1.NewAdminClient(s.socket())
 	if me := must(whoAmI(ctx, s.socket())); !strings.HasPrefix(me, "unix:") || !strings.HasSuffix(me, " admin") {
 		t.Errorf("on the socket, the caller is %q", me)
 	}
@@ -263,7 +265,8 @@ func TestD14CredentialsAreCheckedOnEveryCall(t *testing.T) {
 }
 
 func TestD14FederatedAdmin(t *testing.T) {
-	s, key := startRemote(t, ""), must(ca.GenerateKey(ca.P256))
+	s := startRemote(t, "")
+	key := must(ca.GenerateKey(ca.P256))
 	root := &x509.Certificate{
 		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign, NotAfter: time.Now().Add(time.Hour),
 	}
@@ -288,7 +291,8 @@ func TestD14FederatedAdmin(t *testing.T) {
 
 // create does what `chancery admin-cert create` does, and returns a context that selects the credentials.
 func (s remoteServer) create(identity string) (context.Context, adminclient.Directory) {
-	dir, key := adminclient.Directory(s.t.TempDir()), must(ca.GenerateKey(ca.P256))
+	dir := adminclient.Directory(s.t.TempDir())
+	key := must(ca.GenerateKey(ca.P256))
 	if _, _, err := dir.Prepare(); err != nil || dir.WriteKey(key) != nil {
 		s.t.Fatal(err)
 	}
@@ -333,7 +337,8 @@ func TestAdminDrivesAMigration(t *testing.T) {
 	s := startRemote(t, "rotation: {readers: 1s}\n")
 	ctx, dir := s.create(alice)
 	leaf := func() *x509.Certificate { leaf, _, _ := dir.Prepare(); return leaf }
-	first, conn := leaf(), must(adminclient.Dial(ctx, s.address()))
+	first := leaf()
+	conn := must(adminclient.Dial(ctx, s.address()))
 	defer conn.Close()
 	admin := chanceryv1.NewAdminClient(conn)
 	must(admin.StartRotation(ctx, &chanceryv1.StartRotationRequest{Kind: "root", ToDomain: "new.example"}))
@@ -356,7 +361,8 @@ func TestAdminDrivesAMigration(t *testing.T) {
 }
 
 func TestClientVerifiesTheServer(t *testing.T) {
-	s, other := startRemote(t, ""), startRemote(t, "")
+	s := startRemote(t, "")
+	other := startRemote(t, "")
 	ctx, dir := s.create(alice)
 	if _, err := adminclient.Dial(ctx, other.address()); err == nil || !strings.Contains(err.Error(), "bundle.pem") {
 		t.Errorf("with another CA's server: %v", err)

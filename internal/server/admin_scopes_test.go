@@ -58,7 +58,8 @@ func (w *teamWorld) rpcs() (all []rpc) {
 func (r rpc) call(ctx context.Context, conn *grpc.ClientConn, request proto.Message) (proto.Message, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	stream, response := must(conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, r.name)), r.out.New().Interface()
+	stream := must(conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, r.name))
+	response := r.out.New().Interface()
 	_ = stream.SendMsg(request) // RecvMsg returns the status
 	return response, stream.RecvMsg(response)
 }
@@ -68,11 +69,14 @@ func TestD14ScopedAdminStaysInItsScope(t *testing.T) {
 	t.Parallel()
 	const seed, rounds = 1, 12
 	w := startTeams(t)
-	conn, g, all := w.dial(w.valid(sam)), requests{rand.New(rand.NewPCG(seed, 0)), w}, w.rpcs()
+	conn := w.dial(w.valid(sam))
+	g := requests{rand.New(rand.NewPCG(seed, 0)), w}
+	all := w.rpcs()
 	w.await("the server has made its own changes", func() bool {
 		return w.authority.Document().Of(w.settings.domain).PublicBundleKey() != nil
 	})
-	succeeded, rest := map[string]int{}, w.rest()
+	succeeded := map[string]int{}
+	rest := w.rest()
 	for range rounds {
 		w.populate()
 		g.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
@@ -87,7 +91,9 @@ func TestD14ScopedAdminStaysInItsScope(t *testing.T) {
 				continue
 			}
 			for range 1 + 3*r.in.Descriptor().Fields().Len() {
-				request, entries, revoked := g.fill(r.in.New()), w.entries(), w.revocations()
+				request := g.fill(r.in.New())
+				entries := w.entries()
+				revoked := w.revocations()
 				response, err := r.call(t.Context(), conn, request)
 				problems := slices.Concat(w.escapes(entries), w.blocks(revoked), leaks(request, response, err),
 					mintedForOthers(response))
@@ -138,7 +144,9 @@ func mintedForOthers(response proto.Message) []string {
 func (w *teamWorld) rest() string {
 	doc := w.authority.Document().Clone()
 	state := doc.Of(w.settings.domain)
-	state.Revocations, state.CRL, state.CRLNumber = nil, nil, 0
+	state.Revocations = nil
+	state.CRL = nil
+	state.CRLNumber = 0
 	for i := range state.Authorities {
 		state.Authorities[i].CRL = nil
 	}
@@ -170,10 +178,12 @@ func shared(entries map[[2]string]any, name, group string) bool {
 
 // escapes describes the changes of entries that concern others.
 func (w *teamWorld) escapes(before map[[2]string]any) (problems []string) {
-	after, keys := w.entries(), maps.Clone(before)
+	after := w.entries()
+	keys := maps.Clone(before)
 	maps.Copy(keys, after)
 	for key := range keys {
-		was, is := before[key], after[key]
+		was := before[key]
+		is := after[key]
 		if reflect.DeepEqual(was, is) {
 			continue
 		}
@@ -220,7 +230,8 @@ func (w *teamWorld) blocks(before []document.Revocation) (problems []string) {
 
 // leaks returns the values of others that an answer has, although its request did not.
 func leaks(request, response proto.Message, err error) (found []string) {
-	asked, answer := fmt.Sprint(request), fmt.Sprint(response, err)
+	asked := fmt.Sprint(request)
+	answer := fmt.Sprint(response, err)
 	if q, ok := request.(*registrationsv1.ApplyRegistrationsRequest); ok {
 		for e := range registrationsv1.UnpackEntries(q.GetEntries()) {
 			asked += e.String()
@@ -237,9 +248,12 @@ func leaks(request, response proto.Message, err error) (found []string) {
 func TestScopedAdminCannotTellHiddenFromMissing(t *testing.T) {
 	t.Parallel()
 	w := startTeams(t)
-	conn, ctx := w.dial(w.valid(sam)), t.Context()
-	machines, registrations := machinesv1.NewMachinesClient(conn), registrationsv1.NewRegistrationsClient(conn)
-	token, registration := [2]string{"000000000000", "0000000000ff"}, [2]string{fmt.Sprintf("%020x", 0), "ff"}
+	conn := w.dial(w.valid(sam))
+	ctx := t.Context()
+	machines := machinesv1.NewMachinesClient(conn)
+	registrations := registrationsv1.NewRegistrationsClient(conn)
+	token := [2]string{"000000000000", "0000000000ff"}
+	registration := [2]string{fmt.Sprintf("%020x", 0), "ff"}
 	for values, calls := range map[[2]string][]func(string) (any, error){
 		registration: {func(id string) (any, error) {
 			return registrations.DeleteRegistration(ctx, &registrationsv1.DeleteRegistrationRequest{Id: id})
@@ -268,7 +282,8 @@ func TestScopedAdminCannotTellHiddenFromMissing(t *testing.T) {
 		}},
 	} {
 		for _, call := range calls {
-			hidden, missing := fmt.Sprint(call(values[0])), fmt.Sprint(call(values[1]))
+			hidden := fmt.Sprint(call(values[0]))
+			missing := fmt.Sprint(call(values[1]))
 			if strings.ReplaceAll(hidden, values[0], values[1]) != missing {
 				t.Errorf("a hidden entry gives %q, and a missing one %q", hidden, missing)
 			}
@@ -285,9 +300,11 @@ func TestScopedAdminCannotTellHiddenFromMissing(t *testing.T) {
 func TestViewerWithAScopeReadsAllAndChangesItsOwn(t *testing.T) {
 	t.Parallel()
 	s := startRemote(t, strings.Replace(teamScopes, sam, victor, 1))
-	conn, ctx := s.dial(s.valid(victor)), t.Context()
+	conn := s.dial(s.valid(victor))
+	ctx := t.Context()
 	s.wantCaller(conn, victor+" viewer")
-	own, other := machinesv1.NewMachinesClient(conn), &machinesv1.CreateJoinTokenRequest{Name: "team2-1", Ttl: anHour}
+	own := machinesv1.NewMachinesClient(conn)
+	other := &machinesv1.CreateJoinTokenRequest{Name: "team2-1", Ttl: anHour}
 	if _, err := own.CreateJoinToken(ctx, other); status.Code(err) != codes.PermissionDenied {
 		t.Errorf("a token for another team's machine: %v", err)
 	}

@@ -92,7 +92,8 @@ type teamWorld struct {
 func startTeams(t *testing.T) *teamWorld {
 	w := &teamWorld{remoteServer: startRemote(t, teamScopes)}
 	w.populate()
-	key, issuer := must(ca.GenerateKey(ca.P256)), must(w.authority.Issuer())
+	key := must(ca.GenerateKey(ca.P256))
+	issuer := must(w.authority.Issuer())
 	for _, c := range [][2]string{
 		{"/team/web", "team-1"}, {"/team/db", "team-2"}, {"/team/db", "team2-secret"}, {"/team2/web", "team2-1"},
 		{"/team2/secret", "team-former"}, {"/team2/secret", "team-lent"}, {"/admin/alice", ""},
@@ -134,9 +135,12 @@ func (w *teamWorld) populate() {
 			"team2-1":      {Path: "/team2/web", Group: "team2"}, "team2-secret": {Path: "/team/stray"},
 			"team2-mixed-secret": {Path: "/team2/secret", Group: "team-mixed"},
 		} {
-			m.UID, m.Key, m.Enrolled = name, make([]byte, 32), now
+			m.UID = name
+			m.Key = make([]byte, 32)
+			m.Enrolled = now
 			if m.Method == "" {
-				m.Method, m.Subject = rows.MethodJoinToken, name
+				m.Method = rows.MethodJoinToken
+				m.Subject = name
 			}
 			rows.Machines.Put(tx, name, &m)
 		}
@@ -146,14 +150,16 @@ func (w *teamWorld) populate() {
 			{Path: "/team/web", Machine: "team-3", DNSNames: []string{"secret.example.org"}},
 			{Path: "/team/db", Group: "team"},
 		} {
-			r.Selectors, r.Created = []string{"uid:1"}, now
+			r.Selectors = []string{"uid:1"}
+			r.Created = now
 			rows.Registrations.Put(tx, fmt.Sprintf("%020x", i), &r)
 		}
 		for i, t := range []document.JoinToken{
 			{Name: "team2-new-secret", Path: "/team2/secret"}, {Name: "team-promised", Path: "/team2/secret"},
 			{Name: "team-new", Path: "/team/host"},
 		} {
-			t.Hash, t.Expires = make([]byte, 32), now.Add(time.Hour)
+			t.Hash = make([]byte, 32)
+			t.Expires = now.Add(time.Hour)
 			rows.JoinTokens.Put(tx, fmt.Sprintf("%012x", i), &t)
 		}
 		for name, subject := range map[string]string{"team-gone": "", "team-banned": "secret", "team2-gone": ""} {

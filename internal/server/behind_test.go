@@ -21,11 +21,14 @@ import (
 func TestCutOffReplicaStopsOnceItIsBehind(t *testing.T) {
 	eachFault(t, func(t *testing.T, w *world.World, f world.Fault) {
 		m := newOutageCA(w, 2)
-		first, second := m.Replicas[0], m.Replicas[1]
+		first := m.Replicas[0]
+		second := m.Replicas[1]
 		m.Publish(first) // for the pod
 		m.start()
 		m.Publish()
-		a, b, route := m.servers[0], m.servers[1], &second.Store
+		a := m.servers[0]
+		b := m.servers[1]
+		route := &second.Store
 		// atB asks only the second replica, like a new pod that has no mark.
 		onlyB := m.clientConfig()
 		onlyB.Servers = []string{second.Server()}
@@ -61,7 +64,8 @@ func TestCutOffReplicaStopsOnceItIsBehind(t *testing.T) {
 		// A client that has synced with the first replica renews at the second.
 		roaming := onlyB
 		roaming.Servers = []string{m.Server()}
-		c, synced := client.New(roaming), make(chan struct{})
+		c := client.New(roaming)
+		synced := make(chan struct{})
 		m.Publish(first)
 		stop := m.Background(func(ctx context.Context) error {
 			return c.Sync(ctx, client.SyncConfig{

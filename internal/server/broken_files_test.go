@@ -175,7 +175,8 @@ func TestBrokenFiles(t *testing.T) {
 
 // configureFile adds a valid file to the config, and returns the name of the file to break.
 func (m *testCA) configureFile(f configuredFile) string {
-	r, ca := m.Replicas[0], pkitest.New(m.T, "company", nil)
+	r := m.Replicas[0]
+	ca := pkitest.New(m.T, "company", nil)
 	crl := must(x509.CreateRevocationList(rand.Reader, &x509.RevocationList{
 		Number: big.NewInt(1), ThisUpdate: time.Now(), NextUpdate: time.Now().Add(day),
 	}, ca.Cert, ca.Key))

@@ -44,7 +44,8 @@ func TestD6ServerTellsAnybodyOfItsRoots(t *testing.T) {
 	if err := srv.authority.Change(t.Context(), func(next *authority.Document) error {
 		active, err := next.Active(srv.settings.domain, authority.KindRoot)
 		if err == nil {
-			root, active.Tainted = active.ID, &at
+			root = active.ID
+			active.Tainted = &at
 		}
 		return err
 	}); err != nil {

@@ -56,7 +56,8 @@ func (s *core) watchClock(ctx context.Context) error {
 	defer ticker.Stop()
 	for objected, doubted := false, false; ; {
 		s.clock.Tick()
-		err, doubt := s.clock.MayLead(), s.clock.Doubt()
+		err := s.clock.MayLead()
+		doubt := s.clock.Doubt()
 		switch {
 		case err != nil && !objected:
 			s.logger.Error("this server does not lead until the clocks agree", "reason", err.Error())
@@ -66,7 +67,8 @@ func (s *core) watchClock(ctx context.Context) error {
 		if doubt.Ahead > 0 && !doubted {
 			s.logger.Info("root rotations and the deletion of expired data wait for now", "reason", doubt.Why)
 		}
-		objected, doubted = err != nil, doubt.Ahead > 0
+		objected = err != nil
+		doubted = doubt.Ahead > 0
 		if !clock.Await(ctx, ticker.C) {
 			return nil
 		}

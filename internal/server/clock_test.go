@@ -161,7 +161,8 @@ func TestOneWrongClockAmongReplicas(t *testing.T) {
 
 // outvote sets one replica's clock, and checks that the others go on without it until it is corrected.
 func outvote(m *testCA, wrong int, jump time.Duration) {
-	issuers, blamed := m.ids(document.KindIssuer), fmt.Sprint("clock.wrong clock of replica ca-", wrong)
+	issuers := m.ids(document.KindIssuer)
+	blamed := fmt.Sprint("clock.wrong clock of replica ca-", wrong)
 	m.Replicas[wrong].Clock.Set(jump)
 	holds := []func() error{func() error {
 		if err := m.readyAt(wrong)(); err == nil || !strings.Contains(err.Error(), "clock is wrong") ||
@@ -182,7 +183,8 @@ func outvote(m *testCA, wrong int, jump time.Duration) {
 		}
 		m.startReplica(wrong) // it forgets that its clock has jumped
 	}
-	now, leaders := m.ids(document.KindIssuer), m.leaders()
+	now := m.ids(document.KindIssuer)
+	leaders := m.leaders()
 	if !slices.Equal(now, issuers) || len(leaders) != 1 || leaders[0] == wrong {
 		m.T.Errorf("the issuers were %v and are %v; the leaders are %v", issuers, now, leaders)
 	}
@@ -362,7 +364,8 @@ func TestJumpPrunesNothingEarly(t *testing.T) {
 	t.Parallel()
 	inWorld(t, func(t *testing.T, w *world.World) {
 		m := startAged(w, 1, false, "logs: {retention: 48h}")
-		s, soon := m.servers[0], time.Now().UTC().Add(8*time.Minute)
+		s := m.servers[0]
+		soon := time.Now().UTC().Add(8 * time.Minute)
 		segment := s.settings.AuditLog + "." + soon.Add(-48*time.Hour).Format("20060102T150405.000Z") + ".zst"
 		m.Check(os.WriteFile(segment, nil, 0o600))
 		token := strings.Repeat("a", 64)
@@ -381,7 +384,8 @@ func TestJumpPrunesNothingEarly(t *testing.T) {
 		expect := func(serial string, want bool) {
 			revoke(serial, soon.Add(day))
 			_, err := os.Stat(segment)
-			log, join := err == nil, rows.JoinTokens.Get(s.rows, token) != nil
+			log := err == nil
+			join := rows.JoinTokens.Get(s.rows, token) != nil
 			if revocation := m.state().Revocations[0].Serial == "01"; log != want || join != want || revocation != want {
 				t.Errorf("log segment %t, join token %t, revocation %t; want %t", log, join, revocation, want)
 			}

@@ -58,7 +58,8 @@ var crossForms = map[string]func(t *testing.T, old, next *pkitest.CA) (first, on
 	},
 	"middle CA": func(t *testing.T, old, next *pkitest.CA) (_, _, _, _ testChain) {
 		middle := pkitest.New(t, "middle", old)
-		issuer, again := pkitest.New(t, "issuer", middle), crossSign(t, middle, next)
+		issuer := pkitest.New(t, "issuer", middle)
+		again := crossSign(t, middle, next)
 		both := testChain{issuer, middle, again}
 		return testChain{issuer, middle}, both, both, testChain{issuer, again}
 	},
@@ -82,7 +83,8 @@ func TestEveryFormOfCrossSigning(t *testing.T) {
 			t.Run(name+"/"+way, func(t *testing.T) {
 				quick := way == "steps" && (name == "issuer key" || name == "new root")
 				sourceTest(t, quick, func(t *testing.T, w *world.World) {
-					old, next := pkitest.New(t, "old", nil), pkitest.New(t, "new", nil)
+					old := pkitest.New(t, "old", nil)
+					next := pkitest.New(t, "new", nil)
 					first, one, two, last := form(t, old, next)
 					m := startFrom(w, plugged(w, old, first...))
 					defer m.Always(m.podsWork)()
@@ -149,7 +151,8 @@ func (m *testCA) runCrossRotation(way string, old, next *pkitest.CA, two testCha
 // startRecertified starts a CA whose issuer expires after a time, and returns that key's certificate from a new root.
 func startRecertified(w *world.World, expiry time.Duration) (m *testCA, old, next, again *pkitest.CA) {
 	t := w.T
-	old, next = pkitest.New(t, "old", nil), pkitest.New(t, "new", nil)
+	old = pkitest.New(t, "old", nil)
+	next = pkitest.New(t, "new", nil)
 	issuer := pkitest.New(t, "issuer", old, func(s *pkitest.Spec) { s.NotAfter = time.Now().Add(expiry) })
 	return startFrom(w, plugged(w, old, issuer)), old, next, crossSign(t, issuer, next)
 }
@@ -242,7 +245,8 @@ func TestARootThatCertifiedAStolenKeyIsNoSuccessor(t *testing.T) {
 
 func TestNoCrossCertificateOfATaintedRootIsServed(t *testing.T) {
 	sourceTest(t, true, func(t *testing.T, w *world.World) {
-		old, next := pkitest.New(t, "old", nil), pkitest.New(t, "new", nil)
+		old := pkitest.New(t, "old", nil)
+		next := pkitest.New(t, "new", nil)
 		m := startFrom(w, plugged(w, old, pkitest.New(t, "issuer", old)))
 		m.Check(m.compromise(staged.NewRoot{Certificate: next.Cert}))
 		chain := testChain{pkitest.New(t, "next issuer", next), crossSign(t, next, old)}
@@ -265,7 +269,8 @@ func TestACrossCertificateComesAndExpires(t *testing.T) {
 		m := startFrom(w, plugged(w, root, issuer))
 		defer m.Always(m.podsWork)()
 		cross := pkitest.New(t, "", pkitest.New(t, "other", nil), pkitest.Renews(root), func(s *pkitest.Spec) {
-			s.NotBefore, s.NotAfter = time.Now(), time.Now().Add(4*sourceTTL)
+			s.NotBefore = time.Now()
+			s.NotAfter = time.Now().Add(4 * sourceTTL)
 		})
 		m.plug(testChain{issuer, cross}, root)
 		m.Within(sourceTTL, m.serves(issuer, cross))
@@ -277,7 +282,8 @@ func TestACrossCertificateComesAndExpires(t *testing.T) {
 // An offline root certifies the key that the server already has, and the import brings the root's cross-certificate.
 func TestImportOfTheIssuerKeyUnderANewRoot(t *testing.T) {
 	sourceTest(t, true, func(t *testing.T, w *world.World) {
-		old, next := newSource(w, "offline", "old"), pkitest.New(t, "new", nil)
+		old := newSource(w, "offline", "old")
+		next := pkitest.New(t, "new", nil)
 		m := startFrom(w, old)
 		defer m.Always(m.podsWork)()
 		a := m.servers[0].authority

@@ -43,7 +43,8 @@ func TestDeployedConfig(t *testing.T) {
 	}
 	manifest(t, "server.yaml", &set)
 	pod := set.Spec.Template.Spec
-	grace, delay := time.Duration(pod.TerminationGracePeriodSeconds)*time.Second, s.connections.DrainDelay
+	grace := time.Duration(pod.TerminationGracePeriodSeconds) * time.Second
+	delay := s.connections.DrainDelay
 	if delay < 5*time.Second {
 		t.Errorf("connections.drainDelay is %s: Services send callers to a server for some seconds after it was told to stop", delay)
 	}

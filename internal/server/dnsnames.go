@@ -31,7 +31,8 @@ func (s *core) openDNSNames(byName map[string]csr.ClusterConfig) (*dnsnames.Guar
 	for _, config := range c.Clusters {
 		cluster := dnsnames.Cluster{Name: config.Name}
 		if k, ok := byName[config.Name].Cluster.(*kubeauth.Cluster); ok {
-			cluster.Pods, cluster.Pod = k.PodWatch(), func(hash []byte) *podwatch.Pod { return podByHash(k, hash) }
+			cluster.Pods = k.PodWatch()
+			cluster.Pod = func(hash []byte) *podwatch.Pod { return podByHash(k, hash) }
 			cluster.MaxOutage = k.MaxOutage()
 		}
 		env.Clusters = append(env.Clusters, cluster)

@@ -132,7 +132,8 @@ func TestAPeerDropsAStolenRootAtItsNextFetch(t *testing.T) {
 func TestOnlyAnAdminPinsAnotherBundleKey(t *testing.T) {
 	t.Parallel()
 	const domain = "east.example"
-	address, root := process.FreeAddr(t), pkitest.New(t, "root", nil)
+	address := process.FreeAddr(t)
+	root := pkitest.New(t, "root", nil)
 	underRoot := func(name string) *federatedCA {
 		files := t.TempDir()
 		for file, text := range pkitest.CACerts([]*pkitest.CA{pkitest.New(t, name, root)}, root) {
@@ -148,7 +149,8 @@ func TestOnlyAnAdminPinsAnotherBundleKey(t *testing.T) {
 	old := first.bundleOf(domain)
 	old.Sequence += 1000
 	first.stop()
-	next, west := underRoot("next").bundleOf(domain), peer("")
+	next := underRoot("next").bundleOf(domain)
+	west := peer("")
 	wantPin := func(b *spiffebundle.Bundle) {
 		t.Helper()
 		if got := west.bundleOf(domain); got.Pin != b.Pin || got.Sequence != b.Sequence {
@@ -189,14 +191,16 @@ func TestAStateDowngradeWithdrawsThePin(t *testing.T) {
 
 func TestARotationNamesThePeersThatNeedAnImport(t *testing.T) {
 	t.Parallel()
-	eastAt, westAt := process.FreeAddr(t), process.FreeAddr(t)
+	eastAt := process.FreeAddr(t)
+	westAt := process.FreeAddr(t)
 	east := startFederated(t, t.TempDir(), "east.example",
 		endpointAt(eastAt)+"federation: ["+fetches("west.example", westAt, "")+"]")
 	west := startFederated(t, t.TempDir(), "west.example",
 		endpointAt(westAt)+"federation: ["+fetches("east.example", eastAt, "")+"]")
 	alone := startFederated(t, t.TempDir(), "alone.example", "")
 	spire := west.bundleOf("west.example")
-	spire.Domain, spire.Pin = must(trust.ParseDomain("spire.example")), ""
+	spire.Domain = must(trust.ParseDomain("spire.example"))
+	spire.Pin = ""
 	east.take(spire)
 	alone.take(spire)
 	east.take(west.bundleOf("west.example"))

@@ -52,7 +52,8 @@ func (c findingsCheck) check(ctx context.Context) ([]checkup.Finding, error) {
 	if err != nil {
 		return nil, err
 	}
-	state.JWT, state.SPIRE = status.JWTOf(e.JWT), status.SPIREOf(e.SPIRE)
+	state.JWT = status.JWTOf(e.JWT)
+	state.SPIRE = status.SPIREOf(e.SPIRE)
 	own, err := c.ownFindings(ctx, e, state)
 	if err != nil {
 		return nil, err

@@ -14,7 +14,8 @@ import (
 
 // openFleet opens both sides: the service for the servers that follow this one, and the follower of its parent.
 func (s *Server) openFleet(d *distribution.Distributor, rotation *staged.Manager) {
-	c, parent := s.settings, s.settings.parent.Followed()
+	c := s.settings
+	parent := s.settings.parent.Followed()
 	env := fleet.Env{
 		Domain: c.domain, Authority: s.authority, Board: s.board, Distribution: d.Hierarchy(), Log: s.log,
 		Note: s.notes.Note, Logger: s.logger, JWT: s.jwt, CheckSigner: rotation.CheckSignsIssuers,
@@ -26,10 +27,14 @@ func (s *Server) openFleet(d *distribution.Distributor, rotation *staged.Manager
 		Federation: s.federation, DeclaresSiblings: c.Siblings != nil,
 	}
 	if follower.Pin != "" {
-		follower.Parent, follower.Server, follower.Cluster = s.parent.FollowedClient(), parent.Server, parent.Cluster
-		follower.Stolen, follower.Sealer = parent.Stolen, s.sealer
+		follower.Parent = s.parent.FollowedClient()
+		follower.Server = parent.Server
+		follower.Cluster = parent.Cluster
+		follower.Stolen = parent.Stolen
+		follower.Sealer = s.sealer
 	}
-	s.downstream, s.follower = fleet.NewService(env), fleet.NewFollower(follower)
+	s.downstream = fleet.NewService(env)
+	s.follower = fleet.NewFollower(follower)
 	s.parent.SetFollower(s.follower)
 	env.Distribution.Follows(s.follower.CutOff)
 	s.add(s.downstream, s.follower)

@@ -6,7 +6,8 @@ import (
 )
 
 func (s *core) openFormats() {
-	c, features := s.settings, map[string]int{}
+	c := s.settings
+	features := map[string]int{}
 	if c.JWT != nil {
 		features["jwt"] = document.MaxFormat
 	}

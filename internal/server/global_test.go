@@ -48,7 +48,8 @@ func (s *testCA) optIn(clusters string, addresses ...string) *testCA {
 
 // setCart replaces the pods of shop/cart. Their service account has the cluster's name.
 func (s *testCA) setCart(addresses ...string) (file string) {
-	text, endpoints := "", ""
+	text := ""
+	endpoints := ""
 	for i, address := range addresses {
 		endpoints += fmt.Sprintf("{addresses: [%s], targetRef: {kind: Pod, name: cart-%d}}, ", address, i)
 		text += fmt.Sprintf(`{apiVersion: v1, kind: Pod, spec: {serviceAccountName: %s, containers: [{name: a, image: a}]},
@@ -166,7 +167,8 @@ func TestGlobalServicesFollowARotationAndAMigration(t *testing.T) {
 	t.Parallel()
 	inWorld(t, func(t *testing.T, w *world.World) {
 		parent, east, west := startGlobalFleet(w, 1)
-		old, stop := parent.activeRoot(), w.Always(east.hasRemote("10.100.0.1", "10.102.0.1"))
+		old := parent.activeRoot()
+		stop := w.Always(east.hasRemote("10.100.0.1", "10.102.0.1"))
 		parent.rotate(urgently)
 		w.Within(2*hierarchyTTL, distrust(old, parent, east, west), settled(parent, east, west))
 		stop()
@@ -329,8 +331,10 @@ func TestOnlyAPeersServerGetsTheExports(t *testing.T) {
 	t.Parallel()
 	inWorld(t, func(t *testing.T, w *world.World) {
 		_, east, west := startGlobalFleet(w, 1)
-		server, svid := west.servers[0], west.svid()
-		own, staple := *server.own().TLSCertificate(), server.distributor.Endorse(server.own().Leaf())
+		server := west.servers[0]
+		svid := west.svid()
+		own := *server.own().TLSCertificate()
+		staple := server.distributor.Endorse(server.own().Leaf())
 		workload := tls.Certificate{PrivateKey: must(x509.ParsePKCS8PrivateKey(svid.Key))}
 		for _, c := range svid.Chain {
 			workload.Certificate = append(workload.Certificate, c.Raw)
@@ -412,7 +416,8 @@ func TestGlobalServicesFollowABundleKeyButNotAReplacedCA(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world.World) {
 		parent, east, west := startGlobalFleet(w, 1)
 		parent.stopReplicas() // so that east has only west's old pin
-		old, stop := west.pin(), w.Always(east.hasRemote("10.100.0.1", "10.102.0.1"))
+		old := west.pin()
+		stop := w.Always(east.hasRemote("10.100.0.1", "10.102.0.1"))
 		must(west.servers[0].bundleKeys.Admin().RotateBundleKey(west.asAdmin(), &bundlekeysv1.RotateBundleKeyRequest{Force: true}))
 		w.Within(10*time.Minute, func() error {
 			if endorsement.PinOf(west.state().PublicBundleKey()) == old {

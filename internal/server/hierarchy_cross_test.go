@@ -15,7 +15,8 @@ func TestRevokeNamesAClusterThatDroppedAnAbandonedRootsIssuers(t *testing.T) {
 	t.Parallel()
 	inWorld(t, func(t *testing.T, w *world.World) {
 		parent := startParent(w, 1, "east", "west")
-		east, west := parent.join("east", 1), parent.join("west", 1)
+		east := parent.join("east", 1)
+		west := parent.join("west", 1)
 		west.Check(west.setFormat(document.UndoFormat))
 		warnings := func() string {
 			return strings.Join(parent.revoke(&chanceryv1.Predicate{Serial: "0badc0de"}).GetWarnings(), "\n")

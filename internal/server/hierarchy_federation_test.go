@@ -143,7 +143,8 @@ func TestACompromiseRotationNamesThePeersOfClusters(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world.World) {
 		parent := startParent(w, 2)
 		parent.Check(parent.setFormat(document.FleetFormat))
-		east, west := parent.admit("east"), parent.admit("west")
+		east := parent.admit("east")
+		west := parent.admit("west")
 		notes := func(parts ...string) func() error {
 			return func() error { // whichever replica has the streams
 				return errors.Join(someLine(parent.servers[0].otherCANotes(true), parts...),
@@ -186,7 +187,8 @@ func TestTheParentNoticesOneIDForMachinesInTwoClusters(t *testing.T) {
 	t.Parallel()
 	inWorld(t, func(t *testing.T, w *world.World) {
 		parent := startParent(w, 2)
-		east, west := parent.admit("east"), parent.admit("west")
+		east := parent.admit("east")
+		west := parent.admit("west")
 		for _, c := range []*testCA{east, west} {
 			c.putMachine("vm1", "/machine/vm1")
 			c.putMachine("own", "/machine/"+c.Name)

@@ -93,7 +93,8 @@ func TestAnAddedClusterJoinsAndFollowsARotation(t *testing.T) {
 		east.Check(os.Remove(east.joinTokenFile()))
 		time.Sleep(joinTokenTTL)
 		east.roll()
-		old, stop := parent.activeRoot(), parent.Always(allAccept(parent, east))
+		old := parent.activeRoot()
+		stop := parent.Always(allAccept(parent, east))
 		parent.rotate(urgently)
 		parent.Within(2*hierarchyTTL, distrust(old, parent, east), settled(parent, east))
 		stop()
@@ -118,7 +119,8 @@ func TestAJoinTokenAdmitsOneCA(t *testing.T) {
 		parent := startParent(w, 1)
 		service, outdated := parent.servers[0].downstream, parent.add("east", false)
 		added := parent.add("east", false)
-		east, other := parent.install("east", 1, outdated), parent.install("east-2nd", 1, added)
+		east := parent.install("east", 1, outdated)
+		other := parent.install("east-2nd", 1, added)
 		pin := added.GetPin()
 		call := func(s *testCA, name, pin string) error {
 			_, err := service.Authenticate(t.Context(), must(s.signedTokens(name, pin)(t.Context())))
@@ -199,7 +201,8 @@ func TestAClusterReplacesItsCredential(t *testing.T) {
 		east := parent.install("east", 2, parent.add("east", false))
 		east.run()
 		defer east.Always(allAccept(east))()
-		pin, replaced := east.pin(), []string{}
+		pin := east.pin()
+		replaced := []string{}
 		join := func() *document.DownstreamJoin {
 			return parent.state().DownstreamOf("east", document.JoinedAccount).Join
 		}
@@ -230,7 +233,8 @@ func TestARunningCAJoinsWithAToken(t *testing.T) {
 	onlyInFullSuite(t)
 	t.Parallel()
 	inWorld(t, func(t *testing.T, w *world.World) {
-		parent, east := startParent(w, 1), newCluster(w, "east", 2)
+		parent := startParent(w, 1)
+		east := newCluster(w, "east", 2)
 		east.create()
 		east.run()
 		defer east.Always(allAccept(east))()
@@ -259,7 +263,8 @@ func TestJoinTokenFileNeedsAPinAndAName(t *testing.T) {
 		"not a valid cluster name": {BundleKey: pin, Cluster: "East 1"},
 		"both set":                 {BundleKey: pin, Cluster: "east", TokenFile: "token"},
 	} {
-		c.Server, c.JoinTokenFile = "ca.example:8443", "join"
+		c.Server = "ca.example:8443"
+		c.JoinTokenFile = "join"
 		_, err := sources.ParseParent(&sources.ParentConfig{Chancery: &c})
 		checkRefusal(t, err, want)
 	}

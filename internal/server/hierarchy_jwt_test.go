@@ -27,7 +27,8 @@ func startTokenFleet(w *world.World, jwt string) (parent, east, west *testCA) {
 		d.Within(time.Minute, d.isCurrent)
 		return d
 	}
-	east, west = join("east", 2), join("west", 1)
+	east = join("east", 2)
+	west = join("west", 1)
 	w.Within(10*time.Second, allAcceptTokens(parent, east, west))
 	return parent, east, west
 }
@@ -112,7 +113,8 @@ func TestJWTSVIDsStayValidInTheFleetThroughKeyRotations(t *testing.T) {
 	t.Parallel()
 	inWorld(t, func(t *testing.T, w *world.World) {
 		parent, east, west := startTokenFleet(w, "{}")
-		all, sequence := []*testCA{parent, east, west}, parent.state().Sequence()
+		all := []*testCA{parent, east, west}
+		sequence := parent.state().Sequence()
 		stop := w.Always(allAcceptTokens(all...))
 		var old []string
 		for _, s := range all {
@@ -138,7 +140,9 @@ func TestANewJWTKeyWaitsUntilItHasArrived(t *testing.T) {
 	t.Parallel()
 	inWorld(t, func(t *testing.T, w *world.World) {
 		parent, east, west := startTokenFleet(w, "{keyLifetime: 12m}")
-		first, ofParent, ofWest := east.signingKey(), parent.signingKey(), west.signingKey()
+		first := east.signingKey()
+		ofParent := parent.signingKey()
+		ofWest := west.signingKey()
 		began := west.state().JWTKey(ofWest).Since
 		west.Uplink.Set(world.Hanging)
 		east.rotateJWTKey()
@@ -199,7 +203,8 @@ func TestACompromiseRemovesTheJWTKeysOfAClusterThatIsCutOff(t *testing.T) {
 		west.Uplink.Set(world.Hanging)
 		time.Sleep(time.Second)
 		west.rotateJWTKey()
-		stolen, unreported := west.signingKey(), west.state().JWTKeyIn(document.JWTPrepared).ID
+		stolen := west.signingKey()
+		unreported := west.state().JWTKeyIn(document.JWTPrepared).ID
 		q := rotationOf(document.KindRoot)
 		q.Reason = document.ReasonCompromised
 		parent.rotate(q)
@@ -217,7 +222,8 @@ func TestAnAdminRemovesTheJWTKeysOfACluster(t *testing.T) {
 	t.Parallel()
 	inWorld(t, func(t *testing.T, w *world.World) {
 		parent, east, west := startTokenFleet(w, "{}")
-		admin, key := parent.servers[0].downstream, east.signingKey()
+		admin := parent.servers[0].downstream
+		key := east.signingKey()
 		share := func(share bool) {
 			must(admin.Set(t.Context(), "test", &downstreamv1.SetDownstreamRequest{Name: "east", ShareJwtKeys: &share}))
 		}

@@ -30,7 +30,8 @@ func TestAClusterIsAddedInEachPhaseOfAMigration(t *testing.T) {
 			}
 			inWorld(t, func(t *testing.T, w *world.World) {
 				parent := startParent(w, 1)
-				east, share := parent.admit("east"), stages.All
+				east := parent.admit("east")
+				share := stages.All
 				if phase == document.PhaseIssue {
 					share = 99
 				}
@@ -38,7 +39,8 @@ func TestAClusterIsAddedInEachPhaseOfAMigration(t *testing.T) {
 				parent.Within(2*hierarchyTTL, parent.inPhase(phase))
 				parent.command(staged.Change{What: "pause"})
 
-				added, west := parent.add("west", false), newCluster(w, "west", 1)
+				added := parent.add("west", false)
+				west := newCluster(w, "west", 1)
 				west.Domain = added.GetTrustDomain()
 				west.followAdded(parent, added)
 				west.create(must(x509.ParseCertificate(added.GetRoot())))
@@ -79,7 +81,8 @@ func TestTheParentChangesAClustersIssuerLifetime(t *testing.T) {
 	t.Parallel()
 	inWorld(t, func(t *testing.T, w *world.World) {
 		parent := startParent(w, 1)
-		added, east := parent.add("east", false), newCluster(w, "east", 1)
+		added := parent.add("east", false)
+		east := newCluster(w, "east", 1)
 		east.issuerTTL = 10 * time.Minute
 		east.followAdded(parent, added)
 		east.create(must(x509.ParseCertificate(added.GetRoot())))
@@ -162,7 +165,8 @@ func TestAForgottenClustersRecordGoesButItsKeyStaysRefused(t *testing.T) {
 
 // joinFromFiles gives a running CA the values of a parent. Its plugged-in files become the previous source.
 func (s *testCA) joinFromFiles(parent *testCA) {
-	s.Previous, s.Source = s.Source, nil
+	s.Previous = s.Source
+	s.Source = nil
 	s.followAdded(parent, parent.add(s.Name, false))
 	s.roll()
 }
@@ -172,7 +176,9 @@ func TestClustersThatShareARootJoinWithoutLoss(t *testing.T) {
 	t.Parallel()
 	inWorld(t, func(t *testing.T, w *world.World) {
 		offline := pkitest.New(t, "offline root", nil)
-		parent, east, west := startParent(w, 1), newCluster(w, "east", 2), newCluster(w, "west", 2)
+		parent := startParent(w, 1)
+		east := newCluster(w, "east", 2)
+		west := newCluster(w, "west", 2)
 		for _, c := range []*testCA{east, west} {
 			c.createFrom(issuerUnder(w, offline, c.Name))
 			c.run()

@@ -37,8 +37,10 @@ func TestNoClusterStretchesTheDeadline(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, func(t *testing.T, w *world.World) {
 				parent := startParent(w, 2, "east", "west")
-				east, west := parent.join("east", 2), parent.join("west", 1)
-				all, old := []*testCA{parent, east, west}, parent.activeRoot()
+				east := parent.join("east", 2)
+				west := parent.join("west", 1)
+				all := []*testCA{parent, east, west}
+				old := parent.activeRoot()
 				for _, s := range all[:2] {
 					if s == east || c.alsoTheParent {
 						s.Replicas[1].Kill()
@@ -67,7 +69,8 @@ func TestADownstreamClustersTokensReachNoOtherRole(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world.World) {
 		parent := startParent(w, 1, "east", "west")
 		parent.Check(parent.requestIssuer("west", "server"))
-		server, key := parent.servers[0], must(ca.GenerateKey(ca.P256))
+		server := parent.servers[0]
+		key := must(ca.GenerateKey(ca.P256))
 		svids := &remote.SVIDs{
 			Settings: func() *remote.Settings {
 				return must(remote.Parse(remote.Config{
@@ -103,7 +106,8 @@ func TestADownstreamClustersTokensReachNoOtherRole(t *testing.T) {
 		parent.listClusters("chancery/server", "east", "west")
 		parent.roll()
 		checkRefusal(t, parent.requestIssuer("west", "other"), "has its own CA")
-		renewing.Token, renewing.Current = nil, func() *trust.Identity {
+		renewing.Token = nil
+		renewing.Current = func() *trust.Identity {
 			return &trust.Identity{ID: renewing.ID, Chain: chain, Key: key, Bundle: bundle}
 		}
 		_, _, err = client.New(renewing).Issue(t.Context(), key)
@@ -178,7 +182,8 @@ func TestEveryClusterFollowsToAnMLDSARoot(t *testing.T) {
 	t.Parallel()
 	inWorld(t, func(t *testing.T, w *world.World) {
 		parent := startParent(w, 1, "east")
-		east, old := parent.join("east", 1), parent.activeRoot()
+		east := parent.join("east", 1)
+		old := parent.activeRoot()
 		parent.Config["keys"] = "{svidType: mldsa65}"
 		parent.roll()
 		enforceCRLs(parent, east)

@@ -25,7 +25,10 @@ var fleetSources = slices.DeleteFunc(slices.Clone(world.SourceKinds), func(kind 
 })
 
 func withPathLen(n int) func(*pkitest.Spec) {
-	return func(s *pkitest.Spec) { s.MaxPathLen, s.MaxPathLenZero = n, n == 0 }
+	return func(s *pkitest.Spec) {
+		s.MaxPathLen = n
+		s.MaxPathLenZero = n == 0
+	}
 }
 
 // startParentFrom starts a CA that has no clusters yet.
@@ -50,8 +53,10 @@ func (s *testCA) addCluster(name string) *testCA {
 
 // importIntermediate has an offline root sign the pending request, with a path length of the admin's choice.
 func (s *testCA) importIntermediate(from *world.Source, pathLen int) error {
-	ctx, a := s.T.Context(), s.servers[0].authority
-	from.MinPathLen, from.MaxPathLen = pathLen, pathLen
+	ctx := s.T.Context()
+	a := s.servers[0].authority
+	from.MinPathLen = pathLen
+	from.MaxPathLen = pathLen
 	return a.Import(ctx, "test", must(from.Sign(ctx, must(a.Request(ctx, "test", false)))))
 }
 
@@ -118,7 +123,8 @@ func moveFleet(w *world.World, from, to *world.Source, reason string) {
 	defer parent.Always(allAccept(parent, east))()
 	old := parent.activeRoot()
 	if from.Plugged() && to.Plugged() { // new files in the same directory start a rotation by themselves
-		parent.Source, reason = to, "files"
+		parent.Source = to
+		reason = "files"
 		parent.supply(to)
 	} else {
 		q := parent.useSource(to)
@@ -152,7 +158,8 @@ func moveFleet(w *world.World, from, to *world.Source, reason string) {
 func TestARevocationCrossesClustersBelowAnIntermediate(t *testing.T) {
 	sourceTest(t, true, func(t *testing.T, w *world.World) {
 		parent := startParentFrom(w, w.NewSource("parent", "company")) // its first issuer has path length 0
-		east, west := parent.addCluster("east"), parent.addCluster("west")
+		east := parent.addCluster("east")
+		west := parent.addCluster("west")
 		parent.Within(time.Minute, allAccept(parent, east, west), east.underIntermediate, noFindings(parent, east, west))
 		leaf := must(east.issueTo("batch"))[0]
 		resp := parent.revoke(&chanceryv1.Predicate{SpiffeId: leaf.URIs[0].String()})
@@ -296,7 +303,8 @@ func TestAnOfflineRootSignsTheIntermediateThatWasAskedFor(t *testing.T) {
 func TestAFleetMovesToAParentChancery(t *testing.T) {
 	sourceTest(t, !testing.Short(), func(t *testing.T, w *world.World) {
 		parent := startParent(w, 1)
-		east, above := parent.addCluster("east"), newCluster(w, "above", 1)
+		east := parent.addCluster("east")
+		above := newCluster(w, "above", 1)
 		above.runAsParent()
 		defer east.Always(allAccept(east))()
 		east.configure("siblings: []")
@@ -317,7 +325,8 @@ func TestAFleetReturnsToAReadmittedRoot(t *testing.T) {
 		company := w.NewSource("parent", "company")
 		company.Lifetime = 30 * time.Minute
 		parent := startParentFrom(w, company)
-		east, root := parent.addCluster("east"), parent.activeRoot()
+		east := parent.addCluster("east")
+		root := parent.activeRoot()
 		defer parent.Always(allAccept(parent, east))()
 		expiry := east.issuerExpiry()
 		parent.Check(parent.rotateAt(0, staged.Asked{
@@ -328,7 +337,8 @@ func TestAFleetReturnsToAReadmittedRoot(t *testing.T) {
 		checkRefusal(t, parent.changeAt(0, readmit), "is valid until")
 		time.Sleep(time.Until(expiry) + 3*time.Minute)
 		parent.command(readmit)
-		q, generated := rotationOf(document.KindRoot), parent.activeRoot()
+		q := rotationOf(document.KindRoot)
+		generated := parent.activeRoot()
 		q.NewRoot.Certificate = company.Root.Cert
 		parent.rotate(q)
 		parent.Within(4*hierarchyTTL, distrust(generated, parent, east), settled(parent, east), east.underIntermediate)
@@ -350,7 +360,9 @@ func TestAnUndoNeedsRoomForTheClustersAddedSince(t *testing.T) {
 func TestARotationWaitsForAnIntermediateWithRoom(t *testing.T) {
 	sourceTest(t, true, func(t *testing.T, w *world.World) {
 		parent := startParentFrom(w, issuerUnder(w, pkitest.New(t, "old", nil), "first"))
-		east, old, root := parent.addCluster("east"), parent.activeRoot(), pkitest.New(t, "new", nil)
+		east := parent.addCluster("east")
+		old := parent.activeRoot()
+		root := pkitest.New(t, "new", nil)
 		defer parent.Always(allAccept(parent, east))()
 		parent.rotate(staged.Asked{Reason: document.ReasonNow, NewRoot: staged.NewRoot{Certificate: root.Cert}})
 		parent.supply(issuerUnder(w, root, "narrow", withPathLen(0)))

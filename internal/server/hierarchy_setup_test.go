@@ -156,7 +156,8 @@ func (s *testCA) isCurrent() error {
 func distrust(root string, clusters ...*testCA) func() error {
 	return func() error {
 		for _, s := range clusters {
-			v, stored := s.svid(), s.state().Get(document.KindRoot, root) != nil
+			v := s.svid()
+			stored := s.state().Get(document.KindRoot, root) != nil
 			if stored || v == nil || slices.Contains(rootIDs(v), root) {
 				return fmt.Errorf("%s still trusts root %s; rotation %+v; gates %q", s.Name, root, s.state().Rotation,
 					s.waiting())

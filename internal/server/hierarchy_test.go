@@ -64,7 +64,8 @@ func checkNoOverrides(t *testing.T, sites ...*testCA) {
 
 func TestOneCommandRotatesTheRootOfEveryCluster(t *testing.T) {
 	inHierarchy(t, false, func(t *testing.T, parent, east, west *testCA) {
-		all, old := []*testCA{parent, east, west}, parent.activeRoot()
+		all := []*testCA{parent, east, west}
+		old := parent.activeRoot()
 		enforceCRLs(all...)
 		defer parent.Always(allAccept(all...))()
 		if err := east.rotateAt(0, staged.Asked{
@@ -80,7 +81,8 @@ func TestOneCommandRotatesTheRootOfEveryCluster(t *testing.T) {
 
 func TestTheParentsGateNamesTheClusterAndThePod(t *testing.T) {
 	inHierarchy(t, true, func(t *testing.T, parent, east, west *testCA) {
-		all, old := []*testCA{parent, east, west}, parent.activeRoot()
+		all := []*testCA{parent, east, west}
+		old := parent.activeRoot()
 		defer parent.Always(allAccept(all...))()
 		must(west.issueTo("batch"))
 		parent.rotate(staged.Asked{Reason: document.ReasonAsked})
@@ -117,7 +119,8 @@ func TestOneCommandMigratesEveryCluster(t *testing.T) {
 
 func TestEveryClusterFollowsAnAbortAndARollback(t *testing.T) {
 	inHierarchy(t, true, func(t *testing.T, parent, east, west *testCA) {
-		all, old := []*testCA{parent, east, west}, parent.activeRoot()
+		all := []*testCA{parent, east, west}
+		old := parent.activeRoot()
 		enforceCRLs(all...)
 		defer parent.Always(allAccept(all...))()
 		for _, c := range []struct {
@@ -150,7 +153,8 @@ func TestLeadersAreKilledInEachPhaseOnBothSides(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, func(t *testing.T, w *world.World) {
 				parent := startParent(w, 2, "east", "west")
-				all, old := []*testCA{parent, parent.join("east", 2), parent.join("west", 2)}, parent.activeRoot()
+				all := []*testCA{parent, parent.join("east", 2), parent.join("west", 2)}
+				old := parent.activeRoot()
 				enforceCRLs(all...)
 				defer parent.Always(allAccept(all...))()
 				for _, s := range all {
@@ -188,7 +192,8 @@ func TestLeadersAreKilledInEachPhaseOnBothSides(t *testing.T) {
 
 func TestAStolenKeyLeavesConnectedClustersWithinAMinute(t *testing.T) {
 	inHierarchy(t, false, func(t *testing.T, parent, east, west *testCA) {
-		all, old := []*testCA{parent, east, west}, parent.activeRoot()
+		all := []*testCA{parent, east, west}
+		old := parent.activeRoot()
 		stolen := must(east.issueTo("thief")) // signed by east's issuer, and never renewed
 		north := parent.join("north", 1)
 		north.Uplink.Set(world.Hanging)
@@ -221,7 +226,8 @@ func TestAStolenKeyLeavesConnectedClustersWithinAMinute(t *testing.T) {
 
 func TestRetireAtTheParentRemovesAStolenRootEverywhere(t *testing.T) {
 	inHierarchy(t, true, func(t *testing.T, parent, east, west *testCA) {
-		all, old := []*testCA{parent, east, west}, parent.activeRoot()
+		all := []*testCA{parent, east, west}
+		old := parent.activeRoot()
 		must(east.issueTo("batch"))
 		parent.rotate(staged.Asked{Reason: document.ReasonCompromised})
 		parent.Within(30*time.Second, parent.waitsFor("cluster east", "batch"))
@@ -253,7 +259,8 @@ func TestARevocationReachesEveryClusterWithinTenSeconds(t *testing.T) {
 	t.Parallel()
 	inWorld(t, func(t *testing.T, w *world.World) {
 		parent := startParent(w, 2, "east", "west")
-		east, west := parent.join("east", 2), parent.join("west", 1)
+		east := parent.join("east", 2)
+		west := parent.join("west", 1)
 		all := []*testCA{parent, east, west}
 		defer parent.Always(allAccept(all...))()
 		rejected := func(chain []*x509.Certificate) func() error {
@@ -267,7 +274,9 @@ func TestARevocationReachesEveryClusterWithinTenSeconds(t *testing.T) {
 			}
 		}
 		const id = "spiffe://cluster.local/ns/foo/sa/bad"
-		inEast, inWest, inParent := must(east.issueTo("bad")), must(west.issueTo("bad")), must(parent.issueTo("bad"))
+		inEast := must(east.issueTo("bad"))
+		inWest := must(west.issueTo("bad"))
+		inParent := must(parent.issueTo("bad"))
 		began := time.Now()
 		if resp := parent.revoke(&chanceryv1.Predicate{SpiffeId: id}); len(resp.GetMissingLogs()) > 0 ||
 			resp.GetDownstream() != 2 {
@@ -313,7 +322,8 @@ func TestAClusterIssuesWithoutItsParentAndCatchesUp(t *testing.T) {
 			inWorld(t, func(t *testing.T, w *world.World) {
 				parent := startParent(w, 1, "east", "west")
 				parent.issuerTTL = time.Hour
-				east, west := parent.join("east", 1), parent.join("west", 1)
+				east := parent.join("east", 1)
+				west := parent.join("west", 1)
 				west.Uplink.Set(world.Hanging)
 				end := west.issuerExpiry()
 				defer parent.Always(allAccept(parent, east))()
@@ -354,7 +364,8 @@ func TestARenewedIssuerWaitsUntilEveryClusterHasItsCRL(t *testing.T) {
 		enforceCRLs(parent, east, west)
 		defer parent.Always(allAccept(parent, east, west))()
 		west.Uplink.Set(world.Hanging)
-		first, parents := east.activeIssuer(), parent.activeIssuer()
+		first := east.activeIssuer()
+		parents := parent.activeIssuer()
 		parent.Check(parent.rotateAt(0, rotationOf(document.KindIssuer)))
 		time.Sleep(40 * time.Minute)
 		if east.activeIssuer() != first || east.document().Prepared(east.domain()) == nil ||
@@ -374,7 +385,8 @@ func TestARenewedIssuerWaitsUntilEveryClusterHasItsCRL(t *testing.T) {
 
 func TestAForgottenClusterHoldsNothing(t *testing.T) {
 	inHierarchy(t, true, func(t *testing.T, parent, east, west *testCA) {
-		old, service := parent.activeRoot(), parent.servers[0].downstream
+		old := parent.activeRoot()
+		service := parent.servers[0].downstream
 		must(west.issueTo("batch"))
 		parent.rotate(urgently)
 		parent.Within(30*time.Second, parent.waitsFor("cluster west"))
@@ -399,7 +411,9 @@ func TestAClusterJoinsDuringARotation(t *testing.T) {
 			t.Run(name+"/"+string(phase), func(t *testing.T) {
 				inWorld(t, func(t *testing.T, w *world.World) {
 					parent := startParent(w, 1, "east", "west")
-					east, west := parent.join("east", 1), parent.newDownstream("west", 1) // with the old root
+					// with the old root
+					east := parent.join("east", 1)
+					west := parent.newDownstream("west", 1)
 					parent.rotate(q)
 					if parent.Within(2*hierarchyTTL, parent.inPhase(phase)); phase != "" {
 						parent.command(staged.Change{What: "pause"})
@@ -421,7 +435,8 @@ func TestACAWithItsOwnRootJoinsAParent(t *testing.T) {
 	onlyInFullSuite(t)
 	t.Parallel()
 	inWorld(t, func(t *testing.T, w *world.World) {
-		parent, east := startParent(w, 1, "east"), newCluster(w, "east", 2)
+		parent := startParent(w, 1, "east")
+		east := newCluster(w, "east", 2)
 		east.create()
 		east.run()
 		defer east.Always(allAccept(east))()
@@ -446,7 +461,8 @@ func TestADownstreamServerUpgradesInPlace(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world.World) {
 		parent := startParent(w, 1, "east")
 		east := parent.newDownstream("east", 2)
-		old, pin := parent.activeRoot(), parent.pin()
+		old := parent.activeRoot()
+		pin := parent.pin()
 		east.follow(parent, "")
 		east.run()
 		parent.Check(errors.Join(east.setFormat(document.FollowedFormat), parent.setFormat(document.FollowedFormat)))
@@ -508,7 +524,8 @@ func TestTheValuesOfAnotherParentCanBeUndone(t *testing.T) {
 	t.Parallel()
 	inWorld(t, func(t *testing.T, w *world.World) {
 		production := startParent(w, 1, "east")
-		east, staging := production.join("east", 1), newCluster(w, "staging", 1)
+		east := production.join("east", 1)
+		staging := newCluster(w, "staging", 1)
 		staging.runAsParent("east")
 		defer east.Always(allAccept(east))()
 		east.follow(staging, staging.pin())
@@ -535,12 +552,14 @@ func TestAParentOfAHundredClusters(t *testing.T) {
 			names = append(names, fmt.Sprint("c", i))
 		}
 		parent := startParent(w, 1, names...)
-		all, old := []*testCA{parent}, parent.activeRoot()
+		all := []*testCA{parent}
+		old := parent.activeRoot()
 		for _, name := range names {
 			all = append(all, parent.newDownstream(name, 1))
 			all[len(all)-1].startReplica(0)
 		}
-		first, last := all[1], all[100]
+		first := all[1]
+		last := all[100]
 		for _, s := range []*testCA{first, last} {
 			s.runPod()
 		}

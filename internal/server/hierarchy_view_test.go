@@ -116,7 +116,8 @@ func TestAClusterUnderAnUnlistedRootIsNotHealthyAndObeysTheDeadline(t *testing.T
 	t.Parallel()
 	inWorld(t, func(t *testing.T, w *world.World) {
 		// Like a restored parent, this one has never heard of the cluster's root.
-		parent, east := startParent(w, 1, "east"), newCluster(w, "east", 1)
+		parent := startParent(w, 1, "east")
+		east := newCluster(w, "east", 1)
 		east.create()
 		east.run()
 		must(east.issueTo("batch")) // holds every ordinary rotation

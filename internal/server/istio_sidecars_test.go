@@ -50,7 +50,9 @@ func (m *testCA) istioSidecar() *istioSidecar {
 		s.roots = func() []*x509.Certificate { return view.CRLs().Bundle.All() }
 	}
 	m.Background(func(ctx context.Context) error {
-		queue, published, loaded := make([]string, kubeletLag/time.Second), "", ""
+		queue := make([]string, kubeletLag/time.Second)
+		published := ""
+		loaded := ""
 		for ; ctx.Err() == nil; time.Sleep(time.Second) {
 			if next := s.source.Current(); next != nil {
 				published = next.Sidecars
@@ -106,7 +108,8 @@ func (s *istioSidecar) enforces() error {
 // withdrawn returns a condition: the sidecar is given no CRLs, for a reason.
 func (s *istioSidecar) withdrawn(why string) func() error {
 	return func() error {
-		got, crls := s.source.Unenforced(), s.source.Current()
+		got := s.source.Unenforced()
+		crls := s.source.Current()
 		if !strings.Contains(got, why) || crls.Sidecars != "" || crls.SidecarsOnRevocation {
 			return fmt.Errorf("the sidecar of %s is given %d bytes of CRLs, because %q", s.name, len(crls.Sidecars), got)
 		}
@@ -244,7 +247,8 @@ func TestASiblingsNewIssuerWaitsForSidecars(t *testing.T) {
 	simulatesSiblings(t)
 	inWorld(t, func(t *testing.T, w *world.World) {
 		root := pkitest.New(t, "root", nil)
-		next, own := issuerUnder(w, root, "east 2"), issuerUnder(w, root, "west 2")
+		next := issuerUnder(w, root, "east 2")
+		own := issuerUnder(w, root, "west 2")
 		east, west := startSiblings(w, issuerUnder(w, root, "east 1"), issuerUnder(w, root, "west 1"))
 		west.Within(time.Minute, west.istioSidecar().withdrawn(`no CRL of "CN=root`))
 

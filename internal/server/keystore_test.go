@@ -57,7 +57,8 @@ func runUntilReady(t *testing.T, srv *Server) (stop func()) {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
-	ready, done := make(chan struct{}), make(chan error, 1)
+	ready := make(chan struct{})
+	done := make(chan error, 1)
 	go func() { done <- srv.Run(ctx, func() { close(ready) }) }()
 	select {
 	case <-ready:

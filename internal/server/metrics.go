@@ -80,7 +80,9 @@ func (c healthCollector) collectCertificates(send sendGauge) {
 	var chain, roots []*x509.Certificate
 	if i := c.authority.InUse(); i != nil {
 		path := i.Path()
-		chain, roots = path[:max(1, len(path)-1)], i.Bundle().All() // the root may sign directly
+		// the root may sign directly
+		chain = path[:max(1, len(path)-1)]
+		roots = i.Bundle().All()
 	}
 	inventory, err := checkup.Take(c.authority.Document(), c.settings.domain, chain, roots, false, time.Now())
 	if err != nil {

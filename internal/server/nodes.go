@@ -21,7 +21,8 @@ const maxNodesFile = 1 << 20
 // rememberNode adds this server's node to the list in its state directory, and returns that list. Each of those nodes
 // has had the sealing key.
 func (s *core) rememberNode() []string {
-	node, path := os.Getenv(nodeVariable), filepath.Join(s.settings.State.Dir, "server-nodes")
+	node := os.Getenv(nodeVariable)
+	path := filepath.Join(s.settings.State.Dir, "server-nodes")
 	data, err := infile.Read(path, maxNodesFile)
 	nodes := strings.Fields(string(data))
 	if node == "" || slices.Contains(nodes, node) {

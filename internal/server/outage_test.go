@@ -199,7 +199,8 @@ func TestOutageOfTheParent(t *testing.T) {
 	onlyInFullSuite(t)
 	eachFault(t, func(t *testing.T, w *world.World, f world.Fault) {
 		const lifetime = shortIssuer
-		m, parent := newCA(w, "ca", 2, "jwt: {}"), w.NewSource("parent-without-root", "parent")
+		m := newCA(w, "ca", 2, "jwt: {}")
+		parent := w.NewSource("parent-without-root", "parent")
 		parent.Lifetime = lifetime
 		m.createFrom(parent)
 		m.startReplicas()

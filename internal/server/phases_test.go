@@ -47,7 +47,8 @@ func (s gatedStore) Replace(ctx context.Context, old, next uint64, data []byte) 
 	if err != nil {
 		return err
 	}
-	from, to := s.phase(stored, version), s.phase(data, next)
+	from := s.phase(stored, version)
+	to := s.phase(data, next)
 	if version == old && from != to && from != "" && gate.held.Load() {
 		return errors.New("the test holds the phase")
 	}

@@ -54,7 +54,8 @@ func svidKeysFollowTheRoot(w *world.World, to *world.Source) {
 	}
 	p := &sourcePair{from: newSource(w, "sealed", "old"), to: to, reason: "planned"}
 	p.testCA = startFrom(w, p.from)
-	p.oldRoot, p.Config["keys"] = p.activeRoot(), "{svidType: mldsa65}"
+	p.oldRoot = p.activeRoot()
+	p.Config["keys"] = "{svidType: mldsa65}"
 	p.restart()
 	p.holdPhases()
 	if got := p.servers[0].checker.SVIDTypeProblems(); len(got) != 1 {

@@ -27,7 +27,8 @@ func (s *Settings) parsePrevious() (err error) {
 		return fmt.Errorf("previous.%w", err)
 	}
 	if s.Issuer == nil { // nothing has replaced it
-		s.Issuer, s.Previous.Issuer = s.Previous.Issuer, nil
+		s.Issuer = s.Previous.Issuer
+		s.Previous.Issuer = nil
 	}
 	s.previousParent, err = sources.ParseParent(s.Previous.Parent)
 	if err != nil {
@@ -38,7 +39,8 @@ func (s *Settings) parsePrevious() (err error) {
 		return errors.New("previous.parent.chancery.bundleKey: only `parent` can be followed; set serverRoots instead")
 	}
 	if s.parent == nil { // nothing has replaced it
-		s.parent, s.previousParent = s.previousParent, nil
+		s.parent = s.previousParent
+		s.previousParent = nil
 	}
 	s.previousKeys, err = sources.ParsePreviousKeys(s.Previous.Keys)
 	if err != nil {

@@ -35,7 +35,8 @@ func (r *reasons) due(err error, now time.Time) bool {
 }
 
 func (r *reasons) logged(err error, now time.Time) {
-	r.last, r.next = err.Error(), now.Add(reasonInterval)
+	r.last = err.Error()
+	r.next = now.Add(reasonInterval)
 }
 
 // WatchReadiness polls readiness and logs changes until ctx is canceled: often during startup, then every second.

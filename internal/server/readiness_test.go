@@ -19,7 +19,8 @@ func TestReasonsInTheLog(t *testing.T) {
 		{0, "no keys", false}, {9 * time.Second, "no keys", false}, {10 * time.Second, "no keys", true}, {11 * time.Second, "no keys", false},
 		{12 * time.Second, "no pods", false}, {20 * time.Second, "no pods", true}, {time.Hour, "no pods", false}, {time.Hour, "no keys", true},
 	} {
-		err, now := errors.New(step.reason), begin.Add(step.after)
+		err := errors.New(step.reason)
+		now := begin.Add(step.after)
 		if got := why.due(err, now); got != step.said {
 			t.Errorf("%s after %s: said %t", step.reason, step.after, got)
 		} else if got {

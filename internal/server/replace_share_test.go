@@ -27,7 +27,8 @@ func configSteersTheShare(w *world.World, to *world.Source) {
 	from := newSource(w, "sealed", "old")
 	m := startFrom(w, from)
 	defer m.Always(m.podsWork)()
-	oldRoot, with := m.activeRoot(), staged.Generate
+	oldRoot := m.activeRoot()
+	with := staged.Generate
 	if to.Root != nil {
 		with = pki.Fingerprint(to.Root.Cert)
 	}
@@ -37,7 +38,8 @@ func configSteersTheShare(w *world.World, to *world.Source) {
 	}
 	waits := m.inPhase(document.PhaseIssue)
 	m.supply(to)
-	m.Source, m.Previous = to, from
+	m.Source = to
+	m.Previous = from
 	steer("namespaces: [other]")
 	m.Within(2*sourceTTL, waits)
 	newRoot := m.state().Rotation.ToRoot

@@ -14,7 +14,8 @@ func TestAServerThatMissedARecoveryClosesItsPort(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world.World) {
 		m := newOutageCA(w, 2)
 		m.start()
-		st, other := m.Database.Direct(), must(keys.ParseSealer(keys.NewSealingKey(), ""))
+		st := m.Database.Direct()
+		other := must(keys.ParseSealer(keys.NewSealingKey(), ""))
 		storeWithOtherKey := func(later uint64) {
 			_, version, err := st.Load(t.Context())
 			m.Check(err)

@@ -159,9 +159,16 @@ func (s *Server) assemble(byName map[string]csr.ClusterConfig) error {
 	s.rotations = adminapi.OpenRotations(adminapi.RotationsConfig{
 		Manager: rotation, ActorOf: access.ActorOf, Note: s.notes.Note, Elsewhere: s.otherCANotes,
 	}, adminapi.ReplicaState{Board: s.board, ExternalRoot: s.hasExternalRoot})
-	jwt, followed := s.openJWT(d), s.openFollowing(d)
-	s.feeds, s.distributor, s.publisher, s.rotation, s.jwt, s.following = src, d, publisher, rotation, jwt, followed
-	s.checker, s.onDemand = s.newSourceChecker(rotation), s.certificate.OnDemand(d.Revoked)
+	jwt := s.openJWT(d)
+	followed := s.openFollowing(d)
+	s.feeds = src
+	s.distributor = d
+	s.publisher = publisher
+	s.rotation = rotation
+	s.jwt = jwt
+	s.following = followed
+	s.checker = s.newSourceChecker(rotation)
+	s.onDemand = s.certificate.OnDemand(d.Revoked)
 	s.registry.MustRegister(s.checker.OfferedRootGauge())
 
 	var federationErr, machinesErr, accessErr error
@@ -182,14 +189,18 @@ func (s *Server) assemble(byName map[string]csr.ClusterConfig) error {
 	s.openFleet(d, rotation)
 	s.peers = s.openPeers()
 	s.bundleKeys = s.openBundleKeys(d, s.federation)
-	s.replicas, s.registrations = s.openReplicas(), s.openRegistrations(s.names, d)
-	s.agentHealth, s.inspection = s.openAgentHealth(d, byName), s.openInspection(d, byName, s.ready)
+	s.replicas = s.openReplicas()
+	s.registrations = s.openRegistrations(s.names, d)
+	s.agentHealth = s.openAgentHealth(d, byName)
+	s.inspection = s.openInspection(d, byName, s.ready)
 	return nil
 }
 
 // assembleIssuance opens the services that sign for clients.
 func (s *Server) assembleIssuance(byName map[string]csr.ClusterConfig) error {
-	c, d, sampler := s.settings, s.distributor, s.openSampler()
+	c := s.settings
+	d := s.distributor
+	sampler := s.openSampler()
 	s.requests = csr.NewMetrics(s.registry)
 	service, err := csr.NewService(csr.Config{
 		Domain: c.domain, Present: s.authority.Present, Issuers: s.authority.Issuers, Aliases: c.aliases,

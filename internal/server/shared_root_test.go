@@ -56,7 +56,8 @@ type sharedRoot struct {
 func newSharedRoot(t *testing.T) *sharedRoot {
 	t.Parallel()
 	s := &sharedRoot{files: t.TempDir(), root: pkitest.New(t, "root", nil)}
-	s.t, s.issuer = t, pkitest.New(t, "chancery", s.root)
+	s.t = t
+	s.issuer = pkitest.New(t, "chancery", s.root)
 	s.plug(s.issuer)
 	s.remoteServer = startRemote(t, "machines: {}\nissuer: {cacerts: "+s.files+"}\n")
 	s.others = map[string][]*pkitest.CA{
@@ -161,7 +162,8 @@ type otherServer struct {
 }
 
 func (s *sharedRoot) otherServer(bundle *chanceryv1.SignedBundle, e endorsement.Func, by ...*pkitest.CA) *otherServer {
-	svid, l := signedBy(serverID, by...), must(net.Listen("tcp", "127.0.0.1:0"))
+	svid := signedBy(serverID, by...)
+	l := must(net.Listen("tcp", "127.0.0.1:0"))
 	o := &otherServer{addr: l.Addr().String()}
 	g := grpc.NewServer(grpc.Creds(credentials.NewTLS(&tls.Config{
 		GetCertificate: func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
@@ -185,7 +187,8 @@ func (s *sharedRoot) earlierBundle(later uint64) *chanceryv1.SignedBundle {
 	if err := proto.Unmarshal(must(s.distributor.Bundles().Newest()).GetBundle(), &b); err != nil {
 		s.t.Fatal(err)
 	}
-	b.ServersEndorsed, b.Generation = false, b.Generation+later
+	b.ServersEndorsed = false
+	b.Generation = b.Generation + later
 	signed := must(s.distributor.BundleSigner()).Sign(must(proto.Marshal(&b)))
 	return &chanceryv1.SignedBundle{Bundle: signed.Bundle, Signature: signed.Signature, Key: signed.Key}
 }
@@ -193,8 +196,10 @@ func (s *sharedRoot) earlierBundle(later uint64) *chanceryv1.SignedBundle {
 func TestOnlyOwnIssuersMakeAdminsAndRenewals(t *testing.T) {
 	s := newSharedRoot(t)
 	renew := func(chain ...*pkitest.CA) error {
-		c, svid := s.agent(true), signedBy(workloadID, chain...)
-		c.Token, c.Current = nil, func() *trust.Identity { return svid }
+		c := s.agent(true)
+		svid := signedBy(workloadID, chain...)
+		c.Token = nil
+		c.Current = func() *trust.Identity { return svid }
 		return s.issue(c, s.listener.Addr().String())
 	}
 	for _, when := range []string{"at first", "with a new issuer"} {
@@ -220,7 +225,8 @@ func TestClientsSendNothingToAServerOfAnotherCA(t *testing.T) {
 	token := must(machinesv1.NewMachinesClient(s.socket()).CreateJoinToken(t.Context(),
 		&machinesv1.CreateJoinTokenRequest{Ttl: durationpb.New(time.Hour)})).GetToken()
 	admin, _ := s.create(alice)
-	current, replayed := must(s.distributor.Bundles().Newest()), s.earlierBundle(0)
+	current := must(s.distributor.Bundles().Newest())
+	replayed := s.earlierBundle(0)
 	_, otherKey, _ := ed25519.GenerateKey(rand.Reader)
 	endorsements := map[string]endorsement.Func{
 		"none":        nil,
@@ -230,7 +236,8 @@ func TestClientsSendNothingToAServerOfAnotherCA(t *testing.T) {
 	pinned := s.agent(false)
 	must(pinned.Anchor.Take(nil, current))
 	join := func(o enroll.Options, server string) error {
-		o.StateDir, o.Servers = t.TempDir(), []string{server}
+		o.StateDir = t.TempDir()
+		o.Servers = []string{server}
 		_, err := enroll.Join(t.Context(), o)
 		return err
 	}
@@ -238,7 +245,8 @@ func TestClientsSendNothingToAServerOfAnotherCA(t *testing.T) {
 	s.others["a stolen issuer"] = []*pkitest.CA{s.issuer}
 	for name, chain := range s.others {
 		for kind, endorse := range endorsements {
-			o, same := s.otherServer(replayed, endorse, chain...), s.otherServer(current, endorse, chain...)
+			o := s.otherServer(replayed, endorse, chain...)
+			same := s.otherServer(current, endorse, chain...)
 			downstream := s.agent(true)
 			downstream.Servers = []string{o.addr}
 			_, parentErr := client.NewParent(downstream.Config).Sign(t.Context(), []byte("csr"))

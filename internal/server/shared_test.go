@@ -38,7 +38,8 @@ func TestStoreThatFlaps(t *testing.T) {
 	left := changes
 	soon(t, "changes are followed: without Watch each of them takes 10 s", func() bool { followed(); left--; return left == 0 })
 
-	goroutines, files := runtime.NumGoroutine(), openFiles(t)
+	goroutines := runtime.NumGoroutine()
+	files := openFiles(t)
 	for range flaps {
 		over.Cut()
 		srv.authority.Wake()

@@ -25,7 +25,8 @@ func (m *testCA) entry() string { return fmt.Sprintf("{name: %s, server: %q}", m
 
 // startSiblings starts two clusters that share one list of siblings, and revokes serial 1 in east.
 func startSiblings(w *world.World, eastIssuer, westIssuer *world.Source) (east, west *testCA) {
-	east, west = newSourceCA(w, "east", 2), newSourceCA(w, "west", 2)
+	east = newSourceCA(w, "east", 2)
+	west = newSourceCA(w, "west", 2)
 	east.runFrom(eastIssuer)
 	west.runFrom(westIssuer)
 	east.declare(east.entry(), west.entry())
@@ -129,9 +130,12 @@ func simulatesSiblings(t *testing.T) {
 func TestInvariants4And5HoldAcrossSiblings(t *testing.T) {
 	simulatesSiblings(t)
 	inWorld(t, func(t *testing.T, w *world.World) {
-		old, next := pkitest.New(t, "old root", nil), pkitest.New(t, "new root", nil)
-		east1, west1 := issuerUnder(w, old, "east 1"), issuerUnder(w, old, "west 1")
-		east2, west2 := issuerUnder(w, next, "east 2"), issuerUnder(w, next, "west 2")
+		old := pkitest.New(t, "old root", nil)
+		next := pkitest.New(t, "new root", nil)
+		east1 := issuerUnder(w, old, "east 1")
+		west1 := issuerUnder(w, old, "west 1")
+		east2 := issuerUnder(w, next, "east 2")
+		west2 := issuerUnder(w, next, "west 2")
 		east, west := startSiblings(w, east1, west1)
 		defer east.Always(allAccept(east, west))()
 
@@ -167,7 +171,8 @@ func TestANewIssuerWaitsForEveryReplicaOfASibling(t *testing.T) {
 	simulatesSiblings(t)
 	inWorld(t, func(t *testing.T, w *world.World) {
 		root := pkitest.New(t, "root", nil)
-		first, next := issuerUnder(w, root, "east 1"), issuerUnder(w, root, "east 2")
+		first := issuerUnder(w, root, "east 1")
+		next := issuerUnder(w, root, "east 2")
 		east, west := startSiblings(w, first, issuerUnder(w, root, "west"))
 		defer east.Always(allAccept(east, west))()
 		west.Replicas[1].Uplink.Set(world.Hanging)
@@ -239,7 +244,8 @@ func TestALostSiblingIsPassedOrForgotten(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, func(t *testing.T, w *world.World) {
-				old, next := pkitest.New(t, "old root", nil), pkitest.New(t, "new root", nil)
+				old := pkitest.New(t, "old root", nil)
+				next := pkitest.New(t, "new root", nil)
 				east, west := startSiblings(w, issuerUnder(w, old, "east 1"), issuerUnder(w, old, "west"))
 				west.stopReplicas()
 				east.Source = issuerUnder(w, next, "east 2")

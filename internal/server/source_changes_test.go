@@ -22,7 +22,8 @@ import (
 // The follower's files change first, and it restarts long before the leader's do. The state is that of 0.3.0.
 func TestFilesReplacedAtDifferentTimes(t *testing.T) {
 	sourceTest(t, true, func(t *testing.T, w *world.World) {
-		old, next := newSource(w, "root-in-files", "old"), newSource(w, "root-in-files", "new")
+		old := newSource(w, "root-in-files", "old")
+		next := newSource(w, "root-in-files", "new")
 		m := startFrom(w, old)
 		defer m.Always(m.podsWork)()
 		m.Check(m.servers[0].authority.Change(t.Context(), func(d *document.Document) error {
@@ -47,7 +48,8 @@ func TestFilesReplacedAtDifferentTimes(t *testing.T) {
 // A new pod has the new files at once, and never had the old key. It gets that key from the other replica.
 func TestReplicaStartsWithReplacedFiles(t *testing.T) {
 	sourceTest(t, false, func(t *testing.T, w *world.World) {
-		old, next := newSource(w, "files", "old"), newSource(w, "files", "new")
+		old := newSource(w, "files", "old")
+		next := newSource(w, "files", "new")
 		m := startFrom(w, old)
 		defer m.Always(m.podsWork)()
 		m.Replicas[1].Stop()
@@ -108,7 +110,8 @@ func TestFilesReplacedWhileStopped(t *testing.T) {
 // During the first manual step the key stays out of the state. An aborted rotation removes it again.
 func TestKeyIsKeptOnlyAsLongAsNeeded(t *testing.T) {
 	sourceTest(t, false, func(t *testing.T, w *world.World) {
-		old, next := newSource(w, "files", "old"), newSource(w, "files", "new")
+		old := newSource(w, "files", "old")
+		next := newSource(w, "files", "new")
 		m := startFrom(w, old)
 		defer m.Always(m.podsWork)()
 		must(m.issue(time.Hour)) // holds the phase distribute
@@ -163,7 +166,8 @@ func TestLeftoverFilesOnlyOfferTheirRoot(t *testing.T) {
 		defer m.Always(m.podsWork)()
 		m.Check(m.rotateTo("")) // the root's key is on the server, so the default is to generate one
 		m.Within(3*sourceTTL, m.inPhase(""), m.reportsOnly("source.unused", "issuer"))
-		root, renewed := m.activeRoot(), newSource(w, "root-in-files", "renewed")
+		root := m.activeRoot()
+		renewed := newSource(w, "root-in-files", "renewed")
 		m.supply(renewed)
 		m.Within(time.Minute, m.reportsOnly("root.offered", pki.Fingerprint(renewed.Root.Cert)))
 		m.restart()
@@ -180,7 +184,8 @@ func TestParentAloneAddsNoRoot(t *testing.T) {
 				parent := newSource(w, "parent-files", "parent")
 				parent.Lifetime = time.Hour
 				m := startFrom(w, parent)
-				stop, old := m.Always(m.podsWork), m.activeRoot()
+				stop := m.Always(m.podsWork)
+				old := m.activeRoot()
 				defer stop()
 				next := newSource(w, "parent-files", "parent")
 				m.supply(next)
@@ -215,11 +220,14 @@ func TestBothSourcesRenewWhileAMigrationWaits(t *testing.T) {
 		t.Run(kinds[0]+"/"+kinds[1], func(t *testing.T) {
 			sourceTest(t, false, func(t *testing.T, w *world.World) {
 				const lifetimes = "lifetimes: {issuer: 30m}"
-				from, to := newSource(w, kinds[0], "old"), newSource(w, kinds[1], "new")
-				from.Lifetime, to.Lifetime = 30*time.Minute, 30*time.Minute
+				from := newSource(w, kinds[0], "old")
+				to := newSource(w, kinds[1], "new")
+				from.Lifetime = 30 * time.Minute
+				to.Lifetime = 30 * time.Minute
 				m := startFrom(w, from, lifetimes)
 				defer m.Always(m.podsWork)()
-				with, root := staged.Generate, m.activeRoot()
+				with := staged.Generate
+				root := m.activeRoot()
 				if to.Root != nil {
 					with = pki.Fingerprint(to.Root.Cert)
 				}
@@ -229,7 +237,8 @@ func TestBothSourcesRenewWhileAMigrationWaits(t *testing.T) {
 					m.roll()
 				}
 				m.supply(to)
-				m.Source, m.Previous = to, from
+				m.Source = to
+				m.Previous = from
 				steer("share: 0, paused: true")
 				m.Within(time.Minute, m.inPhase(document.PhasePrepare))
 				m.Throughout(time.Now().Add(70*time.Minute), m.ready, m.inPhase(document.PhasePrepare))
@@ -311,14 +320,16 @@ func TestLostFilesAreReplaced(t *testing.T) {
 // The stolen key cannot return under a new root, whatever name and key identifier it gets.
 func TestTaintedKeyIsNotCertifiedAgain(t *testing.T) {
 	sourceTest(t, false, func(t *testing.T, w *world.World) {
-		old, next := newSource(w, "files", "old"), newSource(w, "files", "new")
+		old := newSource(w, "files", "old")
+		next := newSource(w, "files", "new")
 		m := startFrom(w, old)
 		defer m.Always(m.podsWork)()
 		m.Check(m.rotateAt(0, staged.Asked{
 			Kind: document.KindIssuer, Reason: document.ReasonCompromised, NewRoot: staged.NewRoot{Certificate: next.Root.Cert},
 		}))
 		reused := issuerUnder(w, next.Root, "another name", func(s *pkitest.Spec) {
-			s.Key, s.SubjectKeyId = old.Signer.Key, []byte("another identifier")
+			s.Key = old.Signer.Key
+			s.SubjectKeyId = []byte("another identifier")
 		})
 		m.supply(reused)
 		m.Within(time.Minute, m.reportsOnly("issuer-files.unusable", "compromised"))

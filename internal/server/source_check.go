@@ -54,7 +54,8 @@ func ParseSources(data []byte) (*Sources, error) {
 // CheckKeys returns an error if a server that starts with these sources would lack a key that signs.
 // The remedies name the chart's values. Directories that this process cannot see are assumed to have the key.
 func (parsed *Sources) CheckKeys(doc *document.Document, td trust.Domain, now time.Time) error {
-	s, state := &parsed.settings, doc.Of(td)
+	s := &parsed.settings
+	state := doc.Of(td)
 	lacks := func(ref string) bool { return ref != "" && !serves(s.Keys, ref) && !serves(s.Previous.Keys, ref) }
 	if b := state.BundleKey; b != nil && lacks(b.KeyRef) {
 		return fmt.Errorf("the bundle key is %q, and no store in the new values has it; keep that store as "+

@@ -31,7 +31,8 @@ func TestPreviousIssuerSignsUntilItIsReplaced(t *testing.T) {
 	for _, change := range []string{"root", "issuer", "migration"} {
 		t.Run(change, func(t *testing.T) {
 			sourceTest(t, change == "issuer", func(t *testing.T, w *world.World) {
-				old, next := newSource(w, "files", "old"), newSource(w, "files", "new")
+				old := newSource(w, "files", "old")
+				next := newSource(w, "files", "new")
 				if change == "issuer" {
 					next.Root, next.Signer = old.Root, pkitest.New(t, "middle", old.Root)
 				}
@@ -91,7 +92,8 @@ func TestSourcesThatWouldStopTheServers(t *testing.T) {
 			{"", "{previous: {parents: {}}}", "parents"},
 			{"", "{rotation: {replace: {root: ab}}}", "rotation.replace.with"},
 		} {
-			doc, td := m.servers[0].authority.Document().Clone(), m.servers[0].settings.domain
+			doc := m.servers[0].authority.Document().Clone()
+			td := m.servers[0].settings.domain
 			must(doc.Active(td, document.KindIssuer)).KeyRef = c.keyRef
 			sources, err := ParseSources([]byte(fill(c.config)))
 			if err == nil {

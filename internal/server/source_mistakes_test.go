@@ -36,9 +36,11 @@ func TestRootThatRulesOutTheDomainIsRefused(t *testing.T) {
 // Until the new root has signed an issuer, the status promises no end, and the stolen root signs no other issuer.
 func TestCompromiseAwaitsItsIssuer(t *testing.T) {
 	sourceTest(t, true, func(t *testing.T, w *world.World) {
-		old, next := newSource(w, "offline", "old"), newSource(w, "offline", "new")
+		old := newSource(w, "offline", "old")
+		next := newSource(w, "offline", "new")
 		m := startFrom(w, old)
-		s, ctx := m.servers[0], t.Context()
+		s := m.servers[0]
+		ctx := t.Context()
 		m.Check(m.rotateAt(0, staged.Asked{
 			Kind: document.KindRoot, Reason: document.ReasonCompromised, Deadline: time.Minute,
 			NewRoot: staged.NewRoot{Certificate: next.Root.Cert},
@@ -60,10 +62,12 @@ func TestCompromiseAwaitsItsIssuer(t *testing.T) {
 // A renewal under the old root neither ends an issuer's compromise nor makes the server forget the stolen key.
 func TestRenewalDuringACompromiseKeepsTheTaint(t *testing.T) {
 	sourceTest(t, false, func(t *testing.T, w *world.World) {
-		old, next := newSource(w, "offline", "old"), newSource(w, "offline", "new")
+		old := newSource(w, "offline", "old")
+		next := newSource(w, "offline", "new")
 		old.Lifetime = 3 * sourceTTL
 		m := startFrom(w, old)
-		s, ctx := m.servers[0], t.Context()
+		s := m.servers[0]
+		ctx := t.Context()
 		stolen := s.authority.InUse().Certificate()
 		m.Check(m.rotateAt(0, staged.Asked{
 			Kind: document.KindIssuer, Reason: document.ReasonCompromised,

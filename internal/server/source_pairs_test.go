@@ -106,7 +106,8 @@ func (p *sourcePair) issuesBriefly() error {
 // start adds the new source to the config, and starts the rotation.
 func (p *sourcePair) start() {
 	sameDirectory := p.from.Plugged() && p.to.Plugged()
-	p.Source, p.Previous = p.to, p.from
+	p.Source = p.to
+	p.Previous = p.from
 	if !sameDirectory || p.reason != "migration" {
 		p.supply(p.to)
 	}
@@ -129,7 +130,8 @@ func (p *sourcePair) start() {
 	replace := fmt.Sprintf("root: %q, with: %q", p.oldRoot, with)
 	switch p.reason {
 	case "compromise":
-		q.Reason, q.Deadline = document.ReasonCompromised, 2*time.Minute
+		q.Reason = document.ReasonCompromised
+		q.Deadline = 2 * time.Minute
 		replace += ", reason: compromised, deadline: 2m"
 	case "migration":
 		q.Migrate = &stages.Target{Domain: must(trust.ParseDomain("mesh.example")), Share: stages.All}
@@ -178,10 +180,15 @@ func (p *sourcePair) refusesTheTaintedKey(c staged.Change) {
 
 // finish checks the result, and removes the source that is no longer in use.
 func (p *sourcePair) finish() {
-	t, past := p.T, p.state().Past[0]
-	stays, leaves, outcome := p.to, p.from, stages.OutcomeDone
+	t := p.T
+	past := p.state().Past[0]
+	stays := p.to
+	leaves := p.from
+	outcome := stages.OutcomeDone
 	if p.reason == "rollback" {
-		stays, leaves, outcome = p.from, p.to, stages.OutcomeRolledBack
+		stays = p.from
+		leaves = p.to
+		outcome = stages.OutcomeRolledBack
 	}
 	if past.Outcome != outcome || (past.ToRoot == p.oldRoot) != (p.reason == "rollback") ||
 		stays.Root != nil && past.ToRoot != pki.ID(stays.Root.Cert) {
@@ -211,7 +218,8 @@ func (p *sourcePair) finish() {
 		!(leaves.Parented() && stays.Kind == "offline") {
 		p.Within(2*time.Minute, p.reportsOnly("source.unused", leaves.Key()))
 	}
-	p.Source, p.Previous = stays, nil
+	p.Source = stays
+	p.Previous = nil
 	p.supply(stays)
 	p.roll()
 	p.Within(time.Minute, p.reportsOnly(), p.issuesBriefly, p.inPhase(""), p.trustsOnly(past.ToRoot))

@@ -52,7 +52,8 @@ func TestCertManagerRenewals(t *testing.T) {
 		t.Run(kind, func(t *testing.T) {
 			sourceTest(t, true, func(t *testing.T, w *world.World) {
 				source := w.NewSource(strings.Replace(kind, "anchor", "files", 1), "cert-manager")
-				source.FollowRoots, source.Lifetime = true, 20*time.Minute
+				source.FollowRoots = true
+				source.Lifetime = 20 * time.Minute
 				var above *pkitest.CA // the root that cert-manager lacks
 				if kind == "anchor" {
 					above = pkitest.New(t, "company", nil)
@@ -123,7 +124,8 @@ func TestNewRootOfAParentWaitsForAnAdmin(t *testing.T) {
 // The ceremony takes several lifetimes of the old issuer.
 func TestEachRootHasItsOwnRequest(t *testing.T) {
 	sourceTest(t, true, func(t *testing.T, w *world.World) {
-		old, offline := newSource(w, "parent", "old"), newSource(w, "offline", "new")
+		old := newSource(w, "parent", "old")
+		offline := newSource(w, "offline", "new")
 		old.Lifetime = 20 * time.Minute
 		m := startFrom(w, old)
 		m.Check(m.rotateTo(offline.RootFile()))
@@ -138,7 +140,8 @@ func TestEachRootHasItsOwnRequest(t *testing.T) {
 		keyOf := func(der []byte) string {
 			return string(must(x509.ParseCertificateRequest(der)).RawSubjectPublicKeyInfo)
 		}
-		der, first := request(""), m.activeIssuer()
+		der := request("")
+		first := m.activeIssuer()
 		if keyOf(request(pki.ID(old.Root.Cert))) == keyOf(der) {
 			t.Error("both roots have the same request")
 		}
@@ -212,7 +215,8 @@ func TestReadmit(t *testing.T) {
 						})
 					}))
 				}
-				stolen, readmit := m.svid().Chain[1], staged.Change{What: "readmit", Root: m.activeRoot(), Because: "a test"}
+				stolen := m.svid().Chain[1]
+				readmit := staged.Change{What: "readmit", Root: m.activeRoot(), Because: "a test"}
 				m.Check(m.rotateAt(0, staged.Asked{
 					Kind: c.stolen, Reason: document.ReasonCompromised, NewRoot: staged.NewRoot{Name: staged.Generate},
 				}))

@@ -35,7 +35,9 @@ func newSource(w *world.World, kind, name string) *world.Source {
 // plugged returns the files of a chain to a root.
 func plugged(w *world.World, root *pkitest.CA, chain ...*pkitest.CA) *world.Source {
 	s := w.NewSource("files", chain[0].Cert.Subject.CommonName)
-	s.Root, s.Signer, s.Between = root, chain[0], chain[1:]
+	s.Root = root
+	s.Signer = chain[0]
+	s.Between = chain[1:]
 	return s
 }
 
@@ -78,7 +80,8 @@ func (m *testCA) startPods() {
 // importOffline runs `authority csr` and `authority import` while no server runs.
 func (m *testCA) importOffline() {
 	m.Check(m.on(0, func() error {
-		ctx, target := m.T.Context(), Target{Settings: m.settings(0)}
+		ctx := m.T.Context()
+		target := Target{Settings: m.settings(0)}
 		_, err := ImportIssuer(ctx, target, must(m.Source.Sign(ctx, must(RequestIssuer(ctx, target, "", false)))))
 		return err
 	}))

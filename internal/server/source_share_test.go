@@ -25,14 +25,17 @@ func TestAShareWithAnExternalRoot(t *testing.T) {
 	} {
 		t.Run(fmt.Sprintf("%s/%s/back=%t", c.from, c.to, c.back), func(t *testing.T) {
 			sourceTest(t, false, func(t *testing.T, w *world.World) {
-				from, to := newSource(w, c.from, "old"), newSource(w, c.to, "new")
+				from := newSource(w, c.from, "old")
+				to := newSource(w, c.to, "new")
 				m := startFrom(w, from)
 				defer m.Always(m.podsWork)()
-				old, with := m.activeRoot(), staged.NewRoot{Name: staged.Generate}
+				old := m.activeRoot()
+				with := staged.NewRoot{Name: staged.Generate}
 				if to.Root != nil {
 					with = staged.NewRoot{Certificate: to.Root.Cert}
 				}
-				m.Source, m.Previous = to, from
+				m.Source = to
+				m.Previous = from
 				m.supply(to)
 				m.roll()
 				change := func(c staged.Change) { m.Check(m.changeAt(1, c)) }
@@ -70,7 +73,8 @@ func TestAShareBetweenPluggedInRoots(t *testing.T) {
 		next := newSource(w, "files", "new")
 		m := startFrom(w, newSource(w, "files", "old"))
 		defer m.Always(m.podsWork)()
-		old, file := m.activeRoot(), next.RootFile()
+		old := m.activeRoot()
+		file := next.RootFile()
 		steer := func(share int) {
 			m.Config["rotation"] = fmt.Sprintf("{replace: {root: %q, with: %q, share: %d}}", old, file, share)
 			m.roll()

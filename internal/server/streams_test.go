@@ -173,7 +173,9 @@ func TestViewerCannotFillTheAuditLog(t *testing.T) {
 		}
 		return len(s.audited(byVictor))
 	}
-	if first, second := callAll(), callAll(); first < 60 || first > 100 || second != first {
+	first := callAll()
+	second := callAll()
+	if first < 60 || first > 100 || second != first {
 		t.Errorf("the viewer has %d records, and after repeating every RPC %d", first, second)
 	}
 	if size := must(os.Stat(s.settings.AuditLog)).Size(); size > 64<<10 {

@@ -67,7 +67,8 @@ func (t Target) Issuing(ctx context.Context) (trustDomain string, hasParent bool
 	}
 	err = t.Operator(ctx, func(ctx context.Context, c operatorv1.OperatorClient) error {
 		d, err := c.DescribeServer(ctx, new(operatorv1.DescribeServerRequest))
-		trustDomain, hasParent = d.GetTrustDomain(), d.GetHasParent()
+		trustDomain = d.GetTrustDomain()
+		hasParent = d.GetHasParent()
 		return err
 	})
 	return trustDomain, hasParent, err

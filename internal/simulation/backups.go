@@ -140,15 +140,21 @@ func (s *sim) importBackup(c *world.CA, b backup) reply {
 			args = append(args, "--stopped", r.Name)
 		}
 	}
-	domain, source, previous := c.Domain, c.Source, c.Previous
-	c.Domain, c.Source, c.Previous = b.domain, b.source, b.previous
+	domain := c.Domain
+	source := c.Source
+	previous := c.Previous
+	c.Domain = b.domain
+	c.Source = b.source
+	c.Previous = b.previous
 	first := c.Replicas[0]
 	if !first.Running() {
 		c.Source.Supply(nil, first)
 	}
 	r := s.local(first, args...)
 	if r.code != exitOK {
-		c.Domain, c.Source, c.Previous = domain, source, previous
+		c.Domain = domain
+		c.Source = source
+		c.Previous = previous
 		c.Source.Supply(nil, first)
 	}
 	return r
@@ -191,7 +197,9 @@ func (s *sim) restore(c *site, b backup, storeLost bool) bool {
 			w.exclusions[c] = new(exclusion)
 		}
 	}
-	c.restored, s.siblingsAgree, s.dormant = true, false, nil
+	c.restored = true
+	s.siblingsAgree = false
+	s.dormant = nil
 	c.nextEpoch = later(c.nextEpoch, time.Now()).Add(time.Minute)
 	if c.followedSPIRE {
 		s.mayFollowSPIRE(c)
@@ -205,7 +213,8 @@ func (s *sim) restore(c *site, b backup, storeLost bool) bool {
 // configureRestored gives the servers the sources of the restored roots, which may be the stored ones.
 func (s *sim) configureRestored(c *site) {
 	if ids, ok := s.learnRoots(c); ok && c.parent == nil {
-		c.Source, c.Previous = c.sources[ids.wanted], c.sources[ids.left]
+		c.Source = c.sources[ids.wanted]
+		c.Previous = c.sources[ids.left]
 	}
 	if c.Previous != nil && !c.Source.Plugged() {
 		c.Previous.Supply(nil, c.Replicas...)
@@ -262,7 +271,8 @@ func (s *sim) runCopy(c *site, number string) *world.CA {
 		return nil
 	}
 	copied := s.NewCA(s.newName(c.Name+"-copy"), c.Domain, 0)
-	copied.Source, copied.OldKeys = c.Source, c.keyStore
+	copied.Source = c.Source
+	copied.OldKeys = c.keyStore
 	s.copyConfig(c, copied)
 	if s.importBackup(copied, b).code != exitOK {
 		return nil
@@ -272,7 +282,8 @@ func (s *sim) runCopy(c *site, number string) *world.CA {
 		s.local(r, "replica", "forget", name)
 	}
 	var err error
-	if s.await(func() { err = r.Start() }); err != nil {
+	s.await(func() { err = r.Start() })
+	if err != nil {
 		s.say("  the copy does not start: %v", err)
 		return nil
 	}
@@ -300,7 +311,8 @@ func (c *site) replicaNames() (names []string) {
 
 // reseal rotates the sealing key in the manual's three steps.
 func (s *sim) reseal(c *site, _ []string) bool {
-	old, key := s.read(c.SealingKey()), make([]byte, 32)
+	old := s.read(c.SealingKey())
+	key := make([]byte, 32)
 	rand.Read(key)
 	next := base64.StdEncoding.EncodeToString(key) + "\n"
 	for _, keys := range []string{old + next, next + old} {

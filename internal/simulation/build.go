@@ -37,7 +37,8 @@ func (s *sim) build() {
 		sibling.Source = s.sourceUnder(sibling, main.Source.Root)
 		list := fmt.Sprintf("[{name: main, server: %q}, {name: sibling, server: %q}]",
 			main.Balanced(""), sibling.Balanced(""))
-		main.Config["siblings"], sibling.Config["siblings"] = list, list
+		main.Config["siblings"] = list
+		sibling.Config["siblings"] = list
 	}
 	for _, c := range s.sites {
 		s.install(c)
@@ -135,7 +136,8 @@ func (s *sim) addCluster(name string, replicas int, flags ...string) *site {
 		s.decommission(old)
 	}
 	c := s.newSite(name, added.TrustDomain, replicas)
-	c.parent, c.added = main, time.Now()
+	c.parent = main
+	c.added = time.Now()
 	c.Config["parent"] = fmt.Sprintf("{chancery: {server: %q, cluster: %s, bundleKey: %q, joinTokenFile: %q}}",
 		main.Server(), name, added.BundleKey, c.Write("join-token", added.JoinToken))
 	s.install(c, "--root", c.Write("root.pem", added.Root))
@@ -157,7 +159,8 @@ func (s *sim) addPeer(main *site) {
 
 // federate adds one of main's trust domains to the peer's config, and reports whether it is new.
 func (s *sim) federate(peer *site, domain string) bool {
-	main, entries := s.site("main"), strings.Trim(peer.Config["federation"], "[]")
+	main := s.site("main")
+	entries := strings.Trim(peer.Config["federation"], "[]")
 	if strings.Contains(entries, domain) {
 		return false
 	}
@@ -171,7 +174,8 @@ func (s *sim) federate(peer *site, domain string) bool {
 // sourceUnder returns plugged-in files with a new issuer under a root.
 func (s *sim) sourceUnder(c *site, root *pkitest.CA) *world.Source {
 	source := s.NewSource("files", s.newName("files"))
-	source.Root, source.Signer = root, pkitest.New(s.T, source.Name, root)
+	source.Root = root
+	source.Signer = pkitest.New(s.T, source.Name, root)
 	c.sources[idOf(root.Cert)] = source
 	return source
 }

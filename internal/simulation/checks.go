@@ -110,12 +110,15 @@ func (s *sim) recordWithdrawal(b withdrawal) {
 	for _, old := range s.withdrawals {
 		if old.id == b.id {
 			if b.confirmed && !old.confirmed {
-				old.confirmed, old.site, old.since = true, b.site, time.Now()
+				old.confirmed = true
+				old.site = b.site
+				old.since = time.Now()
 			}
 			return
 		}
 	}
-	b.since, b.accepts = time.Now(), map[*workload]bool{}
+	b.since = time.Now()
+	b.accepts = map[*workload]bool{}
 	s.withdrawals = append(s.withdrawals, &b)
 }
 
@@ -283,7 +286,8 @@ func (s *sim) bansAcceptedBy(w *workload) (all []violation) {
 
 // issuedWhileExcluded returns a violation if the workload has an SVID from after a command has confirmed its exclusion.
 func (w *workload) issuedWhileExcluded() (all []violation) {
-	v, token := w.X509(), w.token.Load()
+	v := w.X509()
+	token := w.token.Load()
 	for _, b := range w.exclusions {
 		after := later(b.since, b.suspended).Add(deliveryLag)
 		if b.confirmed && v != nil && v.LeafSince.After(after) {
@@ -317,7 +321,8 @@ func (s *sim) observe() {
 		next[v] = st
 		x := s.excuse(v)
 		if x.name != "" {
-			st.unexcused, st.excuse = 0, x
+			st.unexcused = 0
+			st.excuse = x
 		} else {
 			st.unexcused += time.Second
 		}

@@ -23,10 +23,12 @@ func chooseLayout(r *rand.Rand) Layout {
 	}
 	switch n := r.IntN(10); {
 	case n < 4:
-		l.Clusters, l.Source = pick(r, 1, 1, 1, 2), pick(r, "sealed", "sealed", "key-store")
+		l.Clusters = pick(r, 1, 1, 1, 2)
+		l.Source = pick(r, "sealed", "sealed", "key-store")
 		l.IssuerLifetime = pick(r, 4*l.TTL, l.IssuerLifetime)
 	case n < 5:
-		l.Sibling, l.Source = true, "files"
+		l.Sibling = true
+		l.Source = "files"
 	}
 	if l.Clusters > 0 && r.IntN(4) == 0 {
 		l.Source = pick(r, externalSources...)
@@ -149,7 +151,8 @@ func (c *chooser) controls(at *site) {
 	if r == nil {
 		return
 	}
-	own, stolen := at.parent == nil, r.Reason == "compromised"
+	own := at.parent == nil
+	stolen := r.Reason == "compromised"
 	c.add(3, true, "await %s %s %s", at.Name, c.one("issue", "reissue", "idle"), c.one("30s", "2m"))
 	c.add(2, r.Paused == nil, "pause %s", at.Name)
 	c.add(3, r.Paused != nil, "resume %s", at.Name)
@@ -209,8 +212,10 @@ func (c *chooser) faults(s *sim) {
 		return
 	}
 	at := pick(c.Rand, slices.DeleteFunc(slices.Clone(s.sites), func(x *site) bool { return x.gone })...)
-	host, replica := pick(c.Rand, at.hosts()...).Name, pick(c.Rand, at.Replicas...).Name
-	lasts, inFamily := c.one("5s", "20s", "45s", "2m", "4m"), at.Name != "peer"
+	host := pick(c.Rand, at.hosts()...).Name
+	replica := pick(c.Rand, at.Replicas...).Name
+	lasts := c.one("5s", "20s", "45s", "2m", "4m")
+	inFamily := at.Name != "peer"
 	c.add(2.5, true, "kill %s %s", host, lasts)
 	c.add(2, true, "partition %s %s", c.one(host, host, at.Name), lasts)
 	c.add(1, inFamily, "lose-disk %s", host)

@@ -80,7 +80,8 @@ func (s *sim) exec(h *world.Host, args ...string) (r reply) {
 			r.code = s.main(ctx, args, strings.NewReader(""), &out, &err)
 		})
 	})
-	r.out, r.err = out.String(), err.String()
+	r.out = out.String()
+	r.err = err.String()
 	for n := range min(len(args), 3) {
 		addOnce(&s.result.Commands, strings.Join(args[:n+1], " "))
 	}

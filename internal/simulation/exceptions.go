@@ -220,7 +220,8 @@ func (s *sim) inWindow(name string) (in bool) {
 			continue
 		}
 		if w.open != nil && !w.open() {
-			w.open, w.until = nil, time.Now().Add(w.after)
+			w.open = nil
+			w.until = time.Now().Add(w.after)
 		}
 		in = in || w.open != nil || time.Now().Before(w.until)
 	}

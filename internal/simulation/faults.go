@@ -68,7 +68,9 @@ func subject(c *site, h *world.Host) any {
 
 // impair notes that a host, or the whole site for nil, may not work for a time.
 func (s *sim) impair(c *site, h *world.Host, lag time.Duration) {
-	if key, until := subject(c, h), time.Now().Add(lag); until.After(s.impaired[key]) {
+	key := subject(c, h)
+	until := time.Now().Add(lag)
+	if until.After(s.impaired[key]) {
 		s.impaired[key] = until
 	}
 }
@@ -204,7 +206,8 @@ func (s *sim) replaceAgent(w *workload) bool {
 	for _, b := range s.withdrawals {
 		delete(b.accepts, w)
 	}
-	w.admitted, w.enrollment = time.Now(), ""
+	w.admitted = time.Now()
+	w.enrollment = ""
 	w.joined = ""
 	if w.isMachine() {
 		s.enroll(w)

@@ -58,7 +58,9 @@ func (s *sim) nameRecoveryKey(c *site, _ []string) bool {
 		return now.RecoveryKey != before.RecoveryKey, known
 	}, args...)
 	if r.stored() {
-		c.recoveryKey, c.recoveryKeyNamed, c.keysChanged = file, time.Now(), true
+		c.recoveryKey = file
+		c.recoveryKeyNamed = time.Now()
+		c.keysChanged = true
 	}
 	return r.stored()
 }

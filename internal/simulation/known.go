@@ -56,7 +56,8 @@ func (s *sim) breakFiles(c *site, _ []string) bool {
 	r := c.Replicas[0]
 	r.Write("ca/ca-cert.pem", "damaged")
 	s.wait(10 * time.Second)
-	if s.start(c, r.Host); !r.Running() {
+	s.start(c, r.Host)
+	if !r.Running() {
 		s.fail("recovered: restart", "%s does not start with the files that it had rejected", r.Name)
 	}
 	return true

@@ -55,7 +55,8 @@ func (s *sim) isEvicted(w *workload) effect {
 
 // enroll enrolls a machine with a new join token, registers its workload, and starts its agent.
 func (s *sim) enroll(w *workload) bool {
-	c, name := w.site, w.Agent.Name
+	c := w.site
+	name := w.Agent.Name
 	if s.killed(w.Agent.Host) {
 		return false
 	}
@@ -144,7 +145,8 @@ func (s *sim) evict(args []string) bool {
 	if w == nil {
 		return false
 	}
-	revokes, enrollment := slices.Contains(args, "--revoke"), w.enrollment
+	revokes := slices.Contains(args, "--revoke")
+	enrollment := w.enrollment
 	w.enrollment = ""
 	r, _ := s.revoke(w.site, s.isEvicted(w), func(other *workload) bool { return revokes && other == w },
 		append([]string{"machine", "evict"}, args...)...)
@@ -160,7 +162,8 @@ func (s *sim) changeRegistration(args []string) bool {
 	if w == nil {
 		return false
 	}
-	c, hint := w.site, s.newName("hint")
+	c := w.site
+	hint := s.newName("hint")
 	id, _ := s.registrationID(w)
 	var r reply
 	switch args[1] {

@@ -99,7 +99,8 @@ func (s *sim) readmit(c *site) {
 	if c.forgotten || c.unknown {
 		s.impair(c, nil, recoveryLag)
 	}
-	c.forgotten, c.unknown = false, false
+	c.forgotten = false
+	c.unknown = false
 }
 
 // rebuildCluster replaces a cluster's CA with a new one under the same name. The old one's certificates stay valid.
@@ -136,7 +137,8 @@ func (s *sim) importPeer(c *site) reply {
 
 // changePeer takes import, forget or refresh, or stolen for a compromise rotation at the peer and then an import.
 func (s *sim) changePeer(args []string) bool {
-	main, peer := s.site("main"), s.site("peer")
+	main := s.site("main")
+	peer := s.site("peer")
 	if peer == nil {
 		return false
 	}
@@ -154,7 +156,8 @@ func (s *sim) changePeer(args []string) bool {
 			return false
 		}
 		for end := time.Now().Add(time.Minute); peer.rotation.Rotation != nil; s.refresh(peer) {
-			if s.wait(2 * time.Second); time.Now().After(end) || s.failed() {
+			s.wait(2 * time.Second)
+			if time.Now().After(end) || s.failed() {
 				return true
 			}
 		}
@@ -182,7 +185,8 @@ func (s *sim) followSPIRE(c *site, args []string) bool {
 }
 
 func (s *sim) mayFollowSPIRE(c *site) {
-	c.followsSPIRE, c.followedSPIRE = true, true
+	c.followsSPIRE = true
+	c.followedSPIRE = true
 	s.told("followed SPIRE", reply{}, deliveryLag, func() bool { return c.followsSPIRE || s.anyDisturbance() })
 }
 

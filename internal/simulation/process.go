@@ -113,7 +113,8 @@ func Shrunk(t *testing.T, r Result, limit time.Duration) Result {
 	if err != nil {
 		return r
 	}
-	kind, end := r.Failures[0].Kind, time.Now().Add(limit)
+	kind := r.Failures[0].Kind
+	end := time.Now().Add(limit)
 	Shrink(script, func(s Script) bool {
 		if time.Now().After(end) {
 			return false

@@ -88,7 +88,9 @@ func (s *sim) observePrograms() {
 		if !w.honest() || s.lacksSVID(w) != nil { // the agent cannot probe without an SVID
 			p.protected = false
 		} else if client := s.refusedBy(w); client != nil {
-			p.protected, p.refused, p.root = false, client, idOf(w.X509().RootOf(client.X509().Chain))
+			p.protected = false
+			p.refused = client
+			p.root = idOf(w.X509().RootOf(client.X509().Chain))
 		}
 	}
 }
@@ -96,7 +98,8 @@ func (s *sim) observePrograms() {
 // checkPrograms applies the checks of probes and of the pause for failures.
 func (s *sim) checkPrograms() {
 	for _, w := range s.workloads {
-		p, c := w.program, w.site
+		p := w.program
+		c := w.site
 		if p == nil || c.gone {
 			continue
 		}
@@ -167,6 +170,7 @@ func (s *sim) isUnder(args []string) bool {
 	if w == nil || s.lacksSVID(w) != nil || !s.refresh(w.site) || w.site.rotation.Rotation == nil {
 		return false
 	}
-	r, root := w.site.rotation.Rotation, w.X509().RootOf(w.X509().Chain)
+	r := w.site.rotation.Rotation
+	root := w.X509().RootOf(w.X509().Chain)
 	return root != nil && idOf(root) == map[string]string{"old": r.FromRoot, "new": r.ToRoot}[args[1]]
 }

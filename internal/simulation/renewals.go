@@ -35,7 +35,8 @@ func (s *sim) renewSource(c *site, args []string) bool {
 		return false
 	}
 	next.FollowRoots = next.FollowRoots || args[0] == "rekey"
-	c.sources[id], s.external = next, append(s.external, next.Root)
+	c.sources[id] = next
+	s.external = append(s.external, next.Root)
 	if id == roots.active {
 		old = nil
 	}

@@ -143,7 +143,8 @@ func (s *sim) control(c *site, done func(before, now rotation) bool, args ...str
 	if !s.refresh(c) {
 		return reply{code: exitFailed}
 	}
-	before, group := c.rotation.Rotation, []string{"rotate"}
+	before := c.rotation.Rotation
+	group := []string{"rotate"}
 	if before == nil {
 		r := s.run(c, append(group, args...)...) // which is refused, unless one has just started
 		r.code = max(r.code, exitFailed)
@@ -186,7 +187,9 @@ func (s *sim) abort(c *site, _ []string) bool {
 
 func (s *sim) rollBack(c *site, _ []string) bool {
 	if s.refresh(c) && c.rotation.pastRollback() {
-		switch last, kept := c.rotation.newest(), c.rotation.Undo; {
+		last := c.rotation.newest()
+		kept := c.rotation.Undo
+		switch {
 		case kept != nil && kept.Rotation == last.ID:
 			return s.returnToKept(c, "rollback")
 		case last.ToDomain != "":
@@ -299,7 +302,8 @@ func (s *sim) followSibling(c *site) {
 	if !ok || !known || theirs.wanted == ours.wanted || other.sources[theirs.wanted] == nil {
 		return
 	}
-	root, own := other.sources[theirs.wanted].Root, c.sources[ours.wanted]
+	root := other.sources[theirs.wanted].Root
+	own := c.sources[ours.wanted]
 	stolen := s.banned(ours.active) && (c.rotation.Rotation == nil || c.rotation.Rotation.Reason != "compromised")
 	newer := own == nil || slices.Index(s.external, root) > slices.Index(s.external, own.Root)
 	if busy := c.rotation.Rotation != nil; !newer || busy && !stolen {
@@ -319,7 +323,8 @@ func (s *sim) followSibling(c *site) {
 
 // useSources changes the sources in a site's config and files, and restarts its servers if that needs it.
 func (s *sim) useSources(c *site, current, previous *world.Source) {
-	c.Source, c.Previous = current, previous
+	c.Source = current
+	c.Previous = previous
 	if previous != nil && !current.Plugged() {
 		previous.Supply(nil, c.Replicas...)
 	}

@@ -53,7 +53,8 @@ func (l *Layout) flags() *flag.FlagSet {
 // String returns the first line of a script, without the defaults.
 func (l Layout) String() string {
 	var shown Layout
-	flags, line := shown.flags(), "world"
+	flags := shown.flags()
+	line := "world"
 	shown = l
 	flags.VisitAll(func(f *flag.Flag) {
 		if value := f.Value.String(); value != f.DefValue {

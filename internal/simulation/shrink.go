@@ -20,10 +20,14 @@ func Shrink(s Script, fails func(Script) bool) Script {
 		func(l *Layout) { l.Clusters = min(l.Clusters, 1) },
 		func(l *Layout) { l.Clusters = 0 },
 		func(l *Layout) { l.Replicas = 0 },
-		func(l *Layout) { l.Source, l.Sibling = "sealed", false },
+		func(l *Layout) {
+			l.Source = "sealed"
+			l.Sibling = false
+		},
 	} {
 		simpler := s
-		if simplify(&simpler.Layout); simpler.Layout != s.Layout && fails(simpler) {
+		simplify(&simpler.Layout)
+		if simpler.Layout != s.Layout && fails(simpler) {
 			s = simpler
 		}
 	}

@@ -87,7 +87,9 @@ var start = time.Date(2027, 1, 4, 0, 0, 0, 0, time.UTC)
 // play runs a job in a new world. It calls save with the result so far before each step, and at the end.
 func play(t *testing.T, main Main, job Job, save func(Result)) {
 	var script Script
-	more, sources, keys := newExtras(job.Seed), newRenewals(job.Seed), newKeySteps(job.Seed)
+	more := newExtras(job.Seed)
+	sources := newRenewals(job.Seed)
+	keys := newKeySteps(job.Seed)
 	shared := newSharingSteps(job.Seed)
 	if job.Script != "" {
 		var err error
@@ -106,7 +108,9 @@ func play(t *testing.T, main Main, job Job, save func(Result)) {
 			standing: map[violation]*standing{},
 		}
 		report := func() {
-			s.result.Script, s.result.Trace, s.result.Overlaps = script.String(), s.trace.String(), s.overlaps.pairs
+			s.result.Script = script.String()
+			s.result.Trace = s.trace.String()
+			s.result.Overlaps = s.overlaps.pairs
 			save(s.result)
 		}
 		defer report()

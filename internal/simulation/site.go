@@ -156,7 +156,8 @@ func (s *sim) start(c *site, h *world.Host) {
 	if r := c.replicaOn(h); r != nil {
 		var err error
 		c.configs[r.Name] = s.read(r.WriteConfig())
-		if s.await(func() { err = r.Start() }); err != nil {
+		s.await(func() { err = r.Start() })
+		if err != nil {
 			s.say("  %s does not start: %v", r.Name, err)
 			if remedy := forgetReplica.FindStringSubmatch(err.Error()); remedy != nil {
 				s.local(r, "replica", "forget", remedy[1])

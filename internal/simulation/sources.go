@@ -24,7 +24,8 @@ func (s *sim) newSource(c *site, kind, domain string) (source *world.Source) {
 		if c.keyStore == nil {
 			c.keyStore = s.NewSource(kind, name)
 		}
-		source, c.OldKeys = c.keyStore, c.keyStore
+		source = c.keyStore
+		c.OldKeys = c.keyStore
 	} else {
 		source = s.NewSource(kind, name)
 	}
@@ -100,7 +101,8 @@ func (s *sim) roots(c *site) (ids rootIDs, ok bool) {
 	}
 	ids.wanted = ids.active
 	if prepared != "" {
-		ids.wanted, ids.left = prepared, ids.active
+		ids.wanted = prepared
+		ids.left = ids.active
 	}
 	return ids, ids.active != ""
 }

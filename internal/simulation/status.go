@@ -46,7 +46,8 @@ func (s *sim) checkStatus() {
 	if len(due) == 0 || !s.allClean() {
 		return
 	}
-	if s.sleep(deliveryLag); !s.allClean() { // the cause may just have ended
+	s.sleep(deliveryLag)
+	if !s.allClean() { // the cause may just have ended
 		return
 	}
 	for _, v := range due {

@@ -108,7 +108,8 @@ func (s *sim) startRival(t *theft) bool {
 	}
 	ok := !slices.ContainsFunc(steps, func(args []string) bool { return !s.local(r, args...).stored() })
 	var err error
-	if s.await(func() { err = r.Start() }); err != nil || !ok {
+	s.await(func() { err = r.Start() })
+	if err != nil || !ok {
 		return false
 	}
 	s.sleep(5 * time.Second)
@@ -263,13 +264,15 @@ func (s *sim) replaceStolenRoot(t *theft, printed string) bool {
 		s.deadline(c, next[2:])
 	}
 	for _, x := range s.family() {
-		if s.awaitPhase(x, []string{"idle", "8m"}); x.rotation.Rotation != nil && !s.failed() {
+		s.awaitPhase(x, []string{"idle", "8m"})
+		if x.rotation.Rotation != nil && !s.failed() {
 			s.fail("recovered: rotation", "after the recovery, %s has a %s", x.Name, x.rotation.Rotation)
 		}
 	}
 	s.wait(2 * refreshHint)
 	for _, w := range s.behind(t.victims) {
-		w.captured, w.admitted = false, time.Now()
+		w.captured = false
+		w.admitted = time.Now()
 	}
 	s.wait(deliveryLag)
 	s.backUp(t.robbed)

@@ -48,7 +48,9 @@ func (s *sim) aroundSharing(name string, do func() bool) bool {
 // sharesKeys reports whether the verifier must have the JWT keys of the prover's CA. If known is false, it may or may
 // not: the answer is changing, or a CA may have a format that cannot store them.
 func (s *sim) sharesKeys(verifier, prover *workload) (shares, known bool) {
-	main, from, to := s.site("main"), prover.site, verifier.site
+	main := s.site("main")
+	from := prover.site
+	to := verifier.site
 	switch {
 	case from == to, from == main && to.Name == "peer":
 		return true, true
@@ -74,7 +76,8 @@ func (s *sim) keepsUnshared(verifier *workload, key string) bool {
 
 // acceptsToken takes two agents. It reports whether the first one's workload accepts the JWT-SVID of the second's.
 func (s *sim) acceptsToken(args []string) bool {
-	verifier, prover := s.workloadOn(args[0]), s.workloadOn(args[1])
+	verifier := s.workloadOn(args[0])
+	prover := s.workloadOn(args[1])
 	if verifier == nil || prover == nil || prover.token.Load() == nil {
 		s.T.Fatalf("accepts-token %q: there is no such workload, or it has no token", args)
 	}

@@ -49,7 +49,8 @@ func turned(before, now rotation) bool { return now.RolledBack != before.RolledB
 // returnToKept runs a command that must start a rotation to the kept root, and be refused without one. It then gives
 // the servers that root's source again, and does the same at a sibling.
 func (s *sim) returnToKept(c *site, command string) bool {
-	kept, calm := c.rotation.Undo, !s.disturbed(c)
+	kept := c.rotation.Undo
+	calm := !s.disturbed(c)
 	started, r := s.startRotation(c, "rotate", command)
 	switch {
 	case started == nil && kept != nil && calm && c.parent == nil && c.rotation.Rotation == nil:

@@ -81,7 +81,8 @@ func (s *sim) addWorkload(c *site, of *world.Workload) *workload {
 			w.exclusions[c.parent] = &exclusion{since: time.Now()}
 		}
 	}
-	s.workloads, c.agents = append(s.workloads, w), append(c.agents, w.Agent)
+	s.workloads = append(s.workloads, w)
+	c.agents = append(c.agents, w.Agent)
 	s.Background(func(ctx context.Context) error {
 		for ok := true; ok; ok = clock.Sleep(ctx, tokenInterval) {
 			if err := w.fetchToken(ctx); err != nil {

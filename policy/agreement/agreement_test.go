@@ -240,7 +240,8 @@ func TestInvariant9Agreement(t *testing.T) {
 			}
 			for _, q := range c.Queries {
 				// The trace takes the long way, without the index.
-				d, trace := e.Decide(q.Query), e.Explain(q.Query)
+				d := e.Decide(q.Query)
+				trace := e.Explain(q.Query)
 				if d.Outcome != trace.Decision.Outcome {
 					t.Fatalf("%s: decided %v, explained %v for\n%s", c.Name, d, trace.Decision, q)
 				}
@@ -307,7 +308,8 @@ func withoutKeys(text string) string {
 
 // TestInvariant9Tokens: the verifier finds the claims that the requests' tokens were made of, and refuses those that were made bad.
 func TestInvariant9Tokens(t *testing.T) {
-	good, bad := 0, 0
+	good := 0
+	bad := 0
 	for _, c := range cases(t, policy.HTTP) {
 		v := jwt.New(c.Set.Requests)
 		for _, q := range c.Queries {
@@ -356,7 +358,9 @@ func TestInvariant9YAML(t *testing.T) {
 				t.Fatalf("%s: %d policies were read, %d printed", c.Name, len(got), len(want))
 			}
 			for i := range want {
-				if g, w := plain(got[i]), plain(want[i]); g != w {
+				g := plain(got[i])
+				w := plain(want[i])
+				if g != w {
 					t.Fatalf("%s: printed\n%s\nread\n%s", c.Name, w, g)
 				}
 				n++

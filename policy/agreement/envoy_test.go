@@ -164,7 +164,10 @@ func newWorld(t *testing.T) *world {
 		}
 	}
 	ca := template(1)
-	ca.IsCA, ca.KeyUsage, ca.ExtKeyUsage, ca.Subject = true, x509.KeyUsageCertSign, nil, pkix.Name{CommonName: "agreement"}
+	ca.IsCA = true
+	ca.KeyUsage = x509.KeyUsageCertSign
+	ca.ExtKeyUsage = nil
+	ca.Subject = pkix.Name{CommonName: "agreement"}
 	der, err := x509.CreateCertificate(rand.Reader, ca, ca, key.Public(), key)
 	if err != nil {
 		t.Fatal(err)
@@ -419,7 +422,8 @@ func (w *world) ask(clients map[string]*client, q policytest.Query) (policy.Outc
 		return w.askTCP(q)
 	}
 	key := fmt.Sprint(q.Destination, q.Peer.ID, q.Peer.ServerName, q.Peer.Source)
-	c, err := clients[key], error(nil)
+	c := clients[key]
+	err := error(nil)
 	reused := c != nil
 	if c == nil {
 		conn, err := w.dial(q)

@@ -87,7 +87,8 @@ func (m *migration) mesh(lineage ...string) policy.Mesh {
 
 // willBreak reports whether a plan would object to the migration.
 func (m *migration) willBreak() bool {
-	before, after := m.mesh(m.from), m.mesh(m.from, m.to)
+	before := m.mesh(m.from)
+	after := m.mesh(m.from, m.to)
 	for _, o := range m.objects {
 		for _, domain := range before.TrustDomains {
 			if len(after.Gains(&before, o.Authorization, domain)) > 0 {
@@ -147,7 +148,8 @@ func TestMigrationChangesNoDecision(t *testing.T) {
 		a.Replace("", m.objects)
 		sub := a.Follow(policy.Workload{Namespace: "shop"})
 		original, _, _ := sub.Set()
-		before, breaks := m.outcomes(t, sub), m.willBreak()
+		before := m.outcomes(t, sub)
+		breaks := m.willBreak()
 		if !breaks && slices.Contains(before[m.from], policy.Allowed) && slices.Contains(before[m.from], policy.Denied) {
 			telling++
 		}

@@ -43,7 +43,8 @@ func TestMutantsOfTheCompiler(t *testing.T) {
 	if !process.Full() {
 		t.Skip("takes half a minute of processor time; runs in make test-full")
 	}
-	caught, all := 0, mutants()
+	caught := 0
+	all := mutants()
 	names := map[string]bool{}
 	for _, m := range all {
 		if names[m.name] {
@@ -203,7 +204,9 @@ func matches(f func(policy.Action, *policy.Match) bool) func(*policy.Set) {
 			r.To[i] = drop(r.To[i])
 		}
 		empty := func(c policy.Clause) bool { return len(c) == 0 }
-		r.From, r.To, r.When = slices.DeleteFunc(r.From, empty), slices.DeleteFunc(r.To, empty), drop(r.When)
+		r.From = slices.DeleteFunc(r.From, empty)
+		r.To = slices.DeleteFunc(r.To, empty)
+		r.When = drop(r.When)
 	})
 }
 
@@ -257,11 +260,13 @@ func mutantsOfRules() []mutant {
 			return len(m.Values) > 0
 		})),
 		input("negations are values", matches(func(_ policy.Action, m *policy.Match) bool {
-			m.Values, m.Not = append(m.Values, m.Not...), nil
+			m.Values = append(m.Values, m.Not...)
+			m.Not = nil
 			return true
 		})),
 		input("only the first value counts", matches(func(_ policy.Action, m *policy.Match) bool {
-			m.Values, m.Not = m.Values[:min(1, len(m.Values))], m.Not[:min(1, len(m.Not))]
+			m.Values = m.Values[:min(1, len(m.Values))]
+			m.Not = m.Not[:min(1, len(m.Not))]
 			return true
 		})),
 		input("only the first rule counts", policies(func(a *policy.Authorization) { a.Rules = a.Rules[:min(1, len(a.Rules))] })),

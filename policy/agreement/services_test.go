@@ -27,14 +27,17 @@ func onWaypoint(r *rand.Rand, s *policy.Set) (*policy.Set, map[string]*policy.Se
 	refs := []policy.TargetRef{{Kind: "Service", Name: "a"}, {Kind: "Service", Name: "b"}, {Kind: "Gateway", Name: "wp"}}
 	base := *s
 	base.Authorizations = nil
-	waypoint, own := base, map[string]*policy.Set{}
+	waypoint := base
+	own := map[string]*policy.Set{}
 	waypoint.Workload.Gateway = &policy.Gateway{Name: "wp", Waypoint: true, Services: refs[:2]}
 	for _, ref := range refs[:2] {
 		own[s.Workload.Namespace+"/"+ref.Name] = new(base)
 	}
 	for _, a := range s.Authorizations {
-		ref, c := refs[r.IntN(len(refs))], *a
-		c.Ref.Namespace, c.Target = s.Workload.Namespace, policy.Target{Refs: []policy.TargetRef{ref}}
+		ref := refs[r.IntN(len(refs))]
+		c := *a
+		c.Ref.Namespace = s.Workload.Namespace
+		c.Target = policy.Target{Refs: []policy.TargetRef{ref}}
 		waypoint.Authorizations = append(waypoint.Authorizations, &c)
 		for service, set := range own {
 			if ref.Kind == "Gateway" || service == s.Workload.Namespace+"/"+ref.Name {
@@ -52,7 +55,8 @@ func TestInvariant9Services(t *testing.T) {
 	for capability, protocol := range map[policy.Capability]envoy.Protocol{
 		policy.HTTP: envoy.ProtocolHTTP, policy.TCP: envoy.ProtocolTCP,
 	} {
-		r, all := rand.New(rand.NewPCG(policytest.Seed(t), 1)), cases(t, capability)
+		r := rand.New(rand.NewPCG(policytest.Seed(t), 1))
+		all := cases(t, capability)
 		for _, c := range all[len(all)-composites:] {
 			set, own := onWaypoint(r, c.Set)
 			waypoint := effectiveOf(t, set)

@@ -29,7 +29,8 @@ func TestStricterAllowsNoMore(t *testing.T) {
 		}
 		return err
 	})
-	kept, lost := 0, 0
+	kept := 0
+	lost := 0
 	for _, c := range cases(t, policy.TCP) {
 		e := effectiveOf(t, c.Set)
 		ask, _ := backend(e)

@@ -150,7 +150,8 @@ func TestCasesRefuse(t *testing.T) {
 
 // TestProblem: each thing that is wanted is looked at.
 func TestProblem(t *testing.T) {
-	one, two := 1, 2
+	one := 1
+	two := 2
 	ref := &policy.Ref{Kind: "AuthorizationPolicy", Namespace: "a", Name: "b"}
 	d := policy.Decision{Outcome: policy.Denied, Policy: ref, Rule: 1, Why: "a rule matches"}
 	for _, c := range []struct {

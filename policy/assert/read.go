@@ -177,7 +177,8 @@ func (a *Assertion) inherit(d *Assertion) {
 		a.Headers = d.Headers
 	}
 	if a.Claims == nil && a.Token == "" {
-		a.Claims, a.Token = d.Claims, d.Token
+		a.Claims = d.Claims
+		a.Token = d.Token
 	}
 }
 

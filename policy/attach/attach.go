@@ -141,7 +141,8 @@ func (a *Attacher) ready(source string) {
 	if !a.waiting[source] {
 		return
 	}
-	if delete(a.waiting, source); len(a.waiting) == 0 {
+	delete(a.waiting, source)
+	if len(a.waiting) == 0 {
 		a.all()
 	}
 }

@@ -120,7 +120,10 @@ func TestWhoIsSelected(t *testing.T) {
 
 func TestPeerModes(t *testing.T) {
 	api := workload("shop", "api", "app", "api")
-	strict, permissive, disable, unset := policy.Strict, policy.Permissive, policy.Disable, policy.Unset
+	strict := policy.Strict
+	permissive := policy.Permissive
+	disable := policy.Disable
+	unset := policy.Unset
 	for _, c := range []struct {
 		name    string
 		objects []policy.Object
@@ -216,7 +219,9 @@ func TestD26_LastGood(t *testing.T) {
 		t.Errorf("mended, and still there: %+v", s.Authorizations[0])
 	}
 	for _, o := range []policy.Object{peer("shop", "q", policy.Strict, 1, nil), jwt("shop", "j", "i")} {
-		o.Peer, o.Request, o.Errors = nil, nil, bad
+		o.Peer = nil
+		o.Request = nil
+		o.Errors = bad
 		if d := decide(t, one(t, workload("shop", "api"), o)); d.Outcome != policy.Denied || *d.Policy != o.Ref {
 			t.Errorf("%s: %+v", o.Ref, d)
 		}
@@ -361,7 +366,8 @@ func TestChangesComeToTheSame(t *testing.T) {
 		{Namespace: "a", Name: "6", Gateway: &policy.Gateway{Name: "w", Class: "c", Waypoint: true, Services: []policy.TargetRef{{Kind: "Service", Namespace: "b", Name: "s"}}}}}
 	bad := []policy.Problem{{Message: "bad"}}
 	random := func() policy.Object {
-		namespace, name := pick("a", "b", root), pick("p", "q", "r", "s")
+		namespace := pick("a", "b", root)
+		name := pick("p", "q", "r", "s")
 		var kv []string
 		if rng.IntN(2) == 0 {
 			kv = append(kv, "app", pick("x", "y"))
@@ -414,8 +420,10 @@ func TestChangesComeToTheSame(t *testing.T) {
 				t.Fatalf("the generation went from %d to %d", last[i], generation)
 			}
 			last[i] = generation
-			x, y := *got, *want[i]
-			x.Generation, y.Generation = 0, 0
+			x := *got
+			y := *want[i]
+			x.Generation = 0
+			y.Generation = 0
 			if !reflect.DeepEqual(x, y) {
 				t.Fatalf("%s has\n%+v\nand at once it is\n%+v", workloads[i], x, y)
 			}
@@ -424,8 +432,10 @@ func TestChangesComeToTheSame(t *testing.T) {
 }
 
 func TestTwoOfAName(t *testing.T) {
-	first, second := object("shop", "p", nil, "app", "api"), object("shop", "p", []policy.Problem{{Message: "bad"}})
-	first.Source, second.Source = "a.yaml:1", "b.yaml:7"
+	first := object("shop", "p", nil, "app", "api")
+	second := object("shop", "p", []policy.Problem{{Message: "bad"}})
+	first.Source = "a.yaml:1"
+	second.Source = "b.yaml:7"
 	sets, statuses := attach.Sets(mesh, []policy.Object{first, second}, []policy.Workload{workload("shop", "web"), workload("shop", "api", "app", "api")})
 	if names(sets[0]) != "" || names(sets[1]) != "shop/p" {
 		t.Errorf("web has %q, api %q", names(sets[0]), names(sets[1]))
@@ -438,7 +448,8 @@ func TestTwoOfAName(t *testing.T) {
 func TestFollowers(t *testing.T) {
 	a := attach.New(mesh)
 	w := workload("shop", "api", "app", "api")
-	x, y := a.Follow(w), a.Follow(w)
+	x := a.Follow(w)
+	y := a.Follow(w)
 	if got := a.Workloads(); len(got) != 1 || got[0].Name != "api" {
 		t.Errorf("followed: %v", got)
 	}

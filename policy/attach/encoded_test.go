@@ -8,7 +8,8 @@ import (
 )
 
 func TestEncodedWorkloadsAreTheirJSON(t *testing.T) {
-	a, want := New(policy.Mesh{TrustDomains: []string{"td"}}), 0
+	a := New(policy.Mesh{TrustDomains: []string{"td"}})
+	want := 0
 	for _, account := range []string{"web", "", `"é<`} {
 		for _, name := range []string{"web-1", "web-2", "", `"\<`} {
 			for _, labels := range []map[string]string{nil, {"app": "web"}} {

@@ -55,7 +55,9 @@ func partOf(o *policy.Object, m *policy.Mesh) part {
 	case len(o.Errors) > 0:
 		p.auth = broken(o)
 	default:
-		p.auth, p.request, p.peer = m.Follow(o.Authorization), o.Request, o.Peer
+		p.auth = m.Follow(o.Authorization)
+		p.request = o.Request
+		p.peer = o.Peer
 	}
 	return p
 }
@@ -129,7 +131,8 @@ func (a *Attacher) forget(source string, ref policy.Ref) (change, bool) {
 	if e == nil || e.by[source] == nil {
 		return change{}, false
 	}
-	if delete(e.by, source); len(e.by) == 0 {
+	delete(e.by, source)
+	if len(e.by) == 0 {
 		delete(a.entries, ref)
 	}
 	return a.reindex(e)
@@ -137,7 +140,8 @@ func (a *Attacher) forget(source string, ref policy.Ref) (change, bool) {
 
 // reindex reindexes an object after a source changed it.
 func (a *Attacher) reindex(e *entry) (change, bool) {
-	before, now := e.now, partOf(e.counts(), &a.mesh)
+	before := e.now
+	now := partOf(e.counts(), &a.mesh)
 	if before.same(now) {
 		e.now.object = now.object
 		return change{}, false

@@ -31,7 +31,8 @@ func confine(
 		return s
 	}
 	out := *s
-	out.Authorizations, out.Requests = nil, nil
+	out.Authorizations = nil
+	out.Requests = nil
 	onServices := func(x policy.Authorization) *policy.Authorization {
 		x.Target = policy.Target{Namespace: x.Ref.Namespace, Refs: guests[x.Ref.Namespace]}
 		return &x

@@ -155,7 +155,8 @@ func (s shelf) add(e *entry, at place) {
 }
 
 func (s shelf) remove(e *entry, at place) {
-	if delete(s[at], e); len(s[at]) == 0 {
+	delete(s[at], e)
+	if len(s[at]) == 0 {
 		delete(s, at)
 	}
 }

@@ -155,7 +155,8 @@ func add[V any](m map[string]map[*node]V, namespace string, n *node, v V) {
 }
 
 func remove[V any](m map[string]map[*node]V, namespace string, n *node) {
-	if delete(m[namespace], n); len(m[namespace]) == 0 {
+	delete(m[namespace], n)
+	if len(m[namespace]) == 0 {
 		delete(m, namespace)
 	}
 }
@@ -180,7 +181,8 @@ func (a *Attacher) HeldUsage() (used, limit int64) {
 // refusal returns the denial of a workload for which no set is computed, or nil. A set's size is unknown until it is
 // computed, so a workload gets one as long as the others leave it a single byte.
 func (a *Attacher) refusal(n *node) *policy.Authorization {
-	l, own := a.limits, n.workload.Namespace
+	l := a.limits
+	own := n.workload.Namespace
 	if denial := l.closure(own); l == nil || denial != nil || l.held.Fits(own, quota.Cost{Bytes: 1 - n.held}) {
 		return denial
 	}
@@ -212,7 +214,8 @@ func (a *Attacher) reopenAll() {
 
 // fit records a workload's whole set, and returns the one that subscribers get.
 func (a *Attacher) fit(n *node, whole *policy.Set) *policy.Set {
-	l, own := a.limits, n.workload.Namespace
+	l := a.limits
+	own := n.workload.Namespace
 	n.whole = whole
 	guests := a.guests(&n.workload)
 	if l == nil {
@@ -220,7 +223,8 @@ func (a *Attacher) fit(n *node, whole *policy.Set) *policy.Set {
 	}
 	l.forget(n)
 	if denial := a.refusal(n); denial != nil {
-		n.whole, n.peers = nil, nil
+		n.whole = nil
+		n.peers = nil
 		if l.closed[own] == nil {
 			add(l.starved, own, n, true)
 			add(l.over, own, n, denial.Broken)
@@ -252,7 +256,8 @@ func (a *Attacher) fit(n *node, whole *policy.Set) *policy.Set {
 func (l *limits) weighSet(s *policy.Set, guests map[string][]policy.TargetRef) (own int, ofGuests map[string]int) {
 	own = baseWeight(s) + portsWeight(s.Ports, len(s.Mesh.TrustDomains))
 	if len(guests) > 0 {
-		own, ofGuests = own+guestWeight, map[string]int{}
+		own = own + guestWeight
+		ofGuests = map[string]int{}
 	}
 	charge := func(namespace string, weight int) {
 		if guests[namespace] != nil {
@@ -290,7 +295,8 @@ func (a *Attacher) Outgrown(mesh policy.Mesh) []string {
 		if n.whole == nil || a.limits.over[own][n] != "" {
 			continue
 		}
-		s, guests := *n.whole, a.guests(&n.workload)
+		s := *n.whole
+		guests := a.guests(&n.workload)
 		s.Mesh = mesh
 		weight, ofGuests := trial.weighSet(&s, guests)
 		if weight > policy.MaxSetBytes {

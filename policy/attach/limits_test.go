@@ -104,7 +104,8 @@ func TestOversizedSetClosesOnlyItsWorkload(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			l := newLimited(t)
-			own, other := l.Follow(policy.Workload{Namespace: "tenant"}), l.Follow(policy.Workload{Namespace: "bank"})
+			own := l.Follow(policy.Workload{Namespace: "tenant"})
+			other := l.Follow(policy.Workload{Namespace: "bank"})
 			before, _, _ := other.Set()
 			objects := write(l)
 			for _, as := range []policy.Capability{policy.HTTP, policy.TCP, policy.Ztunnel, policy.Linkerd} {
@@ -182,7 +183,8 @@ func TestSetsOfANamespaceHaveAMemoryBudget(t *testing.T) {
 }
 
 func TestLimitsChangeNoOrdinarySet(t *testing.T) {
-	l, plain := newLimited(t), attach.New(policy.Mesh{TrustDomains: []string{"td"}})
+	l := newLimited(t)
+	plain := attach.New(policy.Mesh{TrustDomains: []string{"td"}})
 	w := policy.Workload{Namespace: "shop"}
 	for i := range 2000 {
 		plain.Put("", l.authorization("shop", fmt.Sprint("p", i), fmt.Sprintf(`"rules":[{"from":[{"source":{"principals":`+
@@ -219,10 +221,12 @@ func TestOverlappingRoutesCompileToABoundedSize(t *testing.T) {
 		t.Fatal(err)
 	}
 	filters, err := c.ECDS()
-	size, closed := 0, false
+	size := 0
+	closed := false
 	for _, f := range filters {
 		data := f.GetTypedConfig().GetValue()
-		size, closed = size+len(data), closed || strings.Contains(string(data), "routes_too_large")
+		size = size + len(data)
+		closed = closed || strings.Contains(string(data), "routes_too_large")
 	}
 	if err != nil || size > 1<<20 || !closed {
 		t.Errorf("%d bytes, closed: %t, %v", size, closed, err)

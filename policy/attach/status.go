@@ -22,7 +22,8 @@ func (a *Attacher) Statuses(known []policy.Workload) []policy.Status {
 	if len(a.entries) == 0 {
 		known = nil
 	}
-	all, entries := a.workloads(known), a.sorted()
+	all := a.workloads(known)
+	entries := a.sorted()
 	reviewed := a.review(all)
 	a.mu.Unlock()
 	out := make([]policy.Status, 0, len(entries))
@@ -87,7 +88,9 @@ func (a *Attacher) status(e *entry, all *places, reviewed map[policy.Ref]*policy
 	}
 	if e.now.resolved() {
 		if r := reviewed[e.ref]; r != nil {
-			s.Attached, s.Examples, s.Unresolved = r.Attached, r.Examples, r.Unresolved
+			s.Attached = r.Attached
+			s.Examples = r.Examples
+			s.Unresolved = r.Unresolved
 			s.Warnings = append(s.Warnings, r.Warnings...)
 		}
 		s.Warnings = append(s.Warnings, e.overridden()...)

@@ -71,15 +71,19 @@ func (s *Subscription) OnChange(f func()) {
 
 // Close ends the subscription.
 func (s *Subscription) Close() {
-	a, n := s.a, s.node
+	a := s.a
+	n := s.node
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if s.index < 0 {
 		return
 	}
 	last := len(n.users) - 1
-	n.users[s.index], n.users[last].index = n.users[last], s.index
-	n.users, s.index = slices.Delete(n.users, last, last+1), -1
+	moved := n.users[last]
+	n.users[s.index] = moved
+	moved.index = s.index
+	n.users = slices.Delete(n.users, last, last+1)
+	s.index = -1
 	if last == 0 {
 		delete(a.followed, n.key)
 		a.places.remove(n)

@@ -8,7 +8,8 @@ import (
 )
 
 func TestReplicasShareASetAndCountSingly(t *testing.T) {
-	a, changes := New(policy.Mesh{}), 0
+	a := New(policy.Mesh{})
+	changes := 0
 	var all []*Subscription
 	for _, name := range []string{"web-2", "web-1", "web-1", "web-3"} {
 		s := a.Share(policy.Workload{Namespace: "shop", Name: name, Labels: map[string]string{"app": "web"}})

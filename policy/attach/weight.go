@@ -60,7 +60,10 @@ func headWeight(r policy.Ref, t *policy.Target) int {
 func authorizationWeight(a *policy.Authorization, domains int) int {
 	n := headWeight(a.Ref, &a.Target) + texts(a.Provider, a.Broken)
 	for _, r := range a.Rules {
-		from, to, when, split := 0, 0, clauseWeight(r.When, domains), false
+		from := 0
+		to := 0
+		when := clauseWeight(r.When, domains)
+		split := false
 		for _, c := range r.From {
 			from += clauseWeight(c, domains)
 			split = split || has(c, policy.FieldPrincipal) && has(c, policy.FieldTrustDomain)
@@ -137,7 +140,8 @@ func requestWeight(q *policy.RequestAuthentication) int {
 
 // baseWeight weighs what a set has besides its lists.
 func baseWeight(s *policy.Set) int {
-	w, m := &s.Workload, &s.Mesh
+	w := &s.Workload
+	m := &s.Mesh
 	target := policy.Target{Labels: w.Labels}
 	if w.Gateway != nil {
 		target.Refs = w.Gateway.Services
@@ -165,7 +169,8 @@ func portsWeight(ports []policy.PortPolicy, domains int) (n int) {
 		selectors := 0
 		for j := 0; j < len(p.Routes) && n < heavy; j++ {
 			weight, count := routeWeight(p.Routes[j])
-			n, selectors = n+weight, selectors+count
+			n = n + weight
+			selectors = selectors + count
 		}
 		n += selectors * selectors / (4 * expansion) // Envoy's compiler compares each with all earlier ones
 	}
@@ -177,7 +182,8 @@ func grantsWeight(all []*policy.Grant) (n, networks, clients int) {
 	for i := 0; i < len(all) && n < heavy; i++ {
 		g := all[i]
 		listed := texts(g.IDs...) + texts(g.Accounts...)
-		n, clients = n+96+refWeight(g.Ref)+texts(g.Names...)+listed, clients+listed
+		n = n + 96 + refWeight(g.Ref) + texts(g.Names...) + listed
+		clients = clients + listed
 		for _, s := range g.Networks {
 			n += 12 + (1+len(s.Except))*networkWeight(s.Net.Addr().Is4())
 			networks += 1 + len(s.Except)
@@ -190,7 +196,8 @@ func grantsWeight(all []*policy.Grant) (n, networks, clients int) {
 func routeWeight(r *policy.Route) (n, selectors int) {
 	matches := 0
 	for _, rule := range r.Rules {
-		n, selectors = n+128, selectors+2*max(len(rule.Matches), 1)
+		n = n + 128
+		selectors = selectors + 2*max(len(rule.Matches), 1)
 		for _, m := range rule.Matches {
 			matches += 160 + patternWeight(m.Path)
 			for _, list := range [][]policy.NamedValue{m.Headers, m.Query} {

@@ -103,7 +103,8 @@ func (a *Attacher) exchange(n *node, c change) {
 		}
 		return p
 	}
-	before, now := attached(c.before), attached(c.now)
+	before := attached(c.before)
+	now := attached(c.now)
 	s.Authorizations = replace(s.Authorizations, before.auth, now.auth, func(x *policy.Authorization) policy.Ref { return x.Ref })
 	s.Requests = replace(s.Requests, before.request, now.request, func(x *policy.RequestAuthentication) policy.Ref { return x.Ref })
 	if before.peer != nil || now.peer != nil {
@@ -223,14 +224,16 @@ func (a *Attacher) join(peers []*policy.PeerAuthentication) policy.PeerModes {
 	oldest := a.oldest(peers)
 	for _, p := range oldest {
 		if p != nil && p.Mode != policy.Unset {
-			out.Mode, out.From = p.Mode, &p.Ref
+			out.Mode = p.Mode
+			out.From = &p.Ref
 		}
 	}
 	p := oldest[ofWorkload]
 	if p == nil || len(p.Ports) == 0 {
 		return out
 	}
-	out.Ports, out.PortsFrom = maps.Clone(p.Ports), &p.Ref
+	out.Ports = maps.Clone(p.Ports)
+	out.PortsFrom = &p.Ref
 	for port, m := range out.Ports {
 		if m == policy.Unset {
 			delete(out.Ports, port) // inherits the workload's mode

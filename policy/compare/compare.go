@@ -77,7 +77,8 @@ const DefaultMaxSteps = 5_000_000
 
 // Run compares the old and new policies of each workload.
 func Run(ctx context.Context, pairs []Pair, o Options) (*Result, error) {
-	o.Max, o.MaxPair = cmp.Or(o.Max, defaultMax), cmp.Or(o.MaxPair, defaultMaxPair)
+	o.Max = cmp.Or(o.Max, defaultMax)
+	o.MaxPair = cmp.Or(o.MaxPair, defaultMaxPair)
 	o.MaxSteps = cmp.Or(o.MaxSteps, DefaultMaxSteps)
 	r := &Result{Changed: map[policy.Outcome]Count{}}
 	var changed []comparison
@@ -97,7 +98,8 @@ func Run(ctx context.Context, pairs []Pair, o Options) (*Result, error) {
 			case same:
 				continue
 			case !known:
-				results[c.key], sets = nil, append(sets, c.Old.Set(), c.New.Set())
+				results[c.key] = nil
+				sets = append(sets, c.Old.Set(), c.New.Set())
 			}
 			c.service = service
 			changed = append(changed, c)
@@ -124,10 +126,12 @@ func Run(ctx context.Context, pairs []Pair, o Options) (*Result, error) {
 func (r *Result) add(w *workloads.Workload, service string, one *Result, limit int) {
 	listed := one.Changes[:min(len(one.Changes), limit-len(r.Changes))]
 	for _, c := range listed {
-		c.Workload, c.Service = w, service
+		c.Workload = w
+		c.Service = service
 		r.Changes = append(r.Changes, c)
 	}
-	r.Tried, r.Pairs = r.Tried+one.Tried, r.Pairs+one.Pairs
+	r.Tried = r.Tried + one.Tried
+	r.Pairs = r.Pairs + one.Pairs
 	r.Omitted += one.Omitted + len(one.Changes) - len(listed)
 	for outcome, n := range one.Changed {
 		r.count(outcome, n)
@@ -193,13 +197,15 @@ func (v *versions) number(a *policy.Authorization) uint32 {
 	}
 	for _, other := range v.byRef[a.Ref] {
 		aged := *a
-		aged.Created, aged.Target = other.Created, other.Target
+		aged.Created = other.Created
+		aged.Target = other.Target
 		if reflect.DeepEqual(&aged, other) {
 			v.numbers[a] = v.numbers[other]
 			return v.numbers[a]
 		}
 	}
-	v.numbers[a], v.byRef[a.Ref] = uint32(len(v.numbers)), append(v.byRef[a.Ref], a)
+	v.numbers[a] = uint32(len(v.numbers))
+	v.byRef[a.Ref] = append(v.byRef[a.Ref], a)
 	return v.numbers[a]
 }
 
@@ -230,11 +236,15 @@ func (v *versions) comparison(p Pair) (c comparison, same bool, err error) {
 // settingsOf encodes everything that affects a set's decisions, other than its authorization and port policies.
 func settingsOf(s *policy.Set) (string, error) {
 	c := *s
-	c.Generation, c.Workload = 0, policy.Workload{}
-	c.Authorizations, c.Requests, c.Ports = nil, nil, nil
+	c.Generation = 0
+	c.Workload = policy.Workload{}
+	c.Authorizations = nil
+	c.Requests = nil
+	c.Ports = nil
 	for _, r := range s.Requests {
 		copied := *r
-		copied.Created, copied.Target = time.Time{}, policy.Target{}
+		copied.Created = time.Time{}
+		copied.Target = policy.Target{}
 		c.Requests = append(c.Requests, &copied)
 	}
 	b, err := json.Marshal(&c)

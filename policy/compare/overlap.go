@@ -177,7 +177,9 @@ func (o *overlaps) with(axes map[axis][]stem) []*shape {
 			n += len(some)
 		}
 		if n < least {
-			best, on, least = found, a, n
+			best = found
+			on = a
+			least = n
 		}
 	}
 	if least == len(o.list) {

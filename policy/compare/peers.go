@@ -107,7 +107,8 @@ type entry struct {
 
 // withoutID returns the peers without a SPIFFE ID that the sets tell apart, in order.
 func withoutID(sets []*policy.Set) []policy.Peer {
-	tls, names := false, map[string]bool{}
+	tls := false
+	names := map[string]bool{}
 	for _, set := range sets {
 		for g := range witness.Grants(set) {
 			tls = tls || g.Clients == policy.ClientsTLS
@@ -148,14 +149,16 @@ func newPeers(o Options, sets []*policy.Set) *peers {
 	for i := 1; i < len(p.list); i++ {
 		add := func(f policy.Field, key string) {
 			c := p.columns[f]
-			c.forward, c.backward = append(c.forward, entry{key, i}), append(c.backward, entry{reverse(key), i})
+			c.forward = append(c.forward, entry{key, i})
+			c.backward = append(c.backward, entry{reverse(key), i})
 		}
 		id := p.list[i].ID
 		add(fieldClients, string(policy.ClientsTLS))
 		if p.list[i].TLS {
 			continue
 		}
-		if add(fieldClients, string(policy.ClientsAuthenticated)); id.IsZero() {
+		add(fieldClients, string(policy.ClientsAuthenticated))
+		if id.IsZero() {
 			add(fieldDNS, p.list[i].DNS)
 			continue
 		}
@@ -192,9 +195,11 @@ func (p *peers) selectBy(f policy.Field, v policy.Value) *selection {
 	if s := p.selected[selector{f, v}]; s != nil {
 		return s
 	}
-	entries, key := p.columns[f].forward, v.Text
+	entries := p.columns[f].forward
+	key := v.Text
 	if v.Type == policy.Suffix {
-		entries, key = p.columns[f].backward, reverse(key)
+		entries = p.columns[f].backward
+		key = reverse(key)
 	}
 	s := new(selection)
 	var found []span

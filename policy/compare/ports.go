@@ -31,7 +31,9 @@ func (s *shapes) addPort(side int, set *policy.Set, port uint16, http bool) {
 		for _, from := range grantClauses(g, &set.Mesh) {
 			// A grant shows only on requests that a route and the other policies allow, as a restriction does.
 			if w := s.add(side, set, owner+g.Ref.String(), append(from, on), r); w != nil {
-				w.allows, w.restricts, w.shape.grants = true, true, owner == ""
+				w.allows = true
+				w.restricts = true
+				w.shape.grants = owner == ""
 			}
 		}
 	}
@@ -47,7 +49,9 @@ func (s *shapes) addPort(side int, set *policy.Set, port uint16, http bool) {
 	for _, route := range routes {
 		for _, r := range requestsOf(route) {
 			if w := s.add(side, set, route.Ref.String(), policy.Clause{on}, r); w != nil {
-				w.allows, w.restricts, w.shape.route = true, true, true
+				w.allows = true
+				w.restricts = true
+				w.shape.route = true
 			}
 			for _, g := range route.Grants {
 				grant(route.Ref.String(), g, r)

@@ -60,12 +60,14 @@ func TestPortPolicyChanges(t *testing.T) {
 	named := func(v policy.Value) []policy.NamedValue { return []policy.NamedValue{{Name: "v", Value: v}} }
 	clients := func(c policy.Clients) []*policy.Grant { return grants(policy.Grant{Clients: c}) }
 	listed := func(g policy.Grant) []policy.PortPolicy { return server(grants(g)) }
-	all, inside := clients(policy.ClientsAll), network("10.0.0.0/8")
+	all := clients(policy.ClientsAll)
+	inside := network("10.0.0.0/8")
 	// The grant needs an address that no route names.
 	on := func(m match, hosts ...string) []policy.PortPolicy {
 		return server(inside, route("r", m, nil, hosts...))
 	}
-	open, closed := route("open", match{Path: prefix("/a")}, all), route("closed", match{Path: prefix("/a")}, nil)
+	open := route("open", match{Path: prefix("/a")}, all)
+	closed := route("closed", match{Path: prefix("/a")}, nil)
 	for name, c := range map[string]struct {
 		before, after []policy.PortPolicy
 		every         string // is in every change

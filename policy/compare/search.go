@@ -30,7 +30,9 @@ func (s *search) run() {
 	before := len(s.changed)
 	if s.wide {
 		top := s.list[0]
-		top.changed, top.restricted, top.anyPort = s.peers.all(), s.peers.all(), s.peers.all()
+		top.changed = s.peers.all()
+		top.restricted = s.peers.all()
+		top.anyPort = s.peers.all()
 	}
 	var allowing []*shape
 	for _, h := range s.list {
@@ -162,7 +164,8 @@ func (s *search) fit(p witness.Probe, h *shape) (witness.Probe, bool) {
 		fits := s.matches(&p, sofar)
 		take := func(q witness.Probe) {
 			if !fits && s.matches(&q, sofar) {
-				p, fits = q, true
+				p = q
+				fits = true
 			}
 		}
 		for j := 0; j < len(m.Values) && !fits && !s.budget.out(); j++ {
@@ -170,7 +173,8 @@ func (s *search) fit(p witness.Probe, h *shape) (witness.Probe, bool) {
 			if m.Field == policy.FieldPath && p.Path != "/" && m.Values[j].Type == policy.Suffix {
 				take(p.Joined(m, m.Values[j], h.set)) // keeps the prefix that another rule requires
 			}
-			if take(q); !fits {
+			take(q)
+			if !fits {
 				for _, near := range q.Near(m, h.set) {
 					take(near)
 				}
@@ -326,13 +330,15 @@ func (s *search) decide(c Change, cuts []int) {
 		peer := s.peers.list[cuts[i-1]]
 		decide := func(e *policy.Effective) policy.Decision {
 			q := c.Probe.Query(c.Capability, c.Port, peer.ID, e.Set().Requests)
-			q.Peer.DNS, q.Peer.TLS = peer.DNS, peer.TLS
+			q.Peer.DNS = peer.DNS
+			q.Peer.TLS = peer.TLS
 			if s.linkerd {
 				q.Capability = policy.Linkerd
 			}
 			return e.Decide(q)
 		}
-		c.Old, c.New = decide(s.sides[0]), decide(s.sides[1])
+		c.Old = decide(s.sides[0])
+		c.New = decide(s.sides[1])
 		if c.Old.Outcome != c.New.Outcome {
 			s.record(c, s.peers.list, span{cuts[i-1], cuts[i]})
 		}

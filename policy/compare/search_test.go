@@ -63,7 +63,8 @@ func TestStepsGrowLinearly(t *testing.T) {
 		var allows, denials []string
 		for i := range n {
 			to := func(path string) string { return fmt.Sprintf(`{to: [{operation: {paths: ["`+path+`"]}}]}`, version, i) }
-			allows, denials = append(allows, to("/v%d/a%d/*"), to("/v%d/{*}/b%d")), append(denials, to("/v%d/a%d/admin*"))
+			allows = append(allows, to("/v%d/a%d/*"), to("/v%d/{*}/b%d"))
+			denials = append(denials, to("/v%d/a%d/admin*"))
 		}
 		return allow(strings.Join(allows, ",")) + document("d", "DENY", strings.Join(denials, ","))
 	}
@@ -96,7 +97,8 @@ func TestHiddenChanges(t *testing.T) {
 }
 
 func TestStepLimitIsReported(t *testing.T) {
-	before, after := allow(`{to: [{operation: {paths: [/a, /b, /c]}}]}`), allow(`{to: [{operation: {paths: [/d]}}]}`)
+	before := allow(`{to: [{operation: {paths: [/a, /b, /c]}}]}`)
+	after := allow(`{to: [{operation: {paths: [/d]}}]}`)
 	whole := diff(t, cart(), before, after, Options{})
 	for steps := 1; steps < 300; steps += 7 {
 		r := diff(t, cart(), before, after, Options{MaxSteps: steps})
@@ -118,7 +120,8 @@ func TestAgainstCrossProduct(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, capability := range []policy.Capability{policy.HTTP, policy.TCP, policy.Ztunnel} {
-		g, random := policytest.New(1, capability, tokens, 1), rand.New(rand.NewPCG(1, 2))
+		g := policytest.New(1, capability, tokens, 1)
+		random := rand.New(rand.NewPCG(1, 2))
 		changed := 0
 		for range 80 {
 			c, err := g.Composite(1)
@@ -126,7 +129,8 @@ func TestAgainstCrossProduct(t *testing.T) {
 				t.Fatal(err)
 			}
 			p := Pair{Workload: &workloads.Workload{Workload: c.Set.Workload}}
-			p.Old, p.New = prepared(t, c.Set), prepared(t, withoutRule(c.Set, random))
+			p.Old = prepared(t, c.Set)
+			p.New = prepared(t, withoutRule(c.Set, random))
 			o := Options{Own: own, Peers: policytest.IDs(), Capability: capability, Max: 1 << 30, MaxPair: 1 << 30}
 			if crossCheck(t, p, o) {
 				changed++
@@ -148,7 +152,8 @@ func prepared(t *testing.T, s *policy.Set) *policy.Effective {
 }
 
 func withoutRule(s *policy.Set, random *rand.Rand) *policy.Set {
-	out, i := *s, random.IntN(len(s.Authorizations))
+	out := *s
+	i := random.IntN(len(s.Authorizations))
 	a := *s.Authorizations[i]
 	a.Rules = a.Rules[min(1, len(a.Rules)):]
 	out.Authorizations = slices.Clone(s.Authorizations)
@@ -163,7 +168,8 @@ func crossCheck(t *testing.T, p Pair, o Options) (changed bool) {
 		t.Fatal(err, r)
 	}
 	set := p.Old.Set()
-	peers, ports := witness.Peers(o.Own, o.Peers, set), witness.Ports(nil, set)
+	peers := witness.Peers(o.Own, o.Peers, set)
+	ports := witness.Ports(nil, set)
 	differing := func(probe witness.Probe) (n int) {
 		for _, port := range ports {
 			for _, peer := range peers {
@@ -174,7 +180,8 @@ func crossCheck(t *testing.T, p Pair, o Options) (changed bool) {
 		}
 		return n
 	}
-	counts, probes := map[string]int{}, map[string]witness.Probe{}
+	counts := map[string]int{}
+	probes := map[string]witness.Probe{}
 	for _, c := range r.Changes {
 		counts[c.Probe.String()]++
 		probes[c.Probe.String()] = c.Probe

@@ -95,7 +95,8 @@ func (s *shapes) addPolicy(side int, set *policy.Set, p *policy.Enforced) {
 				if w == nil {
 					return
 				}
-				w.allows, w.restricts = allows, !allows
+				w.allows = allows
+				w.restricts = !allows
 			}
 		}
 	}
@@ -164,7 +165,8 @@ func (s *shapes) shape(r request, set *policy.Set) *shape {
 	h := s.byKey[key]
 	if h == nil {
 		h = &shape{request: r, set: set}
-		s.byKey[key], s.list = h, append(s.list, h)
+		s.byKey[key] = h
+		s.list = append(s.list, h)
 	}
 	return h
 }

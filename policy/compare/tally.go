@@ -57,7 +57,9 @@ func (t *tally) record(c Change, list []policy.Peer, peers span) {
 		if pair := (portPeer{c.Port, i}); t.listed[pair] < t.maxPair {
 			t.listed[pair]++
 			t.result.Omitted--
-			c.Peer, c.DNS, c.TLS = list[i].ID, list[i].DNS, list[i].TLS
+			c.Peer = list[i].ID
+			c.DNS = list[i].DNS
+			c.TLS = list[i].TLS
 			t.result.Changes = append(t.result.Changes, c)
 		}
 	}

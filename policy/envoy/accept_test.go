@@ -193,7 +193,8 @@ func TestConformanceIsAccepted(t *testing.T) {
 			t.Fatal(err)
 		}
 		m := mesh
-		m.Providers, m.SeveralProviders = providers, true
+		m.Providers = providers
+		m.SeveralProviders = true
 		m.Paths = []policy.PathNormalization{policy.PathNone, policy.PathBase, policy.PathMerge, policy.PathDecodeMerge}[i%4]
 		of, _ := attach.Sets(m, objects, []policy.Workload{httpbin})
 		set := *of[0]
@@ -251,7 +252,8 @@ func TestSameBytes(t *testing.T) {
 
 func randomSet(r *rand.Rand) *policy.Set {
 	m := mesh
-	m.Providers, m.SeveralProviders = providers, r.IntN(2) == 0
+	m.Providers = providers
+	m.SeveralProviders = r.IntN(2) == 0
 	set := &policy.Set{Workload: httpbin, Mesh: m, Peer: policy.PeerModes{Mode: []policy.Mode{policy.Strict, policy.Permissive, policy.Disable}[r.IntN(3)],
 		From: &policy.Ref{Kind: "PeerAuthentication", Namespace: "foo", Name: "peer"}, Ports: map[uint16]policy.Mode{80: policy.Strict, 81: policy.Disable}}}
 	for i := range 1 + r.IntN(4) {
@@ -261,7 +263,8 @@ func randomSet(r *rand.Rand) *policy.Set {
 			a.Provider = []string{"default", "another", "node", "bad", "absent"}[r.IntN(5)]
 		}
 		if r.IntN(10) == 0 {
-			a.Broken, a.Action = "not valid", policy.Deny
+			a.Broken = "not valid"
+			a.Action = policy.Deny
 		}
 		for range r.IntN(4) {
 			a.Rules = append(a.Rules, policy.Rule{From: randomClauses(r, peerFields), To: randomClauses(r, requestFields),
@@ -349,7 +352,8 @@ func randomValue(r *rand.Rand, f policy.Field) policy.Value {
 // some part is another one than it should be.
 func TestCompilesOrRefuses(t *testing.T) {
 	r := rand.New(rand.NewPCG(7, 8))
-	compiled, refused := 0, 0
+	compiled := 0
+	refused := 0
 	for range 300 {
 		b, err := randomSet(r).Encode()
 		if err != nil {

@@ -166,7 +166,8 @@ func (t InboundTLS) socket(http bool) (*corev3.TransportSocket, error) {
 		TlsMinimumProtocolVersion: tlsv3.TlsParameters_TLSv1_2, TlsMaximumProtocolVersion: tlsv3.TlsParameters_TLSv1_3, CipherSuites: ciphers,
 	}
 	if t.Min13 {
-		params.TlsMinimumProtocolVersion, params.CipherSuites = tlsv3.TlsParameters_TLSv1_3, nil
+		params.TlsMinimumProtocolVersion = tlsv3.TlsParameters_TLSv1_3
+		params.CipherSuites = nil
 	}
 	if t.MLDSA {
 		params.SignatureAlgorithms = MLDSASignatureAlgorithms

@@ -74,7 +74,8 @@ func TestChains(t *testing.T) {
 		set := &policy.Set{Workload: httpbin, Mesh: mesh, Peer: policy.PeerModes{Mode: c.mode}}
 		upstream := "workload-tcp"
 		if c.protocol != envoy.ProtocolTCP {
-			set.Authorizations, upstream = []*policy.Authorization{getOnly}, "workload-http"
+			set.Authorizations = []*policy.Authorization{getOnly}
+			upstream = "workload-http"
 		}
 		listeners = append(listeners, w.listener(t, set, envoy.ListenerOptions{Protocol: c.protocol, Upstream: upstream}))
 	}

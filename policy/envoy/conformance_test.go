@@ -114,7 +114,8 @@ func TestConformanceTCP(t *testing.T) {
 // conform compares by structure what is compiled with what upstream's tests expect, but for what asUpstream undoes.
 func conform(t *testing.T, folder string, filters func(*envoy.Config) []proto.Message, empty func() proto.Message) {
 	dir := conformance.Dir(t, folder)
-	passed, cases := 0, 0
+	passed := 0
+	cases := 0
 	byInput := expected(t, dir)
 	for in, wants := range byInput {
 		data, err := os.ReadFile(in)

@@ -90,9 +90,11 @@ func TestD26Broken(t *testing.T) {
 	bad := authorization("x", policy.Deny)
 	bad.Broken = "not valid"
 	peer := authorization("x", policy.Deny)
-	peer.Ref.Kind, peer.Broken = "PeerAuthentication", "not valid"
+	peer.Ref.Kind = "PeerAuthentication"
+	peer.Broken = "not valid"
 	c := compile(t, policy.Mesh{}, envoy.Options{}, bad, peer)
-	http, tcp := extension(t, c, envoy.HTTPDeny, &httprbacv3.RBAC{}).GetRules(), extension(t, c, envoy.TCPDeny, &tcprbacv3.RBAC{}).GetRules()
+	http := extension(t, c, envoy.HTTPDeny, &httprbacv3.RBAC{}).GetRules()
+	tcp := extension(t, c, envoy.TCPDeny, &tcprbacv3.RBAC{}).GetRules()
 	for _, r := range []*rbacv3.RBAC{http, tcp} {
 		if names(r.GetPolicies()) != "ns[foo]-peerauthentication[x]-rule[0] ns[foo]-policy[x]-rule[0]" || r.Action != rbacv3.RBAC_DENY {
 			t.Errorf("denied: %v", r)
@@ -107,7 +109,10 @@ func TestD26Broken(t *testing.T) {
 
 // TestDryRun: what would be decided is told by shadow rules, and decides nothing: an ALLOW alone is as if there were none.
 func TestDryRun(t *testing.T) {
-	allow, deny, ask, audit := authorization("a", policy.Allow, onMethod), authorization("d", policy.Deny, onMethod), custom("c", "p"), authorization("l", policy.Audit, onMethod)
+	allow := authorization("a", policy.Allow, onMethod)
+	deny := authorization("d", policy.Deny, onMethod)
+	ask := custom("c", "p")
+	audit := authorization("l", policy.Audit, onMethod)
 	for _, a := range []*policy.Authorization{allow, deny, ask, audit} {
 		a.DryRun = true
 	}
@@ -147,7 +152,8 @@ func TestBadProviders(t *testing.T) {
 		"status":     {policy.Provider{Type: "grpc", Service: "h", Port: 1, StatusOnError: 299}, false, false, "299"},
 	} {
 		config := compile(t, policy.Mesh{Providers: map[string]policy.Provider{"p": c.provider}}, envoy.Options{}, custom("c", "p"))
-		http, tcp := extension(t, config, envoy.HTTPCustom, &httprbacv3.RBAC{}), extension(t, config, envoy.TCPCustom, &tcprbacv3.RBAC{})
+		http := extension(t, config, envoy.HTTPCustom, &httprbacv3.RBAC{})
+		tcp := extension(t, config, envoy.TCPCustom, &tcprbacv3.RBAC{})
 		if asked := http.ShadowRules != nil; asked != c.http || (http.Rules == nil) != c.http {
 			t.Errorf("%s: on HTTP %v", name, http)
 		}

@@ -193,9 +193,11 @@ func (c *Config) ECDSProblems() []policy.Problem {
 func (s *stack) extensions(http bool) map[string]filter {
 	unusedHTTP, unusedTCP := ExtAuthzUnused()
 	denied, one := s.single()
-	first, ask := filter{kind: "rbac"}, filter{message: unusedHTTP}
+	first := filter{kind: "rbac"}
+	ask := filter{message: unusedHTTP}
 	if one != nil {
-		first, ask = asked(one.asked), filter{message: s.extAuthz(*one, http)}
+		first = asked(one.asked)
+		ask = filter{message: s.extAuthz(*one, http)}
 	} else if !http {
 		ask.message = unusedTCP
 	}
@@ -217,7 +219,9 @@ func (s *stack) extensions(http bool) map[string]filter {
 func (s *stack) namedAudit() filter {
 	f := s.audit.filter()
 	if f.rules != nil {
-		f.shadow, f.prefix, f.written = f.rules, audited, nil
+		f.shadow = f.rules
+		f.prefix = audited
+		f.written = nil
 	}
 	return f
 }

@@ -51,7 +51,8 @@ func Listener(e *policy.Effective, o ListenerOptions) (*listenerv3.Listener, *Co
 	compile := Options{Port: o.Port, AgentCluster: o.AgentCluster, Service: o.Service}
 	port := o.Port
 	if port == 0 || port == o.Address.Port() {
-		port, compile.Port = o.Address.Port(), 0
+		port = o.Address.Port()
+		compile.Port = 0
 	}
 	config, err := Compile(e, compile)
 	if err != nil {
@@ -89,7 +90,8 @@ func Listener(e *policy.Effective, o ListenerOptions) (*listenerv3.Listener, *Co
 	}
 	// A server-first protocol gives the inspectors nothing to read. It is then treated as plaintext, for which STRICT
 	// has no chain.
-	l.ListenerFiltersTimeout, l.ContinueOnListenerFiltersTimeout = durationpb.New(inspectFor), true
+	l.ListenerFiltersTimeout = durationpb.New(inspectFor)
+	l.ContinueOnListenerFiltersTimeout = true
 	l.ListenerFilters, err = Inspectors(mode, o.Protocol)
 	return l, config, err
 }
@@ -161,7 +163,8 @@ const maxEarly = 64 << 10
 func tcpFilters(c *Config, o ListenerOptions) ([]*listenerv3.Filter, error) {
 	proxy := &tcpproxyv3.TcpProxy{StatPrefix: "inbound", ClusterSpecifier: &tcpproxyv3.TcpProxy_Cluster{Cluster: o.Upstream}}
 	if len(c.TCP) > 0 && !o.ServerFirst {
-		proxy.UpstreamConnectMode, proxy.MaxEarlyDataBytes = tcpproxyv3.UpstreamConnectMode_ON_DOWNSTREAM_DATA, wrapperspb.UInt32(maxEarly)
+		proxy.UpstreamConnectMode = tcpproxyv3.UpstreamConnectMode_ON_DOWNSTREAM_DATA
+		proxy.MaxEarlyDataBytes = wrapperspb.UInt32(maxEarly)
 	}
 	filters := append([]*listenerv3.Filter{}, c.TCP...)
 	if o.Protocol == ProtocolAuto {

@@ -57,7 +57,8 @@ func TestOddObjectsAreAccepted(t *testing.T) {
 		doc := fmt.Sprintf("apiVersion: security.istio.io/v1\nmetadata: {name: odd-%d, namespace: foo}\n%s", i, spec)
 		objects, _, err := istio.Options{}.ParseYAML([]byte(doc), "odd.yaml")
 		if err == nil && len(objects) == 1 && len(objects[0].Errors) == 0 {
-			taken, of = append(taken, objects[0]), append(of, spec)
+			taken = append(taken, objects[0])
+			of = append(of, spec)
 		}
 	}
 	t.Logf("the front end takes %d of %d objects", len(taken), len(specs))
@@ -111,7 +112,8 @@ func TestOddProvidersAreAccepted(t *testing.T) {
 		}
 		if p, ok := c.Mesh().Providers[name]; ok && p.Invalid == "" {
 			all[name] = p
-			taken, of = append(taken, name), append(of, entries[i])
+			taken = append(taken, name)
+			of = append(of, entries[i])
 		}
 	}
 	t.Logf("the front end takes %d of %d providers", len(taken), len(entries))
@@ -119,7 +121,8 @@ func TestOddProvidersAreAccepted(t *testing.T) {
 		t.Fatal("that is too few to say anything")
 	}
 	m := mesh
-	m.Providers, m.SeveralProviders = all, true
+	m.Providers = all
+	m.SeveralProviders = true
 	var find func(lo, hi int)
 	find = func(lo, hi int) {
 		set := &policy.Set{Workload: httpbin, Mesh: m, Peer: policy.PeerModes{Mode: policy.Permissive}}

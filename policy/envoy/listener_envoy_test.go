@@ -107,7 +107,8 @@ func (w *world) secrets(t *testing.T, server tls.Certificate) {
 		return map[string]any{"inline_string": string(pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: b}))}
 	}
 	secret := func(name string, more map[string]any) map[string]any {
-		more["@type"], more["name"] = "type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.Secret", name
+		more["@type"] = "type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.Secret"
+		more["name"] = name
 		return more
 	}
 	for name, more := range map[string]map[string]any{
@@ -199,9 +200,11 @@ func answer(c net.Conn, cert tls.Certificate) {
 	if _, err := io.ReadFull(c, first); err != nil {
 		return
 	}
-	says, speaks := "plain", net.Conn(&again{c, first})
+	says := "plain"
+	speaks := net.Conn(&again{c, first})
 	if first[0] == 0x16 { // a record of a handshake
-		says, speaks = "tls", tls.Server(speaks, &tls.Config{Certificates: []tls.Certificate{cert}})
+		says = "tls"
+		speaks = tls.Server(speaks, &tls.Config{Certificates: []tls.Certificate{cert}})
 	}
 	// All that came is read before it closes: else the answer may be lost.
 	if _, err := bufio.NewReader(speaks).ReadString('\n'); err != nil {

@@ -81,7 +81,8 @@ func inboundAuthorization(name string, action policy.Action, provider string, ru
 // "a-b" are distinct.
 func TestProviders(t *testing.T) {
 	w := newWorld(t)
-	a, b := serve(t), serve(t)
+	a := serve(t)
+	b := serve(t)
 	m := mesh
 	m.SeveralProviders = true
 	m.Providers = map[string]policy.Provider{
@@ -135,7 +136,8 @@ func TestProviders(t *testing.T) {
 		{named, "/both", true, 403, 0, 0},
 		{named, "/never", true, 403, 0, 0},
 	} {
-		askedA, askedB := a.count(), b.count()
+		askedA := a.count()
+		askedB := b.count()
 		header := http.Header{}
 		if c.ok {
 			header.Set("x-ok", "1")
@@ -150,7 +152,8 @@ func TestProviders(t *testing.T) {
 
 // A proxy can have a CUSTOM policy's rules while its ext_authz filter is still the placeholder.
 func TestThePlaceholderProviderDenies(t *testing.T) {
-	w, m := newWorld(t), mesh
+	w := newWorld(t)
+	m := mesh
 	m.Providers = map[string]policy.Provider{"a": {Type: "grpc", Service: "a.x", Port: 1}}
 	l := w.listener(t, &policy.Set{Workload: httpbin, Mesh: mesh, Peer: policy.PeerModes{Mode: policy.Permissive}},
 		envoy.ListenerOptions{Protocol: envoy.ProtocolHTTP, Upstream: "workload-http"})

@@ -56,7 +56,8 @@ func (s *stack) addPort(e *policy.Effective, p *policy.PortPolicy, port uint16, 
 		var earlier []*rbacv3.Permission
 		for j, y := range selectors[:i] {
 			if (y.Route != x.Route || y.Unsupported != x.Unsupported) && overlap(&x, &y) {
-				earlier, s.repeated = append(earlier, all[j]), s.repeated+sizes[j]
+				earlier = append(earlier, all[j])
+				s.repeated = s.repeated + sizes[j]
 			}
 		}
 		if s.repeated > maxRepeated {
@@ -97,7 +98,8 @@ func (s *stack) require(scope policy.Scope, on *rbacv3.Permission, grants []*pol
 	var admitted []*rbacv3.Principal
 	for _, g := range append(slices.Clip(grants), policy.Localhost()) {
 		if g.Ref == policy.Default(policy.DefaultAudit) {
-			into, scope.Grant = &s.audit, &g.Ref
+			into = &s.audit
+			scope.Grant = &g.Ref
 			break
 		}
 		if g.Open() {
@@ -189,10 +191,12 @@ func selectorRule(s *policy.Selector) *rbacv3.Permission {
 
 // hostRule matches a host with or without a trailing dot and a port.
 func hostRule(host string) *rbacv3.Permission {
-	whole, beforePort := exact, prefix
+	whole := exact
+	beforePort := prefix
 	host, wild := strings.CutPrefix(host, "*")
 	if wild {
-		whole, beforePort = suffix, contains
+		whole = suffix
+		beforePort = contains
 	}
 	var or []*rbacv3.Permission
 	for _, m := range []*matcherv3.StringMatcher{

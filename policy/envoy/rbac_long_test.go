@@ -65,7 +65,8 @@ func TestLongNames(t *testing.T) {
 	pick := func() string { return names[r.IntN(len(names))] }
 	long := map[policy.Field][2]int{}
 	for range 10000 {
-		ns, sa := pick(), pick()
+		ns := pick()
+		sa := pick()
 		id := "spiffe://" + pick() + []string{"/ns/" + ns + "/sa/" + sa, "/ns/" + ns + "/x/sa/" + sa + "/y", "/ns/" + ns, "/" + sa, "", "/x/ns/" + ns + "/" + sa}[r.IntN(6)]
 		field := []policy.Field{policy.FieldPrincipal, policy.FieldNamespace, policy.FieldServiceAccount, policy.FieldTrustDomain}[r.IntN(4)]
 		text := pick()
@@ -87,7 +88,8 @@ func TestLongNames(t *testing.T) {
 			}
 			other := pick()
 			if r.IntN(2) == 0 {
-				text, other = ns, sa
+				text = ns
+				other = sa
 				q = regexp.QuoteMeta(text)
 			}
 			v = policy.Value{Type: policy.Exact, Text: text + "/" + other}

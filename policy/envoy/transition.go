@@ -83,9 +83,13 @@ func denials(m proto.Message) (map[string]*rbacv3.Policy, error) {
 func parts(m proto.Message) (rules, shadow **rbacv3.RBAC, prefix string, err error) {
 	switch m := m.(type) {
 	case *httprbacv3.RBAC:
-		rules, shadow, prefix = &m.Rules, &m.ShadowRules, m.GetShadowRulesStatPrefix()
+		rules = &m.Rules
+		shadow = &m.ShadowRules
+		prefix = m.GetShadowRulesStatPrefix()
 	case *tcprbacv3.RBAC:
-		rules, shadow, prefix = &m.Rules, &m.ShadowRules, m.GetShadowRulesStatPrefix()
+		rules = &m.Rules
+		shadow = &m.ShadowRules
+		prefix = m.GetShadowRulesStatPrefix()
 	default:
 		return nil, nil, "", fmt.Errorf("the filter is a %s; want RBAC", m.ProtoReflect().Descriptor().FullName())
 	}

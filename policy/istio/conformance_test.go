@@ -21,7 +21,9 @@ func TestConformanceValidation(t *testing.T) {
 	if err != nil || len(files) == 0 {
 		t.Fatalf("no files in %s: %v", dir, err)
 	}
-	passed, count, rejected := 0, 0, 0
+	passed := 0
+	count := 0
+	rejected := 0
 	for _, file := range files {
 		data, err := os.ReadFile(file)
 		if err != nil {

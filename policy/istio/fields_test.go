@@ -53,7 +53,8 @@ func enforced(table fields.Table, paths ...string) fields.Table {
 
 // targets adds the fields that two kinds have. Istio rejects a reference with a namespace too.
 func targets(table fields.Table) fields.Table {
-	table["targetRef.namespace"], table["targetRefs.namespace"] = fields.Unsupported, fields.Unsupported
+	table["targetRef.namespace"] = fields.Unsupported
+	table["targetRefs.namespace"] = fields.Unsupported
 	return enforced(table, "selector.matchLabels", "targetRef.group", "targetRef.kind", "targetRef.name",
 		"targetRefs.group", "targetRefs.kind", "targetRefs.name")
 }
@@ -128,7 +129,8 @@ func TestEveryFieldIsClassified(t *testing.T) {
 		"{action: CUSTOM, provider: {name: p}, rules: [{when: [{key: connection.sni, values: [a], notValues: [b]}]}]}",
 	})
 	for path, value := range conditions {
-		authorization["rules."+path], samples = fields.Enforced, append(samples, denyBy(path, value))
+		authorization["rules."+path] = fields.Enforced
+		samples = append(samples, denyBy(path, value))
 	}
 	request := targets(fields.Table{"jwtRules.presence": fields.Unsupported})
 	for name := range strings.FieldsSeq(`issuer audiences jwksUri jwks fromHeaders.name fromHeaders.prefix fromParams
@@ -153,7 +155,8 @@ func TestEveryFieldIsClassified(t *testing.T) {
 		})},
 	} {
 		descriptor := k.message.ProtoReflect().Descriptor()
-		kind, paths := string(descriptor.Name()), fields.Proto(descriptor)
+		kind := string(descriptor.Name())
+		paths := fields.Proto(descriptor)
 		k.table.Check(t, paths)
 		for _, path := range paths {
 			if k.table.Class(path) == fields.Enforced {

@@ -43,7 +43,8 @@ func keySet(n node, text string) string {
 		n.r.warn(at, "the key at index %d is private or symmetric; only public keys belong here", i)
 		if public := k.Public(); public.Valid() {
 			if b, err := public.MarshalJSON(); err == nil {
-				list[i], stripped = b, true
+				list[i] = b
+				stripped = true
 			}
 		}
 	}

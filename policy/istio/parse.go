@@ -68,7 +68,9 @@ func (o Options) ParseYAML(data []byte, source string) (objects []policy.Object,
 		if before, twice := first[object.Ref]; twice && object.Ref.Name != "" {
 			object.Errors = append(object.Errors, policy.Problem{Field: "metadata.name", Message: fmt.Sprintf(
 				"duplicate %s, first defined at %s", object.Ref, before)})
-			object.Authorization, object.Peer, object.Request = nil, nil, nil
+			object.Authorization = nil
+			object.Peer = nil
+			object.Request = nil
 		} else {
 			first[object.Ref] = at
 		}
@@ -96,9 +98,12 @@ func (o Options) ParseJSON(data []byte, source string) policy.Object {
 	} else {
 		o.read(r, r.tree(data), &out)
 	}
-	out.Errors, out.Warnings = r.errors, r.warnings
+	out.Errors = r.errors
+	out.Warnings = r.warnings
 	if len(out.Errors) > 0 {
-		out.Authorization, out.Peer, out.Request = nil, nil, nil
+		out.Authorization = nil
+		out.Peer = nil
+		out.Request = nil
 	}
 	return out
 }
@@ -151,7 +156,8 @@ func (o Options) head(n node, out *policy.Object) head {
 		o.metadata(meta, &h, out)
 	}
 	h.root = h.ref.Namespace == o.RootNamespace
-	out.Ref, out.Target = h.ref, policy.Target{Namespace: h.ref.Namespace}
+	out.Ref = h.ref
+	out.Target = policy.Target{Namespace: h.ref.Namespace}
 	if h.root {
 		out.Target.Namespace = ""
 	}

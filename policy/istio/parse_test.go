@@ -42,9 +42,12 @@ func check(t *testing.T, kind string, cases []wrong) {
 	for _, c := range cases {
 		meta, spec := c.split()
 		o := read(t, kind, meta, spec)
-		problems, field, isWarning := o.Errors, c.field, strings.HasPrefix(c.field, "~")
+		problems := o.Errors
+		field := c.field
+		isWarning := strings.HasPrefix(c.field, "~")
 		if isWarning {
-			problems, field = o.Warnings, c.field[1:]
+			problems = o.Warnings
+			field = c.field[1:]
 		}
 		if (field == "" || isWarning) && len(o.Errors) > 0 {
 			t.Errorf("%s: %s: %v", c.name, c.spec, o.Errors)

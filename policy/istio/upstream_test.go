@@ -166,10 +166,14 @@ func TestUpstreamAgrees(t *testing.T) {
 	if len(verdicts) != len(all) {
 		t.Fatalf("%d verdicts on %d objects", len(verdicts), len(all))
 	}
-	both, neither, alone := 0, 0, 0
+	both := 0
+	neither := 0
+	alone := 0
 	for i, text := range all {
 		o := Options{}.ParseJSON([]byte(text), "here")
-		switch taken, theirs := len(o.Errors) == 0, verdicts[i] == "accept"; {
+		taken := len(o.Errors) == 0
+		theirs := verdicts[i] == "accept"
+		switch {
 		case taken && theirs:
 			both++
 		case !taken && !theirs:

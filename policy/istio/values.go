@@ -73,7 +73,8 @@ func accounts(n node, field string, h head) []policy.Value {
 		at := n.item(field, i)
 		ns, name, ok := strings.Cut(s, "/")
 		if !ok {
-			ns, name = h.ref.Namespace, s
+			ns = h.ref.Namespace
+			name = s
 		}
 		switch {
 		case strings.Contains(s, "*"):

@@ -153,13 +153,20 @@ type world struct {
 }
 
 func newWorld(t testing.TB) *world {
-	rs, rs384, ps := key(t, "RS256", "r"), key(t, "RS384", "r384"), key(t, "PS256", "p")
-	es, es384, es512 := key(t, "ES256", "e"), key(t, "ES384", "e384"), key(t, "ES512", "e512")
-	ed, hs := key(t, "EdDSA", "d"), key(t, "HS256", "h")
+	rs := key(t, "RS256", "r")
+	rs384 := key(t, "RS384", "r384")
+	ps := key(t, "PS256", "p")
+	es := key(t, "ES256", "e")
+	es384 := key(t, "ES384", "e384")
+	es512 := key(t, "ES512", "e512")
+	ed := key(t, "EdDSA", "d")
+	hs := key(t, "HS256", "h")
 	ones := []*signer{rs, ps, es}
 	twos := []*signer{es384, es512, rs384, ed}
 	threes := []*signer{key(t, "ES256", "three"), hs}
-	k1, k2, k3 := keySet(t, rs.with("alg", "RS256"), ps, es.with("use", "sig")), keySet(t, twos...), keySet(t, threes...)
+	k1 := keySet(t, rs.with("alg", "RS256"), ps, es.with("use", "sig"))
+	k2 := keySet(t, twos...)
+	k3 := keySet(t, threes...)
 	w := &world{tokens: map[string]map[string]string{one: tokens(t, one, ones), two: tokens(t, two, twos), three: tokens(t, three, threes)}}
 	plain := func(issuer, keys string) policy.JWTRule { return policy.JWTRule{Issuer: issuer, JWKS: keys} }
 	w.rules = map[string][]policy.JWTRule{
@@ -213,7 +220,8 @@ func (w *world) request(rng *rand.Rand, rules []policy.JWTRule) (*policy.Request
 		n = rng.IntN(4)
 	}
 	for range n {
-		place, text := rng.IntN(9), token()
+		place := rng.IntN(9)
+		text := token()
 		what = append(what, fmt.Sprint("at ", place))
 		switch place {
 		case 0, 1, 2:
@@ -270,7 +278,8 @@ func TestAgreesWithEnvoy(t *testing.T) {
 	for name, rules := range w.rules {
 		verifiers[name] = jwt.New([]*policy.RequestAuthentication{{Rules: rules}})
 	}
-	all, taken := 0, 0
+	all := 0
+	taken := 0
 	count := func(ok bool) {
 		all++
 		if ok {

@@ -239,7 +239,9 @@ func compare(t *testing.T, p *proxies, name string, v *jwt.Verifier, r *policy.R
 		t.Errorf("%s: claims: Envoy has %v, we have %v", what, claims, ours)
 	}
 	for h := range headerNames(r, &mine, came) {
-		if a, b := strings.Join(came.Headers.Values(h), ","), strings.Join(mine.Headers[h], ","); a != b {
+		a := strings.Join(came.Headers.Values(h), ",")
+		b := strings.Join(mine.Headers[h], ",")
+		if a != b {
 			t.Errorf("%s: header %s is %q with Envoy, %q with us", what, h, a, b)
 		}
 	}

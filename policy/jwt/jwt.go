@@ -68,7 +68,9 @@ func unauthorized(why string) *bad { return &bad{http.StatusUnauthorized, why} }
 // the next is tried, so tokens from two issuers are accepted together even though each rule alone would reject the
 // other's.
 func (v *Verifier) Verify(r *policy.Request, now time.Time) Outcome {
-	r.Claims, r.BadToken, r.Before = nil, "", nil
+	r.Claims = nil
+	r.BadToken = ""
+	r.Before = nil
 	p := &pass{request: r, now: now}
 	for _, rule := range v.rules {
 		p.sanitize(rule)

@@ -108,7 +108,10 @@ func TestKeysThatAreNotThere(t *testing.T) {
 }
 
 func TestParseKeysErrors(t *testing.T) {
-	rs, es, ed, hs := key(t, "RS256", "r"), key(t, "ES256", "e"), key(t, "EdDSA", "d"), key(t, "HS256", "h")
+	rs := key(t, "RS256", "r")
+	es := key(t, "ES256", "e")
+	ed := key(t, "EdDSA", "d")
+	hs := key(t, "HS256", "h")
 	other := key(t, "ES384", "e384")
 	for _, tt := range []struct {
 		name, keys, want string

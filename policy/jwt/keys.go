@@ -54,16 +54,23 @@ func (s *KeySet) Public() string {
 		text := base64.RawURLEncoding.EncodeToString
 		switch public := k.public.(type) {
 		case *rsa.PublicKey:
-			w.Kind, w.N, w.E = "RSA", text(public.N.Bytes()), text(big.NewInt(int64(public.E)).Bytes())
+			w.Kind = "RSA"
+			w.N = text(public.N.Bytes())
+			w.E = text(big.NewInt(int64(public.E)).Bytes())
 		case *ecdsa.PublicKey:
 			point, err := public.Bytes()
 			if err != nil {
 				continue
 			}
 			size := len(point) / 2
-			w.Kind, w.Curve, w.X, w.Y = "EC", public.Curve.Params().Name, text(point[1:1+size]), text(point[1+size:])
+			w.Kind = "EC"
+			w.Curve = public.Curve.Params().Name
+			w.X = text(point[1 : 1+size])
+			w.Y = text(point[1+size:])
 		case ed25519.PublicKey:
-			w.Kind, w.Curve, w.X = "OKP", "Ed25519", text(public)
+			w.Kind = "OKP"
+			w.Curve = "Ed25519"
+			w.X = text(public)
 		default:
 			continue
 		}
@@ -99,7 +106,8 @@ func ParseKeys(text string) (*KeySet, error) {
 	if err := json.Unmarshal(raw, &list); err != nil || list == nil {
 		return nil, errors.New(`"keys" is not a list`)
 	}
-	s, why := &KeySet{}, errors.New(`"keys" is empty`)
+	s := &KeySet{}
+	why := errors.New(`"keys" is empty`)
 	for i, one := range list {
 		k, err := parseKey(one)
 		if err != nil {
@@ -366,7 +374,8 @@ func (k key) verify(t *token) bool {
 		}
 	case *ecdsa.PublicKey:
 		half := len(t.signature) / 2
-		r, s := new(big.Int).SetBytes(t.signature[:half]), new(big.Int).SetBytes(t.signature[half:2*half])
+		r := new(big.Int).SetBytes(t.signature[:half])
+		s := new(big.Int).SetBytes(t.signature[half : 2*half])
 		return ecdsa.Verify(public, digest(hash(t.algorithm, "ES")), r, s)
 	case ed25519.PublicKey:
 		return ed25519.Verify(public, []byte(t.signed), t.signature)

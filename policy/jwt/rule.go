@@ -35,7 +35,8 @@ func newRule(j *policy.JWTRule) *rule {
 	for _, h := range j.FromHeaders {
 		r.headers = append(r.headers, policy.JWTHeader{Name: strings.ToLower(h.Name), Prefix: h.Prefix})
 	}
-	r.params, r.cookies = sorted(j.FromParams), sorted(j.FromCookies)
+	r.params = sorted(j.FromParams)
+	r.cookies = sorted(j.FromCookies)
 	if len(r.headers)+len(r.params)+len(r.cookies) == 0 {
 		r.headers = []policy.JWTHeader{{Name: "authorization", Prefix: "Bearer "}}
 		r.params = []string{"access_token"}
@@ -79,7 +80,8 @@ func (r *rule) verify(t *token, now time.Time) *bad {
 	if t.issuer != r.Issuer {
 		return unauthorized(otherIssuer)
 	}
-	at, late := uint64(max(0, now.Unix())), uint64(skew/time.Second)
+	at := uint64(max(0, now.Unix()))
+	late := uint64(skew / time.Second)
 	if at+late < t.notBefore {
 		return unauthorized("it is not valid yet")
 	}
@@ -100,7 +102,8 @@ func (r *rule) verify(t *token, now time.Time) *bad {
 
 // normalised returns the claims with space-delimited ones split into lists.
 func (r *rule) normalised(claims map[string]any) map[string]any {
-	out, own := claims, false
+	out := claims
+	own := false
 	for _, name := range r.spaced {
 		text, ok := claims[name].(string)
 		if !ok || text == "" {
@@ -113,7 +116,8 @@ func (r *rule) normalised(claims map[string]any) map[string]any {
 			}
 		}
 		if !own {
-			out, own = maps.Clone(claims), true
+			out = maps.Clone(claims)
+			own = true
 		}
 		out[name] = list
 	}
@@ -192,7 +196,8 @@ func query(path string) map[string]string {
 		var param string
 		param, text, _ = strings.Cut(text, "&")
 		name, value, _ := strings.Cut(param, "=")
-		name, value = unescape(name), unescape(value)
+		name = unescape(name)
+		value = unescape(value)
 		if _, ok := params[name]; !ok {
 			params[name] = value
 		}

@@ -36,7 +36,8 @@ func newSigner(t testing.TB, alg, kid string) *signer {
 	case "RS", "PS":
 		var k *rsa.PrivateKey
 		if k, err = rsa.GenerateKey(rand.Reader, 2048); err == nil {
-			s.private, s.jwk = k, map[string]any{"kty": "RSA", "n": b64(k.N.Bytes()), "e": b64(big.NewInt(int64(k.E)).Bytes())}
+			s.private = k
+			s.jwk = map[string]any{"kty": "RSA", "n": b64(k.N.Bytes()), "e": b64(big.NewInt(int64(k.E)).Bytes())}
 		}
 	case "ES":
 		curve := map[string]elliptic.Curve{"ES256": elliptic.P256(), "ES384": elliptic.P384(), "ES512": elliptic.P521()}[alg]
@@ -44,18 +45,21 @@ func newSigner(t testing.TB, alg, kid string) *signer {
 		if k, err = ecdsa.GenerateKey(curve, rand.Reader); err == nil {
 			point, _ := k.PublicKey.Bytes()
 			size := (len(point) - 1) / 2
-			s.private, s.jwk = k, map[string]any{"kty": "EC", "crv": curve.Params().Name, "x": b64(point[1 : 1+size]), "y": b64(point[1+size:])}
+			s.private = k
+			s.jwk = map[string]any{"kty": "EC", "crv": curve.Params().Name, "x": b64(point[1 : 1+size]), "y": b64(point[1+size:])}
 		}
 	case "Ed":
 		var public ed25519.PublicKey
 		var k ed25519.PrivateKey
 		if public, k, err = ed25519.GenerateKey(rand.Reader); err == nil {
-			s.private, s.jwk = k, map[string]any{"kty": "OKP", "crv": "Ed25519", "x": b64(public)}
+			s.private = k
+			s.jwk = map[string]any{"kty": "OKP", "crv": "Ed25519", "x": b64(public)}
 		}
 	case "HS":
 		k := make([]byte, 40)
 		_, err = rand.Read(k)
-		s.private, s.jwk = k, map[string]any{"kty": "oct", "k": b64(k)}
+		s.private = k
+		s.jwk = map[string]any{"kty": "oct", "k": b64(k)}
 	default:
 		t.Fatalf("no such alg: %s", alg)
 	}

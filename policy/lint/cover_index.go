@@ -47,14 +47,16 @@ func newCoverIndex(rules []ready) *coverIndex {
 	x := &coverIndex{by: map[term][]int{}, lengths: map[term][]int{}}
 	for i, ways := range all {
 		for _, conditions := range ways {
-			best, least := []term{{}}, 0
+			best := []term{{}}
+			least := 0
 			for _, terms := range conditions {
 				most := 0
 				for _, t := range terms {
 					most = max(most, counts[t])
 				}
 				if least == 0 || most < least {
-					best, least = terms, most
+					best = terms
+					least = most
 				}
 			}
 			for _, t := range best {
@@ -120,13 +122,16 @@ func termOf(m *policy.Match, v policy.Value, part int) term {
 	if m.Field == policy.FieldRequestPrincipal {
 		issuer, subject := v.RequestPrincipal()
 		if v = issuer; part == 1 {
-			v, t.key = subject, "subject"
+			v = subject
+			t.key = "subject"
 		}
 	}
-	t.kind, t.text = v.Type, v.Text
+	t.kind = v.Type
+	t.text = v.Text
 	switch v.Type {
 	case policy.Port:
-		t.kind, t.text = policy.Exact, v.Pattern()
+		t.kind = policy.Exact
+		t.text = v.Pattern()
 	case policy.Network: // as the family and one byte per bit, so that a wider network is a prefix
 		bytes := v.Net.Addr().AsSlice()
 		bits := []byte{byte(len(bytes))}
@@ -159,7 +164,8 @@ func (x *coverIndex) candidates(r *ready) [][]int {
 			if t.kind == policy.Exact {
 				t.kind = kindExcludes
 			} else {
-				t.kind, t.text = kindExcluder, ""
+				t.kind = kindExcluder
+				t.text = ""
 			}
 			out = append(out, x.by[t])
 		}

@@ -15,7 +15,8 @@ func TestCoverIndexMissesNoRule(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r, g := rand.New(rand.NewPCG(policytest.Seed(t), 1)), policytest.New(policytest.Seed(t), policy.HTTP, tokens, 1)
+	r := rand.New(rand.NewPCG(policytest.Seed(t), 1))
+	g := policytest.New(policytest.Seed(t), policy.HTTP, tokens, 1)
 	var rules []ready
 	for range 100 {
 		c, err := g.Composite(1)
@@ -30,7 +31,8 @@ func TestCoverIndexMissesNoRule(t *testing.T) {
 			}
 		}
 	}
-	index, covering := newCoverIndex(rules), 0
+	index := newCoverIndex(rules)
+	covering := 0
 	for i := range rules {
 		candidates := slices.Concat(index.candidates(&rules[i])...)
 		for j := range rules {

@@ -50,7 +50,8 @@ func copied(all []policy.Clause) (out []policy.Clause) {
 	for _, c := range all {
 		var one policy.Clause
 		for _, m := range c {
-			m.Values, m.Not = slices.Clone(m.Values), slices.Clone(m.Not)
+			m.Values = slices.Clone(m.Values)
+			m.Not = slices.Clone(m.Not)
 			one = append(one, m)
 		}
 		out = append(out, one)
@@ -134,7 +135,8 @@ func TestWhatIsSaidToDecideNothingDoesNot(t *testing.T) {
 	for _, capability := range []policy.Capability{policy.HTTP, policy.TCP, policy.Ztunnel} {
 		r := rand.New(rand.NewPCG(policytest.Seed(t), uint64(len(capability))))
 		g := policytest.New(policytest.Seed(t), capability, tokens, 1)
-		found, decided := map[string]int{}, 0
+		found := map[string]int{}
+		decided := 0
 		for range sets {
 			c, err := g.Composite(40)
 			if err != nil {

@@ -114,7 +114,8 @@ func Run(in Input) []Finding {
 	}
 	order := map[policy.Ref]int{}
 	for i, o := range in.Objects {
-		l.source[o.Ref], order[o.Ref] = o.Source, i
+		l.source[o.Ref] = o.Source
+		order[o.Ref] = i
 	}
 	var rules []*policy.Authorization
 	for _, o := range in.Objects {
@@ -176,7 +177,8 @@ func eachMatch(a *policy.Authorization, f func(int, *policy.Match)) {
 
 // combos returns each way in which a rule can match: one clause of from, one of to, and when.
 func combos(r policy.Rule) []policy.Clause {
-	from, to := r.From, r.To
+	from := r.From
+	to := r.To
 	if len(from) == 0 {
 		from = []policy.Clause{nil}
 	}

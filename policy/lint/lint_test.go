@@ -49,7 +49,8 @@ func run(t *testing.T, text string, mesh policy.Mesh, all []*workloads.Workload,
 	if mesh.TrustDomains == nil {
 		mesh.TrustDomains = []string{"td"}
 	}
-	mesh.RootNamespace, mesh.Paths = "istio-system", policy.PathBase
+	mesh.RootNamespace = "istio-system"
+	mesh.Paths = policy.PathBase
 	in := Input{Mesh: mesh, Objects: objects, Workloads: all, Ztunnel: ztunnel}
 	var plain []policy.Workload
 	for _, w := range all {
@@ -174,7 +175,8 @@ func TestLints(t *testing.T) {
 		"good": {Type: "grpc", Service: "a", Port: 1}, "broken": {Invalid: "no port"}}}
 	mesh.TrustDomains = append(mesh.TrustDomains, "first")
 	mesh.Lineage = []string{"td", "first"}
-	found, quiet := map[string]int{}, map[string]int{}
+	found := map[string]int{}
+	quiet := map[string]int{}
 	for i, c := range cases {
 		var all []string
 		for _, f := range run(t, c.text, mesh, workloadsHere(), false) {

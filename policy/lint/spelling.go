@@ -73,7 +73,8 @@ var urlList = regexp.MustCompile(`^https?://[^?]*, ?https?://`)
 func mistyped(v policy.Value) string {
 	first, _ := utf8.DecodeRuneInString(v.Text)
 	last, _ := utf8.DecodeLastRuneInString(v.Text)
-	starts, ends := v.Type != policy.Suffix, v.Type != policy.Prefix
+	starts := v.Type != policy.Suffix
+	ends := v.Type != policy.Prefix
 	// YAML splits “a, b” in a flow list at the comma, which leaves one quote on each value.
 	if strings.ContainsRune(typographicQuotes, first) || strings.ContainsRune("“”", last) {
 		return whyQuotes
@@ -105,7 +106,8 @@ func neverPath(v policy.Value, how policy.PathNormalization) string {
 		return "a space in a request path is written %20"
 	}
 	// Fill the wildcards, so that only the literal part is normalized.
-	before, after := "", ""
+	before := ""
+	after := ""
 	switch v.Type {
 	case policy.Present:
 		return ""

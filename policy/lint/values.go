@@ -80,7 +80,8 @@ var pseudoHeaders = map[string]policy.Field{":method": policy.FieldMethod, ":aut
 
 // never returns why a value cannot match, or "" if it can.
 func (l *linter) never(m *policy.Match, v policy.Value) string {
-	field, name := m.Field, strings.Join(m.Key, "/")
+	field := m.Field
+	name := strings.Join(m.Key, "/")
 	if other, ok := pseudoHeaders[name]; ok && field == policy.FieldHeader {
 		field = other
 	}
@@ -185,7 +186,8 @@ func (l *linter) plaintext(a *policy.Authorization) {
 	}
 	for _, r := range a.Rules {
 		for _, way := range combos(policy.Rule{From: r.From, When: r.When}) { // to has no identity
-			excludes, needs := (*policy.Match)(nil), (*policy.Match)(nil)
+			excludes := (*policy.Match)(nil)
+			needs := (*policy.Match)(nil)
 			for i := range way {
 				switch m := &way[i]; {
 				case !identity(m.Field):
@@ -212,7 +214,8 @@ func (l *linter) plaintext(a *policy.Authorization) {
 // workloads it reports false.
 func (l *linter) takesPlaintext(ref policy.Ref) (string, bool) {
 	for _, i := range l.on[ref] {
-		w, set := l.Workloads[i], l.Effectives[i].Set()
+		w := l.Workloads[i]
+		set := l.Effectives[i].Set()
 		if len(w.Ports) == 0 {
 			if mode, _ := l.Effectives[i].Mode(0); mode != policy.Strict && grantsPlaintext(set.Ports...) {
 				return fmt.Sprintf(" on %s, which accepts plaintext (%s)", w, mode), true

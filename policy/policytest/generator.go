@@ -196,7 +196,8 @@ func (g *Generator) ask(c *Case, n int, address netip.Addr) error {
 	}
 	peers := make([]func() Query, 0, 8)
 	var spare []Query
-	count, refused := map[bool]int{}, 0
+	count := map[bool]int{}
+	refused := 0
 	for tries := 0; len(c.Queries) < n && tries < 20*n; tries++ {
 		// A few connections each, with several requests: as clients are.
 		if len(peers) < cap(peers) {
@@ -208,7 +209,8 @@ func (g *Generator) ask(c *Case, n int, address netip.Addr) error {
 		}
 		if c.Cell != nil && q.Request != nil && q.Request.BadToken != "" {
 			// It is denied whatever the policy says: a few show that.
-			if refused++; refused > 2 {
+			refused++
+			if refused > 2 {
 				continue
 			}
 		}
@@ -247,7 +249,9 @@ func (g *Generator) peer(set *policy.Set, address netip.Addr) func() Query {
 		p.Metadata = metadata(pick(r, metadataTexts...))
 	}
 	if g.capability == policy.TCP && mode == policy.Disable && mtls {
-		p.ID, p.ServerName = ids[0], "" // what TLS says is not looked at there
+		// what TLS says is not looked at there
+		p.ID = ids[0]
+		p.ServerName = ""
 	}
 	return func() Query {
 		q := Query{PlainTLS: plain, Query: policy.Query{Capability: g.capability, Destination: netip.AddrPortFrom(address, port), Peer: p}}
@@ -287,15 +291,18 @@ func (g *Generator) request(q *Query, set *policy.Set) {
 	}
 	if g.chance(60) {
 		text := pick(r, metadataTexts...)
-		q.Peer.Metadata, h["x-meta"] = metadata(text), []string{text}
+		q.Peer.Metadata = metadata(text)
+		h["x-meta"] = []string{text}
 	}
 	if g.chance(50) {
-		q.External, h["x-ext"] = policy.ExternalAllows, []string{"allow"}
+		q.External = policy.ExternalAllows
+		h["x-ext"] = []string{"allow"}
 	}
 	if t := g.tokens.pick(g); t != nil {
 		h["authorization"] = []string{"Bearer " + t.text}
 		if len(set.Requests) > 0 {
-			q.Request.Claims, q.Request.BadToken = t.claims, t.bad
+			q.Request.Claims = t.claims
+			q.Request.BadToken = t.bad
 		}
 	}
 }
@@ -347,7 +354,8 @@ func (g *Generator) policy(i int, address netip.Addr) *policy.Authorization {
 		a.DryRun = g.chance(10)
 	}
 	if a.Action == policy.Deny && g.chance(10) {
-		a.Action, a.Broken = policy.Deny, "spec: it cannot be read"
+		a.Action = policy.Deny
+		a.Broken = "spec: it cannot be read"
 		return a
 	}
 	if a.Action == policy.Allow && g.chance(8) {

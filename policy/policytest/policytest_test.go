@@ -72,7 +72,9 @@ func TestSeed(t *testing.T) {
 		}
 		return all
 	}
-	if one, two := draw(), draw(); !slices.Equal(one, two) {
+	one := draw()
+	two := draw()
+	if !slices.Equal(one, two) {
 		t.Error("one seed made two different lists")
 	}
 }

@@ -79,7 +79,8 @@ func NewTokens(now time.Time) (*Tokens, error) {
 		{"sub": "", "azp": "robot", "groups": []any{[]any{"dev"}}, "realm": "admin", "scope": ""},
 		{"aud": "other", "groups": nil, "realm": claims{"role": nil}},
 	} {
-		c["iss"], c["exp"] = issuerOne, day
+		c["iss"] = issuerOne
+		c["exp"] = day
 		if err := t.add(one, c, ""); err != nil {
 			return nil, err
 		}
@@ -88,7 +89,8 @@ func NewTokens(now time.Time) (*Tokens, error) {
 		{"sub": "alice", "aud": "api", "azp": "robot", "groups": claims{"dev": "ops"}, "scope": []any{"write"}},
 		{"sub": "a/b", "aud": []any{"shop", "x"}, "groups": []any{"ops"}, "realm": claims{"role": "user"}, "scope": " read  write "},
 	} {
-		c["iss"], c["exp"] = issuerTwo, day
+		c["iss"] = issuerTwo
+		c["exp"] = day
 		if err := t.add(two, c, ""); err != nil {
 			return nil, err
 		}

@@ -178,7 +178,8 @@ func (e *entry) record() (*Record, error) {
 		r.Port = p
 	}
 	if e.ServerName != nil {
-		r.ServerName, r.ServerKnown = *e.ServerName, true
+		r.ServerName = *e.ServerName
+		r.ServerKnown = true
 	}
 	for name, v := range map[string]*string{"x-forwarded-for": e.ForwardedFor, "user-agent": e.UserAgent, "x-request-id": e.RequestID} {
 		if v != nil {
@@ -218,7 +219,8 @@ func (r *Record) then(code int, details, termination, flags string) {
 	for _, d := range []string{details, termination} {
 		for _, prefix := range []string{"rbac_access_denied", "jwt_authn_access_denied", "ext_authz_denied", "ext_authz_error"} {
 			if strings.HasPrefix(d, prefix) {
-				r.Then, r.BadToken = Refused, prefix == "jwt_authn_access_denied"
+				r.Then = Refused
+				r.BadToken = prefix == "jwt_authn_access_denied"
 				if _, by, ok := strings.Cut(d, "matched_policy["); ok {
 					r.By = strings.TrimSuffix(by, "]")
 				}
@@ -289,7 +291,8 @@ func parseText(line string) (*Record, error) {
 		return nil, fmt.Errorf("its request is %q; it should be METHOD PATH PROTOCOL", get["request"])
 	}
 	if request[0] != "-" {
-		e.Method, e.Path = request[0], request[1]
+		e.Method = request[0]
+		e.Path = request[1]
 	}
 	return e.record()
 }
@@ -301,9 +304,11 @@ func split(line string) ([]string, error) {
 		end := " "
 		switch {
 		case line[0] == '[' && len(out) == 0:
-			end, line = "]", line[1:]
+			end = "]"
+			line = line[1:]
 		case line[0] == '"':
-			end, line = `"`, line[1:]
+			end = `"`
+			line = line[1:]
 		}
 		field, rest, ok := strings.Cut(line, end)
 		if !ok && end != " " {

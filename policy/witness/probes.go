@@ -181,7 +181,9 @@ func orEmpty(c []policy.Clause) []policy.Clause {
 
 func (p *Probe) clone() Probe {
 	c := *p
-	c.Headers, c.Claims, c.Metadata = nil, nil, nil
+	c.Headers = nil
+	c.Claims = nil
+	c.Metadata = nil
 	for k, v := range p.Headers {
 		c.header(k, v[0])
 	}

@@ -45,7 +45,8 @@ func examples(re *syntax.Regexp) (out []string) {
 		var rest []string
 		for _, sub := range re.Sub {
 			if some := examples(sub); len(some) > 0 {
-				out, rest = append(out, some[0]), append(rest, some[1:]...)
+				out = append(out, some[0])
+				rest = append(rest, some[1:]...)
 			}
 		}
 		out = append(out, rest...)
@@ -97,14 +98,18 @@ func classExamples(ranges []rune) (out []string) {
 }
 
 func repeatExamples(re *syntax.Regexp) (out []string) {
-	least, most := re.Min, re.Max
+	least := re.Min
+	most := re.Max
 	switch re.Op {
 	case syntax.OpStar:
-		least, most = 0, -1
+		least = 0
+		most = -1
 	case syntax.OpPlus:
-		least, most = 1, -1
+		least = 1
+		most = -1
 	case syntax.OpQuest:
-		least, most = 0, 1
+		least = 0
+		most = 1
 	}
 	if most < 0 {
 		most = least + 3

@@ -15,7 +15,8 @@ func Authenticate(requests []*policy.RequestAuthentication, claims map[string]an
 	if claims == nil {
 		return nil, ""
 	}
-	rules, issuers := 0, false
+	rules := 0
+	issuers := false
 	issuer, _ := claims["iss"].(string)
 	for _, r := range requests {
 		for _, rule := range r.Rules {

@@ -126,7 +126,8 @@ func TestUnsaid(t *testing.T) {
 		t.Errorf("ztunnel sees neither SNI nor the client behind proxies: %q", got)
 	}
 	p := plain()
-	p.Destination, p.ServerName = p.Source, "x"
+	p.Destination = p.Source
+	p.ServerName = "x"
 	q = p.Query(policy.HTTP, 80, id, nil)
 	if got := Unsaid(s, &q); len(got) != 0 {
 		t.Errorf("all is said: %q", got)

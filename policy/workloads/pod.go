@@ -53,10 +53,12 @@ func DescribePod(data []byte) (*policy.Pod, error) {
 		if !owner.Controller && pod.OwnerKind != "" {
 			continue
 		}
-		pod.OwnerKind, pod.OwnerName = owner.Kind, owner.Name
+		pod.OwnerKind = owner.Kind
+		pod.OwnerName = owner.Name
 		name, ok := strings.CutSuffix(owner.Name, "-"+o.Metadata.Labels["pod-template-hash"])
 		if ok && owner.Kind == "ReplicaSet" {
-			pod.OwnerKind, pod.OwnerName = "Deployment", name
+			pod.OwnerKind = "Deployment"
+			pod.OwnerName = name
 		}
 	}
 	for _, key := range podAnnotations {

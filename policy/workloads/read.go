@@ -238,9 +238,11 @@ func readController(d yamldoc.Document) (*Workload, error) {
 			return nil, fmt.Errorf("pod template: %w", err)
 		}
 	}
-	w.Pod.OwnerKind, w.Pod.OwnerName = d.Kind, w.Name
+	w.Pod.OwnerKind = d.Kind
+	w.Pod.OwnerName = w.Name
 	if owners := o.Metadata.Owners; d.Kind == "ReplicaSet" && len(owners) > 0 && owners[0].Kind == "Deployment" {
-		w.Pod.OwnerKind, w.Pod.OwnerName = owners[0].Kind, owners[0].Name
+		w.Pod.OwnerKind = owners[0].Kind
+		w.Pod.OwnerName = owners[0].Name
 	}
 	return w, nil
 }
@@ -262,7 +264,8 @@ func ownerName(m *meta) string {
 // or DaemonSet get the same name.
 func OfPod(p policy.Workload, source string) *Workload {
 	w := &Workload{Workload: p, Source: source}
-	w.Labels, w.Gateway = maps.Clone(p.Labels), cmp.Or(p.Gateway, policy.GatewayOf(p.Labels))
+	w.Labels = maps.Clone(p.Labels)
+	w.Gateway = cmp.Or(p.Gateway, policy.GatewayOf(p.Labels))
 	w.Name = controllerOf(&p)
 	w.setAside(p.Name)
 	return w
@@ -350,7 +353,8 @@ next:
 		for _, o := range seen[key] {
 			if o.same(w) {
 				o.Ports = lists.AppendNew(o.Ports, w.Ports...)
-				o.pods, o.Pod = append(o.pods, w.pods...), cmp.Or(o.Pod, w.Pod)
+				o.pods = append(o.pods, w.pods...)
+				o.Pod = cmp.Or(o.Pod, w.Pod)
 				if o.Gateway != nil && len(o.Gateway.Services) == 0 {
 					o.Gateway = w.Gateway
 				}
@@ -358,7 +362,8 @@ next:
 			}
 		}
 		copied := *w
-		copied.Ports, copied.pods = slices.Clone(w.Ports), slices.Clone(w.pods)
+		copied.Ports = slices.Clone(w.Ports)
+		copied.pods = slices.Clone(w.pods)
 		seen[key] = append(seen[key], &copied)
 	}
 	var out []*Workload

@@ -83,7 +83,8 @@ func (s *Services) Apply(all []*Workload) (notes []string) {
 				continue
 			}
 			for _, p := range o.Spec.Ports {
-				port, protocol := p.target(w), p.protocol()
+				port := p.target(w)
+				protocol := p.protocol()
 				if before := protocols[port]; port != 0 && before != "" && protocol != "" && before != protocol {
 					notes = append(notes, fmt.Sprintf(
 						"Services declare port %d of %s as both http and tcp; it is treated as tcp", port, w))
@@ -97,7 +98,8 @@ func (s *Services) Apply(all []*Workload) (notes []string) {
 		if g := w.Gateway; g != nil && g.Waypoint && len(g.Services) == 0 &&
 			w.Labels[waypointFor] != "workload" && w.Labels[waypointFor] != "none" {
 			copied := *g
-			copied.Services, w.Gateway = served[[2]string{w.Namespace, g.Name}], &copied
+			copied.Services = served[[2]string{w.Namespace, g.Name}]
+			w.Gateway = &copied
 		}
 	}
 	return notes

@@ -55,9 +55,11 @@ const maxReplicas = 150_000
 func (w *Workload) predictPods(kind string, first, replicas int) {
 	switch template := w.pods[0]; kind {
 	case "Job":
-		template.labels["job-name"], template.labels["batch.kubernetes.io/job-name"] = w.Name, w.Name
+		template.labels["job-name"] = w.Name
+		template.labels["batch.kubernetes.io/job-name"] = w.Name
 	case "StatefulSet":
-		w.pods[0].first, w.pods[0].replicas = first, max(replicas, 1)
+		w.pods[0].first = first
+		w.pods[0].replicas = max(replicas, 1)
 	}
 }
 
@@ -70,7 +72,8 @@ func (w *Workload) instances() (all []instance) {
 		for i := range p.replicas {
 			index := strconv.Itoa(p.first + i)
 			one := instance{name: w.Name + "-" + index, labels: maps.Clone(p.labels)}
-			one.labels[podNameLabel], one.labels[podIndexLabel] = one.name, index
+			one.labels[podNameLabel] = one.name
+			one.labels[podIndexLabel] = index
 			all = append(all, one)
 		}
 	}
@@ -112,14 +115,16 @@ func Distinguish(all []*Workload, keys []string) []*Workload {
 	for _, w := range all {
 		for _, p := range w.instances() {
 			one := *w
-			one.Labels, one.pods = maps.Clone(w.Labels), []instance{p}
+			one.Labels = maps.Clone(w.Labels)
+			one.pods = []instance{p}
 			for key, value := range p.labels {
 				if !slices.Contains(keys, key) {
 					continue
 				}
 				one.Labels = with(one.Labels, key, value)
 				if p.name != "" && identifiesPod(key) {
-					one.Name, one.owner = p.name, w.Name
+					one.Name = p.name
+					one.owner = w.Name
 				}
 			}
 			out = append(out, &one)

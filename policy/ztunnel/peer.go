@@ -26,7 +26,8 @@ func peer(modes policy.PeerModes, root string) *istiosecurity.Authorization {
 	}
 	a := &istiosecurity.Authorization{Name: staticStrict, Namespace: root, Scope: istiosecurity.Scope_WORKLOAD_SELECTOR, Action: istiosecurity.Action_DENY}
 	if from := modes.PortsFrom; from != nil && len(other) > 0 {
-		a.Name, a.Namespace = convertedPrefix+from.Name, from.Namespace
+		a.Name = convertedPrefix + from.Name
+		a.Namespace = from.Namespace
 	}
 	nobody := func() *istiosecurity.Match {
 		return &istiosecurity.Match{NotPrincipals: []*istiosecurity.StringMatch{presence()}}

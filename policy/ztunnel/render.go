@@ -92,19 +92,26 @@ func (r *renderer) all(c policy.Clause) []*istiosecurity.Rules {
 func (r *renderer) put(m *istiosecurity.Match, one policy.Match) {
 	switch one.Field {
 	case policy.FieldPrincipal:
-		m.Principals, m.NotPrincipals = texts(one.Values), texts(one.Not)
+		m.Principals = texts(one.Values)
+		m.NotPrincipals = texts(one.Not)
 	case policy.FieldTrustDomain:
-		m.Principals, m.NotPrincipals = r.ofDomains(one, one.Values), r.ofDomains(one, one.Not)
+		m.Principals = r.ofDomains(one, one.Values)
+		m.NotPrincipals = r.ofDomains(one, one.Not)
 	case policy.FieldNamespace:
-		m.Namespaces, m.NotNamespaces = texts(one.Values), texts(one.Not)
+		m.Namespaces = texts(one.Values)
+		m.NotNamespaces = texts(one.Not)
 	case policy.FieldServiceAccount:
-		m.ServiceAccounts, m.NotServiceAccounts = accounts(one.Values), accounts(one.Not)
+		m.ServiceAccounts = accounts(one.Values)
+		m.NotServiceAccounts = accounts(one.Not)
 	case policy.FieldSourceIP:
-		m.SourceIps, m.NotSourceIps = addresses(one.Values), addresses(one.Not)
+		m.SourceIps = addresses(one.Values)
+		m.NotSourceIps = addresses(one.Not)
 	case policy.FieldDestinationIP:
-		m.DestinationIps, m.NotDestinationIps = addresses(one.Values), addresses(one.Not)
+		m.DestinationIps = addresses(one.Values)
+		m.NotDestinationIps = addresses(one.Not)
 	case policy.FieldPort:
-		m.DestinationPorts, m.NotDestinationPorts = ports(one.Values), ports(one.Not)
+		m.DestinationPorts = ports(one.Values)
+		m.NotDestinationPorts = ports(one.Not)
 	}
 }
 

@@ -30,7 +30,8 @@ func (m *Manager) breaks(path []*x509.Certificate) (all []string) {
 	if len(path) == 0 {
 		return nil
 	}
-	root, now := path[len(path)-1], time.Now()
+	root := path[len(path)-1]
+	now := time.Now()
 	current := m.activeRoot()
 	if current != nil && root.NotAfter.Before(current.NotAfter) && root.NotAfter.Sub(now) < m.config.LeafTTL {
 		all = append(all, fmt.Sprintf("root %q expires at %s, sooner than a new SVID would (profile.maxTTL is %s)",
@@ -88,14 +89,17 @@ type nameCheck struct {
 
 // excluded describes the first few holders of a name that no issuer on the path could certify.
 func (c *nameCheck) excluded(path []*x509.Certificate, now time.Time, names NamesInUse) []string {
-	dns, subjects := slices.ContainsFunc(path, pki.ConstrainsDNS), slices.ContainsFunc(path, pki.ConstrainsSubjects)
+	dns := slices.ContainsFunc(path, pki.ConstrainsDNS)
+	subjects := slices.ContainsFunc(path, pki.ConstrainsSubjects)
 	if !dns && !subjects {
 		return nil
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if !slices.EqualFunc(path, c.path, (*x509.Certificate).Equal) {
-		c.path, c.allowed, c.at = path, map[string]bool{}, time.Time{}
+		c.path = path
+		c.allowed = map[string]bool{}
+		c.at = time.Time{}
 	} else if now.Sub(c.at).Abs() < recheckNames {
 		return slices.Clone(c.lines)
 	}
@@ -124,7 +128,8 @@ func (c *nameCheck) excluded(path []*x509.Certificate, now time.Time, names Name
 	if more := len(lines) - maxNamed; more > 0 {
 		lines = append(lines[:maxNamed], fmt.Sprintf("its constraints exclude the names of %d more workloads", more))
 	}
-	c.at, c.lines = now, lines
+	c.at = now
+	c.lines = lines
 	return slices.Clone(lines)
 }
 
@@ -157,7 +162,8 @@ func (m *Manager) checkBreaks(q Asked, root *x509.Certificate) error {
 // chainNotes says what may break under an external root, depending on programs whose settings no server knows.
 func (m *Manager) chainNotes(doc *document.Document, root *x509.Certificate, now time.Time) (notes []string) {
 	add := func(format string, args ...any) { notes = append(notes, fmt.Sprintf(format, args...)) }
-	path, have := m.knownPath(root), 0
+	path := m.knownPath(root)
+	have := 0
 	if root != nil && root.NotAfter.Sub(now) < shortRoot {
 		add("the new root expires in %s; plan its replacement now", human.Duration(root.NotAfter.Sub(now)))
 	}

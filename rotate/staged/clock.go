@@ -36,7 +36,8 @@ func (m *Manager) checkClock(r *document.Rotation) error {
 
 // redateRotation restarts the timed waits of a rotation after a clock was corrected.
 func (m *Manager) redateRotation(ctx context.Context, now time.Time) error {
-	a, td := m.config.Authority, m.config.Domain
+	a := m.config.Authority
+	td := m.config.Domain
 	jumped := !m.redated.IsZero() && clock.Jumped(m.redated, now)
 	if doc := a.Document(); doc.Rotating(td) != nil && (jumped || isPostdated(doc, td, now)) {
 		if err := a.ChangeAsLeader(ctx, func(next *document.Document) error {

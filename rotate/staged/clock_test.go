@@ -21,7 +21,8 @@ func TestRotationFromTheFutureIsRedated(t *testing.T) {
 		Overrides: []document.Override{{Time: ahead}, {Time: ahead.Add(2 * time.Minute)}},
 	}
 	doc := document.New()
-	doc.State(td).Rotation, doc.Logs[0].DeclaredDead = r, &ahead
+	doc.State(td).Rotation = r
+	doc.Logs[0].DeclaredDead = &ahead
 	if !isPostdated(doc, td, now) {
 		t.Fatal("the times are not noticed")
 	}

@@ -20,7 +20,8 @@ const crossWarning = 30 * 24 * time.Hour
 
 // rootUse returns the consumers of all replicas that may lack the newest root. A cluster with such programs counts as one.
 func (m *Manager) rootUse(doc *document.Document, now time.Time) board.RootUse {
-	use, s := board.RootUseOf(doc.Live(), m.config.Notes(), now), doc.Of(m.config.Domain)
+	use := board.RootUseOf(doc.Live(), m.config.Notes(), now)
+	s := doc.Of(m.config.Domain)
 	isStale := func(f document.ReportedFinding) bool { return f.ID == "program.stale-roots" }
 	for i := range s.Downstream {
 		x := &s.Downstream[i]
@@ -71,7 +72,8 @@ func (m *Manager) awaitsDependents(doc *document.Document, now time.Time) bool {
 
 // crossBreaks names the programs that are known to need the cross-certificate which a rotation ends.
 func (m *Manager) crossBreaks(q Asked) []string {
-	doc, now := m.config.Authority.Document(), time.Now()
+	doc := m.config.Authority.Document()
+	now := time.Now()
 	if c := m.activeCross(doc, now); !q.replacesRoot() || c == nil || c.Stopped {
 		return nil
 	}
@@ -103,7 +105,8 @@ func (m *Manager) trustsThief(doc *document.Document, stolen string, now time.Ti
 // CrossProblems describes the consumers that keep their old roots, those that may depend on a cross-certificate which
 // is about to end, and those that may trust a thief through one. Each is empty if there is nothing to report.
 func (m *Manager) CrossProblems() (stale, ending, compromised string) {
-	doc, now := m.config.Authority.Document(), time.Now()
+	doc := m.config.Authority.Document()
+	now := time.Now()
 	s := doc.Of(m.config.Domain)
 	r := s.Rotation
 	use := m.rootUse(doc, now)

@@ -132,10 +132,13 @@ func TestThePlanSaysWhyARotationIsNotCrossSigned(t *testing.T) {
 	}{
 		"rotation.crossSign: true": {plannedRoot, func(c *authority.Config) { c.CrossSign = nil }},
 		"ML-DSA":                   {plannedRoot, func(c *authority.Config) { c.KeyType = ca.MLDSA65 }},
-		"could outlast":            {plannedRoot, func(c *authority.Config) { c.RootTTL, c.IssuerTTL = 20*time.Hour, 10*time.Hour }},
-		"another trust domain":     {migrationRequest(100), asIs},
-		"a key is compromised":     {stolenIssuer, asIs},
-		"with --force":             {forced, asIs},
+		"could outlast": {plannedRoot, func(c *authority.Config) {
+			c.RootTTL = 20 * time.Hour
+			c.IssuerTTL = 10 * time.Hour
+		}},
+		"another trust domain": {migrationRequest(100), asIs},
+		"a key is compromised": {stolenIssuer, asIs},
+		"with --force":         {forced, asIs},
 	} {
 		bubble(t, func(t *testing.T) {
 			w := newCrossWorld(t, c.change)
@@ -239,7 +242,8 @@ func TestACrossCertificateEndsBeforeItsSigner(t *testing.T) {
 func TestACompromiseReachesEverySigner(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newCrossWorld(t)
-		first, backup := w.root(), w.a.k.Document().Clone()
+		first := w.root()
+		backup := w.a.k.Document().Clone()
 		w.rotate(plannedRoot, "")
 		second := w.root()
 		w.rotate(plannedRoot, "")

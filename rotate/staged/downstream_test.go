@@ -16,7 +16,8 @@ func TestDownstreamIssuersBlockRootRotation(t *testing.T) {
 		w := newWorld(t, "a", nil)
 		a := w.makeLeader("a")
 		root := must(a.k.Document().Active(td, document.KindRoot)).ID
-		begun, end := time.Now(), time.Now().Add(30*time.Hour)
+		begun := time.Now()
+		end := time.Now().Add(30 * time.Hour)
 		if err := a.k.Change(t.Context(), func(next *document.Document) error {
 			next.State(td).Below = []document.DownstreamIssuers{{To: "spiffe://cluster.local/ns/chancery/sa/east", Root: root, Until: end}, {To: "x", Root: root, Until: begun}}
 			return nil

@@ -29,7 +29,8 @@ func (m *Manager) startFromFiles(ctx context.Context, now time.Time) (asked bool
 	if step.Kind != authority.SwapAdd {
 		return false, nil
 	}
-	change, also := a.Change, func(*document.Document) error { return nil }
+	change := a.Change
+	also := func(*document.Document) error { return nil }
 	if len(set.Roots) == 1 { // the issuer tells the other replicas that some files have lost the old key
 		also = func(next *document.Document) error { return m.supplyFromFiles(next, set) }
 	}
@@ -85,7 +86,9 @@ func (m *Manager) followFiles(ctx context.Context, now time.Time) error {
 // them by hand and replicas may differ for long. The issuer then waits until all consumers have its root, because a
 // replica that lacks its key publishes no new CRLs.
 func (m *Manager) takeSuccessor(ctx context.Context, r *document.Rotation, set *files.Set, now time.Time) error {
-	a, td, id := m.config.Authority, m.config.Domain, authority.CertificateID(set.Chain[0])
+	a := m.config.Authority
+	td := m.config.Domain
+	id := authority.CertificateID(set.Chain[0])
 	byHand := r.Reason == document.ReasonFiles && len(set.Roots) > 1 && a.InUse() != nil &&
 		now.Add(m.config.LeafTTL).Before(a.InUse().NotAfter())
 	if r.ToIssuer == id {

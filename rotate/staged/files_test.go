@@ -46,7 +46,8 @@ func newPluggedWorld(t *testing.T, names string) *pluggedWorld {
 	made := func() *ca.Created {
 		return must(ca.Create(t.Context(), ca.CreateConfig{Domain: td, LogID: ca.MinLogID, Log: p.log, RootTTL: 5000 * time.Hour, IssuerTTL: 4000 * time.Hour}))
 	}
-	p.old, p.new = made(), made()
+	p.old = made()
+	p.new = made()
 	for _, name := range strings.Fields(names) {
 		p.dirs[name] = t.TempDir()
 		writeFiles(t, p.dirs[name], p.old, p.old.Root)
@@ -123,7 +124,8 @@ func (p *pluggedWorld) waits() string {
 func TestD7PluggedInRootRotatesInThreeSteps(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		p := newPluggedWorld(t, "a b")
-		a, b := p.makeLeader("a"), p.all["b"]
+		a := p.makeLeader("a")
+		b := p.all["b"]
 		p.advance("a", 2)
 		p.expect("at first", "", p.old, 1)
 		if err := a.m.Start(t.Context(), "test", Asked{Kind: document.KindRoot, Reason: document.ReasonAsked}); err == nil || !strings.Contains(err.Error(), "name the new root") {

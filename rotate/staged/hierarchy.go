@@ -19,7 +19,9 @@ var errFollows = errors.New("this server follows its parent (parent.chancery.bun
 
 // ReportForParent returns this CA's evidence for the rotations of its parent.
 func (m *Manager) ReportForParent() document.Report {
-	doc, e, now := m.config.Authority.Document(), m.evidence(), time.Now()
+	doc := m.config.Authority.Document()
+	e := m.evidence()
+	now := time.Now()
 	if r := doc.Rotating(m.config.Domain); r != nil {
 		e = m.currentEvidence(r, now)
 	}
@@ -36,7 +38,8 @@ func downstreamNotes(s *document.DomainState, now time.Time) (notes []string) {
 		if !x.Counts(now) {
 			continue
 		}
-		if following++; now.Sub(x.Contact) > document.SilentAfter && len(notes) < maxNamed {
+		following++
+		if now.Sub(x.Contact) > document.SilentAfter && len(notes) < maxNamed {
 			notes = append(notes, fmt.Sprintf("cluster %s is silent; gate %s waits for it until %s, unless you run "+
 				"`chancery downstream forget %[1]s`", s.DownstreamName(x), stages.GateIssuers, text.Time(x.Until)))
 		}

@@ -30,7 +30,8 @@ var errUnderChancery = errors.New("the issuers under that root come from a paren
 // CheckSignsIssuers returns an error, with the remedy, unless this CA can sign the issuers of a further cluster, or
 // will get an intermediate for that by itself. If ask is set, it may ask its parent CA.
 func (m *Manager) CheckSignsIssuers(ctx context.Context, ask bool) error {
-	doc, td := m.config.Authority.Document(), m.config.Domain
+	doc := m.config.Authority.Document()
+	td := m.config.Domain
 	root, err := doc.Active(td, document.KindRoot)
 	if err != nil {
 		return err
@@ -101,7 +102,8 @@ func (m *Manager) checkRoom(doc *document.Document, root *x509.Certificate, td t
 	if m.config.Follows || chanceryParent && mayBeParentsRoot {
 		return errUnderChancery
 	}
-	path, state := []*x509.Certificate{root}, doc.Of(m.config.Domain)
+	path := []*x509.Certificate{root}
+	state := doc.Of(m.config.Domain)
 	issuer := state.IssuerUnder(pki.ID(root))
 	if issuer != nil {
 		var err error

@@ -15,7 +15,8 @@ func TestAReplicaKeepsTheOldKeyBeforeItAcknowledges(t *testing.T) {
 		p := newPluggedWorld(t, "a b")
 		writeFiles(t, p.dirs["a"], p.new, p.new.Root)
 		p.restart("a")
-		a, b := p.makeLeader("a"), p.all["b"]
+		a := p.makeLeader("a")
+		b := p.all["b"]
 		a.m.reconcile(t.Context(), time.Now())
 		if got := p.phase(); got != document.PhaseDistribute {
 			t.Fatalf("phase %q", got)

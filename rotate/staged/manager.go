@@ -263,7 +263,8 @@ var errConcurrentChange = errors.New("the authority document changed concurrentl
 // storing fails. It is computed again from the newest document, and dropped if that gives an event that was not
 // audited.
 func (m *Manager) advance(ctx context.Context, e stages.Evidence, now time.Time) (moved bool, _ error) {
-	a, td := m.config.Authority, m.config.Domain
+	a := m.config.Authority
+	td := m.config.Domain
 	doc := a.Document()
 	if doc.Rotating(td) == nil { // an admin or followFiles has just aborted it
 		return true, nil
@@ -331,7 +332,8 @@ func (r *retry) record(err error, now time.Time) error {
 		return nil
 	}
 	r.wait = min(max(2*r.wait, firstRetry), maxRetry)
-	r.next, r.last = now.Add(r.wait), err
+	r.next = now.Add(r.wait)
+	r.last = err
 	return err
 }
 

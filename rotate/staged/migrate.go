@@ -128,11 +128,13 @@ func (m *Manager) migrationPhases(all []PlannedPhase, from trust.Domain, t *stag
 
 // planTokens adds the gate tokens to the planned phases of a migration.
 func (m *Manager) planTokens(all []PlannedPhase, doc *document.Document) {
-	ttl, signsTokens := m.config.TokenTTL, len(doc.Of(m.config.Domain).JWTKeys) > 0
+	ttl := m.config.TokenTTL
+	signsTokens := len(doc.Of(m.config.Domain).JWTKeys) > 0
 	for i := range all {
 		if p := &all[i]; p.Phase == document.PhaseReissue && signsTokens {
 			p.WaitsFor = append(slices.Clip(p.WaitsFor), "the JWT-SVIDs of the old trust domain have expired")
-			p.Least, p.Most = max(p.Least, ttl), max(p.Most, ttl+propagationEstimate)
+			p.Least = max(p.Least, ttl)
+			p.Most = max(p.Most, ttl+propagationEstimate)
 		}
 	}
 }

@@ -12,7 +12,8 @@ import (
 func TestMigrationThatChangesDecisionsNeedsForce(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWorld(t, "a", nil)
-		m, q := w.makeLeader("a").m, migrationRequest(0)
+		m := w.makeLeader("a").m
+		q := migrationRequest(0)
 		w.acknowledge("a")
 		m.config.MigrationBreaks = func(trust.Domain) []string { return []string{"policy p", "policy p"} }
 		if got := fmt.Sprint(must(m.Plan(q)).Breaks); got != "[policy p]" {

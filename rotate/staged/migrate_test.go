@@ -24,7 +24,8 @@ func migrationRequest(share int, namespaces ...string) Asked {
 func TestMigration(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWorld(t, "a b", nil)
-		a, b := w.makeLeader("a"), w.all["b"]
+		a := w.makeLeader("a")
+		b := w.all["b"]
 		w.acknowledge("a", "b")
 		p, err := b.m.Plan(migrationRequest(0))
 		if err != nil || len(p.Phases) != 6 || p.Phases[2].Phase != document.PhaseIssue || !strings.Contains(fmt.Sprint(p.Notes), "spiffe://new.example/") ||

@@ -126,7 +126,8 @@ func (m *Manager) checkConstraints(q Asked, root *x509.Certificate) error {
 	if root == nil || pki.CheckCA(root, now) != nil || !pki.SelfSigned(root) {
 		return nil // stages.Start refuses the last two
 	}
-	td, alone := m.newDomain(q.Migrate), []*x509.Certificate{root}
+	td := m.newDomain(q.Migrate)
+	alone := []*x509.Certificate{root}
 	if _, err := pki.Verify(alone, alone, pki.Names{TrustDomain: td.String()}, now); err != nil {
 		return fmt.Errorf("no issuer for %s could work under the new root: %w", td, err)
 	}
@@ -186,7 +187,8 @@ func withFingerprint(roots []*x509.Certificate, fingerprint string) *x509.Certif
 
 // errNoNewRoot lists the choices of a server that does not hold its root's key.
 func (m *Manager) errNoNewRoot(q Asked) error {
-	a, choices := m.config.Authority, ""
+	a := m.config.Authority
+	choices := ""
 	r := a.Document().Rotating(m.config.Domain)
 	for _, root := range m.offeredRoots() {
 		choice := fmt.Sprintf("`--new-root %s` takes root %q; ", pki.Fingerprint(root), root.Subject)
@@ -210,7 +212,8 @@ func (m *Manager) errNoNewRoot(q Asked) error {
 // A root of an earlier rotation is not followed, because an admin may have turned away from it.
 func (m *Manager) RootToFollow() *x509.Certificate {
 	a := m.config.Authority
-	state, inUse := a.Document().Of(m.config.Domain), a.ExternalRoots()
+	state := a.Document().Of(m.config.Domain)
+	inUse := a.ExternalRoots()
 	if m.config.Parent == nil || m.config.Follows || len(inUse) == 0 || !state.AllowsRootRotation() {
 		return nil
 	}

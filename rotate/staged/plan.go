@@ -42,7 +42,8 @@ const maxSilence = 5 * board.Beat / 2
 // Plan describes what a rotation would do and how long each phase may take, without changing anything. It returns an
 // error if the rotation is impossible.
 func (m *Manager) Plan(q Asked) (Plan, error) {
-	doc, now := m.config.Authority.Document(), time.Now()
+	doc := m.config.Authority.Document()
+	now := time.Now()
 	root, err := m.knownRoot(q) // first, as in Start. It does not ask the parent, which would sign.
 	if err != nil && (!errors.Is(err, errNotOffered) || m.config.Parent == nil) {
 		return Plan{}, err
@@ -87,12 +88,14 @@ func (m *Manager) planNewRoot(p *Plan, doc *document.Document, q Asked, root *x5
 		p.Notes = append(p.Notes, fmt.Sprintf("the new root is %q (%s), and expires at %s",
 			root.Subject, p.NewRoot, text.Time(root.NotAfter)))
 	}
-	p.Notes, p.Breaks = append(p.Notes, m.chainNotes(doc, root, now)...), m.breaks(m.knownPath(root))
+	p.Notes = append(p.Notes, m.chainNotes(doc, root, now)...)
+	p.Breaks = m.breaks(m.knownPath(root))
 	if doc.Of(m.config.Domain).NeedsIntermediate(now) {
 		p.Notes = append(p.Notes, "the new issuer also signs those of the downstream clusters, so it needs path length 1, "+
 			"and their chains have one more CA certificate than this CA's")
 	}
-	p.Phases[0].Does, p.Phases[0].WaitsFor = "adds the new root, whose key stays elsewhere", nil
+	p.Phases[0].Does = "adds the new root, whose key stays elsewhere"
+	p.Phases[0].WaitsFor = nil
 	p.Phases[1].WaitsFor = append(p.Phases[1].WaitsFor,
 		"an issuer under the new root has come from the plugged-in files, the parent CA or an import")
 	if root == nil || doc.Rotating(m.config.Domain) != nil {
@@ -106,7 +109,9 @@ func (m *Manager) planNewRoot(p *Plan, doc *document.Document, q Asked, root *x5
 // outline returns a plan without notes. Notes inspect every agent, which is too expensive for a status that is polled
 // every second.
 func (m *Manager) outline(doc *document.Document, q Asked, now time.Time) (Plan, error) {
-	c, kind, reason := m.config, q.Kind, q.Reason
+	c := m.config
+	kind := q.Kind
+	reason := q.Reason
 	if kind != document.KindRoot && kind != document.KindIssuer {
 		return Plan{}, fmt.Errorf("the kind of rotation must be %q or %q, not %.40q",
 			document.KindRoot, document.KindIssuer, kind)
@@ -141,7 +146,8 @@ func (m *Manager) outline(doc *document.Document, q Asked, now time.Time) (Plan,
 	}
 	for i := range p.Phases {
 		if x := &p.Phases[i]; x.Phase == document.PhaseReissue && reason.Urgent() {
-			x.Least, x.Does = time.Second, "agents are told to renew at once, at a pace that leaves room for new pods"
+			x.Least = time.Second
+			x.Does = "agents are told to renew at once, at a pace that leaves room for new pods"
 			if compromised {
 				x.Does += "; renewal with a certificate of a tainted issuer is refused, so they must present a token"
 			}
@@ -241,7 +247,8 @@ const maxNamed = 5
 // the verdict of `rotate plan` looks for that.
 func (m *Manager) planNotes(doc *document.Document, q Asked, now time.Time) (notes []string) {
 	add := func(format string, args ...any) { notes = append(notes, fmt.Sprintf(format, args...)) }
-	kind, reason := q.Kind, q.Reason
+	kind := q.Kind
+	reason := q.Reason
 	if q.Migrate != nil {
 		notes = m.migrationNotes(doc, q.Migrate.Domain)
 	}

@@ -16,7 +16,8 @@ func (m *Manager) keyTypeNotes(doc *document.Document, q Asked) (notes []string)
 		return nil
 	}
 	root, _ := m.knownRoot(q) // nil for a root that is still to be generated or offered
-	from, to := cmp.Or(ca.KeyType(active.SVIDKeyType), ca.P256), m.config.Authority.NextSVIDKeyType(root)
+	from := cmp.Or(ca.KeyType(active.SVIDKeyType), ca.P256)
+	to := m.config.Authority.NextSVIDKeyType(root)
 	if configured := m.config.Authority.NextSVIDKeyType(nil); to != configured {
 		notes = append(notes, fmt.Sprintf(
 			"keys.svidType is %s, but the new root has a classical key, so its SVIDs get %s keys", configured, to))

@@ -14,7 +14,8 @@ func TestTheOldKeyStaysForTheUndoAndNoLonger(t *testing.T) {
 	for _, end := range []string{"time", "commit", "undo", "rollback"} {
 		bubble(t, func(t *testing.T) {
 			w := newWorld(t, "a", nil)
-			a, day := w.makeLeader("a"), 24*time.Hour
+			a := w.makeLeader("a")
+			day := 24 * time.Hour
 			a.m.config.UndoFor = day
 			old := *must(a.k.Document().Active(td, document.KindRoot))
 			must(0, a.m.Start(t.Context(), "admin", Asked{Kind: document.KindRoot, Reason: document.ReasonNow}))

@@ -51,7 +51,8 @@ func (p *Replacement) pending(state *document.DomainState) bool {
 
 // checkRollback returns an error if the config asks to roll back a root rotation that it did not start.
 func (p *Replacement) checkRollback(state *document.DomainState) error {
-	r, id := state.Rotation, p.id()
+	r := state.Rotation
+	id := p.id()
 	if !p.Rollback || r == nil || r.Kind != document.KindRoot || r.ID == id || r.Back ||
 		slices.ContainsFunc(state.Past, func(r document.PastRotation) bool { return r.ID == id }) {
 		return nil
@@ -82,7 +83,8 @@ func (m *Manager) checkRoot(doc *document.Document, p *Replacement) error {
 // followConfig starts the configured replacement, and applies its settings to its rotation. The leader does that. So
 // does a replica that cannot sign, because in a rolling restart its config may be the only new one until it is ready.
 func (m *Manager) followConfig(ctx context.Context, now time.Time) {
-	a, p := m.config.Authority, m.config.Replacement
+	a := m.config.Authority
+	p := m.config.Replacement
 	if p == nil {
 		return
 	}
@@ -158,7 +160,8 @@ func (m *Manager) steerReplacement(ctx context.Context, p *Replacement) error {
 	if r == nil || r.ID != p.id() {
 		return nil
 	}
-	c, paused := Change{Rotation: r.ID}, p.Paused && !p.Rollback
+	c := Change{Rotation: r.ID}
+	paused := p.Paused && !p.Rollback
 	switch {
 	case p.Rollback && !r.Back:
 		c.What = "rollback"
@@ -167,10 +170,13 @@ func (m *Manager) steerReplacement(ctx context.Context, p *Replacement) error {
 	case !paused && r.PausedBy == document.ActorConfig:
 		c.What = "resume"
 	case p.Deadline > 0 && r.Deadline.IsZero():
-		c.What, c.Deadline = "deadline", p.Deadline
+		c.What = "deadline"
+		c.Deadline = p.Deadline
 	case p.widens(r):
 		has, _ := r.Portion()
-		c.What, c.Share, c.Namespaces = "issue", new(max(p.portion().Share, has.Share)), p.portion().Namespaces
+		c.What = "issue"
+		c.Share = new(max(p.portion().Share, has.Share))
+		c.Namespaces = p.portion().Namespaces
 	default:
 		return nil
 	}
@@ -206,7 +212,8 @@ func (p *Replacement) widens(r *document.Rotation) bool {
 
 // ReplacementError returns why the configured replacement is not applied, or nil.
 func (m *Manager) ReplacementError() error {
-	p, doc := m.config.Replacement, m.config.Authority.Document()
+	p := m.config.Replacement
+	doc := m.config.Authority.Document()
 	m.mu.Lock()
 	failed := m.configError
 	m.mu.Unlock()

@@ -43,7 +43,8 @@ func (w *world) run(name string) *runningServer {
 		Domain: td, Authority: s.k, Board: b, Logger: s.m.config.Logger, Publish: func(*revocation.Lists) {},
 		Acknowledge: func(ctx context.Context, doc *authority.Document) error {
 			b.Own(func(n *board.Note) {
-				n.Acknowledged, n.Evidence = doc.Version, board.Evidence{Goal: doc.Domains[td.String()].Goal()}
+				n.Acknowledged = doc.Version
+				n.Evidence = board.Evidence{Goal: doc.Domains[td.String()].Goal()}
 			})
 			return nil
 		},
@@ -153,10 +154,12 @@ func TestShortIssuerLifetimes(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWorld(t, "a b", func(c *authority.Config) {
 			c.Profiles = []*ca.Profile{must(ca.NewProfile("workload", ca.ProfileConfig{KeyTypes: []string{"p256"}, MaxTTL: "10s", DefaultTTL: "10s"}))}
-			c.IssuerTTL, c.RootTTL = 20*time.Second, time.Hour
+			c.IssuerTTL = 20 * time.Second
+			c.RootTTL = time.Hour
 		})
 		w.leaf = 10 * time.Second
-		a, b := w.run("a"), w.run("b")
+		a := w.run("a")
+		b := w.run("b")
 		asked := false
 		for second := range 300 {
 			time.Sleep(time.Second)
@@ -172,7 +175,8 @@ func TestShortIssuerLifetimes(t *testing.T) {
 		}
 		b.stop()
 		a.stop()
-		roots, issuers := 0, 0
+		roots := 0
+		issuers := 0
 		for _, p := range w.state().Past {
 			switch {
 			case p.Outcome != stages.OutcomeDone:
@@ -200,7 +204,8 @@ func TestPlan(t *testing.T) {
 		w := newWorld(t, "a b", nil)
 		a := w.makeLeader("a")
 		w.acknowledge("a", "b")
-		a.m.config.Floor, a.m.config.Typical = 10*time.Minute, 20*time.Minute
+		a.m.config.Floor = 10 * time.Minute
+		a.m.config.Typical = 20 * time.Minute
 		a.m.config.Blind = func() []string { return []string{"envoy 7", "spiffe-helper", "c", "d", "e", "f"} }
 		n := w.notes["b"]
 		n.Seen = time.Now().Add(-time.Hour)

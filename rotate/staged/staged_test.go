@@ -29,9 +29,11 @@ func bubble(t *testing.T, f func(t *testing.T)) {
 func TestRootRotation(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWorld(t, "a b", nil)
-		a, b := w.makeLeader("a"), w.all["b"]
+		a := w.makeLeader("a")
+		b := w.all["b"]
 		before := w.state()
-		r1, i1 := must(a.k.Document().Active(td, document.KindRoot)), must(a.k.Document().Active(td, document.KindIssuer))
+		r1 := must(a.k.Document().Active(td, document.KindRoot))
+		i1 := must(a.k.Document().Active(td, document.KindIssuer))
 		a.m.reconcile(t.Context(), time.Now())
 		if len(w.state().Authorities) != 2 || w.phase() != "" {
 			t.Fatal("something began by itself")
@@ -146,7 +148,8 @@ func TestLeaderCrashAtEachWrite(t *testing.T) {
 					f := &failingStore{Store: w.store, left: -1}
 					a := w.start("a", f)
 					w.makeLeader("a")
-					f.left, f.applied = n, made
+					f.left = n
+					f.applied = made
 					for range 150 {
 						a.m.reconcile(t.Context(), time.Now())
 						if f.dead {
@@ -317,7 +320,8 @@ func TestRollbackInEachPhase(t *testing.T) {
 func TestInvariant10ChangesAreAuditedFirst(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		w := newWorld(t, "a b", nil)
-		a, b := w.makeLeader("a"), w.all["b"]
+		a := w.makeLeader("a")
+		b := w.all["b"]
 		if err := b.m.Change(t.Context(), "test", Change{What: "pause"}); err == nil || !strings.Contains(err.Error(), "no rotation") {
 			t.Errorf("without a rotation: %v", err)
 		}
@@ -408,7 +412,9 @@ func TestAbortDuringTheLeadersPass(t *testing.T) {
 			return notes()
 		}
 		w.makeLeader("a").m.reconcile(t.Context(), time.Now())
-		if r, failure := w.state().Rotation, a.m.Status().Trouble; r != nil || failure != "" {
+		r := w.state().Rotation
+		failure := a.m.Status().Trouble
+		if r != nil || failure != "" {
 			t.Errorf("rotation = %+v, error = %q; want neither", r, failure)
 		}
 	})
@@ -568,7 +574,10 @@ func TestKeyStoreFailureIsReportedAndRetried(t *testing.T) {
 // With a parent CA, Start and Plan fail with an error that names the remedy, and change nothing.
 func TestUnsupportedRotationsNameTheRemedy(t *testing.T) {
 	made := must(ca.Create(t.Context(), ca.CreateConfig{Domain: td, LogID: ca.MinLogID, Log: must(newLog(t))}))
-	w := newWorld(t, "a", func(c *authority.Config) { c.Roots, c.Parented = append(c.Roots, made.Root), true })
+	w := newWorld(t, "a", func(c *authority.Config) {
+		c.Roots = append(c.Roots, made.Root)
+		c.Parented = true
+	})
 	a := w.makeLeader("a")
 	for kind, want := range map[document.AuthorityKind]string{document.KindRoot: "`--new-root FILE`", "key": `"root" or "issuer"`} {
 		if err := a.m.Start(t.Context(), "test", Asked{Kind: kind, Reason: document.ReasonAsked}); err == nil || !strings.Contains(err.Error(), want) {

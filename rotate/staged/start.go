@@ -119,7 +119,8 @@ type changer func(ctx context.Context, f func(next *document.Document) error) er
 func (m *Manager) start(
 	ctx context.Context, change changer, q stages.Request, also func(next *document.Document) error,
 ) error {
-	c, now := m.config, time.Now()
+	c := m.config
+	now := time.Now()
 	if q.ID == "" {
 		q.ID = newRotationID()
 	}
@@ -220,10 +221,12 @@ type Change struct {
 // Change tries an admin command on a copy of the document, audits it, and then stores it. It can be called on any
 // replica.
 func (m *Manager) Change(ctx context.Context, actor string, c Change) error {
-	td, now := m.config.Domain, time.Now()
+	td := m.config.Domain
+	now := time.Now()
 	m.config.Authority.Follow(ctx) // validate against the newest document
 	doc := m.config.Authority.Document()
-	r, late := doc.Rotating(td), lateRollback(doc.Of(td), c.Rotation)
+	r := doc.Rotating(td)
+	late := lateRollback(doc.Of(td), c.Rotation)
 	switch {
 	case c.What == "commit":
 		return m.commit(ctx, actor)
@@ -329,7 +332,9 @@ func (m *Manager) startIfDue(ctx context.Context, doc *document.Document, now ti
 	kind, why := m.dueByPolicy(doc, now)
 	q := stages.Request{Kind: kind, Reason: document.ReasonPolicy, Actor: "policy", Root: m.RootToFollow()}
 	if q.Root != nil {
-		q.Kind, q.Actor, why = document.KindRoot, "the parent's new root", "the parent CA signs under root "+pki.ID(q.Root)
+		q.Kind = document.KindRoot
+		q.Actor = "the parent's new root"
+		why = "the parent CA signs under root " + pki.ID(q.Root)
 	}
 	if why == "" {
 		return nil

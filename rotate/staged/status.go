@@ -35,10 +35,12 @@ type Status struct {
 
 // Status returns the state of rotations.
 func (m *Manager) Status() Status {
-	doc, now := m.config.Authority.Document(), time.Now()
+	doc := m.config.Authority.Document()
+	now := time.Now()
 	out := Status{Version: doc.Version, Domain: doc.Present(m.config.Domain)}
 	if state := doc.Of(m.config.Domain); state != nil {
-		out.Rotation, out.Past = state.Rotation, state.Past
+		out.Rotation = state.Rotation
+		out.Past = state.Past
 		out.Undo, _ = stages.Undoable(doc, m.config.Domain, now)
 		out.Cross = m.activeCross(doc, now)
 	}
@@ -106,7 +108,8 @@ func (m *Manager) logChanges(doc *document.Document, now time.Time) {
 	if state == nil {
 		return
 	}
-	log, w := m.config.Logger, &m.logged
+	log := m.config.Logger
+	w := &m.logged
 	finished := map[string]bool{}
 	for _, p := range slices.Backward(state.Past) {
 		finished[p.ID] = true
@@ -124,8 +127,12 @@ func (m *Manager) logChanges(doc *document.Document, now time.Time) {
 		return
 	}
 	if r.ID != w.id || r.Phase != w.phase || r.Back != w.back {
-		w.id, w.phase, w.back, w.lastWarning = r.ID, r.Phase, r.Back, now
-		w.gatePassed, w.gateLoggedAt = map[string]bool{}, map[string]time.Time{}
+		w.id = r.ID
+		w.phase = r.Phase
+		w.back = r.Back
+		w.lastWarning = now
+		w.gatePassed = map[string]bool{}
+		w.gateLoggedAt = map[string]time.Time{}
 		log.Info("rotation entered a new phase",
 			"rotation", r.ID, "kind", string(r.Kind), "reason", string(r.Reason), "phase", string(r.Phase),
 			"back", r.Back, "from", cmp.Or(r.FromRoot, r.FromIssuer), "to", cmp.Or(r.ToRoot, r.ToIssuer),
@@ -162,7 +169,8 @@ const warnEvery = time.Hour
 
 // warnIfStalled logs what a rotation is waiting for, once per warnEvery in the same phase. It runs on the leader.
 func (m *Manager) warnIfStalled(doc *document.Document, now time.Time) {
-	r, w := doc.Rotating(m.config.Domain), &m.logged
+	r := doc.Rotating(m.config.Domain)
+	w := &m.logged
 	if r == nil || now.Sub(w.lastWarning) < warnEvery {
 		return
 	}
@@ -184,11 +192,13 @@ func (m *Manager) warnIfStalled(doc *document.Document, now time.Time) {
 
 // logFilesHint logs a change that the plugged-in files need. It repeats the same text once per warnEvery.
 func (m *Manager) logFilesHint(text string) {
-	w, now := &m.logged, time.Now()
+	w := &m.logged
+	now := time.Now()
 	if text == "" || text == w.hint && now.Sub(w.hintAt) < warnEvery {
 		return
 	}
-	w.hint, w.hintAt = text, now
+	w.hint = text
+	w.hintAt = now
 	m.config.Logger.Warn("the issuer files are in use but need a change", "reason", text)
 }
 

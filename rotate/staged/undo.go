@@ -19,7 +19,10 @@ func (m *Manager) undo(ctx context.Context, actor, rotation string) error {
 	if m.config.Follows {
 		return errFollows
 	}
-	a, td, id, now := m.config.Authority, m.config.Domain, newRotationID(), time.Now()
+	a := m.config.Authority
+	td := m.config.Domain
+	id := newRotationID()
+	now := time.Now()
 	u, err := stages.Undoable(a.Document(), td, now)
 	if err != nil {
 		return err
@@ -46,7 +49,8 @@ func (m *Manager) undo(ctx context.Context, actor, rotation string) error {
 
 // commit deletes the kept root before its time.
 func (m *Manager) commit(ctx context.Context, actor string) error {
-	a, td := m.config.Authority, m.config.Domain
+	a := m.config.Authority
+	td := m.config.Domain
 	if err := stages.Commit(a.Document().Clone(), td); err != nil {
 		return err
 	}
@@ -56,7 +60,8 @@ func (m *Manager) commit(ctx context.Context, actor string) error {
 
 // expireUndo deletes the kept root when its time is up. Only the leader calls it.
 func (m *Manager) expireUndo(ctx context.Context, now time.Time) error {
-	a, td := m.config.Authority, m.config.Domain
+	a := m.config.Authority
+	td := m.config.Domain
 	due := func(d *document.Document) bool {
 		s := d.Of(td)
 		if s == nil || s.Undo == nil || s.Get(document.KindRoot, s.Undo.Root) != nil {

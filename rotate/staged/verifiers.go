@@ -52,7 +52,8 @@ func (m *Manager) plannedNeeds(doc *document.Document, q Asked) (from, to verifi
 	kt := cmp.Or(m.config.KeyType, ca.P256)
 	issuers := verifiers.Keys(verifiers.Issuer, string(ca.IssuerType(kt)))
 	if svids := m.config.Authority.NextSVIDKeyType(root); svids.PostQuantum() {
-		to, issuers = verifiers.Keys(verifiers.Leaf, string(svids)), verifiers.Keys(verifiers.Issuer, string(svids))
+		to = verifiers.Keys(verifiers.Leaf, string(svids))
+		issuers = verifiers.Keys(verifiers.Issuer, string(svids))
 	}
 	switch {
 	case err != nil:
@@ -132,7 +133,8 @@ func (m *Manager) vetIssuer(doc *document.Document, next *document.Authority) er
 
 // Rejected returns, by issuer ID, the consumers that are known to reject an issuer that signs or is about to.
 func (m *Manager) Rejected() map[string]error {
-	doc, all := m.config.Authority.Document(), map[string]error{}
+	doc := m.config.Authority.Document()
+	all := map[string]error{}
 	s := doc.Of(m.config.Domain)
 	active, _ := doc.Active(m.config.Domain, document.KindIssuer)
 	for _, issuer := range []*document.Authority{active, s.Second(), doc.Prepared(m.config.Domain)} {

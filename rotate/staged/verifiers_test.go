@@ -53,13 +53,17 @@ func TestPlanNamesAChangeOfAlgorithms(t *testing.T) {
 func TestImportedIssuerWaitsForAConsumerThatRejectsIt(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		root := pkitest.New(t, "root", nil)
-		w := newWorld(t, "a", func(c *authority.Config) { c.Roots, c.Parented = []*x509.Certificate{root.Cert}, true })
+		w := newWorld(t, "a", func(c *authority.Config) {
+			c.Roots = []*x509.Certificate{root.Cert}
+			c.Parented = true
+		})
 		a := w.makeLeader("a")
 		w.acknowledge("a")
 		a.serves("ztunnel")
 		imports := func(constraints ...string) (id string, _ error) {
 			template := pkitest.New(t, "issuer", root).Cert
-			template.SubjectKeyId, template.PermittedURIDomains = nil, constraints
+			template.SubjectKeyId = nil
+			template.PermittedURIDomains = constraints
 			key := must(x509.ParseCertificateRequest(must(a.k.Request(t.Context(), "test", false)))).PublicKey
 			cert := must(x509.ParseCertificate(must(x509.CreateCertificate(rand.Reader, template, root.Cert, key, root.Key))))
 			return pki.ID(cert), a.k.Import(t.Context(), "test", []*x509.Certificate{cert})

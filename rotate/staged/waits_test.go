@@ -40,7 +40,8 @@ func TestEstimatesCoverFixedWaits(t *testing.T) {
 }
 
 func TestCompromiseAfterALostStoreSaysHowLongItWaits(t *testing.T) {
-	now, m := time.Now(), new(Manager)
+	now := time.Now()
+	m := new(Manager)
 	m.config.Notes = func() []board.Note {
 		return []board.Note{{Evidence: board.Evidence{Lost: now.Add(24 * time.Hour)}}}
 	}

@@ -172,7 +172,8 @@ func (w *world) configOf(name string, log *bytes.Buffer) (_ authority.Config, au
 	}
 	c := w.config
 	auditLog = filepath.Join(dir, "audit.jsonl")
-	c.Replica, c.Log = name, must(audit.Open(auditLog))
+	c.Replica = name
+	c.Log = must(audit.Open(auditLog))
 	w.t.Cleanup(func() { c.Log.Close() })
 	c.Logger = slog.New(slog.NewTextHandler(log, nil))
 	return c, auditLog

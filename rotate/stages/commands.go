@@ -63,7 +63,8 @@ func Start(d *document.Document, td trust.Domain, q Request, now time.Time) erro
 		return err
 	}
 	s := d.Of(td)
-	compromised, takesOver := q.Reason == document.ReasonCompromised, q.takesOver(s.Rotation)
+	compromised := q.Reason == document.ReasonCompromised
+	takesOver := q.takesOver(s.Rotation)
 	if err := q.checkUncertified(s, root, issuer); err != nil {
 		return err
 	}
@@ -129,7 +130,8 @@ func begin(d *document.Document, td trust.Domain, q Request, now time.Time) (err
 		}
 	}
 	if q.Kind == document.KindRoot || q.Reason == document.ReasonCompromised {
-		r.Kind, r.FromRoot = document.KindRoot, root.ID
+		r.Kind = document.KindRoot
+		r.FromRoot = root.ID
 	}
 	if q.Reason == document.ReasonCompromised {
 		d.NoteTheft(td, r, q.Kind)
@@ -222,7 +224,8 @@ func Pause(d *document.Document, td trust.Domain, actor string, now time.Time) e
 		return fmt.Errorf("rotation %s was already paused by %s", r.ID, r.PausedBy)
 	}
 	at := now.UTC()
-	r.Paused, r.PausedBy = &at, actor
+	r.Paused = &at
+	r.PausedBy = actor
 	return nil
 }
 
@@ -304,7 +307,8 @@ func Rollback(d *document.Document, td trust.Domain, actor string, now time.Time
 // checkPredecessor returns an error if the predecessor of the rotation in progress cannot sign.
 func checkPredecessor(s *document.DomainState, now time.Time) error {
 	r := s.Rotation
-	root, issuer := s.Get(document.KindRoot, r.FromRoot), s.Predecessor()
+	root := s.Get(document.KindRoot, r.FromRoot)
+	issuer := s.Predecessor()
 	gone := func(a *document.Authority) bool { return a == nil || a.Ended(now) }
 	switch {
 	case gone(issuer) || r.Kind == document.KindRoot && gone(root):
@@ -320,15 +324,18 @@ func checkPredecessor(s *document.DomainState, now time.Time) error {
 
 // turnBack swaps the sides of the rotation in progress, and continues it from activate.
 func turnBack(d *document.Document, s *document.DomainState, now time.Time) {
-	r, at := s.Rotation, now.UTC().Truncate(time.Second)
+	r := s.Rotation
+	at := now.UTC().Truncate(time.Second)
 	for _, a := range []*document.Authority{s.Get(document.KindRoot, r.ToRoot), s.Successor()} {
 		if a != nil && a.State == document.StatePrepared { // it has signed for a share, or before a restore
-			a.State, a.Retired = document.StateRetiring, &at
+			a.State = document.StateRetiring
+			a.Retired = &at
 		}
 	}
 	if m := r.Migration; m != nil {
 		r.Migration = m.Clone()
-		r.Migration.From, r.Migration.To = m.To, m.From
+		r.Migration.From = m.To
+		r.Migration.To = m.From
 	}
 	issuer := s.Predecessor()
 	s.Activate(document.KindRoot, r.FromRoot, now)
@@ -337,7 +344,9 @@ func turnBack(d *document.Document, s *document.DomainState, now time.Time) {
 	if r.PausedFor() != "" && (r.Reason == document.ReasonAsked || r.Reason == document.ReasonPolicy) {
 		r.Reason = document.ReasonNow // the failures would otherwise last until the moved identities renew
 	}
-	r.Paused, r.PausedBy, r.Held = nil, "", false
+	r.Paused = nil
+	r.PausedBy = ""
+	r.Held = false
 	(&view{d: d, now: now}).beginPhase(r, document.PhaseActivate)
 }
 
@@ -373,7 +382,8 @@ func Override(d *document.Document, td trust.Domain, o document.Override, now ti
 	case len(r.Overrides) >= maxOverrides:
 		return fmt.Errorf("rotation %s has reached the limit of %d overrides", r.ID, len(r.Overrides))
 	}
-	o.Phase, o.Time = r.Phase, v.overrideTime()
+	o.Phase = r.Phase
+	o.Time = v.overrideTime()
 	r.Overrides = append(r.Overrides, o)
 	return nil
 }

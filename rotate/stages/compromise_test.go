@@ -34,7 +34,8 @@ func advanceUntil(t *testing.T, d *document.Document, phase document.Phase, succ
 func addThird(d *document.Document, _ Make) {
 	s := domain(d)
 	s.Authorities = append(s.Authorities, authority(document.KindRoot, "R3", "", document.StatePrepared), authority(document.KindIssuer, "I3", "R3", document.StatePrepared))
-	s.Rotation.ToRoot, s.Rotation.ToIssuer = "R3", "I3"
+	s.Rotation.ToRoot = "R3"
+	s.Rotation.ToIssuer = "I3"
 	s.Generation++
 }
 
@@ -49,7 +50,8 @@ func TestCompromisePreemptsAnything(t *testing.T) {
 				continue
 			}
 			t.Run(first+"/"+string(phase), func(t *testing.T) {
-				inUse, wantDomain := accepts(s.doc), certified(must(s.doc.Active(td, document.KindIssuer)))
+				inUse := accepts(s.doc)
+				wantDomain := certified(must(s.doc.Active(td, document.KindIssuer)))
 				if phase == document.PhasePrepare || phase == document.PhaseDistribute {
 					inUse = 1
 				}

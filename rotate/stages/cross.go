@@ -82,7 +82,8 @@ func (q Request) checkUncertified(s *document.DomainState, root, issuer *documen
 		return nil
 	}
 	if q.takesOver(s.Rotation) {
-		root, issuer = s.Get(document.KindRoot, s.Rotation.FromRoot), s.Predecessor()
+		root = s.Get(document.KindRoot, s.Rotation.FromRoot)
+		issuer = s.Predecessor()
 	}
 	switch {
 	case q.Reason != document.ReasonCompromised:

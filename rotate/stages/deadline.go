@@ -177,7 +177,8 @@ func (v *view) skippedNames(g *Gate) string {
 	for i, line := range g.Waiting {
 		names[i], _, _ = strings.Cut(line, ": ")
 	}
-	all, caveat := "proceeded without: "+strings.Join(names, "; "), ""
+	all := "proceeded without: " + strings.Join(names, "; ")
+	caveat := ""
 	// Waiting for the confirmation would keep the stolen root trusted, and change nothing but this text.
 	if g.Name == GateConsumers && len(v.d.Live()) > 1 && v.now.Before(v.r.Since.Add(settleTime)) &&
 		slices.ContainsFunc(v.lagging(), func(b board.Behind) bool { return !b.Here }) {

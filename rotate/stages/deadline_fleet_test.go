@@ -20,11 +20,14 @@ func TestAHierarchyHasOneGracePeriod(t *testing.T) {
 			}, epoch); err != nil {
 				t.Fatal(err)
 			}
-			promised, now := RootRemovedBy(domain(d), Evidence{ReissueTime: reissue}, epoch), epoch
+			promised := RootRemovedBy(domain(d), Evidence{ReissueTime: reissue}, epoch)
+			now := epoch
 			spent := map[document.Phase]time.Duration{}
 			for domain(d).Get(document.KindRoot, "R1") != nil && now.Before(at(10)) {
-				r, east := *domain(d).Rotation, &domain(d).Downstream[0]
-				east.Contact, east.Report = now, &document.Report{Applied: d.Version, Progress: &document.Progress{
+				r := *domain(d).Rotation
+				east := &domain(d).Downstream[0]
+				east.Contact = now
+				east.Report = &document.Report{Applied: d.Version, Progress: &document.Progress{
 					ToRoot: r.ToRoot, Phase: r.Phase, Waiting: []string{"a pod"}, Responding: true,
 				}}
 				e := Evidence{LeafTTL: time.Hour, ReissueTime: reissue}

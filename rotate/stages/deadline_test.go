@@ -40,7 +40,8 @@ func TestDeadline(t *testing.T) {
 			if err != nil || d.Needs() != 6 {
 				t.Fatalf("format %d, %v", d.Needs(), err)
 			}
-			promised, removed := RemovedBy(domain(d).Rotation, Evidence{ReissueTime: reissue}, epoch), time.Duration(-1)
+			promised := RemovedBy(domain(d).Rotation, Evidence{ReissueTime: reissue}, epoch)
+			removed := time.Duration(-1)
 			now := epoch
 			for domain(d).Rotation != nil && now.Before(at(10)) {
 				e := Evidence{LeafTTL: time.Hour, ReissueTime: reissue}
@@ -147,7 +148,8 @@ func TestAShortDeadlineLetsAgentsReconnect(t *testing.T) {
 		if len(actions) > 0 && actions[0].Make != nil {
 			addSuccessor(d, *actions[0].Make)
 		}
-		r, waited := domain(d).Rotation, epoch.Add(age).Sub(before.Since)
+		r := domain(d).Rotation
+		waited := epoch.Add(age).Sub(before.Since)
 		if skipped := len(r.Overrides) > len(before.Overrides); skipped != (waited == 3*time.Second) {
 			t.Fatalf("after %s in %s, the agent is skipped: %t", waited, before.Phase, skipped)
 		}

@@ -88,7 +88,8 @@ func (v *view) issuers() Gate {
 			}
 		}
 	}
-	needed, revoking := v.neededRevision(), len(v.s.Downstream) > 0 && v.s.Revoking(v.now)
+	needed := v.neededRevision()
+	revoking := len(v.s.Downstream) > 0 && v.s.Revoking(v.now)
 	for i := range v.s.Downstream {
 		x := &v.s.Downstream[i]
 		if !x.Counts(v.now.Add(-clockSkew)) {
@@ -107,7 +108,8 @@ func (v *view) issuers() Gate {
 		for _, line := range lines {
 			g.Waiting = append(g.Waiting, fmt.Sprintf("cluster %s, %s", v.s.DownstreamName(x), line))
 		}
-		g.responding, open = g.responding || responding, open || len(lines) > 0
+		g.responding = g.responding || responding
+		open = open || len(lines) > 0
 	}
 	if open { // a cluster that renews its issuer has no latest time
 		g.Until = time.Time{}

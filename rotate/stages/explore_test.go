@@ -96,7 +96,9 @@ func (w *world) key(s *state, buf []byte) []byte {
 	}
 	k.byte(s.reads, byte(s.age), byte(s.faults), byte(s.commandsLeft), byte(s.outage))
 	k.bool(s.unlucky, s.issuerStolen, s.rootStolen)
-	if from, to := s.dom().Predecessor(), s.dom().Successor(); w.source == "files" && from != nil && !from.HasKey() &&
+	from := s.dom().Predecessor()
+	to := s.dom().Successor()
+	if w.source == "files" && from != nil && !from.HasKey() &&
 		!s.dom().Rotation.HasSigned() {
 		k.time(to.Created, int16(lostKeyWait/time.Minute)-1)
 	}
@@ -250,7 +252,8 @@ func stuck(nodes []node, edges []edge) int {
 	var todo []int32
 	for i := range nodes {
 		if nodes[i].ended {
-			reached[i], todo = true, append(todo, int32(i))
+			reached[i] = true
+			todo = append(todo, int32(i))
 		}
 	}
 	for len(todo) > 0 {
@@ -258,7 +261,8 @@ func stuck(nodes []node, edges []edge) int {
 		todo = todo[:len(todo)-1]
 		for _, from := range into[at] {
 			if !reached[from] {
-				reached[from], todo = true, append(todo, from)
+				reached[from] = true
+				todo = append(todo, from)
 			}
 		}
 	}
@@ -331,7 +335,8 @@ const maxMinutes = 30
 // checkProgress runs healthy minutes without overrides, and describes the problem if the rotation does not finish. good
 // caches the states from which it is known to finish.
 func (w *world) checkProgress(s state, good map[string]bool) string {
-	s.faults, s.commandsLeft = 0, 0
+	s.faults = 0
+	s.commandsLeft = 0
 	var visited []string
 	for range maxMinutes {
 		if s.dom().Rotation == nil && (len(s.dom().Past) > 0 || len(w.start) == 0) {

@@ -71,7 +71,9 @@ func (q Request) takesOver(r *document.Rotation) bool {
 
 // escalate turns a rotation whose successor already signs into one for a compromised predecessor.
 func (v *view) escalate(q Request) error {
-	s, r, now := v.s, v.r, v.now
+	s := v.s
+	r := v.r
+	now := v.now
 	switch {
 	case r.Phase == document.PhaseRetire:
 		return fmt.Errorf("%s has already removed root %s from the bundle", describe(r), r.FromRoot)
@@ -80,7 +82,9 @@ func (v *view) escalate(q Request) error {
 	}
 	v.d.NoteTheft(v.key, r, q.Kind)
 	giveUpKeys(s, r, q.Kind, now)
-	r.ID, r.Reason, r.Actor = q.ID, q.Reason, q.Actor
+	r.ID = q.ID
+	r.Reason = q.Reason
+	r.Actor = q.Actor
 	v.unpause(s)
 	if q.Deadline > 0 {
 		r.Deadline = now.Add(q.Deadline).UTC()
@@ -121,7 +125,8 @@ func (v *view) awaitedIssuer() string {
 
 // predecessorEnds returns why the predecessor cannot sign until the gates of distribute pass, or "".
 func (v *view) predecessorEnds() string {
-	from, to := v.s.Predecessor(), v.s.Successor()
+	from := v.s.Predecessor()
+	to := v.s.Successor()
 	if v.r.Phase != document.PhaseDistribute || from == nil || to == nil || v.lacksSuccessor() {
 		return ""
 	}

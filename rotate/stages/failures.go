@@ -76,10 +76,13 @@ func (v *view) expiresSoon(issuer *document.Authority) string {
 // An issuer rotation runs unattended, so it continues once nothing fails. A root rotation waits for an admin, because
 // failures also stop when the traffic does.
 func (v *view) followFailures(s *document.DomainState) []Action {
-	r, failure, goOn := s.Rotation, v.failure(), v.mustGoOn()
+	r := s.Rotation
+	failure := v.failure()
+	goOn := v.mustGoOn()
 	switch paused := r.PausedFor() != ""; {
 	case r.Paused == nil && failure != "" && goOn == "" && r.Phase != document.PhasePrepare:
-		r.Paused, r.PausedBy = new(v.now.UTC()), document.ActorFailures+": "+failure
+		r.Paused = new(v.now.UTC())
+		r.PausedBy = document.ActorFailures + ": " + failure
 		r.Held = r.HasSigned() && v.d.Allows(document.UndoFormat) && !s.KeepsIssuerKey()
 		v.extendNotBefore(s)
 		return []Action{v.event("paused in phase %s, because %s", r.Phase, failure)}
@@ -108,7 +111,8 @@ func (v *view) unpause(s *document.DomainState) {
 		v.beginPhase(r, document.PhaseActivate)
 	}
 	s.EndHold(v.now)
-	r.Paused, r.PausedBy = nil, ""
+	r.Paused = nil
+	r.PausedBy = ""
 }
 
 // ResumeDespite is Resume for an admin who accepts the failures in the evidence, so that they do not pause the rotation

@@ -24,7 +24,8 @@ func (f *fleet) check(before, s *fleetState) string {
 			if x.agent.issuer == "" || x.skipped || y.skipped || i != j && (x.passed || y.passed) {
 				continue
 			}
-			lacks, root := "", rootBit(x.agent.root)
+			lacks := ""
+			root := rootBit(x.agent.root)
 			switch {
 			case y.agent.issuer != "" && y.agent.roots&root == 0:
 				lacks = "'s agent lacks that root"
@@ -49,7 +50,9 @@ func (f *fleet) check(before, s *fleetState) string {
 // checkSigner describes what is wrong with the issuer that a CA's document selects.
 func (s *fleetState) checkSigner(before *fleetState, i int) string {
 	m := &s.cas[i]
-	d, was, is := domain(m.doc), signerOf(before.cas[i].doc), signerOf(m.doc)
+	d := domain(m.doc)
+	was := signerOf(before.cas[i].doc)
+	is := signerOf(m.doc)
 	switch {
 	case m.doc == before.cas[i].doc || is == nil && was == nil:
 		return ""
@@ -76,7 +79,8 @@ func (f *fleet) settled(s *fleetState) bool {
 	root := signerOf(parent).Root
 	for i := range f.size() {
 		m := &s.cas[i]
-		d, issuer := domain(m.doc), signerOf(m.doc)
+		d := domain(m.doc)
+		issuer := signerOf(m.doc)
 		if d.Rotation != nil || m.applied != m.doc || issuer == nil || issuer.Root != root || issuer.Tainted != nil ||
 			s.rootsOf(m.doc) != rootBit(root) || m.doc.Present(td) != parent.Present(td) ||
 			slices.ContainsFunc(d.Authorities, func(a document.Authority) bool { return a.RootID() != root }) ||
@@ -213,7 +217,9 @@ func (k *fleetKey) report(r *document.Report) {
 }
 
 func (f *fleet) key(s *fleetState, k *fleetKey) []byte {
-	k.b, k.versions, k.time = k.b[:0], append(k.versions[:0], 0, version(s.cas[0].doc)), s.now
+	k.b = k.b[:0]
+	k.versions = append(k.versions[:0], 0, version(s.cas[0].doc))
+	k.time = s.now
 	k.urgent = strings.Contains(f.script, "deadline")
 	k.byte(byte(s.position), s.selected)
 	k.text(s.domains[:]...)
@@ -282,7 +288,8 @@ func (f *fleet) explore(limit int) outcome {
 	add := func(from int32, label string, s fleetState) int32 {
 		for i := range f.size() {
 			if (s.cas[i].passed || s.cas[i].skipped) && f.settled(&s) {
-				s.cas[i].passed, s.cas[i].skipped = false, false
+				s.cas[i].passed = false
+				s.cas[i].skipped = false
 			}
 		}
 		key := f.key(&s, &k)
@@ -295,12 +302,14 @@ func (f *fleet) explore(limit int) outcome {
 				n.reached |= 1 << i
 			}
 		}
-		seen[string(key)], nodes = int32(len(nodes)), append(nodes, n)
+		seen[string(key)] = int32(len(nodes))
+		nodes = append(nodes, n)
 		return int32(len(nodes) - 1)
 	}
 	add(-1, "", f.first())
 	for i := int32(0); int(i) < len(nodes); i++ {
-		from, busy := nodes[i].state, false
+		from := nodes[i].state
+		busy := false
 		nodes[i].state = nil
 		if from.violation != "" {
 			return outcome{len(nodes), false, from.violation, fleetHistory(nodes, int(i))}
@@ -319,7 +328,8 @@ func (f *fleet) explore(limit int) outcome {
 				next.violation = f.check(from, next)
 			}
 			if to := add(i, label+f.phases(from, next), *next); to != i {
-				edges, busy = append(edges, fleetEdge{edge{i, to}, by}), busy || by < byMinute
+				edges = append(edges, fleetEdge{edge{i, to}, by})
+				busy = busy || by < byMinute
 			}
 		}
 		f.steps(from, do)
@@ -353,7 +363,9 @@ func checkGoals(nodes []fleetNode, edges []fleetEdge) outcome {
 // phases annotates a step that changes the phase of a CA.
 func (f *fleet) phases(before, s *fleetState) string {
 	for i := range f.size() {
-		if was, is := before.cas[i].doc, s.cas[i].doc; was != is {
+		was := before.cas[i].doc
+		is := s.cas[i].doc
+		if was != is {
 			if phase := (&state{doc: is}).phase(); phase != (&state{doc: was}).phase() {
 				return " -> " + phase
 			}

@@ -120,7 +120,8 @@ func dropRoots(match func(s *document.DomainState, root *document.Authority) boo
 }
 
 func gateMutants() []fleetMutant {
-	rotation, deadline := fleet{script: "rotate"}, fleet{script: "a stolen root with a deadline", slow: true, idle: "parent east"}
+	rotation := fleet{script: "rotate"}
+	deadline := fleet{script: "a stolen root with a deadline", slow: true, idle: "parent east"}
 	return []fleetMutant{
 		{"the parent's distribute does not wait for clusters", "invariant 4", rotation,
 			fleetRules{parent: without(document.PhaseDistribute, GateIssuers)}},
@@ -210,7 +211,8 @@ func followMutants() []fleetMutant {
 			})},
 		{"a cluster keeps the root of a rollback", "no progress", back, fleetRules{follow: func(before, d *document.Document) {
 			if s := domain(d); s.Rotation == nil && domain(before).Rotation == nil {
-				s.Authorities, s.Generation = domain(before).Authorities, domain(before).Generation
+				s.Authorities = domain(before).Authorities
+				s.Generation = domain(before).Generation
 			}
 		}}},
 		{"a cluster that catches up drops the root of its own leaves", "invariant 5", missed,

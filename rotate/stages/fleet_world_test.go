@@ -148,8 +148,10 @@ func (f *fleet) newIssuer(s *fleetState, i int, root string) *document.Made {
 
 // first returns the initial state, in which every CA signs under the first root.
 func (f *fleet) first() fleetState {
-	f.certs, f.results = map[string]modelCert{}, map[call]any{}
-	s, root := fleetState{now: epoch, selected: 1}, f.certificate(rootID(0), rootID(0))
+	f.certs = map[string]modelCert{}
+	f.results = map[call]any{}
+	s := fleetState{now: epoch, selected: 1}
+	root := f.certificate(rootID(0), rootID(0))
 	s.domains[0] = td.String()
 	for i := range f.size() {
 		d := &document.Document{Format: document.NewestFormat(), Version: 10, Logs: []document.LogState{{ID: 1, Replica: "a"}}}
@@ -161,11 +163,15 @@ func (f *fleet) first() fleetState {
 			mustDo(d.Add(td, document.KindIssuer, issuer.Key, nil, issuer.Certificate))
 		}
 		dateAdditions(d, epoch.Add(-fleetDay))
-		s.cas[i].doc, s.cas[i].applied, s.cas[i].passed = d, d, i == 1 && f.joins
+		s.cas[i].doc = d
+		s.cas[i].applied = d
+		s.cas[i].passed = i == 1 && f.joins
 		f.renew(&s, i)
 	}
 	healthy := *f
-	healthy.rules, healthy.lag, healthy.results = fleetRules{}, false, map[call]any{}
+	healthy.rules = fleetRules{}
+	healthy.lag = false
+	healthy.results = map[call]any{}
 	for range 3 {
 		for i := 1; i < f.size(); i++ {
 			if !s.cas[i].passed {
@@ -253,7 +259,8 @@ func (f *fleet) sync(s *fleetState, i int) bool {
 	if m.agent.issuer == "" || m.agent.generation == domain(m.applied).Generation || roots&rootBit(m.agent.root) == 0 {
 		return false
 	}
-	m.agent.roots, m.agent.generation = roots, domain(m.applied).Generation
+	m.agent.roots = roots
+	m.agent.generation = domain(m.applied).Generation
 	return true
 }
 
@@ -272,7 +279,8 @@ func (f *fleet) renew(s *fleetState, i int) bool {
 }
 
 func (m *member) evidence(now time.Time) Evidence {
-	goal, a := domain(m.applied).Goal(), m.agent
+	goal := domain(m.applied).Goal()
+	a := m.agent
 	n := board.Note{Replica: "a", Acknowledged: m.applied.Version, Seen: now, Evidence: board.Evidence{Goal: goal}}
 	if a.issuer != "" && !goal.PinnedOnly && (a.generation < goal.Generation || slices.Contains(goal.Leave, a.issuer)) {
 		n.Evidence.Behind = []board.Behind{{Consumer: 1, Until: now.Add(fleetLeafTTL), Here: true}}
@@ -282,7 +290,8 @@ func (m *member) evidence(now time.Time) Evidence {
 
 // drive makes one step of a CA's rotation.
 func (f *fleet) drive(s *fleetState, i int) bool {
-	m, defect := &s.cas[i], f.rules.downstream
+	m := &s.cas[i]
+	defect := f.rules.downstream
 	if i == 0 {
 		defect = f.rules.parent
 	}
@@ -320,7 +329,8 @@ func (f *fleet) generate(s *fleetState, r *document.Rotation) bool {
 	under := signerOf(s.cas[0].doc).Root
 	if r.Kind == document.KindRoot {
 		n := slices.Index(s.domains[:], "")
-		under, s.domains[n] = rootID(n), s.cas[0].doc.Present(td).String()
+		under = rootID(n)
+		s.domains[n] = s.cas[0].doc.Present(td).String()
 		if root = f.certificate(under, under); r.Migration != nil {
 			s.domains[n] = r.Migration.To
 		}
@@ -332,14 +342,16 @@ func (f *fleet) generate(s *fleetState, r *document.Rotation) bool {
 
 // getIssuer lets the parent sign a downstream CA's first issuer, or the one that its rotation waits for.
 func (f *fleet) getIssuer(s *fleetState, i int) bool {
-	own, root := &view{s: domain(s.cas[i].doc)}, ""
+	own := &view{s: domain(s.cas[i].doc)}
+	root := ""
 	isFirst := own.active(document.KindIssuer) == nil
 	if r := own.s.Rotation; isFirst {
 		root = own.active(document.KindRoot).ID
 	} else if r != nil && r.ToIssuer == "" {
 		root = r.ToRoot
 	}
-	a, r := s.parent().Get(document.KindRoot, root), s.parent().Rotation
+	a := s.parent().Get(document.KindRoot, root)
+	r := s.parent().Rotation
 	if a == nil || a.Tainted != nil || a.State != document.StateActive && (r == nil || r.ToRoot != root) {
 		return false
 	}
@@ -416,11 +428,14 @@ func (f *fleet) store(s *fleetState, i int, m *message) bool {
 	c := call{name: caNames[i], doc: s.cas[0].doc, message: m, now: s.now}
 	return f.write(s, 0, once(f, c, func() *document.Document {
 		return edited(c.doc, s.now, func(d *document.Document) error {
-			x, more := addRecord(d, i), slices.Clone(m.crls)
+			x := addRecord(d, i)
+			more := slices.Clone(m.crls)
 			for n := range more {
 				more[n].Added = d.Version
 			}
-			x.Contact, x.Report, x.CRLs = s.now, &m.report, mergeCRLs(s.rootsOf(d), x.CRLs, more)
+			x.Contact = s.now
+			x.Report = &m.report
+			x.CRLs = mergeCRLs(s.rootsOf(d), x.CRLs, more)
 			if slices.ContainsFunc(x.CRLs, func(c document.IssuerCRL) bool { return c.Added == d.Version }) {
 				x.Changed = d.Version
 			}
@@ -432,7 +447,8 @@ func (f *fleet) store(s *fleetState, i int, m *message) bool {
 // stateOf returns what the parent sends. Something is revoked, so that every CRL is needed.
 func (f *fleet) stateOf(s *fleetState, d *document.Document) *document.Parent {
 	return once(f, call{name: "state", doc: d}, func() *document.Parent {
-		p, everywhere := must(ParentOf(d, td)), uint64(math.MaxUint64)
+		p := must(ParentOf(d, td))
+		everywhere := uint64(math.MaxUint64)
 		p.CRLs = mergeCRLs(s.rootsOf(d), ownCRLs(d), domain(d).HierarchyCRLs())
 		for _, x := range domain(d).Downstream {
 			if x.NeedsCRLs(true, epoch) {
@@ -467,7 +483,8 @@ func (f *fleet) hear(s *fleetState, i int, from *document.Document) bool {
 				if have != nil {
 					p.CRLs = mergeCRLs(s.rootsOf(from), have.CRLs, p.CRLs)
 					if p.Revision <= have.Revision {
-						p.Revision, p.Stored = have.Revision, have.Stored
+						p.Revision = have.Revision
+						p.Stored = have.Stored
 					}
 				}
 			}
@@ -496,7 +513,8 @@ func (f *fleet) play(s *fleetState, what string) bool {
 	case "a state is held up":
 		s.lateState = s.cas[0].doc
 	case "east changes its leader": // the report of the earlier one may still arrive
-		s.lateReport, s.cas[1].confirmed = f.report(s, 1), 0
+		s.lateReport = f.report(s, 1)
+		s.cas[1].confirmed = 0
 	case "pause east":
 		return f.command(s, 1, "pause")
 	case "programs fail in east":
@@ -556,11 +574,13 @@ func runAt(d *document.Document, what string, position int, now time.Time) error
 	case "migrate by share":
 		q.Migrate = &Target{Domain: newTD}
 	case "a stolen issuer":
-		q.Kind, q.Reason = document.KindIssuer, document.ReasonCompromised
+		q.Kind = document.KindIssuer
+		q.Reason = document.ReasonCompromised
 	case "a stolen root":
 		q.Reason = document.ReasonCompromised
 	case "a stolen root with a deadline":
-		q.Reason, q.Deadline = document.ReasonCompromised, fleetDeadline
+		q.Reason = document.ReasonCompromised
+		q.Deadline = fleetDeadline
 	default:
 		panic("unknown command " + what)
 	}
@@ -584,9 +604,12 @@ const (
 // steps calls do for every transition, apart from the passing of time. A step returns whether it is possible.
 func (f *fleet) steps(s *fleetState, do func(cause, string, func(*fleetState) bool)) {
 	for i := range f.size() {
-		name, server, consumer := caNames[i], byDownstream, byDownstreamAgent
+		name := caNames[i]
+		server := byDownstream
+		consumer := byDownstreamAgent
 		if i == 0 {
-			server, consumer = byParent, byParentAgent
+			server = byParent
+			consumer = byParentAgent
 		}
 		do(server, name+" drives", func(n *fleetState) bool { return f.drive(n, i) })
 		do(consumer, name+"'s agent syncs", func(n *fleetState) bool { return f.sync(n, i) })

@@ -78,7 +78,8 @@ func Follow(
 	}
 	key, _ := d.Line(td)
 	f := &follower{d: d, s: d.State(td), key: key, p: p, now: now}
-	f.before, f.s.Parent = f.s.Parent, p
+	f.before = f.s.Parent
+	f.s.Parent = p
 	var err error
 	if _, none := d.Active(td, document.KindIssuer); none != nil {
 		err = f.adoptFirstRoot()
@@ -239,7 +240,8 @@ func (f *follower) taint() {
 
 // steer makes the rotation lead to the wanted root.
 func (f *follower) steer() error {
-	want, r := f.wanted(f.activeRoot().ID), f.s.Rotation
+	want := f.wanted(f.activeRoot().ID)
+	r := f.s.Rotation
 	if want == nil {
 		return nil
 	}
@@ -384,7 +386,8 @@ func (f *follower) followCompromise(r *document.Rotation) {
 	}
 	deadline := f.compromiseDeadline(r, theirs)
 	if r.Reason != document.ReasonCompromised || !r.Deadline.Equal(deadline) {
-		r.Reason, r.Deadline = document.ReasonCompromised, deadline
+		r.Reason = document.ReasonCompromised
+		r.Deadline = deadline
 		newView(f.d, f.key, Evidence{}, f.now).unpause(f.s)
 		f.event("rotation %s replaces a compromised root, with the parent's deadline", r.ID)
 	}

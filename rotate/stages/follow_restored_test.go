@@ -32,11 +32,15 @@ func TestAClusterAppliesACompromiseFromAnyRoot(t *testing.T) {
 				w.follow()
 				w.step(w.child)
 			}
-			w.parent, q.Reason, q.Deadline, q.ID = backup, document.ReasonCompromised, deadline, "fedcba9876543210"
+			w.parent = backup
+			q.Reason = document.ReasonCompromised
+			q.Deadline = deadline
+			q.ID = "fedcba9876543210"
 			w.check(Start(w.parent, w.td, q, w.now))
 			w.step(w.parent)
 			w.follow()
-			want, got := w.parent.Rotating(w.td), w.child.Rotating(w.td)
+			want := w.parent.Rotating(w.td)
+			got := w.child.Rotating(w.td)
 			if got == nil || got.ToRoot != want.ToRoot || got.Reason != want.Reason || !got.Deadline.Equal(want.Deadline) ||
 				pkitest.Must(w.child.Active(w.td, document.KindIssuer)).Tainted == nil {
 				w.check(fmt.Errorf("the parent has %+v, and the downstream server %+v, or an untainted issuer", want, got))

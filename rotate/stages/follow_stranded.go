@@ -10,7 +10,8 @@ import "github.com/chancery-project/chancery/ca/document"
 // root of its own is not stranded: its workloads have no peers in the other clusters yet. Nor is one that
 // moves to another parent, which may have to wait for its siblings.
 func (f *follower) stranded() string {
-	root, r := f.activeRoot().ID, f.s.Rotation
+	root := f.activeRoot().ID
+	r := f.s.Rotation
 	wasListed := f.before != nil && f.before.Pin == f.p.Pin && f.before.Root(root) != nil
 	noticedEarlier := r != nil && r.FromRoot == root && catchingUp(r)
 	if f.p.Root(root) == nil && (wasListed || noticedEarlier) {
@@ -30,6 +31,7 @@ func (f *follower) hurry(root string) {
 	if root == "" || r == nil || r.FromRoot != root || r.Reason == document.ReasonCompromised || catchingUp(r) {
 		return
 	}
-	r.Reason, r.Deadline = document.ReasonNow, f.now.UTC()
+	r.Reason = document.ReasonNow
+	r.Deadline = f.now.UTC()
 	f.event("rotation %s does not wait for absent consumers, because the parent has removed root %s", r.ID, root)
 }

@@ -107,7 +107,8 @@ func (w *twoCAs) follow() {
 
 // command runs a random command at the parent. Most are refused in most phases.
 func (w *twoCAs) command(random *rand.Rand) {
-	d, id := w.parent, fmt.Sprintf("%016x", random.Uint64())
+	d := w.parent
+	id := fmt.Sprintf("%016x", random.Uint64())
 	d.Version++
 	q := Request{Kind: document.KindRoot, Reason: document.ReasonAsked, Actor: "test", ID: id}
 	share := 50 * random.IntN(3)
@@ -146,7 +147,8 @@ func TestADownstreamServerConvergesFromAnyState(t *testing.T) {
 		seeds = 1000
 	}
 	for seed := range seeds {
-		w, random := newTwoCAs(t, sealer), rand.New(rand.NewPCG(seed, 0))
+		w := newTwoCAs(t, sealer)
+		random := rand.New(rand.NewPCG(seed, 0))
 		w.history = []string{fmt.Sprint("seed ", seed)}
 		for range 60 {
 			w.now = w.now.Add(5 * time.Second)
@@ -169,7 +171,8 @@ func TestADownstreamServerConvergesFromAnyState(t *testing.T) {
 			w.follow()
 			w.step(w.child)
 		}
-		want, got := ReportOf(w.parent, w.td, Evidence{}, w.now), ReportOf(w.child, w.td, Evidence{}, w.now)
+		want := ReportOf(w.parent, w.td, Evidence{}, w.now)
+		got := ReportOf(w.child, w.td, Evidence{}, w.now)
 		if got.Progress != nil || want.Progress != nil || got.Domain != want.Domain || got.Signing != want.Signing ||
 			!slices.Equal(got.Roots, want.Roots) {
 			w.check(fmt.Errorf("the parent has %+v %+v, and the downstream server %+v %+v",

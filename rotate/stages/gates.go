@@ -88,7 +88,8 @@ func (v *view) gates() []Gate {
 	for i := range all {
 		g := &all[i]
 		if !g.Passed && v.overridden(g.Name) {
-			g.Passed, g.Overridden = true, true
+			g.Passed = true
+			g.Overridden = true
 		}
 		v.limitByDeadline(g)
 		if keep := min(len(g.Waiting), maxWaiting); len(g.Waiting)-keep+g.omitted > 0 {
@@ -119,7 +120,8 @@ func (v *view) lacksSuccessor() bool {
 // it fails.
 func (v *view) successor() Gate {
 	g := Gate{Name: GateSuccessor}
-	root, issuer := v.s.Get(document.KindRoot, v.r.ToRoot), v.s.Successor()
+	root := v.s.Get(document.KindRoot, v.r.ToRoot)
+	issuer := v.s.Successor()
 	external := v.s.ExternalSuccessor()
 	active := v.r.Phase == document.PhaseActivate || v.r.Phase == document.PhaseReissue
 	tainted := func(a *document.Authority) bool { return a != nil && a.Tainted != nil }
@@ -223,7 +225,8 @@ func (v *view) consumers() Gate {
 	g.Have = g.Want - n
 	why := v.laggingReasons()
 	lines := v.describeLagging(behind, why)
-	g.Waiting, g.omitted = append(g.Waiting, lines...), len(behind)-len(lines)
+	g.Waiting = append(g.Waiting, lines...)
+	g.omitted = len(behind) - len(lines)
 	renews := func(b board.Behind) bool { return v.keepsRenewing(b, why[b.Consumer]) }
 	unbounded := slices.ContainsFunc(lines, needsAction) || slices.ContainsFunc(behind, renews)
 	if unbounded {
@@ -257,7 +260,8 @@ func (v *view) lagging() []board.Behind {
 	var all []board.Behind
 	settled := map[uint64]bool{}
 	for _, n := range v.phaseRecords() {
-		live, set := v.isLive(n.Replica), make([]board.Behind, 0, len(n.Evidence.Behind))
+		live := v.isLive(n.Replica)
+		set := make([]board.Behind, 0, len(n.Evidence.Behind))
 		for _, b := range n.Evidence.Behind {
 			b.Here = b.Here && live
 			if v.now.Before(b.Until.Add(clockSkew)) {
@@ -279,14 +283,21 @@ func union(a, b []board.Behind) []board.Behind {
 	}
 	out := make([]board.Behind, 0, len(a)+len(b))
 	for len(a) > 0 && len(b) > 0 {
-		switch x, y := a[0], b[0]; {
+		x := a[0]
+		y := b[0]
+		switch {
 		case x.Consumer < y.Consumer:
-			out, a = append(out, x), a[1:]
+			out = append(out, x)
+			a = a[1:]
 		case x.Consumer > y.Consumer:
-			out, b = append(out, y), b[1:]
+			out = append(out, y)
+			b = b[1:]
 		default:
-			x.Until, x.Here = clock.Later(x.Until, y.Until), x.Here || y.Here
-			out, a, b = append(out, x), a[1:], b[1:]
+			x.Until = clock.Later(x.Until, y.Until)
+			x.Here = x.Here || y.Here
+			out = append(out, x)
+			a = a[1:]
+			b = b[1:]
 		}
 	}
 	return append(append(out, a...), b...)
@@ -318,7 +329,8 @@ func (v *view) phaseRecords() []*board.Note {
 
 // laggingReasons returns the name and the reason of each consumer that a record has in its sample.
 func (v *view) laggingReasons() map[uint64]string {
-	why, records := map[uint64]string{}, v.phaseRecords()
+	why := map[uint64]string{}
+	records := v.phaseRecords()
 	for _, n := range records {
 		for _, l := range n.Evidence.Sample {
 			// The consumer's own report overrides what another replica infers.
@@ -378,7 +390,9 @@ func displayRank(reason string) int {
 func (v *view) readers() Gate {
 	g := v.rootReaders()
 	if v.e.LoadingCRLs {
-		g.Name, g.Passed, g.Until = GateReaders, false, time.Time{}
+		g.Name = GateReaders
+		g.Passed = false
+		g.Until = time.Time{}
 		g.Waiting = append(g.Waiting, loadingCRLs)
 	}
 	return g
@@ -425,7 +439,8 @@ func (v *view) stragglers() Gate {
 		if !v.now.Before(until) {
 			continue
 		}
-		g.Passed, g.Until = false, clock.Later(g.Until, until)
+		g.Passed = false
+		g.Until = clock.Later(g.Until, until)
 		who := "replica " + l.Replica
 		if names[l.Replica] {
 			who = "an earlier instance of " + who
@@ -452,7 +467,8 @@ func (v *view) retired(dead *document.LogState) bool {
 // zero if they would not.
 func StragglersUntil(d *document.Document, e Evidence, now time.Time) time.Time {
 	v := &view{d: d, e: e, now: now} // no status record covers a future phase or its goal
-	v.r, v.goal = &document.Rotation{Version: math.MaxUint64}, document.Goal{Generation: math.MaxUint64}
+	v.r = &document.Rotation{Version: math.MaxUint64}
+	v.goal = document.Goal{Generation: math.MaxUint64}
 	return v.stragglers().Until
 }
 
@@ -463,7 +479,8 @@ func StragglersUntil(d *document.Document, e Evidence, now time.Time) time.Time 
 // document caps certificates at its Rotation.NotBefore, which is at most one signing window ahead (decision D4). The
 // wait covers that window, the lifetime that the replica announced, and the maximum NotAfter in its last record.
 func (v *view) stragglersUntil(dead *document.LogState, replaced bool) (until time.Time, why string) {
-	n, at := v.record(dead.Replica), dead.DeclaredDead.Add(deadGrace)
+	n := v.record(dead.Replica)
+	at := dead.DeclaredDead.Add(deadGrace)
 	resumed := at.Add(max(signingWindow(v.e.LeafTTL), v.announcedLifetime(n)) + clockSkew)
 	switch {
 	case replaced: // the record now belongs to the live replica, which has inherited the dead one's evidence
@@ -512,7 +529,8 @@ func (v *view) wait() Gate {
 	if !g.Passed {
 		g.Waiting = []string{"a server that was cut off may have signed under the old root until " + text.Time(g.Until)}
 		if v.now.Sub(v.r.Since) < deadGrace && v.stragglers().Name == "" { // healthy replicas report within seconds
-			g.Until, g.Waiting = time.Time{}, []string{"not every server has reported yet"}
+			g.Until = time.Time{}
+			g.Waiting = []string{"not every server has reported yet"}
 		}
 	}
 	return g

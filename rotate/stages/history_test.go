@@ -158,7 +158,8 @@ func runHistory(t *testing.T, text string, reader bool) {
 // runStep runs one step of a history.
 func (w *world) runStep(s state, label string) (state, error) {
 	if order, why, is := strings.Cut(strings.TrimPrefix(label, "refused "), ": "); is && strings.HasPrefix(label, "refused ") {
-		next, err := s, error(nil)
+		next := s
+		err := error(nil)
 		if kind, start := strings.CutPrefix(order, "start "); start {
 			err = next.begin(kind)
 		} else {
@@ -211,7 +212,8 @@ func (w *world) expect(s *state, want string) error {
 	var names, reasons []string
 	for _, g := range Gates(s.doc, td, w.evidence(s), at(s.now)) {
 		if !g.Passed {
-			names, reasons = append(names, g.Name), append(reasons, g.Waiting...)
+			names = append(names, g.Name)
+			reasons = append(reasons, g.Waiting...)
 		}
 	}
 	if got := strings.Join(names, ", "); hasGates && got != waits {

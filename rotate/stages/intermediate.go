@@ -32,7 +32,8 @@ func listedSigner(d *document.Document, td trust.Domain, root *document.Authorit
 
 // readmitted returns the roots that an admin has readmitted, and that were not given up again.
 func readmitted(s *document.DomainState) []string {
-	ids, tainted := map[string]bool{}, s.EverTainted()
+	ids := map[string]bool{}
+	tainted := s.EverTainted()
 	for i := range s.Past {
 		for _, id := range s.Past[i].Readmitted {
 			if tainted[string(document.KindRoot)+id] == nil {
@@ -45,7 +46,8 @@ func readmitted(s *document.DomainState) []string {
 
 // unfitIntermediate says why the clusters would get no issuers under the new root, for the gate issuers.
 func (v *view) unfitIntermediate() []string {
-	root, x := v.s.Get(document.KindRoot, v.r.ToRoot), v.s.Successor()
+	root := v.s.Get(document.KindRoot, v.r.ToRoot)
+	x := v.s.Successor()
 	distributes := v.r.Kind == document.KindRoot && v.r.Phase == document.PhaseDistribute
 	if !distributes || root == nil || root.HasKey() || x == nil || !v.s.NeedsIntermediate(v.now) {
 		return nil

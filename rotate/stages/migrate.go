@@ -27,7 +27,8 @@ const All = 100
 // describe names a rotation or migration in messages.
 func describe(r *document.Rotation) string {
 	if m := r.Migration; m != nil {
-		from, to := m.From, m.To
+		from := m.From
+		to := m.To
 		if r.Back {
 			from, to = to, from
 		}

@@ -34,7 +34,8 @@ func TestD24InvalidMigrationsAreRefused(t *testing.T) {
 			}
 		}, "300 namespaces"},
 	} {
-		d, q := s.doc.Clone(), Request{Kind: document.KindRoot, Reason: document.ReasonAsked, Actor: "admin", ID: "1", Migrate: &Target{Domain: newTD, Share: All}}
+		d := s.doc.Clone()
+		q := Request{Kind: document.KindRoot, Reason: document.ReasonAsked, Actor: "admin", ID: "1", Migrate: &Target{Domain: newTD, Share: All}}
 		c.change(d, &q)
 		err := Start(d, td, q, epoch)
 		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {

@@ -35,7 +35,8 @@ func (w *world) mustKeep(s *state, i int) bool {
 	if w.source != "files" || w.rules.neverKeeps {
 		return false
 	}
-	known, stored := domain(s.srv[i].doc).Predecessor(), s.dom().Predecessor()
+	known := domain(s.srv[i].doc).Predecessor()
+	stored := s.dom().Predecessor()
 	return known != nil && stored != nil && known.ID == stored.ID && !stored.HasKey() && s.has(i, known)
 }
 
@@ -43,7 +44,8 @@ func (w *world) mustKeep(s *state, i int) bool {
 func (w *world) startFromFiles(s *state, where string) error {
 	name, stopped := strings.CutSuffix(where, " while it is stopped")
 	i := int(name[0] - 'a')
-	s.keys[i], s.unlucky = keyring{replaced: true, forgot: stopped}, stopped
+	s.keys[i] = keyring{replaced: true, forgot: stopped}
+	s.unlucky = stopped
 	err := s.change(func(d *document.Document) error {
 		q := Request{Kind: document.KindRoot, Reason: document.ReasonFiles, Actor: "files", ID: "1"}
 		q.Root = modelRoots[newRoot].Certificate
@@ -60,14 +62,16 @@ func (w *world) fileSteps(s *state, i int, do func(string, func(*state) bool)) {
 	if w.source != "files" || s.dom().Rotation == nil {
 		return
 	}
-	name, k := serverNames[i], s.keys[i]
+	name := serverNames[i]
+	k := s.keys[i]
 	if !k.replaced {
 		do(name+" gets new files", func(n *state) bool { n.keys[i].replaced = true; return true })
 	}
 	if !k.forgot && w.can(s, "lose") {
 		do(name+" loses the key", func(n *state) bool { // it crashes, or its files change while it is stopped
 			n.faults--
-			n.keys[i], n.unlucky = keyring{replaced: true, forgot: true}, true
+			n.keys[i] = keyring{replaced: true, forgot: true}
+			n.unlucky = true
 			return true
 		})
 	}
@@ -87,7 +91,8 @@ func (w *world) fileEvidence(s *state, e *Evidence) {
 	if w.source != "files" {
 		return
 	}
-	e.CannotSign, e.Files = !s.canSign(0), []string{oldRoot}
+	e.CannotSign = !s.canSign(0)
+	e.Files = []string{oldRoot}
 	if s.keys[0].replaced {
 		e.Files = []string{newRoot}
 	}
@@ -125,7 +130,8 @@ func (w *world) checkKeys(s *state) string {
 
 // checkPolicyOverride describes a step in which the leader gave up on a predecessor that could still sign.
 func (s *state) checkPolicyOverride(before *state) string {
-	was, is := before.dom().Rotation, s.dom().Rotation
+	was := before.dom().Rotation
+	is := s.dom().Rotation
 	if was == nil || is == nil || len(is.Overrides) <= len(was.Overrides) ||
 		is.Overrides[len(is.Overrides)-1].Actor != "policy" || !before.anyoneHas(before.dom().Predecessor()) {
 		return ""

@@ -97,8 +97,12 @@ func (w *world) adopt(d *document.Document) {
 		return
 	}
 	root, issuer := &domain(d).Authorities[0], &domain(d).Authorities[1]
-	root.ID, root.Certificate, root.KeyRef = oldRoot, modelRoots[oldRoot].pem, ""
-	issuer.ID, issuer.Certificate, issuer.Root = oldIssuer, firstIssuer.pem, oldRoot
+	root.ID = oldRoot
+	root.Certificate = modelRoots[oldRoot].pem
+	root.KeyRef = ""
+	issuer.ID = oldIssuer
+	issuer.Certificate = firstIssuer.pem
+	issuer.Root = oldRoot
 	if w.source == "files" {
 		issuer.KeyRef = ""
 	}
@@ -114,8 +118,10 @@ func (w *world) generate(d *document.Document, m Make) {
 		w.constrainRoot(d)
 		return
 	}
-	root, issuer := made(modelRoots[newRoot]), made(offers["an issuer"]...)
-	root.Key.Ref, issuer.Key.Ref = td.String()+":"+newRoot, td.String()+":"+newIssuer
+	root := made(modelRoots[newRoot])
+	issuer := made(offers["an issuer"]...)
+	root.Key.Ref = td.String() + ":" + newRoot
+	issuer.Key.Ref = td.String() + ":" + newIssuer
 	if err := d.AddSuccessors(td, nil, root, issuer); err != nil {
 		panic(err)
 	}
@@ -134,7 +140,8 @@ func (w *world) startRotation(s *state, q Request) error {
 	if q.Reason != document.ReasonCompromised || w.source == "" {
 		return nil
 	}
-	s.issuerStolen, s.rootStolen = true, s.rootStolen || q.Kind == document.KindRoot
+	s.issuerStolen = true
+	s.rootStolen = s.rootStolen || q.Kind == document.KindRoot
 	for _, a := range before.Authorities {
 		if a.Chain == oldByNew.pem || a.ID == oldIssuer && a.Root == newRoot {
 			s.violation = "D6: the thief can sign under the new root, which has certified the old issuer or its root"

@@ -50,7 +50,8 @@ func undo(d *document.Document, now time.Time) error { return Undo(d, td, "admin
 
 // undoWorlds returns the models with a pause for failures or an undo.
 func undoWorlds() (small, large []*world) {
-	only2, both := [numConsumers]uint8{2, 2, 2}, [numConsumers]uint8{}
+	only2 := [numConsumers]uint8{2, 2, 2}
+	both := [numConsumers]uint8{}
 	held := func(name, start string, who [numConsumers]bool, home [numConsumers]uint8, more ...string) *world {
 		return &world{
 			name: name, start: []string{start}, consumer: who, home: home, maxCommands: int8(1 + len(more)),
@@ -64,7 +65,8 @@ func undoWorlds() (small, large []*world) {
 		}
 	}
 	with := func(fault string, w *world) *world {
-		w.faults, w.kinds = 1, fault
+		w.faults = 1
+		w.kinds = fault
 		return w
 	}
 	small = []*world{held("failures hold a rotation", "root", onlyC, only2), undone("an undo", "root", onlyE, only2)}
@@ -84,8 +86,11 @@ func undoWorlds() (small, large []*world) {
 // undoMutants have defects in the pause for failures, or in the undo.
 func undoMutants() []mutant {
 	small, _ := undoWorlds()
-	held, undone, stolen := *small[0], *small[1], *small[1]
-	undone.reader, stolen.start = true, []string{"root compromised"}
+	held := *small[0]
+	undone := *small[1]
+	stolen := *small[1]
+	undone.reader = true
+	stolen.start = []string{"root compromised"}
 	return []mutant{
 		{"hold: resume does not repeat activate", rules{resume: func(d *document.Document, now time.Time) error {
 			domain(d).Rotation.Held = false

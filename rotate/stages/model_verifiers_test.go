@@ -53,7 +53,8 @@ func (w *world) countPrograms(s *state, i int, n *board.Note) {
 	n.Seen = at(s.now).Add(-maxCensusAge) // as in production, the count is too old before a new leaf has expired
 	n.Evidence.Verifiers = []board.VerifierCount{{Verifier: fitProgram, Count: 1}}
 	for x := range s.srv[i].entries {
-		id, other := hash(x, 0), s.notes[1-i]
+		id := hash(x, 0)
+		other := s.notes[1-i]
 		moved := other != nil && other.Evidence.Goal.Equal(n.Evidence.Goal) && slices.Contains(other.Evidence.Settled, id) &&
 			slices.ContainsFunc(n.Evidence.Behind, func(b board.Behind) bool { return b.Consumer == id })
 		if s.srv[i].entries[x][0].program == unfitProgram && !moved {

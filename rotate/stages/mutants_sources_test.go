@@ -17,11 +17,14 @@ import (
 // sourceWorlds have external roots, plugged-in files, cross-signing and compromises that are declared late.
 func sourceWorlds() (small, large []*world) {
 	only2 := [numConsumers]uint8{2, 2, 2}
-	external, fresh, shared := []string{"root external"}, []string{"an issuer"}, []string{"the old key"}
+	external := []string{"root external"}
+	fresh := []string{"an issuer"}
+	shared := []string{"the old key"}
 	all := []string{"an issuer", "a cross-signed issuer", "the old key"}
 	escalate := []string{"start root compromised external", "start issuer compromised external"}
 	stolen := []string{"root compromised external", "issuer compromised external"}
-	back, moved := []string{"rollback"}, []string{"an issuer of the new domain", "the old key in a new domain"}
+	back := []string{"rollback"}
+	moved := []string{"an issuer of the new domain", "the old key in a new domain"}
 	replaced := []string{"files at a", "files at b"}
 	stopped := []string{"files at a while it is stopped", "files at b while it is stopped"}
 	small = []*world{
@@ -58,7 +61,8 @@ func sourceWorlds() (small, large []*world) {
 
 // withoutTaints runs f on a state that shows no sign of a compromise, and then restores the signs.
 func withoutTaints(d *document.Document, f func() error) error {
-	s, before := domain(d), domain(d.Clone())
+	s := domain(d)
+	before := domain(d.Clone())
 	s.Past = nil
 	for i := range s.Authorities {
 		s.Authorities[i].Tainted = nil
@@ -113,13 +117,18 @@ func TestTheWorldsOfMutantsAreSound(t *testing.T) {
 func externalMutants() []mutant {
 	only2 := [numConsumers]uint8{2, 2, 2}
 	bare := world{source: "parent", start: []string{"root external"}, offers: []string{"an issuer"}, prompt: true, commands: []string{"abort", "rollback"}, maxCommands: 1}
-	client, both := bare, bare
-	client.consumer, client.home = onlyC, only2
-	both.consumer, both.home, both.commands = eAndC, only2, nil
+	client := bare
+	both := bare
+	client.consumer = onlyC
+	client.home = only2
+	both.consumer = eAndC
+	both.home = only2
+	both.commands = nil
 	shared := client
 	shared.offers = []string{"the old key"}
 	lags := shared
-	lags.prompt, lags.commands = false, nil
+	lags.prompt = false
+	lags.commands = nil
 	migration := world{source: "parent", start: []string{"migrate 100 external"}, offers: []string{"an issuer of the new domain", "the old key in a new domain"}, prompt: true}
 	return []mutant{
 		{"external: distribute does not wait for the issuer", rules{input: func(d *document.Document, _ *Evidence, _ time.Time) {
@@ -137,7 +146,9 @@ func externalMutants() []mutant {
 			r := *domain(d).Rotation
 			err := supply(d, issuer)
 			if r.Phase == document.PhaseDistribute {
-				domain(d).Generation, domain(d).Rotation.Generation, domain(d).Rotation.Version = r.Generation, r.Generation, r.Version
+				domain(d).Generation = r.Generation
+				domain(d).Rotation.Generation = r.Generation
+				domain(d).Rotation.Version = r.Version
 			}
 			return err
 		}}, both},
@@ -197,12 +208,16 @@ func taintMutants() []mutant {
 	stolen := func(offers ...string) world {
 		return world{source: "parent", start: []string{"root compromised external"}, offers: offers, prompt: true}
 	}
-	back, generated, share := late("root external", "an issuer", "rollback"), late("root", ""), late("root from x external", "an issuer")
-	generated.offers, share.commands = nil, append(share.commands, "issue 100")
+	back := late("root external", "an issuer", "rollback")
+	generated := late("root", "")
+	share := late("root from x external", "an issuer")
+	generated.offers = nil
+	share.commands = append(share.commands, "issue 100")
 	recertified := late("root external", "the old key")
 	recertified.offers = append(recertified.offers, "an issuer")
 	certified := stolen("an issuer")
-	certified.start, certified.certifiedByNew = []string{"root external", "issuer compromised external"}, true
+	certified.start = []string{"root external", "issuer compromised external"}
+	certified.certifiedByNew = true
 	forgets := func(hide func(a *document.Authority)) rules {
 		return rules{start: func(d *document.Document, td trust.Domain, q Request, now time.Time) error {
 			for i := range domain(d).Authorities {
@@ -259,7 +274,10 @@ func fileMutants() []mutant {
 	replaced := world{source: "files", start: []string{"files at a"}, prompt: true}
 	lost := world{source: "files", start: []string{"files at a while it is stopped"}, prompt: true, faults: 1, kinds: "lose", commands: []string{"rollback"}, maxCommands: 1}
 	long := lost
-	long.consumer, long.home, long.life, long.commands = onlyC, only2, 3, nil
+	long.consumer = onlyC
+	long.home = only2
+	long.life = 3
+	long.commands = nil
 	lags := world{source: "files", start: lost.start, consumer: onlyC, home: only2}
 	return []mutant{
 		{"files: the old key is not kept", rules{neverKeeps: true}, replaced},

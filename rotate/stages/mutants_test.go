@@ -56,7 +56,8 @@ func mutateRecords(f func(d *document.Document, n *board.Note, dead, vouches boo
 		for _, n := range e.Notes {
 			dead := slices.ContainsFunc(d.Logs, func(l document.LogState) bool { return l.Replica == n.Replica && l.DeclaredDead != nil })
 			vouches := v != nil && v.coversPhase(&n)
-			n.Evidence.Behind, n.Evidence.Settled = slices.Clone(n.Evidence.Behind), slices.Clone(n.Evidence.Settled)
+			n.Evidence.Behind = slices.Clone(n.Evidence.Behind)
+			n.Evidence.Settled = slices.Clone(n.Evidence.Settled)
 			f(d, &n, dead, vouches, now)
 			changed = append(changed, n)
 		}
@@ -108,11 +109,13 @@ func mutants() []mutant {
 		}}, reader},
 		{"a silent replica counts as having no lagging consumers (D1)", mutateRecords(func(d *document.Document, n *board.Note, _, vouches bool, _ time.Time) {
 			if !vouches {
-				n.Acknowledged, n.Evidence = math.MaxUint64, board.Evidence{Goal: domain(d).Goal()}
+				n.Acknowledged = math.MaxUint64
+				n.Evidence = board.Evidence{Goal: domain(d).Goal()}
 			}
 		}), client},
 		{"sets about another phase count (D2)", mutateRecords(func(d *document.Document, n *board.Note, _, _ bool, _ time.Time) {
-			n.Acknowledged, n.Evidence.Goal = math.MaxUint64, domain(d).Goal()
+			n.Acknowledged = math.MaxUint64
+			n.Evidence.Goal = domain(d).Goal()
 		}), client},
 		{"a dead replica's announced maximum NotAfter is ignored (D2)", rules{input: func(d *document.Document, e *Evidence, now time.Time) {
 			backdateDeaths(d)
@@ -147,7 +150,8 @@ func mutants() []mutant {
 			if r := s.Rotation; r != nil && r.Phase == document.PhaseDistribute {
 				s.Activate(document.KindRoot, r.ToRoot, now)
 				s.Activate(document.KindIssuer, r.ToIssuer, now)
-				r.Phase, r.Version = document.PhaseActivate, d.Version
+				r.Phase = document.PhaseActivate
+				r.Version = d.Version
 			}
 		}}, two},
 		{"the predecessor's root leaves when the successor signs", rules{output: func(before, d *document.Document, _ time.Time) {
@@ -169,7 +173,8 @@ func mutants() []mutant {
 			}
 			s := domain(d)
 			s.DropRoot(s.Rotation.FromRoot)
-			s.Rotation.Phase, s.Rotation.Generation = document.PhaseRetire, s.Generation
+			s.Rotation.Phase = document.PhaseRetire
+			s.Rotation.Generation = s.Generation
 			return nil
 		}}, back},
 		{"rollback of a phase that has gone too far", rules{back: func(d *document.Document, now time.Time) error {
@@ -177,8 +182,13 @@ func mutants() []mutant {
 			if r := s.Rotation; r.Phase == document.PhaseRetire {
 				s.Generation++
 				s.Authorities = []document.Authority{authority(document.KindRoot, "R1", "", document.StateActive), authority(document.KindIssuer, "I1", "R1", document.StateActive)}
-				r.Phase, r.Version, r.Back = document.PhaseActivate, d.Version, true
-				r.FromRoot, r.ToRoot, r.FromIssuer, r.ToIssuer = "R2", "R1", "I2", "I1"
+				r.Phase = document.PhaseActivate
+				r.Version = d.Version
+				r.Back = true
+				r.FromRoot = "R2"
+				r.ToRoot = "R1"
+				r.FromIssuer = "I2"
+				r.ToIssuer = "I1"
 				return nil
 			}
 			return Rollback(d, td, "admin", now)
@@ -222,7 +232,9 @@ func migrationMutants() []mutant {
 		{"migration: both sign before all consumers trust both",
 			rules{output: func(_, d *document.Document, _ time.Time) {
 				if r := in(d, document.PhaseDistribute); r != nil {
-					r.Phase, r.Version, r.Generation = document.PhaseIssue, d.Version, 0
+					r.Phase = document.PhaseIssue
+					r.Version = d.Version
+					r.Generation = 0
 				}
 			}}, both},
 		{"migration: distribute does not wait for consumers", without(document.PhaseDistribute, GateConsumers), both},
@@ -253,7 +265,8 @@ func migrationMutants() []mutant {
 		}}, agent},
 		{"migration: the CA keeps its name at the end", rules{output: func(_, d *document.Document, _ time.Time) {
 			if in(d, document.PhaseRetire) != nil {
-				domain(d).Domain, domain(d).Former = "", nil
+				domain(d).Domain = ""
+				domain(d).Former = nil
 			}
 		}}, agent},
 		{"migration: the CA is renamed at the end of a rollback", rules{output: func(_, d *document.Document, _ time.Time) {
@@ -283,7 +296,8 @@ func migrationMutants() []mutant {
 			}
 			s := domain(d)
 			s.DropRoot(s.Rotation.FromRoot)
-			s.Rotation.Phase, s.Rotation.Generation = document.PhaseRetire, s.Generation
+			s.Rotation.Phase = document.PhaseRetire
+			s.Rotation.Generation = s.Generation
 			return nil
 		}}, back},
 		{"migration: a rollback does not wait for servers that issue the new domain", without(document.PhaseActivate, GateReplicas),
@@ -301,14 +315,16 @@ func migrationMutants() []mutant {
 // The exploration must catch every mutant, by a violated invariant or a lack of progress. It prints the shortest
 // history.
 func TestMutants(t *testing.T) {
-	all, caught := slices.Concat(mutants(), verifierMutants(), sourceMutants(), undoMutants()), 0
+	all := slices.Concat(mutants(), verifierMutants(), sourceMutants(), undoMutants())
+	caught := 0
 	if testing.Short() { // worlds without faults are small
 		all = slices.DeleteFunc(all, func(m mutant) bool { return m.world.faults > 0 })
 	}
 	for _, m := range all {
 		t.Run(m.name, func(t *testing.T) {
 			w := m.world
-			w.name, w.rules = m.name, m.rules
+			w.name = m.name
+			w.rules = m.rules
 			o := w.explore(150_000, false)
 			if o.violation == "" { // it is safe, so check its progress
 				o = w.explore(150_000, true)

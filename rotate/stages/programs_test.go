@@ -110,7 +110,8 @@ func TestWhichRotationsKeepTheirRoot(t *testing.T) {
 		for _, format := range []int{document.FleetFormat, document.UndoFormat} {
 			d := rotatingIn(t, what, document.PhaseReissue)
 			e := complete(d)
-			d.Format, e.UndoFor = format, time.Hour
+			d.Format = format
+			e.UndoFor = time.Hour
 			takeStep(d, e, epoch)
 			_, err := Undoable(d, td, epoch.Add(59*time.Minute))
 			if want := keeps && format == document.UndoFormat; (err == nil) != want || d.KeyRefs()[td.String()+":R1"] != want {

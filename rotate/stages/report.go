@@ -23,7 +23,8 @@ var phaseOrder = []document.Phase{
 
 // ReportOf returns the parts of a CA's report that follow from its document and evidence.
 func ReportOf(d *document.Document, td trust.Domain, e Evidence, now time.Time) document.Report {
-	out, s := document.Report{Domain: d.Present(td).String()}, d.Of(td)
+	out := document.Report{Domain: d.Present(td).String()}
+	s := d.Of(td)
 	if s == nil {
 		return out
 	}

@@ -40,7 +40,8 @@ func (v *view) restarts() Gate {
 		}
 	}
 	slices.Sort(pods)
-	g.Waiting, g.Passed = append(sources, pods...), g.Have == g.Want
+	g.Waiting = append(sources, pods...)
+	g.Passed = g.Have == g.Want
 	return g
 }
 
@@ -59,9 +60,11 @@ func (v *view) rootsProblem(h publish.Holder, removed map[string]bool) string {
 
 // knownAuthorities returns the IDs of the current authorities, and of the roots that rotations have removed.
 func (v *view) knownAuthorities() (ours, removed map[string]bool) {
-	ours, removed = map[string]bool{}, map[string]bool{v.r.FromRoot: true}
+	ours = map[string]bool{}
+	removed = map[string]bool{v.r.FromRoot: true}
 	for _, p := range v.s.Past {
-		removed[p.FromRoot], removed[p.ToRoot] = true, true
+		removed[p.FromRoot] = true
+		removed[p.ToRoot] = true
 	}
 	for i := range v.s.Authorities {
 		a := &v.s.Authorities[i]

@@ -83,7 +83,8 @@ func TestD2CutOffReplicaSignsBeyondItsAnnouncedExpiry(t *testing.T) {
 	dead := now.Add(-10 * time.Minute)
 	d.Logs[0].DeclaredDead = &dead
 	n := &e.Notes[slices.IndexFunc(e.Notes, func(n board.Note) bool { return n.Replica == d.Logs[0].Replica })]
-	n.Acknowledged, n.Seen = 0, now.Add(-30*time.Hour)
+	n.Acknowledged = 0
+	n.Seen = now.Add(-30 * time.Hour)
 	for _, life := range []time.Duration{time.Hour, 12 * time.Hour} {
 		n.Evidence.Ahead = n.Seen.Add(life)
 		v := newView(d, td, e, now)

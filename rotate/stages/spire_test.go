@@ -46,7 +46,8 @@ func TestSPIREGate(t *testing.T) {
 }
 
 func TestSPIREsRotationDoesNotRestartTheReadersWait(t *testing.T) {
-	d, spread := document.New(), time.Now()
+	d := document.New()
+	spread := time.Now()
 	s := d.State(td)
 	s.Generation = 3
 	s.Rotation = &document.Rotation{Phase: document.PhaseDistribute, Generation: 3, Spread: spread}

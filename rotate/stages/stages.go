@@ -205,7 +205,9 @@ func (v *view) restartPhase(s *document.DomainState) bool {
 	if v.r.Phase != document.PhaseDistribute || s.Generation == v.r.Generation {
 		return false
 	}
-	s.Rotation.Generation, s.Rotation.Version, s.Rotation.Spread = s.Generation, v.d.Version, time.Time{}
+	s.Rotation.Generation = s.Generation
+	s.Rotation.Version = v.d.Version
+	s.Rotation.Spread = time.Time{}
 	return true
 }
 
@@ -304,7 +306,11 @@ func (v *view) activate(s *document.DomainState) Action {
 // beginPhase starts a phase at the document version that is being written, which invalidates all earlier evidence and
 // overrides.
 func (v *view) beginPhase(r *document.Rotation, p document.Phase) {
-	r.Phase, r.Version, r.Since, r.Generation, r.Spread = p, v.d.Version, v.now.UTC(), 0, time.Time{}
+	r.Phase = p
+	r.Version = v.d.Version
+	r.Since = v.now.UTC()
+	r.Generation = 0
+	r.Spread = time.Time{}
 	for _, o := range r.Overrides {
 		if !o.Time.Before(r.Since) { // stamped by a clock that is ahead; it must not apply to this phase
 			r.Since = o.Time.Add(time.Nanosecond)

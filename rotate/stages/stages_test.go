@@ -35,7 +35,8 @@ func FuzzNext(f *testing.F) {
 		f.Add([]byte(text), []byte(`{}`), int64(0))
 	}
 	f.Fuzz(func(t *testing.T, doc, note []byte, second int64) {
-		d, n := new(document.Document), board.Note{}
+		d := new(document.Document)
+		n := board.Note{}
 		if json.Unmarshal(doc, d) != nil || json.Unmarshal(note, &n) != nil || second < -1<<33 || second > 1<<33 {
 			return
 		}
@@ -149,7 +150,8 @@ func TestD7PluggedFilesGoInSteps(t *testing.T) {
 	if err := Start(d, td, Request{Kind: document.KindRoot, Reason: document.ReasonFiles, Actor: "files", ID: "1"}, epoch); err != nil {
 		t.Fatal(err)
 	}
-	now, e := epoch, Evidence{LeafTTL: time.Minute, Files: []string{"R1", "R2"}}
+	now := epoch
+	e := Evidence{LeafTTL: time.Minute, Files: []string{"R1", "R2"}}
 	step := func(want document.Phase, waits string) {
 		t.Helper()
 		d.Version++
@@ -175,13 +177,15 @@ func TestD7PluggedFilesGoInSteps(t *testing.T) {
 	}
 	step(document.PhasePrepare, GateSuccessor)
 	s := domain(d)
-	s.Authorities, s.Rotation.ToRoot = append(s.Authorities, authority(document.KindRoot, "R2", "", document.StatePrepared)), "R2"
+	s.Authorities = append(s.Authorities, authority(document.KindRoot, "R2", "", document.StatePrepared))
+	s.Rotation.ToRoot = "R2"
 	s.Generation++
 	step(document.PhaseDistribute, "successor replicas consumers")
 	acknowledge()
 	step(document.PhaseDistribute, GateSuccessor)
 	s = domain(d)
-	s.Authorities, s.Rotation.ToIssuer = append(s.Authorities, authority(document.KindIssuer, "I2", "R2", document.StatePrepared)), "I2"
+	s.Authorities = append(s.Authorities, authority(document.KindIssuer, "I2", "R2", document.StatePrepared))
+	s.Rotation.ToIssuer = "I2"
 	s.Generation++
 	step(document.PhaseDistribute, "replicas consumers") // every replica needs the issuer and its CRL
 	acknowledge()

@@ -89,7 +89,8 @@ func Doubts(d *document.Document, td trust.Domain, e Evidence, needs verifiers.F
 // uncovered returns a view of a phase that no status record covers.
 func (v *view) uncovered() *view {
 	future := *v
-	future.r, future.goal = &document.Rotation{Version: math.MaxUint64}, document.Goal{Generation: math.MaxUint64}
+	future.r = &document.Rotation{Version: math.MaxUint64}
+	future.goal = document.Goal{Generation: math.MaxUint64}
 	return &future
 }
 
@@ -150,7 +151,8 @@ func (v *view) census(current func(*board.Note) bool) (counts []board.VerifierCo
 	seen := map[string]bool{}
 	for i := range v.d.Logs {
 		l := &v.d.Logs[i]
-		n, live := v.record(l.Replica), v.isLive(l.Replica)
+		n := v.record(l.Replica)
+		live := v.isLive(l.Replica)
 		if l.DeclaredDead != nil {
 			// It may have served more consumers after its last record, even if that covers the phase.
 			if until, _ := v.uncovered().stragglersUntil(l, live); v.now.Before(until) {
@@ -237,7 +239,9 @@ func (v *view) verifiers() Gate {
 	g := Gate{Name: GateVerifiers, Have: total, Want: total}
 	for _, d := range doubts {
 		if d.Rejects || !accepted {
-			g.Waiting, g.Have, g.rejected = append(g.Waiting, d.Text), g.Have-d.Count, g.rejected || d.Rejects
+			g.Waiting = append(g.Waiting, d.Text)
+			g.Have = g.Have - d.Count
+			g.rejected = g.rejected || d.Rejects
 		}
 	}
 	g.Passed = len(g.Waiting) == 0

@@ -168,7 +168,8 @@ func TestDeadlineSkipsOnlyUnknownVerifiers(t *testing.T) {
 	if err := SetDeadline(c.d, td, "admin", time.Minute, epoch); err != nil {
 		t.Fatal(err)
 	}
-	c.programs, c.now = []string{"", "envoy/1.36"}, epoch.Add(30*24*time.Hour)
+	c.programs = []string{"", "envoy/1.36"}
+	c.now = epoch.Add(30 * 24 * time.Hour)
 	c.expect(t, "distribute: "+rejectedByOldEnvoy)
 	if gates := Gates(c.d, td, c.evidence(), c.now); !HoldsDeadline(gates) {
 		t.Errorf("gates %+v", gates)

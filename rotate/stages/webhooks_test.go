@@ -12,7 +12,8 @@ import (
 )
 
 func TestTheAPIServerCountsAsAVerifierOfWebhooks(t *testing.T) {
-	d, td := &document.Document{Domains: map[string]*document.DomainState{"td": {}}}, pkitest.Must(trust.ParseDomain("td"))
+	d := &document.Document{Domains: map[string]*document.DomainState{"td": {}}}
+	td := pkitest.Must(trust.ParseDomain("td"))
 	for _, tc := range []struct {
 		webhooks bool
 		root     string

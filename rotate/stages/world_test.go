@@ -182,7 +182,8 @@ func (w *world) first() state {
 	w.adopt(doc)
 	s := state{doc: doc, faults: w.faults, commandsLeft: w.maxCommands, reads: 1}
 	for i := range s.srv {
-		s.srv[i].up, s.srv[i].doc = true, doc
+		s.srv[i].up = true
+		s.srv[i].doc = doc
 	}
 	for x := range s.con {
 		if !w.consumer[x] {
@@ -298,7 +299,8 @@ func (w *world) writeNote(s *state, i int) {
 	for x := range v.entries {
 		for life := range v.entries[x] {
 			e := &v.entries[x][life]
-			until, fresh := e.behind(goal, hasKin(v.doc) && !w.rules.ignoresKin), e.confirmed != 0 && (e.confirmed == version(v.doc) || w.rules.settles)
+			until := e.behind(goal, hasKin(v.doc) && !w.rules.ignoresKin)
+			fresh := e.confirmed != 0 && (e.confirmed == version(v.doc) || w.rules.settles)
 			// An agent's generation never goes back. Its report of leaves counts only once the old issuer has stopped
 			// signing.
 			if x < 2 {
@@ -343,8 +345,10 @@ func (e *entry) behind(g document.Goal, migrationBundles bool) int16 {
 
 // receiveLeaf delivers server i's response to consumer x: a leaf with the given expiry, and the server's roots.
 func (s *state) receiveLeaf(x, i int, until int16) bool {
-	v, c := &s.srv[i], &s.con[x]
-	by, gen := s.signer(v.doc, x), int16(domain(v.doc).Generation)
+	v := &s.srv[i]
+	c := &s.con[x]
+	by := s.signer(v.doc, x)
+	gen := int16(domain(v.doc).Generation)
 	if by < 0 || !s.has(i, s.signing(v.doc, x)) {
 		return false
 	}
@@ -352,7 +356,9 @@ func (s *state) receiveLeaf(x, i int, until int16) bool {
 	e := &v.entries[x][c.incarnation]
 	if x == 2 { // without an agent, the call confirms the previous response, and the roots are always replaced
 		if e.known {
-			e.gen, e.confirmed, e.held = e.lastGen, e.seen, [2]int16{}
+			e.gen = e.lastGen
+			e.confirmed = e.seen
+			e.held = [2]int16{}
 			e.held[c.key] = c.until
 		}
 		other := s.notes[1-i]
@@ -361,15 +367,25 @@ func (s *state) receiveLeaf(x, i int, until int16) bool {
 			slices.ContainsFunc(other.Evidence.Behind, func(b board.Behind) bool { return b.Consumer == hash(x, 0) }) {
 			e.seen = version(v.doc)
 		}
-		e.lastGen, c.trust, c.gen = gen, accepts(v.doc), gen
+		e.lastGen = gen
+		c.trust = accepts(v.doc)
+		c.gen = gen
 	} else if gen > c.known {
-		c.trust, c.gen, c.known = c.reads(v.doc), gen, gen
+		c.trust = c.reads(v.doc)
+		c.gen = gen
+		c.known = gen
 	}
 	if c.trust&(1<<by) == 0 {
 		return false // invariant 7: it would not verify
 	}
-	e.known, e.held[key], e.until, e.version, e.noKin = true, max(e.held[key], until), max(e.until, until), v.doc.Version, c.noKin
-	c.leaf, c.key, c.until = by, key, until
+	e.known = true
+	e.held[key] = max(e.held[key], until)
+	e.until = max(e.until, until)
+	e.version = v.doc.Version
+	e.noKin = c.noKin
+	c.leaf = by
+	c.key = key
+	c.until = until
 	return true
 }
 
@@ -447,7 +463,9 @@ var errNothing = fmt.Errorf("nothing to do")
 // leaderStep makes at most one write. A leader's crash is modeled by not taking the step.
 func (w *world) leaderStep(s *state) error {
 	return s.change(func(d *document.Document) error {
-		e, now, given := w.evidence(s), at(s.now), d
+		e := w.evidence(s)
+		now := at(s.now)
+		given := d
 		if w.rules.input != nil {
 			given = d.Clone()
 			w.rules.input(given, &e, now)
@@ -474,16 +492,21 @@ func (w *world) leaderStep(s *state) error {
 
 // same reports whether two documents have the same rotation state.
 func same(a, b *document.Document) bool {
-	x, y := domain(a), domain(b)
+	x := domain(a)
+	y := domain(b)
 	if x.Generation != y.Generation || (x.Rotation == nil) != (y.Rotation == nil) || len(x.Authorities) != len(y.Authorities) {
 		return false
 	}
 	if x.Rotation == nil {
 		return true
 	}
-	p, q := *x.Rotation, *y.Rotation
+	p := *x.Rotation
+	q := *y.Rotation
 	same := len(p.Overrides) == len(q.Overrides) && (p.Paused == nil) == (q.Paused == nil)
-	p.Overrides, q.Overrides, p.Paused, q.Paused = nil, nil, nil, nil
+	p.Overrides = nil
+	q.Overrides = nil
+	p.Paused = nil
+	q.Paused = nil
 	return same && fmt.Sprint(p) == fmt.Sprint(q)
 }
 
@@ -494,13 +517,15 @@ func addSuccessor(d *document.Document, m Make) {
 	under := m.Under
 	enter := func(a document.Authority) {
 		if m := s.Rotation.Migration; m != nil {
-			a.Domain, a.KeyRef = m.To, m.To+":"+a.ID
+			a.Domain = m.To
+			a.KeyRef = m.To + ":" + a.ID
 		}
 		s.Authorities = append(s.Authorities, a)
 	}
 	if m.Root {
 		enter(authority(document.KindRoot, "R2", "", document.StatePrepared))
-		s.Rotation.ToRoot, under = "R2", "R2"
+		s.Rotation.ToRoot = "R2"
+		under = "R2"
 	}
 	enter(authority(document.KindIssuer, "I2", under, document.StatePrepared))
 	s.Rotation.ToIssuer = "I2"
@@ -610,7 +635,8 @@ func (w *world) begin(s *state, what string) error {
 		return w.startRotation(s, q)
 	}
 	if who, is := strings.CutPrefix(what, "root from "); is {
-		q.Partial, what = &document.Portion{Namespaces: []string{who}}, "root"
+		q.Partial = &document.Portion{Namespaces: []string{who}}
+		what = "root"
 	}
 	kind, compromised := strings.CutSuffix(what, " compromised")
 	if compromised {
@@ -702,7 +728,8 @@ func (w *world) can(s *state, fault string) bool {
 
 // serverSteps adds a server's transitions. Only b has faults: the servers are symmetric apart from their consumers.
 func (w *world) serverSteps(s *state, i int, do func(string, func(*state) bool)) {
-	v, name := &s.srv[i], serverNames[i]
+	v := &s.srv[i]
+	name := serverNames[i]
 	runs := v.up && !v.paused
 	switch {
 	case runs && s.dead(i): // it learns that it was declared dead
@@ -723,7 +750,8 @@ func (w *world) serverSteps(s *state, i int, do func(string, func(*state) bool))
 		}
 		if w.reader {
 			do("r reads "+name, func(n *state) bool {
-				n.reads, n.age = published(v.doc), 0
+				n.reads = published(v.doc)
+				n.age = 0
 				return n.reads != s.reads || s.age != 0
 			})
 		}
@@ -746,7 +774,8 @@ func (w *world) serverSteps(s *state, i int, do func(string, func(*state) bool))
 			n.faults--
 			w.writeNote(n, i)
 			w.publishRecords(n)
-			n.srv[i].up, n.srv[i].saved = false, true
+			n.srv[i].up = false
+			n.srv[i].saved = true
 			if w.rules.emptySnapshot {
 				clear(n.srv[i].entries[:])
 			}
@@ -793,7 +822,8 @@ func (w *world) restart(s *state, i int) bool {
 	before := s.srv[i]
 	s.srv[i] = server{up: true, doc: s.doc}
 	if before.saved {
-		s.srv[i].entries, s.srv[i].lost = before.entries, before.lost
+		s.srv[i].entries = before.entries
+		s.srv[i].lost = before.lost
 	} else if n := s.notes[i]; n != nil {
 		s.srv[i].lost = int16(n.Evidence.Ahead.Sub(epoch) / time.Minute)
 		// As in evidence.Ledger: after a stale record, the process may have signed until now.
@@ -833,7 +863,9 @@ func (w *world) consumerSteps(s *state, x int, do func(string, func(*state) bool
 				if n.live(x) && next&(1<<c.leaf) == 0 {
 					return false // invariant 7
 				}
-				c.trust, c.gen, c.known = next, gen, gen
+				c.trust = next
+				c.gen = gen
+				c.known = gen
 				return true
 			})
 		}
@@ -844,7 +876,8 @@ func (w *world) consumerSteps(s *state, x int, do func(string, func(*state) bool
 	}
 	if s.con[x].noKin {
 		do(name+" is updated", func(n *state) bool { // its agent requests the roots again
-			n.con[x].noKin, n.con[x].known = false, 0
+			n.con[x].noKin = false
+			n.con[x].known = 0
 			return true
 		})
 	}
@@ -852,7 +885,9 @@ func (w *world) consumerSteps(s *state, x int, do func(string, func(*state) bool
 		do(name+" loses its table", func(n *state) bool {
 			n.faults--
 			c := &n.con[x]
-			c.incarnation, c.known, c.unknown = 1, 0, c.until
+			c.incarnation = 1
+			c.known = 0
+			c.unknown = c.until
 			return true
 		})
 	}
@@ -860,12 +895,17 @@ func (w *world) consumerSteps(s *state, x int, do func(string, func(*state) bool
 
 // podSteps delete a consumer's pod, terminate it, and let each server see that.
 func (w *world) podSteps(s *state, x int, do func(string, func(*state) bool)) {
-	name, c := consumerNames[x], &s.con[x]
+	name := consumerNames[x]
+	c := &s.con[x]
 	if !c.deleted && w.can(s, "delete") {
 		do(name+" is deleted", func(n *state) bool { n.faults--; n.con[x].deleted = true; return true })
 	}
 	if c.deleted && !c.terminated {
-		do(name+" terminates", func(n *state) bool { n.con[x].terminated, n.con[x].until = true, 0; return true })
+		do(name+" terminates", func(n *state) bool {
+			n.con[x].terminated = true
+			n.con[x].until = 0
+			return true
+		})
 	}
 	for i := range s.srv {
 		if v := &s.srv[i]; v.up && v.entries[x][c.incarnation].known &&
@@ -877,7 +917,8 @@ func (w *world) podSteps(s *state, x int, do func(string, func(*state) bool)) {
 
 // report delivers an agent's state to a server, and returns whether that changed anything.
 func (s *state) report(x, i int, program string) bool {
-	c, before := &s.con[x], s.srv[i].entries[x][s.con[x].incarnation]
+	c := &s.con[x]
+	before := s.srv[i].entries[x][s.con[x].incarnation]
 	e := &s.srv[i].entries[x][c.incarnation]
 	if !s.live(x) {
 		return false

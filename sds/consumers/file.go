@@ -53,7 +53,8 @@ func Open(c Config) (*Table, error) {
 		t.prune(t.now())
 		return t, nil
 	}
-	t.live, t.gone = map[Process]*consumer{}, nil
+	t.live = map[Process]*consumer{}
+	t.gone = nil
 	if _, err := rand.Read(t.id[:]); err != nil {
 		return nil, err
 	}
@@ -70,7 +71,8 @@ func Open(c Config) (*Table, error) {
 	t.mu.Lock()
 	b := t.join()
 	t.mu.Unlock()
-	if <-b.done; b.err != nil {
+	<-b.done
+	if b.err != nil {
 		return nil, errors.Join(b.err, t.Close())
 	}
 	return t, nil
@@ -113,7 +115,8 @@ func (t *Table) load(data []byte) error {
 			return fmt.Errorf("row %d: %w", i, err)
 		}
 		for j := range r.SVIDs {
-			r.SVIDs[j].saved, r.SVIDs[j].life = true, t.now().up+time.Until(r.SVIDs[j].NotAfter)
+			r.SVIDs[j].saved = true
+			r.SVIDs[j].life = t.now().up + time.Until(r.SVIDs[j].NotAfter)
 		}
 		one := &consumer{row: *r, streams: map[*Stream]struct{}{}}
 		switch p := r.process(); {
@@ -148,7 +151,8 @@ func (t *Table) write() {
 		b := t.next
 		t.next = nil
 		data, written, err := t.encode()
-		writers, wasDirty := t.encodeWriters(), t.dirty
+		writers := t.encodeWriters()
+		wasDirty := t.dirty
 		t.dirty = false
 		t.mu.Unlock()
 		if err == nil {

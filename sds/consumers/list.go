@@ -33,7 +33,8 @@ type Rejection struct{ Resource, Message string }
 func (t *Table) Consumers(podUID string) (all []Consumer) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	now, rows := t.now(), slices.Clone(t.gone)
+	now := t.now()
+	rows := slices.Clone(t.gone)
 	for _, c := range t.live {
 		rows = append(rows, c)
 	}
@@ -51,7 +52,8 @@ func (t *Table) Consumers(podUID string) (all []Consumer) {
 		}
 		for _, x := range c.Contexts {
 			if !one.HasRoots || x.Generation < one.Generation {
-				one.HasRoots, one.Generation = true, x.Generation
+				one.HasRoots = true
+				one.Generation = x.Generation
 			}
 		}
 		for _, r := range c.Rejected {

@@ -21,7 +21,8 @@ type program struct {
 
 // Feeds records what an acknowledgment says about its client's program. It ignores an identity that the client lacks.
 func (s *Stream) Feeds(r *delivery.AcknowledgeRequest) {
-	t, c := s.table, s.of
+	t := s.table
+	c := s.of
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	p := program{Identity: pathOf(r.GetSpiffeId()), Unconfirmed: text.Clip(r.GetUnconfirmed(), maxWords)}
@@ -31,7 +32,8 @@ func (s *Stream) Feeds(r *delivery.AcknowledgeRequest) {
 	probes, _ := tlsprobe.Canonical(r.GetProbes()...) // the writer has reported an invalid one
 	p.Probes = strings.Join(probes, ",")
 	if c.dir.program != p {
-		c.dir.program, t.dirty = p, true
+		c.dir.program = p
+		t.dirty = true
 		t.tell()
 	}
 }

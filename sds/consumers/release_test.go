@@ -24,7 +24,8 @@ func TestOnlyEvidenceReleases(t *testing.T) {
 	}
 	stat, _ := os.ReadFile("/proc/self/stat")
 	start, _ := strconv.ParseUint(strings.Fields(string(stat))[21], 10, 64)
-	self, exited := int32(os.Getpid()), int32(child.Process.Pid)
+	self := int32(os.Getpid())
+	exited := int32(child.Process.Pid)
 	for name, c := range map[string]struct {
 		process  Process
 		inMemory bool

@@ -149,7 +149,8 @@ func (t *Table) joinRow(r row, api string) *Stream {
 	defer t.mu.Unlock()
 	c := t.live[r.process()]
 	if c == nil {
-		r.Boot, r.Count = t.boot, 1
+		r.Boot = t.boot
+		r.Count = 1
 		c = &consumer{row: r, streams: map[*Stream]struct{}{}}
 		t.live[r.process()] = c
 	}
@@ -174,7 +175,8 @@ func (t *Table) joinRow(r row, api string) *Stream {
 func (s *Stream) SetPod(name, uid string) {
 	s.table.mu.Lock()
 	defer s.table.mu.Unlock()
-	s.of.Pod, s.of.PodUID = text.Clip(name, maxPod), text.Clip(uid, maxNode)
+	s.of.Pod = text.Clip(name, maxPod)
+	s.of.PodUID = text.Clip(uid, maxNode)
 }
 
 // Hand records SVIDs that are about to be sent, and returns once they are on disk. After an error they must not be
@@ -251,14 +253,16 @@ func (s *Stream) See(o Observed) {
 	t := s.table
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	c, before := s.of, s.seen
+	c := s.of
+	before := s.seen
 	if _, there := c.streams[s]; !there {
 		return
 	}
 	s.seen = o
 	changed := false
 	if o.Node != "" && o.Node != c.Node {
-		c.Node, changed = text.Clip(o.Node, maxNode), true
+		c.Node = text.Clip(o.Node, maxNode)
+		changed = true
 	}
 	for name, words := range o.Rejected {
 		changed = c.reject(name, text.Clip(words, maxWords)) || changed
@@ -324,7 +328,8 @@ func (c *consumer) holds(name, version string) bool {
 
 // giveUp drops the names that a stream unsubscribed from and no other stream uses. mu is held.
 func (c *consumer) giveUp(before Observed) (changed bool) {
-	contexts, rejected := len(c.Contexts), len(c.Rejected)
+	contexts := len(c.Contexts)
+	rejected := len(c.Rejected)
 	c.Contexts = slices.DeleteFunc(c.Contexts, func(x trusts) bool {
 		_, asked := before.Contexts[x.Name]
 		return asked && !c.asks(x.Name)
@@ -349,7 +354,8 @@ func (c *consumer) reject(name, words string) (changed bool) {
 	}
 	r := &c.Rejected[at]
 	changed = r.Words != words
-	r.Words, r.stray = words, time.Time{}
+	r.Words = words
+	r.stray = time.Time{}
 	return changed
 }
 
@@ -397,21 +403,25 @@ func (c *consumer) trust(name string, reported uint64) (changed bool) {
 			}
 		}
 		c.Contexts = append(c.Contexts, trusts{Name: name})
-		at, changed = len(c.Contexts)-1, true
+		at = len(c.Contexts) - 1
+		changed = true
 	}
 	x := &c.Contexts[at]
 	x.stray = time.Time{}
 	if reported > 0 && reported == x.Generation { // still the lowest, so the other streams need not be read
 		return changed
 	}
-	lowest, any := uint64(0), false
+	lowest := uint64(0)
+	any := false
 	for s := range c.streams {
 		if g := s.seen.Contexts[name]; g > 0 && (!any || g < lowest) {
-			lowest, any = g, true
+			lowest = g
+			any = true
 		}
 	}
 	if any && x.Generation != lowest {
-		x.Generation, changed = lowest, true
+		x.Generation = lowest
+		changed = true
 	}
 	return changed
 }
@@ -435,7 +445,8 @@ func (s *Stream) Leave() {
 		}
 	}
 	if len(c.streams) == 0 && c.wasReplaced() {
-		c.SVIDs, t.dirty = nil, true
+		c.SVIDs = nil
+		t.dirty = true
 		t.tell()
 	}
 	if len(c.streams) == 0 && len(c.SVIDs) == 0 {

@@ -65,7 +65,8 @@ func TestD1SurvivesARestart(t *testing.T) {
 	if !strings.Contains(log, "creating a new consumer table") {
 		t.Errorf("it said %q", log)
 	}
-	a, b := Process{1000, 7, 100}, Process{1000, 8, 100}
+	a := Process{1000, 7, 100}
+	b := Process{1000, 8, 100}
 	s := first.Join(a, "sds_delta")
 	hand(t, s, svid("default", "v1", time.Hour))
 	s.See(acked("default", "v1", "ROOTCA", 5))
@@ -330,7 +331,9 @@ func TestD1Ends(t *testing.T) {
 		done := make(chan error)
 		go func() { done <- table.Run(ctx) }()
 		p := Process{1, 2, 3}
-		s, roots, other := table.Join(p, "sds_delta"), table.Join(p, "sds_delta"), table.Join(p, "sds_delta")
+		s := table.Join(p, "sds_delta")
+		roots := table.Join(p, "sds_delta")
+		other := table.Join(p, "sds_delta")
 		hand(t, s, svid("default", "v1", time.Hour))
 		s.See(acked("default", "v1"))
 		roots.See(Observed{Contexts: map[string]uint64{"ROOTCA": 6}})
@@ -493,7 +496,8 @@ func FuzzLoad(f *testing.F) {
 func TestD1ARejectionStands(t *testing.T) {
 	first, _ := open(t, t.TempDir())
 	p := Process{1000, 7, 100}
-	s, roots := first.Join(p, "sds_delta"), first.Join(p, "sds_delta")
+	s := first.Join(p, "sds_delta")
+	roots := first.Join(p, "sds_delta")
 	hand(t, s, svid("default", "v1", time.Hour))
 	roots.See(Observed{Contexts: map[string]uint64{"ROOTCA": 5}, Taken: []string{"ROOTCA"}})
 	no := Observed{SVIDs: map[string]string{"default": ""}, Rejected: map[string]string{"default": "Invalid hash"}}
@@ -512,7 +516,8 @@ func TestD1ARejectionStands(t *testing.T) {
 	}
 	next, _ := first.again(t)
 	is(next, 0, "rejected default: Invalid hash")
-	roots, s = next.Join(p, "sds_delta"), next.Join(p, "sds_delta")
+	roots = next.Join(p, "sds_delta")
+	s = next.Join(p, "sds_delta")
 	roots.See(Observed{Contexts: map[string]uint64{"ROOTCA": 6}, Taken: []string{"ROOTCA"}})
 	is(next, 0, "rejected default")
 	s.See(Observed{SVIDs: map[string]string{"default": "v1"}, Taken: []string{"default"}})

@@ -77,7 +77,8 @@ func (s *Stream) WritesTo(d delivery.Directory) {
 	defer t.mu.Unlock()
 	dir := directory{shownPath(d.Path), placeKey(d.ID, d.Path), placeKey(string(cgroup), d.Path), s.of.dir.program}
 	if s.of.dir != dir {
-		s.of.dir, t.dirty = dir, true
+		s.of.dir = dir
+		t.dirty = true
 		t.tell()
 	}
 }
@@ -85,7 +86,8 @@ func (s *Stream) WritesTo(d delivery.Directory) {
 // Wrote records that the stream's process has written its directory and reloaded the program. That releases the other
 // writers of the directory.
 func (s *Stream) Wrote() {
-	t, writer := s.table, s.of
+	t := s.table
+	writer := s.of
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if writer.dir.Path == "" {

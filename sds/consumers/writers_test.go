@@ -41,16 +41,27 @@ func TestOnlyTheSameWorkloadReplacesAWriter(t *testing.T) {
 		"after a migration":  {func(_, w *writer) { w.identity = "b.example/web" }, 1},
 		"from another shell": {func(_, w *writer) { w.process.PID = self }, 1},
 		"the directory was created again": {
-			func(e, w *writer) { e.process.PID, w.process.PID, w.dir.ID = self, self, "1:3" }, 1,
+			func(e, w *writer) {
+				e.process.PID = self
+				w.process.PID = self
+				w.dir.ID = "1:3"
+			}, 1,
 		},
-		"the same path in another container": {func(_, w *writer) { w.process.PID, w.dir.ID = self, "7:2" }, 2},
-		"nothing but the path is known":      {func(e, w *writer) { e.dir.ID, w.dir.ID = "", "" }, 2},
-		"another directory":                  {func(_, w *writer) { w.dir.Path = "/run/other" }, 2},
-		"another user":                       {func(_, w *writer) { w.process.UID++ }, 2},
-		"another pod":                        {func(_, w *writer) { w.pod = "other" }, 2},
-		"another identity":                   {func(_, w *writer) { w.identity = "a.example/db" }, 2},
+		"the same path in another container": {func(_, w *writer) {
+			w.process.PID = self
+			w.dir.ID = "7:2"
+		}, 2},
+		"nothing but the path is known": {func(e, w *writer) {
+			e.dir.ID = ""
+			w.dir.ID = ""
+		}, 2},
+		"another directory": {func(_, w *writer) { w.dir.Path = "/run/other" }, 2},
+		"another user":      {func(_, w *writer) { w.process.UID++ }, 2},
+		"another pod":       {func(_, w *writer) { w.pod = "other" }, 2},
+		"another identity":  {func(_, w *writer) { w.identity = "a.example/db" }, 2},
 	} {
-		earlier, later := firstWriter(), firstWriter()
+		earlier := firstWriter()
+		later := firstWriter()
 		later.process.Start++
 		c.change(&earlier, &later)
 		table, _ := open(t, t.TempDir())

@@ -72,7 +72,8 @@ func TestDeniesWhatItCannotRead(t *testing.T) {
 	a.use(t, sets("")["none"])
 	reg := prometheus.NewRegistry()
 	cfg := a.config()
-	cfg.Metrics, cfg.Tell = reg, true
+	cfg.Metrics = reg
+	cfg.Tell = true
 	client := dialed(t, cfg)
 	good := func() *authv3.CheckRequest { return checkOf(clientIDs[0], "GET", "/", nil) }
 	if r := ask(t, client, good()); r.GetStatus().GetCode() != int32(codes.OK) || r.GetOkResponse() == nil {
@@ -171,9 +172,11 @@ func TestFollowsChanges(t *testing.T) {
 	all := sets(s.keys(t))
 	req := checkOf(clientIDs[0], "GET", "/admin", nil)
 	for i := range 20 {
-		name, allowed := "none", true
+		name := "none"
+		allowed := true
 		if i%2 == 1 {
-			name, allowed = "paths", false
+			name = "paths"
+			allowed = false
 		}
 		set := proto.Clone(req).(*authv3.CheckRequest)
 		a.use(t, all[name])

@@ -116,10 +116,12 @@ func (s *Server) Check(ctx context.Context, req *authv3.CheckRequest) (*authv3.C
 	if v.result == resultAllow {
 		return allow(v, isHTTP), nil
 	}
-	level, logger := slog.LevelDebug, s.cfg.Logger
+	level := slog.LevelDebug
+	logger := s.cfg.Logger
 	if v.result == resultRefused {
 		p, _ := socket.PeerOf(ctx)
-		level, logger = slog.LevelWarn, limits.Logger(logger, p.Caller())
+		level = slog.LevelWarn
+		logger = limits.Logger(logger, p.Caller())
 	}
 	logger.Log(ctx, level, "ext_authz check denied",
 		"protocol", protocol, "result", v.result, "reason", v.why, "policy", v.policy)
@@ -149,7 +151,9 @@ func (s *Server) judge(ctx context.Context, q asked) verdict {
 	if q.Request != nil {
 		// After calling a CUSTOM provider the proxy verifies tokens itself, so they must stay in the request.
 		if tokens = r.tokens.Verify(q.Request, s.cfg.Now()); q.provider {
-			tokens.RemoveHeaders, tokens.AddHeaders, tokens.RemoveParams = nil, nil, nil
+			tokens.RemoveHeaders = nil
+			tokens.AddHeaders = nil
+			tokens.RemoveParams = nil
 		}
 	}
 	if q.provider {
@@ -164,12 +168,17 @@ func (s *Server) judge(ctx context.Context, q asked) verdict {
 	switch {
 	case decision.Outcome == policy.Allowed:
 	case tokens.Status != 0:
-		v.result, v.status, v.why = resultToken, tokens.Status, "token rejected: "+q.Request.BadToken
+		v.result = resultToken
+		v.status = tokens.Status
+		v.why = "token rejected: " + q.Request.BadToken
 	case decision.Outcome == policy.NeedsExternal:
-		v.result, v.status, v.why = resultDeny, http.StatusForbidden, "provider "+decision.Provider+
+		v.result = resultDeny
+		v.status = http.StatusForbidden
+		v.why = "provider " + decision.Provider +
 			" must be consulted, but the agent cannot call external providers"
 	default:
-		v.result, v.status = resultDeny, http.StatusForbidden
+		v.result = resultDeny
+		v.status = http.StatusForbidden
 	}
 	return v
 }

@@ -272,7 +272,8 @@ func (c client) query(t testing.TB) policy.Query {
 		if err != nil {
 			t.Fatal(err)
 		}
-		q.Peer.ID, q.Peer.ServerName = id, c.serverName
+		q.Peer.ID = id
+		q.Peer.ServerName = c.serverName
 	}
 	if !c.kind.http {
 		return q
@@ -331,7 +332,8 @@ func certificates(t testing.TB, n *node) map[string]tls.Certificate {
 }
 
 func tokensOf(t testing.TB, s *signer) map[string]string {
-	later, past := time.Now().Add(time.Hour).Unix(), time.Now().Add(-time.Hour).Unix()
+	later := time.Now().Add(time.Hour).Unix()
+	past := time.Now().Add(-time.Hour).Unix()
 	return map[string]string{
 		"good":           s.token(t, map[string]any{"iss": issuer, "sub": "alice", "aud": "app", "exp": later}),
 		"admin":          s.token(t, map[string]any{"iss": issuer, "sub": "root", "aud": "app", "exp": later, "groups": []string{"admins"}}),
@@ -347,12 +349,15 @@ func tokensOf(t testing.TB, s *signer) map[string]string {
 func TestEnvoyAsks(t *testing.T) {
 	a := &agent{}
 	n := startNode(t, a.config(), kinds)
-	certs, s := certificates(t, n), newSigner(t)
+	certs := certificates(t, n)
+	s := newSigner(t)
 	tokens := tokensOf(t, s)
 	all := sets(s.keys(t))
 	seed := policytest.Seed(t)
 	rng := mrand.New(mrand.NewPCG(seed, 1))
-	asked, allowed, narrower := map[policy.Capability]int{}, map[policy.Capability]int{}, 0
+	asked := map[policy.Capability]int{}
+	allowed := map[policy.Capability]int{}
+	narrower := 0
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		e := a.use(t, all[name])
 		verifier := jwt.New(all[name].Requests)
@@ -431,7 +436,9 @@ func sameHeaders(t *testing.T, c client, q policy.Query, w came) {
 		return
 	}
 	for _, h := range []string{"authorization", "x-out-sub", "x-pass"} {
-		if a, b := strings.Join(q.Request.Headers[h], ","), strings.Join(w.Headers.Values(h), ","); a != b {
+		a := strings.Join(q.Request.Headers[h], ",")
+		b := strings.Join(w.Headers.Values(h), ",")
+		if a != b {
 			t.Errorf("header %s: the workload got %q, want %q\n%+v", h, b, a, c)
 		}
 	}
@@ -486,7 +493,8 @@ func compiled[T proto.Message](t testing.TB, filters []T) []object {
 // TestAgentIsAProvider: with the filters that policy/envoy compiles a real Envoy asks the agent about what CUSTOM matches, and does the rest itself: tokens are
 // still there for it. Both together let through what Decide allows with the provider's yes.
 func TestAgentIsAProvider(t *testing.T) {
-	a, s := &agent{}, newSigner(t)
+	a := &agent{}
+	s := newSigner(t)
 	sets := sets(s.keys(t))
 	set := *sets["agent"]
 	set.Requests = sets["tokens"].Requests
@@ -509,11 +517,13 @@ func TestAgentIsAProvider(t *testing.T) {
 		{name: "plain", http: true, tells: true, compiled: compiled(t, c.HTTP)},
 		{name: "tcp", tls: true, tells: true, compiled: compiled(t, c.TCP)},
 	})
-	certs, tokens := certificates(t, n), tokensOf(t, s)
+	certs := certificates(t, n)
+	tokens := tokensOf(t, s)
 	seed := policytest.Seed(t)
 	rng := mrand.New(mrand.NewPCG(seed, 1))
 	verifier := jwt.New(set.Requests)
-	asked, allowed := 0, 0
+	asked := 0
+	allowed := 0
 	for range 600 {
 		c := newClient(rng, n, tokens)
 		status, body, _ := n.ask(t, c, certs)
@@ -546,7 +556,8 @@ func TestAgentIsAProvider(t *testing.T) {
 
 // TestTokenInAParameter: the workload does not get the token, but what else was asked for; and gets what is made of its claims, more than one value too.
 func TestTokenInAParameter(t *testing.T) {
-	a, s := &agent{}, newSigner(t)
+	a := &agent{}
+	s := newSigner(t)
 	n := startNode(t, a.config(), []*kind{{name: "http", http: true, tells: true}})
 	set := *sets(s.keys(t))["none"]
 	set.Requests = []*policy.RequestAuthentication{{Ref: policy.Ref{Kind: "RequestAuthentication", Namespace: "ns", Name: "jwt"}, Rules: []policy.JWTRule{{

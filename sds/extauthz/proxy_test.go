@@ -51,10 +51,14 @@ func (a *authority) make(t testing.TB, template *x509.Certificate) (*ecdsa.Priva
 		t.Fatal(err)
 	}
 	a.n++
-	template.SerialNumber, template.NotBefore, template.NotAfter = big.NewInt(a.n), time.Now().Add(-time.Hour), time.Now().Add(time.Hour)
-	parent, signer := template, key
+	template.SerialNumber = big.NewInt(a.n)
+	template.NotBefore = time.Now().Add(-time.Hour)
+	template.NotAfter = time.Now().Add(time.Hour)
+	parent := template
+	signer := key
 	if a.cert != nil {
-		parent, signer = a.cert, a.key
+		parent = a.cert
+		signer = a.key
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, parent, &key.PublicKey, signer)
 	if err != nil {

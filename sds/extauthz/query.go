@@ -64,7 +64,8 @@ func query(ctx context.Context, req *authv3.CheckRequest) (asked, error) {
 		return q, err
 	}
 	if h := httpOf(req); h != nil {
-		q.Capability, q.Request = policy.HTTP, request(h)
+		q.Capability = policy.HTTP
+		q.Request = request(h)
 		q.came = q.Request.Headers
 		q.joined = len(h.GetHeaderMap().GetHeaders()) == 0
 		if !q.Peer.Remote.IsValid() {
@@ -188,7 +189,8 @@ func request(h *authv3.AttributeContext_HttpRequest) *policy.Request {
 		r.Headers[name] = append(r.Headers[name], value)
 	}
 	for _, v := range h.GetHeaderMap().GetHeaders() {
-		name, value := strings.ToLower(v.GetKey()), v.GetValue()
+		name := strings.ToLower(v.GetKey())
+		value := v.GetValue()
 		if value == "" {
 			value = string(v.GetRawValue())
 		}

@@ -38,7 +38,8 @@ type prepared struct {
 
 // of returns the prepared form of a process's policies for a Service, rebuilding it when they change.
 func (c *cache) of(p socket.Peer, d *policy.Effective, service string, now time.Time) (*ready, error) {
-	services, view := &c.entry(process{p.PID, p.Start}, d, now).services, d.ForService(service)
+	services := &c.entry(process{p.PID, p.Start}, d, now).services
+	view := d.ForService(service)
 	if r, ok := services.Load(view); ok {
 		return r.(*ready), nil
 	}

@@ -182,7 +182,8 @@ func (w *Watcher) load(r Ref) (changed bool) {
 	if held.good != nil && sum == held.sum {
 		return false
 	}
-	held.good, held.sum = c, sum
+	held.good = c
+	held.sum = sum
 	return true
 }
 

@@ -139,7 +139,8 @@ func TestWatch(t *testing.T) {
 }
 
 func TestOutsideIsRefused(t *testing.T) {
-	dir, outside := t.TempDir(), t.TempDir()
+	dir := t.TempDir()
+	outside := t.TempDir()
 	cert, _ := pair(t)
 	for _, d := range []string{dir, outside} {
 		write(t, filepath.Join(d, "ca.pem"), cert)

@@ -8,7 +8,9 @@ import (
 )
 
 func TestBudgetLimitsCompiledPorts(t *testing.T) {
-	w, full, charged := NewWorkload(nil), false, 0
+	w := NewWorkload(nil)
+	full := false
+	charged := 0
 	w.LimitCompiled(func(size int) error {
 		if charged = size; full {
 			return errors.New("no room")

@@ -60,7 +60,8 @@ func (w *Workload) order(h closer.Handle, reason string) (fresh bool, full <-cha
 	defer w.mu.Unlock()
 	c := &w.closing
 	if c.handles == nil {
-		c.handles, c.taken = map[closer.Handle]bool{}, make(chan struct{})
+		c.handles = map[closer.Handle]bool{}
+		c.taken = make(chan struct{})
 		time.AfterFunc(closeDelay, w.sendOrders)
 	}
 	if c.handles[h] {

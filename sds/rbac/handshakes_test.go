@@ -15,7 +15,8 @@ import (
 )
 
 func TestReportsOfHandshakes(t *testing.T) {
-	client, server := netip.MustParseAddrPort("10.0.0.1:0"), netip.MustParseAddrPort("10.0.0.1:80")
+	client := netip.MustParseAddrPort("10.0.0.1:0")
+	server := netip.MustParseAddrPort("10.0.0.1:80")
 	for _, c := range []struct {
 		log  string
 		edit func(*datav3.AccessLogCommon)
@@ -28,13 +29,15 @@ func TestReportsOfHandshakes(t *testing.T) {
 		proxytls.Handshake{Peer: server, Name: "cluster", Failure: "why", Unanswered: true},
 	}, {
 		proxytls.Outbound, func(e *datav3.AccessLogCommon) {
-			e.UpstreamWireBytesReceived, e.Duration = 1, durationpb.New(time.Second)
+			e.UpstreamWireBytesReceived = 1
+			e.Duration = durationpb.New(time.Second)
 			e.CustomTags = map[string]string{proxytls.ServerTag: "shop/db:80", "other": "x"}
 		},
 		proxytls.Handshake{Peer: server, Name: "shop/db:80", Lasted: time.Second},
 	}} {
 		common := commonOf("a")
-		common.UpstreamRemoteAddress, common.UpstreamCluster = common.DownstreamLocalAddress, "cluster"
+		common.UpstreamRemoteAddress = common.DownstreamLocalAddress
+		common.UpstreamCluster = "cluster"
 		c.edit(common)
 		message := batchOf(messageTCP, pkitest.Must(proto.Marshal(&datav3.TCPAccessLogEntry{CommonProperties: common})))
 		var got proxytls.Handshake

@@ -74,7 +74,8 @@ func changeOf(a *policy.Authorization, index int, r policy.Rule) change {
 		return clause
 	})
 	data, _ := json.Marshal([]any{namespace, c.refs, bare}) // these types always encode
-	c.key, c.size = sha256.Sum256(data), len(data)
+	c.key = sha256.Sum256(data)
+	c.size = len(data)
 	return c
 }
 
@@ -119,7 +120,8 @@ func (h history) after(before history, u *update) history {
 	}
 	slices.SortStableFunc(h.added, func(a, b change) int { return cmp.Compare(b.number(), a.number()) })
 
-	lost, limited := slices.Clone(before.allows), byKey(before.limited)
+	lost := slices.Clone(before.allows)
+	limited := byKey(before.limited)
 	if limited[everything.key] == nil {
 		for _, c := range h.limited {
 			if limited[c.key] == nil {
@@ -130,7 +132,8 @@ func (h history) after(before history, u *update) history {
 	for i := range lost {
 		lost[i].update = u
 	}
-	seen, size := byKey(h.allows), 0
+	seen := byKey(h.allows)
+	size := 0
 	for _, c := range slices.Concat(lost, before.removed) {
 		if seen[c.key] != nil {
 			continue
@@ -141,7 +144,8 @@ func (h history) after(before history, u *update) history {
 			h.removed = append(h.removed, rest)
 			break
 		}
-		seen[c.key], h.removed = &c, append(h.removed, c)
+		seen[c.key] = &c
+		h.removed = append(h.removed, c)
 	}
 	return h
 }

@@ -132,7 +132,8 @@ func TestAChangeCountsFromItsAcknowledgment(t *testing.T) {
 
 func TestRemovedRulesAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, older := NewWorkload(nil), time.Now()
+		w := NewWorkload(nil)
+		older := time.Now()
 		pkitest.Must(w.Enforce(parseSet("ALLOW header=blue", "ALLOW header=green")))
 		for i := range 100 {
 			time.Sleep(time.Second)
@@ -150,7 +151,8 @@ func TestRemovedRulesAreBounded(t *testing.T) {
 // Whatever a request has that its report lacks, it is closed if the old policies allowed it and the new ones deny it.
 func TestNoChangeLeavesADeniedRequestOpen(t *testing.T) {
 	tokens := pkitest.Must(policytest.NewTokens(time.Now()))
-	g, closed := policytest.New(policytest.Seed(t), policy.HTTP, tokens, 1), 0
+	g := policytest.New(policytest.Seed(t), policy.HTTP, tokens, 1)
+	closed := 0
 	for range 40 {
 		c := pkitest.Must(g.Composite(20))
 		whole := view{}.of(c.Set) // without CUSTOM policies
@@ -173,7 +175,8 @@ func TestNoChangeLeavesADeniedRequestOpen(t *testing.T) {
 						continue
 					}
 					o := &open{Query: q.Query, unknown: unknowns{serverName: true, token: true}}
-					o.Peer.Metadata, o.Peer.ServerName = nil, ""
+					o.Peer.Metadata = nil
+					o.Peer.ServerName = ""
 					o.Request = &policy.Request{Method: q.Request.Method, Host: q.Request.Host, Path: q.Request.Path}
 					if closed++; p.forbids(o) == "" {
 						t.Errorf("%s, %d policies, query %d stays open", c.Name, n, i)

@@ -98,9 +98,11 @@ func (p *policies) chain(in scope) (map[string]*resource, error) {
 
 // checkRoom returns an error if there are too many scopes like this one. mu is held.
 func (p *policies) checkRoom(in scope) error {
-	limit, what := maxPorts, "ports"
+	limit := maxPorts
+	what := "ports"
 	if in.service != "" {
-		limit, what = maxServices, "Service ports"
+		limit = maxServices
+		what = "Service ports"
 	}
 	n := 0
 	for _, s := range slices.AppendSeq(slices.Collect(maps.Keys(p.scopes)), maps.Keys(p.kept)) {

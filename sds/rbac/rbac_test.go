@@ -174,7 +174,8 @@ func (w *world) sotw(names ...string) *sotw {
 
 func (c *sotw) send(r *discoveryv3.DiscoveryRequest) {
 	c.t.Helper()
-	r.ResourceNames, r.TypeUrl = c.names, typeURL
+	r.ResourceNames = c.names
+	r.TypeUrl = typeURL
 	if err := c.stream.Send(r); err != io.EOF { // the server has ended the stream; Recv says why
 		must(c.t, err)
 	}
@@ -342,7 +343,8 @@ func TestD26NothingKnown(t *testing.T) {
 func TestChanges(t *testing.T) {
 	w := start(t)
 	n := w.enforce(setOf(1, "DENY bad"))
-	a, b := w.sotw("chancery.http.deny"), w.sotw("chancery.http.allow")
+	a := w.sotw("chancery.http.deny")
+	b := w.sotw("chancery.http.allow")
 	a.next()
 	b.next()
 	w.until("both are there, nobody has taken anything", func(s State) bool { return s.Consumers == 1 && s.Taken == 0 })

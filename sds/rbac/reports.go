@@ -118,9 +118,11 @@ func (v *reviewer) review(ctx context.Context, e *report, backlog bool) error {
 	if fresh, err := v.workload.close(ctx, e.handle, reason); !fresh {
 		return err
 	}
-	level, message := slog.LevelInfo, "closing a connection that the policies deny"
+	level := slog.LevelInfo
+	message := "closing a connection that the policies deny"
 	if strings.HasPrefix(reason, undecided) {
-		level, message = slog.LevelWarn, "closing a connection that cannot be checked against the policies"
+		level = slog.LevelWarn
+		message = "closing a connection that cannot be checked against the policies"
 	}
 	v.logger.Log(ctx, level, message, "workload", p.effective.Set().Workload.String(), "port", o.Destination.Port(),
 		"client", o.Peer.Source.String(), "identity", o.Peer.ID.String(),
@@ -184,9 +186,11 @@ func (e *report) open(in scope) *open {
 	if e.request == nil {
 		return o
 	}
-	o.Capability, o.Request = policy.HTTP, new(*e.request)
+	o.Capability = policy.HTTP
+	o.Request = new(*e.request)
 	if !strings.HasPrefix(o.Request.Path, "/") { // CONNECT, or OPTIONS *
-		o.Request.Path, o.unknown.path = "/", true
+		o.Request.Path = "/"
+		o.unknown.path = true
 	}
 	o.unknown.token = o.Request.Claims == nil // the request may have begun before its token was verified by any rule
 	return o
@@ -210,13 +214,17 @@ func (v *reviewer) handshakeOf(e *report) proxytls.Handshake {
 		h.Proxy = w.Namespace + "/sa/" + w.ServiceAccount
 	}
 	if h.Inbound {
-		h.Peer, h.Failure = netip.AddrPortFrom(e.source.Addr(), 0), e.downstreamFailure
+		h.Peer = netip.AddrPortFrom(e.source.Addr(), 0)
+		h.Failure = e.downstreamFailure
 		if id := e.peer.first(); !id.IsZero() {
 			h.Name = id.String()
 		}
 		return h
 	}
-	h.Peer, h.Name, h.Failure, h.Unanswered = e.upstream, cmp.Or(e.server, e.cluster), e.upstreamFailure, !e.answered
+	h.Peer = e.upstream
+	h.Name = cmp.Or(e.server, e.cluster)
+	h.Failure = e.upstreamFailure
+	h.Unanswered = !e.answered
 	return h
 }
 

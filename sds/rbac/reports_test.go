@@ -151,14 +151,22 @@ func TestNoReportAffectsAnother(t *testing.T) {
 			edit: func(e *httpEntry) { e.CommonProperties.TlsProperties.TlsSniHostname = "old" }, byRequest: "rule 5",
 		},
 		"invalid bytes": {edit: func(e *httpEntry) {
-			r, c := e.Request, e.CommonProperties
-			r.RequestId, r.UserAgent, r.Authority, r.Path = notUTF8, notUTF8, notUTF8, "/a?"+notUTF8
-			r.RequestHeaders[":method"], c.StreamId, c.TlsProperties.TlsSniHostname = notUTF8, notUTF8, notUTF8
+			r := e.Request
+			c := e.CommonProperties
+			r.RequestId = notUTF8
+			r.UserAgent = notUTF8
+			r.Authority = notUTF8
+			r.Path = "/a?" + notUTF8
+			r.RequestHeaders[":method"] = notUTF8
+			c.StreamId = notUTF8
+			c.TlsProperties.TlsSniHostname = notUTF8
 			c.TlsProperties.PeerCertificateProperties.Subject = notUTF8
 			withMetadata(notUTF8, map[string]any{notUTF8: notUTF8})(e)
 		}},
 		"huge unused fields": {edit: func(e *httpEntry) {
-			e.Request.UserAgent, e.Request.RequestHeaders[huge], e.CommonProperties.StreamId = huge, huge, huge
+			e.Request.UserAgent = huge
+			e.Request.RequestHeaders[huge] = huge
+			e.CommonProperties.StreamId = huge
 			e.CommonProperties.TlsProperties.PeerCertificateProperties.Subject = huge
 			withMetadata("other", map[string]any{"sub": huge})(e)
 		}},
@@ -255,7 +263,8 @@ func TestUndecidedConnectionsAreClosedAndLogged(t *testing.T) {
 		v := &reviewer{workload: w, logger: limits.Logger(slog.New(slog.NewTextHandler(&log, nil)), "proxy")}
 		long := strings.Repeat("secret", maxRequestBytes/5)
 		review := func(n int, backlog bool, edit func(*httpEntry)) (closed bool) {
-			message, h := batchOf(messageHTTP, encodeRequest("alice", edit)), closer.Handle{byte(n)}
+			message := batchOf(messageHTTP, encodeRequest("alice", edit))
+			h := closer.Handle{byte(n)}
 			err := decodeReports(bytes.NewReader(message), int64(len(message)), nil, func(e *report) error {
 				e.handle = h
 				return v.review(t.Context(), e, backlog)

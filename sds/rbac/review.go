@@ -214,7 +214,8 @@ func mapClauses(r policy.Rule, clause func(policy.Clause) policy.Clause) policy.
 func (v view) port(p policy.PortPolicy) policy.PortPolicy {
 	switch {
 	case v.dnsName:
-		p.Grants, p.Routes = []*policy.Grant{{Ref: p.Ref, Clients: policy.ClientsAll}}, nil
+		p.Grants = []*policy.Grant{{Ref: p.Ref, Clients: policy.ClientsAll}}
+		p.Routes = nil
 	case v.http && (v.path || slices.ContainsFunc(p.Routes, matchesHeaders)):
 		for _, r := range p.Routes {
 			p.Grants = slices.Concat(p.Grants, r.Grants)

@@ -17,7 +17,8 @@ func TestReviewAgreesWithDecide(t *testing.T) {
 	tokens := pkitest.Must(policytest.NewTokens(time.Now()))
 	for _, capability := range []policy.Capability{policy.HTTP, policy.TCP} {
 		g := policytest.New(policytest.Seed(t), capability, tokens, 1)
-		cases, closed := pkitest.Must(g.Focused(10)), 0
+		cases := pkitest.Must(g.Focused(10))
+		closed := 0
 		for range 20 {
 			cases = append(cases, pkitest.Must(g.Composite(20)))
 		}
@@ -35,7 +36,8 @@ func TestReviewAgreesWithDecide(t *testing.T) {
 						o.Request.Claims = r.Claims
 					}
 				}
-				d, reason := p.effective.Decide(q.Query), p.forbids(o)
+				d := p.effective.Decide(q.Query)
+				reason := p.forbids(o)
 				mode, _ := p.effective.Mode(q.Destination.Port())
 				if mode == policy.Disable && !q.Peer.ID.IsZero() {
 					continue // a new connection would lose its identity, and an open one keeps it

@@ -16,7 +16,10 @@ import (
 // be taken is held by all filters, and in the end all hold the newest, and that is said.
 func TestSchedules(t *testing.T) {
 	sets := [][]string{{"DENY a"}, {"ALLOW b"}, {"DENY c", "ALLOW b"}, {"DENY a", "ALLOW d"}, {}}
-	taken, rejected, again, anew := 0, 0, 0, 0
+	taken := 0
+	rejected := 0
+	again := 0
+	anew := 0
 	for seed := range uint64(150) {
 		synctest.Test(t, func(t *testing.T) {
 			draw := rand.New(rand.NewPCG(seed, 2))
@@ -54,7 +57,8 @@ func TestSchedules(t *testing.T) {
 					m.answer(name, f.nonce, status3("no"))
 					return
 				}
-				held[name], m.has[name] = f.r.Version, unpackOne(t, f.r, name)
+				held[name] = f.r.Version
+				m.has[name] = unpackOne(t, f.r, name)
 				m.answer(name, f.nonce, nil)
 			}
 			check := func(at string) {

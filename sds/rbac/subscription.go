@@ -102,7 +102,9 @@ func (sub *subscription) OnSubscribe(name string) *entry {
 // OnResubscribe forgets what was sent, but not what the client acknowledged.
 func (sub *subscription) OnResubscribe(e *entry) {
 	sub.answered(e, e.awaited)
-	e.Sent, e.number, e.rejected = nil, 0, ""
+	e.Sent = nil
+	e.number = 0
+	e.rejected = ""
 }
 
 func (sub *subscription) OnUnsubscribe(_ string, e *entry) { sub.answered(e, e.awaited) }
@@ -112,7 +114,8 @@ func (sub *subscription) OnRestore(e *entry) {
 		e.Sent = nil
 		return
 	}
-	e.acked, e.everAcked = text.Clip(e.Sent.Version, maxNameLen), true
+	e.acked = text.Clip(e.Sent.Version, maxNameLen)
+	e.everAcked = true
 	e.Sent = &resource{Name: e.Sent.Name, Version: e.acked}
 }
 
@@ -147,16 +150,21 @@ func (sub *subscription) OnAnswer(items []item, nack *rpcstatus.Status) {
 			e.substituteAnswered(it, nack == nil)
 			continue
 		}
-		latest, had := e.sentSeq == it.sentSeq, e.has(it.version)
+		latest := e.sentSeq == it.sentSeq
+		had := e.has(it.version)
 		if latest {
 			e.answeredSeq = it.sentSeq
 			sub.answered(e, it.version)
 		}
 		switch {
 		case nack == nil:
-			e.acked, e.everAcked, e.taken = it.version, true, it.number
+			e.acked = it.version
+			e.everAcked = true
+			e.taken = it.number
 			if latest {
-				e.taken, e.rejected, e.substitutes = e.number, "", substitutes{}
+				e.taken = e.number
+				e.rejected = ""
+				e.substitutes = substitutes{}
 			}
 		case !latest || had: // a NACK of several resources does not affect one that the client already had
 		default:

@@ -44,7 +44,9 @@ func (sub *subscription) send(d *xds.Diff, e *entry, r *resource) {
 	s := &e.substitutes
 	if d.Offer(&e.Entry, r) {
 		sub.sends++
-		e.sentSeq, e.rejected, *s = sub.sends, "", substitutes{}
+		e.sentSeq = sub.sends
+		e.rejected = ""
+		*s = substitutes{}
 	}
 	if len(s.left) == 0 {
 		return
@@ -54,7 +56,8 @@ func (sub *subscription) send(d *xds.Diff, e *entry, r *resource) {
 		sub.server.logger(sub.peer).Warn("sending a stricter filter in place of the rejected one",
 			"node", sub.Node, "resource", r.Name, "deniesEverything", len(s.left) == 1)
 		sub.sends++
-		e.sentSeq, s.sent = sub.sends, true
+		e.sentSeq = sub.sends
+		s.sent = true
 		d.Changed = append(d.Changed, s.left[0])
 	}
 }
@@ -63,13 +66,15 @@ func (sub *subscription) send(d *xds.Diff, e *entry, r *resource) {
 func (e *entry) substituteAnswered(it item, accepted bool) {
 	had := e.has(it.version)
 	if accepted {
-		e.acked, e.everAcked = it.version, true
+		e.acked = it.version
+		e.everAcked = true
 	}
 	if e.sentSeq != it.sentSeq {
 		return
 	}
 	e.answeredSeq = it.sentSeq
 	if s := &e.substitutes; !accepted && !had && s.sent && len(s.left) > 1 {
-		s.left, s.sent = s.left[1:], false
+		s.left = s.left[1:]
+		s.sent = false
 	}
 }

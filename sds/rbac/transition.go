@@ -116,7 +116,8 @@ func (w *Workload) leave(sub *subscription) {
 func (w *Workload) startTransition(p *process) {
 	switch {
 	case p.transition != nil && p.transition.stalled:
-		p.at, p.transition = p.transition.left(), nil
+		p.at = p.transition.left()
+		p.transition = nil
 	case p.transition != nil || p.at == w.policies:
 		return
 	case p.at == nil || p.at.effective == nil: // each deny-all filter denies by itself, so order does not matter
@@ -145,12 +146,16 @@ func (w *Workload) startTransition(p *process) {
 func (w *Workload) finishTransition(p *process) {
 	g := p.transition
 	g.timeout.Stop()
-	if g.hold(p); len(g.held) > 0 {
-		g.step, g.stalled = last, true
+	g.hold(p)
+	if len(g.held) > 0 {
+		g.step = last
+		g.stalled = true
 	} else {
-		p.at, p.transition = g.to, nil
+		p.at = g.to
+		p.transition = nil
 	}
-	if w.await(p); g.to != w.policies {
+	w.await(p)
+	if g.to != w.policies {
 		w.startTransition(p)
 		w.wake()
 	}
@@ -312,19 +317,30 @@ func (g *transition) plan(c chain) plan {
 
 // newPlan plans a chain's transition, given all filters of its scope before and after.
 func newPlan(c chain, from, to map[string]*resource) plan {
-	custom, ask, jwt, deny, allow := envoy.HTTPCustom, envoy.HTTPExtAuthz, envoy.HTTPJWT, envoy.HTTPDeny,
-		envoy.HTTPAllow
+	custom := envoy.HTTPCustom
+	ask := envoy.HTTPExtAuthz
+	jwt := envoy.HTTPJWT
+	deny := envoy.HTTPDeny
+	allow := envoy.HTTPAllow
 	if c.tcp {
-		custom, ask, jwt, deny, allow = envoy.TCPCustom, envoy.TCPExtAuthz, "", envoy.TCPDeny, envoy.TCPAllow
+		custom = envoy.TCPCustom
+		ask = envoy.TCPExtAuthz
+		jwt = ""
+		deny = envoy.TCPDeny
+		allow = envoy.TCPAllow
 	}
 	changed := func(filter string) bool { return filter != "" && from[filter].Version != to[filter].Version }
-	p, changes := plan{map[string]step{}, map[string]*resource{}}, 0
+	p := plan{map[string]step{}, map[string]*resource{}}
+	changes := 0
 	merge := map[string]func(before, after *anypb.Any) (*anypb.Any, error){}
 	if changed(custom) || changed(ask) {
 		s := appears(from[custom], to[custom], c.in)
-		p.steps[custom], p.steps[ask] = s, s
-		if changes++; s == middle {
-			p.steps[custom], merge[custom] = last, envoy.DenyBoth
+		p.steps[custom] = s
+		p.steps[ask] = s
+		changes++
+		if s == middle {
+			p.steps[custom] = last
+			merge[custom] = envoy.DenyBoth
 			if changed(custom) && changed(ask) {
 				changes++
 			}
@@ -335,18 +351,21 @@ func newPlan(c chain, from, to map[string]*resource) plan {
 		changes++
 	}
 	if changed(deny) {
-		p.steps[deny], merge[deny] = last, envoy.DenyBoth
+		p.steps[deny] = last
+		merge[deny] = envoy.DenyBoth
 		changes++
 	}
 	if changed(jwt) {
 		p.steps[jwt] = appears(from[jwt], to[jwt], c.in)
 		oldRulesSeeTokens := p.steps[jwt] == first && readsTokens(from)
 		newRulesSeeTokens := p.steps[jwt] == last && readsTokens(to)
-		if changes++; oldRulesSeeTokens || newRulesSeeTokens {
+		changes++
+		if oldRulesSeeTokens || newRulesSeeTokens {
 			// The rules of the set that verifies no tokens would start to match the other set's tokens. The only safe
 			// intermediate form denies everything.
 			p.steps[jwt] = middle
-			p.steps[deny], merge[deny] = last, envoy.DenyAll
+			p.steps[deny] = last
+			merge[deny] = envoy.DenyAll
 		}
 	}
 	if changes < 2 {
@@ -383,7 +402,8 @@ func between(
 	filter string, in scope, from, to *resource, f func(before, after *anypb.Any) (*anypb.Any, error),
 ) *resource {
 	r, err := func() (*resource, error) {
-		before, after := new(corev3.TypedExtensionConfig), new(corev3.TypedExtensionConfig)
+		before := new(corev3.TypedExtensionConfig)
+		after := new(corev3.TypedExtensionConfig)
 		if err := errors.Join(proto.Unmarshal(from.Packed.GetValue(), before),
 			proto.Unmarshal(to.Packed.GetValue(), after)); err != nil {
 			return nil, err

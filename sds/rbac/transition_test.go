@@ -168,7 +168,8 @@ func TestPassage(t *testing.T) {
 			if c == policy.TCP {
 				chain = tcpChain
 			}
-			g, draw := policytest.New(seed, c, tokens, 1), rand.New(rand.NewPCG(seed, 1))
+			g := policytest.New(seed, c, tokens, 1)
+			draw := rand.New(rand.NewPCG(seed, 1))
 			var states, moved, wide, narrow int
 			for range 150 {
 				var cases [2]policytest.Case

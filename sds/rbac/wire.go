@@ -72,7 +72,8 @@ func (r *wireReader) header(end int64) (f field, ok bool) {
 	default:
 		return f, false
 	}
-	f.number, f.size = number, int64(size)
+	f.number = number
+	f.size = int64(size)
 	return f, ok && size <= uint64(end-r.at)
 }
 

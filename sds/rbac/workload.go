@@ -207,7 +207,8 @@ func (w *Workload) updateState() {
 					continue
 				}
 				if enforces = true; first || e.taken < s.Taken {
-					s.Taken, first = e.taken, false
+					s.Taken = e.taken
+					first = false
 				}
 				if e.rejected != "" {
 					s.Rejections = append(s.Rejections, Rejection{name, sub.who(), e.rejected})

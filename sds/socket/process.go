@@ -18,7 +18,9 @@ func PeerOfProcess(pid int32) (Peer, error) {
 	p.Start = startOf(p)
 	status := statusOf(pid)
 	p.executable = executableOf(p)
-	uids, gids, group := status["Uid"], status["Gid"], status["Tgid"]
+	uids := status["Uid"]
+	gids := status["Gid"]
+	group := status["Tgid"]
 	if len(uids) < 2 || len(gids) < 2 || len(group) != 1 || group[0] != strconv.Itoa(int(pid)) || !p.Running() {
 		return Peer{}, ErrNoProcess
 	}
@@ -27,7 +29,8 @@ func PeerOfProcess(pid int32) (Peer, error) {
 	if err := errors.Join(uidErr, gidErr); err != nil {
 		return Peer{}, fmt.Errorf("reading the credentials of process %d: %w", pid, err)
 	}
-	p.UID, p.GID = uint32(uid), uint32(gid)
+	p.UID = uint32(uid)
+	p.GID = uint32(gid)
 	return p, nil
 }
 
@@ -38,7 +41,8 @@ func (p Peer) Running() bool {
 		return false
 	}
 	fields := strings.Fields(string(stat[strings.LastIndexByte(string(stat), ')')+1:]))
-	state, threads := fields[0], fields[17]
+	state := fields[0]
+	threads := fields[17]
 	return state != "Z" && state != "X" || threads != "1" // the first thread may exit before the others
 }
 

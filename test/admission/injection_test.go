@@ -110,7 +110,8 @@ func (w *world) testInjection(t *testing.T) {
 	}
 
 	// A pod's author cannot pass off containers as injected ones, even with the UID that marks those.
-	pod.UID, pod.Spec.InitContainers = "chancery-injected", []corev1.Container{{Name: "chancery-proxy", Image: "own"}}
+	pod.UID = "chancery-injected"
+	pod.Spec.InitContainers = []corev1.Container{{Name: "chancery-proxy", Image: "own"}}
 	got, err := core.Pods("quota").Create(t.Context(), &pod, metav1.CreateOptions{})
 	check(t, err)
 	if image := got.Spec.InitContainers[2].Image; image != "mirror/envoy:1" || got.UID == pod.UID {
@@ -143,7 +144,8 @@ func (w *world) testInjectionWarnings(t *testing.T) {
 		spec     = "spec: {restartPolicy: %s, containers: [{name: a, image: a}]}"
 		selector = "selector: {matchExpressions: [{key: absent, operator: DoesNotExist}]}"
 	)
-	always, never := fmt.Sprintf(spec, "Always"), fmt.Sprintf(spec, "Never")
+	always := fmt.Sprintf(spec, "Always")
+	never := fmt.Sprintf(spec, "Never")
 	const deployments = "/apis/apps/v1/namespaces/default/deployments"
 	objects := map[string]string{
 		"/api/v1/namespaces":              "metadata: {name: x, %s}",

@@ -37,7 +37,8 @@ func (w *world) testQoS(t *testing.T) {
 			}
 			return got
 		}
-		plain, injected := admit("disabled"), admit("enabled")
+		plain := admit("disabled")
+		injected := admit("enabled")
 		if len(injected.Spec.InitContainers) != 4 || injected.Status.QOSClass != plain.Status.QOSClass {
 			t.Errorf("%+v: the pod is %s, but %s with %d injected containers", c, plain.Status.QOSClass,
 				injected.Status.QOSClass, len(injected.Spec.InitContainers))

@@ -66,7 +66,8 @@ func newWorld(t *testing.T) *world {
 	check(t, err)
 	t.Cleanup(func() { os.RemoveAll(dir) })
 	w := &world{Server: apiserver.Start(t, ""), dir: dir, bin: needs.Binary(t), metrics: process.FreeAddr(t)}
-	hook, injection := process.FreeAddr(t), process.FreeAddr(t)
+	hook := process.FreeAddr(t)
+	injection := process.FreeAddr(t)
 	manifests := render(t, "mesh.enabled=true,mesh.installCRDs=true,kuma.installCRDs=true,mesh.config.kuma.mode=report",
 		"rbac", "mesh-crds", "kuma", "webhook", "injection", "injection-warnings")
 	// Services do not route here.

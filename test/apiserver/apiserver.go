@@ -128,7 +128,8 @@ func (s *Server) startAPIServer(c Config, etcdURL string) error {
 	}
 	s.URL = fmt.Sprintf("https://127.0.0.1:%d", port)
 	file := func(name string) string { return filepath.Join(c.Dir, name) }
-	s.CAFile, s.AdminKubeconfig = file("apiserver.crt"), file("admin.kubeconfig")
+	s.CAFile = file("apiserver.crt")
+	s.AdminKubeconfig = file("admin.kubeconfig")
 	s.TokenKey, err = rsa.GenerateKey(rand.Reader, 2048)
 	if err != nil {
 		return fmt.Errorf("generating the service-account key: %w", err)
@@ -182,7 +183,9 @@ func (s *Server) connect() error {
 	if err != nil {
 		return fmt.Errorf("reading the admin's kubeconfig: %w", err)
 	}
-	cfg.QPS, cfg.Burst = 1000, 1000 // the defaults (5, 10) are for being polite to a shared cluster
+	// the defaults (5, 10) are for being polite to a shared cluster
+	cfg.QPS = 1000
+	cfg.Burst = 1000
 	cfg.WarningHandler = rest.NoWarnings{}
 	s.Client, err = kubernetes.NewForConfig(cfg)
 	if err != nil {

@@ -46,7 +46,8 @@ func Instance(signer *pkitest.CA, fields map[string]any) []byte {
 
 // Metadata serves a signed document by IMDSv2 on loopback, and points the process at it until the test ends.
 func Metadata(t testing.TB, signed []byte) {
-	mux, token := http.NewServeMux(), rand.Text()
+	mux := http.NewServeMux()
+	token := rand.Text()
 	mux.HandleFunc("PUT /latest/api/token", func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("X-aws-ec2-metadata-token-ttl-seconds") == "" {
 			w.WriteHeader(http.StatusBadRequest)

@@ -75,7 +75,8 @@ func store(tpm transport.TPM, handle tpm2.TPMHandle, attributes tpm2.TPMANV, dat
 		NVIndex: handle, NameAlg: tpm2.TPMAlgSHA256, DataSize: uint16(len(data)), Attributes: attributes,
 	}
 	pkitest.Must(tpm2.NVDefineSpace{AuthHandle: tpm2.TPMRHOwner, PublicInfo: tpm2.New2B(index)}.Execute(tpm))
-	name, offset := pkitest.Must(tpm2.NVName(&index)), 0
+	name := pkitest.Must(tpm2.NVName(&index))
+	offset := 0
 	for part := range slices.Chunk(data, 512) {
 		pkitest.Must(tpm2.NVWrite{
 			AuthHandle: tpm2.TPMRHOwner, NVIndex: tpm2.NamedHandle{Handle: index.NVIndex, Name: *name},

@@ -128,7 +128,8 @@ func (w *world) discover(ctx context.Context) (all []rpc) {
 		})
 	}
 	probes.Wait()
-	all, large := slices.Concat(found...), 0
+	all = slices.Concat(found...)
+	large := 0
 	for _, r := range all {
 		most := 2 << 20
 		switch {
@@ -248,7 +249,8 @@ func (w *world) stallCalls(ctx context.Context, rpcs []rpc) {
 	defer calls.Wait()
 	defer stop()
 	flood := func(c caller, method string, n int, body []byte, wantRefusal bool) {
-		client, refused := c.connect(), func() {}
+		client := c.connect()
+		refused := func() {}
 		if wantRefusal {
 			refusals.Add(1)
 			refused = sync.OnceFunc(refusals.Done)

@@ -39,7 +39,8 @@ func find(d protoreflect.MessageDescriptor, matches func(path) bool) path {
 				return p
 			}
 			if f.Message() != nil && !seen[f.FullName()] {
-				seen[f.FullName()], queue = true, append(queue, p)
+				seen[f.FullName()] = true
+				queue = append(queue, p)
 			}
 		}
 	}

@@ -14,7 +14,8 @@ func TestCluster(t *testing.T) {
 	images := buildImages(t)
 	scenarios := map[string]func(*node){"traffic": testTraffic, "lifecycle": testLifecycle, "injection": testInjection}
 	if process.Full() {
-		scenarios["sources"], scenarios["in-use"] = testSources, testFeaturesInUse
+		scenarios["sources"] = testSources
+		scenarios["in-use"] = testFeaturesInUse
 		scenarios["spire-pods"] = testPodsForSPIRE
 		scenarios["sample"] = testSample
 	}

@@ -104,7 +104,8 @@ func testScaleDownWithoutServers(n *node) {
 	if len(losses) == 0 {
 		return
 	}
-	first, last := slices.MinFunc(losses, time.Time.Compare), slices.MaxFunc(losses, time.Time.Compare)
+	first := slices.MinFunc(losses, time.Time.Compare)
+	last := slices.MaxFunc(losses, time.Time.Compare)
 	if first.Before(scaled) || last.Sub(first) > time.Second {
 		n.failedAt.CompareAndSwap(nil, &last)
 		n.Errorf("%d requests were lost within %v; only the second in which the pod stops may lose any",

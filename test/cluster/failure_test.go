@@ -37,9 +37,11 @@ func (n *node) reportFailure() {
 		return
 	}
 	n.reported = true
-	from, at := n.stepStarted, time.Now()
+	from := n.stepStarted
+	at := time.Now()
 	if lost := n.failedAt.Swap(nil); lost != nil {
-		from, at = lost.Add(-time.Minute), *lost
+		from = lost.Add(-time.Minute)
+		at = *lost
 	}
 	var lines []logLine
 	for _, h := range n.hosts {
@@ -86,7 +88,8 @@ func excerpt(lines []logLine, at time.Time, perSource, total int) string {
 			others = append(others, l)
 		}
 	}
-	count, seen := map[string]int{}, map[string]bool{}
+	count := map[string]int{}
+	seen := map[string]bool{}
 	for _, l := range slices.Concat(warnings, others) {
 		if len(chosen) < total && count[l.source] < perSource && !seen[l.source+l.text] {
 			chosen = append(chosen, l)

@@ -20,7 +20,8 @@ func TestGitOps(t *testing.T) {
 		values = " --set server.replicas=1,server.config.connections.drainDelay=1s" +
 			",mesh.enabled=true,mesh.installCRDs=true"
 	)
-	program, images := process.Tool(t, "helm3/bin/helm"), buildImages(t)
+	program := process.Tool(t, "helm3/bin/helm")
+	images := buildImages(t)
 	if out, err := exec.Command("cp", program, filepath.Join(images, "helm3")).CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}

@@ -91,7 +91,8 @@ func testParent(hub, east *node) {
 	}
 
 	hub.step("calls between the clusters")
-	fromHub, fromEast := deployExample(hub), deployExample(east)
+	fromHub := deployExample(hub)
+	fromEast := deployExample(east)
 	crossed := []func(){routeWeb(hub, east, "10.201.0.2"), routeWeb(east, hub, "10.201.0.1")}
 	fromHub.awaitSuccess(hub)
 	fromEast.awaitSuccess(east)
@@ -176,7 +177,9 @@ func routeWeb(from, to *node, address string) (check func()) {
 func sameRoots(parent, cluster *node) {
 	parent.Helper()
 	process.Eventually(parent, timeout, "both clusters publish the same root", func() error {
-		if a, b := parent.sh(showRoots), cluster.sh(showRoots); a != b || strings.Count(a, "BEGIN") != 1 {
+		a := parent.sh(showRoots)
+		b := cluster.sh(showRoots)
+		if a != b || strings.Count(a, "BEGIN") != 1 {
 			return fmt.Errorf("the parent has\n%s\nand the cluster\n%s", a, b)
 		}
 		return nil

@@ -67,7 +67,8 @@ func (l *load) start(n *node) (stop func()) {
 	ctx, cancel := context.WithCancel(n.Context())
 	var wg sync.WaitGroup
 	wg.Go(func() {
-		sent, lost := 0, 0
+		sent := 0
+		lost := 0
 		for tick := time.Tick(50 * time.Millisecond); ctx.Err() == nil; <-tick {
 			sent++
 			if err := l.request(); err != nil {

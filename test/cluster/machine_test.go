@@ -29,7 +29,8 @@ func joinMachine(n *node) (agent *process.Process, request func()) {
 	n.check(err)
 	n.sh("admin registration create --machine vm1 --id /billing --selector path:" + self)
 	token := n.sh("admin join-token create --name vm1 --server " + nodePort + " 2>/dev/null")
-	binary, dir := filepath.Join(n.images, n.sh("cd /images; ls chancery-*/chancery")), n.TempDir()
+	binary := filepath.Join(n.images, n.sh("cd /images; ls chancery-*/chancery"))
+	dir := n.TempDir()
 	socket := filepath.Join(dir, "agent.sock")
 	agent = process.Start(n, process.Config{Name: "machine", Path: "nsenter", Args: []string{
 		"-t", strconv.Itoa(n.pid), "-n", binary, "agent", "--join", token, "--state-dir", dir, "--socket", socket,

@@ -70,7 +70,8 @@ func (n *node) try(script string) (string, error) {
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "nsenter", "-t", strconv.Itoa(n.pid), "-n", "-m", "-p", "-u", "-i",
 		"bash", "-euo", "pipefail", "-c", prelude+script)
-	cmd.Env, cmd.WaitDelay = nodeEnv, time.Second
+	cmd.Env = nodeEnv
+	cmd.WaitDelay = time.Second
 	out, err := cmd.CombinedOutput()
 	if err != nil {
 		err = fmt.Errorf("%s: %w\n%s", script, err, out)

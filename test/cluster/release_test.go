@@ -27,7 +27,8 @@ func TestRelease(t *testing.T) {
 	if dist == "" {
 		t.Skip("needs a built release; run make test-release")
 	}
-	images, source := t.TempDir(), t.TempDir()
+	images := t.TempDir()
+	source := t.TempDir()
 	stage := exec.Command("bash", "-euc", stageRelease, "bash", dist, runtime.GOARCH, images, source)
 	stage.Dir = process.Root(t)
 	if out, err := stage.CombinedOutput(); err != nil {

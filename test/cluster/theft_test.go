@@ -23,7 +23,8 @@ func testTheft(n *node, l *load) {
 		for command := range stolen {
 			stolen[command] = n.sh(command)
 		}
-		began, out := time.Now(), run()
+		began := time.Now()
+		out := run()
 		n.Logf("the procedure took %v:\n%s", time.Since(began).Round(time.Second), out)
 		for command, was := range stolen {
 			if strings.Contains(n.sh(command), was) {

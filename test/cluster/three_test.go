@@ -108,7 +108,8 @@ func testCompromise(n *node, l *load) {
 
 	n.step("replace the root")
 	defer l.start(n)()
-	stolen, started := n.sh(showRoots), time.Now()
+	stolen := n.sh(showRoots)
+	started := time.Now()
 	n.sh("kubectl chancery rotate start --root --reason compromised")
 	var removed time.Duration
 	err := process.Poll(limit-time.Since(started), func() (bool, error) {

@@ -81,7 +81,8 @@ func upgrade(n *node, command string) {
 	n.Helper()
 	const pods = "kubectl get pods -A -l 'app.kubernetes.io/name in (chancery,chancery-agent)'" +
 		" -o jsonpath={.items[*].metadata.uid}"
-	roots, old := n.sh(showRoots), strings.Fields(n.sh(pods))
+	roots := n.sh(showRoots)
+	old := strings.Fields(n.sh(pods))
 	n.sh(command)
 	now := n.sh(pods)
 	if len(old) != 3 || slices.ContainsFunc(old, func(uid string) bool { return strings.Contains(now, uid) }) {

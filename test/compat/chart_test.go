@@ -23,7 +23,8 @@ const chart = "deploy/helm/chancery"
 // of its own, so that every newer value is missing. test/cluster upgrades a running installation.
 func TestChart(t *testing.T) {
 	eachRelease(t, machinesRelease, func(t *testing.T, r release) {
-		released, reused := filepath.Join(r.dir, "chart"), t.TempDir()
+		released := filepath.Join(r.dir, "chart")
+		reused := t.TempDir()
 		values, err := os.ReadFile(filepath.Join(released, "values.yaml"))
 		check(t, err)
 		checkKept(t, valuePaths(t, string(values)), valuePaths(t, readCurrent(t, chart+"/values.yaml")))
@@ -37,7 +38,8 @@ func TestChart(t *testing.T) {
 				"kuma.installCRDs=true,istio.enabled=true,monitoring.enabled=true,policy.webhook=true," +
 				"server.externalService.type=NodePort",
 		} {
-			before, after := render(t, released, set), render(t, reused, set)
+			before := render(t, released, set)
+			after := render(t, reused, set)
 			checkKept(t, slices.Sorted(maps.Keys(before)), slices.Sorted(maps.Keys(after)))
 			for name, want := range before {
 				if got, ok := after[name]; ok && !reflect.DeepEqual(got, want) {

@@ -62,7 +62,8 @@ type member struct {
 }
 
 func startReleasedHierarchy(t *testing.T, r release) (parent, child *member) {
-	parent, child = new(member), new(member)
+	parent = new(member)
+	child = new(member)
 	parent.site, parent.next = newSite(t, r)
 	child.site, child.next = newSite(t, r)
 	parent.configureServer("server", sqlite,
@@ -129,7 +130,8 @@ func TestAHierarchyOfBothVersions(t *testing.T) {
 					parent, currentParent := newSite(t, r)
 					releasedChild, child := newSite(t, r)
 					if !releasedParent {
-						parent, child = currentParent, releasedChild
+						parent = currentParent
+						child = releasedChild
 					}
 					parent.configureServer("server", sqlite, shortLived)
 					parent.run("authority init" + c)

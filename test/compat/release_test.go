@@ -61,7 +61,8 @@ func git(t *testing.T, args ...string) string {
 	t.Helper()
 	var stderr strings.Builder
 	cmd := exec.CommandContext(t.Context(), "git", args...)
-	cmd.Dir, cmd.Stderr = process.Root(t), &stderr
+	cmd.Dir = process.Root(t)
+	cmd.Stderr = &stderr
 	out, err := cmd.Output()
 	if err != nil {
 		t.Fatalf("git %v: %v\n%s", args, err, &stderr)

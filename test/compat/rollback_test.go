@@ -46,7 +46,8 @@ func TestRollback(t *testing.T) {
 		}
 
 		running = u.startAll(now)
-		out, from := now.run("state upgrade"+c), format
+		out := now.run("state upgrade" + c)
+		from := format
 		for f := format; r.since(rowsRelease) && f <= document.FollowedFormat; f++ {
 			if strings.Contains(out, fmt.Sprintf("from %d to", f)) {
 				from = f // that release raises the format by itself, if it has run long enough
@@ -73,7 +74,8 @@ func TestRollback(t *testing.T) {
 
 // install has the release create a CA with agents, and returns the format of its state.
 func (u upgrade) install() (format int) {
-	old, config := u.old, shortLived
+	old := u.old
+	config := shortLived
 	if u.since(machinesRelease) {
 		config += ", jwt: {}, " + old.configureNode("node")
 	}

@@ -172,7 +172,8 @@ func (s site) try(args string) (string, error) {
 	defer cancel()
 	line := s.commandLine(args)
 	cmd := exec.CommandContext(ctx, line[0], line[1:]...)
-	cmd.Dir, cmd.Stderr = s.dir, &stderr
+	cmd.Dir = s.dir
+	cmd.Stderr = &stderr
 	if redirected {
 		cmd.Stdin = strings.NewReader(s.read(input))
 	}

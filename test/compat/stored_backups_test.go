@@ -18,9 +18,12 @@ func (u upgrade) rowsInKubernetes() {
 		backup  = "bootstrap backup --sealing-key state.key --keep 1" + domain
 		backups = "chancery-backups"
 	)
-	old, now := u.old, u.now
+	old := u.old
+	now := u.now
 	api := apiserver.Start(u, "")
-	oldJob, nowJob, core := old.inCluster(api), now.inCluster(api), api.Client.CoreV1()
+	oldJob := old.inCluster(api)
+	nowJob := now.inCluster(api)
+	core := api.Client.CoreV1()
 	for _, name := range []string{"chancery", backups} {
 		namespace := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name}}
 		_, err := core.Namespaces().Create(u.Context(), namespace, metav1.CreateOptions{})
@@ -41,7 +44,8 @@ func (u upgrade) rowsInKubernetes() {
 	for _, prefix := range []string{"a", "b", "c"} { // each fits in the backlog, and together they exceed one Secret
 		old.fillRows(prefix, 75, 16)
 	}
-	want, wantRoots := old.entries(c), old.run(showRoots+c)
+	want := old.entries(c)
+	wantRoots := old.run(showRoots + c)
 	oldJob.run(backup)
 	old.stop(server)
 	u.handOver(enrolledFiles...)

@@ -23,7 +23,8 @@ import (
 // that turns log retention on.
 func (u upgrade) crash() {
 	const register = "registration create --machine vm --id /db --selector uid:1 --dns-name "
-	old, now := u.old, u.now
+	old := u.old
+	now := u.now
 	const alice = "spiffe://" + parts.TrustDomain + "/admin/alice"
 	admins := fmt.Sprintf("admins: [%q], adminListen: %q", alice, process.FreeAddr(u))
 	old.configureServer("server", sqlite, admins+", serverNames: [localhost, former.example.org]")
@@ -68,7 +69,8 @@ func (u upgrade) fleet() {
 		pods, certificates = 20_001, board.MaxRevoked + 1 // each is the least that needs the new form
 		fetchBilling       = "svid fetch -o json --id /billing --socket machine.sock"
 	)
-	old, now := u.old, u.now
+	old := u.old
+	now := u.now
 	store := postgresStore(u.T)
 	tokens := old.podTokens(pods)
 	old.configureServer("server", "replica: a, "+store, "jwt: {}")
@@ -131,7 +133,8 @@ func (s site) podTokens(pods int) (tokens []string) {
 	signer, err := jose.NewSigner(jose.SigningKey{Algorithm: jose.ES256, Key: private}, nil)
 	check(s.T, err)
 	object := func(name string) map[string]string { return map[string]string{"name": name, "uid": uuid.NewString()} }
-	node, account := object("node-1"), object("web")
+	node := object("node-1")
+	account := object("web")
 	for i := range pods {
 		token, err := jwt.Signed(signer).Claims(map[string]any{
 			"iss": parts.TokenIssuer, "aud": parts.TokenAudience, "sub": "system:serviceaccount:default:web",

@@ -69,7 +69,8 @@ func (s site) awaitDocument(texts ...string) {
 // deadline covers document format 6 and its export.
 func (u upgrade) deadline() {
 	const status = "rotate status -o json"
-	old, now := u.old, u.now
+	old := u.old
+	now := u.now
 	old.configureServer("server", sqlite, "")
 	old.run("authority init" + c)
 	server := old.startServer()
@@ -93,7 +94,8 @@ func (u upgrade) deadline() {
 // format8 covers all that needs document format 8: SPIRE's bundle, the names and lifetimes of a registration, and a
 // machine's last-seen time. It also covers the export, and SPIRE's bundle in an agent's files.
 func (u upgrade) format8() {
-	old, now := u.old, u.now
+	old := u.old
+	now := u.now
 	old.configureServer("server", sqlite, "jwt: {}, machines: {purgeAfter: 1m}") // stores a contact every 6 s
 	old.run("authority init" + c)
 	server := old.startServer()

@@ -24,7 +24,8 @@ func (s site) invite(name string, child site, more string) {
 // a cluster that has joined, with its report and CRL, and of one that has not. It also covers the parent's export.
 func (u upgrade) hierarchy() {
 	const list = "downstream list -o json"
-	old, now := u.old, u.now
+	old := u.old
+	now := u.now
 	east := upgrade{T: u.T, release: u.release}
 	east.old, east.now = newSite(u.T, u.release)
 	_, west := newSite(u.T, u.release)

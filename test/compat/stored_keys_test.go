@@ -12,7 +12,8 @@ import (
 // useKeys shows that the current server can sign with the issuer's key and with the root's.
 func (u upgrade) useKeys(wantRoots string) {
 	u.now.configureSidecar("agent", "")
-	server, agent := u.now.startServer(), u.now.start("agent", "agent", "/readyz")
+	server := u.now.startServer()
+	agent := u.now.start("agent", "agent", "/readyz")
 	u.now.await(fetch, workloadID)
 	u.now.await("rotate start --issuer" + c)
 	u.now.await("rotate status -o json"+c, `"toIssuer"`)
@@ -38,10 +39,12 @@ func (u upgrade) keyFiles() {
 // sealingKeys covers a rotation of the sealing key that the release began: the private keys are sealed with the second
 // key of the file, and what the server wrote since with the first.
 func (u upgrade) sealingKeys() {
-	old, now := u.old, u.now
+	old := u.old
+	now := u.now
 	old.configureServer("server", sqlite, "")
 	old.run("authority init" + c)
-	roots, key := old.read("roots.pem"), make([]byte, 32)
+	roots := old.read("roots.pem")
+	key := make([]byte, 32)
 	rand.Read(key)
 	undo := u.extend(undoRelease, u.keepOldRoot)
 	next := base64.StdEncoding.EncodeToString(key) + "\n"
@@ -83,7 +86,8 @@ func (u upgrade) holdCeremony() (serverKeys, validity string) {
 // siblings covers the output of a ceremony as a plugged-in issuer, its saved key, and the cached CRLs of another CA
 // under its root.
 func (u upgrade) siblings() {
-	old, now := u.old, u.now
+	old := u.old
+	now := u.now
 	keys, validity := u.holdCeremony()
 	old.configureServer("server", sqlite, keys)
 	old.configureSidecar("agent", "")

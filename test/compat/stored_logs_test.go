@@ -29,7 +29,8 @@ func (u upgrade) retention() {
 		perBundle = issuelog.TileWidth / 2 // a certificate has two entries
 		barred    = workloadID + "-barred"
 	)
-	old, now := u.old, u.now
+	old := u.old
+	now := u.now
 	old.configureServer("server", sqlite, "")
 	old.run("authority init" + c)
 	server := old.startServer()

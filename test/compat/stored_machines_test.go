@@ -45,7 +45,8 @@ func nodeFiles(more ...string) []string {
 // machines covers document format 5 and its export, join tokens, an unfinished enrollment, and a machine's state
 // directory with its cache.
 func (u upgrade) machines() {
-	old, now := u.old, u.now
+	old := u.old
+	now := u.now
 	old.configureServer("server", sqlite, "jwt: {}")
 	old.run("authority init" + c)
 	server := old.startServer()
@@ -114,10 +115,12 @@ func (u upgrade) registerProgram() (verify func()) {
 
 // node covers a node agent's state directory with its cache.
 func (u upgrade) node() {
-	old, now := u.old, u.now
+	old := u.old
+	now := u.now
 	old.configureServer("server", sqlite, "jwt: {}, "+old.configureNode("node"))
 	old.run("authority init" + c)
-	server, agent := old.startServer(), old.start("agent", "node", "/readyz")
+	server := old.startServer()
+	agent := old.start("agent", "node", "/readyz")
 	old.awaitHTTP("node", "/metrics", nodeSVID)
 	old.awaitFile("node/agent.bundle.jwt")
 	old.stop(agent, server)
@@ -139,7 +142,8 @@ func (u upgrade) credentials() {
 		alice = "spiffe://" + parts.TrustDomain + "/admin/alice"
 		files = "svid fetch --socket agent.sock --write tls --format pem,combined,pkcs12 --password-file password"
 	)
-	old, now := u.old, u.now
+	old := u.old
+	now := u.now
 	address := process.FreeAddr(u)
 	remote := " --admin tls://" + address + " --admin-credentials "
 	old.configureServer("server", sqlite,
@@ -147,7 +151,8 @@ func (u upgrade) credentials() {
 	old.configureSidecar("agent", "")
 	old.write("password", "released\n")
 	old.run("authority init" + c)
-	server, agent := old.startServer(), old.start("agent", "agent", "/readyz")
+	server := old.startServer()
+	agent := old.start("agent", "agent", "/readyz")
 	old.run("admin-cert create /admin/alice --write alice" + c)
 	old.run(files + " -- true")
 	old.stop(agent, server)

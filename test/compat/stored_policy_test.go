@@ -16,7 +16,8 @@ spec: {}
 
 // policies covers the last valid version of each policy, and the cached keys of a token issuer.
 func (u upgrade) policies() {
-	old, now := u.old, u.now
+	old := u.old
+	now := u.now
 	jwks := old.read("jwks.json")
 	var down atomic.Bool
 	issuer := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -41,7 +42,8 @@ spec: {jwtRules: [{issuer: issuer.test, jwksUri: %q}]}
 		"policy: {files: [policy.yaml], jwks: {allowHTTP: true, allowNetworks: [127.0.0.1/32]}}")
 	checkMeshConfig := u.extend(undoRelease, u.addMeshConfig)
 	old.run("authority init" + c)
-	server, keyID := old.startServer(), old.field(jwks, "kid")
+	server := old.startServer()
+	keyID := old.field(jwks, "kid")
 	old.awaitFile("policy-objects.json", "/released")
 	old.awaitFile("policy-keys.json")
 	old.stop(server)
@@ -69,7 +71,8 @@ func (u upgrade) addMeshConfig() (verify func()) {
 
 // mesh covers the last valid version of a DestinationRule.
 func (u upgrade) mesh() {
-	old, now := u.old, u.now
+	old := u.old
+	now := u.now
 	old.write("mesh.yaml", `apiVersion: v1
 kind: Service
 metadata: {name: db, namespace: default}

@@ -12,8 +12,10 @@ import (
 
 // session covers the cached session of `kubectl chancery`, and its request in the cluster.
 func (u upgrade) session() {
-	old, now := u.old, u.now
-	api, admin := apiserver.Start(u, ""), process.FreeAddr(u)
+	old := u.old
+	now := u.now
+	api := apiserver.Start(u, "")
+	admin := process.FreeAddr(u)
 	old.wrapper = []string{"env", "XDG_CACHE_HOME=" + old.path("cache")}
 	now.wrapper = old.wrapper
 	old.configureServer("server", sqlite, fmt.Sprintf(`kubernetesAdmins: {}, adminListen: %q,

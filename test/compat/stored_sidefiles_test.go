@@ -17,7 +17,8 @@ import (
 // pins covers the pin files beside a server's and an admin's roots.
 func (u upgrade) pins() {
 	const alice = "spiffe://" + parts.TrustDomain + "/admin/alice"
-	old, now := u.old, u.now
+	old := u.old
+	now := u.now
 	address := process.FreeAddr(u)
 	whoami := "whoami --admin tls://" + address + " --admin-credentials alice"
 	keys, _ := u.holdCeremony()
@@ -60,7 +61,8 @@ func (u upgrade) writers() {
 	probe := process.FreeAddr(u)
 	flags := strings.Join(u.addedBy(undoRelease, "--format pem,bundlemap --probe", probe), " ")
 	write := "svid fetch --socket agent.sock --write tls " + flags + " -- true"
-	old, now := u.old, u.now
+	old := u.old
+	now := u.now
 	rows := func() (pids []int) {
 		var table struct{ Rows []struct{ PID int } }
 		check(u.T, json.Unmarshal([]byte(old.read("agent.sock.consumers")), &table))
@@ -72,14 +74,16 @@ func (u upgrade) writers() {
 	old.configureServer("server", sqlite, "")
 	old.configureSidecar("agent", "")
 	old.run("authority init" + c)
-	server, agent := old.startServer(), old.start("agent", "agent", "/readyz")
+	server := old.startServer()
+	agent := old.start("agent", "agent", "/readyz")
 	old.run(write)
 	old.stop(agent, server)
 	released := rows()
 	u.handOver("agent.sock.consumers.writers", "tls/*", "tls/*/*")
 
 	// The new writer takes the place of the release's only if the agent knows that both have the same directory.
-	server, agent = now.startServer(), now.start("agent", "agent", "/readyz")
+	server = now.startServer()
+	agent = now.start("agent", "agent", "/readyz")
 	if u.since(undoRelease) {
 		now.await("rotate plan --root -o json"+c, probe) // the closed port leaves the release's writer unproven
 	}
@@ -93,7 +97,8 @@ func (u upgrade) writers() {
 // reservedNames covers the DNS names that a server last saw reserved in each of its clusters.
 func (u upgrade) reservedNames() {
 	const host = "webhook.example.org"
-	old, now := u.old, u.now
+	old := u.old
+	now := u.now
 	api := apiserver.Start(u, "")
 	_, err := api.Client.AdmissionregistrationV1().ValidatingWebhookConfigurations().Create(u.Context(),
 		&admissionv1.ValidatingWebhookConfiguration{

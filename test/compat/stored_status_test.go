@@ -22,7 +22,8 @@ func (u upgrade) statusRecord() {
 		fmt.Sprintf("%s, mesh: {files: [mesh.yaml], ztunnel: {trustDomain: %s}}", serverKeys, parts.TrustDomain))
 	old.configureSidecar("agent", "")
 	old.run("authority init" + c)
-	server, agent := old.startServer(), old.start("agent", "agent", "/readyz")
+	server := old.startServer()
+	agent := old.start("agent", "agent", "/readyz")
 	old.run("svid fetch --socket agent.sock --write tls --verifier openssl/3.5")
 	var e board.Evidence
 	old.eventually("the record has every reserved entry", func() (_ string, err error) {

@@ -16,7 +16,8 @@ var validUntil = regexp.MustCompile(`may be valid until (\d{4}-[^,]+),`)
 // format9 covers the longest lifetimes of a replica's certificates, the present one and an earlier one, and the export.
 func (u upgrade) format9() {
 	const longest = 30 * 24 * time.Hour
-	old, now := u.old, u.now
+	old := u.old
+	now := u.now
 	old.configureServer("server", sqlite, "profile: {maxTTL: 720h}, lifetimes: {issuer: 2160h}")
 	old.run("authority init" + c)
 	old.stop(old.startServer())
@@ -55,7 +56,8 @@ func (u upgrade) format10() {
 		status = "rotate status -o json"
 		keys   = "keys: {type: mldsa87, svidType: mldsa65}"
 	)
-	old, now := u.old, u.now
+	old := u.old
+	now := u.now
 	address := process.FreeAddr(u)
 	old.configureServer("server", sqlite, fmt.Sprintf("%s, admins: [%q], adminListen: %q", keys, alice, address))
 	old.configureSidecar("agent", "")

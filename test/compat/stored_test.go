@@ -187,7 +187,8 @@ func (u upgrade) startRestored(keys string) (config string, server *process.Proc
 // files of a sidecar agent.
 func (u upgrade) authority(store, rotation string, format int) {
 	const barred = "spiffe://" + parts.TrustDomain + "/ns/a/sa/barred"
-	old, now := u.old, u.now
+	old := u.old
+	now := u.now
 	keys := fmt.Sprintf(`policy: {files: [%s]}, rotation: {readers: 1h},
   naming: {rules: [{service: a/web, identities: [%q]}]}`, old.path("policy.yaml"), workloadID)
 	old.configureServer("server", store, keys)
@@ -195,7 +196,8 @@ func (u upgrade) authority(store, rotation string, format int) {
 	old.write("policy.yaml", closedPolicy)
 
 	old.run("authority init" + c)
-	server, agent := old.startServer(), old.start("agent", "agent", "/readyz")
+	server := old.startServer()
+	agent := old.start("agent", "agent", "/readyz")
 	serial := old.field(old.run(fetch), "serial")
 	old.awaitService()
 	old.awaitFile("agent.sock.bundle.naming", workloadID)
@@ -209,7 +211,8 @@ func (u upgrade) authority(store, rotation string, format int) {
 	u.export(format)
 	old.stop(agent, server)
 	old.write("checkpoint", old.read("log/checkpoint"))
-	wantAgent, wantAudit := old.field(old.read("agent.sock.consumers"), "agent"), old.read("audit.jsonl")
+	wantAgent := old.field(old.read("agent.sock.consumers"), "agent")
+	wantAudit := old.read("audit.jsonl")
 	u.handOver("export", "policy-objects.json", "agent.sock.consumers", "agent.sock.bundle",
 		"agent.sock.bundle.federation", "agent.sock.bundle.naming", "agent.sock.bundle.policies")
 
@@ -262,7 +265,8 @@ func (u upgrade) dev() {
 	clear(u.old.inputs)
 	want := run(u.old)
 	table := fmt.Sprint("agent.sock.consumers.", os.Getuid())
-	wantKey, wantAgent := u.old.read("tokens.key"), u.old.field(u.old.read(table), "agent")
+	wantKey := u.old.read("tokens.key")
+	wantAgent := u.old.field(u.old.read(table), "agent")
 	written := []string{"server.yaml", "tokens.key", "jwks.json", "token", table, "agent.sock.bundle.*"}
 	if u.since(machinesRelease) {
 		written = append(written, "agent.sock.jwt.*")

@@ -44,7 +44,8 @@ func (s site) awaitFilter(socket string) {
 
 // podPolicies covers the policies and the further SVIDs that a node agent keeps for each pod.
 func (u upgrade) podPolicies() {
-	old, now := u.old, u.now
+	old := u.old
+	now := u.now
 	api := apiserver.Start(u, "")
 	old.write("policy.yaml", pathPolicy)
 	old.configureServer("server", sqlite, "jwt: {}, policy: {files: [policy.yaml]}, "+old.configureNodeIn(api, "node"))
@@ -55,7 +56,8 @@ func (u upgrade) podPolicies() {
 		old.addClusterSPIFFEID(api)
 	}
 	old.run("authority init" + c)
-	server, agent := old.startServer(), old.calledFromPod(uid).start("agent", "node", "/readyz")
+	server := old.startServer()
+	agent := old.calledFromPod(uid).start("agent", "node", "/readyz")
 	old.awaitHTTP("node", "/metrics", nodeSVID)
 	old.awaitFilter("run/agent.sock")
 	checkFurtherSVID := u.extend(undoRelease, func() func() {
@@ -117,7 +119,8 @@ func (u upgrade) machineWorkloads() {
 		policies = "vm/default+db.policies"
 		files    = "svid fetch --socket machine.sock --jwt --write jwt --audience "
 	)
-	old, now := u.old, u.now
+	old := u.old
+	now := u.now
 	old.write("policy.yaml", pathPolicy)
 	old.write("mesh.yaml", `apiVersion: networking.istio.io/v1
 kind: WorkloadEntry

@@ -109,14 +109,16 @@ func (m *mesh) addStandIns(t *testing.T) {
 		change := func(r *document.Report) {
 			switch i {
 			case 0:
-				r.Version, r.Roots = hostile, append(r.Roots, hostile)
+				r.Version = hostile
+				r.Roots = append(r.Roots, hostile)
 				r.Findings = []document.ReportedFinding{
 					{ID: hostile, Critical: true, Subject: hostile, Problem: strings.Repeat("x", 1000)},
 				}
 			case 1, 2, 3:
 				r.Findings = []document.ReportedFinding{{ID: "disk.low", Subject: "disk /data", Problem: "is full in 3 d"}}
 			case 4:
-				r.Roots, r.Signing = []string{strings.Repeat("5f", 20)}, strings.Repeat("5f", 20)
+				r.Roots = []string{strings.Repeat("5f", 20)}
+				r.Signing = strings.Repeat("5f", 20)
 			}
 		}
 		running.Go(func() {

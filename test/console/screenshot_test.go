@@ -27,7 +27,8 @@ func TestScreenshotForTheManual(t *testing.T) {
 	if os.Getenv("CHANCERY_SCREENSHOTS") == "" {
 		t.Skip("CHANCERY_SCREENSHOTS is not set")
 	}
-	m, b := startMesh(t), startBrowser(t, process.Tool(t, "chromium"))
+	m := startMesh(t)
+	b := startBrowser(t, process.Tool(t, "chromium"))
 	stopped := m.populate(t)
 	b.load(t, 200, chromedp.Navigate(m.urls()[0]))
 	b.base = eval[string](t, b, "location.href")

@@ -47,7 +47,8 @@ func (c *commandTree) check(args string) error {
 	var path []string
 	words := strings.Fields(args)
 	for len(words) > 0 && subcommand.MatchString(words[0]) && strings.Contains(c.helpOf(path), " [command]\n") {
-		path, words = append(path, words[0]), words[1:]
+		path = append(path, words[0])
+		words = words[1:]
 		if !regexp.MustCompile(`Usage:\n  chancery ` + strings.Join(path, " ") + `\s`).MatchString(c.helpOf(path)) {
 			return fmt.Errorf("unknown command %q", strings.Join(path, " "))
 		}

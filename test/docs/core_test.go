@@ -29,7 +29,8 @@ func isCore(path string) bool {
 }
 
 func TestCorePagesAreShort(t *testing.T) {
-	count, words := 0, 0
+	count := 0
+	words := 0
 	for path, p := range pages(t) {
 		if isCore(path) {
 			count++
@@ -61,7 +62,9 @@ func TestCorePagesAreChecked(t *testing.T) {
 // becomeHost moves the session to an empty directory on a simulated host. It returns the script that sets the host up,
 // and the changes that make a page's commands work there.
 func (m *machine) becomeHost() (setup string, commands *strings.Replacer) {
-	host, server, root := m.dir, process.FreeAddr(m.t), process.Root(m.t)
+	host := m.dir
+	server := process.FreeAddr(m.t)
+	root := process.Root(m.t)
 	for _, name := range []string{"host.sh", "second-host.sh"} {
 		setup += readFile(m.t, "test/docs/testdata/"+name)
 	}

@@ -59,7 +59,10 @@ func parse(path, text string) *page {
 		before, after, fence := strings.Cut(line, "```")
 		switch fence = fence && strings.TrimSpace(before) == ""; {
 		case fence && !fenced:
-			fenced, language, indent, next.line = true, after, before, i+1
+			fenced = true
+			language = after
+			indent = before
+			next.line = i + 1
 		case fence:
 			fenced = false
 			if slices.Contains([]string{"sh", "bash", "shell", ""}, language) {
@@ -84,7 +87,8 @@ func parse(path, text string) *page {
 			} else if m := skipRest.FindStringSubmatch(line); m != nil {
 				rest = m[1]
 			} else if m := newDir.FindStringSubmatch(line); m != nil {
-				next.newDir, next.config = true, m[1]
+				next.newDir = true
+				next.config = m[1]
 			} else if m := onHost.FindStringSubmatch(line); m != nil {
 				next.host = m[1]
 			} else if m := withTTL.FindStringSubmatch(line); m != nil {
@@ -106,7 +110,8 @@ func parse(path, text string) *page {
 // pages returns the repository's Markdown files by path.
 func pages(t *testing.T) map[string]*page {
 	t.Helper()
-	root, all := os.DirFS(process.Root(t)), map[string]*page{}
+	root := os.DirFS(process.Root(t))
+	all := map[string]*page{}
 	err := fs.WalkDir(root, ".", func(path string, d fs.DirEntry, err error) error {
 		if err != nil {
 			return err

@@ -70,7 +70,8 @@ func TestDiagramsNeedNoNetwork(t *testing.T) {
 		}
 		for _, m := range diagram.FindAllStringSubmatch(p.prose, -1) {
 			checked++
-			description, file := m[1], path.Join(path.Dir(name), m[2])
+			description := m[1]
+			file := path.Join(path.Dir(name), m[2])
 			svg := readFile(t, file)
 			if description == "" {
 				t.Errorf("%s does not describe %s", name, file)

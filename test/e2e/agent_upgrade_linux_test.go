@@ -47,7 +47,8 @@ func TestAnAgentsUpgradeKeepsSocketsAndOutboundConnections(t *testing.T) {
 	skipShort(t)
 	const publicIP = "198.51.100.1"
 	released := filepath.Join(Tool(t, "released-a5c620ea"), "chancery")
-	outside, k := newPodNetwork(t), SharedKube(t)
+	outside := newPodNetwork(t)
+	k := SharedKube(t)
 	outside.configure("addr add " + publicIP + "/32 dev br0")
 	cluster := k.Cluster(k.AdminKubeconfig)
 	s := NewServer(t, serverYAML{
@@ -87,7 +88,8 @@ func TestAnAgentsUpgradeKeepsSocketsAndOutboundConnections(t *testing.T) {
 		})
 	})
 	sockets = p.listeningSockets()
-	database, links := outside.listen(t, "0.0.0.0:5432"), map[string][2]net.Conn{}
+	database := outside.listen(t, "0.0.0.0:5432")
+	links := map[string][2]net.Conn{}
 	database.(*net.TCPListener).SetDeadline(time.Now().Add(time.Minute))
 	for _, ip := range []string{podGateway, publicIP} {
 		client := pkitest.Must(p.Dial("tcp4", ip+":5432"))
@@ -114,10 +116,12 @@ func TestAnAgentsUpgradeWithEntries(t *testing.T) {
 	t.Parallel()
 	skipShort(t)
 	released := filepath.Join(Tool(t, "released-33f4ec55"), "chancery")
-	outside, k := newPodNetwork(t), SharedKube(t)
+	outside := newPodNetwork(t)
+	k := SharedKube(t)
 	outside.serveOutside()
 	go serveEcho(outside.listen(t, "0.0.0.0:6379"))
-	namespace, cluster := k.Namespace(t, "upgrade"), k.Cluster(k.AdminKubeconfig)
+	namespace := k.Namespace(t, "upgrade")
+	cluster := k.Cluster(k.AdminKubeconfig)
 	objects := filepath.Join(t.TempDir(), "mesh.yaml")
 	writeFile(t, objects, strings.ReplaceAll(firstManifest(t, "docs/reference/egress.md")+`---
 {apiVersion: v1, kind: Service, metadata: {name: cache, namespace: shop}, spec: {clusterIP: 10.96.7.7, ports: [{name: tcp, port: 5432}]}}

@@ -277,7 +277,8 @@ func startAmbient(t *testing.T, profile map[string]string, copyRoots bool) *ambi
 		}
 	}(a.pods[1].listen(t, ":8080"))
 
-	node, roots := newNetns(t), s.Roots
+	node := newNetns(t)
+	roots := s.Roots
 	if copyRoots {
 		roots = filepath.Join(t.TempDir(), "roots.pem")
 		copyFile(t, s.Roots, roots)

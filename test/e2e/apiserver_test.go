@@ -36,10 +36,13 @@ func TestD18APIServerGone(t *testing.T) {
 	t.Parallel()
 	k := StartKube(t)
 	ns := k.Namespace(t, "outage")
-	known, deleted := k.RunPod(t, ns, "web", "web-1", "node-a"), k.RunPod(t, ns, "web", "web-2", "node-a")
-	knownToken, deletedToken := k.BoundToken(t, known, time.Hour, audience), k.BoundToken(t, deleted, time.Hour, audience)
+	known := k.RunPod(t, ns, "web", "web-1", "node-a")
+	deleted := k.RunPod(t, ns, "web", "web-2", "node-a")
+	knownToken := k.BoundToken(t, known, time.Hour, audience)
+	deletedToken := k.BoundToken(t, deleted, time.Hour, audience)
 	always := k.Cluster(k.ServerKubeconfig(t, reviewTokens))
-	always.Name, always.TokenReview = "always", "always"
+	always.Name = "always"
+	always.TokenReview = "always"
 	kubeconfig := k.ServerKubeconfig(t)
 	server := StartServer(t, k.Cluster(kubeconfig), always)
 	conn := server.Dial(t)
@@ -99,7 +102,8 @@ func TestD18TokenReview(t *testing.T) {
 	kubeconfig := k.ServerKubeconfig(t, reviewTokens)
 	cluster := func(name, mode, kubeconfig string) clusterYAML {
 		c := k.Cluster(kubeconfig)
-		c.Name, c.TokenReview = name, mode
+		c.Name = name
+		c.TokenReview = mode
 		return c
 	}
 	keyless := cluster("keyless", "fallback", kubeconfig)

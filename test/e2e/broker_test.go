@@ -38,7 +38,9 @@ func TestBrokerOnAMachine(t *testing.T) {
 	check(t, err)
 	admin("registration", "create", "--machine", "vm", "--id", "/proxy", "--selector", "path:"+self)
 	admin("registration", "create", "--machine", "vm", "--id", "/web", "--selector", "path:"+sleep)
-	dir, metrics, prefix := SocketDir(t), process.FreeAddr(t), "spiffe://"+trustDomain
+	dir := SocketDir(t)
+	metrics := process.FreeAddr(t)
+	prefix := "spiffe://" + trustDomain
 	writeFile(t, filepath.Join(dir, "agent.yaml"), fmt.Sprintf(`{machine: {stateDir: state}, socket: agent.sock,
   metrics: %q, broker: {socket: broker.sock, ids: [%q]}}`, metrics, prefix+"/proxy"), 0o600)
 	token := strings.TrimSpace(admin("join-token", "create", "--name", "vm"))

@@ -44,7 +44,8 @@ func (a *machineAgent) stopWithExportedKey(t *testing.T) {
 func TestCompromiseAfterACrashAndAnEviction(t *testing.T) {
 	t.Parallel()
 	s := startMachineServer(t, serverYAML{})
-	kept, evicted := joinMachineAgent(t, s, "kept"), joinMachineAgent(t, s, "evicted")
+	kept := joinMachineAgent(t, s, "kept")
+	evicted := joinMachineAgent(t, s, "evicted")
 	evicted.stopWithExportedKey(t)
 	s.Kill()
 	s.Start(t)

@@ -121,7 +121,8 @@ func (c *crlIssuer) crl(t testing.TB, parts ...any) []byte {
 			v = p
 		}
 	}
-	l.ThisUpdate, l.NextUpdate = time.Now().Add(v.from), time.Now().Add(v.to)
+	l.ThisUpdate = time.Now().Add(v.from)
+	l.NextUpdate = time.Now().Add(v.to)
 	der, err := x509.CreateRevocationList(rand.Reader, l, c.cert, c.key)
 	if err != nil {
 		t.Fatal(err)

@@ -123,7 +123,8 @@ func TestEnvoyNeedsNoCRLOfACrossSigner(t *testing.T) {
 	s.awaitCrossCertificate(old)
 	Eventually(t, machineWait, "the CRL lists the SVID", func() error { return s.listsAsRevoked(revoked) })
 
-	good, dir := s.files("client"), t.TempDir()
+	good := s.files("client")
+	dir := t.TempDir()
 	save := func(name, text string) string {
 		writeFile(t, filepath.Join(dir, name), text, 0o600)
 		return filepath.Join(dir, name)

@@ -54,7 +54,8 @@ func (w *crossWorld) rootFile(root *pkitest.CA) string {
 
 func (w *crossWorld) start() {
 	const issuer = "https://cluster.test"
-	t, key := w.t, pkitest.Must(rsa.GenerateKey(rand.Reader, 2048))
+	t := w.t
+	key := pkitest.Must(rsa.GenerateKey(rand.Reader, 2048))
 	jwks, _ := json.Marshal(jose.JSONWebKeySet{Keys: []jose.JSONWebKey{{Key: key.Public(), KeyID: "k", Use: "sig"}}})
 	cluster := clusterYAML{Name: "k", Issuer: issuer, Audiences: []string{audience}, JWKSFile: w.dir + "/jwks.json"}
 	writeFile(t, cluster.JWKSFile, string(jwks), 0o600)
@@ -89,7 +90,8 @@ func (w *crossWorld) verdicts(root *pkitest.CA) (map[string]error, error) {
 	if err != nil {
 		return nil, err
 	}
-	svid, file := pkitest.Must(tls.X509KeyPair(text, text)), filepath.Join(w.dir, "checked.pem")
+	svid := pkitest.Must(tls.X509KeyPair(text, text))
+	file := filepath.Join(w.dir, "checked.pem")
 	writeFile(w.t, file, string(text), 0o600)
 	options := x509.VerifyOptions{Roots: x509.NewCertPool(), Intermediates: x509.NewCertPool()}
 	options.Roots.AddCert(root.Cert)

@@ -64,7 +64,8 @@ func TestDevAndCLI(t *testing.T) {
 	skipShort(t)
 	dir := SocketDir(t)
 	dev := startDev(t, dir, "--svid-ttl", "20s")
-	socket, config := filepath.Join(dir, "agent.sock"), filepath.Join(dir, "server.yaml")
+	socket := filepath.Join(dir, "agent.sock")
+	config := filepath.Join(dir, "server.yaml")
 	for _, file := range []string{"agent.sock", "state.db", "audit.jsonl"} {
 		if !exists(filepath.Join(dir, file)) {
 			t.Errorf("dev should keep %s in its folder", file)
@@ -195,7 +196,8 @@ func writesFiles(t *testing.T, socket string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	roots, between := x509.NewCertPool(), x509.NewCertPool()
+	roots := x509.NewCertPool()
+	between := x509.NewCertPool()
 	roots.AppendCertsFromPEM(bundle)
 	for _, der := range pair.Certificate[1:] {
 		cert, err := x509.ParseCertificate(der)

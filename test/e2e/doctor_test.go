@@ -106,7 +106,8 @@ func TestStatusAndDoctor(t *testing.T) {
 	k := SharedKube(t)
 	pod := k.RunPod(t, k.Namespace(t, "doctor"), "web", "web-1", "node-a")
 	server, _ := startLogged(t, k.StaticCluster(t))
-	conn, ask := server.Dial(t), Ask{Token: k.BoundToken(t, pod, time.Hour, audience)}
+	conn := server.Dial(t)
+	ask := Ask{Token: k.BoundToken(t, pod, time.Hour, audience)}
 	issue := func() error {
 		_, err := ask.Certificate(t.Context(), conn)
 		return err
@@ -190,7 +191,8 @@ func TestStatusAndDoctor(t *testing.T) {
 	if h, code := askHealth(t, "doctor", "--offline", "-c", server.Config); code != 2 || len(h.CA.Certificates) != 2 || len(h.CA.Keys) != 2 || h.CA.Keys[0].Error != "" {
 		t.Errorf("exit code %d, %+v", code, h)
 	}
-	stop, stopped := make(chan bool), make(chan bool)
+	stop := make(chan bool)
+	stopped := make(chan bool)
 	go func() {
 		defer close(stopped)
 		for {
@@ -335,7 +337,8 @@ func TestDoctorOfAStranger(t *testing.T) {
 		t.Fatal(err)
 	}
 	cmd := exec.CommandContext(t.Context(), copyTo(t, ChanceryBinary(t), filepath.Join(server.Dir, "chancery")), "doctor", "-c", server.Config, "-o", "json")
-	cmd.Dir, cmd.SysProcAttr = "/", &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 54321, Gid: 54321}}
+	cmd.Dir = "/"
+	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 54321, Gid: 54321}}
 	out, err := cmd.Output()
 	h := new(health)
 	if e := (*exec.ExitError)(nil); !errors.As(err, &e) || e.ExitCode() != 2 || json.Unmarshal(out, h) != nil {

@@ -165,7 +165,8 @@ func (ruled) Names() []string { return []string{"agent", "chancery_agent"} }
 func startRuled(t *testing.T, cfg ruled) *Envoy {
 	t.Helper()
 	dir := t.TempDir()
-	cfg.CertName, cfg.RootName = "default", "ROOTCA"
+	cfg.CertName = "default"
+	cfg.RootName = "ROOTCA"
 	file := writeTemplate(t, dir, ruledBootstrap, cfg)
 	if cfg.Delta {
 		const sotw, delta = "api_type: GRPC, transport_api_version: V3, grpc_services: [{envoy_grpc: {cluster_name: chancery_agent,", "api_type: DELTA_GRPC, transport_api_version: V3, grpc_services: [{envoy_grpc: {cluster_name: chancery_agent,"
@@ -317,7 +318,8 @@ func TestPoliciesReachEnvoy(t *testing.T) {
 	}
 	labels := filepath.Join(t.TempDir(), "labels") // as the kubelet keeps them
 	writeFile(t, labels, "app=\"web\"\npod-template-hash=\"7d8f9c\"\n", 0o600)
-	web, api := agent("web", labels), agent("api", nil)
+	web := agent("web", labels)
+	api := agent("api", nil)
 	cfg := ruled{EnvoyConfig: EnvoyConfig{Name: "ruled", SDSSocket: web.Socket, Upstream: StartEcho(t)}, TCP: startTCPEcho(t)}
 	envoy := startRuled(t, cfg)
 	at := envoy.listeners(t, "http", "tcp", "checked")
@@ -326,7 +328,8 @@ func TestPoliciesReachEnvoy(t *testing.T) {
 		e.WaitReady(t, 30*time.Second)
 		return e
 	}
-	http, checked := client(at["http"]), client(at["checked"])
+	http := client(at["http"])
+	checked := client(at["checked"])
 	until(t, http.Listen, "/admin", 200, "without policies everything is let through")
 	until(t, checked.Listen, "/admin", 200, "checks let everything through")
 

@@ -112,11 +112,14 @@ const moreEntries = `
 func TestEgressByServiceEntry(t *testing.T) {
 	t.Parallel()
 	Tool(t, "envoy")
-	outside, k := newPodNetwork(t), SharedKube(t)
-	shopNS, bankNS := k.Namespace(t, "shop"), k.Namespace(t, "bank")
+	outside := newPodNetwork(t)
+	k := SharedKube(t)
+	shopNS := k.Namespace(t, "shop")
+	bankNS := k.Namespace(t, "bank")
 	outside.serveOutside()
 	guide := firstManifest(t, "docs/reference/egress.md")
-	entries, cluster := filepath.Join(t.TempDir(), "entries.yaml"), k.Cluster(k.AdminKubeconfig)
+	entries := filepath.Join(t.TempDir(), "entries.yaml")
+	cluster := k.Cluster(k.AdminKubeconfig)
 	namespaces := strings.NewReplacer("namespace: shop", "namespace: "+shopNS, "namespace: bank", "namespace: "+bankNS)
 	writeFile(t, entries, namespaces.Replace(guide+moreEntries), 0o644)
 	s := NewServer(t, serverYAML{
@@ -201,7 +204,8 @@ func TestEgressByServiceEntry(t *testing.T) {
 func TestEgressToPostgreSQLByName(t *testing.T) {
 	t.Parallel()
 	Tool(t, "envoy")
-	outside, k := newPodNetwork(t), SharedKube(t)
+	outside := newPodNetwork(t)
+	k := SharedKube(t)
 	namespace := k.Namespace(t, "shop")
 	servers := map[string]*pgtest.Cluster{}
 	for _, ip := range []string{databaseIP, paymentsIP} {
@@ -210,7 +214,8 @@ func TestEgressToPostgreSQLByName(t *testing.T) {
 		outside.configure("addr add " + ip + "/32 dev br0")
 		go forward(outside.listen(t, ip+":5432"), fmt.Sprint("127.0.0.1:", servers[ip].Port))
 	}
-	entries, cluster := filepath.Join(t.TempDir(), "entries.yaml"), k.Cluster(k.AdminKubeconfig)
+	entries := filepath.Join(t.TempDir(), "entries.yaml")
+	cluster := k.Cluster(k.AdminKubeconfig)
 	sidecar := "{apiVersion: networking.istio.io/v1, kind: Sidecar, metadata: {name: default, namespace: " + namespace +
 		"}, spec: {outboundTrafficPolicy: {mode: REGISTRY_ONLY}}}\n---\n"
 	writeFile(t, entries, sidecar+strings.ReplaceAll(firstManifest(t, "docs/reference/egress.md"), "shop", namespace), 0o644)

@@ -31,7 +31,8 @@ func TestRevocationNamesWhatToRestart(t *testing.T) {
 	skipShort(t)
 	t.Parallel()
 	s, token, pods := startNodeAgentServer(t, nil, "web")
-	id, node := pods[0].SPIFFEID(trustDomain), pods[0].Node
+	id := pods[0].SPIFFEID(trustDomain)
+	node := pods[0].Node
 	restart := fmt.Sprintf("restart 1 ztunnel pod (%s/ztunnel on node Kubernetes/%s)", pods[0].Namespace, node)
 	request := func() {
 		_, err := Ask{Token: token, Identity: id}.Create(t.Context(), s.Dial(t))
@@ -62,7 +63,8 @@ func TestPodsThatLostTheMeshAreReported(t *testing.T) {
 	skipShort(t)
 	t.Parallel()
 	k := SharedKube(t)
-	ns, policies := k.Namespace(t, "guarded"), filepath.Join(t.TempDir(), "policies.yaml")
+	ns := k.Namespace(t, "guarded")
+	policies := filepath.Join(t.TempDir(), "policies.yaml")
 	patch := func(pod, patch string, subresource ...string) {
 		_, err := k.Client.CoreV1().Pods(ns).Patch(t.Context(), pod, types.MergePatchType, []byte(patch),
 			metav1.PatchOptions{}, subresource...)
@@ -98,7 +100,8 @@ metadata: {name: default, namespace: `+ns+`}, spec: {mtls: {mode: STRICT}}}`, 0o
 func TestOnlyUnprotectedPodsOfTheMeshAreFindings(t *testing.T) {
 	skipShort(t)
 	t.Parallel()
-	c, policies := startScopeCluster(t, "c1", 10), filepath.Join(t.TempDir(), "policies.yaml")
+	c := startScopeCluster(t, "c1", 10)
+	policies := filepath.Join(t.TempDir(), "policies.yaml")
 	run := func(namespace, name, labels, ip string) {
 		c.EnsureNamespace(t, namespace)
 		c.RunPod(t, namespace, name, name, "c1")

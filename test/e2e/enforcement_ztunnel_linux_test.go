@@ -36,13 +36,15 @@ func startGuardedPod(t *testing.T, mesh map[string]any) *guardedPod {
 	t.Parallel()
 	c := startScopeCluster(t, "c1", 10)
 	from, to := &c.pods[0], &c.pods[1]
-	from.netns, to.netns = newNetns(t), newNetns(t)
+	from.netns = newNetns(t)
+	to.netns = newNetns(t)
 	g := &guardedPod{
 		cluster: c, policies: filepath.Join(t.TempDir(), "policies.yaml"), addr: to.addr.String() + ":8080",
 		to: to.netns, plaintext: from.netns,
 	}
 	g.permit(t)
-	mesh["clusters"], mesh["ztunnel"] = []map[string]string{{"name": "c1"}}, struct{}{}
+	mesh["clusters"] = []map[string]string{{"name": "c1"}}
+	mesh["ztunnel"] = struct{}{}
 	cluster := c.config(t)
 	cluster.Kubeconfig = c.AdminKubeconfig // for Kuma's kinds
 	g.Server = NewServer(t, serverYAML{

@@ -19,7 +19,8 @@ func bothIDsOfProgram(name string) []string {
 
 // startMigratingGoExamples is like startGoExamples, with the ID in both trust domains.
 func startMigratingGoExamples(s *programSite) *program {
-	p, ids := startGoExamples(s), strings.Join(bothIDsOfProgram("client"), ",")
+	p := startGoExamples(s)
+	ids := strings.Join(bothIDsOfProgram("client"), ",")
 	p.stop()
 	p.request = func(ctx context.Context, p *program, _ *clientFiles) error {
 		return p.run(ctx, p.file("hello-client"), "-url", "https://"+p.address(), "-expect", ids)

@@ -37,8 +37,10 @@ http {
 // TestCRLFileWithNginxAndLibpq gives the files of `svid watch` to two verifiers that check the whole chain.
 func TestCRLFileWithNginxAndLibpq(t *testing.T) {
 	t.Parallel()
-	nginx, postgres := Tool(t, "nginx"), Tool(t, "postgresql")
-	dir, address := SocketDir(t), process.FreeAddr(t)
+	nginx := Tool(t, "nginx")
+	postgres := Tool(t, "postgresql")
+	dir := SocketDir(t)
+	address := process.FreeAddr(t)
 	startDev(t, dir, "--svid-ttl", "1h")
 	admin := func(args ...string) string {
 		return MustRun(t, append(args, "-c", filepath.Join(dir, "server.yaml"))...)
@@ -140,7 +142,8 @@ func TestFilesGetCRLsThatProxiesDoNot(t *testing.T) {
 	t.Parallel()
 	root := authority(t, "root", p256(t), nil)
 	server := startSiblingCA(t, root, "east")
-	agent, dir := server.agent(t, "web"), filepath.Join(t.TempDir(), "tls")
+	agent := server.agent(t, "web")
+	dir := filepath.Join(t.TempDir(), "tls")
 	watcher := StartChancery(t, "watch", t.TempDir(), "svid", "watch", "--socket", agent.Socket, "--write", dir)
 	expect := func(when string, revoked, forProxies int) {
 		t.Helper()

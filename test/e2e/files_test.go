@@ -35,7 +35,8 @@ type loadedFiles struct {
 func startFileProgram(t *testing.T, socket, name string, sig os.Signal) *fileProgram {
 	dir := t.TempDir()
 	p := &fileProgram{pidFile: filepath.Join(dir, "pid")}
-	signals, done := make(chan os.Signal, 1), make(chan struct{})
+	signals := make(chan os.Signal, 1)
+	done := make(chan struct{})
 	signal.Notify(signals, sig)
 	go func() {
 		defer close(done)
@@ -138,7 +139,8 @@ func TestFiles(t *testing.T) {
 func filesKeepMTLS(t *testing.T) {
 	dir := SocketDir(t)
 	startDev(t, dir, "--svid-ttl", "10s")
-	socket, config := filepath.Join(dir, "agent.sock"), filepath.Join(dir, "server.yaml")
+	socket := filepath.Join(dir, "agent.sock")
+	config := filepath.Join(dir, "server.yaml")
 	client := startFileProgram(t, socket, "USR1", syscall.SIGUSR1)
 	server := startFileProgram(t, socket, "USR2", syscall.SIGUSR2)
 	stop := keepShakingHands(t, client, server)

@@ -47,7 +47,8 @@ func TestHarnessKubeTokens(t *testing.T) {
 		t.Errorf("JWKS %s does not list key id %s", k.JWKS(t), k.KeyID(t))
 	}
 	// A token that the harness signs must look like a real one, or tests with bad ones would prove little.
-	real, own := TokenClaims(t, good), k.Claims(pod, "istio-ca")
+	real := TokenClaims(t, good)
+	own := k.Claims(pod, "istio-ca")
 	for _, claim := range []string{"iss", "sub", "aud", "kubernetes.io"} {
 		want, _ := json.Marshal(real[claim])
 		if got, _ := json.Marshal(own[claim]); string(got) != string(want) {
@@ -163,7 +164,8 @@ func TestHarnessEnvoyPair(t *testing.T) {
 			t.Errorf("Envoy %s holds %+v, roots %+v; on the wire was serial %s", e.Name, chains, roots, serial)
 		}
 	}
-	handshakes, fresh := server.Stats(t, "ssl.handshake")["listener.127.0.0.1_0.ssl.handshake"], uint64(report.FreshOK)
+	handshakes := server.Stats(t, "ssl.handshake")["listener.127.0.0.1_0.ssl.handshake"]
+	fresh := uint64(report.FreshOK)
 	if handshakes < fresh || handshakes > fresh+20 {
 		t.Errorf("%d handshakes for %d fresh connections; want each its own and few more: %v", handshakes, fresh, server.Stats(t, "handshake"))
 	}

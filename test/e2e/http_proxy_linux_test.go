@@ -23,7 +23,8 @@ func TestOnlyWayOutIsAProxy(t *testing.T) {
 	needs.Privileged(t)
 	root := authority(t, "e2e root", p256(t), nil)
 	bao := startOpenBao(t, authority(t, "e2e openbao", p256(t), root), root)
-	center, branch := newProxiedHost(t), newProxiedHost(t)
+	center := newProxiedHost(t)
+	branch := newProxiedHost(t)
 	center.routes["vault.example:8200"] = func() (net.Conn, error) { return net.Dial("tcp", strings.TrimPrefix(bao.address, "https://")) }
 	for _, port := range []string{"8443", "8444", "8445"} {
 		branch.routes["ca.example:"+port] = func() (net.Conn, error) { return center.Dial("tcp4", "127.0.0.1:"+port) }
@@ -122,7 +123,8 @@ func (h *proxiedHost) start(args ...string) {
 func (h *proxiedHost) try(args []string) (string, error) {
 	var stderr strings.Builder
 	cmd := exec.CommandContext(h.t.Context(), "nsenter", h.command(args)...)
-	cmd.Dir, cmd.Stderr = h.dir, &stderr
+	cmd.Dir = h.dir
+	cmd.Stderr = &stderr
 	out, err := cmd.Output()
 	if err != nil {
 		return "", fmt.Errorf("chancery %s: %w: %s%s", strings.Join(args, " "), err, out, &stderr)

@@ -41,9 +41,13 @@ func guideBlocks(t *testing.T, language string) (all []string) {
 // nginx, Prometheus and Envoys. The pods are network namespaces, which a real API server describes.
 func TestIngressGuide(t *testing.T) {
 	t.Parallel()
-	nginx, prometheus := Tool(t, "nginx"), filepath.Join(Tool(t, "prometheus"), "usr/bin/prometheus")
-	outside, k := newPodNetwork(t), SharedKube(t)
-	edgeNS, shopNS, monitoringNS := k.Namespace(t, "edge"), k.Namespace(t, "shop"), k.Namespace(t, "monitoring")
+	nginx := Tool(t, "nginx")
+	prometheus := filepath.Join(Tool(t, "prometheus"), "usr/bin/prometheus")
+	outside := newPodNetwork(t)
+	k := SharedKube(t)
+	edgeNS := k.Namespace(t, "edge")
+	shopNS := k.Namespace(t, "shop")
+	monitoringNS := k.Namespace(t, "monitoring")
 
 	key := pkitest.Must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
 	keys := jose.JSONWebKeySet{Keys: []jose.JSONWebKey{{Key: key.Public(), Algorithm: "ES256"}}}
@@ -114,7 +118,8 @@ func TestIngressGuide(t *testing.T) {
 		"--storage.tsdb.path", filepath.Join(dir, "data"), "--web.listen-address", "127.0.0.1:9090",
 		"--scrape.discovery-reload-interval", "100ms")
 
-	front, served := "https://"+edge.addr+":8443/", "[customer-1] "+edge.SPIFFEID(trustDomain)
+	front := "https://" + edge.addr + ":8443/"
+	served := "[customer-1] " + edge.SPIFFEID(trustDomain)
 	outside.expect(proxy, front, served, "Authorization", token(key, time.Hour), "X-User", "forged",
 		"X-Forwarded-Client-Cert", "URI=forged")
 	forged := []string{
@@ -186,7 +191,8 @@ func TestIngressGuide(t *testing.T) {
 
 // gatewayCertificate returns a directory like the volume of a TLS Secret.
 func gatewayCertificate(t *testing.T) string {
-	dir, ca := pkitest.Must(os.MkdirTemp("", "https")), pkitest.New(t, "store.example.com", nil)
+	dir := pkitest.Must(os.MkdirTemp("", "https"))
+	ca := pkitest.New(t, "store.example.com", nil)
 	t.Cleanup(func() { os.RemoveAll(dir) })
 	check(t, os.Chmod(dir, 0o755))
 	leaf := pkitest.Must(x509.CreateCertificate(rand.Reader, &x509.Certificate{

@@ -142,7 +142,8 @@ func pluggedIn(t *testing.T, l layout, newKey func(*testing.T) crypto.Signer, de
 		above = authority(t, "e2e intermediate", newKey(t), above)
 		between = append([]*testCA{above}, between...)
 	}
-	first, second := authority(t, "e2e issuer 1", newKey(t), above), authority(t, "e2e issuer 2", newKey(t), above)
+	first := authority(t, "e2e issuer 1", newKey(t), above)
+	second := authority(t, "e2e issuer 2", newKey(t), above)
 	dir := t.TempDir()
 	mountSecret(t, dir, l.files(first, between, root))
 
@@ -209,7 +210,8 @@ func issuesUnder(t *testing.T, conn *grpc.ClientConn, ask Ask, intermediates []*
 	if err != nil || len(leaf) != 1 {
 		return fmt.Errorf("the first element is not one certificate: %w", err)
 	}
-	roots, middle := x509.NewCertPool(), x509.NewCertPool()
+	roots := x509.NewCertPool()
+	middle := x509.NewCertPool()
 	roots.AddCert(root.cert)
 	for _, ca := range intermediates {
 		middle.AddCert(ca.cert)

@@ -40,7 +40,8 @@ func TestIstiodRootIsReplaced(t *testing.T) {
 }
 
 func (m *istioMesh) leaveAndMigrate(server, client *meshPod) {
-	t, s := m.t, m.chancery
+	t := m.t
+	s := m.chancery
 	stop := m.watchIstiod(server)
 	defer stop()
 

@@ -132,7 +132,8 @@ func (m *istioMesh) rollIstiod() {
 		m.istiod.Kill()
 		m.DeletePod(t, m.istiodPod)
 	}
-	dir, ready := t.TempDir(), process.FreeAddr(t)
+	dir := t.TempDir()
+	ready := process.FreeAddr(t)
 	mountVolume(t, filepath.Join(dir, "etc/cacerts"), m.secretFiles(istioSystem, "cacerts"))
 	mountVolume(t, filepath.Join(dir, "var/run/secrets/istiod/tls"), m.secretFiles(istioSystem, "istiod-tls"))
 	mountVolume(t, filepath.Join(dir, "var/run/secrets/istiod/ca"), m.configMapFiles(istioSystem, "istio-ca-root-cert"))
@@ -238,7 +239,8 @@ func (m *istioMesh) sidecar(account string, server *meshPod) *meshPod {
 	} else {
 		cfg.Client = &EnvoyConfig{Upstream: server.Envoy.Listen, PeerURI: server.pod.SPIFFEID(trustDomain)}
 		if m.migrates {
-			cfg.Client.OtherURIs, cfg.Client.MaxRequests = []string{server.pod.SPIFFEID(otherDomain)}, 1
+			cfg.Client.OtherURIs = []string{server.pod.SPIFFEID(otherDomain)}
+			cfg.Client.MaxRequests = 1
 		}
 	}
 	p := &meshPod{PilotAgent: StartPilotAgent(t, cfg), pod: pod}

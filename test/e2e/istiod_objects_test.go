@@ -21,7 +21,8 @@ func TestIstiodCertificateSurvivesRotation(t *testing.T) {
 	t.Parallel()
 	m := newIstioCluster(t)
 	m.installChancery("istio.enabled=true", "istio.revisions={canary}")
-	istiod, proxy := t.TempDir(), t.TempDir()
+	istiod := t.TempDir()
+	proxy := t.TempDir()
 	mountVolume(t, istiod, m.secretFiles(istioSystem, "istiod-tls"))
 	mountVolume(t, proxy, m.configMapFiles(meshApps, "istio-ca-root-cert"))
 	var root *x509.Certificate

@@ -67,7 +67,8 @@ func TestIstiodSidecarsUnderAParent(t *testing.T) {
 				})
 				return e
 			}
-			good, thief := remote("good"), remote("thief")
+			good := remote("good")
+			thief := remote("thief")
 			load := StartLoad(t, LoadConfig{Addr: good.Listen, Fresh: 1, Rate: 10, Timeout: time.Minute})
 			MustRun(t, "revoke", Pod{Namespace: meshApps, ServiceAccount: "thief"}.SPIFFEID(trustDomain), "-c", parent.Config)
 			m.refuses(server, thief)
@@ -99,7 +100,8 @@ func TestIstiodSidecarsUnderAParent(t *testing.T) {
 // installUnderParent starts a parent, and installs a server that follows it or is its sibling.
 func (m *istioMesh) installUnderParent(follows bool) *Server {
 	t := m.t
-	cluster, account := m.StaticCluster(t), downstreamAccount.SPIFFEID(trustDomain)
+	cluster := m.StaticCluster(t)
+	account := downstreamAccount.SPIFFEID(trustDomain)
 	parent := NewServer(t, serverYAML{
 		Clusters: []clusterYAML{cluster}, IssuanceLog: "log", Profile: map[string]string{"maxTTL": "20s"},
 		Issuers: []map[string]any{{"identity": account, "maxLifetime": "168h"}},
@@ -111,7 +113,8 @@ func (m *istioMesh) installUnderParent(follows bool) *Server {
 	token := filepath.Join(t.TempDir(), "token")
 	WriteToken(t, token, m.BoundToken(t, pod, time.Hour, audience))
 	link := map[string]any{"server": parent.Listen, "cluster": cluster.Name, "tokenFile": token}
-	m.parent, m.initArgs = map[string]any{"chancery": link}, []string{"--root", parent.Roots}
+	m.parent = map[string]any{"chancery": link}
+	m.initArgs = []string{"--root", parent.Roots}
 	set := []string{"istio.enabled=true"}
 	if follows {
 		link["bundleKey"] = strings.TrimSpace(MustRun(t, "machine", "ca-pin", "-c", parent.Config))

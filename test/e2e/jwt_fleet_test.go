@@ -33,7 +33,8 @@ func joinTokenCluster(t *testing.T, parent *Server, name string) *tokenCluster {
 	if err := json.Unmarshal([]byte(out), &added); err != nil {
 		t.Fatal(err)
 	}
-	root, token := filepath.Join(t.TempDir(), "root.pem"), filepath.Join(t.TempDir(), "token")
+	root := filepath.Join(t.TempDir(), "root.pem")
+	token := filepath.Join(t.TempDir(), "token")
 	writeFile(t, root, added.Root, 0o600)
 	writeFile(t, token, added.JoinToken, 0o600)
 	s := NewServer(t, serverYAML{JWT: map[string]any{"ttl": "20s"}, Parent: map[string]any{"chancery": map[string]any{
@@ -73,12 +74,14 @@ func TestOpenBaoAcceptsAFleetsTokens(t *testing.T) {
 	if !process.Full() {
 		t.Skip("runs only with CHANCERY_FULL=1")
 	}
-	bao, listen := startEmptyOpenBao(t), process.FreeAddr(t)
+	bao := startEmptyOpenBao(t)
+	listen := process.FreeAddr(t)
 	issuer := "http://" + listen
 	parent := startMachineServer(t, serverYAML{JWT: map[string]any{
 		"issuer": issuer, "discovery": map[string]string{"listen": listen, "maxAge": "1s"},
 	}})
-	east, west := joinTokenCluster(t, parent, "east"), joinTokenCluster(t, parent, "west")
+	east := joinTokenCluster(t, parent, "east")
+	west := joinTokenCluster(t, parent, "west")
 	both := []*tokenCluster{east, west}
 	Eventually(t, time.Minute, "the parent serves a key of each CA", func() error {
 		if ids := discoveredKeys(t, issuer); len(ids) != 3 {
@@ -144,7 +147,8 @@ func TestOpenBaoAcceptsAFleetsTokens(t *testing.T) {
 // A web server with the files is an issuer like the server itself.
 func TestDiscoveryAsStaticFiles(t *testing.T) {
 	t.Parallel()
-	listen, dir := process.FreeAddr(t), filepath.Join(t.TempDir(), "site")
+	listen := process.FreeAddr(t)
+	dir := filepath.Join(t.TempDir(), "site")
 	issuer := "http://" + listen + "/mesh"
 	s := startJWTServer(t, map[string]any{"issuer": issuer, "discovery": map[string]string{"listen": listen}})
 	s.sign()

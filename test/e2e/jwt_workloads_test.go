@@ -76,7 +76,8 @@ func (w *jwtWorkload) connect(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { source.Close() })
-	w.client, w.source = client, source
+	w.client = client
+	w.source = source
 }
 
 func (w *jwtWorkload) fetch(ctx context.Context, more ...string) (*jwtsvid.SVID, error) {
@@ -115,7 +116,8 @@ func jwtKeyID(t *testing.T, svid *jwtsvid.SVID) string {
 
 // exchangeJWTs does with go-spiffe what testdata/jwt_workload.py does, and sends the same lines.
 func exchangeJWTs(t *testing.T, a, b *jwtWorkload, stop <-chan struct{}, lines chan<- string) {
-	keys, validated := map[string]bool{}, 0
+	keys := map[string]bool{}
+	validated := 0
 	for n, tick := 0, time.Tick(10*time.Millisecond); ; n++ {
 		select {
 		case <-stop:
@@ -175,7 +177,8 @@ func TestJWTWorkloadsAcrossKeyRotation(t *testing.T) {
 	s, web, db := startJWTSite(t, map[string]any{"ttl": "20s"}, time.Hour)
 	oldKey := jwtKeyID(t, web.mustFetch(t))
 	stdin, fromPython := startPySpiffe(t, python, web.Socket, db.Socket)
-	stopped, fromGo := make(chan struct{}), make(chan string, 1000)
+	stopped := make(chan struct{})
+	fromGo := make(chan string, 1000)
 	var loop sync.WaitGroup
 	loop.Go(func() { exchangeJWTs(t, web, db, stopped, fromGo) })
 	stop := sync.OnceFunc(func() { close(stopped); loop.Wait() })

@@ -181,7 +181,8 @@ func TestJWTKeysThroughRecovery(t *testing.T) {
 	_, sequence := s.bundle()
 	withdrawn := func(when string, old *chanceryv1.SignJWTResponse) *chanceryv1.SignJWTResponse {
 		t.Helper()
-		fresh, before := s.sign(), sequence
+		fresh := s.sign()
+		before := sequence
 		var b *spiffebundle.Bundle
 		if b, sequence = s.bundle(); sequence <= before || b.HasJWTAuthority(old.GetKeyId()) {
 			t.Fatalf("%s: the sequence went from %d to %d, or the old key is published", when, before, sequence)
@@ -192,7 +193,8 @@ func TestJWTKeysThroughRecovery(t *testing.T) {
 		return fresh
 	}
 
-	file, next := filepath.Join(s.Dir, "state.key"), keys.NewSealingKey()+"\n"
+	file := filepath.Join(s.Dir, "state.key")
+	next := keys.NewSealingKey() + "\n"
 	old, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
@@ -220,7 +222,8 @@ func TestJWTKeysThroughRecovery(t *testing.T) {
 
 // exchangeJWTSVIDs checks that each side of a federation validates the other's JWT-SVID with the fetched bundle.
 func (f *federated) exchangeJWTSVIDs() {
-	t, at := f.t, workloadapi.WithAddr("unix://"+f.socket)
+	t := f.t
+	at := workloadapi.WithAddr("unix://" + f.socket)
 	id := "spiffe://" + spireDomain + "/web"
 	theirs := strings.TrimSpace(f.spire.run("jwt", "mint", "-spiffeID", id, "-audience", "api"))
 	if svid, err := workloadapi.ValidateJWTSVID(t.Context(), theirs, "api", at); err != nil || svid.ID.String() != id {
@@ -242,10 +245,12 @@ func (f *federated) exchangeJWTSVIDs() {
 
 func TestJWTKeysOnTwoReplicas(t *testing.T) {
 	t.Parallel()
-	store, sealingKey := postgresStore(t), filepath.Join(SocketDir(t), "key")
+	store := postgresStore(t)
+	sealingKey := filepath.Join(SocketDir(t), "key")
 	config := func(name string) serverYAML {
 		state := maps.Clone(store.state)
-		state["sealingKey"], state["replica"] = sealingKey, name
+		state["sealingKey"] = sealingKey
+		state["replica"] = name
 		return serverYAML{State: state, JWT: map[string]any{"ttl": "2s"}}
 	}
 	a := runJWTServer(t, NewServer(t, withStaticCluster(t, config("a"))))

@@ -117,7 +117,8 @@ func (l *Load) Report() LoadReport {
 	defer l.mu.Unlock()
 	r := l.report
 	r.Errors = slices.Clone(r.Errors)
-	r.ClientSerials, r.ServerSerials = maps.Clone(r.ClientSerials), maps.Clone(r.ServerSerials)
+	r.ClientSerials = maps.Clone(r.ClientSerials)
+	r.ServerSerials = maps.Clone(r.ServerSerials)
 	return r
 }
 

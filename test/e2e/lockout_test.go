@@ -161,11 +161,14 @@ func outlive(expiry time.Time) { time.Sleep(time.Until(expiry.Add(8 * time.Secon
 func TestRotationWaitsForLockedOutClients(t *testing.T) {
 	t.Parallel()
 	s, token, pods := startNodeAgentServer(t, shortLived, "web", "idle")
-	k, copied := SharedKube(t), filepath.Join(t.TempDir(), "roots.pem")
-	web, idle := pods[0].SPIFFEID(trustDomain), pods[1].SPIFFEID(trustDomain)
+	k := SharedKube(t)
+	copied := filepath.Join(t.TempDir(), "roots.pem")
+	web := pods[0].SPIFFEID(trustDomain)
+	idle := pods[1].SPIFFEID(trustDomain)
 	copyFile(t, s.Roots, copied)
 	client := startRenewer(t, s.dialWithRoots(t, copied, 0), Ask{Token: token, Identity: web})
-	conn, idleToken := s.Dial(t), k.BoundToken(t, pods[1], time.Hour, audience)
+	conn := s.Dial(t)
+	idleToken := k.BoundToken(t, pods[1], time.Hour, audience)
 	mustIssue(t, conn, "before the rotation", Ask{Token: idleToken, Seconds: 30})
 
 	MustRun(t, "rotate", "start", "--root", "-c", s.Config)

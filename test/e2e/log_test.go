@@ -89,7 +89,8 @@ func TestKillServerFiftyTimes(t *testing.T) {
 	serials, _ := got.soFar() // from before the restart; nothing is issued now
 	server.Start(t)           // adds the entries in the journal to the tree
 	t.Log(MustRun(t, "log", "verify", dir, "--checkpoint", earlier))
-	intents, certificates := map[string]bool{}, 0
+	intents := map[string]bool{}
+	certificates := 0
 	for _, e := range searchLog(t, "--log", dir, "--since", "1h") {
 		switch e.Entry.Event {
 		case "intent":
@@ -140,7 +141,9 @@ func TestLogCommands(t *testing.T) {
 		t.Errorf("an untouched log: %s", out)
 	}
 
-	proof, certFile, old := filepath.Join(t.TempDir(), "proof.json"), filepath.Join(t.TempDir(), "cert.pem"), filepath.Join(t.TempDir(), "checkpoint")
+	proof := filepath.Join(t.TempDir(), "proof.json")
+	certFile := filepath.Join(t.TempDir(), "cert.pem")
+	old := filepath.Join(t.TempDir(), "checkpoint")
 	writeFile(t, proof, MustRun(t, "log", "prove", strings.ToUpper(serial), "-c", server.Config, "-o", "json"), 0o600)
 	writeFile(t, certFile, string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert.Raw})), 0o600)
 	if out := MustRun(t, "log", "check-proof", proof, "--key", filepath.Join(dir, "log.pub"), "--cert", certFile); !strings.Contains(out, serial) || !strings.Contains(out, "The certificate matches") {

@@ -159,7 +159,8 @@ func installBinary(t *testing.T, dir, name, suffix string) (path, hash string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	path, data = filepath.Join(dir, name), append(data, suffix...)
+	path = filepath.Join(dir, name)
+	data = append(data, suffix...)
 	syscall.ForkLock.RLock() // a child of a parallel test must not inherit the open file
 	defer syscall.ForkLock.RUnlock()
 	writeFile(t, path, string(data), 0o755)
@@ -219,7 +220,8 @@ func TestMachineAgentAttestsUsersAndBinaries(t *testing.T) {
 func TestMachineAgentFollowsRegistrationsUntilEviction(t *testing.T) {
 	t.Parallel()
 	s := startMachineServer(t, serverYAML{JWT: map[string]any{}})
-	a, offline := joinMachineAgent(t, s, "vm1"), joinMachineAgent(t, s, "vm2")
+	a := joinMachineAgent(t, s, "vm1")
+	offline := joinMachineAgent(t, s, "vm2")
 	const own = "/machine/vm1="
 	uid := fmt.Sprint("uid:", os.Getuid())
 	stream := a.svidStream(t)

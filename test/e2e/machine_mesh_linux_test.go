@@ -62,7 +62,8 @@ func (m *meshMachine) resource(kind string) dynamic.ResourceInterface {
 	}
 	r := schema.GroupVersionResource{Version: "v1", Resource: "services"}
 	if stem, ok := strings.CutSuffix(strings.ToLower(kind), "entry"); ok {
-		r.Group, r.Resource = "networking.istio.io", stem+"entries"
+		r.Group = "networking.istio.io"
+		r.Resource = stem + "entries"
 	}
 	return m.objects.Resource(r).Namespace("shop")
 }
@@ -114,7 +115,8 @@ func namesCaller(name string) http.HandlerFunc {
 func TestMachineInTheMesh(t *testing.T) {
 	t.Parallel()
 	Tool(t, "envoy")
-	outside, k := newPodNetwork(t), StartKube(t)
+	outside := newPodNetwork(t)
+	k := StartKube(t)
 	k.EnsureNamespace(t, "shop")
 	m := &meshMachine{netHost: &netHost{newNetns(t), t}}
 	m.objects = dynamic.NewForConfigOrDie(pkitest.Must(clientcmd.BuildConfigFromFlags("", k.AdminKubeconfig)))
@@ -123,7 +125,8 @@ func TestMachineInTheMesh(t *testing.T) {
 	m.apply(fmt.Sprintf(entryCRD, "WorkloadEntry", "workloadentries"))
 	m.apply(fmt.Sprintf(entryCRD, "ServiceEntry", "serviceentries"))
 	m.apply(reportsObjects)
-	policies, cluster := filepath.Join(t.TempDir(), "policies.yaml"), k.Cluster(k.AdminKubeconfig)
+	policies := filepath.Join(t.TempDir(), "policies.yaml")
+	cluster := k.Cluster(k.AdminKubeconfig)
 	writeFile(t, policies, machinePolicies, 0o644)
 	s := startMachineServer(t, serverYAML{
 		Clusters: []clusterYAML{cluster}, Policy: map[string]any{"files": []string{policies}},

@@ -31,7 +31,8 @@ type software struct {
 
 // load takes the files that `svid watch` has written for an identity, and returns when its programs use them.
 func (s *software) load(name string) {
-	t, files := s.t, map[string]string{}
+	t := s.t
+	files := map[string]string{}
 	check(t, os.MkdirAll(filepath.Join(s.dir, name), 0o700))
 	for _, file := range []string{"svid.pem", "svid_key.pem", "bundle.pem"} {
 		data, err := os.ReadFile(filepath.Join(s.dir, "watch-"+name, file))
@@ -85,7 +86,8 @@ http {
 // run returns the output of a client, which has the files of /app in its directory.
 func (s *software) run(program string, args ...string) string {
 	cmd := exec.CommandContext(s.t.Context(), program, args...)
-	cmd.Dir, cmd.Env = filepath.Join(s.dir, "app"), []string{"PATH=" + os.Getenv("PATH"), "HOME=" + s.dir}
+	cmd.Dir = filepath.Join(s.dir, "app")
+	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "HOME=" + s.dir}
 	out, err := cmd.CombinedOutput()
 	return fmt.Sprint(string(out), err)
 }
@@ -143,7 +145,8 @@ func TestOrdinarySoftwareThroughARootRotation(t *testing.T) {
 	a.admin(t, "registration", "apply", "-f", file)
 
 	// A writer's reload command returns when this goroutine has loaded its files.
-	written, loaded := make(chan string), make(chan struct{})
+	written := make(chan string)
+	loaded := make(chan struct{})
 	reloader := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 		select {
 		case written <- r.URL.Path[1:]:
@@ -183,7 +186,8 @@ func TestOrdinarySoftwareThroughARootRotation(t *testing.T) {
 	check(t, contains(s.login("server"), "400"))
 
 	roots := func() string { data, _ := os.ReadFile(filepath.Join(s.dir, "server/bundle.pem")); return string(data) }
-	old, rounds := roots(), 0
+	old := roots()
+	rounds := 0
 	a.admin(t, "rotate", "start", "--root", "--now")
 	for deadline := time.Now().Add(moveWait); strings.Contains(roots(), old); rounds++ {
 		if time.Now().After(deadline) {

@@ -54,7 +54,8 @@ func TestPodsFollowTheirServices(t *testing.T) {
 	cluster := k.Cluster(k.ServerKubeconfig(t, readNames))
 	cluster.NodeAgents = []string{ns + "/agent"}
 	s := startMachineServer(t, serverYAML{Clusters: []clusterYAML{cluster}, DNSNames: map[string]any{"services": true}})
-	pod, neighbor := k.RunPod(t, ns, "db", "db", ns+"-a"), k.RunPod(t, ns, "web", "web", ns+"-b")
+	pod := k.RunPod(t, ns, "db", "db", ns+"-a")
+	neighbor := k.RunPod(t, ns, "web", "web", ns+"-b")
 	sidecar := StartAgent(t, s, AgentConfig{Pod: pod, Token: k.BoundToken(t, pod, time.Hour, audience), TTL: time.Hour})
 	dir := SocketDir(t)
 	WriteToken(t, filepath.Join(dir, "token"), k.BoundToken(t, k.RunPod(t, ns, "agent", "agent", ns+"-b"), time.Hour,
@@ -126,7 +127,8 @@ func TestNoNamesWhileTheClusterCannotBeRead(t *testing.T) {
 	t.Parallel()
 	k := SharedKube(t)
 	ns := k.Namespace(t, "unread")
-	named, plain := k.RunPod(t, ns, "db", "db", "node"), k.RunPod(t, ns, "web", "web", "node")
+	named := k.RunPod(t, ns, "db", "db", "node")
+	plain := k.RunPod(t, ns, "web", "web", "node")
 	k.optIn(t, named, "true")
 	s := startMachineServer(t, serverYAML{
 		Clusters: []clusterYAML{k.Cluster(k.ServerKubeconfig(t))}, DNSNames: map[string]any{"services": true},
@@ -184,7 +186,8 @@ func TestRegistrationNamesAndLifetimes(t *testing.T) {
 	me := fmt.Sprint("uid:", os.Getuid())
 	web := a.register(t, "/web", me)
 	a.register(t, "/web-admin", me)
-	socket, seen := workloadapi.WithAddr("unix://"+a.socket), new(defaults)
+	socket := workloadapi.WithAddr("unix://" + a.socket)
+	seen := new(defaults)
 	go workloadapi.WatchX509Context(t.Context(), seen, socket)
 	seen.await(t, "/web", "spiffe:web")
 

@@ -178,12 +178,16 @@ func TestSecureNaming(t *testing.T) {
 	t.Parallel()
 	Tool(t, "envoy")
 	k := SharedKube(t)
-	infraNS, testNS, clientNS := k.Namespace(t, "infra"), k.Namespace(t, "test"), k.Namespace(t, "client")
-	datastore, empty := infraNS+"/datastore", infraNS+"/empty"
+	infraNS := k.Namespace(t, "infra")
+	testNS := k.Namespace(t, "test")
+	clientNS := k.Namespace(t, "client")
+	datastore := infraNS + "/datastore"
+	empty := infraNS + "/empty"
 	k.service(t, infraNS, "datastore", "datastore")
 	k.service(t, infraNS, "empty", "nobody")
 	k.service(t, testNS, "datastore", "datastore") // a service of this name in one's own namespace gives no right to another
-	infra, forged := k.labelled(t, infraNS, "infra-team", "datastore-1", "datastore"), k.labelled(t, testNS, "test-team", "datastore-1", "datastore")
+	infra := k.labelled(t, infraNS, "infra-team", "datastore-1", "datastore")
+	forged := k.labelled(t, testNS, "test-team", "datastore-1", "datastore")
 	app := k.RunPod(t, clientNS, "app", "app-1", "node-a")
 
 	server := NewServer(t, serverYAML{
@@ -201,7 +205,8 @@ func TestSecureNaming(t *testing.T) {
 		e.WaitReady(t, 20*time.Second)
 		return e
 	}
-	legitimate, forger := serve("infra", infra), serve("forged", forged)
+	legitimate := serve("infra", infra)
+	forger := serve("forged", forged)
 	road := newNetwork(t)
 	client := func(name, context string) *Envoy {
 		e := StartClientEnvoy(t, EnvoyConfig{Name: name, SDSSocket: appAgent.Socket, RootName: context, Upstream: road.Addr})
@@ -209,7 +214,9 @@ func TestSecureNaming(t *testing.T) {
 		return e
 	}
 	road.lead(legitimate)
-	named, anyone, nobody := client("named", "service:"+datastore), client("anyone", "ROOTCA"), client("nobody", "service:"+empty)
+	named := client("named", "service:"+datastore)
+	anyone := client("anyone", "ROOTCA")
+	nobody := client("nobody", "service:"+empty)
 
 	server.waitNames(t, datastore, []string{infra.SPIFFEID(trustDomain)}, nil)
 	serves(t, named, infra, "the infra team's server serves datastore")

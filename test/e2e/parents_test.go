@@ -142,7 +142,8 @@ func verifiesUnder(t *testing.T, s *Server, ask Ask, rootsFile string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	roots, middle := x509.NewCertPool(), x509.NewCertPool()
+	roots := x509.NewCertPool()
+	middle := x509.NewCertPool()
 	data, err := os.ReadFile(rootsFile)
 	if err != nil || !roots.AppendCertsFromPEM(data) {
 		t.Fatalf("reading %s: %v", rootsFile, err)
@@ -160,7 +161,9 @@ func TestParentChancery(t *testing.T) {
 	t.Parallel()
 	k := SharedKube(t)
 	ns := k.Namespace(t, "parent")
-	east, stranger, web := k.RunPod(t, ns, "east", "east-1", "node-a"), k.RunPod(t, ns, "stranger", "stranger-1", "node-a"), k.RunPod(t, ns, "web", "web-1", "node-a")
+	east := k.RunPod(t, ns, "east", "east-1", "node-a")
+	stranger := k.RunPod(t, ns, "stranger", "stranger-1", "node-a")
+	web := k.RunPod(t, ns, "web", "web-1", "node-a")
 	cluster := k.StaticCluster(t)
 	above := NewServer(t, serverYAML{Clusters: []clusterYAML{cluster}, Issuers: []map[string]any{{"identity": east.SPIFFEID(trustDomain), "maxLifetime": "24s"}}})
 	above.Start(t)
@@ -369,7 +372,8 @@ func vaultTool(t *testing.T) string {
 
 func startEmptyOpenBao(t *testing.T) *openbao {
 	t.Helper()
-	path, dir := vaultTool(t), t.TempDir()
+	path := vaultTool(t)
+	dir := t.TempDir()
 	tlsCA := authority(t, "e2e TLS", p256(t), nil)
 	serving, err := tlsCA.issue(dir, "serving", pkix.Name{CommonName: "openbao"}, "127.0.0.1", "vault.example")
 	if err != nil {
@@ -414,7 +418,8 @@ cluster_addr = "https://127.0.0.1:%[3]d"
 	b.WaitFor(t, 60*time.Second, "is initialised", func() error {
 		return b.call("PUT", "sys/init", map[string]any{"secret_shares": 1, "secret_threshold": 1}, &made)
 	})
-	b.token, b.unseal = made.Token, made.Keys[0]
+	b.token = made.Token
+	b.unseal = made.Keys[0]
 	b.open(t)
 	return b
 }
@@ -491,7 +496,8 @@ func (b *openbao) certLogin(t *testing.T) map[string]any {
 	}
 	b.must(t, "sys/auth/cert", map[string]any{"type": "cert"}, nil)
 	b.must(t, "auth/cert/certs/chancery", map[string]any{"policies": "chancery", "certificate": certificate}, nil)
-	certFile, keyFile := filepath.Join(t.TempDir(), "client.pem"), filepath.Join(t.TempDir(), "client.key")
+	certFile := filepath.Join(t.TempDir(), "client.pem")
+	keyFile := filepath.Join(t.TempDir(), "client.key")
 	writeFile(t, certFile, certificate, 0o644)
 	writeFile(t, keyFile, string(keyPEM), 0o600)
 	return map[string]any{"cert": map[string]any{}, "clientCertificate": certFile, "clientKey": keyFile}
@@ -522,7 +528,8 @@ func TestParentOpenBao(t *testing.T) {
 	bao := startOpenBao(t, authority(t, "e2e openbao", p256(t), root), root)
 	tokenFile := bao.tokenFile(t)
 	config := func(lifetime string, vault map[string]any) serverYAML {
-		vault["address"], vault["roots"] = bao.address, bao.roots
+		vault["address"] = bao.address
+		vault["roots"] = bao.roots
 		return serverYAML{Clusters: []clusterYAML{k.StaticCluster(t)}, Parent: map[string]any{"lifetime": lifetime, "vault": vault}}
 	}
 	server := startParented(t, config("40s", map[string]any{"tokenFile": tokenFile}), root)

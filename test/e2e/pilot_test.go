@@ -53,7 +53,8 @@ type PilotAgent struct {
 // configuration. WaitSDS waits for its first certificate.
 func StartPilotAgent(t testing.TB, cfg PilotAgentConfig) *PilotAgent {
 	t.Helper()
-	path, envoy := Tool(t, "pilot-agent"), Tool(t, "envoy")
+	path := Tool(t, "pilot-agent")
+	envoy := Tool(t, "envoy")
 	a := &PilotAgent{Dir: SocketDir(t)}
 	a.Socket = filepath.Join(a.Dir, "var/run/secrets/workload-spiffe-uds/socket")
 	a.TokenFile = filepath.Join(a.Dir, "var/run/secrets/tokens/istio-token")
@@ -61,9 +62,12 @@ func StartPilotAgent(t testing.TB, cfg PilotAgentConfig) *PilotAgent {
 	// What the downward API would show of the pod: no status port, which would listen on all addresses.
 	writeFile(t, filepath.Join(a.Dir, "etc/istio/pod/annotations"), "status.sidecar.istio.io/port=\"0\"\n", 0o600)
 	adminFile := filepath.Join(a.Dir, "admin-address")
-	discovery, policy := "127.0.0.1:1", "NONE" // an unused port, for which it needs no root
+	// an unused port, for which it needs no root
+	discovery := "127.0.0.1:1"
+	policy := "NONE"
 	if cfg.Discovery != "" {
-		discovery, policy = cfg.Discovery, "MUTUAL_TLS"
+		discovery = cfg.Discovery
+		policy = "MUTUAL_TLS"
 	}
 	if cfg.Roots != nil {
 		mountVolume(t, filepath.Join(a.Dir, "var/run/secrets/istio"), cfg.Roots)
@@ -154,9 +158,11 @@ func envoyWrapper(t testing.TB, dir, envoy, adminFile string) string {
 
 func sidecarBootstrap(t testing.TB, dir, sdsSocket string, sidecar PilotAgentConfig) string {
 	t.Helper()
-	role, bootstrap := sidecar.Client, clientBootstrap
+	role := sidecar.Client
+	bootstrap := clientBootstrap
 	if sidecar.Server != nil {
-		role, bootstrap = sidecar.Server, serverBootstrap
+		role = sidecar.Server
+		bootstrap = serverBootstrap
 	}
 	if role != nil {
 		cfg := *role

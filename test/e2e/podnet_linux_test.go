@@ -83,7 +83,8 @@ type podOptions struct {
 }
 
 func (n *netHost) startPodWith(k *Kube, s *Server, namespace, name, node, ip string, o podOptions) *netPod {
-	t, labels := n.t, map[string]string{"app": name}
+	t := n.t
+	labels := map[string]string{"app": name}
 	maps.Copy(labels, o.labels)
 	p := &netPod{netHost: &netHost{newNetns(t), t}, Pod: k.RunPod(t, namespace, name, name, node), addr: ip}
 	n.attach(p.netHost, name, ip)
@@ -109,7 +110,8 @@ func (n *netHost) startPodWith(k *Kube, s *Server, namespace, name, node, ip str
 	p.agent = a
 	check(t, os.Chmod(a.dir, 0o755))
 	// Envoy's user has no access to the parents of the agent's directory, and maybe none to the tools.
-	socket, uid := "/proc/self/fd/8/"+filepath.Base(a.Socket), strconv.Itoa(capture.ProxyUID)
+	socket := "/proc/self/fd/8/" + filepath.Base(a.Socket)
+	uid := strconv.Itoa(capture.ProxyUID)
 	bootstrap := MustRun(t, "proxy", "bootstrap", "--socket", socket, "--pod-ip", ip)
 	if out := filepath.Join(o.certDir, "envoy.json"); o.certDir != "" {
 		MustRun(t, "proxy", "bootstrap", "--socket", socket, "--pod-ip", ip, "--out", out,

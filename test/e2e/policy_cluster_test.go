@@ -449,7 +449,9 @@ func TestPolicyTokens(t *testing.T) {
 	defer keys.Close()
 	const issuer = "https://issuer.example"
 	claims := Claims{"iss": issuer, "sub": "alice", "aud": "shop", "exp": time.Now().Add(time.Hour).Unix()}
-	good, stranger, foreign := m.k.SignToken(t, claims), m.k.SignToken(t, Claims{"iss": issuer, "sub": "bob", "aud": "shop", "exp": time.Now().Add(time.Hour).Unix()}), ForeignToken(t, m.k.KeyID(t), claims)
+	good := m.k.SignToken(t, claims)
+	stranger := m.k.SignToken(t, Claims{"iss": issuer, "sub": "bob", "aud": "shop", "exp": time.Now().Add(time.Hour).Unix()})
+	foreign := ForeignToken(t, m.k.KeyID(t), claims)
 	objects := []struct{ kind, resource, spec string }{
 		{"RequestAuthentication", "requestauthentications", "jwtRules: [{issuer: '" + issuer + "', jwksUri: '" + keys.URL + "', audiences: [shop]}]"},
 		{"AuthorizationPolicy", "authorizationpolicies", "rules: [{from: [{source: {requestPrincipals: ['" + issuer + "/alice']}}]}]"},

@@ -67,13 +67,15 @@ func TestLinkerdPoliciesOnEnvoy(t *testing.T) {
 		m.callers[name] = start(k.RunPod(t, "linkerd-envoy", name, name, "node-a"), nil).client(t)
 	}
 	web := k.RunPod(t, "linkerd-envoy", "web", host, "node-a")
-	current, old := start(web, map[string]string{"app": "web"}), start(web, map[string]string{"app": "web"})
+	current := start(web, map[string]string{"app": "web"})
+	old := start(web, map[string]string{"app": "web"})
 	old.Kill()
 	old.Process = StartProcess(t, ProcessConfig{
 		Name: "released agent", Path: released, Args: []string{"agent", "-c", "agent.yaml"}, Dir: old.dir,
 	})
 	at := m.envoy(t, "envoy", current, 100, "")
-	now, legacy := []string{at["ecds"], at["authz"]}, []string{m.envoy(t, "envoy", old, 100, "")["ecds"]}
+	now := []string{at["ecds"], at["authz"]}
+	legacy := []string{m.envoy(t, "envoy", old, 100, "")["ecds"]}
 	all := append(legacy, now...)
 	m.expectRemote(t, all, "linkerd-guest", "/", http.StatusOK)
 

@@ -153,7 +153,10 @@ func (m *manifestMesh) envoy(t *testing.T, tool string, a *Agent, regexLimit int
 		Services   []string
 		RegexLimit int
 	}{Services: services, RegexLimit: regexLimit}
-	cfg.SDSSocket, cfg.Upstream, cfg.CertName, cfg.RootName = a.Socket, m.echo, "default", "ROOTCA"
+	cfg.SDSSocket = a.Socket
+	cfg.Upstream = m.echo
+	cfg.CertName = "default"
+	cfg.RootName = "ROOTCA"
 	admin := filepath.Join(dir, "admin")
 	e := &Envoy{Process: StartProcess(t, ProcessConfig{Name: tool, Path: Tool(t, tool), Args: []string{
 		"-c", writeTemplate(t, dir, scopedBootstrap, cfg), "--admin-address-path", admin, "--use-dynamic-base-id",
@@ -221,7 +224,8 @@ func TestExplainAgreesWithEnvoyFromManifests(t *testing.T) {
 			}
 			for _, service := range slices.Backward(names) {
 				for i, want := range services[service] {
-					caller, path := []string{manifestClerk, "manifest-guest"}[i/len(paths)], paths[i%len(paths)]
+					caller := []string{manifestClerk, "manifest-guest"}[i/len(paths)]
+					path := paths[i%len(paths)]
 					allowed := m.explain(t, workload, service, caller, path)
 					if allowed != (want == '+') {
 						t.Errorf("explain of %s to %q%s: allowed is %v", caller, service, path, allowed)

@@ -63,13 +63,15 @@ func TestOlderPoliciesAreRefused(t *testing.T) {
 	store := postgresStore(t)
 	direct := m.k.ServerKubeconfig(t, shippedRules(t, "policy/rbac.yaml", "chancery-policy")...)
 	relayed, api := m.k.relayedKubeconfig(t, direct)
-	tokens, sealing := m.k.StaticCluster(t), filepath.Join(SocketDir(t), "key")
+	tokens := m.k.StaticCluster(t)
+	sealing := filepath.Join(SocketDir(t), "key")
 	var servers []*Server
 	for i, kubeconfig := range []string{direct, relayed} {
 		followed := m.k.Cluster(kubeconfig)
 		followed.Name = "east"
 		state := maps.Clone(store.state)
-		state["sealingKey"], state["replica"] = sealing, fmt.Sprint("chancery-", i)
+		state["sealingKey"] = sealing
+		state["replica"] = fmt.Sprint("chancery-", i)
 		config := serverYAML{
 			State: state, Clusters: []clusterYAML{tokens, followed}, Policy: map[string]any{"clusters": []any{map[string]any{"name": "east"}}},
 		}
@@ -82,7 +84,8 @@ func TestOlderPoliciesAreRefused(t *testing.T) {
 		servers[i].Start(t)
 		servers[i].WaitReady(t)
 	}
-	fresh, stale := servers[0], servers[1]
+	fresh := servers[0]
+	stale := servers[1]
 	toStale := startRelay(t, "") // agents cannot reach it yet
 	m.server = fresh
 	m.startWorkloads(web, []string{fresh.Listen, toStale.addr}, tokens.Name)

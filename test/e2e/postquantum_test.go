@@ -58,8 +58,10 @@ func (m *smallMesh) checkTypes(address string, want ca.KeyType) {
 // generatedProxies starts two Envoys that their agents configure, and sends requests through them until stop is called.
 // The port is TCP, so each request has a handshake of its own.
 func (m *smallMesh) generatedProxies() (stop func()) {
-	t, dir := m.t, m.t.TempDir()
-	inbound, outbound := process.FreeAddr(t), process.FreeAddr(t)
+	t := m.t
+	dir := m.t.TempDir()
+	inbound := process.FreeAddr(t)
+	outbound := process.FreeAddr(t)
 	_, inboundPort, _ := net.SplitHostPort(inbound)
 	_, appPort, _ := net.SplitHostPort(StartEcho(t))
 	services := filepath.Join(dir, "services.yaml")
@@ -68,7 +70,8 @@ func (m *smallMesh) generatedProxies() (stop func()) {
 	policies := t.TempDir()
 	writeFile(t, filepath.Join(policies, "strict.yaml"), "{apiVersion: security.istio.io/v1, kind: PeerAuthentication, "+
 		"metadata: {name: a, namespace: gen}, spec: {mtls: {mode: STRICT}}}", 0o644)
-	m.yaml.Mesh, m.yaml.Policy = map[string]any{"files": []string{services}}, map[string]any{"files": []string{policies}}
+	m.yaml.Mesh = map[string]any{"files": []string{services}}
+	m.yaml.Policy = map[string]any{"files": []string{policies}}
 	m.restartWith(m.yaml.Keys)
 	for name, listener := range map[string][]string{
 		"web": {"--inbound", inbound + "=" + appPort + "/tcp"}, "front": {"--outbound", outbound + "=gen/web:80"},
@@ -79,7 +82,8 @@ func (m *smallMesh) generatedProxies() (stop func()) {
 			t.Fatal(err)
 		}
 		a := StartAgent(t, m.Server, AgentConfig{Pod: pod, Token: w.Token, TTL: time.Hour, Labels: map[string]string{}})
-		file, ready := filepath.Join(dir, name+".json"), process.FreeAddr(t)
+		file := filepath.Join(dir, name+".json")
+		ready := process.FreeAddr(t)
 		MustRun(t, append([]string{
 			"proxy", "bootstrap", "--socket", a.Socket, "--out", file, "--ready", ready, "--envoy-admin", "off",
 		}, listener...)...)
@@ -89,7 +93,8 @@ func (m *smallMesh) generatedProxies() (stop func()) {
 	}
 	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: time.Minute}
 	var wg sync.WaitGroup
-	done, requests := make(chan struct{}), 0
+	done := make(chan struct{})
+	requests := 0
 	wg.Go(func() {
 		for last := false; !last; requests++ {
 			select {
@@ -230,7 +235,8 @@ func TestPostQuantumFromInit(t *testing.T) {
 			agent.Process = StartProcess(t, ProcessConfig{Name: "released-agent", Path: released, Dir: agent.dir,
 				Args: []string{"agent", "-c", "agent.yaml"}})
 		}
-		leaf, out := agent.WaitRenewal(t, time.Minute, nil), t.TempDir()
+		leaf := agent.WaitRenewal(t, time.Minute, nil)
+		out := t.TempDir()
 		if keyTypeOf(leaf) != want || leaf.SignatureAlgorithm != x509.MLDSA87 {
 			t.Fatalf("the SVID has a %s key and is signed with %s; want %s", keyTypeOf(leaf), leaf.SignatureAlgorithm, want)
 		}

@@ -137,8 +137,12 @@ func NewServer(t testing.TB, cfg serverYAML, init ...string) *Server {
 func writeServer(t testing.TB, cfg serverYAML) *Server {
 	t.Helper()
 	s := &Server{Dir: SocketDir(t), yaml: cfg} // a short name: the admin socket lies beside the state
-	s.Config, s.Roots = filepath.Join(s.Dir, "server.yaml"), filepath.Join(s.Dir, "roots.pem")
-	s.yaml.TrustDomain, s.yaml.Listen, s.yaml.Metrics, s.yaml.AddrFile = trustDomain, process.FreeAddr(t), "127.0.0.1:0", "addrs"
+	s.Config = filepath.Join(s.Dir, "server.yaml")
+	s.Roots = filepath.Join(s.Dir, "roots.pem")
+	s.yaml.TrustDomain = trustDomain
+	s.yaml.Listen = process.FreeAddr(t)
+	s.yaml.Metrics = "127.0.0.1:0"
+	s.yaml.AddrFile = "addrs"
 	s.yaml.AuditLog = "audit.jsonl"
 	if s.yaml.State == nil {
 		s.yaml.State = map[string]any{"sqlite": "state.db"}
@@ -181,7 +185,8 @@ func (s *Server) Start(t testing.TB) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s.Listen, s.Metrics = addrs["listen"], addrs["metrics"]
+	s.Listen = addrs["listen"]
+	s.Metrics = addrs["metrics"]
 }
 
 // WaitReady waits until /readyz says so.
@@ -378,7 +383,8 @@ type AgentConfig struct {
 func StartAgent(t testing.TB, s *Server, cfg AgentConfig) *Agent {
 	t.Helper()
 	a := &Agent{dir: SocketDir(t)}
-	a.Socket, a.TokenFile = filepath.Join(a.dir, "agent.sock"), filepath.Join(a.dir, "token")
+	a.Socket = filepath.Join(a.dir, "agent.sock")
+	a.TokenFile = filepath.Join(a.dir, "token")
 	WriteToken(t, a.TokenFile, cfg.Token)
 	if cfg.Roots == "" {
 		cfg.Roots = s.Roots
@@ -503,7 +509,9 @@ func Run(t testing.TB, stdin string, args ...string) (stdout, stderr string, err
 	defer cancel()
 	cmd := exec.CommandContext(ctx, binary, args...)
 	var out, errs strings.Builder
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(stdin), &out, &errs
+	cmd.Stdin = strings.NewReader(stdin)
+	cmd.Stdout = &out
+	cmd.Stderr = &errs
 	err = cmd.Run()
 	return out.String(), errs.String(), err
 }

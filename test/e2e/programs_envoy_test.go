@@ -73,8 +73,10 @@ func (c envoyCase) pauses(t *testing.T, tool string, now bool) {
 		t.Skip("runs only with CHANCERY_FULL=1")
 	}
 	t.Parallel()
-	envoy, dir := Tool(t, tool), t.TempDir()
-	jwks, services := filepath.Join(dir, "jwks.json"), filepath.Join(dir, "services.yaml")
+	envoy := Tool(t, tool)
+	dir := t.TempDir()
+	jwks := filepath.Join(dir, "jwks.json")
+	services := filepath.Join(dir, "services.yaml")
 	tokens := pkitest.Must(parts.NewTokens(jwks))
 	writeFile(t, services, "", 0o600)
 	s := startProgramSite(t, serverYAML{
@@ -84,7 +86,8 @@ func (c envoyCase) pauses(t *testing.T, tool string, now bool) {
 		Policy: map[string]any{"files": []string{t.TempDir()}}, Mesh: map[string]any{"files": []string{services}},
 		Rotation: withoutCrossSigning,
 	})
-	p, old := s.startProgram(c.setup, true, false), rootsOf(t, s.server)[0]
+	p := s.startProgram(c.setup, true, false)
+	old := rootsOf(t, s.server)[0]
 	writeFile(t, services, fmt.Sprintf(programServiceYAML, p.spiffeID(), p.port, c.protocol), 0o600)
 
 	// Envoy 1.36.4 crashes if the Service appears after the proxy's first connection; see docs/reference/proxy.md.
@@ -98,7 +101,8 @@ func (c envoyCase) pauses(t *testing.T, tool string, now bool) {
 	agent := StartAgent(t, s.server, AgentConfig{
 		Pod: pod, Token: front.Token, TTL: time.Hour, Labels: map[string]string{},
 	})
-	bootstrap, outbound := filepath.Join(dir, "envoy.json"), process.FreeAddr(t)
+	bootstrap := filepath.Join(dir, "envoy.json")
+	outbound := process.FreeAddr(t)
 	MustRun(t, "proxy", "bootstrap", "--socket", agent.Socket, "--out", bootstrap, "--ready", "off",
 		"--envoy-admin", "off", "--outbound", outbound+"=shop/program:80")
 	proxy := StartProcess(t, ProcessConfig{Name: "envoy", Path: envoy, Args: []string{

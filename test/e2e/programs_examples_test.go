@@ -55,7 +55,8 @@ func (e example) call(s *programSite, server *program, expect string) *Process {
 
 // startGoExamples returns the server, whose requests run the client. Both get the site's first identity, /client.
 func startGoExamples(s *programSite) *program {
-	bin, id := s.t.TempDir(), idOfProgram("client")
+	bin := s.t.TempDir()
+	id := idOfProgram("client")
 	build := exec.Command("go", "build", "-o", bin, "./examples/hello-...")
 	build.Dir = repoRoot(s.t)
 	if out, err := build.CombinedOutput(); err != nil {
@@ -106,7 +107,8 @@ func TestProgramsInExamples(t *testing.T) {
 		stops = append(stops, p.keepCalling())
 	}
 
-	old, stale := rootsOf(t, s.server)[0], s.files("client")
+	old := rootsOf(t, s.server)[0]
+	stale := s.files("client")
 	s.admin(t, "rotate", "start", "--root", "--now")
 	s.awaitEnd("done")
 	for _, name := range []string{"client", "java", "python", "nodejs"} {

@@ -40,12 +40,15 @@ func TestProgramsOfJobsAndPeople(t *testing.T) {
 	).Replace(block("Configure the server"))
 	var cfg serverYAML
 	check(t, yaml.UnmarshalStrict([]byte(config), &cfg))
-	cfg.AdminListen, cfg.Viewers = process.FreeAddr(t), []string{"spiffe://" + trustDomain + "/people/alice"}
+	cfg.AdminListen = process.FreeAddr(t)
+	cfg.Viewers = []string{"spiffe://" + trustDomain + "/people/alice"}
 	server := startMachineServer(t, cfg)
 
 	sign := func(claims map[string]any) string {
 		now := time.Now()
-		claims["sub"], claims["iat"], claims["exp"] = rand.Text(), now.Unix(), now.Add(time.Hour).Unix()
+		claims["sub"] = rand.Text()
+		claims["iat"] = now.Unix()
+		claims["exp"] = now.Add(time.Hour).Unix()
 		return jwttest.Sign(t, "p256", "p256", jose.ES256, claims)
 	}
 	github := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -69,7 +72,9 @@ func TestProgramsOfJobsAndPeople(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), machineWait)
 		defer cancel()
 		shell := exec.CommandContext(ctx, "bash", "-ec", "trap 'kill $!; wait' EXIT\n"+script+`ln -s "$dir" out`)
-		shell.Dir, shell.WaitDelay, shell.SysProcAttr = dir, time.Second, &syscall.SysProcAttr{Setpgid: true}
+		shell.Dir = dir
+		shell.WaitDelay = time.Second
+		shell.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 		shell.Cancel = func() error { return syscall.Kill(-shell.Process.Pid, syscall.SIGKILL) }
 		shell.Env = []string{
 			"PATH=" + dir + ":" + os.Getenv("PATH"), "TMPDIR=" + dir, "HOME=" + dir,

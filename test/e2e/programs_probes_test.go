@@ -24,7 +24,8 @@ func TestProgramsDoNotBlockTheirProbes(t *testing.T) {
 	needs.Privileged(t)
 	needs.Program(t, "ip")
 	const ip, inside, limit = "192.0.2.7", "CHANCERY_TEST_OWN_ADDRESS", 3
-	tool, p := Tool(t, "mariadb"), &program{t: t, id: "mariadb", dir: t.TempDir()}
+	tool := Tool(t, "mariadb")
+	p := &program{t: t, id: "mariadb", dir: t.TempDir()}
 	if os.Getenv(inside) == "" {
 		writeFile(t, p.file("hosts"), "127.0.0.1 localhost\n"+ip+" db.example.org\n", 0o644)
 		cmd := exec.Command("unshare", "-nm", "sh", "-ec",

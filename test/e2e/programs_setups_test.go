@@ -123,7 +123,8 @@ var etcdSetup = setup{
 			{ curl -fsS --noproxy '*' "$0" && cp tls/bundle.pem loaded.pem; }`, manager.URL}
 	},
 	start: func(p *program) {
-		url, peers := "https://"+p.address(), "http://127.0.0.1:"+p.otherPort
+		url := "https://" + p.address()
+		peers := "http://127.0.0.1:" + p.otherPort
 		p.launch(Tool(p.t, "etcd"), "--data-dir", "data", "--listen-client-urls", url, "--advertise-client-urls", url,
 			"--listen-peer-urls", peers, "--initial-advertise-peer-urls", peers, "--initial-cluster", "default="+peers,
 			"--cert-file", "tls/svid.pem", "--key-file", "tls/svid_key.pem",

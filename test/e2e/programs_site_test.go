@@ -33,7 +33,8 @@ func startProgramSite(t *testing.T, cfg serverYAML) *programSite {
 
 // enroll registers an identity, and returns the directory for its program.
 func (s *programSite) enroll(name string) (dir string) {
-	dir, file := filepath.Join(s.dir, name), filepath.Join(s.t.TempDir(), "registration.yaml")
+	dir = filepath.Join(s.dir, name)
+	file := filepath.Join(s.t.TempDir(), "registration.yaml")
 	check(s.t, os.Mkdir(dir, 0o755))
 	writeFile(s.t, file, fmt.Sprintf("- {spiffeId: /%s, machine: vm, selectors: [uid:%d], commonName: %[1]s, "+
 		"dnsNames: [program.example.org]}", name, os.Getuid()), 0o600)
@@ -115,7 +116,8 @@ func (s *programSite) awaitStatus(limit time.Duration, what string, holds func(*
 	tick := time.Tick(250 * time.Millisecond)
 	Eventually(s.t, limit, what, func() error {
 		<-tick
-		status, text := new(programStatus), s.admin(s.t, "rotate", "status", "-o", "json")
+		status := new(programStatus)
+		text := s.admin(s.t, "rotate", "status", "-o", "json")
 		check(s.t, json.Unmarshal([]byte(text), status))
 		if err := holds(status); err != nil {
 			return fmt.Errorf("%w\n%s", err, text)

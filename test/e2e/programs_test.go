@@ -26,8 +26,10 @@ func TestProgramsWithProbes(t *testing.T) {
 	s := startProgramSite(t, serverYAML{})
 	var all, mistaken []*program
 	for _, how := range setups {
-		good, bad := s.startProgram(how, false, true), s.startProgram(how, true, true)
-		all, mistaken = append(all, good, bad), append(mistaken, bad)
+		good := s.startProgram(how, false, true)
+		bad := s.startProgram(how, true, true)
+		all = append(all, good, bad)
+		mistaken = append(mistaken, bad)
 	}
 	s.awaitHealthy()
 	var stops []func()
@@ -35,7 +37,8 @@ func TestProgramsWithProbes(t *testing.T) {
 		stops = append(stops, p.keepCalling())
 	}
 
-	old, began := rootsOf(t, s.server)[0], time.Now()
+	old := rootsOf(t, s.server)[0]
+	began := time.Now()
 	s.admin(t, "rotate", "start", "--root", "--now")
 	s.awaitHeldBy(mistaken, len(all)-len(mistaken))
 	t.Logf("after %.1f s:\n%s", time.Since(began).Seconds(), s.admin(t, "rotate", "status"))
@@ -81,7 +84,8 @@ func (s *programSite) awaitHeldBy(programs []*program, proven int) {
 		if r == nil || r.PausedBy != "" || r.Phase != "prepare" && r.Phase != "distribute" {
 			s.t.Fatalf("the rotation is not held in distribute:\n%s", s.admin(s.t, "rotate", "status"))
 		}
-		got, want := map[string]string{}, map[string]string{}
+		got := map[string]string{}
+		want := map[string]string{}
 		for _, c := range status.Lagging.Consumers {
 			got[c.Process] = c.Why
 		}
@@ -102,7 +106,8 @@ var withoutCrossSigning = map[string]any{"crossSign": false}
 func TestProgramsAfterAnUndo(t *testing.T) {
 	t.Parallel()
 	s := startProgramSite(t, serverYAML{Rotation: withoutCrossSigning})
-	etcd, old := s.startProgram(etcdSetup, true, false), rootsOf(t, s.server)[0]
+	etcd := s.startProgram(etcdSetup, true, false)
+	old := rootsOf(t, s.server)[0]
 	revoked := s.files("client")
 	s.replaceSVID("client")
 

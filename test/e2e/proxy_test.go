@@ -30,9 +30,13 @@ endpoints: [{addresses: [127.0.0.1]}]
 func TestProxyFromFiles(t *testing.T) {
 	t.Parallel()
 	skipShort(t)
-	envoy, k := Tool(t, "envoy"), SharedKube(t)
-	ns, dir, policies := k.Namespace(t, "proxy"), t.TempDir(), t.TempDir()
-	inbound, outbound := process.FreeAddr(t), process.FreeAddr(t)
+	envoy := Tool(t, "envoy")
+	k := SharedKube(t)
+	ns := k.Namespace(t, "proxy")
+	dir := t.TempDir()
+	policies := t.TempDir()
+	inbound := process.FreeAddr(t)
+	outbound := process.FreeAddr(t)
 	_, inboundPort, _ := net.SplitHostPort(inbound)
 	_, appPort, _ := net.SplitHostPort(StartEcho(t))
 	services := filepath.Join(dir, "services.yaml")
@@ -53,7 +57,8 @@ func TestProxyFromFiles(t *testing.T) {
 		a := StartAgent(t, s, AgentConfig{
 			Pod: pod, Token: k.BoundToken(t, pod, time.Hour, audience), TTL: time.Hour, Labels: map[string]string{},
 		})
-		file, ready := filepath.Join(dir, account+".json"), process.FreeAddr(t)
+		file := filepath.Join(dir, account+".json")
+		ready := process.FreeAddr(t)
 		MustRun(t, append([]string{
 			"proxy", "bootstrap", "--socket", a.Socket, "--out", file, "--ready", ready, "--envoy-admin", "off",
 		}, listener...)...)

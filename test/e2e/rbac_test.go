@@ -255,7 +255,8 @@ func newPod(t *testing.T) *pod {
 func (p *pod) run(t *testing.T, args ...string) string {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), p.binary, append(args, "-c", p.config)...)
-	cmd.Dir, cmd.SysProcAttr = "/", &syscall.SysProcAttr{Credential: p.as}
+	cmd.Dir = "/"
+	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: p.as}
 	out, err := cmd.CombinedOutput()
 	if err != nil {
 		t.Fatalf("chancery %s: %v\n%s", strings.Join(args, " "), err, out)
@@ -308,7 +309,8 @@ func (k *Kube) rights(t *testing.T, all []*unstructured.Unstructured) {
 	server := &Server{Dir: filepath.Join(p.dir, "data"), Config: config, Roots: filepath.Join(p.dir, "data", "roots.pem")}
 	server.Process = StartProcess(t, ProcessConfig{Name: "server", Path: p.binary, Args: []string{"server", "-c", config}, Dir: "/", As: p.as})
 	addrs := WaitAddrs(t, server.Process, filepath.Join(server.Dir, "addrs"))
-	server.Listen, server.Metrics = addrs["listen"], addrs["metrics"]
+	server.Listen = addrs["listen"]
+	server.Metrics = addrs["metrics"]
 	server.WaitReady(t)
 	const ns = "app"
 	k.EnsureNamespace(t, ns)
@@ -322,7 +324,8 @@ func (k *Kube) rights(t *testing.T, all []*unstructured.Unstructured) {
 	})
 	// What the watch does not vouch for is asked for: a pod that is not there, and what runs on an agent's node.
 	gone := pod
-	gone.Name, gone.UID = "gone", "8d0c1f3a-6a4e-4a86-9b1e-0d3a9e1f2c55"
+	gone.Name = "gone"
+	gone.UID = "8d0c1f3a-6a4e-4a86-9b1e-0d3a9e1f2c55"
 	wantRefusal(t, conn, "a pod that is not there", Ask{Token: k.SignToken(t, k.Claims(gone, audience))}, codes.Unauthenticated, "POD_GONE")
 	earlier := pod
 	earlier.ServiceAccountUID = gone.UID
@@ -359,7 +362,10 @@ func deployedConfig(t *testing.T, shipped, issuer, kubeconfig, dir string) strin
 	if err := yaml.UnmarshalStrict([]byte(shipped), &c); err != nil {
 		t.Fatal(err)
 	}
-	c["listen"], c["metrics"], c["addrFile"], c["serverNames"] = "127.0.0.1:0", "127.0.0.1:0", filepath.Join(dir, "data", "addrs"), []string{"localhost", "127.0.0.1"}
+	c["listen"] = "127.0.0.1:0"
+	c["metrics"] = "127.0.0.1:0"
+	c["addrFile"] = filepath.Join(dir, "data", "addrs")
+	c["serverNames"] = []string{"localhost", "127.0.0.1"}
 	for _, field := range []string{"auditLog", "issuanceLog"} {
 		c[field] = strings.Replace(c[field].(string), "/var/lib/chancery", dir, 1)
 	}
@@ -367,7 +373,8 @@ func deployedConfig(t *testing.T, shipped, issuer, kubeconfig, dir string) strin
 	state["sealingKey"] = strings.Replace(state["sealingKey"].(string), "/etc/chancery", dir, 1)
 	state["replica"] = "chancery-0" // the pod's host name
 	cluster := c["clusters"].([]any)[0].(map[string]any)
-	cluster["issuer"], cluster["nodeAgents"] = issuer, []string{"app/ztunnel"}
+	cluster["issuer"] = issuer
+	cluster["nodeAgents"] = []string{"app/ztunnel"}
 	for _, c := range []map[string]any{state["kubernetes"].(map[string]any), cluster} {
 		if c["inCluster"] != true {
 			t.Fatalf("%v is not inCluster", c)
@@ -386,7 +393,8 @@ func deployedConfig(t *testing.T, shipped, issuer, kubeconfig, dir string) strin
 func (p *pod) healthy(t *testing.T) {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), p.binary, "doctor", "-c", p.config, "-o", "json")
-	cmd.Dir, cmd.SysProcAttr = "/", &syscall.SysProcAttr{Credential: p.as}
+	cmd.Dir = "/"
+	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: p.as}
 	out, _ := cmd.Output() // the exit code is that of the worst finding
 	h := new(health)
 	if err := json.Unmarshal(out, h); err != nil {

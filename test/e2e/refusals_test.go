@@ -48,7 +48,8 @@ func openOffice(t *testing.T) *office {
 	t.Helper()
 	k := SharedKube(t)
 	o := &office{kube: k, ns: k.Namespace(t, "refusals")}
-	o.pod, o.agent = k.RunPod(t, o.ns, "web", "web-1", "node-a"), k.RunPod(t, o.ns, "ztunnel", "ztunnel-1", "node-a")
+	o.pod = k.RunPod(t, o.ns, "web", "web-1", "node-a")
+	o.agent = k.RunPod(t, o.ns, "ztunnel", "ztunnel-1", "node-a")
 	o.token = o.tokenOf(t, o.pod)
 	c := k.Cluster(k.ServerKubeconfig(t))
 	c.NodeAgents = []string{o.ns + "/ztunnel"}

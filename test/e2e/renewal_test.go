@@ -18,7 +18,8 @@ func TestD16RenewalByCertificate(t *testing.T) {
 	// The same cluster under two names, so that one server has both limits.
 	day := k.Cluster(k.ServerKubeconfig(t))
 	short := day
-	short.Name, short.MaxRenewalAge = "short", "7s"
+	short.Name = "short"
+	short.MaxRenewalAge = "7s"
 	server := StartServer(t, day, short)
 
 	t.Run("until the pod is gone", func(t *testing.T) {

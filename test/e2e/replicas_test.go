@@ -93,13 +93,15 @@ func newServerFleet(t *testing.T, k *Kube, store *sharedStore) *serverFleet {
 	t.Helper()
 	f := &serverFleet{t: t, k: k, store: store, root: authority(t, "offline root", p256(t), nil)}
 	dir := t.TempDir()
-	root, cluster := filepath.Join(dir, "root.pem"), k.StaticCluster(t)
+	root := filepath.Join(dir, "root.pem")
+	cluster := k.StaticCluster(t)
 	writeFile(t, root, certsPEM(f.root), 0o600)
 	sealing := SocketDir(t)
 	for i := range 3 {
 		config := func(state map[string]any) serverYAML {
 			state = maps.Clone(state)
-			state["sealingKey"], state["replica"] = filepath.Join(sealing, "key"), fmt.Sprintf("chancery-%d", i)
+			state["sealingKey"] = filepath.Join(sealing, "key")
+			state["replica"] = fmt.Sprintf("chancery-%d", i)
 			return serverYAML{State: state, IssuanceLog: "log", Clusters: []clusterYAML{cluster}}
 		}
 		if i == 0 {
@@ -253,7 +255,8 @@ func (f *serverFleet) survivesAPause() {
 	if at < 0 {
 		f.t.Fatalf("the lease is held by %q, which is no server here", holder)
 	}
-	paused, other := f.servers[at], f.servers[(at+1)%3]
+	paused := f.servers[at]
+	other := f.servers[(at+1)%3]
 	history := f.store.history()
 	f.first = f.active(history[len(history)-1])[0]
 	began := time.Now()

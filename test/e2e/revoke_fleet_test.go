@@ -28,8 +28,10 @@ func TestD13RevokeAFleet(t *testing.T) {
 	stores := map[string]func(*testing.T) *sharedStore{"postgres": postgresStore, "kubernetes": kubernetesStore}
 	for name, start := range stores {
 		t.Run(name, func(t *testing.T) {
-			f, ns := newServerFleet(t, k, start(t)), k.Namespace(t, "fleet")
-			issuing, m := f.servers[0], &revokeMesh{t: t, k: k, server: f.servers[1]}
+			f := newServerFleet(t, k, start(t))
+			ns := k.Namespace(t, "fleet")
+			issuing := f.servers[0]
+			m := &revokeMesh{t: t, k: k, server: f.servers[1]}
 			first := (&revokeMesh{t: t, k: k, server: issuing}).member(ns, "first", "node-a")
 			leaf := first.leaf()
 			first.agent.Kill()
@@ -45,7 +47,9 @@ func TestD13RevokeAFleet(t *testing.T) {
 			m.inbound = StartServerEnvoy(t,
 				EnvoyConfig{Name: "inbound", SDSSocket: m.api.agent.Socket, Upstream: StartEcho(t)})
 			m.inbound.WaitReady(t, time.Minute)
-			good, bad, old := m.client(ns, "good"), m.client(ns, "bad"), m.member(ns, "old", "node-a").agent
+			good := m.client(ns, "good")
+			bad := m.client(ns, "bad")
+			old := m.member(ns, "old", "node-a").agent
 			old.Kill()
 			StartProcess(t, ProcessConfig{
 				Name: "released agent", Path: process.Tool(t, "released/chancery"), Dir: old.dir,
@@ -95,7 +99,8 @@ func seedLog(t *testing.T, dir string, n int, serial, issuer []byte, identity fu
 	if err != nil {
 		t.Fatal(err)
 	}
-	sequence, next := serials.New(log.SerialKey()), make([]byte, 20)
+	sequence := serials.New(log.SerialKey())
+	next := make([]byte, 20)
 	binary.BigEndian.PutUint32(next, binary.BigEndian.Uint32(serial))
 	for i := 0; i < n && err == nil; {
 		records := make([]audit.Record, min(1000, n-i))

@@ -20,7 +20,9 @@ func TestRevokeAFloodingIdentity(t *testing.T) {
 	}
 	dir := SocketDir(t)
 	dev := startDev(t, dir)
-	socket, config, out := filepath.Join(dir, "agent.sock"), filepath.Join(dir, "server.yaml"), t.TempDir()
+	socket := filepath.Join(dir, "agent.sock")
+	config := filepath.Join(dir, "server.yaml")
+	out := t.TempDir()
 	MustRun(t, "svid", "fetch", "--socket", socket, "--write", out)
 	chain, err := os.ReadFile(filepath.Join(out, "svid.pem"))
 	if err != nil {
@@ -31,7 +33,8 @@ func TestRevokeAFloodingIdentity(t *testing.T) {
 		t.Fatal(err)
 	}
 	leaf := certs[0]
-	flooder, other := leaf.URIs[0].String(), "spiffe://"+trustDomain+"/ns/a/sa/other"
+	flooder := leaf.URIs[0].String()
+	other := "spiffe://" + trustDomain + "/ns/a/sa/other"
 	dev.Kill()
 	for id, n := range map[string]int{flooder: 300_100, other: 3} {
 		seedLog(t, filepath.Join(dir, "log"), n, leaf.SerialNumber.Bytes(), leaf.AuthorityKeyId,

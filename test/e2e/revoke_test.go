@@ -193,7 +193,8 @@ type revokeMesh struct {
 func (m *revokeMesh) offlineServer() *Server {
 	m.t.Helper()
 	dir := m.t.TempDir()
-	root, passphrase := filepath.Join(dir, "root.pem"), filepath.Join(dir, "passphrase")
+	root := filepath.Join(dir, "root.pem")
+	passphrase := filepath.Join(dir, "passphrase")
 	writeFile(m.t, root, certsPEM(m.root), 0o600)
 	writeFile(m.t, passphrase, "correct horse battery staple\n", 0o600)
 	return NewServer(m.t, serverYAML{

@@ -158,8 +158,10 @@ func (r *ringClusters) revokesEverywhere() {
 // passesAPartition cuts west off from the parent, and revokes an identity and replaces a stolen issuer meanwhile. Only
 // the calls between west and the other clusters may fail, and only after the deadline.
 func (r *ringClusters) passesAPartition() {
-	connected, cutOff := r.nodes[:2], r.nodes[2:]
-	key, revoked := r.east.steal(), r.east.visitor("revoked")
+	connected := r.nodes[:2]
+	cutOff := r.nodes[2:]
+	key := r.east.steal()
+	revoked := r.east.visitor("revoked")
 	forged := key.leaf(r.t, r.visitorID())
 	r.admit(r.nodes, revoked)
 	r.west.link.partition()
@@ -376,7 +378,8 @@ func (w *phaseWalk) step() error {
 		w.killed.Start(w.t)
 		w.killed.WaitReady(w.t)
 		release := w.let
-		w.killed, w.ahead = nil, w.ahead[1:]
+		w.killed = nil
+		w.ahead = w.ahead[1:]
 		if len(w.ahead) > 1 {
 			w.let = w.hold(w.ahead[1])
 		}

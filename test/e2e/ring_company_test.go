@@ -20,7 +20,8 @@ func TestRingCompanyRoot(t *testing.T) {
 	Tool(t, "envoy")
 	bao := startEmptyOpenBao(t)
 	bao.mount(t, "pki")
-	company, source := bao.generateRoot(t, "pki", "generate", "company"), bao.parent(t, "pki", "72h")
+	company := bao.generateRoot(t, "pki", "generate", "company")
+	source := bao.parent(t, "pki", "72h")
 	r := startRingClusters(t, []*Kube{StartKube(t), StartKube(t), StartKube(t)}, ringConfig{Nodes: 3})
 	r.enforcesCRLs()
 

@@ -78,7 +78,8 @@ const rotationLimit = 10 * time.Minute
 
 // rotatesRoot: a root rotation from end to end.
 func rotatesRoot(r *ring) {
-	before, old := r.authorities(), r.steal()
+	before := r.authorities()
+	old := r.steal()
 	r.presents(old, true, "before the rotation")
 	r.killer.start(r.cfg.Kill)
 	id := r.begin("--root")
@@ -94,7 +95,8 @@ func rotatesRoot(r *ring) {
 
 // rotatesIssuer: the root stays, so that what is under the old issuer is good until it ends.
 func rotatesIssuer(r *ring) {
-	before, old := r.authorities(), r.steal()
+	before := r.authorities()
+	old := r.steal()
 	r.killer.start(r.cfg.Kill)
 	id := r.begin("--issuer")
 	r.ends(id, "done", rotationLimit)
@@ -111,7 +113,8 @@ func rotatesIssuer(r *ring) {
 
 // replacesCompromised: the tainted root leaves, and nothing brings it back (decision D6).
 func replacesCompromised(r *ring) {
-	before, old := r.authorities(), r.steal()
+	before := r.authorities()
+	old := r.steal()
 	let := r.hold(document.PhaseRetire)
 	id := r.begin("--root", "--reason", "compromised")
 	r.reaches(id, document.PhaseReissue, rotationLimit)
@@ -148,7 +151,8 @@ func rollsBackIn(phase document.Phase) func(*ring) {
 	phases := []document.Phase{document.PhasePrepare, document.PhaseDistribute, document.PhaseActivate, document.PhaseReissue, document.PhaseRetire}
 	at := slices.Index(phases, phase)
 	return func(r *ring) {
-		before, old := r.authorities(), r.steal()
+		before := r.authorities()
+		old := r.steal()
 		let := r.hold(phases[at+1])
 		id := r.begin("--root")
 		r.reaches(id, phase, rotationLimit)
@@ -220,7 +224,9 @@ func (r *ring) renewed(n int) {
 		var errs []error
 		for _, l := range r.loads {
 			now := l.Report()
-			if c, s := len(now.ClientSerials)-len(before[l.name].ClientSerials), len(now.ServerSerials)-len(before[l.name].ServerSerials); c < n || s < n {
+			c := len(now.ClientSerials) - len(before[l.name].ClientSerials)
+			s := len(now.ServerSerials) - len(before[l.name].ServerSerials)
+			if c < n || s < n {
 				errs = append(errs, fmt.Errorf("%s: %d and %d", l.name, c, s))
 			}
 		}

@@ -96,7 +96,8 @@ func (k *killer) strike() {
 	r := k.ring
 	r.t.Helper()
 	all := k.parts()
-	p, away := all[k.draw.IntN(len(all))], k.between(200*time.Millisecond, 2500*time.Millisecond)
+	p := all[k.draw.IntN(len(all))]
+	away := k.between(200*time.Millisecond, 2500*time.Millisecond)
 	if k.draw.IntN(3) == 0 {
 		k.did["SIGSTOP "+p.name]++
 		r.t.Logf("%s: SIGSTOP of %s for %v", r.at(), p.name, away.Round(time.Millisecond))

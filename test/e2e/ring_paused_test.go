@@ -32,7 +32,8 @@ func TestD4PausedReplica(t *testing.T) {
 	t.Parallel()
 	r := startRing(t, ringConfig{Seed: ringSeed(t), Nodes: 2})
 	p := slices.IndexFunc(r.servers, func(s *Server) bool { return s.yaml.State["replica"] != r.store.holder() })
-	paused, name := r.servers[p], r.servers[p].yaml.State["replica"].(string)
+	paused := r.servers[p]
+	name := r.servers[p].yaml.State["replica"].(string)
 	r.admin = (p + 1) % len(r.servers)
 
 	w := newWaker(r, p)

@@ -263,7 +263,9 @@ var errUnderWay = errors.New("it is under way")
 func (r *ring) until(id string, limit time.Duration, what string, cond func(document.Phase) error) {
 	r.t.Helper()
 	var last document.Phase
-	began, seen, told := time.Now(), time.Now(), time.Now()
+	began := time.Now()
+	seen := time.Now()
+	told := time.Now()
 	err := process.Poll(limit, func() (stop bool, err error) {
 		r.killer.tick()
 		phase, err := r.phase(id)
@@ -272,7 +274,9 @@ func (r *ring) until(id string, limit time.Duration, what string, cond func(docu
 		}
 		if phase != last {
 			r.t.Logf("%s: phase %q, %v after the one before", r.at(), phase, time.Since(seen).Round(10*time.Millisecond))
-			last, seen, told = phase, time.Now(), time.Now()
+			last = phase
+			seen = time.Now()
+			told = time.Now()
 			r.killer.soon()
 		} else if time.Since(told) > 15*time.Second {
 			r.logGates()

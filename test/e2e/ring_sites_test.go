@@ -37,13 +37,17 @@ var downstreamAccount = Pod{Namespace: "chancery", ServiceAccount: "chancery"}
 // startRingClusters sets the clusters up as docs/reference/downstream.md describes, and starts the traffic.
 func startRingClusters(t *testing.T, kubes []*Kube, cfg ringConfig) *ringClusters {
 	t.Helper()
-	cfg.Servers, cfg.Fresh, cfg.Rate = 2, true, 10
+	cfg.Servers = 2
+	cfg.Fresh = true
+	cfg.Rate = 10
 	if cfg.TTL == 0 {
 		cfg.TTL = ringDuration(t, "RING_TTL", clustersTTL)
 	}
 	r := new(ringClusters)
-	east, west := kubes[1].StaticCluster(t), kubes[2].StaticCluster(t)
-	east.Name, west.Name = "east", "west"
+	east := kubes[1].StaticCluster(t)
+	west := kubes[2].StaticCluster(t)
+	east.Name = "east"
+	west.Name = "west"
 	r.ring = r.startSite(t, "parent", kubes[0], cfg, func(_ int, c *serverYAML) {
 		c.Clusters = append(c.Clusters, east, west)
 		c.Issuers = []map[string]any{{"identity": downstreamAccount.SPIFFEID(trustDomain), "maxLifetime": "168h"}}
@@ -53,7 +57,8 @@ func startRingClusters(t *testing.T, kubes []*Kube, cfg ringConfig) *ringCluster
 	r.homes = []*ring{r.ring, r.east.ring, r.west.ring, r.west.ring}
 	r.startTraffic()
 	for _, s := range r.sites {
-		s.namespace, s.started = r.nodes[0].pod.Namespace, r.started
+		s.namespace = r.nodes[0].pod.Namespace
+		s.started = r.started
 		s.k.EnsureNamespace(t, s.namespace)
 	}
 	t.Cleanup(func() {
@@ -73,7 +78,8 @@ func (r *ringClusters) startSite(
 ) *ringSite {
 	t.Helper()
 	own := k.Cluster(k.ServerKubeconfig(t))
-	own.Name, cfg.Cluster = name, name
+	own.Name = name
+	cfg.Cluster = name
 	cfg.Source = func(server int, c *serverYAML) {
 		c.Clusters = []clusterYAML{own}
 		configure(server, c)

@@ -56,7 +56,9 @@ func TestRingSources(t *testing.T) {
 
 func startSourcesRing(t *testing.T, cfg ringConfig) *ring {
 	t.Helper()
-	cfg.Nodes, cfg.Servers, cfg.Fresh = 2, 2, true
+	cfg.Nodes = 2
+	cfg.Servers = 2
+	cfg.Fresh = true
 	return startRing(t, cfg)
 }
 
@@ -180,7 +182,8 @@ func (b *openbao) parent(t *testing.T, mount, lifetime string) map[string]any {
 func movesThroughOpenBao(t *testing.T) *ring {
 	bao := startEmptyOpenBao(t)
 	bao.mount(t, "pki")
-	first, firstParent := bao.generateRoot(t, "pki", "generate", "first"), bao.parent(t, "pki", "72h")
+	first := bao.generateRoot(t, "pki", "generate", "first")
+	firstParent := bao.parent(t, "pki", "72h")
 	r := startSourcesRing(t, ringConfig{})
 
 	old := r.steal()
@@ -189,9 +192,13 @@ func movesThroughOpenBao(t *testing.T) *ring {
 	r.healthy()
 
 	bao.mount(t, "pki-next")
-	second, secondParent := bao.generateRoot(t, "pki-next", "generate", "second"), bao.parent(t, "pki-next", "72h")
+	second := bao.generateRoot(t, "pki-next", "generate", "second")
+	secondParent := bao.parent(t, "pki-next", "72h")
 	old = r.steal()
-	r.reconfigure(func(c *serverYAML) { c.Parent, c.Previous = secondParent, map[string]any{"parent": firstParent} })
+	r.reconfigure(func(c *serverYAML) {
+		c.Parent = secondParent
+		c.Previous = map[string]any{"parent": firstParent}
+	})
 	r.moved(r.acceptsOffer(second), old, second)
 	r.removesSource("previous.parent", func(c *serverYAML) { c.Previous = nil })
 	return r
@@ -201,7 +208,8 @@ func movesThroughOpenBao(t *testing.T) *ring {
 func replacesCompromisedOpenBao(t *testing.T) *ring {
 	bao := startEmptyOpenBao(t)
 	bao.mount(t, "pki")
-	root, parent := bao.generateRoot(t, "pki", "generate", "first"), bao.parent(t, "pki", "72h")
+	root := bao.generateRoot(t, "pki", "generate", "first")
+	parent := bao.parent(t, "pki", "72h")
 	r := startSourcesRing(t, ringConfig{TTL: time.Hour})
 	old := r.steal()
 	r.reconfigure(func(c *serverYAML) { c.Parent = parent })
@@ -222,7 +230,8 @@ func replacesCompromisedOpenBao(t *testing.T) *ring {
 func followsOpenBao(t *testing.T) *ring {
 	bao := startEmptyOpenBao(t)
 	bao.mount(t, "pki")
-	first, parent := bao.generateRoot(t, "pki", "generate", "first"), bao.parent(t, "pki", "3m")
+	first := bao.generateRoot(t, "pki", "generate", "first")
+	parent := bao.parent(t, "pki", "3m")
 	pinned := filepath.Join(t.TempDir(), "root.pem")
 	writeFile(t, pinned, string(trust.EncodeCertificates(first)), 0o600)
 	r := startSourcesRing(t, ringConfig{
@@ -258,7 +267,9 @@ func renewsSecret(usage x509.KeyUsage) func(*testing.T) *ring {
 		newCA := func() *testCA {
 			return lastingCA(t, pkix.Name{CommonName: "mesh-ca"}, x509.KeyUsageDigitalSignature|usage, p256(t), nil)
 		}
-		first, next, mounts := newCA(), newCA(), []string{t.TempDir(), t.TempDir()}
+		first := newCA()
+		next := newCA()
+		mounts := []string{t.TempDir(), t.TempDir()}
 		r := startSourcesRing(t, ringConfig{Source: func(server int, c *serverYAML) {
 			mountSecret(t, mounts[server], tlsSecret.files(first, nil, first))
 			c.Issuer = map[string]string{tlsSecret.name: mounts[server]}
@@ -306,7 +317,8 @@ func renewsSecret(usage x509.KeyUsage) func(*testing.T) *ring {
 func renewsWithTwin(t *testing.T) *ring {
 	first := lastingCA(t, pkix.Name{CommonName: "mesh-ca"}, x509.KeyUsageCRLSign, p256(t), nil)
 	twin := pkitest.New(t, "", nil, pkitest.Twin(&pkitest.CA{Cert: first.cert, Key: first.key}))
-	next, mount := &testCA{cert: twin.Cert, key: twin.Key}, t.TempDir()
+	next := &testCA{cert: twin.Cert, key: twin.Key}
+	mount := t.TempDir()
 	mountSecret(t, mount, tlsSecret.files(first, nil, first))
 	r := startSourcesRing(t, ringConfig{Source: func(_ int, c *serverYAML) {
 		c.Issuer = map[string]string{tlsSecret.name: mount}
@@ -363,7 +375,8 @@ func (r *ring) moved(id string, old stolen, want *x509.Certificate) {
 func (r *ring) isUnder(root string, old stolen) {
 	r.t.Helper()
 	r.holds(root)
-	pool, keepsKey := x509.NewCertPool(), false
+	pool := x509.NewCertPool()
+	keepsKey := false
 	for _, s := range r.servers {
 		s.WaitFor(r.t, time.Minute, "has only the new root in roots.pem", func() error {
 			roots, err := parseCerts([]byte(readFile(r.t, s.Roots)))

@@ -258,7 +258,8 @@ func newRing(t *testing.T, k *Kube, cfg ringConfig) *ring {
 
 // startTraffic starts the agents and the proxies, and waits until requests pass everywhere.
 func (r *ring) startTraffic() {
-	t, cfg := r.t, r.cfg
+	t := r.t
+	cfg := r.cfg
 	t.Helper()
 	r.watchMachine()
 	t.Cleanup(func() {
@@ -300,7 +301,8 @@ func (r *ring) startServers() {
 	r.sealing = filepath.Join(SocketDir(r.t), "key")
 	for i := range r.cfg.Servers {
 		state := maps.Clone(r.store.state)
-		state["sealingKey"], state["replica"] = r.sealing, fmt.Sprintf("chancery-%d", i)
+		state["sealingKey"] = r.sealing
+		state["replica"] = fmt.Sprintf("chancery-%d", i)
 		config := serverYAML{
 			State: state, IssuanceLog: "log", Clusters: []clusterYAML{cluster},
 			Profile: map[string]string{"defaultTTL": r.cfg.TTL.String(), "maxTTL": r.cfg.TTL.String()},
@@ -353,7 +355,8 @@ func (r *ring) home(node int, ns string) *ring {
 // startNodes starts the Envoys, once all know whom they will have for neighbours.
 func (r *ring) startNodes(ns string) {
 	r.t.Helper()
-	sockets, others := SocketDir(r.t), ns
+	sockets := SocketDir(r.t)
+	others := ns
 	if r.cfg.Also != "" {
 		others = r.k.Namespace(r.t, "others")
 	}
@@ -368,7 +371,8 @@ func (r *ring) startNodes(ns string) {
 		})
 	}
 	for i, n := range r.nodes {
-		left, right := r.nodes[(i+len(r.nodes)-1)%len(r.nodes)], r.nodes[(i+1)%len(r.nodes)]
+		left := r.nodes[(i+len(r.nodes)-1)%len(r.nodes)]
+		right := r.nodes[(i+1)%len(r.nodes)]
 		in := EnvoyConfig{SDSSocket: n.agent.Socket, PeerURI: left.id, OtherURIs: r.others(append([]string{left.id}, r.guests(ns, i)...)), Upstream: startEcho(r.t, n.seen.add)}
 		out := EnvoyConfig{SDSSocket: n.agent.Socket, PeerURI: right.id, OtherURIs: r.others([]string{right.id}), Upstream: right.inbound}
 		out.MaxRequests = 5
@@ -529,7 +533,8 @@ func (r *ring) noneLost() {
 func startRingEnvoy(t testing.TB, name, inbound string, in, out EnvoyConfig) *Envoy {
 	t.Helper()
 	for _, cfg := range []*EnvoyConfig{&in, &out} {
-		cfg.CertName, cfg.RootName = "default", "ROOTCA"
+		cfg.CertName = "default"
+		cfg.RootName = "ROOTCA"
 	}
 	dir := t.TempDir()
 	return runEnvoy(t, name, dir, writeTemplate(t, dir, ringBootstrap, map[string]any{"Inbound": inbound, "In": in, "Out": out}))

@@ -44,7 +44,9 @@ func serveCapture(t *testing.T) (dir string) {
 // The application would start after the init container, with neither mutual TLS nor policies.
 func TestCaptureFailsUnderGVisor(t *testing.T) {
 	t.Parallel()
-	runsc, binary, node := process.Tool(t, "runsc"), ChanceryBinary(t), newPodNetwork(t)
+	runsc := process.Tool(t, "runsc")
+	binary := ChanceryBinary(t)
+	node := newPodNetwork(t)
 	sockets := serveCapture(t)
 	const viaAgent = "--via-agent=/run/chancery/" + capture.SocketName
 	for name, c := range map[string]struct{ flag, hostSockets, want string }{

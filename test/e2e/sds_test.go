@@ -62,7 +62,8 @@ func (s *SDS) Watch(ctx context.Context, name string, f func(*tlsv3.Secret) erro
 				return err
 			}
 		}
-		req.VersionInfo, req.ResponseNonce = resp.VersionInfo, resp.Nonce
+		req.VersionInfo = resp.VersionInfo
+		req.ResponseNonce = resp.Nonce
 	}
 }
 

@@ -49,7 +49,8 @@ func (k *Kube) keysKubeconfig(t *testing.T, namespace string) string {
 	var binding rbacv1.RoleBinding
 	documented(t, "Role", &role)
 	documented(t, "RoleBinding", &binding)
-	role.Namespace, binding.Namespace = namespace, namespace
+	role.Namespace = namespace
+	binding.Namespace = namespace
 	server := &binding.Subjects[0]
 	server.Namespace = k.Namespace(t, server.Namespace)
 	k.ServiceAccount(t, server.Namespace, server.Name)
@@ -131,7 +132,8 @@ func (k *Kube) replace(t *testing.T, s *corev1.Secret) {
 	if err := api.Delete(t.Context(), s.Name, metav1.DeleteOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	s.ResourceVersion, s.UID = "", ""
+	s.ResourceVersion = ""
+	s.UID = ""
 	if _, err := api.Create(t.Context(), s, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
 	}

@@ -100,7 +100,8 @@ func TestSiblingCAs(t *testing.T) {
 	Tool(t, "envoy")
 	const id = "spiffe://" + trustDomain + "/ns/foo/sa/"
 	root := authority(t, "root", p256(t), nil)
-	east, west := startSiblingCA(t, root, "east"), startSiblingCA(t, root, "west")
+	east := startSiblingCA(t, root, "east")
+	west := startSiblingCA(t, root, "west")
 	inbound := StartServerEnvoy(t, EnvoyConfig{Name: "in", SDSSocket: west.agent(t, "api").Socket, Upstream: StartEcho(t)})
 	inbound.WaitReady(t, time.Minute)
 	client := func(name string, a *Agent) *Envoy {
@@ -117,7 +118,8 @@ func TestSiblingCAs(t *testing.T) {
 			return nil
 		})
 	}
-	good, bad := client("good", east.agent(t, "good")), client("bad", east.agent(t, "bad"))
+	good := client("good", east.agent(t, "good"))
+	bad := client("bad", east.agent(t, "bad"))
 	await(good, true)
 	await(bad, true)
 	load := StartLoad(t, LoadConfig{Addr: good.Listen, Rate: 20})

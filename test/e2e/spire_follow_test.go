@@ -28,7 +28,8 @@ func TestFollowSPIRE(t *testing.T) {
 	})
 	m.register("/web")
 	agent := joinMachineAgent(t, m.server, "vm")
-	web, theirs := m.startInstance("/web", agent.socket), m.spire.mint("/db")
+	web := m.startInstance("/web", agent.socket)
+	theirs := m.spire.mint("/db")
 	token := strings.TrimSpace(m.spire.run("jwt", "mint", "-spiffeID", theirs.ID.String(),
 		"-audience", "web", "-ttl", "1h"))
 	accepts := func(when string, want bool) {

@@ -37,7 +37,8 @@ type move struct {
 
 func newMove(t *testing.T, cfg serverYAML) *move {
 	m := &move{t: t, spire: startSPIRE(t, nil, "")}
-	cfg.JWT, cfg.IssuanceLog = map[string]any{}, "log"
+	cfg.JWT = map[string]any{}
+	cfg.IssuanceLog = "log"
 	m.server = writeServer(t, cfg)
 	m.server.yaml.TrustDomain = spireDomain
 	m.server.writeConfig(t)
@@ -94,9 +95,11 @@ func (m *move) prepareSPIRE(kind string) string {
 
 // startSPIREAgent starts an agent whose processes of this user get the identities, and returns its ID and socket.
 func (m *move) startSPIREAgent(paths ...string) (p *Process, id, socket string) {
-	t, dir := m.t, SocketDir(m.t)
+	t := m.t
+	dir := SocketDir(m.t)
 	token := strings.Fields(m.spire.run("token", "generate"))[1]
-	id, socket = "spiffe://"+spireDomain+"/spire/agent/join_token/"+token, filepath.Join(dir, "agent.sock")
+	id = "spiffe://" + spireDomain + "/spire/agent/join_token/" + token
+	socket = filepath.Join(dir, "agent.sock")
 	for _, path := range paths {
 		m.spire.run("entry", "create", "-parentID", id, "-spiffeID", "spiffe://"+spireDomain+path,
 			"-selector", fmt.Sprint("unix:uid:", os.Getuid()), "-jwtSVIDTTL", "60")
@@ -310,7 +313,8 @@ func TestMoveFromSPIRE(t *testing.T) {
 	}
 	t.Parallel()
 	Tool(t, "spire-agent")
-	m, paths := newMove(t, serverYAML{}), []string{"/web", "/api", "/db"}
+	m := newMove(t, serverYAML{})
+	paths := []string{"/web", "/api", "/db"}
 	spireAgent, agentID, spireSocket := m.startSPIREAgent(paths...)
 	tr := &traffic{move: m}
 	for _, path := range paths {
@@ -334,7 +338,9 @@ func TestMoveFromSPIRE(t *testing.T) {
 	tr.restart(0, agent.socket)
 	tr.step("one has moved")
 
-	oldRoot, root, key := m.spire.authority("active"), m.prepareSPIRE("x509"), m.prepareSPIRE("jwt")
+	oldRoot := m.spire.authority("active")
+	root := m.prepareSPIRE("x509")
+	key := m.prepareSPIRE("jwt")
 	tr.allHave(true, root, key) // by the server's own polling
 	m.spire.run("localauthority", "x509", "activate", "-authorityID", root)
 	m.spire.run("localauthority", "jwt", "activate", "-authorityID", key)

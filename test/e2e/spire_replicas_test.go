@@ -19,15 +19,18 @@ func TestFollowSPIREOnTwoReplicas(t *testing.T) {
 		t.Skip("needs CHANCERY_FULL=1")
 	}
 	t.Parallel()
-	store, key := postgresStore(t), filepath.Join(SocketDir(t), "key")
+	store := postgresStore(t)
+	key := filepath.Join(SocketDir(t), "key")
 	config := func(replica string) serverYAML {
 		state := maps.Clone(store.state)
-		state["sealingKey"], state["replica"] = key, replica
+		state["sealingKey"] = key
+		state["replica"] = replica
 		return serverYAML{State: state, JWT: map[string]any{}, IssuanceLog: "log"}
 	}
 	leader := newMove(t, config("a"))
 	other := &move{t: t, spire: leader.spire, server: writeServer(t, config("b"))}
-	other.server.yaml.TrustDomain, other.server.Roots = spireDomain, leader.server.Roots
+	other.server.yaml.TrustDomain = spireDomain
+	other.server.Roots = leader.server.Roots
 	other.server.writeConfig(t)
 	other.server.Start(t)
 	other.server.WaitReady(t)

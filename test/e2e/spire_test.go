@@ -104,7 +104,8 @@ func (s *spire) try(args ...string) (string, error) {
 	defer cancel()
 	var out, errs strings.Builder
 	cmd := exec.CommandContext(ctx, Tool(s.t, "spire-server"), append(args, "-socketPath", s.socket())...)
-	cmd.Stdout, cmd.Stderr = &out, &errs
+	cmd.Stdout = &out
+	cmd.Stderr = &errs
 	if err := cmd.Run(); err != nil {
 		return "", fmt.Errorf("spire-server %s: %w: %s", strings.Join(args, " "), err, strings.TrimSpace(errs.String()+out.String()))
 	}
@@ -257,7 +258,8 @@ func (f *federated) OnX509ContextUpdate(c *workloadapi.X509Context) {
 		return
 	}
 	f.mu.Lock()
-	f.svid, f.bundles = identity, bundles
+	f.svid = identity
+	f.bundles = bundles
 	f.mu.Unlock()
 	f.api.Recheck()
 }
@@ -461,14 +463,16 @@ func newFederated(t *testing.T, profile string) *federated {
 			}
 		}
 		f.spire = startSPIRE(t, &files[0], files[0].Root)
-		f.webRoots, f.webCA = filepath.Join(dir, "web-roots.pem"), certsPEM(ca)
+		f.webRoots = filepath.Join(dir, "web-roots.pem")
+		f.webCA = certsPEM(ca)
 		other, err := newTestCA("another web CA")
 		if err != nil {
 			t.Fatal(err)
 		}
 		writeFile(t, f.webRoots, certsPEM(other), 0o600)
 		relation["roots"] = f.webRoots
-		cfg.BundleEndpoint["certificate"], cfg.BundleEndpoint["key"] = files[1].Cert, files[1].Key
+		cfg.BundleEndpoint["certificate"] = files[1].Cert
+		cfg.BundleEndpoint["key"] = files[1].Key
 	} else {
 		f.spire = startSPIRE(t, nil, "")
 		relation["endpointID"] = "spiffe://" + spireDomain + "/spire/server"

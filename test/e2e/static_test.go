@@ -53,7 +53,8 @@ func TestStaticJWKS(t *testing.T) {
 
 	s.Process = StartChancery(t, "server", dir, "server", "-c", s.Config)
 	addrs := WaitAddrs(t, s.Process, filepath.Join(dir, "addrs"))
-	s.Listen, s.Metrics = addrs["listen"], addrs["metrics"]
+	s.Listen = addrs["listen"]
+	s.Metrics = addrs["metrics"]
 	s.WaitReady(t)
 	conn := s.Dial(t)
 	token := k.BoundToken(t, pod, time.Hour, audience)

@@ -16,12 +16,14 @@ func TestStoryTokenToEnvoyMTLS(t *testing.T) {
 	Tool(t, "envoy")
 	k := SharedKube(t)
 	ns := k.Namespace(t, "story")
-	web, api := k.RunPod(t, ns, "web", "web-1", "node-a"), k.RunPod(t, ns, "api", "api-1", "node-b")
+	web := k.RunPod(t, ns, "web", "web-1", "node-a")
+	api := k.RunPod(t, ns, "api", "api-1", "node-b")
 	server := StartServer(t, k.Cluster(k.ServerKubeconfig(t)))
 	agentOf := func(pod Pod) *Agent {
 		return StartAgent(t, server, AgentConfig{Pod: pod, Token: k.BoundToken(t, pod, time.Hour, audience), TTL: 8 * time.Second})
 	}
-	webAgent, apiAgent := agentOf(web), agentOf(api)
+	webAgent := agentOf(web)
+	apiAgent := agentOf(api)
 
 	inbound := StartServerEnvoy(t, EnvoyConfig{Name: "inbound", SDSSocket: apiAgent.Socket, PeerURI: web.SPIFFEID(trustDomain), Upstream: StartEcho(t)})
 	inbound.WaitReady(t, 20*time.Second)
@@ -64,7 +66,8 @@ func waitRotations(t *testing.T, load *Load, client, server int) {
 	before := load.Report()
 	Eventually(t, 60*time.Second, fmt.Sprintf("%d new client and %d new server certificates are seen", client, server), func() error {
 		r := load.Report()
-		c, s := len(r.ClientSerials)-len(before.ClientSerials), len(r.ServerSerials)-len(before.ServerSerials)
+		c := len(r.ClientSerials) - len(before.ClientSerials)
+		s := len(r.ServerSerials) - len(before.ServerSerials)
 		if c < client || s < server {
 			return fmt.Errorf("%d and %d: %v", c, s, r)
 		}
@@ -117,7 +120,8 @@ func TestStoryIstioAgent(t *testing.T) {
 	Tool(t, "pilot-agent")
 	k := SharedKube(t)
 	ns := k.Namespace(t, "istio")
-	web, api := k.RunPod(t, ns, "web", "web-1", "node-a"), k.RunPod(t, ns, "api", "api-1", "node-b")
+	web := k.RunPod(t, ns, "web", "web-1", "node-a")
+	api := k.RunPod(t, ns, "api", "api-1", "node-b")
 	server := StartServer(t, k.Cluster(k.ServerKubeconfig(t)))
 	apiAgent := StartAgent(t, server, AgentConfig{Pod: api, Token: k.BoundToken(t, api, time.Hour, audience), TTL: 8 * time.Second})
 	inbound := StartServerEnvoy(t, EnvoyConfig{Name: "inbound", SDSSocket: apiAgent.Socket, PeerURI: web.SPIFFEID(trustDomain), Upstream: StartEcho(t)})

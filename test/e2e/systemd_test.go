@@ -18,7 +18,8 @@ func TestSystemdUnits(t *testing.T) {
 	t.Parallel()
 	needs.Privileged(t)
 	needs.Program(t, "systemd-analyze")
-	root, listen := publicDir(t), process.FreeAddr(t)
+	root := publicDir(t)
+	listen := process.FreeAddr(t)
 	binary, hash := installBinary(t, root, "chancery", "")
 	relocate := strings.NewReplacer("/usr/local/bin/chancery", binary, "/etc/chancery/", root+"/",
 		"/var/lib/", root+"/lib/", "/run/", root+"/run/", "0.0.0.0:8443", listen)

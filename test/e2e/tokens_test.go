@@ -71,7 +71,9 @@ func (k *Kube) Claims(p Pod, audiences ...string) Claims {
 // Expired moves the claims' times so that the token ended the given time ago.
 func (c Claims) Expired(ago time.Duration) Claims {
 	end := time.Now().Add(-ago)
-	c["iat"], c["nbf"], c["exp"] = end.Add(-time.Hour).Unix(), end.Add(-time.Hour).Unix(), end.Unix()
+	c["iat"] = end.Add(-time.Hour).Unix()
+	c["nbf"] = end.Add(-time.Hour).Unix()
+	c["exp"] = end.Unix()
 	return c
 }
 

@@ -42,7 +42,10 @@ func TestTopologies(t *testing.T) {
 
 // threeTiers has no key identifiers. It survives a bad swap, and then its root and middle CA are renewed.
 func threeTiers(t *testing.T) *adopted {
-	bare := func(s *pkitest.Spec) { s.NoSKI, s.NoAKI = true, true }
+	bare := func(s *pkitest.Spec) {
+		s.NoSKI = true
+		s.NoAKI = true
+	}
 	root := pkitest.New(t, "root", nil, bare)
 	middle := pkitest.New(t, "middle", root, bare)
 	issuer := pkitest.New(t, "issuer", middle, bare)
@@ -64,7 +67,9 @@ func threeTiers(t *testing.T) *adopted {
 
 // severalRoots has its own root last. One spare root leaves, and the issuer moves to the other.
 func severalRoots(t *testing.T) *adopted {
-	root, spare, unused := pkitest.New(t, "root", nil), pkitest.New(t, "spare", nil), pkitest.New(t, "unused", nil)
+	root := pkitest.New(t, "root", nil)
+	spare := pkitest.New(t, "spare", nil)
+	unused := pkitest.New(t, "unused", nil)
 	expired := pkitest.New(t, "expired", nil, pkitest.Expired)
 	m := adopt(t, []*pkitest.CA{pkitest.New(t, "issuer", root)}, expired, unused, spare, root)
 	m.settles(unused, spare, root)
@@ -75,7 +80,11 @@ func severalRoots(t *testing.T) *adopted {
 
 // oldRootThatIssues signs leaves with a version 1 root, which is then renewed.
 func oldRootThatIssues(t *testing.T) *adopted {
-	old := func(s *pkitest.Spec) { s.Version1, s.Negative, s.SHA1 = true, true, true }
+	old := func(s *pkitest.Spec) {
+		s.Version1 = true
+		s.Negative = true
+		s.SHA1 = true
+	}
 	root := pkitest.New(t, "root", nil, old)
 	m := adopt(t, []*pkitest.CA{root}, root)
 	root = pkitest.New(t, "", nil, old, pkitest.Renews(root))
@@ -99,7 +108,8 @@ type adopted struct {
 const topologyWait = 2 * time.Minute
 
 func adopt(t *testing.T, chain []*pkitest.CA, roots ...*pkitest.CA) *adopted {
-	m, jwks := &adopted{t: t, dir: t.TempDir()}, filepath.Join(t.TempDir(), "jwks.json")
+	m := &adopted{t: t, dir: t.TempDir()}
+	jwks := filepath.Join(t.TempDir(), "jwks.json")
 	m.tokens = pkitest.Must(parts.NewTokens(jwks))
 	m.plug(chain, roots...)
 	m.server = NewServer(t, serverYAML{Issuer: map[string]string{"cacerts": m.dir}, Clusters: []clusterYAML{
@@ -122,7 +132,8 @@ func adopt(t *testing.T, chain []*pkitest.CA, roots ...*pkitest.CA) *adopted {
 }
 
 func (m *adopted) plug(chain []*pkitest.CA, roots ...*pkitest.CA) {
-	m.chain, m.roots = chain, roots
+	m.chain = chain
+	m.roots = roots
 	mountSecret(m.t, m.dir, pkitest.CACerts(chain, roots...))
 }
 
@@ -199,7 +210,8 @@ func (m *adopted) revokes() {
 func (m *adopted) rotates() {
 	root := pkitest.New(m.t, "next root", nil)
 	middle := pkitest.New(m.t, "next middle", root)
-	chain, top := []*pkitest.CA{pkitest.New(m.t, "next issuer", middle), middle}, m.chain[len(m.chain)-1]
+	chain := []*pkitest.CA{pkitest.New(m.t, "next issuer", middle), middle}
+	top := m.chain[len(m.chain)-1]
 	m.plug(m.chain, append([]*pkitest.CA{root}, m.roots...)...)
 	m.waitsFor("successor")
 	m.plug(chain, m.roots...)

@@ -156,7 +156,8 @@ func TestWaypointsOnTwoClusters(t *testing.T) {
 	t.Parallel()
 	Tool(t, "envoy")
 	network := newPodNetwork(t)
-	c1, c2 := network.startWaypointCluster(1), network.startWaypointCluster(2)
+	c1 := network.startWaypointCluster(1)
+	c2 := network.startWaypointCluster(2)
 	policies := filepath.Join(t.TempDir(), "policies.yaml")
 	writeFile(t, policies, firstManifest(t, "docs/integrations/waypoint.md")+c1.policies, 0o600)
 	s := NewServer(t, serverYAML{
@@ -218,7 +219,8 @@ func testWaypointsWithZtunnels(t *testing.T, s *Server, outsider *netHost, c1, c
 			"XDS_ADDRESS=https://localhost:8443", "ISTIO_META_CLUSTER_ID="+c.name)
 		c.startEnvoy(t, s)
 	}
-	web, stranger := c1.pod(t, "web"), c1.pod(t, "stranger")
+	web := c1.pod(t, "web")
+	stranger := c1.pod(t, "stranger")
 	expect := func(from *netHost, target, want string) {
 		t.Helper()
 		c2.envoy.WaitFor(t, time.Minute, target+" answers alike 20 times", func() error {

@@ -36,14 +36,16 @@ func startAmbientReplicas(t *testing.T, replicas int) *ambientReplicas {
 	}
 	r.EnsureNamespace(t, "shop")
 	for i, name := range []string{"client", "server"} {
-		node, addr := fmt.Sprint("node-", i), netip.AddrFrom4([4]byte{192, 0, 2, byte(i + 1)})
+		node := fmt.Sprint("node-", i)
+		addr := netip.AddrFrom4([4]byte{192, 0, 2, byte(i + 1)})
 		r.tokens = append(r.tokens, r.BoundToken(t, r.RunPod(t, "shop", "ztunnel", node, node), time.Hour, audience))
 		r.pods = append(r.pods, ambientPod{Pod: r.RunPod(t, "shop", name, name, node), addr: addr})
 		r.patchPod(t, name, `{"metadata": {"annotations": {"ambient.istio.io/redirection": "enabled"}}}`)
 		r.patchPod(t, name, fmt.Sprintf(`{"status": {"podIP": "%s", "podIPs": [{"ip": "%[1]s"}]}}`, addr), "status")
 	}
 	r.setPolicy(t, "false", "ALLOW")
-	key, cluster := filepath.Join(SocketDir(t), "key"), r.config(t)
+	key := filepath.Join(SocketDir(t), "key")
+	cluster := r.config(t)
 	for i := range replicas {
 		s := writeServer(t, serverYAML{
 			State: map[string]any{
@@ -76,7 +78,8 @@ rules: [{from: [{source: {principals: [cluster.local/ns/shop/sa/client]}}]}]}}`,
 // startZtunnels connects the pods through real ztunnels, and returns the server's side.
 func (r *ambientReplicas) startZtunnels(t *testing.T, env ...string) *ambient {
 	a := &ambient{workloads: &workloads{pods: r.pods}}
-	a.pods[0].netns, a.pods[1].netns = newNetns(t), newNetns(t)
+	a.pods[0].netns = newNetns(t)
+	a.pods[1].netns = newNetns(t)
 	a.pods[0].ip(t, "link add eth0 type veth peer name eth0 netns "+a.pods[1].path())
 	for i, p := range a.pods {
 		p.ip(t, "address add "+p.addr.String()+"/24 dev eth0")
@@ -141,7 +144,8 @@ func TestZtunnelMigrationOnTwoReplicas(t *testing.T) {
 	}
 	t.Parallel()
 	r := startAmbientReplicas(t, 2)
-	first, second := r.servers[0], r.servers[1]
+	first := r.servers[0]
+	second := r.servers[1]
 	traffic := func() (stop func()) { return func() {} }
 	if os.Getenv("ZTUNNEL_BIN") != "" {
 		needZtunnel(t)
@@ -195,7 +199,8 @@ func TestZtunnelDomainKeyOnTwoReplicas(t *testing.T) {
 	}
 	t.Parallel()
 	r := startAmbientReplicas(t, 2)
-	first, second := r.servers[0], r.servers[1]
+	first := r.servers[0]
+	second := r.servers[1]
 	startEmptyMigration(t, first)
 	first.awaitPhase(t, "issue")
 	r.restart(t, first, "mesh.example")
@@ -214,7 +219,8 @@ func TestZtunnelFollowsARollback(t *testing.T) {
 	needZtunnel(t)
 	t.Parallel()
 	r := startAmbientReplicas(t, 2)
-	a, s := r.startZtunnels(t), r.servers[0]
+	a := r.startZtunnels(t)
+	s := r.servers[0]
 	MustRun(t, "trust", "migrate", "start", "--to", "mesh.example", "-c", s.Config)
 	s.awaitPhase(t, "reissue")
 	r.awaitDomain(t, "mesh.example")

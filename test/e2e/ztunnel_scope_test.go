@@ -135,7 +135,8 @@ func (c *scopeCluster) config(t *testing.T) clusterYAML {
 		},
 		Verbs: []string{"get", "list", "watch"},
 	}))
-	cluster.Name, cluster.NodeAgents = c.name, []string{"shop/ztunnel"}
+	cluster.Name = c.name
+	cluster.NodeAgents = []string{"shop/ztunnel"}
 	return cluster
 }
 
@@ -167,7 +168,8 @@ func (s *Server) awaitRoute(t *testing.T, service, want string) {
 func TestZtunnelScopeOnTwoClusters(t *testing.T) {
 	skipShort(t)
 	t.Parallel()
-	c1, c2 := startScopeCluster(t, "c1", 10), startScopeCluster(t, "c2", 20)
+	c1 := startScopeCluster(t, "c1", 10)
+	c2 := startScopeCluster(t, "c2", 20)
 	policies := filepath.Join(t.TempDir(), "policies.yaml")
 	writeFile(t, policies, `{apiVersion: security.istio.io/v1, kind: PeerAuthentication,
 metadata: {name: default, namespace: shop}, spec: {mtls: {mode: STRICT}}}`, 0o600)
@@ -220,7 +222,8 @@ metadata: {name: default, namespace: shop}, spec: {mtls: {mode: STRICT}}}`, 0o60
 // connectPods gives both waypoints and c1's client network namespaces. A waypoint answers with its cluster's name.
 func connectPods(t *testing.T, c1, c2 *scopeCluster) *ambientPod {
 	client := &c1.pods[1]
-	client.netns, c2.pods = newNetns(t), c2.pods[:1]
+	client.netns = newNetns(t)
+	c2.pods = c2.pods[:1]
 	for _, c := range []*scopeCluster{c1, c2} {
 		waypoint := &c.pods[0]
 		waypoint.netns = newNetns(t)

@@ -113,7 +113,8 @@ func TestZtunnelMigrationByThePlan(t *testing.T) {
 
 // With default lifetimes, so that only the CRL can stop the traffic.
 func TestZtunnelEnforcesCRLs(t *testing.T) {
-	a, k := startAmbient(t, nil, false), SharedKube(t)
+	a := startAmbient(t, nil, false)
+	k := SharedKube(t)
 	reader := k.RunPod(t, a.pods[0].Namespace, "reader", "reader", a.pods[0].Node)
 	agent := StartAgent(t, a.Server, AgentConfig{Pod: reader, Token: k.BoundToken(t, reader, time.Hour, audience), TTL: time.Hour})
 	publish := func(entries int) {

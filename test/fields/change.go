@@ -13,7 +13,8 @@ func Change(value any, path string) (found bool) {
 		}
 	case map[string]any:
 		if inner, ok := v[name]; ok && rest == "" {
-			v[name], found = another(inner), true
+			v[name] = another(inner)
+			found = true
 		} else if ok {
 			found = Change(inner, rest)
 		}

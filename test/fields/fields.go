@@ -85,7 +85,8 @@ func leaves(m protoreflect.MessageDescriptor, prefix string, above []protoreflec
 	above = append(slices.Clip(above), m.FullName())
 	for i := range m.Fields().Len() {
 		field := m.Fields().Get(i)
-		path, inner := prefix+field.JSONName(), field.Message()
+		path := prefix + field.JSONName()
+		inner := field.Message()
 		if field.IsMap() {
 			inner = field.MapValue().Message()
 		}

@@ -115,7 +115,8 @@ func TestImportRules(t *testing.T) {
 			if !ours {
 				continue
 			}
-			from, to := layerOf(p.dir()), layerOf(dir)
+			from := layerOf(p.dir())
+			to := layerOf(dir)
 			common := to == "lib" || to == "shared" && from != "lib"
 			if from != to && !common && !forwarders[p.dir()] && !slices.Contains(layers[from], to) {
 				t.Errorf("%s imports %s; layer %s may import only %v", p.dir(), dir, from, layers[from])
@@ -287,7 +288,8 @@ func namesRealTests(t *testing.T, name string, least int) {
 	}
 	functions := map[string]string{} // of the tests in a folder
 	for _, n := range named {
-		dir, test := n[1], n[2]
+		dir := n[1]
+		test := n[2]
 		if _, read := functions[dir]; !read {
 			files, err := filepath.Glob(filepath.Join("../..", dir, "*_test.go"))
 			if err != nil {

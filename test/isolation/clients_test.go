@@ -143,7 +143,8 @@ func (m *mesh) followWDS(cluster, token string) func(context.Context, *observer)
 // followLinkerd gets a certificate as the proxy of a pod does, and watches port 8080. The pod is named as its account.
 func (m *mesh) followLinkerd(namespace, pod string) func(context.Context, *observer) error {
 	const domain = ".serviceaccount.identity.linkerd.cluster.local"
-	name, token := pod+"."+namespace+domain, m.token(namespace, pod, "identity.l5d.io")
+	name := pod + "." + namespace + domain
+	token := m.token(namespace, pod, "identity.l5d.io")
 	key := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
 	csr := must(x509.CreateCertificateRequest(rand.Reader,
 		&x509.CertificateRequest{Subject: pkix.Name{CommonName: name}, DNSNames: []string{name}}, key))
@@ -213,11 +214,13 @@ func intrudesWDS(m proto.Message) error {
 		}
 		return nil
 	}
-	w, s := m.(*istioworkload.Address).GetWorkload(), m.(*istioworkload.Address).GetService()
+	w := m.(*istioworkload.Address).GetWorkload()
+	s := m.(*istioworkload.Address).GetService()
 	if !own(w.GetNamespace() + s.GetNamespace()) {
 		return errors.New("is in another namespace")
 	}
-	addresses, hosts := w.GetAddresses(), []string{w.GetHostname(), s.GetHostname()}
+	addresses := w.GetAddresses()
+	hosts := []string{w.GetHostname(), s.GetHostname()}
 	if w.GetNetworkMode() == istioworkload.NetworkMode_HOST_NETWORK {
 		addresses = nil // ztunnel reaches it only through its services
 	}

@@ -148,7 +148,8 @@ func (c *cluster) apply(all []object) {
 
 // replace deletes an object, and creates o in its place unless that is nil. It starts a pod as a kubelet would.
 func (c *cluster) replace(k kind, namespace, name string, o object) error {
-	ctx, client := c.t.Context(), c.Client.RESTClient()
+	ctx := c.t.Context()
+	client := c.Client.RESTClient()
 	err := client.Delete().AbsPath(k.path(namespace), name).Param("gracePeriodSeconds", "0").Do(ctx).Error()
 	if err != nil && !apierrors.IsNotFound(err) || o == nil {
 		return err

@@ -45,7 +45,8 @@ func intrudesAnywhere(m proto.Message) error {
 
 // startTwoClusters serves east and another cluster that has the same objects, and freezes east's clients.
 func startTwoClusters(t *testing.T, isolated bool) (*watchers, *cluster) {
-	east, other := startCluster(t), startCluster(t)
+	east := startCluster(t)
+	other := startCluster(t)
 	other.check(other.post("/api/v1/namespaces", object{"metadata": object{"name": "kuma-system"}}))
 	w := watch(startMesh(east, other, isolated), intrudesAcross)
 	w.settle("the start")

@@ -115,13 +115,18 @@ func begin(t *testing.T) uint64 {
 }
 
 func TestTenantsDoNotAffectOtherNamespaces(t *testing.T) {
-	rounds, large, many := 5, 1, 20
+	rounds := 5
+	large := 1
+	many := 20
 	if process.Full() {
-		rounds, large, many = 25, 8, 400
+		rounds = 25
+		large = 8
+		many = 400
 	}
 	seed := begin(t)
 	c := startCluster(t)
-	w, tenant := watch(startMesh(c, nil, false), intrudesWDS), newTenant(c, seed)
+	w := watch(startMesh(c, nil, false), intrudesWDS)
+	tenant := newTenant(c, seed)
 	w.settle("the start")
 	w.settle("the start") // the endpoints of the first clusters have arrived too
 	for _, o := range w.victims() {

@@ -43,7 +43,8 @@ func startMesh(c, other *cluster, isolated bool) *mesh {
 	}
 	t := c.t
 	const entry = "{name: %s, issuer: %q, audiences: [chancery], kubeconfig: %s, nodeAgents: [istio-system/ztunnel]}"
-	clusters, names := fmt.Sprintf(entry, "east", c.Issuer, c.AdminKubeconfig), "{name: east}"
+	clusters := fmt.Sprintf(entry, "east", c.Issuer, c.AdminKubeconfig)
+	names := "{name: east}"
 	if other != nil {
 		clusters = fmt.Sprintf(entry, otherCluster, other.Issuer, other.AdminKubeconfig) + ", " + clusters
 		names = "{name: " + otherCluster + "}, " + names
@@ -113,9 +114,11 @@ metrics: 127.0.0.1:0
 // stop kills the server and the agents, and checks how much memory they have needed.
 func (m *mesh) stop() {
 	for i, p := range append([]*process.Process{m.server}, m.agents...) {
-		name, limit := "an agent", 128
+		name := "an agent"
+		limit := 128
 		if i == 0 {
-			name, limit = "the server", 256
+			name = "the server"
+			limit = 256
 		}
 		if peak, err := make(memory.Peaks).MiB(p.PID()); !errors.Is(err, os.ErrNotExist) {
 			if m.t.Logf("%s needed %d MiB", name, must(peak, err)); peak >= limit {

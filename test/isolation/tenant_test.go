@@ -80,7 +80,9 @@ func (r *tenant) object(template object, namespace, name string) object {
 	if own, ok := o["metadata"].(object); ok {
 		maps.Copy(metadata, own)
 	}
-	o["metadata"], metadata["namespace"], metadata["name"] = metadata, namespace, name
+	o["metadata"] = metadata
+	metadata["namespace"] = namespace
+	metadata["name"] = name
 	if o["kind"] == "Pod" {
 		r.pods++
 		address := fmt.Sprintf("10.2.%d.%d", r.pods/250, r.pods%250+1)

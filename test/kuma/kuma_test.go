@@ -62,14 +62,16 @@ func TestRealEnvoys(t *testing.T) {
  ports: [{port: %[1]d}], endpoints: [{addresses: [127.0.0.1]}]}
 `, egressPort)
 	w.write("mesh.yaml", files)
-	secure, db := external(t, "us", httptest.NewTLSServer), external(t, "db", httptest.NewServer)
+	secure := external(t, "us", httptest.NewTLSServer)
+	db := external(t, "db", httptest.NewServer)
 	tls := fmt.Sprintf("tls: {enabled: true, serverName: example.com, caCert: {inlineString: %q}}",
 		pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: secure.Certificate().Raw}))
 	w.apply(service("us", "kuma.io/service: api, kuma.io/protocol: http, region: us", secure, tls) +
 		service("eu", "kuma.io/service: api, kuma.io/protocol: http, region: eu", external(t, "eu", httptest.NewServer), "") +
 		service("db", "kuma.io/service: db", db, ""))
 	w.serve("kuma: {mode: report}")
-	web, backend := w.startPod("web", "httpbin", "api", "db"), w.startPod("backend", "httpbin", "api", "db")
+	web := w.startPod("web", "httpbin", "api", "db")
+	backend := w.startPod("backend", "httpbin", "api", "db")
 	egress := w.startPod("egress", "db")
 	step := func(name string, f func(t *testing.T)) {
 		if !t.Run(name, f) {

@@ -138,7 +138,8 @@ func (w *world) startPod(name string, services ...string) *pod {
 		Args: []string{"agent", "-c", w.write(name+".yaml", fmt.Sprintf(
 			"{server: %q, serverRoots: roots.pem, cluster: z1, tokenFile: %s.token, socket: %[2]s.sock, labels: {app: %[2]s}, "+
 				"identity: 'spiffe://cluster.local/ns/default/sa/%[2]s', metrics: '127.0.0.1:0'}", w.listen, name))}})
-	p, file := &pod{admin: process.FreeAddr(w.t), listeners: map[string]string{}}, filepath.Join(w.dir, name+".json")
+	p := &pod{admin: process.FreeAddr(w.t), listeners: map[string]string{}}
+	file := filepath.Join(w.dir, name+".json")
 	args := []string{
 		"proxy", "bootstrap", "--socket", filepath.Join(w.dir, name+".sock"), "--pod-ip", "127.0.0.1", "--out", file,
 		"--envoy-admin", p.admin, "--ready", "off",
@@ -176,9 +177,11 @@ func (p *pod) get(service string) string {
 func (p *pod) gets(t *testing.T, service string, want ...string) {
 	t.Helper()
 	p.WaitFor(t, timeout, service, func() error {
-		got, wanted := map[string]bool{}, map[string]bool{}
+		got := map[string]bool{}
+		wanted := map[string]bool{}
 		for i := range 10 {
-			got[p.get(service)], wanted[want[i%len(want)]] = true, true
+			got[p.get(service)] = true
+			wanted[want[i%len(want)]] = true
 		}
 		if fmt.Sprint(got) != fmt.Sprint(wanted) {
 			return fmt.Errorf("got %v; want %q", got, want)

@@ -113,7 +113,8 @@ func (d destinations) endpoint(pod string, port int) *destination.WeightedAddr {
 		OpaqueTransport: &destination.ProtocolHint_OpaqueTransport{InboundPort: inboundPort},
 	}
 	if port >= greeterPort {
-		port, hint.Protocol = greeterPort, &destination.ProtocolHint_Opaque_{Opaque: &destination.ProtocolHint_Opaque{}}
+		port = greeterPort
+		hint.Protocol = &destination.ProtocolHint_Opaque_{Opaque: &destination.ProtocolHint_Opaque{}}
 	} else if port != h2cPort {
 		port = 8080
 	}
@@ -162,7 +163,8 @@ func (m *mesh) startCart(roots string) {
 
 // startCaller starts the proxy of the pod web, and redirects that pod's connections to it as linkerd-init would.
 func (m *mesh) startCaller(roots string) {
-	l, server := must(net.Listen("tcp", "127.0.0.1:0")), grpc.NewServer()
+	l := must(net.Listen("tcp", "127.0.0.1:0"))
+	server := grpc.NewServer()
 	destination.RegisterDestinationServer(server,
 		destinations{host: "cart." + m.app + ".svc.cluster.local", identity: m.name(m.app, "cart")})
 	go server.Serve(l)
@@ -183,7 +185,8 @@ func callCart(port int) (string, error) { return callFromWeb(cartIP, port) }
 
 // callFromWeb returns what a port answers to the pod web, or the HTTP status of a failure.
 func callFromWeb(ip string, port int) (string, error) {
-	dialer, address := &net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(callerIP)}}, fmt.Sprint(ip, ":", port)
+	dialer := &net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(callerIP)}}
+	address := fmt.Sprint(ip, ":", port)
 	const patience = 8 * time.Second // less than a proxy waits for a client's first bytes
 	if port >= greeterPort {
 		c, err := dialer.Dial("tcp", address)

@@ -38,7 +38,8 @@ type workload struct {
 // createPod creates a pod with a proxy as a native sidecar.
 func (m *mesh) createPod(namespace, name, account string, roots corev1.EnvVar) *corev1.Pod {
 	p := apiserver.NewPod(name, account, "node-1")
-	p.Namespace, roots.Name = namespace, anchors
+	p.Namespace = namespace
+	roots.Name = anchors
 	p.Spec.InitContainers = []corev1.Container{{
 		Name: "linkerd-proxy", Image: "proxy", Env: []corev1.EnvVar{roots},
 		RestartPolicy: new(corev1.ContainerRestartPolicyAlways),

@@ -88,7 +88,8 @@ func (m *mesh) enforcePolicies() {
 	roots := m.publishedRoots(1)
 	web := m.startProxy(m.inject("web", "web", roots), "LINKERD2_PROXY_INBOUND_PORTS=8080,9000")
 	m.serveBehind(web)
-	alice, bob := m.client("alice", roots, web), m.client("bob", roots, web)
+	alice := m.client("alice", roots, web)
+	bob := m.client("bob", roots, web)
 
 	m.awaitStatus(alice, "/authors", http.StatusNotFound)
 	m.awaitStatus(alice, "/books/1", http.StatusOK)
@@ -146,7 +147,8 @@ func (m *mesh) linkerdIssuer() string {
 		}
 		c = must(x509.ParseCertificate(must(x509.CreateCertificate(rand.Reader, c, parent, key.Public(), parentKey))))
 		check(m.T, os.WriteFile(filepath.Join(dir, file), trust.EncodeCertificates(c), 0o600))
-		parent, parentKey = c, key
+		parent = c
+		parentKey = key
 	}
 	block := &pem.Block{Type: "EC PRIVATE KEY", Bytes: must(x509.MarshalECPrivateKey(parentKey))}
 	check(m.T, os.WriteFile(filepath.Join(dir, "tls.key"), pem.EncodeToMemory(block), 0o600))
@@ -170,7 +172,8 @@ func (m *mesh) apply(objects string) {
 func (m *mesh) serveBehind(p *realProxy) {
 	run(m.T, "chroot", process.Tool(m, "node"), "iptables", "-w", "-t", "nat", "-A", "OUTPUT", "-p", "tcp",
 		"-s", clientIP, "-d", podIP, "-j", "REDIRECT", "--to-ports", p.inboundPort())
-	web, echo := must(net.Listen("tcp", httpAddr)), must(net.Listen("tcp", echoAddr))
+	web := must(net.Listen("tcp", httpAddr))
+	echo := must(net.Listen("tcp", echoAddr))
 	m.Cleanup(func() { web.Close(); echo.Close() })
 	go http.Serve(web, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	go func() {

@@ -87,7 +87,8 @@ type realProxy struct {
 // startProxy starts linkerd2-proxy with the environment that the injector would give it, and waits until it has its
 // certificate. There is no destination service, unless more names one.
 func (m *mesh) startProxy(w *workload, more ...string) *realProxy {
-	dir, server := m.TempDir(), m.replicas[0].linkerd
+	dir := m.TempDir()
+	server := m.replicas[0].linkerd
 	for name, data := range map[string][]byte{
 		"key.p8": must(x509.MarshalPKCS8PrivateKey(w.key)), "csr.der": w.csr, "token": []byte(w.token),
 	} {

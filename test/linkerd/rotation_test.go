@@ -59,7 +59,8 @@ func (m *mesh) restart(old *proxy, roots string, start func(*workload) *proxy) *
 // rotateRoot takes a root rotation through both rounds of restarts. It calls meanwhile, if not nil, during the first.
 func (m *mesh) rotateRoot(start func(*workload) *proxy, meanwhile func()) {
 	old := m.publishedRoots(1)
-	web, control := start(m.inject("web", "web", old)), m.controlPod("linkerd-destination")
+	web := start(m.inject("web", "web", old))
+	control := m.controlPod("linkerd-destination")
 	unstarted := m.inject("job", "job", old).pod // has never called, and would start with the old root
 	m.started(control, time.Now())
 
@@ -88,7 +89,8 @@ func (m *mesh) rotateRoot(start func(*workload) *proxy, meanwhile func()) {
 
 // The two meshes share an API server, so each also has to ignore the pods of the other.
 func TestInvariant4RotationsWaitForRestarts(t *testing.T) {
-	bin, api := chancery(t), apiserver.Start(t, "")
+	bin := chancery(t)
+	api := apiserver.Start(t, "")
 	t.Run("root", func(t *testing.T) {
 		t.Parallel()
 		m := newMesh(t, api, bin, "linkerd", "127.0.0.1")

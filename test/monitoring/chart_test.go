@@ -170,7 +170,8 @@ func TestMonitorsReachTheMetrics(t *testing.T) {
 			Selector          selector
 			Endpoints         []struct{ Port string }
 		}](t, all["ServiceMonitor/"+job])
-		object, name := all["Service/"+job+"-metrics"], all[workload].Metadata.Name
+		object := all["Service/"+job+"-metrics"]
+		name := all[workload].Metadata.Name
 		service := spec[struct {
 			PublishNotReadyAddresses bool
 			Selector                 labels

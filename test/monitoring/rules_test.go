@@ -38,7 +38,8 @@ func rulesOf(t *testing.T, objects map[string]object) ruleFile {
 
 func TestPromtool(t *testing.T) {
 	t.Parallel()
-	promtool, dir := process.Tool(t, "prometheus/usr/bin/promtool"), t.TempDir()
+	promtool := process.Tool(t, "prometheus/usr/bin/promtool")
+	dir := t.TempDir()
 	objects := render(t, withOperator, "--set", "monitoring.alerts.runbookURL=http://docs.test/alerts")
 	rendered := write(t, dir, "all.yaml", spec[any](t, objects["PrometheusRule/chancery"]))
 	run(t, promtool, "check", "rules", "--lint-fatal", rendered, chart+"/files/alerts.yaml")
@@ -68,7 +69,8 @@ func covered(t *testing.T, cases []byte) (fires, silent map[string]bool) {
 			Expected  []any `json:"exp_alerts"`
 		} `json:"alert_rule_test"`
 	}
-	fires, silent = map[string]bool{}, map[string]bool{}
+	fires = map[string]bool{}
+	silent = map[string]bool{}
 	for _, test := range decode[struct{ Tests []test }](t, cases).Tests {
 		for _, c := range test.Checks {
 			if len(c.Expected) > 0 {

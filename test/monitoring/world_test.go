@@ -109,7 +109,8 @@ func (w *world) localize(config any, kubeconfig string) {
 			case "listen", "metrics":
 				v[key] = process.FreeAddr(w.T)
 			case "inCluster":
-				v[key], v["kubeconfig"] = false, kubeconfig
+				v[key] = false
+				v["kubeconfig"] = kubeconfig
 			default:
 				w.localize(value, kubeconfig)
 			}
@@ -120,7 +121,9 @@ func (w *world) localize(config any, kubeconfig string) {
 func (w *world) serverConfig(name string, objects map[string]object, kubeconfig string) string {
 	c := decode[tree](w.T, []byte(objects["ConfigMap/chancery"].Data["server.yaml"]))
 	w.localize(c, kubeconfig)
-	c["auditLog"], c["issuanceLog"], c["adminListen"] = "audit.jsonl", "log", process.FreeAddr(w.T)
+	c["auditLog"] = "audit.jsonl"
+	c["issuanceLog"] = "log"
+	c["adminListen"] = process.FreeAddr(w.T)
 	maps.Copy(c["state"].(tree), tree{"sealingKey": w.path("state.key"), "replica": name})
 	if err := os.MkdirAll(w.path(name), 0o700); err != nil {
 		w.Fatal(err)
@@ -136,7 +139,8 @@ func (w *world) token(namespace, name string) string {
 
 func (w *world) startAgents() {
 	c := decode[tree](w.T, []byte(w.objects["ConfigMap/chancery-agent"].Data["agent.yaml"]))
-	c["servers"], c["serverRoots"] = w.servers, w.path("chancery-0", "roots.pem")
+	c["servers"] = w.servers
+	c["serverRoots"] = w.path("chancery-0", "roots.pem")
 	sidecar := maps.Clone(c)
 	delete(sidecar, "node")
 	maps.Copy(sidecar, tree{

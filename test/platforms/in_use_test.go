@@ -90,7 +90,8 @@ func (h *hooked) guard(spec *corev1.PodSpec, out *strings.Builder) error {
 	if err := h.WriteKubeconfig(kubeconfig, &clientcmdapi.AuthInfo{Token: token}); err != nil {
 		return err
 	}
-	c, command := spec.Containers[0], "upgrade"
+	c := spec.Containers[0]
+	command := "upgrade"
 	if c.Args[1] == "guard" {
 		command = c.Args[2]
 	}

@@ -22,7 +22,8 @@ func readsSecrets(t *testing.T, manifests string, pod *corev1.Pod) bool {
 	if strings.Contains(spec, "secretName:") || strings.Contains(spec, "claimName:") {
 		return true
 	}
-	reading, bound := map[string]bool{}, []string(nil)
+	reading := map[string]bool{}
+	bound := []string(nil)
 	for text := range strings.SplitSeq(manifests, "\n---\n") {
 		var o struct {
 			metav1.PartialObjectMetadata `json:",inline"`
@@ -74,7 +75,8 @@ func besideServer(t *testing.T, pod, server *corev1.Pod) string {
 
 // placements returns besideServer for each pod, other than a server's, that can read a Secret.
 func placements(t *testing.T, manifests string) map[string]string {
-	pods, got := split(t, manifests).pods(t), map[string]string{}
+	pods := split(t, manifests).pods(t)
+	got := map[string]string{}
 	for key, pod := range pods {
 		if key != servers && readsSecrets(t, manifests, pod) {
 			got[pod.Labels["app.kubernetes.io/name"]] = besideServer(t, pod, pods[servers])
@@ -124,7 +126,8 @@ func TestSealingKeyReachesOnlyServersNodes(t *testing.T) {
 
 // testPrepareFollowsServers plays the scheduler and the nodes, and checks where Helm sends the hook in each state.
 func testPrepareFollowsServers(t *testing.T, w *world) {
-	core, ctx := w.Client.CoreV1(), t.Context()
+	core := w.Client.CoreV1()
+	ctx := t.Context()
 	hook := func() (prepare, server *corev1.Pod) {
 		pods := w.upgrade(t, chart, "--dry-run=server", "--set=server.nodeSelector.pool=new").pods(t)
 		return pods["Job/chancery-prepare"], pods[servers]
@@ -132,7 +135,9 @@ func testPrepareFollowsServers(t *testing.T, w *world) {
 	_, server := hook()
 	run := func(name, account, node string, ready corev1.ConditionStatus) {
 		pod := server.DeepCopy()
-		pod.Name, pod.Spec.ServiceAccountName, pod.Spec.NodeName = name, account, node
+		pod.Name = name
+		pod.Spec.ServiceAccountName = account
+		pod.Spec.NodeName = node
 		pod.Spec.PriorityClassName = ""
 		_, err := core.Pods(pod.Namespace).Create(ctx, pod, metav1.CreateOptions{})
 		check(t, err)

@@ -88,9 +88,15 @@ func (w *world) startServer(t *testing.T, api *apiserver.Server, c config) *serv
 	check(t, err)
 	check(t, api.WriteKubeconfig(filepath.Join(dir, "kubeconfig"), &clientcmdapi.AuthInfo{Token: token}))
 	metrics := process.FreeAddr(t)
-	c["listen"], c["metrics"], c["adminListen"] = s.listen, metrics, "127.0.0.1:0"
-	c["state"], c["auditLog"], c["issuanceLog"] = config{"sqlite": "state.db"}, "audit.jsonl", "log"
-	c.cluster()["inCluster"], c.cluster()["kubeconfig"], c.cluster()["issuer"] = false, "kubeconfig", w.Issuer
+	c["listen"] = s.listen
+	c["metrics"] = metrics
+	c["adminListen"] = "127.0.0.1:0"
+	c["state"] = config{"sqlite": "state.db"}
+	c["auditLog"] = "audit.jsonl"
+	c["issuanceLog"] = "log"
+	c.cluster()["inCluster"] = false
+	c.cluster()["kubeconfig"] = "kubeconfig"
+	c.cluster()["issuer"] = w.Issuer
 	path := c.write(t, filepath.Join(dir, "server.yaml"))
 	check(t, parts.MakeAuthority(t.Context(), w.binary, path))
 	process.Start(t, process.Config{Name: "server", Path: w.binary, Args: []string{"server", "-c", path}}).
@@ -124,7 +130,10 @@ func (s *server) startSidecar(t *testing.T, name string) *process.Process {
 	check(t, os.Mkdir(dir, 0o700))
 	check(t, os.WriteFile(filepath.Join(dir, "token"), []byte(token), 0o600))
 	c := configOf(t, readObjects(t, sidecarExample), "whoami-agent", "agent.yaml")
-	c["servers"], c["metrics"], c["tokenFile"], c["socket"] = []string{s.listen}, "127.0.0.1:0", "token", "agent.sock"
+	c["servers"] = []string{s.listen}
+	c["metrics"] = "127.0.0.1:0"
+	c["tokenFile"] = "token"
+	c["socket"] = "agent.sock"
 	c["serverRoots"] = s.awaitRoots(t, "default", "chancery-roots", "roots.pem")
 	return process.Start(t, process.Config{
 		Name: "agent", Path: s.binary, Args: []string{"agent", "-c", c.write(t, filepath.Join(dir, "agent.yaml"))},

@@ -69,7 +69,8 @@ func parseYAML(t *testing.T, text string) (c config) {
 // pairValues returns the value `server` during a rotation, as docs/reference/root-sources.md describes it.
 func pairValues(t *testing.T, from, to rootSource, replacement string) string {
 	replace := parseYAML(t, replacement)
-	replace["root"], replace["with"] = strings.Repeat("5b", 20), to.with
+	replace["root"] = strings.Repeat("5b", 20)
+	replace["with"] = to.with
 	c := config{"rotation": config{"replace": replace}}
 	values := config{
 		"config": c, "configFiles": config{"root.pem": "a\nb\n"},
@@ -104,7 +105,8 @@ func TestValuesForEveryPairOfSources(t *testing.T) {
 			}
 			t.Run(a+"/"+b, func(t *testing.T) {
 				t.Parallel()
-				from, to := rootSources[a].named("old", "7001"), rootSources[b].named("new", "7002")
+				from := rootSources[a].named("old", "7001")
+				to := rootSources[b].named("new", "7002")
 				manifests, err := tryRender(t, pairValues(t, from, to, replacements[(i+2*j)%len(replacements)]))
 				check(t, err)
 				all := split(t, manifests)
@@ -141,7 +143,8 @@ func mountedAt(t *testing.T, pod *corev1.Pod, path string) corev1.Volume {
 }
 
 func checkPairConfig(t *testing.T, all objects, from, to rootSource) {
-	s, pods := loadServerConfig(t, all), all.pods(t)
+	s := loadServerConfig(t, all)
+	pods := all.pods(t)
 	var hook *corev1.Pod
 	for key, pod := range pods {
 		if strings.HasPrefix(key, "Job/chancery-prepare") {

@@ -45,7 +45,8 @@ func resolve(t *testing.T, pods objects, port intstr.IntOrString) int32 {
 
 // listeners returns the ports in a release's server config, by the Service that should lead to each.
 func listeners(t *testing.T, all objects) map[string]int32 {
-	c, ports := configOf(t, all, "chancery", "server.yaml"), map[string]int32{}
+	c := configOf(t, all, "chancery", "server.yaml")
+	ports := map[string]int32{}
 	for service, key := range map[string]string{
 		"chancery": "listen", "chancery-servers": "listen", "chancery-server-metrics": "metrics",
 		"chancery-inject": "mesh.injection.listen", "chancery-policy": "policy.webhook.listen",
@@ -170,7 +171,8 @@ func TestPodValues(t *testing.T) {
 		"affinity": {"nodeAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": [{"weight": 7}]}}}`
 	all := render(t, "--set-json", "server="+values, "--set-json", "agent="+values)
 	for key, pod := range all.pods(t) {
-		spec, container := pod.Spec, pod.Spec.Containers[0]
+		spec := pod.Spec
+		container := pod.Spec.Containers[0]
 		longLived := key == servers || key == agents
 		for what, ok := range map[string]bool{
 			"podLabels":          pod.Labels["team"] == "b" && pod.Labels["app.kubernetes.io/name"] != "other",
@@ -217,7 +219,8 @@ func TestKeysWithoutEntries(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "values.yaml")
 	check(t, os.WriteFile(file, regexp.MustCompile(`(?m) (\{\}|\[\])$`).ReplaceAll(defaults, nil), 0o600))
 	const features = "--set=mesh.enabled=true,linkerd.enabled=true,jwt.enabled=true,monitoring.enabled=true"
-	got, want := render(t, features, "--is-upgrade", "-f", file), render(t, features, "--is-upgrade")
+	got := render(t, features, "--is-upgrade", "-f", file)
+	want := render(t, features, "--is-upgrade")
 	if got, want := slices.Sorted(maps.Keys(got)), slices.Sorted(maps.Keys(want)); !slices.Equal(got, want) {
 		t.Errorf("the objects are %v, want %v", got, want)
 	}

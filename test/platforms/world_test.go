@@ -86,24 +86,30 @@ func (all objects) pods(t *testing.T) map[string]*corev1.Pod {
 		switch kind, _, _ := strings.Cut(key, "/"); kind {
 		case "StatefulSet":
 			o := get[appsv1.StatefulSet](t, all, key)
-			owner, pod = o.ObjectMeta, o.Spec.Template
+			owner = o.ObjectMeta
+			pod = o.Spec.Template
 			pod.Spec.Volumes = append(pod.Spec.Volumes, corev1.Volume{Name: o.Spec.VolumeClaimTemplates[0].Name})
 		case "DaemonSet":
 			o := get[appsv1.DaemonSet](t, all, key)
-			owner, pod = o.ObjectMeta, o.Spec.Template
+			owner = o.ObjectMeta
+			pod = o.Spec.Template
 		case "CronJob":
 			o := get[batchv1.CronJob](t, all, key)
-			owner, pod = o.ObjectMeta, o.Spec.JobTemplate.Spec.Template
+			owner = o.ObjectMeta
+			pod = o.Spec.JobTemplate.Spec.Template
 		case "Job":
 			o := get[batchv1.Job](t, all, key)
-			owner, pod = o.ObjectMeta, o.Spec.Template
+			owner = o.ObjectMeta
+			pod = o.Spec.Template
 		case "Pod":
 			o := get[corev1.Pod](t, all, key)
-			owner, pod = o.ObjectMeta, corev1.PodTemplateSpec{ObjectMeta: o.ObjectMeta, Spec: o.Spec}
+			owner = o.ObjectMeta
+			pod = corev1.PodTemplateSpec{ObjectMeta: o.ObjectMeta, Spec: o.Spec}
 		default:
 			continue
 		}
-		pod.Name, pod.Namespace = owner.Name, owner.Namespace
+		pod.Name = owner.Name
+		pod.Namespace = owner.Namespace
 		pods[key] = &corev1.Pod{ObjectMeta: pod.ObjectMeta, Spec: pod.Spec}
 	}
 	return pods

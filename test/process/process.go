@@ -74,7 +74,10 @@ func Launch(cfg Config) (*Process, error) {
 	}
 	defer log.Close()
 	cmd := exec.Command(cfg.Path, cfg.Args...)
-	cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr = cfg.Dir, cfg.Env, log, log
+	cmd.Dir = cfg.Dir
+	cmd.Env = cfg.Env
+	cmd.Stdout = log
+	cmd.Stderr = log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL, Credential: cfg.As}
 
 	p := &Process{Name: cfg.Name, LogFile: cfg.Log, done: make(chan struct{})}

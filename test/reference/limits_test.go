@@ -23,7 +23,9 @@ func TestLimitsPage(t *testing.T) {
 	scopes := map[string]*types.Scope{}
 	text := placeholder.ReplaceAllStringFunc(withoutTests(read(t, limitsSource)), func(s string) string {
 		m := placeholder.FindStringSubmatch(s)
-		format, dir, name := m[1], m[2], m[3]
+		format := m[1]
+		dir := m[2]
+		name := m[3]
 		if scopes[dir] == nil {
 			scopes[dir] = declarations(dir, product(t)[dir])
 		}
@@ -68,7 +70,8 @@ func declarations(dir string, files []*ast.File) *types.Scope {
 
 // withoutTests removes the last column of each table in which it is named "Tests".
 func withoutTests(text string) string {
-	lines, cut := strings.Split(text, "\n"), false
+	lines := strings.Split(text, "\n")
+	cut := false
 	for i, line := range lines {
 		cut = strings.HasSuffix(line, "| Tests |") || cut && strings.HasPrefix(line, "|")
 		if cut {

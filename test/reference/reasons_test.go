@@ -48,7 +48,8 @@ func TestEveryReasonCodeIsExplained(t *testing.T) {
 		}
 	}
 
-	used, literals := map[string]token.Pos{}, map[string]bool{}
+	used := map[string]token.Pos{}
+	literals := map[string]bool{}
 	for _, files := range product(t) {
 		for _, file := range files {
 			maps.Copy(used, reasonCodes(file))

@@ -86,10 +86,12 @@ func TestReleaseArchives(t *testing.T) {
 			binary := d.unpack(t, target)
 			info, err := buildinfo.ReadFile(binary)
 			check(t, err)
-			files, tags := []string{"LICENSE", "CHANGELOG.md"}, noPlugins
+			files := []string{"LICENSE", "CHANGELOG.md"}
+			tags := noPlugins
 			goos, goarch, _ := strings.Cut(target, "/")
 			if goos == "linux" {
-				files, tags = append(files, "systemd/chancery-agent.service"), tags+",awskms,gcpkms,azurekms"
+				files = append(files, "systemd/chancery-agent.service")
+				tags = tags + ",awskms,gcpkms,azurekms"
 			}
 			for _, setting := range []string{"GOOS=" + goos, "GOARCH=" + goarch, "CGO_ENABLED=0", "-tags=" + tags} {
 				if !strings.Contains(info.String(), "build\t"+setting+"\n") {
@@ -142,9 +144,11 @@ func TestReleaseLinuxBinaries(t *testing.T) {
 		if !ok {
 			continue
 		}
-		binary, rpmArch := d.unpack(t, target), map[string]string{"amd64": "x86_64", "arm64": "aarch64"}[arch]
+		binary := d.unpack(t, target)
+		rpmArch := map[string]string{"amd64": "x86_64", "arm64": "aarch64"}[arch]
 		sum := run(t, "sha256sum", binary)[:64]
-		deb, rpm := "/dist/"+filepath.Base(d.file(target, "deb")), "/dist/"+filepath.Base(d.file(target, "rpm"))
+		deb := "/dist/" + filepath.Base(d.file(target, "deb"))
+		rpm := "/dist/" + filepath.Base(d.file(target, "rpm"))
 		m.expect("dpkg-deb --show --showformat '${Package} ${Version} ${Architecture}' "+deb,
 			"chancery "+d.version+" "+arch)
 		m.expect("dpkg-deb --fsys-tarfile "+deb+" | tar -xO ./usr/bin/chancery | sha256sum", sum)

@@ -29,7 +29,8 @@ func run(t *testing.T, name string, args ...string) string {
 	t.Helper()
 	var stderr strings.Builder
 	cmd := exec.CommandContext(t.Context(), name, args...)
-	cmd.Dir, cmd.Stderr = process.Root(t), &stderr
+	cmd.Dir = process.Root(t)
+	cmd.Stderr = &stderr
 	cmd.Env = append(os.Environ(), "MAKEFLAGS=") // not the variables of a make that runs this test
 	out, err := cmd.Output()
 	if err != nil {

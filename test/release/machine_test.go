@@ -75,7 +75,8 @@ func (m *machine) powerOff() {
 	}
 	m.console.Kill()
 	check(m.T, os.Remove(m.console.LogFile))
-	m.console, m.pid = nil, ""
+	m.console = nil
+	m.pid = ""
 	process.Eventually(m, timeout, "the machine's processes and cgroups are gone", func() error {
 		if events, err := os.ReadFile(m.cgroup + "/cgroup.events"); !strings.Contains(string(events), "populated 0") {
 			return errors.Join(errors.New(string(events)), err)
@@ -92,7 +93,8 @@ func (m *machine) try(script string) (string, error) {
 	const enter = `echo $$ >"$0/init.scope/cgroup.procs" &&
 		exec nsenter -t "$1" -n -m -p -u -i -C bash -euo pipefail -c "$2"`
 	cmd := exec.CommandContext(ctx, "sh", "-c", enter, m.cgroup, m.pid, script)
-	cmd.Env, cmd.WaitDelay = []string{"HOME=/root", "PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"}, time.Second
+	cmd.Env = []string{"HOME=/root", "PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"}
+	cmd.WaitDelay = time.Second
 	out, err := cmd.CombinedOutput()
 	if err != nil {
 		err = fmt.Errorf("%s: %w\n%s", script, err, out)

@@ -44,7 +44,8 @@ type shell struct {
 
 func (s shell) try(script string) (string, error) {
 	cmd := exec.CommandContext(s.Context(), "bash", "-euo", "pipefail", "-c", script)
-	cmd.Dir, cmd.Env = s.dir, append(append(os.Environ(), "MAKEFLAGS="), s.env...)
+	cmd.Dir = s.dir
+	cmd.Env = append(append(os.Environ(), "MAKEFLAGS="), s.env...)
 	out, err := cmd.CombinedOutput()
 	return string(out), err
 }
@@ -85,7 +86,8 @@ func signer(t *testing.T, d dist) shell {
 
 func TestReleaseSignedChecksums(t *testing.T) {
 	d := openDist(t)
-	s, verify := signer(t, d), "cd dist\n"+strings.Replace(commands(t, releasesPage, "Verify a release")[0], "~/", "../", 1)
+	s := signer(t, d)
+	verify := "cd dist\n" + strings.Replace(commands(t, releasesPage, "Verify a release")[0], "~/", "../", 1)
 	s.refuses("make sign", "set SIGNING_KEY")
 	s.refuses("make sign SIGNING_KEY=missing.key", "neither a KMS URI nor a file")
 	s.passes(commands(t, releasesPage, "Sign a release")[0])
@@ -108,7 +110,8 @@ func TestReleaseSignedChecksums(t *testing.T) {
 
 func TestReleaseSignedImage(t *testing.T) {
 	d := openDist(t)
-	s, address := signer(t, d), process.FreeAddr(t)
+	s := signer(t, d)
+	address := process.FreeAddr(t)
 	process.Start(t, process.Config{
 		Name: "registry", Path: process.Tool(t, "registry") + "/bin/crane",
 		Args: []string{"registry", "serve", "--address", address},
@@ -116,7 +119,8 @@ func TestReleaseSignedImage(t *testing.T) {
 	local := strings.NewReplacer("registry.example", address, "~/", "",
 		"skopeo copy", "skopeo copy --insecure-policy --dest-tls-verify=false")
 	push, sign, _ := strings.Cut(local.Replace(commands(t, releasesPage, "Sign a release")[1]), "\n")
-	verify, tag := local.Replace(commands(t, releasesPage, "Verify a release")[1]), address+"/chancery:"+d.version
+	verify := local.Replace(commands(t, releasesPage, "Verify a release")[1])
+	tag := address + "/chancery:" + d.version
 	s.passes("cosign generate-key-pair")
 
 	s.refuses("make sign-image SIGNING_KEY=cosign.key IMAGE_REPOSITORY=localhost/other", "names no registry")

@@ -124,10 +124,16 @@ func (w *world) serverConfig(values, listen, metrics, inject string) string {
 	for _, key := range []string{"kubernetesAdmins", "adminListen", "issuanceLog", "connections"} {
 		delete(c, key)
 	}
-	c["listen"], c["metrics"], c["auditLog"], c["state"] = listen, metrics, "audit.jsonl", object{"sqlite": "state.db"}
+	c["listen"] = listen
+	c["metrics"] = metrics
+	c["auditLog"] = "audit.jsonl"
+	c["state"] = object{"sqlite": "state.db"}
 	c["mesh"].(object)["injection"].(object)["listen"] = inject
-	east, west := c["clusters"].([]any)[0].(object), c["clusters"].([]any)[1].(object)
-	east["inCluster"], east["issuer"], east["kubeconfig"] = false, w.east.Issuer, w.east.AdminKubeconfig
+	east := c["clusters"].([]any)[0].(object)
+	west := c["clusters"].([]any)[1].(object)
+	east["inCluster"] = false
+	east["issuer"] = w.east.Issuer
+	east["kubeconfig"] = w.east.AdminKubeconfig
 	west["kubeconfig"] = w.path("west.kubeconfig")
 	token := w.must(w.west.RequestToken(w.Context(), "chancery", "chancery", authn.TokenRequestSpec{}))
 	w.must("", w.west.WriteKubeconfig(w.path("west.kubeconfig"), &clientcmdapi.AuthInfo{Token: token}))
@@ -158,9 +164,13 @@ func (w *world) startAgent() {
 	for _, dir := range []string{"run", "state"} {
 		w.must("", os.Mkdir(w.path(dir), 0o700))
 	}
-	c, metrics := parse(installed.Data["agent.yaml"]), process.FreeAddr(w.T)
-	c["serverRoots"], c["tokenFile"] = "west-roots.pem", w.write("token", w.must(w.west.PodToken(w.Context(), pod)))
-	c["metrics"], c["socket"], c["node"] = metrics, "run/agent.sock", object{"stateDir": "state"}
+	c := parse(installed.Data["agent.yaml"])
+	metrics := process.FreeAddr(w.T)
+	c["serverRoots"] = "west-roots.pem"
+	c["tokenFile"] = w.write("token", w.must(w.west.PodToken(w.Context(), pod)))
+	c["metrics"] = metrics
+	c["socket"] = "run/agent.sock"
+	c["node"] = object{"stateDir": "state"}
 	c["cache"] = object{"keyFile": "state/cache.key"}
 	process.Start(w.T, process.Config{Name: "agent", Path: w.bin, Args: []string{
 		"agent", "-c", w.write("agent.yaml", string(pkitest.Must(yaml.Marshal(c)))),
@@ -189,7 +199,9 @@ func TestChartInstallsAgentsAloneAgainstRemoteServers(t *testing.T) {
 		Args: []string{"--allow-privileged", "--disable-admission-plugins=ResourceQuota"}, // it has no controllers
 	}))
 	t.Cleanup(w.west.Stop)
-	listen, metrics, inject := process.FreeAddr(t), process.FreeAddr(t), process.FreeAddr(t)
+	listen := process.FreeAddr(t)
+	metrics := process.FreeAddr(t)
+	inject := process.FreeAddr(t)
 	host, _, _ := net.SplitHostPort(inject)
 	const common = "mesh.enabled=true,policy.webhook=false,"
 	w.must(helm(t, "install", alone+common+"mesh.installCRDs=true,remoteServers.addresses={"+listen+"},"+

@@ -28,7 +28,8 @@ var optIns = []string{
 // hash identifies all that a stage's result depends on: its definition, its tools' recipes and its files. It does not
 // depend on the machine, the directory or the commit.
 func (s stage) hash(t *tree, recipes []byte) (string, error) {
-	h, in := sha256.New(), s.inputs(t)
+	h := sha256.New()
+	in := s.inputs(t)
 	if err := json.NewEncoder(h).Encode(s); err != nil {
 		return "", err
 	}
@@ -46,7 +47,8 @@ func (s stage) hash(t *tree, recipes []byte) (string, error) {
 		return "", err
 	}
 	for _, name := range files {
-		whole, examples := in.has(name), in.pages[path.Base(name)]
+		whole := in.has(name)
+		examples := in.pages[path.Base(name)]
 		if !whole && !examples {
 			continue
 		}
@@ -120,7 +122,8 @@ const everyPage = "*.md"
 // examplesOf returns the code blocks of a page, each after the heading of its section, by which tests find it.
 func examplesOf(page []byte) []byte {
 	var examples strings.Builder
-	heading, inBlock := "", false
+	heading := ""
+	inBlock := false
 	for line := range strings.Lines(string(page)) {
 		fence := strings.HasPrefix(strings.TrimSpace(line), "```")
 		switch {

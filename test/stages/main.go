@@ -98,7 +98,8 @@ func (r *runner) do(ctx context.Context, verb string, names []string) error {
 	}
 	for _, j := range jobs {
 		i := slices.IndexFunc(rows, func(row row) bool { return row.Stage == j.Name })
-		rows[i].result, rows[i].summary = &j.result, j.summary.String()
+		rows[i].result = &j.result
+		rows[i].summary = j.summary.String()
 	}
 	fmt.Fprintf(r.out, "\nRan %d of %d stages in %s.\n", len(jobs), len(rows), clock(time.Since(started)))
 	return r.conclude(rows, verb == "finish")

@@ -57,7 +57,8 @@ func (r *runner) conclude(rows []row, strict bool) error {
 	if r.haveAllTests(rows) {
 		err = r.printSkipped(skipped)
 	}
-	passes, failures := map[string]bool{}, 0
+	passes := map[string]bool{}
+	failures := 0
 	for _, result := range results {
 		failures += len(result.Failed)
 		for _, id := range result.Passed {

@@ -92,7 +92,8 @@ func (t *tally) add(e event, output []event) {
 // summarize prints the first error or panic of each test in the output of a failed package.
 func summarize(w io.Writer, pkg string, output []event) {
 	fmt.Fprintf(w, "FAIL\t%s\n", pkg)
-	seen, context := map[string]bool{}, map[string][]string{}
+	seen := map[string]bool{}
+	context := map[string][]string{}
 	for _, e := range output {
 		if line, ok := strings.CutPrefix(strings.TrimSpace(e.Output), process.SummaryPrefix); ok {
 			context[e.Test] = append(context[e.Test], "    "+line)

@@ -49,7 +49,8 @@ type job struct {
 
 func (r *runner) hash(s stage) (string, error) {
 	cmd := exec.Command("bash", append([]string{installScript, "--recipe"}, s.Tools...)...)
-	cmd.Dir, cmd.Stderr = r.root, os.Stderr
+	cmd.Dir = r.root
+	cmd.Stderr = os.Stderr
 	recipes, err := cmd.Output()
 	if err != nil {
 		return "", fmt.Errorf("reading the recipes of the tools of the stage %s: %w", s.Name, err)
@@ -168,7 +169,8 @@ func (r *runner) execute(ctx context.Context, j *job) error {
 			fmt.Fprint(j.out, line)
 		}
 	}
-	started, failure := time.Now(), j.setUpErr
+	started := time.Now()
+	failure := j.setUpErr
 	for _, s := range j.Steps {
 		if j.setUpErr != nil || r.failFast && failure != nil {
 			break
@@ -212,7 +214,8 @@ func (r *runner) step(ctx context.Context, j *job, s step, log io.Writer) (err e
 	if s.Command != "" {
 		fmt.Fprintln(both, "$", s.Command)
 		cmd := r.command(ctx, ".", j.environment(s), with(j.prefix, "bash", "-c", s.Command)...)
-		cmd.Stdout, cmd.Stderr = both, both
+		cmd.Stdout = both
+		cmd.Stderr = both
 		err := cmd.Run()
 		j.CPU += processorTime(cmd)
 		if err != nil {
@@ -226,7 +229,8 @@ func (r *runner) step(ctx context.Context, j *job, s step, log io.Writer) (err e
 		args := slices.Concat(j.prefix, goTest, s.buildFlags(), s.testFlags(r.tree), modules[dir])
 		cmd := r.command(ctx, dir, j.environment(s), args...)
 		events, writer := io.Pipe()
-		cmd.Stdout, cmd.Stderr = writer, writer
+		cmd.Stdout = writer
+		cmd.Stderr = writer
 		done := make(chan error, 1)
 		go func() {
 			done <- cmd.Run()

@@ -138,7 +138,8 @@ func (t *tree) parse(name string) error {
 	if err != nil {
 		return err
 	}
-	isTest, mode := strings.HasSuffix(name, "_test.go"), parser.ImportsOnly
+	isTest := strings.HasSuffix(name, "_test.go")
+	mode := parser.ImportsOnly
 	if isTest {
 		mode = parser.ParseComments | parser.SkipObjectResolution
 	}
@@ -146,7 +147,9 @@ func (t *tree) parse(name string) error {
 	if err != nil {
 		return err
 	}
-	p, imports := t.packageIn(path.Dir(name)), map[string]string{} // directories, by their names in the file
+	// directories, by their names in the file
+	p := t.packageIn(path.Dir(name))
+	imports := map[string]string{}
 	p.concurrent = p.concurrent || concurrency.Match(source)
 	for _, spec := range file.Imports {
 		if dir, ours := strings.CutPrefix(strings.Trim(spec.Path.Value, `"`), module+"/"); ours {
@@ -227,7 +230,8 @@ func (p *pkg) declare(name string, node ast.Node, imports map[string]string) {
 // trace finds what a test does through its helpers. It follows names without their types, so it may find too much,
 // which only makes a stage run more.
 func (t *tree) trace(p *pkg, test *test) {
-	seen, packages := map[string]bool{}, []string{p.dir}
+	seen := map[string]bool{}
+	packages := []string{p.dir}
 	for queue := []string{test.name, "TestMain", "init"}; len(queue) > 0; queue = queue[1:] {
 		if seen[queue[0]] {
 			continue
@@ -251,7 +255,8 @@ func (t *tree) withImports(dirs []string) (all []*pkg) {
 	for queue := slices.Clone(dirs); len(queue) > 0; queue = queue[1:] {
 		if p := t.packages[queue[0]]; p != nil && !seen[p.dir] {
 			seen[p.dir] = true
-			all, queue = append(all, p), append(queue, p.imports...)
+			all = append(all, p)
+			queue = append(queue, p.imports...)
 		}
 	}
 	return all

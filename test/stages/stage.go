@@ -75,7 +75,8 @@ func matchesPath(patterns []string, name string) (selected bool) {
 // matchTest compares a test's name with a pattern, level by level. With whole, the pattern has no more levels than the
 // name, so it applies to all of the test's subtests.
 func matchTest(pattern, name string) (matches, whole bool) {
-	parts, levels := strings.Split(pattern, "/"), strings.Split(name, "/")
+	parts := strings.Split(pattern, "/")
+	levels := strings.Split(name, "/")
 	for i := range min(len(parts), len(levels)) {
 		if ok, _ := regexp.MatchString(anchored(parts[i]), levels[i]); !ok {
 			return false, false
@@ -104,14 +105,17 @@ func (s step) runs(test *test, name string) (some, all bool) {
 	if !matchesPath(s.Packages, test.dir) || !s.builds(test) || !s.isOfKind(test) {
 		return false, false
 	}
-	some, all = s.Only == nil, s.Only == nil
+	some = s.Only == nil
+	all = s.Only == nil
 	for _, pattern := range s.Only {
 		matches, whole := matchTest(pattern, name)
-		some, all = some || matches, all || whole
+		some = some || matches
+		all = all || whole
 	}
 	for _, pattern := range s.Except {
 		matches, whole := matchTest(pattern, name)
-		some, all = some && !whole, all && !matches
+		some = some && !whole
+		all = all && !matches
 	}
 	return some, all
 }

@@ -199,7 +199,8 @@ func TestAnEditRepeatsOnlyTheStagesThatDependOnIt(t *testing.T) {
 		{"log.txt", "the output of make", ""},
 		{"ca/.ca.go.swp", "an editor's", ""},
 	} {
-		files, changed := sample(), []string{}
+		files := sample()
+		changed := []string{}
 		if files[c.file] == nil {
 			files[c.file] = &fstest.MapFile{}
 		}
@@ -240,7 +241,8 @@ func (w *checkout) write(name, text string) {
 func (w *checkout) expect(command string, succeeds bool, ran ...string) string {
 	w.Helper()
 	var out strings.Builder
-	w.tree, w.out = must(readTree(os.DirFS(w.root))), &out
+	w.tree = must(readTree(os.DirFS(w.root)))
+	w.out = &out
 	args := strings.Fields(command)
 	if err := w.do(w.Context(), args[0], args[1:]); (err == nil) != succeeds {
 		w.Errorf("%s: got the error %v:\n%s", command, err, &out)

@@ -75,13 +75,15 @@ func TestOpenConnectionsFollowEveryPolicyChange(t *testing.T) {
 		w.pod("c1", "p", pod{labels: labels{"app": "x"}})
 		w.pod("c1", "q", pod{labels: labels{"app": "y"}})
 		set(nil)
-		c, closed := w.connect("c1", nil), 0
+		c := w.connect("c1", nil)
+		closed := 0
 		for _, before := range states {
 			for _, after := range states {
 				if set(before); !c.admits("p", 80) {
 					continue
 				}
-				allowed, open := c.connection("p"), true
+				allowed := c.connection("p")
+				open := true
 				c.observe = func() { open = open && allowed() }
 				set(after)
 				c.observe = func() {}

@@ -31,7 +31,8 @@ func (w *world) expectScope(namespace, l labels, want string) {
 }
 
 func TestScopeConfigs(t *testing.T) {
-	none, x := labels{}, labels{"x": "y"}
+	none := labels{}
+	x := labels{"x": "y"}
 	run(t, "C1", func(w *world) { w.expectScope(none, global, "GLOBAL") })
 	run(t, "C2", func(w *world) {
 		w.expectScope(none, labels{"istio.io/global": "false"}, "LOCAL")
@@ -57,7 +58,8 @@ func TestScopeConfigs(t *testing.T) {
 	run(t, "C6", func(w *world) {
 		const local = `{servicesSelector: {matchLabels: {x: "y"}}, scope: LOCAL}`
 		for _, text := range []string{"[" + local + ", {scope: GLOBAL}]", "[{scope: GLOBAL}, " + local + "]"} {
-			w.server, w.client = nil, nil
+			w.server = nil
+			w.client = nil
 			w.scopes(text)
 			w.expectScope(none, x, "LOCAL")
 			w.expectScope(none, none, "GLOBAL")

@@ -62,7 +62,8 @@ func TestServiceWaypoints(t *testing.T) {
 		w.standard(global, "r")
 		s := w.state()
 		r := s.Workloads["c3//Service/ns/wp"]
-		r.NetworkGateway, r.Addresses = nil, [][]byte{{10, 9, 9, 9}}
+		r.NetworkGateway = nil
+		r.Addresses = [][]byte{{10, 9, 9, 9}}
 		if h := w.expectIn(s, "client", svc, "error 100%").Hops[0]; !strings.Contains(h.Error, "no gateway") {
 			w.Error(h.Error)
 		}
@@ -193,7 +194,8 @@ func TestWaypointReferences(t *testing.T) {
 		w.expect(svc, "a 100%")
 		canary(w, nil, "50")
 		s := w.state()
-		w.svc(s).WeightedWaypoints[0].Weight, w.svc(s).WeightedWaypoints[1].Weight = 0, 0
+		w.svc(s).WeightedWaypoints[0].Weight = 0
+		w.svc(s).WeightedWaypoints[1].Weight = 0
 		w.expectIn(s, "client", svc, "a 100%")
 	})
 	run(t, "S18", func(w *world) {

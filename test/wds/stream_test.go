@@ -52,7 +52,8 @@ func TestNothingIsSentBeforeSync(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t)
 			a := w.withPolicies()
-			first, second := w.sync, func() { a.Ready("test") }
+			first := w.sync
+			second := func() { a.Ready("test") }
 			if order == "policies first" {
 				first, second = second, first
 			}
@@ -97,7 +98,8 @@ func TestStream(t *testing.T) {
 	run(t, "a NACK is logged and counted", func(w *world) {
 		var log bytes.Buffer
 		metrics := prometheus.NewRegistry()
-		w.config.Logger, w.config.Metrics = slog.New(slog.NewTextHandler(&log, nil)), metrics
+		w.config.Logger = slog.New(slog.NewTextHandler(&log, nil))
+		w.config.Metrics = metrics
 		c := w.connect("c1", nil)
 		c.news()
 		c.requests <- &discovery.DeltaDiscoveryRequest{
@@ -189,7 +191,9 @@ func TestIncrementalUpdatesEqualAFreshView(t *testing.T) {
 		a.Ready("test")
 		c := w.connect("c1", nil)
 		for step := range 600 {
-			cluster, name, p := pick("c1", "c1", "c2", "c3"), pick("svc", "wp", "next"), pick("p1", "p2", "p3")
+			cluster := pick("c1", "c1", "c2", "c3")
+			name := pick("svc", "wp", "next")
+			p := pick("p1", "p2", "p3")
 			l := labels{
 				"istio.io/global": pick("true", "true", ""), "istio.io/use-waypoint": pick("wp", "none", ""),
 				"istio.io/use-waypoint-canary": pick("next", ""), "app": pick("x", "y"),

@@ -92,7 +92,8 @@ func (c *Client) fetch(ctx context.Context) (*spiffebundle.Bundle, error) {
 		return nil, err
 	}
 	c.mu.Lock()
-	tag, last := c.tag, c.last
+	tag := c.tag
+	last := c.last
 	c.mu.Unlock()
 	req.Header.Set("Accept", "application/json")
 	if tag != "" {
@@ -116,7 +117,8 @@ func (c *Client) fetch(ctx context.Context) (*spiffebundle.Bundle, error) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.tag, c.last = resp.Header.Get("ETag"), b
+	c.tag = resp.Header.Get("ETag")
+	c.last = b
 	if len(c.tag) > maxTag {
 		c.tag = ""
 	}
@@ -170,7 +172,10 @@ func (c *Client) read(resp *http.Response) (*spiffebundle.Bundle, error) {
 // client builds a client for each fetch: fetches are minutes apart, and trust may have changed.
 func (c *Client) client(config *tls.Config) *http.Client {
 	t := outbound.Dialer{Direct: c.dial}.Transport(config)
-	t.DisableKeepAlives, t.DisableCompression, t.MaxResponseHeaderBytes, t.ForceAttemptHTTP2 = true, true, maxHeader, true
+	t.DisableKeepAlives = true
+	t.DisableCompression = true
+	t.MaxResponseHeaderBytes = maxHeader
+	t.ForceAttemptHTTP2 = true
 	return &http.Client{
 		Transport: t,
 		// A redirect is temporary, whatever its status says: the next fetch begins at the URL that was configured (section 5.1).
@@ -236,7 +241,9 @@ func (c *Client) endorsedBy(pin string) *tls.Config {
 			if err := verify(cs); err != nil {
 				return err
 			}
-			if leaf, now := cs.PeerCertificates[0], time.Now(); now.Before(leaf.NotBefore) || now.After(leaf.NotAfter) {
+			leaf := cs.PeerCertificates[0]
+			now := time.Now()
+			if now.Before(leaf.NotBefore) || now.After(leaf.NotAfter) {
 				return fmt.Errorf("the server's certificate is valid only from %s to %s",
 					leaf.NotBefore.UTC().Format(time.RFC3339), leaf.NotAfter.UTC().Format(time.RFC3339))
 			}

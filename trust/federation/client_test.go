@@ -47,7 +47,8 @@ func TestRelationshipIsWhole(t *testing.T) {
 
 // TestWeb: an endpoint is verified by the host name of its URL (RFC 6125), against the roots that are named.
 func TestWeb(t *testing.T) {
-	good, other := newCA("good"), newCA("other")
+	good := newCA("good")
+	other := newCA("other")
 	data := bundle(7, good.cert)
 	address := serve(t, good.leaf("127.0.0.1"), write(data))
 	b, err := web(t, address, good.pool).Fetch(t.Context())
@@ -68,7 +69,8 @@ func TestWeb(t *testing.T) {
 
 // TestSPIFFE: an endpoint proves the very ID that is configured, by the bundle of that ID's trust domain and no other.
 func TestSPIFFE(t *testing.T) {
-	b, c := newCA("b"), newCA("c")
+	b := newCA("b")
+	c := newCA("c")
 	const id = "spiffe://b.example/server"
 	data := bundle(7, b.cert)
 	domainC := must(trust.ParseDomain("c.example"))
@@ -100,7 +102,8 @@ func TestSPIFFE(t *testing.T) {
 
 // TestRedirects: to what is an endpoint's URL and proves itself in the same way, as the same; a few, and for that time only.
 func TestRedirects(t *testing.T) {
-	good, other := newCA("good"), newCA("other")
+	good := newCA("good")
+	other := newCA("other")
 	data := bundle(7, good.cert)
 	target := serve(t, good.leaf("127.0.0.1"), write(data))
 	hits := atomic.Int32{}

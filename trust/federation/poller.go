@@ -117,7 +117,9 @@ func (p *Poller) Run(ctx context.Context) error {
 
 // start begins the fetches that are due and returns the time until the next one.
 func (p *Poller) start(ctx context.Context, all *sync.WaitGroup) time.Duration {
-	polls, now, wait := p.config.Polls(), time.Now(), Longest
+	polls := p.config.Polls()
+	now := time.Now()
+	wait := Longest
 	if !polls {
 		wait = watchLease
 	}
@@ -147,7 +149,8 @@ func (p *Poller) start(ctx context.Context, all *sync.WaitGroup) time.Duration {
 			<-p.running
 			continue
 		}
-		r.begun, r.soon = now, time.Time{}
+		r.begun = now
+		r.soon = time.Time{}
 		all.Go(func() {
 			defer p.signal()
 			defer func() { <-p.running; <-r.lock }()
@@ -201,11 +204,13 @@ func (p *Poller) poll(ctx context.Context, r *relation, polls, asked bool) error
 	if err != nil && ctx.Err() != nil {
 		return err // canceled, which says nothing about the endpoint
 	}
-	every, td := p.every(r), r.client.Relationship().Domain.String()
+	every := p.every(r)
+	td := r.client.Relationship().Domain.String()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	s := &r.status
-	s.LastTry, r.due = begun, time.Now().Add(every)
+	s.LastTry = begun
+	r.due = time.Now().Add(every)
 	switch {
 	case errors.Is(err, ErrElsewhere):
 		return err
@@ -224,7 +229,8 @@ func (p *Poller) poll(ctx context.Context, r *relation, polls, asked bool) error
 	if s.Error != "" {
 		p.config.Logger.Info("federated bundle refresh recovered", "trust_domain", td)
 	}
-	s.LastSuccess, s.Error = time.Now(), ""
+	s.LastSuccess = time.Now()
+	s.Error = ""
 	return nil
 }
 

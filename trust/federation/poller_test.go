@@ -36,7 +36,8 @@ func newWorld(t *testing.T, names ...string) *world {
 	w := &world{t: t, begun: time.Now(), polls: true, stored: map[trust.Domain]*spiffebundle.Bundle{}, asked: map[trust.Domain][]time.Duration{}, answer: map[trust.Domain]http.HandlerFunc{}}
 	var clients []*Client
 	for _, name := range names {
-		td, root := must(trust.ParseDomain(name)), newCA(name)
+		td := must(trust.ParseDomain(name))
+		root := newCA(name)
 		w.domains = append(w.domains, td)
 		n := newNetwork(root.leaf(name), func(rw http.ResponseWriter, r *http.Request) {
 			w.mu.Lock()
@@ -184,7 +185,9 @@ func TestPollsAtTheRefreshHint(t *testing.T) {
 func TestFailureOfOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, "b.example", "c.example", "d.example")
-		b, c, d := w.domains[0], w.domains[1], w.domains[2]
+		b := w.domains[0]
+		c := w.domains[1]
+		d := w.domains[2]
 		w.run(func() {
 			time.Sleep(time.Second)
 			w.set(b, http.NotFound)
@@ -272,7 +275,9 @@ func TestOnlyWhoDrivesPolls(t *testing.T) {
 			}
 			w.mu.Unlock()
 			time.Sleep(10 * time.Minute)
-			if n, s := len(w.times(td)), w.status(td); n < 6 || n > 9 || s.Error != "" || s.Failures != 0 {
+			n := len(w.times(td))
+			s := w.status(td)
+			if n < 6 || n > 9 || s.Error != "" || s.Failures != 0 {
 				t.Errorf("asked %d times while another one stores; %+v", n, s)
 			}
 		})

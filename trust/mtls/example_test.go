@@ -23,7 +23,8 @@ import (
 // A server and a client over HTTP/2. Who calls is known by ID, and connections end with the certificates of their peers.
 func Example_http() {
 	bundle, issue := authority("example.org")
-	web, db := issue("/ns/shop/sa/web"), issue("/ns/shop/sa/db")
+	web := issue("/ns/shop/sa/web")
+	db := issue("/ns/shop/sa/db")
 
 	server, err := mtls.New(mtls.Config{
 		Own:       func() *trust.Identity { return db }, // in a program: what its agent or keeper has now
@@ -76,7 +77,9 @@ func Example_http() {
 // A client that dials. A server that is not the one that is meant is refused, though its certificate is good.
 func Example_dial() {
 	bundle, issue := authority("example.org")
-	web, db, test := issue("/ns/shop/sa/web"), issue("/ns/shop/sa/db"), issue("/ns/test/sa/db")
+	web := issue("/ns/shop/sa/web")
+	db := issue("/ns/shop/sa/db")
+	test := issue("/ns/test/sa/db")
 	server, err := mtls.New(mtls.Config{Own: func() *trust.Identity { return test }, Bundles: trust.Only(bundle), Authorize: mtls.Anyone()})
 	if err != nil {
 		log.Fatal(err)

@@ -21,7 +21,8 @@ func TestGRPCStreamsEndWithTheirPeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		td := newAuthority(t, "td")
 		b := trusted(td.bundle(1))
-		server, client := newParty(t, td.identity("/db", 500*time.Hour, nil), b, Anyone()), newParty(t, td.identity("/web", time.Hour, nil), b, Anyone())
+		server := newParty(t, td.identity("/db", 500*time.Hour, nil), b, Anyone())
+		client := newParty(t, td.identity("/web", time.Hour, nil), b, Anyone())
 		l := bufconn.Listen(1 << 16)
 		g := grpc.NewServer(grpc.Creds(credentials.NewTLS(server.ServerTLS())))
 		grpc_health_v1.RegisterHealthServer(g, health.NewServer())

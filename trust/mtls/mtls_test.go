@@ -239,11 +239,15 @@ func echo(c net.Conn) error {
 func unwatched(l net.Listener) net.Listener { return l }
 
 func TestHandshakes(t *testing.T) {
-	td, other := newAuthority(t, "td"), newAuthority(t, "other")
-	web, db, far := td.identity("/web", time.Hour, nil), td.identity("/db", time.Hour, nil), other.identity("/web", time.Hour, nil)
+	td := newAuthority(t, "td")
+	other := newAuthority(t, "other")
+	web := td.identity("/web", time.Hour, nil)
+	db := td.identity("/db", time.Hour, nil)
+	far := other.identity("/web", time.Hour, nil)
 	clients := td.identity("/web", time.Hour, func(x *x509.Certificate) { x.ExtKeyUsage = x.ExtKeyUsage[:1] })
 	forged := newAuthority(t, "td").identity("/web", time.Hour, nil) // another root, our trust domain
-	both, own := trusted(td.bundle(1), other.bundle(1)), trusted(td.bundle(1))
+	both := trusted(td.bundle(1), other.bundle(1))
+	own := trusted(td.bundle(1))
 	for name, tc := range map[string]struct {
 		client, server *trust.Identity
 		b              *bundles
@@ -268,7 +272,8 @@ func TestHandshakes(t *testing.T) {
 		for kind, wrap := range map[string]func(*party) func(net.Listener) net.Listener{
 			"watched": func(p *party) func(net.Listener) net.Listener { return p.Listener }, "plain": func(*party) func(net.Listener) net.Listener { return unwatched },
 		} {
-			server, client := newParty(t, tc.server, tc.b, tc.byServer), newParty(t, tc.client, tc.b, tc.byClient)
+			server := newParty(t, tc.server, tc.b, tc.byServer)
+			client := newParty(t, tc.client, tc.b, tc.byClient)
 			l := serve(t, server.ServerTLS(), wrap(server))
 			c, err := dial(t, l, client, client.ClientTLS())
 			if (tc.want == "") != (err == nil) || err != nil && !strings.Contains(err.Error(), tc.want) {
@@ -338,12 +343,15 @@ func TestResumptionChecksTheServer(t *testing.T) {
 func resumesAndIsRefused(t *testing.T, name, want string, change func(*bundles, *authority, *trust.Identity), dial func(*testing.T, *bufconn.Listener, *party, *tls.Config) (*tls.Conn, error)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		td, mine := newAuthority(t, "td"), newAuthority(t, "mine")
+		td := newAuthority(t, "td")
+		mine := newAuthority(t, "mine")
 		b := trusted(td.bundle(1), mine.bundle(1))
-		server, client := newParty(t, td.identity("/db", time.Hour, nil), b, Anyone()), newParty(t, mine.identity("/web", 500*time.Hour, nil), b, Anyone())
+		server := newParty(t, td.identity("/db", time.Hour, nil), b, Anyone())
+		client := newParty(t, mine.identity("/web", 500*time.Hour, nil), b, Anyone())
 		l := serve(t, server.ServerTLS(), server.Listener)
 		config := client.ClientTLS()
-		config.ServerName, config.ClientSessionCache = "db", tls.NewLRUClientSessionCache(0)
+		config.ServerName = "db"
+		config.ClientSessionCache = tls.NewLRUClientSessionCache(0)
 		for i := range 3 {
 			c, err := dial(t, l, client, config)
 			if err != nil {
@@ -367,12 +375,15 @@ func resumesAndIsRefused(t *testing.T, name, want string, change func(*bundles, 
 func TestResumptionChecksTheClient(t *testing.T) {
 	for name, failure := range troubles {
 		synctest.Test(t, func(t *testing.T) {
-			td, mine := newAuthority(t, "td"), newAuthority(t, "mine")
+			td := newAuthority(t, "td")
+			mine := newAuthority(t, "mine")
 			b := trusted(td.bundle(1), mine.bundle(1))
-			server, client := newParty(t, mine.identity("/db", 500*time.Hour, nil), b, Anyone()), newParty(t, td.identity("/web", time.Hour, nil), b, Anyone())
+			server := newParty(t, mine.identity("/db", 500*time.Hour, nil), b, Anyone())
+			client := newParty(t, td.identity("/web", time.Hour, nil), b, Anyone())
 			l := serve(t, server.ServerTLS(), unwatched)
 			config := client.ClientTLS()
-			config.ServerName, config.ClientSessionCache = "db", tls.NewLRUClientSessionCache(0)
+			config.ServerName = "db"
+			config.ClientSessionCache = tls.NewLRUClientSessionCache(0)
 			for i := range 2 {
 				c, err := dial(t, l, client, config)
 				if err != nil {
@@ -404,9 +415,11 @@ func TestResumptionChecksTheClient(t *testing.T) {
 func TestResumptionVerifiesOnTheServer(t *testing.T) {
 	td := newAuthority(t, "td")
 	b := trusted(td.bundle(1))
-	server, client := newParty(t, td.identity("/db", time.Hour, nil), b, Anyone()), newParty(t, td.identity("/web", time.Hour, nil), trusted(td.bundle(1)), Anyone())
+	server := newParty(t, td.identity("/db", time.Hour, nil), b, Anyone())
+	client := newParty(t, td.identity("/web", time.Hour, nil), trusted(td.bundle(1)), Anyone())
 	inner := server.ServerTLS()
-	inner.WrapSession, inner.UnwrapSession = nil, nil
+	inner.WrapSession = nil
+	inner.UnwrapSession = nil
 	type verdict struct {
 		resumed bool
 		err     error
@@ -420,7 +433,8 @@ func TestResumptionVerifiesOnTheServer(t *testing.T) {
 	}
 	l := serve(t, inner, unwatched)
 	config := client.ClientTLS()
-	config.ServerName, config.ClientSessionCache = "db", tls.NewLRUClientSessionCache(0)
+	config.ServerName = "db"
+	config.ClientSessionCache = tls.NewLRUClientSessionCache(0)
 	for i := range 2 {
 		c, err := dial(t, l, client, config)
 		if err != nil {
@@ -445,18 +459,22 @@ func TestOpenConnectionsAreClosed(t *testing.T) {
 	for name, failure := range troubles {
 		for _, side := range []string{"server", "client"} {
 			synctest.Test(t, func(t *testing.T) {
-				td, mine := newAuthority(t, "td"), newAuthority(t, "mine")
+				td := newAuthority(t, "td")
+				mine := newAuthority(t, "mine")
 				peers := trusted(td.bundle(1), mine.bundle(1))
 				all := trusted(td.bundle(1), mine.bundle(1)) // the peer goes on trusting
-				bad, good := td.identity("/a", time.Hour, nil), mine.identity("/b", 500*time.Hour, nil)
+				bad := td.identity("/a", time.Hour, nil)
+				good := mine.identity("/b", 500*time.Hour, nil)
 				var judge *party
 				var server, client *party
 				if side == "server" {
 					judge = newParty(t, good, peers, Anyone())
-					server, client = judge, newParty(t, bad, all, Anyone())
+					server = judge
+					client = newParty(t, bad, all, Anyone())
 				} else {
 					judge = newParty(t, good, peers, Anyone())
-					server, client = newParty(t, bad, all, Anyone()), judge
+					server = newParty(t, bad, all, Anyone())
+					client = judge
 				}
 				l := serve(t, server.ServerTLS(), server.Listener)
 				c, err := dial(t, l, client, client.ClientTLS())
@@ -500,7 +518,8 @@ func TestAConnectionEndsWithItsCertificate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		td := newAuthority(t, "td")
 		b := trusted(td.bundle(1))
-		server, client := newParty(t, td.identity("/db", 500*time.Hour, nil), b, Anyone()), newParty(t, td.identity("/web", time.Hour, nil), b, Anyone())
+		server := newParty(t, td.identity("/db", 500*time.Hour, nil), b, Anyone())
+		client := newParty(t, td.identity("/web", time.Hour, nil), b, Anyone())
 		l := serve(t, server.ServerTLS(), server.Listener)
 		c, err := dial(t, l, client, client.ClientTLS())
 		if err != nil {
@@ -518,7 +537,8 @@ func TestAConnectionEndsWithItsCertificate(t *testing.T) {
 // Bundles that are looked up, and lists that change, need no new configuration; what stays the same closes nothing.
 func TestRecheckKeepsWhoIsWelcome(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		td, next := newAuthority(t, "td"), newAuthority(t, "td")
+		td := newAuthority(t, "td")
+		next := newAuthority(t, "td")
 		b := trusted(td.bundle(1))
 		web := td.identity("/web", 500*time.Hour, nil)
 		var list atomic.Pointer[[]trust.ID]
@@ -561,7 +581,8 @@ func TestRecheckKeepsWhoIsWelcome(t *testing.T) {
 func TestNothingIsWatchedOfAHandshakeThatFails(t *testing.T) {
 	td := newAuthority(t, "td")
 	b := trusted(td.bundle(1))
-	web, db := td.identity("/web", time.Hour, nil), td.identity("/db", time.Hour, nil)
+	web := td.identity("/web", time.Hour, nil)
+	db := td.identity("/db", time.Hour, nil)
 	client := newParty(t, web, b, Anyone())
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -604,7 +625,9 @@ func TestNothingIsWatchedOfAHandshakeThatFails(t *testing.T) {
 }
 
 func TestEquivalentAndLookup(t *testing.T) {
-	old, now, far := newAuthority(t, "old"), newAuthority(t, "now"), newAuthority(t, "far")
+	old := newAuthority(t, "old")
+	now := newAuthority(t, "now")
+	far := newAuthority(t, "far")
 	a, err := trust.NewAliases(now.domain, old.domain)
 	if err != nil {
 		t.Fatal(err)

@@ -90,7 +90,9 @@ func (c *conn) watch(chain []*x509.Certificate, role x509.ExtKeyUsage) error {
 	e.mu.Lock()
 	closed := c.closed // a handshake may go on for a moment in a connection that is given up
 	if !closed {
-		c.id, c.chain, c.role = id, chain, role
+		c.id = id
+		c.chain = chain
+		c.role = role
 		e.conns[c] = struct{}{}
 	}
 	e.mu.Unlock()
@@ -129,7 +131,8 @@ func (c *conn) forget() bool {
 // roots and CRLs are unchanged.
 func (e *Endpoint) judge(c *conn) error {
 	e.mu.Lock()
-	last, until := c.bundle, c.end
+	last := c.bundle
+	until := c.end
 	e.mu.Unlock()
 	bundle := e.config.Bundles(c.id.Domain())
 	unexpired := last != nil && !time.Now().After(until)
@@ -142,7 +145,8 @@ func (e *Endpoint) judge(c *conn) error {
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	c.bundle, c.end = bundle, until
+	c.bundle = bundle
+	c.end = until
 	if c.timer != nil {
 		c.timer.Stop()
 	}

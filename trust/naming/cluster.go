@@ -233,11 +233,13 @@ func (sp *space) setWorkload(o *Workload) {
 		if p == nil { // no valid version was ever seen, so it contributes no identity
 			p = sp.setPod(sp.workloads, o.Name, 0, classKey{})
 		}
-		sp.problems[o.Name], p.epoch = o.Problem, sp.cluster.epoch
+		sp.problems[o.Name] = o.Problem
+		p.epoch = sp.cluster.epoch
 		return
 	}
 	p := sp.setPod(sp.workloads, o.Name, 0, classKey{o.Account, o.Labels})
-	if delete(sp.problems, o.Name); o.Account != "" && p.class.id.IsZero() {
+	delete(sp.problems, o.Name)
+	if o.Account != "" && p.class.id.IsZero() {
 		sp.problems[o.Name] = "serviceAccount must be a valid service account name"
 	}
 }

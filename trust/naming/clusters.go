@@ -53,7 +53,8 @@ func (s *serviceState) listIn(c *Cluster) (ids []trust.ID, declared bool) {
 	}
 	for _, p := range s.parts {
 		if p.cluster == nil || p.cluster == c || p.cluster.shared {
-			ids, declared = append(ids, p.list...), declared || p.cluster != nil && len(p.list) > 0
+			ids = append(ids, p.list...)
+			declared = declared || p.cluster != nil && len(p.list) > 0
 		}
 	}
 	slices.SortFunc(ids, trust.CompareIDs)
@@ -99,7 +100,8 @@ func (e *Engine) progress() (synced int, publishes bool) {
 	}
 	for _, c := range e.clusters {
 		if c.synced() {
-			synced, publishes = synced+1, publishes || !c.shared
+			synced = synced + 1
+			publishes = publishes || !c.shared
 		} else if c.shared {
 			return 0, false
 		}
@@ -109,7 +111,8 @@ func (e *Engine) progress() (synced int, publishes bool) {
 
 // countIn adjusts the number of sources of one of a target's identities.
 func (s *source) countIn(t *serviceState, id trust.ID, by int32) {
-	if t.count(id, by); !t.engine.several {
+	t.count(id, by)
+	if !t.engine.several {
 		return
 	}
 	var c *Cluster
@@ -146,7 +149,8 @@ func (s *serviceState) rebuildParts(now time.Time) (changed bool) {
 			p.dirty = false
 			s.engine.updateGrace(p, now)
 			ids, _ := p.identities()
-			changed, p.list = changed || !slices.Equal(ids, p.list), ids
+			changed = changed || !slices.Equal(ids, p.list)
+			p.list = ids
 		}
 		return p.empty()
 	})

@@ -33,7 +33,8 @@ func threeClusters(t *testing.T) []ClusterConfig {
 func TestInvariant13NoClusterNamesAnothersServer(t *testing.T) {
 	var changed []string
 	e, east := open(t, func(c *Config) {
-		c.Clusters, c.Changed = threeClusters(t), func(services []string) { changed = services }
+		c.Clusters = threeClusters(t)
+		c.Changed = func(services []string) { changed = services }
 		c.Rules = []RuleConfig{{Service: "bank/db", IDs: []trust.ID{id(t, "spiffe://td/ns/bank/sa/rule")}}}
 	})
 	west := e.Cluster("west")

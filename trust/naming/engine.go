@@ -115,7 +115,8 @@ func New(c Config) (*Engine, error) {
 		s.targets = []*serviceState{e.service(r.Service)}
 		s.register()
 	}
-	if e.publishChanges(); e.unread == 0 {
+	e.publishChanges()
+	if e.unread == 0 {
 		e.synced = 0 // there are no earlier readers to notify
 	}
 	return e, nil
@@ -208,7 +209,9 @@ func (e *Engine) locked(f func()) (changed []string, first bool) {
 	f()
 	changed = e.publishChanges()
 	if synced, publishes := e.progress(); publishes && synced != e.synced {
-		changed, first, e.synced = nil, true, synced
+		changed = nil
+		first = true
+		e.synced = synced
 	}
 	return changed, first
 }
@@ -226,7 +229,8 @@ func (e *Engine) service(name string) *serviceState {
 // touch marks a service's list for rebuilding.
 func (e *Engine) touch(s *serviceState) {
 	if s.whole != nil {
-		s.dirty, s = true, s.whole
+		s.dirty = true
+		s = s.whole
 	}
 	if !s.dirty {
 		s.dirty = true

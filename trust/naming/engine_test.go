@@ -192,7 +192,12 @@ func TestD25OnlyOwnAndRootNamespace(t *testing.T) {
 func TestD25JoinsWithThePod(t *testing.T) {
 	var told []string
 	times := 0
-	e, east := open(t, func(c *Config) { c.Changed = func(s []string) { told, times = append(told, s...), times+1 } })
+	e, east := open(t, func(c *Config) {
+		c.Changed = func(s []string) {
+			told = append(told, s...)
+			times = times + 1
+		}
+	})
 	if times != 1 || told != nil {
 		t.Errorf("told %d times, of %v, that all is known", times, told)
 	}

@@ -81,7 +81,8 @@ func (e *Engine) Saying(d trust.Domain, most int) (objects []string, ids []trust
 		}
 	}
 	for _, title := range slices.Sorted(maps.Keys(found))[:min(most, len(found))] {
-		objects, ids = append(objects, title), append(ids, found[title])
+		objects = append(objects, title)
+		ids = append(ids, found[title])
 	}
 	return objects, ids, len(found)
 }

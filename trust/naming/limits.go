@@ -60,7 +60,8 @@ func (s *source) admit(links int) bool {
 // admitFixed drops the identities that a new source lists, unless they fit.
 func (s *source) admitFixed() {
 	if links := len(s.fixed) * len(s.targets); links > 0 && !s.admit(links) {
-		s.fixed, s.qualified = nil, nil
+		s.fixed = nil
+		s.qualified = nil
 	}
 }
 

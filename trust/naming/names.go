@@ -37,7 +37,8 @@ func isLabel(s string) bool {
 	}
 	for i := 0; i < len(s); i++ {
 		c := s[i]
-		letter, digit := 'a' <= c && c <= 'z', '0' <= c && c <= '9'
+		letter := 'a' <= c && c <= 'z'
+		digit := '0' <= c && c <= '9'
 		if !letter && !digit && c != '-' && c != '_' {
 			return false
 		}

@@ -123,9 +123,11 @@ func LabelsOf(m map[string]string) Labels {
 	if len(m) == 0 {
 		return ""
 	}
-	all, size := make([]string, 0, len(m)), 0
+	all := make([]string, 0, len(m))
+	size := 0
 	for k, v := range m {
-		all, size = append(all, k+"="+v), size+len(k)+len(v)+2
+		all = append(all, k+"="+v)
+		size = size + len(k) + len(v) + 2
 	}
 	slices.Sort(all)
 	var b strings.Builder

@@ -166,18 +166,22 @@ func play(t testing.TB, steps int, next func(n int) int) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w, d := world{"east": {}, "west": {}}, draw{next}
+	w := world{"east": {}, "west": {}}
+	d := draw{next}
 	was := map[string][]trust.ID{}
 	for step := range steps {
 		told = told[:0]
 		name := d.of("east", "west")
-		c, objects := e.Cluster(name), w[name]
+		c := e.Cluster(name)
+		objects := w[name]
 		switch op := d.next(12); {
 		case step < 2*len(Kinds) || op == 0: // all of a kind; at first once of each
 			kind := Kinds[d.next(len(Kinds))]
 			if step < 2*len(Kinds) {
-				kind, name = Kinds[step/2], []string{"east", "west"}[step%2]
-				c, objects = e.Cluster(name), w[name]
+				kind = Kinds[step/2]
+				name = []string{"east", "west"}[step%2]
+				c = e.Cluster(name)
+				objects = w[name]
 			}
 			var all []Object
 			for k := range objects {

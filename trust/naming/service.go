@@ -75,14 +75,16 @@ func (s *serviceState) identities() (ids []trust.ID, cut bool) {
 func (s *serviceState) publish() (c trust.NamingChange, differs bool) {
 	if !s.known() {
 		differs = s.listed
-		s.listed, s.list = false, nil
+		s.listed = false
+		s.list = nil
 		return trust.NamingChange{Service: s.name, Gone: true}, differs
 	}
 	ids, _ := s.identities()
 	if s.listed && slices.Equal(ids, s.list) {
 		return c, false
 	}
-	s.listed, s.list = true, ids
+	s.listed = true
+	s.list = ids
 	return trust.NamingChange{Service: s.name, IDs: ids}, true
 }
 
@@ -109,7 +111,8 @@ func (ts tallies) of(id trust.ID) int32 {
 func (ts *tallies) add(id trust.ID, by int32, keep bool) (was, is int32) {
 	for i := range *ts {
 		if t := &(*ts)[i]; t.id == id {
-			was, is = t.n, t.n+by
+			was = t.n
+			is = t.n + by
 			t.n = is
 			if is == 0 && !keep {
 				*ts = slices.Delete(*ts, i, i+1)

@@ -27,8 +27,10 @@ func (sp *space) setService(o *Service) {
 	if !o.External {
 		ids, problems := accountsOf(sp.cluster.domain, sp.name, "annotation alpha.istio.io/kubernetes-serviceaccounts", list(o.Accounts))
 		more, others := canonical("annotation alpha.istio.io/canonical-serviceaccounts", list(o.IDs))
-		s.fixed, s.qualified = append(ids, more...), more
-		s.problems, s.selector = append(problems, others...), o.Selector.split()
+		s.fixed = append(ids, more...)
+		s.qualified = more
+		s.problems = append(problems, others...)
+		s.selector = o.Selector.split()
 	} else if o.Accounts != "" || o.IDs != "" {
 		s.problems = []string{
 			"annotations are ignored on a Service of type ExternalName; use a naming rule in the server config",
@@ -55,7 +57,8 @@ func (sp *space) setSlice(o *Slice) {
 	if CheckName(service) != nil {
 		return // it belongs to no Service
 	}
-	own, strangers := o.Pods, 0
+	own := o.Pods
+	strangers := 0
 	if slices.ContainsFunc(o.Pods, func(p PodRef) bool { return p.Namespace != "" && p.Namespace != sp.name }) {
 		own = slices.DeleteFunc(slices.Clone(o.Pods), func(p PodRef) bool { return p.Namespace != "" && p.Namespace != sp.name })
 		strangers = len(o.Pods) - len(own)
@@ -80,7 +83,8 @@ func (sp *space) setEntry(o *Entry) {
 	if old != nil {
 		old.epoch = sp.cluster.epoch
 		if o.Problem != "" { // the last valid version stays in effect
-			old.problems, old.broken = []string{o.Problem}, true
+			old.problems = []string{o.Problem}
+			old.broken = true
 			return
 		}
 		if !old.broken && sameEntry(old.object.(*Entry), o) {
@@ -109,7 +113,8 @@ func (sp *space) setEntry(o *Entry) {
 	}
 	ids, problems := canonical("subjectAltNames", o.IDs)
 	more, others := accountsOf(sp.cluster.domain, sp.name, "endpoints' serviceAccount", o.Accounts)
-	s.fixed, s.qualified = append(slices.Clip(ids), more...), ids
+	s.fixed = append(slices.Clip(ids), more...)
+	s.qualified = ids
 	s.problems = append(append(s.problems, problems...), others...)
 	s.admitFixed()
 	s.register()

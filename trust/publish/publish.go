@@ -75,7 +75,8 @@ type Step struct {
 func Next(live, canary Object, want string, lead time.Duration, now time.Time) (s Step) {
 	since := canary.Since
 	if canary.Roots != want || since.IsZero() || since.After(now.Add(time.Minute)) {
-		s.Canary, since = true, now.UTC().Truncate(time.Second)
+		s.Canary = true
+		since = now.UTC().Truncate(time.Second)
 		s.Since = since
 	}
 	switch due := since.Add(lead); {

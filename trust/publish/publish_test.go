@@ -10,7 +10,8 @@ import (
 func TestCanaryBeforeLive(t *testing.T) {
 	now := time.Date(2026, 11, 30, 12, 0, 0, 0, time.UTC)
 	const lead = 10 * time.Minute
-	live, canary := Object{}, Object{}
+	live := Object{}
+	canary := Object{}
 	take := func(s Step, want string) {
 		if s.Canary {
 			canary = Object{want, s.Since}

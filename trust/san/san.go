@@ -21,7 +21,8 @@ func URI(cert *x509.Certificate) (string, error) {
 		if !e.Id.Equal(oidSAN) { // there is one at most, or it would not have parsed
 			continue
 		}
-		der, names := cryptobyte.String(e.Value), cryptobyte.String(nil)
+		der := cryptobyte.String(e.Value)
+		names := cryptobyte.String(nil)
 		if !der.ReadASN1(&names, cbasn1.SEQUENCE) || !der.Empty() {
 			return "", errors.New("certificate has malformed subject alternative names")
 		}

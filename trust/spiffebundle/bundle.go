@@ -182,7 +182,8 @@ func (b *Bundle) readEntry(data jsontext.Value) (why string, err error) {
 	if err := object(data, &e); err != nil {
 		return "", err
 	}
-	kty, use := text(e["kty"]), text(e["use"])
+	kty := text(e["kty"])
+	use := text(e["use"])
 	switch {
 	case kty == "":
 		return "missing key type (kty)", nil

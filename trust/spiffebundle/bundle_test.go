@@ -76,7 +76,8 @@ func keys(entries ...string) string { return `{"keys":[` + strings.Join(entries,
 
 // What a consumer must read, and what it must ignore (Trust Domain and Bundle section 4, X509-SVID section 6.2).
 func TestParse(t *testing.T) {
-	a, b := ecRoot(t, "a"), ecRoot(t, "b")
+	a := ecRoot(t, "a")
+	b := ecRoot(t, "b")
 	const jwt = `{"kty":"EC","use":"jwt-svid","kid":"k1","crv":"P-256","x":"AA","y":"AA"}`
 	for name, tc := range map[string]struct {
 		data    string
@@ -127,7 +128,8 @@ func TestParse(t *testing.T) {
 }
 
 func TestParseRefuses(t *testing.T) {
-	a, b := ecRoot(t, "a"), ecRoot(t, "b")
+	a := ecRoot(t, "a")
+	b := ecRoot(t, "b")
 	notCA := *a
 	leaf := func() string {
 		key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -305,7 +307,8 @@ func TestParseBoundsTheRefreshHint(t *testing.T) {
 }
 
 func TestParsePEM(t *testing.T) {
-	a, b := ecRoot(t, "a"), ecRoot(t, "b")
+	a := ecRoot(t, "a")
+	b := ecRoot(t, "b")
 	got, err := ParsePEM(domain(t, "td"), trust.EncodeCertificates(a, b, a))
 	if err != nil || len(got.Roots) != 2 || got.HasSequence {
 		t.Errorf("%+v, %v", got, err)
@@ -317,7 +320,8 @@ func TestParsePEM(t *testing.T) {
 
 // Trust Domain and Bundle section 5.
 func TestBundleMap(t *testing.T) {
-	a, b := ecRoot(t, "a"), ecRoot(t, "b")
+	a := ecRoot(t, "a")
+	b := ecRoot(t, "b")
 	one := &Bundle{Domain: domain(t, "one"), Roots: []*x509.Certificate{a}, Sequence: 3, HasSequence: true, RefreshHint: time.Minute}
 	two := &Bundle{Domain: domain(t, "two"), Roots: []*x509.Certificate{b}}
 	data, err := MarshalMap(two, one)
@@ -363,7 +367,8 @@ func TestBundleMap(t *testing.T) {
 }
 
 func FuzzParse(f *testing.F) {
-	a, b := ecRoot(f, "a"), ecRoot(f, "b")
+	a := ecRoot(f, "a")
+	b := ecRoot(f, "b")
 	f.Add([]byte(keys(x5c("", a), x5c(`,"kid":"x"`, b), `{"kty":"EC","use":"jwt-svid","kid":"<k>","x":"AA"}`)))
 	f.Add([]byte(`{"keys":[{"kty":"OKP"}],"spiffe_sequence":18446744073709551615,"spiffe_refresh_hint":5}`))
 	f.Add([]byte(`{"keys":[],"keys":[]}`))
@@ -413,7 +418,8 @@ func FuzzParseMap(f *testing.F) {
 // What docs/reference/spiffe.md says of go-spiffe 2.9 is so: it refuses whole bundles for entries that a client must
 // ignore.
 func TestGoSPIFFERefusesWhatMustBeIgnored(t *testing.T) {
-	a, b := ecRoot(t, "a"), ecRoot(t, "b")
+	a := ecRoot(t, "a")
+	b := ecRoot(t, "b")
 	for name, entry := range map[string]string{
 		"a key type that is not known": `{"kty":"XYZ","use":"x509-svid"}`, "x5c empty": `{"kty":"EC","use":"x509-svid","crv":"P-256","x":"AA","y":"AA","x5c":[]}`, "x5c of two": x5c("", a, b),
 	} {

@@ -128,7 +128,8 @@ func certificateEntry(root *x509.Certificate) (jsontext.Value, error) {
 	if err != nil {
 		return nil, err
 	}
-	j.Use, j.X5C = useX509, []string{base64.StdEncoding.EncodeToString(root.Raw)}
+	j.Use = useX509
+	j.X5C = []string{base64.StdEncoding.EncodeToString(root.Raw)}
 	return json.Marshal(j)
 }
 

@@ -80,7 +80,8 @@ func Watch(t testing.TB, dir string) *Disk {
 func (d *Disk) FailAt(n int, mode Mode) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.at, d.mode = n, mode
+	d.at = n
+	d.mode = mode
 }
 
 // Steps returns the number of steps so far.
@@ -117,7 +118,9 @@ func (d *Disk) around(s durable.Step, do func(n int) error) error {
 	if d.dead {
 		return fmt.Errorf("%w: the process has ended", ErrInjected)
 	}
-	n, err, most := d.n, error(nil), -1
+	n := d.n
+	err := error(nil)
+	most := -1
 	d.n++
 	writesHalf := d.mode == Torn || d.mode == Full
 	if n == d.at && len(s.Data) == 0 && writesHalf {
@@ -125,7 +128,8 @@ func (d *Disk) around(s durable.Step, do func(n int) error) error {
 	}
 	if n == d.at {
 		d.failed = s
-		err, most = fmt.Errorf("%s %s: %w", s.Kind, s.Path, ErrInjected), 0
+		err = fmt.Errorf("%s %s: %w", s.Kind, s.Path, ErrInjected)
+		most = 0
 		switch d.mode {
 		case Crash:
 			d.dead = true
@@ -211,7 +215,9 @@ func (d *Disk) Crashes(stride int, each func(machine bool, l *Left)) {
 	d.mu.Lock()
 	trace := slices.Clone(d.trace)
 	d.mu.Unlock()
-	base, seen := d.t.TempDir(), map[string]bool{} // many crashes leave the same
+	// many crashes leave the same
+	base := d.t.TempDir()
+	seen := map[string]bool{}
 	for at := 0; at <= len(trace); at += stride {
 		if stride == 1 && at > 0 && trace[at-1].mark != nil {
 			continue // as before the mark
@@ -365,7 +371,8 @@ func (d *Disk) replay(trace []event, k kindness) *tree {
 			node = folder()
 		}
 		up := f.at(filepath.Dir(path))
-		up.names[filepath.Base(path)], up.durable[filepath.Base(path)] = node, node
+		up.names[filepath.Base(path)] = node
+		up.durable[filepath.Base(path)] = node
 	}
 	for _, e := range trace {
 		if e.mark == nil {
@@ -389,9 +396,11 @@ func (f *tree) do(s durable.Step) {
 	case durable.Write, durable.Truncate:
 		node.pending = append(node.pending, s)
 	case durable.Sync:
-		node.synced, node.pending = node.content(math.MaxInt, false), nil
+		node.synced = node.content(math.MaxInt, false)
+		node.pending = nil
 	case durable.SyncDir:
-		node.durable, node.changes = maps.Clone(node.names), nil
+		node.durable = maps.Clone(node.names)
+		node.changes = nil
 	case durable.Rename: // our renames stay in one folder
 		f.change(s.To, change{remove: base, add: filepath.Base(s.To), node: node})
 	case durable.Link:

@@ -43,7 +43,8 @@ func Pair(i int) (intent, issued audit.Record) {
 		Signature asn1.BitString
 	}{TBS: asn1.RawValue{FullBytes: body}, Algorithm: struct{ ID asn1.ObjectIdentifier }{asn1.ObjectIdentifier{1, 2, 3}},
 		Signature: asn1.BitString{Bytes: make([]byte, 70), BitLength: 560}}))
-	tbsSum, certSum := sha256.Sum256(body), sha256.Sum256(cert)
+	tbsSum := sha256.Sum256(body)
+	certSum := sha256.Sum256(cert)
 	at := Start.Add(time.Duration(i) * time.Second)
 	end := at.Add(time.Hour)
 	intent = audit.Record{

@@ -32,10 +32,12 @@ func factOf(data []byte) fact {
 	f := fact{hash: tlog.RecordHash(data), hashed: true}
 	e, err := issuelog.DecodeEntry(data)
 	if err != nil {
-		f.serial, f.problem = guessSerial(data), err.Error()
+		f.serial = guessSerial(data)
+		f.problem = err.Error()
 		return f
 	}
-	f.event, f.serial = e.Event, e.Serial
+	f.event = e.Event
+	f.serial = e.Serial
 	switch e.Event {
 	case audit.Intent:
 		sum, err := hex.DecodeString(e.TBSHash)
@@ -99,7 +101,8 @@ func guessSerial(data []byte) string {
 		return ""
 	}
 	for _, c := range rest[:end] {
-		digit, letter := '0' <= c && c <= '9', 'a' <= c && c <= 'f'
+		digit := '0' <= c && c <= '9'
+		letter := 'a' <= c && c <= 'f'
 		if !digit && !letter {
 			return ""
 		}

@@ -105,11 +105,13 @@ func (r *Reader) searchBundle(n int64, needle []byte, q *Query) (found []Found, 
 func (r *Reader) IndexOf(t time.Time) (int64, error) {
 	n, err := r.firstSince(t, r.bundles())
 	for probe, step := n-1, int64(1); err == nil && probe > 0; {
-		probe, step = max(0, probe-step), 2*step
+		probe = max(0, probe-step)
+		step = 2 * step
 		// An unreadable bundle is no evidence against the order.
 		if at, failed := r.firstTime(probe); failed == nil && !at.Before(t) {
 			n, err = r.firstSince(t, probe)
-			probe, step = n-1, 1
+			probe = n - 1
+			step = 1
 		}
 	}
 	return max(0, n-1) * issuelog.TileWidth, err

@@ -295,21 +295,26 @@ func (v *verifier) checkEdge() {
 // checkRoot compares both trees with the checkpoint, and attributes each difference to a file.
 func (v *verifier) checkRoot() {
 	want := v.r.Checkpoint.Root
-	entriesRight, hashesRight := v.entries.Root() == want, v.hashes.Root() == want
+	entriesRight := v.entries.Root() == want
+	hashesRight := v.hashes.Root() == want
 	others := v.report.Findings // may follow from these
 	v.report.Findings = []Finding{}
 	for _, d := range v.differing {
 		f := Finding{Index: d.index, Serial: d.serial}
 		switch {
 		case d.unread:
-			f.File, f.Problem = d.bundle, "it cannot be read"
+			f.File = d.bundle
+			f.Problem = "it cannot be read"
 		case entriesRight:
-			f.File, f.Problem = d.tile, "its hash in the tile was changed; the entry is as signed"
+			f.File = d.tile
+			f.Problem = "its hash in the tile was changed; the entry is as signed"
 		case hashesRight:
-			f.File, f.Problem = d.bundle, "it is not the entry that was signed"
+			f.File = d.bundle
+			f.Problem = "it is not the entry that was signed"
 		default:
-			f.File, f.Problem = d.bundle, "it does not match the hash in "+filepath.Join(v.r.Dir,
-				d.tile)+"; one of the two was changed"
+			f.File = d.bundle
+			f.Problem = "it does not match the hash in " + filepath.Join(v.r.Dir,
+				d.tile) + "; one of the two was changed"
 		}
 		if d.problem != "" {
 			f.Problem += " (" + d.problem + ")"
@@ -318,7 +323,8 @@ func (v *verifier) checkRoot() {
 	}
 	v.report.Findings = append(v.report.Findings, others...)
 	if n := len(v.report.Findings); n > maxFindings {
-		v.report.Findings, v.report.More = v.report.Findings[:maxFindings], v.report.More+n-maxFindings
+		v.report.Findings = v.report.Findings[:maxFindings]
+		v.report.More = v.report.More + n - maxFindings
 	}
 	if !entriesRight && !hashesRight {
 		got := v.entries.Root()

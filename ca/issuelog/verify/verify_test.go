@@ -207,7 +207,8 @@ func TestD21RebuiltLogIsAFork(t *testing.T) {
 func TestEntriesAreHeldToEachOther(t *testing.T) {
 	pair := func(i int) []audit.Record { return issuelogtest.Pairs(i, 1) }
 	swapped := pair(3)
-	swapped[1].Certificate, swapped[1].CertHash = pair(4)[1].Certificate, pair(4)[1].CertHash
+	swapped[1].Certificate = pair(4)[1].Certificate
+	swapped[1].CertHash = pair(4)[1].CertHash
 	lying := pair(5)
 	lying[1].CertHash = strings.Repeat("0", 64)
 	other := pair(6)
@@ -217,7 +218,9 @@ func TestEntriesAreHeldToEachOther(t *testing.T) {
 	misnamed := pair(14)
 	misnamed[1].SPIFFEID = misnamed[1].SPIFFEID[:len(misnamed[1].SPIFFEID)-1]
 	failed := pair(8)
-	failed[1].Event, failed[1].Certificate, failed[1].CertHash = audit.Failed, nil, ""
+	failed[1].Event = audit.Failed
+	failed[1].Certificate = nil
+	failed[1].CertHash = ""
 	for want, records := range map[string][]audit.Record{
 		"no intent precedes it":          pair(1)[1:],
 		"already has an intent":          {pair(1)[0], pair(1)[1], pair(1)[0]},
@@ -331,12 +334,14 @@ func TestSearch(t *testing.T) {
 		"nobody":           {verify.Query{SPIFFEID: "spiffe://cluster.local/ns/foo/sa/web-4"}, 0},
 		"half of a serial": {verify.Query{Serial: issuelogtest.Serial(321)[:20]}, 0},
 	} {
-		n, last := 0, int64(-1)
+		n := 0
+		last := int64(-1)
 		if err := r.Search(t.Context(), tc.query, func(f verify.Found) error {
 			if f.Index <= last {
 				t.Errorf("%s: entry %d after %d", name, f.Index, last)
 			}
-			n, last = n+1, f.Index
+			n = n + 1
+			last = f.Index
 			return nil
 		}); err != nil {
 			t.Error(err)
@@ -354,7 +359,8 @@ func TestVerifyWhileTheLogGrows(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	stop, stopped := make(chan struct{}), make(chan error, 1)
+	stop := make(chan struct{})
+	stopped := make(chan error, 1)
 	go func() {
 		for i := 10; ; i += 7 {
 			select {

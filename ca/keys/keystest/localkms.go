@@ -47,7 +47,8 @@ func (k *LocalKMS) Start(t testing.TB) {
 	defer out.Close()
 	k.cmd = exec.Command(k.path)
 	k.cmd.Env = []string{"PORT=" + k.port, "KMS_DATA_PATH=" + filepath.Join(k.dir, "data"), "KMS_REGION=eu-central-1", "KMS_SEED_PATH=/nonexistent"}
-	k.cmd.Stdout, k.cmd.Stderr = out, out
+	k.cmd.Stdout = out
+	k.cmd.Stderr = out
 	if err := k.cmd.Start(); err != nil {
 		t.Fatal(err)
 	}

@@ -50,7 +50,8 @@ func (s awsService) create(ctx context.Context, kt ca.KeyType) (string, error) {
 	in := &kms.CreateKeyInput{KeySpec: spec, KeyUsage: types.KeyUsageTypeSignVerify, Description: aws.String(newName())}
 	if s.role != "" {
 		// The check wants the caller to be able to change the policy. The account's admins can, and the server must not.
-		in.Policy, in.BypassPolicyLockoutSafetyCheck = aws.String(awsKeyPolicy(s.role)), true
+		in.Policy = aws.String(awsKeyPolicy(s.role))
+		in.BypassPolicyLockoutSafetyCheck = true
 	} else {
 		in.Tags = []types.Tag{{TagKey: aws.String("managed-by"), TagValue: aws.String(managedBy)}}
 	}

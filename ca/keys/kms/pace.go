@@ -55,7 +55,8 @@ func (p *pacer) do(sign func() error) error {
 	defer cancel()
 	for p.adjust().Wait(ctx) == nil {
 		err := sign()
-		if p.record(err); !errors.Is(err, keys.ErrThrottled) {
+		p.record(err)
+		if !errors.Is(err, keys.ErrThrottled) {
 			return err
 		}
 	}
@@ -101,7 +102,8 @@ func (p *pacer) record(err error) {
 	case errors.Is(err, keys.ErrThrottled) && now.Sub(p.refused).Abs() >= time.Second: // one burst counts once
 		// An idle server has achieved little, which says little about the quota.
 		achieved := max(float64(len(p.signed)), p.limit()/4)
-		p.refused, p.slowed = now, max(1, slowDown*min(achieved, p.limit()))
+		p.slowed = max(1, slowDown*min(achieved, p.limit()))
+		p.refused = now // only now, because limit reads it
 	}
 }
 

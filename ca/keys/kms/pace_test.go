@@ -75,7 +75,8 @@ func TestReplicasShareTheQuota(t *testing.T) {
 					}
 				}
 				wg.Wait()
-				achieved, promised := float64(s.signed.Load())/seconds, 0.0
+				achieved := float64(s.signed.Load()) / seconds
+				promised := 0.0
 				for _, store := range stores {
 					perSecond, throttled := store.Rate()
 					if promised += perSecond; throttled != (c.quota < 240) {

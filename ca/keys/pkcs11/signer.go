@@ -72,7 +72,8 @@ func (s *signer) locate(conn *kms.PKCS11, epoch uint64) error {
 	if s.public != nil && !trust.SameKey(s.public, key.Public()) {
 		return errors.New("the key with this name in the token has been replaced by a different key")
 	}
-	s.key, s.epoch = key, epoch
+	s.key = key
+	s.epoch = epoch
 	return nil
 }
 

@@ -79,13 +79,16 @@ func (t *token) connection() (*kms.PKCS11, uint64, error) {
 	}
 	conn, err := t.open()
 	if err != nil {
-		t.failed, t.retry = fmt.Errorf("opening token %s: %w", t.config.URI.token(), err), time.Now().Add(reopenPause)
+		t.failed = fmt.Errorf("opening token %s: %w", t.config.URI.token(), err)
+		t.retry = time.Now().Add(reopenPause)
 		return nil, 0, t.failed
 	}
 	if t.epoch > 0 {
 		t.config.Logger.Warn("reconnected to the PKCS#11 token", "token", t.config.URI.token())
 	}
-	t.conn, t.failed, t.epoch = conn, nil, t.epoch+1
+	t.conn = conn
+	t.failed = nil
+	t.epoch++
 	return t.conn, t.epoch, nil
 }
 
@@ -203,7 +206,8 @@ func (t *token) Generate(_ context.Context, kt ca.KeyType) (string, error) {
 	case ca.P384:
 		request.SignatureAlgorithm = apiv1.ECDSAWithSHA384
 	case ca.RSA:
-		request.SignatureAlgorithm, request.Bits = apiv1.SHA256WithRSA, rsaBits
+		request.SignatureAlgorithm = apiv1.SHA256WithRSA
+		request.Bits = rsaBits
 	default:
 		return "", fmt.Errorf("generating key: PKCS#11 tokens support key types p256, p384 and rsa, not %s", kt)
 	}

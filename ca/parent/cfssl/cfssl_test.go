@@ -154,7 +154,8 @@ func TestRefusals(t *testing.T) {
 // cfssl's auth package would read the key from these places.
 func TestKeyIndirectionIsRejected(t *testing.T) {
 	dir := t.TempDir()
-	target, file := filepath.Join(dir, "target"), filepath.Join(dir, "key")
+	target := filepath.Join(dir, "target")
+	file := filepath.Join(dir, "key")
 	write(t, target, key, 0o644)
 	t.Setenv("CFSSL_TEST_KEY", key)
 	for _, content := range []string{"env:CFSSL_TEST_KEY", "file:" + target, key + ":x"} {
@@ -177,7 +178,9 @@ func TestSuccessThatIsNone(t *testing.T) {
 		c := serve(t, parenttest.NewPeer(w))
 		s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.Write([]byte(body)) }))
 		t.Cleanup(s.Close)
-		c.Address, c.Roots = s.URL, "" // plain HTTP on loopback
+		// plain HTTP on loopback
+		c.Address = s.URL
+		c.Roots = ""
 		if err := w.Renewer(newParent(t, c)).Renew(t.Context()); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v", body, err)
 		}

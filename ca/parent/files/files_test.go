@@ -24,7 +24,8 @@ func lay(t *testing.T, dir string, ca *parenttest.CA, root *x509.Certificate) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	cert, roots := trust.EncodeCertificates(ca.Cert), trust.EncodeCertificates(root)
+	cert := trust.EncodeCertificates(ca.Cert)
+	roots := trust.EncodeCertificates(root)
 	for name, data := range map[string][]byte{
 		"ca-cert.pem": cert, "ca-key.pem": key, "cert-chain.pem": cert, "root-cert.pem": roots, "tls.crt": cert, "tls.key": key, "ca.crt": roots,
 	} {
@@ -68,11 +69,17 @@ func TestContract(t *testing.T) {
 				{"unknown root", "does not lead to a root", func() { lay(t, dir, parenttest.NewCA(t, "above", foreignRoot, nil), foreignRoot.Cert) }},
 				{"root swapped", "does not lead to a root", func() { lay(t, dir, w.Above, foreignRoot.Cert) }},
 				{"no room in the path", "path length", func() {
-					lay(t, dir, parenttest.NewCA(t, "narrow", w.Root, func(c *x509.Certificate) { c.MaxPathLen, c.MaxPathLenZero = 0, true }), w.Root.Cert)
+					lay(t, dir, parenttest.NewCA(t, "narrow", w.Root, func(c *x509.Certificate) {
+						c.MaxPathLen = 0
+						c.MaxPathLenZero = true
+					}), w.Root.Cert)
 				}},
 				{"not a CA", "not a CA", func() {
 					lay(t, dir, parenttest.NewCA(t, "leaf", w.Root, func(c *x509.Certificate) {
-						c.IsCA, c.MaxPathLen, c.KeyUsage, c.SubjectKeyId = false, 0, x509.KeyUsageDigitalSignature, []byte("12345678901234567890")
+						c.IsCA = false
+						c.MaxPathLen = 0
+						c.KeyUsage = x509.KeyUsageDigitalSignature
+						c.SubjectKeyId = []byte("12345678901234567890")
 					}), w.Root.Cert)
 				}},
 				{"ended", "expired", func() {

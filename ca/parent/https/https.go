@@ -206,7 +206,9 @@ func (e *Endpoint) client() (*http.Client, error) {
 		config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return own, nil }
 	}
 	t := outbound.Dialer{Direct: host.Dialer(&net.Dialer{Timeout: dialTimeout})}.Transport(config)
-	t.DisableKeepAlives, t.MaxResponseHeaderBytes, t.TLSHandshakeTimeout = true, 64<<10, dialTimeout
+	t.DisableKeepAlives = true
+	t.MaxResponseHeaderBytes = 64 << 10
+	t.TLSHandshakeTimeout = dialTimeout
 	return &http.Client{Transport: t, CheckRedirect: e.checkRedirect}, nil
 }
 

@@ -37,7 +37,8 @@ func TestRedirectToAListedHost(t *testing.T) {
 			io.Copy(w, r.Body)
 		}
 	})
-	active, plain := httptest.NewTLSServer(echo), httptest.NewServer(echo)
+	active := httptest.NewTLSServer(echo)
+	plain := httptest.NewServer(echo)
 	defer active.Close()
 	defer plain.Close()
 	roots := filepath.Join(t.TempDir(), "roots.pem")

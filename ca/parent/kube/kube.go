@@ -62,8 +62,11 @@ type Parent struct {
 // New creates the client without contacting the API server.
 func New(c Config) (*Parent, error) {
 	cfg := rest.CopyConfig(c.API)
-	cfg.UserAgent, cfg.Timeout, cfg.QPS = "chancery", callTimeout, -1
-	cfg.ContentType, cfg.AcceptContentTypes = "application/json", "application/json"
+	cfg.UserAgent = "chancery"
+	cfg.Timeout = callTimeout
+	cfg.QPS = -1
+	cfg.ContentType = "application/json"
+	cfg.AcceptContentTypes = "application/json"
 	cfg.Wrap(func(next http.RoundTripper) http.RoundTripper { return bounded{next} })
 	client, err := dynamic.NewForConfig(cfg)
 	if err != nil {
@@ -80,7 +83,8 @@ func (p *Parent) Sign(ctx context.Context, der []byte) ([]*x509.Certificate, err
 	}
 	name := nameOf(csr)
 	where := fmt.Sprintf("CertificateRequest %s/%s", p.config.Namespace, name)
-	poll, made := backoff.Backoff{Initial: firstPoll, Max: maxPoll}, 0
+	poll := backoff.Backoff{Initial: firstPoll, Max: maxPoll}
+	made := 0
 	var last error
 	for {
 		o, err := p.client.Get(ctx, name, metav1.GetOptions{})

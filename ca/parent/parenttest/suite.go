@@ -73,7 +73,8 @@ func good(t *testing.T, c Config) {
 		t.Errorf("the next renewal is %v seconds away", left)
 	}
 	before := in.SKI()
-	if w.Open(t); w.Keeper == nil {
+	w.Open(t)
+	if w.Keeper == nil {
 		t.Fatal("not reopened")
 	}
 	if in, err = w.Keeper.Issuer(); err != nil || in.SKI() != before {
@@ -84,7 +85,10 @@ func good(t *testing.T, c Config) {
 // list has the troubles; inUse ends when the issuer in use does.
 func list(t *testing.T, w *World, inUse time.Time) []failure {
 	stranger := NewCA(t, "above", NewCA(t, "root", nil, nil), nil) // of the same names
-	narrow := NewCA(t, "narrow", w.Root, func(c *x509.Certificate) { c.MaxPathLen, c.MaxPathLenZero = 0, true })
+	narrow := NewCA(t, "narrow", w.Root, func(c *x509.Certificate) {
+		c.MaxPathLen = 0
+		c.MaxPathLenZero = true
+	})
 	other, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		t.Fatal(err)
@@ -100,7 +104,10 @@ func list(t *testing.T, w *World, inUse time.Time) []failure {
 			return issues(w.Above, long, nil)(&forged)
 		}},
 		{name: "not a CA", outcome: "refused", want: "not a CA certificate", sign: changed(func(c *x509.Certificate) {
-			c.IsCA, c.MaxPathLen, c.MaxPathLenZero, c.SubjectKeyId = false, 0, false, []byte("12345678901234567890")
+			c.IsCA = false
+			c.MaxPathLen = 0
+			c.MaxPathLenZero = false
+			c.SubjectKeyId = []byte("12345678901234567890")
 		})},
 		{name: "no keyCertSign", outcome: "refused", want: "lacks keyCertSign", sign: changed(func(c *x509.Certificate) { c.KeyUsage = x509.KeyUsageCRLSign })},
 		{name: "unknown root", outcome: "refused", want: "does not lead to a root", sign: issues(stranger, long, nil)},

@@ -322,7 +322,10 @@ func (p *Peer) Fault() Fault {
 func (p *Peer) Closed() <-chan struct{} { return p.closed }
 
 // Switch says how the other side is taken down and up again.
-func (p *Peer) Switch(down, up func()) { p.down, p.up = down, up }
+func (p *Peer) Switch(down, up func()) {
+	p.down = down
+	p.up = up
+}
 
 // Handler lets a server over HTTP misbehave.
 func (p *Peer) Handler(h http.Handler) http.Handler {
@@ -351,14 +354,18 @@ func (p *Peer) Handler(h http.Handler) http.Handler {
 func (p *Peer) set(sign func(*x509.CertificateRequest) ([]*x509.Certificate, error), fault Fault) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.sign, p.fault = sign, fault
+	p.sign = sign
+	p.fault = fault
 }
 
 // issues returns what signs requests by a CA, after the template was changed; the chain is the CA's own.
 func issues(by *CA, life time.Duration, change func(*x509.Certificate)) func(*x509.CertificateRequest) ([]*x509.Certificate, error) {
 	return func(csr *x509.CertificateRequest) ([]*x509.Certificate, error) {
 		template := Template("", life)
-		template.RawSubject, template.MaxPathLen, template.MaxPathLenZero, template.URIs = csr.RawSubject, 0, true, []*url.URL{csr.URIs[0]}
+		template.RawSubject = csr.RawSubject
+		template.MaxPathLen = 0
+		template.MaxPathLenZero = true
+		template.URIs = []*url.URL{csr.URIs[0]}
 		if change != nil {
 			change(template)
 		}

@@ -21,7 +21,8 @@ import (
 
 // A rotation from a root that issues directly to a parent asks that parent while the active issuer has no chain.
 func TestFailureWhileARootIssuesDirectly(t *testing.T) {
-	dir, root := t.TempDir(), pkitest.New(t, "root", nil)
+	dir := t.TempDir()
+	root := pkitest.New(t, "root", nil)
 	for name, text := range pkitest.CACerts([]*pkitest.CA{root}, root) {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
 			t.Fatal(err)

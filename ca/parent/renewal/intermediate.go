@@ -54,7 +54,8 @@ func (r *Renewer) followed(root authority.ExternalRoot) document.ParentRoot {
 
 // dueInFleet returns when to ask for an issuer under a root, if the fleet decides that and not the usual schedule.
 func (r *Renewer) dueInFleet(root authority.ExternalRoot, now time.Time) (_ time.Time, decides bool) {
-	above, newest := r.followed(root), root.Issuer
+	above := r.followed(root)
+	newest := root.Issuer
 	switch {
 	case r.mustReplace(root, now):
 		return now, true
@@ -84,7 +85,8 @@ func (r *Renewer) underOldIntermediate(root authority.ExternalRoot, now time.Tim
 	if err != nil || hex.EncodeToString(cert.AuthorityKeyId) == above.Signer || !above.SignerExpiry.After(cert.NotAfter) {
 		return false
 	}
-	state, valid := r.config.Authority.Document().Of(r.config.Domain), 0
+	state := r.config.Authority.Document().Of(r.config.Domain)
+	valid := 0
 	for i := range state.Authorities {
 		if x := &state.Authorities[i]; x.Kind == document.KindIssuer && !x.Ended(now) {
 			valid++

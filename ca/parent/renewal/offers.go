@@ -62,14 +62,16 @@ func (r *Renewer) noteResponse(chain []*x509.Certificate, request []byte) {
 	})
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.offer, r.asked = Offer{Roots: roots, Chain: chain, intermediate: intermediate}, time.Now()
+	r.offer = Offer{Roots: roots, Chain: chain, intermediate: intermediate}
+	r.asked = time.Now()
 }
 
 // Probe asks the parent which root it signs under for a trust domain.
 func (r *Renewer) Probe(ctx context.Context, td trust.Domain) Offer {
 	if err := r.probe(ctx, td, r.needsIntermediate(time.Now())); err != nil {
 		r.mu.Lock()
-		r.offer.Err, r.asked = fmt.Errorf("parent %s: %s", r.config.Name, Shorten(err)), time.Now()
+		r.offer.Err = fmt.Errorf("parent %s: %s", r.config.Name, Shorten(err))
+		r.asked = time.Now()
 		r.mu.Unlock()
 	}
 	return r.Offer()
@@ -156,9 +158,11 @@ func (r *Renewer) abandon(ctx context.Context, from Parent, der []byte) {
 
 // probeIfDue keeps the offer current where no renewal by this replica does.
 func (r *Renewer) probeIfDue(ctx context.Context) {
-	a, every := r.config.Authority, probeIdle
+	a := r.config.Authority
+	every := probeIdle
 	r.mu.Lock()
-	asked, failed := r.asked, r.offer.Err != nil
+	asked := r.asked
+	failed := r.offer.Err != nil
 	r.mu.Unlock()
 	renews := len(a.ExternalRoots()) > 0
 	state := a.Document().Of(r.config.Domain)

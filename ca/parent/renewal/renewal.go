@@ -346,7 +346,8 @@ func Shorten(err error) string {
 
 // Renew asks once for each issuer that is due, or else for the active root's. An error changes nothing.
 func (r *Renewer) Renew(ctx context.Context) error {
-	all, now := r.wanted(), time.Now()
+	all := r.wanted()
+	now := time.Now()
 	if len(all) == 0 {
 		return errOurs{errors.New("no root takes its issuers from a parent CA")}
 	}
@@ -378,13 +379,16 @@ func (r *Renewer) note(err error) {
 }
 
 func (r *Renewer) count(name string, err error) {
-	outcome, up := "ok", 1.0
+	outcome := "ok"
+	up := 1.0
 	if _, ours := errors.AsType[errOurs](err); ours {
 		return
 	} else if _, unfit := errors.AsType[errUnfit](err); unfit {
-		outcome, up = "refused", 0
+		outcome = "refused"
+		up = 0
 	} else if err != nil {
-		outcome, up = "failed", 0
+		outcome = "failed"
+		up = 0
 	}
 	r.requests.WithLabelValues(name, outcome).Inc()
 	r.up.WithLabelValues(name).Set(up)
@@ -403,7 +407,8 @@ func (r *Renewer) renewUnder(ctx context.Context, root authority.ExternalRoot) (
 	for i, previous := range order {
 		asked, failed := r.ask(ctx, root, previous)
 		if i == 0 || failed == nil {
-			name, err = asked, failed
+			name = asked
+			err = failed
 		}
 		if _, ours := errors.AsType[errOurs](failed); failed == nil || ours {
 			break
@@ -414,9 +419,12 @@ func (r *Renewer) renewUnder(ctx context.Context, root authority.ExternalRoot) (
 
 // ask requests an issuer under a root from one parent, and imports it.
 func (r *Renewer) ask(ctx context.Context, root authority.ExternalRoot, previous bool) (name string, _ error) {
-	a, p, name := r.config.Authority, r.config.Parent, r.config.Name
+	a := r.config.Authority
+	p := r.config.Parent
+	name = r.config.Name
 	if previous {
-		p, name = r.config.Previous, r.config.PreviousName
+		p = r.config.Previous
+		name = r.config.PreviousName
 	}
 	actor := "server, by its parent " + name
 	der, err := a.RequestOfParent(ctx, actor, root)
@@ -481,7 +489,8 @@ func (r *Renewer) worthTaking(root authority.ExternalRoot, chain []*x509.Certifi
 	if err != nil || r.chosenByParent(bundle, chain, now) {
 		return nil
 	}
-	end, left := first.NotAfter.UTC(), first.NotAfter.Sub(now).Truncate(time.Second)
+	end := first.NotAfter.UTC()
+	left := first.NotAfter.Sub(now).Truncate(time.Second)
 	current, err := r.currentEnd(root)
 	switch {
 	case err == nil && !end.After(current) && !r.mustReplace(root, now):

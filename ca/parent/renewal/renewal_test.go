@@ -38,7 +38,9 @@ type caller struct {
 func (c *caller) Sign(ctx context.Context, der []byte) ([]*x509.Certificate, error) {
 	c.mu.Lock()
 	c.asked = append(c.asked, time.Now())
-	fails, hangs, skew := c.fails, c.hangs, c.skew
+	fails := c.fails
+	hangs := c.hangs
+	skew := c.skew
 	c.mu.Unlock()
 	if hangs {
 		<-ctx.Done()
@@ -52,9 +54,13 @@ func (c *caller) Sign(ctx context.Context, der []byte) ([]*x509.Certificate, err
 		return nil, err
 	}
 	template := parenttest.Template("", c.life)
-	template.RawSubject, template.URIs, template.MaxPathLen, template.MaxPathLenZero = csr.RawSubject, []*url.URL{csr.URIs[0]}, 0, true
+	template.RawSubject = csr.RawSubject
+	template.URIs = []*url.URL{csr.URIs[0]}
+	template.MaxPathLen = 0
+	template.MaxPathLenZero = true
 	if skew > 0 {
-		template.NotBefore, template.NotAfter = time.Now().Add(skew), time.Now().Add(skew+c.life)
+		template.NotBefore = time.Now().Add(skew)
+		template.NotAfter = time.Now().Add(skew + c.life)
 	}
 	cert, err := c.w.Above.Sign(template, csr.PublicKey)
 	return []*x509.Certificate{cert, c.w.Above.Cert}, err
@@ -402,7 +408,8 @@ func (k *keeping) Abandon(_ context.Context, der []byte) error {
 
 func TestDiscardedRequestsAreAbandoned(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, p := parenttest.NewWorld(t), new(keeping)
+		w := parenttest.NewWorld(t)
+		p := new(keeping)
 		r := w.Renewer(p)
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()

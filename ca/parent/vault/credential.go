@@ -114,14 +114,17 @@ func (p *Parent) renew(ctx context.Context, l *lease, now time.Time) {
 		*l = lease{token: l.token, due: now.Add(renewEvery)}
 		return
 	}
-	l.refusal, l.ends, l.full = nil, now.Add(left), time.Duration(out.Data.Created)*time.Second
+	l.refusal = nil
+	l.ends = now.Add(left)
+	l.full = time.Duration(out.Data.Created) * time.Second
 	if out.Data.Renewable {
 		if p.call(ctx, "v1/auth/token/renew-self", l.token, struct{}{}, &out) != nil {
 			return
 		}
 		left = time.Duration(out.Auth.TTL) * time.Second
 	}
-	l.ends, l.due = now.Add(left), now.Add(min(max(left/3, time.Second), renewEvery))
+	l.ends = now.Add(left)
+	l.due = now.Add(min(max(left/3, time.Second), renewEvery))
 }
 
 func endsSoon(what string, ends time.Time, lifetime time.Duration, now time.Time) error {

@@ -32,7 +32,9 @@ func TestTokenIsRenewedUntilItsLimit(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			start := time.Now()
-			now, ends, down := start, start.Add(30*day), false
+			now := start
+			ends := start.Add(30 * day)
+			down := false
 			s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				switch call := r.Method + " " + r.URL.Path; {
 				case down:
@@ -55,7 +57,8 @@ func TestTokenIsRenewedUntilItsLimit(t *testing.T) {
 			p := newParent(t, Config{Address: s.URL, Mount: "pki", TokenFile: file})
 			var l lease
 			for age := time.Duration(0); age < 90*day; age += day {
-				now, down = start.Add(age), age > 10*day && age < 15*day
+				now = start.Add(age)
+				down = age > 10*day && age < 15*day
 				want := "<nil>"
 				if age >= c.limit {
 					want = "it has expired, was revoked"
@@ -79,7 +82,8 @@ func TestLimitedTokenIsNotUsedUp(t *testing.T) {
 	defer s.Close()
 	file := filepath.Join(t.TempDir(), "token")
 	write(t, file, token, 0o600)
-	p, l := newParent(t, Config{Address: s.URL, Mount: "pki", TokenFile: file}), new(lease)
+	p := newParent(t, Config{Address: s.URL, Mount: "pki", TokenFile: file})
+	l := new(lease)
 	for i := range 3 {
 		err := p.maintain(t.Context(), l, time.Now().Add(time.Duration(i)*day))
 		if !strings.Contains(fmt.Sprint(err), "limit on its uses") || calls.Load() != 1 {
@@ -120,7 +124,9 @@ func TestLoginWithAppRoleOrCertificate(t *testing.T) {
 		{Config{Cert: &Cert{"mesh", "cert"}, Options: &https.Options{Certificate: certificate, Key: key}}, loginToken},
 		{Config{Cert: &Cert{"mesh", "cert"}, Options: &https.Options{Certificate: certificate, Key: certificate}}, "clientKey: "},
 	} {
-		c.config.Address, c.config.Roots, c.config.Mount = s.URL, certificate, "pki"
+		c.config.Address = s.URL
+		c.config.Roots = certificate
+		c.config.Mount = "pki"
 		got, _, err := newParent(t, c.config).token(t.Context())
 		if !strings.Contains(fmt.Sprint(got, err), c.want) {
 			t.Errorf("got %q, %v; want %s", got, err, c.want)

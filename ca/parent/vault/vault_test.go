@@ -89,7 +89,8 @@ func (e *engine) sign(w http.ResponseWriter, in request) {
 // serve serves an engine over TLS and returns the config to reach it by.
 func serve(t *testing.T, p *parenttest.Peer, e *engine) Config {
 	t.Helper()
-	e.t, e.peer = t, p
+	e.t = t
+	e.peer = p
 	s := httptest.NewTLSServer(p.Handler(e))
 	t.Cleanup(func() { s.Close() })
 	addr := s.Listener.Addr().String()
@@ -138,7 +139,8 @@ func TestContractKubernetesLoginAndNamedIssuer(t *testing.T) {
 	parenttest.Run(t, parenttest.Config{Secrets: []string{loginToken, jwt}, Start: func(t *testing.T, p *parenttest.Peer) renewal.Parent {
 		e = &engine{path: "/v1/pki/mesh/issuer/mesh-2026/sign-intermediate", valid: map[string]bool{}}
 		c := serve(t, p, e)
-		c.Issuer, c.Kubernetes = "mesh-2026", &Kubernetes{Role: "chancery", Mount: "k8s", TokenFile: filepath.Join(t.TempDir(), "jwt")}
+		c.Issuer = "mesh-2026"
+		c.Kubernetes = &Kubernetes{Role: "chancery", Mount: "k8s", TokenFile: filepath.Join(t.TempDir(), "jwt")}
 		write(t, c.Kubernetes.TokenFile, jwt, 0o644)
 		return newParent(t, c)
 	}})
@@ -158,7 +160,8 @@ func TestSecretsStayOutOfErrors(t *testing.T) {
 	if err == nil || strings.Contains(err.Error(), token) || !strings.Contains(err.Error(), "403 Forbidden: permission denied for [secret]") {
 		t.Errorf("got %v", err)
 	}
-	c.TokenFile, c.Kubernetes = "", &Kubernetes{Role: "other", Mount: "k8s", TokenFile: filepath.Join(t.TempDir(), "jwt")}
+	c.TokenFile = ""
+	c.Kubernetes = &Kubernetes{Role: "other", Mount: "k8s", TokenFile: filepath.Join(t.TempDir(), "jwt")}
 	write(t, c.Kubernetes.TokenFile, jwt, 0o600)
 	err = w.Renewer(newParent(t, c)).Renew(t.Context())
 	if err == nil || strings.Contains(err.Error(), jwt) || !strings.Contains(err.Error(), "no role other for [secret]") {
@@ -183,7 +186,8 @@ func TestTokenFiles(t *testing.T) {
 			t.Errorf("%s: %v", want, err)
 		}
 	}
-	c.TokenFile, c.Kubernetes = "", &Kubernetes{Role: "a", Mount: "k8s", TokenFile: filepath.Join(dir, "jwt")}
+	c.TokenFile = ""
+	c.Kubernetes = &Kubernetes{Role: "a", Mount: "k8s", TokenFile: filepath.Join(dir, "jwt")}
 	for _, text := range []string{"", "two words", strings.Repeat("a", maxJWT+1)} {
 		write(t, c.Kubernetes.TokenFile, text, 0o600)
 		if err := w.Renewer(newParent(t, c)).Renew(t.Context()); err == nil || !strings.Contains(err.Error(), "must contain a single token") {
@@ -198,16 +202,22 @@ func TestConfigErrors(t *testing.T) {
 		t.Fatal(err)
 	}
 	for want, change := range map[string]func(*Config){
-		"must start with https":          func(c *Config) { c.Address = "http://vault.example:8200" },
-		"invalid address":                func(c *Config) { c.Address = "vault.example:8200" },
-		"roots would be ignored":         func(c *Config) { c.Address, c.Roots = "http://127.0.0.1:8200", "roots.pem" },
-		"mount: \"../sys\"":              func(c *Config) { c.Mount = "../sys" },
-		"mount: \"pki?a\"":               func(c *Config) { c.Mount = "pki?a" },
-		"issuer: \"a//b\"":               func(c *Config) { c.Issuer = "a//b" },
-		"mount is missing":               func(c *Config) { c.Mount = "" },
-		"set exactly one of tokenFile":   func(c *Config) { c.TokenFile = "" },
-		"set exactly one of":             func(c *Config) { c.Kubernetes = &Kubernetes{} },
-		"kubernetes: role and tokenFile": func(c *Config) { c.TokenFile, c.Kubernetes = "", &Kubernetes{Mount: "kubernetes"} },
+		"must start with https": func(c *Config) { c.Address = "http://vault.example:8200" },
+		"invalid address":       func(c *Config) { c.Address = "vault.example:8200" },
+		"roots would be ignored": func(c *Config) {
+			c.Address = "http://127.0.0.1:8200"
+			c.Roots = "roots.pem"
+		},
+		"mount: \"../sys\"":            func(c *Config) { c.Mount = "../sys" },
+		"mount: \"pki?a\"":             func(c *Config) { c.Mount = "pki?a" },
+		"issuer: \"a//b\"":             func(c *Config) { c.Issuer = "a//b" },
+		"mount is missing":             func(c *Config) { c.Mount = "" },
+		"set exactly one of tokenFile": func(c *Config) { c.TokenFile = "" },
+		"set exactly one of":           func(c *Config) { c.Kubernetes = &Kubernetes{} },
+		"kubernetes: role and tokenFile": func(c *Config) {
+			c.TokenFile = ""
+			c.Kubernetes = &Kubernetes{Mount: "kubernetes"}
+		},
 	} {
 		c := good
 		change(&c)

@@ -31,7 +31,8 @@ var errEmpty = fmt.Errorf("%w in the Secret", store.ErrMissing)
 func (s *Store) Load(ctx context.Context) (data []byte, version uint64, err error) {
 	err = s.do(ctx, "loading document from", s.documentSecret(), func(ctx context.Context) error {
 		d, err := s.document(ctx)
-		data, version = d.data, d.version
+		data = d.data
+		version = d.version
 		return err
 	})
 	return data, version, err
@@ -151,7 +152,9 @@ func unpack(secret *corev1.Secret) (d stored, err error) {
 	if len(secret.Data) == 0 {
 		return d, errEmpty
 	}
-	number, packed, change := string(secret.Data[versionField]), secret.Data[documentField], secret.Data[changeField]
+	number := string(secret.Data[versionField])
+	packed := secret.Data[documentField]
+	change := secret.Data[changeField]
 	version, err := strconv.ParseUint(number, 10, 63)
 	switch {
 	case len(secret.Data) != 3 || packed == nil || change == nil:

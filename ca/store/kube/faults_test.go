@@ -156,7 +156,8 @@ func TestObjectsDeletedByHand(t *testing.T) {
 	if err := errors.Join(s.Create(ctx, 7, []byte("seven")), s.PutNote(ctx, "a", []byte("a"))); err != nil {
 		t.Fatal(err)
 	}
-	secrets, leases := k.Client.CoreV1().Secrets(c.Namespace), k.Client.CoordinationV1().Leases(c.Namespace)
+	secrets := k.Client.CoreV1().Secrets(c.Namespace)
+	leases := k.Client.CoordinationV1().Leases(c.Namespace)
 	for _, o := range []struct {
 		name    string
 		remove  func() error

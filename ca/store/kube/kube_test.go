@@ -119,7 +119,8 @@ func TestSizes(t *testing.T) {
 	t.Parallel()
 	s := create(t, namespace(t, server(t)))
 	ctx := t.Context()
-	fits, grows := noise(1<<20-600), noise(1<<20)
+	fits := noise(1<<20 - 600)
+	grows := noise(1 << 20)
 	if err := s.Create(ctx, 1, bytes.Repeat([]byte("x"), store.MaxDocument)); err != nil {
 		t.Errorf("16 MiB that gzip makes small: %v", err)
 	}

@@ -180,8 +180,11 @@ func TestConfig(t *testing.T) {
 		change func(*Config)
 		want   string
 	}{
-		"good":         {func(*Config) {}, ""},
-		"in cluster":   {func(c *Config) { c.Kubeconfig, c.InCluster = "", true }, ""},
+		"good": {func(*Config) {}, ""},
+		"in cluster": {func(c *Config) {
+			c.Kubeconfig = ""
+			c.InCluster = true
+		}, ""},
 		"named":        {func(c *Config) { c.Name = "prod.state-1" }, ""},
 		"long":         {func(c *Config) { c.Name = strings.Repeat("a", 240) }, ""},
 		"no namespace": {func(c *Config) { c.Namespace = "" }, "namespace:"},

@@ -194,7 +194,8 @@ func unpackRows(packed []byte) (rows []store.Row, err error) {
 			if n <= 0 || length > uint64(len(plain)-n) {
 				return nil, errors.New(rowsField + " is truncated")
 			}
-			fields[i], plain = plain[n:n+int(length)], plain[n+int(length):]
+			fields[i] = plain[n : n+int(length)]
+			plain = plain[n+int(length):]
 		}
 		r := store.Row{Key: string(fields[0]), Value: bytes.Clone(fields[1])}
 		if size += r.Size(); size > store.MaxShard {

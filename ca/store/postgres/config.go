@@ -194,7 +194,8 @@ func parseURL(s string) (*pgx.ConnConfig, error) {
 
 func isLocal(host string) bool {
 	ip, err := netip.ParseAddr(host)
-	socket, loopback := strings.HasPrefix(host, "/"), err == nil && ip.IsLoopback()
+	socket := strings.HasPrefix(host, "/")
+	loopback := err == nil && ip.IsLoopback()
 	return socket || host == "localhost" || loopback
 }
 
@@ -224,7 +225,8 @@ func (t target) connConfig() (*pgx.ConnConfig, error) {
 	c.RuntimeParams["application_name"] = cmp.Or(c.RuntimeParams["application_name"], "chancery")
 	maps.Copy(c.RuntimeParams, overrides)
 	c.DefaultQueryExecMode = pgx.QueryExecModeExec // nothing is prepared, so nothing is kept
-	c.StatementCacheCapacity, c.DescriptionCacheCapacity = 0, 0
+	c.StatementCacheCapacity = 0
+	c.DescriptionCacheCapacity = 0
 	c.MaxProtocolMessageBodyLen = store.MaxDocument + 64<<10
 	return c, nil
 }
@@ -239,8 +241,11 @@ func (t target) poolConfig() (*pgxpool.Config, error) {
 	if err != nil {
 		return nil, err
 	}
-	c.MaxConns, c.MinConns, c.MinIdleConns = 4, 0, 0
-	c.MaxConnIdleTime, c.PingTimeout = 2*keepAlive, pingTimeout
+	c.MaxConns = 4
+	c.MinConns = 0
+	c.MinIdleConns = 0
+	c.MaxConnIdleTime = 2 * keepAlive
+	c.PingTimeout = pingTimeout
 	return c, nil
 }
 

@@ -6,7 +6,10 @@ import (
 )
 
 // SetTimes makes calls, and the look at a silent connection of Watch, come to an end sooner.
-func (s *Store) SetTimes(call, silent time.Duration) { s.callTimeout, s.keepAlive = call, silent }
+func (s *Store) SetTimes(call, silent time.Duration) {
+	s.callTimeout = call
+	s.keepAlive = silent
+}
 
 // Ask returns what a statement says, on one of the store's connections.
 func (s *Store) Ask(ctx context.Context, statement string) (text string, err error) {

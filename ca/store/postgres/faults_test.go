@@ -88,7 +88,8 @@ func TestKillWhileReplacing(t *testing.T) {
 func TestPausedDatabase(t *testing.T) {
 	c := pgtest.New(t)
 	url := c.URL(c.Database(t), pgtest.Admin)
-	s, other := create(t, url), create(t, url)
+	s := create(t, url)
+	other := create(t, url)
 	s.SetTimes(300*time.Millisecond, 200*time.Millisecond)
 	if err := s.Create(t.Context(), 1, []byte("one")); err != nil {
 		t.Fatal(err)
@@ -147,7 +148,8 @@ func TestSilentConnectionIsGivenUp(t *testing.T) {
 	c := pgtest.Shared(t)
 	db := c.Database(t)
 	over := storetest.NewProxy(t, "unix", c.SocketFile())
-	s, other := create(t, "postgres://"+pgtest.Admin+"@"+over.Addr+"/"+db), create(t, c.URL(db, pgtest.Admin))
+	s := create(t, "postgres://"+pgtest.Admin+"@"+over.Addr+"/"+db)
+	other := create(t, c.URL(db, pgtest.Admin))
 	s.SetTimes(500*time.Millisecond, 200*time.Millisecond)
 	if err := other.Create(t.Context(), 1, []byte("one")); err != nil {
 		t.Fatal(err)

@@ -24,7 +24,8 @@ func TestAnyRefusalOfStartupParameters(t *testing.T) {
 				message, _ := backend.ReceiveStartupMessage()
 				answer := &pgproto3.ErrorResponse{Severity: "FATAL", Code: "3D000", Message: "the parameters were omitted"}
 				if m, ok := message.(*pgproto3.StartupMessage); ok && m.Parameters["statement_timeout"] != "" {
-					answer.Code, answer.Message = code, "not here"
+					answer.Code = code
+					answer.Message = "not here"
 				}
 				backend.Send(answer)
 				backend.Flush()

@@ -314,7 +314,8 @@ func TestWrongPassword(t *testing.T) {
 // TestTLS: a server that cannot show a certificate for its name, of the CA that is asked for, gets no password.
 func TestTLS(t *testing.T) {
 	c := pgtest.New(t)
-	name, address := fmt.Sprintf("postgres://admin@localhost:%d/postgres", c.Port), fmt.Sprintf("postgres://admin@127.0.0.1:%d/postgres", c.Port)
+	name := fmt.Sprintf("postgres://admin@localhost:%d/postgres", c.Port)
+	address := fmt.Sprintf("postgres://admin@127.0.0.1:%d/postgres", c.Port)
 	open := func(url string) error {
 		s, err := postgres.Open(t.Context(), postgres.Config{URL: url})
 		if err == nil {

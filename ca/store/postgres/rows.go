@@ -115,16 +115,21 @@ func (s *Store) WriteShard(ctx context.Context, w store.ShardWrite) (string, err
 		claim = `INSERT INTO @schema.shard AS s (id, stamp) VALUES ($1, $2)
 			ON CONFLICT (id) DO UPDATE SET stamp = $2 WHERE s.stamp = $3`
 	}
-	changes, obsolete := w.Changes, `key = ANY ($6::text[])`
+	changes := w.Changes
+	obsolete := `key = ANY ($6::text[])`
 	if changes == nil {
-		changes, obsolete = w.Rows, `key NOT IN (SELECT unnest($4::text[] || $6::text[]))`
+		changes = w.Rows
+		obsolete = `key NOT IN (SELECT unnest($4::text[] || $6::text[]))`
 	}
-	keys, values, deleted := []string{}, [][]byte{}, []string{}
+	keys := []string{}
+	values := [][]byte{}
+	deleted := []string{}
 	for _, r := range changes {
 		if r.Value == nil {
 			deleted = append(deleted, r.Key)
 		} else {
-			keys, values = append(keys, r.Key), append(values, r.Value)
+			keys = append(keys, r.Key)
+			values = append(values, r.Value)
 		}
 	}
 	statement := s.inSchema(`WITH claimed AS (` + claim + ` RETURNING id),

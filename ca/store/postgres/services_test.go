@@ -52,10 +52,13 @@ func TestSilentFirstHostAndLongPassword(t *testing.T) {
 }
 
 func TestPgBouncer(t *testing.T) {
-	c, program := pgtest.Shared(t), process.Tool(t, "pgbouncer")
+	c := pgtest.Shared(t)
+	program := process.Tool(t, "pgbouncer")
 	for _, mode := range []string{"session", "transaction"} {
 		t.Run(mode, func(t *testing.T) {
-			addr, db, file := process.FreeAddr(t), c.Database(t), filepath.Join(t.TempDir(), "pgbouncer.ini")
+			addr := process.FreeAddr(t)
+			db := c.Database(t)
+			file := filepath.Join(t.TempDir(), "pgbouncer.ini")
 			c.Exec(t, db, "ALTER DATABASE "+db+" SET synchronous_commit = off")
 			host, port, _ := net.SplitHostPort(addr)
 			direct := storetest.NewProxy(t, "unix", c.SocketFile()) // PgBouncer's user cannot open the socket

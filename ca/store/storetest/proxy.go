@@ -126,7 +126,8 @@ func (p *Proxy) copy(to io.Writer, from io.Reader, in net.Conn) {
 	for {
 		n, err := from.Read(buf)
 		p.mu.Lock()
-		gate, works := p.gate, p.conns[in]
+		gate := p.gate
+		works := p.conns[in]
 		p.mu.Unlock()
 		if !works && err == nil {
 			continue // into nowhere

@@ -32,7 +32,8 @@ func shards(t *testing.T, c Config) {
 	if !ok {
 		t.Skip("the store has no rows")
 	}
-	b, ctx := store.RowsOf(all[1]), t.Context()
+	b := store.RowsOf(all[1])
+	ctx := t.Context()
 	if err := a.PrepareRows(ctx); err != nil {
 		t.Fatal(err)
 	}
@@ -54,7 +55,8 @@ func shards(t *testing.T, c Config) {
 			t.Fatalf("writing %q: stamp %q after %q, %v", step, stamp, stamps, err)
 		}
 		stamps = append(stamps, stamp)
-		w.Rows, w.Changes = rowsOf("stale=1"), nil
+		w.Rows = rowsOf("stale=1")
+		w.Changes = nil
 		if _, err := b.WriteShard(ctx, w); !errors.Is(err, store.ErrConflict) {
 			t.Fatalf("a write with an old stamp: %v", err)
 		}
@@ -87,7 +89,8 @@ func shards(t *testing.T, c Config) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w.Stamp, w.Rows = stamp, append(w.Rows, rowsOf("a=1")...)
+	w.Stamp = stamp
+	w.Rows = append(w.Rows, rowsOf("a=1")...)
 	if _, err := a.WriteShard(ctx, w); !errors.Is(err, store.ErrShardTooLarge) {
 		t.Errorf("a shard that is too large: %v", err)
 	}

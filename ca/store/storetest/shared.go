@@ -18,7 +18,8 @@ import (
 func hasNotes(t *testing.T, s store.Notes, want map[string]string) {
 	t.Helper()
 	all, err := s.Notes(t.Context())
-	if must(t, err); len(all) != len(want) {
+	must(t, err)
+	if len(all) != len(want) {
 		t.Fatalf("%d notes; want %d", len(all), len(want))
 	}
 	for name, text := range want {
@@ -30,7 +31,9 @@ func hasNotes(t *testing.T, s store.Notes, want map[string]string) {
 
 func notes(t *testing.T, c Config) {
 	all := open(t, c, 2)
-	a, b, ctx := all[0], all[1], t.Context()
+	a := all[0]
+	b := all[1]
+	ctx := t.Context()
 	hasNotes(t, a, nil)
 	must(t, a.DropNote(ctx, "a"))
 	own := []byte("by a")
@@ -69,7 +72,8 @@ var (
 
 func boundsOfNotes(t *testing.T, c Config) {
 	all := open(t, c, 2)
-	s, ctx := all[0], t.Context()
+	s := all[0]
+	ctx := t.Context()
 	want := map[string]string{}
 	for _, name := range goodNames {
 		must(t, s.PutNote(ctx, name, []byte("of "+name)))
@@ -125,14 +129,17 @@ func manyNotes(t *testing.T, c Config) {
 func holding(t *testing.T, s store.Lease, holder string, life time.Duration, wantBy string) {
 	t.Helper()
 	held, by, err := s.Hold(t.Context(), holder, life)
-	if must(t, err); held != (wantBy == holder) || by != wantBy {
+	must(t, err)
+	if held != (wantBy == holder) || by != wantBy {
 		t.Fatalf("%s asked and got %t, held by %q; want %q", holder, held, by, wantBy)
 	}
 }
 
 func lease(t *testing.T, c Config) {
 	all := open(t, c, 2)
-	a, b, ctx := all[0], all[1], t.Context()
+	a := all[0]
+	b := all[1]
+	ctx := t.Context()
 	must(t, a.GiveUp(ctx, "a")) // the lease is free
 	holding(t, a, "a", time.Minute, "a")
 	holding(t, b, "b", time.Minute, "a")
@@ -156,7 +163,8 @@ func lease(t *testing.T, c Config) {
 // kept does not.
 func leaseEnds(t *testing.T, c Config) {
 	all := open(t, c, 2)
-	a, b := all[0], all[1]
+	a := all[0]
+	b := all[1]
 	const life = time.Second
 	began := time.Now()
 	holding(t, a, "a", time.Minute, "a")
@@ -190,7 +198,8 @@ func leaseContention(t *testing.T, c Config) {
 	ctx := context.WithoutCancel(t.Context())
 	for round := range 4 {
 		var mu sync.Mutex
-		winners, told := map[string]bool{}, map[string]bool{}
+		winners := map[string]bool{}
+		told := map[string]bool{}
 		atOnce(askers, func(i int) {
 			name := fmt.Sprint("asker-", i)
 			held, by, err := all[i%len(all)].Hold(ctx, name, time.Minute)
@@ -224,7 +233,8 @@ func leaseContention(t *testing.T, c Config) {
 }
 
 func boundsOfLease(t *testing.T, c Config) {
-	s, ctx := open(t, c, 1)[0], t.Context()
+	s := open(t, c, 1)[0]
+	ctx := t.Context()
 	for _, name := range badNames {
 		_, _, err := s.Hold(ctx, name, time.Minute)
 		refused(t, c, fmt.Sprintf("a lease for %q", name), err, nil)

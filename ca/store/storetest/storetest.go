@@ -117,7 +117,9 @@ func eventually(t *testing.T, what string, ok func() (bool, error)) {
 
 func document(t *testing.T, c Config) {
 	all := open(t, c, 2)
-	s, other, ctx := all[0], all[1], t.Context()
+	s := all[0]
+	other := all[1]
+	ctx := t.Context()
 	_, _, err := s.Load(ctx)
 	refused(t, c, "loading from an empty store", err, store.ErrMissing)
 	refused(t, c, "replacing nothing", s.Replace(ctx, 1, 2, []byte("x")), store.ErrConflict)
@@ -138,7 +140,8 @@ func document(t *testing.T, c Config) {
 }
 
 func versions(t *testing.T, c Config) {
-	s, ctx := open(t, c, 1)[0], t.Context()
+	s := open(t, c, 1)[0]
+	ctx := t.Context()
 	for _, bad := range []uint64{0, store.MaxVersion + 1, 1 << 63, 1<<64 - 1} {
 		refused(t, c, fmt.Sprintf("creating version %d", bad), s.Create(ctx, bad, []byte("x")), nil)
 	}
@@ -157,7 +160,8 @@ func versions(t *testing.T, c Config) {
 }
 
 func content(t *testing.T, c Config) {
-	s, ctx := open(t, c, 1)[0], t.Context()
+	s := open(t, c, 1)[0]
+	ctx := t.Context()
 	var each []byte
 	for i := range 256 {
 		each = append(each, byte(i), 0, byte(255-i))
@@ -179,7 +183,8 @@ func content(t *testing.T, c Config) {
 
 func largest(t *testing.T, c Config) {
 	all := open(t, c, 2)
-	s, ctx := all[0], t.Context()
+	s := all[0]
+	ctx := t.Context()
 	data := make([]byte, c.MaxDocument+1)
 	x := uint32(1)
 	for i := range data { // that no engine can compress
@@ -198,12 +203,14 @@ func largest(t *testing.T, c Config) {
 }
 
 func reopen(t *testing.T, c Config) {
-	opener, ctx := c.New(t), t.Context()
+	opener := c.New(t)
+	ctx := t.Context()
 	first := opener(t)
 	must(t, first.Create(ctx, 3, []byte("three")))
 	must(t, first.PutNote(ctx, "a", []byte("note")))
 	held, _, err := first.Hold(ctx, "a", time.Minute)
-	if must(t, err); !held {
+	must(t, err)
+	if !held {
 		t.Error("a free lease was not given")
 	}
 	must(t, first.Close())
@@ -250,7 +257,8 @@ func calls(s store.Store) map[string]func(context.Context) error {
 
 // atOnce calls f with 0 to n-1 at the same time, and waits for all.
 func atOnce(n int, f func(int)) {
-	start, done := make(chan struct{}), make(chan struct{})
+	start := make(chan struct{})
+	done := make(chan struct{})
 	for i := range n {
 		go func() {
 			<-start

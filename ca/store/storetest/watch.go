@@ -36,7 +36,8 @@ func watching(t *testing.T, s store.Store) *watcher {
 // sees waits until, after a call, the store is as told. Without a call it never looks.
 func (w *watcher) sees(t *testing.T, what string, ok func() (bool, error)) {
 	t.Helper()
-	deadline, end := time.After(waitTimeout), time.Now().Add(waitTimeout)
+	deadline := time.After(waitTimeout)
+	end := time.Now().Add(waitTimeout)
 	var last error
 	for {
 		select {
@@ -74,7 +75,9 @@ func (w *watcher) seesNote(t *testing.T, replica, text string) {
 
 func watch(t *testing.T, c Config) {
 	all := open(t, c, 3)
-	own, other, ctx := all[0], all[1], t.Context()
+	own := all[0]
+	other := all[1]
+	ctx := t.Context()
 	w := watching(t, own)
 	idle := watching(t, all[2]) // a second one, which changes nothing
 	<-w.news                    // it has begun: from here on each change is told of by itself
@@ -122,7 +125,8 @@ func watch(t *testing.T, c Config) {
 // document and the status records separately.
 func ownChanges(t *testing.T, c Config) {
 	all := open(t, c, 2)
-	own, other := all[0], all[1]
+	own := all[0]
+	other := all[1]
 	w, ok := own.(store.Watcher)
 	if !ok {
 		t.Skip("this store does not tell its changes apart")
@@ -170,7 +174,9 @@ func slowWatcher(t *testing.T, c Config) {
 	all := open(t, c, 2)
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
-	in, out, done := make(chan struct{}), make(chan struct{}), make(chan error, 1)
+	in := make(chan struct{})
+	out := make(chan struct{})
+	done := make(chan error, 1)
 	go func() {
 		done <- all[0].Watch(ctx, func() {
 			select {
@@ -321,13 +327,15 @@ func hang(t *testing.T, c Config) {
 	for name, call := range calls(s) {
 		ctx, stop := context.WithTimeout(t.Context(), 200*time.Millisecond)
 		err := ended(name, func() error { return call(ctx) })
-		if stop(); !errors.Is(err, context.DeadlineExceeded) {
+		stop()
+		if !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("%s while it hangs gave %v", name, err)
 		}
 		refused(t, c, name+" while it hangs", err, nil)
 	}
 	data, v, err := other.Load(t.Context()) // calls that were given up may happen, or not
-	if must(t, err); v != 1 && v != 2 {
+	must(t, err)
+	if v != 1 && v != 2 {
 		t.Fatalf("version %d", v)
 	}
 	must(t, other.Replace(t.Context(), v, 3, data))

@@ -136,7 +136,8 @@ func (h *History) Check(ctx context.Context, s store.Document, first uint64) err
 	if want := first + uint64(len(all)); v != want {
 		wrong = append(wrong, fmt.Errorf("%d entries since version %d, at version %d", len(all), first, v))
 	}
-	at, seen := map[uint64]entry{}, map[[2]int]bool{}
+	at := map[uint64]entry{}
+	seen := map[[2]int]bool{}
 	for i, e := range all {
 		if seen[[2]int{e.Writer, e.N}] {
 			wrong = append(wrong, fmt.Errorf("%+v is there twice", e))

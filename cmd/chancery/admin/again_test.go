@@ -13,7 +13,9 @@ func TestAgainRepeatsARemoteAddress(t *testing.T) {
 	if err := cmd.ParseFlags([]string{"--admin", "tls://[::1]:8445", "--admin-credentials", "alice's keys"}); err != nil {
 		t.Fatal(err)
 	}
-	if got, want := f.Again(), ` --admin 'tls://[::1]:8445' --admin-credentials 'alice'\''s keys'`; got != want {
+	got := f.Again()
+	want := ` --admin 'tls://[::1]:8445' --admin-credentials 'alice'\''s keys'`
+	if got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }

@@ -95,7 +95,8 @@ func nameRecoveryKey(st *status, file, replace string, force bool) (s endorsemen
 			return s, fmt.Errorf("%s holds the recovery key %s, but this CA has %s", replace, endorsement.PinOf(public),
 				endorsement.PinOf(last.Recovery))
 		}
-		s.Kind, s.Serial = endorsement.Replace, endorsement.SerialAt(time.Now(), last.Serial)
+		s.Kind = endorsement.Replace
+		s.Serial = endorsement.SerialAt(time.Now(), last.Serial)
 		if err := s.Approve(present); err != nil {
 			return s, err
 		}

@@ -75,7 +75,8 @@ steps:
 		if err != nil {
 			t.Fatal(err)
 		}
-		got, c := s.Certificate, certs[0]
+		got := s.Certificate
+		c := certs[0]
 		if got.Serial != hex.EncodeToString(c.SerialNumber.Bytes()) || got.Subject != c.Subject.String() ||
 			got.KeyID != hex.EncodeToString(c.SubjectKeyId) || got.PathLen != c.MaxPathLen ||
 			!got.NotBefore.Equal(c.NotBefore) || !got.NotAfter.Equal(c.NotAfter) || s.Issuer != c.Issuer.String() {

@@ -81,7 +81,8 @@ func TestTheValuesConfigureAServerThatFollows(t *testing.T) {
 
 func TestTheChartOfAJoiningCluster(t *testing.T) {
 	i := added(t)
-	secret, mount := base64.StdEncoding.EncodeToString([]byte(i.JoinToken)), "mountPath: /etc/chancery/join,"
+	secret := base64.StdEncoding.EncodeToString([]byte(i.JoinToken))
+	mount := "mountPath: /etc/chancery/join,"
 	for _, c := range []struct {
 		set         string
 		with, lacks []string

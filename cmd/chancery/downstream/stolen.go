@@ -27,7 +27,8 @@ func stolenRotation(cmd *cobra.Command, stolen bool, newRoot string) (*chanceryv
 	if err != nil {
 		return nil, fmt.Errorf("--new-root: %w", err)
 	}
-	q.Kind, q.NewRoot = string(document.KindIssuer), root.Name
+	q.Kind = string(document.KindIssuer)
+	q.NewRoot = root.Name
 	if root.Certificate != nil {
 		q.NewRootCertificate = root.Certificate.Raw
 	}

@@ -85,7 +85,8 @@ func setCommand() *cobra.Command {
 				return fmt.Errorf("the change is stored, but its effect is unknown: %w", err)
 			}
 		}
-		name, granted := process.Printable(now.GetName()), human.FlagValue(now.GetIssuerLifetime().AsDuration())
+		name := process.Printable(now.GetName())
+		granted := human.FlagValue(now.GetIssuerLifetime().AsDuration())
 		if format == "json" {
 			terms := map[string]any{"name": now.GetName(), "sharesJWTKeys": now.GetSharesJwtKeys()}
 			if now.GetIssuerLifetime() != nil {

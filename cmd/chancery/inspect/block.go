@@ -63,7 +63,8 @@ func decode(data []byte) ([]block, error) {
 	for i, b := range blocks {
 		all[i] = inspectBlock(b)
 		if c, err := x509.ParseCertificate(b.Bytes); err == nil && all[i].CA {
-			cas, described = append(cas, c), append(described, &all[i])
+			cas = append(cas, c)
+			described = append(described, &all[i])
 			if pki.SelfSigned(c) {
 				roots = append(roots, c)
 			}

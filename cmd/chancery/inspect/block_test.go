@@ -54,7 +54,8 @@ func certificate(t *testing.T, template *x509.Certificate) []byte {
 	key := newKey(t)
 	template.SerialNumber = big.NewInt(0xabc)
 	if template.NotAfter.IsZero() {
-		template.NotBefore, template.NotAfter = time.Now().Add(-time.Minute), time.Now().Add(time.Hour)
+		template.NotBefore = time.Now().Add(-time.Minute)
+		template.NotAfter = time.Now().Add(time.Hour)
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
 	if err != nil {
@@ -80,9 +81,11 @@ func TestInspectCertificate(t *testing.T) {
 	}
 
 	ended := good
-	ended.NotBefore, ended.NotAfter = time.Now().Add(-2*time.Hour), time.Now().Add(-time.Hour)
+	ended.NotBefore = time.Now().Add(-2 * time.Hour)
+	ended.NotAfter = time.Now().Add(-time.Hour)
 	early := good
-	early.NotBefore, early.NotAfter = time.Now().Add(time.Hour), time.Now().Add(2*time.Hour)
+	early.NotBefore = time.Now().Add(time.Hour)
+	early.NotAfter = time.Now().Add(2 * time.Hour)
 	two := good
 	two.URIs = []*url.URL{spiffe, parseURL(t, "spiffe://cluster.local/other")}
 	none := x509.Certificate{DNSNames: []string{"web.example"}, IPAddresses: []net.IP{net.IPv4(10, 0, 0, 1)}, URIs: []*url.URL{parseURL(t, "https://web.example/")}}
@@ -153,11 +156,13 @@ func TestInspectCRL(t *testing.T) {
 		return pem.EncodeToMemory(&pem.Block{Type: "X509 CRL", Bytes: der})
 	}
 	empty := x509.RevocationList{Number: big.NewInt(7), ThisUpdate: now.Add(-time.Hour), NextUpdate: now.Add(time.Hour)}
-	full, ended := empty, empty
+	full := empty
+	ended := empty
 	full.RevokedCertificateEntries = []x509.RevocationListEntry{
 		{SerialNumber: big.NewInt(0xabc), RevocationTime: now, ReasonCode: 1}, {SerialNumber: big.NewInt(0xdd), RevocationTime: now},
 	}
-	ended.ThisUpdate, ended.NextUpdate = now.Add(-2*time.Hour), now.Add(-time.Hour)
+	ended.ThisUpdate = now.Add(-2 * time.Hour)
+	ended.NextUpdate = now.Add(-time.Hour)
 	stamp := now.UTC().Format(time.RFC3339)
 	for _, c := range []struct {
 		name string

@@ -18,7 +18,8 @@ import (
 func inspectCFSSL(inputs ...[]byte) (stdout, stderr string, err error) {
 	var out, warnings bytes.Buffer
 	cmd := Command()
-	cmd.SilenceUsage, cmd.SilenceErrors = true, true
+	cmd.SilenceUsage = true
+	cmd.SilenceErrors = true
 	cmd.SetArgs([]string{"-o", "cfssl", "-"})
 	cmd.SetIn(bytes.NewReader(slices.Concat(inputs...)))
 	cmd.SetOut(&out)

@@ -8,7 +8,10 @@ import (
 )
 
 func TestChainIsChecked(t *testing.T) {
-	root := pkitest.New(t, "root", nil, func(s *pkitest.Spec) { s.MaxPathLen, s.NoSKI = 1, true })
+	root := pkitest.New(t, "root", nil, func(s *pkitest.Spec) {
+		s.MaxPathLen = 1
+		s.NoSKI = true
+	})
 	middle := pkitest.New(t, "middle", root)
 	blocks, err := decode([]byte(pkitest.PEM(pkitest.New(t, "issuer", middle), middle, root)))
 	if err != nil {

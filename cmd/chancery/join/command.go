@@ -42,7 +42,9 @@ func Command() *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("join: %w", err)
 			}
-			o.StateDir, o.Force, o.Timeout = dir, force, timeout
+			o.StateDir = dir
+			o.Force = force
+			o.Timeout = timeout
 			o.Warn = func(err error) { fmt.Fprintf(cmd.ErrOrStderr(), "Warning: %v.\n", err) }
 			m, err := enroll.Join(cmd.Context(), o)
 			if err != nil {

@@ -51,8 +51,11 @@ func (m *methodFlags) given() bool { return *m != methodFlags{} }
 
 // apply sets the options. enroll.Join checks how they combine.
 func (m *methodFlags) apply(o *enroll.Options) error {
-	o.Method, o.CAPin, o.ServerRoots = m.name, m.pin, m.roots
-	sources, audience := 0, cmp.Or(m.audience, defaultAudience)
+	o.Method = m.name
+	o.CAPin = m.pin
+	o.ServerRoots = m.roots
+	sources := 0
+	audience := cmp.Or(m.audience, defaultAudience)
 	if m.tokenFile != "" {
 		sources++
 		o.OIDCToken = func(context.Context) (string, error) { return proof.FileToken(m.tokenFile) }

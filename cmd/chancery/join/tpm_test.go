@@ -16,7 +16,8 @@ import (
 )
 
 func TestTheChainThatATPMSends(t *testing.T) {
-	socket, root := attest.TPM(t), pkitest.New(t, "root", nil)
+	socket := attest.TPM(t)
+	root := pkitest.New(t, "root", nil)
 	rom := pkitest.New(t, "rom", root)
 	kernel := pkitest.New(t, "kernel", rom)
 	firmware := pkitest.New(t, "firmware", kernel)

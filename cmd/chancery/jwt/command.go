@@ -114,7 +114,8 @@ func (o *options) rotate(cmd *cobra.Command, _ []string) error {
 func (o *options) awaitActive(
 	ctx context.Context, list *jwtv1.JWTKeyList, progress io.Writer,
 ) (*jwtv1.JWTKeyList, error) {
-	id, said := list.GetNext(), ""
+	id := list.GetNext()
+	said := ""
 	for {
 		i := slices.IndexFunc(list.GetKeys(), func(k *jwtv1.JWTKeyInfo) bool { return k.GetId() == id })
 		if i < 0 || list.Keys[i].GetState() == "tainted" {

@@ -77,7 +77,8 @@ func (s *sources) served(ctx context.Context) (all *chanceryv1.ListServedRespons
 	all = new(chanceryv1.ListServedResponse)
 	s.unasked = servers.each(ctx, "agents", func(ctx context.Context, r *replica) error {
 		resp, err := chanceryv1.NewAdminClient(r.conn).ListServed(ctx, new(chanceryv1.ListServedRequest))
-		all.Agents, all.Omitted = append(all.Agents, resp.GetAgents()...), all.Omitted+resp.GetOmitted()
+		all.Agents = append(all.Agents, resp.GetAgents()...)
+		all.Omitted = all.Omitted + resp.GetOmitted()
 		return err
 	})
 	return all, nil
@@ -210,7 +211,8 @@ func lookUp(ctx context.Context, r reader, certs []*inUse) error {
 		for _, c := range wanted[f.Entry.Serial] {
 			switch e := f.Entry; {
 			case e.Event == audit.Intent && e.SPIFFEID != c.SPIFFEID:
-				c.logged, c.Problem = true, "the log has this serial for "+e.SPIFFEID
+				c.logged = true
+				c.Problem = "the log has this serial for " + e.SPIFFEID
 			case e.Event == audit.Intent:
 				c.logged = true
 			case e.Event == audit.Issued && c.hash != "" && e.CertHash != c.hash:

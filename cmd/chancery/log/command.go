@@ -136,7 +136,8 @@ func searchCommand() *cobra.Command {
 				return fmt.Errorf("log search: %w", err)
 			}
 			defer where.close()
-			found, show := false, printer(cmd.OutOrStdout(), format)
+			found := false
+			show := printer(cmd.OutOrStdout(), format)
 			err = where.search(cmd.Context(), q, func(r reader, f verify.Found) error {
 				found = true
 				return show(r, f)

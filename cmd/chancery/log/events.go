@@ -166,7 +166,8 @@ func (e *events) print(out, notes io.Writer, format string, limit int) error {
 
 // line formats a record as its time, replica, event, actor and subject.
 func (e *event) line() string {
-	r, by := &e.record, &e.record.Requester
+	r := &e.record
+	by := &e.record.Requester
 	pod := by.Pod
 	if pod != "" && by.Namespace != "" {
 		pod = by.Namespace + "/" + pod

@@ -28,7 +28,8 @@ func parseQuery(args []string, since string, now time.Time) (q verify.Query, err
 		return q, errors.New("no search criteria; specify a SPIFFE ID, a serial or --since")
 	case len(args) == 0:
 	case cli.IsID(args[0]):
-		q.SPIFFEID, err = args[0], cli.CheckID(args[0])
+		q.SPIFFEID = args[0]
+		err = cli.CheckID(args[0])
 	default:
 		q.Serial, err = cli.CleanSerial(args[0])
 	}

@@ -165,7 +165,8 @@ func (s *sources) listed(ctx context.Context, keys map[string]string) (dirs []st
 	for _, key := range listed {
 		switch {
 		case err == nil && key == own:
-			dirs, keys[settings.IssuanceLog] = []string{settings.IssuanceLog}, key
+			dirs = []string{settings.IssuanceLog}
+			keys[settings.IssuanceLog] = key
 		case key == "":
 			missing = append(missing, errors.New("the authority document lists a replica without an issuance log"))
 		default:

@@ -66,7 +66,8 @@ func verifyCommand() *cobra.Command {
 					return fmt.Errorf("--checkpoint: %w", err)
 				}
 			}
-			v.where.dirs, v.out = args, cmd.OutOrStdout()
+			v.where.dirs = args
+			v.out = cmd.OutOrStdout()
 			defer v.where.close()
 			if err := v.run(cmd.Context()); err != nil {
 				return fmt.Errorf("log verify: %w", err)
@@ -85,7 +86,8 @@ func verifyCommand() *cobra.Command {
 }
 
 func (v *verification) run(ctx context.Context) error {
-	dirs, config := v.where.dirs, v.where.server.Config
+	dirs := v.where.dirs
+	config := v.where.server.Config
 	switch err := v.where.exclusive(); {
 	case err != nil:
 		return err
@@ -166,7 +168,8 @@ func (r *replica) copyLog(ctx context.Context) (string, error) {
 // directory verifies the log in dir, and calls it shown in the output. Without --key it trusts key, or else log.pub.
 func (v *verification) directory(ctx context.Context, dir, shown, key string) (err error) {
 	c := v.config
-	c.Dir, c.PublicKey = dir, cmp.Or(c.PublicKey, key)
+	c.Dir = dir
+	c.PublicKey = cmp.Or(c.PublicKey, key)
 	var before *verify.Reader
 	if v.save != "" { // a live log may have a newer checkpoint afterward, which would not be verified
 		if before, err = verify.OpenReader(dir, c.PublicKey); err != nil {
@@ -182,7 +185,8 @@ func (v *verification) directory(ctx context.Context, dir, shown, key string) (e
 	}
 	for i := range report.Findings {
 		f := &report.Findings[i]
-		f.File, f.Problem = strings.ReplaceAll(f.File, dir, shown), strings.ReplaceAll(f.Problem, dir, shown)
+		f.File = strings.ReplaceAll(f.File, dir, shown)
+		f.Problem = strings.ReplaceAll(f.Problem, dir, shown)
 	}
 	if err := printReport(v.out, v.format, shown, report); err != nil || before == nil {
 		return err

@@ -33,10 +33,13 @@ func TestFirstEnrollmentOfAnInstanceWins(t *testing.T) {
 	aws := fmt.Sprintf("certificates: %q, accounts: [%q]", jwttest.File(t, []byte(pkitest.PEM(region))), attest.Account)
 	s := start(t, "machines: {methods: [{name: ec2, aws: {"+aws+"}}, {name: other, aws: {"+aws+
 		", name: 'x-{instanceId}'}}]}\n")
-	ec2, other, dir := s.method("ec2")+"--aws", s.method("other")+"--aws", t.TempDir()
+	ec2 := s.method("ec2") + "--aws"
+	other := s.method("other") + "--aws"
+	dir := t.TempDir()
 
 	// The same key may repeat the call, as after a lost response.
-	pending, seed := filepath.Join(dir, "machine-key.pending"), make([]byte, 32)
+	pending := filepath.Join(dir, "machine-key.pending")
+	seed := make([]byte, 32)
 	check(t, os.WriteFile(pending, seed, 0o600))
 	first := pkitest.Must(joinIn(t, dir, ec2))
 	check(t, os.WriteFile(pending, seed, 0o600))
@@ -68,7 +71,9 @@ func TestFirstEnrollmentOfAnInstanceWins(t *testing.T) {
 
 func TestTPMEnrollment(t *testing.T) {
 	t.Parallel()
-	certified, bare, manufacturer := attest.TPM(t), attest.TPM(t), pkitest.New(t, "manufacturer", nil)
+	certified := attest.TPM(t)
+	bare := attest.TPM(t)
+	manufacturer := pkitest.New(t, "manufacturer", nil)
 	attest.Provision(t, certified, manufacturer)
 	hash := pkitest.Must(execute(t.Context(), "machine ek-hash --tpm-device "+bare))
 	s := start(t, fmt.Sprintf(`machines:
@@ -76,7 +81,8 @@ func TestTPMEnrollment(t *testing.T) {
   - {name: listed, tpm: {keysFile: %q, name: "{label}"}}
   - {name: vendor, tpm: {roots: %q, claims: {serial: 2a}}}
 `, jwttest.File(t, []byte(hash+" db-1\n")), jwttest.File(t, []byte(pkitest.PEM(manufacturer)))))
-	listed, vendor := s.method("listed")+"--tpm --tpm-device ", s.method("vendor")+"--tpm --tpm-device "
+	listed := s.method("listed") + "--tpm --tpm-device "
+	vendor := s.method("vendor") + "--tpm --tpm-device "
 
 	if got := s.mustSVID(mustJoin(t, listed+bare)).ID.String(); got != "spiffe://example.org/machine/db-1" {
 		t.Errorf("got %s", got)
@@ -87,7 +93,8 @@ func TestTPMEnrollment(t *testing.T) {
 	s.refusesJoin(proof.ReasonCertificate,
 		vendor+certified+" --tpm-certificate "+jwttest.File(t, []byte(pkitest.PEM(manufacturer))))
 
-	first, reinstalled := mustJoin(t, vendor+certified), mustJoin(t, vendor+certified)
+	first := mustJoin(t, vendor+certified)
+	reinstalled := mustJoin(t, vendor+certified)
 	s.mustSVID(reinstalled)
 	s.refusesSVID(csr.ReasonMachineUnknown, first)
 	s.run("machine evict " + first.Name)
@@ -99,12 +106,14 @@ func TestTPMEnrollment(t *testing.T) {
 
 func TestAnotherReplicaAcceptsTheAnswerOfATPM(t *testing.T) {
 	t.Parallel()
-	device, pg := pkitest.Must(tpm.Open(attest.TPM(t))), pgtest.New(t)
+	device := pkitest.Must(tpm.Open(attest.TPM(t)))
+	pg := pgtest.New(t)
 	defer device.Close()
 	state := fmt.Sprintf("machines: {methods: [{name: metal, tpm: {keysFile: %q}}]}\n"+
 		"state: {postgres: {url: %q}, sealingKey: %s, replica: ", jwttest.File(t, []byte(device.Key.Hash())),
 		pg.URL(pg.Database(t), pgtest.Admin), filepath.Join(t.TempDir(), "state.key"))
-	a, b := configure(t, state+"a}\n"), configure(t, state+"b}\n")
+	a := configure(t, state+"a}\n")
+	b := configure(t, state+"b}\n")
 	check(t, server.Init(t.Context(), a.settings, io.Discard))
 	connect := func(s *testServer) *grpc.ClientConn {
 		conn := pkitest.Must(grpc.NewClient(s.serve().addr,
@@ -112,7 +121,8 @@ func TestAnotherReplicaAcceptsTheAnswerOfATPM(t *testing.T) {
 		t.Cleanup(func() { conn.Close() })
 		return conn
 	}
-	first, second := connect(a), machinesv1.NewEnrollmentClient(connect(b))
+	first := connect(a)
+	second := machinesv1.NewEnrollmentClient(connect(b))
 	eventually(t, "b knows the format of a", func() bool { _, err := b.try("join-token create"); return err == nil })
 	request := func(p *machinesv1.TPMProof) *machinesv1.EnrollRequest {
 		public, key, _ := ed25519.GenerateKey(nil)
@@ -123,7 +133,8 @@ func TestAnotherReplicaAcceptsTheAnswerOfATPM(t *testing.T) {
 	q := request(&machinesv1.TPMProof{EndorsementKey: device.Key.DER})
 	c := pkitest.Must(machinesv1.NewEnrollmentClient(first).Enroll(t.Context(), q)).GetChallenge()
 	bundle := pkitest.Must(chanceryv1.NewIssuanceClient(first).GetBundle(t.Context(), new(chanceryv1.GetBundleRequest)))
-	q.Tpm.Time, q.Tpm.Secret = c.GetTime(), pkitest.Must(proof.Activate(device,
+	q.Tpm.Time = c.GetTime()
+	q.Tpm.Secret = pkitest.Must(proof.Activate(device,
 		tpm.Challenge{CredentialBlob: c.GetCredentialBlob(), EncryptedSeed: c.GetEncryptedSeed()},
 		proof.Binding{BundleKey: bundle.GetKey(), MachineKey: q.Key}, c.GetTime().AsTime()))
 

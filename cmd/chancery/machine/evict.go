@@ -73,8 +73,10 @@ func evict(ctx context.Context, in invocation, revoke, blockSubject bool) error 
 	if err != nil {
 		return err
 	}
-	e.Blocked, e.Subject = resp.GetBlocked(), resp.GetSubject()
-	e.SubjectBlocked, e.ExemptMethod = resp.GetSubjectBlocked(), resp.GetExemptMethod()
+	e.Blocked = resp.GetBlocked()
+	e.Subject = resp.GetSubject()
+	e.SubjectBlocked = resp.GetSubjectBlocked()
+	e.ExemptMethod = resp.GetExemptMethod()
 	if blockSubject && e.Blocked && e.Subject == "" {
 		e.Incomplete = append(e.Incomplete, "the server is too old for --block-subject: a method with a name "+
 			"template still admits the subject under other names")
@@ -113,6 +115,7 @@ func (e *eviction) revoke(ctx context.Context, address string, of *machinesv1.Ev
 		e.Incomplete = append(e.Incomplete, fmt.Sprintf("`chancery revoke --node %s` failed: %v", of.GetNode(), err))
 		return
 	}
-	e.Revoked, e.Unknown = new(resp.GetCount()), delivery.Unknown
+	e.Revoked = new(resp.GetCount())
+	e.Unknown = delivery.Unknown
 	e.Incomplete = append(e.Incomplete, delivery.Incomplete()...)
 }

@@ -63,7 +63,8 @@ func (s *testServer) serve() *testServer {
 	addr, _, err := srv.Listen()
 	check(s.t, err)
 	s.addr = addr.String()
-	ready, done := make(chan struct{}), make(chan error, 1)
+	ready := make(chan struct{})
+	done := make(chan error, 1)
 	go func() { done <- srv.Run(s.t.Context(), func() { close(ready) }) }()
 	select {
 	case <-ready:

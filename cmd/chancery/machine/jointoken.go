@@ -62,7 +62,8 @@ func createCommand() *cobra.Command {
 			return err
 		}
 		t := tokenOf(resp.GetInfo())
-		t.Servers, t.Token = resp.GetServers(), resp.GetToken()
+		t.Servers = resp.GetServers()
+		t.Token = resp.GetToken()
 		if !in.json {
 			fmt.Fprintf(in.errOut, "Join token %s enrolls machine %s (%s) at %s, once, until %s.\n",
 				t.ID, t.Name, t.SPIFFEID, strings.Join(t.Servers, ", "), when(t.Expires))
@@ -98,7 +99,8 @@ func listTokens(ctx context.Context, in invocation) error {
 	tokens := []joinToken{}
 	var rows [][]string
 	for _, info := range all {
-		t, state := tokenOf(info), "unused"
+		t := tokenOf(info)
+		state := "unused"
 		if t.Used {
 			state = "used"
 		}

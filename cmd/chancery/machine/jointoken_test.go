@@ -36,8 +36,10 @@ func (s *testServer) token(flags string) (t joinToken) {
 
 func TestTokensAreSingleUseAcrossReplicas(t *testing.T) {
 	t.Parallel()
-	pg, issuer := pgtest.New(t), newIssuer(t)
-	url, key := pg.URL(pg.Database(t), pgtest.Admin), filepath.Join(t.TempDir(), "state.key")
+	pg := pgtest.New(t)
+	issuer := newIssuer(t)
+	url := pg.URL(pg.Database(t), pgtest.Admin)
+	key := filepath.Join(t.TempDir(), "state.key")
 	var replicas []*testServer
 	for _, name := range []string{"a", "b"} {
 		s := configure(t, fmt.Sprintf("state: {postgres: {url: %q}, sealingKey: %s, replica: %s}\n", url, key, name)+
@@ -47,7 +49,8 @@ func TestTokensAreSingleUseAcrossReplicas(t *testing.T) {
 		}
 		replicas = append(replicas, s.serve())
 	}
-	a, b := replicas[0], replicas[1]
+	a := replicas[0]
+	b := replicas[1]
 	eventually(t, "each replica knows the other's format", func() bool {
 		_, err := a.try("join-token create")
 		return err == nil
@@ -60,7 +63,8 @@ func TestTokensAreSingleUseAcrossReplicas(t *testing.T) {
 		if round%2 == 1 {
 			credential = "--method ci --ca-pin " + pin + " " + issuer.file(jwttest.Set("jti", fmt.Sprint(round)))
 		}
-		won, errs := make([]*enroll.Machine, racers), make([]error, racers)
+		won := make([]*enroll.Machine, racers)
+		errs := make([]error, racers)
 		var wg sync.WaitGroup
 		for i := range racers {
 			wg.Go(func() { won[i], errs[i] = joinIn(t, t.TempDir(), credential+" --server "+replicas[i%2].addr) })
@@ -69,7 +73,8 @@ func TestTokensAreSingleUseAcrossReplicas(t *testing.T) {
 		winners := 0
 		for i, err := range errs {
 			if err == nil {
-				winner, winners = won[i], winners+1
+				winner = won[i]
+				winners = winners + 1
 			} else if reasonOf(err) != csr.ReasonTokenReplayed {
 				t.Errorf("round %d: %v", round, err)
 			}
@@ -97,8 +102,11 @@ func TestTokensAreSingleUseAcrossReplicas(t *testing.T) {
 func TestJoinTokenRefusals(t *testing.T) {
 	t.Parallel()
 	s := start(t, "")
-	brief, deleted := s.token("--ttl 1s"), s.token("")
-	first, second, spare := s.token("--name db"), s.token("--name db"), s.token("--name db")
+	brief := s.token("--ttl 1s")
+	deleted := s.token("")
+	first := s.token("--name db")
+	second := s.token("--name db")
+	spare := s.token("--name db")
 	mustJoin(t, first.Token)
 	if r := s.refusesJoin(csr.ReasonTokenReplayed, first.Token).Requester; r.Node != "db" ||
 		r.CredentialID != "join-token="+first.ID || r.Remote == "" {
@@ -128,7 +136,8 @@ func TestJoinTokenRefusals(t *testing.T) {
 
 func TestNoCredentialIsSentToAnotherCA(t *testing.T) {
 	t.Parallel()
-	ours, other := start(t, ""), start(t, "")
+	ours := start(t, "")
+	other := start(t, "")
 	token := ours.token("").Token
 	for _, args := range []string{
 		token,
@@ -152,7 +161,8 @@ func TestNoCredentialIsSentToAnotherCA(t *testing.T) {
 func TestRetryAfterALostResponse(t *testing.T) {
 	t.Parallel()
 	s := start(t, "")
-	token, dir := s.token("--ttl 6s"), t.TempDir()
+	token := s.token("--ttl 6s")
+	dir := t.TempDir()
 	// A directory in place of a file makes the command fail after the server has answered.
 	obstacle := filepath.Join(dir, "machine-roots.pem")
 	check(t, os.Mkdir(obstacle, 0o700))
@@ -192,7 +202,8 @@ func TestTokenSourcesAndServerAddresses(t *testing.T) {
 func TestRefusalsDoNotFloodTheLogOrTheStore(t *testing.T) {
 	t.Parallel()
 	s := start(t, "")
-	token, valid := s.token(""), s.token("")
+	token := s.token("")
+	valid := s.token("")
 	s.run("join-token delete " + token.ID)
 	const workers, calls = 20, 6
 	var wg sync.WaitGroup
@@ -219,7 +230,8 @@ func TestRefusalsDoNotFloodTheLogOrTheStore(t *testing.T) {
 func TestMachineAuthentication(t *testing.T) {
 	t.Parallel()
 	s := start(t, "issuanceLog: issued\n")
-	m, other := mustJoin(t, s.token("--name vm --id /ns/shop/sa/db").Token), mustJoin(t, s.token("").Token)
+	m := mustJoin(t, s.token("--name vm --id /ns/shop/sa/db").Token)
+	other := mustJoin(t, s.token("").Token)
 	svid := s.mustSVID(m)
 	s.mustSVID(other)
 	if !strings.Contains(fmt.Sprintf("%+v", s.records(audit.Intent, "")), "Cluster:@machines Namespace: "+
@@ -243,7 +255,10 @@ func TestMachineAuthentication(t *testing.T) {
 	s.refusesSVID(csr.ReasonIdentity, m, func(c *client.Config) { c.ID = other.ID })
 	withSVID := func(c *client.Config) { c.Current = func() *trust.Identity { return svid } }
 	s.refusesSVID(csr.ReasonNoCredential, m, withSVID, func(c *client.Config) { c.Token = nil })
-	s.refusesSVID(csr.ReasonCluster, m, withSVID, func(c *client.Config) { c.Token, c.Cluster = nil, "" })
+	s.refusesSVID(csr.ReasonCluster, m, withSVID, func(c *client.Config) {
+		c.Token = nil
+		c.Cluster = ""
+	})
 
 	if out := s.run("machine evict vm --revoke -o json"); !strings.Contains(out, `"revoked": 1`) {
 		t.Errorf("evict printed %s", out)
@@ -268,7 +283,8 @@ func TestEvictionClosesTheSyncStream(t *testing.T) {
 	m := mustJoin(t, s.token("--name vm").Token)
 	var wg sync.WaitGroup
 	t.Cleanup(wg.Wait)
-	connected, refused := make(chan struct{}), make(chan string, 100)
+	connected := make(chan struct{})
+	refused := make(chan string, 100)
 	wg.Go(func() {
 		s.client(m).Sync(t.Context(), client.SyncConfig{
 			Served:    func() ([]*trust.Identity, <-chan struct{}) { return nil, nil },
@@ -293,7 +309,8 @@ func TestMachineThatWasOfflineThroughARotation(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := start(t, "profile: {defaultTTL: 10s, maxTTL: 10s}\n")
-			m, unused := mustJoin(t, s.token("").Token), s.token("")
+			m := mustJoin(t, s.token("").Token)
+			unused := s.token("")
 			old := pkitest.Must(client.RootsFile(m.RootsFile())())
 			s.admin(func(ctx context.Context, c chanceryv1.AdminClient) error {
 				_, err := c.StartRotation(ctx, &chanceryv1.StartRotationRequest{Kind: "root", ToDomain: domain})

@@ -49,7 +49,8 @@ func withServer(cmd *cobra.Command, run func(context.Context, invocation) error)
 			err = run(ctx, invocation{machinesv1.NewMachinesClient(conn), address, args, cmd.OutOrStdout(),
 				cmd.ErrOrStderr(), format == "json"})
 			if _, ok := err.(*cli.ExitError); ok { // not an error of the call
-				exit, err = err, nil
+				exit = err
+				err = nil
 			}
 			return err
 		})
@@ -135,7 +136,8 @@ func list(ctx context.Context, in invocation) error {
 	if err != nil {
 		return err
 	}
-	machines, evicted := []enrolled{}, []blocked{}
+	machines := []enrolled{}
+	evicted := []blocked{}
 	var rows, evictedRows [][]string
 	for _, m := range resp.GetMachines() {
 		e := enrolled{m.GetName(), m.GetUid(), m.GetSpiffeId(), m.GetGroup(), m.GetSelectors(), m.GetMethod(),

@@ -37,7 +37,8 @@ func newIssuer(t *testing.T) *issuer {
 	mux := http.NewServeMux()
 	server := httptest.NewServer(mux)
 	t.Cleanup(server.Close)
-	i, keys := &issuer{t, server.URL}, jwttest.KeySet(t, "p256")
+	i := &issuer{t, server.URL}
+	keys := jwttest.KeySet(t, "p256")
 	mux.HandleFunc("/.well-known/openid-configuration", func(w http.ResponseWriter, _ *http.Request) {
 		fmt.Fprintf(w, `{"issuer": %q, "jwks_uri": %q}`, i.url, i.url+"/keys")
 	})
@@ -86,7 +87,9 @@ func TestOIDCEnrollment(t *testing.T) {
 	t.Parallel()
 	i := newIssuer(t)
 	s := start(t, i.config())
-	gce, ci, token := s.method("gce"), s.method("ci"), i.file()
+	gce := s.method("gce")
+	ci := s.method("ci")
+	token := i.file()
 	first := mustJoin(t, gce+token)
 	if got := s.machines(); len(got) != 1 || got[0].Name != "web-1" || got[0].Group != "web" ||
 		s.mustSVID(first).ID.String() != "spiffe://example.org/gce/shop" {
@@ -127,8 +130,11 @@ func TestEvictingAJobSparesItsRepository(t *testing.T) {
 	i := newIssuer(t)
 	s := start(t, i.config()+fmt.Sprintf("  - {name: runs, lifetime: 1h, oidc: {issuer: %q, audiences: [chancery], "+
 		"claims: {project: shop}, name: '{instance}'}}\n", i.url))
-	ci, runs, token := s.method("ci"), s.method("runs"), i.file()
-	job, parallelJob := mustJoin(t, ci+token), mustJoin(t, ci+i.file())
+	ci := s.method("ci")
+	runs := s.method("runs")
+	token := i.file()
+	job := mustJoin(t, ci+token)
+	parallelJob := mustJoin(t, ci+i.file())
 	if out := s.run("machine evict " + job.Name); !strings.Contains(out, "subject account-1 is not blocked") {
 		t.Errorf("evict said: %s", out)
 	}
@@ -220,7 +226,8 @@ func TestX509Enrollment(t *testing.T) {
 	root := pkitest.New(t, "corp", nil)
 	s := start(t, fmt.Sprintf("machines: {methods: [{name: corp, x509: {roots: %q, claims: {subject.ou: db}}}]}\n",
 		jwttest.File(t, []byte(pkitest.PEM(root)))))
-	corp, certificate := s.method("corp"), hostCertificate(t, root, "db-1", "db", time.Hour)
+	corp := s.method("corp")
+	certificate := hostCertificate(t, root, "db-1", "db", time.Hour)
 	first := mustJoin(t, corp+certificate)
 	s.mustSVID(first)
 	s.refusesJoin(proof.ReasonCertificateExpired, corp+hostCertificate(t, root, "db-2", "db", -time.Hour))

@@ -15,11 +15,14 @@ import (
 
 func TestJoinWarnsWithoutAPinUnderASharedRoot(t *testing.T) {
 	t.Parallel()
-	i, files, root := newIssuer(t), t.TempDir(), pkitest.New(t, "root", nil)
+	i := newIssuer(t)
+	files := t.TempDir()
+	root := pkitest.New(t, "root", nil)
 	for name, text := range pkitest.CACerts([]*pkitest.CA{pkitest.New(t, "chancery", root)}, root) {
 		check(t, os.WriteFile(filepath.Join(files, name), []byte(text), 0o600))
 	}
-	shared, own := start(t, i.config()+"issuer: {cacerts: "+files+"}\n"), start(t, i.config())
+	shared := start(t, i.config()+"issuer: {cacerts: "+files+"}\n")
+	own := start(t, i.config())
 	roots := filepath.Join(t.TempDir(), "roots.pem")
 	warnings := func(s *testServer) string {
 		pem, err := os.ReadFile(s.settings.RootsFile())
@@ -50,8 +53,10 @@ func TestJoinWarnsWithoutAPinUnderASharedRoot(t *testing.T) {
 
 func TestJoinRemovesThePinOfAnotherCA(t *testing.T) {
 	t.Parallel()
-	i, dir := newIssuer(t), t.TempDir()
-	first, second := start(t, i.config()), start(t, i.config())
+	i := newIssuer(t)
+	dir := t.TempDir()
+	first := start(t, i.config())
+	second := start(t, i.config())
 	m, err := joinIn(t, dir, first.method("ci")+i.file())
 	check(t, err)
 	pinFile := m.RootsFile() + ".pin"

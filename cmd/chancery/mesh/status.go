@@ -110,12 +110,15 @@ func (s *statusJSON) print(out io.Writer) {
 		line("error: %s", why)
 	}
 	for _, o := range s.Invalid {
-		state, effect := "invalid", "it is ignored"
+		state := "invalid"
+		effect := "it is ignored"
 		switch {
 		case o.Effect != "" && o.Closed:
-			state, effect = "closed", o.Effect
+			state = "closed"
+			effect = o.Effect
 		case o.Effect != "":
-			state, effect = "conflict", o.Effect
+			state = "conflict"
+			effect = o.Effect
 		case o.LastGood:
 			effect = "its last valid version stays in effect"
 		case o.Closed:

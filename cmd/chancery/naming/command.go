@@ -138,7 +138,8 @@ func shape(s *chanceryv1.NamedService, why bool) serviceJSON {
 	for _, id := range s.GetIdentities() {
 		one := identityJSON{ID: id.GetSpiffeId()}
 		if why {
-			one.Because, one.More = id.GetBecause(), id.GetMore()
+			one.Because = id.GetBecause()
+			one.More = id.GetMore()
 		}
 		if id.GetUntil() != nil {
 			one.Until = new(id.GetUntil().AsTime())

@@ -30,7 +30,8 @@ func TestCheckIsBounded(t *testing.T) {
 		cmd := Command()
 		cmd.SetArgs(append([]string{"check", dir}, args...))
 		cmd.SetOut(&out)
-		cmd.SilenceUsage, cmd.SilenceErrors = true, true
+		cmd.SilenceUsage = true
+		cmd.SilenceErrors = true
 		if err := cmd.Execute(); err == nil || !strings.Contains(err.Error(), fmt.Sprintf("%d errors", n)) {
 			t.Errorf("%v", err)
 		}

@@ -83,7 +83,8 @@ func (c *compileFlags) run(cmd *cobra.Command) error {
 	if err != nil {
 		return fmt.Errorf("policy compile: %w", err)
 	}
-	name, port := c.to, uint16(0)
+	name := c.to
+	port := uint16(0)
 	if strings.Contains(name, ":") {
 		if name, port, err = workloads.ParsePort(name); err != nil {
 			return fmt.Errorf("policy compile: --for: %w", err)

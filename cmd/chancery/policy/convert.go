@@ -55,7 +55,9 @@ func convert(cmd *cobra.Command, f *SourceFlags, format string) error {
 	if len(all) == 0 && !f.AllowEmpty {
 		return errors.New("no ServerAuthorization found; use --allow-empty to accept that")
 	}
-	stderr, manifests, left := Printer{Out: cmd.ErrOrStderr()}, []linkerd.Manifest{}, 0
+	stderr := Printer{Out: cmd.ErrOrStderr()}
+	manifests := []linkerd.Manifest{}
+	left := 0
 	for _, note := range w.Notes {
 		stderr.Line("note: %s", note)
 	}

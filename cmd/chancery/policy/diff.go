@@ -245,10 +245,12 @@ func (d *diffFlags) both(ctx context.Context, before, after string) (was, is *Wo
 func (d *diffFlags) load(ctx context.Context, name string) (*World, error) {
 	f := d.source
 	var shared []string
-	shared, f.Files = f.Files, nil
+	shared = f.Files
+	f.Files = nil
 	switch name {
 	case cluster:
-		f.Server.Config, f.Server.Socket = "", ""
+		f.Server.Config = ""
+		f.Server.Socket = ""
 		if f.Kubeconfig == "" {
 			return nil, fmt.Errorf("%s needs --kubeconfig", cluster)
 		}
@@ -266,7 +268,9 @@ func (d *diffFlags) load(ctx context.Context, name string) (*World, error) {
 	}
 	plain := f
 	if f.Files != nil { // a file side must not include the policies of the cluster or server
-		plain.Kubeconfig, plain.Server.Config, plain.Server.Socket = "", "", ""
+		plain.Kubeconfig = ""
+		plain.Server.Config = ""
+		plain.Server.Socket = ""
 	}
 	plain.Files = append(plain.Files, shared...)
 	w, err := plain.Load(ctx)
@@ -290,14 +294,18 @@ func versionsOf(was, is *World, all []*workloads.Workload, edits bool) (olds, ne
 		}
 	}
 	for i, one := range all {
-		switch old, now := named[0][one.String()], named[1][one.String()]; {
+		old := named[0][one.String()]
+		now := named[1][one.String()]
+		switch {
 		case !edits || len(old) != 1 || len(now) != 1:
-			olds, news = append(olds, one), append(news, one)
+			olds = append(olds, one)
+			news = append(news, one)
 		case i == 0 || all[i-1].String() != one.String():
 			edited := *now[0]
 			edited.Ports = slices.Concat(edited.Ports, slices.DeleteFunc(slices.Clone(old[0].Ports),
 				func(p workloads.Port) bool { return now[0].Listens(p.Number) }))
-			olds, news = append(olds, old[0]), append(news, &edited)
+			olds = append(olds, old[0])
+			news = append(news, &edited)
 		}
 	}
 	return olds, news

@@ -52,7 +52,8 @@ func TestCommandsOfTheDocs(t *testing.T) {
 
 // TestFormatsOfTheDocs: the YAML of the page is read without an error, and every field of an assertion has its row.
 func TestFormatsOfTheDocs(t *testing.T) {
-	tests, workload := 0, 0
+	tests := 0
+	workload := 0
 	for i, block := range strings.Split(page(t), "```") {
 		text, ok := strings.CutPrefix(block, "yaml\n")
 		if i%2 == 0 || !ok {

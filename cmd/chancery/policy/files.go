@@ -49,7 +49,8 @@ func (w *World) Read(name string, kinds Kinds) (err error) {
 		return len(w.Objects) + len(w.Workloads) + len(w.Tests) + len(w.Wrong) + len(w.kuma.objects) +
 			len(w.registry.objects)
 	}
-	before, read := found(), len(w.seen)
+	before := found()
+	read := len(w.seen)
 	for _, s := range sources {
 		c, err := w.content(s, name)
 		if err != nil {
@@ -215,7 +216,9 @@ func (w *World) policy(o policy.Object) {
 		}
 		o.Errors = append(o.Errors, policy.Problem{Field: "metadata.name", Message: fmt.Sprintf(
 			"duplicate %s, first defined at %s", o.Ref, before)})
-		o.Authorization, o.Peer, o.Request = nil, nil, nil
+		o.Authorization = nil
+		o.Peer = nil
+		o.Request = nil
 	} else {
 		w.first[o.Ref] = o.Source
 	}

@@ -17,7 +17,8 @@ import (
 
 func TestUnlistableServicesAreAnError(t *testing.T) {
 	s := apiserver.Start(t, "")
-	rbac, named := s.Client.RbacV1(), metav1.ObjectMeta{Name: "pods-only"}
+	rbac := s.Client.RbacV1()
+	named := metav1.ObjectMeta{Name: "pods-only"}
 	_, err := rbac.ClusterRoles().Create(t.Context(), &rbacv1.ClusterRole{ObjectMeta: named, Rules: []rbacv1.PolicyRule{
 		{APIGroups: []string{""}, Resources: []string{"pods"}, Verbs: []string{"list"}},
 	}}, metav1.CreateOptions{})

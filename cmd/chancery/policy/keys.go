@@ -35,7 +35,8 @@ func (k *Keys) Read(w *World) error {
 		if at < 1 || at == len(one)-1 {
 			return fmt.Errorf("--jwks %q should be ISSUER=FILE, such as https://accounts.example=keys.json", one)
 		}
-		issuer, file := one[:at], one[at+1:]
+		issuer := one[:at]
+		file := one[at+1:]
 		if before, twice := files[issuer]; twice {
 			return fmt.Errorf("--jwks: the keys of %q are given twice, in %s and %s; put them in one key set",
 				issuer, before, file)
@@ -80,7 +81,8 @@ func readKeys(file string) (string, error) {
 
 // give sets the keys of an issuer's rules that have none. It is an error if there is no such rule.
 func (w *World) give(issuer, keys string) error {
-	given, own := false, false
+	given := false
+	own := false
 	var known []string
 	var objects []*policy.Object
 	for _, list := range [][]policy.Object{w.Objects, w.all} {
@@ -104,7 +106,8 @@ func (w *World) give(issuer, keys string) error {
 			case r.JWKS != "":
 				own = true
 			default:
-				r.JWKS, given = keys, true
+				r.JWKS = keys
+				given = true
 			}
 		}
 		o.Request = &copied

@@ -94,7 +94,8 @@ func (i *issuing) token(issuer, key string, ends time.Duration) string {
 func (i *issuing) run(args ...string) (string, error) {
 	var out bytes.Buffer
 	cmd := Command()
-	cmd.SilenceErrors, cmd.SilenceUsage = true, true
+	cmd.SilenceErrors = true
+	cmd.SilenceUsage = true
 	cmd.SetArgs(args)
 	cmd.SetOut(&out)
 	cmd.SetErr(&out)
@@ -113,7 +114,9 @@ const (
 // whatever they are.
 func TestExplainWithKeys(t *testing.T) {
 	i := newIssuing(t)
-	a, b, found := "--jwks="+issuerA+"="+i.path("a.json"), "--jwks="+issuerB+"="+i.path("b.json"), "--jwks="+issuerFound+"="+i.path("found.json")
+	a := "--jwks=" + issuerA + "=" + i.path("a.json")
+	b := "--jwks=" + issuerB + "=" + i.path("b.json")
+	found := "--jwks=" + issuerFound + "=" + i.path("found.json")
 	for _, c := range []struct {
 		name, issuer, key string
 		ends              time.Duration
@@ -197,8 +200,10 @@ func TestTestsWithKeys(t *testing.T) {
 		}
 		return i.write("test.yaml", text)
 	}
-	good, b := "{want: allow, token: "+i.token(issuerA, "a", time.Hour)+"}", "{want: allow, token: "+i.token(issuerB, "b", time.Hour)+"}"
-	expired, wrong := "{want: deny, token: "+i.token(issuerA, "a", -time.Hour)+"}", "{want: deny, token: "+i.token(issuerA, "b", time.Hour)+"}"
+	good := "{want: allow, token: " + i.token(issuerA, "a", time.Hour) + "}"
+	b := "{want: allow, token: " + i.token(issuerB, "b", time.Hour) + "}"
+	expired := "{want: deny, token: " + i.token(issuerA, "a", -time.Hour) + "}"
+	wrong := "{want: deny, token: " + i.token(issuerA, "b", time.Hour) + "}"
 	const keys = "jwks: {\"https://a.example\": a.json, \"https://b.example?x=y\": b.json}\n"
 	if out, err := i.run("test", assertions(keys, good, b, expired, wrong)); err != nil || !strings.Contains(out, "4 passed, 0 failed") {
 		t.Errorf("%v\n%s", err, out)

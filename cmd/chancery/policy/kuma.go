@@ -51,7 +51,8 @@ func (w *World) kumaSettings(own string, server *serverConfig) error {
 	var err error
 	name := own
 	if own == "" {
-		name, err = "config "+server.name, (yamldoc.Document{JSON: server.text}).DecodePart(&c)
+		name = "config " + server.name
+		err = (yamldoc.Document{JSON: server.text}).DecodePart(&c)
 	} else if text, err = readYAML(own); err == nil {
 		err = (yamldoc.Document{JSON: text}).Decode(&c.Mesh.Kuma)
 	}
@@ -67,7 +68,8 @@ func (w *World) kumaSettings(own string, server *serverConfig) error {
 
 // kumaDocument reports whether a document is Kuma's, and adds it if so. It also records the selectors of Services.
 func (w *World) kumaDocument(d yamldoc.Document, source string) bool {
-	cluster, k := registry.Files, &w.kuma
+	cluster := registry.Files
+	k := &w.kuma
 	if source == sourceCluster {
 		cluster = ""
 	}
@@ -204,12 +206,15 @@ func diffKuma(was, is *World, all []*workloads.Workload, before, after string) (
 		was.kuma.services = append(was.kuma.services, is.kuma.services...)
 	}
 	a, b := versionsOf(was, is, all, !strings.HasPrefix(before, "@") && !strings.HasPrefix(after, "@"))
-	old, now := was.compileKuma(a), is.compileKuma(b)
-	olds, news := kumaWorkloads(a), kumaWorkloads(b)
+	old := was.compileKuma(a)
+	now := is.compileKuma(b)
+	olds := kumaWorkloads(a)
+	news := kumaWorkloads(b)
 	for _, m := range []*kuma.Mesh{old, now} {
 		is.Notes = append(is.Notes, m.Notes()...)
 		more := m.Dataplanes(news)
-		olds, news = append(olds, more...), append(news, more...)
+		olds = append(olds, more...)
+		news = append(news, more...)
 	}
 	if old.UsesZones() || now.UsesZones() {
 		is.Notes = append(is.Notes, "the zones of workloads are unknown here, so sources with kuma.io/zone match none")

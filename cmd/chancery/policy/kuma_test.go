@@ -11,7 +11,8 @@ func TestKuma(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	dir, sample := t.TempDir(), string(data)
+	dir := t.TempDir()
+	sample := string(data)
 	both := write(t, dir, "both.yaml", sample)
 	one := write(t, dir, "one.yaml", sample[:strings.LastIndex(sample, "---")])
 	same := write(t, dir, "same.yaml", sample)

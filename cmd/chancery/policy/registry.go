@@ -42,7 +42,8 @@ var checkedKinds = append(unenforced.MeshKinds(), wds.Gateways, registry.Sidecar
 // registryDocument adds a document if it is of a checked kind, and reports whether it counts as a policy.
 func (w *World) registryDocument(d yamldoc.Document, source string) bool {
 	d = registry.Typed(d)
-	r, kind := &w.registry, registry.KindOf(checkedKinds, d)
+	r := &w.registry
+	kind := registry.KindOf(checkedKinds, d)
 	if r.wanted && d.Kind == registry.Services.Kind && d.Group() == "" {
 		r.services = append(r.services, registry.Decode("", registry.Services, d.JSON, cmp.Or(w.DefaultNamespace, "default")))
 		r.services[len(r.services)-1].Source = source

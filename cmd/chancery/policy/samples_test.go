@@ -105,7 +105,8 @@ func TestSamplesOnZtunnel(t *testing.T) {
 		q := d.Case.Query
 		want := d.Trace.Decision.Outcome == model.Allowed
 		if q.Capability != model.Ztunnel {
-			q.Capability, q.Request = model.Ztunnel, nil
+			q.Capability = model.Ztunnel
+			q.Request = nil
 			want = d.Effective.Decide(q).Outcome == model.Allowed
 		}
 		got, by := evaluate.Decide(ztunnel.Compile(d.Effective).Authorizations, evaluate.Of(q))

@@ -67,7 +67,8 @@ type serverConfig struct {
 // serverConfig reads the file of -c, or else asks the server of --admin. It returns nil if there is neither, or if the
 // server is too old to answer.
 func (s *shared) serverConfig(ctx context.Context) (*serverConfig, error) {
-	file, address := s.server.Config, s.server.Socket
+	file := s.server.Config
+	address := s.server.Socket
 	switch {
 	case s.config != nil:
 	case file != "":
@@ -112,6 +113,7 @@ func (w *World) serverConfig(config *serverConfig) error {
 	if err != nil {
 		return fmt.Errorf("config %s: linkerd.%w", config.name, err)
 	}
-	w.Linkerd, w.Mesh.RootNamespace = &s, cmp.Or(w.Mesh.RootNamespace, c.Policy.RootNamespace)
+	w.Linkerd = &s
+	w.Mesh.RootNamespace = cmp.Or(w.Mesh.RootNamespace, c.Policy.RootNamespace)
 	return w.setNamespace(c.Policy.DefaultNamespace)
 }

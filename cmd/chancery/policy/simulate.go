@@ -83,7 +83,9 @@ func SimulateCommand() *cobra.Command {
 // verdict returns the error that sets the exit code, if any.
 func (s *simulateFlags) verdict(r *simulation) error {
 	var why string
-	switch changed, open := r.NewlyDenied+r.NewlyAllowed, r.Untold+r.Unclear; {
+	changed := r.NewlyDenied + r.NewlyAllowed
+	open := r.Untold + r.Unclear
+	switch {
 	case r.Lines > 0 && r.Unread == r.Lines:
 		why = "--access-log: no line could be parsed"
 	case s.exit && changed > 0:

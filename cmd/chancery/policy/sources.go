@@ -245,7 +245,8 @@ func (w *World) cluster(ctx context.Context, kubeconfig string) error {
 		w.registryOfCluster(slices.Concat(c.Rules, c.Services))
 		w.Notes = append(w.Notes, c.RuleNotes...)
 	}
-	w.gaps, w.Notes = append(w.gaps, c.Notes...), append(w.Notes, c.KumaNotes...)
+	w.gaps = append(w.gaps, c.Notes...)
+	w.Notes = append(w.Notes, c.KumaNotes...)
 	return nil
 }
 

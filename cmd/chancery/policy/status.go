@@ -107,7 +107,9 @@ type rejectionJSON struct {
 }
 
 func showStatus(out io.Writer, format string, all *listJSON) error {
-	invalid, rejected, unresolved := 0, 0, 0
+	invalid := 0
+	rejected := 0
+	unresolved := 0
 	for _, one := range all.Policies {
 		if !one.Accepted {
 			invalid++

@@ -128,9 +128,11 @@ func joinOpinions(all []*opinion) policyJSON {
 	p := policyJSON{Status: all[0].Status, Enforcement: all[0].Enforcement}
 	for _, o := range all {
 		if p.Accepted && (!o.Accepted || len(o.Unresolved) > len(p.Unresolved)) {
-			p.Status, p.Enforcement = o.Status, o.Enforcement
+			p.Status = o.Status
+			p.Enforcement = o.Enforcement
 		}
-		p.Agents, p.Acknowledged = p.Agents+o.Agents, p.Acknowledged+o.Acknowledged
+		p.Agents = p.Agents + o.Agents
+		p.Acknowledged = p.Acknowledged + o.Acknowledged
 		p.Rejections = append(p.Rejections, o.Rejections...)
 	}
 	if slices.ContainsFunc(all, func(o *opinion) bool { return o.cohorts != nil }) {
@@ -187,7 +189,8 @@ func (p *policyJSON) setEnforcement(shares enforcement.Shares) {
 	}
 	total := shares.Total()
 	if total.Workloads > p.Attached {
-		p.Attached, p.Examples = total.Workloads, total.Examples
+		p.Attached = total.Workloads
+		p.Examples = total.Examples
 	}
 	p.Warnings = slices.DeleteFunc(p.Warnings, func(w policy.Problem) bool {
 		attached := p.Attached > 0 && strings.HasPrefix(w.Message, enforcement.AttachedToNothing)

@@ -25,9 +25,12 @@ func answersOf(all ...*statusResponse) (answers []statusAnswer) {
 // pod "own" has an Envoy.
 func replicaWith(t *testing.T, connected ...string) *statusResponse {
 	o := opinion{cohorts: new(chanceryv1.WorkloadCohorts)}
-	o.Ref, o.Accepted, o.Attached = policy.Ref{Kind: "AuthorizationPolicy", Namespace: "shop", Name: "p"}, true, 4
+	o.Ref = policy.Ref{Kind: "AuthorizationPolicy", Namespace: "shop", Name: "p"}
+	o.Accepted = true
+	o.Attached = 4
 	for i, pod := range []string{"web-1", "web-2", "web-3", "own"} {
-		here, enforcer := strings.Contains(strings.Join(connected, " "), pod), enforcement.Injected
+		here := strings.Contains(strings.Join(connected, " "), pod)
+		enforcer := enforcement.Injected
 		if pod == "own" && !here {
 			enforcer = enforcement.None
 		}
@@ -41,7 +44,8 @@ func replicaWith(t *testing.T, connected ...string) *statusResponse {
 			&chanceryv1.WorkloadCohorts_Cohort{Workloads: []string{"shop/" + pod}, Connected: here, Confirmed: here})
 	}
 	n := uint32(len(connected))
-	o.Agents, o.Acknowledged = n, n
+	o.Agents = n
+	o.Acknowledged = n
 	data, err := json.Marshal(o)
 	if err != nil {
 		t.Fatal(err)
@@ -51,7 +55,8 @@ func replicaWith(t *testing.T, connected ...string) *statusResponse {
 
 func TestStatusCountsEachPodOnceAcrossReplicas(t *testing.T) {
 	older := replicaWith(t)
-	older.Cohorts, older.Policies[0].Status = nil, []byte(`{"ref":{"kind":"AuthorizationPolicy","namespace":"shop","name":"p"},"accepted":true}`)
+	older.Cohorts = nil
+	older.Policies[0].Status = []byte(`{"ref":{"kind":"AuthorizationPolicy","namespace":"shop","name":"p"},"accepted":true}`)
 	for name, c := range map[string]struct {
 		replicas []*statusResponse
 		want     []string

@@ -74,7 +74,8 @@ func TestShow(t *testing.T) {
 
 // TestMissing: an object that was asked for by its name and is not there is an error; of a namespace there may be none.
 func TestMissing(t *testing.T) {
-	none, some := &listJSON{}, &listJSON{Policies: make([]policyJSON, 1)}
+	none := &listJSON{}
+	some := &listJSON{Policies: make([]policyJSON, 1)}
 	if err := missing(&chanceryv1.ListPoliciesRequest{Namespace: "shop", Name: "wbe"}, none); err == nil || !strings.Contains(err.Error(), "the server has no policy shop/wbe") {
 		t.Errorf("a name that is not there: %v", err)
 	}

@@ -17,7 +17,8 @@ import (
 
 func testCommand() *cobra.Command {
 	var format string
-	verbose, empty := false, false
+	verbose := false
+	empty := false
 	cmd := &cobra.Command{
 		Use: "test FILE|DIR... [-v]", Short: "Check policies against their test assertions",
 		Args: cobra.ArbitraryArgs,
@@ -217,7 +218,8 @@ func (r *testsJSON) print(p Printer, verbose bool) {
 			if one.Passed && !verbose {
 				continue
 			}
-			if shown++; shown > Shown {
+			shown++
+			if shown > Shown {
 				continue
 			}
 			name := ""

@@ -37,7 +37,10 @@ func (c *Chosen) Find(w *World, name string) (*workloads.Workload, error) {
 		return nil, fmt.Errorf("workload %q should be NAMESPACE/NAME, such as shop/cart", name)
 	}
 	one := &workloads.Workload{Source: "--labels"}
-	one.Namespace, one.Name, one.Labels, one.ServiceAccount = namespace, short, c.labels, c.account
+	one.Namespace = namespace
+	one.Name = short
+	one.Labels = c.labels
+	one.ServiceAccount = c.account
 	one.Gateway = policy.GatewayOf(c.labels)
 	w.services.Apply([]*workloads.Workload{one})
 	return one, nil

@@ -185,7 +185,8 @@ func (w *World) Invalid() error {
 	var first string
 	n := 0
 	add := func(s string) {
-		if n++; n == 1 {
+		n++
+		if n == 1 {
 			first = s
 		}
 	}

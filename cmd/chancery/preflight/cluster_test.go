@@ -69,7 +69,8 @@ func (c cluster) match(args, check string, status preflight.Status, text string)
 	if err := json.Unmarshal([]byte(out), &report); err != nil {
 		return errors.New(out)
 	}
-	got, same := "", true
+	got := ""
+	same := true
 	for _, r := range report.Results {
 		if r.Check == check {
 			got += fmt.Sprintf("%s: %s; %s\n", r.Status, r.Message, r.Fix)
@@ -95,7 +96,8 @@ func (c cluster) put(path, apiVersion, kind, body string) {
 	c.Helper()
 	object := map[string]any{"metadata": map[string]any{}}
 	c.check(yaml.Unmarshal([]byte(body), &object))
-	object["apiVersion"], object["kind"] = apiVersion, kind
+	object["apiVersion"] = apiVersion
+	object["kind"] = kind
 	object["metadata"].(map[string]any)["name"] = filepath.Base(path)
 	data, err := json.Marshal(object)
 	c.check(err)

@@ -81,7 +81,8 @@ func (a *applyFlags) run(cmd *cobra.Command) error {
 		q.Entries, err = pb.PackEntries(f.Entries)
 	}
 	if err == nil && len(f.Unsupported) > 0 && !a.skip {
-		q.Unsupported, err = true, fmt.Errorf("%d of SPIRE's entries cannot be carried over, such as %s. Nothing was "+
+		q.Unsupported = true
+		err = fmt.Errorf("%d of SPIRE's entries cannot be carried over, such as %s. Nothing was "+
 			"changed; --skip-unsupported applies the others", len(f.Unsupported), f.Unsupported[0])
 	}
 	if err != nil {
@@ -132,7 +133,8 @@ func (a *applyFlags) print(cmd *cobra.Command, resp *pb.ApplyRegistrationsRespon
 	var out bytes.Buffer
 	warned := map[string]bool{}
 	for _, c := range resp.GetChanges() {
-		before, after := viewOf(c.GetBefore()), viewOf(c.GetAfter())
+		before := viewOf(c.GetBefore())
+		after := viewOf(c.GetAfter())
 		switch {
 		case c.GetAfter() == nil:
 			result.Deleted = append(result.Deleted, before)

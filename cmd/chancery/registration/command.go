@@ -60,7 +60,8 @@ func call[Request, Response any](
 }
 
 func createCommand() *cobra.Command {
-	c, f := new(common), new(fields)
+	c := new(common)
+	f := new(fields)
 	cmd := &cobra.Command{
 		Use:   "create --id ID --machine NAME|--group GROUP --selector TYPE:VALUE... -c FILE|--admin ADDRESS",
 		Short: "Give an identity to the processes that match all selectors", Args: cli.NoArgs,
@@ -96,14 +97,16 @@ func createCommand() *cobra.Command {
 }
 
 func listCommand() *cobra.Command {
-	c, q := new(common), new(pb.ListRegistrationsRequest)
+	c := new(common)
+	q := new(pb.ListRegistrationsRequest)
 	cmd := &cobra.Command{
 		Use: "list -c FILE|--admin ADDRESS", Short: "List registrations", Args: cli.NoArgs,
 		Long: "Prints the registrations, oldest first, with the number of enrolled machines that each applies to.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var all []*pb.RegistrationInfo
 			err := cli.EachPage(func(size uint32, token string) (string, error) {
-				q.PageSize, q.PageToken = size, token
+				q.PageSize = size
+				q.PageToken = token
 				page, err := call(cmd, c, q, pb.RegistrationsClient.ListRegistrations)
 				all = append(all, page.GetRegistrations()...)
 				return page.GetNextPageToken(), err

@@ -25,7 +25,8 @@ var fieldOfFlag = [][2]string{
 }
 
 func (f *fields) add(cmd *cobra.Command) {
-	flags, q := cmd.Flags(), &f.values
+	flags := cmd.Flags()
+	q := &f.values
 	flags.StringVar(&q.SpiffeId, "id", "", "SPIFFE ID to give, or its path")
 	flags.StringVar(&q.Machine, "machine", "", "name of the machine that runs the workload")
 	flags.StringVar(&q.Group, "group", "", "group of the machines that run the workload")
@@ -51,7 +52,8 @@ func (f *fields) request(cmd *cobra.Command) (*pb.CreateRegistrationRequest, err
 		return nil, fmt.Errorf("registration %s: --ttl and --jwt-ttl must be whole seconds", cmd.Name())
 	}
 	q := &f.values
-	q.TtlSeconds, q.JwtTtlSeconds = int64(f.ttl/time.Second), int64(f.jwtTTL/time.Second)
+	q.TtlSeconds = int64(f.ttl / time.Second)
+	q.JwtTtlSeconds = int64(f.jwtTTL / time.Second)
 	q.DnsNames = slices.DeleteFunc(q.DnsNames, func(name string) bool { return name == "" })
 	return q, nil
 }

@@ -82,7 +82,8 @@ func (a *applyFlags) read(stdin io.Reader, parents map[string]regfile.Target) (*
 				e.Source = strings.ToValidUTF8(name, "?") + ", " + e.Source
 			}
 		}
-		all.Entries, all.Notes = append(all.Entries, f.Entries...), append(all.Notes, f.Notes...)
+		all.Entries = append(all.Entries, f.Entries...)
+		all.Notes = append(all.Notes, f.Notes...)
 		all.Unsupported = append(all.Unsupported, f.Unsupported...)
 	}
 	return all, nil

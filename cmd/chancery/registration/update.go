@@ -12,7 +12,8 @@ import (
 )
 
 func updateCommand() *cobra.Command {
-	c, f := new(common), new(fields)
+	c := new(common)
+	f := new(fields)
 	cmd := &cobra.Command{
 		Use:   "update REGISTRATION -c FILE|--admin ADDRESS",
 		Short: "Change a registration and keep its place in the order", Args: cli.OneArg,

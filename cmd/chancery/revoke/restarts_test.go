@@ -54,7 +54,8 @@ func TestEveryReplicaIsAskedWhatToRestart(t *testing.T) {
 	}})
 	adminclient.Register("replicas", func(context.Context, string) ([]adminclient.Target, error) { return targets, nil })
 	for _, arg := range []string{"--node=n1", "spiffe://example.org/web"} {
-		cmd, out := RestoreCommand(), new(strings.Builder)
+		cmd := RestoreCommand()
+		out := new(strings.Builder)
 		if arg == "--node=n1" {
 			cmd = Command()
 		}

@@ -8,7 +8,8 @@ import (
 
 func TestStartSaysHowLongACompromiseWaits(t *testing.T) {
 	status := full()
-	status.Rotation.Reason, status.Rotation.TrustedUntil = "compromised", at(25*time.Hour)
+	status.Rotation.Reason = "compromised"
+	status.Rotation.TrustedUntil = at(25 * time.Hour)
 	printed := func() string {
 		var out strings.Builder
 		if err := printChanged(&out, "text", "", "started", status); err != nil {

@@ -153,8 +153,10 @@ func rotationOf(x *chanceryv1.Rotation) rotationJSON {
 		Deadline: timeOf(x.GetDeadline()), TrustedUntil: timeOf(x.GetTrustedUntil()),
 	}
 	if x.GetToDomain() != "" || x.GetPartial() {
-		r.FromDomain, r.ToDomain, r.Share, r.Namespaces = x.GetFromDomain(), x.GetToDomain(), new(x.GetShare()),
-			x.GetNamespaces()
+		r.FromDomain = x.GetFromDomain()
+		r.ToDomain = x.GetToDomain()
+		r.Share = new(x.GetShare())
+		r.Namespaces = x.GetNamespaces()
 	}
 	if d := x.GetPhaseEstimate(); d != nil {
 		r.PhaseEstimate = new(d.AsDuration().Seconds())
@@ -181,7 +183,8 @@ func planOf(q *chanceryv1.StartRotationRequest, r *chanceryv1.PlanRotationRespon
 		one := phaseJSON{x.GetPhase(), x.GetDoes(), orEmpty(x.GetWaitsFor()), secondsOf(x.GetLeast()),
 			secondsOf(x.GetMost())}
 		p.Phases = append(p.Phases, one)
-		p.Least, p.Most = p.Least+one.Least, p.Most+one.Most
+		p.Least = p.Least + one.Least
+		p.Most = p.Most + one.Most
 	}
 	return p
 }

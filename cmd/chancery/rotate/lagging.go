@@ -64,7 +64,8 @@ func (c *Asker) fullStatus(ctx context.Context) (statusJSON, error) {
 	if err != nil {
 		return statusJSON{}, err
 	}
-	s, gates := statusOf(resp), resp.GetRotation().GetGates()
+	s := statusOf(resp)
+	gates := resp.GetRotation().GetGates()
 	for _, g := range gates {
 		verifiers := g.GetName() == stages.GateVerifiers
 		if g.GetPassed() || !verifiers && g.GetName() != stages.GateConsumers {
@@ -76,9 +77,11 @@ func (c *Asker) fullStatus(ctx context.Context) (statusJSON, error) {
 		}
 		answers, err := askLagging(ctx, address,
 			&inspectionv1.ListLaggingRequest{Limit: maxLagging, Verifiers: verifiers})
-		list, counted := &s.Lagging, g.GetWant()-min(g.GetHave(), g.GetWant())
+		list := &s.Lagging
+		counted := g.GetWant() - min(g.GetHave(), g.GetWant())
 		if verifiers { // this gate counts processes, not agents
-			list, counted = &s.Unverified, 0
+			list = &s.Unverified
+			counted = 0
 		}
 		if *list = mergeLagging(answers, counted); err != nil {
 			(*list).Errors = strings.Split(err.Error(), "\n")
@@ -113,7 +116,8 @@ func askLagging(
 // mergeLagging joins the replicas' lists. behind is how many agents and clients the gate counts. An agent that several
 // replicas list is described by the one that it is connected to, or else by the one that heard from it last.
 func mergeLagging(answers []*inspectionv1.ListLaggingResponse, behind uint64) *laggingJSON {
-	out, best := &laggingJSON{Consumers: []laggardJSON{}}, map[uint64][]*inspectionv1.Laggard{}
+	out := &laggingJSON{Consumers: []laggardJSON{}}
+	best := map[uint64][]*inspectionv1.Laggard{}
 	for _, a := range answers {
 		out.Unlisted += a.GetOmitted()
 		listed := map[uint64][]*inspectionv1.Laggard{}
@@ -126,7 +130,8 @@ func mergeLagging(answers []*inspectionv1.ListLaggingResponse, behind uint64) *l
 			}
 		}
 	}
-	certain, complete := uint64(0), allAnswered(answers)
+	certain := uint64(0)
+	complete := allAnswered(answers)
 	for _, all := range best {
 		if complete || all[0].GetConnected() { // otherwise it may have moved to a replica that was not asked
 			certain++

@@ -80,7 +80,10 @@ func TestStatusSaysHowLongAStolenRootIsTrusted(t *testing.T) {
 		"The deadline passed":            func(x *rotationJSON) { x.Deadline = &now },
 		"as long as the rotation is pau": func(x *rotationJSON) { x.Paused = &now },
 		"has left the bundle":            func(x *rotationJSON) { x.Phase = "retire" },
-		"No deadline skips the wait":     func(x *rotationJSON) { x.ToRoot, x.ToIssuer = "new", "" },
+		"No deadline skips the wait": func(x *rotationJSON) {
+			x.ToRoot = "new"
+			x.ToIssuer = ""
+		},
 	} {
 		s := statusOf(full())
 		s.Rotation.Reason = "compromised"

@@ -38,7 +38,8 @@ func (f *NewRootFlag) Fill(q *chanceryv1.StartRotationRequest) error {
 	if err != nil {
 		return fmt.Errorf("--new-root: %w", err)
 	}
-	q.NewRoot, q.Force = root.Name, f.force
+	q.NewRoot = root.Name
+	q.Force = f.force
 	if root.Certificate != nil {
 		q.NewRootCertificate = root.Certificate.Raw
 	}

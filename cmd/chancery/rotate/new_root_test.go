@@ -22,7 +22,8 @@ func TestNewRootAsPeopleWriteIt(t *testing.T) {
 		}
 		return path
 	}
-	digits, advice := strings.Repeat("AB:", 31)+"AB", "as sha256:"+strings.Repeat("ab", 32)
+	digits := strings.Repeat("AB:", 31) + "AB"
+	advice := "as sha256:" + strings.Repeat("ab", 32)
 	for value, want := range map[string]string{
 		"":                                       "is empty",
 		digits:                                   advice,

@@ -52,7 +52,8 @@ func printPlan(out io.Writer, format, flags string, q *chanceryv1.StartRotationR
 	}
 	aside := ""
 	for i, x := range p.Phases {
-		if l.add("%d. %-10s  %s", i+1, x.Phase, x.Does); x.Phase != phaseIssue || len(x.WaitsFor) == 0 {
+		l.add("%d. %-10s  %s", i+1, x.Phase, x.Does)
+		if x.Phase != phaseIssue || len(x.WaitsFor) == 0 {
 			l.add("   takes:      %s", durationRange(x.Least, x.Most))
 		} else {
 			aside = ", excluding phase issue"
@@ -204,9 +205,11 @@ func pastLines(s *statusJSON) (l lines) {
 }
 
 func pastLine(x *rotationJSON) string {
-	took, at := "", ""
+	took := ""
+	at := ""
 	if x.Ended != nil {
-		took, at = ", after "+checkup.Span(x.Ended.Sub(x.Started)), " at "+stamp(*x.Ended)
+		took = ", after " + checkup.Span(x.Ended.Sub(x.Started))
+		at = " at " + stamp(*x.Ended)
 	}
 	text := fmt.Sprintf("%s, %s: %s%s%s.", title(x), startedBy(x), x.Outcome, at, took)
 	switch n := len(x.Overrides); {
@@ -246,7 +249,8 @@ func command(x *rotationJSON) string {
 
 // title names a rotation or migration. A rollback swaps the domains, so this restores the original direction.
 func title(x *rotationJSON) string {
-	from, to := x.FromDomain, x.ToDomain
+	from := x.FromDomain
+	to := x.ToDomain
 	if x.Back {
 		from, to = to, from
 	}

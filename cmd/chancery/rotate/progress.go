@@ -20,7 +20,8 @@ func progress(s *statusJSON, screen *screen) lines {
 	if l := table(s); len(l.wrap(width)) < height {
 		return l
 	}
-	fitted, x := *s, *s.Rotation
+	fitted := *s
+	x := *s.Rotation
 	fitted.Rotation = &x
 	for most := 10; ; most-- {
 		x.Gates = slices.Clone(s.Rotation.Gates)

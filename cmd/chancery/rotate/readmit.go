@@ -16,7 +16,8 @@ import (
 )
 
 func readmitCommand(c *Asker) *cobra.Command {
-	q, issuer := &chanceryv1.ChangeRotationRequest{Change: "readmit"}, ""
+	q := &chanceryv1.ChangeRotationRequest{Change: "readmit"}
+	issuer := ""
 	cmd := &cobra.Command{
 		Use:   "readmit --because TEXT --confirm -c FILE|--admin ADDRESS ROOT",
 		Short: "Allow an external root again after its stolen issuer has expired", Args: cli.OneArg,

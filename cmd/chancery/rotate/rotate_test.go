@@ -91,19 +91,27 @@ func TestStatusVariants(t *testing.T) {
 		not    string
 	}{
 		"paused": {func(r *chanceryv1.RotationStatus) {
-			r.Rotation.Paused, r.Rotation.PausedBy = at(-time.Hour), "unix:eve\x1b"
+			r.Rotation.Paused = at(-time.Hour)
+			r.Rotation.PausedBy = "unix:eve\x1b"
 		},
 			[]string{"PAUSED by unix:eve\uFFFD, 1 h ago: no gate passes until `chancery rotate resume`", "it cannot finish while it is paused"}, "at the latest"},
-		"rolled back": {func(r *chanceryv1.RotationStatus) { r.Rotation.Back, r.Rotation.Phase = true, "reissue" },
+		"rolled back": {func(r *chanceryv1.RotationStatus) {
+			r.Rotation.Back = true
+			r.Rotation.Phase = "reissue"
+		},
 			[]string{"ROLLED BACK", "  done  activate\n  now   reissue", "  later retire"}, "prepare"},
 		"unknown end":      {func(r *chanceryv1.RotationStatus) { r.Rotation.Latest = nil }, []string{"the finish time is unknown"}, "at the latest"},
 		"compromised":      {func(r *chanceryv1.RotationStatus) { r.Rotation.Reason = "compromised" }, []string{"of the root, COMPROMISED, started by unix:alice"}, "policy, 1"},
 		"files":            {func(r *chanceryv1.RotationStatus) { r.Rotation.Reason = "files" }, []string{"started by a change of plugged-in files"}, "unix:alice"},
 		"issuer":           {func(r *chanceryv1.RotationStatus) { r.Rotation.Kind = "issuer" }, []string{"  later reissue\n"}, "retire"},
 		"none in progress": {func(r *chanceryv1.RotationStatus) { r.Rotation = nil }, []string{"No rotation is in progress.\nRotation 0000000000000002"}, "from root"},
-		"never any":        {func(r *chanceryv1.RotationStatus) { r.Rotation, r.Past = nil, nil }, []string{"No rotation is in progress.\n"}, "Rotation"},
+		"never any": {func(r *chanceryv1.RotationStatus) {
+			r.Rotation = nil
+			r.Past = nil
+		}, []string{"No rotation is in progress.\n"}, "Rotation"},
 		"overrides": {func(r *chanceryv1.RotationStatus) {
-			r.Past[0].Outcome, r.Past[0].Overrides = "rolled back", append(r.Rotation.Overrides, r.Rotation.Overrides...)
+			r.Past[0].Outcome = "rolled back"
+			r.Past[0].Overrides = append(r.Rotation.Overrides, r.Rotation.Overrides...)
 		}, []string{"rolled back at 2026-11-30T11:00:00Z, after 1 h. 2 gates were overridden."}, "policy: done"},
 	} {
 		r := full()
@@ -127,8 +135,16 @@ func TestStatusVariants(t *testing.T) {
 func migrating() *chanceryv1.RotationStatus {
 	r := full()
 	x := r.Rotation
-	x.FromDomain, x.ToDomain, x.Share, x.Namespaces, x.Phase = "old.example", "new.example", 50, []string{"web", "shop"}, "issue"
-	x.Gates, x.Overrides, x.Trouble, x.Latest, x.PhaseEstimate = []*chanceryv1.Gate{{Name: "share", Have: 50, Want: 100, Waiting: []string{"50 of them"}}}, nil, "", nil, nil
+	x.FromDomain = "old.example"
+	x.ToDomain = "new.example"
+	x.Share = 50
+	x.Namespaces = []string{"web", "shop"}
+	x.Phase = "issue"
+	x.Gates = []*chanceryv1.Gate{{Name: "share", Have: 50, Want: 100, Waiting: []string{"50 of them"}}}
+	x.Overrides = nil
+	x.Trouble = ""
+	x.Latest = nil
+	x.PhaseEstimate = nil
 	r.Former = []*chanceryv1.FormerUse{
 		{Kind: "presents", Who: "web-1\x1b", Detail: "has a certificate of it", Count: 7}, {Kind: "presents", Who: "web-2", Detail: "likewise", Count: 7},
 		{Kind: "allows", Who: "deny-billing", Detail: "old.example/billing"},
@@ -178,7 +194,10 @@ elapsed 1 min; the finish time is unknown
 		"not issued until":                                  func(x *chanceryv1.Rotation) { x.Phase = "distribute" },
 		"gate passes until `chancery trust migrate resume`": func(x *chanceryv1.Rotation) { x.Paused = at(0) },
 		"from new.example to old.example, started by":       func(x *chanceryv1.Rotation) { x.Back = true },
-		"ROLLED BACK: the successor is being removed\n":     func(x *chanceryv1.Rotation) { x.Back, x.Phase = true, "activate" },
+		"ROLLED BACK: the successor is being removed\n": func(x *chanceryv1.Rotation) {
+			x.Back = true
+			x.Phase = "activate"
+		},
 	} {
 		r := migrating()
 		change(r.Rotation)
@@ -188,8 +207,10 @@ elapsed 1 min; the finish time is unknown
 	}
 	var out bytes.Buffer
 	r := migrating()
-	r.Past, r.Rotation = []*chanceryv1.Rotation{r.Rotation}, nil
-	r.Past[0].Outcome, r.Past[0].Ended = "done", at(0)
+	r.Past = []*chanceryv1.Rotation{r.Rotation}
+	r.Rotation = nil
+	r.Past[0].Outcome = "done"
+	r.Past[0].Ended = at(0)
 	w := watcher{name: "trust migrate", out: &out, id: r.Past[0].Id}
 	if finished, err := w.show(statusOf(r)); !finished || err != nil || !strings.Contains(out.String(), "set trustDomain to new.example") {
 		t.Errorf("%t, %v: %s", finished, err, out.String())
@@ -262,13 +283,20 @@ Start it with ` + "`chancery rotate start --root --reason compromised -c server.
 
 // statuses returns successive responses: in progress, a gate's progress, a change of only the time, and the outcome.
 func statuses(outcome string) []statusJSON {
-	first, second, third, last := full(), full(), full(), full()
+	first := full()
+	second := full()
+	third := full()
+	last := full()
 	second.Rotation.Gates[1].Have = 3
 	third.Rotation.Gates[1].Have = 3
-	third.Time, third.Rotation.Latest = at(time.Second), at(3*time.Hour)
+	third.Time = at(time.Second)
+	third.Rotation.Latest = at(3 * time.Hour)
 	finished := last.Rotation
-	finished.Ended, finished.Outcome, finished.Gates = at(time.Minute), outcome, nil
-	last.Rotation, last.Past = nil, append([]*chanceryv1.Rotation{finished}, last.Past...)
+	finished.Ended = at(time.Minute)
+	finished.Outcome = outcome
+	finished.Gates = nil
+	last.Rotation = nil
+	last.Past = append([]*chanceryv1.Rotation{finished}, last.Past...)
 	var all []statusJSON
 	for _, r := range []*chanceryv1.RotationStatus{first, second, third, last} {
 		all = append(all, statusOf(r))
@@ -320,7 +348,8 @@ func TestWatchOfFinishedRotation(t *testing.T) {
 		t.Errorf("%t, %v", finished, err)
 	}
 	migrated := all[3].Past[0]
-	migrated.FromDomain, migrated.ToDomain = "old.example", "new.example"
+	migrated.FromDomain = "old.example"
+	migrated.ToDomain = "new.example"
 	w = &watcher{format: "text", out: t.Output()}
 	if finished, err := w.show(statusJSON{Past: []rotationJSON{migrated}}); !finished || err == nil || !strings.Contains(err.Error(), "migration 1a2b3c4d5e6f7081 was aborted") {
 		t.Errorf("%t, %v", finished, err)
@@ -332,7 +361,8 @@ func TestWatchOfFinishedRotation(t *testing.T) {
 	next := all[0]
 	other := *next.Rotation
 	other.ID = "ffffffffffffffff"
-	next.Rotation, next.Past = &other, all[3].Past
+	next.Rotation = &other
+	next.Past = all[3].Past
 	w = &watcher{format: "text", out: t.Output(), id: "1a2b3c4d5e6f7081"}
 	if finished, err := w.show(next); !finished || err == nil || !strings.Contains(err.Error(), "was aborted") {
 		t.Errorf("the next one is in progress: %t, %v", finished, err)

@@ -203,7 +203,8 @@ func (s *screen) draw(l lines) error {
 		b.WriteString("\r" + truncate(line, width) + "\x1b[K\n")
 	}
 	b.WriteString("\x1b[J") // erase the rest of a longer table
-	s.drawn, s.rows = l, len(visible)
+	s.drawn = l
+	s.rows = len(visible)
 	_, err := s.out.Write(b.Bytes())
 	return err
 }
@@ -225,9 +226,11 @@ func (l lines) wrap(width int) (all lines) {
 				end--
 			}
 			if end == indent { // one long word
-				all, r = append(all, string(r[:width])), r[width:]
+				all = append(all, string(r[:width]))
+				r = r[width:]
 			} else {
-				all, r = append(all, string(r[:end])), r[end+1:]
+				all = append(all, string(r[:end]))
+				r = r[end+1:]
 			}
 			r = append([]rune(strings.Repeat(" ", indent)), r...)
 		}

@@ -127,7 +127,8 @@ type step func(context.Context, *spirev1.FollowedStatus) (*spirev1.FollowedStatu
 // keepUp repeats a step until the command is interrupted or SPIRE's bundle is dropped. It prints each change, and each
 // error once.
 func (o *options) keepUp(cmd *cobra.Command, next step) error {
-	ctx, failure := cmd.Context(), ""
+	ctx := cmd.Context()
+	failure := ""
 	for {
 		if !clock.Sleep(ctx, watchEvery) {
 			return nil

@@ -89,7 +89,8 @@ func (l *lines) authorities(x statusJSON) {
 		roots = []string{"none of its own; it signs under a root of this CA"}
 	}
 	l.list("root", roots)
-	if l.list("JWT key", x.JWTKeys); len(x.JWTKeys) == 0 {
+	l.list("JWT key", x.JWTKeys)
+	if len(x.JWTKeys) == 0 {
 		l.list("JWT key", []string{"none, so SPIRE's JWT-SVIDs are rejected"})
 	}
 }

@@ -12,7 +12,8 @@ import (
 
 func TestRecordFromTheFutureBlocksNoImport(t *testing.T) {
 	s, _ := made(t)
-	st, wall := stored(t, s), clocktest.New(t)
+	st := stored(t, s)
+	wall := clocktest.New(t)
 	r := &restoring{settings: s, store: st.Store, sealer: st.Sealer}
 	for ahead, blocks := range map[time.Duration]bool{0: true, time.Minute: true, time.Hour: false} {
 		wall.Set(ahead)

@@ -74,7 +74,8 @@ func formatCommand(cmd *cobra.Command, q *operatorv1.ChangeFormatRequest, toHelp
 }
 
 func printFormatChange(out io.Writer, c *operatorv1.FormatChange, dryRun bool) {
-	from, to := c.GetFrom(), c.GetTo()
+	from := c.GetFrom()
+	to := c.GetTo()
 	switch {
 	case from == to:
 		fmt.Fprintf(out, "The state has format %d, and was not changed. The server reads formats up to %d.\n",

@@ -268,14 +268,17 @@ func (r *restoring) load(ctx context.Context, st store.Document) error {
 	if stored == nil {
 		return r.damaged
 	}
-	r.data, r.version, r.present = stored.Data, stored.Document.Version, stored.Document
+	r.data = stored.Data
+	r.version = stored.Document.Version
+	r.present = stored.Document
 	r.inline, err = stored.Inline()
 	return err
 }
 
 // withStore opens the store and calls f. A dry run takes no lock, so it works beside a running server.
 func (r *restoring) withStore(ctx context.Context, f func(store.Document) error) error {
-	place, quiet := r.settings.Place(), slog.New(slog.DiscardHandler)
+	place := r.settings.Place()
+	quiet := slog.New(slog.DiscardHandler)
 	if r.ask.dryRun && !place.Shared() {
 		return place.Reading(ctx, f)
 	}

@@ -101,7 +101,8 @@ func TestImportDoesWhatItsDryRunAnnounced(t *testing.T) {
 	run := func(dry bool) (report importReport, err error) {
 		var out bytes.Buffer
 		ask := sure
-		ask.dryRun, ask.format = dry, "json"
+		ask.dryRun = dry
+		ask.format = "json"
 		if err = restore(t.Context(), s, exported, ask, &out); err == nil {
 			err = json.Unmarshal(out.Bytes(), &report)
 		}

@@ -177,8 +177,11 @@ func (r recovering) openStolen(ctx context.Context, t *recovery.Theft) (err erro
 	s.InLine(r.present)
 	now := time.Now().UTC().Truncate(time.Second)
 	actor := fmt.Sprintf("%s (%s)", cmp.Or(r.ask.as, "nobody"), process.UserName(uint32(os.Getuid())))
-	t.Domain, t.By, t.Secrets = s.Domain(), document.Import{Time: now, Actor: actor, Exported: now}, s.ExternalSecrets()
-	t.StolenKeys, t.SealingKey = string(stolen), keys.NewSealingKey()
+	t.Domain = s.Domain()
+	t.By = document.Import{Time: now, Actor: actor, Exported: now}
+	t.Secrets = s.ExternalSecrets()
+	t.StolenKeys = string(stolen)
+	t.SealingKey = keys.NewSealingKey()
 	t.Setup = s.AdviceSetup()
 	t.ServerFlags = r.again
 	return nil

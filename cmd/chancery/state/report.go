@@ -194,7 +194,8 @@ func (r *restoring) checkKeys(ctx context.Context, next *document.Document) []ke
 		}
 		check := keyCheck{Key: ref}
 		if why != nil {
-			check.Error, check.deleted = why.Error(), errors.Is(why, keys.ErrNotFound)
+			check.Error = why.Error()
+			check.deleted = errors.Is(why, keys.ErrNotFound)
 		}
 		checks = append(checks, check)
 	}

@@ -118,7 +118,8 @@ func TestD9ImportAfterAMigration(t *testing.T) {
 	st := stored(t, s)
 	err = replica.Change(t.Context(), st.Store, st.Sealer, func(next *document.Document) error {
 		state := next.State(s.Domain())
-		state.Domain, state.Former = to.String(), []string{"cluster.local"}
+		state.Domain = to.String()
+		state.Former = []string{"cluster.local"}
 		return nil
 	})
 	if err != nil {
@@ -280,7 +281,8 @@ func TestD9ImportOverAnotherDocument(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		root, active.Tainted = active.ID, &at
+		root = active.ID
+		active.Tainted = &at
 		_, err = next.Revoke(s.Domain(), authority.Revocation{Predicate: authority.Predicate{Serial: "abcd"}, Time: at, Actor: "unix:bob"})
 		return err
 	}); err != nil {
@@ -361,7 +363,8 @@ func TestD9ImportAboveARestoreOfTheSameMinute(t *testing.T) {
 			t.Fatalf("two restores in one minute have the versions %d and %d", first.Version, second.Version)
 		}
 		above := onNewMachine("--above", fmt.Sprint(first.Version))
-		was, is := first.Of(s.Domain()), above.Of(s.Domain())
+		was := first.Of(s.Domain())
+		is := above.Of(s.Domain())
 		if above.Version <= first.Version || document.SameEpoch(above.Version, first.Version) ||
 			is.Generation <= was.Generation || is.LastCRL().Number <= was.LastCRL().Number {
 			t.Errorf("version %d, generation %d and CRL number %d follow %d, %d and %d", above.Version,
@@ -418,7 +421,8 @@ func TestImportFaults(t *testing.T) {
 		if err == nil {
 			exportErr = export(t.Context(), server.Target{Settings: s}, filepath.Join(dir, "again.json"), t.Output(), t.Output())
 		}
-		steps, name := d.Steps(), fmt.Sprintf("%s (%v, %v)", d.Failed(), err, exportErr)
+		steps := d.Steps()
+		name := fmt.Sprintf("%s (%v, %v)", d.Failed(), err, exportErr)
 		if d.Dead() {
 			dir = d.Copy()
 			s = load(t, dir, config)
@@ -561,7 +565,8 @@ func TestTwoImportsAtOnce(t *testing.T) {
 			st := stored(t, s)
 			var least, most uint64 // the epoch before the first import
 			if empty {
-				least, most = recovery.VersionAt(began)>>32, recovery.VersionAt(time.Now())>>32
+				least = recovery.VersionAt(began) >> 32
+				most = recovery.VersionAt(time.Now()) >> 32
 			}
 			if before := st.Document.Version>>32 - uint64(won); before < least || before > most || st.Document.Imported == nil {
 				t.Errorf("after %d imports the store has version %d", won, st.Document.Version)

@@ -113,7 +113,8 @@ func (w summary) certificates(s *checkup.State) {
 	}
 	var kindWidth, stateWidth, nameWidth int
 	for _, c := range s.Certs {
-		kindWidth, stateWidth = max(kindWidth, len(c.Kind)), max(stateWidth, len(c.State))
+		kindWidth = max(kindWidth, len(c.Kind))
+		stateWidth = max(stateWidth, len(c.State))
 		nameWidth = max(nameWidth, len(name(c)))
 	}
 	for _, c := range s.Certs {

@@ -21,7 +21,8 @@ func (w summary) answers() string {
 	if w.all == nil || len(w.all.Replicas) < 2 {
 		return ""
 	}
-	answered, ready := 0, 0
+	answered := 0
+	ready := 0
 	for _, r := range w.all.Replicas {
 		if r.Answered {
 			answered++
@@ -95,7 +96,8 @@ func (w summary) agents(s *checkup.State) {
 		}
 		return
 	}
-	a, note := w.all.Agents, ""
+	a := w.all.Agents
+	note := ""
 	if a.Failing > 0 {
 		note = fmt.Sprintf(", %d FAILING", a.Failing)
 	}

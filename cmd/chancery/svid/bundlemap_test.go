@@ -21,8 +21,10 @@ func TestGRPCReadsTheBundleMap(t *testing.T) {
 	t.Chdir(t.TempDir())
 	dir := pkitest.Must(os.MkdirTemp("", "svid")) // short enough for a socket
 	defer os.RemoveAll(dir)
-	socket, view := filepath.Join(dir, "agent.sock"), viewOf(t, "/web")
-	own, foreign := view.Identities[0].Bundle.Roots(), []*x509.Certificate{pkitest.New(t, "partner", nil).Cert}
+	socket := filepath.Join(dir, "agent.sock")
+	view := viewOf(t, "/web")
+	own := view.Identities[0].Bundle.Roots()
+	foreign := []*x509.Certificate{pkitest.New(t, "partner", nil).Cert}
 	serveViews(t, socket)(&sds.View{Identities: view.Identities, Bundles: []*trust.Bundle{
 		view.Identities[0].Bundle, pkitest.Must(trust.NewBundle(pkitest.Must(trust.ParseDomain("b.org")), 1, foreign)),
 	}})

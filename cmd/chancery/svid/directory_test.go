@@ -29,10 +29,12 @@ func TestAWriterReplacesTheEarlierOneOfItsDirectory(t *testing.T) {
 		},
 		Consumers: func(sds.Peer) *consumers.Table { return table.Load() },
 	}))
-	listener, done := pkitest.Must(net.Listen("unix", "agent.sock")), make(chan error)
+	listener := pkitest.Must(net.Listen("unix", "agent.sock"))
+	done := make(chan error)
 	go func() { done <- server.Run(t.Context(), listener) }()
 	t.Cleanup(func() { <-done })
-	boot, runs := strings.TrimSpace(string(pkitest.Must(os.ReadFile("/proc/sys/kernel/random/boot_id")))), ""
+	boot := strings.TrimSpace(string(pkitest.Must(os.ReadFile("/proc/sys/kernel/random/boot_id"))))
+	runs := ""
 	fetch := func(want int, args ...string) consumers.State {
 		t.Helper()
 		now := pkitest.Must(consumers.Open(consumers.Config{File: "consumers"}))

@@ -20,8 +20,11 @@ import (
 func expiring(t *testing.T, path string, left time.Duration) *trust.Identity {
 	id := viewOf(t, path).Identities[0]
 	leaf := pkitest.New(t, "leaf", pkitest.New(t, "root", nil), func(s *pkitest.Spec) {
-		s.IsCA, s.KeyUsage, s.URIs = false, x509.KeyUsageDigitalSignature, []*url.URL{id.Leaf().URIs[0]}
-		s.NotBefore, s.NotAfter = time.Now().Add(left-2*time.Hour), time.Now().Add(left)
+		s.IsCA = false
+		s.KeyUsage = x509.KeyUsageDigitalSignature
+		s.URIs = []*url.URL{id.Leaf().URIs[0]}
+		s.NotBefore = time.Now().Add(left - 2*time.Hour)
+		s.NotAfter = time.Now().Add(left)
 	})
 	return &trust.Identity{ID: id.ID, Key: leaf.Key, Chain: []*x509.Certificate{leaf.Cert}, Bundle: id.Bundle}
 }
@@ -36,7 +39,8 @@ func serveIdentities(t *testing.T, ids ...*trust.Identity) (socket string) {
 
 func TestFetchNeverDeliversAnExpiredSVID(t *testing.T) {
 	t.Chdir(t.TempDir())
-	old, valid := expiring(t, "/old", -time.Minute), expiring(t, "/valid", time.Hour)
+	old := expiring(t, "/old", -time.Minute)
+	valid := expiring(t, "/valid", time.Hour)
 	future := expiring(t, "/old", 3*time.Hour)
 	fetch := func(socket string, args ...string) (stdout, stderr string, err error) {
 		var out, warnings bytes.Buffer
@@ -82,7 +86,9 @@ func (w lineWriter) Write(p []byte) (int, error) {
 }
 
 func TestWatchWarnsAtExpiry(t *testing.T) {
-	cmd, warnings, done := Command(), make(lineWriter, 1), make(chan struct{})
+	cmd := Command()
+	warnings := make(lineWriter, 1)
+	done := make(chan struct{})
 	cmd.SetArgs([]string{"watch", "--socket", serveIdentities(t, expiring(t, "/web", 2*time.Second))})
 	cmd.SetOut(io.Discard)
 	cmd.SetErr(warnings)

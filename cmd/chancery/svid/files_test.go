@@ -39,8 +39,11 @@ func runSVID(ctx context.Context, out io.Writer, args ...string) error {
 }
 
 func TestCRLFileMustCoverEveryCA(t *testing.T) {
-	root, offline, partner := pkitest.New(t, "root", nil), pkitest.New(t, "offline", nil), pkitest.New(t, "partner", nil)
-	issuer, now := pkitest.New(t, "issuer", root), time.Now()
+	root := pkitest.New(t, "root", nil)
+	offline := pkitest.New(t, "offline", nil)
+	partner := pkitest.New(t, "partner", nil)
+	issuer := pkitest.New(t, "issuer", root)
+	now := time.Now()
 	crls := func(cas ...*pkitest.CA) (ders [][]byte) {
 		for _, ca := range cas {
 			list := &x509.RevocationList{Number: big.NewInt(1), NextUpdate: now.Add(time.Hour)}
@@ -48,7 +51,8 @@ func TestCRLFileMustCoverEveryCA(t *testing.T) {
 		}
 		return ders
 	}
-	id, other := spiffeid.RequireFromString("spiffe://example.org/web"), spiffeid.RequireTrustDomainFromString("b.org")
+	id := spiffeid.RequireFromString("spiffe://example.org/web")
+	other := spiffeid.RequireTrustDomainFromString("b.org")
 	for name, c := range map[string]struct {
 		issuers, roots [][]byte
 		second         *pkitest.CA // another root of the trust domain
@@ -111,7 +115,8 @@ func TestJWTFiles(t *testing.T) {
 	t.Chdir(t.TempDir())
 	dir := pkitest.Must(os.MkdirTemp("", "svid")) // short enough for a socket
 	defer os.RemoveAll(dir)
-	socket, server := filepath.Join(dir, "agent.sock"), grpc.NewServer(grpc.WaitForHandlers(true))
+	socket := filepath.Join(dir, "agent.sock")
+	server := grpc.NewServer(grpc.WaitForHandlers(true))
 	workload.RegisterSpiffeWorkloadAPIServer(server, freshTokens{t: t})
 	go server.Serve(pkitest.Must(net.Listen("unix", socket)))
 	defer server.Stop()
@@ -125,7 +130,8 @@ func TestJWTFiles(t *testing.T) {
 		if err := fetch("--jwt --audience 1h --write jwt --mode 644 " + args); err != nil {
 			t.Fatal(err)
 		}
-		token, set := read("jwt/jwt_svid.token"), read("jwt/jwt_bundle.json")
+		token := read("jwt/jwt_svid.token")
+		set := read("jwt/jwt_bundle.json")
 		if strings.Count(token, ".") != 2 || strings.Contains(token, "\n") || strings.Contains(out.String(), token) ||
 			strings.Count(set, `"kid"`) != keys || !strings.Contains(set, `"own"`) {
 			t.Errorf("%q: token %q, keys %s, output %q", args, token, set, &out)
@@ -140,7 +146,8 @@ func TestJWTFiles(t *testing.T) {
 		!strings.Contains(out.String(), "crl.pem is empty") {
 		t.Errorf("without CRLs: %v, %q", err, &out)
 	}
-	token, chain := read("jwt/jwt_svid.token"), read("tls/svid.pem")
+	token := read("jwt/jwt_svid.token")
+	chain := read("tls/svid.pem")
 	for args, want := range map[string]string{
 		"--jwt --audience 1h --write tls":    "holds an X.509-SVID",
 		"--write jwt --socket " + x509Socket: "holds a JWT-SVID",
@@ -153,7 +160,8 @@ func TestJWTFiles(t *testing.T) {
 	}
 
 	ctx, stop := context.WithCancel(t.Context())
-	lines, done := make(lineWriter, 100), make(chan error)
+	lines := make(lineWriter, 100)
+	done := make(chan error)
 	go func() {
 		done <- runSVID(ctx, lines, "watch", "--socket", socket, "--jwt", "--audience", "3s", "--write", "jwt")
 	}()

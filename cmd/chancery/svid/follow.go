@@ -168,7 +168,8 @@ func (s *sink) close() {
 // job returns the function that puts a response to use and reports the result to the agent. It may be called again
 // after a failure, and prints the response only once.
 func (s *sink) job(ctx context.Context, all response) func() error {
-	shown, ack := false, new(delivery.AcknowledgeRequest)
+	shown := false
+	ack := new(delivery.AcknowledgeRequest)
 	use := func() error {
 		r, err := all.choose(s.id, s.hint)
 		if err == nil {
@@ -177,7 +178,8 @@ func (s *sink) job(ctx context.Context, all response) func() error {
 		if err != nil {
 			return err
 		}
-		ack.SpiffeId, ack.Probes = r.DefaultSVID().ID.String(), s.writeFlags.probes
+		ack.SpiffeId = r.DefaultSVID().ID.String()
+		ack.Probes = s.writeFlags.probes
 		if s.watching {
 			s.warnAtExpiry(r.DefaultSVID())
 		}
@@ -195,7 +197,8 @@ func (s *sink) job(ctx context.Context, all response) func() error {
 	}
 	return func() error {
 		err := use()
-		ack.Error, ack.Unconfirmed = "", ""
+		ack.Error = ""
+		ack.Unconfirmed = ""
 		switch {
 		case errors.Is(err, svidfiles.ErrNotRunning) && s.reloaded: // it reads the files when it starts again
 			ack.Unconfirmed = strings.ToValidUTF8(errors.Unwrap(err).Error(), "?")

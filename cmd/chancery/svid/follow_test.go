@@ -22,7 +22,8 @@ import (
 // serveViews runs an agent's socket that serves the view last given to the returned function.
 func serveViews(t *testing.T, socket string) (set func(*sds.View)) {
 	var mu sync.Mutex
-	view, changed := &sds.View{}, make(chan struct{})
+	view := &sds.View{}
+	changed := make(chan struct{})
 	server := pkitest.Must(sds.NewServer(sds.Config{Attest: func(context.Context, sds.Peer) (sds.Source, error) {
 		return func() (*sds.View, <-chan struct{}) {
 			mu.Lock()
@@ -30,21 +31,26 @@ func serveViews(t *testing.T, socket string) (set func(*sds.View)) {
 			return view, changed
 		}, nil
 	}}))
-	listener, done := pkitest.Must(net.Listen("unix", socket)), make(chan error)
+	listener := pkitest.Must(net.Listen("unix", socket))
+	done := make(chan error)
 	go func() { done <- server.Run(t.Context(), listener) }()
 	t.Cleanup(func() { <-done })
 	return func(v *sds.View) {
 		mu.Lock()
 		defer mu.Unlock()
 		close(changed)
-		view, changed = v, make(chan struct{})
+		view = v
+		changed = make(chan struct{})
 	}
 }
 
 func viewOf(t *testing.T, path string) *sds.View {
-	id, root := pkitest.Must(trust.ParseID("spiffe://example.org"+path)), pkitest.New(t, "root", nil)
+	id := pkitest.Must(trust.ParseID("spiffe://example.org" + path))
+	root := pkitest.New(t, "root", nil)
 	leaf := pkitest.New(t, "leaf", root, func(s *pkitest.Spec) {
-		s.IsCA, s.KeyUsage, s.URIs = false, x509.KeyUsageDigitalSignature, []*url.URL{pkitest.Must(url.Parse(id.String()))}
+		s.IsCA = false
+		s.KeyUsage = x509.KeyUsageDigitalSignature
+		s.URIs = []*url.URL{pkitest.Must(url.Parse(id.String()))}
 	})
 	bundle := pkitest.Must(trust.NewBundle(id.Domain(), 1, []*x509.Certificate{root.Cert}))
 	return &sds.View{Bundles: []*trust.Bundle{bundle},
@@ -64,7 +70,8 @@ func TestWatchReportsFailuresAndRecovers(t *testing.T) {
 	defer r.Close()
 	defer w.Close()
 	deadline := time.Now().Add(time.Minute)
-	_, _ = r.SetReadDeadline(deadline), systemd.SetReadDeadline(deadline)
+	_ = r.SetReadDeadline(deadline)
+	_ = systemd.SetReadDeadline(deadline)
 	lines := bufio.NewScanner(r)
 	expect := func(text string) {
 		t.Helper()
@@ -81,7 +88,8 @@ func TestWatchReportsFailuresAndRecovers(t *testing.T) {
 	socket := filepath.Join(pkitest.Must(os.MkdirTemp("", "svid")), "agent.sock") // short enough for a socket
 	defer os.RemoveAll(filepath.Dir(socket))
 	serve := serveViews(t, socket)
-	cmd, done := Command(), make(chan error)
+	cmd := Command()
+	done := make(chan error)
 	cmd.SetArgs([]string{"watch", "--socket", socket, "--write", dir, "--id", "/web", "--", "echo", "reloaded"})
 	cmd.SetOut(io.Discard)
 	cmd.SetErr(w)

@@ -42,7 +42,8 @@ func (f *flags) addJWT(parent, fetch, watch *cobra.Command) {
 	watch.Flags().BoolVar(&jwt, "jwt", false, "keep a JWT-SVID in the directory of --write instead")
 	for _, sub := range []*cobra.Command{fetch, watch} {
 		sub.Flags().StringArrayVar(&audiences, "audience", nil, "audience of the JWT-SVID; can be repeated")
-		checkX509, runX509 := sub.PreRunE, sub.RunE
+		checkX509 := sub.PreRunE
+		runX509 := sub.RunE
 		sub.PreRunE = func(cmd *cobra.Command, args []string) error {
 			if err := f.checkJWT(cmd, jwt, audiences); err != nil {
 				return err
@@ -50,7 +51,9 @@ func (f *flags) addJWT(parent, fetch, watch *cobra.Command) {
 			return checkX509(cmd, args)
 		}
 		sub.RunE = func(cmd *cobra.Command, args []string) error {
-			ctx, out, stderr := cmd.Context(), cmd.OutOrStdout(), cmd.ErrOrStderr()
+			ctx := cmd.Context()
+			out := cmd.OutOrStdout()
+			stderr := cmd.ErrOrStderr()
 			switch {
 			case !jwt:
 				return runX509(cmd, args)

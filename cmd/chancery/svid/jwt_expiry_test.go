@@ -35,7 +35,8 @@ func TestFetchNeverDeliversAnExpiredJWT(t *testing.T) {
 		map[string]any{"sub": id, "aud": "shop", "exp": time.Now().Add(-time.Second).Unix()})
 	dir := pkitest.Must(os.MkdirTemp("", "svid")) // short enough for a socket
 	defer os.RemoveAll(dir)
-	socket, server := filepath.Join(dir, "agent.sock"), grpc.NewServer()
+	socket := filepath.Join(dir, "agent.sock")
+	server := grpc.NewServer()
 	workload.RegisterSpiffeWorkloadAPIServer(server, staleTokens{svid: &workload.JWTSVID{SpiffeId: id, Svid: token}})
 	go server.Serve(pkitest.Must(net.Listen("unix", socket)))
 	defer server.Stop()

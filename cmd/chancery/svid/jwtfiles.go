@@ -64,7 +64,8 @@ func (s *jwtSink) refresh(ctx context.Context) (expires time.Time, _ error) {
 	}
 	s.announce()
 	if svid.Token != s.shown {
-		s.shown, err = svid.Token, s.report(svid)
+		s.shown = svid.Token
+		err = s.report(svid)
 	}
 	return svid.Expires, cmp.Or(s.writer.Reload(ctx), err)
 }

@@ -23,13 +23,17 @@ import (
 // The SVID has an ML-DSA key, which go-spiffe's client cannot load.
 func TestTheAgentLearnsTheVerifier(t *testing.T) {
 	t.Chdir(t.TempDir())
-	view, root := viewOf(t, "/web"), pkitest.New(t, "root", nil)
+	view := viewOf(t, "/web")
+	root := pkitest.New(t, "root", nil)
 	id := view.Identities[0]
 	leaf := pkitest.New(t, "leaf", root, func(s *pkitest.Spec) {
-		s.Key, s.IsCA, s.KeyUsage = pkitest.Must(ca.GenerateKey(ca.MLDSA65)), false, x509.KeyUsageDigitalSignature
+		s.Key = pkitest.Must(ca.GenerateKey(ca.MLDSA65))
+		s.IsCA = false
+		s.KeyUsage = x509.KeyUsageDigitalSignature
 		s.URIs = id.Leaf().URIs
 	})
-	id.Key, id.Chain = leaf.Key, []*x509.Certificate{leaf.Cert}
+	id.Key = leaf.Key
+	id.Chain = []*x509.Certificate{leaf.Cert}
 	key := string(pkitest.Must(trust.EncodeKey(leaf.Key)))
 
 	for args, want := range map[string]string{
@@ -41,7 +45,8 @@ func TestTheAgentLearnsTheVerifier(t *testing.T) {
 	} {
 		socket, table := serveRecorded(t, view)
 		ctx, stop := context.WithCancel(t.Context())
-		lines, done := make(lineWriter, 10), make(chan error)
+		lines := make(lineWriter, 10)
+		done := make(chan error)
 		go func() {
 			done <- runSVID(ctx, lines, append([]string{"watch", "--socket", socket}, strings.Fields(args)...)...)
 		}()
@@ -81,7 +86,8 @@ func serveRecorded(t *testing.T, view *sds.View) (socket string, _ *consumers.Ta
 		},
 	}))
 	socket = filepath.Join(dir, "agent.sock")
-	listener, done := pkitest.Must(net.Listen("unix", socket)), make(chan error)
+	listener := pkitest.Must(net.Listen("unix", socket))
+	done := make(chan error)
 	go func() { done <- server.Run(t.Context(), listener) }()
 	t.Cleanup(func() { <-done; table.Close() })
 	return socket, table

@@ -62,7 +62,8 @@ func (f *flags) checkWrite(cmd *cobra.Command, command []string) (err error) {
 		(f.id[0] != '/' || spiffeid.ValidatePath(f.id) != nil) {
 		return fmt.Errorf("invalid --id %q: expected a SPIFFE ID, or a path such as /web", f.id)
 	}
-	w, writes := &f.writeFlags, f.write != ""
+	w := &f.writeFlags
+	writes := f.write != ""
 	stores := writes && slices.Contains(w.formats, svidfiles.FormatPKCS12)
 	for _, rule := range []struct {
 		flags, needs string

@@ -57,7 +57,8 @@ func (a *asking) diff(cmd *cobra.Command, args []string) error {
 	if have == nil {
 		return fmt.Errorf("trust diff: the server has no bundle of %s yet", domain)
 	}
-	from, to := have, file
+	from := have
+	to := file
 	if file == nil {
 		if from, err = parse(domain, d.GetPrevious()); err != nil {
 			return fmt.Errorf("trust diff: the server's previous bundle: %w", err)
@@ -67,7 +68,8 @@ func (a *asking) diff(cmd *cobra.Command, args []string) error {
 				domain)
 		}
 	}
-	gone, came := without(from.Roots, to.Roots), without(to.Roots, from.Roots)
+	gone := without(from.Roots, to.Roots)
+	came := without(to.Roots, from.Roots)
 	if err := printDiff(cmd.OutOrStdout(), a.format, from, to, gone, came); err != nil {
 		return err
 	}

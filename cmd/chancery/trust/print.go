@@ -67,7 +67,9 @@ func domainOf(d *chanceryv1.TrustedDomain) domainJSON {
 		if b.HasSequence {
 			x.Sequence = &b.Sequence
 		}
-		x.Roots, x.JWTKeys, x.BundleKey = rootsOf(b.Roots), jwtKeysOf(b), b.Pin
+		x.Roots = rootsOf(b.Roots)
+		x.JWTKeys = jwtKeysOf(b)
+		x.BundleKey = b.Pin
 	}
 	if r := d.GetRelationship(); r != nil {
 		x.Relationship = &relationshipJSON{

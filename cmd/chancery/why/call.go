@@ -61,7 +61,8 @@ func (f *callFlags) call(cmd *cobra.Command) (why.Call, error) {
 	if slices.ContainsFunc(f.claims, func(claim string) bool { return !strings.Contains(claim, "=") }) {
 		return c, errors.New("--claim is not NAME=VALUE")
 	}
-	c.Request.Claims, c.Request.Headers = explain.Claims(f.claims), map[string][]string{}
+	c.Request.Claims = explain.Claims(f.claims)
+	c.Request.Headers = map[string][]string{}
 	for _, h := range f.headers {
 		name, value, ok := strings.Cut(h, ":")
 		if name = strings.ToLower(strings.TrimSpace(name)); !ok || name == "" {
@@ -81,7 +82,8 @@ func (f *callFlags) run(cmd *cobra.Command, server *admin.Flags, cluster, format
 	if err != nil {
 		return fmt.Errorf("why: %w", err)
 	}
-	ctx, out := cmd.Context(), cmd.OutOrStdout()
+	ctx := cmd.Context()
+	out := cmd.OutOrStdout()
 	address, err := server.Path(ctx)
 	if err != nil {
 		return err

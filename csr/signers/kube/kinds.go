@@ -58,14 +58,18 @@ func (podRequests) withStatus(o runtime.Object, s *signers.Signed, r *signers.Re
 	}
 	condition := metav1.Condition{Status: metav1.ConditionTrue, LastTransitionTime: metav1.Now()}
 	if s == nil {
-		condition.Type, condition.Reason, condition.Message =
-			certificatesv1.PodCertificateRequestConditionTypeDenied, r.Reason, conditionMessage(r.Detail)
+		condition.Type = certificatesv1.PodCertificateRequestConditionTypeDenied
+		condition.Reason = r.Reason
+		condition.Message = conditionMessage(r.Detail)
 		out.Status.Conditions = []metav1.Condition{condition}
 		return out
 	}
-	condition.Type, condition.Reason, condition.Message =
-		certificatesv1.PodCertificateRequestConditionTypeIssued, "Issued", "issued "+s.ID
-	notBefore, refresh, notAfter := metav1.NewTime(s.NotBefore), metav1.NewTime(s.Refresh), metav1.NewTime(s.NotAfter)
+	condition.Type = certificatesv1.PodCertificateRequestConditionTypeIssued
+	condition.Reason = "Issued"
+	condition.Message = "issued " + s.ID
+	notBefore := metav1.NewTime(s.NotBefore)
+	refresh := metav1.NewTime(s.Refresh)
+	notAfter := metav1.NewTime(s.NotAfter)
 	out.Status = certificatesv1.PodCertificateRequestStatus{
 		Conditions: []metav1.Condition{condition}, CertificateChain: string(s.Chain), NotBefore: &notBefore,
 		BeginRefreshAt: &refresh, NotAfter: &notAfter,

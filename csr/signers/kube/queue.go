@@ -105,7 +105,9 @@ func (l *signerQueue) reset() {
 			r.retry.Stop()
 		}
 	}
-	l.requests, l.queue, l.overflowed = map[string]*request{}, admission.NewQueue[*request](), false
+	l.requests = map[string]*request{}
+	l.queue = admission.NewQueue[*request]()
+	l.overflowed = false
 	l.wake = make(chan struct{}, workers)
 }
 
@@ -248,7 +250,8 @@ func (l *signerQueue) next() (*request, runtime.Object) {
 		return nil, nil
 	}
 	r := item.Value
-	r.item, r.working = nil, true
+	r.item = nil
+	r.working = true
 	return r, r.object
 }
 
@@ -269,7 +272,8 @@ func (l *signerQueue) process(ctx context.Context, r *request, o runtime.Object)
 		} else {
 			l.c.metrics.outcome(l.kind.resource(), "ok")
 		}
-		r.signed, r.refusal = signed, refused
+		r.signed = signed
+		r.refusal = refused
 	}
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
@@ -287,7 +291,8 @@ func (l *signerQueue) process(ctx context.Context, r *request, o runtime.Object)
 func (l *signerQueue) finish(ctx context.Context, r *request, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	r.working, r.err = false, err
+	r.working = false
+	r.err = err
 	switch {
 	case l.requests[r.key()] != r: // removed meanwhile
 		return

@@ -179,7 +179,8 @@ func newWorld(t testing.TB, options ...option) *world {
 	s := server(t)
 	ns := must(s.Client.CoreV1().Namespaces().Create(t.Context(), &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{GenerateName: "app-"}}, metav1.CreateOptions{}))
 	w := &world{Server: s, t: t, namespace: ns.Name, logPath: filepath.Join(t.TempDir(), "audit.jsonl"), output: new(bytes.Buffer)}
-	w.podSigner, w.namedSigner = podSigner+"-"+ns.Name, namedSigner+"-"+ns.Name
+	w.podSigner = podSigner + "-" + ns.Name
+	w.namedSigner = namedSigner + "-" + ns.Name
 	w.kubeconfig = account(t, s, ns.Name, clusterRole(t, "rbac.yaml", "chancery-server"), w.role())
 	w.log = must(audit.Open(w.logPath))
 	t.Cleanup(func() { w.log.Close() })
@@ -231,7 +232,8 @@ func (w *world) newIssuer() *ca.Issuer {
 func (w *world) as(user string, groups ...string) *kubernetes.Clientset {
 	w.t.Helper()
 	cfg := must(clientcmd.BuildConfigFromFlags("", w.AdminKubeconfig))
-	cfg.QPS, cfg.Burst = 1000, 1000
+	cfg.QPS = 1000
+	cfg.Burst = 1000
 	cfg.Impersonate = rest.ImpersonationConfig{UserName: user, Groups: append(groups, "system:authenticated")}
 	return must(kubernetes.NewForConfig(cfg))
 }

@@ -69,7 +69,8 @@ func (a *agent) load(ctx context.Context) (*credential, error) {
 		return nil, fmt.Errorf("%s has no identity yet; see its log: %w", a, ctx.Err())
 	}
 	a.mu.Lock()
-	latest, err := a.latest, a.err
+	latest := a.latest
+	err := a.err
 	a.mu.Unlock()
 	if latest == nil {
 		return nil, fmt.Errorf("cannot get an SVID from %s; check it with `chancery svid fetch`: %s", a, rpcerror.Cause(err))

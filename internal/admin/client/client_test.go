@@ -50,7 +50,8 @@ func TestFederatedRootsDoNotVerifyTheServer(t *testing.T) {
 }
 
 func TestConcurrentWritersLeaveWholeFiles(t *testing.T) {
-	dir, content := t.TempDir(), strings.Repeat("certificate\n", 1000)
+	dir := t.TempDir()
+	content := strings.Repeat("certificate\n", 1000)
 	path := filepath.Join(dir, "svid.pem")
 	var wg sync.WaitGroup
 	for range 16 {

@@ -137,7 +137,8 @@ func dialExcept(ctx context.Context, address string, open *Conn) ([]*Conn, error
 		return nil, err
 	}
 	targets := slices.DeleteFunc(slices.Clone(all), func(t Target) bool { return open != nil && t.Name == open.Name })
-	conns, failures := make([]*Conn, len(targets)), make([]error, len(targets))
+	conns := make([]*Conn, len(targets))
+	failures := make([]error, len(targets))
 	var wg sync.WaitGroup
 	for i, t := range targets {
 		wg.Go(func() {

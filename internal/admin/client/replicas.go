@@ -93,7 +93,8 @@ func dialReplicas(ctx context.Context, address string, first *Replica) *Replicas
 func Identify(ctx context.Context, conn *Conn) (*Replica, error) {
 	d, err := operatorv1.NewOperatorClient(conn).DescribeServer(ctx, new(operatorv1.DescribeServerRequest))
 	if status.Code(err) == codes.Unimplemented {
-		d, err = &operatorv1.ServerDescription{Replica: conn.Name}, nil
+		d = &operatorv1.ServerDescription{Replica: conn.Name}
+		err = nil
 	}
 	return &Replica{d, conn}, err
 }
@@ -206,7 +207,8 @@ func Parallel[E, T any](
 ) ([]T, []error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	values, errs := make([]T, len(all)), make([]error, len(all))
+	values := make([]T, len(all))
+	errs := make([]error, len(all))
 	var wg sync.WaitGroup
 	for i, e := range all {
 		wg.Go(func() { values[i], errs[i] = call(ctx, e) })

@@ -122,7 +122,8 @@ func (s *session) reconnect(ctx context.Context) error {
 			old.Close()
 		})
 	}
-	s.conn, s.shown = conn, c
+	s.conn = conn
+	s.shown = c
 	return nil
 }
 

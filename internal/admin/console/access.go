@@ -41,11 +41,13 @@ func askTargets(
 ) (v listing[target], _ *mesh, _ error) {
 	q.Cursor = query.Get("after")
 	if before := query.Get("before"); before != "" {
-		q.Cursor, q.Backward = before, true
+		q.Cursor = before
+		q.Backward = true
 	}
 	m, err := askMesh(ctx, f, q)
 	if m != nil && len(m.workloads) == 0 && m.before+m.after > 0 { // the rows beyond the cursor are gone
-		q.Cursor, q.Backward = "", false
+		q.Cursor = ""
+		q.Backward = false
 		m, err = askMesh(ctx, f, q)
 	}
 	if m == nil {
@@ -74,7 +76,9 @@ func askTargets(
 	if q.Backward {
 		skipped -= len(keys)
 	}
-	v.First, v.Last, v.Total = skipped+1, skipped+len(keys), m.before+m.after
+	v.First = skipped + 1
+	v.Last = skipped + len(keys)
+	v.Total = m.before + m.after
 	v.linkByCursor(int(q.Limit), path, query, keys[0], keys[len(keys)-1])
 	return v, m, nil
 }

@@ -30,7 +30,9 @@ func TestWorkloadsArePagedAcrossReplicas(t *testing.T) {
 			r := replicas[(i*i/700+n/2)%3]
 			r.pods = append(r.pods, deploymentPod(name, fmt.Sprint("v", 1+i%2), n))
 		}
-		if all, accounts = append(all, "shop/"+name), append(accounts, "sa-"+name); i%2 == 1 {
+		all = append(all, "shop/"+name)
+		accounts = append(accounts, "sa-"+name)
+		if i%2 == 1 {
 			second = append(second, "shop/"+name)
 		}
 	}
@@ -62,7 +64,8 @@ func TestWorkloadsArePagedAcrossReplicas(t *testing.T) {
 }
 
 func TestWorkloadsWithOneNameAreCountedSingly(t *testing.T) {
-	a, b := &fakeReplica{name: "a"}, &fakeReplica{name: "b", objects: policySelecting("version", "v07")}
+	a := &fakeReplica{name: "a"}
+	b := &fakeReplica{name: "b", objects: policySelecting("version", "v07")}
 	for i := range 60 {
 		pod := deploymentPod("web", fmt.Sprintf("v%02d", i), i)
 		other := pod

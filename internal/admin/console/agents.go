@@ -84,7 +84,8 @@ func countAgents(lists [][]uint64) (n int) {
 	for _, keys := range lists {
 		own := make(map[uint64]int, len(keys))
 		for _, key := range keys {
-			if own[key]++; own[key] > most[key] {
+			own[key]++
+			if own[key] > most[key] {
 				most[key]++
 				n++
 			}

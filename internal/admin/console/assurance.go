@@ -24,7 +24,8 @@ func askAssurance(ctx context.Context, f *fleet) *assurance {
 	if err != nil {
 		f.addGap("Some consumers could not be counted: " + err.Error())
 	}
-	a, listed := new(assurance), map[uint64]bool{}
+	a := new(assurance)
+	listed := map[uint64]bool{}
 	for _, x := range answers {
 		if x.GetAssurance() == nil {
 			f.addGap("Replica " + x.GetReplica() + " is too old to count its consumers.")
@@ -37,7 +38,8 @@ func askAssurance(ctx context.Context, f *fleet) *assurance {
 		for _, l := range own { // a client without an agent may have called several replicas
 			listed[l.Consumer] = true
 		}
-		a.Delivered, a.DeliveredTo = a.Delivered+len(own), append(a.DeliveredTo, own...)
+		a.Delivered = a.Delivered + len(own)
+		a.DeliveredTo = append(a.DeliveredTo, own...)
 	}
 	a.DeliveredTo = a.DeliveredTo[:min(len(a.DeliveredTo), pageSize)]
 	return a

@@ -60,7 +60,9 @@ func chainOf(s *checkup.State) []certificate {
 		if placed[i] {
 			return
 		}
-		placed[i], all[i].Parent, all[i].Depth = true, parent, min(depth, maxDepth)
+		placed[i] = true
+		all[i].Parent = parent
+		all[i].Depth = min(depth, maxDepth)
 		tree = append(tree, all[i])
 		for j := range all {
 			if all[j].isSignedBy(all[i]) {
@@ -81,7 +83,8 @@ func chainOf(s *checkup.State) []certificate {
 
 // isSignedBy compares names and key identifiers. A root is a trust anchor, whoever signed it.
 func (c certificate) isSignedBy(parent certificate) bool {
-	own, other := c.parsed, parent.parsed
+	own := c.parsed
+	other := parent.parsed
 	return c.Kind != checkup.KindRoot && own != other && bytes.Equal(own.RawIssuer, other.RawSubject) &&
 		(len(own.AuthorityKeyId) == 0 || len(other.SubjectKeyId) == 0 ||
 			bytes.Equal(own.AuthorityKeyId, other.SubjectKeyId))

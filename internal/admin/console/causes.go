@@ -46,7 +46,8 @@ func groupByCause(warnings []string) (all []cause) {
 		}
 		i := slices.IndexFunc(all, func(c cause) bool { return c.Text == text })
 		if i < 0 {
-			i, all = len(all), append(all, cause{Text: text})
+			i = len(all)
+			all = append(all, cause{Text: text})
 		}
 		c := &all[i]
 		c.Count++

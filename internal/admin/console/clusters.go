@@ -45,7 +45,8 @@ func loadClusters(_ context.Context, f *fleet, query url.Values) (any, error) {
 	}
 	var rows []adminstatus.Cluster
 	for _, c := range f.Clusters {
-		roots, details := strings.Join(c.Roots, " "), strings.Join(c.Details(), " ")
+		roots := strings.Join(c.Roots, " ")
+		details := strings.Join(c.Details(), " ")
 		if search.Matches(c.Name, c.State, c.Version, c.Phase, roots, details) {
 			rows = append(rows, c)
 		}

@@ -29,10 +29,17 @@ func hundredClusters() (all []*downstreamv1.DownstreamCluster) {
 		})
 	}
 	x := all[99]
-	x.Version, x.Phase, x.Waiting, x.Roots, x.AllFindings = evil, evil, []string{evil}, []string{evil, root}, 7
+	x.Version = evil
+	x.Phase = evil
+	x.Waiting = []string{evil}
+	x.Roots = []string{evil, root}
+	x.AllFindings = 7
 	x.Findings = []*downstreamv1.DownstreamFinding{{Id: evil, Critical: true, Subject: evil, Problem: evil}}
-	all[98].LastContact, all[98].IssuerExpiry = in(-7*day), in(-time.Hour)
-	all[97].RefusedCrl, all[96].Connected, all[95].Current = "it is too long", false, false
+	all[98].LastContact = in(-7 * day)
+	all[98].IssuerExpiry = in(-time.Hour)
+	all[97].RefusedCrl = "it is too long"
+	all[96].Connected = false
+	all[95].Current = false
 	all[94].Forgotten = in(-time.Hour)
 	all[93] = &downstreamv1.DownstreamCluster{Name: "spiffe://example.org/ns/a/sa/b", CountsUntil: in(time.Hour)}
 	return all

@@ -100,7 +100,8 @@ func (c *Console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (c *Console) isOwnHost(header string) bool {
 	host, port, err := net.SplitHostPort(header)
 	if err != nil {
-		host, port = header, "80"
+		host = header
+		port = "80"
 	}
 	return port == c.port && (host == "127.0.0.1" || host == "localhost")
 }

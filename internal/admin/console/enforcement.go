@@ -30,7 +30,8 @@ func newComplaints[Pod comparable, V any]() *complaints[Pod, V] {
 
 func (c *complaints[Pod, V]) raise(pod Pod, v V) {
 	if _, ok := c.first[pod]; !ok {
-		c.pods, c.first[pod] = append(c.pods, pod), v
+		c.pods = append(c.pods, pod)
+		c.first[pod] = v
 	}
 }
 
@@ -74,7 +75,8 @@ func commonNotices(exports []*export, volatile []string) map[string][]notice {
 		for _, n := range c.notices {
 			i := slices.IndexFunc(all[key], func(x notice) bool { return x.Policy == n.Policy && x.Verdict == n.Verdict })
 			if i < 0 {
-				i, all[key] = len(all[key]), append(all[key], notice{n.Policy, enforcement.Share{Verdict: n.Verdict}})
+				i = len(all[key])
+				all[key] = append(all[key], notice{n.Policy, enforcement.Share{Verdict: n.Verdict}})
 			}
 			all[key][i].Group = all[key][i].Plus(enforcement.One(p.String()))
 		}

@@ -192,7 +192,9 @@ func (f *fleet) judge() {
 	in.AssessMachines(answers) // assess leaves them out
 	in.AssessClusters(answers)
 	f.absent = len(in.AbsentMachines)
-	findings, f.Unknown, f.Clusters = append(findings, in.Findings...), in.Unknown, in.Clusters
+	findings = append(findings, in.Findings...)
+	f.Unknown = in.Unknown
+	f.Clusters = in.Clusters
 	checkup.Sort(findings)
 	for _, one := range findings {
 		p := problem{Finding: one}

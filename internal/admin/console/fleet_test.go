@@ -129,7 +129,8 @@ func (r *fakeReplica) ListRefusals(
 	if r.refusals == nil {
 		return nil, errUnimplemented
 	}
-	all, n := slices.Clone(r.refusals), len(r.refusals)
+	all := slices.Clone(r.refusals)
+	n := len(r.refusals)
 	if !r.released {
 		all = slices.DeleteFunc(all, func(x *inspectionv1.RecentRefusal) bool { return !strings.Contains(x.Detail, q.Search) })
 		n = min(len(all), int(q.Limit))
@@ -167,7 +168,8 @@ func (r *fakeReplica) SurveyAgents(
 func (r *fakeReplica) ExportPolicies(
 	_ context.Context, req *chanceryv1.ExportPoliciesRequest,
 ) (resp *chanceryv1.ExportPoliciesResponse, err error) {
-	resp, pods := &chanceryv1.ExportPoliciesResponse{Objects: r.objects}, r.pods
+	resp = &chanceryv1.ExportPoliciesResponse{Objects: r.objects}
+	pods := r.pods
 	if !r.released && req.GetQuery().GetWantCoverage() {
 		var parser frontend.Parser
 		a := attach.NewWith(parser.Resolver(), policy.Mesh{TrustDomains: []string{"example.org"}})

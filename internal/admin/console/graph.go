@@ -91,7 +91,8 @@ func loadGraph(ctx context.Context, f *fleet, query url.Values) (any, error) {
 	if m == nil {
 		return g, err
 	}
-	g.Enabled, g.position = true, page.position
+	g.Enabled = true
+	g.position = page.position
 	accounts := make([]account, len(m.accounts))
 	for i, a := range m.accounts {
 		accounts[i].namespace, accounts[i].name, _ = strings.Cut(a, "/")
@@ -185,18 +186,21 @@ func (g *graph) layOut() {
 		}
 	}
 	center := func(i, n int) float64 { return 100 * (float64(i) + 0.5) / float64(n) }
-	sum, count := map[source]float64{}, map[source]float64{}
+	sum := map[source]float64{}
+	count := map[source]float64{}
 	for i, c := range g.Rows {
 		drawn := slices.DeleteFunc(slices.Clone(c.Callers), func(p permit) bool {
 			return !slices.Contains(g.Sources, p.source)
 		})
 		if len(drawn) < len(c.Callers)+c.More {
-			g.Cut, drawn = true, append(drawn, permit{notDrawn, reachSome})
+			g.Cut = true
+			drawn = append(drawn, permit{notDrawn, reachSome})
 		}
 		for _, p := range drawn {
 			e := edge{permit: p, Callee: c.Name, To: center(i, len(g.Rows))}
 			g.Edges = append(g.Edges, e)
-			sum[p.source], count[p.source] = sum[p.source]+e.To, count[p.source]+1
+			sum[p.source] = sum[p.source] + e.To
+			count[p.source] = count[p.source] + 1
 		}
 	}
 	slices.SortStableFunc(g.Sources, func(a, b source) int { return cmp.Compare(sum[a]/count[a], sum[b]/count[b]) })

@@ -91,8 +91,10 @@ func TestCoverageCountsOnlyWhatIsEnforced(t *testing.T) {
 		get("mesh?q=OPS", "1–1 of 1")
 	}
 	// Another replica knows the same pods, and a proxy for the one that seemed to have none.
-	a, b := smallMesh(), smallMesh()
-	b.name, b.notices = "c", nil
+	a := smallMesh()
+	b := smallMesh()
+	b.name = "c"
+	b.notices = nil
 	wantRows(t, browse(t, a.serve(t), b.serve(t))("mesh?q=bank"),
 		"bank 2 0 of 2 1 with plaintext 1 on some ports 1 of 2 1 open to all")
 
@@ -103,7 +105,8 @@ func TestCoverageCountsOnlyWhatIsEnforced(t *testing.T) {
 	}
 
 	// Nor does a replica that knows only another pod of the same workload.
-	first, second := deploymentPod("web", "v1", 0), deploymentPod("web", "v1", 1)
+	first := deploymentPod("web", "v1", 0)
+	second := deploymentPod("web", "v1", 1)
 	a = &fakeReplica{name: "a", replicas: "a", pods: []policy.Workload{first, second},
 		notices: map[string][]enforcement.Notice{second.Name: smallMesh().notices["bare"]}}
 	b = &fakeReplica{name: "c", replicas: "a", pods: []policy.Workload{first}}
@@ -224,7 +227,8 @@ func TestAccountsThatShareADecisionAreAlike(t *testing.T) {
 	values := map[string][]string{"principals": principals, "notPrincipals": principals,
 		"namespaces": {"a", "a*", "*b"}, "notNamespaces": {"b"}, "serviceAccounts": {"a/z", "ab/web"}}
 	fields := []string{"principals", "notPrincipals", "namespaces", "notNamespaces", "serviceAccounts"}
-	random, seen := rand.New(rand.NewPCG(1, 2)), map[reach]bool{}
+	random := rand.New(rand.NewPCG(1, 2))
+	seen := map[reach]bool{}
 	for range 300 {
 		var objects []policy.Object
 		var texts []string
@@ -234,7 +238,8 @@ func TestAccountsThatShareADecisionAreAlike(t *testing.T) {
 				from(field, values[field][random.IntN(len(values[field]))]),
 				[]string{"", `, "to": [{"operation": {"methods": ["PUT"]}}]`}[random.IntN(2)])
 			data := manifest("security.istio.io/v1", "AuthorizationPolicy", fmt.Sprint("a/p", i), spec)
-			objects, texts = append(objects, frontend.Parser{}.ParseJSON(data, "")), append(texts, spec)
+			objects = append(objects, frontend.Parser{}.ParseJSON(data, ""))
+			texts = append(texts, spec)
 		}
 		sets, _ := attach.Sets(policy.Mesh{TrustDomains: []string{"example.org", "old.org"}}, objects, podsOf("a/web"))
 		e, err := policy.NewEffective(sets[0])

@@ -75,7 +75,8 @@ func newHistogram(counts *inspectionv1.IdentityCounts, now time.Time, query url.
 	}
 	for i := range h.Bars {
 		b := &h.Bars[i]
-		b.From, b.To = time.Duration(i)*width, time.Duration(i+1)*width
+		b.From = time.Duration(i) * width
+		b.To = time.Duration(i+1) * width
 		if i == maxBars-1 {
 			b.To = max(b.To, longest)
 		}

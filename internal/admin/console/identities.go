@@ -38,14 +38,16 @@ func loadIdentities(ctx context.Context, f *fleet, query url.Values) (any, error
 	q := &inspectionv1.IdentityQuery{Search: v.Search, Node: v.Node, Cluster: v.Cluster, ByExpiry: v.Sort == "expiry",
 		Limit: pageSize, ExpiryBounds: expiryBounds(now), Cursor: parseCursor(query.Get("after"))}
 	if before := parseCursor(query.Get("before")); before != nil {
-		q.Cursor, q.Backward = before, true
+		q.Cursor = before
+		q.Backward = true
 	}
 	if v.Range != nil {
 		q.ExpiresAfter, q.ExpiresBy = v.Range.bounds(now)
 	}
 	rows, counts, err := askIdentities(ctx, f, q)
 	if err == nil && len(rows) == 0 && counts.Matching > 0 { // the rows beyond the cursor are gone
-		q.Cursor, q.Backward = nil, false
+		q.Cursor = nil
+		q.Backward = false
 		rows, counts, err = askIdentities(ctx, f, q)
 	}
 	if err != nil {
@@ -56,12 +58,16 @@ func loadIdentities(ctx context.Context, f *fleet, query url.Values) (any, error
 		f.addGap(plural(f.absent, "machine is", "machines are") + " connected to no replica. The certificates of " +
 			"absent agents are not listed, and may expire sooner. `chancery status --verbose` names the machines.")
 	}
-	v.InUse, v.Expiry = counts.InUse, newHistogram(counts, now, query)
+	v.InUse = counts.InUse
+	v.Expiry = newHistogram(counts, now, query)
 	skipped := int(counts.BeforeCursor)
 	if q.Backward {
 		skipped -= len(rows)
 	}
-	v.Rows, v.First, v.Last, v.Total = rows, skipped+1, skipped+len(rows), int(counts.Matching)
+	v.Rows = rows
+	v.First = skipped + 1
+	v.Last = skipped + len(rows)
+	v.Total = int(counts.Matching)
 	if len(rows) > 0 {
 		v.linkByCursor(pageSize, "identities", query, cursorOf(rows[0]), cursorOf(rows[len(rows)-1]))
 	}
@@ -103,7 +109,9 @@ func (s *identitySource) ask(ctx context.Context, q *inspectionv1.IdentityQuery)
 		if err != nil {
 			return err
 		}
-		s.rows, s.counts, s.omitted = resp.GetIdentities(), resp.GetCounts(), resp.GetOmitted()
+		s.rows = resp.GetIdentities()
+		s.counts = resp.GetCounts()
+		s.omitted = resp.GetOmitted()
 		if s.counts != nil {
 			return nil
 		}
@@ -136,7 +144,8 @@ func askIdentities(
 	var omitted uint64
 	sum := &inspectionv1.IdentityCounts{ByExpiry: make([]uint64, len(q.ExpiryBounds)+1)}
 	for _, s := range sources {
-		rows, omitted = append(rows, s.rows...), omitted+s.omitted
+		rows = append(rows, s.rows...)
+		omitted = omitted + s.omitted
 		sum.InUse += s.counts.InUse
 		sum.Matching += s.counts.Matching
 		sum.BeforeCursor += s.counts.BeforeCursor
@@ -159,7 +168,8 @@ func removeSuperseded(ctx context.Context, sources []*identitySource, q *inspect
 	superseded := paging.Superseded(counts)
 	_, errs := each(sources, func(s *identitySource) (struct{}, error) {
 		again := proto.CloneOf(q)
-		again.WantHolders, again.Superseded = false, superseded[slices.Index(sources, s)]
+		again.WantHolders = false
+		again.Superseded = superseded[slices.Index(sources, s)]
 		if again.Superseded == nil {
 			return struct{}{}, nil
 		}

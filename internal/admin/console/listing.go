@@ -33,7 +33,8 @@ func paginate[T any](rows []T, path string, query url.Values) listing[T] {
 func paginateFirst[T any](rows []T, total int, path string, query url.Values) listing[T] {
 	last := max(1, (total+pageSize-1)/pageSize)
 	n := min(pageOf(query), last)
-	from, to := min((n-1)*pageSize, len(rows)), min(n*pageSize, len(rows))
+	from := min((n-1)*pageSize, len(rows))
+	to := min(n*pageSize, len(rows))
 	l := listing[T]{rows[from:to], position{First: from + 1, Last: to, Total: total}}
 	if n > 1 {
 		l.Previous = link(path, query, "page", strconv.Itoa(n-1))

@@ -15,9 +15,11 @@ func (m *memo[T]) parse(settings string, inputs [][]byte, parse func([]byte) T) 
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if settings != m.settings {
-		m.settings, m.parsed = settings, nil
+		m.settings = settings
+		m.parsed = nil
 	}
-	all, next := make([]T, 0, len(inputs)), make(map[string]T, len(inputs))
+	all := make([]T, 0, len(inputs))
+	next := make(map[string]T, len(inputs))
 	for _, data := range inputs {
 		if _, repeated := next[string(data)]; repeated {
 			continue
@@ -26,7 +28,8 @@ func (m *memo[T]) parse(settings string, inputs [][]byte, parse func([]byte) T) 
 		if !known {
 			result = parse(data)
 		}
-		all, next[string(data)] = append(all, result), result
+		all = append(all, result)
+		next[string(data)] = result
 	}
 	m.parsed = next
 	return all

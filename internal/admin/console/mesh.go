@@ -62,11 +62,14 @@ func askMesh(ctx context.Context, f *fleet, q *chanceryv1.WorkloadQuery) (*mesh,
 	}
 	var before, after []uint64
 	for _, e := range exports {
-		before, after = append(before, e.Summary.Before...), append(after, e.Summary.After...)
+		before = append(before, e.Summary.Before...)
+		after = append(after, e.Summary.After...)
 		m.accounts = append(m.accounts, e.Summary.Accounts...)
 	}
-	m.exports, m.notices = exports, commonNotices(exports, m.volatile)
-	m.before, m.after = len(paging.Distinct(before)), len(paging.Distinct(after))
+	m.exports = exports
+	m.notices = commonNotices(exports, m.volatile)
+	m.before = len(paging.Distinct(before))
+	m.after = len(paging.Distinct(after))
 	m.accounts = paging.Distinct(m.accounts)
 	return m, nil
 }
@@ -114,7 +117,8 @@ type object struct {
 }
 
 func (p *exportParser) parse(exports []*export) (m *mesh, err error) {
-	m, first := new(mesh), exports[0]
+	m = new(mesh)
+	first := exports[0]
 	if err := json.Unmarshal(first.GetMesh(), &m.settings); err != nil {
 		return nil, err
 	}
@@ -150,7 +154,8 @@ func (p *exportParser) parseObjects(parser frontend.Parser, e *export) (objects 
 	for _, o := range all {
 		if !known[o.Ref] {
 			known[o.Ref] = true
-			objects, volatile = append(objects, o.Object), append(volatile, o.volatile...)
+			objects = append(objects, o.Object)
+			volatile = append(volatile, o.volatile...)
 		}
 	}
 	return objects, paging.Distinct(volatile)
@@ -164,7 +169,8 @@ func (m *mesh) attacher() *attach.Attacher {
 
 // sets returns the policies that apply to each workload.
 func (m *mesh) sets(of ...*workloads.Workload) []*policy.Set {
-	a, sets := m.attacher(), make([]*policy.Set, len(of))
+	a := m.attacher()
+	sets := make([]*policy.Set, len(of))
 	for i, w := range of {
 		sets[i] = a.Preview(w.Workload)
 	}

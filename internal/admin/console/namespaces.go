@@ -62,7 +62,8 @@ func loadNamespaces(ctx context.Context, f *fleet, query url.Values) (any, error
 	if m == nil {
 		return new(namespaces), err
 	}
-	v, byName := &namespaces{Enabled: true, Search: query.Get("q")}, map[string]*census{}
+	v := &namespaces{Enabled: true, Search: query.Get("q")}
+	byName := map[string]*census{}
 	all, unenforced := m.coverage()
 	for workload, p := range all {
 		if byName[p.Namespace] == nil {
@@ -77,13 +78,15 @@ func loadNamespaces(ctx context.Context, f *fleet, query url.Values) (any, error
 			rows = append(rows, byName[name])
 		}
 	}
-	v.Count, v.listing = len(byName), paginate(rows, "mesh", query)
+	v.Count = len(byName)
+	v.listing = paginate(rows, "mesh", query)
 	return v, nil
 }
 
 // coverage returns the protection of each workload, and the workloads that have an unenforced pod.
 func (m *mesh) coverage() (all paging.Protections, unenforced map[uint64]bool) {
-	all, unenforced = paging.Protections{}, map[uint64]bool{}
+	all = paging.Protections{}
+	unenforced = map[uint64]bool{}
 	pods := newComplaints[uint64, uint64]()
 	for _, e := range m.exports {
 		if len(e.pods) > 0 { // an older server has sent them instead

@@ -21,7 +21,8 @@ func adaptToWidth(page string) string {
 	var out strings.Builder
 	var headings []string
 	var inHead bool
-	column, open := 0, ""
+	column := 0
+	open := ""
 	for tokens := html.NewTokenizer(strings.NewReader(page)); ; {
 		kind := tokens.Next()
 		raw := string(tokens.Raw())
@@ -39,11 +40,13 @@ func adaptToWidth(page string) string {
 		}
 		name, _ := tokens.TagName()
 		if open = string(name); kind != html.StartTagToken {
-			inHead, open = inHead && open != "thead", ""
+			inHead = inHead && open != "thead"
+			open = ""
 		}
 		switch open {
 		case "thead":
-			inHead, headings = true, nil
+			inHead = true
+			headings = nil
 		case "tr":
 			column = 0
 		case "th", "td":

@@ -74,7 +74,8 @@ func loadNodes(ctx context.Context, f *fleet, query url.Values) (any, error) {
 		return nil, err
 	}
 	f.judge()
-	table, reported := nodeTable{}, 0
+	table := nodeTable{}
+	reported := 0
 	for _, r := range f.Replicas {
 		if r.answer.Agents.GetSummary() == nil {
 			f.addGap(fmt.Sprintf("Replica %s did not report its nodes: %v", r.Name,
@@ -97,7 +98,8 @@ func loadNodes(ctx context.Context, f *fleet, query url.Values) (any, error) {
 		}
 		kind := "node"
 		if n.Machine {
-			kind, n.Cluster = "machine", ""
+			kind = "machine"
+			n.Cluster = ""
 		}
 		if search.Matches(n.Name, n.Cluster, kind, n.State, n.AgentPod, n.AgentHost, strings.Join(n.Replicas, " ")) {
 			rows = append(rows, n)
@@ -121,7 +123,8 @@ func (f *fleet) unsyncedClusters() (clusters []string) {
 	for _, r := range f.Replicas {
 		if survey := r.answer.Agents; survey != nil {
 			if first {
-				clusters, first = slices.Clone(survey.UnsyncedClusters), false
+				clusters = slices.Clone(survey.UnsyncedClusters)
+				first = false
 			}
 			clusters = slices.DeleteFunc(clusters, func(c string) bool { return !slices.Contains(survey.UnsyncedClusters, c) })
 		}
@@ -131,17 +134,23 @@ func (f *fleet) unsyncedClusters() (clusters []string) {
 
 // add enters the survey of a replica.
 func (t nodeTable) add(r *replica) {
-	survey, doubtful := r.answer.Agents, map[uint64][]*fleetv1.SurveyedAgent{}
+	survey := r.answer.Agents
+	doubtful := map[uint64][]*fleetv1.SurveyedAgent{}
 	for _, a := range survey.GetAgents() {
 		key := fingerprint(a.GetKey())
 		doubtful[key] = append(doubtful[key], a)
 	}
 	for _, x := range survey.GetSummary().GetNodes() {
 		n := t.get(x.GetCluster(), x.GetName())
-		n.Machine, n.Replicas = x.GetMachine(), append(n.Replicas, r.Name)
-		n.sidecars, n.pending = append(n.sidecars, x.GetSidecars()), n.pending+x.GetPending()
+		n.Machine = x.GetMachine()
+		n.Replicas = append(n.Replicas, r.Name)
+		n.sidecars = append(n.sidecars, x.GetSidecars())
+		n.pending = n.pending + x.GetPending()
 		if len(x.GetAgents()) > 0 {
-			n.HasAgent, n.AgentPod, n.AgentHost, n.SVIDs = true, x.GetAgentPod(), x.GetAgentHost(), x.GetAgentSvids()
+			n.HasAgent = true
+			n.AgentPod = x.GetAgentPod()
+			n.AgentHost = x.GetAgentHost()
+			n.SVIDs = x.GetAgentSvids()
 		}
 		for _, key := range slices.Concat(x.GetAgents(), x.GetSidecars()) {
 			n.doubtful = appendAt(n.doubtful, r, doubtful[key]...)
@@ -152,7 +161,8 @@ func (t nodeTable) add(r *replica) {
 		n := t.get(e.GetCluster(), e.GetNodeName())
 		n.missing = appendAt(n.missing, r, e)
 		if e.GetNode() {
-			n.NeedsAgent, n.AgentPod = true, e.GetAgentPod()
+			n.NeedsAgent = true
+			n.AgentPod = e.GetAgentPod()
 		}
 	}
 }
@@ -196,7 +206,8 @@ func (n *node) judge(f *fleet, commonFindings []checkup.Finding, commonUnknown [
 	slices.Sort(n.Replicas)
 	state := len(nodeStates) - 1
 	note := func(level, text string) {
-		state, n.Notes = min(state, slices.Index(nodeStates, level)), append(n.Notes, text)
+		state = min(state, slices.Index(nodeStates, level))
+		n.Notes = append(n.Notes, text)
 	}
 	if len(n.doubtful)+len(n.missing) > 0 {
 		in := f.assess(func(r *replica) ([]*fleetv1.SurveyedAgent, []*fleetv1.ExpectedAgent) {

@@ -41,7 +41,8 @@ type reasonCount struct {
 
 // loadOverview records each failure as a gap, because the problems must be shown even if the rest is unavailable.
 func loadOverview(ctx context.Context, f *fleet, _ url.Values) (any, error) {
-	o, leader := new(overview), f.Replicas[0]
+	o := new(overview)
+	leader := f.Replicas[0]
 	var rootMaxAge *int64 // the timeline says if it is not known
 	server, err := operatorv1.NewOperatorClient(leader.conn).DescribeServer(ctx, new(operatorv1.DescribeServerRequest))
 	if err == nil {

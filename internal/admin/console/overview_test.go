@@ -26,7 +26,8 @@ func TestRefusalsAreNotCalledHealthy(t *testing.T) {
 		}}
 	b := &fakeReplica{name: "b", replicas: "a b", survey: surveyOf(), released: true, refusals: a.refusals[:1],
 		identities: []*inspectionv1.IdentityInUse{inUse("x/served", 2, time.Hour)}}
-	a.survey.Expected, b.survey.Expected = nil, nil
+	a.survey.Expected = nil
+	b.survey.Expected = nil
 	body := browse(t, a.serve(t), b.serve(t))("", `href="./refusals?q=DENIED">57 requests`)
 	got := matches(`>([^<]*)</a></strong> was refused`, body)
 	if !slices.Equal(got, []string{"x/web-1"}) || strings.Contains(body, "No problems") {
@@ -74,7 +75,9 @@ func TestTimelineShowsOnlyPlannedRenewals(t *testing.T) {
 		if strings.Join(got, ", ") != c.want {
 			t.Errorf("renewed by %s: got %q; want %s", c.renewedBy, got, c.want)
 		}
-		if first, last := line.At(now.Add(-day)), line.At(now.Add(3650*day)); first != 0 || last != 100 {
+		first := line.At(now.Add(-day))
+		last := line.At(now.Add(3650 * day))
+		if first != 0 || last != 100 {
 			t.Errorf("the axis runs from %v to %v", first, last)
 		}
 	}
@@ -84,7 +87,8 @@ func TestAWaitingGateNamesACommand(t *testing.T) {
 	advice := func(r *chanceryv1.Rotation, gate string, laggards ...*inspectionv1.Laggard) string {
 		return strings.Join((&rotation{Rotation: r, Laggards: laggards}).Advice(&chanceryv1.Gate{Name: gate}), " ")
 	}
-	root, migration := &chanceryv1.Rotation{Phase: "distribute"}, &chanceryv1.Rotation{Phase: "issue", ToDomain: "new"}
+	root := &chanceryv1.Rotation{Phase: "distribute"}
+	migration := &chanceryv1.Rotation{Phase: "issue", ToDomain: "new"}
 	for _, c := range []struct{ got, want, not string }{
 		{advice(root, "consumers", &inspectionv1.Laggard{Pod: "a/b"}), "`chancery why a/b`", "NAMESPACE"},
 		{advice(root, "consumers", &inspectionv1.Laggard{Machine: "vm"}), "`chancery machine evict vm`", "NAMESPACE"},

@@ -103,14 +103,16 @@ func (c *Console) servePage(w http.ResponseWriter, r *http.Request) {
 	v := &view{Page: pages[i], Pages: pages, Self: link(path, query), fleet: c.servers.survey(ctx, pages[i].byNode)}
 	failure := http.StatusBadGateway
 	if _, err := paging.NewSearch(query.Get("q")); err != nil {
-		failure, v.Error = http.StatusBadRequest, err.Error()
+		failure = http.StatusBadRequest
+		v.Error = err.Error()
 	} else if v.State() != nil {
 		v.Data, err = v.Page.load(ctx, v.fleet, query)
 		if err != nil {
 			v.Error = err.Error()
 		}
 	}
-	if v.judge(); v.State() == nil || v.Error != "" {
+	v.judge()
+	if v.State() == nil || v.Error != "" {
 		render(w, failure, "failure", v)
 		return
 	}

@@ -33,7 +33,8 @@ func walk(t *testing.T, get func(string, ...string) string, page, rowPattern str
 		if got := matches(rowPattern, body); !slices.Equal(got, pages[n]) {
 			t.Fatalf("page %d has %q; want %q", n+1, got, pages[n])
 		}
-		next, previous := matches(`rel="next" href="./(.*?)"`, body), matches(`rel="prev" href="./(.*?)"`, body)
+		next := matches(`rel="next" href="./(.*?)"`, body)
+		previous := matches(`rel="prev" href="./(.*?)"`, body)
 		if (next == nil) != (n == len(pages)-1) || (previous == nil) != (n == 0) {
 			t.Fatalf("page %d of %d links to %q and %q", n+1, len(pages), previous, next)
 		}
@@ -55,7 +56,8 @@ func TestIdentitiesArePagedAcrossReplicas(t *testing.T) {
 	replicas := []*fakeReplica{{name: "a"}, {name: "b"}, {name: "c", released: true}}
 	var byName, onNode []string
 	for i := range 230 {
-		pod, home := fmt.Sprintf("x/web-%03d", i), i*i/700%3
+		pod := fmt.Sprintf("x/web-%03d", i)
+		home := i * i / 700 % 3
 		x := inUse(pod, byte(i), time.Duration(300-i)*time.Hour)
 		x.Node = fmt.Sprint("n", i%2*9+1) // n1 or n10
 		replicas[home].identities = append(replicas[home].identities, x)
@@ -89,10 +91,12 @@ func TestRefusalsArePagedAcrossReplicas(t *testing.T) {
 	var all []string
 	now := time.Now()
 	for i := range 230 {
-		r, detail := replicas[i*i/7000%3], fmt.Sprintf("row-%03d", i)
-		r.refusals, all = append(r.refusals, &inspectionv1.RecentRefusal{
+		r := replicas[i*i/7000%3]
+		detail := fmt.Sprintf("row-%03d", i)
+		r.refusals = append(r.refusals, &inspectionv1.RecentRefusal{
 			Detail: detail, Last: timestamppb.New(now.Add(-time.Duration(i) * time.Second)),
-		}), append(all, detail)
+		})
+		all = append(all, detail)
 	}
 	get := browse(t, replicas[0].serve(t), replicas[1].serve(t), replicas[2].serve(t))
 	walk(t, get, "refusals?page=-1", `(row-\d{3})`, all)

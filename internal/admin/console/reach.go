@@ -35,7 +35,8 @@ type trial struct {
 // newTrial builds HTTP requests from the rules, on each port that the rules tell apart. It keeps as many as the
 // budget allows for this number of callers.
 func newTrial(e *policy.Effective, callers int) *trial {
-	set, most := e.Set(), max(1, maxDecisions/callers)
+	set := e.Set()
+	most := max(1, maxDecisions/callers)
 	probes, more := witness.Probes(set)
 	t := &trial{policies: e, partial: more}
 	ports := witness.Ports(nil, set)
@@ -57,7 +58,8 @@ func (t *trial) reach(id trust.ID) reach {
 	for _, q := range t.queries {
 		q.Peer.ID = id
 		outcome := t.policies.Decide(q).Outcome
-		admitted, restricted = admitted || outcome != policy.Denied, restricted || outcome != policy.Allowed
+		admitted = admitted || outcome != policy.Denied
+		restricted = restricted || outcome != policy.Allowed
 		if admitted && restricted {
 			return reachSome
 		}
@@ -113,11 +115,13 @@ func requestFor(route *policy.Route, m policy.RouteMatch) (c policy.Clause) {
 	}
 	path := exampleOf(m.Path)
 	if m.RPC != nil {
-		m.Method, path = "POST", "/"+cmp.Or(m.RPC.Service, "x.X")+"/"+cmp.Or(m.RPC.Method, "X")
+		m.Method = "POST"
+		path = "/" + cmp.Or(m.RPC.Service, "x.X") + "/" + cmp.Or(m.RPC.Method, "X")
 	}
 	separator := "?"
 	for _, q := range m.Query {
-		path, separator = path+separator+q.Name+"="+exampleOf(q.Value), "&"
+		path = path + separator + q.Name + "=" + exampleOf(q.Value)
+		separator = "&"
 	}
 	add(policy.FieldMethod, m.Method)
 	add(policy.FieldPath, path)
@@ -193,7 +197,8 @@ func reachOf(e *policy.Effective, own trust.Domain, accounts []account) (all []r
 			callers++
 		}
 	}
-	t, all = newTrial(e, callers), make([]reach, len(accounts))
+	t = newTrial(e, callers)
+	all = make([]reach, len(accounts))
 	stands := -1 // the account that stands for the unnamed ones of its namespace
 	for i, a := range accounts {
 		if !named[i] && stands >= 0 && accounts[stands].namespace == a.namespace {

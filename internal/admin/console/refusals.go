@@ -30,7 +30,8 @@ func loadRefusals(ctx context.Context, f *fleet, query url.Values) (any, error) 
 	if err != nil {
 		return nil, err
 	}
-	v, total := &refusals{Search: query.Get("q")}, len(all)
+	v := &refusals{Search: query.Get("q")}
+	total := len(all)
 	for _, a := range answers {
 		total += int(a.GetOmitted())
 		v.Since = clock.Later(v.Since, timeOf(a.GetSince()))

@@ -90,7 +90,8 @@ func (r *rotation) askLaggards(ctx context.Context, f *fleet) {
 			if id, _, _ := strings.Cut(l.Name, " at "); l.Pod+l.Machine+l.Node == "" && l.Connected {
 				l.Pod = sidecars()[strings.TrimPrefix(id, "agent ")]
 			}
-			all, connected[l.Consumer] = append(all, l), connected[l.Consumer] || l.Connected
+			all = append(all, l)
+			connected[l.Consumer] = connected[l.Consumer] || l.Connected
 		}
 	}
 	allAnswered := len(answers) == len(f.Replicas) && len(f.Unasked) == 0
@@ -172,7 +173,8 @@ func (r *rotation) Phases() (all []phase) {
 	for _, name := range names {
 		switch {
 		case name == r.Phase:
-			all, state = append(all, phase{name, "current", phasePurposes[name]}), "pending"
+			all = append(all, phase{name, "current", phasePurposes[name]})
+			state = "pending"
 		case r.Back && (name == "prepare" || name == "distribute" || name == "issue"): // a rollback skips these
 		default:
 			all = append(all, phase{name, state, phasePurposes[name]})

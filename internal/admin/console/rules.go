@@ -59,7 +59,8 @@ func authorizationRules(a *policy.Authorization) (all []rule) {
 	base := rule{Action: a.Action, Policy: a.Ref, Index: -1, DryRun: a.DryRun}
 	switch {
 	case a.Broken != "":
-		base.Action, base.Note = policy.Deny, "invalid, so it denies everything: "+a.Broken
+		base.Action = policy.Deny
+		base.Note = "invalid, so it denies everything: " + a.Broken
 		return []rule{base}
 	case len(a.Rules) == 0:
 		base.Note = "no rules, so it never matches"
@@ -67,7 +68,8 @@ func authorizationRules(a *policy.Authorization) (all []rule) {
 	}
 	for i, r := range a.Rules {
 		row := base
-		row.Index, row.When = i, clauseText(r.When)
+		row.Index = i
+		row.When = clauseText(r.When)
 		for _, c := range r.From {
 			row.From = append(row.From, cmp.Or(clauseText(c), "any caller"))
 		}

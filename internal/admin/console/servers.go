@@ -61,7 +61,8 @@ func closeAll(conns []*adminclient.Conn) {
 
 // each runs f for all items at once, and returns the results in order.
 func each[T, R any](items []T, f func(T) (R, error)) ([]R, []error) {
-	results, errs := make([]R, len(items)), make([]error, len(items))
+	results := make([]R, len(items))
+	errs := make([]error, len(items))
 	var wg sync.WaitGroup
 	for i, item := range items {
 		wg.Go(func() { results[i], errs[i] = f(item) })

@@ -37,7 +37,8 @@ func (s *session) url() (url string, created bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if created = s.token == "" || !time.Now().Before(s.expires); created {
-		s.token, s.expires = rand.Text(), time.Now().Add(tokenLifetime)
+		s.token = rand.Text()
+		s.expires = time.Now().Add(tokenLifetime)
 	}
 	return s.origin + "/login?token=" + s.token, created
 }

@@ -23,7 +23,8 @@ func newConsole(t *testing.T) (*Console, *[]string) {
 }
 
 func request(c *Console, url string, change ...func(*http.Request)) *httptest.ResponseRecorder {
-	r, w := httptest.NewRequest(http.MethodGet, url, nil), httptest.NewRecorder()
+	r := httptest.NewRequest(http.MethodGet, url, nil)
+	w := httptest.NewRecorder()
 	for _, f := range change {
 		f(r)
 	}
@@ -63,7 +64,8 @@ func TestGuardsDoNotUseUpTheToken(t *testing.T) {
 func TestPagesNeedTheCookieAndThePath(t *testing.T) {
 	c, announced := newConsole(t)
 	login := request(c, c.URL()).Result()
-	cookie, base := login.Cookies()[0], c.session.origin+login.Header.Get("Location")
+	cookie := login.Cookies()[0]
+	base := c.session.origin + login.Header.Get("Location")
 	if !cookie.HttpOnly || cookie.SameSite != http.SameSiteLaxMode || len(cookie.Path) < 20 {
 		t.Errorf("cookie %v", cookie)
 	}

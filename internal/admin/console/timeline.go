@@ -104,7 +104,8 @@ func crlMilestone(s *checkup.State, expires time.Time) milestone {
 	m := milestone{Name: "CRL", Expires: expires, Plan: "It lasts as long as its issuer"}
 	final := func(c checkup.Certificate) bool { return c.NotAfter.Sub(expires).Abs() < time.Minute }
 	if !slices.ContainsFunc(s.Certs, final) {
-		m.Planned, m.Plan = expires.Add(-max(crlLifetime/2, time.Duration(s.MaxTTL)*time.Second)), "Renews"
+		m.Planned = expires.Add(-max(crlLifetime/2, time.Duration(s.MaxTTL)*time.Second))
+		m.Plan = "Renews"
 	}
 	return m
 }

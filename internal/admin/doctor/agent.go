@@ -104,7 +104,8 @@ func examineAgent(ctx context.Context, s *agent.Settings, offline bool) *status.
 	}
 	e.facts.Server = strings.Join(s.Addresses(), ",")
 	r := status.NewReport(e.findings)
-	r.Agent, r.Checked = e.facts, e.checked
+	r.Agent = e.facts
+	r.Checked = e.checked
 	if offline {
 		r.AddUnknown("the running agent and its SVIDs, because of --offline")
 	}
@@ -296,7 +297,8 @@ func (e *agentExam) checkSocket(ctx context.Context) {
 
 // judgeSVID reports an SVID that is close to expiry. Its lifetime excludes the backdating of NotBefore.
 func judgeSVID(id string, notBefore, notAfter, now time.Time) []checkup.Finding {
-	left, lifetime := notAfter.Sub(now), ca.LeafLifetime(notBefore, notAfter)
+	left := notAfter.Sub(now)
+	lifetime := ca.LeafLifetime(notBefore, notAfter)
 	severity := checkup.OK
 	switch {
 	case left <= 0:

@@ -23,7 +23,8 @@ func TestInsideAgent(t *testing.T) {
 	s, err := agent.Load(p.path("agent.yaml"))
 	p.must(err)
 	synctest.Test(t, func(t *testing.T) {
-		doctor, healthy := InsideAgent(s), agent.Health{Connected: true}
+		doctor := InsideAgent(s)
+		healthy := agent.Health{Connected: true}
 		expect := func(step string, h agent.Health, want ...string) {
 			t.Helper()
 			if got := ids(doctor(t.Context(), h)); !slices.Equal(got, want) {
@@ -56,7 +57,9 @@ func TestOnlyAPodsMountInMemoryIsItsOwn(t *testing.T) {
 		t.Error("a host's mount counts as a pod's")
 	}
 	t.Setenv("KUBERNETES_SERVICE_HOST", "10.96.0.1")
-	if own, plain := isPodsOwnVolume(mount), isPodsOwnVolume(t.TempDir()); !own || plain {
+	own := isPodsOwnVolume(mount)
+	plain := isPodsOwnVolume(t.TempDir())
+	if !own || plain {
 		t.Errorf("in a pod, the mount is its own: %t, and a plain directory: %t", own, plain)
 	}
 }

@@ -112,7 +112,9 @@ func (e *exam) serverFiles() []file {
 
 // checkFiles checks modes, owners and permissions.
 func (e *exam) checkFiles(ctx context.Context) {
-	c, user, named := e.settings.Config, e.serverUser(), e.serverFiles()
+	c := e.settings.Config
+	user := e.serverUser()
+	named := e.serverFiles()
 	for _, f := range named {
 		e.checkFile(f, user)
 	}
@@ -204,7 +206,8 @@ func (e *exam) isOtherUser() bool {
 
 // judgeMode reports a mode that is more permissive than the file allows.
 func judgeMode(f file, mode os.FileMode) (all []checkup.Finding) {
-	subject, excess := f.what+" "+f.path, mode&^f.maxMode
+	subject := f.what + " " + f.path
+	excess := mode &^ f.maxMode
 	if excess&0o044 != 0 {
 		severity := checkup.Warning
 		if f.secret {

@@ -21,7 +21,8 @@ func (e *agentExam) checkEnrollment(ctx context.Context) {
 	case err != nil:
 		e.found("enrollment.unusable", checkup.Critical, subject, "cannot be used: %v", err)
 	default:
-		e.facts.Identity, e.facts.Machine = m.ID.String(), m.Name
+		e.facts.Identity = m.ID.String()
+		e.facts.Machine = m.Name
 		e.checkDirectory(dir, -1)
 		e.checkFile(file{what: "machine key", path: filepath.Join(dir, "machine.json"), maxMode: 0o600}, -1)
 	}

@@ -24,7 +24,8 @@ func Inside(ctx context.Context, in server.Examination) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	state.JWT, state.SPIRE = status.JWTOf(in.JWT), status.SPIREOf(in.SPIRE)
+	state.JWT = status.JWTOf(in.JWT)
+	state.SPIRE = status.SPIREOf(in.SPIRE)
 	e := &exam{settings: in.Settings, config: in.Config, routine: in.Routine, now: time.Now(), state: state}
 	r := e.run(ctx)
 	r.Production = productionOf(in)

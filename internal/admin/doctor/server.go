@@ -88,10 +88,12 @@ func (e *exam) run(ctx context.Context) *status.Report {
 		e.checked = append(e.checked, check.name)
 	}
 	r := status.NewReport(append(e.findings, e.othersFindings()...))
-	r.CA, r.Checked = e.state, e.checked
+	r.CA = e.state
+	r.Checked = e.checked
 	r.Advice = advice(e.state, e.findings)
 	if e.survey != nil {
-		r.Installation, r.Checked = e.survey.Installation, append(r.Checked, checkedInstallation)
+		r.Installation = e.survey.Installation
+		r.Checked = append(r.Checked, checkedInstallation)
 		r.AddUnknown(e.survey.Unknown...)
 		e.servers.addProductionAdvice(ctx, r)
 	} else if e.offline {

@@ -290,7 +290,8 @@ func TestTokenIsNotOpened(t *testing.T) {
 	p.must(err)
 	for i := range next.Domains["cluster.local"].Authorities {
 		a := &next.Domains["cluster.local"].Authorities[i]
-		a.Key, a.KeyRef = nil, "pkcs11:id=00112233445566778899aabbccddeeff;object=chancery-00112233"
+		a.Key = nil
+		a.KeyRef = "pkcs11:id=00112233445566778899aabbccddeeff;object=chancery-00112233"
 	}
 	data, err = next.Encode(sealer)
 	p.must(err)
@@ -558,7 +559,8 @@ func TestConfigWithAFormerTrustDomain(t *testing.T) {
 	p.must(err)
 	p.must(replica.Change(t.Context(), st.Store, st.Sealer, func(next *document.Document) error {
 		state := next.State(s.Domain())
-		state.Domain, state.Former = "new.example", []string{s.TrustDomain}
+		state.Domain = "new.example"
+		state.Former = []string{s.TrustDomain}
 		return nil
 	}))
 	st.Store.Close()

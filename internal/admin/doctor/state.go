@@ -189,9 +189,11 @@ func (e *exam) plugged(doc *authority.Document, td trust.Domain) []*x509.Certifi
 
 // readPlugged reads the plugged-in files. On failure it adds a finding and returns a nil set.
 func (e *exam) readPlugged(s checkup.Severity) (dir string, set *files.Set) {
-	dir, layout := e.settings.Issuer.CACerts, files.CACerts
+	dir = e.settings.Issuer.CACerts
+	layout := files.CACerts
 	if dir == "" {
-		dir, layout = e.settings.Issuer.TLS, files.TLS
+		dir = e.settings.Issuer.TLS
+		layout = files.TLS
 	}
 	set, err := files.Read(dir, layout)
 	if err == nil && e.now.Before(set.Chain[0].NotAfter) { // expiry has its own finding
@@ -286,7 +288,8 @@ func (e *exam) keys(ctx context.Context, doc *authority.Document, td trust.Domai
 			k.Unknown = err.Error()
 		} else {
 			now := time.Now()
-			k.Checked, k.SignSeconds = &now, took.Seconds()
+			k.Checked = &now
+			k.SignSeconds = took.Seconds()
 			if err != nil {
 				k.Error = err.Error()
 			}

@@ -29,7 +29,8 @@ func Parse(address string) (Address, error) {
 	path, rawQuery, _ := strings.Cut(rest, "?")
 	a.Namespace, a.Pod, _ = strings.Cut(path, "/")
 	query, err := url.ParseQuery(rawQuery)
-	a.Kubeconfig, a.Context = query.Get("kubeconfig"), query.Get("context")
+	a.Kubeconfig = query.Get("kubeconfig")
+	a.Context = query.Get("context")
 	query.Del("kubeconfig")
 	query.Del("context")
 	if !ok || err != nil || len(query) > 0 ||

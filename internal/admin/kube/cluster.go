@@ -46,7 +46,8 @@ type cluster struct {
 // openCluster loads the kubeconfig as kubectl does, and finds the release.
 func openCluster(ctx context.Context, a Address) (*cluster, error) {
 	rules := clientcmd.NewDefaultClientConfigLoadingRules()
-	rules.ExplicitPath, rules.MigrationRules = a.Kubeconfig, nil
+	rules.ExplicitPath = a.Kubeconfig
+	rules.MigrationRules = nil
 	for _, file := range rules.GetLoadingPrecedence() {
 		if err := kube.CheckKubeconfig(file); err != nil {
 			return nil, err

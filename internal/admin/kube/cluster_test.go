@@ -47,7 +47,8 @@ func (w *world) run(stdin []byte, tool string, args ...string) []byte {
 	w.t.Helper()
 	cmd := exec.Command(filepath.Join(w.tools, tool), append(args, "--kubeconfig", w.AdminKubeconfig)...)
 	var stderr bytes.Buffer
-	cmd.Stdin, cmd.Stderr = bytes.NewReader(stdin), &stderr
+	cmd.Stdin = bytes.NewReader(stdin)
+	cmd.Stderr = &stderr
 	out, err := cmd.Output()
 	if err != nil {
 		w.t.Fatalf("%s %v: %v\n%s", tool, args, err, &stderr)
@@ -59,7 +60,8 @@ func (w *world) kubectl(args string) { w.t.Helper(); w.run(nil, "kubectl", strin
 
 // install applies the chart's admin template and its StatefulSet, and stands in for the controllers.
 func (w *world) install(values string) {
-	ctx, core := w.t.Context(), w.Client.CoreV1()
+	ctx := w.t.Context()
+	core := w.Client.CoreV1()
 	must(core.Namespaces().Create(ctx, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: namespace}}, metav1.CreateOptions{}))
 	w.account("chancery")
 	w.run(w.run(nil, "helm", "template", "chancery", filepath.Join(process.Root(w.t), "deploy/helm/chancery"),
@@ -76,7 +78,8 @@ func (w *world) install(values string) {
 	set := must(w.Client.AppsV1().StatefulSets(namespace).Get(ctx, "chancery", metav1.GetOptions{}))
 	for i := range *set.Spec.Replicas {
 		p := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: fmt.Sprint("chancery-", i)}, Spec: *set.Spec.Template.Spec.DeepCopy()}
-		p.Spec.NodeName, p.Spec.Volumes = "n1", append(p.Spec.Volumes, corev1.Volume{Name: "data"})
+		p.Spec.NodeName = "n1"
+		p.Spec.Volumes = append(p.Spec.Volumes, corev1.Volume{Name: "data"})
 		must(core.Pods(namespace).Create(ctx, p, metav1.CreateOptions{}))
 		w.setReady(p.Name, true)
 	}
@@ -118,7 +121,8 @@ func (w *world) forward(rw http.ResponseWriter, r *http.Request) {
 		s := <-streams
 		byType[s.Headers().Get(corev1.StreamType)] = s
 	}
-	errs, data := byType[corev1.StreamTypeError], byType[corev1.StreamTypeData]
+	errs := byType[corev1.StreamTypeError]
+	data := byType[corev1.StreamTypeData]
 	w.mu.Lock()
 	address := w.servers[filepath.Base(r.URL.Path)]
 	w.mu.Unlock()

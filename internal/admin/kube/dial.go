@@ -91,7 +91,8 @@ func (c *client) dial(ctx context.Context, p pod, roots []*x509.Certificate) (*a
 	first := make(chan net.Conn, 1)
 	first <- raw
 	retry := backoff.DefaultConfig
-	retry.BaseDelay, retry.MaxDelay = 200*time.Millisecond, 5*time.Second
+	retry.BaseDelay = 200 * time.Millisecond
+	retry.MaxDelay = 5 * time.Second
 	conn, err := adminclient.NewConn(p.name, "passthrough:///"+p.name,
 		grpc.WithTransportCredentials(insecure.NewCredentials()), // the dialer returns a TLS connection
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) {

@@ -68,7 +68,8 @@ func issue(parent *tls.Certificate, subject pkix.Name, id string) *tls.Certifica
 		template.URIs = []*url.URL{must(url.Parse(id))}
 	}
 	if parent == nil {
-		template.IsCA, template.KeyUsage = true, x509.KeyUsageCertSign
+		template.IsCA = true
+		template.KeyUsage = x509.KeyUsageCertSign
 		parent = &tls.Certificate{Leaf: template, PrivateKey: key}
 	}
 	der := must(x509.CreateCertificate(rand.Reader, template, parent.Leaf, key.Public(), parent.PrivateKey))
@@ -247,7 +248,8 @@ func testRoles(t *testing.T, f *fixture) {
 }
 
 func testSessions(t *testing.T, f *fixture) {
-	before, address := len(f.sessions()), f.as("alice")
+	before := len(f.sessions())
+	address := f.as("alice")
 	conn := must(adminclient.Dial(t.Context(), address))
 	defer conn.Close()
 	works := func(when string, sessions int) {
@@ -377,7 +379,8 @@ func testRefusals(t *testing.T, f *fixture) {
 }
 
 func testLimitAndOutage(t *testing.T, f *fixture) {
-	own, now := issue(nil, pkix.Name{CommonName: "own"}, ""), time.Now()
+	own := issue(nil, pkix.Name{CommonName: "own"}, "")
+	now := time.Now()
 	f.auth.Now = func() time.Time { return now }
 	good := f.request(sessionName(4), kubesession.SignerName, own)
 	want := func(name, want string) {

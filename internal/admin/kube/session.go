@@ -95,7 +95,8 @@ func (s *session) current(ctx context.Context, refused string) (string, error) {
 	if err := s.cluster.create(ctx, &request, "/apis/certificates.k8s.io/v1/certificatesigningrequests"); err != nil {
 		return "", s.cluster.explain("creating a session", err)
 	}
-	s.name, s.created = request.Name, created
+	s.name = request.Name
+	s.created = created
 	s.cache.save(s.key, s.name, s.created)
 	return s.name, nil
 }
@@ -124,9 +125,11 @@ func withRemedy(method string, err error) error {
 	if status.Code(err) != codes.PermissionDenied || !listed {
 		return err
 	}
-	verb, role := kubesession.VerbAdmin, kubesession.AdminRole
+	verb := kubesession.VerbAdmin
+	role := kubesession.AdminRole
 	if need == roles.Viewer {
-		verb, role = kubesession.VerbView, kubesession.ViewerRole
+		verb = kubesession.VerbView
+		role = kubesession.ViewerRole
 	}
 	return status.Errorf(codes.PermissionDenied,
 		"%s; the verb %s on %s.%s is needed, which a ClusterRoleBinding to the ClusterRole %s grants",

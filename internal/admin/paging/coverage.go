@@ -24,7 +24,8 @@ type Protections map[uint64]Protection
 // Add joins what is known of more pods of a workload.
 func (all Protections) Add(workload uint64, p Protection) {
 	if before, ok := all[workload]; ok {
-		p.MutualTLS, p.Authorization = p.MutualTLS.With(before.MutualTLS), p.Authorization.With(before.Authorization)
+		p.MutualTLS = p.MutualTLS.With(before.MutualTLS)
+		p.Authorization = p.Authorization.With(before.Authorization)
 	}
 	all[workload] = p
 }
@@ -44,8 +45,10 @@ func CoverWorkloads(
 	pods iter.Seq[policy.Workload], objects [][]byte, setOf func(policy.Workload) *policy.Set,
 	noticesOf func(cluster, namespace, pod string) []enforcement.Notice,
 ) *chanceryv1.WorkloadSummary {
-	sum, volatile := &chanceryv1.WorkloadSummary{Unenforced: map[uint64]uint64{}}, volatileIn(objects)
-	all, last := Protections{}, map[uint64]evaluated{}
+	sum := &chanceryv1.WorkloadSummary{Unenforced: map[uint64]uint64{}}
+	volatile := volatileIn(objects)
+	all := Protections{}
+	last := map[uint64]evaluated{}
 	for p := range pods {
 		sum.Pods++
 		workload := Fingerprint([]byte(WorkloadKey(workloads.NameOf(&p, volatile), &p, volatile)))
@@ -61,7 +64,8 @@ func CoverWorkloads(
 		last[workload] = evaluated{p.Cluster, p.Pod}
 		c := Protection{p.Namespace, coverage.None, coverage.None}
 		if set := setOf(p); set != nil { // nil while its cluster's policies are not synced, which the export reports
-			c.MutualTLS, c.Authorization = coverage.MutualTLS(set), coverage.Authorization(set)
+			c.MutualTLS = coverage.MutualTLS(set)
+			c.Authorization = coverage.Authorization(set)
 		}
 		all.Add(workload, c)
 	}

@@ -65,14 +65,17 @@ func NewSelector(q *inspectionv1.IdentityQuery) (*Selector, error) {
 
 // Add counts a certificate, and copies it if it is on the page so far.
 func (s *Selector) Add(x *inspectionv1.IdentityInUse) {
-	q, c, expiry := s.query, s.counts, expiryOf(x)
+	q := s.query
+	c := s.counts
+	expiry := expiryOf(x)
 	if q.GetWantHolders() || len(s.superseded) > 0 {
 		holder := s.holderOf(x)
 		if _, found := slices.BinarySearch(s.superseded, holder); found {
 			return
 		}
 		if q.GetWantHolders() {
-			c.Holders, c.HolderExpiries = append(c.Holders, holder), append(c.HolderExpiries, expiry)
+			c.Holders = append(c.Holders, holder)
+			c.HolderExpiries = append(c.HolderExpiries, expiry)
 		}
 	}
 	c.InUse++
@@ -87,7 +90,9 @@ func (s *Selector) Add(x *inspectionv1.IdentityInUse) {
 	bucket, _ := slices.BinarySearch(q.GetExpiryBounds(), expiry)
 	c.ByExpiry[bucket]++
 	c.LastExpiry = max(c.LastExpiry, expiry)
-	if after, by := q.GetExpiresAfter(), q.GetExpiresBy(); after != 0 && expiry <= after || by != 0 && expiry > by {
+	after := q.GetExpiresAfter()
+	by := q.GetExpiresBy()
+	if after != 0 && expiry <= after || by != 0 && expiry > by {
 		return
 	}
 	c.Matching++

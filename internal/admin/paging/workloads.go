@@ -23,7 +23,8 @@ func SelectWorkloads(
 	if err != nil {
 		return nil, nil, err
 	}
-	sum, volatile := new(chanceryv1.WorkloadSummary), volatileIn(objects)
+	sum := new(chanceryv1.WorkloadSummary)
+	volatile := volatileIn(objects)
 	page := workloadPage{query: q, pods: map[string][]policy.Workload{}}
 	for p := range pods {
 		sum.Pods++
@@ -48,7 +49,9 @@ func SelectWorkloads(
 			page.add(key, p)
 		}
 	}
-	sum.Before, sum.After, sum.Accounts = Distinct(sum.Before), Distinct(sum.After), Distinct(sum.Accounts)
+	sum.Before = Distinct(sum.Before)
+	sum.After = Distinct(sum.After)
+	sum.Accounts = Distinct(sum.Accounts)
 	return page.finish(), sum, nil
 }
 

@@ -28,7 +28,8 @@ func names(pods []policy.Workload) (out []string) {
 }
 
 func TestAPageHasAllPodsOfItsWorkloadsInAnyOrderOfArrival(t *testing.T) {
-	sorted, pods := deployments(101), deployments(101)
+	sorted := deployments(101)
+	pods := deployments(101)
 	cursor := WorkloadKey("shop/w000050", &sorted[100], nil)
 	random := rand.New(rand.NewPCG(1, 2))
 	for _, c := range []struct {

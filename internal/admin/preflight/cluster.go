@@ -34,7 +34,8 @@ type Cluster struct {
 // Connect selects a cluster as kubectl does. Both arguments may be empty. It sends no request.
 func Connect(kubeconfig, contextName string) (*Cluster, error) {
 	rules := clientcmd.NewDefaultClientConfigLoadingRules()
-	rules.ExplicitPath, rules.MigrationRules = kubeconfig, nil
+	rules.ExplicitPath = kubeconfig
+	rules.MigrationRules = nil
 	for _, file := range rules.GetLoadingPrecedence() {
 		if err := kube.CheckKubeconfig(file); err != nil {
 			return nil, err
@@ -47,12 +48,15 @@ func Connect(kubeconfig, contextName string) (*Cluster, error) {
 	} else if err != nil {
 		return nil, fmt.Errorf("reading the kubeconfig: %w", err)
 	}
-	config.UserAgent, config.Timeout = "chancery", requestTimeout
+	config.UserAgent = "chancery"
+	config.Timeout = requestTimeout
 	httpClient, err := rest.HTTPClientFor(config)
 	if err != nil {
 		return nil, fmt.Errorf("using the kubeconfig: %w", err)
 	}
-	scheme, core := runtime.NewScheme(), schema.GroupVersion{Version: "v1"} // for errors; objects are plain JSON
+	// for errors; objects are plain JSON
+	scheme := runtime.NewScheme()
+	core := schema.GroupVersion{Version: "v1"}
 	metav1.AddToGroupVersion(scheme, core)
 	client, err := kube.Group(config, httpClient, scheme, core)
 	if err != nil {

@@ -44,7 +44,8 @@ func (i *Install) plan() *dependents.Plan {
 	p := &dependents.Plan{Namespace: i.Namespace, AgentNamespace: v.Agent.Namespace}
 	p.Target.Injects = v.injects()
 	if v.Server.Enabled {
-		p.Target.Server, p.Target.External = v.serverConfig(), v.Server.ExternalService.Type != ""
+		p.Target.Server = v.serverConfig()
+		p.Target.External = v.Server.ExternalService.Type != ""
 	}
 	if v.Agent.Enabled {
 		var ids []any

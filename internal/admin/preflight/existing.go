@@ -33,7 +33,8 @@ func (c *check) release(ctx context.Context) error {
 			"keep applying manifests (docs/integrations/gitops.md), or install with --take-ownership "+
 				"(docs/reference/install.md)")
 	default:
-		name, namespace := role.Annotations[ownerName], role.Annotations[ownerNamespace]
+		name := role.Annotations[ownerName]
+		namespace := role.Annotations[ownerNamespace]
 		c.report(Failed, fmt.Sprintf("the release %s is installed in namespace %s, and a cluster can hold only one",
 			name, namespace),
 			fmt.Sprintf("upgrade that release (--release %s -n %s), or uninstall it", name, namespace))

@@ -42,7 +42,8 @@ type creation struct {
 // creations lists the kinds of object that the chart has, except for the Prometheus Operator's.
 func (i *Install) creations() []creation {
 	const admission = "admissionregistration.k8s.io"
-	v, servers := &i.Values, i.Values.Server.Enabled
+	v := &i.Values
+	servers := i.Values.Server.Enabled
 	system := func(class string) bool { return strings.HasPrefix(class, "system-") }
 	return slices.DeleteFunc([]creation{
 		{"", "namespaces", "", true},
@@ -164,7 +165,9 @@ func (c *check) nodes(ctx context.Context) error {
 		return err
 	}
 	v := &c.Values
-	servers, agents, k0s := 0, 0, false
+	servers := 0
+	agents := 0
+	k0s := false
 	for _, node := range nodes {
 		if labels.SelectorFromSet(v.Server.NodeSelector).Matches(labels.Set(node.Labels)) {
 			servers++

@@ -108,7 +108,8 @@ func (c *check) volumeTemplate(ctx context.Context, size resource.Quantity) erro
 	}
 	_, err := c.get(ctx, "/apis/apps/v1/namespaces/"+c.Namespace+"/statefulsets/chancery", &set)
 	for _, claim := range set.Spec.VolumeClaimTemplates {
-		class, has := classOf(&claim), claim.Spec.Resources.Requests.Storage()
+		class := classOf(&claim)
+		has := claim.Spec.Resources.Requests.Storage()
 		if class != c.Values.Server.Storage.ClassName || !has.Equal(size) {
 			c.report(Failed, "an upgrade cannot change server.storage of the installed StatefulSet",
 				fmt.Sprintf("%s%s,server.storage.size=%s, or uninstall first", setClass, class, has))

@@ -184,8 +184,10 @@ func (s Sources) Load() (v Values, err error) {
 		return v, err
 	}
 	// The chart's templates fall back on these when the keys are deleted.
-	v.Backup, v.Mesh.Injection.Enabled = ownNamespace{true, true, "chancery-backups"}, true
-	v.Mesh.Passthrough, v.Linkerd.Proxies = true, true
+	v.Backup = ownNamespace{true, true, "chancery-backups"}
+	v.Mesh.Injection.Enabled = true
+	v.Mesh.Passthrough = true
+	v.Linkerd.Proxies = true
 	err = json.Unmarshal(data, &v)
 	return v, err
 }

@@ -74,7 +74,9 @@ func TestPermissionsMatchTheChart(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%v: %s", err, out)
 		}
-		want, got := map[string]bool{"secrets": true}, map[string]bool{} // Helm stores the release in a Secret
+		// Helm stores the release in a Secret
+		want := map[string]bool{"secrets": true}
+		got := map[string]bool{}
 		for _, kind := range regexp.MustCompile(`(?m)^kind: (\w+)`).FindAllStringSubmatch(string(out), -1) {
 			want[strings.Replace(strings.ToLower(kind[1])+"s", "ys", "ies", 1)] = true
 		}

@@ -164,7 +164,8 @@ func followAt[R report](
 			fmt.Sprintf("other replicas could not be asked: %v", adminclient.Explain(address, err)))
 	}
 	if waived := wait.AsDuration() == 0; waived || !revoked {
-		d.Unknown, d.Undelivered = append(d.Undelivered, d.Unknown...), nil
+		d.Unknown = append(d.Undelivered, d.Unknown...)
+		d.Undelivered = nil
 	}
 	return resp, d, nil
 }
@@ -216,7 +217,8 @@ func (d *Delivery) askPeers(ctx context.Context, address string, first answer, w
 
 // compare records what a replica's CRLs lack of those that the first one has published.
 func (d *Delivery) compare(a answer, want *chanceryv1.PublishedCRLs) {
-	name, has := a.GetReplica(), a.Value.GetPublished()
+	name := a.GetReplica()
+	has := a.Value.GetPublished()
 	switch {
 	case has == nil || want == nil:
 		d.Unknown = append(d.Unknown, "whether the latest CRLs of replica "+name+" have every revocation, because "+
@@ -238,9 +240,11 @@ func (d *Delivery) compare(a answer, want *chanceryv1.PublishedCRLs) {
 
 // count replaces one replica's agents with those of all.
 func (d *Delivery) count(answers []answer) {
-	d.Agents, d.Acknowledged = 0, 0
+	d.Agents = 0
+	d.Acknowledged = 0
 	for _, a := range answers {
-		d.Agents, d.Acknowledged = d.Agents+a.Value.GetAgents(), d.Acknowledged+a.Value.GetAcknowledged()
+		d.Agents = d.Agents + a.Value.GetAgents()
+		d.Acknowledged = d.Acknowledged + a.Value.GetAcknowledged()
 		d.Replicas = append(d.Replicas, a.GetReplica())
 	}
 	slices.Sort(d.Replicas)

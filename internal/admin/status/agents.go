@@ -66,7 +66,8 @@ func (in *Installation) assessAgents(answers []*Answer) {
 			sum.Complete = false
 			in.unknown("the health of the agents of replica %s: %v", a.Name(), a.AgentsErr)
 			if c := a.State.CRLs; c != nil {
-				sum.Connected, sum.UpToDate = sum.Connected+int(c.Agents), sum.UpToDate+int(c.Acknowledged)
+				sum.Connected = sum.Connected + int(c.Agents)
+				sum.UpToDate = sum.UpToDate + int(c.Acknowledged)
 			}
 		}
 		own := map[string][]*fleetv1.SurveyedAgent{}
@@ -105,7 +106,8 @@ func (in *Installation) judgeAbsent(answers []*Answer, connected map[string][]*f
 	for _, a := range answers {
 		for _, x := range a.Agents.GetAbsent() {
 			if !seen[x.GetKey()] {
-				seen[x.GetKey()], absent = true, append(absent, x.GetName())
+				seen[x.GetKey()] = true
+				absent = append(absent, x.GetName())
 			}
 		}
 	}
@@ -188,8 +190,10 @@ func (in *Installation) judgeHandshakes(answers []*Answer, agents []*fleetv1.Sur
 // judgeExpected reports the nodes and pods whose agent is connected to no replica. While some host rejects the server,
 // a missing node agent is not assumed to be starting.
 func (in *Installation) judgeExpected(answers []*Answer, connected map[string][]*fleetv1.SurveyedAgent, rejected bool) {
-	expected, absence := map[string]*fleetv1.ExpectedAgent{}, map[string]time.Duration{}
-	informed, unsynced := map[string]bool{}, map[string]int{}
+	expected := map[string]*fleetv1.ExpectedAgent{}
+	absence := map[string]time.Duration{}
+	informed := map[string]bool{}
+	unsynced := map[string]int{}
 	surveys := 0
 	for _, a := range answers {
 		if a.Agents != nil {
@@ -201,9 +205,12 @@ func (in *Installation) judgeExpected(answers []*Answer, connected map[string][]
 		for _, e := range a.Agents.GetExpected() {
 			// The shortest absence counts. A replica that has just started has not seen any for long, so it counts
 			// only if no other knows the agent; otherwise a crash loop would hide every missing agent.
-			key, d := e.GetKey(), e.GetAbsentFor().AsDuration()
+			key := e.GetKey()
+			d := e.GetAbsentFor().AsDuration()
 			if expected[key] == nil || !a.State.Starting() && (d < absence[key] || !informed[key]) {
-				expected[key], absence[key], informed[key] = e, d, !a.State.Starting()
+				expected[key] = e
+				absence[key] = d
+				informed[key] = !a.State.Starting()
 			}
 		}
 	}

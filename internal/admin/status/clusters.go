@@ -146,7 +146,8 @@ func clusterOf(x *downstreamv1.DownstreamCluster, gone bool, now time.Time) Clus
 // MergeClusters joins the lists of a parent's replicas, and sorts the clusters by state and name. Only the replica that
 // has a cluster's stream knows its last contact. complete is set if every replica gave a list.
 func MergeClusters(lists [][]*downstreamv1.DownstreamCluster, complete bool, now time.Time) []Cluster {
-	newest, connected := map[string]*downstreamv1.DownstreamCluster{}, map[string]bool{}
+	newest := map[string]*downstreamv1.DownstreamCluster{}
+	connected := map[string]bool{}
 	for _, x := range slices.Concat(lists...) {
 		name := x.GetName()
 		if have := newest[name]; have == nil || isNewer(x, have) {
@@ -209,10 +210,13 @@ func SurveyClusters(ctx context.Context, address string, now time.Time) ([]Clust
 // mergeAnswers is MergeClusters for responses, which tell whether every replica has answered. Some may be nil.
 func mergeAnswers(answers []*downstreamv1.ListDownstreamResponse, now time.Time) []Cluster {
 	var lists [][]*downstreamv1.DownstreamCluster
-	answered, replicas := map[uint32]bool{}, 0 // two addresses may reach one replica
+	// two addresses may reach one replica
+	answered := map[uint32]bool{}
+	replicas := 0
 	for _, a := range answers {
 		if a != nil {
-			lists, answered[a.GetReplica()] = append(lists, a.GetClusters()), true
+			lists = append(lists, a.GetClusters())
+			answered[a.GetReplica()] = true
 			replicas = max(replicas, int(a.GetReplicas()))
 		}
 	}

@@ -28,7 +28,8 @@ func JudgeClusters(all []Cluster, now time.Time) (findings []checkup.Finding) {
 	// judge returns the problem of a cluster, or "", and whether it is critical.
 	add := func(found func(checkup.Severity, string, string) checkup.Finding, many string,
 		judge func(Cluster) (string, bool)) {
-		affected, example := map[bool][]Cluster{}, map[bool]string{}
+		affected := map[bool][]Cluster{}
+		example := map[bool]string{}
 		for _, c := range all {
 			if problem, critical := judge(c); problem != "" && c.Reports() {
 				if affected[critical] = append(affected[critical], c); example[critical] == "" {
@@ -37,7 +38,8 @@ func JudgeClusters(all []Cluster, now time.Time) (findings []checkup.Finding) {
 			}
 		}
 		for _, severity := range []checkup.Severity{checkup.Critical, checkup.Warning} {
-			some, problem := affected[severity == checkup.Critical], example[severity == checkup.Critical]
+			some := affected[severity == checkup.Critical]
+			problem := example[severity == checkup.Critical]
 			if len(some) > 1 {
 				problem = fmt.Sprintf("%s; for example, %s %s", many, some[0].Name, problem)
 			}

@@ -56,7 +56,9 @@ func ClusterTable(all []Cluster, limit int, now time.Time) (lines []string) {
 }
 
 func (c Cluster) cells(now time.Time) []string {
-	contact, issuer, expiry := "", "", c.IssuerExpiry
+	contact := ""
+	issuer := ""
+	expiry := c.IssuerExpiry
 	if !c.LastContact.IsZero() {
 		contact = checkup.Span(max(0, now.Sub(c.LastContact)).Truncate(time.Second)) + " ago"
 	} else if c.Follows {
@@ -79,14 +81,16 @@ func (c Cluster) cells(now time.Time) []string {
 	for _, id := range c.Roots[:min(len(c.Roots), maxRoots)] {
 		roots = append(roots, text.Clip(id, shortRoot))
 	}
-	finding, others := "", len(c.Findings)+c.MoreFindings()
+	finding := ""
+	others := len(c.Findings) + c.MoreFindings()
 	switch lags := c.Lag.Problem != ""; {
 	case lags && (c.Lag.Critical || len(c.Findings) == 0):
 		finding = "downstream.lagging"
 	case lags:
 		finding = text.Shorten(c.Findings[0].ID, maxFindingCell)
 	case len(c.Findings) > 0:
-		finding, others = text.Shorten(c.Findings[0].ID, maxFindingCell), others-1
+		finding = text.Shorten(c.Findings[0].ID, maxFindingCell)
+		others = others - 1
 	}
 	return []string{
 		c.Name, c.State, contact, text.Shorten(c.Version, maxCell), issuer,

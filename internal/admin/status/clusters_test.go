@@ -33,7 +33,10 @@ func healthyCluster(name string, changes ...func(*wireCluster)) *wireCluster {
 }
 
 func silentFor(d time.Duration) func(*wireCluster) {
-	return func(c *wireCluster) { c.LastContact, c.Connected = fromNow(-d), false }
+	return func(c *wireCluster) {
+		c.LastContact = fromNow(-d)
+		c.Connected = false
+	}
 }
 
 func withFinding(id string, critical bool) func(*wireCluster) {
@@ -113,7 +116,8 @@ func TestAHundredClustersShareTheirFindings(t *testing.T) {
 		}
 		all = append(all, c)
 	}
-	all[99].Phase, all[99].Roots = "reissue", []string{"b", all[99].SigningRoot}
+	all[99].Phase = "reissue"
+	all[99].Roots = []string{"b", all[99].SigningRoot}
 	in, findings := assessClusters(all)
 	got := ClusterTable(in.Clusters, 4, clustersNow)
 	for _, f := range findings {
@@ -135,10 +139,15 @@ clusters c97, c98 and c99 report problems; for example, c97 reports "key.failed9
 func TestAClustersTextCannotForgeOrWidenTheOutput(t *testing.T) {
 	evil := "\x1b[2J\r\nNo problems found.\t\u202e\xff%s\"" + strings.Repeat("é", 400)
 	in, findings := assessClusters([]*wireCluster{healthyCluster("x", withFinding(evil, true), func(c *wireCluster) {
-		c.Version, c.Phase, c.Waiting, c.Roots = evil, evil, []string{evil}, slices.Repeat([]string{evil}, 16)
-		c.Findings[0].Subject, c.Findings[0].Problem = evil, evil
+		c.Version = evil
+		c.Phase = evil
+		c.Waiting = []string{evil}
+		c.Roots = slices.Repeat([]string{evil}, 16)
+		c.Findings[0].Subject = evil
+		c.Findings[0].Problem = evil
 	})})
-	table, details := ClusterTable(in.Clusters, 1, clustersNow), in.Clusters[0].Details()
+	table := ClusterTable(in.Clusters, 1, clustersNow)
+	details := in.Clusters[0].Details()
 	for _, line := range slices.Concat(table, details, []string{findings[0].Problem}) {
 		if strings.ContainsFunc(line, func(r rune) bool { return !unicode.IsPrint(r) }) {
 			t.Errorf("not printable: %q", line)
@@ -153,7 +162,10 @@ func TestAClustersTextCannotForgeOrWidenTheOutput(t *testing.T) {
 func TestAListShowsWhatStatusShows(t *testing.T) {
 	stopped := silentFor(7 * time.Second)
 	lagging := func(critical bool) func(*wireCluster) {
-		return func(c *wireCluster) { c.Lag, c.LagCritical = "keeps root a", critical }
+		return func(c *wireCluster) {
+			c.Lag = "keeps root a"
+			c.LagCritical = critical
+		}
 	}
 	for name, c := range map[string]struct {
 		cluster             *wireCluster
@@ -168,7 +180,8 @@ func TestAListShowsWhatStatusShows(t *testing.T) {
 		list := []*wireCluster{c.cluster}
 		in, _ := assessClusters(list)
 		got := mergeAnswers([]*downstreamv1.ListDownstreamResponse{{Clusters: list, Replicas: 1}}, clustersNow)
-		row, details := ClusterTable(got, 1, clustersNow)[1], strings.Join(got[0].Details(), "\n")
+		row := ClusterTable(got, 1, clustersNow)[1]
+		details := strings.Join(got[0].Details(), "\n")
 		if got[0].State != c.state || in.Clusters[0].State != c.state || !strings.HasSuffix(row, "  "+c.cell) ||
 			!strings.HasPrefix(details, c.detail) {
 			t.Errorf("%s: status has %s, and the list\n%s\n%s", name, in.Clusters[0].State, row, details)

@@ -153,7 +153,8 @@ func (in *Installation) addRequests(r *checkup.Requests) {
 		return checkup.Count{Minute: a.Minute + b.Minute, Hour: a.Hour + b.Hour, Total: a.Total + b.Total}
 	}
 	sum := in.Requests
-	sum.Issued, sum.Refused = plus(sum.Issued, r.Issued), plus(sum.Refused, r.Refused)
+	sum.Issued = plus(sum.Issued, r.Issued)
+	sum.Refused = plus(sum.Refused, r.Refused)
 	for reason, n := range r.Reasons {
 		sum.Reasons[reason] = plus(sum.Reasons[reason], n)
 	}
@@ -175,7 +176,8 @@ func (in *Installation) addUnanswered(answers []*Answer, failures []error) {
 			if listed || r.Own || r.DeclaredDead != nil {
 				continue
 			}
-			in.Replicas, names = append(in.Replicas, ReplicaSummary{Name: r.Name}), append(names, r.Name)
+			in.Replicas = append(in.Replicas, ReplicaSummary{Name: r.Name})
+			names = append(names, r.Name)
 			record := "has never reported"
 			if r.Seen != nil {
 				record = "last reported " + checkup.Span(max(0, a.State.Time.Sub(*r.Seen))) + " ago"
@@ -216,7 +218,9 @@ func MergeFindings(replicas []string, findings [][]checkup.Finding) (all []check
 			k := key{alike, repeats[alike]}
 			repeats[alike]++
 			if _, ok := index[k]; !ok {
-				index[k], all, reporters = len(all), append(all, f), append(reporters, nil)
+				index[k] = len(all)
+				all = append(all, f)
+				reporters = append(reporters, nil)
 			}
 			reporters[index[k]] = append(reporters[index[k]], replicas[i])
 		}

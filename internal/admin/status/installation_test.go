@@ -65,7 +65,10 @@ func TestAssess(t *testing.T) {
 			0, "warning node.no-agent", ""},
 		{"sidecar gone", func(w *world) {
 			leave(w)
-			each(w, func(e *fleetv1.ExpectedAgent) { e.AgentPod, e.Node = "", false })
+			each(w, func(e *fleetv1.ExpectedAgent) {
+				e.AgentPod = ""
+				e.Node = false
+			})
 		}, 0, "warning agent.disconnected", ""},
 		{"handshakes rejected", func(w *world) { justLeft(w); reject(w, 3, 0) },
 			0, "warning agent.rejects-ca, critical node.no-agent", ""},
@@ -73,19 +76,29 @@ func TestAssess(t *testing.T) {
 		{"recovered from rejecting", func(w *world) { reject(w, 9, 20*time.Second) }, 1, "", ""},
 		{"update deferred", func(w *world) { w.agent.Rejection = "unfit" }, 1, "", "unfit"},
 		{"update rejected", func(w *world) {
-			w.agent.Rejection, w.agent.RejectingFor = "x", durationpb.New(time.Minute)
+			w.agent.Rejection = "x"
+			w.agent.RejectingFor = durationpb.New(time.Minute)
 		}, 1, "warning agent.rejects-ca", ""},
 		{"renewal overdue", func(w *world) { w.agent.Failure = "x" }, 1, "warning agent.failing", ""},
-		{"SVID expired", func(w *world) { w.agent.Failure, w.agent.WithoutSvid = "x", true },
+		{"SVID expired", func(w *world) {
+			w.agent.Failure = "x"
+			w.agent.WithoutSvid = true
+		},
 			1, "critical agent.failing", ""},
 		{"replica not asked", func(w *world) { w.b = nil }, 0, "", "replica b, which last reported 0 s ago"},
-		{"replica cut off", func(w *world) { w.b, w.failures = nil, []error{errors.New("timeout")} },
+		{"replica cut off", func(w *world) {
+			w.b = nil
+			w.failures = []error{errors.New("timeout")}
+		},
 			0, "warning replica.unreachable", "not seen at the replicas that reported theirs: node n"},
 		{"older replica", func(w *world) {
-			w.b.Agents, w.b.AgentsErr, w.b.State.CRLs = nil, errNoSurvey, &checkup.CRLs{Agents: 1}
+			w.b.Agents = nil
+			w.b.AgentsErr = errNoSurvey
+			w.b.State.CRLs = &checkup.CRLs{Agents: 1}
 		}, 1, "", "agents of replica b: its version"},
 		{"no pod watch", func(w *world) {
-			w.a.Agents.UnsyncedClusters, w.b.Agents.UnsyncedClusters = []string{"k"}, []string{"k"}
+			w.a.Agents.UnsyncedClusters = []string{"k"}
+			w.b.Agents.UnsyncedClusters = []string{"k"}
 		}, 1, "", "nodes of cluster k"},
 	} {
 		pair := healthyPair()

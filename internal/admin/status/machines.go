@@ -28,8 +28,10 @@ func (in *Installation) AssessMachines(answers []*Answer) {
 	if len(answers) == 0 {
 		return
 	}
-	survey, now := answers[0].Agents.GetMachines(), answers[0].State.Time
-	absent, complete := unconnectedEverywhere(answers, now), len(answers) == len(in.Replicas)
+	survey := answers[0].Agents.GetMachines()
+	now := answers[0].State.Time
+	absent := unconnectedEverywhere(answers, now)
+	complete := len(answers) == len(in.Replicas)
 	enrolled := int(survey.GetEnrolled())
 	in.count(Machines, enrolled-len(absent), enrolled)
 	// As for a purge, a whole fleet is more likely to be cut off than to be gone.
@@ -106,7 +108,8 @@ func unconnectedEverywhere(answers []*Answer, now time.Time) (all []AbsentMachin
 // absenceLimit returns the age of a last contact that proves a machine to be absent, if any does. The contacts of a
 // replica that has not answered or has just started are known only from the store, which lags.
 func absenceLimit(answers []*Answer, complete bool) (_ time.Duration, ok bool) {
-	survey, settled := answers[0].Agents.GetMachines(), 0
+	survey := answers[0].Agents.GetMachines()
+	settled := 0
 	grace := survey.GetGrace().AsDuration()
 	for _, a := range answers {
 		if s := a.State; s.Started != nil && s.Time.Sub(*s.Started) >= grace {

@@ -57,17 +57,22 @@ func TestAbsentMachines(t *testing.T) {
 		{"with a lifetime", each(func(s *fleetv1.MachineSurvey) { s.Unconnected[0].Expires = true }), 2, "2 of 3", "", ""},
 		{"purged", each(func(s *fleetv1.MachineSurvey) { s.Purged = true }), 2, "2 of 3", "", ""},
 		{"purged, but all are absent", each(func(s *fleetv1.MachineSurvey) {
-			s.Purged, s.Enrolled, s.Unconnected[1].Name = true, 2, "web"
+			s.Purged = true
+			s.Enrolled = 2
+			s.Unconnected[1].Name = "web"
 		}), 2, "0 of 2", "machine.absent", ""},
 		{"missed a recovery", each(func(s *fleetv1.MachineSurvey) {
-			s.Purged, s.Unconnected[0] = true, &fleetv1.UnconnectedMachine{Name: "vm", Expires: true, MissedRecovery: true}
+			s.Purged = true
+			s.Unconnected[0] = &fleetv1.UnconnectedMachine{Name: "vm", Expires: true, MissedRecovery: true}
 		}), 2, "2 of 3", "recovery.absent-machines", ""},
 		{"returned to one replica", func(_ []*Answer, s surveys) { s[0].Unconnected[0].MissedRecovery = true },
 			2, "2 of 3", "machine.absent", ""},
 	} {
 		pair := pairWithMachines()
 		c.change(pair, surveys{pair[0].Agents.Machines, pair[1].Agents.Machines})
-		in, finding, unknown := Assess(pair[:c.asked], nil), "", ""
+		in := Assess(pair[:c.asked], nil)
+		finding := ""
+		unknown := ""
 		for _, f := range in.Findings {
 			if finding += f.ID; !strings.Contains(f.Problem, "vm, last seen 2") {
 				t.Errorf("%s: %+v", c.name, f)
@@ -102,7 +107,8 @@ func TestEveryAbsentMachineIsListed(t *testing.T) {
 
 func TestPresence(t *testing.T) {
 	pair := healthyPair()
-	now, earlier := pair[0].State.Time, pair[0].State.Time.Add(-time.Hour)
+	now := pair[0].State.Time
+	earlier := pair[0].State.Time.Add(-time.Hour)
 	peer := func(name string, tried *time.Time, failure string) checkup.Federated {
 		return checkup.Federated{TrustDomain: name, URL: "https://" + name, Since: &earlier, LastTry: tried, Error: failure}
 	}

@@ -23,7 +23,8 @@ func (in *Installation) addParent(c *downstreamv1.ParentConnection) {
 	}
 	in.Parent = &Parent{Server: c.GetServer(), Cluster: c.GetCluster()}
 	if c.GetLeader() {
-		in.Parent.Connected, in.Parent.LastContact = new(c.GetConnected()), timeOrZero(c.GetLastContact())
+		in.Parent.Connected = new(c.GetConnected())
+		in.Parent.LastContact = timeOrZero(c.GetLastContact())
 	}
 }
 

@@ -30,7 +30,8 @@ func StateOf(r *chanceryv1.GetStatusResponse) (*checkup.State, error) {
 		if key := d.GetBundleKey(); len(key) > 0 {
 			s.Document.BundleKey = trust.KeyFingerprint(key)
 		}
-		s.Document.BundleKeyError, s.Document.RecoveryKey = d.GetBundleKeyError(), d.GetRecoveryKey()
+		s.Document.BundleKeyError = d.GetBundleKeyError()
+		s.Document.RecoveryKey = d.GetRecoveryKey()
 		for _, l := range d.GetLogs() {
 			s.Document.Logs = append(s.Document.Logs, checkup.Log{ID: l.GetId(), Key: l.GetKey()})
 		}
@@ -55,7 +56,9 @@ func StateOf(r *chanceryv1.GetStatusResponse) (*checkup.State, error) {
 	for _, o := range r.GetOutcomes() {
 		s.Requests.Add(o.GetOutcome(), checkup.Count{Minute: o.GetMinute(), Hour: o.GetHour(), Total: o.GetTotal()})
 	}
-	s.Storage, s.Capacity, s.AgentCapacity = storageOf(r), capacityOf(r.GetCapacity()), capacityOf(r.GetAgentCapacity())
+	s.Storage = storageOf(r)
+	s.Capacity = capacityOf(r.GetCapacity())
+	s.AgentCapacity = capacityOf(r.GetAgentCapacity())
 	if a := r.GetAuditLog(); a != nil {
 		s.AuditLog = &checkup.AuditLog{Path: a.GetPath(), Bytes: a.GetSize(), Error: a.GetError(), Moved: a.GetMoved()}
 	}
@@ -81,7 +84,8 @@ func StateOf(r *chanceryv1.GetStatusResponse) (*checkup.State, error) {
 			WasReady: c.GetWasReady(), LacksSigningKey: c.GetLacksSigningKey()})
 	}
 	s.Policies = policiesOf(r)
-	s.IssuerFiles, s.Retrying = r.GetIssuerFilesError(), r.GetRetrying()
+	s.IssuerFiles = r.GetIssuerFilesError()
+	s.Retrying = r.GetRetrying()
 	s.Kubernetes = checkup.Kubernetes{Signing: r.GetSigningError(), Publishing: r.GetPublishingError(),
 		Naming: r.GetNamingError(), Unread: r.GetNamingUnread(), Mesh: r.GetMeshError()}
 	for _, p := range r.GetProblems() {

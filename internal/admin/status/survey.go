@@ -34,7 +34,8 @@ func Survey(ctx context.Context, address string, examine Examiner) (*Report, err
 	for i, conn := range conns {
 		wg.Go(func() {
 			defer conn.Close()
-			r, a := &replies[i], &replies[i].answer
+			r := &replies[i]
+			a := &replies[i].answer
 			limited, cancel := context.WithTimeout(ctx, askTimeout)
 			defer cancel()
 			a.State, r.err = askState(limited, address, conn)
@@ -43,7 +44,9 @@ func Survey(ctx context.Context, address string, examine Examiner) (*Report, err
 			}
 			a.Agents, a.AgentsErr = AskAgents(limited, conn, new(fleetv1.SurveyAgentsRequest), largeResponse)
 			hierarchy, err := askHierarchy(limited, conn)
-			a.Clusters, a.Parent, a.ClustersErr = hierarchy.GetClusters(), hierarchy.GetParent(), err
+			a.Clusters = hierarchy.GetClusters()
+			a.Parent = hierarchy.GetParent()
+			a.ClustersErr = err
 			if strings.HasPrefix(address, kubeadmin.Scheme) && isEarlier(limited, conn) {
 				earlier.Store(true)
 				older.CompareAndSwap(false, isOlder(limited, conn))
@@ -62,9 +65,12 @@ func Survey(ctx context.Context, address string, examine Examiner) (*Report, err
 	var refusal error
 	for i := range replies {
 		if r := &replies[i]; r.err != nil {
-			refusal, failures = cmp.Or(refusal, r.err), append(failures, fmt.Errorf("%s: %w", conns[i].Name, r.err))
+			refusal = cmp.Or(refusal, r.err)
+			failures = append(failures, fmt.Errorf("%s: %w", conns[i].Name, r.err))
 		} else if name := r.answer.Name(); !slices.Contains(names, name) { // two addresses may reach one replica
-			answers, names, findings = append(answers, &r.answer), append(names, name), append(findings, r.findings)
+			answers = append(answers, &r.answer)
+			names = append(names, name)
+			findings = append(findings, r.findings)
 		}
 	}
 	if len(answers) == 0 {
@@ -76,7 +82,8 @@ func Survey(ctx context.Context, address string, examine Examiner) (*Report, err
 		in.assessRollback(ctx, address, older.Load())
 	}
 	r := NewReport(append(in.Findings, MergeFindings(names, findings)...))
-	r.CA, r.Installation = answers[0].State, in
+	r.CA = answers[0].State
+	r.Installation = in
 	r.AddUnknown(in.Unknown...)
 	return r, nil
 }
@@ -99,7 +106,8 @@ func dialAll(ctx context.Context, address string) (conns []*adminclient.Conn, fa
 	for _, err := range joined.Unwrap() {
 		cause := cmp.Or(errors.Unwrap(err), err).Error()
 		if !seen[cause] || errors.Is(err, adminclient.ErrUnreachable) {
-			seen[cause], failures = true, append(failures, err)
+			seen[cause] = true
+			failures = append(failures, err)
 		}
 	}
 	return conns, failures

@@ -85,9 +85,12 @@ func (d *diagnosis) checkHeld(kind string, held *certificate, registered bool) {
 		return
 	}
 	if expected := d.report.SPIFFEID; !registered && expected != "" && held.GetSpiffeId() != expected {
-		status, fix := Problem, "restart the agent without its cache"
+		status := Problem
+		fix := "restart the agent without its cache"
 		if pathOf(held.GetSpiffeId()) == pathOf(expected) {
-			status, fix = Note, "" // a migration takes effect with the next renewal
+			// a migration takes effect with the next renewal
+			status = Note
+			fix = ""
 		}
 		d.add("svid", status, fix, "the agent's SVID is for %s; the next is for %s", held.GetSpiffeId(), expected)
 	}
@@ -144,7 +147,8 @@ func (d *diagnosis) checkUpdate(a *inspectionv1.InspectedAgent) bool {
 func generationOf(r *inspectionv1.AgentReport) (generation uint64, known bool) {
 	for _, id := range r.GetIdentities() {
 		if id.GetSvid() != nil && (!known || id.GetBundleGeneration() < generation) {
-			generation, known = id.GetBundleGeneration(), true
+			generation = id.GetBundleGeneration()
+			known = true
 		}
 	}
 	return generation, known
@@ -171,7 +175,8 @@ func (d *diagnosis) checkBundle(a *inspectionv1.InspectedAgent) {
 
 func (d *diagnosis) checkPolicies(a *inspectionv1.InspectedAgent) {
 	const fix = "run `chancery policy status`"
-	p, server := a.GetReport().GetPolicies(), a.GetPolicyGeneration()
+	p := a.GetReport().GetPolicies()
+	server := a.GetPolicyGeneration()
 	for _, x := range p.GetRejections() {
 		remedy := "correct the policy; " + fix
 		if x.GetBy() == mesh.NotInMeshRejecter {

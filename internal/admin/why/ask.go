@@ -83,15 +83,19 @@ func ask(
 		})
 	}
 	wg.Wait()
-	f, failure, answered := Facts{Request: q}, error(nil), map[string]bool{}
+	f := Facts{Request: q}
+	failure := error(nil)
+	answered := map[string]bool{}
 	if dialErr != nil {
 		f.Errors = append(f.Errors, dialErr.Error())
 	}
 	for i, r := range replies {
 		if r.err != nil {
-			failure, f.Errors = cmp.Or(failure, r.err), append(f.Errors, conns[i].Name+": "+r.err.Error())
+			failure = cmp.Or(failure, r.err)
+			f.Errors = append(f.Errors, conns[i].Name+": "+r.err.Error())
 		} else if name := r.answer.GetReplica(); !answered[name] { // two addresses may reach one replica
-			answered[name], f.Answers = true, append(f.Answers, r.answer)
+			answered[name] = true
+			f.Answers = append(f.Answers, r.answer)
 		}
 	}
 	if len(f.Answers) == 0 {

@@ -42,7 +42,8 @@ func serve(t *testing.T, answers ...*answer) *adminclient.Conn {
 	if err != nil {
 		t.Fatal(err)
 	}
-	g, r := grpc.NewServer(), &replica{answers: answers}
+	g := grpc.NewServer()
+	r := &replica{answers: answers}
 	if chanceryv1.RegisterAdminServer(g, r); len(answers) > 0 {
 		pb.RegisterInspectionServer(g, r)
 	}
@@ -59,7 +60,8 @@ func serve(t *testing.T, answers ...*answer) *adminclient.Conn {
 
 func TestRunAsksEveryReplica(t *testing.T) {
 	s := healthy()
-	a, b := s.answer, s.replica()
+	a := s.answer
+	b := s.replica()
 	lagging := proto.CloneOf(a)
 	lagging.Agents[0].UpdatePending = true
 	type conns = []*adminclient.Conn

@@ -69,12 +69,15 @@ func DiagnoseCall(c Call, f *call.Facts, pods ...Report) CallReport {
 		d.add("sources", Unknown, "run `chancery mesh status`", "the server's view of the mesh may be stale: %s",
 			strings.Join(f.SourceErrors, "; "))
 	}
-	r, summary := &d.report, "is allowed, and the mesh has a path for it"
+	r := &d.report
+	summary := "is allowed, and the mesh has a path for it"
 	r.Verdict = Healthy
 	if problem := d.first(Problem); problem != nil {
-		r.Verdict, summary = Unhealthy, "has a problem: "+problem.Text
+		r.Verdict = Unhealthy
+		summary = "has a problem: " + problem.Text
 	} else if unknown := d.first(Unknown); unknown != nil {
-		r.Verdict, summary = Incomplete, "meets no known obstacle, but "+unknown.Text
+		r.Verdict = Incomplete
+		summary = "meets no known obstacle, but " + unknown.Text
 	}
 	r.Summary = plain("The " + r.Subject + " " + strings.TrimSuffix(summary, ".") + ".")
 	return CallReport{Report: *r, Decisions: d.decisions, Unchecked: d.unchecked()}
@@ -188,7 +191,8 @@ func (d *callDiagnosis) refusal(proxy string, status int) string {
 
 // checkEndpoints checks that the client has endpoints, and reports whether their policies decide next.
 func (d *callDiagnosis) checkEndpoints() bool {
-	f, effect := d.f, "the connection is refused"
+	f := d.f
+	effect := "the connection is refused"
 	if f.Client.Proxy == call.Envoy {
 		effect = d.refusal("the client's proxy", 503)
 	}
@@ -205,9 +209,11 @@ func (d *callDiagnosis) checkEndpoints() bool {
 		usable += b.Count
 	}
 	if len(f.Unnamed) > 0 && f.Client.Enforcer().HasAgent() {
-		status, result := Note, "proxies do not use its pods"
+		status := Note
+		result := "proxies do not use its pods"
 		if usable == 0 && len(f.Remote) == 0 {
-			status, result = Problem, effect
+			status = Problem
+			result = effect
 		}
 		d.add("naming", status, "run `chancery naming show "+d.service()+" --why`",
 			"secure naming does not list the service account %s for the service, so %s",

@@ -33,7 +33,8 @@ func ParseCall(from, to, cluster string) (*trafficv1.DescribeCallRequest, error)
 	q := &trafficv1.DescribeCallRequest{Cluster: cluster, PodNamespace: namespace, Pod: pod}
 	name, digits, hasPort := strings.Cut(strings.ToLower(to), ":")
 	if host, port, err := net.SplitHostPort(strings.ToLower(to)); err == nil {
-		name, digits = host, port
+		name = host
+		digits = port
 	}
 	port, err := strconv.ParseUint(digits, 10, 16)
 	var qualified bool
@@ -43,9 +44,11 @@ func ParseCall(from, to, cluster string) (*trafficv1.DescribeCallRequest, error)
 		q.Host = outsideHost(name)
 	}
 	if _, err := netip.ParseAddr(q.Host); err == nil {
-		q.ServiceNamespace, q.Service = "", ""
+		q.ServiceNamespace = ""
+		q.Service = ""
 	}
-	named, badPort := q.ServiceNamespace != "" && q.Service != "", err != nil || port == 0
+	named := q.ServiceNamespace != "" && q.Service != ""
+	badPort := err != nil || port == 0
 	if !named && q.Host == "" || hasPort && badPort {
 		return nil, fmt.Errorf("--to %.80q is not [NAMESPACE/]SERVICE[:PORT], HOST:PORT or ADDRESS:PORT", to)
 	}

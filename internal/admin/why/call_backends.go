@@ -36,7 +36,8 @@ func describeBackends(b *call.Backends) string {
 // checkBackends follows the call to one kind of endpoint.
 func (d *callDiagnosis) checkBackends(b *call.Backends) {
 	at := describeBackends(b)
-	e, err := (*policy.Effective)(nil), error(nil)
+	e := (*policy.Effective)(nil)
+	err := error(nil)
 	if b.Policies != nil {
 		e, err = policy.NewEffective(b.Policies)
 	}
@@ -91,12 +92,16 @@ func (d *callDiagnosis) usesMTLS(b *call.Backends) bool {
 
 // checkTransport compares the client's transport with what the server accepts, and reports whether they fit.
 func (d *callDiagnosis) checkTransport(b *call.Backends, e *policy.Effective, mtls bool) bool {
-	at, client, rule := describeBackends(b), d.f.Client.Proxy, d.f.Port.TLS.Mode
-	mode, from := policy.Permissive, (*policy.Ref)(nil)
+	at := describeBackends(b)
+	client := d.f.Client.Proxy
+	rule := d.f.Port.TLS.Mode
+	mode := policy.Permissive
+	from := (*policy.Ref)(nil)
 	if e != nil && b.Proxy != call.Linkerd {
 		mode, from = e.Mode(b.Port)
 	}
-	by, effect := "its PeerAuthentication", "the server's proxy closes the connection"
+	by := "its PeerAuthentication"
+	effect := "the server's proxy closes the connection"
 	if from != nil {
 		by = from.String()
 	}
@@ -152,10 +157,15 @@ func (d *callDiagnosis) checkNaming(b *call.Backends, e *policy.Effective) bool 
 	if !d.f.Client.Enforcer().HasAgent() {
 		return true
 	}
-	at, id := describeBackends(b), d.idOf(b.Workload)
-	accepted, source, fix := d.f.Identities, "secure naming", "run `chancery naming show "+d.service()+" --why`"
+	at := describeBackends(b)
+	id := d.idOf(b.Workload)
+	accepted := d.f.Identities
+	source := "secure naming"
+	fix := "run `chancery naming show " + d.service() + " --why`"
 	if sans := d.f.Port.TLS.SANs; len(sans) > 0 {
-		accepted, source, fix = sans, "a DestinationRule", "correct the rule's subjectAltNames"
+		accepted = sans
+		source = "a DestinationRule"
+		fix = "correct the rule's subjectAltNames"
 	}
 	same := func(name string) bool {
 		domain, path, _ := strings.Cut(strings.TrimPrefix(name, "spiffe://"), "/")
@@ -199,18 +209,21 @@ func (d *callDiagnosis) query(b *call.Backends, mtls bool) policy.Query {
 	if i := slices.IndexFunc(d.f.Client.Addresses, func(a netip.Addr) bool { return a.Is4() == ip.Is4() }); i >= 0 {
 		q.Peer.Source = d.f.Client.Addresses[i]
 	}
-	mode, protocol := d.f.Port.TLS.Mode, b.Policies.Port(b.Port).Protocol
+	mode := d.f.Port.TLS.Mode
+	protocol := b.Policies.Port(b.Port).Protocol
 	request := d.Call.Request
 	request.Host = cmp.Or(request.Host, d.f.Host)
 	switch {
 	case b.Proxy == call.Ztunnel && b.Service == "":
 		q.Capability = policy.Ztunnel
 	case terminatesTLS(b):
-		q.Capability, q.Request = policy.HTTP, &request
+		q.Capability = policy.HTTP
+		q.Request = &request
 	case d.f.Client.Proxy == call.Envoy && (mode == mesh.Simple || mode == mesh.Mutual):
 	case protocol == policy.ProtocolOpaque || protocol == policy.ProtocolTLS:
 	case d.http() || protocol != policy.ProtocolDetect:
-		q.Capability, q.Request = policy.HTTP, &request
+		q.Capability = policy.HTTP
+		q.Request = &request
 	}
 	return q
 }
@@ -226,13 +239,16 @@ func terminatesTLS(b *call.Backends) bool {
 }
 
 func (d *callDiagnosis) checkPolicies(b *call.Backends, e *policy.Effective, mtls bool) {
-	at, q := describeBackends(b), d.query(b, mtls)
+	at := describeBackends(b)
+	q := d.query(b, mtls)
 	t := e.Explain(q)
 	d.decisions = append(d.decisions, CallDecision{backendsName(b), b.Count, q.Capability, t.Decision})
-	what, effect := "the connection", "the server's proxy closes it"
+	what := "the connection"
+	effect := "the server's proxy closes it"
 	if r := q.Request; r != nil {
 		path, _, _ := strings.Cut(r.Path, "?") // a query can hold secrets
-		what, effect = r.Method+" "+path, "the server's proxy answers 403"
+		what = r.Method + " " + path
+		effect = "the server's proxy answers 403"
 	}
 	switch t.Decision.Outcome {
 	case policy.Denied:

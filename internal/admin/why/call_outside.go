@@ -16,7 +16,8 @@ var uncheckedOutside = []string{
 
 // service names what the client calls.
 func (d *callDiagnosis) service() string {
-	host, service := d.Ends.GetHost(), d.Ends.GetService()
+	host := d.Ends.GetHost()
+	service := d.Ends.GetService()
 	switch {
 	case service != "" && d.f.Outside == nil && !d.f.External:
 		return d.Ends.GetServiceNamespace() + "/" + service
@@ -28,7 +29,8 @@ func (d *callDiagnosis) service() string {
 
 // checkOutside reports whether the call goes to a host outside the mesh, and then checks it.
 func (d *callDiagnosis) checkOutside() bool {
-	f, x := d.f, d.f.Outside
+	f := d.f
+	x := d.f.Outside
 	if x == nil && !f.Found && d.Ends.GetService() == "" {
 		d.add("egress", Unknown, "name the port, as in --to HOST:443; if you did, upgrade the server",
 			"the host is not in the mesh, and the server did not check it")

@@ -22,7 +22,8 @@ func (d *callDiagnosis) remoteEndpoints() string {
 
 // checkRemote says whether the client's proxy can use the endpoints of other clusters. usable counts its local ones.
 func (d *callDiagnosis) checkRemote(usable int) {
-	f, offered := d.f, strings.Join(d.f.OfferedBy, ", ")
+	f := d.f
+	offered := strings.Join(d.f.OfferedBy, ", ")
 	switch {
 	case len(f.Remote) > 0 && usable > 0:
 		d.add("remote", OK, "", "if those fail, the client uses mesh mTLS to %s", d.remoteEndpoints())

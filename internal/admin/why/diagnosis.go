@@ -142,32 +142,43 @@ func (d *diagnosis) first(status Status) *Check {
 }
 
 func (d *diagnosis) conclude() {
-	r, problem, unknown := &d.report, d.first(Problem), d.first(Unknown)
+	r := &d.report
+	problem := d.first(Problem)
+	unknown := d.first(Unknown)
 	if problem != nil && problem.Name == "agent" && !d.usable { // a refusal says why there is no agent
 		refusal := func(c Check) bool { return c.Name == "refusals" && c.Status == Problem }
 		if i := slices.IndexFunc(r.Checks, refusal); i >= 0 {
 			problem = &r.Checks[i]
 		}
 	}
-	has, usable := "has the identity "+r.SPIFFEID, d.usable && !d.revoked
+	has := "has the identity " + r.SPIFFEID
+	usable := d.usable && !d.revoked
 	var summary string
 	switch {
 	case problem != nil && usable:
-		r.Verdict, summary = Unhealthy, has+", but there is a problem: "+problem.Text
+		r.Verdict = Unhealthy
+		summary = has + ", but there is a problem: " + problem.Text
 	case problem != nil && d.unsure && !d.revoked:
-		r.Verdict, summary = Unhealthy, "has a problem: "+problem.Text
+		r.Verdict = Unhealthy
+		summary = "has a problem: " + problem.Text
 	case problem != nil:
-		r.Verdict, summary = Unhealthy, "has no usable identity: "+problem.Text
+		r.Verdict = Unhealthy
+		summary = "has no usable identity: " + problem.Text
 	case unknown != nil && usable:
-		r.Verdict, summary = Incomplete, has+", but not everything could be checked: "+unknown.Text
+		r.Verdict = Incomplete
+		summary = has + ", but not everything could be checked: " + unknown.Text
 	case unknown != nil:
-		r.Verdict, summary = Incomplete, "cannot be checked: "+unknown.Text
+		r.Verdict = Incomplete
+		summary = "cannot be checked: " + unknown.Text
 	case !usable:
-		r.Verdict, summary = Incomplete, "cannot be checked: no holder reported a certificate"
+		r.Verdict = Incomplete
+		summary = "cannot be checked: no holder reported a certificate"
 	case d.connected == 0:
-		r.Verdict, summary = Healthy, has+". Server and agent agree; no proxy or workload is using it now"
+		r.Verdict = Healthy
+		summary = has + ". Server and agent agree; no proxy or workload is using it now"
 	default:
-		r.Verdict, summary = Healthy, has+". Server, agent and proxy agree"
+		r.Verdict = Healthy
+		summary = has + ". Server, agent and proxy agree"
 	}
 	r.Summary = plain(strings.ToUpper(r.Subject[:1]) + r.Subject[1:] + " " + strings.TrimSuffix(summary, ".") + ".")
 }
@@ -200,7 +211,8 @@ func (d *diagnosis) on(a *answer) string {
 
 // describe names a certificate by its serial, its issuer and its expiry.
 func (d *diagnosis) describe(c *certificate) string {
-	issuer, verb := "", "expires"
+	issuer := ""
+	verb := "expires"
 	if id := c.GetIssuer(); len(id) > 0 {
 		issuer = fmt.Sprintf("issuer %x, ", id[:min(len(id), 4)])
 	}

@@ -63,12 +63,17 @@ func healthy() *site {
 	return s
 }
 
-func (s *site) noAgent() { s.Agents, s.Issued = nil, nil }
+func (s *site) noAgent() {
+	s.Agents = nil
+	s.Issued = nil
+}
 
 // replica adds a replica without agents.
 func (s *site) replica() *answer {
 	b := proto.CloneOf(s.answer)
-	b.Replica, b.Agents, b.Issued = "b", nil, nil
+	b.Replica = "b"
+	b.Agents = nil
+	b.Issued = nil
 	s.Answers = append([]*answer{b}, s.Answers...)
 	return b
 }
@@ -113,11 +118,18 @@ var cases = []struct {
 	}, Incomplete, "the agent holds, for " + shop},
 
 	{"no such pod", func(s *site) { s.Pod.Found = false }, Unhealthy, "no usable identity: there is no such pod"},
-	{"terminated", func(s *site) { s.Pod.Live, s.Pod.Phase = false, "Failed" }, Unhealthy, "has terminated"},
+	{"terminated", func(s *site) {
+		s.Pod.Live = false
+		s.Pod.Phase = "Failed"
+	}, Unhealthy, "has terminated"},
 	{"deletion overdue", func(s *site) { s.Pod.Live = false }, Unhealthy, "has a problem: it is no longer issued"},
 	{"not scheduled", func(s *site) { s.Pod.Node = "" }, Unhealthy, "not scheduled"},
 	{"watch down", func(s *site) { s.Pod.WatchError = "broken" }, Unhealthy, "problem pod: the pod watch is down"},
-	{"API server down", func(s *site) { s.Pod.Found, s.Pod.WatchError, s.Pod.LookupError = false, "x", "y" },
+	{"API server down", func(s *site) {
+		s.Pod.Found = false
+		s.Pod.WatchError = "x"
+		s.Pod.LookupError = "y"
+	},
 		Unhealthy, "has a problem: the server's pod watch is down"},
 	{"not watched", func(s *site) { s.Pod = &pb.InspectedPod{} }, Incomplete, "unknown pod: the server does not watch"},
 	{"not watched, no agent", func(s *site) { s.noAgent(); s.Pod = &pb.InspectedPod{} }, Incomplete, "cannot be checked"},
@@ -125,7 +137,10 @@ var cases = []struct {
 	{"account deleted", func(s *site) { s.Pod.AccountDeleted = true }, Unhealthy, "web was deleted"},
 	{"profile", func(s *site) { s.IdentityError = "not this path" },
 		Unhealthy, "problem identity: its identity cannot"},
-	{"migration", func(s *site) { s.Migration, s.SpiffeId = "a to b", "spiffe://b/ns/foo/sa/web" }, Healthy,
+	{"migration", func(s *site) {
+		s.Migration = "a to b"
+		s.SpiffeId = "spiffe://b/ns/foo/sa/web"
+	}, Healthy,
 		"note svid: the agent's SVID is for " + web},
 	{"revoked", func(s *site) { s.Revoked = true }, Unhealthy, "no usable identity: " + web + " is revoked"},
 	{"agent revoked", func(s *site) { s.agent.Revoked = true }, Unhealthy, "own identity"},
@@ -138,27 +153,44 @@ var cases = []struct {
 		Unhealthy, "sys/agent-1 on node n1 is not connected; no sidecar"},
 	{"ztunnel never asked", func(s *site) {
 		s.noAgent()
-		s.Pod.NodeAgents, s.Pod.NodeAgentPods = []string{"istio/ztunnel"}, []string{"istio/ztunnel-1"}
+		s.Pod.NodeAgents = []string{"istio/ztunnel"}
+		s.Pod.NodeAgentPods = []string{"istio/ztunnel-1"}
 	}, Unhealthy, "or is a ztunnel that has not requested"},
 	{"agent disconnected", func(s *site) { s.Agents = nil },
 		Unhealthy, "has a problem: its node agent is not connected"},
 	{"sidecar disconnected beside a node agent", func(s *site) { s.Issued = append(s.Issued, svid(9, 1, kindSidecar)) },
 		Unhealthy, "its sidecar agent is not connected"},
-	{"unlisted", func(s *site) { s.Issued, s.agent.Unlisted = nil, true }, Unhealthy, "add sys/agent to the cluster's"},
+	{"unlisted", func(s *site) {
+		s.Issued = nil
+		s.agent.Unlisted = true
+	}, Unhealthy, "add sys/agent to the cluster's"},
 	{"no agent, replica not asked", func(s *site) { s.noAgent(); s.Unasked = []string{"b"} }, Incomplete,
 		"unknown agent"},
 	{"replica not asked", func(s *site) { s.Unasked = []string{"b"} }, Incomplete, "replica b was not asked"},
 	{"no answer", func(s *site) { s.Answers = nil }, Incomplete, "no replica answered"},
 
-	{"older agent", func(s *site) { s.agent.Report, s.agent.Served = nil, []*certificate{svid(2, 5, "")} }, Incomplete,
+	{"older agent", func(s *site) {
+		s.agent.Report = nil
+		s.agent.Served = []*certificate{svid(2, 5, "")}
+	}, Incomplete,
 		"has the identity " + web + ", but not everything could be checked"},
-	{"direct client", func(s *site) { s.Agents, s.Issued[0].Via = nil, "istio" }, Incomplete,
+	{"direct client", func(s *site) {
+		s.Agents = nil
+		s.Issued[0].Via = "istio"
+	}, Incomplete,
 		"unknown proxy: an Istio proxy does not report"},
 	{"direct client, revoked SVID",
-		func(s *site) { s.Agents, s.Issued[0].Via, s.Issued[0].Revoked = nil, "ztunnel", true },
+		func(s *site) {
+			s.Agents = nil
+			s.Issued[0].Via = "ztunnel"
+			s.Issued[0].Revoked = true
+		},
 		Unhealthy, "which is revoked"},
 
-	{"no SVID", func(s *site) { s.held.Svid, s.held.Error = nil, "BUSY" }, Unhealthy, "the agent has no SVID: BUSY"},
+	{"no SVID", func(s *site) {
+		s.held.Svid = nil
+		s.held.Error = "BUSY"
+	}, Unhealthy, "the agent has no SVID: BUSY"},
 	{"pod unknown to the agent", func(s *site) { s.agent.Report.Identities = nil }, Unhealthy, "does not know it yet"},
 	{"renewal fails", func(s *site) { s.held.Error = "timeout" }, Unhealthy, "last renewal failed: timeout"},
 	{"expired", func(s *site) { s.held.Svid.NotAfter = at(0) }, Unhealthy, "no usable identity: the agent holds 02"},
@@ -179,7 +211,10 @@ var cases = []struct {
 	{"proxy has its own roots", func(s *site) { s.proxy.HasRoots = false }, Incomplete, "roots elsewhere"},
 	{"proxy has only roots", func(s *site) { s.proxy.Svids = nil }, Healthy, "Server and agent agree"},
 	{"wrong secret name", func(s *site) { s.proxy.UnknownNames = []string{"typo"} }, Unhealthy, "requests typo"},
-	{"proxy left", func(s *site) { s.proxy.Connected, s.proxy.Svids[0] = false, svid(1, 30, "") }, Incomplete,
+	{"proxy left", func(s *site) {
+		s.proxy.Connected = false
+		s.proxy.Svids[0] = svid(1, 30, "")
+	}, Incomplete,
 		"may still use 01"},
 	{"too many consumers", func(s *site) { s.agent.Report.Omitted = 2 }, Incomplete, "2 more"},
 
@@ -202,14 +237,18 @@ var cases = []struct {
 	{"its token is refused", func(s *site) { s.noAgent(); s.Refusals = refusal("", "", "TOKEN_AUDIENCE", 1) },
 		Unhealthy, "no usable identity: the server refused an unauthenticated caller"},
 	{"attestation", func(s *site) {
-		s.agent.Report.Consumers, s.agent.Report.Refusals = nil, refusal("", "uid", "uid_not_allowed", 1)
+		s.agent.Report.Consumers = nil
+		s.agent.Report.Refusals = refusal("", "uid", "uid_not_allowed", 1)
 	}, Unhealthy, "allowUIDs"},
 
 	{"machine not enrolled", func(s *site) { s.Request.Machine = "vm" },
 		Unhealthy, "Machine vm has no usable identity"},
 	{"machine", func(s *site) {
-		s.Request.Machine, s.Pod, s.Machine = "vm", nil, &pb.InspectedMachine{Enrolled: true}
-		s.agent.Kind, s.Issued[0].Via = kindMachine, kindMachine
+		s.Request.Machine = "vm"
+		s.Pod = nil
+		s.Machine = &pb.InspectedMachine{Enrolled: true}
+		s.agent.Kind = kindMachine
+		s.Issued[0].Via = kindMachine
 	}, Healthy, "the agent holds, for " + web},
 }
 

@@ -65,8 +65,11 @@ func TestCallsNameWhatIsNotEnforced(t *testing.T) {
 		{name: "permissions on Istio", client: istio, external: true, verdict: Incomplete,
 			want: "not enforced for pods with Istio's proxy", never: "denied by"},
 	} {
-		x.client.Namespace, x.client.Account = "shop", "web"
-		x.server.Namespace, x.server.Name, x.server.Account = "shop", "cart", "cart"
+		x.client.Namespace = "shop"
+		x.client.Account = "web"
+		x.server.Namespace = "shop"
+		x.server.Name = "cart"
+		x.server.Account = "cart"
 		b := call.Backends{
 			Workload: x.server, Address: "10.0.0.1", Port: 80, Count: 1, MTLS: x.server.Proxy == call.Envoy,
 			Notices: x.notices, Delegated: x.server.Marked == enforcement.Istio,

@@ -17,7 +17,8 @@ func diagnoseIdentity(f *identityFacts) Report {
 		d.add("revocation", OK, "", "the identity is not revoked")
 	}
 	for _, r := range f.registrations[:min(len(f.registrations), maxDiagnosed)] {
-		where, selectors := "machine "+r.GetMachine(), strings.Join(r.GetSelectors(), ", ")
+		where := "machine " + r.GetMachine()
+		selectors := strings.Join(r.GetSelectors(), ", ")
 		if r.GetMachine() == "" {
 			where = "the machines of group " + r.GetGroup()
 		}
@@ -70,9 +71,11 @@ func (d *diagnosis) checkHolder(h *holder) {
 		d.add("holder", Unknown, "ask about the pod that it serves", "%s requested it for another pod", r.Subject)
 		return
 	}
-	status, text := OK, " has a certificate for it"
+	status := OK
+	text := " has a certificate for it"
 	if !h.holds {
-		status, text = Note, " has no certificate for it that the server knows of"
+		status = Note
+		text = " has no certificate for it that the server knows of"
 	}
 	d.add("holder", status, "", "%s", r.Subject+text)
 	for _, c := range r.Checks {
@@ -84,12 +87,15 @@ func (d *diagnosis) checkHolder(h *holder) {
 }
 
 func (d *diagnosis) concludeIdentity() {
-	r, summary := &d.report, "is in use, and no problem was found"
+	r := &d.report
+	summary := "is in use, and no problem was found"
 	r.Verdict = Healthy
 	if c := cmp.Or(d.first(Problem), d.first(Unknown)); c != nil && c.Status == Problem {
-		r.Verdict, summary = Unhealthy, "has a problem: "+c.Text
+		r.Verdict = Unhealthy
+		summary = "has a problem: " + c.Text
 	} else if c != nil {
-		r.Verdict, summary = Incomplete, "cannot be checked completely: "+c.Text
+		r.Verdict = Incomplete
+		summary = "cannot be checked completely: " + c.Text
 	}
 	r.Summary = plain("Identity " + r.SPIFFEID + " " + strings.TrimSuffix(summary, ".") + ".")
 }

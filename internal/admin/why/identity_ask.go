@@ -66,7 +66,8 @@ func RunIdentity(ctx context.Context, address, id string) (Report, error) {
 func (f *identityFacts) add(cluster, name string) *holder {
 	i := slices.IndexFunc(f.holders, func(h *holder) bool { return h.cluster == cluster && h.name == name })
 	if i < 0 {
-		i, f.holders = len(f.holders), append(f.holders, &holder{cluster: cluster, name: name})
+		i = len(f.holders)
+		f.holders = append(f.holders, &holder{cluster: cluster, name: name})
 	}
 	return f.holders[i]
 }
@@ -89,7 +90,8 @@ func (f *identityFacts) findCertificates(ctx context.Context, all *adminclient.R
 				name = x.GetNode()
 			}
 			h := f.add(x.GetCluster(), name)
-			h.holds, h.direct = true, directClients[x.GetVia()] != ""
+			h.holds = true
+			h.direct = directClients[x.GetVia()] != ""
 		}
 	}
 	return err
@@ -120,7 +122,8 @@ func (f *identityFacts) readState(ctx context.Context, conn *adminclient.Conn) e
 		if r.GetSpiffeId() != f.id {
 			continue
 		}
-		f.registrations, f.revoked = append(f.registrations, r), f.revoked || r.GetRevoked()
+		f.registrations = append(f.registrations, r)
+		f.revoked = f.revoked || r.GetRevoked()
 		if r.GetMachine() != "" {
 			f.add("", r.GetMachine())
 		} else {

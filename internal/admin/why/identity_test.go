@@ -14,7 +14,8 @@ func TestDiagnoseIdentity(t *testing.T) {
 		report := Diagnose(s.Facts)
 		return &holder{name: "foo/web-1", holds: true, report: &report}
 	}
-	good, ztunnel := pod(func(*site) {}), pod(func(s *site) { s.SpiffeId = "spiffe://example.org/ztunnel" })
+	good := pod(func(*site) {})
+	ztunnel := pod(func(s *site) { s.SpiffeId = "spiffe://example.org/ztunnel" })
 	ztunnel.direct = true
 	stuck := pod(func(s *site) { s.NotReady = "disk" })
 	for want, c := range map[string]struct {

@@ -56,7 +56,8 @@ func consumerName(c *inspectionv1.AgentConsumer) string {
 }
 
 func (d *diagnosis) checkConsumer(c *inspectionv1.AgentConsumer, current func(*certificate) bool, generation uint64) {
-	who, svids := consumerName(c), c.GetSvids()
+	who := consumerName(c)
+	svids := c.GetSvids()
 	for _, x := range c.GetRejections() {
 		d.add("proxy", Problem, "correct what the message names; rotations wait for this proxy",
 			"%s rejected %s: %s", who, x.GetResource(), x.GetMessage())
@@ -84,7 +85,8 @@ func (d *diagnosis) checkConsumer(c *inspectionv1.AgentConsumer, current func(*c
 		d.add("proxy", Unknown, "let it get its validation context from the agent, so that rotations can track it",
 			"%s has the agent's SVID, but gets its roots elsewhere", who)
 	default:
-		verb, older := "has acknowledged", ""
+		verb := "has acknowledged"
+		older := ""
 		if c.GetWorkloadApi() {
 			verb = "was sent"
 		}

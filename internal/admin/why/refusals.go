@@ -74,7 +74,8 @@ func (d *diagnosis) checkRefusals() {
 		d.add("refusals", OK, "", "the server remembers no refusal for it in the last hour")
 	}
 	for _, r := range all[:min(len(all), maxRefusals)] {
-		last, who := r.GetLast().AsTime(), r.GetCaller()
+		last := r.GetLast().AsTime()
+		who := r.GetCaller()
 		own := who != "" && (d.Request.GetMachine() != "" || "pod "+r.GetPod() == d.report.Subject)
 		// An agent asks for a deleted registration until it learns of that.
 		own = own && r.GetReason() != "REGISTRATION_UNKNOWN"
@@ -82,9 +83,11 @@ func (d *diagnosis) checkRefusals() {
 			who = "an unauthenticated caller at " + r.GetRemote()
 		}
 		superseded := len(d.issued) > 0 && d.issued[0].GetIssued().AsTime().After(last)
-		status, fix := Note, ""
+		status := Note
+		fix := ""
 		if !superseded && d.now.Sub(last) < recent && (own || !d.usable) {
-			status, fix = Problem, remedy(r.GetReason(), "see the server's audit log")
+			status = Problem
+			fix = remedy(r.GetReason(), "see the server's audit log")
 		}
 		d.add("refusals", status, fix, "the server refused %s %s", who, describeRefusal(r))
 	}
@@ -95,7 +98,8 @@ func (d *diagnosis) checkAttestation(a *inspectionv1.InspectedAgent) {
 	report := a.GetReport()
 	served := slices.ContainsFunc(report.GetConsumers(), (*inspectionv1.AgentConsumer).GetConnected)
 	for _, r := range report.GetRefusals() {
-		age, fix := report.GetTime().AsTime().Sub(r.GetLast().AsTime()), remedy(r.GetReason(), fixAgentLog)
+		age := report.GetTime().AsTime().Sub(r.GetLast().AsTime())
+		fix := remedy(r.GetReason(), fixAgentLog)
 		switch {
 		case age > remembered:
 		case a.GetKind() == kindNode && r.GetPod() == "":

@@ -88,10 +88,12 @@ func (d *diagnosis) checkIdentity() {
 	var refused, migration string
 	for _, a := range d.Answers {
 		d.report.SPIFFEID = cmp.Or(d.report.SPIFFEID, a.GetSpiffeId())
-		refused, migration = cmp.Or(refused, a.GetIdentityError()), cmp.Or(migration, a.GetMigration())
+		refused = cmp.Or(refused, a.GetIdentityError())
+		migration = cmp.Or(migration, a.GetMigration())
 		d.revoked = d.revoked || a.GetRevoked()
 	}
-	id, p := d.report.SPIFFEID, d.pod()
+	id := d.report.SPIFFEID
+	p := d.pod()
 	what := id
 	if p.GetServiceAccount() != "" {
 		what = "service account " + p.GetServiceAccount() + " gets " + id

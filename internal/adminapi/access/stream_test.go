@@ -55,7 +55,8 @@ func TestOpenStreamsEndWithTheirCallersAccess(t *testing.T) {
 					}
 					return victor, nil
 				})}
-				client, handled := stalled{resumed: make(chan struct{})}, make(chan error, 1)
+				client := stalled{resumed: make(chan struct{})}
+				handled := make(chan error, 1)
 				start := time.Now()
 				time.AfterFunc(time.Hour, func() { lost.Store(true) })
 				err := g.stream(nil, client, &grpc.StreamServerInfo{FullMethod: searchLog},

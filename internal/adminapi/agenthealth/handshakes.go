@@ -37,7 +37,8 @@ func (t *handshakeTable) add(host string) {
 	defer t.mu.Unlock()
 	r, known := t.hosts[host]
 	if !known {
-		if t.sweep(); len(t.hosts) >= maxRejectingHosts {
+		t.sweep()
+		if len(t.hosts) >= maxRejectingHosts {
 			return
 		}
 	}

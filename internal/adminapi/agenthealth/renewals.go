@@ -44,7 +44,8 @@ func (s *Service) checkRenewals(ctx context.Context, connected []agents.Agent, o
 	var due []int
 	for i, a := range connected {
 		if why := listError(a); why != "" {
-			out[i].Failure, out[i].WithoutSvid = "it is not told of new workloads: "+why, true
+			out[i].Failure = "it is not told of new workloads: " + why
+			out[i].WithoutSvid = true
 		} else if a.Omitted > 0 {
 			out[i].Unknown = "the server has no room for its list of SVIDs"
 		} else if suspects[i] = s.suspectsOf(a); len(suspects[i]) > 0 {
@@ -67,7 +68,8 @@ func (s *Service) checkRenewals(ctx context.Context, connected []agents.Agent, o
 
 // suspectsOf returns an agent's suspects, the earliest expiry first. Revoked identities are meant to have no SVID.
 func (s *Service) suspectsOf(a agents.Agent) (all []suspect) {
-	overdue, revocations := time.Now().Add(s.config.DefaultTTL()/overdueDivisor), s.config.Revocations()
+	overdue := time.Now().Add(s.config.DefaultTTL() / overdueDivisor)
+	revocations := s.config.Revocations()
 	if !a.NodeMode {
 		if len(a.Served) == 0 { // a machine's agent may have only its own SVID
 			all = append(all, suspect{})
@@ -113,7 +115,8 @@ func ask(ctx context.Context, a agents.Agent, suspects []suspect, out *fleetv1.S
 			unanswered(x, err, out)
 			return
 		}
-		if judgeReport(x, report, out); out.WithoutSvid {
+		judgeReport(x, report, out)
+		if out.WithoutSvid {
 			return
 		}
 	}
@@ -133,7 +136,8 @@ func judgeReport(x suspect, report *inspectionv1.AgentReport, out *fleetv1.Surve
 		case why == "" && invalid:
 			out.Unknown = x.describe(id.GetName()) + ", and its request is in progress"
 		case why != "" && (invalid || out.Failure == ""):
-			out.Failure, out.WithoutSvid = text.Shorten(x.describe(id.GetName())+": "+why, maxFailure), invalid
+			out.Failure = text.Shorten(x.describe(id.GetName())+": "+why, maxFailure)
+			out.WithoutSvid = invalid
 		}
 	}
 	if len(report.GetIdentities()) == 0 {
@@ -145,7 +149,8 @@ func judgeReport(x suspect, report *inspectionv1.AgentReport, out *fleetv1.Surve
 func unanswered(x suspect, why error, out *fleetv1.SurveyedAgent) {
 	what := fmt.Sprintf("%s (%v)", x.describe(""), why)
 	if !x.notAfter.IsZero() && time.Now().After(x.notAfter) {
-		out.Failure, out.WithoutSvid = what, true
+		out.Failure = what
+		out.WithoutSvid = true
 	} else {
 		out.Unknown = what
 	}

@@ -122,7 +122,8 @@ func (s *Service) SurveyAgents(
 	if q.GetSummarize() {
 		out.Summary, connected = s.summarize(q.GetByNode()) // Run samples the others
 	} else {
-		connected, out.Absent = s.config.Agents(), s.absent()
+		connected = s.config.Agents()
+		out.Absent = s.absent()
 	}
 	out.UnsyncedClusters = s.sample(connected)
 	out.Unreached = s.unreached()
@@ -175,11 +176,14 @@ func (s *Service) absent() (all []*fleetv1.SurveyedAgent) {
 		one := new(fleetv1.SurveyedAgent)
 		switch o := a.Origin; {
 		case a == evidence.AbsentAgent{}:
-			one.Key, one.Name = "lost", "any agent from before the record of consumers was lost"
+			one.Key = "lost"
+			one.Name = "any agent from before the record of consumers was lost"
 		case o.Machine != "":
-			one.Key, one.Name = "machine "+o.Machine, "machine "+o.Machine
+			one.Key = "machine " + o.Machine
+			one.Name = "machine " + o.Machine
 		case o.NodeAgent && o.Node != "":
-			one.Key, one.Name = string(appendNodeKey(nil, o.Cluster, o.Node)), s.nodeName(o.Cluster, o.Node)
+			one.Key = string(appendNodeKey(nil, o.Cluster, o.Node))
+			one.Name = s.nodeName(o.Cluster, o.Node)
 		case a.PodKey != 0:
 			one.Key = fmt.Sprintf("pod %016x", a.PodKey)
 			one.Name = "pod " + cmp.Or(o.PodName, "of unknown name") + s.ofCluster(o.Cluster)
@@ -198,14 +202,17 @@ func (s *Service) sample(connected []agents.Agent) (unsynced []string) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	now, nodes, rejecting := time.Now(), map[string]*expected{}, map[string]time.Time{}
+	now := time.Now()
+	nodes := map[string]*expected{}
+	rejecting := map[string]time.Time{}
 	for cluster, c := range s.clusters {
 		list, synced := c.NodesNeedingAgents()
 		if !synced {
 			unsynced = append(unsynced, cluster)
 		}
 		for _, n := range list {
-			key, name := string(appendNodeKey(nil, cluster, n.Name)), s.nodeName(cluster, n.Name)
+			key := string(appendNodeKey(nil, cluster, n.Name))
+			name := s.nodeName(cluster, n.Name)
 			e := &expected{name: name, since: now, agentPod: n.AgentPod, cluster: cluster, node: n.Name}
 			if old := s.nodes[key]; old != nil && old.agentPod == e.agentPod { // a new agent pod gets time to start
 				e.since = old.since
@@ -231,7 +238,8 @@ func (s *Service) sample(connected []agents.Agent) (unsynced []string) {
 			delete(s.sidecars, key)
 		}
 	}
-	s.nodes, s.rejecting = nodes, rejecting
+	s.nodes = nodes
+	s.rejecting = rejecting
 	return unsynced
 }
 

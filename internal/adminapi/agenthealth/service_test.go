@@ -36,7 +36,8 @@ func withoutAgents() *Service {
 
 func TestAbsenceRestartsWithANewAgentPod(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, node := withoutAgents(), &oneNode{"x/first"}
+		s := withoutAgents()
+		node := &oneNode{"x/first"}
 		s.clusters["k"] = node
 		absence := func() time.Duration { return survey(t, s).GetExpected()[0].GetAbsentFor().AsDuration() }
 		absence()

@@ -20,7 +20,8 @@ func (s *Service) summarize(byNode bool) (sum *fleetv1.AgentSummary, doubtful []
 		buffer = appendKey(buffer[:0], a)
 		key := paging.Fingerprint(buffer)
 		buffer = append(buffer[:0], limits.Host(a.Remote)...)
-		sum.Keys, sum.Hosts = append(sum.Keys, key), append(sum.Hosts, paging.Fingerprint(buffer))
+		sum.Keys = append(sum.Keys, key)
+		sum.Hosts = append(sum.Hosts, paging.Fingerprint(buffer))
 		if a.Rejected != "" || listError(a) != "" || a.Omitted > 0 || len(s.suspectsOf(a)) > 0 {
 			doubtful = append(doubtful, a.Clone())
 		}
@@ -42,7 +43,8 @@ func (s *Service) summarize(byNode bool) (sum *fleetv1.AgentSummary, doubtful []
 
 func addToNode(n *fleetv1.SurveyedNode, a agents.Agent, key uint64) {
 	if a.IsMachine() || a.NodeMode && a.Origin.Node != "" {
-		n.Agents, n.AgentPod = append(n.Agents, key), max(n.AgentPod, a.Origin.PodName)
+		n.Agents = append(n.Agents, key)
+		n.AgentPod = max(n.AgentPod, a.Origin.PodName)
 		n.AgentHost = max(n.AgentHost, limits.Host(a.Remote))
 		n.AgentSvids = max(n.AgentSvids, uint64(len(a.Served))+a.Omitted) // during an upgrade, two serve the same pods
 	} else {

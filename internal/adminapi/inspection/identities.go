@@ -39,7 +39,8 @@ const (
 func (s *Service) ListIdentities(
 	ctx context.Context, q *inspectionv1.ListIdentitiesRequest,
 ) (*inspectionv1.ListIdentitiesResponse, error) {
-	now, revoked := time.Now(), s.config.Revocations()
+	now := time.Now()
+	revoked := s.config.Revocations()
 	resp := &inspectionv1.ListIdentitiesResponse{Replica: s.config.Replica, Time: timestamppb.New(now)}
 	if query := q.GetQuery(); query != nil {
 		selector, err := paging.NewSelector(query)
@@ -75,7 +76,9 @@ func (s *Service) ListIdentities(
 func (s *Service) eachIdentity(
 	ctx context.Context, now time.Time, visit func(*inspectionv1.IdentityInUse),
 ) (omitted uint64) {
-	row, seed, listed := new(inspectionv1.IdentityInUse), maphash.MakeSeed(), map[uint64]struct{}{}
+	row := new(inspectionv1.IdentityInUse)
+	seed := maphash.MakeSeed()
+	listed := map[uint64]struct{}{}
 	once := func() { // an agent without a consumer table is also in the ledger
 		key := maphash.Bytes(seed, row.Serial)
 		if _, repeated := listed[key]; !repeated && scope.ShowsSVID(ctx, row) {

@@ -70,7 +70,8 @@ func refusalsOf(t *testing.T, s *Service) []*inspectionv1.RecentRefusal {
 }
 
 func TestFloodsDoNotPushOutOtherRefusals(t *testing.T) {
-	s, denial := newService(0), &csr.Denial{Reason: csr.ReasonRevoked, Detail: strings.Repeat("\xff long", 1000)}
+	s := newService(0)
+	denial := &csr.Denial{Reason: csr.ReasonRevoked, Detail: strings.Repeat("\xff long", 1000)}
 	for range 3 {
 		s.Refused(csr.RefusedRequest{Caller: callerOf(t, "web"), Remote: "10.0.0.1:1", Denial: denial})
 	}
@@ -92,7 +93,8 @@ func TestFloodsDoNotPushOutOtherRefusals(t *testing.T) {
 }
 
 func TestRefusalsNameOnlyWhatTheCallerMayName(t *testing.T) {
-	denial, agent := &csr.Denial{Reason: csr.ReasonRevoked}, callerOf(t, "agent")
+	denial := &csr.Denial{Reason: csr.ReasonRevoked}
+	agent := callerOf(t, "agent")
 	const id = "spiffe://example.org/ns/foo/sa/web"
 	for name, c := range map[string]struct {
 		request        csr.RefusedRequest

@@ -57,12 +57,15 @@ type refusalTable struct {
 
 func (r *recentRefusals) add(key refusalKey, detail, remote string, limit int) {
 	if r.rows == nil {
-		r.rows, r.bySource = map[refusalKey]*list.Element{}, map[source]int{}
+		r.rows = map[refusalKey]*list.Element{}
+		r.bySource = map[source]int{}
 	}
 	if r.rows[key] == nil && r.bySource[key.source] >= maxPerCaller { // its further requests share a row per reason
-		key.requested, key.pod = "", ""
+		key.requested = ""
+		key.pod = ""
 	}
-	now, e := time.Now(), r.rows[key]
+	now := time.Now()
+	e := r.rows[key]
 	if e == nil {
 		if len(r.rows) >= limit {
 			oldest := r.order.Remove(r.order.Back()).(*refusal)
@@ -78,7 +81,10 @@ func (r *recentRefusals) add(key refusalKey, detail, remote string, limit int) {
 	}
 	r.order.MoveToFront(e)
 	row := e.Value.(*refusal)
-	row.detail, row.remote, row.last, row.count = detail, remote, now, row.count+1
+	row.detail = detail
+	row.remote = remote
+	row.last = now
+	row.count = row.count + 1
 }
 
 func (t *refusalTable) add(key refusalKey, detail, remote string) {
@@ -117,7 +123,8 @@ func (t *refusalTable) list(match func(*refusal) bool) []*inspectionv1.RecentRef
 // Refused implements csr.Observer. A denial's detail never quotes a token. The requested name is kept only if it is a
 // SPIFFE ID from an authenticated caller, because a misconfigured client could send anything there.
 func (s *Service) Refused(r csr.RefusedRequest) {
-	key, c := refusalKey{reason: r.Denial.Reason}, r.Caller
+	key := refusalKey{reason: r.Denial.Reason}
+	c := r.Caller
 	if c.ID.IsZero() {
 		key.host, _, _ = net.SplitHostPort(r.Remote)
 	} else {
@@ -155,8 +162,11 @@ func (s *Service) ListRefusals(
 	all := s.refusals.list(func(*refusal) bool { return true })
 	all = slices.DeleteFunc(all, func(r *inspectionv1.RecentRefusal) bool { return !search.MatchesRefusal(r) })
 	resp := &inspectionv1.ListRefusalsResponse{Replica: s.config.Replica, Since: timestamppb.New(s.started), Refusals: all}
-	if limit, n := uint64(q.GetLimit()), uint64(len(all)); limit > 0 && n > limit {
-		resp.Refusals, resp.Omitted = all[:limit], n-limit
+	limit := uint64(q.GetLimit())
+	n := uint64(len(all))
+	if limit > 0 && n > limit {
+		resp.Refusals = all[:limit]
+		resp.Omitted = n - limit
 	}
 	return resp, nil
 }

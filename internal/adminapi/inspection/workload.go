@@ -133,8 +133,12 @@ func (s *Service) findPod(
 	for _, id := range resp.Pod.Ids {
 		id.Revoked = s.config.Revocations().Identity(id.SpiffeId)
 	}
-	w.uid, w.hash, w.node = p.UID, string(csr.PodHash(w.cluster, p.UID)), p.Node
-	w.addresses, w.nodeAgents, w.nodeAgentPods = p.Addresses, p.NodeAgents, p.NodeAgentPods
+	w.uid = p.UID
+	w.hash = string(csr.PodHash(w.cluster, p.UID))
+	w.node = p.Node
+	w.addresses = p.Addresses
+	w.nodeAgents = p.NodeAgents
+	w.nodeAgentPods = p.NodeAgentPods
 	var err error
 	w.id, err = trust.WorkloadID(s.present(), w.namespace, p.ServiceAccount)
 	if err != nil {
@@ -196,7 +200,8 @@ func (s *Service) describeIdentity(w *subject, resp *inspectionv1.InspectWorkloa
 	if !w.isMachine() && !s.config.Profile.AllowsPath(id) {
 		resp.IdentityError = fmt.Sprintf("profile %s does not allow the path %s", s.config.Profile.Name(), id.Path())
 	}
-	resp.SpiffeId, resp.Revoked = id.String(), s.config.Revocations().Identity(id.String())
+	resp.SpiffeId = id.String()
+	resp.Revoked = s.config.Revocations().Identity(id.String())
 }
 
 // clientsOf returns the pod's direct clients, and the ztunnel of its node if that serves the pod and holds its
@@ -250,7 +255,8 @@ func (s *Service) issuedTo(w *subject, clients []evidence.Holding) (all []*inspe
 
 func (s *Service) withRevocation(c *inspectionv1.InspectedCertificate) *inspectionv1.InspectedCertificate {
 	revoked, sure := isRevoked(s.config.Revocations(), c.GetSerial())
-	c.Revoked, c.RevocationUnknown = revoked, !revoked && !sure
+	c.Revoked = revoked
+	c.RevocationUnknown = !revoked && !sure
 	return c
 }
 

@@ -80,7 +80,8 @@ func (a *Authenticator) Authenticate(ctx context.Context, p access.Peer) (access
 // verify returns the user of a session, whose key the caller has proved to hold by presenting leaf.
 func (a *Authenticator) verify(ctx context.Context, name string, leaf *x509.Certificate) (user, error) {
 	sum := sha256.Sum256(leaf.RawSubjectPublicKeyInfo)
-	id, now := name+string(sum[:]), a.Now()
+	id := name + string(sum[:])
+	now := a.Now()
 	a.mu.Lock()
 	u, known := a.known[id]
 	a.mu.Unlock()
@@ -132,7 +133,8 @@ func (a *Authenticator) lookup(ctx context.Context, name string, leaf *x509.Cert
 		if allowed, err := a.reviewer.allowed(ctx, session.Spec, kubesession.VerbManage); err != nil {
 			return user{}, err
 		} else if allowed {
-			u.Role, u.Scopes = max(u.Role, access.Scoped), scopes
+			u.Role = max(u.Role, access.Scoped)
+			u.Scopes = scopes
 		}
 	}
 	return u, nil

@@ -49,7 +49,8 @@ func (c *cluster) must(_ any, err error) {
 
 // grant binds a group to a verb. Any verb also lets it create sessions.
 func (c *cluster) grant(group, verb string) {
-	meta, rbac := metav1.ObjectMeta{Name: group}, c.api.Client.RbacV1()
+	meta := metav1.ObjectMeta{Name: group}
+	rbac := c.api.Client.RbacV1()
 	c.must(rbac.ClusterRoles().Create(c.Context(), &rbacv1.ClusterRole{ObjectMeta: meta, Rules: []rbacv1.PolicyRule{
 		{APIGroups: []string{kubesession.Group}, Resources: []string{kubesession.Resource}, Verbs: []string{verb}},
 		{APIGroups: []string{certificatesv1.GroupName}, Resources: []string{"*"}, Verbs: []string{"create"}},
@@ -125,8 +126,10 @@ func TestAuthenticator(t *testing.T) {
 	c.grant("admins", kubesession.VerbAdmin)
 	c.grant("viewers", kubesession.VerbView)
 	c.grant("readers", "get")
-	alice, victor := c.session("alice", "admins", kubesession.SignerName), c.session("victor", "viewers", kubesession.SignerName)
-	reader, other := c.session("rita", "readers", kubesession.SignerName), c.session("alice", "admins", "example.com/other")
+	alice := c.session("alice", "admins", kubesession.SignerName)
+	victor := c.session("victor", "viewers", kubesession.SignerName)
+	reader := c.session("rita", "readers", kubesession.SignerName)
+	other := c.session("alice", "admins", "example.com/other")
 	leaving := c.session("alice", "admins", kubesession.SignerName)
 	start := time.Now()
 

@@ -121,7 +121,8 @@ func (c copier) addJournals(files map[string][]byte) error {
 // partialFiles returns the tiles and the bundle that are not full in a tree of the given size.
 func partialFiles(size int64) (names []string) {
 	for level := 0; size>>(8*level) > 0; level++ {
-		n, width := size>>(8*(level+1)), int(size>>(8*level)%issuelog.TileWidth)
+		n := size >> (8 * (level + 1))
+		width := int(size >> (8 * level) % issuelog.TileWidth)
 		if width == 0 {
 			continue
 		}

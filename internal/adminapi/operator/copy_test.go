@@ -30,7 +30,8 @@ func replay(parts ...*operatorv1.LogFilePart) func() (*operatorv1.LogFilePart, e
 		if len(parts) == 0 {
 			return nil, io.EOF
 		}
-		part, parts = parts[0], parts[1:]
+		part = parts[0]
+		parts = parts[1:]
 		return part, nil
 	}
 }
@@ -49,7 +50,9 @@ func TestACopyVerifiesLikeTheLog(t *testing.T) {
 		var parts []*operatorv1.LogFilePart
 		var names []string
 		must(t, copier{dir, key, func(p *operatorv1.LogFilePart) error {
-			if parts, names = append(parts, p), append(names, p.Name); strings.Contains(string(p.Data), "PRIVATE") {
+			parts = append(parts, p)
+			names = append(names, p.Name)
+			if strings.Contains(string(p.Data), "PRIVATE") {
 				t.Errorf("%s: %s has the private key", stage, p.Name)
 			}
 			return nil

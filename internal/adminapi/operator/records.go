@@ -67,7 +67,8 @@ func readRecords(
 		return nil, fmt.Errorf("reading audit log: %w", err)
 	}
 	slices.Reverse(s.found)
-	resp.Records, resp.More = s.found, s.more
+	resp.Records = s.found
+	resp.More = s.more
 	return resp, nil
 }
 
@@ -157,7 +158,8 @@ func (s *recordSearch) compressed(path string) error {
 			oldest = bytes.Clone(line)
 		}
 		if s.matches(line) {
-			newest, size = append(newest, bytes.Clone(line)), size+len(line)
+			newest = append(newest, bytes.Clone(line))
+			size = size + len(line)
 		}
 		for len(newest) > 2*MaxRecords+1 || size > 3*maxRecordBytes { // duplicates do not count toward the limit
 			newest, size = newest[1:], size-len(newest[0])
@@ -168,7 +170,8 @@ func (s *recordSearch) compressed(path string) error {
 		return err
 	}
 	for _, line := range slices.Backward(newest) {
-		if s.add(path, line); s.done {
+		s.add(path, line)
+		if s.done {
 			break
 		}
 	}
@@ -187,7 +190,8 @@ func (s *recordSearch) scan(size int64) error {
 // passed ends the search at a record that is clearly older than the period.
 func (s *recordSearch) passed(line []byte) {
 	if t, _, ok := headOf(line); ok {
-		s.reached, s.done = t, s.done || t.Before(s.since.Add(-recordDisorder))
+		s.reached = t
+		s.done = s.done || t.Before(s.since.Add(-recordDisorder))
 	}
 }
 
@@ -196,17 +200,20 @@ func (s *recordSearch) add(path string, line []byte) {
 		return
 	}
 	if len(s.found) == int(s.query.GetLimit()) || s.size+len(line) > maxRecordBytes {
-		s.more, s.done = true, true
+		s.more = true
+		s.done = true
 		return
 	}
 	s.files[string(line)] = path
-	s.found, s.size = append(s.found, bytes.Clone(line)), s.size+len(line)
+	s.found = append(s.found, bytes.Clone(line))
+	s.size = s.size + len(line)
 }
 
 // matches applies the query. It rejects a line that a crash truncated.
 func (s *recordSearch) matches(line []byte) bool {
 	t, event, ok := headOf(line)
-	events, actor := s.query.GetEvents(), s.query.GetActor()
+	events := s.query.GetEvents()
+	actor := s.query.GetActor()
 	if !ok || t.Before(s.since) || len(events) > 0 && !slices.Contains(events, string(event)) ||
 		actor != "" && !bytes.Contains(line, []byte(`"actor":`)) && !bytes.Contains(line, []byte(`"user":`)) {
 		return false

@@ -33,7 +33,8 @@ func anySerial(serials []string) func(entry []byte) bool {
 	for _, serial := range serials {
 		wanted[serial] = true
 	}
-	mark, quote := []byte(`"serial":"`), []byte(`"`)
+	mark := []byte(`"serial":"`)
+	quote := []byte(`"`)
 	return func(entry []byte) bool {
 		_, rest, found := bytes.Cut(entry, mark)
 		serial, _, closed := bytes.Cut(rest, quote)

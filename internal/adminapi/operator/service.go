@@ -115,7 +115,8 @@ func CheckExport(data []byte, sealingKeyFile string) (*operatorv1.CheckedExport,
 	if err != nil {
 		return nil, fmt.Errorf("the export would not be restorable: %w", err)
 	}
-	e.Document, e.Entries = nil, nil
+	e.Document = nil
+	e.Entries = nil
 	summary, err := json.Marshal(e)
 	return &operatorv1.CheckedExport{Export: data, Summary: summary, SealingKeyFile: sealingKeyFile}, err
 }

@@ -71,7 +71,9 @@ func TestPendingConnectionsAreBounded(t *testing.T) {
 		called := func(c net.Conn, hasRole bool) { c.LocalAddr().(access.Watcher).Called(hasRole) }
 		pending := func() int { l.mu.Lock(); defer l.mu.Unlock(); return len(l.pending) }
 
-		admitted, slow, oldest := accept("192.0.2.1"), accept("192.0.2.2"), accept("192.0.2.1")
+		admitted := accept("192.0.2.1")
+		slow := accept("192.0.2.2")
+		oldest := accept("192.0.2.1")
 		called(admitted, true)
 		for range 3 * maxPending {
 			accept("192.0.2.1")

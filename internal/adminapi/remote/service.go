@@ -104,7 +104,8 @@ func (s *Service) IssueAdminCertificate(
 	if err != nil {
 		return nil, err
 	}
-	name, ttl := q.GetIdentity(), q.GetTtl().AsDuration()
+	name := q.GetIdentity()
+	ttl := q.GetTtl().AsDuration()
 	if strings.HasPrefix(name, "/") {
 		name = s.present().URI() + name
 	}
@@ -162,7 +163,8 @@ func keyOf(der []byte) (crypto.PublicKey, error) {
 
 // issuable returns a gRPC error unless an identity may have an admin certificate.
 func (s *Service) issuable(id trust.ID) error {
-	svids, problem := s.config.SVIDs, ""
+	svids := s.config.SVIDs
+	problem := ""
 	switch _, _, workload := id.Workload(); {
 	case !svids.local(id.Domain()):
 		problem = fmt.Sprintf("is not in trust domain %s; get its certificate from its own CA", s.present())
@@ -190,7 +192,8 @@ func (s *Service) RefreshAdminCertificate(
 	if err != nil {
 		return nil, status.Error(codes.Unavailable, err.Error())
 	}
-	leaf, out := chain[0], s.response(issuer, id)
+	leaf := chain[0]
+	out := s.response(issuer, id)
 	outdated := as != id || hex.EncodeToString(leaf.AuthorityKeyId) != issuer.SKI() ||
 		!bytes.Equal(leaf.RawIssuer, issuer.Certificate().RawSubject)
 	switch {
@@ -319,7 +322,8 @@ func (s *Service) record(issuer *ca.Issuer, id trust.ID, leaf *x509.Certificate,
 	if s.config.SVIDs.roleOf(id) < access.Admin {
 		return
 	}
-	key, serial := sha256.Sum256(leaf.RawSubjectPublicKeyInfo), hex.EncodeToString(leaf.SerialNumber.Bytes())
+	key := sha256.Sum256(leaf.RawSubjectPublicKeyInfo)
+	serial := hex.EncodeToString(leaf.SerialNumber.Bytes())
 	holder := evidence.Client{
 		Pod: key[:], Identity: id.String(), Caller: id.String(), API: "admin-cert",
 		Remote: "an admin-cert directory, which its next command updates",

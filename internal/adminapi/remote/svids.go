@@ -100,7 +100,8 @@ func (s *SVIDs) bundleOf(d trust.Domain) *trust.Bundle {
 }
 
 func (s *SVIDs) verify(chain []*x509.Certificate) (trust.ID, *access.Refusal) {
-	leaf, now := chain[0], time.Now()
+	leaf := chain[0]
+	now := time.Now()
 	at := now
 	if now.After(leaf.NotAfter) {
 		at = leaf.NotAfter // to learn whose it was

@@ -116,7 +116,8 @@ func (c Config) parse() (*scope, error) {
 	case len(c.IDPaths) == 0:
 		return nil, errors.New("idPaths is required; list paths such as /shop")
 	}
-	s, errs := new(scope), make([]error, 8)
+	s := new(scope)
+	errs := make([]error, 8)
 	s.paths, errs[0] = parseList("idPaths", c.IDPaths, parsePath)
 	s.suffixes, errs[1] = parseList("dnsSuffixes", c.DNSSuffixes, parseSuffix)
 	s.commonNames, errs[2] = parseList("commonNames", c.CommonNames, parseCommonName)
@@ -272,8 +273,10 @@ func (set *Set) union(names []string) *scope {
 	all := new(scope)
 	for _, name := range names {
 		if s := set.byName[name]; s != nil {
-			all.paths, all.suffixes = append(all.paths, s.paths...), append(all.suffixes, s.suffixes...)
-			all.machines, all.groups = append(all.machines, s.machines...), append(all.groups, s.groups...)
+			all.paths = append(all.paths, s.paths...)
+			all.suffixes = append(all.suffixes, s.suffixes...)
+			all.machines = append(all.machines, s.machines...)
+			all.groups = append(all.groups, s.groups...)
 			all.commonNames = append(all.commonNames, s.commonNames...)
 		}
 	}

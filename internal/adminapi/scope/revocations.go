@@ -98,7 +98,8 @@ func (c call) checkIdentity(id string) *access.Rejection {
 	if !c.hasID(id) {
 		return outside(false, "the SPIFFE ID", id, c.paths)
 	}
-	path, t := document.IdentityPath(id), c.targets(c.Rows)
+	path := document.IdentityPath(id)
+	t := c.targets(c.Rows)
 	for _, m := range rows.Machines.Find(c.Rows) {
 		if m.Value.Path == path && t.checkMachine(m.Name) != nil {
 			return closed(true, "the machine with the ID", id)
@@ -134,10 +135,12 @@ func (c call) listRevocations(ctx context.Context, request any) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	all, t := response.(*chanceryv1.ListRevocationsResponse), c.targets(c.Rows)
+	all := response.(*chanceryv1.ListRevocationsResponse)
+	t := c.targets(c.Rows)
 	var own []*chanceryv1.Revocation
 	for _, r := range all.Revocations {
-		p, byCaller := r.GetPredicate(), r.Actor == c.caller.Name
+		p := r.GetPredicate()
+		byCaller := r.Actor == c.caller.Name
 		onMachine := c.hasNode(p.GetNode()) && t.checkMachine(strings.TrimPrefix(p.GetNode(), machineNode)) == nil
 		ownSerial := p.GetSerial() != "" && byCaller
 		if c.hasID(p.GetSpiffeId()) || onMachine || ownSerial {

@@ -51,12 +51,15 @@ func (r *Refusal) Error() string { return r.Reason + ": " + r.Message }
 
 // GRPCStatus returns what the broker gets.
 func (r *Refusal) GRPCStatus() *status.Status {
-	code, domain := codes.PermissionDenied, "chancery"
+	code := codes.PermissionDenied
+	domain := "chancery"
 	switch r.Reason {
 	case ReasonInvalidReference:
-		code, domain = codes.InvalidArgument, "spiffe.io"
+		code = codes.InvalidArgument
+		domain = "spiffe.io"
 	case ReasonNotFound:
-		code, domain = codes.NotFound, "spiffe.io"
+		code = codes.NotFound
+		domain = "spiffe.io"
 	case ReasonNotEntitled:
 		domain = "spiffe.io"
 	case ReasonNoHeader, ReasonInvalidRequest:
@@ -137,7 +140,8 @@ func (s *Server) identify(ctx context.Context, c *caller) (err error) {
 	if !ok || len(conn.State.PeerCertificates) == 0 {
 		return refuse(ReasonUnauthenticated, "the connection has no client certificate")
 	}
-	c.peer, c.leaf = conn.peer, conn.State.PeerCertificates[0]
+	c.peer = conn.peer
+	c.leaf = conn.State.PeerCertificates[0]
 	c.id, err = trust.LeafID(c.leaf)
 	if err != nil {
 		return refuse(ReasonUnauthenticated, "%v", err)

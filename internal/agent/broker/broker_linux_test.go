@@ -68,7 +68,10 @@ func TestMutualTLSIsRequired(t *testing.T) {
 		w.expect(name, open(w.ctx, brokerpb.NewAPIClient(conn), ref), codes.Unavailable, "")
 	}
 	old := w.dial(issue(w.ca, "/proxy"),
-		func(c *tls.Config) { c.MinVersion, c.MaxVersion = tls.VersionTLS12, tls.VersionTLS12 })
+		func(c *tls.Config) {
+			c.MinVersion = tls.VersionTLS12
+			c.MaxVersion = tls.VersionTLS12
+		})
 	w.expect("TLS 1.2", open(w.ctx, brokerpb.NewAPIClient(old), ref), codes.OK, "")
 }
 
@@ -154,7 +157,8 @@ func TestRefusalsAreLoggedAndCounted(t *testing.T) {
 		ReasonNotFound, ReasonNotEntitled, ReasonInvalidRequest,
 	} {
 		process.Eventually(t, time.Minute, reason+" is recorded", func() error {
-			log, n := string(must(os.ReadFile(w.logFile))), testutil.ToFloat64(w.server.refusals.WithLabelValues(reason))
+			log := string(must(os.ReadFile(w.logFile)))
+			n := testutil.ToFloat64(w.server.refusals.WithLabelValues(reason))
 			if n == 0 || !strings.Contains(log, fmt.Sprintf("pid=%d reason=%s ", os.Getpid(), reason)) {
 				return fmt.Errorf("counted %v, and logged:\n%s", n, log)
 			}
@@ -248,7 +252,8 @@ func TestEachX509ResponseHasTheFullStateOfItsWorkload(t *testing.T) {
 	other, _ := w.pod(uid(1), "/db")
 	partner := must(trust.NewBundle(must(trust.ParseDomain("partner.example")), 1,
 		[]*x509.Certificate{pkitest.New(t, "partner", nil).Cert}))
-	web.view.Hints, web.view.Bundles = []string{"a", "b", "a"}, append(web.view.Bundles, partner)
+	web.view.Hints = []string{"a", "b", "a"}
+	web.view.Bundles = append(web.view.Bundles, partner)
 	stream := w.svids(byPID(p.Pid))
 	bundles := must(w.api.SubscribeToX509Bundles(w.ctx,
 		&brokerpb.SubscribeToX509BundlesRequest{Reference: byPID(p.Pid)}))

@@ -42,7 +42,8 @@ func TestOnlyOwnIssuersMakeBrokers(t *testing.T) {
 	from := func(chain ...*pkitest.CA) []func() error {
 		return open(w.ctx, brokerpb.NewAPIClient(w.dial(w.under("/proxy", chain...))), ref)
 	}
-	first, second := pkitest.New(t, "first", w.ca), pkitest.New(t, "second", w.ca)
+	first := pkitest.New(t, "first", w.ca)
+	second := pkitest.New(t, "second", w.ca)
 	use(first)
 	w.expect("the active issuer", from(first), codes.OK, "")
 	use(second)

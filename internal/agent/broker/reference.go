@@ -38,7 +38,8 @@ func (s *Server) resolve(ctx context.Context, c *caller, ref *brokerpb.WorkloadR
 	if packed == nil {
 		return nil, refuse(ReasonInvalidReference, "the request has no workload reference")
 	}
-	pid, object := new(brokerpb.WorkloadPIDReference), new(brokerpb.KubernetesObjectReference)
+	pid := new(brokerpb.WorkloadPIDReference)
+	object := new(brokerpb.KubernetesObjectReference)
 	switch {
 	case packed.MessageIs(pid) && packed.UnmarshalTo(pid) == nil:
 		return s.resolvePID(ctx, c, pid.GetPid())
@@ -75,7 +76,9 @@ func (s *Server) resolvePID(ctx context.Context, c *caller, pid int32) (*target,
 }
 
 func (s *Server) resolvePod(ctx context.Context, ref *brokerpb.KubernetesObjectReference) (*target, error) {
-	kind, key, uid := ref.GetType(), ref.GetKey(), ref.GetUid()
+	kind := ref.GetType()
+	key := ref.GetKey()
+	uid := ref.GetUid()
 	switch {
 	case kind.GetPlural() != "pods" || kind.GetGroup() != "core":
 		return nil, refuse(ReasonInvalidReference, "the object has plural %.100q and group %.100q; only pods of the "+
@@ -104,8 +107,10 @@ func withoutAgent(views sds.Source, agent trust.ID) sds.Source {
 			return view, changed
 		}
 		rest := *view
-		rest.Identities, rest.Workload = without(view.Identities, i), nil
-		rest.Hints, rest.JWT = without(view.Hints, i), without(view.JWT, i)
+		rest.Identities = without(view.Identities, i)
+		rest.Workload = nil
+		rest.Hints = without(view.Hints, i)
+		rest.JWT = without(view.JWT, i)
 		if len(rest.Identities) == 0 {
 			rest.Withdrawn = "identity_of_the_agent"
 		}

@@ -32,7 +32,8 @@ type call struct {
 
 // serve runs a call until it returns, its workload is gone, or its broker loses access.
 func (s service) serve(ctx context.Context, ref *brokerpb.WorkloadReference, run func(call) error) error {
-	broker, config := ctx.Value(callerKey{}).(*caller), s.server.config
+	broker := ctx.Value(callerKey{}).(*caller)
+	config := s.server.config
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	t, err := s.server.resolve(ctx, broker, ref)
@@ -46,7 +47,8 @@ func (s service) serve(ctx context.Context, ref *brokerpb.WorkloadReference, run
 	}
 	c := call{valid: func() error { return cmp.Or(t.stopped(), broker.authorized()) }}
 	peer := broker.peer
-	peer.For, peer.PodUID = t.name, t.PodUID
+	peer.For = t.name
+	peer.PodUID = t.PodUID
 	c.api, c.ctx = config.Workloads.OnBehalf(ctx, peer, withoutAgent(t.Views, own.ID))
 	ended := make(chan error, 1)
 	go func() {

@@ -138,7 +138,8 @@ func issue(by *pkitest.CA, path string) *trust.Identity {
 func (w *world) view(paths ...string) *sds.View {
 	v := &sds.View{Bundles: []*trust.Bundle{w.bundle}, JWTKeys: tokens{}}
 	for _, path := range paths {
-		v.Identities, v.JWT = append(v.Identities, issue(w.ca, path)), append(v.JWT, tokens{})
+		v.Identities = append(v.Identities, issue(w.ca, path))
+		v.JWT = append(v.JWT, tokens{})
 	}
 	return v
 }
@@ -256,7 +257,8 @@ func open(ctx context.Context, api brokerpb.APIClient, ref *brokerpb.WorkloadRef
 func (w *world) expect(what string, calls []func() error, code codes.Code, reason string) {
 	w.Helper()
 	for i, next := range calls {
-		st, got := status.Convert(next()), ""
+		st := status.Convert(next())
+		got := ""
 		for _, detail := range st.Details() {
 			if info, ok := detail.(*errdetails.ErrorInfo); ok &&
 				strings.HasPrefix(info.GetReason(), "WORKLOAD_") == (info.GetDomain() == "spiffe.io") {

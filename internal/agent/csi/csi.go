@@ -71,7 +71,8 @@ func Serve(ctx context.Context, c Config) error {
 	}
 	serving, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
-	d, g := &driver{Config: c, stop: stop}, limits.NewServer(limits.Config{
+	d := &driver{Config: c, stop: stop}
+	g := limits.NewServer(limits.Config{
 		Method:      func(string) limits.Method { return limits.Method{Message: maxRequest} },
 		Credentials: insecure.NewCredentials(), Budget: 4 * maxRequest, Logger: c.Logger,
 	})

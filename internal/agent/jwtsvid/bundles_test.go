@@ -69,7 +69,8 @@ func publish(t testing.TB, b *Bundles, all ...*chanceryv1.JWTBundle) {
 
 func TestBundlesAreAuthenticatedAndNeverRolledBack(t *testing.T) {
 	b := OpenBundles("", pinned, discard)
-	current, other := bundleOf("own.test", newJWK("current")), bundleOf("own.test", newJWK("other"))
+	current := bundleOf("own.test", newJWK("current"))
+	other := bundleOf("own.test", newJWK("other"))
 	if err := b.Take(signedBy(bundleKey, 5, current)); err != nil {
 		t.Fatal(err)
 	}

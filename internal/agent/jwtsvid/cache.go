@@ -103,7 +103,8 @@ func (c *Cache) put(t *tokens, e *entry) {
 	c.sweep(time.Now())
 	c.remove(t, t.byKey[e.key])
 	if t.byKey == nil {
-		t.byKey, c.holders[t] = map[string]*list.Element{}, struct{}{}
+		t.byKey = map[string]*list.Element{}
+		c.holders[t] = struct{}{}
 	}
 	t.byKey[e.key] = t.order.PushFront(e)
 	t.bytes += e.size()

@@ -139,7 +139,8 @@ func (s *Source) Token(ctx context.Context, current *trust.Identity, audiences [
 var errBusy = status.Error(codes.Unavailable, "too many JWT-SVIDs are being requested for this identity; retry")
 
 func (s *Source) token(ctx context.Context, current *trust.Identity, audiences []string) (*entry, string, error) {
-	key, cache := cacheKey(current.ID.Domain(), audiences), s.config.Cache
+	key := cacheKey(current.ID.Domain(), audiences)
+	cache := s.config.Cache
 	cache.mu.Lock()
 	old := s.lookup(key, current)
 	if old != nil && time.Now().Before(old.renewAt) {
@@ -232,7 +233,9 @@ func (s *Source) run(c *call, key string, leaf *x509.Certificate, audiences []st
 	case s.ctx.Err() != nil:
 		c.err = status.Error(codes.Unavailable, "the identity was withdrawn, or the agent is shutting down")
 	case err == nil:
-		e.key, e.leaf, c.entry = key, leaf, e
+		e.key = key
+		e.leaf = leaf
+		c.entry = e
 		cache.put(&s.tokens, e)
 	case status.Code(c.err) == codes.PermissionDenied:
 		cache.clear(&s.tokens)
@@ -283,7 +286,8 @@ func (s *Source) request(ctx context.Context, audiences []string) (*chanceryv1.S
 			return nil, fmt.Errorf("waiting for other requests to a server: %w", ctx.Err())
 		}
 	}
-	began, id := time.Now(), s.identity
+	began := time.Now()
+	id := s.identity
 	resp, err := s.signer.SignJWT(ctx, &chanceryv1.SignJWTRequest{
 		SpiffeId: id.ID.String(), PodUid: id.PodUID, Registration: id.Registration, Audiences: audiences,
 	})
@@ -295,7 +299,9 @@ func (s *Source) request(ctx context.Context, audiences []string) (*chanceryv1.S
 
 func (s *Source) entryOf(resp *chanceryv1.SignJWTResponse) (*entry, error) {
 	subject, err := trust.ParseID(resp.GetSpiffeId())
-	now, expires := time.Now().Round(0), resp.GetExpires().AsTime() // by the wall clock, which includes a suspension
+	// by the wall clock, which includes a suspension
+	now := time.Now().Round(0)
+	expires := resp.GetExpires().AsTime()
 	switch {
 	case err != nil || subject.Path() != s.identity.ID.Path():
 		return nil, fmt.Errorf("the server signed a token for %.200q instead of %s", resp.GetSpiffeId(), s.identity.ID)

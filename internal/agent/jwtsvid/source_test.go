@@ -68,7 +68,8 @@ func (r *rig) SignJWT(ctx context.Context, q *chanceryv1.SignJWTRequest) (*chanc
 		Token: fmt.Sprint(len(r.requests), r.keyID, q.GetAudiences()), SpiffeId: r.current.ID.String(), KeyId: r.keyID,
 		Expires: timestamppb.New(time.Now().Add(ttl)),
 	}
-	delay, err := r.delay, r.err
+	delay := r.delay
+	err := r.err
 	r.mu.Unlock()
 	select {
 	case <-time.After(delay):
@@ -169,7 +170,8 @@ func TestTokenIsServedUntilExpiryWithoutAServer(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			inRig(t, func(r *rig, s *Source) {
-				first, expires := r.get(s, "a"), time.Now().Add(ttl)
+				first := r.get(s, "a")
+				expires := time.Now().Add(ttl)
 				r.set(func() { outage(r) })
 				for ; time.Until(expires) > 3*time.Second; time.Sleep(100 * time.Millisecond) {
 					began := time.Now()
@@ -255,7 +257,8 @@ func TestOneIdentityCannotEvictTheOthers(t *testing.T) {
 	for _, limit := range []int{maxBytes, 100 << 10} {
 		inRig(t, func(r *rig, quiet *Source) {
 			r.Cache.limit = limit
-			first, greedy := r.get(quiet, "a"), r.source(r.t.Context())
+			first := r.get(quiet, "a")
+			greedy := r.source(r.t.Context())
 			for i := range 400 {
 				r.get(greedy, fmt.Sprint(i), strings.Repeat("x", 15<<10))
 			}

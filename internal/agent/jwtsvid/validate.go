@@ -46,7 +46,8 @@ func (s *keySets) validate(token, audience string, now time.Time) (id trust.ID, 
 	if len(parts) != 3 || slices.ContainsFunc(parts, notBase64) {
 		return id, nil, rejected("malformed", "the token is not a JWS in compact serialization")
 	}
-	header, claims := decodeObject(parts[0]), decodeObject(parts[1])
+	header := decodeObject(parts[0])
+	claims = decodeObject(parts[1])
 	if header == nil || claims == nil {
 		return id, nil, rejected("malformed", "the header and the claims must be JSON objects with unique names")
 	}

@@ -80,7 +80,9 @@ func withClaims(old, replacement string) string {
 }
 
 func TestValidateAlgorithms(t *testing.T) {
-	p256, p384, p521 := ecKey(elliptic.P256()), ecKey(elliptic.P384()), ecKey(elliptic.P521())
+	p256 := ecKey(elliptic.P256())
+	p384 := ecKey(elliptic.P384())
+	p521 := ecKey(elliptic.P521())
 	keys := testKeys(t, publicJWK("a", p256), publicJWK("b", p384), publicJWK("c", p521), publicJWK("d", bundleKey))
 	token := func(alg jose.SignatureAlgorithm, key any) string { return must(joseToken(alg, key).CompactSerialize()) }
 	cases := map[string]string{

@@ -27,7 +27,8 @@ var errTooLarge = fmt.Errorf("the registrations exceed the limits of one file: %
 // PackEntries encodes the entries of a request.
 func PackEntries(entries []*FileEntry) ([]byte, error) {
 	var packed bytes.Buffer
-	w, size := gzip.NewWriter(&packed), 0
+	w := gzip.NewWriter(&packed)
+	size := 0
 	for _, e := range entries {
 		n, err := protodelim.MarshalTo(w, e)
 		if err == nil && n > maxEntry {

@@ -56,7 +56,8 @@ func (b *Batch) Add(parts ...mem.Buffer) bool {
 	if size > MaxBatch {
 		return false
 	}
-	b.Parts, b.size = append(b.Parts, parts...), size
+	b.Parts = append(b.Parts, parts...)
+	b.size = size
 	return true
 }
 

@@ -50,7 +50,8 @@ func (x *Exchange) follow(ctx context.Context, s *global.Source) {
 	s.SetLost(errors.New("not connected yet"))
 	refusals := 0 // in a row
 	for first := true; ctx.Err() == nil; first = false {
-		began, err := time.Now(), errUnlisted
+		began := time.Now()
+		err := errUnlisted
 		if x.pinOf(s.Name) != "" {
 			err = x.watch(ctx, s, budget)
 		}
@@ -157,7 +158,8 @@ func (x *Exchange) watch(ctx context.Context, s *global.Source, budget *rate.Lim
 			continue
 		}
 		silent.Reset(silence)
-		if s.SetCurrent(); s.SetLost(nil) {
+		s.SetCurrent()
+		if s.SetLost(nil) {
 			x.env.Logger.Info("following the global Services of a cluster", "cluster", s.Name)
 		}
 	}
@@ -183,7 +185,8 @@ func (r *receiver) take(resp *globalv1.WatchExportsResponse) error {
 		if err := global.Check(service, export); err != nil {
 			return err
 		}
-		r.change[service], r.cost = export, r.cost+export.Cost()
+		r.change[service] = export
+		r.cost = r.cost + export.Cost()
 	}
 	if r.cost > 2*global.ClusterQuota { // a change may remove a whole quota, and add another
 		return global.ErrClusterQuota
@@ -192,6 +195,8 @@ func (r *receiver) take(resp *globalv1.WatchExportsResponse) error {
 		return nil
 	}
 	err := r.source.Update(r.change, !r.started)
-	r.change, r.cost, r.started = nil, 0, true
+	r.change = nil
+	r.cost = 0
+	r.started = true
 	return err
 }

@@ -54,7 +54,8 @@ func TestABadChangeLeavesTheLastGoodCopy(t *testing.T) {
 }
 
 func TestAChangeThatNeverEndsIsRefused(t *testing.T) {
-	r, batch := newReceiver(), `{"a/b": {"endpoints": [`+strings.Repeat(`{"port":1,"target":"10.2.0.1:1"},`, 998)+
+	r := newReceiver()
+	batch := `{"a/b": {"endpoints": [` + strings.Repeat(`{"port":1,"target":"10.2.0.1:1"},`, 998) +
 		`{"port":1,"target":"10.2.0.1:1"}]}}`
 	for range 2*global.ClusterQuota/1000 + 1 {
 		if err := r.take(response(batch, false)); err != nil {
@@ -79,7 +80,9 @@ func (p pipe) SendMsg(m any) error {
 }
 
 func TestTheLargestExportsFitTheResponses(t *testing.T) {
-	r, all, x := newReceiver(), global.Exports{}, new(global.Export)
+	r := newReceiver()
+	all := global.Exports{}
+	x := new(global.Export)
 	for range global.MaxAccounts {
 		x.Accounts = append(x.Accounts, strings.Repeat("a", 253))
 	}

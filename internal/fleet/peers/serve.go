@@ -79,7 +79,8 @@ func (x *Exchange) authenticate(ctx context.Context) (cluster string, _ error) {
 
 // push sends the exports of a cluster, and then their changes.
 func (x *Exchange) push(stream grpc.ServerStream, s *global.Source) error {
-	ctx, beat := stream.Context(), time.NewTicker(heartbeat)
+	ctx := stream.Context()
+	beat := time.NewTicker(heartbeat)
 	defer beat.Stop()
 	for version := uint64(0); x.draining.Err() == nil; {
 		u, changed := s.Accepted.Since(version)
@@ -109,17 +110,20 @@ func (x *Exchange) push(stream grpc.ServerStream, s *global.Source) error {
 
 // send sends one change in as many responses as it needs.
 func send(stream grpc.ServerStream, change global.Exports) error {
-	batch, cost := global.Exports{}, 0
+	batch := global.Exports{}
+	cost := 0
 	flush := func(complete bool) error {
 		data, err := json.Marshal(batch)
 		if err != nil {
 			return err
 		}
-		batch, cost = global.Exports{}, 0
+		batch = global.Exports{}
+		cost = 0
 		return stream.SendMsg(&globalv1.WatchExportsResponse{Exports: data, Complete: complete})
 	}
 	for service, export := range change {
-		batch[service], cost = export, cost+export.Cost()
+		batch[service] = export
+		cost = cost + export.Cost()
 		if cost < batchCost {
 			continue
 		}

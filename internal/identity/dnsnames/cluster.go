@@ -56,7 +56,8 @@ func newCluster(config Cluster, services bool, changed func(), logger *slog.Logg
 	}
 	c.apiServer = c.calledWatches[0].Client.Get().URL().Hostname()
 	if services {
-		c.serviceWatch, c.pods = watch(kube.Services, c.updateServices), c.followPods()
+		c.serviceWatch = watch(kube.Services, c.updateServices)
+		c.pods = c.followPods()
 	}
 	return c
 }

@@ -203,7 +203,9 @@ func TestNamesAreIssuedThroughAnAPIServerOutage(t *testing.T) {
 		return outage > c.MaxOutage && g.available(later, nil) != nil && c.servicesCurrent(later) != nil
 	})
 	later := time.Now().Add(c.MaxOutage - time.Hour)
-	if denial, err := g.available(later, nil), c.servicesCurrent(later); denial != nil || err != nil {
+	denial := g.available(later, nil)
+	err := c.servicesCurrent(later)
+	if denial != nil || err != nil {
 		t.Errorf("an hour before maxOutage: got %v, %v", denial, err)
 	}
 	expect(t, g, csr.ReasonNameReserved, "hook.example.org check.shop.svc")

@@ -35,7 +35,8 @@ func (g *Guard) OfPod(clusterName string, hash []byte) (dns []string, omitted, f
 	if !g.settings.services || i < 0 {
 		return nil, nil, nil
 	}
-	c, now := g.clusters[i], time.Now()
+	c := g.clusters[i]
+	now := time.Now()
 	pod := c.Pod(hash)
 	if !optedIn(pod) {
 		return nil, nil, nil

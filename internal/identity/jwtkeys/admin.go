@@ -156,7 +156,8 @@ func (c *Controller) awaitTaint(ctx context.Context, id string, version uint64) 
 
 // list describes the keys and their problems.
 func (c *Controller) list() *jwtv1.JWTKeyList {
-	doc, failure := c.env.Authority.Document(), *c.failure.Load()
+	doc := c.env.Authority.Document()
+	failure := *c.failure.Load()
 	list := &jwtv1.JWTKeyList{Enabled: c.settings != nil, AgentsBehind: uint32(c.agentsBehind()), Stalled: failure}
 	for _, k := range c.stateOf(doc).JWTKeys {
 		info := &jwtv1.JWTKeyInfo{
@@ -181,8 +182,11 @@ func (c *Controller) list() *jwtv1.JWTKeyList {
 						"--spire-socket PATH`", k.ID))
 			}
 		}
-		if s, now := c.stateOf(doc), time.Now(); c.awaitsFleet(s, &k, now) {
-			info.Until, info.WaitingForFleet = nil, lacking(s, &k, now)
+		s := c.stateOf(doc)
+		now := time.Now()
+		if c.awaitsFleet(s, &k, now) {
+			info.Until = nil
+			info.WaitingForFleet = lacking(s, &k, now)
 			if names := info.WaitingForFleet; len(names) > 0 && now.Sub(k.Since) >= arrivalTime {
 				list.Stalled = cmp.Or(list.Stalled, fmt.Sprintf("prepared key %s waits for %s, at most until %s",
 					k.ID, text.Shorten(strings.Join(names, ", "), 200), text.Time(c.expiry(s, &k))))
@@ -195,7 +199,8 @@ func (c *Controller) list() *jwtv1.JWTKeyList {
 			&jwtv1.FleetJWTKey{Id: k.ID, Cluster: k.Cluster, Added: timestamppb.New(k.Added)})
 	}
 	if _, err := c.Active(); err != nil && list.Enabled {
-		list.Error, list.Stalled = err.Error(), ""
+		list.Error = err.Error()
+		list.Stalled = ""
 		if err := c.checkFormat(); err != nil {
 			failure = err.Error()
 		}

@@ -23,7 +23,8 @@ import (
 // sentKeys verifies a replica's last update for agents, and returns the key IDs that go-spiffe reads, by trust domain.
 func sentKeys(t *testing.T, m *member) map[string][]string {
 	t.Helper()
-	s, all := m.sent.Bundles, new(chanceryv1.JWTBundles)
+	s := m.sent.Bundles
+	all := new(chanceryv1.JWTBundles)
 	if !ed25519.Verify(s.GetKey(), append([]byte("chancery jwt bundles v1\n"), s.GetBundles()...), s.GetSignature()) ||
 		proto.Unmarshal(s.GetBundles(), all) != nil || all.GetVersion() != m.Document().Version {
 		t.Fatalf("invalid update: %v", all)
@@ -43,7 +44,8 @@ func TestBundlesFollowMigrationAndFederation(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fleet) {
 		a := f.add("a", &Config{})
 		f.after(0)
-		ours, since := []string{a.signsWith()}, a.sent.Since
+		ours := []string{a.signsWith()}
+		since := a.sent.Since
 		expect := func(when string, want map[string][]string) {
 			t.Helper()
 			f.after(0)

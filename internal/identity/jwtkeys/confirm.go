@@ -22,7 +22,8 @@ func (c *Controller) confirm(ctx context.Context, doc *document.Document) error 
 	if c.env.Clock.MayLead() != nil { // a confirmation stores a time that the leader waits for
 		return nil
 	}
-	state, self := c.stateOf(doc), c.env.Authority.Replica()
+	state := c.stateOf(doc)
+	self := c.env.Authority.Replica()
 	delivered := ""
 	var err error
 	if k := state.JWTKeyIn(document.JWTPrepared); k != nil && !slices.Contains(k.Replicas, self) && c.agentsHave(k) {
@@ -61,11 +62,13 @@ func (c *Controller) agentsHave(k *document.JWTKey) bool {
 
 // confirmKeys adds this replica's confirmations and token lifetime to a state, and reports whether that changed it.
 func (c *Controller) confirmKeys(s *document.DomainState, delivered string) (changed bool) {
-	self, now := c.env.Authority.Replica(), time.Now().UTC()
+	self := c.env.Authority.Replica()
+	now := time.Now().UTC()
 	for i := range s.JWTKeys {
 		k := &s.JWTKeys[i]
 		if ttl := c.settings.LongestTTL(); k.TTL < ttl && (k.State == document.JWTActive || k.ID == delivered) {
-			k.TTL, changed = ttl, true
+			k.TTL = ttl
+			changed = true
 		}
 		var until time.Time
 		switch {
@@ -78,7 +81,8 @@ func (c *Controller) confirmKeys(s *document.DomainState, delivered string) (cha
 		default:
 			continue
 		}
-		k.Replicas, changed = append(k.Replicas, self), true
+		k.Replicas = append(k.Replicas, self)
+		changed = true
 		k.Until = clock.Later(k.Until, until)
 	}
 	return changed

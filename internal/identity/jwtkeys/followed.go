@@ -37,7 +37,8 @@ func WorkloadBundles(doc *document.Document, td trust.Domain, hint time.Duration
 		return nil, err
 	}
 	b := all[0]
-	b.Roots, b.Keys = own.ForPeers().Roots(), slices.Concat(b.Keys, FollowedKeys(doc.Of(td).Followed))
+	b.Roots = own.ForPeers().Roots()
+	b.Keys = slices.Concat(b.Keys, FollowedKeys(doc.Of(td).Followed))
 	slices.SortFunc(b.Keys, func(x, y spiffebundle.Key) int { return strings.Compare(x.ID, y.ID) })
 	return all, nil
 }

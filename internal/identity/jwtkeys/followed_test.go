@@ -13,8 +13,10 @@ func TestAKeyWaitsUntilSPIREHasIt(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fleet) {
 		a := f.add("a", &Config{})
 		f.after(0)
-		first, jwk := a.signsWith(), must(publicJWK(&a.c.state().JWTKeys[0]))
-		jwk.KeyID, jwk.Use = "SPIRE", spiffebundle.UseJWT
+		first := a.signsWith()
+		jwk := must(publicJWK(&a.c.state().JWTKeys[0]))
+		jwk.KeyID = "SPIRE"
+		jwk.Use = spiffebundle.UseJWT
 		follow := func(ours map[string]time.Time) {
 			a.change(t, func(d *document.Document) {
 				followed := &document.Followed{Ours: ours}

@@ -82,7 +82,8 @@ func (c *Controller) Active() (*csr.JWTKey, error) {
 	if err := c.env.Authority.Err(); err != nil {
 		return nil, err
 	}
-	doc, was := c.env.Authority.Document(), c.active.Load()
+	doc := c.env.Authority.Document()
+	was := c.active.Load()
 	if was != nil && was.doc == doc {
 		return was.key, was.err
 	}
@@ -90,7 +91,8 @@ func (c *Controller) Active() (*csr.JWTKey, error) {
 	s := c.stateOf(doc)
 	if k := s.JWTKeyIn(document.JWTActive); k != nil {
 		// The key's TTL decides when it is removed, so a longer one applies only once the document has it.
-		a.key, a.err = &csr.JWTKey{ID: k.ID, TTL: min(c.settings.LongestTTL(), k.TTL), Issuer: c.issuer(s)}, nil
+		a.key = &csr.JWTKey{ID: k.ID, TTL: min(c.settings.LongestTTL(), k.TTL), Issuer: c.issuer(s)}
+		a.err = nil
 		if was != nil && was.key != nil && was.key.ID == k.ID {
 			a.key.Signer = was.key.Signer
 		} else {

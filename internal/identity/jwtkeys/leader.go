@@ -46,7 +46,8 @@ type step struct {
 // nextStep returns the change that is due in a document.
 func (c *Controller) nextStep(doc *document.Document, now time.Time) step {
 	s := c.stateOf(doc)
-	active, prepared := s.JWTKeyIn(document.JWTActive), s.JWTKeyIn(document.JWTPrepared)
+	active := s.JWTKeyIn(document.JWTActive)
+	prepared := s.JWTKeyIn(document.JWTPrepared)
 	published := s.PublishedJWTKeys()
 	due := func(k *document.JWTKey) bool { return len(unconfirmed(doc, k)) == 0 && !now.Before(k.Until) }
 	disabled := c.settings == nil && now.Sub(c.leading) >= disableAfter
@@ -111,7 +112,8 @@ func (t step) apply(s *document.DomainState, fresh document.JWTKey, now time.Tim
 		k.Enter(k.State, now)
 	case arrive:
 		k := s.JWTKey(t.key)
-		k.Arrived, k.Until = now.UTC(), clock.Later(k.Until, now.Add(lead(s)).UTC())
+		k.Arrived = now.UTC()
+		k.Until = clock.Later(k.Until, now.Add(lead(s)).UTC())
 	case taint:
 		s.TaintJWTKey(t.key, now)
 	case withdraw:

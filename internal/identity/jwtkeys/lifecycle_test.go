@@ -53,10 +53,12 @@ func TestTheFormatRisesOnlyWhenEnabledAndReadable(t *testing.T) {
 
 func TestAKeyIsPublishedBeforeItSigns(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fleet) {
-		a, b := f.add("a", &Config{}), f.add("b", &Config{Issuer: "https://id.example"})
+		a := f.add("a", &Config{})
+		b := f.add("b", &Config{Issuer: "https://id.example"})
 		f.after(0)
 		first := b.signsWith()
-		b.down, b.behind = true, 1
+		b.down = true
+		b.behind = 1
 		next := a.rotate(t)
 		if again := a.rotate(t); again != next {
 			t.Errorf("a second command prepared %s beside %s", again, next)
@@ -88,7 +90,8 @@ func TestAKeyIsPublishedBeforeItSigns(t *testing.T) {
 
 func TestAKeyOutlivesItsTokens(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fleet) {
-		a, b := f.add("a", &Config{}), f.add("b", &Config{})
+		a := f.add("a", &Config{})
+		b := f.add("b", &Config{})
 		f.after(0)
 		first := a.signsWith()
 		f.restart(b, &Config{TTL: "1h"})
@@ -158,7 +161,8 @@ func TestRotationByAgeAndType(t *testing.T) {
 func TestTaint(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fleet) {
 		config := &Config{Issuer: "https://id.example"}
-		a, b := f.add("a", config), f.add("b", config)
+		a := f.add("a", config)
+		b := f.add("b", config)
 		f.after(0)
 		first := a.signsWith()
 		b.down = true
@@ -229,7 +233,8 @@ func TestDisablingRestoresTheFormat(t *testing.T) {
 
 func TestRunActivatesTheFirstKeyForAWaitingRequest(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fleet) {
-		a, start := f.add("a", &Config{}), time.Now()
+		a := f.add("a", &Config{})
+		start := time.Now()
 		go a.c.Run(t.Context())
 		if err := a.c.Await(t.Context()); err != nil {
 			t.Fatal(err)

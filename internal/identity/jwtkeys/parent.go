@@ -162,7 +162,8 @@ func (c *Controller) Distribute(p *document.Parent, s *document.DomainState, rep
 		return err
 	}
 	p.JWTKeys = own
-	everywhere, awake := uint64(math.MaxUint64), uint64(math.MaxUint64)
+	everywhere := uint64(math.MaxUint64)
+	awake := uint64(math.MaxUint64)
 	for i := range s.Downstream {
 		x := &s.Downstream[i]
 		if x.Counts(now) {
@@ -181,7 +182,9 @@ func (c *Controller) Distribute(p *document.Parent, s *document.DomainState, rep
 				shared.Pending = x.JWT.Changed > min(everywhere, replicas)
 				listed = shared.Pending || k.JWK != nil
 			} else {
-				shared.JWK, shared.Added, shared.Pending = k.JWK, k.Added, x.JWT.Changed > min(awake, replicas)
+				shared.JWK = k.JWK
+				shared.Added = k.Added
+				shared.Pending = x.JWT.Changed > min(awake, replicas)
 				listed = s.TakesJWTKeys(x)
 			}
 			if listed {

@@ -44,7 +44,9 @@ func addClusters(s *document.DomainState, n int) *document.DomainState {
 }
 
 func TestTheParentRefusesKeys(t *testing.T) {
-	own, others, fresh := newKeys(1)[0], newKeys(1), newKeys(maxClusterKeys+1)
+	own := newKeys(1)[0]
+	others := newKeys(1)
+	fresh := newKeys(maxClusterKeys + 1)
 	p384 := reportOf(must(ecdsa.GenerateKey(elliptic.P384(), rand.Reader)).Public())
 	for _, c := range []struct {
 		reported []document.ReportedJWTKey
@@ -59,7 +61,8 @@ func TestTheParentRefusesKeys(t *testing.T) {
 		{[]document.ReportedJWTKey{{ID: strings.Repeat("\n", 9000), Public: []byte{1}}}, "neither a P-256 key", 0},
 		{[]document.ReportedJWTKey{{ID: others[0].ID}, fresh[0], fresh[0]}, "", 1},
 	} {
-		s, now := addClusters(&document.DomainState{JWTKeys: []document.JWTKey{{ID: own.ID}}}, 2), time.Now()
+		s := addClusters(&document.DomainState{JWTKeys: []document.JWTKey{{ID: own.ID}}}, 2)
+		now := time.Now()
 		x := &s.Downstream[0]
 		Record(s, &s.Downstream[1], others, now)
 		Record(s, x, c.reported, now)
@@ -77,8 +80,12 @@ func TestTheParentRefusesKeys(t *testing.T) {
 }
 
 func TestACopyOfAClusterNeitherRemovesKeysNorLiftsATaint(t *testing.T) {
-	s, now, keys := addClusters(new(document.DomainState), 1), time.Now(), newKeys(2)
-	x, tainted, current := &s.Downstream[0], keys[0], keys[1]
+	s := addClusters(new(document.DomainState), 1)
+	now := time.Now()
+	keys := newKeys(2)
+	x := &s.Downstream[0]
+	tainted := keys[0]
+	current := keys[1]
 	original := []document.ReportedJWTKey{current, {ID: tainted.ID}}
 	Record(s, x, keys, now)
 	for range 10 {
@@ -98,7 +105,9 @@ func TestACopyOfAClusterNeitherRemovesKeysNorLiftsATaint(t *testing.T) {
 }
 
 func TestTheParentRemembersTheTaintsOfKeysThatItNeverHad(t *testing.T) {
-	s, now, keys := addClusters(new(document.DomainState), 1), time.Now(), newKeys(2*maxClusterTaints)
+	s := addClusters(new(document.DomainState), 1)
+	now := time.Now()
+	keys := newKeys(2 * maxClusterTaints)
 	x := &s.Downstream[0]
 	var tainted []document.ReportedJWTKey
 	for _, k := range slices.Backward(keys) {
@@ -130,7 +139,8 @@ func TestOnlyItsOwnRecordTaintsAClustersKey(t *testing.T) {
 }
 
 func TestAnOlderFleetSharesNothing(t *testing.T) {
-	s, now := addClusters(new(document.DomainState), 1), time.Now()
+	s := addClusters(new(document.DomainState), 1)
+	now := time.Now()
 	s.Fleet = document.Fleet{}
 	var p document.Parent
 	recorded := Record(s, &s.Downstream[0], newKeys(1), now)
@@ -197,7 +207,8 @@ func TestTheParentServesAllKeysAndReportsTooMany(t *testing.T) {
 
 func TestAClusterWithItsOwnIssuerServesOnlyItsOwnKeys(t *testing.T) {
 	bubble(t, func(t *testing.T, f *fleet) {
-		a, other := f.add("a", &Config{Issuer: "https://east.example"}), newKeys(1)[0]
+		a := f.add("a", &Config{Issuer: "https://east.example"})
+		other := newKeys(1)[0]
 		f.after(0)
 		for issuer, want := range map[string]int{"https://parent.example": 1, "https://east.example": 2} {
 			a.change(t, func(d *document.Document) {

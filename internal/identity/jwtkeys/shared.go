@@ -142,7 +142,8 @@ func unawareOfTaint(s *document.DomainState, id string, now time.Time) []string 
 	case x == nil:
 		return nil
 	}
-	names, owner := clustersBehind(s, x.JWT.Changed, now, counts), "cluster "+s.DownstreamName(x)
+	names := clustersBehind(s, x.JWT.Changed, now, counts)
+	owner := "cluster " + s.DownstreamName(x)
 	if x.JWT.Key(id).JWK != nil && x.Counts(now) && !slices.Contains(names, owner) {
 		names = append(names, owner)
 	}

@@ -54,12 +54,15 @@ func (o *OnDemand) Outgoing() *trust.Identity {
 	defer c.mu.Unlock()
 	now := time.Now()
 	if c.root != root {
-		c.root, c.id, c.renew = root, nil, now
+		c.root = root
+		c.id = nil
+		c.renew = now
 	}
 	if c.id != nil {
 		if revoked, _ := o.revoked().Serial(c.id.Leaf().SerialNumber); revoked ||
 			!pki.Current(c.id.Leaf(), now) {
-			c.id, c.renew = nil, now
+			c.id = nil
+			c.renew = now
 		}
 	}
 	if now.Before(c.renew) {
@@ -72,7 +75,8 @@ func (o *OnDemand) Outgoing() *trust.Identity {
 		c.renew = now.Add(outgoingRetry)
 		return c.id
 	}
-	c.id, c.renew = id, now.Add(id.NotAfter().Sub(now)/2)
+	c.id = id
+	c.renew = now.Add(id.NotAfter().Sub(now) / 2)
 	return id
 }
 
@@ -102,7 +106,8 @@ func (o *OnDemand) issueIdentity(ctx context.Context, issuer *ca.Issuer) (*trust
 // ForAdmin returns the certificate for an admin who expects the server in a trust domain. During a rotation it
 // prefers the old root, which every admin has; during a migration, admins may be in either domain.
 func (o *OnDemand) ForAdmin(expected trust.Domain) *trust.Identity {
-	outgoing, own := o.Outgoing(), o.own.Current()
+	outgoing := o.Outgoing()
+	own := o.own.Current()
 	for _, id := range []*trust.Identity{outgoing, own} {
 		if id != nil && (expected.IsZero() || id.ID.Domain() == expected) {
 			return id
@@ -129,14 +134,16 @@ func (o *OnDemand) certificateIn(d trust.Domain) *trust.Identity {
 	if err != nil {
 		return nil
 	}
-	c, now := &o.second, time.Now()
+	c := &o.second
+	now := time.Now()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	fresh := c.issuer == issuer.SKI() && now.Before(c.renew)
 	if fresh && (c.id == nil || pki.Current(c.id.Leaf(), now)) {
 		return c.id
 	}
-	c.issuer, c.renew = issuer.SKI(), now.Add(outgoingRetry)
+	c.issuer = issuer.SKI()
+	c.renew = now.Add(outgoingRetry)
 	ctx, cancel := context.WithTimeout(context.Background(), outgoingTimeout)
 	defer cancel()
 	c.id, err = o.issueIdentity(ctx, issuer)

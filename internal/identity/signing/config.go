@@ -145,7 +145,9 @@ func (p *Plan) parseNamed(c NamedConfig) error {
 	if err := CheckSigner(field+".signerName", c.SignerName); err != nil {
 		return err
 	}
-	p.named, p.root, p.requesters = c.SignerName, c.IncludeRoot, map[string]*ca.Profile{}
+	p.named = c.SignerName
+	p.root = c.IncludeRoot
+	p.requesters = map[string]*ca.Profile{}
 	if len(c.Requesters) == 0 {
 		return fmt.Errorf("%s.requesters is empty, so every request would fail; list the allowed users, such as "+
 			"system:serviceaccount:istio-system:istiod", field)

@@ -17,7 +17,9 @@ func TestParse(t *testing.T) {
 	svid := func(path, hint string) *workload.X509SVID {
 		id := &url.URL{Scheme: "spiffe", Host: "example.org", Path: path}
 		leaf := pkitest.New(t, "leaf", root, func(s *pkitest.Spec) {
-			s.IsCA, s.KeyUsage, s.URIs = false, x509.KeyUsageDigitalSignature, []*url.URL{id}
+			s.IsCA = false
+			s.KeyUsage = x509.KeyUsageDigitalSignature
+			s.URIs = []*url.URL{id}
 		})
 		return &workload.X509SVID{
 			SpiffeId: id.String(), Hint: hint, X509Svid: leaf.Cert.Raw, Bundle: root.Cert.Raw,

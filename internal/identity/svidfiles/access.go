@@ -21,7 +21,8 @@ type Access struct {
 // ParseAccess parses the octal modes of files without and with a private key, and a group name or number. Each may be
 // empty. The modes default to 0600, or to 0640 with a group.
 func ParseAccess(mode, keyMode, group string) (Access, error) {
-	a, usual := Access{gid: -1}, "0600"
+	a := Access{gid: -1}
+	usual := "0600"
 	var err error
 	if group != "" {
 		usual = "0640"
@@ -99,7 +100,8 @@ func (a Access) checkReachable(dir string) error {
 		return err
 	}
 	id, _ := sys.IDOf(info)
-	has, needs := info.Mode().Perm(), a.directoryMode()
+	has := info.Mode().Perm()
+	needs := a.directoryMode()
 	groupEnters := has&0o010 != 0 && (a.gid < 0 || int(id.GID) == a.gid)
 	if has&0o001 == 0 && (needs&0o001 != 0 || needs&0o010 != 0 && !groupEnters) {
 		return fmt.Errorf("%s has mode %04o and group %d, which keeps out users who may read the files; "+

@@ -29,7 +29,9 @@ func (c Command) Reload(ctx context.Context, _ time.Time) error {
 	cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool {
 		return strings.HasPrefix(v, PasswordEnv+"=") || strings.HasPrefix(v, "NOTIFY_SOCKET=")
 	})
-	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = c.Output, c.Output, time.Second
+	cmd.Stdout = c.Output
+	cmd.Stderr = c.Output
+	cmd.WaitDelay = time.Second
 	killGroupOnCancel(cmd)
 	switch err := cmd.Run(); {
 	case err == nil || errors.Is(err, exec.ErrWaitDelay): // it succeeded, and left a daemon that shares its output

@@ -35,7 +35,8 @@ func newWriter(t *testing.T, dir string, r Reloader, formats ...string) *Writer 
 }
 
 func TestFormats(t *testing.T) {
-	dir, c := t.TempDir(), newContent(t)
+	dir := t.TempDir()
+	c := newContent(t)
 	w := newWriter(t, dir, nil, FormatPEM, FormatCombined)
 	must(t, w.Write(c))
 	for _, pair := range [][2]string{{chainFile, keyFile}, {combinedFile, combinedFile}} {
@@ -67,7 +68,8 @@ func readStore(t *testing.T, c Content, args ...string) string {
 	dir := t.TempDir()
 	must(t, newWriter(t, dir, nil, FormatPKCS12).Write(c))
 	cmd := exec.CommandContext(t.Context(), args[0], args[1:]...)
-	cmd.Dir, cmd.Env = dir, append(os.Environ(), "PASSWORD="+password, "LC_ALL=C")
+	cmd.Dir = dir
+	cmd.Env = append(os.Environ(), "PASSWORD="+password, "LC_ALL=C")
 	out, err := cmd.CombinedOutput()
 	if err != nil {
 		t.Fatalf("%v: %v\n%s", args, err, out)

@@ -23,9 +23,11 @@ func (w *Writer) WriteJWT(token string, keySet []byte) error {
 // checkKind fails if the files would replace a set of the other kind of SVID, which a program may be using.
 func (d *directory) checkKind(files []file) error {
 	jwt := slices.ContainsFunc(files, func(f file) bool { return f.name == tokenFile })
-	other, kind := tokenFile, "a JWT-SVID"
+	other := tokenFile
+	kind := "a JWT-SVID"
 	if jwt {
-		other, kind = rootsFile, "an X.509-SVID"
+		other = rootsFile
+		kind = "an X.509-SVID"
 	}
 	if _, err := d.held.Stat(other); err == nil && d.isLink(other) {
 		return errors.New("the directory holds " + kind + "; use one directory for each kind of SVID")

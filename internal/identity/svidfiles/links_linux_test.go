@@ -46,7 +46,10 @@ func TestOwnerOfTheDirectoryCannotRedirectRoot(t *testing.T) {
 				}
 				return err
 			})
-			_, _, _ = d.write(setOf("a")), d.markReloaded(), d.write(setOf("a")) // they may fail
+			// they may fail
+			_ = d.write(setOf("a"))
+			_ = d.markReloaded()
+			_ = d.write(setOf("a"))
 			restore()
 			info := pkitest.Must(os.Stat(secret))
 			if id, _ := sys.IDOf(info); info.Mode() != fs.ModeDir|0o700 || id.GID != 0 {

@@ -16,7 +16,8 @@ import (
 func TestEveryFormatHoldsMLDSAKeys(t *testing.T) {
 	for _, set := range []mldsa.Parameters{mldsa.MLDSA65(), mldsa.MLDSA87()} {
 		key := func(s *pkitest.Spec) { s.Key = pkitest.Must(mldsa.GenerateKey(set)) }
-		root, dir := pkitest.New(t, "root", nil, key), t.TempDir()
+		root := pkitest.New(t, "root", nil, key)
+		dir := t.TempDir()
 		leaf := pkitest.New(t, "leaf", root, key)
 		must(t, newWriter(t, dir, nil, FormatPEM, FormatCombined, FormatPKCS12).Write(Content{
 			Chain: []*x509.Certificate{leaf.Cert}, Key: leaf.Key, Roots: []*x509.Certificate{root.Cert},

@@ -21,7 +21,8 @@ const maxTextFile = 4096
 
 // ReadPassword returns the PKCS#12 password from a file, or from the environment if path is empty.
 func ReadPassword(path string) (string, error) {
-	password, source := os.Getenv(PasswordEnv), "$"+PasswordEnv
+	password := os.Getenv(PasswordEnv)
+	source := "$" + PasswordEnv
 	if path != "" {
 		source = "--password-file " + path
 		f, err := infile.OpenGuarded(path)

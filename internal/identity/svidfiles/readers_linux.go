@@ -14,7 +14,9 @@ var sharedFileSystems = []uint32{unix.NFS_SUPER_MAGIC, unix.CIFS_SUPER_MAGIC, un
 
 // rootsRead reports whether a set's roots were read, in any format, and whether a read would show.
 func (h *handle) rootsRead() (read, visible bool) {
-	fd, mount, stat := int(h.file.Fd()), unix.Statfs_t{}, unix.Stat_t{}
+	fd := int(h.file.Fd())
+	mount := unix.Statfs_t{}
+	stat := unix.Stat_t{}
 	for _, name := range []string{rootsFile, trustStoreFile, bundleMapFile} {
 		if unix.Fstatat(fd, name, &stat, unix.AT_SYMLINK_NOFOLLOW) == nil && stat.Atim.Nano() > stat.Mtim.Nano() {
 			return true, true

@@ -65,7 +65,8 @@ func TestStaleReaderIsFoundAcrossWriters(t *testing.T) {
 			r.fetch("at first", old, "")
 			r.read(name)
 			time.Sleep(time.Hour)
-			old.Chain, old.Key = next.Chain, next.Key
+			old.Chain = next.Chain
+			old.Key = next.Key
 			slices.Reverse(old.Roots)
 			r.fetch("after a renewal", old, "")
 			time.Sleep(time.Hour)
@@ -100,7 +101,8 @@ func TestProgramsThatAlwaysOrNeverReadRootsAreNotStale(t *testing.T) {
 // follow runs a writer through a change of roots that the program reads late.
 func (r *reader) follow(dir string, old, next Content) {
 	t := r.t
-	w, jobs := newWriter(t, dir, r, FormatPEM), make(chan func() error)
+	w := newWriter(t, dir, r, FormatPEM)
+	jobs := make(chan func() error)
 	ctx, stop := context.WithCancel(t.Context())
 	defer synctest.Wait()
 	defer stop()

@@ -32,12 +32,15 @@ func (c *counter) Reload(context.Context, time.Time) error {
 }
 
 func TestReloadOnlyAfterAChange(t *testing.T) {
-	dir, c, program := t.TempDir(), newContent(t), &counter{}
+	dir := t.TempDir()
+	c := newContent(t)
+	program := &counter{}
 	run := func(why, password string, reloads int) { // each run is a new process
 		t.Helper()
 		w := newWriter(t, dir, program, FormatPEM, FormatPKCS12)
 		defer w.Close()
-		w.cfg.Password, program.calls = password, 0
+		w.cfg.Password = password
+		program.calls = 0
 		must(t, w.Write(c))
 		if err := w.Reload(t.Context()); !errors.Is(err, program.err) || program.calls != reloads {
 			t.Errorf("%s: %d reloads, %v", why, program.calls, err)
@@ -48,7 +51,8 @@ func TestReloadOnlyAfterAChange(t *testing.T) {
 	run("new password", "b", 1)
 	c.CRLs = []byte("new")
 	run("new CRLs", "b", 1)
-	c.Roots, program.err = c.Roots[:1], errors.New("refused")
+	c.Roots = c.Roots[:1]
+	program.err = errors.New("refused")
 	run("new roots", "b", 1)
 	program.err = nil
 	run("after a failed reload", "b", 1)
@@ -57,7 +61,8 @@ func TestReloadOnlyAfterAChange(t *testing.T) {
 
 func TestFollowRetriesAndSweeps(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		dir, program := t.TempDir(), &counter{err: errors.New("refused")}
+		dir := t.TempDir()
+		program := &counter{err: errors.New("refused")}
 		w := newWriter(t, dir, program, FormatPEM)
 		warnings := make(chan error, 100)
 		w.cfg.Warn = func(err error) { warnings <- err }
@@ -121,7 +126,8 @@ func TestAProgramThatStartedAfterItsFilesIsNotSignaled(t *testing.T) {
 
 func TestFollowRestoresRemovedFiles(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		dir, c := filepath.Join(t.TempDir(), "run", "tls"), newContent(t)
+		dir := filepath.Join(t.TempDir(), "run", "tls")
+		c := newContent(t)
 		w := newWriter(t, dir, nil, FormatPEM)
 		w.cfg.Warn = func(err error) { wantError(t, err, "the files were removed") }
 		jobs := make(chan func() error)

@@ -129,7 +129,8 @@ func (w *Writer) Follow(ctx context.Context, jobs <-chan func() error) {
 			continue
 		}
 		err := job()
-		failed, restorable = err != nil, !w.dir.missing()
+		failed = err != nil
+		restorable = !w.dir.missing()
 		if failed && ctx.Err() == nil {
 			delay := delays.Next()
 			w.cfg.Warn(fmt.Errorf("%w; retrying in %s", err, delay.Round(100*time.Millisecond)))

@@ -93,7 +93,8 @@ func TestServerStartsWithoutALostCluster(t *testing.T) {
 		if needed = errors.New("east inherits from it"); !blocked() {
 			t.Error("the server is ready although it cannot give east its policies")
 		}
-		needed, all[1].opened = nil, time.Now()
+		needed = nil
+		all[1].opened = time.Now()
 		if !blocked() {
 			t.Error("a starting server does not wait for west")
 		}

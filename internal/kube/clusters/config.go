@@ -131,7 +131,8 @@ func Parse(configs []Config) (*Clusters, error) {
 			return nil, fmt.Errorf("%s.maxOutage: %s is below the minimum, 1m", field, c.MaxOutage)
 		}
 		all.outages = append(all.outages, outage)
-		all.reviews, all.renewalAges = append(all.reviews, mode), append(all.renewalAges, age)
+		all.reviews = append(all.reviews, mode)
+		all.renewalAges = append(all.renewalAges, age)
 	}
 	return all, nil
 }

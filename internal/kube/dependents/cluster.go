@@ -113,7 +113,8 @@ func (c cluster) pods(ctx context.Context, selector string, visit func(*pod)) er
 
 // abandonedNodes returns the nodes that have an agent, and on which the target would start none.
 func (c cluster) abandonedNodes(ctx context.Context, target *Agent) (map[string]bool, error) {
-	excluded, abandoned := map[string]bool{}, map[string]bool{}
+	excluded := map[string]bool{}
+	abandoned := map[string]bool{}
 	err := each(ctx, c, "nodes", "", func(n *corev1.Node) {
 		if !target.runsOn(n) {
 			excluded[n.Name] = true

@@ -88,7 +88,8 @@ server:
 		}
 		var got []string
 		for name, text := range pods {
-			p, r := parse[corev1.Pod](t, text), []Removal{{feature: f, instance: instances[0]}}
+			p := parse[corev1.Pod](t, text)
+			r := []Removal{{feature: f, instance: instances[0]}}
 			p.Namespace = "a"
 			if countUser(r, &pod{p, "ca"}, false); r[0].pods.Workloads > 0 {
 				got = append(got, name)

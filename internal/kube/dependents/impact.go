@@ -101,7 +101,8 @@ func countUser(all []Removal, p *pod, onlyFirst bool) {
 	}
 	for i := range all {
 		if r := &all[i]; r.feature.usedBy != nil && r.feature.usedBy(p, r.instance) {
-			if r.pods.add(p); onlyFirst {
+			r.pods.add(p)
+			if onlyFirst {
 				return
 			}
 		}
@@ -155,6 +156,7 @@ func Survey(ctx context.Context, client rest.Interface, namespace string) (*Dama
 			d.NotInjected.add(p)
 		}
 	})
-	d.Removals, d.Draining = inUse(d.Removals), drains.draining(time.Now())
+	d.Removals = inUse(d.Removals)
+	d.Draining = drains.draining(time.Now())
 	return d, err
 }

@@ -27,8 +27,10 @@ func newClient(kubeconfig string) (*client, error) {
 	if err != nil {
 		return nil, err
 	}
-	cfg.ContentType, cfg.AcceptContentTypes = runtime.ContentTypeJSON, runtime.ContentTypeJSON
-	scheme, version := runtime.NewScheme(), schema.GroupVersion{Version: "v1"}
+	cfg.ContentType = runtime.ContentTypeJSON
+	cfg.AcceptContentTypes = runtime.ContentTypeJSON
+	scheme := runtime.NewScheme()
+	version := schema.GroupVersion{Version: "v1"}
 	metav1.AddToGroupVersion(scheme, version)
 	core, err := kube.Group(cfg, httpClient, scheme, version)
 	return &client{core}, err

@@ -28,7 +28,9 @@ type decoder struct {
 
 // NewClient returns a Client. It sends no request.
 func NewClient(cfg *rest.Config, transport *http.Client) (c Client, err error) {
-	c.brief.object, c.detailed.object, c.whole.object = &briefPod{}, &detailedPod{}, &corev1.Pod{}
+	c.brief.object = &briefPod{}
+	c.detailed.object = &detailedPod{}
+	c.whole.object = &corev1.Pod{}
 	for _, d := range []*decoder{&c.brief, &c.detailed, &c.whole} {
 		d.scheme = runtime.NewScheme()
 		d.scheme.AddKnownTypeWithName(corev1.SchemeGroupVersion.WithKind("Pod"), d.object)

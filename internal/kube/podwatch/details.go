@@ -15,12 +15,15 @@ const maxDetails = 16 << 10
 // detailsOf encodes what Details returns, or nil if it is too large. Most replicas of a workload share the result.
 func detailsOf(o *corev1.Pod) []byte {
 	var kept corev1.Pod
-	kept.GenerateName, kept.OwnerReferences, kept.Annotations = o.GenerateName, o.OwnerReferences, o.Annotations
+	kept.GenerateName = o.GenerateName
+	kept.OwnerReferences = o.OwnerReferences
+	kept.Annotations = o.Annotations
 	if _, has := o.Annotations[corev1.LastAppliedConfigAnnotation]; has {
 		kept.Annotations = maps.Clone(o.Annotations)
 		delete(kept.Annotations, corev1.LastAppliedConfigAnnotation)
 	}
-	kept.Spec.Hostname, kept.Spec.Subdomain = o.Spec.Hostname, o.Spec.Subdomain
+	kept.Spec.Hostname = o.Spec.Hostname
+	kept.Spec.Subdomain = o.Spec.Subdomain
 	for _, c := range o.Spec.Containers {
 		kept.Spec.Containers = append(kept.Spec.Containers, corev1.Container{Name: c.Name, Image: c.Image})
 	}

@@ -10,20 +10,25 @@ import (
 
 func TestDetailsAreKeptOnlyOnRequest(t *testing.T) {
 	o := replica("web-0")
-	o.GenerateName, o.Spec.Hostname, o.Spec.Subdomain = "web-", "web-0", "peers"
+	o.GenerateName = "web-"
+	o.Spec.Hostname = "web-0"
+	o.Spec.Subdomain = "peers"
 	o.Annotations = map[string]string{"a": "b", corev1.LastAppliedConfigAnnotation: strings.Repeat("x", maxDetails)}
 	o.Spec.Containers = []corev1.Container{{Name: "app", Image: "web:1", Args: []string{"secret"}}}
 	if p := meshWatch().Record(o); p.optional != nil || p.Details() != nil {
 		t.Errorf("without the need, a record has %+v", p.optional)
 	}
-	w, decoded := New(Config{}), new(detailedPod)
+	w := New(Config{})
+	decoded := new(detailedPod)
 	w.Need(Needs{Details: true})
 	data, _ := o.Marshal()
 	if err := decoded.Unmarshal(data); err != nil {
 		t.Fatal(err)
 	}
 	var want corev1.Pod
-	want.GenerateName, want.OwnerReferences, want.Annotations = "web-", o.OwnerReferences, map[string]string{"a": "b"}
+	want.GenerateName = "web-"
+	want.OwnerReferences = o.OwnerReferences
+	want.Annotations = map[string]string{"a": "b"}
 	want.Spec = corev1.PodSpec{
 		Hostname: "web-0", Subdomain: "peers", Containers: []corev1.Container{{Name: "app", Image: "web:1"}},
 	}
@@ -31,7 +36,8 @@ func TestDetailsAreKeptOnlyOnRequest(t *testing.T) {
 	if w.Put(first); !reflect.DeepEqual(first.Details(), &want) || w.Record(o) != first {
 		t.Errorf("got %v", first.Details())
 	}
-	o.Name, o.UID = "web-1", "another"
+	o.Name = "web-1"
+	o.UID = "another"
 	if w.Record(o).optional != first.optional {
 		t.Error("replicas do not share their details")
 	}

@@ -62,7 +62,8 @@ func (f *Follower) enqueue(c Change) {
 }
 
 func (f *Follower) restart() {
-	f.queue, f.all = nil, true
+	f.queue = nil
+	f.all = true
 	notify.Wake(f.wake)
 }
 
@@ -103,7 +104,9 @@ func (f *Follower) deliver() (ok bool) {
 		replace bool
 	)
 	f.locked(func() {
-		changes, f.queue, f.busy = f.queue, nil, time.Now()
+		changes = f.queue
+		f.queue = nil
+		f.busy = time.Now()
 		if replace = f.all && f.watch.listed; replace {
 			f.all = false
 			for _, names := range f.watch.pods {
@@ -131,7 +134,8 @@ func (f *Follower) finish(replaced bool, panicked any) {
 	f.locked(func() {
 		f.busy = (time.Time{})
 		if panicked == nil {
-			f.synced, f.fault = f.synced || replaced, nil
+			f.synced = f.synced || replaced
+			f.fault = nil
 			return
 		}
 		if first = f.fault == nil; first {

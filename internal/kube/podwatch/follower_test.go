@@ -26,7 +26,9 @@ func mirror(names map[string]bool, before func()) Handler {
 
 func TestStalledFollowerCatchesUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, names, release := New(Config{}), map[string]bool{}, make(chan struct{})
+		w := New(Config{})
+		names := map[string]bool{}
+		release := make(chan struct{})
 		f := w.Follow("the mesh", Needs{}, mirror(names, func() { <-release }))
 		go f.Run(t.Context())
 		if synctest.Wait(); f.Synced() {
@@ -59,8 +61,10 @@ func TestStalledFollowerCatchesUp(t *testing.T) {
 func TestFaultyFollowerStartsOver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log strings.Builder
-		w, names := New(Config{Logger: slog.New(slog.NewTextHandler(&log, nil))}), map[string]bool{}
-		from, until := time.Now().Add(time.Second), time.Now().Add(time.Hour)
+		w := New(Config{Logger: slog.New(slog.NewTextHandler(&log, nil))})
+		names := map[string]bool{}
+		from := time.Now().Add(time.Second)
+		until := time.Now().Add(time.Hour)
 		f := w.Follow("the mesh", Needs{}, mirror(names, func() {
 			if now := time.Now(); !now.Before(from) && now.Before(until) {
 				panic("a bug")

@@ -88,7 +88,8 @@ func (w *Watch) Record(o *corev1.Pod) *Pod {
 		p.Hash = w.config.Hash(p.UID)
 	}
 	if w.needs.Mesh {
-		p.Addresses, p.Ready = addressesOf(&o.Status), p.deletion == 0 && ready(&o.Status)
+		p.Addresses = addressesOf(&o.Status)
+		p.Ready = p.deletion == 0 && ready(&o.Status)
 	} else if p.Probe != "" {
 		p.Addresses = addressesOf(&o.Status)
 	}
@@ -112,7 +113,9 @@ func (w *Watch) Record(o *corev1.Pod) *Pod {
 		old.optional.equal(p.optional) {
 		return old // most updates change only other parts of the status
 	}
-	p.Name, p.UID = old.Name, old.UID // which indexes still refer to
+	// which indexes still refer to
+	p.Name = old.Name
+	p.UID = old.UID
 	return p
 }
 

@@ -110,20 +110,23 @@ func TestOnlyRelevantUpdatesAreChanges(t *testing.T) {
 	w.Need(Needs{Mesh: true})
 	o := replica("a")
 	w.Put(w.Record(o))
-	o.Status.Message, o.Annotations["checksum"] = "restarted", "other"
+	o.Status.Message = "restarted"
+	o.Annotations["checksum"] = "other"
 	w.Put(w.Record(o))
 	w.Replace([]*Pod{w.Record(o)})
 	if changes != 1 {
 		t.Errorf("%d changes; want 1", changes)
 	}
-	o.Status.PodIP, o.Status.PodIPs = "10.0.0.2", nil
+	o.Status.PodIP = "10.0.0.2"
+	o.Status.PodIPs = nil
 	if w.Put(w.Record(o)); changes != 2 || w.Get("shop", "a").Addresses[0] != netip.MustParseAddr("10.0.0.2") {
 		t.Errorf("%d changes, and the pod is %+v", changes, w.Get("shop", "a"))
 	}
 }
 
 func TestOversizedMetadataIsNotKept(t *testing.T) {
-	w, large := meshWatch(), strings.Repeat("x", MaxMetadata)
+	w := meshWatch()
+	large := strings.Repeat("x", MaxMetadata)
 	o := replica("a")
 	o.Annotations["sidecar.istio.io/status"] = large
 	if p := w.Record(o); p.Annotations != nil || p.MetadataSize <= MaxMetadata || p.Labels["app"] != "cart" {

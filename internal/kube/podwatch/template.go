@@ -102,7 +102,8 @@ func (ts *templates) of(o *corev1.Pod, needs *Needs) *Template {
 		t.KeysInMemory = strings.Clone(text.Clip(o.Annotations[choice.KeysInMemory], maxProbe))
 	}
 	if needs.Mesh {
-		t.HostNetwork, t.Annotations = o.Spec.HostNetwork, MeshEntries(o.Annotations)
+		t.HostNetwork = o.Spec.HostNetwork
+		t.Annotations = MeshEntries(o.Annotations)
 		t.MetadataSize = size + Size(t.Annotations)
 		if t.MetadataSize > MaxMetadata {
 			t.Annotations = nil
@@ -116,8 +117,10 @@ func (ts *templates) of(o *corev1.Pod, needs *Needs) *Template {
 	}
 	return ts.get(t.sum(), func() *Template {
 		kept := new(t)
-		kept.Namespace, kept.OwnerKind = Intern(t.Namespace), Intern(t.OwnerKind)
-		kept.Labels, kept.Annotations = InternEntries(t.Labels), InternEntries(t.Annotations)
+		kept.Namespace = Intern(t.Namespace)
+		kept.OwnerKind = Intern(t.OwnerKind)
+		kept.Labels = InternEntries(t.Labels)
+		kept.Annotations = InternEntries(t.Annotations)
 		return kept
 	})
 }

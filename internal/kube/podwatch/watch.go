@@ -128,7 +128,9 @@ func (s Shared) View(cluster, kubeconfig string) (*kube.View, error) {
 // Need adds to what records hold. Call it before Run.
 func (w *Watch) Need(n Needs) {
 	own := &w.needs
-	own.Labels, own.Mesh, own.Ports = own.Labels || n.Labels, own.Mesh || n.Mesh, own.Ports || n.Ports
+	own.Labels = own.Labels || n.Labels
+	own.Mesh = own.Mesh || n.Mesh
+	own.Ports = own.Ports || n.Ports
 	own.Details = own.Details || n.Details
 	if n.Proxies != nil {
 		own.Proxies = n.Proxies
@@ -139,7 +141,9 @@ func (w *Watch) Need(n Needs) {
 	} else if own.Details {
 		d = w.config.Client.detailed
 	}
-	w.watch.Client, w.watch.Scheme, w.watch.Object = d.client, d.scheme, d.object
+	w.watch.Client = d.client
+	w.watch.Scheme = d.scheme
+	w.watch.Object = d.object
 }
 
 // Run watches until ctx is canceled.
@@ -214,7 +218,8 @@ func (w *Watch) Drop(p *Pod) {
 }
 
 func (w *Watch) remove(p *Pod) {
-	if w.pods[p.Namespace].Delete(p.Name); w.pods[p.Namespace].Len() == 0 {
+	w.pods[p.Namespace].Delete(p.Name)
+	if w.pods[p.Namespace].Len() == 0 {
 		delete(w.pods, p.Namespace)
 	}
 }

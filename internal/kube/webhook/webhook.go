@@ -108,7 +108,8 @@ func (s *Server) maintain(ctx context.Context) {
 		} else if b, err := s.Roots(); err != nil {
 			s.record(err)
 		} else if roots := trust.EncodeCertificates(b.All()...); !bytes.Equal(roots, last) || time.Now().After(due) {
-			last, due = roots, time.Now().Add(s.update(ctx, roots))
+			last = roots
+			due = time.Now().Add(s.update(ctx, roots))
 		}
 		clock.Await(ctx, tick)
 	}

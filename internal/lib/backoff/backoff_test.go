@@ -23,10 +23,12 @@ func TestNext(t *testing.T) {
 
 func TestJitter(t *testing.T) {
 	b := Backoff{Initial: time.Second, Max: time.Second, Jitter: 0.2}
-	lowest, highest := b.Max, b.Max
+	lowest := b.Max
+	highest := b.Max
 	for range 1000 {
 		d := b.Next()
-		lowest, highest = min(lowest, d), max(highest, d)
+		lowest = min(lowest, d)
+		highest = max(highest, d)
 	}
 	const ms = time.Millisecond
 	if lowest < 800*ms || lowest > 900*ms || highest < 1100*ms || highest > 1200*ms {

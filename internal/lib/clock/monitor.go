@@ -93,7 +93,9 @@ func (m *Monitor) Found(replica string, written time.Time) {
 		age := now.Round(0).Add(-lead).Sub(written)
 		return age > -Tolerance/2 && age < heartbeatAge
 	}
-	switch ours, stores := recent(0), known && recent(store.lead(now)); {
+	ours := recent(0)
+	stores := known && recent(store.lead(now))
+	switch {
 	case ours && !stores:
 		m.witnesses[replica] = reading{now, now}
 	case stores && !ours:
@@ -114,13 +116,15 @@ func (m *Monitor) Tick() {
 	defer m.mu.Unlock()
 	now := time.Now()
 	maps.DeleteFunc(m.witnesses, func(_ string, r reading) bool { return now.Sub(r.at) > witnessLife })
-	jump, confirmed := m.own.lead(now).Abs(), m.count(now).confirmed()
+	jump := m.own.lead(now).Abs()
+	confirmed := m.count(now).confirmed()
 	if m.noticed.IsZero() {
 		m.noticed = now
 	}
 	// Once as much time has passed as the clock skipped, whatever seemed to expire with the jump has really expired.
 	if confirmed || jump <= Tolerance || m.caughtUp(now) || now.Sub(m.noticed) >= min(jump, maxJumpWait) {
-		m.own, m.noticed = reading{now, now}, time.Time{}
+		m.own = reading{now, now}
+		m.noticed = time.Time{}
 	}
 	wait := maxGapWait
 	if gap := m.record.lead(now); gap > minGap {
@@ -156,7 +160,8 @@ func (m *Monitor) count(now time.Time) vote {
 		case lead.Abs() <= Tolerance:
 			v.ours++
 		default:
-			others, v.storeDissents = append(others, lead), v.storeDissents || name == Store
+			others = append(others, lead)
+			v.storeDissents = v.storeDissents || name == Store
 		}
 	}
 	for _, a := range others {
@@ -179,7 +184,8 @@ func (m *Monitor) MayLead() error {
 	m.mu.RLock()
 	defer m.mu.RUnlock()
 	now := time.Now()
-	v, why := m.count(now), ErrDisputed
+	v := m.count(now)
+	why := ErrDisputed
 	if v.ours > v.rival {
 		return nil
 	}

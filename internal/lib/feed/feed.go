@@ -35,7 +35,9 @@ func (t *Table[V]) Apply(put map[string]V, removed []string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if !t.known { // every reader starts with the whole table, so nothing is logged
-		t.known, t.values, t.first = true, map[string]V{}, 1
+		t.known = true
+		t.values = map[string]V{}
+		t.first = 1
 		maps.Copy(t.values, put)
 		t.changed.Notify()
 		return
@@ -48,7 +50,8 @@ func (t *Table[V]) Apply(put map[string]V, removed []string) {
 	}
 	t.log = append(t.log, removed...)
 	for key, v := range put {
-		t.values[key], t.log = v, append(t.log, key)
+		t.values[key] = v
+		t.log = append(t.log, key)
 	}
 	// A reader that is further behind than the table is large gets all of it.
 	if keep := len(t.values) + 64; len(t.log) > 2*keep {
@@ -98,7 +101,8 @@ func (t *Table[V]) SinceWhere(version uint64, wanted func(key string) bool) (Upd
 		if v, ok := t.values[key]; ok {
 			u.Put[key] = v
 		} else if !gone[key] {
-			gone[key], u.Removed = true, append(u.Removed, key)
+			gone[key] = true
+			u.Removed = append(u.Removed, key)
 		}
 	}
 	return u, t.changed.Next()

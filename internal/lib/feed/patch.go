@@ -36,7 +36,8 @@ func Diff(from, to []byte) []byte {
 	// reuse copies what the values have in common around two offsets.
 	reuse := func(source, at int) {
 		for source > 0 && at > done && from[source-1] == to[at-1] {
-			source, at = source-1, at-1
+			source = source - 1
+			at = at - 1
 		}
 		n := 0
 		for source+n < len(from) && at+n < len(to) && from[source+n] == to[at+n] {
@@ -80,7 +81,8 @@ func Patch(from, patch []byte, limit int) ([]byte, error) {
 	if len(patch) < crc32.Size {
 		return nil, errPatch
 	}
-	sum, to := binary.BigEndian.Uint32(patch), make([]byte, 0, len(from)+len(patch))
+	sum := binary.BigEndian.Uint32(patch)
+	to := make([]byte, 0, len(from)+len(patch))
 	for patch = patch[crc32.Size:]; len(patch) > 0; {
 		op, size := binary.Uvarint(patch)
 		n := op >> 1
@@ -91,14 +93,16 @@ func Patch(from, patch []byte, limit int) ([]byte, error) {
 			if n > uint64(len(patch)) {
 				return nil, errPatch
 			}
-			to, patch = append(to, patch[:n]...), patch[n:]
+			to = append(to, patch[:n]...)
+			patch = patch[n:]
 			continue
 		}
 		source, size := binary.Uvarint(patch)
 		if size <= 0 || source > uint64(len(from)) || n > uint64(len(from))-source {
 			return nil, errPatch
 		}
-		to, patch = append(to, from[source:source+n]...), patch[size:]
+		to = append(to, from[source:source+n]...)
+		patch = patch[size:]
 	}
 	if crc32.ChecksumIEEE(to) != sum {
 		return nil, errPatch

@@ -24,7 +24,8 @@ func TestPatchSizeFollowsTheChange(t *testing.T) {
 		for n := range size {
 			all = append(all, n)
 		}
-		from, to := ports(all...), ports(append(all[1:], size)...)
+		from := ports(all...)
+		to := ports(append(all[1:], size)...)
 		patch := Diff(from, to)
 		if got, err := Patch(from, patch, len(to)); err != nil || !bytes.Equal(got, to) || len(patch) > 100 {
 			t.Errorf("%d endpoints: a patch of %d bytes gave %.80s, %v", size, len(patch), got, err)

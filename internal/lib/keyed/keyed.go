@@ -44,7 +44,8 @@ func (s *Set[K, T]) Put(record *T) (old *T) {
 		s.grow()
 	}
 	i := s.find(s.key(record))
-	old, s.slots[i] = s.slots[i], record
+	old = s.slots[i]
+	s.slots[i] = record
 	if old == nil {
 		s.n++
 	}
@@ -63,7 +64,8 @@ func (s *Set[K, T]) Delete(key K) {
 	// A search ends at an empty slot, so each later record whose search passes the gap moves into it.
 	for i := s.next(gap); s.slots[i] != nil; i = s.next(i) {
 		if s.distance(s.home(s.key(s.slots[i])), i) >= s.distance(gap, i) {
-			s.slots[gap], gap = s.slots[i], i
+			s.slots[gap] = s.slots[i]
+			gap = i
 		}
 	}
 	s.slots[gap] = nil

@@ -10,7 +10,8 @@ import (
 func TestSetAgreesWithAMap(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	for keys := 1; keys < 100; keys++ { // small tables often wrap around
-		set, want := New(func(record *int) int { return *record }), map[int]*int{}
+		set := New(func(record *int) int { return *record })
+		want := map[int]*int{}
 		for range 500 {
 			if key := random.IntN(keys); random.IntN(3) == 0 {
 				set.Delete(key)

@@ -65,7 +65,8 @@ func begin(ctx context.Context) (*call, error) {
 	if c == nil || !readable {
 		return nil, nil
 	}
-	c.ctx, c.transport = ctx, t
+	c.ctx = ctx
+	c.transport = t
 	c.conn.update(&c.account, func() { c.account.call = c })
 	if err := c.server.count(c, 1); err != nil {
 		return nil, err
@@ -165,7 +166,8 @@ func (c *call) read(m any) error {
 		return status.Errorf(codes.ResourceExhausted, "received message larger than max (%d vs. %d)", length,
 			c.method.Message)
 	}
-	n, a := int(length), &c.account
+	n := int(length)
+	a := &c.account
 	unread := prefixBytes + n
 	if n > window { // the client cannot send the rest before Read opens the window
 		l, err := c.server.wire.wait(c.ctx, c.owner, n, c.evict)
@@ -214,7 +216,8 @@ func (c *call) decode(data []byte, into any) error {
 		if err != nil {
 			return err
 		}
-		if c.message.Store(l); c.ended.Load() { // a handler may return while its goroutine still reads
+		c.message.Store(l)
+		if c.ended.Load() { // a handler may return while its goroutine still reads
 			defer l.release()
 		}
 	}

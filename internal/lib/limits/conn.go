@@ -49,7 +49,8 @@ func (m meteredCredentials) ServerHandshake(raw net.Conn) (net.Conn, credentials
 	c := &conn{Conn: secured, buffered: bufio.NewReaderSize(secured, readBuffer), streams: map[uint32]*account{}}
 	c.in.skip = len(http2.ClientPreface)
 	c.caller = m.server.callerOf(secured.RemoteAddr(), info)
-	c.lease, c.logger = &lease{owner: owner{c.caller.Name, c}, pool: m.server.held}, m.server.config.Logger
+	c.lease = &lease{owner: owner{c.caller.Name, c}, pool: m.server.held}
+	c.logger = m.server.config.Logger
 	return c, info, nil
 }
 
@@ -109,7 +110,8 @@ func (c *conn) update(a *account, change func()) {
 }
 
 func (c *conn) updateLocked(a *account, change func()) {
-	before, granules := a.total(), c.held/granule
+	before := a.total()
+	granules := c.held / granule
 	change()
 	c.held += a.total() - before
 	if c.held/granule != granules && !c.closed {
@@ -155,7 +157,10 @@ func (c *conn) received(f frame) {
 	case f.kind == http2.FrameRSTStream:
 		c.closeStream(f.stream, a)
 	case f.kind == http2.FrameData && f.length > 0:
-		c.updateLocked(a, func() { a.unread, a.overhead = a.unread+f.length, a.overhead+bufferOverhead(f.length) })
+		c.updateLocked(a, func() {
+			a.unread = a.unread + f.length
+			a.overhead = a.overhead + bufferOverhead(f.length)
+		})
 	}
 	heavy := c.held >= granule
 	c.mu.Unlock()
@@ -190,13 +195,15 @@ func (c *conn) shed() {
 		}
 		return
 	}
-	c.shedding, c.shedAt = nil, time.Now()
+	c.shedding = nil
+	c.shedAt = time.Now()
 	rest := c.held / 2
 	for _, a := range slices.SortedFunc(maps.Values(c.streams), func(a, b *account) int { return b.total() - a.total() }) {
 		if rest <= 0 {
 			break
 		}
-		rest, c.shedding = rest-a.total(), append(c.shedding, a)
+		rest = rest - a.total()
+		c.shedding = append(c.shedding, a)
 		if a.call != nil {
 			go a.call.abort(errHeavy) // it takes gRPC's locks
 		}
@@ -258,7 +265,9 @@ func (s *scanner) scan(p []byte, found func(frame)) {
 			return
 		}
 		h := &s.header
-		p, s.filled, s.skip = p[skipped+n:], 0, int(binary.BigEndian.Uint32(h[:])>>8)
+		p = p[skipped+n:]
+		s.filled = 0
+		s.skip = int(binary.BigEndian.Uint32(h[:]) >> 8)
 		found(frame{s.skip, http2.FrameType(h[3]), http2.Flags(h[4]), binary.BigEndian.Uint32(h[5:]) &^ (1 << 31)})
 	}
 }

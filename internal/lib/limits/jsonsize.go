@@ -12,7 +12,8 @@ const (
 // is nested too deeply.
 func JSONSize(data []byte) (int, error) {
 	var inArray [maxDepth + 1]bool
-	size, depth := textCopies*len(data), 0
+	size := textCopies * len(data)
+	depth := 0
 	for i := 0; i < len(data); i++ {
 		switch c := data[i]; c {
 		case '"':
@@ -25,7 +26,8 @@ func JSONSize(data []byte) (int, error) {
 			if size += objectBytes; inArray[depth] {
 				size += elementBytes
 			}
-			if depth++; depth > maxDepth {
+			depth++
+			if depth > maxDepth {
 				return 0, errDeep
 			}
 			inArray[depth] = c == '['

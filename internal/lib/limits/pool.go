@@ -56,7 +56,8 @@ func newPool(size int) *pool {
 }
 
 func (p *pool) add(l *lease) {
-	l.since, p.leases[l] = time.Now(), struct{}{}
+	l.since = time.Now()
+	p.leases[l] = struct{}{}
 	p.used += l.n
 	p.byCaller[l.caller] += l.n
 }
@@ -140,7 +141,8 @@ func (p *pool) wait(ctx context.Context, o owner, n int, evict func()) (*lease, 
 		p.mu.Unlock()
 		return l, nil
 	}
-	l.granted, p.waiting = make(chan struct{}), append(p.waiting, l)
+	l.granted = make(chan struct{})
+	p.waiting = append(p.waiting, l)
 	p.grant()
 	p.mu.Unlock()
 	ctx, cancel := context.WithTimeoutCause(ctx, maxWait, errBusy)

@@ -14,7 +14,8 @@ import (
 
 func TestSlotsAreSharedByHostAndConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p, evicted := newPool(4), []string(nil)
+		p := newPool(4)
+		evicted := []string(nil)
 		claim := func(host string, connection int) bool {
 			time.Sleep(time.Millisecond)
 			name := fmt.Sprint(host, connection)
@@ -39,7 +40,9 @@ func TestSlotsAreSharedByHostAndConnection(t *testing.T) {
 func TestBytesAreSharedByCaller(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const size = 8 * floor
-		p, evicted, start := newPool(size), new(atomic.Int32), time.Now()
+		p := newPool(size)
+		evicted := new(atomic.Int32)
+		start := time.Now()
 		wait := func(caller string, n int) (*lease, error) {
 			return p.wait(t.Context(), owner{caller: caller}, n, func() { evicted.Add(1) })
 		}

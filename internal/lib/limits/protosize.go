@@ -57,7 +57,8 @@ func shapeOf(d protoreflect.MessageDescriptor, seen map[protoreflect.FullName]*s
 	seen[d.FullName()] = s
 	for i := range d.Fields().Len() {
 		field := d.Fields().Get(i)
-		f, width := fieldShape{isMap: field.IsMap()}, 8
+		f := fieldShape{isMap: field.IsMap()}
+		width := 8
 		switch field.Kind() {
 		case protoreflect.StringKind:
 			width = 16
@@ -86,7 +87,8 @@ func (s *shape) measure(data []byte, depth int) (int, error) {
 	if depth == 0 {
 		return 0, errDeep
 	}
-	size, lastMap := s.bytes, protowire.Number(0)
+	size := s.bytes
+	lastMap := protowire.Number(0)
 	for len(data) > 0 {
 		number, kind, tag := protowire.ConsumeTag(data)
 		if tag < 0 || kind == protowire.StartGroupType { // proto3 has no groups
@@ -106,7 +108,8 @@ func (s *shape) measure(data []byte, depth int) (int, error) {
 				return 0, err
 			}
 			if size += nested; f.isMap && number != lastMap {
-				size, lastMap = size+mapBytes, number
+				size = size + mapBytes
+				lastMap = number
 			}
 		case kind == protowire.BytesType && f.packed:
 			size += 8 * n

@@ -89,7 +89,8 @@ func (r *Rate[K]) Allow(key K) (refused int, ok bool) {
 		b.refused++
 		return 0, false
 	}
-	refused, b.refused = b.refused, 0
+	refused = b.refused
+	b.refused = 0
 	return refused, true
 }
 
@@ -122,7 +123,8 @@ func (r *Rate[K]) keepEmptiest(n int) {
 		key    K
 		tokens float64
 	}
-	now, used := time.Now(), make([]usedKey, 0, len(r.keys))
+	now := time.Now()
+	used := make([]usedKey, 0, len(r.keys))
 	for key, b := range r.keys {
 		if tokens := b.TokensAt(now); tokens < float64(r.burst) {
 			used = append(used, usedKey{key, tokens})

@@ -10,7 +10,8 @@ import (
 
 func TestRateKeepsFewKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r, allowed := NewRate[int](time.Second, 1), 0
+		r := NewRate[int](time.Second, 1)
+		allowed := 0
 		for key := range 3 * maxKeys {
 			if _, ok := r.Allow(key); ok {
 				allowed++

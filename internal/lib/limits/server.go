@@ -153,7 +153,8 @@ func (s *Server) tap(ctx context.Context, info *tap.Info) (context.Context, erro
 		return ctx, nil
 	}
 	if addr, metered := p.Addr.(meteredAddr); metered {
-		c.conn, c.caller = addr.conn, addr.conn.caller
+		c.conn = addr.conn
+		c.caller = addr.conn.caller
 		headers := 0
 		for name, values := range info.Header {
 			for _, v := range values {
@@ -177,7 +178,8 @@ func (s *Server) count(c *call, n int) error {
 	if c.caller.Unlimited || s.config.Calls == 0 && c.method.Calls == 0 {
 		return nil
 	}
-	all, same := callKey{caller: c.caller.Name}, callKey{c.caller.Name, c.method}
+	all := callKey{caller: c.caller.Name}
+	same := callKey{c.caller.Name, c.method}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {

@@ -22,8 +22,10 @@ import (
 
 // serve serves one streaming method, and returns a function that opens a connection to it.
 func serve(t *testing.T, c Config, m Method, handle func(grpc.ServerStream) error) (*Server, func() *connection) {
-	c.Credentials, c.Method = insecure.NewCredentials(), func(string) Method { return m }
-	s, l := NewServer(c), bufconn.Listen(64<<10)
+	c.Credentials = insecure.NewCredentials()
+	c.Method = func(string) Method { return m }
+	s := NewServer(c)
+	l := bufconn.Listen(64 << 10)
 	s.RegisterService(&grpc.ServiceDesc{ServiceName: "t", Streams: []grpc.StreamDesc{{
 		StreamName: "M", ClientStreams: true, ServerStreams: true,
 		Handler: func(_ any, stream grpc.ServerStream) error { return handle(stream) },
@@ -88,7 +90,10 @@ func usedOf(p *pool) int {
 func wantEmpty(t *testing.T, s *Server) {
 	t.Helper()
 	synctest.Wait()
-	if wire, decoded, held := usedOf(s.wire), usedOf(s.decoded), usedOf(s.held); wire+decoded+held+len(s.calls) != 0 {
+	wire := usedOf(s.wire)
+	decoded := usedOf(s.decoded)
+	held := usedOf(s.held)
+	if wire+decoded+held+len(s.calls) != 0 {
 		t.Errorf("left over: %d, %d and %d bytes; calls %v", wire, decoded, held, s.calls)
 	}
 }
@@ -128,7 +133,9 @@ func TestABurstIsSlowedDownButServed(t *testing.T) {
 				time.Sleep(pauseTime / 2)
 				return answer(stream)
 			})
-		c, start, waits := dial(), time.Now(), []func() error(nil)
+		c := dial()
+		start := time.Now()
+		waits := []func() error(nil)
 		for range 300 {
 			waits = append(waits, c.send(sized(15<<10)))
 			synctest.Wait()
@@ -159,7 +166,8 @@ func TestAConnectionThatHoldsTooMuchGivesWay(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s, dial := serve(t, Config{Budget: 32 << 20, Held: 1 << 20}, Method{Message: 1 << 20}, handle)
-				c, ended := dial(), make(chan error, 60)
+				c := dial()
+				ended := make(chan error, 60)
 				var waits []func() error
 				for range 60 {
 					waits = append(waits, c.send(sized(50<<10)))
@@ -194,7 +202,8 @@ func TestLimitsOnCalls(t *testing.T) {
 			return c.send(sized(0))
 		}
 		idle := dial()
-		first, second := send(idle), send(idle)
+		first := send(idle)
+		second := send(idle)
 		wantStatus(t, send(idle)(), codes.ResourceExhausted, "2 tests are in progress")
 		other := send(dial())
 		wantStatus(t, first(), codes.ResourceExhausted, "2 tests are in progress")

@@ -48,7 +48,8 @@ func TestEstimateIsCloseToTheHeap(t *testing.T) {
 	} {
 		data, _ := proto.Marshal(m)
 		estimate, err := decodedSize(data, m.ProtoReflect().Descriptor())
-		decoded, before := m.ProtoReflect().New().Interface(), liveHeap()
+		decoded := m.ProtoReflect().New().Interface()
+		before := liveHeap()
 		if err := errors.Join(err, proto.Unmarshal(data, decoded)); err != nil {
 			t.Fatal(err)
 		}

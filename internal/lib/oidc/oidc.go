@@ -43,7 +43,9 @@ func (e *StatusError) Error() string {
 // Redact quotes a URL without the parts that could be secret.
 func Redact(u *url.URL) string {
 	c := *u
-	c.User, c.RawQuery, c.Fragment = nil, "", ""
+	c.User = nil
+	c.RawQuery = ""
+	c.Fragment = ""
 	return fmt.Sprintf("%.200q", c.String())
 }
 

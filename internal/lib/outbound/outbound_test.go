@@ -27,13 +27,15 @@ var greeter = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 })
 
 func TestDial(t *testing.T) {
-	plain, secure := httptest.NewServer(greeter), httptest.NewTLSServer(greeter)
+	plain := httptest.NewServer(greeter)
+	secure := httptest.NewTLSServer(greeter)
 	defer plain.Close()
 	defer secure.Close()
 	roots := x509.NewCertPool()
 	roots.AddCert(secure.Certificate())
 	with := func(s *httptest.Server, user string) string { return strings.Replace(s.URL, "//", "//"+user+"@", 1) }
-	good, named := with(plain, "user:s3cret"), "through the proxy "+plain.URL+" from HTTPS_PROXY: "
+	good := with(plain, "user:s3cret")
+	named := "through the proxy " + plain.URL + " from HTTPS_PROXY: "
 	only := func(address string) error {
 		if address != "192.0.2.7:443" {
 			return errors.New("forbidden " + address)

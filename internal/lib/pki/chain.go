@@ -86,7 +86,8 @@ const maxSignatureChecks = 200
 
 // Paths returns the signature paths from chain[0] to a root, latest expiry first. It does not validate them.
 func Paths(chain, roots []*x509.Certificate) (paths [][]*x509.Certificate) {
-	candidates, budget := slices.Concat(roots, chain[1:]), maxSignatureChecks
+	candidates := slices.Concat(roots, chain[1:])
+	budget := maxSignatureChecks
 	var extend func(path []*x509.Certificate)
 	extend = func(path []*x509.Certificate) {
 		last := path[len(path)-1]
@@ -101,7 +102,8 @@ func Paths(chain, roots []*x509.Certificate) (paths [][]*x509.Certificate) {
 			if !bytes.Equal(c.RawSubject, last.RawIssuer) || slices.ContainsFunc(path, visited) {
 				continue
 			}
-			if budget--; budget >= 0 && Issued(c, last) {
+			budget--
+			if budget >= 0 && Issued(c, last) {
 				extend(append(slices.Clip(path), c))
 			}
 		}
@@ -208,7 +210,8 @@ func readExtension(c *x509.Certificate, id asn1.ObjectIdentifier, v any) error {
 func verifyProbe(path []*x509.Certificate, names Names, now time.Time) error {
 	key := ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
 	issuer := *path[0]
-	issuer.PublicKey, issuer.PublicKeyAlgorithm = key.Public(), x509.Ed25519
+	issuer.PublicKey = key.Public()
+	issuer.PublicKeyAlgorithm = x509.Ed25519
 	leaf := &x509.Certificate{
 		SerialNumber: big.NewInt(1), NotBefore: now.Add(-time.Minute), NotAfter: now.Add(time.Minute),
 		DNSNames: names.DNS,

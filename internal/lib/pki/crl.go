@@ -34,7 +34,9 @@ func ParseAnyCRL(der []byte) (*x509.RevocationList, error) {
 	if err != nil {
 		return nil, err
 	}
-	crl.Raw, crl.RawTBSRevocationList = der[:len(der)-len(input)], signed // what the signature covers
+	// what the signature covers
+	crl.Raw = der[:len(der)-len(input)]
+	crl.RawTBSRevocationList = signed
 	return crl, nil
 }
 

@@ -23,7 +23,8 @@ func Servable(c *x509.Certificate, now time.Time) bool {
 // of that root, and then the CAs above it, without any self-signed one. The result is a single line, because OpenSSL
 // and BoringSSL try only one. Of several, it has the certificates that expire last.
 func CrossCertificates(path, pool []*x509.Certificate, now time.Time) []*x509.Certificate {
-	root, below := path[len(path)-1], len(path)-1
+	root := path[len(path)-1]
+	below := len(path) - 1
 	pool = slices.SortedStableFunc(slices.Values(pool),
 		func(a, b *x509.Certificate) int { return b.NotAfter.Compare(a.NotAfter) })
 	line := slices.Clone(path[:below])

@@ -11,15 +11,23 @@ import (
 )
 
 func TestOnlyValidCrossCertificatesExtendAPath(t *testing.T) {
-	oldest, old, root := pkitest.New(t, "oldest", nil), pkitest.New(t, "old", nil), pkitest.New(t, "new", nil)
-	issuer, middle := pkitest.New(t, "issuer", root), pkitest.New(t, "middle", old)
+	oldest := pkitest.New(t, "oldest", nil)
+	old := pkitest.New(t, "old", nil)
+	root := pkitest.New(t, "new", nil)
+	issuer := pkitest.New(t, "issuer", root)
+	middle := pkitest.New(t, "middle", old)
 	cross := func(of, by *pkitest.CA, options ...func(*pkitest.Spec)) *pkitest.CA {
 		return pkitest.New(t, "", by, append([]func(*pkitest.Spec){pkitest.Renews(of)}, options...)...)
 	}
 	until := func(d time.Duration) func(*pkitest.Spec) {
-		return func(s *pkitest.Spec) { s.NotBefore, s.NotAfter = time.Now().AddDate(0, -1, 0), time.Now().Add(d) }
+		return func(s *pkitest.Spec) {
+			s.NotBefore = time.Now().AddDate(0, -1, 0)
+			s.NotAfter = time.Now().Add(d)
+		}
 	}
-	good, byMiddle, older := cross(root, old), cross(root, middle), cross(old, oldest)
+	good := cross(root, old)
+	byMiddle := cross(root, middle)
+	older := cross(old, oldest)
 	impostor := pkitest.New(t, "old", nil, func(s *pkitest.Spec) { s.SubjectKeyId = old.Cert.SubjectKeyId })
 	short := pkitest.New(t, "short", nil, func(s *pkitest.Spec) { s.MaxPathLen = 1 })
 	type cas = []*pkitest.CA
@@ -52,7 +60,8 @@ func TestOnlyValidCrossCertificatesExtendAPath(t *testing.T) {
 
 	// The path through the cross-certificate expires last, but the nearest root comes first.
 	soon := pkitest.New(t, "soon", nil, until(48*time.Hour))
-	chain, roots := certs(cas{pkitest.New(t, "issuer", soon), cross(soon, root)}), certs(cas{root, soon})
+	chain := certs(cas{pkitest.New(t, "issuer", soon), cross(soon, root)})
+	roots := certs(cas{root, soon})
 	if path, err := pki.Verify(chain, roots, pki.Names{}, time.Now()); err != nil || path[len(path)-1] != soon.Cert ||
 		!slices.Equal(pki.NearestRoot(chain, roots), soon.Cert.SubjectKeyId) {
 		t.Errorf("the path has %d certificates: %v", len(path), err)

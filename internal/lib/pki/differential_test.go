@@ -122,7 +122,8 @@ func random(t *testing.T, seed uint64) *sample {
 
 // TestDifferential checks that we accept a CA exactly if OpenSSL and Envoy accept its leaves as client and as server.
 func TestDifferential(t *testing.T) {
-	envoy, openssl := process.Tool(t, "envoy"), needs.Program(t, "openssl")
+	envoy := process.Tool(t, "envoy")
+	openssl := needs.Program(t, "openssl")
 	log := pkitest.Must(audit.Open(filepath.Join(t.TempDir(), "audit.jsonl")))
 	defer log.Close()
 	seeds := uint64(80)
@@ -189,7 +190,8 @@ func (s *sample) plugIn(t *testing.T, log *audit.Log) {
 	s.dir = t.TempDir()
 	write(t, s.dir, pkitest.CACerts(s.chain, s.roots...))
 	td := pkitest.Must(trust.ParseDomain(trustDomain))
-	dns, ips := []string{serverName}, []netip.Addr{netip.MustParseAddr("192.0.2.1")}
+	dns := []string{serverName}
+	ips := []netip.Addr{netip.MustParseAddr("192.0.2.1")}
 	profile := ca.ServerProfile().Requiring(dns, ips)
 	s.ours = authority.Plugged{Dir: s.dir, Layout: files.CACerts}.Check(td, []*ca.Profile{profile})
 
@@ -225,7 +227,8 @@ func (s *sample) plugIn(t *testing.T, log *audit.Log) {
 // refused CA would have had. It cannot have a weak RSA key; the caller then signs the leaf again.
 func standIn(t *testing.T, c *pkitest.CA) *files.Set {
 	in := pkitest.New(t, "", nil, func(s *pkitest.Spec) {
-		s.RawSubject, s.SubjectKeyId = c.Cert.RawSubject, pki.KeyID(c.Cert)
+		s.RawSubject = c.Cert.RawSubject
+		s.SubjectKeyId = pki.KeyID(c.Cert)
 		if k, ok := c.Key.(*rsa.PrivateKey); !ok || k.N.BitLen() >= 2048 {
 			s.Key = c.Key
 		}

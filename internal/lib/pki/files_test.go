@@ -30,7 +30,8 @@ func opensslKey(name string) []byte {
 
 func TestOpenSSLsMLDSAKeys(t *testing.T) {
 	for _, name := range []string{"44-seed-priv", "65-seed-priv", "87-seed-priv", "44-bare-seed"} {
-		want, der := pkitest.Must(trust.ParseKey(opensslKey(name[:2]+"-seed-only"))), opensslKey(name)
+		want := pkitest.Must(trust.ParseKey(opensslKey(name[:2] + "-seed-only")))
+		der := opensslKey(name)
 		for _, file := range [][]byte{der, labeled("PRIVATE KEY", der), base64.StdEncoding.AppendEncode(nil, der)} {
 			if got, err := trust.ParseKey(file); err != nil || !want.(*mldsa.PrivateKey).Equal(got) {
 				t.Errorf("%s: another key, or %v", name, err)
@@ -58,7 +59,8 @@ func TestOpenSSLsMLDSAKeys(t *testing.T) {
 }
 
 func TestPaddedCertificates(t *testing.T) {
-	a, b := pkitest.New(t, "a", nil).Cert.Raw, pkitest.New(t, "b", nil).Cert.Raw
+	a := pkitest.New(t, "a", nil).Cert.Raw
+	b := pkitest.New(t, "b", nil).Cert.Raw
 	for _, fill := range []byte{0, 0xff} {
 		padding := bytes.Repeat([]byte{fill}, 700)
 		der := slices.Concat(a, padding, b, padding)

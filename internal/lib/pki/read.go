@@ -75,17 +75,21 @@ func decodeBase64(s string) ([]byte, error) {
 
 func decodePEM(s string) (blocks []*pem.Block, _ error) {
 	for strings.Contains(s, "-----BEGIN") || strings.Contains(s, "-----END") {
-		n, m := len(blocks)+1, marker.FindAllStringSubmatchIndex(s, 2)
+		n := len(blocks) + 1
+		m := marker.FindAllStringSubmatchIndex(s, 2)
 		if len(m) < 2 {
 			return nil, fmt.Errorf("PEM block %d does not decode; is the file cut off?", n)
 		}
-		begin, end := m[0], m[1]
-		label, body := s[begin[4]:begin[5]], s[begin[1]:end[0]]
+		begin := m[0]
+		end := m[1]
+		label := s[begin[4]:begin[5]]
+		body := s[begin[1]:end[0]]
 		der, err := decodeBase64(body)
 		paired := strings.Index(s, "-----BEGIN") == begin[0] && s[end[0]:end[1]] == "-----END "+label+"-----"
 		switch {
 		case paired && strings.Contains(body, "Proc-Type: 4,ENCRYPTED"):
-			label, der = "ENCRYPTED PRIVATE KEY", nil
+			label = "ENCRYPTED PRIVATE KEY"
+			der = nil
 		case !paired || err != nil:
 			return nil, fmt.Errorf("PEM block %d does not decode; is it damaged?", n)
 		case isPKCS7(der) && label != "CMS": // Microsoft's CAs label it CERTIFICATE
@@ -99,10 +103,12 @@ func decodePEM(s string) (blocks []*pem.Block, _ error) {
 		case label == "TRUSTED CERTIFICATE": // OpenSSL's trust settings follow the certificate
 			var first asn1.RawValue
 			if _, err := asn1.Unmarshal(der, &first); err == nil {
-				label, der = "CERTIFICATE", first.FullBytes
+				label = "CERTIFICATE"
+				der = first.FullBytes
 			}
 		}
-		blocks, s = append(blocks, &pem.Block{Type: label, Bytes: der}), s[end[1]:]
+		blocks = append(blocks, &pem.Block{Type: label, Bytes: der})
+		s = s[end[1]:]
 	}
 	return blocks, nil
 }
@@ -119,7 +125,8 @@ func decodeDER(data []byte) (blocks []*pem.Block) {
 		if label == "" {
 			return nil
 		}
-		blocks, data = append(blocks, &pem.Block{Type: label, Bytes: v.FullBytes}), trimPadding(rest)
+		blocks = append(blocks, &pem.Block{Type: label, Bytes: v.FullBytes})
+		data = trimPadding(rest)
 	}
 	return blocks
 }

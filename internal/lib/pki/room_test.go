@@ -13,7 +13,12 @@ import (
 func TestCheckRoomNamesEachCertificateToAskFor(t *testing.T) {
 	type option = func(*pkitest.Spec)
 	free := func(*pkitest.Spec) {}
-	pathLen := func(n int) option { return func(s *pkitest.Spec) { s.MaxPathLen, s.MaxPathLenZero = n, n == 0 } }
+	pathLen := func(n int) option {
+		return func(s *pkitest.Spec) {
+			s.MaxPathLen = n
+			s.MaxPathLenZero = n == 0
+		}
+	}
 	permits := func(organization string) option {
 		return func(s *pkitest.Spec) { subjects(organization, false)(spec{Spec: s}) }
 	}

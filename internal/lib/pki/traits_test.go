@@ -71,7 +71,10 @@ var traits = []trait{
 	{"basic", "not a CA", anywhere, func(s spec) { s.IsCA = false }, ""},
 	{"basic", "no basicConstraints", below, func(s spec) { s.BasicConstraintsValid = false }, ""},
 	{"basic", "no basicConstraints", root, func(s spec) { s.BasicConstraintsValid = false }, goRejects},
-	{"basic", "path length 0", anywhere, func(s spec) { s.MaxPathLen, s.MaxPathLenZero = 0, true }, ""},
+	{"basic", "path length 0", anywhere, func(s spec) {
+		s.MaxPathLen = 0
+		s.MaxPathLenZero = true
+	}, ""},
 	{"basic", "path length 1", anywhere, func(s spec) { s.MaxPathLen = 1 }, ""},
 	{"basic", "path length 2", anywhere, func(s spec) { s.MaxPathLen = 2 }, ""},
 	{"serial", "negative serial", anywhere, func(s spec) { s.Negative = true }, ""},

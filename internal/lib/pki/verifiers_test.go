@@ -54,7 +54,8 @@ func presents(dir string) string {
 // the leaf of sample N, and the other side verifies it.
 func envoyConfig(t *testing.T, front, sockets string, samples []*sample) string {
 	host, port, _ := strings.Cut(front, ":")
-	neutral, server := t.TempDir(), pkitest.New(t, "server", nil, func(s *pkitest.Spec) { s.KeyUsage = 0 })
+	neutral := t.TempDir()
+	server := pkitest.New(t, "server", nil, func(s *pkitest.Spec) { s.KeyUsage = 0 })
 	write(t, neutral, map[string]string{"presented.pem": pkitest.PEM(server), "leaf.key": pkitest.KeyPEM(server.Key)})
 	var listeners, clusters, routes strings.Builder
 	connect := func(name, client, server string) {

@@ -108,14 +108,16 @@ func (l *Log) Record(workload string, h Handshake) {
 	default:
 		p.closeSilently(h)
 	}
-	p.seen, l.last = time.Now(), time.Now()
+	p.seen = time.Now()
+	l.last = time.Now()
 }
 
 // succeed goes by when the connection began, because it may be reported much later.
 func (p *peer) succeed(h Handshake) {
 	p.name = h.Name
 	if p.failures > 0 && h.Began.After(p.lastFailed) {
-		p.failures, p.lastSilent = 0, time.Time{}
+		p.failures = 0
+		p.lastSilent = time.Time{}
 	}
 	if h.Began.After(p.moved.Add(loadTime)) {
 		p.moved = time.Time{}
@@ -134,9 +136,12 @@ func (p *peer) closeSilently(h Handshake) {
 
 func (p *peer) fail(h Handshake) {
 	if p.failures == 0 || h.Began.Sub(p.lastFailed) > quietTime {
-		p.failures, p.since = 0, h.Began
+		p.failures = 0
+		p.since = h.Began
 	}
-	p.failures, p.reason, p.lastFailed = p.failures+1, h.Failure, h.Began
+	p.failures = p.failures + 1
+	p.reason = h.Failure
+	p.lastFailed = h.Began
 }
 
 // Moved records that a workload's certificate has just moved to another root, at most moveDelay ago.
@@ -207,7 +212,8 @@ var alertName = pattern.New(`[A-Z0-9]+_ALERT_([A-Z_]+)`)
 
 // describe says who rejects whom. An alert comes from the peer, and a failed verification is the proxy's own.
 func (p *peer) describe(key peerKey) (who, does string) {
-	other, own := p.name+" at "+key.address.String(), "the proxy of "+cmp.Or(key.proxy, "this workload")
+	other := p.name + " at " + key.address.String()
+	own := "the proxy of " + cmp.Or(key.proxy, "this workload")
 	if key.inbound {
 		other = p.name + " at " + key.address.Addr().String()
 	}

@@ -22,7 +22,8 @@ var (
 )
 
 func failing(h Handshake, reason string) Handshake {
-	h.Failure, h.Unanswered = reason, !h.Inbound
+	h.Failure = reason
+	h.Unanswered = !h.Inbound
 	return h
 }
 

@@ -32,11 +32,15 @@ func randomCost(random *rand.Rand) Cost {
 // that exist and those that the ledger has reported as admitted.
 func histories(t *testing.T, check func(l *Ledger[object], live []*object, reported map[*object]bool) bool) {
 	for seed := range uint64(100) {
-		random, l := rand.New(rand.NewPCG(seed, 0)), newLedger()
-		live, reported, sum := map[int]*object{}, map[*object]bool{}, Cost{}
+		random := rand.New(rand.NewPCG(seed, 0))
+		l := newLedger()
+		live := map[int]*object{}
+		reported := map[*object]bool{}
+		sum := Cost{}
 		for step := range 100 {
 			name := random.IntN(12)
-			old, now := live[name], &object{random.IntN(5), name, randomCost(random)}
+			old := live[name]
+			now := &object{random.IntN(5), name, randomCost(random)}
 			if old != nil && random.IntN(2) == 0 {
 				now.created = old.created
 			}
@@ -52,7 +56,8 @@ func histories(t *testing.T, check func(l *Ledger[object], live []*object, repor
 					t.Fatalf("seed %d, step %d: %v is reported, but has not changed sides", seed, step, o)
 				}
 				if admitted {
-					reported[o], sum = true, sum.Plus(o.cost)
+					reported[o] = true
+					sum = sum.Plus(o.cost)
 				} else {
 					delete(reported, o)
 					sum = sum.Minus(o.cost)
@@ -73,9 +78,13 @@ func histories(t *testing.T, check func(l *Ledger[object], live []*object, repor
 func TestLedgerAdmitsTheOldestThatFit(t *testing.T) {
 	over := 0
 	histories(t, func(l *Ledger[object], live []*object, _ map[*object]bool) bool {
-		n, count, bytes := 0, 0, 0
+		n := 0
+		count := 0
+		bytes := 0
 		for _, o := range live {
-			if count, bytes = count+o.cost.Count, bytes+o.cost.Bytes; count <= limit.Count && bytes <= limit.Bytes {
+			count = count + o.cost.Count
+			bytes = bytes + o.cost.Bytes
+			if count <= limit.Count && bytes <= limit.Bytes {
 				n++
 			}
 		}
@@ -98,7 +107,8 @@ func TestLedgerReportsExactlyWhoChangedSides(t *testing.T) {
 func TestOrderOfEventsDoesNotMatter(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 1))
 	histories(t, func(l *Ledger[object], live []*object, _ map[*object]bool) bool {
-		listed, sums := newLedger(), Quota[string]{Limit: limit}
+		listed := newLedger()
+		sums := Quota[string]{Limit: limit}
 		for _, i := range random.Perm(len(live)) {
 			listed.Replace(nil, live[i], func(*object, bool) {})
 		}
@@ -110,11 +120,13 @@ func TestOrderOfEventsDoesNotMatter(t *testing.T) {
 // Each namespace gets the same answers from a shared Quota as from a sum of its own.
 func TestNamespacesDoNotInterfere(t *testing.T) {
 	for seed := range uint64(100) {
-		random, q := rand.New(rand.NewPCG(seed, 0)), Quota[int]{Limit: limit}
+		random := rand.New(rand.NewPCG(seed, 0))
+		q := Quota[int]{Limit: limit}
 		var taken [3][]Cost
 		var sums [3]Cost
 		for step := range 200 {
-			n, c := random.IntN(len(sums)), randomCost(random)
+			n := random.IntN(len(sums))
+			c := randomCost(random)
 			fits := sums[n].Count+c.Count <= limit.Count && sums[n].Bytes+c.Bytes <= limit.Bytes
 			switch {
 			case len(taken[n]) > 0 && random.IntN(3) == 0:
@@ -123,7 +135,8 @@ func TestNamespacesDoNotInterfere(t *testing.T) {
 			case q.Fits(n, c) != fits || q.Take(n, c) != fits:
 				t.Fatalf("seed %d, step %d: %v should fit beside %v: %t", seed, step, c, sums[n], fits)
 			case fits:
-				taken[n], sums[n] = append(taken[n], c), sums[n].Plus(c)
+				taken[n] = append(taken[n], c)
+				sums[n] = sums[n].Plus(c)
 			}
 			most := Cost{
 				max(sums[0].Count, sums[1].Count, sums[2].Count), max(sums[0].Bytes, sums[1].Bytes, sums[2].Bytes),
@@ -162,7 +175,8 @@ func TestConcurrentCallersCannotExceedTheLimit(t *testing.T) {
 // BenchmarkUpdate changes one of as many pods as a namespace may have.
 func BenchmarkUpdate(b *testing.B) {
 	const pods = 25_000
-	l, all := newLedger(), make([][2]*object, pods)
+	l := newLedger()
+	all := make([][2]*object, pods)
 	l.Limit = Cost{Count: pods}
 	for i := range all {
 		all[i] = [2]*object{{created: i, cost: Cost{Count: 1}}, {created: i, cost: Cost{Count: 1}}}

@@ -21,7 +21,8 @@ func checkLists(data []byte) error {
 	}
 	const object = -1
 	var open []int // for each enclosing value, its entries so far, or object
-	total, quoted := 0, false
+	total := 0
+	quoted := false
 	for i := 0; i < len(data) && len(open) <= maxDepth; i++ {
 		top := len(open) - 1
 		switch c := data[i]; {
@@ -34,12 +35,15 @@ func checkLists(data []byte) error {
 		case c == '{':
 			open = append(open, object)
 		case c == '[':
-			open, total = append(open, 1), total+1
+			open = append(open, 1)
+			total = total + 1
 		case top < 0:
 		case c == '}', c == ']':
 			open = open[:top]
 		case c == ',' && open[top] != object:
-			if open[top], total = open[top]+1, total+1; open[top] > maxListEntries {
+			open[top] = open[top] + 1
+			total = total + 1
+			if open[top] > maxListEntries {
 				return fmt.Errorf("a list has more than %d entries", maxListEntries)
 			}
 		}

@@ -83,7 +83,8 @@ func readObjects[T any](in *window, formatKey string, format int, each func(T)) 
 	} else if t.Kind() != '{' {
 		return errors.New("it is not a JSON object")
 	}
-	has, seen := 0, map[string]bool{}
+	has := 0
+	seen := map[string]bool{}
 	for {
 		t, err := dec.ReadToken()
 		if err != nil {
@@ -96,9 +97,11 @@ func readObjects[T any](in *window, formatKey string, format int, each func(T)) 
 		case seen[name]:
 			err = fmt.Errorf("field %q occurs twice", name)
 		case name == formatKey:
-			seen[name], err = true, next(dec, &has)
+			seen[name] = true
+			err = next(dec, &has)
 		case name == "objects":
-			seen[name], err = true, readList(dec, in, each)
+			seen[name] = true
+			err = readList(dec, in, each)
 		default:
 			err = fmt.Errorf("unknown field %.80q", name)
 		}

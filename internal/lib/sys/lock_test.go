@@ -21,7 +21,8 @@ func TestUnlockReleasesALockThatAChildShares(t *testing.T) {
 		return f
 	}
 	path := filepath.Join(t.TempDir(), "lock")
-	first, second := open(path), open(path)
+	first := open(path)
+	second := open(path)
 	if err := TryLock(first); err != nil {
 		t.Fatal(err)
 	}

@@ -69,7 +69,9 @@ func ownerFor(path string, kind fs.FileMode) (owner FileID, ok bool) {
 		prefix := key.(string)
 		parent := kind.IsDir() && strings.HasPrefix(prefix, abs+string(filepath.Separator))
 		if (parent || strings.HasPrefix(abs, prefix)) && len(prefix) > len(longest) {
-			owner, ok, longest = value.(FileID), true, prefix
+			owner = value.(FileID)
+			ok = true
+			longest = prefix
 		}
 	}
 	return owner, ok

@@ -46,7 +46,8 @@ func At(path string, do func(name string) error) error {
 func Between(from, to string, do func(from, to string) error) error {
 	err := At(from, func(a string) error { return At(to, func(b string) error { return do(a, b) }) })
 	if e, ok := errors.AsType[*os.LinkError](err); ok {
-		e.Old, e.New = from, to
+		e.Old = from
+		e.New = to
 	}
 	return err
 }

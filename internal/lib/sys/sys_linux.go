@@ -47,7 +47,8 @@ func PeerCredentials(fd uintptr) (Credentials, error) {
 	c := Credentials{UID: cred.Uid, GID: cred.Gid, PID: cred.Pid}
 	c.PIDFD, err = unix.GetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_PEERPIDFD)
 	if err != nil {
-		c.PIDFD, c.Unverified = -1, !errors.Is(err, unix.ENOPROTOOPT)
+		c.PIDFD = -1
+		c.Unverified = !errors.Is(err, unix.ENOPROTOOPT)
 	}
 	return c, nil
 }

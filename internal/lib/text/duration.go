@@ -32,9 +32,11 @@ func ParseDuration(s string) (time.Duration, error) {
 		if m == nil {
 			return 0, invalid
 		}
-		term, hours := m[0], time.Duration(1)
+		term := m[0]
+		hours := time.Duration(1)
 		if unit, ok := longUnits[m[2]]; ok {
-			term, hours = m[1]+"h", unit/time.Hour
+			term = m[1] + "h"
+			hours = unit / time.Hour
 		}
 		d, err := time.ParseDuration(term)
 		if err != nil {

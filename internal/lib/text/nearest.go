@@ -14,7 +14,8 @@ func Nearest(word string, names []string) (nearest string) {
 			continue
 		}
 		if d := Distance(strings.ToLower(word), strings.ToLower(name)); d <= limit {
-			nearest, limit = name, d-1
+			nearest = name
+			limit = d - 1
 		}
 	}
 	return nearest
@@ -24,7 +25,9 @@ func Nearest(word string, names []string) (nearest string) {
 // in proportion to the product of their lengths.
 func Distance(a, b string) int {
 	// Three rows of the table of distances between the prefixes of a and b.
-	older, above, row := make([]int, len(b)+1), make([]int, len(b)+1), make([]int, len(b)+1)
+	older := make([]int, len(b)+1)
+	above := make([]int, len(b)+1)
+	row := make([]int, len(b)+1)
 	for j := range row {
 		row[j] = j
 	}

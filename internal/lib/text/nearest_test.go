@@ -22,7 +22,9 @@ func TestDistance(t *testing.T) {
 	for pair, want := range map[[2]string]int{
 		{"", ""}: 0, {"", "abc"}: 3, {"nobody", "nobdoy"}: 1, {"billing", "biling"}: 1, {"kitten", "sitting"}: 3,
 	} {
-		if there, back := Distance(pair[0], pair[1]), Distance(pair[1], pair[0]); there != want || back != want {
+		there := Distance(pair[0], pair[1])
+		back := Distance(pair[1], pair[0])
+		if there != want || back != want {
 			t.Errorf("%q: got %d and %d, want %d", pair, there, back, want)
 		}
 	}

@@ -40,20 +40,23 @@ func Parse(text string) (Target, error) {
 		return Target{}, fmt.Errorf("invalid probe %.80q: %s; examples are 8443, 10.0.0.7:8443, postgres://5432 and "+
 			"mysql://3306", text, why)
 	}
-	t, rest := Target{Protocol: TLS}, strings.TrimSuffix(strings.ToLower(strings.TrimSpace(text)), "/")
+	t := Target{Protocol: TLS}
+	rest := strings.TrimSuffix(strings.ToLower(strings.TrimSpace(text)), "/")
 	if scheme, after, has := strings.Cut(rest, "://"); has {
 		known := map[string]string{
 			TLS: TLS, "https": TLS, Postgres: Postgres, "postgresql": Postgres, MySQL: MySQL, "mariadb": MySQL,
 			"grpc": TLS, "nats": TLS,
 		}
-		t.Protocol, rest = known[scheme], after
+		t.Protocol = known[scheme]
+		rest = after
 	}
 	if t.Protocol == "" {
 		return invalid("the protocol must be tls, postgres or mysql")
 	}
 	name, port, err := net.SplitHostPort(rest)
 	if err != nil {
-		name, port = "", rest
+		name = ""
+		port = rest
 	}
 	number, err := strconv.ParseUint(port, 10, 16)
 	if err != nil || number == 0 {

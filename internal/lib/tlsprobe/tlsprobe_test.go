@@ -104,7 +104,9 @@ func newCertificates(t *testing.T) *certificates {
 	root := pkitest.New(t, "old", nil)
 	leaf := func(parent *pkitest.CA) *pkitest.CA {
 		return pkitest.New(t, "leaf", parent, func(s *pkitest.Spec) {
-			s.IsCA, s.KeyUsage, s.DNSNames = false, x509.KeyUsageDigitalSignature, []string{"web.example"}
+			s.IsCA = false
+			s.KeyUsage = x509.KeyUsageDigitalSignature
+			s.DNSNames = []string{"web.example"}
 		})
 	}
 	c := &certificates{leaf(root), leaf(root), leaf(pkitest.New(t, "new", nil)), x509.NewCertPool()}
@@ -176,7 +178,8 @@ func TestRefusalsInEachVersionAndProtocol(t *testing.T) {
 		tlsprobe.MySQL:    func(conn net.Conn) bool { return mysqlPreamble(conn, "\xff\xff") },
 	} {
 		for _, version := range []uint16{tls.VersionTLS12, tls.VersionTLS13} {
-			name, config := protocol+", "+tls.VersionName(version), c.config(tls.RequireAndVerifyClientCert)
+			name := protocol + ", " + tls.VersionName(version)
+			config := c.config(tls.RequireAndVerifyClientCert)
 			config.MaxVersion = version
 			address := serve(t, func(conn net.Conn) {
 				if !preamble(conn) {
@@ -188,7 +191,8 @@ func TestRefusalsInEachVersionAndProtocol(t *testing.T) {
 				io.Copy(io.Discard, conn) // a reset could overtake the alert
 			})
 			wg.Go(func() {
-				good, bad := try(t.Context(), protocol, address, c.good), try(t.Context(), protocol, address, c.bad)
+				good := try(t.Context(), protocol, address, c.good)
+				bad := try(t.Context(), protocol, address, c.bad)
 				if good.Err != nil || good.Refusal() != "" || !c.server.Cert.Equal(good.Served[0]) {
 					t.Errorf("%s, the trusted root: %+v", name, good)
 				}
@@ -212,7 +216,8 @@ func TestRefusalsAfterTheHandshake(t *testing.T) {
 		{401, 401, ""}, {200, 503, ""}, {200, 0, "it closed the connection without a TLS alert"},
 	} {
 		address := serve(t, func(raw net.Conn) {
-			conn, status := tls.Server(raw, c.config(tls.RequireAnyClientCert, "h2", "http/1.1")), x.bad
+			conn := tls.Server(raw, c.config(tls.RequireAnyClientCert, "h2", "http/1.1"))
+			status := x.bad
 			if c.trusts(conn) {
 				status = x.good
 			}
@@ -225,7 +230,8 @@ func TestRefusalsAfterTheHandshake(t *testing.T) {
 			}
 			fmt.Fprintf(conn, "HTTP/1.1 %d Text\r\n\r\n", status)
 		})
-		good, bad := try(t.Context(), tlsprobe.TLS, address, c.good), try(t.Context(), tlsprobe.TLS, address, c.bad)
+		good := try(t.Context(), tlsprobe.TLS, address, c.good)
+		bad := try(t.Context(), tlsprobe.TLS, address, c.bad)
 		if got := bad.RefusalBeside(good); got != x.want || good.Refusal() != "" || errors.Join(good.Err, bad.Err) != nil {
 			t.Errorf("%+v: got %q from %+v and %+v", x, got, good, bad)
 		}
@@ -240,7 +246,8 @@ func TestAListenerOfAnotherProtocolIsProbedWithoutALPN(t *testing.T) {
 		io.WriteString(tls.Server(conn, config), "greeting")
 		io.Copy(io.Discard, conn)
 	})
-	good, bad := try(t.Context(), tlsprobe.TLS, address, c.good), try(t.Context(), tlsprobe.TLS, address, c.bad)
+	good := try(t.Context(), tlsprobe.TLS, address, c.good)
+	bad := try(t.Context(), tlsprobe.TLS, address, c.bad)
 	if good.Err != nil || good.Refusal() != "" || bad.Refusal() == "" {
 		t.Errorf("got %+v and %+v", good, bad)
 	}
@@ -294,7 +301,8 @@ func TestGRPCAndNATS(t *testing.T) {
 	t.Parallel()
 	c := newCertificates(t)
 	config := c.config(tls.RequireAndVerifyClientCert)
-	server, l := grpc.NewServer(grpc.Creds(credentials.NewTLS(config))), pkitest.Must(net.Listen("tcp", "127.0.0.1:0"))
+	server := grpc.NewServer(grpc.Creds(credentials.NewTLS(config)))
+	l := pkitest.Must(net.Listen("tcp", "127.0.0.1:0"))
 	go server.Serve(l)
 	defer server.Stop()
 	control := &pkitest.CA{Cert: pkitest.Must(tlsprobe.Untrusted(c.good.Cert))[0], Key: c.good.Key}

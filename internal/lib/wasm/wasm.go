@@ -133,7 +133,8 @@ func Assemble(imported, exported []Function, pages int, memory []Segment) []byte
 			imports = append(imports, append(sized([]byte(cmp.Or(f.Module, "env"))), entry...))
 			continue
 		}
-		functions, exports = append(functions, unsigned(i)), append(exports, entry)
+		functions = append(functions, unsigned(i))
+		exports = append(exports, entry)
 		bodies = append(bodies, sized(slices.Concat([]byte{1, byte(f.Locals), typeI32}, f.Body, Code{end})))
 	}
 	for _, s := range memory {

@@ -8,7 +8,9 @@ import (
 // An answer is to one response: of state of the world to the last alone, of delta to its own; and what is never answered is not kept for ever.
 func TestFlights(t *testing.T) {
 	var f Flights[string]
-	one, two, three := f.Launch([]string{"a"}), f.Launch([]string{"b", "c"}), f.Launch([]string{"d"})
+	one := f.Launch([]string{"a"})
+	two := f.Launch([]string{"b", "c"})
+	three := f.Launch([]string{"d"})
 	if one == two || two == three {
 		t.Fatalf("nonces %q, %q and %q", one, two, three)
 	}

@@ -43,7 +43,8 @@ func (h *Hub) Wait(w *Waiter, c <-chan struct{}) {
 		go h.watch(c, g)
 	}
 	g.members[w] = struct{}{}
-	w.channel, w.group = c, g
+	w.channel = c
+	w.group = g
 }
 
 // Leave cancels the wait. A call of Wake that has already started may still be running.

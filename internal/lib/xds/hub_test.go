@@ -11,7 +11,8 @@ func TestHub(t *testing.T) {
 		var h Hub
 		var woken [3]atomic.Int32
 		waiters := make([]*Waiter, len(woken))
-		first, second := make(chan struct{}), make(chan struct{})
+		first := make(chan struct{})
+		second := make(chan struct{})
 		for i := range waiters {
 			waiters[i] = &Waiter{Wake: func() { woken[i].Add(1) }}
 			h.Wait(waiters[i], first)

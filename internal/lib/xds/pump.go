@@ -64,7 +64,8 @@ func Follow[Req, V any](
 ) error {
 	defer p.end()
 	p.mu.Lock()
-	p.push, p.waiter.Wake = push, p.Wake
+	p.push = push
+	p.waiter.Wake = p.Wake
 	p.mu.Unlock()
 	for {
 		r, err := in.Recv()

@@ -25,7 +25,8 @@ func (d *Diff) Offer(e *Entry, r *Resource) (changed bool) {
 	if changed = e.Sent == nil || e.Sent.Version != r.Version; changed {
 		d.Changed = append(d.Changed, r)
 	}
-	e.Sent, e.Reported = r, false
+	e.Sent = r
+	e.Reported = false
 	return changed
 }
 
@@ -33,7 +34,8 @@ func (d *Diff) Offer(e *Entry, r *Resource) (changed bool) {
 func (d *Diff) Withdraw(e *Entry, name string) (removed bool) {
 	switch {
 	case e.Sent != nil:
-		e.Sent, e.Reported = nil, true
+		e.Sent = nil
+		e.Reported = true
 		d.Removed = append(d.Removed, name)
 		return true
 	case e.Explicit && !e.Reported:

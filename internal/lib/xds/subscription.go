@@ -120,7 +120,9 @@ func (s *Subscription[E, R]) Replace(names []string) error {
 	subscribed := false
 	for name := range wanted {
 		if e := s.Add(name).protocol(); !e.Explicit {
-			e.Explicit, subscribed, s.due = true, true, true
+			e.Explicit = true
+			subscribed = true
+			s.due = true
 		}
 	}
 	s.owner.OnUpdate(subscribed)
@@ -177,7 +179,8 @@ func (s *Subscription[E, R]) subscribe(name string) error {
 	_, repeated := s.Names[name]
 	e := s.Add(name)
 	p := e.protocol()
-	p.Explicit, p.Reported = true, false
+	p.Explicit = true
+	p.Reported = false
 	if p.Sent != nil {
 		p.Sent = &Resource{Name: name, Packed: p.Sent.Packed} // without a version, it differs from any resource
 	}

@@ -25,7 +25,8 @@ type service struct {
 }
 
 func newService(t Type) *service {
-	t.MaxNames, t.MaxNameLen = 3, 10
+	t.MaxNames = 3
+	t.MaxNameLen = 10
 	t.Version = func([]*Resource) string { return "" }
 	s := &service{versions: map[string]string{"a": "1", "b": "1"}}
 	s.Subscription = NewSubscription(&t, s)
@@ -112,7 +113,8 @@ func TestTypeOptions(t *testing.T) {
 	for _, on := range []bool{false, true} {
 		want := fmt.Sprint(on)
 		for _, names := range [][]string{nil, {"*"}} {
-			world, delta := newService(Type{Wildcard: on}), newService(Type{Wildcard: on})
+			world := newService(Type{Wildcard: on})
+			delta := newService(Type{Wildcard: on})
 			check(t, "error", world.Handle(&request{ResourceNames: names}), "<nil>")
 			check(t, "error", delta.HandleDelta(&deltaRequest{ResourceNamesSubscribe: names}), "<nil>")
 			check(t, "wildcard", world.Wildcard(), want)

@@ -98,14 +98,16 @@ func cutJSON(p part) *largeList {
 	if t, err := dec.ReadToken(); err != nil || t.Kind() != '[' {
 		return nil
 	}
-	l, start := new(largeList), int(dec.InputOffset())
+	l := new(largeList)
+	start := int(dec.InputOffset())
 	for line, counted := p.line, 0; dec.PeekKind() != ']'; {
 		item, err := dec.ReadValue()
 		if err != nil {
 			return nil
 		}
 		end := int(dec.InputOffset())
-		line, counted = line+bytes.Count(p.text[counted:end-len(item)], newline), end-len(item)
+		line = line + bytes.Count(p.text[counted:end-len(item)], newline)
+		counted = end - len(item)
 		if len(l.items) <= MaxDocuments {
 			l.items = append(l.items, part{line, p.text[counted:end]})
 		}
@@ -123,11 +125,16 @@ var itemsKey = regexp.MustCompile(`^items:[ \t]*( #.*)?\n`)
 // quoted string or a flow collection leaves a piece that does not parse, so it cannot change the meaning.
 func cutBlock(p part) *largeList {
 	l := &largeList{dashed: true}
-	first, start, end, n, indent := -1, 0, 0, p.line-1, -1
+	first := -1
+	start := 0
+	end := 0
+	n := p.line - 1
+	indent := -1
 	for line := range bytes.Lines(p.text) {
 		n++
 		text := bytes.TrimLeft(line, " ")
-		depth, word := len(line)-len(text), bytes.TrimSpace(text)
+		depth := len(line) - len(text)
+		word := bytes.TrimSpace(text)
 		dash := bytes.HasPrefix(word, []byte("- ")) || string(word) == "-"
 		switch {
 		case first < 0:
@@ -136,7 +143,9 @@ func cutBlock(p part) *largeList {
 			}
 		case len(word) == 0 || word[0] == '#' || indent >= 0 && depth > indent:
 		case dash && (indent < 0 || depth == indent):
-			if indent, start = depth, end; len(l.items) <= MaxDocuments {
+			indent = depth
+			start = end
+			if len(l.items) <= MaxDocuments {
 				l.items = append(l.items, part{line: n})
 			}
 		case indent < 0 || depth > 0:

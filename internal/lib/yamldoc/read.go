@@ -167,11 +167,15 @@ func split(data []byte) []part {
 		now = part{}
 	}
 	data = plain(data)
-	n, start, offset := 0, 0, 0
+	n := 0
+	start := 0
+	offset := 0
 	for line := range bytes.Lines(data) {
-		n, offset = n+1, offset+len(line)
+		n = n + 1
+		offset = offset + len(line)
 		if (line[0] == '-' || line[0] == '.') && marker.Match(line) {
-			if end(); len(parts) > MaxDocuments {
+			end()
+			if len(parts) > MaxDocuments {
 				break
 			}
 			line = line[3:]
@@ -180,7 +184,8 @@ func split(data []byte) []part {
 			if trimmed := bytes.TrimSpace(line); len(trimmed) == 0 || trimmed[0] == '#' || directive.Match(line) {
 				continue
 			}
-			now.line, start = n, offset-len(line)
+			now.line = n
+			start = offset - len(line)
 		}
 		now.text = data[start:offset]
 	}
@@ -266,7 +271,8 @@ func (h *head) expand(line, index int, text []byte, depth int) ([]Document, erro
 			return nil, fmt.Errorf("items[%d]: %w", i, DecodingError(err))
 		}
 		if one.Kind == "" && h.Kind != "List" { // items of a typed list may omit their kind
-			one.Kind, one.APIVersion = strings.TrimSuffix(h.Kind, "List"), h.APIVersion
+			one.Kind = strings.TrimSuffix(h.Kind, "List")
+			one.APIVersion = h.APIVersion
 		}
 		if depth == 0 {
 			index = i

@@ -76,7 +76,8 @@ func (f visit) walk(key, n *yaml.Node, at jsontext.Pointer) {
 		}
 	case yaml.MappingNode:
 		for i := 0; i+1 < len(n.Content); i += 2 {
-			switch key, value := n.Content[i], n.Content[i+1]; {
+			key := n.Content[i]
+			switch value := n.Content[i+1]; {
 			case key.Tag == "!!merge" && value.Kind == yaml.SequenceNode:
 				for _, merged := range value.Content {
 					f.walk(nil, merged, at)

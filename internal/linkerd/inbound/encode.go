@@ -82,7 +82,8 @@ func (e encoder) authz(g *policy.Grant) *pb.Authz {
 }
 
 func network(n netip.Prefix) *pbnet.IPNetwork {
-	ip, b := &pbnet.IPAddress{}, n.Addr().AsSlice()
+	ip := &pbnet.IPAddress{}
+	b := n.Addr().AsSlice()
 	if n.Addr().Is4() {
 		ip.Ip = &pbnet.IPAddress_Ipv4{Ipv4: binary.BigEndian.Uint32(b)}
 	} else {

@@ -79,7 +79,8 @@ func TestARevokedIdentityHasItsPortClosed(t *testing.T) {
 		watch := func(before, after codes.Code) (grants []int) {
 			refusal.Store(before)
 			defer time.AfterFunc(time.Second, func() { refusal.Store(after) }).Stop()
-			stream, start := proxyStream{ctx: t.Context(), sent: make(chan *pb.Server, 2)}, time.Now()
+			stream := proxyStream{ctx: t.Context(), sent: make(chan *pb.Server, 2)}
+			start := time.Now()
 			if err := s.WatchPort(&pb.PortSpec{Workload: "default:web-0", Port: 9090}, stream); status.Code(err) != after {
 				t.Errorf("the watch ended with %v, want %v", err, after)
 			}

@@ -98,7 +98,8 @@ func (s *Service) WatchPort(spec *pb.PortSpec, stream pb.InboundServerPolicies_W
 			err = recheck()
 		}
 	}
-	if refuse(err); denied(err) { // leaves time for closedPort, after which a proxy calls again without a backoff
+	refuse(err)
+	if denied(err) { // leaves time for closedPort, after which a proxy calls again without a backoff
 		clock.Sleep(stream.Context(), recheckInterval)
 	}
 	return err

@@ -31,7 +31,8 @@ type Index struct {
 func (x *Index) Replace(all []*Target) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	x.byName, x.byAddress = map[string]*Target{}, map[netip.Addr]*Target{}
+	x.byName = map[string]*Target{}
+	x.byAddress = map[netip.Addr]*Target{}
 	for _, t := range all {
 		x.add(t)
 	}
@@ -43,7 +44,8 @@ func (x *Index) Waive() {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if x.byAddress == nil {
-		x.byName, x.byAddress = map[string]*Target{}, map[netip.Addr]*Target{}
+		x.byName = map[string]*Target{}
+		x.byAddress = map[netip.Addr]*Target{}
 	}
 }
 
@@ -69,7 +71,8 @@ func (x *Index) Drop(t *Target) {
 
 func (x *Index) add(t *Target) {
 	for _, a := range t.Addresses {
-		x.byName[t.key()], x.byAddress[a] = t, t
+		x.byName[t.key()] = t
+		x.byAddress[a] = t
 	}
 }
 

@@ -106,7 +106,8 @@ func (s *Service) lookup(spec *pb.TrafficSpec) (_ netip.AddrPort, _ *Target, cha
 }
 
 func parseSpec(spec *pb.TrafficSpec) (none netip.AddrPort, _ error) {
-	ip, port := spec.GetAddr().GetIp(), spec.GetAddr().GetPort()
+	ip := spec.GetAddr().GetIp()
+	port := spec.GetAddr().GetPort()
 	switch {
 	case spec.GetAuthority() != "": // from an ingress or a gateway, which then balances over that name by itself
 		return none, status.Error(codes.NotFound, "only addresses have outbound policies")

@@ -142,9 +142,11 @@ func (s proxyStream) Send(p *pb.OutboundPolicy) error {
 func TestAWatchFollowsItsAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, revoked := newService()
-		http, opaque := map[uint16]Protocol{80: HTTP1}, map[uint16]Protocol{80: Opaque}
+		http := map[uint16]Protocol{80: HTTP1}
+		opaque := map[uint16]Protocol{80: Opaque}
 		s.Index.Replace([]*Target{target("cart", http, "10.96.0.1")})
-		stream, ended := proxyStream{ctx: t.Context(), sent: make(chan *pb.OutboundPolicy, 9)}, make(chan error, 1)
+		stream := proxyStream{ctx: t.Context(), sent: make(chan *pb.OutboundPolicy, 9)}
+		ended := make(chan error, 1)
 		go func() { ended <- s.Watch(spec(v4(0x0a600001), 80), stream) }()
 		expect := func(when, want string) {
 			t.Helper()

@@ -144,7 +144,8 @@ func (j *joiner) parseBundle(e *enrollment) error {
 // dial leaves verification to the config's VerifyConnection or the caller: a server is identified by its SPIFFE ID, so
 // any address that reaches it works.
 func dial(server string, config *tls.Config) (*grpc.ClientConn, error) {
-	config.MinVersion, config.InsecureSkipVerify = tls.VersionTLS13, true
+	config.MinVersion = tls.VersionTLS13
+	config.InsecureSkipVerify = true
 	config.NextProtos = endorsement.Ask("h2", chanceryv1.ALPNFollowsBundle)
 	return grpc.NewClient("passthrough:///"+server, grpc.WithTransportCredentials(credentials.NewTLS(config)),
 		grpc.WithContextDialer(outbound.New().To(server)))

@@ -122,7 +122,8 @@ func Join(ctx context.Context, o Options) (*Machine, error) {
 			return nil, err
 		}
 	}
-	r.Key, r.Signature = key.Public().(ed25519.PublicKey), ed25519.Sign(key, RequestText(r.Method, r.Credential))
+	r.Key = key.Public().(ed25519.PublicKey)
+	r.Signature = ed25519.Sign(key, RequestText(r.Method, r.Credential))
 	got, err := j.retry(ctx)
 	if err != nil {
 		return nil, err
@@ -182,7 +183,9 @@ func (j *joiner) useToken(printed string) error {
 	if len(j.servers) == 0 {
 		j.servers = t.GetServers()
 	}
-	j.pin, j.generation, j.request.Credential = hex.EncodeToString(t.GetPin()), t.GetGeneration(), t.GetSecret()
+	j.pin = hex.EncodeToString(t.GetPin())
+	j.generation = t.GetGeneration()
+	j.request.Credential = t.GetSecret()
 	j.endorsed = t.GetServersEndorsed()
 	return nil
 }
@@ -211,7 +214,8 @@ func pendingKey(dir string) (ed25519.PrivateKey, error) {
 	if err := durable.MakeDirs(dir); err != nil {
 		return nil, err
 	}
-	path, seed := filepath.Join(dir, pendingFile), make([]byte, ed25519.SeedSize)
+	path := filepath.Join(dir, pendingFile)
+	seed := make([]byte, ed25519.SeedSize)
 	rand.Read(seed)
 	err := durable.Place(path, seed, 0o600)
 	if errors.Is(err, fs.ErrExist) {
@@ -239,7 +243,8 @@ func (j *joiner) retry(ctx context.Context) (*enrollment, error) {
 				return got, err
 			}
 			again = again || transient(err)
-			first, cutShort := failed[i] == nil, ctx.Err() != nil
+			first := failed[i] == nil
+			cutShort := ctx.Err() != nil
 			if first || !cutShort {
 				failed[i] = fmt.Errorf("server %s: %w", server, rpcerror.Plain(err))
 			}

@@ -35,7 +35,8 @@ func SignToken(key ed25519.PrivateKey, c Claims, now time.Time) (string, error) 
 	if err != nil {
 		return "", fmt.Errorf("signing the machine's token: %w", err)
 	}
-	c.Audience, c.Expires = tokenAudience, now.Add(tokenLifetime).Unix()
+	c.Audience = tokenAudience
+	c.Expires = now.Add(tokenLifetime).Unix()
 	return jwt.Signed(signer).Claims(c).Serialize()
 }
 

@@ -38,6 +38,7 @@ func (j *joiner) answerChallenge(ctx context.Context, server machinesv1.Enrollme
 	if err != nil {
 		return fmt.Errorf("answering its challenge: %w", err)
 	}
-	j.request.Tpm.Time, j.request.Tpm.Secret = challenge.GetTime(), secret
+	j.request.Tpm.Time = challenge.GetTime()
+	j.request.Tpm.Secret = secret
 	return nil
 }

@@ -54,7 +54,9 @@ func Parse(data []byte, parents map[string]Target) (*File, error) {
 		if err != nil {
 			return nil, err
 		}
-		own, spire, listed = append(own, a...), append(spire, b...), listed || a != nil || b != nil
+		own = append(own, a...)
+		spire = append(spire, b...)
+		listed = listed || a != nil || b != nil
 	}
 	switch n := len(own) + len(spire); {
 	case !listed:

@@ -166,7 +166,8 @@ func (f *File) addSPIRE(items []jsontext.Value, given map[string]Target) error {
 			return fmt.Errorf("entries[%d]: %w; expected the output of `spire-server entry show -output json`, or "+
 				"a file for `spire-server entry create -data`", i, err)
 		}
-		entries[i], e.ID = e, cmp.Or(e.ID, e.EntryID)
+		entries[i] = e
+		e.ID = cmp.Or(e.ID, e.EntryID)
 	}
 	// SPIRE's agents give a workload its SVIDs in this order, so it keeps its default.
 	slices.SortStableFunc(entries, func(a, b *spireEntry) int { return strings.Compare(a.ID, b.ID) })
@@ -207,7 +208,8 @@ func (f *File) addEntry(e *spireEntry, p *parents) (notes []string, _ error) {
 	if err != nil {
 		return nil, err
 	}
-	q.Machine, q.Group = target.Machine, target.Group
+	q.Machine = target.Machine
+	q.Group = target.Group
 	f.Entries = append(f.Entries, &pb.FileEntry{Source: e.String(), Registration: q})
 	return notes, nil
 }
@@ -310,7 +312,8 @@ func newParents(entries []*spireEntry, given map[string]Target) *parents {
 		switch id := e.SPIFFEID.Path; {
 		case e.namesOneNode() && count[id] == 1:
 			_, agent, _ := strings.Cut(e.Selectors[0].Value, spireAgents)
-			p.machines[id], p.machines[spireAgents+agent] = id, id
+			p.machines[id] = id
+			p.machines[spireAgents+agent] = id
 		case e.namesNodes():
 			p.groups[id] = true
 		default:
@@ -326,10 +329,12 @@ func (p *parents) targetOf(parent string, notes *[]string) (Target, error) {
 		return t, nil
 	}
 	nameOf := func(id string) string { return strings.ReplaceAll(strings.TrimPrefix(id, "/"), "/", "-") }
-	t, source := Target{Group: nameOf(parent)}, parent
+	t := Target{Group: nameOf(parent)}
+	source := parent
 	switch alias := p.machines[parent]; {
 	case alias != "":
-		t, source = Target{Machine: nameOf(alias)}, alias
+		t = Target{Machine: nameOf(alias)}
+		source = alias
 	case strings.HasPrefix(parent, spireAgents):
 		t = Target{Machine: path.Base(parent)}
 	case p.workloads[parent] && !p.groups[parent]:

@@ -79,7 +79,8 @@ func TestEntriesForPodsThatKeepTheirIDAreNoError(t *testing.T) {
 		selectors := `{"type": "k8s", "value": "` + strings.ReplaceAll(c.selectors, " ", `"}, {"type": "k8s", "value": "`)
 		f := must(Parse([]byte(`{"entries": [{`+c.more+`"spiffe_id": "spiffe://example.org`+c.path+`",
 			"parent_id": "spiffe://example.org/spire/agent/k8s_psat/demo/1", "selectors": [`+selectors+`"}]}]}`), nil))
-		notes, refusals := strings.Join(f.Notes, "\n"), strings.Join(f.Unsupported, "\n")
+		notes := strings.Join(f.Notes, "\n")
+		refusals := strings.Join(f.Unsupported, "\n")
 		asExpected := strings.Contains(notes, c.note) && strings.Contains(refusals, c.refusal)
 		if !asExpected || (refusals == "") != (c.refusal == "") || len(f.Entries) > 0 {
 			t.Errorf("%+v: got %v, the notes %q and the refusals %q", c, f.Entries, notes, refusals)

@@ -66,7 +66,9 @@ func (g *Registry) ListRegistrations(
 	}
 	var targets []rows.Tag
 	visible := g.config.Rows.For(ctx)
-	switch machine, group := q.GetMachine(), q.GetGroup(); {
+	machine := q.GetMachine()
+	group := q.GetGroup()
+	switch {
 	case machine != "" && group != "":
 		return nil, status.Error(codes.InvalidArgument, "specify --machine or --group, not both")
 	case machine != "":
@@ -78,7 +80,8 @@ func (g *Registry) ListRegistrations(
 	if err != nil {
 		return nil, status.Error(codes.InvalidArgument, err.Error())
 	}
-	resp, describe := &registrationsv1.ListRegistrationsResponse{NextPageToken: next}, g.describer()
+	resp := &registrationsv1.ListRegistrationsResponse{NextPageToken: next}
+	describe := g.describer()
 	for _, r := range page {
 		resp.Registrations = append(resp.Registrations, describe(r.Name, r.Value))
 	}
@@ -134,7 +137,9 @@ func lostPlace(v rows.View, deleted *document.Registration) []string {
 
 // describer returns a function that describes a registration, with the number of machines that it applies to now.
 func (g *Registry) describer() func(id string, r *document.Registration) *registrationsv1.RegistrationInfo {
-	t, now, inGroup := g.config.Rows, time.Now(), map[string]int{}
+	t := g.config.Rows
+	now := time.Now()
+	inGroup := map[string]int{}
 	domain := t.Document().Present(g.config.Domain)
 	return func(id string, r *document.Registration) *registrationsv1.RegistrationInfo {
 		machines, counted := inGroup[r.Group]

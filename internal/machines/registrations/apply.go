@@ -32,7 +32,8 @@ func (g *Registry) ApplyRegistrations(
 	if refused != nil {
 		return nil, g.failed(actor, command, refused)
 	}
-	resp, now := new(registrationsv1.ApplyRegistrationsResponse), time.Now().UTC()
+	resp := new(registrationsv1.ApplyRegistrationsResponse)
+	now := time.Now().UTC()
 	resp.PrunedByPrefix = len(q.GetPrunePrefixes()) > 0
 	prune := func(e entry) bool {
 		covers := func(prefix string) bool { return prefix != "" && idpath.Under(prefix, e.Value.Path) }
@@ -40,7 +41,8 @@ func (g *Registry) ApplyRegistrations(
 	}
 	changes, err := g.transact(ctx, actor, command, q.GetDryRun(), func(tx *rows.Tx) ([]change, error) {
 		p := planApply(rows.Registrations.Find(tx), wanted, prune, now)
-		resp.Unchanged, resp.Unlisted = uint32(p.unchanged), uint32(p.unlisted)
+		resp.Unchanged = uint32(p.unchanged)
+		resp.Unlisted = uint32(p.unlisted)
 		return p.changes, nil
 	})
 	if err != nil {
@@ -70,9 +72,11 @@ func (g *Registry) readEntries(
 		source := text.Shorten(e.GetSource(), 200)
 		r, refused := g.validate(ctx, e.GetRegistration())
 		if refused == nil {
-			id, key := idOf(r), keyOf(r)
+			id := idOf(r)
+			key := keyOf(r)
 			if earlier, found := seen[key]; !found {
-				seen[key], wanted = first{id, source}, append(wanted, entry{Name: id, Value: r})
+				seen[key] = first{id, source}
+				wanted = append(wanted, entry{Name: id, Value: r})
 			} else if earlier.id != id {
 				refused = access.Reject(ReasonConflict, "it differs from %s only in its hint, names or lifetimes",
 					earlier.source)
@@ -116,7 +120,8 @@ type applyPlan struct {
 // existing one with the same SPIFFE ID, target and selectors, or else of a pruned one with the same SPIFFE ID and
 // target. The others come last, in the order of the file.
 func planApply(existing, wanted []entry, prune func(entry) bool, now time.Time) (p applyPlan) {
-	byKey, listed := make(map[string]entry, len(existing)), make(map[string]bool, len(wanted))
+	byKey := make(map[string]entry, len(existing))
+	listed := make(map[string]bool, len(wanted))
 	for _, w := range wanted {
 		listed[keyOf(w.Value)] = true
 	}
@@ -133,7 +138,9 @@ func planApply(existing, wanted []entry, prune func(entry) bool, now time.Time) 
 	for i, w := range wanted {
 		old, found := byKey[keyOf(w.Value)]
 		if others := pruned[grantOf(w.Value)]; !found && len(others) > 0 {
-			old, found, pruned[grantOf(w.Value)] = others[0], true, others[1:]
+			old = others[0]
+			found = true
+			pruned[grantOf(w.Value)] = others[1:]
 		}
 		switch {
 		case !found:
@@ -143,7 +150,8 @@ func planApply(existing, wanted []entry, prune func(entry) bool, now time.Time) 
 		case old.Name == w.Name:
 			p.unchanged++
 		default:
-			p.changes, replaced[old.Name] = append(p.changes, replacing(old, w.Value)), true
+			p.changes = append(p.changes, replacing(old, w.Value))
+			replaced[old.Name] = true
 		}
 	}
 	for _, e := range unlisted {

@@ -61,7 +61,8 @@ func (f *fixture) order(want string) {
 // refused checks that a call fails with a reason, is audited, and changes nothing.
 func (f *fixture) refused(reason, text string, call func() error) {
 	f.t.Helper()
-	version, logged := f.config.Rows.Document().Version, len(must(os.ReadFile(f.logPath)))
+	version := f.config.Rows.Document().Version
+	logged := len(must(os.ReadFile(f.logPath)))
 	err := call()
 	wantError(f.t, err, reason+": ")
 	wantError(f.t, err, text)
@@ -121,7 +122,8 @@ func TestApply(t *testing.T) {
 	f := newFixture(t)
 	apply := func(q *pb.ApplyRegistrationsRequest, dryRun, prune bool, changes, unchanged, unlisted int) {
 		t.Helper()
-		q.DryRun, q.Prune = dryRun, prune
+		q.DryRun = dryRun
+		q.Prune = prune
 		r := must(f.ApplyRegistrations(t.Context(), q))
 		if len(r.Changes) != changes || int(r.Unchanged) != unchanged || int(r.Unlisted) != unlisted {
 			t.Errorf("got %v", r)
@@ -214,7 +216,8 @@ func TestALateErrorGetsOneAuditRecord(t *testing.T) {
 		"apply: not confirmed: context deadline exceeded": context.DeadlineExceeded,
 		`"reason":"` + ReasonConflict:                     access.Reject(ReasonConflict, "changed meanwhile"),
 	} {
-		f, plans := newFixture(t), 0
+		f := newFixture(t)
+		plans := 0
 		_, err := f.transact(t.Context(), "alice", "registration apply", false, func(*rows.Tx) ([]change, error) {
 			if plans++; plans > 1 {
 				return nil, late

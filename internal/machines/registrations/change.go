@@ -233,7 +233,8 @@ func (g *Registry) describeChanges(changes []change) (all []*registrationsv1.Reg
 			m.Before = describe(c.before.Name, c.before.Value)
 		}
 		if c.after.Value != nil {
-			m.After, m.Warnings = describe(c.after.Name, c.after.Value), g.warnings(c.after.Value)
+			m.After = describe(c.after.Name, c.after.Value)
+			m.Warnings = g.warnings(c.after.Value)
 		}
 		all = append(all, m)
 	}

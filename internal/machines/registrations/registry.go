@@ -120,7 +120,8 @@ func (g *Registry) wake(w *waiter) {
 	close(w.changed)
 	delete(g.waiting, w.machine)
 	for _, tag := range w.tags {
-		if delete(g.byTag[tag], w); len(g.byTag[tag]) == 0 {
+		delete(g.byTag[tag], w)
+		if len(g.byTag[tag]) == 0 {
 			delete(g.byTag, tag)
 		}
 	}
@@ -164,7 +165,8 @@ func (g *Registry) Of(machine, uid string) (list *chanceryv1.MachineRegistration
 		list = &chanceryv1.MachineRegistrations{Version: v.Document().Version}
 		m := rows.Machines.Get(v, machine)
 		if m == nil || m.UID != uid {
-			list.Evicted, changed = true, g.Advanced()
+			list.Evicted = true
+			changed = g.Advanced()
 			return
 		}
 		g.mu.Lock()

@@ -112,7 +112,8 @@ func (f *fixture) expect(machine, uid, want string) {
 	var got []string
 	listed := map[string]string{}
 	for _, r := range list.GetRegistrations() {
-		got, listed[r.GetId()] = append(got, strings.TrimPrefix(r.GetSpiffeId(), "spiffe://")), r.GetSpiffeId()
+		got = append(got, strings.TrimPrefix(r.GetSpiffeId(), "spiffe://"))
+		listed[r.GetId()] = r.GetSpiffeId()
 	}
 	if list.GetEvicted() {
 		got = append(got, "evicted")
@@ -247,11 +248,13 @@ func TestRefusalsStoreNothing(t *testing.T) {
 			f.config.ActorOf = func(context.Context) (string, error) { return "", errors.New("not an admin") }
 		},
 		"old replica": func(f *fixture, q *request) {
-			f.oldReplica, q.DnsNames = errors.New("old replica"), []string{"db.example.org"}
+			f.oldReplica = errors.New("old replica")
+			q.DnsNames = []string{"db.example.org"}
 		},
 		"more than 400": func(f *fixture, _ *request) { f.fill(maxPerTarget, "a") },
 	} {
-		f, q := newFixture(t), &request{SpiffeId: "/a", Machine: "a", Selectors: []string{"uid:1"}}
+		f := newFixture(t)
+		q := &request{SpiffeId: "/a", Machine: "a", Selectors: []string{"uid:1"}}
 		spoil(f, q)
 		version := f.hold.Document().Version
 		_, err := f.CreateRegistration(t.Context(), q)
@@ -329,7 +332,9 @@ func TestAChangeWakesOnlyTheMachinesThatItConcerns(t *testing.T) {
 func TestRevokedIdentityIsMarked(t *testing.T) {
 	f := newFixture(t)
 	f.config.Revoked = func(id string) bool { return id == "spiffe://td/gone" }
-	if gone, kept := f.create("/gone", "", "all"), f.create("/kept", "", "all"); !gone.GetRevoked() || kept.GetRevoked() {
+	gone := f.create("/gone", "", "all")
+	kept := f.create("/kept", "", "all")
+	if !gone.GetRevoked() || kept.GetRevoked() {
 		t.Errorf("%v, %v", gone, kept)
 	}
 }

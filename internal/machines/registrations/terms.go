@@ -81,8 +81,11 @@ func parseTerms(q *registrationsv1.CreateRegistrationRequest, r *document.Regist
 	if err != nil {
 		return err
 	}
-	r.Probes, r.KeysInMemory, r.KeyType = probes, q.GetKeysInMemory(), q.GetKeyType()
-	r.TTL, r.JWTTTL = q.GetTtlSeconds(), q.GetJwtTtlSeconds()
+	r.Probes = probes
+	r.KeysInMemory = q.GetKeysInMemory()
+	r.KeyType = q.GetKeyType()
+	r.TTL = q.GetTtlSeconds()
+	r.JWTTTL = q.GetJwtTtlSeconds()
 	return cmp.Or(checkLifetime("X.509-SVID", r.TTL), checkLifetime("JWT-SVID", r.JWTTTL))
 }
 

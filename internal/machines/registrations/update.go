@@ -66,13 +66,15 @@ func merge(
 		DnsNames: r.DNSNames, CommonName: r.CommonName, TtlSeconds: r.TTL, JwtTtlSeconds: r.JWTTTL,
 		Probes: r.Probes, KeysInMemory: r.KeysInMemory, KeyType: r.KeyType,
 	}
-	to, from := merged.ProtoReflect(), q.GetValues().ProtoReflect()
+	to := merged.ProtoReflect()
+	from := q.GetValues().ProtoReflect()
 	for _, name := range q.GetFields() {
 		switch field := to.Descriptor().Fields().ByName(protoreflect.Name(name)); {
 		case field == nil:
 			return nil, fmt.Errorf("this server does not know the field %.80q", name)
 		case name == "machine" || name == "group":
-			merged.Machine, merged.Group = q.GetValues().GetMachine(), q.GetValues().GetGroup()
+			merged.Machine = q.GetValues().GetMachine()
+			merged.Group = q.GetValues().GetGroup()
 		case from.Has(field):
 			to.Set(field, from.Get(field))
 		default:

@@ -124,17 +124,25 @@ func (t *Table) apply(ctx context.Context, next *document.Document, f func(*Tx) 
 // commit puts the writes of tx into its document. The caller holds the change lock.
 func (t *Table) commit(ctx context.Context, tx *Tx) error {
 	var changes []store.Row
-	next, count, size, written := tx.next, len(t.state.byKey), t.state.size, 0
+	next := tx.next
+	count := len(t.state.byKey)
+	size := t.state.size
+	written := 0
 	for _, key := range slices.Sorted(maps.Keys(tx.writes)) {
-		old, r, change := t.state.byKey[key], tx.writes[key], store.Row{Key: key}
+		old := t.state.byKey[key]
+		r := tx.writes[key]
+		change := store.Row{Key: key}
 		if old == nil && r == nil || old != nil && r != nil && slices.Equal(old.Value, r.Value) {
 			continue
 		}
 		if old != nil {
-			count, size = count-1, size-old.Size()
+			count = count - 1
+			size = size - old.Size()
 		}
 		if r != nil {
-			change, count, size = r.Row, count+1, size+r.Size()
+			change = r.Row
+			count = count + 1
+			size = size + r.Size()
 		}
 		if change.Size() > maxRow {
 			return fmt.Errorf("entry %.160q has %d bytes; the limit is %d", key, change.Size(), maxRow)
@@ -142,7 +150,8 @@ func (t *Table) commit(ctx context.Context, tx *Tx) error {
 		if err := next.CountRow(change); err != nil {
 			return err
 		}
-		changes, written = append(changes, change), written+change.Size()
+		changes = append(changes, change)
+		written = written + change.Size()
 	}
 	grows := size > t.state.size
 	// The first entry always comes from an admin's command, or from an enrollment method that an admin has configured.
@@ -215,7 +224,8 @@ func record(d *document.Document, shards map[int]shard, byKey map[string]*row, c
 	for number, s := range shards {
 		sizes[number] = s.size
 	}
-	byShard, current := map[int][]store.Row{}, 0
+	byShard := map[int][]store.Row{}
+	current := 0
 	if n := len(d.Rows.Pending); n > 0 {
 		current = d.Rows.Pending[n-1].Shard
 	}
@@ -224,7 +234,8 @@ func record(d *document.Document, shards map[int]shard, byKey map[string]*row, c
 			number := int(old.shard)
 			sizes[number] -= old.Size()
 			if c.Value != nil && sizes[number]+c.Size() <= store.MaxShard {
-				byShard[number], sizes[number] = append(byShard[number], c), sizes[number]+c.Size()
+				byShard[number] = append(byShard[number], c)
+				sizes[number] = sizes[number] + c.Size()
 				continue
 			}
 			byShard[number] = append(byShard[number], store.Row{Key: c.Key})
@@ -235,7 +246,8 @@ func record(d *document.Document, shards map[int]shard, byKey map[string]*row, c
 		if current = place(&sizes, current, c.Size()); current < 0 {
 			return fmt.Errorf("%w: no shard has room; remove unused ones", ErrFull)
 		}
-		byShard[current], sizes[current] = append(byShard[current], c), sizes[current]+c.Size()
+		byShard[current] = append(byShard[current], c)
+		sizes[current] = sizes[current] + c.Size()
 	}
 	if d.Rows.Shards == nil {
 		d.Rows.Shards = map[int]document.Shard{}

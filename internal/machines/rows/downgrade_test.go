@@ -11,7 +11,8 @@ import (
 func TestEntriesReturnFromRowsAndMoveAgain(t *testing.T) {
 	want := fleet(40, 10)
 	c := newCluster(t, want)
-	a, b := c.open("a"), c.open("b")
+	a := c.open("a")
+	b := c.open("b")
 	downgrade := func(d *document.Document) error {
 		err := a.MoveInline(d)
 		d.SetFormat(document.MaxFormat, "a test")

@@ -25,7 +25,8 @@ func (t *Table) Run(ctx context.Context) error {
 	check := time.Tick(checkEvery)
 	var failure string // that was logged last
 	for checked := -1; ; {
-		changed, retry := t.config.Replica.NextDocument(), (<-chan time.Time)(nil)
+		changed := t.config.Replica.NextDocument()
+		retry := (<-chan time.Time)(nil)
 		var err error
 		if t.due() && t.config.Replica.IsLeader() {
 			err = t.Flush(ctx)
@@ -90,7 +91,8 @@ func (t *Table) write(ctx context.Context, numbers []int, whole bool) error {
 		return err
 	}
 	d, shards := t.snapshot()
-	pending, written := pendingOf(d), map[int]string{}
+	pending := pendingOf(d)
+	written := map[int]string{}
 	for _, number := range numbers {
 		s, listed := shards[number]
 		if !listed {
@@ -126,7 +128,8 @@ func trim(next, d *document.Document, stamps map[int]string) error {
 	for number, stamp := range stamps {
 		// Otherwise another writer has recorded its own write.
 		if s, listed := next.Rows.Shards[number]; listed && s.Stamp == d.Rows.Shards[number].Stamp {
-			next.Rows.Shards[number], done[number] = document.Shard{Digest: s.Digest, Stamp: stamp}, true
+			next.Rows.Shards[number] = document.Shard{Digest: s.Digest, Stamp: stamp}
+			done[number] = true
 		}
 	}
 	if len(done) == 0 {
@@ -134,7 +137,8 @@ func trim(next, d *document.Document, stamps map[int]string) error {
 	}
 	next.Rows.Pending = slices.DeleteFunc(next.Rows.Pending,
 		func(c document.RowChange) bool { return done[c.Shard] && c.Version <= d.Version })
-	pending, empty := pendingOf(next), newShard(nil)
+	pending := pendingOf(next)
+	empty := newShard(nil)
 	maps.DeleteFunc(next.Rows.Shards,
 		func(number int, s document.Shard) bool { return empty.matches(s) && pending[number] == nil })
 	return nil

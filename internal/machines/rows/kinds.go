@@ -239,7 +239,8 @@ const maxPage = 2 << 20
 // Page returns the unexpired entries that follow a page token, in order, and the token of the next page, which is empty
 // after the last one. With tags, it returns only the entries that have one of them. A size of 0 means all entries.
 func (k Kind[T]) Page(v View, token string, size int, tags ...Tag) (page []Entry[T], next string, err error) {
-	after, now := new(row), time.Now().UnixMilli()
+	after := new(row)
+	now := time.Now().UnixMilli()
 	if token != "" {
 		order, key, _ := strings.Cut(token, " ")
 		if _, err := fmt.Sscan(order, &after.order); err != nil || prefixOf(key) != k.prefix {
@@ -256,7 +257,8 @@ func (k Kind[T]) Page(v View, token string, size int, tags ...Tag) (page []Entry
 	for n, bytes := 1, 0; size > 0 && n < len(all); n++ {
 		last := all[n-1]
 		if bytes += last.Size(); n == size || bytes > maxPage {
-			all, next = all[:n], fmt.Sprint(last.order, " ", last.Key)
+			all = all[:n]
+			next = fmt.Sprint(last.order, " ", last.Key)
 		}
 	}
 	return k.entries(all), next, nil
@@ -270,7 +272,8 @@ func inOrder(a, b *row) int {
 func (k Kind[T]) sorted(v View, tags []Tag, most int, keep func(*row) bool) (all []*row) {
 	var last *row // no later row can be in the result
 	trim := func() {
-		if slices.SortFunc(all, inOrder); most > 0 && len(all) > most {
+		slices.SortFunc(all, inOrder)
+		if most > 0 && len(all) > most {
 			all, last = all[:most], all[most-1]
 		}
 	}
@@ -300,7 +303,8 @@ func (k Kind[T]) Put(tx *Tx, name string, entry *T) {
 		tx.err = fmt.Errorf("encoding %s%s: %w", k.prefix, name, err)
 	}
 	r := &row{attributes: k.index(entry)}
-	r.Key, r.Value = k.prefix+name, value
+	r.Key = k.prefix + name
+	r.Value = value
 	tx.set(r.Key, r)
 }
 

@@ -77,7 +77,8 @@ func (v limited) each(prefix string, tags []Tag, visit func(*row)) {
 
 func (v limited) shows(r *row) bool {
 	prefix := prefixOf(r.Key)
-	name, possible := r.Key[len(prefix):], true
+	name := r.Key[len(prefix):]
+	possible := true
 	switch prefix {
 	case Machines.prefix:
 		possible = v.limit.HasMachine(name)

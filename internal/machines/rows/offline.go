@@ -154,12 +154,16 @@ func plan(st store.Document, next, present *document.Document) (parts [][]store.
 		return nil, nil, err
 	}
 	sortRows(all)
-	total, size := 0, fillTo
+	total := 0
+	size := fillTo
 	for _, r := range all {
 		if size+r.Size() > fillTo {
-			parts, size = append(parts, nil), 0
+			parts = append(parts, nil)
+			size = 0
 		}
-		parts[len(parts)-1], size, total = append(parts[len(parts)-1], r), size+r.Size(), total+r.Size()
+		parts[len(parts)-1] = append(parts[len(parts)-1], r)
+		size = size + r.Size()
+		total = total + r.Size()
 	}
 	if total <= store.DocumentRoom(st) {
 		return nil, nil, nil

@@ -49,7 +49,8 @@ func TestMigrationSurvivesACrashAtEachStep(t *testing.T) {
 
 func TestEachRunningReplicaLogsTheMoveOnce(t *testing.T) {
 	c := newCluster(t, fleet(fewRows+1, 10))
-	a, b := c.open("a"), c.open("b")
+	a := c.open("a")
+	b := c.open("b")
 	var log strings.Builder
 	a.config.Logger = slog.New(slog.NewTextHandler(&log, nil))
 	b.config.Logger = a.config.Logger
@@ -119,7 +120,8 @@ func TestDamagedRowsAreDetectedAndRepaired(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			want := fleet(40, 10)
 			c := newCluster(t, want)
-			a, behind := c.open("a"), c.open("behind")
+			a := c.open("a")
+			behind := c.open("behind")
 			a.flush()
 			old := must(c.store.LoadShard(t.Context(), 0))
 			a.evict("vm0")
@@ -168,9 +170,11 @@ func TestPausedFlushUndoesNothing(t *testing.T) {
 		for _, othersFlush := range []bool{true, false} {
 			want := fleet(40, 10)
 			c := newCluster(t, want)
-			a, b := c.open("a"), c.open("b")
+			a := c.open("a")
+			b := c.open("b")
 			a.flush()
-			want["new"], want["vm1"] = &document.Machine{UID: "1"}, &document.Machine{UID: "2"}
+			want["new"] = &document.Machine{UID: "1"}
+			want["vm1"] = &document.Machine{UID: "2"}
 			a.put(want)
 			a.store.hook = func(step string) error {
 				if step == at && want["new"] != nil {
@@ -194,7 +198,8 @@ func TestPausedFlushUndoesNothing(t *testing.T) {
 func TestReaderFollowsAFlushThatOvertakesIt(t *testing.T) {
 	want := fleet(40, 10)
 	c := newCluster(t, want)
-	a, b := c.open("a"), c.open("b")
+	a := c.open("a")
+	b := c.open("b")
 	a.flush()
 	b.store.hook = func(step string) error {
 		if name := fmt.Sprint("vm", len(want)-1); step == "before load" && len(want) > 37 {
@@ -245,7 +250,8 @@ func TestATokenIsSpentOnceAcrossReplicas(t *testing.T) {
 
 // Rows grow, shrink and move between shards, on replicas that lag, crash in flushes and restart.
 func TestRandomChangesAgreeWithAModel(t *testing.T) {
-	random, want := rand.New(rand.NewPCG(1, 2)), map[string]*document.Machine{}
+	random := rand.New(rand.NewPCG(1, 2))
+	want := map[string]*document.Machine{}
 	c := newCluster(t, nil)
 	all := []member{c.open("r0"), c.open("r1")}
 	for round := range 40 {
@@ -299,7 +305,8 @@ func TestLeaderKeepsTheDocumentSmall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		want := fleet(500, 10)
 		c := newCluster(t, want)
-		a, b := c.open("a"), c.open("b")
+		a := c.open("a")
+		b := c.open("b")
 		if !a.hold.TakeLease(t.Context()) {
 			t.Fatal("no lease")
 		}
@@ -351,7 +358,8 @@ func TestPagesFollowTheOrder(t *testing.T) {
 	for token := ""; got == nil || token != ""; {
 		page, next, err := Registrations.Page(a, token, 1)
 		check(t, err)
-		got, token = append(got, page[0].Name), next
+		got = append(got, page[0].Name)
+		token = next
 		check(t, a.change(func(tx *Tx) { Registrations.Delete(tx, page[0].Name) }))
 	}
 	if want := []string{"b", "z", "a", "c", "d", "y", "e", "x"}; !slices.Equal(got, want) {
@@ -376,7 +384,8 @@ func TestExportAndARestoreThatCrashes(t *testing.T) {
 	present := maps.Clone(exported)
 	a.evict("vm1")
 	delete(present, "vm1")
-	next, stored := must(from.Reissue(a.Document().Version)), a.Document()
+	next := must(from.Reissue(a.Document().Version))
+	stored := a.Document()
 	crashed := false
 	if _, err := Stage(t.Context(), &hooked{c.store, crashAt(5, &crashed)}, next, stored); err == nil || !crashed {
 		t.Fatalf("got %v", err)

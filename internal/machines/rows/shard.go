@@ -41,7 +41,8 @@ type shard struct {
 }
 
 func newShard(rows []*row) shard {
-	s, h := shard{rows: rows}, sha256.New()
+	s := shard{rows: rows}
+	h := sha256.New()
 	for _, r := range rows {
 		s.size += r.Size()
 		h.Write(r.sum[:])
@@ -71,7 +72,8 @@ func sortRows(rows []store.Row) {
 // with returns the shard after changes, which it sorts.
 func (s shard) with(number int, changes []store.Row) shard {
 	sortRows(changes)
-	rows, done := make([]*row, 0, len(s.rows)+len(changes)), 0
+	rows := make([]*row, 0, len(s.rows)+len(changes))
+	done := 0
 	for _, c := range changes {
 		i, found := s.search(c.Key)
 		rows = append(rows, s.rows[min(done, i):i]...)
@@ -166,7 +168,8 @@ func (l *loader) load(ctx context.Context, d *document.Document, current map[int
 		clear(l.known)
 		return map[int]shard{inline: current[inline].replaced(inline, all)}, nil
 	}
-	shards, pending := make(map[int]shard, len(d.Rows.Shards)), pendingOf(d)
+	shards := make(map[int]shard, len(d.Rows.Shards))
+	pending := pendingOf(d)
 	for number := range l.known {
 		if _, listed := d.Rows.Shards[number]; !listed {
 			delete(l.known, number)
@@ -193,7 +196,8 @@ func (l *loader) load(ctx context.Context, d *document.Document, current map[int
 			mismatch = mismatchError{number, d.Version}
 			continue
 		}
-		shards[number], l.known[number] = s, s
+		shards[number] = s
+		l.known[number] = s
 	}
 	return shards, mismatch
 }

@@ -90,7 +90,8 @@ func (t *Table) prepare(ctx context.Context, d *document.Document) (adopt func()
 		}
 		t.mu.Lock()
 		defer t.mu.Unlock()
-		t.state.doc, t.state.shards = d, shards
+		t.state.doc = d
+		t.state.shards = shards
 		t.state.update(removed, added)
 		if len(t.watchers) == 0 {
 			return

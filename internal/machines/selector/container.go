@@ -52,7 +52,8 @@ func readPlacement(dir string) (placement, error) {
 func placementOf(cgroups string) (placement, error) {
 	unified, legacy := cgroupPaths(cgroups)
 	for hierarchy, path := range []string{unified, legacy} {
-		names, owner := strings.Split(path, "/"), "0"
+		names := strings.Split(path, "/")
+		owner := "0"
 		for i, name := range names {
 			if name == ".." {
 				return placement{}, &Error{ReasonContainerUnknown,
@@ -192,7 +193,8 @@ func canonicalContainer(kind, value string) (string, error) {
 // matchesImage reports whether a container that was started by a reference matches a selector's. Swarm and update tools
 // add a digest to the tag, which counts only if the selector has one. The tag then does not, because engines ignore it.
 func matchesImage(selector, reference string) bool {
-	want, got := splitReference(selector), splitReference(fullReference(reference))
+	want := splitReference(selector)
+	got := splitReference(fullReference(reference))
 	if want.digest != "" {
 		return got.repository == want.repository && got.digest == want.digest
 	}
@@ -214,7 +216,8 @@ func splitReference(full string) (p imageParts) {
 func fullReference(image string) string {
 	host, rest, ok := strings.Cut(image, "/")
 	if !ok || !strings.ContainsAny(host, ".:") && host != "localhost" {
-		host, rest = "docker.io", image
+		host = "docker.io"
+		rest = image
 	}
 	if host == "docker.io" && !strings.Contains(rest, "/") {
 		rest = "library/" + rest

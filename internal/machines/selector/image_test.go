@@ -6,7 +6,8 @@ import (
 )
 
 func TestImageReferences(t *testing.T) {
-	a, b := "@sha256:"+strings.Repeat("a", 64), "@sha256:"+strings.Repeat("b", 64)
+	a := "@sha256:" + strings.Repeat("a", 64)
+	b := "@sha256:" + strings.Repeat("b", 64)
 	for _, c := range []struct {
 		selector, container string
 		want                bool

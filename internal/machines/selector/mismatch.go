@@ -43,7 +43,8 @@ func (p *Process) Mismatches(sets []Set) (all []Mismatch) {
 			accounts[s.Type] = actual
 		}
 		m := Mismatch{Set: i, Wanted: text.Shorten(s.String(), maxShown), Actual: text.Shorten(actual, maxShown)}
-		m.matched, m.distance = at, text.Distance(m.Wanted, m.Actual)
+		m.matched = at
+		m.distance = text.Distance(m.Wanted, m.Actual)
 		all = append(all, m)
 	}
 	slices.SortStableFunc(all, func(a, b Mismatch) int { return cmp.Or(b.matched-a.matched, a.distance-b.distance) })

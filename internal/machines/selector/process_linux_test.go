@@ -51,7 +51,8 @@ func start(t *testing.T, cmd *exec.Cmd) workload {
 	l, err := net.Listen("unix", address)
 	must(err)
 	defer l.Close()
-	cmd.Env, cmd.Stderr = append(os.Environ(), "SELECTOR_TEST_SOCKET="+address), os.Stderr
+	cmd.Env = append(os.Environ(), "SELECTOR_TEST_SOCKET="+address)
+	cmd.Stderr = os.Stderr
 	must(cmd.Start())
 	t.Cleanup(func() { cmd.Process.Kill(); cmd.Wait() })
 	l.(*net.UnixListener).SetDeadline(time.Now().Add(time.Minute))
@@ -179,7 +180,8 @@ func TestAFailingAttestorIsAnError(t *testing.T) {
 	uid := fmt.Sprint("uid:", peer.UID)
 	needProc := []string{uid + ",gid:4242", uid + ",unit:a.service", uid + ",path:/bin/sh", uid + "," + otherHash}
 
-	hidden, reused := peer, peer
+	hidden := peer
+	reused := peer
 	hidden.PID = 0
 	reused.Start-- // as if the PID had belonged to an earlier process
 	expect(t, new(Attestor).Process(hidden), ReasonNotVisible, needProc...)

@@ -146,9 +146,9 @@ func ParseAll(texts []string) (Set, error) {
 	})
 	set = slices.Compact(set)
 	for i := 1; i < len(set); i++ {
-		if a, b := set[i-1], set[i]; a.excludes(b) {
+		if set[i-1].excludes(set[i]) {
 			return nil, fmt.Errorf("selectors %q and %q exclude each other: a process must match all selectors, "+
-				"so create one registration for each", a, b)
+				"so create one registration for each", set[i-1], set[i])
 		}
 	}
 	return set, nil

@@ -48,8 +48,10 @@ func (p *Proxy) Bootstrap(socket string, admin netip.AddrPort) ([]byte, error) {
 	agent.LoadAssignment = assignment(agent.Name, []*endpointv3.LbEndpoint{endpointAt(&corev3.Address{
 		Address: &corev3.Address_Pipe{Pipe: &corev3.Pipe{Path: socket}},
 	})})
-	source, api := fromADS(), agentAPI(corev3.ApiConfigSource_DELTA_GRPC)
-	source.InitialFetchTimeout, api.SetNodeOnFirstMessageOnly = noTimeout, true
+	source := fromADS()
+	api := agentAPI(corev3.ApiConfigSource_DELTA_GRPC)
+	source.InitialFetchTimeout = noTimeout
+	api.SetNodeOnFirstMessageOnly = true
 	b := &bootstrapv3.Bootstrap{
 		Node:             node,
 		StaticResources:  &bootstrapv3.Bootstrap_StaticResources{Clusters: []*clusterv3.Cluster{agent}},

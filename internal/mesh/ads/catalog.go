@@ -116,11 +116,18 @@ func (c *catalog) apply(u feed.Update[*mesh.Resource]) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.destinations == nil {
-		c.destinations, c.claims, c.delayed = map[string]*mesh.Destination{}, newClaims(), map[string]delay{}
-		c.pods, c.delayedPods = map[mesh.PodAddress]*mesh.Pod{}, map[mesh.PodAddress]podDelay{}
-		c.blocked, c.coverage, c.ranges = map[netip.Addr]int{}, coverage{}, ranges{}
+		c.destinations = map[string]*mesh.Destination{}
+		c.claims = newClaims()
+		c.delayed = map[string]delay{}
+		c.pods = map[mesh.PodAddress]*mesh.Pod{}
+		c.delayedPods = map[mesh.PodAddress]podDelay{}
+		c.blocked = map[netip.Addr]int{}
+		c.coverage = coverage{}
+		c.ranges = ranges{}
 	}
-	put, dirty, now := map[string]*entry{}, map[string]bool{}, time.Now()
+	put := map[string]*entry{}
+	dirty := map[string]bool{}
+	now := time.Now()
 	if c.clusterName() == "" {
 		c.cluster.Store(anyCluster(u.Put))
 	}
@@ -184,7 +191,8 @@ func (c *catalog) apply(u feed.Update[*mesh.Resource]) {
 
 // locate takes in the agent's node and zone, and marks the destinations that depend on them if they have changed.
 func (c *catalog) locate(u feed.Update[*mesh.Resource], dirty map[string]bool) {
-	node, zone := c.node, c.zone
+	node := c.node
+	zone := c.zone
 	// A server that does not know the node sends none, and the agent has not moved.
 	if r := u.Put[mesh.NodeKey]; r != nil {
 		node = r.Node
@@ -197,7 +205,8 @@ func (c *catalog) locate(u feed.Update[*mesh.Resource], dirty map[string]bool) {
 	if node == c.node && zone == c.zone {
 		return
 	}
-	c.node, c.zone = node, zone
+	c.node = node
+	c.zone = zone
 	for name, d := range c.destinations {
 		if d.NodeLocal || d.Hinted {
 			dirty[name] = true

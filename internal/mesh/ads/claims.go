@@ -110,7 +110,8 @@ func changeClaimant[K comparable](lists map[K][]claimant, key K, c claimant, add
 // of returns the claimants that count for the clients of a namespace. An address that a ServiceEntry opens for all
 // yields to the namespace's own service there, which may need mTLS.
 func (cs claims) of(a netip.AddrPort, namespace string) []claimant {
-	shared, local := cs.shared[a], cs.local[a][namespace]
+	shared := cs.shared[a]
+	local := cs.local[a][namespace]
 	if len(shared) == 0 {
 		return local
 	}
@@ -140,7 +141,8 @@ func addressesOf(d *mesh.Destination, cluster string) (out []claim) {
 	if d == nil {
 		return nil
 	}
-	seen, yields := map[netip.AddrPort]bool{}, map[netip.AddrPort]bool{}
+	seen := map[netip.AddrPort]bool{}
+	yields := map[netip.AddrPort]bool{}
 	for _, a := range d.Yields {
 		yields[a] = true
 	}
@@ -156,11 +158,13 @@ func addressesOf(d *mesh.Destination, cluster string) (out []claim) {
 			out = append(out, claim{at, claimant{p, d.Name, of}})
 		}
 	}
-	own, local := serviceAddress, localServiceAddress
+	own := serviceAddress
+	local := localServiceAddress
 	if d.External != nil {
 		own = externalAddress
 	} else if d.Outside != nil {
-		own, local = outsideAddress, localOutsideAddress
+		own = outsideAddress
+		local = localOutsideAddress
 	}
 	for _, p := range d.Ports {
 		for _, ip := range slices.Concat(d.Addresses[""], d.Addresses[cluster]) {

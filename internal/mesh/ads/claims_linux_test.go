@@ -17,13 +17,16 @@ func TestClosedAndContestedAddresses(t *testing.T) {
 		}
 		headless := func(name string, e mesh.Endpoint, tls mesh.TLS) *mesh.Destination {
 			d := ruled("", 0, e, tls)
-			d.Name, d.Headless, d.Addresses = name, true, nil
+			d.Name = name
+			d.Headless = true
+			d.Addresses = nil
 			return d
 		}
 		unknownMode := mesh.ClosedTLS() // as an agent that does not know the mode sees it
 		unknownMode.Mode = "OTHER"
 		duplicate := ruled("", 1, plain, mesh.TLS{})
-		duplicate.Name, duplicate.Yields = "acme/duplicate", []netip.AddrPort{netip.MustParseAddrPort("10.96.0.1:80")}
+		duplicate.Name = "acme/duplicate"
+		duplicate.Yields = []netip.AddrPort{netip.MustParseAddrPort("10.96.0.1:80")}
 		local := plain
 		local.Local = true
 		put(w.table, webService(true), duplicate,

@@ -13,7 +13,8 @@ func TestInvariant13LocalAddressesCountOnlyInTheirNamespace(t *testing.T) {
 		Name: "tenant/a.example.com", LocalAddresses: map[string][]netip.Addr{"": {a.Addr()}},
 		Ports: []mesh.Port{{Number: a.Port()}},
 	}
-	cs, all := newClaims(), addressesOf(d, "")
+	cs := newClaims()
+	all := addressesOf(d, "")
 	for _, c := range all {
 		cs.change(c, true, map[string]bool{})
 	}

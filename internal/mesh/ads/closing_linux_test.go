@@ -122,7 +122,8 @@ func upgrade(conn net.Conn, path, header string) *echo {
 
 // openAwkward opens connections whose reports are not valid protobuf, or are larger than any other request to the agent.
 func (w *world) openAwkward(as *trust.Identity) map[string]*echo {
-	t, long := w.web.t, strings.Repeat("a", 900<<10)
+	t := w.web.t
+	long := strings.Repeat("a", 900<<10)
 	path := long[:100<<10]
 	if as == nil { // Envoy's HTTP inspector may drop a plaintext connection whose first line fills its buffer of 64 KiB
 		path = long[:60<<10]
@@ -179,8 +180,10 @@ func expectOpen(t *testing.T, open map[string]*echo) {
 
 func TestNoRequestKeepsAConnectionOpen(t *testing.T) {
 	eachConfiguration(t, func(t *testing.T, w *world, own bool) {
-		revoked, denied := w.openAwkward(issue(w.ca, "alice")), w.openAwkward(issue(w.ca, "bob"))
-		plain, allowed := w.openAwkward(nil), w.openAwkward(issue(w.ca, "carol"))
+		revoked := w.openAwkward(issue(w.ca, "alice"))
+		denied := w.openAwkward(issue(w.ca, "bob"))
+		plain := w.openAwkward(nil)
+		allowed := w.openAwkward(issue(w.ca, "carol"))
 		if own {
 			anonymous := func(port int) net.Conn {
 				return tls.Client(w.connect(nil, port), &tls.Config{InsecureSkipVerify: true})
@@ -214,7 +217,8 @@ func TestAFloodOfReportsHidesNoConnection(t *testing.T) {
 	}
 	eachConfiguration(t, func(t *testing.T, w *world, _ bool) {
 		const streams = 60
-		bob, long := issue(w.ca, "bob"), strings.Repeat("a", 900<<10)
+		bob := issue(w.ca, "bob")
+		long := strings.Repeat("a", 900<<10)
 		conn := struct{ net.Conn }{w.connect(bob, proxiedHTTP)}
 		transport := &http.Transport{
 			Protocols: new(http.Protocols), MaxConnsPerHost: 1,
@@ -229,7 +233,8 @@ func TestAFloodOfReportsHidesNoConnection(t *testing.T) {
 			request.Header.Set("X-Request-Id", long)
 			flood.Go(func() { transport.RoundTrip(request) }) // it may be closed for its size at any time
 		}
-		alice, denied := issue(w.ca, "alice"), map[string]*echo{}
+		alice := issue(w.ca, "alice")
+		denied := map[string]*echo{}
 		for i := range streams {
 			denied[fmt.Sprint(i)] = upgrade(w.connect(alice, proxiedHTTP), "/", "X-Request-Id: "+long[:i%2*len(long)])
 		}
@@ -280,7 +285,8 @@ func TestHandshakesCannotBePutOff(t *testing.T) {
 		setPassthrough(w.table, false)
 		w.web.enforce(policy.PeerModes{Mode: policy.Strict})
 		w.web.startGenerated(tool)
-		late, saved := w.connect(issue(w.ca, "alice"), proxiedTCP), w.connect(nil, proxiedTCP)
+		late := w.connect(issue(w.ca, "alice"), proxiedTCP)
+		saved := w.connect(nil, proxiedTCP)
 		time.Sleep(2 * time.Second) // past the detection of protocols, and at the short interval past several reports
 		open := map[string]*echo{"late handshake": greeted(t, late)}
 		w.web.enforce(policy.PeerModes{Mode: policy.Strict}, authorize("no-alice", policy.Deny, fromAccount("alice")))

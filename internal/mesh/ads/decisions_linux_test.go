@@ -206,7 +206,8 @@ func TestForbiddenConnectionsClose(t *testing.T) {
 		for _, name := range []string{"alice", "bob", "carol"} {
 			as := issue(w.ca, name)
 			open[name+" tcp"] = w.openTCP(as)
-			open[name+" stream"], open[name+" upgrade"] = w.openHTTP(as, "/", false), w.openHTTP(as, "/", true)
+			open[name+" stream"] = w.openHTTP(as, "/", false)
+			open[name+" upgrade"] = w.openHTTP(as, "/", true)
 		}
 		// The connections are idle while they wait to be closed. Each step also forbids one that is younger than all
 		// others, so every other one has been reviewed when that one ends.

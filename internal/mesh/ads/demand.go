@@ -66,9 +66,11 @@ func (d *demand) touch(a netip.AddrPort, inner bool) bool {
 		t = &dialTarget{address: a}
 		d.targets[k] = t
 	}
-	t.used, t.inner = time.Now(), t.inner || inner
+	t.used = time.Now()
+	t.inner = t.inner || inner
 	if build {
-		t.from.style, d.unbuilt = nil, append(d.unbuilt, t)
+		t.from.style = nil
+		d.unbuilt = append(d.unbuilt, t)
 	}
 	return build
 }
@@ -96,7 +98,8 @@ func (d *demand) count(t *dialTarget, n int) {
 func (s *stream) startOnDemand(node *corev3.Node, streams *atomic.Int32) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.demand, s.clusters.held = &demand{targets: map[key]*dialTarget{}, streams: streams}, map[string]string{}
+	s.demand = &demand{targets: map[key]*dialTarget{}, streams: streams}
+	s.clusters.held = map[string]string{}
 	version := node.GetUserAgentBuildVersion().GetVersion()
 	s.own.requestsOnce = version.GetMajorNumber() > 1 || version.GetMinorNumber() > 36
 	s.own.usageInterval = min(maxUsageInterval, s.server.cfg.KeepUnused/4)
@@ -151,7 +154,8 @@ func (s *stream) restoreTargets(versions map[string]string) {
 // refresh drops unused targets, and builds the resources of new and outdated ones. It calls differ with the old and
 // the new resources of each target that has changed.
 func (s *stream) refresh(differ func(old, next *resources)) {
-	d, o := s.demand, &s.own
+	d := s.demand
+	o := &s.own
 	defer d.refreshed.Notify()
 	s.drop(differ)
 	// A target without a subscription was dropped while it waited for a server.
@@ -164,15 +168,19 @@ func (s *stream) refresh(differ func(old, next *resources)) {
 	default:
 	}
 	if stale {
-		d.catalog, due = s.server.catalog.changed(), slices.Collect(maps.Values(d.targets))
+		d.catalog = s.server.catalog.changed()
+		due = slices.Collect(maps.Values(d.targets))
 		if public := s.server.catalog.publicRanges(o.client.Namespace); !slices.Equal(public, o.publicRanges) {
-			o.publicRanges, s.ownStale = public, true
+			o.publicRanges = public
+			s.ownStale = true
 		}
 	}
 	rebuild := func(t *dialTarget, from source, rejection string) {
 		old := t.current()
 		d.count(t, -1)
-		t.from, t.rejection, t.pin.client = from, rejection, o.name
+		t.from = from
+		t.rejection = rejection
+		t.pin.client = o.name
 		t.build(o.client)
 		d.count(t, 1)
 		differ(old, t.resources)
@@ -195,7 +203,8 @@ func (s *stream) refresh(differ func(old, next *resources)) {
 	for _, t := range due {
 		// Until a server has answered, connections wait, or use the clusters that the proxy already has.
 		from := s.sourceOf(t.address)
-		if d.setPending(t, from.pending); !from.pending && from != t.from {
+		d.setPending(t, from.pending)
+		if !from.pending && from != t.from {
 			rebuild(t, from, "")
 		}
 	}

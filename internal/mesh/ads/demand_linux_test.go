@@ -85,7 +85,8 @@ func TestDestinationsLoadOnDemand(t *testing.T) {
 		body := strings.Repeat("x", 3<<20)
 		for _, url := range []string{"http://10.96.0.2/", "http://10.96.0.2:81/"} {
 			r := pkitest.Must(http.NewRequest(http.MethodPost, url, strings.NewReader(body)))
-			r.Header["X-Chancery-Cluster"], r.Close = []string{"inner|10.96.0.1:80", "passthrough"}, true
+			r.Header["X-Chancery-Cluster"] = []string{"inner|10.96.0.1:80", "passthrough"}
+			r.Close = true
 			answer, err := c.transport(captured).RoundTrip(r)
 			must(t, err)
 			if got, err := io.ReadAll(answer.Body); err != nil || string(got) != "[]"+body {

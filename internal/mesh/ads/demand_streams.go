@@ -94,7 +94,8 @@ func identify(ctx context.Context, node *corev3.Node) (proxyID, error) {
 func (s *Server) streamOf(ctx context.Context, id proxyID) (*stream, error) {
 	for {
 		s.mu.Lock()
-		st, attached := s.byProxy[id], s.attached.Next()
+		st := s.byProxy[id]
+		attached := s.attached.Next()
 		s.mu.Unlock()
 		if st != nil && st.ctx.Err() == nil {
 			return st, nil

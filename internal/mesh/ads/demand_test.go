@@ -75,7 +75,8 @@ func TestAProxyThatDoesNotAnswerHasToWait(t *testing.T) {
 		s, update := onDemandStream(t)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		ip, n := netip.MustParseAddr("10.0.0.2"), 0
+		ip := netip.MustParseAddr("10.0.0.2")
+		n := 0
 		for ; n < 10*maxUnknownTargets && s.request(ctx, netip.AddrPortFrom(ip, uint16(n)), false) == nil; n++ {
 			update(false)
 		}

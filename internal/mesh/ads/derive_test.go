@@ -65,13 +65,15 @@ func TestListenersForEachAddressAreSmall(t *testing.T) {
 func TestEndpointsOfOtherNamesAreNotSent(t *testing.T) {
 	before := outbound(destination("spiffe://td/a", true), nil, style{})
 	after := outbound(destination("spiffe://td/b", true), nil, style{})
-	old, next := before.endpoints[0], after.endpoints[0]
+	old := before.endpoints[0]
+	next := after.endpoints[0]
 	s := &stream{sent: map[key]*resources{keyOf("shop/web"): after}, subscribed: []key{keyOf(old.Name)}}
 	s.asked = []edsName{edsNameOf(old.Name)}
 	if len(s.wanted([]*resource{next})) > 0 {
 		t.Error("a proxy with the previous cluster got endpoints")
 	}
-	s.subscribed, s.asked = []key{keyOf(next.Name)}, []edsName{edsNameOf(next.Name)}
+	s.subscribed = []key{keyOf(next.Name)}
+	s.asked = []edsName{edsNameOf(next.Name)}
 	if !slices.Equal(s.wanted(nil), []*resource{next}) {
 		t.Error("a proxy with the new cluster did not get its endpoints")
 	}
@@ -79,7 +81,8 @@ func TestEndpointsOfOtherNamesAreNotSent(t *testing.T) {
 
 func TestCatalogDelaysTransportAndInfersCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		table, c := new(mesh.Table), new(catalog)
+		table := new(mesh.Table)
+		c := new(catalog)
 		c.cluster.Store("")
 		go c.run(t.Context(), table)
 		current := func() *entry {

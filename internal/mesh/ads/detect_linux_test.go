@@ -39,7 +39,8 @@ func (p *pod) serveLenient(port int) {
 		for c, err := l.Accept(); err == nil; c, err = l.Accept() {
 			go func() {
 				defer c.Close()
-				lines, caller := bufio.NewScanner(c), ""
+				lines := bufio.NewScanner(c)
+				caller := ""
 				lines.Buffer(nil, 1<<20)
 				for started := false; lines.Scan() && (!started || lines.Text() != ""); {
 					started = started || lines.Text() != ""

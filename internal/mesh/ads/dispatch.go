@@ -93,7 +93,8 @@ func (o *own) dispatchListener() *listenerv3.Listener {
 		chain.Name = cluster
 		l.FilterChains = append(l.FilterChains, chain)
 	}
-	port, outside := input("port", &inputsv3.DestinationPortInput{}), useChain(o.unknownCluster())
+	port := input("port", &inputsv3.DestinationPortInput{})
+	outside := useChain(o.unknownCluster())
 	cases := map[string]*onMatch{}
 	for number, p := range o.ports {
 		others := outside
@@ -138,7 +139,8 @@ func (o *own) onDemandChain() *listenerv3.FilterChain {
 		AccessLogFlushInterval: durationpb.New(o.usageInterval),
 	}
 	if o.requestsOnce {
-		p.AccessLogOptions.FlushAccessLogOnStart, each = true, datav3.AccessLogType_TcpConnectionStart
+		p.AccessLogOptions.FlushAccessLogOnStart = true
+		each = datav3.AccessLogType_TcpConnectionStart
 	}
 	p.AccessLog = append(p.AccessLog, &accesslogv3.AccessLog{
 		Name: "agent", Filter: onlyTypes(each, datav3.AccessLogType_TcpPeriodic),

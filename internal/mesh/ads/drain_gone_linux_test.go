@@ -40,8 +40,10 @@ type deadPeer struct {
 
 func (d deadPeer) test(t *testing.T, w *world, tool string) {
 	const size, filePort, deadIP = 700_000, 7020, "192.0.2.3"
-	c, address := w.client, fmt.Sprint(webIP, ":", filePort)
-	stuck, written := make(chan struct{}), make(chan struct{})
+	c := w.client
+	address := fmt.Sprint(webIP, ":", filePort)
+	stuck := make(chan struct{})
+	written := make(chan struct{})
 	app := &http.Server{Protocols: new(http.Protocols)}
 	app.Protocols.SetHTTP1(true)
 	app.Protocols.SetUnencryptedHTTP2(true)
@@ -67,7 +69,8 @@ func (d deadPeer) test(t *testing.T, w *world, tool string) {
 	var slow *http.Response
 	if d.slowClient {
 		http2 := c.transport(uncaptured)
-		http2.Protocols, http2.HTTP2 = new(http.Protocols), &http.HTTP2Config{MaxReceiveBufferPerStream: 64 << 10}
+		http2.Protocols = new(http.Protocols)
+		http2.HTTP2 = &http.HTTP2Config{MaxReceiveBufferPerStream: 64 << 10}
 		http2.Protocols.SetUnencryptedHTTP2(true)
 		defer http2.CloseIdleConnections()
 		slow = pkitest.Must((&http.Client{Transport: http2}).Get("http://" + address + "/file"))

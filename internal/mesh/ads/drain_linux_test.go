@@ -80,7 +80,8 @@ func TestShutdownLosesNothing(t *testing.T) {
 			t.Cleanup(func() { conn.Close() })
 			return conn
 		}
-		idle, outbound := open(c, uncaptured, address), open(w.web, captured, "10.96.0.1:81")
+		idle := open(c, uncaptured, address)
+		outbound := open(w.web, captured, "10.96.0.1:81")
 		for _, conn := range []net.Conn{idle, outbound} {
 			r := getOn(t, conn, "/")
 			if io.Copy(io.Discard, r.Body); r.Close {
@@ -101,7 +102,8 @@ func TestShutdownLosesNothing(t *testing.T) {
 		// Clients stop reading: two close their TCP windows, and one that of HTTP/2.
 		written.Add(4)
 		http2 := c.transport(uncaptured)
-		http2.Protocols, http2.HTTP2 = new(http.Protocols), &http.HTTP2Config{MaxReceiveBufferPerStream: 64 << 10}
+		http2.Protocols = new(http.Protocols)
+		http2.HTTP2 = &http.HTTP2Config{MaxReceiveBufferPerStream: 64 << 10}
 		http2.Protocols.SetUnencryptedHTTP2(true)
 		defer http2.CloseIdleConnections()
 		downloads := []*http.Response{

@@ -15,7 +15,8 @@ import (
 // The pod client is the one that terminates, because no other application listens in it.
 func TestTCPClientsLeaveATerminatingPodThatNoLongerListens(t *testing.T) {
 	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
-		terminating, caller := w.client, w.web
+		terminating := w.client
+		caller := w.web
 		at := func(ip string) mesh.Endpoint { return mesh.Endpoint{Address: ip, Port: greeterPort, MTLS: true} }
 		both := service("db", 1, port(80, mesh.TCP, at(clientIP), at(webIP)), port(81, mesh.TCP, at(clientIP)))
 		both.Identities = append(both.Identities, id("client"))

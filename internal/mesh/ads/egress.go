@@ -86,14 +86,17 @@ func (o *own) egressChain(b *mesh.Backend, cluster string, report bool) *listene
 		Name: b.Name, FilterChainMatch: &listenerv3.FilterChainMatch{ServerNames: []string{b.SNI()}},
 		TransportSocket: meshServer(o.trust, o.proxy.clientRoots()),
 	}
-	rules, shadow := egressRules(b, false), (*rbacv3.RBAC)(nil)
+	rules := egressRules(b, false)
+	shadow := (*rbacv3.RBAC)(nil)
 	if report || slices.ContainsFunc(b.Access, func(r mesh.AccessRule) bool { return r.Shadow }) {
 		shadow = egressRules(b, true)
 	}
 	if report {
 		rules = nil
 	}
-	stats, logs := "egress_"+strings.ReplaceAll(b.Name, ".", "_"), o.inboundLogs("mtls-egress") // not plaintext
+	// not plaintext
+	stats := "egress_" + strings.ReplaceAll(b.Name, ".", "_")
+	logs := o.inboundLogs("mtls-egress")
 	var filters []*hcmv3.HttpFilter
 	if b.Protocol == mesh.TCP || b.CloseDenied {
 		chain.Filters = append(chain.Filters,

@@ -119,9 +119,11 @@ func onNode(d *mesh.Destination, node, zone string) *mesh.Destination {
 		endpoints := slices.Clone(out.Ports[i].Endpoints)
 		for j := range endpoints {
 			e := &endpoints[j]
-			e.ForNodes, e.ForZones = reduce(e.ForNodes, node), reduce(e.ForZones, zone)
+			e.ForNodes = reduce(e.ForNodes, node)
+			e.ForZones = reduce(e.ForZones, zone)
 			if node != "" && e.Node != "" && e.Node != node {
-				e.NotReady, e.Draining = true, false
+				e.NotReady = true
+				e.Draining = false
 			}
 		}
 		out.Ports[i].Endpoints = endpoints
@@ -146,7 +148,8 @@ func (a *affinity) choose(all []mesh.Endpoint) (ranked []mesh.Endpoint) {
 		sums[e.Address] = sha256.Sum256([]byte(a.client + " " + e.Address))
 	}
 	ranked = slices.SortedStableFunc(slices.Values(all), func(x, y mesh.Endpoint) int {
-		sumX, sumY := sums[x.Address], sums[y.Address]
+		sumX := sums[x.Address]
+		sumY := sums[y.Address]
 		return cmp.Or(cmp.Compare(x.Fallback, y.Fallback), bytes.Compare(sumY[:], sumX[:]))
 	})
 	isChosen := func(e mesh.Endpoint) bool { return e.Fallback == 0 && nameOf(e) == a.chosen }

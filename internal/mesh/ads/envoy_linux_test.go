@@ -199,11 +199,14 @@ func TestOutbound(t *testing.T) {
 		}
 		for i, x := range cases {
 			d := service(x.name, 10+i, port(80, mesh.HTTP, x.endpoint))
-			d.Identities, d.Rules = x.names, []mesh.Rule{{Namespaces: []string{"shop"}, TLS: x.tls}}
+			d.Identities = x.names
+			d.Rules = []mesh.Rule{{Namespaces: []string{"shop"}, TLS: x.tls}}
 			put(w.table, d)
 		}
 		headless := service("headless", 0, port(81, mesh.Unknown, web(otherHTTPPort, true)))
-		headless.Headless, headless.Addresses, headless.Ports[0].Endpoints[0].NotReady = true, nil, true
+		headless.Headless = true
+		headless.Addresses = nil
+		headless.Ports[0].Endpoints[0].NotReady = true
 		twin := *headless
 		twin.Name = "shop/twin"
 		put(w.table, headless, &twin, webService(true), service("empty", 3, port(80, mesh.HTTP), port(90, mesh.TCP)),
@@ -331,7 +334,8 @@ func TestPoliciesAndAccessLogs(t *testing.T) {
 	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
 		put(w.table, webService(true))
 		w.startCaptured(tool)
-		c, permissive := w.client, policy.PeerModes{Mode: policy.Permissive}
+		c := w.client
+		permissive := policy.PeerModes{Mode: policy.Permissive}
 		c.expectGet(captured, "http://10.96.0.1/?token=secret", "mtls client")
 		c.expectGet(uncaptured, "http://"+webIP+":8080/", "plain")
 		open := pkitest.Must(c.dial(uncaptured, webIP+":3306"))

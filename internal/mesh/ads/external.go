@@ -21,7 +21,8 @@ func externalCluster(name string, d *mesh.Destination, p *mesh.Port, t Trust) *c
 	c := clusterOf(name, p.Endpoints, t)
 	var endpoints []*endpointv3.LbEndpoint
 	for i := range d.External.Backends {
-		b, before := &d.External.Backends[i], len(endpoints)
+		b := &d.External.Backends[i]
+		before := len(endpoints)
 		mark := textStruct(backendTag, b.Name)
 		viaEgress := false
 		for _, e := range p.Endpoints {
@@ -29,7 +30,8 @@ func externalCluster(name string, d *mesh.Destination, p *mesh.Port, t Trust) *c
 				lb := endpointAt(hostPort(e.Address, e.Port))
 				lb.GetEndpoint().Hostname = hostHeader(b.Address)
 				lb.Metadata = metadataOf(socketMatch, mark)
-				endpoints, viaEgress = append(endpoints, lb), e.MTLS
+				endpoints = append(endpoints, lb)
+				viaEgress = e.MTLS
 			}
 		}
 		if len(endpoints) == before {
@@ -37,7 +39,8 @@ func externalCluster(name string, d *mesh.Destination, p *mesh.Port, t Trust) *c
 		}
 		socket := backendSocket(b)
 		if viaEgress {
-			socket, c.CircuitBreakers = meshClient(t, d.Identities, b.SNI(), p.Protocol), noRetries()
+			socket = meshClient(t, d.Identities, b.SNI(), p.Protocol)
+			c.CircuitBreakers = noRetries()
 		}
 		c.TransportSocketMatches = append(c.TransportSocketMatches,
 			&clusterv3.Cluster_TransportSocketMatch{Name: b.Name, Match: mark, TransportSocket: socket})
@@ -70,7 +73,8 @@ func backendSocket(b *mesh.Backend) *corev3.TransportSocket {
 	if b.TLS.Mode == mesh.Disable {
 		return rawSocket()
 	}
-	socket, c := fileClient(b.TLS, "", true), new(tlsv3.UpstreamTlsContext)
+	socket := fileClient(b.TLS, "", true)
+	c := new(tlsv3.UpstreamTlsContext)
 	if socket.GetTypedConfig().UnmarshalTo(c) != nil || b.TLS.SkipVerify {
 		return socket
 	}

@@ -82,7 +82,8 @@ func (p *pod) ejected(address string) (n int) {
 
 func TestDeadEndpointsAreAvoidedWithoutTheAgent(t *testing.T) {
 	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
-		c, requests := w.client, new(atomic.Int32)
+		c := w.client
+		requests := new(atomic.Int32)
 		alive, _ := w.web.serveReplica("192.0.2.11", requests)
 		crashed, crash := w.web.serveReplica("192.0.2.12", requests)
 		vanished, _ := w.web.serveReplica("192.0.2.13", requests)
@@ -257,7 +258,8 @@ func (w *world) openLinks(t *testing.T, tool string) func() []link {
 			{"private address", "192.0.2.11:7030", tcpPort}, {"public address", publicIP + ":7030", tcpPort},
 		} {
 			l := link{name: kind.name, client: pkitest.Must(w.client.dial(captured, kind.address))}
-			request, response := "\x00\n", "\n"
+			request := "\x00\n"
+			response := "\n"
 			if kind.port == upgradePort {
 				request = offer("GET /", "x")
 				response = "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: x\r\n\r\n"
@@ -348,15 +350,19 @@ func TestSilentPeersKeepConnections(t *testing.T) {
 	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
 		const silence = 75 * time.Second // longer than any of the timeouts, and than their sum
 		open := w.openLinks(t, tool)
-		idle, uploads, downloads := open(), open(), open()
+		idle := open()
+		uploads := open()
+		downloads := open()
 		var wg sync.WaitGroup
 		check := func(name string, from, to net.Conn, fill bool) {
 			wg.Go(func() {
-				end, sent := time.Now().Add(silence), 0
+				end := time.Now().Add(silence)
+				sent := 0
 				from.SetDeadline(end)
 				for chunk := make([]byte, 64<<10); fill; {
 					n, err := from.Write(chunk)
-					sent, fill = sent+n, err == nil
+					sent = sent + n
+					fill = err == nil
 				}
 				time.Sleep(time.Until(end))
 				from.SetDeadline(end.Add(patience))

@@ -72,7 +72,8 @@ func httpFilter(name string, m proto.Message) *hcmv3.HttpFilter {
 // detect adds inspectors to a listener.
 func detect(l *listenerv3.Listener, inspectors ...*listenerv3.ListenerFilter) {
 	l.ListenerFilters = append(l.ListenerFilters, inspectors...)
-	l.ListenerFiltersTimeout, l.ContinueOnListenerFiltersTimeout = durationpb.New(detectFor), true
+	l.ListenerFiltersTimeout = durationpb.New(detectFor)
+	l.ContinueOnListenerFiltersTimeout = true
 }
 
 func routes(r ...*routev3.Route) *hcmv3.HttpConnectionManager_RouteConfig {
@@ -89,7 +90,8 @@ func tcpProxy(stats, cluster string, logs []*accesslogv3.AccessLog) *tcpproxyv3.
 		IdleTimeout: noTimeout,
 	}
 	if stats != "inbound" {
-		p.MaxConnectAttempts, p.BackoffOptions = wrapperspb.UInt32(maxTCPAttempts), connectBackoff
+		p.MaxConnectAttempts = wrapperspb.UInt32(maxTCPAttempts)
+		p.BackoffOptions = connectBackoff
 	}
 	return p
 }

@@ -77,7 +77,8 @@ func (o *own) edge() gateway.Edge {
 
 // portMatcher returns the matcher of one port. On an HTTPS port, no connection reaches the application unparsed.
 func (o *own) portMatcher(port uint16, declared mesh.Protocol) *matcher {
-	mode, https := o.modes.at(port), useChain(httpsChain)
+	mode := o.modes.at(port)
+	https := useChain(httpsChain)
 	switch {
 	case !o.edge().Terminates(port):
 		return selectChain(mode, o.protocolAt(port, declared))
@@ -140,7 +141,8 @@ func (o *own) withTwin(c *clusterv3.Cluster) []*clusterv3.Cluster {
 	if len(o.proxy.Certificates) == 0 {
 		return []*clusterv3.Cluster{c}
 	}
-	twin, options := proto.CloneOf(c), new(upstreamv3.HttpProtocolOptions)
+	twin := proto.CloneOf(c)
+	options := new(upstreamv3.HttpProtocolOptions)
 	for _, packed := range c.TypedExtensionProtocolOptions {
 		_ = packed.UnmarshalTo(options) // toApplication has packed it
 	}
@@ -151,6 +153,7 @@ func (o *own) withTwin(c *clusterv3.Cluster) []*clusterv3.Cluster {
 			},
 		},
 	}
-	twin.Name, twin.TypedExtensionProtocolOptions = c.Name+http1Suffix, httpOptions(options)
+	twin.Name = c.Name + http1Suffix
+	twin.TypedExtensionProtocolOptions = httpOptions(options)
 	return []*clusterv3.Cluster{c, twin}
 }

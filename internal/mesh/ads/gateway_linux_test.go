@@ -50,7 +50,8 @@ func newEdge(t *testing.T, tool string) *edge {
 	setPassthrough(e.table, true)
 	proxy := ads.Proxy{IPs: []netip.Addr{netip.MustParseAddr(webIP)}}
 	for _, name := range []string{"a", "b"} {
-		id, dir := issue(e.ca, name), filepath.Join(e.web.dir, name)
+		id := issue(e.ca, name)
+		dir := filepath.Join(e.web.dir, name)
 		e.mount(name, id, id)
 		must(t, os.WriteFile(dir+".json", pkitest.Must(ads.CertificateSource(dir)), 0o644))
 		proxy.Certificates = append(proxy.Certificates, dir+".json")
@@ -63,7 +64,8 @@ func newEdge(t *testing.T, tool string) *edge {
 
 // mount replaces the files of a volume as a kubelet does.
 func (e *edge) mount(name string, certificate, key *trust.Identity) {
-	t, dir := e.web.t, filepath.Join(e.web.dir, name)
+	t := e.web.t
+	dir := filepath.Join(e.web.dir, name)
 	must(t, os.MkdirAll(dir, 0o755))
 	version := pkitest.Must(os.MkdirTemp(dir, "..version"))
 	must(t, os.Chmod(version, 0o755))
@@ -83,7 +85,8 @@ func (e *edge) mount(name string, certificate, key *trust.Identity) {
 // label gives the gateway pairs of labels and values, and a policy that keeps /admin and staff.example to the office.
 func (e *edge) label(mode policy.Mode, pairs ...string) {
 	e.web.enforce(policy.PeerModes{Mode: mode}, func(s *policy.Set) {
-		e.set, s.Workload.Labels = s, map[string]string{}
+		e.set = s
+		s.Workload.Labels = map[string]string{}
 		for i := 0; i < len(pairs); i += 2 {
 			s.Workload.Labels[pairs[i]] = pairs[i+1]
 		}
@@ -169,7 +172,8 @@ func (e *edge) checkProtocols() {
 }
 
 func (e *edge) checkRenewal() {
-	t, kept := e.web.t, e.browser("a.example")
+	t := e.web.t
+	kept := e.browser("a.example")
 	serves := func(transport *http.Transport, want *x509.Certificate) string {
 		r, got := send(transport, httpsURL, nil)
 		return fmt.Sprint(got, " ", r != nil && r.TLS.PeerCertificates[0].Equal(want))
@@ -207,7 +211,8 @@ func (e *edge) checkKeepers() {
 	e.web.expect("without a keeper", "true", func() string {
 		return fmt.Sprint(strings.Contains(fmt.Sprint(e.web.Complaints()), "nothing checks its certificates"))
 	})
-	a, b := e.web.dir+"/a", e.web.dir+"/b"
+	a := e.web.dir + "/a"
+	b := e.web.dir + "/b"
 	k := https.Watcher{
 		Dirs: []string{a, b}, Sources: []string{a + ".json", b + ".json"}, Mode: 0o644,
 		Report: func(ctx context.Context, problem string) error { return ads.Complain(ctx, agent, problem) },
@@ -227,7 +232,8 @@ func (e *edge) checkKeepers() {
 			return ""
 		})
 	}
-	good, other := issue(e.ca, "a"), issue(e.ca, "b")
+	good := issue(e.ca, "a")
+	other := issue(e.ca, "b")
 	e.mount("a", good, good)
 	e.web.expect("the keeper's file", "true", func() string {
 		return fmt.Sprint(strings.Contains(string(pkitest.Must(os.ReadFile(e.web.dir+"/a.json"))), "inline"))
@@ -259,9 +265,11 @@ func (e *edge) checkAddresses() {
 		{gateway.ProxiesLabel, "1", "-+-+---+"},
 		{gateway.ProxiesLabel, "one", "--------"},
 	} {
-		labels, urls := []string{x.label, x.value}, []string{"http://" + webIP + ":8081"}
+		labels := []string{x.label, x.value}
+		urls := []string{"http://" + webIP + ":8081"}
 		if x.label == gateway.ProxiesLabel {
-			labels, urls = append(labels, gateway.HTTPSLabel, "8080"), append(urls, httpsURL)
+			labels = append(labels, gateway.HTTPSLabel, "8080")
+			urls = append(urls, httpsURL)
 		}
 		e.label(policy.Permissive, labels...)
 		mark := map[bool]string{true: "+", false: "-"}

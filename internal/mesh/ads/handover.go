@@ -26,7 +26,8 @@ type modeHistory struct {
 
 func (h *modeHistory) set(modes *policy.PeerModes) {
 	if h.current != nil && !reflect.DeepEqual(h.current, modes) {
-		h.earlier, h.expired = append(h.earlier, h.current), time.After(serverDelay)
+		h.earlier = append(h.earlier, h.current)
+		h.expired = time.After(serverDelay)
 	}
 	h.current = modes
 }
@@ -56,13 +57,15 @@ func keepTransports(previous, next *mesh.Destination) *mesh.Destination {
 			was[key{e.Address, e.Cluster, e.Port}] = e.MTLS
 		}
 	}
-	out, differs := *next, false
+	out := *next
+	differs := false
 	out.Ports = slices.Clone(next.Ports)
 	for i := range out.Ports {
 		endpoints := slices.Clone(out.Ports[i].Endpoints)
 		for j, e := range endpoints {
 			if mtls, known := was[key{e.Address, e.Cluster, e.Port}]; known && mtls != e.MTLS {
-				endpoints[j].MTLS, differs = mtls, true
+				endpoints[j].MTLS = mtls
+				differs = true
 			}
 		}
 		out.Ports[i].Endpoints = endpoints

@@ -59,12 +59,15 @@ var (
 // Envoy's small buffer: a lost report only delays a pause.
 func handshakeLog(name string, filter *logFilter) *accesslogv3.AccessLog {
 	config := reportConfig("")
-	config.LogName, config.FilterStateObjectsToLog, config.BufferSizeBytes = name, nil, nil
+	config.LogName = name
+	config.FilterStateObjectsToLog = nil
+	config.BufferSizeBytes = nil
 	if name == proxytls.Outbound {
 		config.CustomTags = metadataTags(ofCluster, clusterMetadata, proxytls.ServerTag)
 	}
 	log := reportLog(&grpclogv3.TcpGrpcAccessLogConfig{CommonConfig: config})
-	log.Name, log.Filter = "handshakes", filter
+	log.Name = "handshakes"
+	log.Filter = filter
 	return log
 }
 

@@ -61,7 +61,8 @@ func (a *agent) failures() string {
 
 func TestOutboundHandshakesAreReported(t *testing.T) {
 	test := func(t *testing.T, w *world, tool string, proxy ads.Proxy, urls ...string) {
-		c, other := w.client, pkitest.New(t, "other", nil)
+		c := w.client
+		other := pkitest.New(t, "other", nil)
 		var config atomic.Pointer[tls.Config]
 		config.Store(presenting(w.web.identity, w.ca))
 		for _, port := range []uint16{7001, 7002} {
@@ -136,7 +137,8 @@ func TestInboundHandshakesAreReported(t *testing.T) {
 			config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 				return &config.Certificates[0], nil // even if the server names another root
 			}
-			config.InsecureSkipVerify, config.NextProtos = true, []string{"istio-http/1.1"}
+			config.InsecureSkipVerify = true
+			config.NextProtos = []string{"istio-http/1.1"}
 			return fetch(transport, "https://"+webIP+":7080/")
 		}
 		expect := func(when string, config *tls.Config, want string) {
@@ -145,7 +147,8 @@ func TestInboundHandshakesAreReported(t *testing.T) {
 		}
 		good := presenting(w.client.identity, w.ca)
 		w.web.expect("a request", "mtls client", func() string { return call(good) })
-		client, proxy := id("client")+" at "+clientIP, "the proxy of shop/sa/web"
+		client := id("client") + " at " + clientIP
+		proxy := "the proxy of shop/sa/web"
 		expect("another root", presenting(issue(other, "client"), w.ca),
 			proxy+" rejects "+client+": its certificate does not verify")
 		expect("the repair", good, "")

@@ -24,7 +24,8 @@ func TestADenialByHeaderClosesOlderStreams(t *testing.T) {
 		put(w.table, streamService())
 		w.serveStreams()
 		w.startCaptured(tool)
-		alice, modes := issue(w.ca, "alice"), policy.PeerModes{Mode: policy.Permissive}
+		alice := issue(w.ca, "alice")
+		modes := policy.PeerModes{Mode: policy.Permissive}
 		older := []*echo{w.openHTTP(alice, "/", false), w.openHTTP(alice, "/", true)}
 		others := []*echo{w.openHTTP(issue(w.ca, "bob"), "/", false)}
 

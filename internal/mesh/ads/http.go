@@ -67,7 +67,8 @@ func httpProxy(
 	}
 	guard := inboundGuard()
 	if stats == "outbound" {
-		guard, m.LocalReplyConfig = outboundGuard(), outboundResets()
+		guard = outboundGuard()
+		m.LocalReplyConfig = outboundResets()
 		// Without one, draining cannot shorten it.
 		m.CommonHttpProtocolOptions.IdleTimeout = noTimeout
 	}
@@ -221,7 +222,8 @@ func streamGuard(root string) *hcmv3.HttpFilter {
 	if httpGuard().GetTypedConfig().UnmarshalTo(network) != nil {
 		return &hcmv3.HttpFilter{Name: "guard"} // Envoy rejects the listener
 	}
-	network.Config.Name, network.Config.RootId = "chancery.stream_guard", root
+	network.Config.Name = "chancery.stream_guard"
+	network.Config.RootId = root
 	return httpFilter("guard", &httpwasmv3.Wasm{Config: network.Config})
 }
 

@@ -63,7 +63,8 @@ func (s *scripted) answer(in *bufio.Reader, c net.Conn) (again bool) {
 		return false
 	}
 	body, _ := io.ReadAll(r.Body)
-	status, headers := "200 Fine", "sOME-cASE: 1\r\n"
+	status := "200 Fine"
+	headers := "sOME-cASE: 1\r\n"
 	switch path := r.URL.Path; {
 	case path == "/switch":
 		fmt.Fprintf(c, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: %s\r\n\r\n%s",
@@ -139,7 +140,8 @@ func denySecrets(s *policy.Set) {
 
 func TestHTTPPassesAsSent(t *testing.T) {
 	const closed, anything = "<closed>", "\x00" // which never arrives
-	large, secret := "X-Large: "+strings.Repeat("a", 200_000)+"z", head("GET /secret")
+	large := "X-Large: " + strings.Repeat("a", 200_000) + "z"
+	secret := head("GET /secret")
 	many := strings.Repeat("X-Many: 1\r\n", 500) + "X-Last: 1"
 	type conversation struct {
 		steps       []string
@@ -197,7 +199,8 @@ func TestHTTPPassesAsSent(t *testing.T) {
 	}
 	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
 		const bareScripted, bareExited = bareTLSPort + 1, bareTLSPort + 2
-		app, c := new(scripted), w.client
+		app := new(scripted)
+		c := w.client
 		go app.serve(w.web.listen(scriptedPort))
 		// Loopback is not captured, so this stands for a server without a proxy.
 		bare := func(port uint16) mesh.Endpoint { return mesh.Endpoint{Address: "127.0.0.1", Port: port} }

@@ -111,11 +111,13 @@ func selectChain(mode policy.Mode, protocol mesh.Protocol) *matcher {
 	var plain, strict, permissive *onMatch
 	switch protocol {
 	case mesh.HTTP, mesh.HTTP2:
-		plain, strict = useChain(plainHTTPChain), useChain(mtlsHTTPChain)
+		plain = useChain(plainHTTPChain)
+		strict = useChain(mtlsHTTPChain)
 		permissive = ifALPN(append(meshHTTP, meshTCP...), mtlsHTTPChain, opaque)
 	case mesh.TCP:
 		opaque = useChain(plainTCPChain)
-		plain, strict = opaque, useChain(mtlsTCPChain)
+		plain = opaque
+		strict = useChain(mtlsTCPChain)
 		permissive = ifALPN(append(meshHTTP, meshTCP...), mtlsTCPChain, opaque)
 	default:
 		plain = ifALPN(plainHTTP, plainHTTPChain, opaque)
@@ -154,7 +156,8 @@ func (o *own) capturedInbound() *listenerv3.Listener {
 	for _, p := range o.policies.Set().Ports {
 		ports = append(ports, p.Port)
 	}
-	cases, plaintext := map[string]*onMatch{}, false
+	cases := map[string]*onMatch{}
+	plaintext := false
 	for _, port := range append(ports, 0) {
 		plaintext = plaintext || o.modes.at(port) != policy.Strict
 		cases[strconv.Itoa(int(port))] = nested(o.portMatcher(port, declared[port]))
@@ -174,7 +177,8 @@ func (o *own) capturedInbound() *listenerv3.Listener {
 
 // explicitInbound returns the listener for one port of the application.
 func (o *own) explicitInbound(in Inbound, cluster string) *listenerv3.Listener {
-	declared, mode := in.Protocol, o.modes.at(in.Port)
+	declared := in.Protocol
+	mode := o.modes.at(in.Port)
 	if declared == mesh.Unknown {
 		declared = o.declaredProtocols()[in.Listen.Port()]
 	}

@@ -75,7 +75,10 @@ func (o *own) innerListeners() (all []*listenerv3.Listener) {
 }
 
 func makeInternal(l *listenerv3.Listener, name string) *listenerv3.Listener {
-	l.Name, l.Address, l.AdditionalAddresses, l.BindToPort = name, nil, nil, nil
+	l.Name = name
+	l.Address = nil
+	l.AdditionalAddresses = nil
+	l.BindToPort = nil
 	l.ListenerSpecifier = &listenerv3.Listener_InternalListener{
 		InternalListener: new(listenerv3.Listener_InternalListenerConfig),
 	}
@@ -86,7 +89,8 @@ func makeInternal(l *listenerv3.Listener, name string) *listenerv3.Listener {
 // byAddress makes the proxy among the filters use the inner cluster of the address that was dialed, and wait for it.
 func (o *own) byAddress(filters []*listenerv3.Filter) (out []*listenerv3.Filter) {
 	for _, f := range filters {
-		tcp, http := new(tcpproxyv3.TcpProxy), new(hcmv3.HttpConnectionManager)
+		tcp := new(tcpproxyv3.TcpProxy)
+		http := new(hcmv3.HttpConnectionManager)
 		switch {
 		case f.GetTypedConfig().UnmarshalTo(tcp) == nil:
 			out = append(out, selectCluster(innerPrefix+dialedAddress), networkFilter(f.Name, waitForCluster(tcp)))
@@ -139,7 +143,9 @@ func hopSocket(metadata ...*internalv3.InternalUpstreamTransport_MetadataValueSo
 // hopCluster returns a cluster that leads to an internal listener.
 func hopCluster(name, listener string) *clusterv3.Cluster {
 	c := newCluster(name, clusterv3.Cluster_STATIC)
-	c.AltStatName, c.TransportSocket, c.TypedExtensionProtocolOptions = "internal", hopSocket(), nil
+	c.AltStatName = "internal"
+	c.TransportSocket = hopSocket()
+	c.TypedExtensionProtocolOptions = nil
 	c.LoadAssignment = assignment(name, []*endpointv3.LbEndpoint{endpointAt(&corev3.Address{
 		Address: &corev3.Address_EnvoyInternalAddress{EnvoyInternalAddress: &corev3.EnvoyInternalAddress{
 			AddressNameSpecifier: &corev3.EnvoyInternalAddress_ServerListenerName{ServerListenerName: listener},

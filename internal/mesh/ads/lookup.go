@@ -44,7 +44,8 @@ func (c *catalog) find(namespace string, a netip.AddrPort) match {
 	list := c.claims.of(a, namespace)
 	if len(list) > 0 {
 		m.entry, _ = c.entries.Get(list[0].name)
-		m.port, m.direct = list[0].of, list[0].precedence.direct()
+		m.port = list[0].of
+		m.direct = list[0].precedence.direct()
 	} else {
 		m.blocked = c.blocked[a.Addr()] > 0
 	}
@@ -93,7 +94,8 @@ func (m match) view(c mesh.Client, pin *affinity) (*mesh.Destination, *mesh.Port
 func podView(pod *mesh.Pod, a netip.AddrPort) (*mesh.Destination, *mesh.Port) {
 	p := mesh.Port{Number: a.Port(), Endpoints: []mesh.Endpoint{{Address: a.Addr().String(), Port: a.Port()}}}
 	if !pod.MTLS(p.Number) || p.Number == ReadyPort || p.Number == probePort {
-		p.Protocol, p.TLS.Mode = mesh.TCP, mesh.Disable
+		p.Protocol = mesh.TCP
+		p.TLS.Mode = mesh.Disable
 	} else {
 		p.Endpoints[0].MTLS = true
 		if slices.Contains(pod.TCP, p.Number) {

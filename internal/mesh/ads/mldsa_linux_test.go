@@ -24,7 +24,9 @@ func (w *world) useMLDSA(t *testing.T, set mldsa.Parameters, n int) {
 	}
 	for _, p := range []*pod{w.client, w.web} {
 		leaf := pkitest.New(t, p.account, issuer, key, func(s *pkitest.Spec) {
-			s.IsCA, s.KeyUsage, s.URIs = false, x509.KeyUsageDigitalSignature, []*url.URL{p.identity.ID.URL()}
+			s.IsCA = false
+			s.KeyUsage = x509.KeyUsageDigitalSignature
+			s.URIs = []*url.URL{p.identity.ID.URL()}
 		})
 		p.stop()
 		p.identity = &trust.Identity{
@@ -68,7 +70,8 @@ func TestOnlyEnvoysThatAcceptAndAskForMLDSAGetIt(t *testing.T) {
 		w.startCaptured(tool)
 		w.client.expectGet(captured, "http://10.96.0.1/", "mtls client")
 		config := w.client.get(uncaptured, "http://127.0.0.1:15000/config_dump")
-		got, want := strings.Contains(config, `"mldsa87"`), tool != process.OldestEnvoy && !w.client.released
+		got := strings.Contains(config, `"mldsa87"`)
+		want := tool != process.OldestEnvoy && !w.client.released
 		if got != want || w.client.metric("nacks_total") > 0 {
 			t.Errorf("the proxy has the ML-DSA signature algorithms: %v; want %v. %s", got, want, w.client.Server)
 		}

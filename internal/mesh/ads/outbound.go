@@ -67,7 +67,8 @@ func outbound(d *mesh.Destination, addresses []dialed, s style) *resources {
 		return r
 	}
 	for _, a := range addresses {
-		p, cluster := portOf(d, a.port), clusterName(d.Name, a.port)
+		p := portOf(d, a.port)
+		cluster := clusterName(d.Name, a.port)
 		if a.direct {
 			cluster += "@" + a.address.String()
 			var only []mesh.Endpoint // stays empty if the client may not use the endpoint
@@ -93,7 +94,8 @@ func outbound(d *mesh.Destination, addresses []dialed, s style) *resources {
 
 // addPort adds a port's cluster and endpoints.
 func (r *resources) addPort(d *mesh.Destination, p *mesh.Port, t Trust) {
-	name, ready := clusterName(d.Name, p.Number), readyEndpoints(p)
+	name := clusterName(d.Name, p.Number)
+	ready := readyEndpoints(p)
 	if d.External != nil {
 		r.clusters = append(r.clusters, newResource(name, externalCluster(name, d, p, t)))
 		return
@@ -149,7 +151,8 @@ func detected(p *mesh.Port) bool {
 
 // detectOutbound adds inspectors to the listener for a port that clients dial.
 func detectOutbound(l *listenerv3.Listener, port uint16, inspectors ...*listenerv3.ListenerFilter) {
-	if detect(l, inspectors...); slices.Contains(webPorts, port) {
+	detect(l, inspectors...)
+	if slices.Contains(webPorts, port) {
 		l.ListenerFiltersTimeout = noTimeout
 	}
 }

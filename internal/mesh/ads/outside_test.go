@@ -10,7 +10,8 @@ import (
 
 func TestAnOutsideAddressYieldsToEveryService(t *testing.T) {
 	at := netip.MustParseAddrPort("192.0.2.1:80")
-	addresses, ports := map[string][]netip.Addr{"": {at.Addr()}}, []mesh.Port{{Number: 80}}
+	addresses := map[string][]netip.Addr{"": {at.Addr()}}
+	ports := []mesh.Port{{Number: 80}}
 	endpoint := func(local bool) []mesh.Port {
 		return []mesh.Port{{Number: 80, Endpoints: []mesh.Endpoint{{Address: "192.0.2.1", Port: 80, Local: local}}}}
 	}

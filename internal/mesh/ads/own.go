@@ -191,7 +191,8 @@ func (o *own) applicationCluster() *clusterv3.Cluster {
 // capturedOutbound returns the listener that hands each connection to the listener of its original address, and
 // handles those that have none. It is for a proxy that gets the whole mesh.
 func (o *own) capturedOutbound() *listenerv3.Listener {
-	logs, unknown := outboundLogs(o.proxy.NoAccessLog), o.unknownCluster()
+	logs := outboundLogs(o.proxy.NoAccessLog)
+	unknown := o.unknownCluster()
 	loop := tcpChain(blockedCluster, logs)
 	loop.FilterChainMatch = &listenerv3.FilterChainMatch{DestinationPort: wrapperspb.UInt32(OutboundPort)}
 	l := &listenerv3.Listener{

@@ -51,7 +51,9 @@ func TestPodIPsGetMTLSWithThePodsIdentity(t *testing.T) {
 
 		// A headless Service may be served by both accounts, but this endpoint only by its pod.
 		headless := service("set", 0, port(80, mesh.HTTP, web(otherHTTPPort, true)))
-		headless.Headless, headless.Addresses, headless.Identities = true, nil, []string{id("other"), id("web")}
+		headless.Headless = true
+		headless.Addresses = nil
+		headless.Identities = []string{id("other"), id("web")}
 		put(w.table, headless)
 		c.expectGet(captured, listed, "mtls client")
 		w.web.enforce(policy.PeerModes{Mode: policy.Permissive})
@@ -119,8 +121,11 @@ func TestServicesBehaveAsWithKubeProxy(t *testing.T) {
 			c.expect(what, fmt.Sprint(want), func() string { return fmt.Sprint(answers(url)) })
 		}
 		plain := func(*mesh.Destination) {}
-		draining, unready := at(a), at(b)
-		draining.NotReady, draining.Draining, unready.NotReady = true, true, true
+		draining := at(a)
+		unready := at(b)
+		draining.NotReady = true
+		draining.Draining = true
+		unready.NotReady = true
 
 		set(plain, at(a), at(b))
 		expect("both endpoints are used", url, a, b)
@@ -154,7 +159,8 @@ func TestServicesBehaveAsWithKubeProxy(t *testing.T) {
 		expect("the first endpoint is chosen", url, b)
 		// A second port shows when the proxy has the new version.
 		withMarker := func(d *mesh.Destination) {
-			d.Sticky, d.Ports = true, append(d.Ports, port(81, mesh.HTTP, at(a)))
+			d.Sticky = true
+			d.Ports = append(d.Ports, port(81, mesh.HTTP, at(a)))
 		}
 		set(withMarker, many...)
 		c.expectGet(captured, "http://10.96.0.1:81/", a)

@@ -16,7 +16,8 @@ import (
 // The pod client stands for the node agent. The program's certificate is for own.example, the proxy's for web.example.
 func TestAProbeReachesTheProgramBehindItsProxy(t *testing.T) {
 	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
-		ip, own := netip.MustParseAddr(webIP), w.web.identity
+		ip := netip.MustParseAddr(webIP)
+		own := w.web.identity
 		must(t, w.web.inside(func() error {
 			return capture.Apply([]netip.Addr{netip.MustParseAddr("192.0.2.99")}, capture.Exclusions{})
 		}))

@@ -180,7 +180,8 @@ func (p *Proxy) check(admin netip.AddrPort) error {
 }
 
 func overlap(a, b netip.AddrPort) bool {
-	x, y := a.Addr(), b.Addr()
+	x := a.Addr()
+	y := b.Addr()
 	return a.Port() == b.Port() && x.Is4() == y.Is4() && (x == y || x.IsUnspecified() || y.IsUnspecified())
 }
 

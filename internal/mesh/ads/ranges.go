@@ -91,7 +91,8 @@ func (c *rangeCounts) updateList() bool {
 	if !c.stale {
 		return false
 	}
-	c.stale, c.list = false, allRanges
+	c.stale = false
+	c.list = allRanges
 	if len(c.counts) <= maxRanges {
 		c.list = slices.SortedFunc(maps.Keys(c.counts), netip.Prefix.Compare)
 	}

@@ -51,7 +51,8 @@ func TestTheProxiesOfANamespaceShareItsRanges(t *testing.T) {
 
 // A tenant can list any address, but only its own connections then depend on an agent and a server.
 func TestInvariant13LocalAddressesMakeOnlyTheirNamespaceAsk(t *testing.T) {
-	endpoint, entry := netip.MustParseAddr("34.1.2.3"), netip.MustParseAddr("35.1.2.3")
+	endpoint := netip.MustParseAddr("34.1.2.3")
+	entry := netip.MustParseAddr("35.1.2.3")
 	d := &mesh.Destination{
 		Name: "tenant/db", Headless: true, LocalAddresses: map[string][]netip.Addr{"": {entry}},
 		Ports: []mesh.Port{{Number: 443, Endpoints: []mesh.Endpoint{{Address: endpoint.String(), Port: 443, Local: true}}}},

@@ -41,7 +41,8 @@ func releasedProxies() map[string]ads.Proxy {
 
 // releasedAgent returns an agent with a port of each protocol in its mesh.
 func releasedAgent(t *testing.T) *agent {
-	table, e := new(mesh.Table), mesh.Endpoint{Address: "192.0.2.2", Port: 8080, MTLS: true}
+	table := new(mesh.Table)
+	e := mesh.Endpoint{Address: "192.0.2.2", Port: 8080, MTLS: true}
 	put(table, service("web", 1, port(80, mesh.HTTP, e), port(81, mesh.Unknown, e), port(82, mesh.TCP, e)))
 	setPassthrough(table, true)
 	return newAgent(t, pkitest.New(t, "root", nil), "web", table)

@@ -17,7 +17,8 @@ func TestOtherClustersAreTheLastResort(t *testing.T) {
 		remote.Cluster = "west"
 		set := func(tls mesh.TLS, identity string, endpoints ...mesh.Endpoint) {
 			d := service("web", 1, port(80, mesh.HTTP, endpoints...))
-			d.Ports[0].Remote, d.Ports[0].TLS = []mesh.Endpoint{remote}, tls
+			d.Ports[0].Remote = []mesh.Endpoint{remote}
+			d.Ports[0].TLS = tls
 			if identity != "" {
 				d.Identities = []string{identity}
 			}
@@ -47,7 +48,8 @@ func TestOtherClustersAreTheLastResort(t *testing.T) {
 		set(mesh.TLS{}, "spiffe://cluster.local/ns/other/sa/other")
 		expect("a server with another identity", "503")
 
-		local.NotReady, local.Draining = true, true
+		local.NotReady = true
+		local.Draining = true
 		set(mesh.TLS{}, "", local)
 		expect("a terminating local endpoint", "mtls client")
 		set(mesh.TLS{Mode: mesh.Disable}, "")

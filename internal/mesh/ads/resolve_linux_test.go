@@ -49,7 +49,8 @@ func (w *world) startEgress(tool string, ips ...string) *process.Nameserver {
 		w.web.ip("addr add " + ip + "/32 dev eth0")
 	}
 	w.serveStreams()
-	dns, c := &process.Nameserver{TTL: 1}, w.client
+	dns := &process.Nameserver{TTL: 1}
+	c := w.client
 	must(c.t, w.web.inside(func() error {
 		conn, err := net.ListenPacket("udp", webIP+":53")
 		if err == nil {
@@ -330,7 +331,8 @@ func TestAnEntryChangesNothingForOtherHosts(t *testing.T) {
 		}
 		await("other.test", "plain")
 		c.expectGreeting(captured, publicIP+":3306", "hello")
-		pooled, other := c.openAt(publicIP+":9080"), c.openAt(publicIP+":9080")
+		pooled := c.openAt(publicIP + ":9080")
+		other := c.openAt(publicIP + ":9080")
 		if got := exchange(pooled, pastDetection, "", request("/", "a.test", "Connection: close")); !strings.Contains(got, `tls "a.test"`) {
 			t.Errorf("after a silence, got %q", got)
 		}
@@ -368,7 +370,8 @@ func TestClientCertificatesReload(t *testing.T) {
 			out.Header().Set("Connection", "close")
 			fmt.Fprint(out, r.TLS.PeerCertificates[0].DNSNames[0])
 		})
-		entry, missing := opened("own.example", 9000, mesh.HTTP), opened("missing.test", 9000, mesh.HTTP)
+		entry := opened("own.example", 9000, mesh.HTTP)
+		missing := opened("missing.test", 9000, mesh.HTTP)
 		entry.Ports[0].TLS = settings
 		missing.Ports[0].TLS = mesh.TLS{Mode: mesh.Mutual, CAFile: "/none/ca.crt", CertFile: "/none/tls.crt", KeyFile: "/none/tls.key"}
 		external := externalHost("kuma.test", 9000, mesh.HTTP, "client")

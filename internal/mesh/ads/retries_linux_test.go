@@ -57,9 +57,12 @@ func TestADeliveredRequestGoesToNoFurtherPod(t *testing.T) {
 		for n, v := range variants {
 			p := port(uint16(80+n), mesh.HTTP)
 			for i := range replicas {
-				at, e := w.web, web(uint16(7100+10*n+i), true)
+				at := w.web
+				e := web(uint16(7100+10*n+i), true)
 				if !v.proxied { // loopback is not captured
-					at, e.Address, e.MTLS = w.client, "127.0.0.1", false
+					at = w.client
+					e.Address = "127.0.0.1"
+					e.MTLS = false
 				}
 				at.serveFragile(int(e.Port), &v.hits[i])
 				p.Endpoints = append(p.Endpoints, e)
@@ -85,7 +88,8 @@ func TestADeliveredRequestGoesToNoFurtherPod(t *testing.T) {
 				path string
 				want int32
 			}{{"/drop", repeated}, {"/exit", 1}, {"/exit", 1}} {
-				got, reached := get(step.path), []int32(nil)
+				got := get(step.path)
+				reached := []int32(nil)
 				for i := range v.hits {
 					if hits := v.hits[i].Swap(0); hits > 0 {
 						reached = append(reached, hits)

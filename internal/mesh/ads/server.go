@@ -204,7 +204,8 @@ func (s *Server) DeltaAggregatedResources(conn deltaConn) error {
 		st.logger.Warn("proxy refused", "workload", w.Name, "error", err.Error())
 		return status.Error(codes.InvalidArgument, err.Error())
 	}
-	st.own.proxy, st.own.mldsa = proxy, xds.AcceptsMLDSA(first.GetNode())
+	st.own.proxy = proxy
+	st.own.mldsa = xds.AcceptsMLDSA(first.GetNode())
 	defer s.attach(st, first.GetNode())()
 	if len(proxy.Certificates) > 0 {
 		defer s.complaints.add(w, &complaint{problem: unchecked, ofProxy: true})()

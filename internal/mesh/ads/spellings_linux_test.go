@@ -73,7 +73,8 @@ func spellings() (all [][2]string) {
 // startServers starts Traefik on port 8000, with the guide's configuration, and nginx on port 8001. Both answer
 // "restricted" for what they, or the application behind Traefik, take for /admin or staff.example.
 func (e *edge) startServers() {
-	t, dir := e.web.t, e.web.t.TempDir()
+	t := e.web.t
+	dir := e.web.t.TempDir()
 	e.web.serve("127.0.0.1:7000", nil, func(out http.ResponseWriter, r *http.Request) {
 		switch {
 		case strings.HasPrefix(path.Clean(r.URL.Path), "/admin") || r.Header.Get("Route") != "":

@@ -93,7 +93,8 @@ func newStream(ctx context.Context, s *Server, w *Workload) *stream {
 // serve runs until the stream closes. Requests are read separately, so that a proxy that writes before it reads cannot
 // block responses. It calls started whenever the proxy has been sent its listeners.
 func (s *stream) serve(conn deltaConn, first *discoveryv3.DeltaDiscoveryRequest, started func()) error {
-	err, failed := s.handle(first), make(chan error, 1)
+	err := s.handle(first)
+	failed := make(chan error, 1)
 	go func() {
 		for err == nil {
 			var r *discoveryv3.DeltaDiscoveryRequest
@@ -133,7 +134,8 @@ func (s *stream) serve(conn deltaConn, first *discoveryv3.DeltaDiscoveryRequest,
 			s.mu.Unlock()
 		case <-s.own.modes.expired:
 			s.mu.Lock()
-			s.own.modes.earlier, s.ownStale = nil, true
+			s.own.modes.earlier = nil
+			s.ownStale = true
 			s.mu.Unlock()
 		case err := <-failed:
 			if errors.Is(err, io.EOF) {
@@ -172,10 +174,13 @@ func (s *stream) handle(r *discoveryv3.DeltaDiscoveryRequest) error {
 			s.restoreTargets(sub.initial)
 		}
 		if _, was := sub.initial[readyListener]; was {
-			s.own.ready, s.ownStale = true, true
+			s.own.ready = true
+			s.ownStale = true
 		}
 		if sub == &s.listeners && lacksMark(sub.initial, reportingListener) {
-			s.own.unreported, s.own.earlierListeners, s.ownStale = true, lacksMark(sub.initial, currentListener), true
+			s.own.unreported = true
+			s.own.earlierListeners = lacksMark(sub.initial, currentListener)
+			s.ownStale = true
 		}
 	}
 	sub.requested = true
@@ -205,7 +210,8 @@ func (s *stream) handle(r *discoveryv3.DeltaDiscoveryRequest) error {
 				s.asked = append(s.asked, edsNameOf(name))
 			}
 			slices.Sort(s.subscribed)
-			s.subscribed, due = slices.Compact(s.subscribed), true
+			s.subscribed = slices.Compact(s.subscribed)
+			due = true
 		}
 		if max(len(s.subscribed), len(s.asked)) > maxEndpointSubscriptions {
 			return errTooManyNames
@@ -256,13 +262,15 @@ func (s *stream) update() (out []*response, changed inputs) {
 		changed.targets = s.demand.catalog
 	}
 	if !s.own.ready && s.accepted() {
-		s.own.ready, s.ownStale = true, true
+		s.own.ready = true
+		s.ownStale = true
 	}
 	if s.ownStale {
 		next := s.own.resources()
 		clusters.add(s.ownSent.clusters, next.clusters)
 		listeners.add(s.ownSent.listeners, next.listeners)
-		s.ownSent, s.ownStale = next, false
+		s.ownSent = next
+		s.ownStale = false
 	}
 	s.complete(&s.clusters, &clusters, func(r *resources) []*resource { return r.clusters })
 	s.complete(&s.listeners, &listeners, func(r *resources) []*resource { return r.listeners })
@@ -349,14 +357,19 @@ func (s *stream) read() (u feed.Update[*entry], changed inputs) {
 	c.mu.RLock() // so that the changes are those of the state that is checked
 	defer c.mu.RUnlock()
 	if !s.covered() {
-		s.waitsFor, changed.catalog = waitsForMesh, c.changed()
+		s.waitsFor = waitsForMesh
+		changed.catalog = c.changed()
 		return u, changed
 	}
-	o, client, policies, trust := &s.own, is.client, is.policies, is.trust
+	o := &s.own
+	client := is.client
+	policies := is.policies
+	trust := is.trust
 	client.Cluster = o.client.Cluster
 	client.Waypoint = o.proxy.waypointName(policies)
 	next := &style{trust: *trust, captured: o.proxy.captured() && !o.proxy.onDemand(), noLog: o.proxy.NoAccessLog}
-	next.trust.mldsa, client.WholeMesh = o.mldsa, next.captured
+	next.trust.mldsa = o.mldsa
+	client.WholeMesh = next.captured
 	next.trust.family = familyOf(o.proxy.IPs...)
 	next.explicit = !o.proxy.captured()
 	if e, known := c.entries.Get(mesh.SettingsKey); known && e.settings != nil {
@@ -366,13 +379,18 @@ func (s *stream) read() (u feed.Update[*entry], changed inputs) {
 	if next.captured { // it reports no outbound handshakes, and would get the whole mesh again
 		next.trust.OwnRoot = ""
 	}
-	next.earlier, next.released = next.captured && o.earlierListeners, next.captured && o.unreported
+	next.earlier = next.captured && o.earlierListeners
+	next.released = next.captured && o.unreported
 	if s.style == nil || !s.style.equal(next) || !reflect.DeepEqual(client, o.client) ||
 		o.policies != policies && !reflect.DeepEqual(o.policies.Set().Mesh.Providers, policies.Set().Mesh.Providers) {
-		s.style, s.version, o.client, o.trust = next, 0, client, next.trust
+		s.style = next
+		s.version = 0
+		o.client = client
+		o.trust = next.trust
 	}
 	if o.policies != policies {
-		o.policies, s.ownStale = policies, true
+		o.policies = policies
+		s.ownStale = true
 		o.modes.set(&policies.Set().Peer)
 	}
 	u, changed.catalog = s.server.catalog.entries.Since(s.version)
@@ -388,9 +406,11 @@ func (s *stream) read() (u feed.Update[*entry], changed inputs) {
 
 // follow applies changes of the catalog, and calls differ for each destination whose resources may have changed.
 func (s *stream) follow(u feed.Update[*entry], differ func(old, next *resources)) {
-	o, previous := &s.own, s.sent
+	o := &s.own
+	previous := s.sent
 	if u.Full {
-		s.sent, s.ownStale = make(map[key]*resources, len(u.Put)), true
+		s.sent = make(map[key]*resources, len(u.Put))
+		s.ownStale = true
 		clear(o.related)
 	}
 	set := func(name string, d *mesh.Destination, next *resources) {
@@ -399,14 +419,16 @@ func (s *stream) follow(u feed.Update[*entry], differ func(old, next *resources)
 		if old == nil {
 			old = none
 		}
-		if delete(previous, k); next != none {
+		delete(previous, k)
+		if next != none {
 			s.sent[k] = next
 		}
 		if old != next {
 			differ(old, next)
 		}
 		if d != nil && o.relates(d) {
-			o.related[name], s.ownStale = d, true
+			o.related[name] = d
+			s.ownStale = true
 		} else if o.related[name] != nil {
 			delete(o.related, name)
 			s.ownStale = true
@@ -418,7 +440,8 @@ func (s *stream) follow(u feed.Update[*entry], differ func(old, next *resources)
 		}
 		switch {
 		case e.settings != nil:
-			o.settings, s.ownStale = *e.settings, true
+			o.settings = *e.settings
+			s.ownStale = true
 		case s.style.captured, o.dials(name), o.serves(e.destination), s.demand != nil && e.destination.DialedByName():
 			set(name, e.destination, e.resourcesFor(o.client, s.style))
 		default:
@@ -474,7 +497,8 @@ func (s *stream) wanted(changed []*resource) (out []*resource) {
 			if of != nil {
 				i := slices.IndexFunc(of.endpoints, func(r *resource) bool { return keyOf(r.Name) == asked.name })
 				if i >= 0 && !seen[of.endpoints[i]] {
-					seen[of.endpoints[i]], changed = true, append(changed, of.endpoints[i])
+					seen[of.endpoints[i]] = true
+					changed = append(changed, of.endpoints[i])
 				}
 			}
 		}

@@ -96,7 +96,9 @@ func (s *subscription) first(all []*resource) (c changes) {
 		}
 		delete(s.initial, r.Name)
 	}
-	c.removed, s.initial, s.kept = slices.Collect(maps.Keys(s.initial)), nil, 0
+	c.removed = slices.Collect(maps.Keys(s.initial))
+	s.initial = nil
+	s.kept = 0
 	for _, name := range c.removed {
 		s.kept += nameBytes + len(name)
 	}
@@ -113,7 +115,8 @@ func (s *subscription) send(out []*response, put []*resource) []*response {
 			}
 			delete(s.rejected, put[n].Name)
 		}
-		out, put = append(out, s.respond(put[:n], nil)), put[n:]
+		out = append(out, s.respond(put[:n], nil))
+		put = put[n:]
 	}
 	return out
 }

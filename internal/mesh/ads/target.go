@@ -63,7 +63,8 @@ func parseClusterName(name string) (a netip.AddrPort, inner, ok bool) {
 
 // build derives the resources from the source.
 func (t *dialTarget) build(client mesh.Client) {
-	r, name := new(resources), t.address.String()
+	r := new(resources)
+	name := t.address.String()
 	var d *mesh.Destination
 	var p *mesh.Port
 	var hop, resolved *clusterv3.Cluster
@@ -104,7 +105,8 @@ func (t *dialTarget) build(client mesh.Client) {
 	} else {
 		r.clusters = append(r.clusters, ownedCluster(hop))
 	}
-	t.resources, t.bytes = r, targetBytes
+	t.resources = r
+	t.bytes = targetBytes
 	for _, x := range slices.Concat(r.clusters, r.endpoints) {
 		t.bytes += proto.Size(x)
 	}

@@ -116,7 +116,8 @@ func editProxies(
 ) {
 	for _, chain := range append(slices.Clone(l.FilterChains), l.DefaultFilterChain) {
 		for i, f := range chain.GetFilters() {
-			tcp, requests := new(tcpproxyv3.TcpProxy), new(hcmv3.HttpConnectionManager)
+			tcp := new(tcpproxyv3.TcpProxy)
+			requests := new(hcmv3.HttpConnectionManager)
 			switch {
 			case f.GetTypedConfig().UnmarshalTo(tcp) == nil:
 				editTCP(tcp)

@@ -108,7 +108,8 @@ func TestTokenPrincipalIsLogged(t *testing.T) {
 func TestMetricsCountByPeer(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	c, strict := w.client, policy.PeerModes{Mode: policy.Strict}
+	c := w.client
+	strict := policy.PeerModes{Mode: policy.Strict}
 	verify, _ := newIssuer()
 	put(w.table, webService(true))
 	w.web.enforce(strict, verify, authorize("no-alice", policy.Deny, fromAccount("alice")))
@@ -179,7 +180,8 @@ func TestMetricsNameNoUnverifiedServer(t *testing.T) {
 
 func TestPrometheusScrapesAStrictProxy(t *testing.T) {
 	t.Parallel()
-	bin, w := filepath.Join(process.Tool(t, "prometheus"), "usr/bin"), newWorld(t)
+	bin := filepath.Join(process.Tool(t, "prometheus"), "usr/bin")
+	w := newWorld(t)
 	c := w.client
 	put(w.table, webService(true))
 	setPassthrough(w.table, true)

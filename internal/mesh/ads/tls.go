@@ -181,7 +181,8 @@ func validationOf(c *tlsv3.UpstreamTlsContext) *tlsv3.CertificateValidationConte
 // fileClient returns a transport socket for the modes SIMPLE and MUTUAL. Unless the rule names others, the server must
 // have the name that is sent as SNI, by default host. For a wildcard, see hostPath.namesServer.
 func fileClient(t mesh.TLS, host string, outside bool) *corev3.TransportSocket {
-	name, sans := cmp.Or(t.SNI, host), t.SANs
+	name := cmp.Or(t.SNI, host)
+	sans := t.SANs
 	if len(sans) == 0 && name != "" {
 		sans = []string{name}
 	}

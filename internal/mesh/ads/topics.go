@@ -89,7 +89,8 @@ func (p *Proxy) topics(client mesh.Client, policies *policy.Effective) []mesh.To
 
 // holdTopics subscribes to the topics of the proxy's own resources and of its new dial targets.
 func (s *stream) holdTopics(is state) {
-	t, topics := &s.topics, s.server.cfg.Topics
+	t := &s.topics
+	topics := s.server.cfg.Topics
 	if t.policies != is.policies || t.namespace != is.client.Namespace || t.account != is.client.ServiceAccount {
 		next := ownTopics{s.own.proxy.topics(is.client, is.policies), is.client.Namespace, is.client.ServiceAccount,
 			is.policies}

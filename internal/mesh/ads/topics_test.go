@@ -37,7 +37,8 @@ func TestAddressesThatWaitForAServerAreBounded(t *testing.T) {
 			marks[topic.Key()] = new(mesh.Resource)
 		}
 		s.server.catalog.apply(feed.Update[*mesh.Resource]{Put: marks})
-		own, clusters := len(held), len(s.clusters.held)
+		own := len(held)
+		clusters := len(s.clusters.held)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		n := 0
@@ -71,9 +72,11 @@ func TestAProxysTopicsSelectEachRelatedDestination(t *testing.T) {
 		Mesh: policy.Mesh{RootNamespace: "istio-system", TrustDomains: []string{"td"}, Paths: policy.PathBase,
 			Providers: map[string]policy.Provider{"p": {Type: "grpc", Service: "auth/authz.example", Port: 1}}},
 	}))
-	ips, served := []netip.Addr{podIP}, []mesh.Port{{Endpoints: []mesh.Endpoint{{Address: podIP.String()}}}}
+	ips := []netip.Addr{podIP}
+	served := []mesh.Port{{Endpoints: []mesh.Endpoint{{Address: podIP.String()}}}}
 	for _, p := range []*Proxy{{IPs: ips, OnDemand: true}, {IPs: ips, Outbound: []Outbound{{Destination: "bank/db"}}}} {
-		o, topics := own{proxy: p, client: client, policies: policies}, p.topics(client, policies)
+		o := own{proxy: p, client: client, policies: policies}
+		topics := p.topics(client, policies)
 		for _, d := range []*mesh.Destination{
 			{Name: "bank/db"}, {Name: "shop/own", Ports: served}, {Name: "bank/foreign", Ports: served},
 			{Name: "auth/authz", Hosts: []string{"authz", "authz.example"}},

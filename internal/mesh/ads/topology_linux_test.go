@@ -12,7 +12,8 @@ import (
 
 func TestTopologyHintsAreFollowed(t *testing.T) {
 	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
-		c, requests := w.client, new(atomic.Int32)
+		c := w.client
+		requests := new(atomic.Int32)
 		onNode, _ := w.web.serveReplica("192.0.2.11", requests)
 		inZone, _ := w.web.serveReplica("192.0.2.12", requests)
 		far, _ := w.web.serveReplica("192.0.2.13", requests)
@@ -61,7 +62,8 @@ func TestTopologyHintsAreFollowed(t *testing.T) {
 		expect("an endpoint without hints", onNode, inZone, far)
 
 		// The preferred endpoint is dead, and no server says so.
-		onNode.Port, onNode.Address = exitedPort, "127.0.0.2"
+		onNode.Port = exitedPort
+		onNode.Address = "127.0.0.2"
 		set("n1/east", "n2/east", "n3/west")
 		expect("the others, while the preferred one is unreachable", inZone, far)
 	})
@@ -75,7 +77,8 @@ func TestALargeServiceIsClosedOnlyWithTheReleasedBootstrap(t *testing.T) {
 			endpoints = append(endpoints, mesh.Endpoint{Address: ip, Port: httpPort})
 		}
 		open := service("large", 0, port(80, mesh.HTTP, endpoints...))
-		open.Headless, open.Addresses = true, nil
+		open.Headless = true
+		open.Addresses = nil
 		closed := *open
 		closed.Ports = []mesh.Port{{Number: 80, TLS: mesh.ClosedTLS(), Endpoints: endpoints[:2]}}
 		w.table.Apply(map[string]*mesh.Resource{open.Name: {Destination: &closed, OnDemand: open}}, nil)

@@ -82,7 +82,8 @@ func releasedRoutes(routes []*routev3.Route) (out []*routev3.Route) {
 			if r.Match.GetConnectMatcher() == nil {
 				unsafe := proto.CloneOf(r)
 				unsafe.Match.Headers = safeMethods(true)
-				out, action.RetryPolicy = append(out, unsafe), retryElsewhere(whenUnsent+",reset", mark)
+				out = append(out, unsafe)
+				action.RetryPolicy = retryElsewhere(whenUnsent+",reset", mark)
 			}
 		}
 		out = append(out, r)
@@ -96,7 +97,8 @@ func asEarlier(l *listenerv3.Listener) {
 	for _, chain := range l.FilterChains {
 		for i, f := range chain.Filters {
 			if p := new(tcpproxyv3.TcpProxy); f.GetTypedConfig().UnmarshalTo(p) == nil {
-				p.MaxConnectAttempts, p.BackoffOptions = nil, nil
+				p.MaxConnectAttempts = nil
+				p.BackoffOptions = nil
 				chain.Filters[i] = networkFilter(f.Name, p)
 			}
 		}

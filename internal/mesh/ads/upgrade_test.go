@@ -12,7 +12,8 @@ import (
 func TestOnlyNewProxiesReportHandshakes(t *testing.T) {
 	build := func(unreported bool) (before, after string) {
 		l := outboundListener(netip.MustParseAddrPort("127.0.0.1:1"), "db", &mesh.Port{Protocol: mesh.TCP}, style{})
-		o, r := &own{unreported: unreported}, &resources{listeners: []*resource{newResource(l.Name, l)}}
+		o := &own{unreported: unreported}
+		r := &resources{listeners: []*resource{newResource(l.Name, l)}}
 		before = r.listeners[0].Version
 		o.addHandshakeLogs(r)
 		o.finishListeners(r)

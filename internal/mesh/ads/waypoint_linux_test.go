@@ -70,7 +70,8 @@ func TestWaypointEnforcesPolicies(t *testing.T) {
 	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
 		p := w.client
 		w.serveStreams()
-		guarded, remote := behindWaypoint("web", 1), behindWaypoint("remote", 4)
+		guarded := behindWaypoint("web", 1)
+		remote := behindWaypoint("remote", 4)
 		guarded.RemoteAddresses = []netip.Addr{netip.MustParseAddr("10.97.0.1"), netip.MustParseAddr("10.96.0.2")}
 		remote.Ports[0].Remote = remote.Ports[0].Endpoints
 		remote.Ports[0].Endpoints = nil
@@ -87,7 +88,8 @@ func TestWaypointEnforcesPolicies(t *testing.T) {
 			r.To[0][1].Values = []policy.Value{{Type: policy.Port, Number: 80}, {Type: policy.Port, Number: 81}}
 			return r
 		}
-		secret, token := onPath("/secret"), onPath("/token")
+		secret := onPath("/secret")
+		token := onPath("/token")
 		secret.From = fromAccount("client").From
 		token.From = []policy.Clause{exactly(policy.FieldRequestPrincipal, "https://login.example/ada")}
 		verify, sign := newIssuer()
@@ -136,7 +138,9 @@ func TestWaypointEnforcesPolicies(t *testing.T) {
 				"WebSocket": webSocket(t, p.viaZtunnel(id(caller), fmt.Sprint(ip, ":", streamPort)), "web"),
 			}
 		}
-		denied, allowed, elsewhere := open("client", "10.96.0.1"), open("admin", "10.96.0.1"), open("client", "10.96.0.2")
+		denied := open("client", "10.96.0.1")
+		allowed := open("admin", "10.96.0.1")
+		elsewhere := open("client", "10.96.0.2")
 		p.enforce(strict, authorize("known", policy.Allow, fromAccount("admin")), asWaypoint)
 		expectClosed(t, "no longer allowed", denied)
 		expectOpen(t, allowed)
@@ -161,7 +165,8 @@ func TestWaypointReportsServicesBeyondItsLimit(t *testing.T) {
 	}
 	put(w.table, all...)
 	p.expect("the last Service", "mtls a", func() string { return p.askWaypoint(id("a"), "10.96.0.199:80", "/") })
-	last, beyond := p.askWaypoint(id("a"), "10.96.0.199:80", "/"), p.askWaypoint(id("a"), "10.96.0.200:80", "/")
+	last := p.askWaypoint(id("a"), "10.96.0.199:80", "/")
+	beyond := p.askWaypoint(id("a"), "10.96.0.200:80", "/")
 	if report := fmt.Sprint(p.Complaints()); last != "mtls a" || beyond != "closed" || !strings.Contains(report, "shop/s200") {
 		t.Errorf("got %q and %q, with the report %s", last, beyond, report)
 	}

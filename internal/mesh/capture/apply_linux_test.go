@@ -129,7 +129,8 @@ func (n *namespace) ruleCount() (count int) {
 }
 
 func TestRedirection(t *testing.T) {
-	pod, peer := newNamespace(t), newNamespace(t)
+	pod := newNamespace(t)
+	peer := newNamespace(t)
 	pod.ip(fmt.Sprint("link add eth0 type veth peer name eth0 netns ", peer.tid), "link set eth0 up",
 		"addr add 192.0.2.2/24 dev eth0", "addr add fd00::2/64 dev eth0 nodad")
 	peer.ip("link set eth0 up", "addr add 192.0.2.1/24 dev eth0", "addr add fd00::1/64 dev eth0 nodad",
@@ -193,7 +194,9 @@ func TestLongestListsWithoutIPv6(t *testing.T) {
 	e := Exclusions{ports, ports, networks}
 	for range 2 {
 		pod.do(func() error { return Apply(node, e) })
-		if got, want := pod.ruleCount(), len(inboundRules(e))+len(outboundRules(e)); got != want {
+		got := pod.ruleCount()
+		want := len(inboundRules(e)) + len(outboundRules(e))
+		if got != want {
 			t.Errorf("%d rules, want %d", got, want)
 		}
 	}

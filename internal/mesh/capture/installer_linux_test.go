@@ -60,7 +60,9 @@ func (d *daemonSet) request(pod *namespace, e Exclusions, waiting func(error)) e
 }
 
 func TestNodeCapturesOnlyTheCallerAndOnlyOnce(t *testing.T) {
-	d, pod, other := newDaemonSet(t), newNamespace(t), newNamespace(t)
+	d := newDaemonSet(t)
+	pod := newNamespace(t)
+	other := newNamespace(t)
 	d.startRelay()
 	pod.ip("link add eth0 type veth peer name peer", "link set eth0 up", "link set peer up",
 		"addr add 192.0.2.2/24 dev eth0")
@@ -93,7 +95,10 @@ func TestNodeCapturesOnlyTheCallerAndOnlyOnce(t *testing.T) {
 }
 
 func TestNodeRefusesItsOwnNamespaces(t *testing.T) {
-	d, byAddress, byProcess, agent := newDaemonSet(t), newNamespace(t), newNamespace(t), newNamespace(t)
+	d := newDaemonSet(t)
+	byAddress := newNamespace(t)
+	byProcess := newNamespace(t)
+	agent := newNamespace(t)
 	byAddress.ip("addr add 192.0.2.1/32 dev lo")
 	path := hostNamespace
 	t.Cleanup(func() { hostNamespace = path })

@@ -127,7 +127,8 @@ func readRequest(r io.Reader) (e Exclusions, _ error) {
 func writeReply(w io.Writer, err error) {
 	r := reply{Installed: err == nil}
 	if err != nil {
-		r.Error, r.Final = fmt.Sprintf("%.1000s", err), errors.As(err, new(Refusal))
+		r.Error = fmt.Sprintf("%.1000s", err)
+		r.Final = errors.As(err, new(Refusal))
 	}
 	_ = json.NewEncoder(w).Encode(r) // a caller without a reply asks again
 }

@@ -104,9 +104,13 @@ func toNetwork(p netip.Prefix) rule { return inNetwork(p, 16, 24) }
 
 // inNetwork matches the address at an offset of the IPv4 or the IPv6 header.
 func inNetwork(p netip.Prefix, offset4, offset6 uint32) rule {
-	family, offset, size := byte(unix.NFPROTO_IPV6), offset6, uint32(net.IPv6len)
+	family := byte(unix.NFPROTO_IPV6)
+	offset := offset6
+	size := uint32(net.IPv6len)
 	if p.Addr().Is4() {
-		family, offset, size = unix.NFPROTO_IPV4, offset4, net.IPv4len
+		family = unix.NFPROTO_IPV4
+		offset = offset4
+		size = net.IPv4len
 	}
 	return append(meta(expr.MetaKeyNFPROTO, []byte{family}),
 		&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: offset, Len: size},

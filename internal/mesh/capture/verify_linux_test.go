@@ -136,7 +136,9 @@ func TestVerificationWaitsForTheIPv6Route(t *testing.T) {
 
 // A sandbox connects to the agent from another network namespace than the one that has the pod's traffic.
 func TestRulesInAnotherNamespaceDoNotCount(t *testing.T) {
-	d, fileServer, pod := newDaemonSet(t), newNamespace(t), newNamespace(t)
+	d := newDaemonSet(t)
+	fileServer := newNamespace(t)
+	pod := newNamespace(t)
 	d.startRelay()
 	d.startInstaller()
 	if err := d.request(fileServer, Exclusions{}, func(error) {}); err != nil {

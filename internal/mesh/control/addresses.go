@@ -76,7 +76,8 @@ func (b *addressBook) holder(service *registry.Object, a netip.Addr) (best *regi
 		b.used[service.Name] = map[netip.Addr]bool{}
 	}
 	if !b.used[service.Name][a] {
-		b.used[service.Name][a], b.users[a] = true, append(b.users[a], service.Name)
+		b.used[service.Name][a] = true
+		b.users[a] = append(b.users[a], service.Name)
 	}
 	for _, o := range b.registry.Holders(a) {
 		switch pod, _ := o.Value.(*registry.Pod); {

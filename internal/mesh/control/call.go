@@ -188,15 +188,20 @@ func (c *Controller) hasCilium(client party) bool {
 func (t Traffic) describeService(
 	ctx context.Context, f *call.Facts, client party, name registry.Name, whole *mesh.Destination, number uint32,
 ) error {
-	c, as := t.Controller, mesh.Client{
+	c := t.Controller
+	as := mesh.Client{
 		Cluster: client.Cluster, Namespace: client.Namespace, ServiceAccount: client.Account, Labels: client.labels,
 	}
 	if client.Proxy != call.Envoy { // only Envoy applies DestinationRules
 		plain := *whole
-		plain.Rules, whole = nil, &plain
+		plain.Rules = nil
+		whole = &plain
 	}
 	d := whole.For(as)
-	f.Found, f.Identities, f.NodeLocal, f.External = true, d.Identities, d.NodeLocal, d.External != nil
+	f.Found = true
+	f.Identities = d.Identities
+	f.NodeLocal = d.NodeLocal
+	f.External = d.External != nil
 	f.Closures = c.closures(name, client.Namespace)
 	if len(d.Hosts) > 0 {
 		f.Host = d.Hosts[0]
@@ -262,7 +267,9 @@ func (c *Controller) closures(service registry.Name, client string) (all []strin
 func (t Traffic) describeBackends(
 	ctx context.Context, f *call.Facts, client party, service registry.Name, usable []mesh.Endpoint,
 ) {
-	c, parties, ready := t.Controller, map[string]party{}, []mesh.Endpoint(nil)
+	c := t.Controller
+	parties := map[string]party{}
+	ready := []mesh.Endpoint(nil)
 	instances, _ := c.instancesOf(service)
 	for _, in := range instances {
 		i := slices.IndexFunc(in.Ports, func(p registry.ServicePort) bool { return p.Number == f.Port.Number })
@@ -279,7 +286,8 @@ func (t Traffic) describeBackends(
 			} else if e.Owner != nil {
 				if p = partyOf(e.Owner); p.Proxy == call.Envoy &&
 					!e.Owner.Value.(*registry.Pod).Capture.Has(e.Port(in.Ports[i])) {
-					p.Proxy, p.Marked = call.None, enforcement.None
+					p.Proxy = call.None
+					p.Marked = enforcement.None
 				}
 			} else {
 				p.Proxy = proxyOf(e.Slice)

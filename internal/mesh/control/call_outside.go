@@ -26,7 +26,9 @@ const maxListed = 5
 func (t Traffic) describeHost(
 	ctx context.Context, f *call.Facts, client party, q *trafficv1.DescribeCallRequest,
 ) error {
-	c, host, port := t.Controller, q.GetHost(), q.GetPort()
+	c := t.Controller
+	host := q.GetHost()
+	port := q.GetPort()
 	as := mesh.Client{Cluster: client.Cluster, Namespace: client.Namespace, Labels: client.labels}
 	if d := c.meshDestination(as, host); d != nil {
 		namespace, name, _ := strings.Cut(d.Name, "/")
@@ -62,7 +64,9 @@ func (t Traffic) describeHost(
 		f.Outside.Endpoints = append(f.Outside.Endpoints, net.JoinHostPort(e.Address, fmt.Sprint(e.Port)))
 	}
 	p.Endpoints = nil
-	f.Found, f.Port, f.Outside.Entry = true, &p, d.Outside.By
+	f.Found = true
+	f.Port = &p
+	f.Outside.Entry = d.Outside.By
 	f.Closures = c.closures(registry.Name{Namespace: client.Namespace}, client.Namespace)
 	return nil
 }

@@ -40,7 +40,8 @@ func istioPolicy(kind, name, spec string) string {
 
 func TestCallsAreExplained(t *testing.T) {
 	const endpoint = "addresses: [10.1.0.2], targetRef: {kind: Pod, name: new}"
-	cart, detected := cartWith("http", "{"+endpoint+"}"), cartWith("main", "{"+endpoint+"}")
+	cart := cartWith("http", "{"+endpoint+"}")
+	detected := cartWith("main", "{"+endpoint+"}")
 	strict := istioPolicy("PeerAuthentication", "strict", "{mtls: {mode: STRICT}}")
 	authorize := func(spec string) string { return istioPolicy("AuthorizationPolicy", "p", spec) }
 	withTLS := func(tls string) string {

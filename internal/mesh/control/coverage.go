@@ -69,7 +69,8 @@ type client struct {
 func (c *Controller) clients() (all []client) {
 	meshed := map[[2]string]bool{}
 	for o, replicas := range c.registry.AllReplicas() {
-		pod, e := o.Value.(*registry.Pod), enforcement.OfPod(o.Labels, o.Annotations)
+		pod := o.Value.(*registry.Pod)
+		e := enforcement.OfPod(o.Labels, o.Annotations)
 		switch space := [2]string{o.Cluster, o.Namespace}; {
 		case e == enforcement.Waypoint:
 			continue // it dials only its backends
@@ -130,7 +131,8 @@ func (c *Controller) objectGaps() []finding {
 }
 
 func (c *Controller) survey() *coverage {
-	out, clients := new(coverage), c.clients()
+	out := new(coverage)
+	clients := c.clients()
 	// judge leaves out the clients that enforce a restriction, of which only their own replica has evidence.
 	judge := func(r *enforcement.Restriction, cluster string, selects func(*client) bool) (all enforcement.Shares) {
 		for i := range clients {
@@ -178,13 +180,15 @@ func (c *Controller) survey() *coverage {
 				}).Where(enforcement.Verdict.Gap)
 				byClients[key] = shares
 			}
-			if warn(o, shares); len(shares) > 0 {
+			warn(o, shares)
+			if len(shares) > 0 {
 				out.rules = append(out.rules, fmt.Sprintf("DestinationRule %s is %s", o.Name, shares))
 			}
 		}
 	}
 	slices.Sort(out.rules)
-	out.rules, out.plaintext = slices.Compact(out.rules), plaintextPairs(clients)
+	out.rules = slices.Compact(out.rules)
+	out.plaintext = plaintextPairs(clients)
 	return out
 }
 
@@ -193,7 +197,8 @@ func plaintextPairs(clients []client) (all []string) {
 	for i := range clients {
 		kinds[clients[i].enforcer] = true
 	}
-	if delete(kinds, enforcement.None); len(kinds) < 2 {
+	delete(kinds, enforcement.None)
+	if len(kinds) < 2 {
 		return nil
 	}
 	groups := map[string]map[enforcement.Enforcer]enforcement.Group{}
@@ -211,7 +216,8 @@ func plaintextPairs(clients []client) (all []string) {
 				if of[x].Workloads == 0 || of[y].Workloads == 0 {
 					continue
 				}
-				there, back := enforcement.MTLSTo(y).On(x, 0), enforcement.MTLSTo(x).On(y, 0)
+				there := enforcement.MTLSTo(y).On(x, 0)
+				back := enforcement.MTLSTo(x).On(y, 0)
 				// istiod has its own ways to connect its proxies with ztunnel.
 				if there.Outcome == enforcement.NotEnforced && back.Outcome == enforcement.NotEnforced {
 					all = append(all, fmt.Sprintf("between %s and %s, %s", x.Count(of[x]), y.Count(of[y]), there.Note))

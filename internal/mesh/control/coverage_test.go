@@ -52,7 +52,8 @@ func TestOutboundRestrictionsNameTheProxiesThatIgnoreThem(t *testing.T) {
 				t.Errorf("the external services are %s: %v", resp.GetStatus(), err)
 			}
 			unenforced, plaintext := m.Gaps()
-			findings, warnings := fmt.Sprint(unenforced, plaintext), fmt.Sprint(status.Warnings)
+			findings := fmt.Sprint(unenforced, plaintext)
+			warnings := fmt.Sprint(status.Warnings)
 			for _, c := range []struct {
 				want             bool
 				finding, warning string

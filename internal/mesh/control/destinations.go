@@ -37,7 +37,8 @@ const (
 
 // publish recomputes the destinations that each change affects.
 func (c *Controller) publish(ctx context.Context) error {
-	all, pace := true, rate.NewLimiter(rate.Every(passInterval), passBurst)
+	all := true
+	pace := rate.NewLimiter(rate.Every(passInterval), passBurst)
 	var kuma <-chan struct{}
 	if c.kumaWatch != nil {
 		kuma = c.kumaWatch.Wake
@@ -146,7 +147,8 @@ func (c *Controller) indexRules(all []*registry.Object) *destinationrule.Index {
 
 // derive returns the destinations and pods that changes affect, or all. A removed one is nil.
 func (c *Controller) derive(changes registry.Changes, all bool) map[string]*mesh.Resource {
-	d, dirty := &c.derived, changes.Services
+	d := &c.derived
+	dirty := changes.Services
 	c.entries.update(c.registry, changes)
 	d.addresses.markUsers(changes.Addresses, dirty)
 	allPods := all
@@ -186,7 +188,8 @@ func (c *Controller) deriveNamespace(namespace string, dirty []registry.Name, ne
 	if d.budgets[namespace] == nil {
 		d.budgets[namespace] = &budget{services: map[string]*account{}}
 	}
-	b, inputs := d.budgets[namespace], map[registry.Name]*input{}
+	b := d.budgets[namespace]
+	inputs := map[registry.Name]*input{}
 	for _, name := range dirty {
 		inputs[name] = c.inputOf(name)
 		b.set(name.Name, c.accountOf(inputs[name]))
@@ -194,7 +197,8 @@ func (c *Controller) deriveNamespace(namespace string, dirty []registry.Name, ne
 	for _, service := range b.assign() {
 		if name := (registry.Name{Namespace: namespace, Name: service}); inputs[name] == nil {
 			inputs[name] = c.inputOf(name)
-			fresh, known := c.accountOf(inputs[name]), b.services[service]
+			fresh := c.accountOf(inputs[name])
+			known := b.services[service]
 			if fresh == nil || fresh.cost != known.cost || fresh.tcp != known.tcp {
 				delete(inputs, name) // it has changed since; the next pass takes it
 			}
@@ -264,7 +268,8 @@ func (c *Controller) destination(in *input, size cost, a allowance) *mesh.Destin
 		d.Rules, problems = c.derived.rules.Load().For(in.name, size.ports, size.listeners)
 		for _, f := range ruleFindings(problems) {
 			if !f.closed {
-				f.effect, f.warning = closedForOld, true
+				f.effect = closedForOld
+				f.warning = true
 			}
 			in.found = append(in.found, f)
 		}
@@ -292,7 +297,8 @@ func (c *Controller) addInstances(d *mesh.Destination, in *input, instances []re
 			d.Yields = append(d.Yields, c.yields(in, instance)...)
 		}
 		if !instance.Headless {
-			d.NodeLocal, d.Sticky = d.NodeLocal || instance.NodeLocal, d.Sticky || instance.Sticky
+			d.NodeLocal = d.NodeLocal || instance.NodeLocal
+			d.Sticky = d.Sticky || instance.Sticky
 		}
 		var local map[netip.Addr]bool
 		if in.headless {
@@ -301,7 +307,8 @@ func (c *Controller) addInstances(d *mesh.Destination, in *input, instances []re
 		for _, p := range instance.Ports {
 			i, ok := index[p.Number]
 			if !ok {
-				i, index[p.Number] = len(d.Ports), len(d.Ports)
+				i = len(d.Ports)
+				index[p.Number] = len(d.Ports)
 				d.Ports = append(d.Ports, mesh.Port{Number: p.Number, Protocol: p.Protocol})
 			}
 			d.Ports[i].Endpoints = c.addEndpoints(d.Ports[i].Endpoints, instance, p, accounts, local)
@@ -332,11 +339,13 @@ func (c *Controller) addEndpoints(
 		if port == 0 || e.Pod != "" && e.Owner == nil {
 			continue
 		}
-		w, entry := policy.Workload{Namespace: in.Namespace, Labels: cmp.Or(e.Owner, e.Slice).Labels}, e.Entry()
+		w := policy.Workload{Namespace: in.Namespace, Labels: cmp.Or(e.Owner, e.Slice).Labels}
+		entry := e.Entry()
 		w.Cluster = cmp.Or(c.cluster, in.Cluster)
 		mtls := w.Labels[mesh.ProxyLabel] == mesh.ProxyLabelValue
 		if entry != nil {
-			w.Labels, mtls = entry.Labels, entry.Workload.Proxied
+			w.Labels = entry.Labels
+			mtls = entry.Workload.Proxied
 		}
 		if mtls = mtls && !c.disabled(w, port); mtls && entry != nil && !accounts[entry.Workload.Account] {
 			continue // names come before endpoints
@@ -353,7 +362,8 @@ func (c *Controller) addEndpoints(
 		})
 		if last := &all[len(all)-1]; e.Ready && !in.NodeLocal && local == nil { // kube-proxy ignores the others' hints
 			hints := e.Topology()
-			last.ForNodes, last.ForZones = hints.ForNodes, hints.ForZones
+			last.ForNodes = hints.ForNodes
+			last.ForZones = hints.ForZones
 		}
 	}
 	return all

@@ -71,7 +71,8 @@ func startMeshIn(
 	settings, err := Parse(&config, all)
 	must(err)
 	must(settings.ParseGlobal("", known))
-	logger, metrics := slog.New(slog.DiscardHandler), prometheus.NewRegistry()
+	logger := slog.New(slog.DiscardHandler)
+	metrics := prometheus.NewRegistry()
 	root, clusterDomain := settings.Names()
 	names, err := (*naming.Settings)(nil).WithRegistry(settings.Clusters(), domain, root, clusterDomain).Open(naming.Env{
 		Document: func() *document.Document { return &document.Document{} }, Domain: domain, Logger: logger, Metrics: metrics,

@@ -90,7 +90,8 @@ func (x *entryIndex) update(r *registry.Registry, changes registry.Changes) {
 
 // markReselected marks the services that differ between two versions of a namespace, of which either may be nil.
 func markReselected(namespace string, before, after *entrySpace, dirty map[registry.Name]bool) {
-	before, after = cmp.Or(before, new(entrySpace)), cmp.Or(after, new(entrySpace))
+	before = cmp.Or(before, new(entrySpace))
+	after = cmp.Or(after, new(entrySpace))
 	same := func(a, b selection) bool {
 		return a.by == b.by && a.exceeded == b.exceeded && slices.Equal(a.entries, b.entries)
 	}
@@ -127,7 +128,8 @@ func newEntrySpace(objects map[registry.Key]*registry.Object) *entrySpace {
 		}
 		e := o.Value.(*registry.Entry)
 		key := [2]string{e.Workload.Machine, e.Workload.Account}
-		s.machines[key], s.named[o.Name.Name] = append(s.machines[key], o), append(s.named[o.Name.Name], o)
+		s.machines[key] = append(s.machines[key], o)
+		s.named[o.Name.Name] = append(s.named[o.Name.Name], o)
 		for k, v := range e.Labels {
 			if label := [2]string{o.Cluster, k + "=" + v}; !e.Unreadable && e.Workload.Endpoint.Address.IsValid() {
 				byLabel[label] = append(byLabel[label], o)
@@ -171,7 +173,9 @@ func (s *entrySpace) addSelector(
 	}
 	one := selection{by: o}
 	if !work.Add(o.Namespace, quota.Cost{Count: len(names) * max(len(candidates), 1)}) {
-		one.exceeded, candidates, names = true, nil, names[:1]
+		one.exceeded = true
+		candidates = nil
+		names = names[:1]
 	}
 	for _, candidate := range candidates {
 		lacks := func(label string) bool {
@@ -195,7 +199,8 @@ func (s *entrySpace) addSelector(
 // instancesOf returns a service in each cluster that has it, with the WorkloadEntries that it selects.
 func (c *Controller) instancesOf(name registry.Name) (all []registry.Instance, found []finding) {
 	all = c.registry.Service(name)
-	s, isService := c.entries.space(name.Namespace), len(all) > 0
+	s := c.entries.space(name.Namespace)
+	isService := len(all) > 0
 	if s == nil {
 		return all, nil
 	}
@@ -230,7 +235,8 @@ func (c *Controller) addEntryAddresses(d *mesh.Destination, in *input, i registr
 				"that address is ignored"))
 		}
 	}
-	cluster, private := c.scopeOf(i.Cluster), i.Value.(*registry.Entry).Private
+	cluster := c.scopeOf(i.Cluster)
+	private := i.Value.(*registry.Entry).Private
 	switch {
 	case len(free) == 0:
 	case c.trusted(i) && !private:

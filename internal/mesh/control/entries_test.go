@@ -164,7 +164,8 @@ func TestSelectionsAreBounded(t *testing.T) {
 			`"workloadSelector": {"labels": {"a": "b"}}, "hosts": [`+strings.Join(all, ",")+"]")
 	}
 	s := newEntrySpace(objects)
-	a, b := s.selections["0.a"][0], s.selections["0.b"][0]
+	a := s.selections["0.a"][0]
+	b := s.selections["0.b"][0]
 	if len(a.entries) != entries || len(b.entries) > 0 || !b.exceeded {
 		t.Errorf("the services have %d and %d entries", len(a.entries), len(b.entries))
 	}

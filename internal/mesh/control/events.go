@@ -21,9 +21,11 @@ func (c *Controller) Notices(cluster string) (all []events.Notice) {
 		}
 	}
 	for _, s := range c.registry.Invalid() {
-		reason, intro := events.Invalid, "it is ignored until it is fixed: "
+		reason := events.Invalid
+		intro := "it is ignored until it is fixed: "
 		if s.Closed {
-			reason, intro = events.Closed, "traffic to its targets is closed until it is fixed: "
+			reason = events.Closed
+			intro = "traffic to its targets is closed until it is fixed: "
 		} else if s.LastGood {
 			intro = "the last valid version remains in effect: "
 		}

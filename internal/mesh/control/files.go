@@ -38,7 +38,8 @@ func (c *Controller) readFile(path string, data []byte) ([]*registry.Object, err
 		if kind := unenforced.Misspelled(c.registry.Kinds(), d); kind != nil && kind.Close != nil && d.Name != "" &&
 			registry.KindOf(c.registry.Kinds(), d) == nil {
 			o := registry.DecodeDocument(registry.Files, kind, d, c.settings.fileNamespace())
-			o.Source, all = d.At(path), append(all, o)
+			o.Source = d.At(path)
+			all = append(all, o)
 		}
 	}
 	if err == nil && c.files != nil {

@@ -40,7 +40,8 @@ func (c *Controller) findings(more ...finding) (all []finding) {
 	}
 	for _, f := range more {
 		if !seen[f] {
-			seen[f], all = true, append(all, f)
+			seen[f] = true
+			all = append(all, f)
 		}
 	}
 	slices.SortFunc(all, func(x, y finding) int {

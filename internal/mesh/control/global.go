@@ -43,7 +43,8 @@ func (c *Controller) openGlobal() {
 	c.global.group = group
 	for _, v := range c.serving() {
 		if own := group.Get(c.settings.globalNames[v.cluster]); own != nil {
-			v.global.own, v.global.scopes = own, scopes
+			v.global.own = own
+			v.global.scopes = scopes
 			v.global.others = slices.DeleteFunc(slices.Clone(group), func(s *global.Source) bool { return s == own })
 		}
 	}

@@ -35,7 +35,8 @@ func (s *Settings) ParseGlobal(nameAtParent string, known []clusters.Config) err
 	if s == nil || s.config.Global == nil || len(s.config.Global.Clusters) == 0 {
 		return nil
 	}
-	entries, own := s.config.Global.Clusters, s.ownClusters(nameAtParent, known)
+	entries := s.config.Global.Clusters
+	own := s.ownClusters(nameAtParent, known)
 	if len(entries) > global.MaxClusters {
 		return fmt.Errorf("mesh.global.clusters: has %d entries; the limit is %d", len(entries), global.MaxClusters)
 	}
@@ -47,7 +48,8 @@ func (s *Settings) ParseGlobal(nameAtParent string, known []clusters.Config) err
 		}
 		watched, isOwn := own[e.Name]
 		if isOwn {
-			s.globalNames[watched.Name], networks[watched.Network] = e.Name, true
+			s.globalNames[watched.Name] = e.Name
+			networks[watched.Network] = true
 		}
 		c, err := e.parse(isOwn)
 		if err != nil {
@@ -68,7 +70,8 @@ func (s *Settings) ParseGlobal(nameAtParent string, known []clusters.Config) err
 
 // ownClusters returns the watched clusters by the names that they may have in the list. With only files, they are zero.
 func (s *Settings) ownClusters(nameAtParent string, known []clusters.Config) map[string]ClusterConfig {
-	watched, own := s.config.Clusters, map[string]ClusterConfig{}
+	watched := s.config.Clusters
+	own := map[string]ClusterConfig{}
 	switch {
 	case nameAtParent != "" && len(watched) == 1: // the chart gives every cluster the same local name
 		own[nameAtParent] = watched[0]

@@ -33,12 +33,14 @@ func (c *Controller) exchange(next map[string]*mesh.Resource) {
 		change[key] = nil
 		if p := (globalPart{c.globalService(nameOf(key)), r.Current()}); c.crossesClusters(p) {
 			c.dropInheritedIdentities(p)
-			parts, change[key] = append(parts, p), c.exportOf(p)
+			parts = append(parts, p)
+			change[key] = c.exportOf(p)
 		}
 	}
 	first := !c.published()
 	_ = own.Update(change, first) // only a peer's excess is an error
-	if own.SetCurrent(); first {
+	own.SetCurrent()
+	if first {
 		c.awaitExports()
 	}
 	for _, p := range parts {
@@ -93,7 +95,8 @@ func (c *Controller) warn(service *registry.Object, cause, effect string) {
 
 // exportOf returns what the other clusters get of a Service, or nil.
 func (c *Controller) exportOf(p globalPart) *global.Export {
-	x, plaintext := new(global.Export), false
+	x := new(global.Export)
+	plaintext := false
 	for _, id := range p.Identities {
 		if account, inNamespace := c.serviceAccountOf(p, id); inNamespace {
 			x.Accounts = append(x.Accounts, account)

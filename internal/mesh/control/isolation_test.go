@@ -174,7 +174,8 @@ func TestUnprovenAddressesCountOnlyInTheirNamespace(t *testing.T) {
 	node := netip.MustParseAddr("192.0.2.1")
 	for namespace, want := range map[string]bool{"acme": true, "agents": false, "root": false} {
 		service := registry.Decode("east", registry.Services, []byte(`{"metadata": {"name": "x"}}`), namespace)
-		in, endpoints := new(input), []registry.Endpoint{{SliceEndpoint: &registry.SliceEndpoint{Address: node}}}
+		in := new(input)
+		endpoints := []registry.Endpoint{{SliceEndpoint: &registry.SliceEndpoint{Address: node}}}
 		kept, local := c.dialable(in, registry.Instance{Object: service, Endpoints: endpoints})
 		if len(kept) != 1 || local[node] != want || (len(in.found) == 1) != want {
 			t.Errorf("%s: kept %d, local %v, findings %v", namespace, len(kept), local, in.found)

@@ -58,15 +58,19 @@ func (c *Controller) kumaReady() bool {
 
 // publishKuma adds the external destinations to an update, if the changes may affect them.
 func (c *Controller) publishKuma(changes registry.Changes, next map[string]*mesh.Resource) {
-	config, before := c.settings.config.Kuma, c.kuma.compiled.Load()
+	config := c.settings.config.Kuma
+	before := c.kuma.compiled.Load()
 	if !config.On() {
 		return
 	}
 	in := kuma.Input{Config: config, TrustDomains: c.env.TrustDomains()}
 	if c.kumaWatch != nil {
-		in.Cluster, in.Isolated, changes = c.cluster, c.env.Isolated, c.kumaWatch.Take()
+		in.Cluster = c.cluster
+		in.Isolated = c.env.Isolated
+		changes = c.kumaWatch.Take()
 	}
-	unsynced, all := len(c.whole.registry.Unsynced()), c.whole.registry
+	unsynced := len(c.whole.registry.Unsynced())
+	all := c.whole.registry
 	if before != nil && slices.Equal(in.TrustDomains, c.kuma.domains) && unsynced == c.kuma.unsynced &&
 		!changes.Has(c.settings.kumaKinds()...) &&
 		!(before.UsesWorkloads && changes.Has(registry.Pods)) &&
@@ -97,7 +101,8 @@ func (c *Controller) publishKuma(changes registry.Changes, next map[string]*mesh
 	for _, d := range compiled.Destinations {
 		next[d.Name] = &mesh.Resource{Destination: d}
 	}
-	c.kuma.domains, c.kuma.unsynced = in.TrustDomains, unsynced
+	c.kuma.domains = in.TrustDomains
+	c.kuma.unsynced = unsynced
 	c.kuma.compiled.Store(compiled)
 }
 

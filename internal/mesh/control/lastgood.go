@@ -52,7 +52,8 @@ func (c *Controller) save(ctx context.Context, w *registry.Watch) error {
 		if err != nil && !failing {
 			c.env.Logger.Warn("cannot save the mesh's last valid objects; retrying", "reason", err.Error())
 		}
-		dirty, failing = err != nil, err != nil
+		dirty = err != nil
+		failing = err != nil
 	}
 	return nil
 }

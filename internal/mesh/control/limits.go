@@ -86,15 +86,22 @@ func (c *Controller) accountOf(in *input) *account {
 	if len(in.instances) == 0 {
 		return nil
 	}
-	a, rules, names := &account{created: in.instances[0].Created}, c.derived.rules.Load().Cost(in.name), 0
+	a := &account{created: in.instances[0].Created}
+	rules := c.derived.rules.Load().Cost(in.name)
+	names := 0
 	for _, id := range in.identities {
 		names += len(id) + 4
 	}
-	shared, most, endpoints := 0, 0, 0 // a proxy has the listeners of the files and of one cluster
-	ports, closedForm := map[uint16]bool{}, 0
+	// a proxy has the listeners of the files and of one cluster
+	shared := 0
+	most := 0
+	endpoints := 0
+	ports := map[uint16]bool{}
+	closedForm := 0
 	for _, i := range in.instances {
 		for _, p := range i.Ports {
-			ports[p.Number], a.tcp = true, a.tcp || p.Protocol == mesh.TCP
+			ports[p.Number] = true
+			a.tcp = a.tcp || p.Protocol == mesh.TCP
 		}
 		closedForm += min(len(i.Ports), maxClosedListeners)*portBytes + 2*len(i.Addresses)*addressBytes
 		if in.headless {
@@ -117,7 +124,8 @@ func (c *Controller) accountOf(in *input) *account {
 	a.cost.listeners = (shared + most) * views
 	a.cost.encoded = endpoints + names + rules.Bytes
 	a.cost.derived = rules.Bytes + names + endpoints*views + a.cost.listeners*(names+rules.Largest)
-	a.cost.ports, a.cost.withBoth = len(ports)*views, a.cost.encoded+closedForm
+	a.cost.ports = len(ports) * views
+	a.cost.withBoth = a.cost.encoded + closedForm
 	a.cost.onDemand = rules.Bytes + names + endpoints*views + a.cost.ports*(names+rules.Largest) +
 		(shared+most)*claimBytes
 	return a
@@ -176,7 +184,8 @@ func (b *budget) assign() (changed []string) {
 		return cmp.Or(b.services[x].created.Compare(b.services[y].created), cmp.Compare(x, y))
 	})
 	const namespace = "" // these quotas hold no other
-	wholeMesh, onDemand := quota.Quota[string]{Limit: wholeMeshLimit}, quota.Quota[string]{Limit: onDemandLimit}
+	wholeMesh := quota.Quota[string]{Limit: wholeMeshLimit}
+	onDemand := quota.Quota[string]{Limit: onDemandLimit}
 	var closed []string
 	next := map[string]allowance{}
 	for _, name := range names {
@@ -192,7 +201,8 @@ func (b *budget) assign() (changed []string) {
 		default:
 			why = tooManyListeners
 		}
-		next[name], closed = allowance{closed: why}, append(closed, name)
+		next[name] = allowance{closed: why}
+		closed = append(closed, name)
 	}
 	for _, name := range closed {
 		switch c := b.services[name].cost; {
@@ -210,11 +220,13 @@ func (b *budget) assign() (changed []string) {
 	room := maxClosedListeners
 	for _, name := range closed {
 		n := min(room, b.services[name].cost.listeners)
-		next[name], room = allowance{next[name].closed, n, next[name].onDemand}, room-n
+		next[name] = allowance{next[name].closed, n, next[name].onDemand}
+		room = room - n
 	}
 	for name, a := range b.services {
 		if a.allowance != next[name] {
-			a.allowance, changed = next[name], append(changed, name)
+			a.allowance = next[name]
+			changed = append(changed, name)
 		}
 	}
 	b.limited = len(closed) > 0
@@ -226,9 +238,12 @@ func (b *budget) assign() (changed []string) {
 func (c *Controller) buildClosed(d *mesh.Destination, in *input, a allowance) {
 	var kept []registry.Instance
 	for _, whole := range in.instances {
-		i, service, each := whole, *whole.Service, max(len(whole.Addresses), 1)
+		i := whole
+		service := *whole.Service
+		each := max(len(whole.Addresses), 1)
 		service.Ports = service.Ports[:min(len(service.Ports), a.listeners/each)]
-		i.Service, i.Endpoints = &service, nil
+		i.Service = &service
+		i.Endpoints = nil
 		if in.headless && len(service.Ports) > 0 {
 			i.Endpoints = whole.Endpoints[:min(len(whole.Endpoints), a.listeners/len(service.Ports)-each)]
 		}
@@ -248,7 +263,9 @@ func (c *Controller) buildClosed(d *mesh.Destination, in *input, a allowance) {
 	f := findingOf(in.instances[0].Object, a.closed, serviceClosed)
 	f.closed = true
 	if a.onDemand {
-		f.effect, f.closed, f.warning = closedForOld, false, true
+		f.effect = closedForOld
+		f.closed = false
+		f.warning = true
 	}
 	in.found = append(in.found, f)
 }

@@ -14,7 +14,8 @@ func (c *Controller) OpaquePorts(cluster, namespace, pod string) map[uint16]bool
 	if c == nil {
 		return nil
 	}
-	ports, name := map[uint16]bool{}, registry.Name{Namespace: namespace, Name: pod}
+	ports := map[uint16]bool{}
+	name := registry.Name{Namespace: namespace, Name: pod}
 	for _, in := range []string{cluster, registry.Files} {
 		key := registry.Key{Cluster: in, Kind: registry.Pods, Name: name}
 		for _, service := range c.registry.ServicesOf(key) {

@@ -99,7 +99,8 @@ func (x *outside) affected(c *Controller, changes registry.Changes, compiled *ku
 
 // publishOutside adds the entries' destinations to an update, if the changes may affect them. It follows publishKuma.
 func (c *Controller) publishOutside(changes registry.Changes, all bool, next map[string]*mesh.Resource) {
-	before, compiled := c.outside.Load(), c.kuma.compiled.Load()
+	before := c.outside.Load()
+	compiled := c.kuma.compiled.Load()
 	if !all && !before.affected(c, changes, compiled) {
 		return
 	}
@@ -187,7 +188,8 @@ type outsideBuilder struct {
 func (b *outsideBuilder) report(warning bool, effect, format string, args ...any) {
 	if !b.reported[effect] {
 		f := findingOf(b.entry, fmt.Sprintf(format, args...), effect)
-		f.warning, b.reported[effect] = warning, true
+		f.warning = warning
+		b.reported[effect] = true
 		b.found = append(b.found, f)
 	}
 }
@@ -224,7 +226,8 @@ func dialedIn(p netip.Prefix) (all []string) {
 
 func (b *outsideBuilder) addEntry(o *registry.Object) {
 	b.begin(o)
-	x, ips := *outsideOf(o), 0
+	x := *outsideOf(o)
+	ips := 0
 	if x.Loopback && !b.byAdmin() {
 		b.report(true, "it opens nothing", "spec.endpoints: only an entry in %s or in mesh.files can name a loopback "+
 			"address, for a CUSTOM provider", b.c.settings.config.RootNamespace)
@@ -270,7 +273,9 @@ func (b *outsideBuilder) addEntry(o *registry.Object) {
 
 // namespaces returns those whose clients the entry serves, with "" for all.
 func (b *outsideBuilder) namespaces() []string {
-	config, own, to := &b.c.settings.config, b.entry.Namespace, outsideOf(b.entry).ExportTo
+	config := &b.c.settings.config
+	own := b.entry.Namespace
+	to := outsideOf(b.entry).ExportTo
 	switch {
 	case !slices.Contains(config.EgressNamespaces, own) && !slices.Contains(config.EgressNamespaces, "*"):
 		b.report(true, "it opens nothing", "mesh.egressNamespaces does not list the namespace %s", own)
@@ -354,7 +359,9 @@ func (b *outsideBuilder) open(x *registry.Outside, s scope, dialed []string, siz
 		}
 		return ofAddresses
 	}
-	rules, bytes, cost := map[string][]mesh.Rule{}, map[string]int{}, quota.Cost{}
+	rules := map[string][]mesh.Rule{}
+	bytes := map[string]int{}
+	cost := quota.Cost{}
 	for _, host := range dialed {
 		name := ruleHost(host)
 		if _, known := rules[name]; !known {
@@ -391,7 +398,8 @@ func (b *outsideBuilder) publish(at opening, d *mesh.Destination) {
 
 // noteBreadth lists what an entry opens beyond exact names and addresses, and warns of what passthrough prevents.
 func (b *outsideBuilder) noteBreadth(d *mesh.Destination, host string) {
-	o, port := d.Outside, d.Ports[0].Number
+	o := d.Outside
+	port := d.Ports[0].Number
 	switch {
 	case o.Wildcard != "" || o.Subnet.IsValid():
 		b.note(fmt.Sprintf("it opens port %d of %s", port, host), "the cluster's own addresses stay closed")
@@ -504,7 +512,8 @@ func (b *outsideBuilder) portRules(rules []mesh.Rule, host string, port uint16, 
 			r.TLS.Mode = mesh.Disable
 		}
 		if r.TLS.Mode != mesh.Disable && len(r.TLS.SANs) == 0 {
-			r.TLS.SANs, b.usesSANs = sans, true
+			r.TLS.SANs = sans
+			b.usesSANs = true
 		}
 		if r.TLS.Mode != mesh.Disable && r.TLS.SNI == "" && registry.IsEntryHost(host) {
 			r.TLS.SNI = host

@@ -239,7 +239,8 @@ func TestDestinationRulesApplyToEntries(t *testing.T) {
 	const simple = "host: api.example.com, trafficPolicy: {tls: {mode: SIMPLE}}"
 	synctest.Test(t, func(t *testing.T) {
 		m := startEgress(t, "*")
-		own, shared := outsideYAML("shop", "e", spec+", exportTo: [.]"), outsideYAML("istio-system", "e", spec)
+		own := outsideYAML("shop", "e", spec+", exportTo: [.]")
+		shared := outsideYAML("istio-system", "e", spec)
 		m.expectOpened(own+destinationRuleYAML("shop", simple), "shop", plain+",SIMPLE,api.example.com,[]", "")
 		m.expectOpened(own+destinationRuleYAML("bank", simple), "shop", plain, "its TLS settings are not enforced")
 		m.expectOpened(shared+destinationRuleYAML("bank", simple), "shop", plain, "")

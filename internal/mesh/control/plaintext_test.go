@@ -62,7 +62,9 @@ func TestADemandForTLSNeverYieldsPlaintext(t *testing.T) {
 			{"its Service is gone", rule("web", "a", ""), "", "", false},
 		} {
 			m.write(c.objects)
-			if shop, web := m.refused("shop"), m.refused("web"); shop != c.shop || web != c.web {
+			shop := m.refused("shop")
+			web := m.refused("web")
+			if shop != c.shop || web != c.web {
 				t.Errorf("%s: refuses %q and %q; want %q and %q", c.name, shop, web, c.shop, c.web)
 			}
 			if len(m.Problems()) > 0 != c.finding {

@@ -33,7 +33,8 @@ type podPass struct {
 // pod that the cluster has assigned it to, so no Service or EndpointSlice has a say in its identity or transport.
 func (c *Controller) derivePods(dirty map[netip.Addr]bool, all bool, next map[string]*mesh.Resource) {
 	if domains := c.env.Naming.Domains(); !slices.Equal(domains, c.derived.domains) {
-		c.derived.domains, all = domains, true
+		c.derived.domains = domains
+		all = true
 	}
 	if all {
 		for _, ip := range c.registry.Addresses() {
@@ -150,9 +151,11 @@ func (p podPass) pod(o *registry.Object, at mesh.PodAddress) *mesh.Pod {
 			plain = append(plain, port)
 		}
 	}
-	secure, plain = sortedSet(secure), sortedSet(plain)
+	secure = sortedSet(secure)
+	plain = sortedSet(plain)
 	if (modes.Mode == policy.Disable || pod.Capture.Limited) && len(secure) <= maxExceptions {
-		out.Plaintext, out.Except = true, secure
+		out.Plaintext = true
+		out.Except = secure
 	} else {
 		out.Except = slices.Clone(plain[:min(len(plain), maxExceptions)])
 	}

@@ -97,7 +97,8 @@ func (c *Controller) faulty() (all []*chanceryv1.InvalidMeshObject) {
 	}
 	for _, s := range c.registry.Invalid() {
 		o := add(s.Key, s.Source)
-		o.LastGood, o.Closed = s.LastGood, s.Closed
+		o.LastGood = s.LastGood
+		o.Closed = s.Closed
 		for _, p := range s.Errors {
 			o.Errors = append(o.Errors, p.String())
 		}
@@ -105,7 +106,9 @@ func (c *Controller) faulty() (all []*chanceryv1.InvalidMeshObject) {
 	for _, f := range c.findings() {
 		if !f.warning {
 			o := add(f.Key, f.source)
-			o.Errors, o.Effect, o.Closed = []string{f.cause}, f.effect, f.closed
+			o.Errors = []string{f.cause}
+			o.Effect = f.effect
+			o.Closed = f.closed
 		}
 	}
 	return all
@@ -141,9 +144,12 @@ func (c *Controller) warnings() (lines []string) {
 
 // fairShare returns up to most items in their order. Namespaces take turns, so that none can hide another's items.
 func fairShare[T any](all []T, most int, namespace func(T) string) (out []T) {
-	turn, order, seen := make([]int, len(all)), make([]int, len(all)), map[string]int{}
+	turn := make([]int, len(all))
+	order := make([]int, len(all))
+	seen := map[string]int{}
 	for i, item := range all {
-		turn[i], order[i] = seen[namespace(item)], i
+		turn[i] = seen[namespace(item)]
+		order[i] = i
 		seen[namespace(item)]++
 	}
 	slices.SortStableFunc(order, func(i, j int) int { return turn[i] - turn[j] })

@@ -29,7 +29,8 @@ func (t *table) Get(key string) (r *mesh.Resource, ok bool) {
 	if !ok || json.Unmarshal(data, &r) != nil {
 		return nil, false
 	}
-	r.Destination, r.OnDemand = r.Current(), nil
+	r.Destination = r.Current()
+	r.OnDemand = nil
 	return r, true
 }
 

@@ -15,7 +15,9 @@ import (
 // them, use up their budgets, or delay them by being unreachable.
 
 func (c *Controller) openViews() {
-	c.whole, c.waitUntil, c.entries.changed = c, time.Now().Add(clusters.StartupWait), new(notify.Signal)
+	c.whole = c
+	c.waitUntil = time.Now().Add(clusters.StartupWait)
+	c.entries.changed = new(notify.Signal)
 	all := c.settings.config.Clusters
 	if len(all) == 1 {
 		c.cluster = all[0].Name
@@ -23,7 +25,9 @@ func (c *Controller) openViews() {
 	}
 	for _, one := range all {
 		v := &Controller{env: c.env, settings: c.settings, whole: c, cluster: one.Name, registry: c.registry.View(one.Name)}
-		v.watch, v.derived.addresses, v.entries.changed = v.registry.Watch(), newAddressBook(v.registry), c.entries.changed
+		v.watch = v.registry.Watch()
+		v.derived.addresses = newAddressBook(v.registry)
+		v.entries.changed = c.entries.changed
 		if c.settings.config.Kuma.On() {
 			v.kumaWatch = c.registry.Watch()
 		}
@@ -99,7 +103,8 @@ func (c *Controller) Conflicts() (conflicts, inherited []string) {
 	}
 	for _, v := range c.views {
 		if m := v.kuma.compiled.Load(); m != nil {
-			conflicts, inherited = append(conflicts, m.Conflicts...), append(inherited, m.Inherited...)
+			conflicts = append(conflicts, m.Conflicts...)
+			inherited = append(inherited, m.Inherited...)
 		}
 	}
 	return conflicts, inherited

@@ -26,7 +26,8 @@ func (s *Settings) ZtunnelDomain() string {
 func ztunnelDomain(
 	doc *document.Document, td trust.Domain, configured string, others []board.Note,
 ) (name, ignored string) {
-	name, ignored = doc.Present(td).String(), "the CA does not issue identities in "+configured
+	name = doc.Present(td).String()
+	ignored = "the CA does not issue identities in " + configured
 	switch r := doc.Rotating(td); {
 	case r == nil || r.Migration == nil || !r.HasSigned():
 	case r.Phase != document.PhaseIssue:

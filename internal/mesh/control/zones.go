@@ -45,7 +45,8 @@ func (c *Controller) deriveZones(changes registry.Changes, all bool, next map[st
 // limitHints marks a destination that has topology hints, or removes them if they are too large. They count towards no
 // budget, so that they never close a Service, and may at most double what its endpoints take.
 func limitHints(d *mesh.Destination, in *input, c cost) {
-	size, endpoints := 0, 0
+	size := 0
+	endpoints := 0
 	for _, p := range d.Ports {
 		endpoints += len(p.Endpoints)
 		for _, e := range p.Endpoints {
@@ -62,7 +63,8 @@ func limitHints(d *mesh.Destination, in *input, c cost) {
 	}
 	for _, p := range d.Ports {
 		for i := range p.Endpoints {
-			p.Endpoints[i].ForNodes, p.Endpoints[i].ForZones = "", ""
+			p.Endpoints[i].ForNodes = ""
+			p.Endpoints[i].ForZones = ""
 		}
 	}
 	f := findingOf(in.instances[0].Object, fmt.Sprintf("its topology hints take %d bytes, and %d are free", size, room),

@@ -33,7 +33,8 @@ func (p *parser) decode(data []byte) *networking.DestinationRule {
 		return nil
 	}
 	var spec any
-	in, d := new(networking.DestinationRule), json.NewDecoder(bytes.NewReader(top["spec"]))
+	in := new(networking.DestinationRule)
+	d := json.NewDecoder(bytes.NewReader(top["spec"]))
 	d.UseNumber()
 	err := d.Decode(&spec)
 	if err == nil {

@@ -25,7 +25,8 @@ func FuzzDecode(f *testing.F) {
 		}
 		data := []byte(`{"apiVersion":"networking.istio.io/v1","kind":"DestinationRule",` +
 			`"metadata":{"name":"r","namespace":"shop"},"spec":` + spec + `}`)
-		o, again := registry.Decode("", Kind, data, ""), registry.Decode("", Kind, data, "")
+		o := registry.Decode("", Kind, data, "")
+		again := registry.Decode("", Kind, data, "")
 		if valid := len(o.Errors) == 0; valid && (o.Value == nil || o.Closed) || !valid && o.Closed != (o.Value != nil) {
 			t.Errorf("got %+v", o)
 		}

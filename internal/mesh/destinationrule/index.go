@@ -163,9 +163,11 @@ func isClosed(r rule) bool { return r.Rule.TLS.Mode == mesh.Closed }
 func (x *Index) expand(namespace string, g *group) {
 	root := namespace == x.config.RootNamespace
 	for _, r := range g.rules {
-		out, private := r.Rule, r.private(namespace)
+		out := r.Rule
+		private := r.private(namespace)
 		if anyTLS(&out, func(t mesh.TLS) bool { return t.Mode != mesh.Auto }) {
-			g.largest, g.views = max(g.largest, encodedSize(out.TLS)+encodedSize(out.Ports)), g.views+1
+			g.largest = max(g.largest, encodedSize(out.TLS)+encodedSize(out.Ports))
+			g.views = g.views + 1
 		}
 		out.Cluster = x.config.Scope(r.Cluster)
 		if !slices.Contains(r.ExportTo, "*") {
@@ -178,15 +180,18 @@ func (x *Index) expand(namespace string, g *group) {
 		if private || !root && exportedHere {
 			own := out
 			own.Namespaces = []string{namespace}
-			g.own, g.ownSize = append(g.own, own), g.ownSize+sizeOf(&own)
+			g.own = append(g.own, own)
+			g.ownSize = g.ownSize + sizeOf(&own)
 		}
 		if private {
 			continue
 		}
 		if !root && hasFiles(&out) {
-			out, g.withFiles = withoutFiles(out), append(g.withFiles, r.Object)
+			out = withoutFiles(out)
+			g.withFiles = append(g.withFiles, r.Object)
 		}
-		g.exported, g.exportedSize = append(g.exported, out), g.exportedSize+sizeOf(&out)
+		g.exported = append(g.exported, out)
+		g.exportedSize = g.exportedSize + sizeOf(&out)
 	}
 }
 

@@ -61,9 +61,11 @@ func parse(o *registry.Object, data []byte) (any, []policy.Problem) {
 	}
 	s := &Spec{HasPolicy: in.GetTrafficPolicy() != nil}
 	s.Rule = p.trafficPolicy("spec.trafficPolicy", in.GetTrafficPolicy())
-	s.Host, s.ExportTo = p.host(in.GetHost()), p.exportTo(in.GetExportTo())
+	s.Host = p.host(in.GetHost())
+	s.ExportTo = p.exportTo(in.GetExportTo())
 	if selector := in.GetWorkloadSelector(); selector != nil {
-		s.ExportTo, s.Rule.Labels = []string{"."}, p.selector(selector.GetMatchLabels())
+		s.ExportTo = []string{"."}
+		s.Rule.Labels = p.selector(selector.GetMatchLabels())
 	}
 	p.subsets(in.GetSubsets(), &s.Rule)
 	if n := encodedSize(s); n > maxRuleBytes {
@@ -136,7 +138,8 @@ func (p *parser) selector(labels map[string]string) map[string]string {
 // subsets checks that no subset asks for more than the rule does. Clients get no routes, so they never use a subset.
 func (p *parser) subsets(all []*networking.Subset, rule *mesh.Rule) {
 	for i, subset := range all {
-		field, in := fmt.Sprintf("spec.subsets[%d].trafficPolicy", i), subset.GetTrafficPolicy()
+		field := fmt.Sprintf("spec.subsets[%d].trafficPolicy", i)
+		in := subset.GetTrafficPolicy()
 		inner := new(parser)
 		own := inner.trafficPolicy(field, in)
 		for _, e := range inner.errors {

@@ -37,7 +37,8 @@ func classes() fields.Table {
 	}
 	for _, policy := range []string{"trafficPolicy.", "subsets.trafficPolicy."} {
 		table[policy+"retryBudget.*"] = fields.Irrelevant
-		table[policy+"tunnel.*"], table[policy+"proxyProtocol.*"] = fields.Unsupported, fields.Unsupported
+		table[policy+"tunnel.*"] = fields.Unsupported
+		table[policy+"proxyProtocol.*"] = fields.Unsupported
 		for _, level := range []string{policy, policy + "portLevelSettings."} {
 			for _, group := range []string{"loadBalancer.*", "connectionPool.*", "outlierDetection.*"} {
 				table[level+group] = fields.Irrelevant
@@ -61,7 +62,8 @@ func classes() fields.Table {
 // withField returns a rule that has the messages on a path, and if set is true, also a value in its last field.
 func withField(t *testing.T, path string, set bool) *registry.Object {
 	rule := &networking.DestinationRule{Host: "cart"}
-	m, names := rule.ProtoReflect(), strings.Split(path, ".")
+	m := rule.ProtoReflect()
+	names := strings.Split(path, ".")
 	for _, name := range names[:len(names)-1] {
 		if f := m.Descriptor().Fields().ByJSONName(name); f.IsList() {
 			m = m.Mutable(f).List().AppendMutable().Message()
@@ -70,7 +72,9 @@ func withField(t *testing.T, path string, set bool) *registry.Object {
 		}
 		switch v := m.Interface().(type) {
 		case *networking.ClientTLSSettings:
-			v.Mode, v.ClientCertificate, v.PrivateKey = networking.ClientTLSSettings_MUTUAL, "/cert", "/key"
+			v.Mode = networking.ClientTLSSettings_MUTUAL
+			v.ClientCertificate = "/cert"
+			v.PrivateKey = "/key"
 		case *networking.TrafficPolicy_PortTrafficPolicy:
 			v.Port = &networking.PortSelector{Number: 80}
 		}
@@ -112,11 +116,14 @@ func setSample(m protoreflect.Message, f protoreflect.FieldDescriptor) {
 }
 
 func TestEveryFieldIsClassified(t *testing.T) {
-	table, paths := classes(), fields.Proto(new(networking.DestinationRule).ProtoReflect().Descriptor())
+	table := classes()
+	paths := fields.Proto(new(networking.DestinationRule).ProtoReflect().Descriptor())
 	table.Check(t, paths)
 	for _, path := range paths {
-		without, with := withField(t, path, false), withField(t, path, true)
-		same, ok := reflect.DeepEqual(without.Value, with.Value), false
+		without := withField(t, path, false)
+		with := withField(t, path, true)
+		same := reflect.DeepEqual(without.Value, with.Value)
+		ok := false
 		switch table.Class(path) {
 		case fields.Enforced:
 			ok = len(with.Errors) == 0 && !same
@@ -193,7 +200,8 @@ func FuzzParse(f *testing.F) {
 			return
 		}
 		o := registry.Decode("east", Kind, data, "shop")
-		s, unsafe := o.Value.(*Spec), func(t mesh.TLS) bool { return !t.SafeFiles() }
+		s := o.Value.(*Spec)
+		unsafe := func(t mesh.TLS) bool { return !t.SafeFiles() }
 		if o.Closed != (len(o.Errors) > 0) || anyTLS(&s.Rule, unsafe) {
 			t.Errorf("%+v with errors %v", s, o.Errors)
 		}

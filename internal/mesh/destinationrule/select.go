@@ -36,7 +36,8 @@ func (s *share) add(g *group, wildcard bool) {
 	if s.exports {
 		size += g.exportedSize
 	}
-	s.groups, s.size = append(s.groups, g), s.size+size
+	s.groups = append(s.groups, g)
+	s.size = s.size + size
 	if wildcard {
 		s.wildcardSize += size
 	}
@@ -62,7 +63,8 @@ func (x *Index) Cost(service registry.Name) (c Cost) {
 		return Cost{}
 	}
 	for _, g := range s.groups {
-		c.Largest, c.Views = max(c.Largest, g.largest), c.Views+g.views
+		c.Largest = max(c.Largest, g.largest)
+		c.Views = c.Views + g.views
 	}
 	c.Bytes = s.size
 	return c
@@ -166,7 +168,8 @@ func (x *Index) shares(host, owner string, ports, listeners int) map[string]*sha
 		case s.size*ports > maxCopiedBytes:
 			s.exceeded = exceed("the namespace's rules for a service, times its ports,", maxCopiedBytes)
 		default:
-			clients, s.wholeMesh = append(clients, s), s.size*listeners > maxCopiedBytes
+			clients = append(clients, s)
+			s.wholeMesh = s.size*listeners > maxCopiedBytes
 		}
 	}
 	slices.SortFunc(clients, func(a, b *share) int {

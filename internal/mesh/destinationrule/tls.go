@@ -24,7 +24,8 @@ func (p *parser) trafficPolicy(field string, in *networking.TrafficPolicy) (r me
 		p.fail(field+".proxyProtocol", "is not supported")
 	}
 	for i, port := range in.GetPortLevelSettings() {
-		at, number := fmt.Sprintf("%s.portLevelSettings[%d]", field, i), port.GetPort().GetNumber()
+		at := fmt.Sprintf("%s.portLevelSettings[%d]", field, i)
+		number := port.GetPort().GetNumber()
 		tls := p.clientTLS(at+".tls", port.GetTls())
 		_, repeated := r.Ports[uint16(number)]
 		switch {

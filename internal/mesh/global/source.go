@@ -48,7 +48,8 @@ func (s *Source) Update(change Exports, full bool) (excess error) {
 	s.mu.Lock()
 	next := Exports{}
 	if full {
-		s.waiting, s.ignored = nil, nil
+		s.waiting = nil
+		s.ignored = nil
 		for service := range s.All() {
 			next[service] = nil
 		}
@@ -70,7 +71,8 @@ func (s *Source) admit(next Exports) (put Exports, removed []string, excess erro
 	for _, service := range slices.Sorted(maps.Keys(next)) {
 		if before, ok := s.Accepted.Get(service); ok {
 			s.namespaces.Release(namespaceOf(service), quota.Cost{Count: before.Cost()})
-			s.total, known = s.total-before.Cost(), append(known, service)
+			s.total = s.total - before.Cost()
+			known = append(known, service)
 		} else {
 			added = append(added, service)
 		}
@@ -78,13 +80,18 @@ func (s *Source) admit(next Exports) (put Exports, removed []string, excess erro
 	if s.ignored == nil {
 		s.ignored = map[string]string{}
 	}
-	put, s.waiting = Exports{}, Exports{}
+	put = Exports{}
+	s.waiting = Exports{}
 	for _, service := range slices.Concat(known, added) {
 		x, why := s.withOwnedAddresses(next[service])
 		if err := s.charge(service, x); err != nil && s.Own() {
-			x, why, s.waiting[service] = nil, err.Error(), next[service]
+			x = nil
+			why = err.Error()
+			s.waiting[service] = next[service]
 		} else if err != nil {
-			x, why, excess = nil, "", cmp.Or(excess, fmt.Errorf("%s: %w", service, err))
+			x = nil
+			why = ""
+			excess = cmp.Or(excess, fmt.Errorf("%s: %w", service, err))
 		}
 		delete(s.ignored, service)
 		if why != "" {

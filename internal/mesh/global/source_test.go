@@ -29,7 +29,8 @@ func exportAt(addresses ...string) *Export {
 
 // filled returns exports that take the whole quota of each namespace.
 func filled(address string, namespaces ...string) Exports {
-	all, x := Exports{}, exportAt(slices.Repeat([]string{address}, NamespaceQuota/10-2)...)
+	all := Exports{}
+	x := exportAt(slices.Repeat([]string{address}, NamespaceQuota/10-2)...)
 	for _, namespace := range namespaces {
 		for i := range 10 {
 			all[fmt.Sprint(namespace, "/s", i)] = x
@@ -44,7 +45,9 @@ func TestOnlyAClustersOwnAddressesAreAccepted(t *testing.T) {
 	if got := fmt.Sprint(g[1].All()["a/b"].Endpoints); got != "[{80 10.2.0.1:8080}]" {
 		t.Errorf("accepted %s", got)
 	}
-	if ignored, overlaps := g[1].Ignored(), g.Overlaps(); len(ignored) != 1 || len(overlaps) != 1 {
+	ignored := g[1].Ignored()
+	overlaps := g.Overlaps()
+	if len(ignored) != 1 || len(overlaps) != 1 {
 		t.Errorf("ignored %q, overlaps %q", ignored, overlaps)
 	}
 	g[1].Update(nil, true)
@@ -78,7 +81,8 @@ func TestAPeerCannotExceedItsQuota(t *testing.T) {
 }
 
 func TestTheCurrentConfigAppliesToASavedCopy(t *testing.T) {
-	path, before := filepath.Join(t.TempDir(), "saved"), groupOf("10.1.0.0/16", "10.2.0.0/16", "10.3.0.0/16")
+	path := filepath.Join(t.TempDir(), "saved")
+	before := groupOf("10.1.0.0/16", "10.2.0.0/16", "10.3.0.0/16")
 	before[1].Update(Exports{"a/b": exportAt("10.2.0.1", "10.2.1.1")}, true)
 	before[2].Update(Exports{"a/b": exportAt("10.3.0.1")}, true)
 	if err := before.Save(path); err != nil {

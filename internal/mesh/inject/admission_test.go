@@ -29,7 +29,8 @@ func TestReinvocationKeepsChangesButNotTheGuards(t *testing.T) {
 	want := original.DeepCopy()
 	for i := range 4 {
 		c := &want.Spec.InitContainers[i]
-		c.Image, c.ImagePullPolicy = "mirror/"+c.Image, corev1.PullAlways
+		c.Image = "mirror/" + c.Image
+		c.ImagePullPolicy = corev1.PullAlways
 		c.Resources.Limits = corev1.ResourceList{"cpu": resource.MustParse("500m")}
 		c.Env = append(c.Env, corev1.EnvVar{Name: "TZ", Value: "UTC"})
 		c.VolumeMounts = append(c.VolumeMounts, corev1.VolumeMount{Name: "data", MountPath: "/etc/localtime"})
@@ -38,8 +39,13 @@ func TestReinvocationKeepsChangesButNotTheGuards(t *testing.T) {
 	changed := want.DeepCopy()
 	for i := range 4 {
 		c := &changed.Spec.InitContainers[i]
-		c.Command, c.Args, c.RestartPolicy, c.StartupProbe, c.Lifecycle = []string{"true"}, nil, nil, nil, nil
-		c.SecurityContext.RunAsUser, c.SecurityContext.Privileged = new(int64(1000)), new(true)
+		c.Command = []string{"true"}
+		c.Args = nil
+		c.RestartPolicy = nil
+		c.StartupProbe = nil
+		c.Lifecycle = nil
+		c.SecurityContext.RunAsUser = new(int64(1000))
+		c.SecurityContext.Privileged = new(true)
 		c.VolumeMounts = append(c.VolumeMounts, corev1.VolumeMount{Name: "token", MountPath: tokenDir})
 	}
 	slices.Reverse(changed.Spec.InitContainers)

@@ -80,7 +80,8 @@ func (c *constraints) containerRanges() (items []corev1.LimitRangeItem) {
 
 // fit changes a container's resources as little as it takes to be admitted.
 func (c *constraints) fit(container *corev1.Container) {
-	r, items := &container.Resources, c.containerRanges()
+	r := &container.Resources
+	items := c.containerRanges()
 	for _, item := range items { // Kubernetes would add these later, even below the request
 		setMissing(&r.Limits, item.Default)
 		setMissing(&r.Requests, item.DefaultRequest)
@@ -107,7 +108,8 @@ func (c *constraints) fit(container *corev1.Container) {
 
 // addRequired sets the values without which a quota rejects a container.
 func (c *constraints) addRequired(container *corev1.Container) {
-	r, limits := &container.Resources, requiredLimits(container)
+	r := &container.Resources
+	limits := requiredLimits(container)
 	for _, quota := range c.quotas.Items {
 		for key := range quota.Spec.Hard {
 			switch key {

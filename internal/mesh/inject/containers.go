@@ -138,7 +138,8 @@ func (in *Injector) setup(annotations map[string]string, hasProbes bool) (corev1
 
 func (in *Injector) proxy() corev1.Container {
 	c := in.container(proxyContainer, capture.ProxyUID)
-	c.Image, c.RestartPolicy = in.proxyImage, new(corev1.ContainerRestartPolicyAlways)
+	c.Image = in.proxyImage
+	c.RestartPolicy = new(corev1.ContainerRestartPolicyAlways)
 	c.Command = []string{"envoy"} // the stock entry point expects root
 	// By default, Envoy starts a thread for each of the node's cores.
 	c.Args = []string{"-c", bootstrapFile, "--concurrency", "2", "--disable-hot-restart", "--log-level", "warn",

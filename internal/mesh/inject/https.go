@@ -24,7 +24,8 @@ const (
 
 // httpsSecrets validates what a pod declares as a gateway, and returns the Secrets with its certificates.
 func httpsSecrets(pod *corev1.Pod) ([]string, error) {
-	edge, list := gateway.Of(pod.Labels, false), pod.Annotations[gateway.SecretsAnnotation]
+	edge := gateway.Of(pod.Labels, false)
+	list := pod.Annotations[gateway.SecretsAnnotation]
 	excluded, _ := capture.ParsePorts(pod.Annotations[excludeInboundPorts]) // setup reports the error
 	switch {
 	case edge.Err != nil || list == "" && len(edge.HTTPS) == 0:
@@ -77,7 +78,8 @@ func mountClientSecrets(secrets []string, containers []corev1.Container) (all []
 // The kubelet keeps these up to date.
 func mountCertificates(secrets []string, containers []corev1.Container) (all []corev1.Volume) {
 	for i, secret := range secrets {
-		name, dir := httpsVolume+strconv.Itoa(i), httpsDir+strconv.Itoa(i)+"/"+secret
+		name := httpsVolume + strconv.Itoa(i)
+		dir := httpsDir + strconv.Itoa(i) + "/" + secret
 		all = append(all, secretVolume(name, secret))
 		for j := range containers {
 			c := &containers[j]

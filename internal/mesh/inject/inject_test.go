@@ -89,7 +89,8 @@ func TestInjection(t *testing.T) {
 			t.Errorf("the pod lacks %s: %s", text, data)
 		}
 	}
-	env, web := pod.Spec.InitContainers[0].Env[0].Value, pod.Spec.Containers[0]
+	env := pod.Spec.InitContainers[0].Env[0].Value
+	web := pod.Spec.Containers[0]
 	targets := must(probe.Parse(env))
 	if len(targets) != 4 || strings.Contains(env, "$") || web.LivenessProbe.GRPC != nil {
 		t.Fatal(data)

@@ -30,7 +30,8 @@ func TestPodsThatCannotBeCaptured(t *testing.T) {
 		"runtimeClassName: nvidia":                         "",
 	} {
 		r := &admissionv1.AdmissionRequest{Operation: admissionv1.Create}
-		r.Kind.Kind, r.Object.Raw = "Pod", must(yaml.YAMLToJSON([]byte("spec: {"+spec+"}")))
+		r.Kind.Kind = "Pod"
+		r.Object.Raw = must(yaml.YAMLToJSON([]byte("spec: {" + spec + "}")))
 		_, warnings, err := injector.review(t.Context(), r)
 		got := strings.Join(warnings, "; ")
 		if err != nil {

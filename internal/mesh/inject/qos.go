@@ -81,9 +81,11 @@ func burstable(annotated corev1.ResourceRequirements, name corev1.ResourceName) 
 
 // requiredLimits returns the limits of a container that must have some.
 func requiredLimits(c *corev1.Container) corev1.ResourceList {
-	cpu, memory := "500m", "512Mi"
+	cpu := "500m"
+	memory := "512Mi"
 	if isHelper(c) {
-		cpu, memory = "100m", "128Mi"
+		cpu = "100m"
+		memory = "128Mi"
 	}
 	return corev1.ResourceList{
 		corev1.ResourceCPU: resource.MustParse(cpu), corev1.ResourceMemory: resource.MustParse(memory),
@@ -116,7 +118,8 @@ func sidecarTotals(containers []corev1.Container, name corev1.ResourceName) (req
 		if !ok {
 			request = r.Limits[name]
 		}
-		requests, limits = requests+milli(request), limits+max(milli(request), milli(r.Limits[name]))
+		requests = requests + milli(request)
+		limits = limits + max(milli(request), milli(r.Limits[name]))
 	}
 	return requests, limits
 }
@@ -127,7 +130,8 @@ func raisePodResources(pod *corev1.Pod, containers []corev1.Container) (ops []op
 	if pod.Spec.Resources == nil {
 		return nil
 	}
-	requests, limits := maps.Clone(pod.Spec.Resources.Requests), maps.Clone(pod.Spec.Resources.Limits)
+	requests := maps.Clone(pod.Spec.Resources.Requests)
+	limits := maps.Clone(pod.Spec.Resources.Limits)
 	for _, name := range computeResources {
 		oldRequests, oldLimits := sidecarTotals(pod.Spec.InitContainers, name)
 		newRequests, newLimits := sidecarTotals(containers, name)

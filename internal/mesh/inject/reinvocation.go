@@ -27,16 +27,23 @@ func earlier(pod *corev1.Pod, name string) *corev1.Container {
 // what capture depends on and what confines the container.
 func merge(changed, own corev1.Container) corev1.Container {
 	c := changed
-	c.Command, c.Args, c.RestartPolicy, c.Lifecycle = own.Command, own.Args, own.RestartPolicy, own.Lifecycle
-	c.StartupProbe, c.ReadinessProbe, c.LivenessProbe = own.StartupProbe, own.ReadinessProbe, own.LivenessProbe
+	c.Command = own.Command
+	c.Args = own.Args
+	c.RestartPolicy = own.RestartPolicy
+	c.Lifecycle = own.Lifecycle
+	c.StartupProbe = own.StartupProbe
+	c.ReadinessProbe = own.ReadinessProbe
+	c.LivenessProbe = own.LivenessProbe
 	c.SecurityContext = own.SecurityContext
 	if s := changed.SecurityContext; s != nil {
-		c.SecurityContext.SELinuxOptions, c.SecurityContext.AppArmorProfile = s.SELinuxOptions, s.AppArmorProfile
+		c.SecurityContext.SELinuxOptions = s.SELinuxOptions
+		c.SecurityContext.AppArmorProfile = s.AppArmorProfile
 		if p := s.SeccompProfile; p != nil && p.Type == corev1.SeccompProfileTypeLocalhost {
 			c.SecurityContext.SeccompProfile = p
 		}
 	}
-	c.Env, c.VolumeMounts = own.Env, own.VolumeMounts
+	c.Env = own.Env
+	c.VolumeMounts = own.VolumeMounts
 	for _, e := range changed.Env {
 		if !slices.ContainsFunc(own.Env, func(o corev1.EnvVar) bool { return o.Name == e.Name }) {
 			c.Env = append(c.Env, e)

@@ -76,13 +76,15 @@ func own(service string) inbound {
 
 // clients returns selectors of the clients that a source matches.
 func (m *Mesh) clients(source Tags, denies bool) (all []mesh.Selector) {
-	service, forPods := cmp.Or(source[serviceTag], "*"), source
+	service := cmp.Or(source[serviceTag], "*")
+	forPods := source
 	if denies {
 		forPods = oneServiceTag(source)
 	}
 	in := own(service)
 	general, covers := in.clients(forPods, denies)
-	known, pods := service == "*" || len(m.byService[service]) > 0, newSelection(denies)
+	known := service == "*" || len(m.byService[service]) > 0
+	pods := newSelection(denies)
 	if covers {
 		all = append(all, general)
 	} else if m.selecting.selectPods(pods, forPods) {
@@ -113,7 +115,8 @@ func (m *Mesh) clients(source Tags, denies bool) (all []mesh.Selector) {
 // oneServiceTag keeps only the most specific tag of a Service in a source. In Kuma, each tag of a Deny may come from
 // another of a pod's Services.
 func oneServiceTag(source Tags) Tags {
-	out, found := maps.Clone(source), false
+	out := maps.Clone(source)
+	found := false
 	for _, key := range []string{serviceTag, nameTag, portTag} {
 		if found {
 			delete(out, key)
@@ -127,13 +130,16 @@ func oneServiceTag(source Tags) Tags {
 // matches their identities, because a proxy does not know its pod's controller. It returns false if there is reason to
 // think that the source matches nobody.
 func (m *Mesh) selectOwned(to *selection, in inbound, source Tags) bool {
-	name, byAccount, byOwner := in.of.ServiceAccount, false, false
+	name := in.of.ServiceAccount
+	byAccount := false
+	byOwner := false
 	m.UsesWorkloads = m.UsesWorkloads || to.denies
 	for _, w := range m.workloads[in.of.Namespace] {
 		if w.ServiceAccount == name {
 			byAccount = true
 		} else if w.named(name) {
-			byOwner, in.of.ServiceAccount = true, w.ServiceAccount
+			byOwner = true
+			in.of.ServiceAccount = w.ServiceAccount
 			if s, ok := in.clients(source, true); ok && to.denies {
 				to.add(s)
 			}

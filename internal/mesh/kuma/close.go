@@ -48,7 +48,9 @@ func closing(o *registry.Object, data []byte, inline bool) (*parser, object) {
 		top = object{"type": head.Type, "mesh": head.Mesh, "metadata": head.Metadata}
 	}
 	p := &parser{object: o, labels: o.Labels}
-	p.Closed, p.Created, p.Universal = true, o.Created, isUniversal(o, top)
+	p.Closed = true
+	p.Created = o.Created
+	p.Universal = isUniversal(o, top)
 	if p.Universal {
 		labels := members(top["labels"])
 		p.labels = map[string]string{}
@@ -59,7 +61,8 @@ func closing(o *registry.Object, data []byte, inline bool) (*parser, object) {
 			p.Created = time.Date(9999, 1, 1, 0, 0, 0, 0, time.UTC) // it may be the newest
 		}
 	}
-	if p.setMesh(top.text("mesh")); p.problems != nil || top["mesh"] != nil && top.text("mesh") == "" {
+	p.setMesh(top.text("mesh"))
+	if p.problems != nil || top["mesh"] != nil && top.text("mesh") == "" {
 		p.Mesh = anyMesh
 	}
 	p.problems = nil
@@ -83,7 +86,8 @@ func closePermission(o *registry.Object, data []byte) any {
 	}
 	var list []jsontext.Value
 	spec.decode("destinations", &list)
-	out.Outranks, out.Destinations = true, nil
+	out.Outranks = true
+	out.Destinations = nil
 	for _, one := range list {
 		service := members(members(one)["match"]).text(serviceTag)
 		if !validValue.MatchString(service) {
@@ -106,7 +110,8 @@ func closeMeshPermission(o *registry.Object, data []byte) any {
 	}
 	out := &meshPermission{meta: p.meta, Name: o.Name, DeniesAll: true}
 	ok := spec.decode("targetRef", &out.Target)
-	if p.target("", out.Target); !ok || p.problems != nil {
+	p.target("", out.Target)
+	if !ok || p.problems != nil {
 		out.Target = targetRef{Kind: "Mesh"}
 		if ref := members(spec["targetRef"]); strings.HasPrefix(ref.text("kind"), "MeshService") &&
 			validValue.MatchString(ref.text("name")) {
@@ -139,7 +144,8 @@ func closeExternal(o *registry.Object, data []byte) any {
 		address, _, _ = strings.Cut(rest, "/")
 	}
 	if host, port := p.address("", address); p.problems == nil {
-		out.Backend.Address, out.Backend.Port = host, port
+		out.Backend.Address = host
+		out.Backend.Port = port
 		return out
 	}
 	if !isIP(address) && strings.Contains(address, ":") {

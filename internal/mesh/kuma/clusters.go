@@ -28,7 +28,8 @@ func compileFor(in Input) *Mesh {
 		}
 	}
 	services, permissions, conflicts := in.sift(own, inherited)
-	mine, all := in, in
+	mine := in
+	all := in
 	mine.Objects = slices.Concat(own, services)
 	all.Objects = slices.Concat(mine.Objects, permissions, selectors)
 	if slices.ContainsFunc(own, in.offered) { // its egress must know the clients of other clusters
@@ -53,7 +54,8 @@ func (in *Input) offered(o *registry.Object) bool {
 // sift returns the external services of other clusters that leave the cluster's own alone, and the permissions that are
 // no copies of its own.
 func (in *Input) sift(own, inherited []*registry.Object) (services, permissions []*registry.Object, conflicts []string) {
-	named, taken := map[string]*registry.Object{}, map[string]*registry.Object{}
+	named := map[string]*registry.Object{}
+	taken := map[string]*registry.Object{}
 	for _, o := range own {
 		if named[o.Kind.Kind+" "+o.Name.String()] = o; o.Kind == ExternalServices {
 			for _, name := range o.Value.(*externalService).destinations() {
@@ -109,7 +111,9 @@ func sameValue(x, y any) bool {
 func (m *Mesh) inherit(all *Mesh, isOwn func(cluster string) bool) {
 	m.UsesWorkloads = m.UsesWorkloads || all.UsesWorkloads
 	for i, s := range m.services {
-		b, other, o := &m.decided[i], all.decided[i], m.objects[s]
+		b := &m.decided[i]
+		other := all.decided[i]
+		o := m.objects[s]
 		switch {
 		case !isOwn(o.Cluster) && (b.By == "" || b.By == forGateways):
 			*b = other
@@ -134,12 +138,14 @@ func (m *Mesh) inherit(all *Mesh, isOwn func(cluster string) bool) {
 func (m *Mesh) both(own, other []mesh.AccessRule) (out []mesh.AccessRule) {
 	for len(other) > 0 {
 		if other[0].Deny {
-			out, other = append(out, other[0]), other[1:]
+			out = append(out, other[0])
+			other = other[1:]
 			continue
 		}
 		var allowed mesh.AccessRule
 		for ; len(other) > 0 && !other[0].Deny; other = other[1:] {
-			allowed.IDs, allowed.Peers = append(allowed.IDs, other[0].IDs...), append(allowed.Peers, other[0].Peers...)
+			allowed.IDs = append(allowed.IDs, other[0].IDs...)
+			allowed.Peers = append(allowed.Peers, other[0].Peers...)
 			allowed.Clients = append(allowed.Clients, other[0].Clients...)
 		}
 		for _, r := range own {

@@ -60,7 +60,8 @@ func TestInvariant13NoClusterWidensAnothersAccess(t *testing.T) {
 		own := httpbin + permissions()
 		other := pick(httpbin, es("rival", "S: httpbin"), strings.Replace(httpbin, ".example", ".invalid", 1), "") + permissions()
 		story := fmt.Sprintf("seed %d\nown:\n%s\nother:\n%s", seed, own, other)
-		alone, m := reach(compileIn(t, "", false, "", own)), compileIn(t, "z1", false, other, own)
+		alone := reach(compileIn(t, "", false, "", own))
+		m := compileIn(t, "z1", false, other, own)
 		if got := reach(compileIn(t, "z1", true, other, own)); fmt.Sprint(got) != fmt.Sprint(alone) {
 			t.Fatalf("isolated: %v\nalone: %v\n%s", got, alone, story)
 		}

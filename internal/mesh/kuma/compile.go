@@ -127,7 +127,8 @@ func (m *Mesh) add(o *registry.Object, first map[string]any) {
 		m.selecting.add(o)
 		return
 	}
-	head, key := o.Value.(interface{ head() meta }).head(), o.Kind.Kind+" "+o.Name.Name
+	head := o.Value.(interface{ head() meta }).head()
+	key := o.Kind.Kind + " " + o.Name.Name
 	if o.Kind == Dataplanes {
 		key += " " + o.Namespace
 	}
@@ -176,7 +177,9 @@ func restrictionsOf(value, earlier any) any {
 	case *permission:
 		if e := earlier.(*permission); !reflect.DeepEqual(v.Destinations, e.Destinations) {
 			out := *v
-			out.Sources, out.Created = nil, e.Created // it loses a tie with the earlier one
+			// it loses a tie with the earlier one
+			out.Sources = nil
+			out.Created = e.Created
 			return &out
 		}
 	case *meshPermission:
@@ -226,14 +229,19 @@ func (m *Mesh) backend(s *externalService) mesh.Backend {
 	var names []string
 	for _, p := range m.meshPermissions {
 		if m.targets(p, s) != no {
-			applying, names, m.matched[p] = append(applying, p), append(names, p.String()), nil
+			applying = append(applying, p)
+			names = append(names, p.String())
+			m.matched[p] = nil
 		}
 	}
 	switch {
 	case applying != nil:
-		b.By, b.Access = strings.Join(names, ", "), m.merge(applying, s)
+		b.By = strings.Join(names, ", ")
+		b.Access = m.merge(applying, s)
 	case best != nil:
-		b.By, b.CloseDenied, m.matched[best] = best.String(), true, nil
+		b.By = best.String()
+		b.CloseDenied = true
+		m.matched[best] = nil
 		b.Access = []mesh.AccessRule{m.rule(best, b.By, allow, best.Sources...)}
 	case len(m.permissions) == 0:
 		// As in Kuma, gateways are filtered only in a mesh that uses TrafficPermissions.
@@ -245,7 +253,8 @@ func (m *Mesh) backend(s *externalService) mesh.Backend {
 		}
 		r.Peers = m.peers(r.Clients, false)
 		if r.Clients != nil {
-			b.By, b.Access = r.By, []mesh.AccessRule{r}
+			b.By = r.By
+			b.Access = []mesh.AccessRule{r}
 		}
 	}
 	for _, p := range matching {

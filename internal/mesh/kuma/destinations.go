@@ -58,9 +58,11 @@ func (m *Mesh) destinations(backends []mesh.Backend) (all []*mesh.Destination) {
 		}}
 		ip, _ := netip.ParseAddr(host)
 		if !byAddress {
-			host, ip = meshHost(strings.TrimPrefix(name, ServicePrefix)), virtualIP(name, taken)
+			host = meshHost(strings.TrimPrefix(name, ServicePrefix))
+			ip = virtualIP(name, taken)
 		}
-		d.Hosts, d.Ports = []string{host}, ports(d.External, closed[name])
+		d.Hosts = []string{host}
+		d.Ports = ports(d.External, closed[name])
 		if ip.IsValid() {
 			d.Addresses = map[string][]netip.Addr{"": {ip}}
 		}

@@ -125,7 +125,8 @@ func (p *parser) tls(b *mesh.Backend, in *externalTLS) {
 	if in.ServerName != "" && !validName.MatchString(name) {
 		p.fail(at+"serverName", "must be a DNS name")
 	}
-	b.TLS, b.Renegotiate = mesh.TLS{Mode: mesh.Simple}, in.AllowRenegotiation
+	b.TLS = mesh.TLS{Mode: mesh.Simple}
+	b.Renegotiate = in.AllowRenegotiation
 	if !isIP(name) {
 		b.TLS.SNI = name
 	}
@@ -150,7 +151,8 @@ func (p *parser) tls(b *mesh.Backend, in *externalTLS) {
 	} else if in.ClientCert != nil && p.oneSource(at+"clientCert", in.ClientCert) &&
 		p.oneSource(at+"clientKey", in.ClientKey) {
 		b.TLS.Mode = mesh.Mutual
-		b.TLS.CertFile, b.TLS.KeyFile = p.file(at+"clientCert", in.ClientCert), p.file(at+"clientKey", in.ClientKey)
+		b.TLS.CertFile = p.file(at+"clientCert", in.ClientCert)
+		b.TLS.KeyFile = p.file(at+"clientKey", in.ClientKey)
 	}
 }
 

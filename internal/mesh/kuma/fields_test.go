@@ -81,7 +81,8 @@ func externalServiceFields(t *testing.T) upstream {
 		if source == tls+"caCert." {
 			class = fields.Enforced
 		}
-		u.fields[source+"file"], u.fields[source+"secret"] = enforced("", "/other"), decision{fields.Enforced, "", "s", source + "file"}
+		u.fields[source+"file"] = enforced("", "/other")
+		u.fields[source+"secret"] = decision{fields.Enforced, "", "s", source + "file"}
 		u.fields[source+"inline"] = decision{class, "", base64.StdEncoding.EncodeToString(certificate(t)), source + "file"}
 		u.fields[source+"inlineString"] = decision{class, "", fmt.Sprintf("%q", certificate(t)), source + "file"}
 	}
@@ -124,13 +125,15 @@ func meshPermissionFields() upstream {
 		},
 	}
 	for name, d := range byResource {
-		u.fields["targetRef."+name], u.fields["from.targetRef."+name] = d, d
+		u.fields["targetRef."+name] = d
+		u.fields["from.targetRef."+name] = d
 	}
 	for _, list := range []string{"deny", "allow", "allowWithShadowDeny"} {
 		at := "rules.default." + list + "."
 		base := "spec: {" + rules(list+": [{spiffeID: {type: Exact, value: 'spiffe://"+webID+"'}, "+
 			"sni: {type: Exact, value: httpbin.mesh}}]") + "}"
-		u.fields[at+"spiffeID.type"], u.fields[at+"spiffeID.value"] = enforced(base, "Prefix"), enforced(base, "spiffe://x/y")
+		u.fields[at+"spiffeID.type"] = enforced(base, "Prefix")
+		u.fields[at+"spiffeID.value"] = enforced(base, "spiffe://x/y")
 		u.fields[at+"sni.value"] = enforced(base, "other.mesh")
 		u.fields[at+"sni.type"] = enforced(base, "Exact") // its only value
 	}
@@ -159,7 +162,8 @@ func dataplaneFields() upstream {
 		transparentProxying.redirectPortInbound transparentProxying.redirectPortOutbound`) {
 		u.fields["networking."+name] = irrelevant
 	}
-	u.fields["metrics.*"], u.fields["probes.*"] = irrelevant, irrelevant
+	u.fields["metrics.*"] = irrelevant
+	u.fields["probes.*"] = irrelevant
 	return u
 }
 

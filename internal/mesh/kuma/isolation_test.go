@@ -12,7 +12,8 @@ import (
 
 // Whatever a tenant has, the other namespaces keep their decisions, and the destinations stay small.
 func TestTenantCannotAffectOthers(t *testing.T) {
-	shop, bank := client("shop", "a", "app", "front", "tier", "x"), client("bank", "b")
+	shop := client("shop", "a", "app", "front", "tier", "x")
+	bank := client("bank", "b")
 	known := []Workload{{Client: shop}, {Client: bank}}
 	var hostile []*registry.Object
 	add := func(kind *registry.Kind, name, rest string) {
@@ -59,7 +60,9 @@ func TestTenantCannotAffectOthers(t *testing.T) {
 			return fmt.Sprint(d.For(c).Ports, d.External.Decide(b, c).Deny, b.DecideAtEgress(c.ID("td")).Deny)
 		}
 		for _, c := range []mesh.Client{shop, bank} {
-			if want, got := view(alone, c), view(beside, c); got != want {
+			want := view(alone, c)
+			got := view(beside, c)
+			if got != want {
 				t.Errorf("%s%s: %s; want %s", policy, c.Namespace, got, want)
 			}
 		}

@@ -108,7 +108,8 @@ func parseMeshPermission(o *registry.Object, data []byte) (any, []policy.Problem
 		p.fail("rules", "exactly one of rules and from must have elements")
 	}
 	for i, r := range spec.Rules {
-		at, before := fmt.Sprintf("rules[%d].default", i), len(out.Matches)
+		at := fmt.Sprintf("rules[%d].default", i)
+		before := len(out.Matches)
 		for a, list := range [][]matchSpec{r.Default.Deny, r.Default.Shadow, r.Default.Allow} {
 			for j, m := range list {
 				field := fmt.Sprintf("%s.%s%s[%d]", at, strings.ToLower(actions[a][:1]), actions[a][1:], j)
@@ -174,7 +175,8 @@ func (p *parser) match(field, action string, in matchSpec) match {
 		p.fail(field, "must have spiffeID or sni")
 	}
 	if id := in.SpiffeID; id != nil {
-		m.ID, m.Prefix = id.Value, id.Type == "Prefix"
+		m.ID = id.Value
+		m.Prefix = id.Type == "Prefix"
 		if !m.Prefix && id.Type != "Exact" {
 			p.fail(field+".spiffeID.type", "must be Exact or Prefix")
 		}

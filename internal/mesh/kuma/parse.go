@@ -191,15 +191,21 @@ func decode(o *registry.Object, data []byte, inline bool, spec any) *parser {
 		return p
 	}
 	top := members(data)
-	p.Created, p.labels, p.Universal = o.Created, o.Labels, isUniversal(o, top)
-	nameField, envelope := "metadata.name", []string{"apiVersion", "kind", "metadata", "mesh", "status"}
+	p.Created = o.Created
+	p.labels = o.Labels
+	p.Universal = isUniversal(o, top)
+	nameField := "metadata.name"
+	envelope := []string{"apiVersion", "kind", "metadata", "mesh", "status"}
 	if p.Universal {
-		p.Created, p.labels, nameField = head.Created, head.Labels, "name"
+		p.Created = head.Created
+		p.labels = head.Labels
+		nameField = "name"
 		envelope = []string{"type", "name", "mesh", "labels", "creationTime", "modificationTime", "kri", "status"}
 	} else if want := Group + "/" + versions[0]; head.APIVersion != "" && head.APIVersion != want {
 		p.fail("apiVersion", "is %.80q; expected %s", head.APIVersion, want)
 	}
-	if p.setMesh(head.Mesh); o.Kind.Kind == "ExternalService" && !validName.MatchString(o.Name.Name) {
+	p.setMesh(head.Mesh)
+	if o.Kind.Kind == "ExternalService" && !validName.MatchString(o.Name.Name) {
 		p.fail(nameField, "must be 1 to 230 lower-case letters, digits, '-', '_' and '.'")
 	} else if !validObjectName.MatchString(o.Name.Name) {
 		p.fail(nameField, "must be 1 to 253 lower-case letters, digits, '-', '_' and '.'")
@@ -214,7 +220,8 @@ func decode(o *registry.Object, data []byte, inline bool, spec any) *parser {
 	if p.Universal && inline {
 		body, _ = json.Marshal(top, json.Deterministic(true)) // its members are valid
 	} else {
-		if delete(top, "spec"); body == nil {
+		delete(top, "spec")
+		if body == nil {
 			p.fail("spec", "is required")
 			return p
 		}
@@ -240,7 +247,8 @@ func (p *parser) warnUnquoted(spec []byte) {
 		if kind := token.Kind(); kind != '0' && kind != 't' && kind != 'f' || len(p.warnings) == maxProblems {
 			continue
 		}
-		value, at := token.String(), d.StackPointer()
+		value := token.String()
+		at := d.StackPointer()
 		if slices.Contains([]string{"tags", "match", "labels"}, at.Parent().LastToken()) {
 			p.warn(fmt.Sprintf("%.200s[%.80s]", yamldoc.FieldPath(at.Parent()), at.LastToken()),
 				"is not quoted, and is read as %.80q; Kuma accepts only strings", value)

@@ -45,7 +45,8 @@ func (p *parser) selectors(field string, in selectors) (all []Tags) {
 	}
 	for i, s := range in {
 		at := fmt.Sprintf("%s[%d].match", field, i)
-		if p.values(at, s.Match, validSelector); len(s.Match) == 0 {
+		p.values(at, s.Match, validSelector)
+		if len(s.Match) == 0 {
 			p.fail(at, "must have at least one tag")
 		}
 		all = append(all, s.Match)
@@ -94,7 +95,8 @@ func choose(all []*permission, tags Tags) (best *permission, matching []*permiss
 		}
 		if best == nil || cmp.Or(own.compare(top), p.Created.Compare(best.Created),
 			cmp.Compare(best.Name, p.Name)) > 0 {
-			best, top = p, own
+			best = p
+			top = own
 		}
 	}
 	return best, matching

@@ -117,7 +117,9 @@ func (m *Mesh) evaluate(workloads []Workload) []ServiceStatus {
 	workloads = slices.DeleteFunc(slices.Clone(workloads), func(w Workload) bool { return w.Unlabeled })
 	workloads = slices.Concat(workloads, m.Dataplanes(workloads))
 	for d, b := range m.backends() {
-		all, denied, shadowed := map[string]bool{}, map[string]bool{}, map[string]bool{}
+		all := map[string]bool{}
+		denied := map[string]bool{}
+		shadowed := map[string]bool{}
 		for _, w := range workloads {
 			all[w.Name] = true
 			if r := d.External.Decide(b, w.Client); r.Deny {
@@ -251,7 +253,8 @@ func (m *Mesh) UsesZones() bool {
 // which break ties: a TrafficPermission keeps that of the one that it replaces, and a new one gets now. Nothing
 // changes unless the existing objects include some of a cluster.
 func Applied(existing, objects []*registry.Object, now time.Time) []*registry.Object {
-	created, cluster := map[string]time.Time{}, false
+	created := map[string]time.Time{}
+	cluster := false
 	for _, o := range existing {
 		cluster = cluster || o.Cluster != registry.Files
 		if p, ok := o.Value.(*permission); ok {
@@ -261,12 +264,14 @@ func Applied(existing, objects []*registry.Object, now time.Time) []*registry.Ob
 	out := slices.Clone(objects)
 	for i, o := range out {
 		if p, ok := o.Value.(*permission); ok && cluster && !p.Universal && o.Cluster == registry.Files {
-			object, value := *o, *p
+			object := *o
+			value := *p
 			value.Created, ok = created[p.Name]
 			if !ok {
 				value.Created = now
 			}
-			object.Value, out[i] = &value, &object
+			object.Value = &value
+			out[i] = &object
 		}
 	}
 	return out

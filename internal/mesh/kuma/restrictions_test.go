@@ -25,7 +25,8 @@ func service(namespace, name, spec string) string {
 func workloads(all ...Workload) func(*Input) { return func(in *Input) { in.Workloads = all } }
 
 func TestDenyMatchesAtLeastWhatKumasDoes(t *testing.T) {
-	front, job := client("shop", "front", "app", "front", "kuma.io/own", "x"), client("shop", "job")
+	front := client("shop", "front", "app", "front", "kuma.io/own", "x")
+	job := client("shop", "job")
 	two := client("default", "two")
 	world := httpbin + dataplanes + openMesh + dp("two", "S: a, version: v1 | S: b, version: v2") +
 		service("shop", "front", "selector: {app: front}, ports: [{port: 80}]") +
@@ -67,7 +68,8 @@ func TestDenyMatchesAtLeastWhatKumasDoes(t *testing.T) {
 }
 
 func TestDenyPrefixEndsAnywhere(t *testing.T) {
-	job, other := client("shop", "job-7"), client("bank", "a")
+	job := client("shop", "job-7")
+	other := client("bank", "a")
 	for _, prefix := range []string{"td/ns/shop/sa/job-", "td/ns/sh", "td/ns/shop/s", "td/ns/shop", "td/n", "t", "td"} {
 		text := httpbin + mtp("m", rules("allow: ["+id("Prefix", "td")+"], deny: ["+id("Prefix", prefix)+"]"))
 		want := map[string]bool{"td/ns/shop/sa/job-7": false, "td/ns/bank/sa/a": len(prefix) > len("td/ns/")}

@@ -160,7 +160,8 @@ func TestEgress(t *testing.T) {
 		}
 	})
 	t.Run("shared identity", func(t *testing.T) {
-		v1, v2 := client("shop", "web", "version", "v1"), client("shop", "web", "version", "v2")
+		v1 := client("shop", "web", "version", "v1")
+		v2 := client("shop", "web", "version", "v2")
 		m := compile(t, httpbin+tp("p", 1, "version: v1", "S: *"), viaEgress, func(in *Input) {
 			in.Workloads = []Workload{{Client: v1}, {Client: v2}, {Client: web}}
 		})
@@ -198,7 +199,8 @@ func TestMeshTrafficPermission(t *testing.T) {
 		}
 	})
 	t.Run("P3", func(t *testing.T) {
-		no, yes := "deny: ["+id("Exact", webID)+"]", "allow: ["+id("Prefix", "td")+"]"
+		no := "deny: [" + id("Exact", webID) + "]"
+		yes := "allow: [" + id("Prefix", "td") + "]"
 		for _, lists := range [][]string{{no, yes}, {yes, no}, {yes + ", " + no}} {
 			passes(t, with(t, lists...), 0, map[string]bool{webID: false, backendID: true})
 		}

@@ -29,7 +29,8 @@ func (m *Mesh) merge(all []*meshPermission, s *externalService) (rules []mesh.Ac
 			for i, one := range p.Matches {
 				if one.Action == action && applies(p, action) && one.names(s) {
 					part := m.identities(&p.Matches[i])
-					r.IDs, r.Prefixes = append(r.IDs, part.IDs...), append(r.Prefixes, part.Prefixes...)
+					r.IDs = append(r.IDs, part.IDs...)
+					r.Prefixes = append(r.Prefixes, part.Prefixes...)
 				}
 			}
 			if r.IDs != nil {
@@ -82,7 +83,8 @@ func (m *Mesh) identities(one *match) (r mesh.AccessRule) {
 		return r
 	}
 	defer func() { m.rules[one] = r }()
-	local, denies := m.in.TrustDomains, one.Action == deny
+	local := m.in.TrustDomains
+	denies := one.Action == deny
 	if one.ID == "" && denies {
 		return mesh.AccessRule{IDs: []string{everyone}}
 	} else if one.ID == "" {
@@ -90,7 +92,8 @@ func (m *Mesh) identities(one *match) (r mesh.AccessRule) {
 	}
 	id := strings.TrimPrefix(strings.TrimSuffix(one.ID, "/"), everyone)
 	domain, _, _ := strings.Cut(id, "/")
-	path, domains := strings.TrimPrefix(id, domain), []string{domain}
+	path := strings.TrimPrefix(id, domain)
+	domains := []string{domain}
 	if slices.Contains(local, domain) {
 		domains = local
 	}

@@ -47,7 +47,8 @@ func (s *selection) add(one mesh.Selector) {
 		s.exceed(one.Namespace)
 		return
 	}
-	s.seen[key], s.all = true, append(s.all, one)
+	s.seen[key] = true
+	s.all = append(s.all, one)
 }
 
 func (s *selection) exceed(namespace string) { s.exceeded[namespace] = true }

@@ -94,7 +94,8 @@ func cutPort(service string) (name, port string, ok bool) {
 // selectPods adds the pods that match a source through a Service. It reports whether a Service has the source's name
 // and port.
 func (x *serviceIndex) selectPods(to *selection, source Tags) (found bool) {
-	key, port := cmp.Or(source[nameTag], "*"), cmp.Or(source[portTag], "*")
+	key := cmp.Or(source[nameTag], "*")
+	port := cmp.Or(source[portTag], "*")
 	namespace := cmp.Or(source[namespaceTag], "*")
 	if service := cmp.Or(source[serviceTag], "*"); service != "*" {
 		var ok bool

@@ -31,7 +31,8 @@ func (p *parser) target(field string, t targetRef) {
 		p.fail(field+".kind", "must be one of %s", strings.Join(targetKinds, ", "))
 		return
 	}
-	service, subset := strings.HasPrefix(t.Kind, "MeshService"), strings.HasSuffix(t.Kind, "Subset")
+	service := strings.HasPrefix(t.Kind, "MeshService")
+	subset := strings.HasSuffix(t.Kind, "Subset")
 	resource := t.Kind == "Dataplane" || t.Kind == "MeshService"
 	for _, f := range []struct {
 		name         string
@@ -83,10 +84,12 @@ func (t targetRef) selector() Tags {
 // sources returns the selectors of the clients that an entry of `from` matches. With an unsupported field, an allow
 // matches nobody, and a Deny matches both what it does in Kuma and what the field says.
 func (p *parser) sources(field string, t targetRef, denies bool) []Tags {
-	if p.target(field, t); t.Kind == "Dataplane" {
+	p.target(field, t)
+	if t.Kind == "Dataplane" {
 		p.fail(field+".kind", "Dataplane cannot be a source")
 	}
-	all, unsupported := []Tags{t.selector()}, t.resourceField()
+	all := []Tags{t.selector()}
+	unsupported := t.resourceField()
 	if service := all[0][serviceTag]; unsupported != "" {
 		all = append(all,
 			Tags{nameTag: cmp.Or(service, "*"), namespaceTag: cmp.Or(t.Namespace, t.Labels[namespaceTag], "*")})

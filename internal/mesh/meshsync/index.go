@@ -128,7 +128,8 @@ func (x *index) podChanged(key string, at mesh.PodAddress) {
 
 // addRangeUsers changes the count of a range. The range's resource exists while the count is above zero.
 func (x *index) addRangeUsers(p mesh.Range, n int) {
-	key, before := p.Key(), x.rangeUsers[p]
+	key := p.Key()
+	before := x.rangeUsers[p]
 	x.rangeUsers[p] += n
 	if before == 0 {
 		x.set(key, newVersion(key, []byte("{}")))
@@ -146,7 +147,8 @@ func (x *index) set(key string, next *version) {
 		r = &record{key: key}
 	}
 	old := r.current
-	r.current, x.records[key] = next, r
+	r.current = next
+	x.records[key] = r
 	if next == nil {
 		delete(x.records, key)
 	}

@@ -161,11 +161,13 @@ func TestMeshSelectionsAreBoundedAndWokenOnlyForTheirTopics(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var table Table
 		table.Apply(map[string][]byte{"pod:10.0.0.1": []byte("{}")}, nil)
-		server, woken := &Server{Done: t.Context().Done()}, map[string]int{}
+		server := &Server{Done: t.Context().Done()}
+		woken := map[string]int{}
 		x := server.indexOf(&table)
 		open := func(key string, topics int) *Stream {
 			s := server.Open(Agent{QuotaKey: key, Wake: func() {}}, &table)
-			s.selection, s.subscribed = x.newSelection(&Agent{QuotaKey: key, Wake: func() { woken[key]++ }}), true
+			s.selection = x.newSelection(&Agent{QuotaKey: key, Wake: func() { woken[key]++ }})
+			s.subscribed = true
 			synctest.Wait()
 			s.Subscribe(Request{Interest: &Interest{Serial: 1, Restart: true, Add: addressTopics(topics)}})
 			s.Parts()

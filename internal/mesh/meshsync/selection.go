@@ -40,7 +40,8 @@ func (x *index) newSelection(a *Agent) *selection {
 	defer x.mu.Unlock()
 	slot := slices.Index(x.selections, nil)
 	if slot < 0 {
-		slot, x.selections = len(x.selections), append(x.selections, nil)
+		slot = len(x.selections)
+		x.selections = append(x.selections, nil)
 	}
 	x.selections[slot] = &selection{index: x, slot: uint32(slot), agent: a}
 	return x.selections[slot]
@@ -57,7 +58,10 @@ func (s *selection) close() {
 // reset drops the topics and everything that is waiting to be sent.
 func (s *selection) reset() {
 	s.setTopics(nil)
-	s.dirty, s.dirtyPods, s.needsRestart, s.answer = nil, nil, false, answer{}
+	s.dirty = nil
+	s.dirtyPods = nil
+	s.needsRestart = false
+	s.answer = answer{}
 }
 
 // requestRestart stops tracking what the agent has, and tells it to start its subscription again.
@@ -90,7 +94,8 @@ func (s *selection) markPodDirty(key string) {
 
 // selects reports whether one of the agent's topics selects a version. It is false for nil.
 func (s *selection) selects(v *version) bool {
-	few, many := v.allTopics(), s.topics
+	few := v.allTopics()
+	many := s.topics
 	if len(few) > len(many) {
 		few, many = many, few
 	}
@@ -99,7 +104,8 @@ func (s *selection) selects(v *version) bool {
 
 // setTopics replaces the topics with a sorted list, and updates the quota and the index's lists of subscribers.
 func (s *selection) setTopics(next []topicID) {
-	x, old := s.index, s.topics
+	x := s.index
+	old := s.topics
 	x.quota.add(s.agent.QuotaKey, quotaCost(next)-quotaCost(old))
 	s.topics = next
 	for len(old)+len(next) > 0 {
@@ -111,7 +117,8 @@ func (s *selection) setTopics(next []topicID) {
 			x.subscribers[next[0]] = append(x.subscribers[next[0]], s.slot)
 			next = next[1:]
 		default:
-			old, next = old[1:], next[1:]
+			old = old[1:]
+			next = next[1:]
 		}
 	}
 }
@@ -119,7 +126,9 @@ func (s *selection) setTopics(next []topicID) {
 // apply changes the topics as an interest asks, and prepares the answer. It returns false if the new topics would
 // exceed a limit.
 func (s *selection) apply(in *Interest) bool {
-	x, add, remove := s.index, sortedIDs(in.Add), sortedIDs(in.Remove)
+	x := s.index
+	add := sortedIDs(in.Add)
+	remove := sortedIDs(in.Remove)
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	switch {
@@ -153,7 +162,8 @@ func (s *selection) apply(in *Interest) bool {
 		}
 	})
 	s.setTopics(next)
-	s.answer.serial, s.answer.restart = max(in.Serial, 1), in.Restart
+	s.answer.serial = max(in.Serial, 1)
+	s.answer.restart = in.Restart
 	if in.Restart {
 		s.skipHeld(in.Held)
 	}
@@ -290,6 +300,8 @@ func (s *selection) takeDirty() (transitions []transition, changes []change, mar
 	if len(transitions)+len(changes) > 0 || s.answer.serial != 0 {
 		marker = completeMarker(s.answer.serial, s.answer.kept)
 	}
-	s.dirty, s.dirtyPods, s.answer = nil, nil, answer{}
+	s.dirty = nil
+	s.dirtyPods = nil
+	s.answer = answer{}
 	return transitions, changes, marker
 }

@@ -42,16 +42,20 @@ func (s *Stream) Subscribe(r Request) {
 	if s.ctx.Err() != nil {
 		return
 	}
-	in, first := r.Interest, r.Mesh && !s.subscribed
+	in := r.Interest
+	first := r.Mesh && !s.subscribed
 	if s.index == nil {
 		if first && s.findIndex != nil {
-			s.subscribed, s.wantsPods, s.wantsAll = true, r.Pods, in == nil || in.All
+			s.subscribed = true
+			s.wantsPods = r.Pods
+			s.wantsAll = in == nil || in.All
 			s.agent.Wake()
 		}
 		return
 	}
 	if first {
-		s.subscribed, s.wantsPods = true, r.Pods
+		s.subscribed = true
+		s.wantsPods = r.Pods
 		if in == nil {
 			x := s.index
 			x.oldAgents.Add(1)
@@ -95,7 +99,8 @@ func (s *Stream) Close() {
 	if s.selection != nil {
 		s.selection.close()
 	}
-	s.subscribed, s.selection = false, nil
+	s.subscribed = false
+	s.selection = nil
 }
 
 // Parts returns the pending changes as encoded fields of a SyncUpdate. If they exceed one batch, it calls Agent.Wake.

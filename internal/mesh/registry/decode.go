@@ -143,7 +143,10 @@ func knownMetadata(data json.RawMessage) json.RawMessage {
 
 // invalidate records an object's errors, and replaces its Value with the one that closes its targets, if any.
 func (o *Object) invalidate(data []byte, errors []policy.Problem) {
-	o.Errors, o.Value, o.data, o.named = bounded(errors), nil, nil, nil
+	o.Errors = bounded(errors)
+	o.Value = nil
+	o.data = nil
+	o.named = nil
 	if o.Kind.Close != nil {
 		o.Value = o.Kind.Close(o, data)
 	}

@@ -123,7 +123,8 @@ func parseServiceEntry(o *Object, data []byte) (any, []policy.Problem) {
 	r.decode(data, &in)
 	r.Hosts = in.Spec.Hosts
 	if len(r.Hosts) > maxEntryItems {
-		r.Hosts, r.Unreadable = append([]string(nil), r.Hosts[:maxEntryItems]...), true
+		r.Hosts = append([]string(nil), r.Hosts[:maxEntryItems]...)
+		r.Unreadable = true
 		r.warn("spec.hosts", "has more than %d hosts", maxEntryItems)
 	}
 	for _, text := range in.Spec.Addresses {

@@ -38,7 +38,8 @@ func Typed(d yamldoc.Document) yamldoc.Document {
 		Name any    `json:"name"`
 	}
 	if d.Kind == "" && d.DecodePart(&universal) == nil && universal.Type != "" {
-		d.APIVersion, d.Kind = "kuma.io/", universal.Type
+		d.APIVersion = "kuma.io/"
+		d.Kind = universal.Type
 		d.Name, _ = universal.Name.(string)
 	}
 	return d
@@ -78,14 +79,16 @@ func (r *Registry) Restorable(s Saved) bool {
 // ReplaceFiles sets all objects of the cluster Files. Of two with the same name the first counts, and the second is
 // described in the result.
 func (r *Registry) ReplaceFiles(all []*Object) (duplicates []string) {
-	byKind, first := map[*Kind][]*Object{}, map[Key]*Object{}
+	byKind := map[*Kind][]*Object{}
+	first := map[Key]*Object{}
 	for _, o := range all {
 		if was := first[o.Key]; was != nil {
 			duplicates = append(duplicates, fmt.Sprintf("%s: %s %s is also defined at %s, which takes precedence",
 				o.Source, o.Kind.Kind, o.Name, was.Source))
 			continue
 		}
-		first[o.Key], byKind[o.Kind] = o, append(byKind[o.Kind], o)
+		first[o.Key] = o
+		byKind[o.Kind] = append(byKind[o.Kind], o)
 	}
 	r.mu.Lock() // one change, so that consumers never see half of an edit
 	defer r.mu.Unlock()

@@ -57,7 +57,8 @@ func (g *gate) change(name Name, apply func(*ledger)) {
 	if l.refill != nil {
 		l.refill.changed[name.Name] = true
 	}
-	if apply(l); len(l.All()) == 0 && !l.forgot && l.refill == nil {
+	apply(l)
+	if len(l.All()) == 0 && !l.forgot && l.refill == nil {
 		delete(g.ledgers, name.Namespace)
 	}
 }
@@ -85,7 +86,8 @@ func (l *listing) Put(o *Object) {
 
 func (l *listing) Drop(key Key) {
 	d := l.cells[key.Name]
-	d.Object, d.forgottenIn = nil, key.Namespace
+	d.Object = nil
+	d.forgottenIn = key.Namespace
 	delete(l.cells, key.Name)
 }
 
@@ -97,7 +99,8 @@ func (c collection) Drop(key Key)  { delete(c, key.Name) }
 
 // replace sets all objects, from the results of a listing.
 func (g *gate) replace(all []*decoded) {
-	ledgers, objects := map[string]*ledger{}, collection{}
+	ledgers := map[string]*ledger{}
+	objects := collection{}
 	var known []*Object
 	for _, d := range all {
 		if d.Object == nil {
@@ -137,7 +140,8 @@ func (g *gate) refill(namespace string, list func(visit func(*Object)) error) er
 	g.mu.Lock()
 	l := g.ledgers[namespace]
 	if l != nil {
-		l.refill, l.stale = r, false
+		l.refill = r
+		l.stale = false
 	}
 	g.mu.Unlock()
 	if l == nil {

@@ -216,7 +216,8 @@ func (o *item) UnmarshalJSON(data []byte) error {
 	if err := exact.Unmarshal(data, &head); err != nil {
 		return fmt.Errorf("reading %s %s: %w", head.Kind, Name{m.Namespace, m.Name}, err)
 	}
-	o.TypeMeta, o.data = head.TypeMeta, slices.Clone(data)
+	o.TypeMeta = head.TypeMeta
+	o.data = slices.Clone(data)
 	o.ObjectMeta = metav1.ObjectMeta{
 		Name: m.Name, Namespace: m.Namespace, ResourceVersion: m.ResourceVersion, Annotations: m.Annotations,
 	}

@@ -13,7 +13,8 @@ type multimap[K, V comparable] struct {
 
 func (m *multimap[K, V]) add(key K, v V) {
 	if m.first == nil {
-		m.first, m.rest = map[K]V{}, map[K][]V{}
+		m.first = map[K]V{}
+		m.rest = map[K][]V{}
 	}
 	if first, ok := m.first[key]; !ok {
 		m.first[key] = v

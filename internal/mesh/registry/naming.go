@@ -61,7 +61,8 @@ func (o *Object) compactNaming() {
 	if s == nil || named == nil || !slices.EqualFunc(s.Endpoints, named.Pods, same) {
 		return
 	}
-	o.named, s.uids = nil, make([]naming.UID, len(named.Pods))
+	o.named = nil
+	s.uids = make([]naming.UID, len(named.Pods))
 	for i, p := range named.Pods {
 		s.uids[i] = p.UID
 	}

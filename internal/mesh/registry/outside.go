@@ -97,7 +97,8 @@ func (r *entryReader) strictSpec(data []byte, spec any, effect string) bool {
 	if err == nil {
 		return true
 	}
-	field, cause := "spec", "invalid value"
+	field := "spec"
+	cause := "invalid value"
 	if e, ok := errors.AsType[*json.SemanticError](err); ok {
 		field += strings.ReplaceAll(string(e.JSONPointer), "/", ".")
 	}

@@ -184,8 +184,10 @@ func replicasOf(pods []*podwatch.Pod) iter.Seq2[*podwatch.Pod, Replicas] {
 			if len(p.Addresses) > 0 {
 				i, known := index[p.Template]
 				if !known {
-					i, index[p.Template] = len(first), len(first)
-					first, groups = append(first, p), append(groups, Replicas{namespace: p.Namespace})
+					i = len(first)
+					index[p.Template] = len(first)
+					first = append(first, p)
+					groups = append(groups, Replicas{namespace: p.Namespace})
 				}
 				groups[i].add(p.Name)
 			}
@@ -193,11 +195,13 @@ func replicasOf(pods []*podwatch.Pod) iter.Seq2[*podwatch.Pod, Replicas] {
 				continue
 			}
 			for i, p := range first {
-				if delete(index, p.Template); !yield(p, groups[i]) {
+				delete(index, p.Template)
+				if !yield(p, groups[i]) {
 					return
 				}
 			}
-			first, groups = first[:0], groups[:0]
+			first = first[:0]
+			groups = groups[:0]
 		}
 	}
 }

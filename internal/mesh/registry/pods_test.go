@@ -72,7 +72,8 @@ func TestWatchedObjectsEqualDecodedOnes(t *testing.T) {
 
 func TestTypedNodesHaveNoNamespace(t *testing.T) {
 	const text = `{"metadata": {"namespace": "stray", "name": "a", "labels": {"topology.kubernetes.io/zone": "z"}}}`
-	got, want := decodeTyped("c", Nodes, parsed[corev1.Node](t, text)), Decode("c", Nodes, []byte(text), "")
+	got := decodeTyped("c", Nodes, parsed[corev1.Node](t, text))
+	want := Decode("c", Nodes, []byte(text), "")
 	if got.Name != (Name{"", "a"}) || !got.same(want) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
@@ -81,11 +82,14 @@ func TestTypedNodesHaveNoNamespace(t *testing.T) {
 func TestOldestPodsCountInAnyOrder(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	r := New([]string{"c"})
-	h, changes := r.podHandler("c"), r.Watch()
+	h := r.podHandler("c")
+	changes := r.Watch()
 	h.Replace([]*podwatch.Pod{record(t, podText("first", 0, ""))})
 	space := r.pods["c"].spaces["n"]
-	space.Limit.Count, space.excess = 4, 2
-	live, before := map[int]*podwatch.Pod{}, map[netip.Addr]bool{}
+	space.Limit.Count = 4
+	space.excess = 2
+	live := map[int]*podwatch.Pod{}
+	before := map[netip.Addr]bool{}
 	for range 500 {
 		switch i := 1 + random.IntN(12); {
 		case live[i] != nil && random.IntN(2) == 0:
@@ -95,13 +99,15 @@ func TestOldestPodsCountInAnyOrder(t *testing.T) {
 			live[i] = record(t, podText(fmt.Sprint("p", i), i, ""))
 			h.Put(live[i])
 		}
-		changed, counted := changes.Take(), 1
+		changed := changes.Take()
+		counted := 1
 		for i := 1; i <= 12; i++ {
 			want := live[i] != nil && counted < 4
 			if want {
 				counted++
 			}
-			a, key := netip.AddrFrom4([4]byte{10, 0, 0, byte(i)}), Key{"c", Pods, Name{"n", fmt.Sprint("p", i)}}
+			a := netip.AddrFrom4([4]byte{10, 0, 0, byte(i)})
+			key := Key{"c", Pods, Name{"n", fmt.Sprint("p", i)}}
 			if (r.Get(key) != nil) != want || (len(r.Holders(a)) == 1) != want {
 				t.Fatalf("pod %d should count: %v; the pods are %v", i, want, live)
 			}
@@ -140,7 +146,8 @@ func TestMultimap(t *testing.T) {
 	var m multimap[int, int]
 	want := map[int][]int{}
 	for range 2000 {
-		key, v := random.IntN(3), random.IntN(4)
+		key := random.IntN(3)
+		v := random.IntN(4)
 		want[key] = slices.DeleteFunc(want[key], func(x int) bool { return x == v })
 		if random.IntN(2) == 0 {
 			m.add(key, v)

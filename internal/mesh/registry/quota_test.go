@@ -77,7 +77,8 @@ func TestListIsBoundedWhileItIsRead(t *testing.T) {
 	for i := q.Count + maxExcess + 100; i > 0; i-- {
 		cells = append(cells, l.add(&decoded{Object: rule("n", fmt.Sprintf("%05d", i), 0, "")}))
 	}
-	kept, whole := 0, 0
+	kept := 0
+	whole := 0
 	for _, d := range cells {
 		if d.Object != nil {
 			if kept++; d.data != nil {
@@ -93,10 +94,13 @@ func TestListIsBoundedWhileItIsRead(t *testing.T) {
 // TestQuotaDoesNotDependOnOrder compares a replica that saw every change, and one that lists in any order, with the
 // rule itself.
 func TestQuotaDoesNotDependOnOrder(t *testing.T) {
-	q, excess := quota.Cost{Count: 5, Bytes: 5000}, 3
+	q := quota.Cost{Count: 5, Bytes: 5000}
+	excess := 3
 	type version struct{ second, pad int }
 	for seed := range uint64(20) {
-		random, g, cluster := rand.New(rand.NewPCG(seed, 0)), newGate(q, excess), map[string]version{}
+		random := rand.New(rand.NewPCG(seed, 0))
+		g := newGate(q, excess)
+		cluster := map[string]version{}
 		current := func() (all []*Object) {
 			for _, name := range slices.Sorted(maps.Keys(cluster)) {
 				all = append(all, rule("n", name, cluster[name].second, padding(cluster[name].pad)))
@@ -137,7 +141,9 @@ func TestQuotaDoesNotDependOnOrder(t *testing.T) {
 // withinQuota returns what values should show for a namespace's objects.
 func withinQuota(q quota.Cost, excess int, all []*Object) string {
 	slices.SortFunc(all, byAge)
-	effect, bytes, closed := map[string]string{}, 0, 0
+	effect := map[string]string{}
+	bytes := 0
+	closed := 0
 	for i, o := range all {
 		name := o.Name.Name
 		if bytes += o.size; i < q.Count && bytes <= q.Bytes {

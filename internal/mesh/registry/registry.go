@@ -163,7 +163,8 @@ func (r *Registry) put(o *Object) {
 
 // lastGood returns the earlier version that stays in effect instead of an invalid object, or nil.
 func (r *Registry) lastGood(o *Object) *Object {
-	current, saved := r.objects[part{o.Cluster, o.Kind}][o.Name], r.restored[o.Key]
+	current := r.objects[part{o.Cluster, o.Kind}][o.Name]
+	saved := r.restored[o.Key]
 	switch {
 	case o.overQuota:
 	case current != nil && !current.Closed && (current.UID == o.UID || !o.Closed):
@@ -340,7 +341,8 @@ func (r *Registry) Invalid() (all []Status) {
 	for key, o := range r.invalid {
 		s := Status{Key: key, UID: o.UID, Source: o.Source, Errors: o.Errors}
 		if current := r.get(key); current != nil {
-			s.LastGood, s.Closed = !current.Closed, current.Closed
+			s.LastGood = !current.Closed
+			s.Closed = current.Closed
 		}
 		all = append(all, s)
 	}

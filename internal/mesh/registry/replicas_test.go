@@ -11,7 +11,8 @@ import (
 
 func TestReplicasAreCountedOnceAndNamedInOrder(t *testing.T) {
 	r := New([]string{"c"})
-	web, db := &podwatch.Template{Namespace: "shop"}, &podwatch.Template{Namespace: "shop", Account: "db"}
+	web := &podwatch.Template{Namespace: "shop"}
+	db := &podwatch.Template{Namespace: "shop", Account: "db"}
 	var all []*podwatch.Pod
 	add := func(of *podwatch.Template, names ...string) {
 		for _, name := range names {

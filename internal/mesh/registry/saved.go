@@ -42,7 +42,8 @@ func (r *Registry) Restore(all []Saved) {
 				continue
 			}
 			if o := Decode(s.Cluster, kind, s.Object, s.Namespace); len(o.Errors) == 0 {
-				o.Source, r.restored[o.Key] = s.Source, o
+				o.Source = s.Source
+				r.restored[o.Key] = o
 			}
 		}
 	}

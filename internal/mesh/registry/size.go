@@ -74,14 +74,16 @@ func (o *Object) shrunk(data []byte, why policy.Problem) *Object {
 	}
 	if service, ok := o.Value.(*Service); ok {
 		// Without its addresses, clients would pass its traffic through in plaintext.
-		s.Closed, s.Value = true, &Service{
+		s.Closed = true
+		s.Value = &Service{
 			Addresses: service.Addresses, Headless: service.Headless, External: service.External,
 			Ports: slices.Clone(service.Ports[:min(len(service.Ports), maxClosedPorts)]),
 		}
 	} else if data != nil {
 		s.invalidate(data, s.Errors)
 	} else if o.Closed {
-		s.Closed, s.Value = true, o.Value
+		s.Closed = true
+		s.Value = o.Value
 	}
 	return s
 }
@@ -94,7 +96,8 @@ func firstEntries(all map[string]string) (kept map[string]string) {
 			if kept == nil {
 				kept = map[string]string{}
 			}
-			kept[key], size = all[key], size+n
+			kept[key] = all[key]
+			size = size + n
 		}
 	}
 	return kept

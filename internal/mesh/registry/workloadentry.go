@@ -42,7 +42,8 @@ func parseWorkload(r *entryReader, data []byte) {
 		} `json:"spec"`
 	}
 	r.decode(data, &in)
-	o, spec := r.object, &in.Spec
+	o := r.object
+	spec := &in.Spec
 	r.rejectUnknownFields(data) // the chart's CRD keeps them
 	maps.Copy(r.Labels, spec.Labels)
 	maps.Copy(r.Labels, o.Labels)
@@ -117,7 +118,8 @@ func parseSelected(r *entryReader, data []byte) *Service {
 		r.warn("spec.ports", "%.200s", err)
 		return nil
 	}
-	s, seen := &Service{Headless: len(r.Addresses) == 0}, map[uint16]bool{0: true}
+	s := &Service{Headless: len(r.Addresses) == 0}
+	seen := map[uint16]bool{0: true}
 	for _, p := range r.Addresses {
 		if p.IsSingleIP() {
 			s.Addresses = append(s.Addresses, p.Addr())

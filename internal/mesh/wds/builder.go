@@ -179,7 +179,8 @@ func (b *builder) update(c registry.Changes) {
 	if all {
 		b.gatewayKeys = b.batch.replace(b.gatewayKeys, b.buildNetworkGateways())
 		for _, o := range b.Registry.List(registry.Services) {
-			c.Objects[o.Key], c.Services[o.Name] = true, true
+			c.Objects[o.Key] = true
+			c.Services[o.Name] = true
 		}
 		for _, o := range b.Registry.List(registry.Pods) {
 			c.Objects[o.Key] = true
@@ -207,7 +208,8 @@ func (b *builder) update(c registry.Changes) {
 // affected returns the pods to rebuild, and adds the Services that are affected indirectly.
 func (b *builder) affected(c registry.Changes) (pods map[registry.Key]bool) {
 	pods = map[registry.Key]bool{}
-	namespaces, nodes := map[string]bool{}, map[string]bool{}
+	namespaces := map[string]bool{}
+	nodes := map[string]bool{}
 	for key := range c.Objects {
 		switch key.Kind {
 		case registry.Pods:
@@ -260,7 +262,8 @@ func (b *builder) updateService(name registry.Name, dirty map[registry.Key]bool)
 	now.keys = b.batch.replace(before.keys, resources)
 	for pod := range before.members {
 		if _, stays := now.members[pod]; !stays {
-			if delete(b.memberships[pod], name); len(b.memberships[pod]) == 0 {
+			delete(b.memberships[pod], name)
+			if len(b.memberships[pod]) == 0 {
 				delete(b.memberships, pod)
 			}
 			dirty[pod] = true
@@ -271,7 +274,8 @@ func (b *builder) updateService(name registry.Name, dirty map[registry.Key]bool)
 			if b.memberships[pod] == nil {
 				b.memberships[pod] = map[registry.Name]membership{}
 			}
-			b.memberships[pod][name], dirty[pod] = m, true
+			b.memberships[pod][name] = m
+			dirty[pod] = true
 		}
 	}
 }

@@ -52,7 +52,8 @@ func (c claims) set(key registry.Key, now []claim, changed map[netip.Addr]bool) 
 	}
 	for _, one := range now {
 		i, _ := slices.BinarySearchFunc(c.on[one.address], one, claim.compare)
-		c.on[one.address], changed[one.address] = slices.Insert(c.on[one.address], i, one), true
+		c.on[one.address] = slices.Insert(c.on[one.address], i, one)
+		changed[one.address] = true
 	}
 	c.by[key] = now
 	if now == nil {

@@ -61,7 +61,8 @@ func TestLostClusterKeepsItsWorkloadsAtOtherClustersZtunnels(t *testing.T) {
 			Logger: slog.New(slog.DiscardHandler),
 		})
 		defer s.Close()
-		p, ended := &pipe{t.Context(), make(chan *request, 1), make(chan *response, 1)}, make(chan error)
+		p := &pipe{t.Context(), make(chan *request, 1), make(chan *response, 1)}
+		ended := make(chan error)
 		p.requests <- &request{
 			TypeUrl: AddressType, InitialResourceVersions: map[string]string{"c1//Pod/a/gone": "1", "c2//Pod/a/p": "1"},
 		}

@@ -47,7 +47,8 @@ func intersect[K comparable](x, y map[K]bool) bool {
 func (b *builder) updateEntries(services map[registry.Name]bool, pods map[registry.Key]bool) {
 	before := b.entries.addresses
 	defer b.warnings.collect(registry.Key{Kind: registry.ServiceEntries})()
-	b.entries.addresses, b.entries.depends = map[netip.Addr]bool{}, map[registry.Name]bool{}
+	b.entries.addresses = map[netip.Addr]bool{}
+	b.entries.depends = map[registry.Name]bool{}
 	all := slices.Concat(b.Registry.List(registry.ServiceEntries), b.Registry.List(registry.WorkloadEntries))
 	slices.SortStableFunc(all, func(x, y *registry.Object) int { return x.Created.Compare(y.Created) })
 	taken := map[registry.Name]bool{}
@@ -76,7 +77,8 @@ func (b *builder) updateEntries(services map[registry.Name]bool, pods map[regist
 
 // restrict returns the fields that all services of an entry have, or nil if it has no restriction.
 func (b *builder) restrict(o *registry.Object, e *registry.Entry) *pb.Service {
-	s, limit := &pb.Service{Name: o.Name.Name, Namespace: o.Namespace}, sameCluster
+	s := &pb.Service{Name: o.Name.Name, Namespace: o.Namespace}
+	limit := sameCluster
 	if b.SingleCluster {
 		limit = anywhere
 	}
@@ -96,7 +98,8 @@ func (b *builder) restrict(o *registry.Object, e *registry.Entry) *pb.Service {
 		b.warn(o, "connections fail: it requires HBONE, which ztunnel uses only for pods and waypoints")
 	case e.Unreadable:
 		b.warn(o, "connections fail: it is invalid: %v", o.Warnings)
-		s.Waypoint, s.WeightedWaypoints = nil, nil
+		s.Waypoint = nil
+		s.WeightedWaypoints = nil
 	}
 	if o.Namespace != b.rootNamespace() || e.Private {
 		s.Visibility = pb.Service_NAMESPACE
@@ -117,9 +120,11 @@ func (b *builder) buildEntry(o *registry.Object, taken map[registry.Name]bool) (
 	}
 	add := func(host string, prefixes []netip.Prefix, closed bool) {
 		s := proto.CloneOf(common)
-		s.Hostname, s.Addresses = host, b.freeAddresses(o, prefixes)
+		s.Hostname = host
+		s.Addresses = b.freeAddresses(o, prefixes)
 		if closed {
-			s.Waypoint, s.WeightedWaypoints = nil, nil
+			s.Waypoint = nil
+			s.WeightedWaypoints = nil
 		}
 		services = append(services, s)
 	}

@@ -45,7 +45,8 @@ func (s *Server) findPod(from string) (cluster string, pod registry.Name, _ erro
 		return "", pod, status.Errorf(codes.InvalidArgument, "client %.200q is not [CLUSTER/]NAMESPACE/POD", from)
 	}
 	n := len(parts) - 2
-	cluster, pod = strings.Join(parts[:n], "/"), registry.Name{Namespace: parts[n], Name: parts[n+1]}
+	cluster = strings.Join(parts[:n], "/")
+	pod = registry.Name{Namespace: parts[n], Name: parts[n+1]}
 	if cluster != "" {
 		if _, known := s.config.Networks[cluster]; !known {
 			return "", pod, status.Errorf(codes.NotFound, "cluster %.80q is not in mesh.clusters", cluster)

@@ -99,9 +99,11 @@ func parseGateway(o *registry.Object, data []byte) (any, []policy.Problem) {
 	if g.port == 0 {
 		return g, nil
 	}
-	field, addresses := "status.addresses", in.Status.Addresses
+	field := "status.addresses"
+	addresses := in.Status.Addresses
 	if len(addresses) == 0 {
-		field, addresses = "spec.addresses", in.Spec.Addresses
+		field = "spec.addresses"
+		addresses = in.Spec.Addresses
 	}
 	for i, a := range addresses {
 		switch ip, err := netip.ParseAddr(a.Value); {
@@ -120,7 +122,8 @@ func parseGateway(o *registry.Object, data []byte) (any, []policy.Problem) {
 func (g *gateway) parseMetadata(o *registry.Object) []policy.Problem {
 	switch kind := cmp.Or(o.Labels[labelWaypointFor], "service"); kind {
 	case "service", "workload", "all", "none":
-		g.services, g.workloads = kind == "service" || kind == "all", kind == "workload" || kind == "all"
+		g.services = kind == "service" || kind == "all"
+		g.workloads = kind == "workload" || kind == "all"
 	default:
 		return problem("metadata.labels["+labelWaypointFor+"]", "%.40q is not service, workload, all or none", kind)
 	}

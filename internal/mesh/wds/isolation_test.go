@@ -123,7 +123,8 @@ func (m *mesh) flood(service string, endpoints, ports int) {
 func TestNamespaceQuota(t *testing.T) {
 	inMesh(t, "names", func(m *mesh) {
 		m.service("c1/a/web", 1, "", "")
-		others, all := m.versions("a"), m.versions("")
+		others := m.versions("a")
+		all := m.versions("")
 		name := strings.Repeat("x", 2000) // stands for many more endpoints
 		m.flood(name, 1500, 1)
 		now := m.versions("")
@@ -182,7 +183,8 @@ type pipe struct {
 }
 
 func (m *mesh) connect(ctx context.Context, version string) (*pipe, <-chan error) {
-	p, done := &pipe{m.Context(), make(chan *request, 1), make(chan *response)}, make(chan error, 1)
+	p := &pipe{m.Context(), make(chan *request, 1), make(chan *response)}
+	done := make(chan error, 1)
 	p.requests <- &request{TypeUrl: AddressType, Node: &core.Node{
 		Metadata: pkitest.Must(structpb.NewStruct(map[string]any{"ISTIO_VERSION": version})),
 	}}

@@ -27,7 +27,8 @@ const (
 func stablePolicies(
 	namespace, groupID string, all []*istiosecurity.Authorization,
 ) (stable []*istiosecurity.Authorization, whole bool) {
-	sum, whole := sha256.Sum256([]byte(groupID)), true
+	sum := sha256.Sum256([]byte(groupID))
+	whole = true
 	for _, action := range []istiosecurity.Action{istiosecurity.Action_DENY, istiosecurity.Action_ALLOW} {
 		// Without rules, a DENY has no effect, but an ALLOW refuses everything. So an unused one is a DENY.
 		merged := &istiosecurity.Authorization{
@@ -36,11 +37,14 @@ func stablePolicies(
 		}
 		for _, a := range all {
 			if a.Action == action && a.Scope == istiosecurity.Scope_WORKLOAD_SELECTOR && !a.DryRun {
-				merged.Action, merged.Groups = action, append(merged.Groups, a.Groups...)
+				merged.Action = action
+				merged.Groups = append(merged.Groups, a.Groups...)
 			}
 		}
 		if proto.Size(merged) > maxStableBytes {
-			merged.Action, merged.Groups, whole = istiosecurity.Action_DENY, nil, false
+			merged.Action = istiosecurity.Action_DENY
+			merged.Groups = nil
+			whole = false
 		}
 		stable = append(stable, merged)
 	}

@@ -85,7 +85,8 @@ func (p *policies) join(o *registry.Object) (references []string, known bool) {
 	}
 	if p.ofPod[o.Key] != g {
 		p.leave(o.Key)
-		g.pods[o.Key], p.ofPod[o.Key] = true, g
+		g.pods[o.Key] = true
+		p.ofPod[o.Key] = g
 	}
 	return g.references, g.set != nil
 }
@@ -197,7 +198,9 @@ func (p *policies) compile(g *group, set *policy.Set) {
 		p.unknown--
 	}
 	before := g.keys
-	g.set, g.keys, g.references = set, nil, nil
+	g.set = set
+	g.keys = nil
+	g.references = nil
 	for _, a := range all {
 		if strings.HasSuffix(a.Name, scoped.OtherCluster) { // an ALLOW must not reach the pods that have their own
 			a.Scope = istiosecurity.Scope_WORKLOAD_SELECTOR
@@ -209,7 +212,8 @@ func (p *policies) compile(g *group, set *policy.Set) {
 	}
 	if g.ambient {
 		stable, whole := stablePolicies(set.Workload.Namespace, g.id, all)
-		all, g.unchecked = append(all, stable...), !whole
+		all = append(all, stable...)
+		g.unchecked = !whole
 	}
 	for _, a := range all {
 		r := newResource(AuthorizationType, a.Namespace+"/"+a.Name, a, "")

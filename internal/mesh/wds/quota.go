@@ -38,11 +38,14 @@ const (
 func classify(key string) (namespace string, rank int) {
 	name, isPolicy := strings.CutPrefix(key, prefixes[AuthorizationType])
 	if !isPolicy {
-		name, rank = strings.TrimPrefix(key, prefixes[AddressType]), rankService
+		name = strings.TrimPrefix(key, prefixes[AddressType])
+		rank = rankService
 		if _, rest, ok := strings.CutLast(name, "//Pod/"); ok {
-			name, rank = rest, rankPod
+			name = rest
+			rank = rankPod
 		} else if _, rest, ok := strings.CutLast(name, "//Service/"); ok {
-			name, rank = rest, rankEndpoint
+			name = rest
+			rank = rankEndpoint
 		} else if strings.Count(name, "/") > 1 {
 			return "", rank // a network gateway, which tenants cannot add
 		}
@@ -137,7 +140,9 @@ func (b *builder) withhold(namespace string, share map[string]*Resource) {
 		}
 	}
 	sent := quota.Quota[string]{Limit: namespaceLimit}
-	withheld, stable := 0, 0 // the latter are not counted among the former
+	// the latter are not counted among the former
+	withheld := 0
+	stable := 0
 	for _, key := range slices.SortedFunc(maps.Keys(ranks), func(x, y string) int {
 		return cmp.Or(ranks[x]-ranks[y], strings.Compare(x, y))
 	}) {

@@ -63,7 +63,8 @@ func (b *builder) instances(name registry.Name) (all []registry.Instance, global
 		switch is := b.Scopes.Global(b.namespace(in.Object), in.Object); {
 		case in.External:
 		case b.local(in.Cluster):
-			all, global = append(all, in), global && is
+			all = append(all, in)
+			global = global && is
 		case is:
 			remote = append(remote, in)
 		}
@@ -168,8 +169,11 @@ func (b *builder) endpoints(out *service, base, in registry.Instance) (resources
 			out.members[e.Owner.Key] = m
 		} else if e.Pod == "" {
 			w := b.workload(in.Cluster, "/Service/"+in.Name.String()+"/"+e.Address.String())
-			w.Name, w.Namespace, w.Node = in.Name.Name, in.Namespace, e.Topology().Node
-			w.Addresses, w.Locality = [][]byte{e.Address.AsSlice()}, &pb.Locality{Zone: e.Topology().Zone}
+			w.Name = in.Name.Name
+			w.Namespace = in.Namespace
+			w.Node = e.Topology().Node
+			w.Addresses = [][]byte{e.Address.AsSlice()}
+			w.Locality = &pb.Locality{Zone: e.Topology().Zone}
 			w.NetworkMode = pb.NetworkMode_HOST_NETWORK // a slice must not claim a pod's address
 			if !e.Ready {
 				w.Status = pb.WorkloadStatus_UNHEALTHY
@@ -191,7 +195,8 @@ func (m membership) salt(name registry.Name) string {
 // behindGateway returns one workload for the pods of an instance on another network, and adds their identities to the
 // Service. It returns nil if none can be reached.
 func (b *builder) behindGateway(s *pb.Service, base, in registry.Instance) *pb.Workload {
-	via, pods := b.networks[b.network(in.Cluster)], map[registry.Key]bool{}
+	via := b.networks[b.network(in.Cluster)]
+	pods := map[registry.Key]bool{}
 	if via == nil {
 		return nil
 	}
@@ -211,7 +216,9 @@ func (b *builder) behindGateway(s *pb.Service, base, in registry.Instance) *pb.W
 		return nil
 	}
 	w := b.workload(in.Cluster, "/Service/"+in.Name.String())
-	w.Name, w.Namespace, w.TunnelProtocol = in.Name.Name, in.Namespace, pb.TunnelProtocol_HBONE
+	w.Name = in.Name.Name
+	w.Namespace = in.Namespace
+	w.TunnelProtocol = pb.TunnelProtocol_HBONE
 	w.Capacity = wrapperspb.UInt32(uint32(len(pods)))
 	if g := via.Value.(*gateway); g.address.IsValid() {
 		w.NetworkGateway = byAddress(w.Network, g.address.AsSlice(), g.port)
@@ -241,7 +248,8 @@ func (b *builder) loadBalancing(in registry.Instance) *pb.LoadBalancing {
 		lb.Mode = pb.LoadBalancing_STRICT
 		lb.RoutingPreference = []pb.LoadBalancing_Scope{sameCluster, pb.LoadBalancing_NODE}
 	case distribution == "preferclose" || distribution == "prefersamezone":
-		lb.Mode, lb.RoutingPreference = pb.LoadBalancing_FAILOVER, zone
+		lb.Mode = pb.LoadBalancing_FAILOVER
+		lb.RoutingPreference = zone
 	case distribution == "prefersamenode":
 		lb.Mode = pb.LoadBalancing_FAILOVER
 		lb.RoutingPreference = append(zone, pb.LoadBalancing_SUBZONE, pb.LoadBalancing_NODE)

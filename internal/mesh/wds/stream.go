@@ -94,7 +94,8 @@ func (s *Server) Serve(ctx context.Context, cluster, client string, stream Strea
 		initial: map[string]map[string]string{}, demanded: map[string][]string{},
 	}
 	for err == nil {
-		changed, synced := b.table.Changed(), b.missing.changed.Next()
+		changed := b.table.Changed()
+		synced := b.missing.changed.Next()
 		if err = c.push(); err != nil {
 			break
 		}
@@ -130,7 +131,8 @@ func (c *session) take(r *request) error {
 		})
 	}
 	if !c.subscribed[typeURL] {
-		c.subscribed[typeURL], c.initial[typeURL] = true, r.GetInitialResourceVersions()
+		c.subscribed[typeURL] = true
+		c.initial[typeURL] = r.GetInitialResourceVersions()
 	}
 	for _, name := range r.GetResourceNamesSubscribe() {
 		if name != "*" {
@@ -187,7 +189,8 @@ func (c *session) push() error {
 				r.RemovedResources = append(r.RemovedResources, name)
 			}
 		}
-		if c.answerDemands(r); len(r.Resources)+len(r.RemovedResources) > 0 {
+		c.answerDemands(r)
+		if len(r.Resources)+len(r.RemovedResources) > 0 {
 			responses[typeURL] = r
 		}
 	}

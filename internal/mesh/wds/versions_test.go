@@ -91,7 +91,8 @@ func TestANewTrustDomainIsSentAtOnce(t *testing.T) {
 	inMesh(t, "twice", func(m *mesh) {
 		var domain atomic.Pointer[string]
 		var changed notify.Signal
-		m.config.TrustDomain, m.config.DomainChanged = func() string { return *domain.Load() }, changed.Next
+		m.config.TrustDomain = func() string { return *domain.Load() }
+		m.config.DomainChanged = changed.Next
 		for _, want := range []string{"old", "new", "old"} {
 			domain.Store(&want)
 			changed.Notify()

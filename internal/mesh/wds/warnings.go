@@ -81,7 +81,8 @@ func (s *Server) Warnings(ctx context.Context) (texts []string, _ error) {
 	counts := map[string]int{}
 	byText := func(x, y warning) int { return strings.Compare(x.text, y.text) }
 	for _, w := range slices.SortedFunc(maps.Keys(all), byText) {
-		if counts[w.namespace]++; counts[w.namespace] <= maxWarningsPerNamespace && len(texts) < maxWarnings {
+		counts[w.namespace]++
+		if counts[w.namespace] <= maxWarningsPerNamespace && len(texts) < maxWarnings {
 			texts = append(texts, w.text)
 		}
 	}

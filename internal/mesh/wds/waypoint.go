@@ -60,7 +60,8 @@ func (b *builder) resolveGateways() bool {
 		networks: map[string]*registry.Object{}, byAddress: map[string]bool{},
 	}
 	for _, o := range b.Registry.List(Gateways) {
-		w, network := waypoint{gateway: o.Value.(*gateway)}, b.network(o.Cluster)
+		w := waypoint{gateway: o.Value.(*gateway)}
+		network := b.network(o.Cluster)
 		switch {
 		case w.port == 0 || !b.visible(o.Cluster):
 			continue
@@ -86,7 +87,8 @@ func (b *builder) resolveGateways() bool {
 		if w.service.Namespace != o.Namespace { // a waypoint's Service has no waypoint, so it must not be another's
 			w.service = registry.Name{}
 		}
-		g.waypoints[o.Key], g.services[w.service] = w, g.services[w.service] || b.local(o.Cluster)
+		g.waypoints[o.Key] = w
+		g.services[w.service] = g.services[w.service] || b.local(o.Cluster)
 	}
 	before := b.gateways
 	b.gateways = g
@@ -208,7 +210,9 @@ func forWorkloads(g *gateway) bool { return g.workloads }
 func (b *builder) waypointFor(o *registry.Object, suits func(*gateway) bool) (use, bool) {
 	u, ok := b.uses(o, labelWaypoint)
 	if g := cmp.Or(u.gateway, u.refused); g != nil && !suits(g) {
-		u.waypoint, u.refused, ok = waypoint{}, g, u.from == o
+		u.waypoint = waypoint{}
+		u.refused = g
+		ok = u.from == o
 	}
 	return u, ok
 }

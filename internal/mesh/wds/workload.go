@@ -48,7 +48,8 @@ func (b *builder) buildPod(key registry.Key) *Resource {
 		b.policies.leave(key)
 		return nil
 	}
-	pod, l := o.Value.(*registry.Pod), o.Labels
+	pod := o.Value.(*registry.Pod)
+	l := o.Labels
 	w := b.workload(key.Cluster, "/Pod/"+key.Name.String())
 	if b.local(key.Cluster) && !pod.HostNetwork {
 		var known bool
@@ -61,9 +62,14 @@ func (b *builder) buildPod(key registry.Key) *Resource {
 				maxStableBytes>>10)
 		}
 	}
-	w.Name, w.Namespace, w.ServiceAccount, w.Node = key.Name.Name, key.Namespace, pod.Account, pod.Node
-	w.TunnelProtocol, w.NativeTunnel = tunnel(o), nativeTunnel(o)
-	w.WorkloadName, w.WorkloadType = cmp.Or(pod.OwnerName, w.Name), pb.WorkloadType_POD
+	w.Name = key.Name.Name
+	w.Namespace = key.Namespace
+	w.ServiceAccount = pod.Account
+	w.Node = pod.Node
+	w.TunnelProtocol = tunnel(o)
+	w.NativeTunnel = nativeTunnel(o)
+	w.WorkloadName = cmp.Or(pod.OwnerName, w.Name)
+	w.WorkloadType = pb.WorkloadType_POD
 	switch pod.OwnerKind {
 	case "Deployment":
 		w.WorkloadType = pb.WorkloadType_DEPLOYMENT
@@ -90,11 +96,13 @@ func (b *builder) buildPod(key registry.Key) *Resource {
 		}
 	}
 	var salt string
-	isWaypoint, memberships := false, b.memberships[key]
+	isWaypoint := false
+	memberships := b.memberships[key]
 	for _, name := range slices.SortedFunc(maps.Keys(memberships), registry.Name.Compare) {
 		m := memberships[name]
 		b.join(w, name, m)
-		salt, isWaypoint = salt+m.salt(name), isWaypoint || m.waypoint
+		salt = salt + m.salt(name)
+		isWaypoint = isWaypoint || m.waypoint
 	}
 	b.setWaypoint(w, o, isWaypoint)
 	return workloadResource(w, salt)
@@ -118,7 +126,9 @@ func (b *builder) setWaypoint(w *pb.Workload, o *registry.Object, isWaypoint boo
 func (b *builder) buildNetworkGateways() (resources []*Resource) {
 	for _, o := range b.networks {
 		w := b.workload(o.Cluster, Gateways.Group+"/Gateway/"+o.Name.String())
-		w.Name, w.Namespace, w.TunnelProtocol = o.Name.Name, o.Namespace, pb.TunnelProtocol_HBONE
+		w.Name = o.Name.Name
+		w.Namespace = o.Namespace
+		w.TunnelProtocol = pb.TunnelProtocol_HBONE
 		w.ServiceAccount = cmp.Or(o.Annotations[annotationAccount], w.Name)
 		if g := o.Value.(*gateway); g.address.IsValid() {
 			w.Addresses = [][]byte{g.address.AsSlice()}

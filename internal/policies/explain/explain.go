@@ -50,7 +50,9 @@ type Request struct {
 
 // Explain decides a question as the workload's proxy would.
 func Explain(q Question) *Explanation {
-	e, query, one := q.Policies, q.Query, q.Workload
+	e := q.Policies
+	query := q.Query
+	one := q.Workload
 	x := &Explanation{To: q.To, Workload: one.String(), Service: query.Service, From: assert.PeerName(query.Peer),
 		Protocol: string(query.Capability), Trace: e.Explain(query), Notes: slices.Clone(q.Notes)}
 	x.Labels = Labels(x.Decision.Scope)

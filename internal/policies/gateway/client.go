@@ -46,7 +46,9 @@ func (e Edge) Refuses(host, path string) bool {
 // values of X-Forwarded-For. It is the peer's if the header is too short, or has no address in the trusted place. A
 // gateway refuses such a request.
 func (e Edge) Client(peer netip.Addr, forwardedFor []string) (_ netip.Addr, refused bool) {
-	rest, entry, more := strings.Join(forwardedFor, ","), "", true
+	rest := strings.Join(forwardedFor, ",")
+	entry := ""
+	more := true
 	if e.Proxies == 0 || rest == "" {
 		return peer, false
 	}

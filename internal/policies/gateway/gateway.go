@@ -62,7 +62,8 @@ func Of(labels map[string]string, ingress bool) Edge {
 	e.ProxyProtocol = e.parsePorts(labels, ProxyProtocolLabel)
 	e.Declared = len(e.ProxyProtocol) > 0 && !hasProxies
 	if n, err := strconv.ParseUint(proxies, 10, 8); err == nil && n <= MaxProxies {
-		e.Proxies, e.Declared = int(n), true
+		e.Proxies = int(n)
+		e.Declared = true
 	} else if hasProxies {
 		e.Err = fmt.Errorf("label %s is %.70q; use a number from 0 to %d", ProxiesLabel, proxies, MaxProxies)
 	}

@@ -72,7 +72,10 @@ func (s Settings) admit(g *policy.Grant, identities []string) {
 	g.Clients = policy.ClientsListed
 	for _, id := range identities {
 		if id == "*" {
-			g.Clients, g.Names, g.IDs, g.Accounts = policy.ClientsAuthenticated, nil, nil, nil
+			g.Clients = policy.ClientsAuthenticated
+			g.Names = nil
+			g.IDs = nil
+			g.Accounts = nil
 			return
 		}
 		if strings.HasPrefix(id, spiffeScheme) {

@@ -158,7 +158,8 @@ func (p *parser) client(c *client) *policy.Grant {
 	default:
 		identities := p.identities(field+".identities", m.Identities)
 		for i, a := range m.Accounts {
-			at, namespace := index(field+".serviceAccounts", i), cmp.Or(a.Namespace, p.out.Ref.Namespace)
+			at := index(field+".serviceAccounts", i)
+			namespace := cmp.Or(a.Namespace, p.out.Ref.Namespace)
 			p.name(at+".name", a.Name)
 			p.namespace(at+".namespace", namespace)
 			identities = append(identities, p.settings.Name(namespace, a.Name))

@@ -131,7 +131,10 @@ func (c *combiner) narrowClients(g, to *policy.Grant) bool {
 	case to.Clients == policy.ClientsAll, to.Clients == policy.ClientsAuthenticated && g.Clients != policy.ClientsAll:
 		return true
 	case g.Clients != policy.ClientsListed:
-		g.Clients, g.Names, g.IDs, g.Accounts = to.Clients, to.Names, to.IDs, to.Accounts
+		g.Clients = to.Clients
+		g.Names = to.Names
+		g.IDs = to.IDs
+		g.Accounts = to.Accounts
 		return true
 	}
 	g.IDs = distinct(c.admitted(to, g.IDs), c.admitted(g, to.IDs))

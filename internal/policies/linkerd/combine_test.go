@@ -95,7 +95,8 @@ func TestSeveralAuthenticationsAdmitWhatEachAdmits(t *testing.T) {
 		all := with(required...)
 		for _, forms := range clients {
 			for _, c := range forms {
-				q, want := w.query(c, ""), true
+				q := w.query(c, "")
+				want := true
 				for _, e := range each {
 					want = want && e.Decide(q).Outcome == policy.Allowed
 				}

@@ -75,7 +75,8 @@ func (c *Config) Settings() (Settings, error) {
 	s.ControlNamespace = cmp.Or(c.ControlNamespace, s.ControlNamespace)
 	s.IdentityDomain = cmp.Or(c.IdentityDomain, s.IdentityDomain)
 	s.DefaultPolicy = cmp.Or(c.DefaultPolicy, s.DefaultPolicy)
-	s.ExtendedTargets, s.NamespaceWide = c.ExtendedTargets, c.NamespaceWide
+	s.ExtendedTargets = c.ExtendedTargets
+	s.NamespaceWide = c.NamespaceWide
 	switch {
 	case len(validation.IsDNS1123Label(s.ControlNamespace)) > 0:
 		return s, fmt.Errorf("controlNamespace: invalid namespace %q", clip(s.ControlNamespace))
@@ -110,7 +111,8 @@ func parseNetworks(key string, texts []string) (all []netip.Prefix, err error) {
 func parseNetwork(s string) (netip.Prefix, error) {
 	n, err := netip.ParsePrefix(s)
 	if a, notAddr := netip.ParseAddr(s); notAddr == nil && a.Zone() == "" {
-		n, err = netip.PrefixFrom(a, a.BitLen()), nil
+		n = netip.PrefixFrom(a, a.BitLen())
+		err = nil
 	}
 	switch {
 	case err != nil:

@@ -49,7 +49,8 @@ func (s Settings) Convert(objects []policy.Object) (out []Conversion) {
 	}
 	for _, o := range objects {
 		if a, ok := o.Spec.(*ServerAuthorization); ok {
-			c.from, c.made = o.Ref, nil
+			c.from = o.Ref
+			c.made = nil
 			err := c.convert(a)
 			out = append(out, Conversion{From: o.Ref, Manifests: c.made, Err: err, BySelector: a.Servers != nil,
 				ClusterNetworks: err == nil && reflect.DeepEqual(a.Grant.Networks, subnets(s.ClusterNetworks))})

@@ -88,7 +88,8 @@ func (s Settings) Warnings(w *policy.Workload) []string {
 
 // at returns the default policy and the protocol of a port.
 func (d *podDefaults) at(port uint16) (string, policy.Protocol) {
-	name, protocol := d.policy, policy.ProtocolDetect
+	name := d.policy
+	protocol := policy.ProtocolDetect
 	if _, ok := slices.BinarySearch(d.identity, port); ok {
 		name = requireIdentity(name)
 	}

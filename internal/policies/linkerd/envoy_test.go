@@ -72,7 +72,8 @@ func startEnvoys(t *testing.T) (all []*proxy) {
 
 // newNamespace returns a function that runs its argument in a new network namespace.
 func newNamespace(t *testing.T) func(func()) {
-	jobs, ready := make(chan func()), make(chan error)
+	jobs := make(chan func())
+	ready := make(chan error)
 	go func() {
 		runtime.LockOSThread()
 		home, err := os.Open("/proc/thread-self/ns/net")
@@ -184,7 +185,8 @@ func (p *proxy) configure(t *testing.T, e *policy.Effective, q policy.Query) {
 	if listeners == p.listeners {
 		return
 	}
-	p.listeners, p.address = listeners, p.address.Next()
+	p.listeners = listeners
+	p.address = p.address.Next()
 	p.write(t, "lds.json", strings.ReplaceAll(listeners, "ADDRESS", p.address.String()))
 	p.process.WaitFor(t, 30*time.Second, "the new listener", func() error {
 		conn, err := p.dial("127.0.0.1", q.Destination.Port())
@@ -207,7 +209,8 @@ func (p *proxy) certificate(c client) tls.Certificate {
 		SerialNumber: big.NewInt(1), NotBefore: time.Now().Add(-time.Minute), NotAfter: time.Now().Add(time.Hour),
 	}
 	if c.dns != "" {
-		template.Subject.CommonName, template.DNSNames = c.dns, []string{c.dns}
+		template.Subject.CommonName = c.dns
+		template.DNSNames = []string{c.dns}
 	}
 	if c.id != "" {
 		template.URIs = []*url.URL{pkitest.Must(url.Parse(c.id))}

@@ -116,7 +116,8 @@ func TestEveryFieldIsClassified(t *testing.T) {
 		if k.Group == linkerd.GatewayGroup {
 			kind = "gateway " + kind
 		}
-		c, paths := classes[kind], fields.File(t, "testdata/fields/"+k.Kind+"."+k.Group+".txt")
+		c := classes[kind]
+		paths := fields.File(t, "testdata/fields/"+k.Kind+"."+k.Group+".txt")
 		c.table.Check(t, paths)
 		for _, path := range paths {
 			t.Run(kind+"/"+path, func(t *testing.T) {
@@ -157,7 +158,8 @@ func isRead(t *testing.T, kind, spec, path string) bool {
 // testRouteField sets a field in a route that otherwise admits everyone.
 func testRouteField(t *testing.T, kind, path string, class fields.Class) {
 	names := strings.Split(path, ".")
-	rule, top := "", ""
+	rule := ""
+	top := ""
 	switch {
 	case names[0] != "rules":
 		top = names[0] + ": All, "
@@ -178,7 +180,8 @@ func testRouteField(t *testing.T, kind, path string, class fields.Class) {
 	w := newWorld(t, nil, linkerd.Config{}).sending("POST /a/b")
 	w.apply(server("srv", "accessPolicy: all-unauthenticated, proxyProtocol: "+protocol))
 	o := w.put(object(kind, "r", top+"parentRefs: ["+toSrv+"], rules: [{"+rule+"}]"))
-	e, caller := w.effective(w.set()), clients["U"][0]
+	e := w.effective(w.set())
+	caller := clients["U"][0]
 	for as, want := range map[policy.Capability]bool{
 		policy.HTTP: class == fields.Irrelevant, policy.Ztunnel: class == fields.Irrelevant,
 		policy.Linkerd: len(o.Errors) == 0,
@@ -207,7 +210,8 @@ func TestEveryAnnotationIsClassified(t *testing.T) {
 		timeout.linkerd.io/response`, "")
 	table.Check(t, fields.File(t, "testdata/fields/annotations.txt"))
 	for key, value := range values {
-		onPod, onNamespace := newWorld(t, nil, linkerd.Config{}), newWorld(t, nil, linkerd.Config{})
+		onPod := newWorld(t, nil, linkerd.Config{})
+		onNamespace := newWorld(t, nil, linkerd.Config{})
 		onPod.annotate(strings.TrimPrefix(key, "config.linkerd.io/"), value)
 		onNamespace.apply(namespace("emoji", key+": "+value))
 		if want := onPod.set().Ports; len(want) == 0 || !reflect.DeepEqual(onNamespace.set().Ports, want) {

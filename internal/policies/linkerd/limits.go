@@ -14,7 +14,8 @@ const maxPairs = 1 << 20
 // tooComplex returns why a namespace's objects are not compiled, or "". Only the authorizations that can apply to every
 // Server count, because the others cost the same however many Servers there are.
 func tooComplex(specs map[policy.Ref]any) string {
-	servers, wide := 0, 0
+	servers := 0
+	wide := 0
 	for _, spec := range specs {
 		switch spec := spec.(type) {
 		case *Server:

@@ -47,7 +47,8 @@ func isNamespace(d yamldoc.Document) bool { return d.APIVersion == "v1" && d.Kin
 // NamespaceJSON returns a Namespace reduced to the annotations that set defaults, or nil if it has none.
 func NamespaceJSON(name string, all map[string]string) []byte {
 	o := namespaceObject{APIVersion: "v1", Kind: KindNamespace}
-	o.Metadata.Name, o.Metadata.Annotations = name, map[string]any{}
+	o.Metadata.Name = name
+	o.Metadata.Annotations = map[string]any{}
 	for _, key := range annotations {
 		if value, ok := all[key]; ok {
 			o.Metadata.Annotations[key] = value
@@ -63,7 +64,9 @@ func NamespaceJSON(name string, all map[string]string) []byte {
 // namespaceDefaults parses a Namespace. An invalid annotation is a warning and not an error: it has the same closing
 // effect as on a pod, and no earlier version replaces it.
 func (p *parser) namespaceDefaults(name string, defaults map[string]string) {
-	p.out.Ref, p.out.Target.Namespace, p.out.Spec = namespaceRef(name), name, &Namespace{Annotations: defaults}
+	p.out.Ref = namespaceRef(name)
+	p.out.Target.Namespace = name
+	p.out.Spec = &Namespace{Annotations: defaults}
 	p.namespace("metadata.name", name)
 	for _, why := range p.settings.podDefaults(nil, defaults).warnings {
 		p.warn("metadata.annotations", "%s", why)

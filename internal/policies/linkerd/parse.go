@@ -135,13 +135,17 @@ func (s Settings) Parse(data []byte, source, namespace string) policy.Object {
 	case KindHTTPRoute, KindGRPCRoute:
 		p.out.Spec = p.route()
 	case KindAuthorization:
-		p.out.Spec, p.out.NoFallback = p.authorization(), true
+		p.out.Spec = p.authorization()
+		p.out.NoFallback = true
 	case KindMeshTLS:
-		p.out.Spec, p.out.NoFallback = p.meshTLS(), true
+		p.out.Spec = p.meshTLS()
+		p.out.NoFallback = true
 	case KindNetwork:
-		p.out.Spec, p.out.NoFallback = p.networkAuthentication(), true
+		p.out.Spec = p.networkAuthentication()
+		p.out.NoFallback = true
 	case KindServerAuthorization:
-		p.out.Spec, p.out.NoFallback = p.serverAuthorization(), true
+		p.out.Spec = p.serverAuthorization()
+		p.out.NoFallback = true
 	}
 	return p.out
 }
@@ -171,7 +175,8 @@ func (p *parser) decode(field string, data []byte, into any) bool {
 	if err == nil {
 		return true
 	}
-	message, inner := yamldoc.DecodingError(err).Error(), ""
+	message := yamldoc.DecodingError(err).Error()
+	inner := ""
 	if e, ok := errors.AsType[*json.SemanticError](err); ok {
 		inner = yamldoc.FieldPath(e.JSONPointer)
 		message = strings.TrimPrefix(message, inner+" ")
@@ -206,7 +211,8 @@ func (p *parser) head(namespace string) {
 		p.fail("apiVersion", "is %q; it should be %s/%s", clip(p.APIVersion), meant.Group, meant.Versions[0])
 	}
 	if meant != nil {
-		ref.Group, ref.Kind = meant.Group, meant.Kind
+		ref.Group = meant.Group
+		ref.Kind = meant.Kind
 	}
 	p.name("metadata.name", ref.Name)
 	if ns := p.Metadata.Namespace; ns != "" {
@@ -221,7 +227,9 @@ func (p *parser) head(namespace string) {
 				clip(p.Metadata.Created))
 		}
 	}
-	p.out.Ref, p.out.Resource, p.out.Target.Namespace = ref, p.Metadata.Resource, ref.Namespace
+	p.out.Ref = ref
+	p.out.Resource = p.Metadata.Resource
+	p.out.Target.Namespace = ref.Namespace
 }
 
 func (p *parser) name(field, name string) {
@@ -288,7 +296,8 @@ func (p *parser) resolve(field string, r reference, kinds ...policy.Ref) (policy
 			continue
 		}
 		p.name(field+".name", r.Name)
-		k.Name, k.Namespace = r.Name, p.out.Ref.Namespace
+		k.Name = r.Name
+		k.Namespace = p.out.Ref.Namespace
 		if r.Namespace != "" {
 			k.Namespace = r.Namespace
 			p.namespace(field+".namespace", r.Namespace)

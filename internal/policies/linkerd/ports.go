@@ -40,21 +40,29 @@ func (r *Resolver) Ports(w *policy.Workload) []policy.PortPolicy {
 	out := make([]policy.PortPolicy, len(numbers))
 	for i, port := range numbers {
 		p := &out[i]
-		p.Port, key.server = port, servers[port]
+		p.Port = port
+		key.server = servers[port]
 		switch s := cmp.Or(key.server, servers[0]); {
 		case s != nil && s.Broken != "":
-			p.Ref, p.Broken = s.Ref, s.Broken
+			p.Ref = s.Ref
+			p.Broken = s.Broken
 		case s != nil && s == servers[0]:
-			p.Ref, p.Broken = s.Ref, unknown
+			p.Ref = s.Ref
+			p.Broken = unknown
 		case s != nil:
-			p.Ref, p.Protocol, p.Broken = s.Ref, s.Protocol, s.broken
-			p.Grants, p.Routes = r.grants(c, w.Namespace, key), s.routes
+			p.Ref = s.Ref
+			p.Protocol = s.Protocol
+			p.Broken = s.broken
+			p.Grants = r.grants(c, w.Namespace, key)
+			p.Routes = s.routes
 		default:
 			var name string
 			name, p.Protocol = defaults.at(port)
-			p.Ref, p.Grants = policy.Default(name), r.defaults[name]
+			p.Ref = policy.Default(name)
+			p.Grants = r.defaults[name]
 			if covered {
-				p.Ref, p.Grants = policy.Default(deny), r.grants(c, w.Namespace, key)
+				p.Ref = policy.Default(deny)
+				p.Grants = r.grants(c, w.Namespace, key)
 			}
 		}
 		if p.Routes == nil {

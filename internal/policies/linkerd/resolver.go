@@ -86,7 +86,8 @@ func (r *Resolver) Update(ref policy.Ref, o *policy.Object) []string {
 		r.namespaces[ref.Namespace] = ns
 	}
 	r.count(ns.specs[ref], -1)
-	if delete(ns.specs, ref); o != nil {
+	delete(ns.specs, ref)
+	if o != nil {
 		ns.specs[ref] = o.Spec
 		r.count(o.Spec, 1)
 	}
@@ -135,7 +136,8 @@ func (r *Resolver) compiled(name string) *compiled {
 		return &compiled{}
 	}
 	if ns.stale {
-		ns.compiled, ns.stale = r.compile(ns), false
+		ns.compiled = r.compile(ns)
+		ns.stale = false
 	}
 	return ns.compiled
 }
@@ -165,7 +167,8 @@ func (r *Resolver) compile(ns *namespace) *compiled {
 			routes = append(routes, spec)
 		case *ServerAuthorization:
 			if spec.Grant != nil {
-				c.grants[ref], legacy = spec.Grant, append(legacy, spec)
+				c.grants[ref] = spec.Grant
+				legacy = append(legacy, spec)
 			}
 		case *Authorization:
 			policies = append(policies, spec)
@@ -183,7 +186,8 @@ func (r *Resolver) compile(ns *namespace) *compiled {
 			if was := ns.grants[a.Ref]; reflect.DeepEqual(was, g) {
 				g = was // so that unchanged sets compare by pointer
 			}
-			c.grants[a.Ref], grants = g, append(grants, g)
+			c.grants[a.Ref] = g
+			grants = append(grants, g)
 		}
 		c.byTarget[a.Target] = grants
 	}
@@ -242,7 +246,8 @@ func (c *compiled) bindRoutes(routes []*Route) {
 			case len(s.routes) > 0 && s.routes[len(s.routes)-1] == &bound: // it names this Server twice
 			case route.Broken != "":
 				// Without this route, its requests would fall to another that may admit more.
-				s.routes, s.broken = []*policy.Route{&bound}, route.Broken
+				s.routes = []*policy.Route{&bound}
+				s.broken = route.Broken
 			case p.Accepted:
 				s.routes = append(s.routes, &bound)
 			}

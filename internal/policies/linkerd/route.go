@@ -118,7 +118,8 @@ func (p *parser) route() *Route {
 	}
 	r.Broken = p.broken()
 	if r.Broken != "" {
-		r.Hosts, r.Rules = nil, nil
+		r.Hosts = nil
+		r.Rules = nil
 	}
 	for _, why := range r.EnvoyProblems() {
 		if why != policy.WhyLinkerdOnly { // the filter has its own warning

@@ -160,7 +160,8 @@ func (p *parser) filter(field string, f *filter) (out policy.RouteFilter, ok boo
 		return out, false
 	case f.Type == "RequestHeaderModifier" && f.Headers != nil:
 		field += ".requestHeaderModifier"
-		out.Add, out.Set = p.headers(field+".add", f.Headers.Add), p.headers(field+".set", f.Headers.Set)
+		out.Add = p.headers(field+".add", f.Headers.Add)
+		out.Set = p.headers(field+".set", f.Headers.Set)
 		out.Remove = f.Headers.Remove
 		for i, name := range out.Remove {
 			if !httpguts.ValidHeaderFieldName(name) {

@@ -173,14 +173,16 @@ func TestGrantsAsDenials(t *testing.T) {
 			name := fmt.Sprint("n", i)
 			w.apply(networks(name, pick("{cidr: 0.0.0.0/0, except: [10.1.0.0/16]}", "{cidr: 10.1.0.4/31}", "{cidr: '::/0'}",
 				"{cidr: 10.0.0.0/8, except: [10.1.0.4/30]}, {cidr: 10.1.0.6}")))
-			identity, network := pick(byWeb, byProm, byAnyone), ref("NetworkAuthentication", name)
+			identity := pick(byWeb, byProm, byAnyone)
+			network := ref("NetworkAuthentication", name)
 			w.apply(authorize(name, toSrv, pick(identity, network, identity+", "+network)))
 		}
 		legacy, loss := w.set().Legacy()
 		if loss != "" || len(legacy.Ports) > 0 {
 			t.Fatalf("legacy set has %d ports and the loss %q", len(legacy.Ports), loss)
 		}
-		e, old := w.effective(w.set()), w.effective(legacy)
+		e := w.effective(w.set())
+		old := w.effective(legacy)
 		compiled := ztunnel.Compile(e)
 		for _, c := range []client{clients["M"][1], clients["W"][1], clients["U"][0], clients["X"][0], clients["L"][0]} {
 			for _, port := range []uint16{8080, 9090} {

@@ -28,7 +28,8 @@ type client struct {
 
 // forms returns the ways in which a local account can appear: with Linkerd's certificate, an SVID, or both names.
 func forms(address, namespace, account string) []client {
-	dns, id := account+"."+namespace+local, "spiffe://cluster.local/ns/"+namespace+"/sa/"+account
+	dns := account + "." + namespace + local
+	id := "spiffe://cluster.local/ns/" + namespace + "/sa/" + account
 	return []client{{address: address, dns: dns}, {address: address, id: id}, {address: address, dns: dns, id: id}}
 }
 
@@ -85,7 +86,8 @@ func newWorld(t *testing.T, envoys []*proxy, config linkerd.Config) *world {
 	w.workload = policy.Workload{
 		Namespace: "emoji", Name: "web-0", ServiceAccount: "web", Labels: map[string]string{"app": "web"},
 	}
-	w.port, w.request = 8080, "GET /"
+	w.port = 8080
+	w.request = "GET /"
 	w.pod(webPod)
 	return w
 }
@@ -277,7 +279,8 @@ func (w *world) notFound(name string) {
 func object(kind, metadata, spec string) string {
 	version := "policy.linkerd.io/v1alpha1"
 	if k, gateway := strings.CutPrefix(kind, "gateway "); gateway {
-		kind, version = k, "gateway.networking.k8s.io/v1"
+		kind = k
+		version = "gateway.networking.k8s.io/v1"
 	}
 	return fmt.Sprintf("apiVersion: %s\nkind: %s\nmetadata: {name: %s}\nspec: {%s}\n", version, kind, metadata, spec)
 }

@@ -56,7 +56,8 @@ func withoutSchemas(d yamldoc.Document) []byte {
 // copies estimates the entries that a kustomization adds to its objects, of which it knows the kinds.
 func (r *references) copies(k *types.Kustomization, kinds []string) int {
 	//lint:ignore SA1019 kustomize still applies the deprecated fields
-	each, patches := len(k.CommonLabels)+len(k.CommonAnnotations), slices.Concat(k.Patches, k.PatchesJson6902)
+	each := len(k.CommonLabels) + len(k.CommonAnnotations)
+	patches := slices.Concat(k.Patches, k.PatchesJson6902)
 	for _, l := range k.Labels {
 		each += len(l.Pairs)
 	}

@@ -39,7 +39,8 @@ func (s Source) build(room int64, visit func(string)) (c Content, err error) {
 		if root, _ := realPath(dir); snap.included[root] {
 			continue
 		}
-		snap.entries, snap.kinds = 0, nil
+		snap.entries = 0
+		snap.kinds = nil
 		if err := snap.addDir(dir, nil); err != nil {
 			return c, fmt.Errorf("kustomize: %w", err)
 		}
@@ -96,7 +97,8 @@ func (s *snapshot) run(dir, root string, seen map[[sha256.Size]byte]bool) (files
 		return nil, err
 	}
 	byFile := map[string][]yamldoc.Document{}
-	lines, size := lineIndex{}, 0
+	lines := lineIndex{}
+	size := 0
 	for _, r := range built.Resources() {
 		origin, err := r.GetOrigin()
 		if err != nil {

@@ -45,7 +45,8 @@ func load(path string) (lines []string, text string, err error) {
 				return nil, "", err
 			}
 			for _, d := range docs {
-				lines, text = append(lines, fmt.Sprintf("%s %s/%s", d.At(f.Name), d.Namespace, d.Name)), text+string(d.JSON)
+				lines = append(lines, fmt.Sprintf("%s %s/%s", d.At(f.Name), d.Namespace, d.Name))
+				text = text + string(d.JSON)
 			}
 		}
 		lines = slices.Concat(lines, c.Skipped, c.Notes)

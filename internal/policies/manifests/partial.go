@@ -51,7 +51,8 @@ func (r *references) withOptionalPatches(k *types.Kustomization) *types.Kustomiz
 		}
 	}
 	//lint:ignore SA1019 kustomize still applies the deprecated fields
-	merges, jsonPatches := k.PatchesStrategicMerge, k.PatchesJson6902
+	merges := k.PatchesStrategicMerge
+	jsonPatches := k.PatchesJson6902
 	for _, entry := range merges {
 		merge(string(entry))
 	}

@@ -211,7 +211,8 @@ func (r *references) add(k *types.Kustomization) error {
 		each("replacements", r.yaml, one.Path)
 	}
 	//lint:ignore SA1019 kustomize still applies the deprecated fields
-	merges, jsonPatches := k.PatchesStrategicMerge, k.PatchesJson6902
+	merges := k.PatchesStrategicMerge
+	jsonPatches := k.PatchesJson6902
 	for _, patches := range [][]types.Patch{k.Patches, jsonPatches} {
 		for i := range patches {
 			each("patches", r.yaml, patches[i].Path)
@@ -307,7 +308,8 @@ func (r *references) resource(name string) error {
 		}
 		var texts [][]byte
 		for _, d := range r.docs[path] {
-			texts, r.kinds = append(texts, withoutSchemas(d)), append(r.kinds, d.Kind)
+			texts = append(texts, withoutSchemas(d))
+			r.kinds = append(r.kinds, d.Kind)
 		}
 		return r.join(texts)
 	})

@@ -35,7 +35,8 @@ func Resembles(name, want string) bool {
 
 func within(a, b string, edits int) bool {
 	for a != "" && b != "" && a[0] == b[0] {
-		a, b = a[1:], b[1:]
+		a = a[1:]
+		b = b[1:]
 	}
 	if a == "" || b == "" {
 		return len(a)+len(b) <= edits

@@ -27,7 +27,8 @@ func NewSource(x *Index, cluster string, watch *podwatch.Watch, seen func(*polic
 		},
 		Drop: func(p *podwatch.Pod) { x.Drop(cluster, Key{p.Namespace, p.Name}) },
 		Replace: func(pods []*podwatch.Pod) {
-			all, first := make([]*policy.Workload, len(pods)), map[*podwatch.Template]*policy.Workload{}
+			all := make([]*policy.Workload, len(pods))
+			first := map[*podwatch.Template]*policy.Workload{}
 			for i, p := range pods {
 				if first[p.Template] == nil {
 					first[p.Template] = workloadOf(p)

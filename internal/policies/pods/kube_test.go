@@ -28,7 +28,8 @@ func TestWatchedPodsAreDescribedLikeManifests(t *testing.T) {
 		t.Fatalf("the manifest is %+v, error %v", details, err)
 	}
 	synctest.Test(t, func(t *testing.T) {
-		x, watch := NewIndex("c"), podwatch.New(podwatch.Config{})
+		x := NewIndex("c")
+		watch := podwatch.New(podwatch.Config{})
 		go NewSource(x, "c", watch, func(*policy.Workload) {}).Run(t.Context())
 		watch.Replace([]*podwatch.Pod{watch.Record(&o)})
 		synctest.Wait()

@@ -34,7 +34,8 @@ type Subscription struct {
 
 // Follow keeps a workload's set up to date until Close.
 func (x *Index) Follow(v *scoped.Views, workload policy.Workload) *Subscription {
-	s, key := &Subscription{index: x, views: v, workload: workload}, keyOf(&workload)
+	s := &Subscription{index: x, views: v, workload: workload}
+	key := keyOf(&workload)
 	x.mu.Lock()
 	x.subscriptions[key] = append(slices.Clip(x.subscriptions[key]), s) // a copy, which updates read without the lock
 	x.mu.Unlock()
@@ -118,7 +119,8 @@ func (s *Subscription) Close() {
 	defer s.mu.Unlock()
 	s.closed = true
 	s.release()
-	x, key := s.index, keyOf(&s.workload)
+	x := s.index
+	key := keyOf(&s.workload)
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	others := slices.DeleteFunc(slices.Clone(x.subscriptions[key]), func(o *Subscription) bool { return o == s })

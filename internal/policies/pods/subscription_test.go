@@ -19,7 +19,8 @@ func annotated(account, defaultPolicy string) *policy.Workload {
 
 func TestAgentsGetTheirPodsDefaults(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		x, a := NewIndex("c"), attach.NewWith(frontend.Parser{}.Resolver(), policy.Mesh{})
+		x := NewIndex("c")
+		a := attach.NewWith(frontend.Parser{}.Resolver(), policy.Mesh{})
 		follow := func(account string) *Subscription {
 			s := x.Follow(scoped.Of(a), policy.Workload{Namespace: "a", Name: "web-0", ServiceAccount: account})
 			t.Cleanup(s.Close)
@@ -58,7 +59,8 @@ func TestAgentsGetTheirPodsDefaults(t *testing.T) {
 }
 
 func TestPodsWithOneNameInTwoClustersKeepTheirOwnDefaults(t *testing.T) {
-	x, a := NewIndex("east", "west"), attach.NewWith(frontend.Parser{}.Resolver(), policy.Mesh{})
+	x := NewIndex("east", "west")
+	a := attach.NewWith(frontend.Parser{}.Resolver(), policy.Mesh{})
 	defaults := map[string]string{"east": "all-unauthenticated", "west": "deny"}
 	for cluster, name := range defaults {
 		x.Replace(cluster, []*policy.Workload{annotated("web", name)})

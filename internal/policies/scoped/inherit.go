@@ -37,8 +37,10 @@ func Inherit(own, all *policy.Set, annotated bool) (*policy.Set, Outcome) {
 	if denial := closure(all); denial != nil { // what did not fit may have been a denial
 		return own.Denying(denial), Outcome{Inherited: []policy.Ref{denial.Ref}}
 	}
-	out.Authorizations, out.Requests = o.authorizations(own, all), o.requests(own, all)
-	out.Peer, out.Ports = o.peer(own.Peer, all.Peer), o.ports(own, all, annotated)
+	out.Authorizations = o.authorizations(own, all)
+	out.Requests = o.requests(own, all)
+	out.Peer = o.peer(own.Peer, all.Peer)
+	out.Ports = o.ports(own, all, annotated)
 	if len(o.Inherited) > 0 && weight(&out) > policy.MaxSetBytes {
 		return own.Denying(policy.OverLimit(own.Workload.Namespace, "the workload's policies are too large together "+
 			"with those that it inherits from other clusters; set policy.isolateClusters")), o
@@ -73,7 +75,8 @@ func (o *Outcome) authorizations(own, all *policy.Set) []*policy.Authorization {
 	for _, a := range own.Authorizations {
 		byRef[a.Ref] = a
 	}
-	out, hasAllow := slices.Clip(own.Authorizations), slices.ContainsFunc(own.Authorizations, allows)
+	out := slices.Clip(own.Authorizations)
+	hasAllow := slices.ContainsFunc(own.Authorizations, allows)
 	for _, a := range all.Authorizations {
 		switch namesake := byRef[a.Ref]; {
 		case namesake == a || namesake != nil && sameAuthorization(*namesake, *a):
@@ -150,7 +153,8 @@ func (o *Outcome) peer(own, all policy.PeerModes) policy.PeerModes {
 	}
 	out := policy.PeerModes{Mode: own.Mode, From: own.From, PortsFrom: own.PortsFrom}
 	if inherits(own.Mode, own.From, all.Mode, all.From) {
-		out.Mode, out.From = all.Mode, all.From
+		out.Mode = all.Mode
+		out.From = all.From
 	}
 	ports := slices.AppendSeq(slices.Collect(maps.Keys(own.Ports)), maps.Keys(all.Ports))
 	slices.Sort(ports)
@@ -158,17 +162,20 @@ func (o *Outcome) peer(own, all policy.PeerModes) policy.PeerModes {
 		mode, from := own.At(port)
 		other, otherFrom := all.At(port)
 		if inherits(mode, from, other, otherFrom) {
-			mode, out.PortsFrom = other, otherFrom
+			mode = other
+			out.PortsFrom = otherFrom
 		}
 		if _, declared := own.Ports[port]; declared || mode != out.Mode {
 			if out.Ports == nil {
 				out.Ports = map[uint16]policy.Mode{}
 			}
-			out.Ports[port], out.PortsFrom = mode, cmp.Or(out.PortsFrom, all.PortsFrom)
+			out.Ports[port] = mode
+			out.PortsFrom = cmp.Or(out.PortsFrom, all.PortsFrom)
 		}
 	}
 	if out.Ports == nil {
-		out.Ports, out.PortsFrom = own.Ports, own.PortsFrom
+		out.Ports = own.Ports
+		out.PortsFrom = own.PortsFrom
 	}
 	return out
 }

@@ -21,9 +21,12 @@ func (o *Outcome) ports(own, all *policy.Set, annotated bool) []policy.PortPolic
 	var out []policy.PortPolicy
 	inherited := false
 	for _, number := range slices.Compact(numbers) {
-		mine, other := *own.Port(number), *all.Port(number)
-		mine.Port, other.Port = number, number
-		next, from := mine, declaredBy(other)
+		mine := *own.Port(number)
+		other := *all.Port(number)
+		mine.Port = number
+		other.Port = number
+		next := mine
+		from := declaredBy(other)
 		switch {
 		case reflect.DeepEqual(mine, other):
 			out = append(out, mine)
@@ -61,14 +64,16 @@ func declaredBy(p policy.PortPolicy) policy.Ref {
 // underDefault narrows a port's default policy to the clients of another one.
 func underDefault(p, other policy.PortPolicy) policy.PortPolicy {
 	if narrowed := intersect(p.Grants, other.Grants); !reflect.DeepEqual(narrowed, p.Grants) {
-		p.Ref, p.Grants = other.Ref, intersect(other.Grants, p.Grants)
+		p.Ref = other.Ref
+		p.Grants = intersect(other.Grants, p.Grants)
 	}
 	return p
 }
 
 // withinDefault narrows the grants of a Server and its routes to the clients of a default policy.
 func withinDefault(p policy.PortPolicy, limits []*policy.Grant) policy.PortPolicy {
-	p.Grants, p.Routes = intersect(p.Grants, limits), slices.Clone(p.Routes)
+	p.Grants = intersect(p.Grants, limits)
+	p.Routes = slices.Clone(p.Routes)
 	for i, r := range p.Routes {
 		if r.Ref != policy.Default(policy.DefaultProbe) { // the default policy admits the pod's probes too
 			narrowed := *r
@@ -105,13 +110,15 @@ func intersect(grants, limits []*policy.Grant) (out []*policy.Grant) {
 func overlap(xs, ys []policy.Subnet) (out []policy.Subnet) {
 	for _, x := range xs {
 		for _, y := range ys {
-			both, empty := policy.Subnet{Net: x.Net}, !x.Net.Overlaps(y.Net)
+			both := policy.Subnet{Net: x.Net}
+			empty := !x.Net.Overlaps(y.Net)
 			if y.Net.Bits() > x.Net.Bits() {
 				both.Net = y.Net
 			}
 			for _, except := range slices.Concat(x.Except, y.Except) {
 				if except.Overlaps(both.Net) {
-					both.Except, empty = append(both.Except, except), empty || except.Bits() <= both.Net.Bits()
+					both.Except = append(both.Except, except)
+					empty = empty || except.Bits() <= both.Net.Bits()
 				}
 			}
 			if !empty {

@@ -86,7 +86,8 @@ func (v *Views) Touched() uint64 { return v.sum((*attach.Attacher).Touched) }
 func (v *Views) HeldUsage() (used, limit int64) {
 	for _, a := range v.feeds[""] {
 		held, most := a.HeldUsage()
-		used, limit = max(used, held), most
+		used = max(used, held)
+		limit = most
 	}
 	return used, limit
 }
@@ -96,7 +97,8 @@ func (v *Views) Closed() (all []string) {
 	var own []string
 	for _, cluster := range v.Clusters() {
 		for _, why := range v.own[cluster].Closed() {
-			own, all = append(own, why), append(all, "cluster "+cluster+": "+why)
+			own = append(own, why)
+			all = append(all, "cluster "+cluster+": "+why)
 		}
 	}
 	return append(all, slices.DeleteFunc(v.all.Closed(), func(why string) bool { return slices.Contains(own, why) })...)

@@ -96,7 +96,8 @@ func (s *subscription) inherit() (*policy.Set, Outcome) {
 		return s.set, s.outcome
 	}
 	next, outcome := Inherit(in.own, in.all, in.annotated)
-	s.inputs, s.outcome = in, outcome
+	s.inputs = in
+	s.outcome = outcome
 	if s.set != nil {
 		next.Generation = s.set.Generation
 		if reflect.DeepEqual(next, s.set) {

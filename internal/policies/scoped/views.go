@@ -79,7 +79,9 @@ func New(c Config) *Views {
 	}
 	v.isolated = c.Isolated
 	for _, s := range c.Sources {
-		v.sources[s.Name], v.waiting[s.Name], v.feeds[s.Name] = s, true, []*attach.Attacher{v.all}
+		v.sources[s.Name] = s
+		v.waiting[s.Name] = true
+		v.feeds[s.Name] = []*attach.Attacher{v.all}
 	}
 	for cluster, has := range hasPolicies {
 		names = nil
@@ -191,7 +193,8 @@ func (v *Views) Ready(source string) {
 	if !v.waiting[source] {
 		return
 	}
-	if delete(v.waiting, source); len(v.waiting) == 0 {
+	delete(v.waiting, source)
+	if len(v.waiting) == 0 {
 		v.peers.Notify()
 		for s := range v.subscriptions {
 			s.announce()

@@ -84,14 +84,18 @@ func admitted(t *testing.T, s *policy.Set) map[string]bool {
 	if err != nil {
 		t.Fatal(err)
 	}
-	e, all := pkitest.Must(policy.NewEffective(sent)), map[string]bool{}
+	e := pkitest.Must(policy.NewEffective(sent))
+	all := map[string]bool{}
 	for i := range 3 * 3 * 2 * 2 * 3 {
 		next := func(choices ...string) string {
 			defer func() { i /= len(choices) }()
 			return choices[i%len(choices)]
 		}
-		namespace, source := next("", "x", "z"), next("10.1.0.1", "10.2.0.1", "192.0.2.1")
-		port, path, issuer := next("80", "81"), next("/a", "/b"), next("", "i", "j")
+		namespace := next("", "x", "z")
+		source := next("10.1.0.1", "10.2.0.1", "192.0.2.1")
+		port := next("80", "81")
+		path := next("/a", "/b")
+		issuer := next("", "i", "j")
 		q := policy.Query{
 			Destination: netip.MustParseAddrPort("10.0.0.1:" + port), Peer: policy.Peer{Source: netip.MustParseAddr(source)},
 			Request: &policy.Request{Method: "GET", Path: path},
@@ -118,8 +122,10 @@ func TestInvariant13NoClusterWeakensAnother(t *testing.T) {
 	inherited := 0
 	for seed := range uint64(300) {
 		r := rand.New(rand.NewPCG(seed, 0))
-		shared, isolated := open(false), open(true)
-		objects, story := map[string][]policy.Object{}, ""
+		shared := open(false)
+		isolated := open(true)
+		objects := map[string][]policy.Object{}
+		story := ""
 		subscriptions := map[string][2]Subscription{}
 		for _, cluster := range []string{"east", "west"} {
 			subscriptions[cluster] = [2]Subscription{shared.Share(web(cluster)), isolated.Share(web(cluster))}
@@ -147,7 +153,8 @@ func TestInvariant13NoClusterWeakensAnother(t *testing.T) {
 		})
 		for cluster, s := range subscriptions {
 			alone, _ := attach.SetsWith(parser().Resolver(), testMesh, objects[cluster], []policy.Workload{web("")})
-			own, now := admitted(t, alone[0]), admitted(t, setOf(s[0]))
+			own := admitted(t, alone[0])
+			now := admitted(t, setOf(s[0]))
 			if got := admitted(t, setOf(s[1])); fmt.Sprint(got) != fmt.Sprint(own) {
 				t.Fatalf("seed %d: isolated, %s admits\n%v\nand alone\n%v%s", seed, cluster, got, own, story)
 			}
@@ -205,7 +212,9 @@ func TestLostClusterDelaysOnlyItsOwnSets(t *testing.T) {
 	denial := parse("west", istio("AuthorizationPolicy", "shop", "stored", "action: DENY, rules: [{}]"))
 	for _, isolated := range []bool{false, true} {
 		v := open(isolated)
-		east, west, machine := v.Share(web("east")), v.Share(web("west")), v.Share(web(""))
+		east := v.Share(web("east"))
+		west := v.Share(web("west"))
+		machine := v.Share(web(""))
 		woken := 0
 		machine.OnChange(func() { woken++ })
 		v.Put("west", denial)
@@ -232,7 +241,8 @@ func TestQuotaClosesANamespaceWhereItsObjectsApply(t *testing.T) {
 		v.Limit()
 		v.Ready("east")
 		v.Ready("west")
-		east, west := v.Share(web("east")), v.Share(web("west"))
+		east := v.Share(web("east"))
+		west := v.Share(web("west"))
 		v.CloseNamespace("east", "shop", "full")
 		v.CloseNamespace("west", "shop", "full")
 		v.CloseNamespace("west", "shop", "")

@@ -57,7 +57,9 @@ type normalSize struct {
 
 func (n *normalSize) observe(used uint64, now time.Time) uint64 {
 	if now.Sub(n.since) >= burstWindow {
-		n.previous, n.current, n.since = n.current, used, now
+		n.previous = n.current
+		n.current = used
+		n.since = now
 	}
 	n.current = min(n.current, used)
 	return min(n.current, n.previous)

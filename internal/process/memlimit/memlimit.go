@@ -30,7 +30,8 @@ func Cgroup() int64 {
 	cached.Lock()
 	defer cached.Unlock()
 	if time.Since(cached.read) >= cacheFor {
-		cached.limit, cached.read = read(os.DirFS("/")), time.Now()
+		cached.limit = read(os.DirFS("/"))
+		cached.read = time.Now()
 	}
 	return cached.limit
 }
@@ -85,7 +86,8 @@ var unescape = strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\13
 func mountOf(mounts, group string, v1 bool) (top, below string) {
 	for line := range strings.Lines(mounts) {
 		before, after, _ := strings.Cut(line, " - ")
-		mount, system := strings.Fields(before), strings.Fields(after)
+		mount := strings.Fields(before)
+		system := strings.Fields(after)
 		if len(mount) < 5 || len(system) < 3 || !path.IsAbs(mount[4]) {
 			continue
 		}
@@ -95,7 +97,8 @@ func mountOf(mounts, group string, v1 bool) (top, below string) {
 		}
 		rest, ok := strings.CutPrefix(group+"/", strings.TrimSuffix(unescape.Replace(mount[3]), "/")+"/")
 		if ok && !strings.HasPrefix(rest, "../") { // the last mount hides earlier ones
-			top, below = unescape.Replace(mount[4]), path.Join("/", rest)
+			top = unescape.Replace(mount[4])
+			below = path.Join("/", rest)
 		}
 	}
 	return top, below

@@ -65,7 +65,8 @@ func TestSoftLimit(t *testing.T) {
 func TestKeep(t *testing.T) {
 	const before, cgroup = 1 << 50, 1 << 40
 	defer debug.SetMemoryLimit(debug.SetMemoryLimit(-1))
-	cached.limit, cached.read = cgroup, time.Now().Add(time.Hour)
+	cached.limit = cgroup
+	cached.read = time.Now().Add(time.Hour)
 	defer func() { cached.read = time.Time{} }()
 	for _, c := range []struct {
 		env       string

@@ -38,7 +38,9 @@ func (w *World) answerQuery(conn net.Conn) {
 	if err != nil || n < 2 || m.Unpack(query[2:n]) != nil {
 		return
 	}
-	m.Response, m.Authoritative, m.Additionals = true, true, nil
+	m.Response = true
+	m.Authoritative = true
+	m.Additionals = nil
 	if q := m.Questions[0]; q.Type == dnsmessage.TypeA {
 		for _, addr := range w.network.addressesOf(q.Name.String()) {
 			m.Answers = append(m.Answers, dnsmessage.Resource{

@@ -104,7 +104,9 @@ func (h *Host) run(program func(context.Context) error) {
 	h.Stop()
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
-	h.cancel, h.done, h.err = cancel, done, nil
+	h.cancel = cancel
+	h.done = done
+	h.err = nil
 	h.Do(func() {
 		go func() {
 			defer close(done)

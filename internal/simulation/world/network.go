@@ -113,7 +113,8 @@ func (h *Host) Listen(network, address string) (net.Listener, error) {
 		return nil, syscall.EADDRINUSE
 	}
 	if n.listeners == nil {
-		n.listeners, n.conns = map[string]*listener{}, map[*link]struct{}{}
+		n.listeners = map[string]*listener{}
+		n.conns = map[*link]struct{}{}
 	}
 	n.listeners[l.addr.String()] = l
 	return l, nil
@@ -148,9 +149,11 @@ func (h *Host) dial(ctx context.Context, network, address string, uid uint32) (n
 	n := &h.world.network
 	local := network == "unix"
 	if at, err := netip.ParseAddrPort(address); err == nil && at.Addr().IsLoopback() {
-		address, local = netip.AddrPortFrom(h.Addr, at.Port()).String(), true
+		address = netip.AddrPortFrom(h.Addr, at.Port()).String()
+		local = true
 	}
-	l, route := h.diverted(n.find(address), address), path{&h.killed}
+	l := h.diverted(n.find(address), address)
+	route := path{&h.killed}
 	if !local {
 		route = append(route, &h.Link)
 	}
@@ -205,7 +208,8 @@ func (l *listener) connect(from *Host, route path, uid uint32) (net.Conn, error)
 
 // pipe returns the two ends of a buffered connection.
 func pipe() (near, far net.Conn) {
-	l, accepted := bufconn.Listen(bufferSize), make(chan net.Conn)
+	l := bufconn.Listen(bufferSize)
+	accepted := make(chan net.Conn)
 	go func() {
 		c, _ := l.Accept() // fails only after Close
 		accepted <- c

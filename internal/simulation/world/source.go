@@ -46,7 +46,9 @@ type Source struct {
 // directory, so the one that was supplied last is in effect.
 func (s *Source) Renewed(root *pkitest.CA) *Source {
 	next := &Source{Kind: s.Kind, Name: s.Name, Lifetime: s.Lifetime, FollowRoots: s.FollowRoots, world: s.world, live: s.live}
-	next.Root, next.Signer, next.MaxPathLen = root, root, s.MaxPathLen
+	next.Root = root
+	next.Signer = root
+	next.MaxPathLen = s.MaxPathLen
 	if s.Signer != s.Root {
 		next.Signer = pkitest.New(s.world.T, "middle", root)
 	}

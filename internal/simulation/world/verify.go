@@ -122,7 +122,9 @@ func (v *X509View) Accepts(chain []*x509.Certificate) error {
 	if err := v.Trusts(chain); err != nil || len(v.CRLs) == 0 {
 		return err
 	}
-	leaf, issuer, now := chain[0], v.RootOf(chain), time.Now()
+	leaf := chain[0]
+	issuer := v.RootOf(chain)
+	now := time.Now()
 	if len(chain) > 1 {
 		issuer = chain[1]
 	}

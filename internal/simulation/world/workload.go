@@ -127,7 +127,8 @@ func (w *Workload) parseX509(r *workload.X509SVIDResponse) (*X509View, error) {
 	if err != nil {
 		return nil, err
 	}
-	v.LeafSince, v.Received = time.Now(), time.Now()
+	v.LeafSince = time.Now()
+	v.Received = time.Now()
 	if last := w.X509(); last != nil && last.Leaf().Equal(v.Leaf()) {
 		v.LeafSince = last.LeafSince
 	}

@@ -75,7 +75,9 @@ func accept(s *document.DomainState, b *spiffebundle.Bundle, force bool, now tim
 		if s.Get(document.KindRoot, id) != nil || slices.Contains(f.Retired, id) || generated(root) {
 			seen(id)
 		} else {
-			theirs, f.Roots, size = append(theirs, root), append(f.Roots, root.Raw), size+len(root.Raw)
+			theirs = append(theirs, root)
+			f.Roots = append(f.Roots, root.Raw)
+			size = size + len(root.Raw)
 		}
 	}
 	for _, k := range b.Keys {
@@ -88,7 +90,8 @@ func accept(s *document.DomainState, b *spiffebundle.Bundle, force bool, now tim
 			if err != nil {
 				return nil, err
 			}
-			f.JWTKeys, size = append(f.JWTKeys, jwk), size+len(jwk)
+			f.JWTKeys = append(f.JWTKeys, jwk)
+			size = size + len(jwk)
 		}
 	}
 	switch {

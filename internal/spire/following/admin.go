@@ -74,7 +74,8 @@ func (s service) respond(changed bool) (*spirev1.FollowedStatus, error) {
 func (c *Controller) updateOf(ctx context.Context, actor string, q *spirev1.FollowBundleRequest) (u update, err error) {
 	u = update{actor: actor, source: actor, force: q.GetForce(), updateOnly: q.GetUpdateOnly()}
 	state := c.state()
-	e, known := endpointOf(state), state.Followed
+	e := endpointOf(state)
+	known := state.Followed
 	if q.GetEndpoint() != nil {
 		if e, err = c.endpointFrom(q.GetEndpoint()); err != nil {
 			return u, err

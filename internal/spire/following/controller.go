@@ -93,7 +93,8 @@ func (c *Controller) Run(ctx context.Context) error {
 		next := c.env.Authority.NextDocument()
 		if e := endpointOf(c.state()); e != polled {
 			stop()
-			polled, stop = e, c.poll(ctx, e)
+			polled = e
+			stop = c.poll(ctx, e)
 		}
 		select {
 		case <-ctx.Done():
@@ -105,7 +106,8 @@ func (c *Controller) Run(ctx context.Context) error {
 
 // poll starts polling an endpoint, if there is one.
 func (c *Controller) poll(ctx context.Context, e document.FollowedEndpoint) (stop func()) {
-	if c.poller.Store(nil); e.URL == "" {
+	c.poller.Store(nil)
+	if e.URL == "" {
 		return func() {}
 	}
 	client, err := c.client(e, func() *document.Followed { return c.state().Followed })
@@ -209,7 +211,9 @@ func (c *Controller) apply(next *document.Document, u update) error {
 	if err != nil {
 		return err
 	}
-	f.Since, f.Actor, f.Endpoint = now.UTC().Truncate(time.Second), u.source, endpointOf(s)
+	f.Since = now.UTC().Truncate(time.Second)
+	f.Actor = u.source
+	f.Endpoint = endpointOf(s)
 	if u.endpoint != nil {
 		f.Endpoint = *u.endpoint
 	}

@@ -201,8 +201,11 @@ func TestRefusalsHaveAReasonAndARecordAndChangeNothing(t *testing.T) {
 }
 
 func TestOnlyChangedKeysRaiseTheGeneration(t *testing.T) {
-	s, first, second := newSite(t), pkitest.New(t, "spire", nil), pkitest.New(t, "spire", nil)
-	format, generation := s.doc.Needs(), s.state().Generation
+	s := newSite(t)
+	first := pkitest.New(t, "spire", nil)
+	second := pkitest.New(t, "spire", nil)
+	format := s.doc.Needs()
+	generation := s.state().Generation
 	expect := func(when string, st *spirev1.FollowedStatus, changed bool, raised uint64) {
 		t.Helper()
 		if generation += raised; st.GetChanged() != changed || s.state().Generation != generation {
@@ -225,8 +228,10 @@ func TestOnlyChangedKeysRaiseTheGeneration(t *testing.T) {
 }
 
 func TestFormerRootsAndKeysDoNotReturnThroughSPIRE(t *testing.T) {
-	s, spire := newSite(t), pkitest.New(t, "spire", nil)
-	next, stolenKey := s.addRoot(), strings.Repeat("0f", 16)
+	s := newSite(t)
+	spire := pkitest.New(t, "spire", nil)
+	next := s.addRoot()
+	stolenKey := strings.Repeat("0f", 16)
 	s.follow(bundle(1, cas(spire)))
 	s.state().DropRoot(pki.ID(s.own.Cert)) // before it was ever seen in SPIRE's bundle
 	st := s.follow(bundle(2, cas(spire, s.own, next), "K", stolenKey))
@@ -267,9 +272,11 @@ func TestTaintedRootsAreNeitherSharedNorVerifyTheEndpoint(t *testing.T) {
 }
 
 func TestOutdatedBundleIsReportedBeforeSPIREActivatesItsNextRoot(t *testing.T) {
-	s, start := newSite(t), time.Now().Truncate(time.Second)
+	s := newSite(t)
+	start := time.Now().Truncate(time.Second)
 	s.follow(bundle(1, cas(s.own, pkitest.New(t, "spire", nil, func(s *pkitest.Spec) {
-		s.NotBefore, s.NotAfter = start, start.Add(24*time.Hour)
+		s.NotBefore = start
+		s.NotAfter = start.Add(24 * time.Hour)
 	}))))
 	for hours, want := range map[time.Duration]int{13: 0, 17: 1, 25: 1} { // it prepares at 12, and activates at 20
 		if got := pkitest.Must(s.Status(start.Add(hours * time.Hour))).GetProblems(); len(got) != want {
@@ -279,7 +286,9 @@ func TestOutdatedBundleIsReportedBeforeSPIREActivatesItsNextRoot(t *testing.T) {
 }
 
 func TestPolledBundles(t *testing.T) {
-	s, first, second := newSite(t), pkitest.New(t, "spire", nil), pkitest.New(t, "spire", nil)
+	s := newSite(t)
+	first := pkitest.New(t, "spire", nil)
+	second := pkitest.New(t, "spire", nil)
 	served := make(chan []byte, 1)
 	web := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.Write(<-served) }))
 	defer web.Close()

@@ -30,7 +30,8 @@ const (
 // Status describes the followed bundle and its problems.
 func (c *Controller) Status(now time.Time) (*spirev1.FollowedStatus, error) {
 	doc := c.env.Authority.Document()
-	s, td := c.stateOf(doc), doc.Present(c.env.Authority.Domain())
+	s := c.stateOf(doc)
+	td := doc.Present(c.env.Authority.Domain())
 	st := &spirev1.FollowedStatus{TrustDomain: td.String(), Following: s.Followed != nil}
 	f := s.Followed
 	if f == nil {
@@ -48,8 +49,11 @@ func (c *Controller) Status(now time.Time) (*spirev1.FollowedStatus, error) {
 	if err != nil {
 		return nil, err
 	}
-	st.Roots, st.JwtKeys, st.Sequence = f.Roots, keyIDs(f), f.Sequence
-	st.Since, st.Actor = timestamppb.New(f.Since), f.Actor
+	st.Roots = f.Roots
+	st.JwtKeys = keyIDs(f)
+	st.Sequence = f.Sequence
+	st.Since = timestamppb.New(f.Since)
+	st.Actor = f.Actor
 	if e := f.Endpoint; e.URL != "" {
 		st.Endpoint = &spirev1.FollowedEndpoint{Url: e.URL, Profile: e.Profile, SpiffeId: e.ID}
 	}

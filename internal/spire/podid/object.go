@@ -98,7 +98,8 @@ func (o *Object) compile(s *spec) error {
 	parse := func(field string, texts ...string) (all []boundedTemplate) {
 		for _, text := range texts {
 			t, err := parseTemplate(field, text)
-			all, errs = append(all, t), append(errs, err)
+			all = append(all, t)
+			errs = append(errs, err)
 			o.Unsupported = cmp.Or(o.Unsupported, t.refused)
 			o.ReadsDetails = o.ReadsDetails || detailField.MatchString(text)
 			o.ReadsNodes = o.ReadsNodes || strings.Contains(text, "NodeMeta") || strings.Contains(text, "NodeSpec")
@@ -112,10 +113,12 @@ func (o *Object) compile(s *spec) error {
 		}
 		return parsed
 	}
-	o.id, o.names = parse("spiffeIDTemplate", s.ID)[0], parse("dnsNameTemplates", s.DNSNames...)
+	o.id = parse("spiffeIDTemplate", s.ID)[0]
+	o.names = parse("dnsNameTemplates", s.DNSNames...)
 	o.selectors = parse("workloadSelectorTemplates", s.Selectors...)
 	o.ReadsDetails = o.ReadsDetails || len(o.selectors) > 0 // they may name an owner
-	o.namespaces, o.pods = selector("namespaceSelector", s.NamespaceSelector), selector("podSelector", s.PodSelector)
+	o.namespaces = selector("namespaceSelector", s.NamespaceSelector)
+	o.pods = selector("podSelector", s.PodSelector)
 	for _, name := range s.FederatesWith {
 		d, err := trust.ParseDomain(strings.TrimPrefix(name, "spiffe://"))
 		if err != nil {

@@ -51,9 +51,11 @@ func (r *Renderer) Render(p *Pod) (all []Result) {
 		PodMeta: &p.Meta, PodSpec: &p.Spec,
 	}
 	if p.Node != nil {
-		d.NodeMeta, d.NodeSpec = &p.Node.Meta, &p.Node.Spec
+		d.NodeMeta = &p.Node.Meta
+		d.NodeSpec = &p.Node.Spec
 	}
-	rendered, served := false, 0
+	rendered := false
+	served := 0
 	for _, o := range r.Objects {
 		if o.fallback && rendered {
 			break
@@ -105,7 +107,8 @@ func (r *Result) maskedBy(earlier Result) bool {
 
 // render executes an object's templates. matches is false if a workload selector excludes the pod.
 func (r *Renderer) render(o *Object, p *Pod, d *data) (x Result, matches bool) {
-	x.Object, matches = o, true
+	x.Object = o
+	matches = true
 	ok := func(err error) bool {
 		if errors.Is(err, errUnsupported) {
 			x.Refused = cmp.Or(x.Refused, err)

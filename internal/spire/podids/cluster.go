@@ -86,11 +86,13 @@ func (k *Cluster) Epoch() (uint64, error) {
 	if err := k.Ready(); err != nil {
 		return 0, err
 	}
-	owners, domain := k.owners.version(), k.env.Rows.Document().Present(k.env.Domain)
+	owners := k.owners.version()
+	domain := k.env.Rows.Document().Present(k.env.Domain)
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if names := k.env.Names.Changed(); domain != k.domain || k.parsed.hasNames && names != k.namesChanged {
-		k.domain, k.namesChanged = domain, names
+		k.domain = domain
+		k.namesChanged = names
 		k.changes++
 	}
 	return k.changes + owners, nil
@@ -104,7 +106,9 @@ func (k *Cluster) render(p *podwatch.Pod) ([]podid.Result, error) {
 // renderIn is render with a trust domain as the current one.
 func (k *Cluster) renderIn(domain trust.Domain, p *podwatch.Pod) (_ []podid.Result, servicesErr error) {
 	k.mu.RLock()
-	parsed, namespace, node := k.parsed, k.namespaces[p.Namespace], k.nodes[p.Node]
+	parsed := k.parsed
+	namespace := k.namespaces[p.Namespace]
+	node := k.nodes[p.Node]
 	k.mu.RUnlock()
 	if len(parsed.objects) == 0 || namespace == nil || p.Node == "" || p.Account == "" {
 		return nil, nil
@@ -147,9 +151,11 @@ func addDetails(pod *podid.Pod, details *corev1.Pod) {
 	if details == nil {
 		return
 	}
-	pod.Meta.GenerateName, pod.Meta.OwnerReferences = details.GenerateName, details.OwnerReferences
+	pod.Meta.GenerateName = details.GenerateName
+	pod.Meta.OwnerReferences = details.OwnerReferences
 	pod.Meta.Annotations = details.Annotations
-	pod.Spec.Hostname, pod.Spec.Subdomain = details.Spec.Hostname, details.Spec.Subdomain
+	pod.Spec.Hostname = details.Spec.Hostname
+	pod.Spec.Subdomain = details.Spec.Subdomain
 	for _, c := range details.Spec.Containers {
 		pod.Spec.Containers = append(pod.Spec.Containers, podid.Container{Name: c.Name, Image: c.Image})
 	}

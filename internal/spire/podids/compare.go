@@ -41,7 +41,8 @@ func (s service) ComparePods(
 		return nil, status.Error(codes.FailedPrecondition, "the server reads no ClusterSPIFFEIDs; set "+
 			"spire.clusterSPIFFEIDs.enabled in the chart, or clusterSPIFFEIDs in an entry of the server's `clusters`")
 	}
-	out, size := &spirev1.ComparePodsResponse{SkippedClusters: s.skipped}, 0
+	out := &spirev1.ComparePodsResponse{SkippedClusters: s.skipped}
+	size := 0
 	for _, k := range s.clusters {
 		if err := k.comparable(); err != nil {
 			return nil, err
@@ -92,13 +93,16 @@ func (k *Cluster) compare(p *podwatch.Pod) (changes []string, _ error) {
 	}
 	add := func(format string, args ...any) { changes = append(changes, fmt.Sprintf(format, args...)) }
 	var federated []trust.Domain
-	served, hadAny, hadAccount := 0, false, false
+	served := 0
+	hadAny := false
+	hadAccount := false
 	for _, r := range results {
 		if r.Failed != nil {
 			continue
 		}
 		namespace, account, _ := r.ID.Workload()
-		hadAny, hadAccount = true, hadAccount || namespace == p.Namespace && account == p.Account
+		hadAny = true
+		hadAccount = hadAccount || namespace == p.Namespace && account == p.Account
 		federated = append(federated, r.FederatesWith...)
 		if r.Refused != nil {
 			add("loses %s of ClusterSPIFFEID %s: %v", cmp.Or(r.ID.String(), "the ID"), r.Name, r.Refused)

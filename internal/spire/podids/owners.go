@@ -70,7 +70,8 @@ func (o *owners) refresh() {
 	var stale map[owner]bool
 	o.staleMu.Lock()
 	if len(o.stale) > 0 {
-		stale, o.stale = o.stale, map[owner]bool{}
+		stale = o.stale
+		o.stale = map[owner]bool{}
 	}
 	o.staleMu.Unlock()
 	for who := range stale {

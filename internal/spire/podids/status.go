@@ -36,18 +36,21 @@ type tally struct {
 
 // survey renders all pods, and returns each object's condition.
 func (k *Cluster) survey() map[*podid.Object]metav1.Condition {
-	objects, tallies := k.current().objects, map[string]tally{}
+	objects := k.current().objects
+	tallies := map[string]tally{}
 	for _, p := range k.pods.All() {
 		results, _ := k.render(p)
 		for _, r := range results {
-			t, why := tallies[r.UID], cmp.Or(r.Failed, r.Refused)
+			t := tallies[r.UID]
+			why := cmp.Or(r.Failed, r.Refused)
 			if why == nil {
 				t.served++
 				_, _, why = k.allowedNames(&r)
 			}
 			if why != nil {
 				example := fmt.Sprintf("%s/%s: %v", p.Namespace, p.Name, why)
-				t.failing, t.example = t.failing+1, min(example, cmp.Or(t.example, example))
+				t.failing = t.failing + 1
+				t.example = min(example, cmp.Or(t.example, example))
 			}
 			tallies[r.UID] = t
 		}
@@ -63,22 +66,27 @@ func (k *Cluster) conditionOf(o *podid.Object, t tally) metav1.Condition {
 	c := metav1.Condition{Type: conditionType, Status: metav1.ConditionFalse}
 	switch {
 	case o.Invalid != nil:
-		c.Reason, c.Message = "Invalid", "No pod gets an ID: "+o.Invalid.Error()
+		c.Reason = "Invalid"
+		c.Message = "No pod gets an ID: " + o.Invalid.Error()
 	case o.Unsupported != nil:
-		c.Reason, c.Message = "UnsupportedField", "No pod gets an ID: "+o.Unsupported.Error()
+		c.Reason = "UnsupportedField"
+		c.Message = "No pod gets an ID: " + o.Unsupported.Error()
 	case t.failing > 0:
 		c.Reason = "PodsRefused"
 		c.Message = fmt.Sprintf("Pods with an ID: %d. Pods that lack the ID or a name: %d, such as %s",
 			t.served, t.failing, t.example)
 	default:
-		c.Status, c.Reason, c.Message = metav1.ConditionTrue, "Accepted", fmt.Sprintf("Pods with an ID: %d", t.served)
+		c.Status = metav1.ConditionTrue
+		c.Reason = "Accepted"
+		c.Message = fmt.Sprintf("Pods with an ID: %d", t.served)
 	}
 	if len(o.FederatesWith) > 0 {
 		c.Message += ". federatesWith has no effect: every pod gets the bundles of the server's `federation`"
 		if missing := lacking(o.FederatesWith, k.env.Federated()); missing != nil {
 			c.Message += ", which lacks " + strings.Join(missing, ", ")
 			if c.Status == metav1.ConditionTrue {
-				c.Status, c.Reason = metav1.ConditionFalse, "NotFederated"
+				c.Status = metav1.ConditionFalse
+				c.Reason = "NotFederated"
 			}
 		}
 	}
@@ -108,7 +116,8 @@ func (k *Cluster) report(ctx context.Context) {
 		}
 		if now := [2]uint64{epoch, k.podChanges.Load()}; now != surveyed {
 			start := time.Now()
-			surveyed, conditions = now, k.survey()
+			surveyed = now
+			conditions = k.survey()
 			pause = max(pause, surveyPause*time.Since(start))
 			var problems []string
 			for o, c := range conditions {
@@ -131,12 +140,14 @@ func (k *Cluster) write(
 	sent := map[*podid.Object]written{}
 	for o, c := range conditions {
 		k.mu.RLock()
-		stored, surveyed := k.objects[o.Name], slices.Contains(k.parsed.objects, o)
+		stored := k.objects[o.Name]
+		surveyed := slices.Contains(k.parsed.objects, o)
 		k.mu.RUnlock()
 		if !surveyed {
 			continue
 		}
-		c.ObservedGeneration, sent[o] = stored.Generation, before[o]
+		c.ObservedGeneration = stored.Generation
+		sent[o] = before[o]
 		all := slices.Clone(stored.Status.Conditions)
 		sentLately := before[o].Condition == c && time.Since(before[o].at) < rewriteInterval
 		if sentLately || !meta.SetStatusCondition(&all, c) {

@@ -150,11 +150,13 @@ func (k *Cluster) parse() {
 	for _, raw := range k.objects {
 		if o := podid.Parse(&raw.ObjectMeta, raw.Spec); k.config.Reads(o.Class) {
 			next.objects = append(next.objects, o)
-			next.hasNames, next.readsNodes = next.hasNames || o.HasNames(), next.readsNodes || o.ReadsNodes
+			next.hasNames = next.hasNames || o.HasNames()
+			next.readsNodes = next.readsNodes || o.ReadsNodes
 			next.readsDetails = next.readsDetails || o.ReadsDetails
 		}
 	}
 	slices.SortFunc(next.objects, podid.Compare)
-	k.parsed, k.parsedFrom = next, maps.Clone(k.objects)
+	k.parsed = next
+	k.parsedFrom = maps.Clone(k.objects)
 	k.changes++
 }

@@ -149,7 +149,8 @@ func (c *Client) Usage(ctx context.Context, now time.Time) (*Usage, error) {
 	if _, err := c.bundle(ctx); err != nil {
 		return nil, err
 	}
-	u, live := &Usage{Agents: []Agent{}, Identities: []string{}}, map[string]bool{}
+	u := &Usage{Agents: []Agent{}, Identities: []string{}}
+	live := map[string]bool{}
 	for q := (&agentv1.ListAgentsRequest{PageSize: pageSize}); ; {
 		page, err := agentv1.NewAgentClient(c.conn).ListAgents(ctx, q)
 		if err != nil {
@@ -157,7 +158,8 @@ func (c *Client) Usage(ctx context.Context, now time.Time) (*Usage, error) {
 		}
 		for _, a := range page.GetAgents() {
 			if expires := time.Unix(a.GetX509SvidExpiresAt(), 0).UTC(); !a.GetBanned() && expires.After(now) {
-				u.Agents, live[a.GetId().GetPath()] = append(u.Agents, Agent{idOf(a.GetId()), expires}), true
+				u.Agents = append(u.Agents, Agent{idOf(a.GetId()), expires})
+				live[a.GetId().GetPath()] = true
 			}
 		}
 		q.PageToken = page.GetNextPageToken()

@@ -56,7 +56,8 @@ func (m *memory) Replace(_ context.Context, old, next uint64, data []byte) error
 	if old != m.version || next <= old {
 		return store.ErrConflict
 	}
-	m.data, m.version = data, next
+	m.data = data
+	m.version = next
 	return nil
 }
 
@@ -130,7 +131,9 @@ func authorities(name string, state document.AuthorityState) []document.Authorit
 
 // rotate starts a root rotation, or moves the current one to its next stage.
 func (m *model) rotate(d *document.Document, s *document.DomainState) string {
-	r, now, td := s.Rotation, time.Now(), m.config.Domain
+	r := s.Rotation
+	now := time.Now()
+	td := m.config.Domain
 	switch {
 	case r == nil || m.IntN(8) == 0:
 		reason := document.ReasonCompromised
@@ -149,7 +152,9 @@ func (m *model) rotate(d *document.Document, s *document.DomainState) string {
 		}
 		return fmt.Sprintf("start a rotation of %s, reason %s", s.Rotation.FromRoot, reason)
 	case r.ToRoot == "":
-		r.ToRoot, r.ToIssuer, r.Phase = m.name("root"), "i"+m.name("root"), document.PhaseReissue
+		r.ToRoot = m.name("root")
+		r.ToIssuer = "i" + m.name("root")
+		r.Phase = document.PhaseReissue
 		s.Authorities = append(s.Authorities, authorities(r.ToRoot, document.StatePrepared)...)
 		s.Activate(document.KindRoot, r.ToRoot, now)
 		s.Activate(document.KindIssuer, r.ToIssuer, now)
@@ -250,14 +255,17 @@ func (m *model) covers(a, b truth) bool {
 // restoreOne restores a random backup, sometimes after a loss of the state or of the whole cluster.
 func (m *model) restoreOne() error {
 	if loss := m.IntN(6); loss < 2 {
-		m.store, m.state = new(memory), (truth{})
+		m.store = new(memory)
+		m.state = (truth{})
 		if loss == 0 {
 			m.latest = nil
 		}
 		m.step("lose the state; the latest backup survives: %t", m.latest != nil)
 	}
 	n := len(m.backups) - 1 - m.IntN(min(len(m.backups), 4))
-	backup, before, version := m.backups[n], m.state, m.store.version
+	backup := m.backups[n]
+	before := m.state
+	version := m.store.version
 	r := restoration{config: m.config, sealer: m.sealer, choice: []string{"", "", replaceState, keepState}[m.IntN(4)]}
 	var err error
 	r.export, r.backup, err = exportfile.Open(backup.export, m.sealer)
@@ -274,7 +282,8 @@ func (m *model) restoreOne() error {
 	if err != nil {
 		return m.checkRefusal(r, version, err)
 	}
-	base, asked := backup, backup
+	base := backup
+	asked := backup
 	if strings.HasPrefix(report, "Keeping") {
 		m.seen["kept"]++
 		if base = before; r.choice == keepState {
@@ -395,7 +404,8 @@ func explore(t *testing.T, s subject, seeds uint64, seen map[string]int) (violat
 
 func TestModelOfBackupsAndRestores(t *testing.T) {
 	t.Parallel()
-	seeds, seen := uint64(20), map[string]int{}
+	seeds := uint64(20)
+	seen := map[string]int{}
 	if process.Full() {
 		seeds = 600
 	}

@@ -37,7 +37,8 @@ func backupSecrets(name string, packed []byte) (all []*corev1.Secret) {
 			continue
 		}
 		part := backupSecret(partName(name, len(all)), "part", data)
-		all, parts = append(all, part), append(parts, part.Name)
+		all = append(all, part)
+		parts = append(parts, part.Name)
 	}
 	setParts(all[0], parts)
 	return all
@@ -46,14 +47,16 @@ func backupSecrets(name string, packed []byte) (all []*corev1.Secret) {
 func partsOf(s *corev1.Secret) []string { return strings.Fields(s.Annotations[partsAnnotation]) }
 
 func setParts(s *corev1.Secret, parts []string) {
-	if delete(s.Annotations, partsAnnotation); len(parts) > 0 {
+	delete(s.Annotations, partsAnnotation)
+	if len(parts) > 0 {
 		metav1.SetMetaDataAnnotation(&s.ObjectMeta, partsAnnotation, strings.Join(parts, " "))
 	}
 }
 
 // readBackup joins the parts of a backup. If one is missing, the result does not open.
 func (k *cluster) readBackup(ctx context.Context, namespace string, first *corev1.Secret) ([]byte, error) {
-	packed, parts := slices.Clone(first.Data[backupField]), partsOf(first)
+	packed := slices.Clone(first.Data[backupField])
+	parts := partsOf(first)
 	for _, name := range parts[:min(len(parts), maxParts)] {
 		part := new(corev1.Secret)
 		if _, err := k.get(ctx, "secrets", namespace, name, part); err != nil {

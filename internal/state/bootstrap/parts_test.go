@@ -16,7 +16,8 @@ import (
 
 // largeState checks the backup and the restore of a state with rows, which exceeds one Secret. r has a CA.
 func (r *release) largeState() {
-	ctx, secrets := r.Context(), r.api.Client.CoreV1().Secrets(r.c.BackupNamespace)
+	ctx := r.Context()
+	secrets := r.api.Client.CoreV1().Secrets(r.c.BackupNamespace)
 	const machines = 30
 	st := must(r.settings("reader").OpenState(ctx))
 	defer st.Store.Close()

@@ -42,7 +42,8 @@ const (
 //
 // It reports true if a lost CA is about to be restored with saved values, which name a recovery from before the backup.
 func (k *cluster) recoverTheft(ctx context.Context, c Config, key *corev1.Secret, out io.Writer) (past bool, _ error) {
-	source, state := new(corev1.Secret), new(corev1.Secret)
+	source := new(corev1.Secret)
+	state := new(corev1.Secret)
 	name := fmt.Sprintf("Secret %s/%s", c.Namespace, c.RecoverFrom)
 	found, err := k.get(ctx, "secrets", c.Namespace, c.RecoverFrom, source)
 	if err != nil {
@@ -126,7 +127,8 @@ func (k *cluster) replaceState(
 			return err
 		}
 	}
-	t.StolenKeys, t.SealingKey = string(key.Data[keyField]), string(key.Data[nextKeyField])
+	t.StolenKeys = string(key.Data[keyField])
+	t.SealingKey = string(key.Data[nextKeyField])
 	var lines []string
 	for range 10 { // servers may be writing
 		if lines, err = storeRecovered(ctx, st, t); !errors.Is(err, store.ErrConflict) {

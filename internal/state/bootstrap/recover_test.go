@@ -23,7 +23,8 @@ func TestRecoveryFromATheft(t *testing.T) {
 	r := newRelease(t, apiserver.Start(t, ""), "theft", stolen)
 	r.check(r.prepare(""))
 	r.start(layout.FirstServer)
-	c, k := r.c, must(connect(r.c.State))
+	c := r.c
+	k := must(connect(r.c.State))
 	c.RecoverFrom = name
 	secret := func(name string) *corev1.Secret {
 		return must(r.api.Client.CoreV1().Secrets(c.Namespace).Get(t.Context(), name, metav1.GetOptions{}))

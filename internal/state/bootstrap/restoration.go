@@ -46,7 +46,8 @@ func (r restoration) write(ctx context.Context, st store.Store) (report string, 
 	var existing recovery.State
 	stored, err := rows.Load(ctx, st, r.sealer)
 	if stored != nil {
-		present, existing = stored.Document, recovery.State{Name: "the stored state", Partial: err != nil}
+		present = stored.Document
+		existing = recovery.State{Name: "the stored state", Partial: err != nil}
 		existing.Document, err = stored.Inline()
 	}
 	remedy := fmt.Sprintf("to replace it with the backup, delete namespace %s", r.config.State.Namespace)
@@ -148,8 +149,11 @@ func (r restoration) planKeep(
 ) (*document.Document, []string, error) {
 	base := *existing.Document
 	if existing.Partial {
-		base.Machines, base.JoinTokens, base.UsedTokens = restored.Machines, restored.JoinTokens, restored.UsedTokens
-		base.Evictions, base.Registrations = restored.Evictions, restored.Registrations
+		base.Machines = restored.Machines
+		base.JoinTokens = restored.JoinTokens
+		base.UsedTokens = restored.UsedTokens
+		base.Evictions = restored.Evictions
+		base.Registrations = restored.Registrations
 	}
 	next, kept, err := recovery.Merge(&base, recovery.VersionAt(now),
 		document.Import{Time: now, Actor: restoreActor, Exported: now},
@@ -160,10 +164,13 @@ func (r restoration) planKeep(
 	origin := &base
 	switch was := existing.Imported; {
 	case existing.Partial: // the result lacks the entries of later backups, so it must not pass for their descendant
-		origin, next.Imported.Version, next.Imported.Exported = r.backup, r.backup.Version, r.export.Time
+		origin = r.backup
+		next.Imported.Version = r.backup.Version
+		next.Imported.Exported = r.export.Time
 	case was != nil && r.latest != nil && document.SameEpoch(was.Version, r.latest.Version):
 		// A document records one ancestor, and the next backup needs the one that relates it to the latest.
-		next.Imported.Version, next.Imported.Exported = was.Version, was.Exported
+		next.Imported.Version = was.Version
+		next.Imported.Exported = was.Exported
 	}
 	why := "which descends from the backup and has all of its contents"
 	if r.choice == keepState {

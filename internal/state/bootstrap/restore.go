@@ -43,7 +43,8 @@ func (k *cluster) restore(ctx context.Context, c Config, sealer *keys.Sealer, ou
 		return fmt.Errorf("restoreFrom needs the sealing key of the backup; create Secret %s/%s from it "+
 			"(docs/reference/recovery.md)", c.Namespace, layout.KeySecret)
 	}
-	source, state := new(corev1.Secret), new(corev1.Secret)
+	source := new(corev1.Secret)
+	state := new(corev1.Secret)
 	name := fmt.Sprintf("Secret %s/%s", c.Namespace, c.RestoreFrom)
 	found, err := k.get(ctx, "secrets", c.Namespace, c.RestoreFrom, source)
 	if err != nil {
@@ -52,7 +53,9 @@ func (k *cluster) restore(ctx context.Context, c Config, sealer *keys.Sealer, ou
 	if _, err := k.get(ctx, "secrets", k.config.Namespace, k.config.Name, state); err != nil {
 		return err
 	}
-	switch hasCA, used := len(state.Data) > 0, restoredAt(source); {
+	hasCA := len(state.Data) > 0
+	used := restoredAt(source)
+	switch {
 	case hasCA && !found && state.Annotations[layout.RestoredFrom] == c.RestoreFrom:
 		return verify(ctx, c, sealer, out)
 	case hasCA && used != "":

@@ -229,7 +229,8 @@ func (r *release) setLatest(packed []byte) []byte {
 func TestBackupAndRestore(t *testing.T) {
 	process.SkipShort(t)
 	t.Parallel()
-	api, key := apiserver.Start(t, ""), keys.NewSealingKey()
+	api := apiserver.Start(t, "")
+	key := keys.NewSealingKey()
 	r := newRelease(t, api, "old", key)
 	r.check(r.prepare(""))
 	for _, name := range []string{"chancery-0", "chancery-1", "chancery-2"} {
@@ -306,7 +307,8 @@ func TestBackupAndRestore(t *testing.T) {
 	r.fails(r.restore(first), "it was created with sealing key ID")
 	r.put(layout.KeySecret, keyField, []byte(key))
 	other := r.as("chancery-prepare")
-	other.Domain, other.RestoreFrom = must(trust.ParseDomain("other.test")), layout.RestoreSecret
+	other.Domain = must(trust.ParseDomain("other.test"))
+	other.RestoreFrom = layout.RestoreSecret
 	r.fails(Prepare(t.Context(), other, io.Discard), "the backup is for trust domain cluster.local")
 	left := must(api.Client.CoreV1().Secrets("new-state").List(t.Context(), metav1.ListOptions{}))
 	if len(left.Items) > 0 {

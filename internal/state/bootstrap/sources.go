@@ -47,6 +47,7 @@ func (k *cluster) hasLeader(ctx context.Context) (bool, error) {
 	if err != nil && !apierrors.IsNotFound(err) {
 		return false, fmt.Errorf("reading Lease %s/%s: %w", k.config.Namespace, k.config.Name, err)
 	}
-	holder, renewed := lease.Spec.HolderIdentity, lease.Spec.RenewTime
+	holder := lease.Spec.HolderIdentity
+	renewed := lease.Spec.RenewTime
 	return holder != nil && *holder != "" && renewed != nil && time.Since(renewed.Time) < maxLease, nil
 }

@@ -29,7 +29,8 @@ func TestChangedSources(t *testing.T) {
 	r.check(Init(t.Context(), r.settings(layout.FirstServer), gone, io.Discard))
 
 	t.Log("values without the issuer's key store are refused only while a server runs")
-	c, doc := r.as("chancery-prepare"), r.document()
+	c := r.as("chancery-prepare")
+	doc := r.document()
 	c.Sources = must(server.ParseSources([]byte("{}")))
 	must(doc.Active(c.Domain, document.KindIssuer)).KeyRef = "secret:1"
 	st := must(kubestore.Open(t.Context(), r.c.State, nil))

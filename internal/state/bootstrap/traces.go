@@ -36,7 +36,9 @@ func (k *cluster) checkNoEarlierCA(ctx context.Context, c Config) error {
 // claims while Prepare starts. Such a claim is no older than the state's namespace, and no server has left a status
 // record there. If a claim was restored with an old volume, Init finds the high-water mark and still creates no root.
 func (k *cluster) mayBeUsed(ctx context.Context, o layout.Trace) (bool, error) {
-	namespace, claim, records := new(corev1.Namespace), new(corev1.PersistentVolumeClaim), new(corev1.Secret)
+	namespace := new(corev1.Namespace)
+	claim := new(corev1.PersistentVolumeClaim)
+	records := new(corev1.Secret)
 	found, err := k.get(ctx, "namespaces", "", k.config.Namespace, namespace)
 	if apierrors.IsForbidden(err) { // Helm's hook, which runs before the StatefulSet is created
 		return true, nil

@@ -89,7 +89,8 @@ func (c *Controller) Change(ctx context.Context, q *operatorv1.ChangeFormatReque
 	err := c.Replica.Change(ctx, func(next *document.Document) error {
 		before := c.Replica.Document()
 		to, err := c.apply(next, q)
-		result.From, result.To = uint32(before.Format), uint32(to)
+		result.From = uint32(before.Format)
+		result.To = uint32(to)
 		result.Effect = document.FormatEffect(before.Format, to)
 		for name, s := range before.Domains {
 			if s.Undo != nil && next.Domains[name].Undo == nil {

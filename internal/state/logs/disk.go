@@ -58,9 +58,11 @@ func disksOf(state, audit, issuance string) (disks []*disk) {
 		d := byDevice[space.Device]
 		if d == nil {
 			d = &disk{dir: dir}
-			byDevice[space.Device], disks = d, append(disks, d)
+			byDevice[space.Device] = d
+			disks = append(disks, d)
 		}
-		d.audit, d.issuance = d.audit || dir == audit, d.issuance || dir == issuance
+		d.audit = d.audit || dir == audit
+		d.issuance = d.issuance || dir == issuance
 	}
 	return disks
 }
@@ -83,7 +85,8 @@ func (d *disk) observe(now time.Time, free uint64) *chanceryv1.GetStatusResponse
 		limit *= 3 // so that freeing the reserve does not count as recovery
 	}
 	if full := free < limit; full != d.full {
-		d.full, d.adjusted = full, false
+		d.full = full
+		d.adjusted = false
 	}
 	s := &chanceryv1.GetStatusResponse_Disk{Path: d.dir, Free: free, Full: d.full}
 	if v := d.survey.Load(); v != nil {

@@ -89,7 +89,8 @@ func (m *Manager) Run(ctx context.Context) error {
 	if !m.enabled {
 		return nil
 	}
-	interval, last := min(10*time.Second, cmp.Or(m.retention.Entries/4, time.Hour)), time.Now()
+	interval := min(10*time.Second, cmp.Or(m.retention.Entries/4, time.Hour))
+	last := time.Now()
 	every(ctx, min(interval, time.Second), func(now time.Time) {
 		if now.Sub(last) >= interval || m.urgent() {
 			last = now
@@ -170,7 +171,8 @@ func (m *Manager) Err() error {
 
 // Report adds the disks and the retention to a status.
 func (m *Manager) Report(r *chanceryv1.GetStatusResponse) {
-	r.Disks, r.LogRetention = *m.status.Load(), "forever"
+	r.Disks = *m.status.Load()
+	r.LogRetention = "forever"
 	if m.enabled && m.retention.Entries > 0 {
 		r.LogRetention = m.retention.Entries.String()
 	}

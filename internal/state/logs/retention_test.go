@@ -43,7 +43,8 @@ func newManager(t *testing.T, dir string, c *Config) *Manager {
 
 // issueBatch logs one of up to eight batches of day n and returns its time. The very first certificate is valid for a year.
 func (m *Manager) issueBatch(n, batch int) time.Time {
-	now, records := issuelogtest.Start.Add(time.Duration(n)*day), issuelogtest.Pairs((8*n+batch)*perBatch, perBatch)
+	now := issuelogtest.Start.Add(time.Duration(n) * day)
+	records := issuelogtest.Pairs((8*n+batch)*perBatch, perBatch)
 	for i := range records {
 		records[i].Time = now
 		if records[i].NotAfter != nil {
@@ -96,7 +97,9 @@ func TestPlateauOverTenPeriods(t *testing.T) {
 		sizes = append(sizes, logBytes(dir))
 	}
 	t.Log("bytes by day:", sizes)
-	if before, after := sizes[1]-sizes[0], (sizes[19]-sizes[5])/14; after > 12<<10 || after > before/20 { // a checkpoint and its tile stay
+	before := sizes[1] - sizes[0]
+	after := (sizes[19] - sizes[5]) / 14
+	if after > 12<<10 || after > before/20 { // a checkpoint and its tile stay
 		t.Errorf("the logs grow by %d bytes a day, and by %d before retention applied", after, before)
 	}
 	checkpoints := must(filepath.Glob(dir + "/log/checkpoints/*"))

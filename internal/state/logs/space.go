@@ -46,7 +46,9 @@ func (s *survey) moved(space sys.Disk) bool {
 // urgent reports whether a disk fills too fast to wait for the next regular maintenance.
 func (m *Manager) urgent() bool {
 	for _, d := range m.disks {
-		if s, last := d.survey.Load(), d.last.Load(); m.percent > 0 && d.hasLogs() && last != nil &&
+		s := d.survey.Load()
+		last := d.last.Load()
+		if m.percent > 0 && d.hasLogs() && last != nil &&
 			(s == nil || s.moved(last.Disk)) {
 			return true
 		}
@@ -80,7 +82,9 @@ func (m *Manager) bound(ctx context.Context, d *disk, now time.Time) error {
 				m.env.Logger.Warn("the disk is too small for the log retention; deleting the oldest entries early",
 					"dir", d.dir)
 			}
-			s.pruned, s.logs, s.free = now, s.logs-freed, s.free+freed
+			s.pruned = now
+			s.logs = s.logs - freed
+			s.free = s.free + freed
 			s.needed = min(s.needed, s.logs)
 		}
 		s.exhausted = s.logs > s.budget(m.percent-margin)
@@ -96,14 +100,16 @@ func (m *Manager) measureLogs(d *disk, now time.Time) (*survey, error) {
 		if err != nil {
 			return nil, err
 		}
-		s.logs, s.needed = total, total-expired
+		s.logs = total
+		s.needed = total - expired
 	}
 	if d.audit {
 		segments, total, err := m.env.Audit.Segments()
 		if err != nil {
 			return nil, err
 		}
-		s.logs, s.needed = s.logs+total, s.needed+total
+		s.logs = s.logs + total
+		s.needed = s.needed + total
 		for _, x := range segments {
 			if m.spares(x.Rotated, now) {
 				s.needed -= x.Bytes
@@ -111,7 +117,8 @@ func (m *Manager) measureLogs(d *disk, now time.Time) (*survey, error) {
 		}
 	}
 	space, err := sys.DiskOf(d.dir)
-	s.size, s.free = int64(space.Size), int64(space.Available)
+	s.size = int64(space.Size)
+	s.free = int64(space.Available)
 	return s, err
 }
 
@@ -135,7 +142,8 @@ func (m *Manager) free(ctx context.Context, d *disk, want, must int64, now time.
 		segments, _, listErr := m.env.Audit.Segments()
 		err = listErr
 		for _, x := range segments {
-			if shrink(want, issuelog.Cut{Written: x.Rotated}); freed >= want || !m.spares(x.Rotated, now) {
+			shrink(want, issuelog.Cut{Written: x.Rotated})
+			if freed >= want || !m.spares(x.Rotated, now) {
 				break
 			}
 			if removeErr := x.Remove(); removeErr != nil {

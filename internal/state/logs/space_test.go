@@ -24,7 +24,8 @@ const smallDisk, perStep = 2 << 20, 32
 // and its usage in percent.
 func (m *Manager) step(t *testing.T, n int, lifetime time.Duration) (*chanceryv1.GetStatusResponse_Disk, uint64) {
 	t.Helper()
-	now, records := issuelogtest.Start.Add(time.Duration(n)*10*time.Minute), issuelogtest.Pairs(n*perStep, perStep)
+	now := issuelogtest.Start.Add(time.Duration(n) * 10 * time.Minute)
+	records := issuelogtest.Pairs(n*perStep, perStep)
 	for i := range records {
 		records[i].Time = now
 		if records[i].NotAfter != nil {
@@ -63,7 +64,8 @@ func TestSmallDiskStaysBelow80Percent(t *testing.T) {
 	m := newManager(t, dir, &Config{})
 	must(0, m.env.Audit.Append(audit.Record{Time: issuelogtest.Start, Event: audit.Admin, Detail: "revoke something"}))
 	m.step(t, 0, 365*day)
-	saved, pruned := []byte(m.env.Issuance.Checkpoint()), 0
+	saved := []byte(m.env.Issuance.Checkpoint())
+	pruned := 0
 	n := 1
 	for ; pruned < 40; n++ {
 		disk, used := m.step(t, n, time.Hour)

@@ -130,7 +130,8 @@ func publicKeys(d *document.Document, s *document.DomainState) []string {
 // recoveredSince, it needs no record of them: release 0.5.0 recorded only logs, and a recovery that starts from an old
 // backup does not know the later keys.
 func predatesRecovery(d, other *document.Document, domain string) bool {
-	s, theirs := d.Domains[domain], other.Domains[domain]
+	s := d.Domains[domain]
+	theirs := other.Domains[domain]
 	if theirs.Recovered == nil || s.Leads(theirs.BundleKey.Pin()) || recoveredSince(d, other, domain) {
 		return false
 	}

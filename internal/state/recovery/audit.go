@@ -126,7 +126,8 @@ type history struct {
 
 // set records the change of an object, which undoes its earlier one.
 func (h history) set(object string, lacks bool, format string, args ...any) {
-	if delete(h.lost, object); lacks {
+	delete(h.lost, object)
+	if lacks {
 		h.lost[object] = fmt.Sprintf(format, args...)
 	}
 }
@@ -134,7 +135,8 @@ func (h history) set(object string, lacks bool, format string, args ...any) {
 func (h history) add(r *audit.Record) {
 	if r.Event != audit.Admin {
 		if f := machineDetail.FindStringSubmatch(r.Detail); f != nil {
-			m, loss := h.d.Machines[f[1]], lostMachine+enrollAgain
+			m := h.d.Machines[f[1]]
+			loss := lostMachine + enrollAgain
 			if m != nil {
 				loss = lostMachineKey + replaceKey
 			}
@@ -183,7 +185,8 @@ func (h history) migrated(id string, m *document.Migration, at time.Time) {
 }
 
 func (h history) deleted(id string) {
-	if delete(h.lost, "registration "+id); h.d.Registrations[id] != nil {
+	delete(h.lost, "registration "+id)
+	if h.d.Registrations[id] != nil {
 		h.set("registration "+id, true, lostDeletion, id, h.d.Registrations[id].Path)
 	}
 }

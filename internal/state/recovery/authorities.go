@@ -68,7 +68,8 @@ func takeCompromised(p *pair) {
 
 // revived returns the authorities that other has tainted, and that s trusts more than other does.
 func revived(s, other *document.DomainState) (all []document.Authority) {
-	own, tainted := s.EverTainted(), other.EverTainted()
+	own := s.EverTainted()
+	tainted := other.EverTainted()
 	for _, a := range s.Authorities {
 		if tainted[taintKey(a)] == nil {
 			continue
@@ -207,7 +208,9 @@ func loseMigration(p *pair) {
 	key, _ := trust.ParseDomain(p.name) // checked when the document was decoded
 	started := p.theirs.Rotation
 	startsMigration := started != nil && started.Migration != nil && !started.HasSigned()
-	switch had, gets := issuingDomain(key, p.theirs), issuingDomain(key, p.s); {
+	had := issuingDomain(key, p.theirs)
+	gets := issuingDomain(key, p.s)
+	switch {
 	case had != gets:
 		p.undone(OfAdmin, lostMigration, had, gets)
 	case startsMigration && (p.s.Rotation == nil || p.s.Rotation.ID != started.ID):

@@ -25,7 +25,8 @@ func TestARestoreKeepsTheNewestCRLsOfAForgottenCluster(t *testing.T) {
 		}
 	}
 	crlOf := func(d *document.Document) []byte { return d.Domains["a.example"].Downstream[0].CRLs[0].CRL }
-	backup, replaced := with(1), with(2)
+	backup := with(1)
+	replaced := with(2)
 	keepAll(backup, replaced, Later)
 	keepAll(backup, with(1), Forked)
 	if !slices.Equal(crlOf(backup), crlOf(replaced)) {

@@ -14,7 +14,8 @@ func replaceFleetKeys(d *document.Document, others []State, _ time.Time) {
 		return
 	}
 	for name, s := range d.Domains {
-		newest, version := new(document.DomainState), d.Version
+		newest := new(document.DomainState)
+		version := d.Version
 		for _, other := range others {
 			if other.Domains[name] == nil || other.Version < version {
 				continue

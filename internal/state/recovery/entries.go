@@ -99,7 +99,8 @@ func listEvictions(t *stolenState) {
 func keepEvictions(p *pair) {
 	d := p.d
 	for _, name := range slices.Sorted(maps.Keys(d.Machines)) {
-		m, there := d.Machines[name], p.other.Machines[name]
+		m := d.Machines[name]
+		there := p.other.Machines[name]
 		otherLacks := there == nil || there.UID != m.UID
 		removed := p.relation == Later && !p.other.Partial && otherLacks && !m.Expired(p.now)
 		if !removed && !evicted(d, m) {
@@ -131,7 +132,8 @@ func lacksEviction(p *pair) string {
 
 func loseMachines(p *pair) {
 	for _, name := range slices.Sorted(maps.Keys(p.other.Machines)) {
-		switch old, m := p.other.Machines[name], p.d.Machines[name]; {
+		old := p.other.Machines[name]
+		switch m := p.d.Machines[name]; {
 		case m != nil && m.UID == old.UID:
 			if m.Path != old.Path || m.Group != old.Group || !slices.Equal(m.Selectors, old.Selectors) {
 				p.undone(OfAdmin, "the change of machine %s, which gets the identity %s again"+replaceKey, name, m.Path)
@@ -159,7 +161,8 @@ func listMachines(t *stolenState) {
 }
 
 func loseRegistrations(p *pair) {
-	has, next := p.other.Registrations, p.d.Registrations
+	has := p.other.Registrations
+	next := p.d.Registrations
 	for _, id := range onlyIn(has, next) {
 		p.missing(OfAdmin, createAgain, lostRegistration, id, has[id].Path)
 	}

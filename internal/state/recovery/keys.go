@@ -13,7 +13,8 @@ import (
 // This file has the rules for the other keys and credentials of this CA.
 
 func loseBundleKey(p *pair) {
-	had, gets := p.theirs.BundleKey.Pin(), p.s.BundleKey.Pin()
+	had := p.theirs.BundleKey.Pin()
+	gets := p.s.BundleKey.Pin()
 	if had == "" || gets == "" || p.s.Leads(had) {
 		return
 	}
@@ -97,7 +98,8 @@ func dropTaintedRequests(d *document.Document, _ []State, _ time.Time) {
 
 // keepCredential keeps the later credential, because the parent refuses every earlier one.
 func keepCredential(p *pair) {
-	own, theirs := p.s.Credential, p.theirs.Credential
+	own := p.s.Credential
+	theirs := p.theirs.Credential
 	if theirs == nil || p.stolen {
 		return
 	}

@@ -125,7 +125,8 @@ func TestEvictionsOnAFork(t *testing.T) {
 	tuesday := after(monday, "x")
 	tuesday.Machines["new"] = &document.Machine{UID: "3", Enrolled: time.Now()}
 	stored := restored(monday, tuesday.Version, "a")
-	stored.Machines, stored.UsedTokens = nil, map[string]time.Time{rows.EvictedID("1"): time.Now()}
+	stored.Machines = nil
+	stored.UsedTokens = map[string]time.Time{rows.EvictedID("1"): time.Now()}
 	next, kept, lost := replace(tuesday, State{Document: stored})
 	if !slices.Equal(kept, []string{"the eviction of machine recorded"}) || len(next.Machines) != 2 || !slices.Equal(lost,
 		[]string{"the eviction of machine unrecorded: evict it again, unless that state never had it"}) {
@@ -153,7 +154,8 @@ func TestRestoreOfRevocations(t *testing.T) {
 	stored := after(backup, "x")
 	s := stored.Domains[domain]
 	s.Revocations = append(s.Revocations, identity("later"), identity("expired"))
-	s.Revocations[0].Restored, s.Revocations[2].Until = &now, new(now.Add(-time.Hour))
+	s.Revocations[0].Restored = &now
+	s.Revocations[2].Until = new(now.Add(-time.Hour))
 	next, kept, lost := replace(backup, State{Document: stored})
 	got := next.Domains[domain].Revocations
 	if len(got) != 3 || got[0].Restored != nil || got[1].ID != "later" || got[1].Version != next.Version ||

@@ -83,7 +83,8 @@ func (p *pair) grants() bool { return p.related && !p.stolen && !p.relation.Prec
 func Merge(
 	base *document.Document, seen uint64, by document.Import, others ...State,
 ) (next *document.Document, kept []string, err error) {
-	merged, out := base.Clone(), new(outcome)
+	merged := base.Clone()
+	out := new(outcome)
 	for _, other := range others {
 		seen = max(seen, other.Version)
 		relation := Compare(other.Document, base)

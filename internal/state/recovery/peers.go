@@ -37,7 +37,8 @@ func keepFederated(p *pair) {
 func sameBundle(a, b *document.FederatedDomain) bool { return bytes.Equal(a.Bundle, b.Bundle) }
 
 func loseFederated(p *pair) {
-	has, next := p.other.Foreign, p.d.Foreign
+	has := p.other.Foreign
+	next := p.d.Foreign
 	for _, name := range onlyIn(has, next) {
 		p.missing(OfAdmin, importAgain, lostBundle, name)
 	}
@@ -58,7 +59,9 @@ func listFederated(t *stolenState) {
 }
 
 func loseFollowed(p *pair) {
-	switch has, next := p.theirs.Followed, p.s.Followed; {
+	has := p.theirs.Followed
+	next := p.s.Followed
+	switch {
 	case has == nil && next == nil:
 	case next == nil:
 		p.missing(OfAdmin, ": follow it again", "SPIRE's bundle")
@@ -82,7 +85,8 @@ func listFollowed(t *stolenState) {
 // keepParentThefts takes the other's record of the parent if only that knows of a theft of the parent's bundle key. The
 // backup's record would accept the stolen key. A planned successor of the key is learned again.
 func keepParentThefts(p *pair) {
-	own, theirs := cmp.Or(p.s.Parent, new(document.Parent)), p.theirs.Parent
+	own := cmp.Or(p.s.Parent, new(document.Parent))
+	theirs := p.theirs.Parent
 	if theirs == nil || !p.grants() {
 		return
 	}
@@ -98,7 +102,8 @@ func keepParentThefts(p *pair) {
 }
 
 func keepParentCrossSigned(p *pair) {
-	own, theirs := p.s.Parent, p.theirs.Parent
+	own := p.s.Parent
+	theirs := p.theirs.Parent
 	if own != nil && theirs != nil && p.grants() && own.Pin == theirs.Pin && own.Keys.Epoch == theirs.Keys.Epoch {
 		own.KeepCrossSigned(theirs)
 	}

@@ -168,7 +168,8 @@ func eachClaim(t *testing.T, claims func(rule) bool, test func(t *testing.T, r r
 }
 
 func TestARestoreKeepsWhatTheTableSays(t *testing.T) {
-	now, soon := time.Now().UTC(), time.Now().UTC().Add(time.Hour)
+	now := time.Now().UTC()
+	soon := time.Now().UTC().Add(time.Hour)
 	follows := func(v parts) {
 		v.s.Downstream = append(v.s.Downstream, document.DownstreamServer{Cluster: "west", Account: "a/b", Until: soon})
 	}

@@ -92,7 +92,8 @@ func Recover(stolen *document.Document, seen uint64, t Theft) (*document.Documen
 		if r.end == nil {
 			continue
 		}
-		if r.end(state); state.err != nil {
+		r.end(state)
+		if state.err != nil {
 			return nil, nil, state.err
 		}
 	}
@@ -103,7 +104,8 @@ func Recover(stolen *document.Document, seen uint64, t Theft) (*document.Documen
 	if err != nil {
 		return nil, nil, err
 	}
-	next.Format, next.Of(line).TaintedAt = max(next.Format, document.UndoFormat), next.Version
+	next.Format = max(next.Format, document.UndoFormat)
+	next.Of(line).TaintedAt = next.Version
 	return next, t.report(stolen, next), nil
 }
 

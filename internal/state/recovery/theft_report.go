@@ -37,7 +37,8 @@ type TheftReport struct {
 }
 
 func (t *Theft) report(stolen, next *document.Document) *TheftReport {
-	was, s := stolen.Of(t.Domain), next.Of(t.Domain)
+	was := stolen.Of(t.Domain)
+	s := next.Of(t.Domain)
 	r := &TheftReport{
 		Pin: s.BundleKey.Pin(), Since: t.Since, Changed: t.changedSince(stolen),
 		OldPins: was.History().Pins(), StrandedPins: []string{}, Secrets: append([]string{}, t.Secrets...),
@@ -66,7 +67,8 @@ func (t *Theft) report(stolen, next *document.Document) *TheftReport {
 // Resumed returns the lines of the report for a state that an interrupted attempt has recovered.
 func (t *Theft) Resumed(recovered *document.Document) []string {
 	r := t.report(recovered, recovered)
-	r.OldPins, r.StrandedPins = []string{"every earlier pin"}, nil
+	r.OldPins = []string{"every earlier pin"}
+	r.StrandedPins = nil
 	if len(recovered.Of(t.Domain).KeyHistory) == 0 {
 		r.StrandedPins = r.OldPins
 	}

@@ -17,14 +17,18 @@ import (
 
 // The thief has written to the store. Nothing that he holds or has added there gives access afterwards.
 func TestARecoveryEndsWhatTheThiefHolds(t *testing.T) {
-	now, domain := time.Now().UTC().Truncate(time.Second), pkitest.Must(trust.ParseDomain("a.example"))
+	now := time.Now().UTC().Truncate(time.Second)
+	domain := pkitest.Must(trust.ParseDomain("a.example"))
 	theft := Theft{
 		Domain: domain, Since: now.Add(-time.Hour), By: document.Import{Time: now, Actor: "test"},
 		StolenKeys: keys.NewSealingKey(), SealingKey: keys.NewSealingKey(),
 	}
-	stolen, fresh := pkitest.Must(keys.ParseSealer(theft.StolenKeys, "")), pkitest.Must(keys.ParseSealer(theft.SealingKey, ""))
-	company, his := pkitest.New(t, "company", nil), pkitest.New(t, "his", nil)
-	issuer, d := pkitest.New(t, "issuer", company), document.New()
+	stolen := pkitest.Must(keys.ParseSealer(theft.StolenKeys, ""))
+	fresh := pkitest.Must(keys.ParseSealer(theft.SealingKey, ""))
+	company := pkitest.New(t, "company", nil)
+	his := pkitest.New(t, "his", nil)
+	issuer := pkitest.New(t, "issuer", company)
+	d := document.New()
 	for _, err := range []error{
 		d.Add(domain, document.KindRoot, document.Key{}, nil, company.Cert),
 		d.Add(domain, document.KindIssuer, document.Key{Signer: issuer.Key}, stolen, issuer.Cert),
@@ -103,7 +107,8 @@ func TestForeignSecrets(t *testing.T) {
 
 // Without a ticket, a recovery and its rotation leave no key of the latest backup. Backups must go on nevertheless.
 func TestARecoveredStateReplacesTheBackupFromBeforeTheTheft(t *testing.T) {
-	now, domain := time.Now().UTC().Truncate(time.Second), pkitest.Must(trust.ParseDomain("a.example"))
+	now := time.Now().UTC().Truncate(time.Second)
+	domain := pkitest.Must(trust.ParseDomain("a.example"))
 	by := document.Import{Time: now, Actor: "test"}
 	var key string // the present sealing key
 	sealer := func() *keys.Sealer { return pkitest.Must(keys.ParseSealer(key, "")) }
@@ -115,7 +120,8 @@ func TestARecoveredStateReplacesTheBackupFromBeforeTheTheft(t *testing.T) {
 	}
 	newCA := func(logKey string) *document.Document {
 		d := document.New()
-		key, d.Logs[0].Key = keys.NewSealingKey(), logKey
+		key = keys.NewSealingKey()
+		d.Logs[0].Key = logKey
 		addRoot(d)
 		pkitest.Must(document.MakeBundleKey(d, domain, sealer()))
 		return d
@@ -186,7 +192,8 @@ func robbed(t *testing.T) (*document.Document, Theft) {
 		Domain: pkitest.Must(trust.ParseDomain(domain)), Since: now, By: document.Import{Time: now, Actor: "test"},
 		StolenKeys: keys.NewSealingKey(), SealingKey: keys.NewSealingKey(),
 	}
-	sealer, d := pkitest.Must(keys.ParseSealer(theft.StolenKeys, "")), first()
+	sealer := pkitest.Must(keys.ParseSealer(theft.StolenKeys, ""))
+	d := first()
 	s := d.Domains[domain]
 	_, key, _ := ed25519.GenerateKey(nil)
 	_, recoveryKey, _ := ed25519.GenerateKey(nil)

@@ -10,7 +10,8 @@ import (
 )
 
 func TestParseReadsEverySavedForm(t *testing.T) {
-	td, pem := pkitest.Must(trust.ParseDomain("example.org")), pkitest.PEM(pkitest.New(t, "root", nil))
+	td := pkitest.Must(trust.ParseDomain("example.org"))
+	pem := pkitest.PEM(pkitest.New(t, "root", nil))
 	want := pkitest.Must(spiffebundle.ParsePEM(td, []byte(pem)))
 	for format, text := range map[string]string{"PEM": pem, "JSON": string(pkitest.Must(want.Marshal()))} {
 		for encoding, saved := range map[string]string{

@@ -49,7 +49,9 @@ func (s service) status() *bundlekeysv1.BundleKeysStatus {
 		st.EarlierClients = append(st.EarlierClients, s.earlierClusters()...)
 	}
 	if b := state.BundleKey; b != nil {
-		st.Key, st.KeyRef, st.Created = b.Public, b.KeyRef, timestamppb.New(b.Created)
+		st.Key = b.Public
+		st.KeyRef = b.KeyRef
+		st.Created = timestamppb.New(b.Created)
 	}
 	if next := state.NextBundleKey; next != nil {
 		st.NextPin = next.Pin()

@@ -94,7 +94,8 @@ func (c *Controller) Run(ctx context.Context) error {
 func (c *Controller) step(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
-	next, now := c.state().NextBundleKey, time.Now()
+	next := c.state().NextBundleKey
+	now := time.Now()
 	if next == nil {
 		c.env.Consumers.SetNextBundleKey("")
 		return false
@@ -190,7 +191,8 @@ func (c *Controller) waiting() (lines []string) {
 
 // activate makes the next key the bundle key. The old key is deleted, unless it is also the credential for a parent.
 func (c *Controller) activate(ctx context.Context, next *document.NextBundleKey) error {
-	e, was := c.env, c.state()
+	e := c.env
+	was := c.state()
 	td := e.Authority.Domain()
 	old, errOld := was.BundleKey.Open(ctx, td, e.Sealer, e.Keys)
 	key, errNew := next.Open(ctx, td, e.Sealer, e.Keys)
@@ -215,7 +217,8 @@ func (c *Controller) activate(ctx context.Context, next *document.NextBundleKey)
 		if e.Joins {
 			state.Credential = state.CurrentCredential()
 		}
-		state.BundleKey, state.NextBundleKey = &state.NextBundleKey.BundleKey, nil
+		state.BundleKey = &state.NextBundleKey.BundleKey
+		state.NextBundleKey = nil
 		state.AddStatement(s)
 		return nil
 	})
@@ -227,7 +230,8 @@ func (c *Controller) Problems() []*adminapi.Problem {
 }
 
 func (c *Controller) rotationProblems() []*adminapi.Problem {
-	next, now := c.state().NextBundleKey, time.Now()
+	next := c.state().NextBundleKey
+	now := time.Now()
 	if next == nil || now.Sub(next.Created) < overdueAfter {
 		return nil
 	}

@@ -145,7 +145,8 @@ func mayLeaveAgentsBehind(s *document.DomainState) bool {
 // AbsentAgents returns the agents that are not connected here and may still serve SVIDs, but only while their workloads
 // could miss something: a revocation, or a change of keys within maxTTL. After that, their SVIDs have expired.
 func (d *Distributor) AbsentAgents(state *document.DomainState, maxTTL time.Duration) []evidence.AbsentAgent {
-	now, revoking := time.Now(), d.selection().Revoking
+	now := time.Now()
+	revoking := d.selection().Revoking
 	for _, n := range d.manager.State().Counts {
 		revoking = revoking || n > 0
 	}

@@ -45,7 +45,8 @@ func (d Distributor) Revoke(ctx context.Context, q *chanceryv1.RevokeRequest) (*
 			"serial %s is the server's own certificate, which agents need to connect: restart the server to "+
 				"replace it, then revoke it", r.Serial)
 	}
-	running, restarts := ctx, d.restartWarnings(r.Predicate)
+	running := ctx
+	restarts := d.restartWarnings(r.Predicate)
 	if !q.GetDryRun() { // finish the revocation even if the caller disconnects
 		running = context.WithoutCancel(ctx)
 	}
@@ -63,7 +64,8 @@ func (d Distributor) Revoke(ctx context.Context, q *chanceryv1.RevokeRequest) (*
 	resp.Warnings = append(resp.Warnings, d.sizeWarnings(result.Count, q.GetDryRun())...)
 	resp.Warnings = slices.Concat(resp.Warnings, restarts, d.abandonedWarnings())
 	if r.Cluster != csr.MachineCluster && slices.Contains(d.config.Nodes, r.Node) {
-		resp.ServerNode, resp.Warnings = r.Node, append(resp.Warnings, ServerNodeWarning(r.Node))
+		resp.ServerNode = r.Node
+		resp.Warnings = append(resp.Warnings, ServerNodeWarning(r.Node))
 	}
 	for _, c := range result.Certificates {
 		node := c.Node
@@ -79,8 +81,10 @@ func (d Distributor) Revoke(ctx context.Context, q *chanceryv1.RevokeRequest) (*
 		resp.Published = d.published()
 	}
 	all, have := d.hub.Counts()
-	resp.Agents, resp.Acknowledged = uint32(all), uint32(have)
-	resp.MissingLogs, resp.NotEnforcing = slices.Concat(d.manager.State().MissingLogs, result.Unseen), d.notEnforcing()
+	resp.Agents = uint32(all)
+	resp.Acknowledged = uint32(have)
+	resp.MissingLogs = slices.Concat(d.manager.State().MissingLogs, result.Unseen)
+	resp.NotEnforcing = d.notEnforcing()
 	if matches := result.Count > 0 || r.Serial != ""; matches && q.GetDryRun() {
 		resp.MissingLogs = append(resp.MissingLogs, d.manager.State().Off...)
 	} else if matches {
@@ -101,7 +105,8 @@ func (d Distributor) await(ctx context.Context, wait time.Duration, delayed erro
 	defer cancel()
 	// First, because what they find changes the CRLs that others acknowledge. They may have confirmed a moment ago.
 	if len(d.config.Authority.Document().Live()) > 1 {
-		if d.awaitReplicas(ctx); len(d.lagging()) == 0 && delayed == nil {
+		d.awaitReplicas(ctx)
+		if len(d.lagging()) == 0 && delayed == nil {
 			delayed = d.manager.Refresh(context.WithoutCancel(ctx))
 		}
 	}
@@ -121,7 +126,8 @@ func (d Distributor) await(ctx context.Context, wait time.Duration, delayed erro
 
 // notEnforcing lists the proxies that do not enforce CRLs, and why.
 func (d Distributor) notEnforcing() []string {
-	s, crls := d.manager.State(), d.selection()
+	s := d.manager.State()
+	crls := d.selection()
 	return slices.Concat(s.Off, withheld(crls.Disabled, crls.Missing), s.Stale, crls.Stale, d.shortReaders(),
 		d.hub.NotEnforcing(time.Now()))
 }
@@ -146,7 +152,8 @@ func (d Distributor) Status() *chanceryv1.GetStatusResponse_Crls {
 		out.Stale = slices.Concat(s.Stale, s.MissingLogs)
 	}
 	crls := d.selection()
-	out.Off, out.Stale = slices.Concat(out.Off, withheld(crls.Missing)), slices.Concat(out.Stale, crls.Stale)
+	out.Off = slices.Concat(out.Off, withheld(crls.Missing))
+	out.Stale = slices.Concat(out.Stale, crls.Stale)
 	if crls.Revoking { // noCRL is harmless while nothing is revoked
 		out.Off = append(out.Off, withheld(crls.Disabled)...)
 	}
@@ -180,9 +187,11 @@ func (d Distributor) predicate(p *chanceryv1.Predicate) (out authority.Predicate
 	cluster, name, ok := strings.Cut(node, "/")
 	switch {
 	case !ok && len(d.config.Clusters) == 1:
-		cluster, name = d.config.Clusters[0], node
+		cluster = d.config.Clusters[0]
+		name = node
 	case !ok && len(d.config.Clusters) == 0:
-		cluster, name = csr.MachineCluster, node
+		cluster = csr.MachineCluster
+		name = node
 	case !ok:
 		return out, fmt.Errorf("node %.80q: several clusters are configured; use CLUSTER/NODE", node)
 	}
@@ -190,7 +199,8 @@ func (d Distributor) predicate(p *chanceryv1.Predicate) (out authority.Predicate
 		return out, fmt.Errorf("node %.80q: cluster %.80q is not configured; configured clusters: %v",
 			node, cluster, d.config.Clusters)
 	}
-	out.Cluster, out.Node = cluster, name
+	out.Cluster = cluster
+	out.Node = name
 	return out, nil
 }
 
@@ -249,7 +259,8 @@ func (d Distributor) ListRevocations(
 	if len(d.manager.State().Revocations) > 0 || q.GetCrlNumber() > 0 {
 		d.awaitPublished(ctx, q.GetCrlNumber(), q.GetWait().AsDuration())
 	}
-	s, published := d.manager.State(), d.published()
+	s := d.manager.State()
+	published := d.published()
 	all, have := d.hub.Counts()
 	resp := &chanceryv1.ListRevocationsResponse{
 		Agents: uint32(all), Acknowledged: uint32(have), NotEnforcing: d.notEnforcing(), Published: published,

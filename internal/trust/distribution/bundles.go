@@ -61,7 +61,8 @@ var ErrNoBundleKey = errors.New("the authority document has no bundle key yet; t
 
 // of returns the snapshot of the current document, computing it if needed.
 func (s *BundleSource) of() *snapshot {
-	doc, was := s.config.Authority.Document(), s.snapshot.Load()
+	doc := s.config.Authority.Document()
+	was := s.snapshot.Load()
 	if was != nil && was.doc == doc {
 		return was
 	}
@@ -75,9 +76,12 @@ func (s *BundleSource) of() *snapshot {
 	}
 	if state := doc.Domains[td.String()]; state != nil {
 		if b := state.BundleKey; b != nil {
-			k.public, k.sealed, k.history = b.Public, b.Key, state.KeyHistory
+			k.public = b.Public
+			k.sealed = b.Key
+			k.history = state.KeyHistory
 			if was != nil && bytes.Equal(was.sealed, b.Key) && bytes.Equal(was.public, b.Public) {
-				k.signer, k.noKey = was.signer, was.noKey
+				k.signer = was.signer
+				k.noKey = was.noKey
 			} else {
 				k.signer, k.noKey = s.open(b)
 			}

@@ -123,7 +123,8 @@ func TestD6BundleKeyOfAnInit(t *testing.T) {
 // TestD6BundleKeyOfAnOlderAuthority is made by whoever drives, once, and is in audit log and log.
 func TestD6BundleKeyOfAnOlderAuthority(t *testing.T) {
 	w := newWorld(t)
-	a, b := w.server("a", w.store), w.server("b", w.store)
+	a := w.server("a", w.store)
+	b := w.server("b", w.store)
 	if err := a.Change(t.Context(), func(next *authority.Document) error { next.State(bundlesTd).BundleKey = nil; return nil }); err != nil {
 		t.Fatal(err)
 	}
@@ -151,7 +152,8 @@ func TestD6BundleKeyOfAnOlderAuthority(t *testing.T) {
 	a.source.Mind(t.Context())
 	b.Follow(t.Context())
 	b.source.Mind(t.Context())
-	made, other := must(a.source.Signer()), must(b.source.Signer())
+	made := must(a.source.Signer())
+	other := must(b.source.Signer())
 	if !made.Public().Equal(other.Public()) {
 		t.Error("two servers sign by two keys")
 	}
@@ -217,7 +219,8 @@ func TestD6BundleKeyThatDoesNotOpen(t *testing.T) {
 // CRLs nor bundles, until it has the document; whom it had, it serves.
 func TestD4TaintOfTwoKeepers(t *testing.T) {
 	w := newWorld(t)
-	a, b := w.server("a", w.store.Store), w.server("b", w.store)
+	a := w.server("a", w.store.Store)
+	b := w.server("b", w.store)
 	signs := func(s *bundlesServer) []error {
 		_, issuer := s.Issuer()
 		_, crls := s.CRLSigners(t.Context())
@@ -263,7 +266,8 @@ func TestD4TaintOfTwoKeepers(t *testing.T) {
 func TestD16Tainted(t *testing.T) {
 	w := newWorld(t)
 	a := w.server("a", w.store)
-	root, issuer := must(a.source.Bundle()).Roots()[0], must(a.Issuer()).Certificate()
+	root := must(a.source.Bundle()).Roots()[0]
+	issuer := must(a.Issuer()).Certificate()
 	check := func(cert *x509.Certificate, want bool) {
 		t.Helper()
 		if got := a.source.Tainted(cert); got != want {

@@ -41,7 +41,8 @@ func (d *Distributor) consumers() evidence.Config {
 		return err == nil && len(b.MigrationBundles()) > 0
 	}
 	if p := d.config.Profile; p != nil {
-		c.Life, c.MaxLife = p.DefaultTTL(), p.MaxTTL()
+		c.Life = p.DefaultTTL()
+		c.MaxLife = p.MaxTTL()
 	}
 	if d.config.Leaf != nil {
 		c.Own = func() (string, time.Time) {
@@ -60,7 +61,8 @@ func (d *Distributor) acknowledge(ctx context.Context, doc *authority.Document) 
 	d.resend() // the document may have CRLs of other clusters
 	d.awaitSiblings(ctx)
 	d.awaitDelivery(ctx)
-	state, since := doc.Domains[d.config.Domain.String()], uint64(0)
+	state := doc.Domains[d.config.Domain.String()]
+	since := uint64(0)
 	if state.Rotation != nil {
 		since = state.Rotation.Version
 	}
@@ -93,7 +95,9 @@ func (d *Distributor) reissue(leave []string) *chanceryv1.Reissue {
 	}
 	r := &chanceryv1.Reissue{Issuers: ids, Within: durationpb.New(d.ReissueTime())}
 	if p := d.sent.portion; p != nil {
-		r.Partial, r.Share, r.Namespaces = true, uint32(p.Share), p.Namespaces
+		r.Partial = true
+		r.Share = uint32(p.Share)
+		r.Namespaces = p.Namespaces
 	}
 	return r
 }

@@ -127,7 +127,8 @@ const (
 // Open creates a Distributor. The document's revocations are enforced from this point.
 func Open(c Config) *Distributor {
 	d := &Distributor{config: c, badMarkLog: &rate.Sometimes{Interval: time.Minute}, sent: new(sent)}
-	d.phase, d.delivery = new(acknowledgedPhase), new(delivery)
+	d.phase = new(acknowledgedPhase)
+	d.delivery = new(delivery)
 	d.source = NewBundleSource(BundlesConfig{
 		Domain: c.Domain, Authority: c.Authority, Sealer: c.Sealer, Keys: c.Keys, Log: c.Log, Logger: c.Logger,
 	})
@@ -244,7 +245,8 @@ func (d *Distributor) publish(l *revocation.Lists) {
 	}) {
 		d.sent.newIssuer = time.Now()
 	}
-	d.sent.lists, d.sent.selected = l, selected{}
+	d.sent.lists = l
+	d.sent.selected = selected{}
 	d.service.Publish(siblings.Lists{CRLs: l.CRLs, Issuers: l.Issuers})
 	d.reselect()
 	signed, _ := d.bundles.Signed(l.Bundle) // the source logs any error
@@ -269,22 +271,27 @@ func (d Distributor) resend() {
 
 // send sends the lists to the agents. The caller holds sent.mu.
 func (d Distributor) send(signed *chanceryv1.SignedBundle) {
-	l, crls := d.sent.lists, d.selection()
-	d.sent.bundle, d.sent.federated = signed, d.federation()
+	l := d.sent.lists
+	crls := d.selection()
+	d.sent.bundle = signed
+	d.sent.federated = d.federation()
 	m := &chanceryv1.SyncUpdate{Bundle: answers.Roots(l.Bundle), SignedBundle: signed}
-	m.Crls, m.Issuers = inOrder(crls.CRLs), inOrder(crls.Issuers)
+	m.Crls = inOrder(crls.CRLs)
+	m.Issuers = inOrder(crls.Issuers)
 	m.FullCrls = d.fullCRLs()
 	if len(m.Crls) == 0 {
 		files := crls.Files
 		if len(files.CRLs) == 0 {
 			files = siblings.Lists{CRLs: l.PartialCRLs, Issuers: l.Issuers}
 		}
-		m.FileCrls, m.Issuers = inOrder(files.CRLs), inOrder(files.Issuers)
+		m.FileCrls = inOrder(files.CRLs)
+		m.Issuers = inOrder(files.Issuers)
 	}
 	if len(m.Crls)+len(m.FileCrls) > 0 {
 		m.RootCrls = l.RootCRLs
 	}
-	m.Federation, d.sent.portion = d.sent.federated, d.hurriedPortion()
+	m.Federation = d.sent.federated
+	d.sent.portion = d.hurriedPortion()
 	m.Reissue = d.reissue(l.Leave)
 	if m.Reissue != nil {
 		d.hub.SetReissueRate(d.reissueLimit())

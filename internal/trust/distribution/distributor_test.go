@@ -208,9 +208,14 @@ func TestRevokingAServersNodeWarns(t *testing.T) {
 }
 
 func TestReissueUsesTheKeyStoresRate(t *testing.T) {
-	a := startAlone(t, func(c *Config) { c.ReissueRate, c.SignRate = 100, func() float64 { return 0.25 } })
+	a := startAlone(t, func(c *Config) {
+		c.ReissueRate = 100
+		c.SignRate = func() float64 { return 0.25 }
+	})
 	must(agent(t, a).Recv()) // counts as one SVID
-	if limit, takes := a.reissueLimit(), a.ReissueTime(); limit != 0.25 || takes != 4*time.Second {
+	limit := a.reissueLimit()
+	takes := a.ReissueTime()
+	if limit != 0.25 || takes != 4*time.Second {
 		t.Errorf("agents may replace %v SVIDs per second, and get %s", limit, takes)
 	}
 }

@@ -29,7 +29,8 @@ func (d Distributor) federation() *chanceryv1.SignedFederation {
 	f := &d.sent.federation
 	m, err := d.signFederation(f)
 	if err == nil {
-		f.last, f.lastError = m, ""
+		f.last = m
+		f.lastError = ""
 		return m
 	}
 	if f.lastError != err.Error() {

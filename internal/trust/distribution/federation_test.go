@@ -47,7 +47,8 @@ func TestD24AgentsAreToldOfForeignDomains(t *testing.T) {
 		t.Helper()
 		for {
 			u := must(stream.Recv())
-			m, f := u.GetFederation(), new(chanceryv1.Federation)
+			m := u.GetFederation()
+			f := new(chanceryv1.Federation)
 			if m == nil {
 				t.Fatal("an update says nothing of foreign domains")
 			}

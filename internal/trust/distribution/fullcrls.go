@@ -47,7 +47,8 @@ func forConfigMap(all siblings.Lists, own *revocation.Lists) siblings.Lists {
 // sizeWarnings says what the CRLs cost with a revocation of count certificates, and if it would not fit on them.
 func (d Distributor) sizeWarnings(count uint64, dryRun bool) []string {
 	s := d.manager.State()
-	entries, limit := uint64(s.Entries), uint64(s.Limit)
+	entries := uint64(s.Entries)
+	limit := uint64(s.Limit)
 	if !dryRun {
 		return massWarnings(min(entries, limit))
 	}

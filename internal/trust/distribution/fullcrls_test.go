@@ -8,7 +8,8 @@ import (
 )
 
 func TestConfigMapGetsSmallCRLsOnlyIfItNeedsThem(t *testing.T) {
-	sibling, small := []byte("sibling"), []byte("small")
+	sibling := []byte("sibling")
+	small := []byte("small")
 	for size, shrunk := range map[int]bool{configMapBytes - len(sibling): false, configMapBytes: true} {
 		own := &revocation.Lists{CRLs: [][]byte{make([]byte, size)}, SmallCRLs: [][]byte{small}}
 		all := siblings.Lists{CRLs: [][]byte{sibling, own.CRLs[0]}}

@@ -88,12 +88,14 @@ func (s Shared) Own() siblings.Lists {
 
 // OwnAndSiblings is Own with the CRLs of the declared siblings. known lists those to leave out.
 func (s Shared) OwnAndSiblings(known []document.IssuerCRL) siblings.Lists {
-	own, skip := s.Own(), map[string]bool{}
+	own := s.Own()
+	skip := map[string]bool{}
 	for _, der := range slices.Concat(s.lists.CRLs, s.lists.Issuers) {
 		skip[string(der)] = true
 	}
 	for _, c := range known {
-		skip[string(c.CRL)], skip[string(c.Chain[0])] = true, true
+		skip[string(c.CRL)] = true
+		skip[string(c.Chain[0])] = true
 	}
 	others := func(all [][]byte) [][]byte {
 		return slices.DeleteFunc(slices.Clone(all), func(der []byte) bool { return skip[string(der)] })
@@ -126,7 +128,8 @@ func (s Shared) Gaps() []string {
 // selectCRLs returns what proxies get. The CRLs of the hierarchy count like this CA's own: one that is missing or has
 // expired is left out, and affects only its issuer's leaves. So no cluster can lift the revocations of the others.
 func (d Distributor) selectCRLs(l *revocation.Lists, now time.Time) *siblings.Selection {
-	own, t := siblings.Lists{CRLs: l.CRLs, Issuers: l.Issuers}, d.topology(now)
+	own := siblings.Lists{CRLs: l.CRLs, Issuers: l.Issuers}
+	t := d.topology(now)
 	t.Orphaned = l.Orphaned
 	s := d.config.Authority.Document().Of(d.config.Domain)
 	if s.Parent == nil && len(s.Downstream) == 0 {
@@ -144,7 +147,8 @@ func (d Distributor) selectCRLs(l *revocation.Lists, now time.Time) *siblings.Se
 			out.Disabled = append(out.Disabled, "at the parent, "+why)
 		}
 		if len(out.CRLs) > 0 {
-			out.Files, out.Lists = out.Lists, siblings.Lists{}
+			out.Files = out.Lists
+			out.Lists = siblings.Lists{}
 		}
 	}
 	if len(out.Files.CRLs) > trust.MaxCRLs { // agents before 0.4.0 would refuse them, and the roots with them
@@ -158,7 +162,8 @@ func withHierarchy(own siblings.Lists, s *document.DomainState, b *trust.Bundle,
 	if len(own.CRLs) == 0 {
 		return own
 	}
-	roots, newest := map[string]bool{}, map[string]document.IssuerCRL{}
+	roots := map[string]bool{}
+	newest := map[string]document.IssuerCRL{}
 	for _, root := range b.All() {
 		roots[pki.ID(root)] = true
 	}
@@ -204,7 +209,8 @@ func (d Distributor) downstream(now time.Time) (_ *document.DomainState, all []*
 // that they cause in the other clusters. A server whose CRL was discarded may send a better one within seconds.
 func (d Distributor) awaitDownstream(ctx context.Context) {
 	for {
-		next, now := d.config.Authority.NextDocument(), time.Now()
+		next := d.config.Authority.NextDocument()
+		now := time.Now()
 		s, all := d.downstream(now)
 		if revision := s.Revision(); !slices.ContainsFunc(all, func(x *document.DownstreamServer) bool {
 			return (x.Applied() < revision || x.Refused != "") && now.Sub(x.Contact) <= document.SilentAfter

@@ -15,7 +15,8 @@ func (h Hierarchy) CheckHasSiblings() error {
 	if !h.Shared().Ready() {
 		return errors.New("its CRLs are not signed yet")
 	}
-	selection, notes := d.selection(), d.config.Board.All()
+	selection := d.selection()
+	notes := d.config.Board.All()
 	for _, l := range selection.Lost {
 		if !l.Expired {
 			return fmt.Errorf("sibling %s has no usable CRLs: %s", l.Name, l.Why)

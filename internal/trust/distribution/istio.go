@@ -43,7 +43,8 @@ func (d *Distributor) Istio() Istio { return Istio{d} }
 func (i Istio) CRLs() IstioCRLs {
 	d := i.d
 	d.sent.mu.Lock()
-	s, own := d.sent.selection.Load(), d.sent.lists
+	s := d.sent.selection.Load()
+	own := d.sent.lists
 	d.sent.mu.Unlock()
 	if s == nil || own == nil {
 		return IstioCRLs{}

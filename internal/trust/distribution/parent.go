@@ -33,7 +33,8 @@ func (d Distributor) awaitParent(ctx context.Context) {
 // parentGap says how many of this CA's revoked certificates the parent's CRLs lack, or "". It compares entries, because
 // a CRL is signed again without a change, and each replica signs its own.
 func (d Distributor) parentGap() string {
-	s, own := d.config.Authority.Document().Of(d.config.Domain), Hierarchy{&d}.Shared().lists
+	s := d.config.Authority.Document().Of(d.config.Domain)
+	own := Hierarchy{&d}.Shared().lists
 	if s.Parent == nil || own == nil {
 		return ""
 	}

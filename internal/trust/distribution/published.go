@@ -56,7 +56,8 @@ func (d Distributor) awaitPublished(ctx context.Context, number uint64, wait tim
 	var parsed *revocation.Lists
 	for have := uint64(0); number > 0; {
 		if l := d.lists(); l != parsed {
-			parsed, have = l, numberOf(l)
+			parsed = l
+			have = numberOf(l)
 		}
 		// A gap may be the CRL of a key that only another replica holds, which that replica is about to store.
 		if have >= number && len(d.crlGaps()) == 0 && d.manager.State().Err == nil {

@@ -33,7 +33,8 @@ func (d Distributor) restarts(revoked func(evidence.Holding) bool) (lines []stri
 		if !revoked(h) {
 			continue
 		}
-		c, e := h.Client, enforcerOf(h.Client)
+		c := h.Client
+		e := enforcerOf(h.Client)
 		name := c.CallerPod
 		if e == enforcement.Ztunnel {
 			name += " on node " + c.Place
@@ -104,15 +105,19 @@ func (d Distributor) revocationProblems() (out []*chanceryv1.GetStatusResponse_P
 	}
 	var blind enforcement.Shares
 	sidecars := false
-	setups, seen := map[string]enforcement.Setup{}, map[[2]string]bool{}
+	setups := map[string]enforcement.Setup{}
+	seen := map[[2]string]bool{}
 	for _, h := range d.ledger.LiveHoldings(time.Now()) {
-		c, e := h.Client, enforcerOf(h.Client)
+		c := h.Client
+		e := enforcerOf(h.Client)
 		if _, known := setups[c.Cluster]; !known {
 			setups[c.Cluster] = enforcement.CRLs(d.hub.IstioCRLs(c.Cluster))
 		}
-		v, pod := enforcement.Revocation.Judge(e, setups[c.Cluster], true), [2]string{c.Cluster, c.CallerPod}
+		v := enforcement.Revocation.Judge(e, setups[c.Cluster], true)
+		pod := [2]string{c.Cluster, c.CallerPod}
 		if v.Gap() && e != enforcement.None && !seen[pod] { // an application may well check CRLs
-			seen[pod], sidecars = true, sidecars || e == enforcement.Istio
+			seen[pod] = true
+			sidecars = sidecars || e == enforcement.Istio
 			blind.Add(v, enforcement.One(c.CallerPod))
 		}
 	}

@@ -44,7 +44,8 @@ func (d Distributor) topology(now time.Time) (t siblings.Topology) {
 // reselect updates the selection if it may be outdated, and reports whether the CRLs for agents changed. The caller
 // holds sent.mu.
 func (d Distributor) reselect() bool {
-	now, last := time.Now(), d.sent.selected
+	now := time.Now()
+	last := d.sent.selected
 	next := selected{d.siblings.Revision(), d.config.Authority.Document().Version, now}
 	if next.revision == last.revision && next.version == last.version && now.Sub(last.at) < reselectEvery {
 		return false

@@ -33,10 +33,12 @@ func (s Siblings) Exchange(as siblings.Caller, rotation func() document.Report) 
 	as.Pin = d.pin
 	d.siblings.CallAs(as)
 	d.config.Authority.WaitFor(s)
-	d.service.Bundle, d.service.Report = d.source.Bundle, func() siblings.Report {
+	d.service.Bundle = d.source.Bundle
+	d.service.Report = func() siblings.Report {
 		doc := d.config.Authority.Document()
 		r := d.selection().Complete(rotation(), doc.Live(), d.config.Board.All())
-		r.Pin, r.Idle = d.pin(), siblings.IdleRoots(doc.Of(d.config.Domain), d.config.Profile.MaxTTL(), time.Now())
+		r.Pin = d.pin()
+		r.Idle = siblings.IdleRoots(doc.Of(d.config.Domain), d.config.Profile.MaxTTL(), time.Now())
 		return r
 	}
 }
@@ -66,11 +68,13 @@ func (d Distributor) recordSiblingCRLs(ctx context.Context) error {
 		}
 		wait, cancel := context.WithTimeout(ctx, announceTime)
 		defer cancel()
-		if d.hub.Wait(wait); ctx.Err() != nil || d.recordDelivery() && !distributesRoot(d.state()) {
+		d.hub.Wait(wait)
+		if ctx.Err() != nil || d.recordDelivery() && !distributesRoot(d.state()) {
 			return
 		}
 		d.delivery.mu.Lock()
-		d.delivery.siblings, recorded = next, next
+		d.delivery.siblings = next
+		recorded = next
 		d.delivery.mu.Unlock()
 		d.recordDelivery()
 	})
@@ -103,7 +107,8 @@ func (d *Distributor) awaitSiblingReports(ctx context.Context) {
 	d.sent.mu.Unlock()
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
-	next, using := d.config.Authority.Document().Prepared(d.config.Domain), d.config.Authority.InUse()
+	next := d.config.Authority.Document().Prepared(d.config.Domain)
+	using := d.config.Authority.InUse()
 	if next == nil || using == nil || time.Until(using.NotAfter()) < 2*announceTime {
 		return
 	}
@@ -122,9 +127,12 @@ func (d Distributor) siblingProblems() (out []*chanceryv1.GetStatusResponse_Prob
 			addProblem(id, "sibling "+name, prefix+byName[name])
 		}
 	}
-	doc, now, s := d.config.Authority.Document(), time.Now(), d.selection()
+	doc := d.config.Authority.Document()
+	now := time.Now()
+	s := d.selection()
 	for _, l := range s.Lost {
-		subject, text := "sibling "+l.Name, "has no usable CRLs: "+l.Why
+		subject := "sibling " + l.Name
+		text := "has no usable CRLs: " + l.Why
 		if len(s.CRLs) > 0 && !l.Expired {
 			addProblem("sibling.rejected", subject, text)
 		} else {

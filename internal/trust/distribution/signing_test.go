@@ -65,7 +65,8 @@ func testD6AgentsAreSentSignedBundles(t *testing.T) {
 		t.Helper()
 		for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); {
 			u := must(stream.Recv())
-			m, b := u.GetSignedBundle(), new(chanceryv1.Bundle)
+			m := u.GetSignedBundle()
+			b := new(chanceryv1.Bundle)
 			if m == nil {
 				continue
 			}

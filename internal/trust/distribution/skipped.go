@@ -32,7 +32,8 @@ type acknowledgedPhase struct {
 // auditSkipped names the consumers that a rotation has just proceeded without, by an override or its deadline. Only
 // this replica knows all of its own. It must be called before the ledger gets the goal of state.
 func (d *Distributor) auditSkipped(state *document.DomainState) {
-	was, now := d.phase, state.Rotation
+	was := d.phase
+	now := state.Rotation
 	was.mu.Lock()
 	defer was.mu.Unlock()
 	added := was.added
@@ -47,14 +48,16 @@ func (d *Distributor) auditSkipped(state *document.DomainState) {
 	}
 	if added != 0 && was.skipped(state, stages.GateVerifiers) {
 		unfit, more := d.ledger.Unfit(added, time.Now(), maxSkipped)
-		all, omitted = append(all, unfit...), omitted+more
+		all = append(all, unfit...)
+		omitted = omitted + more
 	}
 	if len(all) > 0 {
 		lines := make([]string, len(all))
 		for i, l := range all {
 			lines[i] = l.String()
 		}
-		if slices.Sort(lines); omitted > 0 {
+		slices.Sort(lines)
+		if omitted > 0 {
 			lines = append(lines, fmt.Sprintf("and %d more", omitted))
 		}
 		for chunk := range slices.Chunk(lines, skippedPerRecord) {
@@ -69,7 +72,9 @@ func (d *Distributor) auditSkipped(state *document.DomainState) {
 	}
 	was.rotation = ""
 	if now != nil {
-		was.rotation, was.phase, was.since = now.ID, now.Phase, now.Since
+		was.rotation = now.ID
+		was.phase = now.Phase
+		was.since = now.Since
 	}
 }
 

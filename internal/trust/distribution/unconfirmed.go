@@ -19,7 +19,8 @@ func (d Distributor) lagging() (out []lag) {
 	if d.config.Board == nil {
 		return nil
 	}
-	doc, notes := d.config.Authority.Document(), d.config.Board.Others()
+	doc := d.config.Authority.Document()
+	notes := d.config.Board.Others()
 	all := doc.Revocations(d.config.Domain)
 	for _, l := range doc.Live() {
 		var applied uint64

@@ -200,7 +200,9 @@ func (d *Controller) domains(only trust.Domain) ([]*chanceryv1.TrustedDomain, er
 	for _, td := range slices.SortedFunc(maps.Keys(names), byName) {
 		one := &chanceryv1.TrustedDomain{TrustDomain: td.String(), Standing: Federated}
 		if f := k.byDomain[td]; f != nil {
-			one.Bundle, one.Previous, one.Since = f.stored.Bundle, f.stored.Previous, timestamppb.New(f.stored.Since)
+			one.Bundle = f.stored.Bundle
+			one.Previous = f.stored.Previous
+			one.Since = timestamppb.New(f.stored.Since)
 			one.Actor = f.stored.Actor
 			if f.bundle != nil {
 				one.Sequence = f.bundle.Sequence

@@ -11,7 +11,8 @@ import (
 
 func TestEndpointEmptiesAWithdrawnTrustDomain(t *testing.T) {
 	s := newWorld(t).server("a", nil)
-	d, target := s.Controller, pkitest.Must(trust.ParseDomain("target.example"))
+	d := s.Controller
+	target := pkitest.Must(trust.ParseDomain("target.example"))
 	err := d.config.Authority.Change(t.Context(), func(next *document.Document) error {
 		state := next.Of(d.config.Domain)
 		state.Rotation = &document.Rotation{

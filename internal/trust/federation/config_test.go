@@ -50,7 +50,10 @@ func TestParse(t *testing.T) {
 		{with(spiffe, func(c *RelationshipConfig) { c.EndpointID = "" }), nil, "federation[0].endpointID is missing"},
 		{with(spiffe, func(c *RelationshipConfig) { c.EndpointID = "spiffe://b.example" }), nil, "federation[0].endpointID: "},
 		{with(spiffe, func(c *RelationshipConfig) { c.Roots = "f" }), nil, "federation[0].roots: with https_spiffe"},
-		{with(spiffe, func(c *RelationshipConfig) { c.Bootstrap, c.EndpointID = "f", "spiffe://c.example/x" }), nil, "federation[0].bootstrap: applies only"},
+		{with(spiffe, func(c *RelationshipConfig) {
+			c.Bootstrap = "f"
+			c.EndpointID = "spiffe://c.example/x"
+		}), nil, "federation[0].bootstrap: applies only"},
 		{with(good, func(c *RelationshipConfig) { c.Bootstrap = "f" }), nil, "federation[0].bootstrap: applies only"},
 		{nil, end(func(c *EndpointConfig) { c.Listen = "" }), "bundleEndpoint.listen is missing"},
 		{nil, end(func(c *EndpointConfig) { c.Listen = "x" }), "bundleEndpoint.listen: "},
@@ -73,7 +76,8 @@ func TestParse(t *testing.T) {
 
 // TestD24AliasIsNotFederated: a domain is one or the other.
 func TestD24AliasIsNotFederated(t *testing.T) {
-	own, alias := must(trust.ParseDomain("cluster.local")), must(trust.ParseDomain("b.example"))
+	own := must(trust.ParseDomain("cluster.local"))
+	alias := must(trust.ParseDomain("b.example"))
 	_, err := Parse([]RelationshipConfig{{TrustDomain: "b.example", URL: "https://b.example/", Profile: "https_web"}}, nil, own, []trust.Domain{alias})
 	if err == nil || !strings.Contains(err.Error(), "federation[0].trustDomain: b.example is also trustDomainAliases[0]") || !strings.Contains(err.Error(), "in only one of the two") {
 		t.Error(err)

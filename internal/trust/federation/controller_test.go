@@ -80,7 +80,8 @@ func (w *world) serve() *world {
 	}})
 	s := httptest.NewTLSServer(h)
 	w.t.Cleanup(s.Close)
-	w.web, w.pool = s.URL, filepath.Join(w.t.TempDir(), "web.pem")
+	w.web = s.URL
+	w.pool = filepath.Join(w.t.TempDir(), "web.pem")
 	if err := os.WriteFile(w.pool, trust.EncodeCertificates(s.Certificate()), 0o600); err != nil {
 		w.t.Fatal(err)
 	}
@@ -155,7 +156,8 @@ func TestReplicasThatReadNone(t *testing.T) {
 	a.config.Notes = func() (now []board.Note) {
 		mu.Lock()
 		defer mu.Unlock()
-		now, notes = notes, next
+		now = notes
+		notes = next
 		return now
 	}
 	const why = "replica b has not reported support for federated trust domains (document format 4)"
@@ -178,7 +180,8 @@ func TestReplicasThatReadNone(t *testing.T) {
 	if err := a.peers.Load().poller.Refresh(t.Context(), partner); err != nil || a.k.Document().Needs() != 4 {
 		t.Fatalf("%v; the document has format %d", err, a.k.Document().Needs())
 	}
-	notes, next = nil, nil
+	notes = nil
+	next = nil
 	w.show(8, root("second"))
 	if err := a.peers.Load().poller.Refresh(t.Context(), partner); err != nil || a.stored().Sequence != 8 {
 		t.Errorf("the next one: %v", err)
@@ -242,7 +245,8 @@ func (s *server) lines(t *testing.T, text string) int {
 // TestDriverPolls: it alone; all have what it stored; an admin is answered by any of them.
 func TestDriverPolls(t *testing.T) {
 	w := newWorld(t).serve()
-	a, b := w.server("a", w.federated()), w.server("b", w.federated())
+	a := w.server("a", w.federated())
+	b := w.server("b", w.federated())
 	if !a.k.TakeLease(t.Context()) {
 		t.Fatal("a does not drive")
 	}

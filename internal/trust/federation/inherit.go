@@ -92,7 +92,8 @@ func (d *Controller) toInherit(doc *document.Document) (bundles map[string][]byt
 
 // mirror stores each bundle that differs, and records why it could not. It reports whether nothing is left to do.
 func (d *Controller) mirror(ctx context.Context) (done bool) {
-	a, failed := d.config.Authority, map[string]error{}
+	a := d.config.Authority
+	failed := map[string]error{}
 	bundles, differing := d.toInherit(a.Document())
 	left := len(differing)
 	for _, name := range differing {
@@ -186,7 +187,8 @@ func (d *Controller) inheritanceProblems() (all []*chanceryv1.GetStatusResponse_
 // OwnPeers returns what a parent must know to name this cluster's peers in a rotation of the root: those that it has
 // not inherited and that may need an import, and whether this cluster has a bundle endpoint.
 func (d *Controller) OwnPeers() (names []string, endpoint bool) {
-	k, e := d.known(), d.config.Place.endpoint
+	k := d.known()
+	e := d.config.Place.endpoint
 	followed := []string{k.document.ServerPin(d.config.Domain)}
 	if p := k.document.Of(d.config.Domain).Parent; p != nil {
 		followed = append(followed, p.Pin, p.Keys.Pin)

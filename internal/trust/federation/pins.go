@@ -125,7 +125,9 @@ func (d *Controller) advertise(k *known) {
 		own = endorsement.Trust{Pin: pin}.Follow(state.KeyHistory)
 	}
 	for _, b := range slices.Concat(k.served, k.endpoint) {
-		b.Pin, b.Follows, b.Learned = pin, follows, own
+		b.Pin = pin
+		b.Follows = follows
+		b.Learned = own
 	}
 }
 
@@ -133,7 +135,8 @@ func (d *Controller) advertise(k *known) {
 // rotation may finish before their next fetch. A CA knows only the peers whose bundles it has or wants itself.
 func (d *Controller) RotationNotes(urgent bool) []string {
 	const remedy = "give each the output of `chancery trust export` for `chancery trust import`"
-	k, e := d.known(), d.config.Place.endpoint
+	k := d.known()
+	e := d.config.Place.endpoint
 	switch {
 	case e == nil && len(k.byDomain)+len(d.peers.Load().relation) > 0:
 		return []string{fmt.Sprintf("this CA has no bundleEndpoint, so federated peers that trust it need an import: "+

@@ -44,7 +44,8 @@ func (d *Controller) EarlierReaders(now time.Time) (names []string) {
 	if e := d.config.Place.endpoint; e == nil || federation.Profile(e.Profile) != federation.SPIFFE {
 		return nil
 	}
-	r, window := &d.readers, d.readerWindow()
+	r := &d.readers
+	window := d.readerWindow()
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, host := range slices.Sorted(maps.Keys(r.last)) {

@@ -46,7 +46,8 @@ func (d *Controller) ShowNaming(
 	}
 	all := d.engine.Naming().Services()
 	if n := len(all); n > maxShown {
-		all, resp.Omitted = all[:maxShown], uint64(n-maxShown)
+		all = all[:maxShown]
+		resp.Omitted = uint64(n - maxShown)
 	}
 	for _, name := range all {
 		one := &chanceryv1.NamedService{Service: name}

@@ -68,7 +68,8 @@ func (p *Settings) WithRegistry(names []string, own trust.Domain, root, clusterD
 	for _, name := range names {
 		i := slices.IndexFunc(p.clusters, func(c cluster) bool { return c.name == name })
 		if i < 0 {
-			i, p.clusters = len(p.clusters), append(p.clusters, cluster{name: name, domain: own})
+			i = len(p.clusters)
+			p.clusters = append(p.clusters, cluster{name: name, domain: own})
 		}
 		p.clusters[i].fed = true
 	}
@@ -111,7 +112,8 @@ func Parse(c *Config, own trust.Domain, known []clusters.Config) (*Settings, err
 }
 
 func parseCluster(c ClusterConfig, own trust.Domain, known []clusters.Config) (out cluster, err error) {
-	out.name, out.domain = c.Name, own
+	out.name = c.Name
+	out.domain = own
 	if c.TrustDomain != "" {
 		out.domain, err = trust.ParseDomain(c.TrustDomain)
 		if err != nil {

@@ -353,7 +353,8 @@ func (d *Controller) Problems() []*health.Result {
 	if d == nil {
 		return nil
 	}
-	all, grace := health.Retrying(d.failures(0)...), failureGrace
+	all := health.Retrying(d.failures(0)...)
+	grace := failureGrace
 	if _, standing := d.engine.Naming().Lookup(""); standing == trust.NamingUnread {
 		all = append(all, &health.Result{Id: health.NamingUnread, Unknown: true})
 		grace = 0

@@ -22,7 +22,9 @@ func (d *Controller) Notices(cluster string) (all []events.Notice) {
 	}
 	for key, problems := range d.Cluster(cluster).Problems() {
 		n := kinds[key.Kind]
-		n.Namespace, n.Name, n.Reason = key.Namespace, key.Name, events.Invalid
+		n.Namespace = key.Namespace
+		n.Name = key.Name
+		n.Reason = events.Invalid
 		n.Message = events.Message("secure naming: ", []policy.Problem{{Message: strings.Join(problems, "; ")}})
 		all = append(all, n)
 	}

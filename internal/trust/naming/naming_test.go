@@ -134,7 +134,8 @@ func TestFollowsTheDocument(t *testing.T) {
 // TestOnlyNewsMakesListsAnew: a version of the document that says nothing new of aliases and revocations makes no list anew.
 func TestOnlyNewsMakesListsAnew(t *testing.T) {
 	var doc atomic.Pointer[document.Document]
-	now, version := time.Now(), uint64(0)
+	now := time.Now()
+	version := uint64(0)
 	state := func(s document.DomainState) {
 		version++
 		doc.Store(&document.Document{Version: version, Domains: map[string]*document.DomainState{"td": &s}})
@@ -169,7 +170,8 @@ func TestD25NoGrace(t *testing.T) {
 	var doc atomic.Pointer[document.Document]
 	now := time.Now()
 	by := func(p document.Predicate) document.Revocation { return document.Revocation{Predicate: p, Time: now} }
-	over, before := by(document.Predicate{IssuedBefore: &now}), now.Add(-time.Second)
+	over := by(document.Predicate{IssuedBefore: &now})
+	before := now.Add(-time.Second)
 	over.Until = &before
 	restored := by(document.Predicate{SPIFFEID: "spiffe://td/ns/shop/sa/web"})
 	restored.Restored = &now
@@ -209,7 +211,8 @@ func TestD25NoGrace(t *testing.T) {
 func TestShowNaming(t *testing.T) {
 	var doc atomic.Pointer[document.Document]
 	doc.Store(&document.Document{Version: 1, Domains: map[string]*document.DomainState{"td": {}}})
-	d, admin := desk(t, &doc), context.WithValue(t.Context(), who{}, true)
+	d := desk(t, &doc)
+	admin := context.WithValue(t.Context(), who{}, true)
 	if _, err := d.ShowNaming(t.Context(), &chanceryv1.ShowNamingRequest{}); status.Code(err) != codes.PermissionDenied {
 		t.Error(err)
 	}
@@ -251,7 +254,8 @@ func TestAClusterThatWasNeverRead(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	doc, reg := &document.Document{Version: 1, Domains: map[string]*document.DomainState{"td": {}}}, prometheus.NewRegistry()
+	doc := &document.Document{Version: 1, Domains: map[string]*document.DomainState{"td": {}}}
+	reg := prometheus.NewRegistry()
 	d, err := p.Open(Env{
 		Document: func() *document.Document { return doc }, Domain: domain(t, "td"), Logger: slog.New(slog.DiscardHandler), Metrics: reg,
 		Note: func(string, string) {}, ActorOf: func(context.Context) (string, error) { return "root", nil },

@@ -127,7 +127,8 @@ func Parse(c *Config, td trust.Domain, all *clusters.Clusters) (*Plan, error) {
 	if err != nil {
 		return nil, err
 	}
-	p.hint, p.floor = sync, 2*sync+reread
+	p.hint = sync
+	p.floor = 2*sync + reread
 	if b := c.ClusterTrustBundle; b != nil {
 		if err := signing.CheckSigner("publishing.clusterTrustBundle.signerName", b.SignerName); err != nil {
 			return nil, err

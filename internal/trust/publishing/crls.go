@@ -81,7 +81,8 @@ func (s *CRLSource) Loading() bool {
 	leads := s.leads()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	switch s.update(); {
+	s.update()
+	switch {
 	case s.last.IstioCRLs == nil || !s.gap.IsZero():
 		return true
 	case leads:
@@ -107,12 +108,16 @@ func (s *CRLSource) Delivered(epoch uint64) {
 
 // update computes the set again if it may be outdated. The caller holds mu.
 func (s *CRLSource) update() {
-	in, now, was := s.read(), time.Now(), s.last
+	in := s.read()
+	now := time.Now()
+	was := s.last
 	if in.Bundle == nil || now.Sub(s.checked) < crlRecheck && reflect.DeepEqual(in, s.input) {
 		return
 	}
-	s.input, s.checked = in, now
-	next, first := s.compute(in, now), was.IstioCRLs == nil
+	s.input = in
+	s.checked = now
+	next := s.compute(in, now)
+	first := was.IstioCRLs == nil
 	if next.revoking && len(in.Gaps) > 0 && next.Sidecars == "" && first ||
 		!first && was.Sidecars != "" && next.unenforced != "" {
 		if s.gap.IsZero() {
@@ -131,7 +136,8 @@ func (s *CRLSource) update() {
 	lacked := func(issuer string) bool { return !slices.Contains(was.issuers, issuer) }
 	if first && next.Sidecars != "" ||
 		!first && was.Sidecars != "" && (next.Sidecars == "" || slices.ContainsFunc(next.issuers, lacked)) {
-		next.Epoch, s.changed = next.Epoch+1, now
+		next.Epoch = next.Epoch + 1
+		s.changed = now
 	}
 	s.last = next
 }
@@ -160,7 +166,8 @@ func (s *CRLSource) compute(in distribution.IstioCRLs, now time.Time) crlSet {
 			out.Problem += "Istio's sidecars do not enforce revocation: " + out.unenforced
 		}
 	case wanted && (s.config.SidecarCRLs || revoking):
-		out.Sidecars, out.issuers = all, issuers
+		out.Sidecars = all
+		out.issuers = issuers
 		if full.CheckRustls() == nil {
 			out.Ztunnel = all // so that a sidecar may share its namespace
 		}
@@ -173,7 +180,8 @@ func (s *CRLSource) compute(in distribution.IstioCRLs, now time.Time) crlSet {
 // withRoots adds the CRLs of the roots for which the lists have none. It also returns a key for the issuer of each CRL,
 // and whether any has an entry.
 func withRoots(lists siblings.Lists, roots [][]byte) (_ siblings.Lists, issuers []string, revoking bool) {
-	all, given := slices.Concat(lists.CRLs, roots), len(lists.CRLs)
+	all := slices.Concat(lists.CRLs, roots)
+	given := len(lists.CRLs)
 	lists.CRLs = slices.Clone(lists.CRLs)
 	for i, der := range all {
 		l, err := x509.ParseRevocationList(der)
@@ -184,7 +192,8 @@ func withRoots(lists siblings.Lists, roots [][]byte) (_ siblings.Lists, issuers 
 		if i >= given && !slices.Contains(issuers, issuer) {
 			lists.CRLs = append(lists.CRLs, der)
 		}
-		issuers, revoking = append(issuers, issuer), revoking || len(l.RevokedCertificateEntries) > 0
+		issuers = append(issuers, issuer)
+		revoking = revoking || len(l.RevokedCertificateEntries) > 0
 	}
 	return lists, issuers, revoking
 }

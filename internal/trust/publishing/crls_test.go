@@ -54,9 +54,12 @@ func (c *testCA) crl(validFor time.Duration, entries int) []byte {
 }
 
 func TestCRLsForIstio(t *testing.T) {
-	root, other := newCA("root", nil), newCA("other root", nil)
-	issuer, namesake := newCA("issuer", root), newCA("issuer", root)
-	ofRoot, ofIssuer := root.crl(time.Hour, 0), issuer.crl(time.Hour, 1)
+	root := newCA("root", nil)
+	other := newCA("other root", nil)
+	issuer := newCA("issuer", root)
+	namesake := newCA("issuer", root)
+	ofRoot := root.crl(time.Hour, 0)
+	ofIssuer := issuer.crl(time.Hour, 1)
 	for name, tc := range map[string]struct {
 		crls              [][]byte
 		moreRoots         []*x509.Certificate
@@ -80,7 +83,8 @@ func TestCRLsForIstio(t *testing.T) {
 		got := sourceOf(config, &distribution.IstioCRLs{
 			Bundle: b, Lists: siblings.Lists{CRLs: tc.crls, Issuers: [][]byte{issuer.Raw}},
 		}).Current()
-		sidecars, ztunnel := strings.Count(got.Sidecars, "BEGIN X509 CRL"), strings.Count(got.Ztunnel, "BEGIN X509 CRL")
+		sidecars := strings.Count(got.Sidecars, "BEGIN X509 CRL")
+		ztunnel := strings.Count(got.Ztunnel, "BEGIN X509 CRL")
 		if sidecars != tc.sidecars || ztunnel != tc.ztunnel || got.Generation != 7 {
 			t.Errorf("%s: %d CRLs for sidecars and %d for ztunnel, of generation %d", name, sidecars, ztunnel,
 				got.Generation)
@@ -97,10 +101,12 @@ func sourceOf(c IstioConfig, in *distribution.IstioCRLs) *CRLSource {
 
 func TestSidecarsGetTheRootsCRL(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		root, external := newCA("root", nil), newCA("external root", nil)
+		root := newCA("root", nil)
+		external := newCA("external root", nil)
 		issuer := newCA("issuer", root)
 		ofRoot := [][]byte{root.crl(time.Hour, 0)}
-		empty, revoking := [][]byte{issuer.crl(time.Hour, 0)}, [][]byte{issuer.crl(time.Hour, 1)}
+		empty := [][]byte{issuer.crl(time.Hour, 0)}
+		revoking := [][]byte{issuer.crl(time.Hour, 1)}
 		for name, tc := range map[string]struct {
 			crls, roots       [][]byte
 			moreRoots         []*x509.Certificate
@@ -130,8 +136,10 @@ func TestSidecarsGetTheRootsCRL(t *testing.T) {
 			})
 			s.Current()
 			time.Sleep(gapGrace)
-			got, why := s.Current(), s.Unenforced()
-			sidecars, ztunnel := strings.Count(got.Sidecars, "BEGIN X509 CRL"), strings.Count(got.Ztunnel, "BEGIN X509 CRL")
+			got := s.Current()
+			why := s.Unenforced()
+			sidecars := strings.Count(got.Sidecars, "BEGIN X509 CRL")
+			ztunnel := strings.Count(got.Ztunnel, "BEGIN X509 CRL")
 			if sidecars != tc.sidecars || ztunnel != tc.ztunnel || got.SidecarsOnRevocation != (sidecars == 0 && why == "") ||
 				got.Problem != "" || (why == "") != (tc.why == "") || !strings.Contains(why, tc.why) {
 				t.Errorf("%s: %d CRLs for sidecars and %d for ztunnel; on revocation: %t; problem: %q; reason: %q", name,

@@ -133,7 +133,10 @@ func (e Env) open(c kubepublish.Config, cluster clusters.Config) (_ *kubepublish
 func (e Env) openOther(c kubepublish.Config, cluster clusters.Config) (*kubepublish.Publisher, error) {
 	c.ConfigMaps = maps.Clone(c.ConfigMaps)
 	delete(c.ConfigMaps, publish.LinkerdConfigMap)
-	c.Signer, c.Only, c.Istio, c.Logger = "", nil, nil, c.Logger.With("cluster", cluster.Name)
+	c.Signer = ""
+	c.Only = nil
+	c.Istio = nil
+	c.Logger = c.Logger.With("cluster", cluster.Name)
 	c.Metrics = prometheus.NewRegistry() // the metrics have no label for the cluster; findings report its failures
 	return e.open(c, cluster)
 }

@@ -45,7 +45,8 @@ func (s *Set) others(own *document.DomainState, now time.Time) (all []other) {
 func (s *source) other() other {
 	o := other{source: s, known: s.state.Load()}
 	if h := s.heard.Load(); h != nil {
-		o.last, o.fresh = h.report, !h.stale
+		o.last = h.report
+		o.fresh = !h.stale
 		if o.fresh {
 			o.flaw = h.flaw
 		}
@@ -113,7 +114,8 @@ func accepts(own *document.DomainState, root string, issuer *document.Authority)
 
 // Gate implements stages.Evidence.Siblings.
 func (s *Set) Gate(own *document.DomainState, now time.Time) (g stages.Gate, responding bool) {
-	r, next := own.Rotation, own.Successor()
+	r := own.Rotation
+	next := own.Successor()
 	var question func(*Report) []string
 	switch {
 	case r.Phase == document.PhaseDistribute && r.Kind == document.KindRoot:
@@ -135,7 +137,9 @@ func (s *Set) Gate(own *document.DomainState, now time.Time) (g stages.Gate, res
 			continue
 		}
 		lines := o.ask(question)
-		g.Name, g.Want, g.Waiting = stages.GateSiblings, g.Want+1, append(g.Waiting, lines...)
+		g.Name = stages.GateSiblings
+		g.Want = g.Want + 1
+		g.Waiting = append(g.Waiting, lines...)
 		if len(lines) == 0 {
 			g.Have++
 		} else if o.reports() && slices.Contains(o.last.Roots, r.ToRoot) {

@@ -25,7 +25,8 @@ func rotating(phase document.Phase) *document.DomainState {
 
 func report(signing string, roots []string, to string, phase document.Phase, waiting ...string) Report {
 	r := Report{CRLs: map[string][]string{"first": nil, "next": nil}}
-	r.Signing, r.Roots = signing, roots
+	r.Signing = signing
+	r.Roots = roots
 	if to != "" {
 		r.Progress = &document.Progress{ToRoot: to, Phase: phase, Waiting: waiting}
 	}
@@ -62,7 +63,10 @@ func TestGateByReport(t *testing.T) {
 			change(ready(), func(r *Report) { r.CRLs["next"] = []string{"ca-1"} }), "replica ca-1", "phase"},
 		"does not list this CA": {change(ready(), func(r *Report) { r.CRLs = nil }), "", "phase"},
 		"a replica without a cache": {
-			change(ready(), func(r *Report) { r.CRLs, r.Partial = nil, true }), "has not loaded", "phase"},
+			change(ready(), func(r *Report) {
+				r.CRLs = nil
+				r.Partial = true
+			}), "has not loaded", "phase"},
 	} {
 		s := withServer(newWorld(t))
 		for phase, want := range map[document.Phase]string{distribute: tc.distribute, reissue: tc.reissue} {
@@ -86,7 +90,9 @@ func TestGateByReport(t *testing.T) {
 }
 
 func TestSiblingsWithoutAReport(t *testing.T) {
-	w, own, now := newWorld(t), rotating(document.PhaseDistribute), time.Now()
+	w := newWorld(t)
+	own := rotating(document.PhaseDistribute)
+	now := time.Now()
 	holds := func(s *Set, at time.Time, want string) {
 		t.Helper()
 		if g, _ := s.Gate(own, at); g.Passed != (want == "") || !strings.Contains(strings.Join(g.Waiting, "\n"), want) {
@@ -113,7 +119,8 @@ func TestSiblingsWithoutAReport(t *testing.T) {
 	w.write(t, files, w.east.lists(1))
 	holds(files, now, "sibling east: needs action")
 
-	silent, lists := withServer(w), w.east.lists(1)
+	silent := withServer(w)
+	lists := w.east.lists(1)
 	holds(silent, now.AddDate(1, 0, 0), "does not answer")
 	silent.sources[0].state.Store(newState(&lists))
 	holds(silent, now, "until its issuer expires")
@@ -121,7 +128,9 @@ func TestSiblingsWithoutAReport(t *testing.T) {
 }
 
 func TestARootStaysWhileASiblingNeedsIt(t *testing.T) {
-	s, own, both := withServer(newWorld(t)), rotating(document.PhaseDistribute), []string{"old", "new"}
+	s := withServer(newWorld(t))
+	own := rotating(document.PhaseDistribute)
+	both := []string{"old", "new"}
 	want := func(what string, removable bool) {
 		t.Helper()
 		if err := s.CheckRemoval(own, "new", time.Now()); (err == nil) != removable {
@@ -143,7 +152,8 @@ func TestARootStaysWhileASiblingNeedsIt(t *testing.T) {
 }
 
 func TestTheNewestIssuersFitInAStatusRecord(t *testing.T) {
-	w, s := newWorld(t), new(Selection)
+	w := newWorld(t)
+	s := new(Selection)
 	for range 100 {
 		s.issuers = append(s.issuers, newCA("sibling", w.root).cert)
 	}

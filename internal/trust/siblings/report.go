@@ -40,7 +40,8 @@ func (r Report) encode() []byte {
 // redacted returns the report without the names of pods, machines and replicas. It passes and holds the same gates.
 func (r Report) redacted() Report {
 	out := Report{Pin: r.Pin, Idle: r.Idle, Partial: r.Partial, Shared: r.Shared, CRLs: map[string][]string{}}
-	out.Roots, out.Signing = r.Roots, r.Signing
+	out.Roots = r.Roots
+	out.Signing = r.Signing
 	if p := r.Progress; p != nil {
 		out.Progress = &document.Progress{ToRoot: p.ToRoot, Phase: p.Phase, Responding: p.Responding}
 		if len(p.Waiting) > 0 {
@@ -110,7 +111,8 @@ func (s *source) hear(data []byte, failed error) {
 	case failed != nil && last == nil:
 		return
 	case failed != nil:
-		*next, next.stale = *last, true
+		*next = *last
+		next.stale = true
 	case len(data) == 0:
 		next.flaw = "it runs a release before 0.4.0, which sends no report"
 	default:

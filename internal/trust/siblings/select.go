@@ -122,7 +122,8 @@ func (s *Set) Select(own Lists, b *trust.Bundle, t Topology, now time.Time) *Sel
 			if complete {
 				out.Missing = append(out.Missing, fmt.Sprintf("the CRLs of all CAs together are unusable: %v", err))
 			}
-			all, complete = own, false
+			all = own
+			complete = false
 		}
 	}
 	out.All = all

@@ -39,7 +39,9 @@ func (s *Service) report(withNames bool) []byte {
 	defer s.mu.Unlock()
 	if time.Since(s.made) >= pollInterval/2 {
 		r := s.Report()
-		s.full, s.redacted, s.made = r.encode(), r.redacted().encode(), time.Now()
+		s.full = r.encode()
+		s.redacted = r.redacted().encode()
+		s.made = time.Now()
 	}
 	if withNames {
 		return s.full
@@ -83,7 +85,8 @@ func (s *Service) getCRLs(_ any, stream grpc.ServerStream) error {
 	}
 	resp := &chanceryv1.GetCRLsResponse{Digest: all.GetDigest(), Report: s.report(s.fromServer(stream.Context()))}
 	if !bytes.Equal(req.GetKnownDigest(), all.GetDigest()) {
-		resp.Crls, resp.Issuers = all.GetCrls(), all.GetIssuers()
+		resp.Crls = all.GetCrls()
+		resp.Issuers = all.GetIssuers()
 	}
 	return stream.SendMsg(resp)
 }

@@ -69,7 +69,8 @@ type world struct {
 
 func newWorld(t *testing.T) *world {
 	w := &world{root: newCA("root", nil)}
-	w.own, w.east = newCA("own", w.root), newCA("east", w.root)
+	w.own = newCA("own", w.root)
+	w.east = newCA("east", w.root)
 	w.bundle = must(trust.NewBundle(must(trust.ParseDomain("td")), 1, []*x509.Certificate{w.root.cert}))
 	w.env = Env{t.TempDir(), func() (*trust.Bundle, error) { return w.bundle, nil }, slog.New(slog.DiscardHandler)}
 	w.file = Config{Name: "east", Files: []string{filepath.Join(t.TempDir(), "east.pem")}}
@@ -98,8 +99,10 @@ func expect(t *testing.T, what string, s *Selection, crls int, says string) {
 
 func TestSelectByTopology(t *testing.T) {
 	w := newWorld(t)
-	empty, revoking := w.own.lists(1), w.own.lists(2, 7)
-	external, downstream := Topology{ExternalRoot: true}, Topology{Downstream: []string{"spiffe://td/edge"}}
+	empty := w.own.lists(1)
+	revoking := w.own.lists(2, 7)
+	external := Topology{ExternalRoot: true}
+	downstream := Topology{Downstream: []string{"spiffe://td/edge"}}
 	for name, tc := range map[string]struct {
 		siblings []Config
 		own      Lists
@@ -140,7 +143,8 @@ func TestALargeHierarchyKeepsItsCRLsBesideASibling(t *testing.T) {
 
 func TestLastGoodCRLs(t *testing.T) {
 	w := newWorld(t)
-	s, own := Open([]Config{w.file}, w.env), w.own.lists(1)
+	s := Open([]Config{w.file}, w.env)
+	own := w.own.lists(1)
 	at := func(d time.Duration) *Selection {
 		return s.Select(own, w.bundle, Topology{Downstream: []string{"east"}}, time.Now().Add(d))
 	}
@@ -178,7 +182,9 @@ func TestLastGoodCRLs(t *testing.T) {
 
 func TestOwnCRLsOutlastASibling(t *testing.T) {
 	w := newWorld(t)
-	s, own, lists := withServer(w), w.own.lists(1, 7), w.east.lists(1)
+	s := withServer(w)
+	own := w.own.lists(1, 7)
+	lists := w.east.lists(1)
 	at := func(d time.Duration) *Selection { return s.Select(own, w.bundle, Topology{}, time.Now().Add(d)) }
 	expect(t, "never reached", at(0), 1, "lost: they have not been loaded")
 	s.sources[0].state.Store(newState(&lists))
@@ -203,7 +209,8 @@ func TestSiblingWithAnotherRootToo(t *testing.T) {
 func TestChecksForIstio(t *testing.T) {
 	w := newWorld(t)
 	own := w.own.lists(1)
-	withRoot, sameName := join(own, w.root.lists(1)), join(own, newCA("own", w.root).lists(1))
+	withRoot := join(own, w.root.lists(1))
+	sameName := join(own, newCA("own", w.root).lists(1))
 	if own.CheckFullChain() == nil || withRoot.CheckFullChain() != nil {
 		t.Errorf("without the root's CRL: %v; with it: %v", own.CheckFullChain(), withRoot.CheckFullChain())
 	}

@@ -106,7 +106,8 @@ func (s *source) gapInputs() string {
 		return ""
 	}
 	r := *h.report
-	r.Report, r.Idle = document.Report{}, nil
+	r.Report = document.Report{}
+	r.Idle = nil
 	return string(r.encode())
 }
 

@@ -192,7 +192,8 @@ func (s *source) poll(ctx context.Context) bool {
 		return false
 	}
 	next := newState(good)
-	next.err, next.since = err, last.since
+	next.err = err
+	next.since = last.since
 	next.former = last.former
 	left := func(c *x509.Certificate) bool { return !slices.ContainsFunc(next.signers, c.Equal) }
 	if slices.ContainsFunc(last.signers, left) && last.good.revokes() {
@@ -244,7 +245,8 @@ func (s *source) check(next, last *Lists) error {
 	if err != nil {
 		return err
 	}
-	now, remote := time.Now(), s.Server != ""
+	now := time.Now()
+	remote := s.Server != ""
 	if _, err := next.current(b, remote, now); err != nil || last == nil {
 		return err
 	}

@@ -79,7 +79,8 @@ func (p *ParentSettings) open(e ParentEnv) (renewal.Parent, error) {
 			Log:   e.Log,
 			LogID: e.Authority.LogID}
 		if c.Files.TLS != "" {
-			cfg.Dir, cfg.Layout = c.Files.TLS, files.TLS
+			cfg.Dir = c.Files.TLS
+			cfg.Layout = files.TLS
 		}
 		return parentfiles.New(cfg), nil
 	case "chancery":

@@ -98,7 +98,8 @@ func lacksEndorsement(err error) bool {
 // that key yet. A parent before 0.4.0 shows no endorsement, so such a server renews as it did without the pin. The
 // first signed state ends that.
 func (p *ParentSettings) RenewsUnpinned(a *authority.Manager, td trust.Domain, root string) bool {
-	doc, c := a.Document(), p.config.Chancery
+	doc := a.Document()
+	c := p.config.Chancery
 	issuer, err := doc.Active(td, document.KindIssuer)
 	neverFollowed := err == nil && issuer.RootID() == root && doc.Of(td).Parent == nil
 	return neverFollowed && c.ServerRoots != "" && c.TokenFile != ""
@@ -117,14 +118,15 @@ func (p *ParentSettings) openFollowed(e ParentEnv) *client.Parent {
 		}
 		return anchor.FollowKeys(nil)
 	}
-	c.Roots, c.RootsAt = func() ([]*x509.Certificate, error) {
+	c.Roots = func() ([]*x509.Certificate, error) {
 		keys() // before each connection
 		bundle, err := e.Authority.Document().Bundle(e.Domain)
 		if err != nil {
 			return nil, err
 		}
 		return bundle.All(), nil
-	}, "the authority document"
+	}
+	c.RootsAt = "the authority document"
 	if f := p.config.Chancery; f.JoinTokenFile != "" {
 		joined := func() bool {
 			parent := e.Authority.Document().Of(e.Domain).Parent

@@ -96,11 +96,13 @@ func (k *KeyStores) Open(ctx context.Context, ref string) (crypto.Signer, error)
 // Delete implements keys.Store. One of two stores may reject the reference, so only a failure of all is an error.
 func (k *KeyStores) Delete(ctx context.Context, ref string) error {
 	k.inCurrent.Delete(ref)
-	err, deleted := k.Err(), false
+	err := k.Err()
+	deleted := false
 	for _, store := range []KeyStore{k.current, k.previous} {
 		if store != nil {
 			failed := store.Delete(ctx, ref)
-			err, deleted = errors.Join(err, failed), deleted || failed == nil
+			err = errors.Join(err, failed)
+			deleted = deleted || failed == nil
 		}
 	}
 	if deleted {

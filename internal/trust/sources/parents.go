@@ -49,7 +49,8 @@ type Renewer struct {
 func OpenParents(
 	current, previous *ParentSettings, e ParentEnv, sealer *keys.Sealer, store keys.Store,
 ) (*Renewer, error) {
-	e.sealer, e.keys = sealer, store
+	e.sealer = sealer
+	e.keys = store
 	return openParents(current, previous, e)
 }
 
@@ -64,10 +65,12 @@ func openParents(current, previous *ParentSettings, e ParentEnv) (*Renewer, erro
 		Early: current.config.CertManager != nil && !current.config.FollowRoots,
 	}
 	if previous != nil {
-		c.Previous, c.PreviousName = &parentClients{settings: previous, env: e}, previous.kind
+		c.Previous = &parentClients{settings: previous, env: e}
+		c.PreviousName = previous.kind
 	}
 	if current.pin != "" {
-		followed, stream := current.openFollowed(e), new(parentStream)
+		followed := current.openFollowed(e)
+		stream := new(parentStream)
 		c.Parent = followedParent{client: followed, unpinned: parent, stream: stream}
 		return &Renewer{renewal.New(c), nil, followed, stream, vaultCredentials(nil, previous)}, nil
 	}

@@ -361,7 +361,8 @@ func required(fields map[string]string) error {
 			names = append(names, name)
 		}
 	}
-	if slices.Sort(names); len(names) > 0 {
+	slices.Sort(names)
+	if len(names) > 0 {
 		return fmt.Errorf(".%s is missing", names[0])
 	}
 	return nil

@@ -139,11 +139,13 @@ func (c *Checker) parentProblems() []*adminapi.Problem {
 	if c.Parent == nil || c.Parent.followed != nil { // a followed parent's roots need no admin
 		return nil
 	}
-	a, key := c.Authority, "parent"
+	a := c.Authority
+	key := "parent"
 	if !c.HasParent {
 		key = "previous.parent"
 	}
-	offer, roots := c.Parent.renewer.Offer(), a.ExternalRoots()
+	offer := c.Parent.renewer.Offer()
+	roots := a.ExternalRoots()
 	if root := c.offeredRoot(); root != nil {
 		p := offered(key, root)
 		if i := a.InUse(); i != nil && len(roots) > 0 {
@@ -239,7 +241,9 @@ func (c *Checker) SVIDTypeProblems() []*adminapi.Problem {
 	if issuer == nil || c.rotatesRoot() {
 		return nil
 	}
-	have, want, text := issuer.SVIDKeyType(), cmp.Or(c.SVIDKeyType, ca.P256), ""
+	have := issuer.SVIDKeyType()
+	want := cmp.Or(c.SVIDKeyType, ca.P256)
+	text := ""
 	if have != want {
 		text = fmt.Sprintf("is %s, but SVIDs have %s keys until the root is rotated", want, have)
 	} else if i := slices.IndexFunc(issuer.Chain(), isClassical); i >= 0 && have.PostQuantum() {

@@ -53,7 +53,10 @@ type Result struct {
 }
 
 func (r *Result) deny(by string, status int) {
-	r.Outcome, r.By, r.Status, r.Provider = policy.Denied, by, status, ""
+	r.Outcome = policy.Denied
+	r.By = by
+	r.Status = status
+	r.Provider = ""
 }
 
 // traffic is a request, or a connection, on its way through filters.
@@ -83,7 +86,8 @@ func begin(q policy.Query, o Options, http bool) (*traffic, error) {
 	if q.Request == nil {
 		return nil, errors.New("HTTP query has no request")
 	}
-	t.path, t.headers = q.Request.Path, q.Request.Headers
+	t.path = q.Request.Path
+	t.headers = q.Request.Headers
 	if q.Request.Claims != nil && !o.Wire {
 		t.set(jwtFilter, "payload", map[string]any(q.Request.Claims))
 	}
@@ -149,7 +153,10 @@ func choose(chains []*listenerv3.FilterChain, q policy.Query, o Options) (*liste
 	for _, c := range chains {
 		m := proto.CloneOf(c.GetFilterChainMatch())
 		if m != nil {
-			m.TransportProtocol, m.ApplicationProtocols, m.DestinationPort, m.ServerNames = "", nil, nil, nil
+			m.TransportProtocol = ""
+			m.ApplicationProtocols = nil
+			m.DestinationPort = nil
+			m.ServerNames = nil
 			if !proto.Equal(m, &listenerv3.FilterChainMatch{}) {
 				return nil, fmt.Errorf("chain %s: match %v is not supported", c.GetName(), m)
 			}
@@ -191,7 +198,9 @@ func handshake(c *listenerv3.FilterChain, q *policy.Query, o Options) (plain, ok
 	transport, _ := client(*q, o)
 	s := c.GetTransportSocket()
 	if s == nil {
-		q.Peer.ID, q.Peer.DNS, q.Peer.TLS = policy.Peer{}.ID, "", false
+		q.Peer.ID = policy.Peer{}.ID
+		q.Peer.DNS = ""
+		q.Peer.TLS = false
 		return true, transport == "raw_buffer" || q.Request == nil, nil
 	}
 	var t tlsv3.DownstreamTlsContext

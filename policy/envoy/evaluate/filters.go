@@ -107,7 +107,8 @@ func (t *traffic) extAuthz(name string, enabled *matcherv3.MetadataMatcher, prov
 		t.result.deny(name, statusDenied)
 	default:
 		if t.result.Outcome != policy.NeedsExternal {
-			t.result.Outcome, t.result.Provider = policy.NeedsExternal, provider
+			t.result.Outcome = policy.NeedsExternal
+			t.result.Provider = provider
 		}
 	}
 	return nil

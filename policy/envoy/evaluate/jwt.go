@@ -170,9 +170,11 @@ func (v *verification) missing(of []string) (string, error) {
 
 // tokens finds those at a provider's places.
 func (t *traffic) tokens(p *jwtv3.JwtProvider) ([]string, error) {
-	headers, params := p.GetFromHeaders(), p.GetFromParams()
+	headers := p.GetFromHeaders()
+	params := p.GetFromParams()
 	if len(headers)+len(params)+len(p.GetFromCookies()) == 0 {
-		headers, params = []*jwtv3.JwtHeader{{Name: "Authorization", ValuePrefix: "Bearer "}}, []string{"access_token"}
+		headers = []*jwtv3.JwtHeader{{Name: "Authorization", ValuePrefix: "Bearer "}}
+		params = []string{"access_token"}
 	}
 	var out []string
 	for _, h := range headers {

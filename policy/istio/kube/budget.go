@@ -54,7 +54,10 @@ func (b *budget) begin(f *feed) func(runtime.Object) runtime.Object {
 
 // discardSpec leaves a spec that every parser finds invalid. It closes what an object without a known target closes.
 func (o *object) discardSpec() {
-	o.spec, o.Labels, o.Annotations, o.Status = json.RawMessage(`""`), nil, nil, status{}
+	o.spec = json.RawMessage(`""`)
+	o.Labels = nil
+	o.Annotations = nil
+	o.Status = status{}
 }
 
 func (b *budget) end(f *feed) {

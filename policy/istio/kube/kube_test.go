@@ -424,7 +424,10 @@ func testStatus(t *testing.T, s *apiserver.Server) {
 	if now := policyAgain(t, b, "a").GetResourceVersion(); now != version || b.countPuts() != puts {
 		t.Errorf("it was written again without need (%s, %s), or told of (%d, %d)", version, now, puts, b.countPuts())
 	}
-	outcome.Accepted, outcome.LastGood, outcome.Rejections, outcome.Of = false, true, []string{"node-1: no"}, 2
+	outcome.Accepted = false
+	outcome.LastGood = true
+	outcome.Rejections = []string{"node-1: no"}
+	outcome.Of = 2
 	outcome.Errors = []policy.Problem{{Field: "spec.rules[0]", Message: "is wrong"}}
 	outcome.Warnings = []policy.Problem{{Message: "look"}}
 	write()
@@ -633,7 +636,9 @@ func testWebhook(t *testing.T, s *apiserver.Server) {
 	}})
 	defer hook.Close()
 	ca := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: hook.Certificate().Raw})
-	fail, none, url := admissionregistrationv1.Fail, admissionregistrationv1.SideEffectClassNone, hook.URL+"/"
+	fail := admissionregistrationv1.Fail
+	none := admissionregistrationv1.SideEffectClassNone
+	url := hook.URL + "/"
 	_, err = s.Client.AdmissionregistrationV1().ValidatingWebhookConfigurations().Create(t.Context(), &admissionregistrationv1.ValidatingWebhookConfiguration{
 		ObjectMeta: metav1.ObjectMeta{Name: "chancery-policy"},
 		Webhooks: []admissionregistrationv1.ValidatingWebhook{{

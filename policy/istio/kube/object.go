@@ -71,7 +71,9 @@ func (o *object) UnmarshalJSON(data []byte) error {
 		}
 	}
 	delete(o.Annotations, lastApplied)
-	o.ManagedFields, o.OwnerReferences, o.Finalizers = nil, nil, nil
+	o.ManagedFields = nil
+	o.OwnerReferences = nil
+	o.Finalizers = nil
 	return nil
 }
 

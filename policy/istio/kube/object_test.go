@@ -29,13 +29,15 @@ func TestStrayFieldsAreIgnored(t *testing.T) {
 
 func TestListsAreBoundedForEachNamespace(t *testing.T) {
 	r := new(Reader)
-	one, other := &feed{r: r, kind: istioKinds[0]}, &feed{r: r, kind: istioKinds[1]}
+	one := &feed{r: r, kind: istioKinds[0]}
+	other := &feed{r: r, kind: istioKinds[1]}
 	spec := json.RawMessage(`"` + strings.Repeat("x", 1<<20-2) + `"`)
 	list := func(f *feed, namespace string, n int) (kept int, last *object) {
 		trim := r.budget.begin(f)
 		for range n {
 			last = &object{spec: spec}
-			last.Namespace, last.Name = namespace, "a"
+			last.Namespace = namespace
+			last.Name = "a"
 			if trim(last); len(last.spec) == len(spec) {
 				kept++
 			}
@@ -73,7 +75,8 @@ func TestAPanicClosesOnlyItsObject(t *testing.T) {
 	}}}
 	f := &feed{r: r, kind: Kind{Group: "policy.linkerd.io", Kind: "Server", Versions: []string{"v1"}}, log: slog.New(slog.DiscardHandler)}
 	o := &object{spec: json.RawMessage(`{"bomb": 1}`)}
-	o.Namespace, o.Name = "tenant", "a"
+	o.Namespace = "tenant"
+	o.Name = "a"
 	if read, e := f.parse(o); e == nil || read.Ref.Namespace != "tenant" || !strings.Contains(fmt.Sprint(read.Errors), "a bug") {
 		t.Errorf("the object is %+v", read.Object)
 	}

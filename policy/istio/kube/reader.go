@@ -264,7 +264,8 @@ func (f *feed) parse(o *object) (r Read, e *entry) {
 
 func (f *feed) parseAsIs(o *object) (Read, *entry) {
 	c := &f.r.config
-	r, ours := Read{JSON: o.text(&f.kind)}, true
+	r := Read{JSON: o.text(&f.kind)}
+	ours := true
 	if f.kind.isIstio() {
 		r.Object = c.Options.ParseJSON(r.JSON, c.Source)
 	} else {
@@ -273,7 +274,8 @@ func (f *feed) parseAsIs(o *object) (Read, *entry) {
 			return Read{}, nil
 		}
 	}
-	r.Ref, r.Resource = f.kind.ref(o.Namespace, o.Name), o.ResourceVersion
+	r.Ref = f.kind.ref(o.Namespace, o.Name)
+	r.Resource = o.ResourceVersion
 	if o.unread {
 		r.Errors = []policy.Problem{{Message: fmt.Sprintf(
 			"not read: the policies of namespace %s take more than %d MiB", o.Namespace, maxListedBytes>>20)}}
@@ -377,7 +379,8 @@ func (f *feed) replace(list []runtime.Object) {
 			continue
 		}
 		if r, e := f.parse(o); e != nil {
-			all, next[r.Ref] = append(all, r), e
+			all = append(all, r)
+			next[r.Ref] = e
 		}
 	}
 	f.mu.Lock()
@@ -391,7 +394,8 @@ func (f *feed) replace(list []runtime.Object) {
 			e.last = was.last
 		}
 	}
-	f.known, f.read = next, true
+	f.known = next
+	f.read = true
 	f.mu.Unlock()
 	f.changed()
 }

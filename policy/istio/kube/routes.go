@@ -110,7 +110,8 @@ func parentConditions(o Outcome, parent Parent, was []condition) []condition {
 			{Type: Accepted, Status: "False", Reason: "NoMatchingParent", Message: clip(parent.Unmatched)},
 		}
 	default:
-		all[0].Reason, all[0].Message = "Accepted", strings.TrimSuffix(words("accepted; ", o.Warnings), "; ")
+		all[0].Reason = "Accepted"
+		all[0].Message = strings.TrimSuffix(words("accepted; ", o.Warnings), "; ")
 	}
 	return all
 }

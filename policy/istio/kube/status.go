@@ -121,7 +121,8 @@ func stamp(next, previous []condition, generation int64, now time.Time) (c chang
 	for i := range next {
 		want := &next[i]
 		was, there := findCondition(previous, want.Type)
-		want.ObservedGeneration, want.LastTransitionTime = cmp.Or(want.ObservedGeneration, generation), text.Time(now)
+		want.ObservedGeneration = cmp.Or(want.ObservedGeneration, generation)
+		want.LastTransitionTime = text.Time(now)
 		if there && was.Status == want.Status {
 			want.LastTransitionTime = was.LastTransitionTime
 		}
@@ -146,16 +147,22 @@ func conditions(o Outcome) []condition {
 	accepted := condition{Type: Accepted, Status: "True", Reason: "Valid", Message: words("", o.Warnings)}
 	switch {
 	case !o.Accepted && o.LastGood:
-		accepted.Status, accepted.Reason, accepted.Message = "False", "LastGoodCounts", words(
+		accepted.Status = "False"
+		accepted.Reason = "LastGoodCounts"
+		accepted.Message = words(
 			"invalid; the last valid version remains in effect: ", o.Errors)
 	case !o.Accepted && o.NoFallback:
-		accepted.Status, accepted.Reason, accepted.Message = "False", "Invalid", words(
+		accepted.Status = "False"
+		accepted.Reason = "Invalid"
+		accepted.Message = words(
 			"invalid, so it grants nothing until it is fixed: ", o.Errors)
 	case o.Ignored:
 		accepted = condition{Type: Accepted, Status: "False", Reason: "Invalid",
 			Message: words("invalid, so it is ignored until it is fixed: ", o.Errors)}
 	case !o.Accepted:
-		accepted.Status, accepted.Reason, accepted.Message = "False", "Invalid", words(
+		accepted.Status = "False"
+		accepted.Reason = "Invalid"
+		accepted.Message = words(
 			"invalid, with no earlier valid version: all traffic to its target is denied until it is fixed: ", o.Errors)
 	case len(o.Warnings) > 0:
 		accepted.Reason = "ValidWithWarnings"
@@ -166,8 +173,9 @@ func conditions(o Outcome) []condition {
 		attached.Message += ", such as " + strings.Join(o.Examples, ", ")
 	}
 	if o.Attached == 0 {
-		attached.Status, attached.Reason, attached.Message = "False", "NoWorkload",
-			"its selector or targetRefs match no known workload"
+		attached.Status = "False"
+		attached.Reason = "NoWorkload"
+		attached.Message = "its selector or targetRefs match no known workload"
 	}
 	if o.Ref.Group == "" {
 		return []condition{accepted, attached, programmed(o)}
@@ -183,15 +191,23 @@ func programmed(o Outcome) condition {
 	c := condition{Type: Programmed, Status: "True", Reason: "Programmed", Message: applied}
 	switch {
 	case len(o.Rejections) > 0:
-		c.Status, c.Reason, c.Message = "False", "Rejected", applied+"; rejected: "+strings.Join(o.Rejections, "; ")
+		c.Status = "False"
+		c.Reason = "Rejected"
+		c.Message = applied + "; rejected: " + strings.Join(o.Rejections, "; ")
 	case o.Unenforced > 0:
-		c.Status, c.Reason, c.Message = "False", "NotEnforced", ""
+		c.Status = "False"
+		c.Reason = "NotEnforced"
+		c.Message = ""
 	case o.Of == 0 && o.Enforced > 0:
 		c.Message = ""
 	case o.Of == 0:
-		c.Status, c.Reason, c.Message = "Unknown", "NoAgent", "the leader cannot confirm that a proxy has it"
+		c.Status = "Unknown"
+		c.Reason = "NoAgent"
+		c.Message = "the leader cannot confirm that a proxy has it"
 	case o.Took < o.Of:
-		c.Status, c.Reason, c.Message = "False", "Pending", applied+" so far"
+		c.Status = "False"
+		c.Reason = "Pending"
+		c.Message = applied + " so far"
 	}
 	c.Message = clip(strings.Trim(c.Message+"; "+o.Proxies, "; "))
 	return c
@@ -230,7 +246,8 @@ func messages(was []json.RawMessage, o Outcome) (all []json.RawMessage) {
 	}
 	add := func(name, code, level string) {
 		m := message{Level: level}
-		m.Type.Name, m.Type.Code = name, codePrefix+code
+		m.Type.Name = name
+		m.Type.Code = codePrefix + code
 		if raw, err := json.Marshal(m); err == nil {
 			all = append(all, raw)
 		}

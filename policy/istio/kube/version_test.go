@@ -45,7 +45,8 @@ func TestHowFarWasRead(t *testing.T) {
 	b.wait("all kinds are read", func() bool {
 		return b.read(istio.KindAuthorization) > 0 && b.read(istio.KindPeer) > 0 && b.read(istio.KindRequest) > 0 && len(b.reader.Failing()) == 0
 	})
-	idle, created := b.read(istio.KindPeer), uint64(0)
+	idle := b.read(istio.KindPeer)
+	created := uint64(0)
 	for _, c := range []struct {
 		name   string
 		change func()

@@ -92,7 +92,8 @@ func (h *Webhook) answer(q *admissionv1.AdmissionRequest, logger *slog.Logger) *
 	if !ours {
 		return &admissionv1.AdmissionResponse{Allowed: true}
 	}
-	errors, warnings := object.Errors, object.Warnings
+	errors := object.Errors
+	warnings := object.Warnings
 	if q.Name == "" && generated(q.Object.Raw) { // the API server generates the name after admission
 		errors = nil
 		for _, p := range object.Errors {

@@ -83,7 +83,8 @@ func (r *Reader) outdated(routes bool, outcomes func() []Outcome) (all []*write)
 
 // prepare computes the status for an outcome, and reports whether it is due.
 func (w *write) prepare(o Outcome) bool {
-	e, kind := &w.entry, &w.feed.kind
+	e := &w.entry
+	kind := &w.feed.kind
 	if e.fits != nil && reflect.DeepEqual(*e.fits, o) {
 		return false
 	}
@@ -136,7 +137,8 @@ func (w *write) hasStatus(ctx context.Context) (bool, error) {
 
 // patch writes one status, if the object is still in the version that it describes.
 func (w *write) patch(ctx context.Context) error {
-	kind, ref := &w.feed.kind, w.outcome.Ref
+	kind := &w.feed.kind
+	ref := w.outcome.Ref
 	fields := map[string]any{"conditions": w.next.Conditions}
 	switch {
 	case kind.isRoute():

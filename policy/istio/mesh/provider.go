@@ -49,7 +49,8 @@ type httpAuthorizer struct {
 
 // read returns the provider's authorizer, if it has one. The error becomes its Invalid.
 func read(kinds map[string]jsontext.Value) (p policy.Provider, kind string, err error) {
-	overHTTP, overGRPC := kinds["envoyExtAuthzHttp"], kinds["envoyExtAuthzGrpc"]
+	overHTTP := kinds["envoyExtAuthzHttp"]
+	overGRPC := kinds["envoyExtAuthzGrpc"]
 	switch {
 	case overHTTP != nil && overGRPC != nil:
 		return p, "both", errors.New("it has both envoyExtAuthzHttp and envoyExtAuthzGrpc; set only one")
@@ -74,7 +75,9 @@ func read(kinds map[string]jsontext.Value) (p policy.Provider, kind string, err 
 func (a *authorizer) provider(kind string) (policy.Provider, error) {
 	p := policy.Provider{Type: kind, Service: a.Service, FailOpen: a.FailOpen}
 	if b := a.Body; b != nil {
-		p.MaxBodyBytes, p.PartialBody, p.PackAsBytes = b.MaxRequestBytes, b.AllowPartialMessage, b.PackAsBytes
+		p.MaxBodyBytes = b.MaxRequestBytes
+		p.PartialBody = b.AllowPartialMessage
+		p.PackAsBytes = b.PackAsBytes
 	}
 	if err := checkService(a.Service); err != nil {
 		return p, err
@@ -106,12 +109,15 @@ func (a *authorizer) provider(kind string) (policy.Provider, error) {
 
 func (h *httpAuthorizer) provider() (policy.Provider, error) {
 	p, err := h.authorizer.provider("http")
-	p.PathPrefix, p.IncludeAdditionalHeaders = h.PathPrefix, h.IncludeAdditionalHeaders
+	p.PathPrefix = h.PathPrefix
+	p.IncludeAdditionalHeaders = h.IncludeAdditionalHeaders
 	p.IncludeRequestHeaders = h.IncludeRequestHeaders
 	if len(p.IncludeRequestHeaders) == 0 {
 		p.IncludeRequestHeaders = h.IncludeHeaders
 	}
-	p.HeadersToUpstreamOnAllow, p.HeadersToDownstreamOnAllow, p.HeadersToDownstreamOnDeny = h.HeadersToUpstreamOnAllow, h.HeadersToDownstreamOnAllow, h.HeadersToDownstreamOnDeny
+	p.HeadersToUpstreamOnAllow = h.HeadersToUpstreamOnAllow
+	p.HeadersToDownstreamOnAllow = h.HeadersToDownstreamOnAllow
+	p.HeadersToDownstreamOnDeny = h.HeadersToDownstreamOnDeny
 	if err != nil {
 		return p, err
 	}
@@ -147,7 +153,8 @@ var (
 func checkService(s string) error {
 	ns, host, ok := strings.Cut(s, "/")
 	if !ok {
-		ns, host = "default", s
+		ns = "default"
+		host = s
 	}
 	if _, err := netip.ParseAddr(host); err == nil && !ok {
 		return nil

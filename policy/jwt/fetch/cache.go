@@ -90,7 +90,8 @@ func (f *Fetcher) take(sets []keptSet) {
 		if st.keys != "" || f.total+len(k.Keys) > MaxTotal {
 			continue
 		}
-		st.keys, st.fetched = k.Keys, k.Fetched
+		st.keys = k.Keys
+		st.fetched = k.Fetched
 		f.total += len(k.Keys)
 		took = true
 	}

@@ -58,7 +58,9 @@ func newClient(c Config) *client {
 		return conn, err
 	}
 	t.DisableKeepAlives = true // fetches are far apart
-	t.DisableCompression, t.MaxResponseHeaderBytes, t.ForceAttemptHTTP2 = true, maxHeader, true
+	t.DisableCompression = true
+	t.MaxResponseHeaderBytes = maxHeader
+	t.ForceAttemptHTTP2 = true
 	cl := &client{allowHTTP: c.AllowHTTP}
 	cl.oidc.Check = cl.checkURL
 	cl.oidc.Header = http.Header{"Accept": {"application/jwk-set+json, application/json"}}

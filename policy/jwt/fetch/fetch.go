@@ -145,9 +145,11 @@ func (f *Fetcher) Want(requests []*policy.RequestAuthentication) {
 	granted, refused := f.share(requests)
 	for s, st := range f.sources {
 		if d, ok := granted[s]; ok {
-			st.gone, st.demand = time.Time{}, d
+			st.gone = time.Time{}
+			st.demand = d
 		} else if st.gone.IsZero() {
-			st.gone, st.demand = now, demand{}
+			st.gone = now
+			st.demand = demand{}
 		}
 	}
 	f.forget(now)
@@ -387,7 +389,9 @@ func (f *Fetcher) fetch(ctx context.Context, s source, st *state, timeout time.D
 		}
 		return
 	}
-	st.err, st.fetched, st.failures = "", now, 0
+	st.err = ""
+	st.fetched = now
+	st.failures = 0
 	if keys == st.keys {
 		if was != "" {
 			f.changed.Notify()

@@ -105,7 +105,8 @@ func settled(t testing.TB, f *Fetcher) map[string]Status {
 	t.Helper()
 	deadline := time.Now().Add(30 * time.Second)
 	for time.Now().Before(deadline) {
-		all, tried := map[string]Status{}, true
+		all := map[string]Status{}
+		tried := true
 		for _, s := range f.Status() {
 			all[s.Issuer+s.URI] = s
 			tried = tried && (s.Error != "" || !s.Fetched.IsZero())

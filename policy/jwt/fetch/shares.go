@@ -131,7 +131,8 @@ func (f *Fetcher) makeRoom(st *state, size int) error {
 			return fmt.Errorf("these keys would bring all key sets to more than %d bytes", MaxTotal)
 		}
 		f.total -= len(victim.keys)
-		victim.keys, victim.fetched = "", time.Time{}
+		victim.keys = ""
+		victim.fetched = time.Time{}
 		victim.err = fmt.Sprintf("its keys were dropped for those of a namespace that uses less of the %d bytes of all",
 			MaxTotal)
 		used = f.bytesOf(st)

@@ -50,7 +50,9 @@ func TestSlowTenantsTakeNeitherAllSourcesNorAllSlots(t *testing.T) {
 				t.Fatalf("source %d has no keys: %v", i, f.Problems(victim))
 			}
 		}
-		if n, why := len(f.Status()), fmt.Sprint(f.Problems(all[0])); n != MaxSources || !strings.Contains(why, "its share") {
+		n := len(f.Status())
+		why := fmt.Sprint(f.Problems(all[0]))
+		if n != MaxSources || !strings.Contains(why, "its share") {
 			t.Errorf("%d sources; problems are %.200s", n, why)
 		}
 	})
@@ -67,7 +69,9 @@ func TestKeyBytesAreShared(t *testing.T) {
 		f.Want(all)
 		for _, r := range o.Rules {
 			if st := f.sources[source{uri: r.JWKSURI}]; f.makeRoom(st, len(keys)) == nil {
-				st.keys, f.total, fitted = keys, f.total+len(keys), fitted+1
+				st.keys = keys
+				f.total = f.total + len(keys)
+				fitted = fitted + 1
 			}
 		}
 		return fitted

@@ -19,7 +19,8 @@ import (
 
 // Create publishes the roots, and creates a pod in the namespace default whose admin port leads to an address.
 func Create(t testing.TB, api *apiserver.Server, name, roots, admin string) {
-	ctx, core := t.Context(), api.Client.CoreV1()
+	ctx := t.Context()
+	core := api.Client.CoreV1()
 	_, err := core.ConfigMaps("default").Create(ctx, &corev1.ConfigMap{
 		ObjectMeta: metav1.ObjectMeta{Name: "chancery-roots"},
 		Data:       map[string]string{"roots.pem": roots},

@@ -132,13 +132,15 @@ func fetchIdentity(ctx context.Context, socket, dir string) *tls.Config {
 		parts.Check(os.WriteFile(filepath.Join(dir, name), data, 0o600))
 	}
 	client := tlsconfig.MTLSClientConfig(svid, got.Bundles, tlsconfig.AuthorizeID(svid.ID))
-	client.NextProtos, client.CurvePreferences = []string{"istio-http/1.1", "http/1.1"}, []tls.CurveID{tls.X25519}
+	client.NextProtos = []string{"istio-http/1.1", "http/1.1"}
+	client.CurvePreferences = []tls.CurveID{tls.X25519}
 	return client
 }
 
 // compare prints each proxy's median cost, and the median of its ratios to the first proxy in the same round.
 func compare(what string, all []*inbound, cost func(*inbound) float64) {
-	costs, ratios := make([][]float64, len(all)), make([][]float64, len(all))
+	costs := make([][]float64, len(all))
+	ratios := make([][]float64, len(all))
 	for round := range *rounds {
 		for turn := range all {
 			i := (round + turn) % len(all)

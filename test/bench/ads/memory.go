@@ -88,7 +88,8 @@ func measureAgent(ctx context.Context, dir string) {
 	for range *pods {
 		wg.Go(func() { connect(ctx, socket).subscribe(ctx, names) })
 	}
-	done, peak := make(chan struct{}), 0.0
+	done := make(chan struct{})
+	peak := 0.0
 	go func() { wg.Wait(); close(done) }()
 	for running := true; running; {
 		select {
@@ -114,7 +115,8 @@ func (p *proxy) subscribe(ctx context.Context, names []string) {
 		}
 		parts.Check(s.Send(r))
 		answer := parts.Must(s.Recv())
-		r.VersionInfo, r.ResponseNonce = answer.VersionInfo, answer.Nonce
+		r.VersionInfo = answer.VersionInfo
+		r.ResponseNonce = answer.Nonce
 		parts.Check(s.Send(r))
 	}
 	for _, name := range []string{"default", "ROOTCA"} {

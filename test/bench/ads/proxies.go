@@ -83,7 +83,8 @@ func timeChanges(ctx context.Context, dir, server string) (took []time.Duration)
 		fmt.Sprint("-services=", *services), fmt.Sprint("-endpoints=", *endpoints)))
 	defer child.Stop()
 	parts.Check(child.WaitFor(ctx, "the socket", func() bool { _, err := os.Stat(socket); return err == nil }))
-	names, received := connect(ctx, socket).clusters(), make(chan []byte, *proxies)
+	names := connect(ctx, socket).clusters()
+	received := make(chan []byte, *proxies)
 	var g errgroup.Group
 	g.SetLimit(4)
 	for range *proxies {
@@ -103,7 +104,8 @@ func timeChanges(ctx context.Context, dir, server string) (took []time.Duration)
 	parts.Check(g.Wait())
 	for revision := 1; revision <= *changes; revision++ {
 		awaitIdle(child.PID())
-		want, began := []byte(addresses(0, revision)[0]), time.Now()
+		want := []byte(addresses(0, revision)[0])
+		began := time.Now()
 		parts.Check(syscall.Kill(child.PID(), syscall.SIGUSR1))
 		for range *proxies {
 			select {

@@ -35,7 +35,8 @@ func serve(server, socket string) {
 	if server == snapshot {
 		start = startSnapshot
 	}
-	change, signals := start(g), make(chan os.Signal, 1)
+	change := start(g)
+	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, syscall.SIGUSR1)
 	go g.Serve(parts.Must(net.Listen("unix", socket)))
 	go func() {
@@ -59,7 +60,8 @@ func startOurs(g *grpc.Server) (change func(revision int)) {
 			Addresses:  map[string][]netip.Addr{"": {netip.MustParseAddr(ip(240, service+1))}},
 		}}
 	}
-	table, all := new(mesh.Table), map[string]*mesh.Resource{}
+	table := new(mesh.Table)
+	all := map[string]*mesh.Resource{}
 	for i := range *services {
 		all[name(i)] = destination(i, 0)
 	}
@@ -106,7 +108,8 @@ func startSnapshot(g *grpc.Server) (change func(revision int)) {
 		clusters = append(clusters, &clusterv3.Cluster{Name: name(i), EdsClusterConfig: eds})
 		assignments = append(assignments, assignment(i, 0))
 	}
-	ctx, snapshots := context.Background(), cache.NewSnapshotCache(true, cache.IDHash{}, nil)
+	ctx := context.Background()
+	snapshots := cache.NewSnapshotCache(true, cache.IDHash{}, nil)
 	change = func(revision int) {
 		assignments[0] = assignment(0, revision)
 		parts.Check(snapshots.SetSnapshot(ctx, node.Id, parts.Must(cache.NewSnapshot(fmt.Sprint(revision),

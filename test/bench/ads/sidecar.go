@@ -45,9 +45,11 @@ func measureSidecars(ctx context.Context, dir string) {
 	defer cancel()
 	var objects strings.Builder
 	for i := range *among {
-		ns, endpoints := namespace, serverIP
+		ns := namespace
+		endpoints := serverIP
 		if i >= *called { // one namespace would exceed its quota
-			ns, endpoints = fmt.Sprint("ns-", i%50), ip(10, 2*i)+"]}, {addresses: ["+ip(10, 2*i+1)
+			ns = fmt.Sprint("ns-", i%50)
+			endpoints = ip(10, 2*i) + "]}, {addresses: [" + ip(10, 2*i+1)
 		}
 		fmt.Fprintf(&objects, serviceYAML, ns, fmt.Sprint("service-", i), ip(240, i+1), endpoints, account)
 	}
@@ -68,7 +70,8 @@ func measureSidecar(ctx context.Context, dir, binary, socket string) {
 	}
 	run := func(pod *parts.Process, args ...string) {
 		cmd := inside(pod, args...)
-		cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
+		cmd.Stdout = os.Stdout
+		cmd.Stderr = os.Stderr
 		parts.Check(cmd.Run())
 	}
 	var pods, envoys [2]*parts.Process
@@ -85,7 +88,8 @@ func measureSidecar(ctx context.Context, dir, binary, socket string) {
 			IPs:   []netip.Addr{netip.MustParseAddr(address)},
 			Ready: netip.AddrPortFrom(netip.IPv4Unspecified(), ads.ReadyPort),
 		}
-		file, admin := filepath.Join(dir, address+".json"), netip.MustParseAddrPort(fmt.Sprint("127.0.0.1:", ads.AdminPort))
+		file := filepath.Join(dir, address+".json")
+		admin := netip.MustParseAddrPort(fmt.Sprint("127.0.0.1:", ads.AdminPort))
 		parts.Check(os.WriteFile(file, parts.Must(proxy.Bootstrap(socket, admin)), 0o644))
 		envoys[i] = startEnvoy(ctx, binary, file, "nsenter", "-n", "-t", strconv.Itoa(pods[i].PID()))
 		defer envoys[i].Stop()
@@ -169,7 +173,8 @@ func callServices(n int, proxyPIDs []string) {
 		var meshed, bare []time.Duration
 		before := cpuTime()
 		for i := range count {
-			meshed, bare = append(meshed, get(c, "http://"+ip(240, i%services+1))), append(bare, get(c, direct))
+			meshed = append(meshed, get(c, "http://"+ip(240, i%services+1)))
+			bare = append(bare, get(c, direct))
 		}
 		fmt.Printf("  %s\n    through the proxies: %s; %.2f ms of their CPU\n    direct: %s\n", what, summary(meshed),
 			(cpuTime()-before).Seconds()*1000/float64(count), summary(bare))

@@ -66,7 +66,8 @@ type usage struct {
 }
 
 func usageOf(server, console int) (u usage) {
-	u.server, u.console = parts.Must(parts.CPUTime(server)), parts.Must(parts.CPUTime(console))
+	u.server = parts.Must(parts.CPUTime(server))
+	u.console = parts.Must(parts.CPUTime(console))
 	parts.Must(fmt.Sscanf(string(parts.Must(os.ReadFile(fmt.Sprintf("/proc/%d/io", console)))), "rchar: %d", &u.bytes))
 	return u
 }
@@ -86,7 +87,9 @@ func main() {
 	fmt.Printf("Then the mean cost with %d identities: CPU in ms, and KiB from the server\n", *identities)
 	fmt.Printf("%-24s %17d %17d %6s %8s %8s %8s\n", "identities", baseline, *identities, "", "server", "console", "KiB")
 	for i, p := range pages {
-		verdict, r, n := "met", many[i], float64(*rounds)
+		verdict := "met"
+		r := many[i]
+		n := float64(*rounds)
 		if slices.Max(r.times) >= target {
 			verdict = "MISSED"
 		}
@@ -141,7 +144,9 @@ func measure(dir, binary string, identities, rounds int) []result {
 	results := make([]result, len(pages))
 	for range rounds {
 		for i, p := range pages {
-			r, before, start := &results[i], usageOf(server.PID(), ui.PID()), time.Now()
+			r := &results[i]
+			before := usageOf(server.PID(), ui.PID())
+			start := time.Now()
 			body := string(parts.Must(process.HTTPGet(client, base+p.path)))
 			r.times = append(r.times, time.Since(start))
 			after := usageOf(server.PID(), ui.PID())
@@ -159,7 +164,8 @@ func measure(dir, binary string, identities, rounds int) []result {
 
 // addInventory creates as many registrations as there are identities, and one revocation.
 func addInventory(ctx context.Context, dir, binary, config string, identities int) {
-	file, text := filepath.Join(dir, "registrations.yaml"), []byte("registrations:\n")
+	file := filepath.Join(dir, "registrations.yaml")
+	text := []byte("registrations:\n")
 	for i := range identities {
 		text = fmt.Appendf(text, "- {spiffeId: /app-%d, machine: vm-%d, selectors: [uid:%[1]d]}\n", i, i/10)
 	}

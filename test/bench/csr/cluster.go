@@ -40,13 +40,15 @@ func runCluster(ctx context.Context, w io.Writer, c config, dir string) error {
 	istiod := parts.Must(startIstiod(ctx, tools+"/pilot-discovery", filepath.Join(dir, "istiod"), api, c.conns))
 	defer istiod.stop()
 
-	binary, path := parts.Must(parts.Binary(ctx, dir)), filepath.Join(dir, "server.yaml")
+	binary := parts.Must(parts.Binary(ctx, dir))
+	path := filepath.Join(dir, "server.yaml")
 	parts.Check(os.WriteFile(path, fmt.Appendf(nil, clusterConfig, api.Issuer, api.AdminKubeconfig), 0o600))
 	parts.Check(parts.MakeAuthority(ctx, binary, path))
 	server := parts.Must(runServer(ctx, binary, dir, path, c.conns))
 	defer server.stop()
 	native := *server
-	native.name, native.native = "chancery-native", true
+	native.name = "chancery-native"
+	native.native = true
 
 	for _, mode := range []struct {
 		name          string

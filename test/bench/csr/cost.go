@@ -51,13 +51,15 @@ type cost struct {
 
 // runCost compares a server's CPU time for a certificate with that of verifying a CSR and signing.
 func runCost(ctx context.Context, w io.Writer, c config, dir string) error {
-	keys, kubeconfig := filepath.Join(dir, jwksFile), filepath.Join(dir, "kubeconfig")
+	keys := filepath.Join(dir, jwksFile)
+	kubeconfig := filepath.Join(dir, "kubeconfig")
 	cluster := &staticCluster{tokens: parts.Must(parts.NewTokens(keys))}
 	pods := make([]parts.Workload, max(c.tokens, podsPerNode))
 	for i := range pods {
 		pods[i] = cluster.add(fmt.Sprintf("app-%d-5d9c7b6f4-x2x7k", i), fmt.Sprint("app-", i), i/podsPerNode)
 	}
-	single, batches := parts.Must(newRequests(pods, c.csrs)), newBatches(cluster, pods)
+	single := parts.Must(newRequests(pods, c.csrs))
+	batches := newBatches(cluster, pods)
 	defer cluster.serve(kubeconfig)()
 	text := fmt.Appendf(nil, parts.ServerConfig+costConfig, "sqlite: state.db", keys, kubeconfig)
 	binaries := append([]string{parts.Must(parts.Binary(ctx, dir))}, c.others...)
@@ -114,21 +116,26 @@ func (x *cost) report(w io.Writer, floor, each []time.Duration) {
 // it returns. A server's CPU time is that of the whole round, including the slices of others.
 func measureRound(ctx context.Context, all []*cost, work *cryptography) (time.Duration, error) {
 	var sum, samples time.Duration
-	issued, order := map[*cost]int{}, slices.Clone(all)
+	issued := map[*cost]int{}
+	order := slices.Clone(all)
 	for end := time.Now().Add(costRound); time.Now().Before(end); slices.Reverse(order) {
 		for _, x := range order {
-			sum, samples = sum+work.measure(costSlice/4), samples+1
+			sum = sum + work.measure(costSlice/4)
+			samples = samples + 1
 			result, err := x.load.slice(ctx, costSlice, x.server)
 			if err := errors.Join(err, x.load.err()); err != nil {
 				return 0, err
 			}
 			n := len(result.latencies) * x.load.requests[0].certificates()
-			issued[x], x.issued, x.server.elapsed = issued[x]+n, x.issued+n, x.server.elapsed+result.elapsed
+			issued[x] = issued[x] + n
+			x.issued = x.issued + n
+			x.server.elapsed = x.server.elapsed + result.elapsed
 		}
 	}
 	for _, x := range all {
 		used := parts.Must(x.server.cpuTime())
-		x.each, x.server.cpu = append(x.each, (used-x.server.cpu)/time.Duration(issued[x])), used
+		x.each = append(x.each, (used-x.server.cpu)/time.Duration(issued[x]))
+		x.server.cpu = used
 	}
 	return sum / samples, nil
 }
@@ -152,7 +159,8 @@ func (c *cryptography) measure(duration time.Duration) time.Duration {
 	var count atomic.Int64
 	var workers sync.WaitGroup
 	message := make([]byte, 450) // the size of an SVID's signed part
-	before, end := ownCPU(), time.Now().Add(duration)
+	before := ownCPU()
+	end := time.Now().Add(duration)
 	for range runtime.GOMAXPROCS(0) {
 		workers.Go(func() {
 			for more := true; more; more = time.Now().Before(end) {

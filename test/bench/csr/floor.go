@@ -122,7 +122,8 @@ func newFloor(dir string) (*floor, error) {
 	if err != nil {
 		return nil, fmt.Errorf("parsing root: %w", err)
 	}
-	f.key, f.pem = key, string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))
+	f.key = key
+	f.pem = string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))
 	return f, nil
 }
 

@@ -63,7 +63,9 @@ func (l *load) alternate(ctx context.Context, duration time.Duration, all ...*ta
 			return err
 		}
 		own, api := l.othersCPU()
-		t.cpu, t.loadCPU, t.apiCPU = t.cpu+after-before, t.loadCPU+own-ownBefore, t.apiCPU+api-apiBefore
+		t.cpu = t.cpu + after - before
+		t.loadCPU = t.loadCPU + own - ownBefore
+		t.apiCPU = t.apiCPU + api - apiBefore
 		t.elapsed += result.elapsed
 		t.latencies = append(t.latencies, result.latencies...)
 		t.rates = append(t.rates, float64(len(result.latencies))/result.elapsed.Seconds())
@@ -168,7 +170,8 @@ func (r *request) callNative(ctx context.Context, conn *grpc.ClientConn) error {
 	if err != nil {
 		return err
 	}
-	results, want := answer.GetResults(), r.batch
+	results := answer.GetResults()
+	want := r.batch
 	if want == nil {
 		want = []request{*r}
 	}

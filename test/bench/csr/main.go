@@ -228,7 +228,8 @@ func reportTarget(w io.Writer, name string, t *target) {
 	n := len(t.latencies)
 	var p50, p99 time.Duration
 	if n > 0 {
-		p50, p99 = t.latencies[n/2], t.latencies[n*99/100]
+		p50 = t.latencies[n/2]
+		p99 = t.latencies[n*99/100]
 	}
 	milliseconds := func(d time.Duration) float64 { return float64(d) / float64(time.Millisecond) }
 	fmt.Fprintf(w, "%s server=%s rate=%.0f/s p50=%.2fms p99=%.2fms n=%d\n", name, t.name,

@@ -35,7 +35,8 @@ func settledMemory(ctx context.Context, p *parts.Process, metrics string) (parts
 			return parts.Memory{}, err
 		}
 		if now.Private < steady.Private*0.99 || now.Private > steady.Private*1.01 {
-			steady, since = now, time.Now()
+			steady = now
+			since = time.Now()
 		}
 	}
 	return parts.ReadMemory(p.PID())

@@ -30,7 +30,10 @@ type staticCluster struct {
 func (c *staticCluster) add(name, account string, node int) parts.Workload {
 	p := apiserver.NewPod(name, account, fmt.Sprint("node-", node))
 	w := parts.Must(c.tokens.Pod(p.Namespace, account, name, p.Spec.NodeName))
-	p.APIVersion, p.Kind, p.UID, p.ResourceVersion = "v1", "Pod", types.UID(w.PodUID), "1"
+	p.APIVersion = "v1"
+	p.Kind = "Pod"
+	p.UID = types.UID(w.PodUID)
+	p.ResourceVersion = "1"
 	p.Status.Phase = corev1.PodRunning
 	c.pods = append(c.pods, p)
 	c.accounts = append(c.accounts, &corev1.ServiceAccount{
@@ -54,13 +57,16 @@ func (c *staticCluster) serve(kubeconfig string) (stop func()) {
 
 // ServeHTTP answers streaming lists of pods and service accounts, and nothing else.
 func (c *staticCluster) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	query, kind, objects := r.URL.Query(), "Pod", c.pods
+	query := r.URL.Query()
+	kind := "Pod"
+	objects := c.pods
 	switch resource := path.Base(r.URL.Path); {
 	case query.Get("sendInitialEvents") != "true" || resource != "pods" && resource != "serviceaccounts":
 		http.NotFound(w, r)
 		return
 	case resource == "serviceaccounts":
-		kind, objects = "ServiceAccount", c.accounts
+		kind = "ServiceAccount"
+		objects = c.accounts
 	case strings.Contains(query.Get("fieldSelector"), "!=Running"):
 		objects = nil
 	}

@@ -29,12 +29,15 @@ func runTwo(ctx context.Context, stdout io.Writer, c config, dir string, request
 	if err != nil {
 		return err
 	}
-	mode, cores, n := "shared", []int{-1, -1}, runtime.NumCPU()
+	mode := "shared"
+	cores := []int{-1, -1}
+	n := runtime.NumCPU()
 	switch {
 	case c.unbounded:
 		mode = "unbounded"
 	case n >= 3:
-		mode, cores = "pinned", []int{n - 2, n - 1}
+		mode = "pinned"
+		cores = []int{n - 2, n - 1}
 	default:
 		if err := os.Setenv("GOMAXPROCS", "1"); err != nil { // of the servers; this program has read its own
 			return err

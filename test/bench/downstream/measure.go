@@ -132,7 +132,9 @@ func (f *fleet) measure(
 	ctx, cancel := context.WithTimeout(ctx, f.limit)
 	defer cancel()
 	f.rejected = map[string]bool{}
-	began, before, peak := time.Now(), f.cpu(), f.watchPeak(ctx)
+	began := time.Now()
+	before := f.cpu()
+	peak := f.watchPeak(ctx)
 	err := command()
 	if err == nil {
 		err = f.await(ctx, pollEvery, func() error {
@@ -152,7 +154,8 @@ func (f *fleet) measure(
 		status, _ := f.command(context.WithoutCancel(ctx), f.parent, "rotate", "status")
 		return fmt.Errorf("%s: %w\n%s", name, err, status)
 	}
-	finished, after := time.Since(began), f.cpu()
+	finished := time.Since(began)
+	after := f.cpu()
 	cancel()
 	fmt.Fprintf(f.out, "%s servers=%d seconds=%.1f", name, f.servers, took.Seconds())
 	if target > 0 {
@@ -203,7 +206,8 @@ func (f *fleet) checkClusters(ctx context.Context) error {
 		if crls := own.Bundle.CRLs(); err == nil && crls != nil {
 			err = crls.Covers(peer.Chain[0], now)
 		}
-		c.checked, c.rejection = [2]*trust.Identity{own, peer}, nil
+		c.checked = [2]*trust.Identity{own, peer}
+		c.rejection = nil
 		if err != nil {
 			c.rejection = fmt.Errorf("the agent of %s rejects the SVID of %s: %w", c.name, next.name, err)
 			if !f.leftClustersBehind(ctx) {

@@ -80,7 +80,8 @@ func startParent(ctx context.Context, c config, dir string, out io.Writer) *flee
 	f.parent = parts.Must(f.startServer(ctx, dir, more.String(), 0))
 	parts.Must(f.command(ctx, f.parent, "downstream", "defaults", "--share-jwt-keys"))
 	f.conn = f.parent.dialAdmin()
-	f.admin, f.downstream = chanceryv1.NewAdminClient(f.conn), downstreamv1.NewDownstreamClient(f.conn)
+	f.admin = chanceryv1.NewAdminClient(f.conn)
+	f.downstream = downstreamv1.NewDownstreamClient(f.conn)
 	return f
 }
 
@@ -120,7 +121,8 @@ func (s *server) ready(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	s.addr, s.metrics = addrs["listen"], addrs["metrics"]
+	s.addr = addrs["listen"]
+	s.metrics = addrs["metrics"]
 	return parts.Get(ctx, "http://"+s.metrics+"/readyz")
 }
 

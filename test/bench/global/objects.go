@@ -63,7 +63,8 @@ func objectsOf(cluster int, add func(*corev1.Service, *discoveryv1.EndpointSlice
 		for e := range *endpoints {
 			addresses = append(addresses, address(cluster+1, i**endpoints+e))
 		}
-		namespace, name := namespaceOf(i), fmt.Sprint("service-", i)
+		namespace := namespaceOf(i)
+		name := fmt.Sprint("service-", i)
 		add(newService(namespace, name, i), newSlice(namespace, name, true, addresses...))
 	}
 	add(newService(probeNamespace, probeName, *services), newSlice(probeNamespace, probeName, false))
@@ -84,7 +85,8 @@ func (f *fleet) startAPIServer(ctx context.Context) {
 		Args: []string{"--service-cluster-ip-range=10.96.0.0/16"},
 	}))
 	f.stops = append(f.stops, f.api.Stop)
-	core, create := f.api.Client.CoreV1(), metav1.CreateOptions{}
+	core := f.api.Client.CoreV1()
+	create := metav1.CreateOptions{}
 	for i := range namespaces {
 		parts.Must(core.Namespaces().Create(ctx,
 			&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: namespaceOf(i)}}, create))

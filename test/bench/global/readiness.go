@@ -55,7 +55,8 @@ func (f *fleet) startProxy(ctx context.Context, s *server, account, token string
 	config := write(dir, "agent.yaml", fmt.Sprintf(`{server: %q, serverRoots: ../roots.pem, tokenFile: token,
  identity: "spiffe://cluster.local/ns/%s/sa/%s", labels: {}, socket: agent.sock, metrics: "127.0.0.1:0"}`,
 		s.listen, probeNamespace, account))
-	socket, bootstrap := filepath.Join(dir, "agent.sock"), filepath.Join(dir, "envoy.json")
+	socket := filepath.Join(dir, "agent.sock")
+	bootstrap := filepath.Join(dir, "envoy.json")
 	await(ctx, f.start(ctx, dir, f.binary, "agent", "-c", config), 50*time.Millisecond, func() error {
 		_, err := os.Stat(socket)
 		return err

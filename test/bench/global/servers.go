@@ -94,12 +94,16 @@ func (f *fleet) startServers(ctx context.Context) {
 	for i := range *clusters + 1 {
 		s := &server{dir: filepath.Join(f.dir, clusterName(i)), listen: listenAddress(i)}
 		write(s.dir, "strict.yaml", strict)
-		tokens, mesh := fmt.Sprintf("kubeconfig: %q", f.api.AdminKubeconfig), "clusters: [{name: cluster-0}]"
-		parent, init := "", []string{"authority", "init", "-c", s.config()}
+		tokens := fmt.Sprintf("kubeconfig: %q", f.api.AdminKubeconfig)
+		mesh := "clusters: [{name: cluster-0}]"
+		parent := ""
+		init := []string{"authority", "init", "-c", s.config()}
 		if i > 0 {
 			write(s.dir, "services.yaml", manifests(i))
-			tokens, mesh = fmt.Sprintf("jwksFile: %q, tokenReview: never", jwks), "files: [services.yaml]"
-			parent, init = f.invite(ctx, s, clusterName(i)), append(init, "--root", filepath.Join(s.dir, "parent.pem"))
+			tokens = fmt.Sprintf("jwksFile: %q, tokenReview: never", jwks)
+			mesh = "files: [services.yaml]"
+			parent = f.invite(ctx, s, clusterName(i))
+			init = append(init, "--root", filepath.Join(s.dir, "parent.pem"))
 		}
 		if i < *clusters {
 			mesh += ", global: {clusters: [" + list.String() + "]}"

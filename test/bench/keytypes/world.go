@@ -128,11 +128,13 @@ func (c *counted) Write(p []byte) (int, error) {
 
 // handshake returns the bytes of a handshake in which both sides verify the other.
 func (w *world) handshake() int {
-	own, bundle := func() *trust.Identity { return w.own }, trust.Only(w.own.Bundle)
+	own := func() *trust.Identity { return w.own }
+	bundle := trust.Only(w.own.Bundle)
 	a, b := net.Pipe()
 	defer a.Close()
 	defer b.Close()
-	done, wire := make(chan error, 1), &counted{Conn: b}
+	done := make(chan error, 1)
+	wire := &counted{Conn: b}
 	go func() {
 		server := tls.Server(a, trust.ServerTLS(own))
 		err := server.Handshake()

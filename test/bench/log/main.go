@@ -64,7 +64,8 @@ func run(ctx context.Context, args []string, stdout io.Writer) error {
 	fmt.Fprintf(stdout, "log made entries=%d seconds=%.1f rate=%.0f/s\n", *entries/2*2, took.Seconds(), float64(*entries)/took.Seconds())
 
 	verify := exec.CommandContext(ctx, binary, "log", "verify", log)
-	verify.Stdout, verify.Stderr = os.Stderr, os.Stderr
+	verify.Stdout = os.Stderr
+	verify.Stderr = os.Stderr
 	begun = time.Now()
 	if err := verify.Run(); err != nil {
 		return fmt.Errorf("verifying: %w", err)

@@ -29,7 +29,8 @@ type fleet struct {
 
 // connect returns once each agent has its registrations.
 func connect(ctx context.Context, dir, address string, key ed25519.PrivateKey) (*fleet, error) {
-	f, roots := new(fleet), x509.NewCertPool()
+	f := new(fleet)
+	roots := x509.NewCertPool()
 	pem, err := os.ReadFile(filepath.Join(dir, "roots.pem"))
 	roots.AppendCertsFromPEM(pem)
 	creds := credentials.NewTLS(&tls.Config{RootCAs: roots, ServerName: "localhost"})

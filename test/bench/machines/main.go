@@ -123,7 +123,8 @@ func measureCalls(ctx context.Context, binary, config string, server *parts.Proc
 		return err
 	}
 	defer conn.Close()
-	machines, registrations := machinesv1.NewMachinesClient(conn), registrationsv1.NewRegistrationsClient(conn)
+	machines := machinesv1.NewMachinesClient(conn)
+	registrations := registrationsv1.NewRegistrationsClient(conn)
 	register := func(i int, machine, group string, lists int) error {
 		want := fleet.lists.Load() + int64(lists)
 		_, err := registrations.CreateRegistration(ctx, &registrationsv1.CreateRegistrationRequest{

@@ -76,7 +76,8 @@ func seed(ctx context.Context, binary, config string, n int) (ed25519.PrivateKey
 		return nil, err
 	}
 	public, key, _ := ed25519.GenerateKey(nil)
-	next.Machines, next.Registrations = map[string]*document.Machine{}, map[string]*document.Registration{}
+	next.Machines = map[string]*document.Machine{}
+	next.Registrations = map[string]*document.Registration{}
 	register := func(machine, group string) {
 		next.Registrations[strings.ToLower(rand.Text()[:20])] = &document.Registration{
 			Path: fmt.Sprint("/service/", len(next.Registrations)), Machine: machine, Group: group,
@@ -89,7 +90,8 @@ func seed(ctx context.Context, binary, config string, n int) (ed25519.PrivateKey
 			Subject: rand.Text()[:12], Enrolled: time.Now().UTC().Truncate(time.Second),
 		}
 		if i >= *agents {
-			m.UID, m.Key = rand.Text()[:16], make([]byte, ed25519.PublicKeySize)
+			m.UID = rand.Text()[:16]
+			m.Key = make([]byte, ed25519.PublicKeySize)
 			rand.Read(m.Key)
 		}
 		next.Machines[machineName(i)] = m

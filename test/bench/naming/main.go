@@ -111,7 +111,8 @@ func (w world) open(changed func([]string)) (*naming.Engine, error) {
 	}
 	var services, slices, pods []naming.Object
 	for i := range w.services {
-		services, slices = append(services, w.service(i)), append(slices, w.slice(i, false))
+		services = append(services, w.service(i))
+		slices = append(slices, w.slice(i, false))
 		for n := range w.pods {
 			pods = append(pods, w.pod(i, n, account(i)))
 		}
@@ -171,14 +172,18 @@ func (w world) change(e *naming.Engine, changes int) (all, worked []time.Duratio
 	defer runtime.UnlockOSThread()
 	c := e.Cluster("c")
 	timed := func(f func()) {
-		used, begun := processorTime(), time.Now()
+		used := processorTime()
+		begun := time.Now()
 		f()
-		all, worked = append(all, time.Since(begun)), append(worked, processorTime()-used)
+		all = append(all, time.Since(begun))
+		worked = append(worked, processorTime()-used)
 	}
 	for i := range changes {
 		service := i * 7919 % w.services
 		name := w.namespace(service) + "/" + w.service(service).Name
-		pod, with, without := w.pod(service, w.pods, fmt.Sprintf("new-%d", i)), w.slice(service, true), w.slice(service, false)
+		pod := w.pod(service, w.pods, fmt.Sprintf("new-%d", i))
+		with := w.slice(service, true)
+		without := w.slice(service, false)
 		was := len(e.Naming().Allowed(name))
 		timed(func() { c.Put(pod) })
 		if is := len(e.Naming().Allowed(name)); is != was+1 {

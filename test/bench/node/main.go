@@ -92,7 +92,8 @@ func (b *bench) write(name, format string, args ...any) {
 // install gives a binary a state of its own, because an earlier release cannot open a later one's.
 func (b *bench) install(binary string) *bench {
 	own := *b
-	own.dir, own.binary = parts.Must(os.MkdirTemp(b.dir, "")), binary
+	own.dir = parts.Must(os.MkdirTemp(b.dir, ""))
+	own.binary = binary
 	for _, name := range []string{"server.yaml", "agent.yaml", "token"} {
 		own.write(name, "%s", parts.Must(os.ReadFile(filepath.Join(b.dir, name))))
 	}
@@ -194,7 +195,8 @@ func (b *bench) newPods(agent *process.Process) {
 	var ready, created []time.Duration
 	pods := b.api.Client.CoreV1().Pods(metav1.NamespaceDefault)
 	for i := range n {
-		name, began := fmt.Sprint("new-", i), time.Now()
+		name := fmt.Sprint("new-", i)
+		began := time.Now()
 		parts.Must(pods.Create(b.ctx, apiserver.NewPod(name, "app-0", "a"), metav1.CreateOptions{}))
 		created = append(created, time.Since(began))
 		ready = append(ready, renewedAt(agent, name+" ", 1).Sub(began))

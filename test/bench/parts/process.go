@@ -32,7 +32,8 @@ func Start(ctx context.Context, dir, binary string, args ...string) (*Process, e
 	}
 	defer log.Close()
 	p.cmd = exec.CommandContext(ctx, binary, args...)
-	p.cmd.Stdout, p.cmd.Stderr = log, log
+	p.cmd.Stdout = log
+	p.cmd.Stderr = log
 	p.cmd.Cancel = func() error { return p.cmd.Process.Signal(syscall.SIGTERM) }
 	p.cmd.WaitDelay = 10 * time.Second
 	p.stdin, err = p.cmd.StdinPipe()

@@ -74,7 +74,8 @@ func NewTokens(jwksFile string) (*Tokens, error) {
 
 // Workload makes the i-th identity: a service account of its own, its pod on one of so many nodes.
 func (t *Tokens) Workload(i, nodes int) (Workload, error) {
-	namespace, account := fmt.Sprintf("bench-%d", i%10), fmt.Sprintf("app-%d", i)
+	namespace := fmt.Sprintf("bench-%d", i%10)
+	account := fmt.Sprintf("app-%d", i)
 	return t.Pod(namespace, account, account+"-5d9c7b6f4-x2x7k", fmt.Sprintf("node-%d", i%nodes))
 }
 
@@ -99,6 +100,7 @@ func (t *Tokens) Pod(namespace, account, pod, node string) (Workload, error) {
 	if err != nil {
 		return Workload{}, fmt.Errorf("signing token: %w", err)
 	}
-	id, k := "spiffe://"+TrustDomain+"/ns/"+namespace+"/sa/"+account, claims.Kubernetes
+	id := "spiffe://" + TrustDomain + "/ns/" + namespace + "/sa/" + account
+	k := claims.Kubernetes
 	return Workload{ID: id, Token: token, PodUID: k.Pod.UID, AccountUID: k.ServiceAccount.UID}, nil
 }

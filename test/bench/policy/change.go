@@ -100,9 +100,13 @@ func change(ctx context.Context, stdout io.Writer) error {
 				sum += d
 			}
 			one := statistics.Median(each)
-			attaching, compiling, all, times = append(attaching, attached), append(compiling, one), append(all, attached+sum), append(times, attached+one)
+			attaching = append(attaching, attached)
+			compiling = append(compiling, one)
+			all = append(all, attached+sum)
+			times = append(times, attached+one)
 		}
-		t, floor := statistics.Median(times), statistics.Median(floors)
+		t := statistics.Median(times)
+		floor := statistics.Median(floors)
 		met := t < targetChange
 		fmt.Fprintf(stdout, "policy change scope=%s policies=%d workloads=%d touched=%d attach=%.3fms each=%.2fms time=%.2fms floor=%.3fms ratio=%.1f all=%.1fms target=%dms %s\n", scope.name,
 			namespaces*ofNamespace, namespaces*inNamespace, touched, ms(statistics.Median(attaching)), ms(statistics.Median(compiling)), ms(t), ms(floor), t.Seconds()/floor.Seconds(), ms(statistics.Median(all)),

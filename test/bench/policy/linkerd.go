@@ -67,7 +67,8 @@ func linkerdWatch(ctx context.Context, out io.Writer) error {
 		if took[len(took)-1] >= time.Second || index >= 100<<20 {
 			result = "missed"
 		}
-		median, bareMedian := statistics.Median(took), statistics.Median(bare)
+		median := statistics.Median(took)
+		bareMedian := statistics.Median(bare)
 		fmt.Fprintf(out, "policy linkerd namespaces=%d policies=%d pods=%d time=%dms max=%dms floor=%dms ratio=%.1f "+
 			"index=%dMB target=1000ms,100MB %s\n", namespaces, linkerdPolicies, linkerdPods, median.Milliseconds(),
 			took[len(took)-1].Milliseconds(), bareMedian.Milliseconds(), float64(median)/float64(bareMedian), index>>20,
@@ -107,7 +108,8 @@ func linkerdMesh(namespaces int) (*inbound.Service, []watched) {
 	var specs []watched
 	for i := range linkerdPods {
 		app := i % linkerdPolicies
-		namespace, name := fmt.Sprint("ns-", app%namespaces), fmt.Sprint("pod-", i)
+		namespace := fmt.Sprint("ns-", app%namespaces)
+		name := fmt.Sprint("pod-", i)
 		if i == app {
 			objects = append(objects, linkerdParse(linkerdObjects, app, namespace)...)
 		}
@@ -130,8 +132,8 @@ func linkerdMesh(namespaces int) (*inbound.Service, []watched) {
 func linkerdFanOut(
 	ctx context.Context, s pb.InboundServerPoliciesServer, specs []watched, edit func(int),
 ) (took []time.Duration) {
-	server, listener := grpc.NewServer(grpc.ReadBufferSize(4<<10), grpc.WriteBufferSize(4<<10)),
-		parts.Must(net.Listen("tcp", "127.0.0.1:0"))
+	server := grpc.NewServer(grpc.ReadBufferSize(4<<10), grpc.WriteBufferSize(4<<10))
+	listener := parts.Must(net.Listen("tcp", "127.0.0.1:0"))
 	pb.RegisterInboundServerPoliciesServer(server, s)
 	go server.Serve(listener)
 	defer server.Stop()

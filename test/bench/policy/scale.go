@@ -51,7 +51,8 @@ var scaleRules = []string{
 // manifests returns the workloads and n policies, of which the last are edited.
 func (l layout) manifests(n, edited int) string {
 	var b strings.Builder
-	workloads, namespaces := l.workloads(n), l.namespaces(n)
+	workloads := l.workloads(n)
+	namespaces := l.namespaces(n)
 	for i := range workloads {
 		fmt.Fprintf(&b, "---\n{apiVersion: chancery.dev/v1, kind: Workload, metadata: {name: w%d, namespace: n%d, "+
 			"labels: {app: w%[1]d}}, serviceAccount: w%[1]d, ports: [{port: 8080, protocol: http}]}\n", i, i%namespaces)
@@ -61,7 +62,9 @@ func (l layout) manifests(n, edited int) string {
 		}
 	}
 	for i := range n {
-		w, selector, version := i*workloads/n, "", 1
+		w := i * workloads / n
+		selector := ""
+		version := 1
 		if l.selectors {
 			selector = fmt.Sprintf("selector: {matchLabels: {app: w%d}}, ", w)
 		}
@@ -102,7 +105,8 @@ func scale(ctx context.Context, out io.Writer) error {
 		if !strings.HasPrefix(l.name, onlyLayouts) {
 			continue
 		}
-		times, incomplete := map[string][]time.Duration{}, map[string]string{}
+		times := map[string][]time.Duration{}
+		incomplete := map[string]string{}
 		for _, n := range []int{1000, 10_000} {
 			for name, edited := range map[string]int{"old": 0, "few": 3, "all": n} {
 				if err := os.WriteFile(filepath.Join(dir, name), []byte(l.manifests(n, edited)), 0o600); err != nil {
@@ -123,7 +127,8 @@ func scale(ctx context.Context, out io.Writer) error {
 			}
 		}
 		for _, c := range commands {
-			small, large := times[c.name][0], times[c.name][1]
+			small := times[c.name][0]
+			large := times[c.name][1]
 			ratio := float64(large) / float64(small)
 			fmt.Fprintf(out, "policy scale layout=%s command=%s cpu1000=%dms cpu10000=%dms ratio=%.1f target=15 %s%s\n",
 				l.name, c.name, small.Milliseconds(), large.Milliseconds(), ratio,

@@ -175,7 +175,8 @@ func (f *fleet) answer(s chanceryv1.Issuance_SyncClient, i int) error {
 	f.has[i] = content
 	f.seen[content]++
 	if f.seen[content] == len(f.conns) {
-		f.last, f.at = u.GetVersion(), time.Now()
+		f.last = u.GetVersion()
+		f.at = time.Now()
 		close(f.changed)
 		f.changed = make(chan struct{})
 	}
@@ -188,7 +189,10 @@ func (f *fleet) wait(ctx context.Context, after uint64) (time.Time, error) {
 	defer cancel()
 	for {
 		f.mu.Lock()
-		changed, last, at, failed := f.changed, f.last, f.at, f.first
+		changed := f.changed
+		last := f.last
+		at := f.at
+		failed := f.first
 		f.mu.Unlock()
 		if last > after || failed != nil {
 			return at, failed

@@ -66,7 +66,8 @@ func (f *floor) Sync(g grpc.BidiStreamingServer[chanceryv1.SyncRequest, chancery
 	}()
 	for sent := uint64(0); ; {
 		f.mu.Lock()
-		version, changed := f.version, f.changed
+		version := f.version
+		changed := f.changed
 		f.mu.Unlock()
 		if sent < version {
 			sent = version

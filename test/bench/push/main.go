@@ -140,7 +140,8 @@ func measure(ctx context.Context, dir, binary string, tokens []string, start fun
 	}
 	var received, acknowledged []time.Duration
 	for i := range pushes {
-		begun, before := time.Now(), fleet.version()
+		begun := time.Now()
+		before := fleet.version()
 		if err := t.push(ctx, i); err != nil {
 			return r, err
 		}
@@ -151,11 +152,14 @@ func measure(ctx context.Context, dir, binary string, tokens []string, start fun
 		if err := t.all(ctx, fleet.version()); err != nil {
 			return r, err
 		}
-		received, acknowledged = append(received, last.Sub(begun)), append(acknowledged, time.Since(begun))
+		received = append(received, last.Sub(begun))
+		acknowledged = append(acknowledged, time.Since(begun))
 	}
 	slices.Sort(received)
 	slices.Sort(acknowledged)
-	r.received, r.acknowledged, r.bytes = received[pushes/2], acknowledged[pushes/2], fleet.bytes()
+	r.received = received[pushes/2]
+	r.acknowledged = acknowledged[pushes/2]
+	r.bytes = fleet.bytes()
 	busy, err := t.settled(ctx)
 	if err != nil {
 		return r, err

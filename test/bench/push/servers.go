@@ -160,7 +160,8 @@ func (t *target) launch(dir, path string, args ...string) (err error) {
 
 // settled returns the private memory of the server in bytes once it has held still (within 1 %) for three seconds, or after half a minute.
 func (t *target) settled(ctx context.Context) (float64, error) {
-	steady, begun := 0.0, time.Now()
+	steady := 0.0
+	begun := time.Now()
 	for since := begun; time.Since(since) < 3*time.Second && time.Since(begun) < limit; {
 		select {
 		case <-ctx.Done():
@@ -179,7 +180,8 @@ func (t *target) settled(ctx context.Context) (float64, error) {
 			return 0, err
 		}
 		if now < steady*0.99 || now > steady*1.01 {
-			steady, since = now, time.Now()
+			steady = now
+			since = time.Now()
 		}
 	}
 	return private(t.process.PID())

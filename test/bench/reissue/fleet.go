@@ -59,14 +59,18 @@ func (c *counts) add(n int, at time.Time) {
 	case 1:
 		c.Held++
 	case 2:
-		c.Replaced, c.Last = c.Replaced+1, at.UnixNano()
+		c.Replaced = c.Replaced + 1
+		c.Last = at.UnixNano()
 	case 3:
 		c.Twice++
 	}
 }
 
 // distrust counts an agent that has dropped its first root.
-func (c *counts) distrust(at time.Time) { c.Safe, c.LastSafe = c.Safe+1, at.UnixNano() }
+func (c *counts) distrust(at time.Time) {
+	c.Safe = c.Safe + 1
+	c.LastSafe = at.UnixNano()
+}
 
 func startFleet(ctx context.Context, c config, dir string, s *server, agents []parts.Workload) (*fleet, error) {
 	self, err := os.Executable()
@@ -95,7 +99,8 @@ func startFleet(ctx context.Context, c config, dir string, s *server, agents []p
 			f.stop()
 			return nil, fmt.Errorf("starting agents: %w", err)
 		}
-		f.dirs, f.processes = append(f.dirs, own), append(f.processes, child)
+		f.dirs = append(f.dirs, own)
+		f.processes = append(f.processes, child)
 	}
 	return f, nil
 }
@@ -127,9 +132,13 @@ func (f *fleet) read() (sum counts, err error) {
 		if err != nil {
 			return sum, fmt.Errorf("reading what agents have: %w", err)
 		}
-		sum.Held, sum.Replaced, sum.Twice = sum.Held+one.Held, sum.Replaced+one.Replaced, sum.Twice+one.Twice
-		sum.Safe, sum.LastSafe = sum.Safe+one.Safe, max(sum.LastSafe, one.LastSafe)
-		sum.Failed, sum.Last = sum.Failed+one.Failed, max(sum.Last, one.Last)
+		sum.Held = sum.Held + one.Held
+		sum.Replaced = sum.Replaced + one.Replaced
+		sum.Twice = sum.Twice + one.Twice
+		sum.Safe = sum.Safe + one.Safe
+		sum.LastSafe = max(sum.LastSafe, one.LastSafe)
+		sum.Failed = sum.Failed + one.Failed
+		sum.Last = max(sum.Last, one.Last)
 		if one.Why != "" {
 			sum.Why = one.Why
 		}
@@ -244,7 +253,10 @@ func (p *player) agent(ctx context.Context, i int) error {
 		Logger: logger, Table: table,
 		Observe: func(err error) {
 			if err != nil {
-				p.count(func(n *counts) { n.Failed, n.Why = n.Failed+1, err.Error() })
+				p.count(func(n *counts) {
+					n.Failed = n.Failed + 1
+					n.Why = err.Error()
+				})
 			}
 		},
 	})
@@ -254,7 +266,9 @@ func (p *player) agent(ctx context.Context, i int) error {
 
 // watch counts the SVIDs of an agent.
 func (p *player) watch(ctx context.Context, k *agent.IdentityManager) {
-	last, svids, safe := "", 0, false
+	last := ""
+	svids := 0
+	safe := false
 	for { // what changes may be roots or CRLs alone
 		id, changed := k.Current()
 		if !safe && id != nil && !slices.ContainsFunc(id.Bundle.Roots(), p.roots[0].Equal) {
@@ -284,7 +298,8 @@ func (p *player) count(change func(*counts)) {
 
 // tell keeps the file of counts up to date.
 func (p *player) tell(ctx context.Context) {
-	path, last := filepath.Join(p.dir, "counts.json"), counts{}
+	path := filepath.Join(p.dir, "counts.json")
+	last := counts{}
 	for ctx.Err() == nil {
 		p.mu.Lock()
 		n := p.n

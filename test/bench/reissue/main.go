@@ -132,7 +132,8 @@ func run(ctx context.Context, args []string, stdout io.Writer) error {
 	if c.nodeAgents {
 		b.cluster = startCluster(ctx, c, b.dir)
 		defer b.cluster.Stop()
-		b.agents, b.spare = b.cluster.agents, b.cluster.spare
+		b.agents = b.cluster.agents
+		b.spare = b.cluster.spare
 	} else {
 		tokens := parts.Must(parts.NewTokens(filepath.Join(b.dir, "jwks.json")))
 		for i := range c.svids + 10*c.pods {
@@ -174,7 +175,8 @@ type bench struct {
 
 // serverConfig returns the config of a replica of the CA in dir.
 func (b *bench) serverConfig(dir string, replica int) string {
-	state, k := "sqlite: state.db", b.cluster
+	state := "sqlite: state.db"
+	k := b.cluster
 	if k == nil {
 		return fmt.Sprintf(parts.ServerConfig, state, filepath.Join(b.dir, "jwks.json"))
 	}
@@ -187,7 +189,8 @@ func (b *bench) serverConfig(dir string, replica int) string {
 
 // round rotates the root of a new CA under a new fleet. The last round prints its details.
 func (b *bench) round(ctx context.Context, who, binary string, last bool) (*measured, error) {
-	c, dir := b.config, parts.Must(os.MkdirTemp(b.dir, "ca"))
+	c := b.config
+	dir := parts.Must(os.MkdirTemp(b.dir, "ca"))
 	agentsDir := parts.Must(os.MkdirTemp(c.dir, "reissue"))
 	defer os.RemoveAll(agentsDir)
 	s, err := startServer(ctx, binary, dir, func(replica int) string { return b.serverConfig(dir, replica) }, c)
@@ -273,11 +276,16 @@ func (m *measured) rotate(ctx context.Context) error {
 	var at time.Time
 	var have counts
 	mark := func() { // the last but one sample is certain to precede the phase
-		m.from, before, m.begin = at, used, have
-		at, used, have = time.Now(), parts.Must(m.cpu()), parts.Must(m.fleet.read())
+		m.from = at
+		before = used
+		m.begin = have
+		at = time.Now()
+		used = parts.Must(m.cpu())
+		have = parts.Must(m.fleet.read())
 	}
 	mark()
-	began, idle := at, used[0]
+	began := at
+	idle := used[0]
 	command := exec.CommandContext(ctx, m.server.binary, "rotate", "start", "--root", "--reason", "compromised",
 		"-c", m.server.replicas[0].config)
 	if out, err := command.CombinedOutput(); err != nil {
@@ -288,7 +296,8 @@ func (m *measured) rotate(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	over, asked := make(chan time.Time), make(chan error, 1)
+	over := make(chan time.Time)
+	asked := make(chan error, 1)
 	go func() {
 		var err error
 		m.waits, err = m.pods.ask(ctx, over)
@@ -311,7 +320,8 @@ func (m *measured) rotate(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	m.elapsed, m.exposed = time.Unix(0, m.end.Last).Sub(m.from), time.Unix(0, m.end.LastSafe).Sub(began)
+	m.elapsed = time.Unix(0, m.end.Last).Sub(m.from)
+	m.exposed = time.Unix(0, m.end.LastSafe).Sub(began)
 	return nil
 }
 

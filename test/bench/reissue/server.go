@@ -50,7 +50,8 @@ func startServer(ctx context.Context, binary, dir string, text func(replica int)
 			s.stop()
 			return nil, err
 		}
-		s.replicas, addrs = append(s.replicas, r), append(addrs, r.addr)
+		s.replicas = append(s.replicas, r)
+		addrs = append(addrs, r.addr)
 	}
 	s.addr = addrs[0]
 	if len(addrs) > 1 {
@@ -86,7 +87,8 @@ func startReplica(ctx context.Context, binary, dir, text string, first bool) (_ 
 		r.process.Stop()
 		return nil, err
 	}
-	r.addr, r.admin = addrs["listen"], chanceryv1.NewAdminClient(r.conn)
+	r.addr = addrs["listen"]
+	r.admin = chanceryv1.NewAdminClient(r.conn)
 	return r, nil
 }
 
@@ -114,7 +116,8 @@ func (s *server) awaitSync(ctx context.Context, agents int, limit time.Duration)
 			if err != nil {
 				return fmt.Errorf("waiting for each agent's stream: %w", err)
 			}
-			streams, current = streams+got.GetAgents(), current+got.GetAcknowledged()
+			streams = streams + got.GetAgents()
+			current = current + got.GetAcknowledged()
 		}
 		if streams == uint32(agents) && current == streams {
 			return nil

@@ -34,7 +34,8 @@ func summarize(w io.Writer, who string, rounds []*measured) {
 		}
 		return statistics.Median(all)
 	}
-	c, target := rounds[0].config, ""
+	c := rounds[0].config
+	target := ""
 	if c.svids == smallSVIDs {
 		target = fmt.Sprintf(" target=%ds", smallSeconds)
 	}

@@ -37,7 +37,8 @@ func simulateAgent(node int, started func()) {
 	ctx := metadata.AppendToOutgoingContext(context.Background(),
 		"authorization", "Bearer "+podAt(apps+node).token(), "clusterid", "Kubernetes")
 	stream := must(chanceryv1.NewIssuanceClient(dial()).Sync(ctx, grpc.WaitForReady(true)))
-	table, until := sha256.Sum256(fmt.Append(nil, node)), timestamppb.New(time.Now().Add(time.Hour))
+	table := sha256.Sum256(fmt.Append(nil, node))
+	until := timestamppb.New(time.Now().Add(time.Hour))
 	m := &chanceryv1.SyncRequest{
 		Reads: 3, Node: true, Mesh: *mesh && (*byTopic || node < *meshAgents),
 		Consumers: &chanceryv1.ConsumersState{Agent: table[:16], Until: until},
@@ -45,7 +46,8 @@ func simulateAgent(node int, started func()) {
 	var topics *subscription
 	if m.Mesh && node >= *meshAgents {
 		topics = &subscription{node: node}
-		m.MeshPods, m.MeshInterest = true, topics.interest()
+		m.MeshPods = true
+		m.MeshInterest = topics.interest()
 	}
 	var sent *chanceryv1.SyncRequest
 	for complete, sets := !m.Mesh, 0; ; {
@@ -63,7 +65,8 @@ func simulateAgent(node int, started func()) {
 			return
 		}
 		if u.GetVersion() > 0 {
-			m.Acknowledged, m.Consumers.Generation = u.GetVersion(), u.GetBundle().GetGeneration()
+			m.Acknowledged = u.GetVersion()
+			m.Consumers.Generation = u.GetBundle().GetGeneration()
 		}
 		sets += len(u.GetPolicies())
 		policySets.Add(int64(len(u.GetPolicies())))
@@ -75,7 +78,8 @@ func simulateAgent(node int, started func()) {
 		}
 		if list := u.GetNode().GetPods(); len(list) > 0 {
 			subscriptions.Add(int64(len(list) - len(m.Workloads)))
-			m.Served, m.Workloads = nil, nil
+			m.Served = nil
+			m.Workloads = nil
 			for _, p := range list {
 				uid := []byte(p.GetUid())
 				registered.Add(int64(len(p.GetRegistrations())))
@@ -143,7 +147,8 @@ func dial() *grpc.ClientConn {
 }
 
 func (p pod) token() string {
-	enc, now := base64.RawURLEncoding.EncodeToString, time.Now().Unix()
+	enc := base64.RawURLEncoding.EncodeToString
+	now := time.Now().Unix()
 	text := enc([]byte(`{"alg":"RS256","kid":"k"}`)) + "." + enc(fmt.Appendf(nil,
 		`{"iss":%q,"sub":"system:serviceaccount:%s:%s","aud":["chancery"],"iat":%d,"nbf":%[4]d,"exp":%d,`+
 			`"kubernetes.io":{"namespace":%[2]q,"serviceaccount":{"name":%[3]q,"uid":"ServiceAccount-%[3]s"},`+

@@ -96,7 +96,8 @@ func emitLocked(topic, event string, o func(pb bool) []byte) {
 
 func startAPI() (kubeconfig string) {
 	s := httptest.NewUnstartedServer(http.HandlerFunc(serveAPI))
-	s.EnableHTTP2, s.Config.ErrorLog = true, log.New(io.Discard, "", 0)
+	s.EnableHTTP2 = true
+	s.Config.ErrorLog = log.New(io.Discard, "", 0)
 	s.StartTLS()
 	ca := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: s.Certificate().Raw})
 	return write("kubeconfig", `{apiVersion: v1, kind: Config, current-context: c,
@@ -122,11 +123,15 @@ func serveAPI(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	_, rest, _ := strings.Cut(strings.Replace(r.URL.Path, "/v1alpha1/", "/v1/", 1), "/v1/")
-	parts, namespace := append(strings.Split(rest, "/"), ""), ""
+	parts := append(strings.Split(rest, "/"), "")
+	namespace := ""
 	if parts[0] == "namespaces" && len(parts) > 3 {
-		namespace, parts = parts[1], parts[2:]
+		namespace = parts[1]
+		parts = parts[2:]
 	}
-	resource, name, method := parts[0], parts[1], r.Method
+	resource := parts[0]
+	name := parts[1]
+	method := r.Method
 	if r.URL.Query().Get("watch") != "" {
 		method = "WATCH"
 	}
@@ -155,7 +160,8 @@ func serveWatch(w http.ResponseWriter, r *http.Request, resource string, k kind)
 	if name, ok := strings.CutPrefix(q.Get("fieldSelector"), "metadata.name="); ok {
 		me.topic += "/" + name
 	} else if strings.Contains(q.Get("fieldSelector"), "!=Running") {
-		me.topic, k.count = "finished pods", 0
+		me.topic = "finished pods"
+		k.count = 0
 	}
 	if me.pb {
 		w.Header().Set("Content-Type", "application/vnd.kubernetes.protobuf;stream=watch")

@@ -42,7 +42,8 @@ func compare() int {
 					continue
 				}
 				if figures[name] == nil {
-					figures[name], names = new([2][]float64), append(names, name)
+					figures[name] = new([2][]float64)
+					names = append(names, name)
 				}
 				figures[name][i] = append(figures[name][i], value)
 			}

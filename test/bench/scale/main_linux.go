@@ -85,7 +85,9 @@ func main() {
 // isolate runs this program again in its own namespaces and directory. An empty binary means this code.
 func isolate(binary string, out io.Writer, moreFlags ...string) int {
 	cmd := exec.Command(must(os.Executable()), slices.Concat(os.Args[1:], moreFlags)...)
-	cmd.Stdout, cmd.Stderr, cmd.Dir = out, os.Stderr, *keep
+	cmd.Stdout = out
+	cmd.Stderr = os.Stderr
+	cmd.Dir = *keep
 	if *keep == "" {
 		cmd.Dir = must(os.MkdirTemp("", "scale"))
 		defer os.RemoveAll(cmd.Dir)

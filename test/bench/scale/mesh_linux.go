@@ -49,7 +49,9 @@ func (s *subscription) interest() *chanceryv1.MeshInterest {
 		return nil
 	}
 	maps.Copy(topics, s.topics)
-	s.topics, s.serial, s.waiting = topics, in.Serial, true
+	s.topics = topics
+	s.serial = in.Serial
+	s.waiting = true
 	return in
 }
 
@@ -58,7 +60,9 @@ func (s *subscription) take(u *chanceryv1.SyncUpdate) *chanceryv1.MeshInterest {
 	s.stale = s.stale || u.GetNode() != nil
 	for _, c := range u.GetMesh() {
 		if c.GetLost() {
-			s.topics, s.waiting, s.stale = nil, false, true
+			s.topics = nil
+			s.waiting = false
+			s.stale = true
 		} else if c.GetAnswers() == s.serial {
 			s.waiting = false
 		}

@@ -55,7 +55,8 @@ func (w countingWriter) Write(b []byte) (int, error) {
 func (r *relay) serve() {
 	ctx, cancel := context.WithCancel(context.Background())
 	for r.cut.Store(&cancel); ; {
-		agent, server := must(r.Accept()), must(net.Dial("tcp", serverAddress))
+		agent := must(r.Accept())
+		server := must(net.Dial("tcp", serverAddress))
 		if ctx.Err() != nil {
 			next, cancel := context.WithCancel(context.Background())
 			ctx = next
@@ -78,7 +79,8 @@ func measureNode(figure func(format string, args ...any)) {
   cache: {keyFile: cache.key}}`, r.Addr().String(), agentMetrics)
 	var highest int64
 	measure := func(name string, n int, run func()) (down, up int64) {
-		down, up = r.down.Load(), r.up.Load()
+		down = r.down.Load()
+		up = r.up.Load()
 		_, peak := phase(name, n, run)
 		highest = max(highest, peak["agent"])
 		return (r.down.Load() - down) / int64(n), (r.up.Load() - up) / int64(n)
@@ -137,8 +139,10 @@ func measureNode(figure func(format string, args ...any)) {
 func connectAs(p pod) *grpc.ClientConn {
 	socket := os.NewFile(uintptr(must(syscall.Socket(syscall.AF_UNIX, syscall.SOCK_STREAM|syscall.SOCK_CLOEXEC, 0))), "")
 	cmd := exec.Command(must(os.Executable()), connectCommand)
-	cmd.ExtraFiles, cmd.Stderr = []*os.File{socket}, os.Stderr
-	in, out := must(cmd.StdinPipe()), must(cmd.StdoutPipe())
+	cmd.ExtraFiles = []*os.File{socket}
+	cmd.Stderr = os.Stderr
+	in := must(cmd.StdinPipe())
+	out := must(cmd.StdoutPipe())
 	check(cmd.Start())
 	go cmd.Wait() // keeps its input open, until this process exits
 	cgroup := write("cgroup-"+p.uid(), "0::/kubepods/pod%s/app\n", p.uid())
@@ -167,7 +171,8 @@ func follow(s interface {
 	for {
 		check(s.Send(r))
 		answer := must(s.Recv())
-		r.VersionInfo, r.ResponseNonce = answer.GetVersionInfo(), answer.GetNonce()
+		r.VersionInfo = answer.GetVersionInfo()
+		r.ResponseNonce = answer.GetNonce()
 	}
 }
 

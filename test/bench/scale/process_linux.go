@@ -31,7 +31,9 @@ var measured []*process
 func start(name, metrics string, cmd *exec.Cmd) *process {
 	log := must(os.OpenFile(name+".log", os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600))
 	defer log.Close()
-	cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = log, log, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	cmd.Stdout = log
+	cmd.Stderr = log
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	check(cmd.Start())
 	p := &process{name: name, metrics: metrics, pid: cmd.Process.Pid}
 	measured = append(measured, p)
@@ -130,14 +132,18 @@ func (p *process) usage() usage {
 
 // phase runs n operations and prints what each process used for them. It returns each one's CPU seconds and peak.
 func phase(name string, n int, run func()) (cpu map[string]float64, peak map[string]int64) {
-	before, cpu, peak := map[*process]usage{}, map[string]float64{}, map[string]int64{}
+	before := map[*process]usage{}
+	cpu = map[string]float64{}
+	peak = map[string]int64{}
 	for _, p := range measured {
 		before[p] = p.usage()
 		p.peak.Store(0)
 	}
 	hook("before-" + name)
 	takeRequests()
-	began, api, wire := time.Now(), apiBytes.Load(), wireBytes.Load()
+	began := time.Now()
+	api := apiBytes.Load()
+	wire := wireBytes.Load()
 	run()
 	settle()
 	per := func(v float64) float64 { return v / float64(n) }
@@ -145,8 +151,10 @@ func phase(name string, n int, run func()) (cpu map[string]float64, peak map[str
 		time.Since(began).Seconds(), per(float64(apiBytes.Load()-api)/1e3), per(float64(wireBytes.Load()-wire)/1e3),
 		takeRequests())
 	for _, p := range measured {
-		u, b := p.usage(), before[p]
-		cpu[p.name], peak[p.name] = u.cpu-b.cpu, p.peak.Load()
+		u := p.usage()
+		b := before[p]
+		cpu[p.name] = u.cpu - b.cpu
+		peak[p.name] = p.peak.Load()
 		inUse := ""
 		if u.live > 0 { // a process without a memory limit does not report it
 			inUse = fmt.Sprintf(" in_use=%.0fMiB", u.live/mib)
@@ -162,7 +170,8 @@ func phase(name string, n int, run func()) (cpu map[string]float64, peak map[str
 func hook(when string) {
 	if *hookCommand != "" {
 		cmd := exec.Command(*hookCommand, when)
-		cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
+		cmd.Stdout = os.Stdout
+		cmd.Stderr = os.Stderr
 		cmd.Run()
 	}
 }

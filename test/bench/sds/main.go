@@ -85,7 +85,8 @@ func follow(stream secretv3.SecretDiscoveryService_StreamSecretsClient, name str
 		if err != nil {
 			return
 		}
-		request.VersionInfo, request.ResponseNonce = response.GetVersionInfo(), response.GetNonce()
+		request.VersionInfo = response.GetVersionInfo()
+		request.ResponseNonce = response.GetNonce()
 		received()
 	}
 }

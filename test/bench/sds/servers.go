@@ -87,7 +87,8 @@ func newViews() func() *sds.View {
 	id := parts.Must(trust.ParseID("spiffe://cluster.local/ns/bench/sa/app"))
 	key := parts.Must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
 	sign := func(template, parent *x509.Certificate) *x509.Certificate {
-		template.NotBefore, template.NotAfter = time.Now(), time.Now().Add(time.Hour)
+		template.NotBefore = time.Now()
+		template.NotAfter = time.Now().Add(time.Hour)
 		return parts.Must(x509.ParseCertificate(parts.Must(x509.CreateCertificate(rand.Reader, template, parent, key.Public(), key))))
 	}
 	root := &x509.Certificate{Subject: pkix.Name{CommonName: "root"}, IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign}

@@ -58,11 +58,14 @@ func (s *system) fetchJWTs(ctx context.Context, distinct bool) (r round) {
 	bundles := parts.Must(connected[0].FetchJWTBundles(ctx))
 	var g errgroup.Group
 	var count atomic.Int64
-	prefix, before, start := rand.Text(), s.cpuTimes(), time.Now()
+	prefix := rand.Text()
+	before := s.cpuTimes()
+	start := time.Now()
 	for _, client := range connected {
 		g.Go(func() error {
 			for {
-				audience, n := prefix, count.Add(1)
+				audience := prefix
+				n := count.Add(1)
 				if distinct {
 					audience += strconv.FormatInt(n, 10)
 				}

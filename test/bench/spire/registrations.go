@@ -42,7 +42,8 @@ func (a arrivals) await(ctx context.Context, id string) (time.Time, error) {
 func (s *system) timeRegistrations(ctx context.Context) []time.Duration {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	ids, seen := make([]string, *registrations), arrivals{workload.String(): make(chan time.Time, 1)}
+	ids := make([]string, *registrations)
+	seen := arrivals{workload.String(): make(chan time.Time, 1)}
 	for i := range ids {
 		ids[i] = fmt.Sprint(idPrefix, "/app-", i)
 		seen[ids[i]] = make(chan time.Time, 1)

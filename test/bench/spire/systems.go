@@ -130,7 +130,8 @@ plugins {
 `
 
 func startSPIRE(ctx context.Context, s *system, tools string) {
-	server, port := filepath.Join(tools, "spire-server"), parts.Must(process.FreePort())
+	server := filepath.Join(tools, "spire-server")
+	port := parts.Must(process.FreePort())
 	admin := func(args ...string) ([]byte, error) {
 		return output(ctx, server, append(args, "-socketPath", s.path("server/api.sock"))...)
 	}

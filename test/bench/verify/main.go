@@ -119,7 +119,9 @@ func newPeer(td trust.Domain, name string) (*x509.Certificate, peer, error) {
 	if err != nil {
 		return nil, peer{}, err
 	}
-	rootKey, issuerKey, leafKey := newKey(), newKey(), newKey()
+	rootKey := newKey()
+	issuerKey := newKey()
+	leafKey := newKey()
 	root, err := sign(ca(name), nil, rootKey, rootKey)
 	if err != nil {
 		return nil, peer{}, err
@@ -210,7 +212,9 @@ func (w *world) compare(ctx context.Context, stdout io.Writer, names string, pai
 		if i == 0 {
 			continue // warms up
 		}
-		ours, floor, ratios = append(ours, a), append(floor, b), append(ratios, float64(a)/float64(b))
+		ours = append(ours, a)
+		floor = append(floor, b)
+		ratios = append(ratios, float64(a)/float64(b))
 	}
 	slices.Sort(ratios)
 	ratio := statistics.Median(ratios)

@@ -51,7 +51,8 @@ func admissionCases(t *testing.T) []admissionCase {
 	mesh := func(spec string) object { return linkerd(t, "MeshTLSAuthentication", "x", spec) }
 	identity := func(id string) object { return mesh("identities: ['" + id + "']") }
 	networks := func(list string) object { return linkerd(t, "NetworkAuthentication", "x", "networks: ["+list+"]") }
-	tls, network := ref("MeshTLSAuthentication", "a"), ref("NetworkAuthentication", "a")
+	tls := ref("MeshTLSAuthentication", "a")
+	network := ref("NetworkAuthentication", "a")
 	const account = "{kind: ServiceAccount, name: a}"
 	const relative = "rules: [{matches: [{path: {type: Exact, value: metrics}}]}]"
 	return []admissionCase{
@@ -104,7 +105,8 @@ func (c *cluster) testAdmission(t *testing.T) {
 	hook := config.Object["webhooks"].([]any)[0].(map[string]any)
 	// Services do not route here.
 	url := "https://" + strings.Replace(c.hookAddr, "127.0.0.1", "localhost", 1) + "/validate"
-	hook["clientConfig"], hook["failurePolicy"] = map[string]any{"url": url}, "Fail"
+	hook["clientConfig"] = map[string]any{"url": url}
+	hook["failurePolicy"] = "Fail"
 	defer c.delete(t, c.create(t, config))
 	try := func(o object) error {
 		_, err := c.resource(o).Create(t.Context(), o, metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}})

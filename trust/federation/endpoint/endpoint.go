@@ -169,7 +169,8 @@ var suites = []uint16{
 // Serve serves a handler over TLS until ctx is canceled. A connection above the limit replaces an old one.
 func Serve(ctx context.Context, l net.Listener, config *tls.Config, h http.Handler, logger *slog.Logger) error {
 	config = config.Clone()
-	config.MinVersion, config.CipherSuites = tls.VersionTLS12, suites
+	config.MinVersion = tls.VersionTLS12
+	config.CipherSuites = suites
 	return run(ctx, l, config, h, logger)
 }
 

@@ -84,7 +84,8 @@ func (s *shown) bundle() (*trust.Bundle, error) {
 
 // TestAnswers: what is served at which path, to which method, with which headers.
 func TestAnswers(t *testing.T) {
-	old, present := newCA("old"), newCA("new")
+	old := newCA("old")
+	present := newCA("new")
 	migrationBundles := must(trust.NewBundle(domain("old.example"), 1, []*x509.Certificate{old.cert}))
 	gone := must(trust.NewBundle(domain("gone.example"), 1, nil))
 	s := &shown{must(must(trust.NewBundle(domain("new.example"), 42, []*x509.Certificate{present.cert})).WithMigrationBundles(migrationBundles, gone))}
@@ -130,7 +131,8 @@ func TestAnswers(t *testing.T) {
 			t.Errorf("%s: %d %v", method, resp.StatusCode, resp.Header)
 		}
 	}
-	get, head := ask("GET", "/"), ask("HEAD", "/")
+	get := ask("GET", "/")
+	head := ask("HEAD", "/")
 	if body := must(io.ReadAll(head.Body)); head.StatusCode != 200 || len(body) != 0 || head.Header.Get("Content-Length") != get.Header.Get("Content-Length") || head.Header.Get("ETag") != get.Header.Get("ETag") {
 		t.Errorf("HEAD: %d %v %q", head.StatusCode, head.Header, body)
 	}
@@ -182,7 +184,8 @@ func serve(t *testing.T, cert tls.Certificate, h http.Handler) string {
 
 // TestWithClients: our endpoint with our client and with go-spiffe's, and go-spiffe's endpoint with our client, by both profiles.
 func TestWithClients(t *testing.T) {
-	root, webCA := newCA("root"), newCA("web")
+	root := newCA("root")
+	webCA := newCA("web")
 	td := domain("b.example")
 	const id = "spiffe://b.example/chancery/server"
 	s := &shown{must(trust.NewBundle(td, 7, []*x509.Certificate{root.cert}))}
@@ -196,7 +199,8 @@ func TestWithClients(t *testing.T) {
 	handler := must(gospiffe.NewHandler(theirs.TrustDomain(), theirs))
 
 	for name, h := range map[string]http.Handler{"our endpoint": ours, "go-spiffe's endpoint": handler} {
-		web, svid := serve(t, webCA.leaf(""), h), serve(t, root.leaf(id), h)
+		web := serve(t, webCA.leaf(""), h)
+		svid := serve(t, root.leaf(id), h)
 		check := func(how string, sequence uint64, roots []*x509.Certificate, hint time.Duration, err error) {
 			t.Helper()
 			if err != nil || sequence != 7 || len(roots) != 1 || !roots[0].Equal(root.cert) || hint != 5*time.Minute {

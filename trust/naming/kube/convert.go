@@ -149,7 +149,8 @@ func workloadOf(o *custom) *naming.Workload {
 	for k, v := range o.Labels { // the object's own labels take precedence, as in Istio
 		labels[k] = v
 	}
-	out.Account, out.Labels = spec.ServiceAccount, naming.LabelsOf(labels)
+	out.Account = spec.ServiceAccount
+	out.Labels = naming.LabelsOf(labels)
 	return out
 }
 

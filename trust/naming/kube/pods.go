@@ -17,7 +17,8 @@ func followPods(c Config) *podwatch.Follower {
 
 // PodsOf extracts the fields that naming needs from the records of pods.
 func PodsOf(pods ...*podwatch.Pod) []naming.Object {
-	all, labels := make([]naming.Object, len(pods)), map[*podwatch.Template]naming.Labels{}
+	all := make([]naming.Object, len(pods))
+	labels := map[*podwatch.Template]naming.Labels{}
 	for i, p := range pods {
 		if _, known := labels[p.Template]; !known {
 			labels[p.Template] = naming.LabelsOf(p.Labels)

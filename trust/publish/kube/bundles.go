@@ -79,7 +79,8 @@ func (b *bundles) run(ctx context.Context) {
 		err := b.step(ctx)
 		b.fail(err)
 		pause := time.Second
-		if tries++; err == nil {
+		tries++
+		if err == nil {
 			tries = 0
 		} else {
 			pause = retry.Delay(tries)
@@ -159,7 +160,8 @@ func (b *bundles) watch(version string) *kube.Watch {
 		}, Hint: b.hint,
 	}
 	if b.beta {
-		w.Object, w.List = &certificatesv1beta1.ClusterTrustBundle{}, func() runtime.Object { return &certificatesv1beta1.ClusterTrustBundleList{} }
+		w.Object = &certificatesv1beta1.ClusterTrustBundle{}
+		w.List = func() runtime.Object { return &certificatesv1beta1.ClusterTrustBundleList{} }
 	}
 	return w
 }
@@ -169,9 +171,13 @@ func (b *bundles) read(o runtime.Object) *found {
 	f := new(found)
 	switch x := o.(type) {
 	case *certificatesv1.ClusterTrustBundle:
-		m, f.Roots, f.signer = &x.ObjectMeta, x.Spec.TrustBundle, x.Spec.SignerName
+		m = &x.ObjectMeta
+		f.Roots = x.Spec.TrustBundle
+		f.signer = x.Spec.SignerName
 	case *certificatesv1beta1.ClusterTrustBundle:
-		m, f.Roots, f.signer = &x.ObjectMeta, x.Spec.TrustBundle, x.Spec.SignerName
+		m = &x.ObjectMeta
+		f.Roots = x.Spec.TrustBundle
+		f.signer = x.Spec.SignerName
 	default:
 		return f
 	}
@@ -199,7 +205,8 @@ func (b *bundles) step(ctx context.Context) error {
 			return err
 		}
 	}
-	live, canary := b.get(publish.Live), b.get(publish.Canary)
+	live := b.get(publish.Live)
+	canary := b.get(publish.Canary)
 	b.mu.Unlock()
 	now := time.Now()
 	next := publish.Next(live.Object, canary.Object, want.Roots, b.p.config.Lead, now)
@@ -228,7 +235,8 @@ func (b *bundles) get(version string) found {
 }
 
 func (b *bundles) write(ctx context.Context, version, roots string, is found, annotations map[string]string) error {
-	name, c := publish.BundleName(b.p.config.Signer, version), b.contests[version]
+	name := publish.BundleName(b.p.config.Signer, version)
+	c := b.contests[version]
 	now := time.Now()
 	if now.Before(c.until) && is.other != "" {
 		return fmt.Errorf("ClusterTrustBundle %s is left to %s until %s", name, c.held, c.until.UTC().Format(time.RFC3339))

@@ -125,8 +125,10 @@ func trimPod(o runtime.Object) runtime.Object {
 	out := &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: p.Namespace, Name: p.Name}}
 	out.Status.Phase = p.Status.Phase
 	if runsCA(p) || hasSidecar(p) {
-		out.Labels, out.Annotations = p.Labels, p.Annotations
-		out.Spec.Containers, out.Spec.Volumes = p.Spec.Containers, p.Spec.Volumes
+		out.Labels = p.Labels
+		out.Annotations = p.Annotations
+		out.Spec.Containers = p.Spec.Containers
+		out.Spec.Volumes = p.Spec.Volumes
 	}
 	return out
 }
@@ -200,7 +202,8 @@ func firstOf(pods map[place]bool) (first string) {
 func (x *mesh) look() bool {
 	var next meshState
 	if crls := x.config.CRLs(); crls != nil {
-		next.crls, next.crlsKnown = *crls, true
+		next.crls = *crls
+		next.crlsKnown = true
 	}
 	for _, w := range x.watches {
 		if _, listed := w.Lag(time.Now()); !listed {
@@ -258,7 +261,8 @@ func (x *mesh) inherits(name string, data map[string]string, want publish.Conten
 	if name == istioCRLs {
 		return true
 	}
-	theirs, ours := certificates(data[istioRootsKey]), certificates(want.Roots)
+	theirs := certificates(data[istioRootsKey])
+	ours := certificates(want.Roots)
 	return !slices.ContainsFunc(theirs, func(c *x509.Certificate) bool {
 		return time.Now().Before(c.NotAfter) && !slices.ContainsFunc(ours, func(o *x509.Certificate) bool {
 			return trust.SameKey(o.PublicKey, c.PublicKey)
@@ -269,11 +273,13 @@ func (x *mesh) inherits(name string, data map[string]string, want publish.Conten
 // report passes on what Istio's pods have loaded. A new leader is silent for Propagation, because it does not know
 // what its predecessor replaced just before; the predecessor's last report applies until then.
 func (x *mesh) report(m *configMaps, now time.Time) {
-	want, s := x.p.want.Load(), x.state.Load()
+	want := x.p.want.Load()
+	s := x.state.Load()
 	if want == nil {
 		return
 	}
-	reason, current := s.yield, version{min(want.Generation, s.crls.Generation), s.crls.Epoch}
+	reason := s.yield
+	current := version{min(want.Generation, s.crls.Generation), s.crls.Epoch}
 	if reason == "" {
 		reason = m.staleForIstio(*want)
 	}
@@ -281,7 +287,8 @@ func (x *mesh) report(m *configMaps, now time.Time) {
 	case reason != "":
 		x.since = time.Time{}
 	case x.since.IsZero() || current != x.written:
-		x.written, x.since = current, now
+		x.written = current
+		x.since = now
 	case now.Sub(x.since) >= x.config.Propagation:
 		x.loaded = current
 	}

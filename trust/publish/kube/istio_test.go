@@ -66,9 +66,12 @@ func newIstioWorld(t *testing.T, root *signingRoot, before func(*istioWorld)) *i
 	x := new(istioWorld)
 	x.issuer.Store(root)
 	newWorld(t, server(t), []*x509.Certificate{root.Certificate}, func(w *world, c *Config) {
-		x.world, x.system, x.apps = w, w.namespace(false), w.namespace(true)
+		x.world = w
+		x.system = w.namespace(false)
+		x.apps = w.namespace(true)
 		before(x)
-		c.Signer, c.ConfigMaps = "", nil
+		c.Signer = ""
+		c.ConfigMaps = nil
 		c.Required = func(name string, _ labels.Set) bool { return name == x.system }
 		c.Istio = &Istio{
 			Namespace: x.system, ZtunnelNamespace: x.system, DNSNames: []string{"istiod.test"}, Lifetime: time.Hour,
@@ -135,7 +138,8 @@ func (x *istioWorld) reports(what string, ok func(*IstioProgress) bool) {
 
 // pod creates a pod beside istiod and returns a function that deletes it.
 func (x *istioWorld) pod(p *corev1.Pod) (remove func()) {
-	p.Namespace, p.Spec.ServiceAccountName = x.system, "istiod"
+	p.Namespace = x.system
+	p.Spec.ServiceAccountName = "istiod"
 	p.Spec.Containers = []corev1.Container{{Name: "discovery", Image: "example.invalid/pilot"}}
 	must(x.CreatePod(x.t.Context(), p))
 	return func() {
@@ -155,7 +159,8 @@ func (x *istioWorld) istiodWrites(roots string) {
 
 func TestIstiodCertificate(t *testing.T) {
 	t.Parallel()
-	first, second := newSigningRoot("first"), newSigningRoot("second")
+	first := newSigningRoot("first")
+	second := newSigningRoot("second")
 	x := newIstioWorld(t, first, func(x *istioWorld) { x.age.Store(int64(25 * time.Minute)) })
 	x.await("a certificate past a third of its lifetime is renewed", func() error {
 		if left := time.Until(x.certificate(nil).NotAfter); left < 50*time.Minute {
@@ -163,7 +168,8 @@ func TestIstiodCertificate(t *testing.T) {
 		}
 		return nil
 	})
-	leaf, secrets := x.certificate(nil), x.Client.CoreV1().Secrets(x.system)
+	leaf := x.certificate(nil)
+	secrets := x.Client.CoreV1().Secrets(x.system)
 	must(secrets.Patch(t.Context(), istiodSecret, types.MergePatchType, []byte(`{"stringData":{"tls.key":"x"}}`),
 		metav1.PatchOptions{}))
 	leaf = x.certificate(leaf)
@@ -177,7 +183,8 @@ func TestIstiodCertificate(t *testing.T) {
 
 	x.set(2, first.Certificate, second.Certificate)
 	leaf = x.certificate(leaf)
-	a, b := hex.EncodeToString(first.SubjectKeyId), hex.EncodeToString(second.SubjectKeyId)
+	a := hex.EncodeToString(first.SubjectKeyId)
+	b := hex.EncodeToString(second.SubjectKeyId)
 	x.reports("the first issuer is held", func(p *IstioProgress) bool {
 		return p.Generation == 2 && p.Issuers[a].Equal(leaf.NotAfter)
 	})

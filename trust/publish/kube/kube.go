@@ -190,7 +190,9 @@ func (p *Publisher) lead(ctx context.Context) {
 func (p *Publisher) set(b *bundles, m *configMaps) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.trust, p.maps, p.began = b, m, time.Now()
+	p.trust = b
+	p.maps = m
+	p.began = time.Now()
 }
 
 func (p *Publisher) parts() (*bundles, *configMaps) {

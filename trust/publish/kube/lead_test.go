@@ -55,8 +55,12 @@ func TestListedAnew(t *testing.T) {
 // TestEditsDuringTheLead: while the live one waits for the canary, an edit of either is put back all the same.
 func TestEditsDuringTheLead(t *testing.T) {
 	t.Parallel()
-	one, two := newRoot("one"), newRoot("two")
-	w := newWorld(t, server(t), []*x509.Certificate{one}, func(_ *world, c *Config) { c.Lead, c.ConfigMaps = time.Hour, nil })
+	one := newRoot("one")
+	two := newRoot("two")
+	w := newWorld(t, server(t), []*x509.Certificate{one}, func(_ *world, c *Config) {
+		c.Lead = time.Hour
+		c.ConfigMaps = nil
+	})
 	w.trusts(publish.Live, pemOf(one))
 	w.trusts(publish.Canary, pemOf(one))
 	edit := func(version string, change map[string]any) {

@@ -229,7 +229,8 @@ func (m *configMaps) read(x runtime.Object) {
 		}
 	}
 	o.ours, o.other = owners(c.ManagedFields, m.p.config.Manager, paths...)
-	o.other, o.existed = strings.Clone(o.other), true
+	o.other = strings.Clone(o.other)
+	o.existed = true
 	if o.ours {
 		m.writable[strings.Clone(c.Name)] = true
 	}
@@ -271,7 +272,9 @@ func (m *configMaps) lost(at place) {
 	switch {
 	case o == nil:
 	case m.selects(at):
-		o.data, o.ours, o.other = nil, false, ""
+		o.data = nil
+		o.ours = false
+		o.other = ""
 		o.told++
 		m.push(at, o)
 	default:
@@ -321,7 +324,8 @@ func (m *configMaps) work(ctx context.Context) {
 		var at place
 		var o *object
 		for len(m.queue) > 0 && o == nil {
-			at, m.queue = m.queue[0], m.queue[1:]
+			at = m.queue[0]
+			m.queue = m.queue[1:]
 			if o = m.objects[at]; o != nil && o.working { // by another worker, which looks once more
 				o = nil
 			}
@@ -335,7 +339,8 @@ func (m *configMaps) work(ctx context.Context) {
 			}
 			continue
 		}
-		o.queued, o.working = false, true
+		o.queued = false
+		o.working = true
 		m.mu.Unlock()
 		again := m.reconcileMap(ctx, at, o)
 		m.mu.Lock()
@@ -369,7 +374,9 @@ func (m *configMaps) reconcileMap(ctx context.Context, at place, o *object) (aga
 	}
 	data := m.wanted(*want, at)
 	if maps.Equal(o.data, data) && (o.ours || !m.mesh.manages(at.name)) { // else claim what istiod left behind
-		o.err, o.tries, o.contest.held = nil, 0, ""
+		o.err = nil
+		o.tries = 0
+		o.contest.held = ""
 		m.mu.Unlock()
 		return false
 	}
@@ -378,7 +385,8 @@ func (m *configMaps) reconcileMap(ctx context.Context, at place, o *object) (aga
 		m.mu.Unlock()
 		return false
 	}
-	other, told := o.other, o.told
+	other := o.other
+	told := o.told
 	inherited := !o.ours && other != "" && m.mesh.inherits(at.name, o.data, *want)
 	force, err := o.contest.force(o.ours || inherited, other, m.p.config.Force, now)
 	m.mu.Unlock()
@@ -398,9 +406,13 @@ func (m *configMaps) reconcileMap(ctx context.Context, at place, o *object) (aga
 			m.p.config.Logger.Warn("restored a modified ConfigMap", "config_map", at.String(), "by", other)
 		}
 		if o.told == told { // else the watch may have told of a change after ours, which it will not tell again
-			o.data, o.ours, o.other = data, true, ""
+			o.data = data
+			o.ours = true
+			o.other = ""
 		}
-		o.err, o.tries, o.contest.held = nil, 0, ""
+		o.err = nil
+		o.tries = 0
+		o.contest.held = ""
 		return m.p.want.Load() != want
 	}
 	m.failed(at, o, other, err)
@@ -412,7 +424,8 @@ func (m *configMaps) failed(at place, o *object, other string, err error) {
 	pause := retry.Delay(o.tries)
 	switch {
 	case apierrors.IsConflict(err):
-		o.contest.held, o.contest.until = other, time.Now().Add(healWindow)
+		o.contest.held = other
+		o.contest.until = time.Now().Add(healWindow)
 		if other == "" {
 			o.contest.held = "another manager"
 		}

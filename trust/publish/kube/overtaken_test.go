@@ -40,7 +40,8 @@ func TestDeletedBeforeTheWriteIsAnswered(t *testing.T) {
 	for _, resource := range []string{trustBundles, "configmaps"} {
 		t.Run(resource, func(t *testing.T) {
 			t.Parallel()
-			root, late := newRoot("one"), lateAnswers{release: make(chan struct{})}
+			root := newRoot("one")
+			late := lateAnswers{release: make(chan struct{})}
 			w := newWorld(t, server(t), []*x509.Certificate{root}, func(w *world, c *Config) {
 				late.name = w.names[0]
 				if resource == trustBundles {

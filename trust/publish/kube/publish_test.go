@@ -22,9 +22,11 @@ import (
 // was edited or deleted is put back, and what others have there stays.
 func TestPublish(t *testing.T) {
 	t.Parallel()
-	one, two := newRoot("one"), newRoot("two")
+	one := newRoot("one")
+	two := newRoot("two")
 	w := newWorld(t, server(t), []*x509.Certificate{one})
-	in, out := w.namespace(true), w.namespace(false)
+	in := w.namespace(true)
+	out := w.namespace(false)
 	w.has(in, w.names[0], "root-cert.pem", pemOf(one))
 	own := w.has(in, w.names[1], "roots.pem", pemOf(one))
 	if b, err := spiffebundle.Parse(td, []byte(own.Data["bundle.json"])); err != nil || len(b.Roots) != 1 || !b.Roots[0].Equal(one) || b.Sequence != 1 {
@@ -95,10 +97,14 @@ func TestPublish(t *testing.T) {
 // replica takes over in between.
 func TestCanaryThenLive(t *testing.T) {
 	t.Parallel()
-	one, two := newRoot("one"), newRoot("two")
+	one := newRoot("one")
+	two := newRoot("two")
 	const lead = 8 * time.Second
 	s := server(t)
-	w := newWorld(t, s, []*x509.Certificate{one}, func(_ *world, c *Config) { c.Lead, c.ConfigMaps = lead, nil })
+	w := newWorld(t, s, []*x509.Certificate{one}, func(_ *world, c *Config) {
+		c.Lead = lead
+		c.ConfigMaps = nil
+	})
 	w.trusts(publish.Live, pemOf(one))
 	w.trusts(publish.Canary, pemOf(one))
 	w.published()
@@ -132,7 +138,8 @@ func TestCanaryThenLive(t *testing.T) {
 // TestD24OwnRootsOnly: both domains of a migration are one authority, and published together; a SPIFFE bundle is of one domain.
 func TestD24OwnRootsOnly(t *testing.T) {
 	t.Parallel()
-	one, two := newRoot("one"), newRoot("two")
+	one := newRoot("one")
+	two := newRoot("two")
 	w := newWorld(t, server(t), []*x509.Certificate{one})
 	ns := w.namespace(true)
 	w.has(ns, w.names[0], "root-cert.pem", pemOf(one))

@@ -20,10 +20,12 @@ import (
 // A namespace that refuses ConfigMaps, as kube-system does on GKE Autopilot, holds a rotation only if it has one.
 func TestNamespaceRefusesConfigMaps(t *testing.T) {
 	t.Parallel()
-	one, two := newRoot("one"), newRoot("two")
+	one := newRoot("one")
+	two := newRoot("two")
 	w := newWorld(t, server(t), []*x509.Certificate{one})
 	w.denyReservedNamespaces()
-	open, reserved := w.namespace(true), w.namespace(false)
+	open := w.namespace(true)
+	reserved := w.namespace(false)
 	w.reserve(reserved)
 	w.addLabel(reserved, "mesh")
 
@@ -48,7 +50,8 @@ func (w *world) addLabel(ns, key string) {
 
 // denyReservedNamespaces installs the admission policy on which reserve relies.
 func (w *world) denyReservedNamespaces() {
-	api, meta := w.Client.AdmissionregistrationV1(), metav1.ObjectMeta{Name: w.label}
+	api := w.Client.AdmissionregistrationV1()
+	meta := metav1.ObjectMeta{Name: w.label}
 	must(api.ValidatingAdmissionPolicies().Create(w.t.Context(), &admissionv1.ValidatingAdmissionPolicy{
 		ObjectMeta: meta,
 		Spec: admissionv1.ValidatingAdmissionPolicySpec{

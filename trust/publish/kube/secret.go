@@ -91,7 +91,8 @@ func (s *secret) set(o runtime.Object) {
 	if loaded := time.Now().Add(s.p.config.Istio.Propagation); s.held[s.issuer].After(loaded) {
 		s.held[s.issuer] = loaded
 	}
-	s.issuer, s.held[issuer] = issuer, chain[0].NotAfter
+	s.issuer = issuer
+	s.held[issuer] = chain[0].NotAfter
 }
 
 // issuers returns IstioProgress.Issuers, and why the Secret is not current.
@@ -151,7 +152,8 @@ func (s *secret) reconcile(ctx context.Context) error {
 		return errors.New("no roots to publish")
 	}
 	s.mu.Lock()
-	found, events := s.found, s.events
+	found := s.found
+	events := s.events
 	s.mu.Unlock()
 	issuer, expiry, err := s.p.config.Istio.Issuer()
 	if err != nil {

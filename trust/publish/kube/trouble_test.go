@@ -51,7 +51,8 @@ func TestRightsThatLack(t *testing.T) {
 func TestBeta(t *testing.T) {
 	t.Parallel()
 	s := server(t, "--runtime-config=certificates.k8s.io/v1beta1/clustertrustbundles=true,certificates.k8s.io/v1/clustertrustbundles=false")
-	one, two := newRoot("one"), newRoot("two")
+	one := newRoot("one")
+	two := newRoot("two")
 	w := newWorld(t, s, []*x509.Certificate{one}, func(_ *world, c *Config) { c.ConfigMaps = nil })
 	has := func(roots string) {
 		t.Helper()
@@ -80,7 +81,8 @@ func TestAPIServerAway(t *testing.T) {
 		APIServer: process.Tool(t, "kube-apiserver-newest"), Etcd: process.Tool(t, "etcd-newest"), Dir: t.TempDir(),
 	}))
 	t.Cleanup(s.Stop)
-	one, two := newRoot("one"), newRoot("two")
+	one := newRoot("one")
+	two := newRoot("two")
 	w := newWorld(t, s, []*x509.Certificate{one})
 	ns := w.namespace(true)
 	w.has(ns, w.names[0], "root-cert.pem", pemOf(one))

@@ -172,7 +172,8 @@ func account(t testing.TB, s *apiserver.Server, rules []rbacv1.PolicyRule) (*res
 	}, metav1.CreateOptions{}))
 	cfg := must(clientcmd.BuildConfigFromFlags("", s.AdminKubeconfig))
 	cfg.BearerToken = must(s.RequestToken(ctx, ns.Name, "chancery", authenticationv1.TokenRequestSpec{}))
-	cfg.ContentType, cfg.AcceptContentTypes = "application/vnd.kubernetes.protobuf", "application/vnd.kubernetes.protobuf,application/json"
+	cfg.ContentType = "application/vnd.kubernetes.protobuf"
+	cfg.AcceptContentTypes = "application/vnd.kubernetes.protobuf,application/json"
 	return cfg, must(rest.HTTPClientFor(cfg))
 }
 

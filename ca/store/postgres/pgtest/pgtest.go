@@ -336,12 +336,14 @@ func (c *Cluster) start() error {
 	}
 	defer log.Close()
 	cmd := c.command("postgres", "-D", c.data(), "-p", strconv.Itoa(c.Port))
-	cmd.Stdout, cmd.Stderr = log, log
+	cmd.Stdout = log
+	cmd.Stderr = log
 	cmd.SysProcAttr.Pdeathsig = syscall.SIGQUIT // at once, with its children
 	if err := cmd.Start(); err != nil {
 		return err
 	}
-	c.cmd, c.exited = cmd, make(chan struct{})
+	c.cmd = cmd
+	c.exited = make(chan struct{})
 	go func() {
 		cmd.Wait()
 		close(c.exited)
@@ -352,7 +354,8 @@ func (c *Cluster) start() error {
 		if err == nil {
 			conn.Close(ctx)
 		}
-		if cancel(); err == nil {
+		cancel()
+		if err == nil {
 			return nil
 		}
 		select {

@@ -156,7 +156,8 @@ func parseCSR(data []byte) (*x509.CertificateRequest, error) {
 }
 
 func (o *createOptions) print(out io.Writer, leaf *x509.Certificate, role string) error {
-	id, serial := leaf.URIs[0].String(), fmt.Sprintf("%x", leaf.SerialNumber.Bytes())
+	id := leaf.URIs[0].String()
+	serial := fmt.Sprintf("%x", leaf.SerialNumber.Bytes())
 	if o.format == "json" {
 		return process.WriteJSON(out, map[string]any{
 			"spiffeId": id, "role": role, "serial": serial, "notAfter": leaf.NotAfter, "dir": o.dir,

@@ -42,12 +42,14 @@ func WhoAmICommand() *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("whoami: %w", err)
 			}
-			fields, scopes := map[string]any{
+			fields := map[string]any{
 				"name": me.GetName(), "role": me.GetRole(), "trustDomain": me.GetTrustDomain(),
 				"replica": me.GetReplica(),
-			}, ""
+			}
+			scopes := ""
 			if names := me.GetScopes(); len(names) > 0 {
-				fields["scopes"], scopes = names, "Scopes:        "+process.Printable(strings.Join(names, ", "))+"\n"
+				fields["scopes"] = names
+				scopes = "Scopes:        " + process.Printable(strings.Join(names, ", ")) + "\n"
 			}
 			if format == "json" {
 				return process.WriteJSON(cmd.OutOrStdout(), fields)

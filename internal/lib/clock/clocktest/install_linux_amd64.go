@@ -20,7 +20,8 @@ func install() error {
 	const opCall, callSize = 0xe8, 5
 	entry := reflect.ValueOf(time.Now).UnsafePointer()
 	for at := entry; runtime.FuncForPC(uintptr(at)).Entry() == uintptr(entry); at = unsafe.Add(at, 1) {
-		code, next := unsafe.Slice((*byte)(at), callSize), uintptr(at)+callSize
+		code := unsafe.Slice((*byte)(at), callSize)
+		next := uintptr(at) + callSize
 		target := next + uintptr(int32(binary.LittleEndian.Uint32(code[1:])))
 		if f := runtime.FuncForPC(target); code[0] != opCall || f == nil || f.Name() != "time.runtimeNow" {
 			continue

@@ -21,7 +21,8 @@ func TestEveryLimitIsDocumented(t *testing.T) {
 	for _, m := range regexp.MustCompile("(?m)^\\| `(\\w+)` \\|").FindAllStringSubmatch(table, -1) {
 		documented[m[1]] = true
 	}
-	declaration, declared := regexp.MustCompile(`(?:capacity\.Declare\([\w.]+, |\tdeclare\()"(\w+)"`), map[string]bool{}
+	declaration := regexp.MustCompile(`(?:capacity\.Declare\([\w.]+, |\tdeclare\()"(\w+)"`)
+	declared := map[string]bool{}
 	for _, dir := range []string{"ca", "csr", "internal", "policy", "rotate", "sds", "trust"} {
 		err := filepath.WalkDir("../../../../"+dir, func(path string, _ fs.DirEntry, err error) error {
 			if err != nil || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {

@@ -157,7 +157,8 @@ func (h History) Pins() (pins []string) {
 func (h History) Predecessors(key []byte) (pins []string) {
 	for _, s := range slices.Backward(h) {
 		if s.Kind == Succeed && bytes.Equal(s.Key, key) {
-			key, pins = s.By, append(pins, PinOf(s.By))
+			key = s.By
+			pins = append(pins, PinOf(s.By))
 		}
 	}
 	return pins
@@ -197,7 +198,8 @@ func (t Trust) Reconfigured(pin string, history []byte) Trust {
 		return t
 	}
 	h, _ := ParseHistory(history)
-	pins, followed := h.Pins(), pinned.Follow(history)
+	pins := h.Pins()
+	followed := pinned.Follow(history)
 	wentBack := slices.Index(pins, pin) < slices.Index(pins, cmp.Or(t.Origin, t.Pin))
 	if wentBack && followed.Epoch == 0 {
 		return pinned
@@ -221,21 +223,28 @@ func (t Trust) Follow(history []byte) Trust {
 
 // after returns the trust that a statement gives if it is valid.
 func (t Trust) after(s *Statement) Trust {
-	by, key, recovery := PinOf(s.By), PinOf(s.Key), ""
+	by := PinOf(s.By)
+	key := PinOf(s.Key)
+	recovery := ""
 	if len(s.Recovery) > 0 {
 		recovery = PinOf(s.Recovery)
 	}
 	byRecoveryKey := by == t.Recovery && s.Serial > t.Serial && recovery != ""
 	switch {
 	case s.Kind == Overrule && byRecoveryKey:
-		t.Pin, t.Recovery, t.Serial, t.Epoch = key, recovery, s.Serial, s.Serial
+		t.Pin = key
+		t.Recovery = recovery
+		t.Serial = s.Serial
+		t.Epoch = s.Serial
 	case s.Kind == Replace && byRecoveryKey:
-		t.Recovery, t.Serial = recovery, s.Serial
+		t.Recovery = recovery
+		t.Serial = s.Serial
 	case s.Kind == Succeed && by == t.Pin:
 		t.Pin = key
 	}
 	if key == t.Pin && t.Recovery == "" && recovery != "" { // a bundle key can name only the first
-		t.Recovery, t.Serial = recovery, s.Serial
+		t.Recovery = recovery
+		t.Serial = s.Serial
 	}
 	return t
 }

@@ -33,7 +33,8 @@ func (h *holder) add(s Statement, by, key crypto.Signer) {
 	if by != nil && s.Approve(by) != nil || s.Sign(key) != nil {
 		h.t.Fatal("cannot sign")
 	}
-	h.key, h.history = key, h.history.With(s)
+	h.key = key
+	h.history = h.history.With(s)
 }
 
 func (h *holder) rotate(next crypto.Signer) {
@@ -56,7 +57,8 @@ func (h *holder) recover() {
 	if err != nil {
 		h.t.Fatal(err)
 	}
-	h.key, h.history = ticket.Key, h.history.With(ticket.Statement)
+	h.key = ticket.Key
+	h.history = h.history.With(ticket.Statement)
 }
 
 // forge adds a statement of any kind, with the keys that a thief has. He may also claim the real recovery key's approval.

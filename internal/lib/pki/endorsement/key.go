@@ -68,6 +68,7 @@ func VerifyText(key, text, signature []byte) bool {
 		return false
 	}
 	sum := sha256.Sum256(text)
-	r, s := new(big.Int).SetBytes(signature[:SignatureSize/2]), new(big.Int).SetBytes(signature[SignatureSize/2:])
+	r := new(big.Int).SetBytes(signature[:SignatureSize/2])
+	s := new(big.Int).SetBytes(signature[SignatureSize/2:])
 	return ecdsa.Verify(public, sum[:], r, s)
 }

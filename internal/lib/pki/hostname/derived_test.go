@@ -30,7 +30,8 @@ func TestDerivedNamesAreFixed(t *testing.T) {
 func TestADerivedNameIsUniqueAndCannotBeChosen(t *testing.T) {
 	long := strings.Repeat("a", 27)
 	segments := []string{"a", "A", "a-b", "a.b", "a_b", "b", "system", "1", long, long + "a"}
-	paths, level := []string(nil), []string{""}
+	paths := []string(nil)
+	level := []string{""}
 	for range 4 {
 		var next []string
 		for _, parent := range level {
@@ -38,7 +39,8 @@ func TestADerivedNameIsUniqueAndCannotBeChosen(t *testing.T) {
 				next = append(next, parent+"/"+s)
 			}
 		}
-		paths, level = append(paths, next...), next
+		paths = append(paths, next...)
+		level = next
 	}
 	// A path that spells the digest of another.
 	paths = append(paths, strings.NewReplacer("spiffe:", "/", "::", "/").Replace(Derive("/A")))

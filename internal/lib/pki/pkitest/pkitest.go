@@ -73,7 +73,9 @@ func New(t testing.TB, name string, parent *CA, options ...func(*Spec)) *CA {
 // Renews is the option for a certificate with the subject and key of old, and another year of validity.
 func Renews(old *CA) func(*Spec) {
 	return func(s *Spec) {
-		s.Key, s.RawSubject, s.NotAfter = old.Key, old.Cert.RawSubject, old.Cert.NotAfter.AddDate(1, 0, 0)
+		s.Key = old.Key
+		s.RawSubject = old.Cert.RawSubject
+		s.NotAfter = old.Cert.NotAfter.AddDate(1, 0, 0)
 	}
 }
 
@@ -100,7 +102,8 @@ func (s *Spec) rewrite(der []byte, signer crypto.Signer) []byte {
 		return s.NoSKI && e.Id.String() == "2.5.29.14" || s.NoAKI && e.Id.String() == "2.5.29.35"
 	})
 	if s.Version1 {
-		c.TBS.Version, c.TBS.Extensions = 0, nil
+		c.TBS.Version = 0
+		c.TBS.Extensions = nil
 	}
 	if s.Negative {
 		c.TBS.Serial.Neg(c.TBS.Serial)
@@ -113,7 +116,8 @@ func (s *Spec) rewrite(der []byte, signer crypto.Signer) []byte {
 		x509.ECDSAWithSHA384: crypto.SHA384, x509.ECDSAWithSHA512: crypto.SHA512,
 	}[Must(x509.ParseCertificate(der)).SignatureAlgorithm]
 	if s.SHA1 {
-		options, c.Algorithm.Algorithm = crypto.SHA1, asn1.ObjectIdentifier{1, 2, 840, 113549, 1, 1, 5}
+		options = crypto.SHA1
+		c.Algorithm.Algorithm = asn1.ObjectIdentifier{1, 2, 840, 113549, 1, 1, 5}
 		if _, ok := signer.(*ecdsa.PrivateKey); ok {
 			c.Algorithm.Algorithm = asn1.ObjectIdentifier{1, 2, 840, 10045, 4, 1}
 		}

@@ -8,7 +8,8 @@ import (
 
 func TestValuesAreUniqueAndBalanced(t *testing.T) {
 	const n = 5000
-	seen, ones := map[[Size]byte]bool{}, 0
+	seen := map[[Size]byte]bool{}
+	ones := 0
 	for range 2 { // a restart repeats no value
 		s := New(Key{1})
 		for range n {
@@ -26,7 +27,9 @@ func TestValuesAreUniqueAndBalanced(t *testing.T) {
 }
 
 func TestOnlyTheKeyLocatesAValue(t *testing.T) {
-	value, again, want := make([]byte, Size), make([]byte, Size), Position{7, 9}
+	value := make([]byte, Size)
+	again := make([]byte, Size)
+	want := Position{7, 9}
 	Key{1}.Cipher().Put(value, want)
 	if got, ok := (Key{1}).Cipher().Locate(value); !ok || got != want {
 		t.Errorf("located at %v, %v", got, ok)

@@ -158,7 +158,8 @@ func envoyConfig(front, sockets string, v Verifier, samples []*sample) string {
 func confirmEnvoy(t *testing.T, envoy string, v Verifier, samples []*sample) {
 	dir := pkitest.Must(os.MkdirTemp("", "envoy")) // short enough for socket paths
 	defer os.RemoveAll(dir)
-	front, config := process.FreeAddr(t), filepath.Join(dir, "envoy.yaml")
+	front := process.FreeAddr(t)
+	config := filepath.Join(dir, "envoy.yaml")
 	args := []string{"-c", config, "--disable-hot-restart", "--concurrency", "1", "--log-level", "warning"}
 	var loaded []*sample
 	for _, s := range samples {

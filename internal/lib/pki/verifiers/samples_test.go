@@ -84,9 +84,11 @@ func newSample(t *testing.T, f Features) *sample {
 	})
 	x.leaf = pkitest.New(t, "leaf", x.issuer, func(s *pkitest.Spec) {
 		key(Leaf, s)
-		s.IsCA, s.KeyUsage = false, x509.KeyUsageDigitalSignature
+		s.IsCA = false
+		s.KeyUsage = x509.KeyUsageDigitalSignature
 		s.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}
-		s.DNSNames, s.URIs = []string{sampleName}, []*url.URL{{Scheme: "spiffe", Host: sampleDomain, Path: "/web"}}
+		s.DNSNames = []string{sampleName}
+		s.URIs = []*url.URL{{Scheme: "spiffe", Host: sampleDomain, Path: "/web"}}
 	})
 	if got := OfChain(x.issuer.Cert, x.root.Cert) | OfKey(Leaf, x.leaf.Cert.PublicKey); got&f == 0 || got&^Universal&^f != 0 {
 		t.Fatalf("the sample for %s has %s", f, got)

@@ -17,7 +17,8 @@ import (
 )
 
 func TestSPIREConfirmsItsCells(t *testing.T) {
-	spire, run := process.Tool(t, "spire-server"), verifiers.Run
+	spire := process.Tool(t, "spire-server")
+	run := verifiers.Run
 	dir := pkitest.Must(os.MkdirTemp("", "spire")) // short enough for a socket path
 	defer os.RemoveAll(dir)
 	host, port, _ := net.SplitHostPort(process.FreeAddr(t))

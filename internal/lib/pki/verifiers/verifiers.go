@@ -33,7 +33,8 @@ func Parse(s string) (v Verifier) {
 	}
 	var major, minor uint16
 	if _, err := fmt.Sscanf(version, "%d.%d", &major, &minor); err == nil && v.Program != "" {
-		v.Major, v.Minor = int(major), int(minor)
+		v.Major = int(major)
+		v.Minor = int(minor)
 	}
 	return v
 }
@@ -78,7 +79,9 @@ func (v Verifier) Class() Verifier {
 		}
 		switch order := r.compare(v); {
 		case order <= 0:
-			class.Major, class.Minor = r.Major, r.Minor-order // the next version stands for all up to the next row
+			// the next version stands for all up to the next row
+			class.Major = r.Major
+			class.Minor = r.Minor - order
 		case !class.hasVersion():
 			class.Minor = 1 // stands for all before the first row
 		}
@@ -125,8 +128,11 @@ func (d Verdict) String() string {
 // A version without a row accepts what the row before it accepts, and rejects what the row after it rejects. An
 // unknown version accepts what all rows of its program accept, and rejects what all of them reject.
 func (v Verifier) Check(needs Features) Verdict {
-	accepts, rejects := Universal, Features(0)
-	allAccept, allReject, rows := listed, listed, 0
+	accepts := Universal
+	rejects := Features(0)
+	allAccept := listed
+	allReject := listed
+	rows := 0
 	for _, r := range table {
 		if r.Program != v.Program {
 			continue
@@ -134,7 +140,9 @@ func (v Verifier) Check(needs Features) Verdict {
 		if v.Configured {
 			r.accepts |= r.configurable
 		}
-		allAccept, allReject, rows = allAccept&r.accepts, allReject&r.rejects, rows+1
+		allAccept = allAccept & r.accepts
+		allReject = allReject & r.rejects
+		rows = rows + 1
 		if v.hasVersion() && r.compare(v) <= 0 {
 			accepts = r.accepts
 		}
@@ -143,7 +151,8 @@ func (v Verifier) Check(needs Features) Verdict {
 		}
 	}
 	if rows > 0 && !v.hasVersion() {
-		accepts, rejects = allAccept, allReject
+		accepts = allAccept
+		rejects = allReject
 	}
 	return Verdict{Rejects: needs & rejects &^ accepts, Unknown: needs &^ (accepts | rejects)}
 }
@@ -182,7 +191,8 @@ func rejectedBy(one Features) (names []string) {
 		case r.Program == first.Program:
 			names[len(names)-1] = fmt.Sprintf("%s to %d.%d", first, r.Major, r.Minor)
 		default:
-			first, names = r.Verifier, append(names, r.Verifier.String())
+			first = r.Verifier
+			names = append(names, r.Verifier.String())
 		}
 	}
 	return names

@@ -9,7 +9,8 @@ import (
 )
 
 func TestVersionsWithoutARow(t *testing.T) {
-	root, leaf := Keys(Root, "mldsa65"), Keys(Leaf, "mldsa87")
+	root := Keys(Root, "mldsa65")
+	leaf := Keys(Leaf, "mldsa87")
 	for _, c := range []struct {
 		id    string
 		needs Features
@@ -113,9 +114,11 @@ func (r row) cell(one Features) string {
 
 // manualTable has a column for each row of the table. Features with the same cells share a line.
 func manualTable() string {
-	head, rule := "| Feature |", "| --- |"
+	head := "| Feature |"
+	rule := "| --- |"
 	for _, r := range table {
-		head, rule = head+" "+r.String()+" |", rule+" --- |"
+		head = head + " " + r.String() + " |"
+		rule = rule + " --- |"
 	}
 	var order []string
 	features := map[string]Features{}

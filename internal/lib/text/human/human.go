@@ -53,12 +53,14 @@ func First(items []string, most int) []string {
 
 // Bytes returns a size in binary units, such as "512 B" or "71.8 GiB".
 func Bytes[N integer](n N) string {
-	size, unit := float64(n), "B"
+	size := float64(n)
+	unit := "B"
 	for _, next := range []string{"KiB", "MiB", "GiB", "TiB", "PiB"} {
 		if size < 1023.95 { // more would be rounded to 1024
 			break
 		}
-		size, unit = size/1024, next
+		size = size / 1024
+		unit = next
 	}
 	return strings.TrimSuffix(fmt.Sprintf("%.1f", size), ".0") + " " + unit
 }

@@ -128,7 +128,8 @@ func onNewConnection() w.Code {
 func onConfigure() w.Code {
 	const size, offset = 1, 2 // a parameter, and a local that starts at 0
 	field := func(at int) w.Code { return w.LoadWord(ordersAt+at, w.Get(offset)) }
-	length, success := w.Load(ordersAt+lengthOffset, w.Get(offset)), w.Constant(1)
+	length := w.Load(ordersAt+lengthOffset, w.Get(offset))
+	success := w.Constant(1)
 	return slices.Concat(
 		w.When(w.IsZero(w.Get(size)), w.Exit(success)),
 		w.When(w.Call(getBufferBytes, w.Constant(pluginConfiguration), w.Constant(0), w.Get(size),

@@ -21,7 +21,8 @@ type host struct {
 }
 
 func newHost(t testing.TB) *host {
-	h, ctx := new(host), context.Background()
+	h := new(host)
+	ctx := context.Background()
 	runtime := wazero.NewRuntime(ctx)
 	t.Cleanup(func() { runtime.Close(ctx) })
 	compiled, err := runtime.CompileModule(ctx, Module())
@@ -87,7 +88,8 @@ func (h *host) forward(t *testing.T, tunnel bool, stream []byte, split int) (rec
 		}
 		return action[0]
 	}
-	h.properties, h.closed = map[string][]byte{}, false
+	h.properties = map[string][]byte{}
+	h.closed = false
 	onData := "proxy_on_downstream_data"
 	if tunnel {
 		call("proxy_on_request_headers")

@@ -85,7 +85,8 @@ func (s scan) nextInLine(c byte) scan {
 	case c == '\n' && s.words > 0:
 		return scan{verdict: isOther}
 	}
-	s.inWord, s.prefix = false, ""
+	s.inWord = false
+	s.prefix = ""
 	return s
 }
 
@@ -119,7 +120,8 @@ func (s scan) nextInWord(c byte) scan {
 		if s.words == 3 {
 			return scan{verdict: isHTTP}
 		}
-		s.prefix, s.version = "", true
+		s.prefix = ""
+		s.version = true
 	}
 	return s
 }
@@ -163,7 +165,8 @@ func transitions() (table []byte) {
 			next := states[i].next(byte(c))
 			n := slices.Index(states, next)
 			if n < 0 {
-				n, states = len(states), append(states, next)
+				n = len(states)
+				states = append(states, next)
 			}
 			table = append(table, byte(n))
 		}

@@ -55,7 +55,8 @@ func TestFirstLines(t *testing.T) {
 // With some lengths, a ClientHello has only control characters before its random bytes.
 func TestTLSIsNotTakenForHTTP(t *testing.T) {
 	const header = "\x16\x03\x01\x02\x08\x01\x00\x02\x04\x03\x03"
-	table, random := transitions(), rand.NewChaCha8([32]byte{})
+	table := transitions()
+	random := rand.NewChaCha8([32]byte{})
 	hello := append([]byte(header), make([]byte, 32)...)
 	for range 1_000_000 {
 		if random.Read(hello[len(header):]); decide(table, hello) == isHTTP {

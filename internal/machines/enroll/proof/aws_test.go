@@ -29,7 +29,8 @@ func newAWS(t testing.TB, region *pkitest.CA) *AWS {
 
 func TestInstanceIdentity(t *testing.T) {
 	region := attest.Region(t)
-	a, valid := newAWS(t, region), attest.Instance(region, nil)
+	a := newAWS(t, region)
+	valid := attest.Instance(region, nil)
 	attest.Metadata(t, valid)
 	got, err := a.Verify(pkitest.Must(InstanceIdentity(t.Context())), time.Now())
 	if err != nil || got.Name != "i-0123456789abcdef0" || got.Path != "/aws/111122223333" ||
@@ -68,7 +69,8 @@ func TestInstanceIdentityInBER(t *testing.T) {
 		"-outform", "DER", "-signer", jwttest.File(t, []byte(pkitest.PEM(region)+pkitest.KeyPEM(region.Key))))
 	cmd.Stdin = strings.NewReader(`{"accountId": "111122223333", "region": "eu-west-1", "instanceId": "i-1", ` +
 		`"imageId": "ami-1", "pendingTime": "` + time.Now().Format(time.RFC3339) + `"}`)
-	signed, a := pkitest.Must(cmd.Output()), newAWS(t, region)
+	signed := pkitest.Must(cmd.Output())
+	a := newAWS(t, region)
 	if got, err := a.Verify(signed, time.Now()); err != nil || got.Name != "i-1" || signed[1] != 0x80 {
 		t.Fatalf("got %+v, %v", got, err)
 	}

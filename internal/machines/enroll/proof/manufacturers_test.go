@@ -57,7 +57,8 @@ func TestPaddedSerialNumbers(t *testing.T) {
 		Type: "CERTIFICATE", Bytes: attest.PadSerial(root.Cert.Raw, root),
 	})))
 	plain := attest.EndorsementCertificate(plant, key)
-	padded, issuer := attest.PadSerial(plain, plant), attest.PadSerial(plant.Cert.Raw, root)
+	padded := attest.PadSerial(plain, plant)
+	issuer := attest.PadSerial(plant.Cert.Raw, root)
 	if _, err := x509.ParseCertificate(padded); err == nil {
 		t.Fatal("the serial number is not padded")
 	}

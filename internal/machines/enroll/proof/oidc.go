@@ -138,7 +138,9 @@ func (o *OIDC) Verify(ctx context.Context, token string, now time.Time) (Result,
 	}
 	// The signature is left out: anyone can turn an ECDSA signature into another valid one.
 	r.Use = digest([]byte(token[:strings.LastIndexByte(token, '.')]))
-	r.Subject, r.Expires, r.Credential = text.Clip(std.Subject, 255), std.Expiry.Time(), "token="+r.Use
+	r.Subject = text.Clip(std.Subject, 255)
+	r.Expires = std.Expiry.Time()
+	r.Credential = "token=" + r.Use
 	if std.ID != "" {
 		r.Credential = "JTI=" + text.Clip(std.ID, 100)
 	}

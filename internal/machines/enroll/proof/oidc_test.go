@@ -48,7 +48,8 @@ name: "{google.compute_engine.instance_name}"
 `), &c); err != nil {
 		t.Fatal(err)
 	}
-	c.Issuer, c.Roots = server.URL+"/tenant", jwttest.File(t, trust.EncodeCertificates(server.Certificate()))
+	c.Issuer = server.URL + "/tenant"
+	c.Roots = jwttest.File(t, trust.EncodeCertificates(server.Certificate()))
 	return c
 }
 

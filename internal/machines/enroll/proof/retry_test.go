@@ -103,7 +103,8 @@ func TestOnlyAMissingAnswerSuggestsTheHopLimit(t *testing.T) {
 
 func TestRetriesOutlastTheTimeoutOfARequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		start, attempts := time.Now(), 0
+		start := time.Now()
+		attempts := 0
 		got, err := retry(t.Context(), func(ctx context.Context) (string, error) {
 			switch attempts++; {
 			case attempts == 1:

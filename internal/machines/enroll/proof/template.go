@@ -61,7 +61,8 @@ func parseTemplate(text string) (t template, _ error) {
 		if paths > 1 {
 			return nil, errors.New("the path filter may be used once; with more, two machines could get the same ID")
 		}
-		t, rest = append(t, s), rest[len(m[0]):]
+		t = append(t, s)
+		rest = rest[len(m[0]):]
 	}
 	return t, nil
 }
@@ -154,7 +155,8 @@ func (s segment) value(c claims) (string, error) {
 	if len(values) > 1 && !slices.Contains(s.filters, "first") {
 		return "", fmt.Errorf("claim %s has %d values; use {%[1]s|first}", s.claim, len(values))
 	}
-	value, allowed := values[0], plainValue
+	value := values[0]
+	allowed := plainValue
 	for _, f := range s.filters {
 		if value = filters[f](value); f == "path" {
 			allowed = pathValue

@@ -135,8 +135,10 @@ func (t *TPM) Verify(e Endorsement, b Binding, mac MACKey, secret []byte, at, no
 	if now.Sub(at).Abs() >= possessionWindow {
 		return Result{}, refuse(ReasonPossession, "the challenge was made at %s, and has expired", text.Time(at))
 	}
-	r.Subject, r.Credential = "tpm:"+key.Hash(), "ek="+key.Hash()
-	r.Use, r.Expires = digest(challenge), at.Truncate(time.Second).Add(possessionWindow+time.Second)
+	r.Subject = "tpm:" + key.Hash()
+	r.Credential = "ek=" + key.Hash()
+	r.Use = digest(challenge)
+	r.Expires = at.Truncate(time.Second).Add(possessionWindow + time.Second)
 	return r, nil
 }
 
@@ -181,7 +183,8 @@ func (t *TPM) listed(key *tpm.EndorsementKey) (claims, error) {
 
 // parseKeyList returns the labels of keys, by their hashes.
 func parseKeyList(data []byte) (map[string]string, error) {
-	labels, n := map[string]string{}, 0
+	labels := map[string]string{}
+	n := 0
 	for line := range strings.Lines(pki.Text(data)) {
 		n++
 		line, _, _ = strings.Cut(line, "#")
@@ -189,7 +192,8 @@ func parseKeyList(data []byte) (map[string]string, error) {
 		if len(fields) == 0 {
 			continue
 		}
-		hash, label := strings.ToLower(fields[0]), strings.Join(fields[1:], "")
+		hash := strings.ToLower(fields[0])
+		label := strings.Join(fields[1:], "")
 		if len(fields) > 2 || !keyHash.MatchString(hash) {
 			return nil, fmt.Errorf("line %d: expected 64 hexadecimal digits and an optional label", n)
 		}

@@ -28,14 +28,21 @@ func newSealer(t *testing.T) *keys.Sealer {
 }
 
 func TestTPMProofIsBoundAndFresh(t *testing.T) {
-	d, other, sealer := openDevice(t, attest.TPM(t)), openDevice(t, attest.TPM(t)), newSealer(t)
+	d := openDevice(t, attest.TPM(t))
+	other := openDevice(t, attest.TPM(t))
+	sealer := newSealer(t)
 	config := TPMConfig{Name: "{label}", KeysFile: jwttest.File(t, []byte(
 		"\ufeff# rack 1\r\n\r\n"+strings.ToUpper(d.Key.Hash())+"\tdb-1 # spare\r\n"+other.Key.Hash()+" db-2"))}
-	first, second := pkitest.Must(NewTPM(config)), pkitest.Must(NewTPM(config)) // two replicas
-	e, b, at := Endorsement{Key: d.Key.DER}, Binding{[]byte("CA"), []byte("machine")}, time.Now()
+	// two replicas
+	first := pkitest.Must(NewTPM(config))
+	second := pkitest.Must(NewTPM(config))
+	e := Endorsement{Key: d.Key.DER}
+	b := Binding{[]byte("CA"), []byte("machine")}
+	at := time.Now()
 	challenge := pkitest.Must(first.Challenge(e, b, sealer, at))
 
-	otherKey, otherCA := Binding{b.BundleKey, []byte("thief")}, Binding{[]byte("other CA"), b.MachineKey}
+	otherKey := Binding{b.BundleKey, []byte("thief")}
+	otherCA := Binding{[]byte("other CA"), b.MachineKey}
 	for _, relayed := range []Binding{otherKey, otherCA} {
 		if _, err := Activate(d, challenge, relayed, at); err == nil {
 			t.Errorf("the TPM answered for %s", relayed)
@@ -73,14 +80,17 @@ func TestTPMProofIsBoundAndFresh(t *testing.T) {
 }
 
 func TestEndorsementCertificates(t *testing.T) {
-	socket, root := attest.TPM(t), pkitest.New(t, "manufacturer", nil)
+	socket := attest.TPM(t)
+	root := pkitest.New(t, "manufacturer", nil)
 	plant := pkitest.New(t, "plant", root)
 	attest.Provision(t, socket, plant)
-	d, sealer := openDevice(t, socket), newSealer(t)
+	d := openDevice(t, socket)
+	sealer := newSealer(t)
 	method := pkitest.Must(NewTPM(TPMConfig{
 		Roots: jwttest.File(t, []byte(pkitest.PEM(root))), Claims: map[string]Patterns{"issuer.cn": {"plant"}},
 	}))
-	stored, key := pkitest.Must(d.Certificate()), pkitest.Must(x509.ParsePKIXPublicKey(d.Key.DER))
+	stored := pkitest.Must(d.Certificate())
+	key := pkitest.Must(x509.ParsePKIXPublicKey(d.Key.DER))
 	check := func(reason string, key []byte, now time.Time, chain ...[]byte) {
 		t.Helper()
 		code := codes.Unauthenticated

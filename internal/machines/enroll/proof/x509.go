@@ -117,8 +117,10 @@ func (x *X509) Verify(p Possession, b Binding, now time.Time) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
-	r.Subject, r.Credential = subjectOf(leaf), fmt.Sprintf("serial=%x", leaf.SerialNumber)
-	r.Use, r.Expires = digest(append(b.message(p.Time), leaf.Raw...)), p.Time.Add(possessionWindow)
+	r.Subject = subjectOf(leaf)
+	r.Credential = fmt.Sprintf("serial=%x", leaf.SerialNumber)
+	r.Use = digest(append(b.message(p.Time), leaf.Raw...))
+	r.Expires = p.Time.Add(possessionWindow)
 	return r, nil
 }
 

@@ -40,7 +40,8 @@ func prove(t *testing.T, issuer *pkitest.CA, key crypto.Signer, edit func(*x509.
 
 func TestX509(t *testing.T) {
 	root := pkitest.New(t, "root", nil)
-	issuer, key := pkitest.New(t, "hosts", root), jwttest.Keys()["p256"]
+	issuer := pkitest.New(t, "hosts", root)
+	key := jwttest.Keys()["p256"]
 	x := pkitest.Must(NewX509(X509Config{
 		Roots: jwttest.File(t, []byte(pkitest.PEM(root))), Claims: map[string]Patterns{"subject.ou": {"db"}},
 		ID: "/host/{dns|first}", Name: "{subject.cn|lower}",
@@ -66,7 +67,10 @@ func TestX509(t *testing.T) {
 	refused(Possession{}, binding, 0, ReasonCertificate)
 	refused(Possession{Chain: [][]byte{{1}}}, binding, 0, ReasonCertificate)
 	refused(prove(t, pkitest.New(t, "hosts", nil), key, nil), binding, 0, ReasonCertificate)
-	refused(with(func(c *x509.Certificate) { c.IsCA, c.BasicConstraintsValid = true, true }),
+	refused(with(func(c *x509.Certificate) {
+		c.IsCA = true
+		c.BasicConstraintsValid = true
+	}),
 		binding, 0, ReasonCertificate)
 	refused(with(func(c *x509.Certificate) { c.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageCodeSigning} }),
 		binding, 0, ReasonCertificate)

@@ -30,7 +30,9 @@ func ParseCertificate(der []byte) (*x509.Certificate, error) {
 		if c, err = x509.ParseCertificate(minimal); err != nil {
 			return nil, err
 		}
-		c.Raw, c.RawTBSCertificate = der, tbs // the signature is verified over the bytes as they were issued
+		// the signature is verified over the bytes as they were issued
+		c.Raw = der
+		c.RawTBSCertificate = tbs
 	}
 	c.UnhandledCriticalExtensions = slices.DeleteFunc(c.UnhandledCriticalExtensions, oidSubjectAltName.Equal)
 	return c, nil
@@ -86,7 +88,8 @@ func CertificatesIn(data []byte) (certs []*x509.Certificate) {
 		var der cryptobyte.String
 		if rest := cryptobyte.String(data); rest.ReadASN1Element(&der, tag.SEQUENCE) {
 			if c, err := ParseCertificate(der); err == nil {
-				certs, data = append(certs, c), rest
+				certs = append(certs, c)
+				data = rest
 				continue
 			}
 		}

@@ -67,7 +67,8 @@ func (k *EndorsementKey) Challenge(binding, secret []byte) (c Challenge, _ error
 
 // boundObject returns a data object whose name depends only on the binding. Nothing in it is secret.
 func boundObject(binding []byte) (tpm2.TPMTPublic, tpm2.TPMTSensitive) {
-	seed, data := make([]byte, sha256.Size), sha256.Sum256(binding)
+	seed := make([]byte, sha256.Size)
+	data := sha256.Sum256(binding)
 	unique := sha256.Sum256(append(seed, data[:]...))
 	public := tpm2.TPMTPublic{
 		Type: tpm2.TPMAlgKeyedHash, NameAlg: tpm2.TPMAlgSHA256,

@@ -164,7 +164,8 @@ func (d *Device) chainIndices() (indices []tpm2.TPMHandle, _ error) {
 		before := next
 		for _, h := range list.Handle {
 			if h >= next && h <= lastChainIndex {
-				indices, next = append(indices, h), h+1
+				indices = append(indices, h)
+				next = h + 1
 			}
 		}
 		if !page.MoreData || next == before {

@@ -88,7 +88,8 @@ var strictRule = regexp.MustCompile(`-peerauthentication\[[^]]*]-strict`)
 // prefixes such as those of `kubectl logs --prefix --timestamps`.
 func (s *Scanner) Read(r io.Reader) (entries int, err error) {
 	if s.senders == nil {
-		s.senders, s.workloads = map[Sender]*Sender{}, map[string]bool{}
+		s.senders = map[Sender]*Sender{}
+		s.workloads = map[string]bool{}
 	}
 	lines := bufio.NewScanner(transform.NewReader(r, unicode.BOMOverride(transform.Nop)))
 	lines.Buffer(nil, maxLine)

@@ -14,7 +14,8 @@ func TestReport(t *testing.T) {
 			`"downstream_local_address":"10.0.0.2:80","downstream_peer_uri_san":%s,"namespace":"shop",`+
 			`"start_time":"2026-11-30T08:00:00.000Z","workload":"web"}`+"\r\n", chain, client, peer)
 	}
-	mtls, plain := line("mtls-http", `"spiffe://td/a"`, "10.0.0.1:1"), line("plain-http", "null", "10.0.0.9:1")
+	mtls := line("mtls-http", `"spiffe://td/a"`, "10.0.0.1:1")
+	plain := line("plain-http", "null", "10.0.0.9:1")
 	event := func(name string) string {
 		return fmt.Sprintf(`{"chain":"mtls-http","direction":"inbound","event":%q,"client":"10.0.0.9:1",`+
 			`"server":"10.0.0.2:80","namespace":"shop","workload":"web"}`+"\n", name)

@@ -85,15 +85,19 @@ func (p *Proxy) Finish(ctx context.Context) error {
 	if err := p.refuse(ctx); err != nil {
 		p.Logger.Warn("cannot close the proxy's listeners", "error", err)
 	}
-	started, logged, w := time.Now(), false, watch{net: p.Net, skipped: p.Admin.Port()}
+	started := time.Now()
+	logged := false
+	w := watch{net: p.Net, skipped: p.Admin.Port()}
 	for quiet, lastPending := 0, started; ; {
 		sockets, err := w.read(time.Now())
 		if err != nil {
 			return err
 		}
 		pending := sockets.pending(p.buffered(ctx))
-		if quiet++; pending != "" {
-			quiet, lastPending = 0, time.Now()
+		quiet++
+		if pending != "" {
+			quiet = 0
+			lastPending = time.Now()
 		}
 		if sockets.gone == "" && quiet >= quietReads {
 			return nil

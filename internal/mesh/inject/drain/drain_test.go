@@ -72,7 +72,8 @@ func TestOnlyUndeliveredDataIsAwaited(t *testing.T) {
 }
 
 func TestPeerWithAClosedWindowIsGoneAfterSilence(t *testing.T) {
-	net, start := fstest.MapFS{}, time.Now()
+	net := fstest.MapFS{}
+	start := time.Now()
 	w := watch{net: net}
 	for _, step := range []struct {
 		second int

@@ -97,9 +97,12 @@ type summary struct {
 func (w *watch) read(now time.Time) (sum summary, _ error) {
 	all, err := readSockets(w.net, w.skipped)
 	all = slices.DeleteFunc(all, func(s socket) bool { return s.state == listen })
-	locals, remotes, silent := map[endpoint]bool{}, map[endpoint]bool{}, map[connection]time.Time{}
+	locals := map[endpoint]bool{}
+	remotes := map[endpoint]bool{}
+	silent := map[connection]time.Time{}
 	for _, s := range all {
-		locals[s.local], remotes[s.remote] = true, true
+		locals[s.local] = true
+		remotes[s.remote] = true
 		if s.unanswered > 0 {
 			silent[s.connection] = cmp.Or(w.silent[s.connection], now)
 		}

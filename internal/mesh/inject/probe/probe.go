@@ -118,10 +118,12 @@ func (t Target) get(ctx context.Context, address string) error {
 	if err != nil {
 		u = &url.URL{Path: t.Path}
 	}
-	u.Scheme, u.Host = t.Protocol, address
+	u.Scheme = t.Protocol
+	u.Host = address
 	transport := &http.Transport{TLSClientConfig: unverified, DisableKeepAlives: true, DisableCompression: true}
 	if t.Protocol == "h2c" {
-		u.Scheme, transport.Protocols = "http", new(http.Protocols)
+		u.Scheme = "http"
+		transport.Protocols = new(http.Protocols)
 		transport.Protocols.SetUnencryptedHTTP2(true)
 	}
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, u.String(), nil)

@@ -28,7 +28,9 @@ func listen(t *testing.T) net.Listener {
 func port(l net.Listener) uint16 { return uint16(l.Addr().(*net.TCPAddr).Port) }
 
 func serveHealth(t *testing.T, options ...grpc.ServerOption) uint16 {
-	l, s, h := listen(t), grpc.NewServer(options...), healthserver.NewServer()
+	l := listen(t)
+	s := grpc.NewServer(options...)
+	h := healthserver.NewServer()
 	h.SetServingStatus("down", health.HealthCheckResponse_NOT_SERVING)
 	health.RegisterHealthServer(s, h)
 	go s.Serve(l)
@@ -60,7 +62,9 @@ func TestProbes(t *testing.T) {
 	defer plain.Close()
 	secure := httptest.NewTLSServer(http.HandlerFunc(application))
 	defer secure.Close()
-	web, rpc, closed := port(plain.Listener), serveHealth(t), listen(t)
+	web := port(plain.Listener)
+	rpc := serveHealth(t)
+	closed := listen(t)
 	secureRPC := serveHealth(t, grpc.Creds(credentials.NewServerTLSFromCert(&secure.TLS.Certificates[0])))
 	l := listen(t)
 	closed.Close()

@@ -44,12 +44,14 @@ func (t *trace) balance(s *pb.Service, port uint32, waypoint bool) (best []choic
 			t.step("%s is excluded: %s", w.Uid, why)
 			continue
 		}
-		eligible, ranks = append(eligible, choice{w, target, 1}), append(ranks, rank)
+		eligible = append(eligible, choice{w, target, 1})
+		ranks = append(ranks, rank)
 	}
 	if eligible == nil {
 		return nil
 	}
-	top, total := slices.Max(ranks), 0.0
+	top := slices.Max(ranks)
+	total := 0.0
 	for i, c := range eligible {
 		if ranks[i] < top {
 			t.step("%s is a fallback: other endpoints are closer", c.Uid)
@@ -58,7 +60,8 @@ func (t *trace) balance(s *pb.Service, port uint32, waypoint bool) (best []choic
 		if c.Capacity != nil {
 			c.share = float64(c.Capacity.Value)
 		}
-		best, total = append(best, c), total+c.share
+		best = append(best, c)
+		total = total + c.share
 	}
 	for i := range best {
 		best[i].share /= total
@@ -104,7 +107,8 @@ func (t *trace) rank(lb *pb.LoadBalancing, w *pb.Workload) (rank int, differs st
 		return 0, ""
 	}
 	for i, scope := range lb.RoutingPreference {
-		same, first := place(t.from, scope) == place(w, scope), i == 0 && scope == pb.LoadBalancing_NETWORK
+		same := place(t.from, scope) == place(w, scope)
+		first := i == 0 && scope == pb.LoadBalancing_NETWORK
 		if !same && differs == "" {
 			differs = strings.ToLower(scope.String())
 		}

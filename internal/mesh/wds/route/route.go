@@ -168,14 +168,20 @@ func (t *trace) connect(c choice, of, target *pb.Service, waypoint bool) {
 			t.fail(c.share, "%s is on network %q, which has no gateway", c.Uid, c.Network)
 			return
 		}
-		hop.Protocol, hop.Address = DoubleHBONE, t.address(gateways[0].Workload, gateways[0].port)
-		hop.Authority, hop.Identities = fmt.Sprintf("%s:%d", target.Hostname, t.to.Port()), of.GetSubjectAltNames()
+		hop.Protocol = DoubleHBONE
+		hop.Address = t.address(gateways[0].Workload, gateways[0].port)
+		hop.Authority = fmt.Sprintf("%s:%d", target.Hostname, t.to.Port())
+		hop.Identities = of.GetSubjectAltNames()
 	case waypoint:
-		hop.Address, hop.Authority = t.address(c.Workload, c.port), t.to.String()
+		hop.Address = t.address(c.Workload, c.port)
+		hop.Authority = t.to.String()
 	case c.TunnelProtocol == pb.TunnelProtocol_HBONE:
-		hop.Address, hop.Authority = t.address(c.Workload, hbonePort), t.address(c.Workload, c.port)
+		hop.Address = t.address(c.Workload, hbonePort)
+		hop.Authority = t.address(c.Workload, c.port)
 	default:
-		hop.Protocol, hop.Address, hop.Identities = TCP, t.address(c.Workload, c.port), nil
+		hop.Protocol = TCP
+		hop.Address = t.address(c.Workload, c.port)
+		hop.Identities = nil
 	}
 	if hop.Address == "" {
 		t.fail(c.share, "%s has no address", c.Uid)

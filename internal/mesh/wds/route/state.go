@@ -78,7 +78,8 @@ func (s *State) at(network, namespace string, ip netip.Addr) (*pb.Workload, *pb.
 	}) {
 		for _, a := range service.Addresses {
 			if rank := addressRank(a, ip, service.Namespace == namespace); a.Network == network && rank > top {
-				best, top = service, rank
+				best = service
+				top = rank
 			}
 		}
 	}

@@ -86,7 +86,8 @@ func (a *agents) follow(ctx context.Context, i int) {
 		if set != nil {
 			number, err := a.workloads[i].Enforce(set)
 			a.mu.Lock()
-			a.enforced[i], a.version[i] = number, generation
+			a.enforced[i] = number
+			a.version[i] = generation
 			if err != nil && a.failed == nil {
 				a.failed = err
 			}
@@ -112,7 +113,9 @@ func (a *agents) settled(ctx context.Context) error {
 			state, said := w.State()
 			_, newest, _ := a.follows[i].Set()
 			a.mu.Lock()
-			number, version, failed := a.enforced[i], a.version[i], a.failed
+			number := a.enforced[i]
+			version := a.version[i]
+			failed := a.failed
 			a.mu.Unlock()
 			if failed != nil {
 				return failed

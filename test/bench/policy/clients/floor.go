@@ -63,7 +63,8 @@ func (f *floor) StreamExtensionConfigs(stream extensionv3.ExtensionConfigDiscove
 	}()
 	for sent := uint64(0); ; {
 		f.mu.Lock()
-		version, changed := f.version, f.changed
+		version := f.version
+		changed := f.changed
 		f.mu.Unlock()
 		if sent == 0 || moves && sent < version {
 			sent = version
@@ -101,7 +102,8 @@ func (f *floor) push(context.Context, int) (func(context.Context) error, error) 
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.version++
-	f.behind, f.all = f.want, make(chan struct{})
+	f.behind = f.want
+	f.all = make(chan struct{})
 	close(f.changed)
 	f.changed = make(chan struct{})
 	return f.settled, nil

@@ -140,7 +140,8 @@ func (r *reader) kind(ctx context.Context, k frontend.Kind) ([][]byte, error) {
 	for _, version := range k.Versions {
 		prefix := "/api/"
 		if k.Group != "" {
-			prefix, version = "/apis/", k.Group+"/"+version
+			prefix = "/apis/"
+			version = k.Group + "/" + version
 		}
 		type resource struct{ Name string }
 		var served struct{ Resources []resource }
@@ -172,7 +173,8 @@ func (r *reader) list(ctx context.Context, path, kind, version string) ([][]byte
 			return nil, fmt.Errorf("the API server returned 404 Not Found for %s; check the kubeconfig's server", path)
 		}
 		for _, item := range answer.Items {
-			item["kind"], item["apiVersion"] = json.RawMessage(`"`+kind+`"`), json.RawMessage(`"`+version+`"`)
+			item["kind"] = json.RawMessage(`"` + kind + `"`)
+			item["apiVersion"] = json.RawMessage(`"` + version + `"`)
 			text, err := json.Marshal(item)
 			if err != nil {
 				return nil, err

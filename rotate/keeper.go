@@ -35,8 +35,8 @@ const (
 	// restDivisor and maxRest give the shortest time between two scheduled renewals: a part of the certificate's
 	// validity period, up to a limit. By a clock that is ahead, every new SVID seems about to expire.
 	restDivisor, maxRest = 100, 30 * time.Second
-	// revokedSpread bounds the random delay before a revoked SVID is replaced, because a revocation can affect a whole
-	// fleet at once.
+	// revokedSpread bounds the random delay before a revoked SVID is replaced, because a revocation can affect many
+	// agents at once.
 	revokedSpread = 5 * time.Second
 
 	// These divide the SVID's remaining lifetime. The first gives the minimum pause after a server has asked for one.
@@ -60,6 +60,8 @@ type KeeperConfig struct {
 	// time.Duration postpones the next attempt by that long, but for less if that exceeds a minute or the SVID is close
 	// to expiry. An error with a method KeyType() string that names another of KeyTypes is retried at once with such a
 	// key, which later renewals use too.
+	//
+	// The agent passes IdentityManager.issue, in internal/agent/identity.go.
 	Issue  func(ctx context.Context, key crypto.Signer) (Issued, error)
 	Logger *slog.Logger
 	// Observe receives the outcome of each attempt, for metrics. May be nil.
@@ -69,7 +71,7 @@ type KeeperConfig struct {
 }
 
 // Keeper holds an SVID and renews it, each time with a new key. It renews at a random point around half of the
-// lifetime, so that a fleet does not renew in step.
+// lifetime, so that agents do not renew in step.
 type Keeper struct {
 	config KeeperConfig
 

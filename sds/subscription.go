@@ -109,6 +109,7 @@ func (sub *subscription) OnRestore(e *entry)   { e.acked.Version = e.Sent.Versio
 func (sub *subscription) OnResubscribe(*entry) {}
 func (sub *subscription) OnUpdate(bool)        {}
 
+// OnAnswer takes Envoy's ACK of a response's secrets, or its NACK. Server.observe then reports it.
 func (sub *subscription) OnAnswer(items []item, nack *rpcstatus.Status) {
 	if nack != nil {
 		sub.reject(items, text.Clip(nack.GetMessage(), maxNACKBytes))

@@ -1,0 +1,37 @@
+package house
+
+import (
+	"go/ast"
+	"io/fs"
+	"path"
+	"regexp"
+	"testing"
+)
+
+func TestDesignNamesRealFunctions(t *testing.T) {
+	declared := map[string]bool{}
+	for _, f := range sources(t, repository) {
+		for _, decl := range f.Decls {
+			if fn, ok := decl.(*ast.FuncDecl); ok {
+				name := fn.Name.Name
+				if fn.Recv != nil {
+					name = f.typeName(fn.Recv.List[0].Type).name + "." + name
+				}
+				declared[path.Dir(f.path)+": "+name] = true
+			}
+		}
+	}
+	design, err := fs.ReadFile(repository, "DESIGN.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	named := regexp.MustCompile("`([a-z/]+: [\\w.]+)`").FindAllStringSubmatch(string(design), -1)
+	if len(named) < 30 {
+		t.Errorf("DESIGN.md names only %d functions", len(named))
+	}
+	for _, m := range named {
+		if !declared[m[1]] {
+			t.Errorf("DESIGN.md names %s, which does not exist", m[1])
+		}
+	}
+}

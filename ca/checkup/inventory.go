@@ -30,9 +30,8 @@ func Take(d *authority.Document, td trust.Domain, chain, roots []*x509.Certifica
 	for _, l := range d.Logs {
 		inv.Document.Logs = append(inv.Document.Logs, Log{l.ID, l.Key, l.Replica, l.DeclaredDead != nil})
 	}
-	// by certificate; by kind and ID
-	known := map[string]bool{}
-	tainted := map[string]*time.Time{}
+	known := map[string]bool{}         // by certificate
+	tainted := map[string]*time.Time{} // by kind and ID
 	add := func(kind, state string, inUse bool, c *x509.Certificate) {
 		if id := string(c.Raw); !known[id] {
 			known[id] = true

@@ -111,9 +111,8 @@ func (d *Federation) read(s trust.SignedFederation) (*federationState, error) {
 	if err != nil {
 		return nil, fmt.Errorf("reading signed federation: %w", err)
 	}
-	// a migration changes the name
 	m.Version = 0
-	m.TrustDomain = ""
+	m.TrustDomain = "" // a migration changes the name
 	w.content, err = proto.MarshalOptions{Deterministic: true}.Marshal(&m)
 	if err != nil {
 		return nil, fmt.Errorf("reading signed federation: %w", err)

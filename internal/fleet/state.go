@@ -61,9 +61,8 @@ func (s *Service) current(now time.Time) (*signedState, error) {
 	}
 	in := inputs{doc: s.env.Authority.Document(), own: s.env.Board.Mine().Acknowledged}
 	revision := in.doc.Of(s.env.Domain).Revision()
-	// the CRLs are at least as new
 	in.crls = s.env.Distribution.Shared()
-	in.own = min(in.own, revision)
+	in.own = min(in.own, revision) // the CRLs are at least as new
 	if !in.crls.Ready() {
 		return nil, errors.New("its CRLs are not signed yet")
 	}

@@ -53,9 +53,8 @@ func (r *frameReader) Read(p []byte) (int, error) {
 		}
 		r.rest = event
 		if len(event) > largeEvent {
-			// a frame that no other decoder accepts
 			r.stream.large = event
-			r.rest = []byte("0")
+			r.rest = []byte("0") // a frame that no other decoder accepts
 			ahead, _ := io.ReadAll(r.decoder.Buffered())
 			r.source = io.MultiReader(bytes.NewReader(ahead), r.source)
 			r.decoder = json.NewDecoder(r.source)

@@ -80,8 +80,7 @@ func (c healthCollector) collectCertificates(send sendGauge) {
 	var chain, roots []*x509.Certificate
 	if i := c.authority.InUse(); i != nil {
 		path := i.Path()
-		// the root may sign directly
-		chain = path[:max(1, len(path)-1)]
+		chain = path[:max(1, len(path)-1)] // the root may sign directly
 		roots = i.Bundle().All()
 	}
 	inventory, err := checkup.Take(c.authority.Document(), c.settings.domain, chain, roots, false, time.Now())

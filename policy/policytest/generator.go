@@ -249,9 +249,8 @@ func (g *Generator) peer(set *policy.Set, address netip.Addr) func() Query {
 		p.Metadata = metadata(pick(r, metadataTexts...))
 	}
 	if g.capability == policy.TCP && mode == policy.Disable && mtls {
-		// what TLS says is not looked at there
 		p.ID = ids[0]
-		p.ServerName = ""
+		p.ServerName = "" // what TLS says is not looked at there
 	}
 	return func() Query {
 		q := Query{PlainTLS: plain, Query: policy.Query{Capability: g.capability, Destination: netip.AddrPortFrom(address, port), Peer: p}}

@@ -215,9 +215,8 @@ func (d *Disk) Crashes(stride int, each func(machine bool, l *Left)) {
 	d.mu.Lock()
 	trace := slices.Clone(d.trace)
 	d.mu.Unlock()
-	// many crashes leave the same
 	base := d.t.TempDir()
-	seen := map[string]bool{}
+	seen := map[string]bool{} // many crashes leave the same
 	for at := 0; at <= len(trace); at += stride {
 		if stride == 1 && at > 0 && trace[at-1].mark != nil {
 			continue // as before the mark

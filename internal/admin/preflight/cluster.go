@@ -54,8 +54,7 @@ func Connect(kubeconfig, contextName string) (*Cluster, error) {
 	if err != nil {
 		return nil, fmt.Errorf("using the kubeconfig: %w", err)
 	}
-	// for errors; objects are plain JSON
-	scheme := runtime.NewScheme()
+	scheme := runtime.NewScheme() // for errors; objects are plain JSON
 	core := schema.GroupVersion{Version: "v1"}
 	metav1.AddToGroupVersion(scheme, core)
 	client, err := kube.Group(config, httpClient, scheme, core)

@@ -210,8 +210,7 @@ func SurveyClusters(ctx context.Context, address string, now time.Time) ([]Clust
 // mergeAnswers is MergeClusters for responses, which tell whether every replica has answered. Some may be nil.
 func mergeAnswers(answers []*downstreamv1.ListDownstreamResponse, now time.Time) []Cluster {
 	var lists [][]*downstreamv1.DownstreamCluster
-	// two addresses may reach one replica
-	answered := map[uint32]bool{}
+	answered := map[uint32]bool{} // two addresses may reach one replica
 	replicas := 0
 	for _, a := range answers {
 		if a != nil {

@@ -24,18 +24,7 @@ func StateOf(r *chanceryv1.GetStatusResponse) (*checkup.State, error) {
 		Keys: []checkup.Key{}, Clusters: []checkup.Cluster{},
 		Requests: &checkup.Requests{Reasons: map[string]checkup.Count{}},
 	}
-	if d := r.GetDocument(); d != nil {
-		s.Document = &checkup.Document{Version: d.GetVersion(), Generation: d.GetGeneration(),
-			Requested: TimeOf(d.GetRequested()), Logs: []checkup.Log{}}
-		if key := d.GetBundleKey(); len(key) > 0 {
-			s.Document.BundleKey = trust.KeyFingerprint(key)
-		}
-		s.Document.BundleKeyError = d.GetBundleKeyError()
-		s.Document.RecoveryKey = d.GetRecoveryKey()
-		for _, l := range d.GetLogs() {
-			s.Document.Logs = append(s.Document.Logs, checkup.Log{ID: l.GetId(), Key: l.GetKey()})
-		}
-	}
+	s.Document = documentOf(r)
 	s.Store = storeOf(r.GetStore())
 	for _, c := range r.GetCertificates() {
 		cert, err := x509.ParseCertificate(c.GetCertificate())
@@ -154,6 +143,24 @@ func rotationOf(r *chanceryv1.Rotation) *checkup.Rotation {
 		out.Overrides = append(out.Overrides,
 			checkup.Override{Gate: o.GetGate(), Phase: o.GetPhase(), Because: o.GetBecause(), Actor: o.GetActor(),
 				Time: o.GetTime().AsTime()})
+	}
+	return out
+}
+
+func documentOf(r *chanceryv1.GetStatusResponse) *checkup.Document {
+	d := r.GetDocument()
+	if d == nil {
+		return nil
+	}
+	out := &checkup.Document{
+		Version: d.GetVersion(), Generation: d.GetGeneration(), Requested: TimeOf(d.GetRequested()),
+		BundleKeyError: d.GetBundleKeyError(), RecoveryKey: d.GetRecoveryKey(), Logs: []checkup.Log{},
+	}
+	if key := d.GetBundleKey(); len(key) > 0 {
+		out.BundleKey = trust.KeyFingerprint(key)
+	}
+	for _, l := range d.GetLogs() {
+		out.Logs = append(out.Logs, checkup.Log{ID: l.GetId(), Key: l.GetKey()})
 	}
 	return out
 }

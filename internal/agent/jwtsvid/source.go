@@ -299,8 +299,7 @@ func (s *Source) request(ctx context.Context, audiences []string) (*chanceryv1.S
 
 func (s *Source) entryOf(resp *chanceryv1.SignJWTResponse) (*entry, error) {
 	subject, err := trust.ParseID(resp.GetSpiffeId())
-	// by the wall clock, which includes a suspension
-	now := time.Now().Round(0)
+	now := time.Now().Round(0) // by the wall clock, which includes a suspension
 	expires := resp.GetExpires().AsTime()
 	switch {
 	case err != nil || subject.Path() != s.identity.ID.Path():

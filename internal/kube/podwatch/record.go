@@ -113,9 +113,8 @@ func (w *Watch) Record(o *corev1.Pod) *Pod {
 		old.optional.equal(p.optional) {
 		return old // most updates change only other parts of the status
 	}
-	// which indexes still refer to
 	p.Name = old.Name
-	p.UID = old.UID
+	p.UID = old.UID // indexes still refer to these strings
 	return p
 }
 

@@ -34,9 +34,8 @@ func ParseAnyCRL(der []byte) (*x509.RevocationList, error) {
 	if err != nil {
 		return nil, err
 	}
-	// what the signature covers
 	crl.Raw = der[:len(der)-len(input)]
-	crl.RawTBSRevocationList = signed
+	crl.RawTBSRevocationList = signed // what the signature covers
 	return crl, nil
 }
 

@@ -26,18 +26,21 @@ func (t *Table) Run(ctx context.Context) error {
 	var failure string // that was logged last
 	for checked := -1; ; {
 		changed := t.config.Replica.NextDocument()
-		retry := (<-chan time.Time)(nil)
+		var retry <-chan time.Time
 		var err error
 		if t.due() && t.config.Replica.IsLeader() {
 			err = t.Flush(ctx)
 		}
 		if _, waits := errors.AsType[*document.FormatError](err); err == nil || waits { // a finding reports the wait
 			failure = ""
-		} else if changed, retry = nil, time.After(retryAfter); ctx.Err() == nil && err.Error() != failure &&
-			!errors.Is(err, store.ErrConflict) {
-			failure = err.Error()
-			t.config.Logger.Warn("cannot move machines and registrations from the authority document to the store's "+
-				"rows yet; retrying", "reason", failure)
+		} else {
+			changed = nil
+			retry = time.After(retryAfter)
+			if ctx.Err() == nil && err.Error() != failure && !errors.Is(err, store.ErrConflict) {
+				failure = err.Error()
+				t.config.Logger.Warn("cannot move machines and registrations from the authority document to the store's "+
+					"rows yet; retrying", "reason", failure)
+			}
 		}
 		select {
 		case <-ctx.Done():

@@ -94,9 +94,8 @@ func (o *own) egressChain(b *mesh.Backend, cluster string, report bool) *listene
 	if report {
 		rules = nil
 	}
-	// not plaintext
 	stats := "egress_" + strings.ReplaceAll(b.Name, ".", "_")
-	logs := o.inboundLogs("mtls-egress")
+	logs := o.inboundLogs("mtls-egress") // not plaintext
 	var filters []*hcmv3.HttpFilter
 	if b.Protocol == mesh.TCP || b.CloseDenied {
 		chain.Filters = append(chain.Filters,

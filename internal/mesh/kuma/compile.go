@@ -177,9 +177,8 @@ func restrictionsOf(value, earlier any) any {
 	case *permission:
 		if e := earlier.(*permission); !reflect.DeepEqual(v.Destinations, e.Destinations) {
 			out := *v
-			// it loses a tie with the earlier one
 			out.Sources = nil
-			out.Created = e.Created
+			out.Created = e.Created // it loses a tie with the earlier one
 			return &out
 		}
 	case *meshPermission:

@@ -140,9 +140,8 @@ func (b *builder) withhold(namespace string, share map[string]*Resource) {
 		}
 	}
 	sent := quota.Quota[string]{Limit: namespaceLimit}
-	// the latter are not counted among the former
 	withheld := 0
-	stable := 0
+	stable := 0 // not counted as withheld
 	for _, key := range slices.SortedFunc(maps.Keys(ranks), func(x, y string) int {
 		return cmp.Or(ranks[x]-ranks[y], strings.Compare(x, y))
 	}) {

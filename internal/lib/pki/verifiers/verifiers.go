@@ -79,9 +79,8 @@ func (v Verifier) Class() Verifier {
 		}
 		switch order := r.compare(v); {
 		case order <= 0:
-			// the next version stands for all up to the next row
 			class.Major = r.Major
-			class.Minor = r.Minor - order
+			class.Minor = r.Minor - order // the next version stands for all up to the next row
 		case !class.hasVersion():
 			class.Minor = 1 // stands for all before the first row
 		}

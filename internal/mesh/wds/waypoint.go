@@ -193,8 +193,11 @@ func (b *builder) uses(o *registry.Object, label string) (u use, ok bool) {
 		return u, false
 	}
 	w := b.waypointNamed(o.Cluster, u.name)
+	if w.gateway == nil {
+		return u, true
+	}
 	admitted := w.namespaces != nil && namespace != nil && w.namespaces.Matches(labels.Set(namespace.Labels))
-	if w.gateway != nil && (u.name.Namespace == o.Namespace || admitted) {
+	if u.name.Namespace == o.Namespace || admitted {
 		u.waypoint = w
 	} else {
 		u.refused = w.gateway

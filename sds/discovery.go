@@ -28,8 +28,8 @@ func (s *secretService) StreamSecrets(stream secretv3.SecretDiscoveryService_Str
 	}
 	defer s.close(sub)
 	in, push := withdrawable(s.Server, stream, func(v *View) error {
-		s.prepare(sub, v)
-		d := s.compare(sub, v)
+		s.recordOrWithhold(sub, v)
+		d := s.takeChanges(sub, v)
 		sub.mu.Lock()
 		resp := sub.Response(d, itemsFrom(v))
 		sub.mu.Unlock()
@@ -50,9 +50,9 @@ func (s *secretService) DeltaSecrets(stream secretv3.SecretDiscoveryService_Delt
 	}
 	defer s.close(sub)
 	in, push := withdrawable(s.Server, stream, func(v *View) error {
-		s.prepare(sub, v)
+		s.recordOrWithhold(sub, v)
 		for { // removing a validation context takes two responses; see NobodyAnswer
-			d := s.compare(sub, v)
+			d := s.takeChanges(sub, v)
 			sub.mu.Lock()
 			resp := sub.DeltaResponse(d, itemsFrom(v))
 			sub.mu.Unlock()
@@ -110,8 +110,8 @@ func (s *secretService) FetchSecrets(
 	if seen.Withdrawn != "" {
 		return nil, s.denied(seen.Withdrawn)
 	}
-	s.prepare(sub, seen)
-	d := s.compare(sub, seen)
+	s.recordOrWithhold(sub, seen)
+	d := s.takeChanges(sub, seen)
 	if len(d.Full) == 0 && len(d.Absent) == 0 {
 		return nil, status.Error(codes.Unavailable, "no identity has been issued to this caller yet; try again")
 	}

@@ -703,7 +703,7 @@ func TestSharedMarshalling(t *testing.T) {
 	for range 2 {
 		sub := s.newSubscription(APIDelta, Peer{}, nil)
 		must(t, sub.Replace([]string{"default", "ALL"}))
-		made = append(made, s.compare(sub, box.view).Full...)
+		made = append(made, s.takeChanges(sub, box.view).Full...)
 	}
 	if made[0] != made[2] || made[1] != made[3] {
 		t.Error("two streams were given resources of their own")

@@ -74,8 +74,7 @@ type entry struct {
 	own      *trust.Bundle       // the local bundle in generation current
 	trusts   *trust.Bundle       // the local bundle for the acknowledged version; nil before the first ACK
 	chain    []*x509.Certificate // of the SVID sent on this stream; nil if there is none
-	since    time.Time           // since when a new SVID has been withheld; zero if none is
-	warned   bool                // the withholding has been logged
+	wait     rootWait
 }
 
 // item records one resource of a response and the view that it came from.
@@ -163,8 +162,8 @@ func (sub *subscription) nodeID() string {
 	return sub.Node
 }
 
-// compare resolves a subscription's names in a view. The result counts as sent.
-func (s *Server) compare(sub *subscription, v *View) (d xds.Diff) {
+// takeChanges resolves a subscription's names in a view. The result counts as sent.
+func (s *Server) takeChanges(sub *subscription, v *View) (d xds.Diff) {
 	sub.mu.Lock()
 	defer sub.mu.Unlock()
 	if sub.Wildcard() {

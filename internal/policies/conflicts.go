@@ -93,7 +93,7 @@ func (in *Intake) versions() map[policy.Ref][]sourceVersion {
 	for _, source := range slices.Sorted(maps.Keys(in.objects)) {
 		for ref, k := range in.objects[source] {
 			if source != sourceFiles {
-				all[ref] = append(all[ref], sourceVersion{source, k.raw})
+				all[ref] = append(all[ref], sourceVersion{source, k.inEffect.json})
 			}
 		}
 	}

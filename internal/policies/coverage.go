@@ -417,7 +417,7 @@ func (in *Intake) locate(cluster string, ref policy.Ref) (source string, selects
 	defer in.mu.Unlock()
 	for _, source := range []string{sourceOf(cluster), sourceFiles} {
 		if k := in.objects[source][ref]; k != nil {
-			return source, len(k.now.Target.Labels)+len(k.now.Target.Refs) > 0 || ref.Group != ""
+			return source, len(k.latest.Target.Labels)+len(k.latest.Target.Refs) > 0 || ref.Group != ""
 		}
 	}
 	return "", false

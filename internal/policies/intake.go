@@ -16,8 +16,8 @@ import (
 	"github.com/chancery-project/chancery/policy/jwt/fetch"
 )
 
-// ReadObjects is the current version of one object in a source.
-type ReadObjects struct {
+// SourceObject is the current version of one object in a source.
+type SourceObject struct {
 	policy.Object
 	JSON []byte
 }
@@ -29,7 +29,7 @@ type Intake struct {
 	fetcher  *fetch.Fetcher
 
 	mu      sync.Mutex // guards the rest; held while calling the attacher, to keep updates in order
-	objects map[string]map[policy.Ref]*kept
+	objects map[string]map[policy.Ref]*tracked
 	version uint64         // counts changes
 	changed notify.Guarded // notified at the next change
 	quotas  *quotas        // nil unless limit was called
@@ -38,16 +38,19 @@ type Intake struct {
 	completed chan struct{}
 }
 
-// kept is one object of a source.
-type kept struct {
-	now    ReadObjects
-	raw    []byte // of the version in effect
-	synced bool   // raw was valid
-	// cost is that of now and, if it is another version, of raw, whose own is goodCost.
-	cost, goodCost int
-	// good is the last valid RequestAuthentication.
-	good, filled *policy.RequestAuthentication
-	problems     []policy.Problem // good with its keys, as passed to the attacher
+// tracked is one object of a source. While its latest version is invalid, its last valid one stays in effect.
+type tracked struct {
+	latest   SourceObject
+	inEffect objectVersion
+	cost     int // that its quota is charged: for latest and, if that is another version, for inEffect
+	jwt      jwtState
+}
+
+// objectVersion is one version of an object.
+type objectVersion struct {
+	json  []byte
+	valid bool
+	cost  int
 }
 
 // NewIntake returns an empty Intake.
@@ -55,22 +58,22 @@ func NewIntake(a *attach.Attacher, f *fetch.Fetcher) *Intake { return newIntake(
 
 func newIntake(v *scoped.Views, f *fetch.Fetcher) *Intake {
 	return &Intake{
-		attacher: v, fetcher: f, objects: map[string]map[policy.Ref]*kept{},
+		attacher: v, fetcher: f, objects: map[string]map[policy.Ref]*tracked{},
 		complete: map[string]bool{}, completed: make(chan struct{}, 1),
 	}
 }
 
 // Put adds or updates an object.
-func (in *Intake) Put(source string, r ReadObjects) {
+func (in *Intake) Put(source string, r SourceObject) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	was := in.source(source)[r.Ref]
 	k := in.admit(source, r)
 	if r.Ref.GroupKind() == istio.KindRequest && (k != nil || was != nil) {
-		in.want()
+		in.wantKeys()
 	}
 	if k != nil {
-		in.attacher.Put(source, in.filled(k))
+		in.attacher.Put(source, in.fillKeys(k))
 	} else {
 		in.attacher.Drop(source, r.Ref)
 	}
@@ -80,8 +83,8 @@ func (in *Intake) Put(source string, r ReadObjects) {
 
 // admit stores an object's new version. If its quota refuses that, it removes the object and returns nil. The caller
 // holds mu.
-func (in *Intake) admit(source string, r ReadObjects) *kept {
-	k := in.keep(source, r)
+func (in *Intake) admit(source string, r SourceObject) *tracked {
+	k := in.track(source, r)
 	in.remove(source, r.Ref)
 	if !in.quotas.admit(source, k) {
 		return nil
@@ -102,7 +105,7 @@ func (in *Intake) Drop(source string, ref policy.Ref) {
 	defer in.mu.Unlock()
 	in.remove(source, ref)
 	if ref.GroupKind() == istio.KindRequest {
-		in.want()
+		in.wantKeys()
 	}
 	in.attacher.Drop(source, ref)
 	in.quotas.reopen()
@@ -110,7 +113,7 @@ func (in *Intake) Drop(source string, ref policy.Ref) {
 }
 
 // Replace replaces all objects of a source, or only those of kind, as Ref.GroupKind names it, if that is not empty.
-func (in *Intake) Replace(source string, kind string, all []ReadObjects) {
+func (in *Intake) Replace(source string, kind string, all []SourceObject) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	listed := make(map[policy.Ref]bool, len(all))
@@ -125,9 +128,9 @@ func (in *Intake) Replace(source string, kind string, all []ReadObjects) {
 		}
 	}
 	in.quotas.relisted(source, kind)
-	var news []*kept
+	var news []*tracked
 	for _, r := range all {
-		if was := in.source(source)[r.Ref]; was != nil && was.now.same(&r) {
+		if was := in.source(source)[r.Ref]; was != nil && was.latest.same(&r) {
 			continue
 		}
 		if k := in.admit(source, r); k != nil {
@@ -136,107 +139,50 @@ func (in *Intake) Replace(source string, kind string, all []ReadObjects) {
 			gone = append(gone, r.Ref)
 		}
 	}
-	in.want()
+	in.wantKeys()
 	put := make([]policy.Object, 0, len(news))
 	for _, k := range news {
-		put = append(put, in.filled(k))
+		put = append(put, in.fillKeys(k))
 	}
 	in.touched()
 	in.attacher.Change(source, put, gone) // atomically, so that there is no gap when one denial replaces another
 	in.quotas.reopen()
 }
 
-func (r *ReadObjects) same(o *ReadObjects) bool {
+func (r *SourceObject) same(o *SourceObject) bool {
 	return r.Resource == o.Resource && r.Source == o.Source && bytes.Equal(r.JSON, o.JSON)
 }
 
-func (in *Intake) source(name string) map[policy.Ref]*kept {
+func (in *Intake) source(name string) map[policy.Ref]*tracked {
 	if in.objects[name] == nil {
-		in.objects[name] = map[policy.Ref]*kept{}
+		in.objects[name] = map[policy.Ref]*tracked{}
 	}
 	return in.objects[name]
 }
 
-// keep merges an object with its last valid version. The caller holds mu.
-func (in *Intake) keep(source string, r ReadObjects) *kept {
-	k := &kept{now: r, raw: r.JSON, synced: len(r.Errors) == 0, good: r.Request}
+// track returns the state of an object with a new version. It stores nothing. The caller holds mu.
+func (in *Intake) track(source string, r SourceObject) *tracked {
+	valid := len(r.Errors) == 0
+	k := &tracked{latest: r, jwt: jwtState{lastValid: r.Request}}
 	if in.quotas.counts(source, r.Ref) {
 		k.cost = cost(&r)
-		k.goodCost = k.cost
 	}
-	if was := in.source(source)[r.Ref]; was != nil {
-		k.filled = was.filled
-		if !k.synced {
-			k.good = was.good
-		}
-		if !k.synced && was.synced && !r.NoFallback {
-			k.raw = was.raw
-			k.synced = true
-			k.goodCost = was.goodCost
-			k.cost = k.cost + was.goodCost
-		}
+	k.inEffect = objectVersion{json: r.JSON, valid: valid, cost: k.cost}
+
+	was := in.source(source)[r.Ref]
+	if was == nil {
+		return k
+	}
+	k.jwt.attached = was.jwt.attached
+	if valid {
+		return k
+	}
+	k.jwt.lastValid = was.jwt.lastValid
+	if was.inEffect.valid && !r.NoFallback {
+		k.inEffect = was.inEffect
+		k.cost += was.inEffect.cost
 	}
 	return k
-}
-
-// want tells the fetcher which keys are needed. The caller holds mu.
-func (in *Intake) want() {
-	var all []*policy.RequestAuthentication
-	for _, objects := range in.objects {
-		for _, k := range objects {
-			if k.good != nil {
-				all = append(all, k.good)
-			}
-		}
-	}
-	in.fetcher.Want(all)
-}
-
-// filled returns an object with its JWT keys. The caller holds mu.
-func (in *Intake) filled(k *kept) policy.Object {
-	o := k.now.Object
-	if o.Request != nil {
-		k.problems = in.fetcher.Problems(o.Request)
-		o.Warnings = append(slices.Clone(o.Warnings), k.problems...)
-		k.filled = in.fetcher.Fill(o.Request)
-		o.Request = k.filled
-	}
-	return o
-}
-
-// Refill updates the attacher for objects whose keys or fetch errors have changed.
-func (in *Intake) Refill() {
-	in.mu.Lock()
-	defer in.mu.Unlock()
-	for source, objects := range in.objects {
-		var put []policy.Object
-		for _, k := range objects {
-			if k.good == nil {
-				continue
-			}
-			next := in.fetcher.Fill(k.good)
-			if sameKeys(next, k.filled) && (k.now.Request == nil ||
-				slices.Equal(in.fetcher.Problems(k.now.Request), k.problems)) {
-				continue
-			}
-			k.filled = next
-			if k.now.Request == nil { // invalid now: the last valid version gets the new keys
-				good := k.now.Object
-				// not the location of the invalid version
-				good.Request = next
-				good.Target = next.Target
-				good.Errors = nil
-				put = append(put, good)
-			}
-			put = append(put, in.filled(k))
-		}
-		in.attacher.Change(source, put, nil)
-	}
-}
-
-func sameKeys(a, b *policy.RequestAuthentication) bool {
-	return a == b || a != nil && b != nil && slices.EqualFunc(a.Rules, b.Rules,
-		func(x, y policy.JWTRule) bool { return x.JWKS == y.JWKS })
 }
 
 // Version returns a number that increases with each change.
@@ -252,7 +198,7 @@ func (in *Intake) hasReferences() bool {
 	defer in.mu.Unlock()
 	for _, objects := range in.objects {
 		for _, k := range objects {
-			if k.now.Spec != nil {
+			if k.latest.Spec != nil {
 				return true
 			}
 		}
@@ -267,7 +213,7 @@ func (in *Intake) required() map[policy.Ref][]policy.Ref {
 	all := map[policy.Ref][]policy.Ref{}
 	for _, objects := range in.objects {
 		for ref, k := range objects {
-			if a, ok := k.now.Spec.(*linkerd.Authorization); ok {
+			if a, ok := k.latest.Spec.(*linkerd.Authorization); ok {
 				all[ref] = append(all[ref], a.Required...)
 			}
 		}
@@ -276,18 +222,18 @@ func (in *Intake) required() map[policy.Ref][]policy.Ref {
 }
 
 // Counted returns the number of objects, and the invalid ones sorted by name.
-func (in *Intake) Counted() (n int, invalid []ReadObjects) {
+func (in *Intake) Counted() (n int, invalid []SourceObject) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	for _, objects := range in.objects {
 		n += len(objects)
 		for _, k := range objects {
-			if len(k.now.Errors) > 0 {
-				invalid = append(invalid, k.now)
+			if len(k.latest.Errors) > 0 {
+				invalid = append(invalid, k.latest)
 			}
 		}
 	}
-	slices.SortFunc(invalid, func(a, b ReadObjects) int { return cmp.Compare(a.Ref.String(), b.Ref.String()) })
+	slices.SortFunc(invalid, func(a, b SourceObject) int { return cmp.Compare(a.Ref.String(), b.Ref.String()) })
 	return n, invalid
 }
 
@@ -308,7 +254,7 @@ func (in *Intake) raw(selected func(source string) bool) (all [][]byte) {
 		}
 		objects := make([]named, 0, len(in.objects[source]))
 		for ref, o := range in.objects[source] {
-			objects = append(objects, named{ref.String(), o.raw})
+			objects = append(objects, named{ref.String(), o.inEffect.json})
 		}
 		slices.SortFunc(objects, func(a, b named) int { return cmp.Compare(a.name, b.name) })
 		for _, o := range objects {
@@ -324,7 +270,7 @@ func (in *Intake) Objects() (all []policy.Object) {
 	defer in.mu.Unlock()
 	for _, objects := range in.objects {
 		for _, k := range objects {
-			all = append(all, k.now.Object)
+			all = append(all, k.latest.Object)
 		}
 	}
 	slices.SortFunc(all, func(a, b policy.Object) int { return cmp.Compare(a.Ref.String(), b.Ref.String()) })

@@ -62,7 +62,7 @@ func (g *LastGood) Restore(in *Intake, parse func(data []byte, source string) po
 		if !slices.Contains(sources, o.From) {
 			return
 		}
-		if read := (ReadObjects{Object: parse(o.Object, o.Source), JSON: o.Object}); len(read.Errors) == 0 {
+		if read := (SourceObject{Object: parse(o.Object, o.Source), JSON: o.Object}); len(read.Errors) == 0 {
 			in.Put(o.From, read)
 		}
 	})
@@ -156,8 +156,8 @@ func (in *Intake) good() []goodObject {
 		objects := in.objects[from]
 		for _, ref := range slices.SortedFunc(maps.Keys(objects),
 			func(a, b policy.Ref) int { return strings.Compare(a.String(), b.String()) }) {
-			if k := objects[ref]; k.synced && (!k.now.NoFallback || in.attacher.Inherits()) {
-				all = append(all, goodObject{from, k.now.Source, k.raw, ref.Namespace})
+			if k := objects[ref]; k.inEffect.valid && (!k.latest.NoFallback || in.attacher.Inherits()) {
+				all = append(all, goodObject{from, k.latest.Source, k.inEffect.json, ref.Namespace})
 			}
 		}
 	}

@@ -76,7 +76,7 @@ func (in *Intake) declareLimits(reg prometheus.Registerer) {
 
 // cost estimates the memory of an object: its JSON, its parsed form, in which each value takes far more than its text,
 // and its compiled form.
-func cost(r *ReadObjects) int {
+func cost(r *SourceObject) int {
 	const object, value = 1 << 10, 80
 	n := object + 2*len(r.JSON) + value*bytes.Count(r.JSON, []byte(",")) + attach.Weight(&r.Object)
 	for _, p := range slices.Concat(r.Errors, r.Warnings) {
@@ -91,9 +91,9 @@ func (q *quotas) counts(source string, ref policy.Ref) bool {
 }
 
 // admit charges an object, after release, and reports whether it may be kept. If not, its namespace is now closed.
-func (q *quotas) admit(source string, k *kept) bool {
-	ref := k.now.Ref
-	at := space{source, k.now.Ref.Namespace}
+func (q *quotas) admit(source string, k *tracked) bool {
+	ref := k.latest.Ref
+	at := space{source, k.latest.Ref.Namespace}
 	if !q.counts(source, ref) {
 		return true
 	}
@@ -121,7 +121,7 @@ func (q *quotas) admit(source string, k *kept) bool {
 }
 
 // release ends the charge for an object, or its refusal. k is nil if it is not kept.
-func (q *quotas) release(source string, ref policy.Ref, k *kept) {
+func (q *quotas) release(source string, ref policy.Ref, k *tracked) {
 	if !q.counts(source, ref) {
 		return
 	}

@@ -148,9 +148,9 @@ func (in *Intake) describe(source string, ref policy.Ref) (noFallback bool, pare
 	if k == nil {
 		return false, nil
 	}
-	route, ok := k.now.Spec.(*linkerd.Route)
+	route, ok := k.latest.Spec.(*linkerd.Route)
 	if !ok {
-		return k.now.NoFallback, nil
+		return k.latest.NoFallback, nil
 	}
 	for _, p := range route.Parents {
 		parent := kubepolicy.Parent{Index: p.Index}
@@ -162,7 +162,7 @@ func (in *Intake) describe(source string, ref policy.Ref) (noFallback bool, pare
 		}
 		parents = append(parents, parent)
 	}
-	for _, w := range k.now.Warnings { // the parser ignored these references
+	for _, w := range k.latest.Warnings { // the parser ignored these references
 		var i int
 		if _, err := fmt.Sscanf(w.Field, "spec.parentRefs[%d]", &i); err == nil &&
 			!slices.ContainsFunc(parents, func(p kubepolicy.Parent) bool { return p.Index == i }) {

@@ -30,7 +30,7 @@ var leastGrace = map[document.Phase]time.Duration{
 // stepTime allows for the leader, which reconciles once a second, to store a step.
 const stepTime = 2 * time.Second
 
-// reconnectTime is how long a healthy agent may be between two streams. In a fleet, one always is.
+// reconnectTime is how long a healthy agent may be between two streams. Among many, one always is.
 const reconnectTime = 3 * time.Second
 
 // maxDeadline rejects deadlines that are probably typos.
@@ -61,52 +61,75 @@ func SetDeadline(d *document.Document, td trust.Domain, actor string, in time.Du
 	return nil
 }
 
-// RemovedBy returns the latest time at which a rotation's deadline removes the old root. In retire, it returns the
-// start of the last grace period. It is zero if the rotation has no deadline or is paused. For a CA in a hierarchy,
-// RootRemovedBy returns an earlier time.
+// RemovedBy is RootRemovedBy for a CA that has no parent, no downstream servers and no external root.
 func RemovedBy(r *document.Rotation, e Evidence, now time.Time) time.Time {
 	return RootRemovedBy(&document.DomainState{Rotation: r}, e, now)
 }
 
-// RootRemovedBy is RemovedBy for the rotation in progress of a trust domain.
+// RootRemovedBy returns the latest time at which the deadline of the rotation in progress removes the old root. In
+// retire, it returns the start of the last grace period. It is zero if the rotation has no deadline or is paused.
+//
+// A phase ends at the deadline or with its grace period, whichever is later. Take a single CA that enters distribute at
+// 0 s, with a deadline at 60 s. It enters activate by 62 s, reissue by 94 s, and retire by 126 s plus e.ReissueTime.
 func RootRemovedBy(s *document.DomainState, e Evidence, now time.Time) time.Time {
 	r := s.Rotation
 	stranded := catchingUp(r) && s.Parent != nil
 	if r.Deadline.IsZero() || r.Paused != nil || stranded {
 		return time.Time{}
 	}
-	phases := []document.Phase{document.PhaseDistribute, document.PhaseActivate, document.PhaseReissue}
-	end := r.Since
+	remaining := []document.Phase{document.PhaseDistribute, document.PhaseActivate, document.PhaseReissue}
+	start := graceStart(s, now)
 	if r.Phase == document.PhasePrepare {
-		end = now
-	} else if i := slices.Index(phases, r.Phase); i >= 0 {
-		phases = phases[i:]
-	} else {
-		return clock.Later(r.Deadline, end).Add(stepTime)
+		start = now
+	} else if i := slices.Index(remaining, r.Phase); i >= 0 {
+		remaining = remaining[i:]
+	} else { // retire
+		return clock.Later(r.Deadline, start).Add(stepTime)
 	}
-	for _, p := range phases {
-		end = clock.Later(clock.Later(r.Deadline, now), endOfGrace(s, p, end, e)).Add(stepTime)
+	earliestSkip := clock.Later(r.Deadline, now)
+	for _, phase := range remaining {
+		graceEnd := start.Add(graceLength(s, phase, start, e))
+		start = clock.Later(earliestSkip, graceEnd).Add(stepTime) // of the next phase
 	}
-	return end
+	return start
 }
 
-// endOfGrace returns when the grace period of a phase that begins at from is over.
-func endOfGrace(s *document.DomainState, p document.Phase, from time.Time, e Evidence) time.Time {
+// graceStart returns when the current phase's grace period began. In distribute, it starts again when the issuer under
+// an external root arrives.
+func graceStart(s *document.DomainState, now time.Time) time.Time {
+	successor := s.Successor()
+	arrived := successor != nil && !successor.Created.After(now)
+	if arrived && s.Rotation.Phase == document.PhaseDistribute && s.ExternalSuccessor() {
+		return clock.Later(s.Rotation.Since, successor.Created)
+	}
+	return s.Rotation.Since
+}
+
+// graceLength returns the length of a phase's grace period, which begins at start.
+func graceLength(s *document.DomainState, phase document.Phase, start time.Time, e Evidence) time.Duration {
 	grace := DeadlineGrace
-	if least, divided := leastGrace[p]; divided && (s.Parent != nil || len(s.Downstream) > 0) {
-		if grace = least; p == document.PhaseReissue { // it also gets what the earlier phases have left
-			grace = min(max(least, s.Rotation.Deadline.Add(DeadlineGrace).Sub(from)), DeadlineGrace)
-		}
+	inHierarchy := s.Parent != nil || len(s.Downstream) > 0
+	if least, divided := leastGrace[phase]; divided && inHierarchy {
+		grace = least
 	}
-	if p == document.PhaseReissue {
-		grace += e.ReissueTime
+	if phase != document.PhaseReissue {
+		return grace
 	}
-	return from.Add(grace)
+	// Reissue also gets what the earlier phases have left of a divided grace period.
+	unused := min(s.Rotation.Deadline.Add(DeadlineGrace).Sub(start), DeadlineGrace)
+	return max(grace, unused) + e.ReissueTime
+}
+
+// graceEnd returns when the current phase's grace period is over.
+func (v *view) graceEnd() time.Time {
+	start := graceStart(v.s, v.now)
+	return start.Add(graceLength(v.s, v.r.Phase, start, v.e))
 }
 
 // limitByDeadline lowers a gate's Until to the time at which the deadline skips the gate.
 func (v *view) limitByDeadline(g *Gate) {
-	if v.r.Deadline.IsZero() || v.r.Paused != nil || g.Passed || outlastsDeadline(*g) || g.rejected {
+	running := !v.r.Deadline.IsZero() && v.r.Paused == nil
+	if !running || g.Passed || outlastsDeadline(*g) {
 		return
 	}
 	if end := clock.Later(v.r.Deadline, v.graceEnd()); g.Until.IsZero() || end.Before(g.Until) {
@@ -114,11 +137,11 @@ func (v *view) limitByDeadline(g *Gate) {
 	}
 }
 
-// overdue reports whether the deadline finishes the phase now. It never does without a usable successor. Lagging
-// replicas and connected consumers first get the phase's grace period.
+// overdue reports whether the deadline finishes the phase now. Lagging replicas and connected consumers first get the
+// phase's grace period.
 func (v *view) overdue(gates []Gate) bool {
-	if v.r.Deadline.IsZero() || v.now.Before(v.r.Deadline) || HoldsDeadline(gates) ||
-		slices.ContainsFunc(gates, outlastsDeadline) {
+	reached := !v.r.Deadline.IsZero() && !v.now.Before(v.r.Deadline)
+	if !reached || slices.ContainsFunc(gates, outlastsDeadline) {
 		return false
 	}
 	reconnecting := v.r.Phase != document.PhaseRetire && v.now.Before(v.r.Since.Add(reconnectTime))
@@ -126,26 +149,17 @@ func (v *view) overdue(gates []Gate) bool {
 	return !getsGrace || !v.now.Before(v.graceEnd())
 }
 
-// outlastsDeadline reports whether a gate waits for something that a deadline cannot skip.
+// outlastsDeadline reports whether a gate waits for something that a deadline cannot skip: a usable successor, the
+// parent, or consumers that are known to reject the successor.
 func outlastsDeadline(g Gate) bool {
-	return g.Name == GateSuccessor || g.Name == GateParent && !g.Passed
+	awaitsParent := g.Name == GateParent && !g.Passed
+	return g.Name == GateSuccessor || awaitsParent || HoldsDeadline([]Gate{g})
 }
 
 // responding reports whether the gates wait for a replica, a connected consumer or a connected downstream server.
 func (v *view) responding(gates []Gate) bool {
 	return !v.replicas().Passed || slices.ContainsFunc(v.lagging(), func(b board.Behind) bool { return b.Here }) ||
 		slices.ContainsFunc(gates, func(g Gate) bool { return g.responding && !g.Passed })
-}
-
-// graceEnd returns when the phase's grace period is over. In distribute, it starts again when the issuer under an
-// external root arrives.
-func (v *view) graceEnd() time.Time {
-	from := v.r.Since
-	if to := v.s.Successor(); to != nil && v.r.Phase == document.PhaseDistribute &&
-		v.s.ExternalSuccessor() && !to.Created.After(v.now) {
-		from = clock.Later(from, to.Created)
-	}
-	return endOfGrace(v.s, v.r.Phase, from, v.e)
 }
 
 // skipGates passes the remaining gates, and records what each was waiting for.

@@ -110,7 +110,7 @@ func closeMeshPermission(o *registry.Object, data []byte) any {
 	}
 	out := &meshPermission{meta: p.meta, Name: o.Name, DeniesAll: true}
 	ok := spec.decode("targetRef", &out.Target)
-	p.target("", out.Target)
+	p.checkTarget("", out.Target)
 	if !ok || p.problems != nil {
 		out.Target = targetRef{Kind: "Mesh"}
 		if ref := members(spec["targetRef"]); strings.HasPrefix(ref.text("kind"), "MeshService") &&

@@ -227,7 +227,7 @@ func (m *Mesh) backend(s *externalService) mesh.Backend {
 	var applying []*meshPermission
 	var names []string
 	for _, p := range m.meshPermissions {
-		if m.targets(p, s) != no {
+		if m.resolveTarget(p, s) != no {
 			applying = append(applying, p)
 			names = append(names, p.String())
 			m.matched[p] = nil

@@ -94,7 +94,7 @@ func parseMeshPermission(o *registry.Object, data []byte) (any, []policy.Problem
 	out := &meshPermission{meta: p.meta, Name: o.Name, Target: targetRef{Kind: "Mesh"}}
 	if spec.TargetRef != nil {
 		out.Target = *spec.TargetRef
-		p.target("targetRef", out.Target)
+		p.checkTarget("targetRef", out.Target)
 	}
 	if field := out.Target.resourceField(); field != "" {
 		out.NoAllows = true

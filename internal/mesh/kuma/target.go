@@ -5,8 +5,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-
-	"github.com/chancery-project/chancery/internal/mesh/registry"
 )
 
 type targetRef struct {
@@ -25,27 +23,40 @@ var targetKinds = []string{"Mesh", "Dataplane", "MeshSubset", "MeshService", "Me
 
 var proxyTypes = []string{"Sidecar", "Gateway"}
 
-// target checks a reference.
-func (p *parser) target(field string, t targetRef) {
-	if !slices.Contains(targetKinds, t.Kind) {
+// targetFields lists the fields that a reference of each kind may have.
+var targetFields = map[string][]string{
+	"Mesh":              {"proxyTypes"},
+	"Dataplane":         {"name", "labels", "namespace", "sectionName"},
+	"MeshSubset":        {"tags", "proxyTypes"},
+	"MeshService":       {"name", "labels", "namespace", "sectionName"},
+	"MeshServiceSubset": {"name", "tags"},
+}
+
+func (t targetRef) namesService() bool {
+	return t.Kind == "MeshService" || t.Kind == "MeshServiceSubset"
+}
+
+// checkTarget validates a reference.
+func (p *parser) checkTarget(field string, t targetRef) {
+	allowed, known := targetFields[t.Kind]
+	if !known {
 		p.fail(field+".kind", "must be one of %s", strings.Join(targetKinds, ", "))
 		return
 	}
-	service := strings.HasPrefix(t.Kind, "MeshService")
-	subset := strings.HasSuffix(t.Kind, "Subset")
-	resource := t.Kind == "Dataplane" || t.Kind == "MeshService"
-	for _, f := range []struct {
-		name         string
-		set, allowed bool
-	}{
-		{"name", t.Name != "", service || resource}, {"mesh", t.Mesh != "", false}, {"tags", len(t.Tags) > 0, subset},
-		{"labels", len(t.Labels) > 0, resource}, {"namespace", t.Namespace != "", resource},
-		{"sectionName", t.SectionName != "", resource}, {"proxyTypes", len(t.ProxyTypes) > 0, !service && !resource},
-	} {
-		if f.set && !f.allowed {
-			p.fail(field+"."+f.name, "is not allowed for the kind %s", t.Kind)
+	check := func(name string, isSet bool) {
+		if isSet && !slices.Contains(allowed, name) {
+			p.fail(field+"."+name, "is not allowed for the kind %s", t.Kind)
 		}
 	}
+	check("name", t.Name != "")
+	check("mesh", t.Mesh != "")
+	check("tags", len(t.Tags) > 0)
+	check("labels", len(t.Labels) > 0)
+	check("namespace", t.Namespace != "")
+	check("sectionName", t.SectionName != "")
+	check("proxyTypes", len(t.ProxyTypes) > 0)
+
+	service := t.namesService()
 	if service && len(t.Labels) > 0 && t.Name+t.Namespace != "" {
 		p.fail(field+".labels", "cannot be combined with name or namespace")
 	} else if service && len(t.Labels) == 0 && !validValue.MatchString(t.Name) {
@@ -61,6 +72,7 @@ func (p *parser) target(field string, t targetRef) {
 func (t targetRef) resourceField() string {
 	switch {
 	case t.Kind != "MeshService":
+		return ""
 	case len(t.Labels) > 0:
 		return "labels"
 	case t.Namespace != "":
@@ -75,7 +87,7 @@ func (t targetRef) resourceField() string {
 func (t targetRef) selector() Tags {
 	out := Tags{serviceTag: "*"}
 	maps.Copy(out, t.Tags)
-	if strings.HasPrefix(t.Kind, "MeshService") {
+	if t.namesService() {
 		out[serviceTag] = cmp.Or(t.Name, t.Labels[displayNameTag])
 	}
 	return out
@@ -84,106 +96,42 @@ func (t targetRef) selector() Tags {
 // sources returns the selectors of the clients that an entry of `from` matches. With an unsupported field, an allow
 // matches nobody, and a Deny matches both what it does in Kuma and what the field says.
 func (p *parser) sources(field string, t targetRef, denies bool) []Tags {
-	p.target(field, t)
+	p.checkTarget(field, t)
 	if t.Kind == "Dataplane" {
 		p.fail(field+".kind", "Dataplane cannot be a source")
 	}
-	all := []Tags{t.selector()}
-	unsupported := t.resourceField()
-	if service := all[0][serviceTag]; unsupported != "" {
-		all = append(all,
-			Tags{nameTag: cmp.Or(service, "*"), namespaceTag: cmp.Or(t.Namespace, t.Labels[namespaceTag], "*")})
-		if service == "" {
-			all = all[1:]
-		}
-	} else if other, ok := t.Tags[serviceTag]; ok && other != "*" && other != service {
-		unsupported = "tags[" + serviceTag + "]"
-	} else if len(t.ProxyTypes) > 0 &&
-		slices.ContainsFunc(proxyTypes, func(s string) bool { return !slices.Contains(t.ProxyTypes, s) }) {
-		unsupported = "proxyTypes"
-	}
 	p.warnUnknownTags(field+".tags", t.Tags, denies)
-	switch {
-	case unsupported == "":
-	case denies:
+	if unsupported := t.unsupportedInSource(); unsupported != "" {
+		if !denies {
+			p.warn(field+"."+unsupported, "is not supported, so this entry allows nobody")
+			return nil
+		}
 		p.warn(field+"."+unsupported, "is not supported, so this Deny may match more clients")
-	default:
-		p.warn(field+"."+unsupported, "is not supported, so this entry allows nobody")
-		return nil
 	}
-	return all
+
+	byTags := t.selector()
+	if t.resourceField() == "" {
+		return []Tags{byTags}
+	}
+	service := byTags[serviceTag]
+	byResource := Tags{nameTag: cmp.Or(service, "*"), namespaceTag: cmp.Or(t.Namespace, t.Labels[namespaceTag], "*")}
+	if service == "" {
+		return []Tags{byResource}
+	}
+	return []Tags{byTags, byResource}
 }
 
-// fit says whether a MeshTrafficPermission applies to an external service.
-type fit int
-
-const (
-	no fit = iota
-	// maybe makes the policy apply without its allows, which gives no more access than either answer.
-	maybe
-	yes
-)
-
-// targets returns whether a reference selects an external service. One for Dataplanes does if it selects the egress.
-func (m *Mesh) targets(p *meshPermission, s *externalService) fit {
-	if p.Target.Kind != "Dataplane" {
-		if p.Target.selector().match(s.Tags).tags > 0 {
-			return yes
-		}
-		return no
+// unsupportedInSource returns a field of the reference by which clients cannot be selected, or "".
+func (t targetRef) unsupportedInSource() string {
+	if field := t.resourceField(); field != "" {
+		return field
 	}
-	f, known := m.egressFits[p]
-	if !known {
-		f = m.targetsEgress(p.Target)
-		m.egressFits[p] = f
-		if f == maybe {
-			m.warn(m.objects[p], "allows nobody: its targetRef has a sectionName or labels that are not known for the "+
-				"egress")
-		}
+	if tag, ok := t.Tags[serviceTag]; ok && tag != "*" && tag != t.selector()[serviceTag] {
+		return "tags[" + serviceTag + "]" // it contradicts the name
 	}
-	return f
-}
-
-func (m *Mesh) targetsEgress(t targetRef) fit {
-	e := m.in.Egress
-	if e == nil || cmp.Or(t.Namespace, e.Namespace) != e.Namespace {
-		return no
+	omitted := func(proxyType string) bool { return !slices.Contains(t.ProxyTypes, proxyType) }
+	if len(t.ProxyTypes) > 0 && slices.ContainsFunc(proxyTypes, omitted) {
+		return "proxyTypes"
 	}
-	// The first candidate stands for all of the egress's pods.
-	candidates := []Workload{{Aliases: []string{e.ServiceAccount}}}
-	for _, w := range m.workloads[e.Namespace] {
-		if w.ServiceAccount == e.ServiceAccount {
-			w.Aliases = append(slices.Clip(w.Aliases), e.ServiceAccount)
-			candidates = append(candidates, w)
-		}
-	}
-	m.UsesWorkloads = m.UsesWorkloads || len(t.Labels) > 0 || cmp.Or(t.Name, e.ServiceAccount) != e.ServiceAccount
-	computed := Tags{
-		namespaceTag: e.Namespace, accountTag: e.ServiceAccount, meshTag: m.in.mesh(),
-		"kuma.io/listener-zoneegress": "enabled",
-	}
-	best := no
-	for _, w := range candidates {
-		f := yes
-		if t.Name != "" && !slices.Contains(w.Aliases, t.Name) {
-			continue
-		}
-		for key, want := range t.Labels {
-			switch got, ok := w.Labels[key]; {
-			case slices.Contains([]string{zoneTag, originTag, "kuma.io/env", "kuma.io/proxy-type"}, key):
-				f = min(f, maybe)
-			case computed[key] == want, ok && got == want && computed[key] == "":
-			case (key == displayNameTag || key == workloadTag) && slices.Contains(w.Aliases, want):
-			default:
-				f = no
-			}
-		}
-		best = max(best, f)
-	}
-	hasSection := func(o *registry.Object) bool { return slices.Contains(o.Value.(*selecting).Sections, t.SectionName) }
-	if t.SectionName != "" &&
-		!slices.ContainsFunc(m.selecting.byName[e.ServiceAccount+"_"+e.Namespace+"_svc"], hasSection) {
-		return min(best, maybe)
-	}
-	return best
+	return ""
 }

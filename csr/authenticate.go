@@ -36,8 +36,8 @@ type ClusterConfig struct {
 	DownstreamAccount string
 }
 
-// credentialsOf holds the credentials that a call presents.
-type credentialsOf struct {
+// callCredentials holds the credentials that a call presents.
+type callCredentials struct {
 	token   string
 	cluster string // metadata clusterid; empty if absent
 	certs   []*x509.Certificate
@@ -63,8 +63,8 @@ func peerCertificates(ctx context.Context) []*x509.Certificate {
 	return nil
 }
 
-func readCredentials(ctx context.Context) (credentialsOf, *Denial) {
-	c := credentialsOf{remote: remoteOf(ctx), certs: peerCertificates(ctx)}
+func readCredentials(ctx context.Context) (callCredentials, *Denial) {
+	c := callCredentials{remote: remoteOf(ctx), certs: peerCertificates(ctx)}
 	if v := metadata.ValueFromIncomingContext(ctx, "authorization"); len(v) > 1 {
 		return c, unauthenticated(ReasonTokenMalformed, "got %d authorization headers; send one", len(v))
 	} else if len(v) == 1 {
@@ -176,7 +176,7 @@ func (s *Service) warnOfToken(c caller, d *Denial) {
 	}
 }
 
-func (s *Service) byToken(ctx context.Context, cred credentialsOf) (caller, *Denial) {
+func (s *Service) byToken(ctx context.Context, cred callCredentials) (caller, *Denial) {
 	name, cluster, denial := s.cluster(cred.cluster)
 	if denial != nil {
 		return caller{}, denial
@@ -189,7 +189,7 @@ func (s *Service) byToken(ctx context.Context, cred credentialsOf) (caller, *Den
 }
 
 // tokenCaller completes a caller whose token the named cluster has verified.
-func (s *Service) tokenCaller(who Caller, name string, cred credentialsOf) (caller, *Denial) {
+func (s *Service) tokenCaller(who Caller, name string, cred callCredentials) (caller, *Denial) {
 	var err error
 	who.Cluster = name
 	who.Method = MethodToken
@@ -247,7 +247,7 @@ func (s *Service) clusterNames() []string {
 
 // byCertificate accepts a valid SVID from this CA to renew the same identity, as long as its last token is recent
 // enough and its pod, or for a VM its ServiceAccount, still exists.
-func (s *Service) byCertificate(ctx context.Context, cred credentialsOf) (caller, *Denial) {
+func (s *Service) byCertificate(ctx context.Context, cred callCredentials) (caller, *Denial) {
 	id, paths, d := s.verifyWorkload(cred.certs)
 	if d != nil {
 		return caller{}, d

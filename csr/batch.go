@@ -22,7 +22,7 @@ type batchItem struct {
 	ends    time.Time // as in caller.svidEnds
 
 	order  order
-	token  *ca.Token
+	token  *ca.Token // permits one signature; it is not the caller's token
 	cert   *ca.Certificate
 	denial *Denial
 	limit  admission.Scope // of the rate limit that refused it, if any

@@ -39,7 +39,7 @@ func (c DownstreamConfig) acceptJoined(service *grpc.ServiceDesc) *grpc.ServiceD
 }
 
 // byJoinedKey authenticates a joined server.
-func byJoinedKey(ctx context.Context, joined JoinedServers, cred credentialsOf) (caller, *Denial) {
+func byJoinedKey(ctx context.Context, joined JoinedServers, cred callCredentials) (caller, *Denial) {
 	who, err := joined.Authenticate(ctx, cred.token)
 	if err != nil {
 		return caller{remote: cred.remote}, asDenial(err)

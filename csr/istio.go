@@ -37,7 +37,7 @@ func (s *Service) istioService() *grpc.ServiceDesc {
 // The answer's chain has the leaf first, each intermediate an element, all roots in the last element.
 func (s *Service) createCertificate(ctx context.Context, read func(proto.Message) error) (proto.Message, error) {
 	start := time.Now()
-	call, c, d := s.begin(ctx)
+	call, c, d := s.enterAndAuthenticate(ctx)
 	defer call.Leave()
 	r := new(istio.IstioCertificateRequest)
 	if d == nil {

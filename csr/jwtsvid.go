@@ -62,7 +62,7 @@ func (s *Service) JWTService(keys JWTKeySource) *grpc.ServiceDesc {
 			return nil, err
 		}
 		start := time.Now()
-		call, c, d := s.begin(ctx)
+		call, c, d := s.enterAndAuthenticate(ctx)
 		defer call.Leave()
 		r := new(chanceryv1.SignJWTRequest)
 		var resp *chanceryv1.SignJWTResponse

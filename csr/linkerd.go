@@ -91,7 +91,7 @@ func (s *certifier) sign(
 	if d != nil {
 		return nil, d
 	}
-	cred := credentialsOf{token: string(r.GetToken()), remote: c.remote, certs: peerCertificates(ctx)}
+	cred := callCredentials{token: string(r.GetToken()), remote: c.remote, certs: peerCertificates(ctx)}
 	who, err := s.tokens.AuthenticateLinkerd(ctx, cred.token)
 	if err != nil {
 		return nil, asDenial(err)

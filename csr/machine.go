@@ -43,7 +43,7 @@ type Machines interface {
 }
 
 // byMachine authenticates a machine. Its client certificate is ignored, because that would outlive an eviction.
-func (s *Service) byMachine(ctx context.Context, cred credentialsOf) (caller, *Denial) {
+func (s *Service) byMachine(ctx context.Context, cred callCredentials) (caller, *Denial) {
 	if cred.token == "" {
 		return caller{remote: cred.remote}, unauthenticated(ReasonNoCredential, "a machine must send its token")
 	}

@@ -31,18 +31,18 @@ func method(
 	}
 }
 
-// begin takes the one snapshot that supplies a call's leaf, chain and bundle, and authenticates the caller. The result
-// must be released with Leave, even after a denial.
-func (s *Service) begin(ctx context.Context) (*IssuerCall, caller, *Denial) {
+// enterAndAuthenticate takes the one snapshot that supplies a call's leaf, chain and bundle, and authenticates the
+// caller. The snapshot must be released with Leave, even after a denial.
+func (s *Service) enterAndAuthenticate(ctx context.Context) (*IssuerCall, caller, *Denial) {
 	r, d := s.enter()
 	if d != nil {
 		return nil, caller{}, d
 	}
-	c, d := s.known(ctx)
+	c, d := s.authenticateUnrevoked(ctx)
 	return r, c, d
 }
 
-// enter is begin without the authentication.
+// enter takes the snapshot of the issuers.
 func (s *Service) enter() (*IssuerCall, *Denial) {
 	var err error
 	r := evidence.Enter(s.ledger, func() (*IssuerCall, *evidence.Calls) {
@@ -58,8 +58,8 @@ func (s *Service) enter() (*IssuerCall, *Denial) {
 	return r, nil
 }
 
-// known authenticates the caller and denies revoked identities.
-func (s *Service) known(ctx context.Context) (caller, *Denial) {
+// authenticateUnrevoked authenticates the caller and denies revoked identities.
+func (s *Service) authenticateUnrevoked(ctx context.Context) (caller, *Denial) {
 	c, d := s.authenticate(ctx)
 	s.agents.TakeMark(ctx, markOf(ctx), func() bool { return d == nil })
 	if d == nil && s.revocations().Identity(c.ID.String()) {
@@ -82,7 +82,7 @@ func (s *Service) Method(
 ) grpc.StreamDesc {
 	return method(name, func(ctx context.Context, read func(proto.Message) error) (proto.Message, error) {
 		start := time.Now()
-		r, c, d := s.begin(ctx)
+		r, c, d := s.enterAndAuthenticate(ctx)
 		defer r.Leave()
 		if d == nil {
 			d = s.admit(ctx, c)

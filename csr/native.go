@@ -23,7 +23,7 @@ const (
 	maxBatch  = 100
 )
 
-// nativeService describes chancery.v1.Issuance.
+// nativeService describes chancery.v1.Issuance. It replaces the generated description; see method.
 func (s *Service) nativeService() *grpc.ServiceDesc {
 	return &grpc.ServiceDesc{
 		ServiceName: chanceryv1.Issuance_ServiceDesc.ServiceName, Metadata: chanceryv1.Issuance_ServiceDesc.Metadata,
@@ -107,7 +107,7 @@ func (s *Service) issueBatch(ctx context.Context, read func(proto.Message) error
 		return nil, err
 	}
 	start := time.Now()
-	call, c, d := s.begin(ctx)
+	call, c, d := s.enterAndAuthenticate(ctx)
 	defer call.Leave()
 	if d != nil {
 		return nil, s.refuse(c, d, start)

@@ -25,7 +25,7 @@ type Config struct {
 	// the current trust domain of token callers, which a migration changes; nil means Domain
 	Present func() trust.Domain
 	// Issuers returns the active issuers; an error means not ready. Issuer is the alternative for a single trust
-	// domain. Set exactly one of them.
+	// domain. Set exactly one of them. The server passes [authority.Manager.Issuers].
 	Issuers   func() (*authority.Pair, error)
 	Issuer    func() (*ca.Issuer, error)
 	Aliases   []trust.Domain           // accepted as this trust domain in a request's names, but never issued

@@ -251,6 +251,7 @@ func (c *Client) call(
 	return c.send(ctx, conn, t, &chanceryv1.IssueRequest{Requests: requests, Agent: c.config.Agent})
 }
 
+// send makes the call Issue, which the server handles in Service.issueBatch, in csr/native.go.
 func (c *Client) send(
 	ctx context.Context, conn *grpc.ClientConn, t attempt, r *chanceryv1.IssueRequest,
 ) (*chanceryv1.IssueResponse, error) {
@@ -268,7 +269,7 @@ func (c *Client) send(
 	return resp, nil
 }
 
-// read returns the result with this index.
+// read returns the result with this index, if the anchor accepts the roots that came with it.
 func (c *Client) read(resp *chanceryv1.IssueResponse, i int) ([]*x509.Certificate, *trust.Bundle, error) {
 	result := resp.GetResults()[i]
 	if r := result.GetRefusal(); r != nil {

@@ -203,7 +203,8 @@ type syncStream struct {
 	distrusted      <-chan time.Time       // closes the stream of a server that is no longer trusted
 }
 
-// runStream runs one stream until it closes. began reports whether an update arrived.
+// runStream runs one stream until it closes. began reports whether an update arrived. The server's side is
+// Service.sync, in csr/native.go.
 func (c *Client) runStream(
 	ctx context.Context, conn *grpc.ClientConn, s SyncConfig, t attempt,
 ) (began bool, err error) {
@@ -213,7 +214,7 @@ func (c *Client) runStream(
 	w := &syncStream{Client: c, config: s, known: c.seen(), opened: time.Now(), state: new(chanceryv1.SyncRequest),
 		unwatch: func() {}, staleTimeout: cmp.Or(c.config.behind, behindTime)}
 	w.types = resourceTypes(&c.config, &w.config)
-	w.staleTimeout += mrand.N(w.staleTimeout / 2) // a fleet should not leave all at once
+	w.staleTimeout += mrand.N(w.staleTimeout / 2) // agents should not all leave at once
 	w.stream, err = chanceryv1.NewIssuanceClient(conn).Sync(withFullCRLs(ctx),
 		grpc.MaxCallRecvMsgSize(maxUpdate+trust.MaxFullCRLBytes))
 	if err != nil {

@@ -69,7 +69,7 @@ func Run(ctx context.Context, s *Settings, logger *slog.Logger) error {
 	}
 	defer a.table.Close()
 	ready := func() error { return cmp.Or(l.ready(), a.mode.ready()) }
-	checkFindings := s.exportFindings(registry, a.mode, ready, a.client.Connected, logger)
+	checkFindings := s.exportFindings(registry, a.mode, ready, a.clientMetrics.Connected, logger)
 	logger.Info("agent is serving",
 		"socket", s.Socket, "metrics", metrics.Addr().String(), "spiffe_id", s.Identity, "node_mode", s.Node != nil,
 		"machine_mode", s.Machine != nil)

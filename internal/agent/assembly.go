@@ -26,14 +26,14 @@ type Credentials struct {
 
 // assembly is an agent without its socket and its metrics endpoint.
 type assembly struct {
-	mode     mode
-	table    *consumers.Table
-	client   *client.Metrics
-	programs *programs
-	server   *sds.Server
-	proxies  *ads.Server
-	brokers  *brokerEndpoint // nil if none is configured
-	refusals refusalLog
+	mode          mode
+	table         *consumers.Table
+	clientMetrics *client.Metrics
+	programs      *programs
+	server        *sds.Server
+	proxies       *ads.Server
+	brokers       *brokerEndpoint // nil if none is configured
+	refusals      refusalLog
 }
 
 // assemble opens the agent's files and connects its parts. The caller must close the result's table.
@@ -47,7 +47,7 @@ func (s *Settings) assemble(c Credentials, reg prometheus.Registerer, logger *sl
 			table.Close()
 		}
 	}()
-	a := &assembly{table: table, client: client.NewMetrics(reg)}
+	a := &assembly{table: table, clientMetrics: client.NewMetrics(reg)}
 	a.programs = newPrograms(table, a)
 	named := client.OpenNaming(client.NamingConfig{File: s.Bundle + suffixNaming, Logger: logger})
 	destinations := newMeshTable(logger)
@@ -55,7 +55,7 @@ func (s *Settings) assemble(c Credentials, reg prometheus.Registerer, logger *sl
 		Client: client.Config{
 			Servers: s.Addresses(), Domain: s.domain, Cluster: s.Cluster, ID: s.id, TTL: s.ttl,
 			Roots: c.Roots, RootsAt: "serverRoots, " + s.ServerRoots, Token: c.Token,
-			Metrics: a.client, Anchor: pinned, Naming: named, Mesh: destinations,
+			Metrics: a.clientMetrics, Anchor: pinned, Naming: named, Mesh: destinations,
 			Foreign: client.OpenFederation(client.FederationConfig{
 				File: s.Bundle + suffixFederation, Anchor: pinned, Logger: logger,
 			}),

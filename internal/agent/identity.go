@@ -50,7 +50,7 @@ type IdentityManager struct {
 type trustAnchor interface{ Pinned() bool }
 
 // renewalObserver learns the result of each request for an SVID.
-type renewalObserver interface{ renewed(error) }
+type renewalObserver interface{ afterRenewal(error) }
 
 // IdentityConfig configures an IdentityManager.
 type IdentityConfig struct {
@@ -92,7 +92,7 @@ func NewIdentityManager(c IdentityConfig) *IdentityManager {
 func (k *IdentityManager) init(ctx context.Context, c IdentityConfig, r *requester) {
 	*k = IdentityManager{
 		Keeper: rotate.NewKeeper(rotate.KeeperConfig{
-			ID: r.id, Logger: c.Logger, KeyType: r.firstKeyType(), Issue: k.issue, Observe: k.renewed,
+			ID: r.id, Logger: c.Logger, KeyType: r.firstKeyType(), Issue: k.issue, Observe: k.afterRenewal,
 		}),
 		config: c, requester: r, logger: c.Logger, programs: c.programs,
 	}
@@ -123,21 +123,22 @@ func (k *IdentityManager) issue(ctx context.Context, key crypto.Signer) (rotate.
 	return k.requester.issue(ctx, key, k.identity())
 }
 
-// renewed passes on the result of a renewal.
-func (k *IdentityManager) renewed(err error) {
+// afterRenewal passes on the result of a renewal.
+func (k *IdentityManager) afterRenewal(err error) {
 	k.observe(err)
 	if k.config.Observe != nil {
 		k.config.Observe(err)
 	}
 	if k.config.observer != nil {
-		k.config.observer.renewed(err)
+		k.config.observer.afterRenewal(err)
 	}
 }
 
 // reconnected cuts short the backoff of a failing renewal, because a server is reachable again.
 func (k *IdentityManager) reconnected() { k.Retry(2 * time.Second) }
 
-// Run keeps the SVID, roots and CRLs up to date until ctx is canceled.
+// Run keeps the SVID, roots and CRLs up to date until ctx is canceled. It is for a manager with its own client.
+// A pool's members share one Sync stream, and run only their rotate.Keeper.
 func (k *IdentityManager) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return k.Keeper.Run(ctx) })

@@ -91,7 +91,7 @@ func TestAPIServerOutage(t *testing.T) {
 			stops[s] = s.startAgent(mode)
 		}
 	}
-	// renewed requires valid SVIDs throughout, until both agents have one that was issued after a time.
+	// afterRenewal requires valid SVIDs throughout, until both agents have one that was issued after a time.
 	renewed := func(after time.Time) {
 		t.Helper()
 		process.Eventually(t, time.Until(after)+time.Minute, "both SVIDs are renewed", func() (err error) {

@@ -45,7 +45,7 @@ type pod struct {
 
 	registered podRegistrations
 
-	// Only renewed uses these.
+	// Only afterRenewal uses these.
 	latency      prometheus.Observer
 	waitingSince time.Time // zero once the pod has had an SVID
 }
@@ -77,8 +77,8 @@ func (n *node) addPod(ctx context.Context, e cacheEntry) {
 	n.named = nil
 }
 
-// renewed implements renewalObserver. It measures the wait for the pod's first SVID.
-func (p *pod) renewed(err error) {
+// afterRenewal implements renewalObserver. It measures the wait for the pod's first SVID.
+func (p *pod) afterRenewal(err error) {
 	if err == nil && !p.waitingSince.IsZero() {
 		p.latency.Observe(time.Since(p.waitingSince).Seconds())
 		p.waitingSince = time.Time{}

@@ -129,8 +129,8 @@ func (n *node) keepRegistered(p *pod, path string, cached *cacheEntry) *register
 	return s
 }
 
-// renewed implements renewalObserver.
-func (s *registeredSVID) renewed(err error) {
+// afterRenewal implements renewalObserver.
+func (s *registeredSVID) afterRenewal(err error) {
 	// A replica that does not know the registration is behind the one that listed it.
 	r, refused := errors.AsType[*client.Refused](err)
 	if refused && r.Code == codes.PermissionDenied && r.Reason != refusalNoRegistration {

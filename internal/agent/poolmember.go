@@ -66,8 +66,8 @@ func (p *pool) start(ctx context.Context, c memberConfig) *poolMember {
 	return m
 }
 
-// renewed implements renewalObserver.
-func (m *poolMember) renewed(err error) {
+// afterRenewal implements renewalObserver.
+func (m *poolMember) afterRenewal(err error) {
 	r, refused := errors.AsType[*client.Refused](err)
 	denied := refused && r.Code == codes.PermissionDenied
 	if err == nil || denied {
@@ -75,7 +75,7 @@ func (m *poolMember) renewed(err error) {
 	} else {
 		m.failure.Store(&err)
 	}
-	m.observer.renewed(err)
+	m.observer.afterRenewal(err)
 	if err == nil {
 		m.pool.changed.Notify()
 	}

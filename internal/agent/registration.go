@@ -102,7 +102,7 @@ func (m *machine) keep(r *registration, e cacheEntry) {
 		name:    r.spec.ID, cached: e, observer: r,
 	})
 	if r.identity() != nil {
-		r.renewed(nil)
+		r.afterRenewal(nil)
 	}
 	m.workers.Go(func() {
 		for r.ctx.Err() == nil {
@@ -116,8 +116,8 @@ func (m *machine) keep(r *registration, e cacheEntry) {
 	})
 }
 
-// renewed implements renewalObserver. Any result ends the wait of the first callers.
-func (r *registration) renewed(error) { r.triedOnce.Do(func() { close(r.tried) }) }
+// afterRenewal implements renewalObserver. Any result ends the wait of the first callers.
+func (r *registration) afterRenewal(error) { r.triedOnce.Do(func() { close(r.tried) }) }
 
 // is reports whether spec describes this registration. A migration changes only the trust domain, which a running
 // manager follows by itself. The machine's mu is held.

@@ -99,8 +99,8 @@ func (h *Health) Verdicts() []Verdict {
 	current := h.config.Keys()
 	for _, name := range slices.Sorted(maps.Keys(h.keys)) {
 		if !slices.ContainsFunc(current, func(k Watched) bool { return k.Name == name }) {
-			continue
-		} // deleted since the last round
+			continue // deleted since the last round
+		}
 		v := h.keys[name]
 		out = append(out, Verdict{name, v.checked, v.took, v.running, v.err})
 	}
@@ -178,6 +178,7 @@ func (h *Health) check(ctx context.Context, k Watched, v *verdict) {
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	defer notify.Wake(h.wake)
 	v.running = time.Time{}
 	if errors.Is(err, ErrThrottled) { // that says nothing about the key, and every replica would fail at once
 		return
@@ -188,7 +189,6 @@ func (h *Health) check(ctx context.Context, k Watched, v *verdict) {
 		h.seconds.WithLabelValues(k.Name).Set(took.Seconds())
 		h.judge(k.Name, v, err)
 	}
-	notify.Wake(h.wake)
 }
 
 // judge records a result and logs it if it changed. Caller holds mu.

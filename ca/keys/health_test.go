@@ -216,3 +216,15 @@ func TestVerdicts(t *testing.T) {
 		}
 	})
 }
+
+func TestAThrottledKeyIsNotCheckedMoreOften(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		key := newSlow(t, time.Second)
+		key.err.Store(&keys.ErrThrottled)
+		h, _, _ := health(t, func() []keys.Watched { return []keys.Watched{watched("issuer a", key)} })
+		time.Sleep(10 * time.Minute)
+		if n := key.count.Load(); n != 10 || h.Err("issuer a") != nil {
+			t.Errorf("%d signatures in 10 minutes, and the error %v", n, h.Err("issuer a"))
+		}
+	})
+}

@@ -589,8 +589,7 @@ func (w *syncStream) reverifyServer() {
 	}
 	w.verified = bundle
 	info, _ := p.AuthInfo.(credentials.TLSInfo)
-	_, _, err = trust.Verify(info.State.PeerCertificates, bundle.Of, time.Now())
-	if _, ended := errors.AsType[x509.CertificateInvalidError](err); err != nil && !ended {
+	if err := stillTrusted(info.State.PeerCertificates, bundle); err != nil {
 		w.distrust(err)
 	}
 }

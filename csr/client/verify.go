@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -73,4 +74,15 @@ func JoinRoots(configured trust.Domain, newest *trust.Bundle, file []*x509.Certi
 		all = append(all, next)
 	}
 	return all[0].WithMigrationBundles(all[1:]...)
+}
+
+// stillTrusted verifies the chain of an open connection again. The connection may outlive the certificate, so it uses
+// the nearest time at which that was valid. Otherwise the expiry would hide a removed root or a revocation.
+func stillTrusted(chain []*x509.Certificate, b *trust.Bundle) error {
+	at := time.Now()
+	for _, c := range chain {
+		at = clock.Later(c.NotBefore, clock.Earlier(at, c.NotAfter))
+	}
+	_, _, err := trust.Verify(chain, b.Of, at)
+	return err
 }

@@ -159,3 +159,23 @@ func TestAShortDeadlineLetsAgentsReconnect(t *testing.T) {
 	}
 	t.Fatal("the root was not removed")
 }
+
+func TestRootRemovedByAllowsForALateExternalIssuer(t *testing.T) {
+	s := new(world).first()
+	if err := s.begin("root compromised"); err != nil {
+		t.Fatal(err)
+	}
+	advanceUntil(t, s.doc, document.PhaseDistribute, addSuccessor)
+	state := domain(s.doc)
+	state.Rotation.Since = epoch
+	state.Rotation.Deadline = epoch.Add(time.Minute)
+	if got := RootRemovedBy(state, Evidence{}, epoch).Sub(epoch); got != 126*time.Second {
+		t.Errorf("the example of the doc comment ends after %s", got)
+	}
+	arrival := epoch.Add(time.Hour)
+	state.Rotation.Reason = document.ReasonFiles
+	state.Successor().Created = arrival
+	if got := RootRemovedBy(state, Evidence{}, arrival).Sub(arrival); got != 3*(DeadlineGrace+stepTime) {
+		t.Errorf("the root is removed %s after the issuer has arrived; want three grace periods", got)
+	}
+}

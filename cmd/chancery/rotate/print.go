@@ -84,7 +84,11 @@ func printPlan(out io.Writer, format, flags string, q *chanceryv1.StartRotationR
 		l.add("Correct that first. `%s%s` refuses to start without --force.", startLine(q)+newRootArgument(q), flags)
 		return l.print(out)
 	}
-	l.add("Start it with `%s%s`.", startLine(q)+newRootArgument(q), flags)
+	start := "Start it"
+	if slices.ContainsFunc(p.Notes, busyNote.MatchString) {
+		start = "Once the current rotation has finished, start it"
+	}
+	l.add("%s with `%s%s`.", start, startLine(q)+newRootArgument(q), flags)
 	return l.print(out)
 }
 

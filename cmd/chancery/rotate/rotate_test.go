@@ -251,7 +251,7 @@ func TestPlanOutput(t *testing.T) {
 	if err := printPlan(&out, "text", " -c server.yaml", q, r, nil); err != nil {
 		t.Fatal(err)
 	}
-	want := `Verdict: incomplete, because not every replica reported its consumers.
+	want := `Verdict: it can start, but not every replica has reported all of its consumers.
 Time:    unknown; the estimate of 1 s to 1 h 1 min may omit some waits.
 At risk: unknown.
 

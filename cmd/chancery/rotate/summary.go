@@ -34,7 +34,7 @@ func verdict(q *chanceryv1.StartRotationRequest, p *planJSON, a *assuranceJSON) 
 	case len(p.Breaks) > 0:
 		return "do not start it, because it will break something"
 	case !a.complete():
-		return "incomplete, because not every replica reported its consumers"
+		return "it can start, but not every replica has reported all of its consumers"
 	case p.Consumers.countUnverified() > 0:
 		return "it can start, but not every consumer is verified"
 	case slices.ContainsFunc(p.Notes, waitNote.MatchString):
@@ -62,7 +62,7 @@ func atRisk(p *planJSON, a *assuranceJSON) string {
 	case len(p.Breaks) > 0:
 		return "see WILL BREAK below"
 	case n > 0:
-		return fmt.Sprintf("at least %s, not verified to load new roots", human.Count(int(n), "consumer"))
+		return fmt.Sprintf("at least %s, which may not load the new root", human.Count(int(n), "consumer"))
 	case !a.complete(), slices.ContainsFunc(p.Notes, waitNote.MatchString):
 		return "unknown"
 	case p.Kind != "root":

@@ -31,6 +31,7 @@ func TestPlanSummaryClaimsOnlyWhatWasChecked(t *testing.T) {
 		"no counts":  {func() { a.RootUse = nil }, "not every replica", "unknown", "unknown"},
 		"breaks":     {func() { r.Breaks = []string{"a name"} }, "do not start", known, "WILL BREAK"},
 		"deadline":   {func() { q.Deadline = durationpb.New(time.Minute) }, "can start", "after 1 min", ""},
+		"busy":       {note("another can start when it finishes"), "cannot start", known, ""},
 		"clusters":   {note("gate issuers waits for the gates of each"), "see the notes", "unknown", "unknown"},
 		"siblings":   {note("Gate siblings holds distribute"), "see the notes", "unknown", "unknown"},
 		"algorithms": {note("gate verifiers would wait: Envoy"), "see the notes", "unknown", "unknown"},
@@ -52,6 +53,9 @@ func TestPlanSummaryClaimsOnlyWhatWasChecked(t *testing.T) {
 			t.Fatal(err)
 		}
 		got := strings.Split(out.String(), "\n")
+		if name == "busy" && strings.Contains(out.String(), "Start it") {
+			t.Errorf("it suggests a start that is refused:\n%s", &out)
+		}
 		for i, want := range []string{c.verdict, c.time, c.risk} {
 			if !strings.Contains(got[i], want) {
 				t.Errorf("%s: got %q, want %q", name, got[i], want)

@@ -244,8 +244,7 @@ func (d *diffFlags) both(ctx context.Context, before, after string) (was, is *Wo
 // load reads one side's policies, plus the files of -f.
 func (d *diffFlags) load(ctx context.Context, name string) (*World, error) {
 	f := d.source
-	var shared []string
-	shared = f.Files
+	shared := f.Files
 	f.Files = nil
 	switch name {
 	case cluster:

@@ -57,6 +57,7 @@ func withoutSchemas(d yamldoc.Document) []byte {
 func (r *references) copies(k *types.Kustomization, kinds []string) int {
 	//lint:ignore SA1019 kustomize still applies the deprecated fields
 	each := len(k.CommonLabels) + len(k.CommonAnnotations)
+	//lint:ignore SA1019 likewise
 	patches := slices.Concat(k.Patches, k.PatchesJson6902)
 	for _, l := range k.Labels {
 		each += len(l.Pairs)

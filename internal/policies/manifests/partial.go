@@ -52,6 +52,7 @@ func (r *references) withOptionalPatches(k *types.Kustomization) *types.Kustomiz
 	}
 	//lint:ignore SA1019 kustomize still applies the deprecated fields
 	merges := k.PatchesStrategicMerge
+	//lint:ignore SA1019 likewise
 	jsonPatches := k.PatchesJson6902
 	for _, entry := range merges {
 		merge(string(entry))

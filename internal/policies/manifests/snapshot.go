@@ -212,6 +212,7 @@ func (r *references) add(k *types.Kustomization) error {
 	}
 	//lint:ignore SA1019 kustomize still applies the deprecated fields
 	merges := k.PatchesStrategicMerge
+	//lint:ignore SA1019 likewise
 	jsonPatches := k.PatchesJson6902
 	for _, patches := range [][]types.Patch{k.Patches, jsonPatches} {
 		for i := range patches {

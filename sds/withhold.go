@@ -20,7 +20,8 @@ import (
 const (
 	// retryAfter is how soon a stream retries an SVID that was withheld.
 	retryAfter = time.Second
-	// rootACKTimeout is how long a proxy may take to acknowledge new roots before a warning is logged.
+	// rootACKTimeout is how long a proxy may take to acknowledge new roots before a warning is logged. It also
+	// limits the wait for a proxy whose SVID came on an earlier stream.
 	rootACKTimeout = 5 * time.Second
 )
 

@@ -80,8 +80,8 @@ func JoinRoots(configured trust.Domain, newest *trust.Bundle, file []*x509.Certi
 // the nearest time at which that was valid. Otherwise the expiry would hide a removed root or a revocation.
 func stillTrusted(chain []*x509.Certificate, b *trust.Bundle) error {
 	at := time.Now()
-	for _, c := range chain {
-		at = clock.Later(c.NotBefore, clock.Earlier(at, c.NotAfter))
+	if len(chain) > 0 {
+		at = clock.Later(chain[0].NotBefore, clock.Earlier(at, chain[0].NotAfter))
 	}
 	_, _, err := trust.Verify(chain, b.Of, at)
 	return err

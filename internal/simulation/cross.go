@@ -54,8 +54,8 @@ func (s *sim) observeCross() {
 	}
 }
 
-// banRoot withdrawals a stolen root, and the roots under which its thief can sign through cross-certificates.
-func (s *sim) banRoot(c *site, id string) {
+// withdrawRoot withdraws a stolen root, and the roots under which its thief can sign through cross-certificates.
+func (s *sim) withdrawRoot(c *site, id string) {
 	for ; id != ""; id = s.crossSigner[id] {
 		s.recordWithdrawal(withdrawal{what: "root", id: id, site: c})
 	}

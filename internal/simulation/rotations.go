@@ -104,7 +104,7 @@ func (s *sim) jwtKeysBelow(c *site) (keys, signing []string) {
 	return keys, signing
 }
 
-// startCompromise runs a command that starts a compromise rotation, and withdrawals what that taints.
+// startCompromise runs a command that starts a compromise rotation, and withdraws what that taints.
 func (s *sim) startCompromise(c *site, command []string) (*rotation, reply) {
 	keys, signing := s.jwtKeysBelow(c)
 	s.replacing = c // the checks must allow for the taint before the command returns
@@ -119,7 +119,7 @@ func (s *sim) startCompromise(c *site, command []string) (*rotation, reply) {
 	if c.Name == "peer" { // main learns of it by an import
 		return started, r
 	}
-	s.banRoot(c, started.FromRoot)
+	s.withdrawRoot(c, started.FromRoot)
 	for _, id := range keys {
 		s.recordWithdrawal(withdrawal{what: "key", id: id, site: c, confirmed: r.code == exitOK})
 	}

@@ -204,7 +204,7 @@ func (s *sim) recoverFrom(t *theft) bool {
 	return s.replaceStolenRoot(t, report.Finish)
 }
 
-// noteTaints withdrawals the roots and the JWT keys that a recovery has tainted.
+// noteTaints withdraws the roots and the JWT keys that a recovery has tainted.
 func (s *sim) noteTaints(c *site, r reply, roots, keys []string) {
 	s.voidKeys = append(s.voidKeys, keys...)
 	s.told("tainted JWT key", r, 2*refreshHint, s.anyDisturbance)

@@ -1,7 +1,7 @@
 package oidc
 
 import (
-	"encoding/json"
+	"encoding/json/v2"
 	"errors"
 	"strings"
 

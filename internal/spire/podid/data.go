@@ -65,8 +65,8 @@ func (d *data) execute(t boundedTemplate) (string, error) {
 	if err == nil {
 		return out.String(), nil
 	}
-	if t.missing != "" {
-		return "", fmt.Errorf("%s: the field %s %w", t.Name(), t.missing, errUnsupported)
+	if field, ok := errors.AsType[missingField](t.trapped.Execute(new(boundedText), d)); ok {
+		return "", fmt.Errorf("%s: %v %w", t.Name(), field, errUnsupported)
 	}
 	return "", err
 }

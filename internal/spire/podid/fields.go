@@ -2,59 +2,94 @@ package podid
 
 import (
 	"reflect"
-	"slices"
 	"strings"
+	"text/template"
 	"text/template/parse"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// onlyInSPIRE reports whether a name is a field or getter of the whole Kubernetes objects, which SPIRE's templates get,
-// but not of the parts that data has.
-func onlyInSPIRE(name string) bool {
-	inWhole := has[metav1.ObjectMeta](name) || has[corev1.PodSpec](name) || has[corev1.Container](name)
-	inParts := has[Meta](name) || has[Spec](name) || has[Container](name)
-	return inWhole && !inParts || strings.HasPrefix(name, "Get")
-}
+// SPIRE's templates get whole Kubernetes objects, and data has only parts of them. This file tells a template that
+// fails for lack of such a field from one that would fail in SPIRE too.
 
-func has[T any](field string) bool {
-	_, ok := reflect.TypeFor[T]().FieldByName(field)
-	return ok
-}
+// missingField is a field that only SPIRE's templates have.
+type missingField string
 
-// fieldsIn returns the names of the fields that some nodes of a template select.
-func fieldsIn[N parse.Node](nodes ...N) (names []string) {
-	for _, node := range nodes {
-		names = append(names, fieldsOf(node)...)
-	}
-	return names
-}
+// Error implements error.
+func (f missingField) Error() string { return "the field " + string(f) }
 
-func fieldsOf(node parse.Node) []string {
+// trapMissingFields changes a template from node downward, so that it fails with a missingField when it reaches one.
+func trapMissingFields(t *template.Template, node parse.Node) {
 	switch n := node.(type) {
-	case *parse.FieldNode:
-		return n.Ident
-	case *parse.VariableNode:
-		return n.Ident[1:]
-	case *parse.ChainNode:
-		return slices.Concat(fieldsOf(n.Node), n.Field)
-	case *parse.ActionNode:
-		return fieldsOf(n.Pipe)
-	case *parse.PipeNode:
-		return fieldsIn(n.Cmds...)
-	case *parse.CommandNode:
-		return fieldsIn(n.Args...)
-	case *parse.IfNode:
-		return fieldsIn[parse.Node](n.Pipe, n.List, n.ElseList)
-	case *parse.WithNode:
-		return fieldsIn[parse.Node](n.Pipe, n.List, n.ElseList)
-	case *parse.RangeNode:
-		return fieldsIn[parse.Node](n.Pipe, n.List, n.ElseList)
 	case *parse.ListNode:
-		if n != nil { // an absent else
-			return fieldsIn(n.Nodes...)
+		if n != nil { // nil is an absent else
+			trapEach(t, n.Nodes...)
+		}
+	case *parse.IfNode:
+		trapEach[parse.Node](t, n.Pipe, n.List, n.ElseList)
+	case *parse.WithNode:
+		trapEach[parse.Node](t, n.Pipe, n.List, n.ElseList)
+	case *parse.RangeNode:
+		trapEach[parse.Node](t, n.Pipe, n.List, n.ElseList)
+	case *parse.ActionNode:
+		trapEach(t, n.Pipe)
+	case *parse.ChainNode:
+		trapEach(t, n.Node)
+	case *parse.PipeNode:
+		trapEach(t, n.Cmds...)
+	case *parse.CommandNode:
+		trapEach(t, n.Args...)
+		for i, arg := range n.Args {
+			if name := missingIn(arg); name != "" {
+				t.Funcs(template.FuncMap{name: func(...any) (any, error) { return nil, missingField(name) }})
+				n.Args[i] = parse.NewIdentifier(name)
+			}
 		}
 	}
-	return nil
+}
+
+func trapEach[N parse.Node](t *template.Template, nodes ...N) {
+	for _, node := range nodes {
+		trapMissingFields(t, node)
+	}
+}
+
+// missingIn returns the missing field in a path such as .PodSpec.HostPID, or "".
+func missingIn(node parse.Node) string {
+	var path []string
+	switch n := node.(type) {
+	case *parse.FieldNode:
+		path = n.Ident
+	case *parse.VariableNode:
+		path = n.Ident[1:]
+	case *parse.ChainNode:
+		path = n.Field
+	}
+	parent := ""
+	for _, name := range path {
+		if isMissing(parent, name) {
+			return name
+		}
+		parent = name
+	}
+	return ""
+}
+
+func isMissing(parent, name string) bool {
+	switch parent {
+	case "PodMeta", "NodeMeta":
+		return lacks[Meta, metav1.ObjectMeta](name) || strings.HasPrefix(name, "Get")
+	case "PodSpec":
+		return lacks[Spec, corev1.PodSpec](name)
+	case "": // the dot or a variable, which may be any part
+		return isMissing("PodMeta", name) || isMissing("PodSpec", name) || lacks[Container, corev1.Container](name)
+	}
+	return false
+}
+
+func lacks[Part, Whole any](field string) bool {
+	_, inPart := reflect.TypeFor[Part]().FieldByName(field)
+	_, inWhole := reflect.TypeFor[Whole]().FieldByName(field)
+	return inWhole && !inPart
 }

@@ -206,3 +206,16 @@ func TestLostInAMigration(t *testing.T) {
 		}
 	}
 }
+
+func TestATemplateThatFailsInSPIRETooLeavesTheFallback(t *testing.T) {
+	for _, path := range []string{
+		"/{{ if false }}{{ .PodSpec.HostPID }}{{ end }}{{ index .PodSpec.Containers 9 }}",
+		"/{{ .PodMeta.HostPID }}",
+		"/{{ .PodMeta.Labels.Volumes }}{{ .PodSpec.Misspelled }}",
+	} {
+		results := renderer(id(path), id("/fallback")+", fallback: true").Render(samplePod())
+		if len(results) != 2 || results[0].Failed == nil || !results[1].Served() {
+			t.Errorf("%s: got %+v", path, results)
+		}
+	}
+}

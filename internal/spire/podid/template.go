@@ -8,8 +8,6 @@ import (
 	"slices"
 	"text/template"
 	"text/template/parse"
-
-	"github.com/chancery-project/chancery/internal/lib/lists"
 )
 
 // A running template cannot be interrupted, and issuance waits for it. So this file admits only templates whose work is
@@ -19,7 +17,7 @@ import (
 type boundedTemplate struct {
 	*template.Template
 	refused error
-	missing string // a field that it names and that only SPIRE has; it fails for the pods that reach this field
+	trapped *template.Template // a copy that explains a failure; see trapMissingFields
 }
 
 // collections are the names of the lists and maps in data.
@@ -33,7 +31,9 @@ func parseTemplate(field, text string) (boundedTemplate, error) {
 	if what := unbounded(t.Root, false); what != "" {
 		return boundedTemplate{refused: fmt.Errorf("%s: %s %w", field, what, errUnsupported)}, nil
 	}
-	return boundedTemplate{Template: t, missing: lists.Find(fieldsIn(t.Root), onlyInSPIRE)}, nil
+	trapped := template.Must(template.New(field).Funcs(boundedFuncs).Parse(text))
+	trapMissingFields(trapped, trapped.Root)
+	return boundedTemplate{Template: t, trapped: trapped}, nil
 }
 
 // unbounded describes the first construct that may run for too long, or returns "".

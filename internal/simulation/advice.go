@@ -55,7 +55,7 @@ var missingFiles = regexp.MustCompile(`new issuer under root (\w+), and keep the
 func (s *sim) supplyAsAdvised(c *site) {
 	asked := func() (root string) {
 		for _, f := range s.status(c).Findings {
-			if found := missingFiles.FindStringSubmatch(f.Problem); found != nil && !s.banned(found[1]) {
+			if found := missingFiles.FindStringSubmatch(f.Problem); found != nil && !s.isWithdrawn(found[1]) {
 				return found[1]
 			}
 		}

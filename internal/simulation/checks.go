@@ -122,11 +122,11 @@ func (s *sim) recordWithdrawal(b withdrawal) {
 	s.withdrawals = append(s.withdrawals, &b)
 }
 
-func (s *sim) banned(id string) bool {
+func (s *sim) isWithdrawn(id string) bool {
 	return slices.ContainsFunc(s.withdrawals, func(b *withdrawal) bool { return b.id == id })
 }
 
-// acceptedBy reports whether a workload accepts what is banned, and whether it clearly rejects it.
+// acceptedBy reports whether a workload accepts what is withdrawn, and whether it clearly rejects it.
 func (b *withdrawal) acceptedBy(w *workload) (accepts, rejects bool) {
 	switch b.what {
 	case "certificate":
@@ -181,7 +181,7 @@ func (s *sim) violations() iter.Seq[violation] {
 	}
 	for _, verifier := range working {
 		for _, prover := range working {
-			if !s.banned(serialOf(prover.X509().Leaf())) { // if no CRL lists it, its agent cannot know
+			if !s.isWithdrawn(serialOf(prover.X509().Leaf())) { // if no CRL lists it, its agent cannot know
 				all = append(all, s.between(verifier, prover)...)
 			}
 		}
@@ -258,7 +258,7 @@ func (s *sim) between(verifier, prover *workload) (all []violation) {
 
 // usable reports whether a workload's token is neither expired nor tainted.
 func (s *sim) usable(w *workload, token *world.JWT) bool {
-	if token == nil || time.Now().After(token.Expiry.Time()) || s.banned(token.KeyID) {
+	if token == nil || time.Now().After(token.Expiry.Time()) || s.isWithdrawn(token.KeyID) {
 		return false
 	}
 	return !slices.Contains(s.voidKeys, token.KeyID) || w.JWTKeys().Accepts(token) == nil

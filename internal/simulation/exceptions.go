@@ -135,7 +135,7 @@ var Exceptions = []Exception{{
 			return false
 		}
 		root := v.verifier.X509().RootOf(v.withdrawal.chain)
-		return root != nil && s.banned(idOf(root))
+		return root != nil && s.isWithdrawn(idOf(root))
 	},
 }, {
 	Name: "followed SPIRE", Page: "docs/reference/revocation.md", Says: "A revocation only prevents renewal",

@@ -19,7 +19,7 @@ func (s *sim) renewSource(c *site, args []string) bool {
 	old := c.Source
 	roots, ok := s.roots(c)
 	inUse := ok && old.Root != nil && roots.active == idOf(old.Root.Cert) && len(roots.all) == 1
-	if !inUse || !slices.Contains(renewable, old.Kind) || s.layout.Sibling || s.banned(roots.active) {
+	if !inUse || !slices.Contains(renewable, old.Kind) || s.layout.Sibling || s.isWithdrawn(roots.active) {
 		return false
 	}
 	option := map[string]func(*pkitest.Spec){

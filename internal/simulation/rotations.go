@@ -304,7 +304,7 @@ func (s *sim) followSibling(c *site) {
 	}
 	root := other.sources[theirs.wanted].Root
 	own := c.sources[ours.wanted]
-	stolen := s.banned(ours.active) && (c.rotation.Rotation == nil || c.rotation.Rotation.Reason != "compromised")
+	stolen := s.isWithdrawn(ours.active) && (c.rotation.Rotation == nil || c.rotation.Rotation.Reason != "compromised")
 	newer := own == nil || slices.Index(s.external, root) > slices.Index(s.external, own.Root)
 	if busy := c.rotation.Rotation != nil; !newer || busy && !stolen {
 		return

@@ -169,7 +169,12 @@ func (p *pod) awaitReady() {
 // expect waits until a call gives a result.
 func (p *pod) expect(what, want string, call func() string) {
 	p.t.Helper()
-	p.envoy.WaitFor(p.t, patience/3, what, func() error {
+	p.expectWithin(patience/3, what, want, call)
+}
+
+func (p *pod) expectWithin(limit time.Duration, what, want string, call func() string) {
+	p.t.Helper()
+	p.envoy.WaitFor(p.t, limit, what, func() error {
 		if got := call(); got != want {
 			return fmt.Errorf("got %q, want %q; %s", got, want, p.Server)
 		}

@@ -164,7 +164,10 @@ func TestWaypointReportsServicesBeyondItsLimit(t *testing.T) {
 		t.Errorf("without Services, the agent reports %s", report)
 	}
 	put(w.table, all...)
-	p.expect("the last Service", "mtls a", func() string { return p.askWaypoint(id("a"), "10.96.0.199:80", "/") })
+	// Envoy needs seconds of processor time to load the filters of so many Services.
+	p.expectWithin(2*patience, "the last Service", "mtls a", func() string {
+		return p.askWaypoint(id("a"), "10.96.0.199:80", "/")
+	})
 	last := p.askWaypoint(id("a"), "10.96.0.199:80", "/")
 	beyond := p.askWaypoint(id("a"), "10.96.0.200:80", "/")
 	if report := fmt.Sprint(p.Complaints()); last != "mtls a" || beyond != "closed" || !strings.Contains(report, "shop/s200") {

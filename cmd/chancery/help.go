@@ -29,7 +29,8 @@ var groups = []struct {
 	{"Administration", []string{"admin-cert", "backup", "replica", "state", "version", "whoami"}},
 }
 
-// hidden are the commands that only the chart and its injected containers run. No list in the help has them.
+// hidden are the commands that only the chart and its injected containers run. The help does not list them, but
+// shell completion still offers them.
 var hidden = []string{"bootstrap", "csi", "proxy drain", "proxy probes"}
 
 // addGroups sorts the top-level commands into groups. Cobra's own commands join the last one.
@@ -47,10 +48,13 @@ func addGroups(root *cobra.Command) {
 	root.SetCompletionCommandGroupID(last)
 }
 
-// addFooter ends the root command's help with how commands find the server.
-func addFooter(root *cobra.Command) {
+// wrapHelp omits the hidden commands from the help, and ends the root's with how commands find the server.
+func wrapHelp(root *cobra.Command) {
 	help := root.HelpFunc()
 	root.SetHelpFunc(func(cmd *cobra.Command, args []string) {
+		for _, sub := range cmd.Commands() {
+			sub.Hidden = sub.Hidden || slices.Contains(hidden, commandName(sub))
+		}
 		help(cmd, args)
 		if cmd.Name() == pluginName {
 			cmd.Println("\n" + pluginHelp)
@@ -66,7 +70,6 @@ var serverChoice = regexp.MustCompile(` ((?:DIR\||-f FILE\.\.\.\|--kubeconfig FI
 // completeHelp applies to a command's help what all commands share, and adds its examples.
 func completeHelp(cmd *cobra.Command) {
 	cmd.Use = serverChoice.ReplaceAllString(cmd.Use, " [$1]")
-	cmd.Hidden = slices.Contains(hidden, commandName(cmd))
 	cmd.Long = formatHelp(cmd.Long)
 	for _, example := range examples[commandName(cmd)] {
 		cmd.Example = strings.TrimLeft(cmd.Example+"\n  "+example, "\n")

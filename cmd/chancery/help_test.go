@@ -54,6 +54,10 @@ func TestCommandsOfTheChartAreHiddenButDocumented(t *testing.T) {
 		if list := stdoutOf(t, append(words[:last:last], "--help")...); strings.Contains(list, "\n  "+words[last]+" ") {
 			t.Errorf("the help lists %s:\n%s", name, list)
 		}
+		complete := slices.Concat([]string{"__complete"}, words)
+		if offered := stdoutOf(t, complete...); !strings.HasPrefix(offered, words[last]+"\t") {
+			t.Errorf("the completion of %s offers:\n%s", name, offered)
+		}
 		if help := stdoutOf(t, append(words, "--help")...); !strings.Contains(help, "Usage:\n  chancery "+name) {
 			t.Errorf("%s has no help of its own:\n%s", name, help)
 		}

@@ -110,7 +110,7 @@ func noticePrinter(w io.Writer) func(string) {
 func newRoot() *cobra.Command {
 	root := newCommands()
 	addGroups(root)
-	addFooter(root)
+	wrapHelp(root)
 	walk(root, completeHelp)
 	walk(root, addCompletions)
 	return root

@@ -60,7 +60,7 @@ func (d *Controller) openClusters() error {
 			View: view, Source: r.source, Logger: d.env.Logger.With("cluster", c.name),
 			Options: d.istioOptions(), Kinds: d.linkerdKinds(),
 			Parse: func(data []byte, source string) (policy.Object, bool) { return parseKnown(d.parse, data, source) },
-			Put:   func(o kubepolicy.Read) { d.intake.Put(r.source, SourceObject{Object: o.Object, JSON: o.JSON}) },
+			Put:   func(o kubepolicy.Read) { d.intake.Put(r.source, ReadObjects{Object: o.Object, JSON: o.JSON}) },
 			Drop:  func(ref policy.Ref) { d.intake.Drop(r.source, ref) }, Replace: r.replace,
 			Tell: d.revisions.Tell(c.name), Changed: r.changed,
 		})
@@ -111,9 +111,9 @@ func (r *reader) dropUnwatched() {
 
 // replace replaces all objects of a kind, and marks the cluster as ready once every kind has been listed.
 func (r *reader) replace(kind string, all []kubepolicy.Read) {
-	objects := make([]SourceObject, 0, len(all))
+	objects := make([]ReadObjects, 0, len(all))
 	for _, o := range all {
-		objects = append(objects, SourceObject{Object: o.Object, JSON: o.JSON})
+		objects = append(objects, ReadObjects{Object: o.Object, JSON: o.JSON})
 	}
 	r.controller.intake.Replace(r.source, kind, objects)
 	r.mu.Lock()

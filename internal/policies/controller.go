@@ -76,8 +76,8 @@ type Controller struct {
 	podSources []*pods.Source
 	namespaces []*namespaceWatch
 	ignored    []*ignoredKind
-	services   *kube.Watch               // nil unless Linkerd proxies are served
-	texts      map[string][]SourceObject // by path; owned by followFiles
+	services   *kube.Watch              // nil unless Linkerd proxies are served
+	texts      map[string][]ReadObjects // by path; owned by followFiles
 	readers    []*reader
 	revisions  Readings
 	reports    func() []agents.PolicyReport
@@ -101,7 +101,7 @@ func (p *Settings) Open(env Env) (*Controller, error) {
 		return nil, nil
 	}
 	d := &Controller{
-		env: env, settings: p, texts: map[string][]SourceObject{}, reports: func() []agents.PolicyReport { return nil },
+		env: env, settings: p, texts: map[string][]ReadObjects{}, reports: func() []agents.PolicyReport { return nil },
 		problems: func() []agents.PolicyReport { return nil },
 	}
 	if err := d.openMesh(); err != nil {

@@ -6,8 +6,3 @@ import "time"
 //
 // Deprecated: use Failures.
 func (w *Watcher) Trouble(long time.Duration) (all []string) { return w.Failures(long) }
-
-// ReadObjects is SourceObject.
-//
-// Deprecated: use SourceObject.
-type ReadObjects = SourceObject

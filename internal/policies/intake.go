@@ -16,8 +16,8 @@ import (
 	"github.com/chancery-project/chancery/policy/jwt/fetch"
 )
 
-// SourceObject is the current version of one object in a source.
-type SourceObject struct {
+// ReadObjects is the current version of one object in a source.
+type ReadObjects struct {
 	policy.Object
 	JSON []byte
 }
@@ -40,7 +40,7 @@ type Intake struct {
 
 // tracked is one object of a source. While its latest version is invalid, its last valid one stays in effect.
 type tracked struct {
-	latest   SourceObject
+	latest   ReadObjects
 	inEffect objectVersion
 	cost     int // that its quota is charged: for latest and, if that is another version, for inEffect
 	jwt      jwtState
@@ -64,7 +64,7 @@ func newIntake(v *scoped.Views, f *fetch.Fetcher) *Intake {
 }
 
 // Put adds or updates an object.
-func (in *Intake) Put(source string, r SourceObject) {
+func (in *Intake) Put(source string, r ReadObjects) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	was := in.source(source)[r.Ref]
@@ -83,7 +83,7 @@ func (in *Intake) Put(source string, r SourceObject) {
 
 // admit stores an object's new version. If its quota refuses that, it removes the object and returns nil. The caller
 // holds mu.
-func (in *Intake) admit(source string, r SourceObject) *tracked {
+func (in *Intake) admit(source string, r ReadObjects) *tracked {
 	k := in.track(source, r)
 	in.remove(source, r.Ref)
 	if !in.quotas.admit(source, k) {
@@ -113,7 +113,7 @@ func (in *Intake) Drop(source string, ref policy.Ref) {
 }
 
 // Replace replaces all objects of a source, or only those of kind, as Ref.GroupKind names it, if that is not empty.
-func (in *Intake) Replace(source string, kind string, all []SourceObject) {
+func (in *Intake) Replace(source string, kind string, all []ReadObjects) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	listed := make(map[policy.Ref]bool, len(all))
@@ -149,7 +149,7 @@ func (in *Intake) Replace(source string, kind string, all []SourceObject) {
 	in.quotas.reopen()
 }
 
-func (r *SourceObject) same(o *SourceObject) bool {
+func (r *ReadObjects) same(o *ReadObjects) bool {
 	return r.Resource == o.Resource && r.Source == o.Source && bytes.Equal(r.JSON, o.JSON)
 }
 
@@ -161,7 +161,7 @@ func (in *Intake) source(name string) map[policy.Ref]*tracked {
 }
 
 // track returns the state of an object with a new version. It stores nothing. The caller holds mu.
-func (in *Intake) track(source string, r SourceObject) *tracked {
+func (in *Intake) track(source string, r ReadObjects) *tracked {
 	valid := len(r.Errors) == 0
 	k := &tracked{latest: r, jwt: jwtState{lastValid: r.Request}}
 	if in.quotas.counts(source, r.Ref) {
@@ -222,7 +222,7 @@ func (in *Intake) required() map[policy.Ref][]policy.Ref {
 }
 
 // Counted returns the number of objects, and the invalid ones sorted by name.
-func (in *Intake) Counted() (n int, invalid []SourceObject) {
+func (in *Intake) Counted() (n int, invalid []ReadObjects) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	for _, objects := range in.objects {
@@ -233,7 +233,7 @@ func (in *Intake) Counted() (n int, invalid []SourceObject) {
 			}
 		}
 	}
-	slices.SortFunc(invalid, func(a, b SourceObject) int { return cmp.Compare(a.Ref.String(), b.Ref.String()) })
+	slices.SortFunc(invalid, func(a, b ReadObjects) int { return cmp.Compare(a.Ref.String(), b.Ref.String()) })
 	return n, invalid
 }
 

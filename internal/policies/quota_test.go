@@ -45,11 +45,11 @@ func TestQuotaCountsObjectsPerNamespace(t *testing.T) {
 		set, _, _ := a.Follow(policy.Workload{Namespace: namespace}).Set()
 		return isClosed(set)
 	}
-	read := func(namespace string, i, values int) SourceObject {
+	read := func(namespace string, i, values int) ReadObjects {
 		data := idle(namespace, fmt.Sprint("p", i), values)
-		return SourceObject{Object: frontend.Parser{}.ParseJSON(data, "c"), JSON: data}
+		return ReadObjects{Object: frontend.Parser{}.ParseJSON(data, "c"), JSON: data}
 	}
-	var all []SourceObject
+	var all []ReadObjects
 	for i := range maxNamespaceObjects + 200 {
 		all = append(all, read("tenant", i, 0))
 	}
@@ -71,7 +71,7 @@ func TestQuotaCountsObjectsPerNamespace(t *testing.T) {
 	if in.Replace("c", kind, all[200:]); closed("tenant") || in.needsList("c") {
 		t.Fatal("the namespace stays closed")
 	}
-	for _, r := range []SourceObject{all[0], read("tenant", 300, 500_000)} { // one more, and an update that is too large
+	for _, r := range []ReadObjects{all[0], read("tenant", 300, 500_000)} { // one more, and an update that is too large
 		if in.Put("c", r); !closed("tenant") {
 			t.Error("the namespace stays open")
 		}
@@ -101,10 +101,10 @@ func TestClosureDoesNotDependOnOrder(t *testing.T) {
 		tenant := a.Follow(policy.Workload{Namespace: "tenant"})
 		bank := a.Follow(policy.Workload{Namespace: "bank"})
 		untouched, _, _ := bank.Set()
-		live := map[policy.Ref]SourceObject{}
+		live := map[policy.Ref]ReadObjects{}
 		for step := range 60 {
 			data := idle("tenant", fmt.Sprint("p", random.IntN(9)), random.IntN(100))
-			r := SourceObject{Object: frontend.Parser{}.ParseJSON(data, "c"), JSON: data}
+			r := ReadObjects{Object: frontend.Parser{}.ParseJSON(data, "c"), JSON: data}
 			if random.IntN(5) < 2 {
 				delete(live, r.Ref)
 				in.Drop("c", r.Ref)

@@ -87,12 +87,12 @@ func (d *Controller) takeFile(path string, data []byte) error {
 		}
 		return fmt.Errorf("%s: %w", path, err)
 	}
-	var all []SourceObject
+	var all []ReadObjects
 	for _, doc := range docs {
 		if (doc.Kind != "" || doc.APIVersion == "" && registry.Typed(doc).Kind != "") && !frontend.Known(doc) {
 			continue // such as a Deployment in the same file
 		}
-		r := SourceObject{Object: d.parse.ParseJSON(doc.JSON, doc.At(path)), JSON: doc.JSON}
+		r := ReadObjects{Object: d.parse.ParseJSON(doc.JSON, doc.At(path)), JSON: doc.JSON}
 		if r.Ref.Kind == "" || r.Ref.Name == "" {
 			why := policy.Problem{Message: "kind or name is missing"}
 			if len(r.Errors) > 0 {
@@ -110,7 +110,7 @@ func (d *Controller) takeFile(path string, data []byte) error {
 func (d *Controller) fileGone(path string) { delete(d.texts, path) }
 
 // joined returns the objects of all files, and records and drops duplicates.
-func (d *Controller) joined() (all []SourceObject) {
+func (d *Controller) joined() (all []ReadObjects) {
 	first := map[policy.Ref]string{}
 	var duplicates []string
 	for _, path := range slices.Sorted(maps.Keys(d.texts)) {

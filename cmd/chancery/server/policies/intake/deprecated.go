@@ -13,7 +13,7 @@ import (
 type Good = policies.LastGood
 
 // Deprecated: Read is not supported API.
-type Read = policies.SourceObject
+type Read = policies.ReadObjects
 
 // Deprecated: Intake is not supported API.
 type Intake = policies.Intake

@@ -2,6 +2,7 @@ package sds
 
 import (
 	"context"
+	"strings"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	"google.golang.org/grpc/metadata"
@@ -28,10 +29,15 @@ func verifierOf(node *corev3.Node) verifiers.Verifier {
 	}
 }
 
-// declaredVerifier returns what a Workload API client says it is.
-func declaredVerifier(ctx context.Context) verifiers.Verifier {
+// workloadVerifier returns what a Workload API client says it is, or else what its user agent suggests.
+func workloadVerifier(ctx context.Context, api string) verifiers.Verifier {
 	if values := metadata.ValueFromIncomingContext(ctx, HeaderVerifier); len(values) == 1 {
 		return verifiers.Parse(values[0])
+	}
+	userAgent := strings.Join(metadata.ValueFromIncomingContext(ctx, "user-agent"), " ")
+	getsRoots := api == APIX509SVID || api == APIX509Bundles
+	if getsRoots && strings.Contains(userAgent, verifiers.GRPCJava) {
+		return verifiers.Parse(verifiers.GRPCJava)
 	}
 	return verifiers.Verifier{}
 }

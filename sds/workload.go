@@ -70,7 +70,7 @@ func deliver[T any](
 		sub.consumer.KeysInMemory()
 	}
 	if sub.consumer != nil {
-		sub.consumer.SetVerifier(declaredVerifier(stream.Context()))
+		sub.consumer.SetVerifier(workloadVerifier(stream.Context(), api))
 	}
 	sent := ""
 	for {

@@ -59,10 +59,12 @@ lint_javascript() {
 }
 
 lint_java() {
+	set -- examples/java/*.java test/e2e/testdata/programs/SpiffePeer.java
 	classes=$(mktemp -d)
 	trap 'rm -rf "$classes"' EXIT
-	"$CHANCERY_TOOLS/jdk/bin/javac" -J-XX:TieredStopAtLevel=1 -Xlint:all -Werror -d "$classes" examples/java/*.java
-	"$CHANCERY_TOOLS/checkstyle" -c test/tools/checkstyle.xml examples/java/*.java
+	"$CHANCERY_TOOLS/jdk/bin/javac" -J-XX:TieredStopAtLevel=1 -Xlint:all -Werror -d "$classes" \
+		-cp "$CHANCERY_TOOLS/java-spiffe.jars/*" "$@"
+	"$CHANCERY_TOOLS/checkstyle" -c test/tools/checkstyle.xml "$@"
 }
 
 lint_python() {

@@ -11,6 +11,7 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -52,24 +53,37 @@ func (a *Manager) CheckCrossSign(doc *Document, r *document.Rotation) error {
 	return nil
 }
 
-// crossSigner opens the root that must cross-sign the one that a rotation is about to generate, or returns nil. A key
-// that fails holds the rotation, because the plan has promised a cross-certificate. --force does not use that key.
+// ServesNewCross reports whether SVIDs carry a new cross-certificate without waiting for an admin's command.
+func (a *Manager) ServesNewCross() bool { return a.config.CrossSign != nil && *a.config.CrossSign }
+
+// crossSigner opens the root that must cross-sign the one that a rotation is about to generate, or returns nil.
 func (a *Manager) crossSigner(ctx context.Context, doc *Document, r *document.Rotation) (*ca.Issuer, error) {
 	generatesRoot := r.Kind == KindRoot && r.ToRoot == ""
-	forced := slices.ContainsFunc(r.Overrides, func(o document.Override) bool { return o.Gate == "chain" })
-	if !generatesRoot || forced || a.CheckCrossSign(doc, r) != nil {
+	if !generatesRoot || a.CheckCrossSign(doc, r) != nil {
 		return nil, nil
 	}
 	signer, err := a.RootSigner(ctx, doc, r.FromRoot)
 	if err != nil {
-		return nil, crossSignError(err)
+		return nil, a.crossSignFailed(r, err)
 	}
 	return signer, nil
 }
 
-func crossSignError(err error) error {
-	return fmt.Errorf("the old root cannot cross-sign the new one: %w. To rotate without a cross-certificate, run "+
-		"`chancery rotate rollback`, and start again with --force", err)
+// crossSignFailed returns the error that holds a rotation whose old key fails, because the plan has promised a
+// cross-certificate. With --force, it audits that there will be none, and returns nil.
+func (a *Manager) crossSignFailed(r *document.Rotation, err error) error {
+	err = fmt.Errorf("the old root cannot cross-sign the new one: %w", err)
+	forced := slices.ContainsFunc(r.Overrides, func(o document.Override) bool { return o.Gate == "chain" })
+	switch {
+	case errors.Is(err, keys.ErrThrottled), errors.Is(err, context.Canceled): // the key itself may work
+		return err
+	case !forced:
+		return fmt.Errorf("%w. To rotate without a cross-certificate, run `chancery rotate rollback`, and start "+
+			"again with --force", err)
+	}
+	a.config.Logger.Warn("rotating without a cross-certificate", "rotation", r.ID, "reason", err.Error())
+	detail := fmt.Sprintf("rotation %s proceeds with --force, although %v", r.ID, err)
+	return a.config.Log.Note(audit.Record{Event: audit.Admin, Actor: r.Actor, Detail: detail})
 }
 
 // crossSign certifies a generated root. If the result is never stored, neither is that root's key.
@@ -78,10 +92,10 @@ func (a *Manager) crossSign(
 ) (*document.CrossSigned, error) {
 	cert, err := signer.CrossSign(ctx, root, audit.Requester{Method: "rotation " + r.ID, User: r.Actor})
 	if err != nil {
-		return nil, crossSignError(err)
+		return nil, a.crossSignFailed(r, err)
 	}
 	return &document.CrossSigned{
 		Signer: r.FromRoot, Root: pki.ID(root), Certificate: string(trust.EncodeCertificates(cert)),
-		Until: cert.NotAfter.Add(-MaxTTL(a.config.Profiles)).UTC(),
+		Until: cert.NotAfter.Add(-MaxTTL(a.config.Profiles)).UTC(), Stopped: !a.ServesNewCross(),
 	}, nil
 }

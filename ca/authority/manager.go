@@ -52,8 +52,8 @@ type Config struct {
 	SVIDKeyType ca.KeyType
 	// DerivedNames is what Init stores as the document's field of that name.
 	DerivedNames bool
-	// CrossSign says whether the old root cross-signs the new one in a planned rotation. If it is nil, the value that
-	// Init was given applies, which is false by default.
+	// CrossSign says whether the old root cross-signs the new one in a planned rotation, and SVIDs carry that
+	// certificate. If it is nil, the value that Init had decides on signing, and the certificate is stored as stopped.
 	CrossSign *bool
 	// RootTTL and IssuerTTL are the lifetimes of new authorities. Zero selects the defaults of package ca.
 	RootTTL, IssuerTTL time.Duration

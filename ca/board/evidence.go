@@ -55,6 +55,7 @@ type Evidence struct {
 	// Unverified if the replica does not know. A change of Unverified's count alone waits for the next heartbeat.
 	Stale, Unverified string
 
+	unread    string // like Stale, for RootUse.Unread
 	stopped   string // not empty in the last record of a process; the Board sets it in what it writes
 	addresses string // see Board.SetAddresses
 	config    string // see Board.SetConfig
@@ -112,7 +113,7 @@ func (e *Evidence) sameLaggards(o *Evidence) bool {
 	return e.Goal.Equal(o.Goal) && e.Lost.Equal(o.Lost) && slices.Equal(e.Settled, o.Settled) &&
 		slices.Equal(e.Sample, o.Sample) && e.SameVerifiers(o) && e.SiblingCRLs == o.SiblingCRLs &&
 		e.Failure == o.Failure && e.NextBundleKey == o.NextBundleKey &&
-		e.Stale == o.Stale && (e.Unverified == "") == (o.Unverified == "") &&
+		e.Stale == o.Stale && e.unread == o.unread && (e.Unverified == "") == (o.Unverified == "") &&
 		slices.EqualFunc(e.Behind, o.Behind,
 			func(a, b Behind) bool { return a.Consumer == b.Consumer && a.Here == b.Here && a.Until.Equal(b.Until) })
 }
@@ -134,6 +135,7 @@ func (e Evidence) trim(room int) Evidence {
 	}
 	if over() > 0 {
 		e.Stale = ""
+		e.unread = ""
 		e.Unverified = ""
 	}
 	if over() > 0 {

@@ -70,7 +70,20 @@ type RootUse struct {
 	Unknown    []string // the live replicas whose consumers may be missing from both
 	// MayBeStale is set with Stale, and while the unexpired last report of an absent agent names such a consumer.
 	MayBeStale bool
+
+	unread      Tally
+	mayBeUnread bool // like MayBeStale
 }
+
+// Unread returns the consumers that seem to keep their old roots, judging by access times. They are not in Stale,
+// because a read through a read-only mount changes no access time.
+func (u *RootUse) Unread() *Tally { return &u.unread }
+
+// Suspected reports whether any consumer is known or guessed to keep its old roots.
+func (u *RootUse) Suspected() bool { return u.MayBeStale || u.mayBeUnread || u.unread.Count > 0 }
+
+// SetUnread records the replica's part of RootUse.Unread.
+func (e *Evidence) SetUnread(t Tally) { e.unread = t.Record() }
 
 // RootUseOf sums the status records of the live replicas. It needs no rotation.
 func RootUseOf(live []document.LogState, notes []Note, now time.Time) (u RootUse) {
@@ -84,7 +97,9 @@ func RootUseOf(live []document.LogState, notes []Note, now time.Time) (u RootUse
 		}
 		u.Stale.addRecord(note.Evidence.Stale)
 		u.MayBeStale = u.MayBeStale || note.Evidence.Stale != ""
-		u.Unverified.addRecord(cmp.Or(note.Evidence.Unverified, note.Evidence.Stale))
+		u.unread.addRecord(note.Evidence.unread)
+		u.mayBeUnread = u.mayBeUnread || note.Evidence.unread != ""
+		u.Unverified.addRecord(cmp.Or(note.Evidence.Unverified, note.Evidence.Stale, note.Evidence.unread))
 		if note.Evidence.Unverified == "" || now.Sub(note.Seen) > maxTallyAge || now.Before(note.Evidence.Lost) {
 			u.Unknown = append(u.Unknown, l.Replica)
 		}

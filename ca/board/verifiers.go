@@ -35,6 +35,7 @@ type textSlot struct {
 // textSlots returns them in ascending order.
 func (e *Evidence) textSlots() []textSlot {
 	return []textSlot{
+		{firstVerifierSlot - 10, "unread", &e.unread},
 		{firstVerifierSlot - 9, "config", &e.config},
 		{firstVerifierSlot - 8, "addresses", &e.addresses},
 		{firstVerifierSlot - 7, "stopped", &e.stopped},

@@ -90,6 +90,11 @@ var Catalogue = slices.Concat([]Entry{
 		"A program that has only the previous root rejects its peers once their SVIDs lack the cross-certificate.",
 		"Make the named programs load the current roots. Then run `chancery rotate cross-certificate stop`, and " +
 			"`resume` if anything fails."},
+	{"cross.rejected", warns,
+		"SVIDs carry a cross-certificate, or are about to, and a consumer runs java-spiffe or seems to. That library " +
+			"rejects a chain whose last certificate is from a root outside the bundle.",
+		"Make every program load the current roots. Then run `chancery rotate cross-certificate stop`, or remove your " +
+			"own cross-certificate from the issuer's chain (docs/integrations/cross-signing.md)."},
 	{"cross.compromised", criticals,
 		"A cross-certificate cannot be revoked. A program that still has an earlier root accepts whatever the thief " +
 			"signs, even after the rotation.",
@@ -568,12 +573,12 @@ var Catalogue = slices.Concat([]Entry{
 		"A program does not use what its agent delivers: its reload fails, it rejects an update or a certificate, or " +
 			"it still serves an SVID that was replaced. Critical if that SVID has expired.",
 		"Correct the named program's configuration or its reload (docs/reference/programs.md). `chancery why " +
-			"NAMESPACE/POD` or `chancery why MACHINE` has the details."},
+			"NAMESPACE/POD` or `chancery why MACHINE` has the details. " + rescueStale},
 	{"program.stale-roots", warns,
-		"A program did not open the new roots after its reload, or a probe shows that it lacks them. It still trusts " +
+		"A probe shows that a program lacks the new roots, or access times suggest it. Such a program still trusts " +
 			"the old root, and accepts peers under a new one only through a cross-certificate.",
 		"Restart the program, and make its reload read the roots (docs/reference/files.md#stale-readers). " +
-			"`chancery rotate plan --root` lists each program with the reason."},
+			"`chancery rotate plan --root` lists each program with the reason. " + rescueStale},
 	{"agent.fallback", warns,
 		"An agent cannot take or store an update, and keeps what it had. Its workloads may accept a withdrawn key or " +
 			"identity, or miss a policy.",
@@ -633,3 +638,6 @@ var Catalogue = slices.Concat([]Entry{
 			"pem` to serverRoots. Otherwise check the address in `server`, and the pin file beside serverRoots: the " +
 			"connection may be intercepted."},
 })
+
+const rescueStale = "If a planned rotation has left it with only the old root, `chancery rotate cross-certificate " +
+	"resume` rescues it, but breaks java-spiffe."

@@ -16,6 +16,9 @@ import (
 //   - Its record outlives the rotation, both roots and a restore.
 //   - A taint of the new root, or of an issuer under it, also taints the old root; see taintSigners.
 //   - After a return to the old root, the new root's issuers stay, so that their CRLs do; see keepUnderSigner.
+//
+// SVIDs carry it only by an admin's choice. Once its signer has left the bundle, such a chain does not validate as it
+// is sent, and a verifier that searches for no shorter path rejects it.
 
 // CrossSigned is the record of a cross-certificate that one root of this CA has signed for the next.
 type CrossSigned struct {
@@ -24,9 +27,12 @@ type CrossSigned struct {
 	Certificate string `json:"certificate"` // in PEM
 	// Until is when new SVIDs stop carrying it, so that they expire before it does.
 	Until   time.Time `json:"until"`
-	Stopped bool      `json:"stopped,omitempty"` // by an admin
-	Changed time.Time `json:"changed,omitzero"`  // when it was last stopped or resumed
+	Stopped bool      `json:"stopped,omitempty"` // by an admin, or from the start
+	Changed time.Time `json:"changed,omitzero"`  // when an admin last stopped or resumed it
 }
+
+// NeverServed reports whether the certificate was stored as stopped, and has stayed so. No program can depend on it.
+func (c *CrossSigned) NeverServed() bool { return c.Stopped && c.Changed.IsZero() }
 
 const (
 	// maxCrossSigned limits the records. Those of the document's own roots are never dropped.
@@ -78,14 +84,27 @@ func (s *DomainState) crossSignedOf(root string) (*CrossSigned, *x509.Certificat
 // Servable returns the record of the cross-certificate that new SVIDs under a root carry unless it is stopped, or nil.
 // Trial certificates carry none, because a probe must show that a listener has the new root itself.
 func (s *DomainState) Servable(root string, now time.Time) *CrossSigned {
+	if r := s.Rotation; r != nil && r.ToRoot == root && !r.HasSigned() {
+		return nil
+	}
+	return s.usableCross(root, now)
+}
+
+// NextCross is Servable for the root that the rotation in progress leads to, also before that root signs.
+func (s *DomainState) NextCross(now time.Time) *CrossSigned {
+	if s.Rotation == nil || s.Rotation.Kind != KindRoot {
+		return nil
+	}
+	return s.usableCross(s.Rotation.ToRoot, now)
+}
+
+func (s *DomainState) usableCross(root string, now time.Time) *CrossSigned {
 	c, cert := s.crossSignedOf(root)
 	if c == nil || s.Get(KindRoot, root) == nil || !now.Before(c.Until) || now.Before(cert.NotBefore) {
 		return nil
 	}
-	r := s.Rotation
-	onlyTrials := r != nil && r.ToRoot == root && !r.HasSigned()
 	compromised := len(s.Tainted()) > 0 || s.EverTainted()[string(KindRoot)+c.Signer] != nil
-	if onlyTrials || compromised {
+	if compromised {
 		return nil
 	}
 	return c

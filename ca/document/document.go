@@ -54,7 +54,7 @@ type Document struct {
 	// DerivedNames makes derived common names the default. Only a new installation sets it, because it changes the user
 	// that databases see.
 	DerivedNames bool `json:"derivedNames,omitempty"`
-	// CrossSigns makes cross-signing the default in planned root rotations. Only a new installation sets it.
+	// CrossSigns makes planned root rotations store a cross-certificate by default. Only a new installation sets it.
 	CrossSigns bool `json:"crossSigns,omitempty"`
 	// UsedTokens holds the digests of the OIDC tokens and certificate proofs that have enrolled a machine, with their
 	// expiry.

@@ -93,6 +93,7 @@ type report struct {
 	groups     []group // the agent and all its consumers, by program; nil if it does not report that
 	watched    []program
 	stale      *board.Tally // nil if no consumer keeps its old roots
+	unread     *board.Tally // nil if none seems to, judging by access times
 	closed     int64        // when the stream closed, in milliseconds; 0 in a report from before a restart
 	unverified uint32       // see isVerified
 
@@ -178,11 +179,12 @@ func (s *Stream) Say(m *chanceryv1.ConsumersState) error {
 	x.keepStarts(e.reports)
 	e.tally(&x, m)
 	wasStale := slices.ContainsFunc(e.reports, func(o report) bool { return o.stale != nil })
+	wasUnread := slices.ContainsFunc(e.reports, func(o report) bool { return o.unread != nil })
 	failures := len(e.failures())
 	if err := l.addReport(e, x); err != nil {
 		return err
 	}
-	if len(e.failures()) != failures || wasStale != (x.stale != nil) {
+	if len(e.failures()) != failures || wasStale != (x.stale != nil) || wasUnread != (x.unread != nil) {
 		l.failing.Store(true)
 	}
 	s.consumer = consumer

@@ -79,7 +79,7 @@ func (x *report) heldBy(a *target) (all []detail) {
 	for _, d := range x.details {
 		if a.awaitDelivered && d.assurance == syncwire.Delivered && d.Generation >= a.generation {
 			d.Why = merelyDelivered
-			if strings.HasPrefix(d.unconfirmed, syncwire.KeepsOldRoots) {
+			if known, guessed := syncwire.OldRoots(d.unconfirmed); known || guessed {
 				d.Why = board.NeedsAction + d.unconfirmed + " (rotation.awaitDelivered)"
 			}
 			all = append(all, d)

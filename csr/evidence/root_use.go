@@ -17,9 +17,10 @@ const reconnectTime = time.Minute
 
 // rootUse counts the consumers that may not use the newest roots; see board.RootUse.
 type rootUse struct {
-	stale, unverified board.Tally
-	incomplete        bool
-	absentStale       bool // an agent that has left, perhaps for another replica, had a stale consumer
+	stale, unread, unverified board.Tally
+	incomplete                bool
+	absentStale               bool // an agent that has left, perhaps for another replica, had a stale consumer
+	absentUnread              bool // or one that seemed so
 }
 
 // isVerified reports whether a consumer is proven, or is a proxy that has acknowledged everything.
@@ -40,7 +41,11 @@ func (e *entry) tally(x *report, m *chanceryv1.ConsumersState) {
 		if !isVerified(c) {
 			x.unverified++
 		}
-		if strings.HasPrefix(c.GetAssurance(), syncwire.Delivered+": "+syncwire.KeepsOldRoots) {
+		switch known, guessed := syncwire.OldRoots(strings.TrimPrefix(c.GetAssurance(), syncwire.Delivered+": ")); {
+		case guessed:
+			x.unread = cmp.Or(x.unread, new(board.Tally))
+			x.unread.Add(1, e.tallyName(c.GetName()))
+		case known:
 			x.stale = cmp.Or(x.stale, new(board.Tally))
 			x.stale.Add(1, e.tallyName(c.GetName()))
 		}
@@ -68,10 +73,14 @@ func (l *Ledger) countRootUse(u *rootUse, e *entry, now time.Time) {
 		silentAgent = silentAgent && x.stream == nil && x.closed == 0
 		if x.stream == nil && !alone && now.UnixMilli()-x.closed >= reconnectTime.Milliseconds() {
 			u.absentStale = u.absentStale || x.stale != nil
+			u.absentUnread = u.absentUnread || x.unread != nil
 			continue
 		}
 		if x.stale != nil {
 			u.stale.Add(x.stale.Count, x.stale.Names...)
+		}
+		if x.unread != nil {
+			u.unread.Add(x.unread.Count, x.unread.Names...)
 		}
 		u.unverified.Count += int(x.unverified)
 		for j := 0; x.unverified > 0 && j < len(x.details) && len(u.unverified.Names) < maxExamples; j++ {
@@ -96,6 +105,9 @@ func (l *Ledger) countRootUse(u *rootUse, e *entry, now time.Time) {
 func (u *rootUse) record(e *board.Evidence) {
 	if u.stale.Count > 0 || u.absentStale {
 		e.Stale = u.stale.Record()
+	}
+	if u.unread.Count > 0 || u.absentUnread {
+		e.SetUnread(u.unread)
 	}
 	if !u.incomplete {
 		e.Unverified = u.unverified.Record()

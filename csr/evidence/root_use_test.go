@@ -15,7 +15,11 @@ import (
 	"github.com/chancery-project/chancery/internal/api/syncwire"
 )
 
-const stale = syncwire.Delivered + ": " + syncwire.KeepsOldRoots + ": it was reloaded"
+const (
+	stale       = syncwire.Delivered + ": " + syncwire.KeepsOldRoots + ": listener 127.0.0.1:443 has refused the new chain"
+	unread      = syncwire.Delivered + ": " + syncwire.MayKeepOldRoots + ": it was reloaded"
+	unreadIn060 = "delivered: keeps its old roots: it was reloaded, but has not opened the new ones"
+)
 
 func assured(n int, assurances ...string) *chanceryv1.ConsumersState {
 	m := state(n, 2)
@@ -155,6 +159,27 @@ func TestStaleReaderHoldsAGateOnlyOnRequestAndIsNoFailure(t *testing.T) {
 				if held != await || named(e, nameOf(1), why) != await || e.Failure != "" ||
 					!strings.HasPrefix(e.Stale, "1\n") {
 					t.Errorf("with awaitDelivered %t: %+v", await, e)
+				}
+			})
+		}
+	}
+}
+
+func TestAccessTimesAreAGuessAtEveryReplica(t *testing.T) {
+	for _, guess := range []string{unread, unreadIn060} {
+		for _, await := range []bool{false, true} {
+			inWorld(t, func(w *world) {
+				a := w.start("a", func(c *evidence.Config) { c.AwaitDelivered = await })
+				b := w.start("b")
+				a.report(a.open(1), assured(1, guess))
+				a.acknowledge(2, document.Goal{Generation: 2, Live: true, Planned: true, Switching: true})
+				sleep(time.Minute)
+				u := b.RootUse([]document.LogState{{Replica: "a"}}, time.Now())
+				if u.MayBeStale || u.Unread().Count != 1 || !u.Suspected() {
+					t.Errorf("%s: %+v", guess, u)
+				}
+				if e := a.stored(); (len(e.Behind) > 0) != await || named(e, nameOf(1), "its old roots") != await {
+					t.Errorf("%s, with awaitDelivered %t: %+v", guess, await, e)
 				}
 			})
 		}

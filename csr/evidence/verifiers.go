@@ -160,11 +160,13 @@ func (c census) counts() []board.VerifierCount {
 	if len(all) > board.MaxVerifiers && all[0].Verifier != "" {
 		all = slices.Insert(all, 0, board.VerifierCount{})
 	}
-	for len(all) > board.MaxVerifiers {
-		last := all[len(all)-1]
-		all = all[:len(all)-1]
-		all[0].Count = all[0].Count + last.Count
-		all[0].Names = append(all[0].Names, last.Names...)
+	for i := len(all) - 1; len(all) > board.MaxVerifiers; i-- {
+		if !verifiers.Parse(all[i].Verifier).Check(verifiers.CrossCertificate).OK() {
+			continue // as an unknown program, it would be taken to accept that
+		}
+		all[0].Count += all[i].Count
+		all[0].Names = append(all[0].Names, all[i].Names...)
+		all = slices.Delete(all, i, i+1)
 	}
 	return all
 }

@@ -113,16 +113,20 @@ func TestCensusFitsBesideAFullSample(t *testing.T) {
 		b := w.start("b")
 		const agents = 2 * board.MaxSample
 		for n := range agents {
-			a.report(a.open(n), running(n, 1, fmt.Sprint("envoy/1.", 20+n), fmt.Sprint("go/1.", n), fmt.Sprint("openssl/3.", n)))
+			a.report(a.open(n), running(n, 1, fmt.Sprint("envoy/1.", 20+n), fmt.Sprint("go/1.", n), fmt.Sprint("openssl/3.", n),
+				"java-spiffe"))
 		}
 		a.acknowledge(2, trustNewBundle)
 		sleep(30 * time.Second)
 		e := b.board.Others()[0].Evidence
+		if last := e.Verifiers[len(e.Verifiers)-1]; last.Verifier != "java-spiffe" {
+			t.Errorf("java-spiffe counts as unknown: %+v", e.Verifiers)
+		}
 		total := uint64(0)
 		for _, c := range e.Verifiers {
 			total += c.Count
 		}
-		if len(e.Behind) != agents || len(e.Verifiers) != board.MaxVerifiers || total != 4*agents+1 ||
+		if len(e.Behind) != agents || len(e.Verifiers) != board.MaxVerifiers || total != 5*agents+1 ||
 			len(e.Sample) != board.MaxSample-board.MaxVerifiers-1 { // one entry has Unverified
 			t.Errorf("%d behind, %d named, and %d consumers in %+v", len(e.Behind), len(e.Sample), total, e.Verifiers)
 		}

@@ -130,18 +130,29 @@ func (d *Rotations) StartRotation(
 	}
 	stolenRoot := what.Kind == document.KindRoot && what.Reason == document.ReasonCompromised
 	barsExternalRoot := stolenRoot && d.replica.ExternalRoot != nil && d.replica.ExternalRoot()
+	var harm []string
+	if m, ok := d.config.Manager.(*staged.Manager); ok {
+		harm = m.StartNotes(what)
+	}
 	if err := d.config.Manager.Start(ctx, actor, what); err != nil {
 		return nil, access.ChangeError(err, "chancery rotate status")
 	}
 	resp := d.Describe()
 	resp.Notes = append(d.elsewhere(what.Kind, what.Reason), d.problemNotes()...)
+	resp.Notes = append(resp.Notes, harm...)
 	if barsExternalRoot {
 		resp.Notes = append(resp.Notes, "the external root counts as stolen, and can never return to this CA")
 	}
 	return resp, nil
 }
 
+// problemNotes returns the problems as notes. It warns of a cross-certificate even if no known consumer rejects it.
 func (d *Rotations) problemNotes() (notes []string) {
+	if m, ok := d.config.Manager.(*staged.Manager); ok {
+		if harm, seen := m.CrossHarm(); harm != "" && !seen {
+			notes = append(notes, "the cross-certificate "+harm)
+		}
+	}
 	for _, p := range d.Problems() {
 		notes = append(notes, p.GetSubject()+" "+p.GetText())
 	}
@@ -195,7 +206,7 @@ func (d *Rotations) ChangeRotation(
 		return nil, access.ChangeError(err, "chancery rotate status")
 	}
 	resp := d.Describe()
-	if c.What == "stop-cross-certificate" { // programs with old roots are about to fail
+	if strings.HasSuffix(c.What, "-cross-certificate") { // either change breaks some programs
 		resp.Notes = d.problemNotes()
 	}
 	if c.What == "deadline" || c.What == "retire" { // both can end the wait for other CAs
@@ -204,6 +215,7 @@ func (d *Rotations) ChangeRotation(
 	if resp.GetRotation().GetReason() == string(document.ReasonUndo) && (c.What == "undo" || c.What == "rollback") {
 		resp.Notes = append(d.elsewhere(document.KindRoot, document.ReasonUndo),
 			"if the old root had another source, such as plugged-in files or a parent, restore that source too")
+		resp.Notes = append(resp.Notes, d.problemNotes()...) // that root's cross-certificate returns with it
 	}
 	if r := resp.GetRotation(); c.What == "rollback" && r.GetToDomain() != "" && !r.GetBack() {
 		resp.Notes = append(resp.Notes, r.GetToDomain()+" gets a new root, so replace every copy of its earlier one")

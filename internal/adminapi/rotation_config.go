@@ -23,9 +23,9 @@ type RotationConfig struct {
 	// UndoFor is how long `chancery rotate rollback` works after a planned rotation or migration. A rotation's old
 	// keys stay sealed that long. At most 168h; `0s` deletes them at once. Default 24h.
 	UndoFor string `json:"undoFor,omitempty"`
-	// CrossSign makes the old root certify a generated new one, so that programs which keep the old root still accept
-	// their peers (docs/integrations/cross-signing.md). Default: true in a new installation; for an upgraded one, see
-	// docs/reference/upgrades.md.
+	// CrossSign decides on the certificate that the old root signs for a generated new one. With true, SVIDs carry it,
+	// which helps programs that keep the old root, but breaks java-spiffe. With false, there is none. Unset, it is
+	// only stored, for `chancery rotate cross-certificate resume` (docs/integrations/cross-signing.md).
 	CrossSign *bool `json:"crossSign,omitempty"`
 	// AwaitDelivered makes a planned root rotation wait for the consumers that count as delivered, which neither
 	// acknowledge new roots nor have a probe (docs/reference/programs.md). Default false.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/api/syncwire"
 	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/rotate/staged"
 	"github.com/chancery-project/chancery/rotate/stages"
@@ -62,6 +63,13 @@ func (d *Rotations) Problems() (all []*Problem) {
 	if stale != "" {
 		text := "keep their old roots: " + stale
 		all = append(all, &Problem{Id: "program.stale-roots", Subject: "some programs", Text: text})
+	}
+	if unread := m.UnreadRoots(); unread != "" {
+		text := "may keep their old roots, judging by access times: " + unread
+		all = append(all, &Problem{Id: "program.stale-roots", Subject: syncwire.UnreadSubject, Text: text})
+	}
+	if harm, seen := m.CrossHarm(); seen {
+		all = append(all, &Problem{Id: "cross.rejected", Subject: "the cross-certificate", Text: harm})
 	}
 	if ending != "" {
 		all = append(all, &Problem{Id: "cross.ending", Subject: "the cross-certificate", Text: ending})

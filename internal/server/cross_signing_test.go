@@ -103,6 +103,10 @@ func TestEveryFormOfCrossSigning(t *testing.T) {
 					m.Within(sourceTTL, m.trustsOnly(pki.ID(stays.Cert)))
 					m.restart()
 					m.Within(12*time.Minute, m.serves(last...), m.reportsOnly(), m.podsWork)
+					endsOutside := !pki.Issued(stays.Cert, last[len(last)-1].Cert)
+					if harm, _ := m.servers[0].rotation.CrossHarm(); strings.Contains(harm, "you supply") != endsOutside {
+						t.Errorf("the chain ends outside the bundle: %t, but the warning is %q", endsOutside, harm)
+					}
 				})
 			})
 		}

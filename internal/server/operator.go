@@ -28,6 +28,8 @@ type Examination struct {
 	SPIRE    *spirev1.FollowedStatus
 	Scraped  time.Time // when the metrics were last read
 	Routine  bool      // the checks are repeated for the metrics, so they skip the many files of the issuance log
+	// CrossHarm is not empty while SVIDs carry a cross-certificate; see staged.Manager.CrossHarm.
+	CrossHarm string
 }
 
 // Doctor runs the checks of `chancery doctor` inside a server, and returns the report as JSON.
@@ -107,6 +109,7 @@ func (s *Server) examination() (e Examination, err error) {
 	if err != nil {
 		return e, err
 	}
+	e.CrossHarm, _ = s.rotation.CrossHarm()
 	e.SPIRE, err = s.following.Status(time.Now())
 	return e, err
 }

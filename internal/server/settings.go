@@ -123,7 +123,7 @@ func parseConfig(data []byte, file string, edits ...func(*Config)) (*Settings, e
 
 // laterDefaults has the defaults of the security settings that setDefaults leaves empty, by the end of their paths.
 var laterDefaults = map[string]string{
-	"mesh.passthrough": "true", "rotation.crossSign": "true", "kuma.mode": "off", "tokenReview": "never",
+	"mesh.passthrough": "true", "rotation.crossSign": "its default", "kuma.mode": "off", "tokenReview": "never",
 	"pathNormalization": "that of meshConfig, or BASE,", "minProtocolVersion": "that of meshConfig, or TLSV1_2,",
 	"egressNamespaces": "an empty list", "linkerd.defaultPolicy": "all-unauthenticated",
 }

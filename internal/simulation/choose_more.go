@@ -26,8 +26,12 @@ func newExtras(seed uint64) extras {
 // next returns the steps that follow one of the chooser's operations, usually none.
 func (x extras) next(s *sim) []Step {
 	steps := append(x.own(s), x.terms.next(s)...)
-	if c := s.site("main").rotation.CrossCertificate; c != nil && x.cross.IntN(8) == 0 {
-		steps = append(steps, Step{"cross", "main", map[bool]string{false: "stop", true: "resume"}[c.Stopped]})
+	status := s.site("main").rotation
+	cross := status.CrossCertificate
+	rotatesRoot := status.Rotation != nil && status.Rotation.Kind == "root"
+	if (cross != nil || rotatesRoot) && x.cross.IntN(8) == 0 {
+		served := cross != nil && !cross.Stopped
+		steps = append(steps, Step{"cross", "main", map[bool]string{true: "stop", false: "resume"}[served]})
 	}
 	return steps
 }

@@ -74,6 +74,7 @@ type sim struct {
 	dormant       []withdrawal // of SVIDs under earlier roots, which matter again after an undo
 
 	crossSigner map[string]string // by the ID of each root whose cross-certificate an SVID has carried
+	crossChosen []string          // the IDs of the roots whose cross-certificates the operator has resumed
 	standing    map[violation]*standing
 	overlaps    overlaps
 	turn        int // selects the replica that commands try first

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/chancery-project/chancery/ca/authority"
@@ -25,35 +27,65 @@ func (m *Manager) activeCross(doc *document.Document, now time.Time) *document.C
 	return s.Servable(root.ID, now)
 }
 
+// crossToChange returns the records that a stop or a resume applies to: those of the active root and of its successor.
+// A resume that is meant for the successor does not begin to serve the active root's, which no gate would check.
+func (m *Manager) crossToChange(doc *document.Document, now time.Time) (all []*document.CrossSigned) {
+	s := doc.Of(m.config.Domain)
+	next := s.NextCross(now)
+	if next != nil {
+		all = append(all, next)
+	}
+	root, err := doc.Active(m.config.Domain, document.KindRoot)
+	if err != nil {
+		return all
+	}
+	active := s.Servable(root.ID, now)
+	if active == nil {
+		return all
+	}
+	if next != nil && (active.Root == next.Root || active.NeverServed()) {
+		return all
+	}
+	return append(all, active)
+}
+
 // serveCross stops or resumes serving the cross-certificate.
 func (m *Manager) serveCross(ctx context.Context, actor string, stop bool) error {
 	if m.config.Follows {
 		return errors.New("the parent CA decides that for the whole fleet; run the command there")
 	}
 	now := time.Now()
-	c := m.activeCross(m.config.Authority.Document(), now)
-	if c == nil {
+	records := m.crossToChange(m.config.Authority.Document(), now)
+	if len(records) == 0 {
 		return errors.New("the active root has no cross-certificate from a rotation, or it has expired or is compromised")
 	}
 	verb := "resume"
 	if stop {
 		verb = "stop"
 	}
-	detail := fmt.Sprintf("rotate cross-certificate %s: that of root %s, signed by root %s", verb, c.Root, c.Signer)
+	var names []string
+	for _, c := range records {
+		names = append(names, fmt.Sprintf("that of root %s, signed by root %s", c.Root, c.Signer))
+	}
+	detail := fmt.Sprintf("rotate cross-certificate %s: %s", verb, strings.Join(names, "; "))
 	return m.store(ctx, actor, detail, func(d *document.Document) error {
 		all := d.Of(m.config.Domain).CrossSigned
-		for i := range all {
-			if all[i].Root == c.Root {
-				all[i].Stopped = stop
-				all[i].Changed = now.UTC()
-				return nil
+		for _, c := range records {
+			i := slices.IndexFunc(all, func(x document.CrossSigned) bool { return x.Root == c.Root })
+			if i < 0 {
+				return errConcurrentChange
 			}
+			if stop && all[i].NeverServed() {
+				continue
+			}
+			all[i].Stopped = stop
+			all[i].Changed = now.UTC()
 		}
-		return errConcurrentChange
+		return nil
 	})
 }
 
-// checkCrossSign returns why the root rotation of a request would get no cross-certificate, or nil. It ignores Force.
+// checkCrossSign returns why the root rotation of a request would get no cross-certificate, or nil.
 func (m *Manager) checkCrossSign(doc *document.Document, q Asked) error {
 	if q.NewRoot.String() != Generate {
 		return errors.New("it signs only a root that this server generates")
@@ -67,16 +99,18 @@ func (m *Manager) crossNotes(doc *document.Document, q Asked, now time.Time) (no
 	const unprotected = "a program that keeps the old root will reject its peers"
 	switch err := m.checkCrossSign(doc, q); {
 	case errors.Is(err, authority.ErrCrossSignOff):
-		add("%s. To prevent that, first set `rotation.crossSign: true` on every server, so that the old root "+
-			"cross-signs the new one (docs/integrations/cross-signing.md)", unprotected)
+		add("%s. With `rotation.crossSign: true` on every server, the old root would cross-sign the new one, but "+
+			"that %s (docs/integrations/cross-signing.md)", unprotected, breaksJava)
 	case err != nil:
 		add("the old root cannot cross-sign the new one, because %v; %s", err, unprotected)
-	case q.Force:
-		add("with --force, the old root does not cross-sign the new one; %s", unprotected)
+		if java := m.crossRejecters(doc, now); q.NewRoot.String() != Generate && len(java) > 0 {
+			add("a cross-certificate in the new issuer's chain %s%s. Supply the chain without one", breaksJava, java)
+		}
 	default:
-		add("the old root cross-signs the new one, so a program that keeps the old root still accepts its peers. That " +
-			"does not help one that demands a CRL of every CA, or limits the chain's length, as nginx does by default. " +
-			"Istio's agents and ztunnel get the cross-certificate only from the phase retire on")
+		notes = m.servingNotes(doc, now)
+		if q.Force {
+			add("with --force, the rotation proceeds without a cross-certificate if the old root's key cannot sign")
+		}
 		if effect := document.FormatEffect(doc.Format, document.CrossFormat); effect != "" {
 			add("the cross-certificate raises the state's format to %d. %s", document.CrossFormat, effect)
 		}
@@ -95,4 +129,34 @@ func (m *Manager) crossNotes(doc *document.Document, q Asked, now time.Time) (no
 			c.Signer, m.dependents(doc, now))
 	}
 	return notes
+}
+
+// servingNotes says whom the cross-certificate of a planned rotation helps, and whom it breaks.
+func (m *Manager) servingNotes(doc *document.Document, now time.Time) []string {
+	java := m.crossRejecters(doc, now)
+	if !m.config.Authority.ServesNewCross() {
+		return []string{fmt.Sprintf("a program that keeps the old root will reject its peers. `chancery rotate "+
+			"cross-certificate resume` rescues it, by adding a certificate from the old root to all SVIDs. That %s%s",
+			breaksJava, java)}
+	}
+	notes := []string{
+		"the old root cross-signs the new one, so a program that keeps the old root still accepts its peers. That " +
+			"does not help one that demands a CRL of every CA, or limits the chain's length, as nginx does by default. " +
+			"Istio's agents and ztunnel get the cross-certificate only from the phase retire on",
+		fmt.Sprintf("`rotation.crossSign: true` %s%s. To avoid that, first remove the key on every server, or %s "+
+			"in the phase distribute", breaksJava, java, stopCross),
+	}
+	if len(java) > 0 && java[0].Rejects {
+		notes = append(notes, "gate verifiers would wait until the cross-certificate is stopped")
+	}
+	return notes
+}
+
+// StartNotes repeats the plan's warnings if a rotation will serve its cross-certificate. Call it before Start.
+func (m *Manager) StartNotes(q Asked) []string {
+	doc := m.config.Authority.Document()
+	if !q.replacesRoot() || !m.config.Authority.ServesNewCross() || m.checkCrossSign(doc, q) != nil {
+		return nil
+	}
+	return m.servingNotes(doc, time.Now())
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/api/syncwire"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/rotate/stages"
@@ -22,7 +23,8 @@ const crossWarning = 30 * 24 * time.Hour
 func (m *Manager) rootUse(doc *document.Document, now time.Time) board.RootUse {
 	use := board.RootUseOf(doc.Live(), m.config.Notes(), now)
 	s := doc.Of(m.config.Domain)
-	isStale := func(f document.ReportedFinding) bool { return f.ID == "program.stale-roots" }
+	isSuspected := func(f document.ReportedFinding) bool { return f.ID == "program.stale-roots" }
+	isStale := func(f document.ReportedFinding) bool { return isSuspected(f) && f.Subject != syncwire.UnreadSubject }
 	for i := range s.Downstream {
 		x := &s.Downstream[i]
 		switch programs := "programs in cluster " + s.DownstreamName(x); {
@@ -33,6 +35,8 @@ func (m *Manager) rootUse(doc *document.Document, now time.Time) board.RootUse {
 		case x.Report.NeedsCross:
 			use.Unverified.Add(1, programs)
 			use.MayBeStale = true
+		case slices.ContainsFunc(x.Report.Findings, isSuspected):
+			use.Unread().Add(1, programs)
 		}
 	}
 	return use
@@ -46,6 +50,9 @@ func (m *Manager) dependents(doc *document.Document, now time.Time) string {
 		parts = append(parts, "Known to keep old roots: "+use.Stale.String())
 	} else if use.MayBeStale {
 		parts = append(parts, "An agent that has left its replica, or another cluster, may have programs with old roots")
+	}
+	if unread := use.Unread(); unread.Count > 0 {
+		parts = append(parts, "Not seen to open the current roots: "+unread.String())
 	}
 	if use.Unverified.Count > 0 {
 		parts = append(parts, "Not verified at the last report: "+use.Unverified.String())
@@ -63,7 +70,7 @@ func (m *Manager) dependents(doc *document.Document, now time.Time) string {
 // awaitsDependents reports whether a root rotation would end a cross-certificate that a consumer is known to need. A
 // replica that has just restarted may have known of one.
 func (m *Manager) awaitsDependents(doc *document.Document, now time.Time) bool {
-	if m.activeCross(doc, now) == nil {
+	if c := m.activeCross(doc, now); c == nil || c.NeverServed() {
 		return false
 	}
 	use := m.rootUse(doc, now)
@@ -102,6 +109,12 @@ func (m *Manager) trustsThief(doc *document.Document, stolen string, now time.Ti
 		human.List(signers, maxNamed), m.dependents(doc, now))
 }
 
+// UnreadRoots names the programs that seem to keep their old roots, judging by access times. That is only a guess.
+func (m *Manager) UnreadRoots() string {
+	use := m.rootUse(m.config.Authority.Document(), time.Now())
+	return use.Unread().String()
+}
+
 // CrossProblems describes the consumers that keep their old roots, those that may depend on a cross-certificate which
 // is about to end, and those that may trust a thief through one. Each is empty if there is nothing to report.
 func (m *Manager) CrossProblems() (stale, ending, compromised string) {
@@ -114,9 +127,9 @@ func (m *Manager) CrossProblems() (stale, ending, compromised string) {
 		return use.Stale.String(), "", m.trustsThief(doc, r.FromRoot, now)
 	}
 	switch c := m.activeCross(doc, now); {
-	case c == nil:
+	case c == nil || c.NeverServed():
 	case r != nil && r.FromRoot == c.Root:
-		if use.Stale.Count > 0 && r.ToRoot != c.Signer {
+		if use.Stale.Count+use.Unread().Count > 0 && r.ToRoot != c.Signer {
 			ending = fmt.Sprintf("from root %s ends with rotation %s, which `chancery rotate rollback` reverses. %s",
 				c.Signer, r.ID, m.dependents(doc, now))
 		}
@@ -130,7 +143,7 @@ func (m *Manager) CrossProblems() (stale, ending, compromised string) {
 	last := slices.IndexFunc(s.Past, func(p document.PastRotation) bool {
 		return p.Kind == document.KindRoot && p.Outcome == stages.OutcomeDone
 	})
-	if use.MayBeStale && last >= 0 && s.Past[last].Reason == document.ReasonCompromised {
+	if use.Suspected() && last >= 0 && s.Past[last].Reason == document.ReasonCompromised {
 		compromised = m.trustsThief(doc, s.Past[last].FromRoot, now)
 	}
 	return use.Stale.String(), ending, compromised

@@ -123,8 +123,6 @@ func TestSVIDsCarryOneCrossCertificate(t *testing.T) {
 }
 
 func TestThePlanSaysWhyARotationIsNotCrossSigned(t *testing.T) {
-	forced := plannedRoot
-	forced.Force = true
 	asIs := func(*authority.Config) {}
 	for why, c := range map[string]struct {
 		q      Asked
@@ -138,7 +136,6 @@ func TestThePlanSaysWhyARotationIsNotCrossSigned(t *testing.T) {
 		}},
 		"another trust domain": {migrationRequest(100), asIs},
 		"a key is compromised": {stolenIssuer, asIs},
-		"with --force":         {forced, asIs},
 	} {
 		bubble(t, func(t *testing.T) {
 			w := newCrossWorld(t, c.change)
@@ -161,6 +158,11 @@ func TestALostRootKeyHoldsTheRotationUntilItIsForced(t *testing.T) {
 		must(0, w.change("rollback"))
 		w.rotate(Asked{Kind: document.KindRoot, Reason: document.ReasonNow, Force: true}, "")
 		w.expectCross("forced", nil)
+		w.a.audited(t, "proceeds with --force", "cannot cross-sign")
+
+		working := w.root()
+		w.rotate(Asked{Kind: document.KindRoot, Reason: document.ReasonNow, Force: true}, "")
+		w.expectCross("forced, with a key that works", working)
 	})
 }
 

@@ -27,7 +27,7 @@ type Asked struct {
 	Deadline time.Duration  // see stages.Request
 	NewRoot  NewRoot
 	Partial  *document.Portion // see stages.Request
-	Force    bool              // start despite Plan.Breaks, and without a cross-certificate
+	Force    bool              // start despite Plan.Breaks, and even if the old root cannot cross-sign
 }
 
 // rotation returns as much of the requested rotation as decides what it keeps and signs.

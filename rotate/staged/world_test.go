@@ -113,6 +113,8 @@ func (f *failingStore) Replace(ctx context.Context, old, next uint64, data []byt
 
 // world is a set of servers that share a store and their status records.
 type world struct {
+	programs []board.VerifierCount // that every replica reports
+
 	t      *testing.T
 	store  store.Store
 	config authority.Config // common to all servers; see configOf
@@ -227,7 +229,7 @@ func (w *world) acknowledge(names ...string) {
 		}
 		doc := s.k.Document()
 		n := board.Note{Replica: name, Seen: time.Now(), LogID: s.k.LogID(), Acknowledged: doc.Version, Format: document.Format}
-		n.Evidence = board.Evidence{Goal: doc.Domains[td.String()].Goal(), Behind: w.behind}
+		n.Evidence = board.Evidence{Goal: doc.Domains[td.String()].Goal(), Behind: w.behind, Verifiers: w.programs}
 		w.notes[name] = n
 	}
 }

@@ -26,6 +26,9 @@ const GateVerifiers = "verifiers"
 // longer writes its record, and their earlier replica counts them only until their certificates from it expire.
 const maxCensusAge = 5 * board.Beat / 2
 
+// crossStopTime is how long agents get to replace their SVIDs after a stop of the cross-certificate.
+const crossStopTime = time.Minute
+
 // ChainNeeds returns what verifiers must support to accept the leaves of an issuer under a root. Either may be nil.
 func ChainNeeds(root, issuer *document.Authority) (needs verifiers.Features) {
 	var path []*x509.Certificate
@@ -58,6 +61,24 @@ func IssuerNeeds(s *document.DomainState, issuer *document.Authority) verifiers.
 
 // Added returns the features that the current rotation introduces, apart from those that every verifier accepts.
 func Added(s *document.DomainState) verifiers.Features {
+	return addedToPath(s) | addedAfterPath(s, time.Now())
+}
+
+// addedAfterPath returns CrossCertificate if the successor's SVIDs carry the CA's own, or have just done so.
+func addedAfterPath(s *document.DomainState, now time.Time) verifiers.Features {
+	c := s.NextCross(now)
+	if c == nil || s.Rotation.Back {
+		return 0
+	}
+	wasServed := s.Rotation.HasSigned() && c.Changed.After(s.Rotation.Since)
+	mayBeInUse := wasServed && now.Sub(c.Changed).Abs() < crossStopTime
+	if c.Stopped && !mayBeInUse {
+		return 0
+	}
+	return verifiers.CrossCertificate
+}
+
+func addedToPath(s *document.DomainState) verifiers.Features {
 	r := s.Rotation
 	if r == nil || r.Back { // the consumers have worked with the predecessor
 		return 0
@@ -77,6 +98,8 @@ type Doubt struct {
 	Text    string
 	Rejects bool   // they are known to reject one
 	Count   uint64 // 0 if they cannot be counted
+
+	onlyWarns bool // it rests on a guess of their program
 }
 
 // Doubts returns who is not known to accept some features, those that reject one first.
@@ -99,17 +122,28 @@ func (v *view) doubts(needs verifiers.Features, current func(*board.Note) bool) 
 	if needs&^verifiers.Universal == 0 {
 		return nil, 0
 	}
-	counts, all := v.census(current)
+	counts, gaps := v.census(current)
 	for _, c := range counts {
 		total += c.Count
 		program := verifiers.Parse(c.Verifier)
 		if d := program.Check(needs); !d.OK() {
 			all = append(all, Doubt{
-				fmt.Sprintf("%s %s%s: %s", program.ClassName(), d, settingsHint(program, needs), examples(c)),
-				d.Rejects != 0, c.Count,
+				Text:    fmt.Sprintf("%s %s%s: %s", program.ClassName(), d, settingsHint(program, needs), examples(c)),
+				Rejects: d.Rejects != 0, Count: c.Count,
+				onlyWarns: d == verifiers.Verdict{Unknown: verifiers.CrossCertificate},
 			})
 		}
 	}
+	if !(verifiers.Verifier{}).Check(needs).OK() {
+		all = slices.Concat(gaps, all, v.outsideDoubts(needs))
+	}
+	rank := map[bool]int{false: 1}
+	slices.SortStableFunc(all, func(a, b Doubt) int { return cmp.Compare(rank[a.Rejects], rank[b.Rejects]) })
+	return all, total
+}
+
+// outsideDoubts describes the verifiers that no replica counts.
+func (v *view) outsideDoubts(needs verifiers.Features) (all []Doubt) {
 	if d := verifiers.Parse(verifiers.SPIRE).Check(needs); v.s.Followed != nil && !d.OK() {
 		all = append(all, Doubt{Text: "the followed SPIRE deployment " + d.String(), Rejects: d.Rejects != 0})
 	}
@@ -130,9 +164,7 @@ func (v *view) doubts(needs verifiers.Features, current func(*board.Note) bool) 
 			all = append(all, line)
 		}
 	}
-	rank := map[bool]int{false: 1}
-	slices.SortStableFunc(all, func(a, b Doubt) int { return cmp.Compare(rank[a.Rejects], rank[b.Rejects]) })
-	return all, total
+	return all
 }
 
 // settingsHint names the remedy for a program that lacks only settings.
@@ -227,7 +259,7 @@ func examples(c board.VerifierCount) string {
 // An admin who has overridden the gate once has accepted the unknown programs, so only those that are known to reject
 // the successor hold a later phase.
 func (v *view) verifiers() Gate {
-	needs := Added(v.s)
+	needs := addedToPath(v.s) | addedAfterPath(v.s, v.now)
 	// A tainted predecessor cannot come back, so waiting would only keep it trusted.
 	if needs == 0 || v.r.Phase == document.PhaseReissue && v.r.Reason == document.ReasonCompromised {
 		return Gate{}
@@ -238,14 +270,27 @@ func (v *view) verifiers() Gate {
 	doubts, total := v.doubts(needs, v.coversPhase)
 	g := Gate{Name: GateVerifiers, Have: total, Want: total}
 	for _, d := range doubts {
-		if d.Rejects || !accepted {
+		if d.Rejects || (!accepted && !d.onlyWarns) {
 			g.Waiting = append(g.Waiting, d.Text)
 			g.Have = g.Have - d.Count
 			g.rejected = g.rejected || d.Rejects
 		}
 	}
 	g.Passed = len(g.Waiting) == 0
+	ofCross, _ := v.doubts(needs&verifiers.CrossCertificate, v.coversPhase)
+	if len(ofCross) > 0 && ofCross[0].Rejects {
+		g.Waiting = append(g.Waiting, v.crossRemedy())
+	}
 	return g
+}
+
+// crossRemedy says how the wait for a consumer that rejects the cross-certificate ends.
+func (v *view) crossRemedy() string {
+	if c := v.s.NextCross(v.now); c.Stopped {
+		return "the cross-certificate: is stopped, and agents have until " + text.Time(c.Changed.Add(crossStopTime)) +
+			" to replace their SVIDs"
+	}
+	return "the cross-certificate: " + board.NeedsAction + "run `chancery rotate cross-certificate stop`"
 }
 
 // HoldsDeadline reports whether a gate waits for consumers that are known to reject the successor. A deadline does not

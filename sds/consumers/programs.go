@@ -103,8 +103,10 @@ func (t *Table) assurance(c *consumer) string {
 		unproven, probed = t.probed[Listeners{c.PodUID, pathOf(c.SVIDs[i].Name), ""}]
 	}
 	overSDS := slices.ContainsFunc(c.SVIDs, func(h handed) bool { return !strings.HasPrefix(h.Name, workloadAPI) })
+	failsProbe, _ := syncwire.OldRoots(unproven)
+	_, unread := syncwire.OldRoots(c.dir.Unconfirmed)
 	switch {
-	case strings.HasPrefix(c.dir.Unconfirmed, syncwire.KeepsOldRoots): // a probe tests only the program's listener
+	case unread && !failsProbe: // a probe tests only the program's listener
 		return syncwire.Delivered + ": " + c.dir.Unconfirmed
 	case probed && unproven == "":
 		return syncwire.ProvenWithControl

@@ -6,16 +6,33 @@ import (
 
 	"github.com/chancery-project/chancery/internal/api/delivery"
 	"github.com/chancery-project/chancery/internal/api/syncwire"
+	"github.com/chancery-project/chancery/internal/lib/pki/verifiers"
 )
 
 func TestNoProbeHidesAStaleReader(t *testing.T) {
 	table, _ := open(t, t.TempDir())
 	s := firstWriter().start(t, table)
-	s.Feeds(&delivery.AcknowledgeRequest{SpiffeId: "spiffe://a.example/web", Unconfirmed: syncwire.KeepsOldRoots})
-	for _, unproven := range []string{"", "the port is closed"} {
-		table.SetProbed(map[Listeners]string{{PodUID: "pod", Path: "web"}: unproven})
-		if got := table.State(1).Details[0].Assurance; got != "delivered: keeps its old roots" {
-			t.Errorf("with the probe's result %q: got %q", unproven, got)
+	const proof = syncwire.KeepsOldRoots + ": listener 127.0.0.1:443 has refused the new chain"
+	for _, guess := range []string{syncwire.MayKeepOldRoots, "keeps its old roots: it was reloaded, but"} {
+		s.Feeds(&delivery.AcknowledgeRequest{SpiffeId: "spiffe://a.example/web", Unconfirmed: guess})
+		for unproven, want := range map[string]string{"": guess, "the port is closed": guess, proof: proof} {
+			table.SetProbed(map[Listeners]string{{PodUID: "pod", Path: "web"}: unproven})
+			if got := table.State(1).Details[0].Assurance; got != "delivered: "+want {
+				t.Errorf("with the probe's result %q: got %q", unproven, got)
+			}
+		}
+	}
+}
+
+func TestAGuessedProgramDoesNotReplaceADeclaredOne(t *testing.T) {
+	table, _ := open(t, t.TempDir())
+	s := firstWriter().start(t, table)
+	for _, step := range [][2]string{
+		{"grpc-java", "grpc-java"}, {"", "grpc-java"}, {"java-spiffe", "java-spiffe"}, {"grpc-java", "java-spiffe"},
+	} {
+		s.SetVerifier(verifiers.Parse(step[0]))
+		if got := table.State(1).Details[0].Verifier; got != step[1] {
+			t.Errorf("after %q: got %q, want %q", step[0], got, step[1])
 		}
 	}
 }

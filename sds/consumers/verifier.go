@@ -3,12 +3,13 @@ package consumers
 import "github.com/chancery-project/chancery/internal/lib/pki/verifiers"
 
 // SetVerifier records which program the stream's process says it is. That is not stored: after a restart of the agent,
-// a consumer is unknown until it reconnects. An unknown program does not replace a known one, because a process may
-// name itself on only one of its streams.
+// a consumer is unknown until it reconnects. An unknown or guessed program does not replace a known one, because a
+// process may name itself on only one of its streams.
 func (s *Stream) SetVerifier(v verifiers.Verifier) {
 	s.table.mu.Lock()
 	defer s.table.mu.Unlock()
-	if id := v.ID(); id != "" && id != s.of.verifier {
+	declared := v.Program != "" && v.Program != verifiers.GRPCJava
+	if id := v.ID(); id != s.of.verifier && (declared || s.of.verifier == "") {
 		s.of.verifier = id
 		s.table.tell()
 	}

@@ -45,6 +45,10 @@ func TestIstioAgentsThroughACrossSignedRotation(t *testing.T) {
 
 	old := rootsOf(t, server)[0]
 	MustRun(t, "rotate", "start", "--root", "-c", server.Config)
+	Eventually(t, time.Minute, "the new root has its cross-certificate", func() error {
+		_, _, err := Run(t, "", "rotate", "cross-certificate", "resume", "-c", server.Config)
+		return err
+	})
 	tick := time.Tick(time.Second)
 	Eventually(t, 5*time.Minute, "the rotation is done", func() error {
 		<-tick
@@ -114,7 +118,7 @@ func (a *PilotAgent) servesCrossSigned(t *testing.T, old, next *x509.Certificate
 func TestEnvoyNeedsNoCRLOfACrossSigner(t *testing.T) {
 	t.Parallel()
 	Tool(t, "envoy")
-	s := startCrossSite(t, nil, false)
+	s := startCrossSite(t, withCrossSigning, nil, false)
 	old := rootsOf(t, s.server)[0]
 	s.changeRoot("start", "--root", "--now")
 	s.awaitCrossCertificate(old)

@@ -18,6 +18,25 @@ import (
 	"github.com/chancery-project/chancery/test/process"
 )
 
+// TestProgramsThatAResumeRescues rotates with default settings beside a Node.js client that keeps the old root.
+func TestProgramsThatAResumeRescues(t *testing.T) {
+	t.Parallel()
+	Tool(t, "nodejs")
+	s := startCrossSite(t, nil, []setup{nodeCallerSetup}, true)
+	node := s.programs[0]
+	check(t, contains(s.admin(t, "rotate", "plan", "--root"), "`chancery rotate cross-certificate resume` rescues it"))
+	s.changeRoot("start", "--root", "--now")
+	if node.call(s.files("client")) == nil {
+		t.Fatal("the client works without the cross-certificate, so it has the new root")
+	}
+	began := time.Now()
+	check(t, contains(s.admin(t, "rotate", "cross-certificate", "resume"), "makes java-spiffe fail"))
+	check(t, node.awaitAnswer())
+	t.Logf("the client works again after %s", time.Since(began).Round(time.Millisecond))
+}
+
+var withCrossSigning = map[string]any{"crossSign": true}
+
 // TestProgramsWithOnlyTheOldRoot rotates the root beside programs that have no probe and never load the new root.
 func TestProgramsWithOnlyTheOldRoot(t *testing.T) {
 	t.Parallel()
@@ -25,7 +44,7 @@ func TestProgramsWithOnlyTheOldRoot(t *testing.T) {
 	if process.Full() {
 		setups = append(setups, natsPingSetup, postgresSetup, nodeCallerSetup, javaSetup)
 	}
-	s := startCrossSite(t, setups, true)
+	s := startCrossSite(t, withCrossSigning, setups, true)
 	finish := s.startTraffic()
 	old := rootsOf(t, s.server)[0]
 	s.changeRoot("start", "--root", "--now")
@@ -52,7 +71,7 @@ func TestProgramsWithOnlyTheOldRoot(t *testing.T) {
 	}
 }
 
-// TestProgramsThroughTwoRotationsAndARollback shows that cross-certificates harm no correct program.
+// TestProgramsThroughTwoRotationsAndARollback shows that cross-certificates harm none of these programs.
 func TestProgramsThroughTwoRotationsAndARollback(t *testing.T) {
 	if !process.Full() {
 		t.Skip("runs only with CHANCERY_FULL=1")
@@ -60,7 +79,7 @@ func TestProgramsThroughTwoRotationsAndARollback(t *testing.T) {
 	t.Parallel()
 	withCRLs := []setup{nginxWithCRLs, envoyWithCRLs}
 	others := []setup{gnutlsWithRootCRLs, grpcHealthSetup, natsPingSetup, postgresSetup, nodeCallerSetup, javaSetup}
-	s := startCrossSite(t, append(withCRLs, others...), false)
+	s := startCrossSite(t, withCrossSigning, append(withCRLs, others...), false)
 	longestChain := s.watchChains()
 	finish := s.startTraffic()
 
@@ -97,7 +116,7 @@ func TestProgramsWithGnuTLSNeedOnlyTheRootsCRLs(t *testing.T) {
 		t.Skip("runs only with CHANCERY_FULL=1")
 	}
 	t.Parallel()
-	s := startCrossSite(t, []setup{gnutlsWithRootCRLs}, false)
+	s := startCrossSite(t, nil, []setup{gnutlsWithRootCRLs}, false)
 	p := s.programs[0]
 	port, stop := s.files("client").servePeer()
 	defer stop()
@@ -111,47 +130,51 @@ func TestProgramsThatDoNotReadTheNewRoots(t *testing.T) {
 		t.Skip("runs only with CHANCERY_FULL=1")
 	}
 	t.Parallel()
-	s := startCrossSite(t, nil, true)
+	s := startCrossSite(t, withCrossSigning, nil, true)
 	s.enroll("stale")
 	s.watch("stale", "--format", "combined", "--", "true")
 	s.files("stale") // the program starts
 	s.changeRoot("start", "--root", "--now")
 
-	awaitFinding := func(want bool) {
-		tick := time.Tick(time.Second)
-		Eventually(t, 3*time.Minute, fmt.Sprint("program.stale-roots is ", want), func() error {
-			<-tick
-			status, _, err := Run(t, "", "status", "-o", "json", "-c", s.server.Config) // a finding changes the exit code
-			if status == "" || strings.Contains(status, "program.stale-roots") != want {
-				return errors.Join(err, errors.New(status))
-			}
-			return nil
-		})
-	}
-	awaitFinding(true)
-	_, known, _ := strings.Cut(s.admin(t, "rotate", "plan", "--root"), "Known to keep old roots: ")
-	known, _, _ = strings.Cut(known, ". Not verified")
-	check(t, contains(known, "/stale/tls"))
-	check(t, contains(s.admin(t, "rotate", "status"), "including 1 known to keep old roots"))
+	s.awaitFinding("program.stale-roots", true)
+	plan := s.admin(t, "rotate", "plan", "--root")
+	_, unread, _ := strings.Cut(plan, "Not seen to open the current roots: ")
+	unread, _, _ = strings.Cut(unread, ". Not verified")
+	check(t, contains(unread, "/stale/tls"))
+	check(t, contains(plan, "Verdict: it can start"))
+	s.changeRoot("start", "--root", "--now") // a guess refuses nothing
 
 	s.files("stale") // it restarts
-	awaitFinding(false)
+	s.awaitFinding("program.stale-roots", false)
 }
 
-// crossSite has default settings, and programs without probes. In a full run it has three replicas.
+// awaitFinding waits until `status` has a finding, or lacks it.
+func (s *crossSite) awaitFinding(id string, want bool) {
+	s.t.Helper()
+	tick := time.Tick(time.Second)
+	Eventually(s.t, 3*time.Minute, fmt.Sprint(id, " is ", want), func() error {
+		<-tick
+		status, _, err := Run(s.t, "", "status", "-o", "json", "-c", s.server.Config) // a finding changes the exit code
+		if status == "" || strings.Contains(status, id) != want {
+			return errors.Join(err, errors.New(status))
+		}
+		return nil
+	})
+}
+
+// crossSite has programs without probes. In a full run it has three replicas.
 type crossSite struct {
 	*programSite
 	programs []*program
 	calling  bool
 }
 
-func startCrossSite(t *testing.T, setups []setup, mistaken bool) *crossSite {
+func startCrossSite(t *testing.T, rotation map[string]any, setups []setup, mistaken bool) *crossSite {
 	s := new(crossSite)
 	if process.Full() {
-		s.programSite = &programSite{machineAgent: joinMachineAgent(t, startMachineReplicas(t), "vm"), t: t}
-		s.startClient("client")
+		s.programSite = startReplicatedSite(t, rotation)
 	} else {
-		s.programSite = startProgramSite(t, serverYAML{})
+		s.programSite = startProgramSite(t, serverYAML{Rotation: rotation})
 	}
 	for _, how := range setups {
 		s.programs = append(s.programs, s.startProgram(how, mistaken, false))
@@ -160,22 +183,25 @@ func startCrossSite(t *testing.T, setups []setup, mistaken bool) *crossSite {
 	return s
 }
 
-// startMachineReplicas starts three replicas, and returns one that is not the leader.
-func startMachineReplicas(t *testing.T) (last *Server) {
+// startReplicatedSite is startProgramSite with three replicas. The machine joins one that is not the leader.
+func startReplicatedSite(t *testing.T, rotation map[string]any) *programSite {
+	var last *Server
 	Tool(t, "postgresql")
 	store := postgresStore(t)
 	store.state["sealingKey"] = filepath.Join(SocketDir(t), "key")
 	for i := range 3 {
 		state := maps.Clone(store.state)
 		state["replica"] = fmt.Sprint("chancery-", i)
-		last = writeServer(t, serverYAML{State: state, IssuanceLog: "log"})
+		last = writeServer(t, serverYAML{State: state, IssuanceLog: "log", Rotation: rotation})
 		if i == 0 {
 			MustRun(t, "authority", "init", "-c", last.Config)
 		}
 		last.Start(t)
 		last.WaitReady(t)
 	}
-	return last
+	s := &programSite{machineAgent: joinMachineAgent(t, last, "vm"), t: t}
+	s.startClient("client")
+	return s
 }
 
 // startTraffic calls every program until finish, which fails the test if a request was lost.

@@ -77,7 +77,6 @@ func startNodeAgentServer(t *testing.T, profile map[string]string, accounts ...s
 	}
 	s := NewServer(t, serverYAML{
 		Clusters: []clusterYAML{cluster}, Profile: profile, IssuanceLog: "log",
-		Rotation: withoutCrossSigning, // with it, a copy of the old root locks nobody out
 	})
 	s.Start(t)
 	s.WaitReady(t)

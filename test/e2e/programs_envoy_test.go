@@ -84,7 +84,6 @@ func (c envoyCase) pauses(t *testing.T, tool string, now bool) {
 			Name: parts.ClusterName, Issuer: parts.TokenIssuer, Audiences: []string{parts.TokenAudience}, JWKSFile: jwks,
 		}},
 		Policy: map[string]any{"files": []string{t.TempDir()}}, Mesh: map[string]any{"files": []string{services}},
-		Rotation: withoutCrossSigning,
 	})
 	p := s.startProgram(c.setup, true, false)
 	old := rootsOf(t, s.server)[0]

@@ -99,13 +99,10 @@ func (s *programSite) awaitHeldBy(programs []*program, proven int) {
 	})
 }
 
-// withoutCrossSigning lets a rotation break a program that keeps its old roots.
-var withoutCrossSigning = map[string]any{"crossSign": false}
-
 // TestProgramsAfterAnUndo locks the clients out of an etcd that has no probe, and lets them in again without a restart.
 func TestProgramsAfterAnUndo(t *testing.T) {
 	t.Parallel()
-	s := startProgramSite(t, serverYAML{Rotation: withoutCrossSigning})
+	s := startProgramSite(t, serverYAML{})
 	etcd := s.startProgram(etcdSetup, true, false)
 	old := rootsOf(t, s.server)[0]
 	revoked := s.files("client")

@@ -15,9 +15,7 @@ import (
 // was replaced meanwhile; and where there is neither, they say what to do, and that does.
 func TestAgentOffDuringRotation(t *testing.T) {
 	t.Parallel()
-	r := startRing(t, ringConfig{Seed: ringSeed(t), Nodes: 2, Source: func(_ int, c *serverYAML) {
-		c.Rotation = withoutCrossSigning // with it, the old root still verifies the servers
-	}})
+	r := startRing(t, ringConfig{Seed: ringSeed(t), Nodes: 2})
 	ns := r.nodes[0].pod.Namespace
 	type away struct {
 		*Agent

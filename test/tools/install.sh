@@ -12,6 +12,7 @@
 # Debian          etcd, postgresql, pgbouncer, softhsm2, prometheus, nginx, swtpm, chromium, shellcheck, runsc (gVisor),
 #                 haproxy, redis, mariadb, nats-server, gnutls, checkstyle
 # Debian, as root node (the root file system of the test cluster's nodes), debian (one with systemd and rpm)
+# Maven Central   java-spiffe (Java with that library), through conda-forge's Maven
 # npm             js-lint (eslint and tsc)
 # The machine     nodejs (the node on PATH)
 # Go modules      certificaterequests.yaml (cert-manager's CRD)
@@ -42,6 +43,7 @@ readonly REGISTRY_PACKAGES=(crane=0.21.6 skopeo=1.22.0)
 readonly ACTIONLINT_PACKAGE=actionlint=1.7.12
 readonly OPENSSL_PACKAGE=openssl=3.5.9 # the first line with ML-DSA; Debian 12 has 3.0
 readonly JDK_PACKAGE=openjdk=21.0.10
+readonly MAVEN_PACKAGE=maven=3.9.16
 readonly VAULT_PACKAGE=vault=2.0.1 # under the Business Source License; only a test runs it
 readonly TRAEFIK_PACKAGE=traefik=3.7.1
 readonly DEBIAN_PACKAGES=systemd,rpm
@@ -50,7 +52,7 @@ readonly NODE_PACKAGES=containerd,runc,containernetworking-plugins,iptables,ipro
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 readonly DEFAULT_TOOLS=(envoy envoy-oldest kubernetes kube-apiserver etcd helm3 softhsm2 postgresql pgbouncer prometheus nginx
 	swtpm bao py-spiffe certificaterequests.yaml chromium node nodejs runsc openssl35 haproxy redis mariadb jdk vault
-	nats-server gnutls traefik)
+	nats-server gnutls traefik java-spiffe)
 tools=${CHANCERY_TOOLS:-$(cd "$here/../.." && pwd)/.tools}
 export GOTOOLCHAIN=${GOTOOLCHAIN:-go1.27.3} GOWORK=off GOFLAGS=
 export GOGC=400 # the compiler needs a fifth less CPU time, and writes the same code
@@ -89,6 +91,7 @@ recipe() {
 	actionlint) echo "$ACTIONLINT_PACKAGE" ;;
 	openssl35) echo "$OPENSSL_PACKAGE" ;;
 	jdk) echo "$JDK_PACKAGE" ;;
+	java-spiffe) cat "$here/java-spiffe/pom.xml" && echo "$JDK_PACKAGE" ;;
 	vault) echo "$VAULT_PACKAGE" ;;
 	traefik) echo "$TRAEFIK_PACKAGE" ;;
 	node) echo "bookworm $NODE_PACKAGES" ;;
@@ -414,6 +417,21 @@ install_openssl35() { conda_install openssl35 "$OPENSSL_PACKAGE"; }
 
 install_jdk() { conda_install jdk "$JDK_PACKAGE"; }
 
+# java-spiffe runs the tool jdk's java with the libraries in java-spiffe.jars.
+install_java_spiffe() {
+	install_one jdk && conda_install maven --no-deps "$MAVEN_PACKAGE" || return 1
+	rm -rf "${tools:?}/java-spiffe.jars"
+	cp "$here/java-spiffe/pom.xml" "$tools/maven" # Maven writes beside it
+	JAVA_HOME=$tools/jdk/lib/jvm "$tools/maven/bin/mvn" --quiet --batch-mode --strict-checksums -f "$tools/maven/pom.xml" \
+		dependency:copy-dependencies -DoutputDirectory="$tools/java-spiffe.jars" || return 1
+	cat >"$tools/.new-java-spiffe" <<-'WRAPPER'
+		#!/bin/sh
+		exec "$(dirname "$0")/jdk/bin/java" -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -cp "$0.jars/*" "$@"
+	WRAPPER
+	chmod 755 "$tools/.new-java-spiffe"
+	mv -f "$tools/.new-java-spiffe" "$tools/java-spiffe"
+}
+
 install_vault() { conda_install vault "$VAULT_PACKAGE"; }
 
 install_traefik() { conda_install traefik "$TRAEFIK_PACKAGE"; }
@@ -481,6 +499,7 @@ version_of() {
 	mariadb) "$tools/$1" mariadb --version >/dev/null && "$tools/$1" mariadbd --version ;;
 	gnutls) "$tools/$1" gnutls-cli --version ;;
 	jdk) "$tools/$1/bin/java" --version ;;
+	java-spiffe) "$tools/$1" --version >/dev/null && (cd "$tools/$1.jars" && compgen -G 'java-spiffe-provider-*') ;;
 	vault | traefik) "$tools/$1/bin/$1" version ;;
 	node) chroot "$tools/node" containerd --version ;;
 	helm3) "$tools/helm3/bin/helm" version --short ;;
@@ -514,6 +533,7 @@ how_to() {
 	softhsm2) echo "needs the Debian packages softhsm2 and libsofthsm2; see $tools/.apt.log, or install them by hand and run this again" ;;
 	released*) echo "needs commit $(commit_of "$1"); in a shallow clone, run git fetch --unshallow" ;;
 	kubernetes | kube-apiserver | helm3 | packaging | registry | actionlint | openssl35 | jdk | vault | traefik) echo "needs micromamba, mamba or conda on PATH" ;;
+	java-spiffe) echo "needs micromamba, mamba or conda on PATH, and Maven Central" ;;
 	js-lint | nodejs) echo "needs Node.js 20.19 or newer, with npm" ;;
 	shellcheck | chromium) echo "needs the Debian package $1" ;;
 	etcd | prometheus | nginx | swtpm | pgbouncer | runsc | haproxy | redis | mariadb | nats-server | gnutls | checkstyle) echo "needs apt-get and Debian's package repository; see $tools/.apt.log" ;;

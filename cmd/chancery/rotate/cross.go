@@ -1,6 +1,7 @@
 package rotate
 
 import (
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -28,11 +29,26 @@ func (c *crossJSON) lines() (l lines) {
 	switch {
 	case c == nil:
 	case c.Stopped:
-		l.add("New SVIDs do not carry the cross-certificate from root %s, until `chancery rotate cross-certificate "+
-			"resume`.", c.Signer)
+		l.add("New SVIDs do not carry the cross-certificate from root %s. If a program has only that root, "+
+			"`chancery rotate cross-certificate resume` rescues it, but breaks java-spiffe.", c.Signer)
 	default:
 		l.add("New SVIDs carry a cross-certificate from root %s, until the next root rotation or %s.",
 			c.Signer, stamp(c.Until))
+	}
+	return l
+}
+
+// crossChangedLines confirms a stop or a resume. The status has no certificate of a root that does not sign yet.
+func crossChangedLines(s *statusJSON, action string) (l lines) {
+	stopped := strings.HasPrefix(action, "stop")
+	switch {
+	case s.Cross != nil && s.Cross.Stopped == stopped:
+		l = s.Cross.lines()
+		l.add("Up-to-date agents are told to renew now. Other clients get the change at their next renewal.")
+	case stopped:
+		l.add("SVIDs under the new root will not carry its cross-certificate.")
+	default:
+		l.add("SVIDs under the new root will carry its cross-certificate.")
 	}
 	return l
 }
@@ -41,11 +57,12 @@ func crossCommand(ask func() *Asker) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "cross-certificate", Short: "Stop or resume serving the previous root's cross-certificate",
 		Args: cli.Group, RunE: cli.Help,
-		Long: "After a planned root rotation, SVIDs carry a certificate of the new root that the old root has signed.\n" +
-			"The next root rotation ends that. Stop it beforehand, to see whether a program still has only the old root.",
+		Long: "In a planned root rotation, the old root signs a certificate of the new one. While SVIDs carry it, a\n" +
+			"program that has only the old root accepts them, but java-spiffe rejects them once that root has left the\n" +
+			"bundle. SVIDs carry it only after resume, or with rotation.crossSign: true, until the next root rotation.",
 	}
 	cmd.AddCommand(serveCrossCommand(ask(), "stop", "Leave the cross-certificate out of SVIDs, as a trial or for good"),
-		serveCrossCommand(ask(), "resume", "Put the cross-certificate back into SVIDs"))
+		serveCrossCommand(ask(), "resume", "Add the cross-certificate to SVIDs, which breaks java-spiffe"))
 	return cmd
 }
 

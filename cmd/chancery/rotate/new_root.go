@@ -26,7 +26,7 @@ func (f *NewRootFlag) Add(cmd *cobra.Command) {
 		"generate, a root certificate file, or sha256:HEX of a root that the issuer files or the parent offer "+
 			"(default: generate, if the server has the root's key)")
 	f.flags.BoolVar(&f.force, "force", false,
-		"start even if the plan says that it will break something, and create no cross-certificate")
+		"start even if the plan says that it will break something, or if the old root's key cannot cross-sign")
 }
 
 // Fill puts the new root into a request.

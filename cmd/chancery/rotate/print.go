@@ -155,8 +155,7 @@ func printChanged(out io.Writer, format, flags, action string, r *chanceryv1.Rot
 	case action == "commit":
 		l.add("The previous root's keys are deleted, so its rotation can no longer be undone.")
 	case strings.HasSuffix(action, "-cross-certificate"):
-		l = s.Cross.lines()
-		l.add("Up-to-date agents are told to renew now. Other clients get the change at their next renewal.")
+		l = crossChangedLines(&s, action)
 	case x == nil && len(s.Past) > 0: // such as after an abort
 		l.add("%s", pastLine(&s.Past[0]))
 		l = append(l, nextSteps(&s.Past[0])...)

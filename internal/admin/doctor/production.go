@@ -3,6 +3,7 @@ package doctor
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	kubeadmin "github.com/chancery-project/chancery/internal/admin/kube"
@@ -24,8 +25,22 @@ func productionOf(in server.Examination) *status.Production {
 	return &status.Production{
 		Kubernetes: in.Settings.State.Kubernetes != nil, AuditStdout: in.Settings.AuditStdout,
 		LastBackup: in.Settings.LastBackup(in.Status.GetDocument().GetRecoveryKey()),
-		Scraped:    time.Since(in.Scraped) < maxScrapeAge,
+		Scraped:    time.Since(in.Scraped) < maxScrapeAge, Advice: crossAdvice(in),
 	}
+}
+
+// crossAdvice explains the choice to serve a cross-certificate, now or after the next rotation.
+func crossAdvice(in server.Examination) (lines []string) {
+	const page = " (docs/integrations/cross-signing.md)."
+	if in.CrossHarm != "" {
+		lines = append(lines, "This CA serves a cross-certificate, which a program with only the old root needs. But it "+
+			in.CrossHarm+page)
+	}
+	if serve := in.Settings.Rotation.CrossSign; serve != nil && *serve {
+		lines = append(lines, "With `rotation.crossSign: true`, the next root rotation breaks programs that use "+
+			"java-spiffe. Remove that key, unless you have programs that cannot load new roots"+page)
+	}
+	return lines
 }
 
 // addProductionAdvice names what a running CA lacks of the production guide, after the recovery key and in its order.
@@ -39,6 +54,7 @@ func (d *diagnoses) addProductionAdvice(ctx context.Context, r *status.Report) {
 		all.LastBackup = clock.Later(all.LastBackup, p.LastBackup)
 		all.Scraped = all.Scraped && p.Scraped
 		all.AuditStdout = all.AuditStdout && p.AuditStdout
+		all.Advice = append(all.Advice, p.Advice...)
 	}
 	advise := func(missing bool, problem, onHosts, withHelm string) {
 		remedy := onHosts
@@ -67,5 +83,7 @@ func (d *diagnoses) addProductionAdvice(ctx context.Context, r *status.Report) {
 		"Give Prometheus the targets and the rules", "Set monitoring.enabled=true")
 	advise(!all.AuditStdout, "Not every server exports its audit log",
 		"Set `auditStdout: true`, unless a collector reads the file", "Set logging.audit=true")
+	slices.Sort(all.Advice)
+	r.Advice = append(r.Advice, slices.Compact(all.Advice)...)
 	r.Checked = append(r.Checked, checkedProduction)
 }

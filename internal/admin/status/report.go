@@ -29,6 +29,7 @@ type Production struct {
 	LastBackup  time.Time `json:"lastBackup,omitzero"`  // with the current recovery key
 	Scraped     bool      `json:"scraped"`              // its metrics were read recently
 	AuditStdout bool      `json:"auditStdout"`
+	Advice      []string  `json:"advice,omitempty"` // on choices that have a price
 }
 
 // NewReport sorts the findings, the worst first.

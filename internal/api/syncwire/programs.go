@@ -1,5 +1,7 @@
 package syncwire
 
+import "strings"
+
 // The values of ReportedConsumer.assurance.
 const (
 	Proven       = "proven"       // a probe tests its listeners
@@ -12,7 +14,19 @@ const (
 	AcknowledgedByProxy = Acknowledged + ": over SDS"
 	// KeepsOldRoots follows Delivered and a colon if the program is known not to use its newest roots.
 	KeepsOldRoots = "keeps its old roots"
+	// MayKeepOldRoots takes its place if only access times suggest that.
+	MayKeepOldRoots = "may keep its old roots"
 )
+
+// UnreadSubject is the subject of a finding that rests on access times. A parent CA recognizes a cluster's guess by it.
+const UnreadSubject = "some readers of files"
+
+// OldRoots reports whether the reason for Delivered shows that a program keeps its old roots, or only suggests it.
+func OldRoots(why string) (known, guessed bool) {
+	const olderGuess = KeepsOldRoots + ": it was reloaded" // from a writer of 0.6.0
+	guessed = strings.HasPrefix(why, MayKeepOldRoots) || strings.HasPrefix(why, olderGuess)
+	return strings.HasPrefix(why, KeepsOldRoots) && !guessed, guessed
+}
 
 // The values of ReportedProgram.failure.
 const (

@@ -21,7 +21,7 @@ const (
 	staleAfter = 30 * time.Second      // how long a program may take for that, for example to restart
 
 	notYetRead = "has not opened the new roots yet"
-	neverRead  = syncwire.KeepsOldRoots + ": it was reloaded, but has not opened the new ones"
+	neverRead  = syncwire.MayKeepOldRoots + ": it was reloaded, but was not seen to open the new ones"
 	cannotTell = "may not have opened the roots: this file system or operating system cannot tell"
 )
 

@@ -102,6 +102,13 @@ func (v *X509View) RootOf(chain []*x509.Certificate) *x509.Certificate {
 	return nil
 }
 
+// ValidatesAsSent reports whether each certificate is signed by the next, and the last by a root. Unlike RootOf, it
+// tries no shorter path, as java-spiffe does not.
+func (v *X509View) ValidatesAsSent(chain []*x509.Certificate) bool {
+	signedLast := func(root *x509.Certificate) bool { return signed(chain[len(chain)-1], root) }
+	return v.RootOf(chain) != nil && slices.ContainsFunc(v.Roots[chain[0].URIs[0].Host], signedLast)
+}
+
 // Trusts is like Accepts, for a workload that checks no CRLs.
 func (v *X509View) Trusts(chain []*x509.Certificate) error {
 	if v == nil || len(chain) == 0 {

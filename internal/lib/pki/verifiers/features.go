@@ -44,13 +44,14 @@ const (
 	NegativeSerial                                                         // in any CA
 	IntermediateRoot                                                       // a trust anchor that is not self-signed
 	OtherKey                                                               // an algorithm that the table lacks
+	CrossCertificate                                                       // after the path, from a root outside the bundle
 )
 
 var featureNames = map[Features]string{
 	RSAPSS: "RSA-PSS signatures", ECDSASHA512: "SHA-512 signatures by P-256 or P-384 keys",
 	URIConstraints: "URI name constraints", DNSConstraints: "DNS name constraints",
 	NegativeSerial: "negative serial numbers", IntermediateRoot: "trust anchors that are not self-signed",
-	OtherKey: "keys of an unknown algorithm",
+	OtherKey: "keys of an unknown algorithm", CrossCertificate: "cross-certificates from a removed root",
 }
 
 // Keys returns the features of key types in a role. A type has its name in configs, such as "mldsa65".

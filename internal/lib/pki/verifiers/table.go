@@ -10,11 +10,16 @@ const (
 	GoSPIFFE = "go-spiffe"
 	OpenSSL  = "openssl"
 	SPIRE    = "spire"
+
+	// These have no row. They differ from an unknown program only for CrossCertificate.
+	JavaSPIFFE = "java-spiffe"
+	GRPCJava   = "grpc-java" // a guess from the user agent, because java-spiffe does not name itself
 )
 
 var programNames = map[string]string{
 	Envoy: "Envoy", Istio: "Istio's sidecar", Ztunnel: "ztunnel", Linkerd: "Linkerd's proxy", Go: "Go",
 	GoSPIFFE: "go-spiffe", OpenSSL: "OpenSSL", SPIRE: "SPIRE",
+	JavaSPIFFE: "java-spiffe", GRPCJava: "a grpc-java client (probably java-spiffe)",
 }
 
 // A row is what one version of a program accepts. A feature in none of its sets is unknown.

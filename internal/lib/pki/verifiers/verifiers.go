@@ -153,6 +153,12 @@ func (v Verifier) Check(needs Features) Verdict {
 		accepts = allAccept
 		rejects = allReject
 	}
+	// java-spiffe validates a chain exactly as it is sent. Other programs stop at the first root that they trust.
+	if v.Program == JavaSPIFFE {
+		rejects |= CrossCertificate
+	} else if v.Program != GRPCJava {
+		accepts |= CrossCertificate
+	}
 	return Verdict{Rejects: needs & rejects &^ accepts, Unknown: needs &^ (accepts | rejects)}
 }
 

@@ -183,14 +183,19 @@ func (d *Destination) withAccess(c Client) *Destination {
 	return &out
 }
 
-// Permits reports whether a client may use a port of a destination outside the mesh: one backend or, with "", any.
+// Permits reports whether a client may use a port of a destination outside the mesh: the address of one backend
+// or, if none has that name, any.
 func (d *Destination) Permits(c Client, port uint16, backend string) bool {
 	x := d.External
 	if x == nil {
 		return slices.ContainsFunc(d.For(c).Ports, func(p Port) bool { return p.Number == port && len(p.Endpoints) > 0 })
 	}
+	i := slices.IndexFunc(x.Backends, func(b Backend) bool { return b.Name == backend })
 	return slices.ContainsFunc(x.Backends, func(b Backend) bool {
-		meant := b.Name == backend || backend == "" && b.Port == port
+		meant := !x.ByAddress || b.Port == port
+		if i >= 0 {
+			meant = b.Address == x.Backends[i].Address && b.Port == x.Backends[i].Port
+		}
 		return meant && (x.Report || !x.Decide(&b, c).Deny)
 	})
 }

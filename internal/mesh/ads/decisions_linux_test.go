@@ -136,21 +136,25 @@ func (w *world) openTCP(as *trust.Identity) *echo {
 
 // openHTTP starts an HTTP/2 stream, or upgrades an HTTP/1.1 connection.
 func (w *world) openHTTP(as *trust.Identity, path string, upgrade bool) *echo {
+	return w.streamOn(w.connect(as, streamPort), "http://web"+path, upgrade)
+}
+
+func (w *world) streamOn(conn net.Conn, url string, upgrade bool) *echo {
 	body, send := io.Pipe()
 	w.client.t.Cleanup(func() { send.Close() })
-	request := pkitest.Must(http.NewRequest("POST", "http://web"+path, body))
+	request := pkitest.Must(http.NewRequest("POST", url, body))
 	transport := &http.Transport{Protocols: new(http.Protocols)}
 	transport.DialContext = func(context.Context, string, string) (net.Conn, error) {
-		return struct{ net.Conn }{w.connect(as, streamPort)}, nil
+		return struct{ net.Conn }{conn}, nil
 	}
 	if transport.Protocols.SetUnencryptedHTTP2(!upgrade); upgrade {
-		request = pkitest.Must(http.NewRequest("GET", "http://web"+path, nil))
+		request = pkitest.Must(http.NewRequest("GET", url, nil))
 		request.Header = http.Header{"Connection": {"upgrade"}, "Upgrade": {"websocket"}}
 	}
 	request.Header.Set("X-Team", "blue")
 	r := pkitest.Must(transport.RoundTrip(request))
 	if r.StatusCode > http.StatusOK {
-		w.client.t.Fatalf("%s: %s", path, r.Status)
+		w.client.t.Fatalf("%s: %s", url, r.Status)
 	}
 	if upgrade {
 		return newEcho(r.Body, r.Body.(io.Writer))

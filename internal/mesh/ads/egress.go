@@ -18,6 +18,9 @@ import (
 	"github.com/chancery-project/chancery/internal/mesh"
 )
 
+// egressPrefix starts the names of the listener and the clusters of Kuma's egress.
+const egressPrefix = "egress|"
+
 // needsExternal reports whether the proxy's own resources depend on a destination outside the mesh.
 func (o *own) needsExternal(d *mesh.Destination) bool {
 	if d.External != nil && len(d.External.ServedBy(o.client)) > 0 {
@@ -58,7 +61,7 @@ func (o *own) addEgress(r *resources, port uint16) {
 	}
 	address := netip.AddrPortFrom(ips[0], port)
 	l := &listenerv3.Listener{
-		Name: "egress|" + address.String(), Address: addressOf(address), StatPrefix: "egress",
+		Name: egressPrefix + address.String(), Address: addressOf(address), StatPrefix: "egress",
 		TrafficDirection: corev3.TrafficDirection_INBOUND,
 		ListenerFilters:  []*listenerv3.ListenerFilter{tlsInspector()},
 	}
@@ -72,7 +75,7 @@ func (o *own) addEgress(r *resources, port uint16) {
 			continue
 		}
 		for _, b := range d.External.ServedBy(o.client) {
-			cluster := "egress|" + b.Name
+			cluster := egressPrefix + b.Name
 			direct := &mesh.Port{Endpoints: []mesh.Endpoint{{Address: b.Address, Port: b.Port, Backend: b.Name}}}
 			r.clusters = append(r.clusters, newResource(cluster, externalCluster(cluster, d, direct, o.trust)))
 			l.FilterChains = append(l.FilterChains, o.egressChain(b, cluster, d.External.Report))

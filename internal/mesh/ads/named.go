@@ -38,6 +38,8 @@ const (
 	// requestHost is the Host without its port and a final dot. It is "-" for a malformed one, of which a wildcard
 	// may have matched another part than the name.
 	requestHost = `%CEL(re.extract(request.host, r"^([-\w.]*\w)\.?(:\d+)?$", r"\1"))%`
+	// otherHost is a Host that matches no name. An entry may open it while its request lasts.
+	otherHost = "%REQ(:AUTHORITY):260%"
 )
 
 // hostPath is where a name leads. The names with equal paths share a filter chain and a virtual host.
@@ -192,6 +194,7 @@ func (o *own) namedRoutes(name string, p *outsidePort) *routev3.RouteConfigurati
 	routeToCluster(m, "")
 	config := m.GetRouteConfig()
 	config.Name = name
+	config.VirtualHosts[0].TypedPerFilterConfig = setState(textState(hostState, otherHost))
 	hosts := map[hostPath]*routev3.VirtualHost{}
 	for _, d := range cmp.Or(p, new(outsidePort)).names {
 		host := d.DialedName()
@@ -202,15 +205,17 @@ func (o *own) namedRoutes(name string, p *outsidePort) *routev3.RouteConfigurati
 		if hosts[to] == nil {
 			hosts[to] = &routev3.VirtualHost{
 				Name: host, Routes: routesTo(to.cluster, false).RouteConfig.VirtualHosts[0].Routes,
-				TypedPerFilterConfig: map[string]*anypb.Any{
-					hostFilter: pack(&httpstatev3.Config{OnRequestHeaders: to.state(requestHost)}),
-				},
+				TypedPerFilterConfig: setState(to.state(requestHost)...),
 			}
 			config.VirtualHosts = append(config.VirtualHosts, hosts[to])
 		}
 		hosts[to].Domains = append(hosts[to].Domains, host, host+":"+name, host+".", host+".:"+name)
 	}
 	return config
+}
+
+func setState(values ...*statev3.FilterStateValue) map[string]*anypb.Any {
+	return map[string]*anypb.Any{hostFilter: pack(&httpstatev3.Config{OnRequestHeaders: values})}
 }
 
 // routeRequests is the RDS service. It is apart from ADS, whose stream an older agent would end because of it.

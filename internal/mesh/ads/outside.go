@@ -42,18 +42,42 @@ func (o *own) sortOutside() {
 	for _, port := range []uint16{OutboundPort, InboundPort, o.proxy.Ready.Port(), o.egressPort()} {
 		delete(byPort, port)
 	}
-	before := o.ports
 	o.ports = map[uint16]*outsidePort{}
 	for number, all := range byPort {
 		if !o.passthrough || slices.ContainsFunc(all, altersTraffic) {
 			o.ports[number] = o.outsidePort(number, all)
 		}
 	}
-	// Removing a listener would drain the connections to other hosts.
-	keep := o.passthrough && o.proxy.onDemand() && len(before) <= len(o.ports)+maxEmptyListeners
-	for number, p := range before {
-		if keep && o.ports[number] == nil {
-			o.ports[number] = &outsidePort{number: number, others: passthroughCluster, listens: p.listens, waits: p.waits}
+	o.keepListeners()
+}
+
+// keepListeners keeps the listeners that have lost their last name. Removing one would drain the connections that it
+// has passed through, or led to a subnet or a TCP host.
+func (o *own) keepListeners() {
+	if !o.proxy.onDemand() || len(o.listening) > len(o.ports)+maxEmptyListeners {
+		clear(o.listening)
+	}
+	for number, waits := range o.listening {
+		if o.passthrough && o.ports[number] == nil {
+			o.ports[number] = &outsidePort{number: number, others: passthroughCluster}
+		}
+		if p := o.ports[number]; p != nil && !p.listens {
+			p.listens = true
+			p.waits = waits
+		}
+	}
+	o.listening = map[uint16]bool{}
+	for _, p := range o.namedPorts() {
+		o.listening[p.number] = p.waits
+	}
+}
+
+// restoreListeners notes the listeners for names that the proxy already had when it connected.
+func (s *stream) restoreListeners(versions map[string]string) {
+	for name := range versions {
+		if port, err := parsePort(strings.TrimPrefix(name, byNameChain+"|")); err == nil {
+			s.own.listening[port] = true // only those for Kuma's TCP services and for AnyHost may not wait
+			s.ownStale = true
 		}
 	}
 }

@@ -1,7 +1,6 @@
 package ads
 
 import (
-	"cmp"
 	"context"
 	"net/netip"
 	"slices"
@@ -16,7 +15,6 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
-	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/wasm/closer"
 	"github.com/chancery-project/chancery/internal/mesh"
 )
@@ -75,67 +73,16 @@ func (o *own) explicitAt(a netip.AddrPort) (*mesh.Destination, uint16) {
 	return nil, 0
 }
 
-// reviewOutside closes a reported connection unless it may stay open.
+// reviewOutside closes a reported connection if the current configuration certainly forbids it.
 func (s *Server) reviewOutside(ctx context.Context, id proxyID, e *datav3.AccessLogCommon) error {
 	st, err := s.streamOf(ctx, id)
 	var handle wrapperspb.BytesValue
 	_ = e.GetFilterStateObjects()[closer.HandleKey].UnmarshalTo(&handle) // it stays empty
-	if err != nil || len(handle.Value) != len(closer.Handle{}) || st.allows(e) {
+	c := connectionOf(e)
+	if err != nil || len(handle.Value) != len(closer.Handle{}) || st.mayAllow(c) {
 		return err
 	}
 	st.logger.Info("closing a connection", "workload", st.workload.Name, "reason", noLongerOpen,
-		"dialed", addrPortOf(e.GetDownstreamLocalAddress()).String())
+		"dialed", c.dialed.String())
 	return st.workload.Close(ctx, closer.Handle(handle.Value), noLongerOpen)
-}
-
-// allows reports whether a connection may stay open. It may while the agent cannot tell.
-func (s *stream) allows(e *datav3.AccessLogCommon) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	o := &s.own
-	dialed := addrPortOf(e.GetDownstreamLocalAddress())
-	backend := e.GetCustomTags()[backendTag]
-	switch {
-	case o.ports == nil || s.waitsFor != "" || e.GetUpstreamRemoteAddress() == nil:
-		return true
-	case e.GetTlsProperties() != nil:
-		return o.egressAllows(backend, e.GetTlsProperties().GetPeerCertificateProperties())
-	case !o.proxy.captured():
-		d, port := o.explicitAt(dialed)
-		return d != nil && d.Permits(o.client, port, backend)
-	}
-	var host wrapperspb.StringValue
-	var d *mesh.Destination
-	p := cmp.Or(o.ports[dialed.Port()], new(outsidePort))
-	switch m := s.server.catalog.find(o.client.Namespace, dialed); {
-	case e.GetFilterStateObjects()[hostState].UnmarshalTo(&host) == nil:
-		d = lists.Find(p.names, func(d *mesh.Destination) bool {
-			return !d.OnlyRefuses() && mesh.MatchesHost(d.DialedName(), strings.ToLower(host.Value))
-		})
-	case m.pending:
-		return true
-	case m.entry != nil:
-		d = m.entry.destination
-	default:
-		d = cmp.Or(p.subnetOf(m), lists.Find(p.resolved, func(d *mesh.Destination) bool { return d.Name == backend }))
-		backend = ""
-	}
-	if d == nil || o.passthrough && e.GetUpstreamCluster() == passthroughCluster {
-		return o.passthrough
-	}
-	return d.Permits(o.client, dialed.Port(), backend)
-}
-
-// egressAllows reports whether a peer of Kuma's egress may use a backend.
-func (o *own) egressAllows(backend string, peer *datav3.TLSProperties_CertificateProperties) bool {
-	for _, d := range o.related {
-		for _, b := range cmp.Or(d.External, new(mesh.External)).ServedBy(o.client) {
-			for _, name := range peer.GetSubjectAltName() {
-				if b.Name == backend && (d.External.Report || !b.DecideAtEgress(name.GetUri()).Deny) {
-					return true
-				}
-			}
-		}
-	}
-	return false
 }

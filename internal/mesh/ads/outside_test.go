@@ -3,6 +3,7 @@ package ads
 import (
 	"net/netip"
 	"testing"
+	"time"
 
 	"github.com/chancery-project/chancery/internal/lib/feed"
 	"github.com/chancery-project/chancery/internal/mesh"
@@ -37,6 +38,47 @@ func TestAnOutsideAddressYieldsToEveryService(t *testing.T) {
 			if got := x.find(namespace, at).entry.destination.Name; got != want {
 				t.Errorf("with %+v, %s reaches %s; want %s", c.rival, namespace, got, want)
 			}
+		}
+	}
+}
+
+func TestAReviewNeedsTheCurrentConfiguration(t *testing.T) {
+	s := newStream(t.Context(), New(Config{}), new(Workload))
+	s.own.proxy = new(Proxy)
+	at := netip.MustParseAddrPort("192.0.2.1:80")
+	expect := func(when string, want bool) {
+		t.Helper()
+		if got := s.mayAllow(&connection{dialed: at, upstream: at}); got != want {
+			t.Errorf("%s, the connection stays open: %t", when, got)
+		}
+	}
+	follow := func() {
+		u, _ := s.server.catalog.entries.Since(0)
+		s.version = u.Version
+		s.own.sortOutside()
+	}
+	expect("without a configuration", true)
+	s.server.catalog.apply(feed.Update[*mesh.Resource]{Full: true})
+	follow()
+	expect("without an entry", false)
+	d := &mesh.Destination{Name: "shop/x", Addresses: map[string][]netip.Addr{"": {at.Addr()}}}
+	s.server.catalog.apply(feed.Update[*mesh.Resource]{Put: map[string]*mesh.Resource{d.Name: {Destination: d}}})
+	expect("during an update", true)
+	follow()
+	expect("after it", false)
+	s.server.catalog.setPod(mesh.PodAddress{IP: at.Addr()}, new(mesh.Pod), time.Now())
+	expect("when the address has joined the mesh", true)
+}
+
+func TestAPermissionCoversOnlyItsBackendsAddress(t *testing.T) {
+	all := []mesh.AccessRule{{Clients: []mesh.Selector{{}}}}
+	d := &mesh.Destination{External: &mesh.External{Backends: []mesh.Backend{
+		{Name: "allowed", Address: "a.test", Port: 1, Access: all}, {Name: "twin", Address: "a.test", Port: 1},
+		{Name: "host", Address: "b.test", Port: 1}, {Name: "port", Address: "a.test", Port: 2},
+	}}}
+	for backend, want := range map[string]bool{"allowed": true, "twin": true, "host": false, "port": false} {
+		if got := new(own).permits(d, 80, &connection{backend: backend}); got != want {
+			t.Errorf("the connection to %s stays open: %t", backend, got)
 		}
 	}
 }

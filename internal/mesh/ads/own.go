@@ -45,6 +45,8 @@ type own struct {
 	// passthrough and ports follow from those; see sortOutside.
 	passthrough bool
 	ports       map[uint16]*outsidePort
+	// listening has outsidePort.waits for each port on which the proxy has a listener for names.
+	listening map[uint16]bool
 	// unsupported is Status.Unsupported.
 	unsupported string
 	// ready is set once the proxy has accepted its first configuration.

@@ -49,6 +49,8 @@ type pod struct {
 	released bool
 	// resolver is the file with its resolv.conf, or empty.
 	resolver string
+	// flags are further arguments of Envoy.
+	flags []string
 }
 
 // world is two connected pods.
@@ -158,7 +160,7 @@ func (p *pod) runEnvoy(tool, file string) {
 		"nsenter", fmt.Sprintf("--net=/proc/%d/fd/%d", os.Getpid(), p.netns.Fd()),
 		"setpriv", "--reuid", uid, "--regid", uid, "--clear-groups", "--pdeathsig", "KILL", "/proc/self/fd/9",
 		"-c", file, "--concurrency", "1", "--disable-hot-restart", "-l", "warn", "--file-flush-interval-msec", "20",
-	}, drain.EnvoyArgs(p.dir))})
+	}, drain.EnvoyArgs(p.dir), p.flags)})
 }
 
 func (p *pod) awaitReady() {

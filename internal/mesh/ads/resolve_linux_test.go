@@ -294,6 +294,8 @@ func TestARemovalClosesOnlyItsConnections(t *testing.T) {
 		}
 		byEntry := map[string]*echo{
 			"host": webSocket(t, c.openAt(streams), "api.test"), "TCP name": greeted(t, c.openAt(webIP+":3306")),
+		}
+		nameless := map[string]*echo{
 			"subnet": greeted(t, c.openAt(publicIP+":3306")), "address": greeted(t, c.openAt(thirdIP+":3306")),
 		}
 		byPermission := map[string]*echo{
@@ -311,6 +313,9 @@ func TestARemovalClosesOnlyItsConnections(t *testing.T) {
 		}
 		expectClosed(t, "without an entry", byEntry)
 		expectOpen(t, kept)
+		expectOpen(t, nameless) // kept.test may resolve to their addresses
+		w.table.Apply(nil, []string{opened("kept.test", greeterPort, mesh.Unknown).Name})
+		expectClosed(t, "without any entry for the port", nameless)
 	})
 }
 

@@ -85,7 +85,7 @@ func newStream(ctx context.Context, s *Server, w *Workload) *stream {
 		clusters:  subscription{url: ClusterType, kind: "cluster"},
 		endpoints: subscription{url: EndpointType, kind: "endpoint", started: true},
 		listeners: subscription{url: ListenerType, kind: "listener"},
-		own:       own{name: w.Name, related: map[string]*mesh.Destination{}},
+		own:       own{name: w.Name, related: map[string]*mesh.Destination{}, listening: map[uint16]bool{}},
 		ownSent:   none, sent: map[key]*resources{},
 	}
 }
@@ -172,6 +172,9 @@ func (s *stream) handle(r *discoveryv3.DeltaDiscoveryRequest) error {
 		sub.restore(r.GetInitialResourceVersions())
 		if sub == &s.clusters && s.demand != nil {
 			s.restoreTargets(sub.initial)
+		}
+		if sub == &s.listeners {
+			s.restoreListeners(sub.initial)
 		}
 		if _, was := sub.initial[readyListener]; was {
 			s.own.ready = true

@@ -164,8 +164,8 @@ var Catalogue = slices.Concat([]Entry{
 			"cannot renew. They are signed after recovery. Only a warning in the first 30 s.",
 		"Check the permissions (deploy/kubernetes/signing/rbac.yaml), the API server and the issuer."},
 	{"publishing.failing", warns,
-		"ClusterTrustBundles or ConfigMaps may have stale roots, which holds the gate `readers`; or another " +
-			"controller, such as istiod, manages them.",
+		"ClusterTrustBundles or ConfigMaps may have stale roots, or another controller, such as istiod, manages " +
+			"them. The message says which of them hold a root rotation.",
 		"Check the permissions (deploy/kubernetes/publishing/rbac.yaml), the API server and other writers " +
 			"(docs/integrations/kubernetes.md)."},
 	{"jwt.failing", both,

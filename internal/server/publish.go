@@ -9,6 +9,11 @@ import (
 
 // openPublishing creates the controller that publishes roots, CRLs and istiod's certificate to Kubernetes.
 func (s *core) openPublishing(d *distribution.Distributor, all []*clusters.Cluster) (*publishing.Publisher, error) {
+	admins, err := s.settings.adminCluster()
+	if err != nil {
+		return nil, err
+	}
+	s.settings.publishing.SetCA(s.authority.Document, admins)
 	p, err := s.settings.publishing.Open(publishing.Env{
 		Bundle: func() (*trust.Bundle, error) { return s.authority.Document().Bundle(s.settings.domain) },
 		Drives: s.authority.IsLeader, Pin: d.ServerPin, Logger: s.logger, Metrics: s.registry,

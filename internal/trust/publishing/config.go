@@ -81,6 +81,9 @@ type Plan struct {
 	linkerd  bool
 	selector labels.Selector
 	manager  string
+	domain   trust.Domain // from which manager derives; zero if the config sets that
+	isFormer func(manager string, data map[string]string) bool
+	admins   *clusters.Config
 	force    bool
 	floor    time.Duration
 	hint     time.Duration
@@ -105,7 +108,10 @@ func Parse(c *Config, td trust.Domain, all *clusters.Clusters) (*Plan, error) {
 			"set one, or remove publishing")
 	}
 	p := &Plan{force: c.Force, manager: c.FieldManager, linkerd: c.Linkerd, selector: labels.Nothing()}
-	process.SetDefault(&p.manager, "chancery-"+td.String())
+	if p.manager == "" {
+		p.manager = defaultManager(td)
+		p.domain = td
+	}
 	var err error
 	p.cluster, err = all.WithServer("publishing.cluster", c.Cluster)
 	if err != nil {

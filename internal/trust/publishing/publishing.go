@@ -102,13 +102,13 @@ func (p *Plan) Open(e Env) (*Publisher, error) {
 		crls = e.crlSource(*p.istio, p.floor)
 		c.Istio = p.openIstio(e, crls)
 	}
-	k, err := e.open(c, p.cluster)
+	k, err := p.open(e, c, p.cluster)
 	if err != nil {
 		return nil, fmt.Errorf("publishing: %w", err)
 	}
 	out := &Publisher{k, new([]other), crls, p.cluster.Name}
 	for _, cluster := range p.others {
-		k, err := e.openOther(c, cluster)
+		k, err := p.openOther(e, c, cluster)
 		if err != nil {
 			return nil, fmt.Errorf("publishing.allClusters: %s: %w", cluster.Name, err)
 		}
@@ -118,7 +118,7 @@ func (p *Plan) Open(e Env) (*Publisher, error) {
 }
 
 // open connects a publisher to a cluster.
-func (e Env) open(c kubepublish.Config, cluster clusters.Config) (_ *kubepublish.Publisher, err error) {
+func (p *Plan) open(e Env, c kubepublish.Config, cluster clusters.Config) (_ *kubepublish.Publisher, err error) {
 	c.REST, c.HTTP, err = reach.Client(cluster.Kubeconfig)
 	if err == nil {
 		c.View, err = e.PodWatch.View(cluster.Name, cluster.Kubeconfig)
@@ -126,11 +126,21 @@ func (e Env) open(c kubepublish.Config, cluster clusters.Config) (_ *kubepublish
 	if err != nil {
 		return nil, err
 	}
-	return kubepublish.New(c)
+	k, err := kubepublish.New(c)
+	if err != nil {
+		return nil, err
+	}
+	k.SetFormer(p.isFormer)
+	if p.maps != nil {
+		for _, namespace := range p.ownNamespaces(cluster) {
+			k.SetEssential(namespace, p.maps.Name)
+		}
+	}
+	return k, nil
 }
 
 // openOther derives a further cluster's publisher from the config of the first.
-func (e Env) openOther(c kubepublish.Config, cluster clusters.Config) (*kubepublish.Publisher, error) {
+func (p *Plan) openOther(e Env, c kubepublish.Config, cluster clusters.Config) (*kubepublish.Publisher, error) {
 	c.ConfigMaps = maps.Clone(c.ConfigMaps)
 	delete(c.ConfigMaps, publish.LinkerdConfigMap)
 	c.Signer = ""
@@ -138,7 +148,7 @@ func (e Env) openOther(c kubepublish.Config, cluster clusters.Config) (*kubepubl
 	c.Istio = nil
 	c.Logger = c.Logger.With("cluster", cluster.Name)
 	c.Metrics = prometheus.NewRegistry() // the metrics have no label for the cluster; findings report its failures
-	return e.open(c, cluster)
+	return p.open(e, c, cluster)
 }
 
 // Run publishes until ctx is canceled.

@@ -5,11 +5,9 @@ import (
 	"encoding/json"
 	"fmt"
 	"strconv"
-	"strings"
 	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/rest"
 
@@ -47,7 +45,9 @@ type bundleSpec struct {
 }
 
 // apply writes the managed fields of an object, creating it if necessary.
-func (p *Publisher) apply(ctx context.Context, client rest.Interface, resource string, o applied, force bool) error {
+func (p *Publisher) apply(
+	ctx context.Context, client rest.Interface, resource, manager string, o applied, force bool,
+) error {
 	ctx, cancel := context.WithTimeout(ctx, callTime)
 	defer cancel()
 	body, err := json.Marshal(o)
@@ -55,7 +55,7 @@ func (p *Publisher) apply(ctx context.Context, client rest.Interface, resource s
 		return err
 	}
 	err = client.Patch(types.ApplyPatchType).NamespaceIfScoped(o.Metadata.Namespace, o.Metadata.Namespace != "").Resource(resource).Name(o.Metadata.Name).
-		Param("fieldManager", p.config.Manager).Param("force", strconv.FormatBool(force)).Body(body).Do(ctx).Error()
+		Param("fieldManager", manager).Param("force", strconv.FormatBool(force)).Body(body).Do(ctx).Error()
 	switch {
 	case apierrors.IsConflict(err):
 		p.metrics.writes.WithLabelValues(resource, "conflict").Inc()
@@ -67,51 +67,6 @@ func (p *Publisher) apply(ctx context.Context, client rest.Interface, resource s
 	return err
 }
 
-// owners says who manages fields of an object: whether we have applied any, and, of those given as paths such as f:data/f:key, who else has
-// one.
-func owners(all []metav1.ManagedFieldsEntry, manager string, paths ...string) (ours bool, other string) {
-	for _, e := range all {
-		if e.Manager == manager && e.Operation == metav1.ManagedFieldsOperationApply {
-			ours = true
-			continue
-		}
-		if e.FieldsV1 == nil || other != "" {
-			continue
-		}
-		var tree map[string]any
-		if json.Unmarshal(e.FieldsV1.GetRawBytes(), &tree) != nil {
-			continue
-		}
-		for _, path := range paths {
-			if hasPath(tree, strings.Split(path, "\x00")) {
-				other = e.Manager
-			}
-		}
-	}
-	return ours, other
-}
-
-// manages reports whether this field manager still owns a field. Anyone who changes a field takes it over.
-func manages(all []metav1.ManagedFieldsEntry, manager, path string) bool {
-	for _, e := range all {
-		var tree map[string]any
-		if e.Manager == manager && e.Operation == metav1.ManagedFieldsOperationApply && e.FieldsV1 != nil && json.Unmarshal(e.FieldsV1.GetRawBytes(), &tree) == nil &&
-			hasPath(tree, strings.Split(path, "\x00")) {
-			return true
-		}
-	}
-	return false
-}
-
-func hasPath(tree map[string]any, path []string) bool {
-	v, ok := tree[path[0]]
-	if !ok || len(path) == 1 {
-		return ok
-	}
-	below, ok := v.(map[string]any)
-	return ok && hasPath(below, path[1:])
-}
-
 // contest is the recent history of fields that other managers took over.
 type contest struct {
 	heals []time.Time
@@ -120,11 +75,11 @@ type contest struct {
 }
 
 // force decides whether to take fields back from another manager now. The error says why not.
-func (c *contest) force(ours bool, other string, always bool, now time.Time) (force bool, err error) {
-	if other == "" {
-		return false, nil
+func (c *contest) force(is ownership, always bool, now time.Time) (force bool, err error) {
+	if is.other == "" {
+		return len(is.former) > 0, nil // a change of a shared field is a conflict too
 	}
-	if !ours && !always {
+	if !is.ours && !always {
 		return false, nil // the API server says whose they are, unless the values are the same
 	}
 	for len(c.heals) > 0 && now.Sub(c.heals[0]) > healWindow {
@@ -137,10 +92,10 @@ func (c *contest) force(ours bool, other string, always bool, now time.Time) (fo
 			c.heals = c.heals[1:]
 		}
 		c.until = now.Add(wait)
-		c.held = other
+		c.held = is.other
 		return false, fmt.Errorf(
 			"%s overwrote it %d times in %s, each time after it was restored; give one of the two publishers a "+
-				"different name or different namespaces", other, mostHeals, human.FlagValue(healWindow))
+				"different name or different namespaces", is.other, mostHeals, human.FlagValue(healWindow))
 	}
 	c.heals = append(c.heals, now)
 	return true, nil

@@ -42,9 +42,8 @@ type bundles struct {
 type found struct {
 	publish.Object
 	label, signer string
-	ours          bool
-	other         string // manager of a field of ours, if that is not us
-	edited        bool   // another writer has changed the published roots
+	ownership
+	edited bool // another writer has changed the published roots
 }
 
 func newBundles(p *Publisher) *bundles {
@@ -183,10 +182,11 @@ func (b *bundles) read(o runtime.Object) *found {
 	}
 	f.label = m.Labels[publish.VersionLabel]
 	f.Since, _ = time.Parse(time.RFC3339, m.Annotations[publish.SinceAnnotation]) // zero: not known
-	f.ours, f.other = owners(m.ManagedFields, b.p.config.Manager, "f:spec\x00f:trustBundle", "f:metadata\x00f:labels\x00f:"+publish.VersionLabel,
-		"f:metadata\x00f:annotations\x00f:"+publish.SinceAnnotation)
 	const roots = "f:spec\x00f:trustBundle"
-	if _, other := owners(m.ManagedFields, b.p.config.Manager, roots); f.ours && other != "" {
+	data := map[string]string{"trustBundle": f.Roots}
+	f.ownership = b.p.owners(m.ManagedFields, data, roots, "f:metadata\x00f:labels\x00f:"+publish.VersionLabel,
+		"f:metadata\x00f:annotations\x00f:"+publish.SinceAnnotation)
+	if of := b.p.owners(m.ManagedFields, data, roots); f.ours && of.other != "" && len(of.former) == 0 {
 		f.edited = !manages(m.ManagedFields, b.p.config.Manager, roots)
 	}
 	return f
@@ -211,7 +211,7 @@ func (b *bundles) step(ctx context.Context) error {
 	now := time.Now()
 	next := publish.Next(live.Object, canary.Object, want.Roots, b.p.config.Lead, now)
 	var errs []error
-	if next.Canary || canary.label != publish.Canary {
+	if next.Canary || canary.label != publish.Canary || canary.unclaimed() {
 		if !next.Canary {
 			next.Since = canary.Since
 		}
@@ -220,7 +220,7 @@ func (b *bundles) step(ctx context.Context) error {
 	switch {
 	case next.Live, live.edited && live.Roots != want.Roots: // the old roots are unused: skip the canary
 		errs = append(errs, b.write(ctx, publish.Live, want.Roots, live, nil))
-	case live.label != publish.Live && live.Roots != "":
+	case live.label != publish.Live && live.Roots != "", live.unclaimed():
 		errs = append(errs, b.write(ctx, publish.Live, live.Roots, live, nil))
 	}
 	return errors.Join(errs...)
@@ -241,7 +241,7 @@ func (b *bundles) write(ctx context.Context, version, roots string, is found, an
 	if now.Before(c.until) && is.other != "" {
 		return fmt.Errorf("ClusterTrustBundle %s is left to %s until %s", name, c.held, c.until.UTC().Format(time.RFC3339))
 	}
-	force, err := c.force(is.ours, is.other, b.p.config.Force, now)
+	force, err := c.force(is.ownership, b.p.config.Force, now)
 	if err != nil {
 		return fmt.Errorf("ClusterTrustBundle %s: %w", name, err)
 	}
@@ -252,10 +252,10 @@ func (b *bundles) write(ctx context.Context, version, roots string, is found, an
 	b.mu.Lock()
 	told := b.told[version]
 	b.mu.Unlock()
-	if err := b.p.apply(ctx, b.client, trustBundles, o, force); err != nil {
+	if err := b.p.apply(ctx, b.client, trustBundles, b.p.config.Manager, o, force); err != nil {
 		return fmt.Errorf("writing ClusterTrustBundle %s: %w", name, b.hint(err))
 	}
-	if force {
+	if force && is.other != "" && !is.unclaimed() {
 		b.p.config.Logger.Warn("restored a modified ClusterTrustBundle", "name", name, "by", is.other)
 	}
 	b.p.config.Logger.Info("roots published", "cluster_trust_bundle", name)
@@ -264,7 +264,8 @@ func (b *bundles) write(ctx context.Context, version, roots string, is found, an
 	if b.told[version] != told { // perhaps of a change after ours, which it will not tell again
 		return nil
 	}
-	f := &found{Object: publish.Object{Roots: roots}, label: version, ours: true}
+	f := &found{Object: publish.Object{Roots: roots}, label: version}
+	f.ownership = ownership{ours: true, former: is.former}
 	f.Since, _ = time.Parse(time.RFC3339, annotations[publish.SinceAnnotation])
 	b.found[version] = f
 	return nil
@@ -306,5 +307,8 @@ func (b *bundles) unpublished(want publish.Contents) []string {
 func (b *bundles) failure() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	if want := b.p.want.Load(); b.err != nil && want != nil && b.get(publish.Live).Roots != want.Roots {
+		return fmt.Errorf("the live ClusterTrustBundle holds the gate readers: %w", b.err)
+	}
 	return b.err
 }

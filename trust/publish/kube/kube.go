@@ -91,6 +91,9 @@ type Publisher struct {
 	failing atomic.Pointer[error] // of the bundle
 	metrics *metrics
 
+	isFormer  func(manager string, data map[string]string) bool // may be nil
+	essential map[place]bool
+
 	mu    sync.Mutex // guards the rest
 	trust *bundles   // nil unless this replica is the leader, like the next field
 	maps  *configMaps
@@ -121,7 +124,7 @@ func New(c Config) (*Publisher, error) {
 		all[istioCRLs] = []Key{{Name: istioCRLsKey}} // depends on the namespace; see configMaps.wanted
 		c.ConfigMaps = all
 	}
-	p := &Publisher{config: c, core: core, scheme: s}
+	p := &Publisher{config: c, core: core, scheme: s, essential: map[place]bool{}}
 	p.metrics = newMetrics(c.Metrics, p)
 	return p, nil
 }
@@ -223,8 +226,8 @@ func (p *Publisher) look() bool {
 }
 
 // Unpublished lists the objects that do not have the current roots yet; a rotation waits for them. ConfigMaps left to
-// another manager are excluded, but not the live ClusterTrustBundle, which pods select by this CA's signer name. It is
-// empty unless this replica is the leader.
+// another manager are excluded, but not essential ones, nor the live ClusterTrustBundle, which pods select by this CA's
+// signer name. It is empty unless this replica is the leader.
 func (p *Publisher) Unpublished() []string {
 	if !p.config.Drives() {
 		return nil

@@ -41,11 +41,10 @@ func (p place) String() string { return p.namespace + "/" + p.name }
 
 // object is what is kept of a ConfigMap that is there, or should be.
 type object struct {
-	data    map[string]string // the current values of the published keys; nil if it does not exist
-	ours    bool
-	other   string // manager of one of the keys, if that is not us
-	existed bool   // pods may have mounted it
-	told    int    // how often the watch has set these three
+	data map[string]string // the current values of the published keys; nil if it does not exist
+	ownership
+	existed bool // pods may have read roots from it
+	told    int  // how often the watch has set these three
 	contest contest
 	err     error
 	tries   int
@@ -228,9 +227,8 @@ func (m *configMaps) read(x runtime.Object) {
 			o.data[k.Name] = strings.Clone(v)
 		}
 	}
-	o.ours, o.other = owners(c.ManagedFields, m.p.config.Manager, paths...)
-	o.other = strings.Clone(o.other)
-	o.existed = true
+	o.ownership = m.p.owners(c.ManagedFields, o.data, paths...)
+	o.existed = o.existed || o.ours || len(o.data) > 0
 	if o.ours {
 		m.writable[strings.Clone(c.Name)] = true
 	}
@@ -273,8 +271,7 @@ func (m *configMaps) lost(at place) {
 	case o == nil:
 	case m.selects(at):
 		o.data = nil
-		o.ours = false
-		o.other = ""
+		o.ownership = ownership{}
 		o.told++
 		m.push(at, o)
 	default:
@@ -373,7 +370,8 @@ func (m *configMaps) reconcileMap(ctx context.Context, at place, o *object) (aga
 		return false
 	}
 	data := m.wanted(*want, at)
-	if maps.Equal(o.data, data) && (o.ours || !m.mesh.manages(at.name)) { // else claim what istiod left behind
+	leftByIstiod := !o.ours && m.mesh.manages(at.name)
+	if maps.Equal(o.data, data) && !leftByIstiod && !o.unclaimed() {
 		o.err = nil
 		o.tries = 0
 		o.contest.held = ""
@@ -387,11 +385,15 @@ func (m *configMaps) reconcileMap(ctx context.Context, at place, o *object) (aga
 	}
 	other := o.other
 	told := o.told
-	inherited := !o.ours && other != "" && m.mesh.inherits(at.name, o.data, *want)
-	force, err := o.contest.force(o.ours || inherited, other, m.p.config.Force, now)
+	inherited := o.unclaimed() || !o.ours && other != "" && m.mesh.inherits(at.name, o.data, *want)
+	force, err := o.contest.force(ownership{o.ours || inherited, other, o.former}, m.p.config.Force, now)
+	managers := []string{m.p.config.Manager}
+	if len(data) < len(o.data) { // a key stays until each of its managers omits it
+		managers = append(managers, o.former...)
+	}
 	m.mu.Unlock()
-	if err == nil {
-		err = m.p.apply(ctx, m.p.core, "configmaps", applied{
+	for i := 0; i < len(managers) && err == nil; i++ {
+		err = m.p.apply(ctx, m.p.core, "configmaps", managers[i], applied{
 			APIVersion: "v1", Kind: "ConfigMap", Data: data,
 			Metadata: metadata{Namespace: at.namespace, Name: at.name, Annotations: map[string]string{publish.ByAnnotation: m.p.config.Manager}},
 		}, force)
@@ -402,7 +404,7 @@ func (m *configMaps) reconcileMap(ctx context.Context, at place, o *object) (aga
 		return false
 	}
 	if err == nil {
-		if force && !inherited {
+		if force && other != "" && !inherited {
 			m.p.config.Logger.Warn("restored a modified ConfigMap", "config_map", at.String(), "by", other)
 		}
 		if o.told == told { // else the watch may have told of a change after ours, which it will not tell again
@@ -429,9 +431,12 @@ func (m *configMaps) failed(at place, o *object, other string, err error) {
 		if other == "" {
 			o.contest.held = "another manager"
 		}
-		err = fmt.Errorf(
-			"%s manages it: exclude the namespace, choose another ConfigMap name, or set publishing.force (%w)",
-			o.contest.held, err)
+		remedy := "exclude the namespace"
+		if m.p.essential[at] {
+			remedy = "stop that and delete the ConfigMap"
+		}
+		err = fmt.Errorf("%s manages it: %s, choose another ConfigMap name, or set publishing.force (%w)",
+			o.contest.held, remedy, err)
 	case apierrors.HasStatusCause(err, corev1.NamespaceTerminatingCause):
 		delete(m.namespaces, at.namespace)
 		return
@@ -472,6 +477,8 @@ func (m *configMaps) wanted(c publish.Contents, at place) map[string]string {
 func (m *configMaps) counts(want publish.Contents, each func(at place, o *object, state string)) {
 	for at, o := range m.objects {
 		switch {
+		case !m.selects(at) && m.cutsOff(at, o, want):
+			each(at, o, "failing")
 		case !m.selects(at):
 		case maps.Equal(o.data, m.wanted(want, at)):
 			each(at, o, "current")
@@ -494,16 +501,20 @@ func (m *configMaps) unpublished(want publish.Contents) []string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	var late []string
+	var advice string
 	m.counts(want, func(at place, o *object, state string) {
-		if state == "failing" && !m.withoutReaders(at, o) || state == "waiting" {
+		if holds, _ := m.effect(at, o, state, want); holds {
 			late = append(late, at.String())
+			if state != "waiting" {
+				advice = "; `chancery status` gives the cause and the remedy"
+			}
 		}
 	})
 	if len(late) == 0 {
 		return nil
 	}
 	return []string{human.Phrase(len(late), "ConfigMap does not have the new roots yet: ",
-		"ConfigMaps do not have the new roots yet, such as ") + some(late)}
+		"ConfigMaps do not have the new roots yet, such as ") + some(late) + advice}
 }
 
 func some(all []string) string {
@@ -521,13 +532,16 @@ func (m *configMaps) failure() error {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	names := map[string][]string{}
-	first := map[string]error{}
+	type group struct{ state, effect string }
+	words := map[string]string{"failing": "not published", "left": "left to another manager"}
+	names := map[group][]string{}
+	first := map[group]error{}
 	m.counts(*want, func(at place, o *object, state string) {
-		if state == "failing" || state == "left" {
-			names[state] = append(names[state], at.String())
-			if first[state] == nil {
-				first[state] = m.explain(at, o.err)
+		if _, effect := m.effect(at, o, state, *want); words[state] != "" {
+			g := group{words[state], effect}
+			names[g] = append(names[g], at.String())
+			if first[g] == nil {
+				first[g] = m.explain(at, o.err)
 			}
 		}
 	})
@@ -536,11 +550,10 @@ func (m *configMaps) failure() error {
 		errs = append(errs, fmt.Errorf("more than %d ConfigMaps; narrow publishing.configMaps.namespaceSelector",
 			maxObjects))
 	}
-	for state, words := range map[string]string{"failing": "not published", "left": "left to another manager"} {
-		if all := names[state]; len(all) > 0 {
-			errs = append(errs, fmt.Errorf("%s %s (%s): %w",
-				human.Phrase(len(all), "ConfigMap is", "ConfigMaps are"), words, some(all), first[state]))
-		}
+	holdingFirst := func(a, b group) int { return strings.Compare(b.effect, a.effect) } // a long finding is cut off
+	for _, g := range slices.SortedFunc(maps.Keys(names), holdingFirst) {
+		errs = append(errs, fmt.Errorf("%s %s (%s), which %s: %w",
+			human.Phrase(len(names[g]), "ConfigMap is", "ConfigMaps are"), g.state, some(names[g]), g.effect, first[g]))
 	}
 	return errors.Join(errs...)
 }

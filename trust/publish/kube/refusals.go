@@ -37,6 +37,12 @@ func (m *configMaps) withoutReaders(at place, o *object) bool {
 
 // explain adds the remedy to the error of a write. Caller holds mu.
 func (m *configMaps) explain(at place, err error) error {
+	if !m.selects(at) && m.p.essential[at] {
+		return errExcluded
+	}
+	if m.refusedByNamespace(at, err) && m.p.essential[at] {
+		return fmt.Errorf("%w; other namespaces accept it: allow it in %s", err, at.namespace)
+	}
 	if m.refusedByNamespace(at, err) {
 		return fmt.Errorf("%w; other namespaces accept it: allow it in %s, or exclude that namespace with "+
 			"publishing.configMaps.namespaceSelector", err, at.namespace)

@@ -160,20 +160,19 @@ func (s *secret) reconcile(ctx context.Context) error {
 		return err
 	}
 	current := func(data map[string][]byte) bool { return s.current(data, want.Roots, issuer, expiry) }
-	var ours bool
-	var other string
+	var is ownership
 	if found != nil {
-		if current(found.Data) {
+		is = s.p.owners(found.ManagedFields, map[string]string{secretRootsKey: string(found.Data[secretRootsKey])},
+			"f:data\x00f:"+corev1.TLSCertKey, "f:data\x00f:"+corev1.TLSPrivateKeyKey, "f:data\x00f:"+secretRootsKey)
+		if current(found.Data) && !is.unclaimed() {
 			return nil
 		}
-		ours, other = owners(found.ManagedFields, s.p.config.Manager,
-			"f:data\x00f:"+corev1.TLSCertKey, "f:data\x00f:"+corev1.TLSPrivateKeyKey, "f:data\x00f:"+secretRootsKey)
 	}
-	if other != "" && !ours && !s.p.config.Force {
-		return fmt.Errorf("%s manages it; stop that and delete the Secret, or set publishing.force", other)
+	if is.other != "" && !is.ours && !s.p.config.Force {
+		return fmt.Errorf("%s manages it; stop that and delete the Secret, or set publishing.force", is.other)
 	}
-	if other != "" && time.Now().Before(s.contest.until) {
-		return fmt.Errorf("%s keeps overwriting it", other)
+	if is.other != "" && time.Now().Before(s.contest.until) {
+		return fmt.Errorf("%s keeps overwriting it", is.other)
 	}
 	if !current(s.pending) {
 		s.pending, err = s.issue(ctx, want.Roots)
@@ -184,7 +183,7 @@ func (s *secret) reconcile(ctx context.Context) error {
 	if err := s.trusted(s.pending); err != nil {
 		return err
 	}
-	force, err := s.contest.force(ours, other, s.p.config.Force, time.Now())
+	force, err := s.contest.force(is, s.p.config.Force, time.Now())
 	if err != nil {
 		return err
 	}
@@ -197,7 +196,7 @@ func (s *secret) write(ctx context.Context, found *corev1.Secret, events int, fo
 	if found != nil {
 		kind = found.Type // immutable
 	}
-	err := s.p.apply(ctx, s.p.core, "secrets", applied{
+	err := s.p.apply(ctx, s.p.core, "secrets", s.p.config.Manager, applied{
 		APIVersion: "v1", Kind: "Secret", Type: string(kind), Data: base64Values(s.pending),
 		Metadata: metadata{
 			Namespace: s.at.namespace, Name: s.at.name,

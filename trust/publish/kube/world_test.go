@@ -120,6 +120,7 @@ type world struct {
 	publisher *Publisher
 	registry  *prometheus.Registry
 	stop      func()
+	prepare   func(*Publisher) // optional; called before it runs
 }
 
 // role is the shipped one for this test's names, without some verbs.
@@ -206,6 +207,9 @@ func newWorld(t testing.TB, s *apiserver.Server, roots []*x509.Certificate, opti
 		c.REST, c.HTTP = account(t, s, w.role())
 	}
 	w.publisher = must(New(c))
+	if w.prepare != nil {
+		w.prepare(w.publisher)
+	}
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	running.Go(func() { _ = w.publisher.Run(ctx) })

@@ -201,7 +201,7 @@ func (s *core) prepareDisk(ctx context.Context) (*keys.Sealer, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := doc.CheckDomain(c.domain); err != nil {
+	if err := cmp.Or(doc.CheckDomain(c.domain), c.CheckIssuers(doc.Names(c.domain)...)); err != nil {
 		return nil, c.configError(err)
 	}
 	c.InLine(doc)

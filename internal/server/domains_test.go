@@ -31,15 +31,25 @@ func opened(t *testing.T, s *Settings, log *bytes.Buffer) *Server {
 // those of both; and after a restart each name of the authority in the config works.
 func TestD15OwnCertificateFollowsTheMigration(t *testing.T) {
 	dir := t.TempDir()
-	named := func(td string) *Settings {
+	named := func(td string, issuers ...string) *Settings {
 		t.Helper()
 		text := strings.NewReplacer("state/state.db", "state.db", "trustDomain: cluster.local", "trustDomain: "+td).Replace(minimal) + "issuanceLog: log\nserverNames: [ca.example]\n"
+		for _, domain := range issuers {
+			text += "issuers: [{identity: 'spiffe://" + domain + "/ns/a/sa/b', maxLifetime: 1h}]\n"
+		}
 		s, err := parseConfig([]byte(text), filepath.Join(dir, "server.yaml"))
 		if err != nil {
 			t.Fatal(err)
 		}
 		return s
 	}
+	refusesIssuer := func(err error) {
+		t.Helper()
+		if err == nil || !strings.Contains(err.Error(), "issuers[0].identity: spiffe://other/ns/a/sa/b is not") {
+			t.Errorf("with an issuer of another trust domain: %v", err)
+		}
+	}
+	refusesIssuer(Init(t.Context(), named("cluster.local", "other"), t.Output()))
 	s := named("cluster.local")
 	if err := Init(t.Context(), s, t.Output()); err != nil {
 		t.Fatal(err)
@@ -126,6 +136,9 @@ func TestD15OwnCertificateFollowsTheMigration(t *testing.T) {
 		}
 		server.Close()
 	}
+	opened(t, named("new.example", "cluster.local"), &log).Close()
+	opened(t, named("cluster.local", "new.example"), &log).Close()
+	refusesIssuer(openAndClose(t, named("new.example", "other")))
 	stranger := named("stranger.example")
 	if err := openAndClose(t, stranger); err == nil || !strings.Contains(err.Error(), "stranger.example") {
 		t.Errorf("a config of another authority: %v", err)

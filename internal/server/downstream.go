@@ -2,6 +2,7 @@ package server
 
 import (
 	"fmt"
+	"slices"
 
 	"google.golang.org/grpc"
 
@@ -28,6 +29,20 @@ type DownstreamConfig struct {
 
 // ParseDownstream checks the group `issuers`.
 func ParseDownstream(all []DownstreamConfig, td trust.Domain) (map[trust.ID]csr.DownstreamGrant, error) {
+	return parseDownstream(all, td, func(d trust.Domain) bool { return d == td })
+}
+
+// CheckIssuers fails if `issuers` lists an identity outside the CA's trust domains, the current one of which is first.
+// Parsing cannot check that, because only the state has the names from before and after a migration.
+func (s *Settings) CheckIssuers(domains ...trust.Domain) error {
+	_, err := parseDownstream(s.Issuers, domains[0], func(d trust.Domain) bool { return slices.Contains(domains, d) })
+	return err
+}
+
+// parseDownstream returns the grants by their identities in td.
+func parseDownstream(
+	all []DownstreamConfig, td trust.Domain, isLocal func(trust.Domain) bool,
+) (map[trust.ID]csr.DownstreamGrant, error) {
 	grants := map[trust.ID]csr.DownstreamGrant{}
 	for i, c := range all {
 		field := fmt.Sprintf("issuers[%d]", i)
@@ -35,10 +50,11 @@ func ParseDownstream(all []DownstreamConfig, td trust.Domain) (map[trust.ID]csr.
 		if err != nil {
 			return nil, fmt.Errorf("%s.identity: %w", field, err)
 		}
-		if _, _, ok := id.Workload(); !ok || id.Reserved() || id.Domain() != td {
+		if _, _, ok := id.Workload(); !ok || id.Reserved() || !isLocal(id.Domain()) {
 			return nil, fmt.Errorf("%s.identity: %s is not the identity of a pod in this trust domain, such as %s",
 				field, id, td.URI()+"/ns/chancery/sa/east")
 		}
+		id = id.WithDomain(td)
 		if _, twice := grants[id]; twice {
 			return nil, fmt.Errorf("%s.identity: %s is listed twice", field, id)
 		}

@@ -56,6 +56,9 @@ func InitWithRoots(ctx context.Context, s *Settings, roots []*x509.Certificate, 
 	} else if !errors.Is(err, store.ErrMissing) {
 		return err
 	}
+	if err := s.CheckIssuers(s.domain); err != nil {
+		return s.configError(err)
+	}
 	if err := replica.CheckUnseen(s.stateStore.Mark(), s.domain, s.State.SealingKey); err != nil {
 		return fmt.Errorf("cannot create the authorities: %w", err)
 	}

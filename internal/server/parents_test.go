@@ -46,7 +46,6 @@ func TestParentConfigErrors(t *testing.T) {
 		{"parent: {cfssl: {address: 'https://a', authKeyFile: k}, lifetime: 1h}", "parent.lifetime", "remove this setting"},
 		{"issuers: [{maxLifetime: 1h}]", "issuers[0].identity", ""},
 		{"issuers: [{identity: 'spiffe://cluster.local/chancery/server', maxLifetime: 1h}]", "issuers[0].identity", "not the identity of a pod"},
-		{"issuers: [{identity: 'spiffe://other/ns/a/sa/b', maxLifetime: 1h}]", "issuers[0].identity", "in this trust domain"},
 		{"issuers: [{" + east + "}]", "issuers[0].maxLifetime", "between"},
 		{"issuers: [{" + east + ", maxLifetime: 1h, pathLength: -1}]", "issuers[0].pathLength", "between 0 and"},
 		{"issuers: [{" + east + ", maxLifetime: 1h}, {" + east + ", maxLifetime: 2h}]", "issuers[1].identity", "listed twice"},

@@ -57,6 +57,9 @@ func (s *core) readConfigChange() (change configChange, err error) {
 	if err != nil {
 		return change, err
 	}
+	if err := change.file.CheckIssuers(s.authority.Names()...); err != nil {
+		return change, change.file.configError(err)
+	}
 	change.file.source = data
 	isReloadable := func(key string) bool { return slices.Contains(reloadable, key) }
 	change.restart = slices.DeleteFunc(changedKeys(s.settings.source, data), isReloadable)

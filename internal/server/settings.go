@@ -230,7 +230,8 @@ func (s *Settings) parse() (err error) {
 	if err != nil {
 		return err
 	}
-	s.grants, err = ParseDownstream(s.Issuers, s.domain)
+	anyDomain := func(trust.Domain) bool { return true } // see CheckIssuers
+	s.grants, err = parseDownstream(s.Issuers, s.domain, anyDomain)
 	if err != nil {
 		return err
 	}

@@ -1,15 +1,17 @@
 package doctor
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/chancery-project/chancery/ca/checkup"
 	"github.com/chancery-project/chancery/ca/document"
 )
 
-// wrongDomain reports a config whose trust domain the CA has never had.
+// wrongDomain reports a config with a trust domain that the CA has never had.
 func (e *exam) wrongDomain(doc *document.Document) bool {
-	err := doc.CheckDomain(e.settings.Domain())
+	td := e.settings.Domain()
+	err := cmp.Or(doc.CheckDomain(td), e.settings.CheckIssuers(doc.Names(td)...))
 	if err != nil {
 		e.found("config.wrong-domain", checkup.Critical, "config "+e.config, "cannot be used: %v", err)
 	}

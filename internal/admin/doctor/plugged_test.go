@@ -3,10 +3,15 @@ package doctor
 import (
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
+	"time"
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
+	"github.com/chancery-project/chancery/internal/server"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -43,4 +48,33 @@ func pluggedFiles(t *testing.T) string {
 		}
 	}
 	return dir
+}
+
+func TestFilesConstrainedToTheDomainAfterAMigration(t *testing.T) {
+	p := newServerDir(t, config)
+	root := pkitest.New(t, "root", nil)
+	issuer := pkitest.New(t, "issuer", root, func(s *pkitest.Spec) { s.PermittedURIDomains = []string{"mesh.example"} })
+	for name, text := range pkitest.CACerts([]*pkitest.CA{issuer}, root) {
+		p.write("testca/"+name, text, 0o600)
+	}
+	p.write("server.yaml", config+"issuer: {cacerts: testca}\n", 0o600)
+	settings := pkitest.Must(server.Load(p.path("server.yaml")))
+	td := settings.Domain()
+	doc := document.New()
+	p.must(doc.Add(td, document.KindRoot, document.Key{}, nil, root.Cert))
+	for present, usable := range map[string]bool{"": false, "mesh.example": true} {
+		doc.State(td).Domain = present
+		e := &exam{settings: settings, now: time.Now()}
+		if got := e.plugged(doc, td) != nil; got != usable {
+			t.Errorf("with the current domain %q, the files are usable: %t", present, got)
+		}
+	}
+}
+
+func TestIssuerOfAnotherDomain(t *testing.T) {
+	p := newServerDir(t, config)
+	p.write("server.yaml", config+"issuers: [{identity: 'spiffe://other/ns/a/sa/b', maxLifetime: 1h}]\n", 0o600)
+	if _, got := p.examine(true, time.Now()); !slices.Contains(got, "critical config.wrong-domain") {
+		t.Errorf("found %v", got)
+	}
 }

@@ -167,7 +167,7 @@ func (e *exam) plugged(doc *authority.Document, td trust.Domain) []*x509.Certifi
 	if e.settings.HasSavedKey(doc) {
 		severity = checkup.Warning
 	}
-	dir, set := e.readPlugged(severity)
+	dir, set := e.readPlugged(severity, doc.Present(td))
 	if set == nil {
 		return nil
 	}
@@ -188,7 +188,7 @@ func (e *exam) plugged(doc *authority.Document, td trust.Domain) []*x509.Certifi
 }
 
 // readPlugged reads the plugged-in files. On failure it adds a finding and returns a nil set.
-func (e *exam) readPlugged(s checkup.Severity) (dir string, set *files.Set) {
+func (e *exam) readPlugged(s checkup.Severity, td trust.Domain) (dir string, set *files.Set) {
 	dir = e.settings.Issuer.CACerts
 	layout := files.CACerts
 	if dir == "" {
@@ -197,7 +197,7 @@ func (e *exam) readPlugged(s checkup.Severity) (dir string, set *files.Set) {
 	}
 	set, err := files.Read(dir, layout)
 	if err == nil && e.now.Before(set.Chain[0].NotAfter) { // expiry has its own finding
-		err = authority.Plugged{Dir: dir, Layout: layout}.Check(e.settings.Domain(), e.settings.Profiles())
+		err = authority.Plugged{Dir: dir, Layout: layout}.Check(td, e.settings.Profiles())
 	}
 	switch {
 	case errors.Is(err, fs.ErrPermission):
@@ -220,7 +220,7 @@ func (e *exam) checkPlugged(context.Context) {
 	if e.state.RenewedBy != checkup.RenewedByFiles || e.state.Rotation != nil { // the server reports on those
 		return
 	}
-	dir, set := e.readPlugged(checkup.Warning)
+	dir, set := e.readPlugged(checkup.Warning, e.settings.Domain())
 	if set == nil {
 		return
 	}

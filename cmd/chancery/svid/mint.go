@@ -43,7 +43,8 @@ func mintCommand() *cobra.Command {
 		Short: "Issue a short-lived SVID for a test, without an agent", Args: cli.OneArg,
 		Long: "Writes svid.pem, svid_key.pem and bundle.pem to DIR, or prints a JWT-SVID. The ID may be only a path.\n" +
 			"The rules and scopes of registrations apply, and the IDs of servers, agents, brokers and admins are\n" +
-			"refused. The SVID is logged, and cannot be renewed. A rotation waits until it has expired.",
+			"refused. The SVID is logged, and cannot be renewed. A rotation waits until it has expired.\n" +
+			"A scope without machines or groups may mint only if the server's config sets scopes[].mint.",
 		Example: "  chancery svid mint /shop/web --write web --dns-name web.example.org\n" +
 			"  chancery svid mint /shop/web --jwt --audience billing",
 		RunE: func(cmd *cobra.Command, args []string) error {

@@ -70,7 +70,7 @@ func (*Enforcer) Covers(method string) bool { return rules[method] != nil }
 // Call implements access.Scopes.
 func (e *Enforcer) Call(ctx context.Context, method string, request any, handle grpc.UnaryHandler) (any, error) {
 	caller, _ := access.CallerOf(ctx)
-	s := e.Set().union(caller.Scopes)
+	s := e.Set().ofCaller(caller.Scopes)
 	return rules[method](call{e, s, caller, handle}, rows.WithLimit(ctx, s), request)
 }
 

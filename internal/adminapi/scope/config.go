@@ -43,6 +43,9 @@ type Config struct {
 	Machines []string `json:"machines,omitempty"`
 	// Groups lists groups of machines, or prefixes such as `shop-*`.
 	Groups []string `json:"groups,omitempty"`
+	// Mint lets the scope's admins use `chancery svid mint` for its IDs and names. Default: true only if the scope has
+	// `machines` or `groups`.
+	Mint *bool `json:"mint,omitempty"`
 }
 
 // Set is the validated scopes of a server.
@@ -116,7 +119,10 @@ func (c Config) parse() (*scope, error) {
 	case len(c.IDPaths) == 0:
 		return nil, errors.New("idPaths is required; list paths such as /shop")
 	}
-	s := new(scope)
+	s := &scope{mints: len(c.Machines)+len(c.Groups) > 0}
+	if c.Mint != nil {
+		s.mints = *c.Mint
+	}
 	errs := make([]error, 8)
 	s.paths, errs[0] = parseList("idPaths", c.IDPaths, parsePath)
 	s.suffixes, errs[1] = parseList("dnsSuffixes", c.DNSSuffixes, parseSuffix)
@@ -266,6 +272,14 @@ func (set *Set) TeamOf(r *document.Registration) (name string, within bool) {
 		}
 	}
 	return "", false
+}
+
+// ofCaller returns the scope of a caller that manages the scopes with these names.
+func (set *Set) ofCaller(names []string) *scope {
+	cannotMint := func(name string) bool { return set.byName[name] == nil || !set.byName[name].mints }
+	all := set.union(names)
+	all.mintable = set.union(slices.DeleteFunc(slices.Clone(names), cannotMint))
+	return all
 }
 
 // union returns what the scopes with these names have together.

@@ -67,7 +67,7 @@ func (s *scope) checkEntry(name string, entry any) *access.Rejection {
 		return s.checkName(name)
 	case *document.Registration:
 		refused := cmp.Or(s.checkPath(e.Path), s.checkGroup(e.Group))
-		if e.Machine != "" { // a minted identity has no target
+		if e.Machine != "" {
 			refused = cmp.Or(refused, s.checkName(e.Machine))
 		}
 		for _, dns := range e.DNSNames {
@@ -80,10 +80,19 @@ func (s *scope) checkEntry(name string, entry any) *access.Rejection {
 }
 
 // CheckRegistration rejects a registration outside the caller's scope, if it has one. The transaction would too, but
-// only after other checks, whose messages may describe what others have.
+// only after other checks, whose messages may describe what others have. One without a machine or group is an identity
+// to mint.
 func CheckRegistration(ctx context.Context, r *document.Registration) *access.Rejection {
-	if s, ok := rows.LimitOf(ctx).(*scope); ok {
-		return s.checkEntry("", r)
+	s, scoped := rows.LimitOf(ctx).(*scope)
+	if !scoped {
+		return nil
+	}
+	if refused := s.checkEntry("", r); refused != nil {
+		return refused
+	}
+	if minted := r.Machine == "" && r.Group == ""; minted && !s.mintable.Shows("", r) {
+		return reject("the path %.260q or a requested name belongs to a scope that may not mint; ask an admin to mint "+
+			"the SVID, or to set scopes[].mint to true in the servers' config", r.Path)
 	}
 	return nil
 }

@@ -25,6 +25,9 @@ const machinePath = "/machine"
 type scope struct {
 	paths, suffixes               []string
 	commonNames, machines, groups []pattern
+
+	mints    bool   // of an entry: whether its admins may mint
+	mintable *scope // of a caller: the union of only those entries
 }
 
 // pattern is a name, or a prefix followed by "*".

@@ -431,7 +431,7 @@ sections:
     cause: There are [too many registrations](limits.md#servers), or the change is too large for the store.
     remedy: Remove unused registrations, or apply the change in parts.
   - code: OUT_OF_SCOPE
-    cause: A value is outside the caller's [scopes](scopes.md), or others also use the machine or group.
+    cause: A value is outside the caller's [scopes](scopes.md), others also use the machine or group, or `scopes[].mint` is off.
     remedy: Use the scope's names, or ask an admin.
   - code: AFFECTS_TEAM
     cause: A change would [lock a team out](scopes.md#shared-machines), or prune its registrations.

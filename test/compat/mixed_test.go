@@ -43,6 +43,10 @@ func testAgents(r release, server, client site) {
 	if r.since(machinesRelease) {
 		keys += ", jwt: {}, " + client.configureNode("node")
 	}
+	crossSigns := client.binary == r.binary() && r.since(fleetRelease)
+	if crossSigns {
+		keys += ", rotation: {crossSign: true}"
+	}
 	server.configureServer("server", sqlite, keys)
 	server.run("authority init" + c)
 	server.startServer()
@@ -65,7 +69,7 @@ func testAgents(r release, server, client site) {
 	if r.since(machinesRelease) {
 		client.checkNode(before, root)
 	}
-	if client.binary == r.binary() && r.since(fleetRelease) {
+	if crossSigns {
 		client.checkCrossSigned(before)
 	}
 }
@@ -74,18 +78,24 @@ func testAgents(r release, server, client site) {
 func (s site) checkCrossSigned(formerRoots string) {
 	for _, agent := range []string{"agent", "machine"} {
 		s.await(fmt.Sprintf("svid fetch --socket %s.sock --write %[1]s-tls", agent))
-		text := []byte(s.read(agent + "-tls/svid.pem"))
-		chain, err := trust.ParseCertificates(text)
-		check(s.T, err)
-		options := x509.VerifyOptions{
-			Roots: x509.NewCertPool(), Intermediates: x509.NewCertPool(), CurrentTime: chain[0].NotAfter,
-		}
-		options.Roots.AppendCertsFromPEM([]byte(formerRoots))
-		options.Intermediates.AppendCertsFromPEM(text)
-		if _, err := chain[0].Verify(options); err != nil {
+		if err := s.verify(agent+"-tls", formerRoots); err != nil {
 			s.Errorf("the old root does not verify the SVID from %s.sock: %v", agent, err)
 		}
 	}
+}
+
+// verify checks the SVID in a directory against some roots.
+func (s site) verify(dir, roots string) error {
+	text := []byte(s.read(dir + "/svid.pem"))
+	chain, err := trust.ParseCertificates(text)
+	check(s.T, err)
+	options := x509.VerifyOptions{
+		Roots: x509.NewCertPool(), Intermediates: x509.NewCertPool(), CurrentTime: chain[0].NotAfter,
+	}
+	options.Roots.AppendCertsFromPEM([]byte(roots))
+	options.Intermediates.AppendCertsFromPEM(text)
+	_, err = chain[0].Verify(options)
+	return err
 }
 
 // checkNode checks a node agent after a rotation. Its socket serves only pods, so this relies on its metrics.

@@ -33,6 +33,10 @@ const fleetRelease = "a6956bb2"
 // mesh-global.json, policy-mesh.yaml, server-nodes, the programs of file writers, and the further SVIDs of pods.
 const undoRelease = "33f4ec55"
 
+// crossRelease added document format 13, ..reads, audit-gap, last-backup, minted SVIDs, a gateway's checked
+// certificates, and a status record's addresses, config digests, use of roots and orderly stop.
+const crossRelease = "f902e331"
+
 // release is an installed release.
 type release struct {
 	commit, dir string
@@ -47,6 +51,9 @@ func (r release) since(commit string) bool {
 
 // format returns the document format of a CA that r has created, and whose data needs this format.
 func (r release) format(needed int) int {
+	if r.since(crossRelease) {
+		return document.CrossFormat
+	}
 	if r.since(undoRelease) {
 		return document.UndoFormat
 	}

@@ -56,7 +56,7 @@ func (u upgrade) recovery() {
 	old.run("recovery-key sign recovery.key --ticket unused.ticket")
 	u.export(12)
 	old.stop(agent, server)
-	old.contains("the document", old.storedDocument(12), `"keyHistory"`, `"nextBundleKey"`, `"recovered"`)
+	old.contains("the document", old.storedDocument(u.format(12)), `"keyHistory"`, `"nextBundleKey"`, `"recovered"`)
 	u.handOver("export", "recovery.key", "*.ticket", "agent.sock.bundle.keys",
 		"log.before-*/*", "log.before-*/tile/*/*.p/*")
 
@@ -108,7 +108,7 @@ func (u upgrade) federatePeer(endpoint, pin, recoveryKey string) (verify func(la
 	old.awaitDocument(`"foreign"`)
 	old.stop(server)
 	var stored struct{ Document document.Document }
-	check(u.T, json.Unmarshal([]byte(old.storedDocument(12)), &stored))
+	check(u.T, json.Unmarshal([]byte(old.storedDocument(u.format(12))), &stored))
 	domain, err := trust.ParseDomain(parts.TrustDomain)
 	check(u.T, err)
 	bundle, err := spiffebundle.Parse(domain, stored.Document.Foreign[parts.TrustDomain].Bundle)
@@ -134,5 +134,5 @@ func (u upgrade) interruptedRecovery() {
 	if u.now.read("state.key") != next {
 		u.Error("the sealing key is not that of the release's recovery")
 	}
-	u.now.contains("the document", u.now.storedDocument(12), `"recovered"`)
+	u.now.contains("the document", u.now.storedDocument(u.format(12)), `"recovered"`)
 }

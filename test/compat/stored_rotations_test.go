@@ -17,7 +17,7 @@ func (u upgrade) keepOldRoot() (undo func()) {
 	server := old.startServer()
 	old.rotateRoot(c, nil)
 	old.stop(server)
-	old.contains("the document", old.storedDocument(12), `"undo"`)
+	old.contains("the document", old.storedDocument(u.format(12)), `"undo"`)
 	return func() {
 		now := u.now
 		server := now.startServer()
@@ -52,7 +52,8 @@ func (u upgrade) readmittedRoot() {
 	old.await("rotate start --root --new-root cacerts/root-cert.pem" + c)
 	block, _ := pem.Decode([]byte(old.await("authority csr"+c, "BEGIN CERTIFICATE REQUEST")))
 	old.stop(server)
-	old.contains("the document", old.storedDocument(12), `"theft"`, `"readmitted"`, `"requestedNext"`, `"byAdmin"`)
+	old.contains("the document", old.storedDocument(u.format(12)),
+		`"theft"`, `"readmitted"`, `"requestedNext"`, `"byAdmin"`)
 	u.handOver()
 
 	request, err := x509.ParseCertificateRequest(block.Bytes)
@@ -94,7 +95,7 @@ func (u upgrade) heldRotation() {
 	issuer := old.field(old.run("rotate status -o json"+c), "fromIssuer")
 	because := old.field(old.run("rotate status -o json"+c), "pausedBecause")
 	old.stop(server, writer, agent)
-	old.storedDocument(12)
+	old.storedDocument(u.format(12))
 	u.handOver("first.pem", "agent.sock.consumers.writers", "tls/*", "tls/*/*")
 
 	// An agent without an SVID has not moved yet.

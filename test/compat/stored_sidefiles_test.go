@@ -1,6 +1,7 @@
 package compat
 
 import (
+	"encoding/base64"
 	"encoding/json"
 	"fmt"
 	"os"
@@ -9,6 +10,7 @@ import (
 	admissionv1 "k8s.io/api/admissionregistration/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/test/apiserver"
 	"github.com/chancery-project/chancery/test/bench/parts"
 	"github.com/chancery-project/chancery/test/process"
@@ -128,4 +130,78 @@ func (u upgrade) reservedNames() {
 		return fmt.Sprint(err), nil
 	}, "released in cluster lost")
 	now.stop(server)
+}
+
+// dailyWork covers the record of the last backup, the count of audit records that standard output has missed, and a
+// minted SVID with its consumer.
+func (u upgrade) dailyWork() {
+	const mint = "svid mint /released --write minted" + c
+	old := u.old
+	now := u.now
+	old.configureServer("server", sqlite, "auditStdout: true")
+	old.run("authority init" + c)
+	unread := old
+	unread.wrapper = []string{"sh", "-c", `exec "$@" >/dev/full`, "sh"}
+	server := unread.startServer()
+	old.await(mint)
+	old.run("recovery-key create recovery.key" + c)
+	old.run("backup -o export" + c)
+	old.stop(server)
+	gap := old.read("audit-gap")
+	u.handOver("audit-gap", "last-backup", "export", "recovery.key", "minted/*.pem")
+
+	server = now.startServer()
+	now.awaitHTTP("server", "/metrics", "chancery_ca_audit_stdout_dropped_total "+gap+"\n")
+	now.await("svid list"+c, "/released", "mint")
+	now.await(mint) // it overwrites only a minted SVID
+	advisesBackup := func() bool {
+		var report struct{ Advice []string }
+		out, err := now.report("doctor -o json" + c)
+		check(u.T, err)
+		check(u.T, json.Unmarshal([]byte(out), &report))
+		return strings.Contains(fmt.Sprint(report.Advice), "backup")
+	}
+	if advisesBackup() {
+		u.Error("the release's backup does not count")
+	}
+	check(u.T, os.Remove(now.path("last-backup")))
+	if !advisesBackup() {
+		u.Error("a backup counts without its record")
+	}
+	now.stop(server)
+}
+
+// gateway covers the checked certificate beside a proxy's bootstrap, which a running Envoy watches.
+func (u upgrade) gateway() {
+	const (
+		flags     = " envoy.json --socket agent.sock --https-cert-dir https"
+		bootstrap = "proxy bootstrap --pod-ip 192.0.2.1 --out" + flags
+		watch     = "proxy certificates --bootstrap" + flags
+		source    = "envoy.json.https/0.json"
+	)
+	old := u.old
+	now := u.now
+	renew := func(options ...func(*pkitest.Spec)) (inline string) {
+		pair := pkitest.New(u, "gateway", nil, options...)
+		old.write("https/tls.crt", pkitest.PEM(pair))
+		old.write("https/tls.key", pkitest.KeyPEM(pair.Key))
+		return base64.StdEncoding.EncodeToString([]byte(pkitest.PEM(pair)))
+	}
+	first := renew()
+	old.run(bootstrap)
+	watcher := old.launch("certificates", watch)
+	old.awaitFile(source, first)
+	old.stop(watcher)
+	secret := old.field(old.read(source), "name")
+	u.handOver("envoy.json", source)
+
+	renew(pkitest.Expired)
+	now.run(bootstrap)
+	now.contains("the bootstrap", now.read("envoy.json"), source)
+	now.contains("the certificate after an expired renewal", now.read(source), first)
+	next := renew()
+	watcher = now.launch("certificates", watch)
+	now.awaitFile(source, next)
+	now.equal("the secret's name", now.field(now.read(source), "name"), secret)
+	now.stop(watcher)
 }

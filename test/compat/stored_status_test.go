@@ -4,11 +4,15 @@ import (
 	"fmt"
 	"log/slog"
 	"math"
+	"strings"
+	"syscall"
+	"time"
 
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/test/bench/parts"
+	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -37,11 +41,62 @@ func (u upgrade) statusRecord() {
 			u.Errorf("the reserved entry %+v is taken for a consumer", entry)
 		}
 	}
+	if u.since(crossRelease) {
+		old.eventually("the record counts the unverified consumer", func() (string, error) {
+			e, err := old.evidence()
+			return e.Unverified, err
+		}, "/sa/web")
+	}
 	old.stop(agent, server)
+	last, err := old.record()
+	check(u.T, err)
+	old.equal("the record of an orderly stop", fmt.Sprint(last.Stopped()), fmt.Sprint(u.since(crossRelease)))
 }
 
-// evidence decodes the status record of a SQLite server with this tree's code, as another replica would.
-func (s site) evidence() (e board.Evidence, err error) {
+// replicas covers the addresses and the config digests in the status records of a shared store, in both directions.
+func (u upgrade) replicas() {
+	const keys = "scopes: [{name: pay, idPaths: [/ns/pay]}, {name: shop, idPaths: [/shop], groups: [shop]}]"
+	old := u.old
+	now := u.now
+	shared := postgresStore(u.T)
+	now.listen = process.FreeAddr(u)
+	old.configureServer("server", "replica: a, "+shared, keys)
+	now.configureServer("b/server", "replica: b, "+shared, keys)
+	now.replace("b/server.yaml", "name: pay", "name: pay, mint: true")
+	old.run("authority init" + c)
+	released := old.startServer()
+	current := now.start("server", "b/server", "/readyz")
+	sides := map[string]site{c: old, " -c b/server.yaml": now}
+	awaitDifference := func(want bool) {
+		for config, s := range sides {
+			s.eventually("the replicas compare their configs", func() (string, error) {
+				out, err := s.report("status -o json" + config)
+				return fmt.Sprint(strings.Contains(out, "config.differs")), err
+			}, fmt.Sprint(want))
+		}
+	}
+	awaitDifference(true)
+	now.replace("b/server.yaml", ", mint: true", "")
+	check(u.T, syscall.Kill(current.PID(), syscall.SIGHUP))
+	awaitDifference(false)
+
+	// Each replica finds the other's certificate only by asking it.
+	serials := []string{old.issue(1, time.Hour), now.issue(1, time.Hour)}
+	for config, s := range sides {
+		for _, serial := range serials {
+			s.await("log search "+serial+config, workloadID)
+		}
+	}
+	now.stop(current, released)
+}
+
+func (s site) evidence() (board.Evidence, error) {
+	n, err := s.record()
+	return n.Evidence, err
+}
+
+// record decodes the status record of a SQLite server with this tree's code, as another replica would.
+func (s site) record() (n board.Note, err error) {
 	sealer, err := keys.LoadSealer(s.path("state.key"))
 	check(s.T, err)
 	domain, err := trust.ParseDomain(parts.TrustDomain)
@@ -57,8 +112,8 @@ func (s site) evidence() (e board.Evidence, err error) {
 		if len(notes) != 1 {
 			return fmt.Errorf("no record was accepted: %v", b.Rejections())
 		}
-		e = notes[0].Evidence
+		n = notes[0]
 		return nil
 	})
-	return e, err
+	return n, err
 }

@@ -69,6 +69,13 @@ func TestStored(t *testing.T) {
 		{"interrupted recovery", undoRelease, upgrade.interruptedRecovery},
 		{"readmitted root", undoRelease, upgrade.readmittedRoot},
 		{"held rotation", undoRelease, upgrade.heldRotation},
+		{"served cross-certificate", crossRelease, func(u upgrade) { u.crossCertificate(true) }},
+		{"stopped cross-certificate", crossRelease, func(u upgrade) { u.crossCertificate(false) }},
+		{"stale reader", crossRelease, upgrade.staleReader},
+		{"reads", crossRelease, upgrade.reads},
+		{"replicas", crossRelease, upgrade.replicas},
+		{"daily work", crossRelease, upgrade.dailyWork},
+		{"gateway", crossRelease, upgrade.gateway},
 	}
 	eachRelease(t, "", func(t *testing.T, r release) {
 		for _, tc := range cases {
@@ -83,11 +90,11 @@ func TestStored(t *testing.T) {
 	})
 }
 
-// commonFiles are written in many cases, and checked by upgrade.authority, crash, credentials, pins, policies or
-// retention. Those in the last line have no content.
+// commonFiles are written in many cases, and checked by upgrade.authority, crash, credentials, dailyWork, pins,
+// policies or retention. Those in the last line have no content.
 var commonFiles = strings.Fields(`
 	state.db* state.key state.mark roots.pem roots.pem.pin consumers.sealed consumers.journal server-names
-	policy-keys.json audit.jsonl
+	policy-keys.json audit.jsonl last-backup
 	log/checkpoint log/checkpoints/* log/log.key log/log.pub log/journal.? log/tile/*/*.p/* log.before-*/checkpoints/*
 	agent.sock.consumers agent.sock.bundle agent.sock.bundle.federation
 	*.lock */*.lock disk.reserve audit.jsonl.bounded`)
@@ -252,9 +259,11 @@ func (s site) awaitService() {
 
 // dev covers the directory of `chancery dev`.
 func (u upgrade) dev() {
+	objects := u.addedBy(crossRelease, "policy-objects.json", "mesh-objects.json") // see upgrade.policies and mesh
 	run := func(s site) (roots string) {
 		p := s.launch("dev", fmt.Sprintf("dev --dir %s --listen %s --metrics %s", s.dir, s.listen, process.FreeAddr(u)))
 		s.await(fetch, "spiffe://")
+		s.awaitFiles(objects...)
 		roots = s.run(showRoots + c)
 		s.stop(p)
 		return roots
@@ -268,10 +277,10 @@ func (u upgrade) dev() {
 	wantKey := u.old.read("tokens.key")
 	wantAgent := u.old.field(u.old.read(table), "agent")
 	written := []string{"server.yaml", "tokens.key", "jwks.json", "token", table, "agent.sock.bundle.*"}
-	if u.since(machinesRelease) {
+	if u.since(machinesRelease) && !u.since(crossRelease) { // later, the JWT keys are beside the bundle
 		written = append(written, "agent.sock.jwt.*")
 	}
-	u.handOver(written...)
+	u.handOver(append(written, objects...)...)
 	u.now.equal("the roots", run(u.now), want)
 	u.now.equal("the token issuer's key", u.now.read("tokens.key"), wantKey)
 	u.now.equal("the consumer table's ID", u.now.field(u.now.read(table), "agent"), wantAgent)

@@ -122,11 +122,12 @@ const (
 	release020    = "released-01e23d2c"
 	release030    = "released-a5c620ea"
 	release040    = "released-a6956bb2"
-	newestRelease = "released-33f4ec55"
+	release050    = "released-33f4ec55"
+	newestRelease = "released-f902e331"
 	newestBinary  = "$CHANCERY_TOOLS/" + newestRelease + "/chancery"
 )
 
-var olderReleases = []string{release010, release020, release030, release040}
+var olderReleases = []string{release010, release020, release030, release040, release050}
 
 func with(list []string, more ...string) []string { return slices.Concat(list, more) }
 
@@ -278,7 +279,7 @@ var fullStages = []stage{{
 	}}},
 }, {
 	Name: "upgrades", Suite: "full", Root: true, Binary: true,
-	Tools:  with(nodeTools, "helm3", release020, release030, release040, newestRelease),
+	Tools:  with(nodeTools, "helm3", release020, release030, release040, release050, newestRelease),
 	covers: "upgrades from earlier releases, rollbacks and GitOps on one node",
 	Steps:  []step{{Packages: cluster, Long: true, Only: []string{"TestUpgrade", "TestGitOps"}}},
 }, {
@@ -357,7 +358,8 @@ var fullStages = []stage{{
 		{Packages: compat, Long: true, Flags: fewTests},
 		{Packages: []string{"test/e2e", "test/platforms"}, Long: true, Flags: fewTests, Only: []string{
 			"TestD13RevokeAFleet", "TestExplainAgreesWithEnvoyFromManifests", "TestLinkerdPoliciesOnEnvoy", "TestPlatforms",
-			"TestHelmKeepsFeaturesInUse", "TestRollbackToAnOlderChart",
+			"TestHelmKeepsFeaturesInUse", "TestRollbackToAnOlderChart", "TestAnAgentsUpgradeWithEntries",
+			"TestOnlyNewMeshesEnforceRegistryOnlyByDefault",
 		}},
 	},
 }, {

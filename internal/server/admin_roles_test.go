@@ -121,8 +121,8 @@ func (s remoteServer) wantMint(mint accessv1.MintClient, q *accessv1.MintSVIDReq
 			want = codes.PermissionDenied
 		}
 		if status.Code(err) != want || !strings.Contains(fmt.Sprint(err), refusal) {
-			s.t.Errorf("%s with %q and %q for %q: got %v, want %q", q.SpiffeId, q.DnsNames, q.CommonName, audiences, err,
-				refusal)
+			s.t.Errorf("%s with %q and %q for %q: got %v, want %q",
+				q.SpiffeId, q.DnsNames, q.CommonName, audiences, err, refusal)
 		}
 	}
 }
@@ -155,13 +155,16 @@ scopes:
 		{caller: sam, id: "/hosts/a", commonName: "pay", refusal: mintKey},
 	} {
 		s.wantMint(accessv1.NewMintClient(s.dial(s.valid(c.caller))),
-			&accessv1.MintSVIDRequest{SpiffeId: c.id, DnsNames: strings.Fields(c.dns), CommonName: c.commonName}, c.refusal)
+			&accessv1.MintSVIDRequest{SpiffeId: c.id, DnsNames: strings.Fields(c.dns), CommonName: c.commonName},
+			c.refusal)
 	}
 
 	t.Log("the key limits neither registrations nor revocations")
 	for _, id := range []string{"/strict/a", "/ns/pay/sa/ledger"} {
 		must(registrationsv1.NewRegistrationsClient(s.dial(s.valid(sam))).CreateRegistration(t.Context(),
-			&registrationsv1.CreateRegistrationRequest{SpiffeId: id, Machine: "strict-1", Selectors: []string{"uid:1"}}))
+			&registrationsv1.CreateRegistrationRequest{
+				SpiffeId: id, Machine: "strict-1", Selectors: []string{"uid:1"},
+			}))
 	}
 	must(chanceryv1.NewAdminClient(s.dial(s.valid(tom))).Revoke(t.Context(),
 		&chanceryv1.RevokeRequest{Predicate: &chanceryv1.Predicate{SpiffeId: local + "/ns/pay/sa/ledger"}}))

@@ -96,7 +96,7 @@ func (a *Manager) prepareImport(
 		return "", err
 	}
 	cert := chain[0]
-	a.warnWeak(append(between, cert)...)
+	a.warnWeak(a.Present(), append(between, cert)...)
 	detail := fmt.Sprintf("authority import: issuer %x until %s", pki.KeyID(cert), text.Time(cert.NotAfter))
 	if err := c.Log.Append(audit.Record{Event: audit.Admin, Actor: actor, Detail: detail}); err != nil {
 		return "", err

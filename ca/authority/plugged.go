@@ -121,7 +121,7 @@ func (a *Manager) acceptFiles(set *files.Set) error {
 	if err := a.held.Check(issuer); err != nil {
 		return err
 	}
-	a.warnWeak(slices.Concat(set.Chain, set.Roots)...)
+	a.warnWeak(td, slices.Concat(set.Chain, set.Roots)...)
 	a.seen.Store(&seen)
 	a.newest.Store(set) // first, so that the issuer is not evicted
 	a.keepPlugged(KeyedIssuer{Issuer: issuer, Key: set.Key}, c.Plugged.Dir)
@@ -297,8 +297,8 @@ func (a *Manager) storeFiles(ctx context.Context, set *files.Set, now time.Time)
 	return a.ChangeAsLeader(ctx, func(next *Document) error { return a.syncFiles(next, set, now) })
 }
 
-func (a *Manager) warnWeak(certs ...*x509.Certificate) {
-	for _, warning := range pki.Warnings(a.config.Domain.String(), certs...) {
+func (a *Manager) warnWeak(td trust.Domain, certs ...*x509.Certificate) {
+	for _, warning := range pki.Warnings(td.String(), certs...) {
 		a.config.Logger.Warn("weak CA certificate", "reason", warning)
 	}
 }

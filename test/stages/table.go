@@ -160,6 +160,7 @@ var ciStages = []stage{{
 	Name: "lint", Suite: "ci", Reads: []string{"...", everyPage},
 	Tools: []string{
 		"shellcheck", "actionlint", "js-lint", "py-lint", "py-mkdocs", "py-spiffe", "protoc", "jdk", "checkstyle",
+		"java-spiffe",
 	},
 	covers: "gofmt, vet, staticcheck, the other languages' linters, the manual's site, generated code and govulncheck",
 	Steps:  []step{{Command: "bash test/lint.sh", Env: largeHeap}},
@@ -203,7 +204,8 @@ var ciStages = []stage{{
 		{Packages: []string{"..."}, Race: true, Tags: []string{"pkcs11"}, Kind: taggedTests},
 	},
 }, {
-	Name: "e2e", Suite: "ci", Tools: with(e2eTools, "runsc", "haproxy", "redis", newestRelease), Root: true, Binary: true,
+	Name: "e2e", Suite: "ci", Root: true, Binary: true,
+	Tools:  with(e2eTools, "runsc", "haproxy", "redis", "nodejs", "java-spiffe", newestRelease),
 	covers: "the binary with real Envoy, Kubernetes, PostgreSQL and OpenBao",
 	Steps: []step{{Packages: e2e, Flags: manyTests,
 		Except: slices.Concat(rings, slowEndToEnd, []string{"TestRingSoak"})}},
@@ -338,7 +340,7 @@ var fullStages = []stage{{
 	Name: "programs", Suite: "full", Binary: true,
 	Tools: []string{
 		"envoy", "envoy-oldest", "nginx", "haproxy", "etcd", "postgresql", "redis", "nodejs", "jdk", "mariadb",
-		"nats-server", "gnutls",
+		"nats-server", "gnutls", "java-spiffe",
 	},
 	covers: "cross-signing, probes, the pause and undo with real programs, correct and mistaken; the examples",
 	Steps:  []step{{Packages: e2e, Only: programTests, Long: true, Flags: []string{"-parallel=2"}}},

@@ -79,7 +79,7 @@ func (o *own) mayOpen(m match, c *connection) bool {
 	otherProtocol := func(d *mesh.Destination) bool { return c.tls && portOf(d, p.number).Protocol != mesh.TCP }
 	named := lists.Find(p.names, func(d *mesh.Destination) bool {
 		malformed := c.name == "-" && c.cluster == clusterName(d.Name, p.number) // see requestHost
-		skipped := d.OnlyRefuses() || otherProtocol(d) && d.External == nil
+		skipped := d.OnlyRefuses() || (otherProtocol(d) && d.External == nil)
 		return !skipped && (malformed || mesh.MatchesHost(d.DialedName(), c.name))
 	})
 	if named != nil && otherProtocol(named) {
@@ -101,7 +101,8 @@ func (o *own) mayOpen(m match, c *connection) bool {
 	byAddress := strings.HasPrefix(c.cluster, innerPrefix) && c.dialed.Addr() == c.upstream.Addr()
 	anyHost := !resolved && (byAddress || c.cluster == passthroughCluster)
 	return o.passthrough || slices.ContainsFunc(candidates, func(d *mesh.Destination) bool {
-		return sameHost(d) && d.Permits(o.client, p.number, "") || anyHost && o.mayReach(d, p.number, c.upstream)
+		stillOpen := sameHost(d) && d.Permits(o.client, p.number, "")
+		return stillOpen || (anyHost && o.mayReach(d, p.number, c.upstream))
 	})
 }
 

@@ -59,7 +59,10 @@ var formatAdds = [...]string{
 var releases = []struct {
 	name  string
 	reads int
-}{{"0.1.0", Format}, {"0.2.0", MaxFormat}, {"0.3.0", FollowedFormat}, {"0.4.0", FleetFormat}, {"0.5.0", UndoFormat}}
+}{
+	{"0.1.0", Format}, {"0.2.0", MaxFormat}, {"0.3.0", FollowedFormat}, {"0.4.0", FleetFormat}, {"0.5.0", UndoFormat},
+	{"0.6.0", CrossFormat},
+}
 
 // NewestFormat returns the newest document format that this binary reads. A new installation starts with it.
 func NewestFormat() int { return len(formatAdds) - 1 }

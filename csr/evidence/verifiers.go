@@ -161,8 +161,8 @@ func (c census) counts() []board.VerifierCount {
 		all = slices.Insert(all, 0, board.VerifierCount{})
 	}
 	for i := len(all) - 1; len(all) > board.MaxVerifiers; i-- {
-		if !verifiers.Parse(all[i].Verifier).Check(verifiers.CrossCertificate).OK() {
-			continue // as an unknown program, it would be taken to accept that
+		if verifiers.StricterThanUnknown(all[i].Verifier) {
+			continue
 		}
 		all[0].Count += all[i].Count
 		all[0].Names = append(all[0].Names, all[i].Names...)

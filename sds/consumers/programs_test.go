@@ -44,3 +44,16 @@ func TestAProxyAcknowledgesOverSDS(t *testing.T) {
 		t.Errorf("got %q", got)
 	}
 }
+
+func TestJavaIsKnownAfterARestartBeforeItReconnects(t *testing.T) {
+	for program, want := range map[string]string{"java-spiffe/0.8": "java-spiffe/0.8", "grpc-java": "grpc-java", "go": ""} {
+		table, _ := open(t, t.TempDir())
+		s := table.Join(Process{1000, 0, 1}, "workload_x509_svid")
+		s.SetVerifier(verifiers.Parse(program))
+		hand(t, s, svid("x509:spiffe://a.example/web", "v1", time.Hour))
+		table, _ = table.again(t)
+		if got := table.State(1).Details[0].Verifier; got != want {
+			t.Errorf("%s: got %q, want %q", program, got, want)
+		}
+	}
+}

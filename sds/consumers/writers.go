@@ -137,19 +137,25 @@ func (c *consumer) wasReplaced() bool {
 }
 
 // The directories have a file of their own, because earlier releases reject unknown fields in the table. If that file
-// is lost, rotations only wait longer.
+// is lost, rotations wait longer for writers, and Java programs are unknown until they reconnect.
+
+// writerEntry is one consumer in that file. One that is listed only for its program has no directory.
+type writerEntry struct {
+	directory
+	Verifier string `json:"verifier,omitempty"`
+}
 
 func (t *Table) writersFile() string { return t.file + ".writers" }
 
 // writerKey names a row in that file.
 func (r *row) writerKey() string { return fmt.Sprintf("%s/%d/%d/%d", r.Boot, r.UID, r.PID, r.Start) }
 
-// encodeWriters returns the content of that file, or nil if there are no writers. mu is held.
+// encodeWriters returns the content of that file, or nil if it has no entries. mu is held.
 func (t *Table) encodeWriters() []byte {
-	all := map[string]directory{}
+	all := map[string]writerEntry{}
 	for _, c := range t.rows() {
-		if c.dir.Path != "" {
-			all[c.writerKey()] = c.dir
+		if verifier := c.storedVerifier(); c.dir.Path != "" || verifier != "" {
+			all[c.writerKey()] = writerEntry{c.dir, verifier}
 		}
 	}
 	if len(all) == 0 {
@@ -178,9 +184,9 @@ func (t *Table) saveWriters(data []byte) {
 	t.savedWriters = data
 }
 
-// loadWriters gives the loaded rows their directories.
+// loadWriters gives the loaded rows their directories and programs.
 func (t *Table) loadWriters() {
-	var all map[string]directory
+	var all map[string]writerEntry
 	data, err := readFile(t.writersFile())
 	if err == nil {
 		err = json.Unmarshal(data, &all)
@@ -192,7 +198,9 @@ func (t *Table) loadWriters() {
 	}
 	t.savedWriters = data
 	for _, c := range t.rows() {
-		c.dir = all[c.writerKey()]
+		entry := all[c.writerKey()]
+		c.verifier = entry.Verifier
+		c.dir = entry.directory
 		c.dir.Path = shownPath(c.dir.Path)
 	}
 }

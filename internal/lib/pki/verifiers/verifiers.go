@@ -162,6 +162,9 @@ func (v Verifier) Check(needs Features) Verdict {
 	return Verdict{Rejects: needs & rejects &^ accepts, Unknown: needs &^ (accepts | rejects)}
 }
 
+// StricterThanUnknown reports whether the program with an ID may reject what an unknown one is assumed to accept.
+func StricterThanUnknown(id string) bool { return id == GRPCJava || strings.HasPrefix(id, JavaSPIFFE) }
+
 // Objections returns one sentence for each group of features that verifiers in the table reject, such as "ztunnel and
 // Linkerd's proxy reject URI name constraints".
 func Objections(needs Features) (out []string) {

@@ -639,5 +639,5 @@ var Catalogue = slices.Concat([]Entry{
 			"connection may be intercepted."},
 })
 
-const rescueStale = "If a planned rotation has left it with only the old root, `chancery rotate cross-certificate " +
-	"resume` rescues it, but breaks java-spiffe."
+const rescueStale = "If it has only the old root, and `chancery rotate status` lists a cross-certificate from that " +
+	"root, `chancery rotate cross-certificate resume` rescues it, but breaks java-spiffe."

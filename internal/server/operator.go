@@ -109,7 +109,11 @@ func (s *Server) examination() (e Examination, err error) {
 	if err != nil {
 		return e, err
 	}
-	e.CrossHarm, _ = s.rotation.CrossHarm()
+	harm, isFinding := s.rotation.CrossHarm()
+	e.CrossHarm = harm
+	if isFinding {
+		e.CrossHarm = "breaks java-spiffe; the finding cross.rejected has the remedy"
+	}
 	e.SPIRE, err = s.following.Status(time.Now())
 	return e, err
 }

@@ -27,26 +27,15 @@ func (m *Manager) activeCross(doc *document.Document, now time.Time) *document.C
 	return s.Servable(root.ID, now)
 }
 
-// crossToChange returns the records that a stop or a resume applies to: those of the active root and of its successor.
-// A resume that is meant for the successor does not begin to serve the active root's, which no gate would check.
-func (m *Manager) crossToChange(doc *document.Document, now time.Time) (all []*document.CrossSigned) {
+// crossRecords returns the records of the cross-certificates that SVIDs can carry. A root rotation may have two: first
+// that of the root which it leads to, and then that of the root which it leaves.
+func (m *Manager) crossRecords(doc *document.Document, now time.Time) []*document.CrossSigned {
 	s := doc.Of(m.config.Domain)
-	next := s.NextCross(now)
-	if next != nil {
-		all = append(all, next)
+	all := []*document.CrossSigned{m.activeCross(doc, now)}
+	if r := s.Rotation; r != nil && r.Kind == document.KindRoot {
+		all = []*document.CrossSigned{s.NextCross(now), s.Servable(r.FromRoot, now)}
 	}
-	root, err := doc.Active(m.config.Domain, document.KindRoot)
-	if err != nil {
-		return all
-	}
-	active := s.Servable(root.ID, now)
-	if active == nil {
-		return all
-	}
-	if next != nil && (active.Root == next.Root || active.NeverServed()) {
-		return all
-	}
-	return append(all, active)
+	return slices.DeleteFunc(all, func(c *document.CrossSigned) bool { return c == nil })
 }
 
 // serveCross stops or resumes serving the cross-certificate.
@@ -55,9 +44,17 @@ func (m *Manager) serveCross(ctx context.Context, actor string, stop bool) error
 		return errors.New("the parent CA decides that for the whole fleet; run the command there")
 	}
 	now := time.Now()
-	records := m.crossToChange(m.config.Authority.Document(), now)
-	if len(records) == 0 {
-		return errors.New("the active root has no cross-certificate from a rotation, or it has expired or is compromised")
+	doc := m.config.Authority.Document()
+	records := m.crossRecords(doc, now)
+	canServe := m.activeCross(doc, now) != nil || doc.Of(m.config.Domain).NextCross(now) != nil
+	if len(records) == 0 || (!stop && !canServe) {
+		return errors.New("the active root has no cross-certificate from a rotation, or it has expired or is " +
+			"compromised. To rescue a program that has only the old root, restart it with the current roots or run " +
+			"`chancery rotate rollback`. To stop a cross-certificate of your own, remove it from the issuer's chain")
+	}
+	// No gate checks the chain that a rotation leaves, so a resume only undoes a stop from during that rotation.
+	if !stop && len(records) == 2 && records[1].Changed.Before(doc.Rotating(m.config.Domain).Started) {
+		records = records[:1]
 	}
 	verb := "resume"
 	if stop {
@@ -75,7 +72,7 @@ func (m *Manager) serveCross(ctx context.Context, actor string, stop bool) error
 			if i < 0 {
 				return errConcurrentChange
 			}
-			if stop && all[i].NeverServed() {
+			if stop && all[i].Stopped {
 				continue
 			}
 			all[i].Stopped = stop
@@ -143,8 +140,8 @@ func (m *Manager) servingNotes(doc *document.Document, now time.Time) []string {
 		"the old root cross-signs the new one, so a program that keeps the old root still accepts its peers. That " +
 			"does not help one that demands a CRL of every CA, or limits the chain's length, as nginx does by default. " +
 			"Istio's agents and ztunnel get the cross-certificate only from the phase retire on",
-		fmt.Sprintf("`rotation.crossSign: true` %s%s. To avoid that, first remove the key on every server, or %s "+
-			"in the phase distribute", breaksJava, java, stopCross),
+		fmt.Sprintf("`rotation.crossSign: true` %s%s. To avoid that, first remove the key and restart the servers, "+
+			"or %s in the phase distribute", breaksJava, java, stopCross),
 	}
 	if len(java) > 0 && java[0].Rejects {
 		notes = append(notes, "gate verifiers would wait until the cross-certificate is stopped")

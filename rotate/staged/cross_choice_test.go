@@ -66,16 +66,47 @@ func TestInvariant14OnlyAResumeServesTheCrossCertificate(t *testing.T) {
 }
 
 func TestAResumeInDistributeIsForTheNewRoot(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		w := newDefaultWorld(t)
-		w.rotate(plannedRoot, "")
-		second := w.root()
-		w.rotate(plannedRoot, document.PhaseDistribute)
-		must(0, w.change("resume-cross-certificate"))
-		w.expectCross("under the old root", nil)
-		w.runUntil("a", "")
-		w.expectCross("under the new root", second)
-	})
+	for _, newWorld := range []func(*testing.T) crossWorld{
+		newDefaultWorld, func(t *testing.T) crossWorld { return newCrossWorld(t) },
+	} {
+		bubble(t, func(t *testing.T) {
+			w := newWorld(t)
+			w.rotate(plannedRoot, "")
+			must(0, w.change("stop-cross-certificate"))
+			time.Sleep(time.Minute)
+			second := w.root()
+			w.rotate(plannedRoot, document.PhaseDistribute)
+			must(0, w.change("stop-cross-certificate"))
+			must(0, w.change("resume-cross-certificate"))
+			w.expectCross("under the old root", nil)
+			w.runUntil("a", "")
+			w.expectCross("under the new root", second)
+		})
+	}
+}
+
+func TestAStopReachesTheSVIDsUnderTheLeavingRoot(t *testing.T) {
+	for _, phase := range []document.Phase{document.PhaseDistribute, document.PhaseReissue} {
+		bubble(t, func(t *testing.T) {
+			w := newDefaultWorld(t)
+			w.reportProgram("grpc-java")
+			w.rotate(plannedRoot, "")
+			must(0, w.change("resume-cross-certificate"))
+			time.Sleep(2 * time.Hour)
+			w.rotate(Asked{Kind: document.KindRoot, Reason: document.ReasonAsked}, phase)
+			if _, seen := w.a.m.CrossHarm(); !seen {
+				t.Errorf("%s: no finding", phase)
+			}
+			must(0, w.change("stop-cross-certificate"))
+			w.expectNoHarm()
+			withCross := w.state().Rotation.FromIssuer + "02" // see pki.ChainID
+			expectText(t, fmt.Sprint(w.state().Hurried()), withCross)
+			must(0, w.change("resume-cross-certificate"))
+			if w.state().CrossSigned[0].Stopped {
+				t.Errorf("%s: the resume does not undo the stop", phase)
+			}
+		})
+	}
 }
 
 func TestACertificateThatWasNeverServedDelaysNothing(t *testing.T) {

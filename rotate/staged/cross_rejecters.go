@@ -15,7 +15,7 @@ import (
 // This file names the consumers that a cross-certificate breaks, because they validate a chain exactly as it is sent.
 
 const (
-	breaksJava = "makes java-spiffe fail every handshake once the old root has left the bundle"
+	breaksJava = "makes java-spiffe fail every handshake while the old root is not in the bundle"
 	stopCross  = "run `chancery rotate cross-certificate stop`"
 )
 
@@ -39,15 +39,20 @@ func (m *Manager) crossRejecters(doc *document.Document, now time.Time) rejecter
 func (m *Manager) CrossHarm() (text string, seen bool) {
 	doc := m.config.Authority.Document()
 	now := time.Now()
+	r := doc.Rotating(m.config.Domain)
+	harms := func(c *document.CrossSigned) bool {
+		signerReturns := r != nil && r.ToRoot == c.Signer
+		return !c.Stopped && !signerReturns
+	}
 	var remedy string
 	switch {
-	case slices.ContainsFunc(m.crossToChange(doc, now), func(c *document.CrossSigned) bool { return !c.Stopped }):
+	case slices.ContainsFunc(m.crossRecords(doc, now), harms):
 		remedy = stopCross
 		if m.config.Follows {
 			remedy += " at the parent CA"
 		}
 	case m.servesSuppliedCross(doc, now):
-		remedy = "remove it from the chain that you supply for the issuer"
+		remedy = "remove it from the chain that you supply for the issuer; each SVID then loses it at its next renewal"
 	default:
 		return "", false
 	}

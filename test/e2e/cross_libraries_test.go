@@ -66,14 +66,20 @@ func TestProgramsThatDeclareJavaSPIFFEHoldACrossSignedRotation(t *testing.T) {
 	t.Parallel()
 	s := &crossSite{programSite: startProgramSite(t, serverYAML{Rotation: withCrossSigning})}
 	s.enroll("java")
-	s.watch("java", "--verifier", "java-spiffe/0.8")
+	writer := s.watch("java", "--verifier", "java-spiffe/0.8")
 	s.awaitHealthy()
 	diagnosis, _, _ := Run(t, "", "doctor", "-o", "json", "-c", s.server.Config)
 	check(t, contains(diagnosis, "Remove that key"))
 
 	check(t, contains(s.admin(t, "rotate", "start", "--root", "--now"), "makes java-spiffe fail"))
 	s.awaitOutput(t, "rotate status", "java-spiffe rejects", "run `chancery rotate cross-certificate stop`")
-	check(t, contains(s.admin(t, "rotate", "cross-certificate", "stop"), "under the new root will not carry"))
+	writer.Kill() // so that it cannot declare itself again
+	s.Kill()
+	s.start(t)
+	s.awaitPage(t, "/registrations", "/java, ")
+	s.awaitOutput(t, "rotate status", "java-spiffe rejects")
+	s.watch("java", "--verifier", "java-spiffe/0.8")
+	check(t, contains(s.admin(t, "rotate", "cross-certificate", "stop"), "under either root"))
 	s.awaitEnd("done")
 	s.awaitCrossCertificate(nil)
 }

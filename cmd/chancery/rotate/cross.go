@@ -25,9 +25,11 @@ func crossOf(c *chanceryv1.RotationStatus_CrossCertificate) *crossJSON {
 	return &crossJSON{Signer: c.GetSigner(), Root: c.GetRoot(), Until: c.GetUntil().AsTime(), Stopped: c.GetStopped()}
 }
 
-func (c *crossJSON) lines() (l lines) {
-	switch {
+// crossLines describes the cross-certificate of the root in use.
+func crossLines(s *statusJSON) (l lines) {
+	switch c := s.Cross; {
 	case c == nil:
+	case c.Stopped && changesRoot(s) && s.Rotation.ToRoot != c.Root: // a resume would be for the next root
 	case c.Stopped:
 		l.add("New SVIDs do not carry the cross-certificate from root %s. If a program has only that root, "+
 			"`chancery rotate cross-certificate resume` rescues it, but breaks java-spiffe.", c.Signer)
@@ -38,18 +40,23 @@ func (c *crossJSON) lines() (l lines) {
 	return l
 }
 
+func changesRoot(s *statusJSON) bool { return s.Rotation != nil && s.Rotation.Kind == "root" }
+
 // crossChangedLines confirms a stop or a resume. The status has no certificate of a root that does not sign yet.
 func crossChangedLines(s *statusJSON, action string) (l lines) {
-	stopped := strings.HasPrefix(action, "stop")
 	switch {
-	case s.Cross != nil && s.Cross.Stopped == stopped:
-		l = s.Cross.lines()
-		l.add("Up-to-date agents are told to renew now. Other clients get the change at their next renewal.")
-	case stopped:
-		l.add("SVIDs under the new root will not carry its cross-certificate.")
+	case !changesRoot(s):
+		l = crossLines(s)
+	case strings.HasPrefix(action, "stop"):
+		l.add("New SVIDs do not carry a cross-certificate, under either root of this rotation.")
+	case s.Cross != nil && !s.Cross.Stopped:
+		l = crossLines(s)
 	default:
-		l.add("SVIDs under the new root will carry its cross-certificate.")
+		l.add("SVIDs under root %s will carry its cross-certificate, once that root signs.", s.Rotation.ToRoot)
+		l.add("For a program that fails now, run `chancery rotate rollback`, and then this command again.")
+		return l
 	}
+	l.add("Up-to-date agents are told to renew now. Other clients get the change at their next renewal.")
 	return l
 }
 

@@ -185,7 +185,7 @@ func printStatus(out io.Writer, format string, s statusJSON) error {
 	if lastRootRotation(&s) < 0 {
 		l = append(l, s.Consumers.lines()...)
 	}
-	return slices.Concat(l, pastLines(&s), s.Cross.lines(), clusterLines(&s)).print(out)
+	return slices.Concat(l, pastLines(&s), crossLines(&s), clusterLines(&s)).print(out)
 }
 
 // pastLines lists the outcomes of finished rotations.

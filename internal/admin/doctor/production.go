@@ -33,12 +33,12 @@ func productionOf(in server.Examination) *status.Production {
 func crossAdvice(in server.Examination) (lines []string) {
 	const page = " (docs/integrations/cross-signing.md)."
 	if in.CrossHarm != "" {
-		lines = append(lines, "This CA serves a cross-certificate, which a program with only the old root needs. But it "+
-			in.CrossHarm+page)
+		lines = append(lines, "This CA serves a cross-certificate, or is about to. A program with only the old root "+
+			"needs it. But it "+in.CrossHarm+page)
 	}
 	if serve := in.Settings.Rotation.CrossSign; serve != nil && *serve {
 		lines = append(lines, "With `rotation.crossSign: true`, the next root rotation breaks programs that use "+
-			"java-spiffe. Remove that key, unless you have programs that cannot load new roots"+page)
+			"java-spiffe. Remove that key and restart the servers, unless some programs cannot load new roots"+page)
 	}
 	return lines
 }

@@ -103,10 +103,17 @@ func TestEveryFormOfCrossSigning(t *testing.T) {
 					m.Within(sourceTTL, m.trustsOnly(pki.ID(stays.Cert)))
 					m.restart()
 					m.Within(12*time.Minute, m.serves(last...), m.reportsOnly(), m.podsWork)
-					endsOutside := !pki.Issued(stays.Cert, last[len(last)-1].Cert)
+					served := must(m.servers[0].authority.Issuer()).Chain()
+					endsOutside := !pki.Issued(stays.Cert, served[len(served)-1])
 					if harm, _ := m.servers[0].rotation.CrossHarm(); strings.Contains(harm, "you supply") != endsOutside {
 						t.Errorf("the chain ends outside the bundle: %t, but the warning is %q", endsOutside, harm)
 					}
+					m.Within(12*time.Minute, func() error { // the SVIDs above may be from before the rotation
+						if n := len(must(m.servers[0].authority.Issuer()).Chain()); n != len(last) {
+							return fmt.Errorf("the issuer's chain has %d certificates", n)
+						}
+						return nil
+					})
 				})
 			})
 		}
@@ -133,6 +140,7 @@ func (m *testCA) runCrossRotation(way string, old, next *pkitest.CA, two testCha
 		return nil
 	})
 	if way == "abort" {
+		time.Sleep(time.Millisecond) // a pass of the leader at the same instant would race with the abort
 		m.release()
 		m.change("abort")
 		return old

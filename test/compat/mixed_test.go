@@ -44,12 +44,14 @@ func testAgents(r release, server, client site) {
 		keys += ", jwt: {}, " + client.configureNode("node")
 	}
 	crossSigns := client.binary == r.binary() && r.since(fleetRelease)
+	serverKeys := keys
 	if crossSigns {
-		keys += ", rotation: {crossSign: true}"
+		serverKeys += ", rotation: {crossSign: true}"
 	}
-	server.configureServer("server", sqlite, keys)
+	server.configureServer("server", sqlite, serverKeys)
 	server.run("authority init" + c)
 	server.startServer()
+	server.configureServer("server", sqlite, keys) // commands before 0.6.0 reject a file with that key
 	client.configureSidecar("agent", "")
 	client.start("agent", "agent", "/readyz")
 	workloads := []*workload{client.watch("agent.sock")}

@@ -54,6 +54,9 @@ func (u upgrade) hierarchy() {
 	}
 	signing := old.field(old.await(list+c, `"signingRoot"`), "signingRoot")
 	checkParent := u.extend(undoRelease, func() func() { return u.shareWithParent(east) })
+	// The parent would soon refuse the stream with the cluster's earlier bundle key, which drops the stored endpoints.
+	old.stop(child)
+	child = east.old.startServer()
 	checkCluster := u.extend(undoRelease, func() func() { return u.shareWithCluster(east) })
 	checkReplaced := u.extend(undoRelease, u.replaceCluster)
 	u.export(11)

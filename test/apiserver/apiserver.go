@@ -51,6 +51,7 @@ type Server struct {
 
 	apiserver, etcd *process.Process
 	config          process.Config
+	initial         state // only of a server that is reused
 }
 
 // Config says how to start one.
@@ -61,27 +62,54 @@ type Config struct {
 	Args            []string // more flags of the API server; the last of two counts
 }
 
-// Start starts an API server for one test, which may then pause or kill it.
+// Start returns an API server for one test alone, which may then pause or kill it. Under Run and without an audit
+// policy, it may be that of an earlier test, reset to its initial objects.
 func Start(t testing.TB, auditPolicy string) *Server {
 	t.Helper()
-	s, err := Launch(Config{Dir: t.TempDir(), APIServer: process.Tool(t, "kube-apiserver"), Etcd: process.Tool(t, "etcd"), AuditPolicy: auditPolicy})
+	c := withTools(t, Config{AuditPolicy: auditPolicy})
+	if pool.enabled && auditPolicy == "" {
+		return lease(t, c)
+	}
+	c.Dir = t.TempDir()
+	s, err := Launch(c)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
 		s.Stop()
-		if t.Failed() {
-			t.Logf("end of the API server's log:\n%s", s.apiserver.LogTail(15))
-		}
+		s.logIfFailed(t)
 	})
 	return s
 }
 
-// Launch is Start without a test.
+func withTools(t testing.TB, c Config) Config {
+	t.Helper()
+	if c.APIServer == "" {
+		c.APIServer = process.Tool(t, "kube-apiserver")
+	}
+	if c.Etcd == "" {
+		c.Etcd = process.Tool(t, "etcd")
+	}
+	return c
+}
+
+func (s *Server) logIfFailed(t testing.TB) {
+	if t.Failed() {
+		t.Logf("end of the API server's log:\n%s", s.apiserver.LogTail(15))
+	}
+}
+
+// Launch starts a new API server without a test. Servers start one at a time, also across processes, because several
+// starts at once starve the tests that are running.
 func Launch(c Config) (*Server, error) {
 	if err := os.MkdirAll(c.Dir, 0o700); err != nil {
 		return nil, err
 	}
+	lock, err := lockStarts()
+	if err != nil {
+		return nil, err
+	}
+	defer lock.Close()
 	s := &Server{Issuer: Issuer}
 	if err := s.start(c); err != nil {
 		s.Stop()
@@ -191,7 +219,7 @@ func (s *Server) connect() error {
 	if err != nil {
 		return fmt.Errorf("making the admin's client: %w", err)
 	}
-	return s.apiserver.Await(3*time.Minute, "is ready", s.ready)
+	return s.apiserver.Await(process.Patience, "is ready", s.ready)
 }
 
 func (s *Server) ready() error {
@@ -237,7 +265,7 @@ func (s *Server) RestartAPIServer(t testing.TB) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := s.apiserver.Await(3*time.Minute, "is ready again", s.ready); err != nil {
+	if err := s.apiserver.Await(process.Patience, "is ready again", s.ready); err != nil {
 		t.Fatal(err)
 	}
 }

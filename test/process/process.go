@@ -19,9 +19,6 @@ import (
 	"time"
 )
 
-// PollEvery is how often a condition is looked at: short next to any start-up, long next to a look.
-const PollEvery = 20 * time.Millisecond
-
 // Config says what to start.
 type Config struct {
 	Name string   // for messages and the log file's name
@@ -161,71 +158,6 @@ func (p *Process) Log() string {
 func (p *Process) LogTail(n int) string {
 	lines := strings.Split(strings.TrimRight(p.Log(), "\n"), "\n")
 	return strings.Join(lines[max(0, len(lines)-n):], "\n")
-}
-
-// WaitFor waits until the condition holds (returns nil) and fails the test at the limit, or at once when the process ends.
-func (p *Process) WaitFor(t testing.TB, limit time.Duration, what string, cond func() error) {
-	t.Helper()
-	if err := p.Await(limit, what, cond); err != nil {
-		t.Fatal(err)
-	}
-}
-
-// Await is WaitFor without a test.
-func (p *Process) Await(limit time.Duration, what string, cond func() error) error {
-	err := Poll(limit, func() (bool, error) {
-		if exited, err := p.Exited(); exited {
-			return true, fmt.Errorf("it has ended (%v):\n%s", err, p.LogTail(20))
-		}
-		return false, cond()
-	})
-	if err != nil {
-		return fmt.Errorf("waiting until %s %s: %w", p.Name, what, err)
-	}
-	return nil
-}
-
-// WaitLog waits until the process has printed the text.
-func (p *Process) WaitLog(t testing.TB, limit time.Duration, text string) {
-	t.Helper()
-	p.WaitFor(t, limit, fmt.Sprintf("prints %q", text), func() error {
-		if strings.Contains(p.Log(), text) {
-			return nil
-		}
-		return errors.New("not printed")
-	})
-}
-
-// WaitHTTP waits until a GET of the address answers 200.
-func (p *Process) WaitHTTP(t testing.TB, limit time.Duration, url string) {
-	t.Helper()
-	p.WaitFor(t, limit, "answers 200 at "+url, func() error {
-		_, err := HTTPGet(http.DefaultClient, url)
-		return err
-	})
-}
-
-// Eventually waits until the condition holds (returns nil), and fails the test at the limit with what it said last.
-func Eventually(t testing.TB, limit time.Duration, what string, cond func() error) {
-	t.Helper()
-	if err := Poll(limit, func() (bool, error) { return false, cond() }); err != nil {
-		t.Fatalf("waiting until %s: %v", what, err)
-	}
-}
-
-// Poll calls cond until it returns nil or says that it is of no use to go on.
-func Poll(limit time.Duration, cond func() (stop bool, err error)) error {
-	deadline := time.Now().Add(limit)
-	for {
-		stop, err := cond()
-		if err == nil || stop {
-			return err
-		}
-		if time.Now().After(deadline) {
-			return fmt.Errorf("not within %v: %w", limit, err)
-		}
-		time.Sleep(PollEvery)
-	}
 }
 
 // HTTPGet returns the body of an answer with status 200.

@@ -24,6 +24,7 @@ import (
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/agents"
 	"github.com/chancery-project/chancery/csr/evidence"
+	"github.com/chancery-project/chancery/test/patience"
 )
 
 // knows gives a world a ledger whose sets go to a board on a real store.
@@ -108,7 +109,7 @@ func TestD3EveryAnswerCounts(t *testing.T) {
 		}
 	}
 	say(&chanceryv1.ConsumersState{Agent: agent, Generation: 1, Until: timestamppb.New(time.Now().Add(time.Hour))})
-	for deadline := time.Now().Add(20 * time.Second); len(b.Mine().Evidence.Behind) > 0 || b.Mine().Acknowledged < 9; time.Sleep(5 * time.Millisecond) {
+	for deadline := time.Now().Add(patience.Limit); len(b.Mine().Evidence.Behind) > 0 || b.Mine().Acknowledged < 9; time.Sleep(5 * time.Millisecond) {
 		if err := l.Acknowledge(t.Context(), 9, 9, document.Goal{Generation: 1}); err != nil || time.Now().After(deadline) {
 			t.Fatalf("what the agent says is not taken: %v, %+v", err, b.Mine())
 		}

@@ -16,6 +16,7 @@ import (
 	"github.com/chancery-project/chancery/ca/durable"
 	"github.com/chancery-project/chancery/ca/durable/durabletest"
 	"github.com/chancery-project/chancery/sds/consumers"
+	"github.com/chancery-project/chancery/test/patience"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -35,7 +36,7 @@ func withTable(box *viewBox, table *consumers.Table) Config {
 // waitState waits until a table says what a test wants.
 func waitState(t *testing.T, table *consumers.Table, what string, newest uint64, is func(consumers.State) bool) consumers.State {
 	t.Helper()
-	for end := time.Now().Add(20 * time.Second); ; time.Sleep(time.Millisecond) {
+	for end := time.Now().Add(patience.Limit); ; time.Sleep(time.Millisecond) {
 		s := table.State(newest)
 		if is(s) {
 			return s
@@ -49,7 +50,7 @@ func waitState(t *testing.T, table *consumers.Table, what string, newest uint64,
 // waitStream waits until some stream is as a test wants it. The table of consumers hears of that a moment later.
 func waitStream(a *agent, what string, is func(StreamStatus) bool) {
 	a.t.Helper()
-	for end := time.Now().Add(20 * time.Second); !slices.ContainsFunc(a.server.Streams(), is); time.Sleep(time.Millisecond) {
+	for end := time.Now().Add(patience.Limit); !slices.ContainsFunc(a.server.Streams(), is); time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
 			a.t.Fatalf("never came to be: %s", what)
 		}
@@ -218,7 +219,7 @@ func TestD1AFullDisk(t *testing.T) {
 	newcomer := a.sotw("default")
 	// The counter is of attempts: the other two streams bring it to three by themselves.
 	waitStream(a, "the newcomer has asked", func(StreamStatus) bool { return len(a.sent(NameDefault)) == 2 })
-	for end := time.Now().Add(20 * time.Second); a.metric("svids_kept_back_total", "disk") < 3; time.Sleep(time.Millisecond) {
+	for end := time.Now().Add(patience.Limit); a.metric("svids_kept_back_total", "disk") < 3; time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatal("nobody was kept back")
 		}

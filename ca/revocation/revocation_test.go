@@ -25,6 +25,7 @@ import (
 	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
+	"github.com/chancery-project/chancery/test/patience"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -653,7 +654,7 @@ func TestStoreThatFails(t *testing.T) {
 	done := make(chan error, 1)
 	go func() { done <- w.manager.Run(ctx) }()
 	must(w.keeper.Revoke(t.Context(), authority.Revocation{Predicate: authority.Predicate{SPIFFEID: web}, Time: time.Now(), Actor: "unix:test"}))
-	for deadline := time.Now().Add(20 * time.Second); ; time.Sleep(5 * time.Millisecond) {
+	for deadline := time.Now().Add(patience.Limit); ; time.Sleep(5 * time.Millisecond) {
 		if revoked, _ := w.manager.Set().Serial(cert.SerialNumber); revoked || time.Now().After(deadline) {
 			break
 		}

@@ -7,7 +7,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 	"sigs.k8s.io/yaml"
@@ -64,7 +63,7 @@ func TestScopedAdmin(t *testing.T) {
 		}
 		sam := user("sam", "shoppers")
 		await := func(l laptop, want string) {
-			process.Eventually(t, time.Minute, "RBAC has the bindings", func() error {
+			process.Eventually(t, process.Patience, "RBAC has the bindings", func() error {
 				if o := l.run("whoami"); !strings.Contains(o.stdout+o.stderr, want) {
 					return fmt.Errorf("%+v", o)
 				}

@@ -17,6 +17,7 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"github.com/chancery-project/chancery/ca/store/postgres/pgtest"
+	"github.com/chancery-project/chancery/test/process"
 )
 
 // TestMain makes this test binary the program that the scripts run.
@@ -51,14 +52,14 @@ func TestScripts(t *testing.T) {
 }
 
 // patience is how long until waits for what should take a moment, on a machine that does other things too.
-const patience = 30 * time.Second
+const patience = process.Patience
 
 // until runs a program again and again until it succeeds, or with ! until it fails; its output is that of the last run.
 func until(ts *testscript.TestScript, neg bool, args []string) {
 	if len(args) == 0 {
 		ts.Fatalf("usage: [!] until PROGRAM ARGS...")
 	}
-	for deadline := time.Now().Add(patience); ; time.Sleep(20 * time.Millisecond) {
+	for deadline := time.Now().Add(patience); ; time.Sleep(100 * time.Millisecond) {
 		if err := ts.Exec(args[0], args[1:]...); (err != nil) == neg {
 			return
 		} else if time.Now().After(deadline) {

@@ -25,6 +25,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/csr/client"
+	"github.com/chancery-project/chancery/test/patience"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -458,7 +459,7 @@ func nextOf(t *testing.T, a, b *signing) (*syncStream, *signing) {
 	case st := <-b.streams:
 		st.t = t
 		return st, b
-	case <-time.After(30 * time.Second):
+	case <-time.After(patience.Limit):
 		t.Fatal("no stream")
 		return nil, nil
 	}

@@ -22,6 +22,7 @@ import (
 	"github.com/chancery-project/chancery/csr/admission"
 	"github.com/chancery-project/chancery/csr/agents"
 	"github.com/chancery-project/chancery/csr/client"
+	"github.com/chancery-project/chancery/test/patience"
 	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -491,7 +492,7 @@ func TestD9AgentsCarryTheHighestMark(t *testing.T) {
 		if want := fmt.Sprint(uint64(1<<32+7), " ", uint64(1<<32+6), " mac of ", uint64(1<<32+7)); got != want {
 			t.Errorf("the server that is behind is told %q, want %q", got, want)
 		}
-	case <-time.After(20 * time.Second):
+	case <-time.After(patience.Limit):
 		t.Fatal("the server that is behind is told nothing")
 	}
 	select {

@@ -100,7 +100,7 @@ func testStreamLeavesACutOffReplica(t *testing.T, w *world) {
 	defer func() { cancel(); <-done }()
 	streams := func(n int32) {
 		t.Helper()
-		process.Eventually(t, time.Minute, "the agent connects", func() error {
+		process.Within(t, time.Minute, "the agent connects", func() error {
 			if got := replicas[0].calls.Load() + replicas[1].calls.Load(); got < n {
 				return fmt.Errorf("%d streams", got)
 			}

@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"path/filepath"
 	"testing"
-	"time"
 
 	"google.golang.org/grpc/codes"
 	authn "k8s.io/api/authentication/v1"
@@ -57,7 +56,7 @@ func testVM(t *testing.T, api *apiserver.Server) {
 	watching, stop := context.WithCancel(ctx)
 	stopped := make(chan struct{})
 	go func() { defer close(stopped); c.accounts.watch.Run(watching) }()
-	process.Eventually(t, time.Minute, "accounts are listed", c.accounts.watch.Err)
+	process.Eventually(t, process.Patience, "accounts are listed", c.accounts.watch.Err)
 	alive := func(c *Cluster, code codes.Code, reason string) {
 		t.Helper()
 		jwttest.WantDenial(t, c.AccountAlive(ctx, "default", "vm", uid), code, reason)

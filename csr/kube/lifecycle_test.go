@@ -18,6 +18,7 @@ import (
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/jwt/jwttest"
 	"github.com/chancery-project/chancery/test/apiserver"
+	"github.com/chancery-project/chancery/test/patience"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -37,7 +38,7 @@ func TestLifecycleOnARealAPIServer(t *testing.T) {
 	terminated := make(chan []byte, 10)
 	c.OnTerminated(func(pod []byte, _ bool) { terminated <- pod })
 	go c.Run(ctx)
-	process.Eventually(t, time.Minute, "ready", func() error { return errors.Join(c.Ready(), c.watches[0].Err(), c.watches[1].Err()) })
+	process.Eventually(t, process.Patience, "ready", func() error { return errors.Join(c.Ready(), c.watches[0].Err(), c.watches[1].Err()) })
 
 	pods := api.Client.CoreV1().Pods("default")
 	finish := func(name string, phase corev1.PodPhase, state corev1.ContainerState) []byte {
@@ -58,7 +59,7 @@ func TestLifecycleOnARealAPIServer(t *testing.T) {
 		if !bytes.Equal(got, want) {
 			t.Error("a pod that may still run was reported as terminated")
 		}
-	case <-time.After(time.Minute):
+	case <-time.After(patience.Limit):
 		t.Error("the terminated pod was not reported")
 	}
 
@@ -69,7 +70,7 @@ func TestLifecycleOnARealAPIServer(t *testing.T) {
 	_, err = c.Authenticate(ctx, token)
 	check(err)
 	check(api.Client.CoreV1().ServiceAccounts("default").Delete(ctx, "web", metav1.DeleteOptions{}))
-	process.Eventually(t, time.Minute, "the deleted account's token is refused", func() error {
+	process.Eventually(t, process.Patience, "the deleted account's token is refused", func() error {
 		if _, err = c.Authenticate(ctx, token); err == nil {
 			return errors.New("accepted")
 		}

@@ -75,7 +75,7 @@ func (s *nodeSite) admin(args ...string) string {
 
 func (s *nodeSite) startServer() {
 	s.server = process.Start(s, process.Config{Name: "server", Path: s.binary, Args: []string{"server", "-c", s.dir + "/server.yaml"}})
-	s.server.WaitHTTP(s, time.Minute, "http://"+s.metrics+"/readyz")
+	s.server.WaitHTTP(s, process.Patience, "http://"+s.metrics+"/readyz")
 }
 
 func (s *nodeSite) startAgent(mode string) (stop func()) {
@@ -108,7 +108,7 @@ func (s *nodeSite) fetch(p *corev1.Pod) (*x509svid.SVID, error) {
 
 func (s *nodeSite) svid(p *corev1.Pod) (svid *x509svid.SVID) {
 	s.Helper()
-	process.Eventually(s, time.Minute, p.Name+" has an SVID", func() (err error) {
+	process.Eventually(s, process.Patience, p.Name+" has an SVID", func() (err error) {
 		svid, err = s.fetch(p)
 		return err
 	})
@@ -120,7 +120,7 @@ func (s *nodeSite) svid(p *corev1.Pod) (svid *x509svid.SVID) {
 
 func (s *nodeSite) refused(p *corev1.Pod, reason string) {
 	s.Helper()
-	process.Eventually(s, time.Minute, p.Name+" is refused", func() error {
+	process.Eventually(s, process.Patience, p.Name+" is refused", func() error {
 		if _, err := s.fetch(p); status.Code(err) != codes.PermissionDenied || !strings.Contains(err.Error(), reason) {
 			return fmt.Errorf("got %v", err)
 		}
@@ -226,7 +226,7 @@ func TestNode(t *testing.T) {
 
 	t.Log("a rotation names the pod that it waits for")
 	s.admin("rotate", "start", "--root")
-	process.Eventually(t, time.Minute, "the gate names the pod", func() error {
+	process.Eventually(t, process.Patience, "the gate names the pod", func() error {
 		if out := s.admin("rotate", "status"); !strings.Contains(out, "pod default/web-1") {
 			return errors.New(out)
 		}
@@ -239,7 +239,7 @@ func TestNode(t *testing.T) {
 	sidecarMode := fmt.Sprintf("identity: %q", idOfPod(agent))
 	stop = s.startAgent(sidecarMode)
 	s.svid(agent)
-	process.Eventually(t, time.Minute, "the cache exists", func() error {
+	process.Eventually(t, process.Patience, "the cache exists", func() error {
 		_, err := os.Stat(s.dir + "/s/a.sock.bundle.cache")
 		return err
 	})

@@ -76,7 +76,7 @@ func TestAPIServerOutage(t *testing.T) {
 		s.write("token", token)
 		stops[s] = s.startAgent(modes[s])
 		s.svid(served[s])
-		process.Eventually(t, time.Minute, "a JWT key is active", func() error { return s.signJWT("before") })
+		process.Eventually(t, process.Patience, "a JWT key is active", func() error { return s.signJWT("before") })
 	}
 	restart := func(caches ...string) {
 		for _, stop := range stops {
@@ -94,7 +94,7 @@ func TestAPIServerOutage(t *testing.T) {
 	// afterRenewal requires valid SVIDs throughout, until both agents have one that was issued after a time.
 	renewed := func(after time.Time) {
 		t.Helper()
-		process.Eventually(t, time.Until(after)+time.Minute, "both SVIDs are renewed", func() (err error) {
+		process.Within(t, time.Until(after)+time.Minute, "both SVIDs are renewed", func() (err error) {
 			for s, p := range served {
 				if leaf := s.svid(p).Certificates[0]; time.Now().After(leaf.NotAfter) {
 					t.Fatalf("the SVID of %s expired at %s", p.Name, leaf.NotAfter)
@@ -123,7 +123,10 @@ func TestAPIServerOutage(t *testing.T) {
 	if err := metric(`chancery_server_cluster_ready{cluster="k"} 0`); err != nil {
 		t.Error(err)
 	}
-	node.server.WaitHTTP(t, time.Second, "http://"+node.metrics+"/readyz")
+	process.Within(t, time.Second, "the server is still ready", func() error {
+		_, err := process.HTTPGet(http.DefaultClient, "http://"+node.metrics+"/readyz")
+		return err
+	})
 
 	t.Log("restarted agents are served, with their caches and without")
 	restart()
@@ -138,7 +141,7 @@ func TestAPIServerOutage(t *testing.T) {
 
 	t.Log("renewals go on after the outage, before the kubelet has refreshed the tokens")
 	api.RestartAPIServer(t)
-	process.Eventually(t, time.Minute, "the watch is back", func() error {
+	process.Eventually(t, process.Patience, "the watch is back", func() error {
 		return metric(`chancery_server_cluster_ready{cluster="k"} 1`)
 	})
 	renewed(time.Now())

@@ -22,6 +22,7 @@ import (
 	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/rotate"
 	"github.com/chancery-project/chancery/sds"
+	"github.com/chancery-project/chancery/test/patience"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -75,7 +76,7 @@ func TestD24AViewOfAllThatIsKnown(t *testing.T) {
 		t.Helper()
 		select {
 		case <-changed:
-		case <-time.After(20 * time.Second):
+		case <-time.After(patience.Limit):
 			t.Fatalf("%s: nobody is woken", what)
 		}
 	}

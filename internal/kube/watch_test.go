@@ -16,6 +16,8 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/kubernetes/scheme"
 	"k8s.io/client-go/rest"
+
+	"github.com/chancery-project/chancery/test/patience"
 )
 
 // TestConnectionsThatEndAtOnce: what takes connections and says nothing on them, as a load balancer before an API server that is away, is no API server that can
@@ -75,9 +77,9 @@ func TestConnectionsThatEndAtOnce(t *testing.T) {
 	defer func() { cancel(); <-ended }()
 	until := func(what string, is func() bool) {
 		t.Helper()
-		for end := time.Now().Add(30 * time.Second); !is(); time.Sleep(5 * time.Millisecond) {
+		for end := time.Now().Add(patience.Limit); !is(); time.Sleep(5 * time.Millisecond) {
 			if time.Now().After(end) {
-				t.Fatalf("not within 30 s: %s; it is %v", what, w.Err())
+				t.Fatalf("timed out: %s; it is %v", what, w.Err())
 			}
 		}
 	}
@@ -86,7 +88,7 @@ func TestConnectionsThatEndAtOnce(t *testing.T) {
 	until("it is followed", func() bool { return w.Err() == nil })
 	select {
 	case <-marked:
-	case <-time.After(30 * time.Second):
+	case <-time.After(patience.Limit):
 		t.Fatal("a bookmark is not told")
 	}
 }

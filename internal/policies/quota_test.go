@@ -24,6 +24,7 @@ import (
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
 	"github.com/chancery-project/chancery/policy/jwt/fetch"
+	"github.com/chancery-project/chancery/test/patience"
 )
 
 // idle is a policy for no workload, with about this many values.
@@ -138,9 +139,9 @@ func TestLargestNamespaceGivesWayInTheFileOfValidVersions(t *testing.T) {
 
 func (w *world) eventually(what string, ok func() bool) {
 	w.t.Helper()
-	for deadline := time.Now().Add(time.Minute); !ok(); time.Sleep(20 * time.Millisecond) {
+	for deadline := time.Now().Add(patience.Limit); !ok(); time.Sleep(20 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			w.t.Fatalf("not within a minute: %s; trouble is %q", what, w.failures(0))
+			w.t.Fatalf("timed out: %s; trouble is %q", what, w.failures(0))
 		}
 	}
 }

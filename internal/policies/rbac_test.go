@@ -22,6 +22,7 @@ import (
 	"github.com/chancery-project/chancery/internal/kube/clusters"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/test/apiserver"
+	"github.com/chancery-project/chancery/test/patience"
 )
 
 // cluster is an API server with Istio's definitions, and an account whose rights the test sets.
@@ -95,7 +96,7 @@ func TestRights(t *testing.T) {
 	w.run()
 	until := func(what string, ok func() (string, bool)) {
 		t.Helper()
-		for deadline := time.Now().Add(60 * time.Second); ; time.Sleep(20 * time.Millisecond) {
+		for deadline := time.Now().Add(patience.Limit); ; time.Sleep(20 * time.Millisecond) {
 			got, is := ok()
 			if is {
 				return

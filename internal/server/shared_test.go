@@ -5,13 +5,13 @@ import (
 	"os"
 	"runtime"
 	"testing"
-	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/ca/store/postgres"
 	"github.com/chancery-project/chancery/ca/store/postgres/pgtest"
 	"github.com/chancery-project/chancery/ca/store/storetest"
+	"github.com/chancery-project/chancery/test/patience"
 )
 
 // TestStoreThatFlaps: a server hears of each change by another one, without waiting for its own look every 10 s; while the store is out
@@ -33,17 +33,17 @@ func TestStoreThatFlaps(t *testing.T) {
 		if err := replica.Change(t.Context(), other, srv.sealer, func(next *document.Document) error { version = next.Version; return nil }); err != nil {
 			t.Fatal(err)
 		}
-		soon(t, "the change is followed", func() bool { return srv.authority.Document().Version >= version })
+		patience.Until(t, "the change is followed", func() bool { return srv.authority.Document().Version >= version })
 	}
 	left := changes
-	soon(t, "changes are followed: without Watch each of them takes 10 s", func() bool { followed(); left--; return left == 0 })
+	patience.Until(t, "changes are followed: without Watch each of them takes 10 s", func() bool { followed(); left--; return left == 0 })
 
 	goroutines := runtime.NumGoroutine()
 	files := openFiles(t)
 	for range flaps {
 		over.Cut()
 		srv.authority.Wake()
-		soon(t, "it is noticed", func() bool { _, why := srv.authority.Fresh(); return why != nil })
+		patience.Until(t, "it is noticed", func() bool { _, why := srv.authority.Fresh(); return why != nil })
 		if _, err := srv.authority.Issuer(); err != nil {
 			t.Errorf("while the store is out of reach: %v", err)
 		}
@@ -53,21 +53,11 @@ func TestStoreThatFlaps(t *testing.T) {
 		over.Mend()
 		followed()
 	}
-	soon(t, "goroutines and files are as many as before", func() bool {
+	patience.Until(t, "goroutines and files are as many as before", func() bool {
 		return runtime.NumGoroutine() <= goroutines+flaps/2 && openFiles(t) <= files+flaps/2
 	})
 	t.Logf("%d goroutines and %d files before, %d and %d after", goroutines, files, runtime.NumGoroutine(), openFiles(t))
 	stop()
-}
-
-// soon waits for what should happen.
-func soon(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !ok(); time.Sleep(2 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatal("not within a minute: " + what)
-		}
-	}
 }
 
 func openFiles(t *testing.T) int {

@@ -268,7 +268,7 @@ func (w *world) start(t *testing.T, listeners []*listenerv3.Listener, clusters .
 	p := process.Start(t, process.Config{Name: "envoy", Path: process.Tool(t, "envoy"), Args: []string{
 		"-c", w.bootstrap(t, listeners, clusters...), "--use-dynamic-base-id", "--concurrency", "1", "--log-level", "warning", "--admin-address-path", adminFile,
 	}})
-	p.WaitFor(t, 60*time.Second, "listeners", func() error {
+	p.WaitFor(t, process.Patience, "listeners", func() error {
 		admin, err := os.ReadFile(adminFile)
 		if err != nil {
 			return err

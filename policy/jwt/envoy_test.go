@@ -160,7 +160,7 @@ func startProxies(t *testing.T, rules map[string][]policy.JWTRule) *proxies {
 		"--config-path", file, "--use-dynamic-base-id", "--concurrency", "1", "--log-level", "warning", "--service-node", "n", "--service-cluster", "c",
 	}})
 	for _, client := range p.clients {
-		e.WaitFor(t, 30*time.Second, "takes requests", func() error {
+		e.WaitFor(t, process.Patience, "takes requests", func() error {
 			resp, err := client.Get("http://envoy/")
 			if err != nil {
 				return err

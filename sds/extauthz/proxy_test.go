@@ -194,7 +194,7 @@ func startNode(t *testing.T, cfg extauthz.Config, kinds []*kind) *node {
 		"--config-path", dir + "/envoy.json", "--use-dynamic-base-id", "--concurrency", "1", "--log-level", "warning", "--service-node", "n", "--service-cluster", "c",
 	}})
 	for _, k := range kinds {
-		p.WaitFor(t, 30*time.Second, "listens", func() error {
+		p.WaitFor(t, process.Patience, "listens", func() error {
 			c, err := net.Dial("tcp", fmt.Sprintf("127.0.0.1:%d", k.listen))
 			if err != nil {
 				return err

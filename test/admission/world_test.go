@@ -10,7 +10,6 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"time"
 
 	authenticationv1 "k8s.io/api/authentication/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -21,7 +20,7 @@ import (
 	"github.com/chancery-project/chancery/test/process"
 )
 
-const timeout = 2 * time.Minute
+const timeout = process.Patience
 
 func check(t *testing.T, err error) {
 	t.Helper()

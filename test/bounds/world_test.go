@@ -8,7 +8,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/chancery-project/chancery/internal/agent/csi"
 	"github.com/chancery-project/chancery/internal/lib/needs"
@@ -18,7 +17,7 @@ import (
 )
 
 const (
-	timeout = 2 * time.Minute
+	timeout = process.Patience
 	// The users that call the agent's socket, if the test runs as root.
 	allowedUID, strangerUID = 60001, 60002
 )

@@ -21,7 +21,7 @@ import (
 )
 
 const (
-	timeout = 3 * time.Minute
+	timeout = process.Patience
 
 	c          = " -c server.yaml"
 	showRoots  = "authority show -o pem"

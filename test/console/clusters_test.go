@@ -137,7 +137,7 @@ func (m *mesh) addStandIns(t *testing.T) {
 // prints waits until a command's output has each text, whatever its exit code. White space is collapsed.
 func (m *mesh) prints(t *testing.T, command string, want ...string) (out string) {
 	t.Helper()
-	process.Eventually(t, 2*patience, command, func() error {
+	process.Eventually(t, patience, command, func() error {
 		data, _ := m.command(t, append(strings.Fields(command), "-c", "server.yaml")...).Output()
 		out = string(data)
 		for _, w := range want {

@@ -9,13 +9,12 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/chancery-project/chancery/test/bench/parts"
 	"github.com/chancery-project/chancery/test/process"
 )
 
-const patience = time.Minute
+const patience = process.Patience
 
 // markup is put wherever a user's text reaches a page.
 const markup = `<img src=/injected onerror=alert(1)>`

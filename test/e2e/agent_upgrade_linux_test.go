@@ -29,7 +29,7 @@ func (p *netPod) listeningSockets() (inodes []string) {
 // awaitDrained waits until the proxy has the configuration of the running agent, and nothing of an earlier one.
 func (p *netPod) awaitDrained() {
 	p.t.Helper()
-	p.envoy.WaitFor(p.t, time.Minute, "the proxy follows its agent", func() error {
+	p.envoy.WaitFor(p.t, patience, "the proxy follows its agent", func() error {
 		if page, err := p.agent.get(p.t, "/proxies"); err != nil || !strings.Contains(string(page), "synced") {
 			return fmt.Errorf("/proxies: %s, %v", page, err)
 		}
@@ -80,7 +80,7 @@ func TestAnAgentsUpgradeKeepsSocketsAndOutboundConnections(t *testing.T) {
 			Name: "released-agent", Path: released, Dir: p.agent.dir, Args: []string{"agent", "-c", "agent.yaml"},
 		})
 		// It can report the proxy as synced before it has sent its listeners, whose other options need new sockets.
-		p.envoy.WaitFor(t, time.Minute, "has the released agent's listeners", func() error {
+		p.envoy.WaitFor(t, patience, "has the released agent's listeners", func() error {
 			if slices.Equal(p.listeningSockets(), sockets) {
 				return fmt.Errorf("it still has the sockets %v", sockets)
 			}
@@ -148,7 +148,7 @@ func TestAnAgentsUpgradeWithEntries(t *testing.T) {
 		for url, want := range map[string]string{
 			"payments.example.com": paymentsIP + ":80", "eu.storage.example.com": wildcard, "a:5432": database,
 		} {
-			p.envoy.WaitFor(t, time.Minute, url, func() error {
+			p.envoy.WaitFor(t, patience, url, func() error {
 				if got := p.getAt(paymentsIP, "http://"+url); got != want {
 					return fmt.Errorf("got %q, want %q", got, want)
 				}

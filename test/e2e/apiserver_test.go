@@ -50,7 +50,7 @@ func TestD18APIServerGone(t *testing.T) {
 	mustIssue(t, conn, "API server up", local(knownToken))
 	mustIssue(t, conn, "API server up, tokenReview always", Ask{Token: knownToken, Cluster: "always"})
 	k.DeletePod(t, deleted)
-	Eventually(t, 10*time.Second, "the watch has brought the deletion", func() error {
+	Eventually(t, patience, "the watch has brought the deletion", func() error {
 		if _, err := local(deletedToken).Create(t.Context(), conn); reasonOf(err) != "POD_GONE" {
 			return fmt.Errorf("got %v", err)
 		}
@@ -73,7 +73,7 @@ func TestD18APIServerGone(t *testing.T) {
 	blind := NewServer(t, serverYAML{Clusters: []clusterYAML{k.Cluster(kubeconfig)}})
 	blind.Start(t)
 	blindConn := blind.Dial(t)
-	blind.WaitFor(t, 10*time.Second, "answers", func() error {
+	blind.WaitFor(t, patience, "answers", func() error {
 		_, err := local(knownToken).Create(t.Context(), blindConn)
 		if reasonOf(err) != "NOT_READY" {
 			return err

@@ -58,7 +58,7 @@ func startCertManager(t *testing.T, k *Kube, namespace string, by, root *testCA)
 	c := &certManager{t: t, by: by, root: root, requests: client.Resource(schema.GroupVersionResource{
 		Group: "cert-manager.io", Version: "v1", Resource: "certificaterequests"}).Namespace(namespace)}
 	c.set("wait")
-	Eventually(t, 30*time.Second, "CertificateRequests are served", func() error {
+	Eventually(t, patience, "CertificateRequests are served", func() error {
 		_, err := c.requests.List(t.Context(), metav1.ListOptions{})
 		return err
 	})
@@ -68,7 +68,7 @@ func startCertManager(t *testing.T, k *Kube, namespace string, by, root *testCA)
 		defer close(done)
 		for ctx.Err() == nil {
 			c.round(ctx)
-			time.Sleep(pollEvery)
+			time.Sleep(5 * pollEvery)
 		}
 	}()
 	t.Cleanup(func() { cancel(); <-done })
@@ -181,7 +181,7 @@ func TestParentCertManager(t *testing.T) {
 		}
 		return l.Items
 	}
-	server.WaitFor(t, 30*time.Second, "has made a request", func() error {
+	server.WaitFor(t, patience, "has made a request", func() error {
 		if n := len(list()); n != 1 {
 			return fmt.Errorf("there are %d", n)
 		}
@@ -189,15 +189,15 @@ func TestParentCertManager(t *testing.T) {
 	})
 	first := list()[0].GetUID()
 	manager.set("deny")
-	server.WaitLog(t, 30*time.Second, "denied: no issuers today")
+	server.WaitLog(t, patience, "denied: no issuers today")
 	manager.set("fail")
-	server.WaitLog(t, 30*time.Second, "failed: the CA's key is gone")
+	server.WaitLog(t, patience, "failed: the CA's key is gone")
 	manager.set("sign")
 	server.WaitReady(t)
 	if n := manager.seen.Load(); n < 3 {
 		t.Errorf("%d requests were decided on", n)
 	}
-	server.WaitFor(t, 10*time.Second, "has deleted its requests", func() error {
+	server.WaitFor(t, patience, "has deleted its requests", func() error {
 		if all := list(); len(all) > 0 {
 			return fmt.Errorf("there is %s (the first was %s)", all[0].GetUID(), first)
 		}

@@ -62,7 +62,7 @@ func (a *Agent) gauge(addr, name string) (float64, error) {
 // waitEvidence waits until the agent counts so many consumers, and says that all, or not all, have acknowledged its generation.
 func (a *Agent) waitEvidence(t *testing.T, addr string, consumers float64, all bool) {
 	t.Helper()
-	a.WaitFor(t, 20*time.Second, fmt.Sprintf("counts %v consumers, all up to date: %v", consumers, all), func() error {
+	a.WaitFor(t, patience, fmt.Sprintf("counts %v consumers, all up to date: %v", consumers, all), func() error {
 		var v [3]float64
 		for i, name := range []string{"consumers", "bundle_generation", "acknowledged_generation"} {
 			var err error
@@ -92,9 +92,9 @@ func TestD1EvidenceOfRealEnvoys(t *testing.T) {
 
 	id := pod.SPIFFEID(trustDomain)
 	server := StartServerEnvoy(t, EnvoyConfig{Name: "server", SDSSocket: a.Socket, PeerURI: id, Upstream: StartEcho(t)})
-	server.WaitReady(t, 20*time.Second)
+	server.WaitReady(t)
 	client := StartClientEnvoy(t, EnvoyConfig{Name: "client", SDSSocket: a.Socket, PeerURI: id, Upstream: server.Listen})
-	client.WaitReady(t, 20*time.Second)
+	client.WaitReady(t)
 	a.waitEvidence(t, addr, 2, true)
 	if _, err := Request(client.Listen, true); err != nil {
 		t.Fatal(err)
@@ -103,9 +103,9 @@ func TestD1EvidenceOfRealEnvoys(t *testing.T) {
 	// A real Envoy that cannot use the roots with its own configuration says so.
 	bad := StartServerEnvoy(t, EnvoyConfig{Name: "bad", SDSSocket: a.Socket, PeerURI: id, Default: `verify_certificate_hash: ["` + strings.Repeat("zz", 32) + `"]`, Upstream: StartEcho(t)})
 	a.waitEvidence(t, addr, 3, false)
-	a.WaitLog(t, 20*time.Second, "proxy rejected secrets")
+	a.WaitLog(t, patience, "proxy rejected secrets")
 	words := "Invalid hex-encoded SHA-256"
-	a.WaitFor(t, 20*time.Second, "has Envoy's own words in its table", func() error {
+	a.WaitFor(t, patience, "has Envoy's own words in its table", func() error {
 		for _, r := range a.consumers(t).Rows {
 			if r.Node == "bad" && len(r.Rejected) > 0 && strings.Contains(r.Rejected[0].Words, words) && r.PID == bad.PID() {
 				return nil
@@ -128,7 +128,7 @@ func TestD1EvidenceOfRealEnvoys(t *testing.T) {
 	a.Start(t)
 	addr = WaitAddrs(t, a.Process, filepath.Join(a.dir, "addrs"))["metrics"]
 	a.waitEvidence(t, addr, 3, false) // the silent one holds its SVID still, for all that is known
-	a.WaitFor(t, 30*time.Second, "has the Envoys back in their rows", func() error {
+	a.WaitFor(t, patience, "has the Envoys back in their rows", func() error {
 		after := a.consumers(t)
 		if after.Agent != before.Agent || len(after.Rows) != 3 {
 			t.Fatalf("the table is of agent %s with %d rows; it was of %s with %d", after.Agent, len(after.Rows), before.Agent, len(before.Rows))

@@ -72,7 +72,7 @@ func TestD22CRLsInEnvoy(t *testing.T) {
 				validation = fmt.Sprintf("crl: {filename: %q}\n              only_verify_leaf_cert_crl: %v", path, !tc.all)
 			}
 			server := StartServerEnvoy(t, EnvoyConfig{Name: "server", Files: &w.server, Validation: validation, Upstream: StartEcho(t)})
-			server.WaitReady(t, 20*time.Second)
+			server.WaitReady(t)
 			got := ""
 			for _, name := range []string{"a", "A", "b"} {
 				if _, err := w.call(t, server.Listen, name, nil); err == nil {
@@ -226,7 +226,7 @@ func TestD22NewCRLsEndSessions(t *testing.T) {
 			}
 			serve()
 			server := StartServerEnvoy(t, EnvoyConfig{Name: "server", Files: &w.server, RootFile: sds, Resume: true, TicketKey: key, Upstream: StartEcho(t)})
-			server.WaitReady(t, 20*time.Second)
+			server.WaitReady(t)
 			sessions := map[string]tls.ClientSessionCache{}
 			for _, name := range []string{"a", "A"} {
 				sessions[name] = tls.NewLRUClientSessionCache(10)
@@ -237,7 +237,7 @@ func TestD22NewCRLsEndSessions(t *testing.T) {
 				}
 			}
 			serve(w.revoked)
-			server.WaitFor(t, 20*time.Second, "has the new CRL", func() error {
+			server.WaitFor(t, patience, "has the new CRL", func() error {
 				if n := server.Stats(t, "ssl_context_update_by_sds")["listener.127.0.0.1_0.server_ssl_socket_factory.ssl_context_update_by_sds"]; n < 2 {
 					return fmt.Errorf("%d contexts so far", n)
 				}
@@ -298,7 +298,7 @@ func TestD22LargeCRL(t *testing.T) {
 	}
 	view := &sds.View{Identities: []*trust.Identity{own}, Bundles: []*trust.Bundle{bundle.WithCRLs(crls)}}
 	server := StartServerEnvoy(t, EnvoyConfig{Name: "server", SDSSocket: serveView(t, view), Upstream: StartEcho(t)})
-	server.WaitReady(t, 60*time.Second)
+	server.WaitReady(t)
 	for name, want := range map[string]bool{"a": true, "A": false, "b": true} {
 		if _, err := w.call(t, server.Listen, name, nil); (err == nil) != want {
 			t.Errorf("client %s: %v; want it to be let in: %v", name, err, want)

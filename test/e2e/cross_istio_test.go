@@ -35,7 +35,7 @@ func TestIstioAgentsThroughACrossSignedRotation(t *testing.T) {
 		cfg.CARootFile = server.Roots
 		cfg.SecretTTL = 20 * time.Second
 		agent := StartPilotAgent(t, cfg)
-		agent.Envoy.WaitReady(t, time.Minute)
+		agent.Envoy.WaitReady(t)
 		return agent
 	}
 	const shop = "spiffe://" + trustDomain + "/ns/shop/sa/"
@@ -45,7 +45,7 @@ func TestIstioAgentsThroughACrossSignedRotation(t *testing.T) {
 
 	old := rootsOf(t, server)[0]
 	MustRun(t, "rotate", "start", "--root", "-c", server.Config)
-	Eventually(t, time.Minute, "the new root has its cross-certificate", func() error {
+	Eventually(t, patience, "the new root has its cross-certificate", func() error {
 		_, _, err := Run(t, "", "rotate", "cross-certificate", "resume", "-c", server.Config)
 		return err
 	})
@@ -56,7 +56,7 @@ func TestIstioAgentsThroughACrossSignedRotation(t *testing.T) {
 		return contains(MustRun(t, "rotate", "status", "-o", "json", "-c", server.Config), `"outcome": "done"`)
 	})
 	renewed := len(load.Report().ClientSerials) + 1
-	Eventually(t, time.Minute, "a sidecar renews after the rotation", func() error {
+	Eventually(t, patience, "a sidecar renews after the rotation", func() error {
 		if len(load.Report().ClientSerials) < renewed {
 			return errors.New("it has not")
 		}
@@ -75,7 +75,7 @@ func TestIstioAgentsThroughACrossSignedRotation(t *testing.T) {
 // suitsGnuTLS fails unless GnuTLS accepts the agent's chain with only the issuer's own root. The agent appends all
 // roots to its chain, and GnuTLS would follow a cross-certificate to the old one, past the root that it trusts.
 func (a *PilotAgent) suitsGnuTLS(t *testing.T) error {
-	text := a.WaitSDS(t, time.Minute)["default"].GetTlsCertificate().GetCertificateChain().GetInlineBytes()
+	text := a.WaitSDS(t)["default"].GetTlsCertificate().GetCertificateChain().GetInlineBytes()
 	chain := pkitest.Must(parseCerts(text))
 	own := slices.IndexFunc(chain, func(c *x509.Certificate) bool {
 		return c.CheckSignatureFrom(c) == nil && chain[1].CheckSignatureFrom(c) == nil
@@ -95,7 +95,7 @@ func (a *PilotAgent) suitsGnuTLS(t *testing.T) error {
 
 // servesCrossSigned fails unless the agent trusts only the next root, and either root verifies its chain.
 func (a *PilotAgent) servesCrossSigned(t *testing.T, old, next *x509.Certificate) error {
-	secrets := a.WaitSDS(t, time.Minute)
+	secrets := a.WaitSDS(t)
 	roots := pkitest.Must(parseCerts(secrets["ROOTCA"].GetValidationContext().GetTrustedCa().GetInlineBytes()))
 	if len(roots) != 1 || !roots[0].Equal(next) {
 		return fmt.Errorf("the agent has %d roots, and must have only the new one", len(roots))
@@ -125,7 +125,7 @@ func TestEnvoyNeedsNoCRLOfACrossSigner(t *testing.T) {
 	revoked := s.files("client")
 	s.replaceSVID("client")
 	s.awaitCrossCertificate(old)
-	Eventually(t, machineWait, "the CRL lists the SVID", func() error { return s.listsAsRevoked(revoked) })
+	Eventually(t, patience, "the CRL lists the SVID", func() error { return s.listsAsRevoked(revoked) })
 
 	good := s.files("client")
 	dir := t.TempDir()
@@ -143,7 +143,7 @@ func TestEnvoyNeedsNoCRLOfACrossSigner(t *testing.T) {
 		Files:      &certFiles{Cert: svid, Key: svid, Root: save("roots.pem", string(good.roots))},
 		Validation: fmt.Sprintf("crl: {filename: %q}", save("crl.pem", crls)),
 	})
-	server.WaitReady(t, machineWait)
+	server.WaitReady(t)
 	_, err := good.get(server.Listen)
 	check(t, err)
 	if _, err := revoked.get(server.Listen); err == nil {

@@ -190,7 +190,7 @@ var envoyWithCRLs = setup{
 			Name: p.id, SDSSocket: p.site.socket, CertName: p.spiffeID(), PeerURI: idOfProgram("client"),
 			Upstream: StartEcho(p.t),
 		})
-		envoy.WaitReady(p.t, machineWait)
+		envoy.WaitReady(p.t)
 		_, port, _ := net.SplitHostPort(envoy.Listen)
 		p.port = port
 	},

@@ -87,10 +87,10 @@ func askHealth(t *testing.T, args ...string) (*health, int) {
 }
 
 // waitFound waits until a command finds exactly these.
-func waitFound(t *testing.T, limit time.Duration, command, config string, want ...string) *health {
+func waitFound(t *testing.T, command, config string, want ...string) *health {
 	t.Helper()
 	var last *health
-	Eventually(t, limit, fmt.Sprintf("%s finds %v", command, want), func() error {
+	Eventually(t, patience, fmt.Sprintf("%s finds %v", command, want), func() error {
 		last, _ = askHealth(t, command, "-c", config)
 		if got := last.ids(); !slices.Equal(got, want) {
 			return fmt.Errorf("found %v: %+v", got, last.Findings)
@@ -121,14 +121,14 @@ func TestStatusAndDoctor(t *testing.T) {
 		t.Fatal("a bad token is accepted")
 	}
 	const beside = "warning sealing-key.beside-state" // as `authority init` does by default
-	h := waitFound(t, 30*time.Second, "status", server.Config)
+	h := waitFound(t, "status", server.Config)
 	if r := h.CA.Requests; r.Issued.Total != 3 || r.Issued.Minute > 3 || r.Reasons["TOKEN_MALFORMED"].Total != 1 {
 		t.Errorf("requests: %+v", r)
 	}
 	if len(h.CA.Certificates) != 3 || len(h.CA.Keys) != 2 || h.CA.IssuanceLog.Entries < 8 || !h.CA.Running {
 		t.Errorf("%+v", h.CA)
 	}
-	waitFound(t, 10*time.Second, "doctor", server.Config, beside)
+	waitFound(t, "doctor", server.Config, beside)
 	text := MustRun(t, "status", "--verbose", "-c", server.Config)
 	for _, want := range []string{
 		"ready, started ", "issuer  ", "(100 %)  in use", "sealed in the state: signs", "TOKEN_MALFORMED: ",
@@ -150,28 +150,28 @@ func TestStatusAndDoctor(t *testing.T) {
 	if err := os.Rename(auditLog, auditLog+".1"); err != nil {
 		t.Fatal(err)
 	}
-	waitFound(t, 10*time.Second, "status", server.Config, "critical audit-log.moved")
+	waitFound(t, "status", server.Config, "critical audit-log.moved")
 	hup()
-	Eventually(t, 10*time.Second, "a certificate", issue)
-	waitFound(t, 10*time.Second, "status", server.Config)
+	Eventually(t, patience, "a certificate", issue)
+	waitFound(t, "status", server.Config)
 
 	// It cannot be written.
 	if err := errors.Join(os.Rename(auditLog, auditLog+".2"), os.Mkdir(auditLog, 0o700)); err != nil {
 		t.Fatal(err)
 	}
 	hup()
-	Eventually(t, 10*time.Second, "nothing is issued", func() error {
+	Eventually(t, patience, "nothing is issued", func() error {
 		if issue() == nil {
 			return errors.New("something is")
 		}
 		return nil
 	})
-	waitFound(t, 10*time.Second, "status", server.Config, "critical server.not-ready", "critical audit-log.failed")
-	waitFound(t, 10*time.Second, "doctor", server.Config, "critical server.not-ready", "critical audit-log.failed", beside)
+	waitFound(t, "status", server.Config, "critical server.not-ready", "critical audit-log.failed")
+	waitFound(t, "doctor", server.Config, "critical server.not-ready", "critical audit-log.failed", beside)
 	if err := os.Remove(auditLog); err != nil {
 		t.Fatal(err)
 	}
-	waitFound(t, 30*time.Second, "status", server.Config) // without a restart
+	waitFound(t, "status", server.Config) // without a restart
 
 	// The server hangs.
 	if err := server.Signal(syscall.SIGSTOP); err != nil {
@@ -186,8 +186,8 @@ func TestStatusAndDoctor(t *testing.T) {
 
 	// It is down, by a crash that left its write-ahead log; doctor never keeps it from starting.
 	server.Kill()
-	waitFound(t, 10*time.Second, "status", server.Config, "critical server.down")
-	waitFound(t, 10*time.Second, "doctor", server.Config, "critical server.down", beside)
+	waitFound(t, "status", server.Config, "critical server.down")
+	waitFound(t, "doctor", server.Config, "critical server.down", beside)
 	if h, code := askHealth(t, "doctor", "--offline", "-c", server.Config); code != 2 || len(h.CA.Certificates) != 2 || len(h.CA.Keys) != 2 || h.CA.Keys[0].Error != "" {
 		t.Errorf("exit code %d, %+v", code, h)
 	}
@@ -265,7 +265,7 @@ func TestStatusOfAnIssuerThatEnds(t *testing.T) {
 	if h, _ := askHealth(t, "doctor", "-c", server.Config); !slices.Contains(h.ids(), "warning issuer-files.unusable") {
 		t.Errorf("files whose issuer is not under their root: %+v", h.Findings)
 	}
-	Eventually(t, time.Minute, "the end of the issuer is told", func() error {
+	Eventually(t, patience, "the end of the issuer is told", func() error {
 		h, code := askHealth(t, "status", "-c", server.Config)
 		for _, f := range h.Findings {
 			if f.ID == "certificate.ended" && strings.HasPrefix(f.Subject, "issuer") && f.Severity == "critical" && code == 3 {
@@ -286,9 +286,9 @@ func TestDoctorOfAnAgent(t *testing.T) {
 	pod := k.RunPod(t, k.Namespace(t, "doctor-agent"), "web", "web-1", "node-a")
 	server := StartServer(t, k.StaticCluster(t))
 	agent := StartAgent(t, server, AgentConfig{Pod: pod, Token: k.BoundToken(t, pod, time.Hour, audience), TTL: time.Hour})
-	agent.WaitRenewal(t, 30*time.Second, nil)
+	agent.WaitSVID(t)
 	config := filepath.Join(agent.dir, "agent.yaml")
-	waitFound(t, 10*time.Second, "doctor", config)
+	waitFound(t, "doctor", config)
 	other := StartServer(t, k.StaticCluster(t))
 	roots, err := os.ReadFile(server.Roots)
 	if err != nil {
@@ -299,20 +299,20 @@ func TestDoctorOfAnAgent(t *testing.T) {
 		t.Fatal(err)
 	}
 	writeFile(t, server.Roots, string(foreign), 0o644)
-	waitFound(t, 10*time.Second, "doctor", config, "warning roots.outdated")
+	waitFound(t, "doctor", config, "warning roots.outdated")
 	kept := agent.Socket + ".bundle"
 	if err := os.Rename(kept, kept+".away"); err != nil {
 		t.Fatal(err)
 	}
-	waitFound(t, 10*time.Second, "doctor", config, "critical server.unverified")
+	waitFound(t, "doctor", config, "critical server.unverified")
 	if err := os.Rename(kept+".away", kept); err != nil {
 		t.Fatal(err)
 	}
 	writeFile(t, server.Roots, string(roots), 0o644)
 	server.Kill()
-	waitFound(t, 10*time.Second, "doctor", config, "critical server.unreachable")
+	waitFound(t, "doctor", config, "critical server.unreachable")
 	agent.Kill()
-	waitFound(t, 10*time.Second, "doctor", config, "critical server.unreachable", "critical agent.down")
+	waitFound(t, "doctor", config, "critical server.unreachable", "critical agent.down")
 	if h, _ := askHealth(t, "doctor", "--offline", "-c", config); !slices.Equal(h.ids(), []string{"critical server.unreachable"}) {
 		t.Errorf("offline: %+v", h.Findings)
 	}

@@ -183,7 +183,7 @@ func startRuled(t *testing.T, cfg ruled) *Envoy {
 func (e *Envoy) listeners(t *testing.T, names ...string) map[string]string {
 	t.Helper()
 	out := map[string]string{}
-	e.WaitFor(t, 30*time.Second, "listens", func() error {
+	e.WaitFor(t, patience, "listens", func() error {
 		if _, err := httpGet(http.DefaultClient, e.Admin+"/ready"); err != nil {
 			return err
 		}
@@ -229,7 +229,7 @@ func statusOf(addr, path string) (int, error) {
 func until(t *testing.T, addr, path string, status int, what string) time.Duration {
 	t.Helper()
 	began := time.Now()
-	Eventually(t, 30*time.Second, what, func() error {
+	Eventually(t, patience, what, func() error {
 		if got, err := statusOf(addr, path); err != nil || got != status {
 			return fmt.Errorf("%s gives %d, %v; want %d", path, got, err, status)
 		}
@@ -325,7 +325,7 @@ func TestPoliciesReachEnvoy(t *testing.T) {
 	at := envoy.listeners(t, "http", "tcp", "checked")
 	client := func(to string) *Envoy {
 		e := StartClientEnvoy(t, EnvoyConfig{Name: "client", SDSSocket: api.Socket, PeerURI: "spiffe://" + trustDomain + "/ns/" + ns + "/sa/web", Upstream: to})
-		e.WaitReady(t, 30*time.Second)
+		e.WaitReady(t)
 		return e
 	}
 	http := client(at["http"])
@@ -334,7 +334,7 @@ func TestPoliciesReachEnvoy(t *testing.T) {
 	until(t, checked.Listen, "/admin", 200, "checks let everything through")
 
 	load := StartLoad(t, LoadConfig{Addr: http.Listen, Rate: 100})
-	Eventually(t, 20*time.Second, "the load runs", func() error {
+	Eventually(t, patience, "the load runs", func() error {
 		if r := load.Report(); r.KeptOK < 20 {
 			return errors.New(r.String())
 		}
@@ -371,7 +371,7 @@ spec:
   action: DENY
   rules: [{to: [{operation: {ports: ["9000"]}}]}]
 `)
-	Eventually(t, 30*time.Second, "new connections are refused", func() error {
+	Eventually(t, patience, "new connections are refused", func() error {
 		if err := dialLine(at["tcp"], api.client(t)); err == nil {
 			return errors.New("one is let through")
 		}
@@ -409,7 +409,7 @@ spec:
 
 	// An Envoy that cannot load a filter rejects it, denies all requests, and is named on the server.
 	wrong := startRuled(t, ruled{EnvoyConfig: EnvoyConfig{Name: "wrong", SDSSocket: web.Socket, Upstream: cfg.Upstream}, Wrong: true})
-	Eventually(t, 30*time.Second, "the server says that an Envoy has rejected the policies", func() error {
+	Eventually(t, patience, "the server says that an Envoy has rejected the policies", func() error {
 		out, _, err := Run(t, "", "policy", "status", "-c", server.Config)
 		if err != nil && !strings.Contains(out, "admin") {
 			return fmt.Errorf("%v: %s", err, out)
@@ -503,7 +503,7 @@ spec:
 // denied returns what the agent has Envoys deny, as text.
 func (a *Agent) denied(t *testing.T) (text string) {
 	t.Helper()
-	a.WaitFor(t, 30*time.Second, "serves filters", func() (err error) {
+	a.WaitFor(t, patience, "serves filters", func() (err error) {
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 		defer cancel()
 		text, err = a.filter(ctx, "chancery.http.deny")

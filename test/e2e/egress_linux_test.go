@@ -142,7 +142,7 @@ func TestEgressByServiceEntry(t *testing.T) {
 	ledger.serve(80, func(http.ResponseWriter, *http.Request) { t.Error("a wildcard has opened a pod") })
 	await := func(from *netPod, ip, url, want string) {
 		t.Helper()
-		from.envoy.WaitFor(t, time.Minute, url+" at "+ip, func() error {
+		from.envoy.WaitFor(t, patience, url+" at "+ip, func() error {
 			if got := from.getAt(ip, url); got != want {
 				return fmt.Errorf("got %q, want %q", got, want)
 			}
@@ -228,7 +228,7 @@ func TestEgressToPostgreSQLByName(t *testing.T) {
 	})
 	s.Start(t)
 	s.WaitReady(t)
-	Eventually(t, time.Minute, "the manifests pass the strict check", func() error {
+	Eventually(t, patience, "the manifests pass the strict check", func() error {
 		if out, stderr, err := Run(t, "", "policy", "check", "--strict", "-c", s.Config, entries); err != nil {
 			return errors.New(out + stderr)
 		}
@@ -253,7 +253,7 @@ func TestEgressToPostgreSQLByName(t *testing.T) {
 		t.Cleanup(func() { c.Close(context.Background()) })
 		return c.QueryRow(t.Context(), "SELECT WHERE inet_server_port() = $1", servers[ip].Port).Scan()
 	}
-	web.envoy.WaitFor(t, time.Minute, "reaches the primary", func() error { return reaches("db.example.com", databaseIP) })
+	web.envoy.WaitFor(t, patience, "reaches the primary", func() error { return reaches("db.example.com", databaseIP) })
 	// After this, the proxy has a fresh answer without the second address, which is the worst case.
 	if reaches(paymentsIP, paymentsIP) == nil {
 		t.Fatal("an address that the name lacks is open")
@@ -262,11 +262,11 @@ func TestEgressToPostgreSQLByName(t *testing.T) {
 	dns.Set("db.example.com", paymentsIP)
 	changed := time.Now()
 	servers[databaseIP].Kill()
-	web.envoy.WaitFor(t, dnsTTL+5*time.Second, "reaches the new primary", func() error { return reaches("db.example.com", paymentsIP) })
+	process.Within(t, dnsTTL+5*time.Second, "reaches the new primary", func() error { return reaches("db.example.com", paymentsIP) })
 	t.Logf("with a TTL of %v, the client has reconnected after %v", dnsTTL, time.Since(changed))
 
 	writeFile(t, entries, sidecar, 0o644)
-	web.envoy.WaitFor(t, time.Minute, "closes the session without an entry", func() error {
+	process.Within(t, time.Minute, "closes the session without an entry", func() error {
 		if conn.Ping(t.Context()) == nil {
 			return errors.New("it is open")
 		}

@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/chancery-project/chancery/internal/enforcement"
+	"github.com/chancery-project/chancery/test/process"
 )
 
 // guardedPod is the pod shop/client behind a real ztunnel. It echoes on port 8080.
@@ -130,7 +131,7 @@ func connectEcho(from proxy.Dialer, addr string) (net.Conn, error) {
 
 func awaitEcho(t *testing.T, from proxy.Dialer, addr string) (conn net.Conn) {
 	t.Helper()
-	Eventually(t, phaseTime, "a connection to "+addr+" is open", func() (err error) {
+	Eventually(t, patience, "a connection to "+addr+" is open", func() (err error) {
 		conn, err = connectEcho(from, addr)
 		return err
 	})
@@ -140,7 +141,7 @@ func awaitEcho(t *testing.T, from proxy.Dialer, addr string) (conn net.Conn) {
 
 func awaitClosed(t *testing.T, conn net.Conn, by string) {
 	t.Helper()
-	Eventually(t, 30*time.Second, "the connection is closed by "+by, func() error {
+	process.Within(t, 30*time.Second, "the connection is closed by "+by, func() error {
 		if carriesData(conn) == nil {
 			return errors.New("it still carries data")
 		}

@@ -22,7 +22,7 @@ func TestJWTFilesFollowATaint(t *testing.T) {
 	watcher := StartChancery(t, "watch", dir, "svid", "watch", "--socket", "agent.sock", "--jwt", "--audience", "db",
 		"--write", "jwt", "--", "echo", "reloaded")
 	keyOtherThan := func(old string) (key string) {
-		watcher.WaitFor(t, machineWait, "writes a token that its bundle verifies", func() error {
+		watcher.WaitFor(t, patience, "writes a token that its bundle verifies", func() error {
 			token, _ := os.ReadFile(filepath.Join(dir, "jwt", "jwt_svid.token"))
 			keys, err := jwtbundle.Load(spiffeid.RequireTrustDomainFromString("cluster.local"),
 				filepath.Join(dir, "jwt", "jwt_bundle.json"))
@@ -43,7 +43,7 @@ func TestJWTFilesFollowATaint(t *testing.T) {
 		return key
 	}
 	first := keyOtherThan("")
-	watcher.WaitLog(t, machineWait, "reloaded")
+	watcher.WaitLog(t, patience, "reloaded")
 	MustRun(t, "jwt", "taint", first, "-c", filepath.Join(dir, "server.yaml"))
 	keyOtherThan(first)
 	if strings.Contains(watcher.Log(), "eyJ") {

@@ -111,7 +111,7 @@ func TestD24ForeignRootsInEnvoy(t *testing.T) {
 		t.Run(strings.NewReplacer("/", "_", ":", "").Replace(name), func(t *testing.T) {
 			t.Parallel()
 			server := StartServerEnvoy(t, EnvoyConfig{Name: "server", SDSSocket: socket, RootName: name, Upstream: StartEcho(t)})
-			server.WaitReady(t, 60*time.Second)
+			server.WaitReady(t)
 			got := ""
 			for _, client := range []string{"A", "B", "C", "D", "E", "1", "2", "k", "o", "x"} {
 				if _, err := w.call(t, server.Listen, client, nil); err == nil {
@@ -151,11 +151,11 @@ func TestD24FederationReachesProxies(t *testing.T) {
 	a := StartAgent(t, s, AgentConfig{Pod: pod, Token: k.BoundToken(t, pod, time.Hour, audience)})
 	all := StartServerEnvoy(t, EnvoyConfig{Name: "all", SDSSocket: a.Socket, RootName: "ALL", Upstream: StartEcho(t)})
 	own := StartServerEnvoy(t, EnvoyConfig{Name: "own", SDSSocket: a.Socket, Upstream: StartEcho(t)})
-	all.WaitReady(t, 60*time.Second)
-	own.WaitReady(t, 60*time.Second)
+	all.WaitReady(t)
+	own.WaitReady(t)
 	wait := func(what string, let bool) {
 		t.Helper()
-		a.WaitFor(t, 30*time.Second, what, func() error {
+		a.WaitFor(t, patience, what, func() error {
 			if _, err := w.call(t, all.Listen, "foreign", nil); (err == nil) != let {
 				return fmt.Errorf("a foreign client: %v", err)
 			}
@@ -179,7 +179,7 @@ func TestD24FederationReachesProxies(t *testing.T) {
 	s.Kill()
 	a.Kill()
 	a.Start(t)
-	a.WaitFor(t, 30*time.Second, "has the foreign roots that it kept", func() error {
+	a.WaitFor(t, patience, "has the foreign roots that it kept", func() error {
 		data, err := os.ReadFile(a.Socket + ".bundle.federation")
 		if err != nil || !strings.Contains(string(data), `"federation":`) {
 			return fmt.Errorf("kept is %q, %v", data, err)

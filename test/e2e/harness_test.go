@@ -22,7 +22,7 @@ import (
 
 func TestHarnessProcessEndsWithItsGroup(t *testing.T) {
 	p := StartProcess(t, ProcessConfig{Name: "sh", Path: "/bin/sh", Args: []string{"-c", "sleep 300 & echo child=$!; wait"}})
-	p.WaitLog(t, 10*time.Second, "child=")
+	p.WaitLog(t, patience, "child=")
 	p.Kill()
 	if exited, err := p.Exited(); !exited || err == nil {
 		t.Errorf("after Kill: exited %v, %v; want true and the signal", exited, err)
@@ -30,7 +30,7 @@ func TestHarnessProcessEndsWithItsGroup(t *testing.T) {
 	if err := p.Signal(syscall.SIGTERM); !errors.Is(err, os.ErrProcessDone) {
 		t.Errorf("signal to an ended process: %v, want %v", err, os.ErrProcessDone)
 	}
-	Eventually(t, 10*time.Second, "the group is gone", func() error {
+	Eventually(t, patience, "the group is gone", func() error {
 		if err := syscall.Kill(-p.PID(), 0); err == nil {
 			return errors.New("a member is left")
 		}
@@ -134,16 +134,16 @@ func TestHarnessEnvoyPair(t *testing.T) {
 		files[name] = &f
 	}
 	server := StartServerEnvoy(t, EnvoyConfig{Name: "server", Files: files["api"], PeerURI: web, Upstream: StartEcho(t)})
-	server.WaitReady(t, 20*time.Second)
+	server.WaitReady(t)
 	client := func(name, cert, peer string) *Envoy {
 		e := StartClientEnvoy(t, EnvoyConfig{Name: name, Files: files[cert], PeerURI: peer, Upstream: server.Listen})
-		e.WaitReady(t, 20*time.Second)
+		e.WaitReady(t)
 		return e
 	}
 
 	good := client("client", "web", api)
 	load := StartLoad(t, LoadConfig{Addr: good.Listen})
-	Eventually(t, 20*time.Second, "100 requests have passed on kept and on fresh connections", func() error {
+	Eventually(t, patience, "100 requests have passed on kept and on fresh connections", func() error {
 		if r := load.Report(); r.KeptOK < 100 || r.FreshOK < 50 {
 			return errors.New(r.String())
 		}

@@ -11,7 +11,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/chancery-project/chancery/internal/lib/needs"
 )
@@ -141,7 +140,7 @@ func (h *proxiedHost) run(args ...string) string {
 
 func (h *proxiedHost) await(args ...string) {
 	h.t.Helper()
-	Eventually(h.t, time.Minute, strings.Join(args, " "), func() error {
+	Eventually(h.t, patience, strings.Join(args, " "), func() error {
 		_, err := h.try(args)
 		return err
 	})

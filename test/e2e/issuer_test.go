@@ -163,13 +163,13 @@ func pluggedIn(t *testing.T, l layout, newKey func(*testing.T) crypto.Signer, de
 	}
 
 	mountSecret(t, dir, l.files(second, between, root))
-	Eventually(t, 20*time.Second, "the new issuer under the same root is in use", func() error { return issues(second) })
+	Eventually(t, patience, "the new issuer under the same root is in use", func() error { return issues(second) })
 
 	foreign := authority(t, "foreign root", newKey(t), nil)
 	refused := func(files map[string]string, why string) {
 		t.Helper()
 		mountSecret(t, dir, files)
-		server.WaitLog(t, 20*time.Second, why)
+		server.WaitLog(t, patience, why)
 		if err := issues(second); err != nil {
 			t.Errorf("after refused files (%s): %v", why, err)
 		}
@@ -184,7 +184,7 @@ func pluggedIn(t *testing.T, l layout, newKey func(*testing.T) crypto.Signer, de
 	refused(l.files(authority(t, "unrelated issuer", newKey(t), foreign), between, root), "unrelated issuer")
 
 	mountSecret(t, dir, l.files(first, between, root))
-	Eventually(t, 20*time.Second, "good files are taken up after refused ones", func() error { return issues(first) })
+	Eventually(t, patience, "good files are taken up after refused ones", func() error { return issues(first) })
 }
 
 // issuesUnder makes a certificate and checks the shape of the answer: the leaf, each intermediate an element, and all roots in the

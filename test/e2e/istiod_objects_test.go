@@ -44,12 +44,12 @@ func TestIstiodCertificateSurvivesRotation(t *testing.T) {
 		}
 		return err
 	}
-	Eventually(t, meshWait, "istiod has a certificate", verify)
+	Eventually(t, patience, "istiod has a certificate", verify)
 	first := root
 	m.waitStatus("")
 	MustRun(t, "rotate", "start", "--root", "--now", "-c", m.chancery.Config)
 	named := false
-	Eventually(t, meshWait, "the rotation is done", func() error {
+	Eventually(t, patience, "the rotation is done", func() error {
 		time.Sleep(300 * time.Millisecond)
 		m.check(verify())
 		out := MustRun(t, "rotate", "status", "-c", m.chancery.Config, "-o", "json")
@@ -90,7 +90,7 @@ func TestIstioCRLsInEnvoy(t *testing.T) {
 	good, _ := leaf()
 	revoked, serial := leaf()
 	published := func(crls int) (text []byte) {
-		Eventually(t, meshWait, fmt.Sprintf("%d CRLs are published", crls), func() error {
+		Eventually(t, patience, fmt.Sprintf("%d CRLs are published", crls), func() error {
 			files, err := m.configMapFiles(meshApps, "istio-ca-crl")(t.Context())
 			if text = files["ca-crl.pem"]; err == nil && strings.Count(string(text), "BEGIN") != crls {
 				err = errors.New(string(text))
@@ -125,10 +125,10 @@ func TestIstioCRLsInEnvoy(t *testing.T) {
 			Name: "server", Files: good, PeerURI: id, Upstream: m.echo, Validation: fmt.Sprintf("crl: {filename: %q}",
 				file),
 		})
-		server.WaitReady(t, meshWait)
+		server.WaitReady(t)
 		client := StartClientEnvoy(t, EnvoyConfig{Name: "client", Files: c.client, PeerURI: id,
 			Upstream: server.Listen})
-		client.WaitReady(t, meshWait)
+		client.WaitReady(t)
 		if _, err := Request(client.Listen, true); (err == nil) != c.accepted {
 			t.Errorf("%s: the request's error is %v; want it accepted: %v", c.name, err, c.accepted)
 		}

@@ -11,7 +11,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/go-jose/go-jose/v4"
 	"github.com/spiffe/go-spiffe/v2/svid/jwtsvid"
@@ -42,7 +41,7 @@ func joinTokenCluster(t *testing.T, parent *Server, name string) *tokenCluster {
 	}}}, "--root", root)
 	s.Start(t)
 	s.WaitReady(t)
-	Eventually(t, time.Minute, "the first key signs, so that `jwt rotate` adds another", func() error {
+	Eventually(t, patience, "the first key signs, so that `jwt rotate` adds another", func() error {
 		return contains(MustRun(t, "jwt", "keys", "-c", s.Config), "ES256  active")
 	})
 	return &tokenCluster{joinMachineAgent(t, s, name), map[string]bool{}}
@@ -83,7 +82,7 @@ func TestOpenBaoAcceptsAFleetsTokens(t *testing.T) {
 	east := joinTokenCluster(t, parent, "east")
 	west := joinTokenCluster(t, parent, "west")
 	both := []*tokenCluster{east, west}
-	Eventually(t, time.Minute, "the parent serves a key of each CA", func() error {
+	Eventually(t, patience, "the parent serves a key of each CA", func() error {
 		if ids := discoveredKeys(t, issuer); len(ids) != 3 {
 			return fmt.Errorf("it serves %q", ids)
 		}
@@ -102,7 +101,7 @@ func TestOpenBaoAcceptsAFleetsTokens(t *testing.T) {
 	logins := 0
 	loginUntil := func(what string, done func() bool, clusters ...*tokenCluster) {
 		t.Helper()
-		Eventually(t, 3*time.Minute, what, func() error {
+		Eventually(t, patience, what, func() error {
 			for _, c := range clusters {
 				logins++
 				if err := c.login(t, bao); err != nil {

@@ -24,6 +24,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/test/apiserver"
+	"github.com/chancery-project/chancery/test/process"
 )
 
 const jwtAudience = "api"
@@ -63,7 +64,7 @@ func startJWTSite(t *testing.T, config any, svidTTL time.Duration) (s *Server, w
 
 func (w *jwtWorkload) connect(t *testing.T) {
 	t.Helper()
-	w.WaitLog(t, time.Minute, "identity renewed") // an SDS fetch would count as a consumer, which migrations wait for
+	w.WaitLog(t, patience, "identity renewed") // an SDS fetch would count as a consumer, which migrations wait for
 	client, err := workloadapi.New(t.Context(), workloadapi.WithAddr("unix://"+w.Socket))
 	if err != nil {
 		t.Fatal(err)
@@ -207,7 +208,7 @@ func TestJWTWorkloadsAcrossKeyRotation(t *testing.T) {
 	}
 	expect("key "+rotated.Next, fromGo, fromPython)
 	for _, w := range []*jwtWorkload{web, db} {
-		Eventually(t, time.Minute, "the cached token is renewed", func() error {
+		process.Within(t, time.Minute, "the cached token is renewed", func() error {
 			if key := jwtKeyID(t, w.mustFetch(t)); key != rotated.Next {
 				return fmt.Errorf("it has key %s", key)
 			}
@@ -225,7 +226,7 @@ func TestJWTWorkloadsAcrossKeyRotation(t *testing.T) {
 		if err, _ := w.validate(t.Context(), tainted); err == nil || !strings.Contains(err.Error(), "(key)") {
 			t.Errorf("the agent's verdict on a tainted key's token: %v", err)
 		}
-		Eventually(t, time.Minute, "go-spiffe loses the key", func() error {
+		process.Within(t, time.Minute, "go-spiffe loses the key", func() error {
 			if _, err := w.validate(t.Context(), tainted); err == nil || !strings.Contains(err.Error(), "no JWT authority") {
 				return fmt.Errorf("got %v", err)
 			}
@@ -260,12 +261,12 @@ func TestJWTWorkloadsWithoutAServer(t *testing.T) {
 
 	db.Kill()
 	db.Start(t) // without an SVID cache, so it has no identity
-	Eventually(t, time.Minute, "the restarted agent validates", func() error {
+	Eventually(t, patience, "the restarted agent validates", func() error {
 		_, err := workloadapi.ValidateJWTSVID(t.Context(), token.Marshal(), jwtAudience, workloadapi.WithAddr("unix://"+db.Socket))
 		return err
 	})
 	s.Start(t)
-	Eventually(t, time.Minute, "tokens are signed again", func() error {
+	Eventually(t, patience, "tokens are signed again", func() error {
 		_, err := web.fetch(t.Context(), "uncached")
 		return err
 	})
@@ -290,13 +291,13 @@ func TestJWTWorkloadsAcrossAMigration(t *testing.T) {
 		return nil
 	}
 	MustRun(t, "trust", "migrate", "start", "--to", "mesh.example", "-c", s.Config)
-	Eventually(t, time.Minute, "tokens are in the new trust domain", exchange)
+	Eventually(t, patience, "tokens are in the new trust domain", exchange)
 	skipTokens(t, s.Config, func() {
 		if err := errors.Join(db.validate(t.Context(), old)); err != nil {
 			t.Fatalf("the old token is rejected before it has expired: %v", err)
 		}
 	})
-	Eventually(t, time.Minute, "the old trust domain is no longer trusted", func() error {
+	process.Within(t, time.Minute, "the old trust domain is no longer trusted", func() error {
 		if err, _ := db.validate(t.Context(), old); err == nil || !strings.Contains(err.Error(), "(trust_domain)") {
 			return errors.Join(exchange(), fmt.Errorf("its token: %v", err))
 		}
@@ -307,7 +308,7 @@ func TestJWTWorkloadsAcrossAMigration(t *testing.T) {
 // skipTokens waits until a migration waits for its old JWT-SVIDs, calls meanwhile, and overrides that gate.
 func skipTokens(t *testing.T, config string, meanwhile func()) {
 	t.Helper()
-	Eventually(t, 90*time.Second, "the migration waits for tokens", func() error {
+	Eventually(t, patience, "the migration waits for tokens", func() error {
 		return contains(MustRun(t, "trust", "migrate", "status", "-c", config, "-o", "json"), `"name": "tokens"`)
 	})
 	meanwhile()

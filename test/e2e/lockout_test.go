@@ -19,9 +19,6 @@ import (
 	"google.golang.org/grpc/credentials"
 )
 
-// phaseTime bounds the wait for one phase of a rotation.
-const phaseTime = 2 * time.Minute
-
 // progress returns the phase of the server's rotation, or else the last one's outcome, and what its gates wait for.
 func (s *Server) progress(t testing.TB) (phase, waiting string) {
 	t.Helper()
@@ -47,7 +44,7 @@ func (s *Server) progress(t testing.TB) (phase, waiting string) {
 // awaitPhase waits until the rotation is in a phase, with gates that mention each of the texts.
 func (s *Server) awaitPhase(t testing.TB, want string, texts ...string) {
 	t.Helper()
-	Eventually(t, 3*phaseTime, "phase "+want, func() error {
+	Eventually(t, 3*patience, "phase "+want, func() error {
 		phase, waiting := s.progress(t)
 		if phase == "done" && want != phase {
 			t.Fatalf("the rotation is done; it should wait in %s for %q", want, texts)
@@ -142,7 +139,7 @@ func startRenewer(t *testing.T, conn *grpc.ClientConn, ask Ask) *renewer {
 			}
 		}
 	})
-	Eventually(t, phaseTime, "a first certificate", func() error {
+	Eventually(t, patience, "a first certificate", func() error {
 		if r.expiry.Load() == nil {
 			return fmt.Errorf("%d failures", r.failures.Load())
 		}

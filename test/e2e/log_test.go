@@ -64,7 +64,7 @@ func TestKillServerFiftyTimes(t *testing.T) {
 	for kill := 1; kill <= kills; kill++ {
 		before, _ := got.soFar()
 		want := 20 + rand.IntN(400) // some kills come in the first second, some during a checkpoint
-		Eventually(t, 30*time.Second, fmt.Sprintf("certificates are issued before kill %d", kill), func() error {
+		Eventually(t, patience, fmt.Sprintf("certificates are issued before kill %d", kill), func() error {
 			if serials, err := got.soFar(); len(serials)-len(before) < want {
 				return fmt.Errorf("%d since the last start; last error: %w", len(serials)-len(before), err)
 			}
@@ -123,7 +123,7 @@ func TestLogCommands(t *testing.T) {
 		t.Fatal(err)
 	}
 	serial := serialOf(cert)
-	Eventually(t, 10*time.Second, "the certificate is in the tree", func() error {
+	Eventually(t, patience, "the certificate is in the tree", func() error {
 		for _, e := range searchLog(t, serial, "-c", server.Config) {
 			if e.Entry.Event == "issued" && bytes.Equal(e.Entry.Certificate, cert.Raw) {
 				return nil

@@ -107,9 +107,9 @@ func envoyHandshake(t *testing.T, issuer *testCA, key crypto.Signer, chain, root
 		files[name] = &f
 	}
 	server := StartServerEnvoy(t, EnvoyConfig{Name: "server", Files: files["api"], PeerURI: web, Upstream: StartEcho(t)})
-	server.WaitReady(t, 20*time.Second)
+	server.WaitReady(t)
 	client := StartClientEnvoy(t, EnvoyConfig{Name: "client", Files: files["web"], PeerURI: api, Upstream: server.Listen})
-	client.WaitReady(t, 20*time.Second)
+	client.WaitReady(t)
 	passage, err := Request(client.Listen, true)
 	if err == nil && !strings.Contains(passage.XFCC, "URI="+web) {
 		t.Errorf("the server saw %q, want URI=%s", passage.XFCC, web)
@@ -135,12 +135,12 @@ func TestMLDSAStory(t *testing.T) {
 	inbound := StartServerEnvoy(t, EnvoyConfig{
 		Name: "inbound", SDSSocket: agentOf(api).Socket, PeerURI: web.SPIFFEID(trustDomain), Upstream: StartEcho(t),
 	})
-	inbound.WaitReady(t, 20*time.Second)
+	inbound.WaitReady(t)
 	webAgent := agentOf(web)
 	outbound := StartClientEnvoy(t, EnvoyConfig{
 		Name: "outbound", SDSSocket: webAgent.Socket, PeerURI: api.SPIFFEID(trustDomain), Upstream: inbound.Listen,
 	})
-	outbound.WaitReady(t, 20*time.Second)
+	outbound.WaitReady(t)
 	if passage, err := Request(outbound.Listen, true); err != nil || !strings.Contains(passage.XFCC, "URI="+web.SPIFFEID(trustDomain)) {
 		t.Errorf("the server saw %q, %v", passage.XFCC, err)
 	}

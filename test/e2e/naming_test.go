@@ -18,6 +18,8 @@ import (
 	rbacv1 "k8s.io/api/rbac/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/yaml"
+
+	"github.com/chancery-project/chancery/test/process"
 )
 
 // network stands for what leads a client to a server: routes, DNS and ARP. An attacker who controls it can redirect
@@ -132,7 +134,7 @@ func (s *Server) names(t *testing.T, service string) (stay, leave []string, err 
 
 func (s *Server) waitNames(t *testing.T, service string, stay, leave []string) {
 	t.Helper()
-	Eventually(t, 30*time.Second, fmt.Sprintf("%s may serve %s, and %s leaves", stay, service, leave), func() error {
+	process.Within(t, 30*time.Second, fmt.Sprintf("%s may serve %s, and %s leaves", stay, service, leave), func() error {
 		a, b, err := s.names(t, service)
 		if err == nil && (!slices.Equal(a, stay) || !slices.Equal(b, leave)) {
 			err = fmt.Errorf("it is %s and %s", a, b)
@@ -144,7 +146,7 @@ func (s *Server) waitNames(t *testing.T, service string, stay, leave []string) {
 // serves checks that requests get to the server with that certificate.
 func serves(t *testing.T, client *Envoy, pod Pod, what string) {
 	t.Helper()
-	Eventually(t, 30*time.Second, what, func() error {
+	process.Within(t, 30*time.Second, what, func() error {
 		p, err := Request(client.Listen, true)
 		if err != nil {
 			return err
@@ -202,7 +204,7 @@ func TestSecureNaming(t *testing.T) {
 	echo := StartEcho(t)
 	serve := func(name string, pod Pod) *Envoy {
 		e := StartServerEnvoy(t, EnvoyConfig{Name: name, SDSSocket: agentOf(pod).Socket, PeerURI: app.SPIFFEID(trustDomain), Upstream: echo})
-		e.WaitReady(t, 20*time.Second)
+		e.WaitReady(t)
 		return e
 	}
 	legitimate := serve("infra", infra)
@@ -210,7 +212,7 @@ func TestSecureNaming(t *testing.T) {
 	road := newNetwork(t)
 	client := func(name, context string) *Envoy {
 		e := StartClientEnvoy(t, EnvoyConfig{Name: name, SDSSocket: appAgent.Socket, RootName: context, Upstream: road.Addr})
-		e.WaitReady(t, 20*time.Second)
+		e.WaitReady(t)
 		return e
 	}
 	road.lead(legitimate)
@@ -232,7 +234,7 @@ func TestSecureNaming(t *testing.T) {
 	server.waitNames(t, datastore, []string{infra.SPIFFEID(trustDomain), next.SPIFFEID(trustDomain)}, nil)
 	successor := serve("infra-2", next)
 	load := StartLoad(t, LoadConfig{Addr: named.Listen, Rate: 50})
-	Eventually(t, 20*time.Second, "requests are served", func() error {
+	Eventually(t, patience, "requests are served", func() error {
 		if r := load.Report(); r.OK < 20 {
 			return errors.New(r.String())
 		}

@@ -60,7 +60,7 @@ func (s *Server) issuersSoFar() int { return strings.Count(s.Log(), `msg="issuer
 
 func (s *Server) waitIssuers(t *testing.T, n int) {
 	t.Helper()
-	s.WaitFor(t, 90*time.Second, fmt.Sprintf("has had %d issuers", n), func() error {
+	s.WaitFor(t, patience, fmt.Sprintf("has had %d issuers", n), func() error {
 		if have := s.issuersSoFar(); have < n {
 			return fmt.Errorf("it has had %d", have)
 		}
@@ -113,7 +113,7 @@ func outage(t *testing.T, s *Server, ask Ask, away, back func()) {
 	have := s.issuersSoFar()
 	away()
 	before := strings.Count(s.Log(), "issuer renewal by the parent CA failed")
-	s.WaitFor(t, 90*time.Second, "has tried to renew its issuer", func() error {
+	s.WaitFor(t, patience, "has tried to renew its issuer", func() error {
 		mustIssue(t, conn, "while the parent is away", ask)
 		if n := strings.Count(s.Log(), "issuer renewal by the parent CA failed"); n == before {
 			return errors.New("not yet")
@@ -126,7 +126,7 @@ func outage(t *testing.T, s *Server, ask Ask, away, back func()) {
 	back()
 	s.waitIssuers(t, have+1)
 	mustIssue(t, conn, "after the parent is back", ask)
-	s.WaitFor(t, 10*time.Second, "says that its parent is up", func() error {
+	s.WaitFor(t, patience, "says that its parent is up", func() error {
 		if up := s.parentUp(t); up != "1" {
 			return fmt.Errorf("chancery_ca_parent_up is %q", up)
 		}
@@ -176,7 +176,7 @@ func TestParentChancery(t *testing.T) {
 		}}}, above.Roots)
 	}
 	refused := below(stranger)
-	refused.WaitLog(t, 30*time.Second, "it is not listed under issuers")
+	refused.WaitLog(t, patience, "it is not listed under issuers")
 	if _, err := httpGet(http.DefaultClient, "http://"+refused.Metrics+"/readyz"); err == nil {
 		t.Error("a server without an issuer says that it is ready")
 	}
@@ -190,9 +190,9 @@ func TestParentChancery(t *testing.T) {
 	have := server.issuersSoFar()
 	server.waitIssuers(t, have+1)
 	above.Kill()
-	server.WaitLog(t, 60*time.Second, "issuer renewal by the parent CA failed; the current issuer remains active")
+	server.WaitLog(t, patience, "issuer renewal by the parent CA failed; the current issuer remains active")
 	before, _ := got.soFar()
-	Eventually(t, 20*time.Second, "certificates are issued while the parent is away", func() error {
+	Eventually(t, patience, "certificates are issued while the parent is away", func() error {
 		if now, _ := got.soFar(); len(now) < len(before)+50 {
 			return fmt.Errorf("%d", len(now)-len(before))
 		}
@@ -239,22 +239,22 @@ func TestParentFiles(t *testing.T) {
 
 	foreign := authority(t, "foreign root", p256(t), nil)
 	mountSecret(t, dir, tlsSecret.files(authority(t, "foreign parent", p256(t), foreign), nil, foreign))
-	server.WaitLog(t, 30*time.Second, "does not lead to a root")
-	server.WaitLog(t, 60*time.Second, "the parent CA did not provide one")
+	server.WaitLog(t, patience, "does not lead to a root")
+	server.WaitLog(t, patience, "the parent CA did not provide one")
 	if _, err := httpGet(http.DefaultClient, "http://"+server.Metrics+"/readyz"); err == nil || !strings.Contains(err.Error(), "parent files") {
 		t.Errorf("without an issuer /readyz says: %v", err)
 	}
 	other := authority(t, "another parent", p256(t), root) // under the same root
 	mountSecret(t, dir, tlsSecret.files(other, nil, root))
 	server.WaitReady(t)
-	Eventually(t, 20*time.Second, "certificates are issued again", func() error {
+	Eventually(t, patience, "certificates are issued again", func() error {
 		_, err := ask.Create(t.Context(), server.Dial(t))
 		return err
 	})
 	verifiesUnder(t, server, ask, server.Roots)
 	server.Kill() // until its issuer has ended: the next start asks for another one
 	have := server.issuersSoFar()
-	Eventually(t, 30*time.Second, "the issuer has ended", func() error {
+	Eventually(t, patience, "the issuer has ended", func() error {
 		var shown struct {
 			Domains []struct {
 				Authorities []struct {
@@ -322,7 +322,7 @@ func TestParentCFSSL(t *testing.T) {
 			"authKeyFile": filepath.Join(dir, "auth.key"), "chainFile": filepath.Join(dir, "chain.pem"),
 		}},
 	}, root)
-	server.WaitLog(t, 30*time.Second, "invalid token")
+	server.WaitLog(t, patience, "invalid token")
 	writeFile(t, filepath.Join(dir, "auth.key"), key+"\n", 0o600)
 	server.WaitReady(t)
 	ask := Ask{Token: k.BoundToken(t, pod, time.Hour, audience)}
@@ -415,7 +415,7 @@ cluster_addr = "https://127.0.0.1:%[3]d"
 		Keys  []string `json:"keys_base64"`
 		Token string   `json:"root_token"`
 	}
-	b.WaitFor(t, 60*time.Second, "is initialised", func() error {
+	b.WaitFor(t, patience, "is initialised", func() error {
 		return b.call("PUT", "sys/init", map[string]any{"secret_shares": 1, "secret_threshold": 1}, &made)
 	})
 	b.token = made.Token
@@ -427,7 +427,7 @@ cluster_addr = "https://127.0.0.1:%[3]d"
 // open unseals it, also after a kill.
 func (b *openbao) open(t *testing.T) {
 	t.Helper()
-	b.WaitFor(t, 60*time.Second, "is unsealed", func() error {
+	b.WaitFor(t, patience, "is unsealed", func() error {
 		var state struct {
 			Sealed bool `json:"sealed"`
 		}
@@ -566,7 +566,7 @@ func TestParentOpenBao(t *testing.T) {
 		s.Kill()
 	}
 	foreign := startParented(t, config("1h", map[string]any{"tokenFile": tokenFile}), authority(t, "another root", p256(t), nil))
-	foreign.WaitLog(t, 30*time.Second, "does not lead to a root")
+	foreign.WaitLog(t, patience, "does not lead to a root")
 	foreign.Kill()
 
 	outage(t, server, ask, func() { bao.Kill() }, func() {

@@ -175,12 +175,12 @@ func sidecarBootstrap(t testing.TB, dir, sdsSocket string, sidecar PilotAgentCon
 }
 
 // WaitSDS waits until the agent serves its certificate and root, and returns both secrets.
-func (a *PilotAgent) WaitSDS(t testing.TB, limit time.Duration) map[string]*tlsv3.Secret {
+func (a *PilotAgent) WaitSDS(t testing.TB) map[string]*tlsv3.Secret {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), limit)
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
 	var secrets map[string]*tlsv3.Secret
-	a.WaitFor(t, limit, "serves its certificate", func() (err error) {
+	a.WaitFor(t, patience, "serves its certificate", func() (err error) {
 		secrets, err = FetchSDS(ctx, a.Socket, "default", "ROOTCA")
 		return err
 	})

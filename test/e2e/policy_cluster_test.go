@@ -73,7 +73,7 @@ func definePolicies(t *testing.T, client dynamic.Interface) {
 		t.Fatalf("definitions of %q", names)
 	}
 	for _, name := range names {
-		Eventually(t, 30*time.Second, name+" are served", func() error {
+		Eventually(t, patience, name+" are served", func() error {
 			_, err := client.Resource(schema.GroupVersionResource{Group: authzs.Group, Version: "v1", Resource: name}).List(t.Context(), metav1.ListOptions{})
 			return err
 		})
@@ -137,9 +137,9 @@ func (m *policyMesh) startWorkloads(web Pod, servers []string, cluster string) {
 	inbound := StartServerEnvoy(t, EnvoyConfig{
 		Name: "web", SDSSocket: m.agent.Socket, PeerURI: m.front.SPIFFEID(trustDomain), Upstream: StartEcho(t), Extensions: PolicyExtensions,
 	})
-	inbound.WaitReady(t, 20*time.Second)
+	inbound.WaitReady(t)
 	m.client = StartClientEnvoy(t, EnvoyConfig{Name: "front", SDSSocket: agent(m.front, nil).Socket, PeerURI: web.SPIFFEID(trustDomain), Upstream: inbound.Listen})
-	m.client.WaitReady(t, 20*time.Second)
+	m.client.WaitReady(t)
 }
 
 func (m *policyMesh) principal() string {
@@ -165,7 +165,7 @@ func (m *policyMesh) denied() error {
 
 func (m *policyMesh) wait(what string, is func() error) {
 	m.t.Helper()
-	Eventually(m.t, 30*time.Second, what, is)
+	Eventually(m.t, patience, what, is)
 }
 
 // how long it takes from now until something is so, looked at all the time.
@@ -327,7 +327,7 @@ func (m *policyMesh) survives() {
 	still("the API server, the server and the agent are dead")
 	m.agent.Start(m.t)
 	m.server.Start(m.t) // it cannot read any policy, and must not say that there is none
-	m.server.WaitFor(m.t, 30*time.Second, "says what it lacks", func() error {
+	m.server.WaitFor(m.t, patience, "says what it lacks", func() error {
 		out, says, err := Run(m.t, "", "policy", "status", "-c", m.server.Config)
 		if err == nil || !strings.Contains(out, "cluster Kubernetes") {
 			return fmt.Errorf("%v: %s%s", err, out, says)

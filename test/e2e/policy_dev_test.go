@@ -6,7 +6,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 )
 
 // TestDevPolicies: `chancery dev --policies DIR` is a place to try policies out: what is written into a file takes effect in an Envoy.
@@ -25,9 +24,9 @@ func TestDevPolicies(t *testing.T) {
 	id := f.SVIDs[0].SPIFFEID
 	account := id[strings.LastIndex(id, "/")+1:]
 	inbound := StartServerEnvoy(t, EnvoyConfig{Name: "web", SDSSocket: socket, PeerURI: id, Upstream: StartEcho(t), Extensions: PolicyExtensions})
-	inbound.WaitReady(t, 20*time.Second)
+	inbound.WaitReady(t)
 	client := StartClientEnvoy(t, EnvoyConfig{Name: "front", SDSSocket: socket, PeerURI: id, Upstream: inbound.Listen})
-	client.WaitReady(t, 20*time.Second)
+	client.WaitReady(t)
 	m := &policyMesh{t: t, client: client}
 	m.wait("nothing is denied while there is no policy", m.allowed)
 	file := filepath.Join(policies, "deny.yaml")

@@ -89,7 +89,7 @@ func (m *smallMesh) generatedProxies() (stop func()) {
 		}, listener...)...)
 		StartProcess(t, ProcessConfig{Name: name, Path: Tool(t, "envoy"), Args: []string{
 			"-c", file, "--disable-hot-restart", "--concurrency", "1",
-		}}).WaitHTTP(t, time.Minute, "http://"+ready+"/healthz/ready")
+		}}).WaitHTTP(t, patience, "http://"+ready+"/healthz/ready")
 	}
 	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: time.Minute}
 	var wg sync.WaitGroup
@@ -127,11 +127,11 @@ func TestPostQuantumRotation(t *testing.T) {
 	inbound := StartServerEnvoy(t, EnvoyConfig{
 		Name: "inbound", SDSSocket: apiAgent.Socket, PeerURI: web, Upstream: StartEcho(t), MLDSA: true,
 	})
-	inbound.WaitReady(t, time.Minute)
+	inbound.WaitReady(t)
 	outbound := StartClientEnvoy(t, EnvoyConfig{
 		Name: "outbound", SDSSocket: webAgent.Socket, PeerURI: api, Upstream: inbound.Listen, MaxRequests: 1, MLDSA: true,
 	})
-	outbound.WaitReady(t, time.Minute)
+	outbound.WaitReady(t)
 	load := StartLoad(t, LoadConfig{Addr: outbound.Listen, Rate: 30, Timeout: time.Minute})
 	expect := func(kt ca.KeyType) {
 		t.Helper()
@@ -192,7 +192,7 @@ func TestPostQuantumRotationWaitsForAnUnconfiguredEnvoy(t *testing.T) {
 	m := startSmallMesh(t, map[string]string{"svidType": "mldsa65"})
 	load, from, _ := m.traffic("shop", "shop")
 	named := []string{"Envoy 1.40 is not known to accept ML-DSA-65 leaves", "docs/reference/post-quantum.md", "shop/web-1"}
-	Eventually(t, time.Minute, "the plan names the Envoys", func() error {
+	Eventually(t, patience, "the plan names the Envoys", func() error {
 		if plan := m.rotate("plan", "--root"); !strings.Contains(plan, "gate verifiers would wait: "+named[0]) {
 			return errors.New(plan)
 		}
@@ -203,7 +203,7 @@ func TestPostQuantumRotationWaitsForAnUnconfiguredEnvoy(t *testing.T) {
 	mustMention(t, m.rotate("status"), named...)
 	from.Kill() // a restarted agent requests a new SVID
 	from.Start(t)
-	if leaf := from.WaitRenewal(t, time.Minute, nil); keyTypeOf(leaf) != ca.P256 {
+	if leaf := from.WaitSVID(t); keyTypeOf(leaf) != ca.P256 {
 		t.Errorf("an agent has a %s key before the gate has passed", keyTypeOf(leaf))
 	}
 	waitForHandshakes(t, load)
@@ -227,7 +227,7 @@ func TestPostQuantumFromInit(t *testing.T) {
 	m.WaitReady(t)
 	_, apiAgent := m.agent("shop", "api")
 	inbound := StartServerEnvoy(t, EnvoyConfig{Name: "in", SDSSocket: apiAgent.Socket, Upstream: StartEcho(t), MLDSA: true})
-	inbound.WaitReady(t, time.Minute)
+	inbound.WaitReady(t)
 	for _, want := range []ca.KeyType{ca.MLDSA87, ca.P256} {
 		_, agent := m.agent("shop", string(want))
 		if want == ca.P256 {
@@ -235,7 +235,7 @@ func TestPostQuantumFromInit(t *testing.T) {
 			agent.Process = StartProcess(t, ProcessConfig{Name: "released-agent", Path: released, Dir: agent.dir,
 				Args: []string{"agent", "-c", "agent.yaml"}})
 		}
-		leaf := agent.WaitRenewal(t, time.Minute, nil)
+		leaf := agent.WaitSVID(t)
 		out := t.TempDir()
 		if keyTypeOf(leaf) != want || leaf.SignatureAlgorithm != x509.MLDSA87 {
 			t.Fatalf("the SVID has a %s key and is signed with %s; want %s", keyTypeOf(leaf), leaf.SignatureAlgorithm, want)
@@ -249,14 +249,14 @@ func TestPostQuantumFromInit(t *testing.T) {
 			Cert: filepath.Join(out, "svid.pem"), Key: filepath.Join(out, "svid_key.pem"),
 			Root: filepath.Join(out, "bundle.pem"),
 		}})
-		client.WaitReady(t, time.Minute)
+		client.WaitReady(t)
 		if _, err := Request(client.Listen, true); err != nil {
 			t.Fatal(err)
 		} else if want == ca.MLDSA87 {
 			m.checkTypes(client.Listen, want)
 		}
 		MustRun(t, "revoke", serialOf(leaf), "-c", m.Config)
-		Eventually(t, time.Minute, "Envoy enforces the CRL", func() error {
+		Eventually(t, patience, "Envoy enforces the CRL", func() error {
 			if _, err := Request(client.Listen, true); err == nil {
 				return errors.New("the revoked SVID is accepted")
 			}

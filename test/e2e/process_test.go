@@ -19,7 +19,11 @@ type (
 	ProcessConfig = process.Config
 )
 
-const pollEvery = process.PollEvery
+const (
+	pollEvery   = process.PollEvery
+	patience    = process.Patience
+	machineWait = patience
+)
 
 // StartProcess starts a program for one test.
 func StartProcess(t testing.TB, cfg ProcessConfig) *Process {

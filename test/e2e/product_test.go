@@ -178,7 +178,7 @@ func (s *Server) Start(t testing.TB) {
 		Name: "server", Path: ChanceryBinary(t), Args: []string{"server", "-c", s.Config}, Dir: s.Dir, Log: filepath.Join(s.Dir, "server.log"),
 	})
 	var addrs map[string]string
-	err := s.Await(30*time.Second, "listens", func() (err error) {
+	err := s.Await(patience, "listens", func() (err error) {
 		addrs, err = readAddrs(addrFile)
 		return err
 	})
@@ -192,7 +192,7 @@ func (s *Server) Start(t testing.TB) {
 // WaitReady waits until /readyz says so.
 func (s *Server) WaitReady(t testing.TB) {
 	t.Helper()
-	s.WaitHTTP(t, 30*time.Second, "http://"+s.Metrics+"/readyz")
+	s.WaitHTTP(t, patience, "http://"+s.Metrics+"/readyz")
 }
 
 // readyNow returns what /readyz says, nil if it is ready.
@@ -441,13 +441,23 @@ func (a *Agent) Leaf(t testing.TB) (*x509.Certificate, error) {
 	return chain[0], nil
 }
 
-// WaitRenewal waits until the agent serves a certificate other than old (nil: any) and returns it.
+// WaitSVID waits until the agent serves a certificate, and returns it.
+func (a *Agent) WaitSVID(t testing.TB) (leaf *x509.Certificate) {
+	t.Helper()
+	a.WaitFor(t, patience, "serves a certificate", func() (err error) {
+		leaf, err = a.Leaf(t)
+		return err
+	})
+	return leaf
+}
+
+// WaitRenewal requires the agent to serve a certificate other than old within the limit, and returns it.
 func (a *Agent) WaitRenewal(t testing.TB, limit time.Duration, old *x509.Certificate) *x509.Certificate {
 	t.Helper()
 	var leaf *x509.Certificate
-	a.WaitFor(t, limit, "serves a new certificate", func() (err error) {
+	process.Within(t, limit, "serves a new certificate", func() (err error) {
 		leaf, err = a.Leaf(t)
-		if err == nil && old != nil && leaf.Equal(old) {
+		if err == nil && leaf.Equal(old) {
 			err = fmt.Errorf("it serves serial %s", serialOf(old))
 		}
 		return err

@@ -90,7 +90,7 @@ func (c envoyCase) pauses(t *testing.T, tool string, now bool) {
 	writeFile(t, services, fmt.Sprintf(programServiceYAML, p.spiffeID(), p.port, c.protocol), 0o600)
 
 	// Envoy 1.36.4 crashes if the Service appears after the proxy's first connection; see docs/reference/proxy.md.
-	Eventually(t, machineWait, "the server has the Service", func() error {
+	Eventually(t, patience, "the server has the Service", func() error {
 		out, _, _ := Run(t, "", "mesh", "status", "-o", "json", "-c", s.server.Config)
 		return contains(out, `"endpoints": 1`)
 	})
@@ -107,7 +107,7 @@ func (c envoyCase) pauses(t *testing.T, tool string, now bool) {
 	proxy := StartProcess(t, ProcessConfig{Name: "envoy", Path: envoy, Args: []string{
 		"-c", bootstrap, "--disable-hot-restart", "--concurrency", "1", "-l", "warn", "--file-flush-interval-msec", "100",
 	}})
-	proxy.WaitFor(t, machineWait, "reaches the program", func() error { return c.call(outbound) })
+	proxy.WaitFor(t, patience, "reaches the program", func() error { return c.call(outbound) })
 	s.awaitHealthy()
 
 	var firstLoss atomic.Pointer[time.Time]
@@ -125,7 +125,7 @@ func (c envoyCase) pauses(t *testing.T, tool string, now bool) {
 		s.admin(t, "rotate", "start", "--root", "--now")
 	} else {
 		s.admin(t, "rotate", "start", "--root")
-		s.awaitStatus(machineWait, "the new root signs", func(status *programStatus) error {
+		s.awaitStatus("the new root signs", func(status *programStatus) error {
 			return contains(status.Rotation.Phase, "reissue")
 		})
 		if firstLoss.Load() != nil {
@@ -134,7 +134,7 @@ func (c envoyCase) pauses(t *testing.T, tool string, now bool) {
 		issued, _ := s.server.Audit(t, func(a auditLine) bool { return a.SPIFFEID == front.ID && a.Serial != "" })
 		s.admin(t, "revoke", issued[len(issued)-1].Serial) // makes it renew
 	}
-	s.awaitStatus(machineWait, "the rotation pauses", func(status *programStatus) error {
+	s.awaitStatus("the rotation pauses", func(status *programStatus) error {
 		if status.Rotation == nil {
 			t.Fatal("the rotation has ended")
 		}
@@ -157,7 +157,7 @@ func (c envoyCase) pauses(t *testing.T, tool string, now bool) {
 
 	began := time.Now()
 	s.admin(t, "rotate", "rollback")
-	proxy.WaitFor(t, time.Minute, "reaches the program again", func() error { return c.call(outbound) })
+	process.Within(t, time.Minute, "reaches the program again", func() error { return c.call(outbound) })
 	t.Logf("repaired %.1f s after the rollback began", time.Since(began).Seconds())
 	s.awaitEnd("rolled back")
 	check(t, c.call(outbound))

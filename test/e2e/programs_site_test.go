@@ -49,7 +49,7 @@ func (s *programSite) watch(name string, flags ...string) *Process {
 	writer := StartChancery(s.t, name+"-writer", dir, append([]string{
 		"svid", "watch", "--socket", s.socket, "--id", "/" + name, "--write", "tls",
 	}, flags...)...)
-	writer.WaitFor(s.t, machineWait, "writes files", func() error {
+	writer.WaitFor(s.t, patience, "writes files", func() error {
 		_, err := os.Stat(filepath.Join(dir, "tls", "bundle.pem"))
 		return err
 	})
@@ -111,10 +111,10 @@ type programStatus struct {
 }
 
 // awaitStatus waits for a condition on the status. It asks seldom, because each time starts a process.
-func (s *programSite) awaitStatus(limit time.Duration, what string, holds func(*programStatus) error) {
+func (s *programSite) awaitStatus(what string, holds func(*programStatus) error) {
 	s.t.Helper()
 	tick := time.Tick(250 * time.Millisecond)
-	Eventually(s.t, limit, what, func() error {
+	Eventually(s.t, patience, what, func() error {
 		<-tick
 		status := new(programStatus)
 		text := s.admin(s.t, "rotate", "status", "-o", "json")
@@ -129,7 +129,7 @@ func (s *programSite) awaitStatus(limit time.Duration, what string, holds func(*
 // awaitEnd waits until no rotation is in progress, and the one that ended last has an outcome.
 func (s *programSite) awaitEnd(outcome string) {
 	s.t.Helper()
-	s.awaitStatus(machineWait, "the rotation has ended", func(status *programStatus) error {
+	s.awaitStatus("the rotation has ended", func(status *programStatus) error {
 		if status.Rotation != nil {
 			return errors.New("it is in progress")
 		}
@@ -222,9 +222,9 @@ func (p *program) call(files *clientFiles) error {
 func (p *program) awaitAnswer() error {
 	call := func() error { return p.call(p.site.files("client")) }
 	if p.process == nil {
-		return process.Poll(machineWait, func() (bool, error) { return false, call() })
+		return process.Poll(patience, func() (bool, error) { return false, call() })
 	}
-	return p.process.Await(machineWait, "answers", call)
+	return p.process.Await(patience, "answers", call)
 }
 
 // restart is a service manager's. No request is made until the program answers again.
@@ -239,7 +239,7 @@ func (p *program) restart() error {
 
 // correct does what an operator would after reading the status: it repairs the set-up, and has the program load it.
 func (p *program) correct() {
-	check(p.t, p.writer.Stop(p.t, machineWait))
+	check(p.t, p.writer.Stop(p.t, patience))
 	p.mistaken = false
 	p.mu.Lock()
 	if p.reload == nil {

@@ -79,7 +79,7 @@ func (s *programSite) awaitHealthy() {
 // awaitHeldBy waits until the rotation waits in distribute for these programs' listeners, and for nothing else.
 func (s *programSite) awaitHeldBy(programs []*program, proven int) {
 	s.t.Helper()
-	s.awaitStatus(machineWait, "the gate names the mistaken listeners", func(status *programStatus) error {
+	s.awaitStatus("the gate names the mistaken listeners", func(status *programStatus) error {
 		r := status.Rotation
 		if r == nil || r.PausedBy != "" || r.Phase != "prepare" && r.Phase != "distribute" {
 			s.t.Fatalf("the rotation is not held in distribute:\n%s", s.admin(s.t, "rotate", "status"))
@@ -116,7 +116,7 @@ func TestProgramsAfterAnUndo(t *testing.T) {
 
 	began := time.Now()
 	s.admin(t, "rotate", "undo")
-	Eventually(t, time.Minute, "etcd accepts the client again", func() error { return etcd.call(s.files("client")) })
+	process.Within(t, time.Minute, "etcd accepts the client again", func() error { return etcd.call(s.files("client")) })
 	t.Logf("etcd works %.1f s after the undo began", time.Since(began).Seconds())
 	stop := etcd.keepCalling()
 	s.awaitEnd("done")
@@ -137,7 +137,7 @@ func (s *programSite) replaceSVID(name string) {
 	s.t.Helper()
 	leaf := s.files(name).pair.Leaf
 	s.admin(s.t, "revoke", serialOf(leaf))
-	Eventually(s.t, machineWait, name+" has another SVID", func() error {
+	Eventually(s.t, patience, name+" has another SVID", func() error {
 		if s.files(name).pair.Leaf.Equal(leaf) {
 			return errors.New("it has the revoked one")
 		}

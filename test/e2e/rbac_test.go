@@ -318,7 +318,7 @@ func (k *Kube) rights(t *testing.T, all []*unstructured.Unstructured) {
 	ztunnel := k.RunPod(t, ns, "ztunnel", "ztunnel-1", "node-a")
 	conn := server.Dial(t)
 	token := k.BoundToken(t, pod, time.Hour, audience)
-	server.WaitFor(t, 20*time.Second, "issues", func() error {
+	server.WaitFor(t, patience, "issues", func() error {
 		_, err := Ask{Token: token}.Create(t.Context(), conn)
 		return err
 	})
@@ -336,7 +336,7 @@ func (k *Kube) rights(t *testing.T, all []*unstructured.Unstructured) {
 	wantRefusal(t, conn, "an unknown key", Ask{Token: ForeignToken(t, "", k.Claims(pod, audience))},
 		codes.Unauthenticated, "TOKEN_REVIEW_REFUSED")
 	MustRun(t, "revoke", "-c", config, pod.SPIFFEID(trustDomain), "--reason", "keyCompromise")
-	server.WaitFor(t, 20*time.Second, "refuses the revoked identity", func() error {
+	server.WaitFor(t, patience, "refuses the revoked identity", func() error {
 		if _, err := (Ask{Token: token}).Create(t.Context(), conn); err == nil {
 			return fmt.Errorf("issued")
 		}
@@ -437,7 +437,7 @@ func grantsOf(t *testing.T, all []*unstructured.Unstructured, kind, name string)
 // its grants. It waits for the latter, since a server does some things now and then only.
 func (k *Kube) uses(t *testing.T, account string, grants map[grant]bool) {
 	t.Helper()
-	Eventually(t, 60*time.Second, "all rights of "+account+" were used", func() error {
+	Eventually(t, patience, "all rights of "+account+" were used", func() error {
 		unused := maps.Clone(grants)
 		for _, e := range k.audited(t, account) {
 			if e.Annotations["authorization.k8s.io/decision"] != "allow" || e.ResponseStatus.Code == 403 {

@@ -92,7 +92,7 @@ func (o *office) refusedOne(t *testing.T, conn *grpc.ClientConn, c refusal) {
 	if got := reasonOf(err); got != c.reason {
 		t.Errorf("reason in the details is %q, want %s (%s)", got, c.reason, st.Message())
 	}
-	Eventually(t, 5*time.Second, "the audit log has the refusal", func() error {
+	Eventually(t, patience, "the audit log has the refusal", func() error {
 		lines, _ := o.Audit(t, denied)
 		if len(lines) <= len(before) {
 			return fmt.Errorf("no new line with reason %s", c.reason)
@@ -151,7 +151,7 @@ func TestRefusalsOfCredentials(t *testing.T) {
 	issuer := k.Claims(o.pod, audience)
 	issuer["iss"] = "https://elsewhere.example"
 	foreign := ForeignToken(t, "", k.Claims(o.pod, audience)) // as another cluster would give its pod of the same names
-	Eventually(t, 10*time.Second, "the watch has brought the later of the deletions", func() error {
+	Eventually(t, patience, "the watch has brought the later of the deletions", func() error {
 		if _, err := (Ask{Token: replacedToken}).Create(t.Context(), conn); err == nil {
 			return errors.New("the pod is still served")
 		}

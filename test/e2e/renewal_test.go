@@ -5,8 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"strings"
 	"testing"
 	"time"
+
+	"github.com/chancery-project/chancery/test/process"
 )
 
 // TestD16RenewalByCertificate: without its token an agent goes on by the SVID that it holds, but neither beyond its pod nor beyond
@@ -34,7 +37,7 @@ func TestD16RenewalByCertificate(t *testing.T) {
 			renewedBy(t, server, leaf, "mtls")
 		}
 		k.DeletePod(t, pod)
-		agent.WaitLog(t, 20*time.Second, "POD_GONE")
+		refusedSoon(t, agent, "POD_GONE")
 		keptUntilItEnds(t, agent)
 	})
 
@@ -46,17 +49,28 @@ func TestD16RenewalByCertificate(t *testing.T) {
 		})
 		// The first renewal comes after 3 to 5 s, the second before or after 7.
 		renewedBy(t, server, agent.WaitRenewal(t, 15*time.Second, withoutToken(t, agent)), "mtls")
-		agent.WaitLog(t, 20*time.Second, "ATTESTATION_TOO_OLD")
+		refusedSoon(t, agent, "ATTESTATION_TOO_OLD")
 		ended := keptUntilItEnds(t, agent)
 		WriteToken(t, agent.TokenFile, k.BoundToken(t, pod, time.Hour, audience))
 		renewedBy(t, server, agent.WaitRenewal(t, 30*time.Second, ended), "token")
 	})
 }
 
+// refusedSoon checks that one of an agent's next renewals is refused.
+func refusedSoon(t *testing.T, a *Agent, reason string) {
+	t.Helper()
+	process.Within(t, 20*time.Second, "the agent logs "+reason, func() error {
+		if !strings.Contains(a.Log(), reason) {
+			return errors.New("not logged")
+		}
+		return nil
+	})
+}
+
 // withoutToken waits for an agent's first certificate and takes its token away.
 func withoutToken(t *testing.T, a *Agent) *x509.Certificate {
 	t.Helper()
-	leaf := a.WaitRenewal(t, 15*time.Second, nil)
+	leaf := a.WaitSVID(t)
 	if err := os.Remove(a.TokenFile); err != nil {
 		t.Fatal(err)
 	}
@@ -79,7 +93,7 @@ func keptUntilItEnds(t *testing.T, a *Agent) *x509.Certificate {
 	if err != nil || time.Now().After(served.NotAfter) {
 		t.Fatalf("after a refusal the agent should serve what it has: %v, %v", served, err)
 	}
-	Eventually(t, 20*time.Second, "the certificate has ended", func() error {
+	Eventually(t, patience, "the certificate has ended", func() error {
 		leaf, err := a.Leaf(t)
 		switch now := time.Now(); {
 		case now.After(served.NotAfter):
@@ -89,7 +103,7 @@ func keptUntilItEnds(t *testing.T, a *Agent) *x509.Certificate {
 		}
 		return fmt.Errorf("not before %v", served.NotAfter)
 	})
-	a.WaitFor(t, 10*time.Second, "is not ready any more", func() error {
+	process.Within(t, 10*time.Second, "is not ready any more", func() error {
 		if a.ready(t) {
 			return errors.New("it says it is")
 		}

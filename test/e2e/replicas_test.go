@@ -24,6 +24,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/chancery-project/chancery/ca/store/postgres/pgtest"
+	"github.com/chancery-project/chancery/test/process"
 )
 
 // sharedStore is the engine that holds the document of three servers.
@@ -153,14 +154,14 @@ func (f *serverFleet) startLoad() {
 	for i := range 3 {
 		pod := f.k.RunPod(f.t, ns, fmt.Sprintf("web-%d", i), fmt.Sprintf("web-%d", i), "node-a")
 		a := StartAgent(f.t, f.servers[i], AgentConfig{Pod: pod, Token: f.k.BoundToken(f.t, pod, time.Hour, audience), TTL: 20 * time.Second, Servers: listen})
-		a.WaitRenewal(f.t, 20*time.Second, nil)
+		a.WaitSVID(f.t)
 		f.agents = append(f.agents, a)
 	}
 	pod = f.k.RunPod(f.t, ns, "bad", "bad-1", "node-b")
 	f.bad = &revoked{pod.SPIFFEID(trustDomain), StartAgent(f.t, f.servers[1], AgentConfig{
 		Pod: pod, Token: f.k.BoundToken(f.t, pod, time.Hour, audience), TTL: time.Hour, Servers: listen[1:2],
 	})}
-	f.bad.agent.WaitRenewal(f.t, 20*time.Second, nil)
+	f.bad.agent.WaitSVID(f.t)
 	f.watchAgents()
 }
 
@@ -213,7 +214,7 @@ func (f *serverFleet) survivesTheStore() {
 	f.store.crash()
 	f.load.more(500, "while the store is dead")
 	for i, s := range f.servers {
-		Eventually(f.t, time.Minute, fmt.Sprintf("status of server %d tells of the store", i), func() error {
+		Eventually(f.t, patience, fmt.Sprintf("status of server %d tells of the store", i), func() error {
 			out, _, _ := Run(f.t, "", "status", "--verbose", "-c", s.Config)
 			if !strings.Contains(out, ", FAILS: ") {
 				return errors.New(out)
@@ -231,7 +232,7 @@ func (f *serverFleet) survivesTheStore() {
 	}
 	f.store.restart()
 	for i, s := range f.servers {
-		Eventually(f.t, time.Minute, fmt.Sprintf("status of server %d is at peace with the store", i), func() error {
+		Eventually(f.t, patience, fmt.Sprintf("status of server %d is at peace with the store", i), func() error {
 			if out, _, _ := Run(f.t, "", "status", "--verbose", "-c", s.Config); strings.Contains(out, ", FAILS: ") {
 				return errors.New(out)
 			}
@@ -245,7 +246,7 @@ func (f *serverFleet) survivesTheStore() {
 func (f *serverFleet) survivesAPause() {
 	f.t.Helper()
 	var holder string
-	Eventually(f.t, 30*time.Second, "a server has the lease", func() error {
+	Eventually(f.t, patience, "a server has the lease", func() error {
 		if holder = f.store.holder(); holder == "" {
 			return errors.New("nobody has it")
 		}
@@ -264,7 +265,7 @@ func (f *serverFleet) survivesAPause() {
 		f.t.Fatal(err)
 	}
 	defer func() { _ = paused.Signal(syscall.SIGCONT) }() // it may have ended
-	Eventually(f.t, 30*time.Second, "another server has the lease", func() error {
+	process.Within(f.t, 30*time.Second, "another server has the lease", func() error {
 		if h := f.store.holder(); h == holder || h == "" {
 			return fmt.Errorf("%q has it", h)
 		}
@@ -287,7 +288,7 @@ func (f *serverFleet) survivesAPause() {
 	f.load.more(300, "after the pause")
 	for i, s := range f.servers {
 		conn := s.Dial(f.t)
-		s.WaitFor(f.t, 90*time.Second, fmt.Sprintf("signs as server %d with the issuer that was imported meanwhile", i), func() error {
+		s.WaitFor(f.t, patience, fmt.Sprintf("signs as server %d with the issuer that was imported meanwhile", i), func() error {
 			cert, err := f.load.ask.Certificate(f.t.Context(), conn)
 			if err != nil {
 				return err
@@ -389,7 +390,7 @@ func (f *serverFleet) checkLogs() {
 	logged := map[string]int{}
 	for i, s := range f.servers {
 		dir := filepath.Join(s.Dir, "log")
-		Eventually(f.t, 20*time.Second, fmt.Sprintf("log %d verifies", i), func() error {
+		Eventually(f.t, patience, fmt.Sprintf("log %d verifies", i), func() error {
 			_, stderr, err := Run(f.t, "", "log", "verify", dir)
 			if err != nil {
 				err = fmt.Errorf("%w: %s", err, stderr)
@@ -422,9 +423,9 @@ func (f *serverFleet) checkLogs() {
 // checkRevocation: what was revoked through one server is known to all, and every agent has the CRLs.
 func (f *serverFleet) checkRevocation() {
 	f.t.Helper()
-	serial := serialOf(f.bad.agent.WaitRenewal(f.t, 10*time.Second, nil))
+	serial := serialOf(f.bad.agent.WaitSVID(f.t))
 	for i, s := range f.servers {
-		Eventually(f.t, 30*time.Second, fmt.Sprintf("server %d lists the revoked certificate, and no log is missing", i), func() error {
+		Eventually(f.t, patience, fmt.Sprintf("server %d lists the revoked certificate, and no log is missing", i), func() error {
 			out, stderr, err := Run(f.t, "", "revoke", "list", "-c", s.Config)
 			if err != nil || !strings.Contains(out, f.bad.id) || strings.Contains(out, "INCOMPLETE") {
 				return fmt.Errorf("%w: %s%s", err, out, stderr)
@@ -433,7 +434,7 @@ func (f *serverFleet) checkRevocation() {
 		})
 	}
 	for i, a := range f.agents {
-		Eventually(f.t, 30*time.Second, fmt.Sprintf("the CRLs of agent %d list %s", i, serial), func() error {
+		Eventually(f.t, patience, fmt.Sprintf("the CRLs of agent %d list %s", i, serial), func() error {
 			lists, err := a.CRLs(f.t)
 			if err != nil {
 				return err
@@ -486,8 +487,8 @@ type fleetReport struct {
 	lost    []string
 }
 
-// patience is how long a caller waits for one server.
-const patience = 3 * time.Second
+// callTimeout is how long a caller waits for one server.
+const callTimeout = 3 * time.Second
 
 func startFleetLoad(t *testing.T, conns []*grpc.ClientConn, ask Ask) *fleetLoad {
 	t.Helper()
@@ -517,7 +518,7 @@ func (l *fleetLoad) once(ctx context.Context, conns []*grpc.ClientConn) {
 	var failed []string
 	for _, i := range rand.Perm(len(conns))[:2] {
 		began := time.Now()
-		try, cancel := context.WithTimeout(ctx, patience)
+		try, cancel := context.WithTimeout(ctx, callTimeout)
 		cert, err := l.ask.Certificate(try, conns[i])
 		cancel()
 		if ctx.Err() != nil {
@@ -553,7 +554,7 @@ func (l *fleetLoad) report() fleetReport {
 func (l *fleetLoad) more(n int, when string) {
 	l.t.Helper()
 	before := len(l.certificates())
-	Eventually(l.t, time.Minute, fmt.Sprintf("%d certificates are issued %s", n, when), func() error {
+	Eventually(l.t, patience, fmt.Sprintf("%d certificates are issued %s", n, when), func() error {
 		if have := len(l.certificates()) - before; have < n {
 			return fmt.Errorf("%d so far; lost: %.500v", have, l.report().lost)
 		}
@@ -563,11 +564,5 @@ func (l *fleetLoad) more(n int, when string) {
 
 // until lets the load go on until a time.
 func (l *fleetLoad) until(end time.Time) {
-	l.t.Helper()
-	Eventually(l.t, time.Minute, "the time has come", func() error {
-		if time.Now().Before(end) {
-			return errors.New("not yet")
-		}
-		return nil
-	})
+	time.Sleep(time.Until(end))
 }

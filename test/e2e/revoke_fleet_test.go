@@ -46,7 +46,7 @@ func TestD13RevokeAFleet(t *testing.T) {
 			m.api = m.member(ns, "api", "node-a")
 			m.inbound = StartServerEnvoy(t,
 				EnvoyConfig{Name: "inbound", SDSSocket: m.api.agent.Socket, Upstream: StartEcho(t)})
-			m.inbound.WaitReady(t, time.Minute)
+			m.inbound.WaitReady(t)
 			good := m.client(ns, "good")
 			bad := m.client(ns, "bad")
 			old := m.member(ns, "old", "node-a").agent

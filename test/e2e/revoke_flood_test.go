@@ -47,7 +47,7 @@ func TestRevokeAFloodingIdentity(t *testing.T) {
 	}
 	says := func(code int, want []string, args ...string) {
 		t.Helper()
-		Eventually(t, 3*time.Minute, strings.Join(args, " "), func() error {
+		Eventually(t, patience, strings.Join(args, " "), func() error {
 			got, exit := run(args...)
 			for _, w := range want {
 				if !strings.Contains(got, w) || code >= 0 && exit != code {
@@ -61,7 +61,7 @@ func TestRevokeAFloodingIdentity(t *testing.T) {
 	if got, code := run("revoke", flooder); code != 2 || !strings.Contains(got, flooder+" gets no new certificate") {
 		t.Fatalf("exit code %d: %s", code, got[max(0, len(got)-3000):])
 	}
-	Eventually(t, time.Minute, "its renewal is refused", func() error {
+	process.Within(t, time.Minute, "its renewal is refused", func() error {
 		log, err := os.ReadFile(filepath.Join(dir, "audit.jsonl"))
 		if !strings.Contains(string(log), "IDENTITY_REVOKED") {
 			return fmt.Errorf("the audit log has no refusal (%v)", err)

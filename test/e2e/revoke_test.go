@@ -13,6 +13,8 @@ import (
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"github.com/chancery-project/chancery/test/process"
 )
 
 // syncFaults matches an agent's counters of refused updates and inconsistent logs, if they are above 0.
@@ -35,7 +37,7 @@ func TestD22RevokeAgainstLiveEnvoys(t *testing.T) {
 
 	m.api = m.member(ns, "api", "node-a")
 	m.inbound = StartServerEnvoy(t, EnvoyConfig{Name: "inbound", SDSSocket: m.api.agent.Socket, Resume: true, Upstream: StartEcho(t)})
-	m.inbound.WaitReady(t, 20*time.Second)
+	m.inbound.WaitReady(t)
 	m.old, m.bad = m.client(ns, "old"), m.client(ns, "bad")
 	m.importIssuer("second")
 	m.young = m.client(ns, "young")
@@ -102,11 +104,11 @@ func (m *revokeMesh) revokesAnIdentity() {
 func (m *revokeMesh) saysWhoDoesNotEnforce() {
 	m.t.Helper()
 	lenient := StartServerEnvoy(m.t, EnvoyConfig{Name: "lenient", SDSSocket: m.api.agent.Socket, RootName: "ALL", Upstream: StartEcho(m.t)})
-	lenient.WaitReady(m.t, 20*time.Second)
+	lenient.WaitReady(m.t)
 	if _, err := Request(m.bad.towards(lenient).Listen, true); err != nil {
 		m.t.Errorf("an Envoy with the context ALL refuses a revoked client, against the docs: %v", err)
 	}
-	Eventually(m.t, 30*time.Second, "`chancery revoke list` names the proxy that enforces nothing", func() error {
+	Eventually(m.t, patience, "`chancery revoke list` names the proxy that enforces nothing", func() error {
 		if list := MustRun(m.t, "revoke", "list", "-c", m.server.Config); !strings.Contains(list, "1 subscription to ALL") || !strings.Contains(list, m.api.id) {
 			return errors.New(list)
 		}
@@ -119,7 +121,7 @@ func (m *revokeMesh) goesOnWithoutTheServer() {
 	m.t.Helper()
 	m.server.Kill()
 	late := StartServerEnvoy(m.t, EnvoyConfig{Name: "late", SDSSocket: m.api.agent.Socket, Upstream: StartEcho(m.t)})
-	late.WaitReady(m.t, 20*time.Second)
+	late.WaitReady(m.t)
 	for _, c := range []*revokeClient{m.old, m.young} {
 		if _, err := Request(c.towards(late).Listen, true); err != nil {
 			m.t.Errorf("%s, with the server down: %v", c.id, err)
@@ -140,7 +142,7 @@ func (m *revokeMesh) agentsAgree() {
 	writeFile(m.t, checkpoints, m.old.agent.page(m.t, "/checkpoints"), 0o600)
 	MustRun(m.t, "log", "verify", filepath.Join(m.server.Dir, "log"), "--checkpoint", checkpoints)
 	for _, c := range []*revokeMember{m.api, m.old.revokeMember, m.bad.revokeMember, m.young.revokeMember} {
-		c.agent.WaitFor(m.t, 2*time.Minute, "is in touch with the server, with CRLs of both issuers", func() error {
+		c.agent.WaitFor(m.t, patience, "is in touch with the server, with CRLs of both issuers", func() error {
 			metrics := c.agent.page(m.t, "/metrics")
 			for _, want := range []string{
 				"chancery_agent_sync_connected 1", "chancery_agent_crls_withheld 0",
@@ -166,7 +168,7 @@ func (m *revokeMesh) agentsAgree() {
 func (m *revokeMesh) revokesAServer() {
 	m.t.Helper()
 	m.revoke(m.api.id)
-	Eventually(m.t, 20*time.Second, "the old client refuses the revoked server", func() error {
+	process.Within(m.t, 20*time.Second, "the old client refuses the revoked server", func() error {
 		if _, err := Request(m.old.envoy.Listen, true); err == nil {
 			return errors.New("it still takes it")
 		}
@@ -256,7 +258,7 @@ func (m *revokeMesh) member(ns, account, node string) *revokeMember {
 
 func (m *revokeMember) leaf() *x509.Certificate {
 	m.t.Helper()
-	return m.agent.WaitRenewal(m.t, 20*time.Second, nil)
+	return m.agent.WaitSVID(m.t)
 }
 
 func (m *revokeMember) serial() string { return serialOf(m.leaf()) }
@@ -280,7 +282,7 @@ func (m *revokeMesh) client(ns, account string) *revokeClient {
 func (c *revokeClient) towards(inbound *Envoy) *Envoy {
 	c.t.Helper()
 	e := StartClientEnvoy(c.t, EnvoyConfig{Name: c.name + "-to-" + inbound.Name, SDSSocket: c.agent.Socket, PeerURI: c.api.id, Resume: true, Upstream: inbound.Listen})
-	e.WaitReady(c.t, 20*time.Second)
+	e.WaitReady(c.t)
 	return e
 }
 
@@ -308,7 +310,7 @@ func (c *revokeClient) waitRefused() {
 	c.t.Helper()
 	const stat = "listener.127.0.0.1_0.ssl.fail_verify_error"
 	began := time.Now()
-	Eventually(c.t, 20*time.Second, "the revoked client is refused", func() error {
+	process.Within(c.t, 20*time.Second, "the revoked client is refused", func() error {
 		if _, err := Request(c.envoy.Listen, true); err == nil {
 			return errors.New("it is let in")
 		}
@@ -330,7 +332,7 @@ func (c *revokeClient) waitRefused() {
 func (c *revokeClient) waitServed(old string) {
 	c.t.Helper()
 	began := time.Now()
-	Eventually(c.t, 3*time.Minute, "the client works again, with another certificate", func() error {
+	Eventually(c.t, patience, "the client works again, with another certificate", func() error {
 		p, err := Request(c.envoy.Listen, true)
 		if err == nil && p.ClientSerial == strings.TrimLeft(old, "0") {
 			err = errors.New("with the revoked one")

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/chancery-project/chancery/test/process"
 )
 
 // TestAgentOffDuringRotation: agents that were off during a whole root rotation come back: by what they kept; by a file of roots that
@@ -28,7 +30,7 @@ func TestAgentOffDuringRotation(t *testing.T) {
 	}
 	old := r.authorities()
 	for _, a := range all {
-		a.WaitFor(t, 20*time.Second, "is ready", func() error { return readyAgent(t, a.Agent) })
+		a.WaitFor(t, patience, "is ready", func() error { return readyAgent(t, a.Agent) })
 	}
 	for _, a := range all {
 		a.Kill()
@@ -42,7 +44,7 @@ func TestAgentOffDuringRotation(t *testing.T) {
 
 	back := func(name string) {
 		t.Helper()
-		all[name].WaitFor(t, 30*time.Second, "serves an SVID of the new issuer", func() error {
+		process.Within(t, 30*time.Second, "serves an SVID of the new issuer", func() error {
 			if err := readyAgent(t, all[name].Agent); err != nil {
 				return err
 			}
@@ -63,7 +65,7 @@ func TestAgentOffDuringRotation(t *testing.T) {
 
 	all["lost"].forgets(t)
 	all["lost"].Start(t)
-	all["lost"].WaitLog(t, 30*time.Second, "serverRoots")
+	all["lost"].WaitLog(t, patience, "serverRoots")
 	line := ""
 	for l := range strings.Lines(all["lost"].Log()) {
 		if strings.Contains(l, "serverRoots") {

@@ -143,7 +143,7 @@ func (r *ringClusters) revokesEverywhere() {
 	r.t.Logf("revoke returned after %v: %v\n%s%s", time.Since(began).Round(time.Millisecond), err, stdout, stderr)
 	for _, cert := range certs {
 		refused := func() error { return r.refuse(r.nodes, cert) }
-		Eventually(r.t, 2*time.Minute, "every Envoy refuses the revoked identity", refused)
+		process.Within(r.t, 2*time.Minute, "every Envoy refuses the revoked identity", refused)
 	}
 	r.t.Logf("the revocation stops new handshakes in every cluster %v after the command",
 		time.Since(began).Round(time.Millisecond))
@@ -170,7 +170,7 @@ func (r *ringClusters) passesAPartition() {
 	if exitCode(err) != 2 || !strings.Contains(stdout+stderr, "cluster west has not confirmed") {
 		r.t.Errorf("revoke does not name the partitioned cluster: %v\n%s%s", err, stdout, stderr)
 	}
-	Eventually(r.t, 2*time.Minute, "the connected clusters refuse the revoked identity", func() error {
+	process.Within(r.t, 2*time.Minute, "the connected clusters refuse the revoked identity", func() error {
 		return r.refuse(connected, revoked)
 	})
 
@@ -185,7 +185,7 @@ func (r *ringClusters) passesAPartition() {
 	}
 	r.mustRotate("deadline", "1s")
 	past := r.ends(id, "done", clustersLimit)
-	Eventually(r.t, time.Minute, "the connected clusters refuse the stolen issuer", func() error {
+	process.Within(r.t, time.Minute, "the connected clusters refuse the stolen issuer", func() error {
 		return r.refuse(connected, forged)
 	})
 	r.admit(cutOff, forged)
@@ -193,7 +193,7 @@ func (r *ringClusters) passesAPartition() {
 		r.t.Error("east calls west, which has missed the rotation")
 	}
 	_, late := r.west.member(r.nodes[0].pod.Namespace, "meanwhile")
-	late.WaitFor(r.t, time.Minute, "has an SVID from west", func() error { return readyAgent(r.t, late) })
+	late.WaitFor(r.t, patience, "has an SVID from west", func() error { return readyAgent(r.t, late) })
 	r.west.link.heal()
 	began := time.Now()
 	Eventually(r.t, clustersLimit, "west has recovered", func() error {
@@ -262,7 +262,7 @@ func (r *ringClusters) enforcesCRLs() {
 		r.t.Fatalf("revoke: %v: %s", err, stderr)
 	}
 	for _, n := range r.nodes {
-		n.agent.WaitFor(r.t, time.Minute, "serves CRLs", func() error {
+		n.agent.WaitFor(r.t, patience, "serves CRLs", func() error {
 			crls, err := n.agent.CRLs(r.t)
 			if err == nil && len(crls) < len(r.sites) {
 				err = fmt.Errorf("it has %d", len(crls))

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/test/process"
 )
 
 // TestRing tests rotations on real components (decision D8). Whatever is rotated, rolled back or killed, neither
@@ -189,7 +190,7 @@ func rollsBackIn(phase document.Phase) func(*ring) {
 // tells checks what the command says of a rotation that has ended.
 func (r *ring) tells(id, outcome string) {
 	r.t.Helper()
-	Eventually(r.t, 30*time.Second, "rotate status tells of the end", func() error {
+	Eventually(r.t, patience, "rotate status tells of the end", func() error {
 		s, err := r.status()
 		switch {
 		case err != nil:
@@ -219,7 +220,7 @@ func (r *ring) renewed(n int) {
 	for _, l := range r.loads {
 		before[l.name] = l.Report()
 	}
-	Eventually(r.t, time.Duration(n+2)*r.cfg.TTL, fmt.Sprintf("%d new certificates are seen on each side", n), func() error {
+	process.Within(r.t, time.Duration(n+2)*r.cfg.TTL, fmt.Sprintf("%d new certificates are seen on each side", n), func() error {
 		r.killer.tick()
 		var errs []error
 		for _, l := range r.loads {

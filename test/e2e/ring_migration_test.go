@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -41,14 +42,14 @@ func movesThereAndBack(r *ring) {
 	r.t.Helper()
 	old := r.steal()
 	pod, off := r.member(r.nodes[0].pod.Namespace, "off")
-	off.WaitFor(r.t, 20*time.Second, "is ready", func() error { return readyAgent(r.t, off) })
+	off.WaitFor(r.t, patience, "is ready", func() error { return readyAgent(r.t, off) })
 	off.Kill()
 	r.movesByShare(old)
 	r.presents(old, false, "after the migration")
 	r.holds(r.authorities().root)
 	r.takesTheNewName()
 	off.Start(r.t)
-	off.WaitFor(r.t, 30*time.Second, "serves an SVID of the domain that came while it was off", func() error {
+	process.Within(r.t, 30*time.Second, "serves an SVID of the domain that came while it was off", func() error {
 		leaf, err := off.Leaf(r.t)
 		if err == nil && leaf.URIs[0].String() != r.names(pod.SPIFFEID(trustDomain))[1] {
 			err = fmt.Errorf("it is %s", leaf.URIs[0])
@@ -166,7 +167,7 @@ func (r *ring) gets() {
 		}
 		return nil
 	}
-	Eventually(r.t, 3*r.cfg.TTL, "everybody has certificates of the domain that the plan gives", func() error {
+	process.Within(r.t, 3*r.cfg.TTL, "everybody has certificates of the domain that the plan gives", func() error {
 		r.passes(5, "to see of which domain they are")
 		errs := []error{only(r.probe.id, r.nodes[probeTarget])}
 		for _, l := range r.loads {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/test/process"
 )
 
 // TestNACKBlocksRotation: an Envoy that rejects the roots holds the rotation up, which says so in Envoy's own words; an admin who knows
@@ -23,7 +24,7 @@ func TestNACKBlocksRotation(t *testing.T) {
 	broken := startRingEnvoy(t, "broken", filepath.Join(SocketDir(t), "in"),
 		EnvoyConfig{SDSSocket: agent.Socket, PeerURI: pod.SPIFFEID(trustDomain), Upstream: StartEcho(t)},
 		EnvoyConfig{SDSSocket: agent.Socket, PeerURI: r.nodes[0].id, Upstream: r.nodes[0].inbound, Anonymous: true, Default: `verify_certificate_hash: ["` + strings.Repeat("z", 64) + `"]`})
-	broken.WaitFor(t, 20*time.Second, "rejects the roots", func() error {
+	broken.WaitFor(t, patience, "rejects the roots", func() error {
 		if n := broken.Stats(t, "update_rejected")["sds.ROOTCA.update_rejected"]; n == 0 {
 			return errors.New("it has not yet")
 		}
@@ -35,7 +36,7 @@ func TestNACKBlocksRotation(t *testing.T) {
 	const because = "the broken proxy is being replaced"
 	blocked := func(phase document.Phase) {
 		t.Helper()
-		Eventually(t, 2*r.cfg.TTL, "the gate waits for the broken Envoy, in its own words, and for nobody else", func() error {
+		process.Within(t, 2*r.cfg.TTL, "the gate waits for the broken Envoy, in its own words, and for nobody else", func() error {
 			s, err := r.status()
 			if err != nil || s.Rotation == nil {
 				return fmt.Errorf("%+v, %w", s, err)

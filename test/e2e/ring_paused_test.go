@@ -24,6 +24,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/test/process"
 )
 
 // A server is paused before a root rotation, declared dead so that the rotation continues, and resumed after the old
@@ -43,7 +44,7 @@ func TestD4PausedReplica(t *testing.T) {
 
 	id := r.begin("--root")
 	r.reaches(id, document.PhaseDistribute, rotationLimit)
-	Eventually(t, time.Minute, "the rotation waits for the replica that sleeps, by name, and for nobody else", func() error {
+	Eventually(t, patience, "the rotation waits for the replica that sleeps, by name, and for nobody else", func() error {
 		s, err := r.status()
 		if err != nil || s.Rotation == nil {
 			return fmt.Errorf("%+v, %w", s, err)
@@ -101,7 +102,7 @@ func newWaker(r *ring, p int) *waker {
 	w.agent = StartAgent(r.t, w.server, AgentConfig{
 		Pod: pod, Token: r.k.BoundToken(r.t, pod, time.Hour, audience), TTL: r.cfg.TTL, Servers: []string{w.relay.addr},
 	})
-	w.agent.WaitLog(r.t, 20*time.Second, "identity renewed")
+	w.agent.WaitLog(r.t, patience, "identity renewed")
 	return w
 }
 
@@ -131,7 +132,7 @@ func (w *waker) wake(old, current string) {
 			}
 		})
 	}
-	Eventually(t, 10*time.Second, "all callers have begun", func() error {
+	Eventually(t, patience, "all callers have begun", func() error {
 		if n := int(begun.Load()); n < len(calls) {
 			return fmt.Errorf("%d of %d", n, len(calls))
 		}
@@ -142,14 +143,14 @@ func (w *waker) wake(old, current string) {
 	w.relay.to(w.server.Listen)
 	since := len(w.agent.Log())
 	w.agent.Start(t)
-	Eventually(t, 20*time.Second, "the agent has begun to ask", func() error {
+	Eventually(t, patience, "the agent has begun to ask", func() error {
 		if w.relay.passing() == 0 {
 			return errors.New("no connection")
 		}
 		return nil
 	})
 	w.r.signal(w.server.Process, syscall.SIGCONT)
-	Eventually(t, time.Minute, "the server that woke signs with the issuer of the day", func() error {
+	Eventually(t, patience, "the server that woke signs with the issuer of the day", func() error {
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		if len(w.current) < 50 {
@@ -211,7 +212,7 @@ func (w *waker) judge(current string) {
 func (w *waker) judgeAgent(current string, since int) {
 	t := w.r.t
 	t.Helper()
-	w.agent.WaitFor(t, 2*w.r.cfg.TTL, "serves an SVID", func() error {
+	process.Within(t, 2*w.r.cfg.TTL, "serves an SVID", func() error {
 		leaf, err := w.agent.Leaf(t)
 		if err == nil && issuerOf(leaf) != current {
 			t.Errorf("the agent serves an SVID of %s, which a server that had slept gave it", issuerOf(leaf))

@@ -179,7 +179,7 @@ type authorities struct {
 func (r *ring) authorities() authorities {
 	r.t.Helper()
 	var a authorities
-	Eventually(r.t, 30*time.Second, "the store shows the document", func() error {
+	Eventually(r.t, patience, "the store shows the document", func() error {
 		d, err := r.document()
 		if err != nil {
 			return err
@@ -233,7 +233,7 @@ func (r *ring) beginBy(args ...string) string {
 		r.t.Fatalf("%v: %v: %s", args, err, stderr)
 	}
 	var id string
-	Eventually(r.t, 10*time.Second, "the rotation is in the document", func() error {
+	Eventually(r.t, patience, "the rotation is in the document", func() error {
 		now, last, err := r.rotation()
 		switch {
 		case err != nil:
@@ -475,7 +475,7 @@ func (r *ring) holds(roots ...string) {
 	if have := r.authorities().roots; !slices.Equal(have, roots) {
 		r.t.Errorf("the document has the roots %v; want %v", have, roots)
 	}
-	Eventually(r.t, r.cfg.TTL, fmt.Sprintf("everybody has %d roots", len(roots)), func() error {
+	process.Within(r.t, r.cfg.TTL, fmt.Sprintf("everybody has %d roots", len(roots)), func() error {
 		if have := r.probe.rootIDs(r.t); !slices.Equal(have, roots) {
 			return fmt.Errorf("go-spiffe has %v; want %v", have, roots)
 		}

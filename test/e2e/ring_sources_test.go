@@ -152,7 +152,7 @@ func replacesCompromisedFiles(t *testing.T) *ring {
 func (r *ring) escapes(old stolen) {
 	r.presents(old, true, "before the compromise")
 	_, gone := r.member(r.nodes[0].pod.Namespace, "gone")
-	gone.WaitRenewal(r.t, time.Minute, nil)
+	gone.WaitSVID(r.t)
 	MustRun(r.t, "svid", "fetch", "--socket", gone.Socket, "--write", r.t.TempDir())
 	gone.Kill()
 	id := r.begin("--root", "--new-root", "generate", "--reason", "compromised", "--deadline", "1s")
@@ -331,7 +331,7 @@ func renewsWithTwin(t *testing.T) *ring {
 
 func (r *ring) startsByItself() (id string) {
 	r.t.Helper()
-	Eventually(r.t, time.Minute, "a rotation starts", func() error {
+	Eventually(r.t, patience, "a rotation starts", func() error {
 		now, _, err := r.rotation()
 		if now == nil {
 			wait(r.t.Context(), 200*time.Millisecond)
@@ -378,7 +378,7 @@ func (r *ring) isUnder(root string, old stolen) {
 	pool := x509.NewCertPool()
 	keepsKey := false
 	for _, s := range r.servers {
-		s.WaitFor(r.t, time.Minute, "has only the new root in roots.pem", func() error {
+		s.WaitFor(r.t, patience, "has only the new root in roots.pem", func() error {
 			roots, err := parseCerts([]byte(readFile(r.t, s.Roots)))
 			if err != nil || len(roots) != 1 || authorityID(roots[0]) != root {
 				return fmt.Errorf("it has %d roots: %v", len(roots), err)
@@ -431,7 +431,7 @@ func (r *ring) removesSource(key string, remove func(*serverYAML)) {
 	r.finds("source.unused", key)
 	r.reconfigure(remove)
 	_, late := r.member(r.nodes[0].pod.Namespace, "late") // the servers still sign
-	late.WaitRenewal(r.t, time.Minute, nil)
+	late.WaitSVID(r.t)
 	r.healthy()
 }
 
@@ -440,7 +440,7 @@ type statusFinding struct{ ID, Subject, Problem string }
 // awaitFindings runs `chancery status` until check accepts its findings.
 func awaitFindings(t *testing.T, s *Server, what string, check func([]statusFinding) bool) {
 	t.Helper()
-	Eventually(t, 2*time.Minute, what, func() error {
+	Eventually(t, patience, what, func() error {
 		out, stderr, _ := Run(t, "", "status", "-o", "json", "-c", s.Config) // findings set the exit code
 		var status struct{ Findings []statusFinding }
 		if err := json.Unmarshal([]byte(out), &status); err != nil || !check(status.Findings) {

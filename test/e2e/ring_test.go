@@ -19,6 +19,8 @@ import (
 	"time"
 
 	"golang.org/x/time/rate"
+
+	"github.com/chancery-project/chancery/test/process"
 )
 
 // ring is the world in which rotations are proved: three servers on one PostgreSQL, and four Envoys, each of which is a server for
@@ -382,7 +384,7 @@ func (r *ring) startNodes(ns string) {
 		n.Envoy = startRingEnvoy(r.t, fmt.Sprintf("ring-%d", i), n.inbound, in, out)
 	}
 	for _, n := range r.nodes {
-		n.WaitReady(r.t, 30*time.Second)
+		n.WaitReady(r.t)
 	}
 }
 
@@ -430,7 +432,7 @@ func (r *ring) startSidecar(ns string) {
 		Pod: pod, Token: r.k.BoundToken(r.t, pod, time.Hour, audience), CAAddr: r.servers[0].Listen, CARootFile: roots, SecretTTL: r.cfg.TTL,
 		Client: &EnvoyConfig{Name: "sidecar", PeerURI: target.id, Upstream: target.inbound, MaxRequests: 5},
 	})
-	r.sidecar.Envoy.WaitReady(r.t, 30*time.Second)
+	r.sidecar.Envoy.WaitReady(r.t)
 }
 
 // startLoads keeps each client busy.
@@ -452,7 +454,7 @@ func (r *ring) startLoads() {
 func (r *ring) passes(n int, when string) {
 	r.t.Helper()
 	r.window()
-	Eventually(r.t, 30*time.Second, fmt.Sprintf("%d requests pass on each edge %s", n, when), func() error {
+	Eventually(r.t, patience, fmt.Sprintf("%d requests pass on each edge %s", n, when), func() error {
 		for _, l := range r.loads {
 			if have := sum(l.issuers()); have < n {
 				return fmt.Errorf("%d from %s: %v", have, l.name, l.Report())
@@ -492,7 +494,7 @@ func (r *ring) under(issuer string) {
 		}
 		return nil
 	}
-	Eventually(r.t, 2*r.cfg.TTL, "all certificates on the wire are of issuer "+issuer, func() error {
+	process.Within(r.t, 2*r.cfg.TTL, "all certificates on the wire are of issuer "+issuer, func() error {
 		r.passes(10, "to see whose certificates they show")
 		var errs []error
 		for _, l := range r.loads {

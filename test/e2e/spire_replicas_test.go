@@ -37,7 +37,7 @@ func TestFollowSPIREOnTwoReplicas(t *testing.T) {
 	other.register("/web")
 	agent := joinMachineAgent(t, other.server, "vm")
 	envoy := StartServerEnvoy(t, EnvoyConfig{Name: "web", SDSSocket: agent.socket, Upstream: StartEcho(t)})
-	envoy.WaitReady(t, moveWait)
+	envoy.WaitReady(t)
 	accepts := func(when string, svid *x509svid.SVID, want bool) {
 		t.Helper()
 		pair := &tls.Certificate{PrivateKey: svid.PrivateKey}

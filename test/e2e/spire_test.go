@@ -25,6 +25,7 @@ import (
 	"github.com/spiffe/go-spiffe/v2/svid/x509svid"
 	"github.com/spiffe/go-spiffe/v2/workloadapi"
 
+	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/mtls"
 	own "github.com/chancery-project/chancery/trust/spiffebundle"
@@ -87,7 +88,7 @@ plugins {
 	s.Process = StartProcess(t, ProcessConfig{
 		Name: "spire-server", Path: path, Args: []string{"run", "-config", filepath.Join(s.dir, "server.conf")}, Dir: s.dir, Env: []string{"SSL_CERT_FILE=" + webRoots},
 	})
-	err = s.Await(30*time.Second, "is healthy", func() error {
+	err = s.Await(patience, "is healthy", func() error {
 		_, err := s.try("healthcheck")
 		return err
 	})
@@ -293,7 +294,7 @@ func (f *federated) startWorkload() {
 // knows waits until our workload has so many roots of a trust domain.
 func (f *federated) knows(name string, roots int) {
 	f.t.Helper()
-	Eventually(f.t, time.Minute, fmt.Sprintf("our workload has %d roots of %s", roots, name), func() error {
+	Eventually(f.t, patience, fmt.Sprintf("our workload has %d roots of %s", roots, name), func() error {
 		n := 0
 		if b := f.bundleOf(mustDomain(f.t, name)); b != nil {
 			n = len(b.Roots())
@@ -413,7 +414,7 @@ func (f *federated) chancery(args ...string) string {
 func (f *federated) spireRefreshes(roots int) {
 	f.t.Helper()
 	f.spire.run("federation", "refresh", "-id", trustDomain)
-	Eventually(f.t, 20*time.Second, fmt.Sprintf("SPIRE has %d roots of ours", roots), func() error {
+	Eventually(f.t, patience, fmt.Sprintf("SPIRE has %d roots of ours", roots), func() error {
 		out, err := f.spire.try("bundle", "list", "-id", "spiffe://"+trustDomain, "-format", "spiffe")
 		if err != nil {
 			return err
@@ -568,7 +569,7 @@ func (f *federated) spireRotates() {
 	f.spire.run("localauthority", "x509", "taint", "-authorityID", before)
 	f.spire.run("localauthority", "x509", "revoke", "-authorityID", before)
 	// Its endpoint shows an SVID of the new authority by now, which the bundle of before verifies.
-	Eventually(t, 30*time.Second, "our server fetches SPIRE's bundle", func() error {
+	Eventually(t, patience, "our server fetches SPIRE's bundle", func() error {
 		_, stderr, err := Run(t, "", "trust", "refresh", spireDomain, "-c", f.server.Config)
 		if err != nil {
 			return errors.New(stderr)
@@ -576,7 +577,7 @@ func (f *federated) spireRotates() {
 		return nil
 	})
 	f.knows(spireDomain, 1)
-	Eventually(t, 10*time.Second, "the connection under the revoked authority ends", func() error {
+	process.Within(t, 10*time.Second, "the connection under the revoked authority ends", func() error {
 		if echoes(open) == nil {
 			return errors.New("it is open")
 		}
@@ -592,7 +593,7 @@ func (f *federated) weRotate() {
 	web := f.spire.mint("/web")
 	before := f.root()
 	f.chancery("rotate", "start", "--root")
-	Eventually(t, time.Minute, "the rotation waits for those who federate", func() error {
+	Eventually(t, patience, "the rotation waits for those who federate", func() error {
 		if out := f.chancery("rotate", "status"); !strings.Contains(out, "readers") { // for five times the refresh hint
 			return errors.New(out)
 		}
@@ -601,7 +602,7 @@ func (f *federated) weRotate() {
 	f.spireRefreshes(2)
 	f.knows(trustDomain, 2)
 	f.chancery("rotate", "override", "readers", "--because", "the one who federates has it")
-	Eventually(t, time.Minute, "our workload has an SVID under the new root", func() error {
+	Eventually(t, patience, "our workload has an SVID under the new root", func() error {
 		trusted := f.bundleOf(mustDomain(t, trustDomain)).HasRoot(before) // first: it may leave once the SVID has
 		if !f.root().Equal(before) {
 			return nil
@@ -612,7 +613,7 @@ func (f *federated) weRotate() {
 		return errors.New(f.chancery("rotate", "status"))
 	})
 	f.accepted("our new root", web)
-	Eventually(t, 2*time.Minute, "the rotation finishes", func() error {
+	Eventually(t, patience, "the rotation finishes", func() error {
 		if out := f.chancery("rotate", "status"); !strings.Contains(out, "No rotation is in progress") {
 			return errors.New(out)
 		}

@@ -199,7 +199,7 @@ func (w *secretHistory) keep(s *corev1.Secret) {
 // all returns what was kept, once it has what the API server has now.
 func (w *secretHistory) all() []kept {
 	w.t.Helper()
-	Eventually(w.t, 30*time.Second, "the watch has brought all documents", func() error {
+	Eventually(w.t, patience, "the watch has brought all documents", func() error {
 		s, err := w.k.Client.CoreV1().Secrets(w.namespace).Get(w.t.Context(), w.name, metav1.GetOptions{})
 		if err != nil {
 			return err

@@ -26,9 +26,9 @@ func TestStoryTokenToEnvoyMTLS(t *testing.T) {
 	apiAgent := agentOf(api)
 
 	inbound := StartServerEnvoy(t, EnvoyConfig{Name: "inbound", SDSSocket: apiAgent.Socket, PeerURI: web.SPIFFEID(trustDomain), Upstream: StartEcho(t)})
-	inbound.WaitReady(t, 20*time.Second)
+	inbound.WaitReady(t)
 	outbound := StartClientEnvoy(t, EnvoyConfig{Name: "outbound", SDSSocket: webAgent.Socket, PeerURI: api.SPIFFEID(trustDomain), Upstream: inbound.Listen})
-	outbound.WaitReady(t, 20*time.Second)
+	outbound.WaitReady(t)
 	load := StartLoad(t, LoadConfig{Addr: outbound.Listen, Rate: 100})
 
 	waitRotations(t, load, 5, 5) // the first ones and four rotations
@@ -64,7 +64,7 @@ func TestStoryTokenToEnvoyMTLS(t *testing.T) {
 func waitRotations(t *testing.T, load *Load, client, server int) {
 	t.Helper()
 	before := load.Report()
-	Eventually(t, 60*time.Second, fmt.Sprintf("%d new client and %d new server certificates are seen", client, server), func() error {
+	Eventually(t, patience, fmt.Sprintf("%d new client and %d new server certificates are seen", client, server), func() error {
 		r := load.Report()
 		c := len(r.ClientSerials) - len(before.ClientSerials)
 		s := len(r.ServerSerials) - len(before.ServerSerials)
@@ -89,7 +89,7 @@ func refusedByPeer(t *testing.T, side string, e *Envoy, stat string, counting *E
 	if counting == nil {
 		counting = e
 	}
-	e.WaitReady(t, 20*time.Second)
+	e.WaitReady(t)
 	before := counting.Stats(t, "fail_verify_san")[stat]
 	for range 5 {
 		if p, err := Request(e.Listen, true); err == nil || !strings.Contains(err.Error(), "503") {
@@ -125,13 +125,13 @@ func TestStoryIstioAgent(t *testing.T) {
 	server := StartServer(t, k.Cluster(k.ServerKubeconfig(t)))
 	apiAgent := StartAgent(t, server, AgentConfig{Pod: api, Token: k.BoundToken(t, api, time.Hour, audience), TTL: 8 * time.Second})
 	inbound := StartServerEnvoy(t, EnvoyConfig{Name: "inbound", SDSSocket: apiAgent.Socket, PeerURI: web.SPIFFEID(trustDomain), Upstream: StartEcho(t)})
-	inbound.WaitReady(t, 20*time.Second)
+	inbound.WaitReady(t)
 
 	sidecar := StartPilotAgent(t, PilotAgentConfig{
 		Pod: web, Token: k.BoundToken(t, web, time.Hour, audience), CAAddr: server.Listen, CARootFile: server.Roots, SecretTTL: 8 * time.Second,
 		Client: &EnvoyConfig{Name: "sidecar", PeerURI: api.SPIFFEID(trustDomain), Upstream: inbound.Listen},
 	})
-	secrets := sidecar.WaitSDS(t, 30*time.Second)
+	secrets := sidecar.WaitSDS(t)
 	chain, err := SecretChain(secrets["default"])
 	if err != nil {
 		t.Fatal(err)
@@ -147,7 +147,7 @@ func TestStoryIstioAgent(t *testing.T) {
 		t.Errorf("the issuer is not signed by the root: %v", err)
 	}
 
-	sidecar.Envoy.WaitReady(t, 20*time.Second)
+	sidecar.Envoy.WaitReady(t)
 	load := StartLoad(t, LoadConfig{Addr: sidecar.Envoy.Listen, Rate: 50})
 	waitRotations(t, load, 4, 4)
 	report := load.Stop()

@@ -105,8 +105,6 @@ type adopted struct {
 	load         *Load
 }
 
-const topologyWait = 2 * time.Minute
-
 func adopt(t *testing.T, chain []*pkitest.CA, roots ...*pkitest.CA) *adopted {
 	m := &adopted{t: t, dir: t.TempDir()}
 	jwks := filepath.Join(t.TempDir(), "jwks.json")
@@ -123,10 +121,10 @@ func adopt(t *testing.T, chain []*pkitest.CA, roots ...*pkitest.CA) *adopted {
 		m.agents = append(m.agents, StartAgent(t, m.server, AgentConfig{Pod: pod, Token: token, TTL: 30 * time.Second}))
 	}
 	m.inbound = StartServerEnvoy(t, EnvoyConfig{Name: "inbound", SDSSocket: m.agents[0].Socket, Upstream: StartEcho(t)})
-	m.inbound.WaitReady(t, topologyWait)
+	m.inbound.WaitReady(t)
 	outbound := StartClientEnvoy(t,
 		EnvoyConfig{Name: "outbound", SDSSocket: m.agents[1].Socket, Upstream: m.inbound.Listen})
-	outbound.WaitReady(t, topologyWait)
+	outbound.WaitReady(t)
 	m.load = StartLoad(t, LoadConfig{Addr: outbound.Listen, Rate: 10})
 	return m
 }
@@ -163,7 +161,7 @@ func (m *adopted) settles(roots ...*pkitest.CA) {
 		return len(have) == len(want) && !slices.ContainsFunc(want, lacks)
 	}
 	between := slices.DeleteFunc(slices.Clone(m.chain), func(c *pkitest.CA) bool { return pki.SelfSigned(c.Cert) })
-	Eventually(m.t, topologyWait, "the server and the agents follow the files", func() error {
+	Eventually(m.t, patience, "the server and the agents follow the files", func() error {
 		if have, err := parseCerts(pkitest.Must(os.ReadFile(m.server.Roots))); err != nil || !same(have, roots) {
 			return fmt.Errorf("roots.pem has other roots (%d): %v", len(have), err)
 		}
@@ -198,7 +196,7 @@ func (m *adopted) revokes() {
 		m.t.Fatalf("before the revocation: %v", err)
 	}
 	MustRun(m.t, "revoke", serialOf(cert.Leaf), "-c", m.server.Config)
-	Eventually(m.t, topologyWait, "Envoy rejects the revoked certificate", func() error {
+	Eventually(m.t, patience, "Envoy rejects the revoked certificate", func() error {
 		if _, err := httpGet(client, "https://"+m.inbound.Listen); err == nil || !strings.Contains(err.Error(), "revoked") {
 			return fmt.Errorf("got %v", err)
 		}
@@ -224,7 +222,7 @@ func (m *adopted) rotates() {
 // waitsFor waits until these gates alone hold the rotation; without any, until it is done.
 func (m *adopted) waitsFor(gates ...string) {
 	m.t.Helper()
-	Eventually(m.t, topologyWait, fmt.Sprint("the rotation waits for ", gates), func() error {
+	Eventually(m.t, patience, fmt.Sprint("the rotation waits for ", gates), func() error {
 		time.Sleep(500 * time.Millisecond) // each look starts a process
 		var status struct {
 			Rotation struct {
@@ -257,7 +255,7 @@ func (m *adopted) waitsFor(gates ...string) {
 func (m *adopted) reports(text string, want bool) {
 	m.t.Helper()
 	for _, command := range []string{"status", "doctor"} {
-		Eventually(m.t, topologyWait, fmt.Sprintf("%s reports %q: %v", command, text, want), func() error {
+		Eventually(m.t, patience, fmt.Sprintf("%s reports %q: %v", command, text, want), func() error {
 			time.Sleep(500 * time.Millisecond)
 			out, stderr, err := Run(m.t, "", command, "-o", "json", "-c", m.server.Config)
 			if !json.Valid([]byte(out)) || strings.Contains(out, text) != want || want && err == nil {

@@ -6,7 +6,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/chancery-project/chancery/test/process"
 )
@@ -23,7 +22,7 @@ func TestAnOverrideAuditsTheSkippedVerifiers(t *testing.T) {
 		_, agent := m.agent("shop", name)
 		StartChancery(t, name, t.TempDir(),
 			append([]string{"svid", "watch", "--socket", agent.Socket, "--write", "tls"}, flags...)...)
-		Eventually(t, time.Minute, "doctor gets an SVID, which must not make it an unknown consumer", func() error {
+		Eventually(t, patience, "doctor gets an SVID, which must not make it an unknown consumer", func() error {
 			out, _, _ := Run(t, "", "doctor", "-o", "json", "-c", filepath.Join(agent.dir, "agent.yaml"))
 			if !strings.Contains(out, "sa/"+name) || strings.Contains(out, "agent.no-identity") ||
 				strings.Contains(out, "agent.down") {
@@ -42,14 +41,14 @@ func TestAnOverrideAuditsTheSkippedVerifiers(t *testing.T) {
 		}
 		return nil
 	}
-	Eventually(t, time.Minute, "the plan names them", func() error {
+	Eventually(t, patience, "the plan names them", func() error {
 		_, ofTheGate, _ := strings.Cut(m.rotate("plan", "--root"), "gate verifiers would wait")
 		return namesTheUnfit(ofTheGate)
 	})
 	m.rotate("start", "--root", "--now")
 	m.awaitGate("distribute", "verifiers")
 	m.rotate("override", "verifiers", "--because", "they are being replaced")
-	Eventually(t, time.Minute, "the audit log names them", func() error {
+	Eventually(t, patience, "the audit log names them", func() error {
 		lines, _ := m.Audit(t, func(a auditLine) bool { return strings.Contains(a.Detail, "left phase distribute without") })
 		return namesTheUnfit(fmt.Sprint(lines))
 	})

@@ -109,7 +109,7 @@ func (c *waypointCluster) startEnvoy(t *testing.T, s *Server) {
 // expectWithHeader sends the waypoint what its ztunnel would.
 func (c *waypointCluster) expectWithHeader(t *testing.T, caller, dialed, path, want string) {
 	t.Helper()
-	c.envoy.WaitFor(t, time.Minute, caller+" calls "+dialed+path, func() error {
+	c.envoy.WaitFor(t, patience, caller+" calls "+dialed+path, func() error {
 		conn, err := c.pods[0].Dial("tcp", "127.0.0.1:15088")
 		if err != nil {
 			return err
@@ -194,7 +194,7 @@ func TestWaypointsOnTwoClusters(t *testing.T) {
 {apiVersion: security.istio.io/v1, kind: AuthorizationPolicy, metadata: {name: ask, namespace: shop},
  spec: {targetRefs: [{kind: Service, name: cart}], action: CUSTOM, provider: {name: node}, rules: [{}]}}`, 0o600)
 	c1.expectWithHeader(t, "web", globalService, "/asked", "c1 web")
-	Eventually(t, phaseTime, "why names the way past the waypoint", func() error {
+	Eventually(t, patience, "why names the way past the waypoint", func() error {
 		out, _, _ := Run(t, "", "why", "-c", s.Config, "--cluster", "c1", "--from", "shop/stranger", "--to", "shop/cart:80")
 		if !strings.Contains(out, "can avoid the waypoint's policies by dialing shop/cart:8080") {
 			return errors.New(out)
@@ -223,7 +223,7 @@ func testWaypointsWithZtunnels(t *testing.T, s *Server, outsider *netHost, c1, c
 	stranger := c1.pod(t, "stranger")
 	expect := func(from *netHost, target, want string) {
 		t.Helper()
-		c2.envoy.WaitFor(t, time.Minute, target+" answers alike 20 times", func() error {
+		c2.envoy.WaitFor(t, patience, target+" answers alike 20 times", func() error {
 			for range 20 {
 				if got := from.get("http://" + target); got != want {
 					return fmt.Errorf("got %q, want %q", got, want)

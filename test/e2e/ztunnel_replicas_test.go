@@ -93,13 +93,13 @@ func (r *ambientReplicas) startZtunnels(t *testing.T, env ...string) *ambient {
 			go func() { io.Copy(c, c); c.Close() }()
 		}
 	}(a.pods[1].listen(t, ":8080"))
-	a.ztunnel.WaitFor(t, phaseTime, "carries a request", a.request)
+	a.ztunnel.WaitFor(t, patience, "carries a request", a.request)
 	return a
 }
 
 // domainAt returns the trust domain that a replica sends to ztunnels.
 func (r *ambientReplicas) domainAt(t *testing.T, s *Server) string {
-	ctx, cancel := context.WithTimeout(t.Context(), phaseTime)
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
 	stream, err := discovery.NewAggregatedDiscoveryServiceClient(s.Dial(t)).DeltaAggregatedResources(
 		metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer "+r.tokens[0], "clusterid", "c1"))
@@ -119,7 +119,7 @@ func (r *ambientReplicas) domainAt(t *testing.T, s *Server) string {
 func (r *ambientReplicas) awaitDomain(t *testing.T, want string) {
 	t.Helper()
 	for i, s := range r.servers {
-		Eventually(t, phaseTime, fmt.Sprint("replica ", i, " sends ", want), func() error {
+		Eventually(t, patience, fmt.Sprint("replica ", i, " sends ", want), func() error {
 			if got := r.domainAt(t, s); got != want {
 				return fmt.Errorf("it sends %q", got)
 			}
@@ -153,7 +153,7 @@ func TestZtunnelMigrationOnTwoReplicas(t *testing.T) {
 		traffic = func() (stop func()) {
 			began := time.Now()
 			for range 5 { // the first may precede a switch
-				a.ztunnel.WaitFor(t, phaseTime, "carries a request", a.request)
+				a.ztunnel.WaitFor(t, patience, "carries a request", a.request)
 				time.Sleep(100 * time.Millisecond)
 			}
 			t.Logf("5 requests, 100 ms apart, took %v", time.Since(began))
@@ -167,7 +167,7 @@ func TestZtunnelMigrationOnTwoReplicas(t *testing.T) {
 	for domain, why := range map[string]string{"mesh.exampel": "does not issue", "mesh.example": "replica chancery-0"} {
 		r.restart(t, second, domain)
 		r.awaitDomain(t, trustDomain)
-		Eventually(t, phaseTime, "mesh status warns of "+domain, func() error {
+		Eventually(t, patience, "mesh status warns of "+domain, func() error {
 			if out, _, _ := Run(t, "", "mesh", "status", "-c", second.Config); !strings.Contains(out, why) {
 				return errors.New(out)
 			}
@@ -186,7 +186,7 @@ func TestZtunnelMigrationOnTwoReplicas(t *testing.T) {
 // startEmptyMigration starts a migration with a share of 0. The server refuses until it has read the status records of
 // the replicas that have just started.
 func startEmptyMigration(t *testing.T, s *Server) {
-	Eventually(t, time.Minute, "the migration starts", func() error {
+	Eventually(t, patience, "the migration starts", func() error {
 		_, _, err := Run(t, "", "trust", "migrate", "start", "--to", "mesh.example", "--share", "0", "-c", s.Config)
 		return err
 	})
@@ -224,11 +224,11 @@ func TestZtunnelFollowsARollback(t *testing.T) {
 	MustRun(t, "trust", "migrate", "start", "--to", "mesh.example", "-c", s.Config)
 	s.awaitPhase(t, "reissue")
 	r.awaitDomain(t, "mesh.example")
-	a.ztunnel.WaitFor(t, phaseTime, "carries a request", a.request)
+	a.ztunnel.WaitFor(t, patience, "carries a request", a.request)
 	MustRun(t, "trust", "migrate", "rollback", "-c", s.Config)
 	r.awaitDomain(t, trustDomain)
 	s.awaitPhase(t, "rolled back")
-	a.ztunnel.WaitFor(t, phaseTime, "carries a request", a.request)
+	a.ztunnel.WaitFor(t, patience, "carries a request", a.request)
 }
 
 func TestZtunnelLogsDryRuns(t *testing.T) {
@@ -237,7 +237,7 @@ func TestZtunnelLogsDryRuns(t *testing.T) {
 	r := startAmbientReplicas(t, 1)
 	a := r.startZtunnels(t, "ISTIO_META_ISTIO_VERSION=1.31.0", "AUTHZ_POLICY_INFO_LOGGING=true")
 	r.setPolicy(t, "true", "DENY")
-	a.ztunnel.WaitFor(t, phaseTime, "logs the dry run", func() error {
+	a.ztunnel.WaitFor(t, patience, "logs the dry run", func() error {
 		if check(t, a.request()); !strings.Contains(a.ztunnel.Log(), "dry-run: deny policy match") {
 			return fmt.Errorf("it does not")
 		}
@@ -245,7 +245,7 @@ func TestZtunnelLogsDryRuns(t *testing.T) {
 	})
 	check(t, a.request())
 	r.setPolicy(t, "false", "DENY")
-	a.ztunnel.WaitFor(t, phaseTime, "enforces the policy", func() error {
+	a.ztunnel.WaitFor(t, patience, "enforces the policy", func() error {
 		if a.request() == nil {
 			return fmt.Errorf("it does not")
 		}

@@ -19,7 +19,7 @@ import (
 	"github.com/chancery-project/chancery/test/process"
 )
 
-const timeout = 30 * time.Second
+const ioTimeout = 30 * time.Second
 
 func must[T any](v T, err error) T {
 	if err != nil {
@@ -107,13 +107,13 @@ func (w *world) serve(keys string) {
 	}
 	w.server = process.Start(w.t, process.Config{Name: "server", Path: w.bin,
 		Args: []string{"server", "-c", w.configure(keys)}})
-	w.server.WaitHTTP(w.t, timeout, "http://"+w.metrics+"/readyz")
+	w.server.WaitHTTP(w.t, process.Patience, "http://"+w.metrics+"/readyz")
 }
 
 // says waits until the output of an admin command contains a text.
 func (w *world) says(t *testing.T, command, want string) {
 	t.Helper()
-	process.Eventually(t, timeout, command, func() error {
+	process.Eventually(t, process.Patience, command, func() error {
 		out, _ := exec.Command(w.bin, append(strings.Fields(command), "-c",
 			filepath.Join(w.dir, "server.yaml"))...).CombinedOutput()
 		if !strings.Contains(string(out), want) {
@@ -158,7 +158,7 @@ func (w *world) startPod(name string, services ...string) *pod {
 
 // get returns the body of a response, another status than 200, or "closed" if the proxy accepts and closes.
 func (p *pod) get(service string) string {
-	client := http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: timeout}
+	client := http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: ioTimeout}
 	r, err := client.Get("http://" + p.listeners[service])
 	if err != nil && (os.IsTimeout(err) || strings.Contains(err.Error(), "refused")) {
 		return err.Error()
@@ -176,7 +176,7 @@ func (p *pod) get(service string) string {
 // gets waits until ten requests in a row give exactly these results.
 func (p *pod) gets(t *testing.T, service string, want ...string) {
 	t.Helper()
-	p.WaitFor(t, timeout, service, func() error {
+	p.WaitFor(t, process.Patience, service, func() error {
 		got := map[string]bool{}
 		wanted := map[string]bool{}
 		for i := range 10 {
@@ -205,7 +205,7 @@ func (p *pod) stat(filter string) (sum int) {
 func (p *pod) counts(t *testing.T, filter string, from *pod, service string) {
 	t.Helper()
 	before := p.stat(filter)
-	p.WaitFor(t, timeout, filter, func() error {
+	p.WaitFor(t, process.Patience, filter, func() error {
 		if got := from.get(service); p.stat(filter) <= before {
 			return fmt.Errorf("it stays at %d after the result %q", before, got)
 		}
@@ -218,7 +218,7 @@ func (p *pod) losesConnection(t *testing.T, service string, change func()) {
 	t.Helper()
 	conn := must(net.Dial("tcp", p.listeners[service]))
 	defer conn.Close()
-	conn.SetDeadline(time.Now().Add(timeout))
+	conn.SetDeadline(time.Now().Add(ioTimeout))
 	io.WriteString(conn, "GET / HTTP/1.1\r\nHost: a\r\n\r\n")
 	must(conn.Read(make([]byte, 1)))
 	change()

@@ -8,7 +8,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -20,7 +19,7 @@ import (
 )
 
 // timeout bounds each wait. It is generous, for busy machines.
-const timeout = 2 * time.Minute
+const timeout = process.Patience
 
 func must[T any](v T, err error) T {
 	if err != nil {

@@ -20,7 +20,7 @@ import (
 	"github.com/chancery-project/chancery/test/process"
 )
 
-const timeout = 2 * time.Minute
+const timeout = process.Patience
 
 type tree = map[string]any
 

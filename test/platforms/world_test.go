@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
 	batchv1 "k8s.io/api/batch/v1"
@@ -24,7 +23,7 @@ import (
 )
 
 const (
-	timeout = 2 * time.Minute
+	timeout = process.Patience
 	chart   = "../../deploy/helm/chancery"
 )
 

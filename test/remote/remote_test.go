@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	authn "k8s.io/api/authentication/v1"
 	corev1 "k8s.io/api/core/v1"
@@ -24,7 +23,7 @@ import (
 )
 
 const (
-	patience = 2 * time.Minute
+	patience = process.Patience
 	alone    = "server.enabled=false,cluster.name=west,remoteServers.addresses={ca.example:8443},"
 	serving  = "cluster.name=east,server.externalService.type=LoadBalancer,server.externalService.names={127.0.0.1}," +
 		"remoteClusters[0].name=west,remoteClusters[0].kubeconfigSecret=west,remoteClusters[0].issuer=" +

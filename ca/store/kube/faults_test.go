@@ -19,6 +19,7 @@ import (
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/ca/store/storetest"
 	"github.com/chancery-project/chancery/test/apiserver"
+	"github.com/chancery-project/chancery/test/patience"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -61,7 +62,7 @@ func (l *load) end() {
 func (l *load) goesOn(t *testing.T) {
 	t.Helper()
 	from := l.history.Confirmed()
-	process.Eventually(t, 90*time.Second, "changes are confirmed", func() error {
+	process.Eventually(t, process.Patience, "changes are confirmed", func() error {
 		if n := l.history.Confirmed() - from; n < 5 {
 			return fmt.Errorf("%d so far", n)
 		}
@@ -134,7 +135,7 @@ func TestAPIServerKilledUnderLoad(t *testing.T) {
 			if _, seen, err = watcher.Load(t.Context()); err != nil {
 				t.Fatal(err)
 			}
-		case <-time.After(60 * time.Second):
+		case <-time.After(patience.Limit):
 			t.Fatal("the last change was not told")
 		}
 	}

@@ -18,6 +18,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/chancery-project/chancery/ca/store"
+	"github.com/chancery-project/chancery/test/patience"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -75,7 +76,7 @@ func TestRightsThatLack(t *testing.T) {
 		t.Fatal(err)
 	}
 	var s *Store
-	process.Eventually(t, 20*time.Second, "the right to read counts", func() (err error) {
+	process.Eventually(t, process.Patience, "the right to read counts", func() (err error) {
 		s, err = Open(ctx, limited, logger(t))
 		return err
 	})
@@ -104,7 +105,7 @@ func TestRightsThatLack(t *testing.T) {
 	if role, err = roles.Update(ctx, role, metav1.UpdateOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	process.Eventually(t, 20*time.Second, "the rights for rows count", func() error { return s.PrepareRows(ctx) })
+	process.Eventually(t, process.Patience, "the rights for rows count", func() error { return s.PrepareRows(ctx) })
 	if stamp, err := s.ShardStamp(ctx, 0); stamp != "" || err != nil {
 		t.Errorf("preparing rows created a Secret: %q, %v", stamp, err)
 	}
@@ -123,12 +124,12 @@ func TestRightsThatLack(t *testing.T) {
 			}
 		}
 	})
-	process.Eventually(t, 20*time.Second, "the watch fails", func() error { return watched.has(t, "watch failed", 2) })
+	process.Eventually(t, process.Patience, "the watch fails", func() error { return watched.has(t, "watch failed", 2) })
 	role.Rules[0].Verbs = append(role.Rules[0].Verbs, "watch")
 	if _, err := roles.Update(ctx, role, metav1.UpdateOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	process.Eventually(t, 60*time.Second, "the watch works", func() error { return watched.has(t, "watch recovered", 2) })
+	process.Eventually(t, process.Patience, "the watch works", func() error { return watched.has(t, "watch recovered", 2) })
 	if err := watched.has(t, "watch failed", 2); err != nil {
 		t.Errorf("it is said again and again: %v", err)
 	}
@@ -137,7 +138,7 @@ func TestRightsThatLack(t *testing.T) {
 	}
 	select {
 	case <-seen:
-	case <-time.After(30 * time.Second):
+	case <-time.After(patience.Limit):
 		t.Error("a change was not told")
 	}
 	if text, err := os.ReadFile(watched.path); err != nil || strings.Contains(string(text), token) {

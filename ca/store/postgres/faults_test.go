@@ -16,17 +16,8 @@ import (
 	"github.com/chancery-project/chancery/ca/store/postgres"
 	"github.com/chancery-project/chancery/ca/store/postgres/pgtest"
 	"github.com/chancery-project/chancery/ca/store/storetest"
+	"github.com/chancery-project/chancery/test/patience"
 )
-
-// within waits for what should happen.
-func within(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(60 * time.Second); !ok(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatal("not within a minute: " + what)
-		}
-	}
-}
 
 // watched counts calls of a Watch that runs until the test ends.
 func watched(t *testing.T, s *postgres.Store) func() int {
@@ -68,14 +59,14 @@ func TestKillWhileReplacing(t *testing.T) {
 	}
 	for kill := range kills {
 		told := h.Confirmed()
-		within(t, "work goes on", func() bool { return h.Confirmed() > told+10+kill })
+		patience.Until(t, "work goes on", func() bool { return h.Confirmed() > told+10+kill })
 		c.Kill()
 		seen := calls()
 		c.Start(t)
-		within(t, "Watch listens again", func() bool { return calls() > seen })
+		patience.Until(t, "Watch listens again", func() bool { return calls() > seen })
 	}
 	told := h.Confirmed()
-	within(t, "work goes on after the last one", func() bool { return h.Confirmed() > told+10 })
+	patience.Until(t, "work goes on after the last one", func() bool { return h.Confirmed() > told+10 })
 	stop()
 	wg.Wait()
 	if err := h.Check(t.Context(), first, 1); err != nil {
@@ -95,7 +86,7 @@ func TestPausedDatabase(t *testing.T) {
 		t.Fatal(err)
 	}
 	calls := watched(t, s)
-	within(t, "Watch listens", func() bool { return calls() > 0 })
+	patience.Until(t, "Watch listens", func() bool { return calls() > 0 })
 	c.Pause()
 	t.Cleanup(c.Resume)
 	// More of them at a time than there are connections.
@@ -118,12 +109,12 @@ func TestPausedDatabase(t *testing.T) {
 	}
 	seen := calls()
 	c.Resume()
-	within(t, "Watch listens again", func() bool { return calls() > seen })
+	patience.Until(t, "Watch listens again", func() bool { return calls() > seen })
 	_, v, err := other.Load(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
-	within(t, "the document can be changed", func() bool {
+	patience.Until(t, "the document can be changed", func() bool {
 		if err := s.Replace(t.Context(), v, v+1, []byte("three")); err == nil {
 			return true
 		}
@@ -155,14 +146,14 @@ func TestSilentConnectionIsGivenUp(t *testing.T) {
 		t.Fatal(err)
 	}
 	calls := watched(t, s)
-	within(t, "Watch listens", func() bool { return calls() > 0 })
+	patience.Until(t, "Watch listens", func() bool { return calls() > 0 })
 	seen := calls()
 	over.Lose()
 	if err := other.Replace(t.Context(), 1, 2, []byte("two")); err != nil {
 		t.Fatal(err)
 	}
-	within(t, "Watch tells of the change", func() bool { return calls() > seen })
-	within(t, "calls work again", func() bool { _, v, err := s.Load(t.Context()); return err == nil && v == 2 })
+	patience.Until(t, "Watch tells of the change", func() bool { return calls() > seen })
+	patience.Until(t, "calls work again", func() bool { _, v, err := s.Load(t.Context()); return err == nil && v == 2 })
 }
 
 // TestWatchThatFailsSaysSo: once, with the reason, though all else works; and that it works again.
@@ -177,7 +168,7 @@ func TestWatchThatFailsSaysSo(t *testing.T) {
 	logged := new(lines)
 	s.LogTo(slog.New(slog.NewTextHandler(logged, nil)))
 	calls := watched(t, s)
-	within(t, "it says that it fails", func() bool { return strings.Contains(logged.String(), "state watch failed") })
+	patience.Until(t, "it says that it fails", func() bool { return strings.Contains(logged.String(), "state watch failed") })
 	if text := logged.String(); !strings.Contains(text, "too many connections") || !strings.Contains(text, db+" (schema chancery)") {
 		t.Errorf("it says: %s", text)
 	}
@@ -185,7 +176,7 @@ func TestWatchThatFailsSaysSo(t *testing.T) {
 		t.Errorf("it told of %d changes", n)
 	}
 	c.Exec(t, db, "ALTER ROLE "+role+" CONNECTION LIMIT -1")
-	within(t, "it works again", func() bool { return strings.Contains(logged.String(), "state watch recovered") && calls() > 0 })
+	patience.Until(t, "it works again", func() bool { return strings.Contains(logged.String(), "state watch recovered") && calls() > 0 })
 	if text := logged.String(); strings.Count(text, "\n") != 2 {
 		t.Errorf("it says: %s", text)
 	}
@@ -213,15 +204,15 @@ func TestRestart(t *testing.T) {
 	}
 	calls := watched(t, s)
 	for _, mode := range []string{"fast", "immediate"} {
-		within(t, "Watch listens", func() bool { return calls() > 0 })
+		patience.Until(t, "Watch listens", func() bool { return calls() > 0 })
 		c.Shutdown(t, mode)
 		seen := calls()
 		if _, _, err := s.Load(t.Context()); err == nil || errors.Is(err, store.ErrMissing) || strings.ContainsAny(err.Error(), "\n\t") {
 			t.Errorf("%s: loading gave %v", mode, err)
 		}
 		c.Start(t)
-		within(t, "calls work again", func() bool { _, _, err := s.Load(t.Context()); return err == nil })
-		within(t, "Watch listens again", func() bool { return calls() > seen })
+		patience.Until(t, "calls work again", func() bool { _, _, err := s.Load(t.Context()); return err == nil })
+		patience.Until(t, "Watch listens again", func() bool { return calls() > seen })
 	}
 }
 
@@ -243,7 +234,7 @@ func TestFailover(t *testing.T) {
 		t.Fatal(err)
 	}
 	calls := watched(t, s)
-	within(t, "Watch listens", func() bool { return calls() > 0 })
+	patience.Until(t, "Watch listens", func() bool { return calls() > 0 })
 	for v := uint64(1); v < 20; v++ {
 		if err := s.Replace(t.Context(), v, v+1, fmt.Append(nil, v+1)); err != nil {
 			t.Fatal(err)
@@ -252,12 +243,12 @@ func TestFailover(t *testing.T) {
 	primary.Kill()
 	seen := calls()
 	standby.Exec(t, "postgres", "SELECT pg_promote()") // its own synchronous_standby_names is empty
-	within(t, "calls work again", func() bool { _, _, err := s.Load(t.Context()); return err == nil })
+	patience.Until(t, "calls work again", func() bool { _, _, err := s.Load(t.Context()); return err == nil })
 	if data, v, err := s.Load(t.Context()); err != nil || v != 20 || string(data) != "20" {
 		t.Errorf("after the failover: version %d, %q, %v", v, data, err)
 	}
 	if err := s.Replace(t.Context(), 20, 21, []byte("21")); err != nil {
 		t.Error(err)
 	}
-	within(t, "Watch listens again", func() bool { return calls() > seen })
+	patience.Until(t, "Watch listens again", func() bool { return calls() > seen })
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/ca/store/postgres/pgtest"
 	"github.com/chancery-project/chancery/ca/store/storetest"
+	"github.com/chancery-project/chancery/test/patience"
 )
 
 // TestWhatSomebodyElseWrote: who can write the database cannot make a server read more than it should, or take nonsense.
@@ -117,7 +118,7 @@ func TestFewConnections(t *testing.T) {
 		return n
 	}
 	calls := watched(t, create(t, c.URL(db, pgtest.Admin))) // this one is another's
-	within(t, "Watch listens", func() bool { return calls() > 0 })
+	patience.Until(t, "Watch listens", func() bool { return calls() > 0 })
 	others := connections()
 	ctx, stop := context.WithCancel(t.Context())
 	own := make(chan error, 1)
@@ -153,7 +154,7 @@ func TestFewConnections(t *testing.T) {
 	if err := s.Close(); err != nil {
 		t.Error(err)
 	}
-	within(t, "its connections are gone", func() bool { return connections() < others })
+	patience.Until(t, "its connections are gone", func() bool { return connections() < others })
 }
 
 // TestLastPlaceForANote is taken by one, of all who want it at the same moment.

@@ -13,6 +13,7 @@ import (
 	"github.com/chancery-project/chancery/ca/store/postgres"
 	"github.com/chancery-project/chancery/ca/store/postgres/pgtest"
 	"github.com/chancery-project/chancery/ca/store/storetest"
+	"github.com/chancery-project/chancery/test/patience"
 )
 
 // fromDocs returns the statements in docs/integrations/postgres.md, block by block.
@@ -308,7 +309,7 @@ func TestWrongPassword(t *testing.T) {
 	// The password is exchanged while we run.
 	c.Exec(t, "postgres", "ALTER ROLE chancery PASSWORD 'new'", "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'chancery'")
 	write("new")
-	within(t, "calls work with the new password", func() bool { _, _, err := s.Load(t.Context()); return errors.Is(err, store.ErrMissing) })
+	patience.Until(t, "calls work with the new password", func() bool { _, _, err := s.Load(t.Context()); return errors.Is(err, store.ErrMissing) })
 }
 
 // TestTLS: a server that cannot show a certificate for its name, of the CA that is asked for, gets no password.
@@ -339,6 +340,6 @@ func TestTLS(t *testing.T) {
 		{name + "?sslmode=verify-full&sslrootcert=" + other, "certificate"},
 		{name + "?sslmode=verify-ca&sslrootcert=" + other, "certificate"},
 	} {
-		within(t, tc.url+" says "+tc.want, func() bool { err := open(tc.url); return err != nil && strings.Contains(err.Error(), tc.want) })
+		patience.Until(t, tc.url+" says "+tc.want, func() bool { err := open(tc.url); return err != nil && strings.Contains(err.Error(), tc.want) })
 	}
 }

@@ -82,7 +82,7 @@ server_reset_query_always = 1
 			}
 			t.Cleanup(func() { cmd.Wait() })
 			var s *postgres.Store
-			process.Eventually(t, time.Minute, "the store opens", func() (err error) {
+			process.Eventually(t, process.Patience, "the store opens", func() (err error) {
 				s, err = postgres.Create(t.Context(), postgres.Config{URL: "postgres://" + pgtest.Admin + "@" + addr + "/" + db})
 				return err
 			})

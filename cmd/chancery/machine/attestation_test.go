@@ -25,6 +25,7 @@ import (
 	"github.com/chancery-project/chancery/internal/machines/enroll/tpm"
 	"github.com/chancery-project/chancery/internal/server"
 	"github.com/chancery-project/chancery/test/attest"
+	"github.com/chancery-project/chancery/test/patience"
 )
 
 func TestFirstEnrollmentOfAnInstanceWins(t *testing.T) {
@@ -123,7 +124,7 @@ func TestAnotherReplicaAcceptsTheAnswerOfATPM(t *testing.T) {
 	}
 	first := connect(a)
 	second := machinesv1.NewEnrollmentClient(connect(b))
-	eventually(t, "b knows the format of a", func() bool { _, err := b.try("join-token create"); return err == nil })
+	patience.Until(t, "b knows the format of a", func() bool { _, err := b.try("join-token create"); return err == nil })
 	request := func(p *machinesv1.TPMProof) *machinesv1.EnrollRequest {
 		public, key, _ := ed25519.GenerateKey(nil)
 		return &machinesv1.EnrollRequest{

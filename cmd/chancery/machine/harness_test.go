@@ -27,6 +27,7 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/internal/machines/enroll"
 	"github.com/chancery-project/chancery/internal/server"
+	"github.com/chancery-project/chancery/test/patience"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -72,7 +73,7 @@ func (s *testServer) serve() *testServer {
 		s.t.Fatal(err)
 	}
 	s.t.Cleanup(func() { <-done })
-	eventually(s.t, "the CA has a bundle key", func() bool { _, err := s.try("machine ca-pin"); return err == nil })
+	patience.Until(s.t, "the CA has a bundle key", func() bool { _, err := s.try("machine ca-pin"); return err == nil })
 	return s
 }
 
@@ -80,15 +81,6 @@ func check(t *testing.T, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
-	}
-}
-
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !ok(); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatal("not within a minute: " + what)
-		}
 	}
 }
 
@@ -174,7 +166,7 @@ func (s *testServer) refuses(reason string, call func() error) audit.Record {
 	if err := call(); reasonOf(err) != reason {
 		s.t.Fatalf("got %v; want %s", err, reason)
 	}
-	eventually(s.t, reason+" is audited", func() bool { return len(s.records(audit.Denied, reason)) > before })
+	patience.Until(s.t, reason+" is audited", func() bool { return len(s.records(audit.Denied, reason)) > before })
 	return s.records(audit.Denied, reason)[before]
 }
 

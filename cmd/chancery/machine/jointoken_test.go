@@ -25,6 +25,7 @@ import (
 	"github.com/chancery-project/chancery/internal/machines"
 	"github.com/chancery-project/chancery/internal/machines/enroll"
 	"github.com/chancery-project/chancery/internal/server"
+	"github.com/chancery-project/chancery/test/patience"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -51,7 +52,7 @@ func TestTokensAreSingleUseAcrossReplicas(t *testing.T) {
 	}
 	a := replicas[0]
 	b := replicas[1]
-	eventually(t, "each replica knows the other's format", func() bool {
+	patience.Until(t, "each replica knows the other's format", func() bool {
 		_, err := a.try("join-token create")
 		return err == nil
 	})
@@ -88,7 +89,7 @@ func TestTokensAreSingleUseAcrossReplicas(t *testing.T) {
 	count := func(event audit.Event, reason string) int {
 		return len(a.records(event, reason)) + len(b.records(event, reason))
 	}
-	eventually(t, "each replay is audited", func() bool {
+	patience.Until(t, "each replay is audited", func() bool {
 		return count(audit.Denied, csr.ReasonTokenReplayed) == rounds*(racers-1)
 	})
 	if n := count(machines.EventEnrolled, ""); n != rounds || len(b.machines()) != rounds {
@@ -120,7 +121,7 @@ func TestJoinTokenRefusals(t *testing.T) {
 	s.refusesJoin(csr.ReasonTokenReplayed, first.Token)
 	s.refusesJoin(csr.ReasonJoinToken, spare.Token)
 
-	eventually(t, "the token expires", func() bool { return time.Now().After(brief.Expires) })
+	patience.Until(t, "the token expires", func() bool { return time.Now().After(brief.Expires) })
 	s.refusesJoin(csr.ReasonTokenExpired, brief.Token)
 	mustJoin(t, s.token("--name db").Token) // prunes it
 	s.refusesJoin(csr.ReasonTokenExpired, brief.Token)
@@ -172,7 +173,7 @@ func TestRetryAfterALostResponse(t *testing.T) {
 		}
 	}
 	check(t, os.Remove(obstacle))
-	eventually(t, "the token expires", func() bool { return time.Now().After(token.Expires) })
+	patience.Until(t, "the token expires", func() bool { return time.Now().After(token.Expires) })
 	m, err := joinIn(t, dir, token.Token)
 	check(t, err)
 	s.mustSVID(m)
@@ -295,9 +296,9 @@ func TestEvictionClosesTheSyncStream(t *testing.T) {
 	})
 	<-connected
 	opened := time.Now()
-	eventually(t, "the open stream counts as a contact", func() bool { return s.machines()[0].LastSeen.After(opened) })
+	patience.Until(t, "the open stream counts as a contact", func() bool { return s.machines()[0].LastSeen.After(opened) })
 	s.run("machine evict vm")
-	eventually(t, "the stream closes", func() bool { return len(refused) > 0 })
+	patience.Until(t, "the stream closes", func() bool { return len(refused) > 0 })
 	if reason := <-refused; reason != csr.ReasonMachineUnknown {
 		t.Errorf("the stream closed with %s", reason)
 	}
@@ -316,7 +317,7 @@ func TestMachineThatWasOfflineThroughARotation(t *testing.T) {
 				_, err := c.StartRotation(ctx, &chanceryv1.StartRotationRequest{Kind: "root", ToDomain: domain})
 				return err
 			})
-			eventually(t, "the old root is removed", func() bool {
+			patience.Until(t, "the old root is removed", func() bool {
 				return !sharesRoot(old, pkitest.Must(client.RootsFile(s.settings.RootsFile())()))
 			})
 			for _, m := range []*enroll.Machine{m, mustJoin(t, unused.Token)} {

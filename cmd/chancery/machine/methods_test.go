@@ -24,6 +24,7 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/internal/machines/enroll"
 	"github.com/chancery-project/chancery/internal/machines/enroll/proof"
+	"github.com/chancery-project/chancery/test/patience"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -199,7 +200,7 @@ func TestEnrollmentWithALifetimeExpires(t *testing.T) {
 	s := start(t, i.config())
 	m := mustJoin(t, s.method("brief")+i.file())
 	s.mustSVID(m)
-	eventually(t, "the enrollment expires", func() bool { return time.Now().After(m.Expires) })
+	patience.Until(t, "the enrollment expires", func() bool { return time.Now().After(m.Expires) })
 	s.refusesSVID(csr.ReasonMachineUnknown, m)
 	dir := filepath.Dir(m.RootsFile())
 	if _, err := enroll.Load(dir); !errors.Is(err, enroll.ErrNotEnrolled) || len(s.machines()) != 0 {

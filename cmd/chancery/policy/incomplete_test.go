@@ -4,7 +4,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	rbacv1 "k8s.io/api/rbac/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -40,7 +39,7 @@ func TestUnlistableServicesAreAnError(t *testing.T) {
 		t.Fatal(err)
 	}
 	var out string
-	process.Eventually(t, time.Minute, "the role applies", func() (err error) {
+	process.Eventually(t, process.Patience, "the role applies", func() (err error) {
 		out, err = runPolicy("check", "--kubeconfig", kubeconfig, "--allow-incomplete")
 		return err
 	})

@@ -14,6 +14,7 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/consumers"
+	"github.com/chancery-project/chancery/test/patience"
 )
 
 // All runs of the command are the same process. To tell them apart, the test moves each to an earlier boot.
@@ -49,7 +50,7 @@ func TestAWriterReplacesTheEarlierOneOfItsDirectory(t *testing.T) {
 		for changed := now.Changed(); connected(now) > 0; changed = now.Changed() {
 			select {
 			case <-changed:
-			case <-time.After(time.Minute):
+			case <-time.After(patience.Limit):
 				t.Fatal("the stream stays open")
 			}
 		}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/sds"
+	"github.com/chancery-project/chancery/test/patience"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -69,7 +70,7 @@ func TestWatchReportsFailuresAndRecovers(t *testing.T) {
 	}
 	defer r.Close()
 	defer w.Close()
-	deadline := time.Now().Add(time.Minute)
+	deadline := time.Now().Add(patience.Limit)
 	_ = r.SetReadDeadline(deadline)
 	_ = systemd.SetReadDeadline(deadline)
 	lines := bufio.NewScanner(r)

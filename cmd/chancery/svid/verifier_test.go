@@ -17,6 +17,7 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/pki/verifiers"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/consumers"
+	"github.com/chancery-project/chancery/test/patience"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -55,7 +56,7 @@ func TestTheAgentLearnsTheVerifier(t *testing.T) {
 			select {
 			case line := <-lines:
 				printed += line
-			case <-time.After(time.Minute):
+			case <-time.After(patience.Limit):
 				t.Fatalf("%q: no SVID is printed: %s", args, printed)
 			}
 		}

@@ -61,7 +61,7 @@ func TestMissingPermissionsAreNamed(t *testing.T) {
 			if tc.asks {
 				asked = w.request(w.pod("web-1"), stub(newKey()))
 			}
-			process.Eventually(t, 30*time.Second, "what lacks is named", func() error {
+			process.Eventually(t, process.Patience, "what lacks is named", func() error {
 				for _, l := range w.controller.queues {
 					l.mu.Lock()
 					errs := []error{}
@@ -103,7 +103,7 @@ func TestOnlyTheLeaderSigns(t *testing.T) {
 	p := w.pod("web-1")
 	asked := w.request(p, stub(newKey()))
 	before := polls.Load()
-	process.Eventually(t, 30*time.Second, "it has acted on two more checks of its leadership", func() error {
+	process.Eventually(t, process.Patience, "it has acted on two more checks of its leadership", func() error {
 		if n := polls.Load() - before; n < 3 {
 			return fmt.Errorf("it has begun %d", n)
 		}
@@ -132,7 +132,7 @@ func TestSignedAndNotWritten(t *testing.T) {
 		c.Kubeconfig = account(w.t, w.Server, w.namespace, role)
 	})
 	asked := w.request(w.pod("web-1"), stub(newKey()))
-	process.Eventually(t, 30*time.Second, "it is signed", func() error {
+	process.Eventually(t, process.Patience, "it is signed", func() error {
 		if w.auditLines("issued", "") == 0 {
 			return errors.New("not yet")
 		}
@@ -158,10 +158,10 @@ func TestSignedAndNotWritten(t *testing.T) {
 func (w *world) resign() {
 	w.t.Helper()
 	for _, l := range w.controller.queues { // a watch that has not started yet would look stopped
-		process.Eventually(w.t, 40*time.Second, "it follows requests", l.watch.Err)
+		process.Eventually(w.t, process.Patience, "it follows requests", l.watch.Err)
 	}
 	w.leader.Store(false)
-	process.Eventually(w.t, 20*time.Second, "it lets go", func() error {
+	process.Eventually(w.t, process.Patience, "it lets go", func() error {
 		for _, l := range w.controller.queues {
 			if l.watch.Err() == nil {
 				return errors.New("it follows requests")
@@ -224,7 +224,7 @@ func TestBurstOfANode(t *testing.T) {
 		asked = append(asked, w.request(p, stub(newKey())))
 	}
 	w.leader.Store(true)
-	process.Eventually(t, 60*time.Second, "some are met", func() error {
+	process.Eventually(t, process.Patience, "some are met", func() error {
 		if w.auditLines("issued", "") < 10 {
 			return errors.New("not yet")
 		}

@@ -66,7 +66,7 @@ func (c istioClient) submit(request []byte, life time.Duration, usages ...certif
 		o.Spec.ExpirationSeconds = &seconds
 	}
 	var out *certificatesv1.CertificateSigningRequest
-	process.Eventually(c.w.t, 20*time.Second, "the right to create counts", func() (err error) {
+	process.Eventually(c.w.t, process.Patience, "the right to create counts", func() (err error) {
 		out, err = c.client.CertificatesV1().CertificateSigningRequests().Create(c.w.t.Context(), o, metav1.CreateOptions{})
 		return err
 	})
@@ -200,7 +200,7 @@ func TestSigningRequestWaits(t *testing.T) {
 	good := w.issuer.Swap(nil)
 	o := istio.submit(istioRequest(newKey(), id), 0, istioUsages...)
 	istio.approve(o)
-	process.Eventually(t, 30*time.Second, "it is tried again", func() error {
+	process.Eventually(t, process.Patience, "it is tried again", func() error {
 		if w.auditLines("denied", "NOT_READY") < 3 {
 			return errors.New("not yet")
 		}

@@ -78,7 +78,7 @@ func TestPodCertificateDenied(t *testing.T) {
 		if c := got.Status.Conditions[0]; c.Reason != tc.reason || got.Status.CertificateChain != "" {
 			t.Errorf("%s: %s: %s", name, c.Reason, c.Message)
 		}
-		process.Eventually(t, 30*time.Second, name+": the audit log says so", func() error {
+		process.Eventually(t, process.Patience, name+": the audit log says so", func() error {
 			// Refusals are audited asynchronously.
 			if n := w.auditLines("denied", tc.reason); n != 1 {
 				return fmt.Errorf("%d lines", n)
@@ -102,7 +102,7 @@ func TestTransientErrorsLeaveRequestsPending(t *testing.T) {
 		before := w.auditLines("denied", "NOT_READY")
 		w.issuer.Store(bad)
 		asked := w.request(p, stub(newKey()))
-		process.Eventually(t, 30*time.Second, name+": it is tried again", func() error {
+		process.Eventually(t, process.Patience, name+": it is tried again", func() error {
 			if n := w.auditLines("denied", "NOT_READY"); n < before+3 {
 				return fmt.Errorf("%d refusals", n-before)
 			}
@@ -124,7 +124,7 @@ func TestRevokedIdentityWaits(t *testing.T) {
 	p := w.pod("web-1")
 	set.Store(revocation.NewSet([]string{"spiffe://cluster.local/ns/" + w.namespace + "/sa/web"}, nil, true))
 	asked := w.request(p, stub(newKey()))
-	process.Eventually(t, 30*time.Second, "it is refused again and again", func() error {
+	process.Eventually(t, process.Patience, "it is refused again and again", func() error {
 		if n := w.auditLines("denied", "IDENTITY_REVOKED"); n < 3 {
 			return fmt.Errorf("%d refusals", n)
 		}
@@ -149,14 +149,14 @@ func TestPodThatIsGone(t *testing.T) {
 	if err := w.Client.CoreV1().Pods(w.namespace).Delete(t.Context(), p.Name, metav1.DeleteOptions{GracePeriodSeconds: &now}); err != nil {
 		t.Fatal(err)
 	}
-	process.Eventually(t, 60*time.Second, "the watch of pods has told", func() error {
+	process.Eventually(t, process.Patience, "the watch of pods has told", func() error {
 		if config.Alive(t.Context(), p.Namespace, p.Spec.ServiceAccountName, p.Spec.NodeName, csr.PodHash(config.Cluster, string(p.UID))) == nil {
 			return fmt.Errorf("it lives")
 		}
 		return nil
 	})
 	w.leader.Store(true)
-	process.Eventually(t, 60*time.Second, "it is refused", func() error {
+	process.Eventually(t, process.Patience, "it is refused", func() error {
 		if w.auditLines("denied", "POD_GONE") == 0 {
 			return fmt.Errorf("not yet")
 		}

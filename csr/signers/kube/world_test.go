@@ -287,7 +287,7 @@ func (w *world) request(p *corev1.Pod, request []byte, change ...func(*certifica
 	}
 	kubelet := w.as("system:node:"+node, "system:nodes").CertificatesV1().PodCertificateRequests(w.namespace)
 	var out *certificatesv1.PodCertificateRequest
-	process.Eventually(w.t, 20*time.Second, "the API server admits the request", func() (err error) { // its informers may lag
+	process.Eventually(w.t, process.Patience, "the API server admits the request", func() (err error) { // its informers may lag
 		out, err = kubelet.Create(ctx, pcr, metav1.CreateOptions{})
 		return err
 	})
@@ -303,7 +303,7 @@ func (w *world) get(p *certificatesv1.PodCertificateRequest) *certificatesv1.Pod
 // settled waits for a condition.
 func (w *world) settled(p *certificatesv1.PodCertificateRequest, condition string) (out *certificatesv1.PodCertificateRequest) {
 	w.t.Helper()
-	process.Eventually(w.t, 60*time.Second, "the request is "+condition, func() error {
+	process.Eventually(w.t, process.Patience, "the request is "+condition, func() error {
 		out = w.get(p)
 		if len(out.Status.Conditions) == 0 {
 			return errors.New("it has no condition")

@@ -16,6 +16,7 @@ import (
 
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/kube/podwatch"
+	"github.com/chancery-project/chancery/test/patience"
 )
 
 func must[T any](v T, err error) T {
@@ -143,15 +144,6 @@ func mockCluster(t *testing.T, podsDown, othersDown context.Context) Cluster {
 	}
 }
 
-func await(t *testing.T, what string, done func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(2 * time.Minute); !done(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatal("timed out: " + what)
-		}
-	}
-}
-
 func TestNamesFromAClusterFailClosed(t *testing.T) {
 	up, takeDown := context.WithCancel(t.Context())
 	g := open(t, &Config{Services: true}, Env{Clusters: []Cluster{mockCluster(t, t.Context(), up)}})
@@ -161,7 +153,7 @@ func TestNamesFromAClusterFailClosed(t *testing.T) {
 	t.Cleanup(running.Wait)
 	var dns []string
 	var omitted *csr.Denial
-	await(t, "the pod has names", func() bool {
+	patience.Until(t, "the pod has names", func() bool {
 		dns, omitted, _ = g.OfPod("east", []byte("db-0"))
 		return dns != nil
 	})
@@ -175,7 +167,7 @@ func TestNamesFromAClusterFailClosed(t *testing.T) {
 
 	takeDown()
 	c := g.clusters[0]
-	await(t, "names are refused once the watches have been broken for too long", func() bool {
+	patience.Until(t, "names are refused once the watches have been broken for too long", func() bool {
 		later := time.Now().Add(maxLag + time.Second)
 		return g.available(later, nil) != nil && c.servicesCurrent(later) != nil
 	})
@@ -190,14 +182,14 @@ func TestNamesAreIssuedThroughAnAPIServerOutage(t *testing.T) {
 	var running sync.WaitGroup
 	running.Go(func() { g.Run(t.Context()) })
 	t.Cleanup(running.Wait)
-	await(t, "the pod has names", func() bool {
+	patience.Until(t, "the pod has names", func() bool {
 		dns, _, _ := g.OfPod("east", []byte("db-0"))
 		return dns != nil
 	})
 
 	takeDown()
 	c := g.clusters[0]
-	await(t, "names are refused after maxOutage", func() bool {
+	patience.Until(t, "names are refused after maxOutage", func() bool {
 		later := time.Now().Add(c.MaxOutage + time.Second)
 		outage, _ := c.Pods.Lag(later) // each watch notices the outage by itself
 		return outage > c.MaxOutage && g.available(later, nil) != nil && c.servicesCurrent(later) != nil

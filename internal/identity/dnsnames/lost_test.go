@@ -9,6 +9,7 @@ import (
 
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/kube/clusters"
+	"github.com/chancery-project/chancery/test/patience"
 )
 
 func TestLostClusterDoesNotStopOtherPodsNames(t *testing.T) {
@@ -22,7 +23,7 @@ func TestLostClusterDoesNotStopOtherPodsNames(t *testing.T) {
 		g := open(t, &Config{Services: true},
 			Env{HistoryFile: file, Clusters: []Cluster{mockCluster(t, t.Context(), t.Context()), west}})
 		running.Go(func() { g.Run(t.Context()) })
-		await(t, "east is read", func() bool { return g.clusters[0].current(time.Now()) == nil })
+		patience.Until(t, "east is read", func() bool { return g.clusters[0].current(time.Now()) == nil })
 		return g
 	}
 	file := filepath.Join(t.TempDir(), "server-names")
@@ -31,7 +32,7 @@ func TestLostClusterDoesNotStopOtherPodsNames(t *testing.T) {
 		t.Error("names are issued although west's reserved ones were never known")
 	}
 	first := start(file, t.Context())
-	await(t, "west is read", func() bool { return first.available(time.Now(), nil) == nil })
+	patience.Until(t, "west is read", func() bool { return first.available(time.Now(), nil) == nil })
 
 	g := start(file, gone)
 	if d := g.available(later(), g.clusters[0]); d != nil {

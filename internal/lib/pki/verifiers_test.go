@@ -10,7 +10,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/test/process"
@@ -89,7 +88,7 @@ func askEnvoy(t *testing.T, envoy string, samples []*sample) {
 		"-c", "envoy.yaml", "--disable-hot-restart", "--concurrency", "1", "--log-level", "warning",
 	}})
 	defer p.Kill()
-	p.WaitHTTP(t, 2*time.Minute, "http://"+front+"/ready")
+	p.WaitHTTP(t, process.Patience, "http://"+front+"/ready")
 	for i, s := range samples {
 		for _, role := range []string{"client", "server"} {
 			resp := pkitest.Must(http.Get(fmt.Sprintf("http://%s/%d/%s", front, i, role)))

@@ -111,7 +111,7 @@ func eachConfiguration(t *testing.T, test func(t *testing.T, w *world, own bool)
 
 // upgrade opens a WebSocket with a request that Go's client would not send. It returns nil if that is refused.
 func upgrade(conn net.Conn, path, header string) *echo {
-	conn.SetDeadline(time.Now().Add(patience))
+	conn.SetDeadline(time.Now().Add(ioTimeout))
 	fmt.Fprintf(conn, "GET %s HTTP/1.1\r\nHost: web\r\nConnection: upgrade\r\nUpgrade: websocket\r\n%s\r\n\r\n", path, header)
 	if r, err := http.ReadResponse(bufio.NewReader(conn), nil); err != nil || r.StatusCode != http.StatusSwitchingProtocols {
 		return nil

@@ -169,7 +169,7 @@ func streamService() *mesh.Destination {
 // expectLine waits for a line of the proxy's access log whose fields contain the given texts.
 func (p *pod) expectLine(fieldsAndTexts ...string) {
 	p.t.Helper()
-	p.envoy.WaitFor(p.t, patience, fmt.Sprint("a line with ", fieldsAndTexts), func() error {
+	p.envoy.WaitFor(p.t, process.Patience, fmt.Sprint("a line with ", fieldsAndTexts), func() error {
 		for line := range strings.Lines(p.envoy.Log()) {
 			var fields map[string]any
 			found := json.Unmarshal([]byte(line), &fields) == nil
@@ -314,7 +314,7 @@ func TestForbiddenConnectionsCloseWithoutCapture(t *testing.T) {
 		}
 		// A client that does not read must not keep its connection by leaving data in the proxy's buffers.
 		stalled := w.connect(nil, 7306)
-		stalled.SetWriteDeadline(time.Now().Add(patience))
+		stalled.SetWriteDeadline(time.Now().Add(ioTimeout))
 		fmt.Fprintln(stalled, "ping")
 		readLine(stalled)
 		stalled.SetWriteDeadline(time.Now().Add(200 * time.Millisecond))
@@ -325,7 +325,7 @@ func TestForbiddenConnectionsCloseWithoutCapture(t *testing.T) {
 		if got := e.next(); got != "closed" {
 			t.Errorf("plaintext under STRICT: %s", got)
 		}
-		stalled.SetReadDeadline(time.Now().Add(patience))
+		stalled.SetReadDeadline(time.Now().Add(ioTimeout))
 		if _, err := io.Copy(io.Discard, stalled); os.IsTimeout(err) {
 			t.Error("the connection with full buffers stayed open")
 		}

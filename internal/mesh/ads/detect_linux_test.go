@@ -16,6 +16,7 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/wasm/httpguard"
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/test/process"
 )
 
 const (
@@ -58,7 +59,7 @@ func (p *pod) serveLenient(port int) {
 // exchange sends the parts with a pause between them, and returns all that the server sends.
 func exchange(conn net.Conn, pause time.Duration, parts ...string) string {
 	defer conn.Close()
-	conn.SetDeadline(time.Now().Add(patience))
+	conn.SetDeadline(time.Now().Add(ioTimeout))
 	for i, part := range parts {
 		if i > 0 {
 			time.Sleep(pause)
@@ -173,7 +174,7 @@ func TestHTTPNeverPassesAsTCP(t *testing.T) {
 			greeted.Close()
 			wg.Wait()
 		}
-		w.web.envoy.WaitLog(t, patience, httpguard.Message)
-		c.envoy.WaitLog(t, patience, httpguard.Message)
+		w.web.envoy.WaitLog(t, process.Patience, httpguard.Message)
+		c.envoy.WaitLog(t, process.Patience, httpguard.Message)
 	})
 }

@@ -35,7 +35,7 @@ func (p *pod) drainer() *drain.Proxy {
 // getOn makes a request on a connection, and returns the response without reading its body.
 func getOn(t *testing.T, c net.Conn, path string, headers ...string) *http.Response {
 	t.Helper()
-	c.SetDeadline(time.Now().Add(patience))
+	c.SetDeadline(time.Now().Add(ioTimeout))
 	io.WriteString(c, head("GET "+path, headers...))
 	r, err := http.ReadResponse(bufio.NewReader(c), nil)
 	must(t, err)
@@ -144,7 +144,7 @@ func TestShutdownLosesNothing(t *testing.T) {
 				t.Errorf("%s: got %d of %d bytes: %v", r.Proto, n, size, err)
 			}
 		}
-		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		ctx, cancel := context.WithTimeout(t.Context(), ioTimeout)
 		defer cancel()
 		must(t, proxy.Finish(ctx))
 		c.expect("new connections are refused", "true", func() string {

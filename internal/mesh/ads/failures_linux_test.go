@@ -58,7 +58,7 @@ func (p *pod) serveReplica(ip string, requests *atomic.Int32) (endpoint mesh.End
 func (p *pod) post(url, body string) string {
 	transport := p.transport(captured)
 	defer transport.CloseIdleConnections()
-	r, err := (&http.Client{Transport: transport, Timeout: patience}).Post(url, "", strings.NewReader(body))
+	r, err := (&http.Client{Transport: transport, Timeout: ioTimeout}).Post(url, "", strings.NewReader(body))
 	if err != nil {
 		return "closed"
 	}
@@ -265,7 +265,7 @@ func (w *world) openLinks(t *testing.T, tool string) func() []link {
 				response = "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: x\r\n\r\n"
 			}
 			io.WriteString(l.client, request)
-			listeners[kind.port].(*net.TCPListener).SetDeadline(time.Now().Add(patience))
+			listeners[kind.port].(*net.TCPListener).SetDeadline(time.Now().Add(ioTimeout))
 			l.server = pkitest.Must(listeners[kind.port].Accept())
 			for _, conn := range []net.Conn{l.client, l.server} {
 				conn.(*net.TCPConn).SetKeepAlive(false)
@@ -365,8 +365,8 @@ func TestSilentPeersKeepConnections(t *testing.T) {
 					fill = err == nil
 				}
 				time.Sleep(time.Until(end))
-				from.SetDeadline(end.Add(patience))
-				to.SetDeadline(end.Add(patience))
+				from.SetDeadline(end.Add(ioTimeout))
+				to.SetDeadline(end.Add(ioTimeout))
 				go io.WriteString(from, "!")
 				if n, err := io.CopyN(io.Discard, to, int64(sent+1)); err != nil {
 					t.Errorf("%s: %d of %d bytes arrived: %v", name, n, sent+1, err)

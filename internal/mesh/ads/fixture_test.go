@@ -29,7 +29,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-const patience = 60 * time.Second
+const ioTimeout = 60 * time.Second
 
 func must(t *testing.T, err error) {
 	t.Helper()

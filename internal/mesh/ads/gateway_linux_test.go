@@ -119,7 +119,7 @@ func (e *edge) browser(host string) *http.Transport {
 func send(transport *http.Transport, url string, header http.Header) (*http.Response, string) {
 	request := pkitest.Must(http.NewRequest(http.MethodGet, url, nil))
 	request.Header = header
-	r, err := (&http.Client{Transport: transport, Timeout: patience}).Do(request)
+	r, err := (&http.Client{Transport: transport, Timeout: ioTimeout}).Do(request)
 	if err != nil {
 		return nil, "closed"
 	}
@@ -191,7 +191,7 @@ func (e *edge) checkRenewal() {
 
 	next := issue(e.ca, "a")
 	e.mount("a", next, renewed)
-	e.web.envoy.WaitLog(t, patience, "KEY_VALUES_MISMATCH")
+	e.web.envoy.WaitLog(t, process.Patience, "KEY_VALUES_MISMATCH")
 	if got := serves(e.browser("a.example"), renewed.Leaf()); got != "plain true" {
 		t.Errorf("after a renewal with the wrong key, a new connection gives %s", got)
 	}

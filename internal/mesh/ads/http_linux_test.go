@@ -16,6 +16,7 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/wasm/httpguard"
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/test/process"
 )
 
 // The ports of an application that the tests script, and one on which nothing listens.
@@ -97,7 +98,7 @@ func (s *scripted) answer(in *bufio.Reader, c net.Conn) (again bool) {
 // "<closed>" if the connection was closed first.
 func converse(c net.Conn, steps ...string) string {
 	defer c.Close()
-	c.SetDeadline(time.Now().Add(patience / 3))
+	c.SetDeadline(time.Now().Add(ioTimeout / 3))
 	var got []byte
 	buffer := make([]byte, 256<<10)
 	for i := 0; i < len(steps); i += 2 {
@@ -252,6 +253,6 @@ func TestHTTPPassesAsSent(t *testing.T) {
 				}
 			}
 		}
-		w.web.envoy.WaitLog(t, patience, httpguard.TunnelMessage)
+		w.web.envoy.WaitLog(t, process.Patience, httpguard.TunnelMessage)
 	})
 }

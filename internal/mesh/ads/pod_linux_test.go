@@ -171,12 +171,7 @@ func (p *pod) awaitReady() {
 // expect waits until a call gives a result.
 func (p *pod) expect(what, want string, call func() string) {
 	p.t.Helper()
-	p.expectWithin(patience/3, what, want, call)
-}
-
-func (p *pod) expectWithin(limit time.Duration, what, want string, call func() string) {
-	p.t.Helper()
-	p.envoy.WaitFor(p.t, limit, what, func() error {
+	p.envoy.WaitFor(p.t, process.Patience, what, func() error {
 		if got := call(); got != want {
 			return fmt.Errorf("got %q, want %q; %s", got, want, p.Server)
 		}
@@ -191,7 +186,7 @@ func (p *pod) dial(uid int, address string) (conn net.Conn, _ error) {
 	err := p.inside(func() (err error) {
 		unix.Setfsuid(uid) // of this thread; it becomes the socket's owner
 		defer unix.Setfsuid(0)
-		conn, err = net.DialTimeout("tcp", address, patience)
+		conn, err = net.DialTimeout("tcp", address, ioTimeout)
 		return err
 	})
 	return conn, err
@@ -212,7 +207,7 @@ func (p *pod) get(uid int, url string) string {
 }
 
 func fetch(transport *http.Transport, url string) string {
-	r, err := (&http.Client{Transport: transport, Timeout: patience}).Get(url)
+	r, err := (&http.Client{Transport: transport, Timeout: ioTimeout}).Get(url)
 	if os.IsTimeout(err) {
 		return "timeout"
 	} else if err != nil {
@@ -237,7 +232,7 @@ func (p *pod) greeting(uid int, address string) string {
 }
 
 func readLine(conn net.Conn) string {
-	conn.SetDeadline(time.Now().Add(patience))
+	conn.SetDeadline(time.Now().Add(ioTimeout))
 	line, err := bufio.NewReader(conn).ReadString('\n')
 	if os.IsTimeout(err) {
 		return "timeout"

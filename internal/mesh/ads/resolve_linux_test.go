@@ -406,7 +406,7 @@ func TestRoutesEndWithTheADSStream(t *testing.T) {
 	setEgress(w.table, false)
 	conn := pkitest.Must(grpc.NewClient("unix://"+w.client.socket(), grpc.WithTransportCredentials(insecure.NewCredentials())))
 	defer conn.Close()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), ioTimeout)
 	defer cancel()
 	node := pkitest.Must(new(ads.Proxy).Node())
 	main := pkitest.Must(discoveryv3.NewAggregatedDiscoveryServiceClient(conn).DeltaAggregatedResources(ctx))

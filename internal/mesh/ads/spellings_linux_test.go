@@ -33,7 +33,7 @@ func (p *pod) exchange(uid int, address, text string) string {
 		return "closed"
 	}
 	defer conn.Close()
-	conn.SetDeadline(time.Now().Add(patience))
+	conn.SetDeadline(time.Now().Add(ioTimeout))
 	io.WriteString(conn, text)
 	r, err := http.ReadResponse(bufio.NewReader(conn), nil)
 	if err != nil {

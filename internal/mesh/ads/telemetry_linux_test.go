@@ -127,7 +127,7 @@ func TestMetricsCountByPeer(t *testing.T) {
 
 	for port, alpn := range map[int]string{httpPort: "istio-http/1.1", greeterPort: "istio"} {
 		conn := w.connect(issue(w.ca, "alice"), port, alpn)
-		conn.SetDeadline(time.Now().Add(patience))
+		conn.SetDeadline(time.Now().Add(ioTimeout))
 		fmt.Fprint(conn, "GET / HTTP/1.1\r\nHost: web\r\nConnection: close\r\n\r\n")
 		io.Copy(io.Discard, conn)
 		conn.Close()
@@ -207,7 +207,7 @@ func TestPrometheusScrapesAStrictProxy(t *testing.T) {
 		"--web.listen-address", "127.0.0.1:9090", "--scrape.discovery-reload-interval", "100ms",
 	}})
 	query := `sum by (peer) (envoy_chancery_inbound_denials_total{reason="policy",namespace="shop",pod="web-0"}) == 1`
-	scraper.WaitFor(t, patience, "Prometheus has the denial", func() error {
+	scraper.WaitFor(t, process.Patience, "Prometheus has the denial", func() error {
 		got := c.get(captured, "http://127.0.0.1:9090/api/v1/query?query="+url.QueryEscape(query))
 		if !strings.Contains(got, id("client")) {
 			return fmt.Errorf("the query gives %s", got)

@@ -30,7 +30,7 @@ func (p *pod) viaZtunnel(caller, dialed string) net.Conn {
 func (p *pod) askWaypoint(caller, dialed, path string, headers ...string) string {
 	conn := p.viaZtunnel(caller, dialed)
 	defer conn.Close()
-	conn.SetDeadline(time.Now().Add(patience))
+	conn.SetDeadline(time.Now().Add(ioTimeout))
 	io.WriteString(conn, request(path, "open.shop", headers...))
 	r, err := http.ReadResponse(bufio.NewReader(conn), nil)
 	if err != nil {
@@ -165,7 +165,7 @@ func TestWaypointReportsServicesBeyondItsLimit(t *testing.T) {
 	}
 	put(w.table, all...)
 	// Envoy needs seconds of processor time to load the filters of so many Services.
-	p.expectWithin(2*patience, "the last Service", "mtls a", func() string {
+	p.expect("the last Service", "mtls a", func() string {
 		return p.askWaypoint(id("a"), "10.96.0.199:80", "/")
 	})
 	last := p.askWaypoint(id("a"), "10.96.0.199:80", "/")

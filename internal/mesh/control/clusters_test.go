@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-	"time"
 
 	"k8s.io/apimachinery/pkg/types"
 
@@ -33,7 +32,7 @@ func TestRegistryFollowsAnAPIServer(t *testing.T) {
 	}
 	expect := func(cluster, want string) {
 		t.Helper()
-		process.Eventually(t, time.Minute, want, func() error {
+		process.Eventually(t, process.Patience, want, func() error {
 			if got := describe(c, mesh.Client{Cluster: cluster}); got != want {
 				return fmt.Errorf("got %q (%v)", got, c.failures(0))
 			}

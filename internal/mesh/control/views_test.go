@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
-	"time"
 
 	"github.com/chancery-project/chancery/internal/kube/clusters"
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
@@ -44,7 +43,7 @@ func TestInvariant13NoClusterChangesAnothersDestinations(t *testing.T) {
 	}
 	expect := func(cluster, want string) []byte {
 		t.Helper()
-		process.Eventually(t, time.Minute, want, func() error {
+		process.Eventually(t, process.Patience, want, func() error {
 			if got := describe(c.viewOf(cluster), mesh.Client{Cluster: cluster}); got != want {
 				return fmt.Errorf("%s has %q", cluster, got)
 			}
@@ -66,7 +65,7 @@ func TestInvariant13NoClusterChangesAnothersDestinations(t *testing.T) {
 `)
 	expect("east", "80/tcpDISABLE 81/tcpDISABLE")
 	set("west", cartService+cartPod+"{apiVersion: v1, kind: Service, metadata: {name: other}, spec: {clusterIP: 10.96.0.8}}")
-	process.Eventually(t, time.Minute, "west's view has caught up", func() error {
+	process.Eventually(t, process.Patience, "west's view has caught up", func() error {
 		if !c.viewOf("west").table.Has("shop/other") {
 			return errors.New("it lacks the new Service")
 		}

@@ -82,7 +82,7 @@ func newRelease(t *testing.T, api *apiserver.Server, name, key string) *release 
 		"chancery-prepare": {name, layout.RestoreSecret}, "chancery-backup": {r.c.BackupNamespace, layout.LatestBackup},
 	} {
 		k := must(connect(r.as(account).State))
-		process.Eventually(t, time.Minute, account+" has its permissions", func() error {
+		process.Eventually(t, process.Patience, account+" has its permissions", func() error {
 			_, err := k.get(t.Context(), "secrets", object[0], object[1], nil)
 			return err
 		})

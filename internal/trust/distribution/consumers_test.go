@@ -20,6 +20,7 @@ import (
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/csr/agents"
 	"github.com/chancery-project/chancery/csr/evidence"
+	"github.com/chancery-project/chancery/test/patience"
 )
 
 // syncing serves a desk's streams on loopback.
@@ -84,7 +85,7 @@ func TestD4EvidenceIsOfTheVersionThatIsAcknowledged(t *testing.T) {
 	a := start(t, dir, st, must(keys.CreateSealer(filepath.Join(dir, "k"))), "a", 20_000_000)
 	note := func(what string, ok func(board.Note) bool) board.Note {
 		t.Helper()
-		for deadline := time.Now().Add(time.Minute); ; time.Sleep(5 * time.Millisecond) {
+		for deadline := time.Now().Add(patience.Limit); ; time.Sleep(5 * time.Millisecond) {
 			all := a.config.Board.All()
 			for _, n := range all { // of each version that is written it has to hold
 				if doc := a.keeper.Document(); n.Acknowledged == doc.Version && !n.Evidence.Goal.Equal(doc.Domains[td.String()].Goal()) {

@@ -37,6 +37,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
+	"github.com/chancery-project/chancery/test/patience"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/federation"
 	"github.com/chancery-project/chancery/trust/federation/endpoint"
@@ -216,16 +217,6 @@ func (s *server) run(t *testing.T) {
 	})
 }
 
-// until waits for a condition.
-func until(t *testing.T, what string, f func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(30 * time.Second); !f(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("not within 30 s: %s", what)
-		}
-	}
-}
-
 func (s *server) stored() *spiffebundle.Bundle {
 	if f := s.known().byDomain[partner]; f != nil {
 		return f.bundle
@@ -252,7 +243,7 @@ func TestDriverPolls(t *testing.T) {
 	}
 	a.run(t)
 	b.run(t)
-	until(t, "a stores the bundle", func() bool { return a.stored() != nil && !a.peers.Load().poller.Status()[0].LastSuccess.IsZero() })
+	patience.Until(t, "a stores the bundle", func() bool { return a.stored() != nil && !a.peers.Load().poller.Status()[0].LastSuccess.IsZero() })
 	if n := w.asked.Load(); n != 1 || a.stored().Sequence != 7 {
 		t.Errorf("asked %d times, %+v", n, a.stored())
 	}
@@ -305,7 +296,7 @@ func TestUnknownAuthority(t *testing.T) {
 	b.run(t)
 	b.Unknown(own)
 	b.Unknown(partner)
-	until(t, "b stores the bundle", func() bool { return b.stored() != nil })
+	patience.Until(t, "b stores the bundle", func() bool { return b.stored() != nil })
 	if b.k.IsLeader() {
 		t.Error("b drives")
 	}

@@ -24,6 +24,7 @@ import (
 
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/jwt"
+	"github.com/chancery-project/chancery/test/patience"
 )
 
 // newKeys returns a key set with n keys, and how we write it.
@@ -103,7 +104,7 @@ func run(t testing.TB, f *Fetcher) {
 // settled waits until each source was tried.
 func settled(t testing.TB, f *Fetcher) map[string]Status {
 	t.Helper()
-	deadline := time.Now().Add(30 * time.Second)
+	deadline := time.Now().Add(patience.Limit)
 	for time.Now().Before(deadline) {
 		all := map[string]Status{}
 		tried := true

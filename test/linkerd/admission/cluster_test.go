@@ -207,7 +207,7 @@ func (c *cluster) statuses() (map[string]policy.Status, error) {
 
 func eventually(t *testing.T, what string, is func() error) {
 	t.Helper()
-	process.Eventually(t, 30*time.Second, what, is)
+	process.Eventually(t, process.Patience, what, is)
 }
 
 func (c *cluster) resource(o object) dynamic.ResourceInterface {

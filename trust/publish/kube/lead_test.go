@@ -69,7 +69,7 @@ func TestEditsDuringTheLead(t *testing.T) {
 		must(w.Client.CertificatesV1().ClusterTrustBundles().Patch(t.Context(), publish.BundleName(w.signer, version), types.MergePatchType, data, metav1.PatchOptions{FieldManager: "kubectl-edit"}))
 	}
 	edit(publish.Canary, map[string]any{"metadata": map[string]any{"annotations": map[string]any{publish.SinceAnnotation: "some time ago"}}})
-	process.Eventually(t, 40*time.Second, "it is said anew since when the canary has its roots", func() error {
+	process.Eventually(t, process.Patience, "it is said anew since when the canary has its roots", func() error {
 		_, err := time.Parse(time.RFC3339, w.trusts(publish.Canary, pemOf(one)).Annotations[publish.SinceAnnotation])
 		return err
 	})

@@ -8,7 +8,6 @@ import (
 	"net/http"
 	"path"
 	"testing"
-	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
@@ -66,7 +65,7 @@ func TestDeletedBeforeTheWriteIsAnswered(t *testing.T) {
 			if err := remove(t.Context(), late.name, metav1.DeleteOptions{}); err != nil {
 				t.Fatal(err)
 			}
-			process.Eventually(t, 40*time.Second, "the watch has told that it is gone", func() error {
+			process.Eventually(t, process.Patience, "the watch has told that it is gone", func() error {
 				if len(w.publisher.Unpublished()) == 0 {
 					return errors.New("all counts as published")
 				}

@@ -6,7 +6,6 @@ import (
 	"crypto/x509"
 	"errors"
 	"testing"
-	"time"
 
 	certificatesv1beta1 "k8s.io/api/certificates/v1beta1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -56,7 +55,7 @@ func TestBeta(t *testing.T) {
 	w := newWorld(t, s, []*x509.Certificate{one}, func(_ *world, c *Config) { c.ConfigMaps = nil })
 	has := func(roots string) {
 		t.Helper()
-		process.Eventually(t, 40*time.Second, "it is published", func() error {
+		process.Eventually(t, process.Patience, "it is published", func() error {
 			var b *certificatesv1beta1.ClusterTrustBundle
 			b, err := s.Client.CertificatesV1beta1().ClusterTrustBundles().Get(t.Context(), publish.BundleName(w.signer, publish.Live), metav1.GetOptions{})
 			if err == nil && b.Spec.TrustBundle != roots {
@@ -97,5 +96,5 @@ func TestAPIServerAway(t *testing.T) {
 	w.has(ns, w.names[0], "root-cert.pem", pemOf(one, two))
 	w.trusts(publish.Live, pemOf(one, two))
 	w.published()
-	process.Eventually(t, 90*time.Second, "there is no trouble", w.publisher.Err)
+	process.Eventually(t, process.Patience, "there is no trouble", w.publisher.Err)
 }

@@ -240,7 +240,7 @@ func (w *world) configMap(ns, name string) (*corev1.ConfigMap, error) {
 func (w *world) has(ns, name, key, value string) *corev1.ConfigMap {
 	w.t.Helper()
 	var c *corev1.ConfigMap
-	process.Eventually(w.t, 40*time.Second, ns+"/"+name+" has what it should", func() (err error) {
+	process.Eventually(w.t, process.Patience, ns+"/"+name+" has what it should", func() (err error) {
 		if c, err = w.configMap(ns, name); err != nil {
 			return err
 		}
@@ -255,7 +255,7 @@ func (w *world) has(ns, name, key, value string) *corev1.ConfigMap {
 func (w *world) trusts(version, roots string) *certificatesv1.ClusterTrustBundle {
 	w.t.Helper()
 	var b *certificatesv1.ClusterTrustBundle
-	process.Eventually(w.t, 40*time.Second, version+" has its roots", func() (err error) {
+	process.Eventually(w.t, process.Patience, version+" has its roots", func() (err error) {
 		if b, err = w.Client.CertificatesV1().ClusterTrustBundles().Get(w.t.Context(), publish.BundleName(w.signer, version), metav1.GetOptions{}); err != nil {
 			return err
 		}
@@ -270,7 +270,7 @@ func (w *world) trusts(version, roots string) *certificatesv1.ClusterTrustBundle
 // published waits until nothing is unpublished.
 func (w *world) published() {
 	w.t.Helper()
-	process.Eventually(w.t, 40*time.Second, "all is published", func() error {
+	process.Eventually(w.t, process.Patience, "all is published", func() error {
 		if left := w.publisher.Unpublished(); len(left) > 0 {
 			return errors.New(strings.Join(left, "; "))
 		}
@@ -280,7 +280,7 @@ func (w *world) published() {
 
 func (w *world) troubled(words ...string) {
 	w.t.Helper()
-	process.Eventually(w.t, 40*time.Second, "the trouble is told", func() error {
+	process.Eventually(w.t, process.Patience, "the trouble is told", func() error {
 		err := w.publisher.Err()
 		for _, x := range words {
 			if err == nil || !strings.Contains(err.Error(), x) {

@@ -175,7 +175,7 @@ func confirmEnvoy(t *testing.T, envoy string, v Verifier, samples []*sample) {
 	writeFile(t, config, envoyConfig(front, dir, v, loaded))
 	p := process.Start(t, process.Config{Name: "envoy", Path: envoy, Dir: dir, Args: args})
 	defer p.Kill()
-	p.WaitHTTP(t, 2*time.Minute, "http://"+front+"/ready")
+	p.WaitHTTP(t, process.Patience, "http://"+front+"/ready")
 	for i, s := range loaded {
 		resp := pkitest.Must(http.Get(fmt.Sprintf("http://%s/%d", front, i)))
 		body := pkitest.Must(io.ReadAll(resp.Body))

@@ -17,6 +17,7 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 
 	"github.com/chancery-project/chancery/test/apiserver"
+	"github.com/chancery-project/chancery/test/patience"
 )
 
 // post makes an object from YAML.
@@ -53,7 +54,7 @@ func define(t *testing.T, r *reader) {
 			post(t, r, "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", doc)
 		}
 	}
-	deadline := time.Now().Add(time.Minute)
+	deadline := time.Now().Add(patience.Limit)
 	for _, k := range []string{"authorizationpolicies", "peerauthentications", "requestauthentications"} {
 		for {
 			var served any

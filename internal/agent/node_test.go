@@ -42,6 +42,8 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
+func TestMain(m *testing.M) { os.Exit(apiserver.Run(m)) }
+
 // nodeSite is a real API server and a real server, with agents in this process. Only the step from a process to its pod
 // is replaced; test/cluster covers that.
 type nodeSite struct {

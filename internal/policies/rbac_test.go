@@ -25,6 +25,8 @@ import (
 	"github.com/chancery-project/chancery/test/patience"
 )
 
+func TestMain(m *testing.M) { os.Exit(apiserver.Run(m)) }
+
 // cluster is an API server with Istio's definitions, and an account whose rights the test sets.
 type testCluster struct {
 	*apiserver.Server

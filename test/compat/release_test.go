@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/test/apiserver"
 	"github.com/chancery-project/chancery/test/bench/parts"
 	"github.com/chancery-project/chancery/test/process"
 )
@@ -124,6 +125,7 @@ func TestMain(m *testing.M) {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
-	defer os.RemoveAll(buildDir)
-	m.Run()
+	code := apiserver.Run(m)
+	os.RemoveAll(buildDir)
+	os.Exit(code)
 }

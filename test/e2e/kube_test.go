@@ -3,9 +3,7 @@ package e2e
 import (
 	"fmt"
 	"path/filepath"
-	"sync"
 	"testing"
-	"time"
 
 	authenticationv1 "k8s.io/api/authentication/v1"
 	corev1 "k8s.io/api/core/v1"
@@ -33,42 +31,13 @@ func (p Pod) SPIFFEID(trustDomain string) string {
 	return fmt.Sprintf("spiffe://%s/ns/%s/sa/%s", trustDomain, p.Namespace, p.ServiceAccount)
 }
 
-var shared struct {
-	sync.Mutex // guards the rest
-	kube       *Kube
-	err        error
-}
-
 // SharedKube returns the API server that all tests of this process share, started by the first that asks.
 func SharedKube(t testing.TB) *Kube {
 	t.Helper()
-	cfg := apiserver.Config{APIServer: Tool(t, "kube-apiserver"), Etcd: Tool(t, "etcd")}
-	shared.Lock()
-	defer shared.Unlock()
-	if shared.kube == nil && shared.err == nil {
-		started := time.Now()
-		cfg.Dir = filepath.Join(sharedDir(), "kube")
-		var server *apiserver.Server
-		server, shared.err = apiserver.Launch(cfg)
-		if shared.err == nil {
-			shared.kube = &Kube{server}
-			atExit(server.Stop)
-			t.Logf("kube-apiserver and etcd ready in %v", time.Since(started).Round(time.Millisecond))
-		}
-	}
-	if shared.err != nil {
-		t.Fatal(shared.err)
-	}
-	k := shared.kube
-	t.Cleanup(func() {
-		if t.Failed() {
-			t.Logf("end of the API server's log:\n%s", k.APIServer().LogTail(15))
-		}
-	})
-	return k
+	return &Kube{apiserver.Shared(t, apiserver.Config{})}
 }
 
-// StartKube starts an API server for this test alone, which may then pause or kill it, or take it for a foreign
+// StartKube returns an API server for this test alone, which may then pause or kill it, or take it for a foreign
 // cluster.
 func StartKube(t testing.TB) *Kube {
 	t.Helper()

@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/chancery-project/chancery/test/apiserver"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -64,8 +65,8 @@ func writeFile(t testing.TB, path, text string, mode os.FileMode) {
 	}
 }
 
-// sharedDir is the directory for sockets and for what lasts as long as the test process, such as the binary and the API
-// server. The process holds a lock in it.
+// sharedDir is the directory for sockets and for what lasts as long as the test process, such as the binary.
+// The process holds a lock in it.
 var sharedDir = sync.OnceValue(func() string {
 	dir, err := os.MkdirTemp("/tmp", "e2e-")
 	if err != nil {
@@ -116,7 +117,7 @@ func atExit(f func()) {
 
 func TestMain(m *testing.M) {
 	sweep()
-	code := m.Run()
+	code := apiserver.Run(m)
 	exit.Lock()
 	for i := len(exit.funcs) - 1; i >= 0; i-- {
 		exit.funcs[i]()

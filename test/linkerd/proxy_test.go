@@ -20,6 +20,8 @@ import (
 	"github.com/chancery-project/chancery/test/process"
 )
 
+func TestMain(m *testing.M) { os.Exit(apiserver.Run(m)) }
+
 // Addresses inside the test's network namespace. A proxy uses no TLS towards a control plane on loopback, and allows
 // every client there.
 const (

@@ -26,8 +26,9 @@ const (
 
 // TestPlatforms runs its steps in order. Where it can, a step first shows that the imitation stops the released chart.
 func TestPlatforms(t *testing.T) {
+	releasedChart := filepath.Join(process.Tool(t, "released-01e23d2c"), "chart")
 	w := newWorld(t)
-	released := w.upgrade(t, filepath.Join(process.Tool(t, "released-01e23d2c"), "chart"), webhooks)
+	released := w.upgrade(t, releasedChart, webhooks)
 	var current objects
 	if !t.Run("AKS", func(t *testing.T) { current = testAKS(t, w) }) {
 		return

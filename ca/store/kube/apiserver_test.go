@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"sync"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
@@ -16,43 +15,16 @@ import (
 	utilruntime "k8s.io/apimachinery/pkg/util/runtime"
 
 	"github.com/chancery-project/chancery/test/apiserver"
-	"github.com/chancery-project/chancery/test/process"
 )
-
-// shared is the API server of all tests that do it no harm.
-var shared struct {
-	sync.Mutex // guards the rest
-	server     *apiserver.Server
-	dir        string
-	err        error
-}
 
 func TestMain(m *testing.M) {
 	utilruntime.ErrorHandlers = nil // one sleeps by the clock of a synctest bubble
-	code := m.Run()
-	if shared.server != nil {
-		shared.server.Stop()
-	}
-	os.RemoveAll(shared.dir)
-	os.Exit(code)
+	os.Exit(apiserver.Run(m))
 }
 
 func server(t testing.TB) *apiserver.Server {
 	t.Helper()
-	cfg := apiserver.Config{APIServer: process.Tool(t, "kube-apiserver"), Etcd: process.Tool(t, "etcd")}
-	shared.Lock()
-	defer shared.Unlock()
-	if shared.server == nil && shared.err == nil {
-		shared.dir, shared.err = os.MkdirTemp("", "kubestore-")
-		if shared.err == nil {
-			cfg.Dir = shared.dir
-			shared.server, shared.err = apiserver.Launch(cfg)
-		}
-	}
-	if shared.err != nil {
-		t.Fatal(shared.err)
-	}
-	return shared.server
+	return apiserver.Shared(t, apiserver.Config{})
 }
 
 // namespace makes one and returns a config for it.

@@ -63,44 +63,17 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-// shared is the API server of all tests. It runs the node authorizer and NodeRestriction, so a node's requests are
-// checked.
-var shared struct {
-	sync.Mutex // guards the rest
-	server     *apiserver.Server
-	dir        string
-	err        error
-}
-
 func TestMain(m *testing.M) {
 	utilruntime.ErrorHandlers = nil
-	code := m.Run()
-	if shared.server != nil {
-		shared.server.Stop()
-	}
-	os.RemoveAll(shared.dir)
-	os.Exit(code)
+	os.Exit(apiserver.Run(m))
 }
 
 func server(t testing.TB) *apiserver.Server {
 	t.Helper()
-	cfg := apiserver.Config{
+	return apiserver.Shared(t, apiserver.Config{
 		APIServer: process.Tool(t, "kube-apiserver-newest"), Etcd: process.Tool(t, "etcd-newest"),
 		Args: []string{"--authorization-mode=Node", "--enable-admission-plugins=NodeRestriction"},
-	}
-	shared.Lock()
-	defer shared.Unlock()
-	if shared.server == nil && shared.err == nil {
-		shared.dir, shared.err = os.MkdirTemp("", "signers-")
-		if shared.err == nil {
-			cfg.Dir = shared.dir
-			shared.server, shared.err = apiserver.Launch(cfg)
-		}
-	}
-	if shared.err != nil {
-		t.Fatal(shared.err)
-	}
-	return shared.server
+	})
 }
 
 // world is a controller with its own namespace, and exactly the permissions in deploy/kubernetes.

@@ -17,7 +17,6 @@ import (
 
 func TestRecoveryFromATheft(t *testing.T) {
 	process.SkipShort(t)
-	t.Parallel()
 	const name = "chancery-recover"
 	stolen := keys.NewSealingKey()
 	r := newRelease(t, apiserver.Start(t, ""), "theft", stolen)

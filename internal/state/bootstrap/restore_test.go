@@ -32,6 +32,8 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
+func TestMain(m *testing.M) { os.Exit(apiserver.Run(m)) }
+
 func must[T any](v T, err error) T {
 	if err != nil {
 		panic(err)

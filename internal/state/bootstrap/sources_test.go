@@ -18,7 +18,6 @@ import (
 
 func TestChangedSources(t *testing.T) {
 	process.SkipShort(t)
-	t.Parallel()
 	r := newRelease(t, apiserver.Start(t, ""), "sources", keys.NewSealingKey())
 	r.check(r.prepare(""))
 

@@ -34,7 +34,7 @@ import (
 
 func TestMain(m *testing.M) {
 	utilruntime.ErrorHandlers = nil
-	os.Exit(m.Run())
+	os.Exit(apiserver.Run(m))
 }
 
 // bench is an API server, an engine, and a reader between them.

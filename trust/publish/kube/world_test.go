@@ -53,46 +53,16 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-// servers are the API servers of all tests that do them no harm, by flags.
-var servers struct {
-	sync.Mutex // guards the rest
-	all        map[string]*apiserver.Server
-	dirs       []string
-}
-
 func TestMain(m *testing.M) {
 	utilruntime.ErrorHandlers = nil
-	code := m.Run()
-	for _, s := range servers.all {
-		s.Stop()
-	}
-	for _, dir := range servers.dirs {
-		os.RemoveAll(dir)
-	}
-	os.Exit(code)
+	os.Exit(apiserver.Run(m))
 }
 
 func server(t testing.TB, args ...string) *apiserver.Server {
 	t.Helper()
-	servers.Lock()
-	defer servers.Unlock()
-	key := strings.Join(args, " ")
-	if s := servers.all[key]; s != nil {
-		return s
-	}
-	dir := must(os.MkdirTemp("", "publish-"))
-	servers.dirs = append(servers.dirs, dir)
-	s, err := apiserver.Launch(apiserver.Config{
-		APIServer: process.Tool(t, "kube-apiserver-newest"), Etcd: process.Tool(t, "etcd-newest"), Dir: dir, Args: args,
+	return apiserver.Shared(t, apiserver.Config{
+		APIServer: process.Tool(t, "kube-apiserver-newest"), Etcd: process.Tool(t, "etcd-newest"), Args: args,
 	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if servers.all == nil {
-		servers.all = map[string]*apiserver.Server{}
-	}
-	servers.all[key] = s
-	return s
 }
 
 func newRoot(name string) *x509.Certificate {

@@ -1,3 +1,5 @@
+//go:build !noclientset
+
 package agent
 
 import (
@@ -11,14 +13,10 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/test/apiserver"
-	"github.com/chancery-project/chancery/test/bench/parts"
-	"github.com/chancery-project/chancery/test/process"
 )
 
 func TestPodsChooseKeysAndLifetimesAndKeepTheirSubjects(t *testing.T) {
-	s := &nodeSite{T: t, api: apiserver.Start(t, ""), dir: t.TempDir(), listen: process.FreeAddr(t)}
-	s.metrics = process.FreeAddr(t)
-	s.binary = must(parts.Binary(t.Context(), t.TempDir()))
+	s := newNodeSite(t)
 	configure := func(more string) {
 		s.write("server.yaml", fmt.Sprintf(`{trustDomain: cluster.local, listen: %q, metrics: %q,
   state: {sqlite: state.db}, auditLog: audit.jsonl, dnsNames: {services: true}, profile: {keyTypes: [rsa, p384]},

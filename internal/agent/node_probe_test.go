@@ -1,3 +1,5 @@
+//go:build !noclientset
+
 package agent
 
 import (
@@ -19,7 +21,6 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/chancery-project/chancery/test/apiserver"
-	"github.com/chancery-project/chancery/test/bench/parts"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -42,8 +43,7 @@ func (s *nodeSite) says(command string, parts ...string) {
 }
 
 func TestNodeAgentProbesAnAnnotatedPod(t *testing.T) {
-	s := &nodeSite{T: t, api: apiserver.Start(t, ""), dir: t.TempDir(), listen: process.FreeAddr(t), metrics: process.FreeAddr(t)}
-	s.binary = must(parts.Binary(t.Context(), t.TempDir()))
+	s := newNodeSite(t)
 	s.write("server.yaml", fmt.Sprintf(`{trustDomain: cluster.local, listen: %q, metrics: %q, state: {sqlite: state.db},
   auditLog: audit.jsonl, issuanceLog: log,
   clusters: [{name: k, issuer: %q, audiences: [chancery], kubeconfig: %q, nodeAgents: [default/agent]}]}`,

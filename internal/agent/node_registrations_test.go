@@ -1,3 +1,5 @@
+//go:build !noclientset
+
 package agent
 
 import (
@@ -30,8 +32,6 @@ import (
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/sds"
-	"github.com/chancery-project/chancery/test/apiserver"
-	"github.com/chancery-project/chancery/test/bench/parts"
 	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -110,8 +110,7 @@ func TestNodeServesClusterSPIFFEIDs(t *testing.T) {
 	if !process.Full() {
 		t.Skip("takes half a minute; set CHANCERY_FULL=1")
 	}
-	s := &nodeSite{T: t, api: apiserver.Start(t, ""), dir: t.TempDir(), listen: process.FreeAddr(t), metrics: process.FreeAddr(t)}
-	s.binary = must(parts.Binary(t.Context(), t.TempDir()))
+	s := newNodeSite(t)
 	s.apply("/apis/apiextensions.k8s.io/v1/customresourcedefinitions/clusterspiffeids.spire.spiffe.io", `{
   apiVersion: apiextensions.k8s.io/v1, kind: CustomResourceDefinition, metadata: {name: clusterspiffeids.spire.spiffe.io},
   spec: {group: spire.spiffe.io, scope: Cluster, names: {kind: ClusterSPIFFEID, plural: clusterspiffeids},

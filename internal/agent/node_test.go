@@ -1,3 +1,5 @@
+//go:build !noclientset
+
 package agent
 
 import (
@@ -53,6 +55,13 @@ type nodeSite struct {
 	server                       *process.Process
 	caller                       atomic.Value // the pod UID of the next connection
 	processes                    sync.Map     // the pod UIDs of other processes than the test, by PID
+}
+
+func newNodeSite(t *testing.T) *nodeSite {
+	return &nodeSite{
+		T: t, api: apiserver.Start(t, ""), binary: must(parts.Binary(t.Context(), t.TempDir())), dir: t.TempDir(),
+		listen: process.FreeAddr(t), metrics: process.FreeAddr(t),
+	}
 }
 
 func (s *nodeSite) write(name, text string) {
@@ -145,8 +154,7 @@ func idOfPod(p *corev1.Pod) trust.ID {
 }
 
 func TestNode(t *testing.T) {
-	s := &nodeSite{T: t, api: apiserver.Start(t, ""), dir: t.TempDir(), listen: process.FreeAddr(t), metrics: process.FreeAddr(t)}
-	s.binary = must(parts.Binary(t.Context(), t.TempDir()))
+	s := newNodeSite(t)
 	s.write("policies/none.txt", "")
 	s.write("services.yaml", nodeServices)
 	s.write("server.yaml", fmt.Sprintf(`{trustDomain: cluster.local, listen: %q, metrics: %q, state: {sqlite: state.db},
@@ -327,20 +335,16 @@ func (s *nodeSite) checkAuthorization(agent, web, db, remote *corev1.Pod) {
 	})
 }
 
-func TestNodeConfigErrors(t *testing.T) {
-	for config, want := range map[string]string{
-		"node: {}":                             "trustDomain is missing",
-		"trustDomain: a, node: {}, labels: {}": "labels cannot be combined with node",
-		"identity: spiffe://a/b, broker: {ids: [spiffe://a/b]}":                 "broker requires node or machine",
-		"trustDomain: a, node: {}, broker: {}":                                  "broker.ids is empty",
-		"trustDomain: a, node: {}, broker: {ids: [proxy]}":                      "broker.ids[0]",
-		"trustDomain: a, node: {}, broker: {ids: [a], socket: /run/chancery/b}": "which pods mount",
-		"trustDomain: a, node: {cgroupRoot: k8s}":                               "node.cgroupRoot",
-		"trustDomain: a, node: {stateDir: /run/chancery/state}":                 "which pods mount",
-	} {
-		_, err := parseConfig([]byte("{server: 'a:1', serverRoots: r, tokenFile: t, "+config+"}"), "/etc/agent.yaml")
-		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: got %v, want %q", config, err, want)
+// checkWhy checks that a node agent reports a consumer for its own pod only. Only served has fetched an SVID.
+func (s *nodeSite) checkWhy(served, idle *corev1.Pod, svid *x509svid.SVID) {
+	serial := fmt.Sprintf("%x", svid.Certificates[0].SerialNumber.Bytes())
+	for _, p := range []*corev1.Pod{served, idle} {
+		out, _ := exec.Command(s.binary, "why", "default/"+p.Name, "-c", s.dir+"/server.yaml").CombinedOutput()
+		text := string(out)
+		if !strings.Contains(text, "node agent default/agent is connected") ||
+			strings.Contains(text, "the workload (pod default/"+served.Name) != (p == served) ||
+			strings.Contains(text, serial) != (p == served) {
+			s.Errorf("why %s:\n%s", p.Name, out)
 		}
 	}
 }

@@ -1,3 +1,5 @@
+//go:build !noclientset
+
 package agent
 
 import (

@@ -3,29 +3,10 @@ package agent
 import (
 	"errors"
 	"fmt"
-	"os/exec"
-	"strings"
 	"testing"
-
-	"github.com/spiffe/go-spiffe/v2/svid/x509svid"
-	corev1 "k8s.io/api/core/v1"
 
 	"github.com/chancery-project/chancery/sds"
 )
-
-// checkWhy checks that a node agent reports a consumer for its own pod only. Only served has fetched an SVID.
-func (s *nodeSite) checkWhy(served, idle *corev1.Pod, svid *x509svid.SVID) {
-	serial := fmt.Sprintf("%x", svid.Certificates[0].SerialNumber.Bytes())
-	for _, p := range []*corev1.Pod{served, idle} {
-		out, _ := exec.Command(s.binary, "why", "default/"+p.Name, "-c", s.dir+"/server.yaml").CombinedOutput()
-		text := string(out)
-		if !strings.Contains(text, "node agent default/agent is connected") ||
-			strings.Contains(text, "the workload (pod default/"+served.Name) != (p == served) ||
-			strings.Contains(text, serial) != (p == served) {
-			s.Errorf("why %s:\n%s", p.Name, out)
-		}
-	}
-}
 
 func TestRefusalsAreCountedByPodAndReason(t *testing.T) {
 	var l refusalLog

@@ -1,3 +1,5 @@
+//go:build !noclientset
+
 package agent
 
 import (
@@ -12,8 +14,6 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/chancery-project/chancery/test/apiserver"
-	"github.com/chancery-project/chancery/test/bench/parts"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -51,10 +51,7 @@ func (s *nodeSite) probed(url string, status int, pattern string) {
 }
 
 func TestStatusAndReadinessOfNodes(t *testing.T) {
-	s := &nodeSite{
-		T: t, api: apiserver.Start(t, ""), dir: t.TempDir(), listen: process.FreeAddr(t), metrics: process.FreeAddr(t),
-	}
-	s.binary = must(parts.Binary(t.Context(), t.TempDir()))
+	s := newNodeSite(t)
 	newCA := func(dir string) (roots string) {
 		s.write(dir+"/.keep", "")
 		s.write("server.yaml", fmt.Sprintf(`{trustDomain: cluster.local, listen: %q, metrics: %q,

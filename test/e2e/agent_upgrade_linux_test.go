@@ -44,9 +44,18 @@ func (p *netPod) awaitDrained() {
 // A proxy that got its listeners from release 0.3.0 keeps their sockets and its outbound TCP connections.
 func TestAnAgentsUpgradeKeepsSocketsAndOutboundConnections(t *testing.T) {
 	t.Parallel()
+	testSocketsAndConnectionsStay(t, filepath.Join(Tool(t, "released-a5c620ea"), "chancery"))
+}
+
+func TestAnAgentsRestartKeepsSocketsAndOutboundConnections(t *testing.T) {
+	t.Parallel()
+	testSocketsAndConnectionsStay(t, "")
+}
+
+// testSocketsAndConnectionsStay opens the connections under a released agent, if it is given one.
+func testSocketsAndConnectionsStay(t *testing.T, released string) {
 	skipShort(t)
 	const publicIP = "198.51.100.1"
-	released := filepath.Join(Tool(t, "released-a5c620ea"), "chancery")
 	outside := newPodNetwork(t)
 	k := SharedKube(t)
 	outside.configure("addr add " + publicIP + "/32 dev br0")
@@ -75,19 +84,23 @@ func TestAnAgentsUpgradeKeepsSocketsAndOutboundConnections(t *testing.T) {
 	restart(p.agent.Start)
 	expectSockets("a restart", sockets)
 
-	restart(func(t testing.TB) {
-		p.agent.Process = StartProcess(t, ProcessConfig{
-			Name: "released-agent", Path: released, Dir: p.agent.dir, Args: []string{"agent", "-c", "agent.yaml"},
+	restarts := []string{"a second restart"}
+	if released != "" {
+		restarts = []string{"the upgrade", "a restart after the upgrade"}
+		restart(func(t testing.TB) {
+			p.agent.Process = StartProcess(t, ProcessConfig{
+				Name: "released-agent", Path: released, Dir: p.agent.dir, Args: []string{"agent", "-c", "agent.yaml"},
+			})
+			// It can report the proxy as synced before it has sent its listeners, whose other options need new sockets.
+			p.envoy.WaitFor(t, patience, "has the released agent's listeners", func() error {
+				if slices.Equal(p.listeningSockets(), sockets) {
+					return fmt.Errorf("it still has the sockets %v", sockets)
+				}
+				return nil
+			})
 		})
-		// It can report the proxy as synced before it has sent its listeners, whose other options need new sockets.
-		p.envoy.WaitFor(t, patience, "has the released agent's listeners", func() error {
-			if slices.Equal(p.listeningSockets(), sockets) {
-				return fmt.Errorf("it still has the sockets %v", sockets)
-			}
-			return nil
-		})
-	})
-	sockets = p.listeningSockets()
+		sockets = p.listeningSockets()
+	}
 	database := outside.listen(t, "0.0.0.0:5432")
 	links := map[string][2]net.Conn{}
 	database.(*net.TCPListener).SetDeadline(time.Now().Add(time.Minute))
@@ -98,7 +111,7 @@ func TestAnAgentsUpgradeKeepsSocketsAndOutboundConnections(t *testing.T) {
 		defer server.Close()
 		links[ip] = [2]net.Conn{client, server}
 	}
-	for _, when := range []string{"the upgrade", "a restart after the upgrade"} {
+	for _, when := range restarts {
 		restart(p.agent.Start)
 		expectSockets(when, sockets)
 		for ip, ends := range links {

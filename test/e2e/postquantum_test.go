@@ -210,12 +210,21 @@ func TestPostQuantumRotationWaitsForAnUnconfiguredEnvoy(t *testing.T) {
 	noneLost(t, load, "while the gate waits")
 }
 
-// The agents verify the server's ML-DSA certificate and its endorsement, one of them in release 0.3.0. Its P-256 SVID
-// and an ML-DSA one from files are accepted by an Envoy until they are on an ML-DSA CRL.
 func TestPostQuantumFromInit(t *testing.T) {
 	t.Parallel()
+	testPostQuantumFromInit(t, ca.MLDSA87, "")
+}
+
+// An agent of release 0.3.0 has only P-256 keys.
+func TestPostQuantumWithAnOlderAgent(t *testing.T) {
+	t.Parallel()
+	testPostQuantumFromInit(t, ca.P256, filepath.Join(Tool(t, "released-a5c620ea"), "chancery"))
+}
+
+// An agent, which may be a released one, verifies the server's ML-DSA certificate and its endorsement. An Envoy accepts
+// its SVID from files until that is on an ML-DSA CRL.
+func testPostQuantumFromInit(t *testing.T, want ca.KeyType, released string) {
 	skipShort(t)
-	released := filepath.Join(Tool(t, "released-a5c620ea"), "chancery")
 	jwks := filepath.Join(t.TempDir(), "jwks.json")
 	m := &smallMesh{t: t, tokens: parts.Must(parts.NewTokens(jwks)), Server: writeServer(t, serverYAML{
 		Keys: map[string]string{"svidType": "mldsa87"}, IssuanceLog: "log", Clusters: []clusterYAML{{
@@ -228,41 +237,39 @@ func TestPostQuantumFromInit(t *testing.T) {
 	_, apiAgent := m.agent("shop", "api")
 	inbound := StartServerEnvoy(t, EnvoyConfig{Name: "in", SDSSocket: apiAgent.Socket, Upstream: StartEcho(t), MLDSA: true})
 	inbound.WaitReady(t)
-	for _, want := range []ca.KeyType{ca.MLDSA87, ca.P256} {
-		_, agent := m.agent("shop", string(want))
-		if want == ca.P256 {
-			agent.Kill()
-			agent.Process = StartProcess(t, ProcessConfig{Name: "released-agent", Path: released, Dir: agent.dir,
-				Args: []string{"agent", "-c", "agent.yaml"}})
-		}
-		leaf := agent.WaitSVID(t)
-		out := t.TempDir()
-		if keyTypeOf(leaf) != want || leaf.SignatureAlgorithm != x509.MLDSA87 {
-			t.Fatalf("the SVID has a %s key and is signed with %s; want %s", keyTypeOf(leaf), leaf.SignatureAlgorithm, want)
-		}
-		MustRun(t, "svid", "fetch", "--socket", agent.Socket, "--write", out)
-		if report, _, _ := Run(t, "", "doctor", "-o", "json", "-c", filepath.Join(agent.dir, "agent.yaml")); !strings.Contains(
-			report, "sa/"+string(want)) || strings.Contains(report, "agent.no-identity") {
-			t.Errorf("doctor does not see the %s SVID: %s", want, report)
-		}
-		client := StartClientEnvoy(t, EnvoyConfig{Name: "out", Upstream: inbound.Listen, MLDSA: true, Files: &certFiles{
-			Cert: filepath.Join(out, "svid.pem"), Key: filepath.Join(out, "svid_key.pem"),
-			Root: filepath.Join(out, "bundle.pem"),
-		}})
-		client.WaitReady(t)
-		if _, err := Request(client.Listen, true); err != nil {
-			t.Fatal(err)
-		} else if want == ca.MLDSA87 {
-			m.checkTypes(client.Listen, want)
-		}
-		MustRun(t, "revoke", serialOf(leaf), "-c", m.Config)
-		Eventually(t, patience, "Envoy enforces the CRL", func() error {
-			if _, err := Request(client.Listen, true); err == nil {
-				return errors.New("the revoked SVID is accepted")
-			}
-			return nil
-		})
+	_, agent := m.agent("shop", string(want))
+	if released != "" {
+		agent.Kill()
+		agent.Process = StartProcess(t, ProcessConfig{Name: "released-agent", Path: released, Dir: agent.dir,
+			Args: []string{"agent", "-c", "agent.yaml"}})
 	}
+	leaf := agent.WaitSVID(t)
+	out := t.TempDir()
+	if keyTypeOf(leaf) != want || leaf.SignatureAlgorithm != x509.MLDSA87 {
+		t.Fatalf("the SVID has a %s key and is signed with %s; want %s", keyTypeOf(leaf), leaf.SignatureAlgorithm, want)
+	}
+	MustRun(t, "svid", "fetch", "--socket", agent.Socket, "--write", out)
+	if report, _, _ := Run(t, "", "doctor", "-o", "json", "-c", filepath.Join(agent.dir, "agent.yaml")); !strings.Contains(
+		report, "sa/"+string(want)) || strings.Contains(report, "agent.no-identity") {
+		t.Errorf("doctor does not see the %s SVID: %s", want, report)
+	}
+	client := StartClientEnvoy(t, EnvoyConfig{Name: "out", Upstream: inbound.Listen, MLDSA: true, Files: &certFiles{
+		Cert: filepath.Join(out, "svid.pem"), Key: filepath.Join(out, "svid_key.pem"),
+		Root: filepath.Join(out, "bundle.pem"),
+	}})
+	client.WaitReady(t)
+	if _, err := Request(client.Listen, true); err != nil {
+		t.Fatal(err)
+	} else if want == ca.MLDSA87 {
+		m.checkTypes(client.Listen, want)
+	}
+	MustRun(t, "revoke", serialOf(leaf), "-c", m.Config)
+	Eventually(t, patience, "Envoy enforces the CRL", func() error {
+		if _, err := Request(client.Listen, true); err == nil {
+			return errors.New("the revoked SVID is accepted")
+		}
+		return nil
+	})
 	MustRun(t, "log", "verify", "-c", m.Config)
 	if _, says, err := Run(t, "", "state", "downgrade", "--to", "8", "-c", m.Config); err == nil ||
 		!strings.Contains(says, "ML-DSA") {

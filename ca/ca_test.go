@@ -18,6 +18,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/zlint"
+	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -287,14 +288,7 @@ func TestIssuerBelowAPathLengthOfZeroIsRefused(t *testing.T) {
 	template.SubjectKeyId = []byte{1}
 	template.AuthorityKeyId = nil
 	template.Subject.CommonName = "below"
-	der, err := x509.CreateCertificate(rand.Reader, &template, made.Issuer, key.Public(), made.IssuerKey)
-	if err != nil {
-		t.Fatal(err)
-	}
-	below, err := x509.ParseCertificate(der)
-	if err != nil {
-		t.Fatal(err)
-	}
+	below := pkitest.Sign(&template, made.Issuer, key.Public(), made.IssuerKey)
 	_, err = NewIssuer(IssuerConfig{
 		Domain: i.domain, Key: key, Chain: []*x509.Certificate{below, made.Issuer}, Bundle: i.bundle, LogID: MinLogID, Log: i.log,
 	})

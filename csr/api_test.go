@@ -2,7 +2,6 @@ package csr_test
 
 import (
 	"bytes"
-	"crypto/rand"
 	"crypto/x509"
 	"errors"
 	"fmt"
@@ -21,6 +20,7 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/admission"
+	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -158,8 +158,7 @@ func chainOf(t *testing.T, w *world) (*ca.Issuer, []*x509.Certificate) {
 		c.SubjectKeyId = []byte{byte(i), 1, 2, 3}
 		c.RawSubject = nil
 		c.Subject.CommonName = fmt.Sprint("level ", i)
-		der := must(x509.CreateCertificate(rand.Reader, &c, &parent, key.Public(), parentKey))
-		cert := must(x509.ParseCertificate(der))
+		cert := pkitest.Sign(&c, &parent, key.Public(), parentKey)
 		chain = append([]*x509.Certificate{cert}, chain...)
 		parent = *cert
 		parentKey = key

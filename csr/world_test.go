@@ -4,8 +4,6 @@ import (
 	"bytes"
 	"context"
 	"crypto"
-	"crypto/ecdsa"
-	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/x509"
 	"crypto/x509/pkix"
@@ -41,6 +39,7 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/csr"
 	kubeauth "github.com/chancery-project/chancery/csr/kube"
+	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -52,14 +51,9 @@ const (
 
 var td = must(trust.ParseDomain("cluster.local"))
 
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
-}
+func must[T any](v T, err error) T { return pkitest.Must(v, err) }
 
-func newKey() crypto.Signer { return must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader)) }
+func newKey() crypto.Signer { return pkitest.NewKey() }
 
 // tokenKeys sign the tokens of the test's clusters, by key ID.
 var tokenKeys = map[string]crypto.Signer{"good": newKey(), "wrong": newKey()}

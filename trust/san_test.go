@@ -1,8 +1,6 @@
 package trust
 
 import (
-	"crypto/ecdsa"
-	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/x509"
 	"crypto/x509/pkix"
@@ -14,6 +12,8 @@ import (
 
 	"golang.org/x/crypto/cryptobyte"
 	cbasn1 "golang.org/x/crypto/cryptobyte/asn1"
+
+	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 )
 
 // withNames returns a certificate whose subject alternative names are these, as they are: type and bytes.
@@ -25,10 +25,7 @@ func withNames(t *testing.T, names ...any) *x509.Certificate {
 			b.AddASN1(cbasn1.Tag(names[i].(int)).ContextSpecific(), func(b *cryptobyte.Builder) { b.AddBytes([]byte(names[i+1].(string))) })
 		}
 	})
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
+	key := pkitest.NewKey()
 	template := &x509.Certificate{
 		SerialNumber: big.NewInt(1), NotAfter: time.Now().Add(time.Hour), KeyUsage: x509.KeyUsageDigitalSignature,
 		ExtraExtensions: []pkix.Extension{{Id: asn1.ObjectIdentifier{2, 5, 29, 17}, Value: b.BytesOrPanic()}},

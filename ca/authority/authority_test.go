@@ -2,7 +2,6 @@ package authority
 
 import (
 	"context"
-	"crypto/rand"
 	"crypto/x509"
 	"errors"
 	"io"
@@ -20,6 +19,7 @@ import (
 	"github.com/chancery-project/chancery/ca/files"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
+	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -375,14 +375,7 @@ func TestRootThatEndedBesideTheOneInUse(t *testing.T) {
 	template.NotBefore = time.Now().Add(-time.Hour)
 	template.NotAfter = time.Now().Add(-time.Minute)
 	template.AuthorityKeyId = nil
-	der, err := x509.CreateCertificate(rand.Reader, &template, &template, other.RootKey.Public(), other.RootKey)
-	if err != nil {
-		t.Fatal(err)
-	}
-	ended, err := x509.ParseCertificate(der)
-	if err != nil {
-		t.Fatal(err)
-	}
+	ended := pkitest.Sign(&template, &template, other.RootKey.Public(), other.RootKey)
 	plugged(t, dir, made, made.Root, ended)
 	fresh := setup(t, t.TempDir())
 	fresh.Plugged = c.Plugged

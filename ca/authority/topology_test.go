@@ -1,7 +1,6 @@
 package authority
 
 import (
-	"crypto/rand"
 	"crypto/x509"
 	"encoding/hex"
 	"os"
@@ -215,8 +214,7 @@ func TestImportUnderSeveralRootsAndARenewedOne(t *testing.T) {
 		csr := pkitest.Must(x509.ParseCertificateRequest(pkitest.Must(Request(t.Context(), e.c, "test", false))))
 		template := pkitest.New(t, "issuer", middle).Cert
 		template.SubjectKeyId = nil
-		der := pkitest.Must(x509.CreateCertificate(rand.Reader, template, middle.Cert, csr.PublicKey, middle.Key))
-		issuer := &pkitest.CA{Cert: pkitest.Must(x509.ParseCertificate(der))}
+		issuer := &pkitest.CA{Cert: pkitest.Sign(template, middle.Cert, csr.PublicKey, middle.Key)}
 		if err := Import(t.Context(), e.c, "test", []*x509.Certificate{issuer.Cert, top.Cert, middle.Cert}); err != nil {
 			t.Fatal(err)
 		}

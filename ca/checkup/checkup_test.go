@@ -1,9 +1,6 @@
 package checkup
 
 import (
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/sha256"
 	"crypto/x509"
 	"crypto/x509/pkix"
@@ -19,6 +16,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 )
 
 const day = 24 * time.Hour
@@ -26,24 +25,13 @@ const day = 24 * time.Hour
 // certificate returns a self-signed certificate with the given validity.
 func certificate(t *testing.T, name string, from time.Time, lifetime time.Duration, isCA bool) *x509.Certificate {
 	t.Helper()
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
+	key := pkitest.NewKey()
 	ski := sha256.Sum256([]byte(name))
 	template := &x509.Certificate{
 		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: name}, NotBefore: from, NotAfter: from.Add(lifetime), IsCA: isCA,
 		BasicConstraintsValid: true, SubjectKeyId: ski[:20],
 	}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
-	if err != nil {
-		t.Fatal(err)
-	}
-	c, err := x509.ParseCertificate(der)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return c
+	return pkitest.Sign(template, template, key.Public(), key)
 }
 
 // lifetime describes a certificate in the active chain.

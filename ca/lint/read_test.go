@@ -15,15 +15,13 @@ import (
 
 	"github.com/chancery-project/chancery/ca/lint"
 	"github.com/chancery-project/chancery/ca/tbs"
+	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 )
 
 // templates are of each kind of certificate that is written here.
 func templates(t testing.TB) map[string]*tbs.Template {
 	t.Helper()
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
+	key := pkitest.NewKey()
 	spki, err := tbs.Key(key.Public())
 	if err != nil {
 		t.Fatal(err)

@@ -3,7 +3,6 @@ package parent
 import (
 	"crypto"
 	"crypto/ecdsa"
-	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/x509"
 	"crypto/x509/pkix"
@@ -15,16 +14,13 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/trust"
 )
 
 func newKey(t testing.TB) *ecdsa.PrivateKey {
 	t.Helper()
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return key
+	return pkitest.NewKey()
 }
 
 func domain(t testing.TB) trust.Domain {
@@ -63,14 +59,7 @@ func (a authority) sign(t testing.TB, tmpl *x509.Certificate, key crypto.Signer)
 		by = tmpl
 		signer = key
 	}
-	der, err := x509.CreateCertificate(rand.Reader, tmpl, by, key.Public(), signer)
-	if err != nil {
-		t.Fatal(err)
-	}
-	cert, err := x509.ParseCertificate(der)
-	if err != nil {
-		t.Fatal(err)
-	}
+	cert := pkitest.Sign(tmpl, by, key.Public(), signer)
 	return authority{cert, key}
 }
 

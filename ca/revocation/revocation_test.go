@@ -4,8 +4,6 @@ import (
 	"bytes"
 	"context"
 	"crypto"
-	"crypto/ecdsa"
-	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/x509"
 	"fmt"
@@ -25,6 +23,7 @@ import (
 	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
+	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/test/patience"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -34,12 +33,7 @@ const (
 	db  = "spiffe://cluster.local/ns/foo/sa/db"
 )
 
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
-}
+func must[T any](v T, err error) T { return pkitest.Must(v, err) }
 
 var td = must(trust.ParseDomain("cluster.local"))
 
@@ -116,7 +110,7 @@ func (w *world) restart(changes ...func(*authority.Config)) *world {
 	return start(w.t, w.dir, w.issuance != nil, changes...)
 }
 
-func newKey() crypto.Signer { return must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader)) }
+func newKey() crypto.Signer { return pkitest.NewKey() }
 
 // issue gives a certificate to a workload on a node.
 func (w *world) issue(id, node string) *x509.Certificate {

@@ -1,7 +1,6 @@
 package client
 
 import (
-	"crypto/rand"
 	"crypto/x509"
 	"math/big"
 	"net/url"
@@ -28,8 +27,7 @@ func TestFollowedRootsVerifyWorkloadsButNoServer(t *testing.T) {
 			SerialNumber: big.NewInt(1), NotAfter: time.Now().Add(time.Hour),
 			URIs: []*url.URL{trust.SystemID(domain, "server").URL()},
 		}
-		der := pkitest.Must(x509.CreateCertificate(rand.Reader, template, by.Cert, by.Key.Public(), by.Key))
-		chain := []*x509.Certificate{pkitest.Must(x509.ParseCertificate(der))}
+		chain := []*x509.Certificate{pkitest.Sign(template, by.Cert, by.Key.Public(), by.Key)}
 		if _, _, err := trust.Verify(chain, trust.Only(b.ForPeers()), time.Now()); err != nil {
 			t.Errorf("as a peer under %s: %v", by.Cert.Subject, err)
 		}

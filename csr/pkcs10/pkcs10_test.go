@@ -17,6 +17,7 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/tbs"
 	"github.com/chancery-project/chancery/csr/pkcs10"
+	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -31,10 +32,7 @@ func requests(t testing.TB) map[string][]byte {
 		}
 		out[name] = der
 	}
-	p256, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
+	p256 := pkitest.NewKey()
 	p384, err := ecdsa.GenerateKey(elliptic.P384(), rand.Reader)
 	if err != nil {
 		t.Fatal(err)

@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto"
 	"crypto/ecdsa"
-	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/x509"
 	"crypto/x509/pkix"
@@ -22,6 +21,7 @@ import (
 
 	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/internal/lib/pki"
+	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/rotate"
 	"github.com/chancery-project/chancery/sds/consumers"
 	"github.com/chancery-project/chancery/trust"
@@ -39,13 +39,12 @@ type authority struct {
 }
 
 func newAuthority(name string) authority {
-	key := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
+	key := pkitest.NewKey()
 	x := &x509.Certificate{
 		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: name}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(1000 * time.Hour),
 		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
 	}
-	der := must(x509.CreateCertificate(rand.Reader, x, x, key.Public(), key))
-	return authority{must(x509.ParseCertificate(der)), key}
+	return authority{pkitest.Sign(x, x, key.Public(), key), key}
 }
 
 func bundleOf(generation uint64, all ...authority) *trust.Bundle {

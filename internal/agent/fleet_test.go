@@ -4,9 +4,6 @@ import (
 	"bufio"
 	"context"
 	"crypto"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/x509"
 	"encoding/json"
 	"errors"
@@ -37,6 +34,7 @@ import (
 	"github.com/chancery-project/chancery/csr/admission"
 	"github.com/chancery-project/chancery/csr/client"
 	kubeauth "github.com/chancery-project/chancery/csr/kube"
+	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/rotate"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -82,12 +80,7 @@ func (l counted) Accept() (net.Conn, error) {
 	return c, err
 }
 
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
-}
+func must[T any](v T, err error) T { return pkitest.Must(v, err) }
 
 const onNode = 100 // agents
 
@@ -112,7 +105,7 @@ func newFleet(t *testing.T, n int) *fleet {
 	made := must(ca.Create(t.Context(), ca.CreateConfig{Domain: f.domain, LogID: ca.MinLogID + 1, Log: log}))
 	f.root = made.Root
 	f.issuer = f.newIssuer(made.IssuerKey, made.Issuer, log)
-	key := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
+	key := pkitest.NewKey()
 	signer := must(jose.NewSigner(jose.SigningKey{Algorithm: jose.ES256, Key: jose.JSONWebKey{Key: key, KeyID: "k"}}, nil))
 	f.token = func(node, account int) string { return token(signer, node, account) }
 	f.start(dir, n, map[string][]byte{
@@ -263,7 +256,7 @@ func takes(agents int) time.Duration { return signing * time.Duration(agents/slo
 // identity issues past the server.
 func (f *fleet) identity(id trust.ID, ttl time.Duration) *trust.Identity {
 	p := ca.ServerProfile()
-	key := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
+	key := pkitest.NewKey()
 	r := ca.Request{ID: id, PublicKey: key.Public(), TTL: ttl}
 	if !id.Reserved() {
 		p = must(ca.NewProfile("workload", ca.ProfileConfig{}))
@@ -335,7 +328,7 @@ func (f *fleet) run(ctx context.Context, m *member, count *atomic.Int64) error {
 	for {
 		m.attempts++
 		call, cancel := context.WithTimeout(ctx, 15*time.Second)
-		key := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader)) // as the keeper: one for each try
+		key := pkitest.NewKey() // as the keeper: one for each try
 		chain, bundle, err := c.Issue(call, key)
 		cancel()
 		begun()

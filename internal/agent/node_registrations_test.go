@@ -4,9 +4,6 @@ package agent
 
 import (
 	"context"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -31,6 +28,7 @@ import (
 
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/client"
+	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust"
@@ -304,7 +302,7 @@ func (s *nodeSite) checkRegistered(caller, pod *corev1.Pod, path, reason string)
 		Servers: []string{s.listen}, Domain: id.Domain(), Roots: client.RootsFile(s.dir + "/roots.pem"),
 		Token: func(ctx context.Context) (string, error) { return s.api.PodToken(ctx, caller) },
 	}).IssuePod(s.Context(), client.PodRequest{
-		ID: id, UID: string(pod.UID), Key: must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader)), Registered: true,
+		ID: id, UID: string(pod.UID), Key: pkitest.NewKey(), Registered: true,
 	})
 	if r, ok := errors.AsType[*client.Refused](err); !ok || r.Reason != reason {
 		s.Errorf("%s for %s of %s: got %v, want %s", caller.Name, path, pod.Name, err, reason)

@@ -5,9 +5,6 @@ package agent
 import (
 	"bytes"
 	"context"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -36,6 +33,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/client"
+	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/test/apiserver"
@@ -285,7 +283,7 @@ func (s *nodeSite) checkAuthorization(agent, web, db, remote *corev1.Pod) {
 			Token: func(ctx context.Context) (string, error) { return s.api.PodToken(ctx, p) },
 		})
 	}
-	key := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
+	key := pkitest.NewKey()
 	for _, c := range []struct {
 		caller, identity, pod *corev1.Pod
 		reason                string

@@ -3,9 +3,6 @@ package agent
 import (
 	"bytes"
 	"context"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/x509"
 	"encoding/json"
 	"fmt"
@@ -34,6 +31,7 @@ import (
 	"github.com/chancery-project/chancery/csr/agents"
 	"github.com/chancery-project/chancery/csr/client"
 	kubeauth "github.com/chancery-project/chancery/csr/kube"
+	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -61,7 +59,7 @@ func newRenewing(t *testing.T, n int, limits admission.Config) *renewing {
 	}
 	u.bundle = must(trust.NewBundle(u.domain, 1, []*x509.Certificate{u.made[0].Root, u.made[1].Root}))
 	u.sign(0)
-	key := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
+	key := pkitest.NewKey()
 	jwks := filepath.Join(t.TempDir(), "jwks.json")
 	if err := os.WriteFile(jwks, must(json.Marshal(jose.JSONWebKeySet{Keys: []jose.JSONWebKey{{KeyID: "k", Key: key.Public(), Use: "sig"}}})), 0o600); err != nil {
 		t.Fatal(err)

@@ -19,12 +19,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
-}
+func must[T any](v T, err error) T { return pkitest.Must(v, err) }
 
 // parentState is a parent's document with one root, and the means to hand it requests.
 type parentState struct {

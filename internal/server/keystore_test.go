@@ -13,6 +13,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 )
 
 // started runs a server with more lines in its config until it is ready, and until stop is called.
@@ -151,9 +152,4 @@ func TestKeysConfig(t *testing.T) {
 	}
 }
 
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
-}
+func must[T any](v T, err error) T { return pkitest.Must(v, err) }

@@ -1,7 +1,6 @@
 package staged
 
 import (
-	"crypto/rand"
 	"crypto/x509"
 	"fmt"
 	"strings"
@@ -65,7 +64,7 @@ func TestImportedIssuerWaitsForAConsumerThatRejectsIt(t *testing.T) {
 			template.SubjectKeyId = nil
 			template.PermittedURIDomains = constraints
 			key := must(x509.ParseCertificateRequest(must(a.k.Request(t.Context(), "test", false)))).PublicKey
-			cert := must(x509.ParseCertificate(must(x509.CreateCertificate(rand.Reader, template, root.Cert, key, root.Key))))
+			cert := pkitest.Sign(template, root.Cert, key, root.Key)
 			return pki.ID(cert), a.k.Import(t.Context(), "test", []*x509.Certificate{cert})
 		}
 		first := must(imports())

@@ -10,6 +10,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -19,12 +20,7 @@ import (
 
 var td, newTD = must(trust.ParseDomain("td")), must(trust.ParseDomain("new"))
 
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
-}
+func must[T any](v T, err error) T { return pkitest.Must(v, err) }
 
 const (
 	floor        = 2 // minutes

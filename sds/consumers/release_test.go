@@ -1,8 +1,6 @@
 package consumers
 
 import (
-	"crypto/ecdsa"
-	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/x509"
 	"crypto/x509/pkix"
@@ -14,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -139,8 +138,7 @@ func revoking(t *testing.T, keyID []byte) (*trust.Bundle, *trust.Identity) {
 			t.Fatal(err)
 		}
 	}
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	check(err)
+	key := pkitest.NewKey()
 	now := time.Now()
 	root := &x509.Certificate{
 		SerialNumber: big.NewInt(2), Subject: pkix.Name{CommonName: "root"}, SubjectKeyId: keyID, IsCA: true,

@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"context"
 	"crypto/ecdsa"
-	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/sha256"
 	"crypto/tls"
@@ -25,6 +24,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/envoy"
 	"github.com/chancery-project/chancery/policy/jwt"
@@ -78,10 +78,7 @@ func custom(name, provider string, rules ...policy.Rule) *policy.Authorization {
 type signer struct{ key *ecdsa.PrivateKey }
 
 func newSigner(t testing.TB) *signer {
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
+	key := pkitest.NewKey()
 	return &signer{key}
 }
 

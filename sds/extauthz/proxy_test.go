@@ -2,8 +2,6 @@ package extauthz_test
 
 import (
 	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
@@ -23,6 +21,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/sds/extauthz"
 	"github.com/chancery-project/chancery/sds/socket"
 	"github.com/chancery-project/chancery/test/process"
@@ -46,10 +45,7 @@ func newAuthority(t testing.TB) *authority {
 
 func (a *authority) make(t testing.TB, template *x509.Certificate) (*ecdsa.PrivateKey, *x509.Certificate) {
 	t.Helper()
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
+	key := pkitest.NewKey()
 	a.n++
 	template.SerialNumber = big.NewInt(a.n)
 	template.NotBefore = time.Now().Add(-time.Hour)
@@ -60,14 +56,7 @@ func (a *authority) make(t testing.TB, template *x509.Certificate) (*ecdsa.Priva
 		parent = a.cert
 		signer = a.key
 	}
-	der, err := x509.CreateCertificate(rand.Reader, template, parent, &key.PublicKey, signer)
-	if err != nil {
-		t.Fatal(err)
-	}
-	cert, err := x509.ParseCertificate(der)
-	if err != nil {
-		t.Fatal(err)
-	}
+	cert := pkitest.Sign(template, parent, &key.PublicKey, signer)
 	return key, cert
 }
 

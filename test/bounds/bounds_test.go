@@ -2,8 +2,6 @@ package bounds
 
 import (
 	"context"
-	"crypto/ecdsa"
-	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/x509"
 	"encoding/pem"
@@ -27,6 +25,7 @@ import (
 
 	_ "github.com/chancery-project/chancery/internal/agent" // for the descriptors of every service that it can serve
 	"github.com/chancery-project/chancery/internal/lib/needs"
+	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	_ "github.com/chancery-project/chancery/internal/server" // likewise
 	"github.com/chancery-project/chancery/test/process"
 )
@@ -310,7 +309,7 @@ func (w *world) whileServing(ctx context.Context, run func()) {
 // served gets a certificate, an SVID and a patched pod, as another host and another user than the other callers.
 func (w *world) served(ctx context.Context) error {
 	csr := must(x509.CreateCertificateRequest(rand.Reader, new(x509.CertificateRequest),
-		must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))))
+		pkitest.NewKey()))
 	sign := &istio.IstioCertificateRequest{Csr: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: csr}))}
 	server := caller{address: w.addresses["listen"], token: w.token, from: "127.0.0.1"}
 	for _, c := range []struct {

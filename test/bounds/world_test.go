@@ -11,6 +11,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/agent/csi"
 	"github.com/chancery-project/chancery/internal/lib/needs"
+	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/test/apiserver"
 	"github.com/chancery-project/chancery/test/internal/memory"
 	"github.com/chancery-project/chancery/test/process"
@@ -22,12 +23,7 @@ const (
 	allowedUID, strangerUID = 60001, 60002
 )
 
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
-}
+func must[T any](v T, err error) T { return pkitest.Must(v, err) }
 
 // world is a server with every listener, an agent, a machine agent that serves brokers, and a CSI driver.
 type world struct {

@@ -2,7 +2,6 @@ package e2e
 
 import (
 	"crypto/ecdsa"
-	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/x509"
 	"encoding/json"
@@ -49,7 +48,7 @@ func TestIngressGuide(t *testing.T) {
 	shopNS := k.Namespace(t, "shop")
 	monitoringNS := k.Namespace(t, "monitoring")
 
-	key := pkitest.Must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
+	key := pkitest.NewKey()
 	keys := jose.JSONWebKeySet{Keys: []jose.JSONWebKey{{Key: key.Public(), Algorithm: "ES256"}}}
 	token := func(key *ecdsa.PrivateKey, lifetime time.Duration) string {
 		signer := pkitest.Must(jose.NewSigner(jose.SigningKey{Algorithm: jose.ES256, Key: key}, nil))
@@ -129,7 +128,7 @@ func TestIngressGuide(t *testing.T) {
 	outside.expect(proxy, front+"admin", "403", forged...)
 	outside.expect(proxy, front+"client", podGateway+" https", forged...)
 	monitor.expect(proxy, front+"admin", served, "Authorization", token(key, time.Hour))
-	other := pkitest.Must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
+	other := pkitest.NewKey()
 	for _, c := range []struct {
 		from             *netHost
 		url, token, want string

@@ -2,8 +2,6 @@ package e2e
 
 import (
 	"crypto"
-	"crypto/ecdsa"
-	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/rsa"
 	"crypto/x509"
@@ -17,6 +15,8 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+
+	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 )
 
 // layout is a way to arrange an issuer's files in a directory.
@@ -88,11 +88,7 @@ func exists(path string) bool {
 
 func p256(t *testing.T) crypto.Signer {
 	t.Helper()
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return key
+	return pkitest.NewKey()
 }
 
 func rsa2048(t *testing.T) crypto.Signer {

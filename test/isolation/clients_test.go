@@ -2,8 +2,6 @@ package isolation
 
 import (
 	"context"
-	"crypto/ecdsa"
-	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
@@ -33,6 +31,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/istiosecurity"
 	"github.com/chancery-project/chancery/api/istioworkload"
+	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/internal/mesh/ads"
 	"github.com/chancery-project/chancery/internal/mesh/wds"
 )
@@ -145,7 +144,7 @@ func (m *mesh) followLinkerd(namespace, pod string) func(context.Context, *obser
 	const domain = ".serviceaccount.identity.linkerd.cluster.local"
 	name := pod + "." + namespace + domain
 	token := m.token(namespace, pod, "identity.l5d.io")
-	key := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
+	key := pkitest.NewKey()
 	csr := must(x509.CreateCertificateRequest(rand.Reader,
 		&x509.CertificateRequest{Subject: pkix.Name{CommonName: name}, DNSNames: []string{name}}, key))
 	dial := func(own ...tls.Certificate) *grpc.ClientConn {

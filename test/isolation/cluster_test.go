@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"sigs.k8s.io/yaml"
 
+	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/internal/mesh/destinationrule"
 	"github.com/chancery-project/chancery/internal/mesh/kuma"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
@@ -64,12 +65,7 @@ func kindOf(o object) kind {
 	return all[slices.IndexFunc(all, func(k kind) bool { return k.has(o) })]
 }
 
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
-}
+func must[T any](v T, err error) T { return pkitest.Must(v, err) }
 
 func parse(text string) (all []object) {
 	for document := range strings.SplitSeq(text, "\n---\n") {

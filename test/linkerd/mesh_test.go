@@ -13,6 +13,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/chancery-project/chancery/internal/lib/needs"
+	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/test/apiserver"
 	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust/publish"
@@ -21,12 +22,7 @@ import (
 // timeout bounds each wait. It is generous, for busy machines.
 const timeout = process.Patience
 
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
-}
+func must[T any](v T, err error) T { return pkitest.Must(v, err) }
 
 func check(t *testing.T, err error) {
 	t.Helper()

@@ -5,8 +5,6 @@ package linkerd
 import (
 	"context"
 	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
@@ -23,6 +21,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -136,7 +135,7 @@ func (m *mesh) linkerdIssuer() string {
 	var parent *x509.Certificate
 	var parentKey *ecdsa.PrivateKey
 	for _, file := range []string{"ca.crt", "tls.crt"} {
-		key := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
+		key := pkitest.NewKey()
 		c := &x509.Certificate{
 			Subject: pkix.Name{CommonName: "identity.linkerd.cluster.local"}, IsCA: true, BasicConstraintsValid: true,
 			NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().AddDate(1, 0, 0), MaxPathLenZero: parent != nil,
@@ -145,7 +144,7 @@ func (m *mesh) linkerdIssuer() string {
 		if parent == nil {
 			c.Subject.CommonName, parent, parentKey = "root.linkerd.cluster.local", c, key
 		}
-		c = must(x509.ParseCertificate(must(x509.CreateCertificate(rand.Reader, c, parent, key.Public(), parentKey))))
+		c = pkitest.Sign(c, parent, key.Public(), parentKey)
 		check(m.T, os.WriteFile(filepath.Join(dir, file), trust.EncodeCertificates(c), 0o600))
 		parent = c
 		parentKey = key

@@ -1,9 +1,6 @@
 package platforms
 
 import (
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"encoding/base64"
 	"encoding/pem"
 	"fmt"
@@ -23,6 +20,7 @@ import (
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 	"sigs.k8s.io/yaml"
 
+	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/test/apiserver"
 	"github.com/chancery-project/chancery/test/bench/parts"
 	"github.com/chancery-project/chancery/test/process"
@@ -32,8 +30,7 @@ const sidecarExample = "../../deploy/examples/sidecar.yaml"
 
 // withOtherKeys returns a proxy of the API server whose key set lacks the key that signs tokens, as on EKS.
 func (w *world) withOtherKeys(t *testing.T) *apiserver.Server {
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	check(t, err)
+	key := pkitest.NewKey()
 	point, err := key.PublicKey.Bytes()
 	check(t, err)
 	target, err := url.Parse(w.URL)

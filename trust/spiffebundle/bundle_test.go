@@ -23,6 +23,7 @@ import (
 	gospiffe "github.com/spiffe/go-spiffe/v2/bundle/spiffebundle"
 	"github.com/spiffe/go-spiffe/v2/spiffeid"
 
+	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -41,23 +42,12 @@ func root(t testing.TB, name string, key crypto.Signer) *x509.Certificate {
 		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: name}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
 		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign, URIs: []*url.URL{{Scheme: "spiffe", Host: "td"}},
 	}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
-	if err != nil {
-		t.Fatal(err)
-	}
-	cert, err := x509.ParseCertificate(der)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return cert
+	return pkitest.Sign(template, template, key.Public(), key)
 }
 
 func ecRoot(t testing.TB, name string) *x509.Certificate {
 	t.Helper()
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
+	key := pkitest.NewKey()
 	return root(t, name, key)
 }
 
@@ -132,15 +122,9 @@ func TestParseRefuses(t *testing.T) {
 	b := ecRoot(t, "b")
 	notCA := *a
 	leaf := func() string {
-		key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-		if err != nil {
-			t.Fatal(err)
-		}
+		key := pkitest.NewKey()
 		template := &x509.Certificate{SerialNumber: big.NewInt(1), NotAfter: time.Now().Add(time.Hour), BasicConstraintsValid: true}
-		notCA.Raw, err = x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
-		if err != nil {
-			t.Fatal(err)
-		}
+		notCA.Raw = pkitest.Sign(template, template, key.Public(), key).Raw
 		return x5c("", &notCA)
 	}
 	const jwt = `{"kty":"EC","use":"jwt-svid","kid":"k"}`
@@ -265,10 +249,7 @@ func TestMarshalIsStableAndRead(t *testing.T) {
 // What go-spiffe writes is read, and its keys for JWTs survive.
 func TestParseReadsGoSPIFFE(t *testing.T) {
 	a := ecRoot(t, "a")
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
+	key := pkitest.NewKey()
 	theirs := gospiffe.New(spiffeid.RequireTrustDomainFromString("td"))
 	theirs.AddX509Authority(a)
 	theirs.SetSequenceNumber(7)

@@ -1,22 +1,19 @@
 package kube
 
 import (
-	"crypto/ecdsa"
-	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/x509"
 	"testing"
 	"time"
 
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+
+	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 )
 
 // FuzzStatus: whatever an object holds, reading it ends without a panic, and gives certificates or an error.
 func FuzzStatus(f *testing.F) {
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		f.Fatal(err)
-	}
+	key := pkitest.NewKey()
 	der, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{}, key)
 	if err != nil {
 		f.Fatal(err)

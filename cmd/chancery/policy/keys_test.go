@@ -3,8 +3,6 @@ package policy
 import (
 	"bytes"
 	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"encoding/json"
 	"fmt"
 	"os"
@@ -15,6 +13,8 @@ import (
 
 	"github.com/go-jose/go-jose/v4"
 	"github.com/go-jose/go-jose/v4/jwt"
+
+	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 )
 
 // issuing is a directory with policies for tokens of several issuers, whose keys are in files or nowhere.
@@ -47,10 +47,7 @@ spec:
 func newIssuing(t *testing.T) *issuing {
 	i := &issuing{t: t, dir: t.TempDir(), keys: map[string]*ecdsa.PrivateKey{}}
 	for _, name := range []string{"a", "b", "found", "inline", "other"} {
-		key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-		if err != nil {
-			t.Fatal(err)
-		}
+		key := pkitest.NewKey()
 		i.keys[name] = key
 		i.write(name+".json", string(i.set(name)))
 	}

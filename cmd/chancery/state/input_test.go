@@ -17,15 +17,11 @@ import (
 
 	"golang.org/x/text/encoding/unicode"
 
+	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/internal/state/exportfile"
 )
 
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
-}
+func must[T any](v T, err error) T { return pkitest.Must(v, err) }
 
 func TestImportReadsStandardInput(t *testing.T) {
 	s, exported := made(t)

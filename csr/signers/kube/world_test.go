@@ -6,8 +6,6 @@ import (
 	"bytes"
 	"context"
 	"crypto"
-	"crypto/ecdsa"
-	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/x509"
 	"encoding/pem"
@@ -42,6 +40,7 @@ import (
 	"github.com/chancery-project/chancery/csr/evidence"
 	kubeauth "github.com/chancery-project/chancery/csr/kube"
 	"github.com/chancery-project/chancery/csr/signers"
+	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/test/apiserver"
 	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust"
@@ -56,12 +55,7 @@ const (
 
 var td = must(trust.ParseDomain("cluster.local"))
 
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
-}
+func must[T any](v T, err error) T { return pkitest.Must(v, err) }
 
 func TestMain(m *testing.M) {
 	utilruntime.ErrorHandlers = nil
@@ -233,7 +227,7 @@ func (w *world) pod(name string) *corev1.Pod {
 	}, metav1.CreateOptions{}))
 }
 
-func newKey() crypto.Signer { return must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader)) }
+func newKey() crypto.Signer { return pkitest.NewKey() }
 
 func stub(key crypto.Signer, uris ...string) []byte {
 	r := &x509.CertificateRequest{}

@@ -2,8 +2,6 @@ package kubeauth
 
 import (
 	"context"
-	"crypto/ecdsa"
-	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/x509"
 	"encoding/pem"
@@ -71,7 +69,7 @@ func peerOf(chain []*x509.Certificate, sessions ...string) access.Peer {
 func (c *cluster) session(user, group, signer string) access.Peer {
 	config := pkitest.Must(kube.Config(c.api.AdminKubeconfig))
 	config.Impersonate = rest.ImpersonationConfig{UserName: user, Groups: []string{group}}
-	key := pkitest.Must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
+	key := pkitest.NewKey()
 	der := pkitest.Must(x509.CreateCertificateRequest(rand.Reader, new(x509.CertificateRequest), key))
 	c.sessions++
 	request := &certificatesv1.CertificateSigningRequest{

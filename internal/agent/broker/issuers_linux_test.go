@@ -1,8 +1,6 @@
 package broker
 
 import (
-	"crypto/ecdsa"
-	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/x509"
 	"net/url"
@@ -18,7 +16,7 @@ import (
 
 // under returns an SVID with the chain of its issuer, which is under the world's root.
 func (w *world) under(path string, chain ...*pkitest.CA) *trust.Identity {
-	key := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
+	key := pkitest.NewKey()
 	certs := must(x509.ParseCertificates(must(x509.CreateCertificate(rand.Reader, &x509.Certificate{
 		NotAfter: time.Now().Add(time.Hour), URIs: []*url.URL{idOf(path).URL()},
 	}, chain[0].Cert, key.Public(), chain[0].Key))))

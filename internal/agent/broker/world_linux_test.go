@@ -2,8 +2,6 @@ package broker
 
 import (
 	"context"
-	"crypto/ecdsa"
-	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
@@ -126,7 +124,7 @@ func (tokens) Validate(context.Context, string, string) (trust.ID, map[string]an
 }
 
 func issue(by *pkitest.CA, path string) *trust.Identity {
-	key := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
+	key := pkitest.NewKey()
 	der := must(x509.CreateCertificate(rand.Reader, &x509.Certificate{
 		SerialNumber: must(rand.Int(rand.Reader, big.NewInt(1<<62))), NotAfter: time.Now().Add(time.Hour),
 		URIs: []*url.URL{idOf(path).URL()},

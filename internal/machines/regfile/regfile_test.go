@@ -9,14 +9,10 @@ import (
 	"golang.org/x/text/encoding/unicode"
 
 	pb "github.com/chancery-project/chancery/internal/api/registrationsv1"
+	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 )
 
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
-}
+func must[T any](v T, err error) T { return pkitest.Must(v, err) }
 
 func describe(f *File) (out string) {
 	for _, e := range f.Entries {

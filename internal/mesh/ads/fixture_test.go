@@ -2,8 +2,6 @@ package ads_test
 
 import (
 	"context"
-	"crypto/ecdsa"
-	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/x509"
 	"fmt"
@@ -42,7 +40,7 @@ func id(account string) string { return "spiffe://td/ns/shop/sa/" + account }
 
 // issue returns a certificate for a service account, which also has the DNS name ACCOUNT.example.
 func issue(ca *pkitest.CA, account string) *trust.Identity {
-	key := pkitest.Must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
+	key := pkitest.NewKey()
 	der := pkitest.Must(x509.CreateCertificate(rand.Reader, &x509.Certificate{
 		SerialNumber: big.NewInt(2), NotBefore: time.Now().Add(-time.Minute), NotAfter: time.Now().Add(time.Hour),
 		URIs: []*url.URL{pkitest.Must(url.Parse(id(account)))}, DNSNames: []string{account + ".example"},

@@ -1,9 +1,6 @@
 package ads_test
 
 import (
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -61,7 +58,7 @@ func (p *pod) expectSeries(prefix string, want ...string) {
 // newIssuer returns a RequestAuthentication, and a function that signs tokens for it.
 func newIssuer() (func(*policy.Set), func(subject string) string) {
 	const issuer = "https://login.example"
-	key := pkitest.Must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
+	key := pkitest.NewKey()
 	keys := pkitest.Must(json.Marshal(jose.JSONWebKeySet{Keys: []jose.JSONWebKey{{Key: key.Public()}}}))
 	signer := pkitest.Must(jose.NewSigner(jose.SigningKey{Algorithm: jose.ES256, Key: key}, nil))
 	verify := func(s *policy.Set) {

@@ -2,8 +2,6 @@ package linkerd_test
 
 import (
 	"bufio"
-	"crypto/ecdsa"
-	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
@@ -204,7 +202,7 @@ func (p *proxy) dial(from string, port uint16) (conn net.Conn, err error) {
 }
 
 func (p *proxy) certificate(c client) tls.Certificate {
-	key := pkitest.Must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
+	key := pkitest.NewKey()
 	template := &x509.Certificate{
 		SerialNumber: big.NewInt(1), NotBefore: time.Now().Add(-time.Minute), NotAfter: time.Now().Add(time.Hour),
 	}

@@ -2,9 +2,6 @@ package following
 
 import (
 	"context"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -106,7 +103,7 @@ func bundle(sequence uint64, roots []*pkitest.CA, keyIDs ...string) []byte {
 		b.Roots = append(b.Roots, root.Cert)
 	}
 	for _, id := range keyIDs {
-		key := pkitest.Must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
+		key := pkitest.NewKey()
 		jwk := pkitest.Must(jose.JSONWebKey{Key: key.Public(), KeyID: id, Use: spiffebundle.UseJWT}.MarshalJSON())
 		b.Keys = append(b.Keys, spiffebundle.Key{JWK: jwk})
 	}

@@ -24,6 +24,7 @@ import (
 	"github.com/chancery-project/chancery/ca/replica"
 	kubestore "github.com/chancery-project/chancery/ca/store/kube"
 	"github.com/chancery-project/chancery/internal/kube/layout"
+	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/internal/server"
 	"github.com/chancery-project/chancery/internal/state/exportfile"
 	"github.com/chancery-project/chancery/internal/state/recovery"
@@ -34,12 +35,7 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(apiserver.Run(m)) }
 
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
-}
+func must[T any](v T, err error) T { return pkitest.Must(v, err) }
 
 // release is an installation on a real API server. Prepare and Backup run with the permissions that the chart gives.
 type release struct {

@@ -19,16 +19,12 @@ import (
 	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/ca/issuelog/issuelogtest"
 	"github.com/chancery-project/chancery/ca/issuelog/verify"
+	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 )
 
 const day, perBatch = 24 * time.Hour, 200
 
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
-}
+func must[T any](v T, err error) T { return pkitest.Must(v, err) }
 
 func newManager(t *testing.T, dir string, c *Config) *Manager {
 	quiet := slog.New(slog.DiscardHandler)

@@ -5,15 +5,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/trust"
 )
 
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
-}
+func must[T any](v T, err error) T { return pkitest.Must(v, err) }
 
 // TestParse has for each field what is wrong with it; every error names the field and what would be right.
 func TestParse(t *testing.T) {

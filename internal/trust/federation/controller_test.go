@@ -4,8 +4,6 @@ import (
 	"context"
 	"crypto"
 	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
@@ -37,6 +35,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
+	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/test/patience"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/federation"
@@ -104,7 +103,7 @@ func (w *world) json() []byte {
 }
 
 func signed(name string, parent *x509.Certificate, by crypto.Signer, lives time.Duration) (*x509.Certificate, *ecdsa.PrivateKey) {
-	key := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
+	key := pkitest.NewKey()
 	template := &x509.Certificate{
 		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: name}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(lives), BasicConstraintsValid: true,
 		IPAddresses: []net.IP{net.ParseIP("127.0.0.1")},
@@ -112,7 +111,7 @@ func signed(name string, parent *x509.Certificate, by crypto.Signer, lives time.
 	if parent == nil {
 		template.IsCA, template.KeyUsage, parent, by = true, x509.KeyUsageCertSign, template, key
 	}
-	return must(x509.ParseCertificate(must(x509.CreateCertificate(rand.Reader, template, parent, key.Public(), by)))), key
+	return pkitest.Sign(template, parent, key.Public(), by), key
 }
 
 func root(name string) *x509.Certificate {

@@ -2,7 +2,6 @@ package publishing
 
 import (
 	"crypto/ecdsa"
-	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/x509"
 	"crypto/x509/pkix"
@@ -13,17 +12,13 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/internal/lib/pki"
+	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/internal/trust/distribution"
 	"github.com/chancery-project/chancery/internal/trust/siblings"
 	"github.com/chancery-project/chancery/trust"
 )
 
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
-}
+func must[T any](v T, err error) T { return pkitest.Must(v, err) }
 
 type testCA struct {
 	*x509.Certificate
@@ -31,7 +26,7 @@ type testCA struct {
 }
 
 func newCA(name string, parent *testCA) *testCA {
-	c := &testCA{key: must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader)), Certificate: &x509.Certificate{
+	c := &testCA{key: pkitest.NewKey(), Certificate: &x509.Certificate{
 		Subject: pkix.Name{CommonName: name}, NotBefore: time.Now().Add(-time.Hour),
 		NotAfter: time.Now().Add(48 * time.Hour),
 		IsCA:     true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
@@ -39,8 +34,7 @@ func newCA(name string, parent *testCA) *testCA {
 	if parent == nil {
 		parent = c
 	}
-	der := must(x509.CreateCertificate(rand.Reader, c.Certificate, parent.Certificate, c.key.Public(), parent.key))
-	c.Certificate = must(x509.ParseCertificate(der))
+	c.Certificate = pkitest.Sign(c.Certificate, parent.Certificate, c.key.Public(), parent.key)
 	return c
 }
 

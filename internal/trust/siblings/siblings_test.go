@@ -15,15 +15,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/trust"
 )
 
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
-}
+func must[T any](v T, err error) T { return pkitest.Must(v, err) }
 
 type testCA struct {
 	cert *x509.Certificate
@@ -39,8 +35,7 @@ func newCA(name string, parent *testCA) *testCA {
 	if parent == nil {
 		parent = c
 	}
-	der := must(x509.CreateCertificate(rand.Reader, c.cert, parent.cert, key.Public(), parent.key))
-	c.cert = must(x509.ParseCertificate(der))
+	c.cert = pkitest.Sign(c.cert, parent.cert, key.Public(), parent.key)
 	return c
 }
 

@@ -2,9 +2,6 @@ package fetch
 
 import (
 	"context"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/x509"
 	"encoding/base64"
 	"encoding/json"
@@ -22,6 +19,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
+	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/jwt"
 	"github.com/chancery-project/chancery/test/patience"
@@ -32,10 +30,7 @@ func newKeys(t testing.TB, n int) (came, written string) {
 	t.Helper()
 	var keys []any
 	for i := range n {
-		k, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-		if err != nil {
-			t.Fatal(err)
-		}
+		k := pkitest.NewKey()
 		point, err := k.PublicKey.Bytes()
 		if err != nil {
 			t.Fatal(err)

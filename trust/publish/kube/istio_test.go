@@ -7,8 +7,6 @@ import (
 	"context"
 	"crypto"
 	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
@@ -28,6 +26,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"sigs.k8s.io/yaml"
 
+	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -38,7 +37,7 @@ type signingRoot struct {
 }
 
 func newSigningRoot(name string) *signingRoot {
-	r := &signingRoot{key: must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader)), Certificate: &x509.Certificate{
+	r := &signingRoot{key: pkitest.NewKey(), Certificate: &x509.Certificate{
 		Subject: pkix.Name{CommonName: name}, NotBefore: time.Now().Add(-time.Hour),
 		NotAfter: time.Now().Add(48 * time.Hour),
 		IsCA:     true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
@@ -48,7 +47,7 @@ func newSigningRoot(name string) *signingRoot {
 }
 
 func (r *signingRoot) sign(template *x509.Certificate, key crypto.PublicKey) *x509.Certificate {
-	return must(x509.ParseCertificate(must(x509.CreateCertificate(rand.Reader, template, r.Certificate, key, r.key))))
+	return pkitest.Sign(template, r.Certificate, key, r.key)
 }
 
 // istioWorld is a world that replaces the CA of an istiod in namespace system. Namespace apps is selected.

@@ -45,10 +45,18 @@ func Must[T any](v T, err error) T {
 	return v
 }
 
+// NewKey makes a P-256 key.
+func NewKey() *ecdsa.PrivateKey { return Must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader)) }
+
+// Sign makes a certificate from a template, without the defaults of New.
+func Sign(template, parent *x509.Certificate, key crypto.PublicKey, signer crypto.Signer) *x509.Certificate {
+	return Must(x509.ParseCertificate(Must(x509.CreateCertificate(rand.Reader, template, parent, key, signer))))
+}
+
 // New makes a P-256 CA that is valid for a year. A nil parent makes a root.
 func New(t testing.TB, name string, parent *CA, options ...func(*Spec)) *CA {
 	t.Helper()
-	s := &Spec{Key: Must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader)), Certificate: x509.Certificate{
+	s := &Spec{Key: NewKey(), Certificate: x509.Certificate{
 		SerialNumber: Must(rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 120))),
 		Subject:      pkix.Name{Organization: []string{"Test"}, CommonName: name},
 		NotBefore:    time.Now().Add(-time.Hour), NotAfter: time.Now().AddDate(1, 0, 0),

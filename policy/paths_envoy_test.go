@@ -66,7 +66,7 @@ func TestEnvoyNormalizesTheSame(t *testing.T) {
 	if err := os.WriteFile(file, bootstrap, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	p := process.Start(t, process.Config{Name: "envoy", Path: envoy, Args: []string{"-c", file, "--use-dynamic-base-id", "--concurrency", "1", "--log-level", "warning", "--admin-address-path", admin}})
+	p := process.StartEnvoy(t, envoy, file, "--admin-address-path", admin)
 	compared := 0
 	refused := 0
 	for how, address := range addresses {

@@ -265,10 +265,7 @@ static_resources:
             validation_context_sds_secret_config: {name: "spiffe://cluster.local", %[2]s}
 `, id, source))
 	s.caller.Store(string(p.UID))
-	process.Start(s, process.Config{
-		Name: "envoy", Path: process.Tool(s, "envoy"), Dir: s.dir,
-		Args: []string{"-c", "envoy.yaml", "--disable-hot-restart", "--concurrency", "1"},
-	})
+	process.StartEnvoy(s, process.Tool(s, "envoy"), s.dir+"/envoy.yaml")
 	return func() ([]byte, error) {
 		dialer := &net.Dialer{Timeout: 5 * time.Second}
 		conn, err := tls.DialWithDialer(dialer, "unix", s.dir+"/envoy.sock", &tls.Config{InsecureSkipVerify: true})

@@ -83,7 +83,7 @@ func (s *nodeSite) admin(args ...string) string {
 }
 
 func (s *nodeSite) startServer() {
-	s.server = process.Start(s, process.Config{Name: "server", Path: s.binary, Args: []string{"server", "-c", s.dir + "/server.yaml"}})
+	s.server = process.StartChancery(s, s.binary, "server", s.dir+"/server.yaml")
 	s.server.WaitHTTP(s, process.Patience, "http://"+s.metrics+"/readyz")
 }
 

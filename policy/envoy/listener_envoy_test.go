@@ -261,9 +261,8 @@ func (w *world) bootstrap(t *testing.T, listeners []*listenerv3.Listener, cluste
 func (w *world) start(t *testing.T, listeners []*listenerv3.Listener, clusters ...json.RawMessage) {
 	t.Helper()
 	adminFile := filepath.Join(w.dir, "admin")
-	p := process.Start(t, process.Config{Name: "envoy", Path: process.Tool(t, "envoy"), Args: []string{
-		"-c", w.bootstrap(t, listeners, clusters...), "--use-dynamic-base-id", "--concurrency", "1", "--log-level", "warning", "--admin-address-path", adminFile,
-	}})
+	p := process.StartEnvoy(t, process.Tool(t, "envoy"), w.bootstrap(t, listeners, clusters...),
+		"--admin-address-path", adminFile)
 	p.WaitFor(t, process.Patience, "listeners", func() error {
 		admin, err := os.ReadFile(adminFile)
 		if err != nil {

@@ -156,9 +156,7 @@ func startProxies(t *testing.T, rules map[string][]policy.JWTRule) *proxies {
 	if err := os.WriteFile(file, must(json.Marshal(config)), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	e := process.Start(t, process.Config{Name: "envoy", Path: envoy, Args: []string{
-		"--config-path", file, "--use-dynamic-base-id", "--concurrency", "1", "--log-level", "warning", "--service-node", "n", "--service-cluster", "c",
-	}})
+	e := process.StartEnvoy(t, envoy, file, "--service-node", "n", "--service-cluster", "c")
 	for _, client := range p.clients {
 		e.WaitFor(t, process.Patience, "takes requests", func() error {
 			resp, err := client.Get("http://envoy/")

@@ -179,9 +179,7 @@ func startNode(t *testing.T, cfg extauthz.Config, kinds []*kind) *node {
 	if err := os.WriteFile(dir+"/envoy.json", data, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	p := process.Start(t, process.Config{Name: "envoy", Path: envoy, Args: []string{
-		"--config-path", dir + "/envoy.json", "--use-dynamic-base-id", "--concurrency", "1", "--log-level", "warning", "--service-node", "n", "--service-cluster", "c",
-	}})
+	p := process.StartEnvoy(t, envoy, dir+"/envoy.json", "--service-node", "n", "--service-cluster", "c")
 	for _, k := range kinds {
 		p.WaitFor(t, process.Patience, "listens", func() error {
 			c, err := net.Dial("tcp", fmt.Sprintf("127.0.0.1:%d", k.listen))

@@ -108,9 +108,8 @@ func (w *world) startMachine() {
 		"--selector", fmt.Sprint("uid:", os.Getuid()))
 	w.write("machine.yaml", `{machine: {stateDir: vm}, socket: machine.sock, metrics: "127.0.0.1:0",
   broker: {socket: broker.sock, ids: ["spiffe://cluster.local/proxy"]}}`)
-	w.machine = process.Start(w.t, process.Config{Name: "machine agent", Path: w.bin, Args: []string{
-		"agent", "-c", w.path("machine.yaml"), "--join", w.command("join-token", "create", "--name", "vm"),
-	}})
+	w.machine = process.StartChancery(w.t, w.bin, "agent", w.path("machine.yaml"),
+		"--join", w.command("join-token", "create", "--name", "vm"))
 	w.machine.WaitFor(w.t, timeout, "serves the broker's SVID", func() error {
 		return exec.Command(w.bin, "svid", "fetch", "--socket", w.path("machine.sock"), "--id", "/proxy",
 			"--write", w.path("proxy")).Run()
@@ -119,7 +118,7 @@ func (w *world) startMachine() {
 
 // start starts the server or the agent, and records its addresses with a prefix.
 func (w *world) start(name, prefix string) *process.Process {
-	p := process.Start(w.t, process.Config{Name: name, Path: w.bin, Args: []string{name, "-c", w.path(name + ".yaml")}})
+	p := process.StartChancery(w.t, w.bin, name, w.path(name+".yaml"))
 	p.WaitFor(w.t, timeout, "listens", func() error {
 		lines, err := os.ReadFile(w.path(name + ".addr"))
 		for line := range strings.FieldsSeq(string(lines)) {

@@ -89,9 +89,7 @@ func (m *mesh) startEnvoy() {
 
 // start starts the server and the agents.
 func (m *mesh) start() {
-	m.server = process.Start(m.t, process.Config{
-		Name: "server", Path: m.bin, Args: []string{"server", "-c", m.path("server.yaml")},
-	})
+	m.server = process.StartChancery(m.t, m.bin, "server", m.path("server.yaml"))
 	m.server.WaitHTTP(m.t, patience, "http://"+m.metrics+"/readyz")
 	m.agents = []*process.Process{m.startAgent("shop", "web"), m.startAgent("bank", "ledger")}
 }
@@ -108,7 +106,7 @@ labels: {app: %[2]s}
 identity: spiffe://cluster.local/ns/%[3]s/sa/%[2]s
 metrics: 127.0.0.1:0
 `, m.listen, pod, namespace))
-	return process.Start(m.t, process.Config{Name: pod + "-agent", Path: m.bin, Args: []string{"agent", "-c", config}})
+	return process.StartChancery(m.t, m.bin, "agent", config)
 }
 
 // stop kills the server and the agents, and checks how much memory they have needed.

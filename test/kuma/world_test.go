@@ -101,8 +101,7 @@ func (w *world) serve(keys string) {
 	if w.server != nil {
 		w.server.Kill()
 	}
-	w.server = process.Start(w.t, process.Config{Name: "server", Path: w.bin,
-		Args: []string{"server", "-c", w.configure(keys)}})
+	w.server = process.StartChancery(w.t, w.bin, "server", w.configure(keys))
 	w.server.WaitHTTP(w.t, process.Patience, "http://"+w.metrics+"/readyz")
 }
 
@@ -145,10 +144,8 @@ func (w *world) startPod(name string, services ...string) *pod {
 		args = append(args, "--outbound", p.listeners[s]+"=kuma.service/"+s+":80")
 	}
 	w.run(w.bin, args...)
-	p.Process = process.Start(w.t, process.Config{Name: name + "-envoy", Path: process.Tool(w.t, "envoy"), Args: []string{
-		"-c", file, "--concurrency", "1", "--disable-hot-restart", "-l", "warn", "--drain-time-s", "0",
-		"--drain-strategy", "immediate",
-	}})
+	p.Process = process.StartEnvoy(w.t, process.Tool(w.t, "envoy"), file,
+		"--drain-time-s", "0", "--drain-strategy", "immediate")
 	return p
 }
 

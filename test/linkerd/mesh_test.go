@@ -102,7 +102,7 @@ linkerd: {listen: %q, controlNamespace: %[2]s}
 }
 
 func (m *mesh) start(r *replica) {
-	r.Process = process.Start(m, process.Config{Name: "chancery", Path: m.bin, Args: []string{"server", "-c", r.config}})
+	r.Process = process.StartChancery(m, m.bin, "server", r.config)
 	r.WaitHTTP(m, timeout, "http://"+r.metrics+"/readyz")
 }
 

@@ -96,8 +96,7 @@ func (w *world) startServer(t *testing.T, api *apiserver.Server, c config) *serv
 	c.cluster()["issuer"] = w.Issuer
 	path := c.write(t, filepath.Join(dir, "server.yaml"))
 	check(t, parts.MakeAuthority(t.Context(), w.binary, path))
-	process.Start(t, process.Config{Name: "server", Path: w.binary, Args: []string{"server", "-c", path}}).
-		WaitHTTP(t, timeout, "http://"+metrics+"/readyz")
+	process.StartChancery(t, w.binary, "server", path).WaitHTTP(t, timeout, "http://"+metrics+"/readyz")
 	return s
 }
 
@@ -132,9 +131,7 @@ func (s *server) startSidecar(t *testing.T, name string) *process.Process {
 	c["tokenFile"] = "token"
 	c["socket"] = "agent.sock"
 	c["serverRoots"] = s.awaitRoots(t, "default", "chancery-roots", "roots.pem")
-	return process.Start(t, process.Config{
-		Name: "agent", Path: s.binary, Args: []string{"agent", "-c", c.write(t, filepath.Join(dir, "agent.yaml"))},
-	})
+	return process.StartChancery(t, s.binary, "agent", c.write(t, filepath.Join(dir, "agent.yaml")))
 }
 
 func (s *server) awaitSVID(t *testing.T, agent *process.Process) {

@@ -171,9 +171,8 @@ func (w *world) startAgent() {
 	c["socket"] = "run/agent.sock"
 	c["node"] = object{"stateDir": "state"}
 	c["cache"] = object{"keyFile": "state/cache.key"}
-	process.Start(w.T, process.Config{Name: "agent", Path: w.bin, Args: []string{
-		"agent", "-c", w.write("agent.yaml", string(pkitest.Must(yaml.Marshal(c)))),
-	}}).WaitHTTP(w.T, patience, "http://"+metrics+"/readyz")
+	process.StartChancery(w.T, w.bin, "agent", w.write("agent.yaml", string(pkitest.Must(yaml.Marshal(c))))).
+		WaitHTTP(w.T, patience, "http://"+metrics+"/readyz")
 }
 
 func (w *world) pod(namespace, account string) *corev1.Pod {
@@ -212,8 +211,7 @@ func TestChartInstallsAgentsAloneAgainstRemoteServers(t *testing.T) {
 		w.must(helm(t, "template", values, "--kube-version", "1.34.0", "-s", "templates/injection.yaml"))))
 	config := w.serverConfig(values, listen, metrics, inject)
 	w.must(run(w.bin, "authority", "init", "-c", config))
-	process.Start(t, process.Config{Name: "server", Path: w.bin, Args: []string{"server", "-c", config}}).
-		WaitHTTP(t, patience, "http://"+metrics+"/readyz")
+	process.StartChancery(t, w.bin, "server", config).WaitHTTP(t, patience, "http://"+metrics+"/readyz")
 	w.startAgent()
 
 	w.kubectl(w.west, "create", "namespace", "shop")

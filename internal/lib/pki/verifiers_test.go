@@ -84,9 +84,7 @@ func askEnvoy(t *testing.T, envoy string, samples []*sample) {
 	defer os.RemoveAll(dir)
 	front := process.FreeAddr(t)
 	write(t, dir, map[string]string{"envoy.yaml": envoyConfig(t, front, dir, samples)})
-	p := process.Start(t, process.Config{Name: "envoy", Path: envoy, Dir: dir, Args: []string{
-		"-c", "envoy.yaml", "--disable-hot-restart", "--concurrency", "1", "--log-level", "warning",
-	}})
+	p := process.StartEnvoy(t, envoy, dir+"/envoy.yaml")
 	defer p.Kill()
 	p.WaitHTTP(t, process.Patience, "http://"+front+"/ready")
 	for i, s := range samples {

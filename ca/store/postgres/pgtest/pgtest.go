@@ -336,6 +336,9 @@ func (c *Cluster) start() error {
 	}
 	defer log.Close()
 	cmd := c.command("postgres", "-D", c.data(), "-p", strconv.Itoa(c.Port))
+	if testing.Testing() { // the kernel's cache outlasts every kill, and only benchmarks measure the disk
+		cmd.Args = append(cmd.Args, "-c", "fsync=off")
+	}
 	cmd.Stdout = log
 	cmd.Stderr = log
 	cmd.SysProcAttr.Pdeathsig = syscall.SIGQUIT // at once, with its children

@@ -648,11 +648,10 @@ func TestStoreThatFails(t *testing.T) {
 	done := make(chan error, 1)
 	go func() { done <- w.manager.Run(ctx) }()
 	must(w.keeper.Revoke(t.Context(), authority.Revocation{Predicate: authority.Predicate{SPIFFEID: web}, Time: time.Now(), Actor: "unix:test"}))
-	for deadline := time.Now().Add(patience.Limit); ; time.Sleep(5 * time.Millisecond) {
-		if revoked, _ := w.manager.Set().Serial(cert.SerialNumber); revoked || time.Now().After(deadline) {
-			break
-		}
-	}
+	patience.Until(t, "the certificate is revoked in the background", func() bool {
+		revoked, _ := w.manager.Set().Serial(cert.SerialNumber)
+		return revoked
+	})
 	cancel()
 	if err := <-done; err != nil {
 		t.Error(err)

@@ -70,7 +70,7 @@ func TestLifecycleOnARealAPIServer(t *testing.T) {
 	_, err = c.Authenticate(ctx, token)
 	check(err)
 	check(api.Client.CoreV1().ServiceAccounts("default").Delete(ctx, "web", metav1.DeleteOptions{}))
-	process.Eventually(t, process.Patience, "the deleted account's token is refused", func() error {
+	process.Within(t, time.Minute, "the deleted account's token is refused", func() error {
 		if _, err = c.Authenticate(ctx, token); err == nil {
 			return errors.New("accepted")
 		}

@@ -23,7 +23,6 @@ import (
 	"github.com/chancery-project/chancery/internal/kube/clusters"
 	"github.com/chancery-project/chancery/internal/policies/linkerd"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/test/patience"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -188,7 +187,11 @@ func TestD26LastGood(t *testing.T) {
 	w.run()
 	w.until("the first set", func(s *policy.Set) bool { return s != nil && len(s.Authorizations) == 1 })
 	w.write("a.yaml", good+"{{ not yaml")
-	patience.Until(t, "a file that is no YAML is reported", func() bool { return len(w.failures(0)) > 0 })
+	for deadline := time.Now().Add(30 * time.Second); len(w.failures(0)) == 0; time.Sleep(10 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatal("a file that is no YAML is no trouble")
+		}
+	}
 	if failure := strings.Join(w.failures(0), "; "); !strings.Contains(failure, filepath.Join(w.dir, "a.yaml")+":") {
 		t.Errorf("%q names no line", failure)
 	}
@@ -237,7 +240,7 @@ func TestD26LastGoodOverRestarts(t *testing.T) {
 	first.until("the first set", func(s *policy.Set) bool { return s != nil && len(s.Authorizations) == 2 })
 	broken := strings.Replace(good, "principals", "colours", 1)
 	first.write("b.yaml", broken)
-	for deadline := time.Now().Add(patience.Limit); first.Status().GetInvalid() != 1; time.Sleep(10 * time.Millisecond) {
+	for deadline := time.Now().Add(30 * time.Second); first.Status().GetInvalid() != 1; time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatal(first.Status())
 		}
@@ -269,9 +272,11 @@ func TestD26LastGoodOverRestarts(t *testing.T) {
 			// The file with the broken object is read after another one, which is read only later.
 			w := newWorld(t, &Config{}, map[string]string{"b.yaml": broken, "c.yaml": "{{ not yaml"}, file)
 			w.run()
-			patience.Until(t, "a file that is no YAML is reported", func() bool {
-				return len(w.failures(0)) > 0 && w.Status().GetObjects() > 0
-			})
+			for deadline := time.Now().Add(30 * time.Second); len(w.failures(0)) == 0 || w.Status().GetObjects() == 0; time.Sleep(10 * time.Millisecond) {
+				if time.Now().After(deadline) {
+					t.Fatal("a file that is no YAML is no trouble")
+				}
+			}
 			w.write("c.yaml", authorization("shop", "new", "ALLOW", "td/ns/shop/sa/new"))
 			set := w.until("the set", func(s *policy.Set) bool { return s != nil })
 			if len(set.Authorizations) != 2 || set.Authorizations[0].Ref.Name != "new" {
@@ -288,7 +293,7 @@ func TestD26LastGoodOverRestarts(t *testing.T) {
 func TestD26NothingBeforeAllIsRead(t *testing.T) {
 	w := newWorld(t, &Config{}, map[string]string{"a.yaml": strictMesh, "b.yaml": "{{ not yaml"})
 	w.run()
-	for deadline := time.Now().Add(patience.Limit); len(w.Status().GetError()) == 0 || !strings.Contains(w.Status().GetError(), "b.yaml"); time.Sleep(10 * time.Millisecond) {
+	for deadline := time.Now().Add(30 * time.Second); len(w.Status().GetError()) == 0 || !strings.Contains(w.Status().GetError(), "b.yaml"); time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatal(w.Status())
 		}
@@ -435,7 +440,7 @@ func TestMeshConfig(t *testing.T) {
 	}
 	for _, bad := range []string{strings.Replace(text, "root\n", "other\n", 1), "{{"} {
 		write(bad)
-		for deadline := time.Now().Add(patience.Limit); len(w.failures(0)) == 0; time.Sleep(10 * time.Millisecond) {
+		for deadline := time.Now().Add(30 * time.Second); len(w.failures(0)) == 0; time.Sleep(10 * time.Millisecond) {
 			if time.Now().After(deadline) {
 				t.Fatalf("%q is no trouble", bad)
 			}

@@ -15,7 +15,6 @@ import (
 
 	"github.com/chancery-project/chancery/ca/durable"
 	"github.com/chancery-project/chancery/policy"
-	"github.com/chancery-project/chancery/test/patience"
 )
 
 const jwks = `{"keys":[{"kty":"EC","crv":"P-256","use":"sig","kid":"a","x":"f83OJ3D2xF1Bg8vub9tLe1gHMzV76e8Tus9uPHvRVEU","y":"x_FEzRu9m36HLN_tue659LNpXW6pCyStikYjKIWI5a0"}]}`
@@ -46,7 +45,7 @@ func TestKeysOverRestarts(t *testing.T) {
 	done := make(chan error, 1)
 	go func() { done <- first.Run(ctx) }()
 	first.until("keys", keyed)
-	for deadline := time.Now().Add(patience.Limit); ; time.Sleep(10 * time.Millisecond) {
+	for deadline := time.Now().Add(30 * time.Second); ; time.Sleep(10 * time.Millisecond) {
 		if data, _ := os.ReadFile(first.env.KeysFile); strings.Contains(string(data), "f83OJ3D2") {
 			break
 		} else if time.Now().After(deadline) {
@@ -57,7 +56,7 @@ func TestKeysOverRestarts(t *testing.T) {
 		t.Errorf("%v, %v", info.Mode(), err)
 	}
 	first.write("a.yaml", strings.Replace(tokens(server.URL), "issuer:", "issuers:", 1))
-	for deadline := time.Now().Add(patience.Limit); first.Status().GetInvalid() != 1; time.Sleep(10 * time.Millisecond) {
+	for deadline := time.Now().Add(30 * time.Second); first.Status().GetInvalid() != 1; time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatal(first.Status())
 		}
@@ -89,7 +88,7 @@ func TestKeysThatFailAreTold(t *testing.T) {
 	defer server.Close()
 	w := newWorld(t, &Config{JWKS: JWKSConfig{AllowHTTP: true, AllowNetworks: []string{"127.0.0.0/8"}}}, map[string]string{"a.yaml": tokens(server.URL)})
 	w.run()
-	for deadline := time.Now().Add(patience.Limit); ; time.Sleep(10 * time.Millisecond) {
+	for deadline := time.Now().Add(30 * time.Second); ; time.Sleep(10 * time.Millisecond) {
 		all := w.Attacher().Statuses(nil)
 		if len(all) == 1 && slices.ContainsFunc(all[0].Warnings, func(p policy.Problem) bool {
 			return p.Field == "spec.jwtRules[0].jwksUri" && strings.Contains(p.Message, "HTTP status 502")
@@ -169,7 +168,7 @@ func TestNewKeysOfAnInvalidObject(t *testing.T) {
 	go func() { done <- w.followFiles(ctx) }()
 	w.until("the object without keys", func(s *policy.Set) bool { return s != nil && len(s.Requests) == 1 && !keyed(s) })
 	w.write("a.yaml", strings.NewReplacer("issuer:", "issuers:", "app: web", "app: other").Replace(good))
-	for deadline := time.Now().Add(patience.Limit); w.Status().GetInvalid() != 1; time.Sleep(10 * time.Millisecond) {
+	for deadline := time.Now().Add(30 * time.Second); w.Status().GetInvalid() != 1; time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatal(w.Status())
 		}

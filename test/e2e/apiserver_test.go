@@ -12,6 +12,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"github.com/chancery-project/chancery/test/process"
 )
 
 // wantRefusal checks code and reason of a refused call.
@@ -50,7 +52,7 @@ func TestD18APIServerGone(t *testing.T) {
 	mustIssue(t, conn, "API server up", local(knownToken))
 	mustIssue(t, conn, "API server up, tokenReview always", Ask{Token: knownToken, Cluster: "always"})
 	k.DeletePod(t, deleted)
-	Eventually(t, patience, "the watch has brought the deletion", func() error {
+	process.Within(t, 30*time.Second, "the watch has brought the deletion", func() error {
 		if _, err := local(deletedToken).Create(t.Context(), conn); reasonOf(err) != "POD_GONE" {
 			return fmt.Errorf("got %v", err)
 		}

@@ -19,6 +19,8 @@ import (
 	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/tools/clientcmd"
 	"sigs.k8s.io/yaml"
+
+	"github.com/chancery-project/chancery/test/process"
 )
 
 // certManager plays the part of cert-manager's controllers on a real API server with the real definition of CertificateRequests:
@@ -197,7 +199,7 @@ func TestParentCertManager(t *testing.T) {
 	if n := manager.seen.Load(); n < 3 {
 		t.Errorf("%d requests were decided on", n)
 	}
-	server.WaitFor(t, patience, "has deleted its requests", func() error {
+	process.Within(t, 10*time.Second, "the server has deleted its requests", func() error {
 		if all := list(); len(all) > 0 {
 			return fmt.Errorf("there is %s (the first was %s)", all[0].GetUID(), first)
 		}

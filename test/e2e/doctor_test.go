@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/internal/lib/needs"
+	"github.com/chancery-project/chancery/test/process"
 )
 
 // health is what tests look at in the JSON of status and doctor.
@@ -90,7 +91,7 @@ func askHealth(t *testing.T, args ...string) (*health, int) {
 func waitFound(t *testing.T, command, config string, want ...string) *health {
 	t.Helper()
 	var last *health
-	Eventually(t, patience, fmt.Sprintf("%s finds %v", command, want), func() error {
+	process.Within(t, 30*time.Second, fmt.Sprintf("%s finds %v", command, want), func() error {
 		last, _ = askHealth(t, command, "-c", config)
 		if got := last.ids(); !slices.Equal(got, want) {
 			return fmt.Errorf("found %v: %+v", got, last.Findings)

@@ -6,11 +6,14 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/go-jose/go-jose/v4"
 	"github.com/spiffe/go-spiffe/v2/bundle/jwtbundle"
 	"github.com/spiffe/go-spiffe/v2/spiffeid"
 	"github.com/spiffe/go-spiffe/v2/svid/jwtsvid"
+
+	"github.com/chancery-project/chancery/test/process"
 )
 
 // TestJWTFilesFollowATaint uses the default lifetime, so only the change of keys can cause the refresh.
@@ -22,7 +25,7 @@ func TestJWTFilesFollowATaint(t *testing.T) {
 	watcher := StartChancery(t, "watch", dir, "svid", "watch", "--socket", "agent.sock", "--jwt", "--audience", "db",
 		"--write", "jwt", "--", "echo", "reloaded")
 	keyOtherThan := func(old string) (key string) {
-		watcher.WaitFor(t, patience, "writes a token that its bundle verifies", func() error {
+		process.Within(t, 2*time.Minute, "the watcher writes a token that its bundle verifies", func() error {
 			token, _ := os.ReadFile(filepath.Join(dir, "jwt", "jwt_svid.token"))
 			keys, err := jwtbundle.Load(spiffeid.RequireTrustDomainFromString("cluster.local"),
 				filepath.Join(dir, "jwt", "jwt_bundle.json"))

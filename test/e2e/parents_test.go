@@ -22,6 +22,7 @@ import (
 
 	authenticationv1 "k8s.io/api/authentication/v1"
 
+	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -126,7 +127,7 @@ func outage(t *testing.T, s *Server, ask Ask, away, back func()) {
 	back()
 	s.waitIssuers(t, have+1)
 	mustIssue(t, conn, "after the parent is back", ask)
-	s.WaitFor(t, patience, "says that its parent is up", func() error {
+	process.Within(t, 10*time.Second, "the server says that its parent is up", func() error {
 		if up := s.parentUp(t); up != "1" {
 			return fmt.Errorf("chancery_ca_parent_up is %q", up)
 		}

@@ -21,9 +21,8 @@ type (
 )
 
 const (
-	pollEvery   = process.PollEvery
-	patience    = process.Patience
-	machineWait = patience
+	pollEvery = process.PollEvery
+	patience  = process.Patience
 )
 
 // StartProcess starts a program for one test.

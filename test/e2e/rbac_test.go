@@ -32,6 +32,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/lib/needs"
 	"github.com/chancery-project/chancery/test/apiserver"
+	"github.com/chancery-project/chancery/test/process"
 )
 
 // auditPolicy has the API server write down what our two accounts ask for, and what became of it.
@@ -336,7 +337,7 @@ func (k *Kube) rights(t *testing.T, all []*unstructured.Unstructured) {
 	wantRefusal(t, conn, "an unknown key", Ask{Token: ForeignToken(t, "", k.Claims(pod, audience))},
 		codes.Unauthenticated, "TOKEN_REVIEW_REFUSED")
 	MustRun(t, "revoke", "-c", config, pod.SPIFFEID(trustDomain), "--reason", "keyCompromise")
-	server.WaitFor(t, patience, "refuses the revoked identity", func() error {
+	process.Within(t, 20*time.Second, "the server refuses the revoked identity", func() error {
 		if _, err := (Ask{Token: token}).Create(t.Context(), conn); err == nil {
 			return fmt.Errorf("issued")
 		}

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/internal/lib/pki/hostname"
+	"github.com/chancery-project/chancery/test/process"
 )
 
 // What Istio's clients are told when they or whom they ask for are refused.
@@ -151,7 +152,7 @@ func TestRefusalsOfCredentials(t *testing.T) {
 	issuer := k.Claims(o.pod, audience)
 	issuer["iss"] = "https://elsewhere.example"
 	foreign := ForeignToken(t, "", k.Claims(o.pod, audience)) // as another cluster would give its pod of the same names
-	Eventually(t, patience, "the watch has brought the later of the deletions", func() error {
+	process.Within(t, 30*time.Second, "the watch has brought the later of the deletions", func() error {
 		if _, err := (Ask{Token: replacedToken}).Create(t.Context(), conn); err == nil {
 			return errors.New("the pod is still served")
 		}

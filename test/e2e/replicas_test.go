@@ -425,7 +425,7 @@ func (f *serverFleet) checkRevocation() {
 	f.t.Helper()
 	serial := serialOf(f.bad.agent.WaitSVID(f.t))
 	for i, s := range f.servers {
-		Eventually(f.t, patience, fmt.Sprintf("server %d lists the revoked certificate, and no log is missing", i), func() error {
+		process.Within(f.t, 30*time.Second, fmt.Sprintf("server %d lists the revoked certificate, and no log is missing", i), func() error {
 			out, stderr, err := Run(f.t, "", "revoke", "list", "-c", s.Config)
 			if err != nil || !strings.Contains(out, f.bad.id) || strings.Contains(out, "INCOMPLETE") {
 				return fmt.Errorf("%w: %s%s", err, out, stderr)
@@ -434,7 +434,7 @@ func (f *serverFleet) checkRevocation() {
 		})
 	}
 	for i, a := range f.agents {
-		Eventually(f.t, patience, fmt.Sprintf("the CRLs of agent %d list %s", i, serial), func() error {
+		process.Within(f.t, 30*time.Second, fmt.Sprintf("the CRLs of agent %d list %s", i, serial), func() error {
 			lists, err := a.CRLs(f.t)
 			if err != nil {
 				return err

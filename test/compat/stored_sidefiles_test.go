@@ -182,6 +182,7 @@ func (u upgrade) gateway() {
 	old := u.old
 	now := u.now
 	renew := func(options ...func(*pkitest.Spec)) (inline string) {
+		options = append(options, func(s *pkitest.Spec) { s.KeyUsage = 0 }) // Envoy rejects that of a CA
 		pair := pkitest.New(u, "gateway", nil, options...)
 		old.write("https/tls.crt", pkitest.PEM(pair))
 		old.write("https/tls.key", pkitest.KeyPEM(pair.Key))

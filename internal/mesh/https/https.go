@@ -81,6 +81,12 @@ func checkServable(key crypto.PublicKey) error {
 	return errors.New("the proxy cannot serve this key; use ECDSA with at least 256 bits, or RSA with at least 2048")
 }
 
+// forbidsSigning reports whether Envoy rejects the certificate for its key usage. It loads an RSA certificate with any.
+func (p *Pair) forbidsSigning() bool {
+	restricted := p.leaf.PublicKeyAlgorithm == x509.ECDSA && p.leaf.KeyUsage != 0
+	return restricted && p.leaf.KeyUsage&x509.KeyUsageDigitalSignature == 0
+}
+
 // CheckPeriod returns an error, which starts with the given name, unless the certificate is valid now.
 func (p *Pair) CheckPeriod(name string) error {
 	return pki.CheckPeriod(name, p.leaf.NotBefore, p.leaf.NotAfter, time.Now())
@@ -142,6 +148,9 @@ func (k Watcher) pass(dir, file string) (problem string) {
 	}
 	if err := p.CheckPeriod(dir); err != nil {
 		return err.Error()
+	}
+	if p.forbidsSigning() {
+		return dir + ": the proxy cannot serve an ECDSA certificate without the key usage digitalSignature; reissue it"
 	}
 	source, err := ads.CheckedSource(p.chain, p.key)
 	if current, _ := infile.Read(file, 4*maxFile); err == nil && !bytes.Equal(current, source) {

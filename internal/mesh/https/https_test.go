@@ -1,6 +1,7 @@
 package https
 
 import (
+	"crypto/x509"
 	"encoding/pem"
 	"os"
 	"path/filepath"
@@ -17,14 +18,18 @@ func TestOnlyAValidCertificateIsPassedOn(t *testing.T) {
 		from, until      time.Duration
 		between, problem string
 		passed           bool
+		usage            x509.KeyUsage
 	}{
-		{-day, 89 * day, "\r\n", "", true},
-		{-85 * day, 5 * day, "\n", "expires at", true},
-		{-90 * day, -day, "\n", "expired at", false},
-		{day, 90 * day, "\n", "not valid before", false},
-		{-day, 89 * day, "", "no line break", false},
+		{-day, 89 * day, "\r\n", "", true, 0},
+		{-85 * day, 5 * day, "\n", "expires at", true, 0},
+		{-90 * day, -day, "\n", "expired at", false, 0},
+		{day, 90 * day, "\n", "not valid before", false, 0},
+		{-day, 89 * day, "", "no line break", false, 0},
+		{-day, 89 * day, "\n", "", true, x509.KeyUsageDigitalSignature | x509.KeyUsageKeyEncipherment},
+		{-day, 89 * day, "\n", "digitalSignature", false, x509.KeyUsageKeyEncipherment},
 	} {
 		ca := pkitest.New(t, "a", nil, func(s *pkitest.Spec) {
+			s.KeyUsage = c.usage
 			s.NotBefore = time.Now().Add(c.from)
 			s.NotAfter = time.Now().Add(c.until)
 		})

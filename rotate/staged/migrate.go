@@ -176,7 +176,7 @@ func (m *Manager) migrationNotes(doc *document.Document, to trust.Domain) (notes
 	for _, u := range m.federationUses(doc, from) {
 		add("%s federates: %s", u.Who, u.Detail)
 	}
-	add("afterwards, set trustDomain to %s in the config of each server and agent; until then %s keeps "+
+	add("afterwards, set trustDomain to %s in each config that has that key; until then %s keeps "+
 		"working", to, from)
 	return notes
 }

@@ -391,7 +391,7 @@ func formerUses(s *statusJSON) (l lines) {
 // nextSteps lists the manual steps after a completed migration.
 func nextSteps(x *rotationJSON) (l lines) {
 	if x.ToDomain != "" && x.Outcome == "done" && !x.Back {
-		l.add("Now set trustDomain to %s in the config of each server and agent; %s keeps working until then.",
+		l.add("Now set trustDomain to %s in each config that has that key; %s keeps working until then.",
 			x.ToDomain, x.FromDomain)
 		l.add("Change %s to %s in SAN matchers and policies, and replace copies of roots.pem.", x.FromDomain, x.ToDomain)
 	}

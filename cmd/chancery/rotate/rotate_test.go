@@ -212,7 +212,7 @@ elapsed 1 min; the finish time is unknown
 	r.Past[0].Outcome = "done"
 	r.Past[0].Ended = at(0)
 	w := watcher{name: "trust migrate", out: &out, id: r.Past[0].Id}
-	if finished, err := w.show(statusOf(r)); !finished || err != nil || !strings.Contains(out.String(), "set trustDomain to new.example") {
+	if finished, err := w.show(statusOf(r)); !finished || err != nil || !strings.Contains(out.String(), "set trustDomain to new.example in each config that has") {
 		t.Errorf("%t, %v: %s", finished, err, out.String())
 	}
 	q := &chanceryv1.StartRotationRequest{Kind: "root", ToDomain: "new.example", Share: new(uint32(0)), Namespaces: []string{"a", "b"}}

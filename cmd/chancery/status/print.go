@@ -249,10 +249,10 @@ func describeReplica(now time.Time, r *checkup.Replica) string {
 	switch {
 	case r.Own:
 		parts = append(parts, "this server")
-	case r.Seen == nil:
-		parts = append(parts, "never seen")
-	default:
+	case r.Seen != nil:
 		parts = append(parts, "seen "+ago(now, r.Seen))
+	case r.DeclaredDead == nil: // a dead one's record may have gone to its successor
+		parts = append(parts, "never seen")
 	}
 	if r.Acknowledged > 0 {
 		parts = append(parts, fmt.Sprintf("at version %d", r.Acknowledged))

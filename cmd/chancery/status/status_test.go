@@ -150,7 +150,7 @@ func TestEveryFieldOfAnAnswerArrives(t *testing.T) {
 		"store            restored from an export 1 d ago, by Alice\uFFFD[2J\n",
 		"replica          ca-1, log 16777216 with 12 entries, this server, at version 7\n",
 		"replica          ca-2, log 33554432, seen 1 min ago, at version 6, leader\n",
-		"replica          ca-3, log 67108864, never seen, declared dead 1 h ago\n",
+		"replica          ca-3, log 67108864, declared dead 1 h ago\n",
 		"replica          ca-4, log 134217728, never seen, UNUSABLE: changed\n",
 		"audit log        /a, 4.9 KiB, FAILS: full\n",
 		"issuance log     /l, 9 entries, checkpoint of 8 signed 1 min ago, FAILS: x, FAILS: y\n",

@@ -149,11 +149,11 @@ func TestReleaseLinuxBinaries(t *testing.T) {
 		sum := run(t, "sha256sum", binary)[:64]
 		deb := "/dist/" + filepath.Base(d.file(target, "deb"))
 		rpm := "/dist/" + filepath.Base(d.file(target, "rpm"))
-		m.expect("dpkg-deb --show --showformat '${Package} ${Version} ${Architecture}' "+deb,
+		m.Expect("dpkg-deb --show --showformat '${Package} ${Version} ${Architecture}' "+deb,
 			"chancery "+d.version+" "+arch)
-		m.expect("dpkg-deb --fsys-tarfile "+deb+" | tar -xO ./usr/bin/chancery | sha256sum", sum)
-		m.expect("rpm -qp "+rpm, "chancery-"+d.version+"-1."+rpmArch)
-		m.expect("rpm -qp --dump "+rpm+" | grep '^/usr/bin/chancery '", sum)
+		m.Expect("dpkg-deb --fsys-tarfile "+deb+" | tar -xO ./usr/bin/chancery | sha256sum", sum)
+		m.Expect("rpm -qp "+rpm, "chancery-"+d.version+"-1."+rpmArch)
+		m.Expect("rpm -qp --dump "+rpm+" | grep '^/usr/bin/chancery '", sum)
 
 		unpacked := t.TempDir()
 		run(t, "tar", "-xf", layerOf(t, image, arch), "-C", unpacked)

@@ -6,6 +6,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/chancery-project/chancery/test/internal/hosts"
+	"github.com/chancery-project/chancery/test/internal/manual"
 )
 
 const (
@@ -17,11 +20,21 @@ const (
 	billingID = "spiffe://corp.test/billing"
 )
 
+// machine is a minimal Debian that has the release at /dist.
+type machine struct {
+	*hosts.Host
+	t *testing.T
+}
+
+func boot(t *testing.T, d dist) *machine {
+	return &machine{hosts.NewNetwork(t, "debian", d.dir+":/dist").Boot("vm1", "10.0.0.2"), t}
+}
+
 // TestReleasePackages takes each package through its life cycle on a machine with systemd. Debian's rpm installs the
 // rpm.
 func TestReleasePackages(t *testing.T) {
 	d := openDist(t)
-	scheduleBackups := commands(t, "guides/production.md", "Schedule backups")[0]
+	scheduleBackups := manual.Commands(t, "guides/production.md", "Schedule backups")[0]
 	for format, commands := range map[string]struct{ install, reinstall, remove string }{
 		"deb": {"apt-get install -y", "apt-get install -y --reinstall", "apt-get purge -y chancery"},
 		"rpm": {"rpm --nodeps --install", "rpm --nodeps --reinstall", "rpm --erase chancery"},
@@ -29,48 +42,48 @@ func TestReleasePackages(t *testing.T) {
 		t.Run(format, func(t *testing.T) {
 			m := boot(t, d)
 			file := " /dist/" + filepath.Base(d.file("linux/"+runtime.GOARCH, format))
-			m.sh(commands.install + file)
-			m.expect("kubectl-chancery --help", "kubectl chancery")
+			m.Run(commands.install + file)
+			m.Expect("kubectl-chancery --help", "kubectl chancery")
 			m.expectStopped()
 			m.setUp()
-			roots := m.sh(showRoots)
+			roots := m.Run(showRoots)
 
 			t.Log("reload")
-			m.sh("echo 'profile: {defaultTTL: long}' >>/etc/chancery/server.yaml")
-			m.expect("systemctl reload chancery-server || echo refused", "refused")
-			m.sh("sed -i 's/: long}/: 2h}/' /etc/chancery/server.yaml; systemctl reload chancery-server")
-			m.await("journalctl -u chancery-server", "config reloaded")
+			m.Run("echo 'profile: {defaultTTL: long}' >>/etc/chancery/server.yaml")
+			m.Expect("systemctl reload chancery-server || echo refused", "refused")
+			m.Run("sed -i 's/: long}/: 2h}/' /etc/chancery/server.yaml; systemctl reload chancery-server")
+			m.Await("journalctl -u chancery-server", "config reloaded")
 
 			t.Log("backups")
-			m.sh("touch -d yesterday $(seq -f /var/backups/chancery/backup-old-%g.json 50)")
-			m.sh(scheduleBackups)
-			m.await("ls /var/backups/chancery | wc -l", "48")
-			m.expect("chancery state import --dry-run /var/backups/chancery/backup-2*"+config, "The export is valid")
-			m.expect("chancery doctor | grep -c 'no backup' || true", "0")
+			m.Run("touch -d yesterday $(seq -f /var/backups/chancery/backup-old-%g.json 50)")
+			m.Run(scheduleBackups)
+			m.Await("ls /var/backups/chancery | wc -l", "48")
+			m.Expect("chancery state import --dry-run /var/backups/chancery/backup-2*"+config, "The export is valid")
+			m.Expect("chancery doctor | grep -c 'no backup' || true", "0")
 
 			t.Log("upgrade")
 			const invocations = "systemctl show --value -p InvocationID" + units
-			before := strings.Fields(m.sh(invocations))
-			m.sh(commands.reinstall + file)
-			after := strings.Fields(m.sh(invocations))
+			before := strings.Fields(m.Run(invocations))
+			m.Run(commands.reinstall + file)
+			after := strings.Fields(m.Run(invocations))
 			if len(after) != 3 || slices.ContainsFunc(after, func(id string) bool { return slices.Contains(before, id) }) {
 				t.Errorf("the upgrade must restart each unit; their invocations were %v and are %v", before, after)
 			}
 			m.awaitServing(roots)
 
 			t.Log("reboot")
-			m.powerOff()
-			m.powerOn()
+			m.PowerOff()
+			m.PowerOn()
 			m.awaitServing(roots)
 
 			t.Log("remove")
-			m.sh(commands.remove)
+			m.Run(commands.remove)
 			m.expectStopped()
-			m.sh("test ! -e /usr/bin/chancery")
+			m.Run("test ! -e /usr/bin/chancery")
 
 			t.Log("install again: the CA and the enrollment are still there")
-			m.sh(commands.install + file)
-			m.sh(setTrustDomain + "; systemctl start" + units)
+			m.Run(commands.install + file)
+			m.Run(setTrustDomain + "; systemctl start" + units)
 			m.awaitServing(roots)
 		})
 	}
@@ -80,8 +93,8 @@ func TestReleasePackages(t *testing.T) {
 func TestReleaseWithoutAPackage(t *testing.T) {
 	d := openDist(t)
 	m := boot(t, d)
-	m.sh("cd /root; tar -xf /dist/" + filepath.Base(d.file("linux/"+runtime.GOARCH, "tar.gz")) +
-		"\ninstall chancery /usr/local/bin; cd systemd\n" + commands(m.T, "reference/machines.md", "Without a package")[0])
+	m.Run("cd /root; tar -xf /dist/" + filepath.Base(d.file("linux/"+runtime.GOARCH, "tar.gz")) +
+		"\ninstall chancery /usr/local/bin; cd systemd\n" + manual.Commands(m.t, "reference/machines.md", "Without a package")[0])
 	m.setUp()
 }
 
@@ -89,38 +102,38 @@ const setTrustDomain = "sed -i s/example.org/corp.test/ /etc/chancery/server.yam
 
 // setUp starts a server and an agent as the guide says, and the files unit for the user billing.
 func (m *machine) setUp() {
-	m.Helper()
-	m.sh(setTrustDomain + "; useradd billing")
-	m.sh(commands(m.T, "start/install-hosts.md", "Start a server")[0])
-	m.expect("chancery status", "corp.test") // the unit has waited, and the command finds the config
-	token := m.sh(asServer + "join-token create --name vm1 --server 127.0.0.1:8443" + config + " 2>/dev/null")
-	m.sh("TOKEN=" + token + "\n" + commands(m.T, "start/install-hosts.md", "Start an agent")[0])
-	m.sh(asServer + "registration create --machine vm1 --id /billing" + config +
+	m.t.Helper()
+	m.Run(setTrustDomain + "; useradd billing")
+	m.Run(manual.Commands(m.t, "start/install-hosts.md", "Start a server")[0])
+	m.Expect("chancery status", "corp.test") // the unit has waited, and the command finds the config
+	token := m.Run(asServer + "join-token create --name vm1 --server 127.0.0.1:8443" + config + " 2>/dev/null")
+	m.Run("TOKEN=" + token + "\n" + manual.Commands(m.t, "start/install-hosts.md", "Start an agent")[0])
+	m.Run(asServer + "registration create --machine vm1 --id /billing" + config +
 		" --selector user:billing --selector path:$(command -v chancery)")
-	m.await(fetch, billingID)
-	m.expect("chancery svid fetch", "vm1")
-	m.expect("runuser -u nobody -- chancery svid fetch || true", "not_registered")
+	m.Await(fetch, billingID)
+	m.Expect("chancery svid fetch", "vm1")
+	m.Expect("runuser -u nobody -- chancery svid fetch || true", "not_registered")
 
-	m.sh(asServer + "registration create --machine vm1 --id /files" + config +
+	m.Run(asServer + "registration create --machine vm1 --id /files" + config +
 		" --selector unit:chancery-files@billing.service")
-	m.sh("systemctl enable --now chancery-files@billing")
-	m.expect("runuser -u billing -- cat /run/chancery-files/billing/*.pem", "PRIVATE KEY")
-	m.await("journalctl -u chancery-files@billing", "spiffe://corp.test/files")
-	m.expect("systemctl show --value -p NRestarts"+units+" | xargs", "0 0 0")
+	m.Run("systemctl enable --now chancery-files@billing")
+	m.Expect("runuser -u billing -- cat /run/chancery-files/billing/*.pem", "PRIVATE KEY")
+	m.Await("journalctl -u chancery-files@billing", "spiffe://corp.test/files")
+	m.Expect("systemctl show --value -p NRestarts"+units+" | xargs", "0 0 0")
 }
 
 func (m *machine) awaitServing(roots string) {
-	m.Helper()
-	m.await("systemctl show --value -p SubState"+units+" | xargs", "running running running")
-	m.await(showRoots, roots)
-	m.await(fetch, billingID)
+	m.t.Helper()
+	m.Await("systemctl show --value -p SubState"+units+" | xargs", "running running running")
+	m.Await(showRoots, roots)
+	m.Await(fetch, billingID)
 }
 
 func (m *machine) expectStopped() {
-	m.Helper()
-	out := m.sh(`systemctl list-units --no-legend --state=active,activating 'chancery*.service'
+	m.t.Helper()
+	out := m.Run(`systemctl list-units --no-legend --state=active,activating 'chancery*.service'
 		find /etc/systemd -name 'chancery*'`)
 	if out != "" {
-		m.Fatalf("units are running or enabled:\n%s", out)
+		m.t.Fatalf("units are running or enabled:\n%s", out)
 	}
 }

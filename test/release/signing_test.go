@@ -7,33 +7,17 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"runtime"
 	"strings"
 	"testing"
 
+	"github.com/chancery-project/chancery/test/internal/manual"
 	"github.com/chancery-project/chancery/test/process"
 )
 
 // These tests run the commands of the manual.
 
 const releasesPage = "reference/releases.md"
-
-// commands returns the shell blocks of a section of a page in docs.
-func commands(t *testing.T, page, heading string) (blocks []string) {
-	t.Helper()
-	text, err := os.ReadFile(process.Root(t) + "/docs/" + page)
-	check(t, err)
-	_, section, _ := strings.Cut(string(text), "# "+heading+"\n")
-	section, _, _ = strings.Cut(section, "\n## ")
-	for _, block := range regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(section, -1) {
-		blocks = append(blocks, block[1])
-	}
-	if len(blocks) == 0 {
-		t.Fatalf("the manual has no commands under %q", heading)
-	}
-	return blocks
-}
 
 // shell runs scripts in a directory.
 type shell struct {
@@ -87,10 +71,10 @@ func signer(t *testing.T, d dist) shell {
 func TestReleaseSignedChecksums(t *testing.T) {
 	d := openDist(t)
 	s := signer(t, d)
-	verify := "cd dist\n" + strings.Replace(commands(t, releasesPage, "Verify a release")[0], "~/", "../", 1)
+	verify := "cd dist\n" + strings.Replace(manual.Commands(t, releasesPage, "Verify a release")[0], "~/", "../", 1)
 	s.refuses("make sign", "set SIGNING_KEY")
 	s.refuses("make sign SIGNING_KEY=missing.key", "neither a KMS URI nor a file")
-	s.passes(commands(t, releasesPage, "Sign a release")[0])
+	s.passes(manual.Commands(t, releasesPage, "Sign a release")[0])
 	chart := filepath.Base(d.chart())
 	if out := s.passes(verify); !strings.Contains(out, "Verified OK") || !strings.Contains(out, chart+": OK") {
 		t.Errorf("the verification prints:\n%s", out)
@@ -115,11 +99,11 @@ func TestReleaseSignedImage(t *testing.T) {
 	process.Start(t, process.Config{
 		Name: "registry", Path: process.Tool(t, "registry") + "/bin/crane",
 		Args: []string{"registry", "serve", "--address", address},
-	}).WaitHTTP(t, timeout, "http://"+address+"/v2/")
+	}).WaitHTTP(t, process.Patience, "http://"+address+"/v2/")
 	local := strings.NewReplacer("registry.example", address, "~/", "",
 		"skopeo copy", "skopeo copy --insecure-policy --dest-tls-verify=false")
-	push, sign, _ := strings.Cut(local.Replace(commands(t, releasesPage, "Sign a release")[1]), "\n")
-	verify := local.Replace(commands(t, releasesPage, "Verify a release")[1])
+	push, sign, _ := strings.Cut(local.Replace(manual.Commands(t, releasesPage, "Sign a release")[1]), "\n")
+	verify := local.Replace(manual.Commands(t, releasesPage, "Verify a release")[1])
 	tag := address + "/chancery:" + d.version
 	s.passes("cosign generate-key-pair")
 
@@ -147,7 +131,7 @@ func TestReleaseBinaryIsReproducible(t *testing.T) {
 	s := clone(t)
 	s.env = append(s.env, "GOCACHE="+t.TempDir(), "GOGC=400", "TZ=Asia/Tokyo")
 	s.passes("git tag --force v" + d.version)
-	out := s.passes(strings.Replace(commands(t, releasesPage, "Rebuild the binary")[0], "=amd64", "="+runtime.GOARCH, 1))
+	out := s.passes(strings.Replace(manual.Commands(t, releasesPage, "Rebuild the binary")[0], "=amd64", "="+runtime.GOARCH, 1))
 	if want := fmt.Sprintf("%x  bin/rebuilt", sha256.Sum256(released)); !strings.Contains(out, want) {
 		t.Errorf("want %s, got:\n%s", want, out)
 	}

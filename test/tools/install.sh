@@ -11,7 +11,8 @@
 #                 registry (crane, skopeo), actionlint, openssl35, jdk, vault, traefik
 # Debian          etcd, postgresql, pgbouncer, softhsm2, prometheus, nginx, swtpm, chromium, shellcheck, runsc (gVisor),
 #                 haproxy, redis, mariadb, nats-server, gnutls, checkstyle
-# Debian, as root node (the root file system of the test cluster's nodes), debian (one with systemd and rpm)
+# Debian, as root node (the root file system of the test cluster's nodes), debian (one with systemd and rpm),
+#                 host (one with systemd, PostgreSQL, nginx, Python and py-spiffe)
 # Maven Central   java-spiffe (Java with that library), through conda-forge's Maven
 # npm             js-lint (eslint and tsc)
 # The machine     nodejs (the node on PATH)
@@ -47,12 +48,13 @@ readonly MAVEN_PACKAGE=maven=3.9.16
 readonly VAULT_PACKAGE=vault=2.0.1 # under the Business Source License; only a test runs it
 readonly TRAEFIK_PACKAGE=traefik=3.7.1
 readonly DEBIAN_PACKAGES=systemd,rpm
+readonly HOST_PACKAGES=systemd,curl,logrotate,nginx,libnginx-mod-stream,openssl,postgresql,python3
 readonly NODE_PACKAGES=containerd,runc,containernetworking-plugins,iptables,iproute2,conntrack,mount,procps,jq,busybox-static
 
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 readonly DEFAULT_TOOLS=(envoy envoy-oldest kubernetes kube-apiserver etcd helm3 softhsm2 postgresql pgbouncer prometheus nginx
 	swtpm bao py-spiffe certificaterequests.yaml chromium node nodejs runsc openssl35 haproxy redis mariadb jdk vault
-	nats-server gnutls traefik java-spiffe)
+	nats-server gnutls traefik java-spiffe host)
 tools=${CHANCERY_TOOLS:-$(cd "$here/../.." && pwd)/.tools}
 export GOTOOLCHAIN=${GOTOOLCHAIN:-go1.27.3} GOWORK=off GOFLAGS=
 export GOGC=400 # the compiler needs a fifth less CPU time, and writes the same code
@@ -96,6 +98,7 @@ recipe() {
 	traefik) echo "$TRAEFIK_PACKAGE" ;;
 	node) echo "bookworm $NODE_PACKAGES" ;;
 	debian) echo "bookworm $DEBIAN_PACKAGES" ;;
+	host) echo "bookworm $HOST_PACKAGES spiffe==$PY_SPIFFE_VERSION" ;;
 	py-spiffe) echo "spiffe==$PY_SPIFFE_VERSION" ;;
 	py-lint) echo "${PYTHON_LINTERS[*]}" ;;
 	py-mkdocs) echo "${MKDOCS_PACKAGES[*]}" ;;
@@ -453,6 +456,14 @@ install_node() { debian_root node "$NODE_PACKAGES"; }
 
 install_debian() { debian_root debian "$DEBIAN_PACKAGES"; }
 
+# The hosts of test/lifecycle, which start only the services that they need.
+install_host() {
+	debian_root host "$HOST_PACKAGES" && chroot "$tools/host" systemctl --quiet disable nginx postgresql || return 1
+	pip_install host.packages --python-version 3.11 --only-binary :all: "spiffe==$PY_SPIFFE_VERSION" || return 1
+	mkdir -p "$tools/host/usr/local/lib/python3.11"
+	mv -T "$tools/host.packages" "$tools/host/usr/local/lib/python3.11/dist-packages"
+}
+
 install_protoc() {
 	pip_install grpcio-tools "grpcio-tools==$GRPCIO_TOOLS_VERSION" || return 1
 	cat >"$tools/.new-protoc" <<-'WRAPPER'
@@ -503,7 +514,7 @@ version_of() {
 	vault | traefik) "$tools/$1/bin/$1" version ;;
 	node) chroot "$tools/node" containerd --version ;;
 	helm3) "$tools/helm3/bin/helm" version --short ;;
-	debian) chroot "$tools/debian" systemctl --version ;;
+	debian | host) chroot "$tools/$1" systemctl --version ;;
 	packaging) "$tools/packaging/bin/goreleaser" --version >/dev/null && recipe packaging | head -1 ;;
 	registry) "$tools/$1/bin/crane" version >/dev/null && "$tools/$1/bin/skopeo" --version ;;
 	actionlint) "$tools/actionlint/bin/actionlint" -version ;;
@@ -537,7 +548,7 @@ how_to() {
 	js-lint | nodejs) echo "needs Node.js 20.19 or newer, with npm" ;;
 	shellcheck | chromium) echo "needs the Debian package $1" ;;
 	etcd | prometheus | nginx | swtpm | pgbouncer | runsc | haproxy | redis | mariadb | nats-server | gnutls | checkstyle) echo "needs apt-get and Debian's package repository; see $tools/.apt.log" ;;
-	node | debian) echo "needs root and the Debian package mmdebstrap" ;;
+	node | debian | host) echo "needs root and the Debian package mmdebstrap" ;;
 	*) echo "needs Go 1.26 or newer, a Go module proxy for $GOTOOLCHAIN and the modules, and 4 GB of disk for the build cache; try: cd test/tools && GOTOOLCHAIN=$GOTOOLCHAIN go version" ;;
 	esac
 }

@@ -1,18 +1,30 @@
 #!/usr/bin/env bash
-# boot.sh DEBIAN DISK DIST: boots systemd in an overlay of the root file system DEBIAN, with DIST at /dist.
-# The directory DISK receives the changes, and outlives a reboot.
+# boot.sh DEBIAN DISK NAME ADDRESS [SOURCE:TARGET...]: boots systemd in an overlay of the root file system DEBIAN.
+# The directory DISK receives the changes, and outlives a reboot. Descriptor 3 is the network namespace with the bridge.
 set -euo pipefail
 [[ $$ == 1 ]] || { echo "this must be PID 1 of new namespaces" >&2; exit 1; }
-debian=$1 disk=$2 dist=$3
+debian=$1 disk=$2 name=$3 address=$4
 
 ip link set lo up
+printf -v mac 02:00:00:00:00:%02x "${address##*.}"
+ip link add eth0 address "$mac" type veth peer name "$name" netns /proc/self/fd/3
+nsenter --net=/proc/self/fd/3 ip link set "$name" master hosts up
+exec 3<&-
+ip address add "$address/24" dev eth0
+ip link set eth0 up
+
 mount --make-rprivate /
 mkdir -p "$disk"/{upper,work,root}
 cd "$disk"
 mount -t overlay none -o "lowerdir=$debian,upperdir=upper,workdir=work" root
 cd root
-mkdir -p dist old
-mount -o bind,ro "$dist" dist
+mkdir -p old
+for pair in "${@:5}"; do
+	mkdir -p ".${pair#*:}"
+	mount -o bind,ro "${pair%%:*}" ".${pair#*:}"
+done
+echo "$name" >etc/hostname
+rm -f etc/resolv.conf # it names the servers of the machine that built DEBIAN
 
 # With these read-only, systemd leaves the kernel's settings and devices alone.
 mount -t proc proc proc

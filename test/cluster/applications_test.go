@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"fmt"
-	"os/exec"
 	"strings"
 	"testing"
 	"time"
@@ -73,11 +72,7 @@ func testPublishedRoots(n *node) {
 func addApplicationsImage(t *testing.T, images string) {
 	process.Tool(t, "nginx")
 	process.Tool(t, "postgresql")
-	build := exec.Command("bash", appsData+"image.sh", toolsDir(t), images)
-	build.Dir = process.Root(t)
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("building the applications' image: %v\n%s", err, out)
-	}
+	runImageScript(t, appsData+"image.sh", images)
 }
 
 // deployApplications installs the mesh with one server, and waits until the applications answer.

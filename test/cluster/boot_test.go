@@ -80,6 +80,15 @@ func (n *node) awaitCluster() {
 	addAdmins(n)
 }
 
+// addNode boots one more node, and returns it.
+func (n *node) addNode() *node {
+	n.hosts = append(n.hosts, &host{number: len(n.hosts) + 1})
+	added := n.on(len(n.hosts))
+	added.powerOn()
+	added.awaitBoot()
+	return added
+}
+
 func (h *host) name() string { return fmt.Sprint("n", h.number) }
 
 // disk returns the path under which the test can read a node's disk, also while its power is off.

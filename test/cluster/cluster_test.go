@@ -12,7 +12,7 @@ import (
 // TestCluster runs each scenario on a one-node cluster of its own.
 func TestCluster(t *testing.T) {
 	images := buildImages(t)
-	scenarios := map[string]func(*node){"traffic": testTraffic, "lifecycle": testLifecycle, "injection": testInjection}
+	scenarios := map[string]func(*node){"traffic": testTraffic, "reinstall": testReinstall, "injection": testInjection}
 	if process.Full() {
 		scenarios["sources"] = testSources
 		scenarios["in-use"] = testFeaturesInUse
@@ -40,10 +40,15 @@ func addImages(t *testing.T, images string) {
 		process.Tool(t, name)
 	}
 	needs.Privileged(t)
-	build := exec.Command("bash", "test/cluster/testdata/images.sh", toolsDir(t), images)
+	runImageScript(t, "test/cluster/testdata/images.sh", images)
+}
+
+// runImageScript runs a script that adds archives to the directory.
+func runImageScript(t *testing.T, script, images string) {
+	build := exec.Command("bash", script, toolsDir(t), images)
 	build.Dir = process.Root(t)
 	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("building images: %v\n%s", err, out)
+		t.Fatalf("building images with %s: %v\n%s", script, err, out)
 	}
 }
 

@@ -55,8 +55,13 @@ func (n *node) reportFailure() {
 }
 
 // podLogs reads the lines of a period from the kubelet's directories NAMESPACE_POD_UID/CONTAINER.
-func podLogs(node, dir string, from, to time.Time) (lines []logLine) {
-	files, _ := filepath.Glob(dir + "/*/*/*.log")
+func podLogs(node, dir string, from, to time.Time) []logLine {
+	return containerLogs(node, dir+"/*/*", from, to)
+}
+
+// containerLogs reads only the containers' directories that match a pattern.
+func containerLogs(node, pattern string, from, to time.Time) (lines []logLine) {
+	files, _ := filepath.Glob(pattern + "/*.log")
 	for _, file := range files {
 		container := filepath.Dir(file)
 		pod := strings.Split(filepath.Base(filepath.Dir(container)), "_")[1]

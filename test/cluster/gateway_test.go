@@ -83,7 +83,11 @@ func testGateway(n *node) {
 
 // certificateFor returns a server's certificate for a CA's own key, as PEM.
 func certificateFor(c *pkitest.CA, name string) []byte {
-	leaf := &x509.Certificate{Subject: pkix.Name{CommonName: name}, NotAfter: time.Now().Add(time.Hour)}
+	return certificateUntil(c, name, time.Now().Add(time.Hour))
+}
+
+func certificateUntil(c *pkitest.CA, name string, notAfter time.Time) []byte {
+	leaf := &x509.Certificate{Subject: pkix.Name{CommonName: name}, NotAfter: notAfter}
 	der := pkitest.Must(x509.CreateCertificate(rand.Reader, leaf, c.Cert, c.Key.Public(), c.Key))
 	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})
 }

@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"errors"
-	"os/exec"
 	"strings"
 	"testing"
 	"time"
@@ -17,11 +16,7 @@ func TestKeystorePod(t *testing.T) {
 	}
 	process.Tool(t, "jdk")
 	images := buildImages(t)
-	build := exec.Command("bash", "test/cluster/testdata/java.sh", toolsDir(t), images)
-	build.Dir = process.Root(t)
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("building the Java image: %v\n%s", err, out)
-	}
+	runImageScript(t, "test/cluster/testdata/java.sh", images)
 	n := startCluster(t, images, 1)
 	n.step("install")
 	n.sh(n.documented(guide, "Install the chart") + " --set server.replicas=1")

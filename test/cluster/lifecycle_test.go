@@ -1,102 +1,67 @@
 package cluster
 
-import "strings"
+import (
+	"testing"
 
-const (
-	guide      = "docs/start/install-kubernetes.md"
-	chartGuide = "docs/reference/install.md"
-	showRoots  = "admin authority show -o pem"
+	"github.com/chancery-project/chancery/test/process"
 )
 
-// testLifecycle follows the install guide with default values, and checks that no step loses or replaces the CA.
-func testLifecycle(n *node) {
-	install := n.documented(guide, "Install the chart")
-	n.fails(install+" --set server.replica=1", "replica")
-	n.await("kubectl chancery preflight", "No problems found") // once the default service account exists
-	n.fails("kubectl chancery preflight --set server.storage.className=fast", "StorageClass fast does not exist")
+// lifecycle is what happens to the installation, in this order.
+var lifecycle = []struct {
+	name string
+	do   func(*node)
+}{
+	{"run CronJobs", runCronJobs},
+	{"upgrade", upgradeRelease},
+	{"start a download from outside", startDownload},
+	{"add a node", growCluster},
+	{"prepare for production", prepareForProduction},
+	{"back up", func(n *node) { backUp(n) }},
+	{"add an admin", addAdmin},
+	{"rotate the root", rotateAsInGuide},
+	{"revoke an identity", revokeAsInGuide},
+	{"restart the servers", restartServers},
+	{"deploy a pod without its proxy", deployUnprotectedPod},
+	{"migrate", migrateAsInGuide},
+	{"clean up after the migration", cleanUpMigration},
+	{"restart the programs", restartPrograms},
+	{"remove an admin", removeAdmin},
+	{"drain and delete a node", shrinkCluster},
+	{"edit the values", lengthenLifetime},
+	{"rotate again", func(n *node) { rotateRoot(n, "") }},
+	{"add another node", growCluster},
+}
 
-	n.step("install the plain manifests")
-	n.sh(`cp -r deploy/kubernetes /tmp/plain; cd /tmp/plain
-		sed -i "s|image: chancery|image: $IMAGE|" server.yaml init/job.yaml
-		sed -i "s|drainDelay: 10s|drainDelay: 1s|; /For kubectl chancery/{n;:a;s/# //;n;ba}" config.yaml
-		kubectl apply -f namespaces.yaml -f rbac.yaml -f config.yaml -f claim.yaml -f network.yaml
-		head -c 32 /dev/urandom | base64 >/tmp/state.key
-		kubectl -n chancery create secret generic chancery-sealing-key --from-file=/tmp/state.key
-		kubectl apply -f init
-		kubectl -n chancery wait --for=condition=complete --timeout=3m job/chancery-init
-		kubectl delete -f init
-		kubectl apply -f admin -f publishing -f .
-		kubectl -n chancery rollout status statefulset/chancery`)
-	n.await(showRoots, "CERTIFICATE") // once the roots are published
-	roots := n.sh(showRoots)
-	sameCA := func() {
-		n.Helper()
-		published := n.sh(`kubectl get configmap chancery-roots -o jsonpath='{.data.roots\.pem}'`)
-		if got := n.sh(showRoots); got != roots || published != roots {
-			n.Fatalf("roots were\n%s\nand are\n%s\npublished as\n%s", roots, got, published)
+// TestLifecycle takes one installation of the last release through an ordinary year, while real programs judge it. It
+// uses only the commands, the manual and the screen. A lost request fails its step, and the next steps still run.
+//
+// -run can select steps, together with those whose node, admin or migration they need. With LIFECYCLE_UPGRADE=never,
+// the installation stays on the release.
+func TestLifecycle(t *testing.T) {
+	if !process.Full() {
+		t.Skip("takes many minutes; set CHANCERY_FULL=1")
+	}
+	for _, tool := range []string{"released-" + lastRelease, "nginx", "jdk", "java-spiffe", "py-spiffe"} {
+		process.Tool(t, tool)
+	}
+	images := buildImages(t)
+	runImageScript(t, lifecycleData+"images.sh", images)
+	n := startCluster(t, images, 1)
+	installLastRelease(n)
+	j := deployJudges(n)
+	j.check(n)
+	for _, step := range lifecycle {
+		unfinished := false
+		n.run(step.name, func(n *node) {
+			defer j.reportLosses(n)
+			unfinished = true
+			step.do(n)
+			unfinished = false
+			j.check(n)
+		})
+		if unfinished {
+			break
 		}
 	}
-
-	n.step("adopt them")
-	n.sh(n.documented(chartGuide, "Adopt the plain manifests"))
-	sameCA()
-	n.fails(n.documented(guide, "Upgrade")+" --set trustDomain=other.test", "the existing CA is for trust domain cluster.local")
-
-	n.step("uninstall, and reinstall without the key or the state")
-	n.sh("cd /root; " + n.documented(guide, "Back up the sealing key") + "; cmp state.key /tmp/state.key")
-	n.sh(n.documented(guide, "Uninstall"))
-	n.sh("kubectl -n chancery delete secret chancery-sealing-key")
-	n.fails("kubectl chancery preflight", "chancery-sealing-key, which is missing")
-	n.fails(install, "its sealing key is missing")
-	n.sh("kubectl -n chancery create secret generic chancery-sealing-key --from-file=/root/state.key")
-	n.fails(install+" --set stateNamespace=elsewhere", "shows that there was one")
-
-	n.step("reinstall")
-	n.sh(install + " --set stateNamespace=chancery-state") // Helm keeps the values of the failed install
-	sameCA()
-	n.sh("kubectl chancery status") // as a cluster admin
-	helmTest(n, "helm", "chancery")
-	if out := n.sh(n.documented(guide, "Give a pod its identity")); !strings.Contains(out, "spiffe://cluster.local/ns/default/sa/default") {
-		n.Errorf("the pod printed:\n%s", out)
-	}
-	n.sh("kubectl -n chancery-agents exec daemonset/chancery-agent -c agent -- /chancery doctor -c /etc/chancery/config/agent.yaml")
-
-	n.step("rotate with pod churn")
-	testChurn(n)
-	roots = n.sh(showRoots)
-
-	n.step("delete the CA")
-	n.sh(n.documented(guide, "Uninstall"))
-	n.sh(n.documented(chartGuide, "Delete the CA"))
-	n.sh(install + " --set server.replicas=1,agent.enabled=false")
-	n.await(showRoots, "CERTIFICATE")
-	if n.sh(showRoots) == roots {
-		n.Error("the deleted CA is back")
-	}
-	helmTest(n, "helm", "chancery") // with a sidecar agent
-}
-
-// helmTest runs the chart's test, in a namespace that enforces the Pod Security level restricted.
-func helmTest(n *node, helm, release string) {
-	n.Helper()
-	out := n.sh(`kubectl label --overwrite namespace chancery pod-security.kubernetes.io/enforce=restricted
-		` + helm + " test " + release + " -n chancery --logs")
-	if !strings.Contains(out, "spiffe://cluster.local/ns/chancery/sa/default") {
-		n.Errorf("helm test printed:\n%s", out)
-	}
-}
-
-// testChurn rotates the root with default lifetimes while pods take their keys and are deleted. It times out if a gate waits for one.
-func testChurn(n *node) {
-	n.Log(n.sh(`churn() {
-			kubectl run churn --image $IMAGE --restart Never --override-type strategic --overrides '{"spec": {
-				"volumes": [{"name": "s", "csi": {"driver": "csi.chancery.dev", "readOnly": true}}],
-				"containers": [{"name": "churn", "volumeMounts": [{"name": "s", "mountPath": "/run/chancery"}]}]}}' -- svid watch -o pem
-			until kubectl logs churn 2>&1 | grep -c 'PRIVATE KEY'; do sleep 1; done
-			kubectl delete pod churn
-		} >/dev/null
-		churn
-		admin rotate start --root --now
-		until admin rotate status -o json | jq -e '.past[0].outcome == "done"' >/dev/null; do churn; done
-		admin rotate status`))
+	t.Logf("the judges reported %d successes and %d failures", j.successes, j.failures)
 }

@@ -109,15 +109,22 @@ func (n *node) await(script, text string) {
 // documented returns the first shell block under a heading of a page.
 func (n *node) documented(page, heading string) string {
 	n.Helper()
+	return n.documentedWith(page, heading, "")
+}
+
+// documentedWith returns the first shell block after a heading that contains a command.
+func (n *node) documentedWith(page, heading, command string) string {
+	n.Helper()
 	text, err := os.ReadFile(filepath.Join(n.source, page))
 	n.check(err)
 	_, section, _ := strings.Cut(string(text), "# "+heading+"\n")
-	_, block, _ := strings.Cut(section, "```sh\n")
-	block, _, found := strings.Cut(block, "\n```")
-	if !found {
-		n.Fatalf("%s has no shell block under %q", page, heading)
+	for _, rest := range strings.Split(section, "```sh\n")[1:] {
+		if block, _, found := strings.Cut(rest, "\n```"); found && strings.Contains(block, command) {
+			return block
+		}
 	}
-	return block
+	n.Fatalf("%s has no shell block with %q under %q", page, command, heading)
+	return ""
 }
 
 // dial connects to an IP address inside the node's network namespace.

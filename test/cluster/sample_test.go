@@ -17,29 +17,4 @@ func testSample(n *node) {
 	n.await("kubectl -n demo get pods -o name | wc -l | sed 's/$/ pods/'", "2 pods")
 	n.await(n.documented(injectionGuide, "Verify the result"), clientID+" "+webID)
 	n.await(lastAnswer, "hello from web")
-
-	n.step("production")
-	testProduction(n)
-}
-
-// testProduction follows the production guide until only the alerts are missing, because the node has no Prometheus.
-func testProduction(n *node) {
-	const advice = "echo missing $(" + viewer + "doctor -o json | jq -r '.advice[]' | " +
-		"grep -oE 'no recovery key|no backup|not checked|one server|a namespace|metrics|audit log')."
-	n.sh("admin recovery-key create /root/recovery.key")
-	n.sh(n.documented("docs/reference/recovery.md", "Back up now"))
-	n.await(advice, "missing a namespace metrics audit log.")
-	n.await("helm get notes chancery -n chancery | grep -c '^  - '", "4")
-
-	n.sh(n.documented("docs/guides/production.md", "Production"))
-	n.await(advice, "missing metrics.")
-	n.await("helm get notes chancery -n chancery | grep -c '^  - '", "1")
-	for _, namespace := range []string{"chancery", "chancery-state", "chancery-backups"} {
-		n.fails("kubectl delete namespace --dry-run=server "+namespace, "can destroy")
-	}
-	n.await("kubectl -n chancery logs chancery-0 -c server | jq -r '.event // .msg'", "started")
-	const inPod = "kubectl -n chancery exec chancery-0 -c server -- /chancery -c /etc/chancery/config/server.yaml "
-	n.await(inPod+"status -o json | jq -c .installation.presence.replicas", `{"answering":3,"expected":3}`)
-	n.await(inPod+"svid list", "demo/client-")
-	n.fails("admin svid mint /ns/chancery-agents/sa/chancery-agent --write /root/minted", "nodeAgents")
 }

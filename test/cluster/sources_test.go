@@ -9,7 +9,7 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 )
 
-const rotationGuide = "docs/reference/root-sources.md"
+const sourcesGuide = "docs/reference/root-sources.md"
 
 // testSources moves a mesh under traffic from istiod's root to cert-manager's, to that one's renewal, and to a root
 // that is generated in a key store after a compromise. It changes only Helm's values and the Secrets that they name.
@@ -36,7 +36,7 @@ func testSources(n *node) {
 	}
 
 	n.step("change to another Secret, with a pause")
-	n.sh(n.documented(rotationGuide, "Change to another Secret") + replace + ".root=" + pki.ID(istiod.Cert) +
+	n.sh(n.documented(sourcesGuide, "Change to another Secret") + replace + ".root=" + pki.ID(istiod.Cert) +
 		replace + ".with=" + pki.Fingerprint(first.Cert) + replace + ".reason=now" + replace + ".paused=true")
 	backUpPaused(n)
 	n.sh(upgrade + replace + ".paused=false")
@@ -53,7 +53,7 @@ func testSources(n *node) {
 	}
 
 	n.step("start a rotation to a generated root, and roll it back")
-	n.sh("ROOT=" + pki.ID(renewed.Cert) + "\n" + n.documented(rotationGuide, "Start the rotation") +
+	n.sh("ROOT=" + pki.ID(renewed.Cert) + "\n" + n.documented(sourcesGuide, "Start the rotation") +
 		replace + ".paused=true,server.previousCacertsSecret=" +
 		" --set server.config.keys.secrets.namespace=chancery-keys,server.config.keys.secrets.inCluster=true")
 	backUpPaused(n)
@@ -70,7 +70,7 @@ func testSources(n *node) {
 	n.fails(upgrade+" --set server.config.keys=null", "server.config.previous.keys")
 
 	n.step("remove the Secret")
-	n.sh(n.documented(rotationGuide, "Remove the old source"))
+	n.sh(n.documented(sourcesGuide, "Remove the old source"))
 	n.sh("kubectl -n chancery delete secret cacerts mesh-ca")
 	if roots := n.sh(showRoots); strings.Count(roots, "BEGIN") != 1 || roots+"\n" == pkitest.PEM(renewed) {
 		n.Errorf("the roots are:\n%s", roots)

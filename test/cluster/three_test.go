@@ -27,18 +27,12 @@ func TestThreeNodes(t *testing.T) {
 	t.Run("short", func(t *testing.T) {
 		n := startCluster(t, images, 3)
 		l := installAsInREADME(n, " --set server.config.profile.defaultTTL="+shortTTL.String()+
-			",server.config.profile.maxTTL="+shortTTL.String()+
-			",server.config.publishing.kubeletSync=1s,server.config.publishing.reread=1s")
-		withoutLoss := func(name string, test func(*node, *load)) {
-			n.run(name, func(n *node) {
-				l.awaitSuccess(n)
-				defer l.start(n)()
-				test(n, l)
-			})
-		}
-		withoutLoss("outage", testOutage)
-		withoutLoss("drain", testDrain)
-		withoutLoss("rotation", func(n *node, _ *load) { rotateRoot(n, "") })
+			",server.config.profile.maxTTL="+shortTTL.String())
+		n.run("outage", func(n *node) {
+			l.awaitSuccess(n)
+			defer l.start(n)()
+			testOutage(n, l)
+		})
 		n.run("partition", func(n *node) { testPartition(n, l) })
 	})
 	t.Run("mesh", func(t *testing.T) {
@@ -152,33 +146,6 @@ func testOutage(n *node, l *load) {
 	start()
 	awaitHealthy(n)
 	l.awaitRenewal(n)
-}
-
-// testDrain drains the node that has a server and no Envoy.
-func testDrain(n *node, l *load) {
-	defer n.sh("kubectl uncordon n3")
-	n.sh("kubectl cordon n3")
-	awaitCordonSeen(n)
-	n.sh("kubectl drain n3 --ignore-daemonsets --timeout 3m")
-	// The StatefulSet's status can predate the eviction, so look at the pods first.
-	n.await(`kubectl -n chancery get pods -l app.kubernetes.io/name=chancery -o json |
-		jq -r '[.items[].spec.nodeName | values] | "\(length) are scheduled"'`, "3 are scheduled")
-	n.sh("kubectl -n chancery rollout status statefulset/chancery")
-	if nodes := serverNodes(n); len(strings.Fields(nodes)) != 3 || strings.Contains(nodes, "n3") {
-		n.Fatalf("after the drain of n3, the servers run on %q", nodes)
-	}
-	l.awaitRenewal(n)
-}
-
-// awaitCordonSeen waits until the scheduler knows that a node is cordoned. It watches nodes and pods separately, so it
-// can otherwise see an evicted pod's replacement first. The probe fits no node, and the scheduler reports the reason
-// for each. It does not retry a pod when a node is cordoned, so each attempt needs a new one.
-func awaitCordonSeen(n *node) {
-	n.Helper()
-	n.await(`trap 'kubectl delete pod cordon-probe --ignore-not-found' EXIT
-		kubectl run cordon-probe --image images.test/pause:1 --overrides '{"spec": {"nodeSelector": {"no": "node"}}}'
-		kubectl wait --for=condition=PodScheduled=false pod/cordon-probe
-		kubectl get pod cordon-probe -o 'jsonpath={.status.conditions[*].message}'`, "1 node(s) were unschedulable")
 }
 
 const healthy = "No problems found"

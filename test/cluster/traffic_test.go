@@ -46,7 +46,7 @@ func testTraffic(n *node) {
 
 	n.step("helm upgrade")
 	n.sh("ctr -n k8s.io images tag $IMAGE images.test/chancery:2")
-	upgrade(n, "IMAGE=images.test/chancery:2\n"+n.documented(guide, "Upgrade"))
+	upgrade(n, 2, "IMAGE=images.test/chancery:2\n"+n.documented(guide, "Upgrade"))
 	l.awaitRenewal(n)
 	stop()
 	fromMachine()

@@ -57,18 +57,18 @@ func testUpgrade(n *node, commit string) {
 		n.Fatalf("the guide no longer uses --reset-then-reuse-values: %s", documented)
 	}
 	n.sh(documented + " --dry-run=server")
-	upgrade(n, reusing)
+	upgrade(n, 2, reusing)
 	l.awaitRenewal(n)
 	fromMachine()
 
 	n.step("roll back to the release")
-	upgrade(n, "helm rollback chancery 1 -n chancery --wait")
+	upgrade(n, 2, "helm rollback chancery 1 -n chancery --wait")
 	l.awaitRenewal(n)
 	fromMachine()
 
 	n.step("upgrade as the guide says")
 	n.sh("ctr -n k8s.io images tag $IMAGE images.test/chancery:2")
-	upgrade(n, "IMAGE=images.test/chancery:2\n"+documented)
+	upgrade(n, 2, "IMAGE=images.test/chancery:2\n"+documented)
 
 	n.step("rotate the release's root")
 	rotateRoot(n, " --now")
@@ -77,7 +77,7 @@ func testUpgrade(n *node, commit string) {
 }
 
 // upgrade runs a command that must replace all servers and agents, and keep the roots.
-func upgrade(n *node, command string) {
+func upgrade(n *node, servers int, command string) {
 	n.Helper()
 	const pods = "kubectl get pods -A -l 'app.kubernetes.io/name in (chancery,chancery-agent)'" +
 		" -o jsonpath={.items[*].metadata.uid}"
@@ -85,8 +85,9 @@ func upgrade(n *node, command string) {
 	old := strings.Fields(n.sh(pods))
 	n.sh(command)
 	now := n.sh(pods)
-	if len(old) != 3 || slices.ContainsFunc(old, func(uid string) bool { return strings.Contains(now, uid) }) {
-		n.Fatalf("the upgrade must replace two servers and an agent; pods were %v and are %s", old, now)
+	remains := func(uid string) bool { return strings.Contains(now, uid) }
+	if len(old) != servers+1 || slices.ContainsFunc(old, remains) {
+		n.Fatalf("the upgrade must replace %d servers and an agent; pods were %v and are %s", servers, old, now)
 	}
 	if got := n.sh(showRoots); got != roots {
 		n.Fatalf("the upgrade changed the roots from\n%s\nto\n%s", roots, got)

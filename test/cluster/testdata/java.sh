@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
-# java.sh TOOLS OUT: builds an image with as much of a JDK as examples/java needs.
+# java.sh TOOLS OUT [MODULES]: builds an image with a part of a JDK, by default as much as examples/java needs.
 set -euo pipefail
-tools=$1 root=$2/java
+tools=$1 root=$2/java modules=${3:-jdk.compiler,jdk.zipfs}
 home=$(dirname "$(dirname "$(realpath "$tools/jdk/bin/java")")")
-"$home/bin/jlink" --add-modules java.base,jdk.compiler,jdk.crypto.ec,jdk.zipfs --no-header-files --no-man-pages \
+"$home/bin/jlink" --add-modules "java.base,jdk.crypto.ec,$modules" --no-header-files --no-man-pages \
 	--output "$root/usr/local"
 ldd "$home"/bin/java "$home"/lib/{server/libjvm,lib{java,jimage,net,nio,zip}}.so | grep -o '/[^ ]* (' | tr -d ' (' |
 	sort -u | while read -r library; do

@@ -67,6 +67,7 @@ func (c *commandTree) check(args string) error {
 
 // TestCommandsExist checks every command line in a shell block, run or not, and in inline code.
 func TestCommandsExist(t *testing.T) {
+	t.Parallel()
 	tree := &commandTree{bin: binary(t), help: map[string]string{}}
 	for _, bad := range []string{"rotat", "rotate begin", "rotate start --roo", "status -z"} {
 		if tree.check(bad) == nil {

@@ -36,6 +36,7 @@ const offlineSetup = `openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-
 `
 
 func TestShellBlocks(t *testing.T) {
+	t.Parallel()
 	bin := binary(t)
 	for _, p := range pages(t) {
 		// A session is a run of blocks that share a directory and a shell.

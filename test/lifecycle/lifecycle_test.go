@@ -1,0 +1,87 @@
+package lifecycle
+
+import (
+	"testing"
+	"time"
+
+	"github.com/chancery-project/chancery/test/process"
+)
+
+// step is something that an admin does, or that happens to the installation.
+type step struct {
+	name    string
+	do      func()
+	problem string // a pattern for what `chancery status` must then report; if empty, it must be clean
+	skip    bool
+}
+
+func TestLifecycle(t *testing.T) {
+	s := newSite(t)
+	long := process.Full()
+	s.live([]step{
+		{name: "install the release", do: s.install},
+		{name: "deploy the programs", do: s.deployPrograms},
+		{name: "upgrade the only server and the agents", do: s.upgrade, skip: long},
+		{name: "restart Python", do: func() { s.restart("python") }},
+
+		{name: "protect the keys and schedule backups", do: s.protectKeys},
+		{name: "move to PostgreSQL and three servers", do: s.addReplicas},
+		{name: "upgrade three servers and the agents", do: s.upgrade, skip: !long},
+		{name: "finish the production guide", do: s.finishProduction},
+		{name: "add two admins", do: s.addAdmins},
+		{name: "remove an admin", do: s.removeAdmin},
+
+		{name: "back up", do: s.backUp},
+		{name: "unplug a server", do: s.unplugServer, problem: `replica ca3, which last reported.* 2 of 3 answered`},
+		{name: "plug it in again", do: func() { s.servers[2].PowerOn() }, skip: long},
+		{name: "do without it for three minutes", do: s.leaveServerOff, problem: `replica.gone replica ca3`, skip: !long},
+		{name: "replace that server", do: s.replaceServer, skip: !long},
+		{name: "lose the state and restore it", do: s.restore, skip: !long},
+
+		{name: "add a machine", do: func() { s.addMachine("vm3") }},
+		{name: "run short jobs", do: s.runJobs},
+		{name: "rotate the logs", do: s.rotateLogs},
+		{name: "edit a setting that needs a restart", do: s.enableTokens, problem: `warning.* restart.* jwt`},
+		{name: "restart the servers", do: s.restartServers},
+		{name: "restart the agents", do: s.restartAgents},
+
+		{name: "rotate the root", do: s.rotateRoot},
+		{name: "revoke and restore an identity", do: s.revoke},
+		{name: "remove a machine", do: s.removeMachine},
+		{name: "replace a stolen key", do: s.replaceStolenKey, skip: !long},
+		{name: "reboot a server", do: s.rebootServer, skip: !long},
+		{name: "restart the database", do: s.restartDatabase, skip: !long},
+
+		{name: "prepare the programs for a migration", do: s.prepareMigration},
+		{name: "migrate the trust domain", do: s.migrate},
+		{name: "clean up after the migration", do: s.cleanUpMigration},
+		{name: "rotate the root at the pace of renewals", do: s.rotateRootSlowly, skip: !long},
+		{name: "roll that rotation back", do: s.rollBack, skip: !long},
+
+		{name: "rotate the root again", do: s.rotateRoot},
+		{name: "add another machine", do: func() { s.addMachine("vm4") }},
+		{name: "reboot each machine", do: s.rebootMachines, skip: !long},
+		{name: "run short jobs on every machine", do: s.runJobs},
+		{name: "log in as the remaining admin", do: func() { s.logIn("alice") }},
+	})
+}
+
+func (s *site) live(steps []step) {
+	var unfinished string
+	defer func() {
+		if unfinished != "" {
+			process.LogSummary(s, "in the step: "+unfinished)
+		}
+	}()
+	started := time.Now()
+	for _, step := range steps {
+		if step.skip {
+			continue
+		}
+		unfinished = step.name
+		s.Logf("== %s, after %s", step.name, time.Since(started).Round(time.Second))
+		step.do()
+		s.judge(step)
+	}
+	unfinished = ""
+}

@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Runs the linters, the cheap ones first, until one fails. `make lint` installs the tools and sets the environment.
+# Runs the linters, the cheap ones first, and reports every one that fails.
+# `make lint` installs the tools and sets the environment.
 set -uo pipefail
 cd "$(dirname "$0")/.." || exit
 no_plugins=kustomize_disable_go_plugin_support # in GOFLAGS too, but -tags replaces that
@@ -10,11 +11,13 @@ lint_format() {
 }
 
 lint_go() {
-	local staticcheck module
+	local staticcheck module status=0
 	staticcheck=$(go tool -n staticcheck)
 	for module in . deploy/image test/tools/apidiff; do
-		(cd $module && go vet ./... && "$staticcheck" ./...)
+		(cd $module && go vet ./...) || status=1
+		(cd $module && "$staticcheck" ./...) || status=1
 	done
+	((status == 0))
 }
 
 # The files behind build tags. With cgo, every package that imports net is compiled and analyzed again, so only those
@@ -44,7 +47,8 @@ lint_cloud_sdks() {
 }
 
 lint_shell() {
-	"$CHANCERY_TOOLS/shellcheck" .ci/run test/*.sh test/{cluster,release}/testdata/*.sh deploy/release/*.sh
+	"$CHANCERY_TOOLS/shellcheck" .ci/run test/*.sh test/stages/*.sh test/{cluster,internal/hosts,lifecycle}/testdata/*.sh \
+		test/cluster/testdata/lifecycle/*.sh deploy/release/*.sh
 	"$CHANCERY_TOOLS/actionlint/bin/actionlint" -shellcheck "$CHANCERY_TOOLS/shellcheck" .github/workflows/*.yaml
 }
 
@@ -59,7 +63,8 @@ lint_javascript() {
 }
 
 lint_java() {
-	set -- examples/java/*.java test/e2e/testdata/programs/SpiffePeer.java
+	set -- examples/java/*.java test/e2e/testdata/programs/SpiffePeer.java test/lifecycle/testdata/*.java \
+		test/cluster/testdata/lifecycle/*.java
 	classes=$(mktemp -d)
 	trap 'rm -rf "$classes"' EXIT
 	"$CHANCERY_TOOLS/jdk/bin/javac" -J-XX:TieredStopAtLevel=1 -Xlint:all -Werror -d "$classes" \
@@ -68,7 +73,8 @@ lint_java() {
 }
 
 lint_python() {
-	set -- test/e2e/testdata/*.py internal/mesh/kuma/testdata/*.py examples/python/*.py
+	set -- test/{e2e,lifecycle}/testdata/*.py internal/mesh/kuma/testdata/*.py examples/python/*.py \
+		test/cluster/testdata/lifecycle/*.py
 	"$CHANCERY_TOOLS/py-lint" -m ruff check --no-cache --line-length 120 "$@" test/site/*.py
 	"$CHANCERY_TOOLS/py-lint" -m ruff format --no-cache --line-length 120 --diff "$@" test/site/*.py
 	"$CHANCERY_TOOLS/py-lint" -m mypy --strict --cache-dir /dev/null --python-executable "$CHANCERY_TOOLS/py-spiffe" "$@"
@@ -81,7 +87,7 @@ lint_site() {
 	"$CHANCERY_TOOLS/py-mkdocs" -B -m mkdocs build --config-file test/site/mkdocs.yml --site-dir "$site"
 }
 
-# It generates in a copy, because tests may be reading the files meanwhile.
+# It generates in a copy, so that the tree stays as it is.
 lint_generated() {
 	copy=$(mktemp -d)
 	trap 'rm -rf "$copy"' EXIT
@@ -103,11 +109,13 @@ lint_vulnerabilities() {
 	fi
 }
 
+status=0
 for check in format cloud_sdks shell python javascript java site generated go key_stores vulnerabilities; do
 	started=$SECONDS
 	(set -e; "lint_$check") # not in a condition, which would turn -e off
 	# shellcheck disable=SC2181
 	if (($? == 0)); then result=ok; else result=FAIL; fi
 	printf '%-4s %-16s %d s\n' $result $check $((SECONDS - started))
-	[[ $result == ok ]] || exit 1
+	[[ $result == ok ]] || status=1
 done
+((status == 0))

@@ -17,7 +17,7 @@ var product = []string{"...", "-test/...", "-docs/...", "-.ci/...", "-.github/..
 
 // guided are the packages whose tests run the commands and manifests of the guides. Their stages depend on those
 // examples, and on no other text. Every other test that reads the docs is repeated by the stage pages.
-var guided = []string{"examples/demo", "test/e2e", "test/cluster", "test/release"}
+var guided = []string{"examples/demo", "test/e2e", "test/cluster", "test/lifecycle", "test/release"}
 
 // optIns are the environment variables that turn on tests with parts that no stage can install.
 var optIns = []string{

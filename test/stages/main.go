@@ -3,7 +3,7 @@
 //
 // Usage:
 //
-//	stages run NAME...     runs these stages or suites, up to the first failure
+//	stages run NAME...     runs these stages or suites, up to the first stage that fails
 //	stages finish NAME...  runs those that have not passed with their present hash, also after a failure
 //	stages table NAME...   prints the table of results
 //	stages check NAME...   does so too, and fails unless all have passed
@@ -23,6 +23,7 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
+	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
@@ -55,6 +56,10 @@ func start(ctx context.Context, args []string) error {
 		return err
 	}
 	r := &runner{root: root, tree: tree, stages: stages, results: store(results), out: os.Stdout}
+	r.linked, err = filepath.Abs(filepath.Join(os.Getenv("CHANCERY_TOOLS"), ".linked"))
+	if err != nil {
+		return err
+	}
 	return r.do(ctx, args[0], args[1:])
 }
 

@@ -79,13 +79,13 @@ func (r *runner) conclude(rows []row, strict bool) error {
 
 func (r *runner) printTable(rows []row) {
 	w := tabwriter.NewWriter(r.out, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, "\nSTAGE\tRESULT\tTIME\tCPU\tSET-UP CPU\tFINISHED (UTC)\tHASH\tCOVERS")
+	fmt.Fprintln(w, "\nSTAGE\tRESULT\tTIME\tCPU\tSET-UP\tFINISHED (UTC)\tHASH\tCOVERS")
 	var notes []string
 	for _, row := range rows {
 		state := "not run\t\t\t\t"
 		if result := row.result; result != nil {
 			state = fmt.Sprintf("%s\t%s\t%s\t%s\t%s", result.Outcome, clock(result.Duration), clock(result.CPU),
-				clock(result.SetUpCPU), result.Finished.UTC().Format("2006-01-02 15:04"))
+				clock(result.SetUp), result.Finished.UTC().Format("2006-01-02 15:04"))
 			if result.Outcome == partial {
 				notes = append(notes, fmt.Sprintf("The stage %s does not count as passed: %s.", row.Stage, result.Note))
 			}

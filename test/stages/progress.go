@@ -14,21 +14,21 @@ import (
 
 const progressInterval = 20 * time.Second
 
-// showProgress prints the latest line of each running stage's log from time to time, until ctx is canceled.
-func showProgress(ctx context.Context, out io.Writer, jobs []*job) {
+// showProgress prints the latest line of a stage's log from time to time, until stop is called.
+func showProgress(out io.Writer, j *job) (stop func()) {
 	started := time.Now()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(progressInterval):
-		}
-		for _, j := range jobs {
-			if j.running.Load() {
+	stopped := make(chan struct{})
+	go func() {
+		for {
+			select {
+			case <-stopped:
+				return
+			case <-time.After(progressInterval):
 				fmt.Fprintf(out, "[%s] %s: %.100s\n", clock(time.Since(started)), j.Name, &j.latest)
 			}
 		}
-	}
+	}()
+	return func() { stopped <- struct{}{} }
 }
 
 // lastLine is a writer that keeps only its latest line. It is safe for concurrent use.
@@ -45,13 +45,13 @@ func (l *lastLine) String() string {
 	if line := l.line.Load(); line != nil {
 		return *line
 	}
-	return "waiting for the set-up of earlier stages"
+	return "setting up"
 }
 
 // isProgress reports whether a line of a set-up is of interest only while that runs.
 func isProgress(line string) bool {
-	return slices.ContainsFunc([]string{"go: downloading ", "  downloading module ", "  compiling package ", "Building "},
-		func(prefix string) bool { return strings.HasPrefix(line, prefix) })
+	prefixes := []string{"go: downloading ", "  downloading module ", "  compiling package ", "Building ", "ok  \t"}
+	return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(line, prefix) })
 }
 
 type lockedWriter struct {

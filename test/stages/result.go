@@ -27,7 +27,7 @@ type result struct {
 	Finished    time.Time
 	Duration    time.Duration // of its steps, without the early ones
 	CPU         time.Duration // of the same steps
-	SetUpCPU    time.Duration // of installing tools, compiling, and early steps
+	SetUp       time.Duration // of installing tools, compiling, and early steps
 
 	tally
 }

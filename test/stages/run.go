@@ -9,10 +9,10 @@ import (
 	"maps"
 	"os"
 	"os/exec"
+	"path"
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -26,8 +26,9 @@ type runner struct {
 	stages  []stage // all that there are
 	results store
 	out     io.Writer
+	linked  string // the directory that keeps the tests' binaries
 
-	failFast bool // the first failure ends the run
+	failFast bool // the first stage that fails ends the run
 	built    bool // bin/chancery
 }
 
@@ -35,16 +36,30 @@ type runner struct {
 type job struct {
 	stage
 	result
-	out      io.Writer
-	prefix   []string      // lowers the priority of its steps
-	ready    chan struct{} // closed after the set-up
-	done     chan struct{} // closed after a run beside other stages
-	setUp    bytes.Buffer  // the set-up's output
-	held     bytes.Buffer  // the output of a run beside other stages
-	setUpErr error
-	running  atomic.Bool     // it is its turn, though it may wait for its set-up
-	latest   lastLine        // of its set-up or its log
-	summary  strings.Builder // the first error of each failed test
+	latest  lastLine        // of its set-up or its log
+	summary strings.Builder // the first error of each failed test
+}
+
+// run runs the stages one after another, and records their results. Nothing else uses the processors while a stage's
+// tests run, because the product's timeouts are real. A stage that fails is never retried.
+func (r *runner) run(ctx context.Context, stages []stage) (jobs []*job, err error) {
+	for _, s := range stages {
+		hash, err := r.hash(s)
+		if err != nil {
+			return nil, err
+		}
+		jobs = append(jobs, &job{stage: s, result: result{Stage: s.Name, Hash: hash}})
+	}
+	r.out = &lockedWriter{to: r.out}
+	for i, j := range jobs {
+		if err := r.execute(ctx, j); err != nil {
+			return nil, err
+		}
+		if r.failFast && j.Outcome == failed {
+			return jobs[:i+1], nil
+		}
+	}
+	return jobs, nil
 }
 
 func (r *runner) hash(s stage) (string, error) {
@@ -63,18 +78,13 @@ const installScript = "test/tools/install.sh"
 // inCI reports whether a missing tool or permission is an error.
 func inCI() bool { return os.Getenv("CI") == "true" }
 
-// setUp does the part of a stage whose speed does not matter.
-func (r *runner) setUp(ctx context.Context, j *job, inBackground bool) error {
+// setUp installs a stage's tools, and compiles and links all that it runs.
+func (r *runner) setUp(ctx context.Context, j *job, output io.Writer) error {
 	do := func(dir string, env []string, args ...string) error {
-		if inBackground {
-			args = append([]string{"nice", "-n", "19"}, args...)
-		}
 		cmd := r.command(ctx, dir, env, args...)
-		cmd.Stdout = io.MultiWriter(&j.setUp, &j.latest)
+		cmd.Stdout = io.MultiWriter(output, &j.latest)
 		cmd.Stderr = cmd.Stdout
-		err := cmd.Run()
-		j.SetUpCPU += processorTime(cmd)
-		return err
+		return cmd.Run()
 	}
 	if len(j.Tools) > 0 {
 		fmt.Fprintln(&j.latest, "installing its tools")
@@ -105,7 +115,7 @@ func (r *runner) setUp(ctx context.Context, j *job, inBackground bool) error {
 		}
 		for dir, packages := range s.packagesByModule(r.tree) {
 			fmt.Fprintf(&j.latest, "compiling the tests of %d packages\n", len(packages))
-			compile := slices.Concat([]string{"go", "list", "-export", "-test", "-f={{/**/}}"}, s.buildFlags(), packages)
+			compile := slices.Concat(r.goTest(s), []string{"-exec=true"}, packages) // runs no test
 			if err := do(dir, j.environment(s), compile...); err != nil {
 				return fmt.Errorf("compiling: %w", err)
 			}
@@ -140,48 +150,49 @@ func processorTime(cmd *exec.Cmd) time.Duration {
 func (s stage) environment(of step) []string {
 	env := []string{
 		"CHANCERY_STAGE_TOOLS=" + strings.Join(s.Tools, " "), "CHANCERY_FULL=", "FLEET_AGENTS=", "RING_SOAK=",
+		"LIFECYCLE_UPGRADE=",
 		"CGO_ENABLED=0", "GOFLAGS=-trimpath -buildvcs=false -gcflags=all=-dwarf=false -tags=" + noPluginsTag,
 		fmt.Sprintf("%s=%t", needs.RequireTools, inCI()), fmt.Sprintf("%s=%t", needs.RequireRoot, inCI() && s.Root),
 	}
 	if of.Long {
 		env = append(env, "CHANCERY_FULL=1")
 	}
-	if of.Race {
+	if of.needsCgo() {
 		env = append(env, "CGO_ENABLED=1")
 	}
 	return append(env, of.Env...)
 }
 
-// execute waits for a stage's set-up, runs its steps, and records the result. Its errors are not the stage's.
+// execute sets a stage up, runs all its steps, and records the result. Its errors are not the stage's.
 func (r *runner) execute(ctx context.Context, j *job) error {
-	fmt.Fprintf(j.out, "\n== %s: %s\n", j.Name, j.covers)
-	j.running.Store(true)
-	defer j.running.Store(false)
-	<-j.ready
+	fmt.Fprintf(r.out, "\n== %s: %s\n", j.Name, j.covers)
+	defer showProgress(r.out, j)()
 	log, err := os.Create(r.results.path(j.Name, j.Hash, ".log"))
 	if err != nil {
 		return err
 	}
 	defer log.Close()
-	for line := range strings.Lines(j.setUp.String()) {
-		fmt.Fprint(log, line)
+
+	started := time.Now()
+	var output bytes.Buffer
+	failure := r.setUp(ctx, j, &output)
+	for line := range strings.Lines(output.String()) {
 		if !isProgress(line) {
-			fmt.Fprint(j.out, line)
+			fmt.Fprint(io.MultiWriter(r.out, log), line)
 		}
 	}
-	started := time.Now()
-	failure := j.setUpErr
-	for _, s := range j.Steps {
-		if j.setUpErr != nil || r.failFast && failure != nil {
-			break
-		}
-		if !s.Early {
-			failure = errors.Join(failure, r.step(ctx, j, s, io.MultiWriter(log, &j.latest)))
+	j.SetUp = time.Since(started)
+
+	started = time.Now()
+	if failure == nil {
+		for _, s := range j.Steps {
+			if !s.Early {
+				failure = errors.Join(failure, r.step(ctx, j, s, io.MultiWriter(log, &j.latest)))
+			}
 		}
 	}
 	if ctx.Err() != nil {
-		fmt.Fprintf(j.out, "== %s was stopped, and has no result: %v\n", j.Name, context.Cause(ctx))
-		return nil
+		return fmt.Errorf("the stage %s was stopped, and has no result: %w", j.Name, context.Cause(ctx))
 	}
 	for _, problem := range abandoned(r.tree, r.stages, j.Skipped) {
 		failure = errors.Join(failure, errors.New(problem))
@@ -205,15 +216,15 @@ func (r *runner) execute(ctx context.Context, j *job) error {
 	default:
 		j.Outcome = passed
 	}
-	fmt.Fprintf(j.out, "== %s %s in %s\n", j.Name, j.Outcome, clock(j.Duration))
+	fmt.Fprintf(r.out, "== %s %s in %s\n", j.Name, j.Outcome, clock(j.Duration))
 	return r.results.save(&j.result)
 }
 
 func (r *runner) step(ctx context.Context, j *job, s step, log io.Writer) (err error) {
-	both := io.MultiWriter(j.out, log)
+	both := io.MultiWriter(r.out, log)
 	if s.Command != "" {
 		fmt.Fprintln(both, "$", s.Command)
-		cmd := r.command(ctx, ".", j.environment(s), with(j.prefix, "bash", "-c", s.Command)...)
+		cmd := r.command(ctx, ".", j.environment(s), "bash", "-c", s.Command)
 		cmd.Stdout = both
 		cmd.Stderr = both
 		err := cmd.Run()
@@ -223,26 +234,55 @@ func (r *runner) step(ctx context.Context, j *job, s step, log io.Writer) (err e
 		}
 		return nil
 	}
-	goTest := []string{"go", "test", fmt.Sprint("-failfast=", r.failFast)}
 	modules := s.packagesByModule(r.tree)
 	for _, dir := range slices.Sorted(maps.Keys(modules)) {
-		args := slices.Concat(j.prefix, goTest, s.buildFlags(), s.testFlags(r.tree), modules[dir])
-		cmd := r.command(ctx, dir, j.environment(s), args...)
-		events, writer := io.Pipe()
-		cmd.Stdout = writer
-		cmd.Stderr = writer
-		done := make(chan error, 1)
-		go func() {
-			done <- cmd.Run()
-			writer.Close()
-		}()
-		err = errors.Join(err, report(events, untilStopped{ctx, j.out}, log, &j.summary, &j.tally))
-		events.Close()
-		if runErr := <-done; runErr != nil {
-			err = errors.Join(err, fmt.Errorf("go test: %w", runErr))
+		// Go's cache knows the files and variables that a test reads, but not those of the programs that it starts.
+		var cacheable, others []string
+		for _, arg := range modules[dir] {
+			if r.tree.testsStartProcesses(path.Join(dir, arg)) {
+				others = append(others, arg)
+			} else {
+				cacheable = append(cacheable, arg)
+			}
 		}
-		j.CPU += processorTime(cmd)
+		if len(cacheable) > 0 {
+			err = errors.Join(err, r.test(ctx, j, s, log, dir, cacheable))
+		}
+		if len(others) > 0 {
+			err = errors.Join(err, r.test(ctx, j, s, log, dir, with(others, "-count=1")))
+		}
 	}
+	return err
+}
+
+const linkScript = "test/stages/link.sh"
+
+// goTest returns the start of a command that builds a step's tests.
+func (r *runner) goTest(s step) []string {
+	linked := filepath.Join(r.linked, strings.Join(with([]string{"tests"}, s.Tags...), "-"))
+	if s.Race {
+		linked += "-race"
+	}
+	toolexec := fmt.Sprintf(`-toolexec=sh "%s" "%s"`, filepath.Join(r.root, linkScript), linked)
+	return with([]string{"go", "test", "-vet=off", toolexec}, s.buildFlags()...)
+}
+
+func (r *runner) test(ctx context.Context, j *job, s step, log io.Writer, module string, args []string) error {
+	cmd := r.command(ctx, module, j.environment(s), slices.Concat(r.goTest(s), s.testFlags(r.tree), args)...)
+	events, writer := io.Pipe()
+	cmd.Stdout = writer
+	cmd.Stderr = writer
+	done := make(chan error, 1)
+	go func() {
+		done <- cmd.Run()
+		writer.Close()
+	}()
+	err := report(events, untilStopped{ctx, r.out}, log, &j.summary, &j.tally)
+	events.Close()
+	if runErr := <-done; runErr != nil {
+		err = errors.Join(err, fmt.Errorf("go test: %w", runErr))
+	}
+	j.CPU += processorTime(cmd)
 	return err
 }
 

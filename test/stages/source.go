@@ -33,6 +33,8 @@ type pkg struct {
 	readsShort   bool // a file that is no test calls testing.Short
 	readsFull    bool // a file that is no test calls process.Full
 	concurrent   bool // a file starts a goroutine or a server, or synchronizes
+	executes     bool // a file that is no test can start a process
+	testsExecute bool // a test file can
 	tests        []*test
 	declarations map[string][]*declaration // of the test files, by name
 }
@@ -130,6 +132,7 @@ var (
 	callsShort  = regexp.MustCompile(`testing\.Short\(\)`)
 	concurrency = regexp.MustCompile(`(?m)^\s*go \w|\.Go\(|"sync|t\.Parallel|AfterFunc|synctest|httptest|net\.Listen`)
 	shortening  = regexp.MustCompile(`^(testing\.Short|os\.Gete?uid|needs\.(Is)?(Root|Privileged))$`)
+	execution   = regexp.MustCompile(`"os/exec"|/testscript"|/go/packages"|"go/importer"|StartProcess\(|ForkExec\(`)
 	callsFull   = regexp.MustCompile(`process\.Full\(\)`)
 )
 
@@ -164,8 +167,10 @@ func (t *tree) parse(name string) error {
 		p.imports = slices.AppendSeq(p.imports, maps.Values(imports))
 		p.readsShort = p.readsShort || callsShort.Match(source)
 		p.readsFull = p.readsFull || callsFull.Match(source)
+		p.executes = p.executes || execution.Match(source)
 		return nil
 	}
+	p.testsExecute = p.testsExecute || execution.Match(source)
 	p.testImports = slices.AppendSeq(p.testImports, maps.Values(imports))
 	return p.addTestFile(name, file, imports)
 }
@@ -247,6 +252,17 @@ func (t *tree) trace(p *pkg, test *test) {
 		}
 	}
 	test.shortens = test.shortens || slices.ContainsFunc(t.withImports(packages), func(p *pkg) bool { return p.readsShort })
+}
+
+// testsStartProcesses reports whether any test of a package may start a process, itself or through another package.
+func (t *tree) testsStartProcesses(dir string) bool {
+	used := []string{dir}
+	for _, namesakes := range t.packages[dir].declarations {
+		for _, d := range namesakes {
+			used = append(used, d.packages...)
+		}
+	}
+	return t.packages[dir].testsExecute || slices.ContainsFunc(t.withImports(used), func(p *pkg) bool { return p.executes })
 }
 
 // withImports returns the packages in these directories, and those of this repository that they import, directly or not.

@@ -22,15 +22,12 @@ type stage struct {
 	Settings []string
 
 	covers string
-	// beside names stages that mostly wait. This one starts with the first of them that runs, at lower priority, and
-	// ends before any other stage starts.
-	beside []string
 }
 
 // step runs Go tests or a shell command. If it has both, the command runs those tests.
 type step struct {
 	Command string
-	// Early marks a command whose result does not depend on its speed. It runs at low priority, beside other stages.
+	// Early marks a command that builds something. It runs in the set-up.
 	Early bool
 
 	Packages []string // directories, where "a/..." includes all below a; "-" in front excludes
@@ -122,9 +119,12 @@ func (s step) runs(test *test, name string) (some, all bool) {
 
 func (s step) builds(test *test) bool {
 	return test.build == nil || test.build.Eval(func(tag string) bool {
-		return tag == "linux" || tag == "unix" || slices.Contains(s.Tags, tag) || s.Race && (tag == "cgo" || tag == "race")
+		implied := map[string]bool{"linux": true, "unix": true, "race": s.Race, "cgo": s.needsCgo()}
+		return slices.Contains(s.Tags, tag) || implied[tag]
 	})
 }
+
+func (s step) needsCgo() bool { return s.Race || slices.Contains(s.Tags, "pkcs11") }
 
 func (s step) isOfKind(test *test) bool {
 	switch s.Kind {
@@ -158,8 +158,7 @@ func (s step) tests(t *tree) (selected []*test) {
 
 // buildFlags returns the flags that decide how the step's tests are compiled.
 func (s step) buildFlags() []string {
-	// With a larger heap, the compiler and the linker need a fifth less CPU time. The tests do not see the setting.
-	flags := []string{"-toolexec=env GOGC=400", "-tags=" + strings.Join(append([]string{noPluginsTag}, s.Tags...), ",")}
+	flags := []string{"-tags=" + strings.Join(append([]string{noPluginsTag}, s.Tags...), ",")}
 	if s.Race {
 		flags = append(flags, "-race")
 	}
@@ -168,7 +167,7 @@ func (s step) buildFlags() []string {
 
 // testFlags returns the flags that select and run the step's tests.
 func (s step) testFlags(t *tree) []string {
-	flags := []string{"-json", "-vet=off", "-count=1", "-timeout=" + stageLimit.String()}
+	flags := []string{"-json", "-timeout=" + stageLimit.String()}
 	only := s.Only
 	if only == nil && s.Kind != anyTest {
 		for _, test := range s.tests(t) {

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -11,7 +10,6 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
 	"testing/fstest"
 	"testing/synctest"
@@ -51,14 +49,15 @@ func TestCICompilesNoOtherProjectsServer(t *testing.T) {
 	}
 }
 
-func TestMakeTestCompilesNoClientset(t *testing.T) {
+func TestMakeTestAndRaceCompileNoClientset(t *testing.T) {
 	root := process.Root(t)
 	tree := must(readTree(os.DirFS(root)))
-	for _, stage := range must(choose(stages, []string{"quick"})) {
+	for _, stage := range must(choose(stages, []string{"quick", "race"})) {
 		for _, s := range stage.Steps {
 			args := slices.Concat([]string{"list", "-deps", "-test"}, s.buildFlags(), s.packagesByModule(tree)["."])
 			list := exec.Command("go", args...)
 			list.Dir = root
+			list.Env = append(list.Environ(), stage.environment(s)...)
 			if slices.Contains(strings.Fields(string(must(list.Output()))), "k8s.io/client-go/kubernetes") {
 				t.Errorf("the stage %s compiles the clientset; put //go:build !noclientset into the file that needs it", stage.Name)
 			}
@@ -228,6 +227,8 @@ func newCheckout(t *testing.T, stages ...stage) *checkout {
 	w.write("go.mod", "module "+module+"\ngo 1.27\n")
 	w.write(installScript, `if [[ $1 == --recipe ]]; then [[ $# == 1 ]] || cat .version; else [[ $1 != missing ]]; fi`)
 	w.write(".version", "1")
+	w.write(linkScript, string(must(os.ReadFile("link.sh"))))
+	w.linked = filepath.Join(t.TempDir(), "a user's cache")
 	return w
 }
 
@@ -290,53 +291,62 @@ func TestASecondRunDoesOnlyWhatIsMissing(t *testing.T) {
 	w.expect("check -a", false)
 }
 
-func TestAStageRunsBesideTheOneThatItNames(t *testing.T) {
-	// Each end of a named pipe waits for the other.
-	second := shell("b", "ci", "echo from-b >.pipe")
-	second.beside = []string{"a"}
-	w := newCheckout(t, shell("a", "ci", "cat .pipe"), second)
-	must(0, syscall.Mkfifo(filepath.Join(w.root, ".pipe"), 0o600))
-	if out := w.expect("run ci", true, "a", "b"); !strings.Contains(out, "$ cat .pipe\nfrom-b\n== a passed") {
-		t.Errorf("the stages' output is mixed:\n%s", out)
+func TestARunEndsAfterAllFailuresOfOneStage(t *testing.T) {
+	failing := stage{Name: "failing", Suite: "ci", Steps: []step{{Command: "false"}, {Packages: []string{"..."}}}}
+	w := newCheckout(t, failing, shell("later", "ci", "true"))
+	for _, dir := range []string{"p", "q"} {
+		w.write(dir+"/p_test.go", `package p; import "testing"
+			func TestA(t *testing.T) { t.Error("wrong") }
+			func TestB(t *testing.T) { t.Error("wrong") }`)
 	}
-	must(0, os.Remove(filepath.Join(w.root, ".pipe")))
-	w.expect("run b", true, "b")
-}
-
-func TestAStageRunsBesideSeveralAndNoOther(t *testing.T) {
-	long := shell("long", "ci", "echo >.a; echo >.b; touch .ended")
-	long.beside = []string{"a", "b"}
-	w := newCheckout(t, shell("a", "ci", "cat .a"), long, shell("b", "ci", "cat .b"), shell("c", "ci", "test -e .ended"))
-	for _, pipe := range []string{".a", ".b"} {
-		must(0, syscall.Mkfifo(filepath.Join(w.root, pipe), 0o600))
-	}
-	if out := w.expect("run ci", true, "a", "long", "b", "c"); strings.Index(out, "== long passed") > strings.Index(out, "== c:") {
-		t.Errorf("the stage c did not wait:\n%s", out)
-	}
-}
-
-func TestTheFirstFailureStopsARun(t *testing.T) {
-	failing := shell("failing", "ci", "cat .pipe; false")
-	failing.beside = []string{"endless"}
-	w := newCheckout(t, shell("endless", "ci", "echo >.pipe; exec sleep infinity"), failing, shell("later", "ci", "true"))
-	must(0, syscall.Mkfifo(filepath.Join(w.root, ".pipe"), 0o600))
 	w.expect("run later", true, "later")
-	out := w.expect("run ci", false, "endless", "failing")
-	if !regexp.MustCompile(`\nendless +not run.*\nfailing +FAILED.*\nlater +not run`).MatchString(out) {
-		t.Errorf("the table must show one failure and no pass:\n%s", out)
+	out := w.expect("run ci", false, "failing")
+	if !regexp.MustCompile(`\nfailing +FAILED.*\nlater +not run.*\n\ntests: 0 passed, 4 failed`).MatchString(out) {
+		t.Errorf("the end must show four failures and no pass:\n%s", out)
 	}
+}
+
+func TestOnlyTestsThatStartNoProcessAreCached(t *testing.T) {
+	w := newCheckout(t, stage{Name: "a", Suite: "ci", Steps: []step{{Packages: []string{"..."}}}})
+	const test = `package p; import ("testing"; %q); func Test(t *testing.T) { _ = %s }`
+	w.write("tool/tool.go", `package tool; import "os/exec"; func Start() error { return exec.Command("true").Run() }`)
+	w.write("plain/p_test.go", fmt.Sprintf(test, "os", "os.Args"))
+	w.write("direct/p_test.go", fmt.Sprintf(test, "os/exec", `exec.Command("true").Run()`))
+	w.write("helped/p_test.go", fmt.Sprintf(test, module+"/tool", "tool.Start()"))
+	w.expect("run a", true, "a")
+	out := w.expect("run a", true, "a")
+	if strings.Count(out, "(cached)") != 1 || !strings.Contains(out, "/plain\t(cached)") {
+		t.Errorf("only plain should be cached:\n%s", out)
+	}
+	if !strings.Contains(out, "tests: 3 passed") {
+		t.Errorf("a cached test should count:\n%s", out)
+	}
+}
+
+func TestATestIsLinkedInTheSetUpAndAgainAfterAChange(t *testing.T) {
+	w := newCheckout(t)
+	list := step{Command: fmt.Sprintf(`find "%s" -type f -printf 'linked %%i %%T@\n'`, w.linked)}
+	w.stages = []stage{{Name: "a", Suite: "ci", Steps: []step{list, {Packages: []string{"..."}}, list}}}
+	w.write("lib/lib.go", "package lib; var Works = true")
+	w.write("p/p_test.go", `package p; import ("testing"; "`+module+`/lib")
+		func Test(t *testing.T) { if !lib.Works { t.Fail() } }`)
+	out := w.expect("run a", true, "a") + w.expect("run a", true, "a")
+	if seen := regexp.MustCompile(`\nlinked .*`).FindAllString(out, -1); len(seen) != 4 || len(slices.Compact(seen)) != 1 {
+		t.Errorf("the same binary should exist before and after each run of the test:\n%s", out)
+	}
+	w.write("lib/lib.go", "package lib; var Works = false")
+	w.expect("run a", false, "a")
 }
 
 func TestAWaitShowsProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		jobs := []*job{{stage: stage{Name: "a"}}, {stage: stage{Name: "later"}}}
-		jobs[0].running.Store(true)
-		time.AfterFunc(30*time.Second, func() { fmt.Fprint(&jobs[0].latest, "one\n  two\n") })
-		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Second)
-		defer cancel()
+		j := &job{stage: stage{Name: "a"}}
+		time.AfterFunc(30*time.Second, func() { fmt.Fprint(&j.latest, "one\n  two\n") })
 		var out strings.Builder
-		showProgress(ctx, &out, jobs)
-		if want := "[0:20] a: waiting for the set-up of earlier stages\n[0:40] a: two\n"; out.String() != want {
+		stop := showProgress(&out, j)
+		time.Sleep(50 * time.Second)
+		stop()
+		if want := "[0:20] a: setting up\n[0:40] a: two\n"; out.String() != want {
 			t.Errorf("got %q, want %q", &out, want)
 		}
 	})

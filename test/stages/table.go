@@ -14,7 +14,8 @@ var (
 
 	// ordinary packages have no stage of their own.
 	ordinary = []string{
-		"...", "-test/e2e", "-test/cluster", "-test/compat", "-test/docs", "-test/house", "-examples/demo",
+		"...", "-test/e2e", "-test/cluster", "-test/compat", "-test/docs", "-test/house", "-test/lifecycle",
+		"-examples/demo",
 	}
 
 	// concurrent packages share state between goroutines on the paths of issuance, replication and delivery.
@@ -39,11 +40,12 @@ var (
 	raceRest = slices.Concat(ordinary, except(raceCA), except(racePolicy), except(raceServer), except(server),
 		[]string{"-deploy/...", "-test/stages"})
 
-	demo     = []string{"examples/demo"}
-	commands = []string{"cmd/chancery"}
-	e2e      = []string{"test/e2e"}
-	cluster  = []string{"test/cluster"}
-	compat   = []string{"test/compat"}
+	demo      = []string{"examples/demo"}
+	commands  = []string{"cmd/chancery"}
+	e2e       = []string{"test/e2e"}
+	cluster   = []string{"test/cluster"}
+	compat    = []string{"test/compat"}
+	lifecycle = []string{"test/lifecycle"}
 
 	// The long tests of these packages have stages of their own.
 	server    = []string{"internal/server"}
@@ -52,7 +54,7 @@ var (
 
 // Many tests wait for a process or the disk, so more of them run at once than there are processors.
 var (
-	manyPackages = []string{"-p=4", "-parallel=4"}
+	manyPackages = []string{"-p=4", "-parallel=3"}
 	manyTests    = []string{"-parallel=6"}
 	fewTests     = []string{"-parallel=4"}
 )
@@ -79,21 +81,28 @@ var (
 	fleet = []string{"TestD19AFleetComesBack"} // needs the processors to itself
 )
 
-// CI leaves these slow variants to the stages variants, race-slow and releases. It runs another variant of each test or,
-// for slowUnderRace, the same test without the race detector.
+// CI leaves these slow variants to the stages variants, packages-whole, scripts, releases and race-slow. It runs
+// another test of each feature or, for slowUnderRace, the same test without the race detector.
 var (
 	slowEndToEnd = []string{
-		"TestTopologies/three_tiers|old_root_that_issues", "TestThreeServers/postgres",
+		"TestTopologies", "TestThreeServers/postgres",
 		"TestProgramsThatEnvoyCalls/envoy/tcp_at_renewal",
 	}
-	slowOnOldestEnvoy = []string{
-		"TestInvariant9RealEnvoy|TestModesSwitchWithoutLoss|TestForbiddenConnectionsClose/envoy-oldest",
+	onOldestEnvoy = []string{"Test.*/envoy-oldest", "Test.*/.*/envoy-oldest"}
+	slowInCore    = with(onOldestEnvoy, "TestMutants", "TestRandomIsAccepted", "TestAPIServerKilledUnderLoad")
+	slowInOthers  = with(onOldestEnvoy, "TestAServerIsResetAndReusedUntilItIsKilled",
+		"TestInvariant4RotationsWaitForRestarts/migration")
+	slowInServers = []string{
+		"TestJWTSVIDsStayValidInTheFleetThroughKeyRotations", "TestCertManagerRenewals/parent|anchor",
+		"TestAFleetMovesBetweenAnyTwoSources", "TestRecovery/new-root",
 	}
+	disasterScripts   = []string{"TestSimulationScripts/.*(restor|stolen|sibling|clock|cluster|fleet|parent|-files).*"}
 	slowBesideRelease = []string{"TestStored/.*/rows_in_sqlite", "TestMixed/.*/current_leader"}
 	slowUnderRace     = []string{
 		"TestChangeFaultsAtEachStep", "TestKeysLieWhereTheyShould", "TestD6EveryInitMakesABundleKey", "TestOfflineRoot",
 		"TestSuccessorsAreMadeOnceAndWait", "TestD1ManyThatCameAndWent", "TestNoteThatIsTooSmall", "TestBounds",
-		"TestTokensAreNowhere", "TestOneServerHoldsThePodsOfAFullCluster",
+		"TestTokensAreNowhere", "TestOneServerHoldsThePodsOfAFullCluster", "TestGoAwayIsNoTrouble", "TestSchedules",
+		"TestSuccessorsFaultsAtEachStep",
 	}
 )
 
@@ -113,8 +122,10 @@ var (
 	commonTools    = with(apiServerTools, "envoy", "envoy-oldest", "postgresql", "nginx", "swtpm")
 	packageTools   = with(commonTools, "pgbouncer", "prometheus", "chromium", "softhsm2", "openssl35", "nodejs",
 		"traefik")
-	e2eTools  = with(commonTools, "prometheus", "bao", "py-spiffe", "certificaterequests.yaml", release030)
+	e2eTools  = with(commonTools, "prometheus", "bao", "py-spiffe", "certificaterequests.yaml")
 	raceTools = with(apiServerTools, "postgresql", "pgbouncer")
+
+	lifecycleTools = []string{"host", "envoy", "java-spiffe", newestRelease}
 )
 
 const (
@@ -153,7 +164,7 @@ var quickTests = step{
 	}),
 }
 
-// stages start in this order. The cheap checks come first, and each stage that computes runs beside some that wait.
+// stages run in this order. Those that a change is most likely to fail come first.
 var stages = slices.Concat(ciStages, fullStages, benchStages)
 
 var ciStages = []stage{{
@@ -166,7 +177,6 @@ var ciStages = []stage{{
 	Steps:  []step{{Command: "bash test/lint.sh", Env: largeHeap}},
 }, {
 	Name: "layout", Suite: "ci", Reads: []string{"...", everyPage},
-	beside: []string{"lint"},
 	covers: "the manual's links; the layout of the code and of these stages",
 	Steps: []step{
 		{Packages: []string{"test/docs"}, Short: true},
@@ -178,31 +188,41 @@ var ciStages = []stage{{
 	Steps:  []step{{Packages: demo, Flags: fewTests}},
 }, {
 	Name: "core", Suite: "quick",
-	beside: []string{"demo"},
 	covers: "the core packages' quick tests",
 	Steps:  []step{quickTests},
 }, {
-	Name: "cluster", Suite: "ci", Tools: nodeTools, Root: true, Binary: true,
-	covers: "the image, the chart and injection on a real node",
-	Steps: []step{{Packages: cluster, Except: []string{
-		"TestCluster/traffic|lifecycle|sources", "TestThreeNodes", "TestApplications", "TestGitOps", "TestUpgrade",
-		"TestRelease", "TestTwoClusters", "TestPostQuantumInjection", "TestLogins", "TestKeystorePod", "TestRecovery",
-	}}},
+	Name: "packages", Suite: "ci", Tools: with(packageTools, "node", newestRelease), Root: true, Binary: true,
+	covers: "all other tests that core leaves, with real databases, API servers and proxies",
+	Steps: append(packageSteps(slowInCore, slowInOthers), step{
+		Packages: []string{"internal/mesh/ads"}, Flags: fewTests, Only: []string{
+			"Test(Outbound|PoliciesAndAccessLogs|WaypointEnforcesPolicies|HostsResolveOnDemand|AGatewayPasses.*)/envoy-oldest",
+		},
+	}),
 }, {
-	Name: "rotation", Suite: "ci", Tools: commonTools, Binary: true,
-	covers: "rotations under traffic while servers and agents are killed or paused",
-	Steps: []step{{Packages: e2e, Flags: fewTests, Only: []string{
-		"TestRing/root|compromise", "TestD4PausedReplica", "TestNACKBlocksRotation", "TestUrgentRotations",
-	}}},
+	Name: "server", Suite: "ci", Tools: with(packageTools, "node", newestRelease), Root: true, Binary: true,
+	covers: "whole servers, and the commands against them",
+	Steps: []step{{Packages: slices.Concat(server, commands), Flags: fewTests,
+		Except: with(simulationTests, slowInServers...)}},
+}, {
+	Name: "docs", Suite: "ci", Tools: packageTools, Root: true, Binary: true, Reads: []string{"...", everyPage},
+	covers: "the manual's commands and their output",
+	Steps:  []step{{Packages: []string{"test/docs"}, Flags: fewTests}},
+}, {
+	Name: "compat", Suite: "ci", Tools: with(apiServerTools, "postgresql", "apidiff", newestRelease), Binary: true,
+	covers: "the API, the stored files and mixed installations, against the newest release",
+	Steps:  []step{{Packages: compat, Except: slowBesideRelease, Flags: fewTests}},
 }, {
 	Name: "race", Suite: "ci", Tools: []string{"softhsm2"},
-	beside: []string{"cluster"}, // beside a busier stage, its handshakes exceed the product's timeouts
 	covers: "the race detector on the concurrent packages and PKCS #11",
 	Steps: []step{
 		{Packages: with(concurrent, except(simulations)...), Except: with(passageModel, slowUnderRace...),
-			Race: true, Short: true, Flags: []string{"-p=3"}},
-		{Packages: []string{"..."}, Race: true, Tags: []string{"pkcs11"}, Kind: taggedTests},
+			Race: true, Short: true, Tags: []string{"noclientset"}, Flags: []string{"-p=3"}},
+		{Packages: []string{"ca/keys/pkcs11"}, Race: true, Tags: []string{"pkcs11"}, Kind: taggedTests},
 	},
+}, {
+	Name: "simulation", Suite: "ci",
+	covers: "the whole system under a random operator, with fixed seeds, and the scripts of everyday faults",
+	Steps:  []step{{Packages: commands, Only: simulationTests, Except: disasterScripts}},
 }, {
 	Name: "e2e", Suite: "ci", Root: true, Binary: true,
 	Tools:  with(e2eTools, "runsc", "haproxy", "redis", "nodejs", "java-spiffe", newestRelease),
@@ -210,31 +230,23 @@ var ciStages = []stage{{
 	Steps: []step{{Packages: e2e, Flags: manyTests,
 		Except: slices.Concat(rings, slowEndToEnd, []string{"TestRingSoak"})}},
 }, {
-	Name: "compat", Suite: "ci", Tools: with(apiServerTools, "postgresql", "apidiff", newestRelease), Binary: true,
-	beside: []string{"e2e", "server"},
-	covers: "the API, the stored files and mixed installations, against the newest release",
-	Steps:  []step{{Packages: compat, Except: slowBesideRelease, Flags: fewTests}},
+	Name: "rotation", Suite: "ci", Tools: commonTools, Binary: true,
+	covers: "rotations under traffic while servers and agents are killed",
+	Steps: []step{{Packages: e2e, Flags: fewTests, Only: []string{
+		"TestRing/root|compromise", "TestNACKBlocksRotation", "TestUrgentRotations",
+	}}},
 }, {
-	Name: "docs", Suite: "ci", Tools: packageTools, Root: true, Binary: true, Reads: []string{"...", everyPage},
-	beside: []string{"e2e", "server"},
-	covers: "the manual's commands and their output",
-	Steps:  []step{{Packages: []string{"test/docs"}, Flags: fewTests}},
+	Name: "cluster", Suite: "ci", Tools: nodeTools, Root: true, Binary: true,
+	covers: "the image, the chart and injection on a real node",
+	Steps: []step{{Packages: cluster, Except: []string{
+		"TestCluster/traffic|reinstall|sources", "TestThreeNodes", "TestApplications", "TestGitOps", "TestUpgrade",
+		"TestRelease", "TestTwoClusters", "TestPostQuantumInjection", "TestLogins", "TestKeystorePod", "TestRecovery",
+		"TestLifecycle",
+	}}},
 }, {
-	Name: "server", Suite: "ci", Tools: with(packageTools, "node", newestRelease), Root: true, Binary: true,
-	covers: "whole servers, and the commands against them",
-	Steps:  []step{{Packages: slices.Concat(server, commands), Flags: manyPackages, Except: simulationTests}},
-}, {
-	Name: "simulation", Suite: "ci",
-	covers: "the whole system under a random operator, with fixed seeds, and the scripts of earlier and known faults",
-	Steps:  []step{{Packages: commands, Only: simulationTests}},
-}, {
-	Name: "packages", Suite: "ci", Tools: with(packageTools, "node", newestRelease), Root: true, Binary: true,
-	covers: "all other tests that core leaves, with real databases, API servers and proxies",
-	Steps: []step{
-		{Packages: slices.Concat(ordinary, except(core), except(server), except(commands), []string{"-test/stages"}),
-			Flags: manyPackages, Except: with(fleet, slowOnOldestEnvoy...)},
-		{Packages: core, Kind: shortenedTests, Flags: manyPackages, Except: slowOnOldestEnvoy, Env: largeHeap},
-	},
+	Name: "lifecycle", Suite: "ci", Tools: lifecycleTools, Root: true, Binary: true,
+	covers: "one installation on hosts through the guides and daily work, judged by five real programs",
+	Steps:  []step{{Packages: lifecycle}},
 }}
 
 var fullStages = []stage{{
@@ -244,14 +256,31 @@ var fullStages = []stage{{
 	Steps:  []step{{Packages: with(ordinary, "-test/stages", "-test/release"), Kind: docsTests, Flags: manyPackages}},
 }, {
 	Name: "variants", Suite: "full", Tools: e2eTools, Root: true, Binary: true,
-	covers: "more topologies of roots, three servers on PostgreSQL, and the slow tests with the oldest Envoy",
+	covers: "more topologies of roots, three servers on PostgreSQL, and the slowest tests of whole servers",
 	Steps: []step{
 		{Packages: e2e, Only: whole(slowEndToEnd), Flags: fewTests},
-		{Packages: ordinary, Only: whole(slowOnOldestEnvoy), Flags: manyPackages},
+		{Packages: slices.Concat(server, commands), Only: whole(slowInServers), Flags: fewTests},
 	},
 }, {
+	Name: "packages-whole", Suite: "full", Tools: with(packageTools, "node", newestRelease), Root: true, Binary: true,
+	covers: "the stage packages, with its slow variants and every test of the oldest Envoy",
+	Steps:  packageSteps(nil, nil),
+}, {
+	Name: "scripts", Suite: "full",
+	covers: "the simulation's scripts of all earlier faults",
+	Steps:  []step{{Packages: commands, Only: whole(disasterScripts)}},
+}, {
+	Name: "lifecycle-long", Suite: "full", Tools: lifecycleTools, Root: true, Binary: true,
+	covers: "the year on hosts with a rolling upgrade, a lost server, a restore, a stolen key and reboots",
+	Steps:  []step{{Packages: lifecycle, Long: true}},
+}, {
+	Name: "lifecycle-cluster", Suite: "full", Root: true, Binary: true,
+	Tools:  with(nodeTools, "nginx", "jdk", "java-spiffe", "py-spiffe", newestRelease),
+	covers: "one installation on real nodes through the guides and daily work, with a gateway, egress and CronJobs",
+	Steps:  []step{{Packages: cluster, Only: []string{"TestLifecycle"}, Long: true}},
+}, {
 	Name: "nodes", Suite: "full", Tools: with(nodeTools, "nginx", "postgresql"), Root: true, Binary: true,
-	covers: "three nodes through an API server outage, a drain and a partition; dead peers",
+	covers: "three nodes through an API server outage and a partition; dead peers",
 	Steps:  []step{{Packages: cluster, Only: []string{"TestThreeNodes"}, Long: true}},
 }, {
 	Name: "recovery", Suite: "full", Tools: nodeTools, Root: true, Binary: true,
@@ -259,7 +288,6 @@ var fullStages = []stage{{
 	Steps:  []step{{Packages: cluster, Only: []string{"TestRecovery"}, Long: true}},
 }, {
 	Name: "fuzz", Suite: "full", Reads: []string{"test/fuzz.sh"},
-	beside: []string{"nodes"},
 	covers: "every fuzz target: 30 s for parsers of unauthenticated input or of what decides who signs, else 5 s",
 	Steps: []step{
 		{Command: "go test -vet=off -c -fuzz . -o /dev/null ./cmd/chancery", Early: true}, // instruments most packages
@@ -270,7 +298,7 @@ var fullStages = []stage{{
 }, {
 	Name: "scenarios", Suite: "full", Root: true, Binary: true,
 	Tools:  with(nodeTools, "nginx", "postgresql", "bao", release030),
-	covers: "traffic, the chart's life cycle and changes of the root's source on one node",
+	covers: "traffic, a reinstallation and changes of the root's source on one node",
 	Steps:  []step{{Packages: cluster, Long: true, Only: []string{"TestCluster"}}},
 }, {
 	Name: "applications", Suite: "full", Root: true, Binary: true,
@@ -294,7 +322,6 @@ var fullStages = []stage{{
 	Steps:  []step{{Packages: e2e, Only: rings, Long: true, Flags: fewTests}},
 }, {
 	Name: "race-ca", Suite: "full", Tools: raceTools, Root: true,
-	beside: []string{"rings"},
 	covers: "the race detector on the rest of trust, ca and csr, and with real databases",
 	Steps: []step{
 		{Packages: with(raceCA, except(concurrent)...), Race: true, Short: true},
@@ -361,7 +388,8 @@ var fullStages = []stage{{
 		{Packages: []string{"test/e2e", "test/platforms"}, Long: true, Flags: fewTests, Only: []string{
 			"TestD13RevokeAFleet", "TestExplainAgreesWithEnvoyFromManifests", "TestLinkerdPoliciesOnEnvoy", "TestPlatforms",
 			"TestHelmKeepsFeaturesInUse", "TestRollbackToAnOlderChart", "TestAnAgentsUpgradeWithEntries",
-			"TestOnlyNewMeshesEnforceRegistryOnlyByDefault",
+			"TestOnlyNewMeshesEnforceRegistryOnlyByDefault", "TestAnAgentsUpgradeKeepsSocketsAndOutboundConnections",
+			"TestPostQuantumWithAnOlderAgent",
 		}},
 	},
 }, {
@@ -397,7 +425,6 @@ var fullStages = []stage{{
 	Name: "long-core", Suite: "full", Root: true, Binary: true,
 	// With Debian's etcd, the API server's bookmarks for an idle resource do not advance.
 	Tools:  with(packageTools, "kube-apiserver-newest", "etcd-newest"),
-	beside: []string{"istio"},
 	covers: "the long forms of the core packages' fault, scale and model tests",
 	Steps:  []step{{Packages: core, Kind: longTests, Long: true, Flags: manyPackages}},
 }, {
@@ -409,11 +436,11 @@ var fullStages = []stage{{
 	}},
 }, {
 	Name: "keystores", Suite: "full", Root: true, Binary: true,
-	Tools:  with(e2eTools, "local-kms", "cfssl", "multirootca"),
-	beside: []string{"spire"},
-	covers: "the cloud key stores, cfssl as a parent, and OpenBao and other software through a root rotation",
+	Tools:  with(e2eTools, "softhsm2", "local-kms", "cfssl", "multirootca"),
+	covers: "the cloud key stores, a server on SoftHSM, cfssl as a parent, and OpenBao and other software through a root rotation",
 	Steps: []step{
 		{Packages: []string{"..."}, Tags: []string{"awskms", "gcpkms", "azurekms"}, Kind: taggedTests},
+		{Packages: []string{"...", "-ca/keys/pkcs11"}, Tags: []string{"pkcs11"}, Kind: taggedTests},
 		{Packages: e2e, Only: []string{"Test.*CFSSL.*", "TestOrdinarySoftwareThroughARootRotation"}, Long: true},
 	},
 }, {
@@ -427,7 +454,6 @@ var fullStages = []stage{{
 	},
 }, {
 	Name: "race-slow", Suite: "full",
-	beside: []string{"kubernetes"},
 	covers: "the race detector on the simulations of revocation, evidence and rotation, and on other slow tests",
 	Steps: []step{
 		{Packages: simulations, Race: true, Short: true},
@@ -443,6 +469,15 @@ var fullStages = []stage{{
 			Env: []string{"CHANCERY_RELEASE=$ROOT/dist"}},
 	},
 }}
+
+// packageSteps runs the tests that have no other stage in CI, except some variants.
+func packageSteps(exceptInCore, exceptInOthers []string) []step {
+	return []step{
+		{Packages: core, Kind: shortenedTests, Flags: manyPackages, Except: exceptInCore, Env: largeHeap},
+		{Packages: slices.Concat(ordinary, except(core), except(server), except(commands), []string{"-test/stages"}),
+			Flags: manyPackages, Except: with(fleet, exceptInOthers...)},
+	}
+}
 
 // seeds returns a stage that runs the simulation with new seeds, which it prints.
 func seeds(name string) stage {

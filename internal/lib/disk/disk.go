@@ -1,0 +1,174 @@
+// Package disk changes the files that an agent can work without. It bounds the wait for a disk that hangs, and keeps
+// each file's last change until that has succeeded. Like the file system, its state belongs to the whole process.
+package disk
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/chancery-project/chancery/internal/lib/sys"
+)
+
+// timeout is how long a caller waits for the disk.
+const timeout = 5 * time.Second
+
+// ErrHangs means that a change is still pending. Its caller need not repeat it.
+var ErrHangs = errors.New("the disk does not respond")
+
+// file has a change that is running or has failed.
+type file struct {
+	change  func() error  // the latest
+	changes int           // counts them
+	done    chan struct{} // closed when the latest has returned; nil if none is running
+	err     error
+}
+
+var (
+	mu    sync.Mutex // guards files and their fields
+	files = map[string]*file{}
+)
+
+// Do runs a change of a file after the running one, and in place of any that has yet to start. If the disk hangs, it
+// returns an error and the change happens later; callers for that directory then do not wait at all.
+func Do(path string, change func() error) error {
+	mu.Lock()
+	defer mu.Unlock()
+	f := files[path]
+	if f == nil {
+		f = new(file)
+		files[path] = f
+	}
+	f.change = change
+	f.changes++
+	done := f.start(path)
+	wait := timeout
+	for other, o := range files {
+		if errors.Is(o.err, ErrHangs) && filepath.Dir(other) == filepath.Dir(path) {
+			wait = 0
+		}
+	}
+	mu.Unlock()
+	select {
+	case <-done:
+	case <-time.After(wait):
+	}
+	mu.Lock()
+	if f.done == done {
+		f.err = fmt.Errorf("write %s: %w", path, ErrHangs)
+	}
+	return f.err
+}
+
+// start has the latest change run. mu is held.
+func (f *file) start(path string) chan struct{} {
+	if f.done == nil {
+		f.done = make(chan struct{})
+		go f.run(path)
+	}
+	return f.done
+}
+
+func (f *file) run(path string) {
+	mu.Lock()
+	defer mu.Unlock()
+	for ran := 0; ran != f.changes; {
+		ran = f.changes
+		change := f.change
+		mu.Unlock()
+		err := change()
+		mu.Lock()
+		f.err = err
+	}
+	close(f.done)
+	f.done = nil
+	if f.err == nil {
+		delete(files, path)
+	}
+}
+
+// Remove is Do for the removal of a file, which need not exist.
+func Remove(path string) error {
+	return Do(path, func() error {
+		if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) { // a read-only disk would not say so
+			return nil
+		}
+		return sys.Remove(path)
+	})
+}
+
+// Faulty reports whether an error is the disk's, and not that of a wrong path or permission.
+func Faulty(err error) bool {
+	faults := []error{ErrHangs, syscall.ENOSPC, syscall.EDQUOT, syscall.EROFS, syscall.EIO}
+	return slices.ContainsFunc(faults, func(fault error) bool { return errors.Is(err, fault) })
+}
+
+// Lock creates a lock file and locks it; see sys.TryLock. On a faulty disk it locks the existing file, or returns nil
+// if there is none.
+func Lock(path string, flag int) (*os.File, error) {
+	err := Do(path, func() error {
+		f, err := sys.OpenFile(path, os.O_RDWR|os.O_CREATE|flag, 0o600)
+		if err != nil {
+			return err
+		}
+		return f.Close()
+	})
+	faulty := Faulty(err)
+	if !faulty {
+		flag |= os.O_RDWR | os.O_CREATE // NFS locks only a file that is open for writing
+	}
+	f, err := sys.OpenFile(path, flag, 0o600)
+	if faulty && errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	} else if err != nil {
+		return nil, fmt.Errorf("opening the lock file: %w", err)
+	}
+	if err := sys.TryLock(f); err != nil {
+		f.Close()
+		return nil, fmt.Errorf("locking %s: %w", path, err)
+	}
+	return f, nil
+}
+
+// Unlock releases the result of Lock.
+func Unlock(f *os.File) error {
+	if f == nil {
+		return nil
+	}
+	return sys.Unlock(f)
+}
+
+// Prefixes selects files by the beginnings of their paths. An empty one selects nothing.
+type Prefixes []string
+
+func (p Prefixes) has(path string) bool {
+	return slices.ContainsFunc(p, func(prefix string) bool { return prefix != "" && strings.HasPrefix(path, prefix) })
+}
+
+// Retry starts the failed changes again, and returns the last error of the first such file.
+func (p Prefixes) Retry() (first error) {
+	mu.Lock()
+	defer mu.Unlock()
+	for _, path := range slices.Backward(slices.Sorted(maps.Keys(files))) {
+		if f := files[path]; f.err != nil && p.has(path) {
+			first = f.err
+			f.start(path)
+		}
+	}
+	return first
+}
+
+// Forget drops the failed changes, so that a later owner of the files does not repeat them.
+func (p Prefixes) Forget() {
+	mu.Lock()
+	defer mu.Unlock()
+	maps.DeleteFunc(files, func(path string, f *file) bool { return f.done == nil && p.has(path) })
+}

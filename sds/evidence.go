@@ -1,9 +1,12 @@
 package sds
 
 import (
+	"maps"
 	"slices"
 	"strings"
 
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/api/syncwire"
 	"github.com/chancery-project/chancery/sds/consumers"
 )
 
@@ -126,4 +129,30 @@ func (sub *subscription) ackedVersions(contexts map[string]uint64) string {
 	}
 	slices.Sort(lines)
 	return strings.Join(lines, "\n")
+}
+
+// Undelivered returns the connected consumers that have long lacked an SVID of their view. It must be called regularly.
+// It reads the views itself, and so also finds a stream that is blocked.
+func (s *Server) Undelivered() []*chanceryv1.ReportedProgram {
+	s.mu.Lock()
+	subs := slices.Collect(maps.Keys(s.streams))
+	s.mu.Unlock()
+	byName := map[string]*chanceryv1.ReportedProgram{}
+	for _, sub := range subs {
+		v, _ := sub.pump.Source()
+		if sub.consumer == nil || v.Withdrawn != "" {
+			continue
+		}
+		var wanted []consumers.SVID
+		if sub.api == APIX509SVID {
+			wanted = workloadSVIDs(v)
+		}
+		for _, d := range sub.wantedSVIDs(s, v) {
+			wanted = append(wanted, svidOf(d.name, d.version, d.id))
+		}
+		if p := sub.consumer.Lacks(wanted); p != nil && byName[p.Name].GetFailure() != syncwire.Unserved {
+			byName[p.Name] = p
+		}
+	}
+	return slices.Collect(maps.Values(byName))
 }

@@ -181,8 +181,8 @@ func TestD1ReplacedOnceAcknowledged(t *testing.T) {
 	waitState(t, table, "all have the successor", 1, func(s consumers.State) bool { return len(s.Held) == 1 })
 }
 
-// An SVID that the table cannot record is not delivered. Consumers keep the ones they have, and still get roots. Once
-// the disk recovers, all get their SVIDs without asking again.
+// An SVID that neither the table nor a server records is not delivered. Consumers keep theirs, and still get roots.
+// Once the disk recovers, all get their SVIDs without asking again.
 func TestD1AFullDisk(t *testing.T) {
 	ca := newCA(t, "cluster.local")
 	old := ca.identity("/ns/foo/sa/web")

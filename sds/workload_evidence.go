@@ -17,11 +17,7 @@ func (s *Server) recordSVIDs(sub *subscription, v *View) bool {
 	if sub.consumer == nil {
 		return true
 	}
-	var all []consumers.SVID
-	for _, id := range v.Identities {
-		all = append(all, svidOf(WorkloadName(id), WorkloadVersion(id), id))
-	}
-	err := sub.consumer.Hand(context.Background(), all)
+	err := sub.consumer.Hand(context.Background(), workloadSVIDs(v))
 	if err == nil {
 		return true
 	}
@@ -32,6 +28,13 @@ func (s *Server) recordSVIDs(sub *subscription, v *View) bool {
 	sub.retryAt = time.After(retryAfter)
 	sub.mu.Unlock()
 	return false
+}
+
+func workloadSVIDs(v *View) (all []consumers.SVID) {
+	for _, id := range v.Identities {
+		all = append(all, svidOf(WorkloadName(id), WorkloadVersion(id), id))
+	}
+	return all
 }
 
 // retryTimer fires when a Workload API stream should retry. It is nil if no retry is scheduled.

@@ -171,7 +171,12 @@ type ConsumersState struct {
 	// The agent's own program, in the form of ReportedConsumer.verifier. Empty if the agent does not report programs.
 	Verifier string `protobuf:"bytes,9,opt,name=verifier,proto3" json:"verifier,omitempty"`
 	// Up to 50 programs that fail, or that a planned rotation must wait for.
-	Programs      []*ReportedProgram `protobuf:"bytes,10,rep,name=programs,proto3" json:"programs,omitempty"`
+	Programs []*ReportedProgram `protobuf:"bytes,10,rep,name=programs,proto3" json:"programs,omitempty"`
+	// 16 random bytes that the agent never stores. Set once this process has failed to store its table in time.
+	StandIn []byte `protobuf:"bytes,11,opt,name=stand_in,json=standIn,proto3" json:"stand_in,omitempty"`
+	// Nonzero while the stored table lacks an SVID of this report, and higher with each such SVID. The server then also
+	// keeps the report under the ID stand_in, where no later process can replace it. Zero ends that.
+	Unrecorded    uint64 `protobuf:"varint,12,opt,name=unrecorded,proto3" json:"unrecorded,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -276,6 +281,20 @@ func (x *ConsumersState) GetPrograms() []*ReportedProgram {
 	return nil
 }
 
+func (x *ConsumersState) GetStandIn() []byte {
+	if x != nil {
+		return x.StandIn
+	}
+	return nil
+}
+
+func (x *ConsumersState) GetUnrecorded() uint64 {
+	if x != nil {
+		return x.Unrecorded
+	}
+	return 0
+}
+
 // ReportedProgram is what an agent has seen of a program's use of its SVID and roots.
 type ReportedProgram struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -291,6 +310,7 @@ type ReportedProgram struct {
 	Stuck  bool   `protobuf:"varint,5,opt,name=stuck,proto3" json:"stuck,omitempty"`
 	Issuer []byte `protobuf:"bytes,6,opt,name=issuer,proto3" json:"issuer,omitempty"`
 	// Empty unless something has failed: "probe", "reload", "rejection", "renewal", "handshake", "expiring" or "expired".
+	// The agent's own failures are "disk", "undelivered" and "unserved".
 	Failure string `protobuf:"bytes,7,opt,name=failure,proto3" json:"failure,omitempty"`
 	// How long ago the failure began. Absent if the program is not known to have worked before.
 	FailingFor    *durationpb.Duration `protobuf:"bytes,8,opt,name=failing_for,json=failingFor,proto3" json:"failing_for,omitempty"`
@@ -1872,7 +1892,12 @@ type SyncUpdate struct {
 	RootCrls [][]byte `protobuf:"bytes,40,rep,name=root_crls,json=rootCrls,proto3" json:"root_crls,omitempty"`
 	// CRLs for programs that read files, set only if crls is empty. They may not cover every issuer under the roots, so
 	// the agent must not give them to proxies. issuers then has their issuers' certificates.
-	FileCrls      [][]byte `protobuf:"bytes,41,rep,name=file_crls,json=fileCrls,proto3" json:"file_crls,omitempty"`
+	FileCrls [][]byte `protobuf:"bytes,41,rep,name=file_crls,json=fileCrls,proto3" json:"file_crls,omitempty"`
+	// The last ConsumersState.unrecorded of this stream that the server has journaled. The agent may then deliver the
+	// SVIDs of that report.
+	Journaled uint64 `protobuf:"varint,42,opt,name=journaled,proto3" json:"journaled,omitempty"`
+	// The server sends journaled. Set in each update that has a version.
+	Journals      bool `protobuf:"varint,43,opt,name=journals,proto3" json:"journals,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2045,6 +2070,20 @@ func (x *SyncUpdate) GetFileCrls() [][]byte {
 		return x.FileCrls
 	}
 	return nil
+}
+
+func (x *SyncUpdate) GetJournaled() uint64 {
+	if x != nil {
+		return x.Journaled
+	}
+	return 0
+}
+
+func (x *SyncUpdate) GetJournals() bool {
+	if x != nil {
+		return x.Journals
+	}
+	return false
 }
 
 // PodNames has the DNS names that new SVIDs of an agent's pods would get. The agent renews the SVIDs whose names
@@ -10567,7 +10606,7 @@ const file_chancery_proto_rawDesc = "" +
 	"\tsignature\x18\x02 \x01(\fR\tsignature\x12\x10\n" +
 	"\x03key\x18\x03 \x01(\fR\x03key\x12\x1f\n" +
 	"\vkey_history\x18\x04 \x01(\fR\n" +
-	"keyHistory\"\xa4\x03\n" +
+	"keyHistory\"\xdf\x03\n" +
 	"\x0eConsumersState\x12\x14\n" +
 	"\x05agent\x18\x01 \x01(\fR\x05agent\x12\x1e\n" +
 	"\n" +
@@ -10581,7 +10620,11 @@ const file_chancery_proto_rawDesc = "" +
 	"\aomitted\x18\b \x01(\rR\aomitted\x12\x1a\n" +
 	"\bverifier\x18\t \x01(\tR\bverifier\x128\n" +
 	"\bprograms\x18\n" +
-	" \x03(\v2\x1c.chancery.v1.ReportedProgramR\bprograms\"\xe9\x01\n" +
+	" \x03(\v2\x1c.chancery.v1.ReportedProgramR\bprograms\x12\x19\n" +
+	"\bstand_in\x18\v \x01(\fR\astandIn\x12\x1e\n" +
+	"\n" +
+	"unrecorded\x18\f \x01(\x04R\n" +
+	"unrecorded\"\xe9\x01\n" +
 	"\x0fReportedProgram\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
 	"\x03pod\x18\x02 \x01(\tR\x03pod\x12\x10\n" +
@@ -10723,7 +10766,7 @@ const file_chancery_proto_rawDesc = "" +
 	"\x10certificate_hash\x18\x03 \x01(\fR\x0fcertificateHash\x127\n" +
 	"\tnot_after\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\bnotAfter\x12\x16\n" +
 	"\x06issuer\x18\x05 \x01(\fR\x06issuer\x12\x19\n" +
-	"\bpod_hash\x18\x06 \x01(\fR\apodHash\"\x8e\a\n" +
+	"\bpod_hash\x18\x06 \x01(\fR\apodHash\"\xc8\a\n" +
 	"\n" +
 	"SyncUpdate\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12+\n" +
@@ -10748,7 +10791,9 @@ const file_chancery_proto_rawDesc = "" +
 	"\tfull_crls\x18\x1e \x03(\fR\bfullCrls\x122\n" +
 	"\tpod_names\x18\x1f \x01(\v2\x15.chancery.v1.PodNamesR\bpodNames\x12\x1b\n" +
 	"\troot_crls\x18( \x03(\fR\brootCrls\x12\x1b\n" +
-	"\tfile_crls\x18) \x03(\fR\bfileCrls\"x\n" +
+	"\tfile_crls\x18) \x03(\fR\bfileCrls\x12\x1c\n" +
+	"\tjournaled\x18* \x01(\x04R\tjournaled\x12\x1a\n" +
+	"\bjournals\x18+ \x01(\bR\bjournals\"x\n" +
 	"\bPodNames\x12-\n" +
 	"\x04pods\x18\x01 \x03(\v2\x19.chancery.v1.PodNames.PodR\x04pods\x1a=\n" +
 	"\x03Pod\x12\x19\n" +

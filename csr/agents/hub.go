@@ -164,6 +164,9 @@ type stream struct {
 
 	nearLimits  []*chanceryv1.Capacity // as it reported them
 	recoveryKey string                 // likewise; a valid pin, or empty
+
+	opened, heard time.Time     // when the first and the last request arrived
+	journaled     atomic.Uint64 // SyncUpdate.journaled, until it is sent
 }
 
 // New returns a hub that has nothing to send yet.

@@ -30,6 +30,7 @@ type receiver struct {
 	reports, interests *rate.Limiter
 	pace               *rate.Limiter // reports or interests, whichever the last message was
 	seenMark           uint64        // the highest version passed to Config.Seen from this stream
+	journaled          uint64        // the last ConsumersState.unrecorded that was answered
 	unknown            []string      // the trust domains with unknown authorities in the last request
 }
 
@@ -86,6 +87,11 @@ func (r *receiver) receive() error {
 	r.consumers.Reads(m.GetReads())
 	if err := r.consumers.Say(m.GetConsumers()); err != nil {
 		return status.Error(codes.InvalidArgument, err.Error())
+	}
+	if number := m.GetConsumers().GetUnrecorded(); number > r.journaled {
+		r.journaled = number
+		s.journaled.Store(number)
+		h.wake(s)
 	}
 	if mark := m.GetDocumentMark(); h.config.Seen != nil && mark.GetVersion() > r.seenMark &&
 		mark.GetVersion() > h.config.Mark().GetVersion() {

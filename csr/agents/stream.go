@@ -132,12 +132,16 @@ func (h *Hub) encode(s *stream, n message) (*encoded, error) {
 	if n.update != nil {
 		own, err := proto.Marshal(&chanceryv1.SyncUpdate{
 			Version: n.update.version, Checkpoints: h.config.Checkpoints(), DocumentMark: h.config.Mark(),
-			Reissue: n.reissue,
+			Reissue: n.reissue, Journals: true,
 		})
 		if err != nil {
 			return nil, fmt.Errorf("encoding an update: %w", err)
 		}
 		m.parts = append(s.readable(n.update.shared), mem.SliceBuffer(own))
+	}
+	if number := s.journaled.Swap(0); number > 0 {
+		own, _ := proto.Marshal(&chanceryv1.SyncUpdate{Journaled: number}) // only a number
+		m.parts = append(m.parts, mem.SliceBuffer(own))
 	}
 	if !n.resources {
 		m.parts = append(m.parts, s.pods.Parts()...) // the one type that does not wait for resourceInterval
@@ -244,6 +248,10 @@ func (h *Hub) take(s *stream, m *chanceryv1.SyncRequest) error {
 	}
 	s.refused = text.Shorten(m.GetRefused(), maxText)
 	s.notEnforcing = lines
+	s.heard = time.Now()
+	if !s.reported {
+		s.opened = s.heard
+	}
 	s.reported = true
 	s.nodeMode = m.GetNode()
 	s.reads = m.GetReads()

@@ -20,6 +20,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/durable"
+	"github.com/chancery-project/chancery/internal/lib/disk"
 	"github.com/chancery-project/chancery/internal/lib/pki/endorsement"
 	"github.com/chancery-project/chancery/internal/lib/strictjson"
 	"github.com/chancery-project/chancery/trust"
@@ -395,11 +396,11 @@ func (a *Anchor) save() {
 	var err error
 	if a.dirty {
 		err = a.saveBundle()
-		a.dirty = err != nil
+		a.dirty = err != nil && !errors.Is(err, disk.ErrHangs)
 	}
-	if a.keysDirty && err == nil {
+	if a.keysDirty && !a.dirty {
 		err = a.saveKeys()
-		a.keysDirty = err != nil
+		a.keysDirty = err != nil && !errors.Is(err, disk.ErrHangs)
 	}
 	if err != nil {
 		a.config.Logger.Error("cannot save the pinned trust state; a restart would load the previous bundle",
@@ -416,7 +417,7 @@ func (a *Anchor) saveBundle() error {
 	if err != nil {
 		return err
 	}
-	return durable.Replace(a.config.File, append(data, '\n'), 0o600)
+	return disk.Do(a.config.File, func() error { return durable.Replace(a.config.File, append(data, '\n'), 0o600) })
 }
 
 // pinRemedy says what to do if a server has another key. Removing the file would also let a thief in.

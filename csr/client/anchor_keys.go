@@ -8,6 +8,7 @@ import (
 	"io/fs"
 
 	"github.com/chancery-project/chancery/ca/durable"
+	"github.com/chancery-project/chancery/internal/lib/disk"
 	"github.com/chancery-project/chancery/internal/lib/pki/endorsement"
 	"github.com/chancery-project/chancery/internal/lib/strictjson"
 	"github.com/chancery-project/chancery/trust"
@@ -62,16 +63,18 @@ func (a *Anchor) loadKeys() error {
 func (a *Anchor) saveKeys() error {
 	pin := trust.KeyFingerprint(a.key)
 	if a.keys.Pin == pin && !a.keys.Learned() && len(a.keys.History) == 0 {
-		if err := durable.RemoveFile(a.keysPath()); !errors.Is(err, fs.ErrNotExist) {
-			return err
-		}
-		return nil
+		return disk.Do(a.keysPath(), func() error {
+			if err := durable.RemoveFile(a.keysPath()); !errors.Is(err, fs.ErrNotExist) {
+				return err
+			}
+			return nil
+		})
 	}
 	data, err := json.Marshal(keysFile{keysFormat, pin, a.keys})
 	if err != nil {
 		return err
 	}
-	return durable.Replace(a.keysPath(), append(data, '\n'), 0o600)
+	return disk.Do(a.keysPath(), func() error { return durable.Replace(a.keysPath(), append(data, '\n'), 0o600) })
 }
 
 // setKeys changes the accepted keys. If the earlier ones are overruled, it ends all calls. The caller holds mu.

@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/chancery-project/chancery/ca/durable"
+	"github.com/chancery-project/chancery/internal/lib/disk"
 	"github.com/chancery-project/chancery/internal/lib/strictjson"
 )
 
@@ -37,20 +38,32 @@ func (f *CacheFile) Read(most int, parse func([]byte) error) {
 	}
 }
 
-// Write replaces the file's contents and reports whether it succeeded.
-func (f *CacheFile) Write(encode func() ([]byte, error)) bool {
+// Write replaces the file's contents and returns false if that must be repeated.
+func (f *CacheFile) Write(encode func() ([]byte, error)) bool { return f.write(encode, false) }
+
+// WriteOrRemove is Write for a file that is safer missing than outdated.
+func (f *CacheFile) WriteOrRemove(encode func() ([]byte, error)) bool { return f.write(encode, true) }
+
+func (f *CacheFile) write(encode func() ([]byte, error), orRemove bool) bool {
 	if f.Path == "" {
 		return true
 	}
-	data, err := encode()
-	if err == nil {
-		err = durable.Replace(f.Path, append(data, '\n'), 0o600)
-	}
+	data, invalid := encode()
+	err := disk.Do(f.Path, func() error {
+		err := invalid
+		if err == nil {
+			err = durable.Replace(f.Path, append(data, '\n'), 0o600)
+		}
+		if err != nil && orRemove {
+			durable.RemoveFile(f.Path)
+		}
+		return err
+	})
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if err != nil && !f.failing {
 		f.Logger.Error(f.Lost, "file", f.Path, "reason", err.Error())
 	}
 	f.failing = err != nil
-	return err == nil
+	return err == nil || errors.Is(err, disk.ErrHangs)
 }

@@ -95,6 +95,8 @@ type Client struct {
 	batches batchQueue
 	jwt     jwtCalls
 
+	journaled func(uint64) // see OnJournaled
+
 	mu          sync.Mutex               // guards all below
 	last        *trust.Bundle            // with the newest CRLs; nil before the first
 	fetched     time.Time                // when a bundle was last fetched from an unverified server
@@ -117,7 +119,7 @@ func New(c Config) *Client {
 		c.Anchor, _ = OpenAnchor(AnchorConfig{Domain: c.Domain, Logger: c.Logger}) // cannot fail without a file
 	}
 	return &Client{
-		config: c, last: c.Anchor.Bundle(), era: c.Anchor.currentEra(),
+		config: c, last: c.Anchor.Bundle(), era: c.Anchor.currentEra(), journaled: func(uint64) {},
 		servers: Servers{Names: c.Servers, Resolver: c.Resolver, known: addressBook{logger: c.Logger}},
 	}
 }

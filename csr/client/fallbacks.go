@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/chancery-project/chancery/internal/api/syncwire"
+	"github.com/chancery-project/chancery/internal/lib/disk"
 	"github.com/chancery-project/chancery/internal/lib/text"
 )
 
@@ -49,6 +50,9 @@ func (a *Anchor) unsaved() string {
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	if a.dirty && (disk.Prefixes{a.config.File}).Retry() == nil { // the disk works again
+		a.save()
+	}
 	if !a.dirty {
 		return ""
 	}

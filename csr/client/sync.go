@@ -121,6 +121,10 @@ type SyncConfig struct {
 	Overruled func()
 }
 
+// OnJournaled sets the function that receives each ConsumersState.unrecorded that a server has taken over. It must be
+// called before Sync.
+func (c *Client) OnJournaled(f func(uint64)) { c.journaled = f }
+
 // Restore verifies an update that SyncConfig.Applied received in an earlier run, and returns its roots and CRLs. It
 // fails if the update is older than the pinned trust state.
 func (c *Client) Restore(u *chanceryv1.SyncUpdate) (*trust.Bundle, error) {
@@ -193,6 +197,7 @@ type syncStream struct {
 	loggedReason    string                 // the reason last logged for it
 	reissue         *chanceryv1.Reissue    // of the last update
 	older           bool                   // the last update was older than what another server has sent
+	noJournal       bool                   // the server is too old for ConsumersState.unrecorded
 	staleSince      time.Time              // since when the server has been stale; zero if it is not
 	staleTimeout    time.Duration          // how long to stay with a stale server
 	leave           func()                 // withdraws the active connection; nil before the first update
@@ -309,9 +314,11 @@ func (w *syncStream) handleUpdate(u *chanceryv1.SyncUpdate) {
 	for _, r := range w.types {
 		r.receive(u)
 	}
+	w.journaled(u.GetJournaled())
 	if u.GetVersion() == 0 {
 		return
 	}
+	w.noJournal = !u.GetJournals()
 	w.active.Ask(u.GetReissue())
 	w.seeCheckpoints(u.GetCheckpoints(), w.known)
 	w.seeMark(u.GetDocumentMark())
@@ -374,6 +381,9 @@ func (w *syncStream) sendRequest() (next wakeups, err error) {
 	if w.config.Consumers != nil {
 		w.state.Consumers, next.consumers = w.config.Consumers()
 	}
+	if m := w.state.Consumers; w.noJournal && m.GetUnrecorded() > 0 {
+		m.Agent = m.GetStandIn() // that server takes the table for lost, and waits until its SVIDs expire
+	}
 	w.unwatch()
 	next.subscriptions, w.unwatch = subscribe(w.types, w.state)
 	if w.config.Names != nil {
@@ -398,6 +408,9 @@ func (w *syncStream) sendRequest() (next wakeups, err error) {
 	}
 	if err := w.stream.Send(w.state); err != nil {
 		return wakeups{}, err
+	}
+	if w.noJournal {
+		w.journaled(w.state.GetConsumers().GetUnrecorded())
 	}
 	w.state.Answers = nil
 	w.state.MeshInterest = nil

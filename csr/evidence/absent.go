@@ -12,7 +12,7 @@ func (l *Ledger) HasAgentAbsentSince(since, now time.Time) (found bool) {
 	defer l.mu.Unlock()
 	reportedLater := func(x report) bool { return x.at > since.UnixMilli() }
 	l.each(func(_ uint64, e *entry) {
-		if found || !e.agent || e.connected() || slices.ContainsFunc(e.reports, reportedLater) {
+		if found || !e.agent || e.standIn || e.connected() || slices.ContainsFunc(e.reports, reportedLater) {
 			return
 		}
 		until := l.streamedUntil(e, now)

@@ -1,6 +1,7 @@
 package evidence
 
 import (
+	"bytes"
 	"fmt"
 	"slices"
 	"strings"
@@ -33,6 +34,10 @@ func Check(m *chanceryv1.ConsumersState, now time.Time) error {
 	}
 	if n := len(m.GetAgent()); n != AgentID {
 		return fmt.Errorf("consumers: agent ID is %d bytes long; expected %d", n, AgentID)
+	}
+	hasStandIn := len(m.GetStandIn()) > 0 || m.GetUnrecorded() > 0
+	if id := m.GetStandIn(); hasStandIn && (len(id) != AgentID || bytes.Equal(id, m.GetAgent())) {
+		return fmt.Errorf("consumers: the stand-in ID must be %d bytes long, and differ from the agent ID", AgentID)
 	}
 	if n := len(m.GetHeld()); n > maxHeld {
 		return fmt.Errorf("consumers: %d issuers reported; the limit is %d", n, maxHeld)
@@ -97,7 +102,8 @@ type report struct {
 	closed     int64        // when the stream closed, in milliseconds; 0 in a report from before a restart
 	unverified uint32       // see isVerified
 
-	readsKeyHistory bool // the agent follows a rotation of the bundle key
+	readsKeyHistory bool   // the agent follows a rotation of the bundle key
+	released        uint64 // the stand-in that this process no longer needs, or 0
 }
 
 // lastExpiry returns when the last certificate that the report covers expires. An agent without a table may hold one of
@@ -125,8 +131,9 @@ type Stream struct {
 	remote   string
 	origin   Origin
 	opened   int64
-	consumer uint64 // 0 before the first report
-	reads    uint32 // see Reads
+	consumer uint64  // 0 before the first report
+	reads    uint32  // see Reads
+	standIn  *Stream // nil until the agent needs one
 }
 
 // ReadsKin is the bit of SyncRequest.reads that stands for Bundle.kin.
@@ -149,17 +156,28 @@ func (l *Ledger) Open(identity, place, remote string) *Stream {
 // Say replaces the agent's report. It must have passed Check. m is nil for an agent without a consumer table, whose
 // consumers are unknown.
 func (s *Stream) Say(m *chanceryv1.ConsumersState) error {
-	l := s.ledger
 	consumer := hash("agent without a table", s.ledger.canonicalID(s.identity), s.place)
 	if m != nil {
 		consumer = Agent(s.ledger.canonicalID(s.identity), m.GetAgent())
 	}
+	err := s.say(consumer, s.origin.agentName(s.identity)+" at "+s.remote, m)
+	if err != nil || len(m.GetStandIn()) == 0 {
+		return err
+	}
+	return s.followStandIn(m)
+}
+
+func (s *Stream) say(consumer uint64, name string, m *chanceryv1.ConsumersState) error {
+	l := s.ledger
 	if s.consumer != 0 && s.consumer != consumer { // the agent lost its table; its earlier report stays in effect
 		s.Close()
 	}
 	now := time.Now()
 	x := s.newReport(m, now)
-	name := s.origin.agentName(s.identity) + " at " + s.remote
+	standIn := s.standInOf(m)
+	if m.GetUnrecorded() == 0 {
+		x.released = standIn
+	}
 	sh := l.shard(consumer)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
@@ -172,6 +190,10 @@ func (s *Stream) Say(m *chanceryv1.ConsumersState) error {
 		return nil
 	}
 	e.agent = true
+	e.standIn = consumer == standIn
+	if e.standIn {
+		x.watched = nil // the agent's own entry has them
+	}
 	e.identity = s.identity
 	e.origin = s.origin
 	e.setPod([]byte(s.pod))
@@ -287,6 +309,9 @@ func (l *Ledger) addReport(e *entry, x report) error {
 // Close closes the stream. That alone releases no consumer: the last report stays in effect until its last certificate
 // expires, or the agent opens another stream.
 func (s *Stream) Close() {
+	if s.standIn != nil {
+		s.standIn.Close()
+	}
 	if s.consumer == 0 {
 		return
 	}

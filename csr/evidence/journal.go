@@ -79,6 +79,7 @@ type journalRecord struct {
 	Name     string      `json:",omitempty"`
 	Pod      uint64      `json:",omitempty"`
 	Agent    bool        `json:",omitempty"`
+	StandIn  bool        `json:",omitempty"`
 	Identity string      `json:",omitempty"`
 	Origin   Origin      `json:",omitzero"`
 	Client   *Client     `json:",omitempty"`

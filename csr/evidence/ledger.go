@@ -141,6 +141,7 @@ type entry struct {
 	origin      Origin // of an agent
 	pod         uint64 // podKey of the consumer's pod; 0 if unknown
 	agent       bool
+	standIn     bool     // see followStandIn
 	sharedTable bool     // at least two processes report under this agent ID
 	reports     []report // of an agent: one for each open stream, and the last of a closed one
 	// issued holds, oldest first, an agent's certificates that no report covers, or all that a client may still use.

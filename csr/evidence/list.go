@@ -71,6 +71,7 @@ func (l *Ledger) Laggards(now time.Time, limit int) (all []Laggard, omitted int)
 			expired := int64(v.lastExpiry)*1000 <= a.now
 			switch {
 			case !v.behind || expired || l.released(e):
+			case v.here && e.standIn: // the agent's own entry names the same consumers
 			case !v.here && l.settledElsewhere(consumer):
 			case len(all) >= limit:
 				omitted++

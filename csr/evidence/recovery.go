@@ -56,6 +56,7 @@ func (l *Ledger) replay(records []journalRecord) {
 			e.pod = r.Pod
 			e.holder = r.Client
 			e.agent = r.Agent
+			e.standIn = r.StandIn
 			e.identity = r.Identity
 			e.origin = r.Origin
 			e.addIssued(leaf{x.Issuer, x.Until, start})
@@ -83,7 +84,7 @@ func (l *Ledger) resume() {
 		behind[b.Consumer] = true
 	}
 	l.each(func(consumer uint64, e *entry) {
-		if e.recovered && !behind[consumer] {
+		if e.recovered && !behind[consumer] && !e.standIn { // a stand-in may be newer than the record
 			e.reached = l.since
 		}
 	})
@@ -111,7 +112,7 @@ func (l *Ledger) journalRecords(all []journalRecord, shard int) []journalRecord 
 func (e *entry) journalRecord(consumer uint64, given []leaf) journalRecord {
 	return journalRecord{
 		Consumer: consumer, Given: saveLeaves(given), Name: e.name, Pod: e.pod, Agent: e.agent, Identity: e.identity,
-		Origin: e.origin, Client: e.holder,
+		Origin: e.origin, Client: e.holder, StandIn: e.standIn,
 	}
 }
 

@@ -226,6 +226,7 @@ func (l *Ledger) scan(now time.Time) (out scanResult) {
 				}
 			default:
 				l.addIfSettled(&out, consumer, e)
+				l.settleStandIns(&out, e)
 			}
 			pins.add(e, v.lastExpiry)
 			if l.verifiesHere(consumer, e, v) {
@@ -371,6 +372,7 @@ func (l *Ledger) fitToRecord(e *board.Evidence, sample []board.Laggard, a *targe
 	// A consumer without an entry, such as the server's own certificate, may also be inherited from the previous process.
 	e.Behind = slices.CompactFunc(e.Behind, func(a, b board.Behind) bool { return a.Consumer == b.Consumer })
 	slices.Sort(e.Settled)
+	e.Settled = slices.Compact(e.Settled)
 	lost := time.Unix(l.overflowExpiry.Load(), 0)
 	if !l.inherits() && l.previous.unlisted.After(lost) {
 		lost = l.previous.unlisted

@@ -44,7 +44,7 @@ type savedEntry struct {
 	Latest                         *Leaf   `json:",omitempty"`
 	Identity                       string  `json:",omitempty"`
 	Origin                         Origin  `json:",omitzero"`
-	Recovered                      bool    `json:",omitempty"`
+	Recovered, StandIn             bool    `json:",omitempty"`
 }
 
 type savedReport struct {
@@ -84,7 +84,7 @@ func (e *entry) saved(now time.Time) savedEntry {
 		Name: e.name, Agent: e.agent, Twice: e.sharedTable, Pod: e.pod, Low: e.minGeneration, Last: e.lastGeneration,
 		Serial: e.serial, Before: e.predecessor, Answered: e.respondedAt, Proof: e.confirmAfter, Sure: e.confirmedAt,
 		Keep: e.keepUntil, Given: saveLeaves(e.issued), Client: e.client,
-		Latest: e.latest, Identity: e.identity, Origin: e.origin, Recovered: e.recovered,
+		Latest: e.latest, Identity: e.identity, Origin: e.origin, Recovered: e.recovered, StandIn: e.standIn,
 	}
 	if e.holder != e.client {
 		s.Holder = e.holder
@@ -112,7 +112,7 @@ func (s *savedEntry) load() *entry {
 		serial: s.Serial, predecessor: s.Before, respondedAt: s.Answered, confirmAfter: s.Proof, confirmedAt: s.Sure,
 		keepUntil: s.Keep, issued: loadLeaves(s.Given), client: s.Client,
 		holder: cmp.Or(s.Holder, s.Client), latest: s.Latest, identity: s.Identity, origin: s.Origin,
-		recovered: s.Recovered,
+		recovered: s.Recovered, standIn: s.StandIn,
 	}
 	for _, x := range s.Said {
 		e.reports = append(e.reports, report{

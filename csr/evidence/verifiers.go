@@ -87,7 +87,7 @@ func (e *entry) connected() bool {
 func (l *Ledger) verifiesHere(consumer uint64, e *entry, v verdict) bool {
 	switch {
 	case e.connected():
-		return true
+		return !e.standIn
 	case !e.agent && len(e.issued) == 0, v.behind && l.settledElsewhere(consumer):
 		return false
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
+	"github.com/chancery-project/chancery/internal/lib/disk"
 	"github.com/chancery-project/chancery/internal/lib/sys"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/process/memlimit"
@@ -57,6 +58,7 @@ func Run(ctx context.Context, s *Settings, logger *slog.Logger) error {
 	}
 	registry := process.NewRegistry()
 	memlimit.Declare(registry)
+	defer s.ownFiles().Forget()
 	metrics, l, err := s.listen() // the socket's lock also protects the files opened below
 	if err != nil {
 		return err
@@ -68,8 +70,9 @@ func Run(ctx context.Context, s *Settings, logger *slog.Logger) error {
 		return err
 	}
 	defer a.table.Close()
+	a.delivery.socket = l.ready
 	ready := func() error { return cmp.Or(l.ready(), a.mode.ready()) }
-	checkFindings := s.exportFindings(registry, a.mode, ready, a.clientMetrics.Connected, logger)
+	checkFindings := s.exportFindings(registry, a, ready, logger)
 	logger.Info("agent is serving",
 		"socket", s.Socket, "metrics", metrics.Addr().String(), "spiffe_id", s.Identity, "node_mode", s.Node != nil,
 		"machine_mode", s.Machine != nil)
@@ -100,7 +103,8 @@ func (s *Settings) listen() (metrics net.Listener, workloads *keptSocket, err er
 	lock := s.Socket + ".lock"
 	if s.Node != nil {
 		lock = filepath.Join(s.Node.StateDir, "socket.lock")
-		if err := sys.MkdirAll(s.policyDir(), 0o700); err != nil {
+		err := disk.Do(s.policyDir(), func() error { return sys.MkdirAll(s.policyDir(), 0o700) })
+		if err != nil && !disk.Faulty(err) {
 			return metrics, nil, s.configError(fmt.Errorf("node.stateDir: %w", err))
 		}
 	}
@@ -114,5 +118,12 @@ func (s *Settings) listen() (metrics net.Listener, workloads *keptSocket, err er
 	if err := workloads.link(); err != nil {
 		return metrics, workloads, s.configError(fmt.Errorf("socketAliases: %w", err))
 	}
-	return metrics, workloads, process.WriteAddrFile(s.AddrFile, fmt.Sprintf("metrics=%s\n", metrics.Addr()))
+	addresses := fmt.Sprintf("metrics=%s\n", metrics.Addr())
+	if s.AddrFile != "" {
+		err = disk.Do(s.AddrFile, func() error { return process.WriteAddrFile(s.AddrFile, addresses) })
+	}
+	if disk.Faulty(err) {
+		err = nil
+	}
+	return metrics, workloads, err
 }

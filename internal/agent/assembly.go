@@ -34,6 +34,7 @@ type assembly struct {
 	proxies       *ads.Server
 	brokers       *brokerEndpoint // nil if none is configured
 	refusals      refusalLog
+	delivery      deliveryWatch
 }
 
 // assemble opens the agent's files and connects its parts. The caller must close the result's table.
@@ -83,6 +84,7 @@ func (s *Settings) assemble(c Credentials, reg prometheus.Registerer, logger *sl
 	if err != nil {
 		return nil, s.configError(err)
 	}
+	a.delivery = deliveryWatch{files: s.ownFiles(), server: a.server, socket: func() error { return nil }}
 	declareLimits(reg, table, named, a.server)
 	reg.MustRegister(Expiries(a.mode.managers)...)
 	reg.MustRegister(append(Evidence(a.mode.managers), healthCollector{a.mode}, a.programs)...)
@@ -111,6 +113,7 @@ func (a *assembly) serve(ctx context.Context, l net.Listener) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return a.mode.run(ctx) })
 	g.Go(func() error { a.proxies.Run(ctx); return nil })
+	g.Go(func() error { a.delivery.run(ctx, a.programs); return nil })
 	g.Go(func() error { return a.programs.run(ctx) })
 	g.Go(func() error { return a.server.Run(ctx, l) })
 	if a.brokers != nil {

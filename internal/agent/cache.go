@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"os"
 	"path/filepath"
 	"sync"
 	"time"
@@ -20,8 +21,10 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca/durable"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/csr/client"
+	"github.com/chancery-project/chancery/internal/lib/disk"
 	"github.com/chancery-project/chancery/internal/lib/strictjson"
 	"github.com/chancery-project/chancery/internal/lib/sys"
 	"github.com/chancery-project/chancery/rotate"
@@ -81,13 +84,7 @@ func openCache(c *CacheConfig, source cacheSource, logger *slog.Logger) (*svidCa
 	if c == nil {
 		return nil, nil
 	}
-	sealer, err := keys.LoadSealer(c.KeyFile)
-	if errors.Is(err, fs.ErrNotExist) {
-		sys.Remove(c.File) // unreadable without its key, which is normal after a reboot
-		if err = sys.MkdirAll(filepath.Dir(c.KeyFile), 0o700); err == nil {
-			sealer, err = keys.CreateSealer(c.KeyFile)
-		}
-	}
+	sealer, err := cacheSealer(c)
 	if err != nil {
 		return nil, fmt.Errorf("cache.keyFile: %w", err)
 	}
@@ -97,6 +94,34 @@ func openCache(c *CacheConfig, source cacheSource, logger *slog.Logger) (*svidCa
 		}
 	}
 	return &svidCache{sealer: sealer, source: source, file: file(c.File), full: file(c.File + ".crls")}, nil
+}
+
+// cacheSealer loads the cache's key. If that is missing or damaged, it returns a new one, and stores it if it can.
+// It never overwrites a file with content, because the config may name the wrong one.
+func cacheSealer(c *CacheConfig) (*keys.Sealer, error) {
+	sealer, err := keys.LoadSealer(c.KeyFile)
+	info, statErr := os.Stat(c.KeyFile)
+	regular := statErr == nil && info.Mode().IsRegular() && !errors.Is(err, fs.ErrPermission)
+	damaged := err != nil && regular && (info.Size() == 0 || keys.Private(info))
+	if !damaged && !errors.Is(err, fs.ErrNotExist) {
+		return sealer, err
+	}
+	disk.Remove(c.File) // unreadable without its key, which is normal after a reboot
+	key := keys.NewSealingKey()
+	err = disk.Do(c.KeyFile, func() error {
+		if info, err := os.Stat(c.KeyFile); err == nil && info.Size() > 0 {
+			_, err = keys.LoadSealer(c.KeyFile)
+			return err
+		}
+		if err := sys.MkdirAll(filepath.Dir(c.KeyFile), 0o700); err != nil {
+			return err
+		}
+		return durable.Replace(c.KeyFile, []byte(key+"\n"), 0o600)
+	})
+	if err != nil && !damaged && !disk.Faulty(err) {
+		return nil, err
+	}
+	return keys.ParseSealer(key, c.KeyFile)
 }
 
 // load returns the cached bundle and entries, or nothing.
@@ -180,7 +205,7 @@ func (c *svidCache) setUpdate(u *chanceryv1.SyncUpdate) {
 	c.mu.Lock()
 	sameFull := bytes.Equal(c.fullSum, sum)
 	if sum == nil {
-		sys.Remove(c.full.Path)
+		disk.Remove(c.full.Path)
 	} else if !sameFull { // if this fails, the sum invalidates the cache
 		c.full.Write(func() ([]byte, error) { return proto.Marshal(&chanceryv1.SyncUpdate{FullCrls: u.GetFullCrls()}) })
 	}
@@ -198,8 +223,8 @@ func (c *svidCache) save() <-chan struct{} {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	entries, changed := c.source.cacheEntries()
-	if c.update != nil && !c.file.Write(func() ([]byte, error) { return c.encode(entries) }) {
-		sys.Remove(c.file.Path) // no cache is safer than one with old CRLs
+	if c.update != nil { // no cache is safer than one with old CRLs
+		c.file.WriteOrRemove(func() ([]byte, error) { return c.encode(entries) })
 	}
 	return changed
 }

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/lib/disk"
 )
 
 func TestFullCRLsAreCachedInTheirOwnFile(t *testing.T) {
@@ -29,5 +30,24 @@ func TestFullCRLsAreCachedInTheirOwnFile(t *testing.T) {
 	c.setUpdate(&chanceryv1.SyncUpdate{Crls: [][]byte{{2}}})
 	if _, err := c.loadFull(sum); err == nil {
 		t.Error("a cache is accepted without its full CRLs")
+	}
+}
+
+func TestADamagedCacheKeyStopsNoAgent(t *testing.T) {
+	for _, content := range []string{"", "\x00\x00"} {
+		dir := t.TempDir()
+		config := &CacheConfig{File: filepath.Join(dir, "cache"), KeyFile: filepath.Join(dir, "key")}
+		must(0, os.WriteFile(config.KeyFile, []byte(content), 0o600))
+		sealed := must(cacheSealer(config)).Seal([]byte("x"), cacheContext)
+		_, lost := must(cacheSealer(config)).Open(sealed, cacheContext)
+		kept := string(must(os.ReadFile(config.KeyFile))) == content
+		reported := disk.Prefixes{dir}.Retry() != nil
+		if want := content != ""; kept != want || reported != want || (lost != nil) != want {
+			t.Errorf("%q: kept %t, reported %t, after a restart %v", content, kept, reported, lost)
+		}
+		must(0, os.Chmod(config.KeyFile, 0o666))
+		if _, err := cacheSealer(config); err == nil {
+			t.Error("a key that others can read is accepted")
+		}
 	}
 }

@@ -145,8 +145,11 @@ func (k *IdentityManager) evidence() (*chanceryv1.ConsumersState, <-chan struct{
 
 // consumersState reports a table's consumers. own is the lowest bundle generation that the agent itself serves.
 func consumersState(table *consumers.Table, own uint64) *chanceryv1.ConsumersState {
+	standIn, unrecorded := table.Unrecorded()
 	known := table.State(own)
 	s := &chanceryv1.ConsumersState{Agent: known.Agent[:], Generation: own, Consumers: uint32(known.Consumers)}
+	s.StandIn = standIn
+	s.Unrecorded = unrecorded
 	s.Verifier = verifiers.Self().ID()
 	if known.Consumers > 0 {
 		s.Generation = min(own, known.Generation)

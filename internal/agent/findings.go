@@ -18,6 +18,7 @@ type Health struct {
 	Connected bool // it has a Sync stream
 	SVIDs     []*x509.Certificate
 	Limits    []capacity.Usage
+	Failures  map[string]float64 // counts by ReportedProgram.failure
 }
 
 // Doctor runs the checks of `chancery doctor` inside an agent. It is never called concurrently.
@@ -28,14 +29,15 @@ func (s *Settings) SetDoctor(d Doctor) { s.doctor = d }
 
 // exportFindings registers the gauge of the findings, and returns the function that runs it.
 func (s *Settings) exportFindings(
-	reg prometheus.Registerer, m mode, ready func() error, connected func() bool, logger *slog.Logger,
+	reg prometheus.Registerer, a *assembly, ready func() error, logger *slog.Logger,
 ) func(context.Context) error {
 	if s.doctor == nil {
 		return func(context.Context) error { return nil }
 	}
 	gauge := findings.NewGauge(func(ctx context.Context) ([]checkup.Finding, error) {
-		h := Health{NotReady: ready(), Connected: connected(), Limits: capacity.Read(reg)}
-		for _, k := range m.managers() {
+		h := Health{NotReady: ready(), Connected: a.clientMetrics.Connected(), Limits: capacity.Read(reg)}
+		h.Failures = a.programs.counts()
+		for _, k := range a.mode.managers() {
 			if id, _ := k.Current(); id != nil {
 				h.SVIDs = append(h.SVIDs, id.Leaf())
 			}

@@ -74,10 +74,13 @@ type IdentityConfig struct {
 func (c IdentityConfig) newClient() *client.Client {
 	c.Client.Logger = c.Logger
 	c.Client.KeyTypes = rotate.KeyTypes()
-	if c.Table != nil {
-		c.Client.Agent = c.Table.ID()
+	if c.Table == nil {
+		return client.New(c.Client)
 	}
-	return client.New(c.Client)
+	c.Client.Agent = c.Table.ID()
+	out := client.New(c.Client)
+	out.OnJournaled(c.Table.Journaled)
+	return out
 }
 
 // NewIdentityManager returns a manager with a client of its own, which authenticates with the managed SVID.

@@ -12,8 +12,8 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/csr/client"
+	"github.com/chancery-project/chancery/internal/lib/disk"
 	"github.com/chancery-project/chancery/internal/lib/notify"
-	"github.com/chancery-project/chancery/internal/lib/sys"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/machines/selector"
 	"github.com/chancery-project/chancery/sds"
@@ -174,6 +174,7 @@ func (m *machine) setRegistrations(ctx context.Context, list *chanceryv1.Machine
 	}
 	next := &registrationList{version: list.GetVersion(), known: true}
 	seen := map[string]bool{}
+	m.ignored = ""
 	for _, x := range list.GetRegistrations() {
 		spec := &registrationSpec{
 			m.settings.enrolled.UID(), x.GetId(), x.GetSpiffeId(), x.GetSelectors(), x.GetHint(), x.GetProbes(),
@@ -223,7 +224,7 @@ func (m *machine) evict(why string, version uint64) {
 		return
 	}
 	m.policies.listed()
-	sys.Remove(m.cache.file.Path) // in case the agent could not load it, and so would not replace it
+	disk.Remove(m.cache.file.Path) // in case the agent could not load it, and so would not replace it
 	m.cache.save()
 	m.config.Logger.Error("withdrew all identities", "reason", err.Error())
 }

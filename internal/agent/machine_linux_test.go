@@ -113,6 +113,19 @@ func TestMachineListsAndRefusals(t *testing.T) {
 	}
 }
 
+func TestAnIgnoredRegistrationIsReportedWhileItIsListed(t *testing.T) {
+	m, list := offlineMachine(t)
+	m.config.NotEnforcing = func() []string { return nil }
+	list(1, "future:7")
+	if got := fmt.Sprint(m.notices()); !strings.Contains(got, "fallback: it ignores registration future:7") {
+		t.Errorf("the notices are %s", got)
+	}
+	list(2, "uid:7")
+	if got := m.notices(); got != nil {
+		t.Errorf("the notices are %s", got)
+	}
+}
+
 func TestMachineRequestsOnlyTheSVIDsThatProcessesNeed(t *testing.T) {
 	m, list := offlineMachine(t)
 	expect := func(want string) {

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/lib/disk"
 	"github.com/chancery-project/chancery/internal/lib/notify"
-	"github.com/chancery-project/chancery/internal/lib/sys"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/sds"
 )
@@ -118,7 +118,7 @@ func (p *nodePolicies) podsListed() {
 	files, _ := os.ReadDir(dir) // a failure is retried with the next list
 	for _, f := range files {
 		if current[f.Name()] == nil && !strings.Contains(f.Name(), ".") { // files being written have a dot
-			sys.Remove(filepath.Join(dir, f.Name()))
+			disk.Remove(filepath.Join(dir, f.Name()))
 		}
 	}
 }

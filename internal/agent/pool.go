@@ -35,6 +35,7 @@ type pool struct {
 	bundle   *trust.Bundle // the latest from Sync or the cache
 	listErr  error         // why the members may be out of date
 	trustErr error         // why the agent rejects the CA
+	ignored  string        // describes a listed member that the agent cannot read
 }
 
 // poolOwner is the *node or *machine that embeds a pool.
@@ -178,6 +179,11 @@ func (p *pool) evidence() (*chanceryv1.ConsumersState, <-chan struct{}) {
 
 func (p *pool) notices() []string {
 	out := p.config.NotEnforcing()
+	p.mu.Lock()
+	if p.ignored != "" {
+		out = append(out, syncwire.NoticeFallback+p.ignored)
+	}
+	p.mu.Unlock()
 	for _, m := range p.owner.members() {
 		if why := m.withheld(); why != "" {
 			out = append(out, fmt.Sprintf("%s%s: %s", syncwire.NoticeNotServed, m, why))

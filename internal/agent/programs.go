@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
@@ -65,8 +66,9 @@ type programs struct {
 	listeners map[listenerKey]*listener
 	rejecting map[string]rejecting // by consumer
 	svids     map[*IdentityManager]*trust.Identity
-	moved     time.Time // when an SVID last moved to another root
-	movedFrom []byte    // that SVID's earlier issuer
+	moved     time.Time                     // when an SVID last moved to another root
+	movedFrom []byte                        // that SVID's earlier issuer
+	delivery  []*chanceryv1.ReportedProgram // see deliveryWatch
 	last      []*chanceryv1.ReportedProgram
 	probed    map[consumers.Listeners]string
 }
@@ -126,6 +128,9 @@ func (p *programs) report(generation uint64) []*chanceryv1.ReportedProgram {
 	defer p.mu.Unlock()
 	all, probed := p.ofListeners(workloads, declared, generation)
 	all = slices.Concat(all, p.ofConsumers(failing), p.ofRenewals(workloads), p.ofProxies(workloads))
+	for _, x := range p.delivery {
+		all = append(all, proto.CloneOf(x))
+	}
 	for _, x := range all {
 		x.Name = text.Clip(x.Name, maxReportedName)
 		x.Pod = text.Clip(x.Pod, maxReportedName)
@@ -133,7 +138,7 @@ func (p *programs) report(generation uint64) []*chanceryv1.ReportedProgram {
 	}
 	// If some do not fit, those that hold a gate must.
 	rank := func(x *chanceryv1.ReportedProgram) int {
-		return slices.Index([]bool{x.Untested, x.Stuck, x.FailingFor != nil, true}, true)
+		return slices.Index([]bool{x.Untested, x.Stuck, x.FailingFor != nil, x.Name == syncwire.TheAgent, true}, true)
 	}
 	slices.SortFunc(all, func(a, b *chanceryv1.ReportedProgram) int {
 		return cmp.Or(rank(a)-rank(b), cmp.Compare(a.Name, b.Name), cmp.Compare(a.Why, b.Why))
@@ -339,17 +344,33 @@ func (p *programs) recordHandshake(peer sds.Peer, h proxytls.Handshake) {
 var failingPrograms = prometheus.NewDesc("chancery_agent_programs_failing",
 	"Programs that fail to use their SVIDs or roots, by kind of failure.", []string{"kind"}, nil)
 
-// Describe implements prometheus.Collector.
-func (p *programs) Describe(ch chan<- *prometheus.Desc) { ch <- failingPrograms }
+var failingDelivery = prometheus.NewDesc("chancery_agent_delivery_failing",
+	"Failures of the agent, by kind: disk (it cannot write a file), undelivered (connected consumers without the "+
+		"current SVID) or unserved (those without a valid one).", []string{"kind"}, nil)
 
-// Collect implements prometheus.Collector.
-func (p *programs) Collect(ch chan<- prometheus.Metric) {
+// Describe implements prometheus.Collector.
+func (p *programs) Describe(ch chan<- *prometheus.Desc) {
+	ch <- failingPrograms
+	ch <- failingDelivery
+}
+
+// counts returns the number of failures of each kind.
+func (p *programs) counts() map[string]float64 {
 	counts := map[string]float64{}
 	p.mu.Lock()
 	for _, x := range p.last {
 		counts[x.Failure]++
 	}
 	p.mu.Unlock()
+	return counts
+}
+
+// Collect implements prometheus.Collector.
+func (p *programs) Collect(ch chan<- prometheus.Metric) {
+	counts := p.counts()
+	for _, kind := range []string{syncwire.FailedDisk, syncwire.Undelivered, syncwire.Unserved} {
+		ch <- prometheus.MustNewConstMetric(failingDelivery, prometheus.GaugeValue, counts[kind], kind)
+	}
 	for _, kind := range syncwire.Failures {
 		ch <- prometheus.MustNewConstMetric(failingPrograms, prometheus.GaugeValue, counts[kind], kind)
 	}

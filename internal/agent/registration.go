@@ -60,6 +60,7 @@ func (m *machine) newRegistration(ctx context.Context, e cacheEntry) *registrati
 	if err != nil {
 		m.config.Logger.Error("ignoring an invalid registration; the agent may be older than the server",
 			"registration", r.spec.ID, "reason", err.Error())
+		m.ignored = "it ignores " + r.String() + ", and may need an upgrade: " + err.Error()
 		return nil
 	}
 	if r.spec.ID == ownRegistration || len(e.Chain) > 0 {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/durable"
+	"github.com/chancery-project/chancery/internal/lib/disk"
 	"github.com/chancery-project/chancery/internal/lib/strictjson"
 	"github.com/chancery-project/chancery/internal/lib/sys"
 )
@@ -30,7 +31,8 @@ type content struct {
 }
 
 // Open loads a table, or creates one if the file is missing or unreadable. A new table has a new agent ID, so rotations
-// keep waiting for the old table's SVIDs to expire. A file that cannot be written is an error.
+// keep waiting for the old table's SVIDs to expire. A wrong path or permission is an error, and a faulty
+// disk is not.
 func Open(c Config) (*Table, error) {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
@@ -72,7 +74,7 @@ func Open(c Config) (*Table, error) {
 	b := t.join()
 	t.mu.Unlock()
 	<-b.done
-	if b.err != nil {
+	if b.err != nil && !disk.Faulty(b.err) {
 		return nil, errors.Join(b.err, t.Close())
 	}
 	return t, nil
@@ -80,14 +82,12 @@ func Open(c Config) (*Table, error) {
 
 // hold locks the file against other processes. The kernel releases the lock when the process exits.
 func hold(path string) (*os.File, error) {
-	f, err := sys.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
-	if err != nil {
-		return nil, fmt.Errorf("consumer table: %w", err)
-	}
-	if err := sys.TryLock(f); err != nil {
-		f.Close()
+	f, err := disk.Lock(path, 0)
+	if errors.Is(err, sys.ErrLocked) {
 		return nil, fmt.Errorf("consumer table: %s is locked by another agent (%w); give each agent its own file",
-			path, err)
+			path, sys.ErrLocked)
+	} else if err != nil {
+		return nil, fmt.Errorf("consumer table: %w", err)
 	}
 	return f, nil
 }
@@ -115,7 +115,6 @@ func (t *Table) load(data []byte) error {
 			return fmt.Errorf("row %d: %w", i, err)
 		}
 		for j := range r.SVIDs {
-			r.SVIDs[j].saved = true
 			r.SVIDs[j].life = t.now().up + time.Until(r.SVIDs[j].NotAfter)
 		}
 		one := &consumer{row: *r, streams: map[*Stream]struct{}{}}
@@ -150,68 +149,45 @@ func (t *Table) write() {
 	for t.next != nil {
 		b := t.next
 		t.next = nil
-		data, written, err := t.encode()
+		data, err := t.encode()
+		entered := t.entered
 		writers := t.encodeWriters()
-		wasDirty := t.dirty
 		t.dirty = false
 		t.mu.Unlock()
 		if err == nil {
-			err = durable.Replace(t.file, data, 0o600)
+			err = disk.Do(t.file, func() error { return durable.Replace(t.file, data, 0o600) })
 		}
 		if err == nil {
 			t.saveWriters(writers)
 		}
 		t.mu.Lock()
-		if err != nil { // unsaved SVIDs were not served, but stay in the table to be safe
-			b.err = fmt.Errorf("writing the consumer table: %w", err)
-			t.dirty = t.dirty || wasDirty
-			t.logger.Error("cannot write the consumer table; consumers keep their current SVIDs",
+		if err != nil && !t.failing {
+			t.logger.Error("cannot write the consumer table; each new SVID now needs a server to record it",
 				"file", t.file, "reason", err.Error())
+		}
+		t.failing = err != nil
+		if err != nil {
+			b.err = fmt.Errorf("writing the consumer table: %w", err)
+			t.dirty = true
 		} else {
-			t.saved = time.Now()
-			for _, w := range written {
-				if i := w.of.find(w.name, w.version); i >= 0 {
-					w.of.SVIDs[i].saved = true
-				}
-			}
+			t.setStored(entered)
 		}
 		close(b.done)
 	}
 	t.writing = false
 }
 
-// unsaved is an SVID that is being written for the first time.
-type unsaved struct {
-	of            *consumer
-	name, version string
-}
-
-// encode returns the file's content and the SVIDs that are new in it. mu is held.
-func (t *Table) encode() ([]byte, []unsaved, error) {
+// encode returns the file's content. mu is held.
+func (t *Table) encode() ([]byte, error) {
 	c := content{Format: format, Agent: t.id[:], Rows: []row{}}
-	var news []unsaved
-	add := func(one *consumer) {
-		if len(one.SVIDs) == 0 {
-			return
-		}
+	for _, one := range t.rows() {
 		c.Rows = append(c.Rows, one.row)
-		for _, h := range one.SVIDs {
-			if !h.saved {
-				news = append(news, unsaved{one, h.Name, h.Version})
-			}
-		}
-	}
-	for _, one := range t.gone {
-		add(one)
-	}
-	for _, one := range t.live {
-		add(one)
 	}
 	data, err := json.Marshal(&c)
 	if err == nil && len(data) > maxFile {
 		err = fmt.Errorf("file would be %d bytes; the limit is %d", len(data), maxFile)
 	}
-	return data, news, err
+	return data, err
 }
 
 // bootID returns the kernel's boot ID. If it is unavailable, the result is empty and no stored row is matched to a

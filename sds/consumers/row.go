@@ -54,8 +54,8 @@ type handed struct {
 	NotAfter time.Time `json:"notAfter"`
 	Acked    bool      `json:"acked,omitempty"`
 
-	saved bool          // it is in the file
-	life  time.Duration // its expiry on the table's monotonic clock
+	number uint64        // see progress; 0 if it was loaded from the file
+	life   time.Duration // its expiry on the table's monotonic clock
 }
 
 // trusts is a local validation context that a consumer has.

@@ -1,7 +1,7 @@
 // Package consumers records which processes received SVIDs from an agent: the SVIDs that each may still present, the
 // bundle generation that it has acknowledged, and its NACKs. Rotations use this as evidence. A consumer counts until
 // its last SVID expires, whether or not it is connected, unless it is proven to be gone. An SVID is written to disk
-// before it is served, so the record survives agent restarts.
+// before it is served, or else journaled by a server, so the record survives agent restarts.
 //
 // Nothing is assumed. A consumer has only what it acknowledged, and one with an SVID but no validation context is
 // unknown. A table that replaces a lost one gets a new ID, so that it cannot be mistaken for evidence that there are no
@@ -20,8 +20,8 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/internal/lib/clock"
+	"github.com/chancery-project/chancery/internal/lib/disk"
 	"github.com/chancery-project/chancery/internal/lib/notify"
-	"github.com/chancery-project/chancery/internal/lib/sys"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/sds/socket"
 	"github.com/chancery-project/chancery/trust"
@@ -44,8 +44,6 @@ const (
 	strayFor = 2 * time.Minute
 	// saveEvery is how often changes that are safe to lose in a crash are written.
 	saveEvery = 5 * time.Second
-	// writeTime limits the wait for the disk.
-	writeTime = 5 * time.Second
 )
 
 // Process identifies a consumer across all its connections and streams.
@@ -106,6 +104,8 @@ type Table struct {
 	saved   time.Time             // when the file was last written
 	next    *batch                // the pending write; nil if none
 	writing bool                  // a write is in progress
+	failing bool                  // the last write failed
+	progress
 
 	savedWriters []byte // see saveWriters
 }
@@ -126,6 +126,9 @@ type Stream struct {
 	table *Table
 	of    *consumer
 	seen  Observed // the latest
+
+	withheld error           // of the last Hand
+	lacking  map[string]lack // by name; see Lacks
 }
 
 // batch is a write that callers wait for.
@@ -138,7 +141,7 @@ type batch struct {
 func (t *Table) ID() []byte { return bytes.Clone(t.id[:]) }
 
 // Close releases the file's lock.
-func (t *Table) Close() error { return sys.Unlock(t.lock) }
+func (t *Table) Close() error { return disk.Unlock(t.lock) }
 
 // Join registers a stream that a process has opened. Call Leave when it closes.
 func (t *Table) Join(p Process, api string) *Stream { return t.JoinFor(p, "", api) }
@@ -179,38 +182,14 @@ func (s *Stream) SetPod(name, uid string) {
 	s.of.PodUID = text.Clip(uid, maxNode)
 }
 
-// Hand records SVIDs that are about to be sent, and returns once they are on disk. After an error they must not be
-// sent.
-func (s *Stream) Hand(ctx context.Context, svids []SVID) error {
-	t := s.table
-	t.mu.Lock()
-	b, err := t.enter(s.of, svids)
-	t.mu.Unlock()
-	if err != nil || b == nil {
-		return err
+// enter adds new SVIDs to a row, and returns the highest number among all the given ones. mu is held.
+func (t *Table) enter(c *consumer, svids []SVID) (last uint64, _ error) {
+	if len(svids) > 0 && len(c.SVIDs) == 0 && t.count() >= maxConsumers {
+		return 0, fmt.Errorf("consumer table %s is full (%d rows)", t.file, maxConsumers)
 	}
-	ctx, cancel := context.WithTimeout(ctx, writeTime)
-	defer cancel()
-	select {
-	case <-b.done:
-		return b.err
-	case <-ctx.Done():
-		return fmt.Errorf("writing the consumer table %s: %w", t.file, ctx.Err())
-	}
-}
-
-// enter adds new SVIDs to a row and returns the write to wait for, or nil if all are on disk. mu is held.
-func (t *Table) enter(c *consumer, svids []SVID) (*batch, error) {
-	if len(svids) == 0 {
-		return nil, nil
-	}
-	if len(c.SVIDs) == 0 && t.count() >= maxConsumers {
-		return nil, fmt.Errorf("consumer table %s is full (%d rows)", t.file, maxConsumers)
-	}
-	wait := false
 	for _, v := range svids {
 		if i := c.find(v.Name, v.Version); i >= 0 {
-			wait = wait || !c.SVIDs[i].saved
+			last = max(last, c.SVIDs[i].number)
 			continue
 		}
 		h := handed{
@@ -218,20 +197,19 @@ func (t *Table) enter(c *consumer, svids []SVID) (*batch, error) {
 		}
 		h.life = t.now().up + time.Until(v.NotAfter)
 		if err := h.check(); err != nil {
-			return nil, fmt.Errorf("consumer table: %w", err)
+			return 0, fmt.Errorf("consumer table: %w", err)
 		}
 		if len(c.SVIDs) >= maxSVIDs && !c.shrink() {
-			return nil, fmt.Errorf("consumer table: %s has reached the limit of %d SVIDs from different issuers",
+			return 0, fmt.Errorf("consumer table: %s has reached the limit of %d SVIDs from different issuers",
 				c.name(), maxSVIDs)
 		}
+		t.entered++
+		h.number = t.entered
+		last = h.number
 		c.SVIDs = append(c.SVIDs, h)
-		wait = true
+		t.tell()
 	}
-	if !wait {
-		return nil, nil
-	}
-	t.tell()
-	return t.join(), nil
+	return last, nil
 }
 
 // shrink drops the oldest SVID that another from the same issuer outlives. Only each issuer's last expiry matters.
@@ -463,7 +441,9 @@ func (t *Table) Run(ctx context.Context) error {
 	}
 	if b := t.look(t.now(), 0); b != nil {
 		<-b.done
-		return b.err
+		if !disk.Faulty(b.err) {
+			return b.err
+		}
 	}
 	return nil
 }

@@ -480,7 +480,7 @@ func FuzzLoad(f *testing.F) {
 			return
 		}
 		a.State(5)
-		again, _, err := a.encode()
+		again, err := a.encode()
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/durable"
 	"github.com/chancery-project/chancery/internal/api/delivery"
+	"github.com/chancery-project/chancery/internal/lib/disk"
 )
 
 // A process that writes its SVID to a directory stands for the program that reads the files, so it counts after it has
@@ -170,15 +171,19 @@ func (t *Table) saveWriters(data []byte) {
 	if bytes.Equal(data, t.savedWriters) {
 		return
 	}
-	var err error
-	if data != nil {
-		err = durable.Replace(t.writersFile(), data, 0o600)
-	} else if err = durable.RemoveFile(t.writersFile()); errors.Is(err, fs.ErrNotExist) {
-		err = nil
-	}
+	err := disk.Do(t.writersFile(), func() error {
+		if data != nil {
+			return durable.Replace(t.writersFile(), data, 0o600)
+		}
+		if err := durable.RemoveFile(t.writersFile()); !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+		return nil
+	})
 	if err != nil {
 		t.logger.Warn("cannot store the directories of file writers; after a restart, rotations wait for replaced ones",
 			"file", t.writersFile(), "reason", err.Error())
+		t.savedWriters = []byte("unknown") // the change may yet succeed
 		return
 	}
 	t.savedWriters = data

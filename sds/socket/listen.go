@@ -12,6 +12,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/disk"
 	"github.com/chancery-project/chancery/internal/lib/host"
 	"github.com/chancery-project/chancery/internal/lib/sys"
 )
@@ -52,7 +53,7 @@ func ListenWithLock(path, lockFile string) (net.Listener, error) {
 	}
 	ln, err := bind(path)
 	if err != nil {
-		sys.Unlock(lock)
+		disk.Unlock(lock)
 		return nil, err
 	}
 	return &listener{Listener: ln, path: path, lock: lock}, nil
@@ -89,7 +90,7 @@ func (l *listener) Addr() net.Addr { return &net.UnixAddr{Name: l.path, Net: "un
 // each.
 func (l *listener) Close() error {
 	l.remove.Do(func() { sys.Remove(l.path) })
-	return errors.Join(l.Listener.Close(), ignoreClosed(sys.Unlock(l.lock)))
+	return errors.Join(l.Listener.Close(), ignoreClosed(disk.Unlock(l.lock)))
 }
 
 // ignoreClosed makes a second Close of the lock no error, besides the listener's own.
@@ -101,19 +102,11 @@ func ignoreClosed(err error) error {
 }
 
 func hold(path string) (*os.File, error) {
-	f, err := sys.OpenFile(path, os.O_RDWR|os.O_CREATE|sys.OpenNoFollow, 0o600)
-	if err != nil {
-		return nil, fmt.Errorf("opening the lock file: %w", err)
-	}
-	err = sys.TryLock(f)
-	if err == nil {
-		return f, nil
-	}
-	f.Close()
+	f, err := disk.Lock(path, sys.OpenNoFollow)
 	if errors.Is(err, sys.ErrLocked) {
 		return nil, errServed
 	}
-	return nil, fmt.Errorf("locking %s: %w", path, err)
+	return f, err
 }
 
 func bind(path string) (net.Listener, error) {

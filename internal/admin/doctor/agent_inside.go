@@ -3,10 +3,12 @@ package doctor
 import (
 	"context"
 	"fmt"
+	"path/filepath"
 	"time"
 
 	"github.com/chancery-project/chancery/ca/checkup"
 	"github.com/chancery-project/chancery/internal/agent"
+	"github.com/chancery-project/chancery/internal/api/syncwire"
 	"github.com/chancery-project/chancery/internal/lib/backoff"
 )
 
@@ -43,9 +45,24 @@ func (e *agentExam) judgeHealth(h agent.Health) {
 	for _, leaf := range h.SVIDs {
 		e.findings = append(e.findings, judgeSVID(fmt.Sprint(leaf.URIs), leaf.NotBefore, leaf.NotAfter, e.now)...)
 	}
+	e.judgeDelivery(h.Failures)
 	var limits []checkup.Capacity
 	for _, u := range h.Limits {
 		limits = append(limits, checkup.Capacity{Name: u.Name, Used: u.Used, Limit: u.Limit})
 	}
 	e.findings = append(e.findings, checkup.JudgeCapacity(limits)...)
+}
+
+// judgeDelivery judges an agent's counts of its own failures.
+func (e *agentExam) judgeDelivery(failures map[string]float64) {
+	if failures[syncwire.FailedDisk] > 0 {
+		e.found("agent.disk", checkup.Warning, "the agent",
+			"cannot store all of its state; check the disk of %s, or run `chancery status` for the file",
+			filepath.Dir(e.agent.Consumers))
+	}
+	if failures[syncwire.Unserved] > 0 {
+		e.found("agent.undelivered", checkup.Critical, "the agent", "has workloads that did not get a valid SVID")
+	} else if failures[syncwire.Undelivered] > 0 {
+		e.found("agent.undelivered", checkup.Warning, "the agent", "has workloads that did not get their renewed SVID")
+	}
 }

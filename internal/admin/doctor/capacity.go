@@ -18,21 +18,29 @@ import (
 
 const maxMetrics = 16 << 20
 
-var capacitySample = regexp.MustCompile(`^chancery_capacity_(used|limit)\{name="(\w+)"\} (\S+)$`)
+var agentSample = regexp.MustCompile(
+	`^chancery_(?:capacity|agent_delivery)_(used|limit|failing)\{(?:name|kind)="(\w+)"\} (\S+)$`)
 
-// checkCapacity reads the usage of a running agent's limits from its metrics.
+// checkCapacity reads the usage of a running agent's limits, and its failures to deliver, from its metrics.
 func (e *agentExam) checkCapacity(ctx context.Context) {
 	if e.agent.Metrics == "" || strings.HasSuffix(e.agent.Metrics, ":0") { // only the servers can report on it
 		return
 	}
-	limits, err := scrapeCapacity(ctx, e.agent.Metrics)
+	values, err := scrapeAgent(ctx, e.agent.Metrics)
 	if err != nil {
 		e.unchecked("limits of the agent", err)
 	}
+	var limits []checkup.Capacity
+	for _, name := range slices.Sorted(maps.Keys(values["limit"])) {
+		limits = append(limits,
+			checkup.Capacity{Name: name, Used: int64(values["used"][name]), Limit: int64(values["limit"][name])})
+	}
+	e.judgeDelivery(values["failing"])
 	e.findings = append(e.findings, checkup.JudgeCapacity(limits)...)
 }
 
-func scrapeCapacity(ctx context.Context, address string) (all []checkup.Capacity, _ error) {
+// scrapeAgent returns the matches of agentSample, by the last word of the metric and by label.
+func scrapeAgent(ctx context.Context, address string) (map[string]map[string]float64, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+address+"/metrics", nil)
 	if err != nil {
 		return nil, err
@@ -45,19 +53,16 @@ func scrapeCapacity(ctx context.Context, address string) (all []checkup.Capacity
 	if resp.StatusCode != http.StatusOK {
 		return nil, fmt.Errorf("%s: %s", req.URL, resp.Status)
 	}
-	values := map[string]map[string]int64{"used": {}, "limit": {}}
+	values := map[string]map[string]float64{"failing": {}, "used": {}, "limit": {}}
 	lines := bufio.NewScanner(io.LimitReader(resp.Body, maxMetrics))
 	for lines.Scan() {
-		if m := capacitySample.FindStringSubmatch(lines.Text()); m != nil {
+		if m := agentSample.FindStringSubmatch(lines.Text()); m != nil {
 			value, err := strconv.ParseFloat(m[3], 64)
 			if err != nil {
 				return nil, fmt.Errorf("%s: %w", req.URL, err)
 			}
-			values[m[1]][m[2]] = int64(value)
+			values[m[1]][m[2]] = value
 		}
 	}
-	for _, name := range slices.Sorted(maps.Keys(values["limit"])) {
-		all = append(all, checkup.Capacity{Name: name, Used: values["used"][name], Limit: values["limit"][name]})
-	}
-	return all, lines.Err()
+	return values, lines.Err()
 }

@@ -9,17 +9,25 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/chancery-project/chancery/ca/checkup"
+	"github.com/chancery-project/chancery/internal/agent"
 	"github.com/chancery-project/chancery/internal/lib/limits/capacity"
 )
 
-func TestAgentLimitsAreReadFromItsMetrics(t *testing.T) {
+func TestAgentLimitsAndFailuresAreReadFromItsMetrics(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	capacity.Declare(reg, "memory_bytes", func() (used, limit int64) { return 200 << 20, 256 << 20 })
-	agent := httptest.NewServer(promhttp.HandlerFor(reg, promhttp.HandlerOpts{}))
-	defer agent.Close()
-	got, err := scrapeCapacity(t.Context(), agent.Listener.Addr().String())
-	want := []checkup.Capacity{{Name: "memory_bytes", Used: 200 << 20, Limit: 256 << 20}}
-	if err != nil || !slices.Equal(got, want) {
-		t.Errorf("got %v, %v", got, err)
+	failing := prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: "chancery_agent_delivery_failing"}, []string{"kind"})
+	failing.WithLabelValues("disk").Set(1)
+	failing.WithLabelValues("unserved").Set(2)
+	reg.MustRegister(failing)
+	server := httptest.NewServer(promhttp.HandlerFor(reg, promhttp.HandlerOpts{}))
+	defer server.Close()
+	e := &agentExam{agent: new(agent.Settings)}
+	e.agent.Metrics = server.Listener.Addr().String()
+	e.checkCapacity(t.Context())
+	limits := checkup.JudgeCapacity([]checkup.Capacity{{Name: "memory_bytes", Used: 200 << 20, Limit: 256 << 20}})
+	got := e.findings
+	if len(got) != 3 || got[0].ID != "agent.disk" || got[1].ID != "agent.undelivered" || !slices.Equal(got[2:], limits) {
+		t.Errorf("got %v", got)
 	}
 }

@@ -28,6 +28,7 @@ func (in *Installation) AssessMachines(answers []*Answer) {
 	if len(answers) == 0 {
 		return
 	}
+	in.judgeCopies(answers)
 	survey := answers[0].Agents.GetMachines()
 	now := answers[0].State.Time
 	absent := unconnectedEverywhere(answers, now)
@@ -69,6 +70,27 @@ func (in *Installation) AssessMachines(answers []*Answer) {
 		in.unknown("%s not connected, and may be starting: %s", share(unsettled), someMachines(unsettled))
 	} else if len(unsettled) > 0 {
 		in.unknown("%s not seen at the replicas that reported theirs", share(unsettled))
+	}
+}
+
+// judgeCopies reports the enrollments that are in use at several replicas. Each replica reports those among its own
+// agents.
+func (in *Installation) judgeCopies(answers []*Answer) {
+	var copies []string
+	hosts := map[string]string{}
+	for _, a := range answers {
+		for _, x := range a.Agents.GetAgents() {
+			if host, seen := hosts[x.GetLastingEnrollment()]; seen && x.GetLastingEnrollment() != "" {
+				copies = append(copies, fmt.Sprintf("%s at %s and %s", x.GetName(), host, x.GetHost()))
+			}
+		}
+		for _, x := range a.Agents.GetAgents() {
+			hosts[x.GetLastingEnrollment()] = x.GetHost()
+		}
+	}
+	if len(copies) > 0 {
+		in.Findings = append(in.Findings, checkup.Found("machine.copied", checkup.Warning, "some enrollments",
+			"are used by two agents at different replicas: %s", some(copies)))
 	}
 }
 

@@ -128,3 +128,15 @@ func TestPresence(t *testing.T) {
 		t.Error(unknown)
 	}
 }
+
+func TestOneEnrollmentAtTwoReplicas(t *testing.T) {
+	for enrollments, want := range map[[2]string]int{{"a", "a"}: 1, {"a", "b"}: 0, {"a", ""}: 0, {"", ""}: 0} {
+		pair := pairWithMachines()
+		for i, a := range pair {
+			a.Agents.Agents = []*fleetv1.SurveyedAgent{{Key: "machine vm", LastingEnrollment: enrollments[i]}}
+		}
+		if all := fmt.Sprint(Assess(pair, nil).Findings); strings.Count(all, "machine.copied") != want {
+			t.Errorf("%q: %s", enrollments, all)
+		}
+	}
+}

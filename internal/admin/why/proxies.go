@@ -8,6 +8,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
+	"github.com/chancery-project/chancery/internal/api/syncwire"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 )
 
@@ -103,7 +104,13 @@ func (d *diagnosis) checkPrograms() {
 	seen := map[string]bool{} // several replicas may list one consumer
 	for _, a := range d.Answers {
 		for _, failure := range a.GetProgramFailures() {
-			if !seen[failure] {
+			switch {
+			case seen[failure]:
+			case strings.HasPrefix(failure, syncwire.TheAgent+" "):
+				d.add("agent", Problem, "free or repair the disk, or correct the named file", "%s", failure)
+			case strings.Contains(failure, syncwire.LacksSVID):
+				d.add("delivery", Problem, "fix the stated cause; restart a program that hangs", "%s", failure)
+			default:
 				d.add("program", Problem, "correct the program's configuration or its reload", "%s", failure)
 			}
 			seen[failure] = true

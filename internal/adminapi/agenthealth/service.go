@@ -134,6 +134,7 @@ func (s *Service) SurveyAgents(
 		listed[key] = true
 		one := &fleetv1.SurveyedAgent{
 			Key: key, Name: name, Host: limits.Host(a.Remote), Pending: a.Pending, Rejection: a.Rejected,
+			LastingEnrollment: a.LastingEnrollment(),
 		}
 		if since, ok := s.rejecting[key]; ok {
 			one.RejectingFor = durationpb.New(time.Since(since))

@@ -23,7 +23,9 @@ const maxAssurances = 100
 func (s *Service) describePrograms(w *subject, resp *inspectionv1.InspectWorkloadResponse) {
 	ledger := s.config.Agents.Ledger()
 	for _, f := range ledger.Failures() {
-		if w.owns(f.Laggard) && f.Kind != syncwire.FailedRenewal && len(resp.ProgramFailures) < maxWorkloadPrograms {
+		ofNodeAgent := f.Pod == "" && f.PodKey == 0 && f.Node == w.cluster+"/"+w.node
+		concerns := w.owns(f.Laggard) || ofNodeAgent && f.Process == syncwire.TheAgent
+		if concerns && f.Kind != syncwire.FailedRenewal && len(resp.ProgramFailures) < maxWorkloadPrograms {
 			resp.ProgramFailures = append(resp.ProgramFailures, f.Process+" "+f.Why)
 		}
 	}

@@ -23,7 +23,6 @@ import (
 	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/internal/lib/pki/endorsement"
 	"github.com/chancery-project/chancery/internal/lib/strictjson"
-	"github.com/chancery-project/chancery/internal/lib/sys"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/spiffebundle"
 )
@@ -139,10 +138,9 @@ func (b *Bundles) save() {
 	if b.unsaved == nil {
 		return
 	}
-	if b.file.Write(func() ([]byte, error) { return json.Marshal(b.unsaved) }) {
+	// A restart must not bring back a tainted key.
+	if b.file.WriteOrRemove(func() ([]byte, error) { return json.Marshal(b.unsaved) }) {
 		b.unsaved = nil
-	} else {
-		sys.Remove(b.file.Path) // a restart must not bring back a tainted key
 	}
 }
 

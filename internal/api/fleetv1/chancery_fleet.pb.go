@@ -533,9 +533,11 @@ type SurveyedAgent struct {
 	// Because of the failure, a workload has no valid SVID or a new pod would get none.
 	WithoutSvid bool `protobuf:"varint,8,opt,name=without_svid,json=withoutSvid,proto3" json:"without_svid,omitempty"`
 	// Why it is not known whether an SVID that is missing or close to expiry will be issued.
-	Unknown       string `protobuf:"bytes,9,opt,name=unknown,proto3" json:"unknown,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Unknown string `protobuf:"bytes,9,opt,name=unknown,proto3" json:"unknown,omitempty"`
+	// The UID of a machine's enrollment, once the stream is older than one whose agent has left it can become.
+	LastingEnrollment string `protobuf:"bytes,10,opt,name=lasting_enrollment,json=lastingEnrollment,proto3" json:"lasting_enrollment,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *SurveyedAgent) Reset() {
@@ -627,6 +629,13 @@ func (x *SurveyedAgent) GetWithoutSvid() bool {
 func (x *SurveyedAgent) GetUnknown() string {
 	if x != nil {
 		return x.Unknown
+	}
+	return ""
+}
+
+func (x *SurveyedAgent) GetLastingEnrollment() string {
+	if x != nil {
+		return x.LastingEnrollment
 	}
 	return ""
 }
@@ -834,7 +843,7 @@ const file_chancery_fleet_proto_rawDesc = "" +
 	"agent_host\x18\a \x01(\tR\tagentHost\x12\x1f\n" +
 	"\vagent_svids\x18\b \x01(\x04R\n" +
 	"agentSvids\x12\x18\n" +
-	"\apending\x18\t \x01(\x04R\apending\"\x98\x02\n" +
+	"\apending\x18\t \x01(\x04R\apending\"\xc7\x02\n" +
 	"\rSurveyedAgent\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -844,7 +853,9 @@ const file_chancery_fleet_proto_rawDesc = "" +
 	"\rrejecting_for\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\frejectingFor\x12\x18\n" +
 	"\afailure\x18\a \x01(\tR\afailure\x12!\n" +
 	"\fwithout_svid\x18\b \x01(\bR\vwithoutSvid\x12\x18\n" +
-	"\aunknown\x18\t \x01(\tR\aunknown\"\xd7\x01\n" +
+	"\aunknown\x18\t \x01(\tR\aunknown\x12-\n" +
+	"\x12lasting_enrollment\x18\n" +
+	" \x01(\tR\x11lastingEnrollment\"\xd7\x01\n" +
 	"\rExpectedAgent\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +

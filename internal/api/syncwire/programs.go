@@ -42,5 +42,17 @@ const (
 // Failures lists them.
 var Failures = []string{FailedProbe, FailedHandshake, FailedReload, FailedUpdate, FailedRenewal, Expiring, Expired}
 
+// The values of ReportedProgram.failure that concern the agent itself.
+const (
+	FailedDisk  = "disk"        // it cannot write one of its files
+	Undelivered = "undelivered" // a connected consumer lacks the current SVID
+	Unserved    = "unserved"    // and has no valid one
+
+	// TheAgent is the ReportedProgram.name of a failure that concerns all its workloads.
+	TheAgent = "the agent"
+	// LacksSVID begins ReportedProgram.why for a consumer.
+	LacksSVID = "lacks the agent's current SVID: "
+)
+
 // MaxPrograms limits ConsumersState.programs.
 const MaxPrograms = 50

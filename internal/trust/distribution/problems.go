@@ -40,16 +40,25 @@ func (d Distributor) Problems() (out []*chanceryv1.GetStatusResponse_Problem) {
 		}
 	}
 	return slices.Concat(out, d.revocationProblems(), d.siblingProblems(), d.fallbackProblems(), d.programProblems(),
+		health.Bad("machine.copied", "some enrollments", "are used by two agents", d.hub.Copies()...),
 		forgottenProblems(d.state(), now))
 }
 
-// programProblems checks that programs use their SVIDs and roots. A renewal that fails is already a finding of its
-// agent.
+// programProblems checks that agents deliver, and that programs use their SVIDs and roots. A renewal that fails is
+// already a finding of its agent.
 func (d Distributor) programProblems() []*health.Result {
-	var cases []string
+	var cases, disks, undelivered, unserved []string
 	expired := false
 	for _, f := range d.ledger.Failures() {
-		if f.Kind != syncwire.FailedRenewal {
+		switch f.Kind {
+		case syncwire.FailedRenewal:
+		case syncwire.FailedDisk:
+			disks = append(disks, f.String())
+		case syncwire.Undelivered:
+			undelivered = append(undelivered, f.String())
+		case syncwire.Unserved:
+			unserved = append(unserved, f.String())
+		default:
 			cases = append(cases, f.String())
 			expired = expired || f.Kind == syncwire.Expired
 		}
@@ -58,5 +67,11 @@ func (d Distributor) programProblems() []*health.Result {
 	if expired {
 		all[0].Critical = true
 	}
-	return append(all, health.Unknown("whether some programs have the newest roots", d.ledger.Untested()...)...)
+	lacking := health.Bad("agent.undelivered", "some workloads", "do not get their SVIDs",
+		slices.Concat(unserved, undelivered)...)
+	if len(unserved) > 0 {
+		lacking[0].Critical = true
+	}
+	return slices.Concat(all, lacking, health.Bad("agent.disk", "some agents", "cannot use their disks", disks...),
+		health.Unknown("whether some programs have the newest roots", d.ledger.Untested()...))
 }

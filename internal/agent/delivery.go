@@ -1,0 +1,55 @@
+package agent
+
+import (
+	"context"
+	"time"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/api/syncwire"
+	"github.com/chancery-project/chancery/internal/lib/clock"
+	"github.com/chancery-project/chancery/internal/lib/disk"
+	"github.com/chancery-project/chancery/sds"
+)
+
+// deliveryInterval is how often the agent checks its delivery, and repeats failed writes.
+const deliveryInterval = 3 * time.Second
+
+// deliveryWatch finds what keeps the agent's SVIDs from its workloads, or would without a server.
+type deliveryWatch struct {
+	files  disk.Prefixes
+	server *sds.Server
+	socket func() error
+}
+
+// ownFiles selects the files that the agent writes.
+func (s *Settings) ownFiles() disk.Prefixes {
+	all := disk.Prefixes{s.Consumers, s.Bundle, s.AddrFile}
+	if s.Cache != nil {
+		all = append(all, s.Cache.File, s.Cache.KeyFile)
+	}
+	if s.Node != nil {
+		all = append(all, s.Node.StateDir+"/")
+	}
+	if s.Machine != nil {
+		all = append(all, s.Machine.StateDir+"/")
+	}
+	return all
+}
+
+// run adds the failures to the agent's reports until ctx is canceled.
+func (d deliveryWatch) run(ctx context.Context, p *programs) {
+	for range clock.Ticks(ctx, deliveryInterval) {
+		all := d.server.Undelivered()
+		add := func(kind, what string, err error) {
+			if err != nil {
+				all = append(all,
+					&chanceryv1.ReportedProgram{Name: syncwire.TheAgent, Failure: kind, Why: what + err.Error()})
+			}
+		}
+		add(syncwire.FailedDisk, "cannot store its state: ", d.files.Retry())
+		add(syncwire.Unserved, "cannot serve new workloads: ", d.socket())
+		p.mu.Lock()
+		p.delivery = all
+		p.mu.Unlock()
+	}
+}

@@ -1,0 +1,101 @@
+package consumers
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"time"
+
+	"github.com/chancery-project/chancery/internal/lib/notify"
+)
+
+const (
+	// writeTime is how long an SVID waits for the disk before a server is asked to record it.
+	writeTime = 2 * time.Second
+	// journalTime limits the wait for that server.
+	journalTime = 3 * time.Second
+)
+
+// progress says which SVIDs may be sent. They are numbered as they enter the table, and each write or report covers all
+// that have entered.
+type progress struct {
+	entered, stored  uint64
+	asked, journaled uint64         // of and by a server
+	advanced         notify.Guarded // stored or journaled has risen
+	standIn          []byte         // nil until a server is first asked
+	reported         bool           // Unrecorded has been called, so a server may answer
+}
+
+func (p *progress) covers(number uint64) bool { return number <= max(p.stored, p.journaled) }
+
+// Hand records SVIDs that are about to be sent, and returns once they are on disk or in a server's journal. After an
+// error they must not be sent.
+func (s *Stream) Hand(ctx context.Context, svids []SVID) (err error) {
+	t := s.table
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	defer func() { s.withheld = err }()
+	before := t.entered
+	last, err := t.enter(s.of, svids)
+	if err != nil || t.covers(last) || t.await(ctx, last, t.join().done, writeTime) {
+		return err
+	}
+	if t.standIn == nil {
+		t.standIn = make([]byte, len(t.id))
+		rand.Read(t.standIn)
+	}
+	t.asked = t.entered
+	t.tell()
+	firstTry := last > before // a retry must not keep holding up the stream's roots
+	if firstTry && t.reported && t.await(ctx, last, nil, journalTime) {
+		return nil
+	}
+	return fmt.Errorf("the consumer table %s cannot be written, and no server has recorded the SVID instead", t.file)
+}
+
+// await reports whether an SVID is covered before done is closed or the limit passes. It releases mu meanwhile.
+func (t *Table) await(ctx context.Context, number uint64, done <-chan struct{}, limit time.Duration) bool {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	for !t.covers(number) && ctx.Err() == nil {
+		advanced := t.advanced.Next()
+		t.mu.Unlock()
+		select {
+		case <-advanced:
+		case <-ctx.Done():
+		case <-done:
+			cancel()
+		}
+		t.mu.Lock()
+	}
+	return t.covers(number)
+}
+
+// setStored records a successful write. mu is held.
+func (t *Table) setStored(number uint64) {
+	if t.asked > t.stored {
+		t.tell()
+	}
+	t.saved = time.Now()
+	t.stored = number
+	t.advanced.Notify()
+}
+
+// Unrecorded returns ConsumersState.stand_in and unrecorded for the State that is read next.
+func (t *Table) Unrecorded() (standIn []byte, number uint64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.reported = true
+	if t.asked > t.stored {
+		number = t.asked
+	}
+	return t.standIn, number
+}
+
+// Journaled records that a server has taken over the report with a number from Unrecorded.
+func (t *Table) Journaled(number uint64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.journaled = max(t.journaled, min(number, t.asked))
+	t.advanced.Notify()
+}

@@ -154,6 +154,20 @@ func (s *sim) failSource(c *site, args []string) bool {
 	return s.switchOff(f, &c.Source.Switch, args[0], args[1])
 }
 
+// FillDisk makes the writes in a directory fail until free is called. A test file sets it, because only those may
+// inject such faults.
+var FillDisk func(dir string) (free func())
+
+// fillDisk fills an agent's disk. It has no lag, because it excuses nothing.
+func (s *sim) fillDisk(args []string) bool {
+	w := s.workloadOn(args[0])
+	name := "fill-disk " + args[0]
+	if w == nil || s.suffers(name) {
+		return false
+	}
+	return s.begin(&fault{name: name, site: w.site, host: w.Agent.Host, end: FillDisk(w.Agent.Dir)}, args[1])
+}
+
 // loseDisk loses a host's disk, and recovers as docs/reference/recovery.md says.
 func (s *sim) loseDisk(args []string) bool {
 	c, h := s.host(args[0])

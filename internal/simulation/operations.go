@@ -134,6 +134,7 @@ func faultOperations() []operation {
 	return []operation{
 		{"kill", "<host> <duration>", "kill", (*sim).kill},
 		{"lose-disk", "<host>", "lost disk", (*sim).loseDisk},
+		{"fill-disk", "<agent> <duration>", "", (*sim).fillDisk},
 		{"lose-store", "<ca>", "lost store", at((*sim).loseStore)},
 		{"partition", "<host|ca> <duration>", "partition", (*sim).partition},
 		{"fail-store", "<replica|ca> <fault> <duration>", "failing store", (*sim).failStore},

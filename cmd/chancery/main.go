@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"os"
 	"os/signal"
 	"runtime/debug"
@@ -66,6 +67,7 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 }
 
 func execute(ctx context.Context, cmd *cobra.Command, args []string, stdin io.Reader, stdout, stderr io.Writer) int {
+	ownsProcess := stderr == os.Stderr
 	if isPlugin(os.Args[0]) {
 		stderr = asPlugin(cmd, stderr)
 	}
@@ -74,19 +76,29 @@ func execute(ctx context.Context, cmd *cobra.Command, args []string, stdin io.Re
 	cmd.SetOut(stdout)
 	cmd.SetErr(stderr)
 	handleRepeatedFlags(cmd, args)
-	executed, err := cmd.ExecuteContextC(notice.With(ctx, "", noticePrinter(stderr)))
-	switch {
-	case err == nil:
-		return 0
-	case ctx.Err() != nil && errors.Is(err, context.Canceled):
-		fmt.Fprintln(stderr, "chancery: interrupted")
-	case errors.Is(err, process.ErrNoConfig) && os.Getenv(cli.AdminEnv) != "" && hostOnlyError(executed) != nil:
-		fmt.Fprintf(stderr, "chancery: %s is set, but %v\n", cli.AdminEnv, hostOnlyError(executed))
-	case errors.Is(err, process.ErrNoConfig) && usesServer(executed):
-		fmt.Fprintf(stderr, "chancery: %v, or set %s\n", err, cli.ConfigEnv)
-	default:
-		fmt.Fprintf(stderr, "chancery: %v\n", err)
+	prepare := cmd.PersistentPreRunE
+	cmd.PersistentPreRunE = func(cmd *cobra.Command, args []string) error {
+		cmd.SetContext(notice.With(ctx, "", noticePrinter(cmd)))
+		if ownsProcess {
+			startService(cmd)
+		}
+		return prepare(cmd, args)
 	}
+	defer process.FlushLogs()
+	executed, err := cmd.ExecuteContextC(ctx)
+	if err == nil {
+		return 0
+	}
+	message := err.Error()
+	switch {
+	case ctx.Err() != nil && errors.Is(err, context.Canceled):
+		message = "interrupted"
+	case errors.Is(err, process.ErrNoConfig) && os.Getenv(cli.AdminEnv) != "" && hostOnlyError(executed) != nil:
+		message = fmt.Sprintf("%s is set, but %v", cli.AdminEnv, hostOnlyError(executed))
+	case errors.Is(err, process.ErrNoConfig) && usesServer(executed):
+		message += ", or set " + cli.ConfigEnv
+	}
+	say(executed, slog.LevelError, "chancery:", message)
 	if e, ok := errors.AsType[*cli.ExitError](err); ok {
 		return e.Code
 	}
@@ -94,7 +106,7 @@ func execute(ctx context.Context, cmd *cobra.Command, args []string, stdin io.Re
 }
 
 // noticePrinter prints each notice once. A command may repeat a call, or ask several replicas at the same time.
-func noticePrinter(w io.Writer) func(string) {
+func noticePrinter(cmd *cobra.Command) func(string) {
 	var mu sync.Mutex
 	printed := map[string]bool{}
 	return func(text string) {
@@ -102,7 +114,7 @@ func noticePrinter(w io.Writer) func(string) {
 		defer mu.Unlock()
 		if !printed[text] {
 			printed[text] = true
-			fmt.Fprintln(w, "Note:", process.Printable(text))
+			say(cmd, slog.LevelInfo, "Note:", process.Printable(text))
 		}
 	}
 }

@@ -2,8 +2,10 @@ package process
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"io"
+	"os"
 	"os/signal"
 	"sync"
 	"sync/atomic"
@@ -20,10 +22,14 @@ const (
 	flushTime = 2 * time.Second
 )
 
+// brokenPipes is never read. SIGPIPE is caught, because child processes would inherit an ignored signal.
+var brokenPipes = make(chan os.Signal, 1)
+
 // LossyWriter passes whole lines to a writer that may block or fail, and never does either itself. Where it has dropped
 // lines, it writes a JSON record with their number.
 type LossyWriter struct {
 	out    io.Writer
+	limit  int          // replaces maxQueuedOutput
 	untold atomic.Int64 // lines that the reader has neither got nor been told of
 
 	mu       sync.Mutex // guards the rest
@@ -39,7 +45,7 @@ type LossyWriter struct {
 // NewLossyWriter returns a writer to out. It counts the lines that an earlier process has left as dropped. From then
 // on, a closed pipe no longer ends the process.
 func NewLossyWriter(out io.Writer, left int64) *LossyWriter {
-	signal.Ignore(syscall.SIGPIPE)
+	signal.Notify(brokenPipes, syscall.SIGPIPE)
 	w := &LossyWriter{out: out, gap: left}
 	w.untold.Store(left)
 	w.countDropped(left)
@@ -52,7 +58,7 @@ func (w *LossyWriter) Write(lines []byte) (int, error) {
 	defer w.mu.Unlock()
 	n := int64(bytes.Count(lines, []byte("\n")))
 	w.untold.Add(n)
-	if len(w.queue) < maxQueuedOutput {
+	if len(w.queue) < cmp.Or(w.limit, maxQueuedOutput) {
 		w.queue = append(w.queue, lines...)
 	} else {
 		w.overflow += n
@@ -126,14 +132,22 @@ func (w *LossyWriter) Dropped() (int64, time.Time) {
 
 // Flush waits briefly for the queued lines, and returns how many it leaves without a trace.
 func (w *LossyWriter) Flush() (left int64) {
+	w.await(flushTime)
+	return w.untold.Load()
+}
+
+// await reports whether the queue has become empty within a time.
+func (w *LossyWriter) await(limit time.Duration) bool {
 	w.mu.Lock()
 	done := w.writing
 	w.mu.Unlock()
-	if done != nil {
-		select {
-		case <-done:
-		case <-time.After(flushTime):
-		}
+	if done == nil {
+		return true
 	}
-	return w.untold.Load()
+	select {
+	case <-done:
+		return true
+	case <-time.After(limit):
+		return false
+	}
 }

@@ -29,11 +29,6 @@ func Command() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if settings.AuditStdout { // one slow reader may get both streams, as under systemd
-				stderr := process.NewLossyWriter(cmd.ErrOrStderr(), 0)
-				defer stderr.Flush()
-				logger, _ = logs.Logger(stderr) // the flags are valid
-			}
 			settings.SetDoctor(doctor.Inside)
 			err = server.Serve(cmd.Context(), settings, logger)
 			if errors.Is(err, backoff.ErrLockout) {

@@ -30,7 +30,10 @@ func (c Command) Reload(ctx context.Context, _ time.Time) error {
 		return strings.HasPrefix(v, PasswordEnv+"=") || strings.HasPrefix(v, "NOTIFY_SOCKET=")
 	})
 	cmd.Stdout = c.Output
-	cmd.Stderr = c.Output
+	if log, ok := c.Output.(interface{ ForChild() io.Writer }); ok {
+		cmd.Stdout = log.ForChild()
+	}
+	cmd.Stderr = cmd.Stdout
 	cmd.WaitDelay = time.Second
 	killGroupOnCancel(cmd)
 	switch err := cmd.Run(); {

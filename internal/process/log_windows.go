@@ -1,0 +1,5 @@
+package process
+
+import "os"
+
+func writable(*os.File) bool { return true }

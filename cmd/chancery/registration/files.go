@@ -15,7 +15,7 @@ import (
 // expand replaces each directory with the files below it. One without any is an error, because of --prune.
 func expand(names []string) (files []string, _ error) {
 	for _, name := range names {
-		if name == "-" || !isDir(name) {
+		if info, err := os.Stat(name); name == "-" || err != nil || !info.IsDir() { // reading it reports the error
 			files = append(files, name)
 			continue
 		}
@@ -30,11 +30,6 @@ func expand(names []string) (files []string, _ error) {
 	return files, nil
 }
 
-func isDir(path string) bool {
-	info, err := os.Stat(path)
-	return err == nil && info.IsDir()
-}
-
 // filesBelow follows links, and skips hidden entries such as .git. parents are the resolved directories above dir.
 func filesBelow(dir string, parents []string) (files []string, _ error) {
 	resolved, err := filepath.EvalSymlinks(dir)
@@ -43,9 +38,12 @@ func filesBelow(dir string, parents []string) (files []string, _ error) {
 	}
 	entries, err := os.ReadDir(dir)
 	for _, e := range entries {
-		switch path := filepath.Join(dir, e.Name()); {
+		path := filepath.Join(dir, e.Name())
+		switch info, err := os.Stat(path); {
 		case strings.HasPrefix(e.Name(), "."):
-		case isDir(path):
+		case err != nil: // such as a broken link, which may stand for a directory
+			return nil, err
+		case info.IsDir():
 			below, err := filesBelow(path, append(parents, resolved))
 			if err != nil {
 				return nil, err
@@ -60,7 +58,7 @@ func filesBelow(dir string, parents []string) (files []string, _ error) {
 
 // read joins the files.
 func (a *applyFlags) read(stdin io.Reader, parents map[string]regfile.Target) (*regfile.File, error) {
-	all := new(regfile.File)
+	var all regfile.Input
 	for _, name := range a.files {
 		var data []byte
 		var err error
@@ -73,18 +71,13 @@ func (a *applyFlags) read(stdin io.Reader, parents map[string]regfile.Target) (*
 		if err != nil {
 			return nil, err
 		}
-		f, err := regfile.Parse(data, parents)
-		if err != nil {
+		prefix := ""
+		if len(a.files) > 1 {
+			prefix = strings.ToValidUTF8(name, "?") + ", "
+		}
+		if err := all.Add(prefix, data); err != nil {
 			return nil, fmt.Errorf("%s: %w", name, err)
 		}
-		for _, e := range f.Entries {
-			if len(a.files) > 1 {
-				e.Source = strings.ToValidUTF8(name, "?") + ", " + e.Source
-			}
-		}
-		all.Entries = append(all.Entries, f.Entries...)
-		all.Notes = append(all.Notes, f.Notes...)
-		all.Unsupported = append(all.Unsupported, f.Unsupported...)
 	}
-	return all, nil
+	return all.Convert(parents)
 }

@@ -23,7 +23,7 @@ import (
 )
 
 const (
-	// MaxSize limits a file, in bytes.
+	// MaxSize limits an Input, in bytes.
 	MaxSize = 32 << 20
 	// maxNodes limits the keys and items of a JSON file. An entry of SPIRE's has about 50.
 	maxNodes = 3_000_000
@@ -40,43 +40,59 @@ type File struct {
 	Unsupported []string
 }
 
-// Parse reads a file. parents maps the parent IDs of SPIRE's entries to their targets, and may be nil.
+// Input joins files into one, with the limits of one. SPIRE's entries refer to each other, so they are converted last.
+type Input struct {
+	own   []*pb.FileEntry
+	spire []*spireEntry
+	size  int
+}
+
+// Parse is for an Input of one file.
 func Parse(data []byte, parents map[string]Target) (*File, error) {
-	documents, err := split(data)
-	if err != nil {
+	var in Input
+	if err := in.Add("", data); err != nil {
 		return nil, err
 	}
-	var f File
+	return in.Convert(parents)
+}
+
+// Add reads a file. Messages name its entries with the prefix.
+func (in *Input) Add(prefix string, data []byte) error {
+	in.size += len(data)
+	if in.size > MaxSize {
+		return fmt.Errorf("the files together are larger than %d bytes; apply them in parts", MaxSize)
+	}
+	documents, err := split(data)
+	if err != nil {
+		return err
+	}
 	var own, spire []jsontext.Value
 	listed := false
 	for _, d := range documents {
 		a, b, err := itemsOf(d)
 		if err != nil {
-			return nil, err
+			return err
 		}
 		own = append(own, a...)
 		spire = append(spire, b...)
 		listed = listed || a != nil || b != nil
 	}
-	switch n := len(own) + len(spire); {
+	switch n := len(in.own) + len(in.spire) + len(own) + len(spire); {
 	case !listed:
-		return nil, errors.New("the file is empty; to declare no registrations, write `registrations: []`")
+		return errors.New("the file is empty; to declare no registrations, write `registrations: []`")
 	case n > pb.MaxEntries:
-		return nil, fmt.Errorf("the file has %d entries; the limit is %d", n, pb.MaxEntries)
+		return fmt.Errorf("the input has %d entries with this file; the limit is %d", n, pb.MaxEntries)
 	}
 	for i, item := range own {
 		q, err := parseItem(item)
 		if err != nil {
-			return nil, fmt.Errorf("entry %d: %w", i+1, err)
+			return fmt.Errorf("entry %d: %w", i+1, err)
 		}
-		f.Entries = append(f.Entries, &pb.FileEntry{
-			Source: fmt.Sprintf("entry %d (%.100s)", i+1, q.GetSpiffeId()), Registration: q,
+		in.own = append(in.own, &pb.FileEntry{
+			Source: fmt.Sprintf("%sentry %d (%.100s)", prefix, i+1, q.GetSpiffeId()), Registration: q,
 		})
 	}
-	if err := f.addSPIRE(spire, parents); err != nil {
-		return nil, err
-	}
-	return &f, nil
+	return in.addSPIRE(prefix, spire)
 }
 
 // split returns the documents of a file as JSON. A JSON file bypasses the YAML parser, which takes far more memory.

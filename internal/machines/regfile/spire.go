@@ -97,8 +97,9 @@ type spireEntry struct {
 
 	Attributes map[string]jsontext.Value `json:"additional_attributes"`
 
-	raw   jsontext.Value
-	index int // in the file
+	raw    jsontext.Value
+	index  int    // in the file
+	prefix string // names the file
 }
 
 // decodedFields are the fields of spireEntry, and those that only describe the record.
@@ -139,9 +140,9 @@ var selectorTypes = map[string]string{
 
 func (e *spireEntry) String() string {
 	if e.ID == "" {
-		return fmt.Sprintf("entries[%d] (%.100s)", e.index, e.SPIFFEID.Path)
+		return fmt.Sprintf("%sentries[%d] (%.100s)", e.prefix, e.index, e.SPIFFEID.Path)
 	}
-	return fmt.Sprintf("entry %.60s (%.100s)", e.ID, e.SPIFFEID.Path)
+	return fmt.Sprintf("%sentry %.60s (%.100s)", e.prefix, e.ID, e.SPIFFEID.Path)
 }
 
 // namesNodes reports whether the entry gives agents another ID, for other entries to have as their parent.
@@ -153,11 +154,10 @@ func (e *spireEntry) namesOneNode() bool {
 		strings.Contains(e.Selectors[0].Value, spireAgents)
 }
 
-// addSPIRE converts SPIRE's entries.
-func (f *File) addSPIRE(items []jsontext.Value, given map[string]Target) error {
-	entries := make([]*spireEntry, len(items))
+// addSPIRE decodes SPIRE's entries.
+func (in *Input) addSPIRE(prefix string, items []jsontext.Value) error {
 	for i, item := range items {
-		e := &spireEntry{raw: item, index: i}
+		e := &spireEntry{raw: item, index: i, prefix: prefix}
 		err := yamldoc.DecodingError(json.Unmarshal(item, e))
 		if err == nil && (e.SPIFFEID.Path == "" || e.Parent.Path == "") {
 			err = errors.New("spiffe_id or parent_id is missing")
@@ -166,16 +166,24 @@ func (f *File) addSPIRE(items []jsontext.Value, given map[string]Target) error {
 			return fmt.Errorf("entries[%d]: %w; expected the output of `spire-server entry show -output json`, or "+
 				"a file for `spire-server entry create -data`", i, err)
 		}
-		entries[i] = e
+		in.spire = append(in.spire, e)
 		e.ID = cmp.Or(e.ID, e.EntryID)
 	}
+	return nil
+}
+
+// Convert returns the registrations of all files. given maps the parent IDs of SPIRE's entries to their targets, and may
+// be nil.
+func (in *Input) Convert(given map[string]Target) (*File, error) {
+	f := &File{Entries: in.own}
+	entries := in.spire
 	// SPIRE's agents give a workload its SVIDs in this order, so it keeps its default.
 	slices.SortStableFunc(entries, func(a, b *spireEntry) int { return strings.Compare(a.ID, b.ID) })
 	p := newParents(entries, given)
 	for _, parent := range slices.Sorted(maps.Keys(given)) {
 		isChild := func(e *spireEntry) bool { return e.Parent.Path == parent }
 		if len(entries) > 0 && !slices.ContainsFunc(entries, isChild) {
-			return fmt.Errorf("--parent: no entry has the parent %s", parent)
+			return nil, fmt.Errorf("--parent: no entry has the parent %s", parent)
 		}
 	}
 	for _, e := range entries {
@@ -192,7 +200,7 @@ func (f *File) addSPIRE(items []jsontext.Value, given map[string]Target) error {
 			f.Notes = append(f.Notes, fmt.Sprintf("%s: %s", e, note))
 		}
 	}
-	return nil
+	return f, nil
 }
 
 // addEntry adds an entry's registration, if it needs one, and returns how the result differs.

@@ -33,9 +33,9 @@ func TestCommandsAskThreeReplicas(t *testing.T) {
 	local.expect("log prove "+serials[1], 0, `signed a tree`)
 	local.expect("log events --event started", 0, `ca-3`)
 	local.expect("log audit --against agents", 0, `^3 agents serve 3 certificates; 0 of`)
-	local.expect("status", 0, ` 3 issued and 0 refused in the last hour$`)
+	local.expect("status", 0, ` 3 issued and 0 refused in the last hour \(one replica started .* ago\)$`)
 	viewer.expect("log verify --admin tls://"+first.adminAddress(), 0, `(?s)clean.*clean.*clean`)
-	if o := viewer.run("status"); !strings.Contains(o.stdout, " 3 issued and 0 refused in the last hour\n") {
+	if o := viewer.run("status"); !strings.Contains(o.stdout, " 3 issued and 0 refused in the last hour (one ") {
 		t.Errorf("status: %+v", o)
 	}
 	if o := viewer.expect("policy status", 0, `foo/reads: accepted`); strings.Count(o.stdout, "foo/reads") != 1 ||
@@ -72,10 +72,11 @@ func TestCommandsAskThreeReplicas(t *testing.T) {
 	viewer.expect("revoke list", 2, `INCOMPLETE: .*the agents of `+silent)
 	viewer.expect("revoke "+revoked+"web --dry-run", 2, `would affect 2 certificates in the logs that were searched(?s:.*)`+silent)
 	viewer.expect("policy status", 0, `^unknown: the proxies of `+silent)
-	viewer.expect("status", 2, ` 2 issued and 0 refused in the last hour; without replica ca-3$`)
+	viewer.expect("status", 2, ` 2 issued and 0 refused in the last hour \(.*\); without replica ca-3$`)
 	local.expect("revoke "+revoked+"web --dry-run", 2, `^Unknown: the certificates and the agents of replica ca-3`)
 	local.expect("policy check", 0, `workloads that only their agents report are missing for replica ca-3`)
 	local.expect("policy status", 0, `^unknown: the proxies of replica ca-3`)
 	local.expect("log search "+serials[2], 2, `cannot ask replica ca-3: .*refused(?s:.*)INCOMPLETE`)
+	local.expect("svid list -o json", 2, `"listIncomplete": true`)
 	local.expect("svid list", 2, `INCOMPLETE: the SVIDs of replica ca-3`)
 }

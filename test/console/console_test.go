@@ -175,7 +175,7 @@ func (s *scenario) markup(t *testing.T) {
 	s.reloadUntil(t, "refusals", markup[:20])
 	s.audit(t, "refusals")
 	s.open(t, "")
-	s.shows(t, `.warning:has(a[href$="refusals"])`, "Refused in the last hour")
+	s.shows(t, `.warning:has(a[href$="refusals"])`, "Refused since the start")
 	s.shows(t, "#problems", "the CA has refused")
 	quoted := url.QueryEscape(`">` + markup)
 	for name, page := range map[string]string{

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/checkup"
+	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
 	"github.com/chancery-project/chancery/internal/lib/text"
 )
 
@@ -34,8 +35,16 @@ func (w summary) brief(s *checkup.State) {
 	}
 	w.agents(s)
 	if r, where := w.requests(s); r != nil {
-		w.row("requests", "%d issued and %d refused in the last hour%s", r.Issued.Hour, r.Refused.Hour, where)
+		w.row("requests", "%d issued and %d refused %s%s", r.Issued.Hour, r.Refused.Hour, w.period(s), where)
 	}
+}
+
+// period names the time that the hourly counts cover.
+func (w summary) period(s *checkup.State) string {
+	if w.all != nil && w.all.Period != "" {
+		return w.all.Period
+	}
+	return adminstatus.Period(s)
 }
 
 func expiry(c *checkup.Certificate) string {

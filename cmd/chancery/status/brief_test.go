@@ -55,7 +55,7 @@ agents           3 connected, 3 with the latest roots and CRLs
 nodes            3 of 3 connected
 machines         1 of 2 connected
 federated peers  1 of 1 answered
-requests         900 issued and 2 refused in the last hour
+requests         900 issued and 2 refused since the start 0 s ago
 `
 	if out.String() != want {
 		t.Errorf("got\n%swant\n%s", &out, want)

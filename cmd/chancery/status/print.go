@@ -39,10 +39,10 @@ func (w summary) print(s *checkup.State) {
 	w.certificates(s)
 	w.keys(s)
 	if r, where := w.requests(s); r != nil {
-		w.row("issued", "%s%s", countOf(r.Issued), where)
-		w.row("refused", "%s%s", countOf(r.Refused), where)
+		w.row("issued", "%s%s", countOf(w.period(s), r.Issued), where)
+		w.row("refused", "%s%s", countOf(w.period(s), r.Refused), where)
 		for _, reason := range slices.Sorted(maps.Keys(r.Reasons)) {
-			w.row("refused", "%s: %s", reason, countOf(r.Reasons[reason]))
+			w.row("refused", "%s: %s", reason, countOf(w.period(s), r.Reasons[reason]))
 		}
 	}
 	if c := s.CRLs; c != nil {
@@ -269,8 +269,11 @@ func describeReplica(now time.Time, r *checkup.Replica) string {
 	return strings.Join(parts, ", ")
 }
 
-func countOf(c checkup.Count) string {
-	return fmt.Sprintf("%d in the last minute, %d in the last hour, %d since startup", c.Minute, c.Hour, c.Total)
+func countOf(period string, c checkup.Count) string {
+	if !strings.HasPrefix(period, adminstatus.WholeHour) {
+		return fmt.Sprintf("%d in the last minute, %d %s", c.Minute, c.Total, period)
+	}
+	return fmt.Sprintf("%d in the last minute, %d %s, %d since startup", c.Minute, c.Hour, period, c.Total)
 }
 
 func orError(why string) string {

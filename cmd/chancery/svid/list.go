@@ -31,6 +31,8 @@ type listed struct {
 	Cluster  string    `json:"cluster,omitempty"`
 	Pod      string    `json:"pod,omitempty"`
 	Node     string    `json:"node,omitempty"`
+
+	ListIncomplete bool `json:"listIncomplete,omitempty"`
 }
 
 func listCommand() *cobra.Command {
@@ -53,7 +55,7 @@ func listCommand() *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("svid list: %w", err)
 			}
-			if err := printListed(cmd.OutOrStdout(), format, svids); err != nil || len(missing) == 0 {
+			if err := printListed(cmd.OutOrStdout(), format, svids, len(missing) > 0); err != nil || len(missing) == 0 {
 				return err
 			}
 			return &cli.ExitError{Code: 2, Err: fmt.Errorf("svid list: INCOMPLETE: %s", strings.Join(missing, "; "))}
@@ -64,12 +66,13 @@ func listCommand() *cobra.Command {
 	return cmd
 }
 
-func printListed(out io.Writer, format string, svids []*operatorv1.ListedSVID) error {
+func printListed(out io.Writer, format string, svids []*operatorv1.ListedSVID, incomplete bool) error {
 	all := make([]listed, len(svids))
 	for i, x := range svids {
 		all[i] = listed{
 			NotAfter: x.NotAfter.AsTime(), SPIFFEID: x.SpiffeId, Subject: x.Subject, Serial: hex.EncodeToString(x.Serial),
 			Via: cmp.Or(x.Via, "absent"), Revoked: x.Revoked, Cluster: x.Cluster, Pod: x.Pod, Node: x.Node,
+			ListIncomplete: incomplete,
 		}
 	}
 	if format == "json" {

@@ -34,12 +34,17 @@ func dialRelayed(ctx context.Context, through Target, direct []*Conn) (relayed [
 	}
 	conns, errs := Parallel(ctx, others, relayTimeout, dial)
 	for i, err := range errs {
-		if err == nil {
+		why := status.Convert(err).Message()
+		switch status.Code(err) {
+		case codes.OK:
 			relayed = append(relayed, conns[i])
-		} else if status.Code(err) != codes.Unimplemented {
-			notice.Tell(ctx, fmt.Sprintf("The server cannot ask replica %s: %s.", others[i].GetName(),
-				status.Convert(err).Message()))
+			continue
+		case codes.Unimplemented:
+			why = "one of them runs an earlier release; name all replicas in --admin tls://, or use `kubectl chancery`"
+		case codes.DeadlineExceeded:
+			why = "it does not answer; check that it runs, and that the servers can reach each other"
 		}
+		notice.Tell(ctx, fmt.Sprintf("The server cannot ask replica %s: %s.", others[i].GetName(), why))
 	}
 	return relayed
 }

@@ -167,8 +167,7 @@ func Ask[T any](
 	case all.Failure != nil:
 		s.Failed = append(s.Failed, didNotAnswer(list, all.Failure))
 	default:
-		s.Unasked = []string{"replica " + list + ", which this address does not reach; name all replicas in " +
-			"--admin tls://, or use `kubectl chancery`"}
+		s.Unasked = []string{"replica " + list + ", which the server could not ask"}
 	}
 	if len(answers) == 0 {
 		return nil, s, Explain(all.Address, errs[0])

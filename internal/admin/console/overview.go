@@ -8,6 +8,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/chancery-project/chancery/ca/checkup"
+	"github.com/chancery-project/chancery/internal/admin/status"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
 	"github.com/chancery-project/chancery/internal/api/operatorv1"
 )
@@ -31,6 +33,7 @@ type overview struct {
 	InUse  *inspectionv1.IdentityCounts // nil if the identities could not be listed
 
 	Reasons []reasonCount                 // the most frequent of the last hour
+	Period  string                        // of Reasons
 	Pods    []*inspectionv1.RecentRefusal // of pods that have no certificate
 }
 
@@ -61,6 +64,7 @@ func loadOverview(ctx context.Context, f *fleet, _ url.Values) (any, error) {
 		}
 	}
 	o.Reasons = f.commonReasons()
+	o.Period = f.Period()
 	if err := o.countIdentities(ctx, f, askRefusedPods(ctx, f)); err != nil {
 		f.addGap("The identities could not be listed: " + err.Error())
 	}
@@ -75,6 +79,15 @@ func (f *fleet) Refused() (n uint64) {
 		n += r.State.Requests.Refused.Hour
 	}
 	return n
+}
+
+// Period names the time that the hourly counts cover.
+func (f *fleet) Period() string {
+	var states []*checkup.State
+	for _, r := range f.Replicas {
+		states = append(states, r.State)
+	}
+	return status.Period(states...)
 }
 
 func (f *fleet) commonReasons() (all []reasonCount) {

@@ -11,6 +11,7 @@ import (
 	"github.com/chancery-project/chancery/ca/checkup"
 	"github.com/chancery-project/chancery/internal/api/downstreamv1"
 	"github.com/chancery-project/chancery/internal/api/fleetv1"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 )
 
 // Answer is what one replica reported.
@@ -43,6 +44,8 @@ type Installation struct {
 	Presence       map[string]Presence `json:"presence,omitempty"`       // of each kind that exists
 	AbsentMachines []AbsentMachine     `json:"absentMachines,omitempty"` // by name
 
+	// Period is the time that the hourly counts of Requests cover.
+	Period string `json:"-"`
 	// Findings are those that no single replica's state shows.
 	Findings []checkup.Finding `json:"-"`
 	// Unknown describes what was not checked, or has not settled.
@@ -98,6 +101,7 @@ func Assess(answers []*Answer, failures []error) *Installation {
 		in.Replicas = append(in.Replicas, r)
 		in.addRequests(a.State.Requests)
 	}
+	in.Period = Period(lists.Map(answers, func(a *Answer) *checkup.State { return a.State })...)
 	in.addUnanswered(answers, failures)
 	for _, a := range answers {
 		prefix := ""
@@ -182,12 +186,7 @@ func (in *Installation) addUnanswered(answers []*Answer, failures []error) {
 			if r.Seen != nil {
 				record = "last reported " + checkup.Span(max(0, a.State.Time.Sub(*r.Seen))) + " ago"
 			}
-			if len(failures) == 0 {
-				in.unknown("the health and the agents of replica %s, which %s; to ask it too, name all replicas in "+
-					"--admin tls://, or use `kubectl chancery`", r.Name, record)
-			} else {
-				in.unknown("the health and the agents of replica %s, which %s", r.Name, record)
-			}
+			in.unknown("the health and the agents of replica %s, which %s", r.Name, record)
 		}
 	}
 	if len(failures) == 0 {

@@ -9,7 +9,9 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
+	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/checkup"
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	kubeadmin "github.com/chancery-project/chancery/internal/admin/kube"
@@ -77,6 +79,9 @@ func Survey(ctx context.Context, address string, examine Examiner) (*Report, err
 		return nil, cmp.Or(refusal, errors.Join(failures...))
 	}
 	in := Assess(answers, failures)
+	if len(failures) == 0 {
+		in.Findings = append(in.Findings, silentReplicas(answers[0].State, names, findings[0])...)
+	}
 	in.AssessClusters(answers)
 	if earlier.Load() {
 		in.assessRollback(ctx, address, older.Load())
@@ -86,6 +91,27 @@ func Survey(ctx context.Context, address string, examine Examiner) (*Report, err
 	r.Installation = in
 	r.AddUnknown(in.Unknown...)
 	return r, nil
+}
+
+// missedHeartbeat is the age of a status record that a running replica would have replaced, and another would have read.
+const missedHeartbeat = board.Beat + 15*time.Second
+
+// silentReplicas reports those that have not answered through another replica, and have missed a heartbeat. With a
+// current heartbeat, the cause may be only a firewall between the servers.
+func silentReplicas(s *checkup.State, answered []string, known []checkup.Finding) (all []checkup.Finding) {
+	if s.Store == nil {
+		return nil
+	}
+	for _, r := range s.Store.Replicas {
+		subject := "replica " + r.Name
+		gone := func(f checkup.Finding) bool { return f.ID == "replica.gone" && f.Subject == subject }
+		silent := r.DeclaredDead == nil && r.Seen != nil && s.Time.Sub(*r.Seen) > missedHeartbeat
+		if silent && !slices.Contains(answered, r.Name) && !slices.ContainsFunc(known, gone) {
+			all = append(all, checkup.Found("replica.unreachable", checkup.Warning, subject,
+				"did not answer, and has missed its heartbeat"))
+		}
+	}
+	return all
 }
 
 // dialAll connects to the servers of an address, and returns the distinct errors of the others.

@@ -16,6 +16,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -126,10 +127,25 @@ func (r *Relay) dial(replica string, own *trust.Identity) (*adminclient.Conn, er
 	}
 	addresses := manual.NewBuilderWithScheme("replica")
 	addresses.InitialState(state)
-	dial := host.Dialer(new(net.Dialer))
 	return adminclient.NewConn(replica, "replica:///replica", grpc.WithResolvers(addresses),
-		servercert.Credentials(own, r.verify),
-		grpc.WithContextDialer(func(ctx context.Context, to string) (net.Conn, error) { return dial(ctx, "tcp", to) }))
+		servercert.Credentials(own, r.verify), grpc.WithContextDialer(explainingDialer()))
+}
+
+// explainingDialer returns a dialer whose errors include the earlier ones, because gRPC reports only the last.
+func explainingDialer() func(context.Context, string) (net.Conn, error) {
+	dial := host.Dialer(new(net.Dialer))
+	var mu sync.Mutex
+	var failures []string
+	return func(ctx context.Context, address string) (net.Conn, error) {
+		conn, err := dial(ctx, "tcp", address)
+		if err == nil {
+			return conn, nil
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		failures = append(failures, err.Error())
+		return nil, errors.New(strings.Join(failures, "; "))
+	}
 }
 
 // Desc describes the service for other replicas. It authenticates a replica before it reads the request.

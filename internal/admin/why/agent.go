@@ -98,6 +98,7 @@ func (d *diagnosis) checkHeld(kind string, held *certificate, registered bool) {
 		return c.GetVia() == kind && pathOf(c.GetSpiffeId()) == pathOf(held.GetSpiffeId())
 	})
 	isLast := func(c *certificate) bool { return bytes.Equal(d.issued[i].GetSerial(), c.GetSerial()) }
+	isLogged := func(c *certificate) bool { return c.GetVia() == "log" && bytes.Equal(c.GetSerial(), held.GetSerial()) }
 	others := d.sharingIdentity(held)
 	switch {
 	case i >= 0 && isLast(held):
@@ -110,9 +111,12 @@ func (d *diagnosis) checkHeld(kind string, held *certificate, registered bool) {
 	case i >= 0 && !d.issued[i].GetNotAfter().AsTime().Before(held.GetNotAfter().AsTime()):
 		d.behind("svid", fixAgentLog+" for why it did not accept the newer one", "%s %s, but the server last issued %s",
 			who, d.describe(held), d.describe(d.issued[i]))
+	case slices.ContainsFunc(d.issued, isLogged):
+		d.add("svid", OK, "", "%s %s, which is in the issuance log", who, d.describe(held))
 	default:
 		d.add("svid", Unknown, "ask again after the next renewal",
-			"%s %s, which no replica that answered has issued since it started", who, d.describe(held))
+			"%s %s, which no replica that answered has issued since it started or has found in its log",
+			who, d.describe(held))
 	}
 }
 

@@ -199,6 +199,9 @@ var cases = []struct {
 		"but the server last issued 03"},
 	{"older SVID elsewhere", func(s *site) { s.replica().Issued = []*certificate{svid(1, 30, kindNode)} }, Healthy,
 		"the last that the server issued"},
+	{"server restarted, with a log", func(s *site) { s.Issued[0].Via = "log" }, Healthy, "in the issuance log"},
+	{"the log has only another", func(s *site) { s.Issued = []*certificate{{Via: "log", Serial: []byte("other")}} },
+		Incomplete, "unknown svid"},
 	{"server restarted", func(s *site) { s.Issued = nil }, Incomplete, "unknown svid"},
 
 	{"old bundle", func(s *site) { s.replica().BundleGeneration = 4 }, Unhealthy, "generation 4, but the agent has 3"},

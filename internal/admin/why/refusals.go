@@ -71,7 +71,7 @@ func (d *diagnosis) checkRefusals() {
 		return b.GetLast().AsTime().Compare(a.GetLast().AsTime())
 	})
 	if len(all) == 0 {
-		d.add("refusals", OK, "", "the server remembers no refusal for it in the last hour")
+		d.add("refusals", OK, "", "the server remembers no refusal for it; it keeps them for an hour, or until it restarts")
 	}
 	for _, r := range all[:min(len(all), maxRefusals)] {
 		last := r.GetLast().AsTime()

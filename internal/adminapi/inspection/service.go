@@ -4,6 +4,7 @@ package inspection
 
 import (
 	"context"
+	"crypto/x509"
 	"encoding/hex"
 	"math/big"
 	"time"
@@ -45,6 +46,8 @@ type Config struct {
 	Notices func(cluster, namespace, pod string) []enforcement.Notice
 	// PodIDs returns the outcomes of the ClusterSPIFFEIDs that select a pod. Optional.
 	PodIDs func(cluster, namespace, pod string) []*inspectionv1.PodID
+	// Logged visits the unexpired certificates in the issuance log. Optional.
+	Logged func(context.Context, func(*x509.Certificate)) error
 }
 
 // Service implements inspectionv1.InspectionServer and csr.Observer. It is safe for concurrent use.
@@ -55,6 +58,7 @@ type Service struct {
 	clusters map[string]Cluster
 	refusals refusalTable
 	issued   issuedTable
+	earlier  earlierTable
 }
 
 // New returns a service that has observed nothing yet.

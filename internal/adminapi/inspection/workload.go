@@ -85,7 +85,7 @@ func (s *Service) InspectWorkload(
 		w.learnFrom(found, clients)
 	}
 	resp.Agents = s.inspectAgents(ctx, w, found)
-	resp.Issued = s.issuedTo(w, clients)
+	resp.Issued = s.issuedTo(ctx, w, clients)
 	s.describeIdentity(w, resp)
 	s.describePrograms(w, resp)
 	resp.Refusals = s.refusals.list(w.concerns)
@@ -225,7 +225,9 @@ func isZtunnel(c *evidence.Client) bool {
 	return c.API == agents.Istio && document.IdentityPath(c.Identity) != document.IdentityPath(c.Caller)
 }
 
-func (s *Service) issuedTo(w *subject, clients []evidence.Holding) (all []*inspectionv1.InspectedCertificate) {
+func (s *Service) issuedTo(
+	ctx context.Context, w *subject, clients []evidence.Holding,
+) (all []*inspectionv1.InspectedCertificate) {
 	add := func(via, id string, leaf *evidence.Leaf, issued time.Time) {
 		if len(all) < maxWorkloadIssued && time.Now().Before(leaf.NotAfter) {
 			all = append(all, s.withRevocation(&inspectionv1.InspectedCertificate{
@@ -249,6 +251,9 @@ func (s *Service) issuedTo(w *subject, clients []evidence.Holding) (all []*inspe
 			via = "ztunnel"
 		}
 		add(via, h.Client.Identity, h.Leaf, h.Issued)
+	}
+	for _, c := range slices.Backward(s.issuedEarlier(ctx)[holders[0].name]) {
+		add(viaLog, c.id.String(), &c.leaf, c.issued)
 	}
 	return all
 }

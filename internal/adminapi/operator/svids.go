@@ -46,7 +46,7 @@ func (s *Service) ListSVIDs(ctx context.Context, _ *operatorv1.ListSVIDsRequest)
 		if inUse.GetOmitted() > 0 {
 			list.Incomplete = tooMany
 		}
-		err = s.eachUnexpired(ctx, func(c *x509.Certificate) {
+		err = s.EachUnexpired(ctx, func(c *x509.Certificate) {
 			if x := s.config.Inspection.DescribeLogged(ctx, c); x != nil {
 				add(x, c.Subject.String(), holderOf(c))
 			}
@@ -67,9 +67,9 @@ func holderOf(c *x509.Certificate) uint64 {
 	return paging.Fingerprint(fmt.Append(nil, c.URIs[0].Path, " ", a.Cluster, " ", a.Node, a.PodHash))
 }
 
-// eachUnexpired visits the unexpired certificates in the issuance log. Only an intent has the expiry as text, so a first
+// EachUnexpired visits the unexpired certificates in the issuance log. Only an intent has the expiry as text, so a first
 // pass finds their serials without decoding the other entries.
-func (s *Service) eachUnexpired(ctx context.Context, visit func(*x509.Certificate)) error {
+func (s *Service) EachUnexpired(ctx context.Context, visit func(*x509.Certificate)) error {
 	r, err := s.openLog()
 	if err != nil {
 		return err

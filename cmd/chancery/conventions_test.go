@@ -56,7 +56,6 @@ func TestEveryReportHasJSONOutput(t *testing.T) {
 		"ui":                 "serves a web console until it is stopped",
 		"state export":       "the export is JSON, and -o names its file",
 		"backup":             "an alias of state export",
-		"trust export":       "prints a bundle, as JSON by default; has --format",
 		"proxy waypoint":     "prints manifests",
 		"proxy bootstrap":    "prints Envoy's bootstrap, which is JSON",
 		"authority csr":      "prints a PEM request",

@@ -56,3 +56,11 @@ func ReplaceFile(path string, data []byte, mode os.FileMode) error {
 	}
 	return nil
 }
+
+// Quote protects a word of a suggested command from the shell.
+func Quote(word string) string {
+	if word != "" && !strings.ContainsAny(word, " \t\n\\\"'`$&;|<>()[]{}*?#!") {
+		return word
+	}
+	return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
+}

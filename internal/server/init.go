@@ -127,7 +127,7 @@ func (s *Settings) printCreated(out io.Writer, doc *document.Document, roots []*
 	} else if len(roots) > 0 {
 		fmt.Fprintf(out,
 			"There is no issuer yet: `chancery authority csr -c %s` creates a request for the root CA to sign.\n",
-			s.file)
+			process.Quote(s.file))
 	}
 }
 
@@ -145,7 +145,7 @@ func repairExisting(ctx context.Context, s *Settings, st store.Store, data []byt
 	have := error(&existsError{fmt.Sprintf(
 		"the authorities of this server already exist in the state %s and were not changed: `chancery "+
 			"authority show -c %s` prints them and `chancery server -c %[2]s` starts with them; to create a "+
-			"separate CA, %[3]s", s.stateStore, s.file, s.stateStore.Another())})
+			"separate CA, %[3]s", s.stateStore, process.Quote(s.file), s.stateStore.Another())})
 	_, err := os.Lstat(s.rootsFile())
 	rootsMissing := errors.Is(err, fs.ErrNotExist)
 	sealer, err := keys.LoadSealer(s.State.SealingKey)
@@ -199,7 +199,8 @@ func (s *Settings) WriteRoots(doc *authority.Document) error {
 		return err
 	}
 	if err := durable.ReplaceShared(path, trust.EncodeCertificates(bundle.All()...), 0o644); err != nil {
-		return fmt.Errorf("writing %s: %w; `chancery authority show -c %s -o pem` prints them", path, err, s.file)
+		return fmt.Errorf("writing %s: %w; `chancery authority show -c %s -o pem` prints them", path, err,
+			process.Quote(s.file))
 	}
 	return nil
 }

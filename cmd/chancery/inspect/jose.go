@@ -1,6 +1,8 @@
 package inspect
 
 import (
+	"cmp"
+	"encoding/json"
 	"fmt"
 	"strings"
 	"time"
@@ -9,6 +11,7 @@ import (
 	"github.com/go-jose/go-jose/v4/jwt"
 
 	"github.com/chancery-project/chancery/internal/lib/text/human"
+	"github.com/chancery-project/chancery/internal/lib/text/pattern"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/spiffebundle"
 )
@@ -18,9 +21,12 @@ var algorithms = []jose.SignatureAlgorithm{
 	jose.RS256, jose.RS384, jose.RS512, jose.ES256, jose.ES384, jose.ES512, jose.PS256, jose.PS384, jose.PS512,
 }
 
+// tokenPrefix matches what precedes a token that was copied from JSON, a script or a request.
+var tokenPrefix = pattern.New(`(?i)^["']?(authorization:\s*)?["']?(bearer\s+)?`)
+
 // decodeJOSE describes a JWT-SVID, a SPIFFE bundle or a bundle map. For any other text, it returns the error other.
 func decodeJOSE(text string, other error) ([]block, error) {
-	switch token := strings.TrimPrefix(text, "Bearer "); {
+	switch token := strings.TrimRight(tokenPrefix().ReplaceAllString(text, ""), `"'`); {
 	case strings.HasPrefix(token, "ey") && strings.Count(token, ".") == 2:
 		return inspectToken(strings.Join(strings.Fields(token), ""), time.Now())
 	case strings.HasPrefix(text, "{") && strings.Contains(text, `"trust_domains"`):
@@ -35,6 +41,10 @@ func decodeJOSE(text string, other error) ([]block, error) {
 		b, err := spiffebundle.Parse(unnamed, []byte(text))
 		if err != nil {
 			return nil, err
+		}
+		var set jose.JSONWebKeySet
+		if len(b.Roots)+len(b.Keys) == 0 && json.Unmarshal([]byte(text), &set) == nil && len(set.Keys) > 0 {
+			return inspectKeySet(set), nil
 		}
 		return inspectBundle(b, ""), nil
 	}
@@ -89,4 +99,16 @@ func inspectBundle(b *spiffebundle.Bundle, id string) []block {
 		all = append(all, inspectCertificate(root, time.Now()))
 	}
 	return all
+}
+
+// inspectKeySet describes a JWK Set that is no SPIFFE bundle, such as jwt_bundle.json.
+func inspectKeySet(set jose.JSONWebKeySet) []block {
+	b := block{Type: "JWK Set", Warnings: []string{"as a SPIFFE bundle, it has no usable key"}}
+	for _, k := range set.Keys {
+		b.Keys = append(b.Keys, cmp.Or(k.Use, "any")+":"+k.KeyID)
+		if !k.IsPublic() {
+			b.find("the key %.80q is private", k.KeyID)
+		}
+	}
+	return []block{b}
 }

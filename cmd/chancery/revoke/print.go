@@ -90,6 +90,8 @@ func printRevoked(
 	}
 	if v.DryRun {
 		fmt.Fprintf(out, "DRY RUN: nothing was changed. Revoking %s would affect ", v.Predicate)
+	} else if matchesNothing(r) && v.Predicate.Serial == "" { // the CRLs list a serial in any case
+		fmt.Fprintf(out, "Recorded, but nothing matches: %s (revocation %s). This affects ", v.Predicate, v.Revocation)
 	} else {
 		fmt.Fprintf(out, "Revoked: %s (revocation %s). This affects ", v.Predicate, v.Revocation)
 	}
@@ -160,10 +162,14 @@ func limits(p predicateJSON) string {
 		"certificates until they expire, and so do federated peers."
 }
 
+func matchesNothing(r *chanceryv1.RevokeResponse) bool {
+	unsearched := r.GetDelayed() != "" || r.GetDownstream() > 0 || len(r.GetMissingLogs()) > 0
+	return r.GetCount() == 0 && !unsearched
+}
+
 // warnIfNoMatch warns about a revocation that matches no certificate, which is usually a typo.
 func warnIfNoMatch(stderr io.Writer, q *chanceryv1.RevokeRequest, r *chanceryv1.RevokeResponse) {
-	unsearched := r.GetDelayed() != "" || r.GetDownstream() > 0 || len(r.GetMissingLogs()) > 0
-	if r.GetCount() > 0 || unsearched {
+	if !matchesNothing(r) {
 		return
 	}
 	stored := " The revocation was recorded anyway."

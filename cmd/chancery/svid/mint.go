@@ -112,7 +112,10 @@ func (f *mintFlags) certificate(cmd *cobra.Command) error {
 		return fmt.Errorf("--key-type: %w", err)
 	}
 	minted, err := f.call(cmd.Context())
-	if err != nil {
+	if err != nil && strings.Contains(err.Error(), `"localhost" is reserved`) {
+		return fmt.Errorf("%w; for a local test, mint a name such as web.test, and make the client resolve it, as "+
+			"`curl --resolve web.test:PORT:127.0.0.1` does", err)
+	} else if err != nil {
 		return err
 	}
 	dir := adminclient.Directory(f.dir)

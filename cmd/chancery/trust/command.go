@@ -2,6 +2,7 @@
 package trust
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -130,15 +131,18 @@ func diffCommand(a *asking) *cobra.Command {
 }
 
 func exportCommand(a *asking) *cobra.Command {
-	var form string
+	var form, output string
 	cmd := &cobra.Command{
 		Use:   "export [DOMAIN] [--format spiffe|pem] -c FILE|--admin ADDRESS",
 		Short: "Print the bundle of a trust domain", Args: cli.MaybeOneArg,
 		Long: "Prints the bundle of a trust domain, by default the server's own, as a SPIFFE bundle (JSON) or as " +
 			"roots in PEM.",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := checkForm(form); err != nil {
+			if err := cmp.Or(checkForm(form), process.CheckFormat(output, "json", "pem")); err != nil {
 				return err
+			}
+			if output == "pem" {
+				form = output
 			}
 			domain := ""
 			if len(args) > 0 {
@@ -154,6 +158,8 @@ func exportCommand(a *asking) *cobra.Command {
 		},
 	}
 	cmd.Flags().StringVar(&form, "format", "spiffe", "spiffe (JSON) or pem")
+	cmd.Flags().StringVarP(&output, "output", "o", "json", "json or pem")
+	cmd.MarkFlagsMutuallyExclusive("format", "output")
 	return cmd
 }
 

@@ -100,9 +100,13 @@ func diagnoseIdentity(ctx context.Context, server *admin.Flags, subject, cluster
 }
 
 func show(out io.Writer, format string, report why.Report) error {
+	withID := struct {
+		why.Report
+		ID string `json:"spiffeId,omitempty"` // as other commands spell it
+	}{report, report.SPIFFEID}
 	if format != "json" {
 		printReport(out, report)
-	} else if err := process.WriteJSON(out, report); err != nil {
+	} else if err := process.WriteJSON(out, withID); err != nil {
 		return err
 	}
 	return exitWith(report.Verdict)

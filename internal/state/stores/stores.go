@@ -16,6 +16,7 @@ import (
 	kubestore "github.com/chancery-project/chancery/ca/store/kube"
 	"github.com/chancery-project/chancery/ca/store/postgres"
 	"github.com/chancery-project/chancery/internal/lib/host"
+	"github.com/chancery-project/chancery/internal/process"
 )
 
 // Settings is a validated Config.
@@ -191,12 +192,13 @@ func (p *Settings) Explain(err error, file string) error {
 		return fmt.Errorf("config %s: %w", file, err)
 	case errors.Is(err, store.ErrMissing):
 		return fmt.Errorf("%w: run `chancery authority init -c %s` once to create a new CA; to restore a lost one, "+
-			"see docs/reference/recovery.md", err, file)
+			"see docs/reference/recovery.md", err, process.Quote(file))
 	case errors.Is(err, store.ErrLocked):
 		return fmt.Errorf("%w (a server or another command); stop it, or set another file in state.sqlite in %s",
 			err, file)
 	case errors.Is(err, fs.ErrPermission), readOnlyDirectory(err):
-		return fmt.Errorf("%w; as root, `chancery doctor -c %s` names the files that have the wrong owner", err, file)
+		return fmt.Errorf("%w; as root, `chancery doctor -c %s` names the files that have the wrong owner", err,
+			process.Quote(file))
 	}
 	return err
 }

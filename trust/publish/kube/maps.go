@@ -64,6 +64,7 @@ type configMaps struct {
 	namespaces map[string]bool // those that exist, and whether each is selected
 	objects    map[place]*object
 	queue      []place
+	missing    []place         // served before queue, because pods cannot start without them
 	writable   map[string]bool // names that we have written in some namespace
 	crowded    bool            // some did not fit
 	closed     bool
@@ -306,8 +307,27 @@ func (m *configMaps) push(at place, o *object) {
 		return
 	}
 	o.queued = true
-	m.queue = append(m.queue, at)
+	if o.data == nil && o.tries == 0 {
+		m.missing = append(m.missing, at)
+	} else {
+		m.queue = append(m.queue, at)
+	}
 	notify.Wake(m.news)
+}
+
+// pop returns the next ConfigMap to write, or nil. Caller holds mu.
+func (m *configMaps) pop() (place, *object) {
+	for _, queue := range []*[]place{&m.missing, &m.queue} {
+		for len(*queue) > 0 {
+			at := (*queue)[0]
+			*queue = (*queue)[1:]
+			if o := m.objects[at]; o != nil && !o.working { // otherwise its worker looks once more
+				return at, o
+			}
+		}
+		*queue = nil
+	}
+	return place{}, nil
 }
 
 func (m *configMaps) work(ctx context.Context) {
@@ -318,17 +338,8 @@ func (m *configMaps) work(ctx context.Context) {
 			continue
 		}
 		m.mu.Lock()
-		var at place
-		var o *object
-		for len(m.queue) > 0 && o == nil {
-			at = m.queue[0]
-			m.queue = m.queue[1:]
-			if o = m.objects[at]; o != nil && o.working { // by another worker, which looks once more
-				o = nil
-			}
-		}
+		at, o := m.pop()
 		if o == nil {
-			m.queue = nil
 			m.mu.Unlock()
 			select {
 			case <-ctx.Done():

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/internal/lib/text"
+	"github.com/chancery-project/chancery/internal/process"
 )
 
 // The environment variables that select a server.
@@ -35,9 +36,4 @@ func CleanSerial(s string) (string, error) {
 func TimeOrAgo(flag, s string, now time.Time) (time.Time, error) { return text.TimeOrAgo(flag, s, now) }
 
 // Quote protects a word of a suggested command from the shell.
-func Quote(word string) string {
-	if word != "" && !strings.ContainsAny(word, " \t\n\\\"'`$&;|<>()[]{}*?#!") {
-		return word
-	}
-	return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
-}
+func Quote(word string) string { return process.Quote(word) }

@@ -95,6 +95,7 @@ type Board struct {
 	stopped string            // for Evidence.stopped
 	address string            // for Evidence.addresses
 	digests string            // for Evidence.config
+	facts   string            // for Evidence.facts
 	twin    time.Time         // when another process's note was found in place of ours; zero: never
 	twinSum [sha256.Size]byte // of that note
 }
@@ -521,6 +522,7 @@ func (b *Board) write(ctx context.Context, beat bool) error {
 	n.Evidence.stopped = b.stopped
 	n.Evidence.addresses = b.address
 	n.Evidence.config = b.digests
+	n.Evidence.facts = b.facts
 	b.mu.Unlock()
 	n.Evidence.ZtunnelDomain = b.config.ZtunnelDomain
 	data, shown, err := b.encode(&n)

@@ -59,6 +59,7 @@ type Evidence struct {
 	stopped   string // not empty in the last record of a process; the Board sets it in what it writes
 	addresses string // see Board.SetAddresses
 	config    string // see Board.SetConfig
+	facts     string // see Board.SetFacts
 }
 
 // Behind is a consumer that has not reached the goal.
@@ -136,6 +137,7 @@ func (e Evidence) trim(room int) Evidence {
 	if over() > 0 {
 		e.Stale = ""
 		e.unread = ""
+		e.facts = ""
 		e.Unverified = ""
 	}
 	if over() > 0 {

@@ -1,6 +1,7 @@
 package board
 
 import (
+	"fmt"
 	"reflect"
 	"testing"
 )
@@ -26,6 +27,23 @@ func TestSiblingCRLsAreStoredAsASample(t *testing.T) {
 				len(got.Sample) != min(len(e.Sample), MaxSample-e.reservedSlots()) {
 				t.Errorf("%+v reads as %+v", e, got)
 			}
+		}
+	}
+}
+
+func TestFactsYieldToAllOtherSlots(t *testing.T) {
+	for programs, want := range map[int]string{MaxVerifiers - 1: "x", MaxVerifiers: ""} {
+		var e Evidence
+		for _, s := range e.textSlots() {
+			*s.value = "x"
+		}
+		for i := range programs {
+			e.Verifiers = append(e.Verifiers, VerifierCount{Verifier: fmt.Sprint("envoy/1.", i), Count: 1})
+		}
+		data, err := e.append(nil)
+		e.facts = want
+		if got := (&reader{rest: data}).evidence(); err != nil || !reflect.DeepEqual(got, e) {
+			t.Errorf("%+v reads as %+v: %v", e, got, err)
 		}
 	}
 }

@@ -35,6 +35,7 @@ type textSlot struct {
 // textSlots returns them in ascending order.
 func (e *Evidence) textSlots() []textSlot {
 	return []textSlot{
+		{firstVerifierSlot - 11, "facts", &e.facts}, // omitted if all other slots are in use
 		{firstVerifierSlot - 10, "unread", &e.unread},
 		{firstVerifierSlot - 9, "config", &e.config},
 		{firstVerifierSlot - 8, "addresses", &e.addresses},
@@ -86,7 +87,7 @@ func (e *Evidence) storedSample() []Laggard {
 		i := max(0, slices.IndexFunc(all, func(l Laggard) bool { return !strings.HasPrefix(l.Why, NeedsAction) }))
 		all = slices.Delete(all, i, i+1)
 	}
-	return append(all, reserved...)
+	return append(all, reserved[max(0, len(reserved)-MaxSample):]...)
 }
 
 // splitSample reverses storedSample. Slots that it would not have written stay in Sample.

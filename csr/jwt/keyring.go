@@ -17,6 +17,7 @@ import (
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/lib/backoff"
 	"github.com/chancery-project/chancery/internal/lib/clock"
+	"github.com/chancery-project/chancery/internal/lib/tasks"
 )
 
 const (
@@ -26,9 +27,10 @@ const (
 
 // keyring holds and reloads an issuer's keys.
 type keyring struct {
-	open func(context.Context) (io.ReadCloser, error)
-	poll time.Duration
-	log  *slog.Logger
+	open   func(context.Context) (io.ReadCloser, error)
+	poll   time.Duration
+	issuer string
+	log    *slog.Logger
 
 	set    atomic.Pointer[keySet] // nil before the first load
 	loaded atomic.Int64           // last successful load, in Unix seconds
@@ -46,7 +48,11 @@ type attempt struct {
 func (r *keyring) run(ctx context.Context) {
 	for {
 		wait := r.poll
-		if err := r.reload(ctx, r.last.Load()); err != nil {
+		err := r.reload(ctx, r.last.Load())
+		if r.current() != nil { // without any keys, readiness reports the error
+			tasks.Report(ctx, "cannot reload the token keys of "+r.issuer, err)
+		}
+		if err != nil {
 			wait = min(wait, minReload)
 		}
 		if !clock.Sleep(ctx, backoff.Jitter(wait*9/10, 1.0/9)) { // 80% to 100% of wait

@@ -84,7 +84,7 @@ func New(cfg Config) (*Verifier, error) {
 		hits: new(atomic.Uint64), misses: new(atomic.Uint64),
 	}
 	if cfg.Keys != nil {
-		v.keys = &keyring{open: cfg.Keys, poll: cfg.Poll, log: cfg.Logger}
+		v.keys = &keyring{issuer: cfg.Issuer, open: cfg.Keys, poll: cfg.Poll, log: cfg.Logger}
 		if cfg.Logger == nil {
 			v.keys.log = slog.New(slog.DiscardHandler)
 		}
@@ -92,7 +92,7 @@ func New(cfg Config) (*Verifier, error) {
 	for _, i := range cfg.Additional {
 		v.issuers = append(v.issuers, i.Name)
 		if i.Keys != nil {
-			v.ownKeys[i.Name] = &keyring{open: i.Keys, poll: cfg.Poll, log: v.keys.log.With("issuer", i.Name)}
+			v.ownKeys[i.Name] = &keyring{issuer: i.Name, open: i.Keys, poll: cfg.Poll, log: v.keys.log.With("issuer", i.Name)}
 		}
 	}
 	return v, nil

@@ -8,6 +8,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/lib/infile"
 	"github.com/chancery-project/chancery/internal/lib/pki/endorsement"
+	"github.com/chancery-project/chancery/internal/lib/tasks"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -51,6 +52,7 @@ func (r RootsFile) Run(ctx context.Context) error {
 				}
 			}
 		}
+		tasks.Report(ctx, "cannot update the roots file for agents", err)
 		if err != nil && !logged {
 			r.Logger.Warn("cannot update the roots file for agents", "file", r.Path, "reason", err.Error())
 		}

@@ -21,6 +21,7 @@ import (
 	"github.com/chancery-project/chancery/internal/advice"
 	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/notify"
+	"github.com/chancery-project/chancery/internal/lib/tasks"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -47,6 +48,7 @@ func (s *Service) Run(ctx context.Context) error {
 		}
 		s.gather(ctx)
 		err := s.store(ctx)
+		tasks.Report(ctx, "cannot store the reports of downstream servers", err)
 		if err != nil && !failing && ctx.Err() == nil {
 			s.env.Logger.Error("cannot store the reports of downstream servers; retrying", "reason", err.Error())
 		}

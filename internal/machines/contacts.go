@@ -20,6 +20,7 @@ type enrollment struct{ name, uid string }
 // contacts holds when this replica last heard from each machine. The store has only a coarse copy.
 type contacts struct {
 	overdue chan struct{} // a machine has returned that may be purged before the next regular write
+	saved   time.Time     // see saveContacts; only Run uses it
 
 	mu   sync.Mutex
 	last map[enrollment]time.Time

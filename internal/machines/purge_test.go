@@ -14,6 +14,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/api/machinesv1"
@@ -210,6 +212,19 @@ func TestLastSeenWaitsForOlderReplicas(t *testing.T) {
 		})
 		if f.run(period/2, "up"); f.document().Format != document.MaxFormat {
 			t.Errorf("wrote format %d", f.document().Format)
+		}
+	})
+}
+
+func TestLastSeenSurvivesARestart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFleet(t, 0, "vm")
+		f.env.ContactsFile = t.TempDir() + "/contacts"
+		f.run(10*time.Second, "vm")
+		env := f.env
+		env.Metrics = prometheus.NewRegistry()
+		if at := pkitest.Must(Open(nil, env)).lastSeen("vm", f.document().Machines["vm"]); time.Since(at) > 3*time.Second {
+			t.Errorf("last seen %s", at)
 		}
 	})
 }

@@ -27,6 +27,7 @@ import (
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
+	"github.com/chancery-project/chancery/internal/lib/tasks"
 	"github.com/chancery-project/chancery/internal/machines/enroll"
 	"github.com/chancery-project/chancery/internal/machines/enroll/proof"
 	"github.com/chancery-project/chancery/internal/machines/rows"
@@ -59,6 +60,8 @@ type Env struct {
 	Note    access.NoteFunc
 	Logger  *slog.Logger
 	Metrics prometheus.Registerer
+
+	ContactsFile string // keeps the contacts across a restart; optional
 }
 
 // Registry manages the machines. It is safe for concurrent use.
@@ -101,6 +104,7 @@ func Open(c *Config, env Env) (*Registry, error) {
 		unknown:  unknown{last: map[string]time.Time{}},
 		writes:   rate.NewLimiter(writeRate, writeBurst), reload: reloader{load: env.Replica.Follow},
 	}
+	r.contacts.load(env.ContactsFile)
 	for name, err := range r.BrokenMethods() {
 		env.Logger.Error("a method's file is invalid, so it enrolls no machine", "method", name, "reason", err.Error())
 	}
@@ -144,6 +148,7 @@ func (r *Registry) bundleKey() ([]byte, error) {
 func (r *Registry) Run(ctx context.Context) error {
 	failing := map[string]string{}
 	failed := func(what string, err error) bool {
+		tasks.Report(ctx, what, err)
 		if err == nil {
 			delete(failing, what)
 		} else if ctx.Err() == nil && failing[what] != err.Error() {
@@ -155,6 +160,7 @@ func (r *Registry) Run(ctx context.Context) error {
 	const notStored = "cannot store when machines were last seen"
 	tick := time.NewTimer(r.round())
 	defer tick.Stop()
+	defer r.saveContacts(0)
 	for overdue := r.contacts.overdue; ; {
 		select {
 		case <-ctx.Done():
@@ -167,6 +173,7 @@ func (r *Registry) Run(ctx context.Context) error {
 		case <-tick.C:
 		}
 		overdue = r.contacts.overdue
+		r.saveContacts(r.resolution() / 60)
 		failed(notStored, r.storeContacts(ctx))
 		if r.env.Replica.IsLeader() {
 			earliest := r.env.Replica.Clock().Earliest(time.Now())

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"context"
 	"google.golang.org/grpc"
 
 	"github.com/chancery-project/chancery/internal/adminapi"
@@ -16,6 +17,7 @@ import (
 	"github.com/chancery-project/chancery/internal/api/registrationsv1"
 	"github.com/chancery-project/chancery/internal/api/spirev1"
 	"github.com/chancery-project/chancery/internal/health"
+	"github.com/chancery-project/chancery/internal/lib/tasks"
 	"github.com/chancery-project/chancery/internal/machines"
 )
 
@@ -69,7 +71,7 @@ func (s *Server) newReport() *adminapi.Reporter {
 			s.formats.Problems, s.rotations.Problems, s.checker.Problems, s.checker.SVIDTypeProblems,
 			s.enforcementProblems, s.fileProblems, s.checker.CredentialProblems, s.federation.Problems,
 			s.bundleKeys.Problems, s.sharedNameProblems, s.jwt.Problems, s.theftProblems, s.ambiguousIDProblems,
-			s.configProblems, s.sharedConfigProblems, s.mirrorProblems,
+			s.configProblems, s.compareConfigs(), s.mirrorProblems, s.backupProblems, s.watchTasks(),
 		},
 	}
 	for _, k := range s.clusters {
@@ -81,4 +83,15 @@ func (s *Server) newReport() *adminapi.Reporter {
 	s.observeProxies()
 	r.Logs = s.reportResources
 	return adminapi.NewReporter(r)
+}
+
+// watchTasks returns the check of what the components so far pass to tasks.Report.
+func (s *core) watchTasks() health.Check {
+	all := new(tasks.Set)
+	for i, c := range s.components {
+		s.components[i] = componentFunc(func(ctx context.Context) error { return c.Run(all.In(ctx)) })
+	}
+	return func() []*health.Result {
+		return health.Bad("task.failing", "background work", "keeps failing", all.Failing()...)
+	}
 }

@@ -21,6 +21,7 @@ func (s *core) openMachines(d *distribution.Distributor, listen func() net.Addr)
 		Address: func() string { return outsideAddress(listen().(*net.TCPAddr), c.ServerNames) },
 		Revoked: func(id string) bool { return d.Revoked().Identity(id) },
 		Log:     s.log, ActorOf: access.ActorOf, Note: s.notes.Note, Logger: s.logger, Metrics: s.registry,
+		ContactsFile: c.stateStore.Beside("machine-contacts"),
 	})
 	s.add(r)
 	return r, err

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/internal/lib/clock"
+	"github.com/chancery-project/chancery/internal/lib/tasks"
 	"github.com/chancery-project/chancery/internal/mesh/global"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
 	"github.com/chancery-project/chancery/internal/mesh/wds"
@@ -172,6 +173,7 @@ func (c *Controller) maintainGlobal(ctx context.Context) error {
 			continue
 		}
 		err := c.global.group.Save(c.env.GlobalFile)
+		tasks.Report(ctx, "cannot save the endpoints of global Services", err)
 		if err != nil && !failing {
 			c.env.Logger.Warn("cannot save the endpoints of global Services; retrying", "reason", err.Error())
 		}

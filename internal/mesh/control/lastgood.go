@@ -8,6 +8,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/strictjson"
+	"github.com/chancery-project/chancery/internal/lib/tasks"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
 	"github.com/chancery-project/chancery/internal/process"
 )
@@ -49,6 +50,7 @@ func (c *Controller) save(ctx context.Context, w *registry.Watch) error {
 		if err == nil {
 			err = process.ReplaceFile(c.env.GoodFile, data, 0o600)
 		}
+		tasks.Report(ctx, "cannot save the mesh's last valid objects", err)
 		if err != nil && !failing {
 			c.env.Logger.Warn("cannot save the mesh's last valid objects; retrying", "reason", err.Error())
 		}

@@ -26,6 +26,7 @@ import (
 	"github.com/chancery-project/chancery/internal/adminapi"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
 	"github.com/chancery-project/chancery/internal/lib/pki/endorsement"
+	"github.com/chancery-project/chancery/internal/lib/tasks"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 )
@@ -104,7 +105,9 @@ func (c *Controller) step(ctx context.Context) bool {
 	if !c.env.Authority.IsLeader() || now.Before(c.retry) || len(c.waiting()) > 0 {
 		return true
 	}
-	if err := c.activate(ctx, next); err != nil && !errors.Is(err, replica.ErrNotLeader) {
+	err := c.activate(ctx, next)
+	tasks.Report(ctx, "cannot activate the next bundle key", err)
+	if err != nil && !errors.Is(err, replica.ErrNotLeader) {
 		c.retry = now.Add(retryTime)
 		c.env.Logger.Error("cannot activate the next bundle key; retrying", "reason", err.Error())
 	}

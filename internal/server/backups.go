@@ -22,6 +22,8 @@ const (
 	minBackupInterval = 50 * time.Minute
 	// minBackupPause is the shortest pause that counts as a stop, as in the alert ChanceryBackupStale.
 	minBackupPause = 26 * time.Hour
+	// minIrregularPause replaces it while no schedule is known. It allows for a weekly one.
+	minIrregularPause = 8 * 24 * time.Hour
 )
 
 // backupRecord is the file whose time is that of the last backup. It has the pin of that backup's recovery key.
@@ -71,25 +73,25 @@ func longestPause(times []time.Time) (longest time.Duration, scheduled bool) {
 	slices.Sort(pauses)
 	alike := max(3, len(pauses)/3)
 	for i := alike - 1; i < len(pauses); i++ {
-		longest = pauses[i]
-		scheduled = scheduled || longest-pauses[i+1-alike] <= longest/10
+		scheduled = scheduled || pauses[i]-pauses[i+1-alike] <= pauses[i]/10
 	}
-	return longest, scheduled
+	return slices.Max(append(pauses, 0)), scheduled
 }
 
-// backupProblems reports scheduled backups that have stopped, unless they continue at another replica.
+// backupProblems reports backups that have stopped, unless they continue at another replica.
 func (s *core) backupProblems() []*health.Result {
 	times := s.settings.backupTimes()
 	pause, scheduled := longestPause(times)
-	if !scheduled {
-		return nil
+	least := minIrregularPause
+	if scheduled {
+		least = minBackupPause
 	}
-	last := clock.Later(times[len(times)-1], s.settings.LastBackup(""))
+	last := slices.MaxFunc(append(times, s.settings.LastBackup("")), time.Time.Compare)
 	for _, n := range s.board.Others() {
 		last = clock.Later(last, time.Unix(factsOf(&n).Backup, 0))
 	}
-	if time.Since(last) <= max(minBackupPause, pause+pause/2) {
+	if never := last.Unix() <= 0; never || time.Since(last) <= max(least, pause+pause/2) {
 		return nil
 	}
-	return health.Bad("backup.stopped", "the scheduled backups", "have stopped", "the last was at "+text.Time(last))
+	return health.Bad("backup.stopped", "the backups", "have stopped", "the last was at "+text.Time(last))
 }

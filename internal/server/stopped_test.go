@@ -108,9 +108,10 @@ func TestStoppedBackupsAreAFinding(t *testing.T) {
 			hoursAgo []time.Duration
 			want     string
 		}{
-			{[]time.Duration{216}, ""},
-			{[]time.Duration{900, 899, 850, 700, 690}, ""}, // by hand
-			{[]time.Duration{704, 536, 368, 200}, ""},      // weekly
+			{[]time.Duration{190}, ""},
+			{[]time.Duration{216}, stopped},
+			{[]time.Duration{1900, 1899, 1850, 700, 690}, ""}, // by hand
+			{[]time.Duration{704, 536, 368, 200}, ""},         // weekly
 			{[]time.Duration{804, 636, 468, 300}, stopped},
 			{[]time.Duration{238, 166, 142, 118, 94, 70}, ""}, // on working days
 			{[]time.Duration{28, 27, 26, 25}, ""},

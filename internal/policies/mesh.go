@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"log/slog"
 	"maps"
 	"path/filepath"
 	"reflect"
@@ -61,6 +62,16 @@ func (d *Controller) goodMeshFile() string {
 		return ""
 	}
 	return filepath.Join(filepath.Dir(d.env.GoodFile), "policy-mesh.yaml")
+}
+
+// CheckMeshConfig predicts whether Open finds a valid mesh config. goodFile is Env.GoodFile.
+func (p *Settings) CheckMeshConfig(goodFile string) error {
+	trial := &Controller{settings: p, env: Env{Logger: slog.New(slog.DiscardHandler)}} // it keeps no copy
+	err := trial.readMesh(p.config.MeshConfig)
+	if trial.readMesh((&Controller{env: Env{GoodFile: goodFile}}).goodMeshFile()) == nil {
+		return process.Doubt(err)
+	}
+	return err
 }
 
 func (d *Controller) readMesh(file string) error {

@@ -56,7 +56,7 @@ const (
 		JWTKeys: RotateJWTKey TaintJWTKey
 		Machines: AllowMachine CreateJoinToken DeleteJoinToken EvictMachine
 		Mint: MintSVID
-		Operator: ChangeFormat ExportCheckedState
+		Operator: ChangeFormat ExportCheckedState ReloadConfig
 		Registrations: ApplyRegistrations CreateRegistration DeleteRegistration UpdateRegistration
 		SPIRE: DropFollowed FollowBundle
 		Sealing: ResealState`

@@ -45,6 +45,7 @@ func (s *Server) withOperator(service adminapi.Service) adminapi.Service {
 		ActorOf: access.ActorOf, Note: s.notes.Note, Admin: service, Describe: s.describe, Diagnose: s.diagnose,
 		SealingKey: c.State.SealingKey, AuditLog: c.AuditLog, LogDir: c.IssuanceLog, LogKey: s.logKey(),
 		ChangeFormat: s.formats.Change, Inspection: s.inspection, MaxTTL: c.MaxTTL(), Exported: c.RecordBackup,
+		Reload: s.reloadAs,
 	})
 	return service
 }

@@ -9,14 +9,13 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net/netip"
 	"reflect"
 	"slices"
 	"strings"
 
 	"github.com/chancery-project/chancery/internal/adminapi/access"
+	"github.com/chancery-project/chancery/internal/api/operatorv1"
 	"github.com/chancery-project/chancery/internal/health"
-	"github.com/chancery-project/chancery/internal/lib/host"
 	"github.com/chancery-project/chancery/internal/lib/yamldoc"
 	"github.com/chancery-project/chancery/internal/process"
 )
@@ -44,10 +43,14 @@ func (s *core) current() *Settings { return cmp.Or(s.reloaded.Load(), s.settings
 type configChange struct {
 	file            *Settings
 	reload, restart []string // the keys that differ, by what applies them
+	unchecked       []string // why a restart may fail nevertheless
 }
 
 // readConfigChange reads and validates the config file.
 func (s *core) readConfigChange() (change configChange, err error) {
+	if s.settings.source == nil {
+		return change, errors.New("the config was not read from a regular file")
+	}
 	data, err := process.ReadConfig(s.settings.file)
 	unchanged := bytes.Equal(data, s.settings.source) && s.current() == s.settings
 	if err != nil || unchanged {
@@ -57,7 +60,7 @@ func (s *core) readConfigChange() (change configChange, err error) {
 	if err != nil {
 		return change, err
 	}
-	if err := change.file.CheckIssuers(s.authority.Names()...); err != nil {
+	if err := change.file.checkDocument(s.authority.Document()); err != nil {
 		return change, change.file.configError(err)
 	}
 	change.file.source = data
@@ -66,25 +69,19 @@ func (s *core) readConfigChange() (change configChange, err error) {
 	change.reload = slices.DeleteFunc(changedKeys(s.current().source, data), func(key string) bool {
 		return !isReloadable(key)
 	})
-	return change, change.checkAddresses()
+	// The host matters only to keys that need a restart. Its faults must not keep an admin from being removed.
+	check := &process.Check{OnHost: len(change.restart) > 0}
+	err = change.file.check(context.Background(), check, s)
+	for _, skipped := range check.Skipped {
+		if slices.ContainsFunc(change.restart, func(key string) bool { return groupOf(key) == groupOf(skipped.Key) }) {
+			change.unchecked = append(change.unchecked, skipped.Key+": "+skipped.Reason)
+		}
+	}
+	return change, err
 }
 
-// checkAddresses fails if a restart could not listen, because a new address belongs to another host.
-func (c configChange) checkAddresses() error {
-	addresses := map[string]string{"listen": c.file.Listen, "metrics": c.file.Metrics, "adminListen": c.file.AdminListen}
-	for _, key := range c.restart {
-		address, err := netip.ParseAddrPort(addresses[key])
-		if err != nil || address.Addr().IsUnspecified() {
-			continue
-		}
-		l, err := host.Listen("tcp", netip.AddrPortFrom(address.Addr(), 0).String())
-		if err != nil {
-			return c.file.configError(fmt.Errorf("%s: this host cannot listen on %s", key, address.Addr()))
-		}
-		l.Close()
-	}
-	return nil
-}
+// groupOf returns the top-level key of a path.
+func groupOf(path string) string { return path[:strings.IndexAny(path+".", ".[")] }
 
 // changedKeys returns the sorted paths, such as profile.maxTTL, at which two valid configs differ.
 func changedKeys(before, after []byte) []string {
@@ -114,21 +111,32 @@ func differences(prefix string, before, after map[string]any) (paths []string) {
 
 // Reload applies the reloadable keys of the config file to a running server: all of them, or none.
 func (s *Server) Reload() error {
-	s.reloading.Lock()
-	defer s.reloading.Unlock()
-	err := s.reload()
-	s.reloadErr.Store(&err)
+	_, err := s.reloadAs("server " + s.authority.Replica())
 	return err
 }
 
-func (s *Server) reload() error {
-	if s.settings.source == nil {
-		return errors.New("the config was not read from a regular file")
-	}
+// reloadAs also reopens the audit log, for external log rotation, even if the config is refused.
+func (s *Server) reloadAs(actor string) (*operatorv1.ConfigReload, error) {
+	s.log.Reopen()
+	s.logger.Info("audit log reopened")
+	s.reloading.Lock()
+	defer s.reloading.Unlock()
 	change, err := s.readConfigChange()
-	if err != nil {
-		return err
+	if err == nil {
+		err = s.apply(change, actor)
 	}
+	s.reloadErr.Store(&err)
+	if err != nil {
+		s.logger.Error("cannot reload the config; nothing was changed", "reason", err.Error())
+		return nil, err
+	}
+	return &operatorv1.ConfigReload{
+		Replica: s.authority.Replica(), ConfigFile: s.settings.file,
+		Applied: change.reload, NeedRestart: change.restart, Unchecked: change.unchecked,
+	}, nil
+}
+
+func (s *Server) apply(change configChange, actor string) error {
 	if len(change.restart) > 0 {
 		s.logger.Warn("some changes of the config need a restart", "keys", strings.Join(change.restart, ","))
 	}
@@ -150,7 +158,7 @@ func (s *Server) reload() error {
 	}
 	keys := strings.Join(change.reload, ",")
 	detail := fmt.Sprintf("config reload of %s, from a file with SHA-256 %x", keys, sha256.Sum256(next.source))
-	if err := access.Record(s.log, "server "+s.authority.Replica(), detail); err != nil {
+	if err := access.Record(s.log, actor, detail); err != nil {
 		return err
 	}
 	s.reloaded.Store(next)
@@ -168,15 +176,8 @@ func (s *Server) reload() error {
 	return nil
 }
 
-// reloadOnHangup also reopens the audit log, for external log rotation.
 func (s *Server) reloadOnHangup(ctx context.Context) error {
-	return onHangup(ctx, func() {
-		s.log.Reopen()
-		s.logger.Info("audit log reopened")
-		if err := s.Reload(); err != nil {
-			s.logger.Error("cannot reload the config; nothing was changed", "reason", err.Error())
-		}
-	})
+	return onHangup(ctx, func() { _ = s.Reload() }) // it logs its error
 }
 
 // configProblems compares the config file with the running server.
@@ -193,6 +194,10 @@ func (s *Server) configProblems() []*health.Result {
 	if last := s.reloadErr.Load(); reload != "" && last != nil && *last != nil {
 		reload += "; the last reload failed: " + (*last).Error()
 	}
+	restart := strings.Join(change.restart, ", ")
+	if len(change.unchecked) > 0 {
+		restart += "; a restart may fail, so first verify " + strings.Join(change.unchecked, "; ")
+	}
 	return append(health.Bad("config.unapplied", subject, "has changes that need a reload", reload),
-		health.Bad("config.unapplied", subject, "has changes that need a restart", strings.Join(change.restart, ", "))...)
+		health.Bad("config.unapplied", subject, "has changes that need a restart", restart)...)
 }

@@ -18,6 +18,10 @@ const startTimeout = 30 * time.Second
 
 // Serve runs a server as the main job of this process, until ctx is canceled.
 func Serve(ctx context.Context, settings *Settings, logger *slog.Logger) error {
+	// Open and Listen do for real what the rest of the check predicts.
+	if err := settings.check(ctx, new(process.Check), nil); err != nil {
+		return err
+	}
 	s, err := Open(ctx, settings, logger)
 	if err != nil {
 		return err

@@ -334,9 +334,12 @@ func (s *Settings) checkFiles() error {
 	if err != nil {
 		return err
 	}
-	read := []process.File{{Field: "this config", Path: file}, {
-		Field: "keys.passphraseFile", Path: s.Keys.PassphraseFile,
-	}}
+	return process.CheckDistinct(written, append(s.readFiles(), process.File{Field: "this config", Path: file}))
+}
+
+// readFiles lists the files that the config names and the server only reads.
+func (s *Settings) readFiles() []process.File {
+	read := []process.File{{Field: "keys.passphraseFile", Path: s.Keys.PassphraseFile}}
 	if i := s.Issuer; i != nil {
 		read = append(read, process.File{Field: "issuer.cacerts", Path: i.CACerts},
 			process.File{Field: "issuer.tls", Path: i.TLS})
@@ -356,7 +359,7 @@ func (s *Settings) checkFiles() error {
 	for _, path := range slices.Concat(s.Parent.Paths(), s.Previous.Parent.Paths()) {
 		read = append(read, process.File{Field: "a file named in parent", Path: *path})
 	}
-	return process.CheckDistinct(written, read)
+	return read
 }
 
 // parseNames reads the bounds of workloads' names, and splits the server's own into DNS names and IPs.

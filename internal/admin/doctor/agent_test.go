@@ -142,7 +142,7 @@ func TestIsAgentConfig(t *testing.T) {
 	for text, want := range map[string]bool{
 		config: false, "tokenFile: a": true, "server: a\nserverRoots: b\n": true, "identity: x": true, "": false, "a: [": false, "- a": false,
 	} {
-		if got := isAgentConfig([]byte(text)); got != want {
+		if got := IsAgentConfig([]byte(text)); got != want {
 			t.Errorf("%q is taken for an agent's: %v", text, got)
 		}
 	}

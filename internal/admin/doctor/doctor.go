@@ -7,7 +7,9 @@ package doctor
 import (
 	"context"
 	"encoding/json"
+	"slices"
 
+	"github.com/chancery-project/chancery/ca/checkup"
 	"github.com/chancery-project/chancery/internal/admin/status"
 	"github.com/chancery-project/chancery/internal/agent"
 	"github.com/chancery-project/chancery/internal/lib/yamldoc"
@@ -21,12 +23,12 @@ func Examine(ctx context.Context, file string, offline bool) (*status.Report, er
 	if err != nil {
 		return nil, err
 	}
-	if isAgentConfig(data) {
+	if IsAgentConfig(data) {
 		s, err := agent.Load(file)
 		if err != nil {
 			return nil, err
 		}
-		return examineAgent(ctx, s, offline), nil
+		return withConfig(examineAgent(ctx, s, offline), agent.Check(data, file, false)), nil
 	}
 	s, err := server.Load(file)
 	if err != nil {
@@ -35,19 +37,34 @@ func Examine(ctx context.Context, file string, offline bool) (*status.Report, er
 	if err := process.Absolute(".", &file); err != nil {
 		return nil, err
 	}
-	return examineServer(ctx, s, file, offline), nil
+	return withConfig(examineServer(ctx, s, file, offline), server.Check(ctx, data, file)), nil
 }
 
-// isAgentConfig reports whether a config has a field that only an agent's has. A malformed config counts as a server's,
-// whose loader reports the error.
-func isAgentConfig(data []byte) bool {
+// withConfig reports a config that cannot start, unless a finding with a more specific remedy may have the same cause.
+func withConfig(r *status.Report, check *process.Check) *status.Report {
+	explained := slices.ContainsFunc(r.Findings, func(f checkup.Finding) bool {
+		isCause := f.Severity == checkup.Critical && f.ID != "server.down" && f.ID != "agent.down"
+		return isCause || f.ID == "config.invalid"
+	})
+	if check.Err != nil && !explained {
+		r.Findings = append(r.Findings,
+			checkup.Found("config.invalid", checkup.Warning, "the config file", "cannot be used: %v", check.Err))
+		checkup.Sort(r.Findings)
+		r.Severity = checkup.Worst(r.Findings)
+	}
+	return r
+}
+
+// IsAgentConfig reports whether a config has a key that only an agent's has, and lacks a server's required ones. A
+// malformed config counts as a server's, whose loader reports the error.
+func IsAgentConfig(data []byte) bool {
 	var fields map[string]any
 	if text, err := yamldoc.One(data); err != nil || json.Unmarshal(text, &fields) != nil {
 		return false
 	}
-	for _, name := range []string{"tokenFile", "serverRoots", "identity", "machine"} {
+	for _, name := range []string{"tokenFile", "serverRoots", "identity", "machine", "node", "socket"} {
 		if _, ok := fields[name]; ok {
-			return true
+			return fields["state"] == nil || fields["auditLog"] == nil
 		}
 	}
 	return false

@@ -29,6 +29,8 @@ type Config struct {
 	Diagnose func(context.Context) (*operatorv1.Diagnosis, error)
 	// ChangeFormat audits the change itself.
 	ChangeFormat func(context.Context, *operatorv1.ChangeFormatRequest) (*operatorv1.FormatChange, error)
+	// Reload audits the change itself.
+	Reload func(actor string) (*operatorv1.ConfigReload, error)
 
 	Inspection *inspection.Service
 	MaxTTL     time.Duration // of SVIDs

@@ -1239,6 +1239,121 @@ func (x *FormatChange) GetEffect() string {
 	return ""
 }
 
+type ReloadConfigRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReloadConfigRequest) Reset() {
+	*x = ReloadConfigRequest{}
+	mi := &file_chancery_operator_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReloadConfigRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReloadConfigRequest) ProtoMessage() {}
+
+func (x *ReloadConfigRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_operator_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReloadConfigRequest.ProtoReflect.Descriptor instead.
+func (*ReloadConfigRequest) Descriptor() ([]byte, []int) {
+	return file_chancery_operator_proto_rawDescGZIP(), []int{21}
+}
+
+type ConfigReload struct {
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Replica    string                 `protobuf:"bytes,1,opt,name=replica,proto3" json:"replica,omitempty"`
+	ConfigFile string                 `protobuf:"bytes,2,opt,name=config_file,json=configFile,proto3" json:"config_file,omitempty"`
+	// The keys that this call has changed.
+	Applied []string `protobuf:"bytes,3,rep,name=applied,proto3" json:"applied,omitempty"`
+	// The keys in which the server still differs from its file.
+	NeedRestart []string `protobuf:"bytes,4,rep,name=need_restart,json=needRestart,proto3" json:"need_restart,omitempty"`
+	// What could not be checked about those keys, so that a restart may fail.
+	Unchecked     []string `protobuf:"bytes,5,rep,name=unchecked,proto3" json:"unchecked,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConfigReload) Reset() {
+	*x = ConfigReload{}
+	mi := &file_chancery_operator_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConfigReload) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConfigReload) ProtoMessage() {}
+
+func (x *ConfigReload) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_operator_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConfigReload.ProtoReflect.Descriptor instead.
+func (*ConfigReload) Descriptor() ([]byte, []int) {
+	return file_chancery_operator_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *ConfigReload) GetReplica() string {
+	if x != nil {
+		return x.Replica
+	}
+	return ""
+}
+
+func (x *ConfigReload) GetConfigFile() string {
+	if x != nil {
+		return x.ConfigFile
+	}
+	return ""
+}
+
+func (x *ConfigReload) GetApplied() []string {
+	if x != nil {
+		return x.Applied
+	}
+	return nil
+}
+
+func (x *ConfigReload) GetNeedRestart() []string {
+	if x != nil {
+		return x.NeedRestart
+	}
+	return nil
+}
+
+func (x *ConfigReload) GetUnchecked() []string {
+	if x != nil {
+		return x.Unchecked
+	}
+	return nil
+}
+
 var File_chancery_operator_proto protoreflect.FileDescriptor
 
 const file_chancery_operator_proto_rawDesc = "" +
@@ -1327,7 +1442,15 @@ const file_chancery_operator_proto_rawDesc = "" +
 	"\x04from\x18\x01 \x01(\rR\x04from\x12\x0e\n" +
 	"\x02to\x18\x02 \x01(\rR\x02to\x12\x16\n" +
 	"\x06newest\x18\x03 \x01(\rR\x06newest\x12\x16\n" +
-	"\x06effect\x18\x04 \x01(\tR\x06effect2\xff\x05\n" +
+	"\x06effect\x18\x04 \x01(\tR\x06effect\"\x15\n" +
+	"\x13ReloadConfigRequest\"\xa4\x01\n" +
+	"\fConfigReload\x12\x18\n" +
+	"\areplica\x18\x01 \x01(\tR\areplica\x12\x1f\n" +
+	"\vconfig_file\x18\x02 \x01(\tR\n" +
+	"configFile\x12\x18\n" +
+	"\aapplied\x18\x03 \x03(\tR\aapplied\x12!\n" +
+	"\fneed_restart\x18\x04 \x03(\tR\vneedRestart\x12\x1c\n" +
+	"\tunchecked\x18\x05 \x03(\tR\tunchecked2\xcc\x06\n" +
 	"\bOperator\x12T\n" +
 	"\x0eDescribeServer\x12\".chancery.v1.DescribeServerRequest\x1a\x1e.chancery.v1.ServerDescription\x12@\n" +
 	"\bDiagnose\x12\x1c.chancery.v1.DiagnoseRequest\x1a\x16.chancery.v1.Diagnosis\x12X\n" +
@@ -1338,7 +1461,8 @@ const file_chancery_operator_proto_rawDesc = "" +
 	"\aCopyLog\x12\x1b.chancery.v1.CopyLogRequest\x1a\x18.chancery.v1.LogFilePart0\x01\x12S\n" +
 	"\x10ListAuditRecords\x12$.chancery.v1.ListAuditRecordsRequest\x1a\x19.chancery.v1.AuditRecords\x12K\n" +
 	"\fChangeFormat\x12 .chancery.v1.ChangeFormatRequest\x1a\x19.chancery.v1.FormatChange\x12A\n" +
-	"\tListSVIDs\x12\x1d.chancery.v1.ListSVIDsRequest\x1a\x15.chancery.v1.SVIDList2=\n" +
+	"\tListSVIDs\x12\x1d.chancery.v1.ListSVIDsRequest\x1a\x15.chancery.v1.SVIDList\x12K\n" +
+	"\fReloadConfig\x12 .chancery.v1.ReloadConfigRequest\x1a\x19.chancery.v1.ConfigReload2=\n" +
 	"\x05Relay\x124\n" +
 	"\x04Call\x12\x14.chancery.v1.Relayed\x1a\x14.chancery.v1.Relayed0\x01B>Z<github.com/chancery-project/chancery/internal/api/operatorv1b\x06proto3"
 
@@ -1354,7 +1478,7 @@ func file_chancery_operator_proto_rawDescGZIP() []byte {
 	return file_chancery_operator_proto_rawDescData
 }
 
-var file_chancery_operator_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
+var file_chancery_operator_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
 var file_chancery_operator_proto_goTypes = []any{
 	(*Relayed)(nil),                   // 0: chancery.v1.Relayed
 	(*ListSVIDsRequest)(nil),          // 1: chancery.v1.ListSVIDsRequest
@@ -1377,40 +1501,44 @@ var file_chancery_operator_proto_goTypes = []any{
 	(*AuditRecords)(nil),              // 18: chancery.v1.AuditRecords
 	(*ChangeFormatRequest)(nil),       // 19: chancery.v1.ChangeFormatRequest
 	(*FormatChange)(nil),              // 20: chancery.v1.FormatChange
-	(*timestamppb.Timestamp)(nil),     // 21: google.protobuf.Timestamp
-	(*chanceryv1.RevokeRequest)(nil),  // 22: chancery.v1.RevokeRequest
-	(*chanceryv1.RevokeResponse)(nil), // 23: chancery.v1.RevokeResponse
+	(*ReloadConfigRequest)(nil),       // 21: chancery.v1.ReloadConfigRequest
+	(*ConfigReload)(nil),              // 22: chancery.v1.ConfigReload
+	(*timestamppb.Timestamp)(nil),     // 23: google.protobuf.Timestamp
+	(*chanceryv1.RevokeRequest)(nil),  // 24: chancery.v1.RevokeRequest
+	(*chanceryv1.RevokeResponse)(nil), // 25: chancery.v1.RevokeResponse
 }
 var file_chancery_operator_proto_depIdxs = []int32{
 	3,  // 0: chancery.v1.SVIDList.svids:type_name -> chancery.v1.ListedSVID
-	21, // 1: chancery.v1.ListedSVID.not_after:type_name -> google.protobuf.Timestamp
+	23, // 1: chancery.v1.ListedSVID.not_after:type_name -> google.protobuf.Timestamp
 	6,  // 2: chancery.v1.ServerDescription.replicas:type_name -> chancery.v1.ListedReplica
-	21, // 3: chancery.v1.SearchLogRequest.since:type_name -> google.protobuf.Timestamp
-	21, // 4: chancery.v1.ListAuditRecordsRequest.since:type_name -> google.protobuf.Timestamp
+	23, // 3: chancery.v1.SearchLogRequest.since:type_name -> google.protobuf.Timestamp
+	23, // 4: chancery.v1.ListAuditRecordsRequest.since:type_name -> google.protobuf.Timestamp
 	4,  // 5: chancery.v1.Operator.DescribeServer:input_type -> chancery.v1.DescribeServerRequest
 	7,  // 6: chancery.v1.Operator.Diagnose:input_type -> chancery.v1.DiagnoseRequest
 	9,  // 7: chancery.v1.Operator.ExportCheckedState:input_type -> chancery.v1.ExportCheckedStateRequest
-	22, // 8: chancery.v1.Operator.PlanRevocation:input_type -> chancery.v1.RevokeRequest
+	24, // 8: chancery.v1.Operator.PlanRevocation:input_type -> chancery.v1.RevokeRequest
 	11, // 9: chancery.v1.Operator.SearchLog:input_type -> chancery.v1.SearchLogRequest
 	13, // 10: chancery.v1.Operator.ProveSerial:input_type -> chancery.v1.ProveSerialRequest
 	15, // 11: chancery.v1.Operator.CopyLog:input_type -> chancery.v1.CopyLogRequest
 	17, // 12: chancery.v1.Operator.ListAuditRecords:input_type -> chancery.v1.ListAuditRecordsRequest
 	19, // 13: chancery.v1.Operator.ChangeFormat:input_type -> chancery.v1.ChangeFormatRequest
 	1,  // 14: chancery.v1.Operator.ListSVIDs:input_type -> chancery.v1.ListSVIDsRequest
-	0,  // 15: chancery.v1.Relay.Call:input_type -> chancery.v1.Relayed
-	5,  // 16: chancery.v1.Operator.DescribeServer:output_type -> chancery.v1.ServerDescription
-	8,  // 17: chancery.v1.Operator.Diagnose:output_type -> chancery.v1.Diagnosis
-	10, // 18: chancery.v1.Operator.ExportCheckedState:output_type -> chancery.v1.CheckedExport
-	23, // 19: chancery.v1.Operator.PlanRevocation:output_type -> chancery.v1.RevokeResponse
-	12, // 20: chancery.v1.Operator.SearchLog:output_type -> chancery.v1.LogEntry
-	14, // 21: chancery.v1.Operator.ProveSerial:output_type -> chancery.v1.SerialProof
-	16, // 22: chancery.v1.Operator.CopyLog:output_type -> chancery.v1.LogFilePart
-	18, // 23: chancery.v1.Operator.ListAuditRecords:output_type -> chancery.v1.AuditRecords
-	20, // 24: chancery.v1.Operator.ChangeFormat:output_type -> chancery.v1.FormatChange
-	2,  // 25: chancery.v1.Operator.ListSVIDs:output_type -> chancery.v1.SVIDList
-	0,  // 26: chancery.v1.Relay.Call:output_type -> chancery.v1.Relayed
-	16, // [16:27] is the sub-list for method output_type
-	5,  // [5:16] is the sub-list for method input_type
+	21, // 15: chancery.v1.Operator.ReloadConfig:input_type -> chancery.v1.ReloadConfigRequest
+	0,  // 16: chancery.v1.Relay.Call:input_type -> chancery.v1.Relayed
+	5,  // 17: chancery.v1.Operator.DescribeServer:output_type -> chancery.v1.ServerDescription
+	8,  // 18: chancery.v1.Operator.Diagnose:output_type -> chancery.v1.Diagnosis
+	10, // 19: chancery.v1.Operator.ExportCheckedState:output_type -> chancery.v1.CheckedExport
+	25, // 20: chancery.v1.Operator.PlanRevocation:output_type -> chancery.v1.RevokeResponse
+	12, // 21: chancery.v1.Operator.SearchLog:output_type -> chancery.v1.LogEntry
+	14, // 22: chancery.v1.Operator.ProveSerial:output_type -> chancery.v1.SerialProof
+	16, // 23: chancery.v1.Operator.CopyLog:output_type -> chancery.v1.LogFilePart
+	18, // 24: chancery.v1.Operator.ListAuditRecords:output_type -> chancery.v1.AuditRecords
+	20, // 25: chancery.v1.Operator.ChangeFormat:output_type -> chancery.v1.FormatChange
+	2,  // 26: chancery.v1.Operator.ListSVIDs:output_type -> chancery.v1.SVIDList
+	22, // 27: chancery.v1.Operator.ReloadConfig:output_type -> chancery.v1.ConfigReload
+	0,  // 28: chancery.v1.Relay.Call:output_type -> chancery.v1.Relayed
+	17, // [17:29] is the sub-list for method output_type
+	5,  // [5:17] is the sub-list for method input_type
 	5,  // [5:5] is the sub-list for extension type_name
 	5,  // [5:5] is the sub-list for extension extendee
 	0,  // [0:5] is the sub-list for field type_name
@@ -1428,7 +1556,7 @@ func file_chancery_operator_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_operator_proto_rawDesc), len(file_chancery_operator_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   21,
+			NumMessages:   23,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

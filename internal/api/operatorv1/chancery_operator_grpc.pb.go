@@ -30,6 +30,7 @@ const (
 	Operator_ListAuditRecords_FullMethodName   = "/chancery.v1.Operator/ListAuditRecords"
 	Operator_ChangeFormat_FullMethodName       = "/chancery.v1.Operator/ChangeFormat"
 	Operator_ListSVIDs_FullMethodName          = "/chancery.v1.Operator/ListSVIDs"
+	Operator_ReloadConfig_FullMethodName       = "/chancery.v1.Operator/ReloadConfig"
 )
 
 // OperatorClient is the client API for Operator service.
@@ -58,6 +59,8 @@ type OperatorClient interface {
 	ChangeFormat(ctx context.Context, in *ChangeFormatRequest, opts ...grpc.CallOption) (*FormatChange, error)
 	// ListSVIDs returns the X.509-SVIDs that this replica's agents and clients use, and the unexpired ones in its log.
 	ListSVIDs(ctx context.Context, in *ListSVIDsRequest, opts ...grpc.CallOption) (*SVIDList, error)
+	// ReloadConfig makes this replica reopen its audit log and apply its own config file.
+	ReloadConfig(ctx context.Context, in *ReloadConfigRequest, opts ...grpc.CallOption) (*ConfigReload, error)
 }
 
 type operatorClient struct {
@@ -186,6 +189,16 @@ func (c *operatorClient) ListSVIDs(ctx context.Context, in *ListSVIDsRequest, op
 	return out, nil
 }
 
+func (c *operatorClient) ReloadConfig(ctx context.Context, in *ReloadConfigRequest, opts ...grpc.CallOption) (*ConfigReload, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ConfigReload)
+	err := c.cc.Invoke(ctx, Operator_ReloadConfig_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // OperatorServer is the server API for Operator service.
 // All implementations must embed UnimplementedOperatorServer
 // for forward compatibility.
@@ -212,6 +225,8 @@ type OperatorServer interface {
 	ChangeFormat(context.Context, *ChangeFormatRequest) (*FormatChange, error)
 	// ListSVIDs returns the X.509-SVIDs that this replica's agents and clients use, and the unexpired ones in its log.
 	ListSVIDs(context.Context, *ListSVIDsRequest) (*SVIDList, error)
+	// ReloadConfig makes this replica reopen its audit log and apply its own config file.
+	ReloadConfig(context.Context, *ReloadConfigRequest) (*ConfigReload, error)
 	mustEmbedUnimplementedOperatorServer()
 }
 
@@ -251,6 +266,9 @@ func (UnimplementedOperatorServer) ChangeFormat(context.Context, *ChangeFormatRe
 }
 func (UnimplementedOperatorServer) ListSVIDs(context.Context, *ListSVIDsRequest) (*SVIDList, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListSVIDs not implemented")
+}
+func (UnimplementedOperatorServer) ReloadConfig(context.Context, *ReloadConfigRequest) (*ConfigReload, error) {
+	return nil, status.Error(codes.Unimplemented, "method ReloadConfig not implemented")
 }
 func (UnimplementedOperatorServer) mustEmbedUnimplementedOperatorServer() {}
 func (UnimplementedOperatorServer) testEmbeddedByValue()                  {}
@@ -439,6 +457,24 @@ func _Operator_ListSVIDs_Handler(srv interface{}, ctx context.Context, dec func(
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Operator_ReloadConfig_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ReloadConfigRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(OperatorServer).ReloadConfig(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Operator_ReloadConfig_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(OperatorServer).ReloadConfig(ctx, req.(*ReloadConfigRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Operator_ServiceDesc is the grpc.ServiceDesc for Operator service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -477,6 +513,10 @@ var Operator_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ListSVIDs",
 			Handler:    _Operator_ListSVIDs_Handler,
+		},
+		{
+			MethodName: "ReloadConfig",
+			Handler:    _Operator_ReloadConfig_Handler,
 		},
 	},
 	Streams: []grpc.StreamDesc{

@@ -70,6 +70,7 @@ var roles = map[string]Role{
 	"Mint/MintSVID": Admin,
 
 	"Operator/ChangeFormat":       Admin,
+	"Operator/ReloadConfig":       Admin,
 	"Operator/DescribeServer":     Viewer,
 	"Operator/Diagnose":           Viewer,
 	"Operator/ExportCheckedState": Admin, // contains sealed keys

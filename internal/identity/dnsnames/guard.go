@@ -87,10 +87,18 @@ func (s Settings) Open(env Env) (*Guard, error) {
 		}
 		g.clusters = append(g.clusters, watched)
 	}
-	if s.services && (g.blind != "" || len(g.clusters) == 0) {
-		return nil, errors.New("dnsNames.services needs clusters, each with kubeconfig or inCluster")
+	if err := s.CheckClusters(g.blind == "" && len(g.clusters) > 0); err != nil {
+		return nil, err
 	}
 	return g, nil
+}
+
+// CheckClusters fails if the settings need the Services of clusters, unless there are some and all are watched.
+func (s Settings) CheckClusters(watched bool) error {
+	if s.services && !watched {
+		return errors.New("dnsNames.services needs clusters, each with kubeconfig or inCluster")
+	}
+	return nil
 }
 
 // Run watches the clusters until ctx is canceled. Without the group dnsNames it begins only when a name is requested,

@@ -5,17 +5,20 @@ package clusters
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"k8s.io/client-go/rest"
 
 	"github.com/chancery-project/chancery/csr"
 	kubeauth "github.com/chancery-project/chancery/csr/kube"
 	api "github.com/chancery-project/chancery/internal/kube"
 	"github.com/chancery-project/chancery/internal/kube/podwatch"
+	"github.com/chancery-project/chancery/internal/process"
 )
 
 // StartupWait is how long a starting server waits for a cluster before it serves the others without it.
@@ -67,15 +70,47 @@ func (cs *Clusters) Open(
 // SurviveFiles makes an invalid jwksFile or kubeconfig stop only its cluster, as it does in a running server.
 func (cs *Clusters) SurviveFiles() { cs.survives = true }
 
-func (cs *Clusters) open(i int, logger *slog.Logger, reg prometheus.Registerer) (*kubeauth.Cluster, error) {
+// Check predicts Open, without a request. survives stands for SurviveFiles, and inServer is set in a server's process.
+func (cs *Clusters) Check(check *process.Check, survives, inServer bool) {
+	for i, c := range cs.configs {
+		key := fmt.Sprintf("clusters[%d]", i)
+		cfg := cs.authConfig(i, nil, nil)
+		cfg.AwaitJWKSFile = true
+		if c.readable() {
+			cfg.Client = new(kubeauth.Client)
+			check.Skip(key, errors.New("the check does not call an API server"))
+		}
+		if c.InCluster {
+			cfg.Issuer = cmp.Or(cfg.Issuer, "https://kubernetes.default.svc")
+		}
+		if _, err := kubeauth.New(cfg); err != nil {
+			check.Refuse(fmt.Errorf("%s: %w", key, err))
+		}
+		check.Host(key, func() error {
+			_, err := cs.open(i, nil, nil)
+			outsidePod := errors.Is(err, rest.ErrNotInCluster)
+			if outsidePod && !inServer || !outsidePod && survives {
+				return process.Doubt(err)
+			}
+			return err
+		})
+	}
+}
+
+func (cs *Clusters) authConfig(i int, logger *slog.Logger, reg prometheus.Registerer) kubeauth.Config {
 	c := cs.configs[i]
-	cfg := kubeauth.Config{
+	return kubeauth.Config{
 		Name: c.Name, Issuer: c.Issuer, Audiences: c.Audiences, JWKSFile: c.JWKSFile, TokenReview: cs.reviews[i],
 		NodeAgents: c.NodeAgents, MaxOutage: cs.outages[i],
 		AllowUnboundTokens: c.AllowUnboundTokens, Logger: logger, Metrics: reg,
 		Discovery: c.Discovery, DiscoveryCAFile: c.DiscoveryCAFile, CheckAccounts: true,
 		AdditionalIssuers: c.AdditionalIssuers, ForeignIssuers: cs.issuers(), AwaitJWKSFile: cs.survives,
 	}
+}
+
+func (cs *Clusters) open(i int, logger *slog.Logger, reg prometheus.Registerer) (*kubeauth.Cluster, error) {
+	c := cs.configs[i]
+	cfg := cs.authConfig(i, logger, reg)
 	if c.Kubeconfig != "" && cs.survives {
 		api.Tolerate(c.Kubeconfig)
 	}

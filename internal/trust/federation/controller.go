@@ -90,16 +90,8 @@ func Open(c Config) (*Controller, error) {
 		return nil, err
 	}
 	d.peers.Store(peers)
-	for i, a := range c.Aliases {
-		if stored := c.Authority.Document().Foreign[a.String()]; stored.Inherited() {
-			return nil, fmt.Errorf("trustDomainAliases[%d]: the parent federates with %s, and a federated trust domain "+
-				"cannot also be an alias; remove the alias, or end that federation at the parent first", i, a)
-		} else if stored != nil {
-			return nil, fmt.Errorf(
-				"trustDomainAliases[%d]: %s has a fetched or imported bundle, and a federated trust domain cannot "+
-					"also be an alias; remove the alias and start the server. To use the alias, then run `chancery "+
-					"trust forget %[2]s` and add it again", i, a)
-		}
+	if err := c.Place.Check(c.Authority.Document(), c.Aliases); err != nil {
+		return nil, err
 	}
 	if e := c.Place.endpoint; e != nil && e.Certificate != "" {
 		d.pair = &keyPair{certificate: e.Certificate, key: e.Key, logger: c.Logger}

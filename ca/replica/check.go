@@ -1,0 +1,19 @@
+package replica
+
+import (
+	"log/slog"
+	"slices"
+
+	"github.com/chancery-project/chancery/ca/document"
+)
+
+// Check returns the error with which Open would refuse a stored document because of this replica's high-water mark or
+// name. It writes nothing. Domain must be the name of the document's lineage.
+func (c Config) Check(doc *document.Document, data []byte) error {
+	c.Logger = slog.New(slog.DiscardHandler)
+	if err := (&Hold{config: c}).checkMark(doc, data); err != nil {
+		return err
+	}
+	_, err := document.RegisterReplica(slices.Clone(doc.Logs), c.Name, c.Issuance)
+	return err
+}

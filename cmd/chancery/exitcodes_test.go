@@ -111,7 +111,9 @@ func TestExitCodesAreDocumented(t *testing.T) {
 		t.Errorf("docs/reference/operations.md and the help differ:\ndocs %v\nhelp %v", documented, inHelp)
 	}
 
-	borrowed := map[string]string{"doctor": "status", "trust migrate status": "rotate"}
+	borrowed := map[string]string{
+		"doctor": "status", "trust migrate status": "rotate", "bootstrap prepare": "server", "bootstrap guard": "server",
+	}
 	byPackage := exitCodes{}
 	for name, codes := range documented {
 		dir, ok := borrowed[name]

@@ -190,6 +190,7 @@ func testHelmKeepsFeatures(h *hooked) {
 	if !h.injects() {
 		h.Fatal("the README's command removed the webhook")
 	}
+	testUnusableRelease(h)
 	if process.Full() {
 		testForce(h)
 		testUnusedFeatures(h)

@@ -2,6 +2,7 @@ package server
 
 import (
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"os"
 	"time"
@@ -35,20 +36,22 @@ func BootstrapCommand() *cobra.Command {
 	}
 	prepare := &cobra.Command{
 		Use: "prepare", Short: "Verify or restore the CA, or create the sealing key and an empty state",
+		Long: "Checks the release's configs, and then verifies, restores or prepares the CA.\n" + jobExitCodes,
 		Args: cli.NoArgs, PreRunE: parse,
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
+			if os.Getenv(planEnv) != "" { // older charts do not set it
+				c.Plan, err = guard(cmd, "upgrade")
+				if err != nil {
+					return err
+				}
+			}
 			if sources := os.Getenv("CHANCERY_SOURCES"); sources != "" { // set by the chart
 				c.Sources, err = server.ParseSources([]byte(sources))
 				if err != nil {
 					return fmt.Errorf("server.config: %w", err)
 				}
 			}
-			if os.Getenv(planEnv) != "" { // older charts do not set it
-				if err := guard(cmd, "upgrade"); err != nil {
-					return err
-				}
-			}
-			return bootstrap.Prepare(cmd.Context(), c, cmd.OutOrStdout())
+			return withExitCode(bootstrap.Prepare(cmd.Context(), c, cmd.OutOrStdout()))
 		},
 	}
 	prepare.Flags().StringVar(&c.Namespace, "namespace", "chancery", "namespace of the servers")
@@ -98,15 +101,29 @@ const planEnv = "CHANCERY_PLAN"
 func guardCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "guard upgrade|rollback|uninstall", Short: "Fail if a Helm command would remove a feature that is in use",
+		Long: "Fails if a Helm command would remove a feature that is in use, or stop the pods.\n" + jobExitCodes,
 		Args: cli.OneArg, ValidArgs: []string{"upgrade", "rollback", "uninstall"},
-		RunE: func(cmd *cobra.Command, args []string) error { return guard(cmd, args[0]) },
+		RunE: func(cmd *cobra.Command, args []string) error {
+			_, err := guard(cmd, args[0])
+			return err
+		},
 	}
 }
 
-func guard(cmd *cobra.Command, command string) error {
+func guard(cmd *cobra.Command, command string) (*dependents.Plan, error) {
 	plan, err := dependents.ParsePlan(os.Getenv(planEnv))
 	if err != nil {
-		return fmt.Errorf("%s, which the Helm chart sets: %w", planEnv, err)
+		return nil, fmt.Errorf("%s, which the Helm chart sets: %w", planEnv, err)
 	}
-	return bootstrap.Guard(cmd.Context(), "", command, plan, cmd.OutOrStdout())
+	return plan, withExitCode(bootstrap.Guard(cmd.Context(), "", command, plan, cmd.OutOrStdout()))
+}
+
+const jobExitCodes = "Exit code: 2 the release's pods could not start, 1 another error."
+
+// withExitCode marks the errors after which the Job's podFailurePolicy allows no retry.
+func withExitCode(err error) error {
+	if errors.Is(err, bootstrap.ErrCannotStart) {
+		return &cli.ExitError{Code: 2, Err: err}
+	}
+	return err
 }

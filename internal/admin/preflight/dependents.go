@@ -1,7 +1,6 @@
 package preflight
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -38,26 +37,18 @@ func only[T any](condition bool, value T) (zero T) {
 	return zero
 }
 
-// plan repeats the chart's template chancery.plan as far as features depend on it. A test compares the two.
+// plan repeats the chart's template chancery.plan as far as features and validity depend on it. Tests compare the two.
 func (i *Install) plan() *dependents.Plan {
 	v := &i.Values
-	p := &dependents.Plan{Namespace: i.Namespace, AgentNamespace: v.Agent.Namespace}
+	p := &dependents.Plan{Namespace: i.Namespace, AgentNamespace: v.Agent.Namespace, WholeConfigs: true}
 	p.Target.Injects = v.injects()
 	if v.Server.Enabled {
 		p.Target.Server = v.serverConfig()
 		p.Target.External = v.Server.ExternalService.Type != ""
 	}
 	if v.Agent.Enabled {
-		var ids []any
-		for _, account := range v.Agent.Brokers {
-			ids = append(ids, "/ns/"+account)
-		}
-		config := fields{"broker": fields{"ids": ids}}
-		if v.SPIRE.SocketNames {
-			config["socketAliases"] = []any{"spire-agent.sock", "socket", "api.sock"}
-		}
 		p.Target.Agent = &dependents.Agent{
-			Config: over(config, v.Agent.Config), SPIFFEDriver: v.SPIRE.CSIDriver,
+			Config: v.agentConfig(), SPIFFEDriver: v.SPIRE.CSIDriver,
 			NodeSelector: v.Agent.NodeSelector, Tolerations: v.Agent.Tolerations,
 		}
 		if a := v.Agent.Affinity; a != nil { // the default excludes only nodes that run no DaemonSet
@@ -65,40 +56,6 @@ func (i *Install) plan() *dependents.Plan {
 		}
 	}
 	return p
-}
-
-func (v *Values) serverConfig() fields {
-	var agents []any
-	for _, account := range v.Cluster.NodeAgents {
-		agents = append(agents, account)
-	}
-	if v.Agent.Enabled {
-		agents = append(agents, v.Agent.Namespace+"/chancery-agent")
-	}
-	if v.Istio.Enabled {
-		agents = append(agents, cmp.Or(v.Istio.ZtunnelNamespace, v.Istio.Namespace)+"/ztunnel")
-	}
-	own := fields{"nodeAgents": agents}
-	if v.SPIRE.ClusterSPIFFEIDs.Enabled {
-		own["clusterSPIFFEIDs"] = fields{}
-	}
-	clusters := []any{own}
-	for _, remote := range v.RemoteClusters {
-		clusters = append(clusters, fields{"name": remote.Name})
-	}
-	group := func(on bool, defaults, given fields) any { return only[any](on, over(defaults, given)) }
-	root := v.Policy.RootNamespace
-	return over(fields{
-		"clusters":   clusters,
-		"publishing": fields{"configMaps": fields{}, "istio": v.Istio.Enabled},
-		"naming":     v.Naming.Enabled,
-		"policy":     group(v.Policy.Enabled, fields{"rootNamespace": root}, nil),
-		"jwt":        group(v.JWT.Enabled, fields{"discovery": v.JWT.Config["issuer"]}, v.JWT.Config),
-		"dnsNames":   group(v.DNSNames.Enabled, fields{"services": true}, v.DNSNames.Config),
-		"linkerd":    group(v.Linkerd.Enabled, fields{"listen": v.Linkerd.Proxies}, v.Linkerd.Config),
-		"mesh": group(v.Mesh.Enabled, fields{"passthrough": v.Mesh.Passthrough, "rootNamespace": root},
-			v.Mesh.Config),
-	}, v.Server.Config)
 }
 
 // over merges a copy of given into defaults, because other checks read the values at the same time.

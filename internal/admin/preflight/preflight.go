@@ -49,6 +49,7 @@ var checks = []struct {
 	{"token-keys", (*check).tokenKeys},
 	{"pod-security", (*check).podSecurity},
 	{"release", (*check).release},
+	{"config", (*check).configs},
 	{"in-use", (*check).dependents},
 	{"crds", (*check).crds},
 	{"linkerd", (*check).linkerdTargets},

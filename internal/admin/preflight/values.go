@@ -23,10 +23,10 @@ type Values struct {
 	Force string
 
 	Cluster struct {
-		Issuer, TokenReview string
-		NodeAgents          []string
+		Name, Issuer, TokenReview, MaxOutage string
+		NodeAgents                           []string
 	}
-	RemoteClusters []struct{ Name string }
+	RemoteClusters []struct{ Name, Issuer string }
 	Backup         ownNamespace
 	Agent          struct {
 		ownNamespace
@@ -62,7 +62,7 @@ type Values struct {
 		Webhook       any // true, false or "auto"
 		RootNamespace string
 	}
-	Naming        struct{ Enabled bool }
+	Admin, Naming struct{ Enabled bool }
 	JWT, DNSNames struct {
 		Enabled bool
 		Config  fields
@@ -113,7 +113,7 @@ const defaults = `
 trustDomain: cluster.local
 stateNamespace: chancery-state
 openshift: auto
-cluster: {tokenReview: fallback, nodeAgents: []}
+cluster: {name: Kubernetes, tokenReview: fallback, nodeAgents: []}
 remoteClusters: []
 backup: {enabled: true, createNamespace: true, namespace: chancery-backups}
 agent:
@@ -134,6 +134,7 @@ server:
   storage: {size: 10Gi}
   priorityClassName: system-cluster-critical
   nodeSelector: {kubernetes.io/os: linux}
+admin: {enabled: true}
 naming: {enabled: true}
 jwt: {config: {}}
 dnsNames: {config: {}}
@@ -186,6 +187,7 @@ func (s Sources) Load() (v Values, err error) {
 	// The chart's templates fall back on these when the keys are deleted.
 	v.Backup = ownNamespace{true, true, "chancery-backups"}
 	v.Mesh.Injection.Enabled = true
+	v.Admin.Enabled = true
 	v.Mesh.Passthrough = true
 	v.Linkerd.Proxies = true
 	err = json.Unmarshal(data, &v)

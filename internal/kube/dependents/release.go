@@ -41,6 +41,10 @@ type Plan struct {
 	AgentNamespace string  `json:"agentNamespace"`
 	Target         Release `json:"target"`
 	Force          string  `json:"force"` // the chart's value; see Impact.Token
+
+	// Older charts set neither of these, and pass only parts of the configs.
+	WholeConfigs   bool   `json:"wholeConfigs"`
+	StateNamespace string `json:"stateNamespace"`
 }
 
 // ParsePlan reads the JSON that the chart passes to its Jobs.

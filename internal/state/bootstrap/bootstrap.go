@@ -24,6 +24,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
 	kubestore "github.com/chancery-project/chancery/ca/store/kube"
+	"github.com/chancery-project/chancery/internal/kube/dependents"
 	"github.com/chancery-project/chancery/internal/kube/layout"
 	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/server"
@@ -43,7 +44,8 @@ type Config struct {
 	RestoreFrom     string // Secret in Namespace with a backup; if set, no CA is ever created
 	RecoverFrom     string // Secret in Namespace that describes the theft of a server
 
-	Sources *server.Sources // of the config that the servers are about to get; nil if unknown
+	Sources *server.Sources  // of the config that the servers are about to get; nil if unknown
+	Plan    *dependents.Plan // nil if unknown
 }
 
 // Prepare verifies the existing CA, restores one, or prepares for a new one.
@@ -131,6 +133,9 @@ func verify(ctx context.Context, c Config, sealer *keys.Sealer, out io.Writer) e
 		return err
 	}
 	if err := checkDomain(doc, c.Domain, "the existing CA"); err != nil {
+		return err
+	}
+	if err := CheckConfigs(ctx, c.Plan, doc); err != nil {
 		return err
 	}
 	if err := checkSources(ctx, c, doc); err != nil {

@@ -1,7 +1,7 @@
 {{- /*
 These Jobs refuse to remove a feature that is in use. Helm runs the hooks of the revision that it rolls back to, so each
 revision describes what it provides, and the Job compares that with the cluster. With servers, chancery-prepare does the
-same for an upgrade.
+same for an upgrade. They also refuse a config that cannot start, and a rollback to a release that cannot read the state.
 */}}
 
 {{- /* The JSON of a Plan of internal/kube/dependents. internal/admin/preflight derives the same from the values. */}}
@@ -9,17 +9,18 @@ same for an upgrade.
 {{- $target := dict "injects" (not (empty (include "chancery.injection" .))) }}
 {{- if include "chancery.servers" . }}
 {{- $config := include "chancery.serverConfig" . | fromYaml }}
-{{- $_ := set $target "server" (omit $config "issuer" "parent" "keys" "previous" "rotation") }}
+{{- $_ := set $target "server" $config }}
 {{- $_ = set $target "external" (not (empty (.Values.server.externalService).type)) }}
 {{- end }}
 {{- if .Values.agent.enabled }}
 {{- $affinity := include "chancery.agentAffinity" . | fromYaml }}
 {{- $agent := pick (include "chancery.override" (list $affinity .Values.agent.affinity) | fromJson) "nodeAffinity" }}
-{{- $_ := set $agent "config" (pick (include "chancery.agentConfig" . | fromYaml) "broker" "socketAliases") }}
+{{- $_ := set $agent "config" (include "chancery.agentConfig" . | fromYaml) }}
 {{- if (.Values.spire).csiDriver }}{{ $_ = set $agent "spiffeDriver" true }}{{ end }}
 {{- $_ = set $target "agent" (merge $agent (pick .Values.agent "nodeSelector" "tolerations")) }}
 {{- end }}
 {{- $plan := dict "namespace" .Release.Namespace "agentNamespace" .Values.agent.namespace "target" $target }}
+{{- $_ := merge $plan (dict "wholeConfigs" true "stateNamespace" .Values.stateNamespace) }}
 {{- toJson (merge $plan (dict "release" .Release.Name "force" (.Values.force | default ""))) }}
 {{- end }}
 
@@ -34,6 +35,11 @@ same for an upgrade.
   verbs: [get]
 {{- end }}
 
+{{- /* A retry does not mend a config. */}}
+{{- define "chancery.failAtOnce" -}}
+podFailurePolicy: {rules: [{action: FailJob, onExitCodes: {operator: In, values: [2]}}]}
+{{- end }}
+
 {{- /* Takes (list . COMMAND). */}}
 {{- define "chancery.guardJob" -}}
 {{- $command := last . }}
@@ -41,6 +47,7 @@ same for an upgrade.
 {{- $plan := include "chancery.plan" . }}
 {{- if eq $command "uninstall" }}{{ $plan = omit (fromJson $plan) "target" | toJson }}{{ end -}}
 backoffLimit: {{ if include "chancery.rendered" . }}4{{ else }}0{{ end }} # as for chancery-prepare
+{{ include "chancery.failAtOnce" . }}
 ttlSecondsAfterFinished: 600
 template:
   metadata:
@@ -84,6 +91,11 @@ metadata:
   annotations: {{ toJson $annotations }}
 rules:
 {{ include "chancery.guardRules" . }}
+{{- if include "chancery.servers" . }}
+# For the state's format. A Role would fail an uninstall whose state is gone. The Job cannot read the sealing key.
+- {apiGroups: [""], resources: [secrets], resourceNames: [chancery-state, chancery-state-notes], verbs: [get]}
+- {apiGroups: [coordination.k8s.io], resources: [leases], resourceNames: [chancery-state], verbs: [get]}
+{{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

@@ -7,6 +7,7 @@ Helm install.
 {{- define "chancery.prepareJob" -}}
 {{- if include "chancery.rendered" . -}}
 backoffLimit: 4 # its permissions may arrive after it starts
+{{ include "chancery.failAtOnce" . }}
 ttlSecondsAfterFinished: 600
 {{- else -}}
 backoffLimit: 0

@@ -1,0 +1,105 @@
+package preflight
+
+import (
+	"cmp"
+	"context"
+	"strings"
+
+	"github.com/chancery-project/chancery/internal/state/bootstrap"
+)
+
+// configs predicts whether the chart's hook would refuse the values, because a server or an agent could not start.
+func (c *check) configs(ctx context.Context) error {
+	if err := bootstrap.CheckConfigs(ctx, c.plan(), nil); err != nil {
+		c.report(Failed, err.Error(), "correct that key in server.config, agent.config or the config of its feature")
+	}
+	return c.pass("the configs are valid; the files and services that they name were not checked")
+}
+
+// agentConfig repeats the template chancery.agentConfig, with stand-ins for addresses and paths.
+func (v *Values) agentConfig() fields {
+	var ids []any
+	for _, account := range v.Agent.Brokers {
+		ids = append(ids, "spiffe://"+v.TrustDomain+"/ns/"+strings.Replace(account, "/", "/sa/", 1))
+	}
+	return over(fields{
+		"servers": []any{"chancery:8443"}, "serverRoots": "/roots", "tokenFile": "/token", "node": fields{},
+		"trustDomain": v.TrustDomain, "broker": only[any](ids != nil, fields{"ids": ids}),
+		"socketAliases": only(v.SPIRE.SocketNames, []any{"spire-agent.sock", "socket", "api.sock"}),
+	}, v.Agent.Config)
+}
+
+// serverConfig does the same for chancery.serverConfig. The chart itself compares the ports.
+func (v *Values) serverConfig() fields {
+	const anyPort = ":0"
+	own := v.Cluster.Name
+	clusters, names := v.clusters()
+	group := func(on bool, defaults, given fields) any { return only[any](on, over(defaults, given)) }
+	root := v.Policy.RootNamespace
+	discovery := only[any](v.JWT.Config["issuer"] != nil && v.JWT.Config["issuer"] != "", fields{"listen": anyPort})
+	injection := fields{"listen": anyPort, "cluster": own, "pod": fields{"image": "chancery", "proxyImage": "envoy"}}
+	ownOfMany := only(len(clusters) > 1, own)
+	config := over(fields{
+		"trustDomain": v.TrustDomain, "listen": anyPort, "metrics": anyPort, "auditLog": "/data/audit.jsonl",
+		"state": fields{
+			"kubernetes": fields{"namespace": v.StateNamespace, "inCluster": true}, "sealingKey": "/key",
+		},
+		"issuer":           only[any](v.Server.CacertsSecret != "", fields{"cacerts": "/cacerts"}),
+		"clusters":         clusters,
+		"kubernetesAdmins": only[any](v.Admin.Enabled, fields{"cluster": own}),
+		"publishing": fields{
+			"configMaps": fields{}, "cluster": ownOfMany,
+			"istio": only[any](v.Istio.Enabled, fields{"namespace": v.Istio.Namespace}),
+		},
+		"naming": group(v.Naming.Enabled, fields{"rootNamespace": root, "clusters": names}, nil),
+		"policy": group(v.Policy.Enabled, fields{
+			"rootNamespace": root, "clusters": names,
+			"webhook": only[any](v.validates() || v.Mesh.Enabled, fields{"listen": anyPort, "cluster": own}),
+		}, nil),
+		"jwt":      group(v.JWT.Enabled, fields{"discovery": discovery}, v.JWT.Config),
+		"dnsNames": group(v.DNSNames.Enabled, fields{"services": true}, v.DNSNames.Config),
+		"linkerd": group(v.Linkerd.Enabled, fields{
+			"listen": only(v.Linkerd.Proxies, anyPort), "cluster": only(v.Linkerd.Proxies, ownOfMany),
+		}, v.Linkerd.Config),
+		"mesh": group(v.Mesh.Enabled, fields{
+			"passthrough": v.Mesh.Passthrough, "rootNamespace": root, "clusters": names,
+			"injection": only[any](v.injects(), injection),
+		}, v.Mesh.Config),
+	}, v.Server.Config)
+	previous, _ := config["previous"].(fields)
+	for _, sources := range []fields{config, previous} {
+		parent, _ := sources["parent"].(fields)
+		client, ok := parent["chancery"].(fields)
+		if joins, _ := client["joinTokenFile"].(string); ok && joins == "" {
+			client["tokenFile"] = "/token"
+		}
+	}
+	return config
+}
+
+// clusters returns the entries of `clusters`, and those by which other groups refer to them.
+func (v *Values) clusters() (clusters, names []any) {
+	var agents []any
+	for _, account := range v.Cluster.NodeAgents {
+		agents = append(agents, account)
+	}
+	if v.Agent.Enabled {
+		agents = append(agents, v.Agent.Namespace+"/chancery-agent")
+	}
+	if v.Istio.Enabled {
+		agents = append(agents, cmp.Or(v.Istio.ZtunnelNamespace, v.Istio.Namespace)+"/ztunnel")
+	}
+	add := func(name, issuer string, entry fields) {
+		merge(entry, fields{"name": name, "issuer": issuer, "audiences": []any{"istio-ca", "chancery"}})
+		clusters = append(clusters, entry)
+		names = append(names, fields{"name": name})
+	}
+	add(v.Cluster.Name, v.Cluster.Issuer, fields{
+		"inCluster": true, "nodeAgents": agents, "maxOutage": v.Cluster.MaxOutage,
+		"clusterSPIFFEIDs": only[any](v.SPIRE.ClusterSPIFFEIDs.Enabled, fields{}),
+	})
+	for _, remote := range v.RemoteClusters {
+		add(remote.Name, remote.Issuer, fields{"kubeconfig": "/kubeconfig"})
+	}
+	return clusters, names
+}

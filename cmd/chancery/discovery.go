@@ -29,20 +29,22 @@ const discoveryHelp = "Commands find the server by -c FILE or --admin ADDRESS, t
 	"directory, then by\n/etc/chancery/server.yaml. On a host that runs only an agent, `doctor` uses " +
 	"/etc/chancery/agent.yaml. An address is\nan admin socket or a remote server (docs/reference/admin.md).\n" +
 	"Without a flag, a command that changes or exports state names the server on standard error.\n`server`, " +
-	"`authority init`, `bootstrap init`, `state import` and `state move`\nuse neither the dev server nor /etc/chancery."
+	"`authority init`, `bootstrap init` and `state move` use neither the dev server nor /etc/chancery,\nand " +
+	"`state import` does not use the dev server."
 
 var (
 	// otherConfig lists the commands whose -c is not a server's config.
 	otherConfig = []string{"agent", "authority ceremony"}
 
-	// neverDev lists the commands that create or overwrite state. They do not use the package's config either.
+	// neverDev lists the commands that create or overwrite state. Only `state import`, which needs the trust domain
+	// as a confirmation, uses the package's config.
 	neverDev = []string{"server", "authority init", "bootstrap init", "state import", "state move"}
 
 	// unannounced lists the commands that do not name a server found by fallback: those that only read, and `server`,
 	// whose standard error is its log. A new command is announced until it is added here.
 	unannounced = []string{
 		"authority show", "bundle-key show", "doctor", "jwt discovery", "jwt keys", "log audit", "log prove", "log search",
-		"log events", "log verify",
+		"log events", "log verify", "config check",
 		"join-token list", "machine ca-pin", "machine list",
 		"mesh route", "mesh status", "naming list", "naming show",
 		"policy check", "policy compile", "policy diff", "policy explain", "policy simulate", "policy status",
@@ -76,7 +78,7 @@ func needsServer(cmd *cobra.Command, args []string) bool {
 		return noInput || cmd.Name() == "diff" && slices.Contains(args, "@server")
 	case flags.Changed("log"): // only `log audit` needs a server besides the logs
 		return commandName(cmd) == "log audit"
-	case commandName(cmd) == "log verify":
+	case commandName(cmd) == "log verify" || commandName(cmd) == "config check":
 		return len(args) == 0
 	}
 	return true
@@ -93,11 +95,48 @@ func passAdminOptions(cmd *cobra.Command) {
 // the command reports that itself, after it has checked its arguments.
 func findServer(cmd *cobra.Command, args []string) error {
 	passAdminOptions(cmd)
-	if !needsServer(cmd, args) {
+	if needsServer(cmd, args) {
+		if err := selectDefault(cmd); err != nil {
+			return err
+		}
+	}
+	config := cmd.Flags().Lookup("config")
+	address := cmd.Flags().Lookup("admin")
+	takesBoth := usesServer(cmd) && address != nil
+	if !takesBoth || address.Value.String() != "" || commandName(cmd) == "doctor" { // doctor's subject is the file
 		return nil
 	}
+	if socket := socketDespiteMistake(cmd, config.Value.String()); socket != "" {
+		return errors.Join(config.Value.Set(""), address.Value.Set(socket))
+	}
+	return nil
+}
+
+// socketDespiteMistake returns the admin socket if a config file is invalid and its server is running, or else "".
+func socketDespiteMistake(cmd *cobra.Command, config string) string {
+	if info, err := os.Stat(config); err != nil || !info.Mode().IsRegular() { // a pipe can be read only once
+		return ""
+	}
+	_, mistake := server.Load(config)
+	if mistake == nil {
+		return ""
+	}
+	dir := server.StateDirOf(config)
+	socket := filepath.Join(dir, "admin.sock")
+	if dir == "" || adminclient.Probe(cmd.Context(), socket) != nil {
+		return ""
+	}
+	fmt.Fprintf(cmd.ErrOrStderr(), "Warning: %v\nUsing the running server at %s.\n", mistake, socket)
+	return socket
+}
+
+// selectDefault fills in -c or --admin for a command line that has neither.
+func selectDefault(cmd *cobra.Command) error {
 	name := commandName(cmd)
 	flags := cmd.Flags()
+	if kind, _ := flags.GetString("kind"); name == "config check" && kind == "agent" {
+		return flags.Lookup("config").Value.Set(filepath.Join(packageDir, "agent.yaml"))
+	}
 	announce := !slices.Contains(unannounced, name)
 	address := strings.TrimSpace(os.Getenv(cli.AdminEnv))
 	if address != "" && flags.Lookup("admin") != nil {
@@ -116,9 +155,9 @@ func findServer(cmd *cobra.Command, args []string) error {
 		}
 	case address != "": // the command needs a config, and the user does not mean the dev server
 		return nil
-	case slices.Contains(neverDev, name):
+	case slices.Contains(neverDev, name) && name != "state import":
 		return nil
-	case adminclient.Probe(cmd.Context(), dev.DefaultAdmin()) != nil:
+	case slices.Contains(neverDev, name) || adminclient.Probe(cmd.Context(), dev.DefaultAdmin()) != nil:
 		if config = packageConfig(name); config == "" {
 			return nil
 		}
@@ -134,6 +173,9 @@ func findServer(cmd *cobra.Command, args []string) error {
 	// Setting the Value leaves the flag marked as not given, so suggested commands do not repeat it.
 	switch {
 	case flags.Changed("log"): // excludes -c
+		if socket := socketDespiteMistake(cmd, config); socket != "" {
+			return flags.Lookup("admin").Value.Set(socket)
+		}
 		settings, err := server.Load(config)
 		if err != nil {
 			return err
@@ -151,7 +193,8 @@ func packageConfig(command string) string {
 	serverFile := filepath.Join(packageDir, "server.yaml")
 	agentFile := filepath.Join(packageDir, "agent.yaml")
 	switch onlyAgent := !hasServerState(serverFile) && agentIsSetUp(agentFile); {
-	case onlyAgent && command == "doctor":
+	case command == "config check" && !hasServerState(serverFile) && isInvalidAgent(agentFile),
+		onlyAgent && (command == "doctor" || command == "config check"):
 		return agentFile
 	case onlyAgent || isMissing(serverFile):
 		return ""
@@ -177,6 +220,11 @@ func agentIsSetUp(config string) bool {
 	}
 	_, err = enroll.Load(s.Machine.StateDir)
 	return !errors.Is(err, enroll.ErrNotEnrolled)
+}
+
+func isInvalidAgent(config string) bool {
+	_, err := agent.Load(config)
+	return err != nil && !isMissing(config)
 }
 
 func isMissing(file string) bool {

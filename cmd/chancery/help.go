@@ -26,7 +26,7 @@ var groups = []struct {
 	{"Manage the CA", []string{"bundle-key", "downstream", "jwt", "recovery-key", "restore"}},
 	{"Machines and workloads", []string{"join", "join-token", "machine", "registration", "spire"}},
 	{"Mesh and policy", []string{"mesh", "naming", "policy"}},
-	{"Administration", []string{"admin-cert", "backup", "replica", "state", "version", "whoami"}},
+	{"Administration", []string{"admin-cert", "backup", "config", "replica", "state", "version", "whoami"}},
 }
 
 // hidden are the commands that only the chart and its injected containers run. The help does not list them, but

@@ -14,6 +14,7 @@ var hostOnly = map[string]string{
 	"server":         "it runs the server",
 	"authority init": "it creates the state before a server can start",
 	"bootstrap init": "it creates the state before a server can start",
+	"config check":   "it reads a file",
 	"state import":   "it replaces the state while the servers are stopped",
 	"state move":     "it copies the state while the servers are stopped",
 	"state recover":  "it replaces the state while the servers are stopped",

@@ -105,6 +105,7 @@ var remoteReads = []remoteCase{
 // remoteChanges run in order, and a viewer may run none of them. Exit code 1 is the server's refusal.
 var remoteChanges = []remoteCase{
 	{"admin-cert create /admin/vera --write vera2", 0, `viewer`},
+	{"config reload", 0, `has reloaded`},
 	{"downstream add East --server ca.example:8443", 1, `not a valid cluster name`},
 	{"downstream allow unknown", 1, `unknown`},
 	{"downstream forget unknown", 1, `unknown`},

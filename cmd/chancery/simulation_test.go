@@ -45,6 +45,7 @@ func skipUnlessNamed(t *testing.T) {
 var notSimulated = map[string]string{
 	"backup":         "is another name of `state export`",
 	"bootstrap init": "needs a Kubernetes API server",
+	"config reload":  "does what the operation `reload` does",
 	"mesh external":  "only reads",
 	"policy convert": "only reads",
 	"spire share":    "changes SPIRE, and not the CA",

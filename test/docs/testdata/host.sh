@@ -20,6 +20,7 @@ systemctl() {
 	fi
 	if [ "$1" = reload ]; then
 		kill -HUP "$(cat "$HOST/$name.pid")"
+		chancery config reload -c "$HOST/etc/chancery/$name.yaml" >/dev/null
 		return
 	fi
 	local socket=$HOST/$name.notify listener=

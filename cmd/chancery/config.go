@@ -1,0 +1,151 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/cmd/chancery/admin"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/admin/doctor"
+	"github.com/chancery-project/chancery/internal/agent"
+	"github.com/chancery-project/chancery/internal/api/operatorv1"
+	"github.com/chancery-project/chancery/internal/lib/clock"
+	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/server"
+)
+
+func configCommand() *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "config", Short: "Check a config file, or reload a server's", Args: cli.Group, RunE: cli.Help,
+	}
+	cmd.AddCommand(configCheckCommand(), configReloadCommand())
+	return cmd
+}
+
+func configCheckCommand() *cobra.Command {
+	var file, kind, format string
+	cmd := &cobra.Command{
+		Use: "check [FILE]", Short: "Check whether a server or an agent would start with a config file",
+		Long: "Fails, and names the key, if a server or an agent certainly cannot start with the file. It changes\n" +
+			"nothing. What it cannot see or reach is listed as skipped, so it also works on another host.",
+		Example: "  chancery config check server.yaml", Args: cli.MaybeOneArg,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			switch {
+			case kind != "" && kind != "server" && kind != "agent":
+				return fmt.Errorf("--kind %.40q: use server or agent", kind)
+			case len(args) > 0 && file != "":
+				return errors.New("config check: FILE and -c are both given; use one")
+			case len(args) > 0:
+				file = args[0]
+			}
+			data, err := process.ReadConfig(file)
+			if err != nil {
+				return err
+			}
+			if kind == "agent" || kind == "" && doctor.IsAgentConfig(data) {
+				return printCheck(cmd.OutOrStdout(), format, file, "agent", agent.Check(data, file, false))
+			}
+			return printCheck(cmd.OutOrStdout(), format, file, "server", server.Check(cmd.Context(), data, file))
+		},
+	}
+	cmd.Flags().StringVarP(&file, "config", "c", "", "config file of a server or an agent (YAML)")
+	cmd.Flags().StringVar(&kind, "kind", "", "server or agent (default: by the file's keys)")
+	cli.AddFormat(cmd, &format)
+	return cmd
+}
+
+func printCheck(out io.Writer, format, file, kind string, c *process.Check) error {
+	if format == "json" {
+		result := map[string]any{"file": file, "kind": kind, "skipped": append([]process.Skipped{}, c.Skipped...)}
+		if c.Err != nil {
+			result["error"] = c.Err.Error()
+		}
+		return errors.Join(c.Err, process.WriteJSON(out, result))
+	} else if c.Err != nil {
+		return c.Err
+	}
+	for _, s := range c.Skipped {
+		fmt.Fprintf(out, "skipped  %s: %s\n", s.Key, process.Printable(s.Reason))
+	}
+	fmt.Fprintf(out, "Found nothing in %s that keeps the %s from starting; %d skipped.\n", file, kind, len(c.Skipped))
+	return nil
+}
+
+func configReloadCommand() *cobra.Command {
+	var selected admin.Flags
+	var format string
+	cmd := &cobra.Command{
+		Use: "reload", Short: "Make a server apply its config file and reopen its audit log", Args: cli.NoArgs,
+		Long: "Makes one server read the file that it was started with, and names the keys that still need a restart.\n" +
+			"It fails if the server refuses the file, and no setting changes then. It needs the admin role.",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			var r *operatorv1.ConfigReload
+			reload := func(ctx context.Context, conn *grpc.ClientConn) (err error) {
+				r, err = operatorv1.NewOperatorClient(conn).ReloadConfig(ctx, new(operatorv1.ReloadConfigRequest))
+				if status.Code(err) == codes.Unimplemented {
+					return awaitHangup(ctx, chanceryv1.NewAdminClient(conn))
+				}
+				return err
+			}
+			if err := selected.CallConn(cmd.Context(), time.Minute, reload); err != nil {
+				return fmt.Errorf("config reload: %w", err)
+			}
+			return printReload(cmd.OutOrStdout(), format, r)
+		},
+	}
+	selected.Add(cmd)
+	cli.AddFormat(cmd, &format)
+	return cmd
+}
+
+// awaitHangup gives an older server a moment to act on the unit's SIGHUP, and reads the result from its findings.
+func awaitHangup(ctx context.Context, c chanceryv1.AdminClient) error {
+	for try := 1; ; try++ {
+		answer, err := c.GetStatus(ctx, new(chanceryv1.GetStatusRequest))
+		for _, p := range answer.GetProblems() {
+			if p.GetId() == "config.invalid" || strings.HasPrefix(p.GetText(), "has changes that need a reload") {
+				err = status.Error(codes.FailedPrecondition,
+					"the server is older and reloads only on SIGHUP; its config file "+p.GetText())
+			}
+		}
+		if err == nil || try == 10 || !clock.Sleep(ctx, 200*time.Millisecond) {
+			return err
+		}
+	}
+}
+
+// printReload takes nil for an older server.
+func printReload(out io.Writer, format string, r *operatorv1.ConfigReload) error {
+	switch {
+	case format == "json":
+		return process.WriteJSON(out, map[string]any{
+			"reloaded": r != nil, "replica": r.GetReplica(), "file": r.GetConfigFile(),
+			"applied":     append([]string{}, r.GetApplied()...),
+			"needRestart": append([]string{}, r.GetNeedRestart()...),
+			"unchecked":   append([]string{}, r.GetUnchecked()...),
+		})
+	case r == nil:
+		fmt.Fprintln(out, "The server is older and reloads only on SIGHUP. It reports no change that needs a reload.")
+		return nil
+	}
+	fmt.Fprintf(out, "Replica %s has reloaded %s.\n", r.GetReplica(), process.Printable(r.GetConfigFile()))
+	list := func(title string, entries []string) {
+		if len(entries) > 0 {
+			fmt.Fprintln(out, title, process.Printable(strings.Join(entries, ", ")))
+		}
+	}
+	list("Applied:", r.GetApplied())
+	list("These keys need a restart:", r.GetNeedRestart())
+	list("A restart may fail, so first verify", r.GetUnchecked())
+	return nil
+}

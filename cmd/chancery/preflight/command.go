@@ -2,6 +2,7 @@
 package preflight
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"strings"
@@ -11,13 +12,15 @@ import (
 
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/admin/preflight"
+	"github.com/chancery-project/chancery/internal/kube/dependents"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/state/bootstrap"
 )
 
 // Command returns `chancery preflight`.
 func Command() *cobra.Command {
 	var kubeconfig, context, format string
-	var install preflight.Install
+	install := preflight.Install{CheckConfigs: checkConfigs}
 	var values preflight.Sources
 	cmd := &cobra.Command{
 		Use: "preflight", Short: "Check a Kubernetes cluster before installing the chart", Args: cli.NoArgs,
@@ -102,4 +105,8 @@ func show(out io.Writer, format, host string, results []preflight.Result) error 
 // oneLine removes the line breaks and control characters that a webhook's message or an annotation may have.
 func oneLine(s string) string {
 	return strings.Join(strings.FieldsFunc(s, func(r rune) bool { return r == ' ' || unicode.IsControl(r) }), " ")
+}
+
+func checkConfigs(ctx context.Context, plan *dependents.Plan) error {
+	return bootstrap.CheckConfigs(ctx, plan, nil)
 }

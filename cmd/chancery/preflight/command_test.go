@@ -159,6 +159,8 @@ func testCA(c cluster) {
 	c.namespace("ca", "")
 	c.namespace("ca-state", "")
 	c.expect(in, "ca", passed, "creates one")
+	c.expect(in, "config", passed, "valid")
+	c.expect(in+",server.config.profile.defaultTtl=12h", "config", failed, "profile.defaultTtl")
 	c.expect(in+",restoreFrom=backup", "ca", failed, "ca/backup, which does not exist")
 	c.expect(in+",server.cacertsSecret=mine", "ca", failed, "ca/mine, which does not exist")
 

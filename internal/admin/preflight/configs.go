@@ -4,13 +4,11 @@ import (
 	"cmp"
 	"context"
 	"strings"
-
-	"github.com/chancery-project/chancery/internal/state/bootstrap"
 )
 
 // configs predicts whether the chart's hook would refuse the values, because a server or an agent could not start.
 func (c *check) configs(ctx context.Context) error {
-	if err := bootstrap.CheckConfigs(ctx, c.plan(), nil); err != nil {
+	if err := c.CheckConfigs(ctx, c.plan()); err != nil {
 		c.report(Failed, err.Error(), "correct that key in server.config, agent.config or the config of its feature")
 	}
 	return c.pass("the configs are valid; the files and services that they name were not checked")

@@ -9,6 +9,8 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+
+	"github.com/chancery-project/chancery/internal/kube/dependents"
 )
 
 // Status is the outcome of a check.
@@ -35,6 +37,8 @@ type Result struct {
 type Install struct {
 	Release, Namespace string
 	Values             Values
+	// CheckConfigs is the check of the chart's Jobs, which needs the server's code. Run requires it.
+	CheckConfigs func(context.Context, *dependents.Plan) error
 }
 
 var checks = []struct {

@@ -8,11 +8,11 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"os"
 	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"k8s.io/client-go/rest"
 
 	"github.com/chancery-project/chancery/csr"
 	kubeauth "github.com/chancery-project/chancery/csr/kube"
@@ -88,7 +88,7 @@ func (cs *Clusters) Check(check *process.Check, survives, inServer bool) {
 		}
 		check.Host(key, func() error {
 			_, err := cs.open(i, nil, nil)
-			outsidePod := errors.Is(err, rest.ErrNotInCluster)
+			outsidePod := c.InCluster && os.Getenv("KUBERNETES_SERVICE_HOST") == ""
 			if outsidePod && !inServer || !outsidePod && survives {
 				return process.Doubt(err)
 			}

@@ -4,6 +4,7 @@ import (
 	"strings"
 
 	"github.com/chancery-project/chancery/test/internal/manual"
+	"github.com/chancery-project/chancery/test/internal/mishaps"
 )
 
 func (s *site) addMachine(name string) {
@@ -105,6 +106,7 @@ func (s *site) rebootServer() {
 }
 
 func (s *site) rebootMachines() {
+	s.withoutAgent(s.diskHost(), mishaps.UnmountDisk)
 	for _, h := range s.machines {
 		s.without(func(p *program) bool { return p.host == h }, func() {
 			h.PowerOff()

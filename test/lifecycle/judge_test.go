@@ -32,6 +32,7 @@ func (s *site) startTraffic() {
 		requests := 0
 		for _, l := range s.links {
 			requests += l.requests
+			s.lost += len(l.failures) // of a step that ended the test
 		}
 		s.Logf("lost %d of %d requests", s.lost, requests)
 	})

@@ -38,11 +38,18 @@ func TestLifecycle(t *testing.T) {
 		{name: "replace that server", do: s.replaceServer, skip: !long},
 		{name: "lose the state and restore it", do: s.restore, skip: !long},
 
+		{name: "add a disk and a log collector", do: s.prepareMishaps},
+		{name: "stall the log collector", do: s.stallLog},
+		{name: "fill an agent's disk", do: s.fillDisk},
 		{name: "add a machine", do: func() { s.addMachine("vm3") }},
 		{name: "run short jobs", do: s.runJobs},
 		{name: "rotate the logs", do: s.rotateLogs},
+		{name: "mistype a setting", do: s.mistypeSetting, problem: `config.invalid .*\bviewer\b`},
+		{name: "remove the typo", do: s.removeTypo},
 		{name: "edit a setting that needs a restart", do: s.enableTokens, problem: `warning.* restart.* jwt`},
 		{name: "restart the servers", do: s.restartServers},
+		{name: "free the disk after three lifetimes", do: s.freeDisk},
+		{name: "resume the log collector", do: s.resumeLog},
 		{name: "restart the agents", do: s.restartAgents},
 
 		{name: "rotate the root", do: s.rotateRoot},

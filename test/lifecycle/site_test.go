@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/chancery-project/chancery/internal/lib/needs"
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
@@ -30,7 +31,8 @@ type site struct {
 	booted            int    // hosts, ever
 	deb               string // the package that hosts get
 	domain            string
-	accepted          []string // the trust domains in which the programs accept their peers
+	accepted          []string  // the trust domains in which the programs accept their peers
+	diskFullSince     time.Time // zero while the agents have space
 
 	judges   []*program
 	intruder *program

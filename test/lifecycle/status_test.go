@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/chancery-project/chancery/test/internal/mishaps"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -18,22 +19,28 @@ const (
 
 var finding = regexp.MustCompile(`(?m)^(warning|critical) `)
 
-// checkStatus waits until `chancery status` names the problem or, without one, is clean.
+// checkStatus waits until `chancery status` names the problem or, without one, is clean but for a full disk.
 func (s *site) checkStatus(problem string) {
 	s.Helper()
 	want := s.cleanStatus()
 	if problem != "" {
 		want = regexp.MustCompile(problem)
 	}
+	diskIsFull := !s.diskFullSince.IsZero()
 	started := time.Now()
 	process.Within(s, statusLag, "the status is true", func() error {
 		screen, failure := s.server().Try("chancery status")
 		hasFinding := finding.MatchString(screen)
-		if hasFinding && problem == "" && time.Since(started) > findingLag {
-			s.Fatalf("the status has a finding, although nothing should be wrong:\n%s", screen)
+		onlyDisk := diskIsFull && mishaps.ReportsOnlyDisk(screen, s.diskHost().Name)
+		unexpected := hasFinding && problem == "" && !onlyDisk
+		if unexpected && time.Since(started) > findingLag {
+			s.Fatalf("the status has an unexpected finding:\n%s", screen)
 		}
 		if hasFinding != (failure != nil) {
 			return fmt.Errorf("the exit code does not fit (%v):\n%s", failure, screen)
+		}
+		if unexpected {
+			return fmt.Errorf("it has an unexpected finding:\n%s", screen)
 		}
 		if !want.MatchString(strings.Join(strings.Fields(screen), " ")) {
 			return fmt.Errorf("want %q, got:\n%s", want, screen)
@@ -42,11 +49,14 @@ func (s *site) checkStatus(problem string) {
 	})
 }
 
-// cleanStatus matches a status that has no finding and no doubt, and counts each server and agent.
+// cleanStatus matches a status that counts each server and agent. Unless a disk is full, it has no finding or doubt.
 func (s *site) cleanStatus() *regexp.Regexp {
 	verdict := `No problems found\.`
 	if !process.Full() { // only the long form has 30 s to spare after each restart
 		verdict += `|No findings so far[^.]*\.( unknown replica \w+ started only \d+ s ago)+`
+	}
+	if !s.diskFullSince.IsZero() {
+		verdict = mishaps.DiskFinding + " .*"
 	}
 	servers := "server ready"
 	if len(s.servers) > 1 {

@@ -3,12 +3,17 @@ package cluster
 import (
 	"os"
 	"strings"
+	"time"
+
+	"github.com/chancery-project/chancery/test/internal/mishaps"
 )
 
 // The steps of TestLifecycle that follow a guide.
 
 const (
 	lastRelease = "f902e331" // 0.6.0
+
+	firstLifetime = 90 * time.Second // of SVIDs
 
 	productionGuide = "docs/guides/production.md"
 	rotationGuide   = "docs/guides/rotate-and-revoke.md"
@@ -36,9 +41,10 @@ func checkOut(n *node, chart, binary string) {
 func installLastRelease(n *node) {
 	n.step("install the last release")
 	n.sh(nameProxyImage)
+	n.sh(mishaps.MountDisk)
 	installRelease(n, lastRelease, "released",
 		" --set 'mesh.enabled=true,mesh.installCRDs=true,mesh.config.egressNamespaces={demo}'"+
-			" --set server.config.profile.defaultTTL=90s,server.config.profile.maxTTL=2m"+
+			" --set server.config.profile.defaultTTL="+firstLifetime.String()+",server.config.profile.maxTTL=2m"+
 			" --set server.config.publishing.kubeletSync=1s,server.config.publishing.reread=1s")
 	n.check(os.Symlink("released/image.tar", n.images+"/released.tar")) // for new nodes
 	checkOut(n, "/images/released/chart", "/images/released/image/chancery")

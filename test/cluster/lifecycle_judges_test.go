@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
+	"github.com/chancery-project/chancery/test/internal/mishaps"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -115,8 +116,16 @@ func expectNoCrash(n *node) {
 	}
 }
 
+// statusIsClean expects no finding, except that of a full disk.
 func statusIsClean(n *node) error {
-	if out, err := n.try("kubectl chancery status"); err != nil || !strings.Contains(out, healthy) {
+	out, err := n.try("kubectl chancery status")
+	if !n.diskFullSince.IsZero() {
+		if err == nil || !mishaps.ReportsOnlyDisk(out, n.name()) {
+			return fmt.Errorf("status should fail, and report only the full disk:\n%s", out)
+		}
+		return nil
+	}
+	if err != nil || !strings.Contains(out, healthy) {
 		return fmt.Errorf("status is not clean:\n%s", out)
 	}
 	return nil

@@ -58,7 +58,7 @@ func shrinkCluster(n *node) {
 
 	n.step("delete it")
 	n.sh("kubectl delete node " + leaving.name())
-	awaitHealthy(n) // once Kubernetes has deleted the pod of its agent, and the SVIDs there have expired
+	awaitHealthy(n) // once Kubernetes has deleted the pod of its agent
 }
 
 // drainNode drains a node that has a server.
@@ -111,11 +111,4 @@ func deployUnprotectedPod(n *node) {
 	n.await("kubectl chancery status", "without a proxy (default/forgotten)")
 	n.fails("kubectl chancery status", "policy.unenforced")
 	n.sh("kubectl delete -f " + lifecycleData + "forgotten.yaml")
-}
-
-// lengthenLifetime waits until a program has an SVID that outlasts the earlier lifetime.
-func lengthenLifetime(n *node) {
-	n.sh(setValues + "--set server.config.profile.defaultTTL=2m")
-	n.await(`expires=$(admin svid list | awk '/ns\/(demo|canary)/ {last = $1} END {print last}')
-		(($(date -d "$expires" +%s) > $(date +%s) + 95)) && echo 'lasts longer'`, "lasts longer")
 }

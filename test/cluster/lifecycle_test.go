@@ -28,9 +28,9 @@ var lifecycle = []struct {
 	{"clean up after the migration", cleanUpMigration},
 	{"restart the programs", restartPrograms},
 	{"remove an admin", removeAdmin},
+	{"issue SVIDs for 12 hours", lengthenLifetime},
 	{"drain and delete a node", shrinkCluster},
-	{"edit the values", lengthenLifetime},
-	{"rotate again", func(n *node) { rotateRoot(n, "") }},
+	{"rotate the root of a busy cluster", rotateBusyRoot},
 	{"add another node", growCluster},
 }
 

@@ -65,7 +65,8 @@ func TestLifecycle(t *testing.T) {
 		{name: "rotate the root at the pace of renewals", do: s.rotateRootSlowly, skip: !long},
 		{name: "roll that rotation back", do: s.rollBack, skip: !long},
 
-		{name: "rotate the root again", do: s.rotateRoot},
+		{name: "issue SVIDs for 12 hours", do: s.lengthenLifetime},
+		{name: "rotate the root of a busy site", do: s.rotateBusyRoot},
 		{name: "add another machine", do: func() { s.addMachine("vm4") }},
 		{name: "reboot each machine", do: s.rebootMachines, skip: !long},
 		{name: "run short jobs on every machine", do: s.runJobs},

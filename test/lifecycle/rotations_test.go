@@ -21,17 +21,23 @@ func (s *site) root() string {
 	return s.find(screen, `trusts .*`)
 }
 
-// changeRoot runs commands that replace the root and wait for the end. It takes the backups that the guides ask for.
+// changeRoot runs commands that replace the root and wait for the end.
 func (s *site) changeRoot(commands ...string) (screen string) {
+	s.Helper()
+	s.expectNewRoot(func() { screen = s.enter(s.server(), strings.Join(commands, "\n")) })
+	return screen
+}
+
+// expectNewRoot checks that an action replaces the root. It takes the backups that the guides ask for.
+func (s *site) expectNewRoot(action func()) {
 	s.Helper()
 	s.backUp()
 	before := s.root()
-	screen = s.enter(s.server(), strings.Join(commands, "\n"))
+	action()
 	if s.root() == before {
 		s.Fatalf("a workload still %s", before)
 	}
 	s.backUp()
-	return screen
 }
 
 func (s *site) rotateRoot() { s.changeRoot(manual.Commands(s, rotationGuide, "Rotate the root")...) }

@@ -17,7 +17,7 @@ type NodeWithPods struct {
 const ztunnel = "ztunnel"
 
 // NodesNeedingAgents returns the nodes that have live pods, if the cluster is configured with a node agent other than
-// ztunnel. synced is false if the watch is too stale to tell.
+// ztunnel. It omits those that were drained and deleted. synced is false if the watch is too stale to tell.
 func (c *Cluster) NodesNeedingAgents() (nodes []NodeWithPods, synced bool) {
 	accounts := map[[2]string]bool{}
 	for agent := range c.agents {
@@ -48,7 +48,7 @@ func (c *Cluster) NodesNeedingAgents() (nodes []NodeWithPods, synced bool) {
 				node.AgentPod = max(node.AgentPod, p.Namespace+"/"+p.Name) // the same one at each call
 			}
 		}
-		if slices.ContainsFunc(index.pods, live) {
+		if slices.ContainsFunc(index.pods, live) && !w.drained(name) {
 			nodes = append(nodes, node)
 		}
 	}

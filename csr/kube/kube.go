@@ -285,6 +285,7 @@ func (c *Cluster) Run(ctx context.Context) error {
 	if c.pods != nil {
 		go c.pods.watch.Run(ctx)
 		go c.announceOutages(ctx)
+		go c.pods.pruneHistories(ctx)
 	}
 	if c.client != nil && c.client.ownToken != "" && c.mode == Never {
 		go c.checkOwnToken(ctx, c.client.ownToken)

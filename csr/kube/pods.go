@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/internal/kube"
 	"github.com/chancery-project/chancery/internal/kube/podwatch"
 	"github.com/chancery-project/chancery/internal/lib/keyed"
 	"github.com/chancery-project/chancery/internal/lib/text"
@@ -62,6 +63,7 @@ type podWatch struct {
 		Lag(now time.Time) (lag time.Duration, listed bool)
 	}
 	nodeAgents map[string]bool // by NAMESPACE/ACCOUNT
+	nodeWatch  *kube.Watch     // nil if Nodes are not watched
 
 	mu     sync.RWMutex // guards the rest
 	byHash *keyed.Set[podHash, pod]
@@ -69,6 +71,8 @@ type podWatch struct {
 	gone   map[podHash]struct{}  // pods that were seen and are no more; UIDs do not come back
 	ring   []podHash             // the same in order of their end, as a ring
 	next   int                   // where the ring goes on
+
+	histories map[string]*nodeHistory // nil until the Nodes are listed
 }
 
 func newPodWatch(cluster string, client *Client, log *slog.Logger) *podWatch {
@@ -170,6 +174,7 @@ func (w *podWatch) apply(changes []podwatch.Change) {
 		p := (*pod)(c.New)
 		if old != nil && (p == nil || p.UID != old.UID) {
 			if known := w.byHash.Get(old.Hash); known != nil {
+				w.noteEnd(known.Node, known.Hash, !known.needsDraining())
 				w.removeFromNode(known)
 				w.byHash.Delete(old.Hash)
 			}

@@ -47,6 +47,7 @@ rules:
 - apiGroups: [""]
   resources: [pods, serviceaccounts]
   verbs: [get, list, watch]
+- {apiGroups: [""], resources: [nodes], verbs: [list, watch]} # with nodeAgents; rotations then skip deleted nodes
 - {apiGroups: [authentication.k8s.io], resources: [tokenreviews], verbs: [create]} # unless `tokenReview: never`
 ---
 apiVersion: rbac.authorization.k8s.io/v1

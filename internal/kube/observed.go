@@ -4,6 +4,8 @@ import (
 	"net/http"
 	"sync"
 	"time"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 )
 
 const (
@@ -30,12 +32,18 @@ func FailingWatches() map[Watched]int {
 		w := key.(*Watch)
 		name := Watched{w.Client.Get().URL().Host, w.Resource}
 		n := out[name]
-		if w.Err() != nil {
+		if err := w.Err(); err != nil && !(w.optional && apierrors.IsForbidden(err)) {
 			n++
 		}
 		out[name] = n
 	}
 	return out
+}
+
+// Optional keeps a watch's lack of permission out of FailingWatches, so that it raises no alert. It returns w.
+func Optional(w *Watch) *Watch {
+	w.optional = true
+	return w
 }
 
 type offset struct {

@@ -52,6 +52,8 @@ type Watch struct {
 	updated func(*Watch) // optional; called after each change of the state, with mu held
 	shared  *sharedWatch // optional; makes the requests, and never calls Version
 
+	optional bool // see Optional
+
 	mu      sync.Mutex // guards the rest
 	failing error
 	since   time.Time // when failing became non-nil

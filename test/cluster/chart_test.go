@@ -20,7 +20,7 @@ func TestMeshValues(t *testing.T) {
 		values      string
 		with, lacks []string
 	}{
-		{"naming.enabled=true", nil, []string{"mesh:", "inject", "nodes", "jwt"}},
+		{"naming.enabled=true", nil, []string{"mesh:", "inject", "jwt"}},
 		{"server.externalService=null", nil, []string{"chancery-external"}},
 		{"server.externalService.type=LoadBalancer,server.externalService.loadBalancerSourceRanges={10.0.0.0/8}",
 			[]string{"chancery-external", "type: LoadBalancer", `["10.0.0.0/8"]`}, []string{"nodePort"}},
@@ -36,7 +36,7 @@ func TestMeshValues(t *testing.T) {
 		{"admin.viewers.user={bob}", []string{"Error:", "user"}, nil},
 		{"spire=null", nil, []string{"spiffe.io", "socketAliases", "--spiffe-driver"}},
 		{"spire.csiDriver=true", []string{"name: csi.spiffe.io", "--spiffe-driver"}, []string{"clusterspiffeids"}},
-		{"spire.clusterSPIFFEIDs.enabled=true", []string{"clusterSPIFFEIDs: {}", "[nodes]"}, []string{"csi.spiffe.io"}},
+		{"spire.clusterSPIFFEIDs.enabled=true", []string{"clusterSPIFFEIDs: {}", "nodes]"}, []string{"csi.spiffe.io"}},
 		{"jwt=null", nil, []string{"jwt", "chancery-oidc"}},
 		{"jwt.enabled=true", []string{"jwt: {}"}, []string{"chancery-oidc"}},
 		{"jwt.enabled=true,jwt.config.issuer=https://id.example/a,jwt.config.discovery.maxAge=1m",
@@ -44,7 +44,7 @@ func TestMeshValues(t *testing.T) {
 		{"mesh=null", nil, []string{"mesh:", "inject"}}, // as after --reuse-values from an older chart
 		{on + "naming.enabled=false", []string{
 			"passthrough: true", "- chancery-inject.ca.svc", "port: 10250}", `["kube-system","ca","chancery-agents"]`,
-			"[services]", "[endpointslices]", "[nodes]", "[destinationrules, sidecars, envoyfilters]", "[events]", "workloadentries",
+			"[services]", "[endpointslices]", "nodes]", "[destinationrules, sidecars, envoyfilters]", "[events]", "workloadentries",
 		}, []string{"CustomResourceDefinition", "kuma.io", "gateways"}},
 		{on + "mesh.config.ztunnel.x=y", []string{"[gateways]"}, nil},
 		{on + "mesh.injection.enabled=false,mesh.passthrough=false,mesh.config.rootNamespace=root,agent.enabled=false",

@@ -347,7 +347,7 @@ func (k *Kube) rights(t *testing.T, all []*unstructured.Unstructured) {
 	grants := grantsOf(t, all, "Role", "chancery-server")
 	maps.Copy(grants, grantsOf(t, all, "ClusterRole", "chancery-server"))
 	maps.DeleteFunc(grants, func(g grant, _ bool) bool { // only for API servers without streaming lists
-		return g.resource == "serviceaccounts" && g.verb == "list"
+		return (g.resource == "serviceaccounts" || g.resource == "nodes") && g.verb == "list"
 	})
 	k.uses(t, "chancery", grants)
 	if err := server.Stop(t, 20*time.Second); err != nil {

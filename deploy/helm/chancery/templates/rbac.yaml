@@ -46,7 +46,7 @@ metadata:
   name: chancery-server
 rules:
 - {apiGroups: [""], resources: [pods, serviceaccounts], verbs: [get, list, watch]}
-- {apiGroups: [""], resources: [namespaces], verbs: [list, watch]}
+- {apiGroups: [""], resources: [namespaces, nodes], verbs: [list, watch]}
 - apiGroups: [""]
   resources: [configmaps]
   resourceNames: {{ toJson $maps }}
@@ -68,12 +68,10 @@ rules:
 - {apiGroups: [apiregistration.k8s.io], resources: [apiservices], verbs: [list, watch]}
 {{- end }}
 {{- if ((.Values.spire).clusterSPIFFEIDs).enabled }}
-- {apiGroups: [""], resources: [nodes], verbs: [list, watch]}
 - {apiGroups: [spire.spiffe.io], resources: [clusterspiffeids], verbs: [list, watch]}
 - {apiGroups: [spire.spiffe.io], resources: [clusterspiffeids/status], verbs: [patch]}
 {{- end }}
 {{- if (.Values.mesh).enabled }}
-- {apiGroups: [""], resources: [nodes], verbs: [list, watch]}
 - {apiGroups: [networking.istio.io], resources: [destinationrules, sidecars, envoyfilters], verbs: [list, watch]}
 - {apiGroups: [extensions.istio.io], resources: [wasmplugins, trafficextensions], verbs: [list, watch]}
 {{- $mesh := $config.mesh }}

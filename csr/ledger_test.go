@@ -94,9 +94,9 @@ func TestD3EveryAnswerCounts(t *testing.T) {
 			t.Errorf("not named: %q of %+v", words, n.Evidence.Sample)
 		}
 	}
-	expect(5, document.Goal{Generation: 1}, 1, // its bundle is unknown
+	expect(5, document.Goal{Generation: 1}, 0, "")
+	expect(6, document.Goal{Generation: 2}, 4,
 		"agent spiffe://cluster.local/ns/istio-system/sa/ztunnel in pod istio-system/ztunnel-0 on Kubernetes/node-1")
-	expect(6, document.Goal{Generation: 2}, 4, "")
 	expect(7, document.Goal{Leave: []string{w.issuer.Load().SKI()}}, 4, "")
 	expect(8, document.Goal{Leave: []string{"00"}}, 0, "")
 
@@ -108,9 +108,9 @@ func TestD3EveryAnswerCounts(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	say(&chanceryv1.ConsumersState{Agent: agent, Generation: 1, Until: timestamppb.New(time.Now().Add(time.Hour))})
-	for deadline := time.Now().Add(patience.Limit); len(b.Mine().Evidence.Behind) > 0 || b.Mine().Acknowledged < 9; time.Sleep(5 * time.Millisecond) {
-		if err := l.Acknowledge(t.Context(), 9, 9, document.Goal{Generation: 1}); err != nil || time.Now().After(deadline) {
+	say(&chanceryv1.ConsumersState{Agent: agent, Generation: 2, Until: timestamppb.New(time.Now().Add(time.Hour))})
+	for deadline := time.Now().Add(patience.Limit); len(b.Mine().Evidence.Behind) != 3 || b.Mine().Acknowledged < 9; time.Sleep(5 * time.Millisecond) {
+		if err := l.Acknowledge(t.Context(), 9, 9, document.Goal{Generation: 2}); err != nil || time.Now().After(deadline) {
 			t.Fatalf("what the agent says is not taken: %v, %+v", err, b.Mine())
 		}
 	}

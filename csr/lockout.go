@@ -1,6 +1,8 @@
 package csr
 
 import (
+	"time"
+
 	"google.golang.org/grpc/codes"
 
 	"github.com/chancery-project/chancery/csr/evidence"
@@ -37,6 +39,15 @@ func (s *Service) excluded(identity string, o evidence.Origin) bool {
 		return s.machines != nil && s.machines.Enrolled(o.Machine, o.MachineUID) != nil
 	}
 	return !o.NodeAgent && s.revocations().Identity(identity)
+}
+
+func (s *Service) nodeDrained(cluster, node string) bool {
+	nodes, ok := s.clusters[cluster].Cluster.(interface{ NodeDrained(string) bool })
+	return ok && nodes.NodeDrained(node)
+}
+
+func (s *Service) nodeRevoked(cluster, node string, issued time.Time) bool {
+	return s.revocations().Node(cluster, node, issued)
 }
 
 // origin describes where a caller runs to the ledger.

@@ -71,18 +71,23 @@ func (p *Predicates) Match(e *audit.Record) int {
 		if i := p.matchPath(e.Requester.User, e.Time); i >= 0 { // a pod's registration falls with its service account
 			return i
 		}
-		for _, i := range p.nodes[[2]string{e.Requester.Cluster, e.Requester.Node}] {
-			r := &p.All[i]
-			issuedEarlier := !e.Time.After(r.Time)
-			if r.IssuedBefore != nil {
-				issuedEarlier = e.Time.Before(*r.IssuedBefore)
-			}
-			if issuedEarlier {
-				return i
-			}
+	}
+	return p.matchNode(e.Requester.Cluster, e.Requester.Node, e.Time)
+}
+
+// matchNode is Match for the revocations that cover every identity on a node, which may be empty.
+func (p *Predicates) matchNode(cluster, node string, issued time.Time) int {
+	for _, i := range p.nodes[[2]string{cluster, node}] {
+		r := &p.All[i]
+		issuedEarlier := !issued.After(r.Time)
+		if r.IssuedBefore != nil {
+			issuedEarlier = issued.Before(*r.IssuedBefore)
+		}
+		if issuedEarlier {
+			return i
 		}
 	}
-	if p.before >= 0 && e.Time.Before(*p.All[p.before].IssuedBefore) {
+	if p.before >= 0 && issued.Before(*p.All[p.before].IssuedBefore) {
 		return p.before
 	}
 	return -1

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"encoding/hex"
 	"math/big"
+	"time"
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
@@ -59,6 +60,11 @@ func (s *Set) use(p *Predicates) {
 // Identity reports whether an identity is revoked, in any of the CA's trust domains.
 func (s *Set) Identity(id string) bool {
 	return s != nil && len(s.identities) > 0 && s.identities[document.IdentityPath(id)]
+}
+
+// Node reports whether every SVID is revoked that was issued on a node up to a time.
+func (s *Set) Node(cluster, node string, issued time.Time) bool {
+	return s != nil && s.predicates != nil && s.predicates.matchNode(cluster, node, issued) >= 0
 }
 
 // Serial reports whether a certificate is revoked. sure is false until the log has been searched.

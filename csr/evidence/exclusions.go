@@ -43,7 +43,7 @@ func (l *Ledger) holdsOnlyRemoved(e *entry) bool {
 // isExcluded reports whether gates ignore a consumer; see WatchExclusions. The caller holds mu and the entry's shard.
 func (l *Ledger) isExcluded(e *entry) bool {
 	switch c := e.holder; {
-	case l.holdsOnlyRemoved(e):
+	case l.holdsOnlyRemoved(e), l.isRecordedAdmin(e):
 		return true
 	case l.excluded == nil:
 		return false

@@ -110,6 +110,10 @@ type Ledger struct {
 	latestClock    time.Time                            // the highest reading of the wall clock
 	announceFailed time.Time                            // when an announcement last timed out
 	peerLagging    map[uint64]time.Time                 // consumers that other replicas list, and since when
+
+	recordedAdmins func() []document.AdminCertificate // see WatchAdmins
+	nodeDrained    func(cluster, node string) bool    // see WatchNodes
+	nodeRevoked    func(cluster, node string, issued time.Time) bool
 }
 
 // phase is the goal for which the evidence is computed.
@@ -146,6 +150,9 @@ type entry struct {
 	reports     []report // of an agent: one for each open stream, and the last of a closed one
 	// issued holds, oldest first, an agent's certificates that no report covers, or all that a client may still use.
 	issued []leaf
+	// minGeneration is the lowest bundle generation that a client may have. For an agent, it is the one that came with
+	// its first SVID, and applies until it has reported an SVID.
+	minGeneration uint64
 
 	journaled leaf   // the journal covers its certificates from this issuer up to this expiry
 	sequence  uint64 // of the journal record that covers them
@@ -156,7 +163,6 @@ type entry struct {
 	client         *Client // as of its last call, if it renews
 	holder         *Client // as of its last call, whether or not it renews
 	latest         *Leaf   // the certificate of that call
-	minGeneration  uint64  // the lowest bundle generation that it may have
 	lastGeneration uint64  // the generation in the last response
 	respondedAt    int64   // when the last response was sent
 	confirmAfter   int64   // a call from this time on shows that the last response arrived
@@ -210,6 +216,8 @@ type Client struct {
 	API, CallerPod string `json:",omitempty"`
 	// Machine and MachineUID are set if the caller is an enrolled machine.
 	Machine, MachineUID string `json:",omitempty"`
+	// Certificate is the document.AdminCertificate.Hash of an admin's certificate.
+	Certificate string `json:",omitempty"`
 }
 
 // name describes a client in messages.
@@ -344,6 +352,9 @@ func (l *Ledger) ToAgentFrom(identity string, id, pod []byte, o Origin, x Leaf) 
 		e.identity = identity
 		e.origin = o
 		e.setPod(pod)
+		if e.lastExpiry(0) == 0 || x.Generation < e.minGeneration {
+			e.minGeneration = x.Generation
+		}
 		e.addIssued(leaf{x.key(), uint32(x.NotAfter.Unix()), time.Now().UnixMilli()})
 	})
 }

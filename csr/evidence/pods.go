@@ -3,7 +3,6 @@ package evidence
 import (
 	"encoding/binary"
 	"math"
-	"slices"
 	"time"
 )
 
@@ -47,10 +46,10 @@ func (l *Ledger) PodTerminated(pod []byte, hostPath bool) {
 	}
 }
 
-// released reports whether a consumer terminated with its pod. The caller holds mu and the shard.
+// released reports whether a consumer has gone with its pod or its node. The next scan forgets it, so it counts again
+// only if it returns. The caller holds mu and the shard.
 func (l *Ledger) released(e *entry) bool {
 	t, ok := l.terminated[e.pod]
-	return ok && !(e.agent && t.hostPath) && !slices.ContainsFunc(e.reports, func(x report) bool {
-		return x.stream != nil
-	})
+	terminated := ok && !(e.agent && t.hostPath)
+	return !e.connected() && (terminated || l.leftWithNode(e))
 }

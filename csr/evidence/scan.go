@@ -102,19 +102,6 @@ func (e *entry) judge(a *target, explain bool) (v verdict) {
 		}
 		return v
 	}
-	for i := range e.reports {
-		x := &e.reports[i]
-		reported := func() string { return x.summary(a) }
-		unknownConsumers := x.noTable && (a.generation > 0 || len(a.leave) > 0)
-		lacksMigrationBundles := a.migrating && !x.readsMigration
-		lacksGeneration := a.generation > 0 && x.generation < a.generation
-		if unknownConsumers || lacksMigrationBundles || lacksGeneration {
-			behind(v.lastExpiry, x.stream != nil, reported)
-		}
-		if end := a.oldExpiry(x.held); end > 0 {
-			behind(end, x.stream != nil, reported)
-		}
-	}
 	unreported := func() string {
 		if e.recovered && len(e.reports) == 0 {
 			return "has not reported to this server since its restart; its last certificate expires by " +
@@ -124,7 +111,24 @@ func (e *entry) judge(a *target, explain bool) (v verdict) {
 			"it was issued a certificate at %s that expires at %s, and has not reported to this server since",
 			formatMillis(e.issued[len(e.issued)-1].at), formatSeconds(v.lastExpiry))
 	}
-	if a.generation > 0 && len(e.reports) == 0 {
+	for i := range e.reports {
+		x := &e.reports[i]
+		reported := func() string { return x.summary(a) }
+		unknownConsumers := x.noTable && (a.generation > 0 || len(a.leave) > 0)
+		lacksMigrationBundles := a.migrating && !x.readsMigration
+		lacksGeneration := a.generation > 0 && x.generation < a.generation
+		if x.stream == nil && x.lastExpiry(a.now) == 0 && len(e.issued) > 0 { // it precedes the first SVID
+			reported = unreported
+			lacksGeneration = lacksGeneration && e.minGeneration < a.generation
+		}
+		if unknownConsumers || lacksMigrationBundles || lacksGeneration {
+			behind(v.lastExpiry, x.stream != nil, reported)
+		}
+		if end := a.oldExpiry(x.held); end > 0 {
+			behind(end, x.stream != nil, reported)
+		}
+	}
+	if e.minGeneration < a.generation && len(e.reports) == 0 {
 		behind(v.lastExpiry, false, unreported)
 	}
 	if end := a.oldExpiry(e.issued); end > 0 {
@@ -197,6 +201,7 @@ func (l *Ledger) scan(now time.Time) (out scanResult) {
 		s := &l.shards[i]
 		s.mu.Lock()
 		for consumer, e := range s.all {
+			l.checkNewAgent(consumer, e, now)
 			v := l.evaluate(e, a)
 			if failures := e.failures(); l.since != 0 && len(failures) > 0 && !l.isExcluded(e) {
 				failed.add(failures)
@@ -208,9 +213,7 @@ func (l *Ledger) scan(now time.Time) (out scanResult) {
 				}
 				continue
 			case l.released(e):
-				delete(s.all, consumer)
-				l.count.Add(-1)
-				l.journal.addRelease(consumer)
+				l.forget(s, consumer)
 				continue
 			case v.behind:
 				out.Behind = append(out.Behind,
@@ -224,7 +227,7 @@ func (l *Ledger) scan(now time.Time) (out scanResult) {
 				if v.here {
 					out.awaited++
 				}
-			default:
+			case !v.excluded: // another replica may know of a certificate that the exclusion does not cover
 				l.addIfSettled(&out, consumer, e)
 				l.settleStandIns(&out, e)
 			}
@@ -252,6 +255,24 @@ func (l *Ledger) scan(now time.Time) (out scanResult) {
 	out.Failure = failed.record()
 	use.record(&out.Evidence)
 	return out
+}
+
+// checkNewAgent stops crediting an agent with the roots of its first SVID if it may be new only to this process. The
+// caller holds mu and the shard.
+func (l *Ledger) checkNewAgent(consumer uint64, e *entry, now time.Time) {
+	if !e.agent || e.minGeneration == 0 {
+		return
+	}
+	if _, listed := l.peerLagging[consumer]; listed || now.Before(l.unlisted()) {
+		e.minGeneration = 0
+	}
+}
+
+// forget removes a released consumer, also from the journal. The caller holds the shard.
+func (l *Ledger) forget(s *shard, consumer uint64) {
+	delete(s.all, consumer)
+	l.count.Add(-1)
+	l.journal.addRelease(consumer)
 }
 
 // earliest returns the earliest that the true time can be.

@@ -82,6 +82,35 @@ func TestAnIdleViewerHoldsNoRotationAndReturns(t *testing.T) {
 	}
 }
 
+func TestOnlyAnUnrecordedAdminHoldsARotation(t *testing.T) {
+	t.Parallel()
+	for domain, to := range map[string]string{"cluster.local": "", "new.example": "new.example"} {
+		t.Run(domain, func(t *testing.T) {
+			t.Parallel()
+			s := startRemote(t, "rotation: {readers: 1s}\n")
+			admin := chanceryv1.NewAdminClient(s.socket())
+			absent, dir := s.create(alice)
+			must(admin.StartRotation(t.Context(), &chanceryv1.StartRotationRequest{Kind: "root", ToDomain: to}))
+			s.finishRotation(s.socket())
+			id := "spiffe://" + domain + "/admin/alice"
+			if me, err := s.whoIs(absent); err != nil || me != id+" admin" {
+				t.Fatalf("the admin is %q: %v", me, err)
+			}
+			if leaf, _, _ := dir.Prepare(); leaf.CheckSignatureFrom(s.authority.InUse().Certificate()) != nil {
+				t.Error("the admin's directory was not updated")
+			}
+
+			s.create(id)
+			s.issueOver(s.dial(s.valid(id)))
+			must(admin.StartRotation(t.Context(), &chanceryv1.StartRotationRequest{Kind: "root"}))
+			s.await("the rotation waits for the unrecorded certificate alone", func() bool {
+				all, _ := s.distributor.Consumers().Laggards(time.Now(), 10)
+				return len(all) == 1 && strings.Contains(all[0].Name, "admin-cert directory")
+			})
+		})
+	}
+}
+
 func TestOnlyRecordedKeysOutlastACompromise(t *testing.T) {
 	t.Parallel()
 	s := startRemote(t, "")
@@ -114,7 +143,7 @@ func TestOnlyRecordedKeysOutlastACompromise(t *testing.T) {
 			s.wantRefused(s.dial(cert), reason, actor)
 		}
 	}
-	check(remote.ReasonTainted, alice) // the two idle certificates hold the phase
+	check(remote.ReasonTainted, alice) // the derived certificate holds the phase
 	s.await("the successor exists", func() bool {
 		return s.authority.Document().Rotating(s.settings.domain).ToIssuer != ""
 	})

@@ -32,6 +32,7 @@ func (u upgrade) crash() {
 	old.wrapper = []string{"env", "CHANCERY_NODE=former-node"}
 	server := old.startServer()
 	old.run("admin-cert create /admin/alice --write alice" + c)
+	u.displaceAdminRecord()
 	retention := old.field(old.run("status -o json"+c), "retention")
 	server.Kill()
 	<-server.Done()
@@ -56,7 +57,18 @@ func (u upgrade) crash() {
 	}
 	now.await("rotate start --root" + c)
 	now.await("rotate status"+c, "/admin/alice")
+	if out := now.run("rotate status" + c); u.since(crossRelease) && strings.Count(out, "/admin/alice") != 1 {
+		u.Errorf("the rotation also waits for the recorded certificate:\n%s", out)
+	}
 	now.stop(server)
+}
+
+// displaceAdminRecord has the release record so many certificates of Alice that her first one holds a rotation.
+func (u upgrade) displaceAdminRecord() {
+	dir := u.TempDir()
+	for range 8 {
+		u.old.run("admin-cert create /admin/alice --ttl 30m --write " + dir + c)
+	}
 }
 
 // fleet covers the forms that only large numbers bring about: consumers.sealed in parts, a status record with a packed

@@ -154,6 +154,7 @@ func (u upgrade) credentials() {
 	server := old.startServer()
 	agent := old.start("agent", "agent", "/readyz")
 	old.run("admin-cert create /admin/alice --write alice" + c)
+	u.displaceAdminRecord()
 	old.run(files + " -- true")
 	old.stop(agent, server)
 	u.handOver(append(u.addedBy(fleetRelease, "alice/bundle.pem.pin", "agent.sock.consumers.writers"),

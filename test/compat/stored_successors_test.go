@@ -66,6 +66,7 @@ func (u upgrade) format10() {
 	old.run("state downgrade --to 10" + c)
 	old.run("admin-cert create /admin/alice --write alice" + c)
 	old.await("rotate start --root --namespace canary --share 25" + c)
+	old.await("rotate pause" + c)
 	kept := []string{old.field(old.run(status+c), "id"), `"canary"`, `"share": 25`}
 	u.exportAs(1, 10)
 	old.stop(server)

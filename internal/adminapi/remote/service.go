@@ -57,9 +57,9 @@ type ServiceConfig struct {
 
 // Service implements chancery.v1.Access.
 //
-// An admin's directory is a consumer like any other: a rotation waits until it has the new roots and a certificate of
-// the new issuer, or until its certificate expires. So no rotation locks an admin out, even one whose certificate is
-// not recorded. A viewer's is not, because a viewer must not be able to hold a rotation.
+// No rotation locks an admin out. A recorded certificate works afterwards. For any other, a rotation waits until its
+// directory has the new roots and a certificate of the new issuer, or until it expires. It never waits for a viewer,
+// who must not be able to hold a rotation.
 type Service struct {
 	accessv1.UnimplementedAccessServer
 	config    ServiceConfig
@@ -77,6 +77,7 @@ func NewService(c ServiceConfig) (*Service, error) {
 	}
 	refreshes := limits.NewSeparateRate[string](rate.Every(time.Minute), refreshBurst, maxPeople)
 	mints := limits.NewSeparateRate[string](1, mintBurst, maxPeople)
+	c.Ledger.WatchAdmins(c.SVIDs.lasting)
 	return &Service{config: c, profile: profile.ForMachines(), refreshes: refreshes, mints: mints}, nil
 }
 
@@ -326,7 +327,8 @@ func (s *Service) record(issuer *ca.Issuer, id trust.ID, leaf *x509.Certificate,
 	serial := hex.EncodeToString(leaf.SerialNumber.Bytes())
 	holder := evidence.Client{
 		Pod: key[:], Identity: id.String(), Caller: id.String(), API: "admin-cert",
-		Remote: "an admin-cert directory, which its next command updates",
+		Remote:      "an admin-cert directory, which its next command updates",
+		Certificate: fmt.Sprintf("%x", sha256.Sum256(leaf.Raw)),
 	}
 	if shown {
 		holder.Shown = serial

@@ -1,0 +1,46 @@
+package evidence
+
+import (
+	"strings"
+	"time"
+)
+
+// WatchNodes sets the functions that release disconnected consumers by their node. drained reports whether it was
+// drained and deleted, and revoked whether every SVID that it got up to a time is revoked. Neither may block.
+func (l *Ledger) WatchNodes(
+	drained func(cluster, node string) bool, revoked func(cluster, node string, issued time.Time) bool,
+) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.nodeDrained = drained
+	l.nodeRevoked = revoked
+}
+
+// leftWithNode reports whether WatchNodes releases a disconnected consumer. The caller holds mu and the shard.
+func (l *Ledger) leftWithNode(e *entry) bool {
+	o := e.origin
+	switch c := e.holder; {
+	case l.nodeDrained == nil:
+		return false
+	case c != nil: // such as a ztunnel
+		return c.Machine == "" && l.nodeDrained(c.Cluster, strings.TrimPrefix(c.Place, c.Cluster+"/"))
+	case o.node() == "":
+		return false
+	case o.NodeAgent:
+		return l.nodeDrained(o.Cluster, o.Node) || l.nodeRevoked(o.Cluster, o.Node, e.lastContact())
+	default:
+		return e.pod != severalPods && l.nodeDrained(o.Cluster, o.Node)
+	}
+}
+
+// lastContact returns a time by which every certificate in an agent's entry was issued.
+func (e *entry) lastContact() time.Time {
+	var at int64
+	for _, x := range e.issued {
+		at = max(at, x.at)
+	}
+	for i := range e.reports {
+		at = max(at, e.reports[i].at)
+	}
+	return time.UnixMilli(at + 1)
+}

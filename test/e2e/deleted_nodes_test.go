@@ -1,0 +1,98 @@
+package e2e
+
+import (
+	"fmt"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/protobuf/types/known/timestamppb"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
+	"github.com/chancery-project/chancery/test/process"
+)
+
+func TestRotationReleasesDrainedAndRevokedNodes(t *testing.T) {
+	if !process.Full() {
+		t.Skip("waits for several status records; set CHANCERY_FULL=1")
+	}
+	t.Parallel()
+	k := StartKube(t)
+	ctx := t.Context()
+	cluster := k.Cluster(k.AdminKubeconfig)
+	cluster.NodeAgents = []string{"default/agent"}
+	key := filepath.Join(SocketDir(t), "key")
+	var servers []*Server
+	for i := range 3 {
+		s := writeServer(t, serverYAML{Clusters: []clusterYAML{cluster}, IssuanceLog: "log", State: map[string]any{
+			"kubernetes": map[string]any{"namespace": "default", "kubeconfig": k.AdminKubeconfig},
+			"sealingKey": key, "replica": fmt.Sprint("chancery-", i),
+		}})
+		if i == 0 {
+			MustRun(t, "authority", "init", "-c", s.Config)
+		}
+		servers = append(servers, s)
+		s.Roots = servers[0].Roots
+		s.Start(t)
+		s.WaitReady(t)
+	}
+
+	nodes := k.Client.CoreV1().Nodes()
+	for _, name := range []string{"drained", "busy", "silent"} {
+		pkitest.Must(nodes.Create(ctx, &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name}}, metav1.CreateOptions{}))
+		app := k.RunPod(t, "default", "app", name, name)
+		agent := k.RunPod(t, "default", "agent", "agent-"+name, name)
+		owner := `{"metadata":{"ownerReferences":[{"apiVersion":"apps/v1","kind":"DaemonSet","name":"a","uid":"1"}]}}`
+		pkitest.Must(k.Client.CoreV1().Pods("default").Patch(ctx, agent.Name, types.MergePatchType, []byte(owner),
+			metav1.PatchOptions{}))
+		token := k.BoundToken(t, agent, time.Hour, audience)
+		for _, s := range servers {
+			reportAndLeave(t, s, token, name)
+		}
+		if name != "busy" {
+			k.SetPodPhase(t, app, corev1.PodSucceeded)
+		}
+		if name != "silent" {
+			pkitest.Must(0, nodes.Delete(ctx, name, metav1.DeleteOptions{}))
+			k.DeletePod(t, app)
+			k.DeletePod(t, agent)
+		}
+	}
+	s := servers[0]
+	MustRun(t, "rotate", "start", "--root", "--now", "-c", s.Config)
+	s.awaitPhase(t, "distribute", "Kubernetes/busy", "Kubernetes/silent")
+	pkitest.Must(0, servers[1].Stop(t, patience))
+	servers[1].Start(t)
+	servers[1].WaitReady(t)
+	for _, name := range []string{"busy", "silent"} {
+		s.awaitPhase(t, "distribute", "Kubernetes/"+name)
+		MustRun(t, "revoke", "--node", name, "-c", s.Config)
+	}
+	s.awaitPhase(t, "done")
+	for _, s := range servers {
+		if strings.Contains(s.Log(), "level=ERROR") {
+			t.Errorf("a server has logged an error:\n%s", s.Log())
+		}
+	}
+}
+
+// reportAndLeave tells a server that a node's agent holds an SVID for an hour, and disconnects.
+func reportAndLeave(t *testing.T, s *Server, token, node string) {
+	conn := s.Dial(t)
+	defer conn.Close()
+	ctx := metadata.AppendToOutgoingContext(t.Context(), "authorization", "Bearer "+token)
+	stream := pkitest.Must(chanceryv1.NewIssuanceClient(conn).Sync(ctx))
+	pkitest.Must(0, stream.Send(&chanceryv1.SyncRequest{Consumers: &chanceryv1.ConsumersState{
+		Agent: fmt.Appendf(nil, "%16s", node), Generation: 1, Until: timestamppb.New(time.Now().Add(time.Hour)),
+	}}))
+	pkitest.Must(stream.Recv())
+	for err := stream.CloseSend(); err == nil; { // the server closes the stream once it has read the report
+		_, err = stream.Recv()
+	}
+}

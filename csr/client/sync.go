@@ -532,8 +532,8 @@ func (w *syncStream) retry() {
 	}
 }
 
-// applyTrust applies or rejects the roots and CRLs of an update, and records the result. Early in a stream, it defers
-// an update that is older than another server's instead, because this server is probably about to catch up.
+// applyTrust applies or rejects the roots and CRLs of an update, and records the result. It defers an outdated update
+// instead while the server is probably about to catch up.
 func (w *syncStream) applyTrust(u *chanceryv1.SyncUpdate) {
 	w.reissue = u.GetReissue()
 	w.requestReissue()
@@ -548,7 +548,7 @@ func (w *syncStream) applyTrust(u *chanceryv1.SyncUpdate) {
 	}
 	older, is := errors.AsType[*trust.Older](err)
 	w.older = is
-	if is && w.state.GetAcknowledged() == 0 && time.Since(w.opened) < catchUp {
+	if is && w.mayCatchUp() {
 		w.unapplied = u
 		if w.loggedReason != older.Error() {
 			w.loggedReason = older.Error()
@@ -586,6 +586,21 @@ func (w *syncStream) applyTrust(u *chanceryv1.SyncUpdate) {
 	w.reverifyServer()
 	logger.Debug("applied roots and CRLs",
 		"version", u.GetVersion(), "generation", bundle.Generation(), "crls", len(bundle.CRLs().DER()))
+}
+
+// mayCatchUp reports whether an outdated update is to be expected: early in a stream, or soon after the roots that came
+// with an SVID have overtaken the stream.
+func (w *syncStream) mayCatchUp() bool {
+	if w.state.GetAcknowledged() == 0 {
+		return time.Since(w.opened) < catchUp
+	}
+	return w.overtaken() && (w.staleSince.IsZero() || time.Since(w.staleSince) < catchUp)
+}
+
+// overtaken reports whether the agent has newer roots than the stream has delivered.
+func (w *syncStream) overtaken() bool {
+	newest := w.Client.config.Anchor.Bundle()
+	return w.newest != 0 && newest != nil && newest.Generation() > w.newest
 }
 
 // reverifyServer verifies the stream's server against the current roots and CRLs. Its key may be compromised by now,
@@ -633,10 +648,8 @@ func (w *syncStream) distrust(why error) {
 
 // staleTimer returns a timer for leaving a stale server, or nil if the server is current.
 func (w *syncStream) staleTimer() <-chan time.Time {
-	newest := w.Client.config.Anchor.Bundle()
 	stale := w.older || slices.ContainsFunc(w.types, resourceType.stale)
-	lacksNewest := w.newest != 0 && newest != nil && newest.Generation() > w.newest
-	if !stale && !lacksNewest {
+	if !stale && !w.overtaken() {
 		w.staleSince = time.Time{}
 		return nil
 	}

@@ -1,0 +1,34 @@
+package client
+
+import (
+	"log/slog"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+)
+
+func TestAnOvertakenUpdateIsAnErrorOnlyIfItLasts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		anchor, log := open(t, t.TempDir())
+		key := newKey()
+		root := newRoot("root")
+		must(anchor.Take(bundle(2, root), sign(key, bundle(2, root)))) // came with an SVID
+		w := &syncStream{
+			Client: New(Config{Anchor: anchor, Logger: slog.New(slog.NewTextHandler(log, nil))}),
+			state:  &chanceryv1.SyncRequest{Acknowledged: 1}, newest: 1,
+		}
+		w.applyTrust(&chanceryv1.SyncUpdate{Version: 2, Bundle: bundle(1, root), SignedBundle: sign(key, bundle(1, root))})
+		for _, want := range []bool{false, true} {
+			refused := strings.Contains(w.state.GetRefused(), "already seen")
+			if refused != want || strings.Contains(log.String(), "ERROR") != want || w.state.GetAcknowledged() != 1 {
+				t.Fatalf("want a refusal: %t; the agent reports %v, and has logged:\n%s", want, w.state, log)
+			}
+			w.staleTimer()
+			time.Sleep(catchUp)
+			w.retry()
+		}
+	})
+}

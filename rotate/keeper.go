@@ -82,6 +82,7 @@ type Keeper struct {
 	retry   chan time.Duration // a pending request from Retry
 	failing bool               // the last attempt failed without a RetryAfter; used only by Run
 	keyType ca.KeyType         // of the next key; used only by Restore and Run
+	synced  bool               // other agents may get the next SVID at the same moment; used only by Run
 
 	mu           sync.Mutex // guards the fields below, which change together
 	current      *trust.Identity
@@ -92,6 +93,7 @@ type Keeper struct {
 	replaceLeaf  *x509.Certificate // the leaf that Replace was last called for
 	withheld     string            // see Withheld
 	cover        coverRenewal
+	renewsAt     time.Time // see RenewsAt
 }
 
 // NewKeeper returns a keeper without an SVID. Run fetches the first.
@@ -180,10 +182,12 @@ func (k *Keeper) Current() (*trust.Identity, <-chan struct{}) {
 // Run fetches and renews the SVID until ctx is canceled.
 func (k *Keeper) Run(ctx context.Context) error {
 	var tries Tries
-	synced := true // other agents may have received their SVIDs at the same moment
+	k.synced = true
 	if restored, _ := k.Current(); restored != nil {
-		at := renewAt(restored.ReceivedAt, restored.NotAfter(), synced, mrand.Float64())
-		synced = k.sleep(ctx, 0, restored.Leaf().NotBefore, at)
+		k.mu.Lock()
+		k.schedule(restored)
+		k.mu.Unlock()
+		k.synced = k.sleep(ctx, 0, restored.Leaf().NotBefore, k.RenewsAt())
 	}
 	for ctx.Err() == nil {
 		k.beginCover()
@@ -202,17 +206,17 @@ func (k *Keeper) Run(ctx context.Context) error {
 			if k.sleep(ctx, wait, time.Time{}, time.Time{}) {
 				// conditions have changed, so reset the backoff
 				tries = Tries{}
-				synced = true
+				k.synced = true
 			}
 			continue
 		}
 		tries = Tries{}
-		at := renewAt(next.ReceivedAt, next.NotAfter(), synced, mrand.Float64())
+		at := k.RenewsAt()
 		k.config.Logger.Info("identity renewed", "spiffe_id", next.ID.String(), "serial", next.Serial(),
 			"not_after", next.NotAfter().UTC(), "renew_at", at.UTC().Truncate(time.Second), "key_type", k.keyType)
 		leaf := next.Leaf()
 		rest := min(leaf.NotAfter.Sub(leaf.NotBefore)/restDivisor, maxRest)
-		synced = k.sleep(ctx, rest, leaf.NotBefore, at)
+		k.synced = k.sleep(ctx, rest, leaf.NotBefore, at)
 	}
 	return nil
 }
@@ -243,7 +247,20 @@ func (k *Keeper) renew(ctx context.Context) (*trust.Identity, error) {
 	case <-k.revoked: // the signal was for the previous SVID
 	default:
 	}
+	k.schedule(next)
 	return k.swap(next, b), nil
+}
+
+// schedule chooses when an SVID is renewed. mu is held.
+func (k *Keeper) schedule(id *trust.Identity) {
+	k.renewsAt = renewAt(id.ReceivedAt, id.NotAfter(), k.synced, mrand.Float64())
+}
+
+// RenewsAt returns when the current SVID is due for renewal, or zero if Run has scheduled none yet.
+func (k *Keeper) RenewsAt() time.Time {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.renewsAt
 }
 
 func (k *Keeper) logFailure(err error, wait time.Duration) {

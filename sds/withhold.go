@@ -118,6 +118,7 @@ func (sub *subscription) scheduleRetry(after time.Duration) {
 func svidOf(name, version string, id *trust.Identity) consumers.SVID {
 	return consumers.SVID{
 		Name: name, Version: version, Issuer: id.Leaf().AuthorityKeyId, Serial: id.Serial(), NotAfter: id.NotAfter(),
+		Path: id.ID.Path(),
 	}
 }
 

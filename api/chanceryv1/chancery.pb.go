@@ -176,7 +176,9 @@ type ConsumersState struct {
 	StandIn []byte `protobuf:"bytes,11,opt,name=stand_in,json=standIn,proto3" json:"stand_in,omitempty"`
 	// Nonzero while the stored table lacks an SVID of this report, and higher with each such SVID. The server then also
 	// keeps the report under the ID stand_in, where no later process can replace it. Zero ends that.
-	Unrecorded    uint64 `protobuf:"varint,12,opt,name=unrecorded,proto3" json:"unrecorded,omitempty"`
+	Unrecorded uint64 `protobuf:"varint,12,opt,name=unrecorded,proto3" json:"unrecorded,omitempty"`
+	// Like generation, for the agent without its consumers. Absent up to release 0.6.0, as HeldIssuer.own is.
+	OwnGeneration *uint64 `protobuf:"varint,20,opt,name=own_generation,json=ownGeneration,proto3,oneof" json:"own_generation,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -291,6 +293,13 @@ func (x *ConsumersState) GetStandIn() []byte {
 func (x *ConsumersState) GetUnrecorded() uint64 {
 	if x != nil {
 		return x.Unrecorded
+	}
+	return 0
+}
+
+func (x *ConsumersState) GetOwnGeneration() uint64 {
+	if x != nil && x.OwnGeneration != nil {
+		return *x.OwnGeneration
 	}
 	return 0
 }
@@ -423,7 +432,15 @@ type ReportedConsumer struct {
 	Verifier string `protobuf:"bytes,7,opt,name=verifier,proto3" json:"verifier,omitempty"`
 	// What shows that the consumer uses new roots: "proven" (a handshake), "acknowledged" or "delivered" (nothing).
 	// A colon and a reason may follow the last. Empty from agents up to 0.4.0.
-	Assurance     string `protobuf:"bytes,8,opt,name=assurance,proto3" json:"assurance,omitempty"`
+	Assurance string `protobuf:"bytes,8,opt,name=assurance,proto3" json:"assurance,omitempty"`
+	// Identifies the consumer among the agent's, also after a restart. At most 64 bytes.
+	Id string `protobuf:"bytes,9,opt,name=id,proto3" json:"id,omitempty"`
+	// Its executable and the path of its SPIFFE ID, as far as they are known. At most 200 bytes, for display.
+	Workload string `protobuf:"bytes,10,opt,name=workload,proto3" json:"workload,omitempty"`
+	// Its process has exited, and was no writer of files. One entry may stand for several such processes.
+	Exited bool `protobuf:"varint,11,opt,name=exited,proto3" json:"exited,omitempty"`
+	// When its last SVID expires. Set only if it is not connected.
+	Until         *timestamppb.Timestamp `protobuf:"bytes,12,opt,name=until,proto3" json:"until,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -514,6 +531,34 @@ func (x *ReportedConsumer) GetAssurance() string {
 	return ""
 }
 
+func (x *ReportedConsumer) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *ReportedConsumer) GetWorkload() string {
+	if x != nil {
+		return x.Workload
+	}
+	return ""
+}
+
+func (x *ReportedConsumer) GetExited() bool {
+	if x != nil {
+		return x.Exited
+	}
+	return false
+}
+
+func (x *ReportedConsumer) GetUntil() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Until
+	}
+	return nil
+}
+
 // HeldIssuer summarizes the SVIDs from one issuer that an agent or its consumers may still present.
 type HeldIssuer struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -524,7 +569,9 @@ type HeldIssuer struct {
 	// The number of consumers that have such an SVID.
 	Consumers uint32 `protobuf:"varint,3,opt,name=consumers,proto3" json:"consumers,omitempty"`
 	// One pod that has such an SVID, as NAMESPACE/NAME, at most 320 bytes. Only a node agent sets it.
-	Pod           string `protobuf:"bytes,4,opt,name=pod,proto3" json:"pod,omitempty"`
+	Pod string `protobuf:"bytes,4,opt,name=pod,proto3" json:"pod,omitempty"`
+	// Set if the agent itself holds such SVIDs.
+	Own           *OwnSVIDs `protobuf:"bytes,5,opt,name=own,proto3" json:"own,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -587,6 +634,75 @@ func (x *HeldIssuer) GetPod() string {
 	return ""
 }
 
+func (x *HeldIssuer) GetOwn() *OwnSVIDs {
+	if x != nil {
+		return x.Own
+	}
+	return nil
+}
+
+// OwnSVIDs says when an agent renews the SVIDs that it holds from one issuer.
+type OwnSVIDs struct {
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	FirstRenewal *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=first_renewal,json=firstRenewal,proto3" json:"first_renewal,omitempty"`
+	LastRenewal  *timestamppb.Timestamp `protobuf:"bytes,2,opt,name=last_renewal,json=lastRenewal,proto3" json:"last_renewal,omitempty"`
+	// The lifetime of the SVID that is renewed last.
+	Lifetime      *durationpb.Duration `protobuf:"bytes,3,opt,name=lifetime,proto3" json:"lifetime,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OwnSVIDs) Reset() {
+	*x = OwnSVIDs{}
+	mi := &file_chancery_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OwnSVIDs) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OwnSVIDs) ProtoMessage() {}
+
+func (x *OwnSVIDs) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OwnSVIDs.ProtoReflect.Descriptor instead.
+func (*OwnSVIDs) Descriptor() ([]byte, []int) {
+	return file_chancery_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *OwnSVIDs) GetFirstRenewal() *timestamppb.Timestamp {
+	if x != nil {
+		return x.FirstRenewal
+	}
+	return nil
+}
+
+func (x *OwnSVIDs) GetLastRenewal() *timestamppb.Timestamp {
+	if x != nil {
+		return x.LastRenewal
+	}
+	return nil
+}
+
+func (x *OwnSVIDs) GetLifetime() *durationpb.Duration {
+	if x != nil {
+		return x.Lifetime
+	}
+	return nil
+}
+
 // LaggingConsumer is a consumer that is behind its agent.
 type LaggingConsumer struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -602,7 +718,7 @@ type LaggingConsumer struct {
 
 func (x *LaggingConsumer) Reset() {
 	*x = LaggingConsumer{}
-	mi := &file_chancery_proto_msgTypes[6]
+	mi := &file_chancery_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -614,7 +730,7 @@ func (x *LaggingConsumer) String() string {
 func (*LaggingConsumer) ProtoMessage() {}
 
 func (x *LaggingConsumer) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[6]
+	mi := &file_chancery_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -627,7 +743,7 @@ func (x *LaggingConsumer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaggingConsumer.ProtoReflect.Descriptor instead.
 func (*LaggingConsumer) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{6}
+	return file_chancery_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *LaggingConsumer) GetName() string {
@@ -669,7 +785,7 @@ type Reissue struct {
 
 func (x *Reissue) Reset() {
 	*x = Reissue{}
-	mi := &file_chancery_proto_msgTypes[7]
+	mi := &file_chancery_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -681,7 +797,7 @@ func (x *Reissue) String() string {
 func (*Reissue) ProtoMessage() {}
 
 func (x *Reissue) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[7]
+	mi := &file_chancery_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -694,7 +810,7 @@ func (x *Reissue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Reissue.ProtoReflect.Descriptor instead.
 func (*Reissue) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{7}
+	return file_chancery_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Reissue) GetIssuers() [][]byte {
@@ -795,7 +911,7 @@ type SyncRequest struct {
 
 func (x *SyncRequest) Reset() {
 	*x = SyncRequest{}
-	mi := &file_chancery_proto_msgTypes[8]
+	mi := &file_chancery_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -807,7 +923,7 @@ func (x *SyncRequest) String() string {
 func (*SyncRequest) ProtoMessage() {}
 
 func (x *SyncRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[8]
+	mi := &file_chancery_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -820,7 +936,7 @@ func (x *SyncRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncRequest.ProtoReflect.Descriptor instead.
 func (*SyncRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{8}
+	return file_chancery_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *SyncRequest) GetAcknowledged() uint64 {
@@ -976,7 +1092,7 @@ type AgentQuery struct {
 
 func (x *AgentQuery) Reset() {
 	*x = AgentQuery{}
-	mi := &file_chancery_proto_msgTypes[9]
+	mi := &file_chancery_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -988,7 +1104,7 @@ func (x *AgentQuery) String() string {
 func (*AgentQuery) ProtoMessage() {}
 
 func (x *AgentQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[9]
+	mi := &file_chancery_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1001,7 +1117,7 @@ func (x *AgentQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AgentQuery.ProtoReflect.Descriptor instead.
 func (*AgentQuery) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{9}
+	return file_chancery_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *AgentQuery) GetId() uint64 {
@@ -1031,7 +1147,7 @@ type AgentAnswer struct {
 
 func (x *AgentAnswer) Reset() {
 	*x = AgentAnswer{}
-	mi := &file_chancery_proto_msgTypes[10]
+	mi := &file_chancery_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1043,7 +1159,7 @@ func (x *AgentAnswer) String() string {
 func (*AgentAnswer) ProtoMessage() {}
 
 func (x *AgentAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[10]
+	mi := &file_chancery_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1056,7 +1172,7 @@ func (x *AgentAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AgentAnswer.ProtoReflect.Descriptor instead.
 func (*AgentAnswer) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{10}
+	return file_chancery_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *AgentAnswer) GetId() uint64 {
@@ -1089,7 +1205,7 @@ type NodePods struct {
 
 func (x *NodePods) Reset() {
 	*x = NodePods{}
-	mi := &file_chancery_proto_msgTypes[11]
+	mi := &file_chancery_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1101,7 +1217,7 @@ func (x *NodePods) String() string {
 func (*NodePods) ProtoMessage() {}
 
 func (x *NodePods) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[11]
+	mi := &file_chancery_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1114,7 +1230,7 @@ func (x *NodePods) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodePods.ProtoReflect.Descriptor instead.
 func (*NodePods) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{11}
+	return file_chancery_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *NodePods) GetNode() string {
@@ -1160,7 +1276,7 @@ type NodePod struct {
 
 func (x *NodePod) Reset() {
 	*x = NodePod{}
-	mi := &file_chancery_proto_msgTypes[12]
+	mi := &file_chancery_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1172,7 +1288,7 @@ func (x *NodePod) String() string {
 func (*NodePod) ProtoMessage() {}
 
 func (x *NodePod) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[12]
+	mi := &file_chancery_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1185,7 +1301,7 @@ func (x *NodePod) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodePod.ProtoReflect.Descriptor instead.
 func (*NodePod) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{12}
+	return file_chancery_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *NodePod) GetUid() string {
@@ -1266,7 +1382,7 @@ type PodRegistration struct {
 
 func (x *PodRegistration) Reset() {
 	*x = PodRegistration{}
-	mi := &file_chancery_proto_msgTypes[13]
+	mi := &file_chancery_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1278,7 +1394,7 @@ func (x *PodRegistration) String() string {
 func (*PodRegistration) ProtoMessage() {}
 
 func (x *PodRegistration) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[13]
+	mi := &file_chancery_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1291,7 +1407,7 @@ func (x *PodRegistration) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PodRegistration.ProtoReflect.Descriptor instead.
 func (*PodRegistration) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{13}
+	return file_chancery_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *PodRegistration) GetPath() string {
@@ -1348,7 +1464,7 @@ type PolicyWorkload struct {
 
 func (x *PolicyWorkload) Reset() {
 	*x = PolicyWorkload{}
-	mi := &file_chancery_proto_msgTypes[14]
+	mi := &file_chancery_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1360,7 +1476,7 @@ func (x *PolicyWorkload) String() string {
 func (*PolicyWorkload) ProtoMessage() {}
 
 func (x *PolicyWorkload) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[14]
+	mi := &file_chancery_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1373,7 +1489,7 @@ func (x *PolicyWorkload) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicyWorkload.ProtoReflect.Descriptor instead.
 func (*PolicyWorkload) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{14}
+	return file_chancery_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *PolicyWorkload) GetKey() string {
@@ -1470,7 +1586,7 @@ type PolicyReading struct {
 
 func (x *PolicyReading) Reset() {
 	*x = PolicyReading{}
-	mi := &file_chancery_proto_msgTypes[15]
+	mi := &file_chancery_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1482,7 +1598,7 @@ func (x *PolicyReading) String() string {
 func (*PolicyReading) ProtoMessage() {}
 
 func (x *PolicyReading) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[15]
+	mi := &file_chancery_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1495,7 +1611,7 @@ func (x *PolicyReading) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicyReading.ProtoReflect.Descriptor instead.
 func (*PolicyReading) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{15}
+	return file_chancery_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *PolicyReading) GetCluster() string {
@@ -1543,7 +1659,7 @@ type PolicyRejection struct {
 
 func (x *PolicyRejection) Reset() {
 	*x = PolicyRejection{}
-	mi := &file_chancery_proto_msgTypes[16]
+	mi := &file_chancery_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1555,7 +1671,7 @@ func (x *PolicyRejection) String() string {
 func (*PolicyRejection) ProtoMessage() {}
 
 func (x *PolicyRejection) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[16]
+	mi := &file_chancery_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1568,7 +1684,7 @@ func (x *PolicyRejection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicyRejection.ProtoReflect.Descriptor instead.
 func (*PolicyRejection) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{16}
+	return file_chancery_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *PolicyRejection) GetGeneration() uint64 {
@@ -1617,7 +1733,7 @@ type PolicySet struct {
 
 func (x *PolicySet) Reset() {
 	*x = PolicySet{}
-	mi := &file_chancery_proto_msgTypes[17]
+	mi := &file_chancery_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1629,7 +1745,7 @@ func (x *PolicySet) String() string {
 func (*PolicySet) ProtoMessage() {}
 
 func (x *PolicySet) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[17]
+	mi := &file_chancery_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1642,7 +1758,7 @@ func (x *PolicySet) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicySet.ProtoReflect.Descriptor instead.
 func (*PolicySet) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{17}
+	return file_chancery_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *PolicySet) GetKey() string {
@@ -1689,7 +1805,7 @@ type DocumentMark struct {
 
 func (x *DocumentMark) Reset() {
 	*x = DocumentMark{}
-	mi := &file_chancery_proto_msgTypes[18]
+	mi := &file_chancery_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1701,7 +1817,7 @@ func (x *DocumentMark) String() string {
 func (*DocumentMark) ProtoMessage() {}
 
 func (x *DocumentMark) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[18]
+	mi := &file_chancery_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1714,7 +1830,7 @@ func (x *DocumentMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DocumentMark.ProtoReflect.Descriptor instead.
 func (*DocumentMark) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{18}
+	return file_chancery_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *DocumentMark) GetVersion() uint64 {
@@ -1760,7 +1876,7 @@ type ServedSvid struct {
 
 func (x *ServedSvid) Reset() {
 	*x = ServedSvid{}
-	mi := &file_chancery_proto_msgTypes[19]
+	mi := &file_chancery_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1772,7 +1888,7 @@ func (x *ServedSvid) String() string {
 func (*ServedSvid) ProtoMessage() {}
 
 func (x *ServedSvid) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[19]
+	mi := &file_chancery_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1785,7 +1901,7 @@ func (x *ServedSvid) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServedSvid.ProtoReflect.Descriptor instead.
 func (*ServedSvid) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{19}
+	return file_chancery_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ServedSvid) GetSpiffeId() string {
@@ -1904,7 +2020,7 @@ type SyncUpdate struct {
 
 func (x *SyncUpdate) Reset() {
 	*x = SyncUpdate{}
-	mi := &file_chancery_proto_msgTypes[20]
+	mi := &file_chancery_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1916,7 +2032,7 @@ func (x *SyncUpdate) String() string {
 func (*SyncUpdate) ProtoMessage() {}
 
 func (x *SyncUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[20]
+	mi := &file_chancery_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1929,7 +2045,7 @@ func (x *SyncUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncUpdate.ProtoReflect.Descriptor instead.
 func (*SyncUpdate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{20}
+	return file_chancery_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *SyncUpdate) GetVersion() uint64 {
@@ -2098,7 +2214,7 @@ type PodNames struct {
 
 func (x *PodNames) Reset() {
 	*x = PodNames{}
-	mi := &file_chancery_proto_msgTypes[21]
+	mi := &file_chancery_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2110,7 +2226,7 @@ func (x *PodNames) String() string {
 func (*PodNames) ProtoMessage() {}
 
 func (x *PodNames) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[21]
+	mi := &file_chancery_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2123,7 +2239,7 @@ func (x *PodNames) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PodNames.ProtoReflect.Descriptor instead.
 func (*PodNames) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{21}
+	return file_chancery_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *PodNames) GetPods() []*PodNames_Pod {
@@ -2160,7 +2276,7 @@ type MeshInterest struct {
 
 func (x *MeshInterest) Reset() {
 	*x = MeshInterest{}
-	mi := &file_chancery_proto_msgTypes[22]
+	mi := &file_chancery_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2172,7 +2288,7 @@ func (x *MeshInterest) String() string {
 func (*MeshInterest) ProtoMessage() {}
 
 func (x *MeshInterest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[22]
+	mi := &file_chancery_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2185,7 +2301,7 @@ func (x *MeshInterest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MeshInterest.ProtoReflect.Descriptor instead.
 func (*MeshInterest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{22}
+	return file_chancery_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *MeshInterest) GetSerial() uint64 {
@@ -2264,7 +2380,7 @@ type MeshChange struct {
 
 func (x *MeshChange) Reset() {
 	*x = MeshChange{}
-	mi := &file_chancery_proto_msgTypes[23]
+	mi := &file_chancery_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2276,7 +2392,7 @@ func (x *MeshChange) String() string {
 func (*MeshChange) ProtoMessage() {}
 
 func (x *MeshChange) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[23]
+	mi := &file_chancery_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2289,7 +2405,7 @@ func (x *MeshChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MeshChange.ProtoReflect.Descriptor instead.
 func (*MeshChange) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{23}
+	return file_chancery_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *MeshChange) GetKey() string {
@@ -2356,7 +2472,7 @@ type GetExternalServicesRequest struct {
 
 func (x *GetExternalServicesRequest) Reset() {
 	*x = GetExternalServicesRequest{}
-	mi := &file_chancery_proto_msgTypes[24]
+	mi := &file_chancery_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2368,7 +2484,7 @@ func (x *GetExternalServicesRequest) String() string {
 func (*GetExternalServicesRequest) ProtoMessage() {}
 
 func (x *GetExternalServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[24]
+	mi := &file_chancery_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2381,7 +2497,7 @@ func (x *GetExternalServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetExternalServicesRequest.ProtoReflect.Descriptor instead.
 func (*GetExternalServicesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{24}
+	return file_chancery_proto_rawDescGZIP(), []int{25}
 }
 
 type GetExternalServicesResponse struct {
@@ -2394,7 +2510,7 @@ type GetExternalServicesResponse struct {
 
 func (x *GetExternalServicesResponse) Reset() {
 	*x = GetExternalServicesResponse{}
-	mi := &file_chancery_proto_msgTypes[25]
+	mi := &file_chancery_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2406,7 +2522,7 @@ func (x *GetExternalServicesResponse) String() string {
 func (*GetExternalServicesResponse) ProtoMessage() {}
 
 func (x *GetExternalServicesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[25]
+	mi := &file_chancery_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2419,7 +2535,7 @@ func (x *GetExternalServicesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetExternalServicesResponse.ProtoReflect.Descriptor instead.
 func (*GetExternalServicesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{25}
+	return file_chancery_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *GetExternalServicesResponse) GetStatus() []byte {
@@ -2441,7 +2557,7 @@ type ExplainRouteRequest struct {
 
 func (x *ExplainRouteRequest) Reset() {
 	*x = ExplainRouteRequest{}
-	mi := &file_chancery_proto_msgTypes[26]
+	mi := &file_chancery_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2453,7 +2569,7 @@ func (x *ExplainRouteRequest) String() string {
 func (*ExplainRouteRequest) ProtoMessage() {}
 
 func (x *ExplainRouteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[26]
+	mi := &file_chancery_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2466,7 +2582,7 @@ func (x *ExplainRouteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRouteRequest.ProtoReflect.Descriptor instead.
 func (*ExplainRouteRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{26}
+	return file_chancery_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ExplainRouteRequest) GetFrom() string {
@@ -2495,7 +2611,7 @@ type ExplainRouteResponse struct {
 
 func (x *ExplainRouteResponse) Reset() {
 	*x = ExplainRouteResponse{}
-	mi := &file_chancery_proto_msgTypes[27]
+	mi := &file_chancery_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2507,7 +2623,7 @@ func (x *ExplainRouteResponse) String() string {
 func (*ExplainRouteResponse) ProtoMessage() {}
 
 func (x *ExplainRouteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[27]
+	mi := &file_chancery_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2520,7 +2636,7 @@ func (x *ExplainRouteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRouteResponse.ProtoReflect.Descriptor instead.
 func (*ExplainRouteResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{27}
+	return file_chancery_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ExplainRouteResponse) GetSteps() []string {
@@ -2564,7 +2680,7 @@ type RouteHop struct {
 
 func (x *RouteHop) Reset() {
 	*x = RouteHop{}
-	mi := &file_chancery_proto_msgTypes[28]
+	mi := &file_chancery_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2576,7 +2692,7 @@ func (x *RouteHop) String() string {
 func (*RouteHop) ProtoMessage() {}
 
 func (x *RouteHop) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[28]
+	mi := &file_chancery_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2589,7 +2705,7 @@ func (x *RouteHop) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteHop.ProtoReflect.Descriptor instead.
 func (*RouteHop) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{28}
+	return file_chancery_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *RouteHop) GetShare() float64 {
@@ -2663,7 +2779,7 @@ type GetMeshStatusRequest struct {
 
 func (x *GetMeshStatusRequest) Reset() {
 	*x = GetMeshStatusRequest{}
-	mi := &file_chancery_proto_msgTypes[29]
+	mi := &file_chancery_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2675,7 +2791,7 @@ func (x *GetMeshStatusRequest) String() string {
 func (*GetMeshStatusRequest) ProtoMessage() {}
 
 func (x *GetMeshStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[29]
+	mi := &file_chancery_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2688,7 +2804,7 @@ func (x *GetMeshStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMeshStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetMeshStatusRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{29}
+	return file_chancery_proto_rawDescGZIP(), []int{30}
 }
 
 type GetMeshStatusResponse struct {
@@ -2725,7 +2841,7 @@ type GetMeshStatusResponse struct {
 
 func (x *GetMeshStatusResponse) Reset() {
 	*x = GetMeshStatusResponse{}
-	mi := &file_chancery_proto_msgTypes[30]
+	mi := &file_chancery_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2737,7 +2853,7 @@ func (x *GetMeshStatusResponse) String() string {
 func (*GetMeshStatusResponse) ProtoMessage() {}
 
 func (x *GetMeshStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[30]
+	mi := &file_chancery_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2750,7 +2866,7 @@ func (x *GetMeshStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMeshStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetMeshStatusResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{30}
+	return file_chancery_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *GetMeshStatusResponse) GetSynced() bool {
@@ -2864,7 +2980,7 @@ type GlobalCluster struct {
 
 func (x *GlobalCluster) Reset() {
 	*x = GlobalCluster{}
-	mi := &file_chancery_proto_msgTypes[31]
+	mi := &file_chancery_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2876,7 +2992,7 @@ func (x *GlobalCluster) String() string {
 func (*GlobalCluster) ProtoMessage() {}
 
 func (x *GlobalCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[31]
+	mi := &file_chancery_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2889,7 +3005,7 @@ func (x *GlobalCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GlobalCluster.ProtoReflect.Descriptor instead.
 func (*GlobalCluster) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{31}
+	return file_chancery_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *GlobalCluster) GetName() string {
@@ -2951,7 +3067,7 @@ type GlobalService struct {
 
 func (x *GlobalService) Reset() {
 	*x = GlobalService{}
-	mi := &file_chancery_proto_msgTypes[32]
+	mi := &file_chancery_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2963,7 +3079,7 @@ func (x *GlobalService) String() string {
 func (*GlobalService) ProtoMessage() {}
 
 func (x *GlobalService) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[32]
+	mi := &file_chancery_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2976,7 +3092,7 @@ func (x *GlobalService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GlobalService.ProtoReflect.Descriptor instead.
 func (*GlobalService) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{32}
+	return file_chancery_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *GlobalService) GetName() string {
@@ -3029,7 +3145,7 @@ type InvalidMeshObject struct {
 
 func (x *InvalidMeshObject) Reset() {
 	*x = InvalidMeshObject{}
-	mi := &file_chancery_proto_msgTypes[33]
+	mi := &file_chancery_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3041,7 +3157,7 @@ func (x *InvalidMeshObject) String() string {
 func (*InvalidMeshObject) ProtoMessage() {}
 
 func (x *InvalidMeshObject) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[33]
+	mi := &file_chancery_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3054,7 +3170,7 @@ func (x *InvalidMeshObject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InvalidMeshObject.ProtoReflect.Descriptor instead.
 func (*InvalidMeshObject) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{33}
+	return file_chancery_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *InvalidMeshObject) GetKind() string {
@@ -3125,7 +3241,7 @@ type IssueRequest struct {
 
 func (x *IssueRequest) Reset() {
 	*x = IssueRequest{}
-	mi := &file_chancery_proto_msgTypes[34]
+	mi := &file_chancery_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3137,7 +3253,7 @@ func (x *IssueRequest) String() string {
 func (*IssueRequest) ProtoMessage() {}
 
 func (x *IssueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[34]
+	mi := &file_chancery_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3150,7 +3266,7 @@ func (x *IssueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IssueRequest.ProtoReflect.Descriptor instead.
 func (*IssueRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{34}
+	return file_chancery_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *IssueRequest) GetRequests() []*CertificateRequest {
@@ -3204,7 +3320,7 @@ type CertificateRequest struct {
 
 func (x *CertificateRequest) Reset() {
 	*x = CertificateRequest{}
-	mi := &file_chancery_proto_msgTypes[35]
+	mi := &file_chancery_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3216,7 +3332,7 @@ func (x *CertificateRequest) String() string {
 func (*CertificateRequest) ProtoMessage() {}
 
 func (x *CertificateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[35]
+	mi := &file_chancery_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3229,7 +3345,7 @@ func (x *CertificateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertificateRequest.ProtoReflect.Descriptor instead.
 func (*CertificateRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{35}
+	return file_chancery_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *CertificateRequest) GetCsr() []byte {
@@ -3311,7 +3427,7 @@ type IssueResponse struct {
 
 func (x *IssueResponse) Reset() {
 	*x = IssueResponse{}
-	mi := &file_chancery_proto_msgTypes[36]
+	mi := &file_chancery_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3323,7 +3439,7 @@ func (x *IssueResponse) String() string {
 func (*IssueResponse) ProtoMessage() {}
 
 func (x *IssueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[36]
+	mi := &file_chancery_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3336,7 +3452,7 @@ func (x *IssueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IssueResponse.ProtoReflect.Descriptor instead.
 func (*IssueResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{36}
+	return file_chancery_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *IssueResponse) GetResults() []*Result {
@@ -3381,7 +3497,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_chancery_proto_msgTypes[37]
+	mi := &file_chancery_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3393,7 +3509,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[37]
+	mi := &file_chancery_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3406,7 +3522,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{37}
+	return file_chancery_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Result) GetOutcome() isResult_Outcome {
@@ -3470,7 +3586,7 @@ type Refusal struct {
 
 func (x *Refusal) Reset() {
 	*x = Refusal{}
-	mi := &file_chancery_proto_msgTypes[38]
+	mi := &file_chancery_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3482,7 +3598,7 @@ func (x *Refusal) String() string {
 func (*Refusal) ProtoMessage() {}
 
 func (x *Refusal) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[38]
+	mi := &file_chancery_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3495,7 +3611,7 @@ func (x *Refusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal.ProtoReflect.Descriptor instead.
 func (*Refusal) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{38}
+	return file_chancery_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Refusal) GetCode() uint32 {
@@ -3550,7 +3666,7 @@ type Certificate struct {
 
 func (x *Certificate) Reset() {
 	*x = Certificate{}
-	mi := &file_chancery_proto_msgTypes[39]
+	mi := &file_chancery_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3562,7 +3678,7 @@ func (x *Certificate) String() string {
 func (*Certificate) ProtoMessage() {}
 
 func (x *Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[39]
+	mi := &file_chancery_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3575,7 +3691,7 @@ func (x *Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Certificate.ProtoReflect.Descriptor instead.
 func (*Certificate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{39}
+	return file_chancery_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Certificate) GetSpiffeId() string {
@@ -3631,7 +3747,7 @@ type Bundle struct {
 
 func (x *Bundle) Reset() {
 	*x = Bundle{}
-	mi := &file_chancery_proto_msgTypes[40]
+	mi := &file_chancery_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3643,7 +3759,7 @@ func (x *Bundle) String() string {
 func (*Bundle) ProtoMessage() {}
 
 func (x *Bundle) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[40]
+	mi := &file_chancery_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3656,7 +3772,7 @@ func (x *Bundle) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bundle.ProtoReflect.Descriptor instead.
 func (*Bundle) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{40}
+	return file_chancery_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Bundle) GetTrustDomain() string {
@@ -3712,7 +3828,7 @@ type DomainRoots struct {
 
 func (x *DomainRoots) Reset() {
 	*x = DomainRoots{}
-	mi := &file_chancery_proto_msgTypes[41]
+	mi := &file_chancery_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3724,7 +3840,7 @@ func (x *DomainRoots) String() string {
 func (*DomainRoots) ProtoMessage() {}
 
 func (x *DomainRoots) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[41]
+	mi := &file_chancery_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3737,7 +3853,7 @@ func (x *DomainRoots) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DomainRoots.ProtoReflect.Descriptor instead.
 func (*DomainRoots) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{41}
+	return file_chancery_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *DomainRoots) GetTrustDomain() string {
@@ -3769,7 +3885,7 @@ type Federation struct {
 
 func (x *Federation) Reset() {
 	*x = Federation{}
-	mi := &file_chancery_proto_msgTypes[42]
+	mi := &file_chancery_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3781,7 +3897,7 @@ func (x *Federation) String() string {
 func (*Federation) ProtoMessage() {}
 
 func (x *Federation) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[42]
+	mi := &file_chancery_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3794,7 +3910,7 @@ func (x *Federation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Federation.ProtoReflect.Descriptor instead.
 func (*Federation) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{42}
+	return file_chancery_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Federation) GetTrustDomain() string {
@@ -3832,7 +3948,7 @@ type ForeignBundle struct {
 
 func (x *ForeignBundle) Reset() {
 	*x = ForeignBundle{}
-	mi := &file_chancery_proto_msgTypes[43]
+	mi := &file_chancery_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3844,7 +3960,7 @@ func (x *ForeignBundle) String() string {
 func (*ForeignBundle) ProtoMessage() {}
 
 func (x *ForeignBundle) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[43]
+	mi := &file_chancery_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3857,7 +3973,7 @@ func (x *ForeignBundle) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForeignBundle.ProtoReflect.Descriptor instead.
 func (*ForeignBundle) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{43}
+	return file_chancery_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ForeignBundle) GetTrustDomain() string {
@@ -3897,7 +4013,7 @@ type SignedFederation struct {
 
 func (x *SignedFederation) Reset() {
 	*x = SignedFederation{}
-	mi := &file_chancery_proto_msgTypes[44]
+	mi := &file_chancery_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3909,7 +4025,7 @@ func (x *SignedFederation) String() string {
 func (*SignedFederation) ProtoMessage() {}
 
 func (x *SignedFederation) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[44]
+	mi := &file_chancery_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3922,7 +4038,7 @@ func (x *SignedFederation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignedFederation.ProtoReflect.Descriptor instead.
 func (*SignedFederation) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{44}
+	return file_chancery_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *SignedFederation) GetFederation() []byte {
@@ -3962,7 +4078,7 @@ type ServiceIdentities struct {
 
 func (x *ServiceIdentities) Reset() {
 	*x = ServiceIdentities{}
-	mi := &file_chancery_proto_msgTypes[45]
+	mi := &file_chancery_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3974,7 +4090,7 @@ func (x *ServiceIdentities) String() string {
 func (*ServiceIdentities) ProtoMessage() {}
 
 func (x *ServiceIdentities) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[45]
+	mi := &file_chancery_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3987,7 +4103,7 @@ func (x *ServiceIdentities) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceIdentities.ProtoReflect.Descriptor instead.
 func (*ServiceIdentities) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{45}
+	return file_chancery_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ServiceIdentities) GetService() string {
@@ -4044,7 +4160,7 @@ type StartRotationRequest struct {
 
 func (x *StartRotationRequest) Reset() {
 	*x = StartRotationRequest{}
-	mi := &file_chancery_proto_msgTypes[46]
+	mi := &file_chancery_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4056,7 +4172,7 @@ func (x *StartRotationRequest) String() string {
 func (*StartRotationRequest) ProtoMessage() {}
 
 func (x *StartRotationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[46]
+	mi := &file_chancery_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4069,7 +4185,7 @@ func (x *StartRotationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartRotationRequest.ProtoReflect.Descriptor instead.
 func (*StartRotationRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{46}
+	return file_chancery_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *StartRotationRequest) GetKind() string {
@@ -4148,14 +4264,18 @@ type PlanRotationResponse struct {
 	// The ID of the issuer that the rotation replaces.
 	FromIssuer string `protobuf:"bytes,4,opt,name=from_issuer,json=fromIssuer,proto3" json:"from_issuer,omitempty"`
 	// What the new root is certain to break. StartRotation refuses such a planned rotation unless force is set.
-	Breaks        []string `protobuf:"bytes,11,rep,name=breaks,proto3" json:"breaks,omitempty"`
+	Breaks []string `protobuf:"bytes,11,rep,name=breaks,proto3" json:"breaks,omitempty"`
+	// Absent if the server cannot tell.
+	Prospect *RotationProspect `protobuf:"bytes,12,opt,name=prospect,proto3" json:"prospect,omitempty"`
+	// Another rotation has to finish first.
+	Busy          bool `protobuf:"varint,13,opt,name=busy,proto3" json:"busy,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PlanRotationResponse) Reset() {
 	*x = PlanRotationResponse{}
-	mi := &file_chancery_proto_msgTypes[47]
+	mi := &file_chancery_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4167,7 +4287,7 @@ func (x *PlanRotationResponse) String() string {
 func (*PlanRotationResponse) ProtoMessage() {}
 
 func (x *PlanRotationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[47]
+	mi := &file_chancery_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4180,7 +4300,7 @@ func (x *PlanRotationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanRotationResponse.ProtoReflect.Descriptor instead.
 func (*PlanRotationResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{47}
+	return file_chancery_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *PlanRotationResponse) GetNewRoot() string {
@@ -4225,6 +4345,20 @@ func (x *PlanRotationResponse) GetBreaks() []string {
 	return nil
 }
 
+func (x *PlanRotationResponse) GetProspect() *RotationProspect {
+	if x != nil {
+		return x.Prospect
+	}
+	return nil
+}
+
+func (x *PlanRotationResponse) GetBusy() bool {
+	if x != nil {
+		return x.Busy
+	}
+	return false
+}
+
 // PlannedPhase describes one phase of a planned rotation.
 type PlannedPhase struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -4244,7 +4378,7 @@ type PlannedPhase struct {
 
 func (x *PlannedPhase) Reset() {
 	*x = PlannedPhase{}
-	mi := &file_chancery_proto_msgTypes[48]
+	mi := &file_chancery_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4256,7 +4390,7 @@ func (x *PlannedPhase) String() string {
 func (*PlannedPhase) ProtoMessage() {}
 
 func (x *PlannedPhase) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[48]
+	mi := &file_chancery_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4269,7 +4403,7 @@ func (x *PlannedPhase) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlannedPhase.ProtoReflect.Descriptor instead.
 func (*PlannedPhase) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{48}
+	return file_chancery_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *PlannedPhase) GetPhase() string {
@@ -4315,7 +4449,7 @@ type GetRotationRequest struct {
 
 func (x *GetRotationRequest) Reset() {
 	*x = GetRotationRequest{}
-	mi := &file_chancery_proto_msgTypes[49]
+	mi := &file_chancery_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4327,7 +4461,7 @@ func (x *GetRotationRequest) String() string {
 func (*GetRotationRequest) ProtoMessage() {}
 
 func (x *GetRotationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[49]
+	mi := &file_chancery_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4340,7 +4474,7 @@ func (x *GetRotationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRotationRequest.ProtoReflect.Descriptor instead.
 func (*GetRotationRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{49}
+	return file_chancery_proto_rawDescGZIP(), []int{50}
 }
 
 type ChangeRotationRequest struct {
@@ -4348,6 +4482,7 @@ type ChangeRotationRequest struct {
 	// "pause", "resume", "abort", "rollback", "override", "retire", "deadline", "issue", "undo", "commit" or "readmit".
 	// docs/reference/rotation.md describes them. "issue" moves more identities in a migration or a partial root rotation.
 	// "rollback", "undo" and "commit" also apply to a root rotation that has finished; see RotationStatus.undo.
+	// "skip" stops the wait for some consumers, and "hurry" continues as with the reason "now".
 	// After a migration, "rollback" starts the reverse one.
 	// "stop-cross-certificate" and "resume-cross-certificate" change RotationStatus.cross_certificate.
 	Change string `protobuf:"bytes,1,opt,name=change,proto3" json:"change,omitempty"`
@@ -4370,14 +4505,16 @@ type ChangeRotationRequest struct {
 	// Required for "readmit": the admin confirms that the thief has neither the root's key nor another certificate.
 	Confirmed bool `protobuf:"varint,10,opt,name=confirmed,proto3" json:"confirmed,omitempty"`
 	// For "readmit": the stolen issuer's certificate, if the server has no record of its expiry.
-	StolenIssuer  []byte `protobuf:"bytes,11,opt,name=stolen_issuer,json=stolenIssuer,proto3" json:"stolen_issuer,omitempty"`
+	StolenIssuer []byte `protobuf:"bytes,11,opt,name=stolen_issuer,json=stolenIssuer,proto3" json:"stolen_issuer,omitempty"`
+	// For "skip", which also requires because: "exited", "node NAME", "machine NAME" or "consumer ID".
+	Skip          string `protobuf:"bytes,12,opt,name=skip,proto3" json:"skip,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ChangeRotationRequest) Reset() {
 	*x = ChangeRotationRequest{}
-	mi := &file_chancery_proto_msgTypes[50]
+	mi := &file_chancery_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4389,7 +4526,7 @@ func (x *ChangeRotationRequest) String() string {
 func (*ChangeRotationRequest) ProtoMessage() {}
 
 func (x *ChangeRotationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[50]
+	mi := &file_chancery_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4402,7 +4539,7 @@ func (x *ChangeRotationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeRotationRequest.ProtoReflect.Descriptor instead.
 func (*ChangeRotationRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{50}
+	return file_chancery_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ChangeRotationRequest) GetChange() string {
@@ -4482,6 +4619,13 @@ func (x *ChangeRotationRequest) GetStolenIssuer() []byte {
 	return nil
 }
 
+func (x *ChangeRotationRequest) GetSkip() string {
+	if x != nil {
+		return x.Skip
+	}
+	return ""
+}
+
 type RotationStatus struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The rotation in progress. Absent if there is none.
@@ -4508,7 +4652,7 @@ type RotationStatus struct {
 
 func (x *RotationStatus) Reset() {
 	*x = RotationStatus{}
-	mi := &file_chancery_proto_msgTypes[51]
+	mi := &file_chancery_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4520,7 +4664,7 @@ func (x *RotationStatus) String() string {
 func (*RotationStatus) ProtoMessage() {}
 
 func (x *RotationStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[51]
+	mi := &file_chancery_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4533,7 +4677,7 @@ func (x *RotationStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotationStatus.ProtoReflect.Descriptor instead.
 func (*RotationStatus) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{51}
+	return file_chancery_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *RotationStatus) GetRotation() *Rotation {
@@ -4622,7 +4766,7 @@ type FormerUse struct {
 
 func (x *FormerUse) Reset() {
 	*x = FormerUse{}
-	mi := &file_chancery_proto_msgTypes[52]
+	mi := &file_chancery_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4634,7 +4778,7 @@ func (x *FormerUse) String() string {
 func (*FormerUse) ProtoMessage() {}
 
 func (x *FormerUse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[52]
+	mi := &file_chancery_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4647,7 +4791,7 @@ func (x *FormerUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FormerUse.ProtoReflect.Descriptor instead.
 func (*FormerUse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{52}
+	return file_chancery_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *FormerUse) GetKind() string {
@@ -4739,14 +4883,16 @@ type Rotation struct {
 	// The latest time at which a compromised root leaves the bundle. Absent if it has left, or if the time is unknown.
 	TrustedUntil *timestamppb.Timestamp `protobuf:"bytes,27,opt,name=trusted_until,json=trustedUntil,proto3" json:"trusted_until,omitempty"`
 	// This is a root rotation that began with a share or with namespaces. Like a migration, it has the phase "issue".
-	Partial       bool `protobuf:"varint,40,opt,name=partial,proto3" json:"partial,omitempty"`
+	Partial bool `protobuf:"varint,40,opt,name=partial,proto3" json:"partial,omitempty"`
+	// Absent if the rotation has finished, or if the server cannot tell.
+	Prospect      *RotationProspect `protobuf:"bytes,42,opt,name=prospect,proto3" json:"prospect,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Rotation) Reset() {
 	*x = Rotation{}
-	mi := &file_chancery_proto_msgTypes[53]
+	mi := &file_chancery_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4758,7 +4904,7 @@ func (x *Rotation) String() string {
 func (*Rotation) ProtoMessage() {}
 
 func (x *Rotation) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[53]
+	mi := &file_chancery_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4771,7 +4917,7 @@ func (x *Rotation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rotation.ProtoReflect.Descriptor instead.
 func (*Rotation) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{53}
+	return file_chancery_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Rotation) GetId() string {
@@ -4977,6 +5123,13 @@ func (x *Rotation) GetPartial() bool {
 	return false
 }
 
+func (x *Rotation) GetProspect() *RotationProspect {
+	if x != nil {
+		return x.Prospect
+	}
+	return nil
+}
+
 // Gate is a condition that must hold before a rotation enters its next phase.
 type Gate struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -4993,14 +5146,16 @@ type Gate struct {
 	// Descriptions of what the gate waits for. If there are too many, the last entry counts the rest.
 	Waiting []string `protobuf:"bytes,6,rep,name=waiting,proto3" json:"waiting,omitempty"`
 	// The latest time at which the gate passes if nothing changes. Absent if that is unknown.
-	Until         *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=until,proto3" json:"until,omitempty"`
+	Until *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=until,proto3" json:"until,omitempty"`
+	// The same as waiting, as values.
+	Waits         []*RotationWait `protobuf:"bytes,8,rep,name=waits,proto3" json:"waits,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Gate) Reset() {
 	*x = Gate{}
-	mi := &file_chancery_proto_msgTypes[54]
+	mi := &file_chancery_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5012,7 +5167,7 @@ func (x *Gate) String() string {
 func (*Gate) ProtoMessage() {}
 
 func (x *Gate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[54]
+	mi := &file_chancery_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5025,7 +5180,7 @@ func (x *Gate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gate.ProtoReflect.Descriptor instead.
 func (*Gate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{54}
+	return file_chancery_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Gate) GetName() string {
@@ -5077,10 +5232,213 @@ func (x *Gate) GetUntil() *timestamppb.Timestamp {
 	return nil
 }
 
+func (x *Gate) GetWaits() []*RotationWait {
+	if x != nil {
+		return x.Waits
+	}
+	return nil
+}
+
+// RotationWait is one thing that holds a rotation.
+type RotationWait struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Phase string                 `protobuf:"bytes,1,opt,name=phase,proto3" json:"phase,omitempty"`
+	Gate  string                 `protobuf:"bytes,2,opt,name=gate,proto3" json:"gate,omitempty"`
+	Who   string                 `protobuf:"bytes,3,opt,name=who,proto3" json:"who,omitempty"`
+	// Completes a sentence about a consumer. For anything else, it is a whole sentence.
+	Why string `protobuf:"bytes,4,opt,name=why,proto3" json:"why,omitempty"`
+	// When it should end by itself, and when it does at the latest. Each is absent if it is unknown.
+	Expected *timestamppb.Timestamp `protobuf:"bytes,5,opt,name=expected,proto3" json:"expected,omitempty"`
+	Until    *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=until,proto3" json:"until,omitempty"`
+	// The command that ends it sooner, if there is one.
+	Command string `protobuf:"bytes,7,opt,name=command,proto3" json:"command,omitempty"`
+	// The ID of the agent or client; 0 for anything else.
+	Consumer uint64 `protobuf:"varint,8,opt,name=consumer,proto3" json:"consumer,omitempty"`
+	// Unless it is 0, the wait should end this long after its phase has begun.
+	Lasts         *durationpb.Duration `protobuf:"bytes,9,opt,name=lasts,proto3" json:"lasts,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RotationWait) Reset() {
+	*x = RotationWait{}
+	mi := &file_chancery_proto_msgTypes[56]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RotationWait) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RotationWait) ProtoMessage() {}
+
+func (x *RotationWait) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_proto_msgTypes[56]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RotationWait.ProtoReflect.Descriptor instead.
+func (*RotationWait) Descriptor() ([]byte, []int) {
+	return file_chancery_proto_rawDescGZIP(), []int{56}
+}
+
+func (x *RotationWait) GetPhase() string {
+	if x != nil {
+		return x.Phase
+	}
+	return ""
+}
+
+func (x *RotationWait) GetGate() string {
+	if x != nil {
+		return x.Gate
+	}
+	return ""
+}
+
+func (x *RotationWait) GetWho() string {
+	if x != nil {
+		return x.Who
+	}
+	return ""
+}
+
+func (x *RotationWait) GetWhy() string {
+	if x != nil {
+		return x.Why
+	}
+	return ""
+}
+
+func (x *RotationWait) GetExpected() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Expected
+	}
+	return nil
+}
+
+func (x *RotationWait) GetUntil() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Until
+	}
+	return nil
+}
+
+func (x *RotationWait) GetCommand() string {
+	if x != nil {
+		return x.Command
+	}
+	return ""
+}
+
+func (x *RotationWait) GetConsumer() uint64 {
+	if x != nil {
+		return x.Consumer
+	}
+	return 0
+}
+
+func (x *RotationWait) GetLasts() *durationpb.Duration {
+	if x != nil {
+		return x.Lasts
+	}
+	return nil
+}
+
+// RotationProspect is what a server foresees of a rotation, apart from its consumers.
+type RotationProspect struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The server's clock.
+	Time *timestamppb.Timestamp `protobuf:"bytes,1,opt,name=time,proto3" json:"time,omitempty"`
+	// The phases from the current one on.
+	Phases []string `protobuf:"bytes,2,rep,name=phases,proto3" json:"phases,omitempty"`
+	// The waits of the phases after the current one.
+	Later []*RotationWait `protobuf:"bytes,3,rep,name=later,proto3" json:"later,omitempty"`
+	// The usual duration of a phase in which nothing waits.
+	Step *durationpb.Duration `protobuf:"bytes,4,opt,name=step,proto3" json:"step,omitempty"`
+	// How long agents need when they are told to replace their SVIDs at once.
+	ReissueTime   *durationpb.Duration `protobuf:"bytes,5,opt,name=reissue_time,json=reissueTime,proto3" json:"reissue_time,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RotationProspect) Reset() {
+	*x = RotationProspect{}
+	mi := &file_chancery_proto_msgTypes[57]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RotationProspect) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RotationProspect) ProtoMessage() {}
+
+func (x *RotationProspect) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_proto_msgTypes[57]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RotationProspect.ProtoReflect.Descriptor instead.
+func (*RotationProspect) Descriptor() ([]byte, []int) {
+	return file_chancery_proto_rawDescGZIP(), []int{57}
+}
+
+func (x *RotationProspect) GetTime() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Time
+	}
+	return nil
+}
+
+func (x *RotationProspect) GetPhases() []string {
+	if x != nil {
+		return x.Phases
+	}
+	return nil
+}
+
+func (x *RotationProspect) GetLater() []*RotationWait {
+	if x != nil {
+		return x.Later
+	}
+	return nil
+}
+
+func (x *RotationProspect) GetStep() *durationpb.Duration {
+	if x != nil {
+		return x.Step
+	}
+	return nil
+}
+
+func (x *RotationProspect) GetReissueTime() *durationpb.Duration {
+	if x != nil {
+		return x.ReissueTime
+	}
+	return nil
+}
+
 // RotationOverride records that a gate was passed without evidence, for one phase.
 type RotationOverride struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The gate's name, or "all" for the forced removal of a compromised root.
+	// The gate's name, "all" for the forced removal of a compromised root, or "skip " and ChangeRotationRequest.skip.
 	Gate  string `protobuf:"bytes,1,opt,name=gate,proto3" json:"gate,omitempty"`
 	Phase string `protobuf:"bytes,2,opt,name=phase,proto3" json:"phase,omitempty"`
 	// The justification.
@@ -5093,7 +5451,7 @@ type RotationOverride struct {
 
 func (x *RotationOverride) Reset() {
 	*x = RotationOverride{}
-	mi := &file_chancery_proto_msgTypes[55]
+	mi := &file_chancery_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5105,7 +5463,7 @@ func (x *RotationOverride) String() string {
 func (*RotationOverride) ProtoMessage() {}
 
 func (x *RotationOverride) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[55]
+	mi := &file_chancery_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5118,7 +5476,7 @@ func (x *RotationOverride) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotationOverride.ProtoReflect.Descriptor instead.
 func (*RotationOverride) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{55}
+	return file_chancery_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *RotationOverride) GetGate() string {
@@ -5164,7 +5522,7 @@ type ListReplicasRequest struct {
 
 func (x *ListReplicasRequest) Reset() {
 	*x = ListReplicasRequest{}
-	mi := &file_chancery_proto_msgTypes[56]
+	mi := &file_chancery_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5176,7 +5534,7 @@ func (x *ListReplicasRequest) String() string {
 func (*ListReplicasRequest) ProtoMessage() {}
 
 func (x *ListReplicasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[56]
+	mi := &file_chancery_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5189,7 +5547,7 @@ func (x *ListReplicasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReplicasRequest.ProtoReflect.Descriptor instead.
 func (*ListReplicasRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{56}
+	return file_chancery_proto_rawDescGZIP(), []int{59}
 }
 
 type ListReplicasResponse struct {
@@ -5204,7 +5562,7 @@ type ListReplicasResponse struct {
 
 func (x *ListReplicasResponse) Reset() {
 	*x = ListReplicasResponse{}
-	mi := &file_chancery_proto_msgTypes[57]
+	mi := &file_chancery_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5216,7 +5574,7 @@ func (x *ListReplicasResponse) String() string {
 func (*ListReplicasResponse) ProtoMessage() {}
 
 func (x *ListReplicasResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[57]
+	mi := &file_chancery_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5229,7 +5587,7 @@ func (x *ListReplicasResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReplicasResponse.ProtoReflect.Descriptor instead.
 func (*ListReplicasResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{57}
+	return file_chancery_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *ListReplicasResponse) GetReplicas() []*Replica {
@@ -5277,7 +5635,7 @@ type Replica struct {
 
 func (x *Replica) Reset() {
 	*x = Replica{}
-	mi := &file_chancery_proto_msgTypes[58]
+	mi := &file_chancery_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5289,7 +5647,7 @@ func (x *Replica) String() string {
 func (*Replica) ProtoMessage() {}
 
 func (x *Replica) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[58]
+	mi := &file_chancery_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5302,7 +5660,7 @@ func (x *Replica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replica.ProtoReflect.Descriptor instead.
 func (*Replica) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{58}
+	return file_chancery_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Replica) GetName() string {
@@ -5392,7 +5750,7 @@ type ForgetReplicaRequest struct {
 
 func (x *ForgetReplicaRequest) Reset() {
 	*x = ForgetReplicaRequest{}
-	mi := &file_chancery_proto_msgTypes[59]
+	mi := &file_chancery_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5404,7 +5762,7 @@ func (x *ForgetReplicaRequest) String() string {
 func (*ForgetReplicaRequest) ProtoMessage() {}
 
 func (x *ForgetReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[59]
+	mi := &file_chancery_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5417,7 +5775,7 @@ func (x *ForgetReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetReplicaRequest.ProtoReflect.Descriptor instead.
 func (*ForgetReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{59}
+	return file_chancery_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *ForgetReplicaRequest) GetName() string {
@@ -5435,7 +5793,7 @@ type ForgetReplicaResponse struct {
 
 func (x *ForgetReplicaResponse) Reset() {
 	*x = ForgetReplicaResponse{}
-	mi := &file_chancery_proto_msgTypes[60]
+	mi := &file_chancery_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5447,7 +5805,7 @@ func (x *ForgetReplicaResponse) String() string {
 func (*ForgetReplicaResponse) ProtoMessage() {}
 
 func (x *ForgetReplicaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[60]
+	mi := &file_chancery_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5460,7 +5818,7 @@ func (x *ForgetReplicaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetReplicaResponse.ProtoReflect.Descriptor instead.
 func (*ForgetReplicaResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{60}
+	return file_chancery_proto_rawDescGZIP(), []int{63}
 }
 
 type ResealStateRequest struct {
@@ -5471,7 +5829,7 @@ type ResealStateRequest struct {
 
 func (x *ResealStateRequest) Reset() {
 	*x = ResealStateRequest{}
-	mi := &file_chancery_proto_msgTypes[61]
+	mi := &file_chancery_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5483,7 +5841,7 @@ func (x *ResealStateRequest) String() string {
 func (*ResealStateRequest) ProtoMessage() {}
 
 func (x *ResealStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[61]
+	mi := &file_chancery_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5496,7 +5854,7 @@ func (x *ResealStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResealStateRequest.ProtoReflect.Descriptor instead.
 func (*ResealStateRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{61}
+	return file_chancery_proto_rawDescGZIP(), []int{64}
 }
 
 type ResealStateResponse struct {
@@ -5509,7 +5867,7 @@ type ResealStateResponse struct {
 
 func (x *ResealStateResponse) Reset() {
 	*x = ResealStateResponse{}
-	mi := &file_chancery_proto_msgTypes[62]
+	mi := &file_chancery_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5521,7 +5879,7 @@ func (x *ResealStateResponse) String() string {
 func (*ResealStateResponse) ProtoMessage() {}
 
 func (x *ResealStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[62]
+	mi := &file_chancery_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5534,7 +5892,7 @@ func (x *ResealStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResealStateResponse.ProtoReflect.Descriptor instead.
 func (*ResealStateResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{62}
+	return file_chancery_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *ResealStateResponse) GetRemainingKeys() []string {
@@ -5552,7 +5910,7 @@ type ExportStateRequest struct {
 
 func (x *ExportStateRequest) Reset() {
 	*x = ExportStateRequest{}
-	mi := &file_chancery_proto_msgTypes[63]
+	mi := &file_chancery_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5564,7 +5922,7 @@ func (x *ExportStateRequest) String() string {
 func (*ExportStateRequest) ProtoMessage() {}
 
 func (x *ExportStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[63]
+	mi := &file_chancery_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5577,7 +5935,7 @@ func (x *ExportStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportStateRequest.ProtoReflect.Descriptor instead.
 func (*ExportStateRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{63}
+	return file_chancery_proto_rawDescGZIP(), []int{66}
 }
 
 type ExportStateResponse struct {
@@ -5590,7 +5948,7 @@ type ExportStateResponse struct {
 
 func (x *ExportStateResponse) Reset() {
 	*x = ExportStateResponse{}
-	mi := &file_chancery_proto_msgTypes[64]
+	mi := &file_chancery_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5602,7 +5960,7 @@ func (x *ExportStateResponse) String() string {
 func (*ExportStateResponse) ProtoMessage() {}
 
 func (x *ExportStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[64]
+	mi := &file_chancery_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5615,7 +5973,7 @@ func (x *ExportStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportStateResponse.ProtoReflect.Descriptor instead.
 func (*ExportStateResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{64}
+	return file_chancery_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *ExportStateResponse) GetExport() []byte {
@@ -5643,7 +6001,7 @@ type Predicate struct {
 
 func (x *Predicate) Reset() {
 	*x = Predicate{}
-	mi := &file_chancery_proto_msgTypes[65]
+	mi := &file_chancery_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5655,7 +6013,7 @@ func (x *Predicate) String() string {
 func (*Predicate) ProtoMessage() {}
 
 func (x *Predicate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[65]
+	mi := &file_chancery_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5668,7 +6026,7 @@ func (x *Predicate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Predicate.ProtoReflect.Descriptor instead.
 func (*Predicate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{65}
+	return file_chancery_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *Predicate) GetSerial() string {
@@ -5716,7 +6074,7 @@ type RevokeRequest struct {
 
 func (x *RevokeRequest) Reset() {
 	*x = RevokeRequest{}
-	mi := &file_chancery_proto_msgTypes[66]
+	mi := &file_chancery_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5728,7 +6086,7 @@ func (x *RevokeRequest) String() string {
 func (*RevokeRequest) ProtoMessage() {}
 
 func (x *RevokeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[66]
+	mi := &file_chancery_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5741,7 +6099,7 @@ func (x *RevokeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeRequest.ProtoReflect.Descriptor instead.
 func (*RevokeRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{66}
+	return file_chancery_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *RevokeRequest) GetPredicate() *Predicate {
@@ -5809,7 +6167,7 @@ type RevokeResponse struct {
 
 func (x *RevokeResponse) Reset() {
 	*x = RevokeResponse{}
-	mi := &file_chancery_proto_msgTypes[67]
+	mi := &file_chancery_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5821,7 +6179,7 @@ func (x *RevokeResponse) String() string {
 func (*RevokeResponse) ProtoMessage() {}
 
 func (x *RevokeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[67]
+	mi := &file_chancery_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5834,7 +6192,7 @@ func (x *RevokeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeResponse.ProtoReflect.Descriptor instead.
 func (*RevokeResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{67}
+	return file_chancery_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *RevokeResponse) GetCertificates() []*RevokedCertificate {
@@ -5948,7 +6306,7 @@ type PublishedCRLs struct {
 
 func (x *PublishedCRLs) Reset() {
 	*x = PublishedCRLs{}
-	mi := &file_chancery_proto_msgTypes[68]
+	mi := &file_chancery_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5960,7 +6318,7 @@ func (x *PublishedCRLs) String() string {
 func (*PublishedCRLs) ProtoMessage() {}
 
 func (x *PublishedCRLs) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[68]
+	mi := &file_chancery_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5973,7 +6331,7 @@ func (x *PublishedCRLs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishedCRLs.ProtoReflect.Descriptor instead.
 func (*PublishedCRLs) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{68}
+	return file_chancery_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *PublishedCRLs) GetNumber() uint64 {
@@ -6006,7 +6364,7 @@ type RevokedCertificate struct {
 
 func (x *RevokedCertificate) Reset() {
 	*x = RevokedCertificate{}
-	mi := &file_chancery_proto_msgTypes[69]
+	mi := &file_chancery_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6018,7 +6376,7 @@ func (x *RevokedCertificate) String() string {
 func (*RevokedCertificate) ProtoMessage() {}
 
 func (x *RevokedCertificate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[69]
+	mi := &file_chancery_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6031,7 +6389,7 @@ func (x *RevokedCertificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokedCertificate.ProtoReflect.Descriptor instead.
 func (*RevokedCertificate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{69}
+	return file_chancery_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *RevokedCertificate) GetSerial() string {
@@ -6072,7 +6430,7 @@ type RestoreRequest struct {
 
 func (x *RestoreRequest) Reset() {
 	*x = RestoreRequest{}
-	mi := &file_chancery_proto_msgTypes[70]
+	mi := &file_chancery_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6084,7 +6442,7 @@ func (x *RestoreRequest) String() string {
 func (*RestoreRequest) ProtoMessage() {}
 
 func (x *RestoreRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[70]
+	mi := &file_chancery_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6097,7 +6455,7 @@ func (x *RestoreRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreRequest.ProtoReflect.Descriptor instead.
 func (*RestoreRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{70}
+	return file_chancery_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *RestoreRequest) GetSpiffeId() string {
@@ -6115,7 +6473,7 @@ type RestoreResponse struct {
 
 func (x *RestoreResponse) Reset() {
 	*x = RestoreResponse{}
-	mi := &file_chancery_proto_msgTypes[71]
+	mi := &file_chancery_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6127,7 +6485,7 @@ func (x *RestoreResponse) String() string {
 func (*RestoreResponse) ProtoMessage() {}
 
 func (x *RestoreResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[71]
+	mi := &file_chancery_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6140,7 +6498,7 @@ func (x *RestoreResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreResponse.ProtoReflect.Descriptor instead.
 func (*RestoreResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{71}
+	return file_chancery_proto_rawDescGZIP(), []int{74}
 }
 
 type ListRevocationsRequest struct {
@@ -6155,7 +6513,7 @@ type ListRevocationsRequest struct {
 
 func (x *ListRevocationsRequest) Reset() {
 	*x = ListRevocationsRequest{}
-	mi := &file_chancery_proto_msgTypes[72]
+	mi := &file_chancery_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6167,7 +6525,7 @@ func (x *ListRevocationsRequest) String() string {
 func (*ListRevocationsRequest) ProtoMessage() {}
 
 func (x *ListRevocationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[72]
+	mi := &file_chancery_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6180,7 +6538,7 @@ func (x *ListRevocationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRevocationsRequest.ProtoReflect.Descriptor instead.
 func (*ListRevocationsRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{72}
+	return file_chancery_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *ListRevocationsRequest) GetWait() *durationpb.Duration {
@@ -6220,7 +6578,7 @@ type ListRevocationsResponse struct {
 
 func (x *ListRevocationsResponse) Reset() {
 	*x = ListRevocationsResponse{}
-	mi := &file_chancery_proto_msgTypes[73]
+	mi := &file_chancery_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6232,7 +6590,7 @@ func (x *ListRevocationsResponse) String() string {
 func (*ListRevocationsResponse) ProtoMessage() {}
 
 func (x *ListRevocationsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[73]
+	mi := &file_chancery_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6245,7 +6603,7 @@ func (x *ListRevocationsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRevocationsResponse.ProtoReflect.Descriptor instead.
 func (*ListRevocationsResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{73}
+	return file_chancery_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *ListRevocationsResponse) GetRevocations() []*Revocation {
@@ -6324,7 +6682,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_chancery_proto_msgTypes[74]
+	mi := &file_chancery_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6336,7 +6694,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[74]
+	mi := &file_chancery_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6349,7 +6707,7 @@ func (x *Revocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revocation.ProtoReflect.Descriptor instead.
 func (*Revocation) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{74}
+	return file_chancery_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *Revocation) GetId() string {
@@ -6409,7 +6767,7 @@ type ListServedRequest struct {
 
 func (x *ListServedRequest) Reset() {
 	*x = ListServedRequest{}
-	mi := &file_chancery_proto_msgTypes[75]
+	mi := &file_chancery_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6421,7 +6779,7 @@ func (x *ListServedRequest) String() string {
 func (*ListServedRequest) ProtoMessage() {}
 
 func (x *ListServedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[75]
+	mi := &file_chancery_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6434,7 +6792,7 @@ func (x *ListServedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServedRequest.ProtoReflect.Descriptor instead.
 func (*ListServedRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{75}
+	return file_chancery_proto_rawDescGZIP(), []int{78}
 }
 
 type ListServedResponse struct {
@@ -6448,7 +6806,7 @@ type ListServedResponse struct {
 
 func (x *ListServedResponse) Reset() {
 	*x = ListServedResponse{}
-	mi := &file_chancery_proto_msgTypes[76]
+	mi := &file_chancery_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6460,7 +6818,7 @@ func (x *ListServedResponse) String() string {
 func (*ListServedResponse) ProtoMessage() {}
 
 func (x *ListServedResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[76]
+	mi := &file_chancery_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6473,7 +6831,7 @@ func (x *ListServedResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServedResponse.ProtoReflect.Descriptor instead.
 func (*ListServedResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{76}
+	return file_chancery_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *ListServedResponse) GetAgents() []*ServedByAgent {
@@ -6504,7 +6862,7 @@ type ServedByAgent struct {
 
 func (x *ServedByAgent) Reset() {
 	*x = ServedByAgent{}
-	mi := &file_chancery_proto_msgTypes[77]
+	mi := &file_chancery_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6516,7 +6874,7 @@ func (x *ServedByAgent) String() string {
 func (*ServedByAgent) ProtoMessage() {}
 
 func (x *ServedByAgent) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[77]
+	mi := &file_chancery_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6529,7 +6887,7 @@ func (x *ServedByAgent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServedByAgent.ProtoReflect.Descriptor instead.
 func (*ServedByAgent) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{77}
+	return file_chancery_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *ServedByAgent) GetSpiffeId() string {
@@ -6565,7 +6923,7 @@ type RequestIssuerRequest struct {
 
 func (x *RequestIssuerRequest) Reset() {
 	*x = RequestIssuerRequest{}
-	mi := &file_chancery_proto_msgTypes[78]
+	mi := &file_chancery_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6577,7 +6935,7 @@ func (x *RequestIssuerRequest) String() string {
 func (*RequestIssuerRequest) ProtoMessage() {}
 
 func (x *RequestIssuerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[78]
+	mi := &file_chancery_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6590,7 +6948,7 @@ func (x *RequestIssuerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestIssuerRequest.ProtoReflect.Descriptor instead.
 func (*RequestIssuerRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{78}
+	return file_chancery_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *RequestIssuerRequest) GetFresh() bool {
@@ -6617,7 +6975,7 @@ type RequestIssuerResponse struct {
 
 func (x *RequestIssuerResponse) Reset() {
 	*x = RequestIssuerResponse{}
-	mi := &file_chancery_proto_msgTypes[79]
+	mi := &file_chancery_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6629,7 +6987,7 @@ func (x *RequestIssuerResponse) String() string {
 func (*RequestIssuerResponse) ProtoMessage() {}
 
 func (x *RequestIssuerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[79]
+	mi := &file_chancery_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6642,7 +7000,7 @@ func (x *RequestIssuerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestIssuerResponse.ProtoReflect.Descriptor instead.
 func (*RequestIssuerResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{79}
+	return file_chancery_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *RequestIssuerResponse) GetRequest() []byte {
@@ -6662,7 +7020,7 @@ type ImportIssuerRequest struct {
 
 func (x *ImportIssuerRequest) Reset() {
 	*x = ImportIssuerRequest{}
-	mi := &file_chancery_proto_msgTypes[80]
+	mi := &file_chancery_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6674,7 +7032,7 @@ func (x *ImportIssuerRequest) String() string {
 func (*ImportIssuerRequest) ProtoMessage() {}
 
 func (x *ImportIssuerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[80]
+	mi := &file_chancery_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6687,7 +7045,7 @@ func (x *ImportIssuerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportIssuerRequest.ProtoReflect.Descriptor instead.
 func (*ImportIssuerRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{80}
+	return file_chancery_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *ImportIssuerRequest) GetCertificates() [][]byte {
@@ -6707,7 +7065,7 @@ type ImportIssuerResponse struct {
 
 func (x *ImportIssuerResponse) Reset() {
 	*x = ImportIssuerResponse{}
-	mi := &file_chancery_proto_msgTypes[81]
+	mi := &file_chancery_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6719,7 +7077,7 @@ func (x *ImportIssuerResponse) String() string {
 func (*ImportIssuerResponse) ProtoMessage() {}
 
 func (x *ImportIssuerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[81]
+	mi := &file_chancery_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6732,7 +7090,7 @@ func (x *ImportIssuerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportIssuerResponse.ProtoReflect.Descriptor instead.
 func (*ImportIssuerResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{81}
+	return file_chancery_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *ImportIssuerResponse) GetRotation() string {
@@ -6750,7 +7108,7 @@ type GetAuthoritiesRequest struct {
 
 func (x *GetAuthoritiesRequest) Reset() {
 	*x = GetAuthoritiesRequest{}
-	mi := &file_chancery_proto_msgTypes[82]
+	mi := &file_chancery_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6762,7 +7120,7 @@ func (x *GetAuthoritiesRequest) String() string {
 func (*GetAuthoritiesRequest) ProtoMessage() {}
 
 func (x *GetAuthoritiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[82]
+	mi := &file_chancery_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6775,7 +7133,7 @@ func (x *GetAuthoritiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetAuthoritiesRequest.ProtoReflect.Descriptor instead.
 func (*GetAuthoritiesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{82}
+	return file_chancery_proto_rawDescGZIP(), []int{85}
 }
 
 type GetAuthoritiesResponse struct {
@@ -6787,7 +7145,7 @@ type GetAuthoritiesResponse struct {
 
 func (x *GetAuthoritiesResponse) Reset() {
 	*x = GetAuthoritiesResponse{}
-	mi := &file_chancery_proto_msgTypes[83]
+	mi := &file_chancery_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6799,7 +7157,7 @@ func (x *GetAuthoritiesResponse) String() string {
 func (*GetAuthoritiesResponse) ProtoMessage() {}
 
 func (x *GetAuthoritiesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[83]
+	mi := &file_chancery_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6812,7 +7170,7 @@ func (x *GetAuthoritiesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetAuthoritiesResponse.ProtoReflect.Descriptor instead.
 func (*GetAuthoritiesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{83}
+	return file_chancery_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *GetAuthoritiesResponse) GetDomains() []*DomainAuthorities {
@@ -6837,7 +7195,7 @@ type DomainAuthorities struct {
 
 func (x *DomainAuthorities) Reset() {
 	*x = DomainAuthorities{}
-	mi := &file_chancery_proto_msgTypes[84]
+	mi := &file_chancery_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6849,7 +7207,7 @@ func (x *DomainAuthorities) String() string {
 func (*DomainAuthorities) ProtoMessage() {}
 
 func (x *DomainAuthorities) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[84]
+	mi := &file_chancery_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6862,7 +7220,7 @@ func (x *DomainAuthorities) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DomainAuthorities.ProtoReflect.Descriptor instead.
 func (*DomainAuthorities) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{84}
+	return file_chancery_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *DomainAuthorities) GetTrustDomain() string {
@@ -6913,7 +7271,7 @@ type Authority struct {
 
 func (x *Authority) Reset() {
 	*x = Authority{}
-	mi := &file_chancery_proto_msgTypes[85]
+	mi := &file_chancery_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6925,7 +7283,7 @@ func (x *Authority) String() string {
 func (*Authority) ProtoMessage() {}
 
 func (x *Authority) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[85]
+	mi := &file_chancery_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6938,7 +7296,7 @@ func (x *Authority) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Authority.ProtoReflect.Descriptor instead.
 func (*Authority) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{85}
+	return file_chancery_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *Authority) GetId() string {
@@ -7000,7 +7358,7 @@ type Capacity struct {
 
 func (x *Capacity) Reset() {
 	*x = Capacity{}
-	mi := &file_chancery_proto_msgTypes[86]
+	mi := &file_chancery_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7012,7 +7370,7 @@ func (x *Capacity) String() string {
 func (*Capacity) ProtoMessage() {}
 
 func (x *Capacity) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[86]
+	mi := &file_chancery_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7025,7 +7383,7 @@ func (x *Capacity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Capacity.ProtoReflect.Descriptor instead.
 func (*Capacity) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{86}
+	return file_chancery_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *Capacity) GetName() string {
@@ -7071,7 +7429,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_chancery_proto_msgTypes[87]
+	mi := &file_chancery_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7083,7 +7441,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[87]
+	mi := &file_chancery_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7096,7 +7454,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{87}
+	return file_chancery_proto_rawDescGZIP(), []int{90}
 }
 
 // GetStatusResponse describes the health of the responding server. An error field is empty if there is no error.
@@ -7174,7 +7532,7 @@ type GetStatusResponse struct {
 
 func (x *GetStatusResponse) Reset() {
 	*x = GetStatusResponse{}
-	mi := &file_chancery_proto_msgTypes[88]
+	mi := &file_chancery_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7186,7 +7544,7 @@ func (x *GetStatusResponse) String() string {
 func (*GetStatusResponse) ProtoMessage() {}
 
 func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[88]
+	mi := &file_chancery_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7199,7 +7557,7 @@ func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{88}
+	return file_chancery_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *GetStatusResponse) GetTime() *timestamppb.Timestamp {
@@ -7450,7 +7808,7 @@ type ListTrustRequest struct {
 
 func (x *ListTrustRequest) Reset() {
 	*x = ListTrustRequest{}
-	mi := &file_chancery_proto_msgTypes[89]
+	mi := &file_chancery_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7462,7 +7820,7 @@ func (x *ListTrustRequest) String() string {
 func (*ListTrustRequest) ProtoMessage() {}
 
 func (x *ListTrustRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[89]
+	mi := &file_chancery_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7475,7 +7833,7 @@ func (x *ListTrustRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrustRequest.ProtoReflect.Descriptor instead.
 func (*ListTrustRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{89}
+	return file_chancery_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *ListTrustRequest) GetTrustDomain() string {
@@ -7497,7 +7855,7 @@ type ListTrustResponse struct {
 
 func (x *ListTrustResponse) Reset() {
 	*x = ListTrustResponse{}
-	mi := &file_chancery_proto_msgTypes[90]
+	mi := &file_chancery_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7509,7 +7867,7 @@ func (x *ListTrustResponse) String() string {
 func (*ListTrustResponse) ProtoMessage() {}
 
 func (x *ListTrustResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[90]
+	mi := &file_chancery_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7522,7 +7880,7 @@ func (x *ListTrustResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrustResponse.ProtoReflect.Descriptor instead.
 func (*ListTrustResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{90}
+	return file_chancery_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *ListTrustResponse) GetDomains() []*TrustedDomain {
@@ -7564,7 +7922,7 @@ type TrustedDomain struct {
 
 func (x *TrustedDomain) Reset() {
 	*x = TrustedDomain{}
-	mi := &file_chancery_proto_msgTypes[91]
+	mi := &file_chancery_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7576,7 +7934,7 @@ func (x *TrustedDomain) String() string {
 func (*TrustedDomain) ProtoMessage() {}
 
 func (x *TrustedDomain) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[91]
+	mi := &file_chancery_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7589,7 +7947,7 @@ func (x *TrustedDomain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrustedDomain.ProtoReflect.Descriptor instead.
 func (*TrustedDomain) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{91}
+	return file_chancery_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *TrustedDomain) GetTrustDomain() string {
@@ -7673,7 +8031,7 @@ type Relationship struct {
 
 func (x *Relationship) Reset() {
 	*x = Relationship{}
-	mi := &file_chancery_proto_msgTypes[92]
+	mi := &file_chancery_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7685,7 +8043,7 @@ func (x *Relationship) String() string {
 func (*Relationship) ProtoMessage() {}
 
 func (x *Relationship) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[92]
+	mi := &file_chancery_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7698,7 +8056,7 @@ func (x *Relationship) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Relationship.ProtoReflect.Descriptor instead.
 func (*Relationship) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{92}
+	return file_chancery_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *Relationship) GetUrl() string {
@@ -7773,7 +8131,7 @@ type ImportTrustRequest struct {
 
 func (x *ImportTrustRequest) Reset() {
 	*x = ImportTrustRequest{}
-	mi := &file_chancery_proto_msgTypes[93]
+	mi := &file_chancery_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7785,7 +8143,7 @@ func (x *ImportTrustRequest) String() string {
 func (*ImportTrustRequest) ProtoMessage() {}
 
 func (x *ImportTrustRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[93]
+	mi := &file_chancery_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7798,7 +8156,7 @@ func (x *ImportTrustRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportTrustRequest.ProtoReflect.Descriptor instead.
 func (*ImportTrustRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{93}
+	return file_chancery_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *ImportTrustRequest) GetTrustDomain() string {
@@ -7839,7 +8197,7 @@ type ImportTrustResponse struct {
 
 func (x *ImportTrustResponse) Reset() {
 	*x = ImportTrustResponse{}
-	mi := &file_chancery_proto_msgTypes[94]
+	mi := &file_chancery_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7851,7 +8209,7 @@ func (x *ImportTrustResponse) String() string {
 func (*ImportTrustResponse) ProtoMessage() {}
 
 func (x *ImportTrustResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[94]
+	mi := &file_chancery_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7864,7 +8222,7 @@ func (x *ImportTrustResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportTrustResponse.ProtoReflect.Descriptor instead.
 func (*ImportTrustResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{94}
+	return file_chancery_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *ImportTrustResponse) GetChanged() bool {
@@ -7884,7 +8242,7 @@ type RefreshTrustRequest struct {
 
 func (x *RefreshTrustRequest) Reset() {
 	*x = RefreshTrustRequest{}
-	mi := &file_chancery_proto_msgTypes[95]
+	mi := &file_chancery_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7896,7 +8254,7 @@ func (x *RefreshTrustRequest) String() string {
 func (*RefreshTrustRequest) ProtoMessage() {}
 
 func (x *RefreshTrustRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[95]
+	mi := &file_chancery_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7909,7 +8267,7 @@ func (x *RefreshTrustRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefreshTrustRequest.ProtoReflect.Descriptor instead.
 func (*RefreshTrustRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{95}
+	return file_chancery_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *RefreshTrustRequest) GetTrustDomain() string {
@@ -7929,7 +8287,7 @@ type RefreshTrustResponse struct {
 
 func (x *RefreshTrustResponse) Reset() {
 	*x = RefreshTrustResponse{}
-	mi := &file_chancery_proto_msgTypes[96]
+	mi := &file_chancery_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7941,7 +8299,7 @@ func (x *RefreshTrustResponse) String() string {
 func (*RefreshTrustResponse) ProtoMessage() {}
 
 func (x *RefreshTrustResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[96]
+	mi := &file_chancery_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7954,7 +8312,7 @@ func (x *RefreshTrustResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefreshTrustResponse.ProtoReflect.Descriptor instead.
 func (*RefreshTrustResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{96}
+	return file_chancery_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *RefreshTrustResponse) GetDomains() []*TrustedDomain {
@@ -7974,7 +8332,7 @@ type ShowNamingRequest struct {
 
 func (x *ShowNamingRequest) Reset() {
 	*x = ShowNamingRequest{}
-	mi := &file_chancery_proto_msgTypes[97]
+	mi := &file_chancery_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7986,7 +8344,7 @@ func (x *ShowNamingRequest) String() string {
 func (*ShowNamingRequest) ProtoMessage() {}
 
 func (x *ShowNamingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[97]
+	mi := &file_chancery_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7999,7 +8357,7 @@ func (x *ShowNamingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowNamingRequest.ProtoReflect.Descriptor instead.
 func (*ShowNamingRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{97}
+	return file_chancery_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *ShowNamingRequest) GetService() string {
@@ -8023,7 +8381,7 @@ type ShowNamingResponse struct {
 
 func (x *ShowNamingResponse) Reset() {
 	*x = ShowNamingResponse{}
-	mi := &file_chancery_proto_msgTypes[98]
+	mi := &file_chancery_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8035,7 +8393,7 @@ func (x *ShowNamingResponse) String() string {
 func (*ShowNamingResponse) ProtoMessage() {}
 
 func (x *ShowNamingResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[98]
+	mi := &file_chancery_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8048,7 +8406,7 @@ func (x *ShowNamingResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowNamingResponse.ProtoReflect.Descriptor instead.
 func (*ShowNamingResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{98}
+	return file_chancery_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *ShowNamingResponse) GetServices() []*NamedService {
@@ -8088,7 +8446,7 @@ type NamedService struct {
 
 func (x *NamedService) Reset() {
 	*x = NamedService{}
-	mi := &file_chancery_proto_msgTypes[99]
+	mi := &file_chancery_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8100,7 +8458,7 @@ func (x *NamedService) String() string {
 func (*NamedService) ProtoMessage() {}
 
 func (x *NamedService) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[99]
+	mi := &file_chancery_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8113,7 +8471,7 @@ func (x *NamedService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamedService.ProtoReflect.Descriptor instead.
 func (*NamedService) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{99}
+	return file_chancery_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *NamedService) GetService() string {
@@ -8160,7 +8518,7 @@ type NamedIdentity struct {
 
 func (x *NamedIdentity) Reset() {
 	*x = NamedIdentity{}
-	mi := &file_chancery_proto_msgTypes[100]
+	mi := &file_chancery_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8172,7 +8530,7 @@ func (x *NamedIdentity) String() string {
 func (*NamedIdentity) ProtoMessage() {}
 
 func (x *NamedIdentity) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[100]
+	mi := &file_chancery_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8185,7 +8543,7 @@ func (x *NamedIdentity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamedIdentity.ProtoReflect.Descriptor instead.
 func (*NamedIdentity) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{100}
+	return file_chancery_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *NamedIdentity) GetSpiffeId() string {
@@ -8230,7 +8588,7 @@ type ListPoliciesRequest struct {
 
 func (x *ListPoliciesRequest) Reset() {
 	*x = ListPoliciesRequest{}
-	mi := &file_chancery_proto_msgTypes[101]
+	mi := &file_chancery_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8242,7 +8600,7 @@ func (x *ListPoliciesRequest) String() string {
 func (*ListPoliciesRequest) ProtoMessage() {}
 
 func (x *ListPoliciesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[101]
+	mi := &file_chancery_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8255,7 +8613,7 @@ func (x *ListPoliciesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPoliciesRequest.ProtoReflect.Descriptor instead.
 func (*ListPoliciesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{101}
+	return file_chancery_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *ListPoliciesRequest) GetNamespace() string {
@@ -8302,7 +8660,7 @@ type ListPoliciesResponse struct {
 
 func (x *ListPoliciesResponse) Reset() {
 	*x = ListPoliciesResponse{}
-	mi := &file_chancery_proto_msgTypes[102]
+	mi := &file_chancery_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8314,7 +8672,7 @@ func (x *ListPoliciesResponse) String() string {
 func (*ListPoliciesResponse) ProtoMessage() {}
 
 func (x *ListPoliciesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[102]
+	mi := &file_chancery_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8327,7 +8685,7 @@ func (x *ListPoliciesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPoliciesResponse.ProtoReflect.Descriptor instead.
 func (*ListPoliciesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{102}
+	return file_chancery_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *ListPoliciesResponse) GetPolicies() []*PolicyStatus {
@@ -8390,7 +8748,7 @@ type WorkloadCohorts struct {
 
 func (x *WorkloadCohorts) Reset() {
 	*x = WorkloadCohorts{}
-	mi := &file_chancery_proto_msgTypes[103]
+	mi := &file_chancery_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8402,7 +8760,7 @@ func (x *WorkloadCohorts) String() string {
 func (*WorkloadCohorts) ProtoMessage() {}
 
 func (x *WorkloadCohorts) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[103]
+	mi := &file_chancery_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8415,7 +8773,7 @@ func (x *WorkloadCohorts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkloadCohorts.ProtoReflect.Descriptor instead.
 func (*WorkloadCohorts) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{103}
+	return file_chancery_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *WorkloadCohorts) GetAll() []*WorkloadCohorts_Cohort {
@@ -8442,7 +8800,7 @@ type PolicyStatus struct {
 
 func (x *PolicyStatus) Reset() {
 	*x = PolicyStatus{}
-	mi := &file_chancery_proto_msgTypes[104]
+	mi := &file_chancery_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8454,7 +8812,7 @@ func (x *PolicyStatus) String() string {
 func (*PolicyStatus) ProtoMessage() {}
 
 func (x *PolicyStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[104]
+	mi := &file_chancery_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8467,7 +8825,7 @@ func (x *PolicyStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicyStatus.ProtoReflect.Descriptor instead.
 func (*PolicyStatus) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{104}
+	return file_chancery_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *PolicyStatus) GetStatus() []byte {
@@ -8508,7 +8866,7 @@ type ExportPoliciesRequest struct {
 
 func (x *ExportPoliciesRequest) Reset() {
 	*x = ExportPoliciesRequest{}
-	mi := &file_chancery_proto_msgTypes[105]
+	mi := &file_chancery_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8520,7 +8878,7 @@ func (x *ExportPoliciesRequest) String() string {
 func (*ExportPoliciesRequest) ProtoMessage() {}
 
 func (x *ExportPoliciesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[105]
+	mi := &file_chancery_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8533,7 +8891,7 @@ func (x *ExportPoliciesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportPoliciesRequest.ProtoReflect.Descriptor instead.
 func (*ExportPoliciesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{105}
+	return file_chancery_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *ExportPoliciesRequest) GetQuery() *WorkloadQuery {
@@ -8569,7 +8927,7 @@ type WorkloadQuery struct {
 
 func (x *WorkloadQuery) Reset() {
 	*x = WorkloadQuery{}
-	mi := &file_chancery_proto_msgTypes[106]
+	mi := &file_chancery_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8581,7 +8939,7 @@ func (x *WorkloadQuery) String() string {
 func (*WorkloadQuery) ProtoMessage() {}
 
 func (x *WorkloadQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[106]
+	mi := &file_chancery_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8594,7 +8952,7 @@ func (x *WorkloadQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkloadQuery.ProtoReflect.Descriptor instead.
 func (*WorkloadQuery) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{106}
+	return file_chancery_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *WorkloadQuery) GetSearch() string {
@@ -8678,7 +9036,7 @@ type WorkloadSummary struct {
 
 func (x *WorkloadSummary) Reset() {
 	*x = WorkloadSummary{}
-	mi := &file_chancery_proto_msgTypes[107]
+	mi := &file_chancery_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8690,7 +9048,7 @@ func (x *WorkloadSummary) String() string {
 func (*WorkloadSummary) ProtoMessage() {}
 
 func (x *WorkloadSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[107]
+	mi := &file_chancery_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8703,7 +9061,7 @@ func (x *WorkloadSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkloadSummary.ProtoReflect.Descriptor instead.
 func (*WorkloadSummary) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{107}
+	return file_chancery_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *WorkloadSummary) GetPods() uint64 {
@@ -8771,7 +9129,7 @@ type WorkloadCoverage struct {
 
 func (x *WorkloadCoverage) Reset() {
 	*x = WorkloadCoverage{}
-	mi := &file_chancery_proto_msgTypes[108]
+	mi := &file_chancery_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8783,7 +9141,7 @@ func (x *WorkloadCoverage) String() string {
 func (*WorkloadCoverage) ProtoMessage() {}
 
 func (x *WorkloadCoverage) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[108]
+	mi := &file_chancery_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8796,7 +9154,7 @@ func (x *WorkloadCoverage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkloadCoverage.ProtoReflect.Descriptor instead.
 func (*WorkloadCoverage) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{108}
+	return file_chancery_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *WorkloadCoverage) GetNamespace() string {
@@ -8851,7 +9209,7 @@ type ExportPoliciesResponse struct {
 
 func (x *ExportPoliciesResponse) Reset() {
 	*x = ExportPoliciesResponse{}
-	mi := &file_chancery_proto_msgTypes[109]
+	mi := &file_chancery_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8863,7 +9221,7 @@ func (x *ExportPoliciesResponse) String() string {
 func (*ExportPoliciesResponse) ProtoMessage() {}
 
 func (x *ExportPoliciesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[109]
+	mi := &file_chancery_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8876,7 +9234,7 @@ func (x *ExportPoliciesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportPoliciesResponse.ProtoReflect.Descriptor instead.
 func (*ExportPoliciesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{109}
+	return file_chancery_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *ExportPoliciesResponse) GetMesh() []byte {
@@ -8946,7 +9304,7 @@ type PodNames_Pod struct {
 
 func (x *PodNames_Pod) Reset() {
 	*x = PodNames_Pod{}
-	mi := &file_chancery_proto_msgTypes[112]
+	mi := &file_chancery_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8958,7 +9316,7 @@ func (x *PodNames_Pod) String() string {
 func (*PodNames_Pod) ProtoMessage() {}
 
 func (x *PodNames_Pod) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[112]
+	mi := &file_chancery_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8971,7 +9329,7 @@ func (x *PodNames_Pod) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PodNames_Pod.ProtoReflect.Descriptor instead.
 func (*PodNames_Pod) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{21, 0}
+	return file_chancery_proto_rawDescGZIP(), []int{22, 0}
 }
 
 func (x *PodNames_Pod) GetPodHash() []byte {
@@ -9005,7 +9363,7 @@ type RotationStatus_CrossCertificate struct {
 
 func (x *RotationStatus_CrossCertificate) Reset() {
 	*x = RotationStatus_CrossCertificate{}
-	mi := &file_chancery_proto_msgTypes[114]
+	mi := &file_chancery_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9017,7 +9375,7 @@ func (x *RotationStatus_CrossCertificate) String() string {
 func (*RotationStatus_CrossCertificate) ProtoMessage() {}
 
 func (x *RotationStatus_CrossCertificate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[114]
+	mi := &file_chancery_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9030,7 +9388,7 @@ func (x *RotationStatus_CrossCertificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotationStatus_CrossCertificate.ProtoReflect.Descriptor instead.
 func (*RotationStatus_CrossCertificate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{51, 0}
+	return file_chancery_proto_rawDescGZIP(), []int{52, 0}
 }
 
 func (x *RotationStatus_CrossCertificate) GetSigner() string {
@@ -9076,7 +9434,7 @@ type RotationStatus_Undo struct {
 
 func (x *RotationStatus_Undo) Reset() {
 	*x = RotationStatus_Undo{}
-	mi := &file_chancery_proto_msgTypes[115]
+	mi := &file_chancery_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9088,7 +9446,7 @@ func (x *RotationStatus_Undo) String() string {
 func (*RotationStatus_Undo) ProtoMessage() {}
 
 func (x *RotationStatus_Undo) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[115]
+	mi := &file_chancery_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9101,7 +9459,7 @@ func (x *RotationStatus_Undo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotationStatus_Undo.ProtoReflect.Descriptor instead.
 func (*RotationStatus_Undo) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{51, 1}
+	return file_chancery_proto_rawDescGZIP(), []int{52, 1}
 }
 
 func (x *RotationStatus_Undo) GetRotation() string {
@@ -9163,7 +9521,7 @@ type GetStatusResponse_Policies struct {
 
 func (x *GetStatusResponse_Policies) Reset() {
 	*x = GetStatusResponse_Policies{}
-	mi := &file_chancery_proto_msgTypes[116]
+	mi := &file_chancery_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9175,7 +9533,7 @@ func (x *GetStatusResponse_Policies) String() string {
 func (*GetStatusResponse_Policies) ProtoMessage() {}
 
 func (x *GetStatusResponse_Policies) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[116]
+	mi := &file_chancery_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9188,7 +9546,7 @@ func (x *GetStatusResponse_Policies) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Policies.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Policies) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{88, 0}
+	return file_chancery_proto_rawDescGZIP(), []int{91, 0}
 }
 
 func (x *GetStatusResponse_Policies) GetError() string {
@@ -9305,7 +9663,7 @@ type GetStatusResponse_Federated struct {
 
 func (x *GetStatusResponse_Federated) Reset() {
 	*x = GetStatusResponse_Federated{}
-	mi := &file_chancery_proto_msgTypes[117]
+	mi := &file_chancery_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9317,7 +9675,7 @@ func (x *GetStatusResponse_Federated) String() string {
 func (*GetStatusResponse_Federated) ProtoMessage() {}
 
 func (x *GetStatusResponse_Federated) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[117]
+	mi := &file_chancery_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9330,7 +9688,7 @@ func (x *GetStatusResponse_Federated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Federated.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Federated) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{88, 1}
+	return file_chancery_proto_rawDescGZIP(), []int{91, 1}
 }
 
 func (x *GetStatusResponse_Federated) GetTrustDomain() string {
@@ -9376,7 +9734,7 @@ type GetStatusResponse_BundleEndpoint struct {
 
 func (x *GetStatusResponse_BundleEndpoint) Reset() {
 	*x = GetStatusResponse_BundleEndpoint{}
-	mi := &file_chancery_proto_msgTypes[118]
+	mi := &file_chancery_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9388,7 +9746,7 @@ func (x *GetStatusResponse_BundleEndpoint) String() string {
 func (*GetStatusResponse_BundleEndpoint) ProtoMessage() {}
 
 func (x *GetStatusResponse_BundleEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[118]
+	mi := &file_chancery_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9401,7 +9759,7 @@ func (x *GetStatusResponse_BundleEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_BundleEndpoint.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_BundleEndpoint) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{88, 2}
+	return file_chancery_proto_rawDescGZIP(), []int{91, 2}
 }
 
 func (x *GetStatusResponse_BundleEndpoint) GetListen() string {
@@ -9447,7 +9805,7 @@ type GetStatusResponse_Document struct {
 
 func (x *GetStatusResponse_Document) Reset() {
 	*x = GetStatusResponse_Document{}
-	mi := &file_chancery_proto_msgTypes[119]
+	mi := &file_chancery_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9459,7 +9817,7 @@ func (x *GetStatusResponse_Document) String() string {
 func (*GetStatusResponse_Document) ProtoMessage() {}
 
 func (x *GetStatusResponse_Document) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[119]
+	mi := &file_chancery_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9472,7 +9830,7 @@ func (x *GetStatusResponse_Document) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Document.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Document) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{88, 3}
+	return file_chancery_proto_rawDescGZIP(), []int{91, 3}
 }
 
 func (x *GetStatusResponse_Document) GetVersion() uint64 {
@@ -9537,7 +9895,7 @@ type GetStatusResponse_Log struct {
 
 func (x *GetStatusResponse_Log) Reset() {
 	*x = GetStatusResponse_Log{}
-	mi := &file_chancery_proto_msgTypes[120]
+	mi := &file_chancery_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9549,7 +9907,7 @@ func (x *GetStatusResponse_Log) String() string {
 func (*GetStatusResponse_Log) ProtoMessage() {}
 
 func (x *GetStatusResponse_Log) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[120]
+	mi := &file_chancery_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9562,7 +9920,7 @@ func (x *GetStatusResponse_Log) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Log.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Log) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{88, 4}
+	return file_chancery_proto_rawDescGZIP(), []int{91, 4}
 }
 
 func (x *GetStatusResponse_Log) GetId() uint32 {
@@ -9607,7 +9965,7 @@ type GetStatusResponse_Store struct {
 
 func (x *GetStatusResponse_Store) Reset() {
 	*x = GetStatusResponse_Store{}
-	mi := &file_chancery_proto_msgTypes[121]
+	mi := &file_chancery_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9619,7 +9977,7 @@ func (x *GetStatusResponse_Store) String() string {
 func (*GetStatusResponse_Store) ProtoMessage() {}
 
 func (x *GetStatusResponse_Store) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[121]
+	mi := &file_chancery_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9632,7 +9990,7 @@ func (x *GetStatusResponse_Store) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Store.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Store) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{88, 5}
+	return file_chancery_proto_rawDescGZIP(), []int{91, 5}
 }
 
 func (x *GetStatusResponse_Store) GetKind() string {
@@ -9723,7 +10081,7 @@ type GetStatusResponse_Certificate struct {
 
 func (x *GetStatusResponse_Certificate) Reset() {
 	*x = GetStatusResponse_Certificate{}
-	mi := &file_chancery_proto_msgTypes[122]
+	mi := &file_chancery_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9735,7 +10093,7 @@ func (x *GetStatusResponse_Certificate) String() string {
 func (*GetStatusResponse_Certificate) ProtoMessage() {}
 
 func (x *GetStatusResponse_Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[122]
+	mi := &file_chancery_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9748,7 +10106,7 @@ func (x *GetStatusResponse_Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Certificate.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Certificate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{88, 6}
+	return file_chancery_proto_rawDescGZIP(), []int{91, 6}
 }
 
 func (x *GetStatusResponse_Certificate) GetKind() string {
@@ -9807,7 +10165,7 @@ type GetStatusResponse_Key struct {
 
 func (x *GetStatusResponse_Key) Reset() {
 	*x = GetStatusResponse_Key{}
-	mi := &file_chancery_proto_msgTypes[123]
+	mi := &file_chancery_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9819,7 +10177,7 @@ func (x *GetStatusResponse_Key) String() string {
 func (*GetStatusResponse_Key) ProtoMessage() {}
 
 func (x *GetStatusResponse_Key) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[123]
+	mi := &file_chancery_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9832,7 +10190,7 @@ func (x *GetStatusResponse_Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Key.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Key) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{88, 7}
+	return file_chancery_proto_rawDescGZIP(), []int{91, 7}
 }
 
 func (x *GetStatusResponse_Key) GetName() string {
@@ -9894,7 +10252,7 @@ type GetStatusResponse_Outcome struct {
 
 func (x *GetStatusResponse_Outcome) Reset() {
 	*x = GetStatusResponse_Outcome{}
-	mi := &file_chancery_proto_msgTypes[124]
+	mi := &file_chancery_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9906,7 +10264,7 @@ func (x *GetStatusResponse_Outcome) String() string {
 func (*GetStatusResponse_Outcome) ProtoMessage() {}
 
 func (x *GetStatusResponse_Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[124]
+	mi := &file_chancery_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9919,7 +10277,7 @@ func (x *GetStatusResponse_Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Outcome.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Outcome) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{88, 8}
+	return file_chancery_proto_rawDescGZIP(), []int{91, 8}
 }
 
 func (x *GetStatusResponse_Outcome) GetOutcome() string {
@@ -9973,7 +10331,7 @@ type GetStatusResponse_Disk struct {
 
 func (x *GetStatusResponse_Disk) Reset() {
 	*x = GetStatusResponse_Disk{}
-	mi := &file_chancery_proto_msgTypes[125]
+	mi := &file_chancery_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9985,7 +10343,7 @@ func (x *GetStatusResponse_Disk) String() string {
 func (*GetStatusResponse_Disk) ProtoMessage() {}
 
 func (x *GetStatusResponse_Disk) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[125]
+	mi := &file_chancery_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9998,7 +10356,7 @@ func (x *GetStatusResponse_Disk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Disk.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Disk) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{88, 9}
+	return file_chancery_proto_rawDescGZIP(), []int{91, 9}
 }
 
 func (x *GetStatusResponse_Disk) GetPath() string {
@@ -10066,7 +10424,7 @@ type GetStatusResponse_AuditLog struct {
 
 func (x *GetStatusResponse_AuditLog) Reset() {
 	*x = GetStatusResponse_AuditLog{}
-	mi := &file_chancery_proto_msgTypes[126]
+	mi := &file_chancery_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10078,7 +10436,7 @@ func (x *GetStatusResponse_AuditLog) String() string {
 func (*GetStatusResponse_AuditLog) ProtoMessage() {}
 
 func (x *GetStatusResponse_AuditLog) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[126]
+	mi := &file_chancery_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10091,7 +10449,7 @@ func (x *GetStatusResponse_AuditLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_AuditLog.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_AuditLog) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{88, 10}
+	return file_chancery_proto_rawDescGZIP(), []int{91, 10}
 }
 
 func (x *GetStatusResponse_AuditLog) GetPath() string {
@@ -10145,7 +10503,7 @@ type GetStatusResponse_IssuanceLog struct {
 
 func (x *GetStatusResponse_IssuanceLog) Reset() {
 	*x = GetStatusResponse_IssuanceLog{}
-	mi := &file_chancery_proto_msgTypes[127]
+	mi := &file_chancery_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10157,7 +10515,7 @@ func (x *GetStatusResponse_IssuanceLog) String() string {
 func (*GetStatusResponse_IssuanceLog) ProtoMessage() {}
 
 func (x *GetStatusResponse_IssuanceLog) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[127]
+	mi := &file_chancery_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10170,7 +10528,7 @@ func (x *GetStatusResponse_IssuanceLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_IssuanceLog.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_IssuanceLog) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{88, 11}
+	return file_chancery_proto_rawDescGZIP(), []int{91, 11}
 }
 
 func (x *GetStatusResponse_IssuanceLog) GetDir() string {
@@ -10254,7 +10612,7 @@ type GetStatusResponse_Crls struct {
 
 func (x *GetStatusResponse_Crls) Reset() {
 	*x = GetStatusResponse_Crls{}
-	mi := &file_chancery_proto_msgTypes[128]
+	mi := &file_chancery_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10266,7 +10624,7 @@ func (x *GetStatusResponse_Crls) String() string {
 func (*GetStatusResponse_Crls) ProtoMessage() {}
 
 func (x *GetStatusResponse_Crls) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[128]
+	mi := &file_chancery_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10279,7 +10637,7 @@ func (x *GetStatusResponse_Crls) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Crls.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Crls) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{88, 12}
+	return file_chancery_proto_rawDescGZIP(), []int{91, 12}
 }
 
 func (x *GetStatusResponse_Crls) GetOff() []string {
@@ -10376,7 +10734,7 @@ type GetStatusResponse_Cluster struct {
 
 func (x *GetStatusResponse_Cluster) Reset() {
 	*x = GetStatusResponse_Cluster{}
-	mi := &file_chancery_proto_msgTypes[129]
+	mi := &file_chancery_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10388,7 +10746,7 @@ func (x *GetStatusResponse_Cluster) String() string {
 func (*GetStatusResponse_Cluster) ProtoMessage() {}
 
 func (x *GetStatusResponse_Cluster) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[129]
+	mi := &file_chancery_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10401,7 +10759,7 @@ func (x *GetStatusResponse_Cluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Cluster.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Cluster) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{88, 13}
+	return file_chancery_proto_rawDescGZIP(), []int{91, 13}
 }
 
 func (x *GetStatusResponse_Cluster) GetName() string {
@@ -10453,7 +10811,7 @@ type GetStatusResponse_Problem struct {
 
 func (x *GetStatusResponse_Problem) Reset() {
 	*x = GetStatusResponse_Problem{}
-	mi := &file_chancery_proto_msgTypes[130]
+	mi := &file_chancery_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10465,7 +10823,7 @@ func (x *GetStatusResponse_Problem) String() string {
 func (*GetStatusResponse_Problem) ProtoMessage() {}
 
 func (x *GetStatusResponse_Problem) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[130]
+	mi := &file_chancery_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10478,7 +10836,7 @@ func (x *GetStatusResponse_Problem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Problem.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Problem) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{88, 14}
+	return file_chancery_proto_rawDescGZIP(), []int{91, 14}
 }
 
 func (x *GetStatusResponse_Problem) GetId() string {
@@ -10539,7 +10897,7 @@ type WorkloadCohorts_Cohort struct {
 
 func (x *WorkloadCohorts_Cohort) Reset() {
 	*x = WorkloadCohorts_Cohort{}
-	mi := &file_chancery_proto_msgTypes[131]
+	mi := &file_chancery_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10551,7 +10909,7 @@ func (x *WorkloadCohorts_Cohort) String() string {
 func (*WorkloadCohorts_Cohort) ProtoMessage() {}
 
 func (x *WorkloadCohorts_Cohort) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[131]
+	mi := &file_chancery_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10564,7 +10922,7 @@ func (x *WorkloadCohorts_Cohort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkloadCohorts_Cohort.ProtoReflect.Descriptor instead.
 func (*WorkloadCohorts_Cohort) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{103, 0}
+	return file_chancery_proto_rawDescGZIP(), []int{106, 0}
 }
 
 func (x *WorkloadCohorts_Cohort) GetCluster() string {
@@ -10606,7 +10964,7 @@ const file_chancery_proto_rawDesc = "" +
 	"\tsignature\x18\x02 \x01(\fR\tsignature\x12\x10\n" +
 	"\x03key\x18\x03 \x01(\fR\x03key\x12\x1f\n" +
 	"\vkey_history\x18\x04 \x01(\fR\n" +
-	"keyHistory\"\xdf\x03\n" +
+	"keyHistory\"\x9e\x04\n" +
 	"\x0eConsumersState\x12\x14\n" +
 	"\x05agent\x18\x01 \x01(\fR\x05agent\x12\x1e\n" +
 	"\n" +
@@ -10624,7 +10982,9 @@ const file_chancery_proto_rawDesc = "" +
 	"\bstand_in\x18\v \x01(\fR\astandIn\x12\x1e\n" +
 	"\n" +
 	"unrecorded\x18\f \x01(\x04R\n" +
-	"unrecorded\"\xe9\x01\n" +
+	"unrecorded\x12*\n" +
+	"\x0eown_generation\x18\x14 \x01(\x04H\x00R\rownGeneration\x88\x01\x01B\x11\n" +
+	"\x0f_own_generation\"\xe9\x01\n" +
 	"\x0fReportedProgram\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
 	"\x03pod\x18\x02 \x01(\tR\x03pod\x12\x10\n" +
@@ -10634,7 +10994,7 @@ const file_chancery_proto_rawDesc = "" +
 	"\x06issuer\x18\x06 \x01(\fR\x06issuer\x12\x18\n" +
 	"\afailure\x18\a \x01(\tR\afailure\x12:\n" +
 	"\vfailing_for\x18\b \x01(\v2\x19.google.protobuf.DurationR\n" +
-	"failingFor\"\xdc\x01\n" +
+	"failingFor\"\xd2\x02\n" +
 	"\x10ReportedConsumer\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
 	"\x03pod\x18\x02 \x01(\tR\x03pod\x12\x1e\n" +
@@ -10645,13 +11005,23 @@ const file_chancery_proto_rawDesc = "" +
 	"\tconnected\x18\x05 \x01(\bR\tconnected\x12\x10\n" +
 	"\x03why\x18\x06 \x01(\tR\x03why\x12\x1a\n" +
 	"\bverifier\x18\a \x01(\tR\bverifier\x12\x1c\n" +
-	"\tassurance\x18\b \x01(\tR\tassurance\"\x86\x01\n" +
+	"\tassurance\x18\b \x01(\tR\tassurance\x12\x0e\n" +
+	"\x02id\x18\t \x01(\tR\x02id\x12\x1a\n" +
+	"\bworkload\x18\n" +
+	" \x01(\tR\bworkload\x12\x16\n" +
+	"\x06exited\x18\v \x01(\bR\x06exited\x120\n" +
+	"\x05until\x18\f \x01(\v2\x1a.google.protobuf.TimestampR\x05until\"\xaf\x01\n" +
 	"\n" +
 	"HeldIssuer\x12\x16\n" +
 	"\x06issuer\x18\x01 \x01(\fR\x06issuer\x120\n" +
 	"\x05until\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\x12\x1c\n" +
 	"\tconsumers\x18\x03 \x01(\rR\tconsumers\x12\x10\n" +
-	"\x03pod\x18\x04 \x01(\tR\x03pod\"W\n" +
+	"\x03pod\x18\x04 \x01(\tR\x03pod\x12'\n" +
+	"\x03own\x18\x05 \x01(\v2\x15.chancery.v1.OwnSVIDsR\x03own\"\xc1\x01\n" +
+	"\bOwnSVIDs\x12?\n" +
+	"\rfirst_renewal\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\ffirstRenewal\x12=\n" +
+	"\flast_renewal\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\vlastRenewal\x125\n" +
+	"\blifetime\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\blifetime\"W\n" +
 	"\x0fLaggingConsumer\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1e\n" +
 	"\n" +
@@ -10958,7 +11328,7 @@ const file_chancery_proto_rawDesc = "" +
 	" \x01(\tR\anewRoot\x120\n" +
 	"\x14new_root_certificate\x18\v \x01(\fR\x12newRootCertificate\x12\x14\n" +
 	"\x05force\x18\f \x01(\bR\x05forceB\b\n" +
-	"\x06_share\"\xd0\x01\n" +
+	"\x06_share\"\x9f\x02\n" +
 	"\x14PlanRotationResponse\x12\x19\n" +
 	"\bnew_root\x18\n" +
 	" \x01(\tR\anewRoot\x121\n" +
@@ -10967,14 +11337,16 @@ const file_chancery_proto_rawDesc = "" +
 	"\tfrom_root\x18\x03 \x01(\tR\bfromRoot\x12\x1f\n" +
 	"\vfrom_issuer\x18\x04 \x01(\tR\n" +
 	"fromIssuer\x12\x16\n" +
-	"\x06breaks\x18\v \x03(\tR\x06breaks\"\xb5\x01\n" +
+	"\x06breaks\x18\v \x03(\tR\x06breaks\x129\n" +
+	"\bprospect\x18\f \x01(\v2\x1d.chancery.v1.RotationProspectR\bprospect\x12\x12\n" +
+	"\x04busy\x18\r \x01(\bR\x04busy\"\xb5\x01\n" +
 	"\fPlannedPhase\x12\x14\n" +
 	"\x05phase\x18\x01 \x01(\tR\x05phase\x12\x12\n" +
 	"\x04does\x18\x02 \x01(\tR\x04does\x12\x1b\n" +
 	"\twaits_for\x18\x03 \x03(\tR\bwaitsFor\x12/\n" +
 	"\x05least\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x05least\x12-\n" +
 	"\x04most\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\x04most\"\x14\n" +
-	"\x12GetRotationRequest\"\xf5\x02\n" +
+	"\x12GetRotationRequest\"\x89\x03\n" +
 	"\x15ChangeRotationRequest\x12\x16\n" +
 	"\x06change\x18\x01 \x01(\tR\x06change\x12\x12\n" +
 	"\x04gate\x18\x02 \x01(\tR\x04gate\x12\x18\n" +
@@ -10989,7 +11361,8 @@ const file_chancery_proto_rawDesc = "" +
 	"\x04root\x18\t \x01(\tR\x04root\x12\x1c\n" +
 	"\tconfirmed\x18\n" +
 	" \x01(\bR\tconfirmed\x12#\n" +
-	"\rstolen_issuer\x18\v \x01(\fR\fstolenIssuerB\b\n" +
+	"\rstolen_issuer\x18\v \x01(\fR\fstolenIssuer\x12\x12\n" +
+	"\x04skip\x18\f \x01(\tR\x04skipB\b\n" +
 	"\x06_share\"\xa9\x05\n" +
 	"\x0eRotationStatus\x121\n" +
 	"\brotation\x18\x01 \x01(\v2\x15.chancery.v1.RotationR\brotation\x12)\n" +
@@ -11014,7 +11387,7 @@ const file_chancery_proto_rawDesc = "" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x10\n" +
 	"\x03who\x18\x02 \x01(\tR\x03who\x12\x16\n" +
 	"\x06detail\x18\x03 \x01(\tR\x06detail\x12\x14\n" +
-	"\x05count\x18\x04 \x01(\x04R\x05count\"\xa3\b\n" +
+	"\x05count\x18\x04 \x01(\x04R\x05count\"\xde\b\n" +
 	"\bRotation\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x16\n" +
@@ -11049,7 +11422,8 @@ const file_chancery_proto_rawDesc = "" +
 	"namespaces\x126\n" +
 	"\bdeadline\x18\x1a \x01(\v2\x1a.google.protobuf.TimestampR\bdeadline\x12?\n" +
 	"\rtrusted_until\x18\x1b \x01(\v2\x1a.google.protobuf.TimestampR\ftrustedUntil\x12\x18\n" +
-	"\apartial\x18( \x01(\bR\apartial\"\xc6\x01\n" +
+	"\apartial\x18( \x01(\bR\apartial\x129\n" +
+	"\bprospect\x18* \x01(\v2\x1d.chancery.v1.RotationProspectR\bprospect\"\xf7\x01\n" +
 	"\x04Gate\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06passed\x18\x02 \x01(\bR\x06passed\x12\x1e\n" +
@@ -11059,7 +11433,24 @@ const file_chancery_proto_rawDesc = "" +
 	"\x04have\x18\x04 \x01(\x04R\x04have\x12\x12\n" +
 	"\x04want\x18\x05 \x01(\x04R\x04want\x12\x18\n" +
 	"\awaiting\x18\x06 \x03(\tR\awaiting\x120\n" +
-	"\x05until\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\x05until\"\x9c\x01\n" +
+	"\x05until\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\x05until\x12/\n" +
+	"\x05waits\x18\b \x03(\v2\x19.chancery.v1.RotationWaitR\x05waits\"\xad\x02\n" +
+	"\fRotationWait\x12\x14\n" +
+	"\x05phase\x18\x01 \x01(\tR\x05phase\x12\x12\n" +
+	"\x04gate\x18\x02 \x01(\tR\x04gate\x12\x10\n" +
+	"\x03who\x18\x03 \x01(\tR\x03who\x12\x10\n" +
+	"\x03why\x18\x04 \x01(\tR\x03why\x126\n" +
+	"\bexpected\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampR\bexpected\x120\n" +
+	"\x05until\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\x12\x18\n" +
+	"\acommand\x18\a \x01(\tR\acommand\x12\x1a\n" +
+	"\bconsumer\x18\b \x01(\x04R\bconsumer\x12/\n" +
+	"\x05lasts\x18\t \x01(\v2\x19.google.protobuf.DurationR\x05lasts\"\xf8\x01\n" +
+	"\x10RotationProspect\x12.\n" +
+	"\x04time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x16\n" +
+	"\x06phases\x18\x02 \x03(\tR\x06phases\x12/\n" +
+	"\x05later\x18\x03 \x03(\v2\x19.chancery.v1.RotationWaitR\x05later\x12-\n" +
+	"\x04step\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x04step\x12<\n" +
+	"\freissue_time\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\vreissueTime\"\x9c\x01\n" +
 	"\x10RotationOverride\x12\x12\n" +
 	"\x04gate\x18\x01 \x01(\tR\x04gate\x12\x14\n" +
 	"\x05phase\x18\x02 \x01(\tR\x05phase\x12\x18\n" +
@@ -11535,7 +11926,7 @@ func file_chancery_proto_rawDescGZIP() []byte {
 	return file_chancery_proto_rawDescData
 }
 
-var file_chancery_proto_msgTypes = make([]protoimpl.MessageInfo, 133)
+var file_chancery_proto_msgTypes = make([]protoimpl.MessageInfo, 136)
 var file_chancery_proto_goTypes = []any{
 	(*GetBundleRequest)(nil),                 // 0: chancery.v1.GetBundleRequest
 	(*SignedBundle)(nil),                     // 1: chancery.v1.SignedBundle
@@ -11543,361 +11934,379 @@ var file_chancery_proto_goTypes = []any{
 	(*ReportedProgram)(nil),                  // 3: chancery.v1.ReportedProgram
 	(*ReportedConsumer)(nil),                 // 4: chancery.v1.ReportedConsumer
 	(*HeldIssuer)(nil),                       // 5: chancery.v1.HeldIssuer
-	(*LaggingConsumer)(nil),                  // 6: chancery.v1.LaggingConsumer
-	(*Reissue)(nil),                          // 7: chancery.v1.Reissue
-	(*SyncRequest)(nil),                      // 8: chancery.v1.SyncRequest
-	(*AgentQuery)(nil),                       // 9: chancery.v1.AgentQuery
-	(*AgentAnswer)(nil),                      // 10: chancery.v1.AgentAnswer
-	(*NodePods)(nil),                         // 11: chancery.v1.NodePods
-	(*NodePod)(nil),                          // 12: chancery.v1.NodePod
-	(*PodRegistration)(nil),                  // 13: chancery.v1.PodRegistration
-	(*PolicyWorkload)(nil),                   // 14: chancery.v1.PolicyWorkload
-	(*PolicyReading)(nil),                    // 15: chancery.v1.PolicyReading
-	(*PolicyRejection)(nil),                  // 16: chancery.v1.PolicyRejection
-	(*PolicySet)(nil),                        // 17: chancery.v1.PolicySet
-	(*DocumentMark)(nil),                     // 18: chancery.v1.DocumentMark
-	(*ServedSvid)(nil),                       // 19: chancery.v1.ServedSvid
-	(*SyncUpdate)(nil),                       // 20: chancery.v1.SyncUpdate
-	(*PodNames)(nil),                         // 21: chancery.v1.PodNames
-	(*MeshInterest)(nil),                     // 22: chancery.v1.MeshInterest
-	(*MeshChange)(nil),                       // 23: chancery.v1.MeshChange
-	(*GetExternalServicesRequest)(nil),       // 24: chancery.v1.GetExternalServicesRequest
-	(*GetExternalServicesResponse)(nil),      // 25: chancery.v1.GetExternalServicesResponse
-	(*ExplainRouteRequest)(nil),              // 26: chancery.v1.ExplainRouteRequest
-	(*ExplainRouteResponse)(nil),             // 27: chancery.v1.ExplainRouteResponse
-	(*RouteHop)(nil),                         // 28: chancery.v1.RouteHop
-	(*GetMeshStatusRequest)(nil),             // 29: chancery.v1.GetMeshStatusRequest
-	(*GetMeshStatusResponse)(nil),            // 30: chancery.v1.GetMeshStatusResponse
-	(*GlobalCluster)(nil),                    // 31: chancery.v1.GlobalCluster
-	(*GlobalService)(nil),                    // 32: chancery.v1.GlobalService
-	(*InvalidMeshObject)(nil),                // 33: chancery.v1.InvalidMeshObject
-	(*IssueRequest)(nil),                     // 34: chancery.v1.IssueRequest
-	(*CertificateRequest)(nil),               // 35: chancery.v1.CertificateRequest
-	(*IssueResponse)(nil),                    // 36: chancery.v1.IssueResponse
-	(*Result)(nil),                           // 37: chancery.v1.Result
-	(*Refusal)(nil),                          // 38: chancery.v1.Refusal
-	(*Certificate)(nil),                      // 39: chancery.v1.Certificate
-	(*Bundle)(nil),                           // 40: chancery.v1.Bundle
-	(*DomainRoots)(nil),                      // 41: chancery.v1.DomainRoots
-	(*Federation)(nil),                       // 42: chancery.v1.Federation
-	(*ForeignBundle)(nil),                    // 43: chancery.v1.ForeignBundle
-	(*SignedFederation)(nil),                 // 44: chancery.v1.SignedFederation
-	(*ServiceIdentities)(nil),                // 45: chancery.v1.ServiceIdentities
-	(*StartRotationRequest)(nil),             // 46: chancery.v1.StartRotationRequest
-	(*PlanRotationResponse)(nil),             // 47: chancery.v1.PlanRotationResponse
-	(*PlannedPhase)(nil),                     // 48: chancery.v1.PlannedPhase
-	(*GetRotationRequest)(nil),               // 49: chancery.v1.GetRotationRequest
-	(*ChangeRotationRequest)(nil),            // 50: chancery.v1.ChangeRotationRequest
-	(*RotationStatus)(nil),                   // 51: chancery.v1.RotationStatus
-	(*FormerUse)(nil),                        // 52: chancery.v1.FormerUse
-	(*Rotation)(nil),                         // 53: chancery.v1.Rotation
-	(*Gate)(nil),                             // 54: chancery.v1.Gate
-	(*RotationOverride)(nil),                 // 55: chancery.v1.RotationOverride
-	(*ListReplicasRequest)(nil),              // 56: chancery.v1.ListReplicasRequest
-	(*ListReplicasResponse)(nil),             // 57: chancery.v1.ListReplicasResponse
-	(*Replica)(nil),                          // 58: chancery.v1.Replica
-	(*ForgetReplicaRequest)(nil),             // 59: chancery.v1.ForgetReplicaRequest
-	(*ForgetReplicaResponse)(nil),            // 60: chancery.v1.ForgetReplicaResponse
-	(*ResealStateRequest)(nil),               // 61: chancery.v1.ResealStateRequest
-	(*ResealStateResponse)(nil),              // 62: chancery.v1.ResealStateResponse
-	(*ExportStateRequest)(nil),               // 63: chancery.v1.ExportStateRequest
-	(*ExportStateResponse)(nil),              // 64: chancery.v1.ExportStateResponse
-	(*Predicate)(nil),                        // 65: chancery.v1.Predicate
-	(*RevokeRequest)(nil),                    // 66: chancery.v1.RevokeRequest
-	(*RevokeResponse)(nil),                   // 67: chancery.v1.RevokeResponse
-	(*PublishedCRLs)(nil),                    // 68: chancery.v1.PublishedCRLs
-	(*RevokedCertificate)(nil),               // 69: chancery.v1.RevokedCertificate
-	(*RestoreRequest)(nil),                   // 70: chancery.v1.RestoreRequest
-	(*RestoreResponse)(nil),                  // 71: chancery.v1.RestoreResponse
-	(*ListRevocationsRequest)(nil),           // 72: chancery.v1.ListRevocationsRequest
-	(*ListRevocationsResponse)(nil),          // 73: chancery.v1.ListRevocationsResponse
-	(*Revocation)(nil),                       // 74: chancery.v1.Revocation
-	(*ListServedRequest)(nil),                // 75: chancery.v1.ListServedRequest
-	(*ListServedResponse)(nil),               // 76: chancery.v1.ListServedResponse
-	(*ServedByAgent)(nil),                    // 77: chancery.v1.ServedByAgent
-	(*RequestIssuerRequest)(nil),             // 78: chancery.v1.RequestIssuerRequest
-	(*RequestIssuerResponse)(nil),            // 79: chancery.v1.RequestIssuerResponse
-	(*ImportIssuerRequest)(nil),              // 80: chancery.v1.ImportIssuerRequest
-	(*ImportIssuerResponse)(nil),             // 81: chancery.v1.ImportIssuerResponse
-	(*GetAuthoritiesRequest)(nil),            // 82: chancery.v1.GetAuthoritiesRequest
-	(*GetAuthoritiesResponse)(nil),           // 83: chancery.v1.GetAuthoritiesResponse
-	(*DomainAuthorities)(nil),                // 84: chancery.v1.DomainAuthorities
-	(*Authority)(nil),                        // 85: chancery.v1.Authority
-	(*Capacity)(nil),                         // 86: chancery.v1.Capacity
-	(*GetStatusRequest)(nil),                 // 87: chancery.v1.GetStatusRequest
-	(*GetStatusResponse)(nil),                // 88: chancery.v1.GetStatusResponse
-	(*ListTrustRequest)(nil),                 // 89: chancery.v1.ListTrustRequest
-	(*ListTrustResponse)(nil),                // 90: chancery.v1.ListTrustResponse
-	(*TrustedDomain)(nil),                    // 91: chancery.v1.TrustedDomain
-	(*Relationship)(nil),                     // 92: chancery.v1.Relationship
-	(*ImportTrustRequest)(nil),               // 93: chancery.v1.ImportTrustRequest
-	(*ImportTrustResponse)(nil),              // 94: chancery.v1.ImportTrustResponse
-	(*RefreshTrustRequest)(nil),              // 95: chancery.v1.RefreshTrustRequest
-	(*RefreshTrustResponse)(nil),             // 96: chancery.v1.RefreshTrustResponse
-	(*ShowNamingRequest)(nil),                // 97: chancery.v1.ShowNamingRequest
-	(*ShowNamingResponse)(nil),               // 98: chancery.v1.ShowNamingResponse
-	(*NamedService)(nil),                     // 99: chancery.v1.NamedService
-	(*NamedIdentity)(nil),                    // 100: chancery.v1.NamedIdentity
-	(*ListPoliciesRequest)(nil),              // 101: chancery.v1.ListPoliciesRequest
-	(*ListPoliciesResponse)(nil),             // 102: chancery.v1.ListPoliciesResponse
-	(*WorkloadCohorts)(nil),                  // 103: chancery.v1.WorkloadCohorts
-	(*PolicyStatus)(nil),                     // 104: chancery.v1.PolicyStatus
-	(*ExportPoliciesRequest)(nil),            // 105: chancery.v1.ExportPoliciesRequest
-	(*WorkloadQuery)(nil),                    // 106: chancery.v1.WorkloadQuery
-	(*WorkloadSummary)(nil),                  // 107: chancery.v1.WorkloadSummary
-	(*WorkloadCoverage)(nil),                 // 108: chancery.v1.WorkloadCoverage
-	(*ExportPoliciesResponse)(nil),           // 109: chancery.v1.ExportPoliciesResponse
-	nil,                                      // 110: chancery.v1.NodePod.LabelsEntry
-	nil,                                      // 111: chancery.v1.PolicyWorkload.LabelsEntry
-	(*PodNames_Pod)(nil),                     // 112: chancery.v1.PodNames.Pod
-	nil,                                      // 113: chancery.v1.GlobalService.RemoteEndpointsEntry
-	(*RotationStatus_CrossCertificate)(nil),  // 114: chancery.v1.RotationStatus.CrossCertificate
-	(*RotationStatus_Undo)(nil),              // 115: chancery.v1.RotationStatus.Undo
-	(*GetStatusResponse_Policies)(nil),       // 116: chancery.v1.GetStatusResponse.Policies
-	(*GetStatusResponse_Federated)(nil),      // 117: chancery.v1.GetStatusResponse.Federated
-	(*GetStatusResponse_BundleEndpoint)(nil), // 118: chancery.v1.GetStatusResponse.BundleEndpoint
-	(*GetStatusResponse_Document)(nil),       // 119: chancery.v1.GetStatusResponse.Document
-	(*GetStatusResponse_Log)(nil),            // 120: chancery.v1.GetStatusResponse.Log
-	(*GetStatusResponse_Store)(nil),          // 121: chancery.v1.GetStatusResponse.Store
-	(*GetStatusResponse_Certificate)(nil),    // 122: chancery.v1.GetStatusResponse.Certificate
-	(*GetStatusResponse_Key)(nil),            // 123: chancery.v1.GetStatusResponse.Key
-	(*GetStatusResponse_Outcome)(nil),        // 124: chancery.v1.GetStatusResponse.Outcome
-	(*GetStatusResponse_Disk)(nil),           // 125: chancery.v1.GetStatusResponse.Disk
-	(*GetStatusResponse_AuditLog)(nil),       // 126: chancery.v1.GetStatusResponse.AuditLog
-	(*GetStatusResponse_IssuanceLog)(nil),    // 127: chancery.v1.GetStatusResponse.IssuanceLog
-	(*GetStatusResponse_Crls)(nil),           // 128: chancery.v1.GetStatusResponse.Crls
-	(*GetStatusResponse_Cluster)(nil),        // 129: chancery.v1.GetStatusResponse.Cluster
-	(*GetStatusResponse_Problem)(nil),        // 130: chancery.v1.GetStatusResponse.Problem
-	(*WorkloadCohorts_Cohort)(nil),           // 131: chancery.v1.WorkloadCohorts.Cohort
-	nil,                                      // 132: chancery.v1.WorkloadSummary.UnenforcedEntry
-	(*timestamppb.Timestamp)(nil),            // 133: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),              // 134: google.protobuf.Duration
-	(*MachineRegistrations)(nil),             // 135: chancery.v1.MachineRegistrations
-	(*SignedJWTBundles)(nil),                 // 136: chancery.v1.SignedJWTBundles
+	(*OwnSVIDs)(nil),                         // 6: chancery.v1.OwnSVIDs
+	(*LaggingConsumer)(nil),                  // 7: chancery.v1.LaggingConsumer
+	(*Reissue)(nil),                          // 8: chancery.v1.Reissue
+	(*SyncRequest)(nil),                      // 9: chancery.v1.SyncRequest
+	(*AgentQuery)(nil),                       // 10: chancery.v1.AgentQuery
+	(*AgentAnswer)(nil),                      // 11: chancery.v1.AgentAnswer
+	(*NodePods)(nil),                         // 12: chancery.v1.NodePods
+	(*NodePod)(nil),                          // 13: chancery.v1.NodePod
+	(*PodRegistration)(nil),                  // 14: chancery.v1.PodRegistration
+	(*PolicyWorkload)(nil),                   // 15: chancery.v1.PolicyWorkload
+	(*PolicyReading)(nil),                    // 16: chancery.v1.PolicyReading
+	(*PolicyRejection)(nil),                  // 17: chancery.v1.PolicyRejection
+	(*PolicySet)(nil),                        // 18: chancery.v1.PolicySet
+	(*DocumentMark)(nil),                     // 19: chancery.v1.DocumentMark
+	(*ServedSvid)(nil),                       // 20: chancery.v1.ServedSvid
+	(*SyncUpdate)(nil),                       // 21: chancery.v1.SyncUpdate
+	(*PodNames)(nil),                         // 22: chancery.v1.PodNames
+	(*MeshInterest)(nil),                     // 23: chancery.v1.MeshInterest
+	(*MeshChange)(nil),                       // 24: chancery.v1.MeshChange
+	(*GetExternalServicesRequest)(nil),       // 25: chancery.v1.GetExternalServicesRequest
+	(*GetExternalServicesResponse)(nil),      // 26: chancery.v1.GetExternalServicesResponse
+	(*ExplainRouteRequest)(nil),              // 27: chancery.v1.ExplainRouteRequest
+	(*ExplainRouteResponse)(nil),             // 28: chancery.v1.ExplainRouteResponse
+	(*RouteHop)(nil),                         // 29: chancery.v1.RouteHop
+	(*GetMeshStatusRequest)(nil),             // 30: chancery.v1.GetMeshStatusRequest
+	(*GetMeshStatusResponse)(nil),            // 31: chancery.v1.GetMeshStatusResponse
+	(*GlobalCluster)(nil),                    // 32: chancery.v1.GlobalCluster
+	(*GlobalService)(nil),                    // 33: chancery.v1.GlobalService
+	(*InvalidMeshObject)(nil),                // 34: chancery.v1.InvalidMeshObject
+	(*IssueRequest)(nil),                     // 35: chancery.v1.IssueRequest
+	(*CertificateRequest)(nil),               // 36: chancery.v1.CertificateRequest
+	(*IssueResponse)(nil),                    // 37: chancery.v1.IssueResponse
+	(*Result)(nil),                           // 38: chancery.v1.Result
+	(*Refusal)(nil),                          // 39: chancery.v1.Refusal
+	(*Certificate)(nil),                      // 40: chancery.v1.Certificate
+	(*Bundle)(nil),                           // 41: chancery.v1.Bundle
+	(*DomainRoots)(nil),                      // 42: chancery.v1.DomainRoots
+	(*Federation)(nil),                       // 43: chancery.v1.Federation
+	(*ForeignBundle)(nil),                    // 44: chancery.v1.ForeignBundle
+	(*SignedFederation)(nil),                 // 45: chancery.v1.SignedFederation
+	(*ServiceIdentities)(nil),                // 46: chancery.v1.ServiceIdentities
+	(*StartRotationRequest)(nil),             // 47: chancery.v1.StartRotationRequest
+	(*PlanRotationResponse)(nil),             // 48: chancery.v1.PlanRotationResponse
+	(*PlannedPhase)(nil),                     // 49: chancery.v1.PlannedPhase
+	(*GetRotationRequest)(nil),               // 50: chancery.v1.GetRotationRequest
+	(*ChangeRotationRequest)(nil),            // 51: chancery.v1.ChangeRotationRequest
+	(*RotationStatus)(nil),                   // 52: chancery.v1.RotationStatus
+	(*FormerUse)(nil),                        // 53: chancery.v1.FormerUse
+	(*Rotation)(nil),                         // 54: chancery.v1.Rotation
+	(*Gate)(nil),                             // 55: chancery.v1.Gate
+	(*RotationWait)(nil),                     // 56: chancery.v1.RotationWait
+	(*RotationProspect)(nil),                 // 57: chancery.v1.RotationProspect
+	(*RotationOverride)(nil),                 // 58: chancery.v1.RotationOverride
+	(*ListReplicasRequest)(nil),              // 59: chancery.v1.ListReplicasRequest
+	(*ListReplicasResponse)(nil),             // 60: chancery.v1.ListReplicasResponse
+	(*Replica)(nil),                          // 61: chancery.v1.Replica
+	(*ForgetReplicaRequest)(nil),             // 62: chancery.v1.ForgetReplicaRequest
+	(*ForgetReplicaResponse)(nil),            // 63: chancery.v1.ForgetReplicaResponse
+	(*ResealStateRequest)(nil),               // 64: chancery.v1.ResealStateRequest
+	(*ResealStateResponse)(nil),              // 65: chancery.v1.ResealStateResponse
+	(*ExportStateRequest)(nil),               // 66: chancery.v1.ExportStateRequest
+	(*ExportStateResponse)(nil),              // 67: chancery.v1.ExportStateResponse
+	(*Predicate)(nil),                        // 68: chancery.v1.Predicate
+	(*RevokeRequest)(nil),                    // 69: chancery.v1.RevokeRequest
+	(*RevokeResponse)(nil),                   // 70: chancery.v1.RevokeResponse
+	(*PublishedCRLs)(nil),                    // 71: chancery.v1.PublishedCRLs
+	(*RevokedCertificate)(nil),               // 72: chancery.v1.RevokedCertificate
+	(*RestoreRequest)(nil),                   // 73: chancery.v1.RestoreRequest
+	(*RestoreResponse)(nil),                  // 74: chancery.v1.RestoreResponse
+	(*ListRevocationsRequest)(nil),           // 75: chancery.v1.ListRevocationsRequest
+	(*ListRevocationsResponse)(nil),          // 76: chancery.v1.ListRevocationsResponse
+	(*Revocation)(nil),                       // 77: chancery.v1.Revocation
+	(*ListServedRequest)(nil),                // 78: chancery.v1.ListServedRequest
+	(*ListServedResponse)(nil),               // 79: chancery.v1.ListServedResponse
+	(*ServedByAgent)(nil),                    // 80: chancery.v1.ServedByAgent
+	(*RequestIssuerRequest)(nil),             // 81: chancery.v1.RequestIssuerRequest
+	(*RequestIssuerResponse)(nil),            // 82: chancery.v1.RequestIssuerResponse
+	(*ImportIssuerRequest)(nil),              // 83: chancery.v1.ImportIssuerRequest
+	(*ImportIssuerResponse)(nil),             // 84: chancery.v1.ImportIssuerResponse
+	(*GetAuthoritiesRequest)(nil),            // 85: chancery.v1.GetAuthoritiesRequest
+	(*GetAuthoritiesResponse)(nil),           // 86: chancery.v1.GetAuthoritiesResponse
+	(*DomainAuthorities)(nil),                // 87: chancery.v1.DomainAuthorities
+	(*Authority)(nil),                        // 88: chancery.v1.Authority
+	(*Capacity)(nil),                         // 89: chancery.v1.Capacity
+	(*GetStatusRequest)(nil),                 // 90: chancery.v1.GetStatusRequest
+	(*GetStatusResponse)(nil),                // 91: chancery.v1.GetStatusResponse
+	(*ListTrustRequest)(nil),                 // 92: chancery.v1.ListTrustRequest
+	(*ListTrustResponse)(nil),                // 93: chancery.v1.ListTrustResponse
+	(*TrustedDomain)(nil),                    // 94: chancery.v1.TrustedDomain
+	(*Relationship)(nil),                     // 95: chancery.v1.Relationship
+	(*ImportTrustRequest)(nil),               // 96: chancery.v1.ImportTrustRequest
+	(*ImportTrustResponse)(nil),              // 97: chancery.v1.ImportTrustResponse
+	(*RefreshTrustRequest)(nil),              // 98: chancery.v1.RefreshTrustRequest
+	(*RefreshTrustResponse)(nil),             // 99: chancery.v1.RefreshTrustResponse
+	(*ShowNamingRequest)(nil),                // 100: chancery.v1.ShowNamingRequest
+	(*ShowNamingResponse)(nil),               // 101: chancery.v1.ShowNamingResponse
+	(*NamedService)(nil),                     // 102: chancery.v1.NamedService
+	(*NamedIdentity)(nil),                    // 103: chancery.v1.NamedIdentity
+	(*ListPoliciesRequest)(nil),              // 104: chancery.v1.ListPoliciesRequest
+	(*ListPoliciesResponse)(nil),             // 105: chancery.v1.ListPoliciesResponse
+	(*WorkloadCohorts)(nil),                  // 106: chancery.v1.WorkloadCohorts
+	(*PolicyStatus)(nil),                     // 107: chancery.v1.PolicyStatus
+	(*ExportPoliciesRequest)(nil),            // 108: chancery.v1.ExportPoliciesRequest
+	(*WorkloadQuery)(nil),                    // 109: chancery.v1.WorkloadQuery
+	(*WorkloadSummary)(nil),                  // 110: chancery.v1.WorkloadSummary
+	(*WorkloadCoverage)(nil),                 // 111: chancery.v1.WorkloadCoverage
+	(*ExportPoliciesResponse)(nil),           // 112: chancery.v1.ExportPoliciesResponse
+	nil,                                      // 113: chancery.v1.NodePod.LabelsEntry
+	nil,                                      // 114: chancery.v1.PolicyWorkload.LabelsEntry
+	(*PodNames_Pod)(nil),                     // 115: chancery.v1.PodNames.Pod
+	nil,                                      // 116: chancery.v1.GlobalService.RemoteEndpointsEntry
+	(*RotationStatus_CrossCertificate)(nil),  // 117: chancery.v1.RotationStatus.CrossCertificate
+	(*RotationStatus_Undo)(nil),              // 118: chancery.v1.RotationStatus.Undo
+	(*GetStatusResponse_Policies)(nil),       // 119: chancery.v1.GetStatusResponse.Policies
+	(*GetStatusResponse_Federated)(nil),      // 120: chancery.v1.GetStatusResponse.Federated
+	(*GetStatusResponse_BundleEndpoint)(nil), // 121: chancery.v1.GetStatusResponse.BundleEndpoint
+	(*GetStatusResponse_Document)(nil),       // 122: chancery.v1.GetStatusResponse.Document
+	(*GetStatusResponse_Log)(nil),            // 123: chancery.v1.GetStatusResponse.Log
+	(*GetStatusResponse_Store)(nil),          // 124: chancery.v1.GetStatusResponse.Store
+	(*GetStatusResponse_Certificate)(nil),    // 125: chancery.v1.GetStatusResponse.Certificate
+	(*GetStatusResponse_Key)(nil),            // 126: chancery.v1.GetStatusResponse.Key
+	(*GetStatusResponse_Outcome)(nil),        // 127: chancery.v1.GetStatusResponse.Outcome
+	(*GetStatusResponse_Disk)(nil),           // 128: chancery.v1.GetStatusResponse.Disk
+	(*GetStatusResponse_AuditLog)(nil),       // 129: chancery.v1.GetStatusResponse.AuditLog
+	(*GetStatusResponse_IssuanceLog)(nil),    // 130: chancery.v1.GetStatusResponse.IssuanceLog
+	(*GetStatusResponse_Crls)(nil),           // 131: chancery.v1.GetStatusResponse.Crls
+	(*GetStatusResponse_Cluster)(nil),        // 132: chancery.v1.GetStatusResponse.Cluster
+	(*GetStatusResponse_Problem)(nil),        // 133: chancery.v1.GetStatusResponse.Problem
+	(*WorkloadCohorts_Cohort)(nil),           // 134: chancery.v1.WorkloadCohorts.Cohort
+	nil,                                      // 135: chancery.v1.WorkloadSummary.UnenforcedEntry
+	(*timestamppb.Timestamp)(nil),            // 136: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),              // 137: google.protobuf.Duration
+	(*MachineRegistrations)(nil),             // 138: chancery.v1.MachineRegistrations
+	(*SignedJWTBundles)(nil),                 // 139: chancery.v1.SignedJWTBundles
 }
 var file_chancery_proto_depIdxs = []int32{
-	133, // 0: chancery.v1.ConsumersState.until:type_name -> google.protobuf.Timestamp
+	136, // 0: chancery.v1.ConsumersState.until:type_name -> google.protobuf.Timestamp
 	5,   // 1: chancery.v1.ConsumersState.held:type_name -> chancery.v1.HeldIssuer
-	6,   // 2: chancery.v1.ConsumersState.lagging:type_name -> chancery.v1.LaggingConsumer
+	7,   // 2: chancery.v1.ConsumersState.lagging:type_name -> chancery.v1.LaggingConsumer
 	4,   // 3: chancery.v1.ConsumersState.details:type_name -> chancery.v1.ReportedConsumer
 	3,   // 4: chancery.v1.ConsumersState.programs:type_name -> chancery.v1.ReportedProgram
-	134, // 5: chancery.v1.ReportedProgram.failing_for:type_name -> google.protobuf.Duration
-	133, // 6: chancery.v1.HeldIssuer.until:type_name -> google.protobuf.Timestamp
-	134, // 7: chancery.v1.Reissue.within:type_name -> google.protobuf.Duration
-	19,  // 8: chancery.v1.SyncRequest.served:type_name -> chancery.v1.ServedSvid
-	18,  // 9: chancery.v1.SyncRequest.document_mark:type_name -> chancery.v1.DocumentMark
-	2,   // 10: chancery.v1.SyncRequest.consumers:type_name -> chancery.v1.ConsumersState
-	14,  // 11: chancery.v1.SyncRequest.workloads:type_name -> chancery.v1.PolicyWorkload
-	10,  // 12: chancery.v1.SyncRequest.answers:type_name -> chancery.v1.AgentAnswer
-	22,  // 13: chancery.v1.SyncRequest.mesh_interest:type_name -> chancery.v1.MeshInterest
-	86,  // 14: chancery.v1.SyncRequest.near_limits:type_name -> chancery.v1.Capacity
-	12,  // 15: chancery.v1.NodePods.pods:type_name -> chancery.v1.NodePod
-	110, // 16: chancery.v1.NodePod.labels:type_name -> chancery.v1.NodePod.LabelsEntry
-	13,  // 17: chancery.v1.NodePod.registrations:type_name -> chancery.v1.PodRegistration
-	111, // 18: chancery.v1.PolicyWorkload.labels:type_name -> chancery.v1.PolicyWorkload.LabelsEntry
-	16,  // 19: chancery.v1.PolicyWorkload.rejections:type_name -> chancery.v1.PolicyRejection
-	15,  // 20: chancery.v1.PolicyWorkload.newer:type_name -> chancery.v1.PolicyReading
-	15,  // 21: chancery.v1.PolicySet.readings:type_name -> chancery.v1.PolicyReading
-	133, // 22: chancery.v1.ServedSvid.not_after:type_name -> google.protobuf.Timestamp
-	40,  // 23: chancery.v1.SyncUpdate.bundle:type_name -> chancery.v1.Bundle
-	18,  // 24: chancery.v1.SyncUpdate.document_mark:type_name -> chancery.v1.DocumentMark
-	1,   // 25: chancery.v1.SyncUpdate.signed_bundle:type_name -> chancery.v1.SignedBundle
-	7,   // 26: chancery.v1.SyncUpdate.reissue:type_name -> chancery.v1.Reissue
-	44,  // 27: chancery.v1.SyncUpdate.federation:type_name -> chancery.v1.SignedFederation
-	45,  // 28: chancery.v1.SyncUpdate.naming:type_name -> chancery.v1.ServiceIdentities
-	17,  // 29: chancery.v1.SyncUpdate.policies:type_name -> chancery.v1.PolicySet
-	11,  // 30: chancery.v1.SyncUpdate.node:type_name -> chancery.v1.NodePods
-	23,  // 31: chancery.v1.SyncUpdate.mesh:type_name -> chancery.v1.MeshChange
-	135, // 32: chancery.v1.SyncUpdate.registrations:type_name -> chancery.v1.MachineRegistrations
-	136, // 33: chancery.v1.SyncUpdate.jwt:type_name -> chancery.v1.SignedJWTBundles
-	9,   // 34: chancery.v1.SyncUpdate.queries:type_name -> chancery.v1.AgentQuery
-	21,  // 35: chancery.v1.SyncUpdate.pod_names:type_name -> chancery.v1.PodNames
-	112, // 36: chancery.v1.PodNames.pods:type_name -> chancery.v1.PodNames.Pod
-	28,  // 37: chancery.v1.ExplainRouteResponse.hops:type_name -> chancery.v1.RouteHop
-	33,  // 38: chancery.v1.GetMeshStatusResponse.invalid:type_name -> chancery.v1.InvalidMeshObject
-	31,  // 39: chancery.v1.GetMeshStatusResponse.global_clusters:type_name -> chancery.v1.GlobalCluster
-	32,  // 40: chancery.v1.GetMeshStatusResponse.global_services:type_name -> chancery.v1.GlobalService
-	113, // 41: chancery.v1.GlobalService.remote_endpoints:type_name -> chancery.v1.GlobalService.RemoteEndpointsEntry
-	35,  // 42: chancery.v1.IssueRequest.requests:type_name -> chancery.v1.CertificateRequest
-	134, // 43: chancery.v1.CertificateRequest.lifetime:type_name -> google.protobuf.Duration
-	133, // 44: chancery.v1.CertificateRequest.replaces_until:type_name -> google.protobuf.Timestamp
-	37,  // 45: chancery.v1.IssueResponse.results:type_name -> chancery.v1.Result
-	40,  // 46: chancery.v1.IssueResponse.bundle:type_name -> chancery.v1.Bundle
-	1,   // 47: chancery.v1.IssueResponse.signed_bundle:type_name -> chancery.v1.SignedBundle
-	39,  // 48: chancery.v1.Result.certificate:type_name -> chancery.v1.Certificate
-	38,  // 49: chancery.v1.Result.refusal:type_name -> chancery.v1.Refusal
-	134, // 50: chancery.v1.Refusal.retry_after:type_name -> google.protobuf.Duration
-	133, // 51: chancery.v1.Certificate.not_after:type_name -> google.protobuf.Timestamp
-	41,  // 52: chancery.v1.Bundle.kin:type_name -> chancery.v1.DomainRoots
-	43,  // 53: chancery.v1.Federation.bundles:type_name -> chancery.v1.ForeignBundle
-	134, // 54: chancery.v1.StartRotationRequest.deadline:type_name -> google.protobuf.Duration
-	48,  // 55: chancery.v1.PlanRotationResponse.phases:type_name -> chancery.v1.PlannedPhase
-	134, // 56: chancery.v1.PlannedPhase.least:type_name -> google.protobuf.Duration
-	134, // 57: chancery.v1.PlannedPhase.most:type_name -> google.protobuf.Duration
-	134, // 58: chancery.v1.ChangeRotationRequest.deadline:type_name -> google.protobuf.Duration
-	53,  // 59: chancery.v1.RotationStatus.rotation:type_name -> chancery.v1.Rotation
-	53,  // 60: chancery.v1.RotationStatus.past:type_name -> chancery.v1.Rotation
-	133, // 61: chancery.v1.RotationStatus.time:type_name -> google.protobuf.Timestamp
-	52,  // 62: chancery.v1.RotationStatus.former:type_name -> chancery.v1.FormerUse
-	115, // 63: chancery.v1.RotationStatus.undo:type_name -> chancery.v1.RotationStatus.Undo
-	114, // 64: chancery.v1.RotationStatus.cross_certificate:type_name -> chancery.v1.RotationStatus.CrossCertificate
-	133, // 65: chancery.v1.Rotation.started:type_name -> google.protobuf.Timestamp
-	133, // 66: chancery.v1.Rotation.since:type_name -> google.protobuf.Timestamp
-	133, // 67: chancery.v1.Rotation.paused:type_name -> google.protobuf.Timestamp
-	133, // 68: chancery.v1.Rotation.ended:type_name -> google.protobuf.Timestamp
-	54,  // 69: chancery.v1.Rotation.gates:type_name -> chancery.v1.Gate
-	55,  // 70: chancery.v1.Rotation.overrides:type_name -> chancery.v1.RotationOverride
-	133, // 71: chancery.v1.Rotation.latest:type_name -> google.protobuf.Timestamp
-	134, // 72: chancery.v1.Rotation.phase_estimate:type_name -> google.protobuf.Duration
-	133, // 73: chancery.v1.Rotation.deadline:type_name -> google.protobuf.Timestamp
-	133, // 74: chancery.v1.Rotation.trusted_until:type_name -> google.protobuf.Timestamp
-	133, // 75: chancery.v1.Gate.until:type_name -> google.protobuf.Timestamp
-	133, // 76: chancery.v1.RotationOverride.time:type_name -> google.protobuf.Timestamp
-	58,  // 77: chancery.v1.ListReplicasResponse.replicas:type_name -> chancery.v1.Replica
-	133, // 78: chancery.v1.Replica.seen:type_name -> google.protobuf.Timestamp
-	133, // 79: chancery.v1.Replica.declared_dead:type_name -> google.protobuf.Timestamp
-	133, // 80: chancery.v1.Predicate.issued_before:type_name -> google.protobuf.Timestamp
-	65,  // 81: chancery.v1.RevokeRequest.predicate:type_name -> chancery.v1.Predicate
-	134, // 82: chancery.v1.RevokeRequest.wait:type_name -> google.protobuf.Duration
-	69,  // 83: chancery.v1.RevokeResponse.certificates:type_name -> chancery.v1.RevokedCertificate
-	68,  // 84: chancery.v1.RevokeResponse.published:type_name -> chancery.v1.PublishedCRLs
-	133, // 85: chancery.v1.RevokedCertificate.not_after:type_name -> google.protobuf.Timestamp
-	134, // 86: chancery.v1.ListRevocationsRequest.wait:type_name -> google.protobuf.Duration
-	74,  // 87: chancery.v1.ListRevocationsResponse.revocations:type_name -> chancery.v1.Revocation
-	68,  // 88: chancery.v1.ListRevocationsResponse.published:type_name -> chancery.v1.PublishedCRLs
-	65,  // 89: chancery.v1.Revocation.predicate:type_name -> chancery.v1.Predicate
-	133, // 90: chancery.v1.Revocation.time:type_name -> google.protobuf.Timestamp
-	133, // 91: chancery.v1.Revocation.restored:type_name -> google.protobuf.Timestamp
-	77,  // 92: chancery.v1.ListServedResponse.agents:type_name -> chancery.v1.ServedByAgent
-	19,  // 93: chancery.v1.ServedByAgent.served:type_name -> chancery.v1.ServedSvid
-	84,  // 94: chancery.v1.GetAuthoritiesResponse.domains:type_name -> chancery.v1.DomainAuthorities
-	85,  // 95: chancery.v1.DomainAuthorities.authorities:type_name -> chancery.v1.Authority
-	133, // 96: chancery.v1.Authority.tainted:type_name -> google.protobuf.Timestamp
-	133, // 97: chancery.v1.GetStatusResponse.time:type_name -> google.protobuf.Timestamp
-	133, // 98: chancery.v1.GetStatusResponse.started:type_name -> google.protobuf.Timestamp
-	119, // 99: chancery.v1.GetStatusResponse.document:type_name -> chancery.v1.GetStatusResponse.Document
-	122, // 100: chancery.v1.GetStatusResponse.certificates:type_name -> chancery.v1.GetStatusResponse.Certificate
-	134, // 101: chancery.v1.GetStatusResponse.max_ttl:type_name -> google.protobuf.Duration
-	123, // 102: chancery.v1.GetStatusResponse.keys:type_name -> chancery.v1.GetStatusResponse.Key
-	124, // 103: chancery.v1.GetStatusResponse.outcomes:type_name -> chancery.v1.GetStatusResponse.Outcome
-	126, // 104: chancery.v1.GetStatusResponse.audit_log:type_name -> chancery.v1.GetStatusResponse.AuditLog
-	127, // 105: chancery.v1.GetStatusResponse.issuance_log:type_name -> chancery.v1.GetStatusResponse.IssuanceLog
-	129, // 106: chancery.v1.GetStatusResponse.clusters:type_name -> chancery.v1.GetStatusResponse.Cluster
-	128, // 107: chancery.v1.GetStatusResponse.crls:type_name -> chancery.v1.GetStatusResponse.Crls
-	121, // 108: chancery.v1.GetStatusResponse.store:type_name -> chancery.v1.GetStatusResponse.Store
-	53,  // 109: chancery.v1.GetStatusResponse.rotation:type_name -> chancery.v1.Rotation
-	116, // 110: chancery.v1.GetStatusResponse.policies:type_name -> chancery.v1.GetStatusResponse.Policies
-	117, // 111: chancery.v1.GetStatusResponse.federation:type_name -> chancery.v1.GetStatusResponse.Federated
-	118, // 112: chancery.v1.GetStatusResponse.bundle_endpoint:type_name -> chancery.v1.GetStatusResponse.BundleEndpoint
-	125, // 113: chancery.v1.GetStatusResponse.disks:type_name -> chancery.v1.GetStatusResponse.Disk
-	86,  // 114: chancery.v1.GetStatusResponse.capacity:type_name -> chancery.v1.Capacity
-	86,  // 115: chancery.v1.GetStatusResponse.agent_capacity:type_name -> chancery.v1.Capacity
-	130, // 116: chancery.v1.GetStatusResponse.problems:type_name -> chancery.v1.GetStatusResponse.Problem
-	130, // 117: chancery.v1.GetStatusResponse.unknown:type_name -> chancery.v1.GetStatusResponse.Problem
-	91,  // 118: chancery.v1.ListTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
-	133, // 119: chancery.v1.ListTrustResponse.time:type_name -> google.protobuf.Timestamp
-	133, // 120: chancery.v1.TrustedDomain.since:type_name -> google.protobuf.Timestamp
-	92,  // 121: chancery.v1.TrustedDomain.relationship:type_name -> chancery.v1.Relationship
-	133, // 122: chancery.v1.Relationship.last_success:type_name -> google.protobuf.Timestamp
-	133, // 123: chancery.v1.Relationship.last_try:type_name -> google.protobuf.Timestamp
-	133, // 124: chancery.v1.Relationship.next_try:type_name -> google.protobuf.Timestamp
-	134, // 125: chancery.v1.Relationship.refresh_hint:type_name -> google.protobuf.Duration
-	91,  // 126: chancery.v1.RefreshTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
-	99,  // 127: chancery.v1.ShowNamingResponse.services:type_name -> chancery.v1.NamedService
-	100, // 128: chancery.v1.NamedService.identities:type_name -> chancery.v1.NamedIdentity
-	133, // 129: chancery.v1.NamedIdentity.until:type_name -> google.protobuf.Timestamp
-	104, // 130: chancery.v1.ListPoliciesResponse.policies:type_name -> chancery.v1.PolicyStatus
-	103, // 131: chancery.v1.ListPoliciesResponse.cohorts:type_name -> chancery.v1.WorkloadCohorts
-	131, // 132: chancery.v1.WorkloadCohorts.all:type_name -> chancery.v1.WorkloadCohorts.Cohort
-	16,  // 133: chancery.v1.PolicyStatus.rejections:type_name -> chancery.v1.PolicyRejection
-	106, // 134: chancery.v1.ExportPoliciesRequest.query:type_name -> chancery.v1.WorkloadQuery
-	108, // 135: chancery.v1.WorkloadSummary.coverage:type_name -> chancery.v1.WorkloadCoverage
-	132, // 136: chancery.v1.WorkloadSummary.unenforced:type_name -> chancery.v1.WorkloadSummary.UnenforcedEntry
-	107, // 137: chancery.v1.ExportPoliciesResponse.summary:type_name -> chancery.v1.WorkloadSummary
-	133, // 138: chancery.v1.RotationStatus.CrossCertificate.until:type_name -> google.protobuf.Timestamp
-	133, // 139: chancery.v1.RotationStatus.Undo.until:type_name -> google.protobuf.Timestamp
-	133, // 140: chancery.v1.GetStatusResponse.Federated.since:type_name -> google.protobuf.Timestamp
-	92,  // 141: chancery.v1.GetStatusResponse.Federated.relationship:type_name -> chancery.v1.Relationship
-	133, // 142: chancery.v1.GetStatusResponse.BundleEndpoint.not_after:type_name -> google.protobuf.Timestamp
-	120, // 143: chancery.v1.GetStatusResponse.Document.logs:type_name -> chancery.v1.GetStatusResponse.Log
-	133, // 144: chancery.v1.GetStatusResponse.Document.requested:type_name -> google.protobuf.Timestamp
-	133, // 145: chancery.v1.GetStatusResponse.Store.confirmed:type_name -> google.protobuf.Timestamp
-	58,  // 146: chancery.v1.GetStatusResponse.Store.replicas:type_name -> chancery.v1.Replica
-	133, // 147: chancery.v1.GetStatusResponse.Store.imported:type_name -> google.protobuf.Timestamp
-	133, // 148: chancery.v1.GetStatusResponse.Store.changed:type_name -> google.protobuf.Timestamp
-	133, // 149: chancery.v1.GetStatusResponse.Certificate.tainted:type_name -> google.protobuf.Timestamp
-	133, // 150: chancery.v1.GetStatusResponse.Key.checked:type_name -> google.protobuf.Timestamp
-	134, // 151: chancery.v1.GetStatusResponse.Key.took:type_name -> google.protobuf.Duration
-	133, // 152: chancery.v1.GetStatusResponse.Key.waiting:type_name -> google.protobuf.Timestamp
-	134, // 153: chancery.v1.GetStatusResponse.Disk.observed:type_name -> google.protobuf.Duration
-	133, // 154: chancery.v1.GetStatusResponse.Disk.pruned:type_name -> google.protobuf.Timestamp
-	133, // 155: chancery.v1.GetStatusResponse.IssuanceLog.checkpoint:type_name -> google.protobuf.Timestamp
-	133, // 156: chancery.v1.GetStatusResponse.IssuanceLog.sequenced:type_name -> google.protobuf.Timestamp
-	133, // 157: chancery.v1.GetStatusResponse.Crls.failing:type_name -> google.protobuf.Timestamp
-	133, // 158: chancery.v1.GetStatusResponse.Crls.ends:type_name -> google.protobuf.Timestamp
-	133, // 159: chancery.v1.GetStatusResponse.Crls.published:type_name -> google.protobuf.Timestamp
-	133, // 160: chancery.v1.GetStatusResponse.Crls.due:type_name -> google.protobuf.Timestamp
-	34,  // 161: chancery.v1.Issuance.Issue:input_type -> chancery.v1.IssueRequest
-	8,   // 162: chancery.v1.Issuance.Sync:input_type -> chancery.v1.SyncRequest
-	0,   // 163: chancery.v1.Issuance.GetBundle:input_type -> chancery.v1.GetBundleRequest
-	29,  // 164: chancery.v1.Mesh.GetMeshStatus:input_type -> chancery.v1.GetMeshStatusRequest
-	26,  // 165: chancery.v1.Mesh.ExplainRoute:input_type -> chancery.v1.ExplainRouteRequest
-	24,  // 166: chancery.v1.Mesh.GetExternalServices:input_type -> chancery.v1.GetExternalServicesRequest
-	82,  // 167: chancery.v1.Admin.GetAuthorities:input_type -> chancery.v1.GetAuthoritiesRequest
-	78,  // 168: chancery.v1.Admin.RequestIssuer:input_type -> chancery.v1.RequestIssuerRequest
-	80,  // 169: chancery.v1.Admin.ImportIssuer:input_type -> chancery.v1.ImportIssuerRequest
-	66,  // 170: chancery.v1.Admin.Revoke:input_type -> chancery.v1.RevokeRequest
-	70,  // 171: chancery.v1.Admin.Restore:input_type -> chancery.v1.RestoreRequest
-	72,  // 172: chancery.v1.Admin.ListRevocations:input_type -> chancery.v1.ListRevocationsRequest
-	75,  // 173: chancery.v1.Admin.ListServed:input_type -> chancery.v1.ListServedRequest
-	87,  // 174: chancery.v1.Admin.GetStatus:input_type -> chancery.v1.GetStatusRequest
-	56,  // 175: chancery.v1.Admin.ListReplicas:input_type -> chancery.v1.ListReplicasRequest
-	59,  // 176: chancery.v1.Admin.ForgetReplica:input_type -> chancery.v1.ForgetReplicaRequest
-	63,  // 177: chancery.v1.Admin.ExportState:input_type -> chancery.v1.ExportStateRequest
-	46,  // 178: chancery.v1.Admin.PlanRotation:input_type -> chancery.v1.StartRotationRequest
-	46,  // 179: chancery.v1.Admin.StartRotation:input_type -> chancery.v1.StartRotationRequest
-	49,  // 180: chancery.v1.Admin.GetRotation:input_type -> chancery.v1.GetRotationRequest
-	89,  // 181: chancery.v1.Admin.ListTrust:input_type -> chancery.v1.ListTrustRequest
-	93,  // 182: chancery.v1.Admin.ImportTrust:input_type -> chancery.v1.ImportTrustRequest
-	95,  // 183: chancery.v1.Admin.RefreshTrust:input_type -> chancery.v1.RefreshTrustRequest
-	97,  // 184: chancery.v1.Admin.ShowNaming:input_type -> chancery.v1.ShowNamingRequest
-	101, // 185: chancery.v1.Admin.ListPolicies:input_type -> chancery.v1.ListPoliciesRequest
-	105, // 186: chancery.v1.Admin.ExportPolicies:input_type -> chancery.v1.ExportPoliciesRequest
-	50,  // 187: chancery.v1.Admin.ChangeRotation:input_type -> chancery.v1.ChangeRotationRequest
-	61,  // 188: chancery.v1.Sealing.ResealState:input_type -> chancery.v1.ResealStateRequest
-	36,  // 189: chancery.v1.Issuance.Issue:output_type -> chancery.v1.IssueResponse
-	20,  // 190: chancery.v1.Issuance.Sync:output_type -> chancery.v1.SyncUpdate
-	1,   // 191: chancery.v1.Issuance.GetBundle:output_type -> chancery.v1.SignedBundle
-	30,  // 192: chancery.v1.Mesh.GetMeshStatus:output_type -> chancery.v1.GetMeshStatusResponse
-	27,  // 193: chancery.v1.Mesh.ExplainRoute:output_type -> chancery.v1.ExplainRouteResponse
-	25,  // 194: chancery.v1.Mesh.GetExternalServices:output_type -> chancery.v1.GetExternalServicesResponse
-	83,  // 195: chancery.v1.Admin.GetAuthorities:output_type -> chancery.v1.GetAuthoritiesResponse
-	79,  // 196: chancery.v1.Admin.RequestIssuer:output_type -> chancery.v1.RequestIssuerResponse
-	81,  // 197: chancery.v1.Admin.ImportIssuer:output_type -> chancery.v1.ImportIssuerResponse
-	67,  // 198: chancery.v1.Admin.Revoke:output_type -> chancery.v1.RevokeResponse
-	71,  // 199: chancery.v1.Admin.Restore:output_type -> chancery.v1.RestoreResponse
-	73,  // 200: chancery.v1.Admin.ListRevocations:output_type -> chancery.v1.ListRevocationsResponse
-	76,  // 201: chancery.v1.Admin.ListServed:output_type -> chancery.v1.ListServedResponse
-	88,  // 202: chancery.v1.Admin.GetStatus:output_type -> chancery.v1.GetStatusResponse
-	57,  // 203: chancery.v1.Admin.ListReplicas:output_type -> chancery.v1.ListReplicasResponse
-	60,  // 204: chancery.v1.Admin.ForgetReplica:output_type -> chancery.v1.ForgetReplicaResponse
-	64,  // 205: chancery.v1.Admin.ExportState:output_type -> chancery.v1.ExportStateResponse
-	47,  // 206: chancery.v1.Admin.PlanRotation:output_type -> chancery.v1.PlanRotationResponse
-	51,  // 207: chancery.v1.Admin.StartRotation:output_type -> chancery.v1.RotationStatus
-	51,  // 208: chancery.v1.Admin.GetRotation:output_type -> chancery.v1.RotationStatus
-	90,  // 209: chancery.v1.Admin.ListTrust:output_type -> chancery.v1.ListTrustResponse
-	94,  // 210: chancery.v1.Admin.ImportTrust:output_type -> chancery.v1.ImportTrustResponse
-	96,  // 211: chancery.v1.Admin.RefreshTrust:output_type -> chancery.v1.RefreshTrustResponse
-	98,  // 212: chancery.v1.Admin.ShowNaming:output_type -> chancery.v1.ShowNamingResponse
-	102, // 213: chancery.v1.Admin.ListPolicies:output_type -> chancery.v1.ListPoliciesResponse
-	109, // 214: chancery.v1.Admin.ExportPolicies:output_type -> chancery.v1.ExportPoliciesResponse
-	51,  // 215: chancery.v1.Admin.ChangeRotation:output_type -> chancery.v1.RotationStatus
-	62,  // 216: chancery.v1.Sealing.ResealState:output_type -> chancery.v1.ResealStateResponse
-	189, // [189:217] is the sub-list for method output_type
-	161, // [161:189] is the sub-list for method input_type
-	161, // [161:161] is the sub-list for extension type_name
-	161, // [161:161] is the sub-list for extension extendee
-	0,   // [0:161] is the sub-list for field type_name
+	137, // 5: chancery.v1.ReportedProgram.failing_for:type_name -> google.protobuf.Duration
+	136, // 6: chancery.v1.ReportedConsumer.until:type_name -> google.protobuf.Timestamp
+	136, // 7: chancery.v1.HeldIssuer.until:type_name -> google.protobuf.Timestamp
+	6,   // 8: chancery.v1.HeldIssuer.own:type_name -> chancery.v1.OwnSVIDs
+	136, // 9: chancery.v1.OwnSVIDs.first_renewal:type_name -> google.protobuf.Timestamp
+	136, // 10: chancery.v1.OwnSVIDs.last_renewal:type_name -> google.protobuf.Timestamp
+	137, // 11: chancery.v1.OwnSVIDs.lifetime:type_name -> google.protobuf.Duration
+	137, // 12: chancery.v1.Reissue.within:type_name -> google.protobuf.Duration
+	20,  // 13: chancery.v1.SyncRequest.served:type_name -> chancery.v1.ServedSvid
+	19,  // 14: chancery.v1.SyncRequest.document_mark:type_name -> chancery.v1.DocumentMark
+	2,   // 15: chancery.v1.SyncRequest.consumers:type_name -> chancery.v1.ConsumersState
+	15,  // 16: chancery.v1.SyncRequest.workloads:type_name -> chancery.v1.PolicyWorkload
+	11,  // 17: chancery.v1.SyncRequest.answers:type_name -> chancery.v1.AgentAnswer
+	23,  // 18: chancery.v1.SyncRequest.mesh_interest:type_name -> chancery.v1.MeshInterest
+	89,  // 19: chancery.v1.SyncRequest.near_limits:type_name -> chancery.v1.Capacity
+	13,  // 20: chancery.v1.NodePods.pods:type_name -> chancery.v1.NodePod
+	113, // 21: chancery.v1.NodePod.labels:type_name -> chancery.v1.NodePod.LabelsEntry
+	14,  // 22: chancery.v1.NodePod.registrations:type_name -> chancery.v1.PodRegistration
+	114, // 23: chancery.v1.PolicyWorkload.labels:type_name -> chancery.v1.PolicyWorkload.LabelsEntry
+	17,  // 24: chancery.v1.PolicyWorkload.rejections:type_name -> chancery.v1.PolicyRejection
+	16,  // 25: chancery.v1.PolicyWorkload.newer:type_name -> chancery.v1.PolicyReading
+	16,  // 26: chancery.v1.PolicySet.readings:type_name -> chancery.v1.PolicyReading
+	136, // 27: chancery.v1.ServedSvid.not_after:type_name -> google.protobuf.Timestamp
+	41,  // 28: chancery.v1.SyncUpdate.bundle:type_name -> chancery.v1.Bundle
+	19,  // 29: chancery.v1.SyncUpdate.document_mark:type_name -> chancery.v1.DocumentMark
+	1,   // 30: chancery.v1.SyncUpdate.signed_bundle:type_name -> chancery.v1.SignedBundle
+	8,   // 31: chancery.v1.SyncUpdate.reissue:type_name -> chancery.v1.Reissue
+	45,  // 32: chancery.v1.SyncUpdate.federation:type_name -> chancery.v1.SignedFederation
+	46,  // 33: chancery.v1.SyncUpdate.naming:type_name -> chancery.v1.ServiceIdentities
+	18,  // 34: chancery.v1.SyncUpdate.policies:type_name -> chancery.v1.PolicySet
+	12,  // 35: chancery.v1.SyncUpdate.node:type_name -> chancery.v1.NodePods
+	24,  // 36: chancery.v1.SyncUpdate.mesh:type_name -> chancery.v1.MeshChange
+	138, // 37: chancery.v1.SyncUpdate.registrations:type_name -> chancery.v1.MachineRegistrations
+	139, // 38: chancery.v1.SyncUpdate.jwt:type_name -> chancery.v1.SignedJWTBundles
+	10,  // 39: chancery.v1.SyncUpdate.queries:type_name -> chancery.v1.AgentQuery
+	22,  // 40: chancery.v1.SyncUpdate.pod_names:type_name -> chancery.v1.PodNames
+	115, // 41: chancery.v1.PodNames.pods:type_name -> chancery.v1.PodNames.Pod
+	29,  // 42: chancery.v1.ExplainRouteResponse.hops:type_name -> chancery.v1.RouteHop
+	34,  // 43: chancery.v1.GetMeshStatusResponse.invalid:type_name -> chancery.v1.InvalidMeshObject
+	32,  // 44: chancery.v1.GetMeshStatusResponse.global_clusters:type_name -> chancery.v1.GlobalCluster
+	33,  // 45: chancery.v1.GetMeshStatusResponse.global_services:type_name -> chancery.v1.GlobalService
+	116, // 46: chancery.v1.GlobalService.remote_endpoints:type_name -> chancery.v1.GlobalService.RemoteEndpointsEntry
+	36,  // 47: chancery.v1.IssueRequest.requests:type_name -> chancery.v1.CertificateRequest
+	137, // 48: chancery.v1.CertificateRequest.lifetime:type_name -> google.protobuf.Duration
+	136, // 49: chancery.v1.CertificateRequest.replaces_until:type_name -> google.protobuf.Timestamp
+	38,  // 50: chancery.v1.IssueResponse.results:type_name -> chancery.v1.Result
+	41,  // 51: chancery.v1.IssueResponse.bundle:type_name -> chancery.v1.Bundle
+	1,   // 52: chancery.v1.IssueResponse.signed_bundle:type_name -> chancery.v1.SignedBundle
+	40,  // 53: chancery.v1.Result.certificate:type_name -> chancery.v1.Certificate
+	39,  // 54: chancery.v1.Result.refusal:type_name -> chancery.v1.Refusal
+	137, // 55: chancery.v1.Refusal.retry_after:type_name -> google.protobuf.Duration
+	136, // 56: chancery.v1.Certificate.not_after:type_name -> google.protobuf.Timestamp
+	42,  // 57: chancery.v1.Bundle.kin:type_name -> chancery.v1.DomainRoots
+	44,  // 58: chancery.v1.Federation.bundles:type_name -> chancery.v1.ForeignBundle
+	137, // 59: chancery.v1.StartRotationRequest.deadline:type_name -> google.protobuf.Duration
+	49,  // 60: chancery.v1.PlanRotationResponse.phases:type_name -> chancery.v1.PlannedPhase
+	57,  // 61: chancery.v1.PlanRotationResponse.prospect:type_name -> chancery.v1.RotationProspect
+	137, // 62: chancery.v1.PlannedPhase.least:type_name -> google.protobuf.Duration
+	137, // 63: chancery.v1.PlannedPhase.most:type_name -> google.protobuf.Duration
+	137, // 64: chancery.v1.ChangeRotationRequest.deadline:type_name -> google.protobuf.Duration
+	54,  // 65: chancery.v1.RotationStatus.rotation:type_name -> chancery.v1.Rotation
+	54,  // 66: chancery.v1.RotationStatus.past:type_name -> chancery.v1.Rotation
+	136, // 67: chancery.v1.RotationStatus.time:type_name -> google.protobuf.Timestamp
+	53,  // 68: chancery.v1.RotationStatus.former:type_name -> chancery.v1.FormerUse
+	118, // 69: chancery.v1.RotationStatus.undo:type_name -> chancery.v1.RotationStatus.Undo
+	117, // 70: chancery.v1.RotationStatus.cross_certificate:type_name -> chancery.v1.RotationStatus.CrossCertificate
+	136, // 71: chancery.v1.Rotation.started:type_name -> google.protobuf.Timestamp
+	136, // 72: chancery.v1.Rotation.since:type_name -> google.protobuf.Timestamp
+	136, // 73: chancery.v1.Rotation.paused:type_name -> google.protobuf.Timestamp
+	136, // 74: chancery.v1.Rotation.ended:type_name -> google.protobuf.Timestamp
+	55,  // 75: chancery.v1.Rotation.gates:type_name -> chancery.v1.Gate
+	58,  // 76: chancery.v1.Rotation.overrides:type_name -> chancery.v1.RotationOverride
+	136, // 77: chancery.v1.Rotation.latest:type_name -> google.protobuf.Timestamp
+	137, // 78: chancery.v1.Rotation.phase_estimate:type_name -> google.protobuf.Duration
+	136, // 79: chancery.v1.Rotation.deadline:type_name -> google.protobuf.Timestamp
+	136, // 80: chancery.v1.Rotation.trusted_until:type_name -> google.protobuf.Timestamp
+	57,  // 81: chancery.v1.Rotation.prospect:type_name -> chancery.v1.RotationProspect
+	136, // 82: chancery.v1.Gate.until:type_name -> google.protobuf.Timestamp
+	56,  // 83: chancery.v1.Gate.waits:type_name -> chancery.v1.RotationWait
+	136, // 84: chancery.v1.RotationWait.expected:type_name -> google.protobuf.Timestamp
+	136, // 85: chancery.v1.RotationWait.until:type_name -> google.protobuf.Timestamp
+	137, // 86: chancery.v1.RotationWait.lasts:type_name -> google.protobuf.Duration
+	136, // 87: chancery.v1.RotationProspect.time:type_name -> google.protobuf.Timestamp
+	56,  // 88: chancery.v1.RotationProspect.later:type_name -> chancery.v1.RotationWait
+	137, // 89: chancery.v1.RotationProspect.step:type_name -> google.protobuf.Duration
+	137, // 90: chancery.v1.RotationProspect.reissue_time:type_name -> google.protobuf.Duration
+	136, // 91: chancery.v1.RotationOverride.time:type_name -> google.protobuf.Timestamp
+	61,  // 92: chancery.v1.ListReplicasResponse.replicas:type_name -> chancery.v1.Replica
+	136, // 93: chancery.v1.Replica.seen:type_name -> google.protobuf.Timestamp
+	136, // 94: chancery.v1.Replica.declared_dead:type_name -> google.protobuf.Timestamp
+	136, // 95: chancery.v1.Predicate.issued_before:type_name -> google.protobuf.Timestamp
+	68,  // 96: chancery.v1.RevokeRequest.predicate:type_name -> chancery.v1.Predicate
+	137, // 97: chancery.v1.RevokeRequest.wait:type_name -> google.protobuf.Duration
+	72,  // 98: chancery.v1.RevokeResponse.certificates:type_name -> chancery.v1.RevokedCertificate
+	71,  // 99: chancery.v1.RevokeResponse.published:type_name -> chancery.v1.PublishedCRLs
+	136, // 100: chancery.v1.RevokedCertificate.not_after:type_name -> google.protobuf.Timestamp
+	137, // 101: chancery.v1.ListRevocationsRequest.wait:type_name -> google.protobuf.Duration
+	77,  // 102: chancery.v1.ListRevocationsResponse.revocations:type_name -> chancery.v1.Revocation
+	71,  // 103: chancery.v1.ListRevocationsResponse.published:type_name -> chancery.v1.PublishedCRLs
+	68,  // 104: chancery.v1.Revocation.predicate:type_name -> chancery.v1.Predicate
+	136, // 105: chancery.v1.Revocation.time:type_name -> google.protobuf.Timestamp
+	136, // 106: chancery.v1.Revocation.restored:type_name -> google.protobuf.Timestamp
+	80,  // 107: chancery.v1.ListServedResponse.agents:type_name -> chancery.v1.ServedByAgent
+	20,  // 108: chancery.v1.ServedByAgent.served:type_name -> chancery.v1.ServedSvid
+	87,  // 109: chancery.v1.GetAuthoritiesResponse.domains:type_name -> chancery.v1.DomainAuthorities
+	88,  // 110: chancery.v1.DomainAuthorities.authorities:type_name -> chancery.v1.Authority
+	136, // 111: chancery.v1.Authority.tainted:type_name -> google.protobuf.Timestamp
+	136, // 112: chancery.v1.GetStatusResponse.time:type_name -> google.protobuf.Timestamp
+	136, // 113: chancery.v1.GetStatusResponse.started:type_name -> google.protobuf.Timestamp
+	122, // 114: chancery.v1.GetStatusResponse.document:type_name -> chancery.v1.GetStatusResponse.Document
+	125, // 115: chancery.v1.GetStatusResponse.certificates:type_name -> chancery.v1.GetStatusResponse.Certificate
+	137, // 116: chancery.v1.GetStatusResponse.max_ttl:type_name -> google.protobuf.Duration
+	126, // 117: chancery.v1.GetStatusResponse.keys:type_name -> chancery.v1.GetStatusResponse.Key
+	127, // 118: chancery.v1.GetStatusResponse.outcomes:type_name -> chancery.v1.GetStatusResponse.Outcome
+	129, // 119: chancery.v1.GetStatusResponse.audit_log:type_name -> chancery.v1.GetStatusResponse.AuditLog
+	130, // 120: chancery.v1.GetStatusResponse.issuance_log:type_name -> chancery.v1.GetStatusResponse.IssuanceLog
+	132, // 121: chancery.v1.GetStatusResponse.clusters:type_name -> chancery.v1.GetStatusResponse.Cluster
+	131, // 122: chancery.v1.GetStatusResponse.crls:type_name -> chancery.v1.GetStatusResponse.Crls
+	124, // 123: chancery.v1.GetStatusResponse.store:type_name -> chancery.v1.GetStatusResponse.Store
+	54,  // 124: chancery.v1.GetStatusResponse.rotation:type_name -> chancery.v1.Rotation
+	119, // 125: chancery.v1.GetStatusResponse.policies:type_name -> chancery.v1.GetStatusResponse.Policies
+	120, // 126: chancery.v1.GetStatusResponse.federation:type_name -> chancery.v1.GetStatusResponse.Federated
+	121, // 127: chancery.v1.GetStatusResponse.bundle_endpoint:type_name -> chancery.v1.GetStatusResponse.BundleEndpoint
+	128, // 128: chancery.v1.GetStatusResponse.disks:type_name -> chancery.v1.GetStatusResponse.Disk
+	89,  // 129: chancery.v1.GetStatusResponse.capacity:type_name -> chancery.v1.Capacity
+	89,  // 130: chancery.v1.GetStatusResponse.agent_capacity:type_name -> chancery.v1.Capacity
+	133, // 131: chancery.v1.GetStatusResponse.problems:type_name -> chancery.v1.GetStatusResponse.Problem
+	133, // 132: chancery.v1.GetStatusResponse.unknown:type_name -> chancery.v1.GetStatusResponse.Problem
+	94,  // 133: chancery.v1.ListTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
+	136, // 134: chancery.v1.ListTrustResponse.time:type_name -> google.protobuf.Timestamp
+	136, // 135: chancery.v1.TrustedDomain.since:type_name -> google.protobuf.Timestamp
+	95,  // 136: chancery.v1.TrustedDomain.relationship:type_name -> chancery.v1.Relationship
+	136, // 137: chancery.v1.Relationship.last_success:type_name -> google.protobuf.Timestamp
+	136, // 138: chancery.v1.Relationship.last_try:type_name -> google.protobuf.Timestamp
+	136, // 139: chancery.v1.Relationship.next_try:type_name -> google.protobuf.Timestamp
+	137, // 140: chancery.v1.Relationship.refresh_hint:type_name -> google.protobuf.Duration
+	94,  // 141: chancery.v1.RefreshTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
+	102, // 142: chancery.v1.ShowNamingResponse.services:type_name -> chancery.v1.NamedService
+	103, // 143: chancery.v1.NamedService.identities:type_name -> chancery.v1.NamedIdentity
+	136, // 144: chancery.v1.NamedIdentity.until:type_name -> google.protobuf.Timestamp
+	107, // 145: chancery.v1.ListPoliciesResponse.policies:type_name -> chancery.v1.PolicyStatus
+	106, // 146: chancery.v1.ListPoliciesResponse.cohorts:type_name -> chancery.v1.WorkloadCohorts
+	134, // 147: chancery.v1.WorkloadCohorts.all:type_name -> chancery.v1.WorkloadCohorts.Cohort
+	17,  // 148: chancery.v1.PolicyStatus.rejections:type_name -> chancery.v1.PolicyRejection
+	109, // 149: chancery.v1.ExportPoliciesRequest.query:type_name -> chancery.v1.WorkloadQuery
+	111, // 150: chancery.v1.WorkloadSummary.coverage:type_name -> chancery.v1.WorkloadCoverage
+	135, // 151: chancery.v1.WorkloadSummary.unenforced:type_name -> chancery.v1.WorkloadSummary.UnenforcedEntry
+	110, // 152: chancery.v1.ExportPoliciesResponse.summary:type_name -> chancery.v1.WorkloadSummary
+	136, // 153: chancery.v1.RotationStatus.CrossCertificate.until:type_name -> google.protobuf.Timestamp
+	136, // 154: chancery.v1.RotationStatus.Undo.until:type_name -> google.protobuf.Timestamp
+	136, // 155: chancery.v1.GetStatusResponse.Federated.since:type_name -> google.protobuf.Timestamp
+	95,  // 156: chancery.v1.GetStatusResponse.Federated.relationship:type_name -> chancery.v1.Relationship
+	136, // 157: chancery.v1.GetStatusResponse.BundleEndpoint.not_after:type_name -> google.protobuf.Timestamp
+	123, // 158: chancery.v1.GetStatusResponse.Document.logs:type_name -> chancery.v1.GetStatusResponse.Log
+	136, // 159: chancery.v1.GetStatusResponse.Document.requested:type_name -> google.protobuf.Timestamp
+	136, // 160: chancery.v1.GetStatusResponse.Store.confirmed:type_name -> google.protobuf.Timestamp
+	61,  // 161: chancery.v1.GetStatusResponse.Store.replicas:type_name -> chancery.v1.Replica
+	136, // 162: chancery.v1.GetStatusResponse.Store.imported:type_name -> google.protobuf.Timestamp
+	136, // 163: chancery.v1.GetStatusResponse.Store.changed:type_name -> google.protobuf.Timestamp
+	136, // 164: chancery.v1.GetStatusResponse.Certificate.tainted:type_name -> google.protobuf.Timestamp
+	136, // 165: chancery.v1.GetStatusResponse.Key.checked:type_name -> google.protobuf.Timestamp
+	137, // 166: chancery.v1.GetStatusResponse.Key.took:type_name -> google.protobuf.Duration
+	136, // 167: chancery.v1.GetStatusResponse.Key.waiting:type_name -> google.protobuf.Timestamp
+	137, // 168: chancery.v1.GetStatusResponse.Disk.observed:type_name -> google.protobuf.Duration
+	136, // 169: chancery.v1.GetStatusResponse.Disk.pruned:type_name -> google.protobuf.Timestamp
+	136, // 170: chancery.v1.GetStatusResponse.IssuanceLog.checkpoint:type_name -> google.protobuf.Timestamp
+	136, // 171: chancery.v1.GetStatusResponse.IssuanceLog.sequenced:type_name -> google.protobuf.Timestamp
+	136, // 172: chancery.v1.GetStatusResponse.Crls.failing:type_name -> google.protobuf.Timestamp
+	136, // 173: chancery.v1.GetStatusResponse.Crls.ends:type_name -> google.protobuf.Timestamp
+	136, // 174: chancery.v1.GetStatusResponse.Crls.published:type_name -> google.protobuf.Timestamp
+	136, // 175: chancery.v1.GetStatusResponse.Crls.due:type_name -> google.protobuf.Timestamp
+	35,  // 176: chancery.v1.Issuance.Issue:input_type -> chancery.v1.IssueRequest
+	9,   // 177: chancery.v1.Issuance.Sync:input_type -> chancery.v1.SyncRequest
+	0,   // 178: chancery.v1.Issuance.GetBundle:input_type -> chancery.v1.GetBundleRequest
+	30,  // 179: chancery.v1.Mesh.GetMeshStatus:input_type -> chancery.v1.GetMeshStatusRequest
+	27,  // 180: chancery.v1.Mesh.ExplainRoute:input_type -> chancery.v1.ExplainRouteRequest
+	25,  // 181: chancery.v1.Mesh.GetExternalServices:input_type -> chancery.v1.GetExternalServicesRequest
+	85,  // 182: chancery.v1.Admin.GetAuthorities:input_type -> chancery.v1.GetAuthoritiesRequest
+	81,  // 183: chancery.v1.Admin.RequestIssuer:input_type -> chancery.v1.RequestIssuerRequest
+	83,  // 184: chancery.v1.Admin.ImportIssuer:input_type -> chancery.v1.ImportIssuerRequest
+	69,  // 185: chancery.v1.Admin.Revoke:input_type -> chancery.v1.RevokeRequest
+	73,  // 186: chancery.v1.Admin.Restore:input_type -> chancery.v1.RestoreRequest
+	75,  // 187: chancery.v1.Admin.ListRevocations:input_type -> chancery.v1.ListRevocationsRequest
+	78,  // 188: chancery.v1.Admin.ListServed:input_type -> chancery.v1.ListServedRequest
+	90,  // 189: chancery.v1.Admin.GetStatus:input_type -> chancery.v1.GetStatusRequest
+	59,  // 190: chancery.v1.Admin.ListReplicas:input_type -> chancery.v1.ListReplicasRequest
+	62,  // 191: chancery.v1.Admin.ForgetReplica:input_type -> chancery.v1.ForgetReplicaRequest
+	66,  // 192: chancery.v1.Admin.ExportState:input_type -> chancery.v1.ExportStateRequest
+	47,  // 193: chancery.v1.Admin.PlanRotation:input_type -> chancery.v1.StartRotationRequest
+	47,  // 194: chancery.v1.Admin.StartRotation:input_type -> chancery.v1.StartRotationRequest
+	50,  // 195: chancery.v1.Admin.GetRotation:input_type -> chancery.v1.GetRotationRequest
+	92,  // 196: chancery.v1.Admin.ListTrust:input_type -> chancery.v1.ListTrustRequest
+	96,  // 197: chancery.v1.Admin.ImportTrust:input_type -> chancery.v1.ImportTrustRequest
+	98,  // 198: chancery.v1.Admin.RefreshTrust:input_type -> chancery.v1.RefreshTrustRequest
+	100, // 199: chancery.v1.Admin.ShowNaming:input_type -> chancery.v1.ShowNamingRequest
+	104, // 200: chancery.v1.Admin.ListPolicies:input_type -> chancery.v1.ListPoliciesRequest
+	108, // 201: chancery.v1.Admin.ExportPolicies:input_type -> chancery.v1.ExportPoliciesRequest
+	51,  // 202: chancery.v1.Admin.ChangeRotation:input_type -> chancery.v1.ChangeRotationRequest
+	64,  // 203: chancery.v1.Sealing.ResealState:input_type -> chancery.v1.ResealStateRequest
+	37,  // 204: chancery.v1.Issuance.Issue:output_type -> chancery.v1.IssueResponse
+	21,  // 205: chancery.v1.Issuance.Sync:output_type -> chancery.v1.SyncUpdate
+	1,   // 206: chancery.v1.Issuance.GetBundle:output_type -> chancery.v1.SignedBundle
+	31,  // 207: chancery.v1.Mesh.GetMeshStatus:output_type -> chancery.v1.GetMeshStatusResponse
+	28,  // 208: chancery.v1.Mesh.ExplainRoute:output_type -> chancery.v1.ExplainRouteResponse
+	26,  // 209: chancery.v1.Mesh.GetExternalServices:output_type -> chancery.v1.GetExternalServicesResponse
+	86,  // 210: chancery.v1.Admin.GetAuthorities:output_type -> chancery.v1.GetAuthoritiesResponse
+	82,  // 211: chancery.v1.Admin.RequestIssuer:output_type -> chancery.v1.RequestIssuerResponse
+	84,  // 212: chancery.v1.Admin.ImportIssuer:output_type -> chancery.v1.ImportIssuerResponse
+	70,  // 213: chancery.v1.Admin.Revoke:output_type -> chancery.v1.RevokeResponse
+	74,  // 214: chancery.v1.Admin.Restore:output_type -> chancery.v1.RestoreResponse
+	76,  // 215: chancery.v1.Admin.ListRevocations:output_type -> chancery.v1.ListRevocationsResponse
+	79,  // 216: chancery.v1.Admin.ListServed:output_type -> chancery.v1.ListServedResponse
+	91,  // 217: chancery.v1.Admin.GetStatus:output_type -> chancery.v1.GetStatusResponse
+	60,  // 218: chancery.v1.Admin.ListReplicas:output_type -> chancery.v1.ListReplicasResponse
+	63,  // 219: chancery.v1.Admin.ForgetReplica:output_type -> chancery.v1.ForgetReplicaResponse
+	67,  // 220: chancery.v1.Admin.ExportState:output_type -> chancery.v1.ExportStateResponse
+	48,  // 221: chancery.v1.Admin.PlanRotation:output_type -> chancery.v1.PlanRotationResponse
+	52,  // 222: chancery.v1.Admin.StartRotation:output_type -> chancery.v1.RotationStatus
+	52,  // 223: chancery.v1.Admin.GetRotation:output_type -> chancery.v1.RotationStatus
+	93,  // 224: chancery.v1.Admin.ListTrust:output_type -> chancery.v1.ListTrustResponse
+	97,  // 225: chancery.v1.Admin.ImportTrust:output_type -> chancery.v1.ImportTrustResponse
+	99,  // 226: chancery.v1.Admin.RefreshTrust:output_type -> chancery.v1.RefreshTrustResponse
+	101, // 227: chancery.v1.Admin.ShowNaming:output_type -> chancery.v1.ShowNamingResponse
+	105, // 228: chancery.v1.Admin.ListPolicies:output_type -> chancery.v1.ListPoliciesResponse
+	112, // 229: chancery.v1.Admin.ExportPolicies:output_type -> chancery.v1.ExportPoliciesResponse
+	52,  // 230: chancery.v1.Admin.ChangeRotation:output_type -> chancery.v1.RotationStatus
+	65,  // 231: chancery.v1.Sealing.ResealState:output_type -> chancery.v1.ResealStateResponse
+	204, // [204:232] is the sub-list for method output_type
+	176, // [176:204] is the sub-list for method input_type
+	176, // [176:176] is the sub-list for extension type_name
+	176, // [176:176] is the sub-list for extension extendee
+	0,   // [0:176] is the sub-list for field type_name
 }
 
 func init() { file_chancery_proto_init() }
@@ -11907,21 +12316,22 @@ func file_chancery_proto_init() {
 	}
 	file_chancery_jwt_proto_init()
 	file_chancery_registration_proto_init()
-	file_chancery_proto_msgTypes[37].OneofWrappers = []any{
+	file_chancery_proto_msgTypes[2].OneofWrappers = []any{}
+	file_chancery_proto_msgTypes[38].OneofWrappers = []any{
 		(*Result_Certificate)(nil),
 		(*Result_Refusal)(nil),
 	}
-	file_chancery_proto_msgTypes[46].OneofWrappers = []any{}
-	file_chancery_proto_msgTypes[50].OneofWrappers = []any{}
-	file_chancery_proto_msgTypes[106].OneofWrappers = []any{}
-	file_chancery_proto_msgTypes[125].OneofWrappers = []any{}
+	file_chancery_proto_msgTypes[47].OneofWrappers = []any{}
+	file_chancery_proto_msgTypes[51].OneofWrappers = []any{}
+	file_chancery_proto_msgTypes[109].OneofWrappers = []any{}
+	file_chancery_proto_msgTypes[128].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_proto_rawDesc), len(file_chancery_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   133,
+			NumMessages:   136,
 			NumExtensions: 0,
 			NumServices:   4,
 		},

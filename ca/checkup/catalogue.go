@@ -382,7 +382,7 @@ var Catalogue = slices.Concat([]Entry{
 	{"rotation.failing", warns, "The leader cannot complete a rotation step, and retries every second.",
 		"Check the key store, the state and the audit log."},
 	{"rotation.overridden", warns,
-		"A gate was overridden. Lagging consumers may reject peers, or be rejected. Shown until the rotation " +
+		"A gate was overridden, or a consumer skipped. Lagging consumers may reject peers, or be rejected. Shown until the rotation " +
 			"finishes.",
 		"Watch the consumers that the gate named. Except after a compromise, `chancery rotate rollback` goes back."},
 

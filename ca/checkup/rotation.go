@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/rotation/wait"
 )
 
 // Rotation is a root or issuer rotation, or a migration, that is in progress.
@@ -112,6 +113,11 @@ func (s *State) judgeRotation() (all []Finding) {
 		all = append(all, Found("rotation.failing", Warning, subject, "is failing in phase %s: %s", r.Phase, r.Trouble))
 	}
 	for _, o := range r.Overrides {
+		if skip, is := wait.SkipOf(o.Gate); is {
+			all = append(all, Found("rotation.overridden", Warning, subject, "skips %s, by %s at %s: %s",
+				skip, o.Actor, stamp(o.Time), o.Because))
+			continue
+		}
 		all = append(all, Found("rotation.overridden", Warning, subject,
 			"passed gate %s of phase %s without its evidence, by %s at %s: %s", o.Gate, o.Phase, o.Actor,
 			stamp(o.Time), o.Because))

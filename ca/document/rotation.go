@@ -249,7 +249,9 @@ func (s *DomainState) Hurried() []string {
 
 func (s *DomainState) hurriedIssuers() []string {
 	switch r := s.Rotation; {
-	case r == nil || !r.Reason.Urgent() || r.PausedFor() != "":
+	case r == nil || r.PausedFor() != "":
+		return nil
+	case !r.Reason.Urgent() && !r.Back: // every way back is in a hurry
 		return nil
 	case r.Phase == PhaseReissue || r.Phase == PhaseIssue:
 		return s.Leaving()

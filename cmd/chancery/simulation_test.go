@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/chancery-project/chancery/internal/simulation"
+	"github.com/chancery-project/chancery/test/process"
 )
 
 // These tests are here because the simulation runs this package's commands. internal/simulation/README.md describes them.
@@ -33,6 +34,13 @@ func TestSimulationScripts(t *testing.T) {
 	simulation.Scripts(t, simulationDir)
 }
 
+func TestRotationsEndWhenPlanned(t *testing.T) {
+	if !process.Full() {
+		t.Skip("takes minutes; set CHANCERY_FULL=1")
+	}
+	simulation.Plans(t, 12)
+}
+
 // skipUnlessNamed keeps a plain `go test` of this package far from Go's default timeout.
 func skipUnlessNamed(t *testing.T) {
 	t.Helper()
@@ -53,7 +61,7 @@ var notSimulated = map[string]string{
 
 func TestSimulationRunsEveryCommand(t *testing.T) {
 	var ran []string
-	for _, name := range []string{"every-command", "every-fleet-command", "daily-work", "fixed/stolen-replica"} {
+	for _, name := range []string{"every-command", "every-fleet-command", "daily-work", "fixed/stolen-replica", "skips"} {
 		ran = append(ran, simulation.Replay(t, simulationDir+"/testdata/"+name+".sim").Commands...)
 	}
 	walk(newRoot(), func(cmd *cobra.Command) {

@@ -25,6 +25,7 @@ const (
 	maxName    = 200
 	maxWhy     = 300
 	maxDetails = 500
+	maxID      = 64
 )
 
 // Check validates an agent's report, which may be nil.
@@ -88,6 +89,8 @@ type report struct {
 	expiry         uint32            // of the last certificate that it holds
 	held           []leaf            // the last expiry for each issuer
 	pods           map[uint64]string // by issuer, one pod that holds an SVID from it
+
+	remainder *remainder // nil if single consumers cannot be skipped
 
 	details []detail // its consumers, for display
 	omitted int      // consumers that are not in details
@@ -263,6 +266,7 @@ func (s *Stream) newReport(m *chanceryv1.ConsumersState, now time.Time) report {
 			x.omittedDelivered++
 		}
 	}
+	x.remainder = s.remainderOf(m, len(x.details))
 	x.groups = groupsOf(m)
 	x.watched = programsOf(m, now)
 	return x
@@ -298,6 +302,7 @@ func (l *Ledger) addReport(e *entry, x report) error {
 			return fmt.Errorf("consumers: %d streams claim the same agent ID; each agent needs its own consumer table",
 				len(e.reports)+1)
 		}
+		x.remainder = nil
 		x.generation = min(x.generation, e.reports[i].generation)
 		x.held = append(x.held, leaf{issuer: 0, until: e.reports[i].lastExpiry(x.at)})
 		e.reports = slices.Delete(e.reports, i, i+1)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/board"
@@ -13,8 +14,8 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 )
 
-// detail is one consumer in an agent's report. It is used only to name what a gate waits for, and is stored in
-// snapshots.
+// detail is one consumer in an agent's report. It names what a gate waits for, and lets an admin skip it. Its
+// exported fields are stored in snapshots.
 type detail struct {
 	Name, Pod, Why string   `json:",omitempty"`
 	Generation     uint64   `json:",omitempty"`
@@ -25,6 +26,10 @@ type detail struct {
 	assurance   string // see syncwire.Proven
 	unconfirmed string // why it is merely delivered to, if the agent has said
 	verified    bool   // see isVerified
+
+	id, workload string
+	exited       bool
+	until        time.Time // when its SVIDs expire, if it is disconnected and its agent has said
 }
 
 // detailsOf returns up to limit consumers of a report, and the number of the others.
@@ -46,6 +51,10 @@ func detailsOf(m *chanceryv1.ConsumersState, limit int) (all []detail, omitted i
 			Name: shortenCopy(c.GetName(), maxName), Pod: shortenCopy(c.GetPod(), maxName),
 			Why: shortenCopy(c.GetWhy(), maxWhy), Generation: c.GetGeneration(), Disconnected: !c.GetConnected(),
 			Verifier: verifiers.Parse(c.GetVerifier()).ID(), assurance: syncwire.Delivered, verified: isVerified(c),
+			id: shortenCopy(c.GetId(), maxID), workload: shortenCopy(c.GetWorkload(), maxName), exited: c.GetExited(),
+		}
+		if c.GetUntil().IsValid() {
+			all[i].until = c.GetUntil().AsTime()
 		}
 		if a, why, _ := strings.Cut(c.GetAssurance(), ": "); a == syncwire.Proven || a == syncwire.Acknowledged {
 			all[i].assurance = a

@@ -19,6 +19,7 @@ import (
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/text"
+	"github.com/chancery-project/chancery/internal/rotation/wait"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -104,6 +105,7 @@ type Ledger struct {
 	running        func(Client) (running, known bool)   // see WatchPods
 	excluded       func(identity string, o Origin) bool // see WatchExclusions
 	removed        []uint64                             // see SetRemoved
+	skips          []wait.Skip                          // see SetSkips
 	siblingCRLs    string                               // see SetSiblingCRLs
 	nextBundleKey  string                               // see SetNextBundleKey
 	rootsVisible   func(Client) bool                    // see WatchRoots
@@ -146,6 +148,7 @@ type entry struct {
 	pod         uint64 // podKey of the consumer's pod; 0 if unknown
 	agent       bool
 	standIn     bool     // see followStandIn
+	skipped     bool     // only in a result of withoutSkipped
 	sharedTable bool     // at least two processes report under this agent ID
 	reports     []report // of an agent: one for each open stream, and the last of a closed one
 	// issued holds, oldest first, an agent's certificates that no report covers, or all that a client may still use.

@@ -21,6 +21,9 @@ func (l *Ledger) evaluate(e *entry, a target) verdict {
 		a.generation = 0
 	}
 	v := e.judge(&a, false)
+	if e.skipped {
+		return verdict{lastExpiry: v.lastExpiry, excluded: true}
+	}
 	l.prolong(e, &a, &v)
 	e.holdForPrograms(&a, &v)
 	if v.behind && !v.here {

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"slices"
 	"time"
+
+	"github.com/chancery-project/chancery/internal/rotation/wait"
 )
 
 // Holding is the last certificate of a client without a consumer table. It must not be changed.
@@ -41,6 +43,8 @@ type Laggard struct {
 	PodKey uint64
 	// Node is CLUSTER/NAME. Process names one consumer of an agent. Each may be empty.
 	Node, Machine, Process string
+
+	course *wait.Course
 }
 
 // String describes the laggard and its reason in one line.
@@ -67,6 +71,7 @@ func (l *Ledger) Laggards(now time.Time, limit int) (all []Laggard, omitted int)
 		s := &l.shards[i]
 		s.mu.Lock()
 		for consumer, e := range s.all {
+			e = l.withoutSkipped(consumer, e)
 			v := l.evaluate(e, a)
 			expired := int64(v.lastExpiry)*1000 <= a.now
 			switch {
@@ -124,21 +129,11 @@ func (e *entry) locate(whole Laggard) Laggard {
 
 // laggards returns one copy of whole for each lagging consumer that an agent has described, or else whole itself.
 func (e *entry) laggards(a *target, whole Laggard) (out []Laggard) {
-	whole = e.locate(whole)
+	whole = e.withCourse(e.locate(whole), a)
 	for i := range e.reports {
 		x := &e.reports[i]
 		for _, d := range x.lagging(a) {
-			one := whole
-			one.Process = d.Name
-			one.Why = d.Why
-			if d.Pod != "" {
-				one.Pod = d.Pod
-				one.PodKey = 0
-			}
-			if x.stream == nil {
-				one.Why = "its agent has been disconnected since " + formatMillis(max(x.at, x.closed))
-			}
-			out = append(out, one)
+			out = append(out, x.rowOf(d, whole))
 		}
 	}
 	if out == nil {

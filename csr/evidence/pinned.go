@@ -46,7 +46,7 @@ func newPinned(a *target, refused []*Client) *pinned {
 
 // add records a consumer that counts until the given time.
 func (p *pinned) add(e *entry, until uint32) {
-	if p.aim.from == "" || e.client == nil || !e.client.Exact || len(e.issued) == 0 {
+	if p.aim.from == "" || e.client == nil || !e.client.Exact || len(e.issued) == 0 || e.skipped {
 		return
 	}
 	switch key := e.client.nameKey(); {

@@ -11,6 +11,7 @@ import (
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/internal/api/syncwire"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
+	"github.com/chancery-project/chancery/internal/rotation/wait"
 )
 
 // This file has what agents have seen of their programs. A planned rotation waits for those that may reject the new
@@ -243,6 +244,7 @@ func (l *Ledger) Assurance(now time.Time, limit int) (proven, acknowledged int, 
 				default:
 					one := whole
 					one.Process = d.Name
+					one.course = &wait.Course{Workload: d.workload}
 					one.Why = cmp.Or(d.unconfirmed, d.Why, "nothing shows that it loads new roots")
 					one.Pod = cmp.Or(d.Pod, one.Pod)
 					add(one)

@@ -21,6 +21,8 @@ type target struct {
 	migrating  bool  // the bundle includes migration bundles
 	now        int64 // milliseconds
 
+	life time.Duration // see Config.Life
+
 	from       string // see document.Goal
 	pinnedOnly bool
 	gated      bool // a gate depends on the goal
@@ -34,6 +36,7 @@ func (l *Ledger) targetOf(g document.Goal, now time.Time) target {
 	if g.PinnedOnly {
 		return a
 	}
+	a.life = l.config.Life
 	a.planned = g.Planned
 	a.live = g.Live
 	a.awaitDelivered = g.Switching && l.config.AwaitDelivered
@@ -202,6 +205,7 @@ func (l *Ledger) scan(now time.Time) (out scanResult) {
 		s.mu.Lock()
 		for consumer, e := range s.all {
 			l.checkNewAgent(consumer, e, now)
+			e = l.withoutSkipped(consumer, e)
 			v := l.evaluate(e, a)
 			if failures := e.failures(); l.since != 0 && len(failures) > 0 && !l.isExcluded(e) {
 				failed.add(failures)
@@ -227,7 +231,7 @@ func (l *Ledger) scan(now time.Time) (out scanResult) {
 				if v.here {
 					out.awaited++
 				}
-			case !v.excluded: // another replica may know of a certificate that the exclusion does not cover
+			case !v.excluded || e.skipped: // another replica may know of a certificate that an exclusion does not cover
 				l.addIfSettled(&out, consumer, e)
 				l.settleStandIns(&out, e)
 			}
@@ -308,7 +312,7 @@ func (l *Ledger) addIfSettled(out *scanResult, consumer uint64, e *entry) {
 		return
 	}
 	switch proved, ask := e.confirmedAfter(l.window.confirmAfter(e, since)); {
-	case proved:
+	case proved || e.skipped:
 		out.Settled = append(out.Settled, consumer)
 	case ask:
 		out.needReports = true

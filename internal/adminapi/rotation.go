@@ -19,6 +19,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
 	"github.com/chancery-project/chancery/internal/lib/pki"
+	"github.com/chancery-project/chancery/internal/rotation/wait"
 	"github.com/chancery-project/chancery/rotate/staged"
 	"github.com/chancery-project/chancery/rotate/stages"
 )
@@ -83,9 +84,12 @@ func (d *Rotations) PlanRotation(
 	resp.Breaks = plan.Breaks
 	resp.NewRoot = plan.NewRoot
 	resp.Notes = append(resp.Notes, d.elsewhere(what.Kind, what.Reason)...)
+	resp.Busy = d.config.Manager.Status().Rotation != nil && what.Reason != document.ReasonCompromised
 	if !hasOwnRecord {
 		resp.Notes = append(resp.Notes, "this server has not written its status record yet, so the rotation may wait "+
 			"longer than shown; check `chancery status`, and plan again")
+	} else if m, ok := d.config.Manager.(*staged.Manager); ok {
+		resp.Prospect = describeProspect(m.Prospect(what))
 	}
 	for _, p := range plan.Phases {
 		resp.Phases = append(resp.Phases, &chanceryv1.PlannedPhase{
@@ -131,8 +135,10 @@ func (d *Rotations) StartRotation(
 	stolenRoot := what.Kind == document.KindRoot && what.Reason == document.ReasonCompromised
 	barsExternalRoot := stolenRoot && d.replica.ExternalRoot != nil && d.replica.ExternalRoot()
 	var harm []string
+	var prospect wait.Prospect
 	if m, ok := d.config.Manager.(*staged.Manager); ok {
 		harm = m.StartNotes(what)
+		prospect = m.Prospect(what)
 	}
 	if err := d.config.Manager.Start(ctx, actor, what); err != nil {
 		return nil, access.ChangeError(err, "chancery rotate status")
@@ -140,6 +146,9 @@ func (d *Rotations) StartRotation(
 	resp := d.Describe()
 	resp.Notes = append(d.elsewhere(what.Kind, what.Reason), d.problemNotes()...)
 	resp.Notes = append(resp.Notes, harm...)
+	if r := resp.GetRotation(); r.GetPhase() == string(document.PhasePrepare) { // only the request knows the successor
+		r.Prospect = describeProspect(prospect)
+	}
 	if barsExternalRoot {
 		resp.Notes = append(resp.Notes, "the external root counts as stolen, and can never return to this CA")
 	}
@@ -202,6 +211,15 @@ func (d *Rotations) ChangeRotation(
 			return nil, status.Errorf(codes.InvalidArgument, "the stolen issuer's certificate: %v", err)
 		}
 	}
+	var notes []string
+	if m, ok := d.config.Manager.(*staged.Manager); ok && (c.What == "rollback" || c.What == "undo") {
+		notes = m.RollbackNotes(ctx, c.Rotation)
+	}
+	if c.What == "skip" {
+		c.Gate = q.GetSkip()
+		notes = []string{fmt.Sprintf("the rotation no longer waits for %s. Whatever still uses such an SVID %s. All other "+
+			"consumers stay protected", wait.Skip(c.Gate), wait.SkipRisk)}
+	}
 	if err := d.config.Manager.Change(ctx, actor, c); err != nil {
 		return nil, access.ChangeError(err, "chancery rotate status")
 	}
@@ -220,6 +238,7 @@ func (d *Rotations) ChangeRotation(
 	if r := resp.GetRotation(); c.What == "rollback" && r.GetToDomain() != "" && !r.GetBack() {
 		resp.Notes = append(resp.Notes, r.GetToDomain()+" gets a new root, so replace every copy of its earlier one")
 	}
+	resp.Notes = append(notes, resp.Notes...)
 	return resp, nil
 }
 
@@ -274,7 +293,7 @@ func newRoot(q *chanceryv1.StartRotationRequest) (n staged.NewRoot, err error) {
 // RotationChanges are the changes that ChangeRotation accepts.
 var RotationChanges = []string{
 	"pause", "resume", "abort", "rollback", "override", "issue", "retire", "deadline", "undo", "commit", "readmit",
-	"stop-cross-certificate", "resume-cross-certificate",
+	"stop-cross-certificate", "resume-cross-certificate", "skip", "hurry",
 }
 
 // check verifies that the rotation and gate of a change exist. The manager checks again when it updates the document.
@@ -305,13 +324,13 @@ func (d *Rotations) check(q *chanceryv1.ChangeRotationRequest) error {
 			"rotation %.40q is not in progress; the current one is %s of the %s, in phase %s",
 			id, s.Rotation.ID, s.Rotation.Kind, s.Rotation.Phase)
 	}
-	if q.GetChange() != "override" && q.GetChange() != "retire" {
+	if !slices.Contains([]string{"override", "skip", "retire"}, q.GetChange()) {
 		return nil
 	}
 	if err := CheckBecause(q.GetBecause()); err != nil {
 		return status.Error(codes.InvalidArgument, err.Error())
 	}
-	if q.GetChange() == "retire" {
+	if q.GetChange() != "override" {
 		return nil
 	}
 	return checkGate(&s, q.GetGate())

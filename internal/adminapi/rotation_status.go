@@ -12,6 +12,8 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/api/syncwire"
 	"github.com/chancery-project/chancery/internal/lib/clock"
+	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/internal/rotation/wait"
 	"github.com/chancery-project/chancery/rotate/staged"
 	"github.com/chancery-project/chancery/rotate/stages"
 )
@@ -95,12 +97,13 @@ func (d *Rotations) current(s *staged.Status, now time.Time) *chanceryv1.Rotatio
 	}
 	out := describe(s.Rotation)
 	out.Trouble = s.Trouble
+	if m, ok := d.config.Manager.(*staged.Manager); ok {
+		out.Prospect = describeProspect(m.Remaining(s))
+	}
 	for _, g := range s.Gates {
 		one := &chanceryv1.Gate{
 			Name: g.Name, Passed: g.Passed, Overridden: g.Overridden, Have: g.Have, Want: g.Want, Waiting: g.Waiting,
-		}
-		if !g.Until.IsZero() {
-			one.Until = timestamppb.New(g.Until)
+			Waits: lists.Map(g.Waits(), describeWait), Until: optionalTime(g.Until),
 		}
 		out.Gates = append(out.Gates, one)
 	}
@@ -126,6 +129,23 @@ func (d *Rotations) current(s *staged.Status, now time.Time) *chanceryv1.Rotatio
 		}
 	}
 	return out
+}
+
+func describeWait(w wait.Wait) *chanceryv1.RotationWait {
+	return &chanceryv1.RotationWait{
+		Phase: w.Phase, Gate: w.Gate, Who: w.Who, Why: w.Why, Expected: optionalTime(w.Expected),
+		Until: optionalTime(w.Until), Command: w.Command, Consumer: w.Consumer, Lasts: durationpb.New(w.Lasts),
+	}
+}
+
+func describeProspect(p wait.Prospect) *chanceryv1.RotationProspect {
+	if len(p.Phases) == 0 {
+		return nil
+	}
+	return &chanceryv1.RotationProspect{
+		Time: timestamppb.Now(), Phases: p.Phases, Later: lists.Map(p.Later, describeWait), Step: durationpb.New(p.Step),
+		ReissueTime: durationpb.New(p.ReissueTime),
+	}
 }
 
 func describe(r *document.Rotation) *chanceryv1.Rotation {

@@ -2,11 +2,13 @@ package agent
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/hex"
 	"errors"
 	"slices"
 	"time"
 
+	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
@@ -138,7 +140,7 @@ func (k *IdentityManager) evidence() (*chanceryv1.ConsumersState, <-chan struct{
 		own = id.Bundle.Generation()
 	}
 	s := consumersState(k.config.Table, own)
-	addHeld(s, id, "")
+	addHeld(s, id, k.RenewsAt(), "")
 	s.Programs = k.programs.report(own)
 	return s, changed
 }
@@ -150,6 +152,7 @@ func consumersState(table *consumers.Table, own uint64) *chanceryv1.ConsumersSta
 	s := &chanceryv1.ConsumersState{Agent: known.Agent[:], Generation: own, Consumers: uint32(known.Consumers)}
 	s.StandIn = standIn
 	s.Unrecorded = unrecorded
+	s.OwnGeneration = &own
 	s.Verifier = verifiers.Self().ID()
 	if known.Consumers > 0 {
 		s.Generation = min(own, known.Generation)
@@ -164,17 +167,21 @@ func consumersState(table *consumers.Table, own uint64) *chanceryv1.ConsumersSta
 		s.Lagging = append(s.Lagging, &chanceryv1.LaggingConsumer{Name: l.Name, Generation: l.Generation, Why: l.Why})
 	}
 	for _, d := range known.Details {
-		s.Details = append(s.Details, &chanceryv1.ReportedConsumer{
+		c := &chanceryv1.ReportedConsumer{
 			Name: d.Name, Pod: d.Pod, Generation: d.Generation, Issuers: d.Issuers, Connected: d.Connected, Why: d.Why,
-			Verifier: d.Verifier, Assurance: d.Assurance,
-		})
+			Verifier: d.Verifier, Assurance: d.Assurance, Id: d.ID, Workload: d.Workload, Exited: d.Exited,
+		}
+		if !d.Connected {
+			c.Until = timestamppb.New(d.Until)
+		}
+		s.Details = append(s.Details, c)
 	}
 	s.Omitted = uint32(known.Omitted)
 	return s
 }
 
 // addHeld adds an SVID that the agent holds and could hand out at any time, unless it is revoked. id may be nil.
-func addHeld(s *chanceryv1.ConsumersState, id *trust.Identity, pod string) {
+func addHeld(s *chanceryv1.ConsumersState, id *trust.Identity, renewal time.Time, pod string) {
 	if id == nil || !time.Now().Before(id.NotAfter()) || id.Bundle.CRLs().Check(id.Leaf()) != nil {
 		return
 	}
@@ -187,9 +194,20 @@ func addHeld(s *chanceryv1.ConsumersState, id *trust.Identity, pod string) {
 	if at < 0 {
 		s.Held = append(s.Held, &chanceryv1.HeldIssuer{Issuer: issuer, Until: expiry, Pod: pod})
 		s.Held = s.Held[max(0, len(s.Held)-maxHeld):]
+		at = len(s.Held) - 1
 	} else if id.NotAfter().After(s.Held[at].GetUntil().AsTime()) {
 		s.Held[at].Until = expiry
 	}
+	next := timestamppb.New(cmp.Or(renewal, id.ReceivedAt))
+	own := cmp.Or(s.Held[at].Own, &chanceryv1.OwnSVIDs{FirstRenewal: next})
+	if next.AsTime().Before(own.FirstRenewal.AsTime()) {
+		own.FirstRenewal = next
+	}
+	if next.AsTime().After(own.LastRenewal.AsTime()) {
+		own.LastRenewal = next
+		own.Lifetime = durationpb.New(id.NotAfter().Sub(id.ReceivedAt))
+	}
+	s.Held[at].Own = own
 }
 
 // maxHeld is the limit of ConsumersState.held.

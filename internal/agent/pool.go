@@ -171,7 +171,7 @@ func (p *pool) evidence() (*chanceryv1.ConsumersState, <-chan struct{}) {
 		if m.kind == kindPod {
 			pod = m.name
 		}
-		addHeld(s, ids[i], pod)
+		addHeld(s, ids[i], m.RenewsAt(), pod)
 	}
 	s.Programs = p.config.programs.report(generation)
 	return s, changed

@@ -12,7 +12,7 @@ type extras struct {
 	*rand.Rand
 	active, programs bool
 	terms            termSteps
-	cross            *rand.Rand
+	cross, pace      *rand.Rand
 }
 
 func newExtras(seed uint64) extras {
@@ -20,6 +20,7 @@ func newExtras(seed uint64) extras {
 	n := r.IntN(6)
 	return extras{
 		Rand: r, active: n < 3, programs: n < 2, terms: newTermSteps(seed), cross: rand.New(rand.NewPCG(seed, 13)),
+		pace: rand.New(rand.NewPCG(seed, 97)),
 	}
 }
 
@@ -32,6 +33,9 @@ func (x extras) next(s *sim) []Step {
 	if (cross != nil || rotatesRoot) && x.cross.IntN(8) == 0 {
 		served := cross != nil && !cross.Stopped
 		steps = append(steps, Step{"cross", "main", map[bool]string{true: "stop", false: "resume"}[served]})
+	}
+	if status.Rotation != nil && x.pace.IntN(16) == 0 {
+		steps = append(steps, pick(x.pace, Step{"skip", "main-vm"}, Step{"hurry", "main"}))
 	}
 	return steps
 }

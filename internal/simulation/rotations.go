@@ -150,7 +150,7 @@ func (s *sim) control(c *site, done func(before, now rotation) bool, args ...str
 		r.code = max(r.code, exitFailed)
 		return r
 	}
-	if before.ToDomain != "" && args[0] != "deadline" && args[0] != "retire" {
+	if before.ToDomain != "" && !slices.Contains([]string{"deadline", "retire", "hurry"}, args[0]) {
 		group = []string{"trust", "migrate"}
 	}
 	ended := false
@@ -233,6 +233,25 @@ func (s *sim) override(c *site, _ []string) bool {
 	}, "override", name, "--because", "a test")
 	s.toldOfSkipping("override", c, r)
 	return r.stored()
+}
+
+// skip stops the wait for a machine.
+func (s *sim) skip(args []string) bool {
+	w := s.machineOf(args[0])
+	if w == nil {
+		return false
+	}
+	r := s.control(w.site, func(before, now rotation) bool {
+		skip := override{"skip machine " + args[0], "a test"}
+		return slices.Contains(now.Overrides, skip) && !slices.Contains(before.Overrides, skip)
+	}, "skip", "--machine", args[0], "--because", "a test")
+	s.toldOfSkipping("override", w.site, r)
+	return r.stored()
+}
+
+func (s *sim) hurry(c *site, _ []string) bool {
+	hurried := func(before, now rotation) bool { return now.Reason == "now" && before.Reason != "now" }
+	return s.control(c, hurried, "hurry").stored()
 }
 
 // replaceByConfig starts a root rotation with rotation.replace. Its arguments are further keys, as KEY:VALUE.

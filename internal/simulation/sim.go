@@ -31,6 +31,7 @@ type Job struct {
 
 // Result is the outcome of a Job.
 type Result struct {
+	Timings    []Timing  // of the steps as-planned
 	Script     string    // that repeats the run
 	Failures   []Failure // the first of each kind
 	Trace      string    // the steps, their commands, and what the checks saw

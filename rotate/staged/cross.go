@@ -132,27 +132,29 @@ func (m *Manager) crossNotes(doc *document.Document, q Asked, now time.Time) (no
 func (m *Manager) servingNotes(doc *document.Document, now time.Time) []string {
 	java := m.crossRejecters(doc, now)
 	if !m.config.Authority.ServesNewCross() {
-		return []string{fmt.Sprintf("a program that keeps the old root will reject its peers. `chancery rotate "+
-			"cross-certificate resume` rescues it, by adding a certificate from the old root to all SVIDs. That %s%s",
-			breaksJava, java)}
+		note := "a program that keeps the old root will reject its peers. `chancery rotate cross-certificate resume` rescues it"
+		if len(java) > 0 {
+			note += fmt.Sprintf(". That %s%s", breaksJava, java)
+		}
+		return []string{note}
 	}
-	notes := []string{
+	return []string{
 		"the old root cross-signs the new one, so a program that keeps the old root still accepts its peers. That " +
 			"does not help one that demands a CRL of every CA, or limits the chain's length, as nginx does by default. " +
 			"Istio's agents and ztunnel get the cross-certificate only from the phase retire on",
 		fmt.Sprintf("`rotation.crossSign: true` %s%s. To avoid that, first remove the key and restart the servers, "+
 			"or %s in the phase distribute", breaksJava, java, stopCross),
 	}
-	if len(java) > 0 && java[0].Rejects {
-		notes = append(notes, "gate verifiers would wait until the cross-certificate is stopped")
-	}
-	return notes
+}
+
+func (m *Manager) willServeCross(doc *document.Document, q Asked) bool {
+	return q.replacesRoot() && m.config.Authority.ServesNewCross() && m.checkCrossSign(doc, q) == nil
 }
 
 // StartNotes repeats the plan's warnings if a rotation will serve its cross-certificate. Call it before Start.
 func (m *Manager) StartNotes(q Asked) []string {
 	doc := m.config.Authority.Document()
-	if !q.replacesRoot() || !m.config.Authority.ServesNewCross() || m.checkCrossSign(doc, q) != nil {
+	if !m.willServeCross(doc, q) {
 		return nil
 	}
 	return m.servingNotes(doc, time.Now())

@@ -15,8 +15,9 @@ import (
 // This file names the consumers that a cross-certificate breaks, because they validate a chain exactly as it is sent.
 
 const (
-	breaksJava = "makes java-spiffe fail every handshake while the old root is not in the bundle"
-	stopCross  = "run `chancery rotate cross-certificate stop`"
+	breaksJava  = "makes java-spiffe fail every handshake while the old root is not in the bundle"
+	stopCommand = "chancery rotate cross-certificate stop"
+	stopCross   = "run `" + stopCommand + "`"
 )
 
 // rejecters are the consumers that run java-spiffe, followed by those that seem to.

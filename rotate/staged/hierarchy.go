@@ -2,7 +2,6 @@ package staged
 
 import (
 	"errors"
-	"fmt"
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
@@ -30,8 +29,8 @@ func (m *Manager) ReportForParent() document.Report {
 	return report
 }
 
-// downstreamNotes tells an admin which clusters a root rotation includes.
-func downstreamNotes(s *document.DomainState, now time.Time) (notes []string) {
+// downstreamWaits tells an admin which clusters a root rotation includes.
+func downstreamWaits(s *document.DomainState, now time.Time) (f foreseen) {
 	following := 0
 	for i := range s.Downstream {
 		x := &s.Downstream[i]
@@ -39,16 +38,19 @@ func downstreamNotes(s *document.DomainState, now time.Time) (notes []string) {
 			continue
 		}
 		following++
-		if now.Sub(x.Contact) > document.SilentAfter && len(notes) < maxNamed {
-			notes = append(notes, fmt.Sprintf("cluster %s is silent; gate %s waits for it until %s, unless you run "+
-				"`chancery downstream forget %[1]s`", s.DownstreamName(x), stages.GateIssuers, text.Time(x.Until)))
+		if now.Sub(x.Contact) > document.SilentAfter && len(f) < maxNamed {
+			w := f.add(document.PhaseDistribute, stages.GateIssuers, "cluster %s is silent; gate issuers waits for it until %s",
+				s.DownstreamName(x), text.Time(x.Until))
+			w.Who = "cluster " + s.DownstreamName(x)
+			w.Until = x.Until
+			w.Command = "chancery downstream forget " + s.DownstreamName(x)
 		}
 	}
-	if following == 0 {
-		return nil
+	if following > 0 {
+		f.add(document.PhaseRetire, stages.GateIssuers, "this includes %s; gate issuers waits for the gates of each",
+			human.Count(following, "downstream cluster"))
 	}
-	return append([]string{fmt.Sprintf("this includes %s; gate %s waits for the gates of each, which the estimates do "+
-		"not include", human.Count(following, "downstream cluster"), stages.GateIssuers)}, notes...)
+	return f
 }
 
 // checkLocalChange refuses the commands that would take a followed rotation out of step. Pause and override affect only

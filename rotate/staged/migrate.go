@@ -10,6 +10,7 @@ import (
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/internal/lib/pki/verifiers"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/rotate/stages"
 	"github.com/chancery-project/chancery/trust"
@@ -154,16 +155,17 @@ func (m *Manager) migrationNotes(doc *document.Document, to trust.Domain) (notes
 	from := doc.Present(m.config.Domain)
 	add := func(format string, args ...any) { notes = append(notes, fmt.Sprintf(format, args...)) }
 	add("before %s is issued: wherever spiffe://%s/... is matched exactly outside Chancery's policies (Envoy SAN "+
-		"matchers, policies that istiod enforces, go-spiffe programs), add spiffe://%s/...", to, from, to)
-	add("ztunnel accepts peers of its own trust domain only, and asks for identities by name. With ztunnel, start "+
-		"with `--share 0`. If istiod configures it, switch all workloads to %s at once (Istio's "+
-		"meshConfig.trustDomain). Then run `issue --share 100`, which switches the ztunnels that Chancery configures. "+
-		"The migration waits until each ztunnel holds the new names; it keeps asking for the old ones afterwards, and "+
-		"those refusals are harmless", to)
+		"matchers, other meshes' policies, go-spiffe programs), add spiffe://%s/...", to, from, to)
+	if m.serves(verifiers.Ztunnel) || len(doc.Of(m.config.Domain).Downstream) > 0 {
+		add("ztunnel accepts peers of its own trust domain only, and asks for identities by name. With ztunnel, start "+
+			"with `--share 0`. If istiod configures it, switch all workloads to %s at once (Istio's "+
+			"meshConfig.trustDomain). Then run `issue --share 100`, which switches the ztunnels that Chancery configures. "+
+			"The migration waits until each ztunnel holds the new names; it keeps asking for the old ones afterwards, and "+
+			"those refusals are harmless", to)
+	}
 	add("the Workload API lists the other trust domain's roots among the federated bundles, so clients that ignore " +
 		"those reject its peers, and no gate detects that. spiffe-helper does by default: set " +
 		"include_federated_domains = true first, or use `chancery svid watch --write DIR`")
-	add("service-account tokens, namespaces, service accounts and DNS names do not change")
 	if len(doc.Of(m.config.Domain).JWTKeys) > 0 {
 		add("the subjects of JWT-SVIDs change to spiffe://%s/...; first add them wherever a subject is matched, such "+
 			"as OpenBao's bound_subject, Kubernetes RBAC and cloud trust policies", to)

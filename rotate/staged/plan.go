@@ -11,6 +11,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/lib/pki/verifiers"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/rotate/stages"
@@ -64,7 +65,12 @@ func (m *Manager) Plan(q Asked) (Plan, error) {
 	p.Breaks = slices.Concat(p.Breaks, m.migrationBreaks(q.Migrate), m.crossBreaks(q))
 	extendPhase(p.Phases, document.PhaseDistribute, now, m.lostUntil())
 	extendPhase(p.Phases, document.PhaseDistribute, now, stages.StragglersUntil(doc, m.evidence(), now))
-	p.Notes = slices.Concat(p.Notes, m.lostNotes(q, now), m.keyTypeNotes(doc, q))
+	p.Notes = append(p.Notes, m.keyTypeNotes(doc, q)...)
+	for _, w := range m.Prospect(q).Later { // for callers that read only the notes
+		if w.Lasts == 0 {
+			p.Notes = append(p.Notes, w.Why)
+		}
+	}
 	m.planAlgorithms(&p, doc, q, now)
 	p.Notes = append(m.planNotes(doc, q, now), p.Notes...)
 	return p, nil
@@ -243,8 +249,7 @@ func (m *Manager) issuerPhases(reason document.Reason, now time.Time) []PlannedP
 // maxNamed bounds the names in a note.
 const maxNamed = 5
 
-// planNotes returns what an admin should know beforehand. Word a wait that the estimates omit as "gate NAME waits":
-// the verdict of `rotate plan` looks for that.
+// planNotes returns what an admin should know beforehand, apart from the waits.
 func (m *Manager) planNotes(doc *document.Document, q Asked, now time.Time) (notes []string) {
 	add := func(format string, args ...any) { notes = append(notes, fmt.Sprintf(format, args...)) }
 	kind := q.Kind
@@ -286,28 +291,13 @@ func (m *Manager) planNotes(doc *document.Document, q Asked, now time.Time) (not
 		if reason == document.ReasonCompromised {
 			deadline = "activate, when the server stops using the old root"
 		}
-		add("replace copies of roots.pem (serverRoots of new agents, CA_ROOT_CA of Istio's agents and ztunnel) after "+
-			"distribute begins and before %s. The rotation waits for clients that cannot renew. Running agents need "+
-			"no change", deadline)
-		if doc.Of(m.config.Domain).Followed != nil {
-			add("gate %s waits until `chancery spire share` has given SPIRE the new root; SPIRE's workloads keep "+
-				"trusting the old root until it expires, even if it is compromised", stages.GateSPIRE)
+		copies := "serverRoots of new agents"
+		if m.serves(verifiers.Istio) || m.serves(verifiers.Ztunnel) {
+			copies += ", CA_ROOT_CA of Istio's agents and ztunnel"
 		}
-		if m.config.Holders != nil {
-			add("every pod with a Linkerd proxy must restart twice, in distribute and in retire; gate %s names the "+
-				"pods and waits for them, which the estimates do not include", stages.GateRestarts)
-		}
+		add("replace any copies of roots.pem (%s) after distribute begins and before %s", copies, deadline)
 	}
-	if root, err := doc.Active(m.config.Domain, document.KindRoot); err == nil &&
-		(kind == document.KindRoot || reason == document.ReasonCompromised) {
-		notes = append(notes, downstreamNotes(doc.Of(m.config.Domain), now)...)
-		for _, x := range document.DownstreamUnder(doc.Of(m.config.Domain).Below, root.ID, now) {
-			add("downstream server %s has an issuer under this root and pins the root; gate %s waits until that "+
-				"issuer expires, at %s or later if it is renewed",
-				x.To, stages.GateIssuers, x.Until.UTC().Format(time.RFC3339))
-		}
-	}
-	if m.config.Blind != nil {
+	if m.config.Blind != nil && reason == document.ReasonCompromised {
 		if blind := m.config.Blind(); len(blind) > 0 {
 			named := strings.Join(blind[:min(len(blind), maxNamed)], "; ")
 			if len(blind) > maxNamed {
@@ -317,25 +307,16 @@ func (m *Manager) planNotes(doc *document.Document, q Asked, now time.Time) (not
 				"expires or its root is removed: %s", named)
 		}
 	}
-	return append(notes, m.silentReplicaNotes(doc, now)...)
+	return notes
 }
 
-// silentReplicaNotes names the replicas that would hold every gate.
-func (m *Manager) silentReplicaNotes(doc *document.Document, now time.Time) (notes []string) {
-	add := func(format string, args ...any) { notes = append(notes, fmt.Sprintf(format, args...)) }
-	lastSeen := map[string]time.Time{}
-	for _, n := range m.config.Notes() {
-		lastSeen[n.Replica] = n.Seen
+// serves reports whether any replica has a consumer that runs a program.
+func (m *Manager) serves(program string) bool {
+	runs := func(c board.VerifierCount) bool { return verifiers.Parse(c.Verifier).Program == program }
+	if m.config.Verifiers != nil && slices.ContainsFunc(m.config.Verifiers(time.Now()), runs) {
+		return true
 	}
-	for _, l := range doc.Live() {
-		switch at, ok := lastSeen[l.Replica]; {
-		case !ok:
-			add("replica %s has never reported; every gate waits for it, unless you run `chancery replica forget %s`",
-				l.Replica, l.Replica)
-		case now.Sub(at) > maxSilence:
-			add("replica %s last reported at %s; every gate waits for it, unless you run `chancery replica forget %s`",
-				l.Replica, at.UTC().Format(time.RFC3339), l.Replica)
-		}
-	}
-	return notes
+	return slices.ContainsFunc(m.config.Notes(), func(n board.Note) bool {
+		return slices.ContainsFunc(n.Evidence.Verifiers, runs)
+	})
 }

@@ -95,3 +95,29 @@ func (m *Manager) migrateBack(ctx context.Context, actor string, p *document.Pas
 		Migrate: &stages.Target{Domain: from, Share: stages.All},
 	}, nil)
 }
+
+// RollbackNotes says where a rollback of a rotation leads, and whom it may cut off. Call it before Change.
+func (m *Manager) RollbackNotes(ctx context.Context, id string) []string {
+	m.config.Authority.Follow(ctx)
+	doc := m.config.Authority.Document()
+	s := doc.Of(m.config.Domain)
+	r := s.Rotation
+	if lateRollback(s, id) != nil || r == nil {
+		return []string{"a program that has read its roots only once, since the old root was removed, will reject its " +
+			"peers until you restart it. " + m.dependents(doc, time.Now())}
+	}
+	isWayBack := r.Reason == document.ReasonUndo || isReverse(s, &document.PastRotation{Rotation: *r})
+	if r.Back != isWayBack {
+		return []string{"this has reversed the earlier rollback, so the rotation GOES FORWARD AGAIN, to issuer " +
+			r.FromIssuer + ". To go back after all, roll back once more"}
+	}
+	if !r.HasSigned() {
+		return nil
+	}
+	notes := []string{"agents replace the SVIDs that have moved at once. A second rollback would go forward again"}
+	if r.Kind == document.KindRoot {
+		notes = append(notes, "agents have served both roots throughout, so this cuts off only a program that you have "+
+			"changed to accept nothing but the new root or IDs")
+	}
+	return notes
+}

@@ -13,6 +13,7 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/notify"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
+	"github.com/chancery-project/chancery/internal/rotation/wait"
 	"github.com/chancery-project/chancery/rotate/stages"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -204,8 +205,8 @@ func (m *Manager) checkSupported(q Asked) error {
 // Change is an admin command for the rotation in progress.
 type Change struct {
 	What     string        // see ChangeRotationRequest in the API
-	Gate     string        // for override
-	Because  string        // for override, retire and readmit
+	Gate     string        // for override; for skip, a wait.Skip
+	Because  string        // for override, skip, retire and readmit
 	Rotation string        // the rotation's ID; empty for whichever is in progress
 	Deadline time.Duration // for deadline, counted from now
 	// For issue: see stages.Issue.
@@ -265,6 +266,10 @@ func (m *Manager) Change(ctx context.Context, actor string, c Change) error {
 			return stages.Rollback(d, td, actor, now)
 		case "override":
 			return stages.Override(d, td, document.Override{Gate: c.Gate, Because: c.Because, Actor: actor}, now)
+		case "skip":
+			return stages.Override(d, td, document.Override{Gate: wait.Skip(c.Gate).Gate(), Because: c.Because, Actor: actor}, now)
+		case "hurry":
+			return hurry(r)
 		case "retire":
 			return stages.Retire(d, td, actor, c.Because, now)
 		case "deadline":
@@ -276,7 +281,7 @@ func (m *Manager) Change(ctx context.Context, actor string, c Change) error {
 			return stages.Issue(d, td, actor, c.Share, c.Namespaces, now)
 		}
 		return fmt.Errorf("unknown change %.40q; use pause, resume, abort, rollback, retire, deadline, override, "+
-			"issue, undo, commit or readmit", c.What)
+			"skip, hurry, issue, undo, commit or readmit", c.What)
 	}
 	trial := doc.Clone()
 	if err := do(trial); err != nil {
@@ -289,6 +294,18 @@ func (m *Manager) Change(ctx context.Context, actor string, c Change) error {
 	}
 	c.Rotation = doc.Rotating(td).ID // apply it only to the rotation that is audited
 	return m.store(ctx, actor, c.auditDetail(doc.Rotating(td), trial.Rotating(td)), do)
+}
+
+// hurry makes a rotation continue as if it had started with --now.
+func hurry(r *document.Rotation) error {
+	switch {
+	case r.Reason.Urgent() || r.Back:
+		return fmt.Errorf("rotation %s already replaces certificates at once", r.ID)
+	case r.Reason == document.ReasonFiles:
+		return fmt.Errorf("rotation %s follows the plugged-in files, so it keeps its pace", r.ID)
+	}
+	r.Reason = document.ReasonNow
+	return nil
 }
 
 // store audits an admin's change, and then stores it.
@@ -312,6 +329,8 @@ func (c Change) auditDetail(before, after *document.Rotation) string {
 	switch c.What {
 	case "override":
 		return fmt.Sprintf("%s override: gate %s of rotation %s, because %q", command, c.Gate, c.Rotation, c.Because)
+	case "skip":
+		return fmt.Sprintf("%s skip: %s in rotation %s, because %q", command, wait.Skip(c.Gate), c.Rotation, c.Because)
 	case "retire":
 		return fmt.Sprintf("rotate retire: root %s is removed in phase %s of rotation %s, because %q", before.FromRoot,
 			before.Phase, c.Rotation, c.Because)

@@ -87,9 +87,6 @@ func (m *Manager) planAlgorithms(p *Plan, doc *document.Document, q Asked, now t
 		}
 	}
 	doubts := m.doubts(doc, added, now)
-	for _, d := range doubts {
-		add("gate %s would wait: %s", stages.GateVerifiers, d.Text)
-	}
 	if len(doubts) > 0 {
 		add("the estimates do not include that wait: upgrade those consumers, or check them and override the gate")
 	}

@@ -1,13 +1,10 @@
 package staged
 
 import (
-	"fmt"
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/lib/clock"
-	"github.com/chancery-project/chancery/internal/lib/text"
-	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/rotate/stages"
 )
 
@@ -40,21 +37,6 @@ func (m *Manager) extendPrepare(phases []PlannedPhase, r *document.Rotation) {
 	if r.Reason == document.ReasonCompromised { // the command that starts it reports a bound
 		extendPhase(phases, document.PhasePrepare, r.Since, r.Since.Add(propagationEstimate))
 	}
-}
-
-// lostNotes says how long a rotation waits for the consumers that a replica has lost track of.
-func (m *Manager) lostNotes(q Asked, now time.Time) []string {
-	until := m.lostUntil()
-	if !until.After(now) || q.Deadline > 0 {
-		return nil
-	}
-	note := fmt.Sprintf("a replica has no record of some of its consumers, as after the loss of the store, so the "+
-		"rotation waits %s for their certificates to expire, until %s",
-		human.Duration(until.Sub(now).Round(time.Second)), text.Time(until))
-	if q.Reason == document.ReasonCompromised {
-		note += ". The stolen root stays trusted for that long; --deadline shortens the wait"
-	}
-	return []string{note}
 }
 
 // fixedWait returns the latest fixed time that a gate waits for. The deadlines of lagging consumers are not fixed: they

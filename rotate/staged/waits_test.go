@@ -46,12 +46,12 @@ func TestCompromiseAfterALostStoreSaysHowLongItWaits(t *testing.T) {
 		return []board.Note{{Evidence: board.Evidence{Lost: now.Add(24 * time.Hour)}}}
 	}
 	q := Asked{Kind: document.KindRoot, Reason: document.ReasonCompromised}
-	if notes := m.lostNotes(q, now); len(notes) != 1 || !strings.Contains(notes[0], "--deadline") {
-		t.Errorf("the plan's notes: %q", notes)
+	if waits := m.replicaWaits(new(document.Document), q, now); len(waits) != 1 || !strings.Contains(waits[0].Why, "--deadline") {
+		t.Errorf("the plan's waits: %v", waits)
 	}
 	q.Deadline = time.Minute
-	if notes := m.lostNotes(q, now); len(notes) > 0 {
-		t.Errorf("with a deadline: %q", notes)
+	if waits := m.replicaWaits(new(document.Document), q, now); len(waits) > 0 {
+		t.Errorf("with a deadline: %v", waits)
 	}
 	phases := []PlannedPhase{{Phase: document.PhasePrepare}, {Phase: document.PhaseDistribute, Most: time.Hour}}
 	m.extendPrepare(phases, &document.Rotation{Reason: q.Reason, Phase: document.PhasePrepare, Since: now})

@@ -5,10 +5,12 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/lib/text"
+	"github.com/chancery-project/chancery/internal/rotation/wait"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -282,8 +284,8 @@ func dropSuccessor(s *document.DomainState) {
 }
 
 // Rollback makes the predecessor sign again, which is safe until retire because all consumers still trust it. The
-// rotation continues from activate with the two sides swapped, so the successor's certificates are replaced before its
-// root is removed. If the successor has not signed yet, Rollback is the same as Abort.
+// rotation continues from activate with the two sides swapped, so the successor's certificates are replaced at once,
+// before its root is removed. If the successor has not signed yet, Rollback is the same as Abort.
 func Rollback(d *document.Document, td trust.Domain, actor string, now time.Time) error {
 	s, r, err := currentRotation(d, td, actor)
 	if err != nil {
@@ -341,9 +343,6 @@ func turnBack(d *document.Document, s *document.DomainState, now time.Time) {
 	s.Activate(document.KindRoot, r.FromRoot, now)
 	s.Activate(document.KindIssuer, issuer.ID, now)
 	r.FromRoot, r.ToRoot, r.FromIssuer, r.ToIssuer, r.Back = r.ToRoot, r.FromRoot, r.ToIssuer, r.FromIssuer, !r.Back
-	if r.PausedFor() != "" && (r.Reason == document.ReasonAsked || r.Reason == document.ReasonPolicy) {
-		r.Reason = document.ReasonNow // the failures would otherwise last until the moved identities renew
-	}
 	r.Paused = nil
 	r.PausedBy = ""
 	r.Held = false
@@ -365,22 +364,32 @@ func checkUntainted(s *document.DomainState, root, issuer string) error {
 	return nil
 }
 
-// Override records an admin's decision to pass a gate of the current phase without evidence. See Risk.
+// Override records an admin's decision to pass a gate of the current phase without evidence; see Risk. It also
+// records a wait.Skip, which lasts for the rest of the rotation.
 func Override(d *document.Document, td trust.Domain, o document.Override, now time.Time) error {
 	_, r, err := currentRotation(d, td, o.Actor)
 	if err != nil {
 		return err
 	}
 	v := &view{d: d, r: r, now: now}
+	skips := wait.Skips(r)
+	skip, isSkip := wait.SkipOf(o.Gate)
 	switch {
 	case o.Because == "" || len(o.Because) > maxBecause:
 		return fmt.Errorf("the reason has %d bytes; it must have 1 to %d", len(o.Because), maxBecause)
+	case isSkip && !skip.Valid():
+		return fmt.Errorf("cannot skip %.100q; `%s status` prints the command for each consumer", skip, commandName(r))
+	case isSkip && slices.Contains(skips, skip):
+		return fmt.Errorf("rotation %s already skips %s", r.ID, skip)
+	case isSkip && len(skips) >= maxOverrides:
+		return fmt.Errorf("rotation %s has reached the limit of %d skips; override the gate instead", r.ID, len(skips))
+	case isSkip:
 	case Risk(r.Phase, o.Gate) == "":
 		return fmt.Errorf("phase %s has no gate %.40q that can be overridden", r.Phase, o.Gate)
 	case v.overridden(o.Gate):
 		return fmt.Errorf("gate %s is already overridden", o.Gate)
-	case len(r.Overrides) >= maxOverrides:
-		return fmt.Errorf("rotation %s has reached the limit of %d overrides", r.ID, len(r.Overrides))
+	case len(r.Overrides)-len(skips) >= maxOverrides:
+		return fmt.Errorf("rotation %s has reached the limit of %d overrides", r.ID, maxOverrides)
 	}
 	o.Phase = r.Phase
 	o.Time = v.overrideTime()

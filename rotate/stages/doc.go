@@ -108,9 +108,10 @@
 // The argument assumes that clocks differ by at most 5 s, that replicas and agents report honestly, and that readers
 // fetch the roots within Evidence.Floor. It does not cover consumers that an admin has evicted or revoked.
 //
-// Four things pass a gate without evidence, and so give up the first two invariants for lagging consumers. Each is
-// recorded as an override in the document: [Override], whose cost [Risk] describes; the deadline of a rotation for a
-// compromised key; [Retire]; and a rotation whose predecessor is about to expire or has lost its key.
+// Five things pass a gate without evidence, and so give up the first two invariants for lagging consumers. Each is
+// recorded as an override in the document: [Override], whose cost [Risk] describes; a skip, for the consumers that it
+// names; the deadline of a rotation for a compromised key; [Retire]; and a rotation whose predecessor is about to expire
+// or has lost its key.
 //
 // TestD2D4Exploration checks the invariants, and that rotations finish, in every reachable state of a small model with
 // crashes, pauses and admin commands. It has external roots, shared issuer keys, cross-certificates, compromises that

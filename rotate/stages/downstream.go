@@ -62,7 +62,8 @@ func ParentOf(d *document.Document, td trust.Domain) (*document.Parent, error) {
 				return o.Gate == document.OverrideAll
 			}),
 		}
-		if r.Reason == document.ReasonUndo { // clusters of earlier releases would not hurry for that reason
+		goesBack := r.Reason == document.ReasonUndo || (r.Back && !r.Reason.Urgent())
+		if goesBack { // a cluster that has to start its own way back would not hurry otherwise
 			p.Rotation.Reason = document.ReasonNow
 		}
 		if portion, has := r.Portion(); has {

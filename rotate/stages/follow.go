@@ -373,6 +373,12 @@ func (f *follower) keepInStep(r *document.Rotation) error {
 		return nil
 	}
 	f.followCompromise(r)
+	theirs := f.sameRotation(r.ToRoot)
+	parentHurries := theirs != nil && theirs.Reason == document.ReasonNow
+	if parentHurries && r.Reason == document.ReasonAsked && !r.Back {
+		r.Reason = document.ReasonNow
+		f.event("rotation %s replaces certificates at once, as the parent's does", r.ID)
+	}
 	return f.followPortion(r)
 }
 

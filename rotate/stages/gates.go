@@ -1,11 +1,9 @@
 package stages
 
 import (
-	"cmp"
 	"fmt"
 	"math"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/chancery-project/chancery/ca"
@@ -14,6 +12,7 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
+	"github.com/chancery-project/chancery/internal/rotation/wait"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -48,6 +47,9 @@ type Gate struct {
 	omitted    int       // lines that were left out of Waiting
 	rejected   bool      // see HoldsDeadline
 	responding bool      // it waits for a connected downstream server or sibling
+
+	waits    []wait.Wait
+	expected time.Time // when it should pass, if it has no Until
 }
 
 // Gates returns the gates of the current phase of a trust domain's rotation, or nil if none is in progress.
@@ -96,6 +98,7 @@ func (v *view) gates() []Gate {
 			g.Waiting = append(g.Waiting[:keep:keep], fmt.Sprintf("and %d more", len(g.Waiting)-keep+g.omitted))
 			g.omitted = 0
 		}
+		v.completeWaits(g)
 	}
 	return all
 }
@@ -120,6 +123,9 @@ func (v *view) lacksSuccessor() bool {
 // it fails.
 func (v *view) successor() Gate {
 	g := Gate{Name: GateSuccessor}
+	if v.r.Phase == document.PhasePrepare {
+		g.expected = v.promptly()
+	}
 	root := v.s.Get(document.KindRoot, v.r.ToRoot)
 	issuer := v.s.Successor()
 	external := v.s.ExternalSuccessor()
@@ -180,10 +186,9 @@ func (v *view) replicas() Gate {
 	for _, l := range v.d.Live() {
 		g.Want++
 		if n := v.record(l.Replica); n == nil {
-			g.Waiting = append(g.Waiting, fmt.Sprintf("replica %s has not reported its status yet", l.Replica))
+			g.add(v.forReplica(l.Replica, "has not reported its status yet"))
 		} else if n.Acknowledged < v.r.Version {
-			g.Waiting = append(g.Waiting, fmt.Sprintf("replica %s has document version %d; the phase began with %d",
-				l.Replica, n.Acknowledged, v.r.Version))
+			g.add(v.forReplica(l.Replica, "has document version %d; the phase began with %d", n.Acknowledged, v.r.Version))
 		} else {
 			g.Have++
 		}
@@ -197,192 +202,6 @@ func (v *view) replicas() Gate {
 // lag, and those that it serves later get what the phase requires. So such a record stays valid however old it is.
 func (v *view) coversPhase(n *board.Note) bool {
 	return n != nil && n.Acknowledged >= v.r.Version && n.Evidence.Goal.Equal(v.goal)
-}
-
-// consumers waits until every live replica has a record that covers the phase, and no such record lists a lagging
-// consumer. Records of dead replicas count too, because they stay valid. A consumer counts until the last certificate
-// that it may hold expires (decisions D1, D2).
-func (v *view) consumers() Gate {
-	g := Gate{Name: GateConsumers}
-	silent := false
-	for _, l := range v.d.Live() {
-		if n := v.record(l.Replica); !v.coversPhase(n) {
-			silent = true
-			g.Waiting = append(g.Waiting, fmt.Sprintf("replica %s has not reported its consumers yet", l.Replica))
-		} else {
-			g.Want += n.Evidence.Total
-		}
-	}
-	behind := v.lagging()
-	for _, b := range behind {
-		g.Until = clock.Later(g.Until, b.Until.Add(clockSkew))
-		if silent {
-			g.Until = time.Time{}
-		}
-	}
-	n := uint64(len(behind))
-	g.Want = max(g.Want, n)
-	g.Have = g.Want - n
-	why := v.laggingReasons()
-	lines := v.describeLagging(behind, why)
-	g.Waiting = append(g.Waiting, lines...)
-	g.omitted = len(behind) - len(lines)
-	renews := func(b board.Behind) bool { return v.keepsRenewing(b, why[b.Consumer]) }
-	unbounded := slices.ContainsFunc(lines, needsAction) || slices.ContainsFunc(behind, renews)
-	if unbounded {
-		g.Until = time.Time{}
-	}
-	g.Passed = !silent && n == 0 && len(v.d.Live()) > 0
-	for _, n := range v.phaseRecords() { // consumers that a replica cannot name count too (decision D2)
-		if until := n.Evidence.Lost.Add(clockSkew); !n.Evidence.Lost.IsZero() && v.now.Before(until) {
-			g.Passed = false
-			g.Waiting = append(g.Waiting, fmt.Sprintf(
-				"replica %s has lost track of some consumers, after a restart or because there are too many; they "+
-					"count until %s", n.Replica, text.Time(n.Evidence.Lost)))
-			if !silent && !unbounded {
-				g.Until = clock.Later(g.Until, until)
-			}
-		}
-	}
-	return g
-}
-
-// keepsRenewing reports whether a consumer's expiry does not bound the wait for it: its agent is connected, and renews
-// its certificates whether or not it ever takes the roots. Programs that have exited get no renewal.
-func (v *view) keepsRenewing(b board.Behind, reason string) bool {
-	return b.Here && v.goal.Generation > 0 && !strings.HasSuffix(reason, board.OnlyExited)
-}
-
-// lagging returns the consumers that have not reached the goal, sorted by ID: the union of the Behind sets of all
-// records that cover the phase, without expired consumers and those that a replica has settled. A consumer that is
-// connected to a live replica and reports itself as lagging cannot be settled, because that report is newer.
-func (v *view) lagging() []board.Behind {
-	var all []board.Behind
-	settled := map[uint64]bool{}
-	for _, n := range v.phaseRecords() {
-		live := v.isLive(n.Replica)
-		set := make([]board.Behind, 0, len(n.Evidence.Behind))
-		for _, b := range n.Evidence.Behind {
-			b.Here = b.Here && live
-			if v.now.Before(b.Until.Add(clockSkew)) {
-				set = append(set, b)
-			}
-		}
-		all = union(all, set)
-		for _, c := range n.Evidence.Settled {
-			settled[c] = true
-		}
-	}
-	return slices.DeleteFunc(all, func(b board.Behind) bool { return !b.Here && settled[b.Consumer] })
-}
-
-// union merges two sets that are sorted by consumer. A consumer that is in both counts until the later time.
-func union(a, b []board.Behind) []board.Behind {
-	if len(a) == 0 {
-		return b
-	}
-	out := make([]board.Behind, 0, len(a)+len(b))
-	for len(a) > 0 && len(b) > 0 {
-		x := a[0]
-		y := b[0]
-		switch {
-		case x.Consumer < y.Consumer:
-			out = append(out, x)
-			a = a[1:]
-		case x.Consumer > y.Consumer:
-			out = append(out, y)
-			b = b[1:]
-		default:
-			x.Until = clock.Later(x.Until, y.Until)
-			x.Here = x.Here || y.Here
-			out = append(out, x)
-			a = a[1:]
-			b = b[1:]
-		}
-	}
-	return append(append(out, a...), b...)
-}
-
-// selfReported reports whether a record lists a consumer as lagging based on the consumer's own report.
-func selfReported(n *board.Note, consumer uint64) bool {
-	i, found := slices.BinarySearchFunc(n.Evidence.Behind, consumer,
-		func(b board.Behind, c uint64) int { return cmp.Compare(b.Consumer, c) })
-	return found && n.Evidence.Behind[i].Here
-}
-
-func (v *view) isLive(replica string) bool {
-	return slices.ContainsFunc(v.d.Live(), func(l document.LogState) bool { return l.Replica == replica })
-}
-
-// phaseRecords returns the records that cover the phase, one for each live or dead replica in the document.
-func (v *view) phaseRecords() []*board.Note {
-	var all []*board.Note
-	names := map[string]bool{}
-	for _, l := range v.d.Logs {
-		if n := v.record(l.Replica); !names[l.Replica] && v.coversPhase(n) {
-			all = append(all, n)
-		}
-		names[l.Replica] = true
-	}
-	return all
-}
-
-// laggingReasons returns the name and the reason of each consumer that a record has in its sample.
-func (v *view) laggingReasons() map[uint64]string {
-	why := map[uint64]string{}
-	records := v.phaseRecords()
-	for _, n := range records {
-		for _, l := range n.Evidence.Sample {
-			// The consumer's own report overrides what another replica infers.
-			if selfReported(n, l.Consumer) ||
-				!slices.ContainsFunc(records, func(o *board.Note) bool { return selfReported(o, l.Consumer) }) {
-				why[l.Consumer] = fmt.Sprintf("%s: %s", l.Name, l.Why)
-			}
-		}
-	}
-	return why
-}
-
-// describeLagging returns one line each for at most maxWaiting lagging consumers, ordered by displayRank and expiry. It
-// does not sort or format the others, because it runs every second and there may be tens of thousands.
-func (v *view) describeLagging(behind []board.Behind, why map[uint64]string) []string {
-	order := func(a, b board.Behind) int {
-		return cmp.Or(cmp.Compare(displayRank(why[a.Consumer]), displayRank(why[b.Consumer])), a.Until.Compare(b.Until),
-			cmp.Compare(a.Consumer, b.Consumer))
-	}
-	var first []board.Behind // sorted by order
-	for _, b := range behind {
-		if len(first) == maxWaiting && order(b, first[maxWaiting-1]) > 0 {
-			continue
-		}
-		i, _ := slices.BinarySearchFunc(first, b, order)
-		first = slices.Insert(first[:min(len(first), maxWaiting-1)], min(i, maxWaiting-1), b)
-	}
-	var out []string
-	for _, b := range first {
-		name := why[b.Consumer]
-		if name == "" {
-			name = fmt.Sprintf("consumer %016x", b.Consumer)
-		}
-		if !needsAction(name) && !v.keepsRenewing(b, name) {
-			name = fmt.Sprintf("%s (waiting until %s at the latest)", name, text.Time(b.Until))
-		}
-		out = append(out, name)
-	}
-	return out
-}
-
-func needsAction(reason string) bool { return strings.Contains(reason, ": "+board.NeedsAction) }
-
-// displayRank orders consumers: those that need action, then those with a reason, then the rest.
-func displayRank(reason string) int {
-	switch {
-	case needsAction(reason):
-		return 0
-	case reason != "":
-		return 1
-	}
-	return 2
 }
 
 // readers gives readers that cannot acknowledge roots Evidence.Floor to fetch them. The wait starts at Rotation.Spread,
@@ -409,6 +228,9 @@ func (v *view) rootReaders() Gate {
 		g.Waiting = append(slices.Clone(v.e.Unpublished), fmt.Sprintf(
 			"readers of published roots need %s from when every replica has the roots and they are published",
 			human.Duration(v.e.Floor)))
+		if spread := v.promptly(); !spread.IsZero() {
+			g.expected = spread.Add(v.e.Floor + clockSkew)
+		}
 		return g
 	}
 	g.Until = v.r.Spread.Add(v.e.Floor + clockSkew)
@@ -530,6 +352,7 @@ func (v *view) wait() Gate {
 		g.Waiting = []string{"a server that was cut off may have signed under the old root until " + text.Time(g.Until)}
 		if v.now.Sub(v.r.Since) < deadGrace && v.stragglers().Name == "" { // healthy replicas report within seconds
 			g.Until = time.Time{}
+			g.expected = v.promptly()
 			g.Waiting = []string{"not every server has reported yet"}
 		}
 	}

@@ -61,7 +61,8 @@ func Presents(d *document.Document, td trust.Domain, e Evidence, now time.Time) 
 		return nil, 0
 	}
 	behind := v.lagging()
-	return v.describeLagging(behind, v.laggingReasons()), uint64(len(behind))
+	_, names = v.describeLagging(behind, v.laggingReasons())
+	return names, uint64(len(behind))
 }
 
 // newMigration validates a target, and returns the migration to it.

@@ -92,7 +92,7 @@ func TestAfterAPauseForFailures(t *testing.T) {
 	mustDo(Rollback(d, td, "admin", now))
 	if r := takeStep(d, failingSince(d, now), now); r.Paused != nil || r.Held {
 		t.Errorf("the failure stops the rollback: %+v", r)
-	} else if r.Reason != document.ReasonNow {
+	} else if r.Phase != document.PhaseReissue || len((&document.DomainState{Rotation: r, Authorities: d.Of(td).Authorities}).Hurried()) == 0 {
 		t.Errorf("the identities that have moved keep failing until they renew: %+v", r)
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/pki/verifiers"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
+	"github.com/chancery-project/chancery/internal/rotation/wait"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -271,7 +272,7 @@ func (v *view) verifiers() Gate {
 	g := Gate{Name: GateVerifiers, Have: total, Want: total}
 	for _, d := range doubts {
 		if d.Rejects || (!accepted && !d.onlyWarns) {
-			g.Waiting = append(g.Waiting, d.Text)
+			g.add(wait.Wait{Why: d.Text})
 			g.Have = g.Have - d.Count
 			g.rejected = g.rejected || d.Rejects
 		}
@@ -279,18 +280,27 @@ func (v *view) verifiers() Gate {
 	g.Passed = len(g.Waiting) == 0
 	ofCross, _ := v.doubts(needs&verifiers.CrossCertificate, v.coversPhase)
 	if len(ofCross) > 0 && ofCross[0].Rejects {
-		g.Waiting = append(g.Waiting, v.crossRemedy())
+		remedy := v.crossRemedy()
+		g.add(remedy)
+		for i := 0; needs == verifiers.CrossCertificate && i < len(g.waits); i++ { // they all end with it
+			g.waits[i].Expected = remedy.Expected
+			g.waits[i].Command = remedy.Command
+		}
 	}
 	return g
 }
 
 // crossRemedy says how the wait for a consumer that rejects the cross-certificate ends.
-func (v *view) crossRemedy() string {
+func (v *view) crossRemedy() wait.Wait {
+	w := wait.Wait{Who: "the cross-certificate"}
 	if c := v.s.NextCross(v.now); c.Stopped {
-		return "the cross-certificate: is stopped, and agents have until " + text.Time(c.Changed.Add(crossStopTime)) +
-			" to replace their SVIDs"
+		w.Expected = c.Changed.Add(crossStopTime)
+		w.Why = w.Who + ": is stopped, and agents have until " + text.Time(w.Expected) + " to replace their SVIDs"
+		return w
 	}
-	return "the cross-certificate: " + board.NeedsAction + "run `chancery rotate cross-certificate stop`"
+	w.Command = "chancery rotate cross-certificate stop"
+	w.Why = w.Who + ": " + board.NeedsAction + "run `" + w.Command + "`"
+	return w
 }
 
 // HoldsDeadline reports whether a gate waits for consumers that are known to reject the successor. A deadline does not

@@ -40,6 +40,12 @@ type Detail struct {
 	Why        string // set if it is lagging or disconnected
 	Verifier   string // its program; empty if that is unknown
 	Assurance  string // what shows that it uses new roots; see syncwire.Proven
+
+	ID       string    // the same for as long as the table has the consumer
+	Workload string    // its executable and identity
+	Exited   bool      // its process is gone, and was no writer of files
+	Until    time.Time // when its last SVID expires
+	count    int       // of the processes that it stands for
 }
 
 // Held is an issuer whose SVIDs consumers may still present.
@@ -78,6 +84,7 @@ func (t *Table) State(newest uint64) State {
 		s.Until = clock.Later(s.Until, until)
 		d := Detail{
 			Name: c.name(), Pod: c.Pod, Generation: generation, Connected: len(c.streams) > 0, Verifier: c.verifier,
+			ID: placeKey(c.writerKey(), c.For), Workload: c.workload(), Exited: t.hasExited(c), Until: until, count: n,
 		}
 		for _, key := range slices.Sorted(maps.Keys(issuers)) {
 			addHolders(held, key, issuers[key], n, c.Pod)
@@ -90,8 +97,11 @@ func (t *Table) State(newest uint64) State {
 		d.Assurance = t.assurance(c)
 		s.Details = append(s.Details, d)
 	}
+	s.Details = mergeExited(s.Details)
+	rank := map[bool]int{true: -1} // a server can skip only the first consumers
 	slices.SortFunc(s.Details, func(a, b Detail) int {
-		return cmp.Or(cmp.Compare(a.Generation, b.Generation), cmp.Compare(a.Name, b.Name), cmp.Compare(a.Why, b.Why))
+		return cmp.Or(cmp.Compare(a.Generation, b.Generation), cmp.Compare(rank[a.Exited], rank[b.Exited]),
+			cmp.Compare(a.Name, b.Name), cmp.Compare(a.Why, b.Why), cmp.Compare(a.ID, b.ID))
 	})
 	s.Omitted = max(0, len(s.Details)-maxDetails)
 	s.Details = s.Details[:len(s.Details)-s.Omitted]

@@ -30,7 +30,7 @@ import (
 // Limits of a table.
 const (
 	maxConsumers = 20000 // rows
-	maxApart     = 1000  // disconnected consumers; beyond this they are merged by user
+	maxApart     = 1000  // disconnected consumers; beyond this they are merged; see gather
 	maxSVIDs     = 64    // per consumer
 	maxContexts  = 1000  // per consumer
 	maxRejected  = 64    // per consumer
@@ -63,6 +63,7 @@ type SVID struct {
 	Issuer   []byte // subject key identifier
 	Serial   string // hex
 	NotAfter time.Time
+	Path     string // of its SPIFFE ID, for display
 }
 
 // Observed is the state of one stream.
@@ -118,6 +119,9 @@ type consumer struct {
 
 	verifier string // see SetVerifier
 
+	executable, path string // for display; unknown after a restart until it reconnects
+	exited           bool   // see hasExited
+
 	replaced time.Time // when another writer last wrote its directory; see Wrote
 }
 
@@ -162,6 +166,8 @@ func (t *Table) joinRow(r row, api string) *Stream {
 	}
 	s := &Stream{table: t, of: c}
 	if len(c.streams) == 0 {
+		c.executable = executableOf(r.PID)
+		c.exited = false
 		c.joined = time.Now()
 		for i := range c.Contexts {
 			c.Contexts[i].stray = c.joined
@@ -187,6 +193,7 @@ func (t *Table) enter(c *consumer, svids []SVID) (last uint64, _ error) {
 	if len(svids) > 0 && len(c.SVIDs) == 0 && t.count() >= maxConsumers {
 		return 0, fmt.Errorf("consumer table %s is full (%d rows)", t.file, maxConsumers)
 	}
+	c.path = svids[0].Path
 	for _, v := range svids {
 		if i := c.find(v.Name, v.Version); i >= 0 {
 			last = max(last, c.SVIDs[i].number)
@@ -496,6 +503,10 @@ func (t *Table) prune(now moment) {
 			changed = true
 		} else {
 			apart++
+			if !c.exited && socket.Exited(c.PID, c.Start) {
+				c.exited = true
+				t.tell()
+			}
 		}
 	}
 	if apart > maxApart {
@@ -505,28 +516,6 @@ func (t *Table) prune(now moment) {
 	if changed {
 		t.dirty = true
 		t.tell()
-	}
-}
-
-// gather merges disconnected consumers by user. One that reconnects gets a new row. mu is held.
-func (t *Table) gather() {
-	byUser := map[uint32]*consumer{}
-	all := t.gone
-	for p, c := range t.live {
-		if len(c.streams) == 0 {
-			all = append(all, c)
-			delete(t.live, p)
-		}
-	}
-	t.gone = nil
-	for _, c := range all {
-		sum := byUser[c.UID]
-		if sum == nil {
-			sum = &consumer{row: row{UID: c.UID, API: "several", Contexts: []trusts{{Generation: c.generation()}}}}
-			byUser[c.UID] = sum
-			t.gone = append(t.gone, sum)
-		}
-		sum.merge(&c.row)
 	}
 }
 

@@ -406,7 +406,7 @@ func TestD1ManyThatCameAndWent(t *testing.T) {
 	defer remove()
 	end := time.Now()
 	for i := range maxApart + 10 {
-		s := table.Join(Process{uint32(i % 2), int32(i), 1}, "workload_x509_svid")
+		s := table.Join(Process{uint32(i % 2), noProcess + int32(i), 1}, "workload_x509_svid")
 		v := svid("x", "v", time.Hour+time.Duration(i)*time.Second)
 		end = v.NotAfter
 		hand(t, s, v)
@@ -414,8 +414,8 @@ func TestD1ManyThatCameAndWent(t *testing.T) {
 		s.Leave()
 	}
 	table.look(table.now(), time.Hour)
-	if n := table.count(); n != 2 {
-		t.Errorf("%d rows", n)
+	if n := table.count(); n != 2*5 {
+		t.Errorf("%d rows; want one for each user and generation", n)
 	}
 	s := table.State(9)
 	if s.Consumers != maxApart+10 || s.Generation != 3 || !s.Until.Equal(end) || len(s.Held) != 1 || s.Held[0].Consumers != maxApart+10 {

@@ -33,23 +33,18 @@ type rootUseJSON struct {
 
 // askAssurance asks each replica that the address reaches.
 func (c *Asker) askAssurance(ctx context.Context) *assuranceJSON {
-	var answers []*inspectionv1.ListLaggingResponse
-	address, err := c.server.Path(ctx)
-	if err == nil {
-		answers, err = askLagging(ctx, address, &inspectionv1.ListLaggingRequest{Assurance: true})
-	}
-	listed := mergeLagging(answers, 0)
+	all := c.list(ctx, &inspectionv1.ListLaggingRequest{Assurance: true})
+	listed := all.json(0)
 	a := &assuranceJSON{Delivered: uint64(len(listed.Consumers)) + listed.Unlisted, DeliveredTo: listed.Consumers}
-	for _, x := range answers {
+	for _, x := range all.answers {
 		a.Proven += x.GetAssurance().GetProven()
 		a.Acknowledged += x.GetAssurance().GetAcknowledged()
 		if u := x.GetAssurance().GetRootUse(); u != nil {
 			a.RootUse = &rootUseJSON{u.GetUnverified(), u.GetStale(), u.GetUnknownReplicas()}
 		}
 	}
-	if err != nil {
-		a.Errors = strings.Split(err.Error(), "\n")
-	} else if !allAnswered(answers) {
+	a.Errors = all.errors
+	if a.Errors == nil && !all.AllAnswered {
 		a.Errors = []string{"the command did not reach every replica"}
 	}
 	return a
@@ -83,14 +78,14 @@ func (a *assuranceJSON) unverified() (l lines) {
 	return l
 }
 
-// lines prints the counts, and names the last group. a may be nil.
-func (a *assuranceJSON) lines() (l lines) {
+// lines prints the counts, and names some of the last group. a may be nil.
+func (a *assuranceJSON) lines(most int) (l lines) {
 	if a == nil {
 		return nil
 	}
 	l.add("Consumers: %d proven by a probe, %d acknowledged, %d only delivered.",
 		a.Proven, a.Acknowledged, a.Delivered)
-	shown := a.DeliveredTo[:min(len(a.DeliveredTo), maxDelivered)]
+	shown := a.DeliveredTo[:min(len(a.DeliveredTo), most)]
 	for _, x := range shown {
 		l.add("    - %s", x)
 	}
@@ -100,7 +95,7 @@ func (a *assuranceJSON) lines() (l lines) {
 	if more := a.Delivered - a.OwnIDOnly - uint64(len(shown)); more > 0 {
 		l.add("    - and %d more; `-o json` lists up to 1,000 from each replica", more)
 	}
-	if a.Delivered > 0 {
+	if a.Delivered > 0 && most == maxDelivered {
 		l.add("    One of these that does not load new roots may reject its peers; see docs/reference/programs.md.")
 	}
 	for _, err := range a.Errors {

@@ -25,6 +25,7 @@ type Asker struct {
 	name   string // the parent command, such as "rotate"
 	server admin.Flags
 	format string
+	phases bool // a plan shows them in full
 }
 
 // NewAsker returns an Asker for a subcommand of `chancery NAME`. dev is the admin socket of `chancery dev`.
@@ -34,6 +35,9 @@ func NewAsker(name, dev string) *Asker { return &Asker{name: name, server: admin
 func (c *Asker) Add(cmd *cobra.Command, formats string) {
 	c.server.Add(cmd)
 	cmd.Flags().StringVarP(&c.format, "output", "o", "text", formats)
+	if cmd.Name() == "plan" {
+		cmd.Flags().BoolVar(&c.phases, "phases", false, "also show each phase and every wait")
+	}
 }
 
 // Ask calls the server, and prefixes errors with the subcommand's name.
@@ -63,7 +67,14 @@ func (c *Asker) Plan(cmd *cobra.Command, q *chanceryv1.StartRotationRequest) err
 		consumers.Delivered += consumers.Proven
 		consumers.Proven = 0
 	}
-	return printPlan(cmd.OutOrStdout(), c.format, c.server.Again(), q, resp, consumers)
+	p := planOf(q, resp, c.listAll(cmd.Context(), resp.GetFromRoot()).Consumers)
+	if p.Kind == "root" {
+		p.Consumers = consumers
+	}
+	if c.format == "json" {
+		return process.WriteJSON(cmd.OutOrStdout(), p)
+	}
+	return planLines(q, &p, consumers, c.server.Again(), c.phases).print(cmd.OutOrStdout())
 }
 
 // Start starts a rotation and prints the result.
@@ -81,7 +92,8 @@ func (c *Asker) Start(cmd *cobra.Command, q *chanceryv1.StartRotationRequest) er
 	if err != nil {
 		return err
 	}
-	if err := printChanged(cmd.OutOrStdout(), c.format, c.server.Again(), "started", resp); err != nil {
+	s := c.withConsumers(cmd.Context(), resp)
+	if err := printChanged(cmd.OutOrStdout(), c.format, c.server.Again(), "started", s); err != nil {
 		return err
 	}
 	if r := resp.GetRotation(); q.GetDeadline() != nil && r != nil && r.GetDeadline() == nil {
@@ -104,7 +116,7 @@ func Command(dev string) *cobra.Command {
 	ask := func() *Asker { return NewAsker("rotate", dev) }
 	cmd.AddCommand(planCommand(ask()), startCommand(ask()), statusCommand(ask()), OverrideCommand(ask()),
 		deadlineCommand(ask()), retireCommand(ask()), readmitCommand(ask()), IssueCommand(ask(), "rotation", "the new root"))
-	cmd.AddCommand(crossCommand(ask))
+	cmd.AddCommand(crossCommand(ask), ask().SkipCommand())
 	for _, c := range changes {
 		cmd.AddCommand(ChangeCommand(ask(), c.name, c.short, c.long))
 	}
@@ -172,8 +184,8 @@ func planCommand(c *Asker) *cobra.Command {
 			"-c FILE|--admin ADDRESS",
 		Short: "Show what a rotation would do, and how long it may take",
 		Args:  cli.NoArgs,
-		Long: "Prints a verdict, the expected time and who is at risk. It then lists the phases, what each waits for,\n" +
-			"and how long it may take with the current lifetimes. It changes nothing.",
+		Long: "Prints a verdict, the expected time with and without --now, who is at risk, and the longest waits.\n" +
+			"It changes nothing.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			q, err := w.request()
 			if err != nil {
@@ -222,6 +234,8 @@ var changes = []struct{ name, short, long string }{
 		"Resumes a paused rotation. Gates that passed during the pause take effect at once. If failures have paused " +
 			"it, those\n" +
 			"that still last are accepted, and only new ones pause it again."},
+	{"hurry", "Replace the remaining certificates at once",
+		"Continues the rotation or migration as if it had started with --now. All gates still apply."},
 	{"abort", "Cancel a rotation before its successor signs",
 		"Cancels a rotation in phase prepare or distribute, and removes the successor.\n" +
 			"In later phases, use `chancery rotate rollback`. After a restore, the successor may have signed since the\n" +
@@ -231,6 +245,7 @@ var changes = []struct{ name, short, long string }{
 			"default.\n" +
 			"A successor that has signed is removed with the usual gates. After a migration, this starts the reverse " +
 			"one.\n" +
+			"Agents replace the SVIDs that have moved at once. A second rollback goes forward again.\n" +
 			"It never returns to a tainted key."},
 	{"undo", "Return to the previous root, even after its rotation has finished",
 		"Rotates back to the root that the last planned rotation removed, with the usual gates and as fast as " +
@@ -287,7 +302,12 @@ func (c *Asker) checkKind(x *chanceryv1.Rotation) error {
 // Change applies a change to the current rotation and prints the result. The request names the rotation's ID, so it
 // cannot affect another one that starts meanwhile.
 func (c *Asker) Change(cmd *cobra.Command, q *chanceryv1.ChangeRotationRequest) error {
+	return c.change(cmd, q, nil)
+}
+
+func (c *Asker) change(cmd *cobra.Command, q *chanceryv1.ChangeRotationRequest, notes []string) error {
 	var resp *chanceryv1.RotationStatus
+	action := q.GetChange()
 	err := c.Ask(cmd.Context(), q.GetChange(), func(ctx context.Context, a chanceryv1.AdminClient) (err error) {
 		if resp, err = a.GetRotation(ctx, new(chanceryv1.GetRotationRequest)); err != nil {
 			return err
@@ -302,18 +322,22 @@ func (c *Asker) Change(cmd *cobra.Command, q *chanceryv1.ChangeRotationRequest) 
 			q.Rotation = resp.GetRotation().GetId() // if there is none, the server returns the error
 		}
 		resp, err = a.ChangeRotation(ctx, q)
+		if r := resp.GetRotation(); action == "rollback" && r.GetId() == q.Rotation && !r.GetBack() {
+			action = forward
+		}
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	return printChanged(cmd.OutOrStdout(), c.format, c.server.Again(), q.GetChange(), resp)
+	resp.Notes = append(resp.Notes, notes...)
+	return printChanged(cmd.OutOrStdout(), c.format, c.server.Again(), action, c.withConsumers(cmd.Context(), resp))
 }
 
 func statusCommand(c *Asker) *cobra.Command {
 	return StatusCommand(c, "Show the current rotation and what it waits for",
-		"Prints the phase of the current rotation, every consumer that it waits for, and when it finishes at the "+
-			"latest. If none\n"+
+		"Prints the phase of the current rotation, every consumer that it waits for, and when it should "+
+			"finish. If none\n"+
 			"is in progress, prints the outcomes of the last ones.\n"+
 			"\n"+
 			"With -w it watches until the rotation finishes: with progress bars on a terminal, otherwise as one line "+

@@ -12,7 +12,7 @@ func TestStartSaysHowLongACompromiseWaits(t *testing.T) {
 	status.Rotation.TrustedUntil = at(25 * time.Hour)
 	printed := func() string {
 		var out strings.Builder
-		if err := printChanged(&out, "text", "", "started", status); err != nil {
+		if err := printChanged(&out, "text", "", "started", statusOf(status)); err != nil {
 			t.Fatal(err)
 		}
 		return out.String()

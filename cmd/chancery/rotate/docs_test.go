@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/rotation/wait"
 	"github.com/chancery-project/chancery/rotate/stages"
 )
 
@@ -70,10 +71,10 @@ func TestD3GatesAreDocumented(t *testing.T) {
 func TestFieldsAreDocumented(t *testing.T) {
 	_, section, _ := strings.Cut(page(t), "\n## JSON\n")
 	for _, v := range []any{statusJSON{}, rotationJSON{}, gateJSON{}, overrideJSON{}, planJSON{}, phaseJSON{},
-		laggingJSON{}, laggardJSON{}} {
+		laggingJSON{}, laggardJSON{}, wait.Wait{}} {
 		for f := range reflect.TypeOf(v).Fields() {
 			name, _, _ := strings.Cut(f.Tag.Get("json"), ",")
-			if !strings.Contains(section, "`"+name+"`") && !strings.Contains(section, "."+name+"`") {
+			if f.IsExported() && name != "-" && !strings.Contains(section, "`"+name+"`") && !strings.Contains(section, "."+name+"`") {
 				t.Errorf("field %s of %T is not there", name, v)
 			}
 		}

@@ -7,7 +7,9 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca/document"
 	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
+	"github.com/chancery-project/chancery/internal/rotation/outlook"
 )
 
 // The output of -o json, which docs/reference/rotation-details.md documents. Fields are added, never changed.
@@ -29,6 +31,8 @@ type statusJSON struct {
 
 	Clusters      []adminstatus.Cluster `json:"clusters,omitempty"`
 	ClustersError string                `json:"clustersError,omitempty"`
+
+	listed listing
 }
 
 // undoJSON is the old root that the servers have kept.
@@ -64,6 +68,8 @@ type rotationJSON struct {
 	Phase         string         `json:"phase"`
 	Since         time.Time      `json:"phaseSince"`
 	PhaseEstimate *float64       `json:"phaseEstimateSeconds,omitempty"`
+	Expected      time.Time      `json:"expectedEnd,omitzero"`
+	Waits         []outlook.Wait `json:"waits,omitzero"`
 	Latest        *time.Time     `json:"latestEnd,omitempty"`
 	Deadline      *time.Time     `json:"deadline,omitempty"`
 	TrustedUntil  *time.Time     `json:"trustedUntil,omitempty"`
@@ -112,6 +118,16 @@ type planJSON struct {
 	Notes      []string       `json:"notes"`
 	Breaks     []string       `json:"breaks,omitempty"`
 	Consumers  *assuranceJSON `json:"consumers,omitempty"`
+
+	Expected    float64        `json:"expectedSeconds"`
+	WithNow     float64        `json:"expectedSecondsWithNow"`
+	WithoutNow  float64        `json:"expectedSecondsWithoutNow"`
+	Predictable bool           `json:"predictable"`
+	Waits       []outlook.Wait `json:"waits"`
+
+	now      time.Time // the server's
+	busy     bool      // another rotation has to finish first
+	foreseen bool      // all replicas have said what they would wait for
 }
 
 // phaseJSON is a phase of a plan.
@@ -123,11 +139,18 @@ type phaseJSON struct {
 	Most     float64  `json:"mostSeconds"`
 }
 
-func statusOf(r *chanceryv1.RotationStatus) statusJSON {
+func statusOf(r *chanceryv1.RotationStatus) statusJSON { return statusWith(r, listing{}) }
+
+func statusWith(r *chanceryv1.RotationStatus, listed listing) statusJSON {
 	s := statusJSON{TrustDomain: r.GetTrustDomain(), Time: r.GetTime().AsTime(), Version: r.GetVersion(),
-		Past: []rotationJSON{}, Notes: r.GetNotes()}
+		Past: []rotationJSON{}, Notes: r.GetNotes(), listed: listed}
 	if x := r.GetRotation(); x != nil {
 		s.Rotation = new(rotationOf(x))
+		o := outlook.OfRotation(x, listed.Consumers, s.Time)
+		s.Rotation.Waits = o.Waits
+		if o.Predictable {
+			s.Rotation.Expected = o.End.Round(time.Second)
+		}
 	}
 	for _, x := range r.GetPast() {
 		s.Past = append(s.Past, rotationOf(x))
@@ -172,7 +195,7 @@ func rotationOf(x *chanceryv1.Rotation) rotationJSON {
 	return r
 }
 
-func planOf(q *chanceryv1.StartRotationRequest, r *chanceryv1.PlanRotationResponse) planJSON {
+func planOf(q *chanceryv1.StartRotationRequest, r *chanceryv1.PlanRotationResponse, c outlook.Consumers) planJSON {
 	p := planJSON{Kind: q.GetKind(), Reason: q.GetReason(), ToDomain: q.GetToDomain(), FromRoot: r.GetFromRoot(),
 		FromIssuer: r.GetFromIssuer(), NewRoot: r.GetNewRoot(), Phases: []phaseJSON{}, Notes: orEmpty(r.GetNotes())}
 	p.Reason = cmp.Or(p.Reason, "asked")
@@ -186,7 +209,34 @@ func planOf(q *chanceryv1.StartRotationRequest, r *chanceryv1.PlanRotationRespon
 		p.Least = p.Least + one.Least
 		p.Most = p.Most + one.Most
 	}
+	p.Breaks = r.GetBreaks()
+	p.busy = r.GetBusy()
+	p.foresee(r.GetProspect(), c)
 	return p
+}
+
+// foresee adds the waits and the expected times, and makes the bounds agree with them.
+func (p *planJSON) foresee(prospect *chanceryv1.RotationProspect, c outlook.Consumers) {
+	p.now = prospect.GetTime().AsTime()
+	p.foreseen = prospect != nil && c.Foreseen
+	left := func(t time.Time) float64 { return t.Sub(p.now).Round(time.Second).Seconds() }
+	o := outlook.OfPlan(prospect, c, false)
+	hurried := outlook.OfPlan(prospect, c, true)
+	p.WithoutNow = left(o.End)
+	p.WithNow = left(hurried.End)
+	if document.Reason(p.Reason).Urgent() {
+		o = hurried
+	}
+	p.Expected = left(o.End)
+	p.Predictable = o.Predictable
+	p.Waits = o.Waits
+	if p.foreseen {
+		p.Least = min(p.Least, p.Expected)
+		p.Most = max(p.Most, p.Expected)
+	}
+	for _, w := range o.Waits {
+		p.Least = max(p.Least, left(w.Until))
+	}
 }
 
 func secondsOf(d *durationpb.Duration) float64 { return d.AsDuration().Seconds() }

@@ -1,7 +1,6 @@
 package rotate
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,16 +8,15 @@ import (
 	"strings"
 	"time"
 
+	"github.com/chancery-project/chancery/api/chanceryv1"
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
+	"github.com/chancery-project/chancery/internal/rotation/outlook"
 	"github.com/chancery-project/chancery/rotate/stages"
 )
 
-const (
-	maxLagging = 100_000
-	// laggingTimeout keeps an unreachable replica from delaying the answer of the others for long.
-	laggingTimeout = 10 * time.Second
-)
+// laggingTimeout keeps an unreachable replica from delaying the answer of the others for long.
+const laggingTimeout = 10 * time.Second
 
 // laggingJSON lists the consumers that the gate consumers or verifiers waits for.
 type laggingJSON struct {
@@ -38,56 +36,62 @@ type laggardJSON struct {
 	Why       string    `json:"why"`
 	Connected bool      `json:"agentConnected"`
 	Until     time.Time `json:"until"`
+
+	who string
 }
 
-// String names the laggard by node and pod, or by machine.
-func (l laggardJSON) String() string {
-	var names []string
-	switch {
-	case l.Process == "":
-		names = append(names, l.Name)
-		if l.Pod != "" && !strings.Contains(l.Name, l.Pod) {
-			names = append(names, "pod "+l.Pod)
-		}
-	case l.Node != "" && l.Pod != "" && strings.HasPrefix(l.Process, "pod "+l.Pod):
-		names = append(names, "node "+l.Node, l.Process)
-	default:
-		names = append(names, l.Name, l.Process)
-	}
-	return strings.Join(names, ", ") + ": " + l.Why
-}
+// String names the laggard and its reason.
+func (l laggardJSON) String() string { return l.who + ": " + l.Why }
 
-// fullStatus returns the status with every lagging consumer. A status record has room for only a few names, so this
-// asks each replica that the address reaches.
+// fullStatus returns the status with every lagging consumer.
 func (c *Asker) fullStatus(ctx context.Context) (statusJSON, error) {
 	resp, err := c.status(ctx)
 	if err != nil {
 		return statusJSON{}, err
 	}
-	s := statusOf(resp)
-	gates := resp.GetRotation().GetGates()
-	for _, g := range gates {
-		verifiers := g.GetName() == stages.GateVerifiers
-		if g.GetPassed() || !verifiers && g.GetName() != stages.GateConsumers {
-			continue
-		}
-		address, err := c.server.Path(ctx)
-		if err != nil {
-			return s, err
-		}
-		answers, err := askLagging(ctx, address,
-			&inspectionv1.ListLaggingRequest{Limit: maxLagging, Verifiers: verifiers})
-		list := &s.Lagging
-		counted := g.GetWant() - min(g.GetHave(), g.GetWant())
-		if verifiers { // this gate counts processes, not agents
-			list = &s.Unverified
-			counted = 0
-		}
-		if *list = mergeLagging(answers, counted); err != nil {
-			(*list).Errors = strings.Split(err.Error(), "\n")
+	s := c.withConsumers(ctx, resp)
+	for _, g := range resp.GetRotation().GetGates() {
+		switch {
+		case g.GetPassed():
+		case g.GetName() == stages.GateConsumers:
+			s.Lagging = s.listed.json(g.GetWant() - min(g.GetHave(), g.GetWant()))
+		case g.GetName() == stages.GateVerifiers: // this gate counts processes, not agents
+			s.Unverified = c.list(ctx, &inspectionv1.ListLaggingRequest{Limit: outlook.MaxListed, Verifiers: true}).json(0)
 		}
 	}
 	return s, nil
+}
+
+// withConsumers completes a status. A status record has room for only a few names, so this asks each replica.
+func (c *Asker) withConsumers(ctx context.Context, resp *chanceryv1.RotationStatus) statusJSON {
+	if resp.GetRotation() == nil {
+		return statusOf(resp)
+	}
+	return statusWith(resp, c.listAll(ctx, resp.GetRotation().GetFromRoot()))
+}
+
+// listing is what the replicas that the address reaches say of their consumers.
+type listing struct {
+	outlook.Consumers
+	answers []*inspectionv1.ListLaggingResponse
+	errors  []string // of the replicas that did not answer
+}
+
+// listAll lists the consumers for a rotation that replaces a root, or only the issuer if that is empty.
+func (c *Asker) listAll(ctx context.Context, root string) listing {
+	return c.list(ctx, &inspectionv1.ListLaggingRequest{Limit: outlook.MaxListed, Foresee: true, NewRoot: root != ""})
+}
+
+func (c *Asker) list(ctx context.Context, q *inspectionv1.ListLaggingRequest) (l listing) {
+	address, err := c.server.Path(ctx)
+	if err == nil {
+		l.answers, err = askLagging(ctx, address, q)
+	}
+	if err != nil {
+		l.errors = strings.Split(err.Error(), "\n")
+	}
+	l.Consumers = outlook.Join(l.answers)
+	return l
 }
 
 // askLagging returns the answers of the replicas that gave one, and an error for the others.
@@ -113,105 +117,49 @@ func askLagging(
 	return answers, errors.Join(append(errs, dialErr)...)
 }
 
-// mergeLagging joins the replicas' lists. behind is how many agents and clients the gate counts. An agent that several
-// replicas list is described by the one that it is connected to, or else by the one that heard from it last.
-func mergeLagging(answers []*inspectionv1.ListLaggingResponse, behind uint64) *laggingJSON {
-	out := &laggingJSON{Consumers: []laggardJSON{}}
-	best := map[uint64][]*inspectionv1.Laggard{}
-	for _, a := range answers {
-		out.Unlisted += a.GetOmitted()
-		listed := map[uint64][]*inspectionv1.Laggard{}
-		for _, l := range a.GetLaggards() {
-			listed[l.GetConsumer()] = append(listed[l.GetConsumer()], l)
-		}
-		for consumer, all := range listed {
-			if known := best[consumer]; known == nil || moreInformative(all[0], known[0]) {
-				best[consumer] = all
-			}
-		}
+// json returns the consumers that lag now. behind is how many agents and clients the gate counts.
+func (l listing) json(behind uint64) *laggingJSON {
+	out := &laggingJSON{Consumers: []laggardJSON{}, Unlisted: l.Unlisted(behind), Errors: l.errors}
+	for _, x := range l.Now {
+		out.Consumers = append(out.Consumers, laggardJSON{
+			Name: x.GetName(), Node: x.GetNode(), Machine: x.GetMachine(), Pod: x.GetPod(), Process: x.GetProcess(),
+			Why: x.GetWhy(), Connected: x.GetConnected(), Until: x.GetUntil().AsTime(), who: outlook.Who(x),
+		})
 	}
-	certain := uint64(0)
-	complete := allAnswered(answers)
-	for _, all := range best {
-		if complete || all[0].GetConnected() { // otherwise it may have moved to a replica that was not asked
-			certain++
-		}
-		for _, l := range all {
-			out.Consumers = append(out.Consumers, laggardJSON{
-				Name: l.GetName(), Node: l.GetNode(), Machine: l.GetMachine(), Pod: l.GetPod(), Process: l.GetProcess(),
-				Why: l.GetWhy(), Connected: l.GetConnected(), Until: l.GetUntil().AsTime(),
-			})
-		}
-	}
-	out.Unlisted = max(out.Unlisted, behind-min(behind, certain))
-	slices.SortFunc(out.Consumers, func(a, b laggardJSON) int {
-		return cmp.Or(cmp.Compare(a.Machine, b.Machine), cmp.Compare(a.Node, b.Node), cmp.Compare(a.Pod, b.Pod),
-			cmp.Compare(a.Name, b.Name), cmp.Compare(a.Process, b.Process))
-	})
 	return out
 }
 
-// allAnswered reports whether every live replica is among the answers.
-func allAnswered(answers []*inspectionv1.ListLaggingResponse) bool {
-	for _, a := range answers {
-		for _, name := range a.GetLiveReplicas() {
-			if !slices.ContainsFunc(answers,
-				func(o *inspectionv1.ListLaggingResponse) bool { return o.GetReplica() == name }) {
-				return false
-			}
-		}
-	}
-	return true
-}
-
-func moreInformative(a, b *inspectionv1.Laggard) bool {
-	switch {
-	case a.GetConnected() != b.GetConnected():
-		return a.GetConnected()
-	case (a.GetProcess() == "") != (b.GetProcess() == ""):
-		return a.GetProcess() != ""
-	}
-	return a.GetUntil().AsTime().After(b.GetUntil().AsTime())
+// waitsIn returns the waits of a phase; if gate is not empty, only those of that gate.
+func (x *rotationJSON) waitsIn(phase, gate string) []outlook.Wait {
+	return slices.DeleteFunc(slices.Clone(x.Waits), func(w outlook.Wait) bool {
+		return w.Phase != phase || (gate != "" && w.Gate != gate)
+	})
 }
 
 // waitsFor returns one line for each thing that a gate waits for.
 func waitsFor(s *statusJSON, g *gateJSON) (all []string) {
-	// The gate's own lines name a few consumers of each program, and count the others.
-	if g.Name == stages.GateVerifiers && s.Unverified != nil &&
-		strings.Contains(strings.Join(g.Waiting, ""), ", such as ") {
-		all = slices.Clone(g.Waiting)
-		for _, l := range s.Unverified.Consumers {
+	for _, w := range s.Rotation.waitsIn(s.Rotation.Phase, g.Name) {
+		all = append(all, w.String())
+	}
+	return append(all, moreAbout(s, g)...)
+}
+
+// moreAbout returns the lines that follow a gate's waits.
+func moreAbout(s *statusJSON, g *gateJSON) (all []string) {
+	// That gate's waits name a few consumers of each program, and count the others.
+	if u := s.Unverified; g.Name == stages.GateVerifiers && u != nil && len(u.Consumers) > len(g.Waiting) {
+		for _, l := range u.Consumers {
 			all = append(all, l.String())
 		}
-		return all
 	}
 	lagging := s.Lagging
-	if lagging == nil || g.Name != stages.GateConsumers {
-		return g.Waiting
-	}
-	var sample []string // the consumers that the status records name
-	for _, line := range g.Waiting {
-		describes := func(l laggardJSON) bool {
-			return l.Connected && strings.HasPrefix(line, l.Name+":") || strings.HasPrefix(line, l.String())
-		}
-		if strings.HasPrefix(line, "replica ") {
-			all = append(all, line)
-		} else if !slices.ContainsFunc(lagging.Consumers, describes) {
-			sample = append(sample, line)
-		}
-	}
-	for _, l := range lagging.Consumers {
-		all = append(all, l.String())
-	}
-	if lagging.Unlisted == 0 {
+	if lagging == nil || g.Name != stages.GateConsumers || lagging.Unlisted == 0 {
 		return all
 	}
-	all = append(all, sample...)
-	if len(lagging.Errors) == 0 {
-		return append(all, fmt.Sprintf("INCOMPLETE: %d of these may be known only from a replica's last report, "+
-			"which can be some seconds old. If the CA has further replicas, give --admin the address of each",
-			lagging.Unlisted))
+	cause := ", which can be some seconds old. If the CA has further replicas, give --admin the address of each"
+	if len(lagging.Errors) > 0 {
+		cause = ": " + strings.Join(lagging.Errors, "; ")
 	}
-	return append(all, fmt.Sprintf("INCOMPLETE: %d of these may be known only from a replica's last report: %s",
-		lagging.Unlisted, strings.Join(lagging.Errors, "; ")))
+	return []string{fmt.Sprintf("INCOMPLETE: %d of these may be known only from a replica's last report%s",
+		lagging.Unlisted, cause)}
 }

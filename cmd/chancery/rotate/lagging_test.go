@@ -6,8 +6,22 @@ import (
 	"testing"
 	"time"
 
+	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
+	"github.com/chancery-project/chancery/internal/rotation/outlook"
 )
+
+// listed returns a status with a sample in the gate consumers, and with the replicas' lists.
+func listed(sample []*chanceryv1.RotationWait, answers []*inspectionv1.ListLaggingResponse, behind uint64) statusJSON {
+	r := full()
+	for _, w := range sample {
+		w.Gate = "consumers"
+	}
+	r.Rotation.Gates[1].Waits = sample
+	s := statusWith(r, listing{Consumers: outlook.Join(answers)})
+	s.Lagging = s.listed.json(behind)
+	return s
+}
 
 // lagging is a status whose gate counts three agents. Two replicas list two of them.
 func lagging() *statusJSON {
@@ -18,11 +32,10 @@ func lagging() *statusJSON {
 			Connected: true,
 		}
 	}
-	s := statusOf(full())
-	s.Rotation.Gates[1].Waiting = []string{
-		"replica c has not reported its consumers yet", node + ": summary", "client 3: silent",
-	}
-	s.Lagging = mergeLagging([]*inspectionv1.ListLaggingResponse{
+	s := listed([]*chanceryv1.RotationWait{
+		{Why: "replica c has not reported its consumers yet"}, {Consumer: 1, Who: node, Why: "summary"},
+		{Consumer: 3, Who: "client 3", Why: "silent"},
+	}, []*inspectionv1.ListLaggingResponse{
 		{Laggards: []*inspectionv1.Laggard{
 			{Consumer: 1, Name: node, Why: "moved to another replica", Until: at(time.Hour)},
 			{Consumer: 2, Name: machine, Machine: "vm1", Why: "disconnected"},
@@ -38,10 +51,10 @@ func TestOverrideDryRunNamesWhoBreaks(t *testing.T) {
 	got, err := overrideImpact(lagging(), "", "consumers")
 	want := `If gate "consumers" of phase distribute is overridden, lagging consumers reject certificates of the new root or issuer. It waits for:
   - replica c has not reported its consumers yet
+  - client 3: silent
   - node east/n2, pod demo/dead, pid 7: not connected
   - node east/n2, pod demo/web, pid 7: rejected ` + "\uFFFD" + `[2J
   - machine vm1 (spiffe://a/web) at 192.0.2.3:1: disconnected
-  - client 3: silent
   - INCOMPLETE: 1 of these may be known only from a replica's last report: c: timeout
 Nothing has been changed.`
 	if err != nil || strings.Join(got, "\n") != want {
@@ -59,9 +72,8 @@ Nothing has been changed.`
 
 // TestStaleReplicaDoesNotHideTheReason: the one replica that a socket reaches only issued the agent's certificate.
 func TestStaleReplicaDoesNotHideTheReason(t *testing.T) {
-	s := statusOf(full())
-	s.Rotation.Gates[1].Waiting = []string{"agent a at 192.0.2.1:1: rejected ROOTCA"}
-	s.Lagging = mergeLagging([]*inspectionv1.ListLaggingResponse{{
+	sample := []*chanceryv1.RotationWait{{Consumer: 1, Who: "agent a at 192.0.2.1:1", Why: "rejected ROOTCA"}}
+	s := listed(sample, []*inspectionv1.ListLaggingResponse{{
 		Replica: "a", LiveReplicas: []string{"a", "b"},
 		Laggards: []*inspectionv1.Laggard{{Consumer: 1, Name: "agent a", Why: "has not reported to this server"}},
 	}}, 1)
@@ -95,10 +107,11 @@ func TestStatusSaysHowLongAStolenRootIsTrusted(t *testing.T) {
 }
 
 func TestProgressKeepsThePhasesOnASmallTerminal(t *testing.T) {
-	s := statusOf(full())
+	r := full()
 	for i := range 20 {
-		s.Rotation.Gates[1].Waiting = append(s.Rotation.Gates[1].Waiting, fmt.Sprint(strings.Repeat("long name ", 12), i))
+		r.Rotation.Gates[1].Waiting = append(r.Rotation.Gates[1].Waiting, fmt.Sprint(strings.Repeat("long name ", 12), i))
 	}
+	s := statusOf(r)
 	got := progress(&s, &screen{size: func() (int, int) { return 80, 24 }}).wrap(80)
 	if text := strings.Join(got, "\n"); len(got) >= 24 || !strings.Contains(text, "later retire") ||
 		!strings.Contains(text, "- long name") ||

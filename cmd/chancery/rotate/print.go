@@ -3,15 +3,17 @@ package rotate
 import (
 	"fmt"
 	"io"
+	"math"
 	"slices"
 	"strings"
 	"time"
 
-	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/checkup"
 	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/rotation/outlook"
+	"github.com/chancery-project/chancery/internal/rotation/wait"
 )
 
 // lines is text output. add escapes control characters, because servers and agents supply some of the text.
@@ -31,89 +33,6 @@ func (l lines) print(out io.Writer) error {
 }
 
 func stamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }
-
-func printPlan(out io.Writer, format, flags string, q *chanceryv1.StartRotationRequest,
-	r *chanceryv1.PlanRotationResponse, consumers *assuranceJSON) error {
-	p := planOf(q, r)
-	p.Breaks = r.GetBreaks()
-	if p.Kind == "root" {
-		p.Consumers = consumers
-	}
-	if format == "json" {
-		return process.WriteJSON(out, p)
-	}
-	l := planSummary(q, &p, consumers)
-	if p.ToDomain != "" {
-		l.add("A migration to %s would replace%s. Nothing has been changed.", p.ToDomain,
-			authorities(p.FromRoot, p.FromIssuer))
-	} else {
-		l.add("A rotation of the %s would replace%s. Nothing has been changed.", p.Kind,
-			authorities(p.FromRoot, p.FromIssuer))
-	}
-	aside := ""
-	for i, x := range p.Phases {
-		l.add("%d. %-10s  %s", i+1, x.Phase, x.Does)
-		if x.Phase != phaseIssue || len(x.WaitsFor) == 0 {
-			l.add("   takes:      %s", durationRange(x.Least, x.Most))
-		} else {
-			aside = ", excluding phase issue"
-		}
-		for _, w := range x.WaitsFor {
-			l.add("   waits for:  %s", w)
-		}
-	}
-	l.add("Total%s: %s, unless it is paused or a consumer lags for longer than a certificate's lifetime.",
-		aside, durationRange(p.Least, p.Most))
-	if d := q.GetDeadline(); d != nil {
-		l.add("After %s it proceeds without lagging consumers, whatever the phases above would take.",
-			human.Duration(d.AsDuration()))
-	}
-	l = append(l, p.Consumers.lines()...)
-	if p.Consumers != nil && p.Consumers.Proven > 0 {
-		l.add("Note: the probes work; they try the new chain in phase distribute")
-	}
-	for _, n := range p.Notes {
-		l.add("Note: %s", n)
-	}
-	for _, b := range p.Breaks {
-		l.add("WILL BREAK: %s", b)
-	}
-	if q.GetForce() {
-		flags = " --force" + flags
-	} else if len(p.Breaks) > 0 && p.Reason != "compromised" {
-		l.add("Correct that first. `%s%s` refuses to start without --force.", startLine(q)+newRootArgument(q), flags)
-		return l.print(out)
-	}
-	start := "Start it"
-	if slices.ContainsFunc(p.Notes, busyNote.MatchString) {
-		start = "Once the current rotation has finished, start it"
-	}
-	l.add("%s with `%s%s`.", start, startLine(q)+newRootArgument(q), flags)
-	return l.print(out)
-}
-
-// startLine returns the command line that starts the requested rotation.
-func startLine(q *chanceryv1.StartRotationRequest) string {
-	line := migrate + " start --to " + q.GetToDomain()
-	if q.GetToDomain() == "" {
-		line = "chancery rotate start --" + q.GetKind()
-	}
-	if q.GetReason() == "now" {
-		line += " --now"
-	} else if q.GetReason() != "" {
-		line += " --reason " + q.GetReason()
-	}
-	if q.GetDeadline() != nil {
-		line += " --deadline " + human.FlagValue(q.GetDeadline().AsDuration())
-	}
-	if q.Share != nil {
-		line += fmt.Sprintf(" --share %d", q.GetShare())
-	}
-	for _, ns := range q.GetNamespaces() {
-		line += " --namespace " + ns
-	}
-	return line
-}
 
 // durationRange formats a range of durations, which are given in seconds.
 func durationRange(least, most float64) string {
@@ -145,8 +64,7 @@ func authorities(root, issuer string) string {
 }
 
 // printChanged prints the status after a change. flags select the same server in suggested commands.
-func printChanged(out io.Writer, format, flags, action string, r *chanceryv1.RotationStatus) error {
-	s := statusOf(r)
+func printChanged(out io.Writer, format, flags, action string, s statusJSON) error {
 	if format == "json" {
 		return process.WriteJSON(out, s)
 	}
@@ -163,10 +81,17 @@ func printChanged(out io.Writer, format, flags, action string, r *chanceryv1.Rot
 		l.add("No rotation is in progress.")
 	case x.Reason == "undo" && !x.Back && (action == "undo" || action == "rollback"):
 		l.add("%s has started: it returns to root %s.", title(x), x.ToRoot)
+		l = append(l, expectation(&s)...)
 		l.add("Watch it with `%s status -w%s`.", command(x), flags)
+	case action == forward:
+		l.add("%s GOES FORWARD AGAIN, at its original pace.", title(x))
+		l = append(l, expectation(&s)...)
+	case action == "skip" || action == "hurry": // the gates have yet to follow
+		l.add("%s goes on. Watch it with `%s status -w%s`.", title(x), command(x), flags)
 	case action == "started", action == "rollback" && !x.Back: // the latter is the reverse of a migration
 		l.add("%s has started: it replaces%s.", title(x), authorities(x.FromRoot, x.FromIssuer))
 		l = append(l, waitWithoutDeadline(&s)...)
+		l = append(l, expectation(&s)...)
 		l.add("Watch it with `%s status -w%s`.", command(x), flags)
 	default:
 		l = append(l, table(&s)...)
@@ -177,13 +102,24 @@ func printChanged(out io.Writer, format, flags, action string, r *chanceryv1.Rot
 	return l.print(out)
 }
 
+// forward is the action of a rollback that has reversed another.
+const forward = "forward"
+
+// expectation says when a rotation should finish, and what it waits for longest.
+func expectation(s *statusJSON) (l lines) {
+	if end := s.Rotation.Expected; !end.IsZero() {
+		l.add("It should finish in %s.", outlook.About(end.Sub(s.Time)))
+	}
+	return append(l, longestLines(outlook.Longest(s.Rotation.Waits, s.Time), maxBrief, s.Time)...)
+}
+
 func printStatus(out io.Writer, format string, s statusJSON) error {
 	if format == "json" {
 		return process.WriteJSON(out, s)
 	}
 	l := table(&s)
 	if lastRootRotation(&s) < 0 {
-		l = append(l, s.Consumers.lines()...)
+		l = append(l, s.Consumers.lines(maxDelivered)...)
 	}
 	return slices.Concat(l, pastLines(&s), crossLines(&s), clusterLines(&s)).print(out)
 }
@@ -215,7 +151,14 @@ func pastLine(x *rotationJSON) string {
 		at = " at " + stamp(*x.Ended)
 	}
 	text := fmt.Sprintf("%s, %s: %s%s%s.", title(x), startedBy(x), x.Outcome, at, took)
-	switch n := len(x.Overrides); {
+	n := len(x.Overrides)
+	for _, o := range x.Overrides {
+		if skip, is := wait.SkipOf(o.Gate); is {
+			text += " It skipped " + skip.String() + "."
+			n--
+		}
+	}
+	switch {
 	case n == 1:
 		text += " A gate was overridden."
 	case n > 1:
@@ -289,7 +232,12 @@ func phaseLabel(x *rotationJSON, phase string) string {
 }
 
 // table renders the current rotation with its phases and gates.
-func table(s *statusJSON) (l lines) {
+func table(s *statusJSON) lines { return layout{math.MaxInt, math.MaxInt}.table(s) }
+
+// layout limits the waits that a table lists for each gate, and the width of their first lines.
+type layout struct{ waits, width int }
+
+func (y layout) table(s *statusJSON) (l lines) {
 	x := s.Rotation
 	if x == nil {
 		l.add("No rotation is in progress.")
@@ -329,6 +277,7 @@ func table(s *statusJSON) (l lines) {
 				continue // a rollback does not repeat these phases
 			}
 			l.add("  %-5s %s", state, phaseLabel(x, p))
+			l = append(l, y.waitLines(s, outlook.Longest(x.waitsIn(p, ""), s.Time))...)
 			continue
 		}
 		state = "later"
@@ -338,7 +287,7 @@ func table(s *statusJSON) (l lines) {
 		}
 		l.add("  now   %s, for %s%s", phaseLabel(x, p), checkup.Span(max(0, s.Time.Sub(x.Since))), estimate)
 		for i := range x.Gates {
-			l = append(l, gateLines(s, &x.Gates[i])...)
+			l = append(l, y.gateLines(s, &x.Gates[i])...)
 		}
 	}
 	l = append(l, formerUses(s)...)
@@ -346,6 +295,10 @@ func table(s *statusJSON) (l lines) {
 		l.add("ERROR: %s", x.Trouble)
 	}
 	for _, o := range x.Overrides {
+		if skip, is := wait.SkipOf(o.Gate); is {
+			l.add("skipped: %s, by %s at %s: %s", skip, o.Actor, stamp(o.Time), o.Because)
+			continue
+		}
 		l.add("overridden: gate %s of %s, by %s at %s: %s", o.Gate, o.Phase, o.Actor, stamp(o.Time), o.Because)
 	}
 	l.add("%s", timing(s))
@@ -398,19 +351,25 @@ func nextSteps(x *rotationJSON) (l lines) {
 	return l
 }
 
-// timing describes the elapsed time and the latest finish.
+// timing describes the elapsed time, and the expected and the latest finish.
 func timing(s *statusJSON) string {
 	x := s.Rotation
 	elapsed := "elapsed " + checkup.Span(max(0, s.Time.Sub(x.Started)))
 	switch {
 	case x.Paused != nil:
 		return elapsed + "; it cannot finish while it is paused"
+	case !x.Expected.IsZero() && x.Latest == nil:
+		return elapsed + "; " + countdown(s)
+	case !x.Expected.IsZero():
+		elapsed += "; " + countdown(s)
 	case x.Latest == nil:
 		return elapsed + "; the finish time is unknown"
 	}
 	return fmt.Sprintf("%s; it finishes in %s at the latest, at %s, unless it is paused",
 		elapsed, checkup.Span(max(0, x.Latest.Sub(s.Time))), stamp(*x.Latest))
 }
+
+func countdown(s *statusJSON) string { return outlook.About(s.Rotation.Expected.Sub(s.Time)) + " left" }
 
 // barWidth is the width of a progress bar, in columns.
 const barWidth = 20
@@ -427,7 +386,7 @@ func bar(have, want uint64) string {
 // waitingPrefix starts each line that says what a gate waits for.
 const waitingPrefix = "            - "
 
-func gateLines(s *statusJSON, g *gateJSON) (l lines) {
+func (y layout) gateLines(s *statusJSON, g *gateJSON) (l lines) {
 	count := strings.Repeat(" ", barWidth+2)
 	if g.Have < g.Want || g.Want > 0 && g.Passed { // a full bar would contradict a gate that waits for something else
 		count = fmt.Sprintf("%s %d of %d", bar(g.Have, g.Want), g.Have, g.Want)
@@ -445,8 +404,25 @@ func gateLines(s *statusJSON, g *gateJSON) (l lines) {
 	if g.Passed {
 		return l
 	}
-	for _, w := range waitsFor(s, g) {
+	l = append(l, y.waitLines(s, s.Rotation.waitsIn(s.Rotation.Phase, g.Name))...)
+	for _, w := range moreAbout(s, g) {
 		l.add("%s%s", waitingPrefix, w)
+	}
+	return l
+}
+
+// waitLines lists waits. Those that end in the same way share the line that says how.
+func (y layout) waitLines(s *statusJSON, all []outlook.Wait) (l lines) {
+	shown := all[:min(len(all), y.waits)]
+	for i, w := range shown {
+		l.add("%s", truncate(waitingPrefix+w.String(), y.width))
+		ending := w.Ending(s.Time)
+		if shared := i+1 < len(shown) && shown[i+1].Ending(s.Time) == ending; ending != "" && !shared {
+			l.add("%*s%s", len(waitingPrefix), "", ending)
+		}
+	}
+	if len(all) > len(shown) {
+		l.add("%s... `%s status` lists all", waitingPrefix, command(s.Rotation))
 	}
 	return l
 }

@@ -2,12 +2,12 @@ package rotate
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/chancery-project/chancery/ca/checkup"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/internal/rotation/outlook"
 )
 
 // maxShortError bounds an error in the line that progressLine returns.
@@ -20,29 +20,14 @@ func progress(s *statusJSON, screen *screen) lines {
 	if l := table(s); len(l.wrap(width)) < height {
 		return l
 	}
-	fitted := *s
-	x := *s.Rotation
-	fitted.Rotation = &x
 	for most := 10; ; most-- {
-		x.Gates = slices.Clone(s.Rotation.Gates)
-		for i := range x.Gates {
-			g := &x.Gates[i]
-			all := g.Waiting
-			g.Waiting = nil
-			for _, line := range all[:min(len(all), most)] {
-				g.Waiting = append(g.Waiting, truncate(line, width-len(waitingPrefix)))
-			}
-			if len(all) > most {
-				g.Waiting = append(g.Waiting, fmt.Sprintf("... `%s status` lists all", command(&x)))
-			}
-		}
-		if l := table(&fitted); most == 0 || len(l.wrap(width)) < height {
+		if l := (layout{most, width}).table(s); most == 0 || len(l.wrap(width)) < height {
 			return l
 		}
 	}
 }
 
-// progressLine returns the phase and its waiting gates in one line. It changes only when they do.
+// progressLine returns the phase, its waiting gates, its longest wait and a coarse countdown in one line.
 func progressLine(s *statusJSON) string {
 	x := s.Rotation
 	var words []string
@@ -68,6 +53,12 @@ func progressLine(s *statusJSON) string {
 	}
 	if len(waiting) > 0 {
 		words = append(words, "waiting for "+strings.Join(waiting, ", "))
+	}
+	if !x.Expected.IsZero() {
+		words = append(words, countdown(s))
+	}
+	if all := outlook.Longest(x.waitsIn(x.Phase, ""), s.Time); len(all) > 0 {
+		words = append(words, fmt.Sprintf("longest wait: %s (%s)", all[0], all[0].Ending(s.Time)))
 	}
 	if x.Trouble != "" {
 		words = append(words, "ERROR: "+text.Shorten(x.Trouble, maxShortError))

@@ -38,7 +38,7 @@ func readmitCommand(c *Asker) *cobra.Command {
 			if err != nil {
 				return err
 			} else if c.format == "json" {
-				return printChanged(cmd.OutOrStdout(), c.format, c.server.Again(), "readmit", resp)
+				return printChanged(cmd.OutOrStdout(), c.format, c.server.Again(), "readmit", statusOf(resp))
 			}
 			var l lines
 			l.add("Root %s is readmitted, but not trusted yet. The stolen issuer's key stays tainted.", q.Root)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/rotation/outlook"
 )
 
 var now = time.Date(2026, 11, 30, 12, 0, 0, 0, time.UTC)
@@ -55,6 +56,7 @@ to   root bb01 and issuer bb02
           replicas    [####################] 2 of 2  passed
           consumers   [########------------] 2 of 5  waiting, 50 min at most
             - spiffe://cluster.local/ns/foo/sa/web: ` + "\uFFFD" + `[2Jrejected it
+              ends in about 50 min at most
           readers                             waiting, 25 min at most
           stragglers                          OVERRIDDEN
   later activate
@@ -172,6 +174,7 @@ new domain: issued to namespaces web, shop, and to 50 of 100 other identities, f
   now   issue, for 12 s
           share       [##########----------] 50 of 100  waiting
             - 50 of them
+              its end cannot be predicted
   later activate (new.example only)
   later reissue (new.example only)
   later retire
@@ -248,23 +251,23 @@ func TestPlanOutput(t *testing.T) {
 		},
 	}
 	var out bytes.Buffer
-	if err := printPlan(&out, "text", " -c server.yaml", q, r, nil); err != nil {
+	plan := planOf(q, r, outlook.Consumers{})
+	if err := planLines(q, &plan, nil, " -c server.yaml", true).print(&out); err != nil {
 		t.Fatal(err)
 	}
 	want := `Verdict: it can start, but not every replica has reported all of its consumers.
 Time:    unknown; the estimate of 1 s to 1 h 1 min may omit some waits.
+         That assumes that no consumer fails, goes offline or exits with its key from now on.
 At risk: unknown.
-
 A rotation of the root would replace root aa01 and issuer aa02. Nothing has been changed.
 1. prepare     makes a root
    takes:      a moment
 2. distribute  hands it out
-   takes:      1 s to 1 h
+   takes:      at most 1 h
    waits for:  replicas: all
    waits for:  consumers: all
 3. activate    signs with it
    takes:      at most 1 min
-Total: 1 s to 1 h 1 min, unless it is paused or a consumer lags for longer than a certificate's lifetime.
 Note: readers` + "\uFFFD" + ` cannot acknowledge
 Start it with ` + "`chancery rotate start --root --reason compromised -c server.yaml`" + `.
 `
@@ -272,7 +275,7 @@ Start it with ` + "`chancery rotate start --root --reason compromised -c server.
 		t.Errorf("got\n%s\nwant\n%s", out.String(), want)
 	}
 	out.Reset()
-	if err := printPlan(&out, "json", "", q, r, nil); err != nil {
+	if err := json.NewEncoder(&out).Encode(plan); err != nil {
 		t.Fatal(err)
 	}
 	var p planJSON

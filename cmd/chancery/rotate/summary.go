@@ -2,32 +2,27 @@ package rotate
 
 import (
 	"fmt"
-	"regexp"
-	"slices"
+	"time"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/adminapi"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
-)
-
-// A server reports these two facts only in the notes of a plan; see staged.Manager.Plan.
-var (
-	busyNote = regexp.MustCompile(`another can start when it finishes`)
-	waitNote = regexp.MustCompile(`(?i)\bgate (\w+ )?(waits|would wait|holds|checks)|may wait longer`)
+	"github.com/chancery-project/chancery/internal/rotation/outlook"
 )
 
 // planSummary returns the lines that start a plan: its verdict, the expected time and who is at risk. a may be nil.
 func planSummary(q *chanceryv1.StartRotationRequest, p *planJSON, a *assuranceJSON) (l lines) {
 	l.add("Verdict: %s.", verdict(q, p, a))
-	l.add("Time:    %s.", expectedTime(q, p, a))
+	l.add("Time:    %s.", expectedTime(q, p))
+	l.add("         That assumes that no consumer fails, goes offline or exits with its key from now on.")
 	l.add("At risk: %s.", atRisk(p, a))
-	return append(l, "")
+	return l
 }
 
 func verdict(q *chanceryv1.StartRotationRequest, p *planJSON, a *assuranceJSON) string {
 	forced := q.GetForce() || p.Reason == adminapi.Compromised
 	switch {
-	case slices.ContainsFunc(p.Notes, busyNote.MatchString):
+	case p.busy:
 		return "it cannot start until the current rotation has finished"
 	case len(p.Breaks) > 0 && forced:
 		return "it can start, but it will break something"
@@ -35,35 +30,43 @@ func verdict(q *chanceryv1.StartRotationRequest, p *planJSON, a *assuranceJSON) 
 		return "do not start it, because it will break something"
 	case !a.complete():
 		return "it can start, but not every replica has reported all of its consumers"
+	case !p.Predictable:
+		return "it can start, but it may not finish by itself; see the waits and notes"
 	case p.Consumers.countUnverified() > 0:
 		return "it can start, but not every consumer is verified"
-	case slices.ContainsFunc(p.Notes, waitNote.MatchString):
-		return "it can start, but it depends on more than this plan has checked; see the notes"
 	}
 	return "it can start, and no obstacle is known"
 }
 
-func expectedTime(q *chanceryv1.StartRotationRequest, p *planJSON, a *assuranceJSON) string {
-	estimate := durationRange(p.Least, p.Most)
-	isOpenEnded := func(x phaseJSON) bool { return x.Phase == phaseIssue && len(x.WaitsFor) > 0 }
+func expectedTime(q *chanceryv1.StartRotationRequest, p *planJSON) string {
+	about := func(seconds float64) string { return outlook.About(time.Duration(seconds) * time.Second) }
+	estimate := about(p.Expected)
 	switch {
-	case !a.complete(), slices.ContainsFunc(p.Notes, waitNote.MatchString):
-		return "unknown; the estimate of " + estimate + " may omit some waits"
+	case !p.foreseen:
+		return "unknown; the estimate of " + durationRange(p.Least, p.Most) + " may omit some waits"
 	case q.GetDeadline() != nil:
 		return estimate + ", but it skips lagging consumers after " + human.Duration(q.GetDeadline().AsDuration())
-	case slices.ContainsFunc(p.Phases, isOpenEnded):
-		estimate += " plus the time in phase issue"
+	case q.GetReason() == "":
+		estimate += " (" + about(p.WithNow) + " with --now)"
+	case q.GetReason() == "now":
+		estimate += " (" + about(p.WithoutNow) + " without --now)"
 	}
-	return estimate + ", unless a gate has to wait for you"
+	if !p.Predictable {
+		return estimate + ", plus the waits below whose end cannot be predicted"
+	}
+	return estimate + "; " + durationRange(0, p.Most)
 }
 
 func atRisk(p *planJSON, a *assuranceJSON) string {
 	switch n := p.Consumers.countUnverified(); {
 	case len(p.Breaks) > 0:
 		return "see WILL BREAK below"
+	case n > 0 && n > a.Delivered:
+		return fmt.Sprintf("at least %s, which may not load the new root: %d only delivered, and %d that no probe or "+
+			"proxy has confirmed", human.Count(int(n), "consumer"), a.Delivered, n-a.Delivered)
 	case n > 0:
 		return fmt.Sprintf("at least %s, which may not load the new root", human.Count(int(n), "consumer"))
-	case !a.complete(), slices.ContainsFunc(p.Notes, waitNote.MatchString):
+	case !a.complete(), !p.Predictable:
 		return "unknown"
 	case p.Kind != "root":
 		return "none known, because the roots do not change"

@@ -19,6 +19,8 @@ const (
 	pollInterval = time.Second
 	// retryTimeout is how long a watch retries a server that does not respond, such as during a restart.
 	retryTimeout = 5 * time.Minute
+	// listingRest is how many times as long as it took to list the consumers a watch keeps that list within a phase.
+	listingRest = 20
 )
 
 // watch polls a rotation until it finishes.
@@ -27,12 +29,20 @@ func (c *Asker) watch(ctx context.Context, out io.Writer) error {
 	w.consumers = func() *assuranceJSON { return c.askAssurance(ctx) }
 	ticker := time.Tick(pollInterval)
 	var failing time.Time // when the server stopped responding; zero while it responds
+	var listed listing
+	var listedFor, listAgain time.Time // the start of the list's phase, and when the list is too old
 	for first := true; ; first = false {
 		r, err := c.status(ctx)
 		switch {
 		case err == nil:
 			failing = time.Time{}
-			if finished, err := w.show(statusOf(r)); finished || err != nil {
+			since := r.GetRotation().GetSince().AsTime()
+			if now := time.Now(); !since.Equal(listedFor) || now.After(listAgain) {
+				listed = c.withConsumers(ctx, r).listed
+				listedFor = since
+				listAgain = now.Add(listingRest * time.Since(now))
+			}
+			if finished, err := w.show(statusWith(r, listed)); finished || err != nil {
 				return err
 			}
 		case ctx.Err() != nil:
@@ -164,7 +174,10 @@ func (w *watcher) printJSON(s *statusJSON) error {
 	without.Time = time.Time{}
 	if s.Rotation != nil {
 		r := *s.Rotation
-		r.Latest = nil // moves with the clock
+		// These move with the clock.
+		r.Latest = nil
+		r.Expected = time.Time{}
+		r.Waits = r.waitsIn(r.Phase, "")
 		without.Rotation = &r
 	}
 	key, err := json.Marshal(without)

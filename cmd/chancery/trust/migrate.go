@@ -27,7 +27,7 @@ func MigrateCommand(dev string) *cobra.Command {
 	}
 	ask := func() *rotate.Asker { return rotate.NewAsker(name, dev) }
 	cmd.AddCommand(planCommand(ask()), startCommand(ask()), rotate.IssueCommand(ask(), "migration", "the new domain"),
-		rotate.OverrideCommand(ask()))
+		rotate.OverrideCommand(ask()), ask().SkipCommand())
 	cmd.AddCommand(rotate.StatusCommand(ask(),
 		"Show the current migration and what it waits for",
 		"Prints the phase of the current migration, what its gates wait for, and what still presents, names "+
@@ -107,7 +107,7 @@ func planCommand(c *rotate.Asker) *cobra.Command {
 		Use:   "plan --to DOMAIN [--new-root ROOT] [--now] [--share N] [--namespace NS]... -c FILE|--admin ADDRESS",
 		Short: "Show what a migration would do, and what to change first",
 		Args:  cli.NoArgs,
-		Long: "Prints the phases of a migration, what each waits for, how long it may take, and what else to " +
+		Long: "Prints how long a migration should take, what it waits for, and what else to " +
 			"change.\n" +
 			"It changes nothing.",
 		RunE: func(cmd *cobra.Command, _ []string) error {

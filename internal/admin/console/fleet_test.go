@@ -22,7 +22,6 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/ca/board"
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/admin/paging"
 	"github.com/chancery-project/chancery/internal/api/downstreamv1"
@@ -95,7 +94,9 @@ func (r *fakeReplica) GetRotation(context.Context, *chanceryv1.GetRotationReques
 			Paused: timestamppb.Now(), Trouble: "<b>failed</b>; see `chancery status`",
 			Overrides: []*chanceryv1.RotationOverride{{Because: "<b>late</b>\u202e"}},
 			Gates: []*chanceryv1.Gate{
-				{Name: "consumers", Waiting: []string{"pod a/b-1: <b>slow</b>"}},
+				{Name: "consumers", Waits: []*chanceryv1.RotationWait{
+					{Gate: "consumers", Consumer: 1, Who: "pod a/b-1", Why: "<b>slow</b>"},
+				}},
 				{Name: "replicas", Waiting: []string{"replica c; run `chancery replica forget c`"}},
 			}}}, nil
 }
@@ -334,13 +335,5 @@ func TestEachReasonForAWaitIsShownOnce(t *testing.T) {
 	body := browse(t, a.serve(t), b.serve(t))("rotation", "Listed below", "&lt;b&gt;vm", "pid 7")
 	if strings.Count(body, "slow") != 1 || strings.Contains(body, "outdated") || strings.Contains(body, "<b>") {
 		t.Error(body)
-	}
-	kept := []string{"replica c has not reported its consumers yet", "agent y: is at a replica that was not asked",
-		"agent x: " + board.NeedsAction + "restart it"}
-	if got := unexplained(append(slices.Clone(kept), "agent x: stale"), a.laggards, false); !slices.Equal(got, kept) {
-		t.Errorf("the gate shows %q", got)
-	}
-	if got := unexplained(slices.Clone(kept), a.laggards, true); !slices.Equal(got, []string{kept[0], kept[2]}) {
-		t.Errorf("although all replicas answered, the gate shows %q", got)
 	}
 }

@@ -48,7 +48,7 @@ func (r *rotation) Advice(g *chanceryv1.Gate) (all []string) {
 	}
 	advice := cmp.Or(gateAdvice(r.Group())[g.Name], "See what this gate waits for with `"+r.Group()+" status`.")
 	if g.Name == stages.GateConsumers && len(r.Laggards) > 0 {
-		if l := r.Laggards[0]; plainName.MatchString(l.Pod) {
+		if l := r.Laggards[0].Row; plainName.MatchString(l.Pod) {
 			advice = "Find out what holds the first pod back with `chancery why " + l.Pod + "`."
 		} else if plainName.MatchString(l.Machine) {
 			advice = "Check the first machine with `chancery why " + l.Machine + "`. If it is gone for good, run " +

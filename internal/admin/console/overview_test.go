@@ -13,6 +13,7 @@ import (
 	"github.com/chancery-project/chancery/ca/checkup"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
 	"github.com/chancery-project/chancery/internal/api/jwtv1"
+	"github.com/chancery-project/chancery/internal/rotation/outlook"
 )
 
 func TestRefusalsAreNotCalledHealthy(t *testing.T) {
@@ -85,7 +86,11 @@ func TestTimelineShowsOnlyPlannedRenewals(t *testing.T) {
 
 func TestAWaitingGateNamesACommand(t *testing.T) {
 	advice := func(r *chanceryv1.Rotation, gate string, laggards ...*inspectionv1.Laggard) string {
-		return strings.Join((&rotation{Rotation: r, Laggards: laggards}).Advice(&chanceryv1.Gate{Name: gate}), " ")
+		var waits []outlook.Wait
+		for _, l := range laggards {
+			waits = append(waits, outlook.Wait{Row: l})
+		}
+		return strings.Join((&rotation{Rotation: r, Laggards: waits}).Advice(&chanceryv1.Gate{Name: gate}), " ")
 	}
 	root := &chanceryv1.Rotation{Phase: "distribute"}
 	migration := &chanceryv1.Rotation{Phase: "issue", ToDomain: "new"}

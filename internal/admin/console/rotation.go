@@ -1,20 +1,20 @@
 package console
 
 import (
+	"cmp"
 	"context"
-	"fmt"
-	"maps"
 	"net/url"
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/checkup"
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
+	"github.com/chancery-project/chancery/internal/rotation/outlook"
 )
 
 type rotations struct {
@@ -29,8 +29,13 @@ type rotations struct {
 type rotation struct {
 	*chanceryv1.Rotation
 	// Laggards are the first of the consumers that the gate "consumers" waits for, and MoreLaggards counts the rest.
-	Laggards     []*inspectionv1.Laggard
+	Laggards     []outlook.Wait
 	MoreLaggards int
+
+	GateWaits map[string][]outlook.Wait // the other waits of the current phase, by gate
+	Later     []outlook.Wait            // the longest waits of later phases
+	Expected  string                    // how long it should still take; empty if that is unknown
+	Time      time.Time                 // the server's
 }
 
 // phase is a step of a rotation. State is done, current or pending.
@@ -60,8 +65,8 @@ func askRotation(ctx context.Context, f *fleet) (*rotations, error) {
 	}
 	all := &rotations{Former: resp.GetFormer(), Undo: resp.GetUndo()}
 	if r := resp.GetRotation(); r != nil {
-		all.Current = &rotation{Rotation: r}
-		all.Current.askLaggards(ctx, f)
+		all.Current = &rotation{Rotation: r, Time: resp.GetTime().AsTime(), GateWaits: map[string][]outlook.Wait{}}
+		all.Current.askWaits(ctx, f)
 	}
 	for _, r := range resp.GetPast() {
 		all.Past = append(all.Past, &rotation{Rotation: r})
@@ -69,67 +74,43 @@ func askRotation(ctx context.Context, f *fleet) (*rotations, error) {
 	return all, nil
 }
 
-// askLaggards lists the consumers that hold the rotation up, pods first and each pod once.
-func (r *rotation) askLaggards(ctx context.Context, f *fleet) {
-	gate := slices.IndexFunc(r.Gates, func(g *chanceryv1.Gate) bool { return g.Name == "consumers" && !g.Passed })
-	if gate < 0 {
-		return
-	}
+// askWaits lists what holds the rotation up. Among the consumers, pods come first.
+func (r *rotation) askWaits(ctx context.Context, f *fleet) {
 	answers, err := gather(f, func(c *adminclient.Conn) (*inspectionv1.ListLaggingResponse, error) {
-		return inspectionv1.NewInspectionClient(c).ListLagging(ctx, new(inspectionv1.ListLaggingRequest))
+		return inspectionv1.NewInspectionClient(c).ListLagging(ctx, &inspectionv1.ListLaggingRequest{Foresee: true})
 	})
 	if err != nil {
 		f.addGap("The consumers that the rotation waits for could not be listed: " + err.Error())
 	}
-	var all []*inspectionv1.Laggard
-	connected := map[uint64]bool{}
+	listed := outlook.Join(answers)
 	sidecars := sync.OnceValue(func() map[string]string { return askSidecars(ctx, f) })
-	for _, a := range answers {
-		r.MoreLaggards += int(a.GetOmitted())
-		for _, l := range a.GetLaggards() {
-			if id, _, _ := strings.Cut(l.Name, " at "); l.Pod+l.Machine+l.Node == "" && l.Connected {
-				l.Pod = sidecars()[strings.TrimPrefix(id, "agent ")]
-			}
-			all = append(all, l)
-			connected[l.Consumer] = connected[l.Consumer] || l.Connected
+	for _, l := range listed.Now {
+		if id, _, _ := strings.Cut(l.Name, " at "); l.Pod+l.Machine+l.Node == "" && l.Connected {
+			l.Pod = sidecars()[strings.TrimPrefix(id, "agent ")]
 		}
 	}
-	allAnswered := len(answers) == len(f.Replicas) && len(f.Unasked) == 0
-	r.Gates[gate].Waiting = unexplained(r.Gates[gate].Waiting, all, allAnswered || r.MoreLaggards > 0)
-	rows := map[string]*inspectionv1.Laggard{}
-	for _, l := range all {
-		key := "0" + l.Pod
-		if l.Pod == "" {
-			key = fmt.Sprintf("1%s %x %s", l.Machine, l.Consumer, l.Process)
-		}
-		if l.Connected == connected[l.Consumer] && !rows[key].GetConnected() {
-			rows[key] = l
+	o := outlook.OfRotation(r.Rotation, listed, r.Time)
+	if o.Predictable {
+		r.Expected = outlook.About(o.End.Sub(r.Time))
+	}
+	for _, w := range o.Waits {
+		switch {
+		case w.Phase != r.Phase:
+			r.Later = append(r.Later, w)
+		case w.Row != nil:
+			r.Laggards = append(r.Laggards, w)
+		default:
+			r.GateWaits[w.Gate] = append(r.GateWaits[w.Gate], w)
 		}
 	}
-	for _, key := range slices.Sorted(maps.Keys(rows)) {
-		r.Laggards = append(r.Laggards, rows[key])
-	}
-	r.limitLaggards(pageSize)
-}
-
-// unexplained returns the sentences of the gate "consumers" that the table of laggards does not repeat. With
-// replace, the table stands for all consumers that need no action, because the sentences are older and only a sample.
-func unexplained(sentences []string, laggards []*inspectionv1.Laggard, replace bool) []string {
-	if len(laggards) == 0 {
-		return sentences
-	}
-	return slices.DeleteFunc(sentences, func(s string) bool {
-		if strings.HasPrefix(s, "replica ") {
-			return false
-		}
-		if strings.Contains(s, board.NeedsAction) {
-			same := func(l *inspectionv1.Laggard) bool { return s == l.Name+": "+l.Why }
-			return len(laggards) <= overviewLaggards && slices.ContainsFunc(laggards, same) // a longer table may be cut
-		}
-		return replace || strings.HasPrefix(s, "and ") || slices.ContainsFunc(laggards, func(l *inspectionv1.Laggard) bool {
-			return strings.HasPrefix(s, l.Name+": ") || strings.HasPrefix(s, fmt.Sprintf("consumer %016x", l.Consumer))
-		})
+	r.Later = outlook.Longest(r.Later, r.Time)
+	r.Later = r.Later[:min(len(r.Later), overviewLaggards)]
+	const last = "~"
+	slices.SortStableFunc(r.Laggards, func(a, b outlook.Wait) int {
+		return cmp.Compare(cmp.Or(a.Row.Pod, last), cmp.Or(b.Row.Pod, last))
 	})
+	r.MoreLaggards = int(listed.Omitted)
+	r.limitLaggards(pageSize)
 }
 
 // askSidecars returns the pod of each identity that only one pod has. An older server that does not watch pods names a

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
@@ -23,6 +24,7 @@ import (
 	"github.com/chancery-project/chancery/internal/admin/paging"
 	"github.com/chancery-project/chancery/internal/adminapi/scope"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/rotate/stages"
 	"github.com/chancery-project/chancery/trust"
@@ -199,24 +201,32 @@ func (s *Service) ListLagging(
 	resp := &inspectionv1.ListLaggingResponse{
 		Replica: s.config.Replica, Omitted: uint64(omitted), Verifiers: q.GetVerifiers(), Assurance: assurance,
 	}
-	if len(all) == 0 && assurance == nil {
+	if len(all) == 0 && assurance == nil && !q.GetForesee() {
 		return resp, nil
 	}
 	for _, l := range s.config.Document().Live() {
 		resp.LiveReplicas = append(resp.LiveReplicas, l.Replica)
 	}
 	pods := sync.OnceValue(s.pods)
-	for _, l := range all {
+	describe := func(l evidence.Laggard) *inspectionv1.Laggard {
 		if l.Pod == "" && l.PodKey != 0 {
 			if p := pods()[l.PodKey]; p != nil {
 				l.Pod = p.Namespace + "/" + p.Name
 			}
 		}
-		resp.Laggards = append(resp.Laggards, &inspectionv1.Laggard{
+		course := l.Course()
+		return &inspectionv1.Laggard{
 			Consumer: l.Consumer, Pod: l.Pod, Name: l.Name, Why: text.Shorten(l.Why, maxDetail),
 			Until: timestamppb.New(l.Until), Connected: l.Connected, Node: l.Node, Machine: l.Machine,
-			Process: l.Process,
-		})
+			Process: l.Process, Ends: course.Ends, Renewals: lists.Map(course.Renewals, timestamppb.New),
+			Interval: durationpb.New(course.Interval), Workload: course.Workload, Skip: string(course.Skip),
+		}
+	}
+	resp.Laggards = lists.Map(all, describe)
+	if q.GetForesee() {
+		later, whole := s.config.Agents.Ledger().Foresee(time.Now(), maxLaggards, q.GetNewRoot())
+		resp.Later = lists.Map(later, describe)
+		resp.Foreseen = whole
 	}
 	slices.SortFunc(resp.Laggards, func(a, b *inspectionv1.Laggard) int {
 		return cmp.Or(cmp.Compare(a.Pod, b.Pod), cmp.Compare(a.Consumer, b.Consumer))

@@ -11,6 +11,7 @@ package inspectionv1
 import (
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
+	durationpb "google.golang.org/protobuf/types/known/durationpb"
 	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
 	reflect "reflect"
 	sync "sync"
@@ -750,7 +751,11 @@ type ListLaggingRequest struct {
 	Verifiers bool `protobuf:"varint,2,opt,name=verifiers,proto3" json:"verifiers,omitempty"`
 	// Counts all consumers by what shows that they use new roots, and lists those that are merely delivered to. This
 	// needs no rotation.
-	Assurance     bool `protobuf:"varint,3,opt,name=assurance,proto3" json:"assurance,omitempty"`
+	Assurance bool `protobuf:"varint,3,opt,name=assurance,proto3" json:"assurance,omitempty"`
+	// Also lists the consumers that later phases may wait for. This needs no rotation.
+	Foresee bool `protobuf:"varint,4,opt,name=foresee,proto3" json:"foresee,omitempty"`
+	// With foresee: the rotation replaces the root.
+	NewRoot       bool `protobuf:"varint,5,opt,name=new_root,json=newRoot,proto3" json:"new_root,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -806,6 +811,20 @@ func (x *ListLaggingRequest) GetAssurance() bool {
 	return false
 }
 
+func (x *ListLaggingRequest) GetForesee() bool {
+	if x != nil {
+		return x.Foresee
+	}
+	return false
+}
+
+func (x *ListLaggingRequest) GetNewRoot() bool {
+	if x != nil {
+		return x.NewRoot
+	}
+	return false
+}
+
 type ListLaggingResponse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Replica string                 `protobuf:"bytes,1,opt,name=replica,proto3" json:"replica,omitempty"`
@@ -817,7 +836,10 @@ type ListLaggingResponse struct {
 	// As in the request. Earlier releases ignore that field.
 	Verifiers bool `protobuf:"varint,5,opt,name=verifiers,proto3" json:"verifiers,omitempty"`
 	// Set if the request asked for it. Earlier releases ignore that.
-	Assurance     *ListLaggingResponse_Assurance `protobuf:"bytes,6,opt,name=assurance,proto3" json:"assurance,omitempty"`
+	Assurance *ListLaggingResponse_Assurance `protobuf:"bytes,6,opt,name=assurance,proto3" json:"assurance,omitempty"`
+	// What the request's foresee asks for, and whether that list is whole.
+	Later         []*Laggard `protobuf:"bytes,7,rep,name=later,proto3" json:"later,omitempty"`
+	Foreseen      bool       `protobuf:"varint,8,opt,name=foreseen,proto3" json:"foreseen,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -894,6 +916,20 @@ func (x *ListLaggingResponse) GetAssurance() *ListLaggingResponse_Assurance {
 	return nil
 }
 
+func (x *ListLaggingResponse) GetLater() []*Laggard {
+	if x != nil {
+		return x.Later
+	}
+	return nil
+}
+
+func (x *ListLaggingResponse) GetForeseen() bool {
+	if x != nil {
+		return x.Foreseen
+	}
+	return false
+}
+
 // Laggard is a consumer that is behind. A node agent has one for each pod that it names, which is at most five at a
 // time. Several replicas may list the same consumer and pod: keep the one that is connected.
 type Laggard struct {
@@ -912,7 +948,13 @@ type Laggard struct {
 	Node    string `protobuf:"bytes,7,opt,name=node,proto3" json:"node,omitempty"`
 	Machine string `protobuf:"bytes,8,opt,name=machine,proto3" json:"machine,omitempty"`
 	// One consumer of an agent, as the agent names it; empty for a client, or for an agent as a whole.
-	Process       string `protobuf:"bytes,9,opt,name=process,proto3" json:"process,omitempty"`
+	Process string `protobuf:"bytes,9,opt,name=process,proto3" json:"process,omitempty"`
+	// The fields of wait.Course. Releases up to 0.6.0 do not set them.
+	Ends          string                   `protobuf:"bytes,10,opt,name=ends,proto3" json:"ends,omitempty"`
+	Renewals      []*timestamppb.Timestamp `protobuf:"bytes,11,rep,name=renewals,proto3" json:"renewals,omitempty"`
+	Interval      *durationpb.Duration     `protobuf:"bytes,12,opt,name=interval,proto3" json:"interval,omitempty"`
+	Workload      string                   `protobuf:"bytes,13,opt,name=workload,proto3" json:"workload,omitempty"`
+	Skip          string                   `protobuf:"bytes,14,opt,name=skip,proto3" json:"skip,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1006,6 +1048,41 @@ func (x *Laggard) GetMachine() string {
 func (x *Laggard) GetProcess() string {
 	if x != nil {
 		return x.Process
+	}
+	return ""
+}
+
+func (x *Laggard) GetEnds() string {
+	if x != nil {
+		return x.Ends
+	}
+	return ""
+}
+
+func (x *Laggard) GetRenewals() []*timestamppb.Timestamp {
+	if x != nil {
+		return x.Renewals
+	}
+	return nil
+}
+
+func (x *Laggard) GetInterval() *durationpb.Duration {
+	if x != nil {
+		return x.Interval
+	}
+	return nil
+}
+
+func (x *Laggard) GetWorkload() string {
+	if x != nil {
+		return x.Workload
+	}
+	return ""
+}
+
+func (x *Laggard) GetSkip() string {
+	if x != nil {
+		return x.Skip
 	}
 	return ""
 }
@@ -2383,7 +2460,7 @@ var File_chancery_inspection_proto protoreflect.FileDescriptor
 
 const file_chancery_inspection_proto_rawDesc = "" +
 	"\n" +
-	"\x19chancery_inspection.proto\x12\vchancery.v1\x1a\x1fgoogle/protobuf/timestamp.proto\"I\n" +
+	"\x19chancery_inspection.proto\x12\vchancery.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"I\n" +
 	"\x15ListIdentitiesRequest\x120\n" +
 	"\x05query\x18\x01 \x01(\v2\x1a.chancery.v1.IdentityQueryR\x05query\"\x84\x03\n" +
 	"\rIdentityQuery\x12\x16\n" +
@@ -2447,18 +2524,22 @@ const file_chancery_inspection_proto_rawDesc = "" +
 	"\x06remote\x18\x06 \x01(\tR\x06remote\x12\x14\n" +
 	"\x05count\x18\a \x01(\x04R\x05count\x120\n" +
 	"\x05first\x18\b \x01(\v2\x1a.google.protobuf.TimestampR\x05first\x12.\n" +
-	"\x04last\x18\t \x01(\v2\x1a.google.protobuf.TimestampR\x04last\"f\n" +
+	"\x04last\x18\t \x01(\v2\x1a.google.protobuf.TimestampR\x04last\"\x9b\x01\n" +
 	"\x12ListLaggingRequest\x12\x14\n" +
 	"\x05limit\x18\x01 \x01(\rR\x05limit\x12\x1c\n" +
 	"\tverifiers\x18\x02 \x01(\bR\tverifiers\x12\x1c\n" +
-	"\tassurance\x18\x03 \x01(\bR\tassurance\"\x83\x04\n" +
+	"\tassurance\x18\x03 \x01(\bR\tassurance\x12\x18\n" +
+	"\aforesee\x18\x04 \x01(\bR\aforesee\x12\x19\n" +
+	"\bnew_root\x18\x05 \x01(\bR\anewRoot\"\xcb\x04\n" +
 	"\x13ListLaggingResponse\x12\x18\n" +
 	"\areplica\x18\x01 \x01(\tR\areplica\x120\n" +
 	"\blaggards\x18\x02 \x03(\v2\x14.chancery.v1.LaggardR\blaggards\x12\x18\n" +
 	"\aomitted\x18\x03 \x01(\x04R\aomitted\x12#\n" +
 	"\rlive_replicas\x18\x04 \x03(\tR\fliveReplicas\x12\x1c\n" +
 	"\tverifiers\x18\x05 \x01(\bR\tverifiers\x12H\n" +
-	"\tassurance\x18\x06 \x01(\v2*.chancery.v1.ListLaggingResponse.AssuranceR\tassurance\x1a\x8c\x01\n" +
+	"\tassurance\x18\x06 \x01(\v2*.chancery.v1.ListLaggingResponse.AssuranceR\tassurance\x12*\n" +
+	"\x05later\x18\a \x03(\v2\x14.chancery.v1.LaggardR\x05later\x12\x1a\n" +
+	"\bforeseen\x18\b \x01(\bR\bforeseen\x1a\x8c\x01\n" +
 	"\tAssurance\x12\x16\n" +
 	"\x06proven\x18\x01 \x01(\x04R\x06proven\x12\"\n" +
 	"\facknowledged\x18\x02 \x01(\x04R\facknowledged\x12C\n" +
@@ -2468,7 +2549,7 @@ const file_chancery_inspection_proto_rawDesc = "" +
 	"unverified\x18\x01 \x01(\x04R\n" +
 	"unverified\x12\x14\n" +
 	"\x05stale\x18\x02 \x01(\x04R\x05stale\x12)\n" +
-	"\x10unknown_replicas\x18\x03 \x03(\tR\x0funknownReplicas\"\xf5\x01\n" +
+	"\x10unknown_replicas\x18\x03 \x03(\tR\x0funknownReplicas\"\xa8\x03\n" +
 	"\aLaggard\x12\x1a\n" +
 	"\bconsumer\x18\x01 \x01(\x04R\bconsumer\x12\x10\n" +
 	"\x03pod\x18\x02 \x01(\tR\x03pod\x12\x12\n" +
@@ -2478,7 +2559,13 @@ const file_chancery_inspection_proto_rawDesc = "" +
 	"\tconnected\x18\x06 \x01(\bR\tconnected\x12\x12\n" +
 	"\x04node\x18\a \x01(\tR\x04node\x12\x18\n" +
 	"\amachine\x18\b \x01(\tR\amachine\x12\x18\n" +
-	"\aprocess\x18\t \x01(\tR\aprocess\"|\n" +
+	"\aprocess\x18\t \x01(\tR\aprocess\x12\x12\n" +
+	"\x04ends\x18\n" +
+	" \x01(\tR\x04ends\x126\n" +
+	"\brenewals\x18\v \x03(\v2\x1a.google.protobuf.TimestampR\brenewals\x125\n" +
+	"\binterval\x18\f \x01(\v2\x19.google.protobuf.DurationR\binterval\x12\x1a\n" +
+	"\bworkload\x18\r \x01(\tR\bworkload\x12\x12\n" +
+	"\x04skip\x18\x0e \x01(\tR\x04skip\"|\n" +
 	"\x16InspectWorkloadRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x10\n" +
@@ -2650,6 +2737,7 @@ var file_chancery_inspection_proto_goTypes = []any{
 	(*ListLaggingResponse_Assurance)(nil), // 23: chancery.v1.ListLaggingResponse.Assurance
 	(*ListLaggingResponse_RootUse)(nil),   // 24: chancery.v1.ListLaggingResponse.RootUse
 	(*timestamppb.Timestamp)(nil),         // 25: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),           // 26: google.protobuf.Duration
 }
 var file_chancery_inspection_proto_depIdxs = []int32{
 	1,  // 0: chancery.v1.ListIdentitiesRequest.query:type_name -> chancery.v1.IdentityQuery
@@ -2664,42 +2752,45 @@ var file_chancery_inspection_proto_depIdxs = []int32{
 	25, // 9: chancery.v1.RecentRefusal.last:type_name -> google.protobuf.Timestamp
 	10, // 10: chancery.v1.ListLaggingResponse.laggards:type_name -> chancery.v1.Laggard
 	23, // 11: chancery.v1.ListLaggingResponse.assurance:type_name -> chancery.v1.ListLaggingResponse.Assurance
-	25, // 12: chancery.v1.Laggard.until:type_name -> google.protobuf.Timestamp
-	25, // 13: chancery.v1.InspectWorkloadResponse.time:type_name -> google.protobuf.Timestamp
-	13, // 14: chancery.v1.InspectWorkloadResponse.pod:type_name -> chancery.v1.InspectedPod
-	15, // 15: chancery.v1.InspectWorkloadResponse.machine:type_name -> chancery.v1.InspectedMachine
-	16, // 16: chancery.v1.InspectWorkloadResponse.agents:type_name -> chancery.v1.InspectedAgent
-	17, // 17: chancery.v1.InspectWorkloadResponse.issued:type_name -> chancery.v1.InspectedCertificate
-	7,  // 18: chancery.v1.InspectWorkloadResponse.refusals:type_name -> chancery.v1.RecentRefusal
-	14, // 19: chancery.v1.InspectedPod.ids:type_name -> chancery.v1.PodID
-	18, // 20: chancery.v1.InspectedAgent.report:type_name -> chancery.v1.AgentReport
-	17, // 21: chancery.v1.InspectedAgent.served:type_name -> chancery.v1.InspectedCertificate
-	25, // 22: chancery.v1.InspectedCertificate.not_after:type_name -> google.protobuf.Timestamp
-	25, // 23: chancery.v1.InspectedCertificate.issued:type_name -> google.protobuf.Timestamp
-	19, // 24: chancery.v1.AgentReport.identities:type_name -> chancery.v1.AgentIdentity
-	20, // 25: chancery.v1.AgentReport.consumers:type_name -> chancery.v1.AgentConsumer
-	22, // 26: chancery.v1.AgentReport.policies:type_name -> chancery.v1.AgentPolicies
-	7,  // 27: chancery.v1.AgentReport.refusals:type_name -> chancery.v1.RecentRefusal
-	25, // 28: chancery.v1.AgentReport.time:type_name -> google.protobuf.Timestamp
-	19, // 29: chancery.v1.AgentReport.registered:type_name -> chancery.v1.AgentIdentity
-	17, // 30: chancery.v1.AgentIdentity.svid:type_name -> chancery.v1.InspectedCertificate
-	17, // 31: chancery.v1.AgentConsumer.svids:type_name -> chancery.v1.InspectedCertificate
-	21, // 32: chancery.v1.AgentConsumer.rejections:type_name -> chancery.v1.ProxyRejection
-	21, // 33: chancery.v1.AgentPolicies.rejections:type_name -> chancery.v1.ProxyRejection
-	24, // 34: chancery.v1.ListLaggingResponse.Assurance.root_use:type_name -> chancery.v1.ListLaggingResponse.RootUse
-	0,  // 35: chancery.v1.Inspection.ListIdentities:input_type -> chancery.v1.ListIdentitiesRequest
-	5,  // 36: chancery.v1.Inspection.ListRefusals:input_type -> chancery.v1.ListRefusalsRequest
-	8,  // 37: chancery.v1.Inspection.ListLagging:input_type -> chancery.v1.ListLaggingRequest
-	11, // 38: chancery.v1.Inspection.InspectWorkload:input_type -> chancery.v1.InspectWorkloadRequest
-	3,  // 39: chancery.v1.Inspection.ListIdentities:output_type -> chancery.v1.ListIdentitiesResponse
-	6,  // 40: chancery.v1.Inspection.ListRefusals:output_type -> chancery.v1.ListRefusalsResponse
-	9,  // 41: chancery.v1.Inspection.ListLagging:output_type -> chancery.v1.ListLaggingResponse
-	12, // 42: chancery.v1.Inspection.InspectWorkload:output_type -> chancery.v1.InspectWorkloadResponse
-	39, // [39:43] is the sub-list for method output_type
-	35, // [35:39] is the sub-list for method input_type
-	35, // [35:35] is the sub-list for extension type_name
-	35, // [35:35] is the sub-list for extension extendee
-	0,  // [0:35] is the sub-list for field type_name
+	10, // 12: chancery.v1.ListLaggingResponse.later:type_name -> chancery.v1.Laggard
+	25, // 13: chancery.v1.Laggard.until:type_name -> google.protobuf.Timestamp
+	25, // 14: chancery.v1.Laggard.renewals:type_name -> google.protobuf.Timestamp
+	26, // 15: chancery.v1.Laggard.interval:type_name -> google.protobuf.Duration
+	25, // 16: chancery.v1.InspectWorkloadResponse.time:type_name -> google.protobuf.Timestamp
+	13, // 17: chancery.v1.InspectWorkloadResponse.pod:type_name -> chancery.v1.InspectedPod
+	15, // 18: chancery.v1.InspectWorkloadResponse.machine:type_name -> chancery.v1.InspectedMachine
+	16, // 19: chancery.v1.InspectWorkloadResponse.agents:type_name -> chancery.v1.InspectedAgent
+	17, // 20: chancery.v1.InspectWorkloadResponse.issued:type_name -> chancery.v1.InspectedCertificate
+	7,  // 21: chancery.v1.InspectWorkloadResponse.refusals:type_name -> chancery.v1.RecentRefusal
+	14, // 22: chancery.v1.InspectedPod.ids:type_name -> chancery.v1.PodID
+	18, // 23: chancery.v1.InspectedAgent.report:type_name -> chancery.v1.AgentReport
+	17, // 24: chancery.v1.InspectedAgent.served:type_name -> chancery.v1.InspectedCertificate
+	25, // 25: chancery.v1.InspectedCertificate.not_after:type_name -> google.protobuf.Timestamp
+	25, // 26: chancery.v1.InspectedCertificate.issued:type_name -> google.protobuf.Timestamp
+	19, // 27: chancery.v1.AgentReport.identities:type_name -> chancery.v1.AgentIdentity
+	20, // 28: chancery.v1.AgentReport.consumers:type_name -> chancery.v1.AgentConsumer
+	22, // 29: chancery.v1.AgentReport.policies:type_name -> chancery.v1.AgentPolicies
+	7,  // 30: chancery.v1.AgentReport.refusals:type_name -> chancery.v1.RecentRefusal
+	25, // 31: chancery.v1.AgentReport.time:type_name -> google.protobuf.Timestamp
+	19, // 32: chancery.v1.AgentReport.registered:type_name -> chancery.v1.AgentIdentity
+	17, // 33: chancery.v1.AgentIdentity.svid:type_name -> chancery.v1.InspectedCertificate
+	17, // 34: chancery.v1.AgentConsumer.svids:type_name -> chancery.v1.InspectedCertificate
+	21, // 35: chancery.v1.AgentConsumer.rejections:type_name -> chancery.v1.ProxyRejection
+	21, // 36: chancery.v1.AgentPolicies.rejections:type_name -> chancery.v1.ProxyRejection
+	24, // 37: chancery.v1.ListLaggingResponse.Assurance.root_use:type_name -> chancery.v1.ListLaggingResponse.RootUse
+	0,  // 38: chancery.v1.Inspection.ListIdentities:input_type -> chancery.v1.ListIdentitiesRequest
+	5,  // 39: chancery.v1.Inspection.ListRefusals:input_type -> chancery.v1.ListRefusalsRequest
+	8,  // 40: chancery.v1.Inspection.ListLagging:input_type -> chancery.v1.ListLaggingRequest
+	11, // 41: chancery.v1.Inspection.InspectWorkload:input_type -> chancery.v1.InspectWorkloadRequest
+	3,  // 42: chancery.v1.Inspection.ListIdentities:output_type -> chancery.v1.ListIdentitiesResponse
+	6,  // 43: chancery.v1.Inspection.ListRefusals:output_type -> chancery.v1.ListRefusalsResponse
+	9,  // 44: chancery.v1.Inspection.ListLagging:output_type -> chancery.v1.ListLaggingResponse
+	12, // 45: chancery.v1.Inspection.InspectWorkload:output_type -> chancery.v1.InspectWorkloadResponse
+	42, // [42:46] is the sub-list for method output_type
+	38, // [38:42] is the sub-list for method input_type
+	38, // [38:38] is the sub-list for extension type_name
+	38, // [38:38] is the sub-list for extension extendee
+	0,  // [0:38] is the sub-list for field type_name
 }
 
 func init() { file_chancery_inspection_proto_init() }

@@ -1,0 +1,93 @@
+package rotate
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/adminapi"
+	"github.com/chancery-project/chancery/internal/lib/text/human"
+	"github.com/chancery-project/chancery/internal/rotation/outlook"
+	"github.com/chancery-project/chancery/internal/rotation/wait"
+)
+
+// SkipCommand returns the subcommand that stops the wait for some consumers.
+func (c *Asker) SkipCommand() *cobra.Command {
+	var t changeFlags
+	var exited bool
+	cmd := &cobra.Command{
+		Use:   "skip --consumer ID|--node NAME|--machine NAME|--exited --because TEXT -c FILE|--admin ADDRESS",
+		Short: "Stop waiting for one consumer, node or machine", Args: cli.NoArgs,
+		Long: "Stops the wait for the named consumers in all remaining phases. The gates keep protecting all others.\n" +
+			"A skipped consumer " + wait.SkipRisk + ".\n" +
+			"`chancery " + c.name + " status` prints this command for each consumer. The audit log records it.",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			var all []wait.Skip
+			if exited {
+				all = append(all, wait.Exited)
+			}
+			for _, flag := range []string{"consumer", "node", "machine"} {
+				if name, _ := cmd.Flags().GetString(flag); name != "" {
+					all = append(all, wait.Skip(flag+" "+name))
+				}
+			}
+			err := adminapi.CheckBecause(t.because)
+			if len(all) != 1 {
+				err = errors.New("specify one of --consumer ID, --node NAME, --machine NAME and --exited")
+			}
+			if err != nil {
+				return fmt.Errorf("%s skip: %w", c.name, err)
+			}
+			notes, err := c.previewSkip(cmd.Context(), all[0])
+			if err != nil {
+				return err
+			}
+			return c.change(cmd, &chanceryv1.ChangeRotationRequest{
+				Change: "skip", Skip: string(all[0]), Because: t.because, Rotation: t.rotation,
+			}, notes)
+		},
+	}
+	t.add(cmd)
+	cmd.Flags().String("consumer", "", "the consumer with this ID, as the status prints it")
+	cmd.Flags().String("node", "", "everything on this Kubernetes node: NAME, or CLUSTER/NAME")
+	cmd.Flags().String("machine", "", "everything on this machine")
+	cmd.Flags().BoolVar(&exited, "exited", false, "the programs that have exited, and those that exit later")
+	cmd.Flags().StringVar(&t.because, "because", "", "the reason, for the audit log")
+	c.Add(cmd, "text or json")
+	return cmd
+}
+
+// previewSkip names whom a skip affects now. It refuses a name that no replica knows, which is probably a typo.
+func (c *Asker) previewSkip(ctx context.Context, skip wait.Skip) (notes []string, _ error) {
+	s, err := c.fullStatus(ctx)
+	if err != nil || s.Rotation == nil {
+		return nil, err
+	}
+	var names []string
+	for _, l := range slices.Concat(s.listed.Now, s.listed.Later) {
+		if l.GetSkip() == string(skip) || slices.Contains(wait.Covering(l.Consumer, l.Node, l.Machine), skip) {
+			names = append(names, outlook.Who(l))
+		}
+	}
+	for _, w := range s.Rotation.Waits {
+		if w.Row == nil && wait.Consumer(w.Consumer) == skip {
+			names = append(names, w.Who)
+		}
+	}
+	if len(names) == 0 && skip != wait.Exited && s.listed.Foreseen {
+		return nil, fmt.Errorf("%s skip: nothing waits for %.100q, so nothing was changed; `chancery %[1]s status` "+
+			"prints the command for each consumer", c.name, skip)
+	}
+	for _, name := range human.First(slices.Compact(slices.Sorted(slices.Values(names))), maxDelivered) {
+		notes = append(notes, "skipped: "+name)
+	}
+	if !s.listed.Foreseen {
+		notes = append(notes, "not every replica has listed its consumers; one of release 0.6.0 or earlier ignores a skip")
+	}
+	return notes, nil
+}

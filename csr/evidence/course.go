@@ -1,0 +1,177 @@
+package evidence
+
+import (
+	"cmp"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca/board"
+	"github.com/chancery-project/chancery/internal/api/syncwire"
+	"github.com/chancery-project/chancery/internal/rotation/wait"
+)
+
+// This file foresees how each consumer gets past the gates. No gate depends on that.
+
+// renewal is when an agent renews its own SVIDs from one issuer, in seconds.
+type renewal struct {
+	issuer                uint64
+	first, last, interval uint32
+}
+
+func renewalsOf(m *chanceryv1.ConsumersState) (all []renewal) {
+	for _, h := range m.GetHeld() {
+		if own := h.GetOwn(); own != nil {
+			all = append(all, renewal{
+				issuer: issuerKey(h.GetIssuer()), interval: uint32(own.GetLifetime().GetSeconds() / 2),
+				first: uint32(own.GetFirstRenewal().GetSeconds()), last: uint32(own.GetLastRenewal().GetSeconds()),
+			})
+		}
+	}
+	return all
+}
+
+// renewals estimates those of an agent that does not report them, from the default lifetime.
+func (x *report) renewals(life time.Duration) (all []renewal) {
+	if x.remainder != nil {
+		return x.remainder.renewals
+	}
+	half := uint32(life.Seconds() / 2)
+	for _, h := range x.held {
+		all = append(all, renewal{h.issuer, h.until - half, h.until - half, half})
+	}
+	return all
+}
+
+// Course says how the wait for a laggard ends.
+func (l Laggard) Course() wait.Course { return *cmp.Or(l.course, new(wait.Course)) }
+
+// withCourse completes the row of a whole client or agent, which must be located.
+func (e *entry) withCourse(whole Laggard, a *target) Laggard {
+	c := &wait.Course{Ends: wait.ByExpiry, Skip: wait.Consumer(whole.Consumer)}
+	place := wait.Skip("machine " + e.origin.Machine)
+	if e.origin.NodeAgent && e.origin.Machine == "" {
+		place = wait.Skip("node " + whole.Node)
+	}
+	if place.Valid() && !e.standIn {
+		c.Skip = place
+	}
+	switch {
+	case strings.HasPrefix(whole.Why, board.NeedsAction):
+		c.Ends = ""
+	case e.client != nil && len(e.issued) > 0:
+		last := e.issued[len(e.issued)-1]
+		c.Ends = wait.ByCalls
+		c.Interval = time.Unix(int64(last.until), 0).Sub(time.UnixMilli(last.at)) / 2
+		c.Renewals = []time.Time{time.UnixMilli(last.at).Add(c.Interval)}
+	case e.connected():
+		c.Ends = wait.ByAgent
+	}
+	for _, x := range e.reports {
+		if x.noTable && x.stream != nil {
+			c.Ends = ""
+		}
+		for _, r := range x.renewals(a.life) {
+			if len(a.leave) == 0 || a.isLeaving(r.issuer) {
+				c.Renewals = append(c.Renewals, time.Unix(int64(r.first), 0), time.Unix(int64(r.last), 0))
+				c.Interval = max(c.Interval, time.Duration(r.interval)*time.Second)
+			}
+		}
+	}
+	whole.course = c
+	return whole
+}
+
+// rowOf returns the row of one consumer, given that of its agent.
+func (x *report) rowOf(d detail, whole Laggard) Laggard {
+	one := whole
+	one.Process = d.Name
+	one.Why = d.Why
+	one.course = new(whole.Course())
+	one.course.Workload = d.workload
+	if d.Pod != "" {
+		one.Pod = d.Pod
+		one.PodKey = 0
+	}
+	switch {
+	case x.stream == nil:
+		one.Why = "its agent has been disconnected since " + formatMillis(max(x.at, x.closed))
+		return one
+	case strings.HasPrefix(d.Why, board.NeedsAction):
+		one.course.Ends = ""
+	case d.Disconnected:
+		one.course.Ends = wait.ByExpiry
+		one.Until = cmp.Or(d.until, one.Until)
+	}
+	isWatched := slices.ContainsFunc(x.watched, func(p program) bool { return p.name == d.Name })
+	if x.remainder != nil && (d.id != "" || isWatched) {
+		one.course.Skip = x.skipOf(d)
+	}
+	return one
+}
+
+// Foresee lists whom a later phase may wait for: each agent, its consumers that will not follow it, and the clients. Of
+// the clients that renew, it lists the last one in each place. whole is false if there are more than limit.
+func (l *Ledger) Foresee(now time.Time, limit int, newRoot bool) (all []Laggard, whole bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	a := target{now: now.UnixMilli(), generation: math.MaxUint64, awaitDelivered: newRoot && l.config.AwaitDelivered}
+	a.life = l.config.Life
+	lastIn := map[string]Laggard{}
+	l.each(func(consumer uint64, e *entry) {
+		e = l.withoutSkipped(consumer, e)
+		v := e.judge(&a, false)
+		exempt := !e.connected() && (l.released(e) || l.isExcluded(e) || l.postdated(e, v, a.now))
+		if !v.behind || exempt || e.skipped || len(all) > limit {
+			return
+		}
+		row := e.withCourse(e.locate(Laggard{
+			Consumer: consumer, Name: e.displayName(), Until: time.Unix(int64(v.until), 0), Connected: e.connected(),
+		}), &a)
+		switch place := row.Node + " " + row.Machine; row.course.Ends {
+		case wait.ByCalls:
+			if a.awaitDelivered {
+				row.course.Ends = ""
+				row.Why = merelyDelivered
+			}
+			if row.Until.After(lastIn[place].Until) {
+				lastIn[place] = row
+			}
+		case wait.ByAgent:
+			all = append(all, row)
+			for i := 0; i < len(e.reports) && !e.standIn; i++ {
+				all = append(all, e.reports[i].notFollowing(row, &a)...)
+			}
+		default:
+			row.Why = e.judge(&a, true).why
+			all = append(all, row)
+		}
+	})
+	all = slices.AppendSeq(all, maps.Values(lastIn))
+	return all[:min(len(all), limit)], len(all) <= limit
+}
+
+// notFollowing returns the rows of the consumers that their agent cannot take through a phase.
+func (x *report) notFollowing(whole Laggard, a *target) (all []Laggard) {
+	for _, p := range x.watched {
+		if p.failure != "" && (p.untested || p.stuck) {
+			all = append(all, x.rowOf(detail{Name: p.name, Pod: p.pod, Why: board.NeedsAction + p.why}, whole))
+		}
+	}
+	for _, d := range x.details {
+		switch {
+		case d.Disconnected:
+		case d.Why != "": // it lags behind its agent already
+			d.Why = board.NeedsAction + d.Why
+		case a.awaitDelivered && d.assurance == syncwire.Delivered:
+			d.Why = merelyDelivered
+		default:
+			continue
+		}
+		all = append(all, x.rowOf(d, whole))
+	}
+	return all
+}

@@ -1,0 +1,90 @@
+package evidence_test
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/csr/evidence"
+	"github.com/chancery-project/chancery/internal/rotation/wait"
+)
+
+func lags(name string, exited bool) *chanceryv1.ReportedConsumer {
+	return &chanceryv1.ReportedConsumer{
+		Id: name, Name: name, Generation: 1, Issuers: [][]byte{unhex(i1)}, Exited: exited, Connected: !exited,
+	}
+}
+
+// followed is the report of an agent that has followed a rotation without these consumers.
+func followed(all ...*chanceryv1.ReportedConsumer) *chanceryv1.ConsumersState {
+	m := state(1, 1, i1, i2)
+	m.OwnGeneration = new(uint64(2))
+	m.Held[1].Own = new(chanceryv1.OwnSVIDs)
+	m.Details = all
+	return m
+}
+
+func TestSkippingExitedProgramsSkipsNobodyElse(t *testing.T) {
+	type report = *chanceryv1.ConsumersState
+	for name, c := range map[string]struct {
+		change func(report)
+		behind int
+	}{
+		"only exited":     {func(report) {}, 0},
+		"running program": {func(m report) { m.Details = append(m.Details, lags("envoy", false)) }, 1},
+		"earlier release": {func(m report) { m.OwnGeneration = nil }, 1},
+		"omitted":         {func(m report) { m.Omitted = 1 }, 1},
+		"not kept by name": {func(m report) {
+			m.Details = append(slices.Repeat(m.Details, 5), lags("envoy", false))
+		}, 1},
+		"the agent itself": {func(m report) {
+			m.OwnGeneration = new(uint64(1))
+			m.Held[0].Own = new(chanceryv1.OwnSVIDs)
+		}, 1},
+	} {
+		for _, goal := range []document.Goal{trustNewBundle, leaveOldIssuer} {
+			inWorld(t, func(w *world) {
+				r := w.start("a")
+				m := followed(lags("job", true))
+				c.change(m)
+				r.report(r.open(1), m)
+				r.SetSkips([]wait.Skip{wait.Exited})
+				r.acknowledge(5, goal)
+				sleep(15 * time.Second)
+				r.expect(name, c.behind, 0)
+				r.SetSkips(nil)
+				r.acknowledge(9, goal)
+				sleep(15 * time.Second)
+				r.expect(name+", in the next rotation", 1, 0)
+			})
+		}
+	}
+}
+
+func TestEachOfferedSkipEndsOneWait(t *testing.T) {
+	inWorld(t, func(w *world) {
+		r := w.start("a")
+		r.report(r.open(1), followed(lags("envoy", false), lags("nginx", false), lags("job", true)))
+		r.ToClient(pod(2), leaf(i1, 1, time.Hour))
+		for i, o := range []evidence.Origin{
+			{Machine: "vm1"}, {Machine: "vm2"}, {Cluster: "east", Node: "x", NodeAgent: true},
+			{Cluster: "west", Node: "x", NodeAgent: true}, {Cluster: "a; b", Node: "x", NodeAgent: true},
+		} {
+			r.ToAgentFrom(nameOf(i+3), agentID(i+3), nil, o, leaf(i1, 1, time.Hour))
+		}
+		r.acknowledge(5, trustNewBundle)
+		var skips []wait.Skip
+		for left := 9; left > 0; left-- {
+			all, _ := r.Laggards(time.Now(), 100)
+			if len(all) != left || !all[0].Course().Skip.Valid() {
+				t.Fatalf("after %q, want %d waits with commands: %v", skips, left, all)
+			}
+			skips = append(skips, all[0].Course().Skip)
+			r.SetSkips(skips)
+		}
+		sleep(25 * time.Second)
+		r.expect("all are skipped", 0, 0)
+	})
+}

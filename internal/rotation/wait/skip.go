@@ -1,0 +1,76 @@
+package wait
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+
+	"github.com/chancery-project/chancery/ca/document"
+)
+
+// Skip names consumers that a rotation does not wait for: "exited", "node NAME", "machine NAME" or "consumer ID".
+//
+// It is stored as an override of the gate "skip " followed by that text. Releases up to 0.6.0 keep such an override and
+// ignore it, so they only wait longer.
+type Skip string
+
+// Exited skips the programs that have exited, including those that exit later.
+const Exited Skip = "exited"
+
+// SkipRisk is what skipped consumers may suffer.
+const SkipRisk = "may reject its peers, and be rejected by them, until it has the new roots and a new SVID"
+
+const gatePrefix = "skip "
+
+// validSkip admits only text that is safe to paste into a shell.
+var validSkip = regexp.MustCompile(`^(exited|(node|machine) \w[\w./:@-]{0,400}|consumer [0-9a-f]{16})$`)
+
+// Consumer skips a client, an agent with all that it serves, or one consumer of an agent.
+func Consumer(id uint64) Skip { return Skip(fmt.Sprintf("consumer %016x", id)) }
+
+// Covering returns the skips that cover a whole agent or client. node is CLUSTER/NAME. It and machine may be empty.
+func Covering(consumer uint64, node, machine string) []Skip {
+	name := node[strings.LastIndex(node, "/")+1:]
+	return []Skip{Consumer(consumer), Skip("node " + node), Skip("node " + name), Skip("machine " + machine)}
+}
+
+// Valid reports whether s is well-formed.
+func (s Skip) Valid() bool { return validSkip.MatchString(string(s)) }
+
+// Gate returns the name under which s is stored.
+func (s Skip) Gate() string { return gatePrefix + string(s) }
+
+// String names whom s skips.
+func (s Skip) String() string {
+	if s == Exited {
+		return "the programs that have exited"
+	}
+	return string(s)
+}
+
+// Command returns the command that applies s, or "" if s is not valid.
+func (s Skip) Command() string {
+	if !s.Valid() {
+		return ""
+	}
+	return "chancery rotate skip --" + string(s) + " --because TEXT"
+}
+
+// SkipOf returns the skip that an override of a gate stands for, if it is one.
+func SkipOf(gate string) (Skip, bool) {
+	s, is := strings.CutPrefix(gate, gatePrefix)
+	return Skip(s), is
+}
+
+// Skips returns those of a rotation, which may be nil.
+func Skips(r *document.Rotation) (all []Skip) {
+	if r == nil {
+		return nil
+	}
+	for _, o := range r.Overrides {
+		if s, is := SkipOf(o.Gate); is {
+			all = append(all, s)
+		}
+	}
+	return all
+}

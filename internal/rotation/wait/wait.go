@@ -1,0 +1,57 @@
+// Package wait has the values with which gates and ledgers describe what a rotation waits for. They are only for
+// display: no gate passes because of one.
+package wait
+
+import "time"
+
+// Wait is one thing that holds a rotation, now or in a later phase.
+type Wait struct {
+	Phase string `json:"phase"`
+	Gate  string `json:"gate"`
+	Who   string `json:"who"`
+	// Why completes a sentence about a consumer. For anything else, it is a whole sentence.
+	Why string `json:"why"`
+	// Expected is when it should end by itself, and Until when it does at the latest. Each is zero if it is unknown.
+	Expected time.Time `json:"expected,omitzero"`
+	Until    time.Time `json:"until,omitzero"`
+	Command  string    `json:"command,omitempty"` // ends it sooner
+
+	Consumer uint64        `json:"-"` // 0 for anything but a consumer
+	Lasts    time.Duration `json:"-"` // replaces Expected, if the wait begins with a later phase
+}
+
+// String says who is waited for, and why.
+func (w Wait) String() string {
+	switch {
+	case w.Consumer == 0:
+		return w.Why
+	case w.Why == "":
+		return w.Who
+	}
+	return w.Who + ": " + w.Why
+}
+
+// Prospect is what a server foresees of a rotation, apart from its consumers.
+type Prospect struct {
+	Phases      []string      // from the current one on
+	Later       []Wait        // of the phases after the current one
+	Step        time.Duration // of a phase in which nothing waits
+	ReissueTime time.Duration // for agents that are told to renew at once
+}
+
+// The ways in which a consumer gets past a gate by itself.
+const (
+	ByAgent  = "agent"  // its agent gives it roots at once, and a certificate at the next renewal
+	ByCalls  = "calls"  // it has no agent, so it needs one call to get either, and another to confirm that
+	ByExpiry = "expiry" // it gets nothing more, and counts until its certificate expires
+)
+
+// Course is what a ledger foresees of one consumer.
+type Course struct {
+	Ends string // such as ByAgent; empty if it needs action
+	// Renewals holds an agent's first and last scheduled renewal, or a client's next call.
+	Renewals []time.Time
+	Interval time.Duration // between two renewals
+	Workload string        // its program and identity, if its agent has named them
+	Skip     Skip          // the one that suits it
+}

@@ -1,0 +1,183 @@
+package staged
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/lib/text"
+	"github.com/chancery-project/chancery/internal/lib/text/human"
+	"github.com/chancery-project/chancery/internal/rotation/wait"
+	"github.com/chancery-project/chancery/rotate/stages"
+)
+
+// This file foresees what the gates of later phases will wait for. The ledgers do that for the consumers.
+
+// A phase that waits for nothing takes about this long. Several replicas must also confirm each other's consumers.
+const (
+	singleStep = 2 * time.Second
+	sharedStep = 8 * time.Second
+	// gateMargin is what a gate adds to a fixed wait, for the clocks and the leader's next pass.
+	gateMargin = 7 * time.Second
+)
+
+// Prospect returns what can be foreseen of a rotation that starts now. It has no phases if none can.
+func (m *Manager) Prospect(q Asked) wait.Prospect {
+	doc := m.config.Authority.Document()
+	now := time.Now()
+	p, _ := m.outline(doc, q, now)
+	return m.prospect(doc, p.Phases, append(m.laterWaits(doc, q, now), m.successorWaits(doc, q, now)...))
+}
+
+// Remaining is Prospect for the rest of the rotation in progress.
+func (m *Manager) Remaining(s *Status) wait.Prospect {
+	doc := m.config.Authority.Document()
+	at := slices.IndexFunc(s.Phases, func(p PlannedPhase) bool { return p.Phase == s.Rotation.Phase })
+	if at < 0 {
+		return wait.Prospect{}
+	}
+	return m.prospect(doc, s.Phases[at:], m.laterWaits(doc, requestOf(s.Rotation), time.Now()))
+}
+
+func (m *Manager) prospect(doc *document.Document, phases []PlannedPhase, all foreseen) wait.Prospect {
+	p := wait.Prospect{Step: singleStep}
+	if len(doc.Live()) > 1 {
+		p.Step = sharedStep
+	}
+	if m.config.ReissueTime != nil {
+		p.ReissueTime = m.config.ReissueTime()
+	}
+	for _, x := range phases {
+		p.Phases = append(p.Phases, string(x.Phase))
+	}
+	for _, w := range all {
+		if slices.Index(p.Phases, w.Phase) > 0 {
+			w.Expected = w.Until
+			p.Later = append(p.Later, stages.Complete(*w))
+		}
+	}
+	return p
+}
+
+// foreseen collects waits. One without Until or Lasts has no known end.
+type foreseen []*wait.Wait
+
+func (f *foreseen) add(phase document.Phase, gate, format string, args ...any) *wait.Wait {
+	w := &wait.Wait{Phase: string(phase), Gate: gate, Why: fmt.Sprintf(format, args...)}
+	*f = append(*f, w)
+	return w
+}
+
+// laterWaits returns the waits that follow from the settings, the document and the status records.
+func (m *Manager) laterWaits(doc *document.Document, q Asked, now time.Time) (f foreseen) {
+	f = m.replicaWaits(doc, q, now)
+	floor := m.floor(q.Reason)
+	isPartial := q.Partial != nil && q.Partial.Share < stages.All
+	if t := q.Migrate; t != nil {
+		floor = max(floor, m.config.MigrationFloor)
+		isPartial = t.Share < stages.All
+	}
+	if floor > 0 {
+		f.add(document.PhaseDistribute, stages.GateReaders, "readers of published roots get %s to fetch them",
+			human.Duration(floor)).Lasts = floor + gateMargin
+	}
+	if isPartial {
+		f.add(document.PhaseIssue, stages.GateShare, "the phase issue lasts until you have moved all identities")
+	}
+	if ttl := m.config.TokenTTL; q.Migrate != nil && ttl > 0 && len(doc.Of(m.config.Domain).JWTKeys) > 0 {
+		f.add(document.PhaseReissue, stages.GateTokens, "JWT-SVIDs of the old trust domain may be valid for %s",
+			human.Duration(ttl)).Lasts = ttl + gateMargin
+	}
+	if q.replacesRoot() {
+		f = append(f, m.outsideWaits(doc, q, now)...)
+	}
+	return f
+}
+
+// replicaWaits returns the waits for replicas that are silent, dead, or have lost track of consumers.
+func (m *Manager) replicaWaits(doc *document.Document, q Asked, now time.Time) (f foreseen) {
+	lastSeen := map[string]time.Time{}
+	e := stages.Evidence{Notes: m.config.Notes(), LeafTTL: m.config.LeafTTL}
+	for _, n := range e.Notes {
+		lastSeen[n.Replica] = n.Seen
+	}
+	for _, l := range doc.Live() {
+		at, reported := lastSeen[l.Replica]
+		silence := "last reported at " + text.Time(at)
+		if !reported {
+			silence = "has never reported"
+		} else if now.Sub(at) <= maxSilence {
+			continue
+		}
+		w := f.add(document.PhaseDistribute, stages.GateReplicas, "replica %s %s; every gate waits for it", l.Replica, silence)
+		w.Who = "replica " + l.Replica
+		w.Command = "chancery replica forget " + l.Replica
+	}
+	if until := stages.StragglersUntil(doc, e, now); until.After(now) {
+		f.add(document.PhaseDistribute, stages.GateStragglers,
+			"certificates of a replica that was declared dead may be valid until %s", text.Time(until)).Until = until
+	}
+	if until := m.lostUntil(); until.After(now) && q.Deadline == 0 {
+		w := f.add(document.PhaseDistribute, stages.GateConsumers, "a replica has no record of some of its consumers, as "+
+			"after the loss of the store, so the rotation waits for their certificates to expire, until %s", text.Time(until))
+		w.Until = until
+		if q.Reason == document.ReasonCompromised {
+			w.Why += ". The stolen root stays trusted for that long; --deadline shortens the wait"
+		}
+	}
+	return f
+}
+
+// outsideWaits returns the waits of a root rotation for other CAs and for its admin. One that recurs is given for the
+// last phase that it holds.
+func (m *Manager) outsideWaits(doc *document.Document, q Asked, now time.Time) foreseen {
+	s := doc.Of(m.config.Domain)
+	f := downstreamWaits(s, now)
+	if s.Followed != nil {
+		f.add(document.PhaseDistribute, stages.GateSPIRE, "gate spire waits until `chancery spire share` has given SPIRE "+
+			"the new root; SPIRE's workloads keep trusting the old root until it expires, even if it is compromised")
+	}
+	if m.config.Holders != nil {
+		f.add(document.PhaseRetire, stages.GateRestarts, "every pod with a Linkerd proxy must restart twice, in "+
+			"distribute and in retire; gate restarts names the pods and waits for them")
+	}
+	if q.Reason == document.ReasonFiles {
+		f.add(document.PhaseReissue, stages.GateFiles, "the old root stays until you remove it from the plugged-in files")
+	}
+	if m.config.Siblings != nil {
+		future := *s
+		future.Rotation = &document.Rotation{Kind: document.KindRoot, Phase: document.PhaseReissue}
+		if g, _ := m.config.Siblings.Gate(&future, now); g.Want > 0 {
+			f.add(document.PhaseReissue, stages.GateSiblings, "each sibling CA has to rotate too")
+		}
+	}
+	if root, err := doc.Active(m.config.Domain, document.KindRoot); err == nil {
+		for _, x := range document.DownstreamUnder(s.Below, root.ID, now) {
+			f.add(document.PhaseDistribute, stages.GateIssuers, "downstream server %s has an issuer under this root and "+
+				"pins the root; gate issuers waits until that issuer expires, at %s or later if it is renewed",
+				x.To, text.Time(x.Until))
+		}
+	}
+	return f
+}
+
+// successorWaits returns the waits that depend on the successor. Once that exists, the gates show them.
+func (m *Manager) successorWaits(doc *document.Document, q Asked, now time.Time) (f foreseen) {
+	if q.replacesRoot() && q.NewRoot.String() != Generate {
+		f.add(document.PhaseDistribute, stages.GateSuccessor,
+			"an issuer under the new root has to come from the plugged-in files, the parent CA or an import")
+	}
+	_, needs := m.plannedNeeds(doc, q)
+	for _, d := range m.doubts(doc, needs&^m.activeNeeds(doc), now) {
+		f.add(document.PhaseDistribute, stages.GateVerifiers, "gate verifiers would wait: %s", d.Text)
+	}
+	if !m.willServeCross(doc, q) {
+		return f
+	}
+	if java := m.crossRejecters(doc, now); len(java) > 0 && java[0].Rejects {
+		f.add(document.PhaseDistribute, stages.GateVerifiers,
+			"gate verifiers would wait until the cross-certificate is stopped").Command = stopCommand
+	}
+	return f
+}

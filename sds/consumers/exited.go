@@ -1,0 +1,105 @@
+package consumers
+
+import (
+	"cmp"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/chancery-project/chancery/internal/lib/clock"
+	"github.com/chancery-project/chancery/internal/lib/text"
+)
+
+// This file names the programs behind consumers, and merges those that have left.
+
+// The API of a merged row says whether its processes have all exited.
+const (
+	severalAPI = "several"
+	exitedAPI  = "exited"
+)
+
+// executableOf returns the name of a process's program, or "" if the process is not visible.
+func executableOf(pid int32) string {
+	name, _ := os.ReadFile(fmt.Sprintf("/proc/%d/comm", pid))
+	return shownPath(strings.TrimSpace(string(name)))
+}
+
+// workload names a consumer's program and identity, as far as they are known.
+func (c *consumer) workload() string {
+	if c.path == "" {
+		return c.executable
+	}
+	return text.Clip(cmp.Or(c.executable, "a program")+" as "+c.path, maxDescription)
+}
+
+// hasExited reports whether a consumer's process is known to be gone. A writer stands for the program that reads its
+// files, which may well be running. mu is held.
+func (t *Table) hasExited(c *consumer) bool {
+	rebooted := c.Boot != "" && t.boot != "" && c.Boot != t.boot
+	return c.dir.Path == "" && (c.exited || rebooted || c.API == exitedAPI)
+}
+
+// gather merges disconnected consumers by user. It keeps generations apart, or each new job would lend its expiry to
+// the oldest one and extend the phase. One that reconnects gets a new row. mu is held.
+func (t *Table) gather() {
+	type key struct {
+		uid        uint32
+		generation uint64
+		api        string
+	}
+	sums := map[key]*consumer{}
+	all := t.gone
+	for p, c := range t.live {
+		if len(c.streams) == 0 {
+			all = append(all, c)
+			delete(t.live, p)
+		}
+	}
+	t.gone = nil
+	for _, c := range all {
+		k := key{c.UID, c.generation(), severalAPI}
+		if t.hasExited(c) {
+			k.api = exitedAPI
+		}
+		if sums[k] == nil {
+			sums[k] = &consumer{row: row{UID: k.uid, API: k.api, Contexts: []trusts{{Generation: k.generation}}}}
+			t.gone = append(t.gone, sums[k])
+		}
+		sums[k].merge(&c.row)
+	}
+}
+
+// maxExitedApart is how many exited consumers a report describes one by one.
+const maxExitedApart = 3
+
+// mergeExited gives the exited runs of one workload one entry, so that they do not crowd others out of a report.
+func mergeExited(all []Detail) []Detail {
+	merged := slices.DeleteFunc(slices.Clone(all), func(d Detail) bool { return d.Exited })
+	if len(all)-len(merged) <= maxExitedApart {
+		return all
+	}
+	index := map[string]int{}
+	for _, d := range all {
+		if !d.Exited {
+			continue
+		}
+		key := fmt.Sprintln(d.Pod, d.Workload, d.Generation, d.Issuers, d.Verifier, d.Assurance)
+		i, seen := index[key]
+		if !seen {
+			index[key] = len(merged)
+			merged = append(merged, d)
+			continue
+		}
+		sum := &merged[i]
+		sum.ID = placeKey(exitedAPI, key)
+		sum.count += d.count
+		sum.Name = fmt.Sprintf("%d exited processes", sum.count)
+		if d.Pod != "" {
+			sum.Name = "pod " + d.Pod + ", " + sum.Name
+		}
+		sum.Until = clock.Later(sum.Until, d.Until)
+		sum.Why = "they may have saved the key; their last SVID expires at " + text.Time(sum.Until)
+	}
+	return merged
+}

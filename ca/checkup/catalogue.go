@@ -439,8 +439,7 @@ var Catalogue = slices.Concat([]Entry{
 		"Start it. If it is lost, run `chancery replica forget NAME`. Its issuance log is needed to revoke " +
 			"what it issued (docs/reference/recovery.md)."},
 	{"replica.unreachable", warns,
-		"A server of the admin address did not answer. It may be down, restarting or cut off, and agents use the " +
-			"others.",
+		"A server did not answer. It may be down, restarting or cut off, and agents use the others.",
 		"Check its process or pod, its log and its network. If it is lost, run `chancery replica forget NAME`."},
 	{"replica.behind", warns,
 		"The replica lacks the newest authority document. Its agents may miss revocations, and the next " +
@@ -463,12 +462,22 @@ var Catalogue = slices.Concat([]Entry{
 			"does not start.",
 		"Import the newest document from a server or an export (docs/reference/recovery-cases.md), and find out " +
 			"who can write to the store."},
+	{"backup.stopped", warns,
+		"Backups once ran, and no replica has had a recent one. A restore would lose all later changes.",
+		"Check chancery-backup.timer, or whatever runs them. The next backup ends the finding. If you have " +
+			"stopped them on purpose, delete `last-backup` and `backup-times` in each server's state directory."},
+	{"task.failing", warns, "Work that the server does in the background has failed for 5 minutes.",
+		"Fix the stated cause. The server keeps retrying."},
 	{"config.unapplied", warns, "The server runs with other settings than its config file has.",
-		"Reload or restart the server, as the finding says. `systemctl reload chancery-server` or SIGHUP reloads it."},
-	{"config.differs", warns, "The replicas trust different people or domains. An admin whom only one lists still has access.",
-		"Give every server the same value of the named key, and reload each."},
-	{"config.invalid", warns, "The server cannot use its config file. A reload changes nothing, and a restart would fail.",
-		"Correct the file, and reload the server."},
+		"Reload or restart the server, as the finding says. `systemctl reload chancery-server` or " +
+			"`chancery config reload` reloads it."},
+	{"config.differs", warns,
+		"The replicas have different rules, so the answer to a request depends on which one gets it. " +
+			"An admin whom only one lists still has access.",
+		"Give every server the same value of the named key, and reload or restart each."},
+	{"config.invalid", warns,
+		"The server or agent cannot use its config file. A reload changes nothing, and a restart would fail.",
+		"Correct the file until `chancery config check` accepts it, and reload the server."},
 	{"config.blank", warns, "A key of the server's config has no value, so its default applies.",
 		"Give the key a value or remove it, and restart the server."},
 	{"config.other-domain", warns,
@@ -579,6 +588,21 @@ var Catalogue = slices.Concat([]Entry{
 			"the old root, and accepts peers under a new one only through a cross-certificate.",
 		"Restart the program, and make its reload read the roots (docs/reference/files.md#stale-readers). " +
 			"`chancery rotate plan --root` lists each program with the reason. " + rescueStale},
+	{"agent.disk", warns,
+		"An agent cannot write one of its files. It delivers new SVIDs only while it reaches a server. After a " +
+			"restart it may load outdated state, and rotations wait until its SVIDs expire.",
+		"Free or repair the disk with the named file, or delete a damaged cache key. The agent needs no restart " +
+			"(docs/reference/outages.md#an-agents-disk)."},
+	{"agent.undelivered", both,
+		"A connected workload lacks the SVID that its agent has for it. Critical if it has no valid one, or if " +
+			"the agent has lost its socket.",
+		"Fix the stated cause, and restart a program that hangs. `chancery why NAMESPACE/POD` or `chancery why " +
+			"MACHINE` has the details."},
+	{"machine.copied", warns,
+		"Two running agents use one enrollment, so the machine was cloned or its key was stolen. Both get its " +
+			"identities.",
+		"On a clone, stop the agent, empty its state directory and join under another name. If an address is " +
+			"not yours, run `chancery machine evict NAME`, and enroll the machine again."},
 	{"agent.fallback", warns,
 		"An agent cannot take or store an update, and keeps what it had. Its workloads may accept a withdrawn key or " +
 			"identity, or miss a policy.",

@@ -152,7 +152,7 @@ func newCommands() *cobra.Command {
 		mesh.Command(),
 		status.Command(), doctor.Command(), state.Command(), replica.Command(), policy.Command(), versionCommand(b))
 	root.AddCommand(proxy.Command(agentconfig.DefaultSocket))
-	root.AddCommand(registration.Command(), backupCommand())
+	root.AddCommand(registration.Command(), backupCommand(), configCommand())
 	root.AddCommand(downstream.Command(), why.Command(), preflight.Command())
 	root.AddCommand(ui.Command(dev.DefaultAdmin()))
 	root.AddCommand(join.Command(), machine.Command(), machine.TokenCommand())

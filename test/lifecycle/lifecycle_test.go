@@ -52,8 +52,8 @@ func TestLifecycle(t *testing.T) {
 		{name: "resume the log collector", do: s.resumeLog},
 		{name: "restart the agents", do: s.restartAgents},
 
-		{name: "rotate the root", do: s.rotateRoot},
-		{name: "revoke and restore an identity", do: s.revoke},
+		{name: "rotate the root", do: s.rotateRoot, skip: !long},
+		{name: "revoke and restore an identity", do: s.revoke, skip: !long},
 		{name: "remove a machine", do: s.removeMachine},
 		{name: "replace a stolen key", do: s.replaceStolenKey, skip: !long},
 		{name: "reboot a server", do: s.rebootServer, skip: !long},

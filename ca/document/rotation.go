@@ -4,6 +4,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/chancery-project/chancery/internal/lib/wait"
 )
 
 // Phase is a stage of a rotation. It is complete once its gates have passed.
@@ -115,13 +117,26 @@ func (r *Rotation) PausedFor() string {
 	return ""
 }
 
-// Override is an admin's decision to pass a gate without evidence, for one phase.
+// Override is an admin's decision to pass a gate without evidence, for one phase, or to skip some consumers.
 type Override struct {
 	Gate    string    `json:"gate"`
 	Phase   Phase     `json:"phase"`
 	Because string    `json:"because"`
 	Actor   string    `json:"actor"`
 	Time    time.Time `json:"time"`
+}
+
+// Skips returns the consumers that an admin has skipped. r may be nil.
+func (r *Rotation) Skips() (all []wait.Skip) {
+	if r == nil {
+		return nil
+	}
+	for _, o := range r.Overrides {
+		if s, is := wait.SkipOf(o.Gate); is {
+			all = append(all, s)
+		}
+	}
+	return all
 }
 
 // PastRotation is a finished rotation.

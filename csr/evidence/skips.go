@@ -5,7 +5,7 @@ import (
 	"strconv"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/internal/rotation/wait"
+	"github.com/chancery-project/chancery/internal/lib/wait"
 )
 
 // SetSkips gives the ledger the consumers that an admin has skipped in the current rotation.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/lib/text"
-	"github.com/chancery-project/chancery/internal/rotation/wait"
+	"github.com/chancery-project/chancery/internal/lib/wait"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -372,7 +372,7 @@ func Override(d *document.Document, td trust.Domain, o document.Override, now ti
 		return err
 	}
 	v := &view{d: d, r: r, now: now}
-	skips := wait.Skips(r)
+	skips := r.Skips()
 	skip, isSkip := wait.SkipOf(o.Gate)
 	switch {
 	case o.Because == "" || len(o.Because) > maxBecause:

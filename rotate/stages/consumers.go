@@ -11,7 +11,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/text"
-	"github.com/chancery-project/chancery/internal/rotation/wait"
+	"github.com/chancery-project/chancery/internal/lib/wait"
 )
 
 // consumers waits until every live replica has a record that covers the phase, and no such record lists a lagging
@@ -89,7 +89,7 @@ func (v *view) lagging() []board.Behind {
 			settled[c] = true
 		}
 	}
-	skips := wait.Skips(v.r) // the ledgers apply them too, but a dead replica's record does not change
+	skips := v.r.Skips() // the ledgers apply them too, but a dead replica's record does not change
 	return slices.DeleteFunc(all, func(b board.Behind) bool {
 		skipped := len(skips) > 0 && slices.Contains(skips, wait.Consumer(b.Consumer))
 		return skipped || (!b.Here && settled[b.Consumer])

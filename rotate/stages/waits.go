@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/internal/rotation/wait"
+	"github.com/chancery-project/chancery/internal/lib/wait"
 )
 
 // This file turns what the gates wait for into values.

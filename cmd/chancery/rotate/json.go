@@ -8,8 +8,9 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/admin/outlook"
 	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
-	"github.com/chancery-project/chancery/internal/rotation/outlook"
+	"github.com/chancery-project/chancery/rotate/stages"
 )
 
 // The output of -o json, which docs/reference/rotation-details.md documents. Fields are added, never changed.
@@ -212,6 +213,10 @@ func planOf(q *chanceryv1.StartRotationRequest, r *chanceryv1.PlanRotationRespon
 	p.Breaks = r.GetBreaks()
 	p.busy = r.GetBusy()
 	p.foresee(r.GetProspect(), c)
+	if d := q.GetDeadline(); d != nil {
+		p.Least = min(p.Least, secondsOf(d))
+		p.Expected = min(p.Expected, secondsOf(d)+stages.DeadlineGrace.Seconds())
+	}
 	return p
 }
 

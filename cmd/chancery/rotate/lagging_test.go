@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/admin/outlook"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
-	"github.com/chancery-project/chancery/internal/rotation/outlook"
 )
 
 // listed returns a status with a sample in the gate consumers, and with the replicas' lists.

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/admin/outlook"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
-	"github.com/chancery-project/chancery/internal/rotation/outlook"
 )
 
 // Without --phases, a plan names maxBrief waits, and as many consumers if it then still fits briefLines.

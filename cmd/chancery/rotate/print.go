@@ -9,11 +9,11 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/checkup"
+	"github.com/chancery-project/chancery/internal/admin/outlook"
 	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
+	"github.com/chancery-project/chancery/internal/lib/wait"
 	"github.com/chancery-project/chancery/internal/process"
-	"github.com/chancery-project/chancery/internal/rotation/outlook"
-	"github.com/chancery-project/chancery/internal/rotation/wait"
 )
 
 // lines is text output. add escapes control characters, because servers and agents supply some of the text.

@@ -5,9 +5,9 @@ import (
 	"strings"
 
 	"github.com/chancery-project/chancery/ca/checkup"
+	"github.com/chancery-project/chancery/internal/admin/outlook"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/process"
-	"github.com/chancery-project/chancery/internal/rotation/outlook"
 )
 
 // maxShortError bounds an error in the line that progressLine returns.

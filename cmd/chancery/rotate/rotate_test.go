@@ -15,7 +15,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/internal/rotation/outlook"
+	"github.com/chancery-project/chancery/internal/admin/outlook"
 )
 
 var now = time.Date(2026, 11, 30, 12, 0, 0, 0, time.UTC)

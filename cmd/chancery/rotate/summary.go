@@ -5,9 +5,9 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/admin/outlook"
 	"github.com/chancery-project/chancery/internal/adminapi"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
-	"github.com/chancery-project/chancery/internal/rotation/outlook"
 )
 
 // planSummary returns the lines that start a plan: its verdict, the expected time and who is at risk. a may be nil.

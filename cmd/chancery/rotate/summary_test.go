@@ -8,7 +8,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/internal/rotation/outlook"
+	"github.com/chancery-project/chancery/internal/admin/outlook"
 )
 
 func TestPlanSummaryClaimsOnlyWhatWasChecked(t *testing.T) {

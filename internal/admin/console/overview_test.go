@@ -11,9 +11,9 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/checkup"
+	"github.com/chancery-project/chancery/internal/admin/outlook"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
 	"github.com/chancery-project/chancery/internal/api/jwtv1"
-	"github.com/chancery-project/chancery/internal/rotation/outlook"
 )
 
 func TestRefusalsAreNotCalledHealthy(t *testing.T) {

@@ -15,7 +15,6 @@ import (
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/csr/evidence"
-	"github.com/chancery-project/chancery/internal/rotation/wait"
 )
 
 // safeReissueRate is a number of SVIDs per second that a small server can replace.
@@ -68,7 +67,7 @@ func (d *Distributor) acknowledge(ctx context.Context, doc *authority.Document) 
 		since = state.Rotation.Version
 	}
 	d.auditSkipped(state)
-	d.ledger.SetSkips(wait.Skips(state.Rotation))
+	d.ledger.SetSkips(state.Rotation.Skips())
 	d.ledger.SetRemoved(removedIssuers(state))
 	return d.ledger.Acknowledge(ctx, doc.Version, since, state.Goal())
 }

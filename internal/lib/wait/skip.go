@@ -4,8 +4,6 @@ import (
 	"fmt"
 	"regexp"
 	"strings"
-
-	"github.com/chancery-project/chancery/ca/document"
 )
 
 // Skip names consumers that a rotation does not wait for: "exited", "node NAME", "machine NAME" or "consumer ID".
@@ -60,17 +58,4 @@ func (s Skip) Command() string {
 func SkipOf(gate string) (Skip, bool) {
 	s, is := strings.CutPrefix(gate, gatePrefix)
 	return Skip(s), is
-}
-
-// Skips returns those of a rotation, which may be nil.
-func Skips(r *document.Rotation) (all []Skip) {
-	if r == nil {
-		return nil
-	}
-	for _, o := range r.Overrides {
-		if s, is := SkipOf(o.Gate); is {
-			all = append(all, s)
-		}
-	}
-	return all
 }

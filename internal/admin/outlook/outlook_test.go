@@ -10,7 +10,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
-	"github.com/chancery-project/chancery/internal/rotation/wait"
+	"github.com/chancery-project/chancery/internal/lib/wait"
 )
 
 type rows = []*inspectionv1.Laggard

@@ -15,7 +15,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
 	"github.com/chancery-project/chancery/internal/lib/clock"
-	"github.com/chancery-project/chancery/internal/rotation/wait"
+	"github.com/chancery-project/chancery/internal/lib/wait"
 	"github.com/chancery-project/chancery/rotate/stages"
 )
 

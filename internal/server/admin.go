@@ -2,6 +2,7 @@ package server
 
 import (
 	"context"
+
 	"google.golang.org/grpc"
 
 	"github.com/chancery-project/chancery/internal/adminapi"

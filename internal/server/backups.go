@@ -86,7 +86,10 @@ func (s *core) backupProblems() []*health.Result {
 	if scheduled {
 		least = minBackupPause
 	}
-	last := slices.MaxFunc(append(times, s.settings.LastBackup("")), time.Time.Compare)
+	last := s.settings.LastBackup("")
+	if last.IsZero() && len(times) > 0 {
+		last = times[len(times)-1]
+	}
 	for _, n := range s.board.Others() {
 		last = clock.Later(last, time.Unix(factsOf(&n).Backup, 0))
 	}

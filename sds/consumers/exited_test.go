@@ -17,6 +17,7 @@ func runJob(t *testing.T, table *Table, p Process, generation int, life time.Dur
 	s := table.Join(p, "workload_x509_svid")
 	v := svid("default", "v1", life)
 	v.Path = "/job"
+	hand(t, s) // a view may have none
 	table.mu.Lock()
 	_, err := table.enter(s.of, []SVID{v})
 	table.mu.Unlock()

@@ -193,7 +193,9 @@ func (t *Table) enter(c *consumer, svids []SVID) (last uint64, _ error) {
 	if len(svids) > 0 && len(c.SVIDs) == 0 && t.count() >= maxConsumers {
 		return 0, fmt.Errorf("consumer table %s is full (%d rows)", t.file, maxConsumers)
 	}
-	c.path = svids[0].Path
+	if len(svids) > 0 {
+		c.path = svids[0].Path
+	}
 	for _, v := range svids {
 		if i := c.find(v.Name, v.Version); i >= 0 {
 			last = max(last, c.SVIDs[i].number)

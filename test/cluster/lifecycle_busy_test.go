@@ -17,7 +17,7 @@ func lengthenLifetime(n *node) {
 		(($(date -d "$first" +%s) > $(date -d '11 hours' +%s))) && echo 'all last longer'`, "all last longer")
 }
 
-// rotateBusyRoot follows the deletion of a node. An admin is away, CronJobs run, and the Deployments replace their pods.
+// rotateBusyRoot follows the deletion of a node. An admin is away, CronJobs run, and Deployments replace their pods.
 func rotateBusyRoot(n *node) {
 	n.sh("admin admin-cert create /admin/dave --write /root/dave")
 	n.await(daveCalls+" && echo 'has called'", "has called")

@@ -44,8 +44,8 @@ func TestLifecycle(t *testing.T) {
 		{name: "add a machine", do: func() { s.addMachine("vm3") }},
 		{name: "run short jobs", do: s.runJobs},
 		{name: "rotate the logs", do: s.rotateLogs},
-		{name: "mistype a setting", do: s.mistypeSetting, problem: `config.invalid .*\bviewer\b`},
-		{name: "remove the typo", do: s.removeTypo},
+		{name: "mistype a setting", do: s.mistypeSetting, problem: typoFinding, skip: long},
+		{name: "remove the typo", do: s.removeTypo, skip: long},
 		{name: "edit a setting that needs a restart", do: s.enableTokens, problem: `warning.* restart.* jwt`},
 		{name: "restart the servers", do: s.restartServers},
 		{name: "free the disk after three lifetimes", do: s.freeDisk},
@@ -55,6 +55,9 @@ func TestLifecycle(t *testing.T) {
 		{name: "rotate the root", do: s.rotateRoot, skip: !long},
 		{name: "revoke and restore an identity", do: s.revoke, skip: !long},
 		{name: "remove a machine", do: s.removeMachine},
+		// The long form has lost a server's log, which leaves every revocation before the rotation incomplete.
+		{name: "mistype a setting", do: s.mistypeSetting, problem: typoFinding, skip: !long},
+		{name: "remove the typo", do: s.removeTypo, skip: !long},
 		{name: "replace a stolen key", do: s.replaceStolenKey, skip: !long},
 		{name: "reboot a server", do: s.rebootServer, skip: !long},
 		{name: "restart the database", do: s.restartDatabase, skip: !long},
@@ -65,8 +68,10 @@ func TestLifecycle(t *testing.T) {
 		{name: "rotate the root at the pace of renewals", do: s.rotateRootSlowly, skip: !long},
 		{name: "roll that rotation back", do: s.rollBack, skip: !long},
 
-		{name: "issue SVIDs for 12 hours", do: s.lengthenLifetime},
-		{name: "rotate the root of a busy site", do: s.rotateBusyRoot},
+		// The long form has lost a server, for which a rotation waits as long as the current lifetime.
+		{name: "rotate the root again", do: s.rotateRoot, skip: !long},
+		{name: "issue SVIDs for 12 hours", do: s.lengthenLifetime, skip: long},
+		{name: "rotate the root of a busy site", do: s.rotateBusyRoot, skip: long},
 		{name: "add another machine", do: func() { s.addMachine("vm4") }},
 		{name: "reboot each machine", do: s.rebootMachines, skip: !long},
 		{name: "run short jobs on every machine", do: s.runJobs},

@@ -12,6 +12,7 @@ import (
 const (
 	logPipe     = "/var/log/chancery.pipe"
 	loggedUnits = "chancery-agent chancery-files@nginx"
+	typoFinding = `config.invalid .*\bviewer\b`
 )
 
 // The disk and the log fail on different machines, so that a lost request shows its cause.

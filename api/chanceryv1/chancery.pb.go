@@ -440,7 +440,9 @@ type ReportedConsumer struct {
 	// Its process has exited, and was no writer of files. One entry may stand for several such processes.
 	Exited bool `protobuf:"varint,11,opt,name=exited,proto3" json:"exited,omitempty"`
 	// When its last SVID expires. Set only if it is not connected.
-	Until         *timestamppb.Timestamp `protobuf:"bytes,12,opt,name=until,proto3" json:"until,omitempty"`
+	Until *timestamppb.Timestamp `protobuf:"bytes,12,opt,name=until,proto3" json:"until,omitempty"`
+	// It has only just connected or left, so why may not last.
+	Recent        bool `protobuf:"varint,13,opt,name=recent,proto3" json:"recent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -557,6 +559,13 @@ func (x *ReportedConsumer) GetUntil() *timestamppb.Timestamp {
 		return x.Until
 	}
 	return nil
+}
+
+func (x *ReportedConsumer) GetRecent() bool {
+	if x != nil {
+		return x.Recent
+	}
+	return false
 }
 
 // HeldIssuer summarizes the SVIDs from one issuer that an agent or its consumers may still present.
@@ -10994,7 +11003,7 @@ const file_chancery_proto_rawDesc = "" +
 	"\x06issuer\x18\x06 \x01(\fR\x06issuer\x12\x18\n" +
 	"\afailure\x18\a \x01(\tR\afailure\x12:\n" +
 	"\vfailing_for\x18\b \x01(\v2\x19.google.protobuf.DurationR\n" +
-	"failingFor\"\xd2\x02\n" +
+	"failingFor\"\xea\x02\n" +
 	"\x10ReportedConsumer\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
 	"\x03pod\x18\x02 \x01(\tR\x03pod\x12\x1e\n" +
@@ -11010,7 +11019,8 @@ const file_chancery_proto_rawDesc = "" +
 	"\bworkload\x18\n" +
 	" \x01(\tR\bworkload\x12\x16\n" +
 	"\x06exited\x18\v \x01(\bR\x06exited\x120\n" +
-	"\x05until\x18\f \x01(\v2\x1a.google.protobuf.TimestampR\x05until\"\xaf\x01\n" +
+	"\x05until\x18\f \x01(\v2\x1a.google.protobuf.TimestampR\x05until\x12\x16\n" +
+	"\x06recent\x18\r \x01(\bR\x06recent\"\xaf\x01\n" +
 	"\n" +
 	"HeldIssuer\x12\x16\n" +
 	"\x06issuer\x18\x01 \x01(\fR\x06issuer\x120\n" +

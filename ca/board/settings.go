@@ -26,13 +26,17 @@ func (b *Board) SetConfig(digests []string) {
 // Config returns those digests, if the replica has published them.
 func (n *Note) Config() []string { return strings.Fields(n.Evidence.config) }
 
-// SetFacts publishes text for the findings of other replicas, at the latest with the next heartbeat. Text above MaxWhy
-// bytes is ignored. Releases up to 0.6.0 do not read it, whereas they report any digest of SetConfig that they lack.
+// SetFacts publishes text for the findings of other replicas. Text above MaxWhy bytes is ignored.
+// Releases up to 0.6.0 do not read it, whereas they report any digest of SetConfig that they lack.
 func (b *Board) SetFacts(text string) {
 	b.mu.Lock()
-	defer b.mu.Unlock()
-	if len(text) <= MaxWhy {
+	changed := text != b.facts && len(text) <= MaxWhy
+	if changed {
 		b.facts = text
+	}
+	b.mu.Unlock()
+	if changed {
+		b.Hurry()
 	}
 }
 

@@ -96,12 +96,15 @@ func (x *report) rowOf(d detail, whole Laggard) Laggard {
 		one.Pod = d.Pod
 		one.PodKey = 0
 	}
+	fails := func(p program) bool { return p.name == d.Name && p.failure != "" }
 	switch {
 	case x.stream == nil:
 		one.Why = "its agent has been disconnected since " + formatMillis(max(x.at, x.closed))
 		return one
-	case strings.HasPrefix(d.Why, board.NeedsAction):
+	case strings.HasPrefix(d.Why, board.NeedsAction), slices.ContainsFunc(x.watched, fails):
 		one.course.Ends = ""
+	case d.recent:
+		one.course.Ends = wait.AtOnce
 	case d.Disconnected:
 		one.course.Ends = wait.ByExpiry
 		one.Until = cmp.Or(d.until, one.Until)
@@ -163,6 +166,8 @@ func (x *report) notFollowing(whole Laggard, a *target) (all []Laggard) {
 	}
 	for _, d := range x.details {
 		switch {
+		case d.recent, slices.ContainsFunc(all, func(l Laggard) bool { return l.Process == d.Name && !d.exited }):
+			continue
 		case d.Disconnected:
 		case d.Why != "": // it lags behind its agent already
 			d.Why = board.NeedsAction + d.Why

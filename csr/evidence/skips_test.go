@@ -88,3 +88,32 @@ func TestEachOfferedSkipEndsOneWait(t *testing.T) {
 		r.expect("all are skipped", 0, 0)
 	})
 }
+
+func TestOnlyLastingStatesAreForeseen(t *testing.T) {
+	inWorld(t, func(w *world) {
+		r := w.start("a")
+		m := followed(lags("arriving", false), lags("leaving", false), lags("failing", false), lags("job", true))
+		for i, d := range m.Details {
+			d.Why = "lacks the roots"
+			d.Recent = i < 2
+		}
+		m.Details[1].Connected = false
+		m.Programs = []*chanceryv1.ReportedProgram{{Name: "failing", Failure: "reload", Stuck: true}}
+		r.report(r.open(1), m)
+		courses := func(all []evidence.Laggard) (out []string) {
+			for _, l := range all {
+				out = append(out, l.Process+"="+l.Course().Ends)
+			}
+			return out
+		}
+		later, whole := r.Foresee(time.Now(), 100, true)
+		if got := courses(later); !whole || !slices.Equal(got, []string{"=agent", "failing=", "job=expiry"}) {
+			t.Errorf("a plan waits for %q", got)
+		}
+		r.acknowledge(5, trustNewBundle)
+		now, _ := r.Laggards(time.Now(), 100)
+		if got := courses(now); !slices.Equal(got, []string{"arriving=at once", "failing=", "leaving=at once", "job=expiry"}) {
+			t.Errorf("the phase waits for %q", got)
+		}
+	})
+}

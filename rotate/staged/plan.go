@@ -66,12 +66,12 @@ func (m *Manager) Plan(q Asked) (Plan, error) {
 	extendPhase(p.Phases, document.PhaseDistribute, now, m.lostUntil())
 	extendPhase(p.Phases, document.PhaseDistribute, now, stages.StragglersUntil(doc, m.evidence(), now))
 	p.Notes = append(p.Notes, m.keyTypeNotes(doc, q)...)
+	m.planAlgorithms(&p, doc, q, now)
 	for _, w := range m.Prospect(q).Later { // for callers that read only the notes
 		if w.Lasts == 0 {
 			p.Notes = append(p.Notes, w.Why)
 		}
 	}
-	m.planAlgorithms(&p, doc, q, now)
 	p.Notes = append(m.planNotes(doc, q, now), p.Notes...)
 	return p, nil
 }

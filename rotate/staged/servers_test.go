@@ -239,12 +239,16 @@ func TestPlan(t *testing.T) {
 			t.Errorf("with certificates that count for 40 minutes: %s to %s, %s to %s", d.Least, d.Most, r.Least, r.Most)
 		}
 		notes := strings.Join(root.Notes, "\n")
-		for _, want := range []string{"its root is removed: envoy 7; spiffe-helper; c; d; e; and others", "replica b last reported at", "it cannot be undone"} {
+		stolen := must(a.m.Plan(Asked{Kind: document.KindRoot, Reason: document.ReasonCompromised}))
+		if !strings.Contains(strings.Join(stolen.Notes, "\n"), "is removed: envoy 7; spiffe-helper; c; d; e; and others") {
+			t.Errorf("the plan for a stolen key does not name who ignores CRLs: %q", stolen.Notes)
+		}
+		for _, want := range []string{"replica b last reported at", "it cannot be undone"} {
 			if !strings.Contains(notes, want) {
 				t.Errorf("the notes lack %q:\n%s", want, notes)
 			}
 		}
-		if want := "after distribute begins and before retire. The rotation waits"; !strings.Contains(notes, want) {
+		if want := "after distribute begins and before retire"; !strings.Contains(notes, want) {
 			t.Errorf("the notes lack %q:\n%s", want, notes)
 		}
 		for _, d := range []PlannedPhase{root.Phases[1], issuer.Phases[1]} {

@@ -87,9 +87,6 @@ func (m *Manager) planAlgorithms(p *Plan, doc *document.Document, q Asked, now t
 		}
 	}
 	doubts := m.doubts(doc, added, now)
-	if len(doubts) > 0 {
-		add("the estimates do not include that wait: upgrade those consumers, or check them and override the gate")
-	}
 	if q.Deadline > 0 && slices.ContainsFunc(doubts, func(d stages.Doubt) bool { return d.Rejects }) {
 		add("the deadline does not skip consumers that reject the new chain")
 	}

@@ -6,9 +6,11 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/text"
+	"github.com/chancery-project/chancery/sds/socket"
 )
 
 // This file names the programs behind consumers, and merges those that have left.
@@ -38,6 +40,22 @@ func (c *consumer) workload() string {
 func (t *Table) hasExited(c *consumer) bool {
 	rebooted := c.Boot != "" && t.boot != "" && c.Boot != t.boot
 	return c.dir.Path == "" && (c.exited || rebooted || c.API == exitedAPI)
+}
+
+// settleTime is how long a process may take to get its roots after it has connected, or to exit after it has left.
+const settleTime = 2 * time.Second
+
+// settle finds out what has become of a consumer that has connected or left. mu is held.
+func (t *Table) settle(c *consumer, now time.Time) {
+	if c.exited {
+		return
+	}
+	c.exited = len(c.streams) == 0 && socket.Exited(c.PID, c.Start)
+	stays := !c.recent.IsZero() && now.Sub(c.recent) > settleTime
+	if c.exited || stays {
+		c.recent = time.Time{}
+		t.tell()
+	}
 }
 
 // gather merges disconnected consumers by user. It keeps generations apart, or each new job would lend its expiry to

@@ -62,6 +62,12 @@ func TestOnlyAProgramThatIsGoneHasExited(t *testing.T) {
 	if d := table.State(4).Details[2]; !strings.HasSuffix(d.Workload, " as /job") || strings.HasPrefix(d.Workload, "a program") {
 		t.Errorf("a running program is called %q", d.Workload)
 	}
+	table.pruneAfter(2 * settleTime)
+	runJob(t, table, Process{PID: noProcess}, 1, time.Hour)
+	if d := table.State(4).Details; !d[0].Recent || d[2].Recent {
+		t.Errorf("only the one that has just left should be recent: %+v", d)
+	}
+	table.pruneAfter(0)
 	for _, when := range []string{"apart", "merged"} {
 		if d := table.State(4).Details; len(d) != 3 || !d[0].Exited || d[1].Exited || d[2].Exited {
 			t.Errorf("%s: %+v", when, d)

@@ -45,6 +45,7 @@ type Detail struct {
 	Workload string    // its executable and identity
 	Exited   bool      // its process is gone, and was no writer of files
 	Until    time.Time // when its last SVID expires
+	Recent   bool      // it has only just connected or left, so Why may not last
 	count    int       // of the processes that it stands for
 }
 
@@ -93,6 +94,7 @@ func (t *Table) State(newest uint64) State {
 		d.Issuers = d.Issuers[:min(len(d.Issuers), maxHeld)]
 		if generation < newest || !d.Connected {
 			d.Why = c.why(until)
+			d.Recent = !c.recent.IsZero() && len(c.Rejected) == 0
 		}
 		d.Assurance = t.assurance(c)
 		s.Details = append(s.Details, d)

@@ -119,8 +119,9 @@ type consumer struct {
 
 	verifier string // see SetVerifier
 
-	executable, path string // for display; unknown after a restart until it reconnects
-	exited           bool   // see hasExited
+	executable, path string    // for display; unknown after a restart until it reconnects
+	exited           bool      // see hasExited
+	recent           time.Time // when it connected or left; zero once settleTime has passed
 
 	replaced time.Time // when another writer last wrote its directory; see Wrote
 }
@@ -169,6 +170,7 @@ func (t *Table) joinRow(r row, api string) *Stream {
 		c.executable = executableOf(r.PID)
 		c.exited = false
 		c.joined = time.Now()
+		c.recent = c.joined
 		for i := range c.Contexts {
 			c.Contexts[i].stray = c.joined
 		}
@@ -421,6 +423,9 @@ func (s *Stream) Leave() {
 	c := s.of
 	delete(c.streams, s)
 	now := time.Now()
+	if len(c.streams) == 0 {
+		c.recent = now
+	}
 	for i := range c.Contexts {
 		if x := &c.Contexts[i]; x.stray.IsZero() && !c.asks(x.Name) {
 			x.stray = now
@@ -490,6 +495,7 @@ func (t *Table) prune(now moment) {
 	apart := 0
 	for p, c := range t.live {
 		changed = c.drop(now) || changed
+		t.settle(c, now.wall)
 		if len(c.streams) > 0 {
 			n := len(c.Contexts) + len(c.Rejected)
 			old := func(stray time.Time) bool { return !stray.IsZero() && now.wall.Sub(stray) > strayFor }
@@ -505,10 +511,6 @@ func (t *Table) prune(now moment) {
 			changed = true
 		} else {
 			apart++
-			if !c.exited && socket.Exited(c.PID, c.Start) {
-				c.exited = true
-				t.tell()
-			}
 		}
 	}
 	if apart > maxApart {

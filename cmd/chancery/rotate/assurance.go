@@ -59,7 +59,7 @@ func lastRootRotation(s *statusJSON) int {
 }
 
 // unverified returns the last line of a root rotation or migration. a may be nil.
-func (a *assuranceJSON) unverified() (l lines) {
+func (a *assuranceJSON) unverified(x *rotationJSON) (l lines) {
 	if a == nil {
 		return nil
 	}
@@ -73,6 +73,9 @@ func (a *assuranceJSON) unverified() (l lines) {
 	}
 	if len(u.UnknownReplicas) > 0 {
 		count += ", and an unknown number at replica " + strings.Join(u.UnknownReplicas, ", ")
+	}
+	if len(x.Overrides) > 0 { // replicas stop counting one whose root is gone
+		count += ", and any that it left behind and that are offline"
 	}
 	l.add("    Consumers not verified to use the current roots: %s.", count)
 	return l

@@ -153,7 +153,7 @@ func moreAbout(s *statusJSON, g *gateJSON) (all []string) {
 		}
 	}
 	lagging := s.Lagging
-	if lagging == nil || g.Name != stages.GateConsumers || lagging.Unlisted == 0 {
+	if lagging == nil || g.Name != stages.GateConsumers || lagging.Unlisted == 0 || s.listed.Foreseen {
 		return all
 	}
 	cause := ", which can be some seconds old. If the CA has further replicas, give --admin the address of each"

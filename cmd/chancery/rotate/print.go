@@ -86,6 +86,8 @@ func printChanged(out io.Writer, format, flags, action string, s statusJSON) err
 	case action == forward:
 		l.add("%s GOES FORWARD AGAIN, at its original pace.", title(x))
 		l = append(l, expectation(&s)...)
+	case (action == "skip" || action == "hurry") && x.Paused != nil:
+		l.add("%s stays paused until you run `%s resume%s`.", title(x), command(x), flags)
 	case action == "skip" || action == "hurry": // the gates have yet to follow
 		l.add("%s goes on. Watch it with `%s status -w%s`.", title(x), command(x), flags)
 	case action == "started", action == "rollback" && !x.Back: // the latter is the reverse of a migration
@@ -137,7 +139,7 @@ func pastLines(s *statusJSON) (l lines) {
 			l.add("    Until %s, `chancery rotate rollback%s` returns to root %s.", stamp(u.Until), selector, u.Root)
 		}
 		if i == lastRootRotation(s) {
-			l = append(l, s.Consumers.unverified()...)
+			l = append(l, s.Consumers.unverified(&s.Past[i])...)
 		}
 	}
 	return l

@@ -133,7 +133,7 @@ func (w *watcher) showOutcome(s *statusJSON, x *rotationJSON) error {
 		l.add("%s", pastLine(x))
 		l = append(l, skipped(x)...)
 		l = append(l, nextSteps(x)...)
-		l = append(l, s.Consumers.unverified()...)
+		l = append(l, s.Consumers.unverified(x)...)
 	}
 	if w.screen != nil {
 		if err := w.screen.draw(nil); err != nil { // erase the table, so that the outcome is printed in full

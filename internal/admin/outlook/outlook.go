@@ -20,9 +20,9 @@ import (
 )
 
 const (
-	// patience is how late a connected consumer may be before nothing predicts when it follows.
+	// patience is how late a client may call before nothing predicts when it does.
 	patience = time.Minute
-	// moment is a wait too short to act on.
+	// moment is a wait too short to act on. The consumer of an agent may be that late.
 	moment = 15 * time.Second
 
 	hurry = "chancery rotate hurry"
@@ -200,7 +200,7 @@ func (f *forecast) withRows(all []Wait) []Wait {
 	}
 	for i, w := range all {
 		if connected[w.Consumer] && !w.Row.GetConnected() {
-			all[i].Why = "has caught up, and the replicas are confirming that"
+			all[i].Why = "has caught up, and the gate has yet to record that"
 			all[i].Expected = f.prompt
 			all[i].Command = ""
 		}
@@ -211,20 +211,24 @@ func (f *forecast) withRows(all []Wait) []Wait {
 // currentWait returns the wait for a consumer that lags now.
 func (f *forecast) currentWait(l *inspectionv1.Laggard) Wait {
 	w := rowWait(l)
+	allowed := patience
 	switch l.GetEnds() {
+	case wait.AtOnce:
+		w.Expected = f.now
 	case wait.ByCalls:
 		w.Expected = lastRenewal(l, time.Time{})
 		if lastCall := w.Expected.Add(-l.GetInterval().AsDuration()); lastCall.Before(f.start) {
 			w.Expected = w.Expected.Add(l.GetInterval().AsDuration())
 		}
 	case wait.ByAgent:
+		allowed = moment
 		w.Expected = f.prompt
 		if renewal := lastRenewal(l, time.Time{}); f.waitsForRenewals() && renewal.After(f.prompt) {
 			w.Expected = renewal
 			w.Command = hurry
 		}
 	}
-	if f.now.Sub(w.Expected) > patience {
+	if f.now.Sub(w.Expected) > allowed {
 		w.Expected = time.Time{}
 		w.Command = wait.Skip(l.GetSkip()).Command()
 	}

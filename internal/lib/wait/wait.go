@@ -41,9 +41,10 @@ type Prospect struct {
 
 // The ways in which a consumer gets past a gate by itself.
 const (
-	ByAgent  = "agent"  // its agent gives it roots at once, and a certificate at the next renewal
-	ByCalls  = "calls"  // it has no agent, so it needs one call to get either, and another to confirm that
-	ByExpiry = "expiry" // it gets nothing more, and counts until its certificate expires
+	ByAgent  = "agent"   // its agent gives it roots at once, and a certificate at the next renewal
+	ByCalls  = "calls"   // it has no agent, so it needs one call to get either, and another to confirm that
+	AtOnce   = "at once" // it has only just connected or left, so it probably follows or exits within seconds
+	ByExpiry = "expiry"  // it gets nothing more, and counts until its certificate expires
 )
 
 // Course is what a ledger foresees of one consumer.

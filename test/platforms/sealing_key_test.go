@@ -16,7 +16,8 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// readsSecrets reports whether a pod mounts a Secret or a claim, or has a service account that may read a Secret.
+// readsSecrets reports whether a pod mounts a Secret or a claim, or has a service account that may read a Secret
+// other than the sealed state, which is useless without the sealing key.
 func readsSecrets(t *testing.T, manifests string, pod *corev1.Pod) bool {
 	spec := string(marshal(t, pod.Spec))
 	if strings.Contains(spec, "secretName:") || strings.Contains(spec, "claimName:") {
@@ -33,7 +34,10 @@ func readsSecrets(t *testing.T, manifests string, pod *corev1.Pod) bool {
 		}
 		check(t, yaml.Unmarshal([]byte(text), &o))
 		for _, r := range o.Rules {
-			if slices.Contains(r.Resources, "secrets") || slices.Contains(r.Resources, "*") {
+			secrets := slices.Contains(r.Resources, "secrets") || slices.Contains(r.Resources, "*")
+			onlySealed := slices.Equal(r.ResourceNames, []string{"chancery-state", "chancery-state-notes"}) &&
+				slices.Equal(r.Verbs, []string{"get"})
+			if secrets && !onlySealed {
 				reading[o.Kind+"/"+o.Name] = true
 			}
 		}

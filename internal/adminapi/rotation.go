@@ -84,11 +84,12 @@ func (d *Rotations) PlanRotation(
 	resp.Breaks = plan.Breaks
 	resp.NewRoot = plan.NewRoot
 	resp.Notes = append(resp.Notes, d.elsewhere(what.Kind, what.Reason)...)
-	resp.Busy = d.config.Manager.Status().Rotation != nil && what.Reason != document.ReasonCompromised
+	m, foresees := d.config.Manager.(*staged.Manager)
+	resp.Busy = foresees && m.Status().Rotation != nil && what.Reason != document.ReasonCompromised
 	if !hasOwnRecord {
 		resp.Notes = append(resp.Notes, "this server has not written its status record yet, so the rotation may wait "+
 			"longer than shown; check `chancery status`, and plan again")
-	} else if m, ok := d.config.Manager.(*staged.Manager); ok {
+	} else if foresees {
 		resp.Prospect = describeProspect(m.Prospect(what))
 	}
 	for _, p := range plan.Phases {

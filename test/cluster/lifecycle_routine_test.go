@@ -58,7 +58,7 @@ func shrinkCluster(n *node) {
 
 	n.step("delete it")
 	n.sh("kubectl delete node " + leaving.name())
-	awaitHealthy(n) // once Kubernetes has deleted the pod of its agent
+	awaitHealthy(n)
 }
 
 // drainNode drains a node that has a server.

@@ -22,5 +22,9 @@ func TestRootRotationEndsWithTheUnverifiedConsumers(t *testing.T) {
 		if err != nil || !strings.HasSuffix(out.String(), "not verified to use the current roots: "+want+".\n") {
 			t.Errorf("got %q, %v; want %q", &out, err, want)
 		}
+		skipped := &rotationJSON{Overrides: []overrideJSON{{Gate: "skip machine vm2"}}}
+		if line := s.Consumers.unverified(skipped)[0]; use != nil && !strings.Contains(line, "left behind") {
+			t.Errorf("after a skip: %q", line)
+		}
 	}
 }

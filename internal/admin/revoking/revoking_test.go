@@ -92,7 +92,7 @@ func TestRevocationIsCompleteOnlyAtTheAgentsOfEveryReplica(t *testing.T) {
 		"newer CRLs":     {func(_, c *replica) { c.published.Number = 8 }, 6, 6, "", ""},
 		"lacks a key":    {func(_, c *replica) { c.published.Gaps = []string{"no key"} }, 6, 6, "replica c: no key", ""},
 		"down":           {func(_, c *replica) { c.down = true }, 4, 4, "replica c, which did not answer", ""},
-		"not named":      {func(_, c *replica) { c.hidden = true }, 4, 4, "", "the agents of replica c, which this address"},
+		"not named":      {func(_, c *replica) { c.hidden = true }, 4, 4, "", "the agents of replica c, which the server could not ask"},
 		"older version":  {func(_, c *replica) { c.published = nil }, 6, 6, "", "CRLs of replica c"},
 	} {
 		address := serve(t, x.change)

@@ -20,8 +20,10 @@ const SkipRisk = "may reject its peers, and be rejected by them, until it has th
 
 const gatePrefix = "skip "
 
+const maxSkipLength = 410
+
 // validSkip admits only text that is safe to paste into a shell.
-var validSkip = regexp.MustCompile(`^(exited|(node|machine) \w[\w./:@-]{0,400}|consumer [0-9a-f]{16})$`)
+var validSkip = regexp.MustCompile(`^(exited|(node|machine) \w[\w./:@-]*|consumer [0-9a-f]{16})$`)
 
 // Consumer skips a client, an agent with all that it serves, or one consumer of an agent.
 func Consumer(id uint64) Skip { return Skip(fmt.Sprintf("consumer %016x", id)) }
@@ -33,7 +35,7 @@ func Covering(consumer uint64, node, machine string) []Skip {
 }
 
 // Valid reports whether s is well-formed.
-func (s Skip) Valid() bool { return validSkip.MatchString(string(s)) }
+func (s Skip) Valid() bool { return len(s) <= maxSkipLength && validSkip.MatchString(string(s)) }
 
 // Gate returns the name under which s is stored.
 func (s Skip) Gate() string { return gatePrefix + string(s) }

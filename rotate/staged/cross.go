@@ -100,7 +100,10 @@ func (m *Manager) crossNotes(doc *document.Document, q Asked, now time.Time) (no
 			"that %s (docs/integrations/cross-signing.md)", unprotected, breaksJava)
 	case err != nil:
 		add("the old root cannot cross-sign the new one, because %v; %s", err, unprotected)
-		if java := m.crossRejecters(doc, now); q.NewRoot.String() != Generate && len(java) > 0 {
+		if q.NewRoot.String() == Generate {
+			break
+		}
+		if java := m.crossRejecters(doc, now); len(java) > 0 {
 			add("a cross-certificate in the new issuer's chain %s%s. Supply the chain without one", breaksJava, java)
 		}
 	default:

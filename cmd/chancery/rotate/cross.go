@@ -56,7 +56,7 @@ func crossChangedLines(s *statusJSON, action string) (l lines) {
 		l.add("For a program that fails now, run `chancery rotate rollback`, and then this command again.")
 		return l
 	}
-	l.add("Up-to-date agents are told to renew now. Other clients get the change at their next renewal.")
+	l.add("Up-to-date agents apply any change now. Other clients get it at their next renewal.")
 	return l
 }
 

@@ -158,7 +158,7 @@ var remoteChanges = []remoteCase{
 	{"rotate readmit 0123456789abcdef --because test --confirm", 1, `0123456789abcdef`},
 	{"rotate start --root", 0, ""},
 	{"rotate pause", 0, `PAUSED by .*/admin/alice`},
-	{"rotate skip --exited --because test", 0, `skip`},
+	{"rotate skip --exited --because test", 0, `no longer waits for the programs that have exited`},
 	{"rotate hurry", 0, ""},
 	{"trust migrate start --to new.example", 1, `in progress`},
 	{"rotate deadline 1m", 1, `only a rotation with --reason compromised`},

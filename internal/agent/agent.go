@@ -58,7 +58,7 @@ func Run(ctx context.Context, s *Settings, logger *slog.Logger) error {
 	}
 	registry := process.NewRegistry()
 	memlimit.Declare(registry)
-	defer s.ownFiles().Forget()
+	defer s.ownFiles().Close() // also after a failed start
 	metrics, l, err := s.listen() // the socket's lock also protects the files opened below
 	if err != nil {
 		return err
@@ -70,6 +70,7 @@ func Run(ctx context.Context, s *Settings, logger *slog.Logger) error {
 		return err
 	}
 	defer a.table.Close()
+	defer s.ownFiles().Close() // while the table is locked
 	a.delivery.socket = l.ready
 	ready := func() error { return cmp.Or(l.ready(), a.mode.ready()) }
 	checkFindings := s.exportFindings(registry, a, ready, logger)

@@ -135,10 +135,10 @@ func (t *Table) join() *batch {
 	if t.next == nil {
 		t.next = &batch{done: make(chan struct{})}
 	}
-	if !t.writing {
-		t.writing = true
+	if t.last == nil {
 		go t.write()
 	}
+	t.last = t.next
 	return t.next
 }
 
@@ -174,7 +174,7 @@ func (t *Table) write() {
 		}
 		close(b.done)
 	}
-	t.writing = false
+	t.last = nil
 }
 
 // encode returns the file's content. mu is held.

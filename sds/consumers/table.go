@@ -104,7 +104,7 @@ type Table struct {
 	dirty   bool                  // there are unwritten changes that are safe to lose
 	saved   time.Time             // when the file was last written
 	next    *batch                // the pending write; nil if none
-	writing bool                  // a write is in progress
+	last    *batch                // the pending or running write; nil if none
 	failing bool                  // the last write failed
 	progress
 
@@ -145,8 +145,18 @@ type batch struct {
 // ID identifies the table. A new ID means that the earlier table was lost.
 func (t *Table) ID() []byte { return bytes.Clone(t.id[:]) }
 
-// Close releases the file's lock.
-func (t *Table) Close() error { return disk.Unlock(t.lock) }
+// Close waits for the pending writes unless the disk hangs, and releases the file's lock. A later write could replace
+// the table of the next process.
+func (t *Table) Close() error {
+	t.mu.Lock()
+	last := t.last
+	t.mu.Unlock()
+	if last != nil {
+		<-last.done
+	}
+	disk.Prefixes{t.file}.Close()
+	return disk.Unlock(t.lock)
+}
 
 // Join registers a stream that a process has opened. Call Leave when it closes.
 func (t *Table) Join(p Process, api string) *Stream { return t.JoinFor(p, "", api) }

@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -209,6 +210,35 @@ func TestD1NoSVIDIsServedThatIsNotOnDisk(t *testing.T) {
 		}
 		check(left.String(), left.Dir, served)
 	})
+}
+
+func TestNoWriteOutlivesTheLock(t *testing.T) {
+	for _, write := range []time.Duration{time.Second, time.Hour} {
+		synctest.Test(t, func(t *testing.T) {
+			dir := t.TempDir()
+			table, _ := open(t, dir)
+			var written atomic.Int64
+			defer durable.Inject(dir, func(s durable.Step, do func(int) error) error {
+				if s.Kind == durable.Write {
+					time.Sleep(write)
+					written.Add(1)
+				}
+				return do(-1)
+			})()
+			for range 2 { // one is running, and one is pending
+				table.mu.Lock()
+				table.join()
+				table.mu.Unlock()
+				synctest.Wait()
+			}
+			start := time.Now()
+			table.Close()
+			if hangs := write == time.Hour; (written.Load() != 2) != hangs || time.Since(start) > 5*time.Second {
+				t.Errorf("with writes of %v, Close returned after %v and %d of them", write, time.Since(start), written.Load())
+			}
+			time.Sleep(3 * write)
+		})
+	}
 }
 
 // TestD1KillInTheMiddle kills a process that hands out SVIDs as fast as it can: whatever it said it served is in the file.

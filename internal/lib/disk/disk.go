@@ -56,16 +56,21 @@ func Do(path string, change func() error) error {
 			wait = 0
 		}
 	}
-	mu.Unlock()
-	select {
-	case <-done:
-	case <-time.After(wait):
-	}
-	mu.Lock()
+	await(done, wait)
 	if f.done == done {
 		f.err = fmt.Errorf("write %s: %w", path, ErrHangs)
 	}
 	return f.err
+}
+
+// await releases mu until done is closed or the limit has passed.
+func await(done <-chan struct{}, limit time.Duration) {
+	mu.Unlock()
+	defer mu.Lock()
+	select {
+	case <-done:
+	case <-time.After(limit):
+	}
 }
 
 // start has the latest change run. mu is held.
@@ -166,9 +171,16 @@ func (p Prefixes) Retry() (first error) {
 	return first
 }
 
-// Forget drops the failed changes, so that a later owner of the files does not repeat them.
-func (p Prefixes) Forget() {
+// Close leaves the files to their next owner. It waits for the running changes unless they hang, and drops the failed
+// ones.
+func (p Prefixes) Close() {
 	mu.Lock()
 	defer mu.Unlock()
+	end := time.Now().Add(timeout)
+	for path, f := range maps.Clone(files) {
+		if p.has(path) && f.done != nil && !errors.Is(f.err, ErrHangs) {
+			await(f.done, time.Until(end))
+		}
+	}
 	maps.DeleteFunc(files, func(path string, f *file) bool { return f.done == nil && p.has(path) })
 }

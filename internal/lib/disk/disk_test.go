@@ -58,6 +58,23 @@ func TestAFailedChangeIsReportedUntilARetrySucceeds(t *testing.T) {
 	})
 }
 
+func TestCloseWaitsForARetryAndEndsTheRetries(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		files := Prefixes{t.TempDir()}
+		tries := 0
+		Do(files[0]+"/a", func() error {
+			time.Sleep(time.Second)
+			tries++
+			return syscall.ENOSPC
+		})
+		files.Retry()
+		files.Close()
+		if err := files.Retry(); tries != 2 || err != nil {
+			t.Errorf("%d tries have ended, and the failure is %v", tries, err)
+		}
+	})
+}
+
 func replace(path string, data []byte) error {
 	return Do(path, func() error { return durable.Replace(path, data, 0o600) })
 }

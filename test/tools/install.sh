@@ -425,7 +425,11 @@ install_java_spiffe() {
 	install_one jdk && conda_install maven --no-deps "$MAVEN_PACKAGE" || return 1
 	rm -rf "${tools:?}/java-spiffe.jars"
 	cp "$here/java-spiffe/pom.xml" "$tools/maven" # Maven writes beside it
-	JAVA_HOME=$tools/jdk/lib/jvm "$tools/maven/bin/mvn" --quiet --batch-mode --strict-checksums -f "$tools/maven/pom.xml" \
+	# This JDK's own trust store lacks the roots that an admin has added to the system's.
+	local options=${MAVEN_OPTS:-} roots=/etc/ssl/certs/java/cacerts
+	[[ ! -r $roots ]] || options="-Djavax.net.ssl.trustStore=$roots $options"
+	JAVA_HOME=$tools/jdk/lib/jvm MAVEN_OPTS=$options \
+		"$tools/maven/bin/mvn" --quiet --batch-mode --strict-checksums -f "$tools/maven/pom.xml" \
 		dependency:copy-dependencies -DoutputDirectory="$tools/java-spiffe.jars" || return 1
 	cat >"$tools/.new-java-spiffe" <<-'WRAPPER'
 		#!/bin/sh

@@ -360,10 +360,12 @@ func (v *view) wait() Gate {
 }
 
 // mayBeCutOff reports whether some replica may have signed certificates that no record lists. A replica whose record
-// covers this phase has stopped signing under the old root, and has listed every holder.
+// covers this phase has stopped signing under the old root, and has listed every holder. An admin who overrides the
+// gate stragglers has given up the certificates of the dead ones.
 func (v *view) mayBeCutOff() bool {
 	silent := func(l document.LogState) bool { return !v.coversPhase(v.record(l.Replica)) }
-	return slices.ContainsFunc(v.d.Live(), silent) || v.stragglers().Name != ""
+	awaitsDead := v.stragglers().Name != "" && !v.overridden(GateStragglers)
+	return awaitsDead || slices.ContainsFunc(v.d.Live(), silent)
 }
 
 // files waits for the last step of a change of plugged-in files: the removal of the old root (decision D7).

@@ -60,6 +60,12 @@ var histories = []struct{ name, text string }{
 	{"a paused replica that wakes after retire signs nothing (D4)", `
 		start root; drive; b follows; 3 minutes; b writes; b sleeps; b declared dead; drive -> activate; drive -> reissue waits stragglers, wait;
 		2 minutes; drive -> reissue; 2 minutes; drive -> retire; b wakes; no c renews b; no f renews b`},
+	{"an override of stragglers ends every wait for a dead replica", `
+		start root; drive; b follows; 3 minutes; b writes; b sleeps; b declared dead; drive -> activate; drive -> reissue waits stragglers, wait;
+		override stragglers; drive -> retire`},
+	{"an override of stragglers ends no wait for a live replica", `
+		start root; drive; b follows; 4 minutes; b writes; drive -> activate; b follows; drive -> reissue waits consumers, wait;
+		override stragglers; override consumers; drive -> reissue waits wait`},
 	{"resume continues where the pause stopped", `
 		start root; pause -> prepare (paused); drive -> prepare (paused); refused pause: already paused by admin; resume -> prepare; refused resume: is not paused;
 		drive -> distribute`},

@@ -81,7 +81,7 @@ func (m *Manager) migrateBack(ctx context.Context, actor string, p *document.Pas
 	case m.config.Follows:
 		return errFollows
 	case lateRollback(m.config.Authority.Document().Of(m.config.Domain), reverseID(p.ID)) != nil:
-		return fmt.Errorf("migration %s was rolled back before; %s`", p.ID, byHand)
+		return fmt.Errorf("a rollback of migration %s was started before; %s`", p.ID, byHand)
 	case m.config.Authority.Present().String() != p.Migration.To:
 		return fmt.Errorf("the trust domain has changed again since migration %s; %s`", p.ID, byHand)
 	case !p.Ended.IsZero() && !time.Now().Before(until):
@@ -107,14 +107,24 @@ func (m *Manager) RollbackNotes(ctx context.Context, id string) []string {
 			"peers until you restart it. " + m.dependents(doc, time.Now())}
 	}
 	isWayBack := r.Reason == document.ReasonUndo || isReverse(s, &document.PastRotation{Rotation: *r})
-	if r.Back != isWayBack {
-		return []string{"this has reversed the earlier rollback, so the rotation GOES FORWARD AGAIN, to issuer " +
-			r.FromIssuer + ". To go back after all, roll back once more"}
-	}
-	if !r.HasSigned() {
+	const canceled = "this has canceled the earlier rollback, so nothing goes back. To go back after all, run "
+	switch {
+	case r.HasSigned():
+	case isWayBack && r.Migration != nil:
+		return []string{canceled + "`chancery trust migrate start --to " + r.Migration.To + "`"}
+	case isWayBack && s.Undo != nil:
+		return []string{canceled + "`chancery rotate rollback --rotation " + s.Undo.Rotation + "`"}
+	default:
 		return nil
 	}
-	notes := []string{"agents replace the SVIDs that have moved at once. A second rollback would go forward again"}
+	if r.Back != isWayBack {
+		return []string{"this has reversed the earlier rollback, so the rotation GOES FORWARD AGAIN, to issuer " +
+			r.FromIssuer + ". To go back after all, roll back once more before the phase retire"}
+	}
+	notes := []string{"agents replace the SVIDs that have moved at once"}
+	if p, has := r.Portion(); !has || p.Share == stages.All {
+		notes[0] += ". A second rollback would go forward again"
+	}
 	if r.Kind == document.KindRoot {
 		notes = append(notes, "agents have served both roots throughout, so this cuts off only a program that you have "+
 			"changed to accept nothing but the new root or IDs")

@@ -16,6 +16,9 @@ import (
 
 // This file foresees how each consumer gets past the gates. No gate depends on that.
 
+// briefAbsence is how long a healthy agent is away when it reconnects, as each does after a root rotation.
+const briefAbsence = 3 * time.Second
+
 // renewal is when an agent renews its own SVIDs from one issuer, in seconds.
 type renewal struct {
 	issuer                uint64
@@ -59,6 +62,7 @@ func (e *entry) withCourse(whole Laggard, a *target) Laggard {
 	if place.Valid() && !e.standIn {
 		c.Skip = place
 	}
+	justLeft := func(x report) bool { return x.closed > a.now-briefAbsence.Milliseconds() }
 	switch {
 	case strings.HasPrefix(whole.Why, board.NeedsAction):
 		c.Ends = ""
@@ -67,7 +71,7 @@ func (e *entry) withCourse(whole Laggard, a *target) Laggard {
 		c.Ends = wait.ByCalls
 		c.Interval = time.Unix(int64(last.until), 0).Sub(time.UnixMilli(last.at)) / 2
 		c.Renewals = []time.Time{time.UnixMilli(last.at).Add(c.Interval)}
-	case e.connected():
+	case e.connected(), slices.ContainsFunc(e.reports, justLeft):
 		c.Ends = wait.ByAgent
 	}
 	for _, x := range e.reports {

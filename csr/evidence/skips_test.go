@@ -89,6 +89,24 @@ func TestEachOfferedSkipEndsOneWait(t *testing.T) {
 	})
 }
 
+func TestAnAgentThatReconnectsIsNotForeseenToExpire(t *testing.T) {
+	inWorld(t, func(w *world) {
+		r := w.start("a")
+		s := r.open(1)
+		r.report(s, state(1, 1, i1))
+		r.acknowledge(5, trustNewBundle)
+		s.Close()
+		for _, want := range []string{wait.ByAgent, wait.ByExpiry} {
+			sleep(2 * time.Second)
+			later, _ := r.Foresee(time.Now(), 100, true)
+			now, _ := r.Laggards(time.Now(), 100)
+			if len(later) != 1 || len(now) != 1 || later[0].Course().Ends != want || now[0].Course().Ends != want {
+				t.Errorf("the plan waits for %v, and the phase for %v; want both to end by %s", later, now, want)
+			}
+		}
+	})
+}
+
 func TestOnlyLastingStatesAreForeseen(t *testing.T) {
 	inWorld(t, func(w *world) {
 		r := w.start("a")

@@ -315,11 +315,11 @@ func migrated(x *rotationJSON) string {
 	case x.Phase != phaseIssue || *x.Share >= 100:
 		return "issued to all identities"
 	case n == 0:
-		return fmt.Sprintf("issued to %d of 100 identities", *x.Share)
+		return fmt.Sprintf("issued to %d %% of all identities", *x.Share)
 	case *x.Share == 0:
 		return "issued to namespaces " + strings.Join(x.Namespaces, ", ")
 	}
-	return fmt.Sprintf("issued to namespaces %s, and to %d of 100 other identities",
+	return fmt.Sprintf("issued to namespaces %s, and to %d %% of the other identities",
 		strings.Join(x.Namespaces, ", "), *x.Share)
 }
 

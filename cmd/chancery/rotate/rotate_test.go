@@ -168,7 +168,7 @@ func TestMigrationStatus(t *testing.T) {
 	want := `Migration 1a2b3c4d5e6f7081 from old.example to new.example, started by unix:alice, 1 min ago
 from root aa01 and issuer aa02
 to   root bb01 and issuer bb02
-new domain: issued to namespaces web, shop, and to 50 of 100 other identities, from their next renewal
+new domain: issued to namespaces web, shop, and to 50 % of the other identities, from their next renewal
   done  prepare (accept both domains)
   done  distribute (accept both domains)
   now   issue, for 12 s
@@ -191,7 +191,7 @@ elapsed 1 min; the finish time is unknown
 		t.Errorf("got\n%s\nwant\n%s", got, want)
 	}
 	for want, change := range map[string]func(x *chanceryv1.Rotation){
-		"issued to 50 of 100 identities, from":              func(x *chanceryv1.Rotation) { x.Namespaces = nil },
+		"issued to 50 % of all identities, from":            func(x *chanceryv1.Rotation) { x.Namespaces = nil },
 		"issued to namespaces web, shop, from":              func(x *chanceryv1.Rotation) { x.Share = 0 },
 		"issued to all identities\n":                        func(x *chanceryv1.Rotation) { x.Phase = "reissue" },
 		"not issued until":                                  func(x *chanceryv1.Rotation) { x.Phase = "distribute" },

@@ -202,6 +202,9 @@ func changeEachKey(t *testing.T, config string, isAgent bool) {
 		running := s.serve()
 		s.sh(`chancery join --state-dir machine "$(chancery join-token create --name db -c server.yaml)"`)
 		running.stop()
+		if c, _ := check([]byte(base)); !c.OnHost {
+			t.Errorf("before the agent's first start: %+v", c)
+		}
 	}
 	pkitest.Must(startOnce(t.Context(), file, isAgent))
 	saved := t.TempDir()

@@ -101,6 +101,7 @@ func TestConfigCheckOnAnotherHost(t *testing.T) {
 	}
 	s.sh("echo 'machine: {}' >>server.yaml")
 	s.says("config check -o json", 1, `(?s)"error": .*machines.*"kind": "server"`)
+	s.failsWith("chancery config reload -c agent.yaml", "is an agent's config")
 	s.sh("mv agent.yaml server.yaml; echo 'labelsFile: none' >>server.yaml")
 	s.says("config check", 0, "(?s)skipped  labelsFile.*the agent")
 	s.failsWith("echo 'svidTTL: soon' >>server.yaml; chancery config check server.yaml", "svidTTL")

@@ -15,8 +15,10 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/dev"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
+	"github.com/chancery-project/chancery/internal/admin/doctor"
 	"github.com/chancery-project/chancery/internal/agent"
 	"github.com/chancery-project/chancery/internal/machines/enroll"
+	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/server"
 )
 
@@ -106,6 +108,9 @@ func findServer(cmd *cobra.Command, args []string) error {
 	if !takesBoth || address.Value.String() != "" || commandName(cmd) == "doctor" { // doctor's subject is the file
 		return nil
 	}
+	if file := config.Value.String(); isRegular(file) && isAgentConfig(file) {
+		return fmt.Errorf("%s is an agent's config, and this command needs a server's", file)
+	}
 	if socket := socketDespiteMistake(cmd, config.Value.String()); socket != "" {
 		return errors.Join(config.Value.Set(""), address.Value.Set(socket))
 	}
@@ -114,7 +119,7 @@ func findServer(cmd *cobra.Command, args []string) error {
 
 // socketDespiteMistake returns the admin socket if a config file is invalid and its server is running, or else "".
 func socketDespiteMistake(cmd *cobra.Command, config string) string {
-	if info, err := os.Stat(config); err != nil || !info.Mode().IsRegular() { // a pipe can be read only once
+	if !isRegular(config) {
 		return ""
 	}
 	_, mistake := server.Load(config)
@@ -220,6 +225,17 @@ func agentIsSetUp(config string) bool {
 	}
 	_, err = enroll.Load(s.Machine.StateDir)
 	return !errors.Is(err, enroll.ErrNotEnrolled)
+}
+
+// isRegular is false for a pipe, which can be read only once.
+func isRegular(file string) bool {
+	info, err := os.Stat(file)
+	return err == nil && info.Mode().IsRegular()
+}
+
+func isAgentConfig(file string) bool {
+	data, _ := process.ReadConfig(file)
+	return doctor.IsAgentConfig(data)
 }
 
 func isInvalidAgent(config string) bool {

@@ -59,6 +59,7 @@ func Run(ctx context.Context, s *Settings, logger *slog.Logger) error {
 	registry := process.NewRegistry()
 	memlimit.Declare(registry)
 	defer s.ownFiles().Close() // also after a failed start
+
 	metrics, l, err := s.listen() // the socket's lock also protects the files opened below
 	if err != nil {
 		return err

@@ -22,8 +22,12 @@ func Check(data []byte, file string, textOnly bool) *process.Check {
 	}
 	c := new(process.Check)
 	_, err := s.complete()
+	own := []string{s.Consumers, s.Bundle}
+	if s.Machine != nil { // it has joined, but may never have started
+		own = append(own, enroll.File(s.Machine.StateDir))
+	}
 	if !textOnly {
-		c.FindHost(s.Consumers, s.Bundle)
+		c.FindHost(own...)
 	}
 	if _, unread := errors.AsType[*fs.PathError](err); unread && s.LabelsFile != "" { // the one file that complete reads
 		c.Host("labelsFile", func() error { _, err := ReadLabels(s.LabelsFile); return err })

@@ -72,7 +72,7 @@ func Doubt(err error) error {
 // Host runs a test that needs the service's host, and reports whether it has passed.
 func (c *Check) Host(key string, test func() error) bool {
 	if !c.OnHost {
-		c.Skip(key, errors.New("this user sees no installation on this host"))
+		c.Skip(key, errors.New("this user sees none of the service's state at the config's paths"))
 		return false
 	}
 	err := test()

@@ -35,6 +35,9 @@ const (
 	maxMachineFile = 64 << 10
 )
 
+// File returns the file with the enrollment of a state directory.
+func File(stateDir string) string { return filepath.Join(stateDir, machineFile) }
+
 // ErrNotEnrolled means that a state directory has no enrollment, or one that has expired.
 var ErrNotEnrolled = errors.New("this machine is not enrolled")
 
@@ -71,7 +74,7 @@ type storedMachine struct {
 
 // Load reads the enrollment in a state directory.
 func Load(stateDir string) (*Machine, error) {
-	path := filepath.Join(stateDir, machineFile)
+	path := File(stateDir)
 	data, err := strictjson.Read(path, maxMachineFile)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("%w: %s does not exist; run `chancery join TOKEN`", ErrNotEnrolled, path)
@@ -112,7 +115,7 @@ func (s *storedMachine) save(dir string) error {
 	if err != nil {
 		return err
 	}
-	return durable.ReplaceShared(filepath.Join(dir, machineFile), append(data, '\n'), 0o600)
+	return durable.ReplaceShared(File(dir), append(data, '\n'), 0o600)
 }
 
 // Token returns a bearer token, for client.Config.Token. It is reused for a minute, so that the server need not verify

@@ -1,6 +1,7 @@
 package ads_test
 
 import (
+	"bytes"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -235,8 +236,13 @@ func (e *edge) checkKeepers() {
 	good := issue(e.ca, "a")
 	other := issue(e.ca, "b")
 	e.mount("a", good, good)
+	// Until Envoy has loaded the keeper's first file, it also reads the directory itself. So it can serve this
+	// certificate although the keeper has only passed on the previous one.
+	passed := pkitest.Must(ads.CheckedSource(
+		pkitest.Must(os.ReadFile(filepath.Join(a, ads.CertificateFile))),
+		pkitest.Must(os.ReadFile(filepath.Join(a, ads.KeyFile)))))
 	e.web.expect("the keeper's file", "true", func() string {
-		return fmt.Sprint(strings.Contains(string(pkitest.Must(os.ReadFile(e.web.dir+"/a.json"))), "inline"))
+		return fmt.Sprint(bytes.Equal(pkitest.Must(os.ReadFile(a+".json")), passed))
 	})
 	expect("a", good, "")
 	old := pkitest.New(t, "a.example", e.ca, func(s *pkitest.Spec) { s.NotAfter = time.Now().Add(-time.Second) })

@@ -561,7 +561,8 @@ var Catalogue = slices.Concat([]Entry{
 			"issuer may not be renewed.",
 		"Compare each named host with a reliable time source, and correct the wrong one."},
 	{"revocation.future", warns,
-		"A revocation was made while the clock was ahead, or the clock is behind now. It also revokes new certificates.",
+		"A revocation was made while the clock was ahead, or the clock is behind now. Without an issuance log, it " +
+			"also covers new certificates.",
 		"Check the clock. If it is right, wait for the stated time, or use another node or identity until then."},
 	{"clock.jumped", warns,
 		"The clock jumped forward or the machine was suspended, and no other clock confirms the time. Root " +

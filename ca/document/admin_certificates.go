@@ -43,6 +43,9 @@ func (s *DomainState) RecordAdminCertificate(leaf *x509.Certificate, issued, ear
 		return errors.New("it is not an SVID")
 	}
 	path := IdentityPath(leaf.URIs[0].String())
+	if s.revokesAdmin("", path, issued) { // a record has only the time, whereas the log knows the order
+		return errors.New("a revocation with a later date would cover its record")
+	}
 	var kept []AdminCertificate
 	own := 0
 	for _, c := range slices.Backward(s.AdminCertificates) {
@@ -77,14 +80,18 @@ func (s *DomainState) RecordedAdmin(leaf *x509.Certificate) (recorded, revoked b
 	}
 	c := s.AdminCertificates[at]
 	serial := hex.EncodeToString(leaf.SerialNumber.Bytes())
-	return true, slices.ContainsFunc(s.Revocations, func(r Revocation) bool {
+	return true, s.revokesAdmin(serial, c.Path, c.Issued)
+}
+
+func (s *DomainState) revokesAdmin(serial, path string, issued time.Time) bool {
+	return slices.ContainsFunc(s.Revocations, func(r Revocation) bool {
 		switch {
 		case r.Serial != "":
 			return r.Serial == serial
 		case r.SPIFFEID != "":
-			return IdentityPath(r.SPIFFEID) == c.Path && (r.Restored == nil || !c.Issued.After(*r.Restored))
+			return IdentityPath(r.SPIFFEID) == path && r.Covers(issued)
 		}
-		return r.Node == "" && r.IssuedBefore != nil && c.Issued.Before(*r.IssuedBefore)
+		return r.Node == "" && r.Covers(issued)
 	})
 }
 

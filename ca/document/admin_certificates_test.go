@@ -67,8 +67,12 @@ func TestRevocationsCoverRecordedAdmins(t *testing.T) {
 		"a node":           {Revocation{Predicate: Predicate{IssuedBefore: after, Node: "n"}}, false},
 	} {
 		s := &DomainState{Authorities: []Authority{{Kind: KindIssuer, ID: "01"}}}
-		s.Revocations = []Revocation{c.Revocation}
 		must(0, s.RecordAdminCertificate(leaf, now, now))
+		s.Revocations = []Revocation{c.Revocation}
+		covered := c.want && c.Serial == ""
+		if err := s.RecordAdminCertificate(adminLeaf("/alice", 1, now.Add(time.Hour)), now, now); (err != nil) != covered {
+			t.Errorf("%s: recording a new certificate: %v", name, err)
+		}
 		if recorded, revoked := s.RecordedAdmin(leaf); !recorded || revoked != c.want {
 			t.Errorf("%s: recorded %t, revoked %t", name, recorded, revoked)
 		}

@@ -1,6 +1,7 @@
 package document
 
 import (
+	"cmp"
 	"encoding/hex"
 	"errors"
 	"fmt"
@@ -37,6 +38,24 @@ type Revocation struct {
 	// Version is the document version that added the revocation. A log that was searched at an earlier version may hold
 	// more matches. It is zero in format 1.
 	Version uint64 `json:"version,omitempty"`
+}
+
+// Cutoff returns the time from which the revocation spares new certificates. It is zero if there is none.
+func (r *Revocation) Cutoff() time.Time {
+	if t := cmp.Or(r.Restored, r.IssuedBefore); t != nil {
+		return t.UTC()
+	} else if r.Node != "" {
+		return r.Time
+	}
+	return time.Time{}
+}
+
+// Covers reports whether a certificate that was issued at a time is on the revoked side of the cutoff, if there is one.
+func (r *Revocation) Covers(issued time.Time) bool {
+	if r.IssuedBefore != nil {
+		return issued.Before(*r.IssuedBefore)
+	}
+	return r.Cutoff().IsZero() || !issued.After(r.Cutoff())
 }
 
 // CRL describes the CRLs of one number, which all issuers share. Every replica signs the same content under that number

@@ -31,6 +31,16 @@ func ReadCompressed(path string) ([]byte, error) {
 	return d.DecodeAll(data, nil)
 }
 
+// readBundle reads a full bundle, whether it is compressed or not.
+func (l *Log) readBundle(n int64) ([]byte, error) {
+	path := l.disk.path(BundlePath(n, TileWidth))
+	data, err := infile.Read(path, MaxBundle)
+	if errors.Is(err, fs.ErrNotExist) {
+		return ReadCompressed(path)
+	}
+	return data, err
+}
+
 // compress compresses the full bundles before end, except for pruned ones. The original is removed only once its
 // replacement is durable.
 func (l *Log) compress(ctx context.Context, p *Pruned, end int64) error {

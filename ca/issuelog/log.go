@@ -43,6 +43,7 @@ type Log struct {
 	last   atomic.Pointer[string] // checkpoint on disk
 
 	serialKey [sha256.Size]byte
+	expiries  atomic.Pointer[expiries]
 
 	mu           sync.Mutex       // guards all up to progress; held while writing to a journal
 	journals     [2]*durable.File // the first takes entries, those of the second go into the tree
@@ -109,6 +110,7 @@ func Open(c Config) (_ *Log, err error) {
 		return nil, err
 	}
 	l.restarted = false
+	l.expiries.Store(l.loadExpiries())
 	if info, err := os.Stat(l.disk.path(CheckpointFile)); err == nil {
 		l.progress.Checkpoint = info.ModTime() // it may predate this process
 	}
@@ -235,8 +237,11 @@ func (l *Log) Write(records []audit.Record) error {
 	return nil
 }
 
-// Run adds entries to the tree every second until ctx is canceled.
+// Run adds entries to the tree every second, and keeps the index of expiries, until ctx is canceled.
 func (l *Log) Run(ctx context.Context) error {
+	var indexing sync.WaitGroup
+	defer indexing.Wait()
+	indexing.Go(func() { l.keepIndex(ctx) })
 	failing := false
 	for range clock.Ticks(ctx, sequenceEvery) {
 		err := l.Sequence()

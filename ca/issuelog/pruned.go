@@ -14,11 +14,7 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/infile"
 )
 
-const (
-	prunedFile = "pruned"
-	// prunedHeader is signed; it keeps the note from being read as a checkpoint.
-	prunedHeader = "chancery pruned v1\n"
-)
+const prunedFile = "pruned"
 
 // Pruned records what retention has deleted. The log's key signs it, so that a verifier can tell pruning from loss.
 // All numbers count full bundles.
@@ -39,35 +35,48 @@ func (p *Pruned) Lacks(bundle int64) bool {
 // ReadPruned reads and verifies a log's record of pruning. It is empty if nothing was pruned.
 func ReadPruned(dir, publicKey string) (*Pruned, error) {
 	p := &Pruned{Kept: map[int64]time.Time{}}
-	path := filepath.Join(dir, prunedFile)
-	data, err := infile.Read(path, 64<<20)
-	if errors.Is(err, fs.ErrNotExist) {
-		return p, nil
-	} else if err != nil {
+	if err := readSigned(dir, prunedFile, publicKey, p); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
-	}
-	verifier, err := note.NewVerifier(publicKey)
-	if err != nil {
-		return nil, err
-	}
-	n, err := note.Open(data, note.VerifierList(verifier))
-	if err == nil {
-		err = json.Unmarshal([]byte(strings.TrimPrefix(n.Text, prunedHeader)), p)
-	}
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", path, err)
 	}
 	return p, nil
 }
 
-func (l *Log) writePruned(p *Pruned) error {
-	text, err := json.Marshal(p)
+// signedHeader is signed with a file's JSON. It keeps the file from being read as a checkpoint, or as another file.
+func signedHeader(name string) string { return "chancery " + name + " v1\n" }
+
+func readSigned(dir, name, publicKey string, v any) error {
+	path := filepath.Join(dir, name)
+	data, err := infile.Read(path, 64<<20)
 	if err != nil {
 		return err
 	}
-	signed, err := note.Sign(&note.Note{Text: prunedHeader + string(text) + "\n"}, l.signer)
+	verifier, err := note.NewVerifier(publicKey)
 	if err != nil {
 		return err
 	}
-	return l.disk.replace(prunedFile, signed)
+	n, err := note.Open(data, note.VerifierList(verifier))
+	if err == nil {
+		err = json.Unmarshal([]byte(strings.TrimPrefix(n.Text, signedHeader(name))), v)
+	}
+	if err != nil {
+		return fmt.Errorf("%s: %w", path, err)
+	}
+	return nil
+}
+
+// Load verifies and decodes a file that Save has written. The error is fs.ErrNotExist if there is none.
+func (l *Log) Load(name string, v any) error { return readSigned(l.disk.dir, name, l.public, v) }
+
+// Save atomically replaces a file in the log's directory with v as JSON, signed with the log's key. It is for facts
+// about the entries, and the name must not be that of one of the log's own files.
+func (l *Log) Save(name string, v any) error {
+	text, err := json.Marshal(v)
+	if err != nil {
+		return err
+	}
+	signed, err := note.Sign(&note.Note{Text: signedHeader(name) + string(text) + "\n"}, l.signer)
+	if err != nil {
+		return err
+	}
+	return l.disk.replace(name, signed)
 }

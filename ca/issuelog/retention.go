@@ -14,7 +14,6 @@ import (
 
 	"github.com/chancery-project/chancery/ca/durable"
 	"github.com/chancery-project/chancery/internal/lib/clock"
-	"github.com/chancery-project/chancery/internal/lib/infile"
 	"github.com/chancery-project/chancery/internal/lib/sys"
 )
 
@@ -132,7 +131,7 @@ func (l *Log) expire(ctx context.Context, p *Pruned, end int64, r Retention, now
 	if len(p.Last) == 0 && p.Entries == from {
 		return stuck
 	}
-	if err := l.writePruned(p); err != nil {
+	if err := l.Save(prunedFile, p); err != nil {
 		return err
 	}
 	return errors.Join(stuck, l.remove(p.Last))
@@ -160,11 +159,7 @@ func (l *Log) ages(n int64) (written, expiry time.Time, err error) {
 	if a, ok := l.known[n]; ok {
 		return a.written, a.expiry, nil
 	}
-	path := l.disk.path(BundlePath(n, TileWidth))
-	data, err := infile.Read(path, MaxBundle)
-	if errors.Is(err, fs.ErrNotExist) {
-		data, err = ReadCompressed(path)
-	}
+	data, err := l.readBundle(n)
 	for i := 0; err == nil && i < TileWidth; i++ {
 		var raw []byte
 		var e *Entry
@@ -181,7 +176,7 @@ func (l *Log) ages(n int64) (written, expiry time.Time, err error) {
 		}
 	}
 	if err != nil {
-		return written, expiry, fmt.Errorf("pruning stopped at %s: %w", path, err)
+		return written, expiry, fmt.Errorf("pruning stopped at %s: %w", l.disk.path(BundlePath(n, TileWidth)), err)
 	}
 	if l.known == nil {
 		l.known = map[int64]bundleAges{}

@@ -83,7 +83,7 @@ func (l *Log) Shrink(ctx context.Context, bytes int64, c Cut, now time.Time) (fr
 	if len(p.Last) == 0 && p.Entries == from {
 		return 0, stuck
 	}
-	if err := l.writePruned(p); err != nil {
+	if err := l.Save(prunedFile, p); err != nil {
 		return 0, err
 	}
 	return freed, errors.Join(stuck, l.remove(p.Last))

@@ -28,7 +28,7 @@ func (m *Manager) mayBeValid(doc *authority.Document, l *authority.LogState) (un
 
 // searchClosedLogs calls each for the revoked certificates in the logs that this server set aside after a recovery, as
 // DIR.before-TIME. They still count as missing, because a thief may have continued a copy. Caller holds mu.
-func (m *Manager) searchClosedLogs(ctx context.Context, since time.Time, each func(Certificate) error) {
+func (m *Manager) searchClosedLogs(ctx context.Context, since time.Time, each func(Certificate)) {
 	doc := m.config.Authority.Document()
 	if m.config.Issuance == nil || doc.Of(m.config.Domain).Recovered == nil {
 		return
@@ -45,8 +45,9 @@ func (m *Manager) searchClosedLogs(ctx context.Context, since time.Time, each fu
 			if _, valid := m.mayBeValid(doc, l); !valid || key == "" || l.Key != key {
 				continue
 			}
-			found := func(_ int64, c Certificate) error { return each(c) }
-			if _, err := m.searchLog(ctx, dir, key, m.predicates, m.predicates, 0, since, found); err != nil {
+			found := func(_ int64, c Certificate) error { each(c); return nil }
+			s := search{all: m.predicates, wanted: m.predicates, since: since, each: found}
+			if _, err := m.searchLog(ctx, dir, key, s); err != nil {
 				m.config.Logger.Warn("cannot search a closed issuance log", "dir", dir, "reason", err.Error())
 			}
 		}

@@ -71,20 +71,21 @@ type Manager struct {
 	issuers    issuerSet
 	found      map[string]Certificate // in this replica's log, by serial
 	dropped    gaps                   // further matches in that log; see bound
-	resolved   bool                   // the log was searched for all predicates
-	searched   int                    // for how many of the first predicates it was searched,
-	upTo       int64                  // up to this index
-	pruned     time.Time              // certificates that had left the CRLs by then were dropped from found
-	dirty      bool                   // an input of the CRLs changed
-	due        time.Time              // when to review the CRLs regardless
-	at         *listing               // what our CRLs list; nil before the first
-	last       map[string]signed      // by keyOf
-	roots      map[string]rootCRL     // by ID
-	rootWait   time.Duration          // see the constant
-	failing    time.Time              // see State
-	without    time.Time              // since when an issuer lacks a required CRL; zero if none does
+	covered    coverage
+	pruned     time.Time          // certificates that had left the CRLs by then were dropped from found
+	dirty      bool               // an input of the CRLs changed
+	due        time.Time          // when to review the CRLs regardless
+	at         *listing           // what our CRLs list; nil before the first
+	last       map[string]signed  // by keyOf
+	roots      map[string]rootCRL // by ID
+	rootWait   time.Duration      // see the constant
+	failing    time.Time          // see State
+	without    time.Time          // since when an issuer lacks a required CRL; zero if none does
 	published  *Lists
 	off, stale []string // see State
+
+	places        places
+	placesChanged bool // since they were saved
 
 	replicaState
 }
@@ -116,6 +117,7 @@ func New(c Config) *Manager {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	m.loadPlaces()
 	m.loadDocument(c.Authority.Document())
 	m.describe(errors.New("the server has just started"))
 	if c.Metrics != nil {
@@ -225,7 +227,7 @@ func (m *Manager) loadDocument(doc *authority.Document) {
 		extends = extends && old.All[h.revocation].SPIFFEID != ""
 	}
 	m.predicates = NewPredicates(names, all)
-	m.resolved = false
+	m.covered.current = false
 	if !extends || !old.NeedLog() {
 		m.forget()
 	}
@@ -239,9 +241,7 @@ func (m *Manager) forget() {
 	m.own.unshared = nil
 	m.own.shared = nil
 	m.all = nil
-	m.resolved = false
-	m.searched = 0
-	m.upTo = 0
+	m.covered = coverage{}
 	m.pruned = time.Time{}
 }
 

@@ -19,14 +19,14 @@ type Predicates struct {
 	ids     map[string][]int // by path
 	nodes   map[[2]string][]int
 	names   map[string]bool // of the nodes
-	before  int             // the latest revocation by time alone, which covers the others; -1 if none
+	before  []int           // those by time alone, with the latest cutoff first
 }
 
 // NewPredicates indexes the revocations of a trust domain lineage. An identity is revoked in all of its domains.
 func NewPredicates(line []trust.Domain, all []document.Revocation) *Predicates {
 	p := &Predicates{
 		line: line, All: all, ByID: map[string]int{}, Serials: map[string]int{}, ids: map[string][]int{},
-		nodes: map[[2]string][]int{}, names: map[string]bool{}, before: -1,
+		nodes: map[[2]string][]int{}, names: map[string]bool{},
 	}
 	for i, r := range all {
 		p.ByID[r.ID] = i
@@ -40,10 +40,11 @@ func NewPredicates(line []trust.Domain, all []document.Revocation) *Predicates {
 			at := [2]string{r.Cluster, r.Node}
 			p.nodes[at] = append(p.nodes[at], i)
 			p.names[r.Node] = true
-		case p.before < 0 || r.IssuedBefore.After(*all[p.before].IssuedBefore):
-			p.before = i
+		default:
+			p.before = append(p.before, i)
 		}
 	}
+	slices.SortStableFunc(p.before, func(a, b int) int { return all[b].Cutoff().Compare(all[a].Cutoff()) })
 	return p
 }
 
@@ -56,6 +57,11 @@ func (p *Predicates) NeedLog() bool { return len(p.All) > len(p.Serials) }
 // Match returns the index of the first predicate that matches an intent's certificate, or -1. A node matches only what
 // was issued before it was revoked, so it can get new certificates.
 func (p *Predicates) Match(e *audit.Record) int {
+	return p.match(e, func(r *document.Revocation) bool { return r.Covers(e.Time) })
+}
+
+// match is Match with another way to tell whether the certificate is within a revocation's cutoff.
+func (p *Predicates) match(e *audit.Record, covers func(*document.Revocation) bool) int {
 	if i, ok := p.Serials[e.Serial]; ok {
 		return i
 	}
@@ -64,40 +70,21 @@ func (p *Predicates) Match(e *audit.Record) int {
 	if err != nil || id.Reserved() || !slices.Contains(p.line, id.Domain()) {
 		return -1
 	}
-	if i := p.matchPath(id.Path(), e.Time); i >= 0 {
-		return i
+	var byAccount []int
+	if e.Requester.Node != "" { // a pod's registration falls with its service account
+		byAccount = p.ids[e.Requester.User]
 	}
-	if e.Requester.Node != "" {
-		if i := p.matchPath(e.Requester.User, e.Time); i >= 0 { // a pod's registration falls with its service account
-			return i
-		}
-	}
-	return p.matchNode(e.Requester.Cluster, e.Requester.Node, e.Time)
+	byNode := p.nodes[[2]string{e.Requester.Cluster, e.Requester.Node}]
+	return p.first(covers, p.ids[id.Path()], byAccount, byNode, p.before)
 }
 
-// matchNode is Match for the revocations that cover every identity on a node, which may be empty.
-func (p *Predicates) matchNode(cluster, node string, issued time.Time) int {
-	for _, i := range p.nodes[[2]string{cluster, node}] {
-		r := &p.All[i]
-		issuedEarlier := !issued.After(r.Time)
-		if r.IssuedBefore != nil {
-			issuedEarlier = issued.Before(*r.IssuedBefore)
-		}
-		if issuedEarlier {
-			return i
-		}
-	}
-	if p.before >= 0 && issued.Before(*p.All[p.before].IssuedBefore) {
-		return p.before
-	}
-	return -1
-}
-
-// matchPath is Match for the revocations of one identity.
-func (p *Predicates) matchPath(path string, issued time.Time) int {
-	for _, i := range p.ids[path] {
-		if end := p.All[i].Restored; end == nil || !issued.After(*end) {
-			return i
+// first returns the first of the listed revocations for which covers is true, or -1.
+func (p *Predicates) first(covers func(*document.Revocation) bool, lists ...[]int) int {
+	for _, list := range lists {
+		for _, i := range list {
+			if covers(&p.All[i]) {
+				return i
+			}
 		}
 	}
 	return -1
@@ -133,7 +120,7 @@ func (p *Predicates) MayMatch(raw []byte, now time.Time) bool {
 	if t, err := time.Parse(time.RFC3339Nano, string(textAfter(raw, notAfterMark))); err == nil && !t.After(now) {
 		return false
 	}
-	if p.before >= 0 {
+	if len(p.before) > 0 {
 		return true
 	}
 	node := textAfter(raw, nodeMark)

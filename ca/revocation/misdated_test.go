@@ -2,6 +2,7 @@ package revocation
 
 import (
 	"crypto/x509"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -35,6 +36,7 @@ func TestFutureDatedCertificatesAreRevokedOrReported(t *testing.T) {
 	if !strings.Contains(strings.Join(r.Unseen, " "), "correct the clock") {
 		t.Errorf("past the limit, %d are revoked, and not searched are %q", r.Count, r.Unseen)
 	}
+	w.expect("past the limit, by their order", slices.Concat(atLimit, pastLimit), nil)
 }
 
 func TestANodesCutoffStaysOutOfTheFutureIfSerialsCoverTheRest(t *testing.T) {
@@ -53,12 +55,14 @@ func TestANodesCutoffStaysOutOfTheFutureIfSerialsCoverTheRest(t *testing.T) {
 				t.Errorf("%d of %d are revoked", r.Count, len(revoked))
 			}
 		})
+		cutoff := w.keeper.Document().Revocations(td)
+		if inFuture := clock.Future(cutoff[len(cutoff)-1].Cutoff(), time.Now()); inFuture == backdated {
+			t.Errorf("with %d later certificates, the cutoff is in the future: %t", later, inFuture)
+		}
+		w.refresh()
 		fresh := w.issue(id, "a")
 		must(0, w.issuance.Sequence())
 		w.refresh()
-		w.expect("after the correction", revoked, nil)
-		if listed := w.listed()[serial(fresh)]; listed == backdated {
-			t.Errorf("with %d later certificates, a new one is revoked: %t", later, listed)
-		}
+		w.expect("after the correction", revoked, []*x509.Certificate{fresh})
 	}
 }

@@ -5,12 +5,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/text"
 )
 
@@ -48,7 +50,7 @@ func (m *Manager) loadStatus() {
 		m.all = nil
 		m.peers.demands = nil
 		m.dirty = true
-		m.storeSet(m.resolved)
+		m.storeSet(m.covered.current)
 	}
 }
 
@@ -74,7 +76,7 @@ func (m *Manager) publishStatus(doc *authority.Document) {
 	b.Own(func(n *board.Note) {
 		n.LogID = m.config.Authority.LogID()
 		n.Share(*told)
-		if m.resolved {
+		if m.covered.current {
 			n.Resolved = doc.Version
 		}
 		if m.config.Issuance != nil {
@@ -155,7 +157,7 @@ func (m *Manager) syncListing(ctx context.Context, now time.Time, life time.Dura
 		m.publishStatus(doc)
 		m.loadStatus()
 		last := doc.Domains[m.config.Domain.String()].LastCRL()
-		ahead := last.Content != "" && last.Time.After(now.Add(maxSkew))
+		ahead := m.isAhead(last, now)
 		if ahead && now.Sub(m.numbers.corrected) < correctEvery {
 			return fmt.Errorf(
 				"CRL number %d is dated %s: the clock of the replica that allocated it is ahead, or this replica's is "+
@@ -176,7 +178,7 @@ func (m *Manager) syncListing(ctx context.Context, now time.Time, life time.Dura
 			return nil
 		}
 		next := document.CRL{Time: now.UTC().Truncate(time.Second)}
-		if last.Time.After(next.Time) && last.Time.Before(next.Time.Add(maxSkew)) {
+		if !ahead && last.Time.After(next.Time) && last.Time.Before(next.Time.Add(maxSkew)) {
 			next.Time = last.Time
 		}
 		next.Until = next.Time.Add(life)
@@ -197,6 +199,14 @@ func (m *Manager) syncListing(ctx context.Context, now time.Time, life time.Dura
 		}
 	}
 	return errors.New("allocating a CRL number: the authority document keeps changing")
+}
+
+// isAhead reports whether a CRL number's date is too far in the future to keep. Less suffices if a revocation's is too,
+// because no CRL may have an entry with a future date.
+func (m *Manager) isAhead(last document.CRL, now time.Time) bool {
+	inFuture := func(r authority.Revocation) bool { return clock.Future(r.Time, now) }
+	unsignable := clock.Future(last.Time, now) && slices.ContainsFunc(m.predicates.All, inFuture)
+	return last.Content != "" && (unsignable || last.Time.After(now.Add(maxSkew)))
 }
 
 // adoptListing adopts the latest CRL number if this replica can reproduce its content, and reports whether it did.

@@ -2,16 +2,8 @@ package revocation
 
 import (
 	"context"
-	"errors"
-	"fmt"
-	"slices"
 	"time"
 	"unique"
-
-	"github.com/chancery-project/chancery/ca"
-	"github.com/chancery-project/chancery/ca/audit"
-	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/ca/issuelog/verify"
 )
 
 // Certificate is a certificate that matches a revocation.
@@ -37,142 +29,97 @@ func (c Certificate) interned() Certificate {
 // gone reports whether a certificate has expired even by a slow clock.
 func (c *Certificate) gone(now time.Time) bool { return now.After(c.NotAfter.Add(expiryGrace)) }
 
-// errNoLog means that the predicate cannot be resolved.
-var errNoLog = errors.New(
-	"cannot find the matching certificates without an issuance log: set `issuanceLog` in the server's " +
-		"config, run `chancery authority init` once, and start the server; certificates issued after that can " +
-		"be revoked this way. Revoking a serial or an identity needs no log")
+// coverage is how far this replica's log has been searched. Manager.found has every match of the first revocations
+// among the first entries. Both lists only grow, and Manager.forget starts over after any other change.
+type coverage struct {
+	revocations int
+	entries     int64
+	current     bool // no revocation has been added since
+}
 
-// resolve searches the log for new revocations, and new log entries for all. Caller holds mu.
+// resolve brings found up to date. It searches only what is not covered yet:
+//
+//	                  covered entries   new entries
+//	old revocations   -                 step 3
+//	new revocations   step 1            step 3
+//
+// Step 2 searches the logs that a recovery has closed. Caller holds mu.
 func (m *Manager) resolve(ctx context.Context) error {
-	log := m.config.Issuance
-	p := m.predicates
-	hasNewEntries := func() bool { return p.NeedLog() && log != nil && log.Size() != m.upTo }
-	if m.resolved && !hasNewEntries() {
+	m.notePlaces()
+	defer m.savePlaces()
+	if m.covered.current && !m.hasNewEntries() {
 		return nil
 	}
-	if !m.resolved && p.NeedLog() { // confirming a revocation covers what this replica issued a moment ago
-		_ = m.sequence() // the log reports its own failure, and the entries are found once it recovers
-	}
-	since := time.Now()
-	if state := m.config.Authority.Document().Domains[m.config.Domain.String()]; state != nil &&
-		state.LastCRL().Content != "" {
-		if at := state.LastCRL().Time; at.Before(since) { // the latest CRLs still list what expired since
-			since = at
-		}
-	}
-	changed := !m.resolved
-	keep := func(c Certificate) error {
+	kept := 0
+	end, err := m.searchUncovered(ctx, func(c Certificate) {
 		m.found[c.Serial] = c.interned()
-		changed = true
 		m.bound()
-		return nil
-	}
-	var err error
-	if m.upTo > 0 && m.searched < len(p.All) {
-		added := NewPredicates(p.line, p.All[m.searched:])
-		_, err = m.search(ctx, added, p, 0, since, func(index int64, c Certificate) error {
-			if index >= m.upTo || c.Revocation < m.searched {
-				return nil
-			}
-			return keep(c)
-		})
-	}
-	if !m.resolved && p.NeedLog() {
-		m.searchClosedLogs(ctx, since, keep)
-	}
-	var end int64
-	if err == nil {
-		end, err = m.scan(ctx, p, m.upTo, since, keep)
-	}
+		kept++
+	})
+	changed := kept > 0 || !m.covered.current
 	if changed {
 		m.dirty = true
 		m.own.shared = nil
 		m.all = nil
-		m.storeSet(err == nil || m.resolved)
+		m.storeSet(err == nil || m.covered.current)
 	}
-	if err != nil {
-		if changed && len(m.dropped) > 0 { // another attempt would count them twice
-			m.forget()
+	if err == nil {
+		m.covered = coverage{revocations: len(m.predicates.All), entries: end, current: true}
+	} else if changed && len(m.dropped) > 0 { // another attempt would count them twice
+		m.forget()
+	}
+	return err
+}
+
+// hasNewEntries reports whether the log has grown, and a revocation could match that. A serial is issued only once.
+func (m *Manager) hasNewEntries() bool {
+	log := m.config.Issuance
+	return log != nil && m.predicates.NeedLog() && log.Size() != m.covered.entries
+}
+
+// searchUncovered takes the steps of resolve, and returns how many entries they have covered.
+func (m *Manager) searchUncovered(ctx context.Context, keep func(Certificate)) (int64, error) {
+	all := m.predicates
+	covered := m.covered
+	since := m.listedSince()
+	keepOwn := func(index int64, c Certificate) error {
+		if r := &all.All[c.Revocation]; r.Serial != "" && m.places[r.ID].Entry == nil {
+			m.setPlace(r.ID, place{Entry: &index})
 		}
-		return err
+		keep(c)
+		return nil
 	}
-	m.resolved = true
-	m.searched = len(p.All)
-	m.upTo = end
-	return nil
-}
-
-// scan calls each for every matching certificate from a log index on, except those long expired at since. It returns
-// the log's size.
-func (m *Manager) scan(
-	ctx context.Context, p *Predicates, from int64, since time.Time, each func(Certificate) error,
-) (int64, error) {
-	return m.search(ctx, p, p, from, since, func(_ int64, c Certificate) error { return each(c) })
-}
-
-// keptDivisor limits the part of a CRL's room that goes to the certificates of issuers that are kept for an undo. Other
-// replicas need them if this one is absent then, but replacing the root must still make room on full CRLs.
-const keptDivisor = 10
-
-func keptForUndo(s *document.DomainState, issuer string) bool {
-	is := func(a document.Authority) bool { return a.ID == issuer }
-	return s.Undo != nil && slices.ContainsFunc(s.Undo.Authorities, is)
-}
-
-// search is scan with the log index of each certificate. It decodes only the entries that filter may match.
-func (m *Manager) search(
-	ctx context.Context, filter, p *Predicates, from int64, since time.Time, each func(int64, Certificate) error,
-) (int64, error) {
-	if m.config.Issuance == nil || len(p.All) == 0 {
-		return 0, nil
+	needsSearch := !covered.current && all.NeedLog()
+	if needsSearch { // confirming a revocation covers what this replica issued a moment ago
+		_ = m.sequence() // the log reports its own failure, and the entries are found once it recovers
 	}
-	return m.searchLog(ctx, m.config.Issuance.Dir(), m.config.Issuance.PublicKey(), filter, p, from, since, each)
-}
-
-// searchLog is search for the log with this directory and public key.
-func (m *Manager) searchLog(
-	ctx context.Context, dir, key string, filter, p *Predicates, from int64, since time.Time,
-	each func(int64, Certificate) error,
-) (int64, error) {
-	r, err := verify.OpenReader(dir, key)
-	if err != nil {
-		return from, fmt.Errorf("finding revoked certificates: %w", err)
-	}
-	now := time.Now()
-	if from == 0 {
-		// The extra hour allows for clock adjustments.
-		if from, err = r.IndexOf(now.Add(-ca.LeafTTLLimit - time.Hour)); err != nil {
-			return 0, fmt.Errorf("finding revoked certificates: %w", err)
-		}
-	}
-	alive := since.Add(-expiryGrace)
-	q := verify.Query{From: from, Keep: func(raw []byte) bool { return filter.MayMatch(raw, alive) }}
-	doc := m.config.Authority.Document()
-	state := doc.Of(m.config.Domain)
-	issuers := issuersOf(state, doc.Imported)
-	spare := m.maxEntries / keptDivisor
-	err = r.Search(ctx, q, func(f verify.Found) error {
-		e := f.Entry
-		i := p.Match(&e.Record)
-		if i < 0 || e.Event != audit.Intent || e.NotAfter == nil {
-			return nil
-		}
-		// An issuer that is missing since later may have been lost in a restore, and its root is still trusted.
-		if p.All[i].Serial == "" && issuers.underRemovedRoot(e.Issuer, e.Time) {
-			if spare == 0 || !keptForUndo(state, e.Issuer) {
+	if covered.entries > 0 && covered.revocations < len(all.All) {
+		added := NewPredicates(all.line, all.All[covered.revocations:])
+		keepNew := func(index int64, c Certificate) error {
+			if index >= covered.entries || c.Revocation < covered.revocations {
 				return nil
 			}
-			spare--
+			return keepOwn(index, c)
 		}
-		return each(f.Index, Certificate{
-			Serial: e.Serial, SPIFFEID: e.SPIFFEID, Cluster: e.Requester.Cluster, Node: e.Requester.Node,
-			Issuer: e.Issuer, NotAfter: e.NotAfter.UTC().Truncate(time.Second), Revocation: i,
-			issued: e.Time.UnixNano(),
-		})
-	})
-	if err != nil {
-		return from, fmt.Errorf("finding revoked certificates: %w", err)
+		_, err := m.searchOwnLog(ctx, search{all: all, wanted: added, since: since, places: m.places, each: keepNew})
+		if err != nil {
+			return 0, err
+		}
 	}
-	return r.Checkpoint.Size, nil
+	if needsSearch {
+		m.searchClosedLogs(ctx, since, keep)
+	}
+	return m.searchOwnLog(ctx, search{
+		all: all, wanted: all, from: covered.entries, since: since, places: m.places, each: keepOwn,
+	})
+}
+
+// listedSince returns the time of the latest CRLs, which still list what has expired since, or else the present.
+func (m *Manager) listedSince() time.Time {
+	now := time.Now()
+	state := m.config.Authority.Document().Domains[m.config.Domain.String()]
+	if state != nil && state.LastCRL().Content != "" && state.LastCRL().Time.Before(now) {
+		return state.LastCRL().Time
+	}
+	return now
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 )
 
 // Set is a snapshot of what is revoked, for the request path. It is immutable. A nil Set is empty.
@@ -64,7 +65,11 @@ func (s *Set) Identity(id string) bool {
 
 // Node reports whether every SVID is revoked that was issued on a node up to a time.
 func (s *Set) Node(cluster, node string, issued time.Time) bool {
-	return s != nil && s.predicates != nil && s.predicates.matchNode(cluster, node, issued) >= 0
+	if s == nil || s.predicates == nil {
+		return false
+	}
+	covers := func(r *document.Revocation) bool { return r.Covers(issued) && !clock.Future(r.Cutoff(), time.Now()) }
+	return s.predicates.first(covers, s.predicates.nodes[[2]string{cluster, node}], s.predicates.before) >= 0
 }
 
 // Serial reports whether a certificate is revoked. sure is false until the log has been searched.

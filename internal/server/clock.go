@@ -1,7 +1,6 @@
 package server
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -98,12 +97,8 @@ func (s *core) clockProblems() (all []*adminapi.Problem) {
 	}
 	var future []string
 	for _, r := range s.authority.Document().Revocations(s.settings.domain) {
-		cutoff := cmp.Or(r.Restored, r.IssuedBefore)
-		if cutoff == nil && r.Node != "" {
-			cutoff = &r.Time
-		}
-		if cutoff != nil && clock.Future(*cutoff, time.Now()) {
-			future = append(future, r.Predicate.String()+" until "+text.Time(*cutoff))
+		if s.issuance == nil && clock.Future(r.Cutoff(), time.Now()) { // a log shows which certificates came later
+			future = append(future, r.Predicate.String()+" until "+text.Time(r.Cutoff()))
 		}
 	}
 	return append(all, health.Bad("revocation.future", "some revocations", "cover new certificates", future...)...)

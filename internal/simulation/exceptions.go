@@ -159,7 +159,7 @@ type KnownFault struct {
 }
 
 // KnownFaults are the expected failures.
-var KnownFaults = []KnownFault{{Name: "cutoff-after-a-restart", Kind: "effect: not refused"}}
+var KnownFaults []KnownFault
 
 // knownFault returns the known fault that covers a violation, unless it has the name in except.
 func (s *sim) knownFault(v violation, except string) *KnownFault {

@@ -30,8 +30,9 @@ type Query struct {
 	Serial   string // hex
 	SPIFFEID string
 	Since    time.Time
-	From     int64                 // index of the first entry that matters
-	Keep     func(raw []byte) bool // prefilter on undecoded entries; called concurrently
+	From     int64                   // index of the first entry that matters
+	Keep     func(raw []byte) bool   // prefilter on undecoded entries; called concurrently
+	Skip     func(bundle int64) bool // whether a bundle need not be read
 }
 
 // Search calls each for every matching entry, in order. It reads all bundles from q.From on, and does not verify them;
@@ -48,12 +49,18 @@ func (r *Reader) Search(ctx context.Context, q Query, each func(Found) error) er
 		found []Found
 		err   error
 	}
-	first := q.From / issuelog.TileWidth
-	search := func(n int64) result {
-		found, err := r.searchBundle(first+n, needle, &q)
+	var bundles []int64
+	for n := q.From / issuelog.TileWidth; n < r.bundles(); n++ {
+		pruned := r.isPruned(func(p *issuelog.Pruned) bool { return p.Lacks(n) })
+		if !pruned && (q.Skip == nil || !q.Skip(n)) {
+			bundles = append(bundles, n)
+		}
+	}
+	search := func(i int64) result {
+		found, err := r.searchBundle(bundles[i], needle, &q)
 		return result{found, err}
 	}
-	return inOrder(max(0, r.bundles()-first), search, func(_ int64, res result) error {
+	return inOrder(int64(len(bundles)), search, func(_ int64, res result) error {
 		for _, f := range res.found {
 			if err := each(f); err != nil {
 				return err

@@ -1,0 +1,107 @@
+package issuelog
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"io/fs"
+	"math"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/durable"
+	"github.com/chancery-project/chancery/internal/lib/clock"
+)
+
+const (
+	expiriesFile = "expiries"
+	indexEvery   = 10 * time.Second
+	// maxUnsaved is how many bundles a restart may have to index again. The file is replaced as a whole.
+	maxUnsaved = 64
+	// unknownExpiry stands for a bundle that could not be read, which is then never skipped.
+	unknownExpiry = math.MaxInt64
+)
+
+// expiries is the index that lets a search for valid certificates skip old bundles. It is immutable. The bundles are
+// the truth: without the index, a search reads them all.
+type expiries struct {
+	First int64   `json:"first"` // the first bundle that it covers
+	Unix  []int64 `json:"unix"`  // for each full bundle, a second by which all its intents have expired
+	// Last is the hash of the last bundle. It ties the index to this history of the log, which a copy may not share.
+	Last []byte `json:"last"`
+}
+
+func (x *expiries) end() int64 { return x.First + int64(len(x.Unix)) }
+
+// Expired reports whether every intent in a bundle is known to have expired by t.
+func (l *Log) Expired(bundle int64, t time.Time) bool {
+	x := l.expiries.Load()
+	return bundle >= x.First && bundle < x.end() && x.Unix[bundle-x.First] < t.Unix()
+}
+
+// loadExpiries returns the saved index, or an empty one unless that is intact and belongs to the log.
+func (l *Log) loadExpiries() *expiries {
+	x := new(expiries)
+	err := l.Load(expiriesFile, x)
+	if err == nil && x.end() <= l.tree.Size/TileWidth {
+		if _, hash := l.lastExpiry(x.end() - 1); hash != nil && bytes.Equal(hash, x.Last) {
+			return x
+		}
+	} else if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		l.logger.Warn("issuance log: rebuilding the index of expiries", "reason", err.Error())
+		_ = durable.RemoveFile(l.disk.path(expiriesFile)) // a small log needs none, and would not replace it
+	}
+	return new(expiries)
+}
+
+// keepIndex extends the index until ctx is canceled. The first pass covers whatever an earlier release has written.
+func (l *Log) keepIndex(ctx context.Context) {
+	saved := l.expiries.Load().end()
+	for ok := true; ok; ok = clock.Sleep(ctx, indexEvery) {
+		x := l.index(ctx)
+		if x.end() >= saved+maxUnsaved && l.Save(expiriesFile, x) == nil { // a failure only costs time after a restart
+			saved = x.end()
+		}
+	}
+}
+
+// index adds the bundles that have become full, and drops the pruned ones.
+func (l *Log) index(ctx context.Context) *expiries {
+	x := *l.expiries.Load()
+	head, err := ParseCheckpoint([]byte(l.Checkpoint()), l.public)
+	if err != nil || x.end() >= head.Size/TileWidth {
+		return &x
+	}
+	if p, err := ReadPruned(l.disk.dir, l.public); err == nil && p.Entries > x.First {
+		x.Unix = x.Unix[min(p.Entries, x.end())-x.First:]
+		x.First = p.Entries
+	}
+	for x.end() < head.Size/TileWidth && ctx.Err() == nil {
+		var expiry int64
+		expiry, x.Last = l.lastExpiry(x.end())
+		x.Unix = append(x.Unix, expiry)
+	}
+	l.expiries.Store(&x)
+	return &x
+}
+
+// lastExpiry returns a full bundle's entry of the index, and its hash. It does not decode the entries.
+func (l *Log) lastExpiry(bundle int64) (last int64, hash []byte) {
+	data, err := l.readBundle(bundle)
+	if err != nil {
+		return unknownExpiry, nil
+	}
+	sum := sha256.Sum256(data)
+	for range TileWidth {
+		entry, rest, whole := CutEntry(data)
+		data = rest
+		_, value, expires := bytes.Cut(entry, []byte(`"not_after":"`))
+		value, _, _ = bytes.Cut(value, []byte(`"`))
+		var expiry time.Time
+		if !whole || (expires && expiry.UnmarshalText(value) != nil) {
+			return unknownExpiry, sum[:]
+		}
+		last = max(last, expiry.Unix())
+	}
+	return last, sum[:]
+}

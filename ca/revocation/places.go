@@ -1,0 +1,103 @@
+package revocation
+
+import (
+	"errors"
+	"io/fs"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/lib/clock"
+)
+
+// A cutoff is a time, and a clock can be wrong. The order of a log cannot. So each replica notes where a revocation
+// falls in its own log, and corrects the two errors that the times would cause:
+//
+//   - An entry that is dated after the replica learned of the cutoff, although it was already logged, is revoked.
+//   - An entry that is logged while the cutoff lies in the future is not revoked.
+//
+// Without the notes, times decide, and the notes are taken again. Those of the first kind of entry are also revoked
+// by serial, for that case and for earlier releases; see misdated.go.
+
+// placesFile is in the log's directory, and signed with its key.
+const placesFile = "revocations"
+
+// places holds the places of revocations, by their IDs.
+type places map[string]place
+
+// place is where a revocation falls in this replica's log.
+type place struct {
+	Cutoff  time.Time `json:"cutoff,omitzero"`  // that the next three fields are about
+	Learned time.Time `json:"learned,omitzero"` // by this replica's clock
+	Logged  int64     `json:"logged,omitempty"` // the log's size at that time
+	End     *int64    `json:"end,omitempty"`    // its size when the cutoff was first seen to be in the future
+	// Entry is the index of the certificate that a revocation by serial names. A search reads it even after its expiry,
+	// because a serial that is in no log stays on the CRLs.
+	Entry *int64 `json:"entry,omitempty"`
+}
+
+// covers reports whether a revocation's cutoff, if it has one, includes the entry with an index and a time.
+func (p places) covers(r *document.Revocation, index int64, issued time.Time) bool {
+	at := p[r.ID]
+	switch {
+	case at.Cutoff.IsZero() || !at.Cutoff.Equal(r.Cutoff()):
+		return r.Covers(issued)
+	case at.End != nil && index >= *at.End:
+		return false
+	}
+	misdated := index < at.Logged && issued.After(at.Learned)
+	meansSoFar := r.SPIFFEID != "" || cutsOffNow(*r)
+	return r.Covers(issued) || (misdated && meansSoFar)
+}
+
+// loadPlaces reads the notes of an earlier run. Caller holds mu.
+func (m *Manager) loadPlaces() {
+	m.places = places{}
+	log := m.config.Issuance
+	if log == nil {
+		return
+	}
+	if err := log.Load(placesFile, &m.places); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		m.config.Logger.Warn("noting again where the revocations fall in the log", "reason", err.Error())
+	}
+	for id, at := range m.places {
+		if at.Logged > log.Size() { // a power failure has cost the last entries
+			at.Logged = log.Size()
+			m.setPlace(id, at)
+		}
+	}
+}
+
+// notePlaces notes the cutoffs that are new, and those that have turned out to be in the future. Caller holds mu.
+func (m *Manager) notePlaces() {
+	log := m.config.Issuance
+	if log == nil {
+		return
+	}
+	for r := range slices.Values(m.predicates.All) {
+		at := m.places[r.ID]
+		if !at.Cutoff.Equal(r.Cutoff()) {
+			at = place{Cutoff: r.Cutoff(), Logged: log.Size()}
+			at.Learned = time.Now().UTC() // after Size, so that no entry below it is later by a steady clock
+			m.setPlace(r.ID, at)
+		}
+		if at.End == nil && clock.Future(at.Cutoff, time.Now()) {
+			at.End = new(log.Size())
+			m.setPlace(r.ID, at)
+		}
+	}
+}
+
+func (m *Manager) setPlace(id string, at place) {
+	m.places[id] = at
+	m.placesChanged = true
+}
+
+// savePlaces is repeated until it succeeds. A full disk must not delay a revocation. Caller holds mu.
+func (m *Manager) savePlaces() {
+	if m.placesChanged {
+		maps.DeleteFunc(m.places, func(id string, _ place) bool { _, ok := m.predicates.ByID[id]; return !ok })
+		m.placesChanged = m.config.Issuance.Save(placesFile, m.places) != nil
+	}
+}

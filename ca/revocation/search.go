@@ -1,0 +1,110 @@
+package revocation
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/ca/issuelog"
+	"github.com/chancery-project/chancery/ca/issuelog/verify"
+)
+
+// errNoLog means that the predicate cannot be resolved.
+var errNoLog = errors.New(
+	"cannot find the matching certificates without an issuance log: set `issuanceLog` in the server's " +
+		"config, run `chancery authority init` once, and start the server; certificates issued after that can " +
+		"be revoked this way. Revoking a serial or an identity needs no log")
+
+// search is one pass over an issuance log. It changes nothing in the Manager.
+type search struct {
+	all    *Predicates // the revocations that certificates are attributed to
+	wanted *Predicates // only the entries that these may match are decoded
+	from   int64       // index of the first entry
+	since  time.Time   // certificates that had left the CRLs by then are omitted
+
+	skip   func(bundle int64, alive time.Time) bool // whether a bundle has nothing to find; may be nil
+	places places                                   // of the revocations in this log; nil compares only times
+	each   func(index int64, c Certificate) error
+}
+
+// scan calls each for the matching certificates in this replica's log, from an index on. It compares only times.
+func (m *Manager) scan(
+	ctx context.Context, p *Predicates, from int64, since time.Time, each func(Certificate) error,
+) (int64, error) {
+	found := func(_ int64, c Certificate) error { return each(c) }
+	return m.searchOwnLog(ctx, search{all: p, wanted: p, from: from, since: since, each: found})
+}
+
+// searchOwnLog is searchLog for this replica's log, if it has one. It skips the bundles that have expired.
+func (m *Manager) searchOwnLog(ctx context.Context, s search) (int64, error) {
+	log := m.config.Issuance
+	if log == nil || len(s.all.All) == 0 {
+		return 0, nil
+	}
+	named := map[int64]bool{}
+	for _, at := range s.places {
+		if at.Entry != nil {
+			named[*at.Entry/issuelog.TileWidth] = true
+		}
+	}
+	s.skip = func(bundle int64, alive time.Time) bool { return !named[bundle] && log.Expired(bundle, alive) }
+	return m.searchLog(ctx, log.Dir(), log.PublicKey(), s)
+}
+
+// keptDivisor limits the part of a CRL's room that goes to the certificates of issuers that are kept for an undo. Other
+// replicas need them if this one is absent then, but replacing the root must still make room on full CRLs.
+const keptDivisor = 10
+
+func keptForUndo(s *document.DomainState, issuer string) bool {
+	is := func(a document.Authority) bool { return a.ID == issuer }
+	return s.Undo != nil && slices.ContainsFunc(s.Undo.Authorities, is)
+}
+
+// searchLog searches the log with this directory and public key, and returns how many entries it has.
+func (m *Manager) searchLog(ctx context.Context, dir, key string, s search) (int64, error) {
+	r, err := verify.OpenReader(dir, key)
+	if err == nil && s.from == 0 {
+		s.from, err = r.IndexOf(time.Now().Add(-ca.LeafTTLLimit - time.Hour)) // the hour allows for clock adjustments
+	}
+	if err != nil {
+		return 0, fmt.Errorf("finding revoked certificates: %w", err)
+	}
+	alive := s.since.Add(-expiryGrace)
+	q := verify.Query{
+		From: s.from,
+		Skip: func(bundle int64) bool { return s.skip != nil && s.skip(bundle, alive) },
+		Keep: func(raw []byte) bool { return s.wanted.MayMatch(raw, alive) },
+	}
+	doc := m.config.Authority.Document()
+	state := doc.Of(m.config.Domain)
+	issuers := issuersOf(state, doc.Imported)
+	spare := m.maxEntries / keptDivisor
+	err = r.Search(ctx, q, func(f verify.Found) error {
+		e := f.Entry
+		i := s.all.match(&e.Record, func(r *document.Revocation) bool { return s.places.covers(r, f.Index, e.Time) })
+		if i < 0 || e.Event != audit.Intent || e.NotAfter == nil {
+			return nil
+		}
+		// An issuer that is missing since later may have been lost in a restore, and its root is still trusted.
+		if s.all.All[i].Serial == "" && issuers.underRemovedRoot(e.Issuer, e.Time) {
+			if spare == 0 || !keptForUndo(state, e.Issuer) {
+				return nil
+			}
+			spare--
+		}
+		return s.each(f.Index, Certificate{
+			Serial: e.Serial, SPIFFEID: e.SPIFFEID, Cluster: e.Requester.Cluster, Node: e.Requester.Node,
+			Issuer: e.Issuer, NotAfter: e.NotAfter.UTC().Truncate(time.Second), Revocation: i,
+			issued: e.Time.UnixNano(),
+		})
+	})
+	if err != nil {
+		return 0, fmt.Errorf("finding revoked certificates: %w", err)
+	}
+	return r.Checkpoint.Size, nil
+}

@@ -74,11 +74,7 @@ func noteDiscarded(ids []string, earlier, later []document.IssuerCRL) []string {
 func lostIssuer(
 	s *document.DomainState, x *document.DownstreamServer, stored []document.IssuerCRL, r *received, now time.Time,
 ) string {
-	since := x.Applied()
-	if x.Refused != "" { // that report has confirmed nothing
-		since = 0
-	}
-	if r.report.Applied == 0 && len(r.crls) == 0 || !distribution.RevokedSince(s, since, now) {
+	if r.report.Applied == 0 && len(r.crls) == 0 || !distribution.MissedRevocation(s, x, now) {
 		return ""
 	}
 	for _, c := range stored {

@@ -19,7 +19,7 @@ func TestRevokeNamesAClusterThatDroppedAnAbandonedRootsIssuers(t *testing.T) {
 		west := parent.join("west", 1)
 		west.Check(west.setFormat(document.UndoFormat))
 		warnings := func() string {
-			return strings.Join(parent.revoke(&chanceryv1.Predicate{Serial: "0badc0de"}).GetWarnings(), "\n")
+			return strings.Join(parent.revoke(&chanceryv1.Predicate{Serial: "0badc0de"}).GetMissingLogs(), "\n") // which makes `revoke` exit with 2
 		}
 
 		old := parent.activeRoot()

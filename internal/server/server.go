@@ -301,7 +301,7 @@ func (s *Server) ready() error {
 	if s.issuance != nil && s.issuance.Err() != nil {
 		return s.issuance.Err()
 	}
-	return cmp.Or(s.log.Err(), s.logs.Err())
+	return cmp.Or(s.log.Err(), s.logs.Err(), s.distributor.Ready())
 }
 
 // readyToServe is like ready, but also fails while the server is draining.

@@ -62,7 +62,7 @@ func (d Distributor) Revoke(ctx context.Context, q *chanceryv1.RevokeRequest) (*
 	}
 	resp := &chanceryv1.RevokeResponse{Count: result.Count, Revocation: result.Revocation, Warnings: d.warnings()}
 	resp.Warnings = append(resp.Warnings, d.sizeWarnings(result.Count, q.GetDryRun())...)
-	resp.Warnings = slices.Concat(resp.Warnings, restarts, d.abandonedWarnings())
+	resp.Warnings = append(resp.Warnings, restarts...)
 	if r.Cluster != csr.MachineCluster && slices.Contains(d.config.Nodes, r.Node) {
 		resp.ServerNode = r.Node
 		resp.Warnings = append(resp.Warnings, ServerNodeWarning(r.Node))
@@ -94,6 +94,9 @@ func (d Distributor) Revoke(ctx context.Context, q *chanceryv1.RevokeRequest) (*
 		resp.Downstream = uint32(len(clusters))
 		if !q.GetDryRun() {
 			resp.MissingLogs = append(resp.MissingLogs, d.downstreamGaps()...)
+		}
+		if r.Serial == "" || len(result.Certificates) == 0 { // otherwise it is this CA's own certificate
+			resp.MissingLogs = append(resp.MissingLogs, d.abandonedGaps()...)
 		}
 	}
 	return resp, nil
@@ -134,9 +137,7 @@ func (d Distributor) notEnforcing() []string {
 
 // Status reports on revocations and agents without blocking. It is nil until CRLs have first been computed.
 func (d Distributor) Status() *chanceryv1.GetStatusResponse_Crls {
-	select {
-	case <-d.manager.Looked():
-	default:
+	if d.Ready() != nil {
 		return nil
 	}
 	s := d.manager.State()
@@ -265,6 +266,9 @@ func (d Distributor) ListRevocations(
 	resp := &chanceryv1.ListRevocationsResponse{
 		Agents: uint32(all), Acknowledged: uint32(have), NotEnforcing: d.notEnforcing(), Published: published,
 		MissingLogs: slices.Concat(s.MissingLogs, published.Gaps, d.downstreamGaps()), Unconfirmed: d.unconfirmed(),
+	}
+	if len(s.Revocations) > 0 {
+		resp.MissingLogs = append(resp.MissingLogs, d.abandonedGaps()...)
 	}
 	if s.Err != nil {
 		resp.Delayed = s.Err.Error()

@@ -17,6 +17,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/x509"
+	"errors"
 	"log/slog"
 	"reflect"
 	"slices"
@@ -159,6 +160,16 @@ func (d Distributor) Revoked() *revocation.Set {
 		return d.manager.Set()
 	}
 	return d.manager.Set().Including(d.selection().Revoked)
+}
+
+// Ready returns an error until the first search for revoked certificates has ended. Agents get no update before that.
+func (d Distributor) Ready() error {
+	select {
+	case <-d.manager.Looked():
+		return nil
+	default:
+		return errors.New("the server is still preparing its CRLs, for which it searches its issuance log")
+	}
 }
 
 // Bundles returns the roots, signed by the bundle key.

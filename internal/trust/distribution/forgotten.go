@@ -17,8 +17,12 @@ func ReplaceRoot(s *document.DomainState) string {
 	return "To withdraw its certificates sooner, run `" + advice.CA{State: s}.ReplaceRoot().Command + "`"
 }
 
-// RevokedSince reports whether a revocation that applies in the clusters was added after a revision.
-func RevokedSince(s *document.DomainState, revision uint64, now time.Time) bool {
+// MissedRevocation reports whether a revocation applies in the clusters that one of them has not confirmed.
+func MissedRevocation(s *document.DomainState, x *document.DownstreamServer, now time.Time) bool {
+	revision := x.Applied()
+	if x.Refused != "" { // that report has confirmed nothing
+		revision = 0
+	}
 	return slices.ContainsFunc(s.Revocations, func(r document.Revocation) bool {
 		inEffect := r.Until == nil || now.Before(*r.Until)
 		return r.Node == "" && r.Version > revision && inEffect
@@ -31,7 +35,7 @@ func forgottenProblems(s *document.DomainState, now time.Time) (out []*chanceryv
 	ca := advice.CA{State: s}
 	for i := range s.Downstream {
 		x := &s.Downstream[i]
-		if until := AcceptedUntil(s, x); !x.Counts(now) && now.Before(until) && RevokedSince(s, x.Applied(), now) {
+		if until := AcceptedUntil(s, x); !x.Counts(now) && now.Before(until) && MissedRevocation(s, x, now) {
 			out = append(out, &chanceryv1.GetStatusResponse_Problem{
 				Id: "downstream.forgotten", Subject: "cluster " + s.DownstreamName(x),
 				Text: fmt.Sprintf("was forgotten and has not applied every revocation, but its issuer is valid until %s",

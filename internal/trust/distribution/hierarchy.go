@@ -250,9 +250,9 @@ func (d Distributor) downstreamGaps() (out []string) {
 	return out
 }
 
-// abandonedWarnings names the clusters whose SVIDs may still verify after a rollback, although they cannot be revoked.
+// abandonedGaps names the clusters whose SVIDs may still verify after a rollback, although they cannot be revoked.
 // A cluster that knows the abandoned root's cross-certificate keeps its issuers under it, as this CA does.
-func (d Distributor) abandonedWarnings() (out []string) {
+func (d Distributor) abandonedGaps() (out []string) {
 	const warning = "cluster %s cannot revoke any SVIDs that it issued under the abandoned root %s; " +
 		"that needs state format %d before the rollback"
 	s, clusters := d.downstream(time.Now())

@@ -36,6 +36,8 @@ type Attest func(ctx context.Context, p Peer) (Source, error)
 type Refused struct {
 	Reason string
 	Err    error
+	// Temporary is set if the agent cannot tell yet who the caller is. The caller then gets Unavailable.
+	Temporary bool
 }
 
 // Error returns the reason and the details.

@@ -12,6 +12,8 @@ import (
 	"github.com/spiffe/go-spiffe/v2/svid/x509svid"
 
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
+	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
+	secretv3 "github.com/envoyproxy/go-control-plane/envoy/service/secret/v3"
 
 	"github.com/chancery-project/chancery/sds/consumers"
 	"github.com/chancery-project/chancery/trust"
@@ -456,4 +458,29 @@ func TestD25AServiceIsAskedFor(t *testing.T) {
 	h.wait(t, "foo/web:1")
 	a.conn.Close()
 	h.wait(t, "")
+}
+
+// A proxy keeps a validation context across its streams. An agent withdraws it only once a server has sent the bundles.
+func TestAContextFromAnEarlierStreamIsWithdrawn(t *testing.T) {
+	const name = "spiffe://removed.test"
+	ca := newCA(t, "own.test")
+	view := View{Identities: []*trust.Identity{ca.identity("/web")}, Bundles: []*trust.Bundle{ca.bundle()}}
+	box := newBox(&view)
+	a := start(t, Config{Attest: box.attest})
+	stream, err := secretv3.NewSecretDiscoveryServiceClient(a.conn).StreamSecrets(a.context())
+	must(t, err)
+	resumed := &sotw{t: t, stream: stream, names: []string{name}}
+	resumed.send(&discoveryv3.DiscoveryRequest{TypeUrl: typeURL, ResourceNames: resumed.names, VersionInfo: "earlier"})
+	want(t, "from a starting agent", namesOf(resumed.next()), "")
+	resumed.ack()
+
+	synced := view
+	synced.Synced = true
+	box.set(synced)
+	want(t, "state of the world", subjects(t, resumed.next()[name]), "nobody is trusted")
+	want(t, "delta", subjects(t, a.delta(map[string]string{name: "earlier"}, name).next()[name]), "nobody is trusted")
+	want(t, "a new proxy", namesOf(a.sotw(name).next()), "")
+	a.waitForAll("the name is reported", 3, func(st StreamStatus) bool {
+		return len(st.Resources) == 1 && st.Resources[0].Unknown
+	})
 }

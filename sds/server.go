@@ -260,11 +260,13 @@ func (s *Server) attest(ctx context.Context) (Peer, Source, error) {
 	case ctx.Err() != nil: // the caller has disconnected
 		return Peer{}, nil, status.FromContextError(ctx.Err()).Err()
 	}
-	reason := "not_attested"
-	if r, ok := errors.AsType[*Refused](err); ok {
-		reason = r.Reason
-	}
-	s.logger(p).Warn("caller refused", "uid", p.UID, "gid", p.GID, "pid", p.PID, "reason", reason,
+	r := &Refused{Reason: "not_attested"}
+	errors.As(err, &r)
+	s.logger(p).Warn("caller refused", "uid", p.UID, "gid", p.GID, "pid", p.PID, "reason", r.Reason,
 		"error", err.Error())
-	return Peer{}, nil, s.denied(reason)
+	denial := s.denied(r.Reason)
+	if r.Temporary {
+		denial = status.Error(codes.Unavailable, status.Convert(denial).Message())
+	}
+	return Peer{}, nil, denial
 }

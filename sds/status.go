@@ -57,7 +57,7 @@ func (sub *subscription) status() StreamStatus {
 	defer sub.mu.Unlock()
 	st := StreamStatus{API: sub.api, Peer: sub.peer, Node: sub.Node, Since: sub.since, LastNACK: sub.nack}
 	for name, e := range sub.Names {
-		r := ResourceStatus{Name: name, Unknown: e.Reported && e.Sent == nil, Acked: e.acked}
+		r := ResourceStatus{Name: name, Unknown: e.unknown, Acked: e.acked}
 		if e.Sent != nil {
 			r.Sent = Confirmed{e.Sent.Version, e.current}
 		}

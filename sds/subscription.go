@@ -69,6 +69,7 @@ type entry struct {
 	held    bool   // its files or its service are being watched
 	current uint64 // the latest view generation in which Sent was current
 	acked   Confirmed
+	unknown bool // the name does not exist for this caller
 
 	rejected string              // the client's error message, if it rejected the last version sent
 	own      *trust.Bundle       // the local bundle in generation current
@@ -180,7 +181,10 @@ func (s *Server) takeChanges(sub *subscription, v *View) (d xds.Diff) {
 			a.Standing = AnswerPending
 		}
 		d.Resolved = d.Resolved || a.Standing != AnswerPending
-		if r := s.currentOf(sub.api, e, name, a); r != nil {
+		// The client may have a context that an earlier agent sent. One that has just started cannot judge it yet.
+		inherited := v.Synced && (sub.Resumed || e.Sent != nil)
+		e.unknown = a.Standing == AnswerUnknown
+		if r := s.currentOf(sub.api, e, name, a, inherited); r != nil {
 			d.Offer(&e.Entry, r)
 			e.confirm(v, a)
 		} else if a.Standing == AnswerUnknown && d.Withdraw(&e.Entry, name) {
@@ -214,8 +218,9 @@ func (e *entry) confirm(v *View, a Answer) {
 	}
 }
 
-// currentOf returns the secret that the client should have for a name, or nil for none.
-func (s *Server) currentOf(api string, e *entry, name string, a Answer) *Secret {
+// currentOf returns the secret that the client should have for a name, or nil for none. An unknown validation context
+// is replaced with one that accepts nobody, if it was sent on this stream or may be inherited from an earlier one.
+func (s *Server) currentOf(api string, e *entry, name string, a Answer, inherited bool) *Secret {
 	var has *Secret // sent on this stream, not just reported by the client from an earlier one
 	if e.Sent != nil && e.Sent.Packed != nil {
 		has = e.Sent
@@ -224,10 +229,8 @@ func (s *Server) currentOf(api string, e *entry, name string, a Answer) *Secret 
 	case a.Standing == AnswerPending:
 		return has
 	case a.Standing == AnswerUnknown:
-		// Replace only a context that was sent on this stream: an agent that has just started may not yet have
-		// every bundle that its clients remember.
 		alreadyClosed := has != nil && has.Version == NobodyVersion && api == APIDelta
-		if has == nil || !KindOf(name).Validates() || alreadyClosed {
+		if (has == nil && !inherited) || !KindOf(name).Validates() || alreadyClosed {
 			return nil
 		}
 		a = NobodyAnswer

@@ -26,6 +26,9 @@ type View struct {
 	// (MigrationBundles), then the federated ones.
 	Bundles []*trust.Bundle
 
+	// Synced is set once a server has confirmed Bundles. A trust domain that they lack is then not trusted.
+	Synced bool
+
 	// Naming maps a service, "NS/NAME", to the identities that may serve it. An empty list allows none.
 	Naming map[string][]trust.ID
 

@@ -36,6 +36,7 @@ type Federation struct {
 	file   tableFile
 
 	mu      sync.Mutex // guards all below
+	synced  bool       // a server has sent them in this run
 	signed  trust.SignedFederation
 	current *federationState // parsed from signed; nil before the first
 	changed notify.Guarded
@@ -151,9 +152,17 @@ func parseFederatedBundles(m *chanceryv1.Federation) ([]*trust.Bundle, error) {
 
 // Take applies a server's federated bundles. The error is a *trust.Older if they are older than the current ones.
 func (d *Federation) Take(m *chanceryv1.SignedFederation) error {
-	s := trust.SignedFederation{Federation: m.GetFederation(), Signature: m.GetSignature(), Key: m.GetKey()}
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	err := d.take(trust.SignedFederation{Federation: m.GetFederation(), Signature: m.GetSignature(), Key: m.GetKey()})
+	if err == nil && !d.synced {
+		d.synced = true
+		d.changed.Notify()
+	}
+	return err
+}
+
+func (d *Federation) take(s trust.SignedFederation) error {
 	if d.current != nil && bytes.Equal(s.Federation, d.signed.Federation) && bytes.Equal(s.Key, d.signed.Key) &&
 		bytes.Equal(s.Signature, d.signed.Signature) {
 		d.save()
@@ -196,10 +205,16 @@ func (d *Federation) save() {
 
 // Bundles returns the federated bundles, sorted by trust domain, and a channel that is closed when they change.
 func (d *Federation) Bundles() ([]*trust.Bundle, <-chan struct{}) {
+	bundles, _, changed := d.Current()
+	return bundles, changed
+}
+
+// Current is like Bundles, and also reports whether a server has sent them. Those from the cache may lack some.
+func (d *Federation) Current() (bundles []*trust.Bundle, synced bool, changed <-chan struct{}) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.current == nil {
-		return nil, d.changed.Next()
+	if d.current != nil {
+		bundles = slices.Clip(d.current.bundles)
 	}
-	return slices.Clip(d.current.bundles), d.changed.Next()
+	return bundles, d.synced, d.changed.Next()
 }

@@ -99,6 +99,8 @@ type SyncConfig struct {
 	Reissue func(issuers [][]byte, within time.Duration)
 	// Connected is called when a stream delivers its first update. Optional.
 	Connected func()
+	// Disconnected is called when such a stream has closed. Optional.
+	Disconnected func()
 	// Applied receives each update that Apply accepted, before it is acknowledged. See Client.Restore. Optional.
 	Applied func(*chanceryv1.SyncUpdate)
 	// Pods makes this a node agent's stream, and receives each list of the node's pods.
@@ -260,6 +262,9 @@ func (c *Client) runStream(
 				defer w.leave()
 				if s.Connected != nil {
 					s.Connected()
+				}
+				if s.Disconnected != nil {
+					defer s.Disconnected()
 				}
 			}
 			w.handleUpdate(u)

@@ -96,7 +96,7 @@ func (s *Settings) listenForBrokers(
 // notReady turns a refusal that only reflects the agent's own state into an error that brokers retry.
 func notReady(err error) error {
 	r, ok := errors.AsType[*sds.Refused](err)
-	if ok && (r.Reason == reasonNoPodList || r.Reason == reasonNoRegistrations) {
+	if ok && r.Temporary {
 		return &broker.Refusal{Reason: broker.ReasonNotReady, Message: r.Reason}
 	}
 	return err
@@ -187,7 +187,7 @@ func (h *nodeHost) find(namespace, name, uid string) (_ *pod, listErr error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if uid != "" {
-		return n.pods[uid], n.listErr
+		return n.pods[uid], n.mayLackPods()
 	}
 	if n.named == nil {
 		n.named = make(map[[2]string]*pod, len(n.pods))
@@ -196,7 +196,7 @@ func (h *nodeHost) find(namespace, name, uid string) (_ *pod, listErr error) {
 			n.named[[2]string{spec.Namespace, spec.Name}] = p
 		}
 	}
-	return n.named[[2]string{namespace, name}], n.listErr
+	return n.named[[2]string{namespace, name}], n.mayLackPods()
 }
 
 // machineHost implements broker.Host for the processes of a machine.

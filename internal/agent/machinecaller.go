@@ -69,7 +69,7 @@ func (m *machine) callerOf(ctx context.Context, peer sds.Peer) (*caller, *regist
 		return nil, nil, &sds.Refused{Reason: reasonEvicted, Err: list.evicted}
 	}
 	if !list.known {
-		return nil, nil, &sds.Refused{Reason: reasonNoRegistrations, Err: m.ready()}
+		return nil, nil, &sds.Refused{Reason: reasonNoRegistrations, Err: m.ready(), Temporary: true}
 	}
 	c := &caller{machine: m, peer: peer, view: new(sds.View)}
 	process := m.attestor.Process(peer)

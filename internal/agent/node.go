@@ -37,6 +37,7 @@ type node struct {
 	reconnect chan struct{}
 	pods      map[string]*pod // by UID; guarded by mu
 	listed    bool            // a synced server has listed the pods since the start; guarded by mu
+	following bool            // the list is from the stream that is open, so a new pod would arrive; guarded by mu
 
 	named map[[2]string]*pod // pods by namespace and name; nil until a broker asks after a change; guarded by mu
 }
@@ -77,6 +78,7 @@ func (n *node) run(ctx context.Context) error {
 	g.Go(func() error { return n.serveCapture(ctx) })
 	n.follow(ctx, g, client.SyncConfig{
 		Pods: func(list *chanceryv1.NodePods) { n.setPods(ctx, list) }, Reconnect: n.reconnect, Renew: n.rename,
+		Disconnected: n.disconnected,
 	})
 	return g.Wait()
 }
@@ -136,6 +138,7 @@ func (n *node) setPods(ctx context.Context, list *chanceryv1.NodePods) {
 	maps.DeleteFunc(n.pods, func(uid string, _ *pod) bool { return gone[uid] != nil })
 	n.listErr = nil
 	n.listed = true
+	n.following = true
 	n.named = nil
 	n.mu.Unlock()
 	for _, p := range gone {
@@ -163,6 +166,20 @@ func (n *node) setStalePods(ctx context.Context, list *chanceryv1.NodePods) {
 	}
 }
 
+func (n *node) disconnected() {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.following = false
+}
+
+// mayLackPods returns why a pod that the agent does not know may be on its node nevertheless. mu is held.
+func (n *node) mayLackPods() error {
+	if n.listErr == nil && !n.following {
+		return errors.New("no server has listed the pods of this node since the last connection ended")
+	}
+	return n.listErr
+}
+
 // podOf returns the pod of a caller. The error is an *sds.Refused, unless ctx was canceled.
 func (n *node) podOf(ctx context.Context, peer sds.Peer) (*pod, error) {
 	if peer.PodError != nil {
@@ -172,7 +189,7 @@ func (n *node) podOf(ctx context.Context, peer sds.Peer) (*pod, error) {
 		changed := n.changed.Next()
 		n.mu.Lock()
 		p := n.pods[peer.PodUID]
-		listErr := n.listErr
+		listErr := n.mayLackPods()
 		n.mu.Unlock()
 		if p != nil {
 			return p, nil
@@ -192,7 +209,7 @@ func (n *node) podOf(ctx context.Context, peer sds.Peer) (*pod, error) {
 		case n.reconnect <- struct{}{}: // another server may have the list
 		default:
 		}
-		return nil, &sds.Refused{Reason: reasonNoPodList, Err: listErr}
+		return nil, &sds.Refused{Reason: reasonNoPodList, Err: listErr, Temporary: true}
 	}
 }
 

@@ -129,8 +129,12 @@ func (s *nodeSite) svid(p *corev1.Pod) (svid *x509svid.SVID) {
 
 func (s *nodeSite) refused(p *corev1.Pod, reason string) {
 	s.Helper()
+	want := codes.PermissionDenied
+	if reason == reasonNoPodList {
+		want = codes.Unavailable
+	}
 	process.Eventually(s, process.Patience, p.Name+" is refused", func() error {
-		if _, err := s.fetch(p); status.Code(err) != codes.PermissionDenied || !strings.Contains(err.Error(), reason) {
+		if _, err := s.fetch(p); status.Code(err) != want || !strings.Contains(err.Error(), reason) {
 			return fmt.Errorf("got %v", err)
 		}
 		return nil

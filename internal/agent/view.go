@@ -54,6 +54,7 @@ type views struct {
 type inputs struct {
 	id                      *trust.Identity
 	federated               []*trust.Bundle
+	synced                  bool // federated is from a server
 	known                   map[string][]trust.ID
 	federatedChanged, named <-chan struct{}
 }
@@ -82,7 +83,7 @@ func (v *views) current() (*sds.View, <-chan struct{}) {
 		return v.build(in), renewed
 	}
 	if k.config.Client.Foreign != nil {
-		in.federated, in.federatedChanged = k.config.Client.Foreign.Bundles()
+		in.federated, in.synced, in.federatedChanged = k.config.Client.Foreign.Current()
 	}
 	if k.revoked() {
 		in.known = v.of.known // a revoked identity learns nothing new about services
@@ -123,7 +124,7 @@ func (v *views) build(in inputs) *sds.View {
 	}
 	next := &sds.View{
 		Naming: v.naming, Asks: v.view.Asks, Pod: v.view.Pod, JWTKeys: v.view.JWTKeys,
-		Generation: v.view.Generation + 1,
+		Generation: v.view.Generation + 1, Synced: in.synced,
 	}
 	if len(in.known) > 0 && len(v.naming) == 0 {
 		next.Naming = in.known // immutable, and shared by all pods

@@ -295,8 +295,8 @@ func TestMachineAgentFollowsRegistrationsUntilEviction(t *testing.T) {
 	a.start(t)
 	if _, err := a.svidStream(t).Recv(); err == nil {
 		t.Error("the cache still has an identity")
-	} else {
-		wantDenial(t, err, "registrations_unavailable")
+	} else if status.Code(err) != codes.Unavailable || !strings.Contains(err.Error(), "registrations_unavailable") {
+		t.Errorf("got %v, want Unavailable with registrations_unavailable", err)
 	}
 
 	// A new enrollment under the same name gets the machine's registrations back.

@@ -45,6 +45,8 @@ type Owner[E entry, R any] interface {
 type Subscription[E entry, R any] struct {
 	Node  string // the client's node ID, which is self-reported
 	Names map[string]E
+	// Resumed is set if a state-of-the-world client has resources from an earlier stream. It does not say which.
+	Resumed bool
 
 	typ      *Type
 	owner    Owner[E, R]
@@ -83,6 +85,7 @@ func (s *Subscription[E, R]) Handle(r *discoveryv3.DiscoveryRequest) error {
 		return err
 	}
 	s.Identify(r.GetNode())
+	s.Resumed = s.Resumed || (!s.started && r.GetVersionInfo() != "")
 	if nonce := r.GetResponseNonce(); nonce != "" && s.started { // a first request may carry an earlier stream's
 		if !s.answer(nonce, r.GetErrorDetail(), true) {
 			return nil // stale: the client repeats its names when it answers the latest response

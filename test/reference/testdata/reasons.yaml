@@ -224,7 +224,8 @@ sections:
     remedy: Enroll the machine again.
 - title: Workload API and SDS
   introduction: |
-    An agent refuses a local process with `PermissionDenied` and one of these codes. The agent's log has the details, and
+    An agent refuses a local process with `PermissionDenied` and one of these codes. The two that end in `_unavailable`
+    come with `Unavailable` instead, because the process may well be entitled. The agent's log has the details, and
     `chancery_agent_attestation_failures_total` counts the refusals by code.
   codes:
   - code: uid_not_allowed
@@ -240,8 +241,8 @@ sections:
     remedy: Check whether the pod was force-deleted.
   - code: pod_list_unavailable
     cause: >-
-      The node agent has no list of pods. No server is reachable, the server's pod watch is down, or the agent is not in
-      `nodeAgents`.
+      The node agent has no current list of pods. No server is reachable or ready, the server's pod watch is down, or
+      the agent is not in `nodeAgents`.
     remedy: Read the agent's log.
   - code: not_registered
     cause: No [registration](registrations.md) matches the process.

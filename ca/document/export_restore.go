@@ -5,7 +5,9 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/text"
 )
 
@@ -21,7 +23,7 @@ func KeepExport(restored, replaced *Document) (kept []string) {
 			continue
 		}
 		kept = append(kept, state.keepJWTTaints(old, restored.Version)...)
-		tainted := old.EverTainted()
+		tainted := old.TaintsOver(state)
 		known := state.EverTainted()
 		state.keepCrossSigned(old)
 		maps.Copy(tainted, known) // one state may have the taint, and the other the cross-certificate
@@ -49,4 +51,25 @@ func KeepExport(restored, replaced *Document) (kept []string) {
 		kept = append(kept, state.keepBundleKey(old)...)
 	}
 	return append(kept, restored.keepRefusals(replaced)...)
+}
+
+// TaintsOver is EverTainted for a comparison with a backup. It adds the backup's keys that predate a theft which the
+// backup does not know, unless s still has them. Such a key may have been stored beside the stolen one, and a state
+// does not remember every key that it has given up.
+func (s *DomainState) TaintsOver(backup *DomainState) map[string]*time.Time {
+	tainted := s.EverTainted()
+	known := backup.EverTainted()
+	var theft time.Time
+	for key, since := range tainted {
+		if known[key] == nil {
+			theft = clock.Later(theft, since.Truncate(time.Second))
+		}
+	}
+	for _, a := range backup.Authorities {
+		key := string(a.Kind) + a.ID
+		if a.Created.Before(theft) && a.HasKey() && tainted[key] == nil && s.Get(a.Kind, a.ID) == nil {
+			tainted[key] = &theft
+		}
+	}
+	return tainted
 }

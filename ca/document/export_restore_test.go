@@ -74,3 +74,34 @@ func TestD6RestoringDuringRetireKeepsTheTaint(t *testing.T) {
 		t.Errorf("kept %q", kept)
 	}
 }
+
+// The replaced state has long dropped the abandoned root r2, and its record of the theft names only r1.
+func TestARestoreRevivesNoKeyFromBeforeATheft(t *testing.T) {
+	theft := time.Date(2026, 11, 30, 12, 0, 0, 0, time.UTC)
+	authority := func(id string, created time.Duration) Authority {
+		return Authority{ID: id, Kind: KindRoot, Created: theft.Add(created), KeyRef: "a key"}
+	}
+	rotation := PastRotation{Rotation: Rotation{Reason: ReasonCompromised, FromRoot: "r1", ToRoot: "r3", Started: theft}}
+	for name, c := range map[string]struct {
+		backup         Authority
+		known, current []PastRotation
+		want           bool
+	}{
+		"a key from before the theft":   {authority("r2", -time.Hour), nil, []PastRotation{rotation}, true},
+		"without a theft":               {authority("r2", -time.Hour), nil, nil, false},
+		"a later key":                   {authority("r4", time.Hour), nil, []PastRotation{rotation}, false},
+		"a key that is still in use":    {authority("r0", -time.Hour), nil, []PastRotation{rotation}, false},
+		"a backup that knows the theft": {authority("r3", 0), []PastRotation{rotation}, []PastRotation{rotation}, false},
+	} {
+		restored := New()
+		restored.State(backupTd).Authorities = []Authority{c.backup}
+		restored.State(backupTd).Past = c.known
+		replaced := New()
+		replaced.State(backupTd).Authorities = []Authority{authority("r0", -time.Hour)}
+		replaced.State(backupTd).Past = c.current
+		KeepExport(restored, replaced)
+		if got := restored.State(backupTd).Authorities[0].Tainted != nil; got != c.want {
+			t.Errorf("%s: tainted %t", name, got)
+		}
+	}
+}

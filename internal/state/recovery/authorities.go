@@ -24,6 +24,7 @@ func takeCompromised(p *pair) {
 		return
 	}
 	own := *p.s
+	tainted := p.theirs.TaintsOver(&own)
 	// After a recovery with a ticket, keepTaints follows the key history to the new bundle key.
 	if p.recovered && own.BundleKey != nil && !p.theirs.Leads(own.BundleKey.Pin()) {
 		p.err = fmt.Errorf("the result would use bundle key %s, from before the theft that %s has recovered from; "+
@@ -58,7 +59,6 @@ func takeCompromised(p *pair) {
 			r.keep(&reverse)
 		}
 	}
-	tainted := p.theirs.EverTainted()
 	for _, a := range back {
 		p.keep("the taint of %s %s, set at %s", a.Kind, a.ID, text.Time(*tainted[taintKey(a)]))
 	}
@@ -69,7 +69,7 @@ func takeCompromised(p *pair) {
 // revived returns the authorities that other has tainted, and that s trusts more than other does.
 func revived(s, other *document.DomainState) (all []document.Authority) {
 	own := s.EverTainted()
-	tainted := other.EverTainted()
+	tainted := other.TaintsOver(s)
 	for _, a := range s.Authorities {
 		if tainted[taintKey(a)] == nil {
 			continue

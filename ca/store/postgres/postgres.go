@@ -192,7 +192,7 @@ type statements struct {
 	load, create, replace                                     string
 	hold, giveUp                                              string
 	updateNote, lockNotes, countNotes, insertNote, drop, list string
-	listen, version                                           string
+	listen, writers, version                                  string
 
 	wrote string // begins the payload of this handle's changes of the document; the version follows
 }
@@ -235,7 +235,10 @@ func newStatements(t target) statements {
 		drop:       told(`DELETE FROM @schema.note WHERE replica = $1`),
 		list:       in(`SELECT left(replica, 300), octet_length(data), CASE WHEN octet_length(data) <= @note THEN data END FROM @schema.note LIMIT @most + 1`),
 		listen:     in(`LISTEN @channel`),
-		version:    in(`SELECT version FROM @schema.schema_version`),
+		// xmin is the transaction that last wrote a row.
+		writers: in(`SELECT concat((SELECT xmin FROM @schema.document)),
+			concat((SELECT string_agg(xmin::text, ' ' ORDER BY replica) FROM @schema.note))`),
+		version: in(`SELECT version FROM @schema.schema_version`),
 	}
 }
 

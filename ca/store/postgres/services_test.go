@@ -2,6 +2,7 @@ package postgres_test
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"net"
@@ -9,6 +10,8 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -91,6 +94,37 @@ server_reset_query_always = 1
 			if got, err := s.Ask(t.Context(), "SHOW synchronous_commit"); got != "on" {
 				t.Errorf("synchronous_commit is %q: %v", got, err)
 			}
+			checkWatch(t, s)
 		})
+	}
+}
+
+// checkWatch shows that a watch reports each kind of change.
+func checkWatch(t *testing.T, s *postgres.Store) {
+	var documents, notes atomic.Int32
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	watching.Go(func() { s.WatchEach(ctx, func() { documents.Add(1) }, func() { notes.Add(1) }) })
+	await := func(what string, count *atomic.Int32, want int32) {
+		process.Eventually(t, process.Patience, what, func() error {
+			if got := count.Load(); got != want {
+				return fmt.Errorf("%d reports, want %d", got, want)
+			}
+			return nil
+		})
+	}
+	await("the watch starts", &notes, 1)
+	for i := range int32(3) {
+		data, version, err := s.Load(ctx)
+		if err := errors.Join(err, s.Replace(ctx, version, version+1, data)); err != nil {
+			t.Fatal(err)
+		}
+		await("a new document is reported", &documents, 2+i)
+		if err := s.PutNote(ctx, "a", []byte{byte(i)}); err != nil {
+			t.Fatal(err)
+		}
+		await("a new note is reported", &notes, 2+i)
 	}
 }

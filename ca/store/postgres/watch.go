@@ -2,6 +2,7 @@ package postgres
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"strconv"
@@ -12,12 +13,20 @@ import (
 
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/internal/lib/backoff"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 )
 
 // Limits of the delay between attempts to listen.
 const (
 	firstBackoff = 100 * time.Millisecond
 	lastBackoff  = 5 * time.Second
+)
+
+const (
+	// probeTime is how long a test notification may take before the connection counts as unable to receive any.
+	probeTime = 2 * time.Second
+	// pollEvery is how often such a connection looks for changes.
+	pollEvery = 250 * time.Millisecond
 )
 
 // A notification's payload says what has changed. Earlier releases send none and ignore it.
@@ -115,7 +124,14 @@ func (s *Store) listen(ctx context.Context, changed func(payload string)) error 
 		}
 		goodbye()
 	}()
-	if err := s.bounded(ctx, func(ctx context.Context) error { _, err := conn.Exec(ctx, s.sql.listen); return err }); err != nil {
+	notified, err := s.getsNotifications(ctx, conn)
+	if err == nil && notified {
+		err = s.bounded(ctx, func(ctx context.Context) error { _, err := conn.Exec(ctx, s.sql.listen); return err })
+	} else if err == nil {
+		s.log.Info("the database's connections get no notifications, as behind a pooler; polling for changes")
+		err = s.poll(ctx, conn, changed)
+	}
+	if err != nil {
 		return fmt.Errorf("listening to %s: %w", s.target.name, err)
 	}
 	for payload := ""; ; {
@@ -138,6 +154,48 @@ func (s *Store) listen(ctx context.Context, changed func(payload string)) error 
 			}
 		}
 	}
+}
+
+// getsNotifications sends one to conn from another connection. Behind a pooler in transaction mode, LISTEN succeeds but
+// delivers nothing. The channel is a new one, so that no other client of that pooler gets stray notifications later.
+func (s *Store) getsNotifications(ctx context.Context, conn *pgx.Conn) (bool, error) {
+	channel := pgx.Identifier{"chancery_" + rand.Text()}.Sanitize()
+	err := s.bounded(ctx, func(ctx context.Context) error {
+		_, err := conn.Exec(ctx, "LISTEN "+channel)
+		if err == nil {
+			_, err = s.pool.Exec(ctx, "NOTIFY "+channel)
+		}
+		return err
+	})
+	if err != nil {
+		return false, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, probeTime)
+	defer cancel()
+	_, err = conn.WaitForNotification(ctx)
+	return err == nil, nil
+}
+
+// poll calls changed at once, and whenever the document or a note has been written. It returns only with an error.
+func (s *Store) poll(ctx context.Context, conn *pgx.Conn, changed func(payload string)) error {
+	document := "unknown"
+	notes := "unknown"
+	for ok := true; ok; ok = clock.Sleep(ctx, pollEvery) {
+		was := [2]string{document, notes}
+		err := s.bounded(ctx, func(ctx context.Context) error {
+			return conn.QueryRow(ctx, s.sql.writers).Scan(&document, &notes)
+		})
+		if err != nil {
+			return err
+		}
+		if document != was[0] {
+			changed(documentPayload)
+		}
+		if notes != was[1] {
+			changed(notesPayload)
+		}
+	}
+	return ctx.Err()
 }
 
 // dial makes a connection outside of the pool.

@@ -18,6 +18,7 @@ func (s *Server) openAgentHealth(d *distribution.Distributor, clusters map[strin
 		Agents: d.Agents().Agents, Clusters: clusters, Revocations: d.Revoked,
 		Domain: s.authority.Present, DefaultTTL: s.settings.profile.DefaultTTL,
 		Sampled: d.Agents().AgentsWithoutSVIDs, Scan: d.Agents().Scan, Machines: s.machines.Survey,
+		SeenFile: s.settings.stateStore.Beside("agents-seen"),
 		Recorded: func() []evidence.AbsentAgent { return d.RecordedAgents() },
 		Absent: func() []evidence.AbsentAgent {
 			return d.AbsentAgents(s.authority.Document().Of(s.settings.domain), s.settings.profile.MaxTTL())

@@ -8,7 +8,6 @@ import (
 	"encoding/hex"
 	"fmt"
 	"iter"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -49,6 +48,8 @@ type Config struct {
 	Absent func() []evidence.AbsentAgent
 	// Recorded returns the absent agents also while they can miss nothing. Optional.
 	Recorded func() []evidence.AbsentAgent
+	// SeenFile keeps the time at which an agent was last connected. Optional.
+	SeenFile string
 	// Machines compares the enrolled machines with the connected ones. Optional.
 	Machines func(ctx context.Context, connected func(name string) bool) *fleetv1.MachineSurvey
 }
@@ -60,7 +61,7 @@ type Service struct {
 	clusters   map[string]Cluster
 	handshakes handshakeTable
 	lastSize   atomic.Int64 // the number of agents in the last summary, to allocate the next at once
-	hadAgents  bool         // before the start, with SVIDs that were still valid then
+	hadAgents  bool         // before the start
 	reached    atomic.Bool  // an agent has connected since the start
 
 	mu        sync.Mutex           // guards the rest, which is indexed by an agent's key
@@ -87,11 +88,7 @@ func New(c Config) *Service {
 			s.clusters[name] = cluster
 		}
 	}
-	if c.Recorded != nil {
-		s.hadAgents = slices.ContainsFunc(c.Recorded(), func(a evidence.AbsentAgent) bool {
-			return a != evidence.AbsentAgent{}
-		})
-	}
+	s.hadAgents = c.hadAgents()
 	return s
 }
 
@@ -103,12 +100,17 @@ func (s *Service) Run(ctx context.Context) error {
 	}
 	ticker := time.NewTicker(sampleInterval)
 	defer ticker.Stop()
+	var noted time.Time
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-ticker.C:
-			s.sample(connected())
+		case now := <-ticker.C:
+			all := connected()
+			s.sample(all)
+			if len(all) > 0 && now.Sub(noted) > noteEvery && s.config.noteAgents(now) {
+				noted = now
+			}
 		}
 	}
 }
@@ -160,12 +162,6 @@ func (s *Service) SurveyAgents(
 	}
 	s.checkRenewals(ctx, connected, out.Agents)
 	return out, nil
-}
-
-// unreached reports whether the replica may be cut off from all its agents. It expects only the sidecars that it has
-// seen since its start, so nothing else would show that.
-func (s *Service) unreached() bool {
-	return !s.reached.Load() && (s.hadAgents || s.config.Recorded != nil && len(s.config.Recorded()) > 0)
 }
 
 // absent returns the absent agents that another replica's survey could identify.

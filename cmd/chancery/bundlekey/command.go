@@ -40,9 +40,6 @@ func subcommand(dev string, cmd *cobra.Command, run func(*options, []string) (*s
 	o.server.Add(cmd)
 	cli.AddFormat(cmd, &o.format)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if err := process.CheckFormat(o.format, "text", "json"); err != nil {
-			return err
-		}
 		st, err := run(o, args)
 		if err != nil {
 			return fmt.Errorf("%s %s: %w", cmd.Parent().Name(), cmd.Name(), err)

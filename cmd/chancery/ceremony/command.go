@@ -35,15 +35,12 @@ func Command() *cobra.Command {
 			"atomically to the output directory. See docs/reference/ceremony.md for a walkthrough.\n\n" +
 			"With --sign and -o json, one report is printed after the results have been written.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := process.CheckFormat(format, "text", "json"); err != nil {
-				return err
-			}
 			return run(cmd.Context(), file, format, sign, cmd.OutOrStdout(), cmd.ErrOrStderr())
 		},
 	}
 	cmd.Flags().StringVarP(&file, "config", "c", "", "ceremony file (YAML)")
 	cmd.Flags().BoolVar(&sign, "sign", false, "sign and write the results after printing the plan")
-	cmd.Flags().StringVarP(&format, "output", "o", "text", "text or json")
+	cli.AddFormat(cmd, &format)
 	return cmd
 }
 

@@ -23,9 +23,6 @@ func ImportCommand() *cobra.Command {
 			"If a setting\n" +
 			"has no equivalent in Chancery, the command names it, gives the reason and prints no profiles.",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := process.CheckFormat(format, "text", "json"); err != nil {
-				return err
-			}
 			data, err := process.ReadConfig(args[0])
 			if err != nil {
 				return err
@@ -42,7 +39,7 @@ func ImportCommand() *cobra.Command {
 	}
 	cmd.Flags().StringVar(&name, "profile", "",
 		"import only this profile; \"default\" is signing.default (default: all of signing.profiles)")
-	cmd.Flags().StringVarP(&format, "output", "o", "text", "text or json")
+	cli.AddFormat(cmd, &format)
 	return cmd
 }
 

@@ -36,9 +36,6 @@ func Command() *cobra.Command {
 			"checks of `chancery status` are included.\n" +
 			"\n" + status.ExitCodes,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := process.CheckFormat(format, "text", "json"); err != nil {
-				return err
-			}
 			var r *adminstatus.Report
 			var err error
 			switch {
@@ -59,7 +56,7 @@ func Command() *cobra.Command {
 	}
 	selected.AddSocket(cmd)
 	cmd.Flags().StringVarP(&selected.Config, "config", "c", "", "config file of a server or an agent (YAML)")
-	cmd.Flags().StringVarP(&format, "output", "o", "text", "text or json")
+	cli.AddFormat(cmd, &format)
 	cmd.Flags().BoolVar(&offline, "offline", false, "the server or agent is meant to be down: check only files")
 	cmd.Flags().BoolVarP(&verbose, "verbose", "v", false, "also print the state of the server, as status does")
 	return cmd

@@ -55,9 +55,6 @@ func subcommandOn(server *admin.Flags, do action, cmd *cobra.Command) *cobra.Com
 	server.Add(cmd)
 	cli.AddFormat(cmd, &format)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if err := process.CheckFormat(format, "text", "json"); err != nil {
-			return err
-		}
 		err := server.CallConn(cmd.Context(), callTimeout, func(ctx context.Context, conn *grpc.ClientConn) error {
 			return do(ctx, downstreamv1.NewDownstreamClient(conn), args, cmd.OutOrStdout(), format)
 		})
@@ -76,9 +73,6 @@ func listCommand() *cobra.Command {
 		Use: "list -c FILE|--admin ADDRESS", Short: "List the downstream servers", Args: cli.NoArgs,
 		Long: "Prints what each downstream server last reported: its version, issuer, roots, rotation and findings.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := process.CheckFormat(format, "text", "json"); err != nil {
-				return err
-			}
 			address, err := server.Path(cmd.Context())
 			if err != nil {
 				return err

@@ -41,9 +41,6 @@ func Command(dev string) *cobra.Command {
 		o.server.Add(sub)
 		cli.AddFormat(sub, &o.format)
 		sub.RunE = func(sub *cobra.Command, args []string) error {
-			if err := process.CheckFormat(o.format, "text", "json"); err != nil {
-				return err
-			}
 			if err := run(o, sub, args); err != nil {
 				return fmt.Errorf("jwt %s: %w", sub.Name(), err)
 			}

@@ -38,9 +38,6 @@ func auditCommand() *cobra.Command {
 			"Exit codes: 1 unlogged certificates were found (each is listed), 2 some logs or agents could not be " +
 			"checked.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := process.CheckFormat(format, "text", "json"); err != nil {
-				return err
-			}
 			if against != "agents" {
 				return fmt.Errorf("log audit: invalid --against %q; use --against agents", against)
 			}
@@ -54,7 +51,7 @@ func auditCommand() *cobra.Command {
 	}
 	where.add(cmd)
 	cmd.Flags().StringVar(&against, "against", "", "source of the certificates to check: agents")
-	cmd.Flags().StringVarP(&format, "output", "o", "text", "text or json")
+	cli.AddFormat(cmd, &format)
 	return cmd
 }
 

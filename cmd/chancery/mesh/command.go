@@ -22,9 +22,14 @@ func Command() *cobra.Command {
 	return cmd
 }
 
-// call runs do against the server's Mesh service.
-func call(ctx context.Context, server *admin.Flags, do func(context.Context, chanceryv1.MeshClient) error) error {
-	return server.CallConn(ctx, timeout, func(ctx context.Context, conn *grpc.ClientConn) error {
-		return do(ctx, chanceryv1.NewMeshClient(conn))
+// call calls a method of the server's Mesh service.
+func call[Q, R any](
+	ctx context.Context, server *admin.Flags,
+	method func(chanceryv1.MeshClient, context.Context, Q, ...grpc.CallOption) (R, error), q Q,
+) (resp R, err error) {
+	err = server.CallConn(ctx, timeout, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
+		resp, err = method(chanceryv1.NewMeshClient(conn), ctx, q)
+		return err
 	})
+	return resp, err
 }

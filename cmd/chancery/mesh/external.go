@@ -2,7 +2,6 @@ package mesh
 
 import (
 	"cmp"
-	"context"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -29,15 +28,10 @@ func externalCommand() *cobra.Command {
 		Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var s kuma.Status
-			err := process.CheckFormat(format, "text", "json")
+			q := new(chanceryv1.GetExternalServicesRequest)
+			resp, err := call(cmd.Context(), &server, chanceryv1.MeshClient.GetExternalServices, q)
 			if err == nil {
-				err = call(cmd.Context(), &server, func(ctx context.Context, c chanceryv1.MeshClient) error {
-					resp, err := c.GetExternalServices(ctx, &chanceryv1.GetExternalServicesRequest{})
-					if err != nil {
-						return err
-					}
-					return json.Unmarshal(resp.GetStatus(), &s)
-				})
+				err = json.Unmarshal(resp.GetStatus(), &s)
 			}
 			if err != nil {
 				return fmt.Errorf("mesh external: %w", err)

@@ -1,7 +1,6 @@
 package mesh
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -44,14 +43,7 @@ func routeCommand() *cobra.Command {
 			"not evaluated. Exits with 1 if any connections would fail.",
 		Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			var resp *chanceryv1.ExplainRouteResponse
-			err := process.CheckFormat(format, "text", "json")
-			if err == nil {
-				err = call(cmd.Context(), &server, func(ctx context.Context, c chanceryv1.MeshClient) (err error) {
-					resp, err = c.ExplainRoute(ctx, q)
-					return err
-				})
-			}
+			resp, err := call(cmd.Context(), &server, chanceryv1.MeshClient.ExplainRoute, q)
 			if err == nil {
 				err = routeOf(resp).write(cmd.OutOrStdout(), format)
 			}

@@ -1,7 +1,6 @@
 package mesh
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -53,14 +52,8 @@ func statusCommand() *cobra.Command {
 			"or in conflict.",
 		Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			var resp *chanceryv1.GetMeshStatusResponse
-			err := process.CheckFormat(format, "text", "json")
-			if err == nil {
-				err = call(cmd.Context(), &server, func(ctx context.Context, c chanceryv1.MeshClient) (err error) {
-					resp, err = c.GetMeshStatus(ctx, &chanceryv1.GetMeshStatusRequest{})
-					return err
-				})
-			}
+			q := new(chanceryv1.GetMeshStatusRequest)
+			resp, err := call(cmd.Context(), &server, chanceryv1.MeshClient.GetMeshStatus, q)
 			if err == nil {
 				err = statusOf(resp).write(cmd.OutOrStdout(), format)
 			}

@@ -41,14 +41,11 @@ type common struct {
 
 func (c *common) add(cmd *cobra.Command) {
 	c.server.Add(cmd)
-	cmd.Flags().StringVarP(&c.format, "output", "o", "text", "text or json")
+	cli.AddFormat(cmd, &c.format)
 }
 
 // ask queries the server, and prefixes errors with the subcommand.
 func (c *common) ask(ctx context.Context, name, service string) (resp *chanceryv1.ShowNamingResponse, err error) {
-	if err := process.CheckFormat(c.format, "text", "json"); err != nil {
-		return nil, err
-	}
 	err = c.server.Call(ctx, timeout, func(ctx context.Context, a chanceryv1.AdminClient) (err error) {
 		resp, err = a.ShowNaming(ctx, &chanceryv1.ShowNamingRequest{Service: service})
 		return err

@@ -39,9 +39,6 @@ func plaintextCommand() *cobra.Command {
 }
 
 func findPlaintext(cmd *cobra.Command, files []string, format string) error {
-	if err := process.CheckFormat(format, "text", "json"); err != nil {
-		return err
-	}
 	if len(files) == 0 {
 		files = []string{"-"}
 	}

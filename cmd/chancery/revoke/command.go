@@ -55,9 +55,6 @@ func Command() *cobra.Command {
 			incompleteHelp,
 		Args: cli.MaybeOneArg,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := process.CheckFormat(format, "text", "json"); err != nil {
-				return err
-			}
 			req, err := ask.request(args, time.Now())
 			if err != nil {
 				return fmt.Errorf("revoke: %w", err)
@@ -91,7 +88,7 @@ func Command() *cobra.Command {
 		" (default: unspecified)")
 	cli.AddDuration(cmd, &ask.wait, "wait", revoking.DefaultWait,
 		"how long to wait for replicas and agents, at most 30s")
-	cmd.Flags().StringVarP(&format, "output", "o", "text", "text or json")
+	cli.AddFormat(cmd, &format)
 	cmd.AddCommand(listCommand())
 	return cmd
 }
@@ -179,9 +176,6 @@ func listCommand() *cobra.Command {
 			"\n" +
 			incompleteHelp,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := process.CheckFormat(format, "text", "json"); err != nil {
-				return err
-			}
 			address, err := server.Path(cmd.Context())
 			if err != nil {
 				return fmt.Errorf("revoke list: %w", err)
@@ -194,7 +188,7 @@ func listCommand() *cobra.Command {
 		},
 	}
 	server.Add(cmd)
-	cmd.Flags().StringVarP(&format, "output", "o", "text", "text or json")
+	cli.AddFormat(cmd, &format)
 	return cmd
 }
 

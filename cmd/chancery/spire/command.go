@@ -52,9 +52,6 @@ func Command(dev string) *cobra.Command {
 		cli.AddFormat(sub, &o.format)
 		run := sub.RunE
 		sub.RunE = func(sub *cobra.Command, args []string) error {
-			if err := process.CheckFormat(o.format, "text", "json"); err != nil {
-				return err
-			}
 			if err := run(sub, args); err != nil {
 				return fmt.Errorf("spire %s: %w", sub.Name(), err)
 			}

@@ -30,16 +30,11 @@ type asking struct {
 }
 
 func (a *asking) addFormat(cmd *cobra.Command) {
-	cmd.Flags().StringVarP(&a.format, "output", "o", "text", "text or json")
+	cli.AddFormat(cmd, &a.format)
 }
 
 // ask calls the server, and prefixes errors with the subcommand.
 func (a *asking) ask(ctx context.Context, name string, time time.Duration, do func(context.Context, chanceryv1.AdminClient) error) error {
-	if a.format != "" {
-		if err := process.CheckFormat(a.format, "text", "json"); err != nil {
-			return err
-		}
-	}
 	if err := a.server.Call(ctx, time, do); err != nil {
 		return fmt.Errorf("trust %s: %w", name, err)
 	}

@@ -215,7 +215,8 @@ func (w *workload) awaitsSVID(v *world.X509View) bool {
 
 // reopensStream reports whether a workload was just admitted, and has had no response since its stream was refused.
 func (w *workload) reopensStream() bool {
-	return time.Since(w.admitted) < deliveryLag && w.X509().Received.Before(w.admitted)
+	v := w.X509()
+	return time.Since(w.admitted) < deliveryLag && (v == nil || v.Received.Before(w.admitted))
 }
 
 func (s *sim) between(verifier, prover *workload) (all []violation) {

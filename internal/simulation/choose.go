@@ -39,9 +39,10 @@ func chooseLayout(r *rand.Rand) Layout {
 // chooser chooses random steps.
 type chooser struct {
 	*rand.Rand
-	seed    uint64
-	last    Step
-	options []option
+	seed     uint64
+	ordinary bool
+	last     Step
+	options  []option
 }
 
 type option struct {
@@ -68,6 +69,9 @@ func (c *chooser) next(s *sim) []Step {
 	c.revocations(s, at)
 	c.state(s, at)
 	c.faults(s)
+	if c.ordinary {
+		c.everyday(s, at)
+	}
 
 	step := c.draw()
 	if c.last != nil && c.IntN(12) == 0 {
@@ -89,7 +93,7 @@ func (c *chooser) add(weight float64, applies bool, format string, args ...any) 
 	step := Step(strings.Fields(fmt.Sprintf(format, args...)))
 	h := fnv.New64()
 	h.Write([]byte(step[0]))
-	if applies {
+	if applies && (!c.ordinary || isOrdinary(step)) {
 		taste := pick(rand.New(rand.NewPCG(c.seed, h.Sum64())), 0.1, 0.1, 1, 1, 4)
 		c.options = append(c.options, option{weight * taste, step})
 	}

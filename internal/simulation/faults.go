@@ -56,7 +56,10 @@ func (s *sim) suffers(name string) bool {
 	return slices.ContainsFunc(s.faults, func(f *fault) bool { return f.name == name })
 }
 
-func (s *sim) killed(h *world.Host) bool { return s.suffers("kill " + h.Name) }
+// killed compares the hosts, because those of a rebuilt cluster have the names of the old ones.
+func (s *sim) killed(h *world.Host) bool {
+	return slices.ContainsFunc(s.faults, func(f *fault) bool { return f.host == h && f.name == "kill "+h.Name })
+}
 
 // subject returns what a fault of a host disturbs: an agent, or else the whole site.
 func subject(c *site, h *world.Host) any {

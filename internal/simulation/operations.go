@@ -106,6 +106,7 @@ func stateOperations() []operation {
 		{"join-token", "<ca> [delete]", "credential", at((*sim).spareToken)},
 		{"admin-cert", "<ca>", "credential", at((*sim).issueAdminCertificate)},
 
+		{"job", "<machine> <duration>", "", (*sim).runJob},
 		{"mint", "<ca>", "", at((*sim).mint)},
 		{"reload", "<ca> <duration>", "", at((*sim).reload)},
 		{"move-store", "<ca>", "", at((*sim).moveStore)},

@@ -25,6 +25,7 @@ type Job struct {
 	Script     string
 	Seed       uint64
 	Operations int
+	Ordinary   bool   // choose only what a normal year brings; see ordinary.go
 	Expected   string // the known fault that the script shows, which is then not tolerated
 	Logs       bool   // add the programs' logs to the trace
 }
@@ -36,6 +37,7 @@ type Result struct {
 	Failures   []Failure // the first of each kind
 	Trace      string    // the steps, their commands, and what the checks saw
 	Operations int       // that were carried out, without waits and chores
+	Skipped    int       // operations that were not, because a precondition was unmet or a command refused
 	Overlaps   []Pair
 	Commands   []string // that ran, such as "rotate start"
 }
@@ -100,6 +102,9 @@ func play(t *testing.T, main Main, job Job, save func(Result)) {
 		}
 	} else {
 		script.Layout = chooseLayout(rand.New(rand.NewPCG(job.Seed, 0)))
+		if job.Ordinary {
+			script.Layout = ordinaryLayout(rand.New(rand.NewPCG(job.Seed, 0)))
+		}
 		script.Layout.Programs = more.programs
 	}
 	world.Run(t, func(w *world.World) {
@@ -127,8 +132,14 @@ func play(t *testing.T, main Main, job Job, save func(Result)) {
 			s.take(step)
 		}
 		daily := dailySteps{rand.New(rand.NewPCG(job.Seed, 17))}
-		for c := newChooser(job.Seed); s.result.Operations < job.Operations && !s.failed(); {
-			for _, next := range []func(*sim) []Step{c.next, more.next, sources.next, keys.next, shared.next, daily.next} {
+		c := newChooser(job.Seed)
+		streams := []func(*sim) []Step{c.next, more.next, sources.next, keys.next, shared.next, daily.next}
+		if job.Ordinary {
+			c.ordinary = true
+			streams = []func(*sim) []Step{c.next, onlyOrdinary(more.next), onlyOrdinary(daily.next)}
+		}
+		for s.result.Operations < job.Operations && !s.failed() {
+			for _, next := range streams {
 				for _, step := range next(s) {
 					script.Steps = append(script.Steps, step)
 					report()
@@ -179,6 +190,8 @@ func (s *sim) take(step Step) bool {
 	if done && op.kind != "" {
 		s.result.Operations++
 		s.overlaps.add(s, op.kind)
+	} else if op.kind != "" {
+		s.result.Skipped++
 	}
 	s.maintain()
 	return done

@@ -75,7 +75,7 @@ other. The runs are random ones and the scripts. These commands generate the tab
 
 ` + "```text" + `
 export SIM_OVERLAPS=$(mktemp -d)
-make stage STAGE='simulation seeds-1 seeds-2 seeds-3 seeds-4'
+SIM_SEEDS=new:500 go test -timeout 0 ./cmd/chancery -run Simulation
 go test ./internal/simulation -run Overlap
 ` + "```\n\n"
 )

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 )
@@ -16,6 +17,7 @@ import (
 // The variables that select what the tests run. README.md describes them.
 const (
 	seedsEnv    = "SIM_SEEDS"
+	profileEnv  = "SIM_PROFILE"
 	soakEnv     = "SIM_SOAK"
 	scriptEnv   = "SIM_SCRIPT"
 	logsEnv     = "SIM_LOGS"
@@ -24,10 +26,11 @@ const (
 )
 
 const (
-	operationsPerSeed = 30
-	defaultSeeds      = "1-8" // with the scripts, under two minutes on two cores
-	defaultShrinkTime = "1m"
-	soakBatch         = 20
+	operationsPerSeed  = 30
+	ordinaryOperations = 15
+	defaultSeeds       = "1-8" // with the scripts, under two minutes on two cores
+	defaultShrinkTime  = "1m"
+	soakBatch          = 20
 )
 
 // Seeds plays random runs: those of SIM_SEEDS, or new ones for as long as SIM_SOAK says.
@@ -78,15 +81,29 @@ func durationIn(t *testing.T, variable, fallback string) time.Duration {
 }
 
 func playSeeds(t *testing.T, seeds []uint64) {
+	profile := cmp.Or(os.Getenv(profileEnv), "full")
+	operations, known := map[string]int{"full": operationsPerSeed, "ordinary": ordinaryOperations}[profile]
+	if !known {
+		t.Fatalf("%s=%s: want full or ordinary", profileEnv, profile)
+	}
+	var done, skipped atomic.Int64
+	t.Cleanup(func() { // also without -v
+		fmt.Printf("%d seeds of the %s profile carried out %d operations, and skipped %d\n", len(seeds), profile,
+			done.Load(), skipped.Load())
+	})
 	for _, seed := range seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
-			r := Run(t, Job{Seed: seed, Operations: operationsPerSeed, Logs: os.Getenv(logsEnv) != ""})
+			r := Run(t, Job{
+				Seed: seed, Operations: operations, Ordinary: profile == "ordinary", Logs: os.Getenv(logsEnv) != "",
+			})
+			done.Add(int64(r.Operations))
+			skipped.Add(int64(r.Skipped))
 			if len(r.Failures) > 0 {
 				shrunk := Shrunk(t, r, durationIn(t, shrinkEnv, defaultShrinkTime))
-				t.Fatalf("%s=%d fails: %s", seedsEnv, seed, shrunk.Report())
+				t.Fatalf("%s=%s %s=%d fails: %s", profileEnv, profile, seedsEnv, seed, shrunk.Report())
 			}
-			if r.Operations < operationsPerSeed {
+			if r.Operations < operations {
 				t.Fatalf("only %d operations were carried out", r.Operations)
 			}
 			recordOverlaps(t, fmt.Sprint(seed), r.Overlaps)

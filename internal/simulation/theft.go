@@ -23,7 +23,7 @@ type theft struct {
 //
 // Meanwhile no exception applies to the calls between the other workloads, so it waits for a calm world first.
 func (s *sim) stealServer(c *site, victims []string) bool {
-	if !s.awaitCalm(c) {
+	if !s.awaitCalm(c) || s.parentExcludesThief(c) {
 		return false
 	}
 	s.bundleKeysOf(c) // which the thief gets
@@ -46,6 +46,17 @@ func (s *sim) stealServer(c *site, victims []string) bool {
 		s.offerRival(t)
 	}
 	return true
+}
+
+// parentExcludesThief reports whether a cluster's parent has revoked the identity of the thief's pod. The rival cannot
+// restore that, so it would have no SVID to show.
+func (s *sim) parentExcludesThief(c *site) bool {
+	var list revocationList
+	ofThief := func(id string) bool { return strings.HasSuffix(id, "/ns/shop/sa/web") }
+	if c.parent == nil {
+		return false
+	}
+	return !s.query(c.parent, &list, "revoke", "list") || slices.ContainsFunc(list.blocked(), ofThief)
 }
 
 // awaitCalm reports whether a site can be robbed: it has its keys in the state, and all its clients are well.

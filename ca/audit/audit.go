@@ -17,6 +17,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/chancery-project/chancery/ca/durable"
@@ -28,6 +29,9 @@ type Log struct {
 	path   string
 	mirror func([]Record) error // nil for none; set before the first record
 	copy   io.Writer            // likewise
+
+	keeps  bool        // see KeepHistory
+	behind atomic.Bool // its files lack something
 
 	serials *serials.Sequence // see UseSerialKey; nil for random ones
 
@@ -275,11 +279,10 @@ func (l *Log) write(lines []byte) error {
 			return err
 		}
 	}
-	_, err := l.file.Write(lines)
-	if err == nil {
-		err = l.file.SyncData()
+	if l.keeps {
+		l.keep(lines)
 	}
-	if err != nil {
+	if err := writeLines(l.file, lines); err != nil {
 		// The state of the page cache after a failed sync is not known: go on only through a fresh descriptor.
 		l.file.Close()
 		l.file = nil
@@ -291,25 +294,30 @@ func (l *Log) write(lines []byte) error {
 	return nil
 }
 
-// open opens the file and ends a torn last line. Caller holds io, or is the only user.
-func (l *Log) open() error {
-	f, err := durable.OpenFile(l.path, os.O_RDWR|os.O_CREATE|os.O_APPEND, 0o600)
+// open opens the file. Caller holds io, or is the only user.
+func (l *Log) open() (err error) {
+	l.file, err = openLines(l.path)
+	return err
+}
+
+// openLines opens a file for appending, and ends a torn last line.
+func openLines(path string) (*durable.File, error) {
+	f, err := durable.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_APPEND, 0o600)
 	if err != nil {
-		return fmt.Errorf("opening audit log: %w", err)
+		return nil, fmt.Errorf("opening audit log: %w", err)
 	}
 	torn, err := endsTorn(f)
 	if err == nil && torn {
 		_, err = f.Write([]byte{'\n'})
 	}
 	if err == nil {
-		err = durable.SyncDirectory(filepath.Dir(l.path)) // the file's name must survive a crash as its lines do
+		err = durable.SyncDirectory(filepath.Dir(path)) // the file's name must survive a crash as its lines do
 	}
 	if err != nil {
 		f.Close()
-		return fmt.Errorf("opening audit log %s: %w", l.path, err)
+		return nil, fmt.Errorf("opening audit log %s: %w", path, err)
 	}
-	l.file = f
-	return nil
+	return f, nil
 }
 
 // endsTorn reports whether the last line is incomplete. It returns an error if the file is not an audit log, for
@@ -362,13 +370,13 @@ func (l *Log) Moved() bool {
 	return errors.Is(err, fs.ErrNotExist) || err == nil && !os.SameFile(ours, there)
 }
 
-// Reopen makes the next commit open the path again, after a tool like logrotate has moved the file away.
+// Reopen opens the path again, after a tool like logrotate has moved the file away.
 func (l *Log) Reopen() {
 	l.io.Lock()
 	defer l.io.Unlock()
 	if l.file != nil {
 		l.file.Close()
-		l.file = nil
+		_ = l.open() // the next commit repeats it, and reports an error
 	}
 }
 

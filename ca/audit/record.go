@@ -34,6 +34,11 @@ type Record struct {
 	Actor  string `json:"actor,omitempty"`  // of an admin command
 	Reason string `json:"reason,omitempty"` // stable code of a denial or failure
 	Detail string `json:"detail,omitempty"` // free text
+
+	Action  string `json:"action,omitempty"`  // of an admin command: its RPC's method, such as EvictMachine
+	Target  string `json:"target,omitempty"`  // what it names
+	Change  string `json:"change,omitempty"`  // what it asks for, as JSON
+	Outcome string `json:"outcome,omitempty"` // pending, succeeded, failed, unknown, read or dry-run
 }
 
 // Requester says who asked for a certificate, as its credential proved.
@@ -99,6 +104,10 @@ func (r *Record) AppendJSON(b []byte) []byte {
 	b = field(b, "actor", r.Actor)
 	b = field(b, "reason", r.Reason)
 	b = field(b, "detail", r.Detail)
+	b = field(b, "action", r.Action)
+	b = field(b, "target", r.Target)
+	b = field(b, "change", r.Change)
+	b = field(b, "outcome", r.Outcome)
 	return append(b, '}')
 }
 

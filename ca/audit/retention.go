@@ -1,7 +1,6 @@
 package audit
 
 import (
-	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -14,7 +13,6 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"github.com/chancery-project/chancery/ca/durable"
-	"github.com/chancery-project/chancery/internal/lib/auditline"
 	"github.com/chancery-project/chancery/internal/lib/sys"
 )
 
@@ -22,8 +20,6 @@ const (
 	// A segment is a rotated file, named PATH.TIME and then PATH.TIME.zst.
 	segmentTime = "20060102T150405.000Z"
 	maxSegment  = 64 << 20
-	// adminSuffix names the file that keeps the admin records of all segments. It is never pruned.
-	adminSuffix = ".admin"
 )
 
 // Maintain rotates the log daily or at 64 MiB, compresses rotated segments, and deletes those older than the retention,
@@ -42,12 +38,13 @@ func (l *Log) MaintainAt(size int64, retention time.Duration, now time.Time) err
 	if retention > 0 {
 		period = min(period, retention/4)
 	}
+	unkept := l.catchUp()
 	if info.Size() >= min(size, maxSegment) || info.Size() > 0 && now.Sub(l.firstTime()).Abs() >= period {
 		err = l.rotate(l.path + "." + now.UTC().Format(segmentTime))
 	}
 	dir := filepath.Dir(l.path)
 	files, listErr := os.ReadDir(dir) // oldest first, so deleting makes room for compressing
-	errs := []error{err, listErr}
+	errs := []error{unkept, err, listErr}
 	for _, f := range files {
 		stamp, ours := strings.CutPrefix(f.Name(), filepath.Base(l.path)+".")
 		stamp, compressed := strings.CutSuffix(stamp, ".zst")
@@ -99,11 +96,17 @@ func (l *Log) Segments() (all []Segment, total int64, err error) {
 
 // firstTime returns the time of the file's first record, or zero if it is unreadable.
 func (l *Log) firstTime() time.Time {
-	var first Record
-	if f, err := sys.OpenFile(l.path, os.O_RDONLY, 0); err == nil {
-		json.NewDecoder(f).Decode(&first)
-		f.Close()
+	f, err := sys.OpenFile(l.path, os.O_RDONLY, 0)
+	if err != nil {
+		return time.Time{}
 	}
+	defer f.Close()
+	return firstTime(f)
+}
+
+func firstTime(lines io.Reader) time.Time {
+	var first Record
+	json.NewDecoder(lines).Decode(&first)
 	return first.Time
 }
 
@@ -120,41 +123,33 @@ func (l *Log) rotate(segment string) error {
 	return l.open()
 }
 
-// compress removes the segment last. After a crash it starts over, which can repeat admin records but loses none.
+// compress removes the segment last. After a crash it starts over.
 func (l *Log) compress(segment string) error {
-	admin, err := writeCompressed(segment, segment+".zst")
-	if err != nil {
+	if err := writeCompressed(segment, segment+".zst"); err != nil {
 		durable.RemoveFile(segment + ".zst")
 		return fmt.Errorf("compressing %s: %w", segment, err)
 	}
-	kept := &Log{path: l.path + adminSuffix}
-	if err := kept.write(admin); err != nil { // this also syncs the directory
+	if err := errors.Join(l.copyAdmin(segment), durable.SyncDirectory(filepath.Dir(segment))); err != nil {
 		return err
 	}
-	return errors.Join(kept.file.Close(), durable.RemoveFile(segment))
+	return durable.RemoveFile(segment)
 }
 
-// writeCompressed returns the lines of the admin records that it copied, with long ones abridged.
-func writeCompressed(from, to string) (admin []byte, err error) {
+func writeCompressed(from, to string) error {
 	in, err := sys.OpenFile(from, os.O_RDONLY, 0)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer in.Close()
 	out, err := durable.OpenFile(to, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer out.Close()
 	encoder, err := zstd.NewWriter(out, zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(1<<20))
 	if err != nil {
-		return nil, err
+		return err
 	}
-	err = auditline.Each(io.TeeReader(in, encoder), func(line []byte, _ int64) error {
-		if bytes.Contains(line, []byte(`"event":"admin"`)) {
-			admin = append(append(admin, line...), '\n')
-		}
-		return nil
-	})
-	return admin, errors.Join(err, encoder.Close(), out.Sync())
+	_, err = io.Copy(encoder, in)
+	return errors.Join(err, encoder.Close(), out.Sync())
 }

@@ -98,7 +98,7 @@ func (a *Manager) prepareImport(
 	cert := chain[0]
 	a.warnWeak(a.Present(), append(between, cert)...)
 	detail := fmt.Sprintf("authority import: issuer %x until %s", pki.KeyID(cert), text.Time(cert.NotAfter))
-	if err := c.Log.Append(audit.Record{Event: audit.Admin, Actor: actor, Detail: detail}); err != nil {
+	if err := c.Log.Announce(ctx, audit.Record{Actor: actor, Detail: detail}); err != nil {
 		return "", err
 	}
 	return id, change(ctx, func(next *Document) error {

@@ -139,7 +139,7 @@ func Init(ctx context.Context, c Config, actor string) (*Document, error) {
 			return nil, err
 		}
 	}
-	if err := c.Log.Append(audit.Record{Event: audit.Admin, Actor: actor,
+	if err := c.Log.Announce(ctx, audit.Record{Actor: actor,
 		Detail: "authority init for trust domain " + c.Domain.String()}); err != nil {
 		return nil, err
 	}

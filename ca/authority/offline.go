@@ -162,7 +162,7 @@ func (a *Manager) newRequest(
 	if err != nil {
 		return Key{}, err
 	}
-	if err := c.Log.Append(audit.Record{Event: audit.Admin, Actor: q.actor,
+	if err := c.Log.Announce(ctx, audit.Record{Actor: q.actor,
 		Detail: "authority csr: issuer with key " + id}); err != nil {
 		return Key{}, err
 	}

@@ -24,7 +24,7 @@ func (a *Manager) Revoke(ctx context.Context, r Revocation) (Revocation, error) 
 		return r, err
 	}
 	detail := fmt.Sprintf("revoke %s (reason %s)", r.Predicate.String(), trust.ReasonName(r.Reason))
-	if err := c.Log.Append(audit.Record{Event: audit.Admin, Actor: r.Actor, Detail: detail}); err != nil {
+	if err := c.Log.Announce(ctx, audit.Record{Actor: r.Actor, Detail: detail}); err != nil {
 		return r, err
 	}
 	have := r
@@ -65,7 +65,7 @@ func (a *Manager) Restore(ctx context.Context, actor string, id trust.ID, now ti
 	if d := a.Clock().Doubt(); d.Jumped {
 		return fmt.Errorf("cannot restore an identity: %s; %s", d.Why, afterJump)
 	}
-	if err := c.Log.Append(audit.Record{Event: audit.Admin, Actor: actor, SPIFFEID: id.String(),
+	if err := c.Log.Announce(ctx, audit.Record{Actor: actor, SPIFFEID: id.String(),
 		Detail: "restore " + id.String()}); err != nil {
 		return err
 	}

@@ -18,7 +18,7 @@ func (h *Hold) Forget(ctx context.Context, actor, name string) error {
 	if name == h.config.Name {
 		return fmt.Errorf("replica %s is this server, which is running", name)
 	}
-	if err := noteForget(h.config.Log, actor, name); err != nil {
+	if err := noteForget(ctx, h.config.Log, actor, name); err != nil {
 		return err
 	}
 	return h.Change(ctx, func(next *document.Document) error { return forget(next, name) })
@@ -26,14 +26,14 @@ func (h *Hold) Forget(ctx context.Context, actor, name string) error {
 
 // Forget is like Hold.Forget, for use without a running server. It can forget any replica.
 func Forget(ctx context.Context, st store.Store, s *keys.Sealer, log *audit.Log, actor, name string) error {
-	if err := noteForget(log, actor, name); err != nil {
+	if err := noteForget(ctx, log, actor, name); err != nil {
 		return err
 	}
 	return Change(ctx, st, s, func(next *document.Document) error { return forget(next, name) })
 }
 
-func noteForget(log *audit.Log, actor, name string) error {
-	return log.Append(audit.Record{Event: audit.Admin, Actor: actor, Detail: fmt.Sprintf("replica forget %.80q", name)})
+func noteForget(ctx context.Context, log *audit.Log, actor, name string) error {
+	return log.Announce(ctx, audit.Record{Actor: actor, Detail: fmt.Sprintf("replica forget %.80q", name)})
 }
 
 func forget(next *document.Document, name string) error {

@@ -44,7 +44,7 @@ func (c *formatChange) check(ctx context.Context, before, next *document.Documen
 	}
 	actor := cmp.Or(notice.Actor(ctx), "server "+h.config.Name)
 	c.audited = detail
-	return h.config.Log.Append(audit.Record{Event: audit.Admin, Actor: actor, Detail: detail})
+	return h.config.Log.Announce(ctx, audit.Record{Actor: actor, Detail: detail})
 }
 
 // announce reports a stored change of the format in the log, and to the admin who caused it.

@@ -21,6 +21,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
+	"github.com/chancery-project/chancery/internal/lib/action"
 	"github.com/chancery-project/chancery/internal/lib/backoff"
 	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/notify"
@@ -334,6 +335,8 @@ func (h *Hold) change(ctx context.Context, quiet bool, f func(next *document.Doc
 			if h.wrote != nil {
 				h.wrote(context.WithoutCancel(ctx), before, next)
 			}
+		} else if !errors.Is(err, store.ErrConflict) {
+			action.Doubt(ctx)
 		}
 		if !errors.Is(err, store.ErrConflict) || n == maxTries {
 			return err

@@ -79,7 +79,7 @@ func TestTypoDoesNotHideTheRunningServer(t *testing.T) {
 		s.says("backup -o -", 0, "^Warning: config ")
 		s.sh("test -s audit.jsonl") // the refused reload has reopened it
 		s.says("revoke /stolen", 0, "stolen")
-		s.says("log events", 0, "admin")
+		s.says("log events --event admin", 0, "authority init")
 		s.says("status", 2, "config.invalid")
 	}
 	s.sh("sed 's/dir:/dirr:/' good.yaml >server.yaml")

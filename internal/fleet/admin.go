@@ -233,7 +233,7 @@ func (s *Service) commit(ctx context.Context, actor, detail string, apply func(*
 	if err := apply(a.Document().Clone()); err != nil {
 		return status.Error(codes.FailedPrecondition, err.Error())
 	}
-	if err := access.Record(s.env.Log, actor, detail); err != nil {
+	if err := access.Record(ctx, s.env.Log, actor, detail); err != nil {
 		return err
 	}
 	if err := a.Change(ctx, apply); err != nil {

@@ -131,7 +131,7 @@ func (s Service) CreateJoinToken(
 	if err != nil {
 		return nil, status.Error(codes.InvalidArgument, err.Error())
 	}
-	if err := access.Record(s.env.Log, actor, fmt.Sprintf(
+	if err := access.Record(ctx, s.env.Log, actor, fmt.Sprintf(
 		"join-token create %s: machine %s, path %s, group %q, selectors %q, expires %s",
 		id, t.Name, t.Path, t.Group, t.Selectors, text.Time(t.Expires))); err != nil {
 		return nil, err

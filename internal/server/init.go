@@ -21,6 +21,7 @@ import (
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/ca/store"
+	"github.com/chancery-project/chancery/internal/adminapi/access"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/lib/pki/endorsement"
 	"github.com/chancery-project/chancery/internal/lib/pki/verifiers"
@@ -92,13 +93,18 @@ func InitWithRoots(ctx context.Context, s *Settings, roots []*x509.Certificate, 
 	if kept != nil {
 		defer kept.Close()
 	}
-	doc, err := authority.Init(ctx, authority.Config{
+	config := authority.Config{
 		Domain: s.domain, Store: st, Sealer: sealer, Log: log, Logger: slog.New(slog.DiscardHandler),
 		Replica: s.stateStore.Replica(), Mark: s.stateStore.Mark(),
 		Plugged: s.Issuer.plugged(), IssuanceLog: listed, Keys: kept, KeyType: s.keys.Type(), RootTTL: s.lifetimes.Root,
 		IssuerTTL: s.lifetimes.Issuer, Roots: roots, SVIDKeyType: s.keys.SVIDKeyType(),
 		Profiles: s.Profiles(), DerivedNames: true, CrossSign: new(true),
-	}, process.UserName(uint32(os.Getuid())))
+	}
+	var doc *document.Document
+	err = access.Perform(ctx, "InitAuthority", s.domain.String(), "", func(ctx context.Context) (err error) {
+		doc, err = authority.Init(ctx, config, localActor())
+		return err
+	})
 	if err != nil {
 		return err
 	}

@@ -7,10 +7,10 @@ import (
 	"os"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/internal/adminapi"
+	"github.com/chancery-project/chancery/internal/adminapi/access"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/trust/sources"
 )
@@ -19,8 +19,8 @@ import (
 // name one root of a rotation; see authority.Manager.RequestUnder.
 func RequestIssuer(ctx context.Context, t Target, root string, fresh bool) (der []byte, err error) {
 	err = t.eitherWay(ctx, sources.KeyTimeout, func() error {
-		return t.Settings.withAuthority(ctx, func(c authority.Config, actor string) error {
-			der, err = authority.RequestUnder(ctx, c, actor, root, fresh)
+		return t.Settings.withAuthority(ctx, "RequestIssuer", func(ctx context.Context, c authority.Config) error {
+			der, err = authority.RequestUnder(ctx, c, localActor(), root, fresh)
 			return err
 		})
 	}, func(ctx context.Context, c chanceryv1.AdminClient) error {
@@ -39,8 +39,8 @@ func ImportIssuer(ctx context.Context, t Target, chain []*x509.Certificate) (rot
 		req.Certificates = append(req.Certificates, c.Raw)
 	}
 	err = t.EitherWay(ctx, func() error {
-		return t.Settings.withAuthority(ctx, func(c authority.Config, actor string) error {
-			if err := authority.Import(ctx, c, actor, chain); err != nil {
+		return t.Settings.withAuthority(ctx, "ImportIssuer", func(ctx context.Context, c authority.Config) error {
+			if err := authority.Import(ctx, c, localActor(), chain); err != nil {
 				return err
 			}
 			data, version, err := c.Store.Load(ctx)
@@ -62,7 +62,9 @@ func ImportIssuer(ctx context.Context, t Target, chain []*x509.Certificate) (rot
 }
 
 // withAuthority calls f with everything needed to change the authority document while no server is running.
-func (s *Settings) withAuthority(ctx context.Context, f func(c authority.Config, actor string) error) error {
+func (s *Settings) withAuthority(
+	ctx context.Context, action string, f func(context.Context, authority.Config) error,
+) error {
 	logger := slog.New(slog.DiscardHandler)
 	st, err := s.stateStore.Open(ctx, logger)
 	if err != nil {
@@ -73,7 +75,7 @@ func (s *Settings) withAuthority(ctx context.Context, f func(c authority.Config,
 	if err != nil {
 		return err
 	}
-	log, err := audit.Open(s.AuditLog)
+	log, err := s.OpenAuditLog()
 	if err != nil {
 		return err
 	}
@@ -93,13 +95,16 @@ func (s *Settings) withAuthority(ctx context.Context, f func(c authority.Config,
 	if kept != nil {
 		defer kept.Close()
 	}
-	return f(authority.Config{
+	c := authority.Config{
 		Domain: s.domain, Store: st, Sealer: sealer, Log: log, Logger: logger, Replica: s.stateStore.Replica(),
 		Mark: s.stateStore.Mark(), Plugged: s.Issuer.plugged(), IssuanceLog: listed,
 		Profiles: s.Profiles(), Keys: kept, KeyType: s.keys.Type(), RootTTL: s.lifetimes.Root,
 		IssuerTTL: s.lifetimes.Issuer,
-	}, process.UserName(uint32(os.Getuid())))
+	}
+	return access.Perform(ctx, action, "", "", func(ctx context.Context) error { return f(ctx, c) })
 }
+
+func localActor() string { return process.UserName(uint32(os.Getuid())) }
 
 // HasParent reports whether a parent CA renews the issuer.
 func (s *Settings) HasParent() bool { return s.parent != nil }

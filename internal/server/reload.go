@@ -85,13 +85,40 @@ func groupOf(path string) string { return path[:strings.IndexAny(path+".", ".[")
 
 // changedKeys returns the sorted paths, such as profile.maxTTL, at which two valid configs differ.
 func changedKeys(before, after []byte) []string {
-	var trees [2]map[string]any
-	for i, data := range [][]byte{before, after} {
-		trees[i] = map[string]any{"profile": map[string]any{}, "lifetimes": map[string]any{}} // groups with defaults
-		document, _ := yamldoc.One(data)
-		_ = json.Unmarshal(document, &trees[i])
+	return differences("", treeOf(before), treeOf(after))
+}
+
+func treeOf(config []byte) map[string]any {
+	tree := map[string]any{"profile": map[string]any{}, "lifetimes": map[string]any{}} // groups with defaults
+	document, _ := yamldoc.One(config)
+	_ = json.Unmarshal(document, &tree)
+	return tree
+}
+
+// changedValues returns JSON with what was added and removed at each path. No reloadable key has a secret.
+func changedValues(before, after []byte, paths []string) string {
+	elements := func(value any, path string) []any {
+		for key := range strings.SplitSeq(path, ".") {
+			group, _ := value.(map[string]any)
+			value = group[key]
+		}
+		if list, ok := value.([]any); ok || value == nil {
+			return list
+		}
+		return []any{value}
 	}
-	return differences("", trees[0], trees[1])
+	only := func(in, notIn []byte, path string) []any {
+		others := elements(treeOf(notIn), path)
+		return slices.DeleteFunc(append([]any{}, elements(treeOf(in), path)...), func(a any) bool {
+			return slices.ContainsFunc(others, func(b any) bool { return reflect.DeepEqual(a, b) })
+		})
+	}
+	changes := map[string]any{}
+	for _, path := range paths {
+		changes[path] = map[string]any{"added": only(after, before, path), "removed": only(before, after, path)}
+	}
+	data, _ := json.Marshal(changes) // it was JSON before
+	return string(data)
 }
 
 func differences(prefix string, before, after map[string]any) (paths []string) {
@@ -158,22 +185,30 @@ func (s *Server) apply(change configChange, actor string) error {
 	}
 	keys := strings.Join(change.reload, ",")
 	detail := fmt.Sprintf("config reload of %s, from a file with SHA-256 %x", keys, sha256.Sum256(next.source))
-	if err := access.Record(s.log, actor, detail); err != nil {
-		return err
-	}
+	values := changedValues(s.current().source, next.source, change.reload)
+	return access.Perform(context.Background(), "ReloadConfig", keys, values, func(ctx context.Context) error {
+		if err := access.Record(ctx, s.log, actor, detail); err != nil {
+			return err
+		}
+		if slices.Contains(change.reload, "federation") {
+			s.federation.UsePeers(peers)
+		}
+		s.use(next, keys)
+		return nil
+	})
+}
+
+// use makes the server work with reloaded settings.
+func (s *Server) use(next *Settings, keys string) {
 	s.reloaded.Store(next)
 	s.board.SetConfig(next.sharedDigests())
 	s.settings.profile.SetDefaultTTL(next.profile.DefaultTTL())
 	s.authority.SetLifetimes(next.lifetimes.Root, next.lifetimes.Issuer)
-	if slices.Contains(change.reload, "federation") {
-		s.federation.UsePeers(peers)
-	}
 	s.access.svids.Warn(s.logger)
 	if err := s.writeAddrFile(); err != nil {
 		s.logger.Warn("cannot update the address file", "reason", err.Error())
 	}
 	s.logger.Info("config reloaded", "keys", keys)
-	return nil
 }
 
 func (s *Server) reloadOnHangup(ctx context.Context) error {

@@ -54,6 +54,10 @@ func TestReloadAppliesRolesAndEndsStreams(t *testing.T) {
 	c.edit("", "admins: ["+alice+"]\nviewers: ["+victor+"]\n"+teamScopes)
 	c.wantDrift(`config.unapplied .*a reload: admins, scopes, viewers\|`)
 	must(0, c.Reload()) // it also opens the listener
+	named := `\"admins\":{\"added\":[\"` + alice + `\"],\"removed\":[]}`
+	if log := string(must(os.ReadFile(c.settings.AuditLog))); strings.Count(log, named) != 2 {
+		t.Errorf("the intent and the outcome do not both name the new admin:\n%s", log)
+	}
 	c.wantDrift("")
 	var streams []grpc.ClientStream
 	for id, role := range map[string]string{alice: " admin", victor: " viewer"} {
@@ -92,9 +96,9 @@ func TestReloadAppliesAllOrNothing(t *testing.T) {
 	t.Parallel()
 	c := startFederated(t, t.TempDir(), "cluster.local", "")
 	for more, want := range map[string]string{
-		"admin: []":                               `config.invalid .*admin.*`,
-		"brokers: [no]":                           `config.invalid .*brokers\[0\].*`,
-		"adminListen: 192.0.2.1:8445":             `config.invalid .*cannot listen on 192.0.2.1.*`,
+		"admin: []":                   `config.invalid .*admin.*`,
+		"brokers: [no]":               `config.invalid .*brokers\[0\].*`,
+		"adminListen: 192.0.2.1:8445": `config.invalid .*cannot listen on 192.0.2.1.*`,
 		"profile: {defaultTTL: 30h, maxTTL: 48h}": `.*reload: admins, profile.defaultTTL; .*need a restart.*\|.*restart: profile.maxTTL\|`,
 	} {
 		text := "admins: [" + alice + "]\n" + more + "\n"

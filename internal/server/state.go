@@ -102,5 +102,8 @@ func (s *Settings) OpenAuditLog() (*audit.Log, error) {
 		return nil, err
 	}
 	log, err := audit.Open(s.AuditLog)
+	if err == nil {
+		log.KeepHistory()
+	}
 	return log, s.explainAuditLog(err)
 }

@@ -99,7 +99,7 @@ func (m *Manager) takeSuccessor(ctx context.Context, r *document.Rotation, set *
 	if awaitsConsumers {
 		return nil
 	}
-	if err := m.audit("files",
+	if err := m.audit(ctx, "files",
 		fmt.Sprintf("rotation %s of the root: the issuer files contain issuer %s", r.ID, id)); err != nil {
 		return err
 	}
@@ -148,7 +148,7 @@ func (m *Manager) abortFromFiles(ctx context.Context, r *document.Rotation, now 
 		return fmt.Errorf("root %s was removed from the issuer files, but the rotation is not aborted: %w",
 			r.ToRoot, err)
 	}
-	if err := m.audit("files", fmt.Sprintf(
+	if err := m.audit(ctx, "files", fmt.Sprintf(
 		"rotation %s of the root: aborted, because root %s was removed from the issuer files",
 		r.ID, r.ToRoot)); err != nil {
 		return err

@@ -280,7 +280,7 @@ func (m *Manager) advance(ctx context.Context, e stages.Evidence, now time.Time)
 	next, actions := stages.Next(doc, td, e, now)
 	for _, act := range actions {
 		if act.Event != "" && !m.audited[act.Event] {
-			if err := m.audit("server "+a.Replica(), act.Event); err != nil {
+			if err := m.audit(ctx, "server "+a.Replica(), act.Event); err != nil {
 				return false, fmt.Errorf("writing the rotation step to the audit log: %w", err)
 			}
 			m.audited[act.Event] = true
@@ -337,6 +337,6 @@ func (r *retry) record(err error, now time.Time) error {
 	return err
 }
 
-func (m *Manager) audit(actor, detail string) error {
-	return m.config.Log.Append(audit.Record{Event: audit.Admin, Actor: actor, Detail: detail})
+func (m *Manager) audit(ctx context.Context, actor, detail string) error {
+	return m.config.Log.Announce(ctx, audit.Record{Actor: actor, Detail: detail})
 }

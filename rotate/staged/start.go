@@ -173,7 +173,7 @@ func (m *Manager) start(
 	if q.Force {
 		detail += ", with --force"
 	}
-	if err := m.audit(q.Actor, detail); err != nil {
+	if err := m.audit(ctx, q.Actor, detail); err != nil {
 		return err
 	}
 	if err := change(ctx, m.keepingKeys(do)); err != nil {
@@ -310,7 +310,7 @@ func hurry(r *document.Rotation) error {
 
 // store audits an admin's change, and then stores it.
 func (m *Manager) store(ctx context.Context, actor, detail string, do func(*document.Document) error) error {
-	if err := m.audit(actor, detail); err != nil {
+	if err := m.audit(ctx, actor, detail); err != nil {
 		return err
 	}
 	if err := m.config.Authority.Change(ctx, do); err != nil {

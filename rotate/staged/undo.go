@@ -77,7 +77,7 @@ func (m *Manager) expireUndo(ctx context.Context, now time.Time) error {
 			return replica.ErrUnchanged
 		}
 		detail := "the time for an undo is over: deleting the keys of root " + next.Of(td).Undo.Root
-		if err := m.audit("policy", detail); err != nil {
+		if err := m.audit(ctx, "policy", detail); err != nil {
 			return err
 		}
 		return stages.Commit(next, td)

@@ -19,7 +19,9 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/adminapi/operator"
 	"github.com/chancery-project/chancery/internal/api/operatorv1"
+	"github.com/chancery-project/chancery/internal/lib/action"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
+	"github.com/chancery-project/chancery/internal/machines"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/server"
 )
@@ -27,7 +29,8 @@ import (
 // eventNames are the values of --event.
 var eventNames = []string{
 	string(audit.Admin), string(audit.Denied), string(audit.Failed), string(audit.Intent), string(audit.Issued),
-	string(audit.JWT), string(audit.Started),
+	string(audit.JWT), string(audit.Started), string(machines.EventEnrolling), string(machines.EventEnrolled),
+	string(machines.EventPurging), string(machines.EventPurged),
 }
 
 func eventsCommand() *cobra.Command {
@@ -39,7 +42,7 @@ func eventsCommand() *cobra.Command {
 		Long: "Prints the newest matching audit records, oldest first. `--event admin` shows who did what. It merges\n" +
 			"the records of all replicas. If the server of -c is stopped, it reads that server's file.\n" +
 			"\n" +
-			"Exit code 2: some replicas could not be asked, or a log was too large to search (each is listed).",
+			"Exit code 2: a replica could not be asked, a log was too large, or part of one is gone (each is listed).",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			t, err := cli.TimeOrAgo("--since", since, time.Now())
 			if err = cmp.Or(err, checkEventQuery(q)); err != nil {
@@ -175,6 +178,9 @@ func (e *event) line() string {
 	words := []string{
 		r.Time.UTC().Format(time.RFC3339), e.Replica, fmt.Sprintf("%-7s", r.Event),
 		cmp.Or(r.Actor, by.User, pod, by.SPIFFEID, by.Remote, "-"), r.Serial, r.SPIFFEID, r.Reason, r.Detail,
+	}
+	if slices.Contains([]string{action.Succeeded, action.Failed, action.Unknown}, r.Outcome) {
+		words = append(words, "["+strings.Join(strings.Fields(r.Action+" "+r.Target), " ")+": "+r.Outcome+"]")
 	}
 	return process.Printable(strings.Join(slices.DeleteFunc(words, func(w string) bool { return w == "" }), "  "))
 }

@@ -21,6 +21,8 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/cmd/chancery/status"
 	"github.com/chancery-project/chancery/internal/adminapi"
+	"github.com/chancery-project/chancery/internal/adminapi/access"
+	"github.com/chancery-project/chancery/internal/lib/action"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/server"
 )
@@ -37,9 +39,6 @@ func Command() *cobra.Command {
 			"it uses,\n" +
 			"and whether it is the leader or was declared dead. With -c, it reads the store if no server is running.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := process.CheckFormat(format, "text", "json"); err != nil {
-				return err
-			}
 			s, err := server.LoadTarget(listed.Config, listed.Socket)
 			if err != nil {
 				return err
@@ -51,7 +50,7 @@ func Command() *cobra.Command {
 			return print(cmd.OutOrStdout(), format, resp, time.Now())
 		},
 	}
-	lists.Flags().StringVarP(&format, "output", "o", "text", "text or json")
+	cli.AddFormat(lists, &format)
 	forgets := &cobra.Command{
 		Use:   "forget -c FILE|--admin ADDRESS NAME",
 		Short: "Declare a permanently stopped replica dead", Args: cli.OneArg,
@@ -84,7 +83,8 @@ const quietFor = 90 * time.Second
 func list(ctx context.Context, s server.Target) (resp *chanceryv1.ListReplicasResponse, err error) {
 	err = s.EitherWay(ctx, func() error {
 		return s.Settings.Direct(ctx, func(st *server.Stored, log *audit.Log) error {
-			if err := log.Append(audit.Record{Event: audit.Admin, Actor: actor(), Detail: "replica list"}); err != nil {
+			read := audit.Record{Actor: actor(), Action: "ListReplicas", Outcome: action.Read, Detail: "replica list"}
+			if err := log.Announce(ctx, read); err != nil {
 				return err
 			}
 			b := board.Open(board.Config{Store: st.Store, Sealer: st.Sealer, Domain: s.Settings.Domain(),
@@ -106,7 +106,9 @@ func list(ctx context.Context, s server.Target) (resp *chanceryv1.ListReplicasRe
 func forget(ctx context.Context, s server.Target, name, format string, out io.Writer) error {
 	err := s.EitherWay(ctx, func() error {
 		return s.Settings.Direct(ctx, func(st *server.Stored, log *audit.Log) error {
-			return replica.Forget(ctx, st.Store, st.Sealer, log, actor(), name)
+			return access.Perform(ctx, "ForgetReplica", name, "", func(ctx context.Context) error {
+				return replica.Forget(ctx, st.Store, st.Sealer, log, actor(), name)
+			})
 		})
 	}, func(ctx context.Context, c chanceryv1.AdminClient) error {
 		_, err := c.ForgetReplica(ctx, &chanceryv1.ForgetReplicaRequest{Name: name})

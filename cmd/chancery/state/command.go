@@ -28,6 +28,7 @@ import (
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/adminapi/operator"
 	"github.com/chancery-project/chancery/internal/api/operatorv1"
+	"github.com/chancery-project/chancery/internal/lib/action"
 	"github.com/chancery-project/chancery/internal/machines/rows"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/server"
@@ -85,7 +86,8 @@ func exportCommand() *cobra.Command {
 func take(ctx context.Context, s *server.Settings, actor string) (out []byte, err error) {
 	err = s.EitherWay(ctx, func() error {
 		return s.Direct(ctx, func(st *server.Stored, log *audit.Log) error {
-			if err := log.Append(audit.Record{Event: audit.Admin, Actor: actor, Detail: "state export"}); err != nil {
+			read := audit.Record{Actor: actor, Action: "ExportState", Outcome: action.Read, Detail: "state export"}
+			if err := log.Announce(ctx, read); err != nil {
 				return err
 			}
 			stored, err := rows.LoadFor(ctx, st.Store, st.Sealer, st.Data, st.Document)

@@ -25,6 +25,7 @@ import (
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/adminapi/access"
 	"github.com/chancery-project/chancery/internal/machines/rows"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/server"
@@ -184,9 +185,10 @@ func restore(ctx context.Context, s *server.Settings, path string, ask options, 
 	if ask.dryRun {
 		fmt.Fprintln(text, "Nothing was changed (--dry-run).")
 	} else {
-		action := fmt.Sprintf("state import of version %d, exported by replica %s at %s", r.export.Version,
-			r.export.Replica, r.export.Time.Format(time.RFC3339))
-		if err := r.write(ctx, next, actor, action); err != nil {
+		detail := fmt.Sprintf(
+			"state import of version %d, exported by replica %s at %s, as version %d in state format %d",
+			r.export.Version, r.export.Replica, r.export.Time.Format(time.RFC3339), next.Version, next.Format)
+		if err := r.audited(ctx, actor, "ImportState", detail, func() error { return r.write(ctx, next) }); err != nil {
 			return err
 		}
 		fmt.Fprintf(text, "Restored as version %d, by %s. Start the servers, unless one was stolen: then recover "+
@@ -366,17 +368,23 @@ func (r *restoring) seen() (uint64, error) {
 	return max(r.version, r.export.Version, marked, r.ask.above), nil
 }
 
-// write records an action in the audit log, and stores the document.
-func (r *restoring) write(ctx context.Context, next *document.Document, actor, action string) error {
+// audited runs a change between the audit records of its intent and its outcome.
+func (r *restoring) audited(ctx context.Context, actor, action, detail string, change func() error) error {
 	log, err := r.settings.OpenAuditLog()
 	if err != nil {
 		return err
 	}
 	defer log.Close()
-	if err := log.Append(audit.Record{Event: audit.Admin, Actor: actor,
-		Detail: fmt.Sprintf("%s, as version %d in state format %d", action, next.Version, next.Format)}); err != nil {
-		return err
-	}
+	return access.Perform(ctx, action, r.settings.Domain().String(), "", func(ctx context.Context) error {
+		if err := log.Announce(ctx, audit.Record{Actor: actor, Detail: detail}); err != nil {
+			return err
+		}
+		return change()
+	})
+}
+
+// write stores the document and its high-water mark.
+func (r *restoring) write(ctx context.Context, next *document.Document) error {
 	data, err := r.replace(ctx, next, r.sealer)
 	if err != nil {
 		return err

@@ -86,8 +86,10 @@ func move(ctx context.Context, old, to *restoring) error {
 	}
 	to.sealer = old.sealer
 	to.settings.InLine(next)
-	return to.write(ctx, next, process.UserName(uint32(os.Getuid())),
-		fmt.Sprintf("state move from %s to %s", old.settings.Place(), to.settings.Place()))
+	detail := fmt.Sprintf("state move from %s to %s, as version %d in state format %d", old.settings.Place(),
+		to.settings.Place(), next.Version, next.Format)
+	write := func() error { return to.write(ctx, next) }
+	return to.audited(ctx, process.UserName(uint32(os.Getuid())), "MoveState", detail, write)
 }
 
 // successor returns the version that follows the stored document, with all entries. It fails if servers use the store,

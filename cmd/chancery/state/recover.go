@@ -14,7 +14,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/durable"
 	"github.com/chancery-project/chancery/ca/keys"
@@ -141,7 +140,10 @@ func (r recovering) run(ctx context.Context, t recovery.Theft, out io.Writer) er
 	}
 	lines := append([]string{"Nothing was changed (--dry-run). The recovery would report:"}, report.Lines()...)
 	if !r.ask.dryRun {
-		if err := r.writeRecovered(ctx, next, t, keyFile); err != nil {
+		detail := fmt.Sprintf("state recover from a theft since %s, as version %d with the bundle key %s",
+			text.Time(t.Since), next.Version, next.Of(t.Domain).BundleKey.Pin())
+		write := func() error { return r.writeRecovered(ctx, next, t, keyFile) }
+		if err := r.audited(ctx, t.By.Actor, "RecoverState", detail, write); err != nil {
 			return err
 		}
 		lines[0] = done
@@ -192,16 +194,6 @@ func pendingKey(keyFile string) string { return keyFile + ".next" }
 func (r *restoring) writeRecovered(ctx context.Context, next *document.Document, t recovery.Theft, keyFile string) error {
 	sealer, err := keys.ParseSealer(t.SealingKey, "")
 	if err != nil {
-		return err
-	}
-	log, err := r.settings.OpenAuditLog()
-	if err != nil {
-		return err
-	}
-	defer log.Close()
-	if err := log.Append(audit.Record{Event: audit.Admin, Actor: t.By.Actor, Detail: fmt.Sprintf(
-		"state recover from a theft since %s, as version %d with the bundle key %s",
-		text.Time(t.Since), next.Version, next.Of(t.Domain).BundleKey.Pin())}); err != nil {
 		return err
 	}
 	if err := durable.Replace(pendingKey(keyFile), []byte(t.SealingKey+"\n"), 0o600); err != nil {

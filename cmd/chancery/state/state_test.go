@@ -322,7 +322,9 @@ func TestD9ImportOverAnotherDocument(t *testing.T) {
 		t.Errorf("%d, %+v", doc.Version, doc.Imported)
 	}
 	log, err := os.ReadFile(s.AuditLog)
-	if err != nil || strings.Count(string(log), `"actor":"Alice (unix:`) != 2 || !strings.Contains(string(log), "state import of version 1, exported by replica server at ") {
+	if err != nil || strings.Count(string(log), `"actor":"Alice (unix:`) != 4 ||
+		strings.Count(string(log), `"action":"ImportState","target":"cluster.local","outcome":"succeeded"`) != 2 ||
+		!strings.Contains(string(log), "state import of version 1, exported by replica server at ") {
 		t.Errorf("%v:\n%s", err, log)
 	}
 	sealer, err := keys.LoadSealer(s.State.SealingKey)

@@ -23,8 +23,8 @@ type NoteFunc = func(actor, detail string)
 
 // Record writes an admin action to the audit log. If it fails, the call must return the error without acting. An RPC
 // that viewers may call uses Audited or Noted instead.
-func Record(log *audit.Log, actor, detail string) error {
-	if err := log.Append(audit.Record{Event: audit.Admin, Actor: actor, Detail: detail}); err != nil {
+func Record(ctx context.Context, log *audit.Log, actor, detail string) error {
+	if err := log.Announce(ctx, audit.Record{Actor: actor, Detail: detail}); err != nil {
 		return status.Error(codes.Unavailable, err.Error())
 	}
 	return nil
@@ -37,7 +37,7 @@ func Audited(ctx context.Context, actorOf ActorFunc, log *audit.Log, detail stri
 	if err != nil || overBudget(ctx, actor) {
 		return err
 	}
-	return Record(log, actor, detail)
+	return Record(ctx, log, actor, detail)
 }
 
 // Noted admits a read that monitoring repeats. Unlike Audited, it works while the audit log is unwritable.

@@ -35,7 +35,8 @@ func (g *Guard) confine(
 	return response, err
 }
 
-// confining registers services so that each unary call runs its second interceptor, if it has one.
+// confining registers services so that each unary call runs its second interceptor, if it has one, and so
+// that the guard learns of its request.
 type confining struct{ server grpc.ServiceRegistrar }
 
 func (r confining) RegisterService(desc *grpc.ServiceDesc, implementation any) {
@@ -46,7 +47,12 @@ func (r confining) RegisterService(desc *grpc.ServiceDesc, implementation any) {
 			service any, ctx context.Context, decode func(any) error, _ grpc.UnaryServerInterceptor, // always nil
 		) (any, error) {
 			second, _ := ctx.Value(confineKey{}).(grpc.UnaryServerInterceptor)
-			return m.Handler(service, ctx, decode, second)
+			return m.Handler(service, ctx, func(request any) error {
+				if kept, ok := ctx.Value(requestKey{}).(*any); ok {
+					*kept = request
+				}
+				return decode(request)
+			}, second)
 		}
 	}
 	r.server.RegisterService(&wrapped, implementation)

@@ -53,6 +53,7 @@ type GuardConfig struct {
 type Guard struct {
 	authenticators []Authenticator
 	scopes         Scopes
+	log            *audit.Log
 	logger         *slog.Logger
 	refusals       *refusalLog
 	reads          *limits.Rate[string] // of viewers
@@ -62,7 +63,7 @@ type Guard struct {
 // NewGuard returns a guard.
 func NewGuard(c GuardConfig) *Guard {
 	return &Guard{
-		authenticators: c.Authenticators, logger: c.Logger, refusals: newRefusalLog(c.Log, c.Metrics),
+		authenticators: c.Authenticators, log: c.Log, logger: c.Logger, refusals: newRefusalLog(c.Log, c.Metrics),
 		reads: newReadBudget(c.Log), scopes: c.Scopes, outdated: c.Outdated,
 	}
 }
@@ -81,7 +82,7 @@ func (g *Guard) Options() []grpc.ServerOption {
 
 func (g *Guard) unary(
 	ctx context.Context, request any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler,
-) (_ any, err error) {
+) (response any, err error) {
 	defer g.recovered(info.FullMethod, &err)
 	if ctx, err = g.admit(ctx, info.FullMethod, g.scopes != nil && g.scopes.Covers(info.FullMethod)); err != nil {
 		return nil, err
@@ -93,7 +94,11 @@ func (g *Guard) unary(
 	tell := func(text string) {
 		_ = grpc.SetTrailer(ctx, metadata.Pairs(notice.Trailer, text)) // fails only if the call is over
 	}
-	response, err := handle(notice.With(ctx, caller.Name, tell), request)
+	ctx = context.WithValue(notice.With(ctx, caller.Name, tell), requestKey{}, &request)
+	err = g.perform(ctx, info.FullMethod, &request, func(ctx context.Context) (err error) {
+		response, err = handle(ctx, request)
+		return err
+	})
 	if g.outdated != nil && info.FullMethod != chanceryv1.Admin_GetStatus_FullMethodName { // which has a finding
 		if text := g.outdated(); text != "" {
 			tell(text)

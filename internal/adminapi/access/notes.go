@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/internal/lib/action"
 )
 
 // noteEvery is the minimum interval between audit records for the same actor and read.
@@ -28,7 +29,9 @@ func NewNotes(log *audit.Log) *Notes { return &Notes{log: log, noted: map[[2]str
 // Note records a read, unless it was recorded within the last hour. The audit log reports its own write errors.
 func (n *Notes) Note(actor, what string) {
 	if n.due(actor, what) {
-		_ = n.log.Note(audit.Record{Event: audit.Admin, Actor: actor, Detail: what + " (noted once an hour)"})
+		_ = n.log.Note(audit.Record{
+			Event: audit.Admin, Actor: actor, Outcome: action.Read, Detail: what + " (noted once an hour)",
+		})
 	}
 }
 

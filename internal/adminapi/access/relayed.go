@@ -56,5 +56,5 @@ func (r *Relayed) Serve(caller Caller, method string, stream grpc.ServerStream) 
 		return status.Errorf(codes.PermissionDenied, "replicas do not relay %.100q", method)
 	}
 	ctx := context.WithValue(stream.Context(), relayedKey{}, caller)
-	return handle(admittedStream{stream, ctx, ctx.Err})
+	return handle(admittedStream{stream, ctx, ctx.Err, new(any)})
 }

@@ -46,7 +46,10 @@ func (g *Guard) stream(
 		var err error
 		defer func() { done <- err }()
 		defer g.recovered(info.FullMethod, &err)
-		err = handle(service, admittedStream{stream, ctx, recheck})
+		var request any
+		err = g.perform(ctx, info.FullMethod, &request, func(ctx context.Context) error {
+			return handle(service, admittedStream{stream, ctx, recheck, &request})
+		})
 	}()
 	tick := time.NewTicker(recheckInterval)
 	defer tick.Stop()
@@ -69,6 +72,7 @@ type admittedStream struct {
 	grpc.ServerStream
 	ctx     context.Context
 	recheck func() error
+	request *any // receives the first one
 }
 
 func (s admittedStream) Context() context.Context { return s.ctx }
@@ -77,6 +81,9 @@ func (s admittedStream) Context() context.Context { return s.ctx }
 func (s admittedStream) RecvMsg(m any) error {
 	if err := s.ServerStream.RecvMsg(m); err != nil {
 		return err
+	}
+	if *s.request == nil {
+		*s.request = m
 	}
 	return s.recheck()
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/internal/api/operatorv1"
+	"github.com/chancery-project/chancery/internal/lib/text/human"
 )
 
 const (
@@ -24,6 +25,8 @@ const (
 	maxRecordBytes = 16 << 20
 	// maxScanned bounds the bytes that one request searches.
 	maxScanned = 512 << 20
+	// maxGaps bounds the missing periods that a response names.
+	maxGaps = 10
 	// recordDisorder is how much older than its predecessors a record may be before the search ends.
 	recordDisorder = time.Minute
 	// segmentTime is the suffix of a rotated audit log.
@@ -65,6 +68,16 @@ func readRecords(
 			budget>>20, s.reached.Format(time.RFC3339))
 	case err != nil:
 		return nil, fmt.Errorf("reading audit log: %w", err)
+	case !s.adminOnly():
+		from := s.since
+		if s.more { // older records are not wanted
+			from = s.oldest
+		}
+		missing, err := gaps(path, from)
+		if err != nil {
+			missing = append(missing, err.Error())
+		}
+		resp.Incomplete = strings.Join(human.First(missing, maxGaps), "; ")
 	}
 	slices.Reverse(s.found)
 	resp.Records = s.found
@@ -83,6 +96,7 @@ type recordSearch struct {
 	size       int
 	files      map[string]string // where each record was found; during a rotation, two files can have it
 	reached    time.Time         // time of the last record that was scanned
+	oldest     time.Time         // of the last record that was found
 	more, done bool
 }
 
@@ -93,9 +107,9 @@ func (s *recordSearch) log(path string) error {
 		time.Sleep(10 * time.Millisecond)
 		info, err = os.Stat(path)
 	}
-	if err != nil {
+	if _, none := os.Stat(path + ".starts"); err != nil && none != nil { // otherwise it was only moved away
 		return err
-	} else if !info.Mode().IsRegular() {
+	} else if err == nil && !info.Mode().IsRegular() {
 		return fmt.Errorf("%s is not a regular file; read the records where they are collected", path)
 	}
 	if err := s.plain(path); err != nil && !errors.Is(err, fs.ErrNotExist) || s.done {
@@ -105,12 +119,9 @@ func (s *recordSearch) log(path string) error {
 	if err != nil {
 		return err
 	}
-	// FILE.admin has the admin records of all compressed segments, including the deleted ones.
-	events := s.query.GetEvents()
-	adminOnly := len(events) == 1 && events[0] == string(audit.Admin)
 	for _, segment := range segments {
 		err := s.plain(segment)
-		if errors.Is(err, fs.ErrNotExist) && !adminOnly {
+		if errors.Is(err, fs.ErrNotExist) && !s.adminOnly() {
 			err = s.compressed(segment + ".zst")
 		}
 		if err != nil && !errors.Is(err, fs.ErrNotExist) || s.done {
@@ -121,6 +132,11 @@ func (s *recordSearch) log(path string) error {
 		return err
 	}
 	return nil
+}
+
+// adminOnly reports whether FILE.admin has all that is wanted.
+func (s *recordSearch) adminOnly() bool {
+	return slices.Equal(s.query.GetEvents(), []string{string(audit.Admin)})
 }
 
 // segmentsSince returns the uncompressed names of the segments that were rotated after t, newest first.
@@ -143,7 +159,9 @@ func (s *recordSearch) plain(path string) error {
 		if s.matches(line) {
 			s.add(path, line)
 		}
-		s.passed(line)
+		if !strings.HasSuffix(path, ".admin") { // which is out of order wherever it had to catch up
+			s.passed(line)
+		}
 		return !s.done, nil
 	})
 }
@@ -206,7 +224,8 @@ func (s *recordSearch) add(path string, line []byte) {
 	}
 	s.files[string(line)] = path
 	s.found = append(s.found, bytes.Clone(line))
-	s.size = s.size + len(line)
+	s.size += len(line)
+	s.oldest, _, _ = headOf(line)
 }
 
 // matches applies the query. It rejects a line that a crash truncated.

@@ -2,9 +2,11 @@ package operator
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -23,7 +25,7 @@ func day(n int) time.Time { return day0.AddDate(0, 0, n) }
 // N has the records aN (by alice), dN (denied) and bN (by bob), and enough others to fill several blocks.
 func fourDays(t *testing.T) string {
 	path := filepath.Join(t.TempDir(), "audit.jsonl")
-	log, err := audit.Open(path)
+	log, err := openLog(path)
 	must(t, err)
 	defer log.Close()
 	for n := range 4 {
@@ -79,7 +81,11 @@ func TestReadRecords(t *testing.T) {
 		{query(day(5), "", "", 100), "", false},
 	} {
 		resp, err := ReadRecords(t.Context(), path, c.q)
-		if got := details(t, resp); err != nil || got != c.want || resp.GetMore() != c.more || resp.Incomplete != "" {
+		gap := ""
+		if c.q.GetSince().AsTime().Equal(day0) && !c.more && !slices.Equal(c.q.GetEvents(), []string{"admin"}) {
+			gap = gapOf(day0, day(1))
+		}
+		if got := details(t, resp); err != nil || got != c.want || resp.GetMore() != c.more || resp.Incomplete != gap {
 			t.Errorf("%v: got %q (more: %t), want %q: %v", c.q, got, resp.GetMore(), c.want, err)
 		}
 	}
@@ -106,4 +112,94 @@ func TestReadRecords(t *testing.T) {
 			t.Errorf("want %q, got %v", want, err)
 		}
 	}
+}
+
+func gapOf(from, to time.Time) string {
+	return fmt.Sprintf("the audit log from %s to %s was moved away or deleted, except for its admin records",
+		from.Format(time.RFC3339), to.Format(time.RFC3339))
+}
+
+// Day 0 is in one of the server's own segments, another tool takes day 1 away, and day 2 is current.
+func TestAdminRecordsSurviveLogrotate(t *testing.T) {
+	for name, rotate := range map[string]func(path string, log *audit.Log) *audit.Log{
+		"move and SIGHUP": func(path string, log *audit.Log) *audit.Log {
+			must(t, os.Rename(path, path+".1"))
+			log.Reopen()
+			return log
+		},
+		"copytruncate": func(path string, log *audit.Log) *audit.Log {
+			must(t, os.Truncate(path, 0))
+			return log
+		},
+		"while stopped, after an upgrade": func(path string, log *audit.Log) *audit.Log {
+			must(t, log.Close())
+			kept, err := os.ReadFile(path + ".admin")
+			must(t, err)
+			first, _, _ := strings.Cut(string(kept), "\n") // an earlier release has only copied the segment's
+			must(t, errors.Join(os.WriteFile(path+".admin", []byte(first+"\n"), 0o600), os.Remove(path+".starts")))
+			for range 2 {
+				log, err = openLog(path)
+				must(t, errors.Join(err, log.Close()))
+			}
+			must(t, os.Rename(path, path+".1"))
+			log, err = openLog(path)
+			must(t, err)
+			return log
+		},
+	} {
+		path := filepath.Join(t.TempDir(), "audit.jsonl")
+		log, err := openLog(path)
+		must(t, err)
+		write := func(n int) {
+			must(t, log.Append(audit.Record{Time: day(n), Event: audit.Denied, Detail: fmt.Sprint("d", n)}))
+			must(t, log.Append(audit.Record{Time: day(n), Event: audit.Admin, Detail: fmt.Sprint("a", n)}))
+		}
+		write(0)
+		must(t, log.Maintain(0, day(1)))
+		write(1)
+		log = rotate(path, log)
+		write(2)
+		must(t, log.Close())
+		for _, c := range []struct {
+			since            time.Time
+			event, want, gap string
+		}{
+			{day0, "admin", "a0 a1 a2", ""},
+			{day0, "denied", "d0 d2", gapOf(day(1), day(2))},
+			{day(1).Add(time.Hour), "denied", "d2", gapOf(day(1).Add(time.Hour), day(2))},
+			{day(2), "denied", "d2", ""},
+		} {
+			q := &operatorv1.ListAuditRecordsRequest{Since: timestamppb.New(c.since), Events: []string{c.event}, Limit: 9}
+			resp, err := ReadRecords(t.Context(), path, q)
+			if got := details(t, resp); err != nil || got != c.want || resp.GetIncomplete() != c.gap {
+				t.Errorf("%s: %v: got %q and %q, %v; want %q and %q", name, q, got, resp.GetIncomplete(), err, c.want, c.gap)
+			}
+		}
+	}
+}
+
+// A copy that cannot be written stops no action. Maintenance reports it, and later makes up for it.
+func TestAFailedCopyIsMadeUpFor(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "audit.jsonl")
+	must(t, os.Mkdir(path+".admin", 0o700))
+	log, err := openLog(path)
+	must(t, err)
+	defer log.Close()
+	must(t, log.Append(audit.Record{Event: audit.Admin, Detail: "a"}))
+	if log.Maintain(0, time.Now()) == nil {
+		t.Error("maintenance does not report the missing copy")
+	}
+	must(t, errors.Join(os.Remove(path+".admin"), log.Maintain(0, time.Now()), os.Truncate(path, 0)))
+	q := &operatorv1.ListAuditRecordsRequest{Since: timestamppb.New(day0), Events: []string{"admin"}, Limit: 9}
+	if resp, err := ReadRecords(t.Context(), path, q); err != nil || details(t, resp) != "a" {
+		t.Errorf("got %v, %v", resp, err)
+	}
+}
+
+func openLog(path string) (*audit.Log, error) {
+	log, err := audit.Open(path)
+	if err == nil {
+		log.KeepHistory()
+	}
+	return log, err
 }

@@ -68,7 +68,7 @@ func (m *Minter) MintSVID(ctx context.Context, q *accessv1.MintSVIDRequest) (*ac
 		refused.Record(c.Log, actor, "svid mint")
 		return nil, refused.Status()
 	}
-	if err := access.Record(c.Log, actor, "svid mint "+r.ID.String()); err != nil {
+	if err := access.Record(ctx, c.Log, actor, "svid mint "+r.ID.String()); err != nil {
 		return nil, err
 	}
 	if len(q.GetAudiences()) > 0 {

@@ -134,7 +134,7 @@ func (s *Service) IssueAdminCertificate(
 		return nil, status.Error(codes.Unavailable, "the issuer is tainted, so its certificate would be refused; "+
 			"retry once `chancery rotate status` shows that the successor signs")
 	}
-	if err := access.Record(s.config.Log, actor, "admin-cert create "+id.String()); err != nil {
+	if err := access.Record(ctx, s.config.Log, actor, "admin-cert create "+id.String()); err != nil {
 		return nil, err
 	}
 	leaf, err := s.issue(ctx, issuer, ca.Request{

@@ -69,7 +69,7 @@ func (s service) RotateJWTKey(ctx context.Context, _ *jwtv1.RotateJWTKeyRequest)
 		return nil, status.Error(codes.Internal, err.Error())
 	}
 	detail := "jwt rotate: create key " + fresh.ID + " unless one is prepared"
-	if err := access.Record(s.env.Log, actor, detail); err != nil {
+	if err := access.Record(ctx, s.env.Log, actor, detail); err != nil {
 		return nil, err
 	}
 	var id string

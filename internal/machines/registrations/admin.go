@@ -36,7 +36,7 @@ func (g *Registry) CreateRegistration(
 	if err := g.warnOfTeams(ctx, creation); err != nil {
 		return nil, g.failed(actor, command, err)
 	}
-	if err := access.Record(g.config.Log, actor, creation.String()); err != nil {
+	if err := access.Record(ctx, g.config.Log, actor, creation.String()); err != nil {
 		return nil, err
 	}
 	var existing *document.Registration
@@ -98,7 +98,7 @@ func (g *Registry) DeleteRegistration(
 		return nil, err
 	}
 	command := fmt.Sprintf("registration delete %.80q", id)
-	if err := access.Record(g.config.Log, actor, command); err != nil {
+	if err := access.Record(ctx, g.config.Log, actor, command); err != nil {
 		return nil, err
 	}
 	if id == csr.MachineRegistration {

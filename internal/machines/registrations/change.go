@@ -1,6 +1,7 @@
 package registrations
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -41,7 +42,8 @@ func (g *Registry) failed(actor, command string, err error) error {
 	r, refused := errors.AsType[*access.Rejection](err)
 	if !refused {
 		// Not "failed": after a timeout or a lost connection, the store may still make the change.
-		_ = access.Record(g.config.Log, actor, fmt.Sprintf("%s: not confirmed: %v", command, err)) // err matters more
+		detail := fmt.Sprintf("%s: not confirmed: %v", command, err)
+		_ = g.config.Log.Append(audit.Record{Event: audit.Admin, Actor: actor, Detail: detail}) // err matters more
 		return access.ChangeError(err, listCommand)
 	}
 	r.Record(g.config.Log, actor, command)
@@ -53,6 +55,12 @@ type entry = rows.Entry[document.Registration]
 
 // change creates after, deletes before, or replaces one with the other. The missing one is zero.
 type change struct{ before, after entry }
+
+// record returns the audit record of one change. That of the whole request follows, and has the outcome.
+func (c change) record(actor string) audit.Record {
+	id := cmp.Or(c.before.Name, c.after.Name)
+	return audit.Record{Event: audit.Admin, Actor: actor, Target: id, Detail: c.String()}
+}
 
 func (c change) String() string {
 	switch {
@@ -112,7 +120,7 @@ func (g *Registry) transact(
 		g.config.Note(actor, command+", dry run")
 		return changes, nil
 	}
-	if err := g.audit(actor, command, changes); err != nil {
+	if err := g.audit(ctx, actor, command, changes); err != nil {
 		return nil, err
 	}
 	err = g.config.Rows.Change(ctx, func(tx *rows.Tx) error {
@@ -134,18 +142,18 @@ func (g *Registry) transact(
 }
 
 // audit records each change. It waits for the disk only now and then, which also covers the earlier records.
-func (g *Registry) audit(actor, command string, changes []change) error {
+func (g *Registry) audit(ctx context.Context, actor, command string, changes []change) error {
 	const perSync = 500
 	for i, c := range changes {
 		write := g.config.Log.Note
 		if i%perSync == perSync-1 {
 			write = g.config.Log.Append
 		}
-		if err := write(audit.Record{Event: audit.Admin, Actor: actor, Detail: c.String()}); err != nil {
+		if err := write(c.record(actor)); err != nil {
 			return status.Error(codes.Unavailable, err.Error())
 		}
 	}
-	return access.Record(g.config.Log, actor, command+": "+human.Count(len(changes), "change"))
+	return access.Record(ctx, g.config.Log, actor, command+": "+human.Count(len(changes), "change"))
 }
 
 // write makes changes in a transaction, and checks the machines and groups that gain a registration.

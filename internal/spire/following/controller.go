@@ -247,7 +247,7 @@ func (c *Controller) store(ctx context.Context, u update) (changed bool, err err
 			return err
 		}
 		if detail := describe(c.stateOf(next).Followed, u); detail != audited { // a conflict repeats the change
-			if err := access.Record(c.env.Log, u.actor, detail); err != nil {
+			if err := access.Record(ctx, c.env.Log, u.actor, detail); err != nil {
 				return err
 			}
 			audited = detail
@@ -283,7 +283,7 @@ func (c *Controller) audit(actor string, r *access.Rejection) {
 
 // drop audits and then removes the followed bundle.
 func (c *Controller) drop(ctx context.Context, actor, note string) (changed bool, err error) {
-	if err := access.Record(c.env.Log, actor, "spire drop: "+text.Shorten(note, 1000)); err != nil {
+	if err := access.Record(ctx, c.env.Log, actor, "spire drop: "+text.Shorten(note, 1000)); err != nil {
 		return false, err
 	}
 	err = c.env.Authority.Change(ctx, func(next *document.Document) error {

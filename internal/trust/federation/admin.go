@@ -70,7 +70,7 @@ func (d *Controller) RefreshTrust(
 			"trust domain %s is not in `federation` in the config, so it has no bundle endpoint; use `chancery "+
 				"trust import %[1]s FILE` to load its bundle from a file", td)
 	}
-	if err := access.Record(d.config.Log, actor, strings.TrimSpace("trust refresh "+td.String())); err != nil {
+	if err := access.Record(ctx, d.config.Log, actor, strings.TrimSpace("trust refresh "+td.String())); err != nil {
 		return nil, err
 	}
 	_ = d.peers.Load().poller.Refresh(ctx, td) // errors are reported per trust domain
@@ -115,7 +115,7 @@ func (d *Controller) ImportTrust(
 	if q.GetOlder() {
 		detail += ", though it may be older than the one before"
 	}
-	if err := access.Record(d.config.Log, actor, detail); err != nil {
+	if err := access.Record(ctx, d.config.Log, actor, detail); err != nil {
 		return nil, err
 	}
 	resp := new(chanceryv1.ImportTrustResponse)

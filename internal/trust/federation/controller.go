@@ -346,7 +346,7 @@ func (d *Controller) forget(
 ) error {
 	ctx, cancel := context.WithTimeout(ctx, storeTime)
 	defer cancel()
-	if err := d.config.Log.Append(audit.Record{Event: audit.Admin, Actor: actor, Detail: detail}); err != nil {
+	if err := d.config.Log.Announce(ctx, audit.Record{Actor: actor, Detail: detail}); err != nil {
 		return err
 	}
 	return change(ctx, func(next *document.Document) error {

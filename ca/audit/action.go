@@ -1,0 +1,31 @@
+package audit
+
+import (
+	"context"
+
+	"github.com/chancery-project/chancery/internal/lib/action"
+)
+
+// Announce is Append for an admin record. It adds the description of the request that ctx belongs to, if any. A pending
+// change gets a second record when that request ends.
+func (l *Log) Announce(ctx context.Context, r Record) error {
+	r.Event = Admin
+	request := action.Of(ctx)
+	if request == nil {
+		return l.Append(r)
+	}
+	d := request.Describe()
+	r.Action = d.Action
+	r.Target = d.Target
+	r.Change = d.Change
+	r.Outcome = d.Outcome
+	err := l.Append(r)
+	if err == nil && r.Outcome == action.Pending {
+		request.Announced(func(outcome, detail string) {
+			r.Outcome = outcome
+			r.Detail = detail
+			_ = l.Append(r) // the action is over, and Err reports a failing log
+		})
+	}
+	return err
+}

@@ -1,0 +1,95 @@
+package access
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"path"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/internal/api/roles"
+	"github.com/chancery-project/chancery/internal/lib/action"
+)
+
+// Perform runs a change that is no RPC. The records that do announces describe it, and another gives its outcome.
+func Perform(ctx context.Context, name, target, change string, do func(context.Context) error) error {
+	d := action.Description{Action: name, Target: target, Change: change, Outcome: action.Pending}
+	request := &action.Request{Describe: func() action.Description { return d }}
+	err := do(action.With(ctx, request))
+	conclude(request, err)
+	return err
+}
+
+// requestKey is the context key of the variable that receives a unary call's request, which the guard precedes.
+type requestKey struct{}
+
+// perform is Perform for an RPC, whose request is in message once the handler has read it. A change that is refused
+// before its intent gets one record. That omits the request, which may be a secret in the wrong place.
+func (g *Guard) perform(ctx context.Context, method string, message *any, do func(context.Context) error) error {
+	request := &action.Request{Describe: func() action.Description { return describe(method, *message) }}
+	err := do(action.With(ctx, request))
+	if announced := conclude(request, err); !announced && err != nil && request.Describe().Outcome == action.Pending {
+		caller, _ := CallerOf(ctx)
+		_ = g.log.Note(audit.Record{ // the log reports its own errors
+			Event: audit.Admin, Actor: caller.Name, Action: path.Base(method), Outcome: action.Failed,
+			Detail: "error: " + status.Code(err).String(),
+		})
+	}
+	return err
+}
+
+func conclude(request *action.Request, err error) (announced bool) {
+	switch s := status.Convert(err); s.Code() {
+	case codes.OK:
+		return request.Conclude(action.Succeeded, "")
+	case codes.Unknown, codes.Unavailable, codes.DeadlineExceeded, codes.Canceled, codes.Internal:
+		return request.Conclude(action.Unknown, "error: "+s.Message())
+	default:
+		return request.Conclude(action.Failed, "error: "+s.Message())
+	}
+}
+
+// targetFields are the fields that may name what a request is about. The first one that is set counts.
+var targetFields = []string{"name", "spiffe_id", "id", "identity", "serial", "node", "trust_domain", "to_domain"}
+
+// describe returns the audit fields of an RPC. Its change is the request as JSON, without files such as CSRs.
+func describe(method string, request any) action.Description {
+	r := action.Description{Action: path.Base(method), Outcome: action.Read}
+	if need, _ := roles.RoleFor(method); need < Admin {
+		return r
+	}
+	r.Outcome = action.Pending
+	m, ok := request.(proto.Message)
+	if !ok {
+		return r
+	}
+	plain := m.ProtoReflect().New()
+	for field, value := range m.ProtoReflect().Range {
+		if field.Kind() != protoreflect.BytesKind {
+			plain.Set(field, value)
+		}
+	}
+	var fields map[string]any
+	data, _ := protojson.MarshalOptions{UseProtoNames: true}.Marshal(plain.Interface())
+	if json.Unmarshal(data, &fields) == nil && len(fields) > 0 {
+		data, _ = json.Marshal(fields) // protojson varies its spacing
+		r.Change = string(data)
+	}
+	if fields["dry_run"] == true {
+		r.Outcome = action.DryRun
+	}
+	if predicate, ok := fields["predicate"].(map[string]any); ok {
+		fields = predicate
+	}
+	for _, name := range targetFields {
+		value, _ := fields[name].(string)
+		r.Target = cmp.Or(r.Target, value)
+	}
+	return r
+}

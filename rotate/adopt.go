@@ -1,10 +1,12 @@
 package rotate
 
 import (
+	"context"
 	"crypto/x509"
 	"fmt"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/notify"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/trust"
@@ -114,6 +116,28 @@ func (k *Keeper) bundleFor(next *trust.Identity) (*trust.Bundle, error) {
 	}
 	k.rootsVersion = from
 	return k.adopted, nil
+}
+
+// crlWait is how long a new SVID waits for the CRL of its issuer.
+const crlWait = 5 * time.Second
+
+// awaitCRL waits while serving a new SVID would take away CRLs that list something. After an outage, the first renewal
+// can overtake the CRLs of an issuer that has appeared meanwhile.
+func (k *Keeper) awaitCRL(ctx context.Context, leaf *x509.Certificate) {
+	wouldLose := func() bool {
+		k.mu.Lock()
+		defer k.mu.Unlock()
+		if k.current == nil || k.adopted == nil || k.current.Bundle.CRLs().Empty() || k.adopted.CRLs() == nil {
+			return false
+		}
+		_, withheld := k.withLastCRL(leaf, k.adopted)
+		return withheld != ""
+	}
+	for end := time.Now().Add(crlWait); wouldLose() && time.Now().Before(end); {
+		if !clock.Sleep(ctx, crlWait/100) {
+			return
+		}
+	}
 }
 
 // recheckCRLs stops serving CRLs that have expired.

@@ -310,3 +310,44 @@ func TestD6RevokedSVIDIsReplaced(t *testing.T) {
 		}
 	})
 }
+
+// A renewal can overtake the CRL of a new issuer. Its SVID then waits, but only briefly, and only for a revocation.
+func TestANewIssuersSVIDWaitsForItsCRL(t *testing.T) {
+	for name, c := range map[string]struct {
+		revoked []int64
+		arrives bool
+		waits   time.Duration
+		crls    int
+	}{
+		"the CRL arrives":    {[]int64{99}, true, time.Second, 2},
+		"it does not":        {[]int64{99}, false, crlWait, 0},
+		"nothing is revoked": {nil, false, 0, 0},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			a := newAuthority(t, time.Hour)
+			old := &authority{t: t, key: a.key, root: a.root}
+			next := newAuthority(t, time.Hour)
+			k := startKeeper(t, a, nil)
+			adopt(t, k, old.bundle(2, 24*time.Hour, []*authority{old}, c.revoked...))
+			a.respondWith(old.bundle(3, 24*time.Hour, []*authority{old, next}).WithCRLs(nil))
+			a.mu.Lock()
+			a.key = next.key
+			a.root = next.root
+			a.mu.Unlock()
+			first, _ := k.Current()
+			time.Sleep(time.Until(k.RenewsAt()))
+			if c.arrives {
+				time.Sleep(c.waits)
+				adopt(t, k, old.bundle(3, 24*time.Hour, []*authority{old, next}, c.revoked...))
+			}
+			id, changed := k.Current()
+			for ; id.Leaf() == first.Leaf(); id, changed = k.Current() {
+				<-changed
+			}
+			waited := time.Since(a.times()[1])
+			if got := len(id.Bundle.CRLs().DER()); got != c.crls || (waited-c.waits).Abs() > time.Second/2 {
+				t.Errorf("%s: the SVID was served after %s with %d CRLs", name, waited, got)
+			}
+		})
+	}
+}

@@ -237,6 +237,7 @@ func (k *Keeper) renew(ctx context.Context) (*trust.Identity, error) {
 	if err != nil {
 		return nil, fmt.Errorf("invalid response: %w", pki.BlameClocks(err))
 	}
+	k.awaitCRL(ctx, next.Leaf())
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	b, err := k.bundleFor(next)

@@ -385,6 +385,11 @@ func (c *CRLs) Follows(last *CRLs) error {
 	return nil
 }
 
+// Empty reports whether the CRLs list no certificate.
+func (c *CRLs) Empty() bool {
+	return c == nil || !slices.ContainsFunc(c.lists, func(l crl) bool { return len(l.revoked) > 0 })
+}
+
 // Equal reports whether both sets hold the same CRLs.
 func (c *CRLs) Equal(o *CRLs) bool {
 	return c.Sum() == o.Sum() && slices.EqualFunc(c.RootCRLs(), o.RootCRLs(), bytes.Equal)

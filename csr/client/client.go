@@ -32,6 +32,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/csr/pkcs10"
+	"github.com/chancery-project/chancery/internal/lib/notify"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -95,7 +96,8 @@ type Client struct {
 	batches batchQueue
 	jwt     jwtCalls
 
-	journaled func(uint64) // see OnJournaled
+	journaled func(uint64)  // see OnJournaled
+	uncovered notify.Signal // an SVID has arrived whose issuer has no CRL yet, so Sync should reconnect now
 
 	mu          sync.Mutex               // guards all below
 	last        *trust.Bundle            // with the newest CRLs; nil before the first
@@ -292,6 +294,9 @@ func (c *Client) read(resp *chanceryv1.IssueResponse, i int) ([]*x509.Certificat
 	if !first {
 		crls = c.last.CRLs()
 		forFiles = c.last.FileCRLs()
+	}
+	if !crls.Empty() && crls.Covers(chain[0], time.Now()) != nil {
+		c.uncovered.Notify()
 	}
 	noOlder := first || bundle.Epoch() == c.last.Epoch() && bundle.Generation() >= c.last.Generation()
 	if noOlder || !c.config.Anchor.Pinned() {

@@ -27,7 +27,6 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/api/syncwire"
-	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -151,6 +150,7 @@ func (c *Client) Sync(ctx context.Context, s SyncConfig) error {
 	warnings := rate.NewLimiter(rate.Every(time.Minute), 10)
 	for ctx.Err() == nil {
 		began := time.Now()
+		uncovered := c.uncovered.Next()
 		err := c.syncOnce(ctx, s)
 		s.reportRefusal(err)
 		if u, is := errors.AsType[*Untrusted](err); is && s.Trust != nil {
@@ -167,7 +167,14 @@ func (c *Client) Sync(ctx context.Context, s SyncConfig) error {
 			c.config.Logger.Debug("Sync stream closed; reconnecting", "reason", err.Error(), "retry_in",
 				wait.Round(time.Millisecond).String())
 		}
-		clock.Sleep(ctx, wait)
+		if _, ran := errors.AsType[*streamClosed](err); ran { // that stream has brought the CRLs
+			uncovered = c.uncovered.Next()
+		}
+		select {
+		case <-ctx.Done():
+		case <-time.After(wait):
+		case <-uncovered:
+		}
 	}
 	return nil
 }

@@ -5,6 +5,7 @@ import (
 	"encoding/hex"
 	"fmt"
 	"time"
+	"strings"
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/trust"
@@ -86,7 +87,9 @@ func (d *Document) RevokeAt(td trust.Domain, r Revocation, earliest time.Time) (
 	// A node without a time covers everything issued so far, so repeating it revokes more.
 	revokesMore := r.Node != "" && r.IssuedBefore == nil
 	for _, have := range state.Revocations {
-		if have.Predicate.Equal(&r.Predicate) && have.Restored == nil && !revokesMore {
+		// The parent may lift its own revocation of an identity, which must not end the cluster's.
+		followed := have.SPIFFEID != "" && strings.HasPrefix(have.Actor, ActorParent+", ")
+		if have.Predicate.Equal(&r.Predicate) && have.Restored == nil && !revokesMore && !followed {
 			return have, nil
 		}
 	}

@@ -482,9 +482,10 @@ func packageSteps(exceptInCore, exceptInOthers []string) []step {
 // seeds returns a stage that runs the simulation with new seeds, which it prints.
 func seeds(name string) stage {
 	return stage{
-		Name: name, Suite: "full", covers: "the whole system under a random operator, with 125 new seeds",
+		Name: name, Suite: "full", covers: "the whole system through an ordinary year, with 125 new seeds",
 		Steps: []step{{
-			Packages: commands, Only: []string{"TestSimulationSeeds"}, Env: []string{"SIM_SEEDS=new:125"},
+			Packages: commands, Only: []string{"TestSimulationSeeds"},
+			Env: []string{"SIM_PROFILE=ordinary", "SIM_SEEDS=new:125"},
 		}},
 	}
 }
@@ -518,6 +519,7 @@ var benchStages = []stage{
 	bench("bench-issuance", "issuance beside a bare server, the cryptography and the newest release; the logs",
 		[]string{"postgresql", newestRelease},
 		"csr", "csr -cost "+newestBinary, "csr -two-servers", "csr -two-servers -unbounded", "log", "verify"),
+	bench("bench-history", "a revocation and a restart after millions of expired certificates", nil, "history"),
 	bench("bench-keytypes", "certificates and handshakes with ML-DSA beside P-256", []string{"envoy"}, "keytypes"),
 	bench("bench-istiod", "issuance beside istiod", with(apiServerTools, "pilot-discovery"), "csr -cluster -duration 48s"),
 	bench("bench-spire", "registration and JWT-SVIDs beside SPIRE", []string{"spire-server", "spire-agent"}, "spire"),

@@ -178,7 +178,8 @@ func (s *site) fill(certificates int) int64 {
 				records[j].NotAfter = new(at.Add(time.Hour))
 			}
 		}
-		parts.Check(errors.Join(l.Write(records), l.Sequence(), l.Maintain(s.ctx, issuelog.Retention{}, time.Now())))
+		parts.Check(errors.Join(s.ctx.Err(), l.Write(records), l.Sequence()))
+		parts.Check(l.Maintain(s.ctx, issuelog.Retention{}, time.Now()))
 	}
 	defer l.Close()
 	return l.Size() / issuelog.TileWidth

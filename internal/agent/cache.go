@@ -42,7 +42,7 @@ const (
 )
 
 // svidCache keeps SVIDs, their keys, and the roots and CRLs in one encrypted file, so that a restarted agent can serve
-// without a server. A cache that cannot be used is ignored.
+// without a server. A cache that cannot be used is ignored. Without a sealer, it keeps only the roots and CRLs.
 type svidCache struct {
 	file *client.CacheFile
 	// full holds the update's full CRLs, which are signed, and too large to write with each SVID.
@@ -79,21 +79,25 @@ type cacheEntry struct {
 	id *trust.Identity // the source of Chain, Key and Received when saving; may be nil
 }
 
-// openCache returns nil if c is nil.
-func openCache(c *CacheConfig, source cacheSource, logger *slog.Logger) (*svidCache, error) {
-	if c == nil {
-		return nil, nil
-	}
-	sealer, err := cacheSealer(c)
-	if err != nil {
-		return nil, fmt.Errorf("cache.keyFile: %w", err)
-	}
-	file := func(path string) *client.CacheFile {
-		return &client.CacheFile{
-			Path: path, Logger: logger, Useless: "ignoring the SVID cache", Lost: "cannot write the SVID cache",
+// openCache returns the configured cache. Without one, it keeps the CRLs beside the bundle file: a restarted agent
+// may reach a replica that has missed a revocation.
+func openCache(s *Settings, source cacheSource, logger *slog.Logger) (_ *svidCache, err error) {
+	c := &svidCache{source: source}
+	path := s.Bundle + suffixUpdate
+	what := "the stored CRLs"
+	if s.Cache != nil {
+		path = s.Cache.File
+		what = "the SVID cache"
+		if c.sealer, err = cacheSealer(s.Cache); err != nil {
+			return nil, fmt.Errorf("cache.keyFile: %w", err)
 		}
 	}
-	return &svidCache{sealer: sealer, source: source, file: file(c.File), full: file(c.File + ".crls")}, nil
+	file := func(path string) *client.CacheFile {
+		return &client.CacheFile{Path: path, Logger: logger, Useless: "ignoring " + what, Lost: "cannot write " + what}
+	}
+	c.file = file(path)
+	c.full = file(path + ".crls")
+	return c, nil
 }
 
 // cacheSealer loads the cache's key. If that is missing or damaged, it returns a new one, and stores it if it can.
@@ -126,10 +130,11 @@ func cacheSealer(c *CacheConfig) (*keys.Sealer, error) {
 
 // load returns the cached bundle and entries, or nothing.
 func (c *svidCache) load(verifier *client.Client) (bundle *trust.Bundle, entries []cacheEntry) {
-	c.file.Read(maxCache, func(data []byte) error {
-		plain, err := c.sealer.Open(bytes.TrimSuffix(data, []byte("\n")), cacheContext)
-		if err != nil {
-			return err
+	c.file.Read(maxCache, func(plain []byte) (err error) {
+		if c.sealer != nil {
+			if plain, err = c.sealer.Open(bytes.TrimSuffix(plain, []byte("\n")), cacheContext); err != nil {
+				return err
+			}
 		}
 		var content cacheContent
 		if err := strictjson.Unmarshal(plain, &content); err != nil {
@@ -243,6 +248,9 @@ func (e *cacheEntry) fill() (err error) {
 }
 
 func (c *svidCache) encode(entries []cacheEntry) ([]byte, error) {
+	if c.sealer == nil {
+		return json.Marshal(cacheContent{Update: c.update, FullSum: c.fullSum})
+	}
 	for i := range entries {
 		if err := entries[i].fill(); err != nil {
 			return nil, err
@@ -257,6 +265,9 @@ func (c *svidCache) encode(entries []cacheEntry) ([]byte, error) {
 
 // run saves after each change, and once more when ctx is canceled.
 func (c *svidCache) run(ctx context.Context) error {
+	if c.sealer == nil {
+		return nil
+	}
 	defer c.save()
 	for pace := rate.NewLimiter(rate.Every(cacheInterval), 2); pace.Wait(ctx) == nil; {
 		select {

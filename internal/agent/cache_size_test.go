@@ -14,7 +14,8 @@ import (
 
 func TestTheCacheHoldsAFullNodeOfMLDSASVIDs(t *testing.T) {
 	dir := t.TempDir()
-	c := pkitest.Must(openCache(&CacheConfig{File: filepath.Join(dir, "cache"), KeyFile: filepath.Join(dir, "key")},
+	config := &CacheConfig{File: filepath.Join(dir, "cache"), KeyFile: filepath.Join(dir, "key")}
+	c := pkitest.Must(openCache(&Settings{Config: Config{Cache: config}},
 		nil, slog.New(slog.DiscardHandler)))
 	x := pkitest.New(t, "any", nil, func(s *pkitest.Spec) { s.Key = pkitest.Must(ca.GenerateKey(ca.MLDSA87)) })
 	entry := cacheEntry{id: &trust.Identity{Key: x.Key, Chain: slices.Repeat([]*x509.Certificate{x.Cert}, 5)}}

@@ -14,7 +14,7 @@ import (
 func TestFullCRLsAreCachedInTheirOwnFile(t *testing.T) {
 	dir := t.TempDir()
 	config := &CacheConfig{File: filepath.Join(dir, "cache"), KeyFile: filepath.Join(dir, "key")}
-	c, err := openCache(config, &node{pool: new(pool)}, slog.New(slog.DiscardHandler))
+	c, err := openCache(&Settings{Config: Config{Cache: config}}, &node{pool: new(pool)}, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}

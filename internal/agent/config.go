@@ -28,6 +28,7 @@ const (
 	suffixJWT        = ".jwt"
 	suffixNaming     = ".naming"
 	suffixPolicies   = ".policies"
+	suffixUpdate     = ".update"
 )
 
 // Config is the file read by `chancery agent -c FILE`. Relative paths are resolved against the file's directory.
@@ -69,9 +70,9 @@ type Config struct {
 	// Bundle is the file (mode 0600) with the latest trust bundle and the pinned bundle key. It lets an agent recover
 	// by itself if all roots were replaced while it was down. Files with the same name and the suffixes .federation,
 	// .jwt, .naming and .policies hold the bundles of federated trust domains, the JWT keys, the identities allowed to
-	// serve the requested services, and the workload's latest policies with their observed resource versions. Anyone
-	// who can write these files can make the agent trust other roots and peers and allow other callers. Default: Socket
-	// with .bundle appended, or agent.bundle in node.stateDir.
+	// serve the requested services, and the workload's latest policies with their observed resource versions. Without
+	// a cache, .update holds the CRLs. Anyone who can write these files can make the agent trust other roots and peers
+	// and allow other callers. Default: Socket with .bundle appended, or agent.bundle in node.stateDir.
 	Bundle string `json:"bundle,omitempty"`
 	// Identity is the SPIFFE ID to fetch and serve, such as spiffe://cluster.local/ns/foo/sa/web. Required, unless Node
 	// or Machine is set.
@@ -267,6 +268,7 @@ func (s *Settings) checkPresent() error {
 		{Field: "bundle with " + suffixJWT, Path: s.Bundle + suffixJWT},
 		{Field: "bundle with " + suffixNaming, Path: s.Bundle + suffixNaming},
 		{Field: "bundle with " + suffixPolicies, Path: s.Bundle + suffixPolicies},
+		{Field: "bundle with " + suffixUpdate, Path: s.Bundle + suffixUpdate},
 		{Field: "addrFile", Path: s.AddrFile}},
 		[]process.File{{Field: "serverRoots", Path: s.ServerRoots}, {Field: "tokenFile", Path: s.TokenFile},
 			{Field: "labelsFile", Path: s.LabelsFile}}); err != nil {

@@ -47,7 +47,7 @@ type poolOwner interface {
 
 // newPool returns an empty pool. Until a server lists the members, the agent is not ready, for the reason unlisted.
 func newPool(s *Settings, c IdentityConfig, owner poolOwner, unlisted error) (*pool, error) {
-	cache, err := openCache(s.Cache, owner, c.Logger)
+	cache, err := openCache(s, owner, c.Logger)
 	if err != nil {
 		return nil, s.configError(err)
 	}

@@ -27,16 +27,16 @@ func newSidecar(settings *Settings, c IdentityConfig, reg prometheus.Registerer)
 	s := &sidecar{settings: settings, policies: policies, stopped: make(chan struct{})}
 	c.Client.Policies = policies.client()
 	c.stopped = s.stopped
-	c.cache, err = openCache(settings.Cache, s, c.Logger)
+	c.cache, err = openCache(settings, s, c.Logger)
 	if err != nil {
 		return nil, settings.configError(err)
 	}
 	s.manager = NewIdentityManager(c)
 	s.views = newViews(s.manager, viewsConfig{naming: settings.naming})
-	if c.cache != nil {
-		if bundle, entries := c.cache.load(s.manager.requester.client); len(entries) == 1 {
-			entries[0].restore(s.manager, bundle)
-		}
+	bundle, entries := c.cache.load(s.manager.requester.client)
+	// The first SVID is served with these CRLs, even if it is not the cached one.
+	if bundle != nil && s.manager.Adopt(bundle) == nil && len(entries) == 1 {
+		entries[0].restore(s.manager, bundle)
 	}
 	return s, nil
 }

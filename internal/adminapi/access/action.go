@@ -15,6 +15,7 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/internal/api/roles"
 	"github.com/chancery-project/chancery/internal/lib/action"
+	"github.com/chancery-project/chancery/internal/lib/text/pattern"
 )
 
 // Perform runs a change that is no RPC. The records that do announces describe it, and another gives its outcome.
@@ -58,6 +59,9 @@ func conclude(request *action.Request, err error) (announced bool) {
 // targetFields are the fields that may name what a request is about. The first one that is set counts.
 var targetFields = []string{"name", "spiffe_id", "id", "identity", "serial", "node", "trust_domain", "to_domain"}
 
+// userInfo matches the part of a URL that may be a password.
+var userInfo = pattern.New(`://[^/"]*@`)
+
 // describe returns the audit fields of an RPC. Its change is the request as JSON, without files such as CSRs.
 func describe(method string, request any) action.Description {
 	r := action.Description{Action: path.Base(method), Outcome: action.Read}
@@ -79,7 +83,7 @@ func describe(method string, request any) action.Description {
 	data, _ := protojson.MarshalOptions{UseProtoNames: true}.Marshal(plain.Interface())
 	if json.Unmarshal(data, &fields) == nil && len(fields) > 0 {
 		data, _ = json.Marshal(fields) // protojson varies its spacing
-		r.Change = string(data)
+		r.Change = userInfo().ReplaceAllString(string(data), "://xxxxx@")
 	}
 	if fields["dry_run"] == true {
 		r.Outcome = action.DryRun

@@ -62,3 +62,10 @@ func TestAdminRecordsSayWhatChanged(t *testing.T) {
 		}
 	}
 }
+
+func TestAdminRecordsHaveNoPasswordOfAURL(t *testing.T) {
+	request := &chanceryv1.ImportTrustRequest{TrustDomain: "https://me:p@ss@example.org/a@b"}
+	if d := describe("/chancery.v1.Admin/ImportTrust", request); !strings.Contains(d.Change, "https://xxxxx@example.org/a@b") {
+		t.Error(d.Change)
+	}
+}

@@ -71,10 +71,17 @@ func (a *Manager) activate(ctx context.Context, change changer, id string) error
 	}
 	return change(ctx, func(next *Document) error {
 		was := ""
-		if now, err := next.Active(a.config.Domain, KindIssuer); err == nil && now.ID == id &&
-			next.Prepared(a.config.Domain) == nil {
-			return replica.ErrUnchanged // another replica was faster
-		} else if err == nil {
+		if now, err := next.Active(a.config.Domain, KindIssuer); err == nil {
+			prepared := next.Prepared(a.config.Domain)
+			r := a.stateOf(next).Rotation
+			if now.ID == id && prepared == nil {
+				return replica.ErrUnchanged // another replica was faster
+			}
+			// While this issuer waited for its CRL, a rotation may have switched roots. It must not switch them back.
+			switched := r != nil && r.Kind == KindRoot && now.RootID() == r.ToRoot
+			if switched && prepared != nil && prepared.RootID() == r.FromRoot {
+				return &pendingError{id, fmt.Errorf("rotation %s has left its root", r.ID)}
+			}
 			was = now.ID
 		}
 		if err := next.Promote(a.config.Domain, id); err != nil {

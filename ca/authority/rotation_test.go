@@ -357,3 +357,28 @@ func TestImportRenewsThePredecessor(t *testing.T) {
 		t.Errorf("rotating the issuer: %v", err)
 	}
 }
+
+func TestAPreparedIssuerDoesNotUndoARootRotation(t *testing.T) {
+	c := quick(t, t.TempDir())
+	if _, err := Init(t.Context(), c, "test"); err != nil {
+		t.Fatal(err)
+	}
+	k := driving(t, c)
+	rotating(t, k, KindRoot)
+	if err := errors.Join(k.MakeSuccessors(t.Context(), "0123456789abcdef"), k.prepare(t.Context())); err != nil {
+		t.Fatal(err)
+	}
+	late := k.Document().Prepared(c.Domain).ID
+	successor := k.Document().Of(c.Domain).Rotation.ToIssuer
+	if err := k.Change(t.Context(), func(next *Document) error {
+		state := next.State(c.Domain)
+		state.Activate(KindRoot, state.Rotation.ToRoot, time.Now())
+		state.Activate(KindIssuer, successor, time.Now())
+		return nil
+	}); err != nil {
+		t.Fatal(err)
+	}
+	if err := k.activate(t.Context(), k.ChangeAsLeader, late); err == nil || k.issuer.Load().SKI() != successor {
+		t.Errorf("issuer %s signs in place of the successor: %v", k.issuer.Load().SKI(), err)
+	}
+}

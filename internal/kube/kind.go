@@ -15,7 +15,7 @@ import (
 const (
 	probeTimeout = 10 * time.Second
 	// The pauses before the next probe: while the kind is absent, after a failed probe, and after a watch got a 404.
-	absentPause  = 15 * time.Second
+	absentPause  = 3 * time.Second
 	failedPause  = 2 * time.Second
 	restartPause = time.Second
 	// optionalPause replaces the first two for an optional kind, for which nothing waits.
@@ -40,6 +40,9 @@ type KindWatch struct {
 	// Hint may add a remedy to a failure. Optional.
 	Hint   func(error) error
 	Logger *slog.Logger
+
+	// stillAbsent spares the probes of an absent kind, by a request that the kinds of a View share. Optional.
+	stillAbsent func(context.Context) bool
 
 	mu     sync.Mutex // guards the rest
 	failed error
@@ -96,7 +99,9 @@ func (k *KindWatch) Run(ctx context.Context) {
 		if k.Optional && w == nil {
 			pause = optionalPause
 		}
-		clock.Sleep(ctx, backoff.Jitter(pause, 0.1))
+		absent := w == nil && err == nil && k.stillAbsent != nil
+		for clock.Sleep(ctx, backoff.Jitter(pause, 0.1)) && absent && k.stillAbsent(ctx) {
+		}
 	}
 }
 

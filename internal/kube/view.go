@@ -52,12 +52,14 @@ type View struct {
 	config *rest.Config
 	client *http.Client
 	shared map[*Kind]*sharedWatch
+	recent *recentDiscovery
 }
 
 // NewView returns a View. It sends no request.
 func NewView(config *rest.Config, client *http.Client) (*View, error) {
 	_, err := Group(config, client, runtime.NewScheme(), corev1.SchemeGroupVersion)
-	return &View{config, client, map[*Kind]*sharedWatch{Services: {}, Namespaces: {}, Nodes: {}, Slices: {}}}, err
+	shared := map[*Kind]*sharedWatch{Services: {}, Namespaces: {}, Nodes: {}, Slices: {}}
+	return &View{config, client, shared, &recentDiscovery{byPath: map[string]discovered{}}}, err
 }
 
 // Watch points w at all objects of a kind that every API server has, and returns it. Its callbacks must not modify the
@@ -73,7 +75,10 @@ func (v *View) WatchKind(k *Kind, w *KindWatch, newWatch func() *Watch) {
 		if k.protobuf {
 			return err
 		}
-		return confirmAbsent(ctx, w.Versions[0].Client, k, err)
+		return discoveryOf(w.Versions[0].Client).confirmAbsent(ctx, k, err)
+	}
+	w.stillAbsent = func(ctx context.Context) bool {
+		return v.recent.of(discoveryOf(w.Versions[0].Client)).confirmAbsent(ctx, k, nil) == nil
 	}
 }
 

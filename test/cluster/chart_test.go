@@ -8,6 +8,9 @@ import (
 	"strings"
 	"testing"
 
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"sigs.k8s.io/yaml"
+
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -34,6 +37,11 @@ func TestMeshValues(t *testing.T) {
 		{"admin.viewers.groups={on:call},server.replicas=2",
 			[]string{`kind: Group, name: "on:call"`, `["chancery-0","chancery-1"]`}, []string{"chancery-admin-from-values"}},
 		{"admin.viewers.user={bob}", []string{"Error:", "user"}, nil},
+		{"agent.updateStrategy=null,commonLabels=null", []string{`{"maxUnavailable":"10%"}`}, nil},
+		{"agent.updateStrategy.rollingUpdate.maxUnavailable=3", []string{`{"maxUnavailable":3}`}, nil},
+		{"agent.updateStrategy.rollingUpdate.maxSurge=1", []string{"Error:", "maxSurge"}, nil}, // one agent owns the socket
+		{on + "mesh.injection.accessLog=all", nil, []string{"accessLog"}},                      // so that a rollback can read the config
+		{on + "mesh.injection.accessLog=exceptions", []string{"accessLog: exceptions"}, nil},
 		{"spire=null", nil, []string{"spiffe.io", "socketAliases", "--spiffe-driver"}},
 		{"spire.csiDriver=true", []string{"name: csi.spiffe.io", "--spiffe-driver"}, []string{"clusterspiffeids"}},
 		{"spire.clusterSPIFFEIDs.enabled=true", []string{"clusterSPIFFEIDs: {}", "nodes]"}, []string{"csi.spiffe.io"}},
@@ -68,6 +76,40 @@ func TestMeshValues(t *testing.T) {
 			if want := slices.Contains(c.with, text); strings.Contains(string(out), text) != want {
 				t.Errorf("%s: contains %q should be %t", c.values, text, want)
 			}
+		}
+	}
+}
+
+func TestEveryObjectHasTheLabels(t *testing.T) {
+	out, err := exec.CommandContext(t.Context(), filepath.Join(process.Tool(t, "kubernetes"), "bin/helm"),
+		"template", "ca", filepath.Join(process.Root(t), "deploy/helm/chancery"), "--kube-version", "1.34.0", "--set",
+		`image=x,commonLabels.team=a,commonLabels.app\.kubernetes\.io/name=x,mesh.enabled=true,mesh.installCRDs=true,`+
+			"monitoring.enabled=true,linkerd.enabled=true,linkerd.installCRDs=true,kuma.installCRDs=true,openshift=true").Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for text := range strings.SplitSeq(string(out), "\n---\n") {
+		var o struct {
+			Kind     string
+			Metadata metav1.ObjectMeta
+			Spec     struct {
+				Selector struct{ MatchLabels map[string]string }
+				Template struct{ Metadata metav1.ObjectMeta }
+			}
+		}
+		if err := yaml.Unmarshal([]byte(text), &o); err != nil {
+			t.Fatal(err)
+		}
+		for _, labels := range []map[string]string{o.Metadata.Labels, o.Spec.Template.Metadata.Labels} {
+			if labels != nil && (labels["team"] != "a" || labels["app.kubernetes.io/instance"] != "ca") {
+				t.Errorf("%s %s has the labels %v", o.Kind, o.Metadata.Name, labels)
+			}
+		}
+		selector := o.Spec.Selector.MatchLabels
+		const name = "app.kubernetes.io/name"
+		selects := len(selector) == 1 && selector[name] == o.Spec.Template.Metadata.Labels[name]
+		if o.Kind != "" && o.Metadata.Labels == nil || strings.HasSuffix(o.Kind, "Set") && !selects {
+			t.Errorf("%s %s has no labels, or does not select its pods by their name", o.Kind, o.Metadata.Name)
 		}
 	}
 }

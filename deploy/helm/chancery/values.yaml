@@ -3,6 +3,8 @@ image: ""
 imagePullPolicy: IfNotPresent
 # Each must exist in the release's namespace, in agent.namespace and in namespaces with injected pods.
 imagePullSecrets: []
+# Added to every object and pod, beside the standard labels. They do not change any selector.
+commonLabels: {}
 
 # To change it after the first install, first migrate with server.config.rotation.replace
 # (docs/reference/root-sources.md#with-helm).
@@ -141,7 +143,10 @@ mesh:
     proxyImage: envoyproxy/envoy:v1.40.2
     # Each proxy serves counters by peer identity to any caller, on port 15021 (docs/reference/proxy-metrics.md).
     metrics: false
-    # The proxy's requests, and the limits of each injected container. The small sidecars get at most 128Mi.
+    # The least that each proxy logs: all, or exceptions for only refusals, failures, plaintext and audits
+    # (docs/reference/proxy.md#access-logs).
+    accessLog: all
+    # The proxy's requests, and the limits of each injected container. The small sidecar gets at most 128Mi.
     resources:
       requests: {cpu: 50m, memory: 64Mi}
       limits: {memory: 512Mi}
@@ -309,6 +314,10 @@ agent:
   namespace: chancery-agents
   createNamespace: true
   kubeletDir: /var/lib/kubelet
+  # While a node's agent is replaced, its pods keep their SVIDs, and its new pods wait.
+  updateStrategy:
+    type: RollingUpdate
+    rollingUpdate: {maxUnavailable: 10%}
   # Service accounts, as NAMESPACE/NAME, whose pods may get the SVIDs of all pods of their node
   # (docs/integrations/broker.md).
   brokers: []

@@ -79,6 +79,9 @@ injection:
     {{- if dig "injection" "metrics" false .Values.mesh }}
     metrics: true
     {{- end }}
+    {{- if eq (dig "injection" "accessLog" "" .Values.mesh) "exceptions" }}
+    accessLog: exceptions
+    {{- end }}
     imagePullPolicy: {{ .Values.imagePullPolicy }}
     imagePullSecrets: [{{ range .Values.imagePullSecrets }}{{ quote .name }}, {{ end }}]
     {{- range $key, $quantities := dig "injection" "resources" dict .Values.mesh }}

@@ -14,14 +14,30 @@
 {{- toJson $result }}
 {{- end }}
 
-{{/* Takes a list of labels and an application's name, which selectors need and so cannot be overridden. */}}
+{{/* Takes a list of the root context and of further labels, and returns an object's labels. The later ones win. */}}
 {{- define "chancery.labels" -}}
-{{- include "chancery.override" (list (first . | default dict) (dict "app.kubernetes.io/name" (last .))) }}
+{{- $root := first . }}
+{{- $all := dict "app.kubernetes.io/name" "chancery" "app.kubernetes.io/instance" $root.Release.Name
+  "app.kubernetes.io/part-of" "chancery" "app.kubernetes.io/managed-by" $root.Release.Service
+  "app.kubernetes.io/version" ($root.Chart.AppVersion | default $root.Chart.Version | replace "+" "_")
+  "helm.sh/chart" (printf "%s-%s" $root.Chart.Name $root.Chart.Version | replace "+" "_") }}
+{{- range prepend (rest .) $root.Values.commonLabels }}
+{{- range $key, $value := . }}{{ $_ := set $all $key (toString $value) }}{{ end }}
+{{- end }}
+{{- toJson $all }}
 {{- end }}
 
-{{/* Takes a list of the root context, "server" or "agent", and an application's name. */}}
+{{/*
+Takes a list of the root context, "server" or "agent", and an application's name, which selectors need and so cannot be
+overridden. Pods lack the chart's version, so that a new one alone restarts nothing.
+*/}}
 {{- define "chancery.podLabels" -}}
-{{- include "chancery.labels" (list (get (first .).Values (index . 1)).podLabels (last .)) }}
+{{- $own := (get (first .).Values (index . 1)).podLabels }}
+{{- $all := include "chancery.labels" (list (first .) $own (dict "app.kubernetes.io/name" (last .))) | fromJson }}
+{{- if not (hasKey (merge dict ($own | default dict) ((first .).Values.commonLabels | default dict)) "app.kubernetes.io/version") }}
+{{- $all = omit $all "app.kubernetes.io/version" }}
+{{- end }}
+{{- omit $all "helm.sh/chart" | toJson }}
 {{- end }}
 
 {{/* For servers and Jobs. OpenShift assigns IDs from the namespace's range, and rejects others. */}}

@@ -9,6 +9,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: chancery-server-sessions
+  labels: {{ include "chancery.labels" (list $) }}
 rules:
 - {apiGroups: [certificates.k8s.io], resources: [certificatesigningrequests], verbs: [get]}
 - {apiGroups: [authorization.k8s.io], resources: [subjectaccessreviews], verbs: [create]}
@@ -17,6 +18,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
   name: chancery-server-sessions
+  labels: {{ include "chancery.labels" (list $) }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: chancery-server-sessions}
 subjects:
 - kind: ServiceAccount
@@ -35,6 +37,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: chancery-{{ $role }}
+  labels: {{ include "chancery.labels" (list $) }}
   {{- if eq $role "viewer" }}
   annotations: # kubectl chancery finds the release by these
     chancery.dev/namespace: {{ $.Release.Namespace | quote }}
@@ -63,6 +66,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
   name: chancery-{{ $role }}-from-values
+  labels: {{ include "chancery.labels" (list $) }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: chancery-{{ $role }}}
 subjects:
 {{- range $bound.users }}

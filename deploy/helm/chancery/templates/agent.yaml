@@ -11,7 +11,7 @@ apiVersion: v1
 kind: Namespace
 metadata:
   name: {{ .Values.agent.namespace | quote }}
-  labels: {pod-security.kubernetes.io/enforce: privileged, chancery.dev/keep: "true"}
+  labels: {{ include "chancery.labels" (list $ (dict "pod-security.kubernetes.io/enforce" "privileged" "chancery.dev/keep" "true")) }}
   annotations: {{- include "chancery.keep" . | nindent 4 }}
 ---
 {{- end }}
@@ -21,6 +21,7 @@ kind: ServiceAccount
 metadata:
   name: chancery-agent
   namespace: {{ .Values.agent.namespace | quote }}
+  labels: {{ include "chancery.labels" (list $) }}
 automountServiceAccountToken: false
 {{- $drivers := list "csi.chancery.dev" }}
 {{- if (.Values.spire).csiDriver }}{{ $drivers = append $drivers "csi.spiffe.io" }}{{ end }}
@@ -33,9 +34,9 @@ metadata:
   {{- if ne . (last $drivers) }}
   annotations: {chancery.dev/also-serves: {{ last $drivers }}} # for the check of features in use
   {{- end }}
-  {{- if include "chancery.openshift" $ }}
-  labels: {security.openshift.io/csi-ephemeral-volume-profile: restricted} # or only privileged namespaces may mount it
-  {{- end }}
+  {{- /* Without the profile, only privileged namespaces of OpenShift may mount it. */}}
+  {{- $profile := dict "security.openshift.io/csi-ephemeral-volume-profile" "restricted" }}
+  labels: {{ include "chancery.labels" (list $ (include "chancery.openshift" $ | empty | ternary dict $profile)) }}
 spec:
   attachRequired: false
   fsGroupPolicy: None
@@ -47,6 +48,7 @@ kind: ConfigMap
 metadata:
   name: chancery-agent
   namespace: {{ .Values.agent.namespace | quote }}
+  labels: {{ include "chancery.labels" (list $) }}
 data:
   agent.yaml: |
     {{- $config | nindent 4 }}
@@ -56,8 +58,10 @@ kind: DaemonSet
 metadata:
   name: chancery-agent
   namespace: {{ .Values.agent.namespace | quote }}
-  labels: {{ include "chancery.labels" (list .Values.agent.labels "chancery-agent") }}
+  labels: {{ include "chancery.labels" (list $ .Values.agent.labels (dict "app.kubernetes.io/name" "chancery-agent")) }}
 spec:
+  {{- $strategy := dict "type" "RollingUpdate" "rollingUpdate" (dict "maxUnavailable" "10%") }}
+  updateStrategy: {{ mergeOverwrite $strategy (.Values.agent.updateStrategy | default dict) | toJson }}
   selector:
     matchLabels: {app.kubernetes.io/name: chancery-agent}
   template:

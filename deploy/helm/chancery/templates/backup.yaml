@@ -9,7 +9,7 @@ apiVersion: v1
 kind: Namespace
 metadata:
   name: {{ quote $namespace }}
-  labels: {pod-security.kubernetes.io/enforce: restricted, chancery.dev/keep: "true"}
+  labels: {{ include "chancery.labels" (list $ (dict "pod-security.kubernetes.io/enforce" "restricted" "chancery.dev/keep" "true")) }}
   annotations: {{- include "chancery.keep" . | nindent 4 }}
 ---
 {{- end }}
@@ -18,6 +18,7 @@ kind: ServiceAccount
 metadata:
   name: chancery-backup
   namespace: {{ .Release.Namespace | quote }}
+  labels: {{ include "chancery.labels" (list $) }}
 automountServiceAccountToken: false
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -25,6 +26,7 @@ kind: Role
 metadata:
   name: chancery-backup-read
   namespace: {{ .Values.stateNamespace | quote }}
+  labels: {{ include "chancery.labels" (list $) }}
 rules:
 - {apiGroups: [""], resources: [secrets], resourceNames: [chancery-state, chancery-state-notes], verbs: [get]}
 - {apiGroups: [""], resources: [secrets], resourceNames: {{ include "chancery.rowSecrets" . }}, verbs: [get]}
@@ -35,6 +37,7 @@ kind: Role
 metadata:
   name: chancery-backup-write
   namespace: {{ quote $namespace }}
+  labels: {{ include "chancery.labels" (list $) }}
 rules:
 - {apiGroups: [""], resources: [secrets], verbs: [get, list, create, delete]}
 - {apiGroups: [""], resources: [secrets], resourceNames: [chancery-backup-latest], verbs: [update]}
@@ -45,6 +48,7 @@ kind: RoleBinding
 metadata:
   name: chancery-backup-{{ $role }}
   namespace: {{ quote $in }}
+  labels: {{ include "chancery.labels" (list $) }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: chancery-backup-{{ $role }}}
 subjects:
 - kind: ServiceAccount
@@ -57,6 +61,7 @@ kind: CronJob
 metadata:
   name: chancery-backup
   namespace: {{ .Release.Namespace | quote }}
+  labels: {{ include "chancery.labels" (list $) }}
 spec:
   schedule: {{ dig "schedule" "17 * * * *" $backup | quote }}
   timeZone: Etc/UTC

@@ -5,6 +5,7 @@ kind: Service
 metadata:
   name: chancery-external
   namespace: {{ .Release.Namespace | quote }}
+  labels: {{ include "chancery.labels" (list $) }}
   {{- with $service.annotations }}
   annotations: {{ toJson . }}
   {{- end }}

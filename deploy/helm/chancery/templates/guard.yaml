@@ -83,12 +83,14 @@ kind: ServiceAccount
 metadata:
   name: chancery-guard
   namespace: {{ .Release.Namespace | quote }}
+  labels: {{ include "chancery.labels" (list $) }}
   annotations: {{ toJson $annotations }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: chancery-guard
+  labels: {{ include "chancery.labels" (list $) }}
   annotations: {{ toJson $annotations }}
 rules:
 {{ include "chancery.guardRules" . }}
@@ -102,6 +104,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
   name: chancery-guard
+  labels: {{ include "chancery.labels" (list $) }}
   annotations: {{ toJson $annotations }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: chancery-guard}
 subjects:
@@ -123,7 +126,7 @@ kind: Job
 metadata:
   name: {{ $name }}
   namespace: {{ $.Release.Namespace | quote }}
-  labels: {app.kubernetes.io/name: chancery-guard}
+  labels: {{ include "chancery.labels" (list $ (dict "app.kubernetes.io/name" "chancery-guard")) }}
   annotations: {{ toJson $job }}
 spec:
   {{- $spec | nindent 2 }}

@@ -4,6 +4,7 @@ apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
   name: chancery-inject
+  labels: {{ include "chancery.labels" (list $) }}
 spec:
   failurePolicy: Ignore
   matchConstraints:
@@ -48,6 +49,7 @@ apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
 metadata:
   name: chancery-inject
+  labels: {{ include "chancery.labels" (list $) }}
 spec:
   policyName: chancery-inject
   validationActions: [Warn]

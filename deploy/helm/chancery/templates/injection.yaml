@@ -5,6 +5,7 @@ kind: Service
 metadata:
   name: chancery-inject
   namespace: {{ .Release.Namespace | quote }}
+  labels: {{ include "chancery.labels" (list $) }}
 spec:
   selector: {app.kubernetes.io/name: chancery}
   ports:
@@ -15,6 +16,7 @@ apiVersion: admissionregistration.k8s.io/v1
 kind: MutatingWebhookConfiguration
 metadata:
   name: chancery-inject
+  labels: {{ include "chancery.labels" (list $) }}
   # AKS would otherwise edit namespaceSelector, and the next upgrade would conflict with it.
   annotations: {admissions.enforcer/disabled: "true"}
 webhooks:

@@ -6,6 +6,7 @@ kind: Role
 metadata:
   name: chancery-istio
   namespace: {{ $namespace | quote }}
+  labels: {{ include "chancery.labels" (list $) }}
 rules:
 - {apiGroups: [""], resources: [secrets], resourceNames: [istiod-tls], verbs: [list, watch, create, patch]}
 ---
@@ -14,6 +15,7 @@ kind: RoleBinding
 metadata:
   name: chancery-istio
   namespace: {{ $namespace | quote }}
+  labels: {{ include "chancery.labels" (list $) }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: chancery-istio}
 subjects:
 - kind: ServiceAccount

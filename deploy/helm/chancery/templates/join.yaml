@@ -7,6 +7,7 @@ kind: Secret
 metadata:
   name: chancery-join-token
   namespace: {{ $.Release.Namespace | quote }}
+  labels: {{ include "chancery.labels" (list $) }}
 data:
   token: {{ b64enc . }}
 {{- end }}

@@ -5,6 +5,7 @@ kind: Service
 metadata:
   name: chancery-oidc
   namespace: {{ .Release.Namespace | quote }}
+  labels: {{ include "chancery.labels" (list $) }}
 spec:
   selector: {app.kubernetes.io/name: chancery}
   ports:
@@ -16,6 +17,7 @@ kind: NetworkPolicy
 metadata:
   name: chancery-oidc
   namespace: {{ .Release.Namespace | quote }}
+  labels: {{ include "chancery.labels" (list $) }}
 spec:
   podSelector:
     matchLabels: {app.kubernetes.io/name: chancery}

@@ -7,7 +7,7 @@ apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
   name: {{ lower $kind }}s.kuma.io
-  labels: {chancery.dev/keep: "true"}
+  labels: {{ include "chancery.labels" (list $ (dict "chancery.dev/keep" "true")) }}
   annotations: {{- include "chancery.keep" . | nindent 4 }}
 spec:
   group: kuma.io

@@ -1,6 +1,7 @@
 {{- $linkerd := .Values.linkerd | default dict }}
 {{- if and $linkerd.enabled $linkerd.installCRDs }}
-{{- $keep := dict "labels" (dict "chancery.dev/keep" "true") "annotations" (include "chancery.keep" . | fromYaml) }}
+{{- $labels := include "chancery.labels" (list $ (dict "chancery.dev/keep" "true")) | fromJson }}
+{{- $keep := dict "labels" $labels "annotations" (include "chancery.keep" . | fromYaml) }}
 {{- range .Files.Get "files/linkerd-crds.yaml" | replace "\r" "" | splitList "\n---\n" }}
 {{- $crd := fromYaml . }}
 {{- if not (include "chancery.leftBehind" (list $ $crd.kind $crd.metadata.name)) }}
@@ -17,6 +18,7 @@ kind: Service
 metadata:
   name: chancery-linkerd
   namespace: {{ .Release.Namespace | quote }}
+  labels: {{ include "chancery.labels" (list $) }}
 spec:
   clusterIP: None
   selector: {app.kubernetes.io/name: chancery}

@@ -24,7 +24,7 @@ apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
   name: {{ $name }}
-  labels: {chancery.dev/keep: "true"} # deleting a CRD deletes its objects
+  labels: {{ include "chancery.labels" (list $ (dict "chancery.dev/keep" "true")) }} # deleting a CRD deletes its objects
   annotations: {{- include "chancery.keep" . | nindent 4 }}
 spec:
   group: {{ $parts._1 }}

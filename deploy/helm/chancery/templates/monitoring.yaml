@@ -16,7 +16,7 @@ kind: Service
 metadata:
   name: {{ .job }}-metrics
   namespace: {{ .namespace | quote }}
-  labels: {chancery.dev/job: {{ .job }}}
+  labels: {{ include "chancery.labels" (list $ (dict "chancery.dev/job" .job)) }}
 spec:
   clusterIP: None
   publishNotReadyAddresses: true # the metrics of an unready pod say why it is unready
@@ -30,7 +30,7 @@ kind: ServiceMonitor
 metadata:
   name: {{ .job }}
   namespace: {{ $.Release.Namespace | quote }}
-  labels: {{ toJson $labels }}
+  labels: {{ include "chancery.labels" (list $ $labels) }}
 spec:
   jobLabel: chancery.dev/job
   namespaceSelector:
@@ -88,7 +88,7 @@ kind: PrometheusRule
 metadata:
   name: chancery
   namespace: {{ .Release.Namespace | quote }}
-  labels: {{ toJson $labels }}
+  labels: {{ include "chancery.labels" (list $ $labels) }}
 spec:
   groups: {{- toYaml $groups | nindent 2 }}
 {{- end }}
@@ -101,7 +101,7 @@ kind: ConfigMap
 metadata:
   name: chancery-dashboard
   namespace: {{ $dashboard.namespace | default .Release.Namespace | quote }}
-  labels: {{ $dashboard.labels | default (dict "grafana_dashboard" "1") | toJson }}
+  labels: {{ include "chancery.labels" (list $ ($dashboard.labels | default (dict "grafana_dashboard" "1"))) }}
   annotations: {{ $dashboard.annotations | default dict | toJson }}
 data:
   chancery.json: |

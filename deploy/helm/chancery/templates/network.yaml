@@ -6,6 +6,7 @@ kind: NetworkPolicy
 metadata:
   name: chancery
   namespace: {{ .Release.Namespace | quote }}
+  labels: {{ include "chancery.labels" (list $) }}
 spec:
   podSelector:
     matchLabels: {app.kubernetes.io/name: chancery}
@@ -45,6 +46,7 @@ kind: NetworkPolicy
 metadata:
   name: chancery-agent
   namespace: {{ .Values.agent.namespace | quote }}
+  labels: {{ include "chancery.labels" (list $) }}
 spec:
   podSelector:
     matchLabels: {app.kubernetes.io/name: chancery-agent}

@@ -5,6 +5,7 @@ kind: RoleBinding
 metadata:
   name: chancery-agent-scc
   namespace: {{ .Values.agent.namespace | quote }}
+  labels: {{ include "chancery.labels" (list $) }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: "system:openshift:scc:privileged"}
 subjects:
 - kind: ServiceAccount

@@ -91,12 +91,14 @@ kind: ServiceAccount
 metadata:
   name: chancery-prepare
   namespace: {{ .Release.Namespace | quote }}
+  labels: {{ include "chancery.labels" (list $) }}
   annotations: {{ toJson $annotations }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: chancery-prepare
+  labels: {{ include "chancery.labels" (list $) }}
   annotations: {{ toJson $annotations }}
 rules:
 - {apiGroups: [""], resources: [secrets], resourceNames: [chancery-backup-latest], verbs: [get]}
@@ -115,6 +117,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
   name: chancery-prepare
+  labels: {{ include "chancery.labels" (list $) }}
   annotations: {{ toJson $annotations }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: chancery-prepare}
 subjects:
@@ -128,6 +131,7 @@ kind: Role
 metadata:
   name: chancery-prepare
   namespace: {{ quote . }}
+  labels: {{ include "chancery.labels" (list $) }}
   annotations: {{ toJson $annotations }}
 rules:
 {{- if eq . $.Values.stateNamespace }}
@@ -152,6 +156,7 @@ kind: RoleBinding
 metadata:
   name: chancery-prepare
   namespace: {{ quote . }}
+  labels: {{ include "chancery.labels" (list $) }}
   annotations: {{ toJson $annotations }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: chancery-prepare}
 subjects:
@@ -165,7 +170,7 @@ kind: Job
 metadata:
   name: {{ $name }}
   namespace: {{ .Release.Namespace | quote }}
-  labels: {app.kubernetes.io/name: chancery-prepare}
+  labels: {{ include "chancery.labels" (list $ (dict "app.kubernetes.io/name" "chancery-prepare")) }}
   annotations: {{ toJson $job }}
 spec:
   {{- $spec | nindent 2 }}

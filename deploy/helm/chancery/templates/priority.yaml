@@ -14,6 +14,7 @@ kind: ResourceQuota
 metadata:
   name: {{ $name }}-priority
   namespace: {{ first $of | quote }}
+  labels: {{ include "chancery.labels" (list $) }}
 spec:
   scopeSelector:
     matchExpressions:

@@ -3,6 +3,7 @@ kind: ServiceAccount
 metadata:
   name: chancery
   namespace: {{ .Release.Namespace | quote }}
+  labels: {{ include "chancery.labels" (list $) }}
   annotations: {{ toJson .Values.server.serviceAccountAnnotations }}
 automountServiceAccountToken: false
 {{- if include "chancery.servers" . }}
@@ -12,6 +13,7 @@ kind: Role
 metadata:
   name: chancery-server
   namespace: {{ .Values.stateNamespace | quote }}
+  labels: {{ include "chancery.labels" (list $) }}
 rules:
 - {apiGroups: [""], resources: [secrets], resourceNames: [chancery-state, chancery-state-notes], verbs: [get, watch, patch]}
 - apiGroups: [""]
@@ -25,6 +27,7 @@ kind: RoleBinding
 metadata:
   name: chancery-server
   namespace: {{ .Values.stateNamespace | quote }}
+  labels: {{ include "chancery.labels" (list $) }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: chancery-server}
 subjects:
 - kind: ServiceAccount
@@ -44,6 +47,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: chancery-server
+  labels: {{ include "chancery.labels" (list $) }}
 rules:
 - {apiGroups: [""], resources: [pods, serviceaccounts], verbs: [get, list, watch]}
 - {apiGroups: [""], resources: [namespaces, nodes], verbs: [list, watch]}
@@ -152,6 +156,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
   name: chancery-server
+  labels: {{ include "chancery.labels" (list $) }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: chancery-server}
 subjects:
 - kind: ServiceAccount

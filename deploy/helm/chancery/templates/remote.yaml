@@ -19,6 +19,7 @@ kind: Secret
 metadata:
   name: chancery-remote-token
   namespace: {{ .Release.Namespace | quote }}
+  labels: {{ include "chancery.labels" (list $) }}
   annotations: {kubernetes.io/service-account.name: chancery}
 type: kubernetes.io/service-account-token
 {{- end }}

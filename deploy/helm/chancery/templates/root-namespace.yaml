@@ -12,7 +12,7 @@ apiVersion: v1
 kind: Namespace
 metadata:
   name: {{ quote $name }}
-  labels: {chancery.dev/keep: "true"}
+  labels: {{ include "chancery.labels" (list $ (dict "chancery.dev/keep" "true")) }}
   annotations:
     {{- include "chancery.keep" . | nindent 4 }}
     {{- if not $rendered }}

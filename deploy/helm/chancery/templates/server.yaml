@@ -39,6 +39,7 @@ kind: ConfigMap
 metadata:
   name: chancery
   namespace: {{ .Release.Namespace | quote }}
+  labels: {{ include "chancery.labels" (list $) }}
 data:
   server.yaml: |
     {{- $config | nindent 4 }}
@@ -52,7 +53,7 @@ kind: StatefulSet
 metadata:
   name: chancery
   namespace: {{ .Release.Namespace | quote }}
-  labels: {{ include "chancery.labels" (list .Values.server.labels "chancery") }}
+  labels: {{ include "chancery.labels" (list $ .Values.server.labels (dict "app.kubernetes.io/name" "chancery")) }}
 spec:
   replicas: {{ .Values.server.replicas }}
   serviceName: chancery-servers
@@ -148,6 +149,7 @@ kind: Service
 metadata:
   name: chancery
   namespace: {{ .Release.Namespace | quote }}
+  labels: {{ include "chancery.labels" (list $) }}
 spec:
   selector: {app.kubernetes.io/name: chancery}
   ports:
@@ -158,6 +160,7 @@ kind: Service
 metadata:
   name: chancery-servers
   namespace: {{ .Release.Namespace | quote }}
+  labels: {{ include "chancery.labels" (list $) }}
 spec:
   clusterIP: None
   selector: {app.kubernetes.io/name: chancery}
@@ -169,6 +172,7 @@ kind: PodDisruptionBudget
 metadata:
   name: chancery
   namespace: {{ .Release.Namespace | quote }}
+  labels: {{ include "chancery.labels" (list $) }}
 spec:
   maxUnavailable: 1
   selector:

@@ -6,6 +6,7 @@ kind: Role
 metadata:
   name: {{ .name }}
   namespace: {{ quote .namespace }}
+  labels: {{ include "chancery.labels" (list $) }}
 rules:
 - {apiGroups: [{{ quote .group }}], resources: [{{ .resource }}], verbs: [create, get, delete]}
 ---
@@ -14,6 +15,7 @@ kind: RoleBinding
 metadata:
   name: {{ .name }}
   namespace: {{ quote .namespace }}
+  labels: {{ include "chancery.labels" (list $) }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ .name }}}
 subjects:
 - kind: ServiceAccount
@@ -48,7 +50,7 @@ apiVersion: v1
 kind: Namespace
 metadata:
   name: {{ quote . }}
-  labels: {pod-security.kubernetes.io/enforce: restricted, chancery.dev/keep: "true"}
+  labels: {{ include "chancery.labels" (list $ (dict "pod-security.kubernetes.io/enforce" "restricted" "chancery.dev/keep" "true")) }}
   annotations: {{- include "chancery.keep" $ | nindent 4 }}
 {{- end }}
 {{- $rule := dict "name" "chancery-server-keys" "group" "" "resource" "secrets" }}

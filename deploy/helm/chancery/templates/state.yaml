@@ -5,7 +5,7 @@ apiVersion: v1
 kind: Namespace
 metadata:
   name: {{ .Values.stateNamespace | quote }}
-  labels: {pod-security.kubernetes.io/enforce: restricted, chancery.dev/keep: "true"}
+  labels: {{ include "chancery.labels" (list $ (dict "pod-security.kubernetes.io/enforce" "restricted" "chancery.dev/keep" "true")) }}
   annotations:
     argocd.argoproj.io/sync-wave: "-2"
     {{- include "chancery.keep" . | nindent 4 }}
@@ -17,7 +17,7 @@ apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
   name: chancery-keep
-  labels: {chancery.dev/keep: "true"}
+  labels: {{ include "chancery.labels" (list $ (dict "chancery.dev/keep" "true")) }}
   annotations: {{- include "chancery.keep" . | nindent 4 }}
 spec:
   failurePolicy: Ignore # it covers all namespaces, and a fault in it must not keep others from being deleted
@@ -39,7 +39,7 @@ apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
 metadata:
   name: chancery-keep
-  labels: {chancery.dev/keep: "true"}
+  labels: {{ include "chancery.labels" (list $ (dict "chancery.dev/keep" "true")) }}
   annotations: {{- include "chancery.keep" . | nindent 4 }}
 spec:
   policyName: chancery-keep

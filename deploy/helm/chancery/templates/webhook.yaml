@@ -4,6 +4,7 @@ kind: Service
 metadata:
   name: chancery-policy
   namespace: {{ .Release.Namespace | quote }}
+  labels: {{ include "chancery.labels" (list $) }}
 spec:
   selector: {app.kubernetes.io/name: chancery}
   ports:
@@ -13,6 +14,7 @@ apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingWebhookConfiguration
 metadata:
   name: chancery-policy
+  labels: {{ include "chancery.labels" (list $) }}
 webhooks:
 - name: policy.chancery.dev
   admissionReviewVersions: [v1]

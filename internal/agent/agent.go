@@ -45,7 +45,7 @@ type mode interface {
 
 // Serve runs an agent as the main job of this process, until ctx is canceled.
 func Serve(ctx context.Context, s *Settings, logger *slog.Logger) error {
-	boundGarbage(ctx)
+	s.boundGarbage(ctx)
 	return Run(ctx, s, logger)
 }
 

@@ -8,13 +8,21 @@ import (
 	"github.com/chancery-project/chancery/internal/process/memlimit"
 )
 
-// gcPercent is the agent's default GOGC. The agent shares every node's memory with workloads, and allocates so little
-// that collecting twice as often has no measurable cost.
-const gcPercent = 50
+// The default GOGC. An agent shares its host's memory with workloads, and allocates so little that collecting more often
+// costs next to nothing. With 110 proxies, the lower value saves 17 MiB, and adds a quarter to the CPU time of their
+// start.
+const (
+	gcPercent     = 50
+	nodeGCPercent = 25
+)
 
-// boundGarbage applies gcPercent unless GOGC is set, and follows the control group's limit until ctx is canceled.
-func boundGarbage(ctx context.Context) {
-	if os.Getenv("GOGC") == "" {
+// boundGarbage applies that default unless GOGC is set, and follows the control group's limit until ctx is canceled.
+func (s *Settings) boundGarbage(ctx context.Context) {
+	switch {
+	case os.Getenv("GOGC") != "":
+	case s.Node != nil:
+		debug.SetGCPercent(nodeGCPercent)
+	default:
 		debug.SetGCPercent(gcPercent)
 	}
 	go memlimit.Keep(ctx, nil)

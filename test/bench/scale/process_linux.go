@@ -118,13 +118,14 @@ func settle() {
 }
 
 // usage is what a process has used so far, and the memory that it cannot free.
-type usage struct{ cpu, allocated, live float64 }
+type usage struct{ cpu, allocated, live, collections float64 }
 
 func (p *process) usage() usage {
 	u := usage{cpu: must(parts.CPUTime(p.pid)).Seconds()}
 	if p.metrics != "" {
 		page := get(p.metrics + "/metrics")
 		u.allocated = field(page, "go_memstats_alloc_bytes_total ")
+		u.collections = field(page, "go_gc_duration_seconds_count ")
 		u.live = field(page, `chancery_capacity_used{name="memory_bytes"} `)
 	}
 	return u
@@ -159,9 +160,9 @@ func phase(name string, n int, run func()) (cpu map[string]float64, peak map[str
 		if u.live > 0 { // a process without a memory limit does not report it
 			inUse = fmt.Sprintf(" in_use=%.0fMiB", u.live/mib)
 		}
-		fmt.Printf("  %-8s cpu=%.2fs (%.3fms/op) allocated=%.1fkB/op%s anonymous=%dMiB peak=%dMiB\n",
+		fmt.Printf("  %-8s cpu=%.2fs (%.3fms/op) allocated=%.1fkB/op%s anonymous=%dMiB peak=%dMiB collections=%.0f\n",
 			p.name, cpu[p.name], per(cpu[p.name]*1e3), per(u.allocated-b.allocated)/1e3, inUse, p.anonymous(),
-			peak[p.name])
+			peak[p.name], u.collections-b.collections)
 	}
 	hook("after-" + name)
 	return cpu, peak

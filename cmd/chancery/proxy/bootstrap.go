@@ -10,9 +10,11 @@ import (
 	"strconv"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/lib/sys"
+	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/mesh/ads"
 )
 
@@ -55,6 +57,7 @@ func bootstrapCommand(defaultSocket string) *cobra.Command {
 	f.StringVar(&b.ready, "ready", strconv.Itoa(ads.ReadyPort), "[IP:]PORT of /healthz/ready, or off")
 	f.BoolVar(&b.proxy.Federated, "federated", false, "accept clients of federated trust domains; no CRLs are checked")
 	f.BoolVar(&b.proxy.NoAccessLog, "no-access-log", false, "write no access log")
+	b.addAccessLogFlag(f)
 	f.BoolVar(&b.proxy.Metrics, "metrics", false, "serve counters by peer identity at /metrics, on the --ready address")
 	addCertificateFlag(f, &b.certificates)
 	f.BoolVar(&b.proxy.Waypoint, "waypoint", false, "be a waypoint behind ztunnel, without capture")
@@ -64,8 +67,16 @@ func bootstrapCommand(defaultSocket string) *cobra.Command {
 	return cmd
 }
 
+func (b *bootstrapFlags) addAccessLogFlag(f *pflag.FlagSet) {
+	f.StringVar(&b.proxy.AccessLog, "access-log", "",
+		"all (the default), or exceptions for only refusals, failures, plaintext and audits")
+}
+
 func (b *bootstrapFlags) run(stdout, stderr io.Writer) (err error) {
 	p := &b.proxy
+	if err := mesh.CheckAccessLog(p.AccessLog); err != nil {
+		return fmt.Errorf("--access-log %w", err)
+	}
 	p.IPs, err = parseAll("--pod-ip", b.ips, parseIP)
 	if err != nil {
 		return err

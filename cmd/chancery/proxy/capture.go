@@ -62,6 +62,7 @@ func captureCommand(defaultSocket string) *cobra.Command {
 	f.StringVar(&b.out, "bootstrap", "", "also write Envoy's bootstrap to this file, as proxy bootstrap does")
 	f.StringSliceVar(&b.ips, "pod-ip", nil, "the pod's addresses, for --bootstrap")
 	f.BoolVar(&b.proxy.Metrics, "metrics", false, "have the proxy serve /metrics, for --bootstrap")
+	b.addAccessLogFlag(f)
 	addCertificateFlag(f, &b.certificates)
 	f.BoolVar(&b.sharedVolume, "shared-volume", false,
 		"let every container that mounts the volume of --bootstrap replace the HTTPS certificates")

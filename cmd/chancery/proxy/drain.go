@@ -2,19 +2,23 @@ package proxy
 
 import (
 	"context"
+	"fmt"
+	"net"
 	"net/http"
 	"net/netip"
 	"os"
+	"strconv"
 
 	"github.com/spf13/cobra"
 
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/mesh/capture"
 	"github.com/chancery-project/chancery/internal/mesh/inject/drain"
+	"github.com/chancery-project/chancery/internal/mesh/inject/probe"
 )
 
 func drainCommand(defaultSocket string) *cobra.Command {
-	var start bool
+	var start, wait bool
 	var certificates keepers
 	var logs cli.LogFlags
 	p := drain.Proxy{
@@ -25,7 +29,8 @@ func drainCommand(defaultSocket string) *cobra.Command {
 		Use: "drain", Short: "Keep an injected pod's proxy running until its data is delivered", Args: cli.NoArgs,
 		Long: "Keep an injected pod's proxy running until its data is delivered. This runs in an injected sidecar.\n" +
 			"It waits for SIGTERM, and exits once the peers have received all that the application sent.\n" +
-			"At a gateway, it also does the work of `proxy certificates`.",
+			"At a gateway, it also does the work of `proxy certificates`. With $" + probe.AddressEnv + ", it also does\n" +
+			"that of `proxy probes`.",
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
 			p.Logger, err = logs.Logger(cmd.ErrOrStderr())
 			if err != nil {
@@ -34,16 +39,32 @@ func drainCommand(defaultSocket string) *cobra.Command {
 			if start {
 				return p.Start(cmd.Context())
 			}
+			podIP := os.Getenv(probe.AddressEnv)
+			if wait {
+				urls := []string{fmt.Sprintf("http://127.0.0.1:%d/healthz/ready", capture.ReadyPort)}
+				if podIP != "" {
+					urls = append(urls, "http://"+net.JoinHostPort(podIP, strconv.Itoa(probe.Port)))
+				}
+				return p.Wait(cmd.Context(), urls...)
+			}
 			if err := p.Reset(); err != nil {
 				return err
 			}
-			// Envoy has another user, and the volume is private.
-			go certificates.run(context.WithoutCancel(cmd.Context()), 0o644, p.Logger)
-			p.Follow(cmd.Context())
-			return p.Finish(context.WithoutCancel(cmd.Context()))
+			running := context.WithoutCancel(cmd.Context())
+			go certificates.run(running, 0o644, p.Logger) // Envoy has another user, and the volume is private
+			ended := make(chan error, 2)
+			if podIP != "" {
+				go func() { ended <- serveProbes(running, podIP, p.Logger) }()
+			}
+			go func() {
+				p.Follow(cmd.Context())
+				ended <- p.Finish(running)
+			}()
+			return <-ended
 		},
 	}
 	cmd.Flags().BoolVar(&start, "start", false, "only start to drain inbound HTTP connections, as a preStop hook")
+	cmd.Flags().BoolVar(&wait, "wait", false, "only wait for Envoy and the probes' port, as a postStart hook")
 	cmd.Flags().StringVar(&p.Dir, "dir", "/etc/chancery-proxy", "the directory that is shared with the proxy")
 	certificates.addFlags(cmd.Flags(), defaultSocket)
 	logs.Add(cmd)

@@ -1,7 +1,9 @@
 package proxy
 
 import (
+	"context"
 	"fmt"
+	"log/slog"
 	"net"
 	"net/netip"
 	"os"
@@ -23,22 +25,26 @@ func probesCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			pod, err := netip.ParseAddr(podIP)
-			if err != nil {
-				return fmt.Errorf("--pod-ip: %.60q is not an IP address", podIP)
-			}
-			targets, err := probe.Parse(os.Getenv(probe.Env))
-			if err != nil {
-				return err
-			}
-			l, err := net.Listen("tcp", netip.AddrPortFrom(pod, probe.Port).String())
-			if err != nil {
-				return err
-			}
-			return probe.Serve(cmd.Context(), l, pod, targets, logger)
+			return serveProbes(cmd.Context(), podIP, logger)
 		},
 	}
 	cmd.Flags().StringVar(&podIP, "pod-ip", "", "the pod's primary IP address")
 	logs.Add(cmd)
 	return cmd
+}
+
+func serveProbes(ctx context.Context, podIP string, logger *slog.Logger) error {
+	pod, err := netip.ParseAddr(podIP)
+	if err != nil {
+		return fmt.Errorf("--pod-ip: %.60q is not an IP address", podIP)
+	}
+	targets, err := probe.Parse(os.Getenv(probe.Env))
+	if err != nil {
+		return err
+	}
+	l, err := net.Listen("tcp", netip.AddrPortFrom(pod, probe.Port).String())
+	if err != nil {
+		return err
+	}
+	return probe.Serve(ctx, l, pod, targets, logger)
 }

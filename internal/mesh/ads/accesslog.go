@@ -2,7 +2,6 @@ package ads
 
 import (
 	"maps"
-	"sync"
 
 	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
@@ -55,9 +54,6 @@ var (
 		"termination":      "%CONNECTION_TERMINATION_DETAILS%",
 		"failure":          "%UPSTREAM_TRANSPORT_FAILURE_REASON%",
 	}
-	outboundLog = sync.OnceValue(func() []*accesslogv3.AccessLog {
-		return []*accesslogv3.AccessLog{accessLog(nil, outboundFields)}
-	})
 
 	// whileOpen are the kinds of entries for connections and requests that have not ended.
 	whileOpen = []datav3.AccessLogType{connected, tcpPeriodic, httpPeriodic}
@@ -67,6 +63,9 @@ const (
 	connected    = datav3.AccessLogType_TcpUpstreamConnected
 	tcpPeriodic  = datav3.AccessLogType_TcpPeriodic
 	httpPeriodic = datav3.AccessLogType_DownstreamPeriodic
+
+	// egressLogChain names the chains of Kuma's egress. Their calls leave the mesh, so each one is logged.
+	egressLogChain = "mtls-egress"
 
 	// logOpenPercent is the share of an open plaintext connection's periodic entries that are logged. Envoy has one
 	// interval for all logs, which is reportEvery, and cannot count entries.
@@ -118,14 +117,17 @@ func (o *own) logFields(chain string) map[string]string {
 // inboundLogs returns the logs of an inbound chain. Plaintext TCP connections and HTTP requests are also logged while
 // they are open: a connection pool, a gRPC stream or a WebSocket may never end, and must be found before STRICT is
 // switched on.
-func (o *own) inboundLogs(chain string, more ...map[string]string) []*accesslogv3.AccessLog {
+func (o *own) inboundLogs(chain string, http bool, more ...map[string]string) []*accesslogv3.AccessLog {
 	if o.proxy.NoAccessLog {
 		return nil
 	}
-	logs := []*accesslogv3.AccessLog{
-		accessLog(exceptTypes(whileOpen...), append(more, inboundFields, o.logFields(chain))...),
+	ended := exceptTypes(whileOpen...)
+	plain := chain == plainTCPChain || chain == plainHTTPChain || chain == httpsChain
+	if o.proxy.logLevel() == logExceptions && !plain && chain != egressLogChain {
+		ended = allFilters(ended, inboundExceptions(http))
 	}
-	if chain == plainTCPChain || chain == plainHTTPChain || chain == httpsChain {
+	logs := []*accesslogv3.AccessLog{accessLog(ended, append(more, inboundFields, o.logFields(chain))...)}
+	if plain {
 		filter := anyFilter(onlyTypes(connected),
 			allFilters(onlyTypes(tcpPeriodic, httpPeriodic), sample("chancery.log_open", logOpenPercent)))
 		logs = append(logs, accessLog(filter, o.logFields(chain), openFields))
@@ -162,7 +164,7 @@ func refusedCertificate() *logFilter { return satisfies(onMTLSChain + " && " + c
 // policies match it, ISSUER/SUBJECT, or "" without one. Each request goes to one of two logs, because a condition in
 // the format needs CEL, which costs as much as the rest of the line.
 func (o *own) requestLogs(chain string) []*accesslogv3.AccessLog {
-	logs := o.inboundLogs(chain, envoy.DecisionFields(true), map[string]string{"request_principal": ""})
+	logs := o.inboundLogs(chain, true, envoy.DecisionFields(true), map[string]string{"request_principal": ""})
 	if len(logs) == 0 {
 		return nil
 	}

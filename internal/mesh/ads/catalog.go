@@ -60,7 +60,7 @@ func (e *entry) resourcesFor(c mesh.Client, s *style) *resources {
 }
 
 func (s *style) equal(o *style) bool {
-	return s.captured == o.captured && s.noLog == o.noLog && slices.Equal(s.trust.Local, o.trust.Local) &&
+	return s.captured == o.captured && s.log == o.log && slices.Equal(s.trust.Local, o.trust.Local) &&
 		slices.Equal(s.trust.Former, o.trust.Former) && slices.Equal(s.trust.Federated, o.trust.Federated) &&
 		s.trust.mldsa == o.trust.mldsa && s.trust.MLDSARoot == o.trust.MLDSARoot && s.earlier == o.earlier &&
 		s.released == o.released && s.trust.OwnRoot == o.trust.OwnRoot && s.trust.onlyTLS13 == o.trust.onlyTLS13 &&

@@ -77,7 +77,7 @@ func (o *own) unknownCluster() string {
 
 // dispatchListener returns the listener for captured connections. Changes of the mesh affect only its matcher.
 func (o *own) dispatchListener() *listenerv3.Listener {
-	logs := outboundLogs(o.proxy.NoAccessLog)
+	logs := o.proxy.logLevel().outbound()
 	l := &listenerv3.Listener{
 		Name: captureListener, Address: addressOf(netip.AddrPortFrom(loopback, OutboundPort)),
 		TrafficDirection: corev3.TrafficDirection_OUTBOUND,
@@ -130,7 +130,7 @@ func ifAddress(address proto.Message, ranges []netip.Prefix, then, otherwise *on
 // agent knows which addresses are in use. After version 1.36, an Envoy process requests each cluster name only once. So
 // the report of a new connection also makes the agent send a cluster again that it has dropped.
 func (o *own) onDemandChain() *listenerv3.FilterChain {
-	p := tcpProxy("outbound", blockedCluster, onlyIf(outboundLogs(o.proxy.NoAccessLog), allFilters(
+	p := tcpProxy("outbound", blockedCluster, onlyIf(o.proxy.logLevel().outbound(), allFilters(
 		onlyTypes(datav3.AccessLogType_TcpConnectionEnd),
 		// An internal listener has its own log.
 		satisfies(`!has(upstream.address) || !upstream.address.startsWith("envoy://")`))))

@@ -98,7 +98,7 @@ func (o *own) egressChain(b *mesh.Backend, cluster string, report bool) *listene
 		rules = nil
 	}
 	stats := "egress_" + strings.ReplaceAll(b.Name, ".", "_")
-	logs := o.inboundLogs("mtls-egress") // not plaintext
+	logs := o.inboundLogs(egressLogChain, false)
 	var filters []*hcmv3.HttpFilter
 	if b.Protocol == mesh.TCP || b.CloseDenied {
 		chain.Filters = append(chain.Filters,

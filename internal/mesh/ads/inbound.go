@@ -282,7 +282,7 @@ func (o *own) inboundTCP(chain, cluster, scope string) []*listenerv3.Filter {
 	for _, f := range tcpPolicyFilters {
 		filters = append(filters, f.network(scope))
 	}
-	logs := append(o.inboundLogs(chain, envoy.DecisionFields(false)), reportConnections(scope))
+	logs := append(o.inboundLogs(chain, false, envoy.DecisionFields(false)), reportConnections(scope))
 	p := tcpProxy("inbound", cluster, logs)
 	p.AccessLogOptions = &tcpproxyv3.TcpProxy_TcpAccessLogOptions{
 		FlushAccessLogOnConnected: chain == plainTCPChain, AccessLogFlushInterval: durationpb.New(reportEvery),

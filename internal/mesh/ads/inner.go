@@ -52,7 +52,7 @@ func innerListenerOf(p *mesh.Port) (name string) {
 // innerListeners returns every listener that innerListenerOf can name, and the twins.
 func (o *own) innerListeners() (all []*listenerv3.Listener) {
 	add := func(prefix string, p mesh.Port) {
-		l := outboundListener(netip.AddrPort{}, blockedCluster, &p, style{noLog: o.proxy.NoAccessLog})
+		l := outboundListener(netip.AddrPort{}, blockedCluster, &p, style{log: o.proxy.logLevel()})
 		for _, chain := range l.FilterChains {
 			chain.Filters = o.byAddress(chain.Filters)
 		}

@@ -51,7 +51,7 @@ func sample(key string, percent uint32) *logFilter {
 	}}
 }
 
-// flagged selects the entries that have one of Envoy's response flags.
+// flagged selects the entries that have one of these response flags of Envoy's, or without an argument any.
 func flagged(flags ...string) *logFilter {
 	return &logFilter{FilterSpecifier: &accesslogv3.AccessLogFilter_ResponseFlagFilter{
 		ResponseFlagFilter: &accesslogv3.ResponseFlagFilter{Flags: flags},
@@ -69,17 +69,22 @@ func lasted(d time.Duration) *logFilter {
 
 // hasClaim selects the requests whose verified JWT has a claim, or else all others.
 func hasClaim(name string, has bool) *logFilter {
-	key := func(k string) *matcherv3.MetadataMatcher_PathSegment {
-		return &matcherv3.MetadataMatcher_PathSegment{Segment: &matcherv3.MetadataMatcher_PathSegment_Key{Key: k}}
+	return hasMetadata(present(has), !has, envoy.TokenMetadata, "payload", name)
+}
+
+func present(is bool) *matcherv3.ValueMatcher {
+	return &matcherv3.ValueMatcher{MatchPattern: &matcherv3.ValueMatcher_PresentMatch{PresentMatch: is}}
+}
+
+// hasMetadata selects the entries by a value of their dynamic metadata, and with ifMissing also those without it.
+func hasMetadata(value *matcherv3.ValueMatcher, ifMissing bool, namespace string, path ...string) *logFilter {
+	m := &matcherv3.MetadataMatcher{Filter: namespace, Value: value}
+	for _, key := range path {
+		m.Path = append(m.Path,
+			&matcherv3.MetadataMatcher_PathSegment{Segment: &matcherv3.MetadataMatcher_PathSegment_Key{Key: key}})
 	}
 	return &logFilter{FilterSpecifier: &accesslogv3.AccessLogFilter_MetadataFilter{
-		MetadataFilter: &accesslogv3.MetadataFilter{
-			Matcher: &matcherv3.MetadataMatcher{
-				Filter: envoy.TokenMetadata, Path: []*matcherv3.MetadataMatcher_PathSegment{key("payload"), key(name)},
-				Value: &matcherv3.ValueMatcher{MatchPattern: &matcherv3.ValueMatcher_PresentMatch{PresentMatch: has}},
-			},
-			MatchIfKeyNotFound: wrapperspb.Bool(!has),
-		},
+		MetadataFilter: &accesslogv3.MetadataFilter{Matcher: m, MatchIfKeyNotFound: wrapperspb.Bool(ifMissing)},
 	}}
 }
 

@@ -127,10 +127,7 @@ func (o *own) namedListener(p *outsidePort) *listenerv3.Listener {
 		l.FilterChains = append(l.FilterChains, &listenerv3.FilterChain{Name: name, Filters: filters})
 		return useChain(name)
 	}
-	var logs []*accesslogv3.AccessLog
-	if !o.proxy.NoAccessLog {
-		logs = append(logs, accessLog(nil, outboundFields, map[string]string{"host": stateText(hostState)}))
-	}
+	logs := o.proxy.logLevel().outbound(map[string]string{"host": stateText(hostState)})
 	others := p.others
 	if o.proxy.onDemand() {
 		others = "%DYNAMIC_METADATA(" + clusterMetadata + ":" + othersKey + ")%"

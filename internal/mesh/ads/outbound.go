@@ -25,7 +25,7 @@ type style struct {
 	captured bool // each address has a listener
 	earlier  bool // those listeners are from an agent before 0.4.0
 	released bool // or from one up to 0.4.0
-	noLog    bool
+	log      logLevel
 	explicit bool // the proxy has no capture
 }
 
@@ -133,13 +133,6 @@ var announceHTTP = sync.OnceValue(func() *hcmv3.HttpFilter {
 	}})
 })
 
-func outboundLogs(off bool) []*accesslogv3.AccessLog {
-	if off {
-		return nil
-	}
-	return outboundLog()
-}
-
 // webPorts are customary for HTTP or HTTPS, and for no protocol in which the server speaks first. There, the proxy
 // waits for the client: pools open connections before they need them, and those that were taken for TCP fail.
 var webPorts = []uint16{80, 443, 3000, 5000, 8000, 8008, 8080, 8081, 8443, 8888, 9080, 9090}
@@ -164,7 +157,7 @@ func outboundListener(address netip.AddrPort, cluster string, p *mesh.Port, s st
 		Name: "outbound|" + address.String(), Address: addressOf(address), StatPrefix: "outbound",
 		TrafficDirection: corev3.TrafficDirection_OUTBOUND,
 	}
-	logs := outboundLogs(s.noLog)
+	logs := s.log.outbound()
 	http := func(filters ...*hcmv3.HttpFilter) *listenerv3.FilterChain {
 		m := httpProxy("outbound", cluster, logs, filters...)
 		if p.RewriteHost {

@@ -149,7 +149,7 @@ func (o *own) resources() *resources {
 			p = portOf(d.For(o.client), out.Port)
 		}
 		cluster := clusterName(out.Destination, out.Port)
-		r.addReachable(outboundListener(out.Listen, cluster, p, style{noLog: o.proxy.NoAccessLog}))
+		r.addReachable(outboundListener(out.Listen, cluster, p, style{log: o.proxy.logLevel()}))
 	}
 	o.addExternal(r)
 	if o.proxy.Waypoint {
@@ -193,7 +193,7 @@ func (o *own) applicationCluster() *clusterv3.Cluster {
 // capturedOutbound returns the listener that hands each connection to the listener of its original address, and
 // handles those that have none. It is for a proxy that gets the whole mesh.
 func (o *own) capturedOutbound() *listenerv3.Listener {
-	logs := outboundLogs(o.proxy.NoAccessLog)
+	logs := o.proxy.logLevel().outbound()
 	unknown := o.unknownCluster()
 	loop := tcpChain(blockedCluster, logs)
 	loop.FilterChainMatch = &listenerv3.FilterChainMatch{DestinationPort: wrapperspb.UInt32(OutboundPort)}

@@ -47,6 +47,8 @@ type Proxy struct {
 	Federated bool `json:"federated,omitempty"`
 	// NoAccessLog turns access logs off.
 	NoAccessLog bool `json:"noAccessLog,omitempty"`
+	// AccessLog may be mesh.LogExceptions. Agents up to 0.6.0 ignore it, and so log everything.
+	AccessLog string `json:"accessLog,omitempty"`
 	// OnDemand is set by Bootstrap, whose Envoy has internal listeners. With capture, such a proxy gets a destination
 	// when it dials it. One with an older bootstrap gets the whole mesh.
 	OnDemand bool `json:"onDemand,omitempty"`

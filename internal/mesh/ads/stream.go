@@ -370,7 +370,7 @@ func (s *stream) read() (u feed.Update[*entry], changed inputs) {
 	trust := is.trust
 	client.Cluster = o.client.Cluster
 	client.Waypoint = o.proxy.waypointName(policies)
-	next := &style{trust: *trust, captured: o.proxy.captured() && !o.proxy.onDemand(), noLog: o.proxy.NoAccessLog}
+	next := &style{trust: *trust, captured: o.proxy.captured() && !o.proxy.onDemand(), log: o.proxy.logLevel()}
 	next.trust.mldsa = o.mldsa
 	client.WholeMesh = next.captured
 	next.trust.family = familyOf(o.proxy.IPs...)

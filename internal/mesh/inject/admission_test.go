@@ -27,7 +27,7 @@ func TestReinvocationKeepsChangesButNotTheGuards(t *testing.T) {
 	data, _ := admit(probedPod)
 	original, _ := decode(data)
 	want := original.DeepCopy()
-	for i := range 4 {
+	for i := range 3 {
 		c := &want.Spec.InitContainers[i]
 		c.Image = "mirror/" + c.Image
 		c.ImagePullPolicy = corev1.PullAlways
@@ -37,7 +37,7 @@ func TestReinvocationKeepsChangesButNotTheGuards(t *testing.T) {
 		c.SecurityContext.SELinuxOptions = &corev1.SELinuxOptions{Level: "s0:c1,c2"}
 	}
 	changed := want.DeepCopy()
-	for i := range 4 {
+	for i := range 3 {
 		c := &changed.Spec.InitContainers[i]
 		c.Command = []string{"true"}
 		c.Args = nil
@@ -94,7 +94,7 @@ func TestResources(t *testing.T) {
 				got = append(got, summary(container))
 			}
 		}
-		if !slices.Equal(got, []string{c.helper, c.proxy, c.proxy, c.helper}) {
+		if !slices.Equal(got, []string{c.proxy, c.proxy, c.helper}) {
 			t.Errorf("%+v: got %q", c, got)
 		}
 	}

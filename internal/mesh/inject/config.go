@@ -11,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/resource"
 
+	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/mesh/capture"
 )
 
@@ -32,17 +33,21 @@ type Config struct {
 	Capture string `json:"capture,omitempty"`
 	// Requests are the proxy's resource requests, such as cpu: 50m.
 	Requests map[string]string `json:"requests,omitempty"`
-	// Limits are the resource limits of each injected container. The small sidecars get at most 128Mi.
+	// Limits are the resource limits of each injected container. The small sidecar gets at most 128Mi.
 	Limits map[string]string `json:"limits,omitempty"`
 	// Metrics makes each proxy serve counters by peer identity, unless its pod opts out
 	// (docs/reference/proxy-metrics.md).
 	Metrics bool `json:"metrics,omitempty"`
+	// AccessLog is the least that each proxy logs: all (the default), or exceptions for only refusals, failures,
+	// plaintext and audits (docs/reference/proxy.md#access-logs).
+	AccessLog string `json:"accessLog,omitempty"`
 }
 
 // Injector is the webhook's HTTP handler.
 type Injector struct {
 	image, proxyImage string
 	capture           string
+	accessLog         string
 	metrics           bool
 	reader            *constraintReader // optional
 	pullPolicy        corev1.PullPolicy
@@ -55,7 +60,10 @@ func New(c Config) (*Injector, error) {
 	in := &Injector{
 		image: c.Image, proxyImage: cmp.Or(c.ProxyImage, DefaultProxyImage),
 		pullPolicy: cmp.Or(corev1.PullPolicy(c.ImagePullPolicy), corev1.PullIfNotPresent),
-		capture:    cmp.Or(c.Capture, capture.ByPod), metrics: c.Metrics,
+		capture:    cmp.Or(c.Capture, capture.ByPod), metrics: c.Metrics, accessLog: c.AccessLog,
+	}
+	if err := mesh.CheckAccessLog(c.AccessLog); err != nil {
+		return nil, fmt.Errorf("accessLog %w", err)
 	}
 	if in.capture != capture.ByNode && in.capture != capture.ByPod {
 		return nil, fmt.Errorf("capture is %.40q; use %s or %s", c.Capture, capture.ByNode, capture.ByPod)

@@ -2,15 +2,14 @@ package inject
 
 import (
 	"cmp"
-	"encoding/json"
 	"fmt"
 	"strconv"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/apimachinery/pkg/api/resource"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
+	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/mesh/capture"
 	"github.com/chancery-project/chancery/internal/mesh/inject/drain"
 	"github.com/chancery-project/chancery/internal/mesh/inject/probe"
@@ -18,7 +17,7 @@ import (
 
 // Names of what is injected.
 const (
-	probesContainer = "chancery-probes"
+	probesContainer = "chancery-probes" // only in pods from releases up to 0.6.0, and their copies
 	initContainer   = "chancery-init"
 	proxyContainer  = "chancery-proxy"
 	drainContainer  = "chancery-drain"
@@ -34,8 +33,11 @@ const (
 	helperUID = 65532
 )
 
-// metricsAnnotation overrides Config.Metrics for a pod.
-const metricsAnnotation = annotationPrefix + "metrics"
+// Annotations that override Config.Metrics for a pod, and widen Config.AccessLog.
+const (
+	metricsAnnotation   = annotationPrefix + "metrics"
+	accessLogAnnotation = annotationPrefix + "access-log"
+)
 
 var volumes = []corev1.Volume{
 	{Name: socketVolume, VolumeSource: corev1.VolumeSource{
@@ -56,11 +58,17 @@ func isHelper(c *corev1.Container) bool { return c.Name == probesContainer || c.
 // containers returns the init containers that precede the pod's own, which therefore can use the mesh.
 func (in *Injector) containers(pod *corev1.Pod, targets probe.Targets) ([]corev1.Container, error) {
 	setup, err := in.setup(pod.Annotations, len(targets) > 0)
-	if err != nil || len(targets) == 0 {
-		return []corev1.Container{setup, in.proxy(), in.drain()}, err
+	proxy := in.proxy()
+	// The next container waits for the hook of chancery-drain, which costs the kubelet a second less than a startup
+	// probe. This probe only keeps the pod unready until a restarted Envoy has its configuration.
+	proxy.ReadinessProbe = &corev1.Probe{
+		ProbeHandler: envoyReady, InitialDelaySeconds: 2, PeriodSeconds: 10, TimeoutSeconds: 3, FailureThreshold: 6,
 	}
-	probes, err := in.probes(targets)
-	return []corev1.Container{probes, setup, in.proxy(), in.drain()}, err
+	return []corev1.Container{setup, proxy, in.afterProxy(targets)}, err
+}
+
+var envoyReady = corev1.ProbeHandler{
+	HTTPGet: &corev1.HTTPGetAction{Path: "/healthz/ready", Port: intstr.FromInt32(capture.ReadyPort)},
 }
 
 func (in *Injector) container(name string, uid int64) corev1.Container {
@@ -74,16 +82,6 @@ func (in *Injector) container(name string, uid int64) corev1.Container {
 			SeccompProfile: &corev1.SeccompProfile{Type: corev1.SeccompProfileTypeRuntimeDefault},
 		},
 	}
-}
-
-// helper returns a small sidecar. Its limit counts against quotas, so it is lower than the proxy's.
-func (in *Injector) helper(name string) corev1.Container {
-	c := in.container(name, helperUID)
-	c.RestartPolicy = new(corev1.ContainerRestartPolicyAlways)
-	lower(c.Resources.Requests, corev1.ResourceCPU, resource.MustParse("5m"))
-	lower(c.Resources.Requests, corev1.ResourceMemory, resource.MustParse("16Mi"))
-	lower(c.Resources.Limits, corev1.ResourceMemory, resource.MustParse("128Mi"))
-	return c
 }
 
 func fromField(name, path string) corev1.EnvVar {
@@ -113,6 +111,13 @@ func (in *Injector) setup(annotations map[string]string, hasProbes bool) (corev1
 	}
 	if metrics {
 		c.Args = append(c.Args, "--metrics")
+	}
+	log := cmp.Or(annotations[accessLogAnnotation], in.accessLog)
+	if err := mesh.CheckAccessLog(log); err != nil {
+		return c, fmt.Errorf("annotation %s %w", accessLogAnnotation, err)
+	}
+	if log == mesh.LogExceptions && in.accessLog == mesh.LogExceptions {
+		c.Args = append(c.Args, "--access-log="+log)
 	}
 	for _, key := range []string{excludeInboundPorts, excludeOutboundPorts, excludeOutboundNetworks} {
 		list := annotations[key]
@@ -149,23 +154,5 @@ func (in *Injector) proxy() corev1.Container {
 		{Name: socketVolume, MountPath: socketDir, ReadOnly: true},
 		{Name: bootstrapVolume, MountPath: bootstrapDir, ReadOnly: true},
 	}
-	c.StartupProbe = &corev1.Probe{ // the next container waits for it
-		PeriodSeconds: 1, TimeoutSeconds: 3, FailureThreshold: 600,
-		ProbeHandler: corev1.ProbeHandler{
-			HTTPGet: &corev1.HTTPGetAction{Path: "/healthz/ready", Port: intstr.FromInt32(capture.ReadyPort)},
-		},
-	}
 	return c
-}
-
-func (in *Injector) probes(targets probe.Targets) (corev1.Container, error) {
-	c := in.helper(probesContainer)
-	data, err := json.Marshal(targets)
-	c.Args = []string{"proxy", "probes", "--pod-ip=$(POD_IP)"}
-	c.Env = []corev1.EnvVar{
-		{Name: probe.Env, Value: strings.ReplaceAll(string(data), "$", `\u0024`)}, // the kubelet expands $(NAME)
-		fromField("POD_IP", "status.podIP"),
-		{Name: "GOMAXPROCS", Value: "1"},
-	}
-	return c, err
 }

@@ -12,6 +12,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/chancery-project/chancery/internal/mesh"
 )
 
 // Path is the URL path that the API server calls.
@@ -58,6 +60,9 @@ func (in *Injector) review(
 		return nil, nil, nil
 	}
 	warned = append(warnings(&pod), sandboxWarnings(&pod.Spec)...)
+	if pod.Annotations[accessLogAnnotation] == mesh.LogExceptions && in.accessLog != mesh.LogExceptions {
+		warned = append(warned, "annotation "+accessLogAnnotation+" has no effect, because the mesh requires the full log")
+	}
 	ops, err := in.patch(&pod, func() *constraints {
 		c, err := in.reader.read(ctx, r.Namespace)
 		if err != nil { // the API server still enforces them

@@ -94,9 +94,7 @@ func mountCertificates(secrets []string, containers []corev1.Container) (all []c
 			if c.Name == initContainer || c.Name == drainContainer {
 				c.Args = append(c.Args, "--https-cert-dir="+dir)
 			}
-			if c.Name != probesContainer {
-				c.VolumeMounts = append(c.VolumeMounts, corev1.VolumeMount{Name: name, MountPath: dir, ReadOnly: true})
-			}
+			c.VolumeMounts = append(c.VolumeMounts, corev1.VolumeMount{Name: name, MountPath: dir, ReadOnly: true})
 		}
 	}
 	return all

@@ -72,7 +72,7 @@ spec:
 func TestInjection(t *testing.T) {
 	data, _ := admit(probedPod)
 	pod, names := decode(data)
-	if !slices.Equal(names, []string{probesContainer, initContainer, proxyContainer, drainContainer, "logs"}) ||
+	if !slices.Equal(names, []string{initContainer, proxyContainer, drainContainer, "logs"}) ||
 		pod.Labels[mesh.ProxyLabel] != mesh.ProxyLabelValue || pod.Labels["app"] != "web" ||
 		len(pod.Spec.Volumes) != 3 || len(pod.Spec.ImagePullSecrets) != 2 {
 		t.Fatal(data)
@@ -85,14 +85,14 @@ func TestInjection(t *testing.T) {
 			t.Errorf("the pod lacks %s: %s", text, data)
 		}
 	}
-	env := pod.Spec.InitContainers[0].Env[0].Value
+	env := pod.Spec.InitContainers[2].Env[2].Value
 	web := pod.Spec.Containers[0]
 	targets := must(probe.Parse(env))
 	if len(targets) != 4 || strings.Contains(env, "$") || web.LivenessProbe.GRPC != nil {
 		t.Fatal(data)
 	}
 	for get, want := range map[*corev1.HTTPGetAction]probe.Target{
-		pod.Spec.InitContainers[4].StartupProbe.HTTPGet: {Protocol: "tcp", Port: 70},
+		pod.Spec.InitContainers[3].StartupProbe.HTTPGet: {Protocol: "tcp", Port: 70},
 
 		web.StartupProbe.HTTPGet:  {Protocol: "https", Port: 80, Path: "/up?$(X)", Header: http.Header{"Host": {"a"}}},
 		web.LivenessProbe.HTTPGet: {Protocol: "grpc", Port: 90, Service: "web"},
@@ -125,8 +125,8 @@ func TestReinvocationAfterAnotherWebhook(t *testing.T) {
 	pod.Spec.InitContainers = append(other.Spec.Containers, pod.Spec.InitContainers...)
 	data, _ = admit(string(must(json.Marshal(pod))))
 	pod, names = decode(data)
-	if !slices.Equal(names, []string{probesContainer, initContainer, proxyContainer, drainContainer, "vault"}) ||
-		pod.Spec.InitContainers[4].LivenessProbe.HTTPGet == nil {
+	if !slices.Equal(names, []string{initContainer, proxyContainer, drainContainer, "vault"}) ||
+		pod.Spec.InitContainers[3].LivenessProbe.HTTPGet == nil {
 		t.Error(data)
 	}
 }
@@ -151,6 +151,7 @@ func TestRejectedPods(t *testing.T) {
 		"spec: {containers: [{name: a, ports: [{containerPort: 15001}]}]}":     "a uses port 15001",
 		"spec: {containers: [{livenessProbe: {httpGet: {port: 15020}}}]}":      "restore the original probe",
 		"spec: {initContainers: [{name: istio-proxy}]}":                        "another mesh's proxy",
+		"metadata: {annotations: {chancery.dev/access-log: none}}":             "use all or exceptions",
 		"spec: {os: {name: windows}}":                                          "needs Linux",
 		"spec: 1":                                                              "decoding the pod",
 	} {
@@ -187,6 +188,7 @@ func TestBadConfig(t *testing.T) {
 		"{}":                                                 "image is missing",
 		"{image: a, imagePullPolicy: never}":                 "imagePullPolicy",
 		"{image: a, capture: cni}":                           "use node or pod",
+		"{image: a, accessLog: errors}":                      "accessLog is",
 		"{image: a, requests: {cpu: lots}}":                  "requests.cpu",
 		"{image: a, limits: {ram: 1Gi}}":                     "unknown resource",
 		"{image: a, limits: {cpu: 1m}, requests: {cpu: 2m}}": "limits.cpu is less than requests.cpu",
@@ -208,5 +210,33 @@ func TestProbedPortsThatBypassTheProxyAreLabeled(t *testing.T) {
 		if got := pod.Labels["chancery.dev/direct-probes"]; got != want || len(warnings(&pod)) > 0 {
 			t.Errorf("excluding %s: got %q and the warnings %q, want %q", excluded, got, warnings(&pod), want)
 		}
+	}
+}
+
+func TestAPodCannotLogLessThanTheMesh(t *testing.T) {
+	for c, smaller := range map[[2]string]bool{
+		{"", ""}: false, {"", "exceptions"}: false, {"all", "exceptions"}: false,
+		{"exceptions", ""}: true, {"exceptions", "exceptions"}: true, {"exceptions", "all"}: false,
+	} {
+		setup := must(must(New(Config{Image: "a", AccessLog: c[0]})).setup(map[string]string{accessLogAnnotation: c[1]}, false))
+		if slices.Contains(setup.Args, "--access-log=exceptions") != smaller {
+			t.Errorf("mesh and pod %q: %q", c, setup.Args)
+		}
+	}
+}
+
+func TestACopyOfAReleasedPodKeepsItsProbes(t *testing.T) {
+	data, rejection := admit(`
+spec:
+  initContainers:
+  - {name: chancery-probes, env: [{name: CHANCERY_PROBES, value: '{"/A": {"protocol": "tcp", "port": 70}}'}]}
+  - {name: chancery-init}
+  - {name: chancery-proxy}
+  - {name: chancery-drain}
+  containers: [{name: a, livenessProbe: {httpGet: {port: 15020, path: /A}}}]
+metadata: {}`)
+	pod, names := decode(data)
+	if rejection != "" || len(names) != 3 || must(probe.Parse(pod.Spec.InitContainers[2].Env[2].Value))["/A"].Port != 70 {
+		t.Error(rejection, data)
 	}
 }

@@ -17,7 +17,7 @@ const maxWarnings = 5
 
 // knownAnnotations are all that a pod can have. Injection checks the values of its own.
 var knownAnnotations = slices.AppendSeq([]string{
-	excludeInboundPorts, excludeOutboundPorts, excludeOutboundNetworks, metricsAnnotation,
+	excludeInboundPorts, excludeOutboundPorts, excludeOutboundNetworks, metricsAnnotation, accessLogAnnotation,
 	cpuRequest, cpuLimit, memoryRequest, memoryLimit, gateway.SecretsAnnotation, egressSecrets,
 }, maps.Keys(choice.Checks))
 

@@ -13,7 +13,8 @@ func (in *Injector) WaypointPod(account string) corev1.PodSpec {
 	setup.VolumeMounts = []corev1.VolumeMount{{Name: bootstrapVolume, MountPath: bootstrapDir}}
 	proxy := in.proxy()
 	proxy.RestartPolicy = nil
-	proxy.ReadinessProbe = &corev1.Probe{ProbeHandler: proxy.StartupProbe.ProbeHandler}
+	proxy.StartupProbe = &corev1.Probe{ProbeHandler: envoyReady, PeriodSeconds: 1, TimeoutSeconds: 3, FailureThreshold: 600}
+	proxy.ReadinessProbe = &corev1.Probe{ProbeHandler: envoyReady}
 	proxy.Lifecycle = &corev1.Lifecycle{PreStop: &corev1.LifecycleHandler{Sleep: &corev1.SleepAction{Seconds: waypointGrace}}}
 	return corev1.PodSpec{
 		ServiceAccountName: account, AutomountServiceAccountToken: new(false), Volumes: volumes,

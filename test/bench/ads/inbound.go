@@ -100,18 +100,19 @@ func measureInbound(ctx context.Context, parent string) {
 			}))
 			return in
 		}
-		generated := func(name string, metrics bool) *inbound {
+		generated := func(name string, metrics bool, log string) *inbound {
 			in := ads.Inbound{Listen: freeAddress(), Port: app, Protocol: mesh.HTTP}
-			proxy := ads.Proxy{Inbound: []ads.Inbound{in}, Ready: freeAddress(), Metrics: metrics}
+			proxy := ads.Proxy{Inbound: []ads.Inbound{in}, Ready: freeAddress(), Metrics: metrics, AccessLog: log}
 			return start(name, in.Listen, parts.Must(proxy.Bootstrap(socket, freeAddress())))
 		}
 		address := freeAddress()
 		all := []*inbound{
 			start("minimal Envoy", address, fmt.Appendf(nil, minimalEnvoy, address.Port(), app, dir)),
-			generated("with the default log (target 1.3 x)", false),
+			generated("with the default log (target 1.3 x)", false, mesh.LogAll),
+			generated("with the log of exceptions (target 1.15 x)", false, mesh.LogExceptions),
 		}
 		if tool == "envoy" { // the oldest has no metrics
-			all = append(all, generated("with the log and metrics", true))
+			all = append(all, generated("with the log and metrics", true, mesh.LogAll))
 		}
 		compare(tool+": inbound CPU for a request", all, (*inbound).requestCost)
 		compare(tool+": inbound CPU for a new connection with one request", all, (*inbound).connectionCost)

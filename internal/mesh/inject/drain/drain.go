@@ -41,6 +41,10 @@ const (
 func EnvoyArgs(dir string) []string {
 	const types = "type.googleapis.com/envoy."
 	return []string{"--drain-strategy", "immediate", "--config-yaml", `{overload_manager: {resource_monitors: [` +
+		// Envoy warns unless it has this limit, which is too high to apply.
+		`{name: envoy.resource_monitors.global_downstream_max_connections, typed_config: {"@type": ` + types +
+		`extensions.resource_monitors.downstream_connections.v3.DownstreamConnectionsConfig, ` +
+		`max_active_downstream_connections: 2147483647}}, ` +
 		`{name: draining, typed_config: {"@type": ` + types +
 		`extensions.resource_monitors.injected_resource.v3.InjectedResourceConfig, ` +
 		`filename: "` + dir + "/" + pressureFile + `"}}], ` +
@@ -64,11 +68,14 @@ type Proxy struct {
 // Start makes the proxy close each inbound HTTP connection after its next response, or when it is idle, so that clients
 // move to other pods. New connections are still served, and outbound traffic is not affected.
 func (p *Proxy) Start(ctx context.Context) error {
+	if p.gaveUp() {
+		return nil
+	}
 	_, err := p.admin(ctx, http.MethodPost, "/drain_listeners?inboundonly&graceful&skip_exit")
 	return errors.Join(err, p.setPressure("1"))
 }
 
-// Reset undoes what Start left in Dir, which survives when the kubelet restarts all of a pod's containers.
+// Reset undoes what Start or Wait left in Dir, which survives when the kubelet restarts all of a pod's containers.
 func (p *Proxy) Reset() error { return p.setPressure("0") }
 
 func (p *Proxy) setPressure(value string) error {
@@ -82,6 +89,10 @@ func (p *Proxy) setPressure(value string) error {
 // Finish makes the proxy refuse new inbound connections, and waits until the peers have received all that the
 // application has sent, or are gone. It has no timeout, because the kubelet enforces the pod's grace period.
 func (p *Proxy) Finish(ctx context.Context) error {
+	if p.gaveUp() {
+		return nil
+	}
+	defer p.admin(ctx, http.MethodPost, "/logging?level=error") // Envoy warns of its own exit, once for each stream
 	if err := p.refuse(ctx); err != nil {
 		p.Logger.Warn("cannot close the proxy's listeners", "error", err)
 	}

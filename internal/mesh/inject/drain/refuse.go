@@ -3,8 +3,6 @@ package drain
 import (
 	"context"
 	"net/http"
-	"os"
-	"path/filepath"
 	"slices"
 	"time"
 
@@ -33,10 +31,7 @@ func (p *Proxy) Follow(ctx context.Context) {
 	<-ctx.Done()
 }
 
-func (p *Proxy) started() bool {
-	pressure, _ := os.ReadFile(filepath.Join(p.Dir, pressureFile))
-	return string(pressure) == "1"
-}
+func (p *Proxy) started() bool { return p.pressure() == "1" }
 
 // applicationListens is also true if the sockets cannot be read.
 func (p *Proxy) applicationListens() bool {

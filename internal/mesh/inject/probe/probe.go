@@ -31,8 +31,11 @@ import (
 // Port is where the kubelet calls.
 const Port = 15020
 
-// Env is the environment variable that holds the Targets as JSON.
-const Env = "CHANCERY_PROBES"
+// The environment variables that hold the Targets as JSON, and the pod's primary address.
+const (
+	Env        = "CHANCERY_PROBES"
+	AddressEnv = "CHANCERY_POD_IP"
+)
 
 // Targets are the original probes by URL path. Paths are random, so that only readers of the pod can trigger them.
 type Targets map[string]Target

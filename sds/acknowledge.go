@@ -57,6 +57,9 @@ func (a *acknowledgments) attach(response any, v *View) error {
 		return nil
 	}
 	d := &delivery.DeliveryDetails{Receipt: rand.Text()}
+	if a.sub.peer.Volume {
+		d.PodUid = a.sub.peer.PodUID
+	}
 	if own := v.Own(); own != nil {
 		d.LocalDomains = []string{own.Domain().String()}
 		d.RootCrls = own.FileCRLs().RootCRLs()

@@ -265,6 +265,9 @@ func (s *Server) attest(ctx context.Context) (Peer, Source, error) {
 	s.logger(p).Warn("caller refused", "uid", p.UID, "gid", p.GID, "pid", p.PID, "reason", r.Reason,
 		"error", err.Error())
 	denial := s.denied(r.Reason)
+	if p.Volume { // the driver puts the details into the pod's Events
+		denial = status.Error(codes.PermissionDenied, err.Error())
+	}
 	if r.Temporary {
 		denial = status.Error(codes.Unavailable, status.Convert(denial).Message())
 	}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net"
 	"path/filepath"
-	"sync/atomic"
 	"time"
 
 	"github.com/go-jose/go-jose/v4"
@@ -103,36 +102,23 @@ func notReady(err error) error {
 }
 
 // nodeHost implements broker.Host for the pods of a node.
-type nodeHost struct {
-	node *node
-	uid  atomic.Pointer[string] // of the agent's pod, once it is known
-}
+type nodeHost struct{ node *node }
 
 func (h *nodeHost) Own() *trust.Identity {
-	if h.uid.Load() == nil {
-		uid, err := h.ownPodUID()
-		if err != nil { // the agent cannot authenticate either, which it reports
-			return nil
-		}
-		h.uid.Store(&uid)
-	}
-	if k := h.node.managerOf(sds.Peer{PodUID: *h.uid.Load()}); k != nil {
-		id, _ := k.Current()
-		return id
+	if k := h.node.managerOf(sds.Peer{PodUID: h.node.ownPodUID()}); k != nil {
+		return k.identity()
 	}
 	return nil
 }
 
-// ownPodUID reads the agent's own token, which a server has to verify before it lists any pod.
-func (h *nodeHost) ownPodUID() (string, error) {
-	raw, err := h.node.config.Client.Token(context.Background())
-	if err != nil {
-		return "", err
+// ownPodUID reads the agent's own token, which a server has to verify before it lists any pod. If that fails, it
+// returns "". The agent then cannot authenticate either, which it reports.
+func (n *node) ownPodUID() string {
+	if uid := n.ownUID.Load(); uid != nil {
+		return *uid
 	}
+	raw, _ := n.config.Client.Token(context.Background())
 	token, err := jwt.ParseSigned(raw, []jose.SignatureAlgorithm{jose.RS256, jose.ES256, jose.ES384, jose.ES512})
-	if err != nil {
-		return "", err
-	}
 	var claims struct {
 		Kubernetes struct {
 			Pod struct {
@@ -140,8 +126,10 @@ func (h *nodeHost) ownPodUID() (string, error) {
 			} `json:"pod"`
 		} `json:"kubernetes.io"`
 	}
-	err = token.UnsafeClaimsWithoutVerification(&claims)
-	return claims.Kubernetes.Pod.UID, err
+	if err == nil && token.UnsafeClaimsWithoutVerification(&claims) == nil {
+		n.ownUID.Store(&claims.Kubernetes.Pod.UID)
+	}
+	return claims.Kubernetes.Pod.UID
 }
 
 func (p *pod) brokered() *broker.Workload {

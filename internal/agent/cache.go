@@ -88,7 +88,8 @@ func openCache(s *Settings, source cacheSource, logger *slog.Logger) (_ *svidCac
 	if s.Cache != nil {
 		path = s.Cache.File
 		what = "the SVID cache"
-		if c.sealer, err = cacheSealer(s.Cache); err != nil {
+		c.sealer, err = cacheSealer(s.Cache)
+		if err != nil {
 			return nil, fmt.Errorf("cache.keyFile: %w", err)
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -16,6 +17,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/csr/client"
+	"github.com/chancery-project/chancery/internal/agent/attest"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/socket"
 )
@@ -26,6 +28,7 @@ const (
 
 	reasonUnknownPod = "pod_not_on_node"
 	reasonNoPodList  = "pod_list_unavailable"
+	reasonNotIssued  = "svid_not_issued"
 )
 
 // node serves every pod of a node over one Sync stream.
@@ -40,6 +43,8 @@ type node struct {
 	following bool            // the list is from the stream that is open, so a new pod would arrive; guarded by mu
 
 	named map[[2]string]*pod // pods by namespace and name; nil until a broker asks after a change; guarded by mu
+
+	ownUID atomic.Pointer[string] // of the agent's pod, once it is known
 }
 
 func newNode(s *Settings, c IdentityConfig, reg prometheus.Registerer) (_ *node, err error) {
@@ -49,6 +54,9 @@ func newNode(s *Settings, c IdentityConfig, reg prometheus.Registerer) (_ *node,
 			Name: "chancery_agent_pod_ready_seconds",
 			Help: "Seconds from learning of a pod to receiving its first SVID (node mode).",
 		}),
+	}
+	n.conns.InOwnPod = func(p sds.Peer) bool {
+		return p.PodUID != "" && p.PodUID == n.ownPodUID() || attest.IsSibling(p)
 	}
 	n.policies, err = newNodePolicies(n, s.rulesConfig(c, reg))
 	if err != nil {
@@ -222,6 +230,10 @@ func (n *node) attest(ctx context.Context, peer sds.Peer) (sds.Source, error) {
 	p, err := n.podOf(ctx, peer)
 	if err != nil {
 		return nil, err
+	}
+	// Other callers wait for the first SVID. A pod whose volume does so has no log, so its Events must say why.
+	if why, _ := p.lastError.Load().(string); peer.Volume && why != "" && p.identity() == nil {
+		return nil, &sds.Refused{Reason: reasonNotIssued, Err: errors.New(why), Temporary: true}
 	}
 	return p.source, nil
 }

@@ -193,6 +193,7 @@ func TestNode(t *testing.T) {
 		}
 	}
 
+	s.checkVolumes(agent, web1, db)
 	s.checkADS(web1, remote)
 	token := s.checkJWT(web1, web2, db)
 

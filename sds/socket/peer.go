@@ -41,6 +41,10 @@ type Peer struct {
 	// For names the workload that the process acts for as a broker. It is empty if the process acts for itself.
 	For string
 
+	// Volume is set if the process is the CSI driver, and writes the files of a volume. PodUID is then the volume's
+	// pod, and Start is unique to the connection.
+	Volume bool
+
 	executable sys.FileID // see SameExecutable
 	unverified bool       // the kernel supports pidfds and gave none, so PID may already belong to another process
 }
@@ -72,6 +76,7 @@ func (cr Credentials) ServerHandshake(c net.Conn) (net.Conn, credentials.AuthInf
 	}
 	if cr.Pods != nil {
 		p.PodUID, p.PodError = cr.Pods.Of(p)
+		cr.Pods.attributeVolume(&p, c.RemoteAddr())
 	}
 	conn := &peerConn{Conn: c, peer: p}
 	if p.PodUID != "" { // pods choose their own UIDs, so they are limited by pod
@@ -173,9 +178,11 @@ func peerOfConn(c net.Conn) (Peer, error) {
 	return p, nil
 }
 
+func unknownStart() uint64 { return mrand.Uint64() | 1<<63 }
+
 // startOf returns the value for Peer.Start.
 func startOf(p Peer) uint64 {
-	unknown := mrand.Uint64() | 1<<63
+	unknown := unknownStart()
 	if p.PID <= 0 || p.unverified {
 		return unknown
 	}

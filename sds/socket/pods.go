@@ -1,9 +1,13 @@
 package socket
 
 import (
+	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"sync"
+
+	"github.com/chancery-project/chancery/internal/api/delivery"
 )
 
 // maxPerPod limits the connections of one pod, so that it cannot exhaust the agent's file descriptors.
@@ -13,6 +17,8 @@ const maxPerPod = 256
 type Pods struct {
 	// Of returns the UID of a peer's pod. It is called once per connection.
 	Of func(Peer) (string, error)
+	// InOwnPod reports whether a peer runs in the agent's pod, as the CSI driver does. Optional.
+	InOwnPod func(Peer) bool
 
 	mu    sync.Mutex
 	conns map[string][]*peerConn
@@ -26,6 +32,23 @@ func (p *Pods) Disconnect(uid string) {
 	for _, c := range conns {
 		c.Close()
 	}
+}
+
+// attributeVolume lets the CSI driver connect for another pod, which it names in its address. A process in the agent's
+// pod can already read every key of the node.
+func (p *Pods) attributeVolume(peer *Peer, address net.Addr) {
+	uid, named := delivery.VolumePod(address)
+	if !named {
+		return
+	}
+	if p.InOwnPod == nil || !p.InOwnPod(*peer) {
+		peer.PodError = errors.New("only the agent's own pod may connect for a volume")
+		return
+	}
+	peer.PodUID = uid
+	peer.PodError = nil
+	peer.Volume = true
+	peer.Start = unknownStart()
 }
 
 func (p *Pods) enter(c *peerConn) error {

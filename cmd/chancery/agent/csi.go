@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/cmd/chancery/svid"
 	"github.com/chancery-project/chancery/internal/agent"
 	"github.com/chancery-project/chancery/internal/agent/csi"
 	"github.com/chancery-project/chancery/internal/mesh/capture"
@@ -17,12 +18,12 @@ import (
 
 // CSICommand returns `chancery csi`.
 func CSICommand() *cobra.Command {
-	var c csi.Config
+	c := csi.Config{Write: svid.WriteVolume}
 	var logs cli.LogFlags
 	var captureSocket, nodeIPs string
 	var asSPIFFE bool
 	cmd := &cobra.Command{
-		Use: "csi", Short: "Run the CSI driver that mounts the agent's socket into pods", Args: cli.NoArgs,
+		Use: "csi", Short: "Run the CSI driver that gives pods the agent's socket or SVID files", Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
 			c.Logger, err = logs.Logger(cmd.ErrOrStderr())
 			if err != nil {
@@ -31,6 +32,7 @@ func CSICommand() *cobra.Command {
 			if c.Node == "" {
 				return errors.New("--node is required: the name of this node")
 			}
+			c.Socket = filepath.Join(c.SocketDir, filepath.Base(agent.DefaultSocket))
 			c.Version = cmd.Root().Version
 			node, err := capture.ParseAddresses(nodeIPs)
 			if err != nil {

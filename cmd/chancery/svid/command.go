@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/agent/csi"
 	"github.com/chancery-project/chancery/internal/api/delivery"
 	"github.com/chancery-project/chancery/internal/api/rpcerror"
 	"github.com/chancery-project/chancery/internal/identity/svidclient"
@@ -88,6 +89,7 @@ type flags struct {
 
 	files  svidfiles.Config // set by check
 	latest extras           // of the current response
+	volume *csi.Volume      // nil outside the CSI driver
 }
 
 // check validates the flags before anything is fetched.
@@ -119,8 +121,9 @@ func newClient[C any](f *flags, create func(string, ...grpc.DialOption) (*C, err
 	if err != nil {
 		return nil, "", err
 	}
-	client, err := create(addr, grpc.WithConnectParams(reconnect), grpc.WithChainUnaryInterceptor(f.declareDirectory),
-		grpc.WithChainStreamInterceptor(f.declareKeyUse, f.latest.intercept))
+	client, err := create(addr, append(f.dialOptions(), grpc.WithConnectParams(reconnect),
+		grpc.WithChainUnaryInterceptor(f.declareDirectory),
+		grpc.WithChainStreamInterceptor(f.declareKeyUse, f.latest.intercept))...)
 	if err != nil {
 		return nil, "", fmt.Errorf("%s: invalid agent address %q (example: unix:///run/chancery/agent.sock): %w",
 			from, addr, err)

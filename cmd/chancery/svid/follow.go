@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/internal/api/delivery"
+	"github.com/chancery-project/chancery/internal/api/rpcerror"
 	"github.com/chancery-project/chancery/internal/identity/svidfiles"
 	"github.com/chancery-project/chancery/internal/process"
 )
@@ -116,6 +117,7 @@ func (f *flags) watch(ctx context.Context, out, stderr io.Writer) error {
 			run(s.job(following, response{c, f.latest}))
 		},
 		fail: func(err error) {
+			f.report(errors.New("asking the agent: " + rpcerror.Cause(err)))
 			reason := explain(addr, err)
 			if received && status.Code(err) == codes.PermissionDenied {
 				run(nil)
@@ -175,7 +177,7 @@ func (s *sink) job(ctx context.Context, all response) func() error {
 		if err == nil {
 			r, err = r.unexpired(s.warn)
 		}
-		if err != nil {
+		if err = cmp.Or(err, s.checkPod(all)); err != nil {
 			return err
 		}
 		ack.SpiffeId = r.DefaultSVID().ID.String()
@@ -197,6 +199,7 @@ func (s *sink) job(ctx context.Context, all response) func() error {
 	}
 	return func() error {
 		err := use()
+		s.report(err)
 		ack.Error = ""
 		ack.Unconfirmed = ""
 		switch {

@@ -73,6 +73,28 @@ func rootPatterns(cgroups string) (roots []string) {
 
 // PodUID returns the UID of a peer's pod. The error is an *sds.Refused.
 func (a *Attestor) PodUID(p sds.Peer) (string, error) {
+	cgroups, err := cgroupsOf(p)
+	if err != nil {
+		return "", err
+	}
+	uid, err := a.parse(cgroups)
+	if err != nil {
+		return "", &sds.Refused{Reason: ReasonNotInPod, Err: err}
+	}
+	return uid, nil
+}
+
+// sibling matches the cgroup of another container of this process's pod, as seen from a cgroup namespace. That path
+// does not name the pod. CRI-O may put a container one level lower.
+var sibling = regexp.MustCompile(`(?m)^[^:\n]*:[^:\n]*:/\.\./(?:[^./][^/\n]*|\.\./crio-[0-9a-f]+\.scope/container)$`)
+
+// IsSibling reports whether a peer for which PodUID finds no pod is root in another container of the agent's pod.
+func IsSibling(p sds.Peer) bool {
+	cgroups, _ := cgroupsOf(p)
+	return p.UID == 0 && p.PodUID == "" && sibling.MatchString(cgroups)
+}
+
+func cgroupsOf(p sds.Peer) (string, error) {
 	if p.PID <= 0 {
 		return "", &sds.Refused{Reason: ReasonNotVisible,
 			Err: errors.New("the agent needs the host's PID namespace (hostPID)")}
@@ -84,11 +106,7 @@ func (a *Attestor) PodUID(p sds.Peer) (string, error) {
 	if !p.Alive() { // the PID may have been reused before the read
 		return "", &sds.Refused{Reason: ReasonExited}
 	}
-	uid, err := a.parse(string(cgroups))
-	if err != nil {
-		return "", &sds.Refused{Reason: ReasonNotInPod, Err: err}
-	}
-	return uid, nil
+	return string(cgroups), nil
 }
 
 // parse reads /proc/PID/cgroup. With cgroup v1, all hierarchies that name a pod must agree.

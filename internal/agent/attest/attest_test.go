@@ -79,3 +79,15 @@ func TestUnverifiableProcesses(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyAContainerOfTheOwnPodIsASibling(t *testing.T) {
+	for path, want := range map[string]bool{
+		"/../4f1c": true, "/../cri-containerd-4f1c.scope": true, "/../../crio-4f1c.scope/container": true,
+		"/": false, "/..": false, "/../..": false, "/../4f1c/delegated": false, "/../../pod4f1c/4f1c": false,
+		"/../../../../system.slice/a.service": false, "/a:b:/../4f1c": false, "/../../pod4f1c/crio-4f.scope/container": false,
+	} {
+		if sibling.MatchString("0::"+path+"\n") != want {
+			t.Errorf("%s: want %t", path, want)
+		}
+	}
+}

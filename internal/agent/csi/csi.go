@@ -1,5 +1,5 @@
-// Package csi is a CSI driver for inline volumes that contain the agent's socket. Pods under the restricted Pod
-// Security Standard may use such volumes, but not hostPath.
+// Package csi is a CSI driver for inline volumes that contain the agent's socket, or the pod's SVID as files. Pods
+// under the restricted Pod Security Standard may use such volumes, but not hostPath.
 //
 // It mounts the socket's directory rather than the socket, so pods see the new socket of a restarted agent. The mount
 // is read-only, so no pod can replace the socket.
@@ -39,6 +39,10 @@ type Config struct {
 	KubeletDir string // the same path as on the host
 	Version    string
 	Logger     *slog.Logger
+
+	// Write keeps the files of a volume until ctx is canceled. It gets them from the agent's Socket.
+	Write  func(context.Context, Volume) error
+	Socket string
 }
 
 type driver struct {
@@ -46,9 +50,11 @@ type driver struct {
 	spec.UnimplementedNodeServer
 	registration.UnimplementedRegistrationServer
 	Config
-	stop context.CancelCauseFunc
+	stop     context.CancelCauseFunc
+	stopping <-chan struct{}
 
-	mu sync.Mutex // serializes mounts
+	mu      sync.Mutex         // serializes mounts, and guards writers
+	writers map[string]*writer // by target path
 }
 
 // maxRequest has room for the attributes of any volume, which a pod's author chooses.
@@ -71,7 +77,11 @@ func Serve(ctx context.Context, c Config) error {
 	}
 	serving, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
-	d := &driver{Config: c, stop: stop}
+	d := &driver{Config: c, stop: stop, stopping: serving.Done(), writers: map[string]*writer{}}
+	defer d.stopWriters()
+	if err := d.resume(); err != nil {
+		return fmt.Errorf("finding the volumes with files: %w", err)
+	}
 	g := limits.NewServer(limits.Config{
 		Method:      func(string) limits.Method { return limits.Method{Message: maxRequest} },
 		Credentials: insecure.NewCredentials(), Budget: 4 * maxRequest, Logger: c.Logger,
@@ -127,5 +137,9 @@ func (d *driver) NodeGetInfo(context.Context, *spec.NodeGetInfoRequest) (*spec.N
 func (d *driver) NodeGetCapabilities(
 	context.Context, *spec.NodeGetCapabilitiesRequest,
 ) (*spec.NodeGetCapabilitiesResponse, error) {
-	return &spec.NodeGetCapabilitiesResponse{}, nil
+	// With this one, the kubelet passes on a pod's fsGroup.
+	group := &spec.NodeServiceCapability_RPC{Type: spec.NodeServiceCapability_RPC_VOLUME_MOUNT_GROUP}
+	return &spec.NodeGetCapabilitiesResponse{
+		Capabilities: []*spec.NodeServiceCapability{{Type: &spec.NodeServiceCapability_Rpc{Rpc: group}}},
+	}, nil
 }

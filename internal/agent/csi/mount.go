@@ -28,7 +28,7 @@ func (d *driver) checkTarget(path string) error {
 }
 
 func (d *driver) NodePublishVolume(
-	_ context.Context, r *spec.NodePublishVolumeRequest,
+	ctx context.Context, r *spec.NodePublishVolumeRequest,
 ) (*spec.NodePublishVolumeResponse, error) {
 	target := filepath.Clean(r.GetTargetPath())
 	if err := d.checkTarget(target); err != nil {
@@ -37,6 +37,10 @@ func (d *driver) NodePublishVolume(
 	// The container runtime makes the mount read-only. A remount here would not propagate to the host.
 	if !r.GetReadonly() {
 		return nil, status.Error(codes.InvalidArgument, "the volume must set csi.readOnly: true")
+	}
+	if format, ok := r.GetVolumeContext()[filesAttribute]; ok {
+		group := r.GetVolumeCapability().GetMount().GetVolumeMountGroup()
+		return &spec.NodePublishVolumeResponse{}, d.publishFiles(ctx, target, format, group)
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -68,12 +72,20 @@ func (d *driver) NodeUnpublishVolume(
 	_ context.Context, r *spec.NodeUnpublishVolumeRequest,
 ) (*spec.NodeUnpublishVolumeResponse, error) {
 	target := filepath.Clean(r.GetTargetPath())
-	err := d.checkTarget(target)
-	if err != nil {
+	if err := d.checkTarget(target); err != nil {
 		return nil, err
 	}
+	return &spec.NodeUnpublishVolumeResponse{}, d.unmount(target)
+}
+
+// unmount removes a volume of either kind.
+func (d *driver) unmount(target string) (err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	if w := d.writers[target]; w != nil {
+		w.stop()
+		delete(d.writers, target)
+	}
 	for err == nil { // mounts can be stacked
 		err = sys.At(target, sys.Unmount)
 	}
@@ -81,7 +93,7 @@ func (d *driver) NodeUnpublishVolume(
 		err = sys.Remove(target)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, status.Errorf(codes.Internal, "unmounting %s: %v", target, err)
+		return status.Errorf(codes.Internal, "unmounting %s: %v", target, err)
 	}
-	return &spec.NodeUnpublishVolumeResponse{}, nil
+	return nil
 }

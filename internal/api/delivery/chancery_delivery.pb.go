@@ -35,7 +35,9 @@ type DeliveryDetails struct {
 	// Workload API lists the other side of a migration among the federated bundles.
 	LocalDomains []string `protobuf:"bytes,50002,rep,name=local_domains,json=localDomains,proto3" json:"local_domains,omitempty"`
 	// The CRLs of the roots whose keys the CA has, in DER. Verifiers need them if they check the whole chain.
-	RootCrls      [][]byte `protobuf:"bytes,50003,rep,name=root_crls,json=rootCrls,proto3" json:"root_crls,omitempty"`
+	RootCrls [][]byte `protobuf:"bytes,50003,rep,name=root_crls,json=rootCrls,proto3" json:"root_crls,omitempty"`
+	// The pod whose volume the connection serves, if the client is the CSI driver.
+	PodUid        string `protobuf:"bytes,50004,opt,name=pod_uid,json=podUid,proto3" json:"pod_uid,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -89,6 +91,13 @@ func (x *DeliveryDetails) GetRootCrls() [][]byte {
 		return x.RootCrls
 	}
 	return nil
+}
+
+func (x *DeliveryDetails) GetPodUid() string {
+	if x != nil {
+		return x.PodUid
+	}
+	return ""
 }
 
 type AcknowledgeRequest struct {
@@ -210,11 +219,12 @@ var File_chancery_delivery_proto protoreflect.FileDescriptor
 
 const file_chancery_delivery_proto_rawDesc = "" +
 	"\n" +
-	"\x17chancery_delivery.proto\x12\vchancery.v1\"s\n" +
+	"\x17chancery_delivery.proto\x12\vchancery.v1\"\x8e\x01\n" +
 	"\x0fDeliveryDetails\x12\x1a\n" +
 	"\areceipt\x18ц\x03 \x01(\tR\areceipt\x12%\n" +
 	"\rlocal_domains\x18҆\x03 \x03(\tR\flocalDomains\x12\x1d\n" +
-	"\troot_crls\x18ӆ\x03 \x03(\fR\brootCrls\"\x9b\x01\n" +
+	"\troot_crls\x18ӆ\x03 \x03(\fR\brootCrls\x12\x19\n" +
+	"\apod_uid\x18Ԇ\x03 \x01(\tR\x06podUid\"\x9b\x01\n" +
 	"\x12AcknowledgeRequest\x12\x18\n" +
 	"\areceipt\x18\x01 \x01(\tR\areceipt\x12\x14\n" +
 	"\x05error\x18\x02 \x01(\tR\x05error\x12 \n" +

@@ -42,6 +42,15 @@ func ParseAccess(mode, keyMode, group string) (Access, error) {
 	return a, nil
 }
 
+// VolumeAccess returns the permissions for a volume that only one pod can reach. Without a group other than root's,
+// all its users can read the key, because the pod's user is not known.
+func VolumeAccess(gid int) Access {
+	if gid == 0 {
+		return Access{public: 0o644, secret: 0o644}
+	}
+	return Access{public: 0o644, secret: 0o640, gid: gid}
+}
+
 func parseMode(s string, most fs.FileMode) (fs.FileMode, error) {
 	n, err := strconv.ParseUint(s, 8, 32)
 	if mode := fs.FileMode(n); err == nil && mode&^most == 0 && mode&0o400 != 0 {

@@ -27,6 +27,9 @@ func DiskOf(string) (Disk, error) { return Disk{}, ErrNeedsLinux }
 // BindMount is not supported.
 func BindMount(source, target string) error { return ErrNeedsLinux }
 
+// MountTmpfs is not supported.
+func MountTmpfs(source, target, options string) error { return ErrNeedsLinux }
+
 // Unmount is not supported.
 func Unmount(string) error { return ErrNeedsLinux }
 

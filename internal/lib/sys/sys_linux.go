@@ -35,6 +35,11 @@ func DiskOf(path string) (Disk, error) {
 // BindMount mounts a directory at another path.
 func BindMount(source, target string) error { return unix.Mount(source, target, "", unix.MS_BIND, "") }
 
+// MountTmpfs mounts an empty tmpfs for data. The mount table shows it under the name of source.
+func MountTmpfs(source, target, options string) error {
+	return unix.Mount(source, target, "tmpfs", unix.MS_NOSUID|unix.MS_NODEV|unix.MS_NOEXEC, options)
+}
+
 // Unmount removes the topmost mount at a path. It returns EINVAL if there is none.
 func Unmount(target string) error { return unix.Unmount(target, unix.UMOUNT_NOFOLLOW) }
 

@@ -236,6 +236,9 @@ sections:
       The caller of a node agent is a host process, a static pod or the agent's own pod, or the agent does not know the
       node's cgroup layout.
     remedy: For a custom layout, set `node.cgroupRoot`.
+  - code: svid_not_issued
+    cause: A volume with files waits for an SVID, and the last request for one failed.
+    remedy: Read the cause in the pod's Events.
   - code: pod_not_on_node
     cause: The server did not list the caller's pod for this node within 3 seconds.
     remedy: Check whether the pod was force-deleted.

@@ -1,0 +1,179 @@
+package csi
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/chancery-project/chancery/internal/lib/clock"
+	"github.com/chancery-project/chancery/internal/lib/notify"
+	"github.com/chancery-project/chancery/internal/lib/sys"
+	"github.com/chancery-project/chancery/internal/lib/text/pattern"
+)
+
+// A volume with the attribute `files: pem` is a tmpfs with the pod's SVID, which a writer in this process keeps up to
+// date. The mounts are the only state, so a restarted driver finds its volumes in the mount table.
+
+const (
+	filesAttribute = "files"
+	// volumeSize has room for two sets of files with the largest CRLs. A tmpfs takes only the memory that it uses.
+	volumeSize = "16m"
+	// maxPodVolumes keeps one pod from exhausting the driver's memory.
+	maxPodVolumes = 8
+	// firstFilesWait is how long the kubelet is kept waiting. It reports a failure as an Event, and tries again.
+	firstFilesWait = 10 * time.Second
+)
+
+// targetPath matches the kubelet's path for a volume, below its directory. It captures the pod's UID.
+var targetPath = pattern.New(`^/pods/([^/]+)/volumes/kubernetes\.io~csi/[^/]+/mount$`)
+
+// Volume is the task of one writer.
+type Volume struct {
+	Socket, Dir, PodUID string
+	// Group may read the files. If it is 0, every user of the pod may, as in a Secret's volume.
+	Group  int
+	Logger *slog.Logger
+	// Report receives nil after each write, and every failure.
+	Report func(error)
+}
+
+// writer is the running writer of a volume.
+type writer struct {
+	podUID  string
+	stop    func() // returns once it has closed its files
+	written chan struct{}
+	failure atomic.Pointer[error]
+}
+
+// podOf returns the UID of a volume's pod, or "". Only the target path tells: without podInfoOnMount, a pod's author
+// sets every key of the volume's context.
+func (d *driver) podOf(target string) string {
+	rest, _ := strings.CutPrefix(target, filepath.Clean(d.KubeletDir))
+	if m := targetPath.FindStringSubmatch(rest); m != nil {
+		return m[1]
+	}
+	return ""
+}
+
+// publishFiles returns once a volume has its files. group is the pod's fsGroup, or empty.
+func (d *driver) publishFiles(ctx context.Context, target, format, group string) error {
+	if format != "pem" {
+		return status.Errorf(codes.InvalidArgument, "the volume's attribute %s is %.40q; use pem", filesAttribute, format)
+	}
+	w, err := d.mountFiles(target, group)
+	if err != nil {
+		return err
+	}
+	if _, err := os.Stat(filepath.Join(target, "svid.pem")); err == nil { // the kubelet has restarted
+		return nil
+	}
+	select {
+	case <-w.written:
+		return nil
+	case <-ctx.Done():
+	case <-d.stopping:
+	case <-time.After(firstFilesWait):
+	}
+	reason := *w.failure.Load()
+	// After this code, the kubelet does not unpublish the volume.
+	return status.Errorf(codes.FailedPrecondition, "the pod has no SVID: %v", errors.Join(reason, d.unmount(target)))
+}
+
+// mountFiles returns a volume's writer. If there is none, it mounts the volume and starts one.
+func (d *driver) mountFiles(target, group string) (*writer, error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if w := d.writers[target]; w != nil {
+		return w, nil
+	}
+	podUID := d.podOf(target)
+	gid, err := strconv.ParseUint(cmp.Or(group, "0"), 10, 31)
+	if err != nil || podUID == "" {
+		return nil, status.Errorf(codes.InvalidArgument, "unexpected target path %q or group %.20q", target, group)
+	}
+	volumes := 0
+	for _, w := range d.writers {
+		if w.podUID == podUID {
+			volumes++
+		}
+	}
+	if volumes >= maxPodVolumes {
+		return nil, status.Errorf(codes.InvalidArgument,
+			"a pod can have %d volumes with files; its containers can share one", maxPodVolumes)
+	}
+	options := fmt.Sprintf("size=%s,mode=0755,gid=%d", volumeSize, gid)
+	if err = sys.MkdirAll(target, 0o755); err == nil {
+		err = sys.At(target+"/.", func(path string) error { return sys.MountTmpfs(d.Name, path, options) })
+	}
+	if err != nil {
+		return nil, status.Errorf(codes.Internal, "mounting %s: %v", target, err)
+	}
+	return d.startWriter(target, int(gid)), nil
+}
+
+// resume starts a writer for each volume that an earlier process has mounted.
+func (d *driver) resume() error {
+	mounts, err := os.ReadFile("/proc/self/mounts")
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for line := range strings.Lines(string(mounts)) {
+		var source, escaped, kind string
+		fmt.Sscan(line, &source, &escaped, &kind)
+		target, _ := strconv.Unquote(`"` + escaped + `"`) // the kernel writes a space as \040
+		if source != d.Name || kind != "tmpfs" || d.podOf(target) == "" || d.writers[target] != nil {
+			continue
+		}
+		if info, err := os.Stat(target); err == nil {
+			owner, _ := sys.IDOf(info)
+			d.startWriter(target, int(owner.GID))
+		}
+	}
+	return err
+}
+
+// startWriter runs a writer until it is stopped. mu is held.
+func (d *driver) startWriter(target string, group int) *writer {
+	ctx, cancel := context.WithCancel(context.Background())
+	done := make(chan struct{})
+	w := &writer{podUID: d.podOf(target), written: make(chan struct{}, 1), stop: func() { cancel(); <-done }}
+	w.failure.Store(new(errors.New("the agent has none yet; `chancery why` tells why")))
+	v := Volume{Socket: d.Socket, Dir: target, PodUID: w.podUID, Group: group, Logger: d.Logger.With("pod_uid", w.podUID)}
+	v.Report = func(err error) {
+		if err != nil {
+			w.failure.Store(&err)
+		} else {
+			notify.Wake(w.written)
+		}
+	}
+	go func() {
+		defer close(done)
+		for ; ctx.Err() == nil; clock.Sleep(ctx, time.Second) {
+			if err := d.Write(ctx, v); err != nil {
+				v.Logger.Error("cannot keep the files of a volume; retrying", "reason", err.Error())
+				v.Report(err)
+			}
+		}
+	}()
+	d.writers[target] = w
+	return w
+}
+
+// stopWriters leaves the volumes mounted, for the next process.
+func (d *driver) stopWriters() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, w := range d.writers {
+		w.stop()
+	}
+}

@@ -1,0 +1,26 @@
+package delivery
+
+import (
+	"crypto/rand"
+	"net"
+	"strings"
+)
+
+// volumePrefix begins the abstract socket address by which the CSI driver names the pod of a connection.
+const volumePrefix = "@chancery-volume/"
+
+// VolumeAddress returns a new local address for a connection that serves a volume of a pod.
+func VolumeAddress(podUID string) net.Addr {
+	return &net.UnixAddr{Net: "unix", Name: volumePrefix + podUID + "/" + rand.Text()}
+}
+
+// VolumePod returns the pod that a client's address names, if any. Every client can choose its address.
+func VolumePod(client net.Addr) (podUID string, named bool) {
+	a, _ := client.(*net.UnixAddr)
+	if a == nil {
+		return "", false
+	}
+	rest, named := strings.CutPrefix(a.Name, volumePrefix)
+	podUID, _, _ = strings.Cut(rest, "/")
+	return podUID, named
+}

@@ -32,7 +32,8 @@ const (
 )
 
 // ErrJWTDisabled means that the server is not configured to sign JWT-SVIDs.
-var ErrJWTDisabled = errors.New("JWT-SVIDs are not enabled; add `jwt: {}` to the server's config and restart it")
+var ErrJWTDisabled = errors.New(
+	"JWT-SVIDs are not enabled; set jwt.enabled=true in the chart, or add `jwt: {}` to the server's config and restart it")
 
 // JWTKey is the key that signs JWT-SVIDs, with the terms of its tokens.
 type JWTKey struct {

@@ -111,7 +111,22 @@ func suggester(root *cobra.Command) func(string) string {
 		}
 	})
 	command := regexp.MustCompile("(?:(^|[\\s`(])(?:kubectl )?)chancery (" + strings.Join(names, "|") + `)\b`)
-	return func(text string) string { return command.ReplaceAllString(text, "${1}kubectl chancery $2") }
+	chart := strings.NewReplacer(chartRemedies...)
+	return func(text string) string {
+		return command.ReplaceAllString(chart.Replace(text), "${1}kubectl chancery $2")
+	}
+}
+
+// chartRemedies are pairs of a phrase for hosts and what replaces it in a cluster.
+var chartRemedies = []string{
+	"`systemctl reload chancery-server` or ", "`helm upgrade` restarts it, and ",
+	"chancery-backup.timer", "the CronJob chancery-backup",
+	"add `jwt: {}` to its config", "set jwt.enabled=true in the chart",
+	"the server's config has no `mesh`", "set mesh.enabled=true in the chart",
+	"the server's config has no `policy`", "set policy.enabled=true in the chart",
+	"the server's config has no `naming`", "set naming.enabled=true in the chart",
+	"in the server's config", "in the chart's server.config",
+	"in the servers' config", "in the chart's server.config",
 }
 
 // pluginWriter applies suggest to each write.

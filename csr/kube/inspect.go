@@ -20,9 +20,13 @@ import (
 type PodRef struct {
 	Namespace, Name, Node string
 	Hash                  [16]byte // see csr.PodHash
+	TemplateHash          string   // the label of a Deployment's pod, if labels are watched
+	Static                bool     // it has no service account
 }
 
-func (p *pod) ref() PodRef { return PodRef{p.Namespace, p.Name, p.Node, p.Hash} }
+func (p *pod) ref() PodRef {
+	return PodRef{p.Namespace, p.Name, p.Node, p.Hash, p.Labels["pod-template-hash"], p.Account == ""}
+}
 
 // Pods returns the pods in the watch, even if it is broken.
 func (c *Cluster) Pods() []PodRef {

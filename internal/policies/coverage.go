@@ -370,7 +370,7 @@ func usesOf(set *policy.Set, ztunnel bool, required map[policy.Ref][]policy.Ref)
 
 // useOf finds the row of an authorization. Only ztunnel tells the rows of ALLOW and DENY apart.
 func useOf(a *policy.Authorization, ztunnel bool) use {
-	u := use{Ref: a.Ref, row: enforcement.Authorization, harmless: a.Ref.Name == revokedName, authorization: a}
+	u := use{Ref: a.Ref, row: enforcement.Authorization, harmless: a.Ref.Name == enforcement.RevokedPolicy, authorization: a}
 	u.targets = a.Target.Refs
 	switch {
 	case a.Broken != "":

@@ -4,14 +4,11 @@ import (
 	"slices"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/enforcement"
 	"github.com/chancery-project/chancery/policy"
 )
 
-const (
-	sourceRevocations = "revocations"
-	// revokedName is that of the policy that denies revoked identities. No Kubernetes object can have it.
-	revokedName = "chancery:revoked-identities"
-)
+const sourceRevocations = "revocations"
 
 // denyRevoked keeps a mesh-wide DENY policy for the revoked identities, because Envoy's SPIFFE validator ignores CRLs.
 func (d *Controller) denyRevoked() {
@@ -30,7 +27,7 @@ func (d *Controller) denyRevoked() {
 	if slices.Equal(principals, d.denied) {
 		return
 	}
-	revokedRef := policy.Ref{Kind: "AuthorizationPolicy", Namespace: d.mesh.root, Name: revokedName}
+	revokedRef := policy.Ref{Kind: "AuthorizationPolicy", Namespace: d.mesh.root, Name: enforcement.RevokedPolicy}
 	d.denied = principals
 	if len(principals) == 0 {
 		d.views.Drop(sourceRevocations, revokedRef)

@@ -24,13 +24,14 @@ import (
 const (
 	scopedCalls = `
 		Access: RefreshAdminCertificate WhoAmI
-		Admin: ListReplicas ListRevocations Restore Revoke
+		Admin: ListPolicies ListReplicas ListRevocations Restore Revoke
 		Inspection: InspectWorkload ListIdentities
 		Machines: AllowMachine CreateJoinToken DeleteJoinToken EvictMachine GetCAPin ListJoinTokens ListMachines
 		Mint: MintSVID
 		Operator: DescribeServer ListSVIDs PlanRevocation
 		Registrations: ApplyRegistrations CreateRegistration DeleteRegistration ListRegistrations UpdateRegistration
-		Relay: Call`
+		Relay: Call
+		Traffic: DescribeCall`
 	viewerCalls = `
 		Access: RefreshAdminCertificate WhoAmI
 		Admin: ExportPolicies GetAuthorities GetRotation GetStatus ListPolicies ListReplicas ListRevocations

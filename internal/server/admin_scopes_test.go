@@ -29,6 +29,7 @@ import (
 	"github.com/chancery-project/chancery/internal/api/machinesv1"
 	"github.com/chancery-project/chancery/internal/api/operatorv1"
 	"github.com/chancery-project/chancery/internal/api/registrationsv1"
+	"github.com/chancery-project/chancery/internal/api/trafficv1"
 	"github.com/chancery-project/chancery/internal/machines/rows"
 )
 
@@ -407,5 +408,22 @@ func TestStoredAmbiguousIDsAreAFinding(t *testing.T) {
 		if !strings.Contains(got, want) {
 			t.Errorf("the finding lacks %q: %s", want, got)
 		}
+	}
+}
+
+func TestScopedAdminSeesItsOwnCallsAndPolicies(t *testing.T) {
+	t.Parallel()
+	w := startTeams(t)
+	conn := w.dial(w.valid(sam))
+	q := &trafficv1.DescribeCallRequest{PodNamespace: "team", Pod: "web", ServiceNamespace: "team", Service: "db"}
+	w.await("the call has its policies, and only the team's revocations", func() bool {
+		r, _ := trafficv1.NewTrafficClient(conn).DescribeCall(t.Context(), q)
+		facts := string(r.GetFacts())
+		return strings.Contains(facts, `"authorizations"`) && strings.Contains(facts, "/team/stray") &&
+			!strings.Contains(facts, "team2")
+	})
+	list := must(chanceryv1.NewAdminClient(conn).ListPolicies(t.Context(), &chanceryv1.ListPoliciesRequest{WantCohorts: true}))
+	if len(list.GetPolicies()) != 3 || leaks(q, list, nil) != nil {
+		t.Errorf("got %v", list)
 	}
 }

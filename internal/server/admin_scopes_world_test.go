@@ -4,6 +4,8 @@ import (
 	"crypto/x509"
 	"fmt"
 	"math/rand/v2"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -29,7 +31,7 @@ const (
 	local      = "spiffe://cluster.local"
 	sam        = local + "/admin/sam"
 	teamScopes = `scopes:
-- {name: team, admins: [` + sam + `], idPaths: [/team], dnsSuffixes: [team.example.org], commonNames: [team_*],
+- {name: team, admins: [` + sam + `], idPaths: [/team, /ns/team], dnsSuffixes: [team.example.org], commonNames: [team_*],
    machines: [team-*], groups: [team, team-*]}
 - {name: team2, admins: [` + local + `/admin/tom], idPaths: [/team2], machines: [team2-*], groups: [team2]}
 `
@@ -58,6 +60,7 @@ var (
 		[]string{"team.example.org", "*.team.example.org"},
 		[]string{"*.example.org", "myteam.example.org", "team.example.org.net"},
 	}
+	teamNamespaces  = pool{[]string{"team"}, []string{"team2"}}
 	teamCommonNames = pool{[]string{"", "team_app"}, []string{"team2", "team_app.example.net", "postgres"}}
 )
 
@@ -90,7 +93,10 @@ type teamWorld struct {
 }
 
 func startTeams(t *testing.T) *teamWorld {
-	w := &teamWorld{remoteServer: startRemote(t, teamScopes)}
+	file := filepath.Join(t.TempDir(), "mesh.yaml")
+	must(0, os.WriteFile(file, []byte(teamObjects("team", "web", 1, 1)+teamObjects("team", "db", 2, 2)+
+		teamObjects("team2", "secret", 3, 3)+teamObjects("team", "stray", 4, 3)), 0o600))
+	w := &teamWorld{remoteServer: startRemote(t, teamScopes+fmt.Sprintf("mesh: {files: [%q]}\npolicy: {files: [%[1]q]}\n", file))}
 	w.populate()
 	key := must(ca.GenerateKey(ca.P256))
 	issuer := must(w.authority.Issuer())
@@ -121,6 +127,23 @@ func startTeams(t *testing.T) *teamWorld {
 		must(chanceryv1.NewAdminClient(w.socket()).Revoke(t.Context(), &chanceryv1.RevokeRequest{Predicate: p}))
 	}
 	return w
+}
+
+// teamObjects returns a pod, a Service and a policy. The Service's endpoint may be the address of another pod.
+func teamObjects(namespace, name string, address, endpoint int) string {
+	return fmt.Sprintf(`{apiVersion: v1, kind: Pod, spec: {serviceAccountName: %[2]s, containers: [{name: a, image: a}]},
+ metadata: {name: %[2]s, namespace: %[1]s, labels: {security.istio.io/tlsMode: istio}}, status: {podIP: 10.1.0.%[3]d}}
+---
+{apiVersion: v1, kind: Service, metadata: {name: %[2]s, namespace: %[1]s},
+ spec: {clusterIP: 10.96.0.%[3]d, ports: [{name: http, port: 80}]}}
+---
+{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, addressType: IPv4, ports: [{name: http, port: 80}],
+ metadata: {name: %[2]s, namespace: %[1]s, labels: {kubernetes.io/service-name: %[2]s}},
+ endpoints: [{addresses: [10.1.0.%[4]d], targetRef: {kind: Pod, name: %[2]s}}]}
+---
+{apiVersion: security.istio.io/v1, kind: AuthorizationPolicy, metadata: {name: %[2]s, namespace: %[1]s}, spec: {}}
+---
+`, namespace, name, address, endpoint)
 }
 
 // populate stores the entries, and puts back those that a test has removed.
@@ -240,6 +263,8 @@ func (g requests) value(m protoreflect.Message, f protoreflect.FieldDescriptor) 
 		return protoreflect.ValueOf(requestFor(must(ca.GenerateKey(ca.P256))))
 	case name == "limit" && f.Kind() == protoreflect.Uint32Kind:
 		return protoreflect.ValueOf(uint32(100))
+	case name == "port":
+		return protoreflect.ValueOf(uint32(80))
 	case name == "page_size":
 		return protoreflect.ValueOf(g.Uint32N(3))
 	case f.Message() != nil && !f.IsList():
@@ -263,6 +288,14 @@ func (g requests) text(message, field string) string {
 	case field == "id":
 		all := rows.Registrations.Find(g.w.rows)
 		return all[g.IntN(len(all))].Name
+	case message == "DescribeCallRequest":
+		return map[string]string{
+			"pod_namespace": g.from(teamNamespaces), "pod": "web", "service_namespace": g.from(teamNamespaces),
+			"service": g.oneOf("web", "db", "stray", ""),
+			"host":    g.oneOf("", "", "example.org", "10.1.0.3", "10.96.0.3", "10.96.0.2"),
+		}[field]
+	case message == "ListPoliciesRequest" && field == "namespace":
+		return g.oneOf("", g.from(teamNamespaces))
 	case strings.HasPrefix(message, "List") && g.IntN(2) == 0:
 		return ""
 	}

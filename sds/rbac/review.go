@@ -5,11 +5,9 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/chancery-project/chancery/internal/enforcement"
 	"github.com/chancery-project/chancery/policy"
 )
-
-// revokedPolicy is the name of the DENY policy in which servers list the revoked identities.
-const revokedPolicy = "chancery:revoked-identities"
 
 // unknowns are the attributes that a report lacks, besides headers and metadata, which none has.
 type unknowns struct{ serverName, dnsName, path, token bool }
@@ -145,7 +143,7 @@ func (v view) of(whole *policy.Set) *policy.Set {
 	set := emptyLike(whole)
 	for _, a := range whole.Authorizations {
 		decides := a.Action == policy.Allow || a.Action == policy.Deny || a.Broken != ""
-		if !decides || v.part == revocations && a.Ref.Name != revokedPolicy {
+		if !decides || v.part == revocations && a.Ref.Name != enforcement.RevokedPolicy {
 			continue
 		}
 		set.Authorizations = append(set.Authorizations, v.authorization(a, a.Action == policy.Allow))

@@ -24,6 +24,7 @@ var direct = map[string]string{
 	"cmd/chancery/proxy/certificates.go":       localSocket,
 	"cmd/chancery/proxy/drain.go":              ownHost,
 	"cmd/chancery/svid/command.go":             localSocket,
+	"cmd/chancery/svid/volume.go":              localSocket,
 	"internal/admin/client/dial.go":            "its callers supply the dialer",
 	"internal/admin/client/socket.go":          localSocket,
 	"internal/admin/client/with.go":            localSocket,

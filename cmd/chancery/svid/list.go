@@ -16,7 +16,9 @@ import (
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/admin/status"
 	"github.com/chancery-project/chancery/internal/api/operatorv1"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/text"
+	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/internal/process"
 )
 
@@ -31,6 +33,7 @@ type listed struct {
 	Cluster  string    `json:"cluster,omitempty"`
 	Pod      string    `json:"pod,omitempty"`
 	Node     string    `json:"node,omitempty"`
+	Finished bool      `json:"finished,omitempty"`
 
 	ListIncomplete bool `json:"listIncomplete,omitempty"`
 }
@@ -42,7 +45,8 @@ func listCommand() *cobra.Command {
 		Use: "list -c FILE|--admin ADDRESS", Short: "List the valid X.509-SVIDs, the next to expire first",
 		Args: cli.NoArgs,
 		Long: "Asks every replica for the SVIDs in use, and adds the last one of each other holder from the issuance\n" +
-			"logs. Those are marked absent: the agent is not connected, or the workload has gone.\n\n" +
+			"logs. Those are marked absent: the agent is not connected, or the workload has gone.\n" +
+			"The text omits those of pods that have finished.\n\n" +
 			"Exit code 2: the list is incomplete.",
 		Example: "  chancery svid list | head",
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -72,7 +76,7 @@ func printListed(out io.Writer, format string, svids []*operatorv1.ListedSVID, i
 		all[i] = listed{
 			NotAfter: x.NotAfter.AsTime(), SPIFFEID: x.SpiffeId, Subject: x.Subject, Serial: hex.EncodeToString(x.Serial),
 			Via: cmp.Or(x.Via, "absent"), Revoked: x.Revoked, Cluster: x.Cluster, Pod: x.Pod, Node: x.Node,
-			ListIncomplete: incomplete,
+			Finished: x.Finished && x.Via == "", ListIncomplete: incomplete,
 		}
 	}
 	if format == "json" {
@@ -80,12 +84,16 @@ func printListed(out io.Writer, format string, svids []*operatorv1.ListedSVID, i
 	}
 	table := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(table, "EXPIRES\tSPIFFE ID\tHOLDER\tVIA\tSUBJECT\tSERIAL")
-	for _, x := range all {
+	shown := lists.Filter(all, func(x listed) bool { return !x.Finished })
+	for _, x := range shown {
 		if x.Revoked {
 			x.Via += ",revoked"
 		}
 		fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\t%s\n", text.Time(x.NotAfter), process.Printable(x.SPIFFEID),
 			process.Printable(cmp.Or(x.Pod, x.Node, "-")), x.Via, process.Printable(cmp.Or(x.Subject, "-")), x.Serial)
+	}
+	if hidden := len(all) - len(shown); hidden > 0 {
+		fmt.Fprintf(table, "Not shown: %s of finished pods. -o json lists them.\n", human.Count(hidden, "SVID"))
 	}
 	return table.Flush()
 }

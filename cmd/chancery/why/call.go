@@ -1,8 +1,10 @@
 package why
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"path"
 	"slices"
 	"strings"
 
@@ -29,7 +31,7 @@ type callFlags struct {
 
 func (f *callFlags) add(cmd *cobra.Command) {
 	fs := cmd.Flags()
-	fs.StringVar(&f.from, "from", "", "the client of a call, as NAMESPACE/POD")
+	fs.StringVar(&f.from, "from", "", "the client of a call, as NAMESPACE/POD, or with -n as POD or deployment/NAME")
 	fs.StringVar(&f.to, "to", "", "what it calls, as [NAMESPACE/]SERVICE[:PORT], or HOST:PORT outside the mesh")
 	fs.StringVar(&f.request.Method, "method", "GET", "HTTP method of the call")
 	fs.StringVar(&f.request.Path, "path", "/", "HTTP path of the call")
@@ -73,12 +75,15 @@ func (f *callFlags) call(cmd *cobra.Command) (why.Call, error) {
 	return c, nil
 }
 
-func (f *callFlags) run(cmd *cobra.Command, server *admin.Flags, cluster, format string) error {
+func (f *callFlags) run(cmd *cobra.Command, server *admin.Flags, namespace, cluster, format string) error {
 	c, err := f.call(cmd)
 	if err != nil {
 		return fmt.Errorf("why: %w", err)
 	}
-	c.Ends, err = why.ParseCall(f.from, f.to, cluster)
+	from, err := why.SubjectOf(f.from, namespace, cluster)
+	if err == nil {
+		c.Ends, err = why.ParseCall(from.Name, f.to, cluster)
+	}
 	if err != nil {
 		return fmt.Errorf("why: %w", err)
 	}
@@ -91,6 +96,13 @@ func (f *callFlags) run(cmd *cobra.Command, server *admin.Flags, cluster, format
 	conns, dialErr := adminclient.DialAll(ctx, address)
 	for _, conn := range conns {
 		defer conn.Close()
+	}
+	if from.Deployment {
+		group, pods, err := from.Members(ctx, conns)
+		if len(pods) == 0 {
+			return fmt.Errorf("why: %w", cmp.Or(adminclient.Explain(address, err), dialErr, errors.New(group+" has no pods")))
+		}
+		c.Ends.Pod = path.Base(pods[0].GetPod())
 	}
 	report, err := why.RunCall(ctx, address, conns, dialErr, c)
 	if err != nil {

@@ -22,9 +22,9 @@ const exitIncomplete = 2
 func Command() *cobra.Command {
 	var server admin.Flags
 	var call callFlags
-	var cluster, format string
+	var cluster, namespace, format string
 	cmd := &cobra.Command{
-		Use:   "why [NAMESPACE/POD|MACHINE|SPIFFE-ID]",
+		Use:   "why [NAMESPACE/POD|deployment/NAME|node/NAME|MACHINE|SPIFFE-ID]",
 		Short: "Explain why a pod or machine has or lacks an identity, or why a call fails",
 		Args: func(cmd *cobra.Command, args []string) error {
 			if call.given(cmd) && len(args) > 0 {
@@ -35,26 +35,28 @@ func Command() *cobra.Command {
 			return cli.OneArg(cmd, args)
 		},
 		ValidArgsFunction: cobra.NoFileCompletions,
-		Example: "  chancery why shop/web-1\n  chancery why /billing\n" +
+		Example: "  chancery why shop/web-1\n  chancery why -n shop deployment/web\n  chancery why /billing\n" +
 			"  chancery why --from shop/web-1 --to shop/cart:80 --path /admin",
 		Long: "Asks every replica about a pod or an enrolled machine, and checks that server, agent and proxy agree\n" +
 			"on its SVID, its roots and its policies. Prints a verdict, then each check, with what to do about a\n" +
 			"failure. docs/reference/why.md lists the checks.\n\n" +
-			"For a SPIFFE ID or its path, checks the first five pods and machines that hold it or are registered\n" +
-			"for it.\n\n" +
+			"For a Deployment or a node, checks each of its pods. For a SPIFFE ID or its path, checks the first\n" +
+			"five pods and machines that hold it or are registered for it.\n\n" +
 			"With --from and --to, explains a 403, a 503 or a closed connection instead: it checks the service's\n" +
 			"endpoints, mTLS, secure naming and the policies.\n\n" +
 			"Exit codes: 0 all checks pass, 1 there is a problem or the command failed, 2 no problem was found\n" +
 			"but something could not be checked.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if call.given(cmd) {
-				return call.run(cmd, &server, cluster, format)
+				return call.run(cmd, &server, namespace, cluster, format)
 			}
-			diagnose := diagnoseWorkload
+			var report why.Report
+			var err error
 			if cli.IsID(args[0]) {
-				diagnose = diagnoseIdentity
+				report, err = diagnoseIdentity(cmd.Context(), &server, args[0], cluster)
+			} else {
+				report, err = diagnoseWorkload(cmd.Context(), &server, args[0], namespace, cluster)
 			}
-			report, err := diagnose(cmd.Context(), &server, args[0], cluster)
 			if err != nil {
 				return fmt.Errorf("why: %w", err)
 			}
@@ -64,12 +66,16 @@ func Command() *cobra.Command {
 	server.Add(cmd)
 	call.add(cmd)
 	cmd.Flags().StringVar(&cluster, "cluster", "", "cluster of the pod, if the server has several")
+	cmd.Flags().StringVarP(&namespace, "namespace", "n", "", "namespace of the pod or the Deployment")
 	cli.AddFormat(cmd, &format)
 	return cmd
 }
 
-func diagnoseWorkload(ctx context.Context, server *admin.Flags, subject, cluster string) (why.Report, error) {
-	q, err := why.ParseSubject(subject, cluster)
+func diagnoseWorkload(ctx context.Context, server *admin.Flags, name, namespace, cluster string) (why.Report, error) {
+	subject, err := why.SubjectOf(name, namespace, cluster)
+	if err == nil {
+		_, err = why.ParseSubject(subject.Name, cluster)
+	}
 	if err != nil {
 		return why.Report{}, err
 	}
@@ -81,7 +87,7 @@ func diagnoseWorkload(ctx context.Context, server *admin.Flags, subject, cluster
 	for _, c := range conns {
 		defer c.Close()
 	}
-	return why.Run(ctx, address, conns, dialErr, q)
+	return subject.Diagnose(ctx, address, conns, dialErr)
 }
 
 func diagnoseIdentity(ctx context.Context, server *admin.Flags, subject, cluster string) (why.Report, error) {

@@ -77,10 +77,13 @@ func (d *diagnoses) addProductionAdvice(ctx context.Context, r *status.Report) {
 		"Run `chancery backup -o FILE`, or enable chancery-backup.timer", "Run the CronJob chancery-backup")
 	advise(len(r.Installation.Replicas) < 2, "This CA has one server, so its outage stops all renewals",
 		"Add a second one", "Raise server.replicas")
+	advise(cluster.OnlyNode != "", "All servers run on node "+cluster.OnlyNode+", so its outage stops all renewals", "",
+		"Delete one of their pods once another node has room, or require separate nodes in server.affinity")
 	advise(all.Kubernetes && unread == nil && !cluster.Namespaces, "Deleting a namespace can destroy this CA", "",
 		"Set protectNamespaces=true")
 	advise(!all.Scraped, "Not every server's metrics were read in the last 10 minutes, so alerts may not fire",
-		"Give Prometheus the targets and the rules", "Set monitoring.enabled=true")
+		"Give Prometheus the targets and the rules", "Set monitoring.enabled=true. If it is set, check that "+
+			"Prometheus selects monitoring.labels, and runs in networkPolicy.metricsNamespace")
 	advise(!all.AuditStdout, "Not every server exports its audit log",
 		"Set `auditStdout: true`, unless a collector reads the file", "Set logging.audit=true")
 	slices.Sort(all.Advice)

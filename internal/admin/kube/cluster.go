@@ -156,6 +156,7 @@ func (c *cluster) podNames(ctx context.Context) ([]string, error) {
 // pod is what the API server says about a server's pod.
 type pod struct {
 	name  string
+	node  string
 	port  int32
 	ready bool
 	err   error // why it cannot be dialed
@@ -180,7 +181,7 @@ func (c *cluster) pod(ctx context.Context, name string) pod {
 	} else if err != nil {
 		return pod{name: name, err: c.explain("reading the pod", err)}
 	}
-	p := pod{name: name}
+	p := pod{name: name, node: object.Spec.NodeName}
 	for _, container := range object.Spec.Containers {
 		for _, port := range container.Ports {
 			if port.Name == portName {

@@ -3,16 +3,20 @@ package kube
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+
+	"github.com/chancery-project/chancery/internal/lib/lists"
 )
 
 // Protection is what keeps a release from losing its CA.
 type Protection struct {
 	LastBackup time.Time // the last success of the chart's CronJob, or zero
 	Namespaces bool      // an admission policy refuses their deletion
+	OnlyNode   string    // the node of all servers, if there are several
 }
 
 // ProtectionOf reads the cluster of an address, as the user.
@@ -27,6 +31,14 @@ func ProtectionOf(ctx context.Context, address string) (p Protection, _ error) {
 	c, err := open(ctx, a)
 	if err != nil {
 		return p, err
+	}
+	names, err := c.cluster.podNames(ctx)
+	if err != nil {
+		return p, err
+	}
+	nodes := lists.Map(c.cluster.pods(ctx, names), func(p pod) string { return p.node })
+	if len(nodes) > 1 && len(slices.Compact(nodes)) == 1 {
+		p.OnlyNode = nodes[0]
 	}
 	var job struct {
 		Status struct {

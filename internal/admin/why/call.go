@@ -103,7 +103,7 @@ func (d *callDiagnosis) unchecked() []string {
 	return all
 }
 
-func (d *callDiagnosis) addPod(pod Report) {
+func (d *diagnosis) addPod(pod Report) {
 	status := map[Verdict]Status{Healthy: OK, Incomplete: Unknown, Unhealthy: Problem}[pod.Verdict]
 	fix := ""
 	if status != OK {

@@ -17,9 +17,6 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// revokedPolicy is the name of the DENY policy in which servers list the revoked identities.
-const revokedPolicy = "chancery:revoked-identities"
-
 // backendsName names a group of endpoints by its first.
 func backendsName(b *call.Backends) string {
 	name := b.Address
@@ -195,7 +192,7 @@ func (d *callDiagnosis) checkNaming(b *call.Backends, e *policy.Effective) bool 
 func isRevoked(e *policy.Effective, name string) bool {
 	id, err := trust.ParseID(name)
 	return err == nil && e != nil && slices.ContainsFunc(e.Explain(policy.Query{Peer: policy.Peer{ID: id}}).Tried,
-		func(t policy.Tried) bool { return t.Matched && t.Policy.Name == revokedPolicy })
+		func(t policy.Tried) bool { return t.Matched && t.Policy.Name == enforcement.RevokedPolicy })
 }
 
 // query returns the call as the server's proxy sees it.
@@ -252,7 +249,7 @@ func (d *callDiagnosis) checkPolicies(b *call.Backends, e *policy.Effective, mtl
 	}
 	switch t.Decision.Outcome {
 	case policy.Denied:
-		if by := t.Decision.Policy; by != nil && by.Name == revokedPolicy {
+		if by := t.Decision.Policy; by != nil && by.Name == enforcement.RevokedPolicy {
 			d.add("policy", Problem, "if that is no longer intended, run `chancery restore "+q.Peer.ID.String()+"`",
 				"%s: the client's identity %s is revoked, so the server's proxy refuses it", at, q.Peer.ID)
 			return

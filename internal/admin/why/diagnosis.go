@@ -59,7 +59,7 @@ type Check struct {
 
 // Report is a diagnosis.
 type Report struct {
-	Subject  string  `json:"subject"` // "pod NAMESPACE/NAME", "machine NAME" or "identity SPIFFE-ID"
+	Subject  string  `json:"subject"` // "pod NAMESPACE/NAME", "machine NAME", "identity SPIFFE-ID" and so on
 	Verdict  Verdict `json:"verdict"`
 	Summary  string  `json:"summary"`
 	SPIFFEID string  `json:"spiffe_id,omitempty"`
@@ -69,6 +69,7 @@ type Report struct {
 
 	// agentAbsent is also worth asking again, because the agent may be moving to another replica.
 	agentAbsent bool
+	missing     bool // there is no such pod or machine
 }
 
 // diagnosis is the state of one call of Diagnose.

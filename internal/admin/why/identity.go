@@ -38,7 +38,7 @@ func diagnoseIdentity(f *identityFacts) Report {
 	for _, replica := range f.silent {
 		d.add("replicas", Unknown, "", "the agents and clients of %s", replica)
 	}
-	d.concludeIdentity()
+	d.concludeWith("Identity "+f.id, "is in use, and no problem was found")
 	return d.report
 }
 
@@ -86,9 +86,9 @@ func (d *diagnosis) checkHolder(h *holder) {
 	}
 }
 
-func (d *diagnosis) concludeIdentity() {
+// concludeWith sets the verdict on several holders. summary continues the subject if all is well.
+func (d *diagnosis) concludeWith(subject, summary string) {
 	r := &d.report
-	summary := "is in use, and no problem was found"
 	r.Verdict = Healthy
 	if c := cmp.Or(d.first(Problem), d.first(Unknown)); c != nil && c.Status == Problem {
 		r.Verdict = Unhealthy
@@ -97,5 +97,5 @@ func (d *diagnosis) concludeIdentity() {
 		r.Verdict = Incomplete
 		summary = "cannot be checked completely: " + c.Text
 	}
-	r.Summary = plain("Identity " + r.SPIFFEID + " " + strings.TrimSuffix(summary, ".") + ".")
+	r.Summary = plain(subject + " " + strings.TrimSuffix(summary, ".") + ".")
 }

@@ -45,27 +45,37 @@ func RunScope(ctx context.Context, all *adminclient.Replicas) (reports []Report,
 		unknown = append(unknown, fmt.Sprintf("%d more machines and pods; ask `chancery why NAME` about each",
 			len(holders)-maxInScope))
 	}
-	reports = make([]Report, min(len(holders), maxInScope))
+	reports, err = diagnoseEach(ctx, holders, func(h holder) Report { return h.diagnose(ctx, all) })
+	return reports, unknown, err
+}
+
+// diagnoseEach returns the reports on the first maxInScope holders.
+func diagnoseEach(ctx context.Context, holders []holder, diagnose func(holder) Report) ([]Report, error) {
+	reports := make([]Report, min(len(holders), maxInScope))
 	var workers errgroup.Group
 	workers.SetLimit(scopeWorkers)
 	for i, h := range holders[:len(reports)] {
 		workers.Go(func() error {
-			reports[i] = h.diagnose(ctx, all)
+			reports[i] = diagnose(h)
 			return ctx.Err()
 		})
 	}
-	return reports, unknown, workers.Wait()
+	return reports, workers.Wait()
 }
 
 // diagnose is Run for one of several holders. A failure makes only its own report incomplete.
-func (h holder) diagnose(ctx context.Context, all *adminclient.Replicas) (report Report) {
+func (h holder) diagnose(ctx context.Context, all *adminclient.Replicas) Report {
 	var conns []*adminclient.Conn
 	for _, r := range all.Reached {
 		conns = append(conns, r.Conn)
 	}
+	return h.diagnoseAt(ctx, all.Address, conns, all.Failure)
+}
+
+func (h holder) diagnoseAt(ctx context.Context, address string, conns []*adminclient.Conn, dialErr error) (report Report) {
 	q, err := ParseSubject(h.name, h.cluster)
 	if err == nil {
-		report, err = Run(ctx, all.Address, conns, all.Failure, q)
+		report, err = Run(ctx, address, conns, dialErr, q)
 	}
 	if err != nil {
 		failure := Check{Name: "holder", Status: Unknown, Text: plain(err.Error())}

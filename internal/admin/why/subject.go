@@ -27,8 +27,9 @@ func (d *diagnosis) checkSubject() bool {
 		return d.checkPod()
 	}
 	if !slices.ContainsFunc(d.Answers, func(a *answer) bool { return a.GetMachine().GetEnrolled() }) {
+		d.report.missing = true
 		d.add("machine", Problem, "check the name with `chancery machine list`, or enroll it with "+
-			"`chancery join TOKEN`; a pod is named NAMESPACE/POD",
+			"`chancery join TOKEN`; a pod or a Deployment needs -n NAMESPACE",
 			"it is not enrolled, or its enrollment expired or was evicted")
 		return false
 	}
@@ -51,8 +52,9 @@ func (d *diagnosis) checkPod() bool {
 		d.add("pod", Problem, fixAPIServer, "the server's watch has no such live pod, and looking it up failed: %s",
 			p.GetLookupError())
 	case !p.GetFound():
-		d.add("pod", Problem, "check the namespace, the name and the cluster", "there is no such pod in cluster %s",
-			p.GetCluster())
+		d.report.missing = true
+		d.add("pod", Problem, "check the namespace, the name and the cluster; deployment/NAME needs -n NAMESPACE",
+			"there is no such pod in cluster %s", p.GetCluster())
 	case !p.GetLive() && (p.GetPhase() == "Succeeded" || p.GetPhase() == "Failed"):
 		d.add("pod", Problem, "ask about the pod that replaced it", "it has terminated (phase %s)", p.GetPhase())
 	case !p.GetLive():

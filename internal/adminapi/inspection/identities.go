@@ -152,6 +152,8 @@ func (s *Service) DescribeLogged(ctx context.Context, c *x509.Certificate) *insp
 		if s.clusters[a.Cluster] != nil {
 			x.Cluster = a.Cluster
 			x.Pod, _ = s.podByHash(a.Cluster, a.PodHash)
+			running, known := s.clusters[a.Cluster].Running(a.PodHash, "", "")
+			x.Finished = x.Pod == "" && known && !running
 		}
 	}
 	if !scope.ShowsSVID(ctx, x) {

@@ -34,6 +34,11 @@ func (l podList) PodByHash(hash []byte) (kubeauth.PodRef, bool) {
 	return kubeauth.PodRef{}, false
 }
 
+func (l podList) Running(hash []byte, _, _ string) (running, known bool) {
+	_, running = l.PodByHash(hash)
+	return running, len(hash) > 0
+}
+
 func (podList) InspectPod(context.Context, string, string) kubeauth.PodState {
 	return kubeauth.PodState{}
 }

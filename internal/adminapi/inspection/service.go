@@ -27,6 +27,7 @@ import (
 type Cluster interface {
 	Pods() []kubeauth.PodRef
 	PodByHash(hash []byte) (kubeauth.PodRef, bool)
+	Running(hash []byte, namespace, account string) (running, known bool)
 	InspectPod(ctx context.Context, namespace, name string) kubeauth.PodState
 }
 

@@ -65,6 +65,10 @@ func (s *Service) InspectWorkload(
 	ctx context.Context, q *inspectionv1.InspectWorkloadRequest,
 ) (*inspectionv1.InspectWorkloadResponse, error) {
 	resp := &inspectionv1.InspectWorkloadResponse{Replica: s.config.Replica}
+	if q.GetMembers() {
+		resp.Members = s.members(q)
+		return resp, nil
+	}
 	find := s.findPod
 	if q.GetMachine() != "" {
 		find = s.findMachine

@@ -27,7 +27,7 @@ func (s *Service) ListSVIDs(ctx context.Context, _ *operatorv1.ListSVIDsRequest)
 	add := func(x *inspectionv1.IdentityInUse, subject string, holder uint64) {
 		row := &operatorv1.ListedSVID{
 			SpiffeId: x.SpiffeId, Serial: x.Serial, NotAfter: x.NotAfter, Revoked: x.Revoked, Cluster: x.Cluster,
-			Pod: x.Pod, Node: x.Node, Via: x.Via, Subject: subject, Holder: holder,
+			Pod: x.Pod, Node: x.Node, Via: x.Via, Subject: subject, Holder: holder, Finished: x.Finished,
 		}
 		if size += proto.Size(row); size > maxListBytes {
 			list.Incomplete = tooMany

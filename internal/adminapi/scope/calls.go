@@ -62,6 +62,8 @@ var rules = map[string]func(call, context.Context, any) (any, error){
 
 	"/chancery.v1.Admin/ListReplicas":         call.listReplicas,
 	"/chancery.v1.Inspection/InspectWorkload": call.inspectWorkload,
+	"/chancery.v1.Admin/ListPolicies":         call.listPolicies,
+	"/chancery.v1.Traffic/DescribeCall":       call.describeCall,
 }
 
 // Covers implements access.Scopes.

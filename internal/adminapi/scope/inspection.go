@@ -59,6 +59,9 @@ func (c call) inspectWorkload(ctx context.Context, request any) (any, error) {
 	if !isPod {
 		refused = c.targets(c.Rows).checkMachine(q.GetMachine())
 	}
+	if q.GetMembers() { // a node also has the pods of others
+		refused = outside(isPod && c.hasNamespace(q.GetNamespace()), "the workload", pod+q.GetMachine(), c.paths)
+	}
 	if refused != nil {
 		return nil, refused.Status()
 	}
@@ -67,7 +70,7 @@ func (c call) inspectWorkload(ctx context.Context, request any) (any, error) {
 		return nil, err
 	}
 	r := response.(*inspectionv1.InspectWorkloadResponse)
-	if isPod && !c.hasPath("/ns/"+q.GetNamespace()) && !c.hasID(r.SpiffeId) {
+	if isPod && !c.hasNamespace(q.GetNamespace()) && !c.hasID(r.SpiffeId) {
 		return nil, outside(false, "the pod", pod, c.paths).Status()
 	}
 	if r.NotReady != "" {

@@ -407,7 +407,9 @@ type IdentityInUse struct {
 	NotAfter *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=not_after,json=notAfter,proto3" json:"not_after,omitempty"`
 	Revoked  bool                   `protobuf:"varint,8,opt,name=revoked,proto3" json:"revoked,omitempty"`
 	// Of the pod; empty if it is not known.
-	Cluster       string `protobuf:"bytes,9,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	Cluster string `protobuf:"bytes,9,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	// Its pod is known to have finished. Only certificates from the issuance log have this.
+	Finished      bool `protobuf:"varint,10,opt,name=finished,proto3" json:"finished,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -503,6 +505,13 @@ func (x *IdentityInUse) GetCluster() string {
 		return x.Cluster
 	}
 	return ""
+}
+
+func (x *IdentityInUse) GetFinished() bool {
+	if x != nil {
+		return x.Finished
+	}
+	return false
 }
 
 type ListRefusalsRequest struct {
@@ -1090,10 +1099,12 @@ func (x *Laggard) GetSkip() string {
 type InspectWorkloadRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Either namespace and pod, or machine. The cluster may be empty if only one is configured.
-	Cluster       string `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
-	Namespace     string `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
-	Pod           string `protobuf:"bytes,3,opt,name=pod,proto3" json:"pod,omitempty"`
-	Machine       string `protobuf:"bytes,4,opt,name=machine,proto3" json:"machine,omitempty"`
+	Cluster   string `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	Namespace string `protobuf:"bytes,2,opt,name=namespace,proto3" json:"namespace,omitempty"`
+	Pod       string `protobuf:"bytes,3,opt,name=pod,proto3" json:"pod,omitempty"`
+	Machine   string `protobuf:"bytes,4,opt,name=machine,proto3" json:"machine,omitempty"`
+	// Asks only for the members of a Deployment, named by namespace and pod, or of a node, named by machine.
+	Members       bool `protobuf:"varint,5,opt,name=members,proto3" json:"members,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1156,6 +1167,67 @@ func (x *InspectWorkloadRequest) GetMachine() string {
 	return ""
 }
 
+func (x *InspectWorkloadRequest) GetMembers() bool {
+	if x != nil {
+		return x.Members
+	}
+	return false
+}
+
+// Member is a pod of a Deployment or a node.
+type Member struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Cluster string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	// NAMESPACE/NAME.
+	Pod           string `protobuf:"bytes,2,opt,name=pod,proto3" json:"pod,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Member) Reset() {
+	*x = Member{}
+	mi := &file_chancery_inspection_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Member) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Member) ProtoMessage() {}
+
+func (x *Member) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_inspection_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Member.ProtoReflect.Descriptor instead.
+func (*Member) Descriptor() ([]byte, []int) {
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *Member) GetCluster() string {
+	if x != nil {
+		return x.Cluster
+	}
+	return ""
+}
+
+func (x *Member) GetPod() string {
+	if x != nil {
+		return x.Pod
+	}
+	return ""
+}
+
 type InspectWorkloadResponse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Replica string                 `protobuf:"bytes,1,opt,name=replica,proto3" json:"replica,omitempty"`
@@ -1189,14 +1261,16 @@ type InspectWorkloadResponse struct {
 	// The failures of its programs.
 	ProgramFailures []string `protobuf:"bytes,17,rep,name=program_failures,json=programFailures,proto3" json:"program_failures,omitempty"`
 	// What shows that each of its programs uses new roots, such as a probe.
-	Assurances    []string `protobuf:"bytes,18,rep,name=assurances,proto3" json:"assurances,omitempty"`
+	Assurances []string `protobuf:"bytes,18,rep,name=assurances,proto3" json:"assurances,omitempty"`
+	// Only if the request asks for them. Releases up to 0.6.0 ignore that.
+	Members       []*Member `protobuf:"bytes,19,rep,name=members,proto3" json:"members,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *InspectWorkloadResponse) Reset() {
 	*x = InspectWorkloadResponse{}
-	mi := &file_chancery_inspection_proto_msgTypes[12]
+	mi := &file_chancery_inspection_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1208,7 +1282,7 @@ func (x *InspectWorkloadResponse) String() string {
 func (*InspectWorkloadResponse) ProtoMessage() {}
 
 func (x *InspectWorkloadResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_inspection_proto_msgTypes[12]
+	mi := &file_chancery_inspection_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1221,7 +1295,7 @@ func (x *InspectWorkloadResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectWorkloadResponse.ProtoReflect.Descriptor instead.
 func (*InspectWorkloadResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_inspection_proto_rawDescGZIP(), []int{12}
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *InspectWorkloadResponse) GetReplica() string {
@@ -1350,6 +1424,13 @@ func (x *InspectWorkloadResponse) GetAssurances() []string {
 	return nil
 }
 
+func (x *InspectWorkloadResponse) GetMembers() []*Member {
+	if x != nil {
+		return x.Members
+	}
+	return nil
+}
+
 type InspectedPod struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Cluster string                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
@@ -1382,7 +1463,7 @@ type InspectedPod struct {
 
 func (x *InspectedPod) Reset() {
 	*x = InspectedPod{}
-	mi := &file_chancery_inspection_proto_msgTypes[13]
+	mi := &file_chancery_inspection_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1394,7 +1475,7 @@ func (x *InspectedPod) String() string {
 func (*InspectedPod) ProtoMessage() {}
 
 func (x *InspectedPod) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_inspection_proto_msgTypes[13]
+	mi := &file_chancery_inspection_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1407,7 +1488,7 @@ func (x *InspectedPod) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectedPod.ProtoReflect.Descriptor instead.
 func (*InspectedPod) Descriptor() ([]byte, []int) {
-	return file_chancery_inspection_proto_rawDescGZIP(), []int{13}
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *InspectedPod) GetCluster() string {
@@ -1537,7 +1618,7 @@ type PodID struct {
 
 func (x *PodID) Reset() {
 	*x = PodID{}
-	mi := &file_chancery_inspection_proto_msgTypes[14]
+	mi := &file_chancery_inspection_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1549,7 +1630,7 @@ func (x *PodID) String() string {
 func (*PodID) ProtoMessage() {}
 
 func (x *PodID) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_inspection_proto_msgTypes[14]
+	mi := &file_chancery_inspection_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1562,7 +1643,7 @@ func (x *PodID) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PodID.ProtoReflect.Descriptor instead.
 func (*PodID) Descriptor() ([]byte, []int) {
-	return file_chancery_inspection_proto_rawDescGZIP(), []int{14}
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *PodID) GetObject() string {
@@ -1602,7 +1683,7 @@ type InspectedMachine struct {
 
 func (x *InspectedMachine) Reset() {
 	*x = InspectedMachine{}
-	mi := &file_chancery_inspection_proto_msgTypes[15]
+	mi := &file_chancery_inspection_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1614,7 +1695,7 @@ func (x *InspectedMachine) String() string {
 func (*InspectedMachine) ProtoMessage() {}
 
 func (x *InspectedMachine) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_inspection_proto_msgTypes[15]
+	mi := &file_chancery_inspection_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1627,7 +1708,7 @@ func (x *InspectedMachine) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectedMachine.ProtoReflect.Descriptor instead.
 func (*InspectedMachine) Descriptor() ([]byte, []int) {
-	return file_chancery_inspection_proto_rawDescGZIP(), []int{15}
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *InspectedMachine) GetEnrolled() bool {
@@ -1667,7 +1748,7 @@ type InspectedAgent struct {
 
 func (x *InspectedAgent) Reset() {
 	*x = InspectedAgent{}
-	mi := &file_chancery_inspection_proto_msgTypes[16]
+	mi := &file_chancery_inspection_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1679,7 +1760,7 @@ func (x *InspectedAgent) String() string {
 func (*InspectedAgent) ProtoMessage() {}
 
 func (x *InspectedAgent) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_inspection_proto_msgTypes[16]
+	mi := &file_chancery_inspection_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1692,7 +1773,7 @@ func (x *InspectedAgent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectedAgent.ProtoReflect.Descriptor instead.
 func (*InspectedAgent) Descriptor() ([]byte, []int) {
-	return file_chancery_inspection_proto_rawDescGZIP(), []int{16}
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *InspectedAgent) GetKind() string {
@@ -1808,7 +1889,7 @@ type InspectedCertificate struct {
 
 func (x *InspectedCertificate) Reset() {
 	*x = InspectedCertificate{}
-	mi := &file_chancery_inspection_proto_msgTypes[17]
+	mi := &file_chancery_inspection_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1820,7 +1901,7 @@ func (x *InspectedCertificate) String() string {
 func (*InspectedCertificate) ProtoMessage() {}
 
 func (x *InspectedCertificate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_inspection_proto_msgTypes[17]
+	mi := &file_chancery_inspection_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1833,7 +1914,7 @@ func (x *InspectedCertificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectedCertificate.ProtoReflect.Descriptor instead.
 func (*InspectedCertificate) Descriptor() ([]byte, []int) {
-	return file_chancery_inspection_proto_rawDescGZIP(), []int{17}
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *InspectedCertificate) GetSpiffeId() string {
@@ -1925,7 +2006,7 @@ type AgentReport struct {
 
 func (x *AgentReport) Reset() {
 	*x = AgentReport{}
-	mi := &file_chancery_inspection_proto_msgTypes[18]
+	mi := &file_chancery_inspection_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1937,7 +2018,7 @@ func (x *AgentReport) String() string {
 func (*AgentReport) ProtoMessage() {}
 
 func (x *AgentReport) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_inspection_proto_msgTypes[18]
+	mi := &file_chancery_inspection_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1950,7 +2031,7 @@ func (x *AgentReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AgentReport.ProtoReflect.Descriptor instead.
 func (*AgentReport) Descriptor() ([]byte, []int) {
-	return file_chancery_inspection_proto_rawDescGZIP(), []int{18}
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *AgentReport) GetIdentities() []*AgentIdentity {
@@ -2024,7 +2105,7 @@ type AgentIdentity struct {
 
 func (x *AgentIdentity) Reset() {
 	*x = AgentIdentity{}
-	mi := &file_chancery_inspection_proto_msgTypes[19]
+	mi := &file_chancery_inspection_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2036,7 +2117,7 @@ func (x *AgentIdentity) String() string {
 func (*AgentIdentity) ProtoMessage() {}
 
 func (x *AgentIdentity) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_inspection_proto_msgTypes[19]
+	mi := &file_chancery_inspection_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2049,7 +2130,7 @@ func (x *AgentIdentity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AgentIdentity.ProtoReflect.Descriptor instead.
 func (*AgentIdentity) Descriptor() ([]byte, []int) {
-	return file_chancery_inspection_proto_rawDescGZIP(), []int{19}
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *AgentIdentity) GetName() string {
@@ -2102,7 +2183,7 @@ type AgentConsumer struct {
 
 func (x *AgentConsumer) Reset() {
 	*x = AgentConsumer{}
-	mi := &file_chancery_inspection_proto_msgTypes[20]
+	mi := &file_chancery_inspection_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2114,7 +2195,7 @@ func (x *AgentConsumer) String() string {
 func (*AgentConsumer) ProtoMessage() {}
 
 func (x *AgentConsumer) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_inspection_proto_msgTypes[20]
+	mi := &file_chancery_inspection_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2127,7 +2208,7 @@ func (x *AgentConsumer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AgentConsumer.ProtoReflect.Descriptor instead.
 func (*AgentConsumer) Descriptor() ([]byte, []int) {
-	return file_chancery_inspection_proto_rawDescGZIP(), []int{20}
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *AgentConsumer) GetName() string {
@@ -2198,7 +2279,7 @@ type ProxyRejection struct {
 
 func (x *ProxyRejection) Reset() {
 	*x = ProxyRejection{}
-	mi := &file_chancery_inspection_proto_msgTypes[21]
+	mi := &file_chancery_inspection_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2210,7 +2291,7 @@ func (x *ProxyRejection) String() string {
 func (*ProxyRejection) ProtoMessage() {}
 
 func (x *ProxyRejection) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_inspection_proto_msgTypes[21]
+	mi := &file_chancery_inspection_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2223,7 +2304,7 @@ func (x *ProxyRejection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProxyRejection.ProtoReflect.Descriptor instead.
 func (*ProxyRejection) Descriptor() ([]byte, []int) {
-	return file_chancery_inspection_proto_rawDescGZIP(), []int{21}
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ProxyRejection) GetResource() string {
@@ -2263,7 +2344,7 @@ type AgentPolicies struct {
 
 func (x *AgentPolicies) Reset() {
 	*x = AgentPolicies{}
-	mi := &file_chancery_inspection_proto_msgTypes[22]
+	mi := &file_chancery_inspection_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2275,7 +2356,7 @@ func (x *AgentPolicies) String() string {
 func (*AgentPolicies) ProtoMessage() {}
 
 func (x *AgentPolicies) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_inspection_proto_msgTypes[22]
+	mi := &file_chancery_inspection_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2288,7 +2369,7 @@ func (x *AgentPolicies) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AgentPolicies.ProtoReflect.Descriptor instead.
 func (*AgentPolicies) Descriptor() ([]byte, []int) {
-	return file_chancery_inspection_proto_rawDescGZIP(), []int{22}
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *AgentPolicies) GetKnown() bool {
@@ -2346,7 +2427,7 @@ type ListLaggingResponse_Assurance struct {
 
 func (x *ListLaggingResponse_Assurance) Reset() {
 	*x = ListLaggingResponse_Assurance{}
-	mi := &file_chancery_inspection_proto_msgTypes[23]
+	mi := &file_chancery_inspection_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2358,7 +2439,7 @@ func (x *ListLaggingResponse_Assurance) String() string {
 func (*ListLaggingResponse_Assurance) ProtoMessage() {}
 
 func (x *ListLaggingResponse_Assurance) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_inspection_proto_msgTypes[23]
+	mi := &file_chancery_inspection_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2407,7 +2488,7 @@ type ListLaggingResponse_RootUse struct {
 
 func (x *ListLaggingResponse_RootUse) Reset() {
 	*x = ListLaggingResponse_RootUse{}
-	mi := &file_chancery_inspection_proto_msgTypes[24]
+	mi := &file_chancery_inspection_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2419,7 +2500,7 @@ func (x *ListLaggingResponse_RootUse) String() string {
 func (*ListLaggingResponse_RootUse) ProtoMessage() {}
 
 func (x *ListLaggingResponse_RootUse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_inspection_proto_msgTypes[24]
+	mi := &file_chancery_inspection_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2496,7 +2577,7 @@ const file_chancery_inspection_proto_rawDesc = "" +
 	"identities\x18\x03 \x03(\v2\x1a.chancery.v1.IdentityInUseR\n" +
 	"identities\x12\x18\n" +
 	"\aomitted\x18\x04 \x01(\x04R\aomitted\x123\n" +
-	"\x06counts\x18\x05 \x01(\v2\x1b.chancery.v1.IdentityCountsR\x06counts\"\x81\x02\n" +
+	"\x06counts\x18\x05 \x01(\v2\x1b.chancery.v1.IdentityCountsR\x06counts\"\x9d\x02\n" +
 	"\rIdentityInUse\x12\x1b\n" +
 	"\tspiffe_id\x18\x01 \x01(\tR\bspiffeId\x12\x10\n" +
 	"\x03pod\x18\x02 \x01(\tR\x03pod\x12\x12\n" +
@@ -2506,7 +2587,9 @@ const file_chancery_inspection_proto_rawDesc = "" +
 	"\x06issuer\x18\x06 \x01(\fR\x06issuer\x127\n" +
 	"\tnot_after\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\bnotAfter\x12\x18\n" +
 	"\arevoked\x18\b \x01(\bR\arevoked\x12\x18\n" +
-	"\acluster\x18\t \x01(\tR\acluster\"C\n" +
+	"\acluster\x18\t \x01(\tR\acluster\x12\x1a\n" +
+	"\bfinished\x18\n" +
+	" \x01(\bR\bfinished\"C\n" +
 	"\x13ListRefusalsRequest\x12\x16\n" +
 	"\x06search\x18\x01 \x01(\tR\x06search\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\rR\x05limit\"\xb4\x01\n" +
@@ -2565,12 +2648,16 @@ const file_chancery_inspection_proto_rawDesc = "" +
 	"\brenewals\x18\v \x03(\v2\x1a.google.protobuf.TimestampR\brenewals\x125\n" +
 	"\binterval\x18\f \x01(\v2\x19.google.protobuf.DurationR\binterval\x12\x1a\n" +
 	"\bworkload\x18\r \x01(\tR\bworkload\x12\x12\n" +
-	"\x04skip\x18\x0e \x01(\tR\x04skip\"|\n" +
+	"\x04skip\x18\x0e \x01(\tR\x04skip\"\x96\x01\n" +
 	"\x16InspectWorkloadRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x10\n" +
 	"\x03pod\x18\x03 \x01(\tR\x03pod\x12\x18\n" +
-	"\amachine\x18\x04 \x01(\tR\amachine\"\xd6\x05\n" +
+	"\amachine\x18\x04 \x01(\tR\amachine\x12\x18\n" +
+	"\amembers\x18\x05 \x01(\bR\amembers\"4\n" +
+	"\x06Member\x12\x18\n" +
+	"\acluster\x18\x01 \x01(\tR\acluster\x12\x10\n" +
+	"\x03pod\x18\x02 \x01(\tR\x03pod\"\x85\x06\n" +
 	"\x17InspectWorkloadResponse\x12\x18\n" +
 	"\areplica\x18\x01 \x01(\tR\areplica\x12.\n" +
 	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x1b\n" +
@@ -2592,7 +2679,8 @@ const file_chancery_inspection_proto_rawDesc = "" +
 	"\x10program_failures\x18\x11 \x03(\tR\x0fprogramFailures\x12\x1e\n" +
 	"\n" +
 	"assurances\x18\x12 \x03(\tR\n" +
-	"assurances\"\xed\x03\n" +
+	"assurances\x12-\n" +
+	"\amembers\x18\x13 \x03(\v2\x13.chancery.v1.MemberR\amembers\"\xed\x03\n" +
 	"\fInspectedPod\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x18\n" +
 	"\awatched\x18\x02 \x01(\bR\awatched\x12\x1f\n" +
@@ -2709,7 +2797,7 @@ func file_chancery_inspection_proto_rawDescGZIP() []byte {
 	return file_chancery_inspection_proto_rawDescData
 }
 
-var file_chancery_inspection_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
+var file_chancery_inspection_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
 var file_chancery_inspection_proto_goTypes = []any{
 	(*ListIdentitiesRequest)(nil),         // 0: chancery.v1.ListIdentitiesRequest
 	(*IdentityQuery)(nil),                 // 1: chancery.v1.IdentityQuery
@@ -2723,74 +2811,76 @@ var file_chancery_inspection_proto_goTypes = []any{
 	(*ListLaggingResponse)(nil),           // 9: chancery.v1.ListLaggingResponse
 	(*Laggard)(nil),                       // 10: chancery.v1.Laggard
 	(*InspectWorkloadRequest)(nil),        // 11: chancery.v1.InspectWorkloadRequest
-	(*InspectWorkloadResponse)(nil),       // 12: chancery.v1.InspectWorkloadResponse
-	(*InspectedPod)(nil),                  // 13: chancery.v1.InspectedPod
-	(*PodID)(nil),                         // 14: chancery.v1.PodID
-	(*InspectedMachine)(nil),              // 15: chancery.v1.InspectedMachine
-	(*InspectedAgent)(nil),                // 16: chancery.v1.InspectedAgent
-	(*InspectedCertificate)(nil),          // 17: chancery.v1.InspectedCertificate
-	(*AgentReport)(nil),                   // 18: chancery.v1.AgentReport
-	(*AgentIdentity)(nil),                 // 19: chancery.v1.AgentIdentity
-	(*AgentConsumer)(nil),                 // 20: chancery.v1.AgentConsumer
-	(*ProxyRejection)(nil),                // 21: chancery.v1.ProxyRejection
-	(*AgentPolicies)(nil),                 // 22: chancery.v1.AgentPolicies
-	(*ListLaggingResponse_Assurance)(nil), // 23: chancery.v1.ListLaggingResponse.Assurance
-	(*ListLaggingResponse_RootUse)(nil),   // 24: chancery.v1.ListLaggingResponse.RootUse
-	(*timestamppb.Timestamp)(nil),         // 25: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),           // 26: google.protobuf.Duration
+	(*Member)(nil),                        // 12: chancery.v1.Member
+	(*InspectWorkloadResponse)(nil),       // 13: chancery.v1.InspectWorkloadResponse
+	(*InspectedPod)(nil),                  // 14: chancery.v1.InspectedPod
+	(*PodID)(nil),                         // 15: chancery.v1.PodID
+	(*InspectedMachine)(nil),              // 16: chancery.v1.InspectedMachine
+	(*InspectedAgent)(nil),                // 17: chancery.v1.InspectedAgent
+	(*InspectedCertificate)(nil),          // 18: chancery.v1.InspectedCertificate
+	(*AgentReport)(nil),                   // 19: chancery.v1.AgentReport
+	(*AgentIdentity)(nil),                 // 20: chancery.v1.AgentIdentity
+	(*AgentConsumer)(nil),                 // 21: chancery.v1.AgentConsumer
+	(*ProxyRejection)(nil),                // 22: chancery.v1.ProxyRejection
+	(*AgentPolicies)(nil),                 // 23: chancery.v1.AgentPolicies
+	(*ListLaggingResponse_Assurance)(nil), // 24: chancery.v1.ListLaggingResponse.Assurance
+	(*ListLaggingResponse_RootUse)(nil),   // 25: chancery.v1.ListLaggingResponse.RootUse
+	(*timestamppb.Timestamp)(nil),         // 26: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),           // 27: google.protobuf.Duration
 }
 var file_chancery_inspection_proto_depIdxs = []int32{
 	1,  // 0: chancery.v1.ListIdentitiesRequest.query:type_name -> chancery.v1.IdentityQuery
 	4,  // 1: chancery.v1.IdentityQuery.cursor:type_name -> chancery.v1.IdentityInUse
-	25, // 2: chancery.v1.ListIdentitiesResponse.time:type_name -> google.protobuf.Timestamp
+	26, // 2: chancery.v1.ListIdentitiesResponse.time:type_name -> google.protobuf.Timestamp
 	4,  // 3: chancery.v1.ListIdentitiesResponse.identities:type_name -> chancery.v1.IdentityInUse
 	2,  // 4: chancery.v1.ListIdentitiesResponse.counts:type_name -> chancery.v1.IdentityCounts
-	25, // 5: chancery.v1.IdentityInUse.not_after:type_name -> google.protobuf.Timestamp
-	25, // 6: chancery.v1.ListRefusalsResponse.since:type_name -> google.protobuf.Timestamp
+	26, // 5: chancery.v1.IdentityInUse.not_after:type_name -> google.protobuf.Timestamp
+	26, // 6: chancery.v1.ListRefusalsResponse.since:type_name -> google.protobuf.Timestamp
 	7,  // 7: chancery.v1.ListRefusalsResponse.refusals:type_name -> chancery.v1.RecentRefusal
-	25, // 8: chancery.v1.RecentRefusal.first:type_name -> google.protobuf.Timestamp
-	25, // 9: chancery.v1.RecentRefusal.last:type_name -> google.protobuf.Timestamp
+	26, // 8: chancery.v1.RecentRefusal.first:type_name -> google.protobuf.Timestamp
+	26, // 9: chancery.v1.RecentRefusal.last:type_name -> google.protobuf.Timestamp
 	10, // 10: chancery.v1.ListLaggingResponse.laggards:type_name -> chancery.v1.Laggard
-	23, // 11: chancery.v1.ListLaggingResponse.assurance:type_name -> chancery.v1.ListLaggingResponse.Assurance
+	24, // 11: chancery.v1.ListLaggingResponse.assurance:type_name -> chancery.v1.ListLaggingResponse.Assurance
 	10, // 12: chancery.v1.ListLaggingResponse.later:type_name -> chancery.v1.Laggard
-	25, // 13: chancery.v1.Laggard.until:type_name -> google.protobuf.Timestamp
-	25, // 14: chancery.v1.Laggard.renewals:type_name -> google.protobuf.Timestamp
-	26, // 15: chancery.v1.Laggard.interval:type_name -> google.protobuf.Duration
-	25, // 16: chancery.v1.InspectWorkloadResponse.time:type_name -> google.protobuf.Timestamp
-	13, // 17: chancery.v1.InspectWorkloadResponse.pod:type_name -> chancery.v1.InspectedPod
-	15, // 18: chancery.v1.InspectWorkloadResponse.machine:type_name -> chancery.v1.InspectedMachine
-	16, // 19: chancery.v1.InspectWorkloadResponse.agents:type_name -> chancery.v1.InspectedAgent
-	17, // 20: chancery.v1.InspectWorkloadResponse.issued:type_name -> chancery.v1.InspectedCertificate
+	26, // 13: chancery.v1.Laggard.until:type_name -> google.protobuf.Timestamp
+	26, // 14: chancery.v1.Laggard.renewals:type_name -> google.protobuf.Timestamp
+	27, // 15: chancery.v1.Laggard.interval:type_name -> google.protobuf.Duration
+	26, // 16: chancery.v1.InspectWorkloadResponse.time:type_name -> google.protobuf.Timestamp
+	14, // 17: chancery.v1.InspectWorkloadResponse.pod:type_name -> chancery.v1.InspectedPod
+	16, // 18: chancery.v1.InspectWorkloadResponse.machine:type_name -> chancery.v1.InspectedMachine
+	17, // 19: chancery.v1.InspectWorkloadResponse.agents:type_name -> chancery.v1.InspectedAgent
+	18, // 20: chancery.v1.InspectWorkloadResponse.issued:type_name -> chancery.v1.InspectedCertificate
 	7,  // 21: chancery.v1.InspectWorkloadResponse.refusals:type_name -> chancery.v1.RecentRefusal
-	14, // 22: chancery.v1.InspectedPod.ids:type_name -> chancery.v1.PodID
-	18, // 23: chancery.v1.InspectedAgent.report:type_name -> chancery.v1.AgentReport
-	17, // 24: chancery.v1.InspectedAgent.served:type_name -> chancery.v1.InspectedCertificate
-	25, // 25: chancery.v1.InspectedCertificate.not_after:type_name -> google.protobuf.Timestamp
-	25, // 26: chancery.v1.InspectedCertificate.issued:type_name -> google.protobuf.Timestamp
-	19, // 27: chancery.v1.AgentReport.identities:type_name -> chancery.v1.AgentIdentity
-	20, // 28: chancery.v1.AgentReport.consumers:type_name -> chancery.v1.AgentConsumer
-	22, // 29: chancery.v1.AgentReport.policies:type_name -> chancery.v1.AgentPolicies
-	7,  // 30: chancery.v1.AgentReport.refusals:type_name -> chancery.v1.RecentRefusal
-	25, // 31: chancery.v1.AgentReport.time:type_name -> google.protobuf.Timestamp
-	19, // 32: chancery.v1.AgentReport.registered:type_name -> chancery.v1.AgentIdentity
-	17, // 33: chancery.v1.AgentIdentity.svid:type_name -> chancery.v1.InspectedCertificate
-	17, // 34: chancery.v1.AgentConsumer.svids:type_name -> chancery.v1.InspectedCertificate
-	21, // 35: chancery.v1.AgentConsumer.rejections:type_name -> chancery.v1.ProxyRejection
-	21, // 36: chancery.v1.AgentPolicies.rejections:type_name -> chancery.v1.ProxyRejection
-	24, // 37: chancery.v1.ListLaggingResponse.Assurance.root_use:type_name -> chancery.v1.ListLaggingResponse.RootUse
-	0,  // 38: chancery.v1.Inspection.ListIdentities:input_type -> chancery.v1.ListIdentitiesRequest
-	5,  // 39: chancery.v1.Inspection.ListRefusals:input_type -> chancery.v1.ListRefusalsRequest
-	8,  // 40: chancery.v1.Inspection.ListLagging:input_type -> chancery.v1.ListLaggingRequest
-	11, // 41: chancery.v1.Inspection.InspectWorkload:input_type -> chancery.v1.InspectWorkloadRequest
-	3,  // 42: chancery.v1.Inspection.ListIdentities:output_type -> chancery.v1.ListIdentitiesResponse
-	6,  // 43: chancery.v1.Inspection.ListRefusals:output_type -> chancery.v1.ListRefusalsResponse
-	9,  // 44: chancery.v1.Inspection.ListLagging:output_type -> chancery.v1.ListLaggingResponse
-	12, // 45: chancery.v1.Inspection.InspectWorkload:output_type -> chancery.v1.InspectWorkloadResponse
-	42, // [42:46] is the sub-list for method output_type
-	38, // [38:42] is the sub-list for method input_type
-	38, // [38:38] is the sub-list for extension type_name
-	38, // [38:38] is the sub-list for extension extendee
-	0,  // [0:38] is the sub-list for field type_name
+	12, // 22: chancery.v1.InspectWorkloadResponse.members:type_name -> chancery.v1.Member
+	15, // 23: chancery.v1.InspectedPod.ids:type_name -> chancery.v1.PodID
+	19, // 24: chancery.v1.InspectedAgent.report:type_name -> chancery.v1.AgentReport
+	18, // 25: chancery.v1.InspectedAgent.served:type_name -> chancery.v1.InspectedCertificate
+	26, // 26: chancery.v1.InspectedCertificate.not_after:type_name -> google.protobuf.Timestamp
+	26, // 27: chancery.v1.InspectedCertificate.issued:type_name -> google.protobuf.Timestamp
+	20, // 28: chancery.v1.AgentReport.identities:type_name -> chancery.v1.AgentIdentity
+	21, // 29: chancery.v1.AgentReport.consumers:type_name -> chancery.v1.AgentConsumer
+	23, // 30: chancery.v1.AgentReport.policies:type_name -> chancery.v1.AgentPolicies
+	7,  // 31: chancery.v1.AgentReport.refusals:type_name -> chancery.v1.RecentRefusal
+	26, // 32: chancery.v1.AgentReport.time:type_name -> google.protobuf.Timestamp
+	20, // 33: chancery.v1.AgentReport.registered:type_name -> chancery.v1.AgentIdentity
+	18, // 34: chancery.v1.AgentIdentity.svid:type_name -> chancery.v1.InspectedCertificate
+	18, // 35: chancery.v1.AgentConsumer.svids:type_name -> chancery.v1.InspectedCertificate
+	22, // 36: chancery.v1.AgentConsumer.rejections:type_name -> chancery.v1.ProxyRejection
+	22, // 37: chancery.v1.AgentPolicies.rejections:type_name -> chancery.v1.ProxyRejection
+	25, // 38: chancery.v1.ListLaggingResponse.Assurance.root_use:type_name -> chancery.v1.ListLaggingResponse.RootUse
+	0,  // 39: chancery.v1.Inspection.ListIdentities:input_type -> chancery.v1.ListIdentitiesRequest
+	5,  // 40: chancery.v1.Inspection.ListRefusals:input_type -> chancery.v1.ListRefusalsRequest
+	8,  // 41: chancery.v1.Inspection.ListLagging:input_type -> chancery.v1.ListLaggingRequest
+	11, // 42: chancery.v1.Inspection.InspectWorkload:input_type -> chancery.v1.InspectWorkloadRequest
+	3,  // 43: chancery.v1.Inspection.ListIdentities:output_type -> chancery.v1.ListIdentitiesResponse
+	6,  // 44: chancery.v1.Inspection.ListRefusals:output_type -> chancery.v1.ListRefusalsResponse
+	9,  // 45: chancery.v1.Inspection.ListLagging:output_type -> chancery.v1.ListLaggingResponse
+	13, // 46: chancery.v1.Inspection.InspectWorkload:output_type -> chancery.v1.InspectWorkloadResponse
+	43, // [43:47] is the sub-list for method output_type
+	39, // [39:43] is the sub-list for method input_type
+	39, // [39:39] is the sub-list for extension type_name
+	39, // [39:39] is the sub-list for extension extendee
+	0,  // [0:39] is the sub-list for field type_name
 }
 
 func init() { file_chancery_inspection_proto_init() }
@@ -2804,7 +2894,7 @@ func file_chancery_inspection_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_inspection_proto_rawDesc), len(file_chancery_inspection_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   25,
+			NumMessages:   26,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

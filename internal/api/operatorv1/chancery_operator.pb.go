@@ -164,6 +164,7 @@ type ListedSVID struct {
 	// From the log. A renewal has the same holder.
 	Subject       string `protobuf:"bytes,9,opt,name=subject,proto3" json:"subject,omitempty"`
 	Holder        uint64 `protobuf:"fixed64,10,opt,name=holder,proto3" json:"holder,omitempty"`
+	Finished      bool   `protobuf:"varint,11,opt,name=finished,proto3" json:"finished,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -266,6 +267,13 @@ func (x *ListedSVID) GetHolder() uint64 {
 		return x.Holder
 	}
 	return 0
+}
+
+func (x *ListedSVID) GetFinished() bool {
+	if x != nil {
+		return x.Finished
+	}
+	return false
 }
 
 type DescribeServerRequest struct {
@@ -1365,7 +1373,7 @@ const file_chancery_operator_proto_rawDesc = "" +
 	"\x05svids\x18\x01 \x03(\v2\x17.chancery.v1.ListedSVIDR\x05svids\x12\x1e\n" +
 	"\n" +
 	"incomplete\x18\x02 \x01(\tR\n" +
-	"incomplete\"\x98\x02\n" +
+	"incomplete\"\xb4\x02\n" +
 	"\n" +
 	"ListedSVID\x12\x1b\n" +
 	"\tspiffe_id\x18\x01 \x01(\tR\bspiffeId\x12\x16\n" +
@@ -1378,7 +1386,8 @@ const file_chancery_operator_proto_rawDesc = "" +
 	"\x03via\x18\b \x01(\tR\x03via\x12\x18\n" +
 	"\asubject\x18\t \x01(\tR\asubject\x12\x16\n" +
 	"\x06holder\x18\n" +
-	" \x01(\x06R\x06holder\"\x17\n" +
+	" \x01(\x06R\x06holder\x12\x1a\n" +
+	"\bfinished\x18\v \x01(\bR\bfinished\"\x17\n" +
 	"\x15DescribeServerRequest\"\xe9\x02\n" +
 	"\x11ServerDescription\x12\x18\n" +
 	"\areplica\x18\x01 \x01(\tR\areplica\x12!\n" +

@@ -92,6 +92,8 @@ type Facts struct {
 	Found bool     `json:"found,omitempty"`
 	Host  string   `json:"host,omitempty"`
 	Ports []uint16 `json:"ports,omitempty"`
+	// Namespace is the service's. It is empty for a destination outside the mesh.
+	Namespace string `json:"namespace,omitempty"`
 	// Port is as the client's proxy sees it, but without endpoints.
 	Port       *mesh.Port `json:"port,omitempty"`
 	Identities []string   `json:"identities,omitempty"`

@@ -202,6 +202,9 @@ func (t Traffic) describeService(
 	f.Identities = d.Identities
 	f.NodeLocal = d.NodeLocal
 	f.External = d.External != nil
+	if !f.External {
+		f.Namespace = name.Namespace
+	}
 	f.Closures = c.closures(name, client.Namespace)
 	if len(d.Hosts) > 0 {
 		f.Host = d.Hosts[0]

@@ -56,6 +56,12 @@ func testInjection(n *node) {
 		"metadata": {"name": "nothing", "namespace": "demo"}, "spec": {}}'`)
 	n.await("tail -1 /results/requests", "403")
 	testProbes(n)
+	testQuietStart(n)
+
+	n.step("why")
+	testGroups(n)
+	n.step("volumes")
+	testVolumes(n)
 
 	if process.Full() {
 		n.step("a new sandbox without an agent")
@@ -116,10 +122,20 @@ func testProbes(n *node) {
 	get := "busybox wget -qO- http://" + n.sh(webPod+"{..podIP}")
 	n.fails(get+":8080/healthz", "wget:")
 	n.fails(get+":15020/healthz", "404")
-	n.Log("memory of the probes container:", n.sh(`grep RssAnon /proc/$(pgrep -f '^/chancery proxy probes')/status`))
 
 	// A new pod passes its TCP probe too.
 	n.sh("kubectl -n demo scale deployment/web --replicas 2; kubectl -n demo rollout status deployment/web")
+}
+
+// testQuietStart reads the log of a proxy from its start to its exit.
+func testQuietStart(n *node) {
+	pod := n.sh("kubectl -n demo get pod -l app=client -o jsonpath={..metadata.name}")
+	log := n.sh("kubectl -n demo logs -f " + pod + " -c chancery-proxy >/root/proxy.log &\n" +
+		"until test -s /root/proxy.log; do sleep 0.1; done\n" +
+		"kubectl -n demo delete pod " + pod + " >/dev/null; wait; grep -v '^{' /root/proxy.log || true")
+	if log != "" {
+		n.Errorf("a healthy proxy has logged:\n%s", log)
+	}
 }
 
 // testSelectors checks which pods get a proxy, and that only those depend on the webhook.

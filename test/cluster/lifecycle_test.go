@@ -14,6 +14,7 @@ var lifecycle = []struct {
 	{"run CronJobs", runCronJobs},
 	{"upgrade", upgradeRelease},
 	{"start a download from outside", startDownload},
+	{"deploy nginx with a volume", deployNginxWithVolume},
 	{"add a node", growCluster},
 	{"prepare for production", prepareForProduction},
 	{"back up", func(n *node) { backUp(n) }},

@@ -241,7 +241,7 @@ var ciStages = []stage{{
 	Steps: []step{{Packages: cluster, Except: []string{
 		"TestCluster/traffic|reinstall|sources", "TestThreeNodes", "TestApplications", "TestGitOps", "TestUpgrade",
 		"TestRelease", "TestTwoClusters", "TestPostQuantumInjection", "TestLogins", "TestKeystorePod", "TestRecovery",
-		"TestLifecycle",
+		"TestLifecycle", "TestCost",
 	}}},
 }, {
 	Name: "lifecycle", Suite: "ci", Tools: lifecycleTools, Root: true, Binary: true,
@@ -545,6 +545,12 @@ var benchStages = []stage{
 		"scale -proxies 110 -dials 10 -services 1000 -endpoints 14 -pods 1500 -agents 0 -churn 0",
 		"scale -proxies 110 -dials 10 -services 10000 -endpoints 14 -pods 15000 -agents 0 -churn 0",
 		"naming", "policy", "policy/clients", "ads", "console"),
+	{
+		Name: "bench-cluster", Suite: "bench", Tools: with(nodeTools, newestRelease), Root: true, Binary: true,
+		Reads:  []string{"test/cluster/..."},
+		covers: "a pod's start and an idle installation's API requests on a real node, beside the newest release",
+		Steps:  []step{{Command: "CHANCERY_BENCH=1 go test -count=1 -v -timeout 30m -run TestCost ./test/cluster"}},
+	},
 	{
 		Name: "bench-etcd", Suite: "bench", Tools: apiServerTools, Reads: []string{"internal/machines"},
 		covers: "what 10,000 idle machines write to etcd",

@@ -64,7 +64,7 @@ func upgradeRelease(n *node) {
 // prepareForProduction follows the guide until only the alerts are missing, because the cluster has no Prometheus.
 func prepareForProduction(n *node) {
 	const advice = "echo missing $(" + viewer + "doctor -o json | jq -r '.advice[]' | " +
-		"grep -oE 'no recovery key|no backup|not checked|one server|on node|a namespace|metrics|audit log')."
+		"grep -owE 'no recovery key|no backup|not checked|one server|on node|a namespace|metrics|audit log')."
 	n.sh(inCheckout + n.documented(productionGuide, "Create a recovery key"))
 	n.sh(n.documented(recoveryGuide, "Back up now"))
 	n.await(advice, "missing on node a namespace metrics audit log.")

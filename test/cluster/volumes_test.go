@@ -63,6 +63,9 @@ func testGroups(n *node) {
 	for _, name := range []string{"n1", "node/n1"} {
 		n.await(why+name, "Node n1 has ")
 	}
+	if out, _ := n.try(why + "n1"); strings.Contains(out, "busy") { // it has more pods than an agent takes queries
+		n.Error(out)
+	}
 	n.await(why+"-n demo --from deployment/client --to web", "The call from demo/client-")
 }
 

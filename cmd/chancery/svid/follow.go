@@ -117,7 +117,10 @@ func (f *flags) watch(ctx context.Context, out, stderr io.Writer) error {
 			run(s.job(following, response{c, f.latest}))
 		},
 		fail: func(err error) {
-			f.report(errors.New("asking the agent: " + rpcerror.Cause(err)))
+			if f.volume != nil { // the driver logs it
+				f.report(errors.New("asking the agent: " + rpcerror.Cause(err)))
+				return
+			}
 			reason := explain(addr, err)
 			if received && status.Code(err) == codes.PermissionDenied {
 				run(nil)

@@ -3,7 +3,7 @@ image: ""
 imagePullPolicy: IfNotPresent
 # Each must exist in the release's namespace, in agent.namespace and in namespaces with injected pods.
 imagePullSecrets: []
-# Added to every object and pod, beside the standard labels. They do not change any selector.
+# Added to each of the chart's objects and pods, beside the standard labels. They do not change any selector.
 commonLabels: {}
 
 # To change it after the first install, first migrate with server.config.rotation.replace

@@ -51,6 +51,9 @@ func (s Subject) Diagnose(ctx context.Context, address string, conns []*admincli
 	if len(members) == 0 && s.Deployment {
 		return report, cmp.Or(adminclient.Explain(address, listErr), dialErr, errors.New(group+" has no pods"))
 	} else if len(members) == 0 {
+		if report.missing && strings.HasPrefix(s.Name, "node/") {
+			report.Summary = plain(group + " does not exist, or has no pods. " + report.Summary)
+		}
 		return report, err
 	}
 	var pods []holder

@@ -12,13 +12,11 @@ import (
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/admin/status"
 	"github.com/chancery-project/chancery/internal/api/machinesv1"
+	"github.com/chancery-project/chancery/internal/api/syncwire"
 )
 
-// RunScope diagnoses at most maxInScope machines and pods, and scopeWorkers at a time.
-const (
-	maxInScope   = 500
-	scopeWorkers = 16
-)
+// maxInScope limits the machines and pods that one command diagnoses.
+const maxInScope = 500
 
 // RunScope diagnoses the machines that the caller can see, and the pods that have a valid SVID. unknown describes what
 // it could not check.
@@ -53,7 +51,7 @@ func RunScope(ctx context.Context, all *adminclient.Replicas) (reports []Report,
 func diagnoseEach(ctx context.Context, holders []holder, diagnose func(holder) Report) ([]Report, error) {
 	reports := make([]Report, min(len(holders), maxInScope))
 	var workers errgroup.Group
-	workers.SetLimit(scopeWorkers)
+	workers.SetLimit(syncwire.MaxQueries) // one agent may serve them all
 	for i, h := range holders[:len(reports)] {
 		workers.Go(func() error {
 			reports[i] = diagnose(h)

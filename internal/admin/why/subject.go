@@ -72,7 +72,11 @@ func (d *diagnosis) checkPod() bool {
 }
 
 func (d *diagnosis) checkWatches(p *inspectionv1.InspectedPod) {
-	d.add("pod", OK, "", "%s on node %s in cluster %s", strings.ToLower(cmp.Or(p.GetPhase(), "live")), p.GetNode(),
+	fix := ""
+	if p.GetPhase() == "Pending" {
+		fix = "if it does not start, see its events with `kubectl describe pod`"
+	}
+	d.add("pod", OK, fix, "%s on node %s in cluster %s", strings.ToLower(cmp.Or(p.GetPhase(), "live")), p.GetNode(),
 		p.GetCluster())
 	for _, a := range d.Answers {
 		switch seen := a.GetPod(); {

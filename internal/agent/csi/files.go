@@ -150,17 +150,16 @@ func (d *driver) startWriter(target string, group int) *writer {
 	w.failure.Store(new(errors.New("the agent has none yet; `chancery why` tells why")))
 	v := Volume{Socket: d.Socket, Dir: target, PodUID: w.podUID, Group: group, Logger: d.Logger.With("pod_uid", w.podUID)}
 	v.Report = func(err error) {
-		if err != nil {
-			w.failure.Store(&err)
-		} else {
+		if err == nil {
 			notify.Wake(w.written)
+		} else if last := w.failure.Swap(&err); (*last).Error() != err.Error() {
+			v.Logger.Info("a volume is not being updated; retrying", "reason", err.Error())
 		}
 	}
 	go func() {
 		defer close(done)
 		for ; ctx.Err() == nil; clock.Sleep(ctx, time.Second) {
 			if err := d.Write(ctx, v); err != nil {
-				v.Logger.Error("cannot keep the files of a volume; retrying", "reason", err.Error())
 				v.Report(err)
 			}
 		}

@@ -90,7 +90,7 @@ func (p *Proxy) setPressure(value string) error {
 // application has sent, or are gone. It has no timeout, because the kubelet enforces the pod's grace period.
 func (p *Proxy) Finish(ctx context.Context) error {
 	if p.gaveUp() {
-		return nil
+		return errNotReady // the kubelet shows it as the container's last state
 	}
 	defer p.admin(ctx, http.MethodPost, "/logging?level=error") // Envoy warns of its own exit, once for each stream
 	if err := p.refuse(ctx); err != nil {

@@ -3,7 +3,6 @@ package drain
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -18,6 +17,8 @@ const (
 	// noPressure is the content of pressureFile after Wait has failed. Envoy takes it for 0.
 	noPressure = "0.0"
 )
+
+var errNotReady = errors.New("the proxy is not ready, and may have no identity; run `chancery why` for this pod")
 
 // Wait returns once each URL answers. It is the sidecar's postStart hook, for which the pod's next container waits.
 //
@@ -35,8 +36,7 @@ func (p *Proxy) Wait(ctx context.Context, urls ...string) error {
 			resp.Body.Close()
 			urls = urls[1:]
 		} else if !clock.Sleep(ctx, pollInterval) {
-			return errors.Join(p.setPressure(noPressure),
-				fmt.Errorf("the proxy is not ready after %s; `chancery why` tells why: %w", waitTimeout, err))
+			return errors.Join(errNotReady, err, p.setPressure(noPressure))
 		}
 	}
 	// From here on, this logger would warn of the first lookup of a cluster, and of each restart of the agent. The agent

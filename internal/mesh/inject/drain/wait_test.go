@@ -42,7 +42,7 @@ func TestASidecarThatGivesUpLeavesTheProxyUsable(t *testing.T) {
 				t.Fatal(err)
 			}
 			waited = p.Wait(t.Context(), "http://envoy", "http://probes")
-			if err := errors.Join(p.Start(t.Context()), p.Finish(t.Context())); err != nil {
+			if err := errors.Join(p.Start(t.Context()), p.Finish(t.Context())); (err == nil) != (waited == nil) {
 				t.Fatal(err)
 			}
 			return waited

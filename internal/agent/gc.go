@@ -9,8 +9,8 @@ import (
 )
 
 // The default GOGC. An agent shares its host's memory with workloads, and allocates so little that collecting more often
-// costs next to nothing. With 110 proxies, the lower value saves 17 MiB, and adds a quarter to the CPU time of their
-// start.
+// costs next to nothing. With 110 proxies, the lower value saves a fifth of the memory, and adds up to half to the CPU
+// time of their start.
 const (
 	gcPercent     = 50
 	nodeGCPercent = 25

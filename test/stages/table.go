@@ -547,9 +547,8 @@ var benchStages = []stage{
 		"naming", "policy", "policy/clients", "ads", "console"),
 	{
 		Name: "bench-cluster", Suite: "bench", Tools: with(nodeTools, newestRelease), Root: true, Binary: true,
-		Reads:  []string{"test/cluster/..."},
 		covers: "a pod's start and an idle installation's API requests on a real node, beside the newest release",
-		Steps:  []step{{Command: "CHANCERY_BENCH=1 go test -count=1 -v -timeout 30m -run TestCost ./test/cluster"}},
+		Steps:  []step{{Packages: cluster, Only: []string{"TestCost"}, Env: []string{"CHANCERY_BENCH=1"}}},
 	},
 	{
 		Name: "bench-etcd", Suite: "bench", Tools: apiServerTools, Reads: []string{"internal/machines"},

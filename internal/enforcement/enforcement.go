@@ -153,3 +153,7 @@ func MTLSTo(server Enforcer) *Restriction {
 func CRLs(ztunnel, sidecars bool) Setup {
 	return Setup(0).With(ZtunnelCRLs, ztunnel).With(SidecarCRLs, sidecars)
 }
+
+// RevokedPolicy is the name of the DENY policy in which servers list the revoked identities. No Kubernetes object can
+// have that name.
+const RevokedPolicy = "chancery:revoked-identities"

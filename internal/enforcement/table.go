@@ -247,7 +247,3 @@ var restarts = map[Enforcer]string{
 
 // RestartReason returns why the holder of a revoked certificate must be restarted, or "" if it need not be.
 func (e Enforcer) RestartReason() string { return restarts[e] }
-
-// RevokedPolicy is the name of the DENY policy in which servers list the revoked identities. No Kubernetes object can
-// have that name.
-const RevokedPolicy = "chancery:revoked-identities"

@@ -186,7 +186,7 @@ func TestMonitorsReachTheMetrics(t *testing.T) {
 			"job label": object.Metadata.Labels[monitor.JobLabel] == job,
 			"namespace": slices.Equal(monitor.NamespaceSelector.MatchNames, []string{object.Metadata.Namespace}) &&
 				object.Metadata.Namespace == all[workload].Metadata.Namespace,
-			"Service selector": maps.Equal(monitor.Selector.MatchLabels, object.Metadata.Labels),
+			"Service selector": maps.Equal(monitor.Selector.MatchLabels, labels{monitor.JobLabel: job}),
 			"pod selector":     maps.Equal(service.Selector, pods.Selector.MatchLabels),
 			"unready pods":     service.PublishNotReadyAddresses,
 			"port name":        monitor.Endpoints[0].Port == service.Ports[0].Name,

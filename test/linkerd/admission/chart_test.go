@@ -49,6 +49,7 @@ func TestPlainManifestsMatchChart(t *testing.T) {
 	}
 	rendered := chart(t, "linkerd.enabled=true")
 	const hook = "ValidatingWebhookConfiguration chancery-policy"
+	rendered[hook].SetLabels(nil) // those of a Helm release
 	if got := plain("policy/webhook.yaml", hook); !reflect.DeepEqual(got, rendered[hook]) {
 		t.Errorf("the webhooks differ:\n%v\n%v", got, rendered[hook])
 	}

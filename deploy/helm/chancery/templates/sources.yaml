@@ -6,7 +6,7 @@ kind: Role
 metadata:
   name: {{ .name }}
   namespace: {{ quote .namespace }}
-  labels: {{ include "chancery.labels" (list $) }}
+  labels: {{ .labels }}
 rules:
 - {apiGroups: [{{ quote .group }}], resources: [{{ .resource }}], verbs: [create, get, delete]}
 ---
@@ -15,7 +15,7 @@ kind: RoleBinding
 metadata:
   name: {{ .name }}
   namespace: {{ quote .namespace }}
-  labels: {{ include "chancery.labels" (list $) }}
+  labels: {{ .labels }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ .name }}}
 subjects:
 - kind: ServiceAccount
@@ -26,7 +26,7 @@ subjects:
 {{- if include "chancery.servers" . }}
 {{- $config := include "chancery.serverConfig" . | fromYaml }}
 {{- $previous := $config.previous | default dict }}
-{{- $role := dict "servers" .Release.Namespace }}
+{{- $role := dict "servers" .Release.Namespace "labels" (include "chancery.labels" (list .)) }}
 
 {{- $parents := list ($config.parent).certManager ($previous.parent).certManager }}
 {{- range include "chancery.inClusterNamespaces" $parents | fromJsonArray }}

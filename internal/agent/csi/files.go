@@ -147,7 +147,7 @@ func (d *driver) startWriter(target string, group int) *writer {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
 	w := &writer{podUID: d.podOf(target), written: make(chan struct{}, 1), stop: func() { cancel(); <-done }}
-	w.failure.Store(new(errors.New("the agent has none yet; `chancery why` tells why")))
+	w.failure.Store(new(errors.New("the agent has none yet; `chancery why NAMESPACE/POD` tells why")))
 	v := Volume{Socket: d.Socket, Dir: target, PodUID: w.podUID, Group: group, Logger: d.Logger.With("pod_uid", w.podUID)}
 	v.Report = func(err error) {
 		if err == nil {

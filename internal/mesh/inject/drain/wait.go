@@ -18,7 +18,7 @@ const (
 	noPressure = "0.0"
 )
 
-var errNotReady = errors.New("the proxy is not ready, and may have no identity; run `chancery why` for this pod")
+var errNotReady = errors.New("the proxy is not ready, and may have no identity; run `chancery why NAMESPACE/POD`")
 
 // Wait returns once each URL answers. It is the sidecar's postStart hook, for which the pod's next container waits.
 //

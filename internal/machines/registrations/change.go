@@ -24,6 +24,7 @@ import (
 const (
 	ReasonInvalid     = "REGISTRATION_INVALID"
 	ReasonConflict    = "REGISTRATION_CONFLICT"
+	ReasonUnknown     = "REGISTRATION_UNKNOWN"
 	ReasonLimit       = "REGISTRATION_LIMIT"
 	ReasonFile        = "FILE_INVALID"
 	ReasonUnsupported = "ENTRY_UNSUPPORTED"

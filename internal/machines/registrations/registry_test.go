@@ -162,6 +162,9 @@ func TestAMachineGetsItsOwnRegistrationsAndItsGroups(t *testing.T) {
 	_, err := f.DeleteRegistration(t.Context(), &pb.DeleteRegistrationRequest{Id: group.GetId()})
 	wantError(t, err, "no registration has the ID")
 	log := string(must(os.ReadFile(f.logPath)))
+	if !strings.Contains(log, ReasonUnknown) || strings.Contains(log, "not confirmed") {
+		t.Errorf("the log does not record the unknown ID as a refusal:\n%s", log)
+	}
 	for _, want := range []string{"create " + group.GetId() + ": /z on group web", `delete \"` + group.GetId()} {
 		if !strings.Contains(log, `"actor":"alice","detail":"registration `+want) {
 			t.Errorf("the audit log lacks %q:\n%s", want, log)

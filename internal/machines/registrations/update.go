@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/adminapi/access"
 	"github.com/chancery-project/chancery/internal/api/registrationsv1"
 	"github.com/chancery-project/chancery/internal/machines/rows"
 )
@@ -52,7 +53,8 @@ func (g *Registry) UpdateRegistration(
 func get(v rows.View, id string) (*document.Registration, error) {
 	r := rows.Registrations.Get(v, id)
 	if r == nil {
-		return nil, fmt.Errorf("no registration has the ID %.80q; see the first column of `%s`", id, listCommand)
+		return nil, access.Reject(ReasonUnknown,
+			"no registration has the ID %.80q; see the first column of `%s`", id, listCommand)
 	}
 	return r, nil
 }

@@ -431,6 +431,9 @@ sections:
     cause: >-
       Two different registrations have the same ID, target and selectors, or another admin changed one in the meantime.
     remedy: Remove the duplicate, or repeat the command.
+  - code: REGISTRATION_UNKNOWN
+    cause: No registration has this ID. An update gives a registration a new one.
+    remedy: Look up the ID with `chancery registration list`.
   - code: REGISTRATION_LIMIT
     cause: There are [too many registrations](limits.md#servers), or the change is too large for the store.
     remedy: Remove unused registrations, or apply the change in parts.

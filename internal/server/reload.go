@@ -13,9 +13,11 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
 	"github.com/chancery-project/chancery/internal/api/operatorv1"
 	"github.com/chancery-project/chancery/internal/health"
+	"github.com/chancery-project/chancery/internal/lib/action"
 	"github.com/chancery-project/chancery/internal/lib/yamldoc"
 	"github.com/chancery-project/chancery/internal/process"
 )
@@ -138,7 +140,14 @@ func differences(prefix string, before, after map[string]any) (paths []string) {
 
 // Reload applies the reloadable keys of the config file to a running server: all of them, or none.
 func (s *Server) Reload() error {
-	_, err := s.reloadAs("server " + s.authority.Replica())
+	actor := "server " + s.authority.Replica()
+	_, err := s.reloadAs(actor)
+	if err != nil { // the record omits err, which may quote a secret in the wrong place
+		_ = s.log.Note(audit.Record{ // the log reports its own errors
+			Event: audit.Admin, Actor: actor, Action: "ReloadConfig", Outcome: action.Failed,
+			Detail: "error: the config was refused",
+		})
+	}
 	return err
 }
 

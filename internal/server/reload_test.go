@@ -110,6 +110,10 @@ func TestReloadAppliesAllOrNothing(t *testing.T) {
 		c.edit(text, "# A comment is no change.\n")
 		c.wantDrift("")
 	}
+	refused := func(r audit.Record) bool { return r.Action == "ReloadConfig" && r.Outcome == "failed" }
+	if got := c.audited(refused); len(got) != 4 {
+		t.Errorf("the audit log has these refusals: %+v", got)
+	}
 	c.edit("", "jwt: {}\nprofile: {defaultTTL: 2h, backdate: 0s}\n")
 	must(0, c.Reload())
 	c.wantDrift(`config.unapplied has changes that need a restart: jwt, profile.backdate\|`)

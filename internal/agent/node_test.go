@@ -211,8 +211,9 @@ func TestNode(t *testing.T) {
 
 	t.Log("the cache serves while the server is down, except for a revoked SVID")
 	s.admin("revoke", idOfPod(db).String())
-	stop()
 	s.server.Kill()
+	s.refused(s.pod("new", "web", "a"), reasonNoPodList) // not denied: only the server could place this pod
+	stop()
 	if cache := must(os.ReadFile(s.dir + "/state/agent.bundle.cache")); bytes.Contains(cache, []byte(web1.UID)) {
 		t.Error("the cache is not encrypted")
 	}

@@ -153,3 +153,15 @@ func TestKeysConfig(t *testing.T) {
 }
 
 func must[T any](v T, err error) T { return pkitest.Must(v, err) }
+
+func TestAServerIsNotReadyBeforeItsFirstSearch(t *testing.T) {
+	srv, stop := started(t, "")
+	stop()
+	if err := srv.ready(); err != nil {
+		t.Fatal(err)
+	}
+	srv.distributor = openedOn(t, "{sqlite: state.db}", "").distributor // it has not run
+	if err := srv.ready(); err == nil || !strings.Contains(err.Error(), "still preparing its CRLs") {
+		t.Errorf("got %v", err)
+	}
+}

@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -189,6 +190,62 @@ func TestD24FederationReachesProxies(t *testing.T) {
 	wait("while the server is away", true)
 	s.Start(t)
 	s.WaitReady(t)
+	named := StartServerEnvoy(t, EnvoyConfig{
+		Name: "named", SDSSocket: a.Socket, RootName: "spiffe://foreign.test", Upstream: StartEcho(t),
+	})
+	named.WaitReady(t)
+	callNamed := func() error {
+		_, err := w.call(t, named.Listen, "foreign", nil)
+		return err
+	}
+
+	t.Log("an agent that has lost its copy withdraws no valid context while it starts")
+	s.Kill()
+	a.Kill()
+	if err := os.Remove(a.Socket + ".bundle.federation"); err != nil {
+		t.Fatal(err)
+	}
+	answers := func() (n uint64) {
+		for _, count := range named.Stats(t, `^sds\..*foreign\.test\.update_success$`) {
+			n += count
+		}
+		return n
+	}
+	before := answers()
+	a.Start(t)
+	a.WaitFor(t, patience, "has the two streams of each proxy", func() error {
+		page, err := a.get(t, "/metrics")
+		if !strings.Contains(string(page), `chancery_agent_streams{api="sds_sotw"} 6`) {
+			return errors.Join(err, errors.New("not yet"))
+		}
+		return nil
+	})
+	s.Start(t)
+	s.WaitReady(t)
+	a.WaitFor(t, patience, "has sent the context again", func() error {
+		answered := answers() > before
+		if err := callNamed(); err != nil {
+			t.Fatalf("a foreign client is refused: %v", err)
+		}
+		if !answered {
+			return errors.New("not yet")
+		}
+		return nil
+	})
+
 	MustRun(t, "trust", "forget", "foreign.test", "-c", s.Config)
 	wait("once it is forgotten", false)
+
+	t.Log("Envoy drops a context that was removed while its agent was down")
+	MustRun(t, "trust", "import", "foreign.test", file, "-c", s.Config)
+	a.WaitFor(t, patience, "has passed on the new import", callNamed)
+	a.Kill()
+	MustRun(t, "trust", "forget", "foreign.test", "-c", s.Config)
+	a.Start(t)
+	a.WaitFor(t, patience, "has withdrawn the context", func() error {
+		if callNamed() == nil {
+			return errors.New("a foreign client is still accepted")
+		}
+		return nil
+	})
 }

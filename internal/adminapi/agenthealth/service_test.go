@@ -2,6 +2,7 @@ package agenthealth
 
 import (
 	"fmt"
+	"path/filepath"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -66,6 +67,26 @@ func TestRejectingHostsAreBoundedAndForgotten(t *testing.T) {
 		time.Sleep(time.Second)
 		if r := survey(t, s).GetRejecting(); len(r) != 1 || r[0].GetHost() != "10.0.0.1" || r[0].GetCount() != 2 {
 			t.Errorf("got %v", r)
+		}
+	})
+}
+
+func TestARestartedServerExpectsAgentsForAWeek(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		config := withoutAgents().config
+		config.SeenFile = filepath.Join(t.TempDir(), "agents-seen")
+		unreached := func() bool { return survey(t, New(config)).GetUnreached() }
+		if unreached() {
+			t.Error("a new server is in doubt")
+		}
+		config.noteAgents(time.Now())
+		time.Sleep(expectedFor - time.Minute)
+		if !unreached() {
+			t.Error("a server that had agents within the week is not in doubt")
+		}
+		time.Sleep(time.Minute)
+		if unreached() {
+			t.Error("a server whose agents left a week ago is still in doubt")
 		}
 	})
 }

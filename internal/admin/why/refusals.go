@@ -27,7 +27,7 @@ var remedies = []struct{ prefix, fix string }{
 	{"TOKEN_", "compare the token with the cluster's issuer and keys in the server's config"},
 	{"NO_CREDENTIAL", "check the caller's token file"},
 	{"CLUSTER_UNKNOWN", "set the caller's cluster to a name in the server's config"},
-	{"IDENTITY_REVOKED", "see `chancery revoke list`"},
+	{"IDENTITY_REVOKED", "see `chancery revoke list`; after a restore, wait for the caller's next attempt"},
 	{"IDENTITY_NOT_ALLOWED", "make the requested identity match the pod's service account and the server's profile"},
 	{"NOT_A_NODE_AGENT", "add the agent's service account to the cluster's nodeAgents"},
 	{"TRUST_DOMAIN_NOT_NOW", "configure the caller with the trust domain in the message"},

@@ -207,7 +207,8 @@ func TestD14EveryRPCForEveryRole(t *testing.T) {
 				t.Errorf("%q calls %s: %v", c.name, method, err)
 			}
 		}
-		invalid := []string{"FILE_INVALID", "REGISTRATION_INVALID", "BUNDLE_INVALID"} // an admin's empty requests
+		// An admin's empty requests are refused for their content.
+		invalid := []string{"FILE_INVALID", "REGISTRATION_INVALID", "REGISTRATION_UNKNOWN", "BUNDLE_INVALID"}
 		records := s.audited(func(r audit.Record) bool {
 			return r.Event == audit.Denied && r.Actor == c.name &&
 				(c.role < access.Admin || !slices.Contains(invalid, r.Reason))

@@ -54,7 +54,8 @@ extensionProviders:
 		},
 	}
 	configMap := "kind: ConfigMap\napiVersion: v1\nmetadata: {name: istio}\ndata:\n  mesh: |\n" + strings.ReplaceAll(text, "\n", "\n    ") + "\n  meshNetworks: ''\n"
-	for _, file := range []string{text, configMap} {
+	quoted := strings.NewReplacer("9000", `"9000"`, "8080", "'8080'", "4096", `"4096"`).Replace(text)
+	for _, file := range []string{text, configMap, quoted} {
 		c, err := Read([]byte(file))
 		if err != nil {
 			t.Fatal(err)
@@ -108,6 +109,7 @@ func TestProvidersThatCannotBeAsked(t *testing.T) {
 		"name: p, envoyExtAuthzGrpc: {service: '*.b', port: 1}":                                                      "service: ",
 		"name: p, envoyExtAuthzGrpc: {service: a.b}":                                                                 "port: ",
 		"name: p, envoyExtAuthzGrpc: {service: a.b, port: 65536}":                                                    "port: ",
+		"name: p, envoyExtAuthzGrpc: {service: a.b, port: http}":                                                     `port: "http" is not a whole number`,
 		"name: p, envoyExtAuthzGrpc: {service: a.b, port: 1, timeout: soon}":                                         "timeout: ",
 		"name: p, envoyExtAuthzGrpc: {service: a.b, port: 1, statusOnError: '299'}":                                  "statusOnError: ",
 		"name: p, envoyExtAuthzGrpc: {service: a.b, port: 1, includeRequestBodyInCheck: {}}":                         "includeRequestBodyInCheck.maxRequestBytes: ",

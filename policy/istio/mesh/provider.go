@@ -4,6 +4,7 @@ import (
 	"encoding/json/jsontext"
 	"errors"
 	"fmt"
+	"math"
 	"net/netip"
 	"net/url"
 	"regexp"
@@ -24,16 +25,32 @@ const (
 // authorizer is envoyExtAuthzHttp or envoyExtAuthzGrpc. The latter has only the first group of fields.
 type authorizer struct {
 	Service       string `json:"service"`
-	Port          int64  `json:"port"`
+	Port          number `json:"port"`
 	Timeout       string `json:"timeout"`
 	FailOpen      bool   `json:"failOpen"`
 	StatusOnError string `json:"statusOnError"`
 	Body          *struct {
-		MaxRequestBytes     uint32 `json:"maxRequestBytes"`
+		MaxRequestBytes     number `json:"maxRequestBytes"`
 		AllowPartialMessage bool   `json:"allowPartialMessage"`
 		PackAsBytes         bool   `json:"packAsBytes"`
 	} `json:"includeRequestBodyInCheck"`
 	ClearRouteCache bool `json:"clearRouteCache"` // affects routing; ignored
+}
+
+// number is an unsigned integer, which may be quoted as in protobuf's JSON.
+type number uint32
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (n *number) UnmarshalJSON(data []byte) error {
+	if string(data) == "null" {
+		return nil
+	}
+	value, err := strconv.ParseUint(strings.Trim(string(data), `"`), 10, 32)
+	if err != nil {
+		return yamldoc.FieldError(fmt.Sprintf("%.40s is not a whole number from 0 to %d", data, uint32(math.MaxUint32)))
+	}
+	*n = number(value)
+	return nil
 }
 
 type httpAuthorizer struct {
@@ -75,7 +92,7 @@ func read(kinds map[string]jsontext.Value) (p policy.Provider, kind string, err 
 func (a *authorizer) provider(kind string) (policy.Provider, error) {
 	p := policy.Provider{Type: kind, Service: a.Service, FailOpen: a.FailOpen}
 	if b := a.Body; b != nil {
-		p.MaxBodyBytes = b.MaxRequestBytes
+		p.MaxBodyBytes = uint32(b.MaxRequestBytes)
 		p.PartialBody = b.AllowPartialMessage
 		p.PackAsBytes = b.PackAsBytes
 	}

@@ -52,11 +52,16 @@ func (m *Mesh) resolveTarget(p *meshPermission, s *externalService) fit {
 // podsFit returns whether a reference's name and labels select any of the egress's pods.
 func (m *Mesh) podsFit(t targetRef) fit {
 	e := m.in.Egress
-	best := m.podFit(t, Workload{}) // what all of its pods have in common, even if none is known
+	best := no
+	known := false
 	for _, w := range m.workloads[e.Namespace] {
 		if w.ServiceAccount == e.ServiceAccount {
 			best = max(best, m.podFit(t, w))
+			known = true
 		}
+	}
+	if !known {
+		return m.podFit(t, Workload{}) // what all of its pods will have in common
 	}
 	return best
 }

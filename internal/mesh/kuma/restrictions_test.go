@@ -110,6 +110,7 @@ func TestPoliciesForTheEgress(t *testing.T) {
 	for ref, want := range map[string]string{
 		"name: egress": applies, "name: egress-1": applies, "labels: {app: ze}": applies, "sectionName: ze": applies,
 		"labels: {kuma.io/listener-zoneegress: enabled}": applies, "labels: {kuma.io/workload: egress}": applies,
+		"labels: {app: ''}": ignored, "labels: {tier: ''}": applies,
 		"name: web": ignored, "namespace: shop": ignored, "labels: {app: web, kuma.io/zone: z1}": ignored,
 		"labels: {kuma.io/display-name: web}": ignored, "sectionName: other": closes, "labels: {kuma.io/zone: z1}": closes,
 	} {

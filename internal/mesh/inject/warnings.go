@@ -21,6 +21,16 @@ var knownAnnotations = slices.AppendSeq([]string{
 	cpuRequest, cpuLimit, memoryRequest, memoryLimit, gateway.SecretsAnnotation, egressSecrets,
 }, maps.Keys(choice.Checks))
 
+// istioExclusions maps the annotations by which Istio limits capture to those that do so here. They are not honored,
+// because an annotation that was copied along would silently exempt traffic from its policies.
+var istioExclusions = map[string]string{
+	"traffic.sidecar.istio.io/excludeInboundPorts":     excludeInboundPorts,
+	"traffic.sidecar.istio.io/includeInboundPorts":     excludeInboundPorts,
+	"traffic.sidecar.istio.io/excludeOutboundPorts":    excludeOutboundPorts,
+	"traffic.sidecar.istio.io/excludeOutboundIPRanges": excludeOutboundNetworks,
+	"traffic.sidecar.istio.io/includeOutboundIPRanges": excludeOutboundNetworks,
+}
+
 var knownLabels = []string{
 	Label, gateway.ProxiesLabel, gateway.HTTPSLabel, gateway.ProxyProtocolLabel, gateway.KeepPathsLabel,
 	annotationPrefix + "dns-names",
@@ -44,7 +54,12 @@ func Review(labels, annotations map[string]string) []string {
 // policy covers the objects that the webhook never sees.
 func warnings(pod *corev1.Pod) (all []string) {
 	for key, value := range pod.Annotations {
+		ours := istioExclusions[key]
+		includes := strings.Contains(key, "/include")
+		excludesNothing := (includes && value == "*") || (!includes && value == "")
 		switch {
+		case ours != "" && !excludesNothing && pod.Annotations[ours] == "":
+			all = append(all, fmt.Sprintf("annotation %s has no effect; exclude traffic with %s", key, ours))
 		case choice.Checks[key] != nil && value != "":
 			if err := choice.Checks[key](value); err != nil {
 				all = append(all, fmt.Sprintf("annotation %s is %.40q: %.150v", key, value, err))

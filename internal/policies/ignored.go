@@ -2,6 +2,7 @@ package policies
 
 import (
 	"cmp"
+	"encoding/json"
 	"fmt"
 	"slices"
 	"sync"
@@ -25,13 +26,23 @@ type ignoredKind struct {
 	unenforced.Kind
 	cluster string
 	watch   kube.KindWatch
-	objects sync.Map // ignoredObjects, as keys
+	objects sync.Map // the ignoredObjects that restrict something, by registry.Name
 }
 
 type ignoredObject struct {
 	registry.Name
 	uid string
+	why string // empty if the object restricts nothing
 }
+
+// withSpec is an object of any kind.
+type withSpec struct {
+	metav1.PartialObjectMetadata `json:",inline"`
+	Spec                         json.RawMessage `json:"spec,omitempty"`
+}
+
+// DeepCopyObject implements runtime.Object. Nothing changes the fields that the copy shares.
+func (o *withSpec) DeepCopyObject() runtime.Object { return new(*o) }
 
 // configures reports whether the server configures the proxies of a cluster that an API group is meant for.
 func (d *Controller) configures(cluster, group string) bool {
@@ -52,8 +63,8 @@ func (d *Controller) watchIgnored(cluster string, view *kube.View) {
 		}
 		k := &ignoredKind{Kind: kind, cluster: cluster}
 		k.watch = kube.KindWatch{Optional: true, OnAbsent: k.objects.Clear, Logger: d.env.Logger.With("cluster", cluster)}
-		view.WatchKind(kube.JSONKind[metav1.PartialObjectMetadata](kind.Group, kind.Kind, kind.Resource, kind.Version),
-			&k.watch, k.newWatch)
+		watched := kube.JSONKind[withSpec](kind.Group, kind.Kind, kind.Resource, kind.Version)
+		view.WatchKind(watched, &k.watch, k.newWatch)
 		d.ignored = append(d.ignored, k)
 	}
 }
@@ -61,18 +72,27 @@ func (d *Controller) watchIgnored(cluster string, view *kube.View) {
 func (k *ignoredKind) newWatch() *kube.Watch {
 	return kube.Reader[ignoredObject]{
 		Parse: func(o runtime.Object) ignoredObject {
-			m := o.(*metav1.PartialObjectMetadata)
-			return ignoredObject{registry.Name{Namespace: m.Namespace, Name: m.Name}, string(m.UID)}
+			m := o.(*withSpec)
+			data, _ := json.Marshal(withSpec{Spec: m.Spec}) // it has been decoded from JSON
+			return ignoredObject{registry.Name{Namespace: m.Namespace, Name: m.Name}, string(m.UID), k.Gap(data)}
 		},
-		Put:  func(o ignoredObject) { k.objects.Store(o, nil) },
-		Drop: func(o ignoredObject) { k.objects.Delete(o) },
+		Put:  k.put,
+		Drop: func(o ignoredObject) { k.objects.Delete(o.Name) },
 		Replace: func(all []ignoredObject) {
 			k.objects.Clear()
 			for _, o := range all {
-				k.objects.Store(o, nil)
+				k.put(o)
 			}
 		},
 	}.Attach(&kube.Watch{Logger: k.watch.Logger})
+}
+
+func (k *ignoredKind) put(o ignoredObject) {
+	if o.why == "" {
+		k.objects.Delete(o.Name)
+	} else {
+		k.objects.Store(o.Name, o)
+	}
 }
 
 // leftToIstio reports whether a namespace's objects reach Istio's sidecars, and no Envoy that an agent configures.
@@ -106,13 +126,12 @@ func (d *Controller) ignoredIn(cluster string) (all []events.Notice) {
 		if k.cluster != cluster {
 			continue
 		}
-		why := unenforced.Why(k.Document(""))
-		for key := range k.objects.Range {
-			o := key.(ignoredObject)
+		for _, value := range k.objects.Range {
+			o := value.(ignoredObject)
 			doc := k.Document(o.String())
 			all = append(all, events.Notice{
 				APIVersion: doc.APIVersion, Kind: doc.Kind, Namespace: o.Namespace, Name: o.Name.Name, UID: o.uid,
-				Reason: events.Warning, Message: unenforced.Describe(doc, why),
+				Reason: events.Warning, Message: unenforced.Describe(doc, o.why),
 			})
 		}
 	}

@@ -40,8 +40,9 @@ func (d *Controller) parseMeshObject(data []byte, namespace string) (_ policy.Ob
 			continue
 		}
 		o := policy.Object{Ref: ref}
-		if d.configures(cluster, k.Group) && !d.surveyed().leftToIstio(cluster, namespace) {
-			o.Warnings = []policy.Problem{{Message: "not enforced: " + unenforced.Why(k.Document(""))}}
+		gap := k.Gap(data)
+		if gap != "" && d.configures(cluster, k.Group) && !d.surveyed().leftToIstio(cluster, namespace) {
+			o.Warnings = []policy.Problem{{Message: "not enforced: " + gap}}
 		}
 		return o, true
 	}

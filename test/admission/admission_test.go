@@ -45,7 +45,7 @@ func TestCluster(t *testing.T) {
 	}
 	// No server answers yet, as right after an install.
 	w.must(t, strings.ReplaceAll(mistyped, "name: typo", "name: early")+
-		manifest("ServiceEntry", "early", "{hosts: 1}")+
+		manifest("ServiceEntry", "early", "{hosts: 1}")+virtualServiceCRD+
 		manifest("AuthorizationPolicy", "warned", "{action: DENY, rules: [{to: [{operation: {paths: [/a]}}]}]}"),
 		"apply", "-f", "-")
 	w.must(t, "", "wait", "--for", "condition=Established", "crd/sidecars.networking.istio.io")
@@ -93,6 +93,7 @@ func TestCluster(t *testing.T) {
 	})
 
 	t.Run("authors hear what cannot be honored", w.testUnhonored)
+	t.Run("only routes that protect a host are reported", w.testVirtualServices)
 
 	events := func(t *testing.T) {
 		for _, x := range typos {
@@ -150,6 +151,41 @@ func TestCluster(t *testing.T) {
 		w.awaitEvent(t, "DestinationRule", "last", "hosts")
 		events(t) // the restarted server has added none
 	})
+}
+
+const virtualServiceCRD = `
+---
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata: {name: virtualservices.networking.istio.io}
+spec:
+  group: networking.istio.io
+  names: {kind: VirtualService, plural: virtualservices}
+  scope: Namespaced
+  versions:
+  - {name: v1alpha3, served: true, storage: true,
+    schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}}
+---
+`
+
+func (w *world) testVirtualServices(t *testing.T) {
+	for _, port := range []string{"443", "80"} {
+		route := "{match: [{port: 80}], route: [{destination: {host: a.test, port: {number: " + port + "}}}]}"
+		object := "{apiVersion: networking.istio.io/v1alpha3, kind: VirtualService, metadata: {name: a}, " +
+			"spec: {hosts: [a.test], http: [" + route + "]}}"
+		applied := w.must(t, object, "apply", "-f", "-")
+		checked, _ := w.chancery("policy", "check", "--kubeconfig", w.AdminKubeconfig, "-o", "json")
+		asWanted := func(out string) bool { return strings.Contains(out, "Chancery does not implement") == (port == "443") }
+		if !asWanted(applied) || !asWanted(checked) {
+			t.Errorf("a route to port %s gives:\n%s\n%s", port, applied, checked)
+		}
+		process.Eventually(t, timeout, "the finding follows the route", func() error {
+			if out, _ := w.chancery("status", "-o", "json"); !asWanted(out) {
+				return errors.New(out)
+			}
+			return nil
+		})
+	}
 }
 
 func (w *world) testUnhonored(t *testing.T) {

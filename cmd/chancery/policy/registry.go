@@ -87,7 +87,7 @@ func (w *World) registryOfCluster(objects [][]byte) {
 		if json.Unmarshal(data, &head) == nil {
 			d := yamldoc.Document{APIVersion: head.APIVersion, Kind: head.Kind, JSON: data}
 			w.registryDocument(d, sourceCluster)
-			if why := unenforced.Why(d); why != "" && d.Group() != "" {
+			if why := unenforced.Why(d); why != "" && d.Group() != "" && unenforced.MayRestrict(d) {
 				d.Name = head.Metadata.String()
 				w.skipped(sourceCluster, unenforced.Describe(d, why))
 			}

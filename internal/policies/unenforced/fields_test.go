@@ -19,7 +19,7 @@ func TestEveryKindOfIstioIsEnforcedOrReported(t *testing.T) {
 		"WorkloadEntry": fields.Enforced,
 		"Sidecar":       fields.Reported, "EnvoyFilter": fields.Reported, "WasmPlugin": fields.Reported,
 		"TrafficExtension": fields.Reported,
-		"Gateway":          fields.Irrelevant, "VirtualService": fields.Irrelevant, "ProxyConfig": fields.Irrelevant,
+		"Gateway":          fields.Irrelevant, "VirtualService": fields.Reported, "ProxyConfig": fields.Irrelevant,
 		"WorkloadGroup": fields.Irrelevant, "Telemetry": fields.Irrelevant,
 	}
 	dir := pkitest.Must(exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "istio.io/api").Output())
@@ -35,7 +35,7 @@ func TestEveryKindOfIstioIsEnforcedOrReported(t *testing.T) {
 			return x.Group == k.Group && x.Resource == field("plural") && strings.Contains(crd, " name: "+x.Version+"\n")
 		})
 		warned := Why(k.Document("a")) != ""
-		finding := warned && MayRestrict(k.Document("a"))
+		finding := warned && k.Gap([]byte(toEgressGateway)) != ""
 		if class := table[k.Kind]; warned == (class == fields.Enforced) || finding != (class == fields.Reported) ||
 			watched != finding {
 			t.Errorf("%s: warned %t, a finding %t, watched %t", k.Kind, warned, finding, watched)

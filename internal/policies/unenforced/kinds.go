@@ -24,7 +24,7 @@ const istioNetworking, istioExtensions = "networking.istio.io", "extensions.isti
 var Kinds = []Kind{
 	{istioNetworking, "Sidecar", "sidecars", "v1alpha3", ""}, // see IsSidecar
 	{istioNetworking, "EnvoyFilter", "envoyfilters", "v1alpha3", "its filters do not run"},
-	{istioNetworking, "VirtualService", "", "", "requests go to the service that they address"},
+	{istioNetworking, virtualService, "virtualservices", "v1alpha3", "requests go to the service that they address"},
 	{istioExtensions, "WasmPlugin", "wasmplugins", "v1alpha1", "its plugin does not run"},
 	{istioExtensions, "TrafficExtension", "trafficextensions", "v1alpha1", "its extension does not run"},
 	{linkerd.Group, "EgressNetwork", "egressnetworks", "v1alpha1", "outbound traffic is not restricted by it"},
@@ -44,12 +44,28 @@ func (k Kind) Document(name string) yamldoc.Document {
 	return yamldoc.Document{APIVersion: k.Group + "/" + k.Version, Kind: k.Kind, Name: name}
 }
 
+// Gap explains which restriction of an object of the kind is not enforced. It returns "" if the object has none.
+func (k Kind) Gap(object []byte) string {
+	d := k.Document("")
+	d.JSON = object
+	if !MayRestrict(d) {
+		return ""
+	}
+	return Why(d)
+}
+
 // harmless are the kinds that only route, observe or describe traffic.
 var harmless = []string{
-	"VirtualService", "Gateway", "Telemetry", "ProxyConfig", "WorkloadGroup", "WorkloadEntry", "ServiceEntry",
+	"Gateway", "Telemetry", "ProxyConfig", "WorkloadGroup", "WorkloadEntry", "ServiceEntry",
 	"ServiceProfile", "TrafficSplit", "TrafficRoute", "MeshAccessLog", "MeshMetric", "MeshTrace", "MeshRetry",
 	"MeshTimeout",
 }
 
 // MayRestrict reports whether a document may restrict traffic where it is implemented. An unknown kind may.
-func MayRestrict(d yamldoc.Document) bool { return !slices.Contains(harmless, registry.Typed(d).Kind) }
+func MayRestrict(d yamldoc.Document) bool {
+	kind := registry.Typed(d).Kind
+	if kind == virtualService {
+		return protectedHost(d) != ""
+	}
+	return !slices.Contains(harmless, kind)
+}

@@ -70,6 +70,10 @@ func Why(d yamldoc.Document) string {
 		return ""
 	}
 	why := "Chancery does not implement this kind of " + project
+	if host := protectedHost(d); host != "" {
+		return fmt.Sprintf("%s; calls to %.253s go straight to the port that they dial, and get neither an egress "+
+			"gateway nor another port's TLS", why, host)
+	}
 	if i := slices.IndexFunc(Kinds, func(k Kind) bool { return k.Group == d.Group() && k.Kind == d.Kind }); i >= 0 {
 		why += "; " + Kinds[i].effect
 	}

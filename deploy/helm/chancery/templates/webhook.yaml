@@ -44,7 +44,7 @@ webhooks:
   - apiGroups: [networking.istio.io, extensions.istio.io] # these get only warnings
     apiVersions: ["*"]
     operations: [CREATE, UPDATE]
-    resources: [serviceentries, workloadentries, sidecars, envoyfilters, wasmplugins, trafficextensions]
+    resources: [serviceentries, workloadentries, sidecars, virtualservices, envoyfilters, wasmplugins, trafficextensions]
     scope: Namespaced
   {{- if hasKey (include "chancery.serverConfig" . | fromYaml).mesh "kuma" }}
   - apiGroups: [kuma.io] # so do these

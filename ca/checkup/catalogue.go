@@ -187,6 +187,9 @@ var Catalogue = slices.Concat([]Entry{
 	{"mesh.failing", warns,
 		"A source of the service registry fails, or an object is invalid. Proxies keep the last good configuration.",
 		"See `chancery mesh status`."},
+	{"mesh.ineffective", warns,
+		"A ServiceEntry, Sidecar or Service closes traffic by mistake, or does not restrict what it says.",
+		"Correct the object, or `mesh.egressNamespaces` (docs/reference/egress.md#what-has-no-effect)."},
 	{"mesh.overlap", warns,
 		"The pod networks of two clusters in `mesh.global` overlap. Proxies get no remote endpoint at an address that " +
 			"both may have.",

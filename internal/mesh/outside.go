@@ -27,6 +27,8 @@ type Outside struct {
 	Wildcard string `json:"wildcard,omitempty"`
 	// Resolved is the host's name if clients need not send it. They may dial what the endpoints resolve to.
 	Resolved string `json:"resolved,omitempty"`
+	// TakesPort is set if a Resolved host also gets the connections to its port that would be refused.
+	TakesPort bool `json:"takesPort,omitempty"`
 	// Subnet has the addresses that clients may dial. An endpoint that repeats it stands for the dialed address.
 	Subnet netip.Prefix `json:"subnet,omitzero"`
 	// AsDialed is set if the entry changes neither the host nor the port.

@@ -2,6 +2,8 @@ package why
 
 import (
 	"cmp"
+	"fmt"
+	"net/netip"
 	"strings"
 
 	"github.com/chancery-project/chancery/internal/enforcement"
@@ -74,8 +76,26 @@ func (d *callDiagnosis) checkOutside() bool {
 	case x.Passthrough:
 		d.add("egress", OK, "", "it is outside the mesh, and mesh.passthrough lets the connection leave%s", misses)
 	default:
-		d.add("egress", Problem, "add or correct a ServiceEntry, in a namespace that mesh.egressNamespaces lists",
-			"%s, and no ServiceEntry opens it to the client%s", closed, misses)
+		if x.TakenBy != "" {
+			misses = ". The host of ServiceEntry " + x.TakenBy + " gets the connection instead" + misses
+		}
+		fix := "list the namespace in mesh.egressNamespaces, and correct its entry or apply: " + d.entry()
+		d.add("egress", Problem, fix, "%s, and no ServiceEntry opens it to the client%s", closed, misses)
 	}
 	return true
+}
+
+// entry returns a ServiceEntry that opens the call, as one line of YAML.
+func (d *callDiagnosis) entry() string {
+	host := strings.TrimSuffix(strings.ToLower(d.Ends.GetHost()), ".")
+	port := d.Ends.GetPort()
+	protocol := cmp.Or(map[uint32]string{80: "HTTP", 443: "TLS"}[port], "TCP")
+	name := strings.Trim(strings.NewReplacer(".", "-", ":", "-").Replace(host), "-") + fmt.Sprint("-", port)
+	target := fmt.Sprintf("hosts: [%q], resolution: DNS", host)
+	if _, err := netip.ParseAddr(host); err == nil {
+		target = fmt.Sprintf("hosts: [%q], addresses: [%q]", name+".invalid", host)
+	}
+	return fmt.Sprintf(`{apiVersion: networking.istio.io/v1, kind: ServiceEntry, metadata: {name: %q, namespace: %q}, `+
+		`spec: {%s, exportTo: ["."], ports: [{number: %d, name: %s, protocol: %s}]}}`,
+		name, d.f.Client.Namespace, target, port, strings.ToLower(protocol), protocol)
 }

@@ -98,7 +98,7 @@ func (o *own) dispatchListener() *listenerv3.Listener {
 	cases := map[string]*onMatch{}
 	for number, p := range o.ports {
 		others := outside
-		if len(p.names) > 0 {
+		if len(p.names) > 0 || p.explains {
 			others = useChain(byNameChain)
 		}
 		cases[strconv.Itoa(int(number))] = ifDialed(p.ranges(), useChain(onDemandChain), others)
@@ -203,11 +203,13 @@ func stateText(key string) string { return "%FILTER_STATE(" + key + ":PLAIN)%" }
 
 func filterState(key, format string) *statev3.FilterStateValue {
 	return &statev3.FilterStateValue{
-		Key: &statev3.FilterStateValue_ObjectKey{ObjectKey: key},
-		Value: &statev3.FilterStateValue_FormatString{FormatString: &corev3.SubstitutionFormatString{
-			Format: &corev3.SubstitutionFormatString_TextFormatSource{TextFormatSource: &corev3.DataSource{
-				Specifier: &corev3.DataSource_InlineString{InlineString: format},
-			}},
-		}},
+		Key:   &statev3.FilterStateValue_ObjectKey{ObjectKey: key},
+		Value: &statev3.FilterStateValue_FormatString{FormatString: textFormat(format)},
 	}
+}
+
+func textFormat(format string) *corev3.SubstitutionFormatString {
+	return &corev3.SubstitutionFormatString{Format: &corev3.SubstitutionFormatString_TextFormatSource{
+		TextFormatSource: &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: format}},
+	}}
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/netip"
 	"strings"
+	"sync"
 
 	xdsmatcherv3 "github.com/cncf/xds/go/xds/type/matcher/v3"
 	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
@@ -21,6 +22,7 @@ import (
 	rdsv3 "github.com/envoyproxy/go-control-plane/envoy/service/route/v3"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
@@ -39,7 +41,8 @@ const (
 	// may have matched another part than the name.
 	requestHost = `%CEL(re.extract(request.host, r"^([-\w.]*\w)\.?(:\d+)?$", r"\1"))%`
 	// otherHost is a Host that matches no name. An entry may open it while its request lasts.
-	otherHost = "%REQ(:AUTHORITY):260%"
+	otherHost  = "%REQ(:AUTHORITY):260%"
+	serverName = "%REQUESTED_SERVER_NAME%"
 )
 
 // hostPath is where a name leads. The names with equal paths share a filter chain and a virtual host.
@@ -137,7 +140,14 @@ func (o *own) namedListener(p *outsidePort) *listenerv3.Listener {
 	m.RouteSpecifier = &hcmv3.HttpConnectionManager_Rds{
 		Rds: &hcmv3.Rds{RouteConfigName: fmt.Sprint(p.number), ConfigSource: fromAgent},
 	}
-	chain("http", selectCluster(others, textState(othersKey, others)), networkFilter("http", m))
+	httpChain := "http"
+	selectOthers := selectCluster(others, textState(othersKey, others))
+	chain(httpChain, selectOthers, networkFilter("http", m))
+	if !o.passthrough { // the first chain stays, because removing it would drain the connections from before an upgrade
+		httpChain = "http-explained"
+		m.LocalReplyConfig = explainRefusals()
+		chain(httpChain, selectOthers, networkFilter("http", m))
+	}
 	byAddress := waitForCluster(tcpProxy("outbound", blockedCluster, logs))
 	if p.others == blockedCluster {
 		awaitDNS(byAddress)
@@ -145,7 +155,10 @@ func (o *own) namedListener(p *outsidePort) *listenerv3.Listener {
 	// A late request must not pass through.
 	otherTCP := chain("others", selectCluster(others), httpGuard(), networkFilter("tcp", byAddress))
 	otherTLS := otherTCP
-	if o.passthrough && p.others == blockedCluster {
+	if !o.passthrough {
+		selectAndName := selectCluster(others, textState(hostState, serverName))
+		otherTLS = chain("others-tls", selectAndName, networkFilter("tcp", byAddress))
+	} else if p.others == blockedCluster {
 		otherTLS = chain("tls", tcpChain(passthroughCluster, logs).Filters...)
 	}
 	var cases []*matchCase
@@ -163,9 +176,21 @@ func (o *own) namedListener(p *outsidePort) *listenerv3.Listener {
 		}
 		cases = append(cases, ifServerName(d.DialedName(), chains[to]))
 	}
-	l.FilterChainMatcher = ifTLS(firstOf(cases, otherTLS), ifALPN(plainHTTP, "http", otherTCP))
+	l.FilterChainMatcher = ifTLS(firstOf(cases, otherTLS), ifALPN(plainHTTP, httpChain, otherTCP))
 	return l
 }
+
+// explainRefusals replaces Envoy's "no healthy upstream" for a request that nothing opens.
+var explainRefusals = sync.OnceValue(func() *hcmv3.LocalReplyConfig {
+	const reason = "Chancery's proxy has no open destination for %REQ(:AUTHORITY):260% at " + dialedAddress + ". " +
+		"A ServiceEntry can open it; `chancery why --from POD --to HOST:PORT` prints one.\n"
+	unopened := `xds.cluster_name == "` + blockedCluster + `" || xds.cluster_name.startsWith("` + innerPrefix + `")`
+	config := proto.CloneOf(outboundResets())
+	config.Mappers = append(config.Mappers, &hcmv3.ResponseMapper{
+		Filter: allFilters(flagged("UH"), satisfies(unopened)), BodyFormatOverride: textFormat(reason),
+	})
+	return config
+})
 
 func ifServerName(name string, then *onMatch) *matchCase {
 	is := &xdsmatcherv3.StringMatcher{MatchPattern: &xdsmatcherv3.StringMatcher_Exact{Exact: name}, IgnoreCase: true}
@@ -177,7 +202,7 @@ func ifServerName(name string, then *onMatch) *matchCase {
 
 func (o *own) serverNameFilters(to hostPath, logs []*accesslogv3.AccessLog) []*listenerv3.Filter {
 	filters := []*listenerv3.Filter{
-		networkFilter(hostFilter, &tcpstatev3.Config{OnNewConnection: to.state("%REQUESTED_SERVER_NAME%")}),
+		networkFilter(hostFilter, &tcpstatev3.Config{OnNewConnection: to.state(serverName)}),
 	}
 	if to.forwardTo != "" { // unlike the router, the TCP proxy cannot wait for DNS
 		filters = append(filters, networkFilter("resolve", &sniv3.FilterConfig{DnsCacheConfig: o.dnsCache(to.guarded)}))
@@ -191,6 +216,7 @@ func (o *own) namedRoutes(name string, p *outsidePort) *routev3.RouteConfigurati
 	routeToCluster(m, "")
 	config := m.GetRouteConfig()
 	config.Name = name
+	config.IgnorePortInHostMatching = true // or a client could choose a port that passes through in plaintext
 	config.VirtualHosts[0].TypedPerFilterConfig = setState(textState(hostState, otherHost))
 	hosts := map[hostPath]*routev3.VirtualHost{}
 	for _, d := range cmp.Or(p, new(outsidePort)).names {
@@ -206,7 +232,7 @@ func (o *own) namedRoutes(name string, p *outsidePort) *routev3.RouteConfigurati
 			}
 			config.VirtualHosts = append(config.VirtualHosts, hosts[to])
 		}
-		hosts[to].Domains = append(hosts[to].Domains, host, host+":"+name, host+".", host+".:"+name)
+		hosts[to].Domains = append(hosts[to].Domains, host, host+".")
 	}
 	return config
 }

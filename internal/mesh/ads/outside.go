@@ -14,6 +14,9 @@ import (
 // maxEmptyListeners limits the listeners that stay after their last name is gone.
 const maxEmptyListeners = 32
 
+// explainedPorts are those on which a proxy without passthrough always reads the host of a call.
+var explainedPorts = []uint16{80, 443}
+
 // outsidePort has the destinations of one port that no single address leads to, as one proxy sees them.
 type outsidePort struct {
 	number uint16
@@ -24,6 +27,8 @@ type outsidePort struct {
 	others string
 	// listens is set if the port has a listener for names, and waits if that waits for silent clients.
 	listens, waits bool
+	// explains is set if refused calls pass that listener even without names, so that the log has their hosts.
+	explains bool
 }
 
 // sortOutside derives passthrough and ports from the related destinations.
@@ -39,6 +44,11 @@ func (o *own) sortOutside() {
 			byPort[p.Number] = append(byPort[p.Number], d.For(o.client))
 		}
 	}
+	for _, port := range explainedPorts {
+		if o.explains(port) && byPort[port] == nil {
+			byPort[port] = []*mesh.Destination{}
+		}
+	}
 	for _, port := range []uint16{OutboundPort, InboundPort, o.proxy.Ready.Port(), o.egressPort()} {
 		delete(byPort, port)
 	}
@@ -49,6 +59,10 @@ func (o *own) sortOutside() {
 		}
 	}
 	o.keepListeners()
+}
+
+func (o *own) explains(port uint16) bool {
+	return !o.passthrough && o.proxy.onDemand() && slices.Contains(explainedPorts, port)
 }
 
 // keepListeners keeps the listeners that have lost their last name. Removing one would drain the connections that it
@@ -118,7 +132,8 @@ func (o *own) outsidePort(number uint16, all []*mesh.Destination) *outsidePort {
 			p.names = append(p.names, d)
 		}
 	}
-	p.listens = len(p.names) > 0
+	p.explains = o.explains(number)
+	p.listens = len(p.names) > 0 || p.explains
 	if slices.ContainsFunc(p.resolved, startsTLS) {
 		p.subnets = nil // they would carry that host's plaintext
 	}
@@ -154,9 +169,22 @@ func (p *outsidePort) ranges() (all []netip.Prefix) {
 
 // subnetOf returns the subnet that opens an unknown address, or nil.
 func (p *outsidePort) subnetOf(m match) *mesh.Destination {
-	ip := m.address.Addr()
-	if m.reserved || slices.ContainsFunc(localRanges, func(r netip.Prefix) bool { return r.Contains(ip) }) {
+	if !m.isRemote() {
 		return nil
 	}
-	return lists.Find(p.subnets, func(d *mesh.Destination) bool { return d.Outside.Subnet.Contains(ip) })
+	return lists.Find(p.subnets, func(d *mesh.Destination) bool { return d.Outside.Subnet.Contains(m.address.Addr()) })
+}
+
+// takerOf returns the resolved destination that gets an unknown address which none resolves to, or nil.
+func (p *outsidePort) takerOf(m match) *mesh.Destination {
+	if !m.isRemote() {
+		return nil
+	}
+	return lists.Find(p.resolved, func(d *mesh.Destination) bool { return outsideOf(d).TakesPort })
+}
+
+// isRemote reports whether an unknown address belongs to no pod or Service, and not to the pod's own link.
+func (m match) isRemote() bool {
+	local := slices.ContainsFunc(localRanges, func(r netip.Prefix) bool { return r.Contains(m.address.Addr()) })
+	return !m.reserved && !local
 }

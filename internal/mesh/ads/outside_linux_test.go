@@ -60,7 +60,7 @@ func TestPlaintextIsRefusedWhereARuleRequiresTLS(t *testing.T) {
 		w.startCaptured(tool)
 		for host, want := range map[string]string{
 			"bank.example": "503", "BANK.example.": "503", "bank.example.:9080": "503", "a.b.pay.example:9080": "503",
-			"a.pay.example.": "503", "other.example": "plain", "pay.example": "plain",
+			"a.pay.example.": "503", "bank.example:443": "503", "other.example": "plain", "pay.example": "plain",
 		} {
 			w.client.expect(host, want, func() string {
 				return w.client.exchange(captured, webIP+":9080", request("/", host))

@@ -2,7 +2,6 @@ package ads
 
 import (
 	"cmp"
-	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
@@ -35,7 +34,8 @@ func connectionOf(e *datav3.AccessLogCommon) *connection {
 	}
 	var state wrapperspb.StringValue
 	_ = e.GetFilterStateObjects()[hostState].UnmarshalTo(&state) // it stays empty
-	host := strings.TrimSuffix(strings.TrimSuffix(state.Value, fmt.Sprint(":", c.dialed.Port())), ".")
+	host, _, _ := strings.Cut(state.Value, ":")
+	host = strings.TrimSuffix(host, ".")
 	c.name = strings.ToLower(cmp.Or(e.GetTlsProperties().GetTlsSniHostname(), host))
 	return c
 }
@@ -46,7 +46,8 @@ func (s *stream) mayAllow(c *connection) bool {
 	defer s.mu.Unlock()
 	o := &s.own
 	configured := o.ports != nil && s.waitsFor == ""
-	if !configured || !c.dialed.IsValid() || !c.upstream.IsValid() {
+	connected := c.upstream.Port() != 0 // a resolvedCluster tries that port while it waits for DNS
+	if !configured || !c.dialed.IsValid() || !connected {
 		return true
 	}
 	m := s.server.catalog.find(o.client.Namespace, c.dialed)

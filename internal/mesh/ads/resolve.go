@@ -77,8 +77,18 @@ func (o *own) forwardCluster(to hostPath, socket *corev3.TransportSocket) *clust
 
 // resolvedCluster returns the cluster for an address that may belong to one of a port's resolved destinations, and the
 // endpoints for outsideHop. It has the addresses of all those destinations. Its load balancer takes the one that was
-// dialed, and has no fallback. So it closes every other address, and cannot serve beside passthrough.
-func (p *outsidePort) resolvedCluster(name string, dialed netip.Addr, t Trust) (c *clusterv3.Cluster, endpoints string) {
+// dialed. It closes every other address, unless a destination takes the port, and so cannot serve beside passthrough.
+func (p *outsidePort) resolvedCluster(name string, m match, t Trust) (c *clusterv3.Cluster, endpoints string) {
+	dialed := m.address.Addr()
+	taker := p.takerOf(m)
+	fallback := &subsetv3.Subset{
+		SubsetSelectors: []*subsetv3.Subset_LbSubsetSelector{{Keys: []string{"none"}}},
+		SubsetLbPolicy:  balancer("random", &randomv3.Random{}),
+	}
+	if taker != nil {
+		fallback.FallbackPolicy = subsetv3.Subset_DEFAULT_SUBSET
+		fallback.DefaultSubset = textStruct(backendTag, taker.Name)
+	}
 	t.family = familyOf(dialed)
 	c = clusterOf(name, []mesh.Endpoint{{}}, t)
 	c.AltStatName = fmt.Sprint("resolved:", p.number)
@@ -94,12 +104,15 @@ func (p *outsidePort) resolvedCluster(name string, dialed netip.Addr, t Trust) (
 		for _, e := range port.Endpoints {
 			lb := endpointAt(hostPort(e.Address, e.Port))
 			lb.Metadata = metadataOf(socketMatch, mark)
+			if d == taker {
+				lb.Metadata.FilterMetadata["envoy.lb"] = mark
+			}
 			all = append(all, lb)
 			allowed = append(allowed, netip.AddrPortFrom(dialed, e.Port).String())
 		}
 	}
 	allowed = slices.Compact(slices.Sorted(slices.Values(allowed)))
-	if len(all) > 1 {
+	if onlyTaker := taker != nil && len(p.resolved) == 1; len(all) > 1 && !onlyTaker {
 		// Envoy uses the cluster as soon as one name has resolved. An endpoint that refuses connections makes it try again.
 		refusing := netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), 0)
 		if dialed.Is6() {
@@ -111,10 +124,7 @@ func (p *outsidePort) resolvedCluster(name string, dialed netip.Addr, t Trust) (
 	c.LoadAssignment = assignment(name, all)
 	c.LoadBalancingPolicy = balancer("override_host", &overridev3.OverrideHost{
 		OverrideHostSources: []*overridev3.OverrideHost_OverrideHostSource{{Metadata: metadataPath(clusterMetadata, endpointsKey)}},
-		FallbackPolicy: balancer("subset", &subsetv3.Subset{
-			SubsetSelectors: []*subsetv3.Subset_LbSubsetSelector{{Keys: []string{"none"}}},
-			SubsetLbPolicy:  balancer("random", &randomv3.Random{}),
-		}),
+		FallbackPolicy:      balancer("subset", fallback),
 	})
 	return c, strings.Join(allowed, ",")
 }

@@ -163,7 +163,8 @@ func TestHostsResolveOnDemand(t *testing.T) {
 			}
 		}
 		for host, want := range map[string]string{
-			"api.test": "plain", "api.test:8081": "503", "a.b.cloud.test:8081": "503",
+			"api.test": "plain", "api.test:8081": "plain", "a.b.cloud.test:8081": wildcard("plain", "503"),
+			"api.test:x":                     "503",
 			"evilcloud.test:8080.cloud.test": "503", webIP + ":1.cloud.test": "503",
 		} {
 			if got := c.exchange(captured, webIP+":8080", request("/", host)); got != want && got != "400" {
@@ -420,4 +421,58 @@ func TestRoutesEndWithTheADSStream(t *testing.T) {
 	if _, err := routes.Recv(); status.Code(err) != codes.Unavailable {
 		t.Errorf("after the ADS stream, got %v", err)
 	}
+}
+
+func TestBlockedCallsExplainThemselves(t *testing.T) {
+	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+		c := w.client
+		w.startEgress(tool, clientIP)
+		for i, ip := range []string{thirdIP, publicIP, thirdIP, publicIP} {
+			if i == 2 {
+				put(w.table, opened("api.test", 80, mesh.HTTP), opened("192.0.2.0/31", 443, mesh.TCP))
+			}
+			host := fmt.Sprint("closed", i, ".test")
+			conn := c.openAt(ip + ":80")
+			io.WriteString(conn, request("/", host))
+			r := pkitest.Must(http.ReadResponse(bufio.NewReader(conn), nil))
+			body := string(pkitest.Must(io.ReadAll(r.Body)))
+			if r.StatusCode != http.StatusServiceUnavailable || !strings.Contains(body, "no open destination for "+host) {
+				t.Errorf("%s at %s: %s %q", host, ip, r.Status, body)
+			}
+			if got := c.getAt(ip, "https://tls."+host); got != "closed" {
+				t.Errorf("tls.%s at %s: %q", host, ip, got)
+			}
+			c.expectLine("host", host, "destination", "blocked", "status", "503")
+			c.expectLine("host", "tls."+host, "destination", "blocked")
+		}
+	})
+}
+
+func TestAHostThatTakesItsPortGetsTheRefusedConnections(t *testing.T) {
+	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+		c := w.client
+		taker := func(port uint16) *mesh.Destination {
+			d := opened("pool.test", port, mesh.Unknown)
+			d.Outside.TakesPort = true
+			return d
+		}
+		put(w.table, taker(9000), taker(9001), opened("db.test", 9001, mesh.Unknown))
+		for _, address := range []string{":9000", ":9001"} {
+			w.web.serve(address, nil, func(out http.ResponseWriter, r *http.Request) {
+				fmt.Fprint(out, r.Context().Value(http.LocalAddrContextKey))
+			})
+		}
+		dns := w.startEgress(tool, clientIP)
+		dns.Set("pool.test", webIP)
+		dns.Set("db.test", secondIP)
+		for _, x := range [][3]string{
+			{webIP, "9000", webIP + ":9000"}, {thirdIP, "9000", webIP + ":9000"}, {publicIP, "9000", webIP + ":9000"},
+			{podIP, "9000", "closed"}, {linkIP, "9000", "closed"},
+			{secondIP, "9001", secondIP + ":9001"}, {thirdIP, "9001", webIP + ":9001"},
+		} {
+			if got := c.getAt(x[0], "http://a:"+x[1]); got != x[2] {
+				t.Errorf("port %s at %s: got %q, want %q", x[1], x[0], got, x[2])
+			}
+		}
+	})
 }

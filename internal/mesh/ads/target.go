@@ -125,10 +125,10 @@ func (t *dialTarget) outsideClusters() (hop, inner *clusterv3.Cluster) {
 		}
 		inner = t.destinationCluster(nil, name, d, &p) // an unknown address is direct
 	} else if len(x.resolved) > 0 {
-		inner, endpoints = x.resolvedCluster(name, t.address.Addr(), t.from.style.trust)
+		inner, endpoints = x.resolvedCluster(name, t.from.match, t.from.style.trust)
 	}
 	listener := outsidePrefix
-	if len(x.names) > 0 {
+	if len(x.names) > 0 || (inner == nil && x.explains) {
 		listener = byNameListener(x.number)
 	} else if inner == nil {
 		return nil, nil

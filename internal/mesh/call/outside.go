@@ -10,6 +10,8 @@ type Outside struct {
 	Endpoints []string `json:"endpoints,omitempty"`
 	// TLSOnly is the entry or rule because of which the proxy refuses plaintext to it.
 	TLSOnly string `json:"tlsOnly,omitempty"`
+	// TakenBy is the entry whose host gets the connection instead.
+	TakenBy string `json:"takenBy,omitempty"`
 	// Misses say why the entries that name it do not open it.
 	Misses []string `json:"misses,omitempty"`
 }

@@ -45,13 +45,17 @@ func (t Traffic) describeHost(
 		return nil // a name without a port is taken for a service's
 	}
 	x := c.outside.Load()
-	d := x.reached(opening{scope{client.Cluster, client.Namespace}, host, uint16(port)})
+	at := opening{scope{client.Cluster, client.Namespace}, host, uint16(port)}
+	d := x.reached(at)
 	if d == nil && c.isNamespace(client, q.GetServiceNamespace()) {
 		return nil // SERVICE.NAMESPACE, with a service that does not exist
 	}
 	f.Outside = &call.Outside{WhyClosed: x.whyNoPassthrough(c, as)}
 	f.Outside.Passthrough = f.Outside.WhyClosed == ""
 	if d == nil {
+		if taker := x.takerOf(at); taker != nil && !f.Outside.Passthrough {
+			f.Outside.TakenBy = taker.Outside.By
+		}
 		f.Outside.TLSOnly = x.refusal(as, host, uint16(port))
 		f.Outside.Misses = c.misses(client, host, port)
 		return nil

@@ -118,6 +118,11 @@ func TestCallsAreExplained(t *testing.T) {
 
 // explainCall returns the verdict and the summary of a GET, or an error's text.
 func (m *fileMesh) explainCall(from, to string) (why.Verdict, string) {
+	r := m.diagnoseCall(from, to)
+	return r.Verdict, r.Summary
+}
+
+func (m *fileMesh) diagnoseCall(from, to string) why.CallReport {
 	q, err := why.ParseCall(from, to, "")
 	if err != nil {
 		m.Fatal(err)
@@ -125,12 +130,11 @@ func (m *fileMesh) explainCall(from, to string) (why.Verdict, string) {
 	follow := func(w policy.Workload) agents.PolicySubscription { return m.policies.Follow(w) }
 	resp, err := Traffic{Controller: m.Controller, Follow: follow}.DescribeCall(m.Context(), q)
 	if err != nil {
-		return "", err.Error()
+		return why.CallReport{Summary: err.Error()}
 	}
 	var facts call.Facts
 	if err := json.Unmarshal(resp.GetFacts(), &facts); err != nil {
 		m.Fatal(err)
 	}
-	r := why.DiagnoseCall(why.Call{Ends: q, Request: policy.Request{Method: "GET", Path: "/"}}, &facts)
-	return r.Verdict, r.Summary
+	return why.DiagnoseCall(why.Call{Ends: q, Request: policy.Request{Method: "GET", Path: "/"}}, &facts)
 }

@@ -13,6 +13,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"net/netip"
 	"slices"
 
 	"k8s.io/apimachinery/pkg/util/validation"
@@ -38,6 +39,9 @@ type Config struct {
 	// EgressNamespaces lists the namespaces whose ServiceEntries may open hosts and addresses outside the mesh
 	// (docs/reference/egress.md), or is ["*"] for all. It also applies to files and the root namespace. Default none.
 	EgressNamespaces []string `json:"egressNamespaces,omitempty"`
+	// ClusterNetworks lists the networks of pods and Services, such as 10.0.128.0/18, which no wildcard host may
+	// resolve into. For a pod or Service outside them, its whole /16 (for IPv6, its /48) is excluded. Default none.
+	ClusterNetworks []string `json:"clusterNetworks,omitempty"`
 	// EnforceRegistryOnly applies the outboundTrafficPolicy REGISTRY_ONLY of Sidecars and of `policy.meshConfig`.
 	// Otherwise it is only reported. `helm install` turns it on.
 	EnforceRegistryOnly bool `json:"enforceRegistryOnly,omitempty"`
@@ -86,9 +90,10 @@ func (c *Config) Read() (all []process.File) {
 type Settings struct {
 	config      Config // with defaults
 	passthrough bool
-	namespace   string     // see SetFileNamespace
-	kubeconfigs []string   // of config.Clusters; empty: in-cluster
-	injection   *injection // may be nil
+	namespace   string         // see SetFileNamespace
+	kubeconfigs []string       // of config.Clusters; empty: in-cluster
+	injection   *injection     // may be nil
+	networks    []netip.Prefix // of config.ClusterNetworks
 
 	global      []global.Cluster
 	globalNames map[string]string // of the own ones, by the name of the watched cluster or "" with only files
@@ -122,6 +127,13 @@ func Parse(c *Config, known *clusters.Clusters) (*Settings, error) {
 	}
 	if err := cmp.Or(c.Ztunnel.validate(), checkEgressNamespaces(c.EgressNamespaces)); err != nil {
 		return nil, err
+	}
+	for _, text := range c.ClusterNetworks {
+		network, err := netip.ParsePrefix(text)
+		if err != nil || network.Addr().Is4In6() {
+			return nil, fmt.Errorf("mesh.clusterNetworks: %.80q is not a network such as 10.0.128.0/18", text)
+		}
+		s.networks = append(s.networks, network.Masked())
 	}
 	for i, one := range c.Clusters {
 		field := fmt.Sprintf("mesh.clusters[%d].name", i)

@@ -106,6 +106,8 @@ type coverage struct {
 	rules    []string
 	// plaintext describes the pairs of proxies in one cluster that cannot use mTLS with each other.
 	plaintext []string
+	// withoutAgents is the result of that function.
+	withoutAgents map[[2]string]bool
 }
 
 func (c *Controller) covered() *coverage {
@@ -189,6 +191,7 @@ func (c *Controller) survey() *coverage {
 	slices.Sort(out.rules)
 	out.rules = slices.Compact(out.rules)
 	out.plaintext = plaintextPairs(clients)
+	out.withoutAgents = withoutAgents(clients, c.settings.config.RootNamespace)
 	return out
 }
 

@@ -103,7 +103,7 @@ func (c *Controller) pass(changes registry.Changes, all bool) (err error) {
 	next := c.derive(changes, all)
 	c.exchange(next)
 	settings := c.proxySettings()
-	settings.Networks = c.derived.networks
+	settings.Networks = slices.Concat(c.settings.networks, c.derived.networks)
 	next[mesh.SettingsKey] = &mesh.Resource{Settings: settings}
 	c.publishKuma(changes, next)
 	c.publishOutside(changes, all, next)

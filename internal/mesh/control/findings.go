@@ -14,6 +14,8 @@ type finding struct {
 	source, cause, effect string
 	// closed is set if traffic is refused. warning is set if the object is neither over a limit nor in conflict.
 	closed, warning bool
+	// harmful marks a warning about traffic that is closed by mistake, or less protected than the object says.
+	harmful bool
 }
 
 func findingOf(o *registry.Object, cause, effect string) finding {

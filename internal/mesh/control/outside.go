@@ -66,6 +66,7 @@ type outside struct {
 	opened    map[opening]*mesh.Destination
 	sidecars  map[string][]*mesh.Destination // by the namespace of their clients
 	refused   map[opening]*mesh.Destination  // see plaintext.go
+	takers    map[opening]*mesh.Destination  // those with Outside.TakesPort, without a host
 	published []string                       // the names of all those
 	found     []finding
 	notes     []finding             // of what needs no correction
@@ -122,7 +123,7 @@ func (c *Controller) deriveOutside(
 ) *outside {
 	b := outsideBuilder{c: c, next: next, outside: &outside{
 		opened: map[opening]*mesh.Destination{}, rules: map[registry.Key]bool{}, kuma: compiled,
-		addresses: map[netip.Addr]bool{}, services: map[registry.Name]bool{},
+		addresses: map[netip.Addr]bool{}, services: map[registry.Name]bool{}, takers: map[opening]*mesh.Destination{},
 		refused: map[opening]*mesh.Destination{}, externalNames: map[registry.Name]*registry.Service{},
 	}}
 	b.budget.Limit = quota.Cost{Count: maxOutsideEndpoints, Bytes: maxOutsideRuleBytes}
@@ -179,9 +180,10 @@ type outsideBuilder struct {
 	demands []destinationrule.Demand
 
 	// Of the current entry.
-	entry    *registry.Object
-	reported map[string]bool // effects
-	usesSANs bool
+	entry               *registry.Object
+	reported            map[string]bool // effects
+	usesSANs, startsTLS bool
+	narrowed            bool // it asks to serve other namespaces, and may not
 }
 
 // report records the first finding with each effect. A warning is neither a conflict nor over a limit.
@@ -194,11 +196,21 @@ func (b *outsideBuilder) report(warning bool, effect, format string, args ...any
 	}
 }
 
+// reportEffect records a harmful warning.
+func (b *outsideBuilder) reportEffect(effect, format string, args ...any) {
+	if !b.reported[effect] {
+		b.report(true, effect, format, args...)
+		b.found[len(b.found)-1].harmful = true
+	}
+}
+
 // begin makes an object the one that findings are about.
 func (b *outsideBuilder) begin(o *registry.Object) {
 	b.entry = o
 	b.reported = map[string]bool{}
 	b.usesSANs = false
+	b.startsTLS = false
+	b.narrowed = false
 }
 
 // byAdmin reports whether no tenant can have written the current entry.
@@ -229,7 +241,7 @@ func (b *outsideBuilder) addEntry(o *registry.Object) {
 	x := *outsideOf(o)
 	ips := 0
 	if x.Loopback && !b.byAdmin() {
-		b.report(true, "it opens nothing", "spec.endpoints: only an entry in %s or in mesh.files can name a loopback "+
+		b.reportEffect("it opens nothing", "spec.endpoints: only an entry in %s or in mesh.files can name a loopback "+
 			"address, for a CUSTOM provider", b.c.settings.config.RootNamespace)
 		return
 	}
@@ -265,9 +277,28 @@ func (b *outsideBuilder) addEntry(o *registry.Object) {
 	for _, s := range scopes {
 		b.open(&x, s, dialed, size)
 	}
+	if b.narrowed {
+		b.reportNarrowed()
+	}
 	if len(x.SANs) > 0 && !b.usesSANs {
 		b.report(true, "proxies check no certificate against them",
 			"spec.subjectAltNames: no DestinationRule without its own names starts TLS")
+	}
+}
+
+// reportNarrowed reports an entry that asks to serve other namespaces than its own. Most entries do so only by default.
+// That is harmless, unless those namespaces send plaintext where Istio would start TLS.
+func (b *outsideBuilder) reportNarrowed() {
+	const cause = "spec.exportTo: only entries in %s can serve other namespaces"
+	const effect = `it serves only its own; set exportTo: ["."], or move it`
+	root := b.c.settings.config.RootNamespace
+	switch {
+	case b.startsTLS:
+		b.reportEffect(effect, cause+", whose proxies therefore start no TLS", root)
+	case outsideOf(b.entry).ExportTo != nil:
+		b.reportEffect(effect, cause, root)
+	default:
+		b.report(true, effect, cause, root)
 	}
 }
 
@@ -278,19 +309,18 @@ func (b *outsideBuilder) namespaces() []string {
 	to := outsideOf(b.entry).ExportTo
 	switch {
 	case !slices.Contains(config.EgressNamespaces, own) && !slices.Contains(config.EgressNamespaces, "*"):
-		b.report(true, "it opens nothing", "mesh.egressNamespaces does not list the namespace %s", own)
+		b.reportEffect("it opens nothing", "mesh.egressNamespaces does not list the namespace %s", own)
 		return nil
 	case own == config.RootNamespace && to == nil:
 		return []string{""}
 	case own == config.RootNamespace || slices.Equal(to, []string{own}):
 		return to
 	case to != nil && !slices.Contains(to, own):
-		b.report(true, "it opens nothing", "spec.exportTo: only entries in %s can serve other namespaces",
+		b.reportEffect("it opens nothing", "spec.exportTo: only entries in %s can serve other namespaces",
 			config.RootNamespace)
 		return nil
 	}
-	b.report(true, `it serves only its own; set exportTo: ["."], or move it`,
-		"spec.exportTo: only entries in %s can serve other namespaces", config.RootNamespace)
+	b.narrowed = true
 	return []string{own}
 }
 
@@ -381,6 +411,9 @@ func (b *outsideBuilder) open(x *registry.Outside, s scope, dialed []string, siz
 			at := opening{s, host, p.Number}
 			if d := b.destination(x, at, p); d != nil && b.claim(at) {
 				d.Rules = b.portRules(rules[ruleHost(host)], ruleHost(host), p.Number, x.SANs)
+				if x.TakesPorts && p.Opaque {
+					b.takePort(at, d)
+				}
 				b.publish(at, d)
 				b.noteBreadth(d, host)
 				if d.DialedByName() {
@@ -403,13 +436,15 @@ func (b *outsideBuilder) noteBreadth(d *mesh.Destination, host string) {
 	switch {
 	case o.Wildcard != "" || o.Subnet.IsValid():
 		b.note(fmt.Sprintf("it opens port %d of %s", port, host), "the cluster's own addresses stay closed")
+	case o.TakesPort:
+		b.note(fmt.Sprintf("it opens port %d of %s", port, host), "it also gets that port's refused connections")
 	case o.Resolved != "":
 		b.note(fmt.Sprintf("it opens port %d of %s", port, host), "TCP clients can dial its resolved addresses")
 	case !d.DialedByName() && o.Provider != "":
 		b.note("it leads "+host+" to the client's own pod", "only a CUSTOM provider of that name uses it, and in a "+
 			"cluster the entry must be in "+b.c.settings.config.RootNamespace)
 	}
-	if o.Resolved != "" && o.Host == "" && !o.AsDialed {
+	if o.Resolved != "" && o.Host == "" && !o.AsDialed && !o.TakesPort {
 		b.report(true, "add spec.addresses to lead clients there", "without a name, the proxy connects only to the "+
 			"address that a TCP client dials, and applies no endpoint or targetPort while that passes through")
 	}
@@ -511,6 +546,7 @@ func (b *outsideBuilder) portRules(rules []mesh.Rule, host string, port uint16, 
 		if r.TLS.Mode == mesh.Auto {
 			r.TLS.Mode = mesh.Disable
 		}
+		b.startsTLS = b.startsTLS || r.TLS.Mode != mesh.Disable
 		if r.TLS.Mode != mesh.Disable && len(r.TLS.SANs) == 0 {
 			r.TLS.SANs = sans
 			b.usesSANs = true

@@ -139,6 +139,27 @@ func (b *outsideBuilder) openExternalNames(services []*registry.Object) {
 	}
 }
 
+// takePort gives a destination the refused connections to its port, unless some of its clients have another for them.
+func (b *outsideBuilder) takePort(at opening, d *mesh.Destination) {
+	if first := b.takerOf(at); first != nil {
+		b.reportEffect("that entry gets the refused connections", "ServiceEntry %s also has %s for port %d",
+			first.Outside.By, registry.TakesPortsAnnotation, at.port)
+		return
+	}
+	d.Outside.TakesPort = true
+	b.takers[opening{scope: at.scope, port: at.port}] = d
+}
+
+// takerOf returns the destination that gets a scope's refused connections to a port, or nil.
+func (x *outside) takerOf(at opening) *mesh.Destination {
+	for _, s := range at.andWider() {
+		if d := x.takers[opening{scope: s, port: at.port}]; d != nil {
+			return d
+		}
+	}
+	return nil
+}
+
 // namesOf returns the DNS names that a Service has in its own namespace, the full one first.
 func (c *Controller) namesOf(service registry.Name) []string {
 	short := service.Name + "." + service.Namespace

@@ -359,3 +359,75 @@ func TestOnlyAnAdminsEntryStandsInForAProvider(t *testing.T) {
 		}
 	}
 }
+
+func TestWhyPrintsTheEntryThatOpensACall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := startEgress(t, "shop")
+		for _, to := range []string{"a.example.com:80", "example.org:443", "db.example.com:5432", "[2001:db8::]:22"} {
+			m.write(callers)
+			entry := ""
+			for _, c := range m.diagnoseCall("shop/web", to).Checks {
+				if _, text, found := strings.Cut(c.Fix, "apply: "); found {
+					entry = text
+				}
+			}
+			m.write(callers + entry)
+			if verdict, got := m.explainCall("shop/web", to); verdict != why.Healthy || m.reports() != "" {
+				t.Errorf("%s with %q: %s %s", to, entry, got, m.reports())
+			}
+		}
+	})
+}
+
+func TestOneHostTakesATCPPort(t *testing.T) {
+	entry := func(name, value, spec string) string {
+		return entryYAML("Service", fmt.Sprintf("name: %s, namespace: shop, annotations: {%s: %q}", name,
+			registry.TakesPortsAnnotation, value), "exportTo: [.], "+spec)
+	}
+	const db = "hosts: [db.example.com], " + tcpPort
+	synctest.Test(t, func(t *testing.T) {
+		m := startEgress(t, "shop")
+		for _, c := range [][3]string{
+			{entry("a", "true", db), "shop/a", ""},
+			{entry("a", "false", db), "", ""},
+			{entry("a", "yes", db), "", "use true or false"},
+			{entry("a", "true", apiHost), "", "needs exactly one host"},
+			{entry("a", "true", "hosts: [a.example.com, b.example.com], "+tcpPort), "", "needs exactly one host"},
+			{entry("a", "true", db) + entry("b", "true", "hosts: [b.example.com], "+tcpPort), "shop/a", "shop/a also has"},
+		} {
+			m.write(callers + c[0])
+			takers := ""
+			m.table.eachDestination(func(d *mesh.Destination) {
+				if d.Outside != nil && d.Outside.TakesPort {
+					takers += d.Outside.By
+				}
+			})
+			if got := m.reports(); takers != c[1] || !strings.Contains(got, c[2]) || (c[2] == "" && got != "") {
+				t.Errorf("%sgives the port to %q, and is reported as %q", c[0], takers, got)
+			}
+			_, said := m.explainCall("shop/web", "192.0.2.9:5432")
+			if strings.Contains(said, "shop/a gets the connection") != (takers != "") {
+				t.Errorf("%sis explained as %q", c[0], said)
+			}
+		}
+	})
+}
+
+func TestListedNetworksReplaceTheGuessedOnes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := &fileMesh{T: t, file: filepath.Join(t.TempDir(), "mesh.yaml")}
+		m.write(callers)
+		m.Controller, m.policies = startMesh(t, Config{
+			Files: []string{m.file}, EgressNamespaces: []string{"shop"}, ClusterNetworks: []string{"10.1.0.1/24"},
+		})
+		m.setPolicies("")
+		m.write(callers + selectingCart)
+		if got := fmt.Sprint(m.sent(mesh.SettingsKey).Settings.Networks); got != "[10.1.0.0/24 10.96.0.0/16]" {
+			t.Errorf("wildcards exclude %s", got)
+		}
+	})
+	_, err := Parse(&Config{Files: []string{"a"}, ClusterNetworks: []string{"10.1.0.0"}}, nil)
+	if err == nil || !strings.Contains(err.Error(), "mesh.clusterNetworks") {
+		t.Errorf("an address gives %v", err)
+	}
+}

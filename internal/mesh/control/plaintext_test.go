@@ -26,7 +26,7 @@ func (m *fileMesh) refused(namespace string) string {
 func TestADemandForTLSNeverYieldsPlaintext(t *testing.T) {
 	const http, root = "ports: [{name: http, number: 8080}]", "istio-system"
 	entry := func(namespace, host, more string) string {
-		return outsideYAML(namespace, "e", "hosts: ['"+host+"'], "+more)
+		return outsideYAML(namespace, "e", "hosts: ['"+host+"'], exportTo: ["+namespace+"], "+more)
 	}
 	rule := func(namespace, host, more string) string {
 		return destinationRuleYAML(namespace, "host: '"+host+"', trafficPolicy: {tls: {mode: SIMPLE}"+more+"}")
@@ -40,14 +40,15 @@ func TestADemandForTLSNeverYieldsPlaintext(t *testing.T) {
 			name, objects, shop, web string
 			finding                  bool
 		}{
-			{"no rule", entry("web", "a.test", http), "", "", false},
+			{"no rule", entry("shop", "a.test", http), "", "", false},
 			{"no entry", rule("web", "a.test", ""), "", "a.test:80", true},
 			{"not listed", entry("web", "a.test", http) + rule("web", "a.test", ""), "", "a.test:80 a.test:8080", true},
 			{"opened", entry("shop", "a.test", http) + rule("shop", "a.test.", ""), "a.test:80", "", false},
 			{"an entry's dot", entry("shop", "A.test.", http) + rule("shop", "a.test", ""), "a.test:80 a.test:8080", "", true},
 			{"wildcard", entry("shop", "*.test", http) + rule("shop", "*.test", ""), "*.test:80", "", false},
 			{"closed wildcard", entry("web", "*.test", http) + rule("web", "*.test", ""), "", "*.test:80 *.test:8080", true},
-			{"below a wildcard", entry(root, "*.test", http) + rule("web", "a.test", ""), "", "a.test:80 a.test:8080", true},
+			{"below a wildcard", outsideYAML(root, "e", "hosts: ['*.test'], "+http) + rule("web", "a.test", ""),
+				"", "a.test:80 a.test:8080", true},
 			{"TCP", entry("shop", "a.test", tcpPort) + rule("shop", "a.test", ""), "*:5432 a.test:80", "", false},
 			{"a typo in the entry", entry("shop", "a.test", "x: y, "+http) + rule("shop", "*", ""), "a.test:8080", "", true},
 			{"a typo in the rule", rule("web", "a.test", ", x: y"), "", "a.test:80", true},

@@ -111,6 +111,9 @@ func (c *Controller) reserve(ip netip.Addr) bool {
 	if len(c.settings.config.EgressNamespaces) == 0 {
 		return false
 	}
+	if slices.ContainsFunc(c.settings.networks, func(listed netip.Prefix) bool { return listed.Contains(ip) }) {
+		return true
+	}
 	network := netip.PrefixFrom(ip, min(ip.BitLen()/2, 48)).Masked()
 	if i, known := slices.BinarySearchFunc(c.derived.networks, network, netip.Prefix.Compare); !known {
 		c.derived.networks = slices.Insert(c.derived.networks, i, network)

@@ -44,7 +44,7 @@ func (b *outsideBuilder) addSidecars(all []*registry.Object) {
 			b.begin(o)
 			client := mesh.Client{Cluster: o.Cluster, Namespace: o.Namespace, Labels: s.Labels}
 			if why := b.whyNoPassthrough(b.c, client); why != "" {
-				b.report(true, "a Sidecar can only narrow what is allowed", "ALLOW_ANY has no effect, because %s", why)
+				b.reportEffect("a Sidecar can only narrow what is allowed", "ALLOW_ANY has no effect, because %s", why)
 			}
 		}
 	}

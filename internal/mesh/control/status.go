@@ -176,6 +176,7 @@ func (c *Controller) Problems() []*health.Result {
 	return slices.Concat(
 		health.Retrying(append(c.failures(0), c.unreachablePeers(0)...)...),
 		health.Bad("mesh.failing", "service registry", "is incomplete or stale", all...),
+		health.Bad("mesh.ineffective", "mesh objects", "do not have the effect that they ask for", c.ineffective()...),
 		health.Bad("mesh.overlap", "pod networks", "overlap", overlaps...),
 		health.Bad("mesh.peer-unreachable", "remote endpoints", "may be stale", unreachable...),
 		health.Bad("mesh.export-ignored", "global Services", "lack endpoints", ignored...))

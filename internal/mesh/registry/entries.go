@@ -36,6 +36,8 @@ type Entry struct {
 	Selected *Service
 	// Outside is set for a ServiceEntry that describes destinations outside the mesh.
 	Outside *Outside
+	// Incomplete is set if a ServiceEntry without a workloadSelector opens less than it lists. Its warnings say why.
+	Incomplete bool
 	// Declared has the ports of a ServiceEntry without a workloadSelector, even if it does not open them.
 	Declared []ServicePort
 }
@@ -145,6 +147,7 @@ func parseServiceEntry(o *Object, data []byte) (any, []policy.Problem) {
 	}
 	if in.Spec.Selector == nil {
 		r.Outside = parseOutside(r, data)
+		r.Incomplete = r.Incomplete || r.Outside == nil
 		r.Declared = declaredPorts(data)
 	} else {
 		r.checkSelecting(data)

@@ -19,6 +19,9 @@ import (
 
 const opensNothing = "the entry opens nothing"
 
+// TakesPortsAnnotation, with the value true, sets Outside.TakesPorts.
+const TakesPortsAnnotation = "chancery.dev/default-tcp-host"
+
 // Outside is what a ServiceEntry asks to open. It has at least one port, with a host or an address.
 type Outside struct {
 	// Hosts are the DNS names that clients may dial. Each may have a leading wildcard.
@@ -37,6 +40,8 @@ type Outside struct {
 	ExportTo []string
 	// SANs are the names that a server must have if the proxy starts TLS.
 	SANs []string
+	// TakesPorts is set if the only host gets the connections to its TCP ports that proxies would refuse.
+	TakesPorts bool
 }
 
 // OutsidePort is a port of an Outside.
@@ -125,7 +130,30 @@ func parseOutside(r *entryReader, data []byte) *Outside {
 		r.warn("spec", "has no usable port with a host or an address, so %s", opensNothing)
 		return nil
 	}
+	x.TakesPorts = r.takesPorts(x)
 	return x
+}
+
+func (r *entryReader) takesPorts(x *Outside) bool {
+	const field = "metadata.annotations"
+	oneHost := len(x.Hosts) == 1 && x.Hosts[0][0] != '*'
+	hasTCP := slices.ContainsFunc(x.Ports, func(p OutsidePort) bool { return p.Opaque })
+	switch value := r.object.Annotations[TakesPortsAnnotation]; {
+	case value == "" || value == "false":
+	case value != "true":
+		r.omit(field, "%s is %.40q; use true or false", TakesPortsAnnotation, value)
+	case !oneHost || !hasTCP:
+		r.omit(field, "%s needs exactly one host, a TCP port and no addresses", TakesPortsAnnotation)
+	default:
+		return true
+	}
+	return false
+}
+
+// omit warns of something that the entry asks to open, and does not.
+func (r *entryReader) omit(field, format string, args ...any) {
+	r.Incomplete = true
+	r.warn(field, format, args...)
 }
 
 // isOutside reports whether Envoy may connect to an entry's destinations directly, and without mesh mTLS.
@@ -229,7 +257,7 @@ func (r *entryReader) dialed(x *Outside, spec *serviceEntrySpec) {
 		fromZero := p.Addr().IsUnspecified() && p.Bits() < 8
 		remoteHost := p.IsSingleIP() && isRemote(p.Addr())
 		if usable := p.Addr().IsGlobalUnicast() || fromZero || remoteHost; !usable {
-			r.warn("spec.addresses", "%s is not opened: it is not the address of another host", p)
+			r.omit("spec.addresses", "%s is not opened: it is not the address of another host", p)
 		} else {
 			x.Ranges = append(x.Ranges, p)
 		}
@@ -244,7 +272,7 @@ func (r *entryReader) dialed(x *Outside, spec *serviceEntrySpec) {
 			example = "x." + suffix
 		}
 		if !IsEntryHost(example) || !isDNSName(example) {
-			r.warn("spec.hosts", "%.80q is not opened: it is not a full DNS name outside the cluster", host)
+			r.omit("spec.hosts", "%.80q is not opened: it is not a full DNS name outside the cluster", host)
 		} else if !slices.Contains(x.Hosts, host) {
 			x.Hosts = append(x.Hosts, host)
 		}
@@ -265,16 +293,16 @@ func (r *entryReader) outsidePorts(x *Outside, spec *serviceEntrySpec) {
 		byName := !tcp || web && len(x.Ranges) == 0
 		opaque := (tcp || protocol == mesh.Unknown && !web) && len(x.Ranges) == 0
 		if !byName && opaque && slices.ContainsFunc(x.Hosts, func(host string) bool { return host[0] == '*' }) {
-			r.warn("spec.ports", "port %d is not opened for wildcards: TCP carries no host name; list each host, or "+
+			r.omit("spec.ports", "port %d is not opened for wildcards: TCP carries no host name; list each host, or "+
 				"declare the protocol TLS if clients begin with a TLS handshake", p.Number)
 		}
 		switch {
 		case word == "udp":
 			r.warn("spec.ports.protocol", "port %d has no effect: proxies do not capture UDP", p.Number)
 		case p.Protocol != "" && protocolOf(declared, 0) == mesh.Unknown:
-			r.warn("spec.ports.protocol", "port %d is not opened: %.40q is unknown", p.Number, p.Protocol)
+			r.omit("spec.ports.protocol", "port %d is not opened: %.40q is unknown", p.Number, p.Protocol)
 		case seen[p.Number] || slices.Contains(proxyPorts, p.Number):
-			r.warn("spec.ports.number", "port %d is not opened: it is missing, repeated or the proxy's own", p.Number)
+			r.omit("spec.ports.number", "port %d is not opened: it is missing, repeated or the proxy's own", p.Number)
 		default:
 			seen[p.Number] = true
 			x.Ports = append(x.Ports, OutsidePort{ByName: byName, Opaque: opaque, ServicePort: ServicePort{

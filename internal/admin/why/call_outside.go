@@ -6,8 +6,11 @@ import (
 	"net/netip"
 	"strings"
 
+	"k8s.io/apimachinery/pkg/util/validation"
+
 	"github.com/chancery-project/chancery/internal/enforcement"
 	"github.com/chancery-project/chancery/internal/mesh"
+	"github.com/chancery-project/chancery/policy"
 )
 
 var uncheckedOutside = []string{
@@ -79,21 +82,45 @@ func (d *callDiagnosis) checkOutside() bool {
 		if x.TakenBy != "" {
 			misses = ". The host of ServiceEntry " + x.TakenBy + " gets the connection instead" + misses
 		}
-		fix := "list the namespace in mesh.egressNamespaces, and correct its entry or apply: " + d.entry()
-		d.add("egress", Problem, fix, "%s, and no ServiceEntry opens it to the client%s", closed, misses)
+		d.add("egress", Problem, d.howToOpen(), "%s, and no ServiceEntry opens it to the client%s", closed, misses)
 	}
 	return true
 }
 
-// entry returns a ServiceEntry that opens the call, as one line of YAML.
+// howToOpen returns the steps that open a call to the outside.
+func (d *callDiagnosis) howToOpen() string {
+	var steps []string
+	if d.f.Outside.Unlisted {
+		steps = append(steps, "add "+d.f.Client.Namespace+" to mesh.egressNamespaces")
+	}
+	switch entry := d.entry(); {
+	case entry == "":
+		return "call a full DNS name, or the address of another host; no ServiceEntry can open this one"
+	case len(d.f.Outside.Misses) > 0:
+		steps = append(steps, "check the entries that name the host, or apply: "+entry)
+	default:
+		steps = append(steps, "apply: "+entry)
+	}
+	return strings.Join(steps, ", and ")
+}
+
+// usualProtocols are those of the ports that are customary for HTTP and HTTPS.
+var usualProtocols = map[uint32]string{80: "HTTP", 8000: "HTTP", 8080: "HTTP", 443: "TLS", 8443: "TLS"}
+
+// entry returns a ServiceEntry that opens the call, as one line of YAML, or "" if none can.
 func (d *callDiagnosis) entry() string {
 	host := strings.TrimSuffix(strings.ToLower(d.Ends.GetHost()), ".")
 	port := d.Ends.GetPort()
-	protocol := cmp.Or(map[uint32]string{80: "HTTP", 443: "TLS"}[port], "TCP")
+	protocol := cmp.Or(usualProtocols[port], "TCP")
+	if d.Protocol == policy.TCP && protocol == "HTTP" {
+		protocol = "TCP"
+	}
 	name := strings.Trim(strings.NewReplacer(".", "-", ":", "-").Replace(host), "-") + fmt.Sprint("-", port)
 	target := fmt.Sprintf("hosts: [%q], resolution: DNS", host)
-	if _, err := netip.ParseAddr(host); err == nil {
+	if ip, _ := netip.ParseAddr(host); ip.IsGlobalUnicast() || (ip.Is4() && ip.IsLinkLocalUnicast()) {
 		target = fmt.Sprintf("hosts: [%q], addresses: [%q]", name+".invalid", host)
+	} else if ip.IsValid() || len(validation.IsDNS1123Subdomain(host)) > 0 {
+		return ""
 	}
 	return fmt.Sprintf(`{apiVersion: networking.istio.io/v1, kind: ServiceEntry, metadata: {name: %q, namespace: %q}, `+
 		`spec: {%s, exportTo: ["."], ports: [{number: %d, name: %s, protocol: %s}]}}`,

@@ -60,7 +60,9 @@ func TestLoadsAreBounded(t *testing.T) {
 			s.request(t.Context(), used, false)); err != nil {
 			t.Fatal(err)
 		}
-		if update(true); s.demand.bytes > minTargetBytes+4<<10 || len(s.clusters.held) > 2*len(s.demand.targets)+3 {
+		update(true)
+		ownClusters := 3 + len(explainedPorts)
+		if s.demand.bytes > minTargetBytes+4<<10 || len(s.clusters.held) > 2*len(s.demand.targets)+ownClusters {
 			t.Fatalf("%d bytes in %d targets, and %d clusters",
 				s.demand.bytes, len(s.demand.targets), len(s.clusters.held))
 		}

@@ -316,11 +316,11 @@ func TestAConnectionStaysIfAnotherEntryOpensIt(t *testing.T) {
 			"subnet to Host": c.holdHTTP(publicIP, "New.test.:8090"), "subnet to SNI": c.holdTLS(publicIP, "new.test"),
 			"name to subnet": c.holdHTTP(webIP, "api.test"), "name to address": c.holdTLS(webIP, "api.test"),
 			"address to name": c.holdTLS(thirdIP, "new.test"), "moved entry": c.holdTCP(webIP),
-			"renamed backend": greeted(t, c.openAt("240.0.0.1:80")),
+			"renamed backend": greeted(t, c.openAt("240.0.0.1:80")), "other port": c.holdHTTP(publicIP, "new.test:1"),
 		}
 		closed := connections{
-			"other Host": c.holdHTTP(publicIP, "other.test"), "other port": c.holdHTTP(publicIP, "new.test:1"),
-			"other SNI": c.holdTLS(publicIP, "other.test"), "removed backend": greeted(t, c.openAt("240.0.0.2:80")),
+			"other Host": c.holdHTTP(publicIP, "other.test"),
+			"other SNI":  c.holdTLS(publicIP, "other.test"), "removed backend": greeted(t, c.openAt("240.0.0.2:80")),
 		}
 		moved := opened("api.test", greeterPort, mesh.Unknown)
 		moved.Name = "shop/" + moved.Name

@@ -185,10 +185,15 @@ var explainRefusals = sync.OnceValue(func() *hcmv3.LocalReplyConfig {
 	const reason = "Chancery's proxy has no open destination for %REQ(:AUTHORITY):260% at " + dialedAddress + ". " +
 		"A ServiceEntry can open it; `chancery why --from POD --to HOST:PORT` prints one.\n"
 	unopened := `xds.cluster_name == "` + blockedCluster + `" || xds.cluster_name.startsWith("` + innerPrefix + `")`
+	const excluded = "%REQ(:AUTHORITY):260% resolves into a network that Chancery's proxy excludes for wildcard " +
+		"hosts. List the exact host in the ServiceEntry, or see mesh.clusterNetworks.\n"
+	denied := `has(response.code_details) && response.code_details.contains("address_denied")`
 	config := proto.CloneOf(outboundResets())
-	config.Mappers = append(config.Mappers, &hcmv3.ResponseMapper{
-		Filter: allFilters(flagged("UH"), satisfies(unopened)), BodyFormatOverride: textFormat(reason),
-	})
+	config.Mappers = append(config.Mappers,
+		&hcmv3.ResponseMapper{Filter: satisfies(denied), BodyFormatOverride: textFormat(excluded)},
+		&hcmv3.ResponseMapper{
+			Filter: allFilters(flagged("UH"), satisfies(unopened)), BodyFormatOverride: textFormat(reason),
+		})
 	return config
 })
 

@@ -426,19 +426,27 @@ func TestRoutesEndWithTheADSStream(t *testing.T) {
 func TestBlockedCallsExplainThemselves(t *testing.T) {
 	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
 		c := w.client
-		w.startEgress(tool, clientIP)
+		expectReason := func(address, host, want string) {
+			conn := c.openAt(address)
+			io.WriteString(conn, request("/", host))
+			r := pkitest.Must(http.ReadResponse(bufio.NewReader(conn), nil))
+			body := string(pkitest.Must(io.ReadAll(r.Body)))
+			if r.StatusCode != http.StatusServiceUnavailable || !strings.Contains(body, want) {
+				t.Errorf("%s at %s: %s %q", host, address, r.Status, body)
+			}
+		}
+		put(w.table, opened("*.cloud.test", 81, mesh.HTTP))
+		dns := w.startEgress(tool, clientIP)
+		dns.Set("pod.cloud.test", podIP)
+		if tool != process.OldestEnvoy {
+			expectReason(thirdIP+":81", "pod.cloud.test", "see mesh.clusterNetworks")
+		}
 		for i, ip := range []string{thirdIP, publicIP, thirdIP, publicIP} {
 			if i == 2 {
 				put(w.table, opened("api.test", 80, mesh.HTTP), opened("192.0.2.0/31", 443, mesh.TCP))
 			}
 			host := fmt.Sprint("closed", i, ".test")
-			conn := c.openAt(ip + ":80")
-			io.WriteString(conn, request("/", host))
-			r := pkitest.Must(http.ReadResponse(bufio.NewReader(conn), nil))
-			body := string(pkitest.Must(io.ReadAll(r.Body)))
-			if r.StatusCode != http.StatusServiceUnavailable || !strings.Contains(body, "no open destination for "+host) {
-				t.Errorf("%s at %s: %s %q", host, ip, r.Status, body)
-			}
+			expectReason(ip+":80", host, "no open destination for "+host)
 			if got := c.getAt(ip, "https://tls."+host); got != "closed" {
 				t.Errorf("tls.%s at %s: %q", host, ip, got)
 			}

@@ -12,6 +12,8 @@ type Outside struct {
 	TLSOnly string `json:"tlsOnly,omitempty"`
 	// TakenBy is the entry whose host gets the connection instead.
 	TakenBy string `json:"takenBy,omitempty"`
+	// Unlisted is set if mesh.egressNamespaces lacks the client's namespace.
+	Unlisted bool `json:"unlisted,omitempty"`
 	// Misses say why the entries that name it do not open it.
 	Misses []string `json:"misses,omitempty"`
 }

@@ -56,6 +56,7 @@ func (t Traffic) describeHost(
 		if taker := x.takerOf(at); taker != nil && !f.Outside.Passthrough {
 			f.Outside.TakenBy = taker.Outside.By
 		}
+		f.Outside.Unlisted = !c.settings.config.mayOpen(client.Namespace)
 		f.Outside.TLSOnly = x.refusal(as, host, uint16(port))
 		f.Outside.Misses = c.misses(client, host, port)
 		return nil

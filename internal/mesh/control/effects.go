@@ -48,7 +48,7 @@ func (c *Controller) withoutPassthrough() (all []finding) {
 		cause := strings.Join(lists.Map(o.Warnings, policy.Problem.String), "; ")
 		limitsEgress := slices.ContainsFunc(o.Warnings, func(p policy.Problem) bool { return p.Field == "spec.egress" })
 		if e, ok := o.Value.(*registry.Entry); ok && e.Incomplete {
-			add(o, cause, "proxies refuse those calls")
+			add(o, cause, "it opens less than it asks for")
 		} else if o.Kind == registry.Sidecars && limitsEgress {
 			add(o, cause, "its clients reach every Service and open host")
 		}

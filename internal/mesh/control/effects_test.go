@@ -25,6 +25,7 @@ func TestStatusJudgesObjectsByTheirEffect(t *testing.T) {
 	cases := []struct{ objects, closed, open string }{ // the findings without and with passthrough
 		{outsideYAML("shop", "e", apiHost), "", ""},
 		{outsideYAML("shop", "e", apiHost+", endpoints: [{address: eu.example.com, weight: 2}]"), "", ""},
+		{outsideYAML("shop", "e", "hosts: [ntp.example.com], ports: [{number: 123, protocol: UDP}]"), "", ""},
 		{typo, "ServiceEntry shop/e: spec.resolutoin: unknown field", ""},
 		{typo + registryOnly, "shop/e", "shop/e"},
 		{outsideYAML("shop", "e", "hosts: [a.example.com, '*'], "+httpsPort), `"*" is not opened`, ""},

@@ -42,6 +42,11 @@ func checkEgressNamespaces(all []string) error {
 	return nil
 }
 
+// mayOpen reports whether a namespace's entries may open destinations.
+func (c *Config) mayOpen(namespace string) bool {
+	return slices.Contains(c.EgressNamespaces, namespace) || slices.Contains(c.EgressNamespaces, "*")
+}
+
 // scope is the clients for which something is open. Empty fields stand for all.
 type scope struct{ cluster, namespace string }
 
@@ -308,7 +313,7 @@ func (b *outsideBuilder) namespaces() []string {
 	own := b.entry.Namespace
 	to := outsideOf(b.entry).ExportTo
 	switch {
-	case !slices.Contains(config.EgressNamespaces, own) && !slices.Contains(config.EgressNamespaces, "*"):
+	case !config.mayOpen(own):
 		b.reportEffect("it opens nothing", "mesh.egressNamespaces does not list the namespace %s", own)
 		return nil
 	case own == config.RootNamespace && to == nil:

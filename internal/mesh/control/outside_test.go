@@ -365,18 +365,38 @@ func TestWhyPrintsTheEntryThatOpensACall(t *testing.T) {
 		m := startEgress(t, "shop")
 		for _, to := range []string{"a.example.com:80", "example.org:443", "db.example.com:5432", "[2001:db8::]:22"} {
 			m.write(callers)
-			entry := ""
-			for _, c := range m.diagnoseCall("shop/web", to).Checks {
-				if _, text, found := strings.Cut(c.Fix, "apply: "); found {
-					entry = text
-				}
-			}
+			_, entry, _ := strings.Cut(strings.TrimSuffix(m.fixes(to), "]"), "apply: ")
 			m.write(callers + entry)
 			if verdict, got := m.explainCall("shop/web", to); verdict != why.Healthy || m.reports() != "" {
 				t.Errorf("%s with %q: %s %s", to, entry, got, m.reports())
 			}
 		}
+		for to, want := range map[string]string{
+			"b.example.com:8080": "[apply: {", "127.0.0.1:80": "[call a full", "a_b.example.com:80": "[call a full",
+		} {
+			if got := m.fixes(to); !strings.HasPrefix(got, want) {
+				t.Errorf("%s: got %s, want %s", to, got, want)
+			}
+		}
 	})
+	synctest.Test(t, func(t *testing.T) {
+		m := startEgress(t)
+		m.write(callers)
+		if got := m.fixes("a.example.com:80"); !strings.Contains(got, "add shop to mesh.egressNamespaces") {
+			t.Errorf("for a namespace that is not listed, got %s", got)
+		}
+	})
+}
+
+// fixes returns what `why` advises about a call from shop/web to the outside.
+func (m *fileMesh) fixes(to string) string {
+	var all []string
+	for _, c := range m.diagnoseCall("shop/web", to).Checks {
+		if c.Name == "egress" {
+			all = append(all, c.Fix)
+		}
+	}
+	return fmt.Sprint(all)
 }
 
 func TestOneHostTakesATCPPort(t *testing.T) {

@@ -57,6 +57,7 @@ type entryEndpoint struct {
 type entryReader struct {
 	Entry
 	object *Object
+	hasUDP bool // a ServiceEntry has such a port
 }
 
 func (r *entryReader) warn(field, format string, args ...any) {
@@ -121,7 +122,7 @@ func parseServiceEntry(o *Object, data []byte) (any, []policy.Problem) {
 			} `json:"addresses"`
 		} `json:"status"`
 	}
-	r := &entryReader{Entry{Labels: o.Labels, Allocated: map[string][]netip.Prefix{}}, o}
+	r := &entryReader{Entry: Entry{Labels: o.Labels, Allocated: map[string][]netip.Prefix{}}, object: o}
 	r.decode(data, &in)
 	r.Hosts = in.Spec.Hosts
 	if len(r.Hosts) > maxEntryItems {
@@ -147,8 +148,9 @@ func parseServiceEntry(o *Object, data []byte) (any, []policy.Problem) {
 	}
 	if in.Spec.Selector == nil {
 		r.Outside = parseOutside(r, data)
-		r.Incomplete = r.Incomplete || r.Outside == nil
 		r.Declared = declaredPorts(data)
+		onlyUDP := r.hasUDP && len(r.Declared) == 0 // which proxies do not capture
+		r.Incomplete = !onlyUDP && (r.Incomplete || r.Outside == nil)
 	} else {
 		r.checkSelecting(data)
 	}
@@ -167,7 +169,7 @@ func declaredPorts(data []byte) (all []ServicePort) {
 }
 
 func parseWorkloadEntry(o *Object, data []byte) (any, []policy.Problem) {
-	r := &entryReader{Entry{Labels: map[string]string{}}, o}
+	r := &entryReader{Entry: Entry{Labels: map[string]string{}}, object: o}
 	parseWorkload(r, data)
 	return &r.Entry, nil
 }

@@ -298,6 +298,7 @@ func (r *entryReader) outsidePorts(x *Outside, spec *serviceEntrySpec) {
 		}
 		switch {
 		case word == "udp":
+			r.hasUDP = true
 			r.warn("spec.ports.protocol", "port %d has no effect: proxies do not capture UDP", p.Number)
 		case p.Protocol != "" && protocolOf(declared, 0) == mesh.Unknown:
 			r.omit("spec.ports.protocol", "port %d is not opened: %.40q is unknown", p.Number, p.Protocol)

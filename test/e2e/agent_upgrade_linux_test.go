@@ -1,9 +1,11 @@
 package e2e
 
 import (
+	"bufio"
 	"fmt"
 	"io"
 	"net"
+	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -124,11 +126,12 @@ func testSocketsAndConnectionsStay(t *testing.T, released string) {
 	}
 }
 
-// An agent of 0.5.0 keeps closed what it does not know. Its upgrade closes no connection to a Service.
+// An agent of 0.5.0 keeps closed what it does not know. Its upgrade closes no connection to a Service, and that of
+// 0.6.0 none to an outside host either.
 func TestAnAgentsUpgradeWithEntries(t *testing.T) {
 	t.Parallel()
 	skipShort(t)
-	released := filepath.Join(Tool(t, "released-33f4ec55"), "chancery")
+	Tool(t, "released-33f4ec55")
 	outside := newPodNetwork(t)
 	k := SharedKube(t)
 	outside.serveOutside()
@@ -173,15 +176,40 @@ func TestAnAgentsUpgradeWithEntries(t *testing.T) {
 	expect(paymentsIP+":80", paymentsIP+":5432")
 	conn := awaitEcho(t, p.netns, "10.96.7.7:5432")
 
-	p.agent.Kill()
-	p.agent.Process = StartProcess(t, ProcessConfig{
-		Name: "released-agent", Path: released, Dir: p.agent.dir, Args: []string{"agent", "-c", "agent.yaml"},
-	})
+	rollBackTo := func(release string) {
+		p.agent.Kill()
+		p.agent.Process = StartProcess(t, ProcessConfig{
+			Name: release, Path: filepath.Join(Tool(t, release), "chancery"), Dir: p.agent.dir,
+			Args: []string{"agent", "-c", "agent.yaml"},
+		})
+	}
+	upgrade := func() {
+		p.agent.Kill()
+		p.agent.Start(t)
+		expect(paymentsIP+":80", paymentsIP+":5432")
+		check(t, carriesData(conn))
+	}
+	rollBackTo("released-33f4ec55")
 	expect("503", "closed")
 	check(t, carriesData(conn))
+	upgrade()
 
-	p.agent.Kill()
-	p.agent.Start(t)
+	rollBackTo("released-f902e331")
 	expect(paymentsIP+":80", paymentsIP+":5432")
-	check(t, carriesData(conn))
+	pooled := pkitest.Must(p.netns.Dial("tcp", paymentsIP+":80"))
+	defer pooled.Close()
+	responses := bufio.NewReader(pooled)
+	request := func() {
+		t.Helper()
+		pooled.SetDeadline(time.Now().Add(patience))
+		io.WriteString(pooled, "GET / HTTP/1.1\r\nHost: payments.example.com\r\n\r\n")
+		r, err := http.ReadResponse(responses, nil)
+		if err != nil || r.StatusCode != http.StatusOK || r.Close {
+			t.Fatalf("a connection to an outside host gives %v, %v", r, err)
+		}
+		io.Copy(io.Discard, r.Body)
+	}
+	request()
+	upgrade()
+	request()
 }

@@ -340,6 +340,19 @@ func TestAConnectionStaysIfAnotherEntryOpensIt(t *testing.T) {
 	})
 }
 
+func TestAConnectionToThePortsDefaultHostStays(t *testing.T) {
+	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+		entry := opened("api.test", greeterPort, mesh.Unknown)
+		entry.Outside.TakesPort = true
+		put(w.table, entry)
+		w.startOutside(tool, "api.test")
+		open := connections{"another address": w.client.holdTCP("192.0.2.77")}
+		w.survive("the reviews", open)
+		w.table.Apply(nil, []string{entry.Name})
+		expectClosed(t, "without the entry", open)
+	})
+}
+
 func TestAConnectionStaysUntilAServerHasAnswered(t *testing.T) {
 	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
 		c := w.client

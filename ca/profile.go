@@ -220,8 +220,8 @@ func (p *Profile) allows(r *Request, kt, svids KeyType) error {
 	if r.CommonName != "" && !p.workloadNames {
 		return fmt.Errorf("%w: profile %s does not issue a common name", ErrName, p.name)
 	}
-	names := p.names || p.workloadNames && len(r.IPs) == 0
-	if n := len(r.DNSNames) + len(r.IPs); n > 0 && !names || n > maxNames {
+	names := p.names || (p.workloadNames && len(r.IPs) == 0)
+	if n := len(r.DNSNames) + len(r.IPs); (n > 0 && !names) || n > maxNames {
 		return fmt.Errorf("%w: profile %s does not issue %d DNS names and IPs", ErrName, p.name, n)
 	}
 	return nil

@@ -127,7 +127,7 @@ func (s *Service) authenticate(ctx context.Context) (caller, *Denial) {
 		if c, denial = s.byToken(ctx, cred); denial == nil || !c.ID.IsZero() { // a verified caller is told why
 			return c, denial
 		}
-		if denial.Code != codes.Unauthenticated && denial.Reason != ReasonNotReady || len(cred.certs) == 0 {
+		if (denial.Code != codes.Unauthenticated && denial.Reason != ReasonNotReady) || len(cred.certs) == 0 {
 			return caller{remote: cred.remote}, denial
 		}
 	}
@@ -262,7 +262,7 @@ func (s *Service) byCertificate(ctx context.Context, cred callCredentials) (call
 		return caller{}, d
 	}
 	cluster, ok := s.clusters[att.Cluster]
-	if !ok || cred.cluster != "" && cred.cluster != att.Cluster {
+	if !ok || (cred.cluster != "" && cred.cluster != att.Cluster) {
 		return caller{}, unauthenticated(ReasonCluster, "the certificate of %s was issued for cluster %.80q", id,
 			att.Cluster)
 	}

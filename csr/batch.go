@@ -191,7 +191,7 @@ func (b *batch) sign(ctx context.Context, n int, x *batchItem) {
 // too busy for others. A caller's own rate limit does not hold up other agents, but all node agents are one identity.
 func (b *batch) progress() (answered int, overloaded bool) {
 	for _, x := range b.items {
-		own := x.limit == admission.NodeScope || x.limit == admission.IdentityScope && !b.isNodeAgent(b.caller)
+		own := x.limit == admission.NodeScope || (x.limit == admission.IdentityScope && !b.isNodeAgent(b.caller))
 		switch {
 		case x.awaitsKey(): // the agent keeps its turn
 		case x.denial == nil || x.denial.Code != codes.ResourceExhausted || own:

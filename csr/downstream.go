@@ -181,7 +181,7 @@ func parseIssuerCSR(der []byte, td trust.Domain) (crypto.PublicKey, error) {
 		return nil, fmt.Errorf("the CSR's signature does not prove possession of its key: %w", err)
 	}
 	otherNames := len(req.DNSNames)+len(req.EmailAddresses)+len(req.IPAddresses) > 0
-	otherURIs := len(req.URIs) > 1 || len(req.URIs) == 1 && req.URIs[0].String() != td.URI()
+	otherURIs := len(req.URIs) > 1 || (len(req.URIs) == 1 && req.URIs[0].String() != td.URI())
 	if otherNames || otherURIs {
 		return nil, fmt.Errorf("the CSR requests other names; an issuer of this trust domain may have only the URI %s",
 			td.URI())

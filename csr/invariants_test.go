@@ -264,7 +264,7 @@ func TestTokensAreNowhere(t *testing.T) {
 		}
 		for name, tok := range tokens {
 			for part := range strings.SplitSeq(tok, ".") {
-				if len(part) > 30 && strings.Contains(text, part[:30]) || len(part) > 30 && strings.Contains(text, part[len(part)-30:]) {
+				if (len(part) > 30 && strings.Contains(text, part[:30])) || (len(part) > 30 && strings.Contains(text, part[len(part)-30:])) {
 					t.Errorf("%s: there is a part of the token %q", where, name)
 				}
 			}

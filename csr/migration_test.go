@@ -256,7 +256,7 @@ func TestD17NamesInACSRMayBeOfAnotherDomainOfOurs(t *testing.T) {
 			t.Fatal(err)
 		}
 		got := resp.GetResults()[0]
-		if ok != (got.GetCertificate().GetSpiffeId() == in(newDomain, webURI)) || !ok && got.GetRefusal().GetReason() != csr.ReasonCSRNames {
+		if ok != (got.GetCertificate().GetSpiffeId() == in(newDomain, webURI)) || (!ok && got.GetRefusal().GetReason() != csr.ReasonCSRNames) {
 			t.Errorf("%s: %v", uri, got)
 		}
 	}
@@ -273,7 +273,7 @@ func TestRevokedInOneTrustDomainGetsNothingInTheOther(t *testing.T) {
 	for _, uri := range []string{webURI, in(newDomain, webURI)} {
 		m.revoked = revocation.NewSet([]string{uri}, nil, true)
 		for _, asked := range []string{"", webURI, in(newDomain, webURI)} {
-			if _, err := m.istio(bearer(token(claims{uid: "uid-web"})), ask(asked)); err == nil || !strings.Contains(err.Error(), "is revoked") && asked == "" {
+			if _, err := m.istio(bearer(token(claims{uid: "uid-web"})), ask(asked)); err == nil || (!strings.Contains(err.Error(), "is revoked") && asked == "") {
 				t.Errorf("%s is revoked, and %q: %v", uri, asked, err)
 			}
 		}

@@ -130,7 +130,7 @@ func (s *Service) issueBatch(ctx context.Context, read func(proto.Message) error
 	for i, one := range r.GetRequests() {
 		resp.Results = append(resp.Results, b.result(b.items[i]))
 		d := b.items[i].denial
-		if b.items[i].awaitsKey() || d != nil && d.Reason == reasonNoTrial {
+		if b.items[i].awaitsKey() || (d != nil && d.Reason == reasonNoTrial) {
 			continue
 		}
 		s.metrics.observe(apiNative, c.Method, outcome(d), time.Since(begun))

@@ -296,7 +296,7 @@ func FuzzCSR(f *testing.F) {
 	f.Fuzz(func(t *testing.T, der []byte) {
 		pub, d := parseCSR(der, id, only(id))
 		if d != nil {
-			if pub != nil || d.Reason != ReasonCSR && d.Reason != ReasonCSRNames {
+			if pub != nil || (d.Reason != ReasonCSR && d.Reason != ReasonCSRNames) {
 				t.Fatalf("refused with key %v, %+v", pub, d)
 			}
 			return

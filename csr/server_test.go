@@ -95,7 +95,7 @@ func TestServerSurvivesAPanic(t *testing.T) {
 	if n := w.metric("chancery_csr_panics_total"); n != 6 {
 		t.Errorf("%v panics were counted, want 6", n)
 	}
-	if log := w.output.String(); !strings.Contains(log, "/etc/secret") || !strings.Contains(log, "world_test.go") && !strings.Contains(log, "server_test.go") {
+	if log := w.output.String(); !strings.Contains(log, "/etc/secret") || (!strings.Contains(log, "world_test.go") && !strings.Contains(log, "server_test.go")) {
 		t.Errorf("the log has no reason or stack:\n%.2000s", log)
 	}
 	if _, err := w.istio(bearer(token(claims{}), "clusterid", "Kubernetes"), ask("")); err != nil {

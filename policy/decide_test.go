@@ -114,7 +114,7 @@ func TestOrder(t *testing.T) {
 		if d.Outcome != c.want || name != c.policy || d.Rule != c.rule || d.Why == "" {
 			t.Errorf("%s: %+v by %q; want %s by %q, rule %d", c.name, d, name, c.want, c.policy, c.rule)
 		}
-		if x := effective(t, s).Explain(q); x.Decision != d && (x.Decision.Outcome != d.Outcome || x.Decision.Rule != d.Rule) || x.Why == "" {
+		if x := effective(t, s).Explain(q); (x.Decision != d && (x.Decision.Outcome != d.Outcome || x.Decision.Rule != d.Rule)) || x.Why == "" {
 			t.Errorf("%s: Explain says %+v", c.name, x)
 		}
 	}
@@ -207,7 +207,7 @@ func TestD27_Capabilities(t *testing.T) {
 		}
 		_, problems := e.For(c.capability)
 		all := fmt.Sprint(problems)
-		if c.problem == "" && len(problems) > 0 || !strings.Contains(all, c.problem) {
+		if (c.problem == "" && len(problems) > 0) || !strings.Contains(all, c.problem) {
 			t.Errorf("%s: problems %v; want %q", c.name, problems, c.problem)
 		}
 		if x := e.Explain(q); len(x.Problems) != len(problems) {
@@ -390,7 +390,7 @@ func TestIndexDecidesAsALinearSearch(t *testing.T) {
 			x := e.Explain(q)
 			outcomes[d.Outcome]++
 			want := linear(x)
-			if d.Outcome != want.Outcome || d.Rule != want.Rule || (d.Policy == nil) != (want.Policy == nil) || d.Policy != nil && *d.Policy != *want.Policy {
+			if d.Outcome != want.Outcome || d.Rule != want.Rule || (d.Policy == nil) != (want.Policy == nil) || (d.Policy != nil && *d.Policy != *want.Policy) {
 				t.Fatalf("%+v %+v: decided %+v; one by one it is %+v", q.Peer, *q.Request, d, want)
 			}
 		}

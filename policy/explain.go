@@ -107,7 +107,7 @@ func (t *Trace) try(v *ready, f *Facts) {
 					x.Why = "matches"
 				}
 				x.Decided = !x.DryRun && x.Matched && t.Decision.Policy != nil && *t.Decision.Policy == x.Policy && t.Decision.Rule == x.Rule
-				t.Audited = t.Audited || x.Matched && action == Audit
+				t.Audited = t.Audited || (x.Matched && action == Audit)
 				t.Tried = append(t.Tried, x)
 			}
 		}

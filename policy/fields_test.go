@@ -188,7 +188,7 @@ func TestFields(t *testing.T) {
 func TestAbsentFitsNothing(t *testing.T) {
 	q := policy.Query{Capability: policy.HTTP, Request: &policy.Request{}}
 	for _, c := range fieldCases {
-		if c.field == policy.FieldPort || len(c.key) > 0 && c.key[0] == ":method" {
+		if c.field == policy.FieldPort || (len(c.key) > 0 && c.key[0] == ":method") {
 			continue
 		}
 		for _, v := range slices.Concat(c.fit, c.miss) {

@@ -48,7 +48,7 @@ func (w *Workload) IsIngress() bool {
 // root says that this is the root namespace.
 func (r TargetRef) Reaches(w *Workload, namespace string, root bool) bool {
 	g := w.EffectiveGateway()
-	if g == nil || r.Namespace != "" && r.Namespace != namespace { // a policy cannot target another namespace
+	if g == nil || (r.Namespace != "" && r.Namespace != namespace) { // a policy cannot target another namespace
 		return false
 	}
 	switch {

@@ -324,7 +324,8 @@ type search struct {
 
 func (s *search) run(x *index, f *Facts) {
 	// An odd ID can be in several namespaces and accounts.
-	if x == nil || f.odd && len(x.accounts)+len(x.namespaces.exact)+len(x.namespaces.prefix)+len(x.namespaces.suffix) > 0 {
+	if x == nil ||
+		(f.odd && len(x.accounts)+len(x.namespaces.exact)+len(x.namespaces.prefix)+len(x.namespaces.suffix) > 0) {
 		for i := 0; i < s.best; i++ {
 			s.try(i, f)
 		}

@@ -63,7 +63,7 @@ func TestIndexAgreesWithScan(t *testing.T) {
 			if got := l.All(&f); !slices.Equal(got, want) {
 				t.Fatalf("%+v: All is %v, want %v", q.Request, got, want)
 			}
-			if first := l.First(&f); (first == nil) != (want == nil) || first != nil && first.Index != want[0] {
+			if first := l.First(&f); (first == nil) != (want == nil) || (first != nil && first.Index != want[0]) {
 				t.Fatalf("%+v: First is %+v, want the first of %v", q.Request, first, want)
 			}
 		}

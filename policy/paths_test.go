@@ -29,7 +29,7 @@ func TestNormalize(t *testing.T) {
 		{"/a%00", "/a%00", "!", "!", "!"},
 	} {
 		for how, want := range map[policy.PathNormalization]string{policy.PathNone: c.none, policy.PathBase: c.base, "": c.base, policy.PathMerge: c.merge, policy.PathDecodeMerge: c.decode} {
-			if got, ok := policy.NormalizePath(c.in, how); ok != (want != "!") || ok && got != want {
+			if got, ok := policy.NormalizePath(c.in, how); ok != (want != "!") || (ok && got != want) {
 				t.Errorf("%s %q: %q, %v; want %q", how, c.in, got, ok, want)
 			}
 		}

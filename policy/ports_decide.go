@@ -240,7 +240,7 @@ func (v *portView) authenticates(g *Grant, f *Facts) bool {
 		return true
 	}
 	for _, name := range g.Names {
-		if suffix, wild := strings.CutPrefix(name, "*"); f.dns == name || wild && strings.HasSuffix(f.dns, suffix) {
+		if suffix, wild := strings.CutPrefix(name, "*"); f.dns == name || (wild && strings.HasSuffix(f.dns, suffix)) {
 			return true
 		}
 	}
@@ -309,7 +309,7 @@ func (t *Trace) tryGrants(v *portView, f *Facts) {
 		}
 		t.Tried = append(t.Tried, x)
 	}
-	t.Audited = t.Audited || s.Grant != nil && *s.Grant == Default(DefaultAudit)
+	t.Audited = t.Audited || (s.Grant != nil && *s.Grant == Default(DefaultAudit))
 }
 
 func (g *Grant) requirement() string {

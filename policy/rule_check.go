@@ -68,7 +68,7 @@ func (m *Match) check() error {
 	if kinds == nil {
 		return fmt.Errorf("field is %.80q, which this version does not support", string(m.Field))
 	}
-	if n, ok := fieldKeys[m.Field]; ok && len(m.Key) != n || m.Field == FieldClaim && len(m.Key) == 0 {
+	if n, ok := fieldKeys[m.Field]; (ok && len(m.Key) != n) || (m.Field == FieldClaim && len(m.Key) == 0) {
 		return fmt.Errorf("field %s has a key of %d names; it should have %d", m.Field, len(m.Key), max(n, 1))
 	}
 	if len(m.Values) == 0 && len(m.Not) == 0 {

@@ -29,7 +29,7 @@ type version struct{ epoch, generation uint64 }
 func versionOf(b *trust.Bundle) version { return version{b.Epoch(), b.Generation()} }
 
 func (v version) before(o version) bool {
-	return v.epoch < o.epoch || v.epoch == o.epoch && v.generation < o.generation
+	return v.epoch < o.epoch || (v.epoch == o.epoch && v.generation < o.generation)
 }
 
 // Adopt installs the current roots and CRLs of the trust domain, including its migration bundles, and serves them with
@@ -108,7 +108,7 @@ func (k *Keeper) bundleFor(next *trust.Identity) (*trust.Bundle, error) {
 			return nil, fmt.Errorf("invalid response: %w", k.olderError(next.Bundle))
 		}
 	}
-	if k.adopted == nil || k.adopted.Generation() > from.generation && k.adopted.Epoch() < from.epoch { // a thief's
+	if k.adopted == nil || (k.adopted.Generation() > from.generation && k.adopted.Epoch() < from.epoch) { // a thief's
 		k.adopted = next.Bundle.WithGeneration(0)
 	} else {
 		k.adopted = next.Bundle.WithGeneration(k.adopted.Generation()).WithCRLs(k.adopted.CRLs()).

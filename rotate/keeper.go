@@ -320,7 +320,7 @@ type retryAfterError interface {
 func (t *Tries) Pause(err error, left time.Duration) time.Duration {
 	var p retryAfterError
 	retryAfter := errors.As(err, &p) && p.RetryAfter() > 0
-	if t.backoff == 0 || retryAfter && !t.retryAfter {
+	if t.backoff == 0 || (retryAfter && !t.retryAfter) {
 		t.backoff = firstBackoff
 	} else {
 		t.backoff = min(2*t.backoff, maxBackoff)

@@ -258,7 +258,7 @@ func (v *View) LeftOut(service string) (out []string) {
 	for _, id := range v.Naming[service] {
 		text := id.String()
 		switch {
-		case v.Own().Of(id.Domain()) != nil || len(p.own) == 0 && slices.Contains(p.federated, text):
+		case v.Own().Of(id.Domain()) != nil || (len(p.own) == 0 && slices.Contains(p.federated, text)):
 		case v.isAlias(p, id):
 		default:
 			out = append(out, text)

@@ -200,7 +200,7 @@ func (c *sotw) next() map[string]*tlsv3.Secret {
 	c.t.Helper()
 	r, err := c.stream.Recv()
 	must(c.t, err)
-	if r.GetTypeUrl() != typeURL || r.GetNonce() == "" || c.last != nil && r.GetNonce() == c.last.GetNonce() {
+	if r.GetTypeUrl() != typeURL || r.GetNonce() == "" || (c.last != nil && r.GetNonce() == c.last.GetNonce()) {
 		c.t.Fatalf("type %q, nonce %q after %q", r.GetTypeUrl(), r.GetNonce(), c.last.GetNonce())
 	}
 	c.last = r

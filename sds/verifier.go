@@ -20,7 +20,7 @@ const HeaderVerifier = "chancery-verifier"
 func verifierOf(node *corev3.Node) verifiers.Verifier {
 	build := node.GetUserAgentBuildVersion()
 	library := build.GetMetadata().GetFields()["ssl.version"].GetStringValue()
-	if node.GetUserAgentName() != verifiers.Envoy || library != "" && library != "BoringSSL" {
+	if node.GetUserAgentName() != verifiers.Envoy || (library != "" && library != "BoringSSL") {
 		return verifiers.Verifier{}
 	}
 	return verifiers.Verifier{

@@ -168,7 +168,7 @@ func FuzzPrincipals(f *testing.F) {
 		_, path, _ := strings.Cut(p, "/")
 		for i, g := range got {
 			domain, rest, _ := strings.Cut(g, "/")
-			if d, err := ParseDomain(domain); rest != path || g != p && (err != nil || !a.Has(d)) {
+			if d, err := ParseDomain(domain); rest != path || (g != p && (err != nil || !a.Has(d))) {
 				t.Errorf("%q became %q, which is no domain of ours with that path", p, g)
 			}
 			if slices.Contains(got[:i], g) {

@@ -98,7 +98,7 @@ func TestRevokedLeafIsRefused(t *testing.T) {
 		"of an issuer with the name": {fromNamesake, namesake, b, ""},
 	} {
 		_, _, err := Verify([]*x509.Certificate{tc.leaf, tc.issuer.cert}, Only(tc.bundle), time.Now())
-		if (tc.want == "") != (err == nil) || err != nil && !strings.Contains(err.Error(), tc.want) {
+		if (tc.want == "") != (err == nil) || (err != nil && !strings.Contains(err.Error(), tc.want)) {
 			t.Errorf("%s: got %v, want %q", name, err, tc.want)
 		}
 	}
@@ -112,7 +112,7 @@ func TestRevokedLeafIsRefused(t *testing.T) {
 	}
 	for bundle, want := range map[*Bundle]string{plain: "", b: "was revoked"} {
 		err, _ := handshake(t, ClientTLS(id, Only(bundle), func() *Identity { return nil }), ServerTLS(func() *Identity { return own }))
-		if (want == "") != (err == nil) || err != nil && !strings.Contains(err.Error(), want) {
+		if (want == "") != (err == nil) || (err != nil && !strings.Contains(err.Error(), want)) {
 			t.Errorf("handshake: got %v, want %q", err, want)
 		}
 	}
@@ -276,7 +276,7 @@ func TestD22Covers(t *testing.T) {
 		{"none", nil, 0, "no CRL for the SVID's issuer"},
 	} {
 		err := tc.crls.Covers(leaf, time.Now().Add(tc.in))
-		if (tc.want == "") != (err == nil) || err != nil && !strings.Contains(err.Error(), tc.want) {
+		if (tc.want == "") != (err == nil) || (err != nil && !strings.Contains(err.Error(), tc.want)) {
 			t.Errorf("%s: got %v, want %q", tc.name, err, tc.want)
 		}
 	}

@@ -91,7 +91,7 @@ func checkPath(path string) error {
 		}
 		for i := 0; i < len(seg); i++ {
 			c := seg[i]
-			letter := isLower(c) || 'A' <= c && c <= 'Z'
+			letter := isLower(c) || ('A' <= c && c <= 'Z')
 			if !letter && !isDigit(c) && c != '.' && c != '-' && c != '_' {
 				return fmt.Errorf("the path has the character %q; only letters, digits, '.', '-' and '_' are allowed", c)
 			}

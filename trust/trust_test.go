@@ -302,7 +302,7 @@ func TestVerifyPaths(t *testing.T) {
 	} {
 		bundleOf := func(d Domain) *Bundle { return root.bundle(t, d.String()) }
 		id, _, err := Verify(tc.chain, bundleOf, time.Now())
-		if tc.want == "" && err != nil || tc.want != "" && (err == nil || !strings.Contains(err.Error(), tc.want) || !id.IsZero()) {
+		if (tc.want == "" && err != nil) || (tc.want != "" && (err == nil || !strings.Contains(err.Error(), tc.want) || !id.IsZero())) {
 			t.Errorf("%s: %q, %v; want something about %q", name, id, err, tc.want)
 		}
 	}
@@ -427,7 +427,7 @@ func TestClientTLSAcceptsOneServerOnly(t *testing.T) {
 		"another domain's server": {identity(foreign, "spiffe://other/chancery/server"), "not trusted"},
 	} {
 		err, _ := handshake(t, client, ServerTLS(func() *Identity { return tc.server }))
-		if (tc.want == "") != (err == nil) || err != nil && !strings.Contains(err.Error(), tc.want) {
+		if (tc.want == "") != (err == nil) || (err != nil && !strings.Contains(err.Error(), tc.want)) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

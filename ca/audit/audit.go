@@ -236,7 +236,7 @@ func (l *Log) rest(begun time.Time, written *batch) (idle bool) {
 	took := time.Since(begun)
 	spacing := commitSpacing
 	l.mu.Lock()
-	if written.waiters > 1 || written.waiters == 1 && l.pending.waiters > 1 {
+	if written.waiters > 1 || (written.waiters == 1 && l.pending.waiters > 1) {
 		spacing = max(spacing, min(busyFactor*took, busySpacing))
 	}
 	l.mu.Unlock()
@@ -367,7 +367,7 @@ func (l *Log) Moved() bool {
 		return false
 	}
 	there, err := os.Stat(l.path)
-	return errors.Is(err, fs.ErrNotExist) || err == nil && !os.SameFile(ours, there)
+	return errors.Is(err, fs.ErrNotExist) || (err == nil && !os.SameFile(ours, there))
 }
 
 // Reopen opens the path again, after a tool like logrotate has moved the file away.

@@ -97,7 +97,7 @@ func oneFault(t *testing.T, n int, mode durabletest.Mode) (steps int) {
 	case d.Dead():
 	case err != nil:
 		t.Fatalf("%s: the next start fails: %v", d.Failed(), err)
-	case len(confirmed) < 4 || n < 0 && len(confirmed) < 5:
+	case len(confirmed) < 4 || (n < 0 && len(confirmed) < 5):
 		t.Errorf("%s: after one fault only %d of 5 records could be written", d.Failed(), len(confirmed))
 	}
 	steps = d.Steps()

@@ -39,7 +39,7 @@ func (l *Log) MaintainAt(size int64, retention time.Duration, now time.Time) err
 		period = min(period, retention/4)
 	}
 	unkept := l.catchUp()
-	if info.Size() >= min(size, maxSegment) || info.Size() > 0 && now.Sub(l.firstTime()).Abs() >= period {
+	if info.Size() >= min(size, maxSegment) || (info.Size() > 0 && now.Sub(l.firstTime()).Abs() >= period) {
 		err = l.rotate(l.path + "." + now.UTC().Format(segmentTime))
 	}
 	dir := filepath.Dir(l.path)
@@ -78,7 +78,7 @@ func (l *Log) Segments() (all []Segment, total int64, err error) {
 		stamp, compressed := strings.CutSuffix(suffix, ".zst")
 		rotated, timeErr := time.Parse(segmentTime, strings.TrimPrefix(stamp, "."))
 		live := suffix == "" || suffix == adminSuffix
-		if !ours || !live && timeErr != nil {
+		if !ours || (!live && timeErr != nil) {
 			continue
 		}
 		info, err := f.Info()

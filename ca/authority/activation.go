@@ -22,7 +22,7 @@ const reconnect = 2 * time.Minute
 // prepared, which may lack its CRL, has only expired leaves; or sooner if the active issuer is about to expire.
 func (a *Manager) due(next *Authority, using *x509.Certificate, now time.Time) bool {
 	lead := a.lead(using)
-	return now.Sub(next.Created) >= lead && now.Sub(a.running) >= reconnect || using.NotAfter.Sub(now) < lead
+	return (now.Sub(next.Created) >= lead && now.Sub(a.running) >= reconnect) || using.NotAfter.Sub(now) < lead
 }
 
 // announced returns an error if the next issuer's CRL is not distributed yet and there is still time to wait.

@@ -80,7 +80,7 @@ func (c InitConfig) AdoptRoots(doc *document.Document, roots []*x509.Certificate
 	usable := slices.ContainsFunc(roots, func(r *x509.Certificate) bool { return parent.CheckRoot(r, now) == nil })
 	for i, r := range roots {
 		renewed := slices.ContainsFunc(roots, func(o *x509.Certificate) bool { return pki.Renews(o, r, now) })
-		obsolete := renewed || usable && now.After(r.NotAfter)
+		obsolete := renewed || (usable && now.After(r.NotAfter))
 		repeated := slices.ContainsFunc(roots[:i], r.Equal)
 		if obsolete || repeated {
 			continue

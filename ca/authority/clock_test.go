@@ -151,7 +151,7 @@ func TestWrongClockDatesNoCutoff(t *testing.T) {
 		expect := func(accepted bool, p document.Predicate) {
 			t.Helper()
 			_, err := k.Revoke(t.Context(), Revocation{Predicate: p, Time: time.Now(), Actor: "test"})
-			if accepted != (err == nil) || err != nil && !strings.Contains(err.Error(), "clock") {
+			if accepted != (err == nil) || (err != nil && !strings.Contains(err.Error(), "clock")) {
 				t.Errorf("revoking %s: %v", p.String(), err)
 			}
 		}

@@ -59,7 +59,7 @@ func (h *Issuers) CRLSigners(ctx context.Context, doc *document.Document) ([]CRL
 				live = maxTTL + time.Minute
 			}
 			// An issuer that is not yet valid cannot be opened. If it is open, this clock may be the wrong one.
-			if _, open := h.Get(x.ID); now.After(chain[0].NotAfter) || x.Postdated(now) && !open {
+			if _, open := h.Get(x.ID); now.After(chain[0].NotAfter) || (x.Postdated(now) && !open) {
 				continue
 			}
 			if now.After(state.LastSigned(x).Add(live)) || signsAlready(out, chain[0]) {

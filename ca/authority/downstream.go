@@ -72,7 +72,7 @@ func (a *Manager) checkFitsClusters(doc *Document, root string, path []*x509.Cer
 		return nil
 	}
 	active, err := doc.Active(a.config.Domain, KindIssuer)
-	if err != nil || active.RootID() == root && runsOut(active, now) {
+	if err != nil || (active.RootID() == root && runsOut(active, now)) {
 		return nil
 	}
 	cert, err := x.X509()

@@ -20,7 +20,7 @@ import (
 // its method SealsNewKeys.
 func sealsNewKeys(store keys.Store) bool {
 	s, ok := store.(interface{ SealsNewKeys() bool })
-	return store == nil || ok && s.SealsNewKeys()
+	return store == nil || (ok && s.SealsNewKeys())
 }
 
 // GenerateAuthorities generates a key in the key store or, if store is nil, in memory, to be sealed into the document.

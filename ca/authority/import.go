@@ -113,7 +113,7 @@ func (a *Manager) prepareImport(
 		state.RenewRoots(pki.SelfSignedOf(chain), time.Now())
 		root := pendingRoot(state)
 		awaited := state.AwaitsIssuer(time.Now()) && checkSigningRoot(next, c.Domain, requested.root) == nil
-		if awaited || root != nil && root.ID == requested.root {
+		if awaited || (root != nil && root.ID == requested.root) {
 			x, err := next.SupplySuccessor(c.Domain, c.Sealer, &document.Made{
 				Key: requested.key, Certificate: cert, Chain: between,
 			})

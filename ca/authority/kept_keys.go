@@ -130,12 +130,12 @@ func (a *Manager) needlessKeys(doc *Document, now time.Time) (all []*Authority) 
 			return p.Kind == KindRoot && (p.FromIssuer == x.ID || p.ToIssuer == x.ID)
 		}
 		// A restart forgets which issuers the files have held.
-		plugged := seen.issuers[x.ID] || x.RootID() == FilesRootID(set) && slices.ContainsFunc(state.Past, named)
+		plugged := seen.issuers[x.ID] || (x.RootID() == FilesRootID(set) && slices.ContainsFunc(state.Past, named))
 		if x.Kind != KindIssuer || len(x.Key) == 0 || !plugged {
 			continue
 		}
 		if x.ID == CertificateID(set.Chain[0]) ||
-			x.State == StateRetiring && now.Sub(state.LastSigned(x)) > MaxTTL(a.config.Profiles)+keptKeyGrace {
+			(x.State == StateRetiring && now.Sub(state.LastSigned(x)) > MaxTTL(a.config.Profiles)+keptKeyGrace) {
 			all = append(all, x)
 		}
 	}

@@ -89,7 +89,7 @@ func TestKeysLieWhereTheyShould(t *testing.T) {
 			issue(t, k)
 			issue(t, open(t, c))
 			for _, a := range k.Document().Domains["cluster.local"].Authorities {
-				if a.State == StateActive && (len(a.Key) > 0) != (store == nil) || (a.KeyRef != "") != (store != nil) {
+				if (a.State == StateActive && (len(a.Key) > 0) != (store == nil)) || (a.KeyRef != "") != (store != nil) {
 					t.Errorf("%s %s: sealed %v, reference %q", a.State, a.Kind, len(a.Key) > 0, a.KeyRef)
 				}
 				cert, err := a.X509()
@@ -114,7 +114,7 @@ func TestKeysLieWhereTheyShould(t *testing.T) {
 			}
 			without := c
 			without.Keys = nil
-			if _, err := Open(t.Context(), without); (err == nil) != (store == nil) || err != nil && !strings.Contains(err.Error(), "set `keys` in the config") {
+			if _, err := Open(t.Context(), without); (err == nil) != (store == nil) || (err != nil && !strings.Contains(err.Error(), "set `keys` in the config")) {
 				t.Errorf("without the store: %v", err)
 			}
 		})

@@ -454,13 +454,13 @@ func (a *Manager) reconcileIssuer(ctx context.Context, now time.Time) {
 		if err = a.announced(ctx, next, i.Certificate(), now); err == nil {
 			err = a.activate(ctx, a.ChangeAsLeader, next.ID)
 		}
-	case next != nil || a.config.Parented && a.offline(): // package renewal asks the parent
+	case next != nil || (a.config.Parented && a.offline()): // package renewal asks the parent
 		return
 	case over:
 		err = a.renew(ctx)
 	// A rotation renews the issuer, unless it is stuck and the issuer is about to expire.
 	case !IssuerHalfExpired(doc, a.config.Domain, now) ||
-		a.leftToRotation(doc) && i.NotAfter().Sub(now) >= a.lead(i.Certificate())/2:
+		(a.leftToRotation(doc) && i.NotAfter().Sub(now) >= a.lead(i.Certificate())/2):
 		return
 	default:
 		err = a.prepare(ctx)

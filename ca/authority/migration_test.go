@@ -135,7 +135,7 @@ func TestD10MigrationIssuesEachDomainUnderItsOwnRoot(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := p.Allows(id); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+		if err := p.Allows(id); (err == nil) != (want == "") || (err != nil && !strings.Contains(err.Error(), want)) {
 			t.Errorf("exactly %s: %v, want %q", id, err, want)
 		}
 	}

@@ -196,7 +196,7 @@ func (a *Manager) dropNeedlessRequest(ctx context.Context) {
 		if s.Rotation != nil {
 			return false
 		}
-		return s.RequestedNext != nil || s.Requested != nil && generated(doc)
+		return s.RequestedNext != nil || (s.Requested != nil && generated(doc))
 	}
 	if !needless(a.Document()) {
 		return

@@ -184,7 +184,7 @@ func (a *Manager) filesApply(doc *Document) bool {
 	}
 	spare := state.Rotation == nil && root.Tainted == nil
 	filesInUse := !using.HasKey()
-	return root.ID == using.RootID() || spare && filesInUse
+	return root.ID == using.RootID() || (spare && filesInUse)
 }
 
 // checkFilesCurrent returns an error if the files went back to a root that a rotation has stopped using, so that a
@@ -223,7 +223,7 @@ func (a *Manager) reconcilePlugged(ctx context.Context, doc *Document, now time.
 	}
 	alone := len(doc.Live()) <= 1
 	outdatedRoot := using.RootID() == using.ID && pki.Renews(current, cert, now)
-	if current.Equal(cert) && using.ID == id || outdatedRoot {
+	if (current.Equal(cert) && using.ID == id) || outdatedRoot {
 		return a.dropKeptKeys(ctx, now)
 	}
 	if !alone && doc.State(c.Domain).Retired(cert) {

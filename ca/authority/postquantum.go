@@ -46,7 +46,7 @@ func (a *Manager) SetSVIDKeyType(next *Document) {
 	state := next.State(a.config.Domain)
 	if root := pendingRoot(state); root != nil {
 		setSVIDKeyType(root, a.config.SVIDKeyType)
-		if root.SVIDKeyType != "" || root.HasKey() && a.config.KeyType == ca.MLDSA87 {
+		if root.SVIDKeyType != "" || (root.HasKey() && a.config.KeyType == ca.MLDSA87) {
 			next.PermitFormat(document.SuccessorFormat, "the ML-DSA keys that `keys` in the config asks for")
 		}
 	}

@@ -197,7 +197,7 @@ func (j *swapCheck) checkNewCertificates(now time.Time) error {
 	// A tainted predecessor signs until its successor does, and its files may stay after that.
 	underPredecessor := j.state.Rotation != nil && j.under == j.state.Rotation.FromRoot
 	underUnlisted := j.state.Get(KindRoot, j.under) == nil
-	if underPredecessor || underUnlisted && j.addedAbove() == nil {
+	if underPredecessor || (underUnlisted && j.addedAbove() == nil) {
 		return nil
 	}
 	if err := j.state.CheckUntainted(j.set.Chain...); err != nil {

@@ -127,7 +127,7 @@ func TestD7Judge(t *testing.T) {
 			if err == nil || !strings.Contains(err.Error(), c.bad) || !strings.Contains(err.Error(), "/files") {
 				t.Errorf("%s: %+v, %v; want an error with %q", name, step, err, c.bad)
 			}
-		case err != nil || step.Kind != c.want || !strings.Contains(step.Hint, c.hint) || c.hint == "" && step.Hint != "":
+		case err != nil || step.Kind != c.want || !strings.Contains(step.Hint, c.hint) || (c.hint == "" && step.Hint != ""):
 			t.Errorf("%s: %+v, %v; want %q with the hint %q", name, step, err, c.want, c.hint)
 		}
 		if step.Kind == SwapAdd && (step.Root == nil || CertificateID(step.Root) == CertificateID(one.Root)) {

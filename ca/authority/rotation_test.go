@@ -236,7 +236,7 @@ func TestSuccessorsFaultsAtEachStep(t *testing.T) {
 			}
 			state := k.Document().Domains["cluster.local"]
 			issuer := state.Get(KindIssuer, state.Rotation.ToIssuer)
-			if issuer == nil || issuer.State != StatePrepared || kind == KindRoot && state.Get(KindRoot, issuer.RootID()).State != StatePrepared {
+			if issuer == nil || issuer.State != StatePrepared || (kind == KindRoot && state.Get(KindRoot, issuer.RootID()).State != StatePrepared) {
 				t.Errorf("%s: there is %+v", name, issuer)
 			}
 			issue(t, k)

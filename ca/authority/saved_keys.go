@@ -50,7 +50,7 @@ func (c Config) worthSaving(doc *Document) (all []*Authority) {
 			continue
 		}
 		root := state.Get(KindRoot, x.RootID())
-		tainted := x.Tainted != nil || root != nil && root.Tainted != nil
+		tainted := x.Tainted != nil || (root != nil && root.Tainted != nil)
 		if path, err := x.Path(); err == nil && !tainted && state.CheckUntainted(path...) == nil {
 			all = append(all, x)
 		}

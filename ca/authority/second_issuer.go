@@ -56,7 +56,7 @@ func ReconcileSecond(ctx context.Context, c SecondConfig, doc *document.Document
 	}
 	if next == nil {
 		begin, life, err := x.Life()
-		if err != nil || now.Sub(begin) <= life/2 && !x.Postdated(now) {
+		if err != nil || (now.Sub(begin) <= life/2 && !x.Postdated(now)) {
 			return err
 		}
 		return c.prepare(ctx, doc, x.ID)

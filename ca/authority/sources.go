@@ -71,7 +71,7 @@ func (a *Manager) ExternalRoots() (all []ExternalRoot) {
 // pendingRoot returns the new root of a rotation until it becomes the active one, and otherwise nil.
 func pendingRoot(state *document.DomainState) *Authority {
 	r := state.Rotation
-	if r == nil || r.HasSigned() && r.Phase != document.PhaseIssue {
+	if r == nil || (r.HasSigned() && r.Phase != document.PhaseIssue) {
 		return nil
 	}
 	return state.Get(KindRoot, r.ToRoot)

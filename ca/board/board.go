@@ -501,7 +501,7 @@ func (b *Board) write(ctx context.Context, beat bool) error {
 	defer b.calls.Unlock()
 	b.mu.Lock()
 	unchanged := b.stored != nil && b.own.says(b.stored)
-	if !b.ready || unchanged && !beat {
+	if !b.ready || (unchanged && !beat) {
 		b.mu.Unlock()
 		return nil
 	}

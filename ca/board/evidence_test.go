@@ -37,7 +37,7 @@ func TestD2TenThousandConsumersInANote(t *testing.T) {
 			t.Errorf("room for %d: %d bytes", room, len(b))
 		}
 		whole := len(e.Behind) == MaxBehind
-		if whole != (room == 1<<20) || whole != e.Lost.Equal(full.Lost) || !whole && e.Lost.Before(full.Behind[MaxBehind-1].Until) || room == 0 && !e.Lost.Equal(last) {
+		if whole != (room == 1<<20) || whole != e.Lost.Equal(full.Lost) || (!whole && e.Lost.Before(full.Behind[MaxBehind-1].Until)) || (room == 0 && !e.Lost.Equal(last)) {
 			t.Errorf("room for %d: %d behind, until %s", room, len(e.Behind), e.Lost)
 		}
 		if room == 200_000 && (len(e.Behind) < 10_000 || len(e.Settled) > 0 || len(e.Sample) > 0) {

@@ -142,7 +142,7 @@ func TestNoteThatIsTooSmall(t *testing.T) {
 			t.Errorf("%s: %d fit and %d do not, of %d", name, len(fit), omitted, len(c.all))
 		}
 		n := Note{Replica: "a", Seen: time.Now(), Checkpoint: strings.Repeat("x", MaxCheckpoint), Revoked: fit}
-		if data := must(n.encode(s, td)); len(data) > store.MaxNote || c.omitted && name == "long" && len(data) < store.MaxNote*9/10 {
+		if data := must(n.encode(s, td)); len(data) > store.MaxNote || (c.omitted && name == "long" && len(data) < store.MaxNote*9/10) {
 			t.Errorf("%s: %d bytes", name, len(data))
 		}
 	}

@@ -118,7 +118,7 @@ func pack(all []Revoked, key serials.Key, room int) Shared {
 	}
 	slices.SortFunc(found, func(a, b located) int { return cmp.Or(a.compareGroup(&b), cmp.Compare(a.Index, b.Index)) })
 	found = found[:min(len(found), MaxPacked)]
-	room = room - packedOverhead
+	room -= packedOverhead
 	for ; ; found = found[:len(found)*room/len(p.data)*99/100] {
 		var err error
 		p.data, err = encodeLocated(found)

@@ -85,7 +85,7 @@ func TestUnsafeFieldsAreRefusedByName(t *testing.T) {
 			}
 			continue
 		}
-		if err == nil || !strings.Contains(err.Error(), tc.want) || !strings.Contains(err.Error(), "profile p: "+tc.field) && !strings.Contains(err.Error(), "backdate 2h") {
+		if err == nil || !strings.Contains(err.Error(), tc.want) || (!strings.Contains(err.Error(), "profile p: "+tc.field) && !strings.Contains(err.Error(), "backdate 2h")) {
 			t.Errorf("%s %s: %v; want its name and %q", tc.field, tc.value, err, tc.want)
 		}
 	}

@@ -28,7 +28,7 @@ func TestOnlySupportedCFSSLUsagesAreImported(t *testing.T) {
 		const file = `{"signing": {"profiles": {"p": {
 			"expiry": "1h", "usages": ["signing", "server auth", "client auth", %q]}}}}`
 		_, err := Import(fmt.Appendf(nil, file, usage), "")
-		if (err == nil) != slices.Contains(supported, usage) || err != nil && !strings.Contains(err.Error(), usage) {
+		if (err == nil) != slices.Contains(supported, usage) || (err != nil && !strings.Contains(err.Error(), usage)) {
 			t.Errorf("%s: %v", usage, err)
 		}
 	}

@@ -372,7 +372,7 @@ func idsInCode(t *testing.T, dirs ...string) map[string]map[string]bool {
 					return true
 				}
 				name := nameOf(call.Fun)
-				makes := len(call.Args) > 3 && (name == "Found" || name == "found") || name == "Bad" ||
+				makes := (len(call.Args) > 3 && (name == "Found" || name == "found")) || name == "Bad" ||
 					strings.HasPrefix(name, "addProblem")
 				if lit, ok := call.Args[0].(*ast.BasicLit); ok && makes {
 					id, err := strconv.Unquote(lit.Value)

@@ -141,5 +141,5 @@ func StoreOf(a *authority.Authority) string {
 func isParent(root, c *x509.Certificate) bool {
 	lacksKeyID := len(c.AuthorityKeyId) == 0 || len(root.SubjectKeyId) == 0
 	keyFits := lacksKeyID || bytes.Equal(root.SubjectKeyId, c.AuthorityKeyId)
-	return root.Equal(c) || bytes.Equal(root.RawSubject, c.RawIssuer) && keyFits
+	return root.Equal(c) || (bytes.Equal(root.RawSubject, c.RawIssuer) && keyFits)
 }

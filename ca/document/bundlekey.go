@@ -150,7 +150,7 @@ func (s *DomainState) keepBundleKey(replaced *DomainState) (kept []string) {
 	if replaced.BundleKey == nil {
 		return nil
 	}
-	isLater := s.BundleKey == nil || hasNews && replaced.Leads(s.BundleKey.Pin())
+	isLater := s.BundleKey == nil || (hasNews && replaced.Leads(s.BundleKey.Pin()))
 	if !isLater {
 		return nil
 	}

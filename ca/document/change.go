@@ -20,7 +20,7 @@ func (s *DomainState) Activate(kind AuthorityKind, id string, now time.Time) boo
 			next = cmp.Or(s.find(kind, id, root.ID), next)
 		}
 	}
-	if next == nil || next.Tainted != nil && next.State != StateActive {
+	if next == nil || (next.Tainted != nil && next.State != StateActive) {
 		return false
 	}
 	for i := range s.Authorities {
@@ -56,7 +56,7 @@ func (s *DomainState) Taint(kind AuthorityKind, id string, now time.Time) {
 	}
 	s.endUndoAsStolen()
 	cert, err := stolen.X509()
-	hasStolenKey := func(a *Authority) bool { return a.ID == id || err == nil && a.hasKeyOf(cert) }
+	hasStolenKey := func(a *Authority) bool { return a.ID == id || (err == nil && a.hasKeyOf(cert)) }
 	for i := range s.Authorities {
 		a := &s.Authorities[i]
 		if a.Kind == kind && a.Tainted == nil && hasStolenKey(a) {

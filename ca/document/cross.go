@@ -85,7 +85,7 @@ func (s *DomainState) find(kind AuthorityKind, id, root string) (found *Authorit
 	for i := range s.Authorities {
 		a := &s.Authorities[i]
 		named := a.Kind == kind && a.ID == id && id != ""
-		if !named || root != "" && a.RootID() != root {
+		if !named || (root != "" && a.RootID() != root) {
 			continue
 		}
 		if a.State == StateActive {

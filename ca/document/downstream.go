@@ -24,7 +24,7 @@ func RecordDownstream(
 	}
 	x.Until = x.Until.Add(x.Until.Sub(now) / 16).UTC()
 	all = slices.DeleteFunc(slices.Clone(all), func(o DownstreamIssuers) bool {
-		return o.To == x.To && o.Root == x.Root || now.After(o.Until.Add(time.Hour))
+		return (o.To == x.To && o.Root == x.Root) || now.After(o.Until.Add(time.Hour))
 	})
 	return append(all, x), true
 }

@@ -82,11 +82,11 @@ func TestSequenceNeverGoesBack(t *testing.T) {
 		}
 		before := maps.Clone(all)
 		v, err := CheckFederated(all, c.come)
-		if errors.Is(err, ErrOlderBundle) != c.older || err == nil && v.Change != c.changed || v.Unordered != c.unordered {
+		if errors.Is(err, ErrOlderBundle) != c.older || (err == nil && v.Change != c.changed) || v.Unordered != c.unordered {
 			t.Errorf("%s: judged %+v, %v", c.name, v, err)
 		}
 		next, changed, err := StoreFederated(all, c.come, "https://b.example/", false, now.Add(time.Hour))
-		if changed != c.changed || errors.Is(err, ErrOlderBundle) != c.older || err != nil && !c.older {
+		if changed != c.changed || errors.Is(err, ErrOlderBundle) != c.older || (err != nil && !c.older) {
 			t.Errorf("%s: changed %v, %v", c.name, changed, err)
 		}
 		if !maps.Equal(all, before) {

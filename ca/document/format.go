@@ -117,8 +117,8 @@ func (s *DomainState) hasMigration() bool {
 
 // Allows reports whether data of a format can be stored without locking out a release that reads the document now.
 func (d *Document) Allows(format int) bool {
-	return format <= d.Format || lastLockedOut(format) == lastLockedOut(d.Format) &&
-		format <= releases[len(releases)-1].reads
+	return format <= d.Format || (lastLockedOut(format) == lastLockedOut(d.Format) &&
+		format <= releases[len(releases)-1].reads)
 }
 
 // lastLockedOut returns the newest release that cannot read a format, or "".

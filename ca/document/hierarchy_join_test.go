@@ -32,7 +32,7 @@ func TestAParentIsDowngradedOnceItsClustersAreRemoved(t *testing.T) {
 		next.DropOptional(FollowedFormat)
 		next.SetFormat(FollowedFormat, "a test")
 		_, err := next.SettleFormat(before)
-		if (err == nil) != (c.remedy == "") || err != nil && !strings.Contains(err.Error(), c.remedy) {
+		if (err == nil) != (c.remedy == "") || (err != nil && !strings.Contains(err.Error(), c.remedy)) {
 			t.Errorf("%s: got %v, want the remedy %q", c.name, err, c.remedy)
 		}
 		if len(before.Of(td).Downstream) != 1 || before.Of(td).Downstream[0].Cluster != "east" {

@@ -22,7 +22,7 @@ const NoSigner = "none"
 func (s *DomainState) NeedsIntermediate(now time.Time) bool {
 	return s.Parent == nil && slices.ContainsFunc(s.Downstream, func(x DownstreamServer) bool {
 		admitted := x.Join == nil || x.Join.Admits(now)
-		return x.Forgotten.IsZero() && admitted || x.Counts(now)
+		return (x.Forgotten.IsZero() && admitted) || x.Counts(now)
 	})
 }
 

@@ -91,10 +91,10 @@ func (d *Document) Prepared(td trust.Domain) *Authority {
 // isSuccessor reports whether an issuer is the rotation's target, or is the renewal of a migration's second issuer.
 func (s *DomainState) isSuccessor(a *Authority) bool {
 	r := s.Rotation
-	if r == nil || s.continues(a.ID) && a.RootID() != r.ToRoot {
+	if r == nil || (s.continues(a.ID) && a.RootID() != r.ToRoot) {
 		return false
 	}
-	return a.ID == r.ToIssuer || s.Second() != nil && a.RootID() == r.ToRoot
+	return a.ID == r.ToIssuer || (s.Second() != nil && a.RootID() == r.ToRoot)
 }
 
 // DropPrepared removes prepared issuers, except a rotation's successor.

@@ -147,7 +147,7 @@ func TestD17WhoGetsWhichDomain(t *testing.T) {
 			}
 			had[i] = gets
 		}
-		if n := count(); share == 0 && n != 0 || share == 100 && n != 1000 {
+		if n := count(); (share == 0 && n != 0) || (share == 100 && n != 1000) {
 			t.Errorf("a share of %d is %d of 1000", share, n)
 		}
 	}
@@ -289,7 +289,7 @@ func TestD17RevokedInOneDomainIsRevokedInAll(t *testing.T) {
 	names := d.Names(td)
 	for id, want := range map[string]string{web: "", moved: "", "spiffe://other.example/ns/foo/sa/web": "trust domain cluster.local or new.example"} {
 		err := (&Predicate{SPIFFEID: id}).Check(names, time.Now())
-		if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+		if (err == nil) != (want == "") || (err != nil && !strings.Contains(err.Error(), want)) {
 			t.Errorf("%s: %v", id, err)
 		}
 	}

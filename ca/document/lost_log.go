@@ -65,7 +65,7 @@ func (d *Document) LastExpiry(td trust.Domain, dead *LogState, maxTTL time.Durat
 	for _, a := range d.Of(td).Authorities {
 		// A replica that reads the document revives itself, so it never used a later authority. One that a rotation
 		// added in the same second was not active yet.
-		if a.Created.After(declared) || a.Created.Equal(declared) && a.Generation > 1 {
+		if a.Created.After(declared) || (a.Created.Equal(declared) && a.Generation > 1) {
 			continue
 		}
 		trusted = true

@@ -39,7 +39,7 @@ func (s *DomainState) trimPast() {
 			kept = append(kept, r)
 		case room > 0 && (len(r.tainted()) > 0 || lastConfigured):
 			kept = append(kept, r)
-			room = room - 1
+			room--
 		}
 	}
 	s.Past = kept

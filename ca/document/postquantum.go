@@ -27,7 +27,7 @@ func (d *Document) hasPostQuantum() bool {
 
 // signsWithMLDSA87 is false for an external root, which servers only verify against.
 func (a *Authority) signsWithMLDSA87() bool {
-	if len(a.Certificate) < mldsa.MLDSA87PublicKeySize || a.Kind == KindRoot && !a.HasKey() {
+	if len(a.Certificate) < mldsa.MLDSA87PublicKeySize || (a.Kind == KindRoot && !a.HasKey()) {
 		return false
 	}
 	cert, err := a.X509()

@@ -75,7 +75,7 @@ func (p *PastRotation) gaveUp(c *x509.Certificate) bool {
 		return false
 	}
 	rootReadmitted := slices.Contains(p.Readmitted, p.FromRoot)
-	return t.IssuerKey == key || t.RootKey == key && !rootReadmitted
+	return t.IssuerKey == key || (t.RootKey == key && !rootReadmitted)
 }
 
 // Readmit lets a rotation lead to a root that was given up because of a stolen issuer. stolen is that issuer's
@@ -85,7 +85,7 @@ func (s *DomainState) Readmit(root string, stolen *x509.Certificate, now time.Ti
 	switch {
 	case s.EverTainted()[key] == nil:
 		return fmt.Errorf("root %.80q is not barred; `chancery rotate status` shows the roots of past rotations", root)
-	case s.Get(KindRoot, root) != nil || s.Rotation != nil && s.Rotation.FromRoot == root:
+	case s.Get(KindRoot, root) != nil || (s.Rotation != nil && s.Rotation.FromRoot == root):
 		return fmt.Errorf("root %s is still being replaced; try again when that rotation has finished", root)
 	}
 	var barring []*PastRotation

@@ -88,7 +88,7 @@ func (s *DomainState) ExternalSuccessor() bool {
 		})
 	}
 	root := s.Get(KindRoot, r.ToRoot)
-	return r.Reason == ReasonFiles || root != nil && !root.HasKey()
+	return r.Reason == ReasonFiles || (root != nil && !root.HasKey())
 }
 
 // SupplySuccessor adds an issuer under the external root of the rotation in progress. Until the successor signs, the
@@ -97,7 +97,7 @@ func (d *Document) SupplySuccessor(td trust.Domain, s *keys.Sealer, issuer *Made
 	state := d.State(td)
 	r := state.Rotation
 	chain := append([]*x509.Certificate{issuer.Certificate}, issuer.Chain...)
-	if !state.ExternalSuccessor() || r.HasSigned() && r.Phase != PhaseIssue {
+	if !state.ExternalSuccessor() || (r.HasSigned() && r.Phase != PhaseIssue) {
 		return nil, errors.New("no rotation is waiting for an issuer")
 	}
 	if err := state.CheckUntainted(chain...); err != nil {

@@ -101,7 +101,7 @@ func (s *DomainState) endUndoAsStolen() {
 	p := &s.Past[i]
 	kept := DomainState{Authorities: u.Authorities}
 	for _, a := range u.Authorities {
-		exposed := a.Kind == KindRoot || a.ID == u.Issuer && a.HasKey()
+		exposed := a.Kind == KindRoot || (a.ID == u.Issuer && a.HasKey())
 		if exposed && s.Get(a.Kind, a.ID) == nil {
 			p.Exposed = append(p.Exposed, string(a.Kind)+a.ID)
 		}
@@ -141,7 +141,7 @@ func (d *Document) hasUndo() bool {
 		if s.Parent.hasSigners() {
 			return true
 		}
-		hasSecondRequest := s.RequestedNext != nil || s.Requested != nil && s.Requested.ByAdmin
+		hasSecondRequest := s.RequestedNext != nil || (s.Requested != nil && s.Requested.ByAdmin)
 		hasKeyNews := s.hasReplacedCredentials() || s.hasKeyHistory() || s.hasFleetChoices() || s.hasSharedJWTKeys()
 		return s.Undo != nil || hasSecondRequest || hasKeyNews || slices.ContainsFunc(s.rotations(), uses)
 	})

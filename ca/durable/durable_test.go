@@ -141,7 +141,7 @@ func TestModelFindsWhatIsNotSynced(t *testing.T) {
 		found := false
 		d.Crashes(1, func(_ bool, left *durabletest.Left) {
 			got := content(t, filepath.Join(left.Dir, "f"))
-			found = found || got != "old" && got != "new one" || len(left.Marks) > 0 && got != "new one"
+			found = found || (got != "old" && got != "new one") || (len(left.Marks) > 0 && got != "new one")
 		})
 		if !found {
 			t.Errorf("%s is not found", name)

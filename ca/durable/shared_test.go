@@ -15,7 +15,7 @@ import (
 func TestReplaceSharedIsAtomic(t *testing.T) {
 	eachFault(t, func(dir string) error { return durable.ReplaceShared(filepath.Join(dir, "f"), []byte("new"), 0o600) },
 		func(t *testing.T, name, dir string, ended bool, err error) {
-			if got := content(t, filepath.Join(dir, "f")); got != "new" && (got != "old" || ended && err == nil) {
+			if got := content(t, filepath.Join(dir, "f")); got != "new" && (got != "old" || (ended && err == nil)) {
 				t.Errorf("%s: %q", name, got)
 			}
 		})

@@ -109,7 +109,7 @@ func Read(dir string, l Layout) (*Set, error) {
 		path := filepath.Join(dir, name)
 		data, err := pki.ReadFile(path)
 		optional := name == l.chain || name == l.roots
-		absent := errors.Is(err, fs.ErrNotExist) || err == nil && pki.IsBlank(data)
+		absent := errors.Is(err, fs.ErrNotExist) || (err == nil && pki.IsBlank(data))
 		switch {
 		case optional && absent:
 			if name == l.roots {

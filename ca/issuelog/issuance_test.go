@@ -181,7 +181,7 @@ func TestInvariant10NothingIsHandedOutWithoutItsIntent(t *testing.T) {
 		if err != nil && !d.Dead() {
 			failures, err = m.run(dir, func(c *x509.Certificate) { certs = append(certs, c) }) // as the next start does
 		}
-		if !d.Dead() && (err != nil || failures > 1 || n < 0 && failures > 0) {
+		if !d.Dead() && (err != nil || failures > 1 || (n < 0 && failures > 0)) {
 			t.Errorf("%s: one fault made %d of 6 requests fail, %v", d.Failed(), failures, err)
 		}
 		m.audited(t, d.Failed(), d.Copy(), certs, false)

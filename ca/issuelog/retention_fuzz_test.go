@@ -29,7 +29,7 @@ func FuzzReadCompressed(f *testing.F) {
 			t.Fatal(err)
 		}
 		got, err := issuelog.ReadCompressed(file)
-		if err == nil && len(got) > issuelog.MaxBundle || bytes.Equal(data, frame) && len(got) != 1<<20 {
+		if (err == nil && len(got) > issuelog.MaxBundle) || (bytes.Equal(data, frame) && len(got) != 1<<20) {
 			t.Errorf("got %d bytes, %v", len(got), err)
 		}
 	})

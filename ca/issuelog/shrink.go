@@ -47,7 +47,7 @@ func (l *Log) Shrink(ctx context.Context, bytes int64, c Cut, now time.Time) (fr
 	more := func() bool { return freed < bytes && ctx.Err() == nil }
 	drop := func(name string) {
 		p.Last = append(p.Last, name)
-		freed = freed + l.sizeOf(name)
+		freed += l.sizeOf(name)
 	}
 	dropHashes := func(n int64) {
 		if p.Lacks(n) && !needed[n] {

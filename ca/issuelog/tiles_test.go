@@ -61,7 +61,7 @@ func TestTreeIsThatOfTlog(t *testing.T) {
 			t.Fatal(err)
 		}
 		r.hashes = append(r.hashes, hashes...)
-		r.size = r.size + 1
+		r.size++
 		if err := tree.Add(tlog.RecordHash(leaf), func(level int, n int64, hashes []tlog.Hash) error {
 			full++
 			tile(level, n, hashes)

@@ -68,7 +68,7 @@ func TestSecretThatKubernetesMounts(t *testing.T) {
 			t.Fatalf("%v: %s", err, out)
 		}
 		read := strings.Contains(string(out), `read "key", <nil>`)
-		if read != tc.ok || !read && !strings.Contains(string(out), "expected 0600") && !strings.Contains(string(out), "permission denied") {
+		if read != tc.ok || (!read && !strings.Contains(string(out), "expected 0600") && !strings.Contains(string(out), "permission denied")) {
 			t.Errorf("%s: %s", name, out)
 		}
 	}

@@ -101,7 +101,7 @@ func Check(key crypto.Signer) error {
 // Private reports whether a file is accessible only to its owner, or is also readable by a group that it is Lent to.
 func Private(info fs.FileInfo) bool {
 	mode := info.Mode().Perm()
-	return mode&0o077 == 0 || mode&0o037 == 0 && Lent(info)
+	return mode&0o077 == 0 || (mode&0o037 == 0 && Lent(info))
 }
 
 // Lent reports whether a file or directory belongs to root and to a group that includes this process but not root.

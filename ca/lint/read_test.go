@@ -108,7 +108,7 @@ func compare(t *testing.T, message []byte) bool {
 		client = client || u == x509.ExtKeyUsageClientAuth
 	}
 	pathLen := x.MaxPathLen
-	if !x.BasicConstraintsValid || pathLen == 0 && !x.MaxPathLenZero {
+	if !x.BasicConstraintsValid || (pathLen == 0 && !x.MaxPathLenZero) {
 		pathLen = -1
 	}
 	same := map[string]bool{

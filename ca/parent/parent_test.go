@@ -205,7 +205,7 @@ func TestCheckRefuses(t *testing.T) {
 			parent := root.sign(t, above, newKey(t))
 			issuer := parent.sign(t, own, newKey(t))
 			_, err := Check(domain(t), issuer.key.Public(), []*x509.Certificate{issuer.cert, parent.cert}, bundle(t, root.cert), time.Now())
-			if tc.want == "" && err != nil || tc.want != "" && (err == nil || !strings.Contains(err.Error(), tc.want)) {
+			if (tc.want == "" && err != nil) || (tc.want != "" && (err == nil || !strings.Contains(err.Error(), tc.want))) {
 				t.Errorf("got %v, want %q", err, tc.want)
 			}
 		})

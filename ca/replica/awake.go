@@ -53,7 +53,7 @@ func (h *Hold) awake(now time.Time) error {
 		return err
 	}
 	last := h.beat.Load()
-	if last == 0 || h.woke.Load() == 0 && now.UnixNano()-last <= int64(doze) {
+	if last == 0 || (h.woke.Load() == 0 && now.UnixNano()-last <= int64(doze)) {
 		return nil
 	}
 	return fmt.Errorf("%w; it last ran at about %s", ErrWoken, text.Time(time.Unix(0, last)))

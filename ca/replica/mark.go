@@ -126,7 +126,7 @@ func (h *Hold) checkMark(d *document.Document, data []byte) error {
 	m, err := readMark(c.Mark, c.Domain, c.Sealer)
 	misnamed := err == nil && m.TrustDomain != c.Domain.String()
 	hasMarked := func() bool {
-		return d.Follows(m.Version, m.Hash) || d.Version == m.Version && document.Hash(data) == m.Hash
+		return d.Follows(m.Version, m.Hash) || (d.Version == m.Version && document.Hash(data) == m.Hash)
 	}
 	if misnamed && !hasMarked() {
 		err = m.otherDomain(c.Mark, c.Domain)

@@ -78,11 +78,11 @@ func TestD9OlderDocumentIsRefused(t *testing.T) {
 			t.Errorf("%s, while it runs: %v", name, why)
 		}
 		rolled := !strings.Contains(name, "tampered")
-		if h.Document().Version != last.Version || (h.Err() != nil) != rolled || rolled && !strings.Contains(h.Err().Error(), "state import") {
+		if h.Document().Version != last.Version || (h.Err() != nil) != rolled || (rolled && !strings.Contains(h.Err().Error(), "state import")) {
 			t.Errorf("%s: it took it over, or would go on to serve: %v", name, h.Err())
 		}
 		_, err := Open(t.Context(), w.config("a"))
-		if err == nil || rolled && (!errors.Is(err, ErrRolledBack) || !strings.Contains(err.Error(), "a.mark") || !strings.Contains(err.Error(), "state import")) {
+		if err == nil || (rolled && (!errors.Is(err, ErrRolledBack) || !strings.Contains(err.Error(), "a.mark") || !strings.Contains(err.Error(), "state import"))) {
 			t.Errorf("%s, at a start: %v", name, err)
 		}
 		st.to(nil, 0)
@@ -271,7 +271,7 @@ func TestD9MarkAfterAFault(t *testing.T) {
 			left.Mark = filepath.Join(d.Copy(), "state.mark")
 		}
 		m, err := ReadMark(left.Mark, td, w.sealer)
-		if err != nil || m.Version != h.Document().Version && m.Version != h.Document().Version-1 {
+		if err != nil || (m.Version != h.Document().Version && m.Version != h.Document().Version-1) {
 			t.Fatalf("%s: mark %+v, %v", d.Failed(), m, err)
 		}
 		again := w.open(left)

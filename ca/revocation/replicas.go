@@ -476,7 +476,7 @@ func (m *Manager) unacknowledged(version uint64) (out []string) {
 	}
 	for _, l := range m.others(doc) {
 		switch n := m.peers.statusOf(l); {
-		case l.DeclaredDead != nil || n != nil && n.Acknowledged >= version:
+		case l.DeclaredDead != nil || (n != nil && n.Acknowledged >= version):
 		case n == nil:
 			out = append(out, fmt.Sprintf("replica %s, which has never been seen", nameOf(l)))
 		default:

@@ -58,7 +58,7 @@ func start(t *testing.T, dir string, withLog bool, changes ...func(*authority.Co
 	st := must(store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db")))
 	key := filepath.Join(dir, "state.key")
 	sealer, err := keys.LoadSealer(key)
-	if os.IsNotExist(err) || err != nil && strings.Contains(err.Error(), "no such file") {
+	if os.IsNotExist(err) || (err != nil && strings.Contains(err.Error(), "no such file")) {
 		sealer, err = keys.CreateSealer(key)
 	}
 	if err != nil {
@@ -227,7 +227,7 @@ func TestD13PredicatesAreResolvedAgainstTheLog(t *testing.T) {
 			all = append(all, w.issue(web, "n2"), w.issue(db, "n2"))
 			var revoked, good []*x509.Certificate
 			for i, c := range all {
-				if len(tc.revoked) > 0 && (tc.revoked[0] == i || len(tc.revoked) > 1 && tc.revoked[1] == i) {
+				if len(tc.revoked) > 0 && (tc.revoked[0] == i || (len(tc.revoked) > 1 && tc.revoked[1] == i)) {
 					revoked = append(revoked, c)
 				} else {
 					good = append(good, c)

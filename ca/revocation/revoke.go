@@ -169,7 +169,7 @@ func (m *Manager) awaitReplicas(ctx context.Context) error {
 	for end := time.Now().Add(m.numbers.gather); ; {
 		changed := m.news()
 		err := m.Refresh(ctx)
-		if more := m.isWaiting() || m.isGathering() && time.Now().Before(end); err != nil || !more {
+		if more := m.isWaiting() || (m.isGathering() && time.Now().Before(end)); err != nil || !more {
 			return err
 		}
 		select {

@@ -104,7 +104,7 @@ func (m *Manager) quota(doc *authority.Document) int {
 	slices.Sort(others)
 	left := max(0, m.limit(doc)-len(m.predicates.Serials)) // those are listed even if no log has them
 	for len(others) > 0 && others[0] <= left/(len(others)+1) {
-		left = left - others[0]
+		left -= others[0]
 		others = others[1:]
 	}
 	return left / (len(others) + 1)

@@ -88,7 +88,7 @@ func TestKillWhileReplacing(t *testing.T) {
 		if err != nil {
 			t.Fatalf("after kill %d: %v", kill, err)
 		}
-		if version != told && version != told+1 || !bytes.Equal(data, documentOf(version)) {
+		if (version != told && version != told+1) || !bytes.Equal(data, documentOf(version)) {
 			t.Errorf("after kill %d: version %d, %d bytes (%.20q); version %d had been confirmed", kill, version, len(data), data, told)
 		}
 		if err := s.Close(); err != nil {
@@ -183,7 +183,7 @@ func TestDocumentThatIsTooLarge(t *testing.T) {
 			t.Fatal(err)
 		}
 		data, _, err := s.Load(t.Context())
-		if tc.ok && (err != nil || len(data) != tc.size) || !tc.ok && (err == nil || !strings.Contains(err.Error(), "(limit 16777216)")) {
+		if (tc.ok && (err != nil || len(data) != tc.size)) || (!tc.ok && (err == nil || !strings.Contains(err.Error(), "(limit 16777216)"))) {
 			t.Errorf("%d bytes: %d were loaded, %v", tc.size, len(data), err)
 		}
 	}

@@ -86,7 +86,7 @@ func TestReadNeverTakesTheLock(t *testing.T) {
 		wg.Go(func() {
 			for ctx.Err() == nil {
 				data, _, err := Read(ctx, path)
-				if err != nil && !errors.Is(err, ErrChanging) && ctx.Err() == nil || err == nil && string(data) != "one" {
+				if (err != nil && !errors.Is(err, ErrChanging) && ctx.Err() == nil) || (err == nil && string(data) != "one") {
 					t.Errorf("read %q, %v", data, err)
 					return
 				}

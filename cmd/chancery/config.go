@@ -52,7 +52,7 @@ func configCheckCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if kind == "agent" || kind == "" && doctor.IsAgentConfig(data) {
+			if kind == "agent" || (kind == "" && doctor.IsAgentConfig(data)) {
 				return printCheck(cmd.OutOrStdout(), format, file, "agent", agent.Check(data, file, false))
 			}
 			return printCheck(cmd.OutOrStdout(), format, file, "server", server.Check(cmd.Context(), data, file))

@@ -29,7 +29,7 @@ func walkConfig(config reflect.Type, prefix string, visit func(path string, typ 
 			typ = typ.Elem()
 		}
 		if typ.Kind() == reflect.Slice {
-			path = path + "[]"
+			path += "[]"
 			typ = typ.Elem()
 		}
 		if typ.Kind() == reflect.Pointer {
@@ -101,7 +101,7 @@ func TestEmptyConfigGroupInOtherNotations(t *testing.T) {
 		"# nothing\n":                                         "",
 	} {
 		err := process.DecodeConfig([]byte(text), new(server.Config))
-		if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+		if (err == nil) != (want == "") || (err != nil && !strings.Contains(err.Error(), want)) {
 			t.Errorf("%q: got %v, want %q", text, err, want)
 		}
 	}

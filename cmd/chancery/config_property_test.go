@@ -210,7 +210,7 @@ func changeEachKey(t *testing.T, config string, isAgent bool) {
 	saved := t.TempDir()
 	s.sh("cp -a --sparse=always . " + saved)
 	usual, _ := check([]byte(base))
-	if usual.Err != nil || !usual.OnHost || len(usual.Skipped) > 0 && config != clusterServer {
+	if usual.Err != nil || !usual.OnHost || (len(usual.Skipped) > 0 && config != clusterServer) {
 		t.Fatalf("the check of the unchanged config: %+v", usual)
 	}
 

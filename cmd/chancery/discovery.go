@@ -77,7 +77,7 @@ func needsServer(cmd *cobra.Command, args []string) bool {
 		return false
 	case cmd.LocalFlags().Lookup("kubeconfig") != nil: // policy commands, which would merge in the server's policies
 		noInput := len(args) == 0 && !flags.Changed("file") && !flags.Changed("kubeconfig")
-		return noInput || cmd.Name() == "diff" && slices.Contains(args, "@server")
+		return noInput || (cmd.Name() == "diff" && slices.Contains(args, "@server"))
 	case flags.Changed("log"): // only `log audit` needs a server besides the logs
 		return commandName(cmd) == "log audit"
 	case commandName(cmd) == "log verify" || commandName(cmd) == "config check":
@@ -172,7 +172,7 @@ func selectDefault(cmd *cobra.Command) error {
 		config = filepath.Join(filepath.Dir(socket), "server.yaml")
 		found = "the dev server in " + filepath.Dir(socket)
 	}
-	if announce || address != "" && name != "server" {
+	if announce || (address != "" && name != "server") {
 		fmt.Fprintf(cmd.ErrOrStderr(), "Using %s.\n", found)
 	}
 	// Setting the Value leaves the flag marked as not given, so suggested commands do not repeat it.

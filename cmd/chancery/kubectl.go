@@ -74,7 +74,7 @@ func findCluster(cmd *cobra.Command, args []string) error {
 	}
 	if !strings.HasPrefix(address, kubeadmin.Scheme) {
 		if (address != "" || flags.Changed("config")) &&
-			(flags.Changed("context") || flags.Changed("kubeconfig") && !ownKubeconfig) {
+			(flags.Changed("context") || (flags.Changed("kubeconfig") && !ownKubeconfig)) {
 			return errors.New("--context and --kubeconfig select a cluster, but -c or --admin selects another server")
 		}
 		return nil

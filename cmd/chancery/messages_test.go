@@ -128,7 +128,7 @@ var readMessages = sync.OnceValues(func() (all []message, err error) {
 			f, err := parser.ParseFile(fset, path, nil, parser.SkipObjectResolution)
 			packages[filepath.Dir(path)] = append(packages[filepath.Dir(path)], f)
 			return err
-		case strings.HasPrefix(rel, "deploy/") && !strings.HasSuffix(name, ".md") || strings.HasSuffix(name, ".html"):
+		case (strings.HasPrefix(rel, "deploy/") && !strings.HasSuffix(name, ".md")) || strings.HasSuffix(name, ".html"):
 			data, err := os.ReadFile(path)
 			all = append(all, message{at: path, text: codeElement.Replace(string(data)), file: true})
 			return err

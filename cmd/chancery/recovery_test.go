@@ -46,7 +46,7 @@ func allBlocks(t *testing.T) map[string][]string {
 		}
 		for i, block := range strings.Split(string(data), "```") {
 			text, ok := strings.CutPrefix(block, "sh\n")
-			if i%2 == 0 || !ok || file == upgrades && !strings.HasPrefix(text, "# upgrade:") {
+			if i%2 == 0 || !ok || (file == upgrades && !strings.HasPrefix(text, "# upgrade:")) {
 				continue
 			}
 			text = regexp.MustCompile(`(?m)^   `).ReplaceAllString(text, "") // in a list

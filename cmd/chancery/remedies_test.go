@@ -68,7 +68,7 @@ func suggestionsIn(root *cobra.Command, m message) (all []suggestion) {
 	}
 	text := codeSpan.ReplaceAllString(m.text, "``")
 	for _, at := range unquoted.FindAllStringSubmatchIndex(text, -1) {
-		if line := text[at[4]+1 : at[5]]; at[3] == 0 && !m.file || isCommand(root, strings.Fields(line)[0]) {
+		if line := text[at[4]+1 : at[5]]; (at[3] == 0 && !m.file) || isCommand(root, strings.Fields(line)[0]) {
 			all = append(all, suggestion{line, true})
 		}
 	}
@@ -87,7 +87,7 @@ func (s suggestion) check(cmd *cobra.Command, words []string) error {
 			fits := false
 			walk(cmd, func(c *cobra.Command) {
 				group := c != cmd && c.HasSubCommands() && !strings.Contains(c.Use, " ")
-				fits = fits || group && s.check(c, words[1:]) == nil
+				fits = fits || (group && s.check(c, words[1:]) == nil)
 			})
 			if !fits {
 				return errors.New("no command takes these words")
@@ -171,7 +171,7 @@ func checkRequired(cmd *cobra.Command, given map[string]bool, args int) error {
 			if f == nil {
 				return fmt.Errorf("the usage names the unknown flag %s", name[0])
 			}
-			met = met || given[f.Name] || f.Name == "config" && usesServer(cmd) // see findServer
+			met = met || given[f.Name] || (f.Name == "config" && usesServer(cmd)) // see findServer
 		}
 		if !met {
 			return fmt.Errorf("it lacks%s", m[0])
@@ -311,7 +311,7 @@ func TestEveryPageThatAMessageNamesExists(t *testing.T) {
 		for _, named := range path.FindAllStringSubmatch(m.text, -1) {
 			data, err := os.ReadFile("../../" + named[1])
 			headings := strings.ReplaceAll(punctuation.ReplaceAllString(strings.ToLower(string(data)), ""), " ", "-")
-			if err != nil || named[2] != "" && !strings.Contains(headings, "#-"+named[2]+"\n") {
+			if err != nil || (named[2] != "" && !strings.Contains(headings, "#-"+named[2]+"\n")) {
 				t.Errorf("%s: %s does not exist", m.at, named[0])
 			}
 		}

@@ -229,7 +229,7 @@ func TestCommandsFromALaptop(t *testing.T) {
 		remote := strings.Replace(line, "SERVER", "--admin $"+cli.AdminEnv, 1)
 		here := strings.Replace(line, "SERVER", "-c $"+cli.ConfigEnv, 1)
 		var got [3]outcome
-		for try := 0; try == 0 || try < 3 && (got[0] != got[1] || got[0] != got[2]); try++ { // the server may move on
+		for try := 0; try == 0 || (try < 3 && (got[0] != got[1] || got[0] != got[2])); try++ { // the server may move on
 			got = [3]outcome{local.run(here).stable(), admin.expect(remote, c.code, c.want).stable(),
 				viewer.run(remote).stable()}
 		}
@@ -246,7 +246,7 @@ func TestCommandsFromALaptop(t *testing.T) {
 		o := admin.expect(c.line, c.code, c.want)
 		// A command that reads first may fail before it asks for a change.
 		refused := strings.Contains(denied.stderr, "needs the role admin")
-		if denied.code != 1 || !refused && (c.code == 0 || denied != o) {
+		if denied.code != 1 || (!refused && (c.code == 0 || denied != o)) {
 			t.Errorf("%s as a viewer: %+v", c.line, denied)
 		}
 		if c.code != 0 {

@@ -27,7 +27,7 @@ var services = map[string]string{
 // startService keeps SIGHUP and the readers of its output from stopping a service. It leaves other commands alone.
 func startService(cmd *cobra.Command) {
 	flag, listed := services[commandName(cmd)]
-	if !listed || flag != "" && !cmd.Flags().Changed(flag) {
+	if !listed || (flag != "" && !cmd.Flags().Changed(flag)) {
 		return
 	}
 	if !signal.Ignored(syscall.SIGHUP) { // as under nohup

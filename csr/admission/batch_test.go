@@ -17,7 +17,7 @@ func TestReissueLeavesHalfOfEachBurstToNewPods(t *testing.T) {
 			for _, ends := range []time.Time{time.Now().Add(time.Hour), {}} {
 				for n := range 6 {
 					refused, scope := a.Allow(Request{Node: "n", Identity: "i", Ends: ends}, true)
-					if (refused != nil) != (n == 5) || refused != nil && scope != want {
+					if (refused != nil) != (n == 5) || (refused != nil && scope != want) {
 						t.Errorf("%+v, request %d with expiry %s: %v in scope %d", c, n, ends, refused, scope)
 					}
 				}

@@ -128,7 +128,7 @@ func (q *Queue[T]) GivesWay(node string, due time.Time) *Item[T] {
 	for range sampleSize {
 		item := q.all[rand.N(len(q.all))]
 		n := q.nodes.byKey[item.node].count
-		if crowded(n, crowd) || !crowded(crowd, n) && item.due.After(due) {
+		if crowded(n, crowd) || (!crowded(crowd, n) && item.due.After(due)) {
 			last = item
 			crowd = n
 			due = item.due

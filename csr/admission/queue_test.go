@@ -52,7 +52,7 @@ func (m *model) next() (name string, item *Item[int]) {
 				return 1
 			})
 		}
-		if best := m.keys[name]; item == nil || k.round < best.round || k.round == best.round && first.before(item) {
+		if best := m.keys[name]; item == nil || k.round < best.round || (k.round == best.round && first.before(item)) {
 			name = n
 			item = first
 		}

@@ -275,7 +275,7 @@ func (h *Hub) PushCheckpoints(now time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	unchanged := slices.Equal(h.checkpoints, all) && h.markVersion == mark
-	if h.current == nil || unchanged && !h.wantReports {
+	if h.current == nil || (unchanged && !h.wantReports) {
 		return
 	}
 	if now.Sub(h.pushed) < checkpointTime*time.Duration(1+len(h.current.shared)/checkpointBytes) {

@@ -90,7 +90,7 @@ func (s *jwtStream) due() bool {
 		return false
 	}
 	// An agent may have a version from another server that this one skipped, with other keys.
-	return s.sent < u.Since || s.sent < s.have && s.have < u.Version
+	return s.sent < u.Since || (s.sent < s.have && s.have < u.Version)
 }
 
 func (s *jwtStream) subscribe(m *chanceryv1.SyncRequest) {

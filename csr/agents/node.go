@@ -97,7 +97,7 @@ func (p *podsStream) refresh() {
 // samePods reports whether two lists are equal. Most that differ have other pods, which is much cheaper to find out.
 func samePods(a, b *chanceryv1.NodePods) bool {
 	sameUID := func(x, y *chanceryv1.NodePod) bool { return x.GetUid() == y.GetUid() }
-	return a == b || slices.EqualFunc(a.GetPods(), b.GetPods(), sameUID) && proto.Equal(a, b)
+	return a == b || (slices.EqualFunc(a.GetPods(), b.GetPods(), sameUID) && proto.Equal(a, b))
 }
 
 // encodePods returns a SyncUpdate that has only a node's pods. proto.Marshal would allocate for each label of each pod.

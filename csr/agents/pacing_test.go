@@ -47,7 +47,7 @@ func (c *crowd) want(what string, now time.Time, from, to int) {
 	for _, s := range c.streams {
 		n, changed, again := c.next(s, now)
 		switch {
-		case n.update == nil && (changed == nil || !again.IsZero() && !again.After(now)):
+		case n.update == nil && (changed == nil || (!again.IsZero() && !again.After(now))):
 			c.t.Fatalf("nothing now, and the next look at %s would be too early", again)
 		case n.reissue != nil:
 			c.t.Errorf("%s: told %v", what, n.reissue)

@@ -224,7 +224,7 @@ func (s *PolicyStream) Ask(workloads []*chanceryv1.PolicyWorkload) {
 	if s.machine != nil {
 		workloads = s.ofMachine(registrations, workloads)
 	}
-	if s.closed || len(workloads) == 0 && len(s.items) == 0 {
+	if s.closed || (len(workloads) == 0 && len(s.items) == 0) {
 		return
 	}
 	had := make(map[string]*policyItem, len(s.items))
@@ -351,7 +351,7 @@ func (s *PolicyStream) Parts() mem.BufferSlice {
 	read = ofCluster(read, s.cluster)
 	readings := encodeReadings(read)
 	for i, it := range due {
-		if sets[i] == nil || sets[i] == it.sent && !it.resend {
+		if sets[i] == nil || (sets[i] == it.sent && !it.resend) {
 			continue
 		}
 		p := it.failure()

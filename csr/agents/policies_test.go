@@ -304,8 +304,8 @@ func TestPoliciesBounds(t *testing.T) {
 			if n := parts.Len(); n > syncwire.MaxBatch+1<<10 {
 				t.Errorf("a message has %d bytes", n)
 			}
-			messages = messages + 1
-			sets = sets + len(parts)/2
+			messages++
+			sets += len(parts) / 2
 		}
 		eq(t, "sets", sets, 4)
 		if messages < 2 {

@@ -82,7 +82,7 @@ func (f *reissueFleet) serve(svids int, capacity time.Duration) (took time.Durat
 		time.Sleep(time.Duration(svids) * time.Second / capacity)
 		calls[0].Done(svids, false)
 		calls = calls[1:]
-		left = left - 1
+		left--
 	}
 	return time.Since(start), backlog
 }

@@ -60,7 +60,7 @@ type signed struct {
 
 // covers reports whether the message has a bundle's generation and roots.
 func (s *signed) covers(b *trust.Bundle) bool {
-	return s.bundle == b || s.bundle.Generation() == b.Generation() && s.bundle.SameRoots(b)
+	return s.bundle == b || (s.bundle.Generation() == b.Generation() && s.bundle.SameRoots(b))
 }
 
 // NewBundles returns bundles that have not been signed yet.

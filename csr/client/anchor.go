@@ -332,7 +332,7 @@ func (a *Anchor) take(m *chanceryv1.SignedBundle) (b *trust.Bundle, newer bool, 
 		a.follow(history)
 	}
 	// Within a generation the requirement is only ever added, because anyone can replay the bundle from before it.
-	if newer || endorsed && !a.endorsed {
+	if newer || (endorsed && !a.endorsed) {
 		a.recordRemoved(b)
 		a.keysDirty = a.keysDirty || a.keys.Overruled || !bytes.Equal(a.key, s.Key)
 		a.key = bytes.Clone(s.Key)

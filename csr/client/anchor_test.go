@@ -188,7 +188,7 @@ func TestFaultsOfTheFile(t *testing.T) {
 			t.Errorf("%s: in memory it is %d", d.Failed(), b.Generation())
 		}
 		left, after := open(t, d.Copy())
-		if g := left.Bundle().Generation(); g != 1 && g != 2 || after.Len() > 0 {
+		if g := left.Bundle().Generation(); (g != 1 && g != 2) || after.Len() > 0 {
 			t.Errorf("%s: the file has %d: %s", d.Failed(), g, after)
 		} else if g == 1 && !strings.Contains(log.String(), "cannot save the pinned trust state") {
 			t.Errorf("%s: it is not said", d.Failed())

@@ -131,7 +131,7 @@ func restoredSince(b *trust.Bundle, crls, held *trust.CRLs) bool {
 		offered, ok := numbers[string(l.AuthorityKeyId)]
 		goesBack := ok && offered < number
 		signedSinceRestore := number>>epochBits >= epoch
-		return number == 0 || goesBack && signedSinceRestore
+		return number == 0 || (goesBack && signedSinceRestore)
 	})
 }
 

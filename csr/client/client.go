@@ -298,7 +298,7 @@ func (c *Client) read(resp *chanceryv1.IssueResponse, i int) ([]*x509.Certificat
 	if !crls.Empty() && crls.Covers(chain[0], time.Now()) != nil {
 		c.uncovered.Notify()
 	}
-	noOlder := first || bundle.Epoch() == c.last.Epoch() && bundle.Generation() >= c.last.Generation()
+	noOlder := first || (bundle.Epoch() == c.last.Epoch() && bundle.Generation() >= c.last.Generation())
 	if noOlder || !c.config.Anchor.Pinned() {
 		c.last = bundle.WithCRLs(crls).WithFileCRLs(forFiles)
 	}

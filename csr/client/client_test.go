@@ -387,7 +387,7 @@ func TestRootsFileIsReadEachTime(t *testing.T) {
 		{"right again", string(trust.EncodeCertificates(w.made.Root)), ""},
 	} {
 		w.write(w.serverRoot, []byte(tc.content))
-		if _, err := issue(t, c); (err == nil) != (tc.want == "") || err != nil && !strings.Contains(err.Error(), tc.want) {
+		if _, err := issue(t, c); (err == nil) != (tc.want == "") || (err != nil && !strings.Contains(err.Error(), tc.want)) {
 			t.Errorf("%s: got %v, want %q", tc.name, err, tc.want)
 		}
 	}

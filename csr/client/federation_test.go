@@ -157,7 +157,7 @@ func TestForeignFaultsOfTheFile(t *testing.T) {
 		if err := d.Take(second); err != nil || d.text() != "a.test/1/1" {
 			t.Errorf("%s: %v, in memory it is %q", w.Failed(), err, d.text())
 		}
-		if left := in(w.Copy()); left.current == nil || left.current.version != 1 && left.current.version != 2 {
+		if left := in(w.Copy()); left.current == nil || (left.current.version != 1 && left.current.version != 2) {
 			t.Errorf("%s: the file has %v", w.Failed(), left.current)
 		}
 		if !w.Dead() {

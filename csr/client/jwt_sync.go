@@ -35,7 +35,7 @@ type jwtResource struct {
 }
 
 func (r *jwtResource) receive(u *chanceryv1.SyncUpdate) {
-	if u.GetJwt() != nil || r.latest == nil && u.GetVersion() != 0 {
+	if u.GetJwt() != nil || (r.latest == nil && u.GetVersion() != 0) {
 		r.latest = u.GetJwt()
 		r.pending = true
 	}
@@ -55,7 +55,7 @@ func (r *jwtResource) apply() {
 	r.key = key
 	r.pending = false
 	r.err = r.table.Take(r.latest)
-	if r.err == nil || before != nil && before.Error() == r.err.Error() {
+	if r.err == nil || (before != nil && before.Error() == r.err.Error()) {
 		return
 	}
 	level := slog.LevelError

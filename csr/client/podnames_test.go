@@ -21,7 +21,7 @@ func TestRenewalsForNamesAreLimited(t *testing.T) {
 			},
 			renew: func(*x509.Certificate) {
 				leaf = new(x509.Certificate)
-				renewals = renewals + 1
+				renewals++
 			},
 		}
 		pods := []*chanceryv1.PodNames_Pod{{DnsNames: []string{"web.shop.svc"}}}

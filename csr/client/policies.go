@@ -277,7 +277,7 @@ func (t *PolicyTable) take(s *chanceryv1.PolicySet) {
 			overruled = why
 		}
 	}
-	differs := t.set == nil || err == nil && !same(t.set, set)
+	differs := t.set == nil || (err == nil && !same(t.set, set))
 	number := t.number
 	if err == nil && differs {
 		number, err = t.config.Enforce(set)

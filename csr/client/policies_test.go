@@ -351,7 +351,7 @@ func FuzzPoliciesParse(f *testing.F) {
 	f.Add([]byte(`{"format":2,"set":{}}`))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		set, _, err := newProxies().open("", web, nil).parse(data)
-		if (set == nil) == (err == nil) || set != nil && keyOf(set.Workload) != keyOf(web) {
+		if (set == nil) == (err == nil) || (set != nil && keyOf(set.Workload) != keyOf(web)) {
 			t.Errorf("%q is read as %+v, %v", data, set, err)
 		}
 	})

@@ -23,7 +23,7 @@ func (c *Client) streamConnection(who callCredentials) *Connection {
 		return nil
 	}
 	s := c.active.For(who.own.Leaf())
-	if s == nil || !s.Only && c.servers.Avoids(s.To) {
+	if s == nil || (!s.Only && c.servers.Avoids(s.To)) {
 		return nil
 	}
 	return s

@@ -186,7 +186,7 @@ func TestAReissueFindsAnotherWay(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), limit)
 			defer cancel()
 			_, _, err := a.Issue(ctx, newKey())
-			if r, ok := errors.AsType[*client.Refused](err); ok && r.Code != tc.want || !ok && (err != nil || tc.want != codes.OK) {
+			if r, ok := errors.AsType[*client.Refused](err); (ok && r.Code != tc.want) || (!ok && (err != nil || tc.want != codes.OK)) {
 				t.Errorf("got %v, want %s", err, tc.want)
 			}
 			if n.Load() != tc.connections {

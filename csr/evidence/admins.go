@@ -26,7 +26,7 @@ func (l *Ledger) isRecordedAdmin(e *entry) bool {
 		}
 		// An earlier release has left only the identity and the expiry, which its journal extends.
 		expiry := int64(e.lastExpiry(0))
-		sameExpiry := expiry == r.NotAfter.Unix() || e.recovered && expiry == r.NotAfter.Add(journalSlack).Unix()
+		sameExpiry := expiry == r.NotAfter.Unix() || (e.recovered && expiry == r.NotAfter.Add(journalSlack).Unix())
 		return sameExpiry && r.Path == document.IdentityPath(c.Identity)
 	})
 }

@@ -66,8 +66,8 @@ func TestWhenEachKindOfConsumerIsReleased(t *testing.T) {
 						r := w.start("a", w.journaled(dir))
 						r.WatchPods(func(evidence.Client) (bool, bool) { return !ended.Load() || end == silent, true })
 						r.WatchExclusions(func(_ string, o evidence.Origin) bool { // as package csr does
-							return ended.Load() && (end == evicted && o.Machine != "" ||
-								end == revoked && o.Machine == "" && !o.NodeAgent)
+							return ended.Load() && ((end == evicted && o.Machine != "") ||
+								(end == revoked && o.Machine == "" && !o.NodeAgent))
 						})
 						if r.SetRemoved([]string{i2}); ended.Load() && end == removed {
 							r.SetRemoved([]string{i1})

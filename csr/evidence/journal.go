@@ -260,7 +260,7 @@ func (j *journal) writeEntries() (*replacement, error) {
 	var records []journalRecord
 	for shard := 0; shard < shards && err == nil; shard++ {
 		if records = j.entries(records, shard); len(records) >= recordsPerLine ||
-			shard == shards-1 && len(records) > 0 {
+			(shard == shards-1 && len(records) > 0) {
 			err = j.write(next, records)
 			records = records[:0]
 		}

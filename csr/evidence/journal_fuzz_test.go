@@ -36,7 +36,7 @@ func FuzzJournal(f *testing.F) {
 		var got []journalRecord
 		err := j.read(func(line []journalRecord) { got = append(got, line...) })
 		torn := !bytes.Contains(tail, []byte("\n"))
-		if torn != (err == nil) || torn && !reflect.DeepEqual(got, records) {
+		if torn != (err == nil) || (torn && !reflect.DeepEqual(got, records)) {
 			t.Errorf("got %d records, %v", len(got), err)
 		}
 	})

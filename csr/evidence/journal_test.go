@@ -140,7 +140,7 @@ func TestJournalThatCannotBeWritten(t *testing.T) {
 				r = w.start("a", w.journaled(dir))
 				r.acknowledge(2, leaveOldIssuer)
 				sleep(15 * time.Second)
-				if e := r.stored(); e.Lost.IsZero() != (c.repair > 0) || c.repair > 0 && len(e.Behind) != 1 {
+				if e := r.stored(); e.Lost.IsZero() != (c.repair > 0) || (c.repair > 0 && len(e.Behind) != 1) {
 					t.Errorf("%+v", e)
 				}
 			})

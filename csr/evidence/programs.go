@@ -196,7 +196,7 @@ type newest struct{ Failure }
 func (n *newest) add(all []Failure) {
 	for _, f := range all {
 		tied := !f.since.IsZero() && f.since.Equal(n.since)
-		if f.since.After(n.since) || tied && f.String() < n.String() {
+		if f.since.After(n.since) || (tied && f.String() < n.String()) {
 			n.Failure = f
 		}
 	}
@@ -232,8 +232,8 @@ func (l *Ledger) Assurance(now time.Time, limit int) (proven, acknowledged int, 
 			if x.stream == nil {
 				continue
 			}
-			proven = proven + x.omittedProven
-			acknowledged = acknowledged + x.omittedAcknowledged
+			proven += x.omittedProven
+			acknowledged += x.omittedAcknowledged
 			omitted += x.omitted - x.omittedProven - x.omittedAcknowledged
 			for _, d := range x.details {
 				switch d.assurance {

@@ -204,7 +204,7 @@ func TestD2MaximumNotAfterIsAnnounced(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if away := w.store.down.Load(); until.IsZero() == away || away && until.Unix() > max(r.board.Announced(), time.Now().Add(time.Hour).Unix()) {
+			if away := w.store.down.Load(); until.IsZero() == away || (away && until.Unix() > max(r.board.Announced(), time.Now().Add(time.Hour).Unix())) {
 				t.Errorf("one for %s may end at %s; announced is %s", life, until, r.stored().Ahead)
 			}
 			return time.Since(begun)

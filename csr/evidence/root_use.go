@@ -26,7 +26,7 @@ type rootUse struct {
 // isVerified reports whether a consumer is proven, or is a proxy that has acknowledged everything.
 func isVerified(c *chanceryv1.ReportedConsumer) bool {
 	a := c.GetAssurance()
-	return a == syncwire.ProvenWithControl || a == syncwire.AcknowledgedByProxy && c.GetWhy() == ""
+	return a == syncwire.ProvenWithControl || (a == syncwire.AcknowledgedByProxy && c.GetWhy() == "")
 }
 
 // tally counts the consumers of an agent's report, including those that the ledger does not keep by name.

@@ -43,7 +43,7 @@ func TestEveryReplicaKnowsWhoKeepsOldRoots(t *testing.T) {
 				now := time.Now()
 				for _, u := range []board.RootUse{r.RootUse(live, now), board.RootUseOf(live, r.board.All(), now)} {
 					got := fmt.Sprint(u.Stale.Count, u.Unverified.Count, u.Unknown)
-					if got != want || u.Stale.Count > 0 && u.Stale.String() != "program 6, of agent "+nameOf(1) {
+					if got != want || (u.Stale.Count > 0 && u.Stale.String() != "program 6, of agent "+nameOf(1)) {
 						t.Errorf("%s, at %s: got %s, %+v; want %s", when, r.board.Replica(), got, u, want)
 					}
 				}

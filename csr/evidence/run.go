@@ -316,7 +316,7 @@ func (l *Ledger) askForReports(now time.Time) {
 	switch {
 	case l.goal.Compromised && now.Sub(joined) < minRest: // an answer in the listing's millisecond would not count
 		l.touch()
-	case l.goal.Compromised && joined.After(l.lastRequest) || now.Sub(l.lastRequest) >= scanInterval:
+	case (l.goal.Compromised && joined.After(l.lastRequest)) || now.Sub(l.lastRequest) >= scanInterval:
 		l.lastRequest = now
 		l.requestReports()
 	}
@@ -386,7 +386,7 @@ func (l *Ledger) updateRecord(now time.Time) {
 	}
 	age := now.Sub(l.lastScan)
 	hasNews := !l.goal.IsZero() && l.dirty.Load()
-	due := hasNews && age >= l.rest() || age >= scanInterval
+	due := (hasNews && age >= l.rest()) || age >= scanInterval
 	if l.goal.Shown {
 		due = age >= slowScanInterval || l.failing.Swap(false)
 	}

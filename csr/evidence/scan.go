@@ -222,7 +222,7 @@ func (l *Ledger) scan(now time.Time) (out scanResult) {
 			case v.behind:
 				out.Behind = append(out.Behind,
 					board.Behind{Consumer: consumer, Until: time.Unix(int64(v.until), 0).UTC(), Here: v.here})
-				if v.why != "" && len(sample) < board.MaxBehind || len(sample) < 10*board.MaxSample {
+				if (v.why != "" && len(sample) < board.MaxBehind) || len(sample) < 10*board.MaxSample {
 					why := cmp.Or(v.why, e.judge(&a, true).why)
 					sample = append(sample,
 						board.Laggard{Consumer: consumer, Name: e.displayName(), Why: shorten(why, board.MaxWhy)})

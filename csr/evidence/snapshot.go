@@ -190,7 +190,7 @@ func (l *Ledger) restore() {
 func (l *Ledger) takeSnapshot() (*snapshot, map[uint64]*entry, error) {
 	info, err := os.Stat(l.config.File)
 	switch {
-	case errors.Is(err, fs.ErrNotExist) || err == nil && info.Size() == 0:
+	case errors.Is(err, fs.ErrNotExist) || (err == nil && info.Size() == 0):
 		return nil, nil, nil
 	case err != nil:
 		return nil, nil, err

@@ -38,7 +38,7 @@ func (c *tokenCache) get(d *digest, now time.Time) *verifiedToken {
 	if v == nil {
 		return nil
 	}
-	if !now.Before(v.cacheUntil) || v.key != nil && v.key.retired.Load() {
+	if !now.Before(v.cacheUntil) || (v.key != nil && v.key.retired.Load()) {
 		delete(c.m, *d)
 		return nil
 	}

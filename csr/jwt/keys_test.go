@@ -100,7 +100,7 @@ func TestParseKeySet(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			set, skipped, err := parseKeySet([]byte(`{"keys":[` + strings.Join(tc.keys, ",") + `]}`))
-			if len(set) != tc.n || (err == nil) != (tc.err == "") || err != nil && !strings.Contains(err.Error(), tc.err) {
+			if len(set) != tc.n || (err == nil) != (tc.err == "") || (err != nil && !strings.Contains(err.Error(), tc.err)) {
 				t.Errorf("got %d keys and %v, want %d and %q", len(set), err, tc.n, tc.err)
 			}
 			if (len(skipped) > 0) != (tc.skipped != "") || !strings.Contains(strings.Join(skipped, "\n"), tc.skipped) {

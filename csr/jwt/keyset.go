@@ -68,7 +68,7 @@ func (s keySet) find(kid string, alg jose.SignatureAlgorithm) *key {
 	var found *key
 	for _, k := range s {
 		switch {
-		case !k.supports(alg) || kid != "" && k.id != kid:
+		case !k.supports(alg) || (kid != "" && k.id != kid):
 		case kid != "":
 			return k
 		case found != nil:

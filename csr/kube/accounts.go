@@ -112,7 +112,8 @@ func (w *accountWatch) lookUp(ctx context.Context, namespace, name, uid string) 
 	have, err := w.gets.shared(ctx, namespace+"/"+name, func(ctx context.Context) (string, error) {
 		var a corev1.ServiceAccount
 		err := w.client.core.Get().Namespace(namespace).Resource("serviceaccounts").Name(name).Do(ctx).Into(&a)
-		if apierrors.IsNotFound(err) || a.DeletionTimestamp != nil && time.Since(a.DeletionTimestamp.Time) > deletionLeeway {
+		if apierrors.IsNotFound(err) ||
+			(a.DeletionTimestamp != nil && time.Since(a.DeletionTimestamp.Time) > deletionLeeway) {
 			return "", nil
 		}
 		return string(a.UID), err

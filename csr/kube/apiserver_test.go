@@ -103,7 +103,7 @@ func (s *apiServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch {
 	case down:
 		http.Error(w, "the API server is down", http.StatusInternalServerError)
-	case mute || hang && kind != "watch":
+	case mute || (hang && kind != "watch"):
 		<-r.Context().Done()
 	case kind == "jwks":
 		s.with(func() { w.Write(s.jwks) })

@@ -9,5 +9,5 @@ func (c *Cluster) PodGone(hash []byte) bool {
 	}
 	now := time.Now()
 	p, gone := c.pods.hashed(podHash(hash), now)
-	return gone || p != nil && !p.alive(now)
+	return gone || (p != nil && !p.alive(now))
 }

@@ -57,7 +57,7 @@ func firstPortion(share *int, namespaces []string) document.Portion {
 // partial returns the portion of a root rotation that is no migration, or nil if it moves all identities at once.
 func partial(q *chanceryv1.StartRotationRequest) (*document.Portion, error) {
 	switch p := portion(q); {
-	case q.GetToDomain() != "" || q.Share == nil && len(p.Namespaces) == 0:
+	case q.GetToDomain() != "" || (q.Share == nil && len(p.Namespaces) == 0):
 		return nil, nil
 	case q.GetKind() != string(document.KindRoot) || q.GetReason() == Compromised:
 		return nil, status.Error(codes.InvalidArgument,

@@ -171,7 +171,7 @@ func (d *Rotations) problemNotes() (notes []string) {
 
 func (d *Rotations) elsewhere(kind document.AuthorityKind, reason document.Reason) []string {
 	compromised := reason == document.ReasonCompromised
-	if d.config.Elsewhere == nil || kind != document.KindRoot && !compromised {
+	if d.config.Elsewhere == nil || (kind != document.KindRoot && !compromised) {
 		return nil
 	}
 	return d.config.Elsewhere(compromised)

@@ -29,7 +29,7 @@ func TestParse(t *testing.T) {
 			tc.want.UndoFor = 24 * time.Hour
 		}
 		got, err := ParseRotation(tc.in, time.Hour, 87600*time.Hour)
-		if (err == nil) != (tc.error == "") || err != nil && !strings.Contains(err.Error(), tc.error) || err == nil && got != tc.want {
+		if (err == nil) != (tc.error == "") || (err != nil && !strings.Contains(err.Error(), tc.error)) || (err == nil && got != tc.want) {
 			t.Errorf("%+v: got %+v and %v, want %+v and %q", tc.in, got, err, tc.want, tc.error)
 		}
 	}

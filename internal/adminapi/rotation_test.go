@@ -56,7 +56,7 @@ func TestLatestEnd(t *testing.T) {
 			}
 			continue
 		}
-		if ok != (c.want != 0) || ok && at.Sub(now) != c.want {
+		if ok != (c.want != 0) || (ok && at.Sub(now) != c.want) {
 			t.Errorf("%s: %s, %t; want %s", c.name, at.Sub(now), ok, c.want)
 		}
 		e.status.Rotation.Paused = &now
@@ -105,7 +105,7 @@ func TestBadRequestsAreRefused(t *testing.T) {
 		"consumers":      "",
 		"no gate at all": `no gate "no gate at all"`,
 	} {
-		if err := checkGate(s, gate); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+		if err := checkGate(s, gate); (err == nil) != (want == "") || (err != nil && !strings.Contains(err.Error(), want)) {
 			t.Errorf("%q: %v, want %q", gate, err, want)
 		}
 	}
@@ -119,7 +119,7 @@ func TestBecauseIsBounded(t *testing.T) {
 	for text, want := range map[string]string{
 		"": "--because TEXT", " \t": "requires a reason", "a\nb": "one line", strings.Repeat("x", MaxBecause+1): "at most 500 printable bytes", strings.Repeat("x", MaxBecause): "", "the node burnt down": "",
 	} {
-		if err := CheckBecause(text); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+		if err := CheckBecause(text); (err == nil) != (want == "") || (err != nil && !strings.Contains(err.Error(), want)) {
 			t.Errorf("%.20q: %v, want %q", text, err, want)
 		}
 	}
@@ -182,7 +182,7 @@ func TestD24ConfigsThatRefuse(t *testing.T) {
 	}
 	refuses := RefusesMigration(all[:1], all[1:2])
 	for i, want := range []string{"trustDomainAliases", "is federated", ""} {
-		if err := refuses(all[i]); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+		if err := refuses(all[i]); (err == nil) != (want == "") || (err != nil && !strings.Contains(err.Error(), want)) {
 			t.Errorf("%s: %v; want %q", all[i], err, want)
 		}
 	}

@@ -69,7 +69,7 @@ func (c CA) replacing() *document.Rotation {
 func (c CA) afterRecovery(r *document.Rotation) bool {
 	at := c.State.Recovered
 	pausedByIt := at != nil && r.Paused != nil && r.Paused.Equal(at.Time)
-	return at == nil || !r.Started.Before(at.Time) && !pausedByIt
+	return at == nil || (!r.Started.Before(at.Time) && !pausedByIt)
 }
 
 // replaced returns the rotation that has finished the last recovery, or nil.

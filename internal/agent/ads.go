@@ -71,7 +71,7 @@ func (n *node) rulesOf(peer sds.Peer) (*Rules, error) { return n.policies.of(pee
 // withProxiesPage adds /proxies, unless any pod or host could read it about other workloads.
 func (s *Settings) withProxiesPage(pages map[string]func() string, server *ads.Server) map[string]func() string {
 	sidecar := s.Node == nil && s.Machine == nil
-	if addr, err := netip.ParseAddrPort(s.Metrics); sidecar || err == nil && addr.Addr().IsLoopback() {
+	if addr, err := netip.ParseAddrPort(s.Metrics); sidecar || (err == nil && addr.Addr().IsLoopback()) {
 		pages["/proxies"] = server.String
 	}
 	return pages

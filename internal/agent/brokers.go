@@ -150,7 +150,7 @@ func (h *nodeHost) Pod(ctx context.Context, namespace, name, uid string) (*broke
 		changed := n.changed.Next()
 		found, listErr := h.find(namespace, name, uid)
 		if found != nil {
-			if spec := found.spec.Load(); name == "" || spec.Namespace == namespace && spec.Name == name {
+			if spec := found.spec.Load(); name == "" || (spec.Namespace == namespace && spec.Name == name) {
 				return found.brokered(), nil
 			}
 			return nil, &broker.Refusal{Reason: broker.ReasonNotFound, Message: "that UID has another name"}

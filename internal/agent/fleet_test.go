@@ -408,9 +408,9 @@ func (f *fleet) judgeWork(all []*member) {
 	most := 0
 	refusals := 0
 	for _, m := range all {
-		attempts = attempts + m.attempts
+		attempts += m.attempts
 		most = max(most, m.attempts)
-		refusals = refusals + m.refusals
+		refusals += m.refusals
 	}
 	handshakes := said.Accepted - said.NotBegun
 	f.t.Logf("%d attempts, at most %d of one agent, %d of them refused with an answer; %d connections, %d not begun; answers %v",

@@ -56,7 +56,7 @@ func newNode(s *Settings, c IdentityConfig, reg prometheus.Registerer) (_ *node,
 		}),
 	}
 	n.conns.InOwnPod = func(p sds.Peer) bool {
-		return p.PodUID != "" && p.PodUID == n.ownPodUID() || attest.IsSibling(p)
+		return (p.PodUID != "" && p.PodUID == n.ownPodUID()) || attest.IsSibling(p)
 	}
 	n.policies, err = newNodePolicies(n, s.rulesConfig(c, reg))
 	if err != nil {

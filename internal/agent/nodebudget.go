@@ -120,7 +120,7 @@ func (b *policyBudget) state(uid string) (attempt int, refused bool) {
 	if c.refused > 0 && b.fits(uid, c.refused) {
 		c.set = c.refused
 		c.refused = 0
-		c.attempt = c.attempt + 1
+		c.attempt++
 		b.charge(uid, c)
 	}
 	return c.attempt, c.refused > 0

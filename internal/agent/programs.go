@@ -199,7 +199,7 @@ func (p *programs) ofListeners(
 	}
 	for _, w := range workloads {
 		id, _ := w.Current()
-		if id == nil || w.probes == "" && len(declared) == 0 {
+		if id == nil || (w.probes == "" && len(declared) == 0) {
 			continue
 		}
 		own := consumers.Listeners{PodUID: w.podUID, Path: strings.TrimPrefix(id.ID.Path(), "/")}
@@ -283,7 +283,7 @@ func (p *programs) ofRenewals(workloads []workload) (all []*chanceryv1.ReportedP
 		}
 		refused := w.refusedRenewal.Load()
 		expired := time.Now().After(id.NotAfter())
-		if refused == nil && !expired || w.revoked() {
+		if (refused == nil && !expired) || w.revoked() {
 			continue
 		}
 		x := &chanceryv1.ReportedProgram{Name: id.ID.String(), Pod: w.pod, Failure: syncwire.FailedRenewal}

@@ -97,7 +97,7 @@ type Share struct {
 
 // String describes the share, as the predicate of a restriction.
 func (s Share) String() string {
-	if s.Outcome == Enforced && s.Reason == "" || s.Outcome == Logged {
+	if (s.Outcome == Enforced && s.Reason == "") || s.Outcome == Logged {
 		s.Examples = nil
 	}
 	text := cmp.Or(outcomes[s.Outcome], string(s.Outcome)) + " for " + s.Enforcer.Count(s.Group)

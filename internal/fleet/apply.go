@@ -209,7 +209,7 @@ func withLocalFields(st *state, have *document.Parent, pin string, d *document.D
 	if st.keys.Epoch > 0 { // an overrule must be applied exactly once, and no earlier release follows it anyway
 		d.PermitFormat(document.UndoFormat, "the parent's recovery from a theft")
 	}
-	if st.keys.Epoch > 0 || st.keys.Learned() && d.Allows(document.UndoFormat) {
+	if st.keys.Epoch > 0 || (st.keys.Learned() && d.Allows(document.UndoFormat)) {
 		p.Keys = st.keys
 	}
 	if !d.Allows(document.UndoFormat) {

@@ -74,7 +74,7 @@ func noteDiscarded(ids []string, earlier, later []document.IssuerCRL) []string {
 func lostIssuer(
 	s *document.DomainState, x *document.DownstreamServer, stored []document.IssuerCRL, r *received, now time.Time,
 ) string {
-	if r.report.Applied == 0 && len(r.crls) == 0 || !distribution.MissedRevocation(s, x, now) {
+	if (r.report.Applied == 0 && len(r.crls) == 0) || !distribution.MissedRevocation(s, x, now) {
 		return ""
 	}
 	for _, c := range stored {

@@ -93,7 +93,7 @@ func checkKeepsEntries(
 	sameCA := !r.twins && crlOf(x.CRLs, c.Issuer) != nil &&
 		document.SameEpoch(pki.CRLNumber(pki.ParseCRL(c.CRL)), pki.CRLNumber(pki.ParseCRL(have.CRL)))
 	lifted := len(onlyOn(have.CRL, c.CRL))
-	if lifted == 0 || sameCA && hasReceived {
+	if lifted == 0 || (sameCA && hasReceived) {
 		return ""
 	}
 	return fmt.Sprintf("the CRL of issuer %s was discarded, because it lacks %s of the previous one. A restored "+
@@ -112,7 +112,7 @@ func (s *Service) copyProblems(now time.Time) (out []*chanceryv1.GetStatusRespon
 		problem := "has two CAs with the same keys"
 		if !x.Forgotten.IsZero() && x.Refused == twinsText && now.Before(distribution.AcceptedUntil(state, x)) {
 			problem = "had two CAs with the same keys when it was forgotten, and their issuer is still valid"
-		} else if p == nil || p.twins(now) == nil && !p.outranked(x, now) {
+		} else if p == nil || (p.twins(now) == nil && !p.outranked(x, now)) {
 			continue
 		}
 		out = append(out, &chanceryv1.GetStatusResponse_Problem{

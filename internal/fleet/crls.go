@@ -156,7 +156,7 @@ func merge(
 	out = slices.DeleteFunc(slices.Clone(have), gone)
 	for _, c := range more {
 		i := slices.IndexFunc(out, func(o document.IssuerCRL) bool { return o.Issuer == c.Issuer })
-		if gone(c) || i >= 0 && !c.Supersedes(out[i]) {
+		if gone(c) || (i >= 0 && !c.Supersedes(out[i])) {
 			continue
 		}
 		next := out

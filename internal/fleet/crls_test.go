@@ -88,7 +88,7 @@ func TestOnlyCRLsThatEveryProxyAcceptsAreShared(t *testing.T) {
 		"of the root":          {listsOf(p.root, 1, 0), ""},
 	} {
 		x := p.send("west", c.lists)
-		if len(x.CRLs) > 0 || !strings.Contains(x.Refused, c.refused) || c.refused == "" && x.Refused != "" {
+		if len(x.CRLs) > 0 || !strings.Contains(x.Refused, c.refused) || (c.refused == "" && x.Refused != "") {
 			t.Errorf("%s: %d CRLs were stored; refused: %q", name, len(x.CRLs), x.Refused)
 		}
 	}

@@ -55,7 +55,7 @@ func (f *Follower) CutOff() bool {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.contact.IsZero() || f.lost != nil && time.Since(f.lostAt) >= reportFailureAfter
+	return f.contact.IsZero() || (f.lost != nil && time.Since(f.lostAt) >= reportFailureAfter)
 }
 
 // connection describes the stream to the parent. It is nil if this server does not follow one.

@@ -67,7 +67,7 @@ func adoptEntries(
 			if !revoked[serial] && len(s.Revocations) < document.MaxRevocations && r.Check(nil, r.Time) == nil {
 				s.Revocations = append(s.Revocations, r)
 				revoked[serial] = true
-				adopted = adopted + 1
+				adopted++
 			}
 		}
 		if adopted > 0 {
@@ -103,7 +103,7 @@ func raiseNumber(s *document.DomainState, own siblings.Lists, mayOutbid bool) (e
 		mine := ownCRL(crl)
 		current := last.Content != "" && pki.CRLNumber(pki.ParseCRL(mine)) == last.Number
 		lacksEntry := current && len(onlyOn(mine, c.CRL)) > 0
-		if lacksEntry || mayOutbid && theirs > last.Number {
+		if lacksEntry || (mayOutbid && theirs > last.Number) {
 			s.CRL = nil
 			s.CRLNumber = theirs
 			events = append(events, fmt.Sprintf("following the parent: CRL numbers continue after %d, which a copy "+

@@ -110,7 +110,7 @@ func TestACopyOfAClusterLiftsNoRevocation(t *testing.T) {
 		{"after an expiry", restoredNumber + 3, 1, 1, ""},
 	} {
 		x := p.report(listsOf(issuer, c.number, c.sent))
-		if x.CRLs[0].Entries != c.stored || !strings.Contains(x.Refused, c.refused) || c.refused == "" && x.Refused != "" {
+		if x.CRLs[0].Entries != c.stored || !strings.Contains(x.Refused, c.refused) || (c.refused == "" && x.Refused != "") {
 			t.Errorf("%s: %d entries are stored; refused: %q", c.name, x.CRLs[0].Entries, x.Refused)
 		}
 	}
@@ -150,7 +150,7 @@ func TestAClusterTakesOverTheParentsCopyOfItsCRL(t *testing.T) {
 		adoptEntries(d, s, c.before, own)
 		raised := len(raiseNumber(s, own, c.mayOutbid)) > 0
 		if len(s.Revocations) != c.adopted || raised != c.raises ||
-			raised && s.CRLNumber != pki.CRLNumber(pki.ParseCRL(c.theirs[0].CRL)) {
+			(raised && s.CRLNumber != pki.CRLNumber(pki.ParseCRL(c.theirs[0].CRL))) {
 			t.Errorf("%s: %d entries are adopted, and the number is %d", name, len(s.Revocations), s.LastCRL().Number)
 		}
 	}

@@ -162,7 +162,7 @@ func (s *Service) checkServes(k key, credential string) error {
 	if err := checkAllowed(a.Document().Of(s.env.Domain), k, credential); err != nil {
 		return status.Error(codes.PermissionDenied, err.Detail)
 	}
-	if confirmed, why := a.Fresh(); a.Err() != nil || why != nil && time.Since(confirmed) > maxUnconfirmed {
+	if confirmed, why := a.Fresh(); a.Err() != nil || (why != nil && time.Since(confirmed) > maxUnconfirmed) {
 		return status.Error(codes.Unavailable, "this replica of the parent may have an outdated authority document")
 	}
 	return nil

@@ -12,7 +12,7 @@ import (
 func (f *Follower) checkSharedRoot(d *document.Document, st *state, have *document.Parent) error {
 	c := f.config
 	issuer, err := d.Active(c.Domain, document.KindIssuer)
-	if err != nil || have != nil && have.Pin == c.Pin {
+	if err != nil || (have != nil && have.Pin == c.Pin) {
 		return nil
 	}
 	root := d.Of(c.Domain).Get(document.KindRoot, issuer.RootID())

@@ -121,7 +121,7 @@ func read(path string) (*rest.Config, error) {
 			"kubeconfig %q sets insecure-skip-tls-verify, which lets anyone impersonate the API server; set "+
 				"certificate-authority-data instead", path)
 	}
-	if u, err := url.Parse(cfg.Host); err != nil || u.Scheme != "https" && !loopback(u.Hostname()) {
+	if u, err := url.Parse(cfg.Host); err != nil || (u.Scheme != "https" && !loopback(u.Hostname())) {
 		return nil, fmt.Errorf("kubeconfig %q: the server must be an https URL", path)
 	}
 	return cfg, nil
@@ -129,7 +129,7 @@ func read(path string) (*rest.Config, error) {
 
 func loopback(host string) bool {
 	ip, err := netip.ParseAddr(host)
-	return host == "localhost" || err == nil && ip.IsLoopback()
+	return host == "localhost" || (err == nil && ip.IsLoopback())
 }
 
 // OwnIssuer returns the issuer of this pod's service-account token. The kubelet wrote the token, so it is not verified.

@@ -114,7 +114,7 @@ func (k *KindWatch) probe(ctx context.Context) (_ *Watch, err error) {
 		if err == nil {
 			return w, nil
 		}
-		mayBeAbsent := apierrors.IsNotFound(err) || k.Optional && apierrors.IsForbidden(err)
+		mayBeAbsent := apierrors.IsNotFound(err) || (k.Optional && apierrors.IsForbidden(err))
 		if !mayBeAbsent {
 			return nil, err
 		}

@@ -100,7 +100,7 @@ func TestKindWatchTellsAbsenceFromFailure(t *testing.T) {
 			time.Sleep(5 * time.Minute)
 			synctest.Wait()
 			since, err := k.Failing()
-			if (err != nil) != (step.failingFor > 0) || err != nil && time.Since(since) < step.failingFor {
+			if (err != nil) != (step.failingFor > 0) || (err != nil && time.Since(since) < step.failingFor) {
 				t.Errorf("%s: failing for %s: %v", step.name, time.Since(since), err)
 			}
 			if k.Absent() != step.absent || absences.Load() != step.absences || (lists.Load() > 0) != step.listed {

@@ -27,7 +27,7 @@ func TestClockOffsets(t *testing.T) {
 				t.Fatal(err)
 			}
 			got, ok := ClockOffsets()[host]
-			if ok != (s.delay <= maxRoundTrip) || ok && (got-s.behind).Abs() > 1500*time.Millisecond {
+			if ok != (s.delay <= maxRoundTrip) || (ok && (got-s.behind).Abs() > 1500*time.Millisecond) {
 				t.Errorf("%s: offset %v, measured %t", host, got, ok)
 			}
 		}

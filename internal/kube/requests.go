@@ -53,7 +53,7 @@ func (r *run) watch(ctx context.Context, o metav1.ListOptions) (watch.Interface,
 	ctx, cancel := context.WithCancel(ctx)
 	timeout := time.AfterFunc(requestTimeout, cancel) // a deadline would also end the open watch
 	inner, err := r.open(ctx, o)
-	if !timeout.Stop() || err == nil && reflect.TypeOf(inner) == emptyWatch {
+	if !timeout.Stop() || (err == nil && reflect.TypeOf(inner) == emptyWatch) {
 		if err == nil {
 			inner.Stop()
 		}
@@ -62,7 +62,7 @@ func (r *run) watch(ctx context.Context, o metav1.ListOptions) (watch.Interface,
 	if err != nil {
 		cancel()
 		_, answered := errors.AsType[*apierrors.StatusError](err)
-		if expired(err) || listing && answered && !apierrors.IsTooManyRequests(err) {
+		if expired(err) || (listing && answered && !apierrors.IsTooManyRequests(err)) {
 			return nil, err // the reflector lists next, which shows whether anything is wrong
 		}
 		return nil, r.fail(err)

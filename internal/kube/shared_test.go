@@ -83,7 +83,7 @@ func TestReadersShareAWatchAndKnowItsHealth(t *testing.T) {
 				lag, _ := w.Lag(time.Now())
 				healthy := lag == 0 && w.Err() == nil
 				failing := lag > 4*time.Minute && strings.Contains(fmt.Sprint(w.Err()), reader+": ")
-				if status == 200 && !healthy || status != 200 && !failing {
+				if (status == 200 && !healthy) || (status != 200 && !failing) {
 					t.Errorf("%s: %s lags by %s: %v", step, reader, lag, w.Err())
 				}
 				for _, name := range []string{"first", "second"} {

@@ -173,7 +173,7 @@ func TestJoinTokensFollowTheProfile(t *testing.T) {
 	f.env.Profile = pkitest.Must(ca.NewProfile("test", ca.ProfileConfig{IDPaths: []string{"/vm/*"}}))
 	for id, allowed := range map[string]bool{"": false, "/other/db": false, "/vm/db": true} {
 		_, _, _, err := f.newToken(&machinesv1.CreateJoinTokenRequest{Ttl: durationpb.New(time.Hour), Id: id})
-		if allowed != (err == nil) || !allowed && !strings.Contains(err.Error(), "profile.idPaths") {
+		if allowed != (err == nil) || (!allowed && !strings.Contains(err.Error(), "profile.idPaths")) {
 			t.Errorf("--id %q: %v", id, err)
 		}
 	}

@@ -43,7 +43,7 @@ func (r *Registry) Survey(ctx context.Context, connected func(name string) bool)
 			return
 		}
 		contact := contacts[enrollment{name, uid}]
-		returned := contact.After(recovered) || seen.After(recovered) && seen.Sub(now) <= maxSilence
+		returned := contact.After(recovered) || (seen.After(recovered) && seen.Sub(now) <= maxSilence)
 		seen = clock.Later(seen, contact)
 		out.Unconnected = append(out.Unconnected, &fleetv1.UnconnectedMachine{
 			Name: name, UnseenSeconds: max(0, now.Unix()-seen.Unix()), Expires: expires,

@@ -84,7 +84,7 @@ func (s Selector) Matches(c Client) bool {
 		return false
 	}
 	for k, v := range s.Labels {
-		if got, ok := c.Labels[k]; !ok || v != "*" && got != v {
+		if got, ok := c.Labels[k]; !ok || (v != "*" && got != v) {
 			return false
 		}
 	}
@@ -108,7 +108,7 @@ func (c Client) ID(domain string) string {
 
 func hasID(patterns []string, id string) bool {
 	return slices.ContainsFunc(patterns, func(p string) bool {
-		return p == id || strings.HasSuffix(p, "/") && strings.HasPrefix(id, p)
+		return p == id || (strings.HasSuffix(p, "/") && strings.HasPrefix(id, p))
 	})
 }
 

@@ -72,7 +72,7 @@ func (d *Destination) Provides(host string, port uint16) bool {
 // MatchesHost reports whether a name, which may have a leading wildcard, matches a host in lower case.
 func MatchesHost(pattern, host string) bool {
 	suffix, wildcard := strings.CutPrefix(strings.ToLower(pattern), "*")
-	return suffix == host || wildcard && strings.HasSuffix(host, suffix)
+	return suffix == host || (wildcard && strings.HasSuffix(host, suffix))
 }
 
 // DialedName returns the DNS name by which proxies recognize the destination, or "" if they do so by its addresses.

@@ -49,8 +49,8 @@ func (d *Controller) ListPolicies(
 		resp.Cohorts = cohorts.WorkloadCohorts
 	}
 	for _, s := range d.cover(d.statuses()) {
-		if q.GetNamespace() != "" && s.Ref.Namespace != q.GetNamespace() || q.GetName() != "" &&
-			s.Ref.Name != q.GetName() {
+		if (q.GetNamespace() != "" && s.Ref.Namespace != q.GetNamespace()) || (q.GetName() != "" &&
+			s.Ref.Name != q.GetName()) {
 			continue
 		}
 		if len(resp.Policies) == maxListed {

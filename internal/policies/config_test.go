@@ -89,7 +89,7 @@ func TestParse(t *testing.T) {
 		"webhook, name":      {hook(WebhookConfig{Listen: ":1", Configuration: "a/b"}, "east"), "policy.webhook.configuration"},
 	} {
 		_, err := Parse(tc.in, known(t))
-		if (err == nil) != (tc.error == "") || err != nil && !strings.Contains(err.Error(), tc.error) {
+		if (err == nil) != (tc.error == "") || (err != nil && !strings.Contains(err.Error(), tc.error)) {
 			t.Errorf("%s: %v, want %q", name, err, tc.error)
 		}
 	}

@@ -20,7 +20,7 @@ import (
 // Conflicts describes the objects on which clusters disagree, and those that restrict another cluster's workloads. Both
 // lists are sorted. d may be nil.
 func (d *Controller) Conflicts() (conflicts, inherited []string) {
-	if d == nil || !d.views.Inherits() && len(d.views.Unassigned()) == 0 {
+	if d == nil || (!d.views.Inherits() && len(d.views.Unassigned()) == 0) {
 		return nil, nil
 	}
 	differing := d.namesakes.of(d.intake)

@@ -361,7 +361,7 @@ func TestReached(t *testing.T) {
 	}
 	for i, p := range resp.GetPolicies() {
 		there := all[i].Ref.Namespace != "other"
-		if there != (p.GetAgents() == 2 && p.GetAcknowledged() == 1 && len(p.GetRejections()) == 1) || !there && p.GetAgents() != 0 {
+		if there != (p.GetAgents() == 2 && p.GetAcknowledged() == 1 && len(p.GetRejections()) == 1) || (!there && p.GetAgents() != 0) {
 			t.Errorf("%s: %v", all[i].Ref, p)
 		}
 	}

@@ -36,7 +36,7 @@ func (d *Controller) cover(statuses []policy.Status) []coveredStatus {
 		for _, at := range byRef[status.Ref] {
 			if o := s.objects[at]; d.views.Owns(at.cluster, source) {
 				field = max(field, o.field)
-				c.held = c.held + o.held
+				c.held += o.held
 				c.sources = append(c.sources, o)
 				for _, share := range o.shares {
 					c.Enforcement.Add(share.Verdict, share.Group)

@@ -132,7 +132,7 @@ func TestStatusNamesTheEnforcerOfEachPod(t *testing.T) {
 				if share.Gap() != strings.Contains(fmt.Sprint(open, closed), share.String()) ||
 					share.Expected != strings.HasSuffix(share.String(), "(raises no finding)") ||
 					share.Gap() != (len(notices) > 0 && notices[0].Gap()) ||
-					share.Gap() && !strings.Contains(fmt.Sprint(s.Warnings), share.Warning()) {
+					(share.Gap() && !strings.Contains(fmt.Sprint(s.Warnings), share.Warning())) {
 					t.Errorf("%s has the findings %q, notices %v and warnings %v", share, append(open, closed...),
 						notices, s.Warnings)
 				}

@@ -37,7 +37,7 @@ func (d *Controller) Notices(cluster string) func() []events.Notice {
 func (r *reader) notices() (all []events.Notice) {
 	d := r.controller
 	for _, s := range d.cover(d.views.StatusesOf(r.name, d.env.Pods())) {
-		if s.Source != r.source || s.Accepted && len(s.Warnings) == 0 {
+		if s.Source != r.source || (s.Accepted && len(s.Warnings) == 0) {
 			continue
 		}
 		n := events.Notice{Kind: s.Ref.Kind, Namespace: s.Ref.Namespace, Name: s.Ref.Name, Reason: events.Invalid}

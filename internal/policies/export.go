@@ -99,7 +99,7 @@ func (d *Controller) exportedCluster(ctx context.Context) (cluster string, _ err
 				cluster, strings.Join(all, ", "))
 		}
 	}
-	if d.unread() || cluster != "" && !d.serves(cluster) {
+	if d.unread() || (cluster != "" && !d.serves(cluster)) {
 		return "", status.Errorf(codes.FailedPrecondition, "policy sources are not synced yet: %q", d.failures(0))
 	}
 	if cluster != "" && d.views.Inherits() {

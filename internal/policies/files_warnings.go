@@ -128,7 +128,7 @@ func (w *Watcher) Warnings() (all []string) {
 	for _, file := range slices.Sorted(maps.Keys(w.warnings)) {
 		one := w.warnings[file]
 		all = append(all, one.first[:min(len(one.first), maxFileWarnings-len(all))]...)
-		total = total + one.total
+		total += one.total
 	}
 	if total > len(all) {
 		all = append(all, fmt.Sprintf("%s not enforced; `chancery policy check` lists all",

@@ -73,7 +73,7 @@ func (e *edge) authorization(a *policy.Authorization) (_ enforcement.Outcome, re
 		return hasField(r, func(f policy.Field) bool { return f == policy.FieldRemoteIP })
 	})
 	switch {
-	case !remote || e.Declared && e.Err == nil:
+	case !remote || (e.Declared && e.Err == nil):
 	case e.Err != nil:
 		return enforcement.NotEnforced, "remoteIpBlocks may match the direct peer, because the " + e.Err.Error()
 	case e.Gateway:

@@ -140,7 +140,7 @@ func withinFile(all []goodObject, limit int) (_ []goodObject, omitted []string) 
 		return cmp.Or(sizes[b]-sizes[a], strings.Compare(a, b))
 	}) {
 		if total > limit {
-			total = total - sizes[namespace]
+			total -= sizes[namespace]
 			omitted = append(omitted, namespace)
 		}
 	}

@@ -90,7 +90,7 @@ func (d *Controller) takeMesh(file string, data []byte) error {
 	}
 	settings := next.Mesh()
 	next.Unenforced = slices.DeleteFunc(next.Unenforced, func(p policy.Problem) bool {
-		closed := d.env.MeshFiles.Sidecars || d.env.MeshFiles.Proxies && !d.env.MeshFiles.Passthrough
+		closed := d.env.MeshFiles.Sidecars || (d.env.MeshFiles.Proxies && !d.env.MeshFiles.Passthrough)
 		return p.Field == "outboundTrafficPolicy" && closed
 	})
 	for _, w := range slices.Concat(next.Warnings, next.Unenforced) {

@@ -83,7 +83,7 @@ func namedIn(m *policy.Match, domain string) string {
 			is := false
 			switch name, _, whole := strings.Cut(v.Text, "/"); m.Field {
 			case policy.FieldPrincipal:
-				is = name == domain && (v.Type == policy.Exact || v.Type == policy.Prefix && whole)
+				is = name == domain && (v.Type == policy.Exact || (v.Type == policy.Prefix && whole))
 			case policy.FieldTrustDomain:
 				is = v.Type == policy.Exact && v.Text == domain
 			}

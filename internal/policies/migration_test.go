@@ -89,7 +89,7 @@ func TestMigrationBreaks(t *testing.T) {
 				t.Fatal(errs)
 			}
 			got := strings.Join(w.Controller.MigrationBreaks(to), "\n")
-			if !strings.Contains(got, want) || want == "" && got != "" {
+			if !strings.Contains(got, want) || (want == "" && got != "") {
 				t.Errorf("%.300s: got %q, want %q", text, got, want)
 			}
 		})

@@ -71,7 +71,7 @@ func TestNobodySeesHalf(t *testing.T) {
 	for end := time.Now().Add(patience.Limit); ; {
 		saw := uint64(0)
 		all := b.At(func() { saw = n })
-		if len(all) == 1 && all[0].Revision != saw || len(all) == 0 && saw != 0 {
+		if (len(all) == 1 && all[0].Revision != saw) || (len(all) == 0 && saw != 0) {
 			t.Fatalf("%d were told, up to %v", saw, all)
 		}
 		if saw == most {

@@ -57,7 +57,7 @@ func (d *Controller) followFiles(ctx context.Context) error {
 func (w *Watcher) Follow(ctx context.Context, changed func()) error {
 	ready := false
 	clock.Repeat(ctx, pollInterval, func() {
-		if told := look(ctx, w); ctx.Err() == nil && (ready && told || !ready && w.Whole()) {
+		if told := look(ctx, w); ctx.Err() == nil && ((ready && told) || (!ready && w.Whole())) {
 			ready = true
 			changed()
 		}
@@ -89,7 +89,7 @@ func (d *Controller) takeFile(path string, data []byte) error {
 	}
 	var all []ReadObjects
 	for _, doc := range docs {
-		if (doc.Kind != "" || doc.APIVersion == "" && registry.Typed(doc).Kind != "") && !frontend.Known(doc) {
+		if (doc.Kind != "" || (doc.APIVersion == "" && registry.Typed(doc).Kind != "")) && !frontend.Known(doc) {
 			continue // such as a Deployment in the same file
 		}
 		r := ReadObjects{Object: d.parse.ParseJSON(doc.JSON, doc.At(path)), JSON: doc.JSON}

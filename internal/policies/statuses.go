@@ -116,7 +116,7 @@ func (r *reader) outcomes() (all []kubepolicy.Outcome) {
 	d := r.controller
 	reached := d.rollouts(d.reports())(r.source)
 	for _, s := range d.cover(append(d.views.StatusesOf(r.name, d.env.Pods()), d.intake.refusedStatuses()...)) {
-		if istio := s.Ref.Group == ""; s.Source != r.source || istio && !r.status || !istio && !r.linkerdStatus {
+		if istio := s.Ref.Group == ""; s.Source != r.source || (istio && !r.status) || (!istio && !r.linkerdStatus) {
 			continue
 		}
 		o := kubepolicy.Outcome{

@@ -131,7 +131,7 @@ func (s *closedSubscription) Set() (*policy.Set, uint64, <-chan struct{}) {
 func (s *survey) judgeAtWaypoint(c cohort, u *use) (concerns bool) {
 	for _, r := range u.targets {
 		names := s.mesh.proxies.WaypointsOf(c.cluster, registry.Name{Namespace: u.Ref.Namespace, Name: r.Name})
-		if r.Kind == "ServiceEntry" || r.Kind == "Service" && len(names) == 0 {
+		if r.Kind == "ServiceEntry" || (r.Kind == "Service" && len(names) == 0) {
 			u.Outcome = enforcement.NotEnforced
 			u.Reason = r.Name + " is not a Service with a cluster IP and the label istio.io/use-waypoint"
 			return true

@@ -25,7 +25,7 @@ func (d *Controller) parseMeshObject(data []byte, namespace string) (_ policy.Ob
 	ref := policy.Ref{Group: head.GroupVersionKind().Group, Kind: head.Kind, Namespace: namespace, Name: head.Name}
 	cluster := d.hookCluster().name
 	for _, k := range meshKinds {
-		if k.Kind != ref.Kind || k.Group != ref.Group || k == registry.Sidecars && !d.env.MeshFiles.Sidecars {
+		if k.Kind != ref.Kind || k.Group != ref.Group || (k == registry.Sidecars && !d.env.MeshFiles.Sidecars) {
 			continue
 		}
 		o := registry.Decode(cluster, k, data, namespace)

@@ -33,7 +33,7 @@ func DescribeBlanks(data []byte, config any, defaults map[string]string) (all []
 		path := yamldoc.FieldPath(blank.Path)
 		applies := "its default"
 		v := valueAt(reflect.ValueOf(config), blank.Path)
-		if v.Kind() == reflect.Bool || v.IsValid() && v.Kind() != reflect.Struct && !v.IsZero() {
+		if v.Kind() == reflect.Bool || (v.IsValid() && v.Kind() != reflect.Struct && !v.IsZero()) {
 			applies = fmt.Sprint(reflect.Indirect(v))
 		}
 		for end, value := range defaults {

@@ -48,7 +48,7 @@ func TestLossyWriterAccountsForEveryLine(t *testing.T) {
 		missing := 0
 		for line := range bytes.Lines(out.Bytes()) {
 			var r struct{ N, Dropped int }
-			if err := json.Unmarshal(line, &r); err != nil || r.Dropped == 0 && r.N != next {
+			if err := json.Unmarshal(line, &r); err != nil || (r.Dropped == 0 && r.N != next) {
 				t.Fatalf("line %d is %.60q: %v", next, line, err)
 			}
 			next += max(1, r.Dropped)

@@ -156,7 +156,7 @@ func TestReasonsOnLoopbackOnly(t *testing.T) {
 	for host, told := range map[string]bool{"127.0.0.1": true, "::1": true, "0.0.0.0": false, "::": false, "192.0.2.1": false} {
 		w := httptest.NewRecorder()
 		h.handler(&net.TCPAddr{IP: net.ParseIP(host), Port: 1}).ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/readyz", nil))
-		if got := strings.Contains(w.Body.String(), "token"); got != told || w.Code != 503 || !told && w.Body.String() != "not ready; see the log\n" {
+		if got := strings.Contains(w.Body.String(), "token"); got != told || w.Code != 503 || (!told && w.Body.String() != "not ready; see the log\n") {
 			t.Errorf("/readyz on %s: status %d, %q", host, w.Code, w.Body)
 		}
 	}

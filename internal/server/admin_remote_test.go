@@ -213,7 +213,7 @@ func TestD14EveryRPCForEveryRole(t *testing.T) {
 			return r.Event == audit.Denied && r.Actor == c.name &&
 				(c.role < access.Admin || !slices.Contains(invalid, r.Reason))
 		})
-		if len(records) != min(refused, 60) || refused > 0 && records[0].Reason != c.reason {
+		if len(records) != min(refused, 60) || (refused > 0 && records[0].Reason != c.reason) {
 			t.Errorf("%q was refused %d times, with the audit records %+v", c.name, refused, records)
 		}
 		if after := content(); (after == before) != (c.role < access.Admin) { // an admin's empty request rotates a key

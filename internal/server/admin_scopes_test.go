@@ -164,11 +164,11 @@ func shared(entries map[[2]string]any, name, group string) bool {
 		var applies bool
 		switch e := entry.(type) {
 		case *document.Registration:
-			applies = name != "" && e.Machine == name || group != "" && e.Group == group
+			applies = (name != "" && e.Machine == name) || (group != "" && e.Group == group)
 		case *document.JoinToken:
 			applies = e.Name == name
 		case *document.Machine:
-			applies = key[1] == name || name == "" && e.Group == group
+			applies = key[1] == name || (name == "" && e.Group == group)
 		}
 		if applies && !teamEntry(key[1], entry) {
 			return true
@@ -188,7 +188,7 @@ func (w *teamWorld) escapes(before map[[2]string]any) (problems []string) {
 		if reflect.DeepEqual(was, is) {
 			continue
 		}
-		escaped := was != nil && !teamEntry(key[1], was) || is != nil && !teamEntry(key[1], is)
+		escaped := (was != nil && !teamEntry(key[1], was)) || (is != nil && !teamEntry(key[1], is))
 		switch e := is.(type) {
 		case *document.JoinToken:
 			escaped = escaped || shared(before, e.Name, e.Group)
@@ -213,9 +213,9 @@ func (w *teamWorld) blocks(before []document.Revocation) (problems []string) {
 			continue
 		}
 		path := document.IdentityPath(r.SPIFFEID)
-		own := teamPath(path) || teamMachines.has(r.Node) && r.Node != "team-former" && !shared(entries, r.Node, "")
+		own := teamPath(path) || (teamMachines.has(r.Node) && r.Node != "team-former" && !shared(entries, r.Node, ""))
 		for _, leaf := range w.leaves {
-			own = own || r.Serial == fmt.Sprintf("%x", leaf.SerialNumber.Bytes()) && teamPath(leaf.URIs[0].Path)
+			own = own || (r.Serial == fmt.Sprintf("%x", leaf.SerialNumber.Bytes()) && teamPath(leaf.URIs[0].Path))
 		}
 		for _, m := range rows.Machines.Find(w.rows) {
 			if stopped := m.Value.Path == path || m.Name == r.Node; stopped && shared(entries, m.Name, m.Value.Group) {

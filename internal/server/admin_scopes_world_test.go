@@ -66,7 +66,7 @@ var (
 
 func teamPath(path string) bool {
 	name, ok := strings.CutPrefix(path, "/machine/")
-	return teamPaths.has(path) || ok && teamMachines.has(name)
+	return teamPaths.has(path) || (ok && teamMachines.has(name))
 }
 
 // teamEntry reports whether an entry is within the scope "team".
@@ -80,7 +80,7 @@ func teamEntry(name string, entry any) bool {
 		return teamMachines.has(name) && e.Subject == ""
 	}
 	r := entry.(*document.Registration)
-	target := r.Group != "" && teamGroups.has(r.Group) || teamMachines.has(r.Machine)
+	target := (r.Group != "" && teamGroups.has(r.Group)) || teamMachines.has(r.Machine)
 	names := !slices.ContainsFunc(r.DNSNames, func(n string) bool { return !teamDNSNames.has(n) })
 	return target && names && teamPath(r.Path) && teamCommonNames.has(r.CommonName)
 }

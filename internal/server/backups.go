@@ -48,7 +48,7 @@ func (s *Settings) RecordBackup(export []byte) {
 func (s *Settings) LastBackup(recoveryKey string) time.Time {
 	pin, _ := infile.Read(s.backupRecord(), 1<<10)
 	info, err := os.Stat(s.backupRecord())
-	if err != nil || recoveryKey != "" && string(pin) != recoveryKey {
+	if err != nil || (recoveryKey != "" && string(pin) != recoveryKey) {
 		return time.Time{}
 	}
 	return info.ModTime()

@@ -59,7 +59,7 @@ func TestD6ServerTellsAnybodyOfItsRoots(t *testing.T) {
 		t.Errorf("status says %x, %q of the bundle key", d.GetBundleKey(), d.GetBundleKeyError())
 	}
 	for _, c := range status.GetCertificates() {
-		if tainted := c.GetTainted() != nil; tainted != (c.GetKind() == "root") || tainted && !c.GetTainted().AsTime().Equal(at) {
+		if tainted := c.GetTainted() != nil; tainted != (c.GetKind() == "root") || (tainted && !c.GetTainted().AsTime().Equal(at)) {
 			t.Errorf("%s: tainted %v", c.GetKind(), c.GetTainted())
 		}
 	}

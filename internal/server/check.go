@@ -145,7 +145,7 @@ func (s *Settings) checkAddresses(c *process.Check, running *core) {
 		if j := slices.IndexFunc(all[:i], a.overlaps); j >= 0 {
 			c.Refuse(fmt.Errorf("%s and %s both use port %s; give each its own", all[j].key, a.key, a.port))
 		}
-		mayHavePort := func(b address) bool { return b.port == a.port || b.port == "0" && b.key == a.key }
+		mayHavePort := func(b address) bool { return b.port == a.port || (b.port == "0" && b.key == a.key) }
 		mayBeOwn := running == nil || slices.ContainsFunc(own, mayHavePort)
 		if !slices.Contains(own, a) {
 			c.Host(a.key, func() error { return process.CanListen(net.JoinHostPort(a.host, a.port), mayBeOwn) })

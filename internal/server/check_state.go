@@ -131,7 +131,7 @@ func (k *stateCheck) checkLog() error {
 		own := k.doc.Own(k.State.Replica, "")
 		isNew := errors.Is(err, fs.ErrNotExist) && (own == nil || own.DeclaredDead != nil)
 		recovered := k.doc.Of(k.domain).Recovered
-		if isNew || recovered != nil && slices.Contains(recovered.Logs, key) { // the start creates a log
+		if isNew || (recovered != nil && slices.Contains(recovered.Logs, key)) { // the start creates a log
 			return process.CanMakeDir(k.IssuanceLog)
 		}
 		if err == nil {
@@ -151,7 +151,7 @@ func (k *stateCheck) checkReplica(ctx context.Context) error {
 	c := replica.Config{Name: k.State.Replica, Domain: k.domain, Sealer: k.sealer, Issuance: k.log}
 	_, missing := os.Stat(k.stateStore.Mark())
 	// A running server's own mark follows its document, and a start removes one from before a recovery.
-	if missing != nil || k.running == nil && !k.MarkPredatesRecovery(k.doc.Of(k.domain).Recovered, k.sealer) {
+	if missing != nil || (k.running == nil && !k.MarkPredatesRecovery(k.doc.Of(k.domain).Recovered, k.sealer)) {
 		c.Mark = k.stateStore.Mark()
 	}
 	err := c.Check(k.doc, k.data)

@@ -271,7 +271,7 @@ func TestWrongClockOfAnAgent(t *testing.T) {
 		before := m.requests()
 		m.pods[0].Clock.Set(jump)
 		time.Sleep(10 * time.Minute)
-		if n := m.requests() - before; n > 25 || n == 0 && jump != 5*time.Minute {
+		if n := m.requests() - before; n > 25 || (n == 0 && jump != 5*time.Minute) {
 			t.Errorf("the agent requested %d SVIDs in ten minutes", n)
 		}
 		m.pods[0].Clock.Set(0)

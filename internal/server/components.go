@@ -142,7 +142,7 @@ func (s *Server) openRotation(
 		Metrics: s.registry, ReissueTime: d.ReissueTime, CheckFormat: s.board.CheckFormat,
 		KeyType: c.keys.Type(), Verifiers: d.Consumers().Verifiers, DerivesNames: s.derivesNames,
 		UndoFor: c.rotation.UndoFor, TokenTTL: c.jwt.LongestTTL(), Names: names,
-		Webhooks: c.Mesh != nil && c.Mesh.Injection != nil || c.Policy != nil && c.Policy.Webhook != nil,
+		Webhooks: (c.Mesh != nil && c.Mesh.Injection != nil) || (c.Policy != nil && c.Policy.Webhook != nil),
 		Siblings: d.Siblings().Set(), LoadingCRLs: d.Istio().Loading,
 		FollowRoots: c.Parent != nil && c.Parent.FollowRoots,
 		Parent:      s.parent.ForRotations(), Replacement: c.replacement,

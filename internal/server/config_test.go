@@ -247,7 +247,7 @@ func TestD12SharedStoresNeedSharedKeys(t *testing.T) {
 	for store, state := range stores {
 		for kind, keys := range kinds {
 			_, err := parseConfig([]byte(strings.Replace(minimal, "sqlite: state/state.db", state, 1)+keys), "/etc/server.yaml")
-			if refused := store != "sqlite" && kind == "dir"; refused != (err != nil) || refused && !strings.Contains(err.Error(), "keys.dir and state."+store) {
+			if refused := store != "sqlite" && kind == "dir"; refused != (err != nil) || (refused && !strings.Contains(err.Error(), "keys.dir and state."+store)) {
 				t.Errorf("state %s, keys %s: %v", store, kind, err)
 			}
 		}

@@ -21,7 +21,7 @@ func TestParse(t *testing.T) {
 		{ConnectionsConfig{DrainDelay: "-1s"}, ConnectionTimes{}, "connections.drainDelay: -1s is negative"},
 	} {
 		got, err := ParseConnections(tc.in)
-		if (err == nil) != (tc.error == "") || err != nil && !strings.Contains(err.Error(), tc.error) || err == nil && got != tc.want {
+		if (err == nil) != (tc.error == "") || (err != nil && !strings.Contains(err.Error(), tc.error)) || (err == nil && got != tc.want) {
 			t.Errorf("%+v: got %+v and %v, want %+v and %q", tc.in, got, err, tc.want, tc.error)
 		}
 	}

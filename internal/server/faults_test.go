@@ -146,7 +146,7 @@ func TestInitOnAFullDisk(t *testing.T) {
 		t.Fatal("init says that it is done on a full disk")
 	}
 	t.Log(err)
-	if !strings.Contains(err.Error(), dir) || !strings.Contains(err.Error(), "space") && !strings.Contains(err.Error(), "full") {
+	if !strings.Contains(err.Error(), dir) || (!strings.Contains(err.Error(), "space") && !strings.Contains(err.Error(), "full")) {
 		t.Errorf("the error does not say which file and why: %v", err)
 	}
 	remove()

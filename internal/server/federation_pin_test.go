@@ -75,7 +75,8 @@ func (c *federatedCA) take(b *spiffebundle.Bundle) {
 func (c *federatedCA) fetch(domain, want string) {
 	c.t.Helper()
 	resp := must(c.RefreshTrust(c.t.Context(), &chanceryv1.RefreshTrustRequest{TrustDomain: domain}))
-	if got := resp.GetDomains()[0].GetRelationship().GetError(); !strings.Contains(got, want) || want == "" && got != "" {
+	if got := resp.GetDomains()[0].GetRelationship().GetError(); !strings.Contains(got, want) ||
+		(want == "" && got != "") {
 		c.t.Fatalf("fetching %s: %q; want %q", domain, got, want)
 	}
 }
@@ -206,7 +207,7 @@ func TestARotationNamesThePeersThatNeedAnImport(t *testing.T) {
 	east.take(west.bundleOf("west.example"))
 	want := func(notes []string, text string) {
 		t.Helper()
-		if all := strings.Join(notes, "\n"); !strings.Contains(all, text) || text == "" && strings.Contains(all, "import") {
+		if all := strings.Join(notes, "\n"); !strings.Contains(all, text) || (text == "" && strings.Contains(all, "import")) {
 			t.Errorf("want %q in:\n%s", text, all)
 		}
 	}

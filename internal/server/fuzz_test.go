@@ -31,7 +31,7 @@ func FuzzConfig(f *testing.F) {
 			len(s.dns)+len(s.ips) == 0 {
 			t.Errorf("%q was accepted as %+v", text, s)
 		}
-		if s.stateStore.Shared() == (s.State.SQLite != "") || s.stateStore.Shared() && s.keys.Local() {
+		if s.stateStore.Shared() == (s.State.SQLite != "") || (s.stateStore.Shared() && s.keys.Local()) {
 			t.Errorf("%q was accepted as %+v", text, s.State)
 		}
 		for _, path := range []string{s.State.SealingKey, s.State.Dir, s.AuditLog} {
@@ -41,7 +41,7 @@ func FuzzConfig(f *testing.F) {
 		}
 		names := map[string]bool{}
 		for i, c := range s.Clusters {
-			if names[c.Name] || c.Kubeconfig != "" && c.InCluster { // kube.New checks the rest
+			if names[c.Name] || (c.Kubeconfig != "" && c.InCluster) { // kube.New checks the rest
 				t.Errorf("%q: cluster %d was accepted as %+v", text, i, c)
 			}
 			names[c.Name] = true

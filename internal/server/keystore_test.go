@@ -100,7 +100,7 @@ func TestFailingKeyAndReadiness(t *testing.T) {
 			runtime.Gosched()
 		}
 		err := srv.ready()
-		if isIssuer := failed.Name == srv.authority.KeyName(); (err != nil) != isIssuer || isIssuer && !strings.Contains(err.Error(), "the token is gone") {
+		if isIssuer := failed.Name == srv.authority.KeyName(); (err != nil) != isIssuer || (isIssuer && !strings.Contains(err.Error(), "the token is gone")) {
 			t.Errorf("with the key of %s failing: %v", failed.Name, err)
 		}
 		cancel()
@@ -140,7 +140,7 @@ func TestKeysConfig(t *testing.T) {
 		"keys: {kms: 'awskms:region=eu-central-1', secrets: {namespace: ns, inCluster: true}}": "keys: more than one of",
 	} {
 		s, err := parseConfig([]byte(minimal+in+"\n"), "/etc/chancery/server.yaml")
-		if want == "" && err != nil || want != "" && (err == nil || !strings.Contains(err.Error(), want)) {
+		if (want == "" && err != nil) || (want != "" && (err == nil || !strings.Contains(err.Error(), want))) {
 			t.Errorf("%s: got %v, want %q", in, err, want)
 		}
 		if err == nil && s.Keys.Dir != "" && (s.Keys.Dir != "/etc/chancery/k" || s.Keys.PassphraseFile != "/etc/chancery/p") {

@@ -32,7 +32,7 @@ func TestD15ServerNames(t *testing.T) {
 		if err == nil {
 			got = fmt.Sprint(s.dns, s.ips)
 		}
-		if err == nil && got != c.want || err != nil && !strings.Contains(got, c.want) {
+		if (err == nil && got != c.want) || (err != nil && !strings.Contains(got, c.want)) {
 			t.Errorf("listen %s, names %s: got %s, want %s", c.listen, c.names, got, c.want)
 		}
 	}

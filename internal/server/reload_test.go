@@ -96,9 +96,9 @@ func TestReloadAppliesAllOrNothing(t *testing.T) {
 	t.Parallel()
 	c := startFederated(t, t.TempDir(), "cluster.local", "")
 	for more, want := range map[string]string{
-		"admin: []":                               `config.invalid .*admin.*`,
-		"brokers: [no]":                           `config.invalid .*brokers\[0\].*`,
-		"adminListen: 192.0.2.1:8445":             `config.invalid .*cannot listen on 192.0.2.1.*`,
+		"admin: []":                   `config.invalid .*admin.*`,
+		"brokers: [no]":               `config.invalid .*brokers\[0\].*`,
+		"adminListen: 192.0.2.1:8445": `config.invalid .*cannot listen on 192.0.2.1.*`,
 		"profile: {defaultTTL: 30h, maxTTL: 48h}": `.*reload: admins, profile.defaultTTL; .*need a restart.*\|.*restart: profile.maxTTL\|`,
 	} {
 		text := "admins: [" + alice + "]\n" + more + "\n"
@@ -168,7 +168,7 @@ func TestAnAdminWhoStaysAtOneReplicaIsAFinding(t *testing.T) {
 			m.Replicas[i].WriteConfig()
 			m.Check(m.on(i, m.servers[i].Reload))
 			time.Sleep(15 * time.Second)
-			if got := strings.Join(m.findings(0, "config."), ""); !strings.HasSuffix(got, want) || want == "" && got != "" {
+			if got := strings.Join(m.findings(0, "config."), ""); !strings.HasSuffix(got, want) || (want == "" && got != "") {
 				t.Errorf("after %d reloads: %q", i+1, got)
 			}
 		}

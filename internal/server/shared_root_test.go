@@ -188,7 +188,7 @@ func (s *sharedRoot) earlierBundle(later uint64) *chanceryv1.SignedBundle {
 		s.t.Fatal(err)
 	}
 	b.ServersEndorsed = false
-	b.Generation = b.Generation + later
+	b.Generation += later
 	signed := must(s.distributor.BundleSigner()).Sign(must(proto.Marshal(&b)))
 	return &chanceryv1.SignedBundle{Bundle: signed.Bundle, Signature: signed.Signature, Key: signed.Key}
 }

@@ -48,7 +48,7 @@ func normalize(value any) any {
 		for key := range v {
 			v[key] = normalize(v[key])
 			group, _ := v[key].(map[string]any)
-			unset := v[key] == nil || len(group) == 0 && slices.Contains(optionalGroups, key)
+			unset := v[key] == nil || (len(group) == 0 && slices.Contains(optionalGroups, key))
 			if unset || slices.Contains(perHost, key) || strings.HasSuffix(key, "File") {
 				delete(v, key)
 			}

@@ -71,14 +71,14 @@ func (m *testCA) waits(phase document.Phase, parts ...string) func() error {
 }
 
 func hasAll(text string, parts []string) bool {
-	return len(parts) == 0 || strings.Contains(text, parts[0]) && hasAll(text, parts[1:])
+	return len(parts) == 0 || (strings.Contains(text, parts[0]) && hasAll(text, parts[1:]))
 }
 
 // finds returns a condition: the first replica's findings about siblings have all parts, or without parts are none.
 func (m *testCA) finds(parts ...string) func() error {
 	return func() error {
 		got := strings.Join(m.findings(0, "sibling."), "\n")
-		if !hasAll(got, parts) || len(parts) == 0 && got != "" {
+		if !hasAll(got, parts) || (len(parts) == 0 && got != "") {
 			return fmt.Errorf("the findings are %q; want %q", got, parts)
 		}
 		return nil

@@ -89,7 +89,7 @@ func (s *Settings) replacesCompromised() bool {
 // serves reports whether a key's reference is of a store's kind.
 func serves(c sources.KeysConfig, ref string) bool {
 	scheme, _, _ := strings.Cut(ref, ":")
-	return scheme == "secret" && c.Secrets != nil || strings.HasPrefix(c.PKCS11+c.KMS, scheme+":")
+	return (scheme == "secret" && c.Secrets != nil) || strings.HasPrefix(c.PKCS11+c.KMS, scheme+":")
 }
 
 // mayHold reports whether the directory has an issuer's key, or is out of sight.

@@ -99,7 +99,7 @@ func TestSourcesThatWouldStopTheServers(t *testing.T) {
 			if err == nil {
 				err = sources.CheckKeys(doc, td, time.Now())
 			}
-			if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
+			if (err == nil) != (c.want == "") || (err != nil && !strings.Contains(err.Error(), c.want)) {
 				t.Errorf("%s with key %q: got %v, want %q", c.config, c.keyRef, err, c.want)
 			}
 		}

@@ -31,7 +31,7 @@ func TestEverySourceToEverySource(t *testing.T) {
 			for k, reason := range []string{"planned", "compromise", "migration", "rollback"} {
 				name := from + "/" + to + "/" + reason
 				t.Run(name, func(t *testing.T) {
-					if n := slices.Index(quickPairs, name); n < 0 || n > 0 && testing.Short() {
+					if n := slices.Index(quickPairs, name); n < 0 || (n > 0 && testing.Short()) {
 						onlyInFullSuite(t)
 					}
 					t.Parallel()
@@ -121,7 +121,7 @@ func (p *sourcePair) start() {
 	with := staged.Generate
 	switch {
 	case p.to.Kind == "offline" || p.to.Kind == "parent-without-root" ||
-		(sameDirectory || p.to.Above != nil) && p.reason == "migration":
+		((sameDirectory || p.to.Above != nil) && p.reason == "migration"):
 		with = p.to.RootFile()
 	case p.to.Root != nil:
 		with = pki.Fingerprint(p.to.Root.Cert)
@@ -191,7 +191,7 @@ func (p *sourcePair) finish() {
 		outcome = stages.OutcomeRolledBack
 	}
 	if past.Outcome != outcome || (past.ToRoot == p.oldRoot) != (p.reason == "rollback") ||
-		stays.Root != nil && past.ToRoot != pki.ID(stays.Root.Cert) {
+		(stays.Root != nil && past.ToRoot != pki.ID(stays.Root.Cert)) {
 		t.Fatalf("the rotation finished as %+v", past)
 	}
 	p.Within(time.Minute, p.trustsOnly(past.ToRoot))

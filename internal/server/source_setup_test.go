@@ -118,7 +118,7 @@ func (m *testCA) reportsOnly(parts ...string) func() error {
 	return func() error {
 		for i := range m.servers {
 			got := m.sourceFindings(i)
-			if len(got) != min(len(parts), 1) || len(got) > 0 && someLine(got, parts...) != nil {
+			if len(got) != min(len(parts), 1) || (len(got) > 0 && someLine(got, parts...) != nil) {
 				return fmt.Errorf("replica %d reports %q; want %q", i, got, parts)
 			}
 		}

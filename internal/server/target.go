@@ -45,7 +45,7 @@ func (t Target) eitherWay(ctx context.Context, timeout time.Duration,
 	// The socket is probed first, because a shared store has no lock that would reveal a running server.
 	socket := t.Settings.AdminSocket()
 	err := adminclient.Probe(ctx, socket)
-	if errors.Is(err, adminclient.ErrDown) || err != nil && !t.Settings.stateStore.Shared() {
+	if errors.Is(err, adminclient.ErrDown) || (err != nil && !t.Settings.stateStore.Shared()) {
 		if err := direct(); !errors.Is(err, store.ErrLocked) {
 			return err
 		}

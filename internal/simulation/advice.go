@@ -17,7 +17,7 @@ var printedCommand = regexp.MustCompile("(At the parent, run|Run) `chancery ([^`
 func (s *sim) advised(c *site) (at *site, command []string) {
 	for _, f := range s.status(c).Findings {
 		found := printedCommand.FindStringSubmatch(f.Remedy)
-		if found == nil || f.ID != "recovery.unfinished" && f.ID != "authority.tainted" {
+		if found == nil || (f.ID != "recovery.unfinished" && f.ID != "authority.tainted") {
 			continue
 		}
 		if found[1] != "Run" {

@@ -188,7 +188,7 @@ func (s *sim) restore(c *site, b backup, storeLost bool) bool {
 		}
 	}
 	s.told("lost authority", losses, s.layout.TTL,
-		func() bool { return s.anyDisturbance() || s.layout.Sibling && !s.siblingsAgree })
+		func() bool { return s.anyDisturbance() || (s.layout.Sibling && !s.siblingsAgree) })
 	for _, w := range s.workloads { // until the servers say what the state has
 		if w.site == c && w.isMachine() {
 			w.registration = ""

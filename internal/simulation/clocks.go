@@ -27,7 +27,7 @@ func (s *sim) mistimed(h *world.Host) bool { return s.inWindow("set-clock " + h.
 // mistimedCA reports that of a site's servers, and of those of its parent, which sign its issuer and relay its CRLs.
 func (s *sim) mistimedCA(c *site) bool {
 	own := slices.ContainsFunc(c.Replicas, func(r *world.Replica) bool { return s.mistimed(r.Host) })
-	return own || c.parent != nil && s.mistimedCA(c.parent)
+	return own || (c.parent != nil && s.mistimedCA(c.parent))
 }
 
 // causedByClock reports whether a wrong clock of the prover, the verifier or one of their CAs explains a violation.

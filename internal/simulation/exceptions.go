@@ -55,7 +55,8 @@ var Exceptions = []Exception{{
 }, {
 	Name: "tainted JWT key", Page: "docs/reference/jwt.md", Says: "until they next fetch the keys", Told: `.`,
 	covers: func(s *sim, v violation) bool {
-		aboutKey := v.token && v.check == accepted || v.withdrawal != nil && v.withdrawal.what == "key" && v.reason == still
+		aboutKey := (v.token && v.check == accepted) ||
+			(v.withdrawal != nil && v.withdrawal.what == "key" && v.reason == still)
 		return aboutKey && v.verifier.site.Name == "peer"
 	},
 }, {
@@ -73,7 +74,7 @@ var Exceptions = []Exception{{
 		if !v.lacksTrust() {
 			return false
 		}
-		return lags(v.verifier) || lags(v.prover) || s.layout.Sibling && v.verifier.site != v.prover.site
+		return lags(v.verifier) || lags(v.prover) || (s.layout.Sibling && v.verifier.site != v.prover.site)
 	},
 }, {
 	Name: "override", Page: "docs/reference/rotation-details.md",
@@ -105,7 +106,7 @@ var Exceptions = []Exception{{
 	Says: "Calls between it and the others fail until it has caught up", Told: `.`,
 	covers: func(s *sim, v violation) bool {
 		left := func(w *workload) bool { return w != nil && w.site.parent != nil && s.disturbed(w.site) }
-		return left(v.verifier) || v.check == accepted && left(v.prover)
+		return left(v.verifier) || (v.check == accepted && left(v.prover))
 	},
 }, {
 	Name: "cluster without the tainted root", Page: "docs/reference/downstream.md", Says: "never gets the tainted root",
@@ -126,7 +127,7 @@ var Exceptions = []Exception{{
 			return false
 		}
 		age := time.Since(v.prover.site.added)
-		return age < restartLag || age < s.layout.TTL+recoveryLag && (s.cutOff(v.verifier) || s.cutOff(v.prover))
+		return age < restartLag || (age < s.layout.TTL+recoveryLag && (s.cutOff(v.verifier) || s.cutOff(v.prover)))
 	},
 }, {
 	Name: "tainted root", Page: "docs/reference/rotation.md", Says: "workloads trust whatever the thief signs",

@@ -85,7 +85,7 @@ func (s *sim) isImpaired(key any) bool {
 
 // disturbed reports whether a site or its parent has a fault, or is still recovering from one.
 func (s *sim) disturbed(c *site) bool {
-	return s.isImpaired(c) || c.forgotten || c.unknown || c.gone || c.parent != nil && s.isImpaired(c.parent)
+	return s.isImpaired(c) || c.forgotten || c.unknown || c.gone || (c.parent != nil && s.isImpaired(c.parent))
 }
 
 // cutOff reports whether a workload's agent may be unable to reach a working server.

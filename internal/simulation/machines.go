@@ -128,7 +128,7 @@ func (s *sim) register(w *workload) bool {
 	if w.program != nil {
 		r = s.change(w.site, s.isRegistered(w, true), append(args, "--probe", world.ProgramPort)...)
 	}
-	if w.program == nil || !r.stored() && s.lowered { // an earlier format has no place for probes
+	if w.program == nil || (!r.stored() && s.lowered) { // an earlier format has no place for probes
 		r = s.change(w.site, s.isRegistered(w, true), args...)
 	}
 	// A refusal may mean that an earlier deletion has failed, unless it comes from an outdated state.

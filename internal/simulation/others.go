@@ -58,7 +58,7 @@ func (s *sim) reviewClusters(parent *site) {
 		}
 		missing, known := s.listed(parent, false, `"`+c.Name+`"`, "downstream", "list")()
 		forgotten, _ := s.clusterIs(c, true)()
-		c.unknown = c.unknown || known && missing
+		c.unknown = c.unknown || (known && missing)
 		if c.unknown || forgotten {
 			s.noteForgotten(c, reply{out: "the list shows it"})
 		}

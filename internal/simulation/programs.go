@@ -32,7 +32,7 @@ var endProtection = []string{
 // changeProgram takes a machine, and what its program does with its roots from now on: reload, keep or lose them.
 func (s *sim) changeProgram(args []string) bool {
 	w := s.machineOf(args[0])
-	if w == nil || w.program == nil || w.X509() == nil && args[1] == "keep" {
+	if w == nil || w.program == nil || (w.X509() == nil && args[1] == "keep") {
 		return false
 	}
 	p := w.program

@@ -130,7 +130,7 @@ func (s *sim) startCompromise(c *site, command []string) (*rotation, reply) {
 func (s *sim) toldOfSkipping(exception string, c *site, r reply) {
 	s.siblingsAgree = false
 	s.told(exception, r, 2*refreshHint, func() bool {
-		return c.rotation.Rotation != nil || s.anyDisturbance() || s.layout.Sibling && !s.siblingsAgree
+		return c.rotation.Rotation != nil || s.anyDisturbance() || (s.layout.Sibling && !s.siblingsAgree)
 	})
 }
 
@@ -276,7 +276,7 @@ func (s *sim) chores([]string) bool {
 		}
 		s.followSibling(c)
 		r := c.rotation.Rotation
-		if r == nil || r.Phase != "distribute" && r.Phase != "prepare" {
+		if r == nil || (r.Phase != "distribute" && r.Phase != "prepare") {
 			continue
 		}
 		lacksIssuer := slices.ContainsFunc(r.closed(), func(g gate) bool { return g.Name == "successor" })
@@ -325,7 +325,7 @@ func (s *sim) followSibling(c *site) {
 	own := c.sources[ours.wanted]
 	stolen := s.isWithdrawn(ours.active) && (c.rotation.Rotation == nil || c.rotation.Rotation.Reason != "compromised")
 	newer := own == nil || slices.Index(s.external, root) > slices.Index(s.external, own.Root)
-	if busy := c.rotation.Rotation != nil; !newer || busy && !stolen {
+	if busy := c.rotation.Rotation != nil; !newer || (busy && !stolen) {
 		return
 	}
 	source := c.sources[theirs.wanted]

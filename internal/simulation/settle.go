@@ -137,7 +137,7 @@ func (s *sim) followRemedies() (left []string) {
 				}
 			}
 			for _, x := range s.family() {
-				named := strings.Contains(f.Subject, x.Name) || x == c && f.Subject == "this cluster"
+				named := strings.Contains(f.Subject, x.Name) || (x == c && f.Subject == "this cluster")
 				if f.ID == "fleet.unapplied" && named && strings.Contains(f.Remedy, "chancery state upgrade") {
 					addOnce(&steps, "format "+x.Name+" newest")
 				}

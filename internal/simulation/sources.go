@@ -47,7 +47,7 @@ func (s *sim) newSource(c *site, kind, domain string) (source *world.Source) {
 // prepareRoot adds a source to a site's config, and returns the value of --new-root. byFiles is set if new plugged-in
 // files have replaced the old ones, which starts a rotation. While a rotation runs, the config stays as it is.
 func (s *sim) prepareRoot(c *site, kind, domain string) (newRoot string, byFiles bool) {
-	if c.rotation.Rotation != nil && !s.layout.Sibling || c.parent != nil {
+	if (c.rotation.Rotation != nil && !s.layout.Sibling) || c.parent != nil {
 		return "generate", false
 	}
 	s.fixSources(c)

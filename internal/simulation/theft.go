@@ -87,7 +87,7 @@ func (s *sim) clientHosts(c *site, name string) (hosts []*world.Host) {
 	case of == nil:
 	case of == c && h != nil && c.replicaOn(h) == nil:
 		hosts = append(hosts, h)
-	case of.parent == c || of.Name == "peer" && c.Name == "main":
+	case of.parent == c || (of.Name == "peer" && c.Name == "main"):
 		for _, r := range of.Replicas {
 			hosts = append(hosts, r.Host)
 		}

@@ -54,7 +54,7 @@ func (s *sim) sharesKeys(verifier, prover *workload) (shares, known bool) {
 	switch {
 	case from == to, from == main && to.Name == "peer":
 		return true, true
-	case !from.follows(main) || !to.follows(main) && to.Name != "peer": // a sibling
+	case !from.follows(main) || (!to.follows(main) && to.Name != "peer"): // a sibling
 		return false, false
 	}
 	lag := deliveryLag

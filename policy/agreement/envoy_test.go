@@ -452,7 +452,7 @@ func (w *world) ask(clients map[string]*client, q policytest.Query) (policy.Outc
 func refused(err error) (policy.Outcome, error) {
 	var timeout net.Error
 	var op *net.OpError
-	if errors.As(err, &timeout) && timeout.Timeout() || errors.As(err, &op) && op.Op == "dial" {
+	if (errors.As(err, &timeout) && timeout.Timeout()) || (errors.As(err, &op) && op.Op == "dial") {
 		return "", err
 	}
 	return policy.Denied, nil

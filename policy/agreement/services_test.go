@@ -80,7 +80,7 @@ func TestInvariant9Services(t *testing.T) {
 					plain := q
 					plain.Service = ""
 					if want := decided(effectiveOf(t, own[q.Service]), plain); got != want ||
-						unknown == policy.Allowed && want != policy.Allowed {
+						(unknown == policy.Allowed && want != policy.Allowed) {
 						t.Fatalf("%s, %s: got %s, and %s without the Service; want %s", c.Name, q.Service, got, unknown, want)
 					}
 					if got != unknown {

@@ -37,7 +37,7 @@ func TestStricterAllowsNoMore(t *testing.T) {
 		for _, q := range c.Queries[:min(len(c.Queries), 10)] {
 			got, err := ask(q)
 			switch want := decided(e, q); {
-			case err != nil || got == policy.Allowed && want != policy.Allowed:
+			case err != nil || (got == policy.Allowed && want != policy.Allowed):
 				t.Fatalf("%s: the substitute says %s (%v), Decide %s, for %s", c.Name, got, err, want, q)
 			case got == policy.Allowed:
 				kept++

@@ -61,7 +61,7 @@ func behindZtunnel(c policytest.Case) policytest.Case {
 	c.Set = new(*c.Set)
 	c.Set.Peer = policy.PeerModes{Mode: policy.Permissive}
 	c.Queries = slices.DeleteFunc(slices.Clone(c.Queries), func(q policytest.Query) bool {
-		return q.PlainTLS || q.Request == nil && q.Peer.Remote.IsValid()
+		return q.PlainTLS || (q.Request == nil && q.Peer.Remote.IsValid())
 	})
 	for i := range c.Queries {
 		c.Queries[i].Peer.ServerName = ""

@@ -294,7 +294,7 @@ func TestWarnings(t *testing.T) {
 		for _, w := range s.Warnings {
 			all = append(all, w.String())
 		}
-		if got := strings.Join(all, "; "); !strings.Contains(got, want) || want == "" && got != "" {
+		if got := strings.Join(all, "; "); !strings.Contains(got, want) || (want == "" && got != "") {
 			t.Errorf("%s: warnings %q; want %q", name, got, want)
 		}
 		if one, ok := a.Status(s.Ref, nil); !ok || !reflect.DeepEqual(one, s) {

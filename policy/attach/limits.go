@@ -256,7 +256,7 @@ func (a *Attacher) fit(n *node, whole *policy.Set) *policy.Set {
 func (l *limits) weighSet(s *policy.Set, guests map[string][]policy.TargetRef) (own int, ofGuests map[string]int) {
 	own = baseWeight(s) + portsWeight(s.Ports, len(s.Mesh.TrustDomains))
 	if len(guests) > 0 {
-		own = own + guestWeight
+		own += guestWeight
 		ofGuests = map[string]int{}
 	}
 	charge := func(namespace string, weight int) {

@@ -225,7 +225,7 @@ func TestOverlappingRoutesCompileToABoundedSize(t *testing.T) {
 	closed := false
 	for _, f := range filters {
 		data := f.GetTypedConfig().GetValue()
-		size = size + len(data)
+		size += len(data)
 		closed = closed || strings.Contains(string(data), "routes_too_large")
 	}
 	if err != nil || size > 1<<20 || !closed {

@@ -66,7 +66,7 @@ func authorizationWeight(a *policy.Authorization, domains int) int {
 		split := false
 		for _, c := range r.From {
 			from += clauseWeight(c, domains)
-			split = split || has(c, policy.FieldPrincipal) && has(c, policy.FieldTrustDomain)
+			split = split || (has(c, policy.FieldPrincipal) && has(c, policy.FieldTrustDomain))
 		}
 		for _, c := range r.To {
 			to += clauseWeight(c, domains)
@@ -169,8 +169,8 @@ func portsWeight(ports []policy.PortPolicy, domains int) (n int) {
 		selectors := 0
 		for j := 0; j < len(p.Routes) && n < heavy; j++ {
 			weight, count := routeWeight(p.Routes[j])
-			n = n + weight
-			selectors = selectors + count
+			n += weight
+			selectors += count
 		}
 		n += selectors * selectors / (4 * expansion) // Envoy's compiler compares each with all earlier ones
 	}
@@ -183,7 +183,7 @@ func grantsWeight(all []*policy.Grant) (n, networks, clients int) {
 		g := all[i]
 		listed := texts(g.IDs...) + texts(g.Accounts...)
 		n = n + 96 + refWeight(g.Ref) + texts(g.Names...) + listed
-		clients = clients + listed
+		clients += listed
 		for _, s := range g.Networks {
 			n += 12 + (1+len(s.Except))*networkWeight(s.Net.Addr().Is4())
 			networks += 1 + len(s.Except)
@@ -196,8 +196,8 @@ func grantsWeight(all []*policy.Grant) (n, networks, clients int) {
 func routeWeight(r *policy.Route) (n, selectors int) {
 	matches := 0
 	for _, rule := range r.Rules {
-		n = n + 128
-		selectors = selectors + 2*max(len(rule.Matches), 1)
+		n += 128
+		selectors += 2 * max(len(rule.Matches), 1)
 		for _, m := range rule.Matches {
 			matches += 160 + patternWeight(m.Path)
 			for _, list := range [][]policy.NamedValue{m.Headers, m.Query} {
@@ -223,7 +223,7 @@ func patternWeight(v policy.Value) int {
 		return n
 	}
 	for i := range len(v.Text) {
-		if v.Text[i] == '{' || i > 0 && v.Text[i-1] == '\\' && v.Text[i]|0x20 == 'p' {
+		if v.Text[i] == '{' || (i > 0 && v.Text[i-1] == '\\' && v.Text[i]|0x20 == 'p') {
 			return 10*n + 16<<10
 		}
 	}

@@ -156,7 +156,7 @@ func (a *Attacher) publish(n *node, s *policy.Set) {
 // sameSet compares objects by pointer, because each version of an object is a separate immutable value. Denials
 // that stand in for objects may be made anew.
 func sameSet(x, y *policy.Set) bool {
-	same := func(p, q *policy.Authorization) bool { return p == q || p.Broken != "" && reflect.DeepEqual(p, q) }
+	same := func(p, q *policy.Authorization) bool { return p == q || (p.Broken != "" && reflect.DeepEqual(p, q)) }
 	return slices.EqualFunc(x.Authorizations, y.Authorizations, same) && slices.Equal(x.Requests, y.Requests) &&
 		reflect.DeepEqual(x.Peer, y.Peer) &&
 		reflect.DeepEqual(x.Mesh, y.Mesh) && reflect.DeepEqual(x.Ports, y.Ports)

@@ -130,8 +130,8 @@ func (r *Result) add(w *workloads.Workload, service string, one *Result, limit i
 		c.Service = service
 		r.Changes = append(r.Changes, c)
 	}
-	r.Tried = r.Tried + one.Tried
-	r.Pairs = r.Pairs + one.Pairs
+	r.Tried += one.Tried
+	r.Pairs += one.Pairs
 	r.Omitted += one.Omitted + len(one.Changes) - len(listed)
 	for outcome, n := range one.Changed {
 		r.count(outcome, n)

@@ -209,7 +209,7 @@ func (o *overlaps) compatible(a axis, stems []stem) [][]stem {
 		for n := 1; n < len(s.text); n++ {
 			add(s.text[:n], func(x stem) bool { return !x.closed && x.text == s.text[:n] })
 		}
-		add(s.text, func(x stem) bool { return x.text == s.text || !s.closed && strings.HasPrefix(x.text, s.text) })
+		add(s.text, func(x stem) bool { return x.text == s.text || (!s.closed && strings.HasPrefix(x.text, s.text)) })
 	}
 	return out
 }

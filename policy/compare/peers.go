@@ -205,7 +205,7 @@ func (p *peers) selectBy(f policy.Field, v policy.Value) *selection {
 	var found []span
 	first := sort.Search(len(entries), func(i int) bool { return entries[i].key >= key })
 	for _, e := range entries[first:] {
-		if !strings.HasPrefix(e.key, key) || v.Type == policy.Exact && e.key != key {
+		if !strings.HasPrefix(e.key, key) || (v.Type == policy.Exact && e.key != key) {
 			break
 		}
 		found = append(found, span{e.peer, e.peer + 1})

@@ -161,7 +161,7 @@ func TestBadProviders(t *testing.T) {
 			t.Errorf("%s: on TCP %v", name, tcp)
 		}
 		said := len(config.Problems) == 1 && strings.Contains(config.Problems[0].String(), c.problem) && strings.HasPrefix(config.Problems[0].Field, "AuthorizationPolicy foo/c: spec")
-		if (c.problem != "") != said || c.problem == "" && len(config.Problems) > 0 {
+		if (c.problem != "") != said || (c.problem == "" && len(config.Problems) > 0) {
 			t.Errorf("%s: problems %v", name, config.Problems)
 		}
 		if want := c.http && c.provider.Type != "agent"; (len(config.Clusters) == 1) != want {

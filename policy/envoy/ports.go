@@ -57,7 +57,7 @@ func (s *stack) addPort(e *policy.Effective, p *policy.PortPolicy, port uint16, 
 		for j, y := range selectors[:i] {
 			if (y.Route != x.Route || y.Unsupported != x.Unsupported) && overlap(&x, &y) {
 				earlier = append(earlier, all[j])
-				s.repeated = s.repeated + sizes[j]
+				s.repeated += sizes[j]
 			}
 		}
 		if s.repeated > maxRepeated {

@@ -96,7 +96,7 @@ func TestLongNames(t *testing.T) {
 			golden = "spiffe://.+/ns/" + q + "/(.+/|)sa/" + regexp.QuoteMeta(other) + "(/.+)?"
 		}
 		p, err := rbacIdentity(field, v)
-		if wild := field == policy.FieldNamespace && v.Type != policy.Exact || field == policy.FieldTrustDomain && v.Type == policy.Suffix; wild && len(text) > 70 && err != nil {
+		if wild := (field == policy.FieldNamespace && v.Type != policy.Exact) || (field == policy.FieldTrustDomain && v.Type == policy.Suffix); wild && len(text) > 70 && err != nil {
 			continue // the parser rejects these
 		}
 		if err != nil {

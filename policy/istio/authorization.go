@@ -205,7 +205,7 @@ func limitedByPort(r policy.Rule) bool {
 	ports := func(c policy.Clause) bool {
 		return slices.ContainsFunc(c, func(m policy.Match) bool { return m.Field == policy.FieldPort })
 	}
-	return ports(r.When) || len(r.To) > 0 && !slices.ContainsFunc(r.To, func(c policy.Clause) bool { return !ports(c) })
+	return ports(r.When) || (len(r.To) > 0 && !slices.ContainsFunc(r.To, func(c policy.Clause) bool { return !ports(c) }))
 }
 
 // blind reports whether clauses match everything when HTTP is not visible: there are none, or one has only HTTP fields.

@@ -89,7 +89,7 @@ func TestConformanceInputs(t *testing.T) {
 				t.Errorf("%s: %v, passed over %v, %d objects", file, err, others, len(objects))
 			}
 			for _, o := range objects {
-				if len(o.Errors) > 0 || o.Authorization == nil && o.Peer == nil && o.Request == nil || strings.Contains(o.Ref.String(), " /") {
+				if len(o.Errors) > 0 || (o.Authorization == nil && o.Peer == nil && o.Request == nil) || strings.Contains(o.Ref.String(), " /") {
 					t.Errorf("%s: %s: %v", o.Source, o.Ref, o.Errors)
 				}
 			}

@@ -22,7 +22,7 @@ func holds(t *testing.T, o policy.Object) {
 		t.Fatalf("%d models, errors %v", models, o.Errors)
 	}
 	if a := o.Authorization; a != nil {
-		if !reflect.DeepEqual(a.Target, o.Target) || a.Action != policy.Allow && a.Action != policy.Deny && a.Action != policy.Audit && a.Action != policy.Custom ||
+		if !reflect.DeepEqual(a.Target, o.Target) || (a.Action != policy.Allow && a.Action != policy.Deny && a.Action != policy.Audit && a.Action != policy.Custom) ||
 			(a.Action == policy.Custom) != (a.Provider != "") {
 			t.Fatalf("%+v", a)
 		}
@@ -37,7 +37,7 @@ func holds(t *testing.T, o policy.Object) {
 	}
 	if q := o.Request; q != nil {
 		for _, r := range q.Rules {
-			if r.Issuer == "" && r.JWKSURI == "" || r.JWKS != "" && r.JWKSURI != "" || r.Timeout < 0 {
+			if (r.Issuer == "" && r.JWKSURI == "") || (r.JWKS != "" && r.JWKSURI != "") || r.Timeout < 0 {
 				t.Fatalf("%+v", r)
 			}
 		}

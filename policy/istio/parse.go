@@ -142,7 +142,7 @@ func (o Options) head(n node, out *policy.Object) head {
 	version, _ := n.text("apiVersion")
 	kind, _ := n.text("kind")
 	switch group, v, _ := strings.Cut(version, "/"); {
-	case group != Group || v != "v1" && v != "v1beta1":
+	case group != Group || (v != "v1" && v != "v1beta1"):
 		n.r.fail("apiVersion", "is %q; it should be %s/v1, or %s/v1beta1", clip(version), Group, Group)
 	case !isKind(kind):
 		n.r.fail("kind", "is %q; it should be %s, %s or %s", clip(kind), KindAuthorization, KindPeer, KindRequest)

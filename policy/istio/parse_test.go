@@ -571,7 +571,7 @@ func TestObjects(t *testing.T) {
 		`{"a":"` + strings.Repeat("a", MaxObject) + `"}`: "",
 	} {
 		o := Options{}.ParseJSON([]byte(text), "cluster")
-		if field == "-" != (len(o.Errors) == 0) || field != "-" && o.Errors[0].Field != field {
+		if field == "-" != (len(o.Errors) == 0) || (field != "-" && o.Errors[0].Field != field) {
 			t.Errorf("%.200s: errors %v, want one at %q", text, o.Errors, field)
 		}
 	}

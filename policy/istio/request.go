@@ -131,7 +131,7 @@ func keys(n node, out *policy.JWTRule) {
 			n.r.fail(n.place(f), "has %d bytes; at most %d are allowed", len(s), maxURI)
 		case err == nil && u.User != nil, err != nil && strings.Contains(s, "@"): // not quoted: it may be a password
 			n.r.fail(n.place(f), "must not contain a user name or password")
-		case err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" || !portInRange(u.Port()):
+		case err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Hostname() == "" || !portInRange(u.Port()):
 			n.r.fail(n.place(f), "invalid key set URL %q; it should be like https://issuer.example/jwks.json", clip(s))
 		case u.Scheme == "http":
 			n.r.warn(n.place(f),
@@ -147,7 +147,7 @@ func keys(n node, out *policy.JWTRule) {
 
 func portInRange(s string) bool {
 	p, err := strconv.ParseUint(s, 10, 16)
-	return s == "" || err == nil && p > 0
+	return s == "" || (err == nil && p > 0)
 }
 
 func timeout(n node) time.Duration {

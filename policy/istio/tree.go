@@ -69,7 +69,7 @@ func (n node) has(field string) bool {
 func (n node) empty(field string) bool {
 	v, ok := n.fields[field]
 	l, isList := v.([]any)
-	return !ok || isList && len(l) == 0
+	return !ok || (isList && len(l) == 0)
 }
 
 // known rejects all fields but these. A null field is treated as unset, as by the API server and Istio, with a warning;

@@ -99,7 +99,7 @@ func (v *Verifier) Verify(r *policy.Request, now time.Time) Outcome {
 
 // worse picks which of two rejections to report. An unknown issuer is reported only if there is no other reason.
 func worse(a, b *bad) *bad {
-	if a == nil || b != nil && b.why != otherIssuer {
+	if a == nil || (b != nil && b.why != otherIssuer) {
 		return b
 	}
 	return a

@@ -307,7 +307,7 @@ func TestCustomSeesHeadersAsTheyCame(t *testing.T) {
 		jwt.New(e.Set().Requests).Verify(r, time.Now())
 		q := policy.Query{Capability: policy.HTTP, Request: r}
 		d := e.Decide(q)
-		if d.Outcome != tt.want || (d.Policy == nil) != (tt.by == "") || d.Policy != nil && d.Policy.Name != tt.by {
+		if d.Outcome != tt.want || (d.Policy == nil) != (tt.by == "") || (d.Policy != nil && d.Policy.Name != tt.by) {
 			t.Errorf("%s: %+v, want %s by %q", tt.name, d, tt.want, tt.by)
 		}
 		for _, x := range e.Explain(q).Tried {

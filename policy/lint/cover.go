@@ -95,7 +95,7 @@ func (o *ready) over(r *ready) bool {
 // hides reports whether o makes r useless. Of two equal rules, the earlier one hides the later.
 func (o *ready) hides(r *ready, earlier bool) bool {
 	same := o.policy.Action == r.policy.Action
-	if !same && o.policy.Action != policy.Deny || !wider(o.policy.Target, r.policy.Target) || !o.over(r) {
+	if (!same && o.policy.Action != policy.Deny) || !wider(o.policy.Target, r.policy.Target) || !o.over(r) {
 		return false
 	}
 	return !same || earlier || !wider(r.policy.Target, o.policy.Target) || !r.over(o)
@@ -116,7 +116,7 @@ func (l *linter) coveredBy(r, o *ready) {
 
 // wider reports whether a applies to every workload that b applies to.
 func wider(a, b policy.Target) bool {
-	if a.Namespace != "" && a.Namespace != b.Namespace || !slices.Equal(a.Refs, b.Refs) {
+	if (a.Namespace != "" && a.Namespace != b.Namespace) || !slices.Equal(a.Refs, b.Refs) {
 		return false
 	}
 	for k, v := range a.Labels {

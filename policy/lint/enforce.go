@@ -53,7 +53,7 @@ func reaches(r policy.Rule, port uint16) bool {
 	admits := func(c policy.Clause) bool {
 		return !slices.ContainsFunc(c, func(m policy.Match) bool {
 			return m.Field == policy.FieldPort &&
-				(len(m.Values) > 0 && !slices.Contains(m.Values, v) || slices.Contains(m.Not, v))
+				((len(m.Values) > 0 && !slices.Contains(m.Values, v)) || slices.Contains(m.Not, v))
 		})
 	}
 	return admits(r.When) && (len(r.To) == 0 || slices.ContainsFunc(r.To, admits))
@@ -151,7 +151,7 @@ func (l *linter) tokens(a *policy.Authorization) {
 			}
 			for _, v := range m.Values {
 				cut := strings.LastIndexByte(v.Text, '/')
-				if m.Field != policy.FieldRequestPrincipal || v.Type != policy.Exact && v.Type != policy.Prefix || cut < 0 {
+				if m.Field != policy.FieldRequestPrincipal || (v.Type != policy.Exact && v.Type != policy.Prefix) || cut < 0 {
 					continue
 				}
 				if issuer := v.Text[:cut]; !issues(requests, issuer, v.Type == policy.Prefix) {
@@ -166,7 +166,7 @@ func (l *linter) tokens(a *policy.Authorization) {
 func issues(requests []*policy.RequestAuthentication, issuer string, begins bool) bool {
 	for _, r := range requests {
 		for _, rule := range r.Rules {
-			if rule.Issuer == issuer || begins && strings.HasPrefix(rule.Issuer, issuer) {
+			if rule.Issuer == issuer || (begins && strings.HasPrefix(rule.Issuer, issuer)) {
 				return true
 			}
 		}

@@ -79,11 +79,11 @@ func mistyped(v policy.Value) string {
 	if strings.ContainsRune(typographicQuotes, first) || strings.ContainsRune("“”", last) {
 		return whyQuotes
 	}
-	if starts && unicode.IsSpace(first) || ends && unicode.IsSpace(last) {
+	if (starts && unicode.IsSpace(first)) || (ends && unicode.IsSpace(last)) {
 		return "it starts or ends with white space"
 	}
 	for _, r := range v.Text {
-		if r != '\t' && unicode.IsControl(r) || strings.ContainsRune("\u00ad\u200b\u2060\ufeff", r) {
+		if (r != '\t' && unicode.IsControl(r)) || strings.ContainsRune("\u00ad\u200b\u2060\ufeff", r) {
 			return fmt.Sprintf("it contains the invisible character %U", r)
 		}
 	}

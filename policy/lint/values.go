@@ -177,7 +177,7 @@ func identity(f policy.Field) bool {
 
 // plaintext finds identity rules that overlook peers without an identity.
 func (l *linter) plaintext(a *policy.Authorization) {
-	if a.DryRun || a.Action != policy.Allow && a.Action != policy.Deny {
+	if a.DryRun || (a.Action != policy.Allow && a.Action != policy.Deny) {
 		return
 	}
 	where, takes := l.takesPlaintext(a.Ref)

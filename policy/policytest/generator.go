@@ -162,7 +162,7 @@ func (g *Generator) Chosen(n int) ([]Case, error) {
 // place puts a match into a rule where the field may be; when says that it should be a condition if it may be.
 func place(m policy.Match, f field, when bool) policy.Rule {
 	switch {
-	case f.places == "when" || when && f.when:
+	case f.places == "when" || (when && f.when):
 		return policy.Rule{When: policy.Clause{m}}
 	case f.places == "from":
 		return policy.Rule{From: []policy.Clause{{m}}}
@@ -233,7 +233,7 @@ func (g *Generator) peer(set *policy.Set, address netip.Addr) func() Query {
 	mode, _ := set.Peer.At(port)
 	var p policy.Peer
 	p.Source = netip.AddrFrom4([4]byte{127, byte(10 + r.IntN(2)), byte(r.IntN(2)), byte(2 + r.IntN(4))})
-	mtls := mode == policy.Permissive && !g.chance(25) || mode == policy.Strict && !g.chance(10) || mode == policy.Disable && g.chance(15)
+	mtls := (mode == policy.Permissive && !g.chance(25)) || (mode == policy.Strict && !g.chance(10)) || (mode == policy.Disable && g.chance(15))
 	plain := false
 	if mtls {
 		p.ID = pick(r, ids...)
@@ -393,15 +393,15 @@ func (g *Generator) clause(place string, action policy.Action, n int, address ne
 	for range n {
 		f := fields[g.rand.IntN(len(fields))]
 		unseen := g.chance(20) // a field that the enforcer does not see: its rule is left out, or wider
-		for tries := 0; tries < 50 && (!g.capability.Sees(f.field) && !unseen || f.places != place && !(place == "when" && f.when) || action == policy.Custom && f.notCustom); tries++ {
+		for tries := 0; tries < 50 && ((!g.capability.Sees(f.field) && !unseen) || (f.places != place && !(place == "when" && f.when)) || (action == policy.Custom && f.notCustom)); tries++ {
 			f = fields[g.rand.IntN(len(fields))]
 		}
-		if f.places != place && !(place == "when" && f.when) || action == policy.Custom && f.notCustom ||
+		if (f.places != place && !(place == "when" && f.when)) || (action == policy.Custom && f.notCustom) ||
 			slices.ContainsFunc(c, func(m policy.Match) bool { return m.Field == f.field }) {
 			continue
 		}
-		if f.field == policy.FieldServiceAccount && place == "from" && len(c) > 0 || // not beside principals and namespaces in one source
-			slices.ContainsFunc(c, func(m policy.Match) bool { return m.Field == policy.FieldServiceAccount }) && place == "from" {
+		if (f.field == policy.FieldServiceAccount && place == "from" && len(c) > 0) || // not beside principals and namespaces in one source
+			(slices.ContainsFunc(c, func(m policy.Match) bool { return m.Field == policy.FieldServiceAccount }) && place == "from") {
 			continue
 		}
 		m := policy.Match{Field: f.field, Key: f.key}

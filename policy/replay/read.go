@@ -231,7 +231,7 @@ func (r *Record) then(code int, details, termination, flags string) {
 	switch {
 	case slices.Contains(strings.Split(flags, ","), "UAEX"):
 		r.Then = Refused
-	case (code == 403 || code == 401) && details == "" || flags == "" && details == "" && code == 0 && !r.TCP:
+	case ((code == 403 || code == 401) && details == "") || (flags == "" && details == "" && code == 0 && !r.TCP):
 		r.Then = Unclear
 	}
 }

@@ -15,7 +15,7 @@ func TestExamples(t *testing.T) {
 		`a\bb`:                           nil,
 	} {
 		got := Examples(expr)
-		if want == nil && got != nil || slices.ContainsFunc(want, func(s string) bool { return !slices.Contains(got, s) }) {
+		if (want == nil && got != nil) || slices.ContainsFunc(want, func(s string) bool { return !slices.Contains(got, s) }) {
 			t.Errorf("%s: got %q, want %q among them", expr, got, want)
 		}
 	}

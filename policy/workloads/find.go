@@ -91,5 +91,6 @@ func describe(all []*Workload) string {
 func MayMatch(p *policy.Workload, name string) bool {
 	namespace, short, _ := strings.Cut(name, "/")
 	return p.Namespace == namespace &&
-		(short == p.Name || short == controllerOf(p) || short == p.ServiceAccount || short != "" && short == p.Labels["app"])
+		(short == p.Name || short == controllerOf(p) || short == p.ServiceAccount ||
+			(short != "" && short == p.Labels["app"]))
 }

@@ -387,6 +387,6 @@ func sameGateway(a, b *policy.Gateway) bool {
 }
 
 func samePod(a, b *policy.Pod) bool {
-	return a == nil || b == nil || maps.Equal(a.Annotations, b.Annotations) &&
-		maps.EqualFunc(a.PortNames, b.PortNames, slices.Equal) && maps.EqualFunc(a.Probes, b.Probes, slices.Equal)
+	return a == nil || b == nil || (maps.Equal(a.Annotations, b.Annotations) &&
+		maps.EqualFunc(a.PortNames, b.PortNames, slices.Equal) && maps.EqualFunc(a.Probes, b.Probes, slices.Equal))
 }

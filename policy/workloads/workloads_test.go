@@ -78,7 +78,7 @@ func TestOfPod(t *testing.T) {
 	} {
 		p := policy.Workload{Namespace: "shop", Name: c.name, Labels: map[string]string{c.label: c.value, "keep": "it"}}
 		w := OfPod(p, "s")
-		if w.Name != c.want || w.Labels["keep"] != "it" || c.label != "app" && len(w.Labels) != 1 || len(p.Labels) != 2 {
+		if w.Name != c.want || w.Labels["keep"] != "it" || (c.label != "app" && len(w.Labels) != 1) || len(p.Labels) != 2 {
 			t.Errorf("%+v: %s %v", c, w.Name, w.Labels)
 		}
 	}

@@ -59,7 +59,7 @@ func (w crossWorld) expectCross(when string, signer *x509.Certificate) {
 	for _, s := range w.all {
 		s.k.Follow(w.t.Context())
 		chain := must(s.k.Issuer()).Chain()
-		if signer == nil && len(chain) != 1 || signer != nil && (len(chain) != 2 || !pki.Leads(chain, signer)) {
+		if (signer == nil && len(chain) != 1) || (signer != nil && (len(chain) != 2 || !pki.Leads(chain, signer))) {
 			w.t.Fatalf("%s: %s serves %d certificates, the last from %s", when, s.name, len(chain), chain[len(chain)-1].Issuer)
 		}
 	}
@@ -374,7 +374,7 @@ func TestIstiosChainNeverHasACrossCertificateWithItsSigner(t *testing.T) {
 		expect := func(chainLength, rootCount int) {
 			t.Helper()
 			chain, roots := must(w.a.k.Issuer()).ChainAndRoots()
-			if len(chain) != chainLength || len(roots) != rootCount || len(chain) == 2 && !roots[0].Equal(w.root()) {
+			if len(chain) != chainLength || len(roots) != rootCount || (len(chain) == 2 && !roots[0].Equal(w.root())) {
 				t.Errorf("%q: %d certificates and %d roots, the first %s", w.phase(), len(chain), len(roots), roots[0].Subject)
 			}
 		}

@@ -99,7 +99,7 @@ func (m *Manager) checkRoom(doc *document.Document, root *x509.Certificate, td t
 	offers := pki.Leads(offered, root)
 	chanceryParent := parented && source.IsChancery()
 	mayBeParentsRoot := offers || offered == nil
-	if m.config.Follows || chanceryParent && mayBeParentsRoot {
+	if m.config.Follows || (chanceryParent && mayBeParentsRoot) {
 		return errUnderChancery
 	}
 	path := []*x509.Certificate{root}

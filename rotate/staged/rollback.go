@@ -31,7 +31,7 @@ func lateRollback(s *document.DomainState, id string) *document.PastRotation {
 	}
 	for _, p := range s.Past {
 		routine := p.Kind == document.KindIssuer && p.Reason == document.ReasonPolicy && p.Outcome == stages.OutcomeDone
-		if p.ID == id || id == "" && !routine {
+		if p.ID == id || (id == "" && !routine) {
 			return &p
 		}
 	}

@@ -223,7 +223,7 @@ func TestPlan(t *testing.T) {
 		phases := func(p Plan) (out []document.Phase) {
 			for _, x := range p.Phases {
 				out = append(out, x.Phase)
-				if x.Does == "" || len(x.WaitsFor) == 0 || x.Least > x.Most && x.Most > 0 {
+				if x.Does == "" || len(x.WaitsFor) == 0 || (x.Least > x.Most && x.Most > 0) {
 					t.Errorf("%+v", x)
 				}
 			}

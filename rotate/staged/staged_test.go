@@ -114,7 +114,8 @@ func TestRootRotation(t *testing.T) {
 		b.k.Follow(t.Context())
 		b.m.reconcile(t.Context(), time.Now())
 		for _, x := range []*server{a, b} {
-			if !strings.Contains(x.log.String(), "outcome=done") || !strings.Contains(x.log.String(), "phase=retire") && x == a {
+			if !strings.Contains(x.log.String(), "outcome=done") ||
+				(!strings.Contains(x.log.String(), "phase=retire") && x == a) {
 				t.Errorf("the log of %s does not tell of it:\n%s", x.name, x.log)
 			}
 			w.issues(x)

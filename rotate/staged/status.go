@@ -51,7 +51,7 @@ func (m *Manager) Status() Status {
 		// No deadline skips the gate successor. Only in prepare does the server pass it by itself.
 		lacksSuccessor := func(g stages.Gate) bool { return g.Name == stages.GateSuccessor && !g.Passed }
 		if stages.HoldsDeadline(out.Gates) ||
-			out.Rotation.Phase != document.PhasePrepare && slices.ContainsFunc(out.Gates, lacksSuccessor) {
+			(out.Rotation.Phase != document.PhasePrepare && slices.ContainsFunc(out.Gates, lacksSuccessor)) {
 			out.RemovedBy = time.Time{}
 		}
 		if out.Rotation.Migration != nil {
@@ -194,7 +194,7 @@ func (m *Manager) warnIfStalled(doc *document.Document, now time.Time) {
 func (m *Manager) logFilesHint(text string) {
 	w := &m.logged
 	now := time.Now()
-	if text == "" || text == w.hint && now.Sub(w.hintAt) < warnEvery {
+	if text == "" || (text == w.hint && now.Sub(w.hintAt) < warnEvery) {
 		return
 	}
 	w.hint = text

@@ -313,7 +313,7 @@ func checkPredecessor(s *document.DomainState, now time.Time) error {
 	issuer := s.Predecessor()
 	gone := func(a *document.Authority) bool { return a == nil || a.Ended(now) }
 	switch {
-	case gone(issuer) || r.Kind == document.KindRoot && gone(root):
+	case gone(issuer) || (r.Kind == document.KindRoot && gone(root)):
 		return fmt.Errorf(
 			"issuer %s or its root has expired or was removed, and cannot sign again; start another rotation "+
 				"after this one", r.FromIssuer)

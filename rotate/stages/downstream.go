@@ -139,7 +139,7 @@ func (v *view) neededRevision() uint64 {
 // downstreamLacks returns why a downstream server has not completed the phase, and whether it is working on it. A
 // report is evidence only once the server has applied the phase's revision, because a rollback repeats phases.
 func (v *view) downstreamLacks(x *document.DownstreamServer, needed uint64) (lines []string, responding bool) {
-	if x.Report == nil || x.Applied() < v.r.Version && x.Contact.Before(v.r.Since) {
+	if x.Report == nil || (x.Applied() < v.r.Version && x.Contact.Before(v.r.Since)) {
 		last := "has never reported"
 		if !x.Contact.IsZero() {
 			last = "last reported at " + text.Time(x.Contact)

@@ -80,7 +80,7 @@ func (w *world) key(s *state, buf []byte) []byte {
 				k.minute(e.until, 0)
 			}
 		}
-		ahead := i == 1 && w.mayBeDeclaredDead(s) || w.sharesKey()
+		ahead := (i == 1 && w.mayBeDeclaredDead(s)) || w.sharesKey()
 		k.note(s.notes[i], ahead)
 		if s.board[i] != s.notes[i] {
 			k.note(s.board[i], ahead)

@@ -66,7 +66,7 @@ func (q Request) takesOver(r *document.Rotation) bool {
 		return false
 	}
 	startedByFiles := r.Reason == document.ReasonFiles && !r.HasSigned()
-	return q.Reason == document.ReasonCompromised || startedByFiles && q.Reason != document.ReasonFiles
+	return q.Reason == document.ReasonCompromised || (startedByFiles && q.Reason != document.ReasonFiles)
 }
 
 // escalate turns a rotation whose successor already signs into one for a compromised predecessor.

@@ -21,7 +21,7 @@ func (f *fleet) check(before, s *fleetState) string {
 		}
 		for j := range f.size() {
 			y := &s.cas[j]
-			if x.agent.issuer == "" || x.skipped || y.skipped || i != j && (x.passed || y.passed) {
+			if x.agent.issuer == "" || x.skipped || y.skipped || (i != j && (x.passed || y.passed)) {
 				continue
 			}
 			lacks := ""
@@ -54,7 +54,7 @@ func (s *fleetState) checkSigner(before *fleetState, i int) string {
 	was := signerOf(before.cas[i].doc)
 	is := signerOf(m.doc)
 	switch {
-	case m.doc == before.cas[i].doc || is == nil && was == nil:
+	case m.doc == before.cas[i].doc || (is == nil && was == nil):
 		return ""
 	case is == nil || s.rootsOf(m.doc)&rootBit(is.Root) == 0:
 		return " has no issuer under one of its roots"
@@ -85,7 +85,7 @@ func (f *fleet) settled(s *fleetState) bool {
 			s.rootsOf(m.doc) != rootBit(root) || m.doc.Present(td) != parent.Present(td) ||
 			slices.ContainsFunc(d.Authorities, func(a document.Authority) bool { return a.RootID() != root }) ||
 			slices.ContainsFunc(s.parent().Former, func(name string) bool { return !slices.Contains(d.Former, name) }) ||
-			m.agent.issuer != "" && (m.agent.issuer != issuer.ID || m.agent.generation != d.Generation) {
+			(m.agent.issuer != "" && (m.agent.issuer != issuer.ID || m.agent.generation != d.Generation)) {
 			return false
 		}
 		if x := s.record(i); i > 0 && (x == nil || !s.connected(i) || x.Applied() < s.parent().Revision() ||
@@ -108,7 +108,7 @@ var goals = []goal{
 	{"the parent waits for a cluster that is forgotten, or past the deadline", byParent | byParentAgent | byMinute,
 		func(f *fleet, s *fleetState) bool {
 			r := s.parent().Rotation
-			return r == nil || r.Deadline.IsZero() && (f.west || !s.forgotten(1) || r.Migration != nil || r.Partial != nil)
+			return r == nil || (r.Deadline.IsZero() && (f.west || !s.forgotten(1) || r.Migration != nil || r.Partial != nil))
 		}},
 	{"a connected cluster keeps a stolen root past the deadline, until its agent acts", byParent | byDownstream | byMinute,
 		func(f *fleet, s *fleetState) bool {
@@ -149,7 +149,7 @@ func (k *fleetKey) authorities(d *document.Document) {
 		a := &s.Authorities[i]
 		k.text(a.ID, string(a.State[:1]), a.Domain)
 		k.bool(a.Tainted != nil, a.Retired != nil && k.time.Sub(*a.Retired) > fleetLeafTTL,
-			!a.HasKey() || a.State == document.StatePrepared && s.Parent != nil && a.Created.Equal(k.time))
+			!a.HasKey() || (a.State == document.StatePrepared && s.Parent != nil && a.Created.Equal(k.time)))
 	}
 	if r := s.Rotation; r != nil {
 		portion, has := r.Portion()

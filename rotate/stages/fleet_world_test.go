@@ -352,7 +352,7 @@ func (f *fleet) getIssuer(s *fleetState, i int) bool {
 	}
 	a := s.parent().Get(document.KindRoot, root)
 	r := s.parent().Rotation
-	if a == nil || a.Tainted != nil || a.State != document.StateActive && (r == nil || r.ToRoot != root) {
+	if a == nil || a.Tainted != nil || (a.State != document.StateActive && (r == nil || r.ToRoot != root)) {
 		return false
 	}
 	if s.record(i) == nil {
@@ -471,7 +471,8 @@ func (f *fleet) stateOf(s *fleetState, d *document.Document) *document.Parent {
 func (f *fleet) hear(s *fleetState, i int, from *document.Document) bool {
 	before := s.cas[i].doc
 	have := domain(before).Parent
-	if from == nil && have == nil || from != nil && have != nil && from.Version < have.Version && !f.rules.acceptsOlder {
+	if (from == nil && have == nil) ||
+		(from != nil && have != nil && from.Version < have.Version && !f.rules.acceptsOlder) {
 		return false
 	}
 	return f.write(s, i, once(f, call{name: "follow", doc: before, other: from, now: s.now}, func() *document.Document {

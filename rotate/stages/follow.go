@@ -32,7 +32,7 @@ func (v *view) parent() Gate {
 		return v.parentHasCRL()
 	}
 	listed := func(root string) bool { return p.Root(root) != nil }
-	signs := p.Active == v.r.ToRoot || listed(v.r.ToRoot) && !listed(v.r.FromRoot)
+	signs := p.Active == v.r.ToRoot || (listed(v.r.ToRoot) && !listed(v.r.FromRoot))
 	shares := p.Rotation != nil && p.Rotation.ToRoot == v.r.ToRoot && p.Rotation.Phase == document.PhaseIssue
 	distributing := v.r.Phase == document.PhaseDistribute
 	const see = "; `chancery rotate status` at the parent shows what it waits for"
@@ -115,7 +115,7 @@ func checkParent(p *document.Parent) error {
 	if slices.ContainsFunc(p.CRLs, func(c document.IssuerCRL) bool { return len(c.Chain) == 0 }) {
 		return errors.New("the parent sent a CRL without its issuer")
 	}
-	if r := p.Rotation; p.Root(p.Active) == nil || r != nil && p.Root(r.ToRoot) == nil {
+	if r := p.Rotation; p.Root(p.Active) == nil || (r != nil && p.Root(r.ToRoot) == nil) {
 		return fmt.Errorf("the parent's bundle lacks its active root %.80q, or the new root of its rotation", p.Active)
 	}
 	return nil
@@ -217,8 +217,8 @@ func (f *follower) discardOverruledTaints() {
 // rotation for a compromise also taints every root that it does not list.
 func (f *follower) taint() {
 	declared := len(f.p.Replaced) > len(cmp.Or(f.before, new(document.Parent)).Replaced) || f.p.Overrules(f.before)
-	unlistedToo := declared || f.p.Rotation != nil && f.p.Rotation.Reason == document.ReasonCompromised
-	stolen := func(root string) bool { return f.taintedThere(root) || unlistedToo && f.p.Root(root) == nil }
+	unlistedToo := declared || (f.p.Rotation != nil && f.p.Rotation.Reason == document.ReasonCompromised)
+	stolen := func(root string) bool { return f.taintedThere(root) || (unlistedToo && f.p.Root(root) == nil) }
 	for _, a := range f.s.Authorities {
 		if a.Tainted == nil && stolen(a.RootID()) {
 			f.s.Taint(a.Kind, a.ID, f.now)
@@ -251,7 +251,7 @@ func (f *follower) steer() error {
 			"rotation: run `%s` there: %w", want.ID, stolen.Issuer, err)
 	}
 	switch {
-	case r == nil || r.Kind != document.KindRoot && f.activeRoot().ID == want.ID:
+	case r == nil || (r.Kind != document.KindRoot && f.activeRoot().ID == want.ID):
 	case r.ToRoot == want.ID || f.catchesUp(r):
 		return f.keepInStep(r)
 	// After an undo, the parent wants the old root before the other clusters trust it again.
@@ -435,7 +435,7 @@ func (f *follower) followPortion(r *document.Rotation) error {
 	lacks := func(ns string) bool { return !slices.Contains(have.Namespaces, ns) }
 	var err error
 	switch {
-	case r.Back || r.HasSigned() && r.Phase != document.PhaseIssue:
+	case r.Back || (r.HasSigned() && r.Phase != document.PhaseIssue):
 		return nil
 	case !has && partial:
 		err = widen(r, want.Share, want.Namespaces)

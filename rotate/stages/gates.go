@@ -116,7 +116,7 @@ func (v *view) overridden(gate string) bool {
 // external root is distributed before its issuer arrives.
 func (v *view) lacksSuccessor() bool {
 	root := v.r.Kind == document.KindRoot && v.s.Get(document.KindRoot, v.r.ToRoot) == nil
-	return root || !v.s.ExternalSuccessor() && v.s.Successor() == nil
+	return root || (!v.s.ExternalSuccessor() && v.s.Successor() == nil)
 }
 
 // successor checks that the successor exists, is untainted and, from activate on, is active. The gate appears only when
@@ -279,7 +279,7 @@ func (v *view) stragglers() Gate {
 func (v *view) retired(dead *document.LogState) bool {
 	for _, s := range v.d.Domains {
 		if r := s.Recovered; r != nil {
-			return slices.Contains(r.Logs, dead.Key) || dead.Key == "" && !dead.DeclaredDead.After(r.Time)
+			return slices.Contains(r.Logs, dead.Key) || (dead.Key == "" && !dead.DeclaredDead.After(r.Time))
 		}
 	}
 	return false

@@ -64,7 +64,7 @@ func (v *view) unfitIntermediate() []string {
 func (f *follower) readmit() {
 	for _, id := range f.p.Readmitted {
 		barred := f.s.EverTainted()[string(document.KindRoot)+id] != nil
-		replacing := f.s.Get(document.KindRoot, id) != nil || f.s.Rotation != nil && f.s.Rotation.FromRoot == id
+		replacing := f.s.Get(document.KindRoot, id) != nil || (f.s.Rotation != nil && f.s.Rotation.FromRoot == id)
 		if barred && !replacing && !slices.Contains(f.p.Tainted, id) {
 			f.s.DiscardTaint(id)
 			f.event("root %s is readmitted", id)

@@ -47,7 +47,7 @@ func commandName(r *document.Rotation) string {
 
 // Told describes a migration or a partial rotation, and the identities that its successor serves, for the audit log.
 func Told(r *document.Rotation) string {
-	if r == nil || r.Migration == nil && r.Partial == nil {
+	if r == nil || (r.Migration == nil && r.Partial == nil) {
 		return "nothing"
 	}
 	return describe(r) + ", issuing to " + describeShare(r)

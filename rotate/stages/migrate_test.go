@@ -38,7 +38,7 @@ func TestD24InvalidMigrationsAreRefused(t *testing.T) {
 		q := Request{Kind: document.KindRoot, Reason: document.ReasonAsked, Actor: "admin", ID: "1", Migrate: &Target{Domain: newTD, Share: All}}
 		c.change(d, &q)
 		err := Start(d, td, q, epoch)
-		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
+		if (err == nil) != (c.want == "") || (err != nil && !strings.Contains(err.Error(), c.want)) {
 			t.Errorf("%s: %v; want %q", c.name, err, c.want)
 		}
 		if refused := domain(d).Rotation == nil; refused != (err != nil) {

@@ -20,7 +20,7 @@ type keyring struct {
 
 // has reports whether server i can sign with an issuer of its document.
 func (s *state) has(i int, a *document.Authority) bool {
-	return a.HasKey() || a.ID == oldIssuer && !s.keys[i].forgot || a.ID == newIssuer && s.keys[i].replaced
+	return a.HasKey() || (a.ID == oldIssuer && !s.keys[i].forgot) || (a.ID == newIssuer && s.keys[i].replaced)
 }
 
 func (s *state) anyoneHas(a *document.Authority) bool { return s.has(0, a) || s.has(1, a) }

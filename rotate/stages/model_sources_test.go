@@ -83,8 +83,8 @@ func keyIndex(id string) int8 { return int8(id[1] - '1') }
 func onSide(s *document.DomainState, kind document.AuthorityKind, i int8) *document.Authority {
 	for n := range s.Authorities {
 		a := &s.Authorities[n]
-		if a.Kind == kind && (kind == document.KindRoot && keyIndex(a.ID) == i ||
-			kind == document.KindIssuer && side(a) == i) {
+		if a.Kind == kind && ((kind == document.KindRoot && keyIndex(a.ID) == i) ||
+			(kind == document.KindIssuer && side(a) == i)) {
 			return a
 		}
 	}
@@ -143,7 +143,7 @@ func (w *world) startRotation(s *state, q Request) error {
 	s.issuerStolen = true
 	s.rootStolen = s.rootStolen || q.Kind == document.KindRoot
 	for _, a := range before.Authorities {
-		if a.Chain == oldByNew.pem || a.ID == oldIssuer && a.Root == newRoot {
+		if a.Chain == oldByNew.pem || (a.ID == oldIssuer && a.Root == newRoot) {
 			s.violation = "D6: the thief can sign under the new root, which has certified the old issuer or its root"
 		}
 	}
@@ -151,13 +151,13 @@ func (w *world) startRotation(s *state, q Request) error {
 }
 
 func (s *state) stolen(id string) bool {
-	return s.issuerStolen && id == oldIssuer || s.rootStolen && id == oldRoot
+	return (s.issuerStolen && id == oldIssuer) || (s.rootStolen && id == oldRoot)
 }
 
 // offerSteps let an issuer arrive under the external root. Replacing one that has arrived uses up a command.
 func (w *world) offerSteps(s *state, do func(string, func(*state) bool)) {
 	r := s.dom().Rotation
-	if r == nil || r.HasSigned() || r.ToIssuer != "" && (!w.replaces || s.commandsLeft == 0) {
+	if r == nil || r.HasSigned() || (r.ToIssuer != "" && (!w.replaces || s.commandsLeft == 0)) {
 		return
 	}
 	for _, name := range w.offers {

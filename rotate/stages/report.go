@@ -77,7 +77,7 @@ func (v *view) progress() *document.Progress {
 		}
 		p.Responding = p.Responding || g.Name == GateSuccessor
 	}
-	p.Responding = p.Responding || len(gates) > 0 && v.responding(gates)
+	p.Responding = p.Responding || (len(gates) > 0 && v.responding(gates))
 	return p
 }
 

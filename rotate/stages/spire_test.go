@@ -37,7 +37,7 @@ func TestSPIREGate(t *testing.T) {
 		s.Rotation = &document.Rotation{Kind: document.KindRoot, Phase: c.phase, ToRoot: "new", Reason: c.reason}
 		waits := false
 		for _, g := range Gates(d, td, Evidence{Floor: c.floor}, now) {
-			waits = waits || g.Name == GateSPIRE && !g.Passed
+			waits = waits || (g.Name == GateSPIRE && !g.Passed)
 		}
 		if waits != c.waits {
 			t.Errorf("%s: waits is %t", name, waits)

@@ -262,7 +262,7 @@ func examples(c board.VerifierCount) string {
 func (v *view) verifiers() Gate {
 	needs := addedToPath(v.s) | addedAfterPath(v.s, v.now)
 	// A tainted predecessor cannot come back, so waiting would only keep it trusted.
-	if needs == 0 || v.r.Phase == document.PhaseReissue && v.r.Reason == document.ReasonCompromised {
+	if needs == 0 || (v.r.Phase == document.PhaseReissue && v.r.Reason == document.ReasonCompromised) {
 		return Gate{}
 	}
 	accepted := slices.ContainsFunc(v.r.Overrides, func(o document.Override) bool {
@@ -273,7 +273,7 @@ func (v *view) verifiers() Gate {
 	for _, d := range doubts {
 		if d.Rejects || (!accepted && !d.onlyWarns) {
 			g.add(wait.Wait{Why: d.Text})
-			g.Have = g.Have - d.Count
+			g.Have -= d.Count
 			g.rejected = g.rejected || d.Rejects
 		}
 	}

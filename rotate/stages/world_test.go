@@ -300,7 +300,7 @@ func (w *world) writeNote(s *state, i int) {
 			// An agent's generation never goes back. Its report of leaves counts only once the old issuer has stopped
 			// signing.
 			if x < 2 {
-				fresh = goal.Generation != 0 || domain(v.doc).Rotation != nil && e.version >= domain(v.doc).Rotation.Version
+				fresh = goal.Generation != 0 || (domain(v.doc).Rotation != nil && e.version >= domain(v.doc).Rotation.Version)
 			}
 			id := hash(x, life)
 			switch {
@@ -327,7 +327,7 @@ func (e *entry) behind(g document.Goal, migrationBundles bool) int16 {
 	if g.PinnedOnly { // no consumer of the model asks by name
 		return -1
 	}
-	if g.Generation != 0 && (uint64(e.gen) < g.Generation || migrationBundles && e.noKin) {
+	if g.Generation != 0 && (uint64(e.gen) < g.Generation || (migrationBundles && e.noKin)) {
 		return e.until
 	}
 	until := int16(-1)
@@ -478,7 +478,7 @@ func (w *world) leaderStep(s *state) error {
 			next = next.Clone()
 			w.rules.output(d, next, now)
 		}
-		if next == given || w.rules.output != nil && same(next, d) {
+		if next == given || (w.rules.output != nil && same(next, d)) {
 			return errNothing
 		}
 		*d = *next
@@ -588,7 +588,7 @@ func (w *world) steps(s *state, only string) []step {
 // Only b lags.
 func (w *world) syncServerA(before, n *state) {
 	v := &n.srv[0]
-	if w.lag || v.doc == n.doc && v.entries == before.srv[0].entries && n.notes[1] == before.notes[1] && n.now == before.now {
+	if w.lag || (v.doc == n.doc && v.entries == before.srv[0].entries && n.notes[1] == before.notes[1] && n.now == before.now) {
 		return
 	}
 	v.doc = n.doc
@@ -602,7 +602,7 @@ func (w *world) syncServerA(before, n *state) {
 // mayBeDeclaredDead reports whether b is or can still be declared dead. Only then do its announced times matter.
 func (w *world) mayBeDeclaredDead(s *state) bool {
 	b := &s.srv[1]
-	return s.faults > 0 && (strings.Contains(w.kinds, "die") || strings.Contains(w.kinds, "sleep") || strings.Contains(w.kinds, "stop")) || !b.up || b.paused || s.dead(1)
+	return (s.faults > 0 && (strings.Contains(w.kinds, "die") || strings.Contains(w.kinds, "sleep") || strings.Contains(w.kinds, "stop"))) || !b.up || b.paused || s.dead(1)
 }
 
 func (s *state) begin(what string) error { return new(world).begin(s, what) }
@@ -845,7 +845,7 @@ func (w *world) consumerSteps(s *state, x int, do func(string, func(*state) bool
 		}
 		if c := &s.con[x]; c.until-s.now <= (w.leafLifetime()+1)/2 || c.leaf != s.signer(v.doc, x) {
 			// An earlier call from a client would be a retry after a lost response.
-			if until := w.signs(s, i); until > c.until || until > 0 && x != 2 && c.leaf != s.signer(v.doc, x) {
+			if until := w.signs(s, i); until > c.until || (until > 0 && x != 2 && c.leaf != s.signer(v.doc, x)) {
 				do(name+" renews "+serverNames[i], func(n *state) bool { return n.receiveLeaf(x, i, until) })
 			}
 		}
@@ -905,7 +905,7 @@ func (w *world) podSteps(s *state, x int, do func(string, func(*state) bool)) {
 	}
 	for i := range s.srv {
 		if v := &s.srv[i]; v.up && v.entries[x][c.incarnation].known &&
-			(c.terminated || c.deleted && w.rules.trustsDeletion) {
+			(c.terminated || (c.deleted && w.rules.trustsDeletion)) {
 			do(serverNames[i]+" releases "+name, func(n *state) bool { n.srv[i].entries[x] = [2]entry{}; return true })
 		}
 	}
@@ -967,7 +967,7 @@ func (w *world) check(s *state) {
 			s.violation = w.rejection(s, x, "who has the newest roots")
 		}
 		for y := range s.con {
-			if s.live(y) && (s.con[y].trust&(1<<s.con[x].leaf) == 0 || s.con[y].unfit && s.con[x].leaf == 1) {
+			if s.live(y) && (s.con[y].trust&(1<<s.con[x].leaf) == 0 || (s.con[y].unfit && s.con[x].leaf == 1)) {
 				s.violation = w.rejection(s, x, consumerNames[y])
 			}
 		}
@@ -1008,5 +1008,5 @@ func (w *world) rejection(s *state, x int, who string) string {
 }
 
 func overridden(d *document.DomainState) bool {
-	return d.Rotation != nil && len(d.Rotation.Overrides) > 0 || len(d.Past) > 0 && len(d.Past[0].Overrides) > 0
+	return (d.Rotation != nil && len(d.Rotation.Overrides) > 0) || (len(d.Past) > 0 && len(d.Past[0].Overrides) > 0)
 }

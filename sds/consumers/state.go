@@ -142,7 +142,7 @@ func (t *Table) inUse(c *consumer, now moment) (issuers map[string]time.Time, un
 	for i := range c.SVIDs {
 		h := &c.SVIDs[i]
 		rejected := t.rejected(c, h)
-		if h.ended(now) || rejected && len(c.streams) == 0 {
+		if h.ended(now) || (rejected && len(c.streams) == 0) {
 			continue
 		}
 		until = clock.Later(until, h.NotAfter)

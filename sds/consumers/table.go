@@ -312,7 +312,7 @@ const workloadAPI = "x509:"
 // sameResource reports whether two names are for one SVID of a process. A Workload API client's SVID is named by its
 // SPIFFE ID, whose trust domain changes in a migration.
 func sameResource(a, b string) bool {
-	return a == b || strings.HasPrefix(a, workloadAPI) && strings.HasPrefix(b, workloadAPI) && pathOf(a) == pathOf(b)
+	return a == b || (strings.HasPrefix(a, workloadAPI) && strings.HasPrefix(b, workloadAPI) && pathOf(a) == pathOf(b))
 }
 
 // holds reports whether any stream may still have a version: its last ACK was for it, or it has sent none. mu is held.
@@ -482,7 +482,7 @@ func (t *Table) look(now moment, every time.Duration) *batch {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.prune(now)
-	if !t.dirty || now.wall.Sub(t.saved) < every && !now.wall.Before(t.saved) {
+	if !t.dirty || (now.wall.Sub(t.saved) < every && !now.wall.Before(t.saved)) {
 		return nil
 	}
 	t.saved = now.wall // even on failure; the write is retried later

@@ -176,7 +176,7 @@ func TestD1NoSVIDIsServedThatIsNotOnDisk(t *testing.T) {
 			}
 		}
 		// v2 was acknowledged: v1 may be gone by then.
-		if last != "" && !strings.Contains(fmt.Sprint(has), last) || last == "v1" && len(has) == 0 {
+		if (last != "" && !strings.Contains(fmt.Sprint(has), last)) || (last == "v1" && len(has) == 0) {
 			t.Errorf("%s: served were %v, the file has %v", name, served, has)
 		}
 	}
@@ -536,7 +536,7 @@ func TestD1ARejectionStands(t *testing.T) {
 	is := func(table *Table, generation uint64, why string) {
 		t.Helper()
 		got := table.State(6)
-		if got.Generation != generation || (why == "") != (len(got.Lagging) == 0) || why != "" && !strings.Contains(got.Lagging[0].Why, why) {
+		if got.Generation != generation || (why == "") != (len(got.Lagging) == 0) || (why != "" && !strings.Contains(got.Lagging[0].Why, why)) {
 			t.Errorf("it is %+v", got)
 		}
 	}

@@ -30,7 +30,7 @@ func (s *Stream) Lacks(wanted []SVID) (out *chanceryv1.ReportedProgram) {
 		at := c.find(v.Name, v.Version)
 		handed := at >= 0 && t.covers(c.SVIDs[at].number)
 		neverAcknowledges := sent && has == ""
-		delivered := has == v.Version || handed && neverAcknowledges
+		delivered := has == v.Version || (handed && neverAcknowledges)
 		left := time.Until(v.NotAfter)
 		if delivered || left <= 0 || len(s.seen.Rejected) > 0 {
 			continue
@@ -51,7 +51,7 @@ func (s *Stream) Lacks(wanted []SVID) (out *chanceryv1.ReportedProgram) {
 			Name: c.name(), Pod: c.Pod, Failure: syncwire.Undelivered, Why: syncwire.LacksSVID + why,
 		}
 		expired := has != "" && c.find(v.Name, has) < 0
-		if expired || !sent && !handed {
+		if expired || (!sent && !handed) {
 			out.Failure = syncwire.Unserved
 		}
 	}

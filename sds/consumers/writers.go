@@ -44,7 +44,7 @@ type directory struct {
 }
 
 func (d directory) same(o directory) bool {
-	return d.ByInode != "" && d.ByInode == o.ByInode || d.ByCgroup != "" && d.ByCgroup == o.ByCgroup
+	return (d.ByInode != "" && d.ByInode == o.ByInode) || (d.ByCgroup != "" && d.ByCgroup == o.ByCgroup)
 }
 
 // placeKey returns a hash of a path within a scope, or "" if the scope is unknown.

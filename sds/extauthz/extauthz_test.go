@@ -378,7 +378,7 @@ func TestEnvoyAsks(t *testing.T) {
 			if status == http.StatusOK {
 				allowed[q.Capability]++
 			}
-			silent := !c.kind.tells || strings.HasPrefix(name, "metadata") && !c.kind.http // a filter of TCP has set none
+			silent := !c.kind.tells || (strings.HasPrefix(name, "metadata") && !c.kind.http) // a filter of TCP has set none
 			if status != want && silent && status != http.StatusOK {
 				narrower++
 				continue
@@ -415,7 +415,7 @@ func expected(e *policy.Effective, q policy.Query) policy.Decision {
 	for _, a := range e.Set().Authorizations { // several: another's rule must not match
 		if a.Action == policy.Custom && a.Provider == "other" && q.Request != nil && q.Capability == policy.HTTP {
 			if path, _ := policy.NormalizePath(q.Request.Path, policy.PathBase); a.Rules[0].When[0].Values[0].Text == path ||
-				a.Rules[0].When[0].Values[0].Type == policy.Prefix && strings.HasPrefix(path, a.Rules[0].When[0].Values[0].Text) {
+				(a.Rules[0].When[0].Values[0].Type == policy.Prefix && strings.HasPrefix(path, a.Rules[0].When[0].Values[0].Text)) {
 				return d
 			}
 		} else if a.Action == policy.Custom && a.Provider == "other" {

@@ -35,7 +35,7 @@ func parse(name string) (filter string, in scope, ok bool) {
 	in.port = uint16(n)
 	in.ztunnel = port == "ztunnel"
 	// The comparison rejects invalid ports, and leaves each scope one spelling.
-	if filter+in.suffix() != name || in.service != "" && policy.CheckService(in.service) != nil {
+	if filter+in.suffix() != name || (in.service != "" && policy.CheckService(in.service) != nil) {
 		return "", scope{}, false
 	}
 	_, ok = nothing()[filter]

@@ -185,7 +185,7 @@ func (c *sotw) next() map[string]*anypb.Any {
 	c.t.Helper()
 	r, err := c.stream.Recv()
 	must(c.t, err)
-	if r.GetTypeUrl() != typeURL || r.GetNonce() == "" || c.last != nil && c.last.GetNonce() == r.GetNonce() {
+	if r.GetTypeUrl() != typeURL || r.GetNonce() == "" || (c.last != nil && c.last.GetNonce() == r.GetNonce()) {
 		c.t.Fatalf("got %v", r)
 	}
 	c.last = r

@@ -244,7 +244,7 @@ func (e *report) readTLS(r *wireReader, tls field) {
 func (e *report) readCertificate(r *wireReader, properties field) (c certificate) {
 	addURI := func(f field) {
 		id, err := trust.ParseID(r.text(f, maxNameBytes))
-		if f.size > maxNameBytes || err == nil && len(c.ids) == maxIdentities {
+		if f.size > maxNameBytes || (err == nil && len(c.ids) == maxIdentities) {
 			e.badConnection = "a certificate has too many or too long URIs"
 		} else if err == nil {
 			c.ids = append(c.ids, id)

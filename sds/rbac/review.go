@@ -71,7 +71,7 @@ func (p *policies) testsRequests() bool {
 	ofRequest := func(m policy.Match) bool { return !policy.TCP.Sees(m.Field) && m.Field != policy.FieldHeader }
 	set := p.effective.Set()
 	for _, a := range set.Authorizations {
-		if a.DryRun || a.Action != policy.Allow && a.Action != policy.Deny {
+		if a.DryRun || (a.Action != policy.Allow && a.Action != policy.Deny) {
 			continue
 		}
 		for _, r := range a.Rules {
@@ -143,7 +143,7 @@ func (v view) of(whole *policy.Set) *policy.Set {
 	set := emptyLike(whole)
 	for _, a := range whole.Authorizations {
 		decides := a.Action == policy.Allow || a.Action == policy.Deny || a.Broken != ""
-		if !decides || v.part == revocations && a.Ref.Name != enforcement.RevokedPolicy {
+		if !decides || (v.part == revocations && a.Ref.Name != enforcement.RevokedPolicy) {
 			continue
 		}
 		set.Authorizations = append(set.Authorizations, v.authorization(a, a.Action == policy.Allow))
@@ -188,7 +188,7 @@ func (v view) rule(r policy.Rule, hold bool) policy.Rule {
 	return mapClauses(r, func(c policy.Clause) (out policy.Clause) {
 		for _, m := range c {
 			switch {
-			case !v.hides(m) || !v.http && !policy.TCP.Sees(m.Field):
+			case !v.hides(m) || (!v.http && !policy.TCP.Sees(m.Field)):
 				out = append(out, m)
 			case !hold:
 				return policy.Clause{never}

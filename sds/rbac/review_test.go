@@ -44,7 +44,7 @@ func TestReviewAgreesWithDecide(t *testing.T) {
 				}
 				visible := c.Cell != nil && !o.unknown.hides(policy.Match{Field: c.Cell.Field}) &&
 					(q.Request == nil || q.Request.BadToken == "") && d.Provider == ""
-				if denied := d.Outcome == policy.Denied; reason != "" && !denied || reason == "" && denied && visible {
+				if denied := d.Outcome == policy.Denied; (reason != "" && !denied) || (reason == "" && denied && visible) {
 					t.Errorf("%s, query %d: the decision is %+v, and the reason to close is %q", c.Name, i, d, reason)
 				} else if reason != "" {
 					closed++

@@ -246,7 +246,7 @@ func (w *Workload) await(p *process) (pending bool) {
 				continue
 			}
 			unsent := e.Sent == nil || r.Version != e.Sent.Version
-			if pending = pending || unsent; unsent || !e.has(r.Version) && e.rejected == "" {
+			if pending = pending || unsent; unsent || (!e.has(r.Version) && e.rejected == "") {
 				e.awaited = r.Version
 				p.waiting++
 			}

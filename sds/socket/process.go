@@ -43,7 +43,7 @@ func (p Peer) Running() bool {
 	fields := strings.Fields(string(stat[strings.LastIndexByte(string(stat), ')')+1:]))
 	state := fields[0]
 	threads := fields[17]
-	return state != "Z" && state != "X" || threads != "1" // the first thread may exit before the others
+	return (state != "Z" && state != "X") || threads != "1" // the first thread may exit before the others
 }
 
 // SharesPIDNamespace reports whether a PID is known to mean the same process to the peer as to this process.

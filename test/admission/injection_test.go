@@ -190,7 +190,7 @@ func (w *world) awaitWarning(t *testing.T, path string, object any, want string)
 			SetHeader("Content-Type", "application/json").WarningHandler(rest.NoWarnings{}).Body(data).Do(t.Context())
 		check(t, result.Error())
 		got := result.Warnings()
-		if len(got) != min(1, len(want)) || want != "" && !strings.Contains(got[0].Text, want) {
+		if len(got) != min(1, len(want)) || (want != "" && !strings.Contains(got[0].Text, want)) {
 			return fmt.Errorf("it gets %v", got)
 		}
 		return nil

@@ -230,7 +230,7 @@ func (w *world) sendWorstBodies(ctx context.Context) {
 			for _, b := range bodies {
 				posts.Go(func() {
 					code, text, err := caller{address: address}.post(ctx, scheme+"://localhost"+path, b.body)
-					if err != nil || text == "" || code >= 500 || b.refused && code < 400 {
+					if err != nil || text == "" || code >= 500 || (b.refused && code < 400) {
 						w.t.Errorf("%s %s: %s: %d %q, %v", name, path, b.name, code, text, err)
 					}
 				})

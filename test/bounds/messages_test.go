@@ -65,7 +65,7 @@ func worstMessages(d protoreflect.MessageDescriptor, limit int) []request {
 	all := []request{{"compressed", append([]byte{1}, prefix(0)[1:]...), true}}
 	list := find(d, func(p path) bool { return p[len(p)-1].IsList() && p[len(p)-1].Message() != nil })
 	if list == nil {
-		list = find(d, func(p path) bool { return p[len(p)-1].IsMap() || p[len(p)-1].IsList() && isText(p[len(p)-1]) })
+		list = find(d, func(p path) bool { return p[len(p)-1].IsMap() || (p[len(p)-1].IsList() && isText(p[len(p)-1])) })
 	}
 	if n := len(list) - 1; n >= 0 {
 		element := wrap(list[n:], nil)

@@ -108,7 +108,7 @@ func TestEveryObjectHasTheLabels(t *testing.T) {
 		selector := o.Spec.Selector.MatchLabels
 		const name = "app.kubernetes.io/name"
 		selects := len(selector) == 1 && selector[name] == o.Spec.Template.Metadata.Labels[name]
-		if o.Kind != "" && o.Metadata.Labels == nil || strings.HasSuffix(o.Kind, "Set") && !selects {
+		if (o.Kind != "" && o.Metadata.Labels == nil) || (strings.HasSuffix(o.Kind, "Set") && !selects) {
 			t.Errorf("%s %s has no labels, or does not select its pods by their name", o.Kind, o.Metadata.Name)
 		}
 	}

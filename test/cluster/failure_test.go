@@ -33,7 +33,7 @@ var (
 func (n *node) reportFailure() {
 	destroyed := n.on(1).console == nil
 	// A parent test fails with its subtests, which have reported.
-	if !n.Failed() || destroyed || n.T == n.owner && n.reported {
+	if !n.Failed() || destroyed || (n.T == n.owner && n.reported) {
 		return
 	}
 	n.reported = true

@@ -293,7 +293,7 @@ func (s *scenario) quiet(t *testing.T) {
 		t.Errorf("only %d requests were recorded", len(requests))
 	}
 	for _, r := range requests {
-		if !strings.HasPrefix(r, s.origin+"/") && r != "file://"+s.dir+"/open.html" || r == s.origin+"/injected" {
+		if (!strings.HasPrefix(r, s.origin+"/") && r != "file://"+s.dir+"/open.html") || r == s.origin+"/injected" {
 			t.Errorf("the browser requested %s", r)
 		}
 	}

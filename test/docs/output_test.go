@@ -31,7 +31,7 @@ func firstMissing(shown, got string) (line string, missing bool) {
 			continue
 		}
 		start, cut := strings.CutSuffix(line, " ...")
-		i := slices.IndexFunc(rest, func(l string) bool { return l == line || cut && strings.HasPrefix(l, start) })
+		i := slices.IndexFunc(rest, func(l string) bool { return l == line || (cut && strings.HasPrefix(l, start)) })
 		if i < 0 {
 			return line, true
 		}

@@ -56,7 +56,7 @@ func TestCFSSLProfiles(t *testing.T) {
 			t.Errorf("profile %s: %s here, %s in cfssl", name, profile.MaxTTL(), theirs)
 		}
 		encipherment := cert.KeyUsage&x509.KeyUsageKeyEncipherment != 0
-		if cert.KeyUsage&x509.KeyUsageDigitalSignature == 0 || imported.Profile.KeyEncipherment && !encipherment || cert.IsCA ||
+		if cert.KeyUsage&x509.KeyUsageDigitalSignature == 0 || (imported.Profile.KeyEncipherment && !encipherment) || cert.IsCA ||
 			!slices.Contains(cert.ExtKeyUsage, x509.ExtKeyUsageServerAuth) || !slices.Contains(cert.ExtKeyUsage, x509.ExtKeyUsageClientAuth) {
 			t.Errorf("profile %s: cfssl's certificate has usages %b and %v, and CA %v", name, cert.KeyUsage, cert.ExtKeyUsage, cert.IsCA)
 		}

@@ -136,7 +136,7 @@ func TestD1EvidenceOfRealEnvoys(t *testing.T) {
 		acked := 0
 		for _, r := range after.Rows {
 			last := len(r.SVIDs) - 1
-			if r.Node != "bad" && last == 1 && r.SVIDs[0].Acked || r.Node != "bad" && last == 0 && r.SVIDs[0].Acked {
+			if (r.Node != "bad" && last == 1 && r.SVIDs[0].Acked) || (r.Node != "bad" && last == 0 && r.SVIDs[0].Acked) {
 				acked++
 			}
 		}

@@ -46,7 +46,7 @@ func mountVolume(t testing.TB, dir string, source volumeSource) {
 	var mounted map[string][]byte
 	update := func() {
 		files, err := source(t.Context())
-		if err != nil && !apierrors.IsNotFound(err) || maps.EqualFunc(files, mounted, bytes.Equal) {
+		if (err != nil && !apierrors.IsNotFound(err)) || maps.EqualFunc(files, mounted, bytes.Equal) {
 			return
 		}
 		if err := project(dir, files, mounted); err != nil {

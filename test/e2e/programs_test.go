@@ -81,7 +81,7 @@ func (s *programSite) awaitHeldBy(programs []*program, proven int) {
 	s.t.Helper()
 	s.awaitStatus("the gate names the mistaken listeners", func(status *programStatus) error {
 		r := status.Rotation
-		if r == nil || r.PausedBy != "" || r.Phase != "prepare" && r.Phase != "distribute" {
+		if r == nil || r.PausedBy != "" || (r.Phase != "prepare" && r.Phase != "distribute") {
 			s.t.Fatalf("the rotation is not held in distribute:\n%s", s.admin(s.t, "rotate", "status"))
 		}
 		got := map[string]string{}

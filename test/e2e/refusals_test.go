@@ -87,7 +87,7 @@ func (o *office) refusedOne(t *testing.T, conn *grpc.ClientConn, c refusal) {
 	}
 	st := status.Convert(err)
 	exact := c.code == codes.Unauthenticated
-	if st.Code() != c.code || exact && st.Message() != c.message || !strings.HasPrefix(st.Message(), c.message) {
+	if st.Code() != c.code || (exact && st.Message() != c.message) || !strings.HasPrefix(st.Message(), c.message) {
 		t.Errorf("refused with %s %q; want %s %q", st.Code(), st.Message(), c.code, c.message)
 	}
 	if got := reasonOf(err); got != c.reason {

@@ -50,7 +50,7 @@ func TestRevokeAFloodingIdentity(t *testing.T) {
 		Eventually(t, patience, strings.Join(args, " "), func() error {
 			got, exit := run(args...)
 			for _, w := range want {
-				if !strings.Contains(got, w) || code >= 0 && exit != code {
+				if !strings.Contains(got, w) || (code >= 0 && exit != code) {
 					return fmt.Errorf("exit code %d, or %q is not in\n%s", exit, w, got[max(0, len(got)-3000):])
 				}
 			}

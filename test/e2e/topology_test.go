@@ -258,7 +258,7 @@ func (m *adopted) reports(text string, want bool) {
 		Eventually(m.t, patience, fmt.Sprintf("%s reports %q: %v", command, text, want), func() error {
 			time.Sleep(500 * time.Millisecond)
 			out, stderr, err := Run(m.t, "", command, "-o", "json", "-c", m.server.Config)
-			if !json.Valid([]byte(out)) || strings.Contains(out, text) != want || want && err == nil {
+			if !json.Valid([]byte(out)) || strings.Contains(out, text) != want || (want && err == nil) {
 				return fmt.Errorf("%v: %s%s", err, out, stderr)
 			}
 			return nil

@@ -199,7 +199,7 @@ metadata: {name: default, namespace: shop}, spec: {mtls: {mode: STRICT}}}`, 0o60
 				"authorization", "Bearer "+row.token, "clusterid", row.cluster))
 			check(t, err)
 			stream.Send(request) // Recv returns its error
-			if r, err := stream.Recv(); status.Code(err) != row.want || err == nil && len(r.Resources) == 0 {
+			if r, err := stream.Recv(); status.Code(err) != row.want || (err == nil && len(r.Resources) == 0) {
 				t.Errorf("got %d resources and %v; want %v", len(r.GetResources()), err, row.want)
 			}
 		}

@@ -282,7 +282,7 @@ func TestPeakMemory(t *testing.T) {
 				fmt.Printf("%s", status)
 				return
 			}
-			if raceDetector() || c.full && !testprocess.Full() {
+			if raceDetector() || (c.full && !testprocess.Full()) {
 				t.Skip("needs CHANCERY_FULL=1, without the race detector")
 			}
 			file := filepath.Join(t.TempDir(), "input")

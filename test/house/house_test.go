@@ -117,13 +117,13 @@ func TestImportRules(t *testing.T) {
 			}
 			from := layerOf(p.dir())
 			to := layerOf(dir)
-			common := to == "lib" || to == "shared" && from != "lib"
+			common := to == "lib" || (to == "shared" && from != "lib")
 			if from != to && !common && !forwarders[p.dir()] && !slices.Contains(layers[from], to) {
 				t.Errorf("%s imports %s; layer %s may import only %v", p.dir(), dir, from, layers[from])
 			}
 			client := strings.HasPrefix(p.dir(), "internal/admin/") || strings.HasPrefix(p.dir(), "internal/agent")
 			belowServer := from == "internal" && !slices.Contains(opensServers, p.dir())
-			if belowServer && (dir == "internal/server" || client && serverOnly.MatchString(dir)) {
+			if belowServer && (dir == "internal/server" || (client && serverOnly.MatchString(dir))) {
 				t.Errorf("%s imports %s; clients may not import the server's components, nor those its assembly", p.dir(), dir)
 			}
 			if forwarders[dir] {

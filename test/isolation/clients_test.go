@@ -208,7 +208,7 @@ func intrudesADS(m proto.Message) error {
 func intrudesWDS(m proto.Message) error {
 	own := func(namespace string) bool { return slices.Contains(tenants, namespace) || namespace == "heartbeat" }
 	if a, ok := m.(*istiosecurity.Authorization); ok {
-		if a.Scope == istiosecurity.Scope_GLOBAL || a.Scope == istiosecurity.Scope_NAMESPACE && !own(a.Namespace) {
+		if a.Scope == istiosecurity.Scope_GLOBAL || (a.Scope == istiosecurity.Scope_NAMESPACE && !own(a.Namespace)) {
 			return errors.New("applies to another namespace")
 		}
 		return nil

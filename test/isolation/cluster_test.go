@@ -147,7 +147,7 @@ func (c *cluster) replace(k kind, namespace, name string, o object) error {
 	ctx := c.t.Context()
 	client := c.Client.RESTClient()
 	err := client.Delete().AbsPath(k.path(namespace), name).Param("gracePeriodSeconds", "0").Do(ctx).Error()
-	if err != nil && !apierrors.IsNotFound(err) || o == nil {
+	if (err != nil && !apierrors.IsNotFound(err)) || o == nil {
 		return err
 	}
 	if k.kind != "Pod" {

@@ -114,7 +114,7 @@ func TestAnotherClusterOnlyRestricts(t *testing.T) {
 		process.Eventually(t, patience, "the findings", func() error {
 			out, _ := exec.Command(w.bin, "status", "-c", w.path("server.yaml"), "-o", "json").Output()
 			for _, id := range []string{"policy.conflict", "policy.inherited", "naming.conflict"} {
-				if len(out) == 0 || want == nil && strings.Contains(string(out), id) {
+				if len(out) == 0 || (want == nil && strings.Contains(string(out), id)) {
 					return fmt.Errorf("equal clusters have a finding:\n%s", out)
 				}
 			}
@@ -155,7 +155,7 @@ func TestAnotherClusterOnlyRestricts(t *testing.T) {
 		out, _ := exec.Command(w.bin, "policy", "explain", "--from", "intruder/a", "--to", "bank/ledger:8080",
 			"-c", w.path("server.yaml"),
 			"--cluster", cluster).CombinedOutput()
-		if !strings.Contains(string(out), want) || cluster == "east" && !strings.Contains(string(out), "ledger-deny") {
+		if !strings.Contains(string(out), want) || (cluster == "east" && !strings.Contains(string(out), "ledger-deny")) {
 			t.Errorf("policy explain --cluster %q lacks %q or the denial:\n%s", cluster, want, out)
 		}
 	}

@@ -46,7 +46,7 @@ func TestACAAloneReadsNoObjectsOfTenantsButPods(t *testing.T) {
 		}
 	}
 	for _, rule := range rules(t, all, "ClusterRole") {
-		if slices.Contains(rule.Verbs, "watch") && !slices.Equal(rule.APIGroups, []string{""}) || slices.Contains(rule.Resources, "services") && rule.ResourceNames == nil {
+		if (slices.Contains(rule.Verbs, "watch") && !slices.Equal(rule.APIGroups, []string{""})) || (slices.Contains(rule.Resources, "services") && rule.ResourceNames == nil) {
 			t.Errorf("it may %v %v", rule.Verbs, rule.Resources)
 		}
 	}

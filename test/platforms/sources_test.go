@@ -219,7 +219,7 @@ func TestIssuerFollowsItsMount(t *testing.T) {
 		"server.extraVolumeMounts[0].name=own,server.extraVolumeMounts[0].mountPath=/etc/chancery/cacerts/": true,
 	} {
 		if issuer := loadServerConfig(t, render(t, tls+values)).Issuer; (issuer != nil) != want ||
-			want && issuer.TLS != "/etc/chancery/cacerts" {
+			(want && issuer.TLS != "/etc/chancery/cacerts") {
 			t.Errorf("%s: issuer is %+v", values, issuer)
 		}
 	}

@@ -113,7 +113,7 @@ func TestPortsFollowTheConfig(t *testing.T) {
 	for name, want := range ports {
 		service := get[corev1.Service](t, all, name).Spec
 		if got := resolve(t, all, service.Ports[0].TargetPort); want/10 != 700 || got != want ||
-			service.ClusterIP == corev1.ClusterIPNone && service.Ports[0].Port != want || !admits(t, all, all, want) {
+			(service.ClusterIP == corev1.ClusterIPNone && service.Ports[0].Port != want) || !admits(t, all, all, want) {
 			t.Errorf("%s leads to port %d, want %d: %v", name, got, want, service.Ports)
 		}
 	}

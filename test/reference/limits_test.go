@@ -73,7 +73,7 @@ func withoutTests(text string) string {
 	lines := strings.Split(text, "\n")
 	cut := false
 	for i, line := range lines {
-		cut = strings.HasSuffix(line, "| Tests |") || cut && strings.HasPrefix(line, "|")
+		cut = strings.HasSuffix(line, "| Tests |") || (cut && strings.HasPrefix(line, "|"))
 		if cut {
 			lines[i] = line[:strings.LastIndex(strings.TrimSuffix(line, "|"), "|")+1]
 		}

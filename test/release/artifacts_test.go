@@ -91,7 +91,7 @@ func TestReleaseArchives(t *testing.T) {
 			goos, goarch, _ := strings.Cut(target, "/")
 			if goos == "linux" {
 				files = append(files, "systemd/chancery-agent.service")
-				tags = tags + ",awskms,gcpkms,azurekms"
+				tags += ",awskms,gcpkms,azurekms"
 			}
 			for _, setting := range []string{"GOOS=" + goos, "GOARCH=" + goarch, "CGO_ENABLED=0", "-tags=" + tags} {
 				if !strings.Contains(info.String(), "build\t"+setting+"\n") {

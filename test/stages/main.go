@@ -115,7 +115,7 @@ var suites = []string{"quick", "ci", "full"}
 
 func (s stage) in(name string) bool {
 	own := slices.Index(suites, s.Suite)
-	return name == s.Name || name == s.Suite || own >= 0 && own < slices.Index(suites, name)
+	return name == s.Name || name == s.Suite || (own >= 0 && own < slices.Index(suites, name))
 }
 
 // choose returns the named stages and those of the named suites, in the order of the table.

@@ -48,7 +48,7 @@ func (r *runner) conclude(rows []row, strict bool) error {
 			results = append(results, row.result)
 		}
 		hasFailed := row.result != nil && row.result.Outcome == failed
-		if hasFailed || strict && !row.passed() {
+		if hasFailed || (strict && !row.passed()) {
 			open = append(open, row.Stage)
 		}
 	}

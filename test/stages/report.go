@@ -102,7 +102,7 @@ func summarize(w io.Writer, pkg string, output []event) {
 	for i, e := range output {
 		crash := strings.HasPrefix(e.Output, "panic: ") || strings.HasPrefix(e.Output, "fatal error: ")
 		script := strings.HasPrefix(strings.TrimSpace(e.Output), "FAIL: ") // testscript logs its error
-		if seen[e.Test] || e.OutputType != "error" && !crash && !script {
+		if seen[e.Test] || (e.OutputType != "error" && !crash && !script) {
 			continue
 		}
 		seen[e.Test] = true

@@ -214,7 +214,7 @@ func (p *pkg) declare(name string, node ast.Node, imports map[string]string) {
 			d.uses = append(d.uses, n.Name)
 		case *ast.SelectorExpr:
 			if from, ok := n.X.(*ast.Ident); ok {
-				d.long = d.long || n.Sel.Name == "Full" && strings.HasSuffix(from.Name, "process")
+				d.long = d.long || (n.Sel.Name == "Full" && strings.HasSuffix(from.Name, "process"))
 				d.short = d.short || shortening.MatchString(from.Name+"."+n.Sel.Name)
 				if dir := imports[from.Name]; dir != "" && n.Sel.Name != "Full" {
 					d.packages = append(d.packages, dir)

@@ -144,7 +144,7 @@ func (s step) isOfKind(test *test) bool {
 // tests returns the tests of which the step runs at least a part.
 func (s step) tests(t *tree) (selected []*test) {
 	for _, dir := range t.dirs() {
-		if !matchesPath(s.Packages, dir) || s.Race && s.Short && !t.packages[dir].concurrent {
+		if !matchesPath(s.Packages, dir) || (s.Race && s.Short && !t.packages[dir].concurrent) {
 			continue
 		}
 		for _, test := range t.packages[dir].tests {

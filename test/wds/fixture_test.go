@@ -326,7 +326,7 @@ func (c *client) policiesOf(w *pb.Workload) (all []*istiosecurity.Authorization)
 		a := new(istiosecurity.Authorization)
 		c.check(r.Resource.UnmarshalTo(a))
 		if a.Scope == istiosecurity.Scope_GLOBAL || slices.Contains(w.GetAuthorizationPolicies(), name) ||
-			a.Scope == istiosecurity.Scope_NAMESPACE && a.Namespace == w.GetNamespace() {
+			(a.Scope == istiosecurity.Scope_NAMESPACE && a.Namespace == w.GetNamespace()) {
 			all = append(all, a)
 		}
 	}

@@ -39,7 +39,7 @@ func TestRelationshipIsWhole(t *testing.T) {
 		{Relationship{foreignDomain, "https://b.example", Web, id}, "endpointID: with https_web"},
 	} {
 		_, err := NewClient(ClientConfig{Relationship: c.r})
-		if (err == nil) != (c.want == "") || err != nil && (!strings.Contains(err.Error(), c.want) || strings.Contains(err.Error(), "secret")) {
+		if (err == nil) != (c.want == "") || (err != nil && (!strings.Contains(err.Error(), c.want) || strings.Contains(err.Error(), "secret"))) {
 			t.Errorf("%+v: %v, want %q", c.r, err, c.want)
 		}
 	}
@@ -94,7 +94,7 @@ func TestSPIFFE(t *testing.T) {
 		{"nothing of the other domain", svid(t, serve(t, c.leaf("spiffe://c.example/gate"), write(data)), "spiffe://c.example/gate", none), "federate with that trust domain too"},
 	} {
 		_, err := x.client.Fetch(t.Context())
-		if (err == nil) != (x.want == "") || err != nil && !strings.Contains(err.Error(), x.want) {
+		if (err == nil) != (x.want == "") || (err != nil && !strings.Contains(err.Error(), x.want)) {
 			t.Errorf("%s: %v, want %q", x.name, err, x.want)
 		}
 	}
@@ -133,7 +133,7 @@ func TestRedirects(t *testing.T) {
 			})), good.pool)
 			for range 2 { // nothing is remembered, of a permanent one neither
 				_, err := c.Fetch(t.Context())
-				if (err == nil) != (x.want == "") || err != nil && (!strings.Contains(err.Error(), x.want) || strings.Contains(err.Error(), "secret")) {
+				if (err == nil) != (x.want == "") || (err != nil && (!strings.Contains(err.Error(), x.want) || strings.Contains(err.Error(), "secret"))) {
 					t.Errorf("%s, %d: %v, want %q", x.name, code, err, x.want)
 				}
 			}
@@ -312,7 +312,7 @@ func FuzzAnswer(f *testing.F) {
 		c.dial = n.dial
 		for range 2 {
 			b, err := c.Fetch(t.Context())
-			if (b == nil) == (err == nil) || b != nil && b.Domain != foreignDomain {
+			if (b == nil) == (err == nil) || (b != nil && b.Domain != foreignDomain) {
 				t.Fatalf("%+v, %v", b, err)
 			}
 			if err == nil && code != 200 && (code < 300 || code > 308 || to == "") {

@@ -264,7 +264,7 @@ func TestHandshakes(t *testing.T) {
 			client := newParty(t, tc.client, tc.b, tc.byClient)
 			l := serve(t, server.ServerTLS(), wrap(server))
 			c, err := dial(t, l, client, client.ClientTLS())
-			if (tc.want == "") != (err == nil) || err != nil && !strings.Contains(err.Error(), tc.want) {
+			if (tc.want == "") != (err == nil) || (err != nil && !strings.Contains(err.Error(), tc.want)) {
 				t.Errorf("%s, %s: %v; want something about %q", name, kind, err, tc.want)
 			}
 			if err != nil {

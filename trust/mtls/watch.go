@@ -158,7 +158,7 @@ func (e *Endpoint) judge(c *conn) error {
 
 // sameTrust reports whether two bundles have the same roots and CRLs.
 func sameTrust(a, b *trust.Bundle) bool {
-	return a == b || a.SameRoots(b) && a.CRLs().Equal(b.CRLs())
+	return a == b || (a.SameRoots(b) && a.CRLs().Equal(b.CRLs()))
 }
 
 // cut closes a connection whose peer is no longer authorized.

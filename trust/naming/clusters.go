@@ -54,7 +54,7 @@ func (s *serviceState) listIn(c *Cluster) (ids []trust.ID, declared bool) {
 	for _, p := range s.parts {
 		if p.cluster == nil || p.cluster == c || p.cluster.shared {
 			ids = append(ids, p.list...)
-			declared = declared || p.cluster != nil && len(p.list) > 0
+			declared = declared || (p.cluster != nil && len(p.list) > 0)
 		}
 	}
 	slices.SortFunc(ids, trust.CompareIDs)
@@ -100,7 +100,7 @@ func (e *Engine) progress() (synced int, publishes bool) {
 	}
 	for _, c := range e.clusters {
 		if c.synced() {
-			synced = synced + 1
+			synced++
 			publishes = publishes || !c.shared
 		} else if c.shared {
 			return 0, false

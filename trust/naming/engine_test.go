@@ -195,7 +195,7 @@ func TestD25JoinsWithThePod(t *testing.T) {
 	e, east := open(t, func(c *Config) {
 		c.Changed = func(s []string) {
 			told = append(told, s...)
-			times = times + 1
+			times++
 		}
 	})
 	if times != 1 || told != nil {
@@ -360,7 +360,7 @@ func TestWhy(t *testing.T) {
 	var got []string
 	for _, r := range w.Identities {
 		got = append(got, r.ID.String()+": "+r.Because[0])
-		if n := len(r.Because); n > maxReasons || n+r.More != 1 && n+r.More != 27 {
+		if n := len(r.Because); n > maxReasons || (n+r.More != 1 && n+r.More != 27) {
 			t.Errorf("%s has %d reasons and %d more", r.ID, n, r.More)
 		}
 	}

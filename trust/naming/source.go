@@ -126,7 +126,7 @@ func (s *source) follow(r ref, by int32) {
 
 // names returns the identity of an endpoint's pod, if the pod's UID still matches.
 func (r ref) names() (trust.ID, bool) {
-	if r.pod.class == nil || r.uid != 0 && r.uid != r.pod.uid {
+	if r.pod.class == nil || (r.uid != 0 && r.uid != r.pod.uid) {
 		return trust.ID{}, false
 	}
 	return r.pod.class.id, !r.pod.class.id.IsZero()

@@ -25,7 +25,7 @@ func TestURI(t *testing.T) {
 		"a name cut off":   {sequence("\x86\x05ab"), "", "malformed subject alternative names"},
 	} {
 		got, err := URI(with([]byte(tc.value)))
-		if got != tc.want || (err == nil) != (tc.err == "") || err != nil && !strings.Contains(err.Error(), tc.err) {
+		if got != tc.want || (err == nil) != (tc.err == "") || (err != nil && !strings.Contains(err.Error(), tc.err)) {
 			t.Errorf("%s: %q, %v", name, got, err)
 		}
 	}

@@ -89,7 +89,7 @@ func (r *Reader) searchBundle(n int64, needle []byte, q *Query) (found []Found, 
 		}
 		data = rest
 		candidate := index >= q.From && bytes.Contains(raw, needle)
-		if !candidate || q.Keep != nil && !q.Keep(raw) {
+		if !candidate || (q.Keep != nil && !q.Keep(raw)) {
 			continue
 		}
 		e, err := issuelog.DecodeEntry(raw)

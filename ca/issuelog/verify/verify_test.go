@@ -135,7 +135,7 @@ func isNamed(t *testing.T, dir, path string, at int) {
 		}
 		index = n*256 + at/32
 	}
-	if !entryNumber.MatchString(f.String()) || inTile && f.Index != int64(index) {
+	if !entryNumber.MatchString(f.String()) || (inTile && f.Index != int64(index)) {
 		t.Errorf("%s, byte %d: does not name its entry (%d): %v", path, at, index, f)
 	}
 }
@@ -187,7 +187,7 @@ func TestD21RebuiltLogIsAFork(t *testing.T) {
 			t.Errorf("%s: without a checkpoint it should look clean: %v", name, r.Findings)
 		}
 		r := report(t, verify.Config{Dir: again, Earlier: old, EarlierName: "OLD"})
-		if tc.fork != (len(r.Findings) == 1 && strings.Contains(r.Findings[0].Problem, "FORK: OLD")) || !tc.fork && len(r.Findings) > 0 {
+		if tc.fork != (len(r.Findings) == 1 && strings.Contains(r.Findings[0].Problem, "FORK: OLD")) || (!tc.fork && len(r.Findings) > 0) {
 			t.Errorf("%s: %v", name, r.Findings)
 		}
 	}
@@ -340,7 +340,7 @@ func TestSearch(t *testing.T) {
 			if f.Index <= last {
 				t.Errorf("%s: entry %d after %d", name, f.Index, last)
 			}
-			n = n + 1
+			n++
 			last = f.Index
 			return nil
 		}); err != nil {

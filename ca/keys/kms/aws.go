@@ -78,7 +78,7 @@ func (awsService) throttled(err error) bool {
 		error
 		ErrorCode() string
 	}](err)
-	return sdkGaveUp || refused && refusal.ErrorCode() == "ThrottlingException"
+	return sdkGaveUp || (refused && refusal.ErrorCode() == "ThrottlingException")
 }
 
 var awsRef = pattern.New(`^awskms:key-id=([0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12})$`)
@@ -130,9 +130,9 @@ func awsError(err error) error {
 		ErrorCode() string
 	}](err)
 	switch {
-	case missing || inState && strings.Contains(state.ErrorMessage(), "pending deletion"):
+	case missing || (inState && strings.Contains(state.ErrorMessage(), "pending deletion")):
 		return fmt.Errorf("%w: %w", keys.ErrNotFound, err)
-	case inState || refused && refusal.ErrorCode() == "AccessDeniedException":
+	case inState || (refused && refusal.ErrorCode() == "AccessDeniedException"):
 		return fmt.Errorf("%w: %w", errUnsettled, err)
 	}
 	return err

@@ -76,7 +76,7 @@ func TestGenerateWithEventualConsistency(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			s := &laggingService{visible: time.Now().Add(c.lag), refusal: c.refusal}
 			_, err := newStore(&URI{scheme: "awskms"}, s).Generate(t.Context(), c.keyType)
-			if !strings.Contains(fmt.Sprint(err), c.want) || s.keys != c.left || err == nil && keys.Check(s) != nil {
+			if !strings.Contains(fmt.Sprint(err), c.want) || s.keys != c.left || (err == nil && keys.Check(s) != nil) {
 				t.Errorf("%+v: %v, %d keys left", c, err, s.keys)
 			}
 		})

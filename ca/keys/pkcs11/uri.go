@@ -107,7 +107,7 @@ func (u *URI) check() error {
 	}
 	for _, k := range []string{"slot-id", "max-sessions"} {
 		n, err := strconv.Atoi(u.path[k])
-		tooSmall := n < 0 || k == "max-sessions" && n < 2
+		tooSmall := n < 0 || (k == "max-sessions" && n < 2)
 		if u.path[k] != "" && (err != nil || tooSmall) {
 			return fmt.Errorf("%s %q is not a valid number", k, u.path[k])
 		}

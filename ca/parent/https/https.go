@@ -102,7 +102,7 @@ func New(address, roots string) (*Endpoint, error) {
 
 func loopback(host string) bool {
 	ip, err := netip.ParseAddr(host)
-	return host == "localhost" || err == nil && ip.IsLoopback()
+	return host == "localhost" || (err == nil && ip.IsLoopback())
 }
 
 // StatusError is a response with a status other than 200.

@@ -100,7 +100,7 @@ func (p *Parent) Sign(ctx context.Context, der []byte) ([]*x509.Certificate, err
 			return nil, p.failed(ctx, where, "reading the request", err, last)
 		default:
 			chain, err := p.decide(ctx, o, csr)
-			if chain != nil || err != nil && !errors.Is(err, errPending) {
+			if chain != nil || (err != nil && !errors.Is(err, errPending)) {
 				return chain, wrap(where, err)
 			}
 			last = err

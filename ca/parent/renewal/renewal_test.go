@@ -136,7 +136,7 @@ func TestOutage(t *testing.T) {
 			t.Errorf("%d tries in four tenths of a lifetime", n)
 		}
 		for i := range at[1:] {
-			if d := at[i+1].Sub(at[i]); d > 6*time.Minute || i > 12 && d < 3*time.Minute {
+			if d := at[i+1].Sub(at[i]); d > 6*time.Minute || (i > 12 && d < 3*time.Minute) {
 				t.Errorf("try %d came %s after the one before", i+1, d)
 			}
 		}
@@ -328,7 +328,7 @@ func TestKeysLieInTheStore(t *testing.T) {
 		stop()
 		c.w.Issue(t)
 		for _, a := range c.w.Keeper.Document().Domains[c.w.Domain.String()].Authorities {
-			if len(a.Key) > 0 || a.Kind == authority.KindIssuer && a.KeyRef == "" {
+			if len(a.Key) > 0 || (a.Kind == authority.KindIssuer && a.KeyRef == "") {
 				t.Errorf("the key of %s %s is not in the store", a.Kind, a.ID)
 			}
 		}

@@ -21,7 +21,7 @@ func FuzzAnswer(f *testing.F) {
 			return
 		}
 		chain, err := chainOf(&a)
-		if err == nil && len(chain) == 0 || len(chain) > trust.MaxCertificates {
+		if (err == nil && len(chain) == 0) || len(chain) > trust.MaxCertificates {
 			t.Errorf("%d certificates, %v", len(chain), err)
 		}
 	})

@@ -199,7 +199,7 @@ func TestConfig(t *testing.T) {
 		c := good
 		tc.change(&c)
 		err := c.Check()
-		if (err == nil) != (tc.want == "") || err != nil && !strings.Contains(err.Error(), tc.want) {
+		if (err == nil) != (tc.want == "") || (err != nil && !strings.Contains(err.Error(), tc.want)) {
 			t.Errorf("%s: %v, want %q", name, err, tc.want)
 		}
 	}

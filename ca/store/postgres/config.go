@@ -124,7 +124,7 @@ func (c Config) parse() (target, error) {
 // splitURL returns the parameters of a URL that has no password. Its errors never quote a URL that may contain one.
 func splitURL(s string) (url.Values, error) {
 	_, rest, ok := strings.Cut(s, "://")
-	if !ok || !strings.HasPrefix(s, "postgres://") && !strings.HasPrefix(s, "postgresql://") {
+	if !ok || (!strings.HasPrefix(s, "postgres://") && !strings.HasPrefix(s, "postgresql://")) {
 		return nil, errors.New("expected a URL such as postgres://chancery@db.example/chancery")
 	}
 	if strings.Contains(rest, "#") {
@@ -218,7 +218,7 @@ func (t target) connConfig() (*pgx.ConnConfig, error) {
 	}
 	// The timeout applies to each address. One that is silent must leave time for the others and for the statement.
 	share := callTimeout / time.Duration(len(c.Fallbacks)+2)
-	if c.ConnectTimeout <= 0 || len(c.Fallbacks) > 0 && c.ConnectTimeout > share {
+	if c.ConnectTimeout <= 0 || (len(c.Fallbacks) > 0 && c.ConnectTimeout > share) {
 		c.ConnectTimeout = share
 	}
 	c.ConnectTimeout = min(c.ConnectTimeout, callTimeout)

@@ -30,7 +30,7 @@ func TestWhatSomebodyElseWrote(t *testing.T) {
 	} {
 		c.Exec(t, db, "ALTER TABLE chancery.document DROP CONSTRAINT IF EXISTS document_version_check", "DELETE FROM chancery.document", "INSERT INTO chancery.document VALUES "+tc.row)
 		_, _, err := s.Load(t.Context())
-		if tc.want == "" && err != nil || tc.want != "" && (err == nil || !strings.Contains(err.Error(), tc.want)) {
+		if (tc.want == "" && err != nil) || (tc.want != "" && (err == nil || !strings.Contains(err.Error(), tc.want))) {
 			t.Errorf("%s: %v; want %q", tc.row, err, tc.want)
 		}
 	}
@@ -43,7 +43,7 @@ func TestWhatSomebodyElseWrote(t *testing.T) {
 	} {
 		c.Exec(t, db, "DELETE FROM chancery.note", "INSERT INTO chancery.note "+tc.rows)
 		all, err := s.Notes(t.Context())
-		if tc.want == "" && err != nil || tc.want != "" && (err == nil || !strings.Contains(err.Error(), tc.want)) {
+		if (tc.want == "" && err != nil) || (tc.want != "" && (err == nil || !strings.Contains(err.Error(), tc.want))) {
 			t.Errorf("%s: %d notes, %v; want %q", tc.rows, len(all), err, tc.want)
 		}
 	}

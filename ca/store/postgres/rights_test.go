@@ -134,7 +134,7 @@ func TestRightsOfTheDocs(t *testing.T) {
 		}
 		defer s.Close()
 		for _, statement := range []string{"DELETE FROM chancery.document RETURNING ''", "UPDATE chancery.schema_version SET version = 7 RETURNING ''", "DROP TABLE chancery.note"} {
-			if _, err := s.Ask(t.Context(), statement); err == nil || !strings.Contains(err.Error(), "permission denied") && !strings.Contains(err.Error(), "must be owner") {
+			if _, err := s.Ask(t.Context(), statement); err == nil || (!strings.Contains(err.Error(), "permission denied") && !strings.Contains(err.Error(), "must be owner")) {
 				t.Errorf("%s: %v", statement, err)
 			}
 		}

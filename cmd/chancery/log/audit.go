@@ -75,7 +75,7 @@ func (s *sources) served(ctx context.Context) (all *chanceryv1.ListServedRespons
 	s.unasked = servers.each(ctx, "agents", func(ctx context.Context, r *replica) error {
 		resp, err := chanceryv1.NewAdminClient(r.conn).ListServed(ctx, new(chanceryv1.ListServedRequest))
 		all.Agents = append(all.Agents, resp.GetAgents()...)
-		all.Omitted = all.Omitted + resp.GetOmitted()
+		all.Omitted += resp.GetOmitted()
 		return err
 	})
 	return all, nil

@@ -75,7 +75,7 @@ func TestTokensAreSingleUseAcrossReplicas(t *testing.T) {
 		for i, err := range errs {
 			if err == nil {
 				winner = won[i]
-				winners = winners + 1
+				winners++
 			} else if reasonOf(err) != csr.ReasonTokenReplayed {
 				t.Errorf("round %d: %v", round, err)
 			}
@@ -322,7 +322,7 @@ func TestMachineThatWasOfflineThroughARotation(t *testing.T) {
 			})
 			for _, m := range []*enroll.Machine{m, mustJoin(t, unused.Token)} {
 				id := s.mustSVID(m)
-				if sharesRoot(old, id.Bundle.All()) || domain != "" && id.Bundle.Domain().String() != domain {
+				if sharesRoot(old, id.Bundle.All()) || (domain != "" && id.Bundle.Domain().String() != domain) {
 					t.Errorf("%s got an SVID of the old CA", m.Name)
 				}
 			}

@@ -86,10 +86,10 @@ func TestShow(t *testing.T) {
 	} {
 		var out bytes.Buffer
 		err := show(&out, c.format, c.why, c.resp, now)
-		if (err == nil) != (c.err == "") || err != nil && !strings.Contains(err.Error(), c.err) {
+		if (err == nil) != (c.err == "") || (err != nil && !strings.Contains(err.Error(), c.err)) {
 			t.Errorf("%s: %v", c.name, err)
 		}
-		if c.format == "text" && out.String() != c.want || !strings.Contains(out.String(), c.want) || !c.why && strings.Contains(out.String(), "pod a") {
+		if (c.format == "text" && out.String() != c.want) || !strings.Contains(out.String(), c.want) || (!c.why && strings.Contains(out.String(), "pod a")) {
 			t.Errorf("%s: %q", c.name, out.String())
 		}
 	}

@@ -88,7 +88,7 @@ func (r *diffJSON) print(out io.Writer) {
 	})
 	p.Notes(r.Notes)
 	r.External.print(p)
-	if r.Unchanged == r.Workloads && r.External.changed() > 0 || r.Workloads == 0 {
+	if (r.Unchanged == r.Workloads && r.External.changed() > 0) || r.Workloads == 0 {
 		return
 	}
 	if r.Unchanged == r.Workloads {

@@ -80,7 +80,7 @@ func TestSimulateKnowsPortsAndServices(t *testing.T) {
 			t.Fatal(err)
 		}
 		out, err := runPolicy("simulate", "--access-log", log, "--for", "emoji/web", "-f", c.policies, "--exit-code")
-		if (err != nil) != c.fails || c.fails && c.policies != waypoint && !strings.Contains(out, "identity") {
+		if (err != nil) != c.fails || (c.fails && c.policies != waypoint && !strings.Contains(out, "identity")) {
 			t.Errorf("%s: %v:\n%s", c.fields, err, out)
 		}
 	}

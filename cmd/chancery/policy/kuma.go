@@ -131,7 +131,7 @@ func (w *World) compileKuma(all []*workloads.Workload) *kuma.Mesh {
 	k := &w.kuma
 	in := kuma.Input{Config: k.config, TrustDomains: w.Mesh.TrustDomains, Zones: k.zones, Workloads: kumaWorkloads(all)}
 	in.Objects = slices.DeleteFunc(slices.Concat(k.objects, k.services), func(o *registry.Object) bool {
-		return o.Errors != nil && !o.Closed || o.Kind != kuma.Selectors && o.Source != k.first[kumaRef(o).String()]
+		return (o.Errors != nil && !o.Closed) || (o.Kind != kuma.Selectors && o.Source != k.first[kumaRef(o).String()])
 	})
 	if name := k.config.EgressName(); k.config.Egress != "" {
 		in.Egress = &mesh.Egress{Namespace: name.Namespace, ServiceAccount: name.Name}

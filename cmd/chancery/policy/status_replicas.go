@@ -131,8 +131,8 @@ func joinOpinions(all []*opinion) policyJSON {
 			p.Status = o.Status
 			p.Enforcement = o.Enforcement
 		}
-		p.Agents = p.Agents + o.Agents
-		p.Acknowledged = p.Acknowledged + o.Acknowledged
+		p.Agents += o.Agents
+		p.Acknowledged += o.Acknowledged
 		p.Rejections = append(p.Rejections, o.Rejections...)
 	}
 	if slices.ContainsFunc(all, func(o *opinion) bool { return o.cohorts != nil }) {
@@ -194,7 +194,7 @@ func (p *policyJSON) setEnforcement(shares enforcement.Shares) {
 	}
 	p.Warnings = slices.DeleteFunc(p.Warnings, func(w policy.Problem) bool {
 		attached := p.Attached > 0 && strings.HasPrefix(w.Message, enforcement.AttachedToNothing)
-		return attached || warns(p.Enforcement, w) && !warns(shares, w)
+		return attached || (warns(p.Enforcement, w) && !warns(shares, w))
 	})
 	for _, gap := range shares.Where(enforcement.Verdict.Gap) {
 		if !slices.ContainsFunc(p.Warnings, func(w policy.Problem) bool { return w.Message == gap.Warning() }) {

@@ -63,10 +63,10 @@ func TestShow(t *testing.T) {
 		if err == nil {
 			err = showStatus(&out, c.format, all)
 		}
-		if (err == nil) != (c.err == "") || err != nil && !strings.Contains(err.Error(), c.err) {
+		if (err == nil) != (c.err == "") || (err != nil && !strings.Contains(err.Error(), c.err)) {
 			t.Errorf("%s: %v", c.name, err)
 		}
-		if c.format == "text" && out.String() != c.want || !strings.Contains(out.String(), c.want) {
+		if (c.format == "text" && out.String() != c.want) || !strings.Contains(out.String(), c.want) {
 			t.Errorf("%s: %q, want %q", c.name, out.String(), c.want)
 		}
 	}

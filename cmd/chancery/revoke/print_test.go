@@ -102,7 +102,7 @@ func TestBlockIsClaimedOnlyIfEveryReplicaHasConfirmedIt(t *testing.T) {
 		var out bytes.Buffer
 		err := showRevoked(&out, "text", q, c.r)
 		if strings.Contains(out.String(), "gets no new certificate") != c.claimed || (err == nil) != (c.failure == "") ||
-			err != nil && !strings.Contains(err.Error(), c.failure) {
+			(err != nil && !strings.Contains(err.Error(), c.failure)) {
 			t.Errorf("%s: %v after\n%s", name, err, out.String())
 		}
 	}

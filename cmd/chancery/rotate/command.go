@@ -361,7 +361,7 @@ func StatusCommand(c *Asker, short, long string) *cobra.Command {
 				return err
 			}
 			c.addClusters(cmd.Context(), &s)
-			if s.Rotation != nil && s.Rotation.Kind == "root" || lastRootRotation(&s) >= 0 {
+			if (s.Rotation != nil && s.Rotation.Kind == "root") || lastRootRotation(&s) >= 0 {
 				s.Consumers = c.askAssurance(cmd.Context())
 			}
 			return printStatus(cmd.OutOrStdout(), c.format, s)

@@ -207,8 +207,8 @@ func planOf(q *chanceryv1.StartRotationRequest, r *chanceryv1.PlanRotationRespon
 		one := phaseJSON{x.GetPhase(), x.GetDoes(), orEmpty(x.GetWaitsFor()), secondsOf(x.GetLeast()),
 			secondsOf(x.GetMost())}
 		p.Phases = append(p.Phases, one)
-		p.Least = p.Least + one.Least
-		p.Most = p.Most + one.Most
+		p.Least += one.Least
+		p.Most += one.Most
 	}
 	p.Breaks = r.GetBreaks()
 	p.busy = r.GetBusy()

@@ -47,7 +47,7 @@ func (f *NewRootFlag) Fill(q *chanceryv1.StartRotationRequest) error {
 }
 
 func namesExternalRoot(q *chanceryv1.StartRotationRequest) bool {
-	return len(q.GetNewRootCertificate()) > 0 || q.GetNewRoot() != "" && q.GetNewRoot() != staged.Generate
+	return len(q.GetNewRootCertificate()) > 0 || (q.GetNewRoot() != "" && q.GetNewRoot() != staged.Generate)
 }
 
 // plan asks for a plan, and fails if the server has ignored the new root.

@@ -40,7 +40,7 @@ func TestNewRootAsPeopleWriteIt(t *testing.T) {
 			t.Fatal(err)
 		}
 		err := f.Fill(&chanceryv1.StartRotationRequest{})
-		if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+		if (err == nil) != (want == "") || (err != nil && !strings.Contains(err.Error(), want)) {
 			t.Errorf("%q: got %v; want %q", value, err, want)
 		}
 	}

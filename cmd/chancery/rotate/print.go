@@ -390,7 +390,7 @@ const waitingPrefix = "            - "
 
 func (y layout) gateLines(s *statusJSON, g *gateJSON) (l lines) {
 	count := strings.Repeat(" ", barWidth+2)
-	if g.Have < g.Want || g.Want > 0 && g.Passed { // a full bar would contradict a gate that waits for something else
+	if g.Have < g.Want || (g.Want > 0 && g.Passed) { // a full bar would contradict a gate that waits for something else
 		count = fmt.Sprintf("%s %d of %d", bar(g.Have, g.Want), g.Have, g.Want)
 	}
 	state := "waiting"

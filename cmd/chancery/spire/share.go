@@ -60,7 +60,7 @@ func (o *options) share(ctx context.Context, st *spirev1.FollowedStatus) (*spire
 		}
 		return err
 	})
-	if err != nil || theirs.Sequence == st.GetSequence() && len(st.GetMissing()) == 0 {
+	if err != nil || (theirs.Sequence == st.GetSequence() && len(st.GetMissing()) == 0) {
 		return st, err
 	}
 	data, err := theirs.Marshal()

@@ -45,7 +45,7 @@ func TestImportReadsStandardInput(t *testing.T) {
 		ask := sure
 		ask.stdin = c.in
 		err := restore(t.Context(), s, "-", ask, io.Discard)
-		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
+		if (err == nil) != (c.want == "") || (err != nil && !strings.Contains(err.Error(), c.want)) {
 			t.Errorf("%s: %v; want %q", name, err, c.want)
 		}
 		now := stateVersion(t, s.Place().Read)

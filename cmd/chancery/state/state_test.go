@@ -430,7 +430,7 @@ func TestImportFaults(t *testing.T) {
 			s = load(t, dir, config)
 		}
 		d.FailAt(-1, "")
-		if _, version, err := s.Place().Read(t.Context()); err != nil || version != 1 && version != 1<<32 {
+		if _, version, err := s.Place().Read(t.Context()); err != nil || (version != 1 && version != 1<<32) {
 			t.Errorf("%s: version %d, %v", name, version, err)
 		}
 		if err := restore(t.Context(), s, exported, sure, t.Output()); err != nil {

@@ -111,8 +111,8 @@ func (r response) choose(id, hint string) (response, error) {
 	var offered []string
 	for _, s := range r.SVIDs {
 		has := s.ID.TrustDomain().Name()
-		sameDomain := domain == "" || domain == has || r.isLocal(domain) && r.isLocal(has)
-		if (id == "" || sameDomain && s.ID.Path() == "/"+path) && (hint == "" || hint == s.Hint) {
+		sameDomain := domain == "" || domain == has || (r.isLocal(domain) && r.isLocal(has))
+		if (id == "" || (sameDomain && s.ID.Path() == "/"+path)) && (hint == "" || hint == s.Hint) {
 			r.X509Context = &workloadapi.X509Context{SVIDs: []*x509svid.SVID{s}, Bundles: r.Bundles}
 			return r, nil
 		}

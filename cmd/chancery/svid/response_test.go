@@ -53,8 +53,8 @@ func TestChoose(t *testing.T) {
 		{"spiffe://partner/db", "", ""}, {"/db", "front", ""}, {"/d", "", ""}, {"", "side", ""},
 	} {
 		got, err := r.choose(c.id, c.hint)
-		if c.want == "" && (err == nil || !strings.Contains(err.Error(), `offers spiffe://old/web (hint "front")`)) ||
-			c.want != "" && (err != nil || got.DefaultSVID().ID.Path() != c.want) {
+		if (c.want == "" && (err == nil || !strings.Contains(err.Error(), `offers spiffe://old/web (hint "front")`))) ||
+			(c.want != "" && (err != nil || got.DefaultSVID().ID.Path() != c.want)) {
 			t.Errorf("%+v: got %s, %v", c, got.DefaultSVID().ID, err)
 		}
 	}

@@ -72,8 +72,8 @@ func TestMissingPermissionsAreNamed(t *testing.T) {
 					if !tc.asks {
 						errs = append(errs, l.watch.Err())
 					}
-					if err := errors.Join(errs...); err != nil && strings.Contains(err.Error(), "needs permission to list and watch "+strings.TrimSuffix(tc.resource, "/status")) ||
-						err != nil && tc.resource == "signers" && strings.Contains(err.Error(), "the verb sign on signers "+w.podSigner) {
+					if err := errors.Join(errs...); (err != nil && strings.Contains(err.Error(), "needs permission to list and watch "+strings.TrimSuffix(tc.resource, "/status"))) ||
+						(err != nil && tc.resource == "signers" && strings.Contains(err.Error(), "the verb sign on signers "+w.podSigner)) {
 						return nil
 					}
 				}

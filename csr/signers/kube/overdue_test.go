@@ -34,7 +34,7 @@ func TestOverdueRequestsAreReported(t *testing.T) {
 				t.Errorf("%s: at once: %v", name, err)
 			}
 			time.Sleep(overdueAfter)
-			if err := l.overdueError(); (err != nil) != (c.failure != "") || err != nil && !strings.Contains(err.Error(), c.failure) {
+			if err := l.overdueError(); (err != nil) != (c.failure != "") || (err != nil && !strings.Contains(err.Error(), c.failure)) {
 				t.Errorf("%s: %v, want %q", name, err, c.failure)
 			}
 		}

@@ -38,7 +38,7 @@ func askAssurance(ctx context.Context, f *fleet) *assurance {
 		for _, l := range own { // a client without an agent may have called several replicas
 			listed[l.Consumer] = true
 		}
-		a.Delivered = a.Delivered + len(own)
+		a.Delivered += len(own)
 		a.DeliveredTo = append(a.DeliveredTo, own...)
 	}
 	a.DeliveredTo = a.DeliveredTo[:min(len(a.DeliveredTo), pageSize)]

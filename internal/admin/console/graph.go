@@ -199,8 +199,8 @@ func (g *graph) layOut() {
 		for _, p := range drawn {
 			e := edge{permit: p, Callee: c.Name, To: center(i, len(g.Rows))}
 			g.Edges = append(g.Edges, e)
-			sum[p.source] = sum[p.source] + e.To
-			count[p.source] = count[p.source] + 1
+			sum[p.source] += e.To
+			count[p.source]++
 		}
 	}
 	slices.SortStableFunc(g.Sources, func(a, b source) int { return cmp.Compare(sum[a]/count[a], sum[b]/count[b]) })

@@ -145,7 +145,7 @@ func askIdentities(
 	sum := &inspectionv1.IdentityCounts{ByExpiry: make([]uint64, len(q.ExpiryBounds)+1)}
 	for _, s := range sources {
 		rows = append(rows, s.rows...)
-		omitted = omitted + s.omitted
+		omitted += s.omitted
 		sum.InUse += s.counts.InUse
 		sum.Matching += s.counts.Matching
 		sum.BeforeCursor += s.counts.BeforeCursor

@@ -145,7 +145,7 @@ func (t nodeTable) add(r *replica) {
 		n.Machine = x.GetMachine()
 		n.Replicas = append(n.Replicas, r.Name)
 		n.sidecars = append(n.sidecars, x.GetSidecars())
-		n.pending = n.pending + x.GetPending()
+		n.pending += x.GetPending()
 		if len(x.GetAgents()) > 0 {
 			n.HasAgent = true
 			n.AgentPod = x.GetAgentPod()

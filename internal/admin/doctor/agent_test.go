@@ -55,7 +55,7 @@ func TestToken(t *testing.T) {
 		}
 	}
 	for _, bad := range []string{"", "hello", "a.b.c", tokenWith("[]"), tokenWith(`{"aud":{"x":1}}`), tokenWith(`{"exp":"soon"}`)} {
-		if _, err := claimsOf(bad); err == nil || bad != "" && strings.Contains(err.Error(), bad) {
+		if _, err := claimsOf(bad); err == nil || (bad != "" && strings.Contains(err.Error(), bad)) {
 			t.Errorf("%q: %v", bad, err)
 		}
 	}

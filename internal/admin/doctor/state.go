@@ -133,7 +133,7 @@ func (e *exam) chain(doc *authority.Document, td trust.Domain) (chain, roots []*
 	if e.needsFiles(doc, td) {
 		chain = e.plugged(doc, td)
 	}
-	stored := !e.needsFiles(doc, td) || e.settings.HasSavedKey(doc) && (chain == nil || !pki.Leads(chain, roots...))
+	stored := !e.needsFiles(doc, td) || (e.settings.HasSavedKey(doc) && (chain == nil || !pki.Leads(chain, roots...)))
 	if a, err := doc.Active(td, authority.KindIssuer); err == nil && stored {
 		if chain, err = a.Path(); err != nil {
 			e.found("state.refused", checkup.Critical, e.stateName(), "cannot be used: %v", err)

@@ -34,8 +34,8 @@ func Parse(address string) (Address, error) {
 	query.Del("kubeconfig")
 	query.Del("context")
 	if !ok || err != nil || len(query) > 0 ||
-		a.Namespace != "" && len(validation.IsDNS1123Label(a.Namespace)) > 0 ||
-		a.Pod != "" && len(validation.IsDNS1123Subdomain(a.Pod)) > 0 {
+		(a.Namespace != "" && len(validation.IsDNS1123Label(a.Namespace)) > 0) ||
+		(a.Pod != "" && len(validation.IsDNS1123Subdomain(a.Pod)) > 0) {
 		return Address{}, fmt.Errorf(
 			"invalid admin address %.200q: expected %s[NAMESPACE][/POD][?context=NAME&kubeconfig=FILE]", address, Scheme)
 	}

@@ -66,7 +66,7 @@ func digest(v any) string {
 // load returns a nil key unless there is a session of this user that nobody else could read.
 func (c cache) load() (key *ecdsa.PrivateKey, name string, created time.Time) {
 	info, err := os.Stat(c.path)
-	if err != nil || info.Size() > 4096 || runtime.GOOS != "windows" && info.Mode().Perm()&0o077 != 0 {
+	if err != nil || info.Size() > 4096 || (runtime.GOOS != "windows" && info.Mode().Perm()&0o077 != 0) {
 		return nil, "", time.Time{}
 	}
 	var s cachedSession

@@ -92,13 +92,13 @@ func (s *Selector) Add(x *inspectionv1.IdentityInUse) {
 	c.LastExpiry = max(c.LastExpiry, expiry)
 	after := q.GetExpiresAfter()
 	by := q.GetExpiresBy()
-	if after != 0 && expiry <= after || by != 0 && expiry > by {
+	if (after != 0 && expiry <= after) || (by != 0 && expiry > by) {
 		return
 	}
 	c.Matching++
 	if q.GetCursor() != nil {
 		order := s.compare(x, q.GetCursor())
-		before := order < 0 || order == 0 && !q.GetBackward()
+		before := order < 0 || (order == 0 && !q.GetBackward())
 		if before {
 			c.BeforeCursor++
 		}

@@ -31,7 +31,7 @@ func SelectWorkloads(
 		if q.WantAccounts {
 			sum.Accounts = append(sum.Accounts, p.Namespace+"/"+p.ServiceAccount)
 		}
-		if q.Name != nil && !workloads.MayMatch(&p, *q.Name) || q.Namespace != "" && p.Namespace != q.Namespace {
+		if (q.Name != nil && !workloads.MayMatch(&p, *q.Name)) || (q.Namespace != "" && p.Namespace != q.Namespace) {
 			continue
 		}
 		name := workloads.NameOf(&p, volatile)
@@ -39,7 +39,7 @@ func SelectWorkloads(
 			continue
 		}
 		key := WorkloadKey(name, &p, volatile)
-		before := key < q.Cursor || key == q.Cursor && !q.Backward
+		before := key < q.Cursor || (key == q.Cursor && !q.Backward)
 		if fingerprint := Fingerprint([]byte(key)); before {
 			sum.Before = append(sum.Before, fingerprint)
 		} else {

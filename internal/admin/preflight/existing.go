@@ -116,7 +116,7 @@ func (c *check) crds(ctx context.Context) error {
 				continue
 			}
 			if _, labeled := crd.Labels["chancery.dev/keep"]; !kept(crd) ||
-				!labeled && crd.Annotations[ownerNamespace] != c.Namespace {
+				(!labeled && crd.Annotations[ownerNamespace] != c.Namespace) {
 				unowned = append(unowned, name)
 			}
 		}

@@ -243,8 +243,8 @@ func (d *Delivery) count(answers []answer) {
 	d.Agents = 0
 	d.Acknowledged = 0
 	for _, a := range answers {
-		d.Agents = d.Agents + a.Value.GetAgents()
-		d.Acknowledged = d.Acknowledged + a.Value.GetAcknowledged()
+		d.Agents += a.Value.GetAgents()
+		d.Acknowledged += a.Value.GetAcknowledged()
 		d.Replicas = append(d.Replicas, a.GetReplica())
 	}
 	slices.Sort(d.Replicas)

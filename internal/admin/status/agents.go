@@ -66,8 +66,8 @@ func (in *Installation) assessAgents(answers []*Answer) {
 			sum.Complete = false
 			in.unknown("the health of the agents of replica %s: %v", a.Name(), a.AgentsErr)
 			if c := a.State.CRLs; c != nil {
-				sum.Connected = sum.Connected + int(c.Agents)
-				sum.UpToDate = sum.UpToDate + int(c.Acknowledged)
+				sum.Connected += int(c.Agents)
+				sum.UpToDate += int(c.Acknowledged)
 			}
 		}
 		own := map[string][]*fleetv1.SurveyedAgent{}
@@ -207,7 +207,7 @@ func (in *Installation) judgeExpected(answers []*Answer, connected map[string][]
 			// only if no other knows the agent; otherwise a crash loop would hide every missing agent.
 			key := e.GetKey()
 			d := e.GetAbsentFor().AsDuration()
-			if expected[key] == nil || !a.State.Starting() && (d < absence[key] || !informed[key]) {
+			if expected[key] == nil || (!a.State.Starting() && (d < absence[key] || !informed[key])) {
 				expected[key] = e
 				absence[key] = d
 				informed[key] = !a.State.Starting()

@@ -90,7 +90,7 @@ func (c Cluster) cells(now time.Time) []string {
 		finding = text.Shorten(c.Findings[0].ID, maxFindingCell)
 	case len(c.Findings) > 0:
 		finding = text.Shorten(c.Findings[0].ID, maxFindingCell)
-		others = others - 1
+		others--
 	}
 	return []string{
 		c.Name, c.State, contact, text.Shorten(c.Version, maxCell), issuer,

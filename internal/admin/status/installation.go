@@ -130,7 +130,7 @@ func (in *Installation) assessPeers(answers []*Answer) {
 	for _, a := range answers {
 		for _, f := range a.State.Federation {
 			other := latest[f.TrustDomain].LastTry
-			if newer := other == nil || f.LastTry != nil && f.LastTry.After(*other); newer && f.URL != "" {
+			if newer := other == nil || (f.LastTry != nil && f.LastTry.After(*other)); newer && f.URL != "" {
 				latest[f.TrustDomain] = f
 			}
 		}

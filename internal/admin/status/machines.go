@@ -40,7 +40,7 @@ func (in *Installation) AssessMachines(answers []*Answer) {
 	limit, limited := absenceLimit(answers, complete)
 	var missed, gone, unsettled []AbsentMachine
 	for _, m := range absent {
-		m.Transient = m.Transient || survey.GetPurged() && !cutOff
+		m.Transient = m.Transient || (survey.GetPurged() && !cutOff)
 		overdue := limited && now.Sub(m.LastSeen) >= limit
 		switch {
 		case m.MissedRecovery:

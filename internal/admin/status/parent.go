@@ -18,7 +18,7 @@ type Parent struct {
 
 // addParent takes over a replica's answer, which may be nil. The leader's wins.
 func (in *Installation) addParent(c *downstreamv1.ParentConnection) {
-	if c == nil || in.Parent != nil && !c.GetLeader() {
+	if c == nil || (in.Parent != nil && !c.GetLeader()) {
 		return
 	}
 	in.Parent = &Parent{Server: c.GetServer(), Cluster: c.GetCluster()}

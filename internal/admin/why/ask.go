@@ -27,7 +27,7 @@ const (
 func ParseSubject(subject, cluster string) (*inspectionv1.InspectWorkloadRequest, error) {
 	namespace, pod, isPod := strings.Cut(strings.TrimSpace(subject), "/")
 	switch {
-	case namespace == "" || isPod && (pod == "" || strings.Contains(pod, "/")):
+	case namespace == "" || (isPod && (pod == "" || strings.Contains(pod, "/"))):
 		return nil, fmt.Errorf("%.80q is neither NAMESPACE/POD nor the name of a machine", subject)
 	case isPod:
 		return &inspectionv1.InspectWorkloadRequest{Cluster: cluster, Namespace: namespace, Pod: pod}, nil

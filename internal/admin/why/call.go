@@ -154,7 +154,7 @@ func (d *callDiagnosis) checkCapture() {
 // checkService checks that the service has the port and is open, and reports whether further checks make sense.
 func (d *callDiagnosis) checkService() bool {
 	f := d.f
-	closed := f.Port != nil && f.Port.TLS.Mode == mesh.Closed || f.Port == nil && len(f.Closures) > 0
+	closed := (f.Port != nil && f.Port.TLS.Mode == mesh.Closed) || (f.Port == nil && len(f.Closures) > 0)
 	switch {
 	case !f.Found:
 		d.add("service", Problem, "check the namespace and the name; an ExternalName service is not in the mesh",

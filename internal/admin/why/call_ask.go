@@ -49,7 +49,7 @@ func ParseCall(from, to, cluster string) (*trafficv1.DescribeCallRequest, error)
 	}
 	named := q.ServiceNamespace != "" && q.Service != ""
 	badPort := err != nil || port == 0
-	if !named && q.Host == "" || hasPort && badPort {
+	if (!named && q.Host == "") || (hasPort && badPort) {
 		return nil, fmt.Errorf("--to %.80q is not [NAMESPACE/]SERVICE[:PORT], HOST:PORT or ADDRESS:PORT", to)
 	}
 	q.Port = uint32(port)

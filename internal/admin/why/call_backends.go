@@ -48,7 +48,7 @@ func (d *callDiagnosis) checkBackends(b *call.Backends) {
 		return
 	}
 	mtls := d.usesMTLS(b)
-	if !d.checkTransport(b, e, mtls) || mtls && !d.checkNaming(b, e) {
+	if !d.checkTransport(b, e, mtls) || (mtls && !d.checkNaming(b, e)) {
 		return
 	}
 	switch {
@@ -79,7 +79,7 @@ func (d *callDiagnosis) addNotices(b *call.Backends) {
 func (d *callDiagnosis) usesMTLS(b *call.Backends) bool {
 	switch mode := d.f.Port.TLS.Mode; d.f.Client.Proxy {
 	case call.Envoy:
-		return mode == mesh.MeshMutual || mode == mesh.Auto && b.MTLS
+		return mode == mesh.MeshMutual || (mode == mesh.Auto && b.MTLS)
 	case call.Ztunnel, call.Linkerd:
 		row := enforcement.MTLSTo(b.Enforcer())
 		return row != nil && row.On(d.f.Client.Enforcer(), 0).Outcome == enforcement.Enforced

@@ -88,7 +88,7 @@ func TestCallsNameWhatIsNotEnforced(t *testing.T) {
 			TrustDomains: []string{"td"}, Identities: []string{"spiffe://td/ns/shop/sa/cart"},
 		})
 		got := fmt.Sprint(r.Checks, r.Unchecked)
-		if r.Verdict != x.verdict || !strings.Contains(got, x.want) || x.never != "" && strings.Contains(got, x.never) {
+		if r.Verdict != x.verdict || !strings.Contains(got, x.want) || (x.never != "" && strings.Contains(got, x.never)) {
 			t.Errorf("%s: %s: %s\nwant %s with %q and without %q", x.name, r.Verdict, got, x.verdict, x.want, x.never)
 		}
 	}

@@ -25,7 +25,7 @@ func SubjectOf(text, namespace, cluster string) (Subject, error) {
 	s := Subject{Name: strings.TrimSpace(text), Cluster: cluster}
 	kind, name, hasKind := strings.Cut(s.Name, "/")
 	switch kind = strings.TrimSuffix(strings.TrimSuffix(kind, ".apps"), "s"); {
-	case namespace == "" || hasKind && kind == "node":
+	case namespace == "" || (hasKind && kind == "node"):
 	case !hasKind:
 		s.Name = namespace + "/" + s.Name
 	case kind == "pod" || kind == "deployment" || kind == "deploy":

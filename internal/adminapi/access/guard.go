@@ -127,7 +127,7 @@ func (g *Guard) admit(ctx context.Context, method string, confinable bool) (cont
 	if w, ok := from.LocalAddr.(Watcher); ok {
 		w.Called(refusal == nil && caller.Role >= Scoped)
 	}
-	allowed := caller.Role >= need || confinable && len(caller.Scopes) > 0
+	allowed := caller.Role >= need || (confinable && len(caller.Scopes) > 0)
 	code := codes.PermissionDenied
 	switch {
 	case refusal != nil && refusal.Temporary:

@@ -42,7 +42,7 @@ func (s *Service) summarize(byNode bool) (sum *fleetv1.AgentSummary, doubtful []
 }
 
 func addToNode(n *fleetv1.SurveyedNode, a agents.Agent, key uint64) {
-	if a.IsMachine() || a.NodeMode && a.Origin.Node != "" {
+	if a.IsMachine() || (a.NodeMode && a.Origin.Node != "") {
 		n.Agents = append(n.Agents, key)
 		n.AgentPod = max(n.AgentPod, a.Origin.PodName)
 		n.AgentHost = max(n.AgentHost, limits.Host(a.Remote))

@@ -24,7 +24,7 @@ func (s *Service) describePrograms(w *subject, resp *inspectionv1.InspectWorkloa
 	ledger := s.config.Agents.Ledger()
 	for _, f := range ledger.Failures() {
 		ofNodeAgent := f.Pod == "" && f.PodKey == 0 && f.Node == w.cluster+"/"+w.node
-		concerns := w.owns(f.Laggard) || ofNodeAgent && f.Process == syncwire.TheAgent
+		concerns := w.owns(f.Laggard) || (ofNodeAgent && f.Process == syncwire.TheAgent)
 		if concerns && f.Kind != syncwire.FailedRenewal && len(resp.ProgramFailures) < maxWorkloadPrograms {
 			resp.ProgramFailures = append(resp.ProgramFailures, f.Process+" "+f.Why)
 		}
@@ -54,5 +54,5 @@ func (w *subject) owns(l evidence.Laggard) bool {
 		return l.Machine == w.node
 	}
 	inCluster := l.Node == "" || strings.HasPrefix(l.Node, w.cluster+"/")
-	return inCluster && l.Pod == w.pod() || l.PodKey != 0 && l.PodKey == evidence.PodKey([]byte(w.hash))
+	return (inCluster && l.Pod == w.pod()) || (l.PodKey != 0 && l.PodKey == evidence.PodKey([]byte(w.hash)))
 }

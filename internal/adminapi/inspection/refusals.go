@@ -84,7 +84,7 @@ func (r *recentRefusals) add(key refusalKey, detail, remote string, limit int) {
 	row.detail = detail
 	row.remote = remote
 	row.last = now
-	row.count = row.count + 1
+	row.count++
 }
 
 func (t *refusalTable) add(key refusalKey, detail, remote string) {

@@ -36,7 +36,7 @@ func linesBackward(path string, each func(line []byte, size int64) (bool, error)
 	for offset := info.Size(); offset > 0; {
 		if extra := len(data) - auditline.Max; extra > 0 {
 			data = data[:auditline.Max]
-			dropped = dropped + int64(extra)
+			dropped += int64(extra)
 		}
 		n := min(offset, blockSize)
 		offset -= n

@@ -112,7 +112,7 @@ func (s *recordSearch) log(path string) error {
 	} else if err == nil && !info.Mode().IsRegular() {
 		return fmt.Errorf("%s is not a regular file; read the records where they are collected", path)
 	}
-	if err := s.plain(path); err != nil && !errors.Is(err, fs.ErrNotExist) || s.done {
+	if err := s.plain(path); (err != nil && !errors.Is(err, fs.ErrNotExist)) || s.done {
 		return err
 	}
 	segments, err := segmentsSince(path, s.since.Add(-recordDisorder))
@@ -124,7 +124,7 @@ func (s *recordSearch) log(path string) error {
 		if errors.Is(err, fs.ErrNotExist) && !s.adminOnly() {
 			err = s.compressed(segment + ".zst")
 		}
-		if err != nil && !errors.Is(err, fs.ErrNotExist) || s.done {
+		if (err != nil && !errors.Is(err, fs.ErrNotExist)) || s.done {
 			return err
 		}
 	}
@@ -177,7 +177,7 @@ func (s *recordSearch) compressed(path string) error {
 		}
 		if s.matches(line) {
 			newest = append(newest, bytes.Clone(line))
-			size = size + len(line)
+			size += len(line)
 		}
 		for len(newest) > 2*MaxRecords+1 || size > 3*maxRecordBytes { // duplicates do not count toward the limit
 			newest, size = newest[1:], size-len(newest[0])
@@ -233,8 +233,8 @@ func (s *recordSearch) matches(line []byte) bool {
 	t, event, ok := headOf(line)
 	events := s.query.GetEvents()
 	actor := s.query.GetActor()
-	if !ok || t.Before(s.since) || len(events) > 0 && !slices.Contains(events, string(event)) ||
-		actor != "" && !bytes.Contains(line, []byte(`"actor":`)) && !bytes.Contains(line, []byte(`"user":`)) {
+	if !ok || t.Before(s.since) || (len(events) > 0 && !slices.Contains(events, string(event))) ||
+		(actor != "" && !bytes.Contains(line, []byte(`"actor":`)) && !bytes.Contains(line, []byte(`"user":`))) {
 		return false
 	}
 	var r audit.Record

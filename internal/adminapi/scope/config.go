@@ -192,7 +192,7 @@ func parsePattern(text, separators string, valid func(string) bool) (pattern, er
 	if wild {
 		sample += "x"
 	}
-	if !valid(sample) || wild && !separated {
+	if !valid(sample) || (wild && !separated) {
 		return "", fmt.Errorf("%.80q is neither a valid name nor a prefix such as shop-* or shop_*", text)
 	}
 	return pattern(text), nil

@@ -35,7 +35,7 @@ func (c call) describeCall(ctx context.Context, request any) (any, error) {
 	q := request.(*trafficv1.DescribeCallRequest)
 	refused := reject("both ends of the call must be in a namespace of your scope, which has %v", c.paths).Status()
 	foreignService := !c.hasNamespace(q.GetServiceNamespace())
-	if !c.hasNamespace(q.GetPodNamespace()) || foreignService && q.GetHost() == "" {
+	if !c.hasNamespace(q.GetPodNamespace()) || (foreignService && q.GetHost() == "") {
 		return nil, refused
 	}
 	if foreignService { // a name such as example.org
@@ -60,7 +60,7 @@ func (c call) describeCall(ctx context.Context, request any) (any, error) {
 		ends = append(ends, w.Backends, meshcall.Backends{Workload: w.Workload, Policies: w.AtZtunnel})
 	}
 	foreign := func(b meshcall.Backends) bool { return !c.hasNamespace(b.Namespace) }
-	if f.Namespace != "" && !c.hasNamespace(f.Namespace) || slices.ContainsFunc(ends, foreign) {
+	if (f.Namespace != "" && !c.hasNamespace(f.Namespace)) || slices.ContainsFunc(ends, foreign) {
 		return nil, refused
 	}
 	for _, b := range ends {

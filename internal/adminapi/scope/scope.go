@@ -83,5 +83,5 @@ func (s *scope) hasCommonName(name string) bool {
 		return true
 	}
 	return slices.Contains(s.commonNames, pattern(name)) ||
-		!strings.ContainsAny(name, ".@") && matchesAny(s.commonNames, name)
+		(!strings.ContainsAny(name, ".@") && matchesAny(s.commonNames, name))
 }

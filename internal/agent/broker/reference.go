@@ -25,7 +25,7 @@ type target struct {
 
 // stopped returns an error once the workload is gone.
 func (t *target) stopped() error {
-	if t.isGone() || t.process != nil && !t.process.Running() {
+	if t.isGone() || (t.process != nil && !t.process.Running()) {
 		return refuse(ReasonNotFound, "%s is gone", t.name)
 	}
 	return nil

@@ -46,7 +46,7 @@ func share(path string) error {
 		return &fs.PathError{Op: "lgetxattr", Path: path, Err: err}
 	}
 	fields := strings.Split(string(label[:n]), ":")
-	if len(fields) < 4 || fields[2] != "var_run_t" && fields[2] != "container_var_run_t" {
+	if len(fields) < 4 || (fields[2] != "var_run_t" && fields[2] != "container_var_run_t") {
 		return nil
 	}
 	if err := unix.Lsetxattr(path, labelAttribute, []byte(sharedLabel), 0); err != nil {

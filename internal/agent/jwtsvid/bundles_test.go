@@ -88,7 +88,7 @@ func TestBundlesAreAuthenticatedAndNeverRolledBack(t *testing.T) {
 		"none":             {nil, ""},
 	} {
 		err := b.Take(c.m)
-		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
+		if (err == nil) != (c.want == "") || (err != nil && !strings.Contains(err.Error(), c.want)) {
 			t.Errorf("%s: got %v, want %q", name, err, c.want)
 		}
 		if _, older := errors.AsType[*trust.Older](err); older != (name == "older") {

@@ -207,7 +207,7 @@ func (s *Source) lookup(key string, current *trust.Identity) *entry {
 	expiring := time.Until(e.expires) < minRemaining
 	clockSetBack := clock.Jump(e.received, time.Now()) < -clock.Tolerance // the server's may have been ahead too
 	keyWithdrawn := !s.config.Bundles.current.Load().has(e.subject.Domain(), e.keyID)
-	svidRevoked := revoked(e.leaf) || e.leaf != current.Leaf() && revoked(current.Leaf())
+	svidRevoked := revoked(e.leaf) || (e.leaf != current.Leaf() && revoked(current.Leaf()))
 	if s.ctx.Err() != nil || expiring || clockSetBack || keyWithdrawn || svidRevoked {
 		s.config.Cache.remove(&s.tokens, s.tokens.byKey[key])
 		return nil

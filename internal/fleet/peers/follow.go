@@ -186,7 +186,7 @@ func (r *receiver) take(resp *globalv1.WatchExportsResponse) error {
 			return err
 		}
 		r.change[service] = export
-		r.cost = r.cost + export.Cost()
+		r.cost += export.Cost()
 	}
 	if r.cost > 2*global.ClusterQuota { // a change may remove a whole quota, and add another
 		return global.ErrClusterQuota

@@ -123,7 +123,7 @@ func send(stream grpc.ServerStream, change global.Exports) error {
 	}
 	for service, export := range change {
 		batch[service] = export
-		cost = cost + export.Cost()
+		cost += export.Cost()
 		if cost < batchCost {
 			continue
 		}

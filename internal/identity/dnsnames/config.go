@@ -74,7 +74,7 @@ func parsePatterns(key string, texts []string) (all []pattern, _ error) {
 			sample = "a" + p[len(first):]
 		}
 		_, err := hostname.Parse(sample)
-		if strings.Contains(sample, "*") || err != nil && hostname.CheckCommonName(sample) != nil {
+		if strings.Contains(sample, "*") || (err != nil && hostname.CheckCommonName(sample) != nil) {
 			return nil, fmt.Errorf("dnsNames.%s[%d]: %.80q is not a valid pattern; write it like db.example.org, "+
 				"*.example.org or **.example.org", key, i, text)
 		}
@@ -103,7 +103,7 @@ func (p pattern) matches(name string) bool {
 // overlaps reports whether the pattern includes a name or, for a wildcard, any that it covers.
 func (p pattern) overlaps(name string) bool {
 	_, parent, _ := strings.Cut(string(p), ".")
-	return p.matches(name) || name == "*."+parent && !strings.HasPrefix(string(p), "*")
+	return p.matches(name) || (name == "*."+parent && !strings.HasPrefix(string(p), "*"))
 }
 
 func (s *Settings) allows(name string) bool {

@@ -37,7 +37,7 @@ func expect(t *testing.T, g *Guard, reason, names string) {
 	t.Helper()
 	for name := range strings.FieldsSeq(names) {
 		for _, d := range []*csr.Denial{g.Check([]string{name}, ""), g.Check(nil, strings.ToUpper(name)+".")} {
-			if d == nil && reason != "" || d != nil && d.Reason != reason {
+			if (d == nil && reason != "") || (d != nil && d.Reason != reason) {
 				t.Errorf("%s: got %v, want %q", name, d, reason)
 			}
 		}

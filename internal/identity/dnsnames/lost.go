@@ -43,7 +43,7 @@ func (c *cluster) restore(file string, logger *slog.Logger) {
 // store replaces the stored names once all kinds are listed. The caller holds mu.
 func (c *cluster) store() {
 	s := &c.stored
-	if s.file == "" || len(c.called) < len(calledKinds) || s.names != nil && maps.Equal(s.names, c.reserved) {
+	if s.file == "" || len(c.called) < len(calledKinds) || (s.names != nil && maps.Equal(s.names, c.reserved)) {
 		return
 	}
 	s.names = c.reserved

@@ -144,7 +144,7 @@ func (c *Controller) awaitTaint(ctx context.Context, id string, version uint64) 
 		}
 		list.FleetBehind = unawareOfTaint(c.state(), id, time.Now())
 		confirmed := list.AgentsBehind == 0 && len(list.ReplicasBehind) == 0 && len(list.FleetBehind) == 0
-		if ctx.Err() != nil || list.Error == "" && confirmed {
+		if ctx.Err() != nil || (list.Error == "" && confirmed) {
 			return list
 		}
 		select {

@@ -132,7 +132,7 @@ func parseIssuer(issuer string) (string, error) {
 	ip, _ := netip.ParseAddr(u.Hostname())
 	p := strings.TrimSuffix(u.Path, "/")
 	loopback := ip.IsLoopback() || u.Hostname() == "localhost"
-	secure := u.Scheme == "https" || u.Scheme == "http" && loopback
+	secure := u.Scheme == "https" || (u.Scheme == "http" && loopback)
 	switch {
 	case !secure:
 		return "", errors.New("the scheme must be https; http is allowed only for a loopback host")

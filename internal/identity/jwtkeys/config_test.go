@@ -34,7 +34,7 @@ func TestParse(t *testing.T) {
 		{Issuer: issuer, Discovery: DiscoveryConfig{"", "0s"}}:   "jwt.discovery.maxAge",
 	} {
 		_, err := Parse(c)
-		if (err == nil) != (message == "") || err != nil && !strings.Contains(err.Error(), message) {
+		if (err == nil) != (message == "") || (err != nil && !strings.Contains(err.Error(), message)) {
 			t.Errorf("%+v: %v; want %q", c, err, message)
 		}
 	}

@@ -63,13 +63,13 @@ func TestParse(t *testing.T) {
 			tc.all = []clusters.Config{file, one}
 		}
 		p, err := Parse(tc.in, profile(t, tc.profile), all(t, tc.all...))
-		if (err == nil) != (tc.error == "") || err != nil && !strings.Contains(err.Error(), tc.error) {
+		if (err == nil) != (tc.error == "") || (err != nil && !strings.Contains(err.Error(), tc.error)) {
 			t.Errorf("%s: %v, want %q", name, err, tc.error)
 		}
 		if err == nil && (p == nil) != (tc.in == nil) {
 			t.Errorf("%s: plan %+v", name, p)
 		}
-		if err == nil && p != nil && (p.cluster.Name != "one" || p.pods != "" && p.life != 24*time.Hour) {
+		if err == nil && p != nil && (p.cluster.Name != "one" || (p.pods != "" && p.life != 24*time.Hour)) {
 			t.Errorf("%s: cluster %s, life %s", name, p.cluster.Name, p.life)
 		}
 	}

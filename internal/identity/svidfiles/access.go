@@ -112,7 +112,7 @@ func (a Access) checkReachable(dir string) error {
 	has := info.Mode().Perm()
 	needs := a.directoryMode()
 	groupEnters := has&0o010 != 0 && (a.gid < 0 || int(id.GID) == a.gid)
-	if has&0o001 == 0 && (needs&0o001 != 0 || needs&0o010 != 0 && !groupEnters) {
+	if has&0o001 == 0 && (needs&0o001 != 0 || (needs&0o010 != 0 && !groupEnters)) {
 		return fmt.Errorf("%s has mode %04o and group %d, which keeps out users who may read the files; "+
 			"change it with chmod or chgrp", dir, has, id.GID)
 	}

@@ -218,7 +218,7 @@ func (d *directory) holds(files []file) bool {
 	}
 	for _, f := range files {
 		stored, ok := set.read(f.name, func(info fs.FileInfo) bool { return d.access.applied(info, d.access.modeOf(f)) })
-		if !ok || !bytes.Equal(stored, f.data) && (f.equivalent == nil || !f.equivalent(stored)) {
+		if !ok || (!bytes.Equal(stored, f.data) && (f.equivalent == nil || !f.equivalent(stored))) {
 			return false
 		}
 	}
@@ -321,7 +321,7 @@ func (d *directory) sweep() error {
 	for _, e := range entries {
 		name := e.Name()
 		target, _ := d.held.Readlink(name)
-		if e.IsDir() && setName.MatchString(name) && name != keep || name == nextLink && setName.MatchString(target) {
+		if (e.IsDir() && setName.MatchString(name) && name != keep) || (name == nextLink && setName.MatchString(target)) {
 			if err := d.held.step(durable.Remove, name, d.held.RemoveAll); err != nil {
 				return err
 			}

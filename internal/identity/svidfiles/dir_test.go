@@ -149,7 +149,7 @@ func failEachStep(t *testing.T, old string, at int, crash bool) (failed bool) {
 	steps := 0
 	restore = durable.Inject(d.path, func(s durable.Step, do func(int) error) error {
 		wantSet(t, d.path, old, "new")
-		if steps++; steps-1 == at || crash && steps > at {
+		if steps++; steps-1 == at || (crash && steps > at) {
 			if failed = true; s.Kind == durable.Write {
 				must(t, do(1))
 			}
@@ -221,7 +221,7 @@ func TestModesAndGroup(t *testing.T) {
 				for _, key := range pkitest.Must(filepath.Glob(d.join(setPrefix+"*", keyFile))) {
 					info := pkitest.Must(os.Stat(key))
 					id, _ := sys.IDOf(info)
-					if info.Mode()&0o007 != 0 || info.Mode()&0o070 != 0 && int(id.GID) != gid {
+					if info.Mode()&0o007 != 0 || (info.Mode()&0o070 != 0 && int(id.GID) != gid) {
 						t.Errorf("after %s the key has mode %v and group %d", s.Kind, info.Mode(), id.GID)
 					}
 				}
@@ -237,7 +237,7 @@ func TestModesAndGroup(t *testing.T) {
 				"..": c.dir, ".": c.dir, currentLink: c.dir, chainFile: c.public, keyFile: c.secret,
 			} {
 				info := pkitest.Must(os.Stat(d.join(name)))
-				if id, _ := sys.IDOf(info); info.Mode().Perm() != want || c.group != "" && int(id.GID) != gid {
+				if id, _ := sys.IDOf(info); info.Mode().Perm() != want || (c.group != "" && int(id.GID) != gid) {
 					t.Errorf("%+v, umask %04o: %s has mode %v and group %d", c, mask, name, info.Mode(), id.GID)
 				}
 			}

@@ -114,7 +114,7 @@ func (w *Writer) Follow(ctx context.Context, jobs <-chan func() error) {
 			continue
 		case <-check:
 			switch {
-			case job == nil || failed && !restorable:
+			case job == nil || (failed && !restorable):
 				continue
 			case w.dir.missing():
 				w.cfg.Warn(w.explain(errors.New("the files were removed; writing them again")))

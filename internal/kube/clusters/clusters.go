@@ -89,7 +89,7 @@ func (cs *Clusters) Check(check *process.Check, survives, inServer bool) {
 		check.Host(key, func() error {
 			_, err := cs.open(i, nil, nil)
 			outsidePod := c.InCluster && os.Getenv("KUBERNETES_SERVICE_HOST") == ""
-			if outsidePod && !inServer || !outsidePod && survives {
+			if (outsidePod && !inServer) || (!outsidePod && survives) {
 				return process.Doubt(err)
 			}
 			return err

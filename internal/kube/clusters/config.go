@@ -150,7 +150,7 @@ func (cs *Clusters) issuers() (all []string) {
 func (cs *Clusters) WithServer(field, name string) (Config, error) {
 	var found []Config
 	for _, c := range cs.configs {
-		if name != "" && c.Name == name || name == "" && c.readable() {
+		if (name != "" && c.Name == name) || (name == "" && c.readable()) {
 			found = append(found, c)
 		}
 	}

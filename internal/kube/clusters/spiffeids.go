@@ -38,7 +38,7 @@ func (c *SPIFFEIDsConfig) Ignored() (all []*regexp.Regexp, _ error) {
 
 // Reads reports whether objects of a class are read.
 func (c *SPIFFEIDsConfig) Reads(class string) bool {
-	return class == c.ClassName || class == "" && c.WatchClassless
+	return class == c.ClassName || (class == "" && c.WatchClassless)
 }
 
 // checkSPIFFEIDs validates ClusterSPIFFEIDs.

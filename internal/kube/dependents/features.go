@@ -181,7 +181,7 @@ func (p *pod) isAgent() bool {
 
 // isOwn reports whether the pod is part of the release.
 func (p *pod) isOwn() bool {
-	return p.isAgent() || p.Namespace == p.release && strings.HasPrefix(p.Labels[nameLabel], "chancery")
+	return p.isAgent() || (p.Namespace == p.release && strings.HasPrefix(p.Labels[nameLabel], "chancery"))
 }
 
 // isInjected looks for the container, because anyone can copy or remove the label that enforcement.OfPod reads.
@@ -194,14 +194,14 @@ func (p *pod) isInjected(string) bool {
 // isMeshed also covers an Envoy of the user's own, which has the label for automatic mTLS. Istio's sidecars have that
 // label too, but istiod configures them.
 func (p *pod) isMeshed(string) bool {
-	return p.isInjected("") || p.Labels["security.istio.io/tlsMode"] == "istio" && p.hasAgent() &&
-		enforcement.OfPod(p.Labels, p.Annotations) != enforcement.Istio
+	return p.isInjected("") || (p.Labels["security.istio.io/tlsMode"] == "istio" && p.hasAgent() &&
+		enforcement.OfPod(p.Labels, p.Annotations) != enforcement.Istio)
 }
 
 func (p *pod) usesAgent(string) bool {
 	return slices.ContainsFunc(p.Spec.Volumes, func(v corev1.Volume) bool {
-		return v.CSI != nil && v.CSI.Driver == csiDriver || v.HostPath != nil &&
-			slices.Contains([]string{"/run/chancery", "/run/chancery-broker"}, path.Clean(v.HostPath.Path))
+		return (v.CSI != nil && v.CSI.Driver == csiDriver) || (v.HostPath != nil &&
+			slices.Contains([]string{"/run/chancery", "/run/chancery-broker"}, path.Clean(v.HostPath.Path)))
 	})
 }
 

@@ -151,7 +151,7 @@ func Survey(ctx context.Context, client rest.Interface, namespace string) (*Dama
 		label, labeled := p.Labels[enforcement.InjectLabel]
 		_, mirror := p.Annotations[corev1.MirrorPodAnnotationKey]
 		exempt := mirror || p.Spec.HostNetwork || p.isOwn() || p.Namespace == namespace || p.Namespace == "kube-system"
-		if (label == "enabled" || !labeled && optedIn[p.Namespace]) && !exempt && !p.isInjected("") &&
+		if (label == "enabled" || (!labeled && optedIn[p.Namespace])) && !exempt && !p.isInjected("") &&
 			p.DeletionTimestamp == nil {
 			d.NotInjected.add(p)
 		}

@@ -59,7 +59,7 @@ func (p *briefPod) Unmarshal(data []byte) error {
 			return decodeOnly(body, p.Spec.Unmarshal, 8, 10, 11)
 		case 3: // phase, podIP, podIPs, and the condition Ready
 			return eachField(body, func(n protowire.Number, field []byte) error {
-				if n == 1 || n == 6 || n == 12 || n == 2 && string(kube.Field(kube.Field(field, 2), 1)) == "Ready" {
+				if n == 1 || n == 6 || n == 12 || (n == 2 && string(kube.Field(kube.Field(field, 2), 1)) == "Ready") {
 					return p.Status.Unmarshal(field)
 				}
 				return nil

@@ -35,7 +35,7 @@ type optional struct {
 }
 
 func (o *optional) equal(to *optional) bool {
-	return o == to || o != nil && to != nil && o.details == to.details && reflect.DeepEqual(o.proxies, to.proxies)
+	return o == to || (o != nil && to != nil && o.details == to.details && reflect.DeepEqual(o.proxies, to.proxies))
 }
 
 // Proxy is a container with Linkerd's roots.

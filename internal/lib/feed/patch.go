@@ -36,8 +36,8 @@ func Diff(from, to []byte) []byte {
 	// reuse copies what the values have in common around two offsets.
 	reuse := func(source, at int) {
 		for source > 0 && at > done && from[source-1] == to[at-1] {
-			source = source - 1
-			at = at - 1
+			source--
+			at--
 		}
 		n := 0
 		for source+n < len(from) && at+n < len(to) && from[source+n] == to[at+n] {

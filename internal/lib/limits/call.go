@@ -128,7 +128,7 @@ func (c *call) receiveOnly(m any) error {
 }
 
 func (c *call) fail(err error) error {
-	if _, isStatus := status.FromError(err); err == nil || errors.Is(err, io.EOF) && !isStatus {
+	if _, isStatus := status.FromError(err); err == nil || (errors.Is(err, io.EOF) && !isStatus) {
 		return err
 	} else if !isStatus {
 		code := codes.Unavailable

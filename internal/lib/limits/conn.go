@@ -158,8 +158,8 @@ func (c *conn) received(f frame) {
 		c.closeStream(f.stream, a)
 	case f.kind == http2.FrameData && f.length > 0:
 		c.updateLocked(a, func() {
-			a.unread = a.unread + f.length
-			a.overhead = a.overhead + bufferOverhead(f.length)
+			a.unread += f.length
+			a.overhead += bufferOverhead(f.length)
 		})
 	}
 	heavy := c.held >= granule
@@ -202,7 +202,7 @@ func (c *conn) shed() {
 		if rest <= 0 {
 			break
 		}
-		rest = rest - a.total()
+		rest -= a.total()
 		c.shedding = append(c.shedding, a)
 		if a.call != nil {
 			go a.call.abort(errHeavy) // it takes gRPC's locks
@@ -217,7 +217,7 @@ func (c *conn) sent(f frame) {
 	defer c.mu.Unlock()
 	switch a := c.streams[f.stream]; {
 	case a == nil:
-	case f.kind == http2.FrameRSTStream || f.kind == http2.FrameHeaders && f.flags.Has(http2.FlagHeadersEndStream):
+	case f.kind == http2.FrameRSTStream || (f.kind == http2.FrameHeaders && f.flags.Has(http2.FlagHeadersEndStream)):
 		c.closeStream(f.stream, a)
 	case f.kind == http2.FrameData && a.unsent > 0:
 		c.updateLocked(a, func() { a.unsent = max(0, a.unsent-f.length) })

@@ -117,7 +117,7 @@ func (p *pool) claim(o owner, evict func()) *lease {
 		if victim.caller != o.caller {
 			lead = p.byCaller[victim.caller] - p.byCaller[o.caller]
 		}
-		if lead < 1 || lead == 1 && time.Since(victim.since) < slotGrace {
+		if lead < 1 || (lead == 1 && time.Since(victim.since) < slotGrace) {
 			p.mu.Unlock()
 			return nil
 		}
@@ -136,7 +136,7 @@ func (p *pool) claim(o owner, evict func()) *lease {
 func (p *pool) wait(ctx context.Context, o owner, n int, evict func()) (*lease, error) {
 	l := &lease{owner: o, pool: p, n: min(n, p.size), evict: evict}
 	p.mu.Lock()
-	if p.byCaller[o.caller]+n <= floor || len(p.waiting) == 0 && p.withinShare(l) && p.used+n <= p.size {
+	if p.byCaller[o.caller]+n <= floor || (len(p.waiting) == 0 && p.withinShare(l) && p.used+n <= p.size) {
 		p.add(l)
 		p.mu.Unlock()
 		return l, nil

@@ -108,7 +108,7 @@ func (s *shape) measure(data []byte, depth int) (int, error) {
 				return 0, err
 			}
 			if size += nested; f.isMap && number != lastMap {
-				size = size + mapBytes
+				size += mapBytes
 				lastMap = number
 			}
 		case kind == protowire.BytesType && f.packed:

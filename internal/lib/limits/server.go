@@ -175,7 +175,7 @@ func (s *Server) tap(ctx context.Context, info *tap.Info) (context.Context, erro
 
 // count adds to a caller's open calls, unless that would exceed a limit.
 func (s *Server) count(c *call, n int) error {
-	if c.caller.Unlimited || s.config.Calls == 0 && c.method.Calls == 0 {
+	if c.caller.Unlimited || (s.config.Calls == 0 && c.method.Calls == 0) {
 		return nil
 	}
 	all := callKey{caller: c.caller.Name}

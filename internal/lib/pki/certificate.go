@@ -77,7 +77,7 @@ func Issued(parent, c *x509.Certificate) bool {
 
 // SelfSigned reports whether c is a root. Go cannot check MD5 signatures, and verifiers ignore that of a root.
 func SelfSigned(c *x509.Certificate) bool {
-	return Issued(c, c) || c.SignatureAlgorithm == x509.MD5WithRSA && bytes.Equal(c.RawSubject, c.RawIssuer)
+	return Issued(c, c) || (c.SignatureAlgorithm == x509.MD5WithRSA && bytes.Equal(c.RawSubject, c.RawIssuer))
 }
 
 // SelfSignedOf returns the roots among certs.

@@ -24,7 +24,7 @@ func checkURIs(c *x509.Certificate, below []*x509.Certificate, trustDomain strin
 	for _, host := range hosts {
 		matches := func(constraint string) bool {
 			constraint = strings.ToLower(constraint)
-			return host == constraint || strings.HasPrefix(constraint, ".") && strings.HasSuffix(host, constraint)
+			return host == constraint || (strings.HasPrefix(constraint, ".") && strings.HasSuffix(host, constraint))
 		}
 		switch {
 		case host == "":
@@ -54,8 +54,8 @@ func checkSubjects(c *x509.Certificate, below []*x509.Certificate) error {
 			return isDirectory(s) && strings.HasPrefix(canonical(b.RawSubject), canonical(s.Base.Bytes))
 		}
 		if slices.ContainsFunc(constraints.Excluded, matches) ||
-			slices.ContainsFunc(constraints.Permitted, isDirectory) &&
-				!slices.ContainsFunc(constraints.Permitted, matches) {
+			(slices.ContainsFunc(constraints.Permitted, isDirectory) &&
+				!slices.ContainsFunc(constraints.Permitted, matches)) {
 			return fmt.Errorf("its name constraints do not permit the subject %q", b.Subject)
 		}
 	}

@@ -168,7 +168,7 @@ func (s *sample) compare(t *testing.T) {
 		wrong = "we accept a chain whose leaves fail"
 	case s.single && s.stricter != "" && (s.ours == nil || !works):
 		wrong = "the listed difference does not show: " + s.stricter
-	case s.ours != nil && works && (s.stricter == "" || s.stricter == goRejects && s.golang == nil):
+	case s.ours != nil && works && (s.stricter == "" || (s.stricter == goRejects && s.golang == nil)):
 		wrong = "we refuse a chain whose leaves work"
 	}
 	if wrong != "" {

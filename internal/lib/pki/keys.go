@@ -53,7 +53,7 @@ func ParsePKCS8(der []byte) (any, error) {
 				"restore the file from a backup")
 		}
 		return key, nil
-	case len(content) == set.expandedSize || unmarshals(content, &expanded) && len(expanded) >= set.expandedSize:
+	case len(content) == set.expandedSize || (unmarshals(content, &expanded) && len(expanded) >= set.expandedSize):
 		return nil, errors.New("has an expanded ML-DSA key without its seed, which cannot be recovered; use a copy " +
 			"that has the seed, or make a new key with `openssl genpkey -algorithm " + set.parameters().String() + "`")
 	}

@@ -55,7 +55,7 @@ func Flaws(c *x509.Certificate) (out []string) {
 	add(c.KeyUsage == 0, "it has no keyUsage extension")
 	add(!Allows(c, x509.KeyUsageCRLSign), "its key usage lacks cRLSign, so it cannot sign CRLs")
 	add(c.SerialNumber.BitLen() > 160, "its serial number is longer than 20 bytes")
-	add(len(c.URIs) > 1 || len(c.URIs) == 1 && c.URIs[0].Path != "",
+	add(len(c.URIs) > 1 || (len(c.URIs) == 1 && c.URIs[0].Path != ""),
 		"SPIFFE allows a CA only one URI, that of its trust domain")
 	add(slices.Contains(obsolete, c.SignatureAlgorithm), "it is signed with "+c.SignatureAlgorithm.String())
 	return out

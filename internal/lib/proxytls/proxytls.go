@@ -99,7 +99,7 @@ func (l *Log) Record(workload string, h Handshake) {
 			p = l.add(workload, key)
 		}
 		p.succeed(h)
-	case p == nil || h.Inbound && h.Name != "" && h.Name != p.name: // others may have the client's address
+	case p == nil || (h.Inbound && h.Name != "" && h.Name != p.name): // others may have the client's address
 		return
 	case aboutCertificate(h.Failure):
 		p.fail(h)
@@ -139,7 +139,7 @@ func (p *peer) fail(h Handshake) {
 		p.failures = 0
 		p.since = h.Began
 	}
-	p.failures = p.failures + 1
+	p.failures++
 	p.reason = h.Failure
 	p.lastFailed = h.Began
 }
@@ -175,7 +175,7 @@ func (l *Log) add(workload string, key peerKey) *peer {
 // and a wrong name only shows that another workload has got the address.
 func aboutCertificate(reason string) bool {
 	has := func(text string) bool { return strings.Contains(strings.ToUpper(reason), text) }
-	rejected := has("CERTIFICATE_VERIFY_FAILED") || has("_ALERT_") && !has("CLOSE_NOTIFY")
+	rejected := has("CERTIFICATE_VERIFY_FAILED") || (has("_ALERT_") && !has("CLOSE_NOTIFY"))
 	return rejected && !has("REVOKED") && !has("SAN MATCHER") && !has("SAN_MATCHER")
 }
 

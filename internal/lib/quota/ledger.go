@@ -43,7 +43,7 @@ func (l *Ledger[T]) Replace(old, now *T, moved func(x *T, admitted bool)) {
 	var i int
 	if old != nil {
 		if i, _ = slices.BinarySearchFunc(l.objects, old, l.ByAge); i < l.within {
-			l.within = l.within - 1
+			l.within--
 			l.used = l.used.Minus(l.Cost(old))
 			moved(old, false)
 		}
@@ -63,11 +63,11 @@ func (l *Ledger[T]) Replace(old, now *T, moved func(x *T, admitted bool)) {
 		l.objects = slices.Insert(l.objects, i, now)
 	}
 	if now != nil && i < l.within {
-		l.within = l.within + 1
+		l.within++
 		l.used = l.used.Plus(l.Cost(now))
 		for !l.used.Within(l.Limit) {
 			last := l.objects[l.within-1]
-			l.within = l.within - 1
+			l.within--
 			l.used = l.used.Minus(l.Cost(last))
 			if last != now {
 				moved(last, false)
@@ -82,7 +82,7 @@ func (l *Ledger[T]) Replace(old, now *T, moved func(x *T, admitted bool)) {
 		if !used.Within(l.Limit) {
 			return
 		}
-		l.within = l.within + 1
+		l.within++
 		l.used = used
 		moved(next, true)
 	}

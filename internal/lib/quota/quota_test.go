@@ -82,8 +82,8 @@ func TestLedgerAdmitsTheOldestThatFit(t *testing.T) {
 		count := 0
 		bytes := 0
 		for _, o := range live {
-			count = count + o.cost.Count
-			bytes = bytes + o.cost.Bytes
+			count += o.cost.Count
+			bytes += o.cost.Bytes
 			if count <= limit.Count && bytes <= limit.Bytes {
 				n++
 			}

@@ -30,7 +30,7 @@ func (m *margin) walk(re *syntax.Regexp, copies int) {
 			m.extra += 3 * copies // Go merges (?:a+)+ into a+
 		}
 		loops := re.Op == syntax.OpStar || re.Op == syntax.OpPlus || re.Max < 0
-		m.emptyLoops = m.emptyLoops || loops && onlyLoops(re.Sub[0])
+		m.emptyLoops = m.emptyLoops || (loops && onlyLoops(re.Sub[0]))
 	}
 	m.copies = max(m.copies, copies)
 	for _, sub := range re.Sub {
@@ -63,6 +63,6 @@ func onlyLoops(re *syntax.Regexp) bool {
 	case syntax.OpStar, syntax.OpPlus, syntax.OpQuest:
 		return true
 	}
-	return re.Op == syntax.OpRepeat && (re.Min == 0 || re.Max < 0) ||
+	return (re.Op == syntax.OpRepeat && (re.Min == 0 || re.Max < 0)) ||
 		!slices.ContainsFunc(re.Sub, func(sub *syntax.Regexp) bool { return !onlyLoops(sub) })
 }

@@ -74,7 +74,7 @@ func TestSizeAgainstEnvoy(t *testing.T) {
 		if actual[expr] == 0 {
 			t.Fatalf("Envoy reported no size for %q", expr)
 		}
-		if n < actual[expr] || i <= len(typical) && n > actual[expr]+2 {
+		if n < actual[expr] || (i <= len(typical) && n > actual[expr]+2) {
 			t.Errorf("%q: estimated %d, Envoy has %d", expr, n, actual[expr])
 		}
 	}

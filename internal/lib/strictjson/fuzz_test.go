@@ -30,7 +30,7 @@ func FuzzEachObject(f *testing.F) {
 			Objects []object `json:"objects"`
 		}
 		wantErr := Kept(data, len(data), 1, &want, &want.Format)
-		if err != nil && got != nil || err == nil && (wantErr != nil || !slices.Equal(got, want.Objects)) {
+		if (err != nil && got != nil) || (err == nil && (wantErr != nil || !slices.Equal(got, want.Objects))) {
 			t.Errorf("got %v, %v; want %v, %v", got, err, want.Objects, wantErr)
 		}
 		if written, _ := json.Marshal(want); wantErr == nil && bytes.Equal(written, data) && err != nil {

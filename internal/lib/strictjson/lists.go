@@ -36,13 +36,13 @@ func checkLists(data []byte) error {
 			open = append(open, object)
 		case c == '[':
 			open = append(open, 1)
-			total = total + 1
+			total++
 		case top < 0:
 		case c == '}', c == ']':
 			open = open[:top]
 		case c == ',' && open[top] != object:
-			open[top] = open[top] + 1
-			total = total + 1
+			open[top]++
+			total++
 			if open[top] > maxListEntries {
 				return fmt.Errorf("a list has more than %d entries", maxListEntries)
 			}

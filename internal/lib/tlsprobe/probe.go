@@ -101,7 +101,7 @@ func (e Endpoint) Try(ctx context.Context, chain []*x509.Certificate, key crypto
 	}
 	r := p.try(ctx, []string{http1})
 	noOverlap := r.Err != nil && strings.Contains(r.Err.Error(), "no application protocol") // alerts are not exported
-	if noOverlap || r.alpn == "" && r.refusal == Closed {                                   // as gRPC does
+	if noOverlap || (r.alpn == "" && r.refusal == Closed) {                                 // as gRPC does
 		if second := p.try(ctx, []string{http2}); second.alpn == http2 {
 			return second
 		}

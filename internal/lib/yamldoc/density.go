@@ -36,7 +36,7 @@ func Entries(text []byte) (n int) {
 }
 
 func inWord(c byte) bool {
-	return c == ':' || '0' <= c && c <= '9' || 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z'
+	return c == ':' || ('0' <= c && c <= '9') || ('a' <= c && c <= 'z') || ('A' <= c && c <= 'Z')
 }
 
 // checkFile refuses a file that is too large or too dense.

@@ -68,7 +68,7 @@ func TestDecoding(t *testing.T) {
 		`[]`:                              "expected a mapping with fields such as name, list, one, labels, yes",
 	} {
 		err := DecodingError(json.Unmarshal([]byte(in), new(outer), json.RejectUnknownMembers(true)))
-		if err == nil || !strings.HasPrefix(err.Error(), want) || strings.HasSuffix(want, "yes") && err.Error() != want {
+		if err == nil || !strings.HasPrefix(err.Error(), want) || (strings.HasSuffix(want, "yes") && err.Error() != want) {
 			t.Errorf("%s: got %v, want %s", in, err, want)
 		}
 	}

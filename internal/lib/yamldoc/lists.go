@@ -106,7 +106,7 @@ func cutJSON(p part) *largeList {
 			return nil
 		}
 		end := int(dec.InputOffset())
-		line = line + bytes.Count(p.text[counted:end-len(item)], newline)
+		line += bytes.Count(p.text[counted:end-len(item)], newline)
 		counted = end - len(item)
 		if len(l.items) <= MaxDocuments {
 			l.items = append(l.items, part{line, p.text[counted:end]})
@@ -141,7 +141,7 @@ func cutBlock(p part) *largeList {
 			if itemsKey.Match(line) {
 				first = end + len(line)
 			}
-		case len(word) == 0 || word[0] == '#' || indent >= 0 && depth > indent:
+		case len(word) == 0 || word[0] == '#' || (indent >= 0 && depth > indent):
 		case dash && (indent < 0 || depth == indent):
 			indent = depth
 			start = end

@@ -171,8 +171,8 @@ func split(data []byte) []part {
 	start := 0
 	offset := 0
 	for line := range bytes.Lines(data) {
-		n = n + 1
-		offset = offset + len(line)
+		n++
+		offset += len(line)
 		if (line[0] == '-' || line[0] == '.') && marker.Match(line) {
 			end()
 			if len(parts) > MaxDocuments {

@@ -25,7 +25,7 @@ func Blanks(data []byte, strict ...string) (all []Blank) {
 		null := value.Tag == "!!null"
 		empty := value.Value == ""
 		isEnd := func(end string) bool { return strings.HasSuffix(FieldPath(at), end) }
-		blank := null && empty || (null || empty) && slices.ContainsFunc(strict, isEnd)
+		blank := (null && empty) || ((null || empty) && slices.ContainsFunc(strict, isEnd))
 		if key != nil && blank {
 			all = append(all, Blank{key.Line, at})
 		}

@@ -239,7 +239,7 @@ func (j *joiner) retry(ctx context.Context) (*enrollment, error) {
 		again := false
 		for i, server := range j.servers {
 			got, err := j.enroll(ctx, server)
-			if _, refused := errors.AsType[*client.Refused](err); err == nil || refused && !transient(err) {
+			if _, refused := errors.AsType[*client.Refused](err); err == nil || (refused && !transient(err)) {
 				return got, err
 			}
 			again = again || transient(err)

@@ -39,7 +39,7 @@ func checkPods(e *spireEntry) (notes []string, _ error) {
 	proven := slices.Contains(others, own[0]) && slices.Contains(others, own[1])
 	others = slices.DeleteFunc(others, func(s string) bool { return slices.Contains(own, s) })
 	switch {
-	case !isAccount || starts("k8s:ns:") || starts("k8s:sa:") || !proven && !starts("k8s:pod-uid:"):
+	case !isAccount || starts("k8s:ns:") || starts("k8s:sa:") || (!proven && !starts("k8s:pod-uid:")):
 		return nil, errors.New("it selects pods, which get only /ns/NAMESPACE/sa/ACCOUNT by default; " +
 			seeClusterSPIFFEID)
 	case len(e.DNSNames) > 0:

@@ -37,7 +37,7 @@ func (g *Registry) ApplyRegistrations(
 	resp.PrunedByPrefix = len(q.GetPrunePrefixes()) > 0
 	prune := func(e entry) bool {
 		covers := func(prefix string) bool { return prefix != "" && idpath.Under(prefix, e.Value.Path) }
-		return q.GetPrune() && !resp.PrunedByPrefix || slices.ContainsFunc(q.GetPrunePrefixes(), covers)
+		return (q.GetPrune() && !resp.PrunedByPrefix) || slices.ContainsFunc(q.GetPrunePrefixes(), covers)
 	}
 	changes, err := g.transact(ctx, actor, command, q.GetDryRun(), func(tx *rows.Tx) ([]change, error) {
 		p := planApply(rows.Registrations.Find(tx), wanted, prune, now)

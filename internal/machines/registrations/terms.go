@@ -91,7 +91,7 @@ func parseTerms(q *registrationsv1.CreateRegistrationRequest, r *document.Regist
 
 // checkLifetime validates a lifetime in seconds, where zero selects the default.
 func checkLifetime(kind string, ttl int64) error {
-	if ttl == 0 || ttl >= int64(ca.MinTTL/time.Second) && ttl <= int64(ca.RootTTLLimit/time.Second) {
+	if ttl == 0 || (ttl >= int64(ca.MinTTL/time.Second) && ttl <= int64(ca.RootTTLLimit/time.Second)) {
 		return nil
 	}
 	value := human.FlagValue(seconds(ttl))

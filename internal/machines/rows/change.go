@@ -132,17 +132,17 @@ func (t *Table) commit(ctx context.Context, tx *Tx) error {
 		old := t.state.byKey[key]
 		r := tx.writes[key]
 		change := store.Row{Key: key}
-		if old == nil && r == nil || old != nil && r != nil && slices.Equal(old.Value, r.Value) {
+		if (old == nil && r == nil) || (old != nil && r != nil && slices.Equal(old.Value, r.Value)) {
 			continue
 		}
 		if old != nil {
-			count = count - 1
-			size = size - old.Size()
+			count--
+			size -= old.Size()
 		}
 		if r != nil {
 			change = r.Row
-			count = count + 1
-			size = size + r.Size()
+			count++
+			size += r.Size()
 		}
 		if change.Size() > maxRow {
 			return fmt.Errorf("entry %.160q has %d bytes; the limit is %d", key, change.Size(), maxRow)
@@ -151,7 +151,7 @@ func (t *Table) commit(ctx context.Context, tx *Tx) error {
 			return err
 		}
 		changes = append(changes, change)
-		written = written + change.Size()
+		written += change.Size()
 	}
 	grows := size > t.state.size
 	// The first entry always comes from an admin's command, or from an enrollment method that an admin has configured.
@@ -235,7 +235,7 @@ func record(d *document.Document, shards map[int]shard, byKey map[string]*row, c
 			sizes[number] -= old.Size()
 			if c.Value != nil && sizes[number]+c.Size() <= store.MaxShard {
 				byShard[number] = append(byShard[number], c)
-				sizes[number] = sizes[number] + c.Size()
+				sizes[number] += c.Size()
 				continue
 			}
 			byShard[number] = append(byShard[number], store.Row{Key: c.Key})
@@ -247,7 +247,7 @@ func record(d *document.Document, shards map[int]shard, byKey map[string]*row, c
 			return fmt.Errorf("%w: no shard has room; remove unused ones", ErrFull)
 		}
 		byShard[current] = append(byShard[current], c)
-		sizes[current] = sizes[current] + c.Size()
+		sizes[current] += c.Size()
 	}
 	if d.Rows.Shards == nil {
 		d.Rows.Shards = map[int]document.Shard{}

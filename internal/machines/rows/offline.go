@@ -162,8 +162,8 @@ func plan(st store.Document, next, present *document.Document) (parts [][]store.
 			size = 0
 		}
 		parts[len(parts)-1] = append(parts[len(parts)-1], r)
-		size = size + r.Size()
-		total = total + r.Size()
+		size += r.Size()
+		total += r.Size()
 	}
 	if total <= store.DocumentRoom(st) {
 		return nil, nil, nil

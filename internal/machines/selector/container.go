@@ -215,7 +215,7 @@ func splitReference(full string) (p imageParts) {
 // fullReference adds Docker's default registry and tag to an image, which Podman reports with them and Docker without.
 func fullReference(image string) string {
 	host, rest, ok := strings.Cut(image, "/")
-	if !ok || !strings.ContainsAny(host, ".:") && host != "localhost" {
+	if !ok || (!strings.ContainsAny(host, ".:") && host != "localhost") {
 		host = "docker.io"
 		rest = image
 	}

@@ -174,7 +174,7 @@ func addressesOf(d *mesh.Destination, cluster string) (out []claim) {
 			add(ip, p.Number, p.Number, local)
 		}
 		for _, e := range p.Endpoints {
-			if !d.Headless || e.Cluster != "" && e.Cluster != cluster {
+			if !d.Headless || (e.Cluster != "" && e.Cluster != cluster) {
 				continue
 			}
 			if ip, _ := netip.ParseAddr(e.Address); e.Local {

@@ -61,7 +61,7 @@ func (d *demand) overLimit() bool { return d.unknown > maxUnknownTargets || d.by
 func (d *demand) touch(a netip.AddrPort, inner bool) bool {
 	k := keyOf(a.String())
 	t := d.targets[k]
-	build := t == nil || inner && !t.inner
+	build := t == nil || (inner && !t.inner)
 	if t == nil {
 		t = &dialTarget{address: a}
 		d.targets[k] = t
@@ -121,7 +121,7 @@ func (s *stream) request(ctx context.Context, a netip.AddrPort, inner bool) erro
 		refreshed := d.refreshed.Next()
 		full := d.targets[keyOf(a.String())] == nil &&
 			(len(d.unbuilt) >= maxUnbuiltTargets || d.unknown > 2*maxUnknownTargets || d.bytes > d.maxBytes()*5/4 ||
-				d.pending >= maxPendingTargets && s.server.catalog.find("", a).pending)
+				(d.pending >= maxPendingTargets && s.server.catalog.find("", a).pending))
 		if !full && d.touch(a, inner) {
 			notify.Wake(s.wake)
 		}
@@ -254,7 +254,7 @@ func (s *stream) drop(differ func(old, next *resources)) {
 		awaited := idle < lookupTimeout &&
 			slices.ContainsFunc(t.current().clusters, func(r *resource) bool { return unanswered[r.Name] })
 		// Dropping to 7/8 of a limit avoids another sort for each new address.
-		excess := overLimit && (d.bytes > d.maxBytes()*7/8 || !t.from.known() && d.unknown > maxUnknownTargets*7/8)
+		excess := overLimit && (d.bytes > d.maxBytes()*7/8 || (!t.from.known() && d.unknown > maxUnknownTargets*7/8))
 		if t.pending && t.resources == nil {
 			excess = d.pending > maxPendingTargets/2 && idle > lookupTimeout
 		}

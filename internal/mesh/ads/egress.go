@@ -125,7 +125,7 @@ func egressRules(b *mesh.Backend, shadow bool) *rbacv3.RBAC {
 			continue
 		}
 		peers := anyOf(ids, r.Prefixes)
-		if r.Deny || shadow && r.Shadow {
+		if r.Deny || (shadow && r.Shadow) {
 			unless = append(unless, &rbacv3.Principal{Identifier: &rbacv3.Principal_NotId{NotId: peers}})
 			continue
 		}

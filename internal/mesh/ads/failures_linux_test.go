@@ -361,7 +361,7 @@ func TestSilentPeersKeepConnections(t *testing.T) {
 				from.SetDeadline(end)
 				for chunk := make([]byte, 64<<10); fill; {
 					n, err := from.Write(chunk)
-					sent = sent + n
+					sent += n
 					fill = err == nil
 				}
 				time.Sleep(time.Until(end))

@@ -227,7 +227,7 @@ func (e *edge) checkKeepers() {
 			said := strings.Join(e.web.Complaints(), "")
 			if r == nil || !r.TLS.PeerCertificates[0].Equal(want.Leaf()) {
 				return "another certificate"
-			} else if !strings.Contains(said, problem) || problem == "" && said != "" {
+			} else if !strings.Contains(said, problem) || (problem == "" && said != "") {
 				return "the agent has: " + said
 			}
 			return ""

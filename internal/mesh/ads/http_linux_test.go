@@ -226,7 +226,7 @@ func TestHTTPPassesAsSent(t *testing.T) {
 				got := converse(pkitest.Must(c.dial(path.uid, address)), v.steps...)
 				if ends := v.steps[len(v.steps)-1] == anything; strings.HasSuffix(got, closed) != ends ||
 					strings.HasSuffix(got, "<timeout>") || !strings.Contains(got, v.want) ||
-					v.lacks != "" && strings.Contains(got, v.lacks) {
+					(v.lacks != "" && strings.Contains(got, v.lacks)) {
 					t.Errorf("%s, %s: got %.500q", path.name, name, got)
 				}
 				if app.sawSecret.Swap(false) {

@@ -63,7 +63,7 @@ func (o *own) pathOf(d *mesh.Destination, port uint16) (_ hostPath, socket *core
 	switch {
 	case o.passthrough && !altersTraffic(d):
 		return hostPath{cluster: passthroughCluster}, nil
-	case d.OnlyRefuses() || len(p.Endpoints) == 0 && d.Outside != nil:
+	case d.OnlyRefuses() || (len(p.Endpoints) == 0 && d.Outside != nil):
 		return hostPath{cluster: blockedCluster}, nil
 	case !forwarded(p):
 		return to, nil

@@ -59,7 +59,7 @@ func outbound(d *mesh.Destination, addresses []dialed, s style) *resources {
 	for i := range d.Ports {
 		// The other preloaded ports have their clusters among a proxy's own resources, or with a dial target.
 		p := &d.Ports[i]
-		if s.explicit || !d.Preloaded() || d.DialedByName() && !forwarded(p) {
+		if s.explicit || !d.Preloaded() || (d.DialedByName() && !forwarded(p)) {
 			r.addPort(d, p, s.trust)
 		}
 	}

@@ -122,7 +122,7 @@ func (o *own) outsidePort(number uint16, all []*mesh.Destination) *outsidePort {
 			p.others = blockedCluster
 		case outsideOf(d).Subnet.IsValid():
 			p.subnets = append(p.subnets, d)
-		case outsideOf(d).Resolved != "" || d.External != nil && opaque:
+		case outsideOf(d).Resolved != "" || (d.External != nil && opaque):
 			p.resolved = append(p.resolved, d)
 		default:
 			p.waits = true // in HTTP and TLS, the client speaks first

@@ -65,7 +65,7 @@ type own struct {
 // relates reports whether the proxy's own resources depend on a destination.
 func (o *own) relates(d *mesh.Destination) bool {
 	if o.dials(d.Name) || o.serves(d) || len(o.servedPorts(d)) > 0 || o.needsExternal(d) ||
-		len(d.Blocked) > 0 && !o.proxy.onDemand() {
+		(len(d.Blocked) > 0 && !o.proxy.onDemand()) {
 		return true
 	}
 	for _, p := range o.policies.Set().Mesh.Providers {

@@ -95,7 +95,7 @@ func TestADeliveredRequestGoesToNoFurtherPod(t *testing.T) {
 						reached = append(reached, hits)
 					}
 				}
-				if len(reached) != 1 || reached[0] != step.want || got != "closed" && got != "503" {
+				if len(reached) != 1 || reached[0] != step.want || (got != "closed" && got != "503") {
 					t.Errorf("proxy %t, HTTP/2 %t, %s: got %s after these deliveries to each pod: %v",
 						v.proxied, v.http2, step.path, got, reached)
 				}

@@ -118,7 +118,7 @@ func (s *stream) serve(conn deltaConn, first *discoveryv3.DeltaDiscoveryRequest,
 		}
 		s.updated.Notify()
 		// Only this goroutine writes these. A client that does not begin with clusters is not a starting Envoy.
-		if s.listeners.started || !s.clusters.started && s.waitsFor == "" {
+		if s.listeners.started || (!s.clusters.started && s.waitsFor == "") {
 			started()
 		}
 		select {
@@ -193,7 +193,7 @@ func (s *stream) handle(r *discoveryv3.DeltaDiscoveryRequest) error {
 			"workload", s.name(), "error", nack)
 		due = true
 	}
-	due = due || s.demand != nil && s.demand.overLimit()
+	due = due || (s.demand != nil && s.demand.overLimit())
 	if sub == &s.endpoints {
 		if names := r.GetResourceNamesUnsubscribe(); len(names) > 0 {
 			gone := map[key]bool{}
@@ -385,7 +385,7 @@ func (s *stream) read() (u feed.Update[*entry], changed inputs) {
 	next.earlier = next.captured && o.earlierListeners
 	next.released = next.captured && o.unreported
 	if s.style == nil || !s.style.equal(next) || !reflect.DeepEqual(client, o.client) ||
-		o.policies != policies && !reflect.DeepEqual(o.policies.Set().Mesh.Providers, policies.Set().Mesh.Providers) {
+		(o.policies != policies && !reflect.DeepEqual(o.policies.Set().Mesh.Providers, policies.Set().Mesh.Providers)) {
 		s.style = next
 		s.version = 0
 		o.client = client

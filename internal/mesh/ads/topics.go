@@ -32,7 +32,7 @@ func (c coverage) has(t mesh.Topic) bool { return !c[mesh.PartialKey] || c[t.Key
 // decides reports whether the catalog knows where an address leads for the clients of a namespace. An address outside
 // the ranges that the mesh uses needs no answer from a server.
 func (c coverage) decides(namespace string, ip netip.Addr) bool {
-	return c.has(mesh.AddressTopic(ip)) || !c[mesh.RangeOf(ip, "").Key()] && !c[mesh.RangeOf(ip, namespace).Key()]
+	return c.has(mesh.AddressTopic(ip)) || (!c[mesh.RangeOf(ip, "").Key()] && !c[mesh.RangeOf(ip, namespace).Key()])
 }
 
 // setMark adds or removes a key for which mesh.IsMark holds.

@@ -38,7 +38,7 @@ func Verify() error {
 	if err == nil && usesIPv6(local) {
 		err = connectThrough(testAddress6, netip.IPv6Loopback())
 	}
-	if err == nil || errors.Is(err, unix.ECONNREFUSED) && dropsProxyPort() {
+	if err == nil || (errors.Is(err, unix.ECONNREFUSED) && dropsProxyPort()) {
 		return nil
 	}
 	return fmt.Errorf("this pod's traffic is not captured: the rules did not redirect a test connection: %w. %s",

@@ -211,7 +211,7 @@ func (t Traffic) describeService(
 	}
 	for _, p := range d.Ports {
 		f.Ports = append(f.Ports, p.Number)
-		if uint32(p.Number) == number || number == 0 && len(d.Ports) == 1 {
+		if uint32(p.Number) == number || (number == 0 && len(d.Ports) == 1) {
 			f.Port = &mesh.Port{Number: p.Number, Protocol: p.Protocol, TLS: p.TLS}
 		}
 	}
@@ -276,7 +276,7 @@ func (t Traffic) describeBackends(
 	instances, _ := c.instancesOf(service)
 	for _, in := range instances {
 		i := slices.IndexFunc(in.Ports, func(p registry.ServicePort) bool { return p.Number == f.Port.Number })
-		if scope := c.scopeOf(in.Cluster); i < 0 || scope != "" && scope != client.Cluster {
+		if scope := c.scopeOf(in.Cluster); i < 0 || (scope != "" && scope != client.Cluster) {
 			continue
 		}
 		podless := c.podless(service.Namespace, f.Identities)
@@ -354,7 +354,7 @@ func (t Traffic) group(ctx context.Context, f *call.Facts, usable []mesh.Endpoin
 			f.Backends = append(f.Backends, call.Backends{
 				Workload: p.Workload, Address: e.Address, Count: 1, Port: e.Port, MTLS: e.MTLS,
 				Policies: t.policiesOf(ctx, p), Delegated: p.Marked == enforcement.Istio ||
-					p.Marked == enforcement.Ztunnel && t.Controller.settings.config.Ztunnel == nil,
+					(p.Marked == enforcement.Ztunnel && t.Controller.settings.config.Ztunnel == nil),
 			})
 			if t.Notices != nil {
 				f.Backends[index[key]].Notices = t.Notices(p.Cluster, p.Namespace, p.Name)

@@ -336,7 +336,7 @@ func (c *Controller) addEndpoints(
 	for _, e := range in.Endpoints {
 		port := e.Port(p)
 		// Without its pod, an endpoint would look like one that needs plaintext.
-		if port == 0 || e.Pod != "" && e.Owner == nil {
+		if port == 0 || (e.Pod != "" && e.Owner == nil) {
 			continue
 		}
 		w := policy.Workload{Namespace: in.Namespace, Labels: cmp.Or(e.Owner, e.Slice).Labels}

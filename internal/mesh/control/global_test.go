@@ -100,13 +100,13 @@ func TestOnlyAGlobalServiceCrossesClusters(t *testing.T) {
 					t.Errorf("it exports %d endpoints, and has the remote ones %q", exported, remote)
 				}
 				r, _ := m.table.Get("shop/cart")
-				if named := slices.Contains(r.Destination.Identities, "spiffe://cluster.local/ns/shop/sa/other"); x.remote > 0 && !named ||
-					name == "local" && named {
+				if named := slices.Contains(r.Destination.Identities, "spiffe://cluster.local/ns/shop/sa/other"); (x.remote > 0 && !named) ||
+					(name == "local" && named) {
 					t.Errorf("its identities are %q", r.Destination.Identities)
 				}
 				status := pkitest.Must(m.GetMeshStatus(t.Context(), &chanceryv1.GetMeshStatusRequest{}))
 				problems := strings.Join(slices.Concat(status.Warnings, status.SourceErrors), "\n")
-				if !strings.Contains(problems, x.status) || x.status == "" && problems != "" {
+				if !strings.Contains(problems, x.status) || (x.status == "" && problems != "") {
 					t.Errorf("the problems are %q, want %q", problems, x.status)
 				}
 				if int(status.RemoteEndpoints) != x.remote || status.GlobalClusters[1].Endpoints != 3 {

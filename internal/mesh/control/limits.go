@@ -221,7 +221,7 @@ func (b *budget) assign() (changed []string) {
 	for _, name := range closed {
 		n := min(room, b.services[name].cost.listeners)
 		next[name] = allowance{next[name].closed, n, next[name].onDemand}
-		room = room - n
+		room -= n
 	}
 	for name, a := range b.services {
 		if a.allowance != next[name] {
@@ -248,7 +248,7 @@ func (c *Controller) buildClosed(d *mesh.Destination, in *input, a allowance) {
 			i.Endpoints = whole.Endpoints[:min(len(whole.Endpoints), a.listeners/len(service.Ports)-each)]
 		}
 		kept = append(kept, i)
-		if len(i.Ports) < len(whole.Ports) || in.headless && len(i.Endpoints) < len(whole.Endpoints) {
+		if len(i.Ports) < len(whole.Ports) || (in.headless && len(i.Endpoints) < len(whole.Endpoints)) {
 			if d.Blocked == nil {
 				d.Blocked = map[string][]netip.Addr{}
 			}

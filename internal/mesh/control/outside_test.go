@@ -56,7 +56,7 @@ func (m *fileMesh) opened(namespace string) string {
 		if d.Outside == nil {
 			return
 		}
-		if len(d.Hosts) > 0 || d.Outside.Namespace != "" && len(d.Addresses) > 0 {
+		if len(d.Hosts) > 0 || (d.Outside.Namespace != "" && len(d.Addresses) > 0) {
 			m.Errorf("an older agent would apply %s to every namespace", d.Name)
 		}
 		dialed := cmp.Or(d.DialedName(), d.Outside.Resolved)
@@ -98,7 +98,7 @@ func (m *fileMesh) expectOpened(objects, namespace, want, report string) {
 	if got := m.opened(namespace); got != want {
 		m.Errorf("%sopens %q for %s; want %q", objects, got, namespace, want)
 	}
-	if got := m.reports(); !strings.Contains(got, report) || report == "" && got != "" {
+	if got := m.reports(); !strings.Contains(got, report) || (report == "" && got != "") {
 		m.Errorf("%sis reported as %q; want %q", objects, got, report)
 	}
 }

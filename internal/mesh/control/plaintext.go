@@ -226,7 +226,7 @@ func (r *refuser) add(by *registry.Object, t target, name string, port uint16, r
 }
 
 func (r *refuser) afford(by *registry.Object, s scope, cost quota.Cost) bool {
-	fits := by.Namespace == r.c.settings.config.RootNamespace || !r.full[s] && r.budget.Take(s, cost)
+	fits := by.Namespace == r.c.settings.config.RootNamespace || (!r.full[s] && r.budget.Take(s, cost))
 	if !fits && !r.full[s] {
 		r.full[s] = true
 		r.found = append(r.found, findingOf(by, "the namespace has too many hosts and ports that no entry opens",

@@ -51,7 +51,7 @@ func (c *Controller) Admit(o *registry.Object) (warnings []policy.Problem) {
 	r := c.viewOf(o.Cluster).registry
 	others := func(kind *registry.Kind) []*registry.Object {
 		return slices.DeleteFunc(r.List(kind), func(x *registry.Object) bool {
-			return x.Key == o.Key || x.Namespace != o.Namespace && x.Namespace != c.settings.config.RootNamespace
+			return x.Key == o.Key || (x.Namespace != o.Namespace && x.Namespace != c.settings.config.RootNamespace)
 		})
 	}
 	known := map[Remark]bool{}

@@ -27,7 +27,7 @@ func FuzzDecode(f *testing.F) {
 			`"metadata":{"name":"r","namespace":"shop"},"spec":` + spec + `}`)
 		o := registry.Decode("", Kind, data, "")
 		again := registry.Decode("", Kind, data, "")
-		if valid := len(o.Errors) == 0; valid && (o.Value == nil || o.Closed) || !valid && o.Closed != (o.Value != nil) {
+		if valid := len(o.Errors) == 0; (valid && (o.Value == nil || o.Closed)) || (!valid && o.Closed != (o.Value != nil)) {
 			t.Errorf("got %+v", o)
 		}
 		if len(o.Errors) > 0 && Kind.Close != nil && !o.Closed && strings.Contains(spec, `"trafficPolicy":{"tls":{"mode"`) {

@@ -167,7 +167,7 @@ func (x *Index) expand(namespace string, g *group) {
 		private := r.private(namespace)
 		if anyTLS(&out, func(t mesh.TLS) bool { return t.Mode != mesh.Auto }) {
 			g.largest = max(g.largest, encodedSize(out.TLS)+encodedSize(out.Ports))
-			g.views = g.views + 1
+			g.views++
 		}
 		out.Cluster = x.config.Scope(r.Cluster)
 		if !slices.Contains(r.ExportTo, "*") {
@@ -177,11 +177,11 @@ func (x *Index) expand(namespace string, g *group) {
 		}
 		// As in Istio, the root namespace's defaults do not override a service's rule for the clients there.
 		exportedHere := out.Namespaces == nil || slices.Contains(out.Namespaces, namespace)
-		if private || !root && exportedHere {
+		if private || (!root && exportedHere) {
 			own := out
 			own.Namespaces = []string{namespace}
 			g.own = append(g.own, own)
-			g.ownSize = g.ownSize + sizeOf(&own)
+			g.ownSize += sizeOf(&own)
 		}
 		if private {
 			continue
@@ -191,7 +191,7 @@ func (x *Index) expand(namespace string, g *group) {
 			g.withFiles = append(g.withFiles, r.Object)
 		}
 		g.exported = append(g.exported, out)
-		g.exportedSize = g.exportedSize + sizeOf(&out)
+		g.exportedSize += sizeOf(&out)
 	}
 }
 
@@ -228,7 +228,7 @@ func (x *Index) Demands(exists func(registry.Name) bool) (all []Demand) {
 		suffix, wildcard := strings.CutPrefix(host, "*")
 		service, inCluster := x.serviceOf(host)
 		matchesServices := wildcard && (inCluster || strings.HasSuffix(domain, suffix))
-		if host == "" || matchesServices || inCluster && exists(service) {
+		if host == "" || matchesServices || (inCluster && exists(service)) {
 			continue
 		}
 		if !inCluster {

@@ -37,7 +37,7 @@ func (s *share) add(g *group, wildcard bool) {
 		size += g.exportedSize
 	}
 	s.groups = append(s.groups, g)
-	s.size = s.size + size
+	s.size += size
 	if wildcard {
 		s.wildcardSize += size
 	}
@@ -64,7 +64,7 @@ func (x *Index) Cost(service registry.Name) (c Cost) {
 	}
 	for _, g := range s.groups {
 		c.Largest = max(c.Largest, g.largest)
-		c.Views = c.Views + g.views
+		c.Views += g.views
 	}
 	c.Bytes = s.size
 	return c

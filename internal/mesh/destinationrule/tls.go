@@ -29,7 +29,7 @@ func (p *parser) trafficPolicy(field string, in *networking.TrafficPolicy) (r me
 		tls := p.clientTLS(at+".tls", port.GetTls())
 		_, repeated := r.Ports[uint16(number)]
 		switch {
-		case number > 65535 || number == 0 && port.GetTls() != nil:
+		case number > 65535 || (number == 0 && port.GetTls() != nil):
 			p.fail(at+".port.number", "is %d; it should be 1 to 65535", number)
 		case number == 0:
 			p.warn(at, "has no port, so it is ignored")

@@ -71,7 +71,7 @@ func (s *Source) admit(next Exports) (put Exports, removed []string, excess erro
 	for _, service := range slices.Sorted(maps.Keys(next)) {
 		if before, ok := s.Accepted.Get(service); ok {
 			s.namespaces.Release(namespaceOf(service), quota.Cost{Count: before.Cost()})
-			s.total = s.total - before.Cost()
+			s.total -= before.Cost()
 			known = append(known, service)
 		} else {
 			added = append(added, service)

@@ -28,7 +28,7 @@ func httpsSecrets(pod *corev1.Pod) ([]string, error) {
 	list := pod.Annotations[gateway.SecretsAnnotation]
 	excluded, _ := capture.ParsePorts(pod.Annotations[excludeInboundPorts]) // setup reports the error
 	switch {
-	case edge.Err != nil || list == "" && len(edge.HTTPS) == 0:
+	case edge.Err != nil || (list == "" && len(edge.HTTPS) == 0):
 		return nil, edge.Err
 	case list == "" || len(edge.HTTPS) == 0:
 		return nil, fmt.Errorf("HTTPS needs both the label %s and the annotation %s",

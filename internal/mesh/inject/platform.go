@@ -13,7 +13,7 @@ import (
 func needsOtherOS(spec *corev1.PodSpec) bool {
 	const linux = string(corev1.Linux)
 	selected, ok := spec.NodeSelector[corev1.LabelOSStable]
-	if ok && selected != linux || spec.OS != nil && spec.OS.Name != corev1.Linux {
+	if (ok && selected != linux) || (spec.OS != nil && spec.OS.Name != corev1.Linux) {
 		return true
 	}
 	a := spec.Affinity
@@ -23,7 +23,7 @@ func needsOtherOS(spec *corev1.PodSpec) bool {
 	excludesLinux := func(r corev1.NodeSelectorRequirement) bool {
 		listed := slices.Contains(r.Values, linux)
 		return r.Key == corev1.LabelOSStable &&
-			(r.Operator == corev1.NodeSelectorOpIn && !listed || r.Operator == corev1.NodeSelectorOpNotIn && listed)
+			((r.Operator == corev1.NodeSelectorOpIn && !listed) || (r.Operator == corev1.NodeSelectorOpNotIn && listed))
 	}
 	terms := a.NodeAffinity.RequiredDuringSchedulingIgnoredDuringExecution.NodeSelectorTerms
 	return len(terms) > 0 && !slices.ContainsFunc(terms, func(t corev1.NodeSelectorTerm) bool {

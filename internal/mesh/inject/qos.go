@@ -33,7 +33,7 @@ func guaranteed(pod *corev1.Pod) bool {
 	for _, c := range own {
 		for _, name := range computeResources {
 			limit := milli(c.Resources.Limits[name])
-			if request, ok := c.Resources.Requests[name]; limit == 0 || ok && milli(request) != limit {
+			if request, ok := c.Resources.Requests[name]; limit == 0 || (ok && milli(request) != limit) {
 				return false
 			}
 		}
@@ -118,8 +118,8 @@ func sidecarTotals(containers []corev1.Container, name corev1.ResourceName) (req
 		if !ok {
 			request = r.Limits[name]
 		}
-		requests = requests + milli(request)
-		limits = limits + max(milli(request), milli(r.Limits[name]))
+		requests += milli(request)
+		limits += max(milli(request), milli(r.Limits[name]))
 	}
 	return requests, limits
 }

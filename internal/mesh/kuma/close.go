@@ -62,7 +62,7 @@ func closing(o *registry.Object, data []byte, inline bool) (*parser, object) {
 		}
 	}
 	p.setMesh(top.text("mesh"))
-	if p.problems != nil || top["mesh"] != nil && top.text("mesh") == "" {
+	if p.problems != nil || (top["mesh"] != nil && top.text("mesh") == "") {
 		p.Mesh = anyMesh
 	}
 	p.problems = nil

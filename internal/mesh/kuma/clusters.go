@@ -172,7 +172,7 @@ func (m *Mesh) common(x, y mesh.AccessRule) mesh.AccessRule {
 
 func commonIDs(xs, ys []string) (out []string) {
 	covers := func(pattern, id string) bool {
-		return pattern == id || strings.HasSuffix(pattern, "/") && strings.HasPrefix(id, pattern)
+		return pattern == id || (strings.HasSuffix(pattern, "/") && strings.HasPrefix(id, pattern))
 	}
 	for _, x := range xs {
 		for _, y := range ys {

@@ -67,7 +67,7 @@ func TestInvariant13NoClusterWidensAnothersAccess(t *testing.T) {
 		}
 		before := reach(compileIn(t, "", false, other, own))
 		for pair := range reach(m) {
-			if !alone[pair] || !before[pair] && len(m.Conflicts) == 0 {
+			if !alone[pair] || (!before[pair] && len(m.Conflicts) == 0) {
 				t.Fatalf("%s is allowed; alone: %t, before the upgrade: %t\n%s", pair, alone[pair], before[pair], story)
 			}
 		}

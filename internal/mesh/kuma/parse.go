@@ -244,7 +244,7 @@ func decode(o *registry.Object, data []byte, inline bool, spec any) *parser {
 func (p *parser) warnUnquoted(spec []byte) {
 	d := jsontext.NewDecoder(bytes.NewReader(spec))
 	for token, err := d.ReadToken(); err == nil; token, err = d.ReadToken() {
-		if kind := token.Kind(); kind != '0' && kind != 't' && kind != 'f' || len(p.warnings) == maxProblems {
+		if kind := token.Kind(); (kind != '0' && kind != 't' && kind != 'f') || len(p.warnings) == maxProblems {
 			continue
 		}
 		value := token.String()

@@ -65,7 +65,7 @@ func (r rank) compare(o rank) int { return cmp.Or(r.tags-o.tags, r.exact-o.exact
 func (t Tags) match(tags Tags) (r rank) {
 	for key, want := range t {
 		got, ok := tags[key]
-		if !ok || want != "*" && want != got {
+		if !ok || (want != "*" && want != got) {
 			return rank{}
 		}
 		r.tags++

@@ -16,7 +16,7 @@ const everyone = "spiffe://"
 // most specific policy wins, then the allows of `rules`.
 func (m *Mesh) merge(all []*meshPermission, s *externalService) (rules []mesh.AccessRule) {
 	applies := func(p *meshPermission, action string) bool {
-		return action == deny || !p.NoAllows && m.resolveTarget(p, s) == yes
+		return action == deny || (!p.NoAllows && m.resolveTarget(p, s) == yes)
 	}
 	for _, p := range all {
 		if p.DeniesAll {

@@ -170,7 +170,7 @@ func passes(t *testing.T, m *Mesh, backend int, want map[string]bool) {
 func rejected(t *testing.T, text, want string) {
 	t.Helper()
 	o := parse(t, text)[0]
-	if got := fmt.Sprint(o.Errors); o.Value != nil && !o.Closed || !strings.Contains(got, want) {
+	if got := fmt.Sprint(o.Errors); (o.Value != nil && !o.Closed) || !strings.Contains(got, want) {
 		t.Errorf("%s\nerrors %s; want %q", text, got, want)
 	}
 }

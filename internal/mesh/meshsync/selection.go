@@ -110,7 +110,7 @@ func (s *selection) setTopics(next []topicID) {
 	s.topics = next
 	for len(old)+len(next) > 0 {
 		switch {
-		case len(next) == 0 || len(old) > 0 && old[0] < next[0]: // removed
+		case len(next) == 0 || (len(old) > 0 && old[0] < next[0]): // removed
 			removeFromList(x.subscribers, old[0], s.slot)
 			old = old[1:]
 		case len(old) == 0 || next[0] < old[0]: // added

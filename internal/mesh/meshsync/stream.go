@@ -107,7 +107,7 @@ func (s *Stream) Close() {
 func (s *Stream) Parts() mem.BufferSlice {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.subscribed || s.agent.Admitted != nil && !s.agent.Admitted() {
+	if !s.subscribed || (s.agent.Admitted != nil && !s.agent.Admitted()) {
 		return nil
 	}
 	if s.index == nil && !s.findTable() {
@@ -191,5 +191,5 @@ func (s *Stream) wants(key string) bool {
 		return s.wantsPods && key == mesh.ZoneKey(s.agent.Node)
 	}
 	at, isPod := mesh.ParsePodKey(key)
-	return !isPod || s.wantsPods && s.agent.seesPodsOf(at.Cluster)
+	return !isPod || (s.wantsPods && s.agent.seesPodsOf(at.Cluster))
 }

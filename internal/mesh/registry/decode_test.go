@@ -96,7 +96,7 @@ func FuzzDecode(f *testing.F) {
 		for _, kind := range r.Kinds() {
 			o := Decode("c", kind, data, "n")
 			if invalid := len(o.Errors) > 0; o.Closed != (invalid && o.Value != nil) ||
-				invalid && (o.data != nil || o.named != nil || kind == rules && !o.Closed) {
+				(invalid && (o.data != nil || o.named != nil || (kind == rules && !o.Closed))) {
 				t.Fatalf("%s: %+v", kind.Kind, o)
 			}
 			r.Replace("c", kind, []*Object{o})

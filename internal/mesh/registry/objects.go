@@ -130,7 +130,7 @@ func parsePod(o *Object, data []byte) (any, []policy.Problem) {
 		texts = append(texts, ip.IP)
 	}
 	for _, c := range in.Status.Conditions {
-		p.Ready = p.Ready || c.Type == "Ready" && c.Status == "True" && in.Metadata.DeletionTimestamp == nil
+		p.Ready = p.Ready || (c.Type == "Ready" && c.Status == "True" && in.Metadata.DeletionTimestamp == nil)
 	}
 	if owners := in.Metadata.OwnerReferences; len(owners) > 0 {
 		p.OwnerKind, p.OwnerName = podwatch.Owner(owners[0].Kind, owners[0].Name, o.Labels)

@@ -290,8 +290,8 @@ func (r *entryReader) outsidePorts(x *Outside, spec *serviceEntrySpec) {
 		protocol := protocolOf(declared, p.Number)
 		web := p.Number == 80 || p.Number == 443
 		tcp := protocol == mesh.TCP && word != "tls" && word != "https"
-		byName := !tcp || web && len(x.Ranges) == 0
-		opaque := (tcp || protocol == mesh.Unknown && !web) && len(x.Ranges) == 0
+		byName := !tcp || (web && len(x.Ranges) == 0)
+		opaque := (tcp || (protocol == mesh.Unknown && !web)) && len(x.Ranges) == 0
 		if !byName && opaque && slices.ContainsFunc(x.Hosts, func(host string) bool { return host[0] == '*' }) {
 			r.omit("spec.ports", "port %d is not opened for wildcards: TCP carries no host name; list each host, or "+
 				"declare the protocol TLS if clients begin with a TLS handshake", p.Number)

@@ -105,7 +105,7 @@ func (l *ledger) put(o *Object, to sink) {
 	if l.byName[name] != nil {
 		to.Put(o)
 	}
-	l.stale = l.stale || l.refill == nil && l.hasRoom()
+	l.stale = l.stale || (l.refill == nil && l.hasRoom())
 }
 
 func (l *ledger) drop(name string, to sink) {

@@ -178,7 +178,7 @@ func (r *Registry) lastGood(o *Object) *Object {
 func (r *Registry) set(key Key, o *Object) {
 	objects := r.objects[part{key.Cluster, key.Kind}]
 	before := objects[key.Name]
-	if before == o || before != nil && o != nil && before.same(o) {
+	if before == o || (before != nil && o != nil && before.same(o)) {
 		return
 	}
 	if objects[key.Name] = o; o == nil {

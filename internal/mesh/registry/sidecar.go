@@ -49,7 +49,7 @@ func parseSidecar(o *Object, data []byte) (any, []policy.Problem) {
 	}
 	if p := spec.Outbound; p != nil {
 		s.Mode = cmp.Or(p.Mode, RegistryOnly) // as in Istio
-		if s.Mode != RegistryOnly && s.Mode != AllowAny || p.Proxy != nil {
+		if (s.Mode != RegistryOnly && s.Mode != AllowAny) || p.Proxy != nil {
 			r.warn("spec.outboundTrafficPolicy", "must have only the mode %s or %s", RegistryOnly, AllowAny)
 		}
 	}

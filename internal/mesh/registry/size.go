@@ -97,7 +97,7 @@ func firstEntries(all map[string]string) (kept map[string]string) {
 				kept = map[string]string{}
 			}
 			kept[key] = all[key]
-			size = size + n
+			size += n
 		}
 	}
 	return kept

@@ -84,7 +84,7 @@ func (w *Watch) Touch(services ...Name) {
 }
 
 func (w *Watch) add(key Key, services []Name, addresses []netip.Addr) {
-	if w.kinds != nil && !slices.Contains(w.kinds, key.Kind) || !slices.Contains(w.clusters, key.Cluster) {
+	if (w.kinds != nil && !slices.Contains(w.kinds, key.Kind)) || !slices.Contains(w.clusters, key.Cluster) {
 		return
 	}
 	w.mu.Lock()

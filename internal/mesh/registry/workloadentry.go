@@ -59,7 +59,7 @@ func parseWorkload(r *entryReader, data []byte) {
 	mode, labeled := r.Labels[mesh.ProxyLabel]
 	r.Workload = &Workload{
 		Machine: cmp.Or(r.Labels[mesh.MachineLabel], o.Name.Name), Account: spec.ServiceAccount, Ports: spec.Ports,
-		Proxied: mode == mesh.ProxyLabelValue || !labeled && spec.ServiceAccount != "", // as in Istio
+		Proxied: mode == mesh.ProxyLabelValue || (!labeled && spec.ServiceAccount != ""), // as in Istio
 	}
 	if r.Workload.Proxied && spec.ServiceAccount == "" {
 		r.warn("spec.serviceAccount", "is missing, so proxies are not sent this endpoint, which takes mTLS")

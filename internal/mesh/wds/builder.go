@@ -160,7 +160,7 @@ func (b *builder) publish() {
 		if r == nil && had {
 			removed = append(removed, key)
 		}
-		if r == nil || had && before.Version == r.Version {
+		if r == nil || (had && before.Version == r.Version) {
 			delete(b.batch, key)
 		}
 	}

@@ -42,7 +42,7 @@ func (v *versioned) RecvMsg(m any) error {
 		text := r.GetNode().GetMetadata().GetFields()["ISTIO_VERSION"].GetStringValue()
 		if _, err := fmt.Sscanf(text, "%d.%d", &major, &minor); err == nil {
 			v.old.Store(major == 1 && minor < 31)
-			v.dryRuns.Store(major == 1 && minor >= 29 || major > 1)
+			v.dryRuns.Store((major == 1 && minor >= 29) || major > 1)
 		}
 	}
 	return nil

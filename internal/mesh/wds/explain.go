@@ -73,7 +73,7 @@ func (s *Server) serviceAddress(state *route.State, cluster, to string) (none ne
 	text, digits, hasPort := strings.Cut(to, ":")
 	namespace, name, ok := strings.Cut(text, "/")
 	port, err := strconv.ParseUint(digits, 10, 16)
-	if !ok || hasPort && (err != nil || port == 0) {
+	if !ok || (hasPort && (err != nil || port == 0)) {
 		return none, status.Errorf(codes.InvalidArgument,
 			"destination %.200q is not NAMESPACE/SERVICE[:PORT] or IP:PORT", to)
 	}

@@ -111,7 +111,7 @@ func (m *mesh) warns(text string) {
 	m.Helper()
 	synctest.Wait()
 	all := strings.Join(pkitest.Must(m.Warnings(m.Context())), "\n")
-	if !strings.Contains(all, text) || text == "" && all != "" {
+	if !strings.Contains(all, text) || (text == "" && all != "") {
 		m.Errorf("warnings:\n%s\nwant %q", all, text)
 	}
 }

@@ -77,7 +77,7 @@ func parseGateway(o *registry.Object, data []byte) (any, []policy.Problem) {
 	}
 	g := &gateway{eastWest: in.Spec.GatewayClassName == eastWestClass}
 	for i, l := range in.Spec.Listeners {
-		if g.port != 0 || l.Protocol != "HBONE" && l.Protocol != "istio.io/PROXY" {
+		if g.port != 0 || (l.Protocol != "HBONE" && l.Protocol != "istio.io/PROXY") {
 			continue
 		}
 		g.port = hbonePort
@@ -131,7 +131,7 @@ func (g *gateway) parseMetadata(o *registry.Object) []policy.Problem {
 		name, digits, hasPort := strings.Cut(text, "/")
 		protocol, known := pb.ApplicationTunnel_Protocol_value[name]
 		port, err := strconv.ParseUint(digits, 10, 16)
-		if !known || hasPort && err != nil {
+		if !known || (hasPort && err != nil) {
 			return problem("metadata.annotations["+annotationBinding+"]",
 				"%.40q is not PROXY[/PORT] or NONE[/PORT]", text)
 		}

@@ -20,7 +20,7 @@ func FuzzGateway(f *testing.F) {
 		if len(o.Errors) > 0 {
 			return
 		}
-		if g := o.Value.(*gateway); g.port > 65535 || g.binding != nil && g.binding.port > 65535 {
+		if g := o.Value.(*gateway); g.port > 65535 || (g.binding != nil && g.binding.port > 65535) {
 			t.Errorf("ztunnel would reject %+v", g)
 		}
 	})

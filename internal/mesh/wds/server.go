@@ -108,7 +108,7 @@ func (s *Server) builderOf(cluster string) (*builder, error) {
 	switch {
 	case s.ctx.Err() != nil:
 		return nil, status.Error(codes.Unavailable, "the server is stopping")
-	case cluster == "" || !slices.Contains(clusters, cluster) && !slices.Equal(clusters, []string{registry.Files}):
+	case cluster == "" || (!slices.Contains(clusters, cluster) && !slices.Equal(clusters, []string{registry.Files})):
 		return nil, status.Errorf(codes.FailedPrecondition, "cluster %.80q is not in mesh.clusters", cluster)
 	case s.views[cluster] == nil:
 		b := newBuilder(&s.config, cluster)

@@ -153,7 +153,7 @@ func (c *session) take(r *request) error {
 // push sends what the client lacks.
 func (c *session) push() error {
 	// ztunnel asks for addresses first, and would not enforce the policies that it has not received.
-	if len(c.subscribed) == 0 || c.ztunnel && !c.subscribed[AuthorizationType] {
+	if len(c.subscribed) == 0 || (c.ztunnel && !c.subscribed[AuthorizationType]) {
 		return nil
 	}
 	missing, known := c.missing.get()

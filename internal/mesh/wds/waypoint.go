@@ -44,7 +44,7 @@ type gateways struct {
 func (g *gateways) affected(c registry.Changes) bool {
 	for key := range c.Objects {
 		holder := key.Kind == registry.Services || key.Kind == registry.Pods
-		if key.Kind == Gateways || holder && g.byAddress[key.Namespace] {
+		if key.Kind == Gateways || (holder && g.byAddress[key.Namespace]) {
 			return true
 		}
 	}
@@ -99,7 +99,7 @@ func (b *builder) resolveGateways() bool {
 // does not count for a local Service.
 func (b *builder) isWaypoint(name registry.Name) bool {
 	local, named := b.gateways.services[name]
-	return local || named && !b.hasLocal(name)
+	return local || (named && !b.hasLocal(name))
 }
 
 // hasLocal reports whether the view's cluster or the files have a Service.
@@ -290,7 +290,7 @@ func (b *builder) setWaypoints(s *pb.Service, o *registry.Object, limit pb.LoadB
 	s.Waypoint = b.required(primary, limit)
 	canary, ok := b.uses(o, labelCanary)
 	if !ok || primary.gateway == nil || canary.gateway == nil || !canary.services ||
-		primary.from == o && canary.from != o {
+		(primary.from == o && canary.from != o) {
 		return nil
 	}
 	weight, err := strconv.Atoi(cmp.Or(o.Annotations[annotationWeight], canary.from.Annotations[annotationWeight]))
@@ -312,7 +312,7 @@ func (b *builder) serving(u use, limit pb.LoadBalancing_Scope) bool {
 	instances, _ := b.instances(u.service)
 	for _, in := range instances {
 		routed := b.reachable(in.Cluster) || b.networks[b.network(in.Cluster)] != nil
-		if b.local(in.Cluster) || limit == anywhere && routed {
+		if b.local(in.Cluster) || (limit == anywhere && routed) {
 			if slices.ContainsFunc(in.Endpoints, func(e registry.Endpoint) bool { return usable(instances[0], e) }) {
 				return true
 			}

@@ -101,7 +101,7 @@ func (b *builder) buildPod(key registry.Key) *Resource {
 	for _, name := range slices.SortedFunc(maps.Keys(memberships), registry.Name.Compare) {
 		m := memberships[name]
 		b.join(w, name, m)
-		salt = salt + m.salt(name)
+		salt += m.salt(name)
 		isWaypoint = isWaypoint || m.waypoint
 	}
 	b.setWaypoint(w, o, isWaypoint)

@@ -34,7 +34,7 @@ type ServerAuthorization struct {
 
 // Selects reports whether the authorization applies to a Server of its namespace.
 func (a *ServerAuthorization) Selects(s *Server) bool {
-	return a.Server == s.Ref.Name || a.Servers != nil && a.Servers.Matches(labels.Set(s.Labels))
+	return a.Server == s.Ref.Name || (a.Servers != nil && a.Servers.Matches(labels.Set(s.Labels)))
 }
 
 func (p *parser) authorization() *Authorization {

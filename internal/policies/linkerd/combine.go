@@ -140,7 +140,7 @@ func (c *combiner) narrowClients(g, to *policy.Grant) bool {
 	g.IDs = distinct(c.admitted(to, g.IDs), c.admitted(g, to.IDs))
 	g.Names = narrower(g.Names, to.Names, func(pattern, name string) bool {
 		suffix, wild := strings.CutPrefix(pattern, "*")
-		return pattern == name || wild && strings.HasSuffix(name, suffix)
+		return pattern == name || (wild && strings.HasSuffix(name, suffix))
 	})
 	g.Accounts = narrower(g.Accounts, to.Accounts, func(pattern, account string) bool {
 		prefix, wild := strings.CutSuffix(pattern, "*")
@@ -159,7 +159,7 @@ func (c *combiner) admitted(g *policy.Grant, ids []string) []string {
 	return slices.DeleteFunc(slices.Clone(ids), func(id string) bool {
 		id = strings.TrimPrefix(id, spiffeScheme)
 		return !slices.ContainsFunc(principals, func(v policy.Value) bool {
-			return v.Text == id || v.Type == policy.Prefix && strings.HasPrefix(id, v.Text)
+			return v.Text == id || (v.Type == policy.Prefix && strings.HasPrefix(id, v.Text))
 		})
 	})
 }

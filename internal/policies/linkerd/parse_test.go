@@ -77,7 +77,7 @@ func TestParse(t *testing.T) {
 			continue
 		}
 		got := strings.Trim(fmt.Sprint(objects[0].Errors), "[]")
-		if !strings.HasPrefix(got, want) || want == "" && got != "" {
+		if !strings.HasPrefix(got, want) || (want == "" && got != "") {
 			t.Errorf("%s: errors are %q; want %q", manifest, got, want)
 		}
 	}

@@ -64,7 +64,7 @@ func (r *references) copies(k *types.Kustomization, kinds []string) int {
 	}
 	total := each * len(kinds)
 	for _, p := range patches {
-		if p.Target == nil || p.Target.Name != "" && !isPattern(p.Target.Name) {
+		if p.Target == nil || (p.Target.Name != "" && !isPattern(p.Target.Name)) {
 			continue // it applies to one object
 		}
 		text := []byte(p.Patch)

@@ -32,7 +32,7 @@ func TestBuildsAreBounded(t *testing.T) {
 			t.Fatal(err)
 		}
 		_, err = sources[0].Read(MaxBytes, nil)
-		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
+		if (err == nil) != (c.want == "") || (err != nil && !strings.Contains(err.Error(), c.want)) {
 			t.Errorf("%s: got %v, want %s", name, err, c.want)
 		}
 	}

@@ -46,7 +46,7 @@ func load(path string) (lines []string, text string, err error) {
 			}
 			for _, d := range docs {
 				lines = append(lines, fmt.Sprintf("%s %s/%s", d.At(f.Name), d.Namespace, d.Name))
-				text = text + string(d.JSON)
+				text += string(d.JSON)
 			}
 		}
 		lines = slices.Concat(lines, c.Skipped, c.Notes)

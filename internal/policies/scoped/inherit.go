@@ -79,8 +79,8 @@ func (o *Outcome) authorizations(own, all *policy.Set) []*policy.Authorization {
 	hasAllow := slices.ContainsFunc(own.Authorizations, allows)
 	for _, a := range all.Authorizations {
 		switch namesake := byRef[a.Ref]; {
-		case namesake == a || namesake != nil && sameAuthorization(*namesake, *a):
-		case a.DryRun || a.Action == policy.Allow && hasAllow:
+		case namesake == a || (namesake != nil && sameAuthorization(*namesake, *a)):
+		case a.DryRun || (a.Action == policy.Allow && hasAllow):
 			add(&o.Ignored, a.Ref)
 		default:
 			renamed := *a
@@ -143,7 +143,7 @@ func (o *Outcome) peer(own, all policy.PeerModes) policy.PeerModes {
 	inherits := func(mode policy.Mode, from *policy.Ref, other policy.Mode, otherFrom *policy.Ref) bool {
 		switch {
 		case mode == other || otherFrom == nil:
-		case other != policy.Strict || from != nil && *from == *otherFrom:
+		case other != policy.Strict || (from != nil && *from == *otherFrom):
 			add(&o.Ignored, *otherFrom)
 		default:
 			add(&o.Inherited, *otherFrom)

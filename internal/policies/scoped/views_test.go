@@ -198,7 +198,7 @@ func TestOwnObjectWinsOverItsNamesake(t *testing.T) {
 			}
 			// Only east's denial used to apply, so west keeps it beside its own, and east gets none from west.
 			if len(set.Authorizations) != i+1 || set.Authorizations[0].Ref.Name != "d" ||
-				i == 1 && set.Authorizations[1].Ref.Name != "d"+OtherCluster {
+				(i == 1 && set.Authorizations[1].Ref.Name != "d"+OtherCluster) {
 				t.Errorf("%s has the policies %v", cluster, set.Authorizations)
 			}
 		}

@@ -118,7 +118,7 @@ func resembled(d yamldoc.Document) (group, kind string, ok bool) {
 	for _, k := range kinds {
 		// Many names resemble a kind as short as Server, so that one needs its group.
 		related := manifests.Resembles(has, k[0]) || projectOf(has) == projectOf(k[0]) ||
-			!strings.Contains(has, ".") && len(k[1]) > len(linkerd.KindServer)
+			(!strings.Contains(has, ".") && len(k[1]) > len(linkerd.KindServer))
 		if related && manifests.Resembles(d.Kind, k[1]) {
 			return k[0], k[1], true
 		}

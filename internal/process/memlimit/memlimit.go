@@ -91,8 +91,8 @@ func mountOf(mounts, group string, v1 bool) (top, below string) {
 		if len(mount) < 5 || len(system) < 3 || !path.IsAbs(mount[4]) {
 			continue
 		}
-		if v1 && (system[0] != "cgroup" || !slices.Contains(strings.Split(system[2], ","), "memory")) ||
-			!v1 && system[0] != "cgroup2" {
+		if (v1 && (system[0] != "cgroup" || !slices.Contains(strings.Split(system[2], ","), "memory"))) ||
+			(!v1 && system[0] != "cgroup2") {
 			continue
 		}
 		rest, ok := strings.CutPrefix(group+"/", strings.TrimSuffix(unescape.Replace(mount[3]), "/")+"/")

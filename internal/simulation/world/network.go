@@ -346,7 +346,7 @@ func (h *Host) diverted(l *listener, address string) *listener {
 	if d == nil || d.from == nil {
 		return l
 	}
-	isTarget := func(r *Replica) bool { return r.Addr.String() == name || l != nil && l.host == r.Host }
+	isTarget := func(r *Replica) bool { return r.Addr.String() == name || (l != nil && l.host == r.Host) }
 	if name == d.from.balancer || slices.ContainsFunc(d.from.Replicas, isTarget) {
 		return h.world.network.find(net.JoinHostPort(d.to.Addr.String(), port))
 	}

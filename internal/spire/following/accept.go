@@ -77,7 +77,7 @@ func accept(s *document.DomainState, b *spiffebundle.Bundle, force bool, now tim
 		} else {
 			theirs = append(theirs, root)
 			f.Roots = append(f.Roots, root.Raw)
-			size = size + len(root.Raw)
+			size += len(root.Raw)
 		}
 	}
 	for _, k := range b.Keys {
@@ -91,7 +91,7 @@ func accept(s *document.DomainState, b *spiffebundle.Bundle, force bool, now tim
 				return nil, err
 			}
 			f.JWTKeys = append(f.JWTKeys, jwk)
-			size = size + len(jwk)
+			size += len(jwk)
 		}
 	}
 	switch {

@@ -65,7 +65,7 @@ func (r *Renderer) Render(p *Pod) (all []Result) {
 			continue
 		}
 		x, matches := r.render(o, p, d)
-		rendered = rendered || x.Failed == nil && !o.fallback
+		rendered = rendered || (x.Failed == nil && !o.fallback)
 		if x.Failed == nil { // SPIRE's server checks the names, after its controller has chosen the objects
 			x.Failed = checkNames(x.DNSNames)
 		}

@@ -90,7 +90,7 @@ func (k *Cluster) Epoch() (uint64, error) {
 	domain := k.env.Rows.Document().Present(k.env.Domain)
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if names := k.env.Names.Changed(); domain != k.domain || k.parsed.hasNames && names != k.namesChanged {
+	if names := k.env.Names.Changed(); domain != k.domain || (k.parsed.hasNames && names != k.namesChanged) {
 		k.domain = domain
 		k.namesChanged = names
 		k.changes++

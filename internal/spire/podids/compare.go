@@ -48,7 +48,7 @@ func (s service) ComparePods(
 			return nil, err
 		}
 		pods := slices.DeleteFunc(k.pods.All(), func(p *podwatch.Pod) bool {
-			return p.Node == "" || p.Account == "" || q.GetNamespace() != "" && p.Namespace != q.GetNamespace()
+			return p.Node == "" || p.Account == "" || (q.GetNamespace() != "" && p.Namespace != q.GetNamespace())
 		})
 		slices.SortFunc(pods, func(a, b *podwatch.Pod) int {
 			return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
@@ -102,7 +102,7 @@ func (k *Cluster) compare(p *podwatch.Pod) (changes []string, _ error) {
 		}
 		namespace, account, _ := r.ID.Workload()
 		hadAny = true
-		hadAccount = hadAccount || namespace == p.Namespace && account == p.Account
+		hadAccount = hadAccount || (namespace == p.Namespace && account == p.Account)
 		federated = append(federated, r.FederatesWith...)
 		if r.Refused != nil {
 			add("loses %s of ClusterSPIFFEID %s: %v", cmp.Or(r.ID.String(), "the ID"), r.Name, r.Refused)

@@ -49,7 +49,7 @@ func (k *Cluster) survey() map[*podid.Object]metav1.Condition {
 			}
 			if why != nil {
 				example := fmt.Sprintf("%s/%s: %v", p.Namespace, p.Name, why)
-				t.failing = t.failing + 1
+				t.failing++
 				t.example = min(example, cmp.Or(t.example, example))
 			}
 			tallies[r.UID] = t

@@ -88,7 +88,7 @@ func (k *cluster) createState(ctx context.Context) error {
 // of a rendered chart may only read this one.
 func (k *cluster) createNamespace(ctx context.Context) error {
 	found, err := k.get(ctx, "namespaces", "", k.config.Namespace, nil)
-	if found || err != nil && !apierrors.IsForbidden(err) {
+	if found || (err != nil && !apierrors.IsForbidden(err)) {
 		return err
 	}
 	err = k.create(ctx, "namespaces", "", &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{

@@ -126,7 +126,7 @@ func (r restoration) keeps(existing recovery.State, losses []recovery.Loss) (boo
 	}
 	relation := recovery.Compare(existing.Document, r.backup)
 	losses = slices.DeleteFunc(slices.Clone(losses), func(l recovery.Loss) bool {
-		return l.Kind == recovery.Superseded || l.Kind == recovery.OfIssuer && relation == recovery.Later
+		return l.Kind == recovery.Superseded || (l.Kind == recovery.OfIssuer && relation == recovery.Later)
 	})
 	if len(losses) == 0 {
 		return relation == recovery.Later, nil

@@ -152,7 +152,7 @@ func (k *cluster) checkRestored(ctx context.Context, c Config, source *corev1.Se
 	if err != nil {
 		return err
 	}
-	if r := recovery.Compare(backup, state); r.Precedes() || r == recovery.Unknown && backup.Version < state.Version {
+	if r := recovery.Compare(backup, state); r.Precedes() || (r == recovery.Unknown && backup.Version < state.Version) {
 		return nil
 	}
 	return fmt.Errorf("the state does not descend from the backup in Secret %s/%s, although that is marked as "+
@@ -182,7 +182,7 @@ func auditRestore(ctx context.Context, s *server.Settings) error {
 	}
 	defer st.Store.Close()
 	by := st.Document.Imported
-	if by == nil || by.Actor != restoreActor && by.Actor != recoverActor {
+	if by == nil || (by.Actor != restoreActor && by.Actor != recoverActor) {
 		return nil
 	}
 	if m, err := replica.ReadMark(s.Place().Mark(), s.Domain(), st.Sealer); err == nil &&

@@ -33,7 +33,7 @@ func FuzzOpen(f *testing.F) {
 			t.Fatal(err)
 		}
 		_, _, got := Open(compressed, sealer)
-		if got == nil || got.Error() != want.Error() && !bytes.HasPrefix(data, compressed[:2]) {
+		if got == nil || (got.Error() != want.Error() && !bytes.HasPrefix(data, compressed[:2])) {
 			t.Errorf("compressed: got %v, want %v", got, want)
 		}
 	})

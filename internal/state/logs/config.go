@@ -32,7 +32,7 @@ type Config struct {
 // diskPercent returns how full a disk may get, or 0 if the logs are not pruned by size.
 func (c *Config) diskPercent() int {
 	c = cmp.Or(c, &Config{})
-	if c.MaxDiskPercent == 100 || c.MaxDiskPercent == 0 && c.Retention == "forever" {
+	if c.MaxDiskPercent == 100 || (c.MaxDiskPercent == 0 && c.Retention == "forever") {
 		return 0
 	}
 	return cmp.Or(c.MaxDiskPercent, 80)

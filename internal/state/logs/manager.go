@@ -146,7 +146,7 @@ func (m *Manager) checkDisks(now time.Time) {
 	var reject func(audit.Record) error
 	if full := m.Err(); full != nil {
 		reject = func(r audit.Record) error {
-			if r.Event == audit.Denied || r.Event == audit.JWT || r.Event == audit.Intent && r.Profile == m.env.Profile {
+			if r.Event == audit.Denied || r.Event == audit.JWT || (r.Event == audit.Intent && r.Profile == m.env.Profile) {
 				return full
 			}
 			return nil

@@ -83,8 +83,8 @@ func (m *Manager) bound(ctx context.Context, d *disk, now time.Time) error {
 					"dir", d.dir)
 			}
 			s.pruned = now
-			s.logs = s.logs - freed
-			s.free = s.free + freed
+			s.logs -= freed
+			s.free += freed
 			s.needed = min(s.needed, s.logs)
 		}
 		s.exhausted = s.logs > s.budget(m.percent-margin)
@@ -108,8 +108,8 @@ func (m *Manager) measureLogs(d *disk, now time.Time) (*survey, error) {
 		if err != nil {
 			return nil, err
 		}
-		s.logs = s.logs + total
-		s.needed = s.needed + total
+		s.logs += total
+		s.needed += total
 		for _, x := range segments {
 			if m.spares(x.Rotated, now) {
 				s.needed -= x.Bytes

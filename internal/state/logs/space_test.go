@@ -72,7 +72,7 @@ func TestSmallDiskStaysBelow80Percent(t *testing.T) {
 		if disk.Pruned != nil {
 			pruned++
 		}
-		if used > 80 || pruned > 0 && used < 60 || disk.Exhausted || n > 1000 {
+		if used > 80 || (pruned > 0 && used < 60) || disk.Exhausted || n > 1000 {
 			t.Fatalf("step %d: %d%% is used; %v", n, used, disk)
 		}
 		if pruned == 20 && verified(t, dir, saved).Pruned == 0 {

@@ -69,7 +69,7 @@ func logFiles(path string, since time.Time) ([]string, error) {
 
 // readLog calls each for the records of a file that may concern the state. It skips what is not a regular file.
 func readLog(ctx context.Context, path string, each func(*audit.Record)) error {
-	if info, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) || err == nil && !info.Mode().IsRegular() {
+	if info, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) || (err == nil && !info.Mode().IsRegular()) {
 		return nil
 	}
 	f, err := sys.OpenFile(path, os.O_RDONLY, 0)
@@ -220,7 +220,7 @@ func (h history) addTrust(s *document.DomainState, r *audit.Record) {
 			"name it again with `chancery recovery-key create FILE` and the same file", f[1])
 	}
 	if f := compromiseDetail.FindStringSubmatch(r.Detail); f != nil {
-		known := s.Rotation != nil && s.Rotation.ID == f[1] ||
+		known := (s.Rotation != nil && s.Rotation.ID == f[1]) ||
 			slices.ContainsFunc(s.Past, func(p document.PastRotation) bool { return p.ID == f[1] })
 		h.set("rotation "+f[1], !known && taintOlder(s, document.AuthorityKind(f[2]), r.Time),
 			"the rotation of a COMPROMISED key at %s. The restored keys are marked as tainted, but sign again: import "+

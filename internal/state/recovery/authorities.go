@@ -20,7 +20,7 @@ import (
 // root is trusted, and a tainted issuer signs, until they are replaced.
 func takeCompromised(p *pair) {
 	back := revived(p.s, p.theirs)
-	if p.reversed || p.stolen || len(back) == 0 && !p.recovered {
+	if p.reversed || p.stolen || (len(back) == 0 && !p.recovered) {
 		return
 	}
 	own := *p.s
@@ -76,7 +76,7 @@ func revived(s, other *document.DomainState) (all []document.Authority) {
 		}
 		// A rotation names only the latest issuer under a compromised root; the root's taint covers the earlier ones.
 		known := own[taintKey(a)] != nil ||
-			a.State == document.StateRetiring && own[string(document.KindRoot)+a.RootID()] != nil
+			(a.State == document.StateRetiring && own[string(document.KindRoot)+a.RootID()] != nil)
 		there := other.Get(a.Kind, a.ID)
 		activeOnlyHere := there != nil && a.State == document.StateActive && there.State != a.State
 		if !known || there == nil || activeOnlyHere {

@@ -208,7 +208,7 @@ func keepExclusions(p *pair) {
 			p.s.Downstream = append(p.s.Downstream, o)
 		case x == nil:
 			continue
-		case x.JWTKeys == document.Shared || x.JWTKeys == "" && sharesByDefault:
+		case x.JWTKeys == document.Shared || (x.JWTKeys == "" && sharesByDefault):
 			x.JWTKeys = document.Separate
 		default:
 			continue

@@ -197,7 +197,7 @@ func TestARestoreKeepsWhatTheTableSays(t *testing.T) {
 		"Parent.Pin":               repinned,
 		"Parent.Version":           repinned,
 	}
-	keeps := func(r rule) bool { return r.keep != nil || r.settle != nil && r.lose == nil }
+	keeps := func(r rule) bool { return r.keep != nil || (r.settle != nil && r.lose == nil) }
 	eachClaim(t, keeps, func(t *testing.T, _ rule, path string) {
 		backup, theft := example(t)
 		var stored *document.Document

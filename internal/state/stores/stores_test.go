@@ -123,7 +123,7 @@ func TestInvariant11NoStoreIsMadeByOpening(t *testing.T) {
 				t.Fatal(err)
 			}
 			again, err := p.Open(t.Context(), quiet)
-			if p.Shared() != (err == nil) || !p.Shared() && !errors.Is(err, store.ErrLocked) {
+			if p.Shared() != (err == nil) || (!p.Shared() && !errors.Is(err, store.ErrLocked)) {
 				t.Errorf("a second time: %v", err)
 			}
 			if err == nil {

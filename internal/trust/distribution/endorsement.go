@@ -55,5 +55,5 @@ func (d Distributor) ServerPin() string { return d.source.of().pin }
 // MayShareRoot reports whether another CA may be able to issue certificates under one of this CA's roots.
 func (d Distributor) MayShareRoot() bool {
 	state := d.source.of().doc.Of(d.config.Domain)
-	return len(d.config.Siblings) > 0 || state != nil && state.MayShareRoot(time.Now())
+	return len(d.config.Siblings) > 0 || (state != nil && state.MayShareRoot(time.Now()))
 }

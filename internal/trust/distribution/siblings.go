@@ -31,7 +31,7 @@ func (d Distributor) topology(now time.Time) (t siblings.Topology) {
 	t.SPIRE = state.Followed != nil
 	for i := range state.Authorities {
 		a := &state.Authorities[i]
-		t.ExternalRoot = t.ExternalRoot || a.Kind == document.KindRoot && !a.HasKey()
+		t.ExternalRoot = t.ExternalRoot || (a.Kind == document.KindRoot && !a.HasKey())
 	}
 	for _, b := range state.Below {
 		if now.Before(b.Until) && state.Get(document.KindRoot, b.Root) != nil && !slices.Contains(t.Downstream, b.To) {

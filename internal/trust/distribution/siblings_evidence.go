@@ -69,7 +69,7 @@ func (d Distributor) recordSiblingCRLs(ctx context.Context) error {
 		wait, cancel := context.WithTimeout(ctx, announceTime)
 		defer cancel()
 		d.hub.Wait(wait)
-		if ctx.Err() != nil || d.recordDelivery() && !distributesRoot(d.state()) {
+		if ctx.Err() != nil || (d.recordDelivery() && !distributesRoot(d.state())) {
 			return
 		}
 		d.delivery.mu.Lock()

@@ -49,7 +49,7 @@ func (d *Distributor) auditSkipped(state *document.DomainState) {
 	if added != 0 && was.skipped(state, stages.GateVerifiers) {
 		unfit, more := d.ledger.Unfit(added, time.Now(), maxSkipped)
 		all = append(all, unfit...)
-		omitted = omitted + more
+		omitted += more
 	}
 	if len(all) > 0 {
 		lines := make([]string, len(all))

@@ -64,7 +64,7 @@ func TestParse(t *testing.T) {
 		{nil, end(func(c *EndpointConfig) { c.RefreshHint = "5" }), "bundleEndpoint.refreshHint: "},
 	} {
 		_, err := Parse(c.all, c.e, own, nil)
-		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
+		if (err == nil) != (c.want == "") || (err != nil && !strings.Contains(err.Error(), c.want)) {
 			t.Errorf("%+v %+v: %v, want %q", c.all, c.e, err, c.want)
 		}
 	}

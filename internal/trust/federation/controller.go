@@ -224,7 +224,7 @@ func (d *Controller) take(
 	if err == nil {
 		err = d.refuseOurs(a.Document(), r.Domain)
 	}
-	if err != nil || !v.Change && !a.Document().Foreign[r.Domain.String()].Inherited() {
+	if err != nil || (!v.Change && !a.Document().Foreign[r.Domain.String()].Inherited()) {
 		return false, err
 	}
 	change := a.Change

@@ -358,7 +358,7 @@ func TestImport(t *testing.T) {
 		{q: &chanceryv1.ImportTrustRequest{TrustDomain: "c.example", Forget: true}, code: codes.FailedPrecondition, want: "no bundle is stored for federated trust domain c.example"},
 	} {
 		changed, err := do(c.q)
-		if changed != c.changed || status.Code(err) != c.code || err != nil && !strings.Contains(err.Error(), c.want) {
+		if changed != c.changed || status.Code(err) != c.code || (err != nil && !strings.Contains(err.Error(), c.want)) {
 			t.Errorf("%d: changed %v, %v, want %q", i, changed, err, c.want)
 		}
 	}

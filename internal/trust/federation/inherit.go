@@ -82,7 +82,7 @@ func (d *Controller) toInherit(doc *document.Document) (bundles map[string][]byt
 	}
 	for _, name := range slices.Sorted(maps.Keys(bundles)) {
 		have := doc.Foreign[name]
-		if outdated := have == nil || have.Inherited() && !bytes.Equal(have.Bundle, bundles[name]); outdated &&
+		if outdated := have == nil || (have.Inherited() && !bytes.Equal(have.Bundle, bundles[name])); outdated &&
 			!configured(name) {
 			differing = append(differing, name)
 		}

@@ -60,7 +60,7 @@ func TestParse(t *testing.T) {
 		{Config{Rules: make([]RuleConfig, maxRules+1)}, "10001 rules; the limit is 10000"},
 	} {
 		_, err := Parse(&c.in, domain(t, "td"), known)
-		if (err == nil) != (c.error == "") || err != nil && !strings.Contains(err.Error(), c.error) {
+		if (err == nil) != (c.error == "") || (err != nil && !strings.Contains(err.Error(), c.error)) {
 			t.Errorf("%+v: %v, want %q", c.in, err, c.error)
 		}
 	}

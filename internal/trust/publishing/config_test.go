@@ -46,7 +46,7 @@ func TestParse(t *testing.T) {
 		"Istio's name": {in: &Config{ConfigMaps: &MapsConfig{Name: IstioName}}, error: "istio: true publishes istio-ca-root-cert"},
 	} {
 		p, err := Parse(tc.in, td, all)
-		if (err == nil) != (tc.error == "") || err != nil && !strings.Contains(err.Error(), tc.error) {
+		if (err == nil) != (tc.error == "") || (err != nil && !strings.Contains(err.Error(), tc.error)) {
 			t.Errorf("%s: %v, want %q", name, err, tc.error)
 		}
 		if err == nil && p.Floor() != tc.floor {

@@ -111,15 +111,15 @@ func (s *CRLSource) update() {
 	in := s.read()
 	now := time.Now()
 	was := s.last
-	if in.Bundle == nil || now.Sub(s.checked) < crlRecheck && reflect.DeepEqual(in, s.input) {
+	if in.Bundle == nil || (now.Sub(s.checked) < crlRecheck && reflect.DeepEqual(in, s.input)) {
 		return
 	}
 	s.input = in
 	s.checked = now
 	next := s.compute(in, now)
 	first := was.IstioCRLs == nil
-	if next.revoking && len(in.Gaps) > 0 && next.Sidecars == "" && first ||
-		!first && was.Sidecars != "" && next.unenforced != "" {
+	if (next.revoking && len(in.Gaps) > 0 && next.Sidecars == "" && first) ||
+		(!first && was.Sidecars != "" && next.unenforced != "") {
 		if s.gap.IsZero() {
 			s.gap = now
 		}
@@ -134,9 +134,9 @@ func (s *CRLSource) update() {
 	}
 	// Sidecars with an empty file accept every issuer, and the next set that they get has all that are known now.
 	lacked := func(issuer string) bool { return !slices.Contains(was.issuers, issuer) }
-	if first && next.Sidecars != "" ||
-		!first && was.Sidecars != "" && (next.Sidecars == "" || slices.ContainsFunc(next.issuers, lacked)) {
-		next.Epoch = next.Epoch + 1
+	if (first && next.Sidecars != "") ||
+		(!first && was.Sidecars != "" && (next.Sidecars == "" || slices.ContainsFunc(next.issuers, lacked))) {
+		next.Epoch++
 		s.changed = now
 	}
 	s.last = next

@@ -138,7 +138,7 @@ func (s *Set) Gate(own *document.DomainState, now time.Time) (g stages.Gate, res
 		}
 		lines := o.ask(question)
 		g.Name = stages.GateSiblings
-		g.Want = g.Want + 1
+		g.Want++
 		g.Waiting = append(g.Waiting, lines...)
 		if len(lines) == 0 {
 			g.Have++

@@ -201,7 +201,7 @@ func (s *Selection) add(src *source, st *state, b *trust.Bundle, now time.Time) 
 	s.Lost = append(s.Lost, Lost{src.Name, why, st.expired(now)})
 	// A Chancery's CRL outlasts the certificates on it. Another CA's may not.
 	mayOutlastCRL := src.Server == "" && !st.expired(now)
-	s.Revoking = s.Revoking || mayOutlastCRL && st.good.revokes()
+	s.Revoking = s.Revoking || (mayOutlastCRL && st.good.revokes())
 	return nil
 }
 

@@ -87,7 +87,7 @@ func expect(t *testing.T, what string, s *Selection, crls int, says string) {
 	for _, l := range s.Lost {
 		said += "lost: " + l.Why
 	}
-	if len(s.CRLs) != crls || !strings.Contains(said, says) || says == "" && said != "" {
+	if len(s.CRLs) != crls || !strings.Contains(said, says) || (says == "" && said != "") {
 		t.Errorf("%s: %d CRLs and %q; want %d and %q", what, len(s.CRLs), said, crls, says)
 	}
 }

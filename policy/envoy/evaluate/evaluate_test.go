@@ -94,7 +94,7 @@ func TestPathsAsEnvoyWasSeenToMakeThem(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				if want[i] == "" && r.Status != 400 || want[i] != "" && r.Outcome != policy.Allowed {
+				if (want[i] == "" && r.Status != 400) || (want[i] != "" && r.Outcome != policy.Allowed) {
 					t.Errorf("%q under option %d: %+v; Envoy makes it %q", path+query, i, r, want[i])
 				}
 			}

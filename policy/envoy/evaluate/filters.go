@@ -64,7 +64,7 @@ func (t *traffic) filter(name string, a *anypb.Any) error {
 				return err
 			}
 		}
-		if m.GetDenyAtDisable() != nil || len(m.GetAllowedHeaders().GetPatterns()) > 0 && m.GetGrpcService() == nil && m.GetHttpService() == nil {
+		if m.GetDenyAtDisable() != nil || (len(m.GetAllowedHeaders().GetPatterns()) > 0 && m.GetGrpcService() == nil && m.GetHttpService() == nil) {
 			return errors.New("deny_at_disable, or a missing service, is not supported")
 		}
 		provider := m.GetGrpcService().GetEnvoyGrpc().GetClusterName()

@@ -20,7 +20,7 @@ func (t *traffic) jwt(m *jwtv3.JwtAuthentication) error {
 	if m.GetFilterStateRules() != nil || len(m.GetRequirementMap()) > 0 {
 		return errors.New("requirements by name or filter state are not supported")
 	}
-	if m.GetBypassCorsPreflight() && t.preflight() || len(m.GetRules()) == 0 {
+	if (m.GetBypassCorsPreflight() && t.preflight()) || len(m.GetRules()) == 0 {
 		return nil
 	}
 	if !t.o.Wire {
@@ -189,7 +189,7 @@ func (t *traffic) tokens(p *jwtv3.JwtProvider) ([]string, error) {
 				continue
 			}
 			value = after
-			if i := strings.IndexFunc(value, func(r rune) bool { return r > 127 || !isAlnum(byte(r)) && !strings.ContainsRune("-_.", r) }); i >= 0 {
+			if i := strings.IndexFunc(value, func(r rune) bool { return r > 127 || (!isAlnum(byte(r)) && !strings.ContainsRune("-_.", r)) }); i >= 0 {
 				value = value[:i]
 			}
 		}

@@ -491,7 +491,7 @@ func (b *bench) status(name string) (w written) {
 func (b *bench) expect(w written, kind, status, message string) {
 	b.t.Helper()
 	i := slices.IndexFunc(w.Conditions, func(c condition) bool { return c.Type == kind })
-	if i < 0 || w.Conditions[i].Status != status || w.Conditions[i].Message != message || kind != "ZtunnelAccepted" && (w.Conditions[i].ObservedGeneration != 1 || w.Conditions[i].LastTransitionTime == "") {
+	if i < 0 || w.Conditions[i].Status != status || w.Conditions[i].Message != message || (kind != "ZtunnelAccepted" && (w.Conditions[i].ObservedGeneration != 1 || w.Conditions[i].LastTransitionTime == "")) {
 		b.t.Errorf("want %s %s %q: %+v", kind, status, message, w.Conditions)
 	}
 }

@@ -59,7 +59,7 @@ func TestReviews(t *testing.T) {
 		review("CREATE", istio.Group, `{"apiVersion": "security.istio.io/v1", "kind": "PeerAuthentication", "metadata": {"name": "a"}}`): true,
 	} {
 		w := ask(http.MethodPost, json, body)
-		if got := answerOf(t, w); got.Response.Allowed != allowed || got.Response.UID != "u" || !allowed && got.Response.Result.Code != http.StatusUnprocessableEntity {
+		if got := answerOf(t, w); got.Response.Allowed != allowed || got.Response.UID != "u" || (!allowed && got.Response.Result.Code != http.StatusUnprocessableEntity) {
 			t.Errorf("%s: %+v", body, got.Response)
 		}
 	}

@@ -104,7 +104,7 @@ func (w *write) prepare(o Outcome) bool {
 	}
 	// Linkerd's policy controller reverts our statuses at once, so doing the same would be a loop.
 	undone := !kind.isIstio() && e.last.generation == e.generation && reflect.DeepEqual(e.last.outcome, &o)
-	return w.change != counts && !undone || time.Since(e.last.at) >= countsEvery
+	return (w.change != counts && !undone) || time.Since(e.last.at) >= countsEvery
 }
 
 func (r *Reader) write(ctx context.Context, limit *rate.Limiter, all []*write) (first error) {

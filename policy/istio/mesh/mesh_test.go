@@ -147,7 +147,7 @@ func FuzzRead(f *testing.F) {
 			t.Fatalf("%+v", m)
 		}
 		for name, p := range c.Providers {
-			if p.Invalid == "" && (checkName(name) != nil || p.Port == 0 || p.Type != "http" && p.Type != "grpc") {
+			if p.Invalid == "" && (checkName(name) != nil || p.Port == 0 || (p.Type != "http" && p.Type != "grpc")) {
 				t.Fatalf("%s: %+v", name, p)
 			}
 		}

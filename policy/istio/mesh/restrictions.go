@@ -64,7 +64,7 @@ func (c *Config) review(path string, value jsontext.Value) (relevant bool) {
 	case unimplemented[path] != "":
 		report("is not enforced: %s", unimplemented[path])
 		return true
-	case nested && applied[group] != "" || misspelled(path):
+	case (nested && applied[group] != "") || misspelled(path):
 		report("is unknown, and has no effect; check its spelling")
 		return true
 	}

@@ -85,7 +85,7 @@ func (f *Fetcher) slotFor(st *state) (namespace string, ok bool) {
 		all += n
 	}
 	own := f.running[namespace]
-	return namespace, own == 0 && all < firstFetches || own < maxOwnFetches && all < atATime
+	return namespace, (own == 0 && all < firstFetches) || (own < maxOwnFetches && all < atATime)
 }
 
 // bytesOf returns the size of the key sets that each namespace needs, without one source's. The caller holds mu.

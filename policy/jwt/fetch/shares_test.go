@@ -70,8 +70,8 @@ func TestKeyBytesAreShared(t *testing.T) {
 		for _, r := range o.Rules {
 			if st := f.sources[source{uri: r.JWKSURI}]; f.makeRoom(st, len(keys)) == nil {
 				st.keys = keys
-				f.total = f.total + len(keys)
-				fitted = fitted + 1
+				f.total += len(keys)
+				fitted++
 			}
 		}
 		return fitted

@@ -35,7 +35,7 @@ func Decide(policies []*istiosecurity.Authorization, c Connection) (allowed bool
 		if p.Action == istiosecurity.Action_DENY && !p.DryRun && Matches(p, c) {
 			return false, p.Namespace + "/" + p.Name
 		}
-		allowing = allowing || p.Action == istiosecurity.Action_ALLOW && !p.DryRun
+		allowing = allowing || (p.Action == istiosecurity.Action_ALLOW && !p.DryRun)
 	}
 	if !allowing {
 		return true, ""

@@ -48,7 +48,7 @@ func main() {
 		return
 	}
 	flag.Parse()
-	if *services < 1 || *endpoints < *services || *changes < 1 || *called < 1 || *among > 0 && *among < *called {
+	if *services < 1 || *endpoints < *services || *changes < 1 || *called < 1 || (*among > 0 && *among < *called) {
 		fmt.Fprintln(os.Stderr, "ads: need at least one service, one endpoint for each, one change and one call")
 		os.Exit(2)
 	}

@@ -120,16 +120,16 @@ func measureRound(ctx context.Context, all []*cost, work *cryptography) (time.Du
 	order := slices.Clone(all)
 	for end := time.Now().Add(costRound); time.Now().Before(end); slices.Reverse(order) {
 		for _, x := range order {
-			sum = sum + work.measure(costSlice/4)
-			samples = samples + 1
+			sum += work.measure(costSlice / 4)
+			samples++
 			result, err := x.load.slice(ctx, costSlice, x.server)
 			if err := errors.Join(err, x.load.err()); err != nil {
 				return 0, err
 			}
 			n := len(result.latencies) * x.load.requests[0].certificates()
-			issued[x] = issued[x] + n
-			x.issued = x.issued + n
-			x.server.elapsed = x.server.elapsed + result.elapsed
+			issued[x] += n
+			x.issued += n
+			x.server.elapsed += result.elapsed
 		}
 	}
 	for _, x := range all {

@@ -61,7 +61,7 @@ func (c *staticCluster) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	kind := "Pod"
 	objects := c.pods
 	switch resource := path.Base(r.URL.Path); {
-	case query.Get("sendInitialEvents") != "true" || resource != "pods" && resource != "serviceaccounts":
+	case query.Get("sendInitialEvents") != "true" || (resource != "pods" && resource != "serviceaccounts"):
 		http.NotFound(w, r)
 		return
 	case resource == "serviceaccounts":

@@ -59,7 +59,7 @@ func (c *counts) add(n int, at time.Time) {
 	case 1:
 		c.Held++
 	case 2:
-		c.Replaced = c.Replaced + 1
+		c.Replaced++
 		c.Last = at.UnixNano()
 	case 3:
 		c.Twice++
@@ -68,7 +68,7 @@ func (c *counts) add(n int, at time.Time) {
 
 // distrust counts an agent that has dropped its first root.
 func (c *counts) distrust(at time.Time) {
-	c.Safe = c.Safe + 1
+	c.Safe++
 	c.LastSafe = at.UnixNano()
 }
 
@@ -132,12 +132,12 @@ func (f *fleet) read() (sum counts, err error) {
 		if err != nil {
 			return sum, fmt.Errorf("reading what agents have: %w", err)
 		}
-		sum.Held = sum.Held + one.Held
-		sum.Replaced = sum.Replaced + one.Replaced
-		sum.Twice = sum.Twice + one.Twice
-		sum.Safe = sum.Safe + one.Safe
+		sum.Held += one.Held
+		sum.Replaced += one.Replaced
+		sum.Twice += one.Twice
+		sum.Safe += one.Safe
 		sum.LastSafe = max(sum.LastSafe, one.LastSafe)
-		sum.Failed = sum.Failed + one.Failed
+		sum.Failed += one.Failed
 		sum.Last = max(sum.Last, one.Last)
 		if one.Why != "" {
 			sum.Why = one.Why
@@ -254,7 +254,7 @@ func (p *player) agent(ctx context.Context, i int) error {
 		Observe: func(err error) {
 			if err != nil {
 				p.count(func(n *counts) {
-					n.Failed = n.Failed + 1
+					n.Failed++
 					n.Why = err.Error()
 				})
 			}

@@ -116,8 +116,8 @@ func (s *server) awaitSync(ctx context.Context, agents int, limit time.Duration)
 			if err != nil {
 				return fmt.Errorf("waiting for each agent's stream: %w", err)
 			}
-			streams = streams + got.GetAgents()
-			current = current + got.GetAcknowledged()
+			streams += got.GetAgents()
+			current += got.GetAcknowledged()
 		}
 		if streams == uint32(agents) && current == streams {
 			return nil
@@ -163,7 +163,7 @@ func (s *server) awaitRetired(ctx context.Context, newPods int, limit time.Durat
 		if err != nil {
 			return err
 		}
-		if r := got.GetRotation(); r == nil || r.GetPhase() == "retire" && !slices.ContainsFunc(r.GetGates(), waits) {
+		if r := got.GetRotation(); r == nil || (r.GetPhase() == "retire" && !slices.ContainsFunc(r.GetGates(), waits)) {
 			return nil
 		}
 		time.Sleep(pollEvery)

@@ -139,7 +139,7 @@ func serveAPI(w http.ResponseWriter, r *http.Request) {
 	requests[method+" "+cmp.Or(resource, "other")]++
 	apiMu.Unlock()
 	switch k, ok := kinds()[resource]; {
-	case !ok || resource == "authorizationpolicies" && k.count == 0:
+	case !ok || (resource == "authorizationpolicies" && k.count == 0):
 		refuse(w, 404, "NotFound")
 	case resource == "clusterspiffeids" && method == "PATCH": // of the status
 		w.Write(k.at(0, false))

@@ -73,7 +73,7 @@ func main() {
 	case os.Getenv("SCALE_INSIDE") != "":
 	case *baseline == "" && !*templated:
 		os.Exit(isolate("", os.Stdout))
-	case *keep != "" || *rounds < 1 || *baseline != "" && *templated:
+	case *keep != "" || *rounds < 1 || (*baseline != "" && *templated):
 		fail("-baseline and -template need at least one round and no -keep, and exclude each other")
 	default:
 		os.Exit(compare())

@@ -122,7 +122,7 @@ func (c *cluster) testAdmission(t *testing.T) {
 	for _, x := range cases {
 		t.Run(x.name, func(t *testing.T) {
 			err := try(x.object)
-			if (err == nil) != (x.want == "") || err != nil && !strings.Contains(err.Error(), x.want) {
+			if (err == nil) != (x.want == "") || (err != nil && !strings.Contains(err.Error(), x.want)) {
 				t.Fatalf("got %v, want %q", err, x.want)
 			}
 			if err != nil && !strings.Contains(err.Error(), refOf(x.object)) && !strings.Contains(err.Error(), `"x"`) {

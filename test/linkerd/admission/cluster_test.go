@@ -278,7 +278,7 @@ func (c *cluster) awaitAttached(t *testing.T, o object, pods int) {
 	t.Helper()
 	eventually(t, fmt.Sprintf("%s is attached to %d pods", refOf(o), pods), func() error {
 		all, err := c.statuses()
-		if s, known := all[refOf(o)]; err == nil && (known != (pods >= 0) || known && s.Attached != pods) {
+		if s, known := all[refOf(o)]; err == nil && (known != (pods >= 0) || (known && s.Attached != pods)) {
 			err = fmt.Errorf("%+v", s)
 		}
 		return err

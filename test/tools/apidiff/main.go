@@ -138,7 +138,7 @@ type comparison struct {
 func (c *comparison) changes(old, now *types.Package, only string) {
 	for _, change := range apidiff.Changes(old, now).Changes {
 		name := subject.FindString(strings.TrimPrefix(strings.TrimLeft(change.Message, "(*"), old.Path()+"."))
-		if change.Compatible || reworded(old, change) || only != "" && name != only {
+		if change.Compatible || reworded(old, change) || (only != "" && name != only) {
 			continue
 		}
 		match := changed.FindStringSubmatch(change.Message)

@@ -108,7 +108,7 @@ func (h *Handler) current() (*pages, error) {
 	if err != nil {
 		return nil, err
 	}
-	same := func(o *trust.Bundle) bool { return o == b || o.Generation() == b.Generation() && o.SameRoots(b) }
+	same := func(o *trust.Bundle) bool { return o == b || (o.Generation() == b.Generation() && o.SameRoots(b)) }
 	if have := h.pages.Load(); have != nil && same(have.of) {
 		return have, nil
 	}

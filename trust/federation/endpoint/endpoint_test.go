@@ -110,7 +110,7 @@ func TestAnswers(t *testing.T) {
 	}
 	for path, want := range map[string]*x509.Certificate{"/": present.cert, "/new.example": present.cert, "/old.example": old.cert, "/gone.example": nil} {
 		got := bundleAt(path, "x.example").X509Authorities()
-		if want == nil && len(got) != 0 || want != nil && (len(got) != 1 || !got[0].Equal(want)) {
+		if (want == nil && len(got) != 0) || (want != nil && (len(got) != 1 || !got[0].Equal(want))) {
 			t.Errorf("%s: %d roots", path, len(got))
 		}
 	}
@@ -135,7 +135,8 @@ func TestAnswers(t *testing.T) {
 	}
 	for field, want := range map[string]int{tag: 304, "W/" + tag: 304, `"x", ` + tag: 304, "*": 304, `"x"`: 200, "": 200, strings.Trim(tag, `"`): 200} {
 		resp := ask("GET", "/", "If-None-Match", field)
-		if resp.StatusCode != want || resp.Header.Get("ETag") != tag || want == 304 && len(must(io.ReadAll(resp.Body))) > 0 {
+		if resp.StatusCode != want || resp.Header.Get("ETag") != tag ||
+			(want == 304 && len(must(io.ReadAll(resp.Body))) > 0) {
 			t.Errorf("If-None-Match %s: %d %v", field, resp.StatusCode, resp.Header)
 		}
 	}
@@ -295,7 +296,7 @@ func FuzzRequest(f *testing.F) {
 		w := httptest.NewRecorder()
 		h.ServeHTTP(w, r)
 		known := path == "/" || path == "/b.example"
-		if ok := fmt.Sprint(w.Code); (method == "GET" || method == "HEAD") && known != (ok == "200" || ok == "304") || w.Code > 405 {
+		if ok := fmt.Sprint(w.Code); ((method == "GET" || method == "HEAD") && known != (ok == "200" || ok == "304")) || w.Code > 405 {
 			t.Errorf("%q %q: %d", method, path, w.Code)
 		}
 	})

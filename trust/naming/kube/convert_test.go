@@ -27,7 +27,7 @@ func TestEntries(t *testing.T) {
 	} {
 		got := entryOf(&custom{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "e"}, Spec: []byte(spec)})
 		if strings.Join(got.Hosts, " ") != strings.Join(want.Hosts, " ") || strings.Join(got.IDs, " ") != strings.Join(want.IDs, " ") || strings.Join(got.Accounts, " ") != strings.Join(want.Accounts, " ") ||
-			got.Selector != want.Selector || !strings.HasPrefix(got.Problem, want.Problem) || got.Problem != "" && want.Problem == "" || !strings.Contains(got.Note, want.Note) || got.Namespace != "shop" || got.Name != "e" {
+			got.Selector != want.Selector || !strings.HasPrefix(got.Problem, want.Problem) || (got.Problem != "" && want.Problem == "") || !strings.Contains(got.Note, want.Note) || got.Namespace != "shop" || got.Name != "e" {
 			t.Errorf("%s: %+v", spec, got)
 		}
 	}
@@ -43,7 +43,7 @@ func TestWorkloads(t *testing.T) {
 		``:                                                             {Problem: "spec is missing"},
 	} {
 		got := workloadOf(&custom{ObjectMeta: metav1.ObjectMeta{Name: "w", Labels: map[string]string{"app": "db"}}, Spec: []byte(spec)})
-		if got.Account != want.Account || got.Labels != want.Labels || !strings.HasPrefix(got.Problem, want.Problem) || got.Problem != "" && want.Problem == "" {
+		if got.Account != want.Account || got.Labels != want.Labels || !strings.HasPrefix(got.Problem, want.Problem) || (got.Problem != "" && want.Problem == "") {
 			t.Errorf("%s: %+v", spec, got)
 		}
 	}
@@ -75,7 +75,7 @@ func FuzzSpecs(f *testing.F) {
 		if len(e.Hosts) > naming.MaxHosts+1 || len(e.IDs) > naming.MaxNamed+1 || len(e.Accounts) > naming.MaxNamed+1 {
 			t.Fatalf("%d hosts, %d IDs, %d accounts", len(e.Hosts), len(e.IDs), len(e.Accounts))
 		}
-		if e.Problem != "" && (e.Hosts != nil || e.IDs != nil || e.Selector != "") || w.Problem != "" && (w.Account != "" || w.Labels != "") {
+		if (e.Problem != "" && (e.Hosts != nil || e.IDs != nil || e.Selector != "")) || (w.Problem != "" && (w.Account != "" || w.Labels != "")) {
 			t.Fatalf("what cannot be read says something: %+v, %+v", e, w)
 		}
 	})

@@ -237,7 +237,7 @@ func (x *mesh) yields(name string) bool {
 		return false
 	}
 	s := x.state.Load()
-	return s.yield != "" || name == istioCRLs && !s.crlsKnown
+	return s.yield != "" || (name == istioCRLs && !s.crlsKnown)
 }
 
 // crls returns the CRLs for a namespace. ztunnel tolerates an incomplete set, but a sidecar beside it does not.

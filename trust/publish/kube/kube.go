@@ -177,7 +177,7 @@ func (p *Publisher) lead(ctx context.Context) {
 	for ctx.Err() == nil && p.config.Drives() {
 		changed := p.look()
 		meshChanged := x != nil && x.look()
-		if meshChanged || changed && m != nil {
+		if meshChanged || (changed && m != nil) {
 			m.all()
 		}
 		if x != nil {
@@ -234,7 +234,7 @@ func (p *Publisher) Unpublished() []string {
 	}
 	want := p.want.Load()
 	b, m := p.parts()
-	if want == nil || b == nil && m == nil {
+	if want == nil || (b == nil && m == nil) {
 		return []string{"roots are not published in Kubernetes yet"}
 	}
 	if now, err := p.config.Bundle(); err != nil || now.Generation() != want.Generation {

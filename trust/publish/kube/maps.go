@@ -134,7 +134,7 @@ func (m *configMaps) take(o runtime.Object) {
 		return
 	}
 	c := &m.p.config
-	selected := c.Namespaces.Matches(labels.Set(ns.Labels)) || c.Required != nil && c.Required(ns.Name, ns.Labels)
+	selected := c.Namespaces.Matches(labels.Set(ns.Labels)) || (c.Required != nil && c.Required(ns.Name, ns.Labels))
 	if ns.Status.Phase == corev1.NamespaceTerminating || ns.DeletionTimestamp != nil {
 		delete(m.namespaces, ns.Name) // what is published there stays
 		return
@@ -396,7 +396,7 @@ func (m *configMaps) reconcileMap(ctx context.Context, at place, o *object) (aga
 	}
 	other := o.other
 	told := o.told
-	inherited := o.unclaimed() || !o.ours && other != "" && m.mesh.inherits(at.name, o.data, *want)
+	inherited := o.unclaimed() || (!o.ours && other != "" && m.mesh.inherits(at.name, o.data, *want))
 	force, err := o.contest.force(ownership{o.ours || inherited, other, o.former}, m.p.config.Force, now)
 	managers := []string{m.p.config.Manager}
 	if len(data) < len(o.data) { // a key stays until each of its managers omits it

@@ -48,7 +48,7 @@ func (progress) Describe(out chan<- *prometheus.Desc) { out <- objectsDesc; out 
 func (c progress) Collect(out chan<- prometheus.Metric) {
 	want := c.p.want.Load()
 	b, m := c.p.parts()
-	if want == nil || b == nil && m == nil {
+	if want == nil || (b == nil && m == nil) {
 		return
 	}
 	out <- prometheus.MustNewConstMetric(generation, prometheus.GaugeValue, float64(want.Generation))

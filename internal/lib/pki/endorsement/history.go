@@ -208,7 +208,7 @@ func (t Trust) Reconfigured(pin string, history []byte) Trust {
 }
 
 // Learned reports whether t holds more than a pin.
-func (t Trust) Learned() bool { return t.Recovery != "" || t.Origin != "" && t.Origin != t.Pin }
+func (t Trust) Learned() bool { return t.Recovery != "" || (t.Origin != "" && t.Origin != t.Pin) }
 
 // Follow applies the statements of a history that concern t, and ignores all others. The history may come from anyone.
 func (t Trust) Follow(history []byte) Trust {

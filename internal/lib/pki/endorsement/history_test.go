@@ -30,7 +30,7 @@ func (h *holder) pin() string { return PinOf(PublicKey(h.key)) }
 func (h *holder) add(s Statement, by, key crypto.Signer) {
 	h.t.Helper()
 	s.Key = PublicKey(key)
-	if by != nil && s.Approve(by) != nil || s.Sign(key) != nil {
+	if (by != nil && s.Approve(by) != nil) || s.Sign(key) != nil {
 		h.t.Fatal("cannot sign")
 	}
 	h.key = key

@@ -107,7 +107,7 @@ func (s *Spec) rewrite(der []byte, signer crypto.Signer) []byte {
 	var c certificate
 	Must(asn1.Unmarshal(der, &c))
 	c.TBS.Extensions = slices.DeleteFunc(c.TBS.Extensions, func(e pkix.Extension) bool {
-		return s.NoSKI && e.Id.String() == "2.5.29.14" || s.NoAKI && e.Id.String() == "2.5.29.35"
+		return (s.NoSKI && e.Id.String() == "2.5.29.14") || (s.NoAKI && e.Id.String() == "2.5.29.35")
 	})
 	if s.Version1 {
 		c.TBS.Version = 0

@@ -92,7 +92,7 @@ func (v Verifier) Class() Verifier {
 func (v Verifier) ClassName() string {
 	next := slices.IndexFunc(table, func(r row) bool { return r.Program == v.Program && r.compare(v) >= 0 })
 	switch {
-	case !v.hasVersion() || next >= 0 && table[next].compare(v) == 0:
+	case !v.hasVersion() || (next >= 0 && table[next].compare(v) == 0):
 		return v.String()
 	case next < 0:
 		return v.String() + " or later"
@@ -139,9 +139,9 @@ func (v Verifier) Check(needs Features) Verdict {
 		if v.Configured {
 			r.accepts |= r.configurable
 		}
-		allAccept = allAccept & r.accepts
-		allReject = allReject & r.rejects
-		rows = rows + 1
+		allAccept &= r.accepts
+		allReject &= r.rejects
+		rows++
 		if v.hasVersion() && r.compare(v) <= 0 {
 			accepts = r.accepts
 		}

@@ -118,7 +118,7 @@ func manualTable() string {
 	rule := "| --- |"
 	for _, r := range table {
 		head = head + " " + r.String() + " |"
-		rule = rule + " --- |"
+		rule += " --- |"
 	}
 	var order []string
 	features := map[string]Features{}

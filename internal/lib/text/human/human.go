@@ -59,7 +59,7 @@ func Bytes[N integer](n N) string {
 		if size < 1023.95 { // more would be rounded to 1024
 			break
 		}
-		size = size / 1024
+		size /= 1024
 		unit = next
 	}
 	return strings.TrimSuffix(fmt.Sprintf("%.1f", size), ".0") + " " + unit

@@ -151,7 +151,7 @@ func (s shape) next(word int, c byte) shape {
 	case s == afterColon:
 	case c == ':':
 		return afterColon
-	case upper || 'a' <= c && c <= 'z' || '0' <= c && c <= '9' || c == '+' || c == '-' || c == '.':
+	case upper || ('a' <= c && c <= 'z') || ('0' <= c && c <= '9') || c == '+' || c == '-' || c == '.':
 		return inScheme
 	}
 	return noMatch

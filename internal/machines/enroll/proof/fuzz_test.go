@@ -37,7 +37,7 @@ func FuzzTemplate(f *testing.F) {
 		}
 		segments := strings.Split(got, "/")[1:]
 		anyLength := slices.ContainsFunc(parsed, func(s segment) bool { return slices.Contains(s.filters, "path") })
-		if path.Clean(got) != got || segments[0] != parsed[0].prefix || !anyLength && len(segments) != len(parsed) {
+		if path.Clean(got) != got || segments[0] != parsed[0].prefix || (!anyLength && len(segments) != len(parsed)) {
 			t.Errorf("got %q", got)
 		}
 	})

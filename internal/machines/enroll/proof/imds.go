@@ -23,7 +23,7 @@ const metadataVariable = "AWS_EC2_METADATA_SERVICE_ENDPOINT"
 // until ctx is done. The variable AWS_EC2_METADATA_SERVICE_ENDPOINT overrides the metadata service's address.
 func InstanceIdentity(ctx context.Context) ([]byte, error) {
 	endpoint := strings.TrimSuffix(cmp.Or(os.Getenv(metadataVariable), "http://169.254.169.254"), "/")
-	if u, err := url.Parse(endpoint); err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
+	if u, err := url.Parse(endpoint); err != nil || u.Host == "" || (u.Scheme != "http" && u.Scheme != "https") {
 		return nil, errors.New(metadataVariable + " must be a URL such as http://[fd00:ec2::254]")
 	}
 	encoded, err := retry(ctx, func(ctx context.Context) (string, error) {

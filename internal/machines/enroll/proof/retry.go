@@ -25,7 +25,7 @@ func retry[T any](ctx context.Context, request func(context.Context) (T, error))
 		bounded, cancel := context.WithTimeout(ctx, httpTimeout)
 		v, err := request(bounded)
 		cancel()
-		if err == nil || !transient(err) && ctx.Err() == nil {
+		if err == nil || (!transient(err) && ctx.Err() == nil) {
 			return v, err
 		}
 		if cause == nil || ctx.Err() == nil { // an attempt that was cut short would hide the cause

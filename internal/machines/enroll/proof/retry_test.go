@@ -45,7 +45,7 @@ func TestCredentialsAreRequestedAgain(t *testing.T) {
 			mockSources(t, func(n int32, w http.ResponseWriter, r *http.Request) {
 				second := name == "EC2" && status == http.StatusTooManyRequests // its request for the document
 				switch {
-				case second && n != 2 || !second && n != 1:
+				case (second && n != 2) || (!second && n != 1):
 					fmt.Fprint(w, source.body)
 				case status == 0:
 					panic(http.ErrAbortHandler) // closes the connection

@@ -41,7 +41,7 @@ var filters = map[string]func(string) string{
 func parseTemplate(text string) (t template, _ error) {
 	for rest, paths := text, 0; rest != ""; {
 		m := segmentSyntax.FindStringSubmatch(rest)
-		if m == nil || m[1] == "" && m[2] == "" {
+		if m == nil || (m[1] == "" && m[2] == "") {
 			return nil, fmt.Errorf("invalid template at %.60q: a segment has letters, digits, dots, dashes, "+
 				"underscores and at most one {CLAIM}", rest)
 		}

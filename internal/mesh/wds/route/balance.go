@@ -61,7 +61,7 @@ func (t *trace) balance(s *pb.Service, port uint32, waypoint bool) (best []choic
 			c.share = float64(c.Capacity.Value)
 		}
 		best = append(best, c)
-		total = total + c.share
+		total += c.share
 	}
 	for i := range best {
 		best[i].share /= total

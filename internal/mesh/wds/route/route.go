@@ -124,7 +124,7 @@ func (t *trace) toWorkload(w *pb.Workload) {
 // isClient reports whether the client is an endpoint of a waypoint.
 func (t *trace) isClient(g *pb.GatewayAddress) bool {
 	w, s, _ := t.resolve(g)
-	return w == t.from || s != nil && t.from.Services[key(s)] != nil && healthy(s, t.from)
+	return w == t.from || (s != nil && t.from.Services[key(s)] != nil && healthy(s, t.from))
 }
 
 // endpoints returns the choices behind a reference to a gateway, and its service if it has one.

@@ -66,7 +66,7 @@ func (f *floor) StreamExtensionConfigs(stream extensionv3.ExtensionConfigDiscove
 		version := f.version
 		changed := f.changed
 		f.mu.Unlock()
-		if sent == 0 || moves && sent < version {
+		if sent == 0 || (moves && sent < version) {
 			sent = version
 			body := make([]byte, f.bytes)
 			binary.BigEndian.PutUint64(body, version)

@@ -2,7 +2,6 @@ package policy
 
 import (
 	"slices"
-	"strings"
 
 	"github.com/chancery-project/chancery/internal/policies/gateway"
 )
@@ -72,24 +71,11 @@ func (s *Set) Paths() PathNormalization {
 }
 
 func (s *Set) pathsAt(edge gateway.Edge) PathNormalization {
-	if edge.StrictPaths {
+	switch {
+	case edge.DecodesSlashes:
 		return PathDecodeMerge
+	case edge.StrictPaths && s.Mesh.Paths != PathDecodeMerge:
+		return PathMerge
 	}
 	return s.Mesh.Paths
-}
-
-// withAnyPort makes the hosts that a match restricts match with any port, since a gateway's clients choose it freely.
-func withAnyPort(m Match, action Action) (_ Match, changed bool) {
-	restricted := &m.Values
-	if action == Allow {
-		restricted = &m.Not
-	}
-	*restricted = slices.Clip(*restricted) // the policy is shared
-	for _, v := range *restricted {
-		if v.Type == Exact && !strings.Contains(v.Text, ":") {
-			*restricted = append(*restricted, Value{Type: Prefix, Text: v.Text + ":"})
-			changed = true
-		}
-	}
-	return m, changed
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/internal/policies/gateway"
 )
 
 // RuleLayer holds all rules of one action, in policy order. When there are many, each rule is indexed by the values
@@ -30,6 +31,7 @@ type index struct {
 	headers                                     map[string]*texts      // by name, in lower case
 	claims                                      map[string]*claimTexts // by path, joined with NUL
 	rest                                        []int32
+	decodes                                     bool // some paths are of a decoded form
 }
 
 type account struct{ namespace, name string }
@@ -126,7 +128,7 @@ type key struct {
 	kind      string // of Value
 	text      string
 	namespace string // of an account
-	name      string // of a header or claim
+	name      string // of a header, a claim or a path's form
 	port      uint16
 	net       netip.Prefix
 }
@@ -180,6 +182,8 @@ func keyOf(m *Match, v Value, tail bool) key {
 	switch m.Field {
 	case FieldHost:
 		k.text = lower(k.text)
+	case FieldPath:
+		k.name = strings.Join(m.Key, "")
 	case FieldServiceAccount:
 		k.namespace, k.text, _ = strings.Cut(v.Text, "/")
 	case FieldHeader:
@@ -207,6 +211,8 @@ func keyOf(m *Match, v Value, tail bool) key {
 		k.text = part.Text
 	}
 	switch {
+	case v.Type == gateway.Contains:
+		k.kind = Present
 	case v.Type == Template && tail:
 		k.kind = Suffix
 		k.text = v.Text[strings.LastIndexByte(v.Text, '}')+1:]
@@ -229,6 +235,7 @@ func (x *index) file(keys []key, rule int32) {
 			x.namespaces.file(k, rule)
 		case FieldPath:
 			x.paths.file(k, rule)
+			x.decodes = x.decodes || k.name != ""
 		case FieldHost:
 			x.hosts.file(k, rule)
 		case FieldSNI:
@@ -341,6 +348,10 @@ func (s *search) run(x *index, f *Facts) {
 	}
 	if f.path != "" {
 		s.text(&x.paths, f.path, f)
+	}
+	if x.decodes {
+		s.text(&x.paths, f.pathIn(gateway.Decoded), f)
+		s.text(&x.paths, f.pathIn(gateway.Merged), f)
 	}
 	if f.host != "" {
 		s.text(&x.hosts, f.host, f)

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/chancery-project/chancery/internal/lib/idpath"
+	"github.com/chancery-project/chancery/internal/policies/gateway"
 )
 
 // Facts are a query's attributes, prepared for matching. They live on the stack of a decision.
@@ -17,6 +18,7 @@ type Facts struct {
 	domain             string
 	namespace, account string // of a workload ID
 	path               string // normalized, without query
+	decoded, merged    string // its forms at a gateway, once a rule has needed them
 	headers            map[string][]string
 	pseudo             [1]string // holds the value of a pseudo-header
 	host               string    // in lower case
@@ -257,7 +259,7 @@ func (c *condition) fitsRequest(s *valueSet, f *Facts) bool {
 	case FieldMethod:
 		return r.Method != "" && s.text(r.Method)
 	case FieldPath:
-		return f.path != "" && s.text(f.path)
+		return f.path != "" && s.text(f.pathIn(m.Key...))
 	case FieldHeader:
 		return f.hasHeader(c.name, s)
 	case FieldRequestPrincipal:
@@ -300,6 +302,8 @@ func (v *Value) fits(t string) bool {
 		return strings.HasPrefix(t, v.Text)
 	case Suffix:
 		return strings.HasSuffix(t, v.Text)
+	case gateway.Contains:
+		return strings.Contains(t, v.Text)
 	case Present:
 		return t != ""
 	case Template:

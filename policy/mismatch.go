@@ -93,7 +93,7 @@ func (f *Facts) has(m *Match) string {
 	case FieldHost:
 		return quote(f.host)
 	case FieldPath:
-		return quote(f.path)
+		return quote(f.pathIn(m.Key...))
 	case FieldMethod:
 		if q.Request != nil {
 			return quote(q.Request.Method)

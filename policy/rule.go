@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/policies/gateway"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -181,6 +182,8 @@ func (v Value) Pattern() string {
 		return "*" + v.Text
 	case Prefix:
 		return v.Text + "*"
+	case gateway.Contains:
+		return "*" + v.Text + "*"
 	case Network:
 		return v.Net.String()
 	case Port:

@@ -253,6 +253,11 @@ func newView(e *Effective, c Capability) *view {
 			problems = append(problems, Problem{Field: "spec.provider.name", Message: why +
 				": requests that match the policy are denied"})
 		}
+		if c == HTTP && e.edge.StrictPaths {
+			for i, r := range p.Rules {
+				p.Rules[i].To = withDecodedPaths(r.To, p.Action)
+			}
+		}
 		for _, x := range problems {
 			v.problems = append(v.problems, Problem{Field: a.Ref.String() + ": " + x.Field, Message: x.Message})
 		}

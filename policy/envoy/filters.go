@@ -26,6 +26,7 @@ const (
 
 // Names of the ECDS extensions. All are always served; one with no rules has no effect.
 const (
+	HTTPDecode   = "chancery.http.decode" // only gateways need it
 	HTTPCustom   = "chancery.http.custom"
 	HTTPExtAuthz = "chancery.http.ext_authz"
 	HTTPJWT      = "chancery.http.jwt"
@@ -52,6 +53,9 @@ type filter struct {
 // filters returns the stack's non-empty filters, in order.
 func (s *stack) filters(http bool) []filter {
 	var out []filter
+	if s.decodes {
+		out = append(out, s.decoder())
+	}
 	for _, c := range s.custom {
 		if len(c.denied) > 0 {
 			out = append(out, filter{kind: "rbac", rules: set(rbacv3.RBAC_DENY, c.denied)})
@@ -211,7 +215,7 @@ func (s *stack) extensions(http bool) map[string]filter {
 	if jwt == nil {
 		jwt = &jwtv3.JwtAuthentication{}
 	}
-	return map[string]filter{HTTPCustom: first, HTTPExtAuthz: ask, HTTPJWT: {message: jwt},
+	return map[string]filter{HTTPDecode: s.decoder(), HTTPCustom: first, HTTPExtAuthz: ask, HTTPJWT: {message: jwt},
 		HTTPAudit: s.namedAudit(), HTTPDeny: s.deny.filter(), HTTPAllow: s.allow.filter()}
 }
 

@@ -135,7 +135,7 @@ func (w writer) permissions(c policy.Clause) (*rbacv3.Permission, error) {
 			if err != nil {
 				return nil, at(m, err)
 			}
-			and = append(and, &rbacv3.Permission{Rule: &rbacv3.Permission_NotRule{NotRule: p}})
+			and = append(and, notRule(p))
 		}
 	}
 	if len(and) == 0 {
@@ -189,7 +189,7 @@ func orIDs(ids []*rbacv3.Principal) *rbacv3.Principal {
 func anyPermission(yes bool) *rbacv3.Permission {
 	p := &rbacv3.Permission{Rule: &rbacv3.Permission_Any{Any: true}}
 	if !yes {
-		p = &rbacv3.Permission{Rule: &rbacv3.Permission_NotRule{NotRule: p}}
+		p = notRule(p)
 	}
 	return p
 }

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
+	"github.com/chancery-project/chancery/internal/policies/gateway"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -50,7 +51,7 @@ func (w writer) permission(m policy.Match, values []policy.Value) (*rbacv3.Permi
 	}
 	or := make([]*rbacv3.Permission, 0, len(values))
 	for _, v := range values {
-		p, err := w.permissionValue(m.Field, v)
+		p, err := w.permissionValue(m, v)
 		if err != nil {
 			return nil, err
 		}
@@ -59,8 +60,11 @@ func (w writer) permission(m policy.Match, values []policy.Value) (*rbacv3.Permi
 	return &rbacv3.Permission{Rule: &rbacv3.Permission_OrRules{OrRules: &rbacv3.Permission_Set{Rules: or}}}, nil
 }
 
-func (w writer) permissionValue(f policy.Field, v policy.Value) (*rbacv3.Permission, error) {
-	switch f {
+func (w writer) permissionValue(m policy.Match, v policy.Value) (*rbacv3.Permission, error) {
+	if form := decodedForm(m); form != "" {
+		return decodedPath(form, v)
+	}
+	switch m.Field {
 	case policy.FieldPort:
 		if v.Type != policy.Port {
 			return nil, badType(v)
@@ -84,7 +88,7 @@ func (w writer) permissionValue(f policy.Field, v policy.Value) (*rbacv3.Permiss
 	case policy.FieldPath:
 		return path(v)
 	}
-	return nil, fmt.Errorf("no Envoy permission exists for field %s", f)
+	return nil, fmt.Errorf("no Envoy permission exists for field %s", m.Field)
 }
 
 // path matches without query and fragment, as Envoy does for both forms.
@@ -270,6 +274,8 @@ func text(v policy.Value, begin, present string) (*matcherv3.StringMatcher, erro
 			return regex(begin + ".*" + regexp.QuoteMeta(v.Text)), nil
 		}
 		return suffix(v.Text), nil
+	case gateway.Contains:
+		return &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Contains{Contains: v.Text}}, nil
 	case policy.Present:
 		return regex(present), nil
 	}

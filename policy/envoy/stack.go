@@ -2,6 +2,7 @@ package envoy
 
 import (
 	"fmt"
+	"iter"
 	"maps"
 	"slices"
 
@@ -30,7 +31,8 @@ type stack struct {
 	jwt         *jwtv3.JwtAuthentication // nil if there is none
 	audit       rules
 	deny, allow rules
-	repeated    int // bytes; see maxRepeated
+	repeated    int  // bytes; see maxRepeated
+	decodes     bool // a rule matches a decoded form of the path
 }
 
 // custom holds one provider's policies: asked are the rules sent to it, and denied is filled if it is unusable.
@@ -61,6 +63,9 @@ func newStack(agent AgentProvider) stack {
 func compile(e *policy.Effective, o Options, as policy.Capability, c *Config) (stack, error) {
 	policies, _ := e.For(as)
 	s := newStack(AgentProvider{Cluster: o.AgentCluster, Port: o.Port, Service: o.Service, Filters: metadata(policies)})
+	for m := range matches(policies) {
+		s.decodes = s.decodes || decodedForm(m) != ""
+	}
 	customs := map[string]*custom{}
 	for _, p := range policies {
 		if err := s.add(p, e, o, as, customs, c); err != nil {
@@ -100,18 +105,29 @@ func (s *stack) behindZtunnel() {
 // metadata returns the filters whose metadata the policies match on.
 func metadata(policies []*policy.Enforced) []string {
 	filters := map[string]bool{}
-	for _, p := range policies {
-		for _, r := range p.Rules {
-			for _, c := range slices.Concat(r.From, r.To, []policy.Clause{r.When}) {
-				for _, m := range c {
-					if m.Field == policy.FieldMetadata && len(m.Key) > 0 {
-						filters[m.Key[0]] = true
+	for m := range matches(policies) {
+		if m.Field == policy.FieldMetadata && len(m.Key) > 0 {
+			filters[m.Key[0]] = true
+		}
+	}
+	return slices.Sorted(maps.Keys(filters))
+}
+
+// matches yields every match of the policies.
+func matches(policies []*policy.Enforced) iter.Seq[policy.Match] {
+	return func(yield func(policy.Match) bool) {
+		for _, p := range policies {
+			for _, r := range p.Rules {
+				for _, c := range slices.Concat(r.From, r.To, []policy.Clause{r.When}) {
+					for _, m := range c {
+						if !yield(m) {
+							return
+						}
 					}
 				}
 			}
 		}
 	}
-	return slices.Sorted(maps.Keys(filters))
 }
 
 func (s *stack) add(p *policy.Enforced, e *policy.Effective, o Options, as policy.Capability, customs map[string]*custom, c *Config) error {
@@ -197,7 +213,7 @@ func strict(modes policy.PeerModes, only uint16) map[string]*rbacv3.Policy {
 		return out
 	}
 	or := &rbacv3.Permission{Rule: &rbacv3.Permission_OrRules{OrRules: &rbacv3.Permission_Set{Rules: others}}}
-	add(modes.From, "", &rbacv3.Permission{Rule: &rbacv3.Permission_NotRule{NotRule: or}})
+	add(modes.From, "", notRule(or))
 	return out
 }
 

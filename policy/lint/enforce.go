@@ -78,10 +78,10 @@ func (l *linter) evasions(a *policy.Authorization) {
 					"/%s differs from %q for the proxy, but may not for the workload: path normalization %s keeps double "+
 						"slashes, except at a gateway; use an allow list, or MERGE_SLASHES",
 					v.Pattern(), v.Pattern(), l.Mesh.Paths))
-			case path && strings.ContainsAny(v.Text, "%!$&'()+,;=:@"):
+			case path && !strict && strings.ContainsAny(v.Text, "%!$&'()+,;=:@"):
 				l.add(PathEvades, a.Ref, m.At, fmt.Sprintf(
 					"%q has a character whose escapes the proxy does not decode; use an allow list", v.Pattern()))
-			case bareHost && v.Type == policy.Suffix:
+			case bareHost && v.Type == policy.Suffix && !gateways:
 				l.add(HostEvades, a.Ref, m.At, fmt.Sprintf(
 					"a request that names a port does not match %q; list each host, or use an allow list", v.Pattern()))
 			case bareHost && v.Type == policy.Exact && !gateways && !slices.Contains(values, withPorts):

@@ -389,6 +389,8 @@ func Text(v policy.Value) string {
 		return v.Text + "x"
 	case policy.Suffix:
 		return "x" + v.Text
+	case gateway.Contains:
+		return "x" + v.Text + "8443"
 	case policy.Present:
 		return "x"
 	case policy.Template:

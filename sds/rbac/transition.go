@@ -368,6 +368,10 @@ func newPlan(c chain, from, to map[string]*resource) plan {
 			merge[deny] = envoy.DenyAll
 		}
 	}
+	if decode := envoy.HTTPDecode; !c.tcp && changed(decode) {
+		p.steps[decode] = appears(from[decode], to[decode], c.in)
+		changes++
+	}
 	if changes < 2 {
 		return plan{}
 	}

@@ -18,6 +18,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"github.com/chancery-project/chancery/internal/lib/xds"
+	"github.com/chancery-project/chancery/internal/policies/gateway"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/envoy"
 	"github.com/chancery-project/chancery/policy/envoy/evaluate"
@@ -475,6 +476,24 @@ func TestPassageOfTokens(t *testing.T) {
 	})
 	eq(t, "the new filter of tokens was taken", jwt == nil, true)
 	eq(t, "denials in the end", len(rulesOf(t, m.has[envoy.HTTPDeny])), 0)
+}
+
+// A gateway's denials match the decoded path, so the decoder must be there for as long as any of them is.
+func TestTheDecoderOutlastsTheRulesThatNeedIt(t *testing.T) {
+	filters := func(action string) map[string]*resource {
+		s := setOf(1, action+" a")
+		s.Workload.Labels = map[string]string{gateway.ProxiesLabel: "0"}
+		s.Authorizations[0].Rules[0].To = []policy.Clause{{
+			{Field: policy.FieldPath, Values: []policy.Value{policy.StringValue("/a")}},
+		}}
+		e, err := policy.NewEffective(s)
+		must(t, err)
+		all, err := (&policies{effective: e}).chain(scope{})
+		must(t, err)
+		return all
+	}
+	eq(t, "the step that adds it", newPlan(chain{}, filters("ALLOW"), filters("DENY")).steps[envoy.HTTPDecode], first)
+	eq(t, "the step that removes it", newPlan(chain{}, filters("DENY"), filters("ALLOW")).steps[envoy.HTTPDecode], last)
 }
 
 func rulesOf(t *testing.T, a *anypb.Any) map[string]bool {

@@ -240,7 +240,8 @@ var (
 		{envoy.TCPAudit, "network.rbac.v3.RBAC"}, {envoy.TCPDeny, "network.rbac.v3.RBAC"},
 		{envoy.TCPAllow, "network.rbac.v3.RBAC"},
 	}
-	closeFilter = policyFilter{closer.Filter, "network.wasm.v3.Wasm"}
+	closeFilter  = policyFilter{closer.Filter, "network.wasm.v3.Wasm"}
+	decodeFilter = policyFilter{envoy.HTTPDecode, "http.lua.v3.Lua"}
 )
 
 func (f policyFilter) source() *corev3.ExtensionConfigSource {
@@ -255,12 +256,19 @@ func (f policyFilter) network(scope string) *listenerv3.Filter {
 	}
 }
 
+func (f policyFilter) http(scope string) *hcmv3.HttpFilter {
+	return &hcmv3.HttpFilter{
+		Name: f.name + scope, ConfigType: &hcmv3.HttpFilter_ConfigDiscovery{ConfigDiscovery: f.source()},
+	}
+}
+
 func (o *own) inboundHTTP(chain, cluster, scope string) []*listenerv3.Filter {
 	var filters []*hcmv3.HttpFilter
+	if o.edge().StrictPaths {
+		filters = append(filters, decodeFilter.http(scope))
+	}
 	for _, f := range httpPolicyFilters {
-		filters = append(filters, &hcmv3.HttpFilter{
-			Name: f.name + scope, ConfigType: &hcmv3.HttpFilter_ConfigDiscovery{ConfigDiscovery: f.source()},
-		})
+		filters = append(filters, f.http(scope))
 	}
 	logs := append(o.requestLogs(chain), reportRequests(scope))
 	m := httpProxy("inbound", cluster, logs, filters...)

@@ -71,7 +71,8 @@ func spellings() (all [][2]string) {
 }
 
 // startServers starts Traefik on port 8000, with the guide's configuration, and nginx on port 8001. Both answer
-// "restricted" for what they, or the application behind Traefik, take for /admin or staff.example.
+// "restricted" for what they, or the application behind Traefik, take for /admin or staff.example. Port 8002 answers
+// with the path.
 func (e *edge) startServers() {
 	t := e.web.t
 	dir := e.web.t.TempDir()
@@ -87,6 +88,7 @@ func (e *edge) startServers() {
 			fmt.Fprint(out, "public")
 		}
 	})
+	e.web.serve(":8002", nil, func(out http.ResponseWriter, r *http.Request) { fmt.Fprint(out, r.URL.EscapedPath()) })
 	guide := string(pkitest.Must(os.ReadFile("../../../docs/reference/ingress.md")))
 	flags := regexp.MustCompile(`(?m)^--entryPoints\S+`).FindAllString(guide, -1)
 	temporary := ""
@@ -148,7 +150,20 @@ func TestWhatReachesAdminWasAllowedForAdmin(t *testing.T) {
 				t.Errorf("%s: without the proxy, only %d spellings are restricted", port, meant)
 			}
 		}
+		arrives := func(sent, want string) {
+			t.Helper()
+			e.web.expect(sent, want, func() string {
+				return e.client.exchange(uncaptured, webIP+":8002", request(sent, "a.example"))
+			})
+		}
+		for _, honest := range []string{"/projects/group%2Fproject", "/api/queues/%2F/orders", "/@scope%2fname", "/a%5Cb"} {
+			arrives(honest, honest)
+		}
+		arrives("/a//b", "/a/b")
+		arrives("/a%2F..%2Fb", "403")
 		e.expect("http://"+webIP+":8001/a;x/b", "403", nil)
+		e.label(policy.Disable, gateway.ProxiesLabel, "0", gateway.DecodePathsLabel, "true")
+		arrives("/api/queues/%2F/orders", "/api/queues/orders")
 		e.label(policy.Disable, gateway.HTTPSLabel, "8000", gateway.KeepPathsLabel, "true")
 		e.expect("http://"+webIP+":8001/a;x/b", "public", nil)
 		e.expect("https://"+webIP+":8000/client", "[192.0.2.1][192.0.2.1, 127.0.0.6][https][192.0.2.2:8000]", http.Header{

@@ -33,7 +33,7 @@ var istioExclusions = map[string]string{
 
 var knownLabels = []string{
 	Label, gateway.ProxiesLabel, gateway.HTTPSLabel, gateway.ProxyProtocolLabel, gateway.KeepPathsLabel,
-	annotationPrefix + "dns-names",
+	gateway.DecodePathsLabel, annotationPrefix + "dns-names",
 }
 
 // Review returns the warnings about a pod's metadata, and what injection would refuse of it.

@@ -11,15 +11,21 @@ import (
 const (
 	// AmbiguousPath matches a normalized path that has a parameter before its last segment. Java servers drop it.
 	AmbiguousPath = `.*;.*/.*`
+	// HiddenDotSegment matches a normalized path that gains the segment . or .. if its escapes are decoded.
+	HiddenDotSegment = `(?i)[ -~]*(/|%2f|%5c)\.\.?((/|%2f|%5c|;|%3b)[ -~]*)?`
 	// ValidHost matches a name without a trailing dot, or an address, with an optional port.
 	ValidHost = `([\w-]+(\.[\w-]+)*|\[[0-9a-fA-F:.]+\])(:\d+)?`
 )
 
 var (
-	ambiguousPath = regexp.MustCompile("^" + AmbiguousPath + "$")
+	ambiguousPath = regexp.MustCompile("^(?:" + AmbiguousPath + "|" + HiddenDotSegment + ")$")
 	validHost     = regexp.MustCompile("^" + ValidHost + "$")
 	withPort      = regexp.MustCompile("^(?:" + AddressWithPort + ")$")
 )
+
+// Contains is the type of a policy's value that matches any part of a host. Policies cannot have such values. It stands
+// for a suffix with any port, because a valid host has nothing but its port after a colon.
+const Contains = "contains"
 
 // AddressWithPort matches an entry of X-Forwarded-For as some load balancers write it. One group has the address.
 const AddressWithPort = `([0-9.]+):\d+|\[([0-9a-fA-F:.]+)\](?::\d+)?`
@@ -77,7 +83,14 @@ func (e Edge) Describe() string {
 		said = fmt.Sprintf("its proxy refuses an X-Forwarded-For without an address in place %d from the end", e.Proxies)
 	}
 	if e.StrictPaths {
-		said += ", decodes %2F, merges slashes, and refuses a ; before a path's last segment"
+		said += ", merges slashes, and refuses an escaped dot segment and a ; before a path's last segment. Denials " +
+			"also match the decoded path, and a host with any port"
+	}
+	if e.DecodesSlashes {
+		said += ". The application gets %2F as /"
+	} else if e.StrictPaths {
+		said += ". Unlike in 0.6.0, the application gets %2F unchanged: an ALLOW of /a/* no longer admits /a%2Fb, and " +
+			"one of /a/{*} now admits /a/b%2Fc. The label " + DecodePathsLabel + "=true keeps the decoding"
 	}
 	return said + " (docs/reference/ingress.md)"
 }

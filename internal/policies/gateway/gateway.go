@@ -20,6 +20,8 @@ const (
 	ProxyProtocolLabel = "chancery.dev/proxy-protocol-ports"
 	// KeepPathsLabel, with the value true, makes a gateway normalize paths only as the rest of the mesh does.
 	KeepPathsLabel = "chancery.dev/keep-paths"
+	// DecodePathsLabel, with the value true, makes a gateway forward escaped slashes as slashes.
+	DecodePathsLabel = "chancery.dev/decode-paths"
 	// SecretsAnnotation lists the TLS Secrets that an injected proxy serves for HTTPS, separated by commas.
 	SecretsAnnotation = "chancery.dev/https-secrets"
 
@@ -39,8 +41,9 @@ type Edge struct {
 	Declared bool
 	// HTTPS and ProxyProtocol have the ports of their labels.
 	HTTPS, ProxyProtocol []uint16
-	// StrictPaths is set if escaped slashes are decoded, slashes are merged, and an AmbiguousPath is refused.
-	StrictPaths bool
+	// StrictPaths is set if slashes are merged, an AmbiguousPath or a HiddenDotSegment is refused, and restrictions also
+	// match the decoded path. DecodesSlashes is set if, in addition, the application gets escaped slashes as slashes.
+	StrictPaths, DecodesSlashes bool
 	// Err describes an invalid label. The workload is then a gateway, and the label counts as empty.
 	Err error
 }
@@ -53,10 +56,12 @@ func Of(labels map[string]string, ingress bool) Edge {
 	if !ingress && !hasProxies && !hasHTTPS && !hasProxyProtocol {
 		return Edge{Proxies: 1}
 	}
-	keep := labels[KeepPathsLabel]
-	e := Edge{Gateway: true, StrictPaths: keep != "true"}
-	if keep != "" && keep != "true" && keep != "false" {
-		e.Err = fmt.Errorf("label %s is %.70q; use true or false", KeepPathsLabel, keep)
+	e := Edge{Gateway: true}
+	e.StrictPaths = !e.parseBool(labels, KeepPathsLabel)
+	e.DecodesSlashes = e.parseBool(labels, DecodePathsLabel)
+	if e.DecodesSlashes && !e.StrictPaths {
+		e.StrictPaths = true
+		e.Err = fmt.Errorf("labels %s and %s are both true; keep one of them", KeepPathsLabel, DecodePathsLabel)
 	}
 	e.HTTPS = e.parsePorts(labels, HTTPSLabel)
 	e.ProxyProtocol = e.parsePorts(labels, ProxyProtocolLabel)
@@ -68,6 +73,14 @@ func Of(labels map[string]string, ingress bool) Edge {
 		e.Err = fmt.Errorf("label %s is %.70q; use a number from 0 to %d", ProxiesLabel, proxies, MaxProxies)
 	}
 	return e
+}
+
+func (e *Edge) parseBool(labels map[string]string, label string) bool {
+	value := labels[label]
+	if value != "" && value != "true" && value != "false" {
+		e.Err = fmt.Errorf("label %s is %.70q; use true or false", label, value)
+	}
+	return value == "true"
 }
 
 func (e *Edge) parsePorts(labels map[string]string, label string) (ports []uint16) {

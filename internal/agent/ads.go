@@ -41,6 +41,7 @@ func (s *Settings) addADS(
 	}
 	server := ads.New(ads.Config{
 		Table: table.Follow, Topics: &table.topics, Cluster: cluster, Logger: logger, Metrics: reg, Beside: beside,
+		GuardWaypoint: s.guardWaypoint,
 		Attest: func(ctx context.Context) (*ads.Workload, error) {
 			peer, ok := socket.PeerOf(ctx)
 			if !ok {

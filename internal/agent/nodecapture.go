@@ -9,6 +9,8 @@ import (
 	"sync"
 	"time"
 
+	"google.golang.org/grpc/peer"
+
 	"github.com/chancery-project/chancery/internal/lib/limits"
 	"github.com/chancery-project/chancery/internal/mesh/capture"
 	"github.com/chancery-project/chancery/sds"
@@ -48,10 +50,10 @@ func (n *node) serveCapture(ctx context.Context) error {
 	return nil
 }
 
-func (n *node) relayCapture(ctx context.Context, conn *net.UnixConn, peer sds.Peer, rate *limits.Rate[string]) {
-	log := limits.Logger(n.config.Logger, peer.Caller()).With("caller", peer.Caller())
+func (n *node) relayCapture(ctx context.Context, conn *net.UnixConn, from sds.Peer, rate *limits.Rate[string]) {
+	log := limits.Logger(n.config.Logger, from.Caller()).With("caller", from.Caller())
 	err := capture.Relay(ctx, conn, n.settings.Node.CaptureInstaller, func() error {
-		p, err := n.podOf(ctx, peer)
+		p, err := n.podOf(ctx, from)
 		if err != nil {
 			return err
 		}
@@ -72,4 +74,18 @@ func (n *node) relayCapture(ctx context.Context, conn *net.UnixConn, peer sds.Pe
 	} else if ctx.Err() == nil {
 		log.Warn("cannot capture the pod's traffic", "reason", err.Error())
 	}
+}
+
+// guardWaypoint has the installer admit only ztunnel to the waypoint whose stream has a context.
+func (s *Settings) guardWaypoint(ctx context.Context) error {
+	if s.Node == nil || s.Node.CaptureInstaller == "" {
+		return capture.Refuse("its agent has no capture installer, which the chart adds with mesh.injection")
+	}
+	caller, _ := peer.FromContext(ctx) // attestation has found both
+	info, _ := caller.AuthInfo.(socket.Info)
+	conn, ok := info.Conn().(*net.UnixConn)
+	if !ok {
+		return capture.Refuse("its connection to the agent is no Unix socket")
+	}
+	return capture.GuardWaypoint(ctx, conn, s.Node.CaptureInstaller)
 }

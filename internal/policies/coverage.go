@@ -31,6 +31,8 @@ type Surroundings struct {
 	OpaquePorts func(cluster, namespace, pod string) map[uint16]bool
 	// WaypointsOf returns the Gateways in its namespace that a Service uses.
 	WaypointsOf func(cluster string, service registry.Name) []string
+	// BackendsOf returns the pods and ports behind a Service, or behind all of its namespace if the name is empty.
+	BackendsOf func(cluster string, service registry.Name) []registry.Backend
 	// Admit returns the warnings for a valid object of the service registry. It may be nil.
 	Admit func(*registry.Object) []policy.Problem
 }
@@ -92,6 +94,7 @@ type survey struct {
 	withIstio, withAgent map[[2]string]bool // see leftToIstio
 	// required has the authentications of each of Linkerd's authorizations.
 	required map[policy.Ref][]policy.Ref
+	bypasses sync.Map // the results of bypassed
 }
 
 // cohort is the pods on which every policy has the same outcome.
@@ -146,7 +149,11 @@ func (d *Controller) survey() *survey {
 		}
 	}
 	for c, g := range groups {
-		s.count(g, s.setOf(c.cluster, g.pods[0]))
+		set := s.setOf(c.cluster, g.pods[0])
+		s.count(g, set)
+		if c.enforcer == enforcement.Waypoint && set != nil {
+			s.countAroundWaypoint(g, set)
+		}
 	}
 	for name, r := range unwatched {
 		c := cohort{cluster: name.cluster, enforcer: enforcement.OwnEnvoy, connected: true, seen: s.envoys[name]}
@@ -155,6 +162,7 @@ func (d *Controller) survey() *survey {
 		}
 		s.count(&members{cohort: c, Group: enforcement.One(r.Workload.String())}, r.Set)
 	}
+	s.countWithoutWaypoint()
 	for at, o := range s.objects {
 		o.inMesh = s.proxied[at.cluster]
 		for _, share := range o.outside {
@@ -212,12 +220,7 @@ func (s *survey) count(m *members, set *policy.Set) {
 		s.proxied[c.cluster] = true
 	}
 	for u := range s.judge(c, set) {
-		at := located{c.cluster, u.Ref}
-		o := s.objects[at]
-		if o == nil {
-			o = new(coverage)
-			s.objects[at] = o
-		}
+		o := s.coverageOf(c.cluster, u.Ref)
 		o.field = cmp.Or(o.field, u.field)
 		o.parts = append(o.parts, ruling{u.Verdict, u.outside, m})
 		if c.seen && u.Holds() {
@@ -229,6 +232,14 @@ func (s *survey) count(m *members, set *policy.Set) {
 			o.shares.Add(u.Verdict, g)
 		}
 	}
+}
+
+func (s *survey) coverageOf(cluster string, ref policy.Ref) *coverage {
+	at := located{cluster, ref}
+	if s.objects[at] == nil {
+		s.objects[at] = new(coverage)
+	}
+	return s.objects[at]
 }
 
 const excludedPorts = "chancery.dev/exclude-inbound-ports"

@@ -26,17 +26,25 @@ var marks = map[string][2]string{
 	"bare": {}, "optedout": {"chancery.dev/inject=disabled"},
 	"asking": {"chancery.dev/inject=enabled"}, "switching": {"chancery.dev/inject=enabled,istio.io/dataplane-mode=none"},
 	"server": {"app.kubernetes.io/name=chancery"}, "agent": {"app.kubernetes.io/name=chancery-agent"},
+	"waypoint": {"chancery.dev/proxy=waypoint,gateway.networking.k8s.io/gateway-name=wp," +
+		"gateway.istio.io/managed=istio.io-mesh-controller"},
 	"excluding": {"chancery.dev/capture=node", "chancery.dev/exclude-inbound-ports=80"},
 }
 
 // coveredWorld has one policy, and pods named NAMESPACE/KIND with the label app=KIND. Its ztunnels are connected.
 func coveredWorld(t *testing.T, manifest string, pods ...string) *world {
+	return surroundedWorld(t, manifest, pods, Surroundings{})
+}
+
+// surroundedWorld is coveredWorld with the Services of some Surroundings.
+func surroundedWorld(t *testing.T, manifest string, pods []string, services Surroundings) *world {
 	w := newWorld(t, &Config{}, map[string]string{"a.yaml": manifest})
 	watch := podwatch.New(podwatch.Config{Logger: slog.New(slog.DiscardHandler)})
 	w.Controller.Observe(Surroundings{
-		Pods:    map[string]*podwatch.Watch{"c": watch},
-		Ztunnel: func(string, string) (bool, bool) { return true, true },
-		OptedIn: func(_, namespace string) bool { return namespace == "labeled" },
+		Pods:        map[string]*podwatch.Watch{"c": watch},
+		Ztunnel:     func(string, string) (bool, bool) { return true, true },
+		OptedIn:     func(_, namespace string) bool { return namespace == "labeled" },
+		WaypointsOf: services.WaypointsOf, BackendsOf: services.BackendsOf,
 	})
 	for _, name := range pods {
 		namespace, kind, _ := strings.Cut(name, "/")

@@ -10,9 +10,6 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/chancery-project/chancery/csr/agents"
-	"github.com/chancery-project/chancery/internal/enforcement"
-	"github.com/chancery-project/chancery/internal/mesh/registry"
-	"github.com/chancery-project/chancery/internal/policies/gateway"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/trust/naming"
 )
@@ -124,19 +121,4 @@ func (s *closedSubscription) Set() (*policy.Set, uint64, <-chan struct{}) {
 		s.closed = &closed
 	}
 	return s.closed, generation, changed
-}
-
-// judgeAtWaypoint corrects the verdict on an object that targets Services, since a waypoint gets those for its whole
-// namespace. It reports false if the object is only for other waypoints.
-func (s *survey) judgeAtWaypoint(c cohort, u *use) (concerns bool) {
-	for _, r := range u.targets {
-		names := s.mesh.proxies.WaypointsOf(c.cluster, registry.Name{Namespace: u.Ref.Namespace, Name: r.Name})
-		if r.Kind == "ServiceEntry" || (r.Kind == "Service" && len(names) == 0) {
-			u.Outcome = enforcement.NotEnforced
-			u.Reason = r.Name + " is not a Service with a cluster IP and the label istio.io/use-waypoint"
-			return true
-		}
-		concerns = concerns || r.Kind != "Service" || slices.Contains(names, c.Labels[gateway.NameLabel])
-	}
-	return concerns || len(u.targets) == 0
 }

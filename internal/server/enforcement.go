@@ -14,6 +14,7 @@ func (s *Server) observeProxies() {
 	known := policies.Surroundings{
 		Pods: map[string]*podwatch.Watch{}, Ztunnel: s.mesh.Ztunnel, OptedIn: s.mesh.OptedIn,
 		OpaquePorts: s.mesh.OpaquePorts, Admit: s.mesh.Admit, WaypointsOf: s.mesh.WaypointsOf,
+		BackendsOf: s.mesh.BackendsOf,
 	}
 	for _, c := range s.clusters {
 		if c.Pods != nil {

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/enforcement"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/istio"
 )
@@ -26,10 +27,16 @@ func (l *linter) statuses() {
 				l.add(Ignored, s.Ref, w.Field, w.Message)
 			}
 		}
-		if s.Accepted && len(l.Workloads) > 0 && SelectsNothing(s) {
+		if s.Accepted && len(l.Workloads) > 0 && SelectsNothing(s) && !l.selectsWaypoint(s.Ref) {
 			l.add(Unattached, s.Ref, "", "it selects no known workload")
 		}
 	}
+}
+
+// selectsWaypoint reports whether an object selects the pods of a waypoint, at whose ztunnel it applies.
+func (l *linter) selectsWaypoint(ref policy.Ref) bool {
+	i := slices.IndexFunc(l.Objects, func(o policy.Object) bool { return o.Ref == ref })
+	return i >= 0 && l.Objects[i].Target.Labels[enforcement.OwnProxyLabel] == string(enforcement.Waypoint)
 }
 
 // hasOwnLint reports whether a status warning is about an unattached Istio object or an inexpressible field.

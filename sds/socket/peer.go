@@ -92,7 +92,7 @@ func (cr Credentials) ServerHandshake(c net.Conn) (net.Conn, credentials.AuthInf
 		}
 		return nil, nil, err
 	}
-	return conn, Info{credentials.CommonAuthInfo{SecurityLevel: credentials.PrivacyAndIntegrity}, p}, nil
+	return conn, Info{credentials.CommonAuthInfo{SecurityLevel: credentials.PrivacyAndIntegrity}, p, c}, nil
 }
 
 // ClientHandshake is not supported: these credentials are for the server.
@@ -137,7 +137,11 @@ func (c *peerConn) Close() error {
 type Info struct {
 	credentials.CommonAuthInfo
 	Peer Peer
+	conn net.Conn
 }
+
+// Conn returns the accepted connection, which the server reads and closes.
+func (i Info) Conn() net.Conn { return i.conn }
 
 // AuthType names the kind of authentication.
 func (Info) AuthType() string { return "unix_peercred" }

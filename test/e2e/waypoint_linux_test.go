@@ -2,15 +2,18 @@ package e2e
 
 import (
 	"bufio"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"net/netip"
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -23,6 +26,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
+	"github.com/chancery-project/chancery/internal/mesh/capture"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -70,7 +74,7 @@ func (n *netHost) startWaypointCluster(number int) *waypointCluster {
 		check(t, yaml.Unmarshal([]byte(text), o))
 		switch o.GetKind() {
 		case "AuthorizationPolicy":
-			c.policies += "---" + text
+			c.policies += "---" + text + "\n"
 			continue
 		case "Deployment":
 			c.labels, _, _ = unstructured.NestedStringMap(o.Object, "spec", "template", "metadata", "labels")
@@ -150,6 +154,22 @@ func (n netns) captureForZtunnel(t *testing.T) {
 	check(t, c.Flush())
 }
 
+// guardWaypoint does what a node agent does when a waypoint connects, with a real installer.
+func (n netns) guardWaypoint(t *testing.T) {
+	dir := t.TempDir()
+	ctx, cancel := context.WithCancel(t.Context())
+	var installer sync.WaitGroup
+	defer installer.Wait()
+	defer cancel()
+	installer.Go(func() { capture.Installer{Node: []netip.Addr{netip.MustParseAddr(podGateway)}}.Serve(ctx, dir+"/i") })
+	agent := pkitest.Must(net.ListenUnix("unix", &net.UnixAddr{Name: dir + "/a"}))
+	defer agent.Close()
+	defer pkitest.Must(n.Dial("unix", dir+"/a")).Close()
+	envoy := pkitest.Must(agent.AcceptUnix())
+	defer envoy.Close()
+	Eventually(t, patience, "the waypoint is guarded", func() error { return capture.GuardWaypoint(ctx, envoy, dir+"/i") })
+}
+
 // TestWaypointsOnTwoClusters follows docs/integrations/waypoint.md. The pods are network namespaces.
 func TestWaypointsOnTwoClusters(t *testing.T) {
 	skipShort(t)
@@ -202,7 +222,29 @@ func TestWaypointsOnTwoClusters(t *testing.T) {
 		return nil
 	})
 
-	writeFile(t, policies, firstManifest(t, "docs/integrations/waypoint.md")+c1.policies, 0o600)
+	expectStatus := func(finding string, present bool) {
+		t.Helper()
+		Eventually(t, patience, "status follows "+finding, func() error {
+			if out, _, _ := Run(t, "", "status", "-o", "json", "-c", s.Config); strings.Contains(out, finding) != present {
+				return errors.New(out)
+			}
+			return nil
+		})
+	}
+	expectStatus("clients can avoid the waypoint", true)
+	expectStatus("its agent has no capture installer", true)
+
+	const allowNothing = `---
+{apiVersion: security.istio.io/v1, kind: AuthorizationPolicy, metadata: {name: allow-nothing, namespace: shop}, spec: {}}
+---
+{apiVersion: security.istio.io/v1, kind: AuthorizationPolicy, metadata: {name: local, namespace: shop},
+ spec: {targetRefs: [{kind: Service, name: local}], rules: [{}]}}`
+	writeFile(t, policies, firstManifest(t, "docs/integrations/waypoint.md")+c1.policies+allowNothing, 0o600)
+	expectStatus("policy.unenforced", false)
+	out, _, _ := Run(t, "", "why", "-c", s.Config, "--cluster", "c1", "--from", "shop/web", "--to", "shop/local:80")
+	if !strings.Contains(out, "is allowed, and") {
+		t.Errorf("beside allow-nothing, why says:\n%s", out)
+	}
 	t.Run("real ztunnels", func(t *testing.T) { testWaypointsWithZtunnels(t, s, &netHost{network.netns, t}, c1, c2) })
 }
 
@@ -213,6 +255,7 @@ func testWaypointsWithZtunnels(t *testing.T, s *Server, outsider *netHost, c1, c
 		for _, p := range c.pods {
 			p.captureForZtunnel(t)
 		}
+		c.pods[0].guardWaypoint(t)
 		c.pods[0].redirect(t, 15088, 15006)
 		c.pods[1].redirect(t, 8080, 15006)
 		startZtunnel(t, s, newNetns(t), c.token, c.pods, "CA_ROOT_CA="+s.Roots, "XDS_ROOT_CA="+s.Roots,
@@ -250,6 +293,9 @@ func testWaypointsWithZtunnels(t *testing.T, s *Server, outsider *netHost, c1, c
 	denialsHold()
 	expect(web, localService, "c1 web")
 
+	if _, err := c1.pods[0].Dial("tcp", "127.0.0.1:15088"); !errors.Is(err, unix.ECONNREFUSED) {
+		t.Errorf("a process in the waypoint's pod connects to its listener: %v", err)
+	}
 	before := c1.requests.Load() + c2.requests.Load()
 	forged := process.ZtunnelHeader(c1.pods[2].addr, netip.MustParseAddrPort(globalService), c1.pods[2].SPIFFEID(trustDomain))
 	for _, from := range []*netHost{stranger, outsider} {

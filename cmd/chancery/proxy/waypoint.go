@@ -58,8 +58,8 @@ func printWaypoint(out io.Writer, fullName string, backends []string, config inj
 		if err != nil || len(set) == 0 {
 			return fmt.Errorf("--backends %.80q is not a list of labels, such as app=cart", text)
 		}
-		// With this name, a later call for other backends replaces no policy.
-		policies[fmt.Sprintf("only-%s-%.4x", name, sha256.Sum256([]byte(set.String())))] = set
+		// With this hash in its names, a later call for other backends replaces no policy.
+		policies[fmt.Sprintf("%.4x", sha256.Sum256([]byte(set.String())))] = set
 	}
 	injector, err := inject.New(config)
 	if err != nil {

@@ -55,6 +55,7 @@ func issue(ca *pkitest.CA, account string) *trust.Identity {
 
 // agent serves SDS, ECDS and ADS to one workload.
 type agent struct {
+	guard func(context.Context) error
 	*ads.Server
 	t            *testing.T
 	account, dir string
@@ -92,7 +93,7 @@ func (a *agent) start(table *mesh.Table) {
 	trusted.OwnRoot = "root"
 	a.Server = ads.New(ads.Config{
 		Cluster: "east", KeepUnused: a.keepUnused, Topics: a.topics, Beside: []ads.Service{filters},
-		Table: func() *mesh.Table { return table }, Logger: logger, Metrics: a.metrics,
+		Table: func() *mesh.Table { return table }, Logger: logger, Metrics: a.metrics, GuardWaypoint: a.guard,
 		Attest: func(context.Context) (*ads.Workload, error) {
 			return &ads.Workload{
 				Name: a.account, Policies: a.policies.Watch, Close: rbac.Closer(a.policies),

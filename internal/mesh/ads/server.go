@@ -50,6 +50,8 @@ type Workload struct {
 type Config struct {
 	// Attest returns the workload of a stream's caller. An error refuses it; its text is logged but not sent.
 	Attest func(context.Context) (*Workload, error)
+	// GuardWaypoint admits only ztunnel to the listener of a stream's caller. If it is nil, that is not reported.
+	GuardWaypoint func(context.Context) error
 	// Table is called when the first proxy connects.
 	Table func() *mesh.Table
 	// Topics is told what the table must cover. It may be nil if the table is never partial.
@@ -74,7 +76,8 @@ type Server struct {
 	catalog  catalog
 	needed   chan struct{} // closed when the first proxy connects
 	need     sync.Once
-	starting chan struct{} // holds a value for each proxy that has its turn
+	starting chan struct{}        // holds a value for each proxy that has its turn
+	guards   *limits.Rate[string] // by caller
 
 	pushes, nacks *prometheus.CounterVec
 	complaints    complaints
@@ -98,6 +101,7 @@ func New(cfg Config) *Server {
 	s := &Server{cfg: cfg, needed: make(chan struct{}), streams: map[*stream]bool{}, byProxy: map[proxyID]*stream{}}
 	s.callers = map[string]*atomic.Int32{}
 	s.starting = make(chan struct{}, concurrentStarts)
+	s.guards = limits.NewRate[string](time.Second, guardBurst)
 	s.catalog.cluster.Store(cfg.Cluster)
 	f := promauto.With(cfg.Metrics)
 	counter := func(name, help string) *prometheus.CounterVec {
@@ -209,6 +213,9 @@ func (s *Server) DeltaAggregatedResources(conn deltaConn) error {
 	defer s.attach(st, first.GetNode())()
 	if len(proxy.Certificates) > 0 {
 		defer s.complaints.add(w, &complaint{problem: unchecked, ofProxy: true})()
+	}
+	if proxy.Waypoint && s.cfg.GuardWaypoint != nil && !st.guard() { // before the waypoint gets its listener
+		go st.retryGuard()
 	}
 	defer st.releaseTopics()
 	return st.serve(conn, first, started)

@@ -1,6 +1,7 @@
 package ads
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"hash/maphash"
@@ -65,6 +66,7 @@ type stream struct {
 	asked                          []edsName // those that were subscribed to since the last update
 	waitsFor                       string
 	closesAt                       time.Time // see announceDrain
+	unguarded                      string    // see guard
 
 	own      own
 	ownStale bool
@@ -526,7 +528,7 @@ func (s *stream) status() Status {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	st := Status{Workload: s.name(), WaitsFor: s.waitsFor, Synced: s.own.ready && s.waitsFor == ""}
-	st.Unsupported = s.own.unsupported
+	st.Unsupported = cmp.Or(s.own.unsupported, s.unguarded)
 	if time.Now().Before(s.closesAt) {
 		st.ClosesAt = s.closesAt
 	}

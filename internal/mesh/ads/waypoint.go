@@ -2,10 +2,13 @@ package ads
 
 import (
 	"cmp"
+	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"net/netip"
 	"slices"
+	"time"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
@@ -13,20 +16,55 @@ import (
 	tcpproxyv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/tcp_proxy/v3"
 	inputsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/matching/common_inputs/network/v3"
 
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/mesh"
+	"github.com/chancery-project/chancery/internal/mesh/capture"
 	"github.com/chancery-project/chancery/internal/policies/gateway/waypoint"
 	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/sds/socket"
 )
 
 // A waypoint is a proxy behind ztunnel, which terminates mutual TLS and hands each connection over with a PROXY header.
-// The listener trusts that header, so it is on loopback, in a pod that runs nothing else. The address that the client
-// dialed selects the Service. ztunnel also secures the waypoint's connections to the backends.
+// The listener trusts that header, so it is on loopback, behind a rule that admits only ztunnel. The address that the
+// client dialed selects the Service. ztunnel also secures the waypoint's connections to the backends.
 const (
 	// waypointScope starts the scope of its policy filters, and the Service follows.
 	waypointScope = "@ztunnel/"
 	// maxWaypointServices keeps the streams of their filters, up to 11 for each, within the limits of the agent's socket.
 	maxWaypointServices = 100
+
+	// guardTimeout limits an attempt to install that rule, and is the pause before the next one.
+	guardTimeout = 5 * time.Second
+	// guardBurst is how many attempts a pod gets at once. After that it gets one a second.
+	guardBurst = 3
 )
+
+// guard tries to install the rule, and reports whether that is settled. Without the rule, the waypoint still serves.
+func (s *stream) guard() (settled bool) {
+	ctx, cancel := context.WithTimeout(s.ctx, guardTimeout)
+	defer cancel()
+	peer, _ := socket.PeerOf(ctx)
+	err := errors.New("the proxy connects too often")
+	if _, ok := s.server.guards.Allow(peer.Caller()); ok {
+		err = s.server.cfg.GuardWaypoint(ctx)
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.unguarded = ""
+	if err != nil {
+		s.unguarded = fmt.Sprintf("any process in its pod can claim a caller's identity, because %.200s", err)
+	}
+	return err == nil || errors.As(err, new(capture.Refusal))
+}
+
+// retryGuard repeats guard while the stream lasts. The installer may start later than the agent.
+func (s *stream) retryGuard() {
+	for clock.Sleep(s.ctx, guardTimeout) {
+		if s.guard() {
+			return
+		}
+	}
+}
 
 // waypointName returns the Gateway of a proxy that is a waypoint, or "".
 func (p *Proxy) waypointName(policies *policy.Effective) string {

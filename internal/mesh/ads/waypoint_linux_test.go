@@ -3,12 +3,15 @@ package ads_test
 import (
 	"bufio"
 	"cmp"
+	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
 	"net/netip"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -176,4 +179,32 @@ func TestWaypointReportsServicesBeyondItsLimit(t *testing.T) {
 	if got := p.askWaypoint("", "10.96.0.199:80", "/"); got != "closed" {
 		t.Errorf("under PERMISSIVE, a caller without an identity gets %q", got)
 	}
+}
+
+func TestAWaypointServesWithAFindingUntilItIsGuarded(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	p := w.client
+	var installerRuns atomic.Bool
+	p.stop()
+	p.guard = func(context.Context) error {
+		if !installerRuns.Load() {
+			return errors.New("the installer is down")
+		}
+		return nil
+	}
+	p.start(w.table)
+	put(w.table, behindWaypoint("open", 2))
+	p.enforce(policy.PeerModes{Mode: policy.Strict}, asWaypoint)
+	p.startEnvoy("envoy", ads.Proxy{Waypoint: true, IPs: []netip.Addr{netip.MustParseAddr(clientIP)}})
+	p.awaitReady()
+	if got := p.askWaypoint(id("other"), "10.96.0.2:80", "/"); got != "mtls other" {
+		t.Errorf("the waypoint answers %q", got)
+	}
+	const finding = "can claim a caller's identity, because the installer is down"
+	if got := fmt.Sprint(p.Complaints()); !strings.Contains(got, finding) {
+		t.Errorf("the agent reports %s", got)
+	}
+	installerRuns.Store(true)
+	p.expect("the finding ends", "[]", func() string { return fmt.Sprint(p.Complaints()) })
 }

@@ -23,27 +23,30 @@ var hostSysctl = "/proc/sys/net/core/netdev_max_backlog"
 func Apply(node []netip.Addr, e Exclusions) error { return apply(node, e, replace) }
 
 func apply(node []netip.Addr, e Exclusions, install func(*nftables.Conn, Exclusions) error) error {
+	local, err := inPod(node, func(c *nftables.Conn) error { return install(c, e) })
+	if err == nil && slices.Contains(local, netip.IPv6Loopback()) {
+		return explain("adding the address "+proxySource6.String(), addProxySource())
+	}
+	return err
+}
+
+// inPod installs rules, unless the current network namespace is the node's. It returns the namespace's addresses.
+func inPod(node []netip.Addr, install func(*nftables.Conn) error) ([]netip.Addr, error) {
 	local, err := localAddresses()
 	if err != nil {
-		return fmt.Errorf("listing the network namespace's addresses: %w", err)
+		return nil, fmt.Errorf("listing the network namespace's addresses: %w", err)
 	}
 	if err := refuseHost(node, local); err != nil {
-		return Refusal{err}
+		return nil, Refusal{err}
 	}
 	c, err := nftables.New(nftables.WithSockOptions(func(c *netlink.Conn) error {
 		// Each rule is echoed and acknowledged before any reply is read. This overrides rmem_max, given NET_ADMIN.
 		return c.SetReadBuffer(4 << 20)
 	}))
 	if err == nil {
-		err = install(c, e)
+		err = install(c)
 	}
-	if err != nil {
-		return explain("installing the nftables rules", err)
-	}
-	if slices.Contains(local, netip.IPv6Loopback()) {
-		return explain("adding the address "+proxySource6.String(), addProxySource())
-	}
-	return nil
+	return local, explain("installing the nftables rules", err)
 }
 
 func explain(operation string, err error) error {
@@ -53,8 +56,8 @@ func explain(operation string, err error) error {
 	case errors.Is(err, os.ErrPermission):
 		return fmt.Errorf("%s: permission denied; run as root with the capability NET_ADMIN", operation)
 	case errors.Is(err, unix.ENOENT), errors.Is(err, errors.ErrUnsupported), errors.Is(err, unix.EPROTONOSUPPORT):
-		return fmt.Errorf("%s: the kernel must be Linux 5.2 or later with nf_tables, nft_chain_nat and nft_redir: "+
-			"%w. %s", operation, err, sandboxAdvice)
+		return fmt.Errorf("%s: the kernel must be Linux 5.2 or later with nf_tables, nft_chain_nat and nft_redir, "+
+			"and for a waypoint nft_reject_inet: %w. %s", operation, err, sandboxAdvice)
 	}
 	return fmt.Errorf("%s: %w", operation, err)
 }

@@ -74,7 +74,11 @@ func (in Installer) install(agent *net.UnixConn) error {
 		}
 	}
 	return within(ns, func() error {
-		err := apply(in.Node, e, installOnce)
+		if e.Waypoint {
+			_, err := inPod(in.Node, guardWaypoint)
+			return err
+		}
+		err := apply(in.Node, e.Exclusions, installOnce)
 		if err == nil && !HasMaxRTO() {
 			_ = limitRetransmissions() // without it, the pod keeps the timeout that it would have without a proxy
 		}

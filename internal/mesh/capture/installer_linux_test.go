@@ -147,7 +147,7 @@ func TestOnlyAConfirmationIsSuccess(t *testing.T) {
 				c.Close()
 			}
 		}()
-		if exchange(t.Context(), l.Addr().String(), Exclusions{}, nil) == nil {
+		if exchange(t.Context(), l.Addr().String(), request{}, nil) == nil {
 			t.Errorf("%q counts as success", answer)
 		}
 	}

@@ -26,7 +26,13 @@ const (
 	retryInterval   = time.Second
 )
 
-// reply answers a request, which is Exclusions as JSON.
+// request asks for capture with some exclusions, or for the rule of a waypoint instead.
+type request struct {
+	Exclusions
+	Waypoint bool `json:"waypoint,omitempty"`
+}
+
+// reply answers a request.
 type reply struct {
 	Installed bool   `json:"installed,omitempty"`
 	Error     string `json:"error,omitempty"`
@@ -44,7 +50,7 @@ func Refuse(reason string) error { return Refusal{errors.New(reason)} }
 // It does not wait in a sandbox that cannot connect to the agent.
 func Request(ctx context.Context, socket string, e Exclusions, waiting func(error)) error {
 	for last := ""; ; {
-		err := exchange(ctx, socket, e, nil)
+		err := exchange(ctx, socket, request{Exclusions: e}, nil)
 		if err == nil || errors.As(err, new(Refusal)) {
 			return err
 		}
@@ -72,14 +78,20 @@ func Relay(ctx context.Context, pod *net.UnixConn, installer string, authorize f
 		err = authorize()
 	}
 	if err == nil {
-		err = exchange(ctx, installer, e, pod)
+		err = exchange(ctx, installer, request{Exclusions: e.Exclusions}, pod)
 	}
 	writeReply(pod, err)
 	return err
 }
 
+// GuardWaypoint has the Installer on a socket admit only ztunnel to the listener of the waypoint that made a connection.
+// It redirects nothing, and may be repeated.
+func GuardWaypoint(ctx context.Context, waypoint *net.UnixConn, installer string) error {
+	return exchange(ctx, installer, request{Waypoint: true}, waypoint)
+}
+
 // exchange sends one request, preceded by the descriptor of a pod's connection if there is one.
-func exchange(ctx context.Context, socket string, e Exclusions, pod *net.UnixConn) error {
+func exchange(ctx context.Context, socket string, e request, pod *net.UnixConn) error {
 	ctx, cancel := context.WithTimeout(ctx, exchangeTimeout)
 	defer cancel()
 	conn, err := new(net.Dialer).DialContext(ctx, "unix", socket)
@@ -109,7 +121,7 @@ func exchange(ctx context.Context, socket string, e Exclusions, pod *net.UnixCon
 	return errors.New(r.Error)
 }
 
-func readRequest(r io.Reader) (e Exclusions, _ error) {
+func readRequest(r io.Reader) (e request, _ error) {
 	d := json.NewDecoder(io.LimitReader(r, maxMessage))
 	d.DisallowUnknownFields() // a newer pod waits for an agent that knows all that it asks for
 	if err := d.Decode(&e); err != nil {

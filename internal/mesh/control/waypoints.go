@@ -72,6 +72,28 @@ func (c *Controller) WaypointsOf(cluster string, service registry.Name) []string
 	return cmp.Or(r.Current(), new(mesh.Destination)).Waypoints
 }
 
+// BackendsOf returns the pods and ports behind a Service, or behind all of its namespace if the name is empty. It leaves
+// out a Service with a waypoint in another namespace, which only Istio can configure. c may be nil.
+func (c *Controller) BackendsOf(cluster string, service registry.Name) (all []registry.Backend) {
+	if c == nil {
+		return nil
+	}
+	services := []*registry.Object{c.registry.Get(registry.Key{Cluster: cluster, Kind: registry.Services, Name: service})}
+	if service.Name == "" {
+		services = c.registry.List(registry.Services)
+	}
+	for _, o := range services {
+		elsewhere := o == nil || o.Cluster != cluster || o.Namespace != service.Namespace
+		if elsewhere || wds.UsesOtherNamespace(o, c.registry.Get(namespaceKey(o))) {
+			continue
+		}
+		for _, i := range c.registry.Service(o.Name) {
+			all = append(all, i.Backends(cluster)...)
+		}
+	}
+	return all
+}
+
 // describeWaypoint adds the waypoint of a hop to the facts, if an agent configures it. One pod stands for its cluster.
 func (t Traffic) describeWaypoint(ctx context.Context, f *call.Facts, service registry.Name, h route.Hop) {
 	whole := t.Controller.whole

@@ -372,3 +372,25 @@ func (r *Registry) Warned() (all []*Object) {
 	}
 	return all
 }
+
+// Backend is a port of a pod behind a Service of its namespace.
+type Backend struct {
+	Service Name
+	Pod     string
+	Port    uint16
+}
+
+// Backends returns those of the instance that are in a cluster.
+func (i Instance) Backends(cluster string) (all []Backend) {
+	for _, e := range i.Endpoints {
+		if e.Owner == nil || e.Owner.Kind != Pods || e.Owner.Cluster != cluster {
+			continue
+		}
+		for _, p := range i.Ports {
+			if port := e.Port(p); port != 0 {
+				all = append(all, Backend{i.Object.Name, e.Owner.Name.Name, port})
+			}
+		}
+	}
+	return all
+}

@@ -185,6 +185,12 @@ func WaypointsOf(service, namespace *registry.Object) (names []string) {
 	return names
 }
 
+// UsesOtherNamespace reports whether the labels of a Service or its namespace name a waypoint in another namespace.
+func UsesOtherNamespace(service, namespace *registry.Object) bool {
+	u, ok := choiceOf(service, namespace, labelWaypoint)
+	return ok && u.name.Namespace != service.Namespace
+}
+
 // uses returns the waypoint that choiceOf names.
 func (b *builder) uses(o *registry.Object, label string) (u use, ok bool) {
 	namespace := b.namespace(o)

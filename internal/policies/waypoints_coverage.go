@@ -1,0 +1,184 @@
+package policies
+
+import (
+	"cmp"
+	"iter"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/chancery-project/chancery/internal/enforcement"
+	"github.com/chancery-project/chancery/internal/kube/podwatch"
+	"github.com/chancery-project/chancery/internal/mesh/registry"
+	"github.com/chancery-project/chancery/internal/policies/gateway"
+	"github.com/chancery-project/chancery/policy"
+	"github.com/chancery-project/chancery/policy/witness"
+)
+
+// This file finds the policies for Services whose clients need not pass a waypoint.
+
+// judgeAtWaypoint corrects the verdict on an object that targets Services, since a waypoint gets those for its whole
+// namespace. It reports false if the object is only for other waypoints.
+func (s *survey) judgeAtWaypoint(c cohort, u *use) (concerns bool) {
+	for _, r := range u.targets {
+		service := registry.Name{Namespace: c.Namespace}
+		if r.Kind == "Service" {
+			service.Name = r.Name
+		}
+		names := s.mesh.proxies.WaypointsOf(c.cluster, service)
+		if r.Kind == "ServiceEntry" || (r.Kind == "Service" && len(names) == 0) {
+			u.Outcome = enforcement.NotEnforced
+			u.Reason = r.Name + " is not a Service with a cluster IP and the label istio.io/use-waypoint"
+			return true
+		}
+		if r.Kind == "Service" && !slices.Contains(names, c.Labels[gateway.NameLabel]) {
+			continue
+		}
+		concerns = true
+		if name := s.bypassed(c, service); name != "" && !u.row.Advisory {
+			u.Outcome = enforcement.NotEnforced
+			u.Reason = "clients can avoid the waypoint by dialing the pods of the Service " + name +
+				"; apply the DENY policy that `chancery proxy waypoint` prints"
+		}
+	}
+	return concerns || len(u.targets) == 0
+}
+
+// bypassed returns a Service of a waypoint whose pods admit other clients too, or "". Service is as in BackendsOf.
+func (s *survey) bypassed(waypoint cohort, service registry.Name) (name string) {
+	key := [2]any{waypoint, service}
+	if known, ok := s.bypasses.Load(key); ok {
+		return known.(string)
+	}
+	defer func() { s.bypasses.Store(key, name) }()
+	for b, p := range s.backendsOf(waypoint, service) {
+		// The service account of a canary waypoint has its Gateway's name.
+		accounts := append([]string{waypoint.Account}, s.mesh.proxies.WaypointsOf(waypoint.cluster, b.Service)...)
+		if s.admitsOthers(waypoint.cluster, p, b.Port, accounts) {
+			return b.Service.Name
+		}
+	}
+	return ""
+}
+
+// backendsOf yields the backends of a waypoint's Services. One pod stands for all that have its template.
+func (s *survey) backendsOf(waypoint cohort, service registry.Name) iter.Seq2[registry.Backend, *podwatch.Pod] {
+	return func(yield func(registry.Backend, *podwatch.Pod) bool) {
+		seen := map[[3]any]bool{}
+		for _, b := range s.mesh.proxies.BackendsOf(waypoint.cluster, service) {
+			p := s.mesh.proxies.Pods[waypoint.cluster].Get(b.Service.Namespace, b.Pod)
+			if p == nil || seen[[3]any{p.Template, b.Service, b.Port}] {
+				continue
+			}
+			seen[[3]any{p.Template, b.Service, b.Port}] = true
+			names := s.mesh.proxies.WaypointsOf(waypoint.cluster, b.Service)
+			if slices.Contains(names, waypoint.Labels[gateway.NameLabel]) && !yield(b, p) {
+				return
+			}
+		}
+	}
+}
+
+// admitsOthers reports whether a pod's port admits a client other than some service accounts of its namespace.
+func (s *survey) admitsOthers(cluster string, p *podwatch.Pod, port uint16, accounts []string) bool {
+	enforcer := s.cohortOf(cluster, p).enforcer
+	set := s.setOf(cluster, p)
+	if enforcer == enforcement.None || set == nil {
+		return enforcer == enforcement.None
+	}
+	e, err := policy.NewEffective(set)
+	if err != nil {
+		return false // its proxy is sent a denial
+	}
+	q := policy.Query{Capability: policy.Ztunnel, Destination: netip.AddrPortFrom(netip.IPv4Unspecified(), port)}
+	for _, id := range witness.Peers(s.env.Domain, nil, set) {
+		namespace, account, _ := id.Workload()
+		isWaypoint := namespace == p.Namespace && slices.Contains(accounts, account)
+		q.Peer.ID = id
+		if !isWaypoint && e.Decide(q).Outcome == policy.Allowed {
+			return true
+		}
+	}
+	return false
+}
+
+// countAroundWaypoint counts the policies that a waypoint's Envoy does not get. Its ztunnel has those that select its pods.
+// The backends' ALLOW policies see only the waypoint, so a Service needs one of its own if they admit the waypoint by the
+// policy that `chancery proxy waypoint` prints.
+func (s *survey) countAroundWaypoint(m *members, set *policy.Set) {
+	w := set.Workload
+	w.Gateway = new(policy.Gateway) // as package wds asks
+	served, seen := s.mesh.proxies.Ztunnel(m.cluster, m.pods[0].Node)
+	for _, a := range cmp.Or(s.views.Preview(w), new(policy.Set)).Authorizations {
+		if len(a.Target.Labels) > 0 {
+			v := useOf(a, true).row.Judge(enforcement.Ztunnel, m.setup.With(enforcement.ServesZtunnel, served), seen)
+			s.coverageOf(m.cluster, a.Ref).shares.Add(v, m.Group)
+		}
+	}
+	name := m.Labels[gateway.NameLabel]
+	allows := func(a *policy.Authorization) bool { return a.Action == policy.Allow && !a.DryRun }
+	printed := func(a *policy.Authorization) bool {
+		return allows(a) && strings.HasPrefix(a.Ref.Name, "from-"+name+"-")
+	}
+	counted := map[policy.Ref]bool{}
+	for b, p := range s.backendsOf(m.cohort, registry.Name{Namespace: m.Namespace}) {
+		own := cmp.Or(s.setOf(m.cluster, p), new(policy.Set)).Authorizations
+		if slices.ContainsFunc(set.ForService(b.Service.String()).Authorizations, allows) || !slices.ContainsFunc(own, printed) {
+			continue
+		}
+		for _, a := range own {
+			if allows(a) && !printed(a) && !counted[a.Ref] {
+				counted[a.Ref] = true
+				s.coverageOf(m.cluster, a.Ref).shares.Add(enforcement.Verdict{
+					Enforcer: enforcement.Waypoint, Outcome: enforcement.NotEnforced,
+					Reason: "every client reaches the Service " + b.Service.Name + " through it; attach an ALLOW policy to that Service",
+				}, m.Group)
+			}
+		}
+	}
+}
+
+// countWithoutWaypoint counts the pods of a Service as a gap of each policy that targets it and reaches no proxy.
+func (s *survey) countWithoutWaypoint() {
+	for ref, targets := range s.intake.forServices() {
+		for cluster, watch := range s.mesh.proxies.Pods {
+			source, _ := s.intake.locate(cluster, ref)
+			if source == "" || s.objects[located{cluster, ref}] != nil {
+				continue
+			}
+			counted := map[string]bool{}
+			for _, name := range targets {
+				for _, b := range s.mesh.proxies.BackendsOf(cluster, registry.Name{Namespace: ref.Namespace, Name: name}) {
+					p := watch.Get(ref.Namespace, b.Pod)
+					if p == nil || counted[b.Pod] {
+						continue
+					}
+					counted[b.Pod] = true
+					s.coverageOf(cluster, ref).shares.Add(enforcement.Verdict{
+						Enforcer: s.cohortOf(cluster, p).enforcer, Outcome: enforcement.NotEnforced,
+						Reason: "only a waypoint enforces targetRefs to a Service, and " + name + " has none; use a selector",
+					}, enforcement.One(ref.Namespace+"/"+b.Pod))
+				}
+			}
+		}
+	}
+}
+
+// forServices returns the Services that each object restricts by targetRefs.
+func (in *Intake) forServices() map[policy.Ref][]string {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	all := map[policy.Ref][]string{}
+	for _, objects := range in.objects {
+		for ref, k := range objects {
+			a := k.latest.Authorization
+			advisory := a != nil && (a.DryRun || a.Action == policy.Audit)
+			for _, r := range k.latest.Target.Refs {
+				if r.Kind == "Service" && r.Name != "" && !advisory {
+					all[ref] = append(all[ref], r.Name)
+				}
+			}
+		}
+	}
+	return all
+}

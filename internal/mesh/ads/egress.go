@@ -1,6 +1,7 @@
 package ads
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -10,10 +11,12 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/config/rbac/v3"
+	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 	httprbacv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/rbac/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	tcprbacv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/rbac/v3"
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
+	"google.golang.org/protobuf/types/known/anypb"
 
 	"github.com/chancery-project/chancery/internal/mesh"
 )
@@ -69,19 +72,25 @@ func (o *own) addEgress(r *resources, port uint16) {
 		l.AdditionalAddresses = append(l.AdditionalAddresses,
 			&listenerv3.AdditionalAddress{Address: addressOf(netip.AddrPortFrom(ip, port))})
 	}
-	for _, name := range slices.Sorted(maps.Keys(o.related)) {
-		d := o.related[name]
-		if d.External == nil {
-			continue
-		}
-		for _, b := range d.External.ServedBy(o.client) {
-			cluster := egressPrefix + b.Name
-			direct := &mesh.Port{Endpoints: []mesh.Endpoint{{Address: b.Address, Port: b.Port, Backend: b.Name}}}
-			r.clusters = append(r.clusters, newResource(cluster, externalCluster(cluster, d, direct, o.trust)))
-			l.FilterChains = append(l.FilterChains, o.egressChain(b, cluster, d.External.Report))
-		}
+	for d, b := range o.egressBackends {
+		cluster := egressPrefix + b.Name
+		direct := &mesh.Port{Endpoints: []mesh.Endpoint{{Address: b.Address, Port: b.Port, Backend: b.Name}}}
+		r.clusters = append(r.clusters, newResource(cluster, externalCluster(cluster, d, direct, o.trust)))
+		l.FilterChains = append(l.FilterChains, o.egressChain(b, cluster, d.External.Report))
 	}
 	r.addReachable(l)
+}
+
+// egressBackends yields the backends for which the proxy is the egress, with their destinations.
+func (o *own) egressBackends(yield func(*mesh.Destination, *mesh.Backend) bool) {
+	for _, name := range slices.Sorted(maps.Keys(o.related)) {
+		d := o.related[name]
+		for _, b := range cmp.Or(d.External, new(mesh.External)).ServedBy(o.client) {
+			if !yield(d, b) {
+				return
+			}
+		}
+	}
 }
 
 func (o *own) egressChain(b *mesh.Backend, cluster string, report bool) *listenerv3.FilterChain {
@@ -89,29 +98,65 @@ func (o *own) egressChain(b *mesh.Backend, cluster string, report bool) *listene
 		Name: b.Name, FilterChainMatch: &listenerv3.FilterChainMatch{ServerNames: []string{b.SNI()}},
 		TransportSocket: meshServer(o.trust, o.proxy.clientRoots()),
 	}
-	rules := egressRules(b, false)
-	shadow := (*rbacv3.RBAC)(nil)
-	if report || slices.ContainsFunc(b.Access, func(r mesh.AccessRule) bool { return r.Shadow }) {
-		shadow = egressRules(b, true)
-	}
-	if report {
-		rules = nil
-	}
 	stats := "egress_" + strings.ReplaceAll(b.Name, ".", "_")
 	logs := o.inboundLogs(egressLogChain, false)
-	var filters []*hcmv3.HttpFilter
 	if b.Protocol == mesh.TCP || b.CloseDenied {
+		rules, shadow := egressAccess(b, report)
 		chain.Filters = append(chain.Filters,
 			networkFilter("rbac", &tcprbacv3.RBAC{StatPrefix: stats + ".", Rules: rules, ShadowRules: shadow}))
-	} else {
-		filters = append(filters, httpFilter("rbac", &httprbacv3.RBAC{Rules: rules, ShadowRules: shadow}))
 	}
 	if b.Protocol == mesh.TCP {
 		chain.Filters = append(chain.Filters, networkFilter("tcp", tcpProxy(stats, cluster, logs)))
-	} else {
-		chain.Filters = append(chain.Filters, networkFilter("http", httpProxy(stats, cluster, logs, filters...)))
+		return chain
 	}
+	nobody := &httprbacv3.RBAC{Rules: &rbacv3.RBAC{Action: rbacv3.RBAC_ALLOW}} // for a backend that has lost its routes
+	m := httpProxy(stats, cluster, logs, httpFilter("rbac", nobody))
+	setEarly(m, "cluster", clusterHeader, cluster)
+	m.RouteSpecifier = &hcmv3.HttpConnectionManager_Rds{
+		Rds: &hcmv3.Rds{RouteConfigName: egressPrefix, ConfigSource: fromAgent},
+	}
+	chain.Filters = append(chain.Filters, networkFilter("http", m))
 	return chain
+}
+
+// egressRoutes returns the routes of all HTTP backends, each with its permissions. Those are not in the filter chains,
+// because a pooled connection keeps its chain, but follows the routes.
+func (o *own) egressRoutes() *routev3.RouteConfiguration {
+	var all []*routev3.Route
+	for d, b := range o.egressBackends {
+		if b.Protocol == mesh.TCP {
+			continue
+		}
+		cluster := egressPrefix + b.Name
+		access := new(httprbacv3.RBAC)
+		access.Rules, access.ShadowRules = egressAccess(b, d.External.Report)
+		if b.CloseDenied {
+			access.ShadowRules = nil // the network filter counts them
+		}
+		ofChain := &routev3.HeaderMatcher{Name: clusterHeader, HeaderMatchSpecifier: &routev3.HeaderMatcher_StringMatch{
+			StringMatch: &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Exact{Exact: cluster}},
+		}}
+		for _, r := range routesTo(cluster, false).RouteConfig.VirtualHosts[0].Routes {
+			r.Match.Headers = []*routev3.HeaderMatcher{ofChain}
+			r.TypedPerFilterConfig = map[string]*anypb.Any{"rbac": pack(&httprbacv3.RBACPerRoute{Rbac: access})}
+			all = append(all, r)
+		}
+	}
+	config := routes(all...).RouteConfig
+	config.Name = egressPrefix
+	config.RequestHeadersToRemove = []string{clusterHeader}
+	return config
+}
+
+// egressAccess returns the rules that a backend enforces, and those that it only counts. Either may be nil.
+func egressAccess(b *mesh.Backend, report bool) (rules, shadow *rbacv3.RBAC) {
+	if report || slices.ContainsFunc(b.Access, func(r mesh.AccessRule) bool { return r.Shadow }) {
+		shadow = egressRules(b, true)
+	}
+	if !report {
+		rules = egressRules(b, false)
+	}
+	return rules, shadow
 }
 
 // egressRules compiles a backend's ordered rules: each one that allows does so unless an earlier one denies. With

@@ -140,14 +140,11 @@ func (o *own) namedListener(p *outsidePort) *listenerv3.Listener {
 	m.RouteSpecifier = &hcmv3.HttpConnectionManager_Rds{
 		Rds: &hcmv3.Rds{RouteConfigName: fmt.Sprint(p.number), ConfigSource: fromAgent},
 	}
-	httpChain := "http"
+	const httpChain = "http-explained"
 	selectOthers := selectCluster(others, textState(othersKey, others))
+	chain("http", selectOthers, networkFilter("http", m)) // removing it would drain the connections from before an upgrade
+	m.LocalReplyConfig = explainRefusals()
 	chain(httpChain, selectOthers, networkFilter("http", m))
-	if !o.passthrough { // the first chain stays, because removing it would drain the connections from before an upgrade
-		httpChain = "http-explained"
-		m.LocalReplyConfig = explainRefusals()
-		chain(httpChain, selectOthers, networkFilter("http", m))
-	}
 	byAddress := waitForCluster(tcpProxy("outbound", blockedCluster, logs))
 	if p.others == blockedCluster {
 		awaitDNS(byAddress)
@@ -252,7 +249,7 @@ type routeRequests struct {
 	server *Server
 }
 
-// StreamRoutes sends the routes of one port, for as long as the proxy's ADS stream lasts.
+// StreamRoutes sends the routes of one port or of Kuma's egress, for as long as the proxy's ADS stream lasts.
 func (x routeRequests) StreamRoutes(conn rdsv3.RouteDiscoveryService_StreamRoutesServer) error {
 	r, st, err := firstRequest(x.server, conn)
 	if err != nil {
@@ -260,25 +257,29 @@ func (x routeRequests) StreamRoutes(conn rdsv3.RouteDiscoveryService_StreamRoute
 	}
 	name := strings.Join(r.GetResourceNames(), ",")
 	port, err := parsePort(name)
-	if err != nil {
+	if err != nil && name != egressPrefix {
 		return status.Error(codes.InvalidArgument, "request the routes of one port")
 	}
 	go func() {
 		for r, err := conn.Recv(); err == nil; r, err = conn.Recv() {
 			if nack := r.GetErrorDetail(); nack != nil {
 				x.server.nacks.WithLabelValues("listener").Inc()
-				st.logger.Error("proxy rejected routes", "port", port, "error", text.Clip(nack.Message, maxNACKBytes))
+				st.logger.Error("proxy rejected routes", "port", name, "error", text.Clip(nack.Message, maxNACKBytes))
 			}
 		}
 	}()
-	from := new(outsidePort)
+	var from *resources
 	for {
 		var routes *anypb.Any
 		st.mu.Lock()
 		updated := st.updated.Next()
-		if st.own.ports != nil && st.own.ports[port] != from {
-			from = st.own.ports[port]
-			routes = pack(st.own.namedRoutes(name, from))
+		if st.own.ports != nil && st.ownSent != from {
+			from = st.ownSent
+			if name == egressPrefix {
+				routes = pack(st.own.egressRoutes())
+			} else {
+				routes = pack(st.own.namedRoutes(name, st.own.ports[port]))
+			}
 		}
 		st.mu.Unlock()
 		if version := digest(routes); routes != nil && version != r.VersionInfo {

@@ -127,12 +127,10 @@ func (o *own) mayReach(d *mesh.Destination, port uint16, a netip.AddrPort) bool 
 
 // egressAllows reports whether a peer of Kuma's egress may use a backend.
 func (o *own) egressAllows(backend string, peers []*peerName) bool {
-	for _, d := range o.related {
-		for _, b := range cmp.Or(d.External, new(mesh.External)).ServedBy(o.client) {
-			allowed := func(name *peerName) bool { return !b.DecideAtEgress(name.GetUri()).Deny }
-			if b.Name == backend && (d.External.Report || slices.ContainsFunc(peers, allowed)) {
-				return true
-			}
+	for d, b := range o.egressBackends {
+		allowed := func(name *peerName) bool { return !b.DecideAtEgress(name.GetUri()).Deny }
+		if b.Name == backend && (d.External.Report || slices.ContainsFunc(peers, allowed)) {
+			return true
 		}
 	}
 	return false

@@ -39,6 +39,7 @@ type ignoredObject struct {
 type withSpec struct {
 	metav1.PartialObjectMetadata `json:",inline"`
 	Spec                         json.RawMessage `json:"spec,omitempty"`
+	Status                       json.RawMessage `json:"status,omitempty"`
 }
 
 // DeepCopyObject implements runtime.Object. Nothing changes the fields that the copy shares.
@@ -73,7 +74,7 @@ func (k *ignoredKind) newWatch() *kube.Watch {
 	return kube.Reader[ignoredObject]{
 		Parse: func(o runtime.Object) ignoredObject {
 			m := o.(*withSpec)
-			data, _ := json.Marshal(withSpec{Spec: m.Spec}) // it has been decoded from JSON
+			data, _ := json.Marshal(withSpec{Spec: m.Spec, Status: m.Status}) // it has been decoded from JSON
 			return ignoredObject{registry.Name{Namespace: m.Namespace, Name: m.Name}, string(m.UID), k.Gap(data)}
 		},
 		Put:  k.put,

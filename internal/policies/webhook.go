@@ -59,6 +59,9 @@ func (d *Controller) openHook() error {
 		return fmt.Errorf("policy.webhook: %w", err)
 	}
 	handler := &kubepolicy.Webhook{Options: d.istioOptions(), Check: d.check, Logger: d.env.Logger}
+	if c.RefuseInvalidEntries {
+		handler.Refuse = refuseEntry
+	}
 	handler.Parse = func(data []byte, namespace string) (policy.Object, bool) {
 		// Without the group `linkerd`, its kinds are another controller's.
 		if o, ours := d.parseMeshObject(data, namespace); ours || d.env.Linkerd == nil {
@@ -90,7 +93,7 @@ func (d *Controller) check(o policy.Object) (errors, warnings []policy.Problem) 
 	o.Warnings = nil // the webhook adds those
 	mesh := d.meshNow()
 	if o.Authorization != nil && d.selectsOnlyGateways(&o.Target) {
-		mesh.Paths = policy.PathDecodeMerge
+		mesh.Paths = policy.PathMerge
 	}
 	for _, f := range lint.Run(lint.Input{Mesh: mesh, Objects: []policy.Object{o}}) {
 		if f.ID != lint.TokenNotRequired && f.ID != lint.NoTokens { // another object may do that

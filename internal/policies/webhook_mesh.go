@@ -1,6 +1,9 @@
 package policies
 
 import (
+	"bytes"
+
+	admissionv1 "k8s.io/api/admission/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	exact "k8s.io/apimachinery/pkg/util/json"
 
@@ -47,4 +50,21 @@ func (d *Controller) parseMeshObject(data []byte, namespace string) (_ policy.Ob
 		return o, true
 	}
 	return policy.Object{}, false
+}
+
+// refuseEntry returns why Istio would refuse a ServiceEntry. An update that leaves a stored spec as it is may proceed.
+func refuseEntry(q *admissionv1.AdmissionRequest) []policy.Problem {
+	if q.Kind.Group != registry.ServiceEntries.Group || q.Kind.Kind != registry.ServiceEntries.Kind {
+		return nil
+	}
+	var options metav1.CreateOptions
+	var before, after withSpec
+	// What is absent stays empty.
+	_ = exact.Unmarshal(q.Options.Raw, &options)
+	_ = exact.Unmarshal(q.OldObject.Raw, &before)
+	_ = exact.Unmarshal(q.Object.Raw, &after)
+	if q.Operation == admissionv1.Update && bytes.Equal(before.Spec, after.Spec) {
+		return nil
+	}
+	return registry.IstioRefuses(q.Object.Raw, options.FieldValidation == metav1.FieldValidationStrict)
 }

@@ -29,6 +29,7 @@ var typos = []struct{ kind, spec, right, wrong string }{
 	{"PeerAuthentication", "{mtls: {mode: PERMISSIVE}}", "PERMISSIVE", "permissive"},
 	{"RequestAuthentication", "{selector: {matchLabels: {app: web}}}", "matchLabels", "matchLabel"},
 	{"DestinationRule", "{host: web, trafficPolicy: {tls: {mode: ISTIO_MUTUAL}}}", "trafficPolicy", "traficPolicy"},
+	{"ServiceEntry", "{hosts: [a.example.com], resolution: DNS}", "resolution", "resolutoin"},
 	{"ExternalService", "{tags: {kuma.io/service: db}, networking: {address: 'db.example:5432'}}", "address", "adress"},
 	{"TrafficPermission", "{sources: [{match: {kuma.io/service: web}}], destinations: [{match: {kuma.io/service: db}}]}",
 		"sources", "source"},

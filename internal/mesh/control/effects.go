@@ -2,11 +2,13 @@ package control
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
 	"github.com/chancery-project/chancery/internal/enforcement"
 	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
 	"github.com/chancery-project/chancery/policy"
 )
@@ -59,6 +61,25 @@ func (c *Controller) withoutPassthrough() (all []finding) {
 		}
 	}
 	return all
+}
+
+// reportKumaHosts finds the rules that require TLS for the host of a Kuma ExternalService, to which no rule applies.
+func (b *outsideBuilder) reportKumaHosts() {
+	hosts := slices.Sorted(maps.Keys(b.kumaHosts))
+	for _, d := range b.demands {
+		host := d.Host
+		if strings.HasPrefix(host, "*") {
+			host = lists.Find(hosts, func(h string) bool { return mesh.MatchesHost(d.Host, h) })
+		}
+		if b.kumaHosts[host] {
+			f := findingOf(d.Object, host+" is the host of a Kuma ExternalService, to which no rule applies",
+				"proxies start TLS only as that object's networking.tls says")
+			f.warning = true
+			f.harmful = true
+			b.found = append(b.found, f)
+			b.rules[d.Key] = true
+		}
+	}
 }
 
 // withoutAgents returns the clusters and namespaces that have proxies, of which an agent configures none. The root

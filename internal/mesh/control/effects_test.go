@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 
 	"github.com/chancery-project/chancery/internal/health"
+	"github.com/chancery-project/chancery/internal/mesh/kuma"
 )
 
 func TestStatusJudgesObjectsByTheirEffect(t *testing.T) {
@@ -17,6 +18,8 @@ func TestStatusJudgesObjectsByTheirEffect(t *testing.T) {
 			" metadata: {name: own, namespace: shop, annotations: {networking.istio.io/exportTo: '%s'}}}\n---\n"
 		istioPod = "{apiVersion: v1, kind: Pod, spec: {containers: [{name: a, image: a}]}, status: {podIP: 10.1.0.9},\n" +
 			" metadata: {name: a, namespace: bank, annotations: {sidecar.istio.io/status: '{}'}}}\n---\n"
+		kumaService = "{type: ExternalService, name: api, tags: {kuma.io/service: api, kuma.io/protocol: http},\n" +
+			" networking: {address: 'api.example.com:80'}}\n---\n"
 		toTLS = "hosts: [api.example.com], resolution: DNS, ports: [{name: http, number: 80, targetPort: 443}]"
 	)
 	typo := outsideYAML("shop", "e", strings.Replace(apiHost, "resolution", "resolutoin", 1))
@@ -34,6 +37,9 @@ func TestStatusJudgesObjectsByTheirEffect(t *testing.T) {
 		{outsideYAML("shop", "e", apiHost+", exportTo: [shop, bank]"), "serves only its own", "serves only its own"},
 		{outsideYAML("shop", "e", toTLS) + rule, "start no TLS", "start no TLS"},
 		{outsideYAML("shop", "e", toTLS+", exportTo: [.]") + rule, "", ""},
+		{kumaService + rule, "the host of a Kuma ExternalService", "the host of a Kuma ExternalService"},
+		{kumaService + strings.Replace(rule, "api.example.com", "'*.example.com'", 1), "of a Kuma", "of a Kuma"},
+		{kumaService, "", ""},
 		{fmt.Sprintf(sidecar, "egress: [{hosts: ['./*']}]"), "Sidecar shop/s: spec.egress", ""},
 		{fmt.Sprintf(sidecar, "outboundTrafficPolicy: {mode: ALLOW_ANY}"), "ALLOW_ANY has no effect", ""},
 		{fmt.Sprintf(hidden, "."), "Service shop/own", ""},
@@ -45,7 +51,7 @@ func TestStatusJudgesObjectsByTheirEffect(t *testing.T) {
 			m.write(callers)
 			m.Controller, m.policies = startMesh(t, Config{
 				Files: []string{m.file}, Passthrough: &passthrough, EgressNamespaces: []string{"shop"},
-				EnforceRegistryOnly: true,
+				EnforceRegistryOnly: true, Kuma: kuma.Config{Mode: kuma.Enforce},
 			})
 			m.setPolicies("")
 			for _, c := range cases {

@@ -147,6 +147,7 @@ func (c *Controller) deriveOutside(
 	}
 	b.narrowWildcards()
 	b.openExternalNames(list(registry.Services))
+	b.reportKumaHosts()
 	b.addSidecars(list(registry.Sidecars))
 	if c.passthrough() {
 		b.refusePlaintext(all)

@@ -54,3 +54,14 @@ func TestTheChartCoversEachWatchedKind(t *testing.T) {
 		}
 	}
 }
+
+func TestABackendTLSPolicyOfAGatewayControllerIsNoFinding(t *testing.T) {
+	k := Kinds[slices.IndexFunc(Kinds, func(k Kind) bool { return k.Kind == backendTLS })]
+	for ancestors, reported := range map[string]bool{
+		``: true, `{"controllerName": "istio.io/mesh-controller"}`: true, `{"controllerName": "example.com/gateway"}`: false,
+	} {
+		if gap := k.Gap([]byte(`{"status": {"ancestors": [` + ancestors + `]}}`)); (gap != "") != reported {
+			t.Errorf("%s gives %q", ancestors, gap)
+		}
+	}
+}

@@ -2,6 +2,7 @@ package unenforced
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/chancery-project/chancery/internal/lib/yamldoc"
 	"github.com/chancery-project/chancery/internal/mesh/kuma"
@@ -20,7 +21,9 @@ type Kind struct {
 
 const istioNetworking, istioExtensions = "networking.istio.io", "extensions.istio.io"
 
-// Kinds are those whose effect is known. The chart lets a server watch them, and sends them to its webhook.
+const backendTLS = "BackendTLSPolicy"
+
+// Kinds are those whose effect is known. The chart lets a server watch them, and sends most to its webhook.
 var Kinds = []Kind{
 	{istioNetworking, "Sidecar", "sidecars", "v1alpha3", ""}, // see IsSidecar
 	{istioNetworking, "EnvoyFilter", "envoyfilters", "v1alpha3", "its filters do not run"},
@@ -36,7 +39,7 @@ var Kinds = []Kind{
 	{kuma.Group, "MeshTLS", "meshtlses", "v1alpha1", "use a PeerAuthentication"},
 	{kuma.Group, "MeshRateLimit", "meshratelimits", "v1alpha1", "requests are not rate limited"},
 	{kuma.Group, "RateLimit", "ratelimits", "v1alpha1", "requests are not rate limited"},
-	{linkerd.GatewayGroup, "BackendTLSPolicy", "", "", "proxies do not use its TLS settings; use a DestinationRule"},
+	{linkerd.GatewayGroup, backendTLS, "backendtlspolicies", "v1", "proxies do not use its TLS settings; use a DestinationRule"},
 }
 
 // Document returns the head of an object of the kind, for Why and Describe.
@@ -65,7 +68,21 @@ var harmless = []string{
 func MayRestrict(d yamldoc.Document) bool {
 	kind := registry.Typed(d).Kind
 	if kind == virtualService {
-		return protectedHost(d) != ""
+		return protectedHost(d) != "" || routesByClaims(d)
 	}
-	return !slices.Contains(harmless, kind)
+	return !slices.Contains(harmless, kind) && (kind != backendTLS || !claimedByGateway(d))
+}
+
+// claimedByGateway reports whether a policy's status names a gateway controller other than Istio.
+func claimedByGateway(d yamldoc.Document) bool {
+	type ancestor struct {
+		Controller string `json:"controllerName"`
+	}
+	var policy struct {
+		Status struct {
+			Ancestors []ancestor `json:"ancestors"`
+		} `json:"status"`
+	}
+	other := func(a ancestor) bool { return !strings.HasPrefix(a.Controller, "istio.io/") }
+	return d.DecodePart(&policy) == nil && slices.ContainsFunc(policy.Status.Ancestors, other)
 }

@@ -1,6 +1,7 @@
 package unenforced
 
 import (
+	"bytes"
 	"slices"
 	"strings"
 
@@ -79,6 +80,11 @@ func (r virtualRoute) changesPort(to uint32, isHTTP bool) bool {
 		anyPort = anyPort || m.Port == 0
 	}
 	return anyPort && isHTTP && to == 443
+}
+
+// routesByClaims reports whether a VirtualService matches on the claims of a token, and so decides who reaches a route.
+func routesByClaims(d yamldoc.Document) bool {
+	return bytes.Contains(d.JSON, []byte(`"@request.auth.claims`))
 }
 
 func isOutside(host string) bool {

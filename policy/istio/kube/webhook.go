@@ -40,7 +40,9 @@ type Webhook struct {
 	// false for one that is not a policy, which is admitted.
 	Parse func(data []byte, namespace string) (policy.Object, bool)
 	// Check, if set, returns additional errors and warnings for a valid object.
-	Check  func(policy.Object) (errors, warnings []policy.Problem)
+	Check func(policy.Object) (errors, warnings []policy.Problem)
+	// Refuse, if set, returns additional errors for any object that is parsed, given the whole request.
+	Refuse func(*admissionv1.AdmissionRequest) []policy.Problem
 	Logger *slog.Logger
 }
 
@@ -105,6 +107,9 @@ func (h *Webhook) answer(q *admissionv1.AdmissionRequest, logger *slog.Logger) *
 	if len(object.Errors) == 0 && h.Check != nil {
 		errors, warnings = h.Check(object)
 		warnings = append(warnings, object.Warnings...)
+	}
+	if h.Refuse != nil {
+		errors = append(errors, h.Refuse(q)...)
 	}
 	if len(errors) == 0 {
 		return &admissionv1.AdmissionResponse{Allowed: true, Warnings: lines(object.Ref, warnings)}

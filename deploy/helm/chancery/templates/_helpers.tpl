@@ -181,7 +181,11 @@ policy:
     linkerdStatus: {{ if include "chancery.linkerdStatus" . }}write{{ else }}none{{ end }}
     {{- end }}
   {{- if include "chancery.webhook" . }}
-  webhook: {listen: ":{{ (.Values.server.ports).policy | default 9444 }}"}
+  webhook:
+    listen: ":{{ (.Values.server.ports).policy | default 9444 }}"
+    {{- if include "chancery.meshCRDs" . }}
+    refuseInvalidEntries: true
+    {{- end }}
   {{- end }}
 {{- end }}
 {{- if (.Values.jwt).enabled }}

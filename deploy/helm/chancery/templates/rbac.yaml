@@ -78,6 +78,7 @@ rules:
 {{- if (.Values.mesh).enabled }}
 - {apiGroups: [networking.istio.io], resources: [destinationrules, sidecars, envoyfilters], verbs: [list, watch]}
 - {apiGroups: [networking.istio.io], resources: [virtualservices], verbs: [list, watch]}
+- {apiGroups: [gateway.networking.k8s.io], resources: [backendtlspolicies], verbs: [list, watch]}
 - {apiGroups: [extensions.istio.io], resources: [wasmplugins, trafficextensions], verbs: [list, watch]}
 {{- $mesh := $config.mesh }}
 {{- if hasKey $mesh "ztunnel" }}

@@ -41,13 +41,14 @@ webhooks:
     scope: Namespaced
   {{- end }}
   {{- if (.Values.mesh).enabled }}
-  - apiGroups: [networking.istio.io, extensions.istio.io] # these get only warnings
+  - apiGroups: [networking.istio.io, extensions.istio.io] # these get warnings; see also refuseInvalidEntries
     apiVersions: ["*"]
     operations: [CREATE, UPDATE]
     resources: [serviceentries, workloadentries, sidecars, virtualservices, envoyfilters, wasmplugins, trafficextensions]
     scope: Namespaced
+  {{- /* backendtlspolicies are left out: only their status shows later whether they are a gateway controller's. */}}
   {{- if hasKey (include "chancery.serverConfig" . | fromYaml).mesh "kuma" }}
-  - apiGroups: [kuma.io] # so do these
+  - apiGroups: [kuma.io] # these get only warnings
     apiVersions: ["*"]
     operations: [CREATE, UPDATE]
     resources: [meshes, meshexternalservices, meshpassthroughs, meshtlses, meshratelimits, ratelimits]

@@ -2,7 +2,6 @@ package csr
 
 import (
 	"crypto"
-	"encoding/asn1"
 	"encoding/pem"
 	"fmt"
 	"strings"
@@ -13,6 +12,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/csr/pkcs10"
+	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -87,25 +87,14 @@ func checkNames(req *pkcs10.Request, id trust.ID, says func(name string) bool) e
 		}
 		isText := a.Tag == cbasn1.UTF8String || a.Tag == cbasn1.PrintableString || a.Tag == cbasn1.IA5String
 		if !isText || !says(string(a.Value)) {
-			return fmt.Errorf("the CSR's subject has %s=%.80q; leave the subject empty, the identity is %s",
-				dotted(a.OID), a.Value, id)
+			return fmt.Errorf("the CSR's subject has %s; leave the subject empty, the identity is %s",
+				pki.DescribeAttribute(a.OID, a.Value), id)
 		}
 	}
 	if req.SAN == nil {
 		return nil
 	}
 	return onlyURI(req.SAN, id, says)
-}
-
-// dotted formats an OID for messages.
-func dotted(octets []byte) string {
-	b := cryptobyte.NewBuilder(nil)
-	b.AddASN1(cbasn1.OBJECT_IDENTIFIER, func(b *cryptobyte.Builder) { b.AddBytes(octets) })
-	var oid asn1.ObjectIdentifier
-	if in := cryptobyte.String(b.BytesOrPanic()); !in.ReadASN1ObjectIdentifier(&oid) {
-		return fmt.Sprintf("(%x)", octets)
-	}
-	return oid.String()
 }
 
 // onlyURI parses the subject alternative names itself, because crypto/x509 silently skips some name types, and drops an
@@ -123,8 +112,7 @@ func onlyURI(value []byte, id trust.ID, says func(name string) bool) error {
 		case !names.ReadAnyASN1(&name, &tag):
 			return fmt.Errorf("cannot parse the CSR's subject alternative names")
 		case tag != cbasn1.Tag(6).ContextSpecific():
-			return fmt.Errorf("the CSR requests a name of type %d (%.80q); only the SPIFFE ID as a URI is issued",
-				tag&0x1f, []byte(name))
+			return fmt.Errorf("the CSR requests %s; only the SPIFFE ID as a URI is issued", pki.DescribeSAN(tag, name))
 		case !says(string(name)):
 			return fmt.Errorf("the CSR requests the URI %.120q; the identity is %s", []byte(name), id)
 		case !first:

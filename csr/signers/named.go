@@ -18,6 +18,7 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/pkcs10"
+	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -148,7 +149,8 @@ func rejectCA(der []byte) error {
 func namesOf(req *pkcs10.Request) (uris []string, err error) {
 	for _, a := range req.Subject {
 		if len(a.Value) > 0 {
-			return nil, fmt.Errorf("the request's subject has %.80q; leave the subject empty", a.Value)
+			return nil, fmt.Errorf("the request's subject has %s; leave the subject empty",
+				pki.DescribeAttribute(a.OID, a.Value))
 		}
 	}
 	if req.SAN == nil {
@@ -166,7 +168,8 @@ func namesOf(req *pkcs10.Request) (uris []string, err error) {
 		case !names.ReadAnyASN1(&name, &tag):
 			return nil, errors.New("cannot parse the request's subject alternative names")
 		case tag != cbasn1.Tag(6).ContextSpecific():
-			return nil, fmt.Errorf("the request asks for a name of type %d (%.80q); only a SPIFFE ID as a URI is issued", tag&0x1f, []byte(name))
+			return nil, fmt.Errorf("the request asks for %s; only a SPIFFE ID as a URI is issued",
+				pki.DescribeSAN(tag, name))
 		case len(uris) > 0:
 			return nil, errors.New("the request has more than one URI; an SVID has exactly one")
 		}

@@ -152,6 +152,8 @@ func TestD17NamedBySigningRequest(t *testing.T) {
 		URIs: []*url.URL{must(url.Parse(id))}, ExtraExtensions: []pkix.Extension{{Id: asn1.ObjectIdentifier{2, 5, 29, 19}, Critical: true, Value: []byte{0x30, 3, 1, 1, 0xff}}},
 	}, newKey()))
 	dns := must(x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{URIs: []*url.URL{must(url.Parse(id))}, DNSNames: []string{"istiod.istio-system.svc"}}, newKey()))
+	subject := must(x509.CreateCertificateRequest(rand.Reader,
+		&x509.CertificateRequest{Subject: pkix.Name{CommonName: "web"}}, newKey()))
 	for name, tc := range map[string]struct {
 		client  istioClient
 		request []byte
@@ -163,9 +165,12 @@ func TestD17NamedBySigningRequest(t *testing.T) {
 		"the server itself":    {istio, istioRequest(newKey(), "spiffe://cluster.local/chancery/server"), istioUsages, "NamesNotAllowed: paths under /chancery/"},
 		"another trust domain": {istio, istioRequest(newKey(), "spiffe://other/ns/"+w.namespace+"/sa/web"), istioUsages, "NamesNotAllowed: name refused"},
 		"a CA":                 {istio, pemOf(isCA), istioUsages, "InvalidRequest: the request asks for a CA certificate"},
-		"a DNS name":           {istio, pemOf(dns), istioUsages, "NamesNotAllowed: the request asks for a name of type 2"},
-		"no name":              {istio, pemOf(stub(newKey())), istioUsages, "NamesNotAllowed: the request has 0 URIs"},
-		"cert sign":            {istio, istioRequest(newKey(), id), []certificatesv1.KeyUsage{"cert sign"}, "UnsupportedUsages: usage \"cert sign\""},
+		"a DNS name": {istio, pemOf(dns), istioUsages,
+			`NamesNotAllowed: the request asks for the DNS name "istiod.`},
+		"a subject": {istio, pemOf(subject), istioUsages,
+			`NamesNotAllowed: the request's subject has "CN=web"`},
+		"no name":   {istio, pemOf(stub(newKey())), istioUsages, "NamesNotAllowed: the request has 0 URIs"},
+		"cert sign": {istio, istioRequest(newKey(), id), []certificatesv1.KeyUsage{"cert sign"}, "UnsupportedUsages: usage \"cert sign\""},
 	} {
 		if chain, err := tc.client.sign(tc.request, 0, tc.usages...); err == nil || !strings.HasPrefix(err.Error(), tc.want) {
 			t.Errorf("%s: %s, %v", name, chain, err)

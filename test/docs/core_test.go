@@ -14,9 +14,9 @@ import (
 )
 
 const (
-	corePages = 12
+	corePages = 13
 	// coreWords limits the core pages together. It counts as `wc -w` does, so it includes commands and output.
-	coreWords = 12000
+	coreWords = 12900
 
 	hostGuide = "docs/start/install-hosts.md"
 )

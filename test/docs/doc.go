@@ -21,7 +21,7 @@
 //
 // The core pages, in docs/start and docs/guides, have a word limit. All but those that need a cluster start in an
 // empty directory and have their output checked. The programs of examples/ are built for the page that runs them, or
-// taken from the directory $CHANCERY_EXAMPLES.
+// taken from the directory $CHANCERY_EXAMPLES. Blocks that run Envoy, grpcurl or Java get those test tools.
 //
 // The site's search must find the page that answers each of a list of common questions. Diagrams are SVG files.
 //

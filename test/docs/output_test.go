@@ -10,7 +10,7 @@ import (
 )
 
 // varying matches words that differ between runs: numbers, times, serials, key IDs and the user.
-var varying = regexp.MustCompile(`\b(?:\d[\w:.-]*|[0-9a-f]{8,}|unix:[\w.-]+)\b`)
+var varying = regexp.MustCompile(`\b(?:\d[\w:.-]*|[0-9a-f]{8,}|unix:[\w.-]+|dev/sa/[\w.-]+)\b`)
 
 // duration matches what varying leaves of a duration, whose units differ between runs too.
 var duration = regexp.MustCompile(`#(?: (?:d|h|min|s) #)* (?:d|h|min|s)\b`)

@@ -2,6 +2,7 @@ package docs
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -85,6 +86,9 @@ func runSession(t *testing.T, bin string, blocks []block) {
 	if strings.Contains(script, "envoy -c ") {
 		script = withEnvoy(t, script)
 	}
+	if strings.Contains(script, "grpcurl ") {
+		script = onPath(process.Tool(t, "grpcurl/bin/grpcurl")) + script
+	}
 	if strings.Contains(script, "hello-server") {
 		script = withExamples(t, script)
 	}
@@ -99,6 +103,10 @@ func runSession(t *testing.T, bin string, blocks []block) {
 	} else {
 		listen := m.startDev(cmp.Or(blocks[0].ttl, "10s"), blocks[0].newDev)
 		script = strings.ReplaceAll(script, "server: 127.0.0.1:8443", "server: "+listen)
+		script = strings.ReplaceAll(script, "SERVER=127.0.0.1:8443", "SERVER="+listen)
+	}
+	if strings.Contains(script, "java -cp ") {
+		script = m.withJava(script)
 	}
 	for _, program := range []string{"openssl", "jq", "curl", "python3"} {
 		if strings.Contains(script, program+" ") {
@@ -169,4 +177,34 @@ func withEnvoy(t *testing.T, script string) string {
 		return free[port]
 	})
 	return fmt.Sprintf("PATH=%q:$PATH\n", dir) + script
+}
+
+// onPath returns a command that puts a program's directory on the PATH.
+func onPath(program string) string { return fmt.Sprintf("PATH=%q:$PATH\n", filepath.Dir(program)) }
+
+// withJava gives the session the repository's examples and java-spiffe's jars. It returns the script with Java on its
+// PATH, and with a free port.
+func (m *machine) withJava(script string) string {
+	jars := process.Tool(m.t, "java-spiffe") + ".jars"
+	java := filepath.Join(filepath.Dir(jars), "jdk/bin/java") // java-spiffe installs it
+	err := errors.Join(
+		os.MkdirAll(filepath.Join(m.dir, "bin/java"), 0o700),
+		os.Symlink(jars, filepath.Join(m.dir, "bin/java/lib")),
+		os.Symlink(filepath.Join(process.Root(m.t), "examples"), filepath.Join(m.dir, "examples")),
+	)
+	if err != nil {
+		m.t.Fatal(err)
+	}
+	address := strings.Replace(process.FreeAddr(m.t), ":", " ", 1)
+	const startQuickly = "export JAVA_TOOL_OPTIONS='-XX:TieredStopAtLevel=1 -XX:+UseSerialGC'\n"
+	return onPath(java) + startQuickly + strings.ReplaceAll(script, "127.0.0.1 8444", address)
+}
+
+func TestJavaExcerptIsFromTheExample(t *testing.T) {
+	_, rest, found := strings.Cut(readFile(t, "docs/integrations/languages.md"), "```java\n")
+	excerpt, _, _ := strings.Cut(rest, "```")
+	words := func(text string) string { return strings.Join(strings.Fields(text), " ") }
+	if !found || !strings.Contains(words(readFile(t, "examples/java/HelloSpiffe.java")), words(excerpt)) {
+		t.Errorf("HelloSpiffe.java lacks the page's excerpt:\n%s", excerpt)
+	}
 }

@@ -204,7 +204,8 @@ var ciStages = []stage{{
 	Steps: []step{{Packages: slices.Concat(server, commands), Flags: fewTests,
 		Except: with(simulationTests, slowInServers...)}},
 }, {
-	Name: "docs", Suite: "ci", Tools: packageTools, Root: true, Binary: true, Reads: []string{"...", everyPage},
+	Name: "docs", Suite: "ci", Root: true, Binary: true, Reads: []string{"...", everyPage},
+	Tools:  with(packageTools, "grpcurl", "java-spiffe"),
 	covers: "the manual's commands and their output",
 	Steps:  []step{{Packages: []string{"test/docs"}, Flags: fewTests}},
 }, {

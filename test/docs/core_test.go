@@ -14,9 +14,9 @@ import (
 )
 
 const (
-	corePages = 13
+	corePages = 12
 	// coreWords limits the core pages together. It counts as `wc -w` does, so it includes commands and output.
-	coreWords = 12900
+	coreWords = 12000
 
 	hostGuide = "docs/start/install-hosts.md"
 )

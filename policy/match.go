@@ -71,6 +71,7 @@ func (f *Facts) Read(q *Query, w RuleScope) bool {
 	}
 	f.headers = q.Request.Headers
 	f.host = lower(q.Request.Host)
+	f.decoded = ""
 	var ok bool
 	f.path, ok = NormalizePath(q.Request.Path, w.Paths)
 	return ok

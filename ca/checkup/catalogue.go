@@ -285,7 +285,7 @@ var Catalogue = slices.Concat([]Entry{
 		"A proxy is too old for a destination outside the mesh or lacks its Secret, or a waypoint cannot serve a " +
 			"Service or admits others than ztunnel.",
 		"Restart the pod with a current Envoy and the annotation `chancery.dev/egress-secrets`, or correct the " +
-			"waypoint (docs/integrations/waypoint.md#limits)."},
+			"waypoint (docs/integrations/waypoint.md)."},
 	{"policy.degraded", warns,
 		"An agent is too old for a workload's policies, and denies what it cannot express.", "Upgrade the agent."},
 	{"policy.unwritten", warns,

@@ -23,7 +23,7 @@ func (s *survey) judgeAtWaypoint(c cohort, u *use) (concerns bool) {
 	for _, r := range u.targets {
 		service := registry.Name{Namespace: c.Namespace}
 		if r.Kind == "Service" {
-			service.Name = r.Name
+			service = registry.Name{Namespace: u.Ref.Namespace, Name: r.Name}
 		}
 		names := s.mesh.proxies.WaypointsOf(c.cluster, service)
 		if r.Kind == "ServiceEntry" || (r.Kind == "Service" && len(names) == 0) {

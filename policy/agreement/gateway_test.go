@@ -91,7 +91,8 @@ func atGateway(c policytest.Case, r *rand.Rand) policytest.Case {
 				respelled += string([]byte{b})
 			}
 		}
-		request.Path = strings.TrimSuffix(respelled+"?"+query, "?")
+		// Only the newest Envoy takes a segment such as ".;a" for a dot segment.
+		request.Path = strings.TrimSuffix(strings.ReplaceAll(respelled, ".;", ".%3B")+"?"+query, "?")
 		if !strings.Contains(request.Host, ":") && r.IntN(2) == 0 {
 			request.Host += ":8443"
 		}

@@ -121,7 +121,7 @@ func withExtensions(t *testing.T, l *listenerv3.Listener, c *envoy.Config) {
 		t.Fatal(err)
 	}
 	var http []*hcmv3.HttpFilter
-	for _, name := range []string{envoy.HTTPCustom, envoy.HTTPExtAuthz, envoy.HTTPJWT, envoy.HTTPAudit, envoy.HTTPDeny, envoy.HTTPAllow} {
+	for _, name := range []string{envoy.HTTPDecode, envoy.HTTPCustom, envoy.HTTPExtAuthz, envoy.HTTPJWT, envoy.HTTPAudit, envoy.HTTPDeny, envoy.HTTPAllow} {
 		http = append(http, &hcmv3.HttpFilter{Name: name, ConfigType: &hcmv3.HttpFilter_TypedConfig{TypedConfig: extensions[name].GetTypedConfig()}})
 	}
 	var tcp []*listenerv3.Filter
@@ -237,7 +237,7 @@ func TestSameBytes(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			for _, name := range []string{envoy.HTTPCustom, envoy.HTTPExtAuthz, envoy.HTTPJWT, envoy.HTTPDeny, envoy.HTTPAllow, envoy.TCPDeny, envoy.TCPAllow} {
+			for _, name := range []string{envoy.HTTPDecode, envoy.HTTPCustom, envoy.HTTPExtAuthz, envoy.HTTPJWT, envoy.HTTPDeny, envoy.HTTPAllow, envoy.TCPDeny, envoy.TCPAllow} {
 				all = append(all, extensions[name].GetTypedConfig().GetValue()...)
 			}
 			if first == nil {

@@ -9,6 +9,7 @@ import (
 	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/config/rbac/v3"
 	httpauthzv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ext_authz/v3"
 	jwtv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/jwt_authn/v3"
+	luav3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/lua/v3"
 	httprbacv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/rbac/v3"
 	tcpauthzv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/ext_authz/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
@@ -200,6 +201,7 @@ func TestD26ECDS(t *testing.T) {
 		envoy.HTTPCustom: &httprbacv3.RBAC{}, envoy.HTTPExtAuthz: &httpauthzv3.ExtAuthz{}, envoy.HTTPJWT: &jwtv3.JwtAuthentication{}, envoy.HTTPAudit: &httprbacv3.RBAC{},
 		envoy.HTTPDeny: &httprbacv3.RBAC{}, envoy.HTTPAllow: &httprbacv3.RBAC{}, envoy.TCPCustom: &tcprbacv3.RBAC{}, envoy.TCPExtAuthz: &tcpauthzv3.ExtAuthz{},
 		envoy.TCPAudit: &tcprbacv3.RBAC{}, envoy.TCPDeny: &tcprbacv3.RBAC{}, envoy.TCPAllow: &tcprbacv3.RBAC{},
+		envoy.HTTPDecode: &luav3.Lua{},
 	}
 	for of, c := range map[string]*envoy.Config{"no policies": compile(t, policy.Mesh{}, envoy.Options{}), "nothing known": envoy.Nothing()} {
 		all, err := c.ECDS()

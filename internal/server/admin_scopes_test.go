@@ -420,7 +420,7 @@ func TestScopedAdminSeesItsOwnCallsAndPolicies(t *testing.T) {
 		r, _ := trafficv1.NewTrafficClient(conn).DescribeCall(t.Context(), q)
 		facts := string(r.GetFacts())
 		return strings.Contains(facts, `"authorizations"`) && strings.Contains(facts, "/team/stray") &&
-			!strings.Contains(facts, "team2")
+			!strings.Contains(facts, "team2") && strings.Contains(facts, `"scoped":true`)
 	})
 	list := must(chanceryv1.NewAdminClient(conn).ListPolicies(t.Context(), &chanceryv1.ListPoliciesRequest{WantCohorts: true}))
 	if len(list.GetPolicies()) != 3 || leaks(q, list, nil) != nil {

@@ -69,6 +69,9 @@ func DiagnoseCall(c Call, f *call.Facts, pods ...Report) CallReport {
 		d.add("sources", Unknown, "run `chancery mesh status`", "the server's view of the mesh may be stale: %s",
 			strings.Join(f.SourceErrors, "; "))
 	}
+	if f.Scoped {
+		d.markViewersCommands()
+	}
 	r := &d.report
 	summary := "is allowed, and the mesh has a path for it"
 	r.Verdict = Healthy
@@ -81,6 +84,17 @@ func DiagnoseCall(c Call, f *call.Facts, pods ...Report) CallReport {
 	}
 	r.Summary = plain("The " + r.Subject + " " + strings.TrimSuffix(summary, ".") + ".")
 	return CallReport{Report: *r, Decisions: d.decisions, Unchecked: d.unchecked()}
+}
+
+// markViewersCommands amends the advice that names a command which the server refuses to a scoped admin.
+func (d *callDiagnosis) markViewersCommands() {
+	for i, c := range d.report.Checks {
+		for _, command := range []string{"`chancery policy explain", "`chancery mesh ", "`chancery naming "} {
+			if strings.Contains(c.Fix, command) {
+				d.report.Checks[i].Fix = c.Fix + " (ask a viewer or an admin: your scope cannot run that command)"
+			}
+		}
+	}
 }
 
 func (d *callDiagnosis) unchecked() []string {

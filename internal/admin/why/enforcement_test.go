@@ -107,3 +107,29 @@ func TestAPodIsUnprotectedOnlyIfAllReplicasAgree(t *testing.T) {
 		}
 	}
 }
+
+func TestATeamIsToldWhoCanRunAnAdvisedCommand(t *testing.T) {
+	ends, _ := ParseCall("shop/web", "cart", "")
+	for _, scoped := range []bool{false, true} {
+		r := DiagnoseCall(Call{Ends: ends}, &call.Facts{
+			Scoped: scoped, Client: call.Workload{Marked: enforcement.OwnEnvoy}, SourceErrors: []string{"stale"},
+		}, Report{Subject: "pod shop/web", Verdict: Unhealthy})
+		marked := ""
+		if scoped {
+			marked = " (ask a viewer or an admin: your scope cannot run that command)"
+		}
+		fixes := map[string]string{}
+		for _, c := range r.Checks {
+			fixes[c.Name] = c.Fix
+		}
+		for name, want := range map[string]string{
+			"client":  "run `chancery policy explain --from ID --to NAMESPACE/WORKLOAD:PORT`" + marked,
+			"sources": "run `chancery mesh status`" + marked,
+			"pod":     "run `chancery why shop/web`",
+		} {
+			if fixes[name] != want {
+				t.Errorf("scoped=%v: the advice for %s is %q, want %q", scoped, name, fixes[name], want)
+			}
+		}
+	}
+}

@@ -66,6 +66,7 @@ func (c call) describeCall(ctx context.Context, request any) (any, error) {
 	for _, b := range ends {
 		c.hideRevoked(b.Policies)
 	}
+	f.Scoped = true
 	f.SourceErrors = summarized(f.SourceErrors, "a source cannot be read")
 	f.Closures = summarized(f.Closures, "an object is invalid")
 	if x := f.Outside; x != nil {

@@ -85,6 +85,8 @@ type Facts struct {
 	TrustDomains []string `json:"trustDomains"`
 	// SourceErrors say why the facts may be stale.
 	SourceErrors []string `json:"sourceErrors,omitempty"`
+	// Scoped is set in an answer to a scoped admin.
+	Scoped bool `json:"scoped,omitempty"`
 	// Cilium is set if its agent runs on the client's node.
 	Cilium bool `json:"cilium,omitempty"`
 

@@ -36,7 +36,7 @@ func TestDevPolicies(t *testing.T) {
 	m.wait("a denial takes effect", m.denied)
 	m.wait("the server says so", func() error {
 		out, says, err := Run(t, "", "policy", "status", "-c", filepath.Join(dir, "server.yaml"))
-		if err == nil && !strings.Contains(out, "AuthorizationPolicy dev/deny: accepted, 1 workload, applied by 1 of 1 agent ("+file+":1)") {
+		if err == nil && !strings.Contains(out, "AuthorizationPolicy dev/deny: accepted, 1 workload, applied by 1 of 1 connected workload ("+file+":1)") {
 			err = fmt.Errorf("%s%s", out, says)
 		}
 		return err

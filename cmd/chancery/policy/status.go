@@ -219,7 +219,8 @@ func state(p *policyJSON) string {
 	}
 	s += ", " + human.Count(p.Attached, "workload")
 	if p.Agents > 0 {
-		s += fmt.Sprintf(", applied by %d of %s", p.Acknowledged, human.Count(p.Agents, "agent"))
+		// A node agent counts once for each of its workloads.
+		s += fmt.Sprintf(", applied by %d of %s", p.Acknowledged, human.Count(p.Agents, "connected workload"))
 	}
 	if n := p.Enforcement.Where(enforcement.Verdict.Open).Total().Workloads; n > 0 {
 		s += fmt.Sprintf(", NOT ENFORCED for %d", n)

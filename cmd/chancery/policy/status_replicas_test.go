@@ -64,7 +64,7 @@ func TestStatusCountsEachPodOnceAcrossReplicas(t *testing.T) {
 	}{
 		"all confirmed": {
 			[]*statusResponse{replicaWith(t), replicaWith(t, "web-1", "own"), replicaWith(t, "web-2", "web-3")},
-			[]string{"accepted, 4 workloads, applied by 4 of 4 agents (", "\n  enforced for 4 pods with an injected Envoy\n"},
+			[]string{"accepted, 4 workloads, applied by 4 of 4 connected workloads (", "\n  enforced for 4 pods with an injected Envoy\n"},
 			"warning",
 		},
 		"one at two replicas, one at none": {

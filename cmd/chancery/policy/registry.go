@@ -25,13 +25,14 @@ type registryObjects struct {
 	objects  []*registry.Object
 	first    map[registry.Key]string // where each object of a file was first defined
 	rules    int                     // the DestinationRules among objects
+	routes   bool                    // whether there is a VirtualService, which check only warns about
 	config   *control.Config         // the server's, or nil if it is unknown
 	services []*registry.Object
 }
 
 // reported reports whether any object decides on egress, or has an error or a warning.
 func (r *registryObjects) reported() bool {
-	return slices.ContainsFunc(r.objects, func(o *registry.Object) bool {
+	return r.routes || slices.ContainsFunc(r.objects, func(o *registry.Object) bool {
 		return o.Kind == registry.ServiceEntries || o.Kind == registry.Sidecars || len(o.Errors)+len(o.Warnings) > 0
 	})
 }
@@ -47,6 +48,9 @@ func (w *World) registryDocument(d yamldoc.Document, source string) bool {
 	if r.wanted && d.Kind == registry.Services.Kind && d.Group() == "" {
 		r.services = append(r.services, registry.Decode("", registry.Services, d.JSON, cmp.Or(w.DefaultNamespace, "default")))
 		r.services[len(r.services)-1].Source = source
+	}
+	if r.wanted && d.Kind == "VirtualService" && d.Group() == registry.ServiceEntries.Group {
+		r.routes = true
 	}
 	if kind == nil || !r.wanted {
 		return false

@@ -125,3 +125,19 @@ func TestCheckLeavesAServicesRulesToItsWaypoint(t *testing.T) {
 		t.Errorf("exit code %d:\n%s", code, out)
 	}
 }
+
+func TestCheckAcceptsAFileWithOnlyVirtualServices(t *testing.T) {
+	file := write(t, t.TempDir(), "a.yaml", manifest("networking.istio.io/v1", "VirtualService", "name: x", "spec: {}"))
+	out, code := outputAndCode("check", file)
+	if code != 0 || !strings.Contains(out, "VirtualService x is not enforced") ||
+		!strings.Contains(out, "0 errors, 1 warning") {
+		t.Errorf("exit code %d:\n%s", code, out)
+	}
+	if out, code := outputAndCode("check", "--strict", file); code != 1 {
+		t.Errorf("with --strict: exit code %d:\n%s", code, out)
+	}
+	out, code = outputAndCode("explain", "--plaintext", "--to", "a/b:80", "-f", file)
+	if code == 0 || !strings.Contains(out, "no policy found") {
+		t.Errorf("explain: exit code %d:\n%s", code, out)
+	}
+}

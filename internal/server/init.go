@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"log/slog"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
@@ -48,7 +49,7 @@ func InitWithRoots(ctx context.Context, s *Settings, roots []*x509.Certificate, 
 	}
 	st, err := s.stateStore.Create(ctx, slog.New(slog.DiscardHandler))
 	if err != nil {
-		return s.explainStore(err)
+		return s.explainDir(s.explainStore(err), "state.sqlite", s.State.SQLite)
 	}
 	defer st.Close()
 	data, version, err := st.Load(ctx)
@@ -68,11 +69,11 @@ func InitWithRoots(ctx context.Context, s *Settings, roots []*x509.Certificate, 
 		sealer, err = keys.CreateSealer(s.State.SealingKey)
 	}
 	if err != nil {
-		return err
+		return s.explainDir(err, "state.sealingKey", s.State.SealingKey)
 	}
 	log, err := s.OpenAuditLog()
 	if err != nil {
-		return err
+		return s.explainDir(err, "auditLog", s.AuditLog)
 	}
 	defer log.Close()
 	if _, err := CreateIssuanceLog(s.IssuanceLog, s.domain, authority.NewLogID()); err != nil {
@@ -113,6 +114,16 @@ func InitWithRoots(ctx context.Context, s *Settings, roots []*x509.Certificate, 
 	}
 	s.printCreated(out, doc, roots)
 	return nil
+}
+
+// explainDir replaces the error of creating the file of a config key, if the cause is that its directory is missing.
+func (s *Settings) explainDir(err error, key, file string) error {
+	dir := filepath.Dir(file)
+	if _, statErr := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) || !errors.Is(statErr, fs.ErrNotExist) {
+		return err
+	}
+	return s.configError(fmt.Errorf("%s: the directory %s does not exist; create it for the server's user, and run "+
+		"this command again", key, dir))
 }
 
 // printCreated says what InitWithRoots created, and where the first issuer comes from.

@@ -148,3 +148,22 @@ func TestAnotherSealingKey(t *testing.T) {
 		t.Errorf("server: %v", err)
 	}
 }
+
+func TestInitNamesAMissingDirectory(t *testing.T) {
+	dir := t.TempDir()
+	config := "trustDomain: td\nstate: {sqlite: a/state.db, sealingKey: b/state.key}\nauditLog: c/audit.jsonl\n"
+	s := must(parseConfig([]byte(config), filepath.Join(dir, "server.yaml")))
+	for _, c := range []struct{ key, sub string }{{"state.sqlite", "a"}, {"state.sealingKey", "b"}, {"auditLog", "c"}} {
+		missing := filepath.Join(dir, c.sub)
+		want := c.key + ": the directory " + missing + " does not exist; create it"
+		if err := Init(t.Context(), s, io.Discard); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+		if err := os.Mkdir(missing, 0o700); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := Init(t.Context(), s, io.Discard); err != nil {
+		t.Errorf("after following the advice: %v", err)
+	}
+}

@@ -1,9 +1,11 @@
 package dev
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"io"
 	"log/slog"
 	"net"
@@ -154,10 +156,26 @@ func (d *dev) settings() (*server.Settings, error) {
 		return nil, fmt.Errorf("generating the server config: %w", err)
 	}
 	file := d.path("server.yaml")
-	if err := process.ReplaceFile(file, data, 0o600); err != nil {
+	if err := d.writeConfig(file, data); err != nil {
 		return nil, err
 	}
 	return server.Load(file)
+}
+
+// writeConfig replaces the config file, and keeps the previous one if it may have edits. A checksum tells those from
+// the effects of other flags.
+func (d *dev) writeConfig(file string, config []byte) error {
+	const header = "# `chancery dev` replaces this file at each start. Checksum: %08x\n%s"
+	stamped := func(body []byte) []byte { return fmt.Appendf(nil, header, crc32.ChecksumIEEE(body), body) }
+	old, err := os.ReadFile(file)
+	_, body, _ := bytes.Cut(old, []byte("\n"))
+	if err == nil && !bytes.Equal(old, stamped(body)) && !bytes.Equal(old, config) {
+		if err := process.ReplaceFile(file+".edited", old, 0o600); err != nil {
+			return err
+		}
+		d.say("Edits to %s do not apply, because each start replaces it. The previous file is now %[1]s.edited.", file)
+	}
+	return process.ReplaceFile(file, stamped(config), 0o600)
 }
 
 // pick returns addr, or an address with port 0 if addr is in use and anyPort is set.

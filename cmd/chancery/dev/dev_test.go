@@ -3,6 +3,7 @@ package dev
 import (
 	"log/slog"
 	"net"
+	"os"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -74,4 +75,31 @@ func TestHold(t *testing.T) {
 		t.Fatalf("the folder is still held: %v", err)
 	}
 	again.Close()
+}
+
+func TestAnEditedConfigIsKeptAndReported(t *testing.T) {
+	var out strings.Builder
+	d := &dev{out: &out}
+	file := filepath.Join(t.TempDir(), "server.yaml")
+	start := func(config string) string {
+		if err := d.writeConfig(file, []byte(config)); err != nil {
+			t.Fatal(err)
+		}
+		written, _ := os.ReadFile(file)
+		return string(written)
+	}
+	start("listen: a\n")
+	generated := start("listen: b\n")
+	if out.Len() > 0 || !strings.HasSuffix(generated, "\nlisten: b\n") {
+		t.Errorf("with other flags, it wrote %q and said %q", generated, &out)
+	}
+	edited := generated + "auditStdout: true\n"
+	if err := os.WriteFile(file, []byte(edited), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	again := start("listen: b\n")
+	kept, _ := os.ReadFile(file + ".edited")
+	if again != generated || string(kept) != edited || !strings.Contains(out.String(), file+".edited") {
+		t.Errorf("after an edit, it wrote %q, kept %q and said %q", again, kept, &out)
+	}
 }

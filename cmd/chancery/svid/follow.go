@@ -210,6 +210,8 @@ func (s *sink) job(ctx context.Context, all response) func() error {
 			ack.Unconfirmed = strings.ToValidUTF8(errors.Unwrap(err).Error(), "?")
 		case err != nil:
 			ack.Error = strings.ToValidUTF8(err.Error(), "?")
+		case s.writer == nil:
+			ack.Unconfirmed = "it only printed its SVID, for an unknown program"
 		case s.files.Reloader == nil:
 			ack.Unconfirmed = "its writer reloads no program"
 		default:

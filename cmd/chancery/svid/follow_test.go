@@ -14,6 +14,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/spiffe/go-spiffe/v2/workloadapi"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+
+	"github.com/chancery-project/chancery/internal/api/delivery"
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/test/patience"
@@ -122,4 +127,26 @@ func TestWatchReportsFailuresAndRecovers(t *testing.T) {
 	}
 	serve(viewOf(t, "/web"))
 	expect("reloaded")
+}
+
+func TestAFetchThatOnlyPrintsIsNoWriter(t *testing.T) {
+	socket := filepath.Join(t.TempDir(), "sock")
+	serveViews(t, socket)(viewOf(t, "/web"))
+	r := response{X509Context: pkitest.Must(workloadapi.FetchX509Context(t.Context(),
+		workloadapi.WithAddr("unix://"+socket)))}
+	var got string
+	record := func(_ context.Context, _ string, q, _ any, _ *grpc.ClientConn, _ grpc.UnaryInvoker,
+		_ ...grpc.CallOption) error {
+		got = q.(*delivery.AcknowledgeRequest).GetUnconfirmed()
+		return nil
+	}
+	conn := pkitest.Must(grpc.NewClient("unix://"+socket, grpc.WithUnaryInterceptor(record),
+		grpc.WithTransportCredentials(insecure.NewCredentials())))
+	defer conn.Close()
+	r.conn = conn
+	r.details = new(delivery.DeliveryDetails)
+	s := &sink{flags: &flags{format: "pem"}, out: io.Discard, stderr: io.Discard}
+	if err := s.job(t.Context(), r)(); err != nil || got != "it only printed its SVID, for an unknown program" {
+		t.Errorf("it acknowledged with %q: %v", got, err)
+	}
 }

@@ -98,7 +98,11 @@ func (d *Replicas) Problems() []*Problem {
 	case leads:
 		return nil
 	case since < leaderlessAfter:
-		return []*Problem{{Unknown: true, Text: "no replica is known to be the leader at the moment"}}
+		text := "no replica is known to be the leader at the moment"
+		if _, unreachable := a.Fresh(); holder == "" && unreachable == nil { // perhaps none is fit to lead
+			text += `; if that lasts, look for "releasing the lease" in the servers' logs, which gives the reason`
+		}
+		return []*Problem{{Unknown: true, Text: text}}
 	default:
 		return []*Problem{{
 			Id: "leader.missing", Critical: true, Subject: "replica " + holder,

@@ -111,6 +111,9 @@ func TestMissingLeaderNamesTheHolderOfTheLease(t *testing.T) {
 			c.Authority.TakeLease(t.Context())
 			return d.Problems()
 		}
+		if got := d.Problems(); len(got) != 1 || !strings.Contains(got[0].GetText(), `"releasing the lease"`) {
+			t.Errorf("while nobody has the lease: %v", got)
+		}
 		if held, _, err := st.Hold(t.Context(), "stale", time.Minute); !held {
 			t.Fatal(err)
 		}

@@ -79,6 +79,11 @@ func (r *restoring) report(
 	if n := len(r.from.JoinTokens) - len(next.JoinTokens); n > 0 {
 		report.Warnings = append(report.Warnings, fmt.Sprintf("Unused join tokens (%d) are dropped.", n))
 	}
+	if n := len(r.from.Live()); n > 1 && !r.settings.Place().Shared() {
+		report.Warnings = append(report.Warnings, fmt.Sprintf("The export lists %d servers, but this config has "+
+			"state.sqlite, which serves only one. If they share a store such as PostgreSQL, import with their "+
+			"current config instead.", n))
+	}
 	if name := r.settings.Place().Replica(); r.lacksLog(next.Own(name, "")) {
 		report.Warnings = append(report.Warnings, fmt.Sprintf("The issuance log %s is missing. Before starting this "+
 			"server, restore it or run `chancery replica forget %s`.", r.settings.IssuanceLog, name))

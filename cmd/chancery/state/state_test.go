@@ -576,3 +576,20 @@ func TestTwoImportsAtOnce(t *testing.T) {
 		})
 	}
 }
+
+func TestImportWarnsOfSQLiteForSeveralServers(t *testing.T) {
+	s, exported := made(t)
+	r := &restoring{settings: s}
+	if err := r.read(t.Context(), exported); err != nil {
+		t.Fatal(err)
+	}
+	warnings := func() string { return strings.Join(r.report(t.Context(), r.from, nil, nil).Warnings, "\n") }
+	r.from.Logs = []document.LogState{{ID: 1, Replica: "a"}, {ID: 2, Replica: "b", DeclaredDead: new(time.Now())}}
+	if got := warnings(); strings.Contains(got, "state.sqlite") {
+		t.Errorf("with one server and a forgotten one: %s", got)
+	}
+	r.from.Logs[1].DeclaredDead = nil
+	if got := warnings(); !strings.Contains(got, "lists 2 servers, but this config has state.sqlite") {
+		t.Errorf("with two servers: %s", got)
+	}
+}

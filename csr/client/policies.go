@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -71,9 +72,7 @@ type PolicyTable struct {
 	refused      *PolicyRefused // the last set, if it was rejected
 	askedChanged notify.Guarded // the result of Asked has changed
 	known        readings       // highest resource versions of the accepted sets
-	older        *olderSet      // the last set, if it was rejected as older
-	waited       time.Duration  // part of olderGrace used before older.from
-	olderChanged chan struct{}  // signals that older has changed
+	grace        gracePeriod    // holds the last set, if it was rejected as older
 	wake         chan struct{}  // signals Run to save
 }
 
@@ -96,7 +95,7 @@ func OpenPolicies(c PolicyConfig) *PolicyTable {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
-	t := &PolicyTable{config: c, wake: make(chan struct{}, 1), olderChanged: make(chan struct{}, 1)}
+	t := &PolicyTable{config: c, wake: make(chan struct{}, 1), grace: gracePeriod{changed: make(chan struct{}, 1)}}
 	t.workload = c.Workload
 	t.key = keyOf(c.Workload)
 	t.file.CacheFile = CacheFile{
@@ -193,7 +192,7 @@ func (t *PolicyTable) forget() {
 	t.fromServer = false
 	t.acknowledged = 0
 	t.refused = nil
-	t.stopWaiting()
+	t.grace.drop()
 	t.askedChanged.Notify()
 }
 
@@ -213,8 +212,8 @@ func (t *PolicyTable) Asked() ([]*chanceryv1.PolicyWorkload, <-chan struct{}) {
 			w.Gateway = string(data)
 		}
 	}
-	if t.older != nil {
-		w.Newer = t.older.why.lower
+	if t.grace.set != nil {
+		w.Newer = t.grace.why.lower
 	}
 	generation := uint64(0)
 	if t.fromServer {
@@ -271,7 +270,7 @@ func (t *PolicyTable) take(s *chanceryv1.PolicySet) {
 	}
 	var overruled *olderError // set if the set is older, but its grace period is over
 	if err == nil {
-		if why := t.compare(set, s.GetReadings()); why != nil && t.postpone(s, why) {
+		if why := t.compare(set, s.GetReadings()); why != nil && t.grace.postpone(s, why) {
 			err = why
 		} else {
 			overruled = why
@@ -302,23 +301,21 @@ func (t *PolicyTable) take(s *chanceryv1.PolicySet) {
 	t.fromServer = true
 	t.refused = nil
 	t.known = known
-	t.stopWaiting()
+	t.grace.drop()
 	// A server with a failing watch still has the data from before a restore, so its set does not rule one out.
 	if overruled != nil || !slices.ContainsFunc(s.GetReadings(), (*chanceryv1.PolicyReading).GetFailing) {
-		t.waited = 0
+		t.grace.used = 0
 	}
 }
 
 // refuse records why a set was rejected. The caller holds mu.
 func (t *PolicyTable) refuse(generation uint64, err error) {
-	if !isOlder(err) {
-		t.stopWaiting() // this set supersedes the waiting one
+	level := slog.LevelWarn // a server may be a moment behind
+	if _, older := errors.AsType[*olderError](err); !older {
+		level = slog.LevelError
+		t.grace.drop() // this set supersedes the held one
 	}
 	if t.refused == nil || t.refused.Why != err.Error() {
-		level := slog.LevelError
-		if isOlder(err) { // a server may be a moment behind
-			level = slog.LevelWarn
-		}
 		t.config.Logger.Log(context.Background(), level, "rejected policies from the server; keeping the previous ones",
 			"generation", generation, "reason", err.Error())
 	}
@@ -350,7 +347,7 @@ func (t *PolicyTable) Status() PolicyStatus {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return PolicyStatus{
-		Workload: t.workload, Set: t.set, Said: t.fromServer, Refused: t.refused, Older: t.older != nil,
+		Workload: t.workload, Set: t.set, Said: t.fromServer, Refused: t.refused, Older: t.grace.set != nil,
 		State: state,
 	}
 }

@@ -122,6 +122,16 @@ func (g *gate) replace(all []*decoded) {
 	g.registry.Replace(g.cluster, g.kind, slices.Collect(maps.Values(objects)))
 }
 
+// usage returns the percentage of its quota that the fullest namespace takes.
+func (g *gate) usage() (most int) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for _, l := range g.ledgers {
+		most = max(most, percentOf(&l.Ledger))
+	}
+	return most
+}
+
 // stale returns the namespaces that need a refill.
 func (g *gate) stale() (namespaces []string) {
 	g.mu.Lock()

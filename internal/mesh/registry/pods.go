@@ -43,6 +43,18 @@ func (r *Registry) podHandler(cluster string) podwatch.Handler {
 	}
 }
 
+// podUsage returns the percentage of its quota of pods that a cluster's fullest namespace takes.
+func (r *Registry) podUsage(cluster string) (most int) {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	if s := r.pods[cluster]; s != nil {
+		for _, space := range s.spaces {
+			most = max(most, percentOf(&space.Ledger))
+		}
+	}
+	return most
+}
+
 func (s *podSet) key(name Name) Key { return Key{s.cluster, Pods, name} }
 
 // object returns a record as an Object, or nil for nil.

@@ -51,12 +51,8 @@ func subcommand(dev string, cmd *cobra.Command, run func(*options, []string) (*s
 
 func call[Q any](
 	ctx context.Context, o *options, method func(keysClient, context.Context, Q, ...grpc.CallOption) (*status, error), q Q,
-) (st *status, err error) {
-	err = o.server.CallConn(ctx, callTimeout, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
-		st, err = method(bundlekeysv1.NewBundleKeysClient(conn), ctx, q)
-		return err
-	})
-	return st, err
+) (*status, error) {
+	return cli.Call(ctx, o.server.Path, callTimeout, bundlekeysv1.NewBundleKeysClient, method, q)
 }
 
 func (o *options) get(ctx context.Context) (*status, error) {

@@ -122,11 +122,8 @@ func addCommand() *cobra.Command {
 // replaceRoot starts the rotation that ends the stolen issuer. It has no deadline, because the cluster cannot follow it
 // before it has the new values.
 func replaceRoot(cmd *cobra.Command, parent *admin.Flags, q *chanceryv1.StartRotationRequest) error {
-	var started *chanceryv1.RotationStatus
-	err := parent.Call(cmd.Context(), callTimeout, func(ctx context.Context, c chanceryv1.AdminClient) (err error) {
-		started, err = c.StartRotation(ctx, q)
-		return err
-	})
+	started, err := cli.Call(cmd.Context(), parent.Path, callTimeout, chanceryv1.NewAdminClient,
+		chanceryv1.AdminClient.StartRotation, q)
 	if err != nil {
 		return fmt.Errorf("downstream add: the values are valid, and copies of the cluster are shut out, but its issuer "+
 			"works until you run %s: %w", stolen.Either, err)

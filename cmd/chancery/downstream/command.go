@@ -99,11 +99,8 @@ func forget(ctx context.Context, c downstreamv1.DownstreamClient, args []string,
 	if was.GetSharesJwtKeys() && was.GetCountsUntil() != nil {
 		incomplete = awaitExclusion(ctx, c, was.GetName())
 	}
-	if format == "json" {
-		return cmp.Or(process.WriteJSON(out, map[string]any{"name": was.GetName(), "forgotten": true}), incomplete)
-	}
-	printForgotten(out, was)
-	return incomplete
+	result := map[string]any{"name": was.GetName(), "forgotten": true}
+	return cmp.Or(cli.Print(out, format, result, func(out io.Writer) { printForgotten(out, was) }), incomplete)
 }
 
 // printForgotten says what forgetting means for a server in the state that it had.
@@ -133,11 +130,8 @@ func allow(ctx context.Context, c downstreamv1.DownstreamClient, args []string, 
 	if err != nil {
 		return err
 	}
-	if format == "json" {
-		return process.WriteJSON(out, map[string]any{"name": was.GetName(), "forgotten": false})
-	}
-	printAllowed(out, was)
-	return nil
+	result := map[string]any{"name": was.GetName(), "forgotten": false}
+	return cli.Print(out, format, result, func(out io.Writer) { printAllowed(out, was) })
 }
 
 func printAllowed(out io.Writer, was *downstreamv1.DownstreamCluster) {

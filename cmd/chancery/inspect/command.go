@@ -32,9 +32,6 @@ func Command() *cobra.Command {
 			"With -o cfssl, prints the JSON of `cfssl certinfo` for each certificate and CSR. That format has\n" +
 			"no CRLs, no findings, and no SPIFFE IDs in its sans field.",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := process.CheckFormat(format, "text", "json", "cfssl"); err != nil {
-				return err
-			}
 			data, err := infile.ReadOrStdin(args[0], cmd.InOrStdin(), pki.MaxCRLFileSize)
 			address := endpointOf(args[0])
 			live := address != "" && errors.Is(err, fs.ErrNotExist)
@@ -68,6 +65,6 @@ func Command() *cobra.Command {
 			return err
 		},
 	}
-	cmd.Flags().StringVarP(&format, "output", "o", "text", "text, json or cfssl")
+	cli.AddFormats(cmd, &format, "text, json or cfssl", "cfssl")
 	return cmd
 }

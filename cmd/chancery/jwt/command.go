@@ -73,12 +73,8 @@ func Command(dev string) *cobra.Command {
 func call[Q any](
 	ctx context.Context, o *options,
 	method func(jwtv1.JWTKeysClient, context.Context, Q, ...grpc.CallOption) (*jwtv1.JWTKeyList, error), q Q,
-) (list *jwtv1.JWTKeyList, err error) {
-	err = o.server.CallConn(ctx, callTimeout, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
-		list, err = method(jwtv1.NewJWTKeysClient(conn), ctx, q)
-		return err
-	})
-	return list, err
+) (*jwtv1.JWTKeyList, error) {
+	return cli.Call(ctx, o.server.Path, callTimeout, jwtv1.NewJWTKeysClient, method, q)
 }
 
 func (o *options) list(ctx context.Context) (*jwtv1.JWTKeyList, error) {

@@ -61,11 +61,8 @@ func (s *sources) served(ctx context.Context) (all *chanceryv1.ListServedRespons
 		preferServer(ctx, &s.server)
 	}
 	if !s.remote() && !adminclient.IsRemote(s.server.Socket) {
-		err = s.server.Call(ctx, time.Minute, func(ctx context.Context, c chanceryv1.AdminClient) (err error) {
-			all, err = c.ListServed(ctx, new(chanceryv1.ListServedRequest))
-			return err
-		})
-		return all, err
+		return cli.Call(ctx, s.server.Path, time.Minute, chanceryv1.NewAdminClient, chanceryv1.AdminClient.ListServed,
+			new(chanceryv1.ListServedRequest))
 	}
 	servers, err := s.connect(ctx)
 	if err != nil {

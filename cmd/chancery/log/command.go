@@ -53,9 +53,6 @@ func proveCommand() *cobra.Command {
 			"\n" +
 			"Exit code 2: the serial was not found, and some logs could not be read.",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := process.CheckFormat(format, "text", "json"); err != nil {
-				return err
-			}
 			serial, err := cli.CleanSerial(args[0])
 			if err != nil {
 				return err
@@ -75,7 +72,7 @@ func proveCommand() *cobra.Command {
 		},
 	}
 	where.add(cmd)
-	cmd.Flags().StringVarP(&format, "output", "o", "text", "text, or json for a proof to save")
+	cli.AddFormats(cmd, &format, "text, or json for a proof to save")
 	return cmd
 }
 
@@ -128,9 +125,6 @@ func searchCommand() *cobra.Command {
 			"\n" +
 			"Exit code 2: some logs could not be read (each is listed).",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := process.CheckFormat(format, "text", "json"); err != nil {
-				return err
-			}
 			q, err := parseQuery(args, since, time.Now())
 			if err = cmp.Or(err, where.exclusive()); err != nil {
 				return fmt.Errorf("log search: %w", err)
@@ -151,7 +145,7 @@ func searchCommand() *cobra.Command {
 	where.add(cmd)
 	cmd.Flags().StringVar(&since, "since", "",
 		"only entries since this time: RFC 3339, a date, or a duration ago such as 2h or 7d")
-	cmd.Flags().StringVarP(&format, "output", "o", "text", "text or json (one object per line)")
+	cli.AddFormats(cmd, &format, "text or json (one object per line)")
 	return cmd
 }
 

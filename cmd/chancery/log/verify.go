@@ -53,9 +53,6 @@ func verifyCommand() *cobra.Command {
 			"\n" +
 			"Exit codes: 0 clean, 1 problems were found (each is listed), 2 some replicas could not be asked.",
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
-			if err := process.CheckFormat(v.format, "text", "json"); err != nil {
-				return err
-			}
 			v.config.PublicKey, err = readKey(key)
 			if err != nil {
 				return err
@@ -81,7 +78,7 @@ func verifyCommand() *cobra.Command {
 	cmd.Flags().StringVar(&key, "key", "", "file with the log's public key (default: the log's log.pub)")
 	cmd.Flags().StringVar(&v.save, "save", "",
 		"directory in which to save the key and checkpoint of each clean log, as LOG_ID.pub and LOG_ID.checkpoint")
-	cmd.Flags().StringVarP(&v.format, "output", "o", "text", "text or json (one report per log)")
+	cli.AddFormats(cmd, &v.format, "text or json (one report per log)")
 	return cmd
 }
 

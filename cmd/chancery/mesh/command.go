@@ -10,6 +10,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 )
 
 // timeout bounds a call to the server.
@@ -26,10 +27,6 @@ func Command() *cobra.Command {
 func call[Q, R any](
 	ctx context.Context, server *admin.Flags,
 	method func(chanceryv1.MeshClient, context.Context, Q, ...grpc.CallOption) (R, error), q Q,
-) (resp R, err error) {
-	err = server.CallConn(ctx, timeout, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
-		resp, err = method(chanceryv1.NewMeshClient(conn), ctx, q)
-		return err
-	})
-	return resp, err
+) (R, error) {
+	return cli.Call(ctx, server.Path, timeout, chanceryv1.NewMeshClient, method, q)
 }

@@ -36,11 +36,7 @@ func externalCommand() *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("mesh external: %w", err)
 			}
-			if format == "json" {
-				return process.WriteJSON(cmd.OutOrStdout(), s)
-			}
-			printExternal(cmd.OutOrStdout(), &s)
-			return nil
+			return cli.Print(cmd.OutOrStdout(), format, s, func(out io.Writer) { printExternal(out, &s) })
 		},
 	}
 	server.Add(cmd)

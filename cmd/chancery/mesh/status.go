@@ -86,9 +86,7 @@ func statusOf(r *chanceryv1.GetMeshStatusResponse) *statusJSON {
 
 // write prints the status, and returns an error if it has problems.
 func (s *statusJSON) write(out io.Writer, format string) error {
-	if format != "json" {
-		s.print(out)
-	} else if err := process.WriteJSON(out, s); err != nil {
+	if err := cli.Print(out, format, s, s.print); err != nil {
 		return err
 	}
 	if !s.Synced || len(s.SourceErrors)+len(s.Invalid) > 0 {

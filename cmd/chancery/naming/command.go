@@ -45,11 +45,9 @@ func (c *common) add(cmd *cobra.Command) {
 }
 
 // ask queries the server, and prefixes errors with the subcommand.
-func (c *common) ask(ctx context.Context, name, service string) (resp *chanceryv1.ShowNamingResponse, err error) {
-	err = c.server.Call(ctx, timeout, func(ctx context.Context, a chanceryv1.AdminClient) (err error) {
-		resp, err = a.ShowNaming(ctx, &chanceryv1.ShowNamingRequest{Service: service})
-		return err
-	})
+func (c *common) ask(ctx context.Context, name, service string) (*chanceryv1.ShowNamingResponse, error) {
+	resp, err := cli.Call(ctx, c.server.Path, timeout, chanceryv1.NewAdminClient, chanceryv1.AdminClient.ShowNaming,
+		&chanceryv1.ShowNamingRequest{Service: service})
 	if err != nil {
 		return nil, fmt.Errorf("naming %s: %w", name, err)
 	}
@@ -152,12 +150,8 @@ func shape(s *chanceryv1.NamedService, why bool) serviceJSON {
 func show(out io.Writer, format string, why bool, resp *chanceryv1.ShowNamingResponse, now time.Time) error {
 	s := shape(resp.GetServices()[0], why)
 	s.Trouble = resp.GetTrouble()
-	if format == "json" {
-		if err := process.WriteJSON(out, s); err != nil {
-			return err
-		}
-	} else {
-		text(out, &s, now)
+	if err := cli.Print(out, format, s, func(out io.Writer) { text(out, &s, now) }); err != nil {
+		return err
 	}
 	if !s.Known {
 		return fmt.Errorf("naming show: unknown service %s; `chancery naming list` shows the known services", s.Service)

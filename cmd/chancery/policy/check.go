@@ -153,12 +153,8 @@ func check(w *World, ztunnel bool, ignore []string) (*report, error) {
 }
 
 func (r *report) finish(out io.Writer, format string, strict bool) error {
-	if format == "json" {
-		if err := process.WriteJSON(out, r); err != nil {
-			return err
-		}
-	} else {
-		r.print(Printer{Out: out})
+	if err := cli.Print(out, format, r, func(out io.Writer) { r.print(Printer{Out: out}) }); err != nil {
+		return err
 	}
 	switch {
 	case r.ErrorCount > 0:

@@ -55,12 +55,7 @@ func diffCommand() *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("policy diff: %w", err)
 			}
-			if d.format == "json" {
-				err = process.WriteJSON(cmd.OutOrStdout(), r)
-			} else {
-				r.print(cmd.OutOrStdout())
-			}
-			if err != nil {
+			if err := cli.Print(cmd.OutOrStdout(), d.format, r, r.print); err != nil {
 				return err
 			}
 			return d.verdict(r)

@@ -116,11 +116,7 @@ func (q *explainFlags) run(cmd *cobra.Command) error {
 	}
 	x := explain.Explain(explain.Question{To: q.to, Workload: one, Policies: e, Query: query,
 		Token: q.jwt != "" || len(q.claims) > 0, Parser: w.Parser(), Notes: w.Notes})
-	if q.format == "json" {
-		return process.WriteJSON(cmd.OutOrStdout(), x)
-	}
-	printExplanation(cmd.OutOrStdout(), x)
-	return nil
+	return cli.Print(cmd.OutOrStdout(), q.format, x, func(out io.Writer) { printExplanation(out, x) })
 }
 
 // check validates the flags before anything is read.

@@ -58,12 +58,8 @@ func SimulateCommand() *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("policy simulate: %w", err)
 			}
-			if s.format == "json" {
-				if err := process.WriteJSON(cmd.OutOrStdout(), r); err != nil {
-					return err
-				}
-			} else {
-				r.print(cmd.OutOrStdout())
+			if err := cli.Print(cmd.OutOrStdout(), s.format, r, r.print); err != nil {
+				return err
 			}
 			return s.verdict(r)
 		},

@@ -121,12 +121,8 @@ func showStatus(out io.Writer, format string, all *listJSON) error {
 			unresolved++
 		}
 	}
-	if format == "json" {
-		if err := process.WriteJSON(out, all); err != nil {
-			return err
-		}
-	} else {
-		printStatus(out, all)
+	if err := cli.Print(out, format, all, func(out io.Writer) { printStatus(out, all) }); err != nil {
+		return err
 	}
 	switch {
 	case invalid > 0 && rejected > 0:

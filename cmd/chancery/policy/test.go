@@ -189,12 +189,8 @@ func describe(c assert.Case) string {
 }
 
 func (r *testsJSON) report(out io.Writer, format string, verbose bool) error {
-	if format == "json" {
-		if err := process.WriteJSON(out, r); err != nil {
-			return err
-		}
-	} else {
-		r.print(Printer{Out: out}, verbose)
+	if err := cli.Print(out, format, r, func(out io.Writer) { r.print(Printer{Out: out}, verbose) }); err != nil {
+		return err
 	}
 	if r.Failed > 0 {
 		return &cli.ExitError{Code: failed, Err: fmt.Errorf("policy test: %d of %d failed", r.Failed, r.Failed+r.Passed)}

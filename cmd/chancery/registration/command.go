@@ -42,11 +42,9 @@ func call[Request, Response any](
 	cmd *cobra.Command, c *common, request Request,
 	method func(pb.RegistrationsClient, context.Context, Request, ...grpc.CallOption) (Response, error),
 ) (resp Response, err error) {
-	send := func(ctx context.Context) error {
-		return c.server.CallConn(ctx, timeout, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
-			resp, err = method(pb.NewRegistrationsClient(conn), ctx, request)
-			return err
-		})
+	send := func(ctx context.Context) (err error) {
+		resp, err = cli.Call(ctx, c.server.Path, timeout, pb.NewRegistrationsClient, method, request)
+		return err
 	}
 	if dryRun, _ := cmd.Flags().GetBool("dry-run"); !dryRun && isTerminal(cmd.InOrStdin()) && isTerminal(cmd.ErrOrStderr()) {
 		err = sendConfirmed(cmd, send)

@@ -211,11 +211,9 @@ func RestoreCommand() *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("restore: %w", err)
 			}
-			restore := func(ctx context.Context, c chanceryv1.AdminClient) error {
-				_, err := c.Restore(ctx, &chanceryv1.RestoreRequest{SpiffeId: id})
-				return err
-			}
-			if err := server.Call(cmd.Context(), revoking.Timeout, restore); err != nil {
+			_, err = cli.Call(cmd.Context(), server.Path, revoking.Timeout, chanceryv1.NewAdminClient,
+				chanceryv1.AdminClient.Restore, &chanceryv1.RestoreRequest{SpiffeId: id})
+			if err != nil {
 				return fmt.Errorf("restore: %w", err)
 			}
 			warnings := restarts(cmd.Context(), &server, nil)

@@ -53,9 +53,6 @@ func AuthorityCommand() *cobra.Command {
 	show := &cobra.Command{
 		Use: "show -c FILE|--admin ADDRESS", Short: "Show the authorities of every trust domain", Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := process.CheckFormat(format, "text", "json", "pem"); err != nil {
-				return err
-			}
 			s, err := server.LoadTarget(selected.Config, selected.Socket)
 			if err != nil {
 				return err
@@ -63,7 +60,7 @@ func AuthorityCommand() *cobra.Command {
 			return server.Show(cmd.Context(), s, format, cmd.OutOrStdout())
 		},
 	}
-	show.Flags().StringVarP(&format, "output", "o", "text", "text, json or pem (roots only)")
+	cli.AddFormats(show, &format, "text, json or pem (roots only)", "pem")
 	selected.Add(show)
 	cmd.AddCommand(init, show, csrCommand(), importCommand())
 	return cmd

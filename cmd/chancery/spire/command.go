@@ -88,12 +88,8 @@ func (o *options) addSocket(cmd *cobra.Command) {
 func call[Q any](
 	ctx context.Context, o *options,
 	method func(spirev1.SPIREClient, context.Context, Q, ...grpc.CallOption) (*spirev1.FollowedStatus, error), q Q,
-) (st *spirev1.FollowedStatus, err error) {
-	err = o.server.CallConn(ctx, callTimeout, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
-		st, err = method(spirev1.NewSPIREClient(conn), ctx, q)
-		return err
-	})
-	return st, err
+) (*spirev1.FollowedStatus, error) {
+	return cli.Call(ctx, o.server.Path, callTimeout, spirev1.NewSPIREClient, method, q)
 }
 
 func (o *options) status(ctx context.Context) (*spirev1.FollowedStatus, error) {

@@ -2,14 +2,12 @@ package spire
 
 import (
 	"bytes"
-	"context"
 	"errors"
 	"fmt"
 	"io"
 	"strings"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/grpc"
 
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/api/spirev1"
@@ -24,12 +22,9 @@ func podsCommand(o *options) *cobra.Command {
 			"objects.\nIt does not see entries from other sources.\n" +
 			"Exit code: 0 no pod changes, 2 some do, 1 an error.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			var resp *spirev1.ComparePodsResponse
-			compare := func(ctx context.Context, conn *grpc.ClientConn) (err error) {
-				resp, err = spirev1.NewSPIREClient(conn).ComparePods(ctx, q)
-				return err
-			}
-			if err := o.server.CallConn(cmd.Context(), callTimeout, compare); err != nil {
+			resp, err := cli.Call(cmd.Context(), o.server.Path, callTimeout, spirev1.NewSPIREClient,
+				spirev1.SPIREClient.ComparePods, q)
+			if err != nil {
 				return err
 			}
 			if err := printPods(cmd.OutOrStdout(), o.format, resp); err != nil || resp.GetChanged() == 0 {

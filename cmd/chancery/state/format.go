@@ -58,13 +58,11 @@ func formatCommand(cmd *cobra.Command, q *operatorv1.ChangeFormatRequest, toHelp
 		if err := adminclient.WithConn(cmd.Context(), address, time.Minute, call); err != nil {
 			return fmt.Errorf("state %s: %w", cmd.Name(), err)
 		}
-		if output == "json" {
-			return process.WriteJSON(cmd.OutOrStdout(), map[string]any{
-				"from": change.GetFrom(), "to": change.GetTo(), "newest": change.GetNewest(), "dryRun": q.GetDryRun(),
-			})
+		result := map[string]any{
+			"from": change.GetFrom(), "to": change.GetTo(), "newest": change.GetNewest(), "dryRun": q.GetDryRun(),
 		}
-		printFormatChange(cmd.OutOrStdout(), change, q.GetDryRun())
-		return nil
+		return cli.Print(cmd.OutOrStdout(), output, result,
+			func(out io.Writer) { printFormatChange(out, change, q.GetDryRun()) })
 	}
 	server.Add(cmd)
 	cmd.Flags().Uint32Var(&q.Format, "to", 0, toHelp)

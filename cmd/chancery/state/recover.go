@@ -49,7 +49,7 @@ func recoverCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			err = cmp.Or(process.CheckFormat(ask.format, "text", "json"), readTheft(&theft, since, ticket))
+			err = readTheft(&theft, since, ticket)
 			if err == nil {
 				r := recovering{restoring: &restoring{settings: s, ask: ask}}
 				if cmd.Flags().Changed("config") {

@@ -143,9 +143,6 @@ func (f *flags) fetchJWT(ctx context.Context, out io.Writer, audiences []string)
 }
 
 func (f *flags) validateJWT(ctx context.Context, in io.Reader, out io.Writer, audiences []string) error {
-	if err := process.CheckFormat(f.format, "text", "json"); err != nil {
-		return err
-	}
 	if len(audiences) != 1 || audiences[0] == "" {
 		return errors.New("svid validate requires exactly one --audience: the name of the validating service")
 	}

@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/chancery-project/chancery/ca"
@@ -77,12 +76,8 @@ func mintCommand() *cobra.Command {
 	return cmd
 }
 
-func (f *mintFlags) call(ctx context.Context) (minted *accessv1.MintedSVID, err error) {
-	err = f.server.CallConn(ctx, time.Minute, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
-		minted, err = accessv1.NewMintClient(conn).MintSVID(ctx, &f.request)
-		return err
-	})
-	return minted, err
+func (f *mintFlags) call(ctx context.Context) (*accessv1.MintedSVID, error) {
+	return cli.Call(ctx, f.server.Path, time.Minute, accessv1.NewMintClient, accessv1.MintClient.MintSVID, &f.request)
 }
 
 func (f *mintFlags) token(cmd *cobra.Command) error {

@@ -13,7 +13,6 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/admin/why"
-	"github.com/chancery-project/chancery/internal/process"
 )
 
 const exitIncomplete = 2
@@ -110,9 +109,7 @@ func show(out io.Writer, format string, report why.Report) error {
 		why.Report
 		ID string `json:"spiffeId,omitempty"` // as other commands spell it
 	}{report, report.SPIFFEID}
-	if format != "json" {
-		printReport(out, report)
-	} else if err := process.WriteJSON(out, withID); err != nil {
+	if err := cli.Print(out, format, withID, func(out io.Writer) { printReport(out, report) }); err != nil {
 		return err
 	}
 	return exitWith(report.Verdict)

@@ -21,12 +21,8 @@ const callTimeout = 30 * time.Second
 // call makes one call of the service.
 func call[Q, R any](ctx context.Context, server *admin.Flags,
 	method func(accessv1.AccessClient, context.Context, Q, ...grpc.CallOption) (R, error), q Q,
-) (response R, err error) {
-	err = server.CallConn(ctx, callTimeout, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
-		response, err = method(accessv1.NewAccessClient(conn), ctx, q)
-		return err
-	})
-	return response, err
+) (R, error) {
+	return cli.Call(ctx, server.Path, callTimeout, accessv1.NewAccessClient, method, q)
 }
 
 // WhoAmICommand returns `chancery whoami`.

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"io"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -11,9 +12,22 @@ import (
 )
 
 // AddFormat adds -o, for text or json, to a command without a PreRunE. The value is checked before the command runs.
-func AddFormat(cmd *cobra.Command, format *string) {
-	cmd.Flags().StringVarP(format, "output", "o", "text", "text or json")
-	cmd.PreRunE = func(*cobra.Command, []string) error { return process.CheckFormat(*format, "text", "json") }
+func AddFormat(cmd *cobra.Command, format *string) { AddFormats(cmd, format, "text or json") }
+
+// AddFormats is AddFormat with its own help text, and with any formats besides text and json.
+func AddFormats(cmd *cobra.Command, format *string, usage string, others ...string) {
+	known := append([]string{"text", "json"}, others...)
+	cmd.Flags().StringVarP(format, "output", "o", "text", usage)
+	cmd.PreRunE = func(*cobra.Command, []string) error { return process.CheckFormat(*format, known...) }
+}
+
+// Print writes v if the format is json, and otherwise calls printText.
+func Print(out io.Writer, format string, v any, printText func(io.Writer)) error {
+	if format == "json" {
+		return process.WriteJSON(out, v)
+	}
+	printText(out)
+	return nil
 }
 
 // AddDuration adds a duration flag that also accepts days, weeks and years.

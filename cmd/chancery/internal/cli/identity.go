@@ -6,9 +6,6 @@ import (
 	"strings"
 	"time"
 
-	"google.golang.org/grpc"
-
-	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/api/accessv1"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -37,15 +34,8 @@ func FullID(ctx context.Context, arg string, address func(context.Context) (stri
 	if err := CheckID(arg); err != nil || !strings.HasPrefix(arg, "/") {
 		return arg, err
 	}
-	server, err := address(ctx)
-	if err != nil {
-		return "", err
-	}
-	var who *accessv1.WhoAmIResponse
-	err = adminclient.WithConn(ctx, server, domainTimeout, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
-		who, err = accessv1.NewAccessClient(conn).WhoAmI(ctx, new(accessv1.WhoAmIRequest))
-		return err
-	})
+	who, err := Call(ctx, address, domainTimeout, accessv1.NewAccessClient, accessv1.AccessClient.WhoAmI,
+		new(accessv1.WhoAmIRequest))
 	if err != nil {
 		return "", err
 	}

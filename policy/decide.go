@@ -27,7 +27,7 @@ func (e *Effective) Decide(q Query) Decision {
 	}
 	v := e.ready(q.Capability)
 	mode, from := e.Mode(q.Destination.Port())
-	if d, denied := transport(&q, mode, from); denied {
+	if d, denied := e.transport(&q, mode, from); denied {
 		return d
 	}
 	var f Facts
@@ -112,12 +112,13 @@ func (e *Effective) normalize(q *Query) (unreadable bool) {
 
 // transport returns the decision that the mTLS mode alone makes. A TCP client may speak TLS to a DISABLE port; it is
 // accepted without an identity.
-func transport(q *Query, mode Mode, from *Ref) (Decision, bool) {
+func (e *Effective) transport(q *Query, mode Mode, from *Ref) (Decision, bool) {
 	plain := q.Peer.ID.IsZero()
+	terminated := plain && e.edge.Terminates(q.Destination.Port())
 	switch {
 	case mode == Strict && plain:
 		return Decision{Outcome: Denied, Policy: from, Rule: -1, Why: whyPlain}, true
-	case mode == Disable && q.Peer.encrypted() && q.Capability == HTTP:
+	case mode == Disable && q.Peer.encrypted() && q.Capability == HTTP && !terminated:
 		return Decision{Outcome: Denied, Policy: from, Rule: -1, Why: whyTLS}, true
 	}
 	return Decision{}, false

@@ -50,8 +50,9 @@ func (e *Effective) Explain(q Query) Trace {
 	if x := e.ForService(q.Service); x != e {
 		return e.explainService(x, q)
 	}
+	asked := q // normalizing twice would remove a second dot from the host
 	e.normalize(&q)
-	t := Trace{Decision: e.Decide(q)}
+	t := Trace{Decision: e.Decide(asked)}
 	t.Mode, t.ModeFrom = e.Mode(q.Destination.Port())
 	var f Facts
 	if q.Capability == Linkerd {
@@ -66,10 +67,10 @@ func (e *Effective) Explain(q Query) Trace {
 	if q.Request != nil && f.Path() != q.Request.Path {
 		t.Path = f.Path()
 	}
-	if _, denied := transport(&q, t.Mode, t.ModeFrom); !denied && taken {
+	if _, denied := e.transport(&q, t.Mode, t.ModeFrom); !denied && taken {
 		t.try(v, &f)
 		t.tryGrants(e.port(q.Destination.Port()), &f)
-		t.DryRun = e.dryRun(q)
+		t.DryRun = e.dryRun(asked)
 	}
 	t.Why = t.reason(e, &q, v)
 	return t

@@ -62,7 +62,8 @@ func decodedMatches(m Match, values []Value) (out Clause) {
 		if v.Type == Template {
 			v.Text = operators.Replace(v.Text)
 		}
-		form := gateway.FormFor(v.Text)
+		var form string
+		form, v.Text = gateway.FormFor(v.Text)
 		i := slices.IndexFunc(out, func(x Match) bool { return x.Key[0] == form })
 		if i < 0 {
 			i = len(out)

@@ -2,6 +2,7 @@ package policy_test
 
 import (
 	"fmt"
+	"net/netip"
 	"strings"
 	"testing"
 
@@ -54,6 +55,9 @@ func TestAGatewaysRestrictionsMatchEverySpelling(t *testing.T) {
 		{plain, policy.Deny, "/café", "/caf%C3%A9 /caf%c3%a9", "/cafe"},
 		{plain, policy.Deny, "/queues/%2F/*", "/queues/%2F/a /queues/%2f/a", "/queues/shop/a"},
 		{plain, policy.Deny, "/%2F*", "/%2fa", "/ /a"},
+		{plain, policy.Deny, "*%2F", "/a%2f", "/ /a/"},
+		{plain, policy.Deny, "/p/a%2Fb*", "/p/a%2fb /p/a/b /p%2Fa%2F%2Fb/c", "/p/a%2Fc"},
+		{plain, policy.Deny, "a.example", "a.example. a.example.:1 b.example..", "b.example."},
 		{plain, policy.Deny, "//*", "", "/ /a /%2Fa"},
 		{plain, policy.Deny, "/users/{*}/keys", "/users/1%2Fkeys /users/[1]/keys /users/a%2Fb/keys", "/users/keys /users/1/key"},
 		{plain, policy.Deny, "!/users/{*}", "/users/1%2Fkeys /admin", "/users/1 /users/a%40b"},
@@ -82,6 +86,22 @@ func TestAGatewaysRestrictionsMatchEverySpelling(t *testing.T) {
 					}
 				}
 			}
+		}
+	}
+}
+
+func TestAGatewayTerminatesTheTLSOfClientsWithoutAnIdentity(t *testing.T) {
+	e := pkitest.Must(policy.NewEffective(&policy.Set{
+		Workload: policy.Workload{Labels: map[string]string{gateway.HTTPSLabel: "8443"}},
+		Peer:     policy.PeerModes{Mode: policy.Disable},
+	}))
+	for port, want := range map[uint16]policy.Outcome{8443: policy.Allowed, 8080: policy.Denied} {
+		got := e.Explain(policy.Query{
+			Destination: netip.AddrPortFrom(netip.Addr{}, port), Peer: policy.Peer{TLS: true},
+			Request: &policy.Request{Path: "/"},
+		})
+		if got.Decision.Outcome != want {
+			t.Errorf("port %d: %s", port, got.Why)
 		}
 	}
 }

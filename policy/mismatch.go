@@ -18,8 +18,8 @@ func (r *CompiledRules) Fails(f *Facts) ([]string, string) {
 		if at == "" {
 			at = string(c.match.Field)
 		}
-		fields = append(fields, at)
-		reasons = append(reasons, c.mismatch(f))
+		fields = lists.AppendNew(fields, at) // a gateway's twins of a clause repeat its fields
+		reasons = lists.AppendNew(reasons, c.mismatch(f))
 	}
 	for _, clauses := range [][][]condition{r.from, r.to} {
 		if some(clauses, f) {

@@ -5,7 +5,6 @@ import (
 	"iter"
 	"net/netip"
 	"slices"
-	"strings"
 
 	"github.com/chancery-project/chancery/internal/enforcement"
 	"github.com/chancery-project/chancery/internal/kube/podwatch"
@@ -118,7 +117,7 @@ func (s *survey) countAroundWaypoint(m *members, set *policy.Set) {
 	name := m.Labels[gateway.NameLabel]
 	allows := func(a *policy.Authorization) bool { return a.Action == policy.Allow && !a.DryRun }
 	printed := func(a *policy.Authorization) bool {
-		return allows(a) && strings.HasPrefix(a.Ref.Name, "from-"+name+"-")
+		return allows(a) && gateway.AdmitsWaypoint(a.Ref.Name, name)
 	}
 	counted := map[policy.Ref]bool{}
 	for b, p := range s.backendsOf(m.cohort, registry.Name{Namespace: m.Namespace}) {

@@ -30,7 +30,7 @@ func TestInvariant9Gateway(t *testing.T) {
 		var all []policytest.Case
 		for _, c := range casesFor(t, tool, policy.HTTP) {
 			rules := pkitest.Must(policytest.YAML(c.Set))
-			if strings.Contains(rules, "aths") || strings.Contains(rules, "osts") {
+			if strings.Contains(rules, "aths:") || strings.Contains(rules, "osts:") {
 				c = atGateway(c, r)
 				all = append(all, c)
 				config.StaticResources.Listeners = append(config.StaticResources.Listeners, w.listeners(t, c, envoy.ProtocolHTTP)...)

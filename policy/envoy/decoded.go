@@ -35,8 +35,9 @@ func decodedForm(m policy.Match) string {
 // decodedPath matches a value with a decoded form of the path. Without the decoder, it matches nothing.
 func decodedPath(form string, v policy.Value) (*rbacv3.Permission, error) {
 	part := func(key string, m *matcherv3.ValueMatcher) *rbacv3.Permission {
-		//lint:ignore SA1019 as in claimOf
-		return &rbacv3.Permission{Rule: &rbacv3.Permission_Metadata{Metadata: rbacMetadata(gateway.PathMetadata, m, form, key)}}
+		return &rbacv3.Permission{Rule: &rbacv3.Permission_SourcedMetadata{
+			SourcedMetadata: &rbacv3.SourcedMetadata{MetadataMatcher: rbacMetadata(gateway.PathMetadata, m, form, key)},
+		}}
 	}
 	present := &matcherv3.ValueMatcher{MatchPattern: &matcherv3.ValueMatcher_PresentMatch{PresentMatch: true}}
 	switch v.Type {

@@ -165,7 +165,7 @@ func TestThePlaceholderProviderDenies(t *testing.T) {
 	placeholder := pkitest.Must(envoy.Idle().ECDS())[envoy.HTTPExtAuthz].TypedConfig
 	for _, chain := range l.FilterChains {
 		if h := new(hcmv3.HttpConnectionManager); chain.Filters[0].GetTypedConfig().UnmarshalTo(h) == nil {
-			h.HttpFilters[1].ConfigType = &hcmv3.HttpFilter_TypedConfig{TypedConfig: placeholder}
+			h.HttpFilters[2].ConfigType = &hcmv3.HttpFilter_TypedConfig{TypedConfig: placeholder}
 			chain.Filters[0].ConfigType = &listenerv3.Filter_TypedConfig{TypedConfig: pkitest.Must(envoy.Pack(h))}
 		}
 	}

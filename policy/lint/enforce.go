@@ -76,7 +76,7 @@ func (l *linter) evasions(a *policy.Authorization) {
 			case path && !merges:
 				l.add(PathEvades, a.Ref, m.At, fmt.Sprintf(
 					"/%s differs from %q for the proxy, but may not for the workload: path normalization %s keeps double "+
-						"slashes, except at a gateway; use an allow list, or MERGE_SLASHES",
+						"slashes, except at a gateway without keep-paths; use an allow list, or MERGE_SLASHES",
 					v.Pattern(), v.Pattern(), l.Mesh.Paths))
 			case path && !strict && strings.ContainsAny(v.Text, "%!$&'()+,;=:@"):
 				l.add(PathEvades, a.Ref, m.At, fmt.Sprintf(
@@ -102,6 +102,39 @@ func (l *linter) onlyGateways(a *policy.Authorization) (gateways, strict bool) {
 		strict = strict && edge.StrictPaths
 	}
 	return gateways, strict
+}
+
+// pathsOf returns how a policy's paths are normalized: as in the mesh, unless one of its gateways decodes slashes.
+func (l *linter) pathsOf(ref policy.Ref) policy.PathNormalization {
+	for _, i := range l.on[ref] {
+		if l.Effectives[i].Set().Paths() == policy.PathDecodeMerge {
+			return policy.PathDecodeMerge
+		}
+	}
+	return l.Mesh.Paths
+}
+
+// behindWaypoint finds an ALLOW policy that no longer keeps anybody out, because its pods admit a waypoint by the policy
+// that `chancery proxy waypoint` prints, and that waypoint admits every client to a Service.
+func (l *linter) behindWaypoint(a *policy.Authorization) {
+	allows := func(x *policy.Authorization) bool { return x.Action == policy.Allow && !x.DryRun }
+	for _, i := range l.waypoints {
+		w := l.Workloads[i]
+		g := w.EffectiveGateway()
+		printed := func(x *policy.Authorization) bool { return allows(x) && gateway.AdmitsWaypoint(x.Ref.Name, g.Name) }
+		admits := func(backend int) bool {
+			own := l.Effectives[backend].Set()
+			return own.Workload.Namespace == w.Namespace && slices.ContainsFunc(own.Authorizations, printed)
+		}
+		for _, s := range g.Services {
+			at := l.Effectives[i].Set().ForService(w.Namespace + "/" + s.Name)
+			open := !slices.ContainsFunc(at.Authorizations, allows)
+			if open && allows(a) && !printed(a) && slices.ContainsFunc(l.on[a.Ref], admits) {
+				l.add(Ignored, a.Ref, "", fmt.Sprintf("every client reaches the Service %s through the waypoint %s; "+
+					"attach an ALLOW policy to that Service", s.Name, g.Name))
+			}
+		}
+	}
 }
 
 // provider finds CUSTOM policies without a usable provider.

@@ -93,7 +93,8 @@ type linter struct {
 	on     map[policy.Ref][]int
 	source map[policy.Ref]string
 	// portsOn are the workloads by the PeerAuthentication that sets their ports.
-	portsOn map[policy.Ref][]int
+	portsOn   map[policy.Ref][]int
+	waypoints []int
 }
 
 // Run returns what is found, in the order of the objects' sources.
@@ -102,6 +103,9 @@ func Run(in Input) []Finding {
 		portsOn: map[policy.Ref][]int{}}
 	for i, e := range in.Effectives {
 		set := e.Set()
+		if set.Workload.IsWaypoint() {
+			l.waypoints = append(l.waypoints, i)
+		}
 		for _, a := range set.Authorizations {
 			l.on[a.Ref] = append(l.on[a.Ref], i)
 		}
@@ -126,6 +130,7 @@ func Run(in Input) []Finding {
 			l.plaintext(a)
 			l.capabilities(a)
 			l.evasions(a)
+			l.behindWaypoint(a)
 			l.provider(a)
 			l.tokens(a)
 			l.ports(a)

@@ -23,7 +23,7 @@ func (l *linter) values(a *policy.Authorization) {
 			not    bool
 		}{{m.Values, false}, {m.Not, true}} {
 			for _, v := range list.values {
-				if why := l.never(m, v); why != "" {
+				if why := l.never(a.Ref, m, v); why != "" {
 					what := "nothing matches"
 					if list.not {
 						what = "nothing is excluded by"
@@ -79,7 +79,7 @@ var pseudoHeaders = map[string]policy.Field{":method": policy.FieldMethod, ":aut
 	"host": policy.FieldHost}
 
 // never returns why a value cannot match, or "" if it can.
-func (l *linter) never(m *policy.Match, v policy.Value) string {
+func (l *linter) never(ref policy.Ref, m *policy.Match, v policy.Value) string {
 	field := m.Field
 	name := strings.Join(m.Key, "/")
 	if other, ok := pseudoHeaders[name]; ok && field == policy.FieldHeader {
@@ -106,7 +106,7 @@ func (l *linter) never(m *policy.Match, v policy.Value) string {
 	case field == policy.FieldHost:
 		return neverHost(v)
 	case field == policy.FieldPath:
-		return neverPath(v, l.Mesh.Paths)
+		return neverPath(v, l.pathsOf(ref))
 	case field == policy.FieldPort && v.Number == 0:
 		return "no connection has port 0; omit ports to match every port"
 	case field == policy.FieldClaim && (name == "scope" || name == "permission") && strings.Contains(v.Text, " "):

@@ -83,14 +83,12 @@ func (e Edge) Describe() string {
 		said = fmt.Sprintf("its proxy refuses an X-Forwarded-For without an address in place %d from the end", e.Proxies)
 	}
 	if e.StrictPaths {
-		said += ", merges slashes, and refuses an escaped dot segment and a ; before a path's last segment. Denials " +
-			"also match the decoded path, and a host with any port"
+		said += ", merges slashes, and refuses a ; before a path's last segment. Denials also match the decoded path"
 	}
 	if e.DecodesSlashes {
-		said += ". The application gets %2F as /"
+		said += ". Policies and the application get %2F as /"
 	} else if e.StrictPaths {
-		said += ". Unlike in 0.6.0, the application gets %2F unchanged: an ALLOW of /a/* no longer admits /a%2Fb, and " +
-			"one of /a/{*} now admits /a/b%2Fc. The label " + DecodePathsLabel + "=true keeps the decoding"
+		said += ". It forwards %2F, which 0.6.0 decoded, so an ALLOW of /a/* refuses /a%2Fb and one of /a/{*} admits /a/b%2Fc"
 	}
 	return said + " (docs/reference/ingress.md)"
 }

@@ -99,6 +99,11 @@ func (e *Edge) parsePorts(labels map[string]string, label string) (ports []uint1
 	return ports
 }
 
+// AdmitsWaypoint reports whether a policy has the name of the ALLOW that `chancery proxy waypoint` prints for backends.
+func AdmitsWaypoint(policy, waypoint string) bool {
+	return strings.HasPrefix(policy, "from-"+waypoint+"-")
+}
+
 // TrustsNone reports whether a workload, as for Of, takes its direct peer for the client.
 func TrustsNone(labels map[string]string, ingress bool) bool { return Of(labels, ingress).Direct() }
 

@@ -81,11 +81,13 @@ func Merge(decoded string) string {
 	return separators.ReplaceAllString(escapedSlashes.Replace(decoded), "/")
 }
 
-// FormFor returns the form with which a decoded value is compared. A value that has an escaped slash or a parameter
-// could never match the form Merged. Merging the value instead would turn a denial of /%2F* into one of every path.
-func FormFor(decoded string) string {
-	if strings.Contains(decoded, ";") || escapedSlashes.Replace(decoded) != decoded {
-		return Decoded
+// FormFor returns the form with which a decoded value is compared, and the value in that form. One whose escaped slashes
+// would merge with others keeps them, or a denial of /%2F* would become one of every path. So does one with a parameter.
+func FormFor(decoded string) (form, value string) {
+	merged := escapedSlashes.Replace(decoded)
+	atEdge := strings.Trim(merged, "/") != escapedSlashes.Replace(strings.Trim(decoded, "/"))
+	if strings.Contains(decoded, ";") || (merged != decoded && (atEdge || strings.Contains(merged, "//"))) {
+		return Decoded, decoded
 	}
-	return Merged
+	return Merged, merged
 }

@@ -152,7 +152,8 @@ func (d *Controller) survey() *survey {
 		set := s.setOf(c.cluster, g.pods[0])
 		s.count(g, set)
 		if c.enforcer == enforcement.Waypoint && set != nil {
-			s.countAroundWaypoint(g, set)
+			s.countAtWaypointsZtunnel(g, set)
+			s.countBehindWaypoint(g, set)
 		}
 	}
 	for name, r := range unwatched {

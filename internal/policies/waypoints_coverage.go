@@ -101,10 +101,8 @@ func (s *survey) admitsOthers(cluster string, p *podwatch.Pod, port uint16, acco
 	return false
 }
 
-// countAroundWaypoint counts the policies that a waypoint's Envoy does not get. Its ztunnel has those that select its pods.
-// The backends' ALLOW policies see only the waypoint, so a Service needs one of its own if they admit the waypoint by the
-// policy that `chancery proxy waypoint` prints.
-func (s *survey) countAroundWaypoint(m *members, set *policy.Set) {
+// countAtWaypointsZtunnel counts the policies that select a waypoint's pods, which its Envoy does not get.
+func (s *survey) countAtWaypointsZtunnel(m *members, set *policy.Set) {
 	w := set.Workload
 	w.Gateway = new(policy.Gateway) // as package wds asks
 	served, seen := s.mesh.proxies.Ztunnel(m.cluster, m.pods[0].Node)
@@ -114,6 +112,11 @@ func (s *survey) countAroundWaypoint(m *members, set *policy.Set) {
 			s.coverageOf(m.cluster, a.Ref).shares.Add(v, m.Group)
 		}
 	}
+}
+
+// countBehindWaypoint counts the backends' ALLOW policies that no longer keep anybody out: the backends admit the
+// waypoint by the policy that `chancery proxy waypoint` prints, and the waypoint admits every client.
+func (s *survey) countBehindWaypoint(m *members, set *policy.Set) {
 	name := m.Labels[gateway.NameLabel]
 	allows := func(a *policy.Authorization) bool { return a.Action == policy.Allow && !a.DryRun }
 	printed := func(a *policy.Authorization) bool {
@@ -122,7 +125,8 @@ func (s *survey) countAroundWaypoint(m *members, set *policy.Set) {
 	counted := map[policy.Ref]bool{}
 	for b, p := range s.backendsOf(m.cohort, registry.Name{Namespace: m.Namespace}) {
 		own := cmp.Or(s.setOf(m.cluster, p), new(policy.Set)).Authorizations
-		if slices.ContainsFunc(set.ForService(b.Service.String()).Authorizations, allows) || !slices.ContainsFunc(own, printed) {
+		restricted := slices.ContainsFunc(set.ForService(b.Service.String()).Authorizations, allows)
+		if restricted || !slices.ContainsFunc(own, printed) {
 			continue
 		}
 		for _, a := range own {
@@ -130,7 +134,8 @@ func (s *survey) countAroundWaypoint(m *members, set *policy.Set) {
 				counted[a.Ref] = true
 				s.coverageOf(m.cluster, a.Ref).shares.Add(enforcement.Verdict{
 					Enforcer: enforcement.Waypoint, Outcome: enforcement.NotEnforced,
-					Reason: "every client reaches the Service " + b.Service.Name + " through it; attach an ALLOW policy to that Service",
+					Reason: "every client reaches the Service " + b.Service.Name +
+						" through it; attach an ALLOW policy to that Service",
 				}, m.Group)
 			}
 		}

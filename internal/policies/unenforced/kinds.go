@@ -39,7 +39,8 @@ var Kinds = []Kind{
 	{kuma.Group, "MeshTLS", "meshtlses", "v1alpha1", "use a PeerAuthentication"},
 	{kuma.Group, "MeshRateLimit", "meshratelimits", "v1alpha1", "requests are not rate limited"},
 	{kuma.Group, "RateLimit", "ratelimits", "v1alpha1", "requests are not rate limited"},
-	{linkerd.GatewayGroup, backendTLS, "backendtlspolicies", "v1", "proxies do not use its TLS settings; use a DestinationRule"},
+	{linkerd.GatewayGroup, backendTLS, "backendtlspolicies", "v1",
+		"proxies do not use its TLS settings; use a DestinationRule"},
 }
 
 // Document returns the head of an object of the kind, for Why and Describe.

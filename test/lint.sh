@@ -6,7 +6,7 @@ cd "$(dirname "$0")/.." || exit
 no_plugins=kustomize_disable_go_plugin_support # in GOFLAGS too, but -tags replaces that
 
 lint_format() {
-	if gofmt -l . | grep .; then exit 1; fi
+	if "$(go env GOROOT)/bin/gofmt" -l . | grep .; then exit 1; fi
 	go mod tidy -diff
 }
 

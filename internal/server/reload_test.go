@@ -99,6 +99,7 @@ func TestReloadAppliesAllOrNothing(t *testing.T) {
 		"admin: []":                   `config.invalid .*admin.*`,
 		"brokers: [no]":               `config.invalid .*brokers\[0\].*`,
 		"adminListen: 192.0.2.1:8445": `config.invalid .*cannot listen on 192.0.2.1.*`,
+
 		"profile: {defaultTTL: 30h, maxTTL: 48h}": `.*reload: admins, profile.defaultTTL; .*need a restart.*\|.*restart: profile.maxTTL\|`,
 	} {
 		text := "admins: [" + alice + "]\n" + more + "\n"

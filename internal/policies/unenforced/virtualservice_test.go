@@ -19,8 +19,9 @@ func TestOnlyRoutesThatProtectAnOutsideHostAreFindings(t *testing.T) {
 	toTLS := "http: [" + route("{port: 80}", "a.example", "443") + "]"
 	twoHops := "tls: [" + route("{port: 443}", service, "443") + ", " + route("{port: 443}", "a.example", "443") + "]"
 	for spec, finding := range map[string]bool{
-		outside + toTLS:                                                                 true,
-		"hosts: ['*.example'], " + toTLS:                                                true,
+		outside + toTLS:                  true,
+		"hosts: ['*.example'], " + toTLS: true,
+
 		outside + "http: [" + route("", "a.example", "443") + "]":                       true,
 		outside + "tcp: [" + route("{port: 5432}", "a.example", "5433") + "]":           true,
 		outside + "http: [" + route("", "istio-egressgateway", "80") + "]":              true,

@@ -11,6 +11,8 @@ import (
 
 // testWaypoint runs the printed manifests. A forwarded port stands in for ztunnel, once it has ztunnel's mark.
 func testWaypoint(n *node) {
+	// Without ztunnel, the waypoint's calls are plaintext, which the policies of earlier steps refuse.
+	n.sh(apps + "delete peerauthentications,authorizationpolicies.security.istio.io --all")
 	n.sh("kubectl apply -f " + appsData + "waypoint.yaml && kubectl wait --for=condition=Established crd --all")
 	n.sh(`kubectl chancery proxy waypoint apps/waypoint --backends app=none --image "$IMAGE" >/tmp/waypoint.yaml`)
 	if out := n.sh("kubectl apply --warnings-as-errors -f /tmp/waypoint.yaml -l '!chancery.dev/only-waypoint'"); strings.Contains(out, "only-") {

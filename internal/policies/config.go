@@ -134,8 +134,6 @@ type WebhookConfig struct {
 	Configuration string `json:"configuration,omitempty"`
 	// Cluster is the entry of `policy.clusters` that calls it. Default: the only one.
 	Cluster string `json:"cluster,omitempty"`
-	// RefuseInvalidEntries refuses a ServiceEntry that Istio would refuse too. The chart sets it with `mesh.installCRDs`.
-	RefuseInvalidEntries bool `json:"refuseInvalidEntries,omitempty"`
 }
 
 // Paths are the fields that name files.

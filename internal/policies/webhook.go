@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"os"
 	"strings"
 	"time"
 
@@ -59,7 +60,7 @@ func (d *Controller) openHook() error {
 		return fmt.Errorf("policy.webhook: %w", err)
 	}
 	handler := &kubepolicy.Webhook{Options: d.istioOptions(), Check: d.check, Logger: d.env.Logger}
-	if c.RefuseInvalidEntries {
+	if os.Getenv(ownsCRDsVariable) != "" {
 		handler.Refuse = refuseEntry
 	}
 	handler.Parse = func(data []byte, namespace string) (policy.Object, bool) {

@@ -46,7 +46,7 @@ func TestCluster(t *testing.T) {
 	}
 	// No server answers yet, as right after an install.
 	w.must(t, strings.ReplaceAll(mistyped, "name: typo", "name: early")+
-		manifest("ServiceEntry", "early", "{hosts: 1}")+virtualServiceCRD+
+		virtualServiceCRD+
 		manifest("AuthorizationPolicy", "warned", "{action: DENY, rules: [{to: [{operation: {paths: [/a]}}]}]}"),
 		"apply", "-f", "-")
 	w.must(t, "", "wait", "--for", "condition=Established", "crd/sidecars.networking.istio.io")
@@ -86,6 +86,9 @@ func TestCluster(t *testing.T) {
 		if t.Failed() || strings.Contains(out, " created") || !strings.Contains(out, `unknown field "Spec"`) {
 			t.Errorf("kubectl printed:\n%s", out)
 		}
+		// Istio's API server drops an unknown field for a client that is not strict, such as Helm.
+		w.must(t, manifest("ServiceEntry", "lenient", "{hosts: [a.example.com], extra: 1}"),
+			"create", "--dry-run=server", "--validate=false", "-f", "-")
 		out = w.must(t, valid+manifest("AuthorizationPolicy", "custom", "{action: CUSTOM, provider: {name: x}, rules: [{}]}"),
 			"apply", "-f", "-")
 		if !strings.Contains(out, "Warning: custom: spec.provider.name") {
@@ -102,7 +105,6 @@ func TestCluster(t *testing.T) {
 		}
 		w.awaitEvent(t, "AuthorizationPolicy", "early", "Closed: ")
 		w.awaitEvent(t, "AuthorizationPolicy", "warned", "ValidWithWarnings: ")
-		w.awaitEvent(t, "ServiceEntry", "early", "hosts")
 	}
 	t.Run("stored objects get Events", events)
 
@@ -230,7 +232,11 @@ func TestWebhookValues(t *testing.T) {
 		"kuma.installCRDs=true":                          "kuma.io",
 		"mesh.enabled=true,policy.webhook=true":          "security.istio.io " + warned,
 	} {
-		_, hook, _ := strings.Cut(render(t, values), "kind: ValidatingWebhookConfiguration")
+		manifests := render(t, values)
+		if strings.Contains(manifests, `"`+ownsCRDs+`"`) != strings.Contains(values, crds) {
+			t.Errorf("%s: %s is wrong", values, ownsCRDs)
+		}
+		_, hook, _ := strings.Cut(manifests, "kind: ValidatingWebhookConfiguration")
 		hook, _, _ = strings.Cut(hook, "\n---")
 		var groups []string
 		for _, rule := range strings.Split(hook, "apiGroups: [")[1:] {

@@ -99,6 +99,8 @@ mesh:
 	return w
 }
 
+const ownsCRDs = "CHANCERY_OWNS_MESH_CRDS"
+
 // restart starts the server until t ends, after stopping any earlier one, and waits for its registry.
 func (w *world) restart(t *testing.T) {
 	if w.server != nil {
@@ -106,6 +108,7 @@ func (w *world) restart(t *testing.T) {
 	}
 	w.server = process.Start(t, process.Config{
 		Name: "server", Path: w.bin, Args: []string{"server", "-c", "server.yaml"}, Dir: w.dir,
+		Env: append(os.Environ(), ownsCRDs+"=true"),
 	})
 	w.awaitStatus(t, "mesh", "services with", true)
 }

@@ -1,11 +1,16 @@
 package ads_test
 
 import (
+	"bufio"
 	"context"
 	"fmt"
+	"io"
 	"net"
+	"net/http"
+	"strings"
 	"testing"
 
+	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/internal/mesh"
 )
 
@@ -65,6 +70,12 @@ func TestPlaintextIsRefusedWhereARuleRequiresTLS(t *testing.T) {
 			w.client.expect(host, want, func() string {
 				return w.client.exchange(captured, webIP+":9080", request("/", host))
 			})
+		}
+		conn := w.client.openAt(webIP + ":9080")
+		io.WriteString(conn, request("/", "bank.example"))
+		body := pkitest.Must(io.ReadAll(pkitest.Must(http.ReadResponse(bufio.NewReader(conn), nil)).Body))
+		if !strings.Contains(string(body), "no open destination for bank.example") {
+			t.Errorf("the refusal says %q", body)
 		}
 		w.client.expectGet(captured, "https://"+webIP+":9443", `tls "" 0`)
 		w.client.expectGet(captured, "http://"+webIP+":9443", "503")

@@ -181,11 +181,7 @@ policy:
     linkerdStatus: {{ if include "chancery.linkerdStatus" . }}write{{ else }}none{{ end }}
     {{- end }}
   {{- if include "chancery.webhook" . }}
-  webhook:
-    listen: ":{{ (.Values.server.ports).policy | default 9444 }}"
-    {{- if include "chancery.meshCRDs" . }}
-    refuseInvalidEntries: true
-    {{- end }}
+  webhook: {listen: ":{{ (.Values.server.ports).policy | default 9444 }}"}
   {{- end }}
 {{- end }}
 {{- if (.Values.jwt).enabled }}

@@ -3,7 +3,9 @@
 resources: {{ toJson .Values.server.resources }}
 securityContext: {{ include "chancery.securityContext" . }}
 {{- $node := dict "name" "CHANCERY_NODE" "valueFrom" (dict "fieldRef" (dict "fieldPath" "spec.nodeName")) }}
-{{ include "chancery.env" (dict "env" (append (.Values.server.env | default list) $node) "envFrom" .Values.server.envFrom) }}
+{{- $env := append (.Values.server.env | default list) $node }}
+{{- if include "chancery.meshCRDs" . }}{{ $env = append $env (dict "name" "CHANCERY_OWNS_MESH_CRDS" "value" "true") }}{{ end }}
+{{ include "chancery.env" (dict "env" $env "envFrom" .Values.server.envFrom) }}
 volumeMounts:
 - {name: config, mountPath: /etc/chancery/config, readOnly: true}
 - {name: sealing-key, mountPath: /etc/chancery/sealing, readOnly: true}

@@ -41,7 +41,7 @@ webhooks:
     scope: Namespaced
   {{- end }}
   {{- if (.Values.mesh).enabled }}
-  - apiGroups: [networking.istio.io, extensions.istio.io] # these get warnings; see also refuseInvalidEntries
+  - apiGroups: [networking.istio.io, extensions.istio.io] # warnings, but see CHANCERY_OWNS_MESH_CRDS
     apiVersions: ["*"]
     operations: [CREATE, UPDATE]
     resources: [serviceentries, workloadentries, sidecars, virtualservices, envoyfilters, wasmplugins, trafficextensions]

@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"bufio"
+	"encoding/json"
 	"fmt"
 	"io"
 	"net"
@@ -13,7 +14,10 @@ import (
 	"testing"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
+
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
+	"github.com/chancery-project/chancery/internal/policies/gateway"
 )
 
 // listeningSockets returns the inodes of the sockets that listen in the pod.
@@ -212,4 +216,106 @@ func TestAnAgentsUpgradeWithEntries(t *testing.T) {
 	request()
 	upgrade()
 	request()
+}
+
+// A gateway and Kuma's egress get other HTTP chains than under 0.6.0, but Envoy drains none of the old ones.
+func TestAnAgentsUpgradeDrainsNoGatewayOrEgress(t *testing.T) {
+	t.Parallel()
+	skipShort(t)
+	released := filepath.Join(Tool(t, "released-f902e331"), "chancery")
+	outside := newPodNetwork(t)
+	k := SharedKube(t)
+	namespace := k.Namespace(t, "upgrade")
+	cluster := k.Cluster(k.AdminKubeconfig)
+	objects := filepath.Join(t.TempDir(), "mesh.yaml")
+	writeFile(t, objects, `
+{type: ExternalService, name: a, tags: {kuma.io/service: a, kuma.io/protocol: http}, networking: {address: "a.test:80"}}
+---
+{type: ExternalService, name: b, tags: {kuma.io/service: b, kuma.io/protocol: http}, networking: {address: "b.test:80"}}
+---
+{type: TrafficPermission, name: a, sources: [{match: {kuma.io/service: "*"}}], destinations: [{match: {kuma.io/service: a}}]}
+`, 0o644)
+	s := NewServer(t, serverYAML{
+		Clusters: []clusterYAML{cluster}, Policy: map[string]any{"files": []string{t.TempDir()}},
+		Mesh: map[string]any{
+			"clusters": []map[string]string{{"name": cluster.Name}}, "files": []string{objects},
+			"kuma": map[string]string{"mode": "enforce", "egress": namespace + "/edge"},
+		},
+	})
+	s.Start(t)
+	s.WaitReady(t)
+	p := outside.startPodWith(k, s, namespace, "edge", "node-a", "10.231.0.6", podOptions{
+		labels: map[string]string{gateway.ProxiesLabel: "0", gateway.HTTPSLabel: "8443"}, certDir: gatewayCertificate(t),
+		envoyFlags: []string{"--drain-time-s", "1"},
+	})
+	exposePort(t, k, p, "edge", "tls", 10002, corev1.ServiceInternalTrafficPolicyCluster)
+	p.serve(8080, func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.URL.EscapedPath()) })
+	// follow waits until the proxy has an agent's listeners, and returns the chains of the gateway and the egress.
+	follow := func(path string, egressChains int) (chains []string) {
+		t.Helper()
+		outside.expect(p.envoy, "http://"+p.addr+":8080/a%2Fb", path)
+		var dump string
+		p.envoy.WaitFor(t, patience, "has the egress's chains", func() error {
+			dump = p.get("http://127.0.0.1:15000/config_dump?resource=dynamic_listeners&mask=active_state")
+			if n := strings.Count(dump, `"stat_prefix": "egress_`); n != egressChains {
+				return fmt.Errorf("it has %d", n)
+			}
+			return nil
+		})
+		p.awaitDrained()
+		var listeners struct {
+			Configs []struct {
+				State struct {
+					Listener struct {
+						Direction string            `json:"traffic_direction"`
+						Chains    []json.RawMessage `json:"filter_chains"`
+					}
+				} `json:"active_state"`
+			}
+		}
+		check(t, json.Unmarshal([]byte(dump), &listeners))
+		for _, c := range listeners.Configs {
+			for _, chain := range c.State.Listener.Chains {
+				var sorted any // Envoy prints the entries of a map in any order
+				check(t, json.Unmarshal(chain, &sorted))
+				if c.State.Listener.Direction == "INBOUND" {
+					chains = append(chains, string(pkitest.Must(json.Marshal(sorted))))
+				}
+			}
+		}
+		return chains
+	}
+	const underReleased, underCurrent = 3, 6 // the statistics of a's network filter count too
+	follow("/a%2Fb", underCurrent)
+	p.agent.Kill()
+	p.agent.Process = StartProcess(t, ProcessConfig{
+		Name: "released-agent", Path: released, Dir: p.agent.dir, Args: []string{"agent", "-c", "agent.yaml"},
+	})
+	before := follow("/a/b", underReleased)
+	pooled := pkitest.Must(outside.Dial("tcp", p.addr+":8080"))
+	defer pooled.Close()
+	responses := bufio.NewReader(pooled)
+	request := func() {
+		t.Helper()
+		pooled.SetDeadline(time.Now().Add(patience))
+		io.WriteString(pooled, "GET / HTTP/1.1\r\nHost: a\r\n\r\n")
+		r, err := http.ReadResponse(responses, nil)
+		if err != nil || r.StatusCode != http.StatusOK || r.Close {
+			t.Fatalf("a connection to the gateway gives %v, %v", r, err)
+		}
+		io.Copy(io.Discard, r.Body)
+	}
+	request()
+	p.agent.Kill()
+	p.agent.Start(t)
+	after := follow("/a%2Fb", underCurrent)
+	request()
+	if len(before) < 9 {
+		t.Fatalf("only %d chains", len(before))
+	}
+	for _, chain := range before {
+		if !slices.Contains(after, chain) {
+			t.Errorf("the upgrade replaces the chain %.3000s", chain)
+		}
+	}
 }

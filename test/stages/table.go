@@ -390,6 +390,7 @@ var fullStages = []stage{{
 			"TestD13RevokeAFleet", "TestExplainAgreesWithEnvoyFromManifests", "TestLinkerdPoliciesOnEnvoy", "TestPlatforms",
 			"TestHelmKeepsFeaturesInUse", "TestRollbackToAnOlderChart", "TestAnAgentsUpgradeWithEntries",
 			"TestOnlyNewMeshesEnforceRegistryOnlyByDefault", "TestAnAgentsUpgradeKeepsSocketsAndOutboundConnections",
+			"TestAnAgentsUpgradeDrainsNoGatewayOrEgress",
 			"TestPostQuantumWithAnOlderAgent",
 		}},
 	},

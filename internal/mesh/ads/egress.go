@@ -15,6 +15,7 @@ import (
 	httprbacv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/rbac/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	tcprbacv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/rbac/v3"
+	inputsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/matching/common_inputs/network/v3"
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 	"google.golang.org/protobuf/types/known/anypb"
 
@@ -72,12 +73,15 @@ func (o *own) addEgress(r *resources, port uint16) {
 		l.AdditionalAddresses = append(l.AdditionalAddresses,
 			&listenerv3.AdditionalAddress{Address: addressOf(netip.AddrPortFrom(ip, port))})
 	}
+	byName := map[string]*onMatch{}
 	for d, b := range o.egressBackends {
 		cluster := egressPrefix + b.Name
 		direct := &mesh.Port{Endpoints: []mesh.Endpoint{{Address: b.Address, Port: b.Port, Backend: b.Name}}}
 		r.clusters = append(r.clusters, newResource(cluster, externalCluster(cluster, d, direct, o.trust)))
-		l.FilterChains = append(l.FilterChains, o.egressChain(b, cluster, d.External.Report))
+		l.FilterChains = append(l.FilterChains, o.egressChains(b, cluster, d.External.Report)...)
+		byName[b.SNI()] = useChain(l.FilterChains[len(l.FilterChains)-1].Name)
 	}
+	l.FilterChainMatcher = byValue(input("name", &inputsv3.ServerNameInput{}), byName, nil)
 	r.addReachable(l)
 }
 
@@ -93,21 +97,21 @@ func (o *own) egressBackends(yield func(*mesh.Destination, *mesh.Backend) bool) 
 	}
 }
 
-func (o *own) egressChain(b *mesh.Backend, cluster string, report bool) *listenerv3.FilterChain {
-	chain := &listenerv3.FilterChain{
-		Name: b.Name, FilterChainMatch: &listenerv3.FilterChainMatch{ServerNames: []string{b.SNI()}},
-		TransportSocket: meshServer(o.trust, o.proxy.clientRoots()),
+// egressChains returns a backend's chains, of which the last takes new connections. The first is that of 0.6.0, with its
+// unused match, because replacing it would close the connections from before an upgrade.
+func (o *own) egressChains(b *mesh.Backend, cluster string, report bool) []*listenerv3.FilterChain {
+	chain := func(name string, filters ...*listenerv3.Filter) *listenerv3.FilterChain {
+		return &listenerv3.FilterChain{
+			Name: name, Filters: filters, FilterChainMatch: &listenerv3.FilterChainMatch{ServerNames: []string{b.SNI()}},
+			TransportSocket: meshServer(o.trust, o.proxy.clientRoots()),
+		}
 	}
 	stats := "egress_" + strings.ReplaceAll(b.Name, ".", "_")
 	logs := o.inboundLogs(egressLogChain, false)
-	if b.Protocol == mesh.TCP || b.CloseDenied {
-		rules, shadow := egressAccess(b, report)
-		chain.Filters = append(chain.Filters,
-			networkFilter("rbac", &tcprbacv3.RBAC{StatPrefix: stats + ".", Rules: rules, ShadowRules: shadow}))
-	}
+	rules, shadow := egressAccess(b, report)
+	closeDenied := networkFilter("rbac", &tcprbacv3.RBAC{StatPrefix: stats + ".", Rules: rules, ShadowRules: shadow})
 	if b.Protocol == mesh.TCP {
-		chain.Filters = append(chain.Filters, networkFilter("tcp", tcpProxy(stats, cluster, logs)))
-		return chain
+		return []*listenerv3.FilterChain{chain(b.Name, closeDenied, networkFilter("tcp", tcpProxy(stats, cluster, logs)))}
 	}
 	nobody := &httprbacv3.RBAC{Rules: &rbacv3.RBAC{Action: rbacv3.RBAC_ALLOW}} // for a backend that has lost its routes
 	m := httpProxy(stats, cluster, logs, httpFilter("rbac", nobody))
@@ -115,8 +119,18 @@ func (o *own) egressChain(b *mesh.Backend, cluster string, report bool) *listene
 	m.RouteSpecifier = &hcmv3.HttpConnectionManager_Rds{
 		Rds: &hcmv3.Rds{RouteConfigName: egressPrefix, ConfigSource: fromAgent},
 	}
-	chain.Filters = append(chain.Filters, networkFilter("http", m))
-	return chain
+	name := b.Name + "|" + currentChain // no backend has that name
+	if b.CloseDenied {
+		return []*listenerv3.FilterChain{
+			chain(b.Name, closeDenied, networkFilter("http", httpProxy(stats, cluster, logs))),
+			chain(name, closeDenied, networkFilter("http", m)),
+		}
+	}
+	inline := httpFilter("rbac", &httprbacv3.RBAC{Rules: rules, ShadowRules: shadow})
+	return []*listenerv3.FilterChain{
+		chain(b.Name, networkFilter("http", httpProxy(stats, cluster, logs, inline))),
+		chain(name, networkFilter("http", m)),
+	}
 }
 
 // egressRoutes returns the routes of all HTTP backends, each with its permissions. Those are not in the filter chains,

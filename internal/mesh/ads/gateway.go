@@ -72,7 +72,41 @@ func certificateSource(c *tlsv3.TlsCertificate) ([]byte, error) {
 
 func (o *own) edge() gateway.Edge {
 	w := &o.policies.Set().Workload
-	return gateway.Of(w.Labels, w.IsIngress())
+	e := gateway.Of(w.Labels, w.IsIngress())
+	e.Released = o.releasedEdge
+	return e
+}
+
+// keepGatewayChains adds a gateway's HTTP chains of 0.6.0, because replacing them would close the connections from before
+// an upgrade. New connections get the current chains, under other names. Build returns the listener without its matcher.
+func (o *own) keepGatewayChains(l *listenerv3.Listener, build func(*own) *listenerv3.Listener) {
+	if !o.edge().StrictPaths {
+		return
+	}
+	released := *o
+	released.releasedEdge = true
+	for i, chain := range build(&released).FilterChains {
+		if slices.Contains([]string{mtlsHTTPChain, plainHTTPChain, httpsChain}, chain.Name) {
+			l.FilterChains[i].Name += currentChain
+			l.FilterChains = append(l.FilterChains, chain)
+			redirectChain(nested(l.FilterChainMatcher), chain.Name, chain.Name+currentChain)
+		}
+	}
+}
+
+// redirectChain makes a matcher select another chain in place of one.
+func redirectChain(m *onMatch, from, to string) {
+	if m.GetAction().GetName() == from {
+		m.OnMatch = useChain(to).OnMatch
+	} else if inner := m.GetMatcher(); inner != nil {
+		redirectChain(inner.GetOnNoMatch(), from, to)
+		for _, c := range inner.GetMatcherList().GetMatchers() {
+			redirectChain(c.GetOnMatch(), from, to)
+		}
+		for _, c := range inner.GetMatcherTree().GetExactMatchMap().GetMap() {
+			redirectChain(c, from, to)
+		}
+	}
 }
 
 // portMatcher returns the matcher of one port. On an HTTPS port, no connection reaches the application unparsed.

@@ -167,8 +167,12 @@ func (o *own) capturedInbound() *listenerv3.Listener {
 	for _, port := range []int{AdminPort, OutboundPort, InboundPort} { // they would lead back to the proxy
 		cases[strconv.Itoa(port)] = useChain(noChain)
 	}
-	l := o.inboundListener(netip.AddrPortFrom(netip.IPv4Unspecified(), InboundPort), inboundCluster, "", plaintext)
+	build := func(o *own) *listenerv3.Listener {
+		return o.inboundListener(netip.AddrPortFrom(netip.IPv4Unspecified(), InboundPort), inboundCluster, "", plaintext)
+	}
+	l := build(o)
 	l.FilterChainMatcher = byValue(input("port", &inputsv3.DestinationPortInput{}), cases, others)
+	o.keepGatewayChains(l, build)
 	readProxyProtocolOn(l, o.edge().ProxyProtocol)
 	l.ListenerFilters = slices.Insert(l.ListenerFilters, 0, originalDestination())
 	o.alsoListen(l, netip.AddrPortFrom(netip.IPv6Unspecified(), InboundPort))
@@ -182,8 +186,12 @@ func (o *own) explicitInbound(in Inbound, cluster string) *listenerv3.Listener {
 	if declared == mesh.Unknown {
 		declared = o.declaredProtocols()[in.Listen.Port()]
 	}
-	l := o.inboundListener(in.Listen, cluster, fmt.Sprint("@", in.Port), mode != policy.Strict)
+	build := func(o *own) *listenerv3.Listener {
+		return o.inboundListener(in.Listen, cluster, fmt.Sprint("@", in.Port), mode != policy.Strict)
+	}
+	l := build(o)
 	l.FilterChainMatcher = o.portMatcher(in.Port, declared)
+	o.keepGatewayChains(l, build)
 	if slices.Contains(o.edge().ProxyProtocol, in.Port) {
 		l.ListenerFilters = slices.Insert(l.ListenerFilters, 0, proxyProtocol())
 	}
@@ -264,7 +272,10 @@ func (f policyFilter) http(scope string) *hcmv3.HttpFilter {
 
 func (o *own) inboundHTTP(chain, cluster, scope string) []*listenerv3.Filter {
 	var filters []*hcmv3.HttpFilter
-	if o.edge().StrictPaths {
+	paths := o.policies.Set().Paths()
+	if o.releasedEdge {
+		paths = policy.PathDecodeMerge
+	} else if o.edge().StrictPaths {
 		filters = append(filters, decodeFilter.http(scope))
 	}
 	for _, f := range httpPolicyFilters {
@@ -281,7 +292,7 @@ func (o *own) inboundHTTP(chain, cluster, scope string) []*listenerv3.Filter {
 	m.ForwardClientCertDetails = hcmv3.HttpConnectionManager_SANITIZE_SET
 	m.SetCurrentClientCertDetails = &hcmv3.HttpConnectionManager_SetCurrentClientCertDetails{Uri: true}
 	o.atEdge(m, chain, cluster)
-	envoy.PathNormalization(o.policies.Set().Paths(), m)
+	envoy.PathNormalization(paths, m)
 	return []*listenerv3.Filter{closeFilter.network(""), networkFilter("http", m)}
 }
 

@@ -55,6 +55,8 @@ type own struct {
 	earlierListeners bool
 	// unreported is set if it got them from an agent up to 0.4.0, and so reports no handshakes.
 	unreported bool
+	// releasedEdge is set while keepGatewayChains builds the chains of 0.6.0.
+	releasedEdge bool
 
 	// For an on-demand proxy; see ranges and onDemandChain.
 	publicRanges  []netip.Prefix

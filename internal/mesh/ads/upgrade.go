@@ -23,6 +23,9 @@ const currentListener = "2/"
 // reportingListener starts the version of one that also reports handshakes. Release 0.4.0 takes it for a current one.
 const reportingListener = currentListener + "h/"
 
+// currentChain ends the name of a filter chain that takes new connections from its form of 0.6.0, which stays.
+const currentChain = "-2"
+
 // drainTime is Envoy's default for how long the connections of a changed listener may stay open.
 const drainTime = 10 * time.Minute
 

@@ -53,8 +53,8 @@ const (
 
 	refuseHost = `"invalid-host": {"principals": [{"any": true}], "permissions": [
   {"header": {"name": ":authority", "invertMatch": true, "stringMatch": {"safeRegex": {"regex": %q}}}}]}`
-	refusePath = `"ambiguous-path": {"principals": [{"any": true}], "permissions": [
-  {"urlPath": {"path": {"safeRegex": {"regex": %q}}}}, {"urlPath": {"path": {"safeRegex": {"regex": %q}}}}]}`
+	refusePath = `%q: {"principals": [{"any": true}], "permissions": [
+  {"urlPath": {"path": {"safeRegex": {"regex": %q}}}}]}`
 	// Envoy has appended its peer by now, so a comma shows that the request came with the header. An address from the
 	// header has no port, so the condition source.port != 0 shows that Envoy has taken its peer's instead.
 	refuseAddress = `"unreadable-forwarded-for": {"principals": [{"any": true}], "permissions": [
@@ -81,7 +81,10 @@ func Adapt(m *hcmv3.HttpConnectionManager, e gateway.Edge) {
 		mutations = append(mutations, fmt.Sprintf(remove, names))
 	}
 	if e.StrictPaths {
-		refusals = append(refusals, fmt.Sprintf(refusePath, gateway.AmbiguousPath, gateway.HiddenDotSegment))
+		refusals = append(refusals, fmt.Sprintf(refusePath, "ambiguous-path", gateway.AmbiguousPath))
+	}
+	if e.StrictPaths && !e.Released {
+		refusals = append(refusals, fmt.Sprintf(refusePath, "hidden-dot-segment", gateway.HiddenDotSegment))
 	}
 	added := new(hcmv3.HttpConnectionManager)
 	text := fmt.Appendf(nil, template, e.Proxies, strings.Join(mutations, ","), strings.Join(refusals, ","))

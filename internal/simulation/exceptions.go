@@ -37,7 +37,7 @@ var Exceptions = []Exception{{
 		return v.is(world.ErrExpired, world.ErrNoSVID, world.ErrRevoked) && s.cutOff(v.prover)
 	},
 }, {
-	Name: "late news", Page: "docs/reference/revocation.md", Says: "An agent that is disconnected keeps its last CRLs",
+	Name: "late news", Page: "docs/reference/revocation.md", Says: "A disconnected agent keeps its last CRLs",
 	covers: func(s *sim, v violation) bool {
 		if v.reason == issuing {
 			return false
@@ -81,14 +81,14 @@ var Exceptions = []Exception{{
 	Says: "Risk of an override", Told: `"overrides": \[\s*\{`,
 	covers: func(_ *sim, v violation) bool { return v.lacksTrust() },
 }, {
-	Name: "peer that cannot fetch", Page: "docs/reference/outages.md", Says: "Trust in its last bundle",
+	Name: "peer that cannot fetch", Page: "docs/reference/outages.md", Says: "Workloads trust its last bundle",
 	covers: func(s *sim, v violation) bool {
 		return v.verifier.site.Name == "peer" && v.verifier != v.prover && v.reason != again &&
 			(s.cutOff(v.verifier) || s.disturbed(s.site("main")))
 	},
 }, {
 	Name: "lost authority", Page: "docs/reference/restore-details.md",
-	Says:   "that was created after the backup is lost",
+	Says:   "The restored CA does not have such an issuer",
 	Told:   `(?m)^(root|issuer|JWT key|the migration|the removal of root|Roots, issuers and JWT keys)`,
 	covers: func(_ *sim, v violation) bool { return v.lacksTrust() },
 }, {
@@ -121,7 +121,7 @@ var Exceptions = []Exception{{
 		return replacing && (lacksTainted(v.verifier) || lacksTainted(v.prover))
 	},
 }, {
-	Name: "new cluster", Page: "docs/reference/downstream.md", Says: "first certificates are rejected elsewhere",
+	Name: "new cluster", Page: "docs/reference/downstream.md", Says: "reject a new cluster's first certificates",
 	covers: func(s *sim, v violation) bool {
 		if !v.is(world.ErrNoCRL) || v.prover.site.parent == nil {
 			return false

@@ -274,10 +274,17 @@ func TestWarnings(t *testing.T) {
 		a.Follow(w)
 	}
 	http := object("shop", "http", nil)
+	http.Authorization.Rules[0].To = nil
 	http.Authorization.Rules[0].When = policy.Clause{{Field: policy.FieldHeader, Key: []string{"x"}, Values: []policy.Value{policy.StringValue("y")}, At: "spec.rules[0].when[0].values"}}
 	a.Replace("one", []policy.Object{peer(root, "selects", policy.Strict, 1, nil, "app", "api"), peer("shop", "old", policy.Strict, 9, nil), peer("shop", "young", policy.Strict, 1, map[uint16]policy.Mode{80: policy.Disable}),
 		peer("shop", "w-old", policy.Strict, 9, nil, "app", "api"), peer("shop", "w-young", policy.Strict, 1, nil, "tier", "x"), object("shop", "none", nil, "app", "none"), http, object("shop", "twice", nil)})
 	a.Put("two", object("shop", "twice", nil, "app", "other"))
+	port := policy.Clause{{Field: policy.FieldPort, Values: []policy.Value{{Type: policy.Port, Number: 80}}}}
+	for name, to := range map[string][]policy.Clause{"port": {port}, "partly": {port, {}}} {
+		limited := object("shop", name, nil)
+		limited.Authorization.Rules[0] = policy.Rule{To: to, When: http.Authorization.Rules[0].When}
+		a.Put("one", limited)
+	}
 	for name, want := range map[string]string{
 		"selects": "a PeerAuthentication in the root namespace istio-system cannot have a selector",
 		"old":     "",
@@ -285,6 +292,8 @@ func TestWarnings(t *testing.T) {
 		"w-old":   "",
 		"w-young": "spec.selector: ignored for 1 of 1 workload, which an older PeerAuthentication selects, such as PeerAuthentication shop/w-old",
 		"none":    "attached to nothing",
+		"port":    "",
+		"partly":  "a TCP port cannot see header",
 		"twice":   "metadata.name: several sources have an object with this name; using the one from one, not the one from two",
 		"http":    "spec.rules[0].when[0].values: a TCP port cannot see header: the field is ignored, so the DENY policy matches more",
 	} {

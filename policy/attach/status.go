@@ -132,9 +132,24 @@ func (a *Attacher) warnings(e *entry, attached int, all *places) (out []policy.P
 		a.shadowed(p, all, attached, warn)
 	}
 	if x := e.now.auth; x != nil && x.Action != policy.Allow {
-		out = append(out, policy.Inexpressible(x, policy.TCP, a.mesh.Compat)...)
+		out = append(out, policy.Inexpressible(forAnyPort(x), policy.TCP, a.mesh.Compat)...)
 	}
 	return out
+}
+
+// forAnyPort returns a policy with only the rules that list no ports, at their own indexes. Listing the HTTP ports is
+// the remedy for a rule that would close a TCP port.
+func forAnyPort(a *policy.Authorization) *policy.Authorization {
+	lists := func(m policy.Match) bool { return m.Field == policy.FieldPort && len(m.Values) > 0 }
+	anyPort := func(c policy.Clause) bool { return !slices.ContainsFunc(c, lists) }
+	rest := *a
+	rest.Rules = make([]policy.Rule, len(a.Rules))
+	for i, r := range a.Rules {
+		if anyPort(r.When) && (len(r.To) == 0 || slices.ContainsFunc(r.To, anyPort)) {
+			rest.Rules[i] = r
+		}
+	}
+	return &rest
 }
 
 // overridden warns about an object that several sources have.

@@ -69,15 +69,16 @@ func (l *linter) evasions(a *policy.Authorization) {
 			values = m.Values
 		}
 		for _, v := range values {
-			path := m.Field == policy.FieldPath && (v.Type == policy.Exact || v.Type == policy.Prefix)
+			path := m.Field == policy.FieldPath
+			doubled := withDoubleSlash(v)
 			bareHost := m.Field == policy.FieldHost && !strings.Contains(v.Text, ":")
 			withPorts := policy.Value{Type: policy.Prefix, Text: v.Text + ":"}
 			switch {
-			case path && !merges:
+			case path && !merges && doubled != "":
 				l.add(PathEvades, a.Ref, m.At, fmt.Sprintf(
-					"/%s differs from %q for the proxy, but may not for the workload: path normalization %s keeps double "+
+					"%s differs from %q for the proxy, but may not for the workload: path normalization %s keeps double "+
 						"slashes, except at a gateway without keep-paths; use an allow list, or MERGE_SLASHES",
-					v.Pattern(), v.Pattern(), l.Mesh.Paths))
+					doubled, v.Pattern(), l.Mesh.Paths))
 			case path && !strict && strings.ContainsAny(v.Text, "%!$&'()+,;=:@"):
 				l.add(PathEvades, a.Ref, m.At, fmt.Sprintf(
 					"%q has a character whose escapes the proxy does not decode; use an allow list", v.Pattern()))
@@ -90,6 +91,19 @@ func (l *linter) evasions(a *policy.Authorization) {
 			}
 		}
 	})
+}
+
+// withDoubleSlash returns a path's pattern with a second slash that keeps it from matching, or "" if none does.
+func withDoubleSlash(v policy.Value) string {
+	anyStart := v.Type == policy.Suffix || v.Type == policy.Present || strings.HasPrefix(v.Text, "/{**}")
+	if !anyStart {
+		return "/" + v.Pattern()
+	}
+	end := strings.TrimPrefix(v.Text, "/{**}")
+	if i := strings.LastIndexByte(end, '/'); i > 0 {
+		return strings.TrimSuffix(v.Pattern(), end) + end[:i] + "/" + end[i:]
+	}
+	return ""
 }
 
 // onlyGateways reports whether a policy has known workloads that are all gateways, and whether all have strict paths.

@@ -410,7 +410,7 @@ func testStatus(t *testing.T, s *apiserver.Server) {
 	b.expect(got, "ZtunnelAccepted", "True", "")
 	b.expect(got, Accepted, "True", "")
 	b.expect(got, Attached, "True", "selects 2 workloads, such as shop/web")
-	b.expect(got, Programmed, "True", "applied by 1 of 1 agent")
+	b.expect(got, Programmed, "True", "applied by 1 of 1 connected workload")
 	if got.Object["other"] != "kept" || len(got.Messages) != 1 || got.Messages[0].Type.Code != "IST0001" {
 		t.Errorf("what others have in it is gone: %+v", got)
 	}
@@ -433,7 +433,7 @@ func testStatus(t *testing.T, s *apiserver.Server) {
 	write()
 	got = b.status("a")
 	b.expect(got, Accepted, "False", "invalid; the last valid version remains in effect: spec.rules[0]: is wrong")
-	b.expect(got, Programmed, "False", "applied by 1 of 2 agents; rejected: node-1: no")
+	b.expect(got, Programmed, "False", "applied by 1 of 2 connected workloads; rejected: node-1: no")
 	if len(got.Messages) != 3 || got.Messages[1].Level != "ERROR" || got.Messages[2].Level != "WARNING" {
 		t.Errorf("%+v", got.Messages)
 	}

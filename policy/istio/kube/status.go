@@ -187,7 +187,7 @@ func conditions(o Outcome) []condition {
 }
 
 func programmed(o Outcome) condition {
-	applied := fmt.Sprintf("applied by %d of %s", o.Took, human.Count(o.Of, "agent"))
+	applied := fmt.Sprintf("applied by %d of %s", o.Took, human.Count(o.Of, "connected workload"))
 	c := condition{Type: Programmed, Status: "True", Reason: "Programmed", Message: applied}
 	switch {
 	case len(o.Rejections) > 0:

@@ -61,6 +61,10 @@ func (d *callDiagnosis) checkOutside() bool {
 	case x.Entry != "":
 		d.add("egress", OK, "", "ServiceEntry %s opens it, and the proxy connects to %s", x.Entry,
 			strings.Join(x.Endpoints, ", "))
+		if x.Wildcard {
+			d.add("egress", Note, "", "the entry's host is a wildcard, so the proxy refuses the call if the name "+
+				"resolves into a network of pods or Services; this check does not resolve it")
+		}
 		if mode := f.Port.TLS.Mode; mode != mesh.Disable {
 			d.add("tls", Note, "", "a DestinationRule makes the proxy start TLS, with the mode %s", mode)
 		}

@@ -8,6 +8,8 @@ type Outside struct {
 	// Entry is the ServiceEntry that opens it to the client, and Endpoints are the first of those that it leads to.
 	Entry     string   `json:"entry,omitempty"`
 	Endpoints []string `json:"endpoints,omitempty"`
+	// Wildcard is set if the entry opens it by a wildcard host, which holds only for some DNS answers.
+	Wildcard bool `json:"wildcard,omitempty"`
 	// TLSOnly is the entry or rule because of which the proxy refuses plaintext to it.
 	TLSOnly string `json:"tlsOnly,omitempty"`
 	// TakenBy is the entry whose host gets the connection instead.

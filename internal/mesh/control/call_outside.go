@@ -63,6 +63,7 @@ func (t Traffic) describeHost(
 	}
 	p := d.For(as).Ports[0]
 	for _, e := range p.Endpoints[:min(len(p.Endpoints), maxListed)] {
+		f.Outside.Wildcard = f.Outside.Wildcard || strings.HasPrefix(e.Address, "*")
 		if strings.ContainsAny(e.Address, "*/") { // a wildcard or a subnet
 			e.Address = host
 		}

@@ -302,6 +302,11 @@ func TestCallsToOutsideHostsAreExplained(t *testing.T) {
 				t.Errorf("%s: %s: %s\nwant %s: %s", c.to, verdict, got, c.verdict, c.want)
 			}
 		}
+		for to, wildcard := range map[string]bool{"a.example.net:443": true, "example.org:443": false} {
+			if got := fmt.Sprint(m.diagnoseCall("shop/web", to)); strings.Contains(got, "does not resolve it") != wildcard {
+				t.Errorf("%s: %s", to, got)
+			}
+		}
 		if verdict, got := m.explainCall("shop/bare", "192.0.2.4:5432"); verdict != why.Incomplete {
 			t.Errorf("without a proxy: %s: %s", verdict, got)
 		}

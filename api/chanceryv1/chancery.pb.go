@@ -441,7 +441,7 @@ type ReportedConsumer struct {
 	Exited bool `protobuf:"varint,11,opt,name=exited,proto3" json:"exited,omitempty"`
 	// When its last SVID expires. Set only if it is not connected.
 	Until *timestamppb.Timestamp `protobuf:"bytes,12,opt,name=until,proto3" json:"until,omitempty"`
-	// It has only just connected or left, so why may not last.
+	// It has only just connected, left or been sent new roots, so why may not last.
 	Recent        bool `protobuf:"varint,13,opt,name=recent,proto3" json:"recent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -11,6 +11,7 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/sds/socket"
+	"github.com/chancery-project/chancery/trust"
 )
 
 // This file names the programs behind consumers, and merges those that have left.
@@ -42,10 +43,26 @@ func (t *Table) hasExited(c *consumer) bool {
 	return c.dir.Path == "" && (c.exited || rebooted || c.API == exitedAPI)
 }
 
-// settleTime is how long a process may take to get its roots after it has connected, or to exit after it has left.
+// settleTime is how long a process may take to acknowledge its first or new roots, or to exit after it has left.
 const settleTime = 2 * time.Second
 
-// settle finds out what has become of a consumer that has connected or left. mu is held.
+// allowFor gives the consumers that are up to date settleTime to acknowledge the next bundle. mu is held.
+func (t *Table) allowFor(next *trust.Bundle) {
+	var current uint64
+	if t.bundle != nil {
+		current = t.bundle.Generation()
+	}
+	if next == nil || next.Generation() == current {
+		return
+	}
+	for _, c := range t.live {
+		if len(c.streams) > 0 && c.generation() >= current {
+			c.recent = time.Now()
+		}
+	}
+}
+
+// settle finds out what has become of a recent consumer. mu is held.
 func (t *Table) settle(c *consumer, now time.Time) {
 	if c.exited {
 		return

@@ -75,3 +75,26 @@ func TestOnlyAProgramThatIsGoneHasExited(t *testing.T) {
 		table.gather()
 	}
 }
+
+// A server says that a lagging consumer needs action, unless it is recent.
+func TestAConsumerGetsTimeToAcknowledgeNewRoots(t *testing.T) {
+	table, _ := open(t, t.TempDir())
+	roots, _ := revoking(t, issuer)
+	table.SetBundle(roots.WithGeneration(2), nil)
+	for _, generation := range []int{1, 2} {
+		s := table.Join(Process{PID: noProcess + int32(generation)}, "sds")
+		hand(t, s, svid("default", "v1", time.Hour))
+		s.See(acked("default", "v1", "ROOTCA", generation))
+	}
+	table.pruneAfter(2 * settleTime)
+
+	table.SetBundle(roots.WithGeneration(3), nil)
+	if d := table.State(3).Details; d[0].Recent || !d[1].Recent {
+		t.Errorf("only the one that had the previous roots should be recent: %+v", d)
+	}
+	table.pruneAfter(2 * settleTime)
+	table.SetBundle(roots.WithGeneration(3), nil)
+	if d := table.State(3).Details[1]; d.Recent || d.Why == "" {
+		t.Errorf("after its time has passed: %+v", d)
+	}
+}

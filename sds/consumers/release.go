@@ -54,6 +54,7 @@ func (t *Table) SetBundle(b *trust.Bundle, served *trust.Identity) {
 		}
 	}
 	if t.bundle != b {
+		t.allowFor(b)
 		t.bundle = b
 		t.tell()
 	}

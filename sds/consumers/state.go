@@ -45,7 +45,7 @@ type Detail struct {
 	Workload string    // its executable and identity
 	Exited   bool      // its process is gone, and was no writer of files
 	Until    time.Time // when its last SVID expires
-	Recent   bool      // it has only just connected or left, so Why may not last
+	Recent   bool      // it has only just connected, left or been sent new roots, so Why may not last
 	count    int       // of the processes that it stands for
 }
 

@@ -121,7 +121,7 @@ type consumer struct {
 
 	executable, path string    // for display; unknown after a restart until it reconnects
 	exited           bool      // see hasExited
-	recent           time.Time // when it connected or left; zero once settleTime has passed
+	recent           time.Time // when it connected, left or was sent new roots; zero once settleTime has passed
 
 	replaced time.Time // when another writer last wrote its directory; see Wrote
 }

@@ -43,7 +43,7 @@ type Prospect struct {
 const (
 	ByAgent  = "agent"   // its agent gives it roots at once, and a certificate at the next renewal
 	ByCalls  = "calls"   // it has no agent, so it needs one call to get either, and another to confirm that
-	AtOnce   = "at once" // it has only just connected or left, so it probably follows or exits within seconds
+	AtOnce   = "at once" // it has just connected, left or got roots, so it probably follows or exits in seconds
 	ByExpiry = "expiry"  // it gets nothing more, and counts until its certificate expires
 )
 

@@ -242,18 +242,18 @@ var worst = []struct {
 	name  string
 	read  func(string) error
 	text  func() string
-	limit int  // peak resident memory, in MiB
+	limit int  // peak resident memory without mapped files, in MiB
 	full  bool // only in a full run
 }{
-	{"config", config, repeated("x: [", "{a},", 2*yamldoc.MaxConfigEntries-16, "a]"), 128, false},
-	{"object", watched, repeated("kind: A\nx: [&a a, *a,", "{a},", 2*yamldoc.MaxObjectEntries-32, "a]"), 256, false},
-	{"nested mappings", watched, repeated("kind: A\nx:\n", "- a:\n   b:\n", 3*yamldoc.MaxObjectEntries, ""), 256, true},
+	{"config", config, repeated("x: [", "{a},", 2*yamldoc.MaxConfigEntries-16, "a]"), 64, false},
+	{"object", watched, repeated("kind: A\nx: [&a a, *a,", "{a},", 2*yamldoc.MaxObjectEntries-32, "a]"), 208, false},
+	{"nested mappings", watched, repeated("kind: A\nx:\n", "- a:\n   b:\n", 3*yamldoc.MaxObjectEntries, ""), 208, true},
 	{"file", watched, func() string {
 		return strings.Repeat(repeated("---\nkind: A\nx: [", "{a},", 2*yamldoc.MaxObjectEntries-32, "a]\n")(), 6)
-	}, 256, true},
+	}, 208, true},
 	{"List", watched, repeated("kind: List\nitems:\n",
-		"- {kind: A, x: ["+strings.Repeat("{a: "+strings.Repeat("b", 40)+"},", 100)+"]}\n", 14*mib, ""), 256, true},
-	{"long text", watched, repeated("kind: A\r\nx: |\r\n", " "+strings.Repeat("x", 70)+"\r\n", 15*mib, ""), 256, true},
+		"- {kind: A, x: ["+strings.Repeat("{a: "+strings.Repeat("b", 40)+"},", 100)+"]}\n", 14*mib, ""), 208, true},
+	{"long text", watched, repeated("kind: A\r\nx: |\r\n", " "+strings.Repeat("x", 70)+"\r\n", 15*mib, ""), 208, true},
 	{"kustomize build", func(file string) error {
 		dir := filepath.Dir(file)
 		return errors.Join(os.WriteFile(dir+"/kustomization.yaml", []byte("{namespace: a, resources: [input]}"), 0o600),
@@ -264,7 +264,7 @@ var worst = []struct {
 				"a]\n")()
 		}
 		return text
-	}, 256, true},
+	}, 208, true},
 }
 
 const childEnv = "CHANCERY_TEST_FILE"
@@ -290,12 +290,14 @@ func TestPeakMemory(t *testing.T) {
 			child := exec.Command(os.Args[0], "-test.run", "^"+strings.ReplaceAll(t.Name(), "/", "$/^")+"$")
 			child.Env = append(os.Environ(), childEnv+"="+file)
 			out, err := child.CombinedOutput()
-			peak := regexp.MustCompile(`VmHWM:\s*(\d+) kB`).FindSubmatch(out)
-			if err != nil || peak == nil {
+			found := regexp.MustCompile(`(?s)VmHWM:\s*(\d+) kB.*RssFile:\s*(\d+) kB`).FindSubmatch(out)
+			if err != nil || found == nil {
 				t.Fatalf("%v: %s", err, out)
 			}
-			kib, _ := strconv.Atoi(string(peak[1]))
-			if t.Logf("peak: %d MiB", kib>>10); kib>>10 >= c.limit {
+			resident, _ := strconv.Atoi(string(found[1]))
+			program, _ := strconv.Atoi(string(found[2])) // depends on the build flags and the page cache
+			peak := (resident - program) >> 10
+			if t.Logf("peak: %d MiB, and %d MiB of the test's binary", peak, program>>10); peak >= c.limit {
 				t.Errorf("the limit is %d MiB", c.limit)
 			}
 		})

@@ -134,11 +134,12 @@ const (
 	release030    = "released-a5c620ea"
 	release040    = "released-a6956bb2"
 	release050    = "released-33f4ec55"
-	newestRelease = "released-f902e331"
+	release060    = "released-f902e331"
+	newestRelease = "released-314c7f13"
 	newestBinary  = "$CHANCERY_TOOLS/" + newestRelease + "/chancery"
 )
 
-var olderReleases = []string{release010, release020, release030, release040, release050}
+var olderReleases = []string{release010, release020, release030, release040, release050, release060}
 
 func with(list []string, more ...string) []string { return slices.Concat(list, more) }
 
@@ -310,7 +311,7 @@ var fullStages = []stage{{
 	}}},
 }, {
 	Name: "upgrades", Suite: "full", Root: true, Binary: true,
-	Tools:  with(nodeTools, "helm3", release020, release030, release040, release050, newestRelease),
+	Tools:  with(nodeTools, "helm3", release020, release030, release040, release050, release060, newestRelease),
 	covers: "upgrades from earlier releases, rollbacks and GitOps on one node",
 	Steps:  []step{{Packages: cluster, Long: true, Only: []string{"TestUpgrade", "TestGitOps"}}},
 }, {

@@ -131,7 +131,16 @@ func TestConfigCheckByAnotherUser(t *testing.T) {
 
 func TestUnitReloadsAReleasedServer(t *testing.T) {
 	t.Parallel()
-	released := filepath.Join(process.Tool(t, "released-f902e331"), "chancery")
+	for commit, refusal := range map[string]string{
+		"f902e331": "its config file cannot be used", // 0.6.0 reloads only on SIGHUP
+		"314c7f13": "the server has changed nothing",
+	} {
+		t.Run(commit, func(t *testing.T) { testUnitReloads(t, commit, refusal) })
+	}
+}
+
+func testUnitReloads(t *testing.T, commit, refusal string) {
+	released := filepath.Join(process.Tool(t, "released-"+commit), "chancery")
 	s := newSite(t, "")
 	unit := string(pkitest.Must(os.ReadFile("../../deploy/systemd/chancery-server.service")))
 	lines := strings.Join(regexp.MustCompile(`(?m)^ExecReload=.*\n`).FindAllString(unit, -1), "")
@@ -144,7 +153,7 @@ func TestUnitReloadsAReleasedServer(t *testing.T) {
 	s.until("the server is ready", func() bool { return s.readiness() == "" }, s.readiness)
 	reload := fmt.Sprintf(" >>server.yaml; MAINPID=%d sh -e reload", server.Process.Pid)
 	s.sh("echo 'brokers: [spiffe://cluster.local/b]'" + reload + "; grep 'config reload of brokers' audit.jsonl")
-	s.failsWith("echo 'viewer: []'"+reload, "its config file cannot be used")
+	s.failsWith("echo 'viewer: []'"+reload, refusal)
 }
 
 // TestEverySettingThatAMessageSpellsOutExists checks advice of the form `key: value`, which has no dotted name.

@@ -394,6 +394,7 @@ var fullStages = []stage{{
 			"TestAnAgentsUpgradeDrainsNoGatewayOrEgress",
 			"TestPostQuantumWithAnOlderAgent",
 		}},
+		{Packages: commands, Only: []string{"TestUnitReloadsAReleasedServer"}},
 	},
 }, {
 	Name: "source-pairs", Suite: "full",

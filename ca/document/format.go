@@ -61,7 +61,7 @@ var releases = []struct {
 	reads int
 }{
 	{"0.1.0", Format}, {"0.2.0", MaxFormat}, {"0.3.0", FollowedFormat}, {"0.4.0", FleetFormat}, {"0.5.0", UndoFormat},
-	{"0.6.0", CrossFormat},
+	{"0.6.0", CrossFormat}, {"0.7.0", CrossFormat},
 }
 
 // NewestFormat returns the newest document format that this binary reads. A new installation starts with it.

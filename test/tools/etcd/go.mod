@@ -2,7 +2,7 @@ module github.com/chancery-project/chancery/test/tools/etcd
 
 go 1.27.0
 
-toolchain go1.27.3
+toolchain go1.27.5
 
 tool go.etcd.io/etcd/server/v3
 

@@ -2,7 +2,7 @@ module github.com/chancery-project/chancery/test/tools/istio-validate
 
 go 1.27.0
 
-toolchain go1.27.3
+toolchain go1.27.5
 
 
 require istio.io/istio v0.0.0-20260827124520-eed52ebb66ad

@@ -2,7 +2,7 @@ module github.com/chancery-project/chancery/test/tools/kube-apiserver
 
 go 1.27.0
 
-toolchain go1.27.3
+toolchain go1.27.5
 
 require (
 	k8s.io/component-base v0.37.2

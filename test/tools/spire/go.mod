@@ -2,7 +2,7 @@ module github.com/chancery-project/chancery/test/tools/spire
 
 go 1.27.0
 
-toolchain go1.27.3
+toolchain go1.27.5
 
 tool (
 	github.com/spiffe/spire/cmd/spire-agent

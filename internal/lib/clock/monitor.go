@@ -79,15 +79,16 @@ func (m *Monitor) Heard(witness string, shown time.Time) {
 }
 
 // Found records the time in a replica's status record of unknown age. If the record is recent by exactly one of this
-// clock and the store's, the replica votes for that one. Otherwise it may have stopped long ago, and has no vote.
+// clock and the store's, the replica votes for that one. Otherwise it keeps its vote if the record is recent by its own
+// earlier reading, as after a jump of this clock. Failing that, it may have stopped long ago, and has no vote.
 func (m *Monitor) Found(replica string, written time.Time) {
 	if m == nil {
 		return
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	delete(m.witnesses, replica)
 	now := time.Now()
+	earlier, heard := m.witnesses[replica]
 	store, known := m.witnesses[Store]
 	recent := func(lead time.Duration) bool {
 		age := now.Round(0).Add(-lead).Sub(written)
@@ -100,6 +101,10 @@ func (m *Monitor) Found(replica string, written time.Time) {
 		m.witnesses[replica] = reading{now, now}
 	case stores && !ours:
 		m.witnesses[replica] = store
+	case heard && recent(earlier.lead(now)):
+		m.witnesses[replica] = reading{now.Round(0).Add(-earlier.lead(now)), now}
+	default:
+		delete(m.witnesses, replica)
 	}
 }
 

@@ -113,6 +113,20 @@ func TestRecordOfUnknownAgeVotesOnlyIfItIsRecent(t *testing.T) {
 	}
 }
 
+// A replica that stopped while this machine was suspended must not outvote a clock that is right.
+func TestRecordThatFitsNoClockEndsAVote(t *testing.T) {
+	withClock(t, func(t *testing.T, own *clocktest.Clock) {
+		m := NewMonitor()
+		before := time.Now().Round(0)
+		m.Heard("b", before)
+		own.Set(2 * time.Hour)
+		m.Found("b", before.Add(time.Hour))
+		if err := m.MayLead(); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
 func TestRebaseKeepsTheAge(t *testing.T) {
 	withClock(t, func(t *testing.T, own *clocktest.Clock) {
 		then := time.Now()

@@ -457,6 +457,15 @@ var fullStages = []stage{{
 		{Packages: e2e, Only: []string{"TestD3PodCertificates", "TestStoryTokenToEnvoyMTLS"}},
 	},
 }, {
+	Name: "postgresql-oldest", Suite: "full", Root: true, Binary: true,
+	Tools:  with(commonTools, "postgresql-oldest", "pgbouncer", newestRelease),
+	covers: "the store, three servers and an upgrade on the oldest supported PostgreSQL, which pgx no longer tests",
+	Steps: []step{
+		{Packages: []string{"ca/store/postgres", "internal/state/stores", "cmd/chancery/state"}, Flags: manyPackages},
+		{Packages: e2e, Only: []string{"TestThreeServers/postgres"}},
+		{Packages: compat, Only: []string{"TestStored/.*/.*postgres.*"}},
+	},
+}, {
 	Name: "race-slow", Suite: "full",
 	covers: "the race detector on the simulations of revocation, evidence and rotation, and on other slow tests",
 	Steps: []step{

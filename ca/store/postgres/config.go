@@ -9,6 +9,7 @@ import (
 	"maps"
 	"net/netip"
 	"net/url"
+	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -28,8 +29,8 @@ import (
 type Config struct {
 	// URL names the database, such as postgres://chancery@db.example/chancery, with libpq parameters and without a
 	// password. Required. Without sslmode, the server's certificate is verified (verify-full), except on Unix sockets
-	// and loopback addresses, which use no TLS. Write access to the database allows rolling back or deleting the state,
-	// but not forging it.
+	// and loopback addresses, which use no TLS. Under the system's roots, verify-ca checks the host name too. Write
+	// access to the database allows rolling back or deleting the state, but not forging it.
 	URL string `json:"url"`
 	// PasswordFile contains the role's password on one line and must have mode 0600. It is read again for each
 	// connection. No password is needed if the database authenticates the role by certificate or Unix user. Default: as
@@ -99,10 +100,12 @@ func (c Config) parse() (target, error) {
 		mode = "disable"
 	case mode == "":
 		mode = "verify-full"
+	case mode == "verify-ca" && isSystemBundle(cmp.Or(query.Get("sslrootcert"), os.Getenv("PGSSLROOTCERT"))):
+		mode = "verify-full" // as pgx does if no file is named: anybody can get a certificate under those roots
 	case mode == "allow" || mode == "prefer":
 		return t, fmt.Errorf(
 			"url: sslmode=%s lets an attacker on the network turn off TLS; use verify-full, or explicitly choose "+
-				"verify-ca, require or disable", mode)
+				"verify-ca with sslrootcert, require or disable", mode)
 	}
 	query.Set("sslmode", mode)
 	switch attrs := query.Get("target_session_attrs"); attrs {
@@ -190,6 +193,20 @@ func parseURL(s string) (*pgx.ConnConfig, error) {
 		return nil, errors.New(text[strings.LastIndex(text, "`: ")+1+len(": "):])
 	}
 	return c, err
+}
+
+// systemBundles are the files in which operating systems keep their public roots.
+var systemBundles = []string{
+	"/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/ca-bundle.pem",
+	"/etc/ssl/cert.pem", "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",
+}
+
+func isSystemBundle(path string) bool {
+	named, err := os.Stat(path)
+	return err == nil && slices.ContainsFunc(systemBundles, func(bundle string) bool {
+		system, err := os.Stat(bundle)
+		return err == nil && os.SameFile(named, system)
+	})
 }
 
 func isLocal(host string) bool {

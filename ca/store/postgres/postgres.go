@@ -10,6 +10,7 @@ package postgres
 import (
 	"context"
 	"crypto/rand"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -157,6 +158,10 @@ func (e explained) Unwrap() error { return e.error }
 func explain(err error) error {
 	var pg *pgconn.PgError
 	hint := ""
+	if _, otherHost := errors.AsType[x509.HostnameError](err); otherHost {
+		hint = "; either use a host in url that the certificate names, or set sslmode=verify-ca and point sslrootcert " +
+			"at a file with only the database's own CA"
+	}
 	if errors.As(err, &pg) {
 		switch pg.Code {
 		case "42501": // insufficient_privilege

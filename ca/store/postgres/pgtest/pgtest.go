@@ -112,13 +112,17 @@ func find(t testing.TB) func(string) []string {
 	return program
 }
 
-// locate returns how PostgreSQL's programs are run: those of the pinned tool, or what the system has.
+// locate returns how PostgreSQL's programs are run: the oldest supported ones in a stage that has them, or else those of
+// the pinned tool, or what the system has.
 func locate() (func(string) []string, error) {
 	tools := os.Getenv("CHANCERY_TOOLS")
 	if _, file, _, ok := runtime.Caller(0); ok && tools == "" {
 		tools = filepath.Join(filepath.Dir(file), "..", "..", "..", "..", ".tools")
 	}
 	wrapper := filepath.Join(tools, "postgresql")
+	if slices.Contains(strings.Fields(os.Getenv("CHANCERY_STAGE_TOOLS")), "postgresql-oldest") {
+		return func(name string) []string { return []string{filepath.Join(wrapper+"-oldest", "bin", name)} }, nil
+	}
 	if _, err := os.Stat(wrapper); err == nil {
 		return func(name string) []string { return []string{wrapper, name} }, nil
 	}

@@ -25,9 +25,9 @@ func Dir(t testing.TB, folder string) string {
 	dir = filepath.Join(dir, folder)
 	if _, err := os.Stat(dir); err != nil {
 		if os.Getenv("CONFORMANCE_DIR") != "" {
-			t.Fatalf("no conformance data: %v; set CONFORMANCE_DIR", err)
+			t.Fatalf("CONFORMANCE_DIR lacks Istio's test data: %v; see CONTRIBUTING.md", err)
 		}
-		t.Skipf("no conformance data: %v; set CONFORMANCE_DIR", err)
+		t.Skip("needs Istio's test data in CONFORMANCE_DIR; CONTRIBUTING.md says how to get it")
 	}
 	return dir
 }

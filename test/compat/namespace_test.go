@@ -46,6 +46,12 @@ func (s site) inCluster(api *apiserver.Server) site {
 // process's cgroup file is covered, for those agents alone.
 func (s site) calledFromPod(uid string) site {
 	s.Helper()
+	return s.seesInPod(os.Getpid(), uid)
+}
+
+// seesInPod is calledFromPod for any process.
+func (s site) seesInPod(pid int, uid string) site {
+	s.Helper()
 	s.write("cgroup", "0::/kubepods/pod"+uid+"/app\n")
-	return s.withMounts(fmt.Sprintf("mount --bind cgroup /proc/%d/cgroup", os.Getpid()))
+	return s.withMounts(fmt.Sprintf("mount --bind cgroup /proc/%d/cgroup", pid))
 }

@@ -32,7 +32,10 @@ func TestPublishedRootsSurviveAMigration(t *testing.T) {
 		cluster.awaitCurrent(old)
 
 		restart(old, parts.TrustDomain, "b.example")
-		if process.Full() { // the objects then have no root that is still trusted
+		if process.Full() && r.since(volumesRelease) {
+			finish(old, "rotate start --root")
+			cluster.awaitCurrent(old)
+		} else if process.Full() { // the objects then have no root that is still trusted
 			old.await("rotate start --root --now" + c)
 			old.await("rotate override readers --because frozen" + c)
 			old.run("rotate status -w" + c)

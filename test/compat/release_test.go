@@ -38,6 +38,11 @@ const undoRelease = "33f4ec55"
 // certificates, and a status record's addresses, config digests, use of roots and orderly stop.
 const crossRelease = "f902e331"
 
+// volumesRelease added CSI volumes with files, the log's expiries and revocations, agents-seen, machine-contacts,
+// backup-times, the audit log's starts and the fields of admin records, BUNDLE.update, skips, stand-ins, a writer's
+// program, and a status record's facts and unread roots. Its cross-certificates are stopped from the start.
+const volumesRelease = "314c7f13"
+
 // release is an installed release.
 type release struct {
 	commit, dir string

@@ -316,4 +316,5 @@ func (s site) stopDespite(p *process.Process, inputs ...string) {
 }
 
 // loadFailure matches the log line of a process that goes on without one of its files.
-var loadFailure = regexp.MustCompile(`(?m)^.*((WARN|ERROR).* file=.* reason=|ignoring the (cached|SVID cache)).*$`)
+var loadFailure = regexp.MustCompile(
+	`(?m)^.*((WARN|ERROR).* file=.* reason=|ignoring the (cached|SVID cache|stored CRLs)).*$`)

@@ -98,12 +98,14 @@ func (u upgrade) fleet() {
 	agent := old.start("agent", "machine", "/readyz")
 	old.awaitFiles("vm/agent.cache.crls")
 	serial := old.field(old.await(fetchBilling, billingID), "serial")
+	index := u.addedBy(volumesRelease, "log/expiries") // see upgrade.expiries
+	old.awaitFiles(index...)
 	old.stop(agent, server)
 	if !strings.HasPrefix(old.read("consumers.sealed"), "chancery consumers 2\n") {
 		u.Fatal("the release did not write consumers.sealed in version 2")
 	}
 	old.write("checkpoint", old.read("log/checkpoint"))
-	u.handOver(machineFiles("consumers.sealed", "vm/agent.cache.crls", "log/tile/*/???*")...)
+	u.handOver(machineFiles(append(index, "consumers.sealed", "vm/agent.cache.crls", "log/tile/*/???*")...)...)
 
 	// An agent discards its whole cache unless it can verify the full CRLs.
 	agent = now.start("agent", "machine", "/healthz")

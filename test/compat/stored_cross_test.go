@@ -4,7 +4,10 @@ import (
 	"fmt"
 	"os"
 	"strings"
+	"time"
 
+	"github.com/chancery-project/chancery/ca/board"
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -19,24 +22,46 @@ func (u upgrade) startFleet() (east upgrade, parent, child *process.Process) {
 	return east, parent, east.old.startServer()
 }
 
+// The commands that decide whether SVIDs carry a cross-certificate.
+const (
+	resume = "rotate cross-certificate resume"
+	stop   = "rotate cross-certificate stop"
+)
+
 // crossCertificate covers the record of a cross-certificate at a parent, at its cluster and in an export. An upgrade
-// does not change whether SVIDs carry it, because programs may depend on either choice.
-func (u upgrade) crossCertificate(served bool) {
+// does not change whether SVIDs carry it, because programs may depend on either choice. The release runs the
+// commands after its rotation.
+func (u upgrade) crossCertificate(commands ...string) {
+	if len(commands) > 1 && !process.Full() {
+		u.Skip("differs little from a certificate that was never served; set CHANCERY_FULL=1")
+	}
 	old := u.old
 	now := u.now
 	east, parent, child := u.startFleet()
 	former := old.run(showRoots + c)
 	old.rotateRoot(c, nil)
-	reverse := "rotate cross-certificate stop"
-	if !served {
-		old.run(reverse + c)
-		east.old.awaitDocument(`"stopped":true`, `"changed"`)
-		reverse = "rotate cross-certificate resume"
-	}
 	carries := func(s site, config string) string {
 		s.await("svid mint /test --write minted" + config)
 		check(u.T, s.verify("minted", s.read("minted/bundle.pem")))
 		return fmt.Sprint(s.verify("minted", former) == nil)
+	}
+	var minted []string
+	served := !u.since(volumesRelease)
+	for _, command := range commands {
+		if served == (command == resume) {
+			continue
+		}
+		served = !served
+		minted = []string{"minted/*.pem"}
+		old.run(command + c)
+		east.old.awaitDocument(`"changed"`)
+		east.old.eventually(command+" takes effect", func() (string, error) { return carries(east.old, c), nil },
+			fmt.Sprint(served))
+	}
+	reverse := stop
+	if !served {
+		east.old.awaitDocument(`"stopped":true`)
+		reverse = resume
 	}
 	expect := func(who string, s site, config string) {
 		s.equal("whether the old root verifies an SVID of "+who, carries(s, config), fmt.Sprint(served))
@@ -47,7 +72,7 @@ func (u upgrade) crossCertificate(served bool) {
 	old.contains("the parent's document", old.storedDocument(u.format(13)), `"crossSigns":true`, `"crossSigned"`)
 	old.contains("the cluster's document", east.old.storedDocument(u.format(13)), `"crossSigned"`)
 	u.handOver("export", "minted/*.pem")
-	east.handOver()
+	east.handOver(minted...)
 
 	child = east.now.startServer()
 	expect("the cluster without its parent", east.now, c)
@@ -119,18 +144,33 @@ func (u upgrade) staleReader() {
 	writer := east.old.launch("writer", "svid watch"+writeAndReload+"true")
 	old.rotateRoot(c, nil)
 	old.eventually("the status record names the program", func() (string, error) {
-		e, err := east.old.evidence()
-		return e.Stale, err
+		n, err := east.old.record()
+		use := board.RootUseOf([]document.LogState{{Replica: n.Replica}}, []board.Note{n}, time.Now())
+		if u.since(volumesRelease) { // access times are only a guess
+			return use.Unread().String(), err
+		}
+		return n.Evidence.Stale, err
 	}, "/sa/web")
 	west, _ := newSite(u.T, u.release)
 	old.invite("west", west, shortLived)
 	unfinished := west.startServer()
 	west.await("state downgrade --to 11" + c)
-	old.awaitDocument(`"needsCross":true`, `"unfinished":true`)
+	reports := []string{`"needsCross":true`, `"unfinished":true`}
+	if u.since(volumesRelease) {
+		reports[0] = `"subject":"some readers of files"`
+	}
+	old.awaitDocument(reports...)
 	old.stop(parent, unfinished, child, agent, writer)
-	old.contains("the parent's document", old.storedDocument(u.format(13)), `"needsCross":true`, `"unfinished":true`)
+	old.contains("the parent's document", old.storedDocument(u.format(13)), reports...)
 	u.handOver()
 	east.handOver("tls/..reads", "agent.sock.consumers.writers", "tls/*", "tls/*/*")
+
+	if u.since(volumesRelease) {
+		parent = u.now.startServer()
+		u.now.eventually("the parent's finding", func() (string, error) { return u.now.report("status -o json" + c) },
+			"judging by access times: programs in cluster east")
+		u.now.stop(parent)
+	}
 
 	now := east.now
 	child = now.startServer()

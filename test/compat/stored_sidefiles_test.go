@@ -11,6 +11,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
+	"github.com/chancery-project/chancery/internal/mesh"
+	"github.com/chancery-project/chancery/internal/mesh/ads"
 	"github.com/chancery-project/chancery/test/apiserver"
 	"github.com/chancery-project/chancery/test/bench/parts"
 	"github.com/chancery-project/chancery/test/process"
@@ -132,7 +134,7 @@ func (u upgrade) reservedNames() {
 	now.stop(server)
 }
 
-// dailyWork covers the record of the last backup, the count of audit records that standard output has missed, and a
+// dailyWork covers the records of backups, the count of audit records that standard output has missed, and a
 // minted SVID with its consumer.
 func (u upgrade) dailyWork() {
 	const mint = "svid mint /released --write minted" + c
@@ -148,7 +150,15 @@ func (u upgrade) dailyWork() {
 	old.run("backup -o export" + c)
 	old.stop(server)
 	gap := old.read("audit-gap")
-	u.handOver("audit-gap", "last-backup", "export", "recovery.key", "minted/*.pem")
+	u.handOver(append(u.addedBy(volumesRelease, "backup-times"),
+		"audit-gap", "last-backup", "export", "recovery.key", "minted/*.pem")...)
+	checkTimes := u.extend(volumesRelease, func() func() {
+		times := old.read("backup-times")
+		return func() {
+			now.run("backup -o second" + c) // so soon after the release's, it does not count as another
+			now.equal("the times of the backups", now.read("backup-times"), times)
+		}
+	})
 
 	server = now.startServer()
 	now.awaitHTTP("server", "/metrics", "chancery_ca_audit_stdout_dropped_total "+gap+"\n")
@@ -168,6 +178,7 @@ func (u upgrade) dailyWork() {
 	if !advisesBackup() {
 		u.Error("a backup counts without its record")
 	}
+	checkTimes()
 	now.stop(server)
 }
 
@@ -205,4 +216,17 @@ func (u upgrade) gateway() {
 	now.awaitFile(source, next)
 	now.equal("the secret's name", now.field(now.read(source), "name"), secret)
 	now.stop(watcher)
+}
+
+// accessLog covers the choice of access log in a proxy's bootstrap, which a running Envoy repeats to each new agent.
+func (u upgrade) accessLog() {
+	u.old.run("proxy bootstrap --pod-ip 192.0.2.1 --out envoy.json --socket agent.sock --access-log exceptions")
+	u.handOver("envoy.json")
+	var bootstrap struct {
+		Node struct{ Metadata struct{ Chancery string } }
+	}
+	var proxy ads.Proxy
+	check(u.T, json.Unmarshal([]byte(u.old.read("envoy.json")), &bootstrap))
+	check(u.T, json.Unmarshal([]byte(bootstrap.Node.Metadata.Chancery), &proxy))
+	u.now.equal("the access log", proxy.AccessLog, mesh.LogExceptions)
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"log/slog"
 	"math"
+	"os"
 	"strings"
 	"syscall"
 	"time"
@@ -53,7 +54,7 @@ func (u upgrade) statusRecord() {
 	old.equal("the record of an orderly stop", fmt.Sprint(last.Stopped()), fmt.Sprint(u.since(crossRelease)))
 }
 
-// replicas covers the addresses and the config digests in the status records of a shared store, in both directions.
+// replicas covers the addresses, config digests and facts in the status records of a shared store, in both directions.
 func (u upgrade) replicas() {
 	const keys = "scopes: [{name: pay, idPaths: [/ns/pay]}, {name: shop, idPaths: [/shop], groups: [shop]}]"
 	old := u.old
@@ -79,6 +80,18 @@ func (u upgrade) replicas() {
 	now.replace("b/server.yaml", ", mint: true", "")
 	check(u.T, syscall.Kill(current.PID(), syscall.SIGHUP))
 	awaitDifference(false)
+	if u.since(volumesRelease) {
+		now.replace("b/server.yaml", "scopes:", fmt.Sprintf("brokers: [%q], scopes:", workloadID))
+		now.run("config reload -c b/server.yaml")
+		for config, s := range sides {
+			s.eventually("the replicas compare their rules", func() (string, error) {
+				return s.report("status" + config)
+			}, "brokers at replica")
+		}
+		if process.Full() { // a replica publishes its last backup only every ten seconds
+			u.shareBackup()
+		}
+	}
 
 	// Each replica finds the other's certificate only by asking it.
 	serials := []string{old.issue(1, time.Hour), now.issue(1, time.Hour)}
@@ -88,6 +101,22 @@ func (u upgrade) replicas() {
 		}
 	}
 	now.stop(current, released)
+}
+
+// shareBackup checks that a backup at the release's replica counts at the current replica b.
+func (u upgrade) shareBackup() {
+	awaitStopped := func(want bool) {
+		u.now.eventually("whether backups have stopped", func() (string, error) {
+			out, err := u.now.report("status -o json -c b/server.yaml")
+			return fmt.Sprint(strings.Contains(out, "backup.stopped")), err
+		}, fmt.Sprint(want))
+	}
+	u.now.write("b/last-backup", "")
+	longAgo := time.Now().AddDate(0, -1, 0)
+	check(u.T, os.Chtimes(u.now.path("b/last-backup"), longAgo, longAgo))
+	awaitStopped(true)
+	u.old.run("backup -o export" + c)
+	awaitStopped(false)
 }
 
 func (s site) evidence() (board.Evidence, error) {

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/test/bench/parts"
 	"github.com/chancery-project/chancery/test/process"
 )
@@ -69,13 +70,26 @@ func TestStored(t *testing.T) {
 		{"interrupted recovery", undoRelease, upgrade.interruptedRecovery},
 		{"readmitted root", undoRelease, upgrade.readmittedRoot},
 		{"held rotation", undoRelease, upgrade.heldRotation},
-		{"served cross-certificate", crossRelease, func(u upgrade) { u.crossCertificate(true) }},
-		{"stopped cross-certificate", crossRelease, func(u upgrade) { u.crossCertificate(false) }},
+		{"served cross-certificate", crossRelease, func(u upgrade) { u.crossCertificate(resume) }},
+		{"stopped cross-certificate", crossRelease, func(u upgrade) { u.crossCertificate(resume, stop) }},
 		{"stale reader", crossRelease, upgrade.staleReader},
 		{"reads", crossRelease, upgrade.reads},
 		{"replicas", crossRelease, upgrade.replicas},
 		{"daily work", crossRelease, upgrade.dailyWork},
 		{"gateway", crossRelease, upgrade.gateway},
+		{"unserved cross-certificate", volumesRelease, func(u upgrade) { u.crossCertificate() }},
+		{"expiries", volumesRelease, upgrade.expiries},
+		{"cutoffs", volumesRelease, upgrade.cutoffs},
+		{"audit history", volumesRelease, upgrade.auditHistory},
+		{"contacts", volumesRelease, upgrade.contacts},
+		{"sidecar CRLs", volumesRelease, func(u upgrade) { u.sidecarCRLs(1) }},
+		{"sidecar full CRLs", volumesRelease, func(u upgrade) { u.sidecarCRLs(board.MaxRevoked + 1) }},
+		{"java writer", volumesRelease, upgrade.javaWriter},
+		{"saved stand-in", volumesRelease, func(u upgrade) { u.standIn(false) }},
+		{"journaled stand-in", volumesRelease, func(u upgrade) { u.standIn(true) }},
+		{"skips", volumesRelease, upgrade.skips},
+		{"volume", volumesRelease, upgrade.volume},
+		{"access log", volumesRelease, upgrade.accessLog},
 	}
 	eachRelease(t, "", func(t *testing.T, r release) {
 		for _, tc := range cases {
@@ -90,13 +104,14 @@ func TestStored(t *testing.T) {
 	})
 }
 
-// commonFiles are written in many cases, and checked by upgrade.authority, crash, credentials, dailyWork, pins,
-// policies or retention. Those in the last line have no content.
+// commonFiles are written in many cases, and checked by upgrade.auditHistory, authority, contacts, crash,
+// credentials, cutoffs, dailyWork, pins, policies, retention or sidecarCRLs. Those in the last line have no content.
 var commonFiles = strings.Fields(`
 	state.db* state.key state.mark roots.pem roots.pem.pin consumers.sealed consumers.journal server-names
-	policy-keys.json audit.jsonl last-backup
+	policy-keys.json audit.jsonl audit.jsonl.admin audit.jsonl.starts last-backup backup-times
+	agents-seen machine-contacts log/revocations log.before-*/revocations
 	log/checkpoint log/checkpoints/* log/log.key log/log.pub log/journal.? log/tile/*/*.p/* log.before-*/checkpoints/*
-	agent.sock.consumers agent.sock.bundle agent.sock.bundle.federation
+	agent.sock.consumers agent.sock.bundle agent.sock.bundle.federation agent.sock.bundle.update
 	*.lock */*.lock disk.reserve audit.jsonl.bounded`)
 
 // handOver fails if the release left a file that no check covers. The patterns name the files that the rest of the
@@ -282,6 +297,9 @@ func (u upgrade) dev() {
 	}
 	u.handOver(append(written, objects...)...)
 	u.now.equal("the roots", run(u.now), want)
+	if _, err := os.Stat(u.now.path("server.yaml.edited")); err == nil && u.since(volumesRelease) {
+		u.Error("the release's server.yaml counts as edited, despite its checksum")
+	}
 	u.now.equal("the token issuer's key", u.now.read("tokens.key"), wantKey)
 	u.now.equal("the consumer table's ID", u.now.field(u.now.read(table), "agent"), wantAgent)
 }

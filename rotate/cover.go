@@ -2,10 +2,10 @@ package rotate
 
 import (
 	"crypto/x509"
-	mrand "math/rand/v2"
 	"time"
 
 	"github.com/chancery-project/chancery/internal/lib/notify"
+	"github.com/chancery-project/chancery/internal/lib/random"
 )
 
 // Timing of the renewal of an SVID that the CRLs do not cover. Until it is replaced, its workload may get no CRLs.
@@ -33,7 +33,7 @@ func (k *Keeper) scheduleCover(leaf *x509.Certificate, covered bool) {
 		k.cover = coverRenewal{}
 	case k.cover.leaf != leaf:
 		spread := min(max(coverSpread, coverGrowth*k.cover.spread), maxCoverSpread)
-		k.cover = coverRenewal{leaf, spread, time.Now().Add(coverDelay + mrand.N(spread))}
+		k.cover = coverRenewal{leaf, spread, time.Now().Add(coverDelay + random.N(spread))}
 		notify.Wake(k.uncovered)
 	}
 }

@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	mrand "math/rand/v2"
 	"sync"
 	"time"
 
@@ -16,6 +15,7 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/notify"
 	"github.com/chancery-project/chancery/internal/lib/pki"
+	"github.com/chancery-project/chancery/internal/lib/random"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -140,7 +140,7 @@ func (k *Keeper) limitPause(err error, wait time.Duration) time.Duration {
 		k.replaceLeaf != k.current.Leaf() {
 		return wait
 	}
-	return min(wait, replacePause-mrand.N(replacePause/2))
+	return min(wait, replacePause-random.N(replacePause/2))
 }
 
 // Retry is like Renew, but has no effect unless the last attempt, or the one in progress, fails.
@@ -254,7 +254,7 @@ func (k *Keeper) renew(ctx context.Context) (*trust.Identity, error) {
 
 // schedule chooses when an SVID is renewed. mu is held.
 func (k *Keeper) schedule(id *trust.Identity) {
-	k.renewsAt = renewAt(id.ReceivedAt, id.NotAfter(), k.synced, mrand.Float64())
+	k.renewsAt = renewAt(id.ReceivedAt, id.NotAfter(), k.synced, random.Float64())
 }
 
 // RenewsAt returns when the current SVID is due for renewal, or zero if Run has scheduled none yet.
@@ -338,9 +338,9 @@ func pause(busy retryAfterError, backoff, left time.Duration) time.Duration {
 		// At most a minute, before jitter, because the SVID may not last longer.
 		wait = min(max(wait, busy.RetryAfter(), left/busyDivisor), maxBackoff)
 		// Spread out the clients that were refused together.
-		wait += time.Duration(0.2 * mrand.Float64() * float64(wait))
+		wait += time.Duration(0.2 * random.Float64() * float64(wait))
 	} else {
-		wait = time.Duration(float64(wait) * (0.8 + 0.4*mrand.Float64()))
+		wait = time.Duration(float64(wait) * (0.8 + 0.4*random.Float64()))
 	}
 	if left > 0 {
 		wait = min(wait, max(left/expiryDivisor, minPause))
@@ -389,7 +389,7 @@ func (k *Keeper) sleep(ctx context.Context, least time.Duration, from, until tim
 		}
 		timer.Stop()
 		if within >= 0 {
-			if at := time.Now().Add(mrand.N(within + 1)); !hurried || at.Before(sooner) {
+			if at := time.Now().Add(random.N(within + 1)); !hurried || at.Before(sooner) {
 				sooner = at
 				hurried = true
 			}

@@ -9,12 +9,12 @@ import (
 	"io"
 	"log/slog"
 	"math/big"
-	mrand "math/rand/v2"
 	"net/url"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/cryptotest"
 	"testing/synctest"
 	"time"
 
@@ -22,6 +22,7 @@ import (
 	"crypto/x509/pkix"
 
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
+	"github.com/chancery-project/chancery/internal/lib/random"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -131,6 +132,7 @@ func startKeeper(t *testing.T, a *authority, observe func(error)) *Keeper {
 }
 
 func TestKeeperRenewsAtHalfLifeWithNewKeys(t *testing.T) {
+	cryptotest.SetGlobalRandom(t, 1)
 	synctest.Test(t, func(t *testing.T) {
 		a := newAuthority(t, time.Hour)
 		startKeeper(t, a, nil)
@@ -230,6 +232,7 @@ func TestKeeperHonorsRetryAfter(t *testing.T) {
 
 // As an SVID nears expiry during an outage, retries become more frequent, even if the server asks for a longer pause.
 func TestKeeperRetriesMoreOftenNearExpiry(t *testing.T) {
+	cryptotest.SetGlobalRandom(t, 1)
 	for name, fail := range map[string]error{"down": errors.New("down"), "busy": askedToWait{30 * time.Second}} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -266,6 +269,7 @@ func TestKeeperRetriesMoreOftenNearExpiry(t *testing.T) {
 // In a fleet that starts at the same moment, the peak renewal rate is at most twice the average, from the first
 // lifetime on.
 func TestRenewalsSpread(t *testing.T) {
+	cryptotest.SetGlobalRandom(t, 1)
 	const agents, lives, parts = 20_000, 4, 50
 	var begin time.Time
 	life := time.Hour
@@ -274,7 +278,7 @@ func TestRenewalsSpread(t *testing.T) {
 		at := begin
 		together := true
 		for {
-			at = renewAt(at, at.Add(life), together, mrand.Float64())
+			at = renewAt(at, at.Add(life), together, random.Float64())
 			together = false
 			i := int(at.Sub(begin) * parts / life)
 			if i >= len(counts) {

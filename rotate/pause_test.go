@@ -4,11 +4,13 @@ import (
 	"errors"
 	"fmt"
 	"testing"
+	"testing/cryptotest"
 	"testing/synctest"
 	"time"
 )
 
 func TestPause(t *testing.T) {
+	cryptotest.SetGlobalRandom(t, 1)
 	down := errors.New("down")
 	busy := func(d time.Duration) error { return fmt.Errorf("asking: %w", askedToWait{d}) }
 	for _, tc := range []struct {

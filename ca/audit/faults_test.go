@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"strings"
@@ -15,6 +14,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/durable/durabletest"
+	"github.com/chancery-project/chancery/internal/lib/seeded"
 )
 
 // work appends records one after the other, with a Note and a Reopen between, and calls told for each that was confirmed.
@@ -162,8 +162,8 @@ func TestCloseTellsWhatWasNotWritten(t *testing.T) {
 	if err := l.Note(audit.Record{Event: audit.Issued}); err != nil {
 		t.Fatal(err)
 	}
-	if rand.N(2) == 0 { // it waits for company, is being written, or has failed
-		time.Sleep(rand.N(8 * time.Millisecond))
+	if r := seeded.Rand(t); r.IntN(2) == 0 { // it waits for company, is being written, or has failed
+		time.Sleep(seeded.Duration(r, 8*time.Millisecond))
 	}
 	if err := l.Close(); !errors.Is(err, unix.ENOSPC) {
 		t.Errorf("got %v", err)

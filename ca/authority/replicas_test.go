@@ -27,6 +27,7 @@ import (
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/ca/store"
+	"github.com/chancery-project/chancery/internal/lib/seeded"
 	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -853,8 +854,7 @@ func TestAnyInterleaving(t *testing.T) {
 		rounds = 4
 	}
 	for round := range rounds {
-		seed := rand.Uint64()
-		t.Run(fmt.Sprint(round, " ", seed), func(t *testing.T) { interleave(t, rand.New(rand.NewPCG(seed, 0))) })
+		t.Run(fmt.Sprint(round), func(t *testing.T) { interleave(t, seeded.Rand(t)) })
 	}
 }
 

@@ -10,7 +10,6 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
-	mrand "math/rand/v2"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -22,6 +21,7 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/backoff"
 	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/notify"
+	"github.com/chancery-project/chancery/internal/lib/random"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -538,7 +538,7 @@ func (b *Board) write(ctx context.Context, beat bool) error {
 		b.stored = &n
 		b.written = *shown
 		b.wrote = time.Now()
-		b.beat = Beat - mrand.N(Beat/10)
+		b.beat = Beat - random.N(Beat/10)
 		b.raw = data
 		unused := min(max(b.wrote.Sub(b.paced), 0), writeBurst*writeEvery)
 		b.paced = b.wrote.Add(writeEvery - unused)

@@ -9,7 +9,6 @@ import (
 	"flag"
 	"fmt"
 	"io/fs"
-	"math/rand/v2"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -23,6 +22,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/internal/lib/seeded"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -313,7 +313,7 @@ steps: [{name: root, kind: root, key: {generate: p256}, notAfter: NOTAFTER}]
 	c := config(t, text)
 	log, err := audit.Open("/dev/full") // each write fails: no space left on device
 	if err != nil {
-		t.Skip(err)
+		t.Skipf("needs /dev/full: %v", err)
 	}
 	defer log.Close()
 	p, err := NewPlan(c, Options{Dir: dir, Log: log})
@@ -439,6 +439,7 @@ func TestCrashLeavesAllOrNothing(t *testing.T) {
 		t.Skip("starts processes: not under -short")
 	}
 	complete := 0
+	r := seeded.Rand(t)
 	for range 20 {
 		dir := t.TempDir()
 		cmd := exec.Command(os.Args[0], "-test.run=^TestCrashLeavesAllOrNothing$", "-test.v")
@@ -457,7 +458,7 @@ func TestCrashLeavesAllOrNothing(t *testing.T) {
 				t.Fatalf("%v after %q", err, seen)
 			}
 		}
-		<-time.After(rand.N(25 * time.Millisecond)) // not a wait for anything: the moment of the crash
+		<-time.After(seeded.Duration(r, 25*time.Millisecond)) // not a wait for anything: the moment of the crash
 		_ = cmd.Process.Kill()
 		_ = cmd.Wait() // it was killed, or had ended
 		entries, err := os.ReadDir(filepath.Join(dir, "made"))

@@ -11,7 +11,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -25,6 +24,7 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/backoff"
 	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/notify"
+	"github.com/chancery-project/chancery/internal/lib/random"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -124,7 +124,7 @@ func Open(ctx context.Context, c Config) (*Hold, error) {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
 	h := &Hold{
-		config: c, by: fmt.Sprintf("%s %08x", c.Name, rand.Uint32()), changed: make(chan struct{}, 1),
+		config: c, by: fmt.Sprintf("%s %08x", c.Name, uint32(random.Uint64())), changed: make(chan struct{}, 1),
 		wake: make(chan struct{}, 1), elected: make(chan struct{}, 1), lock: make(chan struct{}, 1),
 		reported: make(chan struct{}, 1),
 	}

@@ -27,6 +27,7 @@ import (
 	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
+	"github.com/chancery-project/chancery/internal/lib/seeded"
 	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -537,9 +538,8 @@ func TestD13AnyOrderEndsAlike(t *testing.T) {
 	if !process.Full() {
 		rounds = 1
 	}
-	for range rounds {
-		seed := rand.Uint64()
-		t.Run(fmt.Sprint(seed), func(t *testing.T) { anyOrder(t, rand.New(rand.NewPCG(seed, 1))) })
+	for round := range rounds {
+		t.Run(fmt.Sprint(round), func(t *testing.T) { anyOrder(t, seeded.Rand(t)) })
 	}
 }
 

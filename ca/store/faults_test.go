@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -15,6 +14,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/durable/durabletest"
+	"github.com/chancery-project/chancery/internal/lib/seeded"
 )
 
 // documentOf returns a document that says which version it is, in each part, so that a mix shows. It spans many pages.
@@ -54,6 +54,7 @@ func TestKillWhileReplacing(t *testing.T) {
 	}
 	path := filepath.Join(t.TempDir(), "state.db")
 	var last uint64
+	r := seeded.Rand(t)
 	for kill := range kills {
 		cmd := exec.Command(os.Args[0], "-test.run=^TestKillWhileReplacing$")
 		cmd.Env = append(os.Environ(), "STORE_TEST_PATH="+path)
@@ -73,10 +74,7 @@ func TestKillWhileReplacing(t *testing.T) {
 			}
 			if !begun && (kill%2 == 0 || told > last) { // every second child writes, even on a slow machine
 				begun = true
-				go func() {
-					<-time.After(rand.N(20 * time.Millisecond)) // randomizes the moment of the crash
-					_ = cmd.Process.Kill()
-				}()
+				time.AfterFunc(seeded.Duration(r, 20*time.Millisecond), func() { _ = cmd.Process.Kill() })
 			}
 		}
 		_ = cmd.Wait() // it was killed

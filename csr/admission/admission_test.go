@@ -9,6 +9,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/cryptotest"
 	"testing/synctest"
 	"time"
 )
@@ -541,6 +542,7 @@ func TestD19NobodyWithoutACertificateStarvesOthers(t *testing.T) {
 // Refusals say to come again at different times, no longer than it takes to serve those that wait and those that were told to come
 // before, and never in too far a future.
 func TestD19RefusalsSpreadThoseWhoComeAgain(t *testing.T) {
+	cryptotest.SetGlobalRandom(t, 1)
 	synctest.Test(t, func(t *testing.T) {
 		var p pace
 		ask := func(n, queued int) (all []time.Duration) {

@@ -2,10 +2,10 @@ package admission
 
 import (
 	"math"
-	mrand "math/rand/v2"
 	"time"
 
 	"github.com/chancery-project/chancery/internal/lib/clock"
+	"github.com/chancery-project/chancery/internal/lib/random"
 )
 
 // maxLookahead limits retry hints, in units of MaxWait, so that a brief stall or callers that never return do not delay
@@ -64,7 +64,7 @@ func (p *pace) perSecond(now time.Time) (n float64, known bool) {
 // handshake, which is most of the cost of issuance. Hints are jittered, because the throughput may change.
 func (p *pace) retry(now time.Time, queued int, maxWait time.Duration) time.Duration {
 	most := maxLookahead * maxWait
-	spread := func(d time.Duration) time.Duration { return time.Duration(float64(d) * (0.5 + 0.5*mrand.Float64())) }
+	spread := func(d time.Duration) time.Duration { return time.Duration(float64(d) * (0.5 + 0.5*random.Float64())) }
 	perSecond, known := p.perSecond(now)
 	if !known {
 		return spread(2 * maxWait)

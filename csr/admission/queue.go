@@ -3,9 +3,10 @@ package admission
 import (
 	"container/heap"
 	"iter"
-	"math/rand/v2"
 	"slices"
 	"time"
+
+	"github.com/chancery-project/chancery/internal/lib/random"
 )
 
 // maxServed limits the keys recorded as served in a round. Beyond it the round ends early: with so many keys, serving
@@ -36,7 +37,7 @@ type Item[T any] struct {
 	due            time.Time
 	number         uint64
 	index          int // in its identity's heap
-	reposition     int // in all
+	position       int // in all
 }
 
 // NewQueue returns an empty queue.
@@ -58,7 +59,7 @@ func (q *Queue[T]) Push(node, identity string, due time.Time, value T) *Item[T] 
 	n.count++
 	n.identities.reposition(i)
 	q.nodes.reposition(n)
-	item.reposition = len(q.all)
+	item.position = len(q.all)
 	q.all = append(q.all, item)
 	return item
 }
@@ -92,8 +93,8 @@ func (q *Queue[T]) Remove(item *Item[T]) {
 	heap.Remove(&i.items, item.index)
 	n.count--
 	last := len(q.all) - 1
-	q.all[item.reposition] = q.all[last]
-	q.all[item.reposition].reposition = item.reposition
+	q.all[item.position] = q.all[last]
+	q.all[item.position].position = item.position
 	q.all[last] = nil
 	q.all = q.all[:last]
 	if len(i.items) > 0 {
@@ -126,7 +127,7 @@ func (q *Queue[T]) GivesWay(node string, due time.Time) *Item[T] {
 	}
 	var last *Item[T]
 	for range sampleSize {
-		item := q.all[rand.N(len(q.all))]
+		item := q.all[random.N(len(q.all))]
 		n := q.nodes.byKey[item.node].count
 		if crowded(n, crowd) || (!crowded(crowd, n) && item.due.After(due)) {
 			last = item

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/cryptotest"
 	"time"
 )
 
@@ -206,6 +207,7 @@ func TestServedKeysAreBounded(t *testing.T) {
 // A full queue drops a request of a node that has far more queued than the newcomer's, however urgent it is. Otherwise
 // it drops one of the least urgent, but never in favor of a less urgent one.
 func TestD19WhoGivesWay(t *testing.T) {
+	cryptotest.SetGlobalRandom(t, 1)
 	q := NewQueue[int]()
 	at := func(s int) time.Time { return start.Add(time.Duration(s) * time.Second) }
 	if item := q.GivesWay("a", at(0)); item != nil {

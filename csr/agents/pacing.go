@@ -3,13 +3,13 @@ package agents
 import (
 	"bytes"
 	"fmt"
-	mrand "math/rand/v2"
 	"slices"
 	"time"
 
 	"google.golang.org/protobuf/proto"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/lib/random"
 )
 
 // Roots and CRLs go to all agents at once. Everything else is spread over time: 10,000 simultaneous messages occupy the
@@ -113,7 +113,7 @@ func (h *Hub) isDue(s *stream, u *update, now time.Time) (due bool, again time.T
 	lacksContent := s.sent < u.content
 	lacksCheckpoints := !lacksContent && s.sent != u.version
 	if lacksCheckpoints && s.schedule.checkpointsAt.IsZero() {
-		s.schedule.checkpointsAt = now.Add(mrand.N(time.Duration(len(h.streams))*time.Second/checkpointRate + 1))
+		s.schedule.checkpointsAt = now.Add(random.N(time.Duration(len(h.streams))*time.Second/checkpointRate + 1))
 	}
 	checkpointsDue := lacksCheckpoints && !now.Before(s.schedule.checkpointsAt)
 	reissueDue := s.schedule.reissue != nil && !s.schedule.told

@@ -2,6 +2,7 @@ package agents
 
 import (
 	"testing"
+	"testing/cryptotest"
 	"time"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
@@ -62,6 +63,7 @@ func (c *crowd) want(what string, now time.Time, from, to int) {
 
 // What only brings checkpoints, or a mark, is spread; who has not been sent it gets it along with what comes meanwhile.
 func TestCheckpointsAreSpread(t *testing.T) {
+	cryptotest.SetGlobalRandom(t, 1)
 	c := newCrowd(t, 2000)
 	c.mark++
 	now := time.Now()

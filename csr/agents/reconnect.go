@@ -1,13 +1,14 @@
 package agents
 
 import (
-	mrand "math/rand/v2"
 	"time"
 
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/chancery-project/chancery/internal/lib/random"
 )
 
 // Stream lifetimes and reconnection delays.
@@ -43,7 +44,7 @@ func (m *moved) Error() string { return m.message }
 func (m *moved) GRPCStatus() *status.Status {
 	st, err := status.New(codes.Unavailable, m.message).WithDetails(
 		&errdetails.ErrorInfo{Reason: ReasonMove, Domain: "chancery"},
-		&errdetails.RetryInfo{RetryDelay: durationpb.New(mrand.N(m.spread))})
+		&errdetails.RetryInfo{RetryDelay: durationpb.New(random.N(m.spread))})
 	if err != nil { // only for code OK
 		return status.New(codes.Unavailable, m.message)
 	}
@@ -57,9 +58,9 @@ func (c Caller) lifetime(now time.Time) time.Duration {
 	if age <= 0 {
 		age = DefaultMaxAge
 	}
-	lifetime := time.Duration(float64(age) * (0.7 + 0.2*mrand.Float64()))
+	lifetime := time.Duration(float64(age) * (0.7 + 0.2*random.Float64()))
 	if !c.Ends.IsZero() {
-		lifetime = min(lifetime, max(0, c.Ends.Sub(now))+leeway+mrand.N(leeway))
+		lifetime = min(lifetime, max(0, c.Ends.Sub(now))+leeway+random.N(leeway))
 	}
 	return lifetime
 }

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/cryptotest"
 	"time"
 
 	"golang.org/x/net/dns/dnsmessage"
@@ -219,7 +220,10 @@ func testAFailedServerIsAvoided(t *testing.T, w *world) {
 }
 
 // Calls spread over all servers.
-func TestCallsSpread(t *testing.T) { simulate(t, testCallsSpread) }
+func TestCallsSpread(t *testing.T) {
+	cryptotest.SetGlobalRandom(t, 1)
+	simulate(t, testCallsSpread)
+}
 
 func testCallsSpread(t *testing.T, w *world) {
 	var addrs []string
@@ -380,7 +384,10 @@ func connected(h *agents.Hub) int { n, _ := h.Counts(); return n }
 
 // Agents spread over the servers; when one stops they move to the other without a word, and come back to the fleet when all
 // have been down.
-func TestSyncMovesOnDrainAndComesBack(t *testing.T) { simulate(t, testSyncMovesOnDrainAndComesBack) }
+func TestSyncMovesOnDrainAndComesBack(t *testing.T) {
+	cryptotest.SetGlobalRandom(t, 1)
+	simulate(t, testSyncMovesOnDrainAndComesBack)
+}
 
 func testSyncMovesOnDrainAndComesBack(t *testing.T, w *world) {
 	hubs := [2]*agents.Hub{agents.New(agents.Config{}), agents.New(agents.Config{})}

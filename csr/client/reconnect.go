@@ -2,13 +2,13 @@ package client
 
 import (
 	"errors"
-	mrand "math/rand/v2"
 	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/internal/lib/backoff"
+	"github.com/chancery-project/chancery/internal/lib/random"
 )
 
 // jitter spreads the reconnections of a fleet whose server came back.
@@ -53,7 +53,7 @@ func (p *pacing) after(err error, lived time.Duration) (wait time.Duration, warn
 	case errors.Is(err, errDistrusted):
 		return wait, ""
 	case isGoAway(err): // there is no retry hint, and all agents may be disconnected at once
-		return wait + mrand.N(moveSpread), ""
+		return wait + random.N(moveSpread), ""
 	}
 	return wait, "not connected to the server; keeping the last good roots and CRLs"
 }

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	mrand "math/rand/v2"
 	"net"
 	"slices"
 	"strings"
@@ -16,6 +15,7 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/host"
 	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/outbound"
+	"github.com/chancery-project/chancery/internal/lib/random"
 )
 
 const (
@@ -68,7 +68,7 @@ func lookup(ctx context.Context, r *net.Resolver, name string) ([]Address, error
 		return nil, err
 	}
 	// Shuffle before truncating, so that no address is always left out.
-	mrand.Shuffle(len(hosts), func(i, j int) { hosts[i], hosts[j] = hosts[j], hosts[i] })
+	random.Shuffle(hosts)
 	var out []Address
 	for _, h := range hosts[:min(len(hosts), maxAddresses)] {
 		out = append(out, Address{name, net.JoinHostPort(h, port)})
@@ -85,7 +85,7 @@ func (s *Servers) Find(ctx context.Context) ([]Address, Failures) {
 
 // order shuffles the addresses, puts avoided ones last, and drops duplicates and any beyond maxTries.
 func (s *Servers) order(all []Address) []Address {
-	mrand.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
+	random.Shuffle(all)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := time.Now()

@@ -9,7 +9,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	mrand "math/rand/v2"
 	"slices"
 	"strings"
 	"time"
@@ -27,6 +26,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/api/syncwire"
+	"github.com/chancery-project/chancery/internal/lib/random"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -228,7 +228,7 @@ func (c *Client) runStream(
 	w := &syncStream{Client: c, config: s, known: c.seen(), opened: time.Now(), state: new(chanceryv1.SyncRequest),
 		unwatch: func() {}, staleTimeout: cmp.Or(c.config.behind, behindTime)}
 	w.types = resourceTypes(&c.config, &w.config)
-	w.staleTimeout += mrand.N(w.staleTimeout / 2) // agents should not all leave at once
+	w.staleTimeout += random.N(w.staleTimeout / 2) // agents should not all leave at once
 	w.stream, err = chanceryv1.NewIssuanceClient(conn).Sync(withFullCRLs(ctx),
 		grpc.MaxCallRecvMsgSize(maxUpdate+trust.MaxFullCRLBytes))
 	if err != nil {
@@ -655,7 +655,7 @@ func (w *syncStream) distrust(why error) {
 	w.Client.config.Logger.Info("the server's certificate on this stream is no longer trusted; reconnecting",
 		"reason", why.Error())
 	w.leave()
-	w.distrusted = time.After(mrand.N(cmp.Or(w.Client.config.behind, leaveSpread)))
+	w.distrusted = time.After(random.N(cmp.Or(w.Client.config.behind, leaveSpread)))
 }
 
 // staleTimer returns a timer for leaving a stale server, or nil if the server is current.

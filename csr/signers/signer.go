@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"math/rand/v2"
 	"time"
 
 	"github.com/chancery-project/chancery/ca"
@@ -18,6 +17,7 @@ import (
 	"github.com/chancery-project/chancery/csr/evidence"
 	"github.com/chancery-project/chancery/csr/internal/refusals"
 	"github.com/chancery-project/chancery/internal/lib/clock"
+	"github.com/chancery-project/chancery/internal/lib/random"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/trust"
@@ -241,7 +241,7 @@ func (s *Signer) result(
 // that started together do not renew together.
 func refreshAt(notBefore, notAfter, now time.Time) time.Time {
 	left := notAfter.Sub(now)
-	at := now.Add(left*2/5 + rand.N(left/5+1)).Truncate(time.Second)
+	at := now.Add(left*2/5 + random.N(left/5+1)).Truncate(time.Second)
 	at = clock.Later(at, notBefore.Add(refreshMargin))
 	return clock.Earlier(at, notAfter.Add(-refreshMargin))
 }

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math/rand/v2"
 	"net"
 	"os"
 	"os/exec"
@@ -15,6 +14,8 @@ import (
 	"strings"
 	"sync"
 	"syscall"
+
+	"github.com/chancery-project/chancery/internal/lib/random"
 )
 
 // shell prints commands, and runs them in a temporary directory. In commands and files, each $NAME is a free port.
@@ -43,7 +44,7 @@ func newShell(ctx context.Context, out io.Writer, programs map[string]string) (*
 	ctx, abort := context.WithCancelCause(ctx)
 	return &shell{
 		ctx: ctx, abort: abort, out: out, dir: dir, programs: programs, ports: map[string]string{},
-		lastPort: 20000 + rand.N(10000), // below the ports that Linux gives to clients
+		lastPort: 20000 + random.N(10000), // below the ports that Linux gives to clients
 	}, err
 }
 

@@ -10,7 +10,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	mrand "math/rand/v2"
 	"net"
 	"os"
 	"os/exec"
@@ -35,6 +34,7 @@ import (
 	"github.com/chancery-project/chancery/csr/client"
 	kubeauth "github.com/chancery-project/chancery/csr/kube"
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
+	"github.com/chancery-project/chancery/internal/lib/seeded"
 	"github.com/chancery-project/chancery/rotate"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -273,17 +273,19 @@ func (f *fleet) members(n int) (all []*member, begin time.Time) {
 	all = make([]*member, n)
 	lives := 3 * takes(n)
 	const trial = 100
+	r := seeded.Rand(f.t)
 	made := func(from, to int) {
 		var wg sync.WaitGroup
 		places := make(chan struct{}, 64) // they share the syncs of the log
 		for i := from; i < to; i++ {
 			places <- struct{}{}
+			share := r.Float64()
 			wg.Go(func() {
 				defer func() { <-places }()
 				m := &member{id: must(trust.WorkloadID(f.domain, "foo", fmt.Sprint("web-", i))), token: f.token(i%(n/onNode), i)}
 				all[i] = m
 				if i%newPods > 0 {
-					m.own = f.identity(m.id, time.Until(begin)+3*time.Second+time.Duration(float64(lives)*mrand.Float64()))
+					m.own = f.identity(m.id, time.Until(begin)+3*time.Second+time.Duration(float64(lives)*share))
 					m.ends = m.own.NotAfter()
 				}
 			})
@@ -377,8 +379,9 @@ func TestD19AFleetComesBack(t *testing.T) {
 	defer cancel()
 	var count, failed atomic.Int64
 	var wg sync.WaitGroup
+	r := seeded.Rand(t)
 	for _, m := range all {
-		wait := mrand.N(spread)
+		wait := seeded.Duration(r, spread)
 		wg.Go(func() {
 			time.Sleep(wait)
 			if err := f.run(ctx, m, &count); err != nil {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -12,6 +11,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/chancery-project/chancery/internal/lib/random"
 )
 
 // The variables that select what the tests run. README.md describes them.
@@ -36,7 +37,7 @@ const (
 // Seeds plays random runs: those of SIM_SEEDS, or new ones for as long as SIM_SOAK says.
 func Seeds(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes minutes")
+		t.Skip("takes minutes: not under -short")
 	}
 	if os.Getenv(soakEnv) == "" {
 		playSeeds(t, parseSeeds(t, cmp.Or(os.Getenv(seedsEnv), defaultSeeds)))
@@ -54,7 +55,7 @@ func parseSeeds(t *testing.T, list string) (seeds []uint64) {
 		if err != nil || n == 0 {
 			t.Fatalf("%s=%s: want a number of new seeds, such as new:125", seedsEnv, list)
 		}
-		first := rand.Uint64N(1 << 40)
+		first := random.Uint64() % (1 << 40)
 		list = fmt.Sprint(first, "-", first+n-1)
 		fmt.Printf("drew %s=%s\n", seedsEnv, list) // also without -v
 	}
@@ -154,7 +155,7 @@ func Scripts(t *testing.T, dir string) {
 func Replay(t *testing.T, file string) Result {
 	t.Helper()
 	if testing.Short() {
-		t.Skip("takes seconds")
+		t.Skip("takes seconds: not under -short")
 	}
 	r := Run(t, Job{Script: readScript(t, file), Logs: os.Getenv(logsEnv) != ""})
 	if len(r.Failures) > 0 {

@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	mrand "math/rand/v2"
 	"net"
 	"os"
 	"strconv"
@@ -16,6 +15,7 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/peer"
 
+	"github.com/chancery-project/chancery/internal/lib/random"
 	"github.com/chancery-project/chancery/internal/lib/sys"
 )
 
@@ -182,7 +182,7 @@ func peerOfConn(c net.Conn) (Peer, error) {
 	return p, nil
 }
 
-func unknownStart() uint64 { return mrand.Uint64() | 1<<63 }
+func unknownStart() uint64 { return random.Uint64() | 1<<63 }
 
 // startOf returns the value for Peer.Start.
 func startOf(p Peer) uint64 {

@@ -6,7 +6,6 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -14,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/seeded"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -61,9 +61,10 @@ func TestKillServerFiftyTimes(t *testing.T) {
 		kills = 5
 	}
 	earlier := filepath.Join(t.TempDir(), "earlier")
+	r := seeded.Rand(t)
 	for kill := 1; kill <= kills; kill++ {
 		before, _ := got.soFar()
-		want := 20 + rand.IntN(400) // some kills come in the first second, some during a checkpoint
+		want := 20 + r.IntN(400) // some kills come in the first second, some during a checkpoint
 		Eventually(t, patience, fmt.Sprintf("certificates are issued before kill %d", kill), func() error {
 			if serials, err := got.soFar(); len(serials)-len(before) < want {
 				return fmt.Errorf("%d since the last start; last error: %w", len(serials)-len(before), err)

@@ -24,6 +24,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/chancery-project/chancery/ca/store/postgres/pgtest"
+	"github.com/chancery-project/chancery/internal/lib/seeded"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -500,10 +501,12 @@ func startFleetLoad(t *testing.T, conns []*grpc.ClientConn, ask Ask) *fleetLoad 
 	l := &fleetLoad{t: t, ask: ask}
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
-	for range 6 {
+	seed := seeded.Seed(t)
+	for caller := range uint64(6) {
+		r := rand.New(rand.NewPCG(seed, caller))
 		wg.Go(func() {
 			for ctx.Err() == nil {
-				l.once(ctx, conns)
+				l.once(ctx, conns, r)
 				time.Sleep(10 * time.Millisecond) // the pace of a caller: the machine has other tests to run
 			}
 		})
@@ -514,9 +517,9 @@ func startFleetLoad(t *testing.T, conns []*grpc.ClientConn, ask Ask) *fleetLoad 
 }
 
 // once is one renewal.
-func (l *fleetLoad) once(ctx context.Context, conns []*grpc.ClientConn) {
+func (l *fleetLoad) once(ctx context.Context, conns []*grpc.ClientConn, r *rand.Rand) {
 	var failed []string
-	for _, i := range rand.Perm(len(conns))[:2] {
+	for _, i := range r.Perm(len(conns))[:2] {
 		began := time.Now()
 		try, cancel := context.WithTimeout(ctx, callTimeout)
 		cert, err := l.ask.Certificate(try, conns[i])

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/seeded"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -17,7 +18,7 @@ import (
 // was replaced meanwhile; and where there is neither, they say what to do, and that does.
 func TestAgentOffDuringRotation(t *testing.T) {
 	t.Parallel()
-	r := startRing(t, ringConfig{Seed: ringSeed(t), Nodes: 2})
+	r := startRing(t, ringConfig{Seed: seeded.Seed(t), Nodes: 2})
 	ns := r.nodes[0].pod.Namespace
 	type away struct {
 		*Agent

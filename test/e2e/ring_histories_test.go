@@ -10,16 +10,16 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/lib/seeded"
 	"github.com/chancery-project/chancery/test/process"
 )
 
 // TestRing tests rotations on real components (decision D8). Whatever is rotated, rolled back or killed, neither
-// clients nor servers count a lost request, and retired certificates are rejected. $RING_SEED repeats a sequence of
+// clients nor servers count a lost request, and retired certificates are rejected. The seed decides the sequence of
 // kills.
 func TestRing(t *testing.T) {
 	t.Parallel()
-	seed := ringSeed(t)
-	t.Logf("RING_SEED=%d", seed)
+	seed := seeded.Seed(t)
 	for name, h := range map[string]struct {
 		pilot bool
 		steps []func(*ring)
@@ -60,8 +60,8 @@ func TestRingSoak(t *testing.T) {
 		rollsBackIn(document.PhaseActivate), rollsBackIn(document.PhaseReissue),
 	}
 	for began := time.Now(); time.Since(began) < limit; {
-		seed := ringSeed(t)
-		if !t.Run(fmt.Sprintf("RING_SEED=%d", seed), func(t *testing.T) {
+		seed := seeded.Seed(t)
+		if !t.Run(fmt.Sprintf("seed %d", seed), func(t *testing.T) {
 			r := startRing(t, ringConfig{Seed: seed, Pilot: true, Kill: ringKill(t, 5*time.Second)})
 			for range 3 {
 				histories[r.killer.draw.IntN(len(histories))](r)
@@ -206,7 +206,7 @@ func (r *ring) tells(id, outcome string) {
 
 // TestRingLeaves: no request is lost while leaves are renewed and servers, agents and the store are killed.
 func TestRingLeaves(t *testing.T) {
-	r := startRing(t, ringConfig{Seed: ringSeed(t), Pilot: true, Kill: ringKill(t, 4*time.Second)})
+	r := startRing(t, ringConfig{Seed: seeded.Seed(t), Pilot: true, Kill: ringKill(t, 4*time.Second)})
 	r.presents(r.steal(), true, "without a rotation")
 	r.killer.start(r.cfg.Kill)
 	r.renewed(3)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/lib/seeded"
 	"github.com/chancery-project/chancery/test/process"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -26,8 +27,7 @@ const migrationTTL = 12 * time.Second
 // when all have the new one. No request is lost, counted on both sides; and what was retired is refused.
 func TestD17Migration(t *testing.T) {
 	t.Parallel()
-	seed := ringSeed(t)
-	t.Logf("RING_SEED=%d", seed)
+	seed := seeded.Seed(t)
 	for name, history := range map[string]func(*ring){"there and back": movesThereAndBack, "taken back": movesAndIsTakenBack} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

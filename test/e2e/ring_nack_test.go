@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/lib/seeded"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -17,7 +18,7 @@ import (
 func TestNACKBlocksRotation(t *testing.T) {
 	t.Parallel()
 	// With SVIDs that live a minute: one that ends, on a machine with much to do, is a reason to go on.
-	r := startRing(t, ringConfig{Seed: ringSeed(t), Nodes: 2, TTL: time.Minute})
+	r := startRing(t, ringConfig{Seed: seeded.Seed(t), Nodes: 2, TTL: time.Minute})
 	pod, agent := r.member(r.nodes[0].pod.Namespace, "broken")
 	const words = "Invalid hex-encoded SHA-256"
 	// It has an SVID, which it acknowledges. What it makes of the roots for another cluster fails.

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"math/rand/v2"
 	"sync"
 	"time"
 
@@ -13,6 +12,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/lib/backoff"
 	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/internal/lib/random"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/spiffebundle"
 )
@@ -176,7 +176,7 @@ func (p *Poller) first(r *relation) time.Duration {
 	if _, have := p.config.Hint(r.client.Relationship().Domain); !have {
 		return 0
 	}
-	return rand.N(spread)
+	return random.N(spread)
 }
 
 // every returns the delay until the next fetch: at most the hint, with jitter. A failed fetch does not change it
@@ -190,7 +190,7 @@ func (p *Poller) every(r *relation) time.Duration {
 		hint = DefaultEvery
 	}
 	hint = min(max(hint, Shortest), Longest)
-	return hint - rand.N(hint/10)
+	return hint - random.N(hint/10)
 }
 
 // poll fetches once. Caller holds the relation's lock.

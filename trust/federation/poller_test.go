@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/cryptotest"
 	"testing/synctest"
 	"time"
 
@@ -154,6 +155,7 @@ func (w *world) status(td trust.Domain) Status {
 
 // TestPollsAtTheRefreshHint: at once where there is nothing yet, then at the hint, with jitter and within bounds, and at 5 minutes without one.
 func TestPollsAtTheRefreshHint(t *testing.T) {
+	cryptotest.SetGlobalRandom(t, 1)
 	for _, c := range []struct{ hint, least, most time.Duration }{
 		{2 * time.Minute, 108 * time.Second, 2 * time.Minute},
 		{0, 270 * time.Second, 5 * time.Minute},

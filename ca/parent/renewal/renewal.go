@@ -12,7 +12,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"math/rand/v2"
 	"slices"
 	"sync"
 	"time"
@@ -24,6 +23,7 @@ import (
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/internal/lib/backoff"
 	"github.com/chancery-project/chancery/internal/lib/pki"
+	"github.com/chancery-project/chancery/internal/lib/random"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/trust"
@@ -277,7 +277,7 @@ func (r *Renewer) dueUnder(root authority.ExternalRoot, now time.Time) time.Time
 		if err != nil {
 			return now
 		}
-		if s = (schedule{end, rand.Float64()}); r.schedules == nil || len(r.schedules) >= maxSchedules {
+		if s = (schedule{end, random.Float64()}); r.schedules == nil || len(r.schedules) >= maxSchedules {
 			r.schedules = map[string]schedule{}
 		}
 		r.schedules[newest.ID] = s

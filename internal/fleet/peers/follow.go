@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"net"
 	"time"
 
@@ -24,6 +23,7 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/host"
 	"github.com/chancery-project/chancery/internal/lib/outbound"
 	"github.com/chancery-project/chancery/internal/lib/pki/endorsement"
+	"github.com/chancery-project/chancery/internal/lib/random"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/mesh/global"
 	"github.com/chancery-project/chancery/trust"
@@ -92,7 +92,7 @@ func anyReplica(ctx context.Context, server string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return net.JoinHostPort(all[rand.IntN(len(all))], port), nil
+	return net.JoinHostPort(all[random.N(len(all))], port), nil
 }
 
 // dial returns a connection to a peer, on which this server presents own.

@@ -3,8 +3,9 @@ package backoff
 
 import (
 	"errors"
-	"math/rand/v2"
 	"time"
+
+	"github.com/chancery-project/chancery/internal/lib/random"
 )
 
 // Backoff is an exponential delay. It is not safe for concurrent use, except for Delay.
@@ -36,7 +37,7 @@ func (b *Backoff) Reset() { b.failures = 0 }
 
 // Jitter returns a random duration within the given fraction of d.
 func Jitter(d time.Duration, fraction float64) time.Duration {
-	return d + time.Duration(float64(d)*fraction*(2*rand.Float64()-1))
+	return d + time.Duration(float64(d)*fraction*(2*random.Float64()-1))
 }
 
 // ErrLockout marks a refused credential that a restart of the process must not try again.

@@ -3,6 +3,7 @@ package backoff
 import (
 	"math"
 	"testing"
+	"testing/cryptotest"
 	"time"
 )
 
@@ -22,6 +23,7 @@ func TestNext(t *testing.T) {
 }
 
 func TestJitter(t *testing.T) {
+	cryptotest.SetGlobalRandom(t, 1)
 	b := Backoff{Initial: time.Second, Max: time.Second, Jitter: 0.2}
 	lowest := b.Max
 	highest := b.Max

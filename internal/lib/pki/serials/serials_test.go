@@ -4,9 +4,11 @@ import (
 	"bytes"
 	"math/bits"
 	"testing"
+	"testing/cryptotest"
 )
 
 func TestValuesAreUniqueAndBalanced(t *testing.T) {
+	cryptotest.SetGlobalRandom(t, 1)
 	const n = 5000
 	seen := map[[Size]byte]bool{}
 	ones := 0

@@ -36,6 +36,7 @@ func TestFullCRLsAreCachedInTheirOwnFile(t *testing.T) {
 func TestADamagedCacheKeyStopsNoAgent(t *testing.T) {
 	for _, content := range []string{"", "\x00\x00"} {
 		dir := t.TempDir()
+		t.Cleanup(disk.Prefixes{dir}.Close) // Retry starts a write, which must end before the directory is removed
 		config := &CacheConfig{File: filepath.Join(dir, "cache"), KeyFile: filepath.Join(dir, "key")}
 		must(0, os.WriteFile(config.KeyFile, []byte(content), 0o600))
 		sealed := must(cacheSealer(config)).Seal([]byte("x"), cacheContext)

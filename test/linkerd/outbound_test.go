@@ -58,10 +58,23 @@ spec:
   ports:
   - {name: detected, port: 80, targetPort: 8080}
   - {name: declared, port: 81, targetPort: 8080, appProtocol: http}
+  - {name: after-restart, port: 82, targetPort: 8080}
   - {name: h2c, port: 8081, appProtocol: kubernetes.io/h2c}
   - {name: annotated, port: 9000}
   - {name: opaque, port: 9001, targetPort: 9000, appProtocol: linkerd.io/opaque}
 `
+
+// Each of these ports of cart needs a watch of its own. They are more than a connection to the main listener may have.
+const firstExtraPort, extraPorts = 1000, 300
+
+// cartObjects adds the extra ports to cartServers, because a proxy refuses a port that the Service does not declare.
+func cartObjects() string {
+	objects := cartServers
+	for port := firstExtraPort; port < firstExtraPort+extraPorts; port++ {
+		objects += fmt.Sprintf("  - {name: extra-%d, port: %[1]d, targetPort: 8080}\n", port)
+	}
+	return objects
+}
 
 func (m *mesh) permit(account string) {
 	m.apply(fmt.Sprintf(`
@@ -231,7 +244,7 @@ func (m *mesh) awaitCart(port int, answers ...string) {
 // two more.
 func (m *mesh) callServices() {
 	server := m.addReplica("never", "publishing: {linkerd: true}\npolicy: {clusters: [{name: Kubernetes}]}")
-	m.apply(cartServers)
+	m.apply(cartObjects())
 	m.permit("web")
 	roots := m.publishedRoots(1)
 	m.awaitService(m.inject("probe", "probe", roots), cartIP, "cart") // a proxy would remember that it is no Service
@@ -248,6 +261,10 @@ func (m *mesh) callServices() {
 		m.Errorf("a pod's own address answers %q and %v", answer, err)
 	}
 
+	if answer, _ := callCart(83); strings.HasPrefix(answer, "192.") {
+		m.Errorf("a port that the Service does not declare answers %q", answer)
+	}
+
 	// After the restart, every watch is new and shows a revoked certificate.
 	time.Sleep(time.Until(issued.Add(2 * time.Second)))
 	m.command("revoke", "--issued-before", "1s")
@@ -258,7 +275,7 @@ func (m *mesh) callServices() {
 	m.permit("web")
 	m.awaitCart(82, identified...)
 
-	for port := 1000; port < 1300; port++ { // more watches than a connection to the main listener may have
+	for port := firstExtraPort; port < firstExtraPort+extraPorts; port++ {
 		process.Eventually(m, timeout, fmt.Sprint("port ", port, " answers"), func() error {
 			if answer, err := callCart(port); !strings.HasSuffix(answer, m.name(m.app, "web")) {
 				return fmt.Errorf("got %q and %v", answer, err)

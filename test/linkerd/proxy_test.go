@@ -76,7 +76,7 @@ func isolate(t *testing.T, bin string) bool {
 	t.Logf("in the network namespace:\n%s", out)
 	check(t, err)
 	if strings.Contains(string(out), "--- SKIP") {
-		t.SkipNow()
+		t.Skip("the run in the network namespace lacked something; its output is above")
 	}
 	return false
 }

@@ -164,3 +164,14 @@ func TestABusyAnswerToAReissueHasNoHintAndSparesNewPods(t *testing.T) {
 		t.Errorf("the new pods got %v", resp.GetResults())
 	}
 }
+
+func TestABatchBeginsNoFurtherRequestAfterItsCallerHasLeft(t *testing.T) {
+	w := newIdleWorld(t, oneSlot)
+	ctx, cancel := context.WithCancel(incoming(t, bearer(token(claims{}))))
+	defer cancel()
+	w.useExternalKey(w.log, cancel)
+	response := must(w.service.Issue(ctx, &chanceryv1.IssueRequest{Requests: renewals(2)}))
+	if got, want := reasons(response.(*chanceryv1.IssueResponse)), []string{"", csr.ReasonBusy}; !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}

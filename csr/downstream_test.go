@@ -323,6 +323,7 @@ func TestFaultsOfTheSigner(t *testing.T) {
 	}{
 		{fmt.Errorf("%w: disk full at /secret/path", ca.ErrNotReady), codes.Unavailable}, {errors.New("token at /secret/path lost"), codes.Internal},
 		{fmt.Errorf("%w: of no kind", ca.ErrKey), codes.InvalidArgument},
+		{&csr.Denial{Code: codes.FailedPrecondition, Reason: csr.ReasonDomain}, codes.FailedPrecondition},
 	} {
 		w.fails = c.err
 		_, err := w.call(issuersToken(east), nil, r)

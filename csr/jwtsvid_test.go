@@ -24,6 +24,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/revocation"
 	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/csr/admission"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -193,6 +194,8 @@ func TestInvariant10NoJWTWithoutAnAuditRecord(t *testing.T) {
 	w.log.Restrict(func(audit.Record) error { return errors.New("the disk is full") })
 	_, err := w.signJWT(bearer(token(claims{})), &chanceryv1.SignJWTRequest{Audiences: []string{"api"}})
 	wantStatus(t, err, codes.Unavailable, csr.ReasonNotReady, "")
+	_, err = w.service.MintJWT(t.Context(), keys, web, []string{"api"}, time.Minute)
+	wantStatus(t, err, codes.Unavailable, "", "the disk is full")
 	if keys.signed.Load() != 0 {
 		t.Error("a token was signed")
 	}
@@ -210,5 +213,14 @@ func TestJWTSubjectFollowsTheMigration(t *testing.T) {
 	m.phase(document.PhaseIssue, "foo")
 	if after := subject(); before != webURI || after != in(newDomain, webURI) {
 		t.Errorf("the subject is %s before the namespace moves, and %s after", before, after)
+	}
+}
+
+func TestD19JWTSVIDsCountAgainstTheRateLimit(t *testing.T) {
+	w := newWorld(t, func(_ *world, c *csr.Config) { c.Admission.PerIdentity = admission.Rate{PerSecond: 1e-4} })
+	w.serveJWT()
+	for _, want := range []string{"", csr.ReasonBusy} {
+		_, err := w.signJWT(bearer(token(claims{})), &chanceryv1.SignJWTRequest{Audiences: []string{"api"}})
+		wantReason(t, err, want)
 	}
 }

@@ -62,3 +62,15 @@ func TestSyncEndsWithItsCredential(t *testing.T) {
 		}
 	}
 }
+
+func TestOnePlaceCannotOpenAllSyncStreams(t *testing.T) {
+	hub := agents.New(agents.Config{})
+	must(0, hub.Publish(new(chanceryv1.SyncUpdate)))
+	w := newWorld(t, func(_ *world, c *csr.Config) { c.Agents = hub })
+	ctx := w.context(bearer(token(claims{uid: "uid-web"})))
+	var err error
+	for open := 0; err == nil && open < 300; open++ {
+		_, err = must(chanceryv1.NewIssuanceClient(w.dial(nil)).Sync(ctx)).Recv()
+	}
+	wantReason(t, err, csr.ReasonBusy)
+}

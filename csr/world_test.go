@@ -99,6 +99,15 @@ var errNotReady = errors.New("opening /var/lib/chancery/secret.db: permission de
 // not watched. Changes are applied to the service's config.
 func newWorld(t testing.TB, changes ...func(*world, *csr.Config)) *world {
 	t.Helper()
+	w := newIdleWorld(t, changes...)
+	w.server = csr.NewServer(w.service, func() *trust.Identity { return w.own })
+	w.serve()
+	return w
+}
+
+// newIdleWorld is newWorld without a listener, so it also works in simulated time.
+func newIdleWorld(t testing.TB, changes ...func(*world, *csr.Config)) *world {
+	t.Helper()
 	w := &world{t: t, output: &output{}, metrics: prometheus.NewRegistry(), logPath: filepath.Join(t.TempDir(), "audit.jsonl")}
 	w.log = must(audit.Open(w.logPath))
 	t.Cleanup(func() { w.log.Close() })
@@ -122,8 +131,6 @@ func newWorld(t testing.TB, changes ...func(*world, *csr.Config)) *world {
 		f(w, &c)
 	}
 	w.service = must(csr.NewService(c))
-	w.server = csr.NewServer(w.service, func() *trust.Identity { return w.own })
-	w.serve()
 	return w
 }
 

@@ -1,6 +1,7 @@
 package jwt
 
 import (
+	"context"
 	"crypto/x509"
 	"encoding/base64"
 	"encoding/json"
@@ -270,4 +271,28 @@ func BenchmarkVerify(b *testing.B) {
 			}
 		})
 	}
+}
+
+func TestOnlyAServiceAccountsUserNameIsOne(t *testing.T) {
+	for user, want := range map[string]bool{
+		"system:serviceaccount:shop:web": true, "shop:web": false, "system:serviceaccount:shop": false,
+		"system:node:web": false, "oidc:system:serviceaccount:shop:web": false,
+	} {
+		namespace, account, err := ParseUser(user)
+		if want && (err != nil || namespace != "shop" || account != "web") {
+			t.Errorf("%s is %s/%s: %v", user, namespace, account, err)
+		}
+		if !want && (err == nil || !strings.Contains(err.Error(), "is not a service account")) {
+			t.Errorf("%s: got %v", user, err)
+		}
+	}
+}
+
+func TestAMalformedTokenIsNotSentForReview(t *testing.T) {
+	v := newVerifier(t, Config{Ask: func(context.Context, string) (Answer, error) {
+		t.Error("the API server was asked")
+		return Answer{}, nil
+	}})
+	_, err := verify(t, v, "no token")
+	jwttest.WantDenial(t, err, codes.Unauthenticated, csr.ReasonTokenMalformed)
 }

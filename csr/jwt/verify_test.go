@@ -59,7 +59,12 @@ func TestNewRefuses(t *testing.T) {
 		"empty audience":   {func(c *Config) { c.Audiences = []string{"a", ""} }, "empty entry"},
 		"default audience": {func(c *Config) { c.Audiences = []string{jwttest.Issuer} }, "API server's own audience"},
 		"nobody to vouch":  {func(c *Config) { c.Keys = nil }, "neither keys nor TokenReview"},
-		"poll":             {func(c *Config) { c.Poll = 0 }, "poll must be"},
+		"keys of another issuer only": {func(c *Config) {
+			c.Additional = []Issuer{{Name: "other", Keys: c.Keys}}
+			c.Keys = nil
+			c.Ask = func(context.Context, string) (Answer, error) { return Answer{}, nil }
+		}, "the main issuer has none"},
+		"poll": {func(c *Config) { c.Poll = 0 }, "poll must be"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			cfg := Config{Issuer: jwttest.Issuer, Audiences: []string{jwttest.Audience}, Keys: opener("/nonexistent"), Poll: time.Second}

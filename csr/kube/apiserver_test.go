@@ -39,18 +39,20 @@ func TestMain(m *testing.M) {
 type apiServer struct {
 	t testing.TB
 
-	mu       sync.Mutex // guards the rest
-	rv       int
-	pods     map[string]*corev1.Pod // by namespace/name
-	watches  map[chan metav1.WatchEvent]bool
-	lag      bool   // pods are not told to watches
-	down     bool   // every request fails
-	hang     bool   // requests other than watches are not answered
-	mute     bool   // no request is answered
-	noStream bool   // no initial events in watches, as before WatchList
-	jwks     []byte // what /openid/v1/jwks has
-	review   func(authn.TokenReviewSpec) authn.TokenReviewStatus
-	calls    map[string]int // by kind of request
+	mu         sync.Mutex // guards the rest
+	rv         int
+	pods       map[string]*corev1.Pod // by namespace/name
+	watches    map[chan metav1.WatchEvent]bool
+	lag        bool   // pods are not told to watches
+	down       bool   // every request fails
+	hang       bool   // requests other than watches are not answered
+	mute       bool   // no request is answered
+	noStream   bool   // no initial events in watches, as before WatchList
+	truncated  bool   // lists say that there is more
+	noAccounts bool   // ServiceAccounts are forbidden
+	jwks       []byte // what /openid/v1/jwks has
+	review     func(authn.TokenReviewSpec) authn.TokenReviewStatus
+	calls      map[string]int // by kind of request
 }
 
 func newAPIServer(t testing.TB) *apiServer {
@@ -99,12 +101,15 @@ func (s *apiServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	down := s.down
 	hang := s.hang
 	mute := s.mute
+	forbidden := s.noAccounts && slices.Contains(parts, "serviceaccounts")
 	s.mu.Unlock()
 	switch {
 	case down:
 		http.Error(w, "the API server is down", http.StatusInternalServerError)
 	case mute || (hang && kind != "watch"):
 		<-r.Context().Done()
+	case forbidden:
+		http.Error(w, "forbidden", http.StatusForbidden)
 	case kind == "jwks":
 		s.with(func() { w.Write(s.jwks) })
 	case kind == "review":
@@ -159,6 +164,9 @@ func (s *apiServer) serveList(w http.ResponseWriter, parts []string, selector st
 		if living(p) && (node == "" || p.Spec.NodeName == node) && (len(parts) < 5 || p.Namespace == parts[3]) {
 			l.Items = append(l.Items, *p)
 		}
+	}
+	if s.truncated {
+		l.Continue = "more"
 	}
 	s.reply(w, http.StatusOK, l, "v1", "PodList")
 }

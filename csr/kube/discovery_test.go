@@ -22,6 +22,8 @@ func TestDiscovery(t *testing.T) {
 			io.WriteString(w, strings.ReplaceAll(document.Load().(string), "HOST", r.Host))
 		case "/keys":
 			w.Write(keys.Load().([]byte))
+		case "/moved":
+			http.Redirect(w, r, "http://"+r.Host+"/keys", http.StatusFound)
 		default:
 			w.WriteHeader(http.StatusForbidden)
 		}
@@ -52,6 +54,7 @@ func TestDiscovery(t *testing.T) {
 		`<html>`:                          "not a discovery document",
 		`{"issuer": "https://HOST/id/2"}`: "is for issuer",
 		`{"issuer": "https://HOST/id/1", "jwks_uri": "http://HOST/keys"}`:     "jwks_uri is not an https URL",
+		`{"issuer": "https://HOST/id/1", "jwks_uri": "https://HOST/moved"}`:   "redirected to plain HTTP",
 		`{"issuer": "https://HOST/id/1", "jwks_uri": "https://HOST/private"}`: "status 403",
 	} {
 		document.Store(text)

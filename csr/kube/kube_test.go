@@ -54,11 +54,17 @@ func TestNewRefuses(t *testing.T) {
 			c.TokenReview = Always
 			c.Client = client
 		}, "remove one of them"},
-		"mode":         {func(c *Config) { c.TokenReview = 7 }, "tokenReview must be"},
-		"short outage": {func(c *Config) { c.MaxOutage = time.Second }, "maxOutage is 1s"},
-		"node agent":   {func(c *Config) { c.NodeAgents = []string{"ztunnel"} }, `nodeAgents: "ztunnel"`},
-		"missing file": {func(c *Config) { c.JWKSFile = "/nonexistent/jwks" }, "jwksFile: open /nonexistent/jwks"},
-		"private key":  {func(c *Config) { c.JWKSFile = jwttest.File(t, private) }, "private or symmetric key"},
+		"discovery and a file": {func(c *Config) { c.Discovery = true }, "cannot be combined"},
+		"discovery over HTTP":  {func(c *Config) { *c = Config{Name: "k", Discovery: true, Issuer: "http://k.test"} }, "needs an issuer that is an https"},
+		"another issuer over HTTP": {func(c *Config) {
+			*c = Config{Name: "k", Discovery: true, Issuer: "https://k.test", AdditionalIssuers: []string{"http://k.test"}}
+		}, "additionalIssuers: discovery needs"},
+		"a CA without discovery": {func(c *Config) { c.DiscoveryCAFile = good }, "needs discovery: true"},
+		"mode":                   {func(c *Config) { c.TokenReview = 7 }, "tokenReview must be"},
+		"short outage":           {func(c *Config) { c.MaxOutage = time.Second }, "maxOutage is 1s"},
+		"node agent":             {func(c *Config) { c.NodeAgents = []string{"ztunnel"} }, `nodeAgents: "ztunnel"`},
+		"missing file":           {func(c *Config) { c.JWKSFile = "/nonexistent/jwks" }, "jwksFile: open /nonexistent/jwks"},
+		"private key":            {func(c *Config) { c.JWKSFile = jwttest.File(t, private) }, "private or symmetric key"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			cfg := Config{Name: "Kubernetes", Issuer: jwttest.Issuer, Audiences: []string{jwttest.Audience}, JWKSFile: good}

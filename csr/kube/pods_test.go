@@ -376,6 +376,7 @@ func TestD16Alive(t *testing.T) {
 		}
 		check("foo", "web", "node-1", hash, 0, "")
 		check("foo", "web", "", hash, 0, "")
+		check("foo", "web", "node-1", nil, codes.Unauthenticated, csr.ReasonPodGone)
 		check("foo", "web", "node-2", hash, codes.Unauthenticated, csr.ReasonPodMismatch)
 		check("foo", "db", "node-1", hash, codes.Unauthenticated, csr.ReasonPodMismatch)
 		check("bar", "web", "node-1", hash, codes.Unauthenticated, csr.ReasonPodMismatch)

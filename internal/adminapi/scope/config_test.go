@@ -88,3 +88,9 @@ func TestInvalidScopes(t *testing.T) {
 		}
 	}
 }
+
+func TestScopesAreFew(t *testing.T) {
+	if _, err := Parse(make([]Config, maxScopes+1), nil); err == nil || !strings.Contains(err.Error(), "the limit is") {
+		t.Errorf("got %v", err)
+	}
+}

@@ -2,11 +2,16 @@ package attest
 
 import (
 	"errors"
+	"net"
 	"os"
+	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
+	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/sds"
+	"github.com/chancery-project/chancery/sds/socket"
 )
 
 const (
@@ -89,5 +94,21 @@ func TestOnlyAContainerOfTheOwnPodIsASibling(t *testing.T) {
 		if sibling.MatchString("0::"+path+"\n") != want {
 			t.Errorf("%s: want %t", path, want)
 		}
+	}
+}
+
+func TestAProcessOutsideTheKubeletsCgroupsHasNoPod(t *testing.T) {
+	l := pkitest.Must(net.Listen("unix", filepath.Join(t.TempDir(), "s")))
+	defer l.Close()
+	defer pkitest.Must(net.Dial("unix", l.Addr().String())).Close()
+	conn, self, err := socket.Credentials{}.ServerHandshake(pkitest.Must(l.Accept()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	attestor := &Attestor{regexp.MustCompile(`^/no-such-root/` + podUID)} // the test itself may run in a pod
+	_, err = attestor.PodUID(self.(socket.Info).Peer)
+	if r, ok := errors.AsType[*sds.Refused](err); !ok || r.Reason != ReasonNotInPod {
+		t.Errorf("got %v", err)
 	}
 }

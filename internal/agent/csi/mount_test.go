@@ -1,6 +1,8 @@
 package csi
 
 import (
+	"fmt"
+	"os"
 	"strings"
 	"testing"
 
@@ -19,6 +21,42 @@ func TestInvalidVolumes(t *testing.T) {
 		_, err := d.NodePublishVolume(t.Context(), r)
 		if status.Code(err) != codes.InvalidArgument || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want InvalidArgument with %q", err, want)
+		}
+	}
+}
+
+func TestUnpublishingRemovesNothingOutsideThePodsDirectory(t *testing.T) {
+	d := &driver{Config: Config{KubeletDir: t.TempDir()}}
+	config := d.KubeletDir + "/config.yaml"
+	if err := os.WriteFile(config, nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	_, err := d.NodeUnpublishVolume(t.Context(), &spec.NodeUnpublishVolumeRequest{TargetPath: d.KubeletDir + "/pods/../config.yaml"})
+	if _, gone := os.Stat(config); status.Code(err) != codes.InvalidArgument || gone != nil {
+		t.Errorf("got %v; the file: %v", err, gone)
+	}
+}
+
+// The directory pods is a file here, so a volume that passes the checks fails to mount, even for root.
+func TestAVolumeWithFilesNeedsItsPodAndIsOneOfFew(t *testing.T) {
+	d := &driver{Config: Config{KubeletDir: t.TempDir()}, writers: map[string]*writer{}}
+	if err := os.WriteFile(d.KubeletDir+"/pods", nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for i := range 2*maxPodVolumes - 1 {
+		d.writers[fmt.Sprint(i)] = &writer{podUID: []string{"full", "room"}[i%2]}
+	}
+	for _, c := range []struct{ target, format, want string }{
+		{"room/volumes/kubernetes.io~csi/svid/mount", "pem", "mounting"},
+		{"room/volumes/kubernetes.io~csi/svid/mount", "der", "use pem"},
+		{"full/volumes/kubernetes.io~csi/svid/mount", "pem", "a pod can have 8 volumes"},
+		{"room/elsewhere/mount", "pem", "unexpected target path"},
+	} {
+		_, err := d.NodePublishVolume(t.Context(), &spec.NodePublishVolumeRequest{
+			TargetPath: d.KubeletDir + "/pods/" + c.target, Readonly: true, VolumeContext: map[string]string{"files": c.format},
+		})
+		if !strings.Contains(fmt.Sprint(err), c.want) {
+			t.Errorf("%s: got %v, want %q", c.target, err, c.want)
 		}
 	}
 }

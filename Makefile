@@ -1,5 +1,5 @@
 # Everything a developer types. Each target sets up what it needs on a fresh machine with Go, Python and make.
-export GOTOOLCHAIN := go1.27.3
+export GOTOOLCHAIN := go1.27.5
 GO ?= go
 
 # Kustomize's support for Go plugins is never used, and makes the linker keep every exported method.
@@ -21,7 +21,7 @@ export CGO_ENABLED ?= $(if $(findstring pkcs11,$(TAGS)),1,0)
 # With a larger heap, the compiler and the linker need a fifth less processor time.
 COMPILE = GOGC=$${GOGC:-400} sh test/progress.sh $(GO) build -v
 
-.PHONY: demo envoy run build image release sign sign-image version check docs lint test stage stages test-cluster test-nodes test-release test-full soak tools bench generate fuzz
+.PHONY: demo envoy run build image release sign sign-image version check docs lint test stage stages test-cluster test-nodes test-release test-full soak tools bench generate fuzz advisories
 
 run: build ## start everything embedded; ARGS="--svid-ttl 20s" shows rotation
 	./bin/chancery dev $(ARGS)
@@ -125,7 +125,7 @@ test-full: ## every stage that has not passed on this code
 soak: ## ever new seeds: the simulation for SIM_SOAK (1h), then rotations under kill -9 for RING_SOAK (2h)
 	SIM_SOAK=$${SIM_SOAK:-1h} $(GO) test -count=1 -timeout 0 -run '^TestSimulationSeeds$$' ./cmd/chancery
 	bash test/tools/install.sh kube-apiserver etcd envoy postgresql pilot-agent
-	RING_SOAK=$${RING_SOAK:-2h} $(GO) test -v -count=1 -timeout 0 -run '^TestRingSoak$$' ./test/e2e
+	CHANCERY_SEED=new RING_SOAK=$${RING_SOAK:-2h} $(GO) test -v -count=1 -timeout 0 -run '^TestRingSoak$$' ./test/e2e
 
 bench: ## every benchmark that has not run on this code, each beside a floor or a peer
 	@$(STAGES) finish bench
@@ -133,6 +133,9 @@ bench: ## every benchmark that has not run on this code, each beside a floor or 
 generate: ## code from the .proto files below api
 	bash test/tools/install.sh protoc
 	$(GO) generate ./...
+
+advisories: ## known vulnerabilities that the product reaches, with every build tag; needs the network
+	bash test/advisories.sh
 
 fuzz: ## 30 s for each fuzz target
 	bash test/fuzz.sh 30s

@@ -96,21 +96,8 @@ lint_generated() {
 	diff -rq -x .git -x .tools -x bin -x dist . "$copy" || { echo "run make generate"; exit 1; }
 }
 
-lint_vulnerabilities() {
-	# Its database is not reachable everywhere; what it finds counts only where it can look.
-	if out=$(go tool govulncheck ./... 2>&1); then
-		echo "$out" | tail -3
-	elif ! grep -q '^Vulnerability #' <<<"$out" && # whose numbers may look like an HTTP status
-		grep -qE 'dial tcp|lookup|no such host|connection refused|403|proxyconnect|i/o timeout|fetching vulnerabilities|HTTP GET' <<<"$out"; then
-		echo "the vulnerability database cannot be reached from here; skipped"
-	else
-		echo "$out"
-		exit 1
-	fi
-}
-
 status=0
-for check in format cloud_sdks shell python javascript java site generated go key_stores vulnerabilities; do
+for check in format cloud_sdks shell python javascript java site generated go key_stores; do
 	started=$SECONDS
 	(set -e; "lint_$check") # not in a condition, which would turn -e off
 	# shellcheck disable=SC2181

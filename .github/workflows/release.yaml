@@ -34,9 +34,13 @@ jobs:
     with:
       suite: full
 
+  advisories:
+    needs: settings
+    uses: ./.github/workflows/advisories.yaml
+
   # The only job with credentials. It runs no code from the repository.
   publish:
-    needs: stages
+    needs: [stages, advisories]
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     permissions:

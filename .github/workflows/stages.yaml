@@ -59,8 +59,8 @@ jobs:
       - uses: ./.github/actions/setup
         with:
           stage: ${{ matrix.stage }}
-      # New vulnerabilities and new inputs can be found in unchanged code.
-      - if: inputs.reuse && matrix.stage != 'lint' && matrix.stage != 'fuzz'
+      # New inputs can find faults in unchanged code.
+      - if: inputs.reuse && matrix.stage != 'fuzz' && matrix.stage != 'repeat'
         uses: actions/cache@v4 # saves only if the job succeeds
         with:
           path: /tmp/results

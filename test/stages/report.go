@@ -21,6 +21,9 @@ const contextLines = 60
 // event is a line of "go test -json". See "go doc cmd/test2json".
 type event struct {
 	Action, Package, Test, Output, OutputType string
+	Elapsed                                   float64 // seconds
+
+	failed bool // the run of the test that printed it has failed
 }
 
 // report turns the output of "go test -json" into text. It writes everything to log, and to out one line for each
@@ -48,9 +51,12 @@ func report(in io.Reader, out, log, summary io.Writer, tests *tally) error {
 			if e.Test == "" && e.Action == "pass" && len(output) > 0 {
 				fmt.Fprint(out, output[len(output)-1].Output) // "ok PACKAGE TIME"
 			}
-			running[e.Package] = slices.DeleteFunc(output, func(o event) bool { return o.Test == e.Test })
+			running[e.Package] = slices.DeleteFunc(output, func(o event) bool { return o.Test == e.Test && !o.failed })
 		case "fail":
 			if e.Test != "" {
+				for i, o := range running[e.Package] {
+					running[e.Package][i].failed = o.failed || o.Test == e.Test
+				}
 				continue // wait for the package: after a panic or a timeout, tests have no result of their own
 			}
 			for _, o := range running[e.Package] {
@@ -74,6 +80,10 @@ func (t *tally) add(e event, output []event) {
 	switch e.Action {
 	case "pass":
 		t.Passed = append(t.Passed, id)
+		if t.seconds == nil {
+			t.seconds = map[string]float64{}
+		}
+		t.seconds[id] = e.Elapsed
 	case "fail":
 		t.Failed = append(t.Failed, id)
 	case "skip":

@@ -36,6 +36,8 @@ type result struct {
 type tally struct {
 	Passed, Failed []string
 	Skipped        map[string]string // with the last line that each logged
+
+	seconds map[string]float64 // that each passed test took; not stored
 }
 
 // store is a directory with a result and a log for each stage and hash. Stores are merged by copying their files.

@@ -150,7 +150,7 @@ func processorTime(cmd *exec.Cmd) time.Duration {
 func (s stage) environment(of step) []string {
 	env := []string{
 		"CHANCERY_STAGE_TOOLS=" + strings.Join(s.Tools, " "), "CHANCERY_FULL=", "FLEET_AGENTS=", "RING_SOAK=",
-		"LIFECYCLE_UPGRADE=",
+		"LIFECYCLE_UPGRADE=", "CHANCERY_SEED=",
 		"CGO_ENABLED=0", "GOFLAGS=-trimpath -buildvcs=false -gcflags=all=-dwarf=false -tags=" + noPluginsTag,
 		fmt.Sprintf("%s=%t", needs.RequireTools, inCI()), fmt.Sprintf("%s=%t", needs.RequireRoot, inCI() && s.Root),
 	}
@@ -233,6 +233,9 @@ func (r *runner) step(ctx context.Context, j *job, s step, log io.Writer) (err e
 			return fmt.Errorf("%s: %w", s.Command, err)
 		}
 		return nil
+	}
+	if s.Repeat {
+		return r.repeat(ctx, j, s, log)
 	}
 	modules := s.packagesByModule(r.tree)
 	for _, dir := range slices.Sorted(maps.Keys(modules)) {

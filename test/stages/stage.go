@@ -37,6 +37,7 @@ type step struct {
 	Short    bool
 	Long     bool // selects the long forms
 	Race     bool // with Short, it leaves out the packages in which nothing is concurrent
+	Repeat   bool // runs each test many times; see repeat.go
 	Tags     []string
 	Flags    []string // more flags of go test
 	Env      []string // in which $ROOT is the repository's directory

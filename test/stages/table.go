@@ -174,7 +174,7 @@ var ciStages = []stage{{
 		"shellcheck", "actionlint", "js-lint", "py-lint", "py-mkdocs", "py-spiffe", "protoc", "jdk", "checkstyle",
 		"java-spiffe",
 	},
-	covers: "gofmt, vet, staticcheck, the other languages' linters, the manual's site, generated code and govulncheck",
+	covers: "gofmt, vet, staticcheck, the other languages' linters, the manual's site and generated code",
 	Steps:  []step{{Command: "bash test/lint.sh", Env: largeHeap}},
 }, {
 	Name: "layout", Suite: "ci", Reads: []string{"...", everyPage},
@@ -252,6 +252,14 @@ var ciStages = []stage{{
 }}
 
 var fullStages = []stage{{
+	Name: "guards", Suite: "full", Reads: []string{"..."},
+	covers: "that a quick test enters each condition that refuses a caller, a certificate or a signed message",
+	Steps:  []step{{Command: "go run ./test/guards", Env: largeHeap}},
+}, {
+	Name: "repeat", Suite: "full",
+	covers: "each test of the stage core up to 300 times, with new seeds and beside a busy loop",
+	Steps:  []step{repeated(quickTests)},
+}, {
 	// Other stages run these tests too, but a change to a page does not repeat them.
 	Name: "pages", Suite: "full", Tools: packageTools, Root: true, Binary: true, Reads: []string{"...", everyPage},
 	covers: "the tests of other packages that read the manual",
@@ -490,6 +498,12 @@ func packageSteps(exceptInCore, exceptInOthers []string) []step {
 		{Packages: slices.Concat(ordinary, except(core), except(server), except(commands), []string{"-test/stages"}),
 			Flags: manyPackages, Except: with(fleet, exceptInOthers...)},
 	}
+}
+
+func repeated(s step) step {
+	s.Repeat = true
+	s.Env = with(s.Env, "CHANCERY_SEED=new")
+	return s
 }
 
 // seeds returns a stage that runs the simulation with new seeds, which it prints.

@@ -237,7 +237,7 @@ func TestInvariant10NoLogNoSignature(t *testing.T) {
 	before := intents(t, path)
 	full, err := audit.Open("/dev/full") // each write fails: no space left on device
 	if err != nil {
-		t.Skip(err)
+		t.Skipf("needs /dev/full: %v", err)
 	}
 	defer full.Close()
 	broken, err := NewIssuer(IssuerConfig{

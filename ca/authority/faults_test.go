@@ -185,7 +185,7 @@ func TestChangeFaultsAtEachStep(t *testing.T) {
 // TestRenewalWithKeyFilesAfterACrash: whatever the moment of a crash, each key that the document names is in its store.
 func TestRenewalWithKeyFilesAfterACrash(t *testing.T) {
 	if !process.Full() {
-		t.Skip("each key costs a fifth of a second; runs in make test-full")
+		t.Skip("each key costs a fifth of a second; set CHANCERY_FULL=1")
 	}
 	pass := filepath.Join(t.TempDir(), "passphrase")
 	if err := os.WriteFile(pass, []byte("correct horse battery staple\n"), 0o600); err != nil {

@@ -375,7 +375,7 @@ func FuzzDecodeEntry(f *testing.F) {
 		e.Record.Certificate = e.Certificate
 		again, ok, err := issuelog.AppendEntry(nil, e.Record)
 		if err != nil || !ok {
-			t.Skip() // too long once escaped
+			t.Skip("too long once escaped")
 		}
 		b, err := issuelog.DecodeEntry(again[2:])
 		if err != nil {

@@ -36,7 +36,7 @@ func (l laptop) await(line, pattern string) {
 // dailySite runs a server with default lifetimes and the scope shop.
 func dailySite(t *testing.T, more string) *site {
 	if testing.Short() {
-		t.Skip("it runs servers")
+		t.Skip("runs servers: not under -short")
 	}
 	t.Parallel()
 	s := initialized(t, "")

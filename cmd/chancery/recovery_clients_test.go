@@ -9,7 +9,7 @@ import (
 // machineSite returns a site, its server, and a function that runs an admin command.
 func machineSite(t *testing.T) (s *site, server *program, admin func(string) string) {
 	if testing.Short() {
-		t.Skip("it runs a server and an agent")
+		t.Skip("runs a server and an agent: not under -short")
 	}
 	t.Parallel()
 	s = initialized(t, "")

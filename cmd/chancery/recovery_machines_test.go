@@ -12,7 +12,7 @@ import (
 // TestRestoreNamesWhatItDrops restores one export over the store that has later changes, and then into an empty one.
 func TestRestoreNamesWhatItDrops(t *testing.T) {
 	if testing.Short() {
-		t.Skip("it runs a server and agents")
+		t.Skip("runs a server and agents: not under -short")
 	}
 	t.Parallel()
 	s := initialized(t, "")

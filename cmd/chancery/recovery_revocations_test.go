@@ -9,7 +9,7 @@ import (
 // The issuance log is gone with the thief, so only the server's status record has the revoked certificate.
 func TestARecoveryKeepsRevokedCertificatesListed(t *testing.T) {
 	if testing.Short() {
-		t.Skip("it runs a server and an agent")
+		t.Skip("runs a server and an agent: not under -short")
 	}
 	t.Parallel()
 	s := initialized(t, "")

@@ -25,6 +25,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/store/postgres/pgtest"
 	"github.com/chancery-project/chancery/csr/jwt/jwttest"
+	"github.com/chancery-project/chancery/internal/lib/needs"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -72,7 +73,7 @@ var recoveries = map[string]func(t *testing.T, blocks []string){
 // and looks what they lead to.
 func TestRecovery(t *testing.T) {
 	if testing.Short() {
-		t.Skip("it runs servers and agents")
+		t.Skip("runs servers and agents: not under -short")
 	}
 	all := allBlocks(t)
 	for name := range all {
@@ -580,9 +581,7 @@ func logLostTest(t *testing.T, blocks []string) {
 
 // keyLostTest has a root whose key is kept elsewhere.
 func keyLostTest(t *testing.T, blocks []string) {
-	if _, err := exec.LookPath("openssl"); err != nil {
-		t.Skip("there is no openssl")
-	}
+	needs.Program(t, "openssl")
 	s := newSite(t, "")
 	s.write("root.cnf", "[req]\ndistinguished_name = dn\n[dn]\n[v3_root]\nbasicConstraints = critical, CA:TRUE\nkeyUsage = critical, keyCertSign, cRLSign\nsubjectKeyIdentifier = hash\n")
 	s.sh("openssl ecparam -name prime256v1 -genkey -noout -out root.key && openssl req -x509 -new -key root.key -subj '/O=Example/CN=Example root' -days 3650 -out root.pem -config root.cnf -extensions v3_root")

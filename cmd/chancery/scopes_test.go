@@ -22,7 +22,7 @@ import (
 // TestScopedAdmin runs docs/reference/scopes.md through each transport.
 func TestScopedAdmin(t *testing.T) {
 	if testing.Short() {
-		t.Skip("it runs servers")
+		t.Skip("runs servers: not under -short")
 	}
 	page := string(pkitest.Must(os.ReadFile("../../docs/reference/scopes.md")))
 	scopes := between(t, page, "scopes:\n", "```")

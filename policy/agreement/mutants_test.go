@@ -41,7 +41,7 @@ type mutant struct {
 // TestMutantsOfTheCompiler: for each way to be wrong there is a pair that shows it.
 func TestMutantsOfTheCompiler(t *testing.T) {
 	if !process.Full() {
-		t.Skip("takes half a minute of processor time; runs in make test-full")
+		t.Skip("takes half a minute of processor time; set CHANCERY_FULL=1")
 	}
 	caught := 0
 	all := mutants()

@@ -25,7 +25,7 @@ var deployments = []struct {
 // TestScreenshotForTheManual shows a root rotation in a larger mesh with machines. It waits for two stopped agents.
 func TestScreenshotForTheManual(t *testing.T) {
 	if os.Getenv("CHANCERY_SCREENSHOTS") == "" {
-		t.Skip("CHANCERY_SCREENSHOTS is not set")
+		t.Skip("needs a directory for the picture in CHANCERY_SCREENSHOTS")
 	}
 	m := startMesh(t)
 	b := startBrowser(t, process.Tool(t, "chromium"))

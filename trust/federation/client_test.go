@@ -294,7 +294,7 @@ func FuzzAnswer(f *testing.F) {
 	good := newCA("good")
 	f.Fuzz(func(t *testing.T, code int, kind, to string, body []byte) {
 		if code < 200 || code > 999 {
-			t.Skip()
+			t.Skip("not a final HTTP status")
 		}
 		n := newNetwork(good.leaf("b.example"), func(w http.ResponseWriter, r *http.Request) {
 			if kind != "" {

@@ -52,7 +52,7 @@ func TestParseURI(t *testing.T) {
 // TestEachTagBuilds: what default builds leave out compiles and passes vet.
 func TestEachTagBuilds(t *testing.T) {
 	if !process.Full() {
-		t.Skip("links the binary three times; runs in make test-full")
+		t.Skip("links the binary three times; set CHANCERY_FULL=1")
 	}
 	for _, tag := range []string{"awskms", "gcpkms", "azurekms"} {
 		for _, args := range [][]string{{"vet", "-tags", tag, "."}, {"build", "-tags", tag, "-o", os.DevNull, "github.com/chancery-project/chancery/cmd/chancery"}} {

@@ -8,11 +8,9 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -197,20 +195,6 @@ func (l *ringLoad) clear() {
 	clear(l.server)
 }
 
-// ringSeed is $RING_SEED, or a new one.
-func ringSeed(t *testing.T) uint64 {
-	t.Helper()
-	text := os.Getenv("RING_SEED")
-	if text == "" {
-		return rand.Uint64()
-	}
-	seed, err := strconv.ParseUint(text, 10, 64)
-	if err != nil {
-		t.Fatalf("RING_SEED: %v; want a number", err)
-	}
-	return seed
-}
-
 // ringKill returns the mean time between kills: $RING_KILL, or the test's default. 0s disables them.
 func ringKill(t *testing.T, usual time.Duration) time.Duration {
 	t.Helper()
@@ -266,7 +250,7 @@ func (r *ring) startTraffic() {
 	r.watchMachine()
 	t.Cleanup(func() {
 		if t.Failed() {
-			t.Logf("RING_SEED=%d; killed: %v", cfg.Seed, r.killer.did)
+			t.Logf("seed %d; killed: %v", cfg.Seed, r.killer.did)
 		}
 	})
 	ns := r.k.Namespace(t, "ring")
@@ -527,7 +511,7 @@ func (r *ring) noneLost() {
 	if ran := time.Since(r.started); ran > ringLimit {
 		r.t.Errorf("the ring ran for %v; the load ends after %v", ran, ringLimit)
 	}
-	r.t.Logf("RING_SEED=%d: %d requests, none lost: %v", r.cfg.Seed, sent+report.sent, !r.t.Failed())
+	r.t.Logf("seed %d: %d requests, none lost: %v", r.cfg.Seed, sent+report.sent, !r.t.Failed())
 }
 
 // startRingEnvoy starts an Envoy that serves mTLS on a Unix socket as in says, and takes plain HTTP/1.1 on a port for out. Connections to

@@ -11,6 +11,8 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/spiffe/go-spiffe/v2/workloadapi"
+
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/test/apiserver"
 	"github.com/chancery-project/chancery/test/bench/parts"
@@ -124,7 +126,17 @@ func currentBinary(t *testing.T) string {
 	return path
 }
 
+// jobSocket is the variable that makes the test binary a short job, which fetches an SVID from that socket.
+const jobSocket = "COMPAT_JOB_SOCKET"
+
 func TestMain(m *testing.M) {
+	if socket := os.Getenv(jobSocket); socket != "" {
+		if _, err := workloadapi.FetchX509SVID(context.Background(), workloadapi.WithAddr("unix://"+socket)); err != nil {
+			fmt.Fprintln(os.Stderr, err)
+			os.Exit(1)
+		}
+		return
+	}
 	var err error
 	if buildDir, err = os.MkdirTemp("", "compat"); err != nil {
 		fmt.Fprintln(os.Stderr, err)

@@ -172,7 +172,17 @@ func (u upgrade) standIn(crash bool) {
 	now.stop(agent, server)
 }
 
-var skipCommand = regexp.MustCompile(`rotate skip --consumer [0-9a-f]{16}`)
+// runJob runs a process that gets an SVID and exits. Unlike `svid fetch`, it does not promise to forget the key.
+func (s site) runJob(socket string) {
+	s.Helper()
+	self, err := os.Executable()
+	check(s.T, err)
+	s.wrapper = []string{"env", jobSocket + "=" + s.path(socket)}
+	s.binary = self
+	s.await("")
+}
+
+var skipCommand = regexp.MustCompile(`rotate skip --(exited|machine vm|consumer [0-9a-f]{16})`)
 
 // skips covers the skipped consumers of a rotation, and its hurry. Without any of them, it would wait for
 // half an hour or more.
@@ -186,23 +196,32 @@ func (u upgrade) skips() {
 	old.run("authority init" + c)
 	server := old.startServer()
 	machine := old.startMachine()
-	old.await("svid fetch --id /billing --socket machine.sock")
 	absent := old.start("agent", "absent", "/readyz")
-	old.run("svid fetch --socket absent.sock")
+	agent := old.start("agent", "agent", "/readyz")
+	for _, socket := range []string{"absent.sock", "agent.sock"} {
+		old.runJob(socket)
+	}
+	old.awaitSVID("machine.sock", "/billing")
+	old.run("svid fetch --socket agent.sock --write tls")
 	old.stop(machine, absent)
 	old.await("rotate start --root" + c)
-	skip := skipCommand.FindString(old.await("rotate status"+c, "rotate skip --consumer"))
+	var commands []string
+	old.eventually("the status advises a skip for the absent agent, the machine, the job and the writer",
+		func() (string, error) {
+			out, err := old.try("rotate status" + c)
+			commands = slices.Compact(slices.Sorted(slices.Values(skipCommand.FindAllString(out, -1))))
+			return fmt.Sprintf("%d skips in %s", len(commands), out), err
+		}, "4 skips", "--machine vm", "--exited")
 	old.run("rotate pause" + c)
-	agent := old.start("agent", "agent", "/readyz")
-	old.run(fetch)
-	for _, command := range []string{skip, "rotate skip --machine vm", "rotate skip --exited"} {
+	for _, command := range commands {
 		old.run(command + because)
 	}
 	old.run("rotate hurry" + c)
 	old.stop(agent, server)
 	old.contains("the document", old.storedDocument(u.format(13)),
 		`"skip consumer `, `"skip machine vm"`, `"skip exited"`)
-	u.handOver(machineFiles("absent.sock.*", "agent.sock.bundle.jwt")...)
+	u.handOver(machineFiles("absent.sock.*", "agent.sock.bundle.jwt", "agent.sock.consumers.writers",
+		"tls/*", "tls/*/*")...)
 
 	server = now.startServer()
 	agent = now.start("agent", "agent", "/readyz")

@@ -86,7 +86,7 @@ func (u upgrade) replicas() {
 		for config, s := range sides {
 			s.eventually("the replicas compare their rules", func() (string, error) {
 				return s.report("status" + config)
-			}, "brokers at replica")
+			}, "brokers at replica a", "brokers at replica b")
 		}
 		if process.Full() { // a replica publishes its last backup only every ten seconds
 			u.shareBackup()

@@ -19,7 +19,7 @@ func TestCost(t *testing.T) {
 	n.sh(nameProxyImage)
 	n.sh(`kubectl create namespace demo`)
 	installRelease(n, lastRelease, "released", "")
-	measureIdleRequests(n, "0.6.0")
+	measureIdleRequests(n, "the last release")
 	upgrade := "helm upgrade chancery -n chancery --reset-then-reuse-values --wait "
 	n.sh(upgrade + "deploy/helm/chancery --set image=$IMAGE")
 	measureIdleRequests(n, "this release")
@@ -28,7 +28,7 @@ func TestCost(t *testing.T) {
 	n.sh("kubectl -n demo delete pod --all")
 	n.sh(upgrade + "/images/released/chart --reset-values --set image=images.test/chancery:released" +
 		" --set mesh.enabled=true,server.replicas=1")
-	measureStarts(n, "0.6.0")
+	measureStarts(n, "the last release")
 }
 
 // measureIdleRequests counts the requests of service accounts outside kube-system, which are all Chancery's.
@@ -54,11 +54,11 @@ func measureStarts(n *node, release string) {
 		readinessProbe: {httpGet: {port: 8080}}}]}}'
 		kubectl -n demo wait --for=condition=Ready pod/%[1]s --timeout 1m >/dev/null
 		echo $((($(date +%%s%%N) - start) / 1000000))`
-	kinds := [][]any{{"plain", "disabled", "", ""}, {"injected", "enabled", "", ""}}
-	if release != "0.6.0" {
-		kinds = append(kinds, []any{"files", "disabled",
-			"{name: tls, csi: {driver: csi.chancery.dev, readOnly: true, volumeAttributes: {files: pem}}}",
-			"{name: tls, mountPath: /tls}"})
+	const volume = "{name: tls, csi: {driver: csi.chancery.dev, readOnly: true, volumeAttributes: {files: pem}}}"
+	kinds := [][]any{
+		{"plain", "disabled", "", ""},
+		{"injected", "enabled", "", ""},
+		{"files", "disabled", volume, "{name: tls, mountPath: /tls}"},
 	}
 	n.await("kubectl -n demo run test --image $IMAGE -l chancery.dev/inject=enabled --dry-run=server -o yaml", "envoy")
 	times := make([][]int, len(kinds))

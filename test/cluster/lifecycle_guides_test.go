@@ -11,7 +11,7 @@ import (
 // The steps of TestLifecycle that follow a guide.
 
 const (
-	lastRelease = "f902e331" // 0.6.0
+	lastRelease = "314c7f13" // 0.7.0
 
 	firstLifetime = 90 * time.Second // of SVIDs
 

@@ -12,8 +12,7 @@ func runCronJobs(n *node) {
 	n.sh("kubectl wait -A cronjob -l wave --for=jsonpath={.status.lastSuccessfulTime} --timeout=4m")
 }
 
-// startDownload gives a judge one more connection to hold, through a proxy that the release injected. It cannot open
-// before the upgrade, because an agent of 0.6.0 cuts it.
+// startDownload gives a judge one more connection to hold, through a proxy that the release injected.
 func startDownload(n *node) {
 	const task = "hold=https://partner.example.org:443"
 	n.sh("kubectl -n demo exec resident -c judge -- sh -c 'judge " + task + " >/proc/1/fd/1 2>&1 &'")

@@ -12,9 +12,9 @@ var lifecycle = []struct {
 	do   func(*node)
 }{
 	{"run CronJobs", runCronJobs},
-	{"upgrade", upgradeRelease},
 	{"start a download from outside", startDownload},
 	{"deploy nginx with a volume", deployNginxWithVolume},
+	{"upgrade", upgradeRelease},
 	{"add a node", growCluster},
 	{"prepare for production", prepareForProduction},
 	{"back up", func(n *node) { backUp(n) }},

@@ -17,7 +17,7 @@ func TestUpgrade(t *testing.T) {
 		t.Skip("set CHANCERY_FULL=1")
 	}
 	images := buildImages(t)
-	for _, commit := range []string{"01e23d2c", "a5c620ea", "a6956bb2", "33f4ec55", "f902e331"} {
+	for _, commit := range []string{"01e23d2c", "a5c620ea", "a6956bb2", "33f4ec55", "f902e331", lastRelease} {
 		t.Run(commit, func(t *testing.T) {
 			t.Parallel()
 			testUpgrade(startCluster(t, images, 1), commit)

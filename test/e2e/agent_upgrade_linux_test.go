@@ -50,16 +50,22 @@ func (p *netPod) awaitDrained() {
 // A proxy that got its listeners from release 0.3.0 keeps their sockets and its outbound TCP connections.
 func TestAnAgentsUpgradeKeepsSocketsAndOutboundConnections(t *testing.T) {
 	t.Parallel()
-	testSocketsAndConnectionsStay(t, filepath.Join(Tool(t, "released-a5c620ea"), "chancery"))
+	testSocketsAndConnectionsStay(t, filepath.Join(Tool(t, "released-a5c620ea"), "chancery"), true)
+}
+
+func TestAnAgentsUpgradeFromTheLastRelease(t *testing.T) {
+	t.Parallel()
+	testSocketsAndConnectionsStay(t, filepath.Join(Tool(t, "released-314c7f13"), "chancery"), false)
 }
 
 func TestAnAgentsRestartKeepsSocketsAndOutboundConnections(t *testing.T) {
 	t.Parallel()
-	testSocketsAndConnectionsStay(t, "")
+	testSocketsAndConnectionsStay(t, "", false)
 }
 
-// testSocketsAndConnectionsStay opens the connections under a released agent, if it is given one.
-func testSocketsAndConnectionsStay(t *testing.T, released string) {
+// testSocketsAndConnectionsStay opens the connections under a released agent, if it is given one. otherOptions says
+// that the listeners of that agent have other socket options.
+func testSocketsAndConnectionsStay(t *testing.T, released string, otherOptions bool) {
 	skipShort(t)
 	const publicIP = "198.51.100.1"
 	outside := newPodNetwork(t)
@@ -97,6 +103,9 @@ func testSocketsAndConnectionsStay(t *testing.T, released string) {
 			p.agent.Process = StartProcess(t, ProcessConfig{
 				Name: "released-agent", Path: released, Dir: p.agent.dir, Args: []string{"agent", "-c", "agent.yaml"},
 			})
+			if !otherOptions {
+				return
+			}
 			// It can report the proxy as synced before it has sent its listeners, whose other options need new sockets.
 			p.envoy.WaitFor(t, patience, "has the released agent's listeners", func() error {
 				if slices.Equal(p.listeningSockets(), sockets) {
@@ -105,7 +114,10 @@ func testSocketsAndConnectionsStay(t *testing.T, released string) {
 				return nil
 			})
 		})
-		sockets = p.listeningSockets()
+		if otherOptions {
+			sockets = p.listeningSockets()
+		}
+		expectSockets("the rollback", sockets)
 	}
 	database := outside.listen(t, "0.0.0.0:5432")
 	links := map[string][2]net.Conn{}

@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	releaseCommit = "f902e331" // 0.6.0
+	releaseCommit = "314c7f13" // 0.7.0
 	serverConfig  = "/etc/chancery/server.yaml"
 )
 

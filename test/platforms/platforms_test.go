@@ -49,7 +49,7 @@ func TestPlatforms(t *testing.T) {
 
 // TestUpgradeFromLastRelease upgrades a chart that already supports these platforms, so AKS needs no --force-conflicts.
 func TestUpgradeFromLastRelease(t *testing.T) {
-	releasedChart := filepath.Join(process.Tool(t, "released-f902e331"), "chart")
+	releasedChart := filepath.Join(process.Tool(t, "released-314c7f13"), "chart")
 	w := newWorld(t)
 	released := w.upgrade(t, releasedChart, webhooks)
 	enforceAKS(t, w)

@@ -25,6 +25,7 @@ func TestOnlyNewMeshesEnforceRegistryOnlyByDefault(t *testing.T) {
 			expect(t, "after an upgrade from the release", w.upgrade(t, chart, mesh), want)
 		})
 	}
+	upgradeFrom("314c7f13", true)
 	upgradeFrom("f902e331", true)
 	upgradeFrom("33f4ec55", false)
 	expect(t, "after opting in", w.upgrade(t, chart, mesh, "--set=mesh.config.enforceRegistryOnly=true"), true)

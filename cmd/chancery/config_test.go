@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/chancery-project/chancery/ca/store/postgres/pgtest"
 	"github.com/chancery-project/chancery/internal/lib/needs"
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/test/process"
@@ -116,6 +117,20 @@ func TestConfigCheckReadsPostgreSQL(t *testing.T) {
 	s.says("config check", 1, "state.postgres")
 	s.sh(`sed 's|url: "[^"]*"|url: "postgres://a@` + process.FreeAddr(t) + `/a"|' good.yaml >server.yaml`)
 	s.says("config check", 0, "skipped  state.postgres")
+}
+
+func TestConfigCheckRefusesADatabaseWithAnotherName(t *testing.T) {
+	t.Parallel()
+	c := pgtest.New(t)
+	c.Exec(t, "postgres", "ALTER ROLE admin PASSWORD 'right'")
+	dir := t.TempDir()
+	pkitest.Must(0, os.WriteFile(dir+"/password", []byte("right"), 0o600))
+	url := fmt.Sprintf("postgres://admin@localhost:%d/postgres?sslmode=verify-full&sslrootcert=%s", c.Port, c.TLS(t))
+	s := initialized(t, fmt.Sprintf(
+		"{postgres: {url: %q, passwordFile: %s/password}, sealingKey: secret/state.key, replica: a, dir: .}", url, dir))
+	s.says("config check", 0, "; 0 skipped")
+	s.sh("sed -i s/@localhost/@127.0.0.1/ server.yaml")
+	s.says("config check", 1, "state.postgres.*use a host in url that the certificate names")
 }
 
 func TestConfigCheckByAnotherUser(t *testing.T) {

@@ -3,6 +3,7 @@ package server
 import (
 	"cmp"
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -103,9 +104,13 @@ func (k *stateCheck) read(ctx context.Context) (err error) {
 		}
 	}
 	k.data, k.version, err = read(ctx)
-	if errors.Is(err, store.ErrMissing) {
+	_, otherHost := errors.AsType[x509.HostnameError](err)
+	switch {
+	case errors.Is(err, store.ErrMissing):
 		return k.explainStore(err)
-	} else if !k.stateStore.Shared() {
+	case otherHost: // unlike an outage, this does not pass
+		return err
+	case !k.stateStore.Shared():
 		return cmp.Or(process.CanAppend(k.State.SQLite), process.Doubt(err))
 	}
 	return process.Doubt(err)

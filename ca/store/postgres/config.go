@@ -1,9 +1,11 @@
 package postgres
 
 import (
+	"bytes"
 	"cmp"
 	"crypto/sha256"
 	"encoding/binary"
+	"encoding/pem"
 	"errors"
 	"fmt"
 	"maps"
@@ -100,7 +102,7 @@ func (c Config) parse() (target, error) {
 		mode = "disable"
 	case mode == "":
 		mode = "verify-full"
-	case mode == "verify-ca" && isSystemBundle(cmp.Or(query.Get("sslrootcert"), os.Getenv("PGSSLROOTCERT"))):
+	case mode == "verify-ca" && isPublicBundle(cmp.Or(query.Get("sslrootcert"), os.Getenv("PGSSLROOTCERT"))):
 		mode = "verify-full" // as pgx does if no file is named: anybody can get a certificate under those roots
 	case mode == "allow" || mode == "prefer":
 		return t, fmt.Errorf(
@@ -195,18 +197,18 @@ func parseURL(s string) (*pgx.ConnConfig, error) {
 	return c, err
 }
 
-// systemBundles are the files in which operating systems keep their public roots.
-var systemBundles = []string{
-	"/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/ca-bundle.pem",
-	"/etc/ssl/cert.pem", "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",
-}
-
-func isSystemBundle(path string) bool {
-	named, err := os.Stat(path)
-	return err == nil && slices.ContainsFunc(systemBundles, func(bundle string) bool {
-		system, err := os.Stat(bundle)
-		return err == nil && os.SameFile(named, system)
-	})
+// isPublicBundle reports whether a file is a general bundle of public roots, such as the system's or a copy of it. Those
+// have many roots, among them that of Let's Encrypt. A provider's bundle for its databases has one or the other at most.
+func isPublicBundle(path string) bool {
+	const many = 20
+	data, _ := os.ReadFile(path) // pgx reports a failure
+	roots := 0
+	hasLetsEncrypt := false
+	for block, rest := pem.Decode(data); block != nil; block, rest = pem.Decode(rest) {
+		roots++
+		hasLetsEncrypt = hasLetsEncrypt || bytes.Contains(block.Bytes, []byte("ISRG Root"))
+	}
+	return roots >= many && hasLetsEncrypt
 }
 
 func isLocal(host string) bool {

@@ -23,6 +23,3 @@ func WithMigrations(more ...string) (restore func()) {
 	migrations = append(append([]string{}, before...), more...)
 	return func() { migrations = before }
 }
-
-// SetSystemBundles replaces the paths of the system's roots.
-func SetSystemBundles(paths ...string) { systemBundles = paths }

@@ -159,8 +159,10 @@ func explain(err error) error {
 	var pg *pgconn.PgError
 	hint := ""
 	if _, otherHost := errors.AsType[x509.HostnameError](err); otherHost {
-		hint = "; either use a host in url that the certificate names, or set sslmode=verify-ca and point sslrootcert " +
-			"at a file with only the database's own CA"
+		hint = "; use a host in url that the certificate names, or point sslrootcert at a file with only the " +
+			"database's own CA: sslmode=verify-ca then skips this check, which it never does under public roots"
+	} else if _, unknown := errors.AsType[x509.UnknownAuthorityError](err); unknown {
+		hint = "; point sslrootcert in url at the CA that signed the database's certificate"
 	}
 	if errors.As(err, &pg) {
 		switch pg.Code {

@@ -337,7 +337,7 @@ func TestTLS(t *testing.T) {
 		{address + "?sslmode=require", "no Chancery tables"},
 		{address + "?sslmode=verify-full&sslrootcert=" + ca, "127.0.0.1"}, // its name is localhost
 		{name + "?sslmode=verify-full", "certificate"},
-		{name + "?sslmode=verify-full&sslrootcert=" + other, "certificate"},
+		{name + "?sslmode=verify-full&sslrootcert=" + other, "at the CA that signed"},
 		{name + "?sslmode=verify-ca&sslrootcert=" + other, "certificate"},
 	} {
 		patience.Until(t, tc.url+" says "+tc.want, func() bool { err := open(tc.url); return err != nil && strings.Contains(err.Error(), tc.want) })

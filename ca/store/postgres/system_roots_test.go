@@ -12,6 +12,7 @@ import (
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/ca/store/postgres"
 	"github.com/chancery-project/chancery/ca/store/postgres/pgtest"
+	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 )
 
 // Anybody can get a certificate under the system's roots, so with only those roots verify-ca checks the host name too.
@@ -34,12 +35,16 @@ func TestTheSystemsRootsVouchOnlyForTheNamedHost(t *testing.T) {
 
 // checkSystemRoots connects to a database whose certificate names localhost, and not its address.
 func checkSystemRoots(t *testing.T, port, ca string) {
-	postgres.SetSystemBundles(ca)
-	link, own := filepath.Join(t.TempDir(), "link.pem"), filepath.Join(t.TempDir(), "db-ca.pem")
-	root, err := os.ReadFile(ca)
-	if err = errors.Join(err, os.Symlink(ca, link), os.WriteFile(own, root, 0o600)); err != nil {
-		t.Fatal(err)
+	bundle := func(others int, name string) string {
+		text := string(pkitest.Must(os.ReadFile(ca)))
+		for i := range others {
+			text += pkitest.PEM(pkitest.New(t, fmt.Sprint(name, i), nil))
+		}
+		file := filepath.Join(t.TempDir(), "roots.pem")
+		pkitest.Must(0, os.WriteFile(file, []byte(text), 0o600))
+		return file
 	}
+	public := bundle(100, "ISRG Root X")
 	for _, c := range []struct {
 		query, variable string
 		anyHost         bool
@@ -47,13 +52,14 @@ func checkSystemRoots(t *testing.T, port, ca string) {
 		{query: "sslmode=verify-ca"},
 		{query: "sslmode=verify-ca&sslsni=0"},
 		{query: "sslmode=verify-ca&sslrootcert=system"},
-		{query: "sslmode=verify-ca&sslrootcert=" + ca},
-		{query: "sslmode=verify-ca&sslrootcert=" + link},
-		{query: "sslmode=verify-ca", variable: ca},
+		{query: "sslmode=verify-ca&sslrootcert=" + public},
+		{query: "sslmode=verify-ca", variable: public},
 		{query: "sslmode=verify-full"},
-		{query: "sslmode=verify-ca&sslrootcert=" + own, anyHost: true},
-		{query: "sslmode=verify-ca&sslrootcert=" + own, variable: ca, anyHost: true},
-		{query: "sslmode=verify-ca", variable: own, anyHost: true},
+		{query: "sslmode=verify-ca&sslrootcert=" + ca, anyHost: true},
+		{query: "sslmode=verify-ca&sslrootcert=" + ca, variable: public, anyHost: true},
+		{query: "sslmode=verify-ca", variable: ca, anyHost: true},
+		{query: "sslmode=verify-ca&sslrootcert=" + bundle(100, "A provider's region "), anyHost: true},
+		{query: "sslmode=verify-ca&sslrootcert=" + bundle(2, "ISRG Root X"), anyHost: true},
 	} {
 		t.Setenv("PGSSLROOTCERT", c.variable)
 		for _, host := range []string{"localhost", "127.0.0.1"} {

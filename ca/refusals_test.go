@@ -42,7 +42,7 @@ func issuerUnder(t *testing.T, root, issuer *pkitest.CA) IssuerConfig {
 }
 
 func TestInvariant1AStaleDecisionIsNotSigned(t *testing.T) {
-	for age, want := range map[time.Duration]string{tokenLife - time.Second: "", tokenLife + time.Second: "is older than 1m"} {
+	for age, want := range map[time.Duration]string{tokenLife - time.Second: "", tokenLife + time.Second: "older"} {
 		synctest.Test(t, func(t *testing.T) {
 			i, _, _ := newIssuer(t, CreateConfig{})
 			p := profile(t, ProfileConfig{})
@@ -73,7 +73,8 @@ func TestAWrongSignatureOfADeviceIsNotReturned(t *testing.T) {
 	for signs, want := range map[crypto.Signer]error{issuer.Key: nil, root.Key: ErrNotReady} {
 		c := issuerUnder(t, root, issuer)
 		c.Key = device{issuer.Key, signs}
-		if _, err := issue(t, pkitest.Must(NewIssuer(c)), profile(t, ProfileConfig{}), webRequest(t)); !errors.Is(err, want) {
+		_, err := issue(t, pkitest.Must(NewIssuer(c)), profile(t, ProfileConfig{}), webRequest(t))
+		if !errors.Is(err, want) {
 			t.Errorf("got %v, want %v", err, want)
 		}
 	}
@@ -88,7 +89,8 @@ func TestNewIssuerRefusesPartsThatDoNotFit(t *testing.T) {
 	rootOf := func(name string, ca *pkitest.CA) *trust.Bundle {
 		return pkitest.Must(trust.NewBundle(domain(t, name), 1, []*x509.Certificate{ca.Cert}))
 	}
-	migrating := pkitest.Must(rootOf("cluster.local", pkitest.New(t, "own", nil)).WithMigrationBundles(rootOf("next", root)))
+	own := rootOf("cluster.local", pkitest.New(t, "own", nil))
+	migrating := pkitest.Must(own.WithMigrationBundles(rootOf("next", root)))
 	for want, change := range map[string]func(*IssuerConfig){
 		"":                                      func(*IssuerConfig) {},
 		"no issuing certificate":                func(c *IssuerConfig) { c.Chain = nil },
@@ -148,6 +150,9 @@ func TestInvalidRequestsAreRefused(t *testing.T) {
 
 	_, err = Create(t.Context(), CreateConfig{RootTTL: time.Hour, IssuerTTL: 2 * time.Hour})
 	wantError(t, err, "exceeds the root lifetime")
+
+	_, err = GenerateKey("dsa")
+	wantError(t, err, "dsa")
 
 	wantError(t, p.CheckChoice(P384), "")
 	wantError(t, p.CheckChoice(Ed25519), "cannot be chosen")

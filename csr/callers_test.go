@@ -28,7 +28,8 @@ func TestAClusterWithItsOwnCAGetsNoSVIDs(t *testing.T) {
 		}
 	}
 	conn, _ := w.dialLinkerd(nil)
-	_, err := identity.NewIdentityClient(conn).Certify(t.Context(), certifyRequest(claims{uid: "uid-web"}, webName, newKey()))
+	request := certifyRequest(claims{uid: "uid-web"}, webName, newKey())
+	_, err := identity.NewIdentityClient(conn).Certify(t.Context(), request)
 	wantReason(t, err, csr.ReasonCluster)
 
 	grants := map[trust.ID]csr.DownstreamGrant{must(trust.ParseID(webURI)): {}, must(trust.ParseID(dbURI)): {}}
@@ -39,7 +40,9 @@ func TestAClusterWithItsOwnCAGetsNoSVIDs(t *testing.T) {
 
 func TestAnSVIDOfAnotherCAUnderTheRootRenewsNothing(t *testing.T) {
 	for own, want := range map[bool]string{true: webURI, false: csr.ReasonSVID} {
-		w := newWorld(t, withPods, func(_ *world, c *csr.Config) { c.OwnIssuer = func(*x509.Certificate) bool { return own } })
+		w := newWorld(t, withPods, func(_ *world, c *csr.Config) {
+			c.OwnIssuer = func(*x509.Certificate) bool { return own }
+		})
 		if got := w.issuedOrReason(shows(w.svid(webURI, freshPod("uid-web"))), "", "", ""); got != want {
 			t.Errorf("got %s, want %s", got, want)
 		}
@@ -65,7 +68,8 @@ func (evictedHost) Authenticate(context.Context, string) (csr.Caller, error) {
 func TestAMachineNeedsAValidToken(t *testing.T) {
 	w := newWorld(t, withRegisteredHost, func(_ *world, c *csr.Config) { c.Machines = evictedHost{} })
 	for want, c := range map[string]call{
-		csr.ReasonMachineUnknown: asHost, csr.ReasonNoCredential: shows(w.svid(webURI, nil), "clusterid", csr.MachineCluster),
+		csr.ReasonMachineUnknown: asHost,
+		csr.ReasonNoCredential:   shows(w.svid(webURI, nil), "clusterid", csr.MachineCluster),
 	} {
 		if got := w.issuedOrReason(c, "", "", ""); got != want {
 			t.Errorf("got %s, want %s", got, want)

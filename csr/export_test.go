@@ -32,7 +32,9 @@ func (s *Service) Waiting() int {
 }
 
 // IssueAfter is Issue for one request, which arrives only after its caller is authenticated and before has run.
-func (s *Service) IssueAfter(ctx context.Context, r *chanceryv1.CertificateRequest, before func()) *chanceryv1.IssueResponse {
+func (s *Service) IssueAfter(
+	ctx context.Context, r *chanceryv1.CertificateRequest, before func(),
+) *chanceryv1.IssueResponse {
 	response, _ := s.issueBatch(ctx, func(m proto.Message) error {
 		before()
 		proto.Merge(m, &chanceryv1.IssueRequest{Requests: []*chanceryv1.CertificateRequest{r}})

@@ -222,8 +222,9 @@ func csrCases(t testing.TB) []csrCase {
 			denied, ReasonCSRNames, "a registered ID"},
 		{"D17 no names in the extension", sans(), codes.OK, "", ""},
 		{"two name extensions", req(x509.CertificateRequest{ExtraExtensions: append(twice, names(t, name(2, "example.com"))...)}), bad, ReasonCSR, "duplicate"},
-		{"names that are no list", req(x509.CertificateRequest{ExtraExtensions: []pkix.Extension{{Id: twice[0].Id, Value: []byte{5, 0}}}}),
-			denied, ReasonCSRNames, "cannot parse"},
+		{"names that are no list", req(x509.CertificateRequest{
+			ExtraExtensions: []pkix.Extension{{Id: twice[0].Id, Value: []byte{5, 0}}},
+		}), denied, ReasonCSRNames, "cannot parse"},
 		{"a name that is cut off", sans(asn1.RawValue{FullBytes: []byte{0x86, 9}}), denied, ReasonCSRNames, "cannot parse"},
 		{"D17 foreign common name", subject(pkix.Name{CommonName: "web.foo.svc"}),
 			denied, ReasonCSRNames, "CN=web.foo.svc"},

@@ -13,7 +13,8 @@ tags=$(grep -rh --include='*.go' --exclude='*_test.go' '^//go:build' api ca cmd 
 status=0
 scan() { # DIRECTORY GOOS CGO_ENABLED TAGS FLAG...
 	echo "== $1 for $2, with the tags: ${4:-none}"
-	(cd "$1" && GOOS=$2 CGO_ENABLED=$3 "$govulncheck" -tags "kustomize_disable_go_plugin_support,$4" "${@:5}" ./...) || status=1
+	GOOS=$2 CGO_ENABLED=$3 "$govulncheck" -C "$1" -tags "kustomize_disable_go_plugin_support,$4" "${@:5}" ./... ||
+		status=1
 }
 scan . linux 1 "$tags" "$@"
 scan . linux 0 '' "$@"

@@ -55,10 +55,11 @@ func TestAMissingSignatureHasItsCause(t *testing.T) {
 func (c *testCA) crlWithout(part string) []byte {
 	der := pkitest.DER
 	date := func(d time.Duration) string { return der(0x17, time.Now().Add(d).UTC().Format("060102150405Z")) }
+	keyID := der(0x30, der(0x80, string(c.cert.SubjectKeyId)))
 	parts := map[string]string{
 		"nextUpdate":               date(time.Hour),
 		"CRL number":               der(0x30, der(0x06, "\x55\x1d\x14"), der(0x04, der(0x02, "\x05"))),
-		"authority key identifier": der(0x30, der(0x06, "\x55\x1d\x23"), der(0x04, der(0x30, der(0x80, string(c.cert.SubjectKeyId))))),
+		"authority key identifier": der(0x30, der(0x06, "\x55\x1d\x23"), der(0x04, keyID)),
 		"algorithm":                der(0x30, der(0x06, "\x2a\x86\x48\xce\x3d\x04\x03\x02")),
 	}
 	algorithm := parts["algorithm"]
@@ -90,11 +91,12 @@ func TestBundlesRefuseUnusableAndTooManyRoots(t *testing.T) {
 		many = append(many, newTestCA(t, fmt.Sprint(i)).cert)
 	}
 	one := newTestCA(t, "one").bundle(t, "td")
+	next := pkitest.Must(NewBundle(Domain{"next"}, 1, many))
 	noSigner := pkitest.New(t, "root", nil, func(s *pkitest.Spec) { s.KeyUsage = x509.KeyUsageCRLSign })
 	wantErrors(t, map[string]error{
 		"has no trust domain":             errOf(NewBundle(Domain{}, 1, many[:1])),
 		"no keyCertSign":                  errOf(NewBundle(Domain{"td"}, 1, []*x509.Certificate{noSigner.Cert})),
-		"including its migration bundles": errOf(one.WithMigrationBundles(pkitest.Must(NewBundle(Domain{"next"}, 1, many)))),
+		"including its migration bundles": errOf(one.WithMigrationBundles(next)),
 		"including the followed ones":     errOf(one.WithFollowed(many)),
 		"<nil>":                           errOf(one.WithFollowed(many[1:])),
 	})
@@ -102,12 +104,13 @@ func TestBundlesRefuseUnusableAndTooManyRoots(t *testing.T) {
 
 func TestPEMIsBoundedAndAKeyMustSign(t *testing.T) {
 	root := newTestCA(t, "root").cert
+	tooMany := slices.Repeat([]*x509.Certificate{root}, MaxCertificates+1)
 	padded := func(text string) []byte { return []byte(text + strings.Repeat("\n", MaxPEMBytes)) }
 	agreement := pkitest.Must(x509.MarshalPKCS8PrivateKey(pkitest.Must(ecdh.X25519().GenerateKey(rand.Reader))))
 	wantErrors(t, map[string]error{
 		"PEM is too large": errOf(ParseCertificates(padded(string(EncodeCertificates(root))))),
 		"too large: ":      errOf(ParseKey(padded(pkitest.KeyPEM(newKey(t))))),
-		"more than 100":    errOf(ParseCertificates(EncodeCertificates(slices.Repeat([]*x509.Certificate{root}, MaxCertificates+1)...))),
+		"more than 100":    errOf(ParseCertificates(EncodeCertificates(tooMany...))),
 		"cannot sign":      errOf(ParseKey(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: agreement}))),
 	})
 }

@@ -68,7 +68,9 @@ func TestACRLMustBeTheRequestedOne(t *testing.T) {
 			Now: now, IssuerNotAfter: now.Add(time.Hour), Number: big.NewInt(1), UserCertsOnly: true,
 			CRL: &x509.RevocationList{
 				Number: big.NewInt(1), ThisUpdate: now, NextUpdate: now.Add(time.Hour),
-				Extensions: []pkix.Extension{{Id: tbs.OIDIssuingDistributionPoint, Critical: true, Value: tbs.UserCertsOnlyIDP}},
+				Extensions: []pkix.Extension{
+					{Id: tbs.OIDIssuingDistributionPoint, Critical: true, Value: tbs.UserCertsOnlyIDP},
+				},
 			},
 		}
 		change(l)

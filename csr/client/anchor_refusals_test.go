@@ -52,7 +52,8 @@ func TestD22ALaggingReplicaTakesNoCRLsFromProxies(t *testing.T) {
 		refused    bool
 	}{{1, 4, true}, {1, 6, false}, {2, 4, false}} {
 		a, _ := open(t, t.TempDir())
-		last := must(a.Update(&chanceryv1.SyncUpdate{SignedBundle: sign(key, bundle(1, root.Cert)), Crls: crl(5)}, nil, time.Now()))
+		first := &chanceryv1.SyncUpdate{SignedBundle: sign(key, bundle(1, root.Cert)), Crls: crl(5)}
+		last := must(a.Update(first, nil, time.Now()))
 		next := &chanceryv1.SyncUpdate{SignedBundle: sign(key, bundle(c.generation, root.Cert)), FileCrls: crl(c.number)}
 		if _, err := a.Update(next, last, time.Now()); is[*trust.Older](err) != c.refused || (err != nil) != c.refused {
 			t.Errorf("%+v: %v", c, err)

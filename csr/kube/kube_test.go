@@ -55,7 +55,9 @@ func TestNewRefuses(t *testing.T) {
 			c.Client = client
 		}, "remove one of them"},
 		"discovery and a file": {func(c *Config) { c.Discovery = true }, "cannot be combined"},
-		"discovery over HTTP":  {func(c *Config) { *c = Config{Name: "k", Discovery: true, Issuer: "http://k.test"} }, "needs an issuer that is an https"},
+		"discovery over HTTP": {func(c *Config) {
+			*c = Config{Name: "k", Discovery: true, Issuer: "http://k.test"}
+		}, "needs an issuer that is an https"},
 		"another issuer over HTTP": {func(c *Config) {
 			*c = Config{Name: "k", Discovery: true, Issuer: "https://k.test", AdditionalIssuers: []string{"http://k.test"}}
 		}, "additionalIssuers: discovery needs"},

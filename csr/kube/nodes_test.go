@@ -26,7 +26,8 @@ func TestANodeAgentAsksOnlyForALivePodOfItsNode(t *testing.T) {
 			{agent(), "web", "uid-1", csr.ReasonNotOnNode},
 			{agent(), "web", "uid-9", csr.ReasonNotOnNode},
 		} {
-			jwttest.WantDenial(w, w.c.PodOnNode(w.Context(), c.caller, "foo", c.account, c.uid), codes.PermissionDenied, c.reason)
+			err := w.c.PodOnNode(w.Context(), c.caller, "foo", c.account, c.uid)
+			jwttest.WantDenial(w, err, codes.PermissionDenied, c.reason)
 		}
 		_, _, _, err := w.c.PodRegistration(ordinary, "uid-0", "/web")
 		jwttest.WantDenial(w, err, codes.PermissionDenied, csr.ReasonNotNodeAgent)

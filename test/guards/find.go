@@ -20,6 +20,18 @@ type guard struct {
 // checks matches the functions whose error is a verdict on their input. Other errors are failures, such as of a disk.
 var checks = regexp.MustCompile(`(?i)check|verif|valid|parse|auth|attest|admit|allow|confine|follows|lint`)
 
+// denials matches a new error. A function that ends in one refuses whatever it has not accepted.
+var denials = regexp.MustCompile(`^(errors\.New|fmt\.Errorf|status\.Errorf?|deny|denied|refuse|reject|unauthenticated)\(`)
+
+// isFinal reports whether a statement is directly in a function's body.
+func isFinal(parents []ast.Node) bool {
+	switch parents[len(parents)-2].(type) {
+	case *ast.FuncDecl, *ast.FuncLit:
+		return true
+	}
+	return false
+}
+
 // findGuards returns the guards in a file's source.
 func findGuards(path string, source []byte) (all []guard, err error) {
 	fset := token.NewFileSet()
@@ -41,6 +53,9 @@ func findGuards(path string, source []byte) (all []guard, err error) {
 		function, results := enclosing(parents)
 		last := text(results.List[len(results.List)-1].Type)
 		condition := conditionOf(parents, text)
+		if isFinal(parents) && denials.MatchString(text(r.Results[len(r.Results)-1])) {
+			condition = "otherwise"
+		}
 		refuses := last == "error" || strings.HasSuffix(last, "Denial")
 		delegates := len(r.Results) < results.NumFields() // to a call with several results
 		if condition == "" || !refuses || delegates {

@@ -27,6 +27,10 @@ func deny(c caller) *Denial {
 	if d := grant(c); d != nil { return d }
 	each(func() bool { if c.late { return false }; return true })
 	return nil
+}
+func pick(c caller) error {
+	if c.known { return nil }
+	return errors.New("unknown")
 }`
 
 func TestOnlyRefusalsAreGuards(t *testing.T) {
@@ -37,7 +41,7 @@ func TestOnlyRefusalsAreGuards(t *testing.T) {
 	}
 	want := []string{
 		"p.go admit: c.revoked", "p.go admit: verify refuses", "p.go admit: case n > 9", "p.go admit: c.revoked (2)",
-		"p.go deny: grant refuses",
+		"p.go deny: grant refuses", "p.go pick: otherwise",
 	}
 	if err != nil || !slices.Equal(names, want) {
 		t.Fatalf("got %q and %v", names, err)

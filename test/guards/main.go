@@ -3,8 +3,8 @@
 //
 // A guard is a condition that refuses a caller, a certificate or a signed message. Here, that is every branch of the
 // guarded files that returns an error or a denial, unless it only passes on the failure of a function that checks
-// nothing. Predicates that return false do not count. Coverage shows that a test provokes a refusal, but not that the
-// test would notice its absence: to see that, remove the guard once.
+// nothing. A new error at the end of a function counts too. Predicates that return false do not. Coverage shows that a
+// test provokes a refusal, but not that the test would notice its absence: to see that, remove the guard once.
 package main
 
 import (
@@ -79,6 +79,9 @@ func coverage() ([]*cover.Profile, error) {
 	profile := filepath.Join(dir, "cover.out")
 	var packages []string
 	for _, pattern := range guarded {
+		if files, _ := filepath.Glob(pattern); files == nil {
+			return nil, fmt.Errorf("no file matches %s", pattern)
+		}
 		packages = append(packages, "./"+path.Dir(pattern))
 	}
 	args := []string{

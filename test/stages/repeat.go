@@ -20,9 +20,9 @@ var repeatCounts = []int{300, 100, 30, 10, 3}
 func byRepeatCount(seconds map[string]float64) map[int][]string {
 	slowest := map[string]float64{}
 	for id, took := range seconds {
-		if _, name, _ := strings.Cut(id, " "); !strings.Contains(name, "/") {
-			slowest[name] = max(slowest[name], took)
-		}
+		_, name, _ := strings.Cut(id, " ")
+		name, _, _ = strings.Cut(name, "/") // a test's own time omits its parallel subtests
+		slowest[name] = max(slowest[name], took)
 	}
 	groups := map[int][]string{}
 	for _, name := range slices.Sorted(maps.Keys(slowest)) {
@@ -45,16 +45,20 @@ func (r *runner) repeat(ctx context.Context, j *job, s step, log io.Writer) erro
 		for ctx.Err() == nil {
 		}
 	}()
+	logged := *r
+	logged.out = io.MultiWriter(r.out, log) // the log gets only the failures, with their seeds
 	groups := byRepeatCount(j.seconds)
 	for _, count := range repeatCounts {
-		s.Only = groups[count]
-		if s.Only == nil {
+		if groups[count] == nil {
 			continue
 		}
-		fmt.Fprintf(io.MultiWriter(r.out, log), "repeating %d tests %d times\n", len(s.Only), count)
+		// A test binary keeps only one compiled pattern, so with several it would compile them all for each test.
+		s.Only = []string{strings.Join(groups[count], "|")}
+		s.Except = nil
+		fmt.Fprintf(logged.out, "repeating %d tests %d times\n", len(groups[count]), count)
 		args := with(s.packagesByModule(r.tree)["."], fmt.Sprint("-count=", count))
 		passed := j.Passed
-		err = errors.Join(err, r.test(ctx, j, s, io.Discard, ".", args)) // the summary has the failures
+		err = errors.Join(err, logged.test(ctx, j, s, io.Discard, ".", args))
 		j.Passed = passed
 	}
 	return err

@@ -9,7 +9,8 @@ import (
 
 func TestQuickerTestsAreRepeatedMoreOften(t *testing.T) {
 	got := byRepeatCount(map[string]float64{
-		"ca TestInstant": 0, "ca TestInstant/slow": 9, "ca TestQuick": 0.02, "ca TestSlow": 20, "ca TestTwin": 0, "sds TestTwin": 0.1,
+		"ca TestInstant": 0, "ca TestQuick": 0.02, "ca TestSlow": 0, "ca TestSlow/parallel": 9,
+		"ca TestTwin": 0, "sds TestTwin": 0.1,
 	})
 	if want := "map[3:[TestSlow] 10:[TestTwin] 30:[TestQuick] 300:[TestInstant]]"; fmt.Sprint(got) != want {
 		t.Errorf("got %v, want %s", got, want)

@@ -22,7 +22,8 @@ func TestReplicasRelayOnlyTheCallsOfViewers(t *testing.T) {
 	for method, want := range map[string]codes.Code{
 		"GetStatus": codes.Unimplemented, "Revoke": codes.PermissionDenied, "Unknown": codes.PermissionDenied,
 	} {
-		if err := r.Serve(Caller{Name: "alice", Role: Admin}, "/chancery.v1.Admin/"+method, client); status.Code(err) != want {
+		err := r.Serve(Caller{Name: "alice", Role: Admin}, "/chancery.v1.Admin/"+method, client)
+		if status.Code(err) != want {
 			t.Errorf("%s: got %v, want %s", method, err, want)
 		}
 	}
@@ -38,7 +39,8 @@ func TestAStreamEndsWhenItsAdminBecomesAViewer(t *testing.T) {
 			}
 			return victor, nil
 		})}
-		err := g.stream(nil, stalled{}, &grpc.StreamServerInfo{FullMethod: searchLog}, func(_ any, s grpc.ServerStream) error {
+		info := &grpc.StreamServerInfo{FullMethod: searchLog}
+		err := g.stream(nil, stalled{}, info, func(_ any, s grpc.ServerStream) error {
 			select {
 			case <-s.Context().Done():
 			case <-time.After(time.Hour):

@@ -48,8 +48,9 @@ func newTeam(t *testing.T, revocations ...document.Revocation) team {
 	doc.State(c.Domain).Revocations = revocations
 	pkitest.Must(0, st.Create(t.Context(), doc.Version, pkitest.Must(doc.Encode(c.Sealer))))
 	set := pkitest.Must(parse(t, "{name: team, idPaths: [/ns/shop, /ns/pay/sa/report], machines: [shop-*]}"))
-	table := rows.Config{Replica: pkitest.Must(replica.Open(t.Context(), c)), Store: st}
-	return team{t, &Enforcer{Set: func() *Set { return set }, Rows: pkitest.Must(rows.Open(t.Context(), table)), Domain: c.Domain}}
+	hold := pkitest.Must(replica.Open(t.Context(), c))
+	table := pkitest.Must(rows.Open(t.Context(), rows.Config{Replica: hold, Store: st}))
+	return team{t, &Enforcer{Set: func() *Set { return set }, Rows: table, Domain: c.Domain}}
 }
 
 // expect makes a call whose handler gives this answer, which may be an error. The result must have the text want, or be
@@ -141,7 +142,8 @@ func TestATeamRevokesOnlyCertificatesThatWereCheckedToBeItsOwn(t *testing.T) {
 		{&chanceryv1.Predicate{Node: machineNode + "pay-1"}, ownID, 1, "outside your scope"},
 		{&chanceryv1.Predicate{Node: "Kubernetes/node-1"}, ownID, 1, "only an admin may revoke"},
 	} {
-		plan := &chanceryv1.RevokeResponse{Count: c.count, Certificates: []*chanceryv1.RevokedCertificate{{SpiffeId: c.listed}}}
+		listed := []*chanceryv1.RevokedCertificate{{SpiffeId: c.listed}}
+		plan := &chanceryv1.RevokeResponse{Count: c.count, Certificates: listed}
 		m.Plan = func(context.Context, *chanceryv1.RevokeRequest) (*chanceryv1.RevokeResponse, error) { return plan, nil }
 		for _, dryRun := range []bool{false, true} {
 			m.expect("Admin/Revoke", &chanceryv1.RevokeRequest{Predicate: c.predicate, DryRun: dryRun}, plan, c.want)
@@ -150,7 +152,8 @@ func TestATeamRevokesOnlyCertificatesThatWereCheckedToBeItsOwn(t *testing.T) {
 	m.Plan = func(context.Context, *chanceryv1.RevokeRequest) (*chanceryv1.RevokeResponse, error) {
 		return nil, status.Error(codes.Unavailable, "the log cannot be read")
 	}
-	m.expect("Admin/Revoke", &chanceryv1.RevokeRequest{Predicate: &chanceryv1.Predicate{Node: machineNode + "shop-1"}}, nil, "the log")
+	machine := &chanceryv1.Predicate{Node: machineNode + "shop-1"}
+	m.expect("Admin/Revoke", &chanceryv1.RevokeRequest{Predicate: machine}, nil, "the log")
 }
 
 func TestATeamCannotUseUpAllRevocations(t *testing.T) {

@@ -1,10 +1,12 @@
 package csi
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	spec "github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc/codes"
@@ -31,7 +33,8 @@ func TestUnpublishingRemovesNothingOutsideThePodsDirectory(t *testing.T) {
 	if err := os.WriteFile(config, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	_, err := d.NodeUnpublishVolume(t.Context(), &spec.NodeUnpublishVolumeRequest{TargetPath: d.KubeletDir + "/pods/../config.yaml"})
+	request := &spec.NodeUnpublishVolumeRequest{TargetPath: d.KubeletDir + "/pods/../config.yaml"}
+	_, err := d.NodeUnpublishVolume(t.Context(), request)
 	if _, gone := os.Stat(config); status.Code(err) != codes.InvalidArgument || gone != nil {
 		t.Errorf("got %v; the file: %v", err, gone)
 	}
@@ -53,10 +56,24 @@ func TestAVolumeWithFilesNeedsItsPodAndIsOneOfFew(t *testing.T) {
 		{"room/elsewhere/mount", "pem", "unexpected target path"},
 	} {
 		_, err := d.NodePublishVolume(t.Context(), &spec.NodePublishVolumeRequest{
-			TargetPath: d.KubeletDir + "/pods/" + c.target, Readonly: true, VolumeContext: map[string]string{"files": c.format},
+			TargetPath: d.KubeletDir + "/pods/" + c.target, Readonly: true,
+			VolumeContext: map[string]string{"files": c.format},
 		})
 		if !strings.Contains(fmt.Sprint(err), c.want) {
 			t.Errorf("%s: got %v, want %q", c.target, err, c.want)
 		}
 	}
+}
+
+func TestAPodWithoutAnSVIDGetsNoVolume(t *testing.T) {
+	w := &writer{stop: func() {}}
+	w.failure.Store(new(errors.New("not_attested")))
+	target := t.TempDir() + "/mount"
+	d := &driver{writers: map[string]*writer{target: w}}
+	synctest.Test(t, func(t *testing.T) {
+		err := d.publishFiles(t.Context(), target, "pem", "")
+		if status.Code(err) != codes.FailedPrecondition || !strings.Contains(err.Error(), "not_attested") || len(d.writers) > 0 {
+			t.Errorf("got %v, with %d writers left", err, len(d.writers))
+		}
+	})
 }

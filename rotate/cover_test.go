@@ -2,11 +2,13 @@ package rotate
 
 import (
 	"testing"
+	"testing/cryptotest"
 	"testing/synctest"
 	"time"
 )
 
 func TestUncoveredSVIDIsRenewedAtOnce(t *testing.T) {
+	cryptotest.SetGlobalRandom(t, 1)
 	synctest.Test(t, func(t *testing.T) {
 		a := newAuthority(t, 48*time.Hour)
 		other := newAuthority(t, time.Hour)

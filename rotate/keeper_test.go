@@ -178,6 +178,7 @@ func TestD20HalfLifeCountsFromReceipt(t *testing.T) {
 }
 
 func TestInvariant7WorkingIdentityStays(t *testing.T) {
+	cryptotest.SetGlobalRandom(t, 1)
 	for name, fault := range map[string]func(*authority){
 		"server down":   func(a *authority) { a.set(errors.New("down"), false) },
 		"wrong answers": func(a *authority) { a.set(nil, true) },

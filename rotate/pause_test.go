@@ -75,6 +75,7 @@ func TestBackoffResetsWhenAServerIsBack(t *testing.T) {
 
 // Renew cuts short both the backoff after a failure and the wait for the next renewal, within the given time.
 func TestRenewShortensTheWait(t *testing.T) {
+	cryptotest.SetGlobalRandom(t, 1)
 	synctest.Test(t, func(t *testing.T) {
 		a := newAuthority(t, time.Hour)
 		a.set(errors.New("no issuer"), false)

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/cryptotest"
 	"time"
 
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
@@ -17,6 +18,7 @@ import (
 
 // A stream ends before its connection grows too old, and a while after its credential; each at another time.
 func TestStreamsEndWithAgeAndCredential(t *testing.T) {
+	cryptotest.SetGlobalRandom(t, 1)
 	now := time.Now()
 	for _, tc := range []struct {
 		name        string
@@ -45,6 +47,7 @@ func TestStreamsEndWithAgeAndCredential(t *testing.T) {
 
 // Agents are told what to do: open another stream, and when.
 func TestAgentsAreToldToMove(t *testing.T) {
+	cryptotest.SetGlobalRandom(t, 1)
 	h, dial := start(t)
 	waits := map[time.Duration]bool{}
 	var all []chanceryv1.Issuance_SyncClient

@@ -304,6 +304,7 @@ func newNameServer(t *testing.T) (*nameServer, *net.Resolver) {
 // TestMoreAddressesThanAreConsidered: a name may have a thousand; no call tries many of them, and none is left out for ever, whatever the
 // order in which the name server has them.
 func TestMoreAddressesThanAreConsidered(t *testing.T) {
+	cryptotest.SetGlobalRandom(t, 1)
 	names, resolver := newNameServer(t)
 	var hosts []string
 	for i := range 70 { // what one answer over UDP holds

@@ -16,6 +16,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/cryptotest"
 	"testing/synctest"
 	"time"
 
@@ -131,6 +132,7 @@ func (w *world) shows(t *testing.T, generation uint64, leaf, root authority) {
 // TestD6AnAgentThatMissedTheReissue: the root above the SVID in use has left the bundle. Another SVID is asked for at once, and the
 // bundle comes with it: a working identity is not taken apart, and the agent is not stuck.
 func TestD6AnAgentThatMissedTheReissue(t *testing.T) {
+	cryptotest.SetGlobalRandom(t, 1)
 	synctest.Test(t, func(t *testing.T) {
 		old := newAuthority("old")
 		next := newAuthority("next")
@@ -250,6 +252,7 @@ func TestD6ReissueOnceForEachSVID(t *testing.T) {
 // TestD6ReissueDoesNotGoRound: one server asks for SVIDs to be replaced whose issuer another signs with still. The agent goes on asking,
 // ever more seldom, and is as quick as before once the new issuer is there.
 func TestD6ReissueDoesNotGoRound(t *testing.T) {
+	cryptotest.SetGlobalRandom(t, 1)
 	synctest.Test(t, func(t *testing.T) {
 		old := newAuthority("old")
 		next := newAuthority("next")

@@ -62,7 +62,8 @@ func svidKeysFollowTheRoot(w *world.World, to *world.Source) {
 		t.Errorf("findings before the rotation: %v", got)
 	}
 	plan := must(p.servers[0].rotation.Plan(staged.Asked{Kind: document.KindRoot, Reason: document.ReasonAsked}))
-	for _, want := range []string{"SVID keys change from p256 to mldsa65", "stay classical"} {
+	notes := []string{"SVID keys change from p256 to mldsa65", "stay classical", "OpenSSL presents no certificate"}
+	for _, want := range notes {
 		if !slices.ContainsFunc(plan.Notes, func(note string) bool { return strings.Contains(note, want) }) {
 			t.Errorf("the plan lacks %q: %q", want, plan.Notes)
 		}

@@ -93,6 +93,9 @@ func (m *Manager) planAlgorithms(p *Plan, doc *document.Document, q Asked, now t
 	if objections := verifiers.Objections(added); len(objections) > 0 {
 		add("check the programs that only read the roots, which no gate knows: %s", strings.Join(objections, "; "))
 	}
+	if conflict := verifiers.Conflict(added); conflict != "" {
+		add("no gate checks this: %s", conflict)
+	}
 }
 
 // rejections describes the consumers that are known to reject some features, or returns nil.

@@ -37,7 +37,8 @@ func TestPlanNamesAChangeOfAlgorithms(t *testing.T) {
 			a.m.config.KeyType = kt
 			var got []string
 			for _, note := range must(a.m.Plan(Asked{Kind: document.KindRoot, Reason: document.ReasonAsked})).Notes {
-				if strings.HasPrefix(note, "the algorithms") || strings.HasPrefix(note, "gate verifiers") {
+				aboutGates := strings.HasPrefix(note, "gate verifiers") || strings.HasPrefix(note, "no gate checks")
+				if aboutGates || strings.HasPrefix(note, "the algorithms") {
 					got = append(got, note)
 				}
 			}

@@ -51,7 +51,7 @@ func serve(t *testing.T, config *tls.Config) (address string, result func() erro
 		conn, err := l.Accept()
 		if err == nil {
 			if err = conn.(*tls.Conn).HandshakeContext(t.Context()); err == nil {
-				_, _ = io.Copy(io.Discard, conn)
+				_, _ = conn.Read(make([]byte, 1024)) // a request, or the client's end
 			}
 			conn.Close()
 		}
@@ -90,14 +90,51 @@ func TestGoSPIFFEConfirmsItsCells(t *testing.T) {
 	}
 }
 
+// opensslFlags make OpenSSL present a sample, and verify its peer against it.
+func opensslFlags(s *sample) []string {
+	return []string{
+		"-verify_return_error", "-auth_level", "2", "-no-CApath", "-no-CAstore", "-CAfile", s.file("root.pem"),
+		"-cert", s.file("chain.pem"), "-cert_chain", s.file("chain.pem"), "-key", s.file("key.pem"),
+	}
+}
+
+// callWithOpenSSL waits until the server closes the connection. In TLS 1.3, a client's handshake ends before the
+// server has judged its certificate.
+func callWithOpenSSL(t *testing.T, openssl, address string, s *sample) error {
+	args := append([]string{"s_client", "-brief", "-ign_eof", "-connect", address}, opensslFlags(s)...)
+	return run(t, "GET / HTTP/1.0\r\n\r\n", openssl, args...)
+}
+
+func callGoWithOpenSSL(t *testing.T, openssl string, s *sample) error {
+	address, result := serve(t, &tls.Config{Certificates: s.certificate(), ClientAuth: tls.RequireAnyClientCert})
+	return errors.Join(callWithOpenSSL(t, openssl, address, s), result())
+}
+
+func callOpenSSLWithOpenSSL(t *testing.T, openssl string, s *sample) error {
+	address := process.FreeAddr(t)
+	args := append([]string{"s_server", "-www", "-Verify", "2", "-accept", address}, opensslFlags(s)...)
+	server := process.Start(t, process.Config{Name: "openssl", Path: openssl, Dir: s.dir, Args: args})
+	defer server.Kill()
+	server.WaitFor(t, process.Patience, "listens", func() error {
+		conn, err := net.Dial("tcp", address)
+		if err == nil {
+			conn.Close()
+		}
+		return err
+	})
+	return callWithOpenSSL(t, openssl, address, s)
+}
+
 func TestOpenSSLConfirmsItsCells(t *testing.T) {
 	check := func(t *testing.T, openssl string, v Verifier) {
 		for _, s := range testedSamples(t, v) {
-			address, result := serve(t, &tls.Config{Certificates: s.certificate(), ClientAuth: tls.RequireAnyClientCert})
-			err := run(t, "", openssl, "s_client", "-brief", "-connect", address, "-verify_return_error",
-				"-auth_level", "2", "-no-CApath", "-no-CAstore", "-CAfile", s.file("root.pem"),
-				"-cert", s.file("chain.pem"), "-key", s.file("key.pem"))
-			_ = result() // the client may close before the server has read its last message
+			err := callGoWithOpenSSL(t, openssl, s)
+			if Conflict(s.feature) != "" && v.Check(s.feature).OK() {
+				if err == nil || !strings.Contains(err.Error(), "client didn't provide a certificate") {
+					t.Errorf("%s with %s no longer conflicts with Go, so correct Conflict: %v", v.ID(), s.feature, err)
+				}
+				err = callOpenSSLWithOpenSSL(t, openssl, s)
+			}
 			confirm(t, v, s, err)
 		}
 	}

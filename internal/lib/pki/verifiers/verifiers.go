@@ -189,6 +189,16 @@ func Objections(needs Features) (out []string) {
 	return out
 }
 
+// Conflict describes the programs that each accept some features, but cannot use them with each other, or returns "".
+// Since 1.27.4, Go omits ML-DSA from the TLS extension signature_algorithms_cert, and OpenSSL obeys that extension.
+func Conflict(needs Features) string {
+	if needs&Keys(Issuer, "mldsa44", "mldsa65", "mldsa87") == 0 {
+		return ""
+	}
+	return "OpenSSL presents no certificate from an ML-DSA issuer to a program built with Go 1.27.4 or later, so " +
+		"mutual TLS between the two will fail; so will Chancery's probe of a listener that uses OpenSSL"
+}
+
 // rejectedBy names the verifiers that reject a feature, with a range for several versions of a program.
 func rejectedBy(one Features) (names []string) {
 	var first Verifier

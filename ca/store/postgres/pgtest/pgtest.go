@@ -160,11 +160,11 @@ func newCluster(program func(string) []string) (_ *Cluster, err error) {
 	if err := c.own(); err != nil {
 		return nil, err
 	}
-	if out, err := c.command("initdb", "--pgdata", c.data(), "--username", Admin, "--auth", "trust", "--encoding", "UTF8", "--no-locale", "--no-sync", "--no-instructions").CombinedOutput(); err != nil {
+	if out, err := c.command("initdb", "--pgdata", c.data(), "--username", Admin, "--auth", "trust", "--encoding", "UTF8", "--no-locale", "--no-sync").CombinedOutput(); err != nil {
 		return nil, fmt.Errorf("initdb: %w\n%s", err, out)
 	}
 	for name, text := range map[string]string{
-		"postgresql.conf": "listen_addresses = '127.0.0.1'\nshared_buffers = 16MB\nmax_connections = 200\nwal_retrieve_retry_interval = 100\njit = off\ntimezone = UTC\nlog_line_prefix = '%m [%p] '\nunix_socket_directories = '" + c.Socket + "'\n",
+		"postgresql.conf": "listen_addresses = '127.0.0.1'\nshared_buffers = 16MB\nmax_connections = 200\nwal_retrieve_retry_interval = 100\njit = off\npassword_encryption = scram-sha-256\ntimezone = UTC\nlog_line_prefix = '%m [%p] '\nunix_socket_directories = '" + c.Socket + "'\n",
 		"pg_hba.conf":     "local all all trust\nlocal replication all trust\nhost all all 127.0.0.1/32 scram-sha-256\n",
 	} {
 		if err := os.WriteFile(filepath.Join(c.data(), name), []byte(text), 0o600); err != nil {

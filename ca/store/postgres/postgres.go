@@ -160,7 +160,7 @@ func explain(err error) error {
 	hint := ""
 	if _, otherHost := errors.AsType[x509.HostnameError](err); otherHost {
 		hint = "; use a host in url that the certificate names, or point sslrootcert at a file with only the " +
-			"database's own CA: sslmode=verify-ca then skips this check, which it never does under public roots"
+			"database's own CA: sslmode=verify-ca then skips this check, which it never does under the system's roots"
 	} else if _, unknown := errors.AsType[x509.UnknownAuthorityError](err); unknown {
 		hint = "; point sslrootcert in url at the CA that signed the database's certificate"
 	}

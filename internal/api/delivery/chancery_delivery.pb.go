@@ -215,6 +215,86 @@ func (*AcknowledgeResponse) Descriptor() ([]byte, []int) {
 	return file_chancery_delivery_proto_rawDescGZIP(), []int{2}
 }
 
+type ReloadingRequest struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	TimeoutSeconds uint32                 `protobuf:"varint,1,opt,name=timeout_seconds,json=timeoutSeconds,proto3" json:"timeout_seconds,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *ReloadingRequest) Reset() {
+	*x = ReloadingRequest{}
+	mi := &file_chancery_delivery_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReloadingRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReloadingRequest) ProtoMessage() {}
+
+func (x *ReloadingRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_delivery_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReloadingRequest.ProtoReflect.Descriptor instead.
+func (*ReloadingRequest) Descriptor() ([]byte, []int) {
+	return file_chancery_delivery_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *ReloadingRequest) GetTimeoutSeconds() uint32 {
+	if x != nil {
+		return x.TimeoutSeconds
+	}
+	return 0
+}
+
+type ReloadingResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReloadingResponse) Reset() {
+	*x = ReloadingResponse{}
+	mi := &file_chancery_delivery_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReloadingResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReloadingResponse) ProtoMessage() {}
+
+func (x *ReloadingResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_delivery_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReloadingResponse.ProtoReflect.Descriptor instead.
+func (*ReloadingResponse) Descriptor() ([]byte, []int) {
+	return file_chancery_delivery_proto_rawDescGZIP(), []int{4}
+}
+
 var File_chancery_delivery_proto protoreflect.FileDescriptor
 
 const file_chancery_delivery_proto_rawDesc = "" +
@@ -231,9 +311,13 @@ const file_chancery_delivery_proto_rawDesc = "" +
 	"\vunconfirmed\x18\x03 \x01(\tR\vunconfirmed\x12\x16\n" +
 	"\x06probes\x18\x04 \x03(\tR\x06probes\x12\x1b\n" +
 	"\tspiffe_id\x18\x05 \x01(\tR\bspiffeId\"\x15\n" +
-	"\x13AcknowledgeResponse2\\\n" +
+	"\x13AcknowledgeResponse\";\n" +
+	"\x10ReloadingRequest\x12'\n" +
+	"\x0ftimeout_seconds\x18\x01 \x01(\rR\x0etimeoutSeconds\"\x13\n" +
+	"\x11ReloadingResponse2\xa8\x01\n" +
 	"\bDelivery\x12P\n" +
-	"\vAcknowledge\x12\x1f.chancery.v1.AcknowledgeRequest\x1a .chancery.v1.AcknowledgeResponseB<Z:github.com/chancery-project/chancery/internal/api/deliveryb\x06proto3"
+	"\vAcknowledge\x12\x1f.chancery.v1.AcknowledgeRequest\x1a .chancery.v1.AcknowledgeResponse\x12J\n" +
+	"\tReloading\x12\x1d.chancery.v1.ReloadingRequest\x1a\x1e.chancery.v1.ReloadingResponseB<Z:github.com/chancery-project/chancery/internal/api/deliveryb\x06proto3"
 
 var (
 	file_chancery_delivery_proto_rawDescOnce sync.Once
@@ -247,17 +331,21 @@ func file_chancery_delivery_proto_rawDescGZIP() []byte {
 	return file_chancery_delivery_proto_rawDescData
 }
 
-var file_chancery_delivery_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
+var file_chancery_delivery_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
 var file_chancery_delivery_proto_goTypes = []any{
 	(*DeliveryDetails)(nil),     // 0: chancery.v1.DeliveryDetails
 	(*AcknowledgeRequest)(nil),  // 1: chancery.v1.AcknowledgeRequest
 	(*AcknowledgeResponse)(nil), // 2: chancery.v1.AcknowledgeResponse
+	(*ReloadingRequest)(nil),    // 3: chancery.v1.ReloadingRequest
+	(*ReloadingResponse)(nil),   // 4: chancery.v1.ReloadingResponse
 }
 var file_chancery_delivery_proto_depIdxs = []int32{
 	1, // 0: chancery.v1.Delivery.Acknowledge:input_type -> chancery.v1.AcknowledgeRequest
-	2, // 1: chancery.v1.Delivery.Acknowledge:output_type -> chancery.v1.AcknowledgeResponse
-	1, // [1:2] is the sub-list for method output_type
-	0, // [0:1] is the sub-list for method input_type
+	3, // 1: chancery.v1.Delivery.Reloading:input_type -> chancery.v1.ReloadingRequest
+	2, // 2: chancery.v1.Delivery.Acknowledge:output_type -> chancery.v1.AcknowledgeResponse
+	4, // 3: chancery.v1.Delivery.Reloading:output_type -> chancery.v1.ReloadingResponse
+	2, // [2:4] is the sub-list for method output_type
+	0, // [0:2] is the sub-list for method input_type
 	0, // [0:0] is the sub-list for extension type_name
 	0, // [0:0] is the sub-list for extension extendee
 	0, // [0:0] is the sub-list for field type_name
@@ -274,7 +362,7 @@ func file_chancery_delivery_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_delivery_proto_rawDesc), len(file_chancery_delivery_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   3,
+			NumMessages:   5,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

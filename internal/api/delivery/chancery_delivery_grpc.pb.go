@@ -25,6 +25,7 @@ const _ = grpc.SupportPackageIsVersion9
 
 const (
 	Delivery_Acknowledge_FullMethodName = "/chancery.v1.Delivery/Acknowledge"
+	Delivery_Reloading_FullMethodName   = "/chancery.v1.Delivery/Reloading"
 )
 
 // DeliveryClient is the client API for Delivery service.
@@ -36,6 +37,9 @@ type DeliveryClient interface {
 	// Acknowledge reports whether a response was put to use. It may be repeated. It fails with NOT_FOUND unless the
 	// receipt is that of the latest response on an open stream of the calling process.
 	Acknowledge(ctx context.Context, in *AcknowledgeRequest, opts ...grpc.CallOption) (*AcknowledgeResponse, error)
+	// Reloading announces that the calling process has written its files, and now reloads its program. Until the
+	// timeout, its missing acknowledgment is no fault. Agents up to 0.7.0 lack this call.
+	Reloading(ctx context.Context, in *ReloadingRequest, opts ...grpc.CallOption) (*ReloadingResponse, error)
 }
 
 type deliveryClient struct {
@@ -56,6 +60,16 @@ func (c *deliveryClient) Acknowledge(ctx context.Context, in *AcknowledgeRequest
 	return out, nil
 }
 
+func (c *deliveryClient) Reloading(ctx context.Context, in *ReloadingRequest, opts ...grpc.CallOption) (*ReloadingResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ReloadingResponse)
+	err := c.cc.Invoke(ctx, Delivery_Reloading_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // DeliveryServer is the server API for Delivery service.
 // All implementations must embed UnimplementedDeliveryServer
 // for forward compatibility.
@@ -65,6 +79,9 @@ type DeliveryServer interface {
 	// Acknowledge reports whether a response was put to use. It may be repeated. It fails with NOT_FOUND unless the
 	// receipt is that of the latest response on an open stream of the calling process.
 	Acknowledge(context.Context, *AcknowledgeRequest) (*AcknowledgeResponse, error)
+	// Reloading announces that the calling process has written its files, and now reloads its program. Until the
+	// timeout, its missing acknowledgment is no fault. Agents up to 0.7.0 lack this call.
+	Reloading(context.Context, *ReloadingRequest) (*ReloadingResponse, error)
 	mustEmbedUnimplementedDeliveryServer()
 }
 
@@ -77,6 +94,9 @@ type UnimplementedDeliveryServer struct{}
 
 func (UnimplementedDeliveryServer) Acknowledge(context.Context, *AcknowledgeRequest) (*AcknowledgeResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Acknowledge not implemented")
+}
+func (UnimplementedDeliveryServer) Reloading(context.Context, *ReloadingRequest) (*ReloadingResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Reloading not implemented")
 }
 func (UnimplementedDeliveryServer) mustEmbedUnimplementedDeliveryServer() {}
 func (UnimplementedDeliveryServer) testEmbeddedByValue()                  {}
@@ -117,6 +137,24 @@ func _Delivery_Acknowledge_Handler(srv interface{}, ctx context.Context, dec fun
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Delivery_Reloading_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ReloadingRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(DeliveryServer).Reloading(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Delivery_Reloading_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(DeliveryServer).Reloading(ctx, req.(*ReloadingRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Delivery_ServiceDesc is the grpc.ServiceDesc for Delivery service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -127,6 +165,10 @@ var Delivery_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Acknowledge",
 			Handler:    _Delivery_Acknowledge_Handler,
+		},
+		{
+			MethodName: "Reloading",
+			Handler:    _Delivery_Reloading_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

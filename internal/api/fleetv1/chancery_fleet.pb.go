@@ -24,6 +24,68 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type WorkloadState int32
+
+const (
+	WorkloadState_WORKLOAD_STATE_UNKNOWN WorkloadState = 0
+	// It can never be judged, as with a gateway that renews on demand.
+	WorkloadState_WORKLOAD_STATE_UNOBSERVED WorkloadState = 1
+	// Its renewal is clearly overdue.
+	WorkloadState_WORKLOAD_STATE_OVERDUE WorkloadState = 2
+	// Its SVID has expired, or is under a removed root or a tainted key.
+	WorkloadState_WORKLOAD_STATE_INVALID WorkloadState = 3
+	// Like OVERDUE and INVALID, but its agent has a current SVID for it.
+	WorkloadState_WORKLOAD_STATE_UNDELIVERED WorkloadState = 4
+	WorkloadState_WORKLOAD_STATE_UNSERVED    WorkloadState = 5
+)
+
+// Enum value maps for WorkloadState.
+var (
+	WorkloadState_name = map[int32]string{
+		0: "WORKLOAD_STATE_UNKNOWN",
+		1: "WORKLOAD_STATE_UNOBSERVED",
+		2: "WORKLOAD_STATE_OVERDUE",
+		3: "WORKLOAD_STATE_INVALID",
+		4: "WORKLOAD_STATE_UNDELIVERED",
+		5: "WORKLOAD_STATE_UNSERVED",
+	}
+	WorkloadState_value = map[string]int32{
+		"WORKLOAD_STATE_UNKNOWN":     0,
+		"WORKLOAD_STATE_UNOBSERVED":  1,
+		"WORKLOAD_STATE_OVERDUE":     2,
+		"WORKLOAD_STATE_INVALID":     3,
+		"WORKLOAD_STATE_UNDELIVERED": 4,
+		"WORKLOAD_STATE_UNSERVED":    5,
+	}
+)
+
+func (x WorkloadState) Enum() *WorkloadState {
+	p := new(WorkloadState)
+	*p = x
+	return p
+}
+
+func (x WorkloadState) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (WorkloadState) Descriptor() protoreflect.EnumDescriptor {
+	return file_chancery_fleet_proto_enumTypes[0].Descriptor()
+}
+
+func (WorkloadState) Type() protoreflect.EnumType {
+	return &file_chancery_fleet_proto_enumTypes[0]
+}
+
+func (x WorkloadState) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use WorkloadState.Descriptor instead.
+func (WorkloadState) EnumDescriptor() ([]byte, []int) {
+	return file_chancery_fleet_proto_rawDescGZIP(), []int{0}
+}
+
 type SurveyAgentsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Return a summary, and list only the agents that may have a problem and the expected sidecars that are not
@@ -800,6 +862,305 @@ func (x *RejectingClient) GetSinceLast() *durationpb.Duration {
 	return nil
 }
 
+type SurveyWorkloadsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// If there are any: return only the holders with these keys, and give examples of their failing workloads.
+	Describe      []uint64 `protobuf:"fixed64,1,rep,packed,name=describe,proto3" json:"describe,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SurveyWorkloadsRequest) Reset() {
+	*x = SurveyWorkloadsRequest{}
+	mi := &file_chancery_fleet_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SurveyWorkloadsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SurveyWorkloadsRequest) ProtoMessage() {}
+
+func (x *SurveyWorkloadsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_fleet_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SurveyWorkloadsRequest.ProtoReflect.Descriptor instead.
+func (*SurveyWorkloadsRequest) Descriptor() ([]byte, []int) {
+	return file_chancery_fleet_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *SurveyWorkloadsRequest) GetDescribe() []uint64 {
+	if x != nil {
+		return x.Describe
+	}
+	return nil
+}
+
+// WorkloadSurvey is one replica's part of the check of workloads. Of the holders with one key at all replicas, only the
+// one with the latest contact counts.
+type WorkloadSurvey struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Holders []*Holder              `protobuf:"bytes,1,rep,name=holders,proto3" json:"holders,omitempty"`
+	// The time since the last moment at which a certificate may have been issued that no replica has a record of, because
+	// a replica was removed or has lost its journal. Unset if no such certificate can be valid.
+	UnrecordedBefore *durationpb.Duration `protobuf:"bytes,2,opt,name=unrecorded_before,json=unrecordedBefore,proto3" json:"unrecorded_before,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
+}
+
+func (x *WorkloadSurvey) Reset() {
+	*x = WorkloadSurvey{}
+	mi := &file_chancery_fleet_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WorkloadSurvey) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WorkloadSurvey) ProtoMessage() {}
+
+func (x *WorkloadSurvey) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_fleet_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WorkloadSurvey.ProtoReflect.Descriptor instead.
+func (*WorkloadSurvey) Descriptor() ([]byte, []int) {
+	return file_chancery_fleet_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *WorkloadSurvey) GetHolders() []*Holder {
+	if x != nil {
+		return x.Holders
+	}
+	return nil
+}
+
+func (x *WorkloadSurvey) GetUnrecordedBefore() *durationpb.Duration {
+	if x != nil {
+		return x.UnrecordedBefore
+	}
+	return nil
+}
+
+// Holder is an agent, or one identity of a client without an agent.
+type Holder struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The same at every replica, and for every process of an agent.
+	Key uint64 `protobuf:"fixed64,1,opt,name=key,proto3" json:"key,omitempty"`
+	// The time since the last report or certificate, in milliseconds. 0 for a connected agent.
+	Age int64 `protobuf:"varint,2,opt,name=age,proto3" json:"age,omitempty"`
+	// The number of its workloads that hold a current SVID.
+	Current uint32 `protobuf:"varint,3,opt,name=current,proto3" json:"current,omitempty"`
+	// Its other workloads.
+	Others []*WorkloadGroup `protobuf:"bytes,4,rep,name=others,proto3" json:"others,omitempty"`
+	// How long its SVIDs last, in seconds. Set only with others.
+	Lifetime      uint32 `protobuf:"varint,5,opt,name=lifetime,proto3" json:"lifetime,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Holder) Reset() {
+	*x = Holder{}
+	mi := &file_chancery_fleet_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Holder) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Holder) ProtoMessage() {}
+
+func (x *Holder) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_fleet_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Holder.ProtoReflect.Descriptor instead.
+func (*Holder) Descriptor() ([]byte, []int) {
+	return file_chancery_fleet_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *Holder) GetKey() uint64 {
+	if x != nil {
+		return x.Key
+	}
+	return 0
+}
+
+func (x *Holder) GetAge() int64 {
+	if x != nil {
+		return x.Age
+	}
+	return 0
+}
+
+func (x *Holder) GetCurrent() uint32 {
+	if x != nil {
+		return x.Current
+	}
+	return 0
+}
+
+func (x *Holder) GetOthers() []*WorkloadGroup {
+	if x != nil {
+		return x.Others
+	}
+	return nil
+}
+
+func (x *Holder) GetLifetime() uint32 {
+	if x != nil {
+		return x.Lifetime
+	}
+	return 0
+}
+
+// WorkloadGroup counts the workloads of a holder that are in one state.
+type WorkloadGroup struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	State WorkloadState          `protobuf:"varint,1,opt,name=state,proto3,enum=chancery.v1.WorkloadState" json:"state,omitempty"`
+	Count uint32                 `protobuf:"varint,2,opt,name=count,proto3" json:"count,omitempty"`
+	// Only on request, the first few.
+	Examples      []*WorkloadExample `protobuf:"bytes,3,rep,name=examples,proto3" json:"examples,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WorkloadGroup) Reset() {
+	*x = WorkloadGroup{}
+	mi := &file_chancery_fleet_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WorkloadGroup) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WorkloadGroup) ProtoMessage() {}
+
+func (x *WorkloadGroup) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_fleet_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WorkloadGroup.ProtoReflect.Descriptor instead.
+func (*WorkloadGroup) Descriptor() ([]byte, []int) {
+	return file_chancery_fleet_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *WorkloadGroup) GetState() WorkloadState {
+	if x != nil {
+		return x.State
+	}
+	return WorkloadState_WORKLOAD_STATE_UNKNOWN
+}
+
+func (x *WorkloadGroup) GetCount() uint32 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *WorkloadGroup) GetExamples() []*WorkloadExample {
+	if x != nil {
+		return x.Examples
+	}
+	return nil
+}
+
+type WorkloadExample struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// A sentence that names the workload and its fault. It may quote an agent.
+	Text string `protobuf:"bytes,1,opt,name=text,proto3" json:"text,omitempty"`
+	// What to restart, such as "pod shop/web".
+	Restart       string `protobuf:"bytes,2,opt,name=restart,proto3" json:"restart,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WorkloadExample) Reset() {
+	*x = WorkloadExample{}
+	mi := &file_chancery_fleet_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WorkloadExample) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WorkloadExample) ProtoMessage() {}
+
+func (x *WorkloadExample) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_fleet_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WorkloadExample.ProtoReflect.Descriptor instead.
+func (*WorkloadExample) Descriptor() ([]byte, []int) {
+	return file_chancery_fleet_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *WorkloadExample) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
+func (x *WorkloadExample) GetRestart() string {
+	if x != nil {
+		return x.Restart
+	}
+	return ""
+}
+
 var File_chancery_fleet_proto protoreflect.FileDescriptor
 
 const file_chancery_fleet_proto_rawDesc = "" +
@@ -869,9 +1230,35 @@ const file_chancery_fleet_proto_rawDesc = "" +
 	"\x04host\x18\x01 \x01(\tR\x04host\x12\x14\n" +
 	"\x05count\x18\x02 \x01(\x04R\x05count\x128\n" +
 	"\n" +
-	"since_last\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\tsinceLast2\\\n" +
+	"since_last\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\tsinceLast\"4\n" +
+	"\x16SurveyWorkloadsRequest\x12\x1a\n" +
+	"\bdescribe\x18\x01 \x03(\x06R\bdescribe\"\x87\x01\n" +
+	"\x0eWorkloadSurvey\x12-\n" +
+	"\aholders\x18\x01 \x03(\v2\x13.chancery.v1.HolderR\aholders\x12F\n" +
+	"\x11unrecorded_before\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x10unrecordedBefore\"\x96\x01\n" +
+	"\x06Holder\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\x06R\x03key\x12\x10\n" +
+	"\x03age\x18\x02 \x01(\x03R\x03age\x12\x18\n" +
+	"\acurrent\x18\x03 \x01(\rR\acurrent\x122\n" +
+	"\x06others\x18\x04 \x03(\v2\x1a.chancery.v1.WorkloadGroupR\x06others\x12\x1a\n" +
+	"\blifetime\x18\x05 \x01(\rR\blifetime\"\x91\x01\n" +
+	"\rWorkloadGroup\x120\n" +
+	"\x05state\x18\x01 \x01(\x0e2\x1a.chancery.v1.WorkloadStateR\x05state\x12\x14\n" +
+	"\x05count\x18\x02 \x01(\rR\x05count\x128\n" +
+	"\bexamples\x18\x03 \x03(\v2\x1c.chancery.v1.WorkloadExampleR\bexamples\"?\n" +
+	"\x0fWorkloadExample\x12\x12\n" +
+	"\x04text\x18\x01 \x01(\tR\x04text\x12\x18\n" +
+	"\arestart\x18\x02 \x01(\tR\arestart*\xbf\x01\n" +
+	"\rWorkloadState\x12\x1a\n" +
+	"\x16WORKLOAD_STATE_UNKNOWN\x10\x00\x12\x1d\n" +
+	"\x19WORKLOAD_STATE_UNOBSERVED\x10\x01\x12\x1a\n" +
+	"\x16WORKLOAD_STATE_OVERDUE\x10\x02\x12\x1a\n" +
+	"\x16WORKLOAD_STATE_INVALID\x10\x03\x12\x1e\n" +
+	"\x1aWORKLOAD_STATE_UNDELIVERED\x10\x04\x12\x1b\n" +
+	"\x17WORKLOAD_STATE_UNSERVED\x10\x052\xb1\x01\n" +
 	"\x05Fleet\x12S\n" +
-	"\fSurveyAgents\x12 .chancery.v1.SurveyAgentsRequest\x1a!.chancery.v1.SurveyAgentsResponseB;Z9github.com/chancery-project/chancery/internal/api/fleetv1b\x06proto3"
+	"\fSurveyAgents\x12 .chancery.v1.SurveyAgentsRequest\x1a!.chancery.v1.SurveyAgentsResponse\x12S\n" +
+	"\x0fSurveyWorkloads\x12#.chancery.v1.SurveyWorkloadsRequest\x1a\x1b.chancery.v1.WorkloadSurveyB;Z9github.com/chancery-project/chancery/internal/api/fleetv1b\x06proto3"
 
 var (
 	file_chancery_fleet_proto_rawDescOnce sync.Once
@@ -885,40 +1272,54 @@ func file_chancery_fleet_proto_rawDescGZIP() []byte {
 	return file_chancery_fleet_proto_rawDescData
 }
 
-var file_chancery_fleet_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
+var file_chancery_fleet_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_chancery_fleet_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
 var file_chancery_fleet_proto_goTypes = []any{
-	(*SurveyAgentsRequest)(nil),  // 0: chancery.v1.SurveyAgentsRequest
-	(*SurveyAgentsResponse)(nil), // 1: chancery.v1.SurveyAgentsResponse
-	(*MachineSurvey)(nil),        // 2: chancery.v1.MachineSurvey
-	(*UnconnectedMachine)(nil),   // 3: chancery.v1.UnconnectedMachine
-	(*AgentSummary)(nil),         // 4: chancery.v1.AgentSummary
-	(*SurveyedNode)(nil),         // 5: chancery.v1.SurveyedNode
-	(*SurveyedAgent)(nil),        // 6: chancery.v1.SurveyedAgent
-	(*ExpectedAgent)(nil),        // 7: chancery.v1.ExpectedAgent
-	(*RejectingClient)(nil),      // 8: chancery.v1.RejectingClient
-	(*durationpb.Duration)(nil),  // 9: google.protobuf.Duration
+	(WorkloadState)(0),             // 0: chancery.v1.WorkloadState
+	(*SurveyAgentsRequest)(nil),    // 1: chancery.v1.SurveyAgentsRequest
+	(*SurveyAgentsResponse)(nil),   // 2: chancery.v1.SurveyAgentsResponse
+	(*MachineSurvey)(nil),          // 3: chancery.v1.MachineSurvey
+	(*UnconnectedMachine)(nil),     // 4: chancery.v1.UnconnectedMachine
+	(*AgentSummary)(nil),           // 5: chancery.v1.AgentSummary
+	(*SurveyedNode)(nil),           // 6: chancery.v1.SurveyedNode
+	(*SurveyedAgent)(nil),          // 7: chancery.v1.SurveyedAgent
+	(*ExpectedAgent)(nil),          // 8: chancery.v1.ExpectedAgent
+	(*RejectingClient)(nil),        // 9: chancery.v1.RejectingClient
+	(*SurveyWorkloadsRequest)(nil), // 10: chancery.v1.SurveyWorkloadsRequest
+	(*WorkloadSurvey)(nil),         // 11: chancery.v1.WorkloadSurvey
+	(*Holder)(nil),                 // 12: chancery.v1.Holder
+	(*WorkloadGroup)(nil),          // 13: chancery.v1.WorkloadGroup
+	(*WorkloadExample)(nil),        // 14: chancery.v1.WorkloadExample
+	(*durationpb.Duration)(nil),    // 15: google.protobuf.Duration
 }
 var file_chancery_fleet_proto_depIdxs = []int32{
-	6,  // 0: chancery.v1.SurveyAgentsResponse.agents:type_name -> chancery.v1.SurveyedAgent
-	7,  // 1: chancery.v1.SurveyAgentsResponse.expected:type_name -> chancery.v1.ExpectedAgent
-	8,  // 2: chancery.v1.SurveyAgentsResponse.rejecting:type_name -> chancery.v1.RejectingClient
-	4,  // 3: chancery.v1.SurveyAgentsResponse.summary:type_name -> chancery.v1.AgentSummary
-	6,  // 4: chancery.v1.SurveyAgentsResponse.absent:type_name -> chancery.v1.SurveyedAgent
-	2,  // 5: chancery.v1.SurveyAgentsResponse.machines:type_name -> chancery.v1.MachineSurvey
-	3,  // 6: chancery.v1.MachineSurvey.unconnected:type_name -> chancery.v1.UnconnectedMachine
-	9,  // 7: chancery.v1.MachineSurvey.grace:type_name -> google.protobuf.Duration
-	9,  // 8: chancery.v1.MachineSurvey.lag:type_name -> google.protobuf.Duration
-	5,  // 9: chancery.v1.AgentSummary.nodes:type_name -> chancery.v1.SurveyedNode
-	9,  // 10: chancery.v1.SurveyedAgent.rejecting_for:type_name -> google.protobuf.Duration
-	9,  // 11: chancery.v1.ExpectedAgent.absent_for:type_name -> google.protobuf.Duration
-	9,  // 12: chancery.v1.RejectingClient.since_last:type_name -> google.protobuf.Duration
-	0,  // 13: chancery.v1.Fleet.SurveyAgents:input_type -> chancery.v1.SurveyAgentsRequest
-	1,  // 14: chancery.v1.Fleet.SurveyAgents:output_type -> chancery.v1.SurveyAgentsResponse
-	14, // [14:15] is the sub-list for method output_type
-	13, // [13:14] is the sub-list for method input_type
-	13, // [13:13] is the sub-list for extension type_name
-	13, // [13:13] is the sub-list for extension extendee
-	0,  // [0:13] is the sub-list for field type_name
+	7,  // 0: chancery.v1.SurveyAgentsResponse.agents:type_name -> chancery.v1.SurveyedAgent
+	8,  // 1: chancery.v1.SurveyAgentsResponse.expected:type_name -> chancery.v1.ExpectedAgent
+	9,  // 2: chancery.v1.SurveyAgentsResponse.rejecting:type_name -> chancery.v1.RejectingClient
+	5,  // 3: chancery.v1.SurveyAgentsResponse.summary:type_name -> chancery.v1.AgentSummary
+	7,  // 4: chancery.v1.SurveyAgentsResponse.absent:type_name -> chancery.v1.SurveyedAgent
+	3,  // 5: chancery.v1.SurveyAgentsResponse.machines:type_name -> chancery.v1.MachineSurvey
+	4,  // 6: chancery.v1.MachineSurvey.unconnected:type_name -> chancery.v1.UnconnectedMachine
+	15, // 7: chancery.v1.MachineSurvey.grace:type_name -> google.protobuf.Duration
+	15, // 8: chancery.v1.MachineSurvey.lag:type_name -> google.protobuf.Duration
+	6,  // 9: chancery.v1.AgentSummary.nodes:type_name -> chancery.v1.SurveyedNode
+	15, // 10: chancery.v1.SurveyedAgent.rejecting_for:type_name -> google.protobuf.Duration
+	15, // 11: chancery.v1.ExpectedAgent.absent_for:type_name -> google.protobuf.Duration
+	15, // 12: chancery.v1.RejectingClient.since_last:type_name -> google.protobuf.Duration
+	12, // 13: chancery.v1.WorkloadSurvey.holders:type_name -> chancery.v1.Holder
+	15, // 14: chancery.v1.WorkloadSurvey.unrecorded_before:type_name -> google.protobuf.Duration
+	13, // 15: chancery.v1.Holder.others:type_name -> chancery.v1.WorkloadGroup
+	0,  // 16: chancery.v1.WorkloadGroup.state:type_name -> chancery.v1.WorkloadState
+	14, // 17: chancery.v1.WorkloadGroup.examples:type_name -> chancery.v1.WorkloadExample
+	1,  // 18: chancery.v1.Fleet.SurveyAgents:input_type -> chancery.v1.SurveyAgentsRequest
+	10, // 19: chancery.v1.Fleet.SurveyWorkloads:input_type -> chancery.v1.SurveyWorkloadsRequest
+	2,  // 20: chancery.v1.Fleet.SurveyAgents:output_type -> chancery.v1.SurveyAgentsResponse
+	11, // 21: chancery.v1.Fleet.SurveyWorkloads:output_type -> chancery.v1.WorkloadSurvey
+	20, // [20:22] is the sub-list for method output_type
+	18, // [18:20] is the sub-list for method input_type
+	18, // [18:18] is the sub-list for extension type_name
+	18, // [18:18] is the sub-list for extension extendee
+	0,  // [0:18] is the sub-list for field type_name
 }
 
 func init() { file_chancery_fleet_proto_init() }
@@ -931,13 +1332,14 @@ func file_chancery_fleet_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_fleet_proto_rawDesc), len(file_chancery_fleet_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   9,
+			NumEnums:      1,
+			NumMessages:   14,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
 		GoTypes:           file_chancery_fleet_proto_goTypes,
 		DependencyIndexes: file_chancery_fleet_proto_depIdxs,
+		EnumInfos:         file_chancery_fleet_proto_enumTypes,
 		MessageInfos:      file_chancery_fleet_proto_msgTypes,
 	}.Build()
 	File_chancery_fleet_proto = out.File

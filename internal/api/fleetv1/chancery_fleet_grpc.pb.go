@@ -21,7 +21,8 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Fleet_SurveyAgents_FullMethodName = "/chancery.v1.Fleet/SurveyAgents"
+	Fleet_SurveyAgents_FullMethodName    = "/chancery.v1.Fleet/SurveyAgents"
+	Fleet_SurveyWorkloads_FullMethodName = "/chancery.v1.Fleet/SurveyWorkloads"
 )
 
 // FleetClient is the client API for Fleet service.
@@ -33,6 +34,8 @@ const (
 type FleetClient interface {
 	// SurveyAgents returns the connected agents, the agents that should be connected, and clients that reject the server.
 	SurveyAgents(ctx context.Context, in *SurveyAgentsRequest, opts ...grpc.CallOption) (*SurveyAgentsResponse, error)
+	// SurveyWorkloads returns what this replica knows of the SVIDs that running workloads were delivered.
+	SurveyWorkloads(ctx context.Context, in *SurveyWorkloadsRequest, opts ...grpc.CallOption) (*WorkloadSurvey, error)
 }
 
 type fleetClient struct {
@@ -53,6 +56,16 @@ func (c *fleetClient) SurveyAgents(ctx context.Context, in *SurveyAgentsRequest,
 	return out, nil
 }
 
+func (c *fleetClient) SurveyWorkloads(ctx context.Context, in *SurveyWorkloadsRequest, opts ...grpc.CallOption) (*WorkloadSurvey, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(WorkloadSurvey)
+	err := c.cc.Invoke(ctx, Fleet_SurveyWorkloads_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // FleetServer is the server API for Fleet service.
 // All implementations must embed UnimplementedFleetServer
 // for forward compatibility.
@@ -62,6 +75,8 @@ func (c *fleetClient) SurveyAgents(ctx context.Context, in *SurveyAgentsRequest,
 type FleetServer interface {
 	// SurveyAgents returns the connected agents, the agents that should be connected, and clients that reject the server.
 	SurveyAgents(context.Context, *SurveyAgentsRequest) (*SurveyAgentsResponse, error)
+	// SurveyWorkloads returns what this replica knows of the SVIDs that running workloads were delivered.
+	SurveyWorkloads(context.Context, *SurveyWorkloadsRequest) (*WorkloadSurvey, error)
 	mustEmbedUnimplementedFleetServer()
 }
 
@@ -74,6 +89,9 @@ type UnimplementedFleetServer struct{}
 
 func (UnimplementedFleetServer) SurveyAgents(context.Context, *SurveyAgentsRequest) (*SurveyAgentsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method SurveyAgents not implemented")
+}
+func (UnimplementedFleetServer) SurveyWorkloads(context.Context, *SurveyWorkloadsRequest) (*WorkloadSurvey, error) {
+	return nil, status.Error(codes.Unimplemented, "method SurveyWorkloads not implemented")
 }
 func (UnimplementedFleetServer) mustEmbedUnimplementedFleetServer() {}
 func (UnimplementedFleetServer) testEmbeddedByValue()               {}
@@ -114,6 +132,24 @@ func _Fleet_SurveyAgents_Handler(srv interface{}, ctx context.Context, dec func(
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Fleet_SurveyWorkloads_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SurveyWorkloadsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(FleetServer).SurveyWorkloads(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Fleet_SurveyWorkloads_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(FleetServer).SurveyWorkloads(ctx, req.(*SurveyWorkloadsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Fleet_ServiceDesc is the grpc.ServiceDesc for Fleet service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -124,6 +160,10 @@ var Fleet_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "SurveyAgents",
 			Handler:    _Fleet_SurveyAgents_Handler,
+		},
+		{
+			MethodName: "SurveyWorkloads",
+			Handler:    _Fleet_SurveyWorkloads_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

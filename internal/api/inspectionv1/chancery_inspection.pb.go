@@ -1263,7 +1263,9 @@ type InspectWorkloadResponse struct {
 	// What shows that each of its programs uses new roots, such as a probe.
 	Assurances []string `protobuf:"bytes,18,rep,name=assurances,proto3" json:"assurances,omitempty"`
 	// Only if the request asks for them. Releases up to 0.6.0 ignore that.
-	Members       []*Member `protobuf:"bytes,19,rep,name=members,proto3" json:"members,omitempty"`
+	Members []*Member `protobuf:"bytes,19,rep,name=members,proto3" json:"members,omitempty"`
+	// A serialized WorkloadSurvey of only its workloads, with examples. Absent up to release 0.7.0.
+	Workloads     []byte `protobuf:"bytes,20,opt,name=workloads,proto3,oneof" json:"workloads,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1427,6 +1429,13 @@ func (x *InspectWorkloadResponse) GetAssurances() []string {
 func (x *InspectWorkloadResponse) GetMembers() []*Member {
 	if x != nil {
 		return x.Members
+	}
+	return nil
+}
+
+func (x *InspectWorkloadResponse) GetWorkloads() []byte {
+	if x != nil {
+		return x.Workloads
 	}
 	return nil
 }
@@ -2657,7 +2666,7 @@ const file_chancery_inspection_proto_rawDesc = "" +
 	"\amembers\x18\x05 \x01(\bR\amembers\"4\n" +
 	"\x06Member\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x10\n" +
-	"\x03pod\x18\x02 \x01(\tR\x03pod\"\x85\x06\n" +
+	"\x03pod\x18\x02 \x01(\tR\x03pod\"\xb6\x06\n" +
 	"\x17InspectWorkloadResponse\x12\x18\n" +
 	"\areplica\x18\x01 \x01(\tR\areplica\x12.\n" +
 	"\x04time\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x1b\n" +
@@ -2680,7 +2689,10 @@ const file_chancery_inspection_proto_rawDesc = "" +
 	"\n" +
 	"assurances\x18\x12 \x03(\tR\n" +
 	"assurances\x12-\n" +
-	"\amembers\x18\x13 \x03(\v2\x13.chancery.v1.MemberR\amembers\"\xed\x03\n" +
+	"\amembers\x18\x13 \x03(\v2\x13.chancery.v1.MemberR\amembers\x12!\n" +
+	"\tworkloads\x18\x14 \x01(\fH\x00R\tworkloads\x88\x01\x01B\f\n" +
+	"\n" +
+	"_workloads\"\xed\x03\n" +
 	"\fInspectedPod\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x18\n" +
 	"\awatched\x18\x02 \x01(\bR\awatched\x12\x1f\n" +
@@ -2888,6 +2900,7 @@ func file_chancery_inspection_proto_init() {
 	if File_chancery_inspection_proto != nil {
 		return
 	}
+	file_chancery_inspection_proto_msgTypes[13].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -44,7 +44,8 @@ var roles = map[string]Role{
 	"Downstream/SetDownstream":    Admin,
 	"Downstream/SetFleetDefaults": Admin,
 
-	"Fleet/SurveyAgents": Viewer,
+	"Fleet/SurveyAgents":    Viewer,
+	"Fleet/SurveyWorkloads": Viewer,
 
 	"Inspection/ListIdentities":  Viewer,
 	"Inspection/ListRefusals":    Viewer,

@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/spiffe/go-spiffe/v2/proto/spiffe/workload"
 	"google.golang.org/grpc/codes"
@@ -157,4 +158,16 @@ func (s *deliveryService) Acknowledge(
 		return nil, status.Error(codes.NotFound, "the receipt is not that of the caller's latest response")
 	}
 	return &delivery.AcknowledgeResponse{}, nil
+}
+
+// Reloading implements delivery.DeliveryServer. It concerns only the caller's own streams.
+func (s *deliveryService) Reloading(
+	ctx context.Context, r *delivery.ReloadingRequest,
+) (*delivery.ReloadingResponse, error) {
+	if p, ok := socket.PeerOf(ctx); ok && s.server.cfg.Consumers != nil {
+		if table := s.server.cfg.Consumers(p); table != nil {
+			table.Reloading(consumers.ProcessOf(p), time.Duration(r.GetTimeoutSeconds())*time.Second)
+		}
+	}
+	return &delivery.ReloadingResponse{}, nil
 }

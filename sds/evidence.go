@@ -23,14 +23,23 @@ func (s *Server) join(sub *subscription) *consumers.Stream {
 	if sub.pod != nil {
 		stream.SetPod(sub.pod.Name, sub.peer.PodUID)
 	}
+	if sub.peer.Volume {
+		stream.ServesVolume()
+	}
 	return stream
 }
 
 func (s *Server) leave(sub *subscription) {
 	sub.scheduleRetry(0)
-	if sub.consumer != nil {
-		sub.consumer.Leave()
+	if sub.consumer == nil {
+		return
 	}
+	select {
+	case <-s.stopping:
+	default:
+		sub.consumer.Closed()
+	}
+	sub.consumer.Leave()
 }
 
 // addStream and removeStream maintain the index of SDS streams by process. mu is held.
@@ -150,9 +159,19 @@ func (s *Server) Undelivered() []*chanceryv1.ReportedProgram {
 		for _, d := range sub.wantedSVIDs(s, v) {
 			wanted = append(wanted, svidOf(d.name, d.version, d.id))
 		}
+		if len(v.Identities) == 0 && sub.asksForSVID() {
+			wanted = append(wanted, consumers.SVID{})
+		}
 		if p := sub.consumer.Lacks(wanted); p != nil && byName[p.Name].GetFailure() != syncwire.Unserved {
 			byName[p.Name] = p
 		}
 	}
 	return slices.Collect(maps.Values(byName))
+}
+
+// asksForSVID reports whether a stream is for an SVID, whether or not the agent has one.
+func (sub *subscription) asksForSVID() bool {
+	sub.mu.Lock()
+	defer sub.mu.Unlock()
+	return sub.api == APIX509SVID || sub.Names[NameDefault] != nil
 }

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/sds/consumers"
@@ -118,7 +119,7 @@ func (sub *subscription) scheduleRetry(after time.Duration) {
 func svidOf(name, version string, id *trust.Identity) consumers.SVID {
 	return consumers.SVID{
 		Name: name, Version: version, Issuer: id.Leaf().AuthorityKeyId, Serial: id.Serial(), NotAfter: id.NotAfter(),
-		Path: id.ID.Path(),
+		Path: id.ID.Path(), Lifetime: ca.LeafLifetime(id.Leaf().NotBefore, id.Leaf().NotAfter),
 	}
 }
 

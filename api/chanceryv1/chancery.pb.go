@@ -388,13 +388,15 @@ type ReportedWorkload struct {
 	Overdue int64 `protobuf:"varint,3,opt,name=overdue,proto3" json:"overdue,omitempty"`
 	Expires int64 `protobuf:"varint,4,opt,name=expires,proto3" json:"expires,omitempty"`
 	// The other fields are set only if the workload lacks a current SVID. name is a display name of at most 200 bytes,
-	// and why the rest of a sentence that starts with it, of at most 300.
+	// and why the cause, of at most 300.
 	Name string `protobuf:"bytes,5,opt,name=name,proto3" json:"name,omitempty"`
 	Why  string `protobuf:"bytes,6,opt,name=why,proto3" json:"why,omitempty"`
 	// It has no valid SVID at all.
 	Invalid bool `protobuf:"varint,7,opt,name=invalid,proto3" json:"invalid,omitempty"`
 	// The agent has a current SVID for it.
-	Undelivered   bool `protobuf:"varint,8,opt,name=undelivered,proto3" json:"undelivered,omitempty"`
+	Undelivered bool `protobuf:"varint,8,opt,name=undelivered,proto3" json:"undelivered,omitempty"`
+	// It is a volume, which the CSI driver in the agent's pod writes.
+	Volume        bool `protobuf:"varint,9,opt,name=volume,proto3" json:"volume,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -481,6 +483,13 @@ func (x *ReportedWorkload) GetInvalid() bool {
 func (x *ReportedWorkload) GetUndelivered() bool {
 	if x != nil {
 		return x.Undelivered
+	}
+	return false
+}
+
+func (x *ReportedWorkload) GetVolume() bool {
+	if x != nil {
+		return x.Volume
 	}
 	return false
 }
@@ -11181,7 +11190,7 @@ const file_chancery_proto_rawDesc = "" +
 	"\aomitted\x18\x02 \x01(\rR\aomitted\x12\x1e\n" +
 	"\n" +
 	"unobserved\x18\x03 \x01(\rR\n" +
-	"unobserved\"\xd9\x01\n" +
+	"unobserved\"\xf1\x01\n" +
 	"\x10ReportedWorkload\x12\x17\n" +
 	"\apod_uid\x18\x01 \x01(\tR\x06podUid\x12\x16\n" +
 	"\x06issuer\x18\x02 \x01(\fR\x06issuer\x12\x18\n" +
@@ -11190,7 +11199,8 @@ const file_chancery_proto_rawDesc = "" +
 	"\x04name\x18\x05 \x01(\tR\x04name\x12\x10\n" +
 	"\x03why\x18\x06 \x01(\tR\x03why\x12\x18\n" +
 	"\ainvalid\x18\a \x01(\bR\ainvalid\x12 \n" +
-	"\vundelivered\x18\b \x01(\bR\vundelivered\"\xe9\x01\n" +
+	"\vundelivered\x18\b \x01(\bR\vundelivered\x12\x16\n" +
+	"\x06volume\x18\t \x01(\bR\x06volume\"\xe9\x01\n" +
 	"\x0fReportedProgram\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
 	"\x03pod\x18\x02 \x01(\tR\x03pod\x12\x10\n" +

@@ -84,7 +84,7 @@ func (s *Settings) assemble(c Credentials, reg prometheus.Registerer, logger *sl
 	if err != nil {
 		return nil, s.configError(err)
 	}
-	a.delivery = deliveryWatch{files: s.ownFiles(), server: a.server, socket: func() error { return nil }}
+	a.delivery = deliveryWatch{files: s.ownFiles(), agent: a, socket: func() error { return nil }}
 	declareLimits(reg, table, named, a.server)
 	reg.MustRegister(Expiries(a.mode.managers)...)
 	reg.MustRegister(append(Evidence(a.mode.managers), healthCollector{a.mode}, a.programs)...)

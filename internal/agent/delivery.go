@@ -4,11 +4,12 @@ import (
 	"context"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/api/syncwire"
 	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/disk"
-	"github.com/chancery-project/chancery/sds"
 )
 
 // deliveryInterval is how often the agent checks its delivery, and repeats failed writes.
@@ -17,7 +18,7 @@ const deliveryInterval = 3 * time.Second
 // deliveryWatch finds what keeps the agent's SVIDs from its workloads, or would without a server.
 type deliveryWatch struct {
 	files  disk.Prefixes
-	server *sds.Server
+	agent  *assembly
 	socket func() error
 }
 
@@ -38,8 +39,9 @@ func (s *Settings) ownFiles() disk.Prefixes {
 
 // run adds the failures to the agent's reports until ctx is canceled.
 func (d deliveryWatch) run(ctx context.Context, p *programs) {
+	var last *chanceryv1.WorkloadsState
 	for range clock.Ticks(ctx, deliveryInterval) {
-		all := d.server.Undelivered()
+		workloads, all := d.agent.deliveries()
 		add := func(kind, what string, err error) {
 			if err != nil {
 				all = append(all,
@@ -50,6 +52,10 @@ func (d deliveryWatch) run(ctx context.Context, p *programs) {
 		add(syncwire.Unserved, "cannot serve new workloads: ", d.socket())
 		p.mu.Lock()
 		p.delivery = all
+		if !proto.Equal(workloads, last) {
+			p.table.SetProbed(p.probed) // which causes a report
+		}
+		last = workloads
 		p.mu.Unlock()
 	}
 }

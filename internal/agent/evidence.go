@@ -142,6 +142,7 @@ func (k *IdentityManager) evidence() (*chanceryv1.ConsumersState, <-chan struct{
 	s := consumersState(k.config.Table, own)
 	addHeld(s, id, k.RenewsAt(), "")
 	s.Programs = k.programs.report(own)
+	s.Workloads, _ = k.config.agent.deliveries()
 	return s, changed
 }
 

@@ -174,6 +174,7 @@ func (p *pool) evidence() (*chanceryv1.ConsumersState, <-chan struct{}) {
 		addHeld(s, ids[i], m.RenewsAt(), pod)
 	}
 	s.Programs = p.config.programs.report(generation)
+	s.Workloads, _ = p.config.agent.deliveries()
 	return s, changed
 }
 

@@ -39,7 +39,7 @@ func Open(c Config) (*Table, error) {
 	}
 	t := &Table{
 		file: c.File, logger: c.Logger, boot: bootID(), opened: time.Now(), live: map[Process]*consumer{},
-		roots: map[string][][]byte{},
+		roots: map[string][][]byte{}, followers: map[string]follower{},
 	}
 	var err error
 	t.lock, err = hold(c.File + ".lock")

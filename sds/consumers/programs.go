@@ -3,6 +3,7 @@ package consumers
 import (
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/chancery-project/chancery/internal/api/delivery"
 	"github.com/chancery-project/chancery/internal/api/syncwire"
@@ -25,6 +26,7 @@ func (s *Stream) Feeds(r *delivery.AcknowledgeRequest) {
 	c := s.of
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	c.reloading = time.Time{}
 	p := program{Identity: pathOf(r.GetSpiffeId()), Unconfirmed: text.Clip(r.GetUnconfirmed(), maxWords)}
 	if !slices.ContainsFunc(c.SVIDs, func(h handed) bool { return pathOf(h.Name) == p.Identity }) {
 		return
@@ -102,7 +104,6 @@ func (t *Table) assurance(c *consumer) string {
 	for i := 0; c.dir.Identity == "" && !probed && i < len(c.SVIDs); i++ {
 		unproven, probed = t.probed[Listeners{c.PodUID, pathOf(c.SVIDs[i].Name), ""}]
 	}
-	overSDS := slices.ContainsFunc(c.SVIDs, func(h handed) bool { return !strings.HasPrefix(h.Name, workloadAPI) })
 	failsProbe, _ := syncwire.OldRoots(unproven)
 	_, unread := syncwire.OldRoots(c.dir.Unconfirmed)
 	switch {
@@ -112,7 +113,7 @@ func (t *Table) assurance(c *consumer) string {
 		return syncwire.ProvenWithControl
 	case probed: // whoever declared the probe doubts the acknowledgment
 		return syncwire.Delivered + ": " + text.Clip(unproven, maxWords)
-	case overSDS:
+	case c.usesSDS():
 		return syncwire.AcknowledgedByProxy
 	case c.dir.Identity != "" && c.dir.Unconfirmed == "":
 		return syncwire.Acknowledged
@@ -120,4 +121,9 @@ func (t *Table) assurance(c *consumer) string {
 		return syncwire.Delivered + ": " + c.dir.Unconfirmed
 	}
 	return syncwire.Delivered
+}
+
+// usesSDS reports whether the consumer has an SVID that it got over SDS.
+func (r *row) usesSDS() bool {
+	return slices.ContainsFunc(r.SVIDs, func(h handed) bool { return !strings.HasPrefix(h.Name, workloadAPI) })
 }

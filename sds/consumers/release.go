@@ -92,7 +92,7 @@ func (t *Table) dropRejected() (changed bool) {
 	return changed
 }
 
-// DisconnectedPods returns the UIDs of the pods that have a consumer without a stream.
+// DisconnectedPods returns the UIDs of the pods that have a volume, or a consumer without a stream.
 func (t *Table) DisconnectedPods() []string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -100,6 +100,11 @@ func (t *Table) DisconnectedPods() []string {
 	for _, c := range t.rows() {
 		if c.PodUID != "" && len(c.streams) == 0 {
 			uids = append(uids, c.PodUID)
+		}
+	}
+	for _, f := range t.followers {
+		if f.Volume {
+			uids = append(uids, f.PodUID)
 		}
 	}
 	slices.Sort(uids)
@@ -113,6 +118,7 @@ func (t *Table) ReleasePod(uid string) {
 	released := func(c *consumer) bool { return c.PodUID == uid && len(c.streams) == 0 }
 	t.gone = slices.DeleteFunc(t.gone, released)
 	maps.DeleteFunc(t.live, func(_ Process, c *consumer) bool { return released(c) })
+	maps.DeleteFunc(t.followers, func(_ string, f follower) bool { return f.PodUID == uid })
 	t.dirty = true
 	t.tell()
 }

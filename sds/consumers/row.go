@@ -56,6 +56,8 @@ type handed struct {
 
 	number uint64        // see progress; 0 if it was loaded from the file
 	life   time.Duration // its expiry on the table's monotonic clock
+
+	lifetime time.Duration // 0 if it was loaded from the file
 }
 
 // trusts is a local validation context that a consumer has.
@@ -137,6 +139,9 @@ func (r *row) name() string {
 	}
 	if r.For != "" {
 		return fmt.Sprintf("%s, broker pid %d", r.For, r.PID)
+	}
+	if r.dir.Volume {
+		return text.Clip(fmt.Sprintf("pod %s, volume %s", r.Pod, r.dir.volumeName()), maxDescription)
 	}
 	if r.Pod != "" && r.dir.Path != "" {
 		return text.Clip(fmt.Sprintf("pod %s, pid %d, files in %s", r.Pod, r.PID, r.dir.Path), maxDescription)

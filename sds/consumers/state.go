@@ -94,7 +94,8 @@ func (t *Table) State(newest uint64) State {
 		d.Issuers = d.Issuers[:min(len(d.Issuers), maxHeld)]
 		if generation < newest || !d.Connected {
 			d.Why = c.why(until)
-			d.Recent = !c.recent.IsZero() && len(c.Rejected) == 0
+			reloading := d.Connected && now.wall.Before(c.reloading)
+			d.Recent = (reloading || !c.recent.IsZero()) && len(c.Rejected) == 0
 		}
 		d.Assurance = t.assurance(c)
 		s.Details = append(s.Details, d)

@@ -63,7 +63,8 @@ type SVID struct {
 	Issuer   []byte // subject key identifier
 	Serial   string // hex
 	NotAfter time.Time
-	Path     string // of its SPIFFE ID, for display
+	Path     string // of its SPIFFE ID
+	Lifetime time.Duration
 }
 
 // Observed is the state of one stream.
@@ -108,7 +109,8 @@ type Table struct {
 	failing bool                  // the last write failed
 	progress
 
-	savedWriters []byte // see saveWriters
+	savedWriters []byte              // see saveWriters
+	followers    map[string]follower // by followerKey
 }
 
 // consumer is a row and its open streams.
@@ -123,7 +125,8 @@ type consumer struct {
 	exited           bool      // see hasExited
 	recent           time.Time // when it connected, left or was sent new roots; zero once settleTime has passed
 
-	replaced time.Time // when another writer last wrote its directory; see Wrote
+	replaced  time.Time // when another writer last wrote its directory; see Wrote
+	reloading time.Time // until when it may be reloading its program
 }
 
 // Stream is one stream of a consumer.
@@ -134,6 +137,7 @@ type Stream struct {
 
 	withheld error           // of the last Hand
 	lacking  map[string]lack // by name; see Lacks
+	holds    *holding        // the worst of the last Lacks; nil if it wanted no SVID
 }
 
 // batch is a write that callers wait for.
@@ -217,6 +221,7 @@ func (t *Table) enter(c *consumer, svids []SVID) (last uint64, _ error) {
 			Name: v.Name, Version: v.Version, Issuer: hexBytes(v.Issuer), Serial: v.Serial, NotAfter: v.NotAfter.UTC(),
 		}
 		h.life = t.now().up + time.Until(v.NotAfter)
+		h.lifetime = v.Lifetime
 		if err := h.check(); err != nil {
 			return 0, fmt.Errorf("consumer table: %w", err)
 		}

@@ -1,6 +1,7 @@
 package consumers
 
 import (
+	"slices"
 	"time"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
@@ -16,44 +17,110 @@ type lack struct {
 	until time.Time
 }
 
+// holding is what a stream has been delivered under one name.
+type holding struct {
+	svid     SVID   // without NotAfter if it has no valid one
+	lacks    string // why it has long lacked the SVID that it should have
+	starting bool   // it has never had an SVID, and may yet get one
+}
+
+func (h holding) isWorseThan(o holding) bool {
+	switch {
+	case h.starting != o.starting:
+		return o.starting
+	case (h.lacks != "") != (o.lacks != "") && h.svid.NotAfter.IsZero() == o.svid.NotAfter.IsZero():
+		return h.lacks != ""
+	}
+	return h.svid.NotAfter.Before(o.svid.NotAfter)
+}
+
 // Lacks describes the consumer if the stream has long been without an SVID that it should have, or returns nil.
-// It must be called regularly. A consumer that rejects its updates is left to Programs.
-func (s *Stream) Lacks(wanted []SVID) (out *chanceryv1.ReportedProgram) {
-	t := s.table
+// It must be called regularly, also for Workloads. An SVID without a version is one that the agent lacks too.
+// A consumer that rejects its updates is left to Programs.
+func (s *Stream) Lacks(wanted []SVID) *chanceryv1.ReportedProgram {
 	c := s.of
-	t.mu.Lock()
-	defer t.mu.Unlock()
+	s.table.mu.Lock()
+	defer s.table.mu.Unlock()
 	before := s.lacking
 	s.lacking = map[string]lack{}
+	s.holds = nil
 	for _, v := range wanted {
-		has, sent := s.seen.SVIDs[v.Name]
-		at := c.find(v.Name, v.Version)
-		handed := at >= 0 && t.covers(c.SVIDs[at].number)
-		neverAcknowledges := sent && has == ""
-		delivered := has == v.Version || (handed && neverAcknowledges)
-		left := time.Until(v.NotAfter)
-		if delivered || left <= 0 || len(s.seen.Rejected) > 0 {
-			continue
-		}
-		l, known := before[v.Name]
-		if !known || l.has != has {
-			l = lack{has, time.Now().Add(min(max(left/4, minLack), maxLack))}
-		}
-		s.lacking[v.Name] = l
-		if time.Now().Before(l.until) || out.GetFailure() == syncwire.Unserved {
-			continue
-		}
-		why := "it has not read or acknowledged what it was sent"
-		if s.withheld != nil {
-			why = s.withheld.Error()
-		}
-		out = &chanceryv1.ReportedProgram{
-			Name: c.name(), Pod: c.Pod, Failure: syncwire.Undelivered, Why: syncwire.LacksSVID + why,
-		}
-		expired := has != "" && c.find(v.Name, has) < 0
-		if expired || (!sent && !handed) {
-			out.Failure = syncwire.Unserved
+		if h := s.holding(v, before); s.holds == nil || h.isWorseThan(*s.holds) {
+			s.holds = &h
 		}
 	}
+	if s.holds == nil || s.holds.lacks == "" {
+		return nil
+	}
+	out := &chanceryv1.ReportedProgram{
+		Name: c.name(), Pod: c.Pod, Failure: syncwire.Undelivered, Why: syncwire.LacksSVID + s.holds.lacks,
+	}
+	if s.holds.svid.NotAfter.IsZero() {
+		out.Failure = syncwire.Unserved
+	}
 	return out
+}
+
+// holding returns what the stream has in place of an SVID, and continues its wait for that one. mu is held.
+func (s *Stream) holding(v SVID, before map[string]lack) holding {
+	c := s.of
+	now := time.Now()
+	has, sent := s.seen.SVIDs[v.Name]
+	at := c.find(v.Name, v.Version)
+	handed := at >= 0 && s.table.covers(c.SVIDs[at].number)
+	neverAcknowledges := sent && has == ""
+	rejects := len(s.seen.Rejected) > 0
+	reloading := now.Before(c.reloading) && !rejects
+	delivered := has == v.Version || (handed && (reloading || (neverAcknowledges && !rejects)))
+	if v.Version != "" && delivered {
+		return holding{svid: v}
+	}
+	h := holding{svid: c.lastDelivered(v, has)}
+	h.starting = has == "" && h.svid.NotAfter.IsZero()
+	left := v.NotAfter.Sub(now)
+	switch {
+	case rejects:
+		return h
+	case left <= 0:
+		h.starting = h.starting && now.Sub(c.joined) < maxLack
+		return h
+	}
+	l, known := before[v.Name]
+	if !known || l.has != has {
+		l = lack{has, now.Add(min(max(left/4, minLack), maxLack))}
+	}
+	s.lacking[v.Name] = l
+	if now.Before(l.until) {
+		return h
+	}
+	if h.starting && handed { // a writer may well have written it
+		h.svid = v
+	}
+	h.starting = false
+	h.lacks = "it has not read or acknowledged what it was sent"
+	if s.withheld != nil {
+		h.lacks = s.withheld.Error()
+	}
+	return h
+}
+
+// lastDelivered returns the unexpired SVID that a consumer has under the name of v. version is the one that its stream
+// has acknowledged, if any. If v has no name, any name will do.
+func (c *consumer) lastDelivered(v SVID, version string) SVID {
+	for _, h := range slices.Backward(c.SVIDs) {
+		fromEarlierStream := version == "" && h.Acked && (v.Name == "" || sameResource(h.Name, v.Name))
+		if fromEarlierStream || (h.Name == v.Name && h.Version == version) {
+			return SVID{Issuer: h.Issuer, NotAfter: h.NotAfter, Lifetime: h.lifetime, Path: v.Path}
+		}
+	}
+	return SVID{Path: v.Path}
+}
+
+// Reloading records that a writer has written its files, and may take this long to reload its program.
+func (t *Table) Reloading(p Process, timeout time.Duration) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if c := t.live[p]; c != nil {
+		c.reloading = time.Now().Add(timeout + settleTime)
+	}
 }

@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"maps"
 	"os"
+	"path"
 	"slices"
 	"strings"
 	"time"
@@ -39,12 +40,27 @@ type directory struct {
 	// ByCgroup is a hash of the path and the writer's cgroup. It matches if the directory was created again, as under
 	// /run after a reboot.
 	ByCgroup string `json:"byCgroup,omitempty"`
+	// Volume is set if the CSI driver writes it. Its pod and its path then identify it.
+	Volume bool `json:"volume,omitempty"`
 
 	program
 }
 
 func (d directory) same(o directory) bool {
+	if d.Volume {
+		return d.Path == o.Path
+	}
 	return (d.ByInode != "" && d.ByInode == o.ByInode) || (d.ByCgroup != "" && d.ByCgroup == o.ByCgroup)
+}
+
+// volumeName returns the name in the kubelet's path, which ends in NAME/mount.
+func (d directory) volumeName() string { return path.Base(path.Dir(d.Path)) }
+
+// ServesVolume records that the stream is the CSI driver's, for a volume.
+func (s *Stream) ServesVolume() {
+	s.table.mu.Lock()
+	defer s.table.mu.Unlock()
+	s.of.dir.Volume = true
 }
 
 // placeKey returns a hash of a path within a scope, or "" if the scope is unknown.
@@ -76,7 +92,10 @@ func (s *Stream) WritesTo(d delivery.Directory) {
 	t := s.table
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	dir := directory{shownPath(d.Path), placeKey(d.ID, d.Path), placeKey(string(cgroup), d.Path), s.of.dir.program}
+	dir := s.of.dir
+	dir.Path = shownPath(d.Path)
+	dir.ByInode = placeKey(d.ID, d.Path)
+	dir.ByCgroup = placeKey(string(cgroup), d.Path)
 	if s.of.dir != dir {
 		s.of.dir = dir
 		t.dirty = true
@@ -138,12 +157,13 @@ func (c *consumer) wasReplaced() bool {
 }
 
 // The directories have a file of their own, because earlier releases reject unknown fields in the table. If that file
-// is lost, rotations wait longer for writers, and Java programs are unknown until they reconnect.
+// is lost, rotations wait longer for writers, and Java programs and followers are unknown until they reconnect.
 
-// writerEntry is one consumer in that file. One that is listed only for its program has no directory.
+// writerEntry is one consumer or follower in that file. Only a writer has a directory.
 type writerEntry struct {
 	directory
-	Verifier string `json:"verifier,omitempty"`
+	Verifier string   `json:"verifier,omitempty"`
+	Follower follower `json:"follower,omitzero"`
 }
 
 func (t *Table) writersFile() string { return t.file + ".writers" }
@@ -156,8 +176,11 @@ func (t *Table) encodeWriters() []byte {
 	all := map[string]writerEntry{}
 	for _, c := range t.rows() {
 		if verifier := c.storedVerifier(); c.dir.Path != "" || verifier != "" {
-			all[c.writerKey()] = writerEntry{c.dir, verifier}
+			all[c.writerKey()] = writerEntry{directory: c.dir, Verifier: verifier}
 		}
+	}
+	for key, f := range t.followers {
+		all[key] = writerEntry{Follower: f}
 	}
 	if len(all) == 0 {
 		return nil
@@ -202,6 +225,11 @@ func (t *Table) loadWriters() {
 		return
 	}
 	t.savedWriters = data
+	for key, entry := range all {
+		if entry.Follower.Boot != "" {
+			t.followers[key] = entry.Follower
+		}
+	}
 	for _, c := range t.rows() {
 		entry := all[c.writerKey()]
 		c.verifier = entry.Verifier

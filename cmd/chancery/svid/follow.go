@@ -198,6 +198,9 @@ func (s *sink) job(ctx context.Context, all response) func() error {
 		if s.writer == nil {
 			return err
 		}
+		if command, ok := s.files.Reloader.(svidfiles.Command); ok {
+			all.announceReload(ctx, command.Timeout)
+		}
 		return cmp.Or(s.writer.Reload(ctx), err)
 	}
 	return func() error {

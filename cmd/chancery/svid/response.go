@@ -5,6 +5,7 @@ import (
 	"crypto/x509"
 	"encoding/pem"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -95,6 +96,17 @@ func (e extras) acknowledge(ctx context.Context, request *delivery.AcknowledgeRe
 		return nil
 	}
 	return fmt.Errorf("acknowledging the update to the agent, whose rotations wait for that: %w", err)
+}
+
+// announceReload tells the agent how long the acknowledgment may take. An agent that misses this only warns sooner.
+func (e extras) announceReload(ctx context.Context, timeout time.Duration) {
+	if e.details == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, ackTimeout)
+	defer cancel()
+	request := &delivery.ReloadingRequest{TimeoutSeconds: uint32(min(math.Ceil(timeout.Seconds()), math.MaxUint32))}
+	_, _ = delivery.NewDeliveryClient(e.conn).Reloading(ctx, request)
 }
 
 func (e extras) isLocal(domain string) bool {

@@ -1,6 +1,9 @@
 package syncwire
 
-import "strings"
+import (
+	"strings"
+	"time"
+)
 
 // The values of ReportedConsumer.assurance.
 const (
@@ -54,5 +57,11 @@ const (
 	LacksSVID = "lacks the agent's current SVID: "
 )
 
-// MaxPrograms limits ConsumersState.programs.
-const MaxPrograms = 50
+// MaxPrograms limits ConsumersState.programs, and MaxWorkloads WorkloadsState.listed.
+const MaxPrograms, MaxWorkloads = 50, 1000
+
+// Overdue returns when the renewal of an SVID is clearly overdue, with a sixth of its lifetime left. Agents renew with
+// at least 35% left, Linkerd's proxies with 30%, and Istio's with half.
+func Overdue(notAfter time.Time, lifetime time.Duration) time.Time {
+	return notAfter.Add(-lifetime / 6)
+}

@@ -1,0 +1,161 @@
+package consumers
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/chancery-project/chancery/sds/socket"
+)
+
+// A consumer depends on renewals while it has a stream for an SVID. One that closes its streams no longer does, but a
+// follower may lose them against its will: a volume when the CSI driver stops, and a running program when the agent
+// does. So the table remembers followers beyond the expiry of their SVIDs, and across restarts.
+
+// follower is a volume, or a proxy or a writer that has stayed connected. Other clients of the Workload API may have
+// left their streams open by mistake, so they are followers only while they fail.
+type follower struct {
+	Boot    string `json:"boot"`
+	PID     int32  `json:"pid,omitempty"` // 0 for a volume, and for a process that is not visible
+	Start   uint64 `json:"start,omitempty"`
+	Name    string `json:"name"`
+	Pod     string `json:"pod,omitempty"`
+	PodUID  string `json:"podUID,omitempty"`
+	Path    string `json:"path"`
+	Volume  bool   `json:"volume,omitempty"`
+	Failing bool   `json:"failing,omitempty"` // when it was last connected
+}
+
+// followerKey is the same for all rows of one follower. A process that is not visible gets a row for each connection.
+func (r *row) followerKey() string {
+	switch {
+	case r.dir.Volume:
+		return fmt.Sprintf("follower/%s/%s", r.PodUID, r.dir.volumeName())
+	case r.PID <= 0:
+		return fmt.Sprintf("follower/%d", r.UID)
+	}
+	return "follower/" + r.writerKey()
+}
+
+// Workload is a consumer that depends on renewals.
+type Workload struct {
+	Name, Pod, PodUID string
+	Volume            bool
+	// SVID is the last one that it was delivered, or the first to expire among several. Only Path is set if it has no
+	// valid one, and Lifetime may be unknown.
+	SVID SVID
+	// Lacks is why it has long lacked the SVID that the agent has for it, or did when it was last connected.
+	Lacks string
+	// Lost is why it has no stream, and is empty if it has one. Unseen is set if the table cannot tell that it runs.
+	Lost   string
+	Unseen bool
+}
+
+// Workloads returns the workloads as of the last calls of Lacks, and counts the directories whose writer has left.
+func (t *Table) Workloads() (all []Workload, unobserved int) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	lost := maps.Clone(t.followers)
+	for _, c := range t.live {
+		if h := c.worstHolding(); h != nil {
+			delete(lost, c.followerKey())
+			all = append(all, t.connectedWorkload(c, *h)...)
+		}
+	}
+	last := map[string]SVID{}
+	for _, c := range t.rows() {
+		if len(lost) == 0 && len(c.streams) > 0 {
+			continue
+		}
+		key := c.followerKey()
+		_, follows := t.followers[key]
+		if v := c.lastDelivered(SVID{}, ""); follows && v.NotAfter.After(last[key].NotAfter) {
+			last[key] = v
+		} else if !follows && c.dir.Path != "" && len(c.streams) == 0 {
+			unobserved++
+		}
+	}
+	for key, f := range lost {
+		if f.Boot != t.boot || socket.Exited(f.PID, f.Start) {
+			t.forgetFollower(key)
+		} else {
+			all = append(all, f.workload(last[key]))
+		}
+	}
+	return all, unobserved
+}
+
+// worstHolding returns nil if no stream of the consumer is for an SVID. mu is held.
+func (c *consumer) worstHolding() (worst *holding) {
+	for s := range c.streams {
+		if s.holds != nil && (worst == nil || s.holds.isWorseThan(*worst)) {
+			worst = s.holds
+		}
+	}
+	return worst
+}
+
+// connectedWorkload returns a consumer unless it is starting, and remembers it if it is a follower. mu is held.
+func (t *Table) connectedWorkload(c *consumer, h holding) []Workload {
+	key := c.followerKey()
+	known, follows := t.followers[key]
+	if h.starting && !known.Failing {
+		return nil
+	}
+	f := follower{
+		Boot: t.boot, Name: c.name(), Pod: c.Pod, PodUID: c.PodUID, Path: cmp.Or(h.svid.Path, known.Path),
+		Volume: c.dir.Volume, Failing: h.lacks != "" || !time.Now().Before(h.svid.NotAfter),
+	}
+	if !f.Volume && c.PID > 0 {
+		f.PID = c.PID
+		f.Start = c.Start
+	}
+	reconnects := c.dir.Path != "" || c.usesSDS()
+	stays := follows || f.Volume || time.Since(c.joined) > settleTime
+	switch {
+	case !stays || c.For != "" || (!reconnects && !f.Failing):
+		t.forgetFollower(key)
+	case f != known && (follows || len(t.followers) < maxConsumers):
+		t.followers[key] = f
+		t.dirty = true
+	}
+	return []Workload{{Name: f.Name, Pod: f.Pod, PodUID: f.PodUID, Volume: f.Volume, SVID: h.svid, Lacks: h.lacks}}
+}
+
+func (f follower) workload(last SVID) Workload {
+	last.Path = f.Path
+	w := Workload{
+		Name: f.Name, Pod: f.Pod, PodUID: f.PodUID, Volume: f.Volume, SVID: last, Unseen: f.PID == 0 && !f.Volume,
+		Lost: "it has not reconnected since the agent restarted",
+	}
+	if f.Volume {
+		w.Lost = "the CSI driver is not connected"
+	}
+	if f.Failing {
+		w.Lacks = w.Lost
+	}
+	return w
+}
+
+// forgetFollower requires mu to be held.
+func (t *Table) forgetFollower(key string) {
+	if _, known := t.followers[key]; known {
+		delete(t.followers, key)
+		t.dirty = true
+	}
+}
+
+// Closed records that the client has closed the stream, or that the agent has refused to go on with it. Call it before
+// Leave, unless the agent is stopping.
+func (s *Stream) Closed() {
+	c := s.of
+	s.table.mu.Lock()
+	defer s.table.mu.Unlock()
+	s.holds = nil
+	served := len(s.seen.SVIDs) > 0 || slices.ContainsFunc(c.SVIDs, func(h handed) bool { return h.number > 0 })
+	if served && !c.dir.Volume && c.worstHolding() == nil {
+		s.table.forgetFollower(c.followerKey())
+	}
+}

@@ -41,9 +41,9 @@ func (s *Service) excluded(identity string, o evidence.Origin) bool {
 	return !o.NodeAgent && s.revocations().Identity(identity)
 }
 
-func (s *Service) nodeDrained(cluster, node string) bool {
-	nodes, ok := s.clusters[cluster].Cluster.(interface{ NodeDrained(string) bool })
-	return ok && nodes.NodeDrained(node)
+func (s *Service) nodeGivenUp(cluster, node string) bool {
+	nodes, ok := s.clusters[cluster].Cluster.(interface{ NodeGivenUp(string) bool })
+	return ok && nodes.NodeGivenUp(node)
 }
 
 func (s *Service) nodeRevoked(cluster, node string, issued time.Time) bool {

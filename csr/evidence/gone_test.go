@@ -3,6 +3,7 @@ package evidence_test
 import (
 	"fmt"
 	"path/filepath"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -47,7 +48,7 @@ func (r *replica) expectOnly(when string, names ...string) {
 	}
 }
 
-func TestDrainedAndRevokedNodesAreReleased(t *testing.T) {
+func TestGivenUpAndRevokedNodesAreReleased(t *testing.T) {
 	eachRestart(t, func(r *replica, restart func() *replica) {
 		connect := func(n int, node string) *evidence.Stream {
 			o := evidence.Origin{Cluster: "east", Node: node, NodeAgent: true}
@@ -57,31 +58,70 @@ func TestDrainedAndRevokedNodesAreReleased(t *testing.T) {
 			r.report(s, state(n, 1, i1))
 			return s
 		}
-		connect(1, "drained").Close()
+		connect(1, "gone").Close()
 		connect(2, "revoked").Close()
 		connect(3, "silent").Close()
 		ztunnel := pod(4)
-		ztunnel.Place = "east/drained"
+		ztunnel.Place = "east/gone"
 		r.ToClient(ztunnel, leaf(i1, 1, time.Hour))
 		r.acknowledge(2, trustNewBundle)
-		r.expectOnly("at first", "node east/drained", "revoked", "silent", nameOf(4))
+		r.expectOnly("at first", "node east/gone", "revoked", "silent", nameOf(4))
 
 		revokedAt := time.Now()
-		r.WatchNodes(func(_, node string) bool { return node == "drained" },
+		r.WatchNodes(func(_, node string) bool { return node == "gone" },
 			func(_, node string, issued time.Time) bool { return node == "revoked" && issued.Before(revokedAt) })
 		r.expectOnly("released", "silent")
 		if absent := r.AbsentAgents(time.Now()); len(absent) != 1 {
 			r.t.Errorf("the absent agents are %v", absent)
 		}
-		back := connect(1, "drained")
+		back := connect(1, "gone")
 		connect(2, "revoked").Close()
-		r.expectOnly("they have reconnected", "drained", "revoked", "silent")
+		r.expectOnly("they have reconnected", "gone", "revoked", "silent")
 		back.Close()
 		sleep(time.Minute)
 
 		r = restart()
 		r.acknowledge(3, leaveOldIssuer)
-		r.expectOnly("after a restart", "revoked", "silent")
+		r.expectOnly("after a restart, with Nodes unknown", "revoked", "silent", nameOf(4))
+	})
+}
+
+// watchNodes gives up every node while the flag is set.
+func (r *replica) watchNodes(givenUp *atomic.Bool) {
+	r.WatchNodes(func(_, _ string) bool { return givenUp.Load() }, func(_, _ string, _ time.Time) bool { return false })
+}
+
+func TestDirectClientsCountAgainWhenTheirNodeReturns(t *testing.T) {
+	eachRestart(t, func(r *replica, restart func() *replica) {
+		var givenUp atomic.Bool
+		r.watchNodes(&givenUp)
+		hashOf := func(n int) []byte { return fmt.Appendf(nil, "pod-%04d", n) }
+		// The third is a certificate request, which names only its cluster.
+		for n, place := range []string{"east/n1", "east/n1", "east", ""} {
+			c := pod(n + 1)
+			c.Pod = hashOf(n + 1)
+			c.Place = place
+			r.ToClient(c, leaf(i1, 1, time.Hour))
+		}
+		r.acknowledge(2, trustNewBundle)
+		r.expectOnly("at first", nameOf(1), nameOf(2), nameOf(3), nameOf(4))
+		givenUp.Store(true)
+		r.PodTerminated(hashOf(2), false)
+		r.expectOnly("given up", nameOf(3), nameOf(4))
+		if all, _ := r.Laggards(time.Now(), 10); len(all) != 2 {
+			r.t.Errorf("the laggards are %+v", all)
+		}
+		givenUp.Store(false)
+		r.expectOnly("the node is back", nameOf(1), nameOf(3), nameOf(4))
+
+		givenUp.Store(true)
+		sleep(time.Minute)
+		r = restart()
+		r.watchNodes(&givenUp)
+		r.acknowledge(2, trustNewBundle)
+		r.expectOnly("after a restart", nameOf(3), nameOf(4))
+		givenUp.Store(false)
+		r.expectOnly("the node is back after a restart", nameOf(1), nameOf(3), nameOf(4))
 	})
 }
 

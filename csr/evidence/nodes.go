@@ -5,14 +5,14 @@ import (
 	"time"
 )
 
-// WatchNodes sets the functions that release disconnected consumers by their node. drained reports whether it was
-// drained and deleted, and revoked whether every SVID that it got up to a time is revoked. Neither may block.
+// WatchNodes sets the functions that release disconnected consumers by their node. givenUp reports whether Kubernetes
+// has given it up, and revoked whether every SVID that it got up to a time is revoked. Neither may block.
 func (l *Ledger) WatchNodes(
-	drained func(cluster, node string) bool, revoked func(cluster, node string, issued time.Time) bool,
+	givenUp func(cluster, node string) bool, revoked func(cluster, node string, issued time.Time) bool,
 ) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.nodeDrained = drained
+	l.nodeDrained = givenUp
 	l.nodeRevoked = revoked
 }
 
@@ -23,7 +23,8 @@ func (l *Ledger) leftWithNode(e *entry) bool {
 	case l.nodeDrained == nil:
 		return false
 	case c != nil: // such as a ztunnel
-		return c.Machine == "" && l.nodeDrained(c.Cluster, strings.TrimPrefix(c.Place, c.Cluster+"/"))
+		node, onNode := strings.CutPrefix(c.Place, c.Cluster+"/")
+		return onNode && c.Machine == "" && l.nodeDrained(c.Cluster, node)
 	case o.node() == "":
 		return false
 	case o.NodeAgent:

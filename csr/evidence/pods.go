@@ -46,10 +46,22 @@ func (l *Ledger) PodTerminated(pod []byte, hostPath bool) {
 	}
 }
 
-// released reports whether a consumer has gone with its pod or its node. The next scan forgets it, so it counts again
-// only if it returns. The caller holds mu and the shard.
+// released reports whether a consumer has gone with its pod or its node. The caller holds mu and the shard.
 func (l *Ledger) released(e *entry) bool {
+	return !e.connected() && (l.leftWithPod(e) || l.leftWithNode(e))
+}
+
+func (l *Ledger) leftWithPod(e *entry) bool {
 	t, ok := l.terminated[e.pod]
-	terminated := ok && !(e.agent && t.hostPath)
-	return !e.connected() && (terminated || l.leftWithNode(e))
+	return ok && !(e.agent && t.hostPath)
+}
+
+// setAside handles a released consumer. It forgets an agent, which counts again when it reconnects. It keeps a client
+// whose pod may still run, because that may not call for hours after its node returns. The caller holds mu and s.
+func (l *Ledger) setAside(s *shard, consumer uint64, e *entry) {
+	if e.agent || l.leftWithPod(e) {
+		l.forget(s, consumer)
+		return
+	}
+	e.reached = 0 // the previous process may have omitted it because of its node
 }

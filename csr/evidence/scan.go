@@ -217,7 +217,8 @@ func (l *Ledger) scan(now time.Time) (out scanResult) {
 				}
 				continue
 			case l.released(e):
-				l.forget(s, consumer)
+				l.setAside(s, consumer, e)
+				judged[consumer] = true
 				continue
 			case v.behind:
 				out.Behind = append(out.Behind,

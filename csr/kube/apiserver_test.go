@@ -37,7 +37,8 @@ func TestMain(m *testing.M) {
 // apiServer speaks the few paths of a Kubernetes API server that this package uses, from memory. The real one is used
 // in test/e2e; this one can break in all the ways that we must stand.
 type apiServer struct {
-	t testing.TB
+	t     testing.TB
+	nodes nodeServer
 
 	mu         sync.Mutex // guards the rest
 	rv         int
@@ -83,6 +84,10 @@ func (s *apiServer) count(kind string) int {
 }
 
 func (s *apiServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if r.URL.Path == "/api/v1/nodes" {
+		s.nodes.ServeHTTP(w, r)
+		return
+	}
 	parts := strings.Split(strings.Trim(r.URL.Path, "/"), "/")
 	q := r.URL.Query()
 	kind := "get"

@@ -17,7 +17,7 @@ type NodeWithPods struct {
 const ztunnel = "ztunnel"
 
 // NodesNeedingAgents returns the nodes that have live pods, if the cluster is configured with a node agent other than
-// ztunnel. It omits those that were drained and deleted. synced is false if the watch is too stale to tell.
+// ztunnel. It omits those that Kubernetes has given up. synced is false if the watch is too stale to tell.
 func (c *Cluster) NodesNeedingAgents() (nodes []NodeWithPods, synced bool) {
 	accounts := map[[2]string]bool{}
 	for agent := range c.agents {
@@ -30,7 +30,7 @@ func (c *Cluster) NodesNeedingAgents() (nodes []NodeWithPods, synced bool) {
 	if w == nil || len(accounts) == 0 {
 		return nil, true
 	}
-	if lag, listed := w.watch.Lag(now); !listed || lag > maxNodeLag {
+	if !isCurrent(w.watch.Lag(now)) {
 		return nil, false
 	}
 	w.mu.RLock()
@@ -48,7 +48,7 @@ func (c *Cluster) NodesNeedingAgents() (nodes []NodeWithPods, synced bool) {
 				node.AgentPod = max(node.AgentPod, p.Namespace+"/"+p.Name) // the same one at each call
 			}
 		}
-		if slices.ContainsFunc(index.pods, live) && !w.drained(name) {
+		if slices.ContainsFunc(index.pods, live) && !w.givenUp(name, now) {
 			nodes = append(nodes, node)
 		}
 	}

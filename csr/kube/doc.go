@@ -26,8 +26,8 @@
 // is not verified. It only authenticates; package csr authorizes.
 //
 // The client needs these permissions: get, list and watch pods; create tokenreviews unless TokenReview is [Never]; get
-// /openid/v1/jwks (ClusterRole system:service-account-issuer-discovery) unless the keys come from a file. With node
-// agents, it also lists and watches nodes if it may.
+// /openid/v1/jwks (ClusterRole system:service-account-issuer-discovery) unless the keys come from a file. It also
+// lists and watches nodes if it may.
 //
 // Anyone who can write the JWKS file or impersonate the API server can impersonate any caller of this cluster, but none
 // of another.

@@ -118,7 +118,7 @@ type Cluster struct {
 	client   *Client       // nil if the cluster has no API server for us
 	pods     *podWatch     // nil if pods are not watched
 	accounts *accountWatch // nil if ServiceAccounts are not checked
-	watches  []*kube.Watch // besides that of live pods
+	watches  []*kube.Watch // besides those of live pods and Nodes
 	reviews  calls[jwt.Answer]
 	gets     calls[*pod]
 	lists    calls[podList]
@@ -285,7 +285,7 @@ func (c *Cluster) Run(ctx context.Context) error {
 	if c.pods != nil {
 		go c.pods.watch.Run(ctx)
 		go c.announceOutages(ctx)
-		go c.pods.pruneHistories(ctx)
+		go c.pods.shared.View().Watch(kube.Nodes, c.pods.nodeWatch).Run(ctx)
 	}
 	if c.client != nil && c.client.ownToken != "" && c.mode == Never {
 		go c.checkOwnToken(ctx, c.client.ownToken)

@@ -92,5 +92,4 @@ func TestLifecycleOnARealAPIServer(t *testing.T) {
 	check(newAccountWatch(client, c.pods, c.log).check(ctx, "default", "web", "any"))
 
 	t.Run("VM", func(t *testing.T) { testVM(t, api) })
-	t.Run("drained nodes", func(t *testing.T) { testDrainedNodes(t, api) })
 }

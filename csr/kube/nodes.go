@@ -46,6 +46,7 @@ type nodeIndex struct {
 	agents  []*pod                   // those of pods whose service account is in nodeAgents
 	list    atomic.Pointer[nodeList] // nil until it is requested after a change
 	changed notify.Signal
+	deleted bool // its Node was seen, and has been deleted
 }
 
 // nodeList is a node's pods as its agent gets them.

@@ -63,7 +63,7 @@ type podWatch struct {
 		Lag(now time.Time) (lag time.Duration, listed bool)
 	}
 	nodeAgents map[string]bool // by NAMESPACE/ACCOUNT
-	nodeWatch  *kube.Watch     // nil if Nodes are not watched
+	nodeWatch  *kube.Watch
 
 	mu     sync.RWMutex // guards the rest
 	byHash *keyed.Set[podHash, pod]
@@ -72,18 +72,21 @@ type podWatch struct {
 	ring   []podHash             // the same in order of their end, as a ring
 	next   int                   // where the ring goes on
 
-	histories map[string]*nodeHistory // nil until the Nodes are listed
+	nodes   map[string]bool // the Nodes that exist, and whether each is shut down
+	awaited map[string]bool // nodes that have had a caller, and whose Node was never seen
 }
 
 func newPodWatch(cluster string, client *Client, log *slog.Logger) *podWatch {
 	w := &podWatch{
 		cluster: cluster, logger: log, maxOutage: DefaultMaxOutage, byNode: map[string]*nodeIndex{},
 		byHash: keyed.New(func(p *pod) podHash { return p.Hash }), gone: map[podHash]struct{}{},
+		nodes: map[string]bool{}, awaited: map[string]bool{},
 	}
 	w.shared = podwatch.New(podwatch.Config{
 		Client: client.pods, Logger: log, Changed: w.apply, Hash: func(uid string) [16]byte { return w.hashOf(uid) },
 	})
 	w.watch = w.shared
+	w.nodeWatch = w.newNodeWatch()
 	return w
 }
 
@@ -174,7 +177,6 @@ func (w *podWatch) apply(changes []podwatch.Change) {
 		p := (*pod)(c.New)
 		if old != nil && (p == nil || p.UID != old.UID) {
 			if known := w.byHash.Get(old.Hash); known != nil {
-				w.noteEnd(known.Node, known.Hash, !known.needsDraining())
 				w.removeFromNode(known)
 				w.byHash.Delete(old.Hash)
 			}

@@ -15,8 +15,6 @@ import (
 type finishedPod struct {
 	hash             []byte
 	exited, hostPath bool
-	node             string
-	stopped          bool // as exited, but some containers may never have started
 }
 
 func (*finishedPod) GetObjectKind() schema.ObjectKind { return schema.EmptyObjectKind }
@@ -26,25 +24,15 @@ func (p *finishedPod) DeepCopyObject() runtime.Object { return new(*p) }
 // whether the pod had a hostPath volume. Call it before Run. It does nothing if pods are not watched.
 //
 // This takes a second watch. When a pod finishes, the watch of live pods receives only its previous state, which cannot
-// be told from a forced deletion. With node agents, it also watches Nodes, for NodeDrained.
+// be told from a forced deletion.
 func (c *Cluster) OnTerminated(f func(pod []byte, hostPath bool)) {
 	if c.client == nil {
 		return
 	}
 	report := func(o runtime.Object) {
-		p := o.(*finishedPod)
-		if p.exited {
+		if p := o.(*finishedPod); p.exited {
 			f(p.hash, p.hostPath)
 		}
-		if p.stopped {
-			c.pods.mu.Lock()
-			defer c.pods.mu.Unlock()
-			c.pods.noteEnd(p.node, podHash(p.hash), true)
-		}
-	}
-	if len(c.agents) > 0 {
-		c.pods.nodeWatch = c.pods.newNodeWatch()
-		c.watches = append(c.watches, c.pods.nodeWatch)
 	}
 	c.watches = append(c.watches, &kube.Watch{
 		Client: c.client.core, Scheme: c.client.scheme, Resource: "pods", Fields: "status.phase!=Pending,status.phase!=Running", Logger: c.log,
@@ -55,9 +43,7 @@ func (c *Cluster) OnTerminated(f func(pod []byte, hostPath bool)) {
 				return o
 			}
 			hostPath := slices.ContainsFunc(p.Spec.Volumes, func(v corev1.Volume) bool { return v.HostPath != nil })
-			return &finishedPod{
-				csr.PodHash(c.name, string(p.UID)), exited(&p.Status), hostPath, p.Spec.NodeName, stopped(&p.Status),
-			}
+			return &finishedPod{csr.PodHash(c.name, string(p.UID)), exited(&p.Status), hostPath}
 		},
 		Put: report, Drop: report,
 		Replace: func(all []runtime.Object) {
@@ -71,13 +57,9 @@ func (c *Cluster) OnTerminated(f func(pod []byte, hostPath bool)) {
 // exited reports whether the kubelet has seen every container exit. The phase alone does not show that: the control
 // plane also marks the pods of an unreachable node as failed.
 func exited(s *corev1.PodStatus) bool {
-	unfinished := func(c corev1.ContainerStatus) bool { return c.State.Terminated == nil }
-	return stopped(s) && len(s.ContainerStatuses) > 0 && !slices.ContainsFunc(s.ContainerStatuses, unfinished)
-}
-
-// stopped reports whether a pod is in a final phase, and the kubelet last saw none of its containers run.
-func stopped(s *corev1.PodStatus) bool {
 	running := func(c corev1.ContainerStatus) bool { return c.State.Running != nil }
-	all := slices.Concat(s.ContainerStatuses, s.InitContainerStatuses, s.EphemeralContainerStatuses)
-	return (s.Phase == corev1.PodSucceeded || s.Phase == corev1.PodFailed) && !slices.ContainsFunc(all, running)
+	unfinished := func(c corev1.ContainerStatus) bool { return c.State.Terminated == nil }
+	finished := s.Phase == corev1.PodSucceeded || s.Phase == corev1.PodFailed
+	return finished && len(s.ContainerStatuses) > 0 && !slices.ContainsFunc(s.ContainerStatuses, unfinished) &&
+		!slices.ContainsFunc(s.InitContainerStatuses, running) && !slices.ContainsFunc(s.EphemeralContainerStatuses, running)
 }

@@ -32,7 +32,7 @@ func FailingWatches() map[Watched]int {
 		w := key.(*Watch)
 		name := Watched{w.Client.Get().URL().Host, w.Resource}
 		n := out[name]
-		if err := w.Err(); err != nil && !(w.optional && apierrors.IsForbidden(err)) {
+		if err := w.Err(); err != nil && !w.mayFail(err) {
 			n++
 		}
 		out[name] = n
@@ -40,11 +40,13 @@ func FailingWatches() map[Watched]int {
 	return out
 }
 
-// Optional keeps a watch's lack of permission out of FailingWatches, so that it raises no alert. It returns w.
+// Optional keeps a watch's lack of permission out of FailingWatches and the log's warnings. It returns w.
 func Optional(w *Watch) *Watch {
 	w.optional = true
 	return w
 }
+
+func (w *Watch) mayFail(err error) bool { return w.optional && apierrors.IsForbidden(err) }
 
 type offset struct {
 	ahead    time.Duration

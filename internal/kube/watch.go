@@ -169,7 +169,11 @@ func (r *run) fail(err error) error {
 	r.update(func(w *Watch) {
 		if w.failing == nil {
 			w.since = time.Now()
-			w.Logger.Warn("Kubernetes watch failed; retrying", "resource", w.Resource, "error", err)
+			level := slog.LevelWarn
+			if w.mayFail(err) {
+				level = slog.LevelInfo
+			}
+			w.Logger.Log(r.ctx, level, "Kubernetes watch failed; retrying", "resource", w.Resource, "error", err)
 		}
 		w.failing = err
 	})

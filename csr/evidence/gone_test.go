@@ -125,6 +125,27 @@ func TestDirectClientsCountAgainWhenTheirNodeReturns(t *testing.T) {
 	})
 }
 
+func TestAGivenUpNodeReleasesAClientThatThePreviousProcessListed(t *testing.T) {
+	inWorld(t, func(w *world) {
+		c := pod(1)
+		c.Place = "east/n1"
+		r := w.start("a")
+		r.ToClient(c, leaf(i1, 1, time.Hour))
+		r.acknowledge(2, trustNewBundle)
+		r.expectOnly("at first", nameOf(1))
+		r.stop()
+
+		r = w.start("a") // without a journal
+		var givenUp atomic.Bool
+		r.watchNodes(&givenUp)
+		r.ToClient(c, leaf(i1, 1, time.Hour))
+		r.acknowledge(2, trustNewBundle)
+		r.expectOnly("after a restart", nameOf(1))
+		givenUp.Store(true)
+		r.expectOnly("given up")
+	})
+}
+
 func TestRecordedAdminsAreExcluded(t *testing.T) {
 	eachRestart(t, func(r *replica, restart func() *replica) {
 		var records []document.AdminCertificate

@@ -58,7 +58,8 @@ func (l *Ledger) leftWithPod(e *entry) bool {
 
 // setAside handles a released consumer. It forgets an agent, which counts again when it reconnects. It keeps a client
 // whose pod may still run, because that may not call for hours after its node returns. The caller holds mu and s.
-func (l *Ledger) setAside(s *shard, consumer uint64, e *entry) {
+func (l *Ledger) setAside(s *shard, consumer uint64, e *entry, judged map[uint64]bool) {
+	judged[consumer] = true // so that it is not inherited from the previous process
 	if e.agent || l.leftWithPod(e) {
 		l.forget(s, consumer)
 		return

@@ -217,8 +217,7 @@ func (l *Ledger) scan(now time.Time) (out scanResult) {
 				}
 				continue
 			case l.released(e):
-				l.setAside(s, consumer, e)
-				judged[consumer] = true
+				l.setAside(s, consumer, e, judged)
 				continue
 			case v.behind:
 				out.Behind = append(out.Behind,

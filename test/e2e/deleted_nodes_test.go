@@ -11,14 +11,13 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/test/process"
 )
 
-func TestRotationReleasesDrainedAndRevokedNodes(t *testing.T) {
+func TestRotationReleasesGivenUpAndRevokedNodes(t *testing.T) {
 	if !process.Full() {
 		t.Skip("waits for several status records; set CHANCERY_FULL=1")
 	}
@@ -44,36 +43,46 @@ func TestRotationReleasesDrainedAndRevokedNodes(t *testing.T) {
 	}
 
 	nodes := k.Client.CoreV1().Nodes()
-	for _, name := range []string{"drained", "busy", "silent"} {
-		pkitest.Must(nodes.Create(ctx, &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name}}, metav1.CreateOptions{}))
-		app := k.RunPod(t, "default", "app", name, name)
+	pods := map[string][]Pod{}
+	for _, name := range []string{"deleted", "missed", "shut-down", "silent"} {
+		node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name}}
+		node.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionUnknown}}
+		pkitest.Must(nodes.Create(ctx, node, metav1.CreateOptions{}))
 		agent := k.RunPod(t, "default", "agent", "agent-"+name, name)
-		owner := `{"metadata":{"ownerReferences":[{"apiVersion":"apps/v1","kind":"DaemonSet","name":"a","uid":"1"}]}}`
-		pkitest.Must(k.Client.CoreV1().Pods("default").Patch(ctx, agent.Name, types.MergePatchType, []byte(owner),
-			metav1.PatchOptions{}))
+		pods[name] = []Pod{agent, k.RunPod(t, "default", "app", name, name)}
 		token := k.BoundToken(t, agent, time.Hour, audience)
 		for _, s := range servers {
 			reportAndLeave(t, s, token, name)
 		}
-		if name != "busy" {
-			k.SetPodPhase(t, app, corev1.PodSucceeded)
-		}
-		if name != "silent" {
-			pkitest.Must(0, nodes.Delete(ctx, name, metav1.DeleteOptions{}))
-			k.DeletePod(t, app)
-			k.DeletePod(t, agent)
-		}
 	}
 	s := servers[0]
+	direct := Ask{Token: k.BoundToken(t, pods["shut-down"][1], time.Hour, audience)}
+	pkitest.Must(direct.Create(ctx, s.Dial(t)))
+	setTaints := func(taints ...corev1.Taint) {
+		node := pkitest.Must(nodes.Get(ctx, "shut-down", metav1.GetOptions{}))
+		node.Spec.Taints = taints
+		pkitest.Must(nodes.Update(ctx, node, metav1.UpdateOptions{}))
+	}
+	shutdown := corev1.Taint{Key: "node.cloudprovider.kubernetes.io/shutdown", Effect: corev1.TaintEffectNoSchedule}
+	setTaints(shutdown)
+	pkitest.Must(0, nodes.Delete(ctx, "deleted", metav1.DeleteOptions{}))
+	k.DeletePod(t, pods["deleted"][0])
+	k.DeletePod(t, pods["deleted"][1])
 	MustRun(t, "rotate", "start", "--root", "--now", "-c", s.Config)
-	s.awaitPhase(t, "distribute", "Kubernetes/busy", "Kubernetes/silent")
+	s.awaitPhase(t, "distribute", "Kubernetes/missed", "Kubernetes/silent")
+
+	// One replica sees neither this Node nor its pods go.
 	pkitest.Must(0, servers[1].Stop(t, patience))
+	pkitest.Must(0, nodes.Delete(ctx, "missed", metav1.DeleteOptions{}))
+	k.DeletePod(t, pods["missed"][0])
+	k.DeletePod(t, pods["missed"][1])
 	servers[1].Start(t)
 	servers[1].WaitReady(t)
-	for _, name := range []string{"busy", "silent"} {
-		s.awaitPhase(t, "distribute", "Kubernetes/"+name)
-		MustRun(t, "revoke", "--node", name, "-c", s.Config)
-	}
+
+	setTaints()
+	s.awaitPhase(t, "distribute", "Kubernetes/silent", "sa/app")
+	setTaints(shutdown)
+	MustRun(t, "revoke", "--node", "silent", "-c", s.Config)
 	s.awaitPhase(t, "done")
 	for _, s := range servers {
 		if strings.Contains(s.Log(), "level=ERROR") {

@@ -577,8 +577,8 @@ var Catalogue = slices.Concat([]Entry{
 	{"node.no-agent", both,
 		"New pods on the node get no identity, and running ones cannot renew. Critical if its agent pod is " +
 			"connected to no replica; a warning if it has no agent pod.",
-		"Check that the node is up, and read the agent's log. Without an agent pod, check the DaemonSet's events, " +
-			"nodeSelector and tolerations."},
+		"If the node is up, read the agent's log. If it is gone, delete its Node. Without an agent pod, check the " +
+			"DaemonSet's events, nodeSelector and tolerations."},
 	{"agent.failing", both,
 		"A connected agent cannot get or renew an SVID. Critical if a workload has no valid one, or a new " +
 			"workload would get none.",

@@ -47,7 +47,7 @@ rules:
 - apiGroups: [""]
   resources: [pods, serviceaccounts]
   verbs: [get, list, watch]
-- {apiGroups: [""], resources: [nodes], verbs: [list, watch]} # with nodeAgents; rotations then skip deleted nodes
+- {apiGroups: [""], resources: [nodes], verbs: [list, watch]} # or rotations wait for nodes that are gone
 - {apiGroups: [authentication.k8s.io], resources: [tokenreviews], verbs: [create]} # unless `tokenReview: never`
 ---
 apiVersion: rbac.authorization.k8s.io/v1

@@ -59,7 +59,7 @@ func TestANodeIsGivenUpIfItIsTaintedAndNotReady(t *testing.T) {
 		"new":                      {"", nil, false},
 		"ready and shut down":      {corev1.ConditionTrue, []string{shutdownTaint}, false},
 		"ready and out of service": {corev1.ConditionTrue, []string{outOfServiceTaint}, false},
-		"shut down":                {corev1.ConditionUnknown, []string{corev1.TaintNodeUnreachable, shutdownTaint}, true},
+		"shut down":                {corev1.ConditionUnknown, []string{"other", shutdownTaint}, true},
 		"shut down gracefully":     {corev1.ConditionFalse, []string{shutdownTaint}, true},
 		"out of service":           {corev1.ConditionUnknown, []string{outOfServiceTaint}, true},
 	} {

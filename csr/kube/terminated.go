@@ -60,6 +60,7 @@ func exited(s *corev1.PodStatus) bool {
 	running := func(c corev1.ContainerStatus) bool { return c.State.Running != nil }
 	unfinished := func(c corev1.ContainerStatus) bool { return c.State.Terminated == nil }
 	finished := s.Phase == corev1.PodSucceeded || s.Phase == corev1.PodFailed
-	return finished && len(s.ContainerStatuses) > 0 && !slices.ContainsFunc(s.ContainerStatuses, unfinished) &&
-		!slices.ContainsFunc(s.InitContainerStatuses, running) && !slices.ContainsFunc(s.EphemeralContainerStatuses, running)
+	allExited := len(s.ContainerStatuses) > 0 && !slices.ContainsFunc(s.ContainerStatuses, unfinished)
+	others := slices.Concat(s.InitContainerStatuses, s.EphemeralContainerStatuses)
+	return finished && allExited && !slices.ContainsFunc(others, running)
 }

@@ -217,7 +217,7 @@ func (l *Ledger) scan(now time.Time) (out scanResult) {
 				}
 				continue
 			case l.released(e):
-				l.forget(s, consumer)
+				l.setAside(s, consumer, e, judged)
 				continue
 			case v.behind:
 				out.Behind = append(out.Behind,

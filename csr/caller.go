@@ -2,13 +2,13 @@ package csr
 
 import (
 	"context"
-	"crypto/sha256"
 	"net"
 	"time"
 
 	"google.golang.org/grpc/codes"
 
 	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/csr/evidence"
 	"github.com/chancery-project/chancery/internal/lib/limits"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -41,8 +41,8 @@ const (
 // PodHash identifies a pod in an SVID's attestation: the first 16 bytes of a SHA-256 over cluster and pod UID, so that
 // certificates do not reveal the UID to peers.
 func PodHash(cluster, uid string) []byte {
-	sum := sha256.Sum256([]byte("chancery pod\x00" + cluster + "\x00" + uid))
-	return sum[:16]
+	sum := evidence.HashPod(cluster, uid)
+	return sum[:]
 }
 
 // Cluster verifies the service-account tokens of one Kubernetes cluster, or of a compatible issuer. All methods are

@@ -12,6 +12,11 @@ var presenceEntries = []Entry{
 			"and their SVIDs expire.",
 		"Run `chancery doctor` on the machine. If it is gone for good, run `chancery machine evict NAME`. If such " +
 			"machines come and go, give their method a `lifetime`, or set `machines.purgeAfter`."},
+	{"workload.stale", both,
+		"Running workloads were not delivered a current SVID, whatever the cause. Warning below a sixth of its " +
+			"lifetime; critical after expiry, and under a removed root or a tainted key.",
+		"Fix the cause that this or another finding states, or restart what it names. `chancery why NAMESPACE/POD` " +
+			"or `chancery why MACHINE` has the details."},
 	{"scope.unhealthy", warns, "A machine or pod in your scope has a problem. Only a scoped admin gets this finding.",
 		"Run `chancery why NAME` for all its checks."},
 	{"recovery.absent-machines", warns,

@@ -107,6 +107,8 @@ type report struct {
 
 	readsKeyHistory bool   // the agent follows a rotation of the bundle key
 	released        uint64 // the stand-in that this process no longer needs, or 0
+
+	holder *Holder // nil for a stand-in, and once the stream has closed
 }
 
 // lastExpiry returns when the last certificate that the report covers expires. An agent without a table may hold one of
@@ -137,6 +139,7 @@ type Stream struct {
 	consumer uint64  // 0 before the first report
 	reads    uint32  // see Reads
 	standIn  *Stream // nil until the agent needs one
+	leased   bool    // the journal has a report with workloads
 }
 
 // ReadsKin is the bit of SyncRequest.reads that stands for Bundle.kin.
@@ -196,6 +199,8 @@ func (s *Stream) say(consumer uint64, name string, m *chanceryv1.ConsumersState)
 	e.standIn = consumer == standIn
 	if e.standIn {
 		x.watched = nil // the agent's own entry has them
+	} else {
+		x.holder = s.holderOf(m, &x)
 	}
 	e.identity = s.identity
 	e.origin = s.origin
@@ -212,6 +217,7 @@ func (s *Stream) say(consumer uint64, name string, m *chanceryv1.ConsumersState)
 	if len(e.failures()) != failures || wasStale != (x.stale != nil) || wasUnread != (x.unread != nil) {
 		l.failing.Store(true)
 	}
+	s.noteHolder(x.holder)
 	s.consumer = consumer
 	e.issued = slices.DeleteFunc(e.issued, func(g leaf) bool { return x.covers(g) })
 	l.touch()
@@ -334,6 +340,11 @@ func (s *Stream) Close() {
 		return
 	}
 	newer := slices.ContainsFunc(e.reports, func(o report) bool { return o.stream != nil && o.opened > s.opened })
+	if h := e.reports[i].holder; h != nil && !newer {
+		s.ledger.absent.put(h)
+		s.ledger.journal.addHolder(h)
+	}
+	e.reports[i].holder = nil
 	if newer && !e.sharedTable {
 		e.reports = slices.Delete(e.reports, i, i+1)
 		return

@@ -68,9 +68,10 @@ type coverage struct {
 	Unlisted  time.Time `json:",omitzero"` // last expiry of a certificate whose holder has no entry
 }
 
-// journalRecord is a new coverage, the release of a consumer, or certificates of a consumer.
+// journalRecord is a new coverage, a holder, the release of a consumer, or certificates of a consumer.
 type journalRecord struct {
 	Coverage *coverage `json:",omitempty"`
+	Holder   *Holder   `json:",omitempty"` // earlier releases ignore it
 
 	Consumer uint64 `json:",omitempty"`
 	Released bool   `json:",omitempty"`
@@ -99,7 +100,7 @@ func (j *journal) addCertificate(consumer uint64, e *entry, x Leaf) uint64 {
 		return 0
 	}
 	if e.journaled.issuer != x.key() || int64(e.journaled.until) < x.NotAfter.Unix() {
-		e.journaled = leaf{issuer: x.key(), until: uint32(x.NotAfter.Add(journalSlack).Unix())}
+		e.journaled = leaf{x.key(), uint32(x.NotAfter.Add(journalSlack).Unix()), time.Now().UnixMilli()}
 		j.mu.Lock()
 		defer j.mu.Unlock()
 		e.sequence = j.add(e.journalRecord(consumer, []leaf{e.journaled}))
@@ -123,12 +124,20 @@ func (j *journal) addUnlisted(notAfter time.Time) uint64 {
 
 // addRelease queues the release of a consumer. If a crash loses it, the consumer counts until its certificates expire.
 func (j *journal) addRelease(consumer uint64) {
+	j.queue(journalRecord{Consumer: consumer, Released: true})
+}
+
+// addHolder queues the last known state of an agent's workloads.
+func (j *journal) addHolder(h *Holder) { j.queue(journalRecord{Holder: h}) }
+
+// queue adds a record that no caller waits for.
+func (j *journal) queue(r journalRecord) {
 	if j == nil {
 		return
 	}
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	j.add(journalRecord{Consumer: consumer, Released: true})
+	j.add(r)
 }
 
 // cover records for which processes the journal is complete.
@@ -301,7 +310,10 @@ func (j *journal) check(err error) {
 
 func (j *journal) encode(records []journalRecord) (lines []byte, _ error) {
 	for {
-		n := min(len(records), recordsPerLine)
+		n := 0
+		for weight := 0; n < len(records) && weight < recordsPerLine; n++ {
+			weight += 1 + records[n].Holder.weight()
+		}
 		body, err := json.Marshal(records[:n])
 		if err != nil {
 			return nil, err

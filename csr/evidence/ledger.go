@@ -83,6 +83,7 @@ type Ledger struct {
 	touched  chan struct{} // wakes Run when dirty becomes true
 	dropLog  *rate.Sometimes
 	failures failures
+	absent   absentHolders
 	journal  *journal // nil without one
 
 	mu sync.Mutex // guards the fields below; taken before a shard's lock and the board's
@@ -358,7 +359,15 @@ func (l *Ledger) ToAgentFrom(identity string, id, pod []byte, o Origin, x Leaf) 
 		if e.lastExpiry(0) == 0 || x.Generation < e.minGeneration {
 			e.minGeneration = x.Generation
 		}
-		e.addIssued(leaf{x.key(), uint32(x.NotAfter.Unix()), time.Now().UnixMilli()})
+		issued := leaf{x.key(), uint32(x.NotAfter.Unix()), time.Now().UnixMilli()}
+		e.addIssued(issued)
+		if !e.connected() {
+			h := agentHolder(identity, o, podKey(pod))
+			if !o.NodeAgent {
+				copy(h.Pod[:], pod)
+			}
+			l.absent.renewed(h, issued)
+		}
 	})
 }
 
@@ -430,6 +439,12 @@ func (l *Ledger) ToClient(c Client, x Leaf) {
 			l.failures.recovered(&c)
 		}
 		e.setPod(c.Pod)
+	})
+	l.absent.update(c.nameKey(), func(old *Holder) *Holder {
+		if old != nil && l.count.Load() >= l.limit.Load() { // it may have got no entry
+			return clientHolder(new(Holder), &c, leaf{x.key(), uint32(x.NotAfter.Unix()), now})
+		}
+		return nil
 	})
 }
 

@@ -37,6 +37,7 @@ func (l *Ledger) openJournal() {
 func (l *Ledger) replay(records []journalRecord) {
 	start := l.start.UnixMilli()
 	for _, r := range records {
+		l.replayHolders(&r)
 		s := l.shard(r.Consumer)
 		if r.Coverage != nil {
 			l.restored = *r.Coverage
@@ -102,10 +103,17 @@ func (l *Ledger) journalRecords(all []journalRecord, shard int) []journalRecord 
 		if held = slices.Concat(held, e.issued); e.journaled.until > 0 {
 			held = append(held, e.journaled)
 		}
+		replayed := e.recovered && e.latest == nil && !e.connected()
+		for i := 0; replayed && i < len(held); i++ {
+			held[i].at = 0 // its holder has the real time
+		}
 		if len(held) > 0 {
 			all = append(all, e.journalRecord(consumer, held))
 		}
 	})
+	for _, h := range l.storedHolders(shard) {
+		all = append(all, journalRecord{Holder: h})
+	}
 	return all
 }
 

@@ -337,6 +337,9 @@ func (l *Ledger) dropExpired(s *shard, consumer uint64, e *entry, a *target) {
 	}
 	delete(s.all, consumer)
 	l.count.Add(-1)
+	if x, known := e.lastResponse(); known {
+		l.absent.put(clientHolder(new(Holder), e.client, x))
+	}
 	if (a.generation > 0 || len(a.leave) > 0) && e.agent {
 		before := *a
 		before.now = 0

@@ -27,6 +27,7 @@ type snapshot struct {
 	Entries  map[uint64]savedEntry
 	Failed   map[string]failure `json:",omitempty"`
 	Refused  map[uint64]failure `json:",omitempty"`
+	Holders  []*Holder          `json:",omitempty"` // earlier releases ignore it
 }
 
 // savedEntry, savedReport and savedLeaf are the stored forms of entry, report and leaf. Their field names are part of
@@ -138,7 +139,13 @@ func (l *Ledger) save(now time.Time) error {
 	s.Refused = maps.Clone(l.failures.byName)
 	l.failures.mu.Unlock()
 	encode := l.encodeWhole
-	if l.count.Load() > maxSinglePartEntries {
+	size := int(l.count.Load())
+	for i := range shards {
+		for _, h := range l.storedHolders(i) {
+			size += h.weight()
+		}
+	}
+	if size > maxSinglePartEntries {
 		encode = l.encodeParts
 	}
 	data, err := encode(&s, now)
@@ -150,19 +157,16 @@ func (l *Ledger) save(now time.Time) error {
 
 func (l *Ledger) encodeWhole(s *snapshot, now time.Time) ([]byte, error) {
 	for i := range l.shards {
-		l.shards[i].save(s, now)
+		l.saveShard(i, s, now)
 	}
 	data, err := json.Marshal(s)
 	return l.config.Sealer.Seal(data, snapshotContext), err
 }
 
-// save adds the shard's entries to a snapshot.
-func (s *shard) save(to *snapshot, now time.Time) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for consumer, e := range s.all {
-		to.Entries[consumer] = e.saved(now)
-	}
+// saveShard adds a shard's entries and holders to a snapshot.
+func (l *Ledger) saveShard(i int, to *snapshot, now time.Time) {
+	l.shards[i].each(func(consumer uint64, e *entry) { to.Entries[consumer] = e.saved(now) })
+	to.Holders = append(to.Holders, l.storedHolders(i)...)
 }
 
 // restore loads the snapshot, if there is one, before the ledger is used.
@@ -179,6 +183,9 @@ func (l *Ledger) restore() {
 		l.shard(consumer).all[consumer] = e
 	}
 	l.count.Store(int64(len(entries)))
+	for _, h := range s.Holders {
+		l.absent.put(h)
+	}
 	maps.Copy(l.failures.byHost, s.Failed)
 	maps.Copy(l.failures.byName, s.Refused)
 	l.restored = coverage{Instances: []uint64{s.Instance}, Unlisted: s.Unlisted}

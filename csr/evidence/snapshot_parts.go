@@ -33,7 +33,7 @@ func (l *Ledger) encodeParts(head *snapshot, now time.Time) ([]byte, error) {
 		part := head
 		if i > 0 {
 			part = &snapshot{Instance: head.Instance, Entries: map[uint64]savedEntry{}}
-			l.shards[i-1].save(part, now)
+			l.saveShard(i-1, part, now)
 		}
 		data, err := json.Marshal(part)
 		if err != nil {
@@ -57,6 +57,8 @@ func (l *Ledger) decodeSnapshot(file []byte) (head *snapshot, _ map[uint64]*entr
 			head = part
 		} else if part.Instance != head.Instance {
 			return errors.New("its parts are from different processes")
+		} else {
+			head.Holders = append(head.Holders, part.Holders...)
 		}
 		for consumer, e := range part.Entries {
 			entries[consumer] = e.load()

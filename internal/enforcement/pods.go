@@ -36,6 +36,13 @@ func OfPod(labels, annotations map[string]string) Enforcer {
 	return None
 }
 
+// HasIstioSidecar reports whether Istio has injected a pod with a proxy that is no gateway or waypoint.
+func HasIstioSidecar(labels, annotations map[string]string) bool {
+	gateway := labels["gateway.istio.io/managed"] != "" ||
+		strings.Contains(annotations["inject.istio.io/templates"], "gateway")
+	return annotations["sidecar.istio.io/status"] != "" && !gateway
+}
+
 // OptedOut reports whether a pod has no proxy by intention, or cannot have one. A pod that declines Istio's
 // proxies in order to get Chancery's has not opted out.
 func OptedOut(p Pod) bool {

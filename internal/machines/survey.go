@@ -55,3 +55,9 @@ func (r *Registry) Survey(ctx context.Context, connected func(name string) bool)
 	}
 	return out
 }
+
+// Expected reports whether an enrollment exists, and its machine is not declared to come and go.
+func (r *Registry) Expected(name, uid string) bool {
+	m := live(r.env.Rows, name, time.Now())
+	return m != nil && m.UID == uid && m.Expires.IsZero() && r.purgeAfter == 0
+}

@@ -14,8 +14,21 @@ type observers struct {
 }
 
 func (s *Server) openAgentHealth(d *distribution.Distributor, clusters map[string]csr.ClusterConfig) *agenthealth.Service {
+	pods := map[string]agenthealth.PodIndex{}
+	for name, c := range clusters {
+		if index, ok := c.Cluster.(agenthealth.PodIndex); ok {
+			pods[name] = index
+		}
+	}
+	s.workloads = agenthealth.NewWorkloads(agenthealth.WorkloadsConfig{
+		Ledger: d.Consumers(), Clusters: pods, Document: s.authority.Document, Domain: s.settings.domain,
+		Profile: s.settings.profile, ExpectsMachine: s.machines.Expected,
+		Revoked: func(id string) bool { return d.Revoked().Identity(id) },
+	})
+	s.add(s.workloads)
 	f := agenthealth.New(agenthealth.Config{
-		Agents: d.Agents().Agents, Clusters: clusters, Revocations: d.Revoked,
+		Workloads: s.workloads,
+		Agents:    d.Agents().Agents, Clusters: clusters, Revocations: d.Revoked,
 		Domain: s.authority.Present, DefaultTTL: s.settings.profile.DefaultTTL,
 		Sampled: d.Agents().AgentsWithoutSVIDs, Scan: d.Agents().Scan, Machines: s.machines.Survey,
 		SeenFile: s.settings.stateStore.Beside("agents-seen"),

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -18,12 +19,16 @@ import (
 // agentStartTime is how long a new node may be without its agent.
 const agentStartTime = 30 * time.Second
 
+// peerTimeout is how long another replica may take to report its workloads.
+const peerTimeout = 5 * time.Second
+
 // findingsCheck collects what `chancery doctor` would report about this replica and its agents, for the metrics. It is
 // no admin's call, so it is not audited.
 type findingsCheck struct {
 	*Server
 	// A replica cannot tell a missing node agent from one that another replica serves. The alerting rules add these up.
 	nodes, connectedNodes prometheus.Gauge
+	workloadCounts        *prometheus.GaugeVec
 }
 
 func (s *Server) exportFindings() {
@@ -36,9 +41,14 @@ func (s *Server) exportFindings() {
 		connectedNodes: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "chancery_server_nodes_connected", Help: "Nodes with pods whose agent is connected to this server.",
 		}),
+		workloadCounts: prometheus.NewGaugeVec(prometheus.GaugeOpts{
+			Name: "chancery_server_workloads",
+			Help: "Running workloads of all replicas, by the state of their SVIDs: current, overdue, invalid, unknown " +
+				"or unobserved. Every replica has the same counts.",
+		}, []string{"state"}),
 	}
 	gauge := findings.NewGauge(c.check, s.logger)
-	s.registry.MustRegister(gauge, c.nodes, c.connectedNodes)
+	s.registry.MustRegister(gauge, c.nodes, c.connectedNodes, c.workloadCounts)
 	s.add(gauge)
 }
 
@@ -62,7 +72,35 @@ func (c findingsCheck) check(ctx context.Context) ([]checkup.Finding, error) {
 	if err != nil {
 		return nil, err
 	}
-	return append(own, status.Assess([]*status.Answer{{State: state, Agents: agents}}, nil).Findings...), nil
+	answers := c.surveyWorkloads(ctx)
+	workloads := status.CheckWorkloads(answers, true)
+	for state, n := range map[string]int{
+		"current": workloads.Current, "overdue": workloads.Overdue, "invalid": workloads.Invalid,
+		"unknown": workloads.Workloads.Unknown, "unobserved": workloads.Unobserved,
+	} {
+		c.workloadCounts.WithLabelValues(state).Set(float64(n))
+	}
+	installation := status.Assess([]*status.Answer{{State: state, Agents: agents}}, nil)
+	return slices.Concat(answers[0].WithoutCovered(own), installation.Findings, workloads.Findings), nil
+}
+
+// surveyWorkloads returns this replica's survey, and then those of the other live ones.
+func (c findingsCheck) surveyWorkloads(ctx context.Context) []*status.WorkloadsAnswer {
+	ctx, cancel := context.WithTimeout(ctx, peerTimeout)
+	defer cancel()
+	own := new(status.WorkloadsAnswer)
+	all := []*status.WorkloadsAnswer{own}
+	var wg sync.WaitGroup
+	for _, l := range c.authority.Document().Live() {
+		if l.ID != c.authority.LogID() {
+			a := &status.WorkloadsAnswer{Replica: l.Replica}
+			all = append(all, a)
+			wg.Go(func() { a.Survey, a.Err = c.relay.SurveyWorkloads(ctx, l.Replica) })
+		}
+	}
+	own.Survey, own.Err = c.agentHealth.SurveyWorkloads(ctx, nil)
+	wg.Wait()
+	return all
 }
 
 // ownFindings returns the findings of doctor or, in a server that is embedded in another program, those of status.

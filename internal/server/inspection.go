@@ -16,6 +16,6 @@ func (s *Server) openInspection(
 		Rows:    s.rows,
 		Issuers: s.authority.Issuers, Ready: ready, Revocations: d.Revoked, Profile: s.settings.profile,
 		Agents: d.Agents(), Clusters: clusters, Notices: s.policies.Notifier(), PodIDs: s.podIDs.Inspect,
-		Logged: log.EachUnexpired,
+		Logged: log.EachUnexpired, Workloads: s.workloads,
 	})
 }

@@ -70,6 +70,7 @@ type Server struct {
 	registrations *registrations.Registry
 	names         *dnsnames.Guard
 	podIDs        *podids.Controller
+	workloads     *agenthealth.Workloads
 	inspection    *inspection.Service
 	agentHealth   *agenthealth.Service
 	access        *adminAccess
@@ -243,7 +244,7 @@ func (s *Server) assembleIssuance(byName map[string]csr.ClusterConfig) error {
 func (s *Server) assembleAdmin() *grpc.ServiceDesc {
 	s.relay = &relay.Relay{
 		Authority: s.authority, Board: s.board, Own: s.own, Endorse: s.distributor.Endorse,
-		Revocations: s.distributor.Revoked,
+		Revocations: s.distributor.Revoked, Fleet: s.agentHealth,
 	}
 	s.report = s.newReport()
 	s.adminAPI = s.service()

@@ -58,10 +58,13 @@ func (t *Table) Workloads() (all []Workload, unobserved int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	lost := maps.Clone(t.followers)
+	idle := map[string]bool{} // connected, but no longer for an SVID
 	for _, c := range t.live {
 		if h := c.worstHolding(); h != nil {
 			delete(lost, c.followerKey())
 			all = append(all, t.connectedWorkload(c, *h)...)
+		} else if len(c.streams) > 0 && !c.dir.Volume && time.Since(c.joined) > minLack {
+			idle[c.followerKey()] = true
 		}
 	}
 	last := map[string]SVID{}
@@ -78,7 +81,7 @@ func (t *Table) Workloads() (all []Workload, unobserved int) {
 		}
 	}
 	for key, f := range lost {
-		if f.Boot != t.boot || socket.Exited(f.PID, f.Start) {
+		if idle[key] || f.Boot != t.boot || socket.Exited(f.PID, f.Start) {
 			t.forgetFollower(key)
 		} else {
 			all = append(all, f.workload(last[key]))

@@ -48,7 +48,8 @@ func (r *Report) printBrief(out io.Writer) {
 	}
 }
 
-// PrintProblems prints the findings, worst first, and what is unknown, or that there are none.
+// PrintProblems prints the findings, worst first, and what is unknown, or that there are none. It adds the count of
+// workloads, and any advice.
 func (r *Report) PrintProblems(out io.Writer) {
 	switch {
 	case len(r.Findings) > 0:
@@ -60,6 +61,9 @@ func (r *Report) PrintProblems(out io.Writer) {
 	r.PrintFindings(out)
 	for _, what := range r.Unknown {
 		fmt.Fprintf(out, "%-8s  %s\n", "unknown", process.Printable(what))
+	}
+	if in := r.Installation; in != nil && in.Workloads != nil {
+		fmt.Fprintln(out, in.Workloads)
 	}
 	for _, what := range r.Advice {
 		fmt.Fprintf(out, "%-8s  %s\n", "advice", process.Printable(what))

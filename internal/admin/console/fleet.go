@@ -33,6 +33,8 @@ type replica struct {
 
 	// agents waits for its survey of its agents, which goes on while the page loads.
 	agents func() (*fleetv1.SurveyAgentsResponse, error)
+	// workloads does the same for its survey of workloads.
+	workloads func() *adminstatus.WorkloadsAnswer
 
 	keys      []uint64                 // the sorted fingerprints of its agents
 	recovered []*fleetv1.SurveyedAgent // stand for the agents at hosts that have rejected its certificate
@@ -57,6 +59,8 @@ type fleet struct {
 	Gaps []string
 	// Clusters are the downstream clusters, those with problems first.
 	Clusters []adminstatus.Cluster
+	// Workloads is nil if no replica answered.
+	Workloads *adminstatus.Workloads
 
 	parser   *exportParser
 	failures []error
@@ -115,6 +119,8 @@ func askReplica(ctx context.Context, c *adminclient.Conn, byNode bool) (*replica
 		return adminstatus.AskAgents(ctx, c, summary, largeResponse)
 	})
 	go agents()
+	workloads := sync.OnceValue(func() *adminstatus.WorkloadsAnswer { return adminstatus.AskWorkloads(ctx, c) })
+	go workloads()
 	state, jwt, err := askState(ctx, c)
 	if err != nil {
 		return nil, err
@@ -123,7 +129,9 @@ func askReplica(ctx context.Context, c *adminclient.Conn, byNode bool) (*replica
 	limited, cancel := context.WithTimeout(ctx, statusTimeout/2)
 	defer cancel()
 	answer.Clusters, answer.ClustersErr = adminstatus.AskClusters(limited, c)
-	return &replica{Name: c.Name, State: state, answer: answer, conn: c, jwt: jwt, agents: agents}, nil
+	return &replica{
+		Name: c.Name, State: state, answer: answer, conn: c, jwt: jwt, agents: agents, workloads: workloads,
+	}, nil
 }
 
 func askState(ctx context.Context, c *adminclient.Conn) (*checkup.State, *jwtv1.JWTKeyList, error) {
@@ -174,11 +182,15 @@ func (f *fleet) judge() {
 	}
 	var findings []checkup.Finding
 	var answers []*adminstatus.Answer
+	var workloads []*adminstatus.WorkloadsAnswer
 	reporters := map[checkup.Finding][]string{}
 	for _, r := range f.Replicas {
 		r.answer.Agents, r.answer.AgentsErr = r.agents()
 		answers = append(answers, r.answer)
-		for _, one := range checkup.Judge(r.State) {
+		w := r.workloads()
+		w.Replica = r.Name
+		workloads = append(workloads, w)
+		for _, one := range w.WithoutCovered(checkup.Judge(r.State)) {
 			if reporters[one] == nil {
 				findings = append(findings, one)
 			}
@@ -191,6 +203,8 @@ func (f *fleet) judge() {
 	})
 	in.AssessMachines(answers) // assess leaves them out
 	in.AssessClusters(answers)
+	in.AssessWorkloads(workloads)
+	f.Workloads = in.Workloads
 	f.absent = len(in.AbsentMachines)
 	findings = append(findings, in.Findings...)
 	f.Unknown = in.Unknown

@@ -41,6 +41,8 @@ type Installation struct {
 	Clusters []Cluster         `json:"clusters,omitempty"` // downstream ones; see AssessClusters
 	Parent   *Parent           `json:"parent,omitempty"`   // nil unless the CA follows one
 
+	Workloads *Workloads `json:"workloads,omitempty"` // see AssessWorkloads
+
 	Presence       map[string]Presence `json:"presence,omitempty"`       // of each kind that exists
 	AbsentMachines []AbsentMachine     `json:"absentMachines,omitempty"` // by name
 

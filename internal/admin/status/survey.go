@@ -26,16 +26,17 @@ type Examiner func(context.Context, *adminclient.Conn, *checkup.State) ([]checku
 func Survey(ctx context.Context, address string, examine Examiner) (*Report, error) {
 	conns, failures := dialAll(ctx, address)
 	type reply struct {
-		answer   Answer
-		findings []checkup.Finding
-		err      error
+		answer    Answer
+		findings  []checkup.Finding
+		workloads *WorkloadsAnswer
+		err       error
 	}
 	replies := make([]reply, len(conns))
 	var wg sync.WaitGroup
 	var earlier, older atomic.Bool // a server in Kubernetes is from before 0.5.0, and from before 0.4.0
 	for i, conn := range conns {
+		defer conn.Close()
 		wg.Go(func() {
-			defer conn.Close()
 			r := &replies[i]
 			a := &replies[i].answer
 			limited, cancel := context.WithTimeout(ctx, askTimeout)
@@ -44,6 +45,7 @@ func Survey(ctx context.Context, address string, examine Examiner) (*Report, err
 			if r.err != nil {
 				return
 			}
+			wg.Go(func() { r.workloads = AskWorkloads(ctx, conn) })
 			a.Agents, a.AgentsErr = AskAgents(limited, conn, new(fleetv1.SurveyAgentsRequest), largeResponse)
 			hierarchy, err := askHierarchy(limited, conn)
 			a.Clusters = hierarchy.GetClusters()
@@ -64,6 +66,7 @@ func Survey(ctx context.Context, address string, examine Examiner) (*Report, err
 	var answers []*Answer
 	var names []string
 	var findings [][]checkup.Finding
+	var workloads []*WorkloadsAnswer
 	var refusal error
 	for i := range replies {
 		if r := &replies[i]; r.err != nil {
@@ -72,7 +75,9 @@ func Survey(ctx context.Context, address string, examine Examiner) (*Report, err
 		} else if name := r.answer.Name(); !slices.Contains(names, name) { // two addresses may reach one replica
 			answers = append(answers, &r.answer)
 			names = append(names, name)
-			findings = append(findings, r.findings)
+			r.workloads.Replica = name
+			workloads = append(workloads, r.workloads)
+			findings = append(findings, r.workloads.WithoutCovered(r.findings))
 		}
 	}
 	if len(answers) == 0 {
@@ -83,6 +88,7 @@ func Survey(ctx context.Context, address string, examine Examiner) (*Report, err
 		in.Findings = append(in.Findings, silentReplicas(answers[0].State, names, findings[0])...)
 	}
 	in.AssessClusters(answers)
+	in.AssessWorkloads(workloads)
 	if earlier.Load() {
 		in.assessRollback(ctx, address, older.Load())
 	}

@@ -106,6 +106,7 @@ func Diagnose(f Facts) Report {
 		d.checkPodIDs()
 		d.checkServers()
 		d.checkHolders()
+		d.checkWorkloads()
 		d.checkPrograms()
 		d.checkEnforcement()
 		d.checkRefusals()

@@ -108,6 +108,7 @@ func (d *diagnosis) checkPrograms() {
 			case seen[failure]:
 			case strings.HasPrefix(failure, syncwire.TheAgent+" "):
 				d.add("agent", Problem, "free or repair the disk, or correct the named file", "%s", failure)
+			case strings.Contains(failure, syncwire.LacksSVID) && a.Workloads != nil: // checkWorkloads has it
 			case strings.Contains(failure, syncwire.LacksSVID):
 				d.add("delivery", Problem, "fix the stated cause; restart a program that hangs", "%s", failure)
 			default:

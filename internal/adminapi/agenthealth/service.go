@@ -31,6 +31,7 @@ const sampleInterval = 5 * time.Second
 type Cluster interface {
 	NodesNeedingAgents() (nodes []kubeauth.NodeWithPods, synced bool)
 	Running(hash []byte, namespace, account string) (running, known bool)
+	NodeGivenUp(name string) bool
 }
 
 // Config connects a Service to the server's components.
@@ -52,6 +53,8 @@ type Config struct {
 	SeenFile string
 	// Machines compares the enrolled machines with the connected ones. Optional.
 	Machines func(ctx context.Context, connected func(name string) bool) *fleetv1.MachineSurvey
+	// Workloads answers SurveyWorkloads.
+	Workloads *Workloads
 }
 
 // Service implements fleetv1.FleetServer. It is safe for concurrent use.
@@ -231,7 +234,8 @@ func (s *Service) sample(connected []agents.Agent) (unsynced []string) {
 		}
 	}
 	for key, e := range s.sidecars {
-		if id, err := trust.ParseID(e.id); err != nil || !s.needsSVID(e.cluster, []byte(e.pod), id) {
+		id, err := trust.ParseID(e.id)
+		if err != nil || !s.needsSVID(e.cluster, []byte(e.pod), id) || s.clusters[e.cluster].NodeGivenUp(e.node) {
 			delete(s.sidecars, key)
 		}
 	}

@@ -7,7 +7,11 @@ import (
 	"strings"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/chancery-project/chancery/csr/evidence"
+	"github.com/chancery-project/chancery/internal/adminapi/agenthealth"
+	"github.com/chancery-project/chancery/internal/api/fleetv1"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
 	"github.com/chancery-project/chancery/internal/api/syncwire"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
@@ -21,6 +25,9 @@ const maxAssurances = 100
 
 // describePrograms adds the probes and failures of a workload's programs, and why a rotation waits for it.
 func (s *Service) describePrograms(w *subject, resp *inspectionv1.InspectWorkloadResponse) {
+	if check := s.config.Workloads; check != nil {
+		resp.Workloads, _ = proto.MarshalOptions{}.MarshalAppend([]byte{}, w.survey(check)) // its texts are valid
+	}
 	ledger := s.config.Agents.Ledger()
 	for _, f := range ledger.Failures() {
 		ofNodeAgent := f.Pod == "" && f.PodKey == 0 && f.Node == w.cluster+"/"+w.node
@@ -46,6 +53,16 @@ func (s *Service) describePrograms(w *subject, resp *inspectionv1.InspectWorkloa
 			resp.Holds = append(resp.Holds, cmp.Or(l.Process, l.Name)+": "+l.Why)
 		}
 	}
+}
+
+// survey returns the subject's part of the check of workloads.
+func (w *subject) survey(check *agenthealth.Workloads) *fleetv1.WorkloadSurvey {
+	if w.isMachine() {
+		return check.OfMachine(w.node)
+	}
+	var hash evidence.PodHash
+	copy(hash[:], w.hash)
+	return check.OfPod(w.cluster, w.node, w.pod(), hash)
 }
 
 // owns reports whether a consumer is on the machine, or in the pod.

@@ -17,6 +17,7 @@ import (
 	"github.com/chancery-project/chancery/csr/agents"
 	"github.com/chancery-project/chancery/csr/evidence"
 	kubeauth "github.com/chancery-project/chancery/csr/kube"
+	"github.com/chancery-project/chancery/internal/adminapi/agenthealth"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
 	"github.com/chancery-project/chancery/internal/enforcement"
 	"github.com/chancery-project/chancery/internal/machines/rows"
@@ -49,6 +50,8 @@ type Config struct {
 	PodIDs func(cluster, namespace, pod string) []*inspectionv1.PodID
 	// Logged visits the unexpired certificates in the issuance log. Optional.
 	Logged func(context.Context, func(*x509.Certificate)) error
+	// Workloads is the check of workloads. Optional.
+	Workloads *agenthealth.Workloads
 }
 
 // Service implements inspectionv1.InspectionServer and csr.Observer. It is safe for concurrent use.

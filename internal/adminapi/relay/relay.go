@@ -2,7 +2,8 @@
 // port, with the caller's name, role and scopes.
 //
 // Both sides require a server's certificate that the current bundle key has endorsed. The called replica runs the RPC
-// itself or refuses it, so a call makes one hop. Each call has its own connection, and nothing else uses this package.
+// itself or refuses it, so a call makes one hop. Each call has its own connection. The only call that is no admin's
+// is the one for the metric of workloads.
 package relay
 
 import (
@@ -31,6 +32,7 @@ import (
 	"github.com/chancery-project/chancery/csr/client"
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
+	"github.com/chancery-project/chancery/internal/api/fleetv1"
 	"github.com/chancery-project/chancery/internal/api/operatorv1"
 	"github.com/chancery-project/chancery/internal/api/roles"
 	"github.com/chancery-project/chancery/internal/api/rpcerror"
@@ -52,6 +54,7 @@ type Relay struct {
 	Own         func() *trust.Identity // the server's certificate, or nil
 	Endorse     endorsement.Func
 	Revocations func() *revocation.Set
+	Fleet       fleetv1.FleetServer // answers the other replicas' SurveyWorkloads
 }
 
 func header(ctx context.Context, name string) string {
@@ -86,10 +89,7 @@ func (r *Relay) Call(request *operatorv1.Relayed, out grpc.ServerStreamingServer
 	}
 	defer conn.Close()
 	caller, _ := access.CallerOf(ctx)
-	encoded, _ := json.Marshal(caller) // strings and a number always encode
-	ctx = metadata.NewOutgoingContext(ctx, metadata.Pairs(
-		roles.RelayReplica, replica, roles.RelayMethod, header(ctx, roles.RelayMethod), callerHeader, string(encoded),
-		servercert.EndorsementHeader, string(r.Endorse(own.Leaf()))))
+	ctx = r.outgoing(ctx, own, replica, header(ctx, roles.RelayMethod), caller)
 	in, err := operatorv1.NewRelayClient(conn).Call(ctx, request)
 	for err == nil {
 		var response *operatorv1.Relayed
@@ -105,6 +105,36 @@ func (r *Relay) Call(request *operatorv1.Relayed, out grpc.ServerStreamingServer
 		return status.Error(codes.FailedPrecondition, rpcerror.Cause(err))
 	}
 	return err
+}
+
+// outgoing returns the context of a call to another replica.
+func (r *Relay) outgoing(
+	ctx context.Context, own *trust.Identity, replica, method string, caller access.Caller,
+) context.Context {
+	encoded, _ := json.Marshal(caller) // strings and a number always encode
+	return metadata.NewOutgoingContext(ctx, metadata.Pairs(
+		roles.RelayReplica, replica, roles.RelayMethod, method, callerHeader, string(encoded),
+		servercert.EndorsementHeader, string(r.Endorse(own.Leaf()))))
+}
+
+// ownSurvey is the method of a replica's own SurveyWorkloads. That is no admin's call, so it is not audited.
+const ownSurvey = "workloads"
+
+// SurveyWorkloads asks another replica for this one's metrics.
+func (r *Relay) SurveyWorkloads(ctx context.Context, replica string) (*fleetv1.WorkloadSurvey, error) {
+	own := r.Own()
+	conn, err := r.dial(replica, own)
+	if err != nil {
+		return nil, err
+	}
+	defer conn.Close()
+	ctx = r.outgoing(ctx, own, replica, ownSurvey, access.Caller{})
+	out := new(fleetv1.WorkloadSurvey)
+	err = conn.Invoke(ctx, operatorv1.Relay_Call_FullMethodName, new(fleetv1.SurveyWorkloadsRequest), out)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
 }
 
 // dial returns a connection that uses the first of a replica's addresses at which a replica answers.
@@ -165,6 +195,12 @@ func (r *Relay) Desc(handlers *access.Relayed) *grpc.ServiceDesc {
 			return status.Errorf(codes.PermissionDenied, "only a replica of this CA may relay calls: %v", err)
 		case header(ctx, roles.RelayReplica) != own:
 			return status.Errorf(codes.FailedPrecondition, "replica %s answers at its address", own)
+		case header(ctx, roles.RelayMethod) == ownSurvey:
+			survey, err := r.Fleet.SurveyWorkloads(ctx, nil)
+			if err != nil {
+				return err
+			}
+			return stream.SendMsg(survey)
 		}
 		return handlers.Serve(caller, header(ctx, roles.RelayMethod), stream)
 	}

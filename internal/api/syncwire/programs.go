@@ -53,6 +53,8 @@ const (
 
 	// TheAgent is the ReportedProgram.name of a failure that concerns all its workloads.
 	TheAgent = "the agent"
+	// UndeliveredSubject is the subject of a server's finding about such consumers.
+	UndeliveredSubject = "some workloads"
 	// LacksSVID begins ReportedProgram.why for a consumer.
 	LacksSVID = "lacks the agent's current SVID: "
 )

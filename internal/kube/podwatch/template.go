@@ -34,6 +34,8 @@ type Template struct {
 	LabelsDropped bool
 	// Injected marks a pod that Chancery has given a proxy.
 	Injected bool
+	// Sidecar marks a pod with Istio's sidecar, which a gateway is not. Ambient marks one that ztunnel serves.
+	Sidecar, Ambient bool
 	// Probe and KeysInMemory are the annotations chancery.dev/probe and chancery.dev/keys-in-memory. They are set with
 	// Needs.Labels, and cut short if they are too long to be valid.
 	Probe, KeysInMemory string
@@ -90,6 +92,8 @@ type templates struct{ sharedValues[Template] }
 func (ts *templates) of(o *corev1.Pod, needs *Needs) *Template {
 	t := Template{Namespace: o.Namespace, Account: o.Spec.ServiceAccountName, Choices: choice.Of(o.Annotations)}
 	t.Injected = enforcement.OfPod(o.Labels, nil) == enforcement.Injected
+	t.Sidecar = enforcement.HasIstioSidecar(o.Labels, o.Annotations)
+	t.Ambient = enforcement.OfPod(nil, o.Annotations) == enforcement.Ztunnel
 	size := Size(o.Labels)
 	if needs.Labels || needs.Mesh || needs.Ports {
 		t.LabelsDropped = size > MaxMetadata && !needs.Ports
@@ -150,7 +154,7 @@ func (t *Template) sum() [sha256.Size]byte {
 			text(entries[key])
 		}
 	}
-	for _, set := range [...]bool{t.HostNetwork, t.LabelsDropped, t.Injected} {
+	for _, set := range [...]bool{t.HostNetwork, t.LabelsDropped, t.Injected, t.Sidecar, t.Ambient} {
 		if data = append(data, 0); set {
 			data[len(data)-1] = 1
 		}

@@ -47,7 +47,7 @@ func (d Distributor) Problems() (out []*chanceryv1.GetStatusResponse_Problem) {
 // programProblems checks that agents deliver, and that programs use their SVIDs and roots. A renewal that fails is
 // already a finding of its agent.
 func (d Distributor) programProblems() []*health.Result {
-	var cases, disks, undelivered, unserved []string
+	var cases, disks, sockets, undelivered, unserved []string
 	expired := false
 	for _, f := range d.ledger.Failures() {
 		switch f.Kind {
@@ -57,7 +57,11 @@ func (d Distributor) programProblems() []*health.Result {
 		case syncwire.Undelivered:
 			undelivered = append(undelivered, f.String())
 		case syncwire.Unserved:
-			unserved = append(unserved, f.String())
+			if f.Process == syncwire.TheAgent {
+				sockets = append(sockets, f.String())
+			} else {
+				unserved = append(unserved, f.String())
+			}
 		default:
 			cases = append(cases, f.String())
 			expired = expired || f.Kind == syncwire.Expired
@@ -67,11 +71,16 @@ func (d Distributor) programProblems() []*health.Result {
 	if expired {
 		all[0].Critical = true
 	}
-	lacking := health.Bad("agent.undelivered", "some workloads", "do not get their SVIDs",
+	lacking := health.Bad("agent.undelivered", syncwire.UndeliveredSubject, "do not get their SVIDs",
 		slices.Concat(unserved, undelivered)...)
 	if len(unserved) > 0 {
 		lacking[0].Critical = true
 	}
-	return slices.Concat(all, lacking, health.Bad("agent.disk", "some agents", "cannot use their disks", disks...),
+	unreachable := health.Bad("agent.undelivered", "some agents", "have lost their sockets", sockets...)
+	if len(sockets) > 0 {
+		unreachable[0].Critical = true
+	}
+	return slices.Concat(all, lacking, unreachable,
+health.Bad("agent.disk", "some agents", "cannot use their disks", disks...),
 		health.Unknown("whether some programs have the newest roots", d.ledger.Untested()...))
 }

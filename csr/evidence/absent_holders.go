@@ -1,0 +1,134 @@
+package evidence
+
+import (
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/chancery-project/chancery/internal/enforcement"
+)
+
+// absentHolders has the agents without a stream, and the proxies whose certificates have expired. Most have moved to
+// another replica. The others' workloads are failing, so they stay until ForgetHolders drops them, and are stored with
+// the entries. Its lock is taken last, and its holders are immutable.
+type absentHolders struct {
+	mu    sync.Mutex
+	byKey [shards]map[uint64]*Holder
+}
+
+// update replaces the holder with a key, which may be nil, by the result of next. A nil result deletes it.
+func (a *absentHolders) update(key uint64, next func(old *Holder) *Holder) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	all := &a.byKey[key%shards]
+	if *all == nil {
+		*all = map[uint64]*Holder{}
+	}
+	old := (*all)[key]
+	if h := next(old); h == nil || key == 0 {
+		delete(*all, key)
+	} else if old != nil || len(*all) < maxConsumers/shards {
+		(*all)[key] = h
+	}
+}
+
+// put adds a holder, unless one with a later contact is known, or it is a client that can never be judged.
+func (a *absentHolders) put(h *Holder) {
+	if h.Agent == nil && (h.Client == enforcement.None || h.Pod == PodHash{}) {
+		return
+	}
+	a.update(h.Key, func(old *Holder) *Holder {
+		if old != nil && old.At > h.At {
+			return old
+		}
+		if old != nil && old.Renewal.At > max(h.At, h.Renewal.At) {
+			h = new(*h)
+			h.Renewal = old.Renewal
+		}
+		return h
+	})
+}
+
+func (a *absentHolders) remove(key uint64) { a.update(key, func(*Holder) *Holder { return nil }) }
+
+// renewed records a certificate of an agent that has no stream. agent is the result of agentHolder.
+func (a *absentHolders) renewed(agent *Holder, x leaf) {
+	a.update(agent.Key, func(old *Holder) *Holder {
+		if old != nil {
+			agent = new(*old)
+		}
+		if x.at >= agent.Renewal.At {
+			agent.Renewal = Renewal{x.at, overdue(x.at, x.until)}
+		}
+		return agent
+	})
+}
+
+func (a *absentHolders) list(shard int) []*Holder {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return slices.Collect(maps.Values(a.byKey[shard]))
+}
+
+// ForgetHolders drops the absent holders that are gone for good. It must be called regularly.
+func (l *Ledger) ForgetHolders(gone func(*Holder) bool) {
+	for shard := range shards {
+		for _, h := range slices.DeleteFunc(l.absent.list(shard), func(h *Holder) bool { return !gone(h) }) {
+			l.absent.update(h.Key, func(now *Holder) *Holder {
+				if now == h {
+					return nil
+				}
+				return now
+			})
+		}
+	}
+}
+
+// storedHolders returns the absent holders of a shard, and its connected agents, which are absent after a restart.
+func (l *Ledger) storedHolders(shard int) []*Holder {
+	all := l.absent.list(shard)
+	l.shards[shard].each(func(_ uint64, e *entry) { all = e.connectedHolders(all) })
+	return all
+}
+
+// replayHolders restores the absent holders from a record of the journal. It omits a client's renewals within
+// journalSlack, so the last one may be that much later.
+func (l *Ledger) replayHolders(r *journalRecord) {
+	if r.Holder != nil {
+		l.absent.put(r.Holder)
+	}
+	for _, x := range loadLeaves(r.Given) {
+		switch {
+		case r.Agent && !r.StandIn:
+			l.absent.renewed(agentHolder(r.Identity, r.Origin, r.Pod), x)
+		case r.Client != nil && r.Client.Renews:
+			h := clientHolder(new(Holder), r.Client, x)
+			if x.at > 0 {
+				h.At = min(x.at+journalSlack.Milliseconds(), time.Now().UnixMilli())
+			}
+			l.absent.put(h)
+		}
+	}
+}
+
+// noteHolder records that an agent is present. It journals the first report of a stream, and the first with workloads,
+// in case this process crashes and the agent never returns. h may be nil.
+func (s *Stream) noteHolder(h *Holder) {
+	if h == nil {
+		return
+	}
+	s.ledger.absent.remove(h.Key)
+	if s.consumer == 0 || (!s.leased && len(h.Leases) > 0) {
+		s.ledger.journal.addHolder(h)
+		s.leased = len(h.Leases) > 0
+	}
+}
+
+// weight returns the size of a stored holder in entries. h may be nil.
+func (h *Holder) weight() int {
+	if h == nil {
+		return 0
+	}
+	return 1 + len(h.Leases)/4
+}

@@ -115,7 +115,7 @@ type Ledger struct {
 	peerLagging    map[uint64]time.Time                 // consumers that other replicas list, and since when
 
 	recordedAdmins func() []document.AdminCertificate // see WatchAdmins
-	nodeDrained    func(cluster, node string) bool    // see WatchNodes
+	nodeGivenUp    func(cluster, node string) bool    // see WatchNodes
 	nodeRevoked    func(cluster, node string, issued time.Time) bool
 }
 

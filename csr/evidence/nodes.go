@@ -12,7 +12,7 @@ func (l *Ledger) WatchNodes(
 ) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.nodeDrained = givenUp
+	l.nodeGivenUp = givenUp
 	l.nodeRevoked = revoked
 }
 
@@ -20,17 +20,17 @@ func (l *Ledger) WatchNodes(
 func (l *Ledger) leftWithNode(e *entry) bool {
 	o := e.origin
 	switch c := e.holder; {
-	case l.nodeDrained == nil:
+	case l.nodeGivenUp == nil:
 		return false
 	case c != nil: // such as a ztunnel
 		node, onNode := strings.CutPrefix(c.Place, c.Cluster+"/")
-		return onNode && c.Machine == "" && l.nodeDrained(c.Cluster, node)
+		return onNode && c.Machine == "" && l.nodeGivenUp(c.Cluster, node)
 	case o.node() == "":
 		return false
 	case o.NodeAgent:
-		return l.nodeDrained(o.Cluster, o.Node) || l.nodeRevoked(o.Cluster, o.Node, e.lastContact())
+		return l.nodeGivenUp(o.Cluster, o.Node) || l.nodeRevoked(o.Cluster, o.Node, e.lastContact())
 	default:
-		return e.pod != severalPods && l.nodeDrained(o.Cluster, o.Node)
+		return e.pod != severalPods && l.nodeGivenUp(o.Cluster, o.Node)
 	}
 }
 

@@ -46,7 +46,7 @@ func issuerFaults(state *document.DomainState) map[uint64]string {
 
 // tally counts the workloads of one holder.
 type tally struct {
-	*survey
+	*pass
 	holder *evidence.Holder
 	out    *fleetv1.Holder
 }

@@ -53,7 +53,7 @@ func NewWorkloads(c WorkloadsConfig) *Workloads { return &Workloads{c, time.Now(
 func (s *Service) SurveyWorkloads(
 	_ context.Context, q *fleetv1.SurveyWorkloadsRequest,
 ) (*fleetv1.WorkloadSurvey, error) {
-	v := s.config.Workloads.newSurvey()
+	v := s.config.Workloads.newPass()
 	keys := slices.Sorted(slices.Values(q.GetDescribe()))
 	v.describe = len(keys) > 0
 	return v.run(func(h *evidence.Holder) bool {
@@ -64,14 +64,14 @@ func (s *Service) SurveyWorkloads(
 
 // OfMachine surveys the workloads of one machine.
 func (w *Workloads) OfMachine(name string) *fleetv1.WorkloadSurvey {
-	v := w.newSurvey()
+	v := w.newPass()
 	v.describe = true
 	return v.run(func(h *evidence.Holder) bool { return h.Agent != nil && h.Agent.Machine == name })
 }
 
 // OfPod surveys the workloads of one pod. If pods are not watched, it has only a name.
 func (w *Workloads) OfPod(cluster, node, name string, hash evidence.PodHash) *fleetv1.WorkloadSurvey {
-	v := w.newSurvey()
+	v := w.newPass()
 	v.describe = true
 	v.only = hash
 	return v.run(func(h *evidence.Holder) bool {
@@ -93,13 +93,13 @@ const forgetInterval = 10 * time.Second
 // Run drops the holders that are gone for good, until ctx is canceled.
 func (w *Workloads) Run(ctx context.Context) error {
 	for range clock.Ticks(ctx, forgetInterval) {
-		w.config.Ledger.ForgetHolders(w.newSurvey().isGone)
+		w.config.Ledger.ForgetHolders(w.newPass().isGone)
 	}
 	return nil
 }
 
-// survey is one pass over the holders.
-type survey struct {
+// pass is one look at the holders.
+type pass struct {
 	*Workloads
 	now      time.Time
 	issuers  map[uint64]string // see issuerFaults
@@ -118,8 +118,8 @@ type watch struct {
 // ambientKey names the pods of an identity on a node. One without an account marks a node as read.
 type ambientKey struct{ cluster, node, namespace, account string }
 
-func (w *Workloads) newSurvey() *survey {
-	v := &survey{
+func (w *Workloads) newPass() *pass {
+	v := &pass{
 		Workloads: w, now: time.Now(), issuers: issuerFaults(w.config.Document().Of(w.config.Domain)),
 		clusters: map[string]watch{}, ambient: map[ambientKey][]*podwatch.Pod{},
 	}
@@ -131,7 +131,7 @@ func (w *Workloads) newSurvey() *survey {
 	return v
 }
 
-func (v *survey) run(match func(*evidence.Holder) bool) *fleetv1.WorkloadSurvey {
+func (v *pass) run(match func(*evidence.Holder) bool) *fleetv1.WorkloadSurvey {
 	out := new(fleetv1.WorkloadSurvey)
 	unrecorded := v.config.Ledger.Unrecorded(v.now)
 	for _, l := range v.config.Document().Logs {
@@ -162,7 +162,7 @@ func (v *survey) run(match func(*evidence.Holder) bool) *fleetv1.WorkloadSurvey 
 
 // isGone reports whether no workload can be behind a holder that is not connected. While the pod watch is not synced,
 // nothing is gone. Without a watch, the last certificate of a client is all that shows it to exist.
-func (v *survey) isGone(h *evidence.Holder) bool {
+func (v *pass) isGone(h *evidence.Holder) bool {
 	pods := v.clusters[h.Cluster]
 	o := h.Agent
 	switch {
@@ -187,7 +187,7 @@ func (v *survey) isGone(h *evidence.Holder) bool {
 	return !renewsByItself(h, p) && v.hasExpired(h.Leases[0])
 }
 
-func (v *survey) hasExpired(x evidence.Lease) bool { return v.now.Unix() >= int64(x.Expires) }
+func (v *pass) hasExpired(x evidence.Lease) bool { return v.now.Unix() >= int64(x.Expires) }
 
 // renewsByItself reports whether a client is a pod's proxy. Istio's gateways renew only on demand, and any other
 // program may have called just once.
@@ -196,7 +196,7 @@ func renewsByItself(h *evidence.Holder, p *podwatch.Pod) bool {
 }
 
 // ambientPods returns the pods for which a ztunnel on a node needs its certificate.
-func (v *survey) ambientPods(h *evidence.Holder, node string) []*podwatch.Pod {
+func (v *pass) ambientPods(h *evidence.Holder, node string) []*podwatch.Pod {
 	key := ambientKey{cluster: h.Cluster, node: node}
 	if _, read := v.ambient[key]; !read {
 		v.ambient[key] = nil
@@ -270,6 +270,6 @@ func (t tally) addAgent() {
 }
 
 // includes reports whether a pod is among those that are asked for.
-func (v *survey) includes(pod evidence.PodHash) bool {
+func (v *pass) includes(pod evidence.PodHash) bool {
 	return v.only == evidence.PodHash{} || v.only == pod
 }

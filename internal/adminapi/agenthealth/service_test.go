@@ -21,6 +21,8 @@ func (n *oneNode) NodesNeedingAgents() ([]kubeauth.NodeWithPods, bool) {
 
 func (*oneNode) Running([]byte, string, string) (running, known bool) { return true, true }
 
+func (*oneNode) NodeGivenUp(string) bool { return false }
+
 func survey(t *testing.T, s *Service) *fleetv1.SurveyAgentsResponse {
 	r, err := s.SurveyAgents(t.Context(), nil)
 	if err != nil {

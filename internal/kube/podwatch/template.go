@@ -46,7 +46,7 @@ type Template struct {
 	HostNetwork          bool
 	Annotations          map[string]string
 	MetadataSize         int
-	OwnerKind, OwnerName string // Needs.Labels alone sets the kind of the direct owner
+	OwnerKind, OwnerName string
 
 	// Ports is set with Needs.Ports. It is the JSON of a pod with only Linkerd's annotations, the owners, and the ports
 	// and HTTP probes of the containers.
@@ -104,9 +104,6 @@ func (ts *templates) of(o *corev1.Pod, needs *Needs) *Template {
 	if needs.Labels {
 		t.Probe = strings.Clone(text.Clip(o.Annotations[choice.Probe], maxProbe))
 		t.KeysInMemory = strings.Clone(text.Clip(o.Annotations[choice.KeysInMemory], maxProbe))
-		if len(o.OwnerReferences) > 0 {
-			t.OwnerKind = o.OwnerReferences[0].Kind
-		}
 	}
 	if needs.Mesh {
 		t.HostNetwork = o.Spec.HostNetwork

@@ -1094,7 +1094,11 @@ type SyncRequest struct {
 	// The agent's limits that are at least 70% used, at most 20.
 	NearLimits []*Capacity `protobuf:"bytes,30,rep,name=near_limits,json=nearLimits,proto3" json:"near_limits,omitempty"`
 	// The pin of the recovery key that the agent follows. Empty if it knows none, and from agents up to 0.5.0.
-	RecoveryKey   string `protobuf:"bytes,31,opt,name=recovery_key,json=recoveryKey,proto3" json:"recovery_key,omitempty"`
+	RecoveryKey string `protobuf:"bytes,31,opt,name=recovery_key,json=recoveryKey,proto3" json:"recovery_key,omitempty"`
+	// The agent's release, such as "0.8.0". At most 64 bytes. Empty from agents up to 0.7.0.
+	Release string `protobuf:"bytes,32,opt,name=release,proto3" json:"release,omitempty"`
+	// The problems that only the agent can see, at most one of each ID.
+	Findings      []*AgentFinding `protobuf:"bytes,33,rep,name=findings,proto3" json:"findings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1269,6 +1273,94 @@ func (x *SyncRequest) GetRecoveryKey() string {
 	return ""
 }
 
+func (x *SyncRequest) GetRelease() string {
+	if x != nil {
+		return x.Release
+	}
+	return ""
+}
+
+func (x *SyncRequest) GetFindings() []*AgentFinding {
+	if x != nil {
+		return x.Findings
+	}
+	return nil
+}
+
+// AgentFinding is a problem that an agent has found in its own files. A server cannot verify it.
+type AgentFinding struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// "token.ending", "token.unusable", "roots.unusable", "enrollment.unusable" or "file.exposed". A server ignores
+	// other IDs.
+	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// What is wrong, in at most 200 bytes. It has no age, so it stays the same while the problem lasts.
+	Text string `protobuf:"bytes,2,opt,name=text,proto3" json:"text,omitempty"`
+	// When requests begin to fail, unless the agent renews by certificate. Absent if there is no such time.
+	Hurts *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=hurts,proto3" json:"hurts,omitempty"`
+	// The token attestation time of the SVID with which the agent renews instead of its token. Absent if it has none.
+	Attested      *timestamppb.Timestamp `protobuf:"bytes,4,opt,name=attested,proto3" json:"attested,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AgentFinding) Reset() {
+	*x = AgentFinding{}
+	mi := &file_chancery_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AgentFinding) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AgentFinding) ProtoMessage() {}
+
+func (x *AgentFinding) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AgentFinding.ProtoReflect.Descriptor instead.
+func (*AgentFinding) Descriptor() ([]byte, []int) {
+	return file_chancery_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *AgentFinding) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *AgentFinding) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
+func (x *AgentFinding) GetHurts() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Hurts
+	}
+	return nil
+}
+
+func (x *AgentFinding) GetAttested() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Attested
+	}
+	return nil
+}
+
 // AgentQuery asks an agent for the state of a workload, on behalf of `chancery why`.
 type AgentQuery struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1282,7 +1374,7 @@ type AgentQuery struct {
 
 func (x *AgentQuery) Reset() {
 	*x = AgentQuery{}
-	mi := &file_chancery_proto_msgTypes[12]
+	mi := &file_chancery_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1294,7 +1386,7 @@ func (x *AgentQuery) String() string {
 func (*AgentQuery) ProtoMessage() {}
 
 func (x *AgentQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[12]
+	mi := &file_chancery_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1307,7 +1399,7 @@ func (x *AgentQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AgentQuery.ProtoReflect.Descriptor instead.
 func (*AgentQuery) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{12}
+	return file_chancery_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *AgentQuery) GetId() uint64 {
@@ -1337,7 +1429,7 @@ type AgentAnswer struct {
 
 func (x *AgentAnswer) Reset() {
 	*x = AgentAnswer{}
-	mi := &file_chancery_proto_msgTypes[13]
+	mi := &file_chancery_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1349,7 +1441,7 @@ func (x *AgentAnswer) String() string {
 func (*AgentAnswer) ProtoMessage() {}
 
 func (x *AgentAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[13]
+	mi := &file_chancery_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1362,7 +1454,7 @@ func (x *AgentAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AgentAnswer.ProtoReflect.Descriptor instead.
 func (*AgentAnswer) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{13}
+	return file_chancery_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *AgentAnswer) GetId() uint64 {
@@ -1395,7 +1487,7 @@ type NodePods struct {
 
 func (x *NodePods) Reset() {
 	*x = NodePods{}
-	mi := &file_chancery_proto_msgTypes[14]
+	mi := &file_chancery_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1407,7 +1499,7 @@ func (x *NodePods) String() string {
 func (*NodePods) ProtoMessage() {}
 
 func (x *NodePods) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[14]
+	mi := &file_chancery_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1420,7 +1512,7 @@ func (x *NodePods) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodePods.ProtoReflect.Descriptor instead.
 func (*NodePods) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{14}
+	return file_chancery_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *NodePods) GetNode() string {
@@ -1466,7 +1558,7 @@ type NodePod struct {
 
 func (x *NodePod) Reset() {
 	*x = NodePod{}
-	mi := &file_chancery_proto_msgTypes[15]
+	mi := &file_chancery_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1478,7 +1570,7 @@ func (x *NodePod) String() string {
 func (*NodePod) ProtoMessage() {}
 
 func (x *NodePod) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[15]
+	mi := &file_chancery_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1491,7 +1583,7 @@ func (x *NodePod) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodePod.ProtoReflect.Descriptor instead.
 func (*NodePod) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{15}
+	return file_chancery_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *NodePod) GetUid() string {
@@ -1572,7 +1664,7 @@ type PodRegistration struct {
 
 func (x *PodRegistration) Reset() {
 	*x = PodRegistration{}
-	mi := &file_chancery_proto_msgTypes[16]
+	mi := &file_chancery_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1584,7 +1676,7 @@ func (x *PodRegistration) String() string {
 func (*PodRegistration) ProtoMessage() {}
 
 func (x *PodRegistration) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[16]
+	mi := &file_chancery_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1597,7 +1689,7 @@ func (x *PodRegistration) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PodRegistration.ProtoReflect.Descriptor instead.
 func (*PodRegistration) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{16}
+	return file_chancery_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *PodRegistration) GetPath() string {
@@ -1654,7 +1746,7 @@ type PolicyWorkload struct {
 
 func (x *PolicyWorkload) Reset() {
 	*x = PolicyWorkload{}
-	mi := &file_chancery_proto_msgTypes[17]
+	mi := &file_chancery_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1666,7 +1758,7 @@ func (x *PolicyWorkload) String() string {
 func (*PolicyWorkload) ProtoMessage() {}
 
 func (x *PolicyWorkload) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[17]
+	mi := &file_chancery_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1679,7 +1771,7 @@ func (x *PolicyWorkload) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicyWorkload.ProtoReflect.Descriptor instead.
 func (*PolicyWorkload) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{17}
+	return file_chancery_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *PolicyWorkload) GetKey() string {
@@ -1776,7 +1868,7 @@ type PolicyReading struct {
 
 func (x *PolicyReading) Reset() {
 	*x = PolicyReading{}
-	mi := &file_chancery_proto_msgTypes[18]
+	mi := &file_chancery_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1788,7 +1880,7 @@ func (x *PolicyReading) String() string {
 func (*PolicyReading) ProtoMessage() {}
 
 func (x *PolicyReading) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[18]
+	mi := &file_chancery_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1801,7 +1893,7 @@ func (x *PolicyReading) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicyReading.ProtoReflect.Descriptor instead.
 func (*PolicyReading) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{18}
+	return file_chancery_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *PolicyReading) GetCluster() string {
@@ -1849,7 +1941,7 @@ type PolicyRejection struct {
 
 func (x *PolicyRejection) Reset() {
 	*x = PolicyRejection{}
-	mi := &file_chancery_proto_msgTypes[19]
+	mi := &file_chancery_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1861,7 +1953,7 @@ func (x *PolicyRejection) String() string {
 func (*PolicyRejection) ProtoMessage() {}
 
 func (x *PolicyRejection) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[19]
+	mi := &file_chancery_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1874,7 +1966,7 @@ func (x *PolicyRejection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicyRejection.ProtoReflect.Descriptor instead.
 func (*PolicyRejection) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{19}
+	return file_chancery_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *PolicyRejection) GetGeneration() uint64 {
@@ -1923,7 +2015,7 @@ type PolicySet struct {
 
 func (x *PolicySet) Reset() {
 	*x = PolicySet{}
-	mi := &file_chancery_proto_msgTypes[20]
+	mi := &file_chancery_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1935,7 +2027,7 @@ func (x *PolicySet) String() string {
 func (*PolicySet) ProtoMessage() {}
 
 func (x *PolicySet) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[20]
+	mi := &file_chancery_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1948,7 +2040,7 @@ func (x *PolicySet) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicySet.ProtoReflect.Descriptor instead.
 func (*PolicySet) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{20}
+	return file_chancery_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *PolicySet) GetKey() string {
@@ -1995,7 +2087,7 @@ type DocumentMark struct {
 
 func (x *DocumentMark) Reset() {
 	*x = DocumentMark{}
-	mi := &file_chancery_proto_msgTypes[21]
+	mi := &file_chancery_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2007,7 +2099,7 @@ func (x *DocumentMark) String() string {
 func (*DocumentMark) ProtoMessage() {}
 
 func (x *DocumentMark) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[21]
+	mi := &file_chancery_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2020,7 +2112,7 @@ func (x *DocumentMark) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DocumentMark.ProtoReflect.Descriptor instead.
 func (*DocumentMark) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{21}
+	return file_chancery_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *DocumentMark) GetVersion() uint64 {
@@ -2066,7 +2158,7 @@ type ServedSvid struct {
 
 func (x *ServedSvid) Reset() {
 	*x = ServedSvid{}
-	mi := &file_chancery_proto_msgTypes[22]
+	mi := &file_chancery_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2078,7 +2170,7 @@ func (x *ServedSvid) String() string {
 func (*ServedSvid) ProtoMessage() {}
 
 func (x *ServedSvid) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[22]
+	mi := &file_chancery_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2091,7 +2183,7 @@ func (x *ServedSvid) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServedSvid.ProtoReflect.Descriptor instead.
 func (*ServedSvid) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{22}
+	return file_chancery_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ServedSvid) GetSpiffeId() string {
@@ -2210,7 +2302,7 @@ type SyncUpdate struct {
 
 func (x *SyncUpdate) Reset() {
 	*x = SyncUpdate{}
-	mi := &file_chancery_proto_msgTypes[23]
+	mi := &file_chancery_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2222,7 +2314,7 @@ func (x *SyncUpdate) String() string {
 func (*SyncUpdate) ProtoMessage() {}
 
 func (x *SyncUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[23]
+	mi := &file_chancery_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2235,7 +2327,7 @@ func (x *SyncUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SyncUpdate.ProtoReflect.Descriptor instead.
 func (*SyncUpdate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{23}
+	return file_chancery_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *SyncUpdate) GetVersion() uint64 {
@@ -2404,7 +2496,7 @@ type PodNames struct {
 
 func (x *PodNames) Reset() {
 	*x = PodNames{}
-	mi := &file_chancery_proto_msgTypes[24]
+	mi := &file_chancery_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2416,7 +2508,7 @@ func (x *PodNames) String() string {
 func (*PodNames) ProtoMessage() {}
 
 func (x *PodNames) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[24]
+	mi := &file_chancery_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2429,7 +2521,7 @@ func (x *PodNames) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PodNames.ProtoReflect.Descriptor instead.
 func (*PodNames) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{24}
+	return file_chancery_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *PodNames) GetPods() []*PodNames_Pod {
@@ -2466,7 +2558,7 @@ type MeshInterest struct {
 
 func (x *MeshInterest) Reset() {
 	*x = MeshInterest{}
-	mi := &file_chancery_proto_msgTypes[25]
+	mi := &file_chancery_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2478,7 +2570,7 @@ func (x *MeshInterest) String() string {
 func (*MeshInterest) ProtoMessage() {}
 
 func (x *MeshInterest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[25]
+	mi := &file_chancery_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2491,7 +2583,7 @@ func (x *MeshInterest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MeshInterest.ProtoReflect.Descriptor instead.
 func (*MeshInterest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{25}
+	return file_chancery_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *MeshInterest) GetSerial() uint64 {
@@ -2570,7 +2662,7 @@ type MeshChange struct {
 
 func (x *MeshChange) Reset() {
 	*x = MeshChange{}
-	mi := &file_chancery_proto_msgTypes[26]
+	mi := &file_chancery_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2582,7 +2674,7 @@ func (x *MeshChange) String() string {
 func (*MeshChange) ProtoMessage() {}
 
 func (x *MeshChange) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[26]
+	mi := &file_chancery_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2595,7 +2687,7 @@ func (x *MeshChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MeshChange.ProtoReflect.Descriptor instead.
 func (*MeshChange) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{26}
+	return file_chancery_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *MeshChange) GetKey() string {
@@ -2662,7 +2754,7 @@ type GetExternalServicesRequest struct {
 
 func (x *GetExternalServicesRequest) Reset() {
 	*x = GetExternalServicesRequest{}
-	mi := &file_chancery_proto_msgTypes[27]
+	mi := &file_chancery_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2674,7 +2766,7 @@ func (x *GetExternalServicesRequest) String() string {
 func (*GetExternalServicesRequest) ProtoMessage() {}
 
 func (x *GetExternalServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[27]
+	mi := &file_chancery_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2687,7 +2779,7 @@ func (x *GetExternalServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetExternalServicesRequest.ProtoReflect.Descriptor instead.
 func (*GetExternalServicesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{27}
+	return file_chancery_proto_rawDescGZIP(), []int{28}
 }
 
 type GetExternalServicesResponse struct {
@@ -2700,7 +2792,7 @@ type GetExternalServicesResponse struct {
 
 func (x *GetExternalServicesResponse) Reset() {
 	*x = GetExternalServicesResponse{}
-	mi := &file_chancery_proto_msgTypes[28]
+	mi := &file_chancery_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2712,7 +2804,7 @@ func (x *GetExternalServicesResponse) String() string {
 func (*GetExternalServicesResponse) ProtoMessage() {}
 
 func (x *GetExternalServicesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[28]
+	mi := &file_chancery_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2725,7 +2817,7 @@ func (x *GetExternalServicesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetExternalServicesResponse.ProtoReflect.Descriptor instead.
 func (*GetExternalServicesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{28}
+	return file_chancery_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *GetExternalServicesResponse) GetStatus() []byte {
@@ -2747,7 +2839,7 @@ type ExplainRouteRequest struct {
 
 func (x *ExplainRouteRequest) Reset() {
 	*x = ExplainRouteRequest{}
-	mi := &file_chancery_proto_msgTypes[29]
+	mi := &file_chancery_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2759,7 +2851,7 @@ func (x *ExplainRouteRequest) String() string {
 func (*ExplainRouteRequest) ProtoMessage() {}
 
 func (x *ExplainRouteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[29]
+	mi := &file_chancery_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2772,7 +2864,7 @@ func (x *ExplainRouteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRouteRequest.ProtoReflect.Descriptor instead.
 func (*ExplainRouteRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{29}
+	return file_chancery_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ExplainRouteRequest) GetFrom() string {
@@ -2801,7 +2893,7 @@ type ExplainRouteResponse struct {
 
 func (x *ExplainRouteResponse) Reset() {
 	*x = ExplainRouteResponse{}
-	mi := &file_chancery_proto_msgTypes[30]
+	mi := &file_chancery_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2813,7 +2905,7 @@ func (x *ExplainRouteResponse) String() string {
 func (*ExplainRouteResponse) ProtoMessage() {}
 
 func (x *ExplainRouteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[30]
+	mi := &file_chancery_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2826,7 +2918,7 @@ func (x *ExplainRouteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRouteResponse.ProtoReflect.Descriptor instead.
 func (*ExplainRouteResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{30}
+	return file_chancery_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ExplainRouteResponse) GetSteps() []string {
@@ -2870,7 +2962,7 @@ type RouteHop struct {
 
 func (x *RouteHop) Reset() {
 	*x = RouteHop{}
-	mi := &file_chancery_proto_msgTypes[31]
+	mi := &file_chancery_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2882,7 +2974,7 @@ func (x *RouteHop) String() string {
 func (*RouteHop) ProtoMessage() {}
 
 func (x *RouteHop) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[31]
+	mi := &file_chancery_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2895,7 +2987,7 @@ func (x *RouteHop) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteHop.ProtoReflect.Descriptor instead.
 func (*RouteHop) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{31}
+	return file_chancery_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *RouteHop) GetShare() float64 {
@@ -2969,7 +3061,7 @@ type GetMeshStatusRequest struct {
 
 func (x *GetMeshStatusRequest) Reset() {
 	*x = GetMeshStatusRequest{}
-	mi := &file_chancery_proto_msgTypes[32]
+	mi := &file_chancery_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2981,7 +3073,7 @@ func (x *GetMeshStatusRequest) String() string {
 func (*GetMeshStatusRequest) ProtoMessage() {}
 
 func (x *GetMeshStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[32]
+	mi := &file_chancery_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2994,7 +3086,7 @@ func (x *GetMeshStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMeshStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetMeshStatusRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{32}
+	return file_chancery_proto_rawDescGZIP(), []int{33}
 }
 
 type GetMeshStatusResponse struct {
@@ -3031,7 +3123,7 @@ type GetMeshStatusResponse struct {
 
 func (x *GetMeshStatusResponse) Reset() {
 	*x = GetMeshStatusResponse{}
-	mi := &file_chancery_proto_msgTypes[33]
+	mi := &file_chancery_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3043,7 +3135,7 @@ func (x *GetMeshStatusResponse) String() string {
 func (*GetMeshStatusResponse) ProtoMessage() {}
 
 func (x *GetMeshStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[33]
+	mi := &file_chancery_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3056,7 +3148,7 @@ func (x *GetMeshStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMeshStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetMeshStatusResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{33}
+	return file_chancery_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *GetMeshStatusResponse) GetSynced() bool {
@@ -3170,7 +3262,7 @@ type GlobalCluster struct {
 
 func (x *GlobalCluster) Reset() {
 	*x = GlobalCluster{}
-	mi := &file_chancery_proto_msgTypes[34]
+	mi := &file_chancery_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3182,7 +3274,7 @@ func (x *GlobalCluster) String() string {
 func (*GlobalCluster) ProtoMessage() {}
 
 func (x *GlobalCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[34]
+	mi := &file_chancery_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3195,7 +3287,7 @@ func (x *GlobalCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GlobalCluster.ProtoReflect.Descriptor instead.
 func (*GlobalCluster) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{34}
+	return file_chancery_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *GlobalCluster) GetName() string {
@@ -3257,7 +3349,7 @@ type GlobalService struct {
 
 func (x *GlobalService) Reset() {
 	*x = GlobalService{}
-	mi := &file_chancery_proto_msgTypes[35]
+	mi := &file_chancery_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3269,7 +3361,7 @@ func (x *GlobalService) String() string {
 func (*GlobalService) ProtoMessage() {}
 
 func (x *GlobalService) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[35]
+	mi := &file_chancery_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3282,7 +3374,7 @@ func (x *GlobalService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GlobalService.ProtoReflect.Descriptor instead.
 func (*GlobalService) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{35}
+	return file_chancery_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *GlobalService) GetName() string {
@@ -3335,7 +3427,7 @@ type InvalidMeshObject struct {
 
 func (x *InvalidMeshObject) Reset() {
 	*x = InvalidMeshObject{}
-	mi := &file_chancery_proto_msgTypes[36]
+	mi := &file_chancery_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3347,7 +3439,7 @@ func (x *InvalidMeshObject) String() string {
 func (*InvalidMeshObject) ProtoMessage() {}
 
 func (x *InvalidMeshObject) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[36]
+	mi := &file_chancery_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3360,7 +3452,7 @@ func (x *InvalidMeshObject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InvalidMeshObject.ProtoReflect.Descriptor instead.
 func (*InvalidMeshObject) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{36}
+	return file_chancery_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *InvalidMeshObject) GetKind() string {
@@ -3431,7 +3523,7 @@ type IssueRequest struct {
 
 func (x *IssueRequest) Reset() {
 	*x = IssueRequest{}
-	mi := &file_chancery_proto_msgTypes[37]
+	mi := &file_chancery_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3443,7 +3535,7 @@ func (x *IssueRequest) String() string {
 func (*IssueRequest) ProtoMessage() {}
 
 func (x *IssueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[37]
+	mi := &file_chancery_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3456,7 +3548,7 @@ func (x *IssueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IssueRequest.ProtoReflect.Descriptor instead.
 func (*IssueRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{37}
+	return file_chancery_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *IssueRequest) GetRequests() []*CertificateRequest {
@@ -3510,7 +3602,7 @@ type CertificateRequest struct {
 
 func (x *CertificateRequest) Reset() {
 	*x = CertificateRequest{}
-	mi := &file_chancery_proto_msgTypes[38]
+	mi := &file_chancery_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3522,7 +3614,7 @@ func (x *CertificateRequest) String() string {
 func (*CertificateRequest) ProtoMessage() {}
 
 func (x *CertificateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[38]
+	mi := &file_chancery_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3535,7 +3627,7 @@ func (x *CertificateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertificateRequest.ProtoReflect.Descriptor instead.
 func (*CertificateRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{38}
+	return file_chancery_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *CertificateRequest) GetCsr() []byte {
@@ -3617,7 +3709,7 @@ type IssueResponse struct {
 
 func (x *IssueResponse) Reset() {
 	*x = IssueResponse{}
-	mi := &file_chancery_proto_msgTypes[39]
+	mi := &file_chancery_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3629,7 +3721,7 @@ func (x *IssueResponse) String() string {
 func (*IssueResponse) ProtoMessage() {}
 
 func (x *IssueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[39]
+	mi := &file_chancery_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3642,7 +3734,7 @@ func (x *IssueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IssueResponse.ProtoReflect.Descriptor instead.
 func (*IssueResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{39}
+	return file_chancery_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *IssueResponse) GetResults() []*Result {
@@ -3687,7 +3779,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_chancery_proto_msgTypes[40]
+	mi := &file_chancery_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3699,7 +3791,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[40]
+	mi := &file_chancery_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3712,7 +3804,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{40}
+	return file_chancery_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Result) GetOutcome() isResult_Outcome {
@@ -3776,7 +3868,7 @@ type Refusal struct {
 
 func (x *Refusal) Reset() {
 	*x = Refusal{}
-	mi := &file_chancery_proto_msgTypes[41]
+	mi := &file_chancery_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3788,7 +3880,7 @@ func (x *Refusal) String() string {
 func (*Refusal) ProtoMessage() {}
 
 func (x *Refusal) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[41]
+	mi := &file_chancery_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3801,7 +3893,7 @@ func (x *Refusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal.ProtoReflect.Descriptor instead.
 func (*Refusal) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{41}
+	return file_chancery_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Refusal) GetCode() uint32 {
@@ -3856,7 +3948,7 @@ type Certificate struct {
 
 func (x *Certificate) Reset() {
 	*x = Certificate{}
-	mi := &file_chancery_proto_msgTypes[42]
+	mi := &file_chancery_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3868,7 +3960,7 @@ func (x *Certificate) String() string {
 func (*Certificate) ProtoMessage() {}
 
 func (x *Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[42]
+	mi := &file_chancery_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3881,7 +3973,7 @@ func (x *Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Certificate.ProtoReflect.Descriptor instead.
 func (*Certificate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{42}
+	return file_chancery_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Certificate) GetSpiffeId() string {
@@ -3937,7 +4029,7 @@ type Bundle struct {
 
 func (x *Bundle) Reset() {
 	*x = Bundle{}
-	mi := &file_chancery_proto_msgTypes[43]
+	mi := &file_chancery_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3949,7 +4041,7 @@ func (x *Bundle) String() string {
 func (*Bundle) ProtoMessage() {}
 
 func (x *Bundle) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[43]
+	mi := &file_chancery_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3962,7 +4054,7 @@ func (x *Bundle) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bundle.ProtoReflect.Descriptor instead.
 func (*Bundle) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{43}
+	return file_chancery_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Bundle) GetTrustDomain() string {
@@ -4018,7 +4110,7 @@ type DomainRoots struct {
 
 func (x *DomainRoots) Reset() {
 	*x = DomainRoots{}
-	mi := &file_chancery_proto_msgTypes[44]
+	mi := &file_chancery_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4030,7 +4122,7 @@ func (x *DomainRoots) String() string {
 func (*DomainRoots) ProtoMessage() {}
 
 func (x *DomainRoots) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[44]
+	mi := &file_chancery_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4043,7 +4135,7 @@ func (x *DomainRoots) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DomainRoots.ProtoReflect.Descriptor instead.
 func (*DomainRoots) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{44}
+	return file_chancery_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *DomainRoots) GetTrustDomain() string {
@@ -4075,7 +4167,7 @@ type Federation struct {
 
 func (x *Federation) Reset() {
 	*x = Federation{}
-	mi := &file_chancery_proto_msgTypes[45]
+	mi := &file_chancery_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4087,7 +4179,7 @@ func (x *Federation) String() string {
 func (*Federation) ProtoMessage() {}
 
 func (x *Federation) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[45]
+	mi := &file_chancery_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4100,7 +4192,7 @@ func (x *Federation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Federation.ProtoReflect.Descriptor instead.
 func (*Federation) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{45}
+	return file_chancery_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Federation) GetTrustDomain() string {
@@ -4138,7 +4230,7 @@ type ForeignBundle struct {
 
 func (x *ForeignBundle) Reset() {
 	*x = ForeignBundle{}
-	mi := &file_chancery_proto_msgTypes[46]
+	mi := &file_chancery_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4150,7 +4242,7 @@ func (x *ForeignBundle) String() string {
 func (*ForeignBundle) ProtoMessage() {}
 
 func (x *ForeignBundle) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[46]
+	mi := &file_chancery_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4163,7 +4255,7 @@ func (x *ForeignBundle) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForeignBundle.ProtoReflect.Descriptor instead.
 func (*ForeignBundle) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{46}
+	return file_chancery_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ForeignBundle) GetTrustDomain() string {
@@ -4203,7 +4295,7 @@ type SignedFederation struct {
 
 func (x *SignedFederation) Reset() {
 	*x = SignedFederation{}
-	mi := &file_chancery_proto_msgTypes[47]
+	mi := &file_chancery_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4215,7 +4307,7 @@ func (x *SignedFederation) String() string {
 func (*SignedFederation) ProtoMessage() {}
 
 func (x *SignedFederation) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[47]
+	mi := &file_chancery_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4228,7 +4320,7 @@ func (x *SignedFederation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignedFederation.ProtoReflect.Descriptor instead.
 func (*SignedFederation) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{47}
+	return file_chancery_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *SignedFederation) GetFederation() []byte {
@@ -4268,7 +4360,7 @@ type ServiceIdentities struct {
 
 func (x *ServiceIdentities) Reset() {
 	*x = ServiceIdentities{}
-	mi := &file_chancery_proto_msgTypes[48]
+	mi := &file_chancery_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4280,7 +4372,7 @@ func (x *ServiceIdentities) String() string {
 func (*ServiceIdentities) ProtoMessage() {}
 
 func (x *ServiceIdentities) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[48]
+	mi := &file_chancery_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4293,7 +4385,7 @@ func (x *ServiceIdentities) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceIdentities.ProtoReflect.Descriptor instead.
 func (*ServiceIdentities) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{48}
+	return file_chancery_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *ServiceIdentities) GetService() string {
@@ -4350,7 +4442,7 @@ type StartRotationRequest struct {
 
 func (x *StartRotationRequest) Reset() {
 	*x = StartRotationRequest{}
-	mi := &file_chancery_proto_msgTypes[49]
+	mi := &file_chancery_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4362,7 +4454,7 @@ func (x *StartRotationRequest) String() string {
 func (*StartRotationRequest) ProtoMessage() {}
 
 func (x *StartRotationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[49]
+	mi := &file_chancery_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4375,7 +4467,7 @@ func (x *StartRotationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartRotationRequest.ProtoReflect.Descriptor instead.
 func (*StartRotationRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{49}
+	return file_chancery_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *StartRotationRequest) GetKind() string {
@@ -4465,7 +4557,7 @@ type PlanRotationResponse struct {
 
 func (x *PlanRotationResponse) Reset() {
 	*x = PlanRotationResponse{}
-	mi := &file_chancery_proto_msgTypes[50]
+	mi := &file_chancery_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4477,7 +4569,7 @@ func (x *PlanRotationResponse) String() string {
 func (*PlanRotationResponse) ProtoMessage() {}
 
 func (x *PlanRotationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[50]
+	mi := &file_chancery_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4490,7 +4582,7 @@ func (x *PlanRotationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanRotationResponse.ProtoReflect.Descriptor instead.
 func (*PlanRotationResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{50}
+	return file_chancery_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *PlanRotationResponse) GetNewRoot() string {
@@ -4568,7 +4660,7 @@ type PlannedPhase struct {
 
 func (x *PlannedPhase) Reset() {
 	*x = PlannedPhase{}
-	mi := &file_chancery_proto_msgTypes[51]
+	mi := &file_chancery_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4580,7 +4672,7 @@ func (x *PlannedPhase) String() string {
 func (*PlannedPhase) ProtoMessage() {}
 
 func (x *PlannedPhase) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[51]
+	mi := &file_chancery_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4593,7 +4685,7 @@ func (x *PlannedPhase) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlannedPhase.ProtoReflect.Descriptor instead.
 func (*PlannedPhase) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{51}
+	return file_chancery_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *PlannedPhase) GetPhase() string {
@@ -4639,7 +4731,7 @@ type GetRotationRequest struct {
 
 func (x *GetRotationRequest) Reset() {
 	*x = GetRotationRequest{}
-	mi := &file_chancery_proto_msgTypes[52]
+	mi := &file_chancery_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4651,7 +4743,7 @@ func (x *GetRotationRequest) String() string {
 func (*GetRotationRequest) ProtoMessage() {}
 
 func (x *GetRotationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[52]
+	mi := &file_chancery_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4664,7 +4756,7 @@ func (x *GetRotationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRotationRequest.ProtoReflect.Descriptor instead.
 func (*GetRotationRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{52}
+	return file_chancery_proto_rawDescGZIP(), []int{53}
 }
 
 type ChangeRotationRequest struct {
@@ -4704,7 +4796,7 @@ type ChangeRotationRequest struct {
 
 func (x *ChangeRotationRequest) Reset() {
 	*x = ChangeRotationRequest{}
-	mi := &file_chancery_proto_msgTypes[53]
+	mi := &file_chancery_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4716,7 +4808,7 @@ func (x *ChangeRotationRequest) String() string {
 func (*ChangeRotationRequest) ProtoMessage() {}
 
 func (x *ChangeRotationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[53]
+	mi := &file_chancery_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4729,7 +4821,7 @@ func (x *ChangeRotationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeRotationRequest.ProtoReflect.Descriptor instead.
 func (*ChangeRotationRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{53}
+	return file_chancery_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ChangeRotationRequest) GetChange() string {
@@ -4842,7 +4934,7 @@ type RotationStatus struct {
 
 func (x *RotationStatus) Reset() {
 	*x = RotationStatus{}
-	mi := &file_chancery_proto_msgTypes[54]
+	mi := &file_chancery_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4854,7 +4946,7 @@ func (x *RotationStatus) String() string {
 func (*RotationStatus) ProtoMessage() {}
 
 func (x *RotationStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[54]
+	mi := &file_chancery_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4867,7 +4959,7 @@ func (x *RotationStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotationStatus.ProtoReflect.Descriptor instead.
 func (*RotationStatus) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{54}
+	return file_chancery_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *RotationStatus) GetRotation() *Rotation {
@@ -4956,7 +5048,7 @@ type FormerUse struct {
 
 func (x *FormerUse) Reset() {
 	*x = FormerUse{}
-	mi := &file_chancery_proto_msgTypes[55]
+	mi := &file_chancery_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4968,7 +5060,7 @@ func (x *FormerUse) String() string {
 func (*FormerUse) ProtoMessage() {}
 
 func (x *FormerUse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[55]
+	mi := &file_chancery_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4981,7 +5073,7 @@ func (x *FormerUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FormerUse.ProtoReflect.Descriptor instead.
 func (*FormerUse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{55}
+	return file_chancery_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *FormerUse) GetKind() string {
@@ -5082,7 +5174,7 @@ type Rotation struct {
 
 func (x *Rotation) Reset() {
 	*x = Rotation{}
-	mi := &file_chancery_proto_msgTypes[56]
+	mi := &file_chancery_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5094,7 +5186,7 @@ func (x *Rotation) String() string {
 func (*Rotation) ProtoMessage() {}
 
 func (x *Rotation) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[56]
+	mi := &file_chancery_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5107,7 +5199,7 @@ func (x *Rotation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rotation.ProtoReflect.Descriptor instead.
 func (*Rotation) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{56}
+	return file_chancery_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Rotation) GetId() string {
@@ -5345,7 +5437,7 @@ type Gate struct {
 
 func (x *Gate) Reset() {
 	*x = Gate{}
-	mi := &file_chancery_proto_msgTypes[57]
+	mi := &file_chancery_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5357,7 +5449,7 @@ func (x *Gate) String() string {
 func (*Gate) ProtoMessage() {}
 
 func (x *Gate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[57]
+	mi := &file_chancery_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5370,7 +5462,7 @@ func (x *Gate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gate.ProtoReflect.Descriptor instead.
 func (*Gate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{57}
+	return file_chancery_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Gate) GetName() string {
@@ -5452,7 +5544,7 @@ type RotationWait struct {
 
 func (x *RotationWait) Reset() {
 	*x = RotationWait{}
-	mi := &file_chancery_proto_msgTypes[58]
+	mi := &file_chancery_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5464,7 +5556,7 @@ func (x *RotationWait) String() string {
 func (*RotationWait) ProtoMessage() {}
 
 func (x *RotationWait) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[58]
+	mi := &file_chancery_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5477,7 +5569,7 @@ func (x *RotationWait) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotationWait.ProtoReflect.Descriptor instead.
 func (*RotationWait) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{58}
+	return file_chancery_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *RotationWait) GetPhase() string {
@@ -5562,7 +5654,7 @@ type RotationProspect struct {
 
 func (x *RotationProspect) Reset() {
 	*x = RotationProspect{}
-	mi := &file_chancery_proto_msgTypes[59]
+	mi := &file_chancery_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5574,7 +5666,7 @@ func (x *RotationProspect) String() string {
 func (*RotationProspect) ProtoMessage() {}
 
 func (x *RotationProspect) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[59]
+	mi := &file_chancery_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5587,7 +5679,7 @@ func (x *RotationProspect) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotationProspect.ProtoReflect.Descriptor instead.
 func (*RotationProspect) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{59}
+	return file_chancery_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *RotationProspect) GetTime() *timestamppb.Timestamp {
@@ -5641,7 +5733,7 @@ type RotationOverride struct {
 
 func (x *RotationOverride) Reset() {
 	*x = RotationOverride{}
-	mi := &file_chancery_proto_msgTypes[60]
+	mi := &file_chancery_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5653,7 +5745,7 @@ func (x *RotationOverride) String() string {
 func (*RotationOverride) ProtoMessage() {}
 
 func (x *RotationOverride) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[60]
+	mi := &file_chancery_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5666,7 +5758,7 @@ func (x *RotationOverride) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotationOverride.ProtoReflect.Descriptor instead.
 func (*RotationOverride) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{60}
+	return file_chancery_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *RotationOverride) GetGate() string {
@@ -5712,7 +5804,7 @@ type ListReplicasRequest struct {
 
 func (x *ListReplicasRequest) Reset() {
 	*x = ListReplicasRequest{}
-	mi := &file_chancery_proto_msgTypes[61]
+	mi := &file_chancery_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5724,7 +5816,7 @@ func (x *ListReplicasRequest) String() string {
 func (*ListReplicasRequest) ProtoMessage() {}
 
 func (x *ListReplicasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[61]
+	mi := &file_chancery_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5737,7 +5829,7 @@ func (x *ListReplicasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReplicasRequest.ProtoReflect.Descriptor instead.
 func (*ListReplicasRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{61}
+	return file_chancery_proto_rawDescGZIP(), []int{62}
 }
 
 type ListReplicasResponse struct {
@@ -5752,7 +5844,7 @@ type ListReplicasResponse struct {
 
 func (x *ListReplicasResponse) Reset() {
 	*x = ListReplicasResponse{}
-	mi := &file_chancery_proto_msgTypes[62]
+	mi := &file_chancery_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5764,7 +5856,7 @@ func (x *ListReplicasResponse) String() string {
 func (*ListReplicasResponse) ProtoMessage() {}
 
 func (x *ListReplicasResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[62]
+	mi := &file_chancery_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5777,7 +5869,7 @@ func (x *ListReplicasResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReplicasResponse.ProtoReflect.Descriptor instead.
 func (*ListReplicasResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{62}
+	return file_chancery_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *ListReplicasResponse) GetReplicas() []*Replica {
@@ -5825,7 +5917,7 @@ type Replica struct {
 
 func (x *Replica) Reset() {
 	*x = Replica{}
-	mi := &file_chancery_proto_msgTypes[63]
+	mi := &file_chancery_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5837,7 +5929,7 @@ func (x *Replica) String() string {
 func (*Replica) ProtoMessage() {}
 
 func (x *Replica) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[63]
+	mi := &file_chancery_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5850,7 +5942,7 @@ func (x *Replica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replica.ProtoReflect.Descriptor instead.
 func (*Replica) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{63}
+	return file_chancery_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Replica) GetName() string {
@@ -5940,7 +6032,7 @@ type ForgetReplicaRequest struct {
 
 func (x *ForgetReplicaRequest) Reset() {
 	*x = ForgetReplicaRequest{}
-	mi := &file_chancery_proto_msgTypes[64]
+	mi := &file_chancery_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5952,7 +6044,7 @@ func (x *ForgetReplicaRequest) String() string {
 func (*ForgetReplicaRequest) ProtoMessage() {}
 
 func (x *ForgetReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[64]
+	mi := &file_chancery_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5965,7 +6057,7 @@ func (x *ForgetReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetReplicaRequest.ProtoReflect.Descriptor instead.
 func (*ForgetReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{64}
+	return file_chancery_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *ForgetReplicaRequest) GetName() string {
@@ -5983,7 +6075,7 @@ type ForgetReplicaResponse struct {
 
 func (x *ForgetReplicaResponse) Reset() {
 	*x = ForgetReplicaResponse{}
-	mi := &file_chancery_proto_msgTypes[65]
+	mi := &file_chancery_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5995,7 +6087,7 @@ func (x *ForgetReplicaResponse) String() string {
 func (*ForgetReplicaResponse) ProtoMessage() {}
 
 func (x *ForgetReplicaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[65]
+	mi := &file_chancery_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6008,7 +6100,7 @@ func (x *ForgetReplicaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetReplicaResponse.ProtoReflect.Descriptor instead.
 func (*ForgetReplicaResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{65}
+	return file_chancery_proto_rawDescGZIP(), []int{66}
 }
 
 type ResealStateRequest struct {
@@ -6019,7 +6111,7 @@ type ResealStateRequest struct {
 
 func (x *ResealStateRequest) Reset() {
 	*x = ResealStateRequest{}
-	mi := &file_chancery_proto_msgTypes[66]
+	mi := &file_chancery_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6031,7 +6123,7 @@ func (x *ResealStateRequest) String() string {
 func (*ResealStateRequest) ProtoMessage() {}
 
 func (x *ResealStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[66]
+	mi := &file_chancery_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6044,7 +6136,7 @@ func (x *ResealStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResealStateRequest.ProtoReflect.Descriptor instead.
 func (*ResealStateRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{66}
+	return file_chancery_proto_rawDescGZIP(), []int{67}
 }
 
 type ResealStateResponse struct {
@@ -6057,7 +6149,7 @@ type ResealStateResponse struct {
 
 func (x *ResealStateResponse) Reset() {
 	*x = ResealStateResponse{}
-	mi := &file_chancery_proto_msgTypes[67]
+	mi := &file_chancery_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6069,7 +6161,7 @@ func (x *ResealStateResponse) String() string {
 func (*ResealStateResponse) ProtoMessage() {}
 
 func (x *ResealStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[67]
+	mi := &file_chancery_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6082,7 +6174,7 @@ func (x *ResealStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResealStateResponse.ProtoReflect.Descriptor instead.
 func (*ResealStateResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{67}
+	return file_chancery_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *ResealStateResponse) GetRemainingKeys() []string {
@@ -6100,7 +6192,7 @@ type ExportStateRequest struct {
 
 func (x *ExportStateRequest) Reset() {
 	*x = ExportStateRequest{}
-	mi := &file_chancery_proto_msgTypes[68]
+	mi := &file_chancery_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6112,7 +6204,7 @@ func (x *ExportStateRequest) String() string {
 func (*ExportStateRequest) ProtoMessage() {}
 
 func (x *ExportStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[68]
+	mi := &file_chancery_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6125,7 +6217,7 @@ func (x *ExportStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportStateRequest.ProtoReflect.Descriptor instead.
 func (*ExportStateRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{68}
+	return file_chancery_proto_rawDescGZIP(), []int{69}
 }
 
 type ExportStateResponse struct {
@@ -6138,7 +6230,7 @@ type ExportStateResponse struct {
 
 func (x *ExportStateResponse) Reset() {
 	*x = ExportStateResponse{}
-	mi := &file_chancery_proto_msgTypes[69]
+	mi := &file_chancery_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6150,7 +6242,7 @@ func (x *ExportStateResponse) String() string {
 func (*ExportStateResponse) ProtoMessage() {}
 
 func (x *ExportStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[69]
+	mi := &file_chancery_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6163,7 +6255,7 @@ func (x *ExportStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportStateResponse.ProtoReflect.Descriptor instead.
 func (*ExportStateResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{69}
+	return file_chancery_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *ExportStateResponse) GetExport() []byte {
@@ -6191,7 +6283,7 @@ type Predicate struct {
 
 func (x *Predicate) Reset() {
 	*x = Predicate{}
-	mi := &file_chancery_proto_msgTypes[70]
+	mi := &file_chancery_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6203,7 +6295,7 @@ func (x *Predicate) String() string {
 func (*Predicate) ProtoMessage() {}
 
 func (x *Predicate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[70]
+	mi := &file_chancery_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6216,7 +6308,7 @@ func (x *Predicate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Predicate.ProtoReflect.Descriptor instead.
 func (*Predicate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{70}
+	return file_chancery_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *Predicate) GetSerial() string {
@@ -6264,7 +6356,7 @@ type RevokeRequest struct {
 
 func (x *RevokeRequest) Reset() {
 	*x = RevokeRequest{}
-	mi := &file_chancery_proto_msgTypes[71]
+	mi := &file_chancery_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6276,7 +6368,7 @@ func (x *RevokeRequest) String() string {
 func (*RevokeRequest) ProtoMessage() {}
 
 func (x *RevokeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[71]
+	mi := &file_chancery_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6289,7 +6381,7 @@ func (x *RevokeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeRequest.ProtoReflect.Descriptor instead.
 func (*RevokeRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{71}
+	return file_chancery_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *RevokeRequest) GetPredicate() *Predicate {
@@ -6357,7 +6449,7 @@ type RevokeResponse struct {
 
 func (x *RevokeResponse) Reset() {
 	*x = RevokeResponse{}
-	mi := &file_chancery_proto_msgTypes[72]
+	mi := &file_chancery_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6369,7 +6461,7 @@ func (x *RevokeResponse) String() string {
 func (*RevokeResponse) ProtoMessage() {}
 
 func (x *RevokeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[72]
+	mi := &file_chancery_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6382,7 +6474,7 @@ func (x *RevokeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeResponse.ProtoReflect.Descriptor instead.
 func (*RevokeResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{72}
+	return file_chancery_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *RevokeResponse) GetCertificates() []*RevokedCertificate {
@@ -6496,7 +6588,7 @@ type PublishedCRLs struct {
 
 func (x *PublishedCRLs) Reset() {
 	*x = PublishedCRLs{}
-	mi := &file_chancery_proto_msgTypes[73]
+	mi := &file_chancery_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6508,7 +6600,7 @@ func (x *PublishedCRLs) String() string {
 func (*PublishedCRLs) ProtoMessage() {}
 
 func (x *PublishedCRLs) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[73]
+	mi := &file_chancery_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6521,7 +6613,7 @@ func (x *PublishedCRLs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishedCRLs.ProtoReflect.Descriptor instead.
 func (*PublishedCRLs) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{73}
+	return file_chancery_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *PublishedCRLs) GetNumber() uint64 {
@@ -6554,7 +6646,7 @@ type RevokedCertificate struct {
 
 func (x *RevokedCertificate) Reset() {
 	*x = RevokedCertificate{}
-	mi := &file_chancery_proto_msgTypes[74]
+	mi := &file_chancery_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6566,7 +6658,7 @@ func (x *RevokedCertificate) String() string {
 func (*RevokedCertificate) ProtoMessage() {}
 
 func (x *RevokedCertificate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[74]
+	mi := &file_chancery_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6579,7 +6671,7 @@ func (x *RevokedCertificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokedCertificate.ProtoReflect.Descriptor instead.
 func (*RevokedCertificate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{74}
+	return file_chancery_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *RevokedCertificate) GetSerial() string {
@@ -6620,7 +6712,7 @@ type RestoreRequest struct {
 
 func (x *RestoreRequest) Reset() {
 	*x = RestoreRequest{}
-	mi := &file_chancery_proto_msgTypes[75]
+	mi := &file_chancery_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6632,7 +6724,7 @@ func (x *RestoreRequest) String() string {
 func (*RestoreRequest) ProtoMessage() {}
 
 func (x *RestoreRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[75]
+	mi := &file_chancery_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6645,7 +6737,7 @@ func (x *RestoreRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreRequest.ProtoReflect.Descriptor instead.
 func (*RestoreRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{75}
+	return file_chancery_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *RestoreRequest) GetSpiffeId() string {
@@ -6663,7 +6755,7 @@ type RestoreResponse struct {
 
 func (x *RestoreResponse) Reset() {
 	*x = RestoreResponse{}
-	mi := &file_chancery_proto_msgTypes[76]
+	mi := &file_chancery_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6675,7 +6767,7 @@ func (x *RestoreResponse) String() string {
 func (*RestoreResponse) ProtoMessage() {}
 
 func (x *RestoreResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[76]
+	mi := &file_chancery_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6688,7 +6780,7 @@ func (x *RestoreResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreResponse.ProtoReflect.Descriptor instead.
 func (*RestoreResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{76}
+	return file_chancery_proto_rawDescGZIP(), []int{77}
 }
 
 type ListRevocationsRequest struct {
@@ -6703,7 +6795,7 @@ type ListRevocationsRequest struct {
 
 func (x *ListRevocationsRequest) Reset() {
 	*x = ListRevocationsRequest{}
-	mi := &file_chancery_proto_msgTypes[77]
+	mi := &file_chancery_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6715,7 +6807,7 @@ func (x *ListRevocationsRequest) String() string {
 func (*ListRevocationsRequest) ProtoMessage() {}
 
 func (x *ListRevocationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[77]
+	mi := &file_chancery_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6728,7 +6820,7 @@ func (x *ListRevocationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRevocationsRequest.ProtoReflect.Descriptor instead.
 func (*ListRevocationsRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{77}
+	return file_chancery_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *ListRevocationsRequest) GetWait() *durationpb.Duration {
@@ -6768,7 +6860,7 @@ type ListRevocationsResponse struct {
 
 func (x *ListRevocationsResponse) Reset() {
 	*x = ListRevocationsResponse{}
-	mi := &file_chancery_proto_msgTypes[78]
+	mi := &file_chancery_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6780,7 +6872,7 @@ func (x *ListRevocationsResponse) String() string {
 func (*ListRevocationsResponse) ProtoMessage() {}
 
 func (x *ListRevocationsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[78]
+	mi := &file_chancery_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6793,7 +6885,7 @@ func (x *ListRevocationsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRevocationsResponse.ProtoReflect.Descriptor instead.
 func (*ListRevocationsResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{78}
+	return file_chancery_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *ListRevocationsResponse) GetRevocations() []*Revocation {
@@ -6872,7 +6964,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_chancery_proto_msgTypes[79]
+	mi := &file_chancery_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6884,7 +6976,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[79]
+	mi := &file_chancery_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6897,7 +6989,7 @@ func (x *Revocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revocation.ProtoReflect.Descriptor instead.
 func (*Revocation) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{79}
+	return file_chancery_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *Revocation) GetId() string {
@@ -6957,7 +7049,7 @@ type ListServedRequest struct {
 
 func (x *ListServedRequest) Reset() {
 	*x = ListServedRequest{}
-	mi := &file_chancery_proto_msgTypes[80]
+	mi := &file_chancery_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6969,7 +7061,7 @@ func (x *ListServedRequest) String() string {
 func (*ListServedRequest) ProtoMessage() {}
 
 func (x *ListServedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[80]
+	mi := &file_chancery_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6982,7 +7074,7 @@ func (x *ListServedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServedRequest.ProtoReflect.Descriptor instead.
 func (*ListServedRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{80}
+	return file_chancery_proto_rawDescGZIP(), []int{81}
 }
 
 type ListServedResponse struct {
@@ -6996,7 +7088,7 @@ type ListServedResponse struct {
 
 func (x *ListServedResponse) Reset() {
 	*x = ListServedResponse{}
-	mi := &file_chancery_proto_msgTypes[81]
+	mi := &file_chancery_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7008,7 +7100,7 @@ func (x *ListServedResponse) String() string {
 func (*ListServedResponse) ProtoMessage() {}
 
 func (x *ListServedResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[81]
+	mi := &file_chancery_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7021,7 +7113,7 @@ func (x *ListServedResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServedResponse.ProtoReflect.Descriptor instead.
 func (*ListServedResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{81}
+	return file_chancery_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *ListServedResponse) GetAgents() []*ServedByAgent {
@@ -7052,7 +7144,7 @@ type ServedByAgent struct {
 
 func (x *ServedByAgent) Reset() {
 	*x = ServedByAgent{}
-	mi := &file_chancery_proto_msgTypes[82]
+	mi := &file_chancery_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7064,7 +7156,7 @@ func (x *ServedByAgent) String() string {
 func (*ServedByAgent) ProtoMessage() {}
 
 func (x *ServedByAgent) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[82]
+	mi := &file_chancery_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7077,7 +7169,7 @@ func (x *ServedByAgent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServedByAgent.ProtoReflect.Descriptor instead.
 func (*ServedByAgent) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{82}
+	return file_chancery_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *ServedByAgent) GetSpiffeId() string {
@@ -7113,7 +7205,7 @@ type RequestIssuerRequest struct {
 
 func (x *RequestIssuerRequest) Reset() {
 	*x = RequestIssuerRequest{}
-	mi := &file_chancery_proto_msgTypes[83]
+	mi := &file_chancery_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7125,7 +7217,7 @@ func (x *RequestIssuerRequest) String() string {
 func (*RequestIssuerRequest) ProtoMessage() {}
 
 func (x *RequestIssuerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[83]
+	mi := &file_chancery_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7138,7 +7230,7 @@ func (x *RequestIssuerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestIssuerRequest.ProtoReflect.Descriptor instead.
 func (*RequestIssuerRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{83}
+	return file_chancery_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *RequestIssuerRequest) GetFresh() bool {
@@ -7165,7 +7257,7 @@ type RequestIssuerResponse struct {
 
 func (x *RequestIssuerResponse) Reset() {
 	*x = RequestIssuerResponse{}
-	mi := &file_chancery_proto_msgTypes[84]
+	mi := &file_chancery_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7177,7 +7269,7 @@ func (x *RequestIssuerResponse) String() string {
 func (*RequestIssuerResponse) ProtoMessage() {}
 
 func (x *RequestIssuerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[84]
+	mi := &file_chancery_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7190,7 +7282,7 @@ func (x *RequestIssuerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestIssuerResponse.ProtoReflect.Descriptor instead.
 func (*RequestIssuerResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{84}
+	return file_chancery_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *RequestIssuerResponse) GetRequest() []byte {
@@ -7210,7 +7302,7 @@ type ImportIssuerRequest struct {
 
 func (x *ImportIssuerRequest) Reset() {
 	*x = ImportIssuerRequest{}
-	mi := &file_chancery_proto_msgTypes[85]
+	mi := &file_chancery_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7222,7 +7314,7 @@ func (x *ImportIssuerRequest) String() string {
 func (*ImportIssuerRequest) ProtoMessage() {}
 
 func (x *ImportIssuerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[85]
+	mi := &file_chancery_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7235,7 +7327,7 @@ func (x *ImportIssuerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportIssuerRequest.ProtoReflect.Descriptor instead.
 func (*ImportIssuerRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{85}
+	return file_chancery_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *ImportIssuerRequest) GetCertificates() [][]byte {
@@ -7255,7 +7347,7 @@ type ImportIssuerResponse struct {
 
 func (x *ImportIssuerResponse) Reset() {
 	*x = ImportIssuerResponse{}
-	mi := &file_chancery_proto_msgTypes[86]
+	mi := &file_chancery_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7267,7 +7359,7 @@ func (x *ImportIssuerResponse) String() string {
 func (*ImportIssuerResponse) ProtoMessage() {}
 
 func (x *ImportIssuerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[86]
+	mi := &file_chancery_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7280,7 +7372,7 @@ func (x *ImportIssuerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportIssuerResponse.ProtoReflect.Descriptor instead.
 func (*ImportIssuerResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{86}
+	return file_chancery_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *ImportIssuerResponse) GetRotation() string {
@@ -7298,7 +7390,7 @@ type GetAuthoritiesRequest struct {
 
 func (x *GetAuthoritiesRequest) Reset() {
 	*x = GetAuthoritiesRequest{}
-	mi := &file_chancery_proto_msgTypes[87]
+	mi := &file_chancery_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7310,7 +7402,7 @@ func (x *GetAuthoritiesRequest) String() string {
 func (*GetAuthoritiesRequest) ProtoMessage() {}
 
 func (x *GetAuthoritiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[87]
+	mi := &file_chancery_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7323,7 +7415,7 @@ func (x *GetAuthoritiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetAuthoritiesRequest.ProtoReflect.Descriptor instead.
 func (*GetAuthoritiesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{87}
+	return file_chancery_proto_rawDescGZIP(), []int{88}
 }
 
 type GetAuthoritiesResponse struct {
@@ -7335,7 +7427,7 @@ type GetAuthoritiesResponse struct {
 
 func (x *GetAuthoritiesResponse) Reset() {
 	*x = GetAuthoritiesResponse{}
-	mi := &file_chancery_proto_msgTypes[88]
+	mi := &file_chancery_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7347,7 +7439,7 @@ func (x *GetAuthoritiesResponse) String() string {
 func (*GetAuthoritiesResponse) ProtoMessage() {}
 
 func (x *GetAuthoritiesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[88]
+	mi := &file_chancery_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7360,7 +7452,7 @@ func (x *GetAuthoritiesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetAuthoritiesResponse.ProtoReflect.Descriptor instead.
 func (*GetAuthoritiesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{88}
+	return file_chancery_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *GetAuthoritiesResponse) GetDomains() []*DomainAuthorities {
@@ -7385,7 +7477,7 @@ type DomainAuthorities struct {
 
 func (x *DomainAuthorities) Reset() {
 	*x = DomainAuthorities{}
-	mi := &file_chancery_proto_msgTypes[89]
+	mi := &file_chancery_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7397,7 +7489,7 @@ func (x *DomainAuthorities) String() string {
 func (*DomainAuthorities) ProtoMessage() {}
 
 func (x *DomainAuthorities) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[89]
+	mi := &file_chancery_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7410,7 +7502,7 @@ func (x *DomainAuthorities) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DomainAuthorities.ProtoReflect.Descriptor instead.
 func (*DomainAuthorities) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{89}
+	return file_chancery_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *DomainAuthorities) GetTrustDomain() string {
@@ -7461,7 +7553,7 @@ type Authority struct {
 
 func (x *Authority) Reset() {
 	*x = Authority{}
-	mi := &file_chancery_proto_msgTypes[90]
+	mi := &file_chancery_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7473,7 +7565,7 @@ func (x *Authority) String() string {
 func (*Authority) ProtoMessage() {}
 
 func (x *Authority) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[90]
+	mi := &file_chancery_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7486,7 +7578,7 @@ func (x *Authority) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Authority.ProtoReflect.Descriptor instead.
 func (*Authority) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{90}
+	return file_chancery_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *Authority) GetId() string {
@@ -7548,7 +7640,7 @@ type Capacity struct {
 
 func (x *Capacity) Reset() {
 	*x = Capacity{}
-	mi := &file_chancery_proto_msgTypes[91]
+	mi := &file_chancery_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7560,7 +7652,7 @@ func (x *Capacity) String() string {
 func (*Capacity) ProtoMessage() {}
 
 func (x *Capacity) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[91]
+	mi := &file_chancery_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7573,7 +7665,7 @@ func (x *Capacity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Capacity.ProtoReflect.Descriptor instead.
 func (*Capacity) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{91}
+	return file_chancery_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *Capacity) GetName() string {
@@ -7619,7 +7711,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_chancery_proto_msgTypes[92]
+	mi := &file_chancery_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7631,7 +7723,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[92]
+	mi := &file_chancery_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7644,7 +7736,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{92}
+	return file_chancery_proto_rawDescGZIP(), []int{93}
 }
 
 // GetStatusResponse describes the health of the responding server. An error field is empty if there is no error.
@@ -7715,14 +7807,16 @@ type GetStatusResponse struct {
 	// The findings that the server has derived itself. A client should show one even if it does not know its ID.
 	Problems []*GetStatusResponse_Problem `protobuf:"bytes,66,rep,name=problems,proto3" json:"problems,omitempty"`
 	// The results of the checks that could not tell. The subject and the text say what is not known.
-	Unknown       []*GetStatusResponse_Problem `protobuf:"bytes,72,rep,name=unknown,proto3" json:"unknown,omitempty"`
+	Unknown []*GetStatusResponse_Problem `protobuf:"bytes,72,rep,name=unknown,proto3" json:"unknown,omitempty"`
+	// The server's release, such as "0.8.0". Empty from servers up to 0.7.0.
+	Release       string `protobuf:"bytes,73,opt,name=release,proto3" json:"release,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GetStatusResponse) Reset() {
 	*x = GetStatusResponse{}
-	mi := &file_chancery_proto_msgTypes[93]
+	mi := &file_chancery_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7734,7 +7828,7 @@ func (x *GetStatusResponse) String() string {
 func (*GetStatusResponse) ProtoMessage() {}
 
 func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[93]
+	mi := &file_chancery_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7747,7 +7841,7 @@ func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{93}
+	return file_chancery_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *GetStatusResponse) GetTime() *timestamppb.Timestamp {
@@ -7988,6 +8082,13 @@ func (x *GetStatusResponse) GetUnknown() []*GetStatusResponse_Problem {
 	return nil
 }
 
+func (x *GetStatusResponse) GetRelease() string {
+	if x != nil {
+		return x.Release
+	}
+	return ""
+}
+
 type ListTrustRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The trust domain to return. Empty means all.
@@ -7998,7 +8099,7 @@ type ListTrustRequest struct {
 
 func (x *ListTrustRequest) Reset() {
 	*x = ListTrustRequest{}
-	mi := &file_chancery_proto_msgTypes[94]
+	mi := &file_chancery_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8010,7 +8111,7 @@ func (x *ListTrustRequest) String() string {
 func (*ListTrustRequest) ProtoMessage() {}
 
 func (x *ListTrustRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[94]
+	mi := &file_chancery_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8023,7 +8124,7 @@ func (x *ListTrustRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrustRequest.ProtoReflect.Descriptor instead.
 func (*ListTrustRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{94}
+	return file_chancery_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *ListTrustRequest) GetTrustDomain() string {
@@ -8045,7 +8146,7 @@ type ListTrustResponse struct {
 
 func (x *ListTrustResponse) Reset() {
 	*x = ListTrustResponse{}
-	mi := &file_chancery_proto_msgTypes[95]
+	mi := &file_chancery_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8057,7 +8158,7 @@ func (x *ListTrustResponse) String() string {
 func (*ListTrustResponse) ProtoMessage() {}
 
 func (x *ListTrustResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[95]
+	mi := &file_chancery_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8070,7 +8171,7 @@ func (x *ListTrustResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrustResponse.ProtoReflect.Descriptor instead.
 func (*ListTrustResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{95}
+	return file_chancery_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *ListTrustResponse) GetDomains() []*TrustedDomain {
@@ -8112,7 +8213,7 @@ type TrustedDomain struct {
 
 func (x *TrustedDomain) Reset() {
 	*x = TrustedDomain{}
-	mi := &file_chancery_proto_msgTypes[96]
+	mi := &file_chancery_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8124,7 +8225,7 @@ func (x *TrustedDomain) String() string {
 func (*TrustedDomain) ProtoMessage() {}
 
 func (x *TrustedDomain) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[96]
+	mi := &file_chancery_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8137,7 +8238,7 @@ func (x *TrustedDomain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrustedDomain.ProtoReflect.Descriptor instead.
 func (*TrustedDomain) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{96}
+	return file_chancery_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *TrustedDomain) GetTrustDomain() string {
@@ -8221,7 +8322,7 @@ type Relationship struct {
 
 func (x *Relationship) Reset() {
 	*x = Relationship{}
-	mi := &file_chancery_proto_msgTypes[97]
+	mi := &file_chancery_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8233,7 +8334,7 @@ func (x *Relationship) String() string {
 func (*Relationship) ProtoMessage() {}
 
 func (x *Relationship) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[97]
+	mi := &file_chancery_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8246,7 +8347,7 @@ func (x *Relationship) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Relationship.ProtoReflect.Descriptor instead.
 func (*Relationship) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{97}
+	return file_chancery_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *Relationship) GetUrl() string {
@@ -8321,7 +8422,7 @@ type ImportTrustRequest struct {
 
 func (x *ImportTrustRequest) Reset() {
 	*x = ImportTrustRequest{}
-	mi := &file_chancery_proto_msgTypes[98]
+	mi := &file_chancery_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8333,7 +8434,7 @@ func (x *ImportTrustRequest) String() string {
 func (*ImportTrustRequest) ProtoMessage() {}
 
 func (x *ImportTrustRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[98]
+	mi := &file_chancery_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8346,7 +8447,7 @@ func (x *ImportTrustRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportTrustRequest.ProtoReflect.Descriptor instead.
 func (*ImportTrustRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{98}
+	return file_chancery_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *ImportTrustRequest) GetTrustDomain() string {
@@ -8387,7 +8488,7 @@ type ImportTrustResponse struct {
 
 func (x *ImportTrustResponse) Reset() {
 	*x = ImportTrustResponse{}
-	mi := &file_chancery_proto_msgTypes[99]
+	mi := &file_chancery_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8399,7 +8500,7 @@ func (x *ImportTrustResponse) String() string {
 func (*ImportTrustResponse) ProtoMessage() {}
 
 func (x *ImportTrustResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[99]
+	mi := &file_chancery_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8412,7 +8513,7 @@ func (x *ImportTrustResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportTrustResponse.ProtoReflect.Descriptor instead.
 func (*ImportTrustResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{99}
+	return file_chancery_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *ImportTrustResponse) GetChanged() bool {
@@ -8432,7 +8533,7 @@ type RefreshTrustRequest struct {
 
 func (x *RefreshTrustRequest) Reset() {
 	*x = RefreshTrustRequest{}
-	mi := &file_chancery_proto_msgTypes[100]
+	mi := &file_chancery_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8444,7 +8545,7 @@ func (x *RefreshTrustRequest) String() string {
 func (*RefreshTrustRequest) ProtoMessage() {}
 
 func (x *RefreshTrustRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[100]
+	mi := &file_chancery_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8457,7 +8558,7 @@ func (x *RefreshTrustRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefreshTrustRequest.ProtoReflect.Descriptor instead.
 func (*RefreshTrustRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{100}
+	return file_chancery_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *RefreshTrustRequest) GetTrustDomain() string {
@@ -8477,7 +8578,7 @@ type RefreshTrustResponse struct {
 
 func (x *RefreshTrustResponse) Reset() {
 	*x = RefreshTrustResponse{}
-	mi := &file_chancery_proto_msgTypes[101]
+	mi := &file_chancery_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8489,7 +8590,7 @@ func (x *RefreshTrustResponse) String() string {
 func (*RefreshTrustResponse) ProtoMessage() {}
 
 func (x *RefreshTrustResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[101]
+	mi := &file_chancery_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8502,7 +8603,7 @@ func (x *RefreshTrustResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefreshTrustResponse.ProtoReflect.Descriptor instead.
 func (*RefreshTrustResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{101}
+	return file_chancery_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *RefreshTrustResponse) GetDomains() []*TrustedDomain {
@@ -8522,7 +8623,7 @@ type ShowNamingRequest struct {
 
 func (x *ShowNamingRequest) Reset() {
 	*x = ShowNamingRequest{}
-	mi := &file_chancery_proto_msgTypes[102]
+	mi := &file_chancery_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8534,7 +8635,7 @@ func (x *ShowNamingRequest) String() string {
 func (*ShowNamingRequest) ProtoMessage() {}
 
 func (x *ShowNamingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[102]
+	mi := &file_chancery_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8547,7 +8648,7 @@ func (x *ShowNamingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowNamingRequest.ProtoReflect.Descriptor instead.
 func (*ShowNamingRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{102}
+	return file_chancery_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *ShowNamingRequest) GetService() string {
@@ -8571,7 +8672,7 @@ type ShowNamingResponse struct {
 
 func (x *ShowNamingResponse) Reset() {
 	*x = ShowNamingResponse{}
-	mi := &file_chancery_proto_msgTypes[103]
+	mi := &file_chancery_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8583,7 +8684,7 @@ func (x *ShowNamingResponse) String() string {
 func (*ShowNamingResponse) ProtoMessage() {}
 
 func (x *ShowNamingResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[103]
+	mi := &file_chancery_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8596,7 +8697,7 @@ func (x *ShowNamingResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowNamingResponse.ProtoReflect.Descriptor instead.
 func (*ShowNamingResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{103}
+	return file_chancery_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *ShowNamingResponse) GetServices() []*NamedService {
@@ -8636,7 +8737,7 @@ type NamedService struct {
 
 func (x *NamedService) Reset() {
 	*x = NamedService{}
-	mi := &file_chancery_proto_msgTypes[104]
+	mi := &file_chancery_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8648,7 +8749,7 @@ func (x *NamedService) String() string {
 func (*NamedService) ProtoMessage() {}
 
 func (x *NamedService) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[104]
+	mi := &file_chancery_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8661,7 +8762,7 @@ func (x *NamedService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamedService.ProtoReflect.Descriptor instead.
 func (*NamedService) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{104}
+	return file_chancery_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *NamedService) GetService() string {
@@ -8708,7 +8809,7 @@ type NamedIdentity struct {
 
 func (x *NamedIdentity) Reset() {
 	*x = NamedIdentity{}
-	mi := &file_chancery_proto_msgTypes[105]
+	mi := &file_chancery_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8720,7 +8821,7 @@ func (x *NamedIdentity) String() string {
 func (*NamedIdentity) ProtoMessage() {}
 
 func (x *NamedIdentity) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[105]
+	mi := &file_chancery_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8733,7 +8834,7 @@ func (x *NamedIdentity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamedIdentity.ProtoReflect.Descriptor instead.
 func (*NamedIdentity) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{105}
+	return file_chancery_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *NamedIdentity) GetSpiffeId() string {
@@ -8778,7 +8879,7 @@ type ListPoliciesRequest struct {
 
 func (x *ListPoliciesRequest) Reset() {
 	*x = ListPoliciesRequest{}
-	mi := &file_chancery_proto_msgTypes[106]
+	mi := &file_chancery_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8790,7 +8891,7 @@ func (x *ListPoliciesRequest) String() string {
 func (*ListPoliciesRequest) ProtoMessage() {}
 
 func (x *ListPoliciesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[106]
+	mi := &file_chancery_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8803,7 +8904,7 @@ func (x *ListPoliciesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPoliciesRequest.ProtoReflect.Descriptor instead.
 func (*ListPoliciesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{106}
+	return file_chancery_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *ListPoliciesRequest) GetNamespace() string {
@@ -8850,7 +8951,7 @@ type ListPoliciesResponse struct {
 
 func (x *ListPoliciesResponse) Reset() {
 	*x = ListPoliciesResponse{}
-	mi := &file_chancery_proto_msgTypes[107]
+	mi := &file_chancery_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8862,7 +8963,7 @@ func (x *ListPoliciesResponse) String() string {
 func (*ListPoliciesResponse) ProtoMessage() {}
 
 func (x *ListPoliciesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[107]
+	mi := &file_chancery_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8875,7 +8976,7 @@ func (x *ListPoliciesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPoliciesResponse.ProtoReflect.Descriptor instead.
 func (*ListPoliciesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{107}
+	return file_chancery_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *ListPoliciesResponse) GetPolicies() []*PolicyStatus {
@@ -8938,7 +9039,7 @@ type WorkloadCohorts struct {
 
 func (x *WorkloadCohorts) Reset() {
 	*x = WorkloadCohorts{}
-	mi := &file_chancery_proto_msgTypes[108]
+	mi := &file_chancery_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8950,7 +9051,7 @@ func (x *WorkloadCohorts) String() string {
 func (*WorkloadCohorts) ProtoMessage() {}
 
 func (x *WorkloadCohorts) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[108]
+	mi := &file_chancery_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8963,7 +9064,7 @@ func (x *WorkloadCohorts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkloadCohorts.ProtoReflect.Descriptor instead.
 func (*WorkloadCohorts) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{108}
+	return file_chancery_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *WorkloadCohorts) GetAll() []*WorkloadCohorts_Cohort {
@@ -8990,7 +9091,7 @@ type PolicyStatus struct {
 
 func (x *PolicyStatus) Reset() {
 	*x = PolicyStatus{}
-	mi := &file_chancery_proto_msgTypes[109]
+	mi := &file_chancery_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9002,7 +9103,7 @@ func (x *PolicyStatus) String() string {
 func (*PolicyStatus) ProtoMessage() {}
 
 func (x *PolicyStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[109]
+	mi := &file_chancery_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9015,7 +9116,7 @@ func (x *PolicyStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicyStatus.ProtoReflect.Descriptor instead.
 func (*PolicyStatus) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{109}
+	return file_chancery_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *PolicyStatus) GetStatus() []byte {
@@ -9056,7 +9157,7 @@ type ExportPoliciesRequest struct {
 
 func (x *ExportPoliciesRequest) Reset() {
 	*x = ExportPoliciesRequest{}
-	mi := &file_chancery_proto_msgTypes[110]
+	mi := &file_chancery_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9068,7 +9169,7 @@ func (x *ExportPoliciesRequest) String() string {
 func (*ExportPoliciesRequest) ProtoMessage() {}
 
 func (x *ExportPoliciesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[110]
+	mi := &file_chancery_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9081,7 +9182,7 @@ func (x *ExportPoliciesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportPoliciesRequest.ProtoReflect.Descriptor instead.
 func (*ExportPoliciesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{110}
+	return file_chancery_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *ExportPoliciesRequest) GetQuery() *WorkloadQuery {
@@ -9117,7 +9218,7 @@ type WorkloadQuery struct {
 
 func (x *WorkloadQuery) Reset() {
 	*x = WorkloadQuery{}
-	mi := &file_chancery_proto_msgTypes[111]
+	mi := &file_chancery_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9129,7 +9230,7 @@ func (x *WorkloadQuery) String() string {
 func (*WorkloadQuery) ProtoMessage() {}
 
 func (x *WorkloadQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[111]
+	mi := &file_chancery_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9142,7 +9243,7 @@ func (x *WorkloadQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkloadQuery.ProtoReflect.Descriptor instead.
 func (*WorkloadQuery) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{111}
+	return file_chancery_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *WorkloadQuery) GetSearch() string {
@@ -9226,7 +9327,7 @@ type WorkloadSummary struct {
 
 func (x *WorkloadSummary) Reset() {
 	*x = WorkloadSummary{}
-	mi := &file_chancery_proto_msgTypes[112]
+	mi := &file_chancery_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9238,7 +9339,7 @@ func (x *WorkloadSummary) String() string {
 func (*WorkloadSummary) ProtoMessage() {}
 
 func (x *WorkloadSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[112]
+	mi := &file_chancery_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9251,7 +9352,7 @@ func (x *WorkloadSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkloadSummary.ProtoReflect.Descriptor instead.
 func (*WorkloadSummary) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{112}
+	return file_chancery_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *WorkloadSummary) GetPods() uint64 {
@@ -9319,7 +9420,7 @@ type WorkloadCoverage struct {
 
 func (x *WorkloadCoverage) Reset() {
 	*x = WorkloadCoverage{}
-	mi := &file_chancery_proto_msgTypes[113]
+	mi := &file_chancery_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9331,7 +9432,7 @@ func (x *WorkloadCoverage) String() string {
 func (*WorkloadCoverage) ProtoMessage() {}
 
 func (x *WorkloadCoverage) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[113]
+	mi := &file_chancery_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9344,7 +9445,7 @@ func (x *WorkloadCoverage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkloadCoverage.ProtoReflect.Descriptor instead.
 func (*WorkloadCoverage) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{113}
+	return file_chancery_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *WorkloadCoverage) GetNamespace() string {
@@ -9399,7 +9500,7 @@ type ExportPoliciesResponse struct {
 
 func (x *ExportPoliciesResponse) Reset() {
 	*x = ExportPoliciesResponse{}
-	mi := &file_chancery_proto_msgTypes[114]
+	mi := &file_chancery_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9411,7 +9512,7 @@ func (x *ExportPoliciesResponse) String() string {
 func (*ExportPoliciesResponse) ProtoMessage() {}
 
 func (x *ExportPoliciesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[114]
+	mi := &file_chancery_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9424,7 +9525,7 @@ func (x *ExportPoliciesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportPoliciesResponse.ProtoReflect.Descriptor instead.
 func (*ExportPoliciesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{114}
+	return file_chancery_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *ExportPoliciesResponse) GetMesh() []byte {
@@ -9494,7 +9595,7 @@ type PodNames_Pod struct {
 
 func (x *PodNames_Pod) Reset() {
 	*x = PodNames_Pod{}
-	mi := &file_chancery_proto_msgTypes[117]
+	mi := &file_chancery_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9506,7 +9607,7 @@ func (x *PodNames_Pod) String() string {
 func (*PodNames_Pod) ProtoMessage() {}
 
 func (x *PodNames_Pod) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[117]
+	mi := &file_chancery_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9519,7 +9620,7 @@ func (x *PodNames_Pod) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PodNames_Pod.ProtoReflect.Descriptor instead.
 func (*PodNames_Pod) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{24, 0}
+	return file_chancery_proto_rawDescGZIP(), []int{25, 0}
 }
 
 func (x *PodNames_Pod) GetPodHash() []byte {
@@ -9553,7 +9654,7 @@ type RotationStatus_CrossCertificate struct {
 
 func (x *RotationStatus_CrossCertificate) Reset() {
 	*x = RotationStatus_CrossCertificate{}
-	mi := &file_chancery_proto_msgTypes[119]
+	mi := &file_chancery_proto_msgTypes[120]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9565,7 +9666,7 @@ func (x *RotationStatus_CrossCertificate) String() string {
 func (*RotationStatus_CrossCertificate) ProtoMessage() {}
 
 func (x *RotationStatus_CrossCertificate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[119]
+	mi := &file_chancery_proto_msgTypes[120]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9578,7 +9679,7 @@ func (x *RotationStatus_CrossCertificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotationStatus_CrossCertificate.ProtoReflect.Descriptor instead.
 func (*RotationStatus_CrossCertificate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{54, 0}
+	return file_chancery_proto_rawDescGZIP(), []int{55, 0}
 }
 
 func (x *RotationStatus_CrossCertificate) GetSigner() string {
@@ -9624,7 +9725,7 @@ type RotationStatus_Undo struct {
 
 func (x *RotationStatus_Undo) Reset() {
 	*x = RotationStatus_Undo{}
-	mi := &file_chancery_proto_msgTypes[120]
+	mi := &file_chancery_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9636,7 +9737,7 @@ func (x *RotationStatus_Undo) String() string {
 func (*RotationStatus_Undo) ProtoMessage() {}
 
 func (x *RotationStatus_Undo) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[120]
+	mi := &file_chancery_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9649,7 +9750,7 @@ func (x *RotationStatus_Undo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotationStatus_Undo.ProtoReflect.Descriptor instead.
 func (*RotationStatus_Undo) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{54, 1}
+	return file_chancery_proto_rawDescGZIP(), []int{55, 1}
 }
 
 func (x *RotationStatus_Undo) GetRotation() string {
@@ -9711,7 +9812,7 @@ type GetStatusResponse_Policies struct {
 
 func (x *GetStatusResponse_Policies) Reset() {
 	*x = GetStatusResponse_Policies{}
-	mi := &file_chancery_proto_msgTypes[121]
+	mi := &file_chancery_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9723,7 +9824,7 @@ func (x *GetStatusResponse_Policies) String() string {
 func (*GetStatusResponse_Policies) ProtoMessage() {}
 
 func (x *GetStatusResponse_Policies) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[121]
+	mi := &file_chancery_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9736,7 +9837,7 @@ func (x *GetStatusResponse_Policies) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Policies.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Policies) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{93, 0}
+	return file_chancery_proto_rawDescGZIP(), []int{94, 0}
 }
 
 func (x *GetStatusResponse_Policies) GetError() string {
@@ -9853,7 +9954,7 @@ type GetStatusResponse_Federated struct {
 
 func (x *GetStatusResponse_Federated) Reset() {
 	*x = GetStatusResponse_Federated{}
-	mi := &file_chancery_proto_msgTypes[122]
+	mi := &file_chancery_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9865,7 +9966,7 @@ func (x *GetStatusResponse_Federated) String() string {
 func (*GetStatusResponse_Federated) ProtoMessage() {}
 
 func (x *GetStatusResponse_Federated) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[122]
+	mi := &file_chancery_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9878,7 +9979,7 @@ func (x *GetStatusResponse_Federated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Federated.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Federated) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{93, 1}
+	return file_chancery_proto_rawDescGZIP(), []int{94, 1}
 }
 
 func (x *GetStatusResponse_Federated) GetTrustDomain() string {
@@ -9924,7 +10025,7 @@ type GetStatusResponse_BundleEndpoint struct {
 
 func (x *GetStatusResponse_BundleEndpoint) Reset() {
 	*x = GetStatusResponse_BundleEndpoint{}
-	mi := &file_chancery_proto_msgTypes[123]
+	mi := &file_chancery_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9936,7 +10037,7 @@ func (x *GetStatusResponse_BundleEndpoint) String() string {
 func (*GetStatusResponse_BundleEndpoint) ProtoMessage() {}
 
 func (x *GetStatusResponse_BundleEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[123]
+	mi := &file_chancery_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9949,7 +10050,7 @@ func (x *GetStatusResponse_BundleEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_BundleEndpoint.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_BundleEndpoint) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{93, 2}
+	return file_chancery_proto_rawDescGZIP(), []int{94, 2}
 }
 
 func (x *GetStatusResponse_BundleEndpoint) GetListen() string {
@@ -9995,7 +10096,7 @@ type GetStatusResponse_Document struct {
 
 func (x *GetStatusResponse_Document) Reset() {
 	*x = GetStatusResponse_Document{}
-	mi := &file_chancery_proto_msgTypes[124]
+	mi := &file_chancery_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10007,7 +10108,7 @@ func (x *GetStatusResponse_Document) String() string {
 func (*GetStatusResponse_Document) ProtoMessage() {}
 
 func (x *GetStatusResponse_Document) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[124]
+	mi := &file_chancery_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10020,7 +10121,7 @@ func (x *GetStatusResponse_Document) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Document.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Document) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{93, 3}
+	return file_chancery_proto_rawDescGZIP(), []int{94, 3}
 }
 
 func (x *GetStatusResponse_Document) GetVersion() uint64 {
@@ -10085,7 +10186,7 @@ type GetStatusResponse_Log struct {
 
 func (x *GetStatusResponse_Log) Reset() {
 	*x = GetStatusResponse_Log{}
-	mi := &file_chancery_proto_msgTypes[125]
+	mi := &file_chancery_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10097,7 +10198,7 @@ func (x *GetStatusResponse_Log) String() string {
 func (*GetStatusResponse_Log) ProtoMessage() {}
 
 func (x *GetStatusResponse_Log) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[125]
+	mi := &file_chancery_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10110,7 +10211,7 @@ func (x *GetStatusResponse_Log) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Log.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Log) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{93, 4}
+	return file_chancery_proto_rawDescGZIP(), []int{94, 4}
 }
 
 func (x *GetStatusResponse_Log) GetId() uint32 {
@@ -10155,7 +10256,7 @@ type GetStatusResponse_Store struct {
 
 func (x *GetStatusResponse_Store) Reset() {
 	*x = GetStatusResponse_Store{}
-	mi := &file_chancery_proto_msgTypes[126]
+	mi := &file_chancery_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10167,7 +10268,7 @@ func (x *GetStatusResponse_Store) String() string {
 func (*GetStatusResponse_Store) ProtoMessage() {}
 
 func (x *GetStatusResponse_Store) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[126]
+	mi := &file_chancery_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10180,7 +10281,7 @@ func (x *GetStatusResponse_Store) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Store.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Store) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{93, 5}
+	return file_chancery_proto_rawDescGZIP(), []int{94, 5}
 }
 
 func (x *GetStatusResponse_Store) GetKind() string {
@@ -10271,7 +10372,7 @@ type GetStatusResponse_Certificate struct {
 
 func (x *GetStatusResponse_Certificate) Reset() {
 	*x = GetStatusResponse_Certificate{}
-	mi := &file_chancery_proto_msgTypes[127]
+	mi := &file_chancery_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10283,7 +10384,7 @@ func (x *GetStatusResponse_Certificate) String() string {
 func (*GetStatusResponse_Certificate) ProtoMessage() {}
 
 func (x *GetStatusResponse_Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[127]
+	mi := &file_chancery_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10296,7 +10397,7 @@ func (x *GetStatusResponse_Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Certificate.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Certificate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{93, 6}
+	return file_chancery_proto_rawDescGZIP(), []int{94, 6}
 }
 
 func (x *GetStatusResponse_Certificate) GetKind() string {
@@ -10355,7 +10456,7 @@ type GetStatusResponse_Key struct {
 
 func (x *GetStatusResponse_Key) Reset() {
 	*x = GetStatusResponse_Key{}
-	mi := &file_chancery_proto_msgTypes[128]
+	mi := &file_chancery_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10367,7 +10468,7 @@ func (x *GetStatusResponse_Key) String() string {
 func (*GetStatusResponse_Key) ProtoMessage() {}
 
 func (x *GetStatusResponse_Key) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[128]
+	mi := &file_chancery_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10380,7 +10481,7 @@ func (x *GetStatusResponse_Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Key.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Key) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{93, 7}
+	return file_chancery_proto_rawDescGZIP(), []int{94, 7}
 }
 
 func (x *GetStatusResponse_Key) GetName() string {
@@ -10442,7 +10543,7 @@ type GetStatusResponse_Outcome struct {
 
 func (x *GetStatusResponse_Outcome) Reset() {
 	*x = GetStatusResponse_Outcome{}
-	mi := &file_chancery_proto_msgTypes[129]
+	mi := &file_chancery_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10454,7 +10555,7 @@ func (x *GetStatusResponse_Outcome) String() string {
 func (*GetStatusResponse_Outcome) ProtoMessage() {}
 
 func (x *GetStatusResponse_Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[129]
+	mi := &file_chancery_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10467,7 +10568,7 @@ func (x *GetStatusResponse_Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Outcome.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Outcome) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{93, 8}
+	return file_chancery_proto_rawDescGZIP(), []int{94, 8}
 }
 
 func (x *GetStatusResponse_Outcome) GetOutcome() string {
@@ -10521,7 +10622,7 @@ type GetStatusResponse_Disk struct {
 
 func (x *GetStatusResponse_Disk) Reset() {
 	*x = GetStatusResponse_Disk{}
-	mi := &file_chancery_proto_msgTypes[130]
+	mi := &file_chancery_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10533,7 +10634,7 @@ func (x *GetStatusResponse_Disk) String() string {
 func (*GetStatusResponse_Disk) ProtoMessage() {}
 
 func (x *GetStatusResponse_Disk) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[130]
+	mi := &file_chancery_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10546,7 +10647,7 @@ func (x *GetStatusResponse_Disk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Disk.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Disk) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{93, 9}
+	return file_chancery_proto_rawDescGZIP(), []int{94, 9}
 }
 
 func (x *GetStatusResponse_Disk) GetPath() string {
@@ -10614,7 +10715,7 @@ type GetStatusResponse_AuditLog struct {
 
 func (x *GetStatusResponse_AuditLog) Reset() {
 	*x = GetStatusResponse_AuditLog{}
-	mi := &file_chancery_proto_msgTypes[131]
+	mi := &file_chancery_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10626,7 +10727,7 @@ func (x *GetStatusResponse_AuditLog) String() string {
 func (*GetStatusResponse_AuditLog) ProtoMessage() {}
 
 func (x *GetStatusResponse_AuditLog) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[131]
+	mi := &file_chancery_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10639,7 +10740,7 @@ func (x *GetStatusResponse_AuditLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_AuditLog.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_AuditLog) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{93, 10}
+	return file_chancery_proto_rawDescGZIP(), []int{94, 10}
 }
 
 func (x *GetStatusResponse_AuditLog) GetPath() string {
@@ -10693,7 +10794,7 @@ type GetStatusResponse_IssuanceLog struct {
 
 func (x *GetStatusResponse_IssuanceLog) Reset() {
 	*x = GetStatusResponse_IssuanceLog{}
-	mi := &file_chancery_proto_msgTypes[132]
+	mi := &file_chancery_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10705,7 +10806,7 @@ func (x *GetStatusResponse_IssuanceLog) String() string {
 func (*GetStatusResponse_IssuanceLog) ProtoMessage() {}
 
 func (x *GetStatusResponse_IssuanceLog) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[132]
+	mi := &file_chancery_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10718,7 +10819,7 @@ func (x *GetStatusResponse_IssuanceLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_IssuanceLog.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_IssuanceLog) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{93, 11}
+	return file_chancery_proto_rawDescGZIP(), []int{94, 11}
 }
 
 func (x *GetStatusResponse_IssuanceLog) GetDir() string {
@@ -10802,7 +10903,7 @@ type GetStatusResponse_Crls struct {
 
 func (x *GetStatusResponse_Crls) Reset() {
 	*x = GetStatusResponse_Crls{}
-	mi := &file_chancery_proto_msgTypes[133]
+	mi := &file_chancery_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10814,7 +10915,7 @@ func (x *GetStatusResponse_Crls) String() string {
 func (*GetStatusResponse_Crls) ProtoMessage() {}
 
 func (x *GetStatusResponse_Crls) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[133]
+	mi := &file_chancery_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10827,7 +10928,7 @@ func (x *GetStatusResponse_Crls) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Crls.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Crls) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{93, 12}
+	return file_chancery_proto_rawDescGZIP(), []int{94, 12}
 }
 
 func (x *GetStatusResponse_Crls) GetOff() []string {
@@ -10924,7 +11025,7 @@ type GetStatusResponse_Cluster struct {
 
 func (x *GetStatusResponse_Cluster) Reset() {
 	*x = GetStatusResponse_Cluster{}
-	mi := &file_chancery_proto_msgTypes[134]
+	mi := &file_chancery_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10936,7 +11037,7 @@ func (x *GetStatusResponse_Cluster) String() string {
 func (*GetStatusResponse_Cluster) ProtoMessage() {}
 
 func (x *GetStatusResponse_Cluster) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[134]
+	mi := &file_chancery_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10949,7 +11050,7 @@ func (x *GetStatusResponse_Cluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Cluster.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Cluster) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{93, 13}
+	return file_chancery_proto_rawDescGZIP(), []int{94, 13}
 }
 
 func (x *GetStatusResponse_Cluster) GetName() string {
@@ -11001,7 +11102,7 @@ type GetStatusResponse_Problem struct {
 
 func (x *GetStatusResponse_Problem) Reset() {
 	*x = GetStatusResponse_Problem{}
-	mi := &file_chancery_proto_msgTypes[135]
+	mi := &file_chancery_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11013,7 +11114,7 @@ func (x *GetStatusResponse_Problem) String() string {
 func (*GetStatusResponse_Problem) ProtoMessage() {}
 
 func (x *GetStatusResponse_Problem) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[135]
+	mi := &file_chancery_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11026,7 +11127,7 @@ func (x *GetStatusResponse_Problem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Problem.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Problem) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{93, 14}
+	return file_chancery_proto_rawDescGZIP(), []int{94, 14}
 }
 
 func (x *GetStatusResponse_Problem) GetId() string {
@@ -11087,7 +11188,7 @@ type WorkloadCohorts_Cohort struct {
 
 func (x *WorkloadCohorts_Cohort) Reset() {
 	*x = WorkloadCohorts_Cohort{}
-	mi := &file_chancery_proto_msgTypes[136]
+	mi := &file_chancery_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11099,7 +11200,7 @@ func (x *WorkloadCohorts_Cohort) String() string {
 func (*WorkloadCohorts_Cohort) ProtoMessage() {}
 
 func (x *WorkloadCohorts_Cohort) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[136]
+	mi := &file_chancery_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11112,7 +11213,7 @@ func (x *WorkloadCohorts_Cohort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkloadCohorts_Cohort.ProtoReflect.Descriptor instead.
 func (*WorkloadCohorts_Cohort) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{108, 0}
+	return file_chancery_proto_rawDescGZIP(), []int{109, 0}
 }
 
 func (x *WorkloadCohorts_Cohort) GetCluster() string {
@@ -11242,7 +11343,7 @@ const file_chancery_proto_rawDesc = "" +
 	"\x05share\x18\x04 \x01(\rR\x05share\x12\x1e\n" +
 	"\n" +
 	"namespaces\x18\x05 \x03(\tR\n" +
-	"namespaces\"\xac\x06\n" +
+	"namespaces\"\xfd\x06\n" +
 	"\vSyncRequest\x12\"\n" +
 	"\facknowledged\x18\x01 \x01(\x04R\facknowledged\x12\x18\n" +
 	"\arefused\x18\x02 \x01(\tR\arefused\x12/\n" +
@@ -11266,7 +11367,14 @@ const file_chancery_proto_rawDesc = "" +
 	"\rmesh_interest\x18\x18 \x01(\v2\x19.chancery.v1.MeshInterestR\fmeshInterest\x126\n" +
 	"\vnear_limits\x18\x1e \x03(\v2\x15.chancery.v1.CapacityR\n" +
 	"nearLimits\x12!\n" +
-	"\frecovery_key\x18\x1f \x01(\tR\vrecoveryKey\"5\n" +
+	"\frecovery_key\x18\x1f \x01(\tR\vrecoveryKey\x12\x18\n" +
+	"\arelease\x18  \x01(\tR\arelease\x125\n" +
+	"\bfindings\x18! \x03(\v2\x19.chancery.v1.AgentFindingR\bfindings\"\x9c\x01\n" +
+	"\fAgentFinding\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
+	"\x04text\x18\x02 \x01(\tR\x04text\x120\n" +
+	"\x05hurts\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x05hurts\x126\n" +
+	"\battested\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\battested\"5\n" +
 	"\n" +
 	"AgentQuery\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x17\n" +
@@ -11797,7 +11905,7 @@ const file_chancery_proto_rawDesc = "" +
 	"\x05limit\x18\x03 \x01(\x03R\x05limit\x12\x14\n" +
 	"\x05agent\x18\x04 \x01(\tR\x05agent\x12\x16\n" +
 	"\x06agents\x18\x05 \x01(\rR\x06agents\"\x12\n" +
-	"\x10GetStatusRequest\"\x83(\n" +
+	"\x10GetStatusRequest\"\x9d(\n" +
 	"\x11GetStatusResponse\x12.\n" +
 	"\x04time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x124\n" +
 	"\astarted\x18\x02 \x01(\v2\x1a.google.protobuf.TimestampR\astarted\x12!\n" +
@@ -11836,7 +11944,8 @@ const file_chancery_proto_rawDesc = "" +
 	"mesh_error\x18@ \x01(\tR\tmeshError\x12\x1a\n" +
 	"\bretrying\x18A \x03(\tR\bretrying\x12B\n" +
 	"\bproblems\x18B \x03(\v2&.chancery.v1.GetStatusResponse.ProblemR\bproblems\x12@\n" +
-	"\aunknown\x18H \x03(\v2&.chancery.v1.GetStatusResponse.ProblemR\aunknown\x1a\xb3\x03\n" +
+	"\aunknown\x18H \x03(\v2&.chancery.v1.GetStatusResponse.ProblemR\aunknown\x12\x18\n" +
+	"\arelease\x18I \x01(\tR\arelease\x1a\xb3\x03\n" +
 	"\bPolicies\x12\x14\n" +
 	"\x05error\x18\x01 \x01(\tR\x05error\x12\x16\n" +
 	"\x06unread\x18\x02 \x01(\bR\x06unread\x12\x18\n" +
@@ -12133,7 +12242,7 @@ func file_chancery_proto_rawDescGZIP() []byte {
 	return file_chancery_proto_rawDescData
 }
 
-var file_chancery_proto_msgTypes = make([]protoimpl.MessageInfo, 138)
+var file_chancery_proto_msgTypes = make([]protoimpl.MessageInfo, 139)
 var file_chancery_proto_goTypes = []any{
 	(*GetBundleRequest)(nil),                 // 0: chancery.v1.GetBundleRequest
 	(*SignedBundle)(nil),                     // 1: chancery.v1.SignedBundle
@@ -12147,377 +12256,381 @@ var file_chancery_proto_goTypes = []any{
 	(*LaggingConsumer)(nil),                  // 9: chancery.v1.LaggingConsumer
 	(*Reissue)(nil),                          // 10: chancery.v1.Reissue
 	(*SyncRequest)(nil),                      // 11: chancery.v1.SyncRequest
-	(*AgentQuery)(nil),                       // 12: chancery.v1.AgentQuery
-	(*AgentAnswer)(nil),                      // 13: chancery.v1.AgentAnswer
-	(*NodePods)(nil),                         // 14: chancery.v1.NodePods
-	(*NodePod)(nil),                          // 15: chancery.v1.NodePod
-	(*PodRegistration)(nil),                  // 16: chancery.v1.PodRegistration
-	(*PolicyWorkload)(nil),                   // 17: chancery.v1.PolicyWorkload
-	(*PolicyReading)(nil),                    // 18: chancery.v1.PolicyReading
-	(*PolicyRejection)(nil),                  // 19: chancery.v1.PolicyRejection
-	(*PolicySet)(nil),                        // 20: chancery.v1.PolicySet
-	(*DocumentMark)(nil),                     // 21: chancery.v1.DocumentMark
-	(*ServedSvid)(nil),                       // 22: chancery.v1.ServedSvid
-	(*SyncUpdate)(nil),                       // 23: chancery.v1.SyncUpdate
-	(*PodNames)(nil),                         // 24: chancery.v1.PodNames
-	(*MeshInterest)(nil),                     // 25: chancery.v1.MeshInterest
-	(*MeshChange)(nil),                       // 26: chancery.v1.MeshChange
-	(*GetExternalServicesRequest)(nil),       // 27: chancery.v1.GetExternalServicesRequest
-	(*GetExternalServicesResponse)(nil),      // 28: chancery.v1.GetExternalServicesResponse
-	(*ExplainRouteRequest)(nil),              // 29: chancery.v1.ExplainRouteRequest
-	(*ExplainRouteResponse)(nil),             // 30: chancery.v1.ExplainRouteResponse
-	(*RouteHop)(nil),                         // 31: chancery.v1.RouteHop
-	(*GetMeshStatusRequest)(nil),             // 32: chancery.v1.GetMeshStatusRequest
-	(*GetMeshStatusResponse)(nil),            // 33: chancery.v1.GetMeshStatusResponse
-	(*GlobalCluster)(nil),                    // 34: chancery.v1.GlobalCluster
-	(*GlobalService)(nil),                    // 35: chancery.v1.GlobalService
-	(*InvalidMeshObject)(nil),                // 36: chancery.v1.InvalidMeshObject
-	(*IssueRequest)(nil),                     // 37: chancery.v1.IssueRequest
-	(*CertificateRequest)(nil),               // 38: chancery.v1.CertificateRequest
-	(*IssueResponse)(nil),                    // 39: chancery.v1.IssueResponse
-	(*Result)(nil),                           // 40: chancery.v1.Result
-	(*Refusal)(nil),                          // 41: chancery.v1.Refusal
-	(*Certificate)(nil),                      // 42: chancery.v1.Certificate
-	(*Bundle)(nil),                           // 43: chancery.v1.Bundle
-	(*DomainRoots)(nil),                      // 44: chancery.v1.DomainRoots
-	(*Federation)(nil),                       // 45: chancery.v1.Federation
-	(*ForeignBundle)(nil),                    // 46: chancery.v1.ForeignBundle
-	(*SignedFederation)(nil),                 // 47: chancery.v1.SignedFederation
-	(*ServiceIdentities)(nil),                // 48: chancery.v1.ServiceIdentities
-	(*StartRotationRequest)(nil),             // 49: chancery.v1.StartRotationRequest
-	(*PlanRotationResponse)(nil),             // 50: chancery.v1.PlanRotationResponse
-	(*PlannedPhase)(nil),                     // 51: chancery.v1.PlannedPhase
-	(*GetRotationRequest)(nil),               // 52: chancery.v1.GetRotationRequest
-	(*ChangeRotationRequest)(nil),            // 53: chancery.v1.ChangeRotationRequest
-	(*RotationStatus)(nil),                   // 54: chancery.v1.RotationStatus
-	(*FormerUse)(nil),                        // 55: chancery.v1.FormerUse
-	(*Rotation)(nil),                         // 56: chancery.v1.Rotation
-	(*Gate)(nil),                             // 57: chancery.v1.Gate
-	(*RotationWait)(nil),                     // 58: chancery.v1.RotationWait
-	(*RotationProspect)(nil),                 // 59: chancery.v1.RotationProspect
-	(*RotationOverride)(nil),                 // 60: chancery.v1.RotationOverride
-	(*ListReplicasRequest)(nil),              // 61: chancery.v1.ListReplicasRequest
-	(*ListReplicasResponse)(nil),             // 62: chancery.v1.ListReplicasResponse
-	(*Replica)(nil),                          // 63: chancery.v1.Replica
-	(*ForgetReplicaRequest)(nil),             // 64: chancery.v1.ForgetReplicaRequest
-	(*ForgetReplicaResponse)(nil),            // 65: chancery.v1.ForgetReplicaResponse
-	(*ResealStateRequest)(nil),               // 66: chancery.v1.ResealStateRequest
-	(*ResealStateResponse)(nil),              // 67: chancery.v1.ResealStateResponse
-	(*ExportStateRequest)(nil),               // 68: chancery.v1.ExportStateRequest
-	(*ExportStateResponse)(nil),              // 69: chancery.v1.ExportStateResponse
-	(*Predicate)(nil),                        // 70: chancery.v1.Predicate
-	(*RevokeRequest)(nil),                    // 71: chancery.v1.RevokeRequest
-	(*RevokeResponse)(nil),                   // 72: chancery.v1.RevokeResponse
-	(*PublishedCRLs)(nil),                    // 73: chancery.v1.PublishedCRLs
-	(*RevokedCertificate)(nil),               // 74: chancery.v1.RevokedCertificate
-	(*RestoreRequest)(nil),                   // 75: chancery.v1.RestoreRequest
-	(*RestoreResponse)(nil),                  // 76: chancery.v1.RestoreResponse
-	(*ListRevocationsRequest)(nil),           // 77: chancery.v1.ListRevocationsRequest
-	(*ListRevocationsResponse)(nil),          // 78: chancery.v1.ListRevocationsResponse
-	(*Revocation)(nil),                       // 79: chancery.v1.Revocation
-	(*ListServedRequest)(nil),                // 80: chancery.v1.ListServedRequest
-	(*ListServedResponse)(nil),               // 81: chancery.v1.ListServedResponse
-	(*ServedByAgent)(nil),                    // 82: chancery.v1.ServedByAgent
-	(*RequestIssuerRequest)(nil),             // 83: chancery.v1.RequestIssuerRequest
-	(*RequestIssuerResponse)(nil),            // 84: chancery.v1.RequestIssuerResponse
-	(*ImportIssuerRequest)(nil),              // 85: chancery.v1.ImportIssuerRequest
-	(*ImportIssuerResponse)(nil),             // 86: chancery.v1.ImportIssuerResponse
-	(*GetAuthoritiesRequest)(nil),            // 87: chancery.v1.GetAuthoritiesRequest
-	(*GetAuthoritiesResponse)(nil),           // 88: chancery.v1.GetAuthoritiesResponse
-	(*DomainAuthorities)(nil),                // 89: chancery.v1.DomainAuthorities
-	(*Authority)(nil),                        // 90: chancery.v1.Authority
-	(*Capacity)(nil),                         // 91: chancery.v1.Capacity
-	(*GetStatusRequest)(nil),                 // 92: chancery.v1.GetStatusRequest
-	(*GetStatusResponse)(nil),                // 93: chancery.v1.GetStatusResponse
-	(*ListTrustRequest)(nil),                 // 94: chancery.v1.ListTrustRequest
-	(*ListTrustResponse)(nil),                // 95: chancery.v1.ListTrustResponse
-	(*TrustedDomain)(nil),                    // 96: chancery.v1.TrustedDomain
-	(*Relationship)(nil),                     // 97: chancery.v1.Relationship
-	(*ImportTrustRequest)(nil),               // 98: chancery.v1.ImportTrustRequest
-	(*ImportTrustResponse)(nil),              // 99: chancery.v1.ImportTrustResponse
-	(*RefreshTrustRequest)(nil),              // 100: chancery.v1.RefreshTrustRequest
-	(*RefreshTrustResponse)(nil),             // 101: chancery.v1.RefreshTrustResponse
-	(*ShowNamingRequest)(nil),                // 102: chancery.v1.ShowNamingRequest
-	(*ShowNamingResponse)(nil),               // 103: chancery.v1.ShowNamingResponse
-	(*NamedService)(nil),                     // 104: chancery.v1.NamedService
-	(*NamedIdentity)(nil),                    // 105: chancery.v1.NamedIdentity
-	(*ListPoliciesRequest)(nil),              // 106: chancery.v1.ListPoliciesRequest
-	(*ListPoliciesResponse)(nil),             // 107: chancery.v1.ListPoliciesResponse
-	(*WorkloadCohorts)(nil),                  // 108: chancery.v1.WorkloadCohorts
-	(*PolicyStatus)(nil),                     // 109: chancery.v1.PolicyStatus
-	(*ExportPoliciesRequest)(nil),            // 110: chancery.v1.ExportPoliciesRequest
-	(*WorkloadQuery)(nil),                    // 111: chancery.v1.WorkloadQuery
-	(*WorkloadSummary)(nil),                  // 112: chancery.v1.WorkloadSummary
-	(*WorkloadCoverage)(nil),                 // 113: chancery.v1.WorkloadCoverage
-	(*ExportPoliciesResponse)(nil),           // 114: chancery.v1.ExportPoliciesResponse
-	nil,                                      // 115: chancery.v1.NodePod.LabelsEntry
-	nil,                                      // 116: chancery.v1.PolicyWorkload.LabelsEntry
-	(*PodNames_Pod)(nil),                     // 117: chancery.v1.PodNames.Pod
-	nil,                                      // 118: chancery.v1.GlobalService.RemoteEndpointsEntry
-	(*RotationStatus_CrossCertificate)(nil),  // 119: chancery.v1.RotationStatus.CrossCertificate
-	(*RotationStatus_Undo)(nil),              // 120: chancery.v1.RotationStatus.Undo
-	(*GetStatusResponse_Policies)(nil),       // 121: chancery.v1.GetStatusResponse.Policies
-	(*GetStatusResponse_Federated)(nil),      // 122: chancery.v1.GetStatusResponse.Federated
-	(*GetStatusResponse_BundleEndpoint)(nil), // 123: chancery.v1.GetStatusResponse.BundleEndpoint
-	(*GetStatusResponse_Document)(nil),       // 124: chancery.v1.GetStatusResponse.Document
-	(*GetStatusResponse_Log)(nil),            // 125: chancery.v1.GetStatusResponse.Log
-	(*GetStatusResponse_Store)(nil),          // 126: chancery.v1.GetStatusResponse.Store
-	(*GetStatusResponse_Certificate)(nil),    // 127: chancery.v1.GetStatusResponse.Certificate
-	(*GetStatusResponse_Key)(nil),            // 128: chancery.v1.GetStatusResponse.Key
-	(*GetStatusResponse_Outcome)(nil),        // 129: chancery.v1.GetStatusResponse.Outcome
-	(*GetStatusResponse_Disk)(nil),           // 130: chancery.v1.GetStatusResponse.Disk
-	(*GetStatusResponse_AuditLog)(nil),       // 131: chancery.v1.GetStatusResponse.AuditLog
-	(*GetStatusResponse_IssuanceLog)(nil),    // 132: chancery.v1.GetStatusResponse.IssuanceLog
-	(*GetStatusResponse_Crls)(nil),           // 133: chancery.v1.GetStatusResponse.Crls
-	(*GetStatusResponse_Cluster)(nil),        // 134: chancery.v1.GetStatusResponse.Cluster
-	(*GetStatusResponse_Problem)(nil),        // 135: chancery.v1.GetStatusResponse.Problem
-	(*WorkloadCohorts_Cohort)(nil),           // 136: chancery.v1.WorkloadCohorts.Cohort
-	nil,                                      // 137: chancery.v1.WorkloadSummary.UnenforcedEntry
-	(*timestamppb.Timestamp)(nil),            // 138: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),              // 139: google.protobuf.Duration
-	(*MachineRegistrations)(nil),             // 140: chancery.v1.MachineRegistrations
-	(*SignedJWTBundles)(nil),                 // 141: chancery.v1.SignedJWTBundles
+	(*AgentFinding)(nil),                     // 12: chancery.v1.AgentFinding
+	(*AgentQuery)(nil),                       // 13: chancery.v1.AgentQuery
+	(*AgentAnswer)(nil),                      // 14: chancery.v1.AgentAnswer
+	(*NodePods)(nil),                         // 15: chancery.v1.NodePods
+	(*NodePod)(nil),                          // 16: chancery.v1.NodePod
+	(*PodRegistration)(nil),                  // 17: chancery.v1.PodRegistration
+	(*PolicyWorkload)(nil),                   // 18: chancery.v1.PolicyWorkload
+	(*PolicyReading)(nil),                    // 19: chancery.v1.PolicyReading
+	(*PolicyRejection)(nil),                  // 20: chancery.v1.PolicyRejection
+	(*PolicySet)(nil),                        // 21: chancery.v1.PolicySet
+	(*DocumentMark)(nil),                     // 22: chancery.v1.DocumentMark
+	(*ServedSvid)(nil),                       // 23: chancery.v1.ServedSvid
+	(*SyncUpdate)(nil),                       // 24: chancery.v1.SyncUpdate
+	(*PodNames)(nil),                         // 25: chancery.v1.PodNames
+	(*MeshInterest)(nil),                     // 26: chancery.v1.MeshInterest
+	(*MeshChange)(nil),                       // 27: chancery.v1.MeshChange
+	(*GetExternalServicesRequest)(nil),       // 28: chancery.v1.GetExternalServicesRequest
+	(*GetExternalServicesResponse)(nil),      // 29: chancery.v1.GetExternalServicesResponse
+	(*ExplainRouteRequest)(nil),              // 30: chancery.v1.ExplainRouteRequest
+	(*ExplainRouteResponse)(nil),             // 31: chancery.v1.ExplainRouteResponse
+	(*RouteHop)(nil),                         // 32: chancery.v1.RouteHop
+	(*GetMeshStatusRequest)(nil),             // 33: chancery.v1.GetMeshStatusRequest
+	(*GetMeshStatusResponse)(nil),            // 34: chancery.v1.GetMeshStatusResponse
+	(*GlobalCluster)(nil),                    // 35: chancery.v1.GlobalCluster
+	(*GlobalService)(nil),                    // 36: chancery.v1.GlobalService
+	(*InvalidMeshObject)(nil),                // 37: chancery.v1.InvalidMeshObject
+	(*IssueRequest)(nil),                     // 38: chancery.v1.IssueRequest
+	(*CertificateRequest)(nil),               // 39: chancery.v1.CertificateRequest
+	(*IssueResponse)(nil),                    // 40: chancery.v1.IssueResponse
+	(*Result)(nil),                           // 41: chancery.v1.Result
+	(*Refusal)(nil),                          // 42: chancery.v1.Refusal
+	(*Certificate)(nil),                      // 43: chancery.v1.Certificate
+	(*Bundle)(nil),                           // 44: chancery.v1.Bundle
+	(*DomainRoots)(nil),                      // 45: chancery.v1.DomainRoots
+	(*Federation)(nil),                       // 46: chancery.v1.Federation
+	(*ForeignBundle)(nil),                    // 47: chancery.v1.ForeignBundle
+	(*SignedFederation)(nil),                 // 48: chancery.v1.SignedFederation
+	(*ServiceIdentities)(nil),                // 49: chancery.v1.ServiceIdentities
+	(*StartRotationRequest)(nil),             // 50: chancery.v1.StartRotationRequest
+	(*PlanRotationResponse)(nil),             // 51: chancery.v1.PlanRotationResponse
+	(*PlannedPhase)(nil),                     // 52: chancery.v1.PlannedPhase
+	(*GetRotationRequest)(nil),               // 53: chancery.v1.GetRotationRequest
+	(*ChangeRotationRequest)(nil),            // 54: chancery.v1.ChangeRotationRequest
+	(*RotationStatus)(nil),                   // 55: chancery.v1.RotationStatus
+	(*FormerUse)(nil),                        // 56: chancery.v1.FormerUse
+	(*Rotation)(nil),                         // 57: chancery.v1.Rotation
+	(*Gate)(nil),                             // 58: chancery.v1.Gate
+	(*RotationWait)(nil),                     // 59: chancery.v1.RotationWait
+	(*RotationProspect)(nil),                 // 60: chancery.v1.RotationProspect
+	(*RotationOverride)(nil),                 // 61: chancery.v1.RotationOverride
+	(*ListReplicasRequest)(nil),              // 62: chancery.v1.ListReplicasRequest
+	(*ListReplicasResponse)(nil),             // 63: chancery.v1.ListReplicasResponse
+	(*Replica)(nil),                          // 64: chancery.v1.Replica
+	(*ForgetReplicaRequest)(nil),             // 65: chancery.v1.ForgetReplicaRequest
+	(*ForgetReplicaResponse)(nil),            // 66: chancery.v1.ForgetReplicaResponse
+	(*ResealStateRequest)(nil),               // 67: chancery.v1.ResealStateRequest
+	(*ResealStateResponse)(nil),              // 68: chancery.v1.ResealStateResponse
+	(*ExportStateRequest)(nil),               // 69: chancery.v1.ExportStateRequest
+	(*ExportStateResponse)(nil),              // 70: chancery.v1.ExportStateResponse
+	(*Predicate)(nil),                        // 71: chancery.v1.Predicate
+	(*RevokeRequest)(nil),                    // 72: chancery.v1.RevokeRequest
+	(*RevokeResponse)(nil),                   // 73: chancery.v1.RevokeResponse
+	(*PublishedCRLs)(nil),                    // 74: chancery.v1.PublishedCRLs
+	(*RevokedCertificate)(nil),               // 75: chancery.v1.RevokedCertificate
+	(*RestoreRequest)(nil),                   // 76: chancery.v1.RestoreRequest
+	(*RestoreResponse)(nil),                  // 77: chancery.v1.RestoreResponse
+	(*ListRevocationsRequest)(nil),           // 78: chancery.v1.ListRevocationsRequest
+	(*ListRevocationsResponse)(nil),          // 79: chancery.v1.ListRevocationsResponse
+	(*Revocation)(nil),                       // 80: chancery.v1.Revocation
+	(*ListServedRequest)(nil),                // 81: chancery.v1.ListServedRequest
+	(*ListServedResponse)(nil),               // 82: chancery.v1.ListServedResponse
+	(*ServedByAgent)(nil),                    // 83: chancery.v1.ServedByAgent
+	(*RequestIssuerRequest)(nil),             // 84: chancery.v1.RequestIssuerRequest
+	(*RequestIssuerResponse)(nil),            // 85: chancery.v1.RequestIssuerResponse
+	(*ImportIssuerRequest)(nil),              // 86: chancery.v1.ImportIssuerRequest
+	(*ImportIssuerResponse)(nil),             // 87: chancery.v1.ImportIssuerResponse
+	(*GetAuthoritiesRequest)(nil),            // 88: chancery.v1.GetAuthoritiesRequest
+	(*GetAuthoritiesResponse)(nil),           // 89: chancery.v1.GetAuthoritiesResponse
+	(*DomainAuthorities)(nil),                // 90: chancery.v1.DomainAuthorities
+	(*Authority)(nil),                        // 91: chancery.v1.Authority
+	(*Capacity)(nil),                         // 92: chancery.v1.Capacity
+	(*GetStatusRequest)(nil),                 // 93: chancery.v1.GetStatusRequest
+	(*GetStatusResponse)(nil),                // 94: chancery.v1.GetStatusResponse
+	(*ListTrustRequest)(nil),                 // 95: chancery.v1.ListTrustRequest
+	(*ListTrustResponse)(nil),                // 96: chancery.v1.ListTrustResponse
+	(*TrustedDomain)(nil),                    // 97: chancery.v1.TrustedDomain
+	(*Relationship)(nil),                     // 98: chancery.v1.Relationship
+	(*ImportTrustRequest)(nil),               // 99: chancery.v1.ImportTrustRequest
+	(*ImportTrustResponse)(nil),              // 100: chancery.v1.ImportTrustResponse
+	(*RefreshTrustRequest)(nil),              // 101: chancery.v1.RefreshTrustRequest
+	(*RefreshTrustResponse)(nil),             // 102: chancery.v1.RefreshTrustResponse
+	(*ShowNamingRequest)(nil),                // 103: chancery.v1.ShowNamingRequest
+	(*ShowNamingResponse)(nil),               // 104: chancery.v1.ShowNamingResponse
+	(*NamedService)(nil),                     // 105: chancery.v1.NamedService
+	(*NamedIdentity)(nil),                    // 106: chancery.v1.NamedIdentity
+	(*ListPoliciesRequest)(nil),              // 107: chancery.v1.ListPoliciesRequest
+	(*ListPoliciesResponse)(nil),             // 108: chancery.v1.ListPoliciesResponse
+	(*WorkloadCohorts)(nil),                  // 109: chancery.v1.WorkloadCohorts
+	(*PolicyStatus)(nil),                     // 110: chancery.v1.PolicyStatus
+	(*ExportPoliciesRequest)(nil),            // 111: chancery.v1.ExportPoliciesRequest
+	(*WorkloadQuery)(nil),                    // 112: chancery.v1.WorkloadQuery
+	(*WorkloadSummary)(nil),                  // 113: chancery.v1.WorkloadSummary
+	(*WorkloadCoverage)(nil),                 // 114: chancery.v1.WorkloadCoverage
+	(*ExportPoliciesResponse)(nil),           // 115: chancery.v1.ExportPoliciesResponse
+	nil,                                      // 116: chancery.v1.NodePod.LabelsEntry
+	nil,                                      // 117: chancery.v1.PolicyWorkload.LabelsEntry
+	(*PodNames_Pod)(nil),                     // 118: chancery.v1.PodNames.Pod
+	nil,                                      // 119: chancery.v1.GlobalService.RemoteEndpointsEntry
+	(*RotationStatus_CrossCertificate)(nil),  // 120: chancery.v1.RotationStatus.CrossCertificate
+	(*RotationStatus_Undo)(nil),              // 121: chancery.v1.RotationStatus.Undo
+	(*GetStatusResponse_Policies)(nil),       // 122: chancery.v1.GetStatusResponse.Policies
+	(*GetStatusResponse_Federated)(nil),      // 123: chancery.v1.GetStatusResponse.Federated
+	(*GetStatusResponse_BundleEndpoint)(nil), // 124: chancery.v1.GetStatusResponse.BundleEndpoint
+	(*GetStatusResponse_Document)(nil),       // 125: chancery.v1.GetStatusResponse.Document
+	(*GetStatusResponse_Log)(nil),            // 126: chancery.v1.GetStatusResponse.Log
+	(*GetStatusResponse_Store)(nil),          // 127: chancery.v1.GetStatusResponse.Store
+	(*GetStatusResponse_Certificate)(nil),    // 128: chancery.v1.GetStatusResponse.Certificate
+	(*GetStatusResponse_Key)(nil),            // 129: chancery.v1.GetStatusResponse.Key
+	(*GetStatusResponse_Outcome)(nil),        // 130: chancery.v1.GetStatusResponse.Outcome
+	(*GetStatusResponse_Disk)(nil),           // 131: chancery.v1.GetStatusResponse.Disk
+	(*GetStatusResponse_AuditLog)(nil),       // 132: chancery.v1.GetStatusResponse.AuditLog
+	(*GetStatusResponse_IssuanceLog)(nil),    // 133: chancery.v1.GetStatusResponse.IssuanceLog
+	(*GetStatusResponse_Crls)(nil),           // 134: chancery.v1.GetStatusResponse.Crls
+	(*GetStatusResponse_Cluster)(nil),        // 135: chancery.v1.GetStatusResponse.Cluster
+	(*GetStatusResponse_Problem)(nil),        // 136: chancery.v1.GetStatusResponse.Problem
+	(*WorkloadCohorts_Cohort)(nil),           // 137: chancery.v1.WorkloadCohorts.Cohort
+	nil,                                      // 138: chancery.v1.WorkloadSummary.UnenforcedEntry
+	(*timestamppb.Timestamp)(nil),            // 139: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),              // 140: google.protobuf.Duration
+	(*MachineRegistrations)(nil),             // 141: chancery.v1.MachineRegistrations
+	(*SignedJWTBundles)(nil),                 // 142: chancery.v1.SignedJWTBundles
 }
 var file_chancery_proto_depIdxs = []int32{
-	138, // 0: chancery.v1.ConsumersState.until:type_name -> google.protobuf.Timestamp
+	139, // 0: chancery.v1.ConsumersState.until:type_name -> google.protobuf.Timestamp
 	7,   // 1: chancery.v1.ConsumersState.held:type_name -> chancery.v1.HeldIssuer
 	9,   // 2: chancery.v1.ConsumersState.lagging:type_name -> chancery.v1.LaggingConsumer
 	6,   // 3: chancery.v1.ConsumersState.details:type_name -> chancery.v1.ReportedConsumer
 	5,   // 4: chancery.v1.ConsumersState.programs:type_name -> chancery.v1.ReportedProgram
 	3,   // 5: chancery.v1.ConsumersState.workloads:type_name -> chancery.v1.WorkloadsState
 	4,   // 6: chancery.v1.WorkloadsState.listed:type_name -> chancery.v1.ReportedWorkload
-	139, // 7: chancery.v1.ReportedProgram.failing_for:type_name -> google.protobuf.Duration
-	138, // 8: chancery.v1.ReportedConsumer.until:type_name -> google.protobuf.Timestamp
-	138, // 9: chancery.v1.HeldIssuer.until:type_name -> google.protobuf.Timestamp
+	140, // 7: chancery.v1.ReportedProgram.failing_for:type_name -> google.protobuf.Duration
+	139, // 8: chancery.v1.ReportedConsumer.until:type_name -> google.protobuf.Timestamp
+	139, // 9: chancery.v1.HeldIssuer.until:type_name -> google.protobuf.Timestamp
 	8,   // 10: chancery.v1.HeldIssuer.own:type_name -> chancery.v1.OwnSVIDs
-	138, // 11: chancery.v1.OwnSVIDs.first_renewal:type_name -> google.protobuf.Timestamp
-	138, // 12: chancery.v1.OwnSVIDs.last_renewal:type_name -> google.protobuf.Timestamp
-	139, // 13: chancery.v1.OwnSVIDs.lifetime:type_name -> google.protobuf.Duration
-	139, // 14: chancery.v1.Reissue.within:type_name -> google.protobuf.Duration
-	22,  // 15: chancery.v1.SyncRequest.served:type_name -> chancery.v1.ServedSvid
-	21,  // 16: chancery.v1.SyncRequest.document_mark:type_name -> chancery.v1.DocumentMark
+	139, // 11: chancery.v1.OwnSVIDs.first_renewal:type_name -> google.protobuf.Timestamp
+	139, // 12: chancery.v1.OwnSVIDs.last_renewal:type_name -> google.protobuf.Timestamp
+	140, // 13: chancery.v1.OwnSVIDs.lifetime:type_name -> google.protobuf.Duration
+	140, // 14: chancery.v1.Reissue.within:type_name -> google.protobuf.Duration
+	23,  // 15: chancery.v1.SyncRequest.served:type_name -> chancery.v1.ServedSvid
+	22,  // 16: chancery.v1.SyncRequest.document_mark:type_name -> chancery.v1.DocumentMark
 	2,   // 17: chancery.v1.SyncRequest.consumers:type_name -> chancery.v1.ConsumersState
-	17,  // 18: chancery.v1.SyncRequest.workloads:type_name -> chancery.v1.PolicyWorkload
-	13,  // 19: chancery.v1.SyncRequest.answers:type_name -> chancery.v1.AgentAnswer
-	25,  // 20: chancery.v1.SyncRequest.mesh_interest:type_name -> chancery.v1.MeshInterest
-	91,  // 21: chancery.v1.SyncRequest.near_limits:type_name -> chancery.v1.Capacity
-	15,  // 22: chancery.v1.NodePods.pods:type_name -> chancery.v1.NodePod
-	115, // 23: chancery.v1.NodePod.labels:type_name -> chancery.v1.NodePod.LabelsEntry
-	16,  // 24: chancery.v1.NodePod.registrations:type_name -> chancery.v1.PodRegistration
-	116, // 25: chancery.v1.PolicyWorkload.labels:type_name -> chancery.v1.PolicyWorkload.LabelsEntry
-	19,  // 26: chancery.v1.PolicyWorkload.rejections:type_name -> chancery.v1.PolicyRejection
-	18,  // 27: chancery.v1.PolicyWorkload.newer:type_name -> chancery.v1.PolicyReading
-	18,  // 28: chancery.v1.PolicySet.readings:type_name -> chancery.v1.PolicyReading
-	138, // 29: chancery.v1.ServedSvid.not_after:type_name -> google.protobuf.Timestamp
-	43,  // 30: chancery.v1.SyncUpdate.bundle:type_name -> chancery.v1.Bundle
-	21,  // 31: chancery.v1.SyncUpdate.document_mark:type_name -> chancery.v1.DocumentMark
-	1,   // 32: chancery.v1.SyncUpdate.signed_bundle:type_name -> chancery.v1.SignedBundle
-	10,  // 33: chancery.v1.SyncUpdate.reissue:type_name -> chancery.v1.Reissue
-	47,  // 34: chancery.v1.SyncUpdate.federation:type_name -> chancery.v1.SignedFederation
-	48,  // 35: chancery.v1.SyncUpdate.naming:type_name -> chancery.v1.ServiceIdentities
-	20,  // 36: chancery.v1.SyncUpdate.policies:type_name -> chancery.v1.PolicySet
-	14,  // 37: chancery.v1.SyncUpdate.node:type_name -> chancery.v1.NodePods
-	26,  // 38: chancery.v1.SyncUpdate.mesh:type_name -> chancery.v1.MeshChange
-	140, // 39: chancery.v1.SyncUpdate.registrations:type_name -> chancery.v1.MachineRegistrations
-	141, // 40: chancery.v1.SyncUpdate.jwt:type_name -> chancery.v1.SignedJWTBundles
-	12,  // 41: chancery.v1.SyncUpdate.queries:type_name -> chancery.v1.AgentQuery
-	24,  // 42: chancery.v1.SyncUpdate.pod_names:type_name -> chancery.v1.PodNames
-	117, // 43: chancery.v1.PodNames.pods:type_name -> chancery.v1.PodNames.Pod
-	31,  // 44: chancery.v1.ExplainRouteResponse.hops:type_name -> chancery.v1.RouteHop
-	36,  // 45: chancery.v1.GetMeshStatusResponse.invalid:type_name -> chancery.v1.InvalidMeshObject
-	34,  // 46: chancery.v1.GetMeshStatusResponse.global_clusters:type_name -> chancery.v1.GlobalCluster
-	35,  // 47: chancery.v1.GetMeshStatusResponse.global_services:type_name -> chancery.v1.GlobalService
-	118, // 48: chancery.v1.GlobalService.remote_endpoints:type_name -> chancery.v1.GlobalService.RemoteEndpointsEntry
-	38,  // 49: chancery.v1.IssueRequest.requests:type_name -> chancery.v1.CertificateRequest
-	139, // 50: chancery.v1.CertificateRequest.lifetime:type_name -> google.protobuf.Duration
-	138, // 51: chancery.v1.CertificateRequest.replaces_until:type_name -> google.protobuf.Timestamp
-	40,  // 52: chancery.v1.IssueResponse.results:type_name -> chancery.v1.Result
-	43,  // 53: chancery.v1.IssueResponse.bundle:type_name -> chancery.v1.Bundle
-	1,   // 54: chancery.v1.IssueResponse.signed_bundle:type_name -> chancery.v1.SignedBundle
-	42,  // 55: chancery.v1.Result.certificate:type_name -> chancery.v1.Certificate
-	41,  // 56: chancery.v1.Result.refusal:type_name -> chancery.v1.Refusal
-	139, // 57: chancery.v1.Refusal.retry_after:type_name -> google.protobuf.Duration
-	138, // 58: chancery.v1.Certificate.not_after:type_name -> google.protobuf.Timestamp
-	44,  // 59: chancery.v1.Bundle.kin:type_name -> chancery.v1.DomainRoots
-	46,  // 60: chancery.v1.Federation.bundles:type_name -> chancery.v1.ForeignBundle
-	139, // 61: chancery.v1.StartRotationRequest.deadline:type_name -> google.protobuf.Duration
-	51,  // 62: chancery.v1.PlanRotationResponse.phases:type_name -> chancery.v1.PlannedPhase
-	59,  // 63: chancery.v1.PlanRotationResponse.prospect:type_name -> chancery.v1.RotationProspect
-	139, // 64: chancery.v1.PlannedPhase.least:type_name -> google.protobuf.Duration
-	139, // 65: chancery.v1.PlannedPhase.most:type_name -> google.protobuf.Duration
-	139, // 66: chancery.v1.ChangeRotationRequest.deadline:type_name -> google.protobuf.Duration
-	56,  // 67: chancery.v1.RotationStatus.rotation:type_name -> chancery.v1.Rotation
-	56,  // 68: chancery.v1.RotationStatus.past:type_name -> chancery.v1.Rotation
-	138, // 69: chancery.v1.RotationStatus.time:type_name -> google.protobuf.Timestamp
-	55,  // 70: chancery.v1.RotationStatus.former:type_name -> chancery.v1.FormerUse
-	120, // 71: chancery.v1.RotationStatus.undo:type_name -> chancery.v1.RotationStatus.Undo
-	119, // 72: chancery.v1.RotationStatus.cross_certificate:type_name -> chancery.v1.RotationStatus.CrossCertificate
-	138, // 73: chancery.v1.Rotation.started:type_name -> google.protobuf.Timestamp
-	138, // 74: chancery.v1.Rotation.since:type_name -> google.protobuf.Timestamp
-	138, // 75: chancery.v1.Rotation.paused:type_name -> google.protobuf.Timestamp
-	138, // 76: chancery.v1.Rotation.ended:type_name -> google.protobuf.Timestamp
-	57,  // 77: chancery.v1.Rotation.gates:type_name -> chancery.v1.Gate
-	60,  // 78: chancery.v1.Rotation.overrides:type_name -> chancery.v1.RotationOverride
-	138, // 79: chancery.v1.Rotation.latest:type_name -> google.protobuf.Timestamp
-	139, // 80: chancery.v1.Rotation.phase_estimate:type_name -> google.protobuf.Duration
-	138, // 81: chancery.v1.Rotation.deadline:type_name -> google.protobuf.Timestamp
-	138, // 82: chancery.v1.Rotation.trusted_until:type_name -> google.protobuf.Timestamp
-	59,  // 83: chancery.v1.Rotation.prospect:type_name -> chancery.v1.RotationProspect
-	138, // 84: chancery.v1.Gate.until:type_name -> google.protobuf.Timestamp
-	58,  // 85: chancery.v1.Gate.waits:type_name -> chancery.v1.RotationWait
-	138, // 86: chancery.v1.RotationWait.expected:type_name -> google.protobuf.Timestamp
-	138, // 87: chancery.v1.RotationWait.until:type_name -> google.protobuf.Timestamp
-	139, // 88: chancery.v1.RotationWait.lasts:type_name -> google.protobuf.Duration
-	138, // 89: chancery.v1.RotationProspect.time:type_name -> google.protobuf.Timestamp
-	58,  // 90: chancery.v1.RotationProspect.later:type_name -> chancery.v1.RotationWait
-	139, // 91: chancery.v1.RotationProspect.step:type_name -> google.protobuf.Duration
-	139, // 92: chancery.v1.RotationProspect.reissue_time:type_name -> google.protobuf.Duration
-	138, // 93: chancery.v1.RotationOverride.time:type_name -> google.protobuf.Timestamp
-	63,  // 94: chancery.v1.ListReplicasResponse.replicas:type_name -> chancery.v1.Replica
-	138, // 95: chancery.v1.Replica.seen:type_name -> google.protobuf.Timestamp
-	138, // 96: chancery.v1.Replica.declared_dead:type_name -> google.protobuf.Timestamp
-	138, // 97: chancery.v1.Predicate.issued_before:type_name -> google.protobuf.Timestamp
-	70,  // 98: chancery.v1.RevokeRequest.predicate:type_name -> chancery.v1.Predicate
-	139, // 99: chancery.v1.RevokeRequest.wait:type_name -> google.protobuf.Duration
-	74,  // 100: chancery.v1.RevokeResponse.certificates:type_name -> chancery.v1.RevokedCertificate
-	73,  // 101: chancery.v1.RevokeResponse.published:type_name -> chancery.v1.PublishedCRLs
-	138, // 102: chancery.v1.RevokedCertificate.not_after:type_name -> google.protobuf.Timestamp
-	139, // 103: chancery.v1.ListRevocationsRequest.wait:type_name -> google.protobuf.Duration
-	79,  // 104: chancery.v1.ListRevocationsResponse.revocations:type_name -> chancery.v1.Revocation
-	73,  // 105: chancery.v1.ListRevocationsResponse.published:type_name -> chancery.v1.PublishedCRLs
-	70,  // 106: chancery.v1.Revocation.predicate:type_name -> chancery.v1.Predicate
-	138, // 107: chancery.v1.Revocation.time:type_name -> google.protobuf.Timestamp
-	138, // 108: chancery.v1.Revocation.restored:type_name -> google.protobuf.Timestamp
-	82,  // 109: chancery.v1.ListServedResponse.agents:type_name -> chancery.v1.ServedByAgent
-	22,  // 110: chancery.v1.ServedByAgent.served:type_name -> chancery.v1.ServedSvid
-	89,  // 111: chancery.v1.GetAuthoritiesResponse.domains:type_name -> chancery.v1.DomainAuthorities
-	90,  // 112: chancery.v1.DomainAuthorities.authorities:type_name -> chancery.v1.Authority
-	138, // 113: chancery.v1.Authority.tainted:type_name -> google.protobuf.Timestamp
-	138, // 114: chancery.v1.GetStatusResponse.time:type_name -> google.protobuf.Timestamp
-	138, // 115: chancery.v1.GetStatusResponse.started:type_name -> google.protobuf.Timestamp
-	124, // 116: chancery.v1.GetStatusResponse.document:type_name -> chancery.v1.GetStatusResponse.Document
-	127, // 117: chancery.v1.GetStatusResponse.certificates:type_name -> chancery.v1.GetStatusResponse.Certificate
-	139, // 118: chancery.v1.GetStatusResponse.max_ttl:type_name -> google.protobuf.Duration
-	128, // 119: chancery.v1.GetStatusResponse.keys:type_name -> chancery.v1.GetStatusResponse.Key
-	129, // 120: chancery.v1.GetStatusResponse.outcomes:type_name -> chancery.v1.GetStatusResponse.Outcome
-	131, // 121: chancery.v1.GetStatusResponse.audit_log:type_name -> chancery.v1.GetStatusResponse.AuditLog
-	132, // 122: chancery.v1.GetStatusResponse.issuance_log:type_name -> chancery.v1.GetStatusResponse.IssuanceLog
-	134, // 123: chancery.v1.GetStatusResponse.clusters:type_name -> chancery.v1.GetStatusResponse.Cluster
-	133, // 124: chancery.v1.GetStatusResponse.crls:type_name -> chancery.v1.GetStatusResponse.Crls
-	126, // 125: chancery.v1.GetStatusResponse.store:type_name -> chancery.v1.GetStatusResponse.Store
-	56,  // 126: chancery.v1.GetStatusResponse.rotation:type_name -> chancery.v1.Rotation
-	121, // 127: chancery.v1.GetStatusResponse.policies:type_name -> chancery.v1.GetStatusResponse.Policies
-	122, // 128: chancery.v1.GetStatusResponse.federation:type_name -> chancery.v1.GetStatusResponse.Federated
-	123, // 129: chancery.v1.GetStatusResponse.bundle_endpoint:type_name -> chancery.v1.GetStatusResponse.BundleEndpoint
-	130, // 130: chancery.v1.GetStatusResponse.disks:type_name -> chancery.v1.GetStatusResponse.Disk
-	91,  // 131: chancery.v1.GetStatusResponse.capacity:type_name -> chancery.v1.Capacity
-	91,  // 132: chancery.v1.GetStatusResponse.agent_capacity:type_name -> chancery.v1.Capacity
-	135, // 133: chancery.v1.GetStatusResponse.problems:type_name -> chancery.v1.GetStatusResponse.Problem
-	135, // 134: chancery.v1.GetStatusResponse.unknown:type_name -> chancery.v1.GetStatusResponse.Problem
-	96,  // 135: chancery.v1.ListTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
-	138, // 136: chancery.v1.ListTrustResponse.time:type_name -> google.protobuf.Timestamp
-	138, // 137: chancery.v1.TrustedDomain.since:type_name -> google.protobuf.Timestamp
-	97,  // 138: chancery.v1.TrustedDomain.relationship:type_name -> chancery.v1.Relationship
-	138, // 139: chancery.v1.Relationship.last_success:type_name -> google.protobuf.Timestamp
-	138, // 140: chancery.v1.Relationship.last_try:type_name -> google.protobuf.Timestamp
-	138, // 141: chancery.v1.Relationship.next_try:type_name -> google.protobuf.Timestamp
-	139, // 142: chancery.v1.Relationship.refresh_hint:type_name -> google.protobuf.Duration
-	96,  // 143: chancery.v1.RefreshTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
-	104, // 144: chancery.v1.ShowNamingResponse.services:type_name -> chancery.v1.NamedService
-	105, // 145: chancery.v1.NamedService.identities:type_name -> chancery.v1.NamedIdentity
-	138, // 146: chancery.v1.NamedIdentity.until:type_name -> google.protobuf.Timestamp
-	109, // 147: chancery.v1.ListPoliciesResponse.policies:type_name -> chancery.v1.PolicyStatus
-	108, // 148: chancery.v1.ListPoliciesResponse.cohorts:type_name -> chancery.v1.WorkloadCohorts
-	136, // 149: chancery.v1.WorkloadCohorts.all:type_name -> chancery.v1.WorkloadCohorts.Cohort
-	19,  // 150: chancery.v1.PolicyStatus.rejections:type_name -> chancery.v1.PolicyRejection
-	111, // 151: chancery.v1.ExportPoliciesRequest.query:type_name -> chancery.v1.WorkloadQuery
-	113, // 152: chancery.v1.WorkloadSummary.coverage:type_name -> chancery.v1.WorkloadCoverage
-	137, // 153: chancery.v1.WorkloadSummary.unenforced:type_name -> chancery.v1.WorkloadSummary.UnenforcedEntry
-	112, // 154: chancery.v1.ExportPoliciesResponse.summary:type_name -> chancery.v1.WorkloadSummary
-	138, // 155: chancery.v1.RotationStatus.CrossCertificate.until:type_name -> google.protobuf.Timestamp
-	138, // 156: chancery.v1.RotationStatus.Undo.until:type_name -> google.protobuf.Timestamp
-	138, // 157: chancery.v1.GetStatusResponse.Federated.since:type_name -> google.protobuf.Timestamp
-	97,  // 158: chancery.v1.GetStatusResponse.Federated.relationship:type_name -> chancery.v1.Relationship
-	138, // 159: chancery.v1.GetStatusResponse.BundleEndpoint.not_after:type_name -> google.protobuf.Timestamp
-	125, // 160: chancery.v1.GetStatusResponse.Document.logs:type_name -> chancery.v1.GetStatusResponse.Log
-	138, // 161: chancery.v1.GetStatusResponse.Document.requested:type_name -> google.protobuf.Timestamp
-	138, // 162: chancery.v1.GetStatusResponse.Store.confirmed:type_name -> google.protobuf.Timestamp
-	63,  // 163: chancery.v1.GetStatusResponse.Store.replicas:type_name -> chancery.v1.Replica
-	138, // 164: chancery.v1.GetStatusResponse.Store.imported:type_name -> google.protobuf.Timestamp
-	138, // 165: chancery.v1.GetStatusResponse.Store.changed:type_name -> google.protobuf.Timestamp
-	138, // 166: chancery.v1.GetStatusResponse.Certificate.tainted:type_name -> google.protobuf.Timestamp
-	138, // 167: chancery.v1.GetStatusResponse.Key.checked:type_name -> google.protobuf.Timestamp
-	139, // 168: chancery.v1.GetStatusResponse.Key.took:type_name -> google.protobuf.Duration
-	138, // 169: chancery.v1.GetStatusResponse.Key.waiting:type_name -> google.protobuf.Timestamp
-	139, // 170: chancery.v1.GetStatusResponse.Disk.observed:type_name -> google.protobuf.Duration
-	138, // 171: chancery.v1.GetStatusResponse.Disk.pruned:type_name -> google.protobuf.Timestamp
-	138, // 172: chancery.v1.GetStatusResponse.IssuanceLog.checkpoint:type_name -> google.protobuf.Timestamp
-	138, // 173: chancery.v1.GetStatusResponse.IssuanceLog.sequenced:type_name -> google.protobuf.Timestamp
-	138, // 174: chancery.v1.GetStatusResponse.Crls.failing:type_name -> google.protobuf.Timestamp
-	138, // 175: chancery.v1.GetStatusResponse.Crls.ends:type_name -> google.protobuf.Timestamp
-	138, // 176: chancery.v1.GetStatusResponse.Crls.published:type_name -> google.protobuf.Timestamp
-	138, // 177: chancery.v1.GetStatusResponse.Crls.due:type_name -> google.protobuf.Timestamp
-	37,  // 178: chancery.v1.Issuance.Issue:input_type -> chancery.v1.IssueRequest
-	11,  // 179: chancery.v1.Issuance.Sync:input_type -> chancery.v1.SyncRequest
-	0,   // 180: chancery.v1.Issuance.GetBundle:input_type -> chancery.v1.GetBundleRequest
-	32,  // 181: chancery.v1.Mesh.GetMeshStatus:input_type -> chancery.v1.GetMeshStatusRequest
-	29,  // 182: chancery.v1.Mesh.ExplainRoute:input_type -> chancery.v1.ExplainRouteRequest
-	27,  // 183: chancery.v1.Mesh.GetExternalServices:input_type -> chancery.v1.GetExternalServicesRequest
-	87,  // 184: chancery.v1.Admin.GetAuthorities:input_type -> chancery.v1.GetAuthoritiesRequest
-	83,  // 185: chancery.v1.Admin.RequestIssuer:input_type -> chancery.v1.RequestIssuerRequest
-	85,  // 186: chancery.v1.Admin.ImportIssuer:input_type -> chancery.v1.ImportIssuerRequest
-	71,  // 187: chancery.v1.Admin.Revoke:input_type -> chancery.v1.RevokeRequest
-	75,  // 188: chancery.v1.Admin.Restore:input_type -> chancery.v1.RestoreRequest
-	77,  // 189: chancery.v1.Admin.ListRevocations:input_type -> chancery.v1.ListRevocationsRequest
-	80,  // 190: chancery.v1.Admin.ListServed:input_type -> chancery.v1.ListServedRequest
-	92,  // 191: chancery.v1.Admin.GetStatus:input_type -> chancery.v1.GetStatusRequest
-	61,  // 192: chancery.v1.Admin.ListReplicas:input_type -> chancery.v1.ListReplicasRequest
-	64,  // 193: chancery.v1.Admin.ForgetReplica:input_type -> chancery.v1.ForgetReplicaRequest
-	68,  // 194: chancery.v1.Admin.ExportState:input_type -> chancery.v1.ExportStateRequest
-	49,  // 195: chancery.v1.Admin.PlanRotation:input_type -> chancery.v1.StartRotationRequest
-	49,  // 196: chancery.v1.Admin.StartRotation:input_type -> chancery.v1.StartRotationRequest
-	52,  // 197: chancery.v1.Admin.GetRotation:input_type -> chancery.v1.GetRotationRequest
-	94,  // 198: chancery.v1.Admin.ListTrust:input_type -> chancery.v1.ListTrustRequest
-	98,  // 199: chancery.v1.Admin.ImportTrust:input_type -> chancery.v1.ImportTrustRequest
-	100, // 200: chancery.v1.Admin.RefreshTrust:input_type -> chancery.v1.RefreshTrustRequest
-	102, // 201: chancery.v1.Admin.ShowNaming:input_type -> chancery.v1.ShowNamingRequest
-	106, // 202: chancery.v1.Admin.ListPolicies:input_type -> chancery.v1.ListPoliciesRequest
-	110, // 203: chancery.v1.Admin.ExportPolicies:input_type -> chancery.v1.ExportPoliciesRequest
-	53,  // 204: chancery.v1.Admin.ChangeRotation:input_type -> chancery.v1.ChangeRotationRequest
-	66,  // 205: chancery.v1.Sealing.ResealState:input_type -> chancery.v1.ResealStateRequest
-	39,  // 206: chancery.v1.Issuance.Issue:output_type -> chancery.v1.IssueResponse
-	23,  // 207: chancery.v1.Issuance.Sync:output_type -> chancery.v1.SyncUpdate
-	1,   // 208: chancery.v1.Issuance.GetBundle:output_type -> chancery.v1.SignedBundle
-	33,  // 209: chancery.v1.Mesh.GetMeshStatus:output_type -> chancery.v1.GetMeshStatusResponse
-	30,  // 210: chancery.v1.Mesh.ExplainRoute:output_type -> chancery.v1.ExplainRouteResponse
-	28,  // 211: chancery.v1.Mesh.GetExternalServices:output_type -> chancery.v1.GetExternalServicesResponse
-	88,  // 212: chancery.v1.Admin.GetAuthorities:output_type -> chancery.v1.GetAuthoritiesResponse
-	84,  // 213: chancery.v1.Admin.RequestIssuer:output_type -> chancery.v1.RequestIssuerResponse
-	86,  // 214: chancery.v1.Admin.ImportIssuer:output_type -> chancery.v1.ImportIssuerResponse
-	72,  // 215: chancery.v1.Admin.Revoke:output_type -> chancery.v1.RevokeResponse
-	76,  // 216: chancery.v1.Admin.Restore:output_type -> chancery.v1.RestoreResponse
-	78,  // 217: chancery.v1.Admin.ListRevocations:output_type -> chancery.v1.ListRevocationsResponse
-	81,  // 218: chancery.v1.Admin.ListServed:output_type -> chancery.v1.ListServedResponse
-	93,  // 219: chancery.v1.Admin.GetStatus:output_type -> chancery.v1.GetStatusResponse
-	62,  // 220: chancery.v1.Admin.ListReplicas:output_type -> chancery.v1.ListReplicasResponse
-	65,  // 221: chancery.v1.Admin.ForgetReplica:output_type -> chancery.v1.ForgetReplicaResponse
-	69,  // 222: chancery.v1.Admin.ExportState:output_type -> chancery.v1.ExportStateResponse
-	50,  // 223: chancery.v1.Admin.PlanRotation:output_type -> chancery.v1.PlanRotationResponse
-	54,  // 224: chancery.v1.Admin.StartRotation:output_type -> chancery.v1.RotationStatus
-	54,  // 225: chancery.v1.Admin.GetRotation:output_type -> chancery.v1.RotationStatus
-	95,  // 226: chancery.v1.Admin.ListTrust:output_type -> chancery.v1.ListTrustResponse
-	99,  // 227: chancery.v1.Admin.ImportTrust:output_type -> chancery.v1.ImportTrustResponse
-	101, // 228: chancery.v1.Admin.RefreshTrust:output_type -> chancery.v1.RefreshTrustResponse
-	103, // 229: chancery.v1.Admin.ShowNaming:output_type -> chancery.v1.ShowNamingResponse
-	107, // 230: chancery.v1.Admin.ListPolicies:output_type -> chancery.v1.ListPoliciesResponse
-	114, // 231: chancery.v1.Admin.ExportPolicies:output_type -> chancery.v1.ExportPoliciesResponse
-	54,  // 232: chancery.v1.Admin.ChangeRotation:output_type -> chancery.v1.RotationStatus
-	67,  // 233: chancery.v1.Sealing.ResealState:output_type -> chancery.v1.ResealStateResponse
-	206, // [206:234] is the sub-list for method output_type
-	178, // [178:206] is the sub-list for method input_type
-	178, // [178:178] is the sub-list for extension type_name
-	178, // [178:178] is the sub-list for extension extendee
-	0,   // [0:178] is the sub-list for field type_name
+	18,  // 18: chancery.v1.SyncRequest.workloads:type_name -> chancery.v1.PolicyWorkload
+	14,  // 19: chancery.v1.SyncRequest.answers:type_name -> chancery.v1.AgentAnswer
+	26,  // 20: chancery.v1.SyncRequest.mesh_interest:type_name -> chancery.v1.MeshInterest
+	92,  // 21: chancery.v1.SyncRequest.near_limits:type_name -> chancery.v1.Capacity
+	12,  // 22: chancery.v1.SyncRequest.findings:type_name -> chancery.v1.AgentFinding
+	139, // 23: chancery.v1.AgentFinding.hurts:type_name -> google.protobuf.Timestamp
+	139, // 24: chancery.v1.AgentFinding.attested:type_name -> google.protobuf.Timestamp
+	16,  // 25: chancery.v1.NodePods.pods:type_name -> chancery.v1.NodePod
+	116, // 26: chancery.v1.NodePod.labels:type_name -> chancery.v1.NodePod.LabelsEntry
+	17,  // 27: chancery.v1.NodePod.registrations:type_name -> chancery.v1.PodRegistration
+	117, // 28: chancery.v1.PolicyWorkload.labels:type_name -> chancery.v1.PolicyWorkload.LabelsEntry
+	20,  // 29: chancery.v1.PolicyWorkload.rejections:type_name -> chancery.v1.PolicyRejection
+	19,  // 30: chancery.v1.PolicyWorkload.newer:type_name -> chancery.v1.PolicyReading
+	19,  // 31: chancery.v1.PolicySet.readings:type_name -> chancery.v1.PolicyReading
+	139, // 32: chancery.v1.ServedSvid.not_after:type_name -> google.protobuf.Timestamp
+	44,  // 33: chancery.v1.SyncUpdate.bundle:type_name -> chancery.v1.Bundle
+	22,  // 34: chancery.v1.SyncUpdate.document_mark:type_name -> chancery.v1.DocumentMark
+	1,   // 35: chancery.v1.SyncUpdate.signed_bundle:type_name -> chancery.v1.SignedBundle
+	10,  // 36: chancery.v1.SyncUpdate.reissue:type_name -> chancery.v1.Reissue
+	48,  // 37: chancery.v1.SyncUpdate.federation:type_name -> chancery.v1.SignedFederation
+	49,  // 38: chancery.v1.SyncUpdate.naming:type_name -> chancery.v1.ServiceIdentities
+	21,  // 39: chancery.v1.SyncUpdate.policies:type_name -> chancery.v1.PolicySet
+	15,  // 40: chancery.v1.SyncUpdate.node:type_name -> chancery.v1.NodePods
+	27,  // 41: chancery.v1.SyncUpdate.mesh:type_name -> chancery.v1.MeshChange
+	141, // 42: chancery.v1.SyncUpdate.registrations:type_name -> chancery.v1.MachineRegistrations
+	142, // 43: chancery.v1.SyncUpdate.jwt:type_name -> chancery.v1.SignedJWTBundles
+	13,  // 44: chancery.v1.SyncUpdate.queries:type_name -> chancery.v1.AgentQuery
+	25,  // 45: chancery.v1.SyncUpdate.pod_names:type_name -> chancery.v1.PodNames
+	118, // 46: chancery.v1.PodNames.pods:type_name -> chancery.v1.PodNames.Pod
+	32,  // 47: chancery.v1.ExplainRouteResponse.hops:type_name -> chancery.v1.RouteHop
+	37,  // 48: chancery.v1.GetMeshStatusResponse.invalid:type_name -> chancery.v1.InvalidMeshObject
+	35,  // 49: chancery.v1.GetMeshStatusResponse.global_clusters:type_name -> chancery.v1.GlobalCluster
+	36,  // 50: chancery.v1.GetMeshStatusResponse.global_services:type_name -> chancery.v1.GlobalService
+	119, // 51: chancery.v1.GlobalService.remote_endpoints:type_name -> chancery.v1.GlobalService.RemoteEndpointsEntry
+	39,  // 52: chancery.v1.IssueRequest.requests:type_name -> chancery.v1.CertificateRequest
+	140, // 53: chancery.v1.CertificateRequest.lifetime:type_name -> google.protobuf.Duration
+	139, // 54: chancery.v1.CertificateRequest.replaces_until:type_name -> google.protobuf.Timestamp
+	41,  // 55: chancery.v1.IssueResponse.results:type_name -> chancery.v1.Result
+	44,  // 56: chancery.v1.IssueResponse.bundle:type_name -> chancery.v1.Bundle
+	1,   // 57: chancery.v1.IssueResponse.signed_bundle:type_name -> chancery.v1.SignedBundle
+	43,  // 58: chancery.v1.Result.certificate:type_name -> chancery.v1.Certificate
+	42,  // 59: chancery.v1.Result.refusal:type_name -> chancery.v1.Refusal
+	140, // 60: chancery.v1.Refusal.retry_after:type_name -> google.protobuf.Duration
+	139, // 61: chancery.v1.Certificate.not_after:type_name -> google.protobuf.Timestamp
+	45,  // 62: chancery.v1.Bundle.kin:type_name -> chancery.v1.DomainRoots
+	47,  // 63: chancery.v1.Federation.bundles:type_name -> chancery.v1.ForeignBundle
+	140, // 64: chancery.v1.StartRotationRequest.deadline:type_name -> google.protobuf.Duration
+	52,  // 65: chancery.v1.PlanRotationResponse.phases:type_name -> chancery.v1.PlannedPhase
+	60,  // 66: chancery.v1.PlanRotationResponse.prospect:type_name -> chancery.v1.RotationProspect
+	140, // 67: chancery.v1.PlannedPhase.least:type_name -> google.protobuf.Duration
+	140, // 68: chancery.v1.PlannedPhase.most:type_name -> google.protobuf.Duration
+	140, // 69: chancery.v1.ChangeRotationRequest.deadline:type_name -> google.protobuf.Duration
+	57,  // 70: chancery.v1.RotationStatus.rotation:type_name -> chancery.v1.Rotation
+	57,  // 71: chancery.v1.RotationStatus.past:type_name -> chancery.v1.Rotation
+	139, // 72: chancery.v1.RotationStatus.time:type_name -> google.protobuf.Timestamp
+	56,  // 73: chancery.v1.RotationStatus.former:type_name -> chancery.v1.FormerUse
+	121, // 74: chancery.v1.RotationStatus.undo:type_name -> chancery.v1.RotationStatus.Undo
+	120, // 75: chancery.v1.RotationStatus.cross_certificate:type_name -> chancery.v1.RotationStatus.CrossCertificate
+	139, // 76: chancery.v1.Rotation.started:type_name -> google.protobuf.Timestamp
+	139, // 77: chancery.v1.Rotation.since:type_name -> google.protobuf.Timestamp
+	139, // 78: chancery.v1.Rotation.paused:type_name -> google.protobuf.Timestamp
+	139, // 79: chancery.v1.Rotation.ended:type_name -> google.protobuf.Timestamp
+	58,  // 80: chancery.v1.Rotation.gates:type_name -> chancery.v1.Gate
+	61,  // 81: chancery.v1.Rotation.overrides:type_name -> chancery.v1.RotationOverride
+	139, // 82: chancery.v1.Rotation.latest:type_name -> google.protobuf.Timestamp
+	140, // 83: chancery.v1.Rotation.phase_estimate:type_name -> google.protobuf.Duration
+	139, // 84: chancery.v1.Rotation.deadline:type_name -> google.protobuf.Timestamp
+	139, // 85: chancery.v1.Rotation.trusted_until:type_name -> google.protobuf.Timestamp
+	60,  // 86: chancery.v1.Rotation.prospect:type_name -> chancery.v1.RotationProspect
+	139, // 87: chancery.v1.Gate.until:type_name -> google.protobuf.Timestamp
+	59,  // 88: chancery.v1.Gate.waits:type_name -> chancery.v1.RotationWait
+	139, // 89: chancery.v1.RotationWait.expected:type_name -> google.protobuf.Timestamp
+	139, // 90: chancery.v1.RotationWait.until:type_name -> google.protobuf.Timestamp
+	140, // 91: chancery.v1.RotationWait.lasts:type_name -> google.protobuf.Duration
+	139, // 92: chancery.v1.RotationProspect.time:type_name -> google.protobuf.Timestamp
+	59,  // 93: chancery.v1.RotationProspect.later:type_name -> chancery.v1.RotationWait
+	140, // 94: chancery.v1.RotationProspect.step:type_name -> google.protobuf.Duration
+	140, // 95: chancery.v1.RotationProspect.reissue_time:type_name -> google.protobuf.Duration
+	139, // 96: chancery.v1.RotationOverride.time:type_name -> google.protobuf.Timestamp
+	64,  // 97: chancery.v1.ListReplicasResponse.replicas:type_name -> chancery.v1.Replica
+	139, // 98: chancery.v1.Replica.seen:type_name -> google.protobuf.Timestamp
+	139, // 99: chancery.v1.Replica.declared_dead:type_name -> google.protobuf.Timestamp
+	139, // 100: chancery.v1.Predicate.issued_before:type_name -> google.protobuf.Timestamp
+	71,  // 101: chancery.v1.RevokeRequest.predicate:type_name -> chancery.v1.Predicate
+	140, // 102: chancery.v1.RevokeRequest.wait:type_name -> google.protobuf.Duration
+	75,  // 103: chancery.v1.RevokeResponse.certificates:type_name -> chancery.v1.RevokedCertificate
+	74,  // 104: chancery.v1.RevokeResponse.published:type_name -> chancery.v1.PublishedCRLs
+	139, // 105: chancery.v1.RevokedCertificate.not_after:type_name -> google.protobuf.Timestamp
+	140, // 106: chancery.v1.ListRevocationsRequest.wait:type_name -> google.protobuf.Duration
+	80,  // 107: chancery.v1.ListRevocationsResponse.revocations:type_name -> chancery.v1.Revocation
+	74,  // 108: chancery.v1.ListRevocationsResponse.published:type_name -> chancery.v1.PublishedCRLs
+	71,  // 109: chancery.v1.Revocation.predicate:type_name -> chancery.v1.Predicate
+	139, // 110: chancery.v1.Revocation.time:type_name -> google.protobuf.Timestamp
+	139, // 111: chancery.v1.Revocation.restored:type_name -> google.protobuf.Timestamp
+	83,  // 112: chancery.v1.ListServedResponse.agents:type_name -> chancery.v1.ServedByAgent
+	23,  // 113: chancery.v1.ServedByAgent.served:type_name -> chancery.v1.ServedSvid
+	90,  // 114: chancery.v1.GetAuthoritiesResponse.domains:type_name -> chancery.v1.DomainAuthorities
+	91,  // 115: chancery.v1.DomainAuthorities.authorities:type_name -> chancery.v1.Authority
+	139, // 116: chancery.v1.Authority.tainted:type_name -> google.protobuf.Timestamp
+	139, // 117: chancery.v1.GetStatusResponse.time:type_name -> google.protobuf.Timestamp
+	139, // 118: chancery.v1.GetStatusResponse.started:type_name -> google.protobuf.Timestamp
+	125, // 119: chancery.v1.GetStatusResponse.document:type_name -> chancery.v1.GetStatusResponse.Document
+	128, // 120: chancery.v1.GetStatusResponse.certificates:type_name -> chancery.v1.GetStatusResponse.Certificate
+	140, // 121: chancery.v1.GetStatusResponse.max_ttl:type_name -> google.protobuf.Duration
+	129, // 122: chancery.v1.GetStatusResponse.keys:type_name -> chancery.v1.GetStatusResponse.Key
+	130, // 123: chancery.v1.GetStatusResponse.outcomes:type_name -> chancery.v1.GetStatusResponse.Outcome
+	132, // 124: chancery.v1.GetStatusResponse.audit_log:type_name -> chancery.v1.GetStatusResponse.AuditLog
+	133, // 125: chancery.v1.GetStatusResponse.issuance_log:type_name -> chancery.v1.GetStatusResponse.IssuanceLog
+	135, // 126: chancery.v1.GetStatusResponse.clusters:type_name -> chancery.v1.GetStatusResponse.Cluster
+	134, // 127: chancery.v1.GetStatusResponse.crls:type_name -> chancery.v1.GetStatusResponse.Crls
+	127, // 128: chancery.v1.GetStatusResponse.store:type_name -> chancery.v1.GetStatusResponse.Store
+	57,  // 129: chancery.v1.GetStatusResponse.rotation:type_name -> chancery.v1.Rotation
+	122, // 130: chancery.v1.GetStatusResponse.policies:type_name -> chancery.v1.GetStatusResponse.Policies
+	123, // 131: chancery.v1.GetStatusResponse.federation:type_name -> chancery.v1.GetStatusResponse.Federated
+	124, // 132: chancery.v1.GetStatusResponse.bundle_endpoint:type_name -> chancery.v1.GetStatusResponse.BundleEndpoint
+	131, // 133: chancery.v1.GetStatusResponse.disks:type_name -> chancery.v1.GetStatusResponse.Disk
+	92,  // 134: chancery.v1.GetStatusResponse.capacity:type_name -> chancery.v1.Capacity
+	92,  // 135: chancery.v1.GetStatusResponse.agent_capacity:type_name -> chancery.v1.Capacity
+	136, // 136: chancery.v1.GetStatusResponse.problems:type_name -> chancery.v1.GetStatusResponse.Problem
+	136, // 137: chancery.v1.GetStatusResponse.unknown:type_name -> chancery.v1.GetStatusResponse.Problem
+	97,  // 138: chancery.v1.ListTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
+	139, // 139: chancery.v1.ListTrustResponse.time:type_name -> google.protobuf.Timestamp
+	139, // 140: chancery.v1.TrustedDomain.since:type_name -> google.protobuf.Timestamp
+	98,  // 141: chancery.v1.TrustedDomain.relationship:type_name -> chancery.v1.Relationship
+	139, // 142: chancery.v1.Relationship.last_success:type_name -> google.protobuf.Timestamp
+	139, // 143: chancery.v1.Relationship.last_try:type_name -> google.protobuf.Timestamp
+	139, // 144: chancery.v1.Relationship.next_try:type_name -> google.protobuf.Timestamp
+	140, // 145: chancery.v1.Relationship.refresh_hint:type_name -> google.protobuf.Duration
+	97,  // 146: chancery.v1.RefreshTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
+	105, // 147: chancery.v1.ShowNamingResponse.services:type_name -> chancery.v1.NamedService
+	106, // 148: chancery.v1.NamedService.identities:type_name -> chancery.v1.NamedIdentity
+	139, // 149: chancery.v1.NamedIdentity.until:type_name -> google.protobuf.Timestamp
+	110, // 150: chancery.v1.ListPoliciesResponse.policies:type_name -> chancery.v1.PolicyStatus
+	109, // 151: chancery.v1.ListPoliciesResponse.cohorts:type_name -> chancery.v1.WorkloadCohorts
+	137, // 152: chancery.v1.WorkloadCohorts.all:type_name -> chancery.v1.WorkloadCohorts.Cohort
+	20,  // 153: chancery.v1.PolicyStatus.rejections:type_name -> chancery.v1.PolicyRejection
+	112, // 154: chancery.v1.ExportPoliciesRequest.query:type_name -> chancery.v1.WorkloadQuery
+	114, // 155: chancery.v1.WorkloadSummary.coverage:type_name -> chancery.v1.WorkloadCoverage
+	138, // 156: chancery.v1.WorkloadSummary.unenforced:type_name -> chancery.v1.WorkloadSummary.UnenforcedEntry
+	113, // 157: chancery.v1.ExportPoliciesResponse.summary:type_name -> chancery.v1.WorkloadSummary
+	139, // 158: chancery.v1.RotationStatus.CrossCertificate.until:type_name -> google.protobuf.Timestamp
+	139, // 159: chancery.v1.RotationStatus.Undo.until:type_name -> google.protobuf.Timestamp
+	139, // 160: chancery.v1.GetStatusResponse.Federated.since:type_name -> google.protobuf.Timestamp
+	98,  // 161: chancery.v1.GetStatusResponse.Federated.relationship:type_name -> chancery.v1.Relationship
+	139, // 162: chancery.v1.GetStatusResponse.BundleEndpoint.not_after:type_name -> google.protobuf.Timestamp
+	126, // 163: chancery.v1.GetStatusResponse.Document.logs:type_name -> chancery.v1.GetStatusResponse.Log
+	139, // 164: chancery.v1.GetStatusResponse.Document.requested:type_name -> google.protobuf.Timestamp
+	139, // 165: chancery.v1.GetStatusResponse.Store.confirmed:type_name -> google.protobuf.Timestamp
+	64,  // 166: chancery.v1.GetStatusResponse.Store.replicas:type_name -> chancery.v1.Replica
+	139, // 167: chancery.v1.GetStatusResponse.Store.imported:type_name -> google.protobuf.Timestamp
+	139, // 168: chancery.v1.GetStatusResponse.Store.changed:type_name -> google.protobuf.Timestamp
+	139, // 169: chancery.v1.GetStatusResponse.Certificate.tainted:type_name -> google.protobuf.Timestamp
+	139, // 170: chancery.v1.GetStatusResponse.Key.checked:type_name -> google.protobuf.Timestamp
+	140, // 171: chancery.v1.GetStatusResponse.Key.took:type_name -> google.protobuf.Duration
+	139, // 172: chancery.v1.GetStatusResponse.Key.waiting:type_name -> google.protobuf.Timestamp
+	140, // 173: chancery.v1.GetStatusResponse.Disk.observed:type_name -> google.protobuf.Duration
+	139, // 174: chancery.v1.GetStatusResponse.Disk.pruned:type_name -> google.protobuf.Timestamp
+	139, // 175: chancery.v1.GetStatusResponse.IssuanceLog.checkpoint:type_name -> google.protobuf.Timestamp
+	139, // 176: chancery.v1.GetStatusResponse.IssuanceLog.sequenced:type_name -> google.protobuf.Timestamp
+	139, // 177: chancery.v1.GetStatusResponse.Crls.failing:type_name -> google.protobuf.Timestamp
+	139, // 178: chancery.v1.GetStatusResponse.Crls.ends:type_name -> google.protobuf.Timestamp
+	139, // 179: chancery.v1.GetStatusResponse.Crls.published:type_name -> google.protobuf.Timestamp
+	139, // 180: chancery.v1.GetStatusResponse.Crls.due:type_name -> google.protobuf.Timestamp
+	38,  // 181: chancery.v1.Issuance.Issue:input_type -> chancery.v1.IssueRequest
+	11,  // 182: chancery.v1.Issuance.Sync:input_type -> chancery.v1.SyncRequest
+	0,   // 183: chancery.v1.Issuance.GetBundle:input_type -> chancery.v1.GetBundleRequest
+	33,  // 184: chancery.v1.Mesh.GetMeshStatus:input_type -> chancery.v1.GetMeshStatusRequest
+	30,  // 185: chancery.v1.Mesh.ExplainRoute:input_type -> chancery.v1.ExplainRouteRequest
+	28,  // 186: chancery.v1.Mesh.GetExternalServices:input_type -> chancery.v1.GetExternalServicesRequest
+	88,  // 187: chancery.v1.Admin.GetAuthorities:input_type -> chancery.v1.GetAuthoritiesRequest
+	84,  // 188: chancery.v1.Admin.RequestIssuer:input_type -> chancery.v1.RequestIssuerRequest
+	86,  // 189: chancery.v1.Admin.ImportIssuer:input_type -> chancery.v1.ImportIssuerRequest
+	72,  // 190: chancery.v1.Admin.Revoke:input_type -> chancery.v1.RevokeRequest
+	76,  // 191: chancery.v1.Admin.Restore:input_type -> chancery.v1.RestoreRequest
+	78,  // 192: chancery.v1.Admin.ListRevocations:input_type -> chancery.v1.ListRevocationsRequest
+	81,  // 193: chancery.v1.Admin.ListServed:input_type -> chancery.v1.ListServedRequest
+	93,  // 194: chancery.v1.Admin.GetStatus:input_type -> chancery.v1.GetStatusRequest
+	62,  // 195: chancery.v1.Admin.ListReplicas:input_type -> chancery.v1.ListReplicasRequest
+	65,  // 196: chancery.v1.Admin.ForgetReplica:input_type -> chancery.v1.ForgetReplicaRequest
+	69,  // 197: chancery.v1.Admin.ExportState:input_type -> chancery.v1.ExportStateRequest
+	50,  // 198: chancery.v1.Admin.PlanRotation:input_type -> chancery.v1.StartRotationRequest
+	50,  // 199: chancery.v1.Admin.StartRotation:input_type -> chancery.v1.StartRotationRequest
+	53,  // 200: chancery.v1.Admin.GetRotation:input_type -> chancery.v1.GetRotationRequest
+	95,  // 201: chancery.v1.Admin.ListTrust:input_type -> chancery.v1.ListTrustRequest
+	99,  // 202: chancery.v1.Admin.ImportTrust:input_type -> chancery.v1.ImportTrustRequest
+	101, // 203: chancery.v1.Admin.RefreshTrust:input_type -> chancery.v1.RefreshTrustRequest
+	103, // 204: chancery.v1.Admin.ShowNaming:input_type -> chancery.v1.ShowNamingRequest
+	107, // 205: chancery.v1.Admin.ListPolicies:input_type -> chancery.v1.ListPoliciesRequest
+	111, // 206: chancery.v1.Admin.ExportPolicies:input_type -> chancery.v1.ExportPoliciesRequest
+	54,  // 207: chancery.v1.Admin.ChangeRotation:input_type -> chancery.v1.ChangeRotationRequest
+	67,  // 208: chancery.v1.Sealing.ResealState:input_type -> chancery.v1.ResealStateRequest
+	40,  // 209: chancery.v1.Issuance.Issue:output_type -> chancery.v1.IssueResponse
+	24,  // 210: chancery.v1.Issuance.Sync:output_type -> chancery.v1.SyncUpdate
+	1,   // 211: chancery.v1.Issuance.GetBundle:output_type -> chancery.v1.SignedBundle
+	34,  // 212: chancery.v1.Mesh.GetMeshStatus:output_type -> chancery.v1.GetMeshStatusResponse
+	31,  // 213: chancery.v1.Mesh.ExplainRoute:output_type -> chancery.v1.ExplainRouteResponse
+	29,  // 214: chancery.v1.Mesh.GetExternalServices:output_type -> chancery.v1.GetExternalServicesResponse
+	89,  // 215: chancery.v1.Admin.GetAuthorities:output_type -> chancery.v1.GetAuthoritiesResponse
+	85,  // 216: chancery.v1.Admin.RequestIssuer:output_type -> chancery.v1.RequestIssuerResponse
+	87,  // 217: chancery.v1.Admin.ImportIssuer:output_type -> chancery.v1.ImportIssuerResponse
+	73,  // 218: chancery.v1.Admin.Revoke:output_type -> chancery.v1.RevokeResponse
+	77,  // 219: chancery.v1.Admin.Restore:output_type -> chancery.v1.RestoreResponse
+	79,  // 220: chancery.v1.Admin.ListRevocations:output_type -> chancery.v1.ListRevocationsResponse
+	82,  // 221: chancery.v1.Admin.ListServed:output_type -> chancery.v1.ListServedResponse
+	94,  // 222: chancery.v1.Admin.GetStatus:output_type -> chancery.v1.GetStatusResponse
+	63,  // 223: chancery.v1.Admin.ListReplicas:output_type -> chancery.v1.ListReplicasResponse
+	66,  // 224: chancery.v1.Admin.ForgetReplica:output_type -> chancery.v1.ForgetReplicaResponse
+	70,  // 225: chancery.v1.Admin.ExportState:output_type -> chancery.v1.ExportStateResponse
+	51,  // 226: chancery.v1.Admin.PlanRotation:output_type -> chancery.v1.PlanRotationResponse
+	55,  // 227: chancery.v1.Admin.StartRotation:output_type -> chancery.v1.RotationStatus
+	55,  // 228: chancery.v1.Admin.GetRotation:output_type -> chancery.v1.RotationStatus
+	96,  // 229: chancery.v1.Admin.ListTrust:output_type -> chancery.v1.ListTrustResponse
+	100, // 230: chancery.v1.Admin.ImportTrust:output_type -> chancery.v1.ImportTrustResponse
+	102, // 231: chancery.v1.Admin.RefreshTrust:output_type -> chancery.v1.RefreshTrustResponse
+	104, // 232: chancery.v1.Admin.ShowNaming:output_type -> chancery.v1.ShowNamingResponse
+	108, // 233: chancery.v1.Admin.ListPolicies:output_type -> chancery.v1.ListPoliciesResponse
+	115, // 234: chancery.v1.Admin.ExportPolicies:output_type -> chancery.v1.ExportPoliciesResponse
+	55,  // 235: chancery.v1.Admin.ChangeRotation:output_type -> chancery.v1.RotationStatus
+	68,  // 236: chancery.v1.Sealing.ResealState:output_type -> chancery.v1.ResealStateResponse
+	209, // [209:237] is the sub-list for method output_type
+	181, // [181:209] is the sub-list for method input_type
+	181, // [181:181] is the sub-list for extension type_name
+	181, // [181:181] is the sub-list for extension extendee
+	0,   // [0:181] is the sub-list for field type_name
 }
 
 func init() { file_chancery_proto_init() }
@@ -12528,21 +12641,21 @@ func file_chancery_proto_init() {
 	file_chancery_jwt_proto_init()
 	file_chancery_registration_proto_init()
 	file_chancery_proto_msgTypes[2].OneofWrappers = []any{}
-	file_chancery_proto_msgTypes[40].OneofWrappers = []any{
+	file_chancery_proto_msgTypes[41].OneofWrappers = []any{
 		(*Result_Certificate)(nil),
 		(*Result_Refusal)(nil),
 	}
-	file_chancery_proto_msgTypes[49].OneofWrappers = []any{}
-	file_chancery_proto_msgTypes[53].OneofWrappers = []any{}
-	file_chancery_proto_msgTypes[111].OneofWrappers = []any{}
-	file_chancery_proto_msgTypes[130].OneofWrappers = []any{}
+	file_chancery_proto_msgTypes[50].OneofWrappers = []any{}
+	file_chancery_proto_msgTypes[54].OneofWrappers = []any{}
+	file_chancery_proto_msgTypes[112].OneofWrappers = []any{}
+	file_chancery_proto_msgTypes[131].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_proto_rawDesc), len(file_chancery_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   138,
+			NumMessages:   139,
 			NumExtensions: 0,
 			NumServices:   4,
 		},

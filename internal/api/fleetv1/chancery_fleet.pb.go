@@ -12,6 +12,7 @@ import (
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	durationpb "google.golang.org/protobuf/types/known/durationpb"
+	timestamppb "google.golang.org/protobuf/types/known/timestamppb"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
@@ -478,7 +479,9 @@ type SurveyedNode struct {
 	AgentHost  string `protobuf:"bytes,7,opt,name=agent_host,json=agentHost,proto3" json:"agent_host,omitempty"`
 	AgentSvids uint64 `protobuf:"varint,8,opt,name=agent_svids,json=agentSvids,proto3" json:"agent_svids,omitempty"`
 	// Agents of either kind that have not acknowledged the last roots and CRLs.
-	Pending       uint64 `protobuf:"varint,9,opt,name=pending,proto3" json:"pending,omitempty"`
+	Pending uint64 `protobuf:"varint,9,opt,name=pending,proto3" json:"pending,omitempty"`
+	// The number of agents of either kind by release, as in SurveyedAgent.
+	Releases      map[string]uint32 `protobuf:"bytes,10,rep,name=releases,proto3" json:"releases,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -576,6 +579,13 @@ func (x *SurveyedNode) GetPending() uint64 {
 	return 0
 }
 
+func (x *SurveyedNode) GetReleases() map[string]uint32 {
+	if x != nil {
+		return x.Releases
+	}
+	return nil
+}
+
 // SurveyedAgent is an agent with an open Sync stream.
 type SurveyedAgent struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -598,8 +608,14 @@ type SurveyedAgent struct {
 	Unknown string `protobuf:"bytes,9,opt,name=unknown,proto3" json:"unknown,omitempty"`
 	// The UID of a machine's enrollment, once the stream is older than one whose agent has left it can become.
 	LastingEnrollment string `protobuf:"bytes,10,opt,name=lasting_enrollment,json=lastingEnrollment,proto3" json:"lasting_enrollment,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// "older" if the agent reports none. Empty from servers up to 0.7.0.
+	Release string        `protobuf:"bytes,11,opt,name=release,proto3" json:"release,omitempty"`
+	Claims  []*AgentClaim `protobuf:"bytes,12,rep,name=claims,proto3" json:"claims,omitempty"`
+	// Its pods that are refused an SVID because of their own annotation, each as "pod NAME: WHY". Without another
+	// failure, the field failure repeats the first one for older commands.
+	Misannotated  []string `protobuf:"bytes,13,rep,name=misannotated,proto3" json:"misannotated,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SurveyedAgent) Reset() {
@@ -702,6 +718,89 @@ func (x *SurveyedAgent) GetLastingEnrollment() string {
 	return ""
 }
 
+func (x *SurveyedAgent) GetRelease() string {
+	if x != nil {
+		return x.Release
+	}
+	return ""
+}
+
+func (x *SurveyedAgent) GetClaims() []*AgentClaim {
+	if x != nil {
+		return x.Claims
+	}
+	return nil
+}
+
+func (x *SurveyedAgent) GetMisannotated() []string {
+	if x != nil {
+		return x.Misannotated
+	}
+	return nil
+}
+
+// AgentClaim is an AgentFinding that the server has bounded and made printable.
+type AgentClaim struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Id    string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Text  string                 `protobuf:"bytes,2,opt,name=text,proto3" json:"text,omitempty"`
+	// When requests begin to fail. Unset if there is no such time.
+	Hurts         *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=hurts,proto3" json:"hurts,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AgentClaim) Reset() {
+	*x = AgentClaim{}
+	mi := &file_chancery_fleet_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AgentClaim) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AgentClaim) ProtoMessage() {}
+
+func (x *AgentClaim) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_fleet_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AgentClaim.ProtoReflect.Descriptor instead.
+func (*AgentClaim) Descriptor() ([]byte, []int) {
+	return file_chancery_fleet_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *AgentClaim) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *AgentClaim) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
+func (x *AgentClaim) GetHurts() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Hurts
+	}
+	return nil
+}
+
 // ExpectedAgent is a node that has pods, in a cluster with node agents, or a running pod whose sidecar agent was
 // connected to this replica.
 type ExpectedAgent struct {
@@ -723,7 +822,7 @@ type ExpectedAgent struct {
 
 func (x *ExpectedAgent) Reset() {
 	*x = ExpectedAgent{}
-	mi := &file_chancery_fleet_proto_msgTypes[7]
+	mi := &file_chancery_fleet_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -735,7 +834,7 @@ func (x *ExpectedAgent) String() string {
 func (*ExpectedAgent) ProtoMessage() {}
 
 func (x *ExpectedAgent) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_fleet_proto_msgTypes[7]
+	mi := &file_chancery_fleet_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -748,7 +847,7 @@ func (x *ExpectedAgent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExpectedAgent.ProtoReflect.Descriptor instead.
 func (*ExpectedAgent) Descriptor() ([]byte, []int) {
-	return file_chancery_fleet_proto_rawDescGZIP(), []int{7}
+	return file_chancery_fleet_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ExpectedAgent) GetKey() string {
@@ -813,7 +912,7 @@ type RejectingClient struct {
 
 func (x *RejectingClient) Reset() {
 	*x = RejectingClient{}
-	mi := &file_chancery_fleet_proto_msgTypes[8]
+	mi := &file_chancery_fleet_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -825,7 +924,7 @@ func (x *RejectingClient) String() string {
 func (*RejectingClient) ProtoMessage() {}
 
 func (x *RejectingClient) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_fleet_proto_msgTypes[8]
+	mi := &file_chancery_fleet_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -838,7 +937,7 @@ func (x *RejectingClient) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RejectingClient.ProtoReflect.Descriptor instead.
 func (*RejectingClient) Descriptor() ([]byte, []int) {
-	return file_chancery_fleet_proto_rawDescGZIP(), []int{8}
+	return file_chancery_fleet_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *RejectingClient) GetHost() string {
@@ -872,7 +971,7 @@ type SurveyWorkloadsRequest struct {
 
 func (x *SurveyWorkloadsRequest) Reset() {
 	*x = SurveyWorkloadsRequest{}
-	mi := &file_chancery_fleet_proto_msgTypes[9]
+	mi := &file_chancery_fleet_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -884,7 +983,7 @@ func (x *SurveyWorkloadsRequest) String() string {
 func (*SurveyWorkloadsRequest) ProtoMessage() {}
 
 func (x *SurveyWorkloadsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_fleet_proto_msgTypes[9]
+	mi := &file_chancery_fleet_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -897,7 +996,7 @@ func (x *SurveyWorkloadsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SurveyWorkloadsRequest.ProtoReflect.Descriptor instead.
 func (*SurveyWorkloadsRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_fleet_proto_rawDescGZIP(), []int{9}
+	return file_chancery_fleet_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *SurveyWorkloadsRequest) GetDescribe() []uint64 {
@@ -921,7 +1020,7 @@ type WorkloadSurvey struct {
 
 func (x *WorkloadSurvey) Reset() {
 	*x = WorkloadSurvey{}
-	mi := &file_chancery_fleet_proto_msgTypes[10]
+	mi := &file_chancery_fleet_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -933,7 +1032,7 @@ func (x *WorkloadSurvey) String() string {
 func (*WorkloadSurvey) ProtoMessage() {}
 
 func (x *WorkloadSurvey) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_fleet_proto_msgTypes[10]
+	mi := &file_chancery_fleet_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -946,7 +1045,7 @@ func (x *WorkloadSurvey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkloadSurvey.ProtoReflect.Descriptor instead.
 func (*WorkloadSurvey) Descriptor() ([]byte, []int) {
-	return file_chancery_fleet_proto_rawDescGZIP(), []int{10}
+	return file_chancery_fleet_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *WorkloadSurvey) GetHolders() []*Holder {
@@ -982,7 +1081,7 @@ type Holder struct {
 
 func (x *Holder) Reset() {
 	*x = Holder{}
-	mi := &file_chancery_fleet_proto_msgTypes[11]
+	mi := &file_chancery_fleet_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -994,7 +1093,7 @@ func (x *Holder) String() string {
 func (*Holder) ProtoMessage() {}
 
 func (x *Holder) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_fleet_proto_msgTypes[11]
+	mi := &file_chancery_fleet_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1007,7 +1106,7 @@ func (x *Holder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Holder.ProtoReflect.Descriptor instead.
 func (*Holder) Descriptor() ([]byte, []int) {
-	return file_chancery_fleet_proto_rawDescGZIP(), []int{11}
+	return file_chancery_fleet_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Holder) GetKey() uint64 {
@@ -1058,7 +1157,7 @@ type WorkloadGroup struct {
 
 func (x *WorkloadGroup) Reset() {
 	*x = WorkloadGroup{}
-	mi := &file_chancery_fleet_proto_msgTypes[12]
+	mi := &file_chancery_fleet_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1070,7 +1169,7 @@ func (x *WorkloadGroup) String() string {
 func (*WorkloadGroup) ProtoMessage() {}
 
 func (x *WorkloadGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_fleet_proto_msgTypes[12]
+	mi := &file_chancery_fleet_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1083,7 +1182,7 @@ func (x *WorkloadGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkloadGroup.ProtoReflect.Descriptor instead.
 func (*WorkloadGroup) Descriptor() ([]byte, []int) {
-	return file_chancery_fleet_proto_rawDescGZIP(), []int{12}
+	return file_chancery_fleet_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *WorkloadGroup) GetState() WorkloadState {
@@ -1119,7 +1218,7 @@ type WorkloadExample struct {
 
 func (x *WorkloadExample) Reset() {
 	*x = WorkloadExample{}
-	mi := &file_chancery_fleet_proto_msgTypes[13]
+	mi := &file_chancery_fleet_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1131,7 +1230,7 @@ func (x *WorkloadExample) String() string {
 func (*WorkloadExample) ProtoMessage() {}
 
 func (x *WorkloadExample) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_fleet_proto_msgTypes[13]
+	mi := &file_chancery_fleet_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1144,7 +1243,7 @@ func (x *WorkloadExample) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkloadExample.ProtoReflect.Descriptor instead.
 func (*WorkloadExample) Descriptor() ([]byte, []int) {
-	return file_chancery_fleet_proto_rawDescGZIP(), []int{13}
+	return file_chancery_fleet_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *WorkloadExample) GetText() string {
@@ -1165,7 +1264,7 @@ var File_chancery_fleet_proto protoreflect.FileDescriptor
 
 const file_chancery_fleet_proto_rawDesc = "" +
 	"\n" +
-	"\x14chancery_fleet.proto\x12\vchancery.v1\x1a\x1egoogle/protobuf/duration.proto\"L\n" +
+	"\x14chancery_fleet.proto\x12\vchancery.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\"L\n" +
 	"\x13SurveyAgentsRequest\x12\x1c\n" +
 	"\tsummarize\x18\x01 \x01(\bR\tsummarize\x12\x17\n" +
 	"\aby_node\x18\x02 \x01(\bR\x06byNode\"\xaa\x03\n" +
@@ -1192,7 +1291,7 @@ const file_chancery_fleet_proto_rawDesc = "" +
 	"\fAgentSummary\x12\x12\n" +
 	"\x04keys\x18\x01 \x03(\x06R\x04keys\x12\x14\n" +
 	"\x05hosts\x18\x02 \x03(\x06R\x05hosts\x12/\n" +
-	"\x05nodes\x18\x03 \x03(\v2\x19.chancery.v1.SurveyedNodeR\x05nodes\"\x81\x02\n" +
+	"\x05nodes\x18\x03 \x03(\v2\x19.chancery.v1.SurveyedNodeR\x05nodes\"\x83\x03\n" +
 	"\fSurveyedNode\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
@@ -1204,7 +1303,12 @@ const file_chancery_fleet_proto_rawDesc = "" +
 	"agent_host\x18\a \x01(\tR\tagentHost\x12\x1f\n" +
 	"\vagent_svids\x18\b \x01(\x04R\n" +
 	"agentSvids\x12\x18\n" +
-	"\apending\x18\t \x01(\x04R\apending\"\xc7\x02\n" +
+	"\apending\x18\t \x01(\x04R\apending\x12C\n" +
+	"\breleases\x18\n" +
+	" \x03(\v2'.chancery.v1.SurveyedNode.ReleasesEntryR\breleases\x1a;\n" +
+	"\rReleasesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"\xb6\x03\n" +
 	"\rSurveyedAgent\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -1216,7 +1320,15 @@ const file_chancery_fleet_proto_rawDesc = "" +
 	"\fwithout_svid\x18\b \x01(\bR\vwithoutSvid\x12\x18\n" +
 	"\aunknown\x18\t \x01(\tR\aunknown\x12-\n" +
 	"\x12lasting_enrollment\x18\n" +
-	" \x01(\tR\x11lastingEnrollment\"\xd7\x01\n" +
+	" \x01(\tR\x11lastingEnrollment\x12\x18\n" +
+	"\arelease\x18\v \x01(\tR\arelease\x12/\n" +
+	"\x06claims\x18\f \x03(\v2\x17.chancery.v1.AgentClaimR\x06claims\x12\"\n" +
+	"\fmisannotated\x18\r \x03(\tR\fmisannotated\"b\n" +
+	"\n" +
+	"AgentClaim\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
+	"\x04text\x18\x02 \x01(\tR\x04text\x120\n" +
+	"\x05hurts\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x05hurts\"\xd7\x01\n" +
 	"\rExpectedAgent\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -1273,7 +1385,7 @@ func file_chancery_fleet_proto_rawDescGZIP() []byte {
 }
 
 var file_chancery_fleet_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_chancery_fleet_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
+var file_chancery_fleet_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
 var file_chancery_fleet_proto_goTypes = []any{
 	(WorkloadState)(0),             // 0: chancery.v1.WorkloadState
 	(*SurveyAgentsRequest)(nil),    // 1: chancery.v1.SurveyAgentsRequest
@@ -1283,43 +1395,49 @@ var file_chancery_fleet_proto_goTypes = []any{
 	(*AgentSummary)(nil),           // 5: chancery.v1.AgentSummary
 	(*SurveyedNode)(nil),           // 6: chancery.v1.SurveyedNode
 	(*SurveyedAgent)(nil),          // 7: chancery.v1.SurveyedAgent
-	(*ExpectedAgent)(nil),          // 8: chancery.v1.ExpectedAgent
-	(*RejectingClient)(nil),        // 9: chancery.v1.RejectingClient
-	(*SurveyWorkloadsRequest)(nil), // 10: chancery.v1.SurveyWorkloadsRequest
-	(*WorkloadSurvey)(nil),         // 11: chancery.v1.WorkloadSurvey
-	(*Holder)(nil),                 // 12: chancery.v1.Holder
-	(*WorkloadGroup)(nil),          // 13: chancery.v1.WorkloadGroup
-	(*WorkloadExample)(nil),        // 14: chancery.v1.WorkloadExample
-	(*durationpb.Duration)(nil),    // 15: google.protobuf.Duration
+	(*AgentClaim)(nil),             // 8: chancery.v1.AgentClaim
+	(*ExpectedAgent)(nil),          // 9: chancery.v1.ExpectedAgent
+	(*RejectingClient)(nil),        // 10: chancery.v1.RejectingClient
+	(*SurveyWorkloadsRequest)(nil), // 11: chancery.v1.SurveyWorkloadsRequest
+	(*WorkloadSurvey)(nil),         // 12: chancery.v1.WorkloadSurvey
+	(*Holder)(nil),                 // 13: chancery.v1.Holder
+	(*WorkloadGroup)(nil),          // 14: chancery.v1.WorkloadGroup
+	(*WorkloadExample)(nil),        // 15: chancery.v1.WorkloadExample
+	nil,                            // 16: chancery.v1.SurveyedNode.ReleasesEntry
+	(*durationpb.Duration)(nil),    // 17: google.protobuf.Duration
+	(*timestamppb.Timestamp)(nil),  // 18: google.protobuf.Timestamp
 }
 var file_chancery_fleet_proto_depIdxs = []int32{
 	7,  // 0: chancery.v1.SurveyAgentsResponse.agents:type_name -> chancery.v1.SurveyedAgent
-	8,  // 1: chancery.v1.SurveyAgentsResponse.expected:type_name -> chancery.v1.ExpectedAgent
-	9,  // 2: chancery.v1.SurveyAgentsResponse.rejecting:type_name -> chancery.v1.RejectingClient
+	9,  // 1: chancery.v1.SurveyAgentsResponse.expected:type_name -> chancery.v1.ExpectedAgent
+	10, // 2: chancery.v1.SurveyAgentsResponse.rejecting:type_name -> chancery.v1.RejectingClient
 	5,  // 3: chancery.v1.SurveyAgentsResponse.summary:type_name -> chancery.v1.AgentSummary
 	7,  // 4: chancery.v1.SurveyAgentsResponse.absent:type_name -> chancery.v1.SurveyedAgent
 	3,  // 5: chancery.v1.SurveyAgentsResponse.machines:type_name -> chancery.v1.MachineSurvey
 	4,  // 6: chancery.v1.MachineSurvey.unconnected:type_name -> chancery.v1.UnconnectedMachine
-	15, // 7: chancery.v1.MachineSurvey.grace:type_name -> google.protobuf.Duration
-	15, // 8: chancery.v1.MachineSurvey.lag:type_name -> google.protobuf.Duration
+	17, // 7: chancery.v1.MachineSurvey.grace:type_name -> google.protobuf.Duration
+	17, // 8: chancery.v1.MachineSurvey.lag:type_name -> google.protobuf.Duration
 	6,  // 9: chancery.v1.AgentSummary.nodes:type_name -> chancery.v1.SurveyedNode
-	15, // 10: chancery.v1.SurveyedAgent.rejecting_for:type_name -> google.protobuf.Duration
-	15, // 11: chancery.v1.ExpectedAgent.absent_for:type_name -> google.protobuf.Duration
-	15, // 12: chancery.v1.RejectingClient.since_last:type_name -> google.protobuf.Duration
-	12, // 13: chancery.v1.WorkloadSurvey.holders:type_name -> chancery.v1.Holder
-	15, // 14: chancery.v1.WorkloadSurvey.unrecorded_before:type_name -> google.protobuf.Duration
-	13, // 15: chancery.v1.Holder.others:type_name -> chancery.v1.WorkloadGroup
-	0,  // 16: chancery.v1.WorkloadGroup.state:type_name -> chancery.v1.WorkloadState
-	14, // 17: chancery.v1.WorkloadGroup.examples:type_name -> chancery.v1.WorkloadExample
-	1,  // 18: chancery.v1.Fleet.SurveyAgents:input_type -> chancery.v1.SurveyAgentsRequest
-	10, // 19: chancery.v1.Fleet.SurveyWorkloads:input_type -> chancery.v1.SurveyWorkloadsRequest
-	2,  // 20: chancery.v1.Fleet.SurveyAgents:output_type -> chancery.v1.SurveyAgentsResponse
-	11, // 21: chancery.v1.Fleet.SurveyWorkloads:output_type -> chancery.v1.WorkloadSurvey
-	20, // [20:22] is the sub-list for method output_type
-	18, // [18:20] is the sub-list for method input_type
-	18, // [18:18] is the sub-list for extension type_name
-	18, // [18:18] is the sub-list for extension extendee
-	0,  // [0:18] is the sub-list for field type_name
+	16, // 10: chancery.v1.SurveyedNode.releases:type_name -> chancery.v1.SurveyedNode.ReleasesEntry
+	17, // 11: chancery.v1.SurveyedAgent.rejecting_for:type_name -> google.protobuf.Duration
+	8,  // 12: chancery.v1.SurveyedAgent.claims:type_name -> chancery.v1.AgentClaim
+	18, // 13: chancery.v1.AgentClaim.hurts:type_name -> google.protobuf.Timestamp
+	17, // 14: chancery.v1.ExpectedAgent.absent_for:type_name -> google.protobuf.Duration
+	17, // 15: chancery.v1.RejectingClient.since_last:type_name -> google.protobuf.Duration
+	13, // 16: chancery.v1.WorkloadSurvey.holders:type_name -> chancery.v1.Holder
+	17, // 17: chancery.v1.WorkloadSurvey.unrecorded_before:type_name -> google.protobuf.Duration
+	14, // 18: chancery.v1.Holder.others:type_name -> chancery.v1.WorkloadGroup
+	0,  // 19: chancery.v1.WorkloadGroup.state:type_name -> chancery.v1.WorkloadState
+	15, // 20: chancery.v1.WorkloadGroup.examples:type_name -> chancery.v1.WorkloadExample
+	1,  // 21: chancery.v1.Fleet.SurveyAgents:input_type -> chancery.v1.SurveyAgentsRequest
+	11, // 22: chancery.v1.Fleet.SurveyWorkloads:input_type -> chancery.v1.SurveyWorkloadsRequest
+	2,  // 23: chancery.v1.Fleet.SurveyAgents:output_type -> chancery.v1.SurveyAgentsResponse
+	12, // 24: chancery.v1.Fleet.SurveyWorkloads:output_type -> chancery.v1.WorkloadSurvey
+	23, // [23:25] is the sub-list for method output_type
+	21, // [21:23] is the sub-list for method input_type
+	21, // [21:21] is the sub-list for extension type_name
+	21, // [21:21] is the sub-list for extension extendee
+	0,  // [0:21] is the sub-list for field type_name
 }
 
 func init() { file_chancery_fleet_proto_init() }
@@ -1333,7 +1451,7 @@ func file_chancery_fleet_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_fleet_proto_rawDesc), len(file_chancery_fleet_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   14,
+			NumMessages:   16,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -1750,7 +1750,10 @@ type InspectedAgent struct {
 	// Of the workload's policies at this replica; 0 if the agent has not subscribed or they are not known.
 	PolicyGeneration uint64 `protobuf:"varint,12,opt,name=policy_generation,json=policyGeneration,proto3" json:"policy_generation,omitempty"`
 	// Why they cannot be sent, or where the agent denies more than they do.
-	PolicyError   string `protobuf:"bytes,13,opt,name=policy_error,json=policyError,proto3" json:"policy_error,omitempty"`
+	PolicyError string `protobuf:"bytes,13,opt,name=policy_error,json=policyError,proto3" json:"policy_error,omitempty"`
+	// "older" if the agent reports none. Empty from servers up to 0.7.0.
+	Release       string            `protobuf:"bytes,14,opt,name=release,proto3" json:"release,omitempty"`
+	Claims        []*InspectedClaim `protobuf:"bytes,15,rep,name=claims,proto3" json:"claims,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1876,6 +1879,81 @@ func (x *InspectedAgent) GetPolicyError() string {
 	return ""
 }
 
+func (x *InspectedAgent) GetRelease() string {
+	if x != nil {
+		return x.Release
+	}
+	return ""
+}
+
+func (x *InspectedAgent) GetClaims() []*InspectedClaim {
+	if x != nil {
+		return x.Claims
+	}
+	return nil
+}
+
+// InspectedClaim is like the AgentClaim of a survey.
+type InspectedClaim struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Text          string                 `protobuf:"bytes,2,opt,name=text,proto3" json:"text,omitempty"`
+	Hurts         *timestamppb.Timestamp `protobuf:"bytes,3,opt,name=hurts,proto3" json:"hurts,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *InspectedClaim) Reset() {
+	*x = InspectedClaim{}
+	mi := &file_chancery_inspection_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *InspectedClaim) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*InspectedClaim) ProtoMessage() {}
+
+func (x *InspectedClaim) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_inspection_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use InspectedClaim.ProtoReflect.Descriptor instead.
+func (*InspectedClaim) Descriptor() ([]byte, []int) {
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *InspectedClaim) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *InspectedClaim) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
+func (x *InspectedClaim) GetHurts() *timestamppb.Timestamp {
+	if x != nil {
+		return x.Hurts
+	}
+	return nil
+}
+
 type InspectedCertificate struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	SpiffeId string                 `protobuf:"bytes,1,opt,name=spiffe_id,json=spiffeId,proto3" json:"spiffe_id,omitempty"`
@@ -1898,7 +1976,7 @@ type InspectedCertificate struct {
 
 func (x *InspectedCertificate) Reset() {
 	*x = InspectedCertificate{}
-	mi := &file_chancery_inspection_proto_msgTypes[18]
+	mi := &file_chancery_inspection_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1910,7 +1988,7 @@ func (x *InspectedCertificate) String() string {
 func (*InspectedCertificate) ProtoMessage() {}
 
 func (x *InspectedCertificate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_inspection_proto_msgTypes[18]
+	mi := &file_chancery_inspection_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1923,7 +2001,7 @@ func (x *InspectedCertificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectedCertificate.ProtoReflect.Descriptor instead.
 func (*InspectedCertificate) Descriptor() ([]byte, []int) {
-	return file_chancery_inspection_proto_rawDescGZIP(), []int{18}
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *InspectedCertificate) GetSpiffeId() string {
@@ -2015,7 +2093,7 @@ type AgentReport struct {
 
 func (x *AgentReport) Reset() {
 	*x = AgentReport{}
-	mi := &file_chancery_inspection_proto_msgTypes[19]
+	mi := &file_chancery_inspection_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2027,7 +2105,7 @@ func (x *AgentReport) String() string {
 func (*AgentReport) ProtoMessage() {}
 
 func (x *AgentReport) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_inspection_proto_msgTypes[19]
+	mi := &file_chancery_inspection_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2040,7 +2118,7 @@ func (x *AgentReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AgentReport.ProtoReflect.Descriptor instead.
 func (*AgentReport) Descriptor() ([]byte, []int) {
-	return file_chancery_inspection_proto_rawDescGZIP(), []int{19}
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *AgentReport) GetIdentities() []*AgentIdentity {
@@ -2114,7 +2192,7 @@ type AgentIdentity struct {
 
 func (x *AgentIdentity) Reset() {
 	*x = AgentIdentity{}
-	mi := &file_chancery_inspection_proto_msgTypes[20]
+	mi := &file_chancery_inspection_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2126,7 +2204,7 @@ func (x *AgentIdentity) String() string {
 func (*AgentIdentity) ProtoMessage() {}
 
 func (x *AgentIdentity) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_inspection_proto_msgTypes[20]
+	mi := &file_chancery_inspection_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2139,7 +2217,7 @@ func (x *AgentIdentity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AgentIdentity.ProtoReflect.Descriptor instead.
 func (*AgentIdentity) Descriptor() ([]byte, []int) {
-	return file_chancery_inspection_proto_rawDescGZIP(), []int{20}
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *AgentIdentity) GetName() string {
@@ -2192,7 +2270,7 @@ type AgentConsumer struct {
 
 func (x *AgentConsumer) Reset() {
 	*x = AgentConsumer{}
-	mi := &file_chancery_inspection_proto_msgTypes[21]
+	mi := &file_chancery_inspection_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2204,7 +2282,7 @@ func (x *AgentConsumer) String() string {
 func (*AgentConsumer) ProtoMessage() {}
 
 func (x *AgentConsumer) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_inspection_proto_msgTypes[21]
+	mi := &file_chancery_inspection_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2217,7 +2295,7 @@ func (x *AgentConsumer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AgentConsumer.ProtoReflect.Descriptor instead.
 func (*AgentConsumer) Descriptor() ([]byte, []int) {
-	return file_chancery_inspection_proto_rawDescGZIP(), []int{21}
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *AgentConsumer) GetName() string {
@@ -2288,7 +2366,7 @@ type ProxyRejection struct {
 
 func (x *ProxyRejection) Reset() {
 	*x = ProxyRejection{}
-	mi := &file_chancery_inspection_proto_msgTypes[22]
+	mi := &file_chancery_inspection_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2300,7 +2378,7 @@ func (x *ProxyRejection) String() string {
 func (*ProxyRejection) ProtoMessage() {}
 
 func (x *ProxyRejection) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_inspection_proto_msgTypes[22]
+	mi := &file_chancery_inspection_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2313,7 +2391,7 @@ func (x *ProxyRejection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ProxyRejection.ProtoReflect.Descriptor instead.
 func (*ProxyRejection) Descriptor() ([]byte, []int) {
-	return file_chancery_inspection_proto_rawDescGZIP(), []int{22}
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ProxyRejection) GetResource() string {
@@ -2353,7 +2431,7 @@ type AgentPolicies struct {
 
 func (x *AgentPolicies) Reset() {
 	*x = AgentPolicies{}
-	mi := &file_chancery_inspection_proto_msgTypes[23]
+	mi := &file_chancery_inspection_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2365,7 +2443,7 @@ func (x *AgentPolicies) String() string {
 func (*AgentPolicies) ProtoMessage() {}
 
 func (x *AgentPolicies) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_inspection_proto_msgTypes[23]
+	mi := &file_chancery_inspection_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2378,7 +2456,7 @@ func (x *AgentPolicies) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AgentPolicies.ProtoReflect.Descriptor instead.
 func (*AgentPolicies) Descriptor() ([]byte, []int) {
-	return file_chancery_inspection_proto_rawDescGZIP(), []int{23}
+	return file_chancery_inspection_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *AgentPolicies) GetKnown() bool {
@@ -2436,7 +2514,7 @@ type ListLaggingResponse_Assurance struct {
 
 func (x *ListLaggingResponse_Assurance) Reset() {
 	*x = ListLaggingResponse_Assurance{}
-	mi := &file_chancery_inspection_proto_msgTypes[24]
+	mi := &file_chancery_inspection_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2448,7 +2526,7 @@ func (x *ListLaggingResponse_Assurance) String() string {
 func (*ListLaggingResponse_Assurance) ProtoMessage() {}
 
 func (x *ListLaggingResponse_Assurance) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_inspection_proto_msgTypes[24]
+	mi := &file_chancery_inspection_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2497,7 +2575,7 @@ type ListLaggingResponse_RootUse struct {
 
 func (x *ListLaggingResponse_RootUse) Reset() {
 	*x = ListLaggingResponse_RootUse{}
-	mi := &file_chancery_inspection_proto_msgTypes[25]
+	mi := &file_chancery_inspection_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2509,7 +2587,7 @@ func (x *ListLaggingResponse_RootUse) String() string {
 func (*ListLaggingResponse_RootUse) ProtoMessage() {}
 
 func (x *ListLaggingResponse_RootUse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_inspection_proto_msgTypes[25]
+	mi := &file_chancery_inspection_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2719,7 +2797,7 @@ const file_chancery_inspection_proto_rawDesc = "" +
 	"\x05error\x18\x03 \x01(\tR\x05error\x12\x18\n" +
 	"\arevoked\x18\x04 \x01(\bR\arevoked\".\n" +
 	"\x10InspectedMachine\x12\x1a\n" +
-	"\benrolled\x18\x01 \x01(\bR\benrolled\"\xcb\x03\n" +
+	"\benrolled\x18\x01 \x01(\bR\benrolled\"\x9a\x04\n" +
 	"\x0eInspectedAgent\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x1b\n" +
 	"\tspiffe_id\x18\x02 \x01(\tR\bspiffeId\x12\x10\n" +
@@ -2734,7 +2812,13 @@ const file_chancery_inspection_proto_rawDesc = "" +
 	" \x01(\bR\rupdatePending\x12'\n" +
 	"\x0fupdate_rejected\x18\v \x01(\tR\x0eupdateRejected\x12+\n" +
 	"\x11policy_generation\x18\f \x01(\x04R\x10policyGeneration\x12!\n" +
-	"\fpolicy_error\x18\r \x01(\tR\vpolicyError\"\xcf\x02\n" +
+	"\fpolicy_error\x18\r \x01(\tR\vpolicyError\x12\x18\n" +
+	"\arelease\x18\x0e \x01(\tR\arelease\x123\n" +
+	"\x06claims\x18\x0f \x03(\v2\x1b.chancery.v1.InspectedClaimR\x06claims\"f\n" +
+	"\x0eInspectedClaim\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
+	"\x04text\x18\x02 \x01(\tR\x04text\x120\n" +
+	"\x05hurts\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x05hurts\"\xcf\x02\n" +
 	"\x14InspectedCertificate\x12\x1b\n" +
 	"\tspiffe_id\x18\x01 \x01(\tR\bspiffeId\x12\x16\n" +
 	"\x06serial\x18\x02 \x01(\fR\x06serial\x12\x16\n" +
@@ -2809,7 +2893,7 @@ func file_chancery_inspection_proto_rawDescGZIP() []byte {
 	return file_chancery_inspection_proto_rawDescData
 }
 
-var file_chancery_inspection_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
+var file_chancery_inspection_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
 var file_chancery_inspection_proto_goTypes = []any{
 	(*ListIdentitiesRequest)(nil),         // 0: chancery.v1.ListIdentitiesRequest
 	(*IdentityQuery)(nil),                 // 1: chancery.v1.IdentityQuery
@@ -2829,70 +2913,73 @@ var file_chancery_inspection_proto_goTypes = []any{
 	(*PodID)(nil),                         // 15: chancery.v1.PodID
 	(*InspectedMachine)(nil),              // 16: chancery.v1.InspectedMachine
 	(*InspectedAgent)(nil),                // 17: chancery.v1.InspectedAgent
-	(*InspectedCertificate)(nil),          // 18: chancery.v1.InspectedCertificate
-	(*AgentReport)(nil),                   // 19: chancery.v1.AgentReport
-	(*AgentIdentity)(nil),                 // 20: chancery.v1.AgentIdentity
-	(*AgentConsumer)(nil),                 // 21: chancery.v1.AgentConsumer
-	(*ProxyRejection)(nil),                // 22: chancery.v1.ProxyRejection
-	(*AgentPolicies)(nil),                 // 23: chancery.v1.AgentPolicies
-	(*ListLaggingResponse_Assurance)(nil), // 24: chancery.v1.ListLaggingResponse.Assurance
-	(*ListLaggingResponse_RootUse)(nil),   // 25: chancery.v1.ListLaggingResponse.RootUse
-	(*timestamppb.Timestamp)(nil),         // 26: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),           // 27: google.protobuf.Duration
+	(*InspectedClaim)(nil),                // 18: chancery.v1.InspectedClaim
+	(*InspectedCertificate)(nil),          // 19: chancery.v1.InspectedCertificate
+	(*AgentReport)(nil),                   // 20: chancery.v1.AgentReport
+	(*AgentIdentity)(nil),                 // 21: chancery.v1.AgentIdentity
+	(*AgentConsumer)(nil),                 // 22: chancery.v1.AgentConsumer
+	(*ProxyRejection)(nil),                // 23: chancery.v1.ProxyRejection
+	(*AgentPolicies)(nil),                 // 24: chancery.v1.AgentPolicies
+	(*ListLaggingResponse_Assurance)(nil), // 25: chancery.v1.ListLaggingResponse.Assurance
+	(*ListLaggingResponse_RootUse)(nil),   // 26: chancery.v1.ListLaggingResponse.RootUse
+	(*timestamppb.Timestamp)(nil),         // 27: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),           // 28: google.protobuf.Duration
 }
 var file_chancery_inspection_proto_depIdxs = []int32{
 	1,  // 0: chancery.v1.ListIdentitiesRequest.query:type_name -> chancery.v1.IdentityQuery
 	4,  // 1: chancery.v1.IdentityQuery.cursor:type_name -> chancery.v1.IdentityInUse
-	26, // 2: chancery.v1.ListIdentitiesResponse.time:type_name -> google.protobuf.Timestamp
+	27, // 2: chancery.v1.ListIdentitiesResponse.time:type_name -> google.protobuf.Timestamp
 	4,  // 3: chancery.v1.ListIdentitiesResponse.identities:type_name -> chancery.v1.IdentityInUse
 	2,  // 4: chancery.v1.ListIdentitiesResponse.counts:type_name -> chancery.v1.IdentityCounts
-	26, // 5: chancery.v1.IdentityInUse.not_after:type_name -> google.protobuf.Timestamp
-	26, // 6: chancery.v1.ListRefusalsResponse.since:type_name -> google.protobuf.Timestamp
+	27, // 5: chancery.v1.IdentityInUse.not_after:type_name -> google.protobuf.Timestamp
+	27, // 6: chancery.v1.ListRefusalsResponse.since:type_name -> google.protobuf.Timestamp
 	7,  // 7: chancery.v1.ListRefusalsResponse.refusals:type_name -> chancery.v1.RecentRefusal
-	26, // 8: chancery.v1.RecentRefusal.first:type_name -> google.protobuf.Timestamp
-	26, // 9: chancery.v1.RecentRefusal.last:type_name -> google.protobuf.Timestamp
+	27, // 8: chancery.v1.RecentRefusal.first:type_name -> google.protobuf.Timestamp
+	27, // 9: chancery.v1.RecentRefusal.last:type_name -> google.protobuf.Timestamp
 	10, // 10: chancery.v1.ListLaggingResponse.laggards:type_name -> chancery.v1.Laggard
-	24, // 11: chancery.v1.ListLaggingResponse.assurance:type_name -> chancery.v1.ListLaggingResponse.Assurance
+	25, // 11: chancery.v1.ListLaggingResponse.assurance:type_name -> chancery.v1.ListLaggingResponse.Assurance
 	10, // 12: chancery.v1.ListLaggingResponse.later:type_name -> chancery.v1.Laggard
-	26, // 13: chancery.v1.Laggard.until:type_name -> google.protobuf.Timestamp
-	26, // 14: chancery.v1.Laggard.renewals:type_name -> google.protobuf.Timestamp
-	27, // 15: chancery.v1.Laggard.interval:type_name -> google.protobuf.Duration
-	26, // 16: chancery.v1.InspectWorkloadResponse.time:type_name -> google.protobuf.Timestamp
+	27, // 13: chancery.v1.Laggard.until:type_name -> google.protobuf.Timestamp
+	27, // 14: chancery.v1.Laggard.renewals:type_name -> google.protobuf.Timestamp
+	28, // 15: chancery.v1.Laggard.interval:type_name -> google.protobuf.Duration
+	27, // 16: chancery.v1.InspectWorkloadResponse.time:type_name -> google.protobuf.Timestamp
 	14, // 17: chancery.v1.InspectWorkloadResponse.pod:type_name -> chancery.v1.InspectedPod
 	16, // 18: chancery.v1.InspectWorkloadResponse.machine:type_name -> chancery.v1.InspectedMachine
 	17, // 19: chancery.v1.InspectWorkloadResponse.agents:type_name -> chancery.v1.InspectedAgent
-	18, // 20: chancery.v1.InspectWorkloadResponse.issued:type_name -> chancery.v1.InspectedCertificate
+	19, // 20: chancery.v1.InspectWorkloadResponse.issued:type_name -> chancery.v1.InspectedCertificate
 	7,  // 21: chancery.v1.InspectWorkloadResponse.refusals:type_name -> chancery.v1.RecentRefusal
 	12, // 22: chancery.v1.InspectWorkloadResponse.members:type_name -> chancery.v1.Member
 	15, // 23: chancery.v1.InspectedPod.ids:type_name -> chancery.v1.PodID
-	19, // 24: chancery.v1.InspectedAgent.report:type_name -> chancery.v1.AgentReport
-	18, // 25: chancery.v1.InspectedAgent.served:type_name -> chancery.v1.InspectedCertificate
-	26, // 26: chancery.v1.InspectedCertificate.not_after:type_name -> google.protobuf.Timestamp
-	26, // 27: chancery.v1.InspectedCertificate.issued:type_name -> google.protobuf.Timestamp
-	20, // 28: chancery.v1.AgentReport.identities:type_name -> chancery.v1.AgentIdentity
-	21, // 29: chancery.v1.AgentReport.consumers:type_name -> chancery.v1.AgentConsumer
-	23, // 30: chancery.v1.AgentReport.policies:type_name -> chancery.v1.AgentPolicies
-	7,  // 31: chancery.v1.AgentReport.refusals:type_name -> chancery.v1.RecentRefusal
-	26, // 32: chancery.v1.AgentReport.time:type_name -> google.protobuf.Timestamp
-	20, // 33: chancery.v1.AgentReport.registered:type_name -> chancery.v1.AgentIdentity
-	18, // 34: chancery.v1.AgentIdentity.svid:type_name -> chancery.v1.InspectedCertificate
-	18, // 35: chancery.v1.AgentConsumer.svids:type_name -> chancery.v1.InspectedCertificate
-	22, // 36: chancery.v1.AgentConsumer.rejections:type_name -> chancery.v1.ProxyRejection
-	22, // 37: chancery.v1.AgentPolicies.rejections:type_name -> chancery.v1.ProxyRejection
-	25, // 38: chancery.v1.ListLaggingResponse.Assurance.root_use:type_name -> chancery.v1.ListLaggingResponse.RootUse
-	0,  // 39: chancery.v1.Inspection.ListIdentities:input_type -> chancery.v1.ListIdentitiesRequest
-	5,  // 40: chancery.v1.Inspection.ListRefusals:input_type -> chancery.v1.ListRefusalsRequest
-	8,  // 41: chancery.v1.Inspection.ListLagging:input_type -> chancery.v1.ListLaggingRequest
-	11, // 42: chancery.v1.Inspection.InspectWorkload:input_type -> chancery.v1.InspectWorkloadRequest
-	3,  // 43: chancery.v1.Inspection.ListIdentities:output_type -> chancery.v1.ListIdentitiesResponse
-	6,  // 44: chancery.v1.Inspection.ListRefusals:output_type -> chancery.v1.ListRefusalsResponse
-	9,  // 45: chancery.v1.Inspection.ListLagging:output_type -> chancery.v1.ListLaggingResponse
-	13, // 46: chancery.v1.Inspection.InspectWorkload:output_type -> chancery.v1.InspectWorkloadResponse
-	43, // [43:47] is the sub-list for method output_type
-	39, // [39:43] is the sub-list for method input_type
-	39, // [39:39] is the sub-list for extension type_name
-	39, // [39:39] is the sub-list for extension extendee
-	0,  // [0:39] is the sub-list for field type_name
+	20, // 24: chancery.v1.InspectedAgent.report:type_name -> chancery.v1.AgentReport
+	19, // 25: chancery.v1.InspectedAgent.served:type_name -> chancery.v1.InspectedCertificate
+	18, // 26: chancery.v1.InspectedAgent.claims:type_name -> chancery.v1.InspectedClaim
+	27, // 27: chancery.v1.InspectedClaim.hurts:type_name -> google.protobuf.Timestamp
+	27, // 28: chancery.v1.InspectedCertificate.not_after:type_name -> google.protobuf.Timestamp
+	27, // 29: chancery.v1.InspectedCertificate.issued:type_name -> google.protobuf.Timestamp
+	21, // 30: chancery.v1.AgentReport.identities:type_name -> chancery.v1.AgentIdentity
+	22, // 31: chancery.v1.AgentReport.consumers:type_name -> chancery.v1.AgentConsumer
+	24, // 32: chancery.v1.AgentReport.policies:type_name -> chancery.v1.AgentPolicies
+	7,  // 33: chancery.v1.AgentReport.refusals:type_name -> chancery.v1.RecentRefusal
+	27, // 34: chancery.v1.AgentReport.time:type_name -> google.protobuf.Timestamp
+	21, // 35: chancery.v1.AgentReport.registered:type_name -> chancery.v1.AgentIdentity
+	19, // 36: chancery.v1.AgentIdentity.svid:type_name -> chancery.v1.InspectedCertificate
+	19, // 37: chancery.v1.AgentConsumer.svids:type_name -> chancery.v1.InspectedCertificate
+	23, // 38: chancery.v1.AgentConsumer.rejections:type_name -> chancery.v1.ProxyRejection
+	23, // 39: chancery.v1.AgentPolicies.rejections:type_name -> chancery.v1.ProxyRejection
+	26, // 40: chancery.v1.ListLaggingResponse.Assurance.root_use:type_name -> chancery.v1.ListLaggingResponse.RootUse
+	0,  // 41: chancery.v1.Inspection.ListIdentities:input_type -> chancery.v1.ListIdentitiesRequest
+	5,  // 42: chancery.v1.Inspection.ListRefusals:input_type -> chancery.v1.ListRefusalsRequest
+	8,  // 43: chancery.v1.Inspection.ListLagging:input_type -> chancery.v1.ListLaggingRequest
+	11, // 44: chancery.v1.Inspection.InspectWorkload:input_type -> chancery.v1.InspectWorkloadRequest
+	3,  // 45: chancery.v1.Inspection.ListIdentities:output_type -> chancery.v1.ListIdentitiesResponse
+	6,  // 46: chancery.v1.Inspection.ListRefusals:output_type -> chancery.v1.ListRefusalsResponse
+	9,  // 47: chancery.v1.Inspection.ListLagging:output_type -> chancery.v1.ListLaggingResponse
+	13, // 48: chancery.v1.Inspection.InspectWorkload:output_type -> chancery.v1.InspectWorkloadResponse
+	45, // [45:49] is the sub-list for method output_type
+	41, // [41:45] is the sub-list for method input_type
+	41, // [41:41] is the sub-list for extension type_name
+	41, // [41:41] is the sub-list for extension extendee
+	0,  // [0:41] is the sub-list for field type_name
 }
 
 func init() { file_chancery_inspection_proto_init() }
@@ -2907,7 +2994,7 @@ func file_chancery_inspection_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_inspection_proto_rawDesc), len(file_chancery_inspection_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   26,
+			NumMessages:   27,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

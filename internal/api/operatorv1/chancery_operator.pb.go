@@ -328,7 +328,9 @@ type ServerDescription struct {
 	// The age at which the server rotates the root, or 0 if it never does. An older server leaves it unset.
 	RootMaxAgeSeconds *int64 `protobuf:"varint,8,opt,name=root_max_age_seconds,json=rootMaxAgeSeconds,proto3,oneof" json:"root_max_age_seconds,omitempty"`
 	// The caller may read only its scopes. So it gets only the names and keys of replicas here, and no counts of agents.
-	Scoped        bool `protobuf:"varint,9,opt,name=scoped,proto3" json:"scoped,omitempty"`
+	Scoped bool `protobuf:"varint,9,opt,name=scoped,proto3" json:"scoped,omitempty"`
+	// Empty from servers up to 0.7.0, and for a scoped caller.
+	Release       string `protobuf:"bytes,10,opt,name=release,proto3" json:"release,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -424,6 +426,13 @@ func (x *ServerDescription) GetScoped() bool {
 		return x.Scoped
 	}
 	return false
+}
+
+func (x *ServerDescription) GetRelease() string {
+	if x != nil {
+		return x.Release
+	}
+	return ""
 }
 
 type ListedReplica struct {
@@ -1388,7 +1397,7 @@ const file_chancery_operator_proto_rawDesc = "" +
 	"\x06holder\x18\n" +
 	" \x01(\x06R\x06holder\x12\x1a\n" +
 	"\bfinished\x18\v \x01(\bR\bfinished\"\x17\n" +
-	"\x15DescribeServerRequest\"\xe9\x02\n" +
+	"\x15DescribeServerRequest\"\x83\x03\n" +
 	"\x11ServerDescription\x12\x18\n" +
 	"\areplica\x18\x01 \x01(\tR\areplica\x12!\n" +
 	"\ftrust_domain\x18\x02 \x01(\tR\vtrustDomain\x12\x1d\n" +
@@ -1399,7 +1408,9 @@ const file_chancery_operator_proto_rawDesc = "" +
 	"\breplicas\x18\x06 \x03(\v2\x1a.chancery.v1.ListedReplicaR\breplicas\x12'\n" +
 	"\x0fpolicy_settings\x18\a \x01(\fR\x0epolicySettings\x124\n" +
 	"\x14root_max_age_seconds\x18\b \x01(\x03H\x00R\x11rootMaxAgeSeconds\x88\x01\x01\x12\x16\n" +
-	"\x06scoped\x18\t \x01(\bR\x06scopedB\x17\n" +
+	"\x06scoped\x18\t \x01(\bR\x06scoped\x12\x18\n" +
+	"\arelease\x18\n" +
+	" \x01(\tR\areleaseB\x17\n" +
 	"\x15_root_max_age_seconds\"P\n" +
 	"\rListedReplica\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x17\n" +

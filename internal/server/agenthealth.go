@@ -23,6 +23,7 @@ func (s *Server) openAgentHealth(d *distribution.Distributor, clusters map[strin
 		Absent: func() []evidence.AbsentAgent {
 			return d.AbsentAgents(s.authority.Document().Of(s.settings.domain), s.settings.profile.MaxTTL())
 		},
+		CheckKeyType: s.settings.profile.CheckChoice,
 	})
 	s.add(f)
 	return f

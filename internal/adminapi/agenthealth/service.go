@@ -14,6 +14,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/revocation"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/agents"
@@ -40,6 +41,8 @@ type Config struct {
 	Revocations func() *revocation.Set
 	Domain      func() trust.Domain
 	DefaultTTL  func() time.Duration
+	// CheckKeyType returns why a pod may not choose a key type.
+	CheckKeyType func(ca.KeyType) error
 	// Sampled is a cheaper form of Agents for Run, which reads no SVIDs. Optional.
 	Sampled func() []agents.Agent
 	// Scan is a form of Agents that keeps none in memory, for summaries.

@@ -36,6 +36,11 @@ type ClusterConfig struct {
 	DownstreamAccount string
 }
 
+// RenewalAge returns MaxRenewalAge, or its default.
+func (c ClusterConfig) RenewalAge() time.Duration {
+	return cmp.Or(c.MaxRenewalAge, DefaultMaxRenewalAge)
+}
+
 // callCredentials holds the credentials that a call presents.
 type callCredentials struct {
 	token   string
@@ -269,10 +274,7 @@ func (s *Service) byCertificate(ctx context.Context, cred callCredentials) (call
 	if cluster.DownstreamAccount != "" {
 		return caller{}, hasOwnCA(att.Cluster, cluster.DownstreamAccount)
 	}
-	limit := cluster.MaxRenewalAge
-	if limit == 0 {
-		limit = DefaultMaxRenewalAge
-	}
+	limit := cluster.RenewalAge()
 	if age := time.Since(att.Time); age > limit {
 		return caller{}, unauthenticated(ReasonAttestationAge,
 			"%s last presented a token %s ago; a token is required after %s",

@@ -37,7 +37,7 @@ var Catalogue = slices.Concat([]Entry{
 	// Server, issuer and clusters.
 	{"server.down", criticals,
 		"The server is not running. Agents use other replicas if there are any; otherwise nothing is issued.",
-		"Start it; other findings may show why it exited. If it is meant to be down, " +
+		"Start it, and read its log for why it exited. If it is meant to be down, " +
 			"run `chancery doctor -c FILE --offline` on its host."},
 	{"server.silent", criticals,
 		"The admin socket accepts connections but does not respond. The server is hung or overloaded.",
@@ -583,6 +583,15 @@ var Catalogue = slices.Concat([]Entry{
 		"A connected agent cannot get or renew an SVID. Critical if a workload has no valid one, or a new " +
 			"workload would get none.",
 		"Fix the stated cause. `chancery why NAMESPACE/POD` examines one pod, and `chancery why MACHINE` one machine."},
+	{"agent.reported", warns,
+		"Agents have found a problem with their own token, roots or enrollment. The quoted text and the time are " +
+			"their claims, which the server cannot verify.",
+		"Run `chancery doctor` beside a named agent, or look up the reported ID in docs/reference/findings.md."},
+	{"pod.annotation", warns,
+		"A pod is refused an SVID because of its own `chancery.dev/svid-ttl` or `chancery.dev/key-type`. Other pods " +
+			"are not affected.",
+		"Correct the annotation in the pod's template, or add the key type to `profile.keyTypes` " +
+			"(docs/reference/svid-keys.md)."},
 	{"program.failing", both,
 		"A program does not use what its agent delivers: its reload fails, it rejects an update or a certificate, or " +
 			"it still serves an SVID that was replaced. Critical if that SVID has expired.",
@@ -636,7 +645,7 @@ var Catalogue = slices.Concat([]Entry{
 		"The sidecar agent of a running pod is connected to no replica, so it may be unable to renew.",
 		"Read the agent's log, and check the pod's network."},
 	{"agent.down", criticals, "No agent responds on the socket, so proxies get no identity.",
-		"Start it; other findings may show why it exited."},
+		"Start it, and read its log for why it exited."},
 	{"agent.no-identity", criticals, "The agent is running, but has no identity or is not ready.",
 		"See its log and the other findings. Check the server, the token and the roots."},
 	{"svid.ending", both,

@@ -165,6 +165,9 @@ type stream struct {
 	nearLimits  []*chanceryv1.Capacity // as it reported them
 	recoveryKey string                 // likewise; a valid pin, or empty
 
+	release  string                     // as in Agent
+	findings []*chanceryv1.AgentFinding // valid, and immutable
+
 	opened, heard time.Time     // when the first and the last request arrived
 	journaled     atomic.Uint64 // SyncUpdate.journaled, until it is sent
 }

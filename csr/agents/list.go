@@ -27,8 +27,10 @@ type Agent struct {
 	Omitted  uint64                   // SVIDs that were not kept
 	Pending  bool                     // it has not acknowledged the last roots and CRLs
 	Rejected string                   // why, if it rejected them
+	Release  string                   // "older" if it reports none, and "other" if its text is malformed
 
-	stream *stream
+	findings []*chanceryv1.AgentFinding
+	stream   *stream
 }
 
 // Agents returns a copy of each agent of Scan.
@@ -58,7 +60,7 @@ func (h *Hub) describe(s *stream) Agent {
 	return Agent{
 		ID: s.id, Remote: s.remote, Origin: s.origin, Pod: s.pod, NodeMode: s.nodeMode,
 		Omitted: s.omitted, Pending: h.current != nil && s.acknowledged < h.current.content,
-		Rejected: s.refused, stream: s,
+		Rejected: s.refused, Release: s.release, findings: s.findings, stream: s,
 	}
 }
 

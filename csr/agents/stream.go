@@ -235,6 +235,8 @@ func (h *Hub) take(s *stream, m *chanceryv1.SyncRequest) error {
 	}
 	list := newServedList(m.GetServed())
 	recoveryKey, _ := endorsement.ParsePin(m.GetRecoveryKey()) // empty if it is invalid
+	release := validRelease(m.GetRelease())
+	findings := validFindings(m.GetFindings())
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if _, open := h.streams[s]; !open {
@@ -258,6 +260,8 @@ func (h *Hub) take(s *stream, m *chanceryv1.SyncRequest) error {
 	s.ignoresMeshTLS = m.GetMesh() && s.reads&syncwire.ReadsMeshTLS == 0
 	s.nearLimits = validLimits(m.GetNearLimits())
 	s.recoveryKey = recoveryKey
+	s.release = release
+	s.findings = findings
 	h.keep(s, m.GetServed(), list)
 	h.keepFormer(s, m.GetFormerNames())
 	if h.enqueue(s) { // only now is it known what the agent has to replace

@@ -8,6 +8,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/lib/limits/capacity"
+	"github.com/chancery-project/chancery/internal/lib/notify"
 )
 
 // Metrics holds the metrics of the Sync stream.
@@ -17,6 +18,9 @@ type Metrics struct {
 	updates         *prometheus.CounterVec // by result
 	inconsistencies *prometheus.CounterVec // by kind
 	registry        prometheus.Registerer  // has the agent's limits; may be nil
+
+	selfReport atomic.Pointer[selfReport] // nil before SetSelfReport
+	reported   notify.Signal              // selfReport has changed
 }
 
 // NewMetrics registers the metrics. The registerer may be nil.

@@ -248,7 +248,6 @@ func (c *Client) runStream(
 	silence := time.NewTimer(timeout)
 	defer silence.Stop()
 	again := time.Tick(reportInterval)
-	connected := c.config.Metrics.connected
 	for {
 		next, err := w.sendRequest()
 		if err == nil {
@@ -262,8 +261,8 @@ func (c *Client) runStream(
 			if !began {
 				began = true
 				silence.Stop()
-				connected.Inc()
-				defer connected.Dec()
+				c.config.Metrics.connected.Inc()
+				defer c.config.Metrics.connected.Dec()
 				conn.WaitForStateChange(ctx, connectivity.Connecting) // gRPC lets calls through before it reports Ready
 				w.leave = c.active.Join(&Connection{To: t.to, Only: t.all == 1, Conn: conn})
 				defer w.leave()
@@ -280,6 +279,7 @@ func (c *Client) runStream(
 		case <-next.consumers:
 		case <-next.subscriptions:
 		case <-next.topics:
+		case <-next.findings:
 		case <-next.wait:
 			if s.servesMany() {
 				w.retry() // changes of the served SVIDs were not watched meanwhile
@@ -369,6 +369,7 @@ type wakeups struct {
 	consumers     <-chan struct{}  // the state of the consumers has changed
 	subscriptions <-chan struct{}  // those of a resource type have changed
 	topics        <-chan struct{}  // those of the mesh have changed
+	findings      <-chan struct{}  // the agent's own findings have changed
 	wait          <-chan time.Time // a request that was held back may be sent
 }
 
@@ -389,6 +390,7 @@ func (w *syncStream) sendRequest() (next wakeups, err error) {
 	w.state.NotEnforcing = w.notices()
 	w.state.DocumentMark = w.highest()
 	w.state.NearLimits = w.Client.config.Metrics.nearLimits()
+	next.findings = w.Client.config.Metrics.addSelfReport(w.state)
 	w.state.RecoveryKey = w.Client.config.Anchor.recoveryKey()
 	if w.config.Consumers != nil {
 		w.state.Consumers, next.consumers = w.config.Consumers()

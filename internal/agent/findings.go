@@ -4,10 +4,12 @@ import (
 	"context"
 	"crypto/x509"
 	"log/slog"
+	"strings"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/chancery-project/chancery/ca/checkup"
+	"github.com/chancery-project/chancery/internal/api/syncwire"
 	"github.com/chancery-project/chancery/internal/findings"
 	"github.com/chancery-project/chancery/internal/lib/limits/capacity"
 )
@@ -19,6 +21,9 @@ type Health struct {
 	SVIDs     []*x509.Certificate
 	Limits    []capacity.Usage
 	Failures  map[string]float64 // counts by ReportedProgram.failure
+
+	// Misannotated is set if a sidecar agent is refused its SVID because of its pod's annotation.
+	Misannotated bool
 }
 
 // Doctor runs the checks of `chancery doctor` inside an agent. It is never called concurrently.
@@ -38,7 +43,9 @@ func (s *Settings) exportFindings(
 		h := Health{NotReady: ready(), Connected: a.clientMetrics.Connected(), Limits: capacity.Read(reg)}
 		h.Failures = a.programs.counts()
 		for _, k := range a.mode.managers() {
-			if id, _ := k.Current(); id != nil {
+			if k.misannotated() {
+				h.Misannotated = s.Node == nil
+			} else if id, _ := k.Current(); id != nil {
 				h.SVIDs = append(h.SVIDs, id.Leaf())
 			}
 		}
@@ -46,4 +53,11 @@ func (s *Settings) exportFindings(
 	}, logger)
 	reg.MustRegister(gauge)
 	return gauge.Run
+}
+
+// misannotated reports whether the last request was refused because of the pod's own annotation. That is a mistake of
+// the pod's team, and no failure of the agent.
+func (k *IdentityManager) misannotated() bool {
+	why, _ := k.lastError.Load().(string)
+	return k.requester.registration == "" && strings.Contains(why, syncwire.ChoiceRefused)
 }

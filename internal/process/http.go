@@ -20,7 +20,7 @@ import (
 func NewRegistry() *prometheus.Registry {
 	r := prometheus.NewRegistry()
 	r.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	r.MustRegister(droppedLines())
+	r.MustRegister(droppedLines(), buildInfo())
 	return r
 }
 

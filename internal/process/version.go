@@ -1,6 +1,12 @@
 package process
 
-import "sync/atomic"
+import (
+	"cmp"
+	"runtime"
+	"sync/atomic"
+
+	"github.com/prometheus/client_golang/prometheus"
+)
 
 var version atomic.Pointer[string]
 
@@ -13,4 +19,14 @@ func Version() string {
 		return *v
 	}
 	return ""
+}
+
+// Release returns the version that servers and agents report. It is never empty, because only older ones report none.
+func Release() string { return cmp.Or(Version(), "devel") }
+
+func buildInfo() prometheus.Collector {
+	return prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "chancery_build_info", Help: "Always 1. The labels name the release and its Go. Agents export it too.",
+		ConstLabels: prometheus.Labels{"version": Release(), "goversion": runtime.Version()},
+	}, func() float64 { return 1 })
 }

@@ -5,6 +5,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/internal/lib/limits/capacity"
+	"github.com/chancery-project/chancery/internal/process"
 )
 
 // declareLimits declares the limits of the authority document. Other components declare their own.
@@ -23,8 +24,9 @@ func (s *Server) declareLimits() {
 	})
 }
 
-// reportResources adds the disks and the usage of limits to a status.
+// reportResources adds the release, the disks and the usage of limits to a status.
 func (s *Server) reportResources(r *chanceryv1.GetStatusResponse) {
+	r.Release = process.Release()
 	s.logs.Report(r)
 	for _, u := range capacity.Read(s.registry) {
 		r.Capacity = append(r.Capacity, &chanceryv1.Capacity{Name: u.Name, Used: u.Used, Limit: u.Limit})

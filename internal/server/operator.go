@@ -17,6 +17,7 @@ import (
 	"github.com/chancery-project/chancery/internal/api/operatorv1"
 	"github.com/chancery-project/chancery/internal/api/spirev1"
 	"github.com/chancery-project/chancery/internal/identity/jwtkeys"
+	"github.com/chancery-project/chancery/internal/process"
 )
 
 // Examination is what a running server knows about itself, for a Doctor.
@@ -62,6 +63,7 @@ func (s *Server) describe() (_ *operatorv1.ServerDescription, err error) {
 	d := &operatorv1.ServerDescription{
 		Replica: c.stateStore.Replica(), TrustDomain: c.TrustDomain, HasParent: c.HasParent(),
 		LogDir: c.IssuanceLog, LogKey: s.logKey(), RootMaxAgeSeconds: new(int64(c.rotation.RootMaxAge.Seconds())),
+		Release: process.Release(),
 	}
 	for _, l := range s.authority.Document().Logs {
 		d.Replicas = append(d.Replicas,

@@ -36,7 +36,9 @@ func InsideAgent(s *agent.Settings) agent.Doctor {
 
 func (e *agentExam) judgeHealth(h agent.Health) {
 	const subject = "the agent"
-	if h.NotReady != nil {
+	if h.Misannotated {
+		e.found("pod.annotation", checkup.Warning, subject, "is refused an SVID because of its pod's annotation")
+	} else if h.NotReady != nil {
 		e.found("agent.no-identity", checkup.Critical, subject, "is not ready: %v", h.NotReady)
 	}
 	if !h.Connected {

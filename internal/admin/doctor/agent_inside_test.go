@@ -37,6 +37,9 @@ func TestInsideAgent(t *testing.T) {
 		expect("and again while that fails", healthy, "critical roots.unusable")
 
 		doctor = InsideAgent(s)
+		expect("a sidecar's pod has a mistyped annotation",
+			agent.Health{Connected: true, NotReady: errors.New("no identity yet"), Misannotated: true},
+			"warning pod.annotation")
 		p.must(os.Remove(p.path("token")))
 		expect("everything fails", agent.Health{
 			NotReady: errors.New("no identity yet"),

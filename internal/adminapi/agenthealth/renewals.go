@@ -15,6 +15,7 @@ import (
 	"github.com/chancery-project/chancery/csr/agents"
 	"github.com/chancery-project/chancery/internal/api/fleetv1"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
+	"github.com/chancery-project/chancery/internal/api/syncwire"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -34,6 +35,10 @@ const (
 type suspect struct {
 	pod, podUID string    // set for a node agent's pod
 	notAfter    time.Time // zero if there is no SVID
+
+	podHash []byte // empty unless the workload is a pod
+	id      trust.ID
+	owner   string // names the workload if it can have annotations
 }
 
 func earliestFirst(a, b suspect) int { return a.notAfter.Compare(b.notAfter) }
@@ -48,7 +53,7 @@ func (s *Service) checkRenewals(ctx context.Context, connected []agents.Agent, o
 			out[i].WithoutSvid = true
 		} else if a.Omitted > 0 {
 			out[i].Unknown = "the server has no room for its list of SVIDs"
-		} else if suspects[i] = s.suspectsOf(a); len(suspects[i]) > 0 {
+		} else if suspects[i] = s.withoutMisannotated(ctx, a, s.suspectsOf(a), out[i]); len(suspects[i]) > 0 {
 			due = append(due, i)
 		}
 	}
@@ -64,6 +69,11 @@ func (s *Service) checkRenewals(ctx context.Context, connected []agents.Agent, o
 		}
 	}
 	wg.Wait()
+	for _, one := range out {
+		if one.Failure == "" && len(one.Misannotated) > 0 {
+			one.Failure = one.Misannotated[0]
+		}
+	}
 }
 
 // suspectsOf returns an agent's suspects, the earliest expiry first. Revoked identities are meant to have no SVID.
@@ -79,8 +89,13 @@ func (s *Service) suspectsOf(a agents.Agent) (all []suspect) {
 				all = append(all, suspect{notAfter: at})
 			}
 		}
-		slices.SortFunc(all, earliestFirst)
-		return all[:min(len(all), 1)] // one query covers all its identities
+		if len(all) == 0 {
+			return nil
+		}
+		first := slices.MinFunc(all, earliestFirst) // one query covers all its identities
+		first.podHash = []byte(a.Pod)
+		first.id, _ = trust.ParseID(a.ID)
+		return []suspect{first}
 	}
 	expiries := map[string]time.Time{}
 	for _, x := range a.Served {
@@ -94,7 +109,9 @@ func (s *Service) suspectsOf(a agents.Agent) (all []suspect) {
 		}
 		id, err := trust.WorkloadID(s.config.Domain(), p.GetNamespace(), p.GetServiceAccount())
 		if err == nil && s.needsSVID(a.Origin.Cluster, hash, id) {
-			all = append(all, suspect{p.GetNamespace() + "/" + p.GetName(), p.GetUid(), at})
+			all = append(all, suspect{
+				pod: p.GetNamespace() + "/" + p.GetName(), podUID: p.GetUid(), notAfter: at, podHash: hash, id: id,
+			})
 		}
 	}
 	slices.SortStableFunc(all, earliestFirst)
@@ -133,6 +150,9 @@ func judgeReport(x suspect, report *inspectionv1.AgentReport, out *fleetv1.Surve
 		invalid := !time.Now().Before(x.notAfter)
 		switch why := id.GetError(); {
 		case strings.Contains(why, csr.ReasonRevoked), out.WithoutSvid:
+		case x.owner != "" && strings.Contains(why, syncwire.ChoiceRefused): // the pod watch did not show it
+			addMisannotated(out, x, "its agent was refused the chosen key type or lifetime")
+			return
 		case why == "" && invalid:
 			out.Unknown = x.describe(id.GetName()) + ", and its request is in progress"
 		case why != "" && (invalid || out.Failure == ""):

@@ -139,7 +139,10 @@ func (s *Service) SurveyAgents(
 		listed[key] = true
 		one := &fleetv1.SurveyedAgent{
 			Key: key, Name: name, Host: limits.Host(a.Remote), Pending: a.Pending, Rejection: a.Rejected,
-			LastingEnrollment: a.LastingEnrollment(),
+			LastingEnrollment: a.LastingEnrollment(), Release: a.Release,
+		}
+		for _, c := range s.claimsOf(a) {
+			one.Claims = append(one.Claims, &fleetv1.AgentClaim{Id: c.ID, Text: c.Text, Hurts: c.Hurts})
 		}
 		if since, ok := s.rejecting[key]; ok {
 			one.RejectingFor = durationpb.New(time.Since(since))

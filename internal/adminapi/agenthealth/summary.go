@@ -7,6 +7,7 @@ import (
 	"github.com/chancery-project/chancery/csr/agents"
 	"github.com/chancery-project/chancery/internal/admin/paging"
 	"github.com/chancery-project/chancery/internal/api/fleetv1"
+	"github.com/chancery-project/chancery/internal/api/syncwire"
 	"github.com/chancery-project/chancery/internal/lib/limits"
 )
 
@@ -22,7 +23,8 @@ func (s *Service) summarize(byNode bool) (sum *fleetv1.AgentSummary, doubtful []
 		buffer = append(buffer[:0], limits.Host(a.Remote)...)
 		sum.Keys = append(sum.Keys, key)
 		sum.Hosts = append(sum.Hosts, paging.Fingerprint(buffer))
-		if a.Rejected != "" || listError(a) != "" || a.Omitted > 0 || len(s.suspectsOf(a)) > 0 {
+		complains := a.Rejected != "" || listError(a) != "" || len(s.claimsOf(a)) > 0
+		if complains || a.Omitted > 0 || len(s.suspectsOf(a)) > 0 {
 			doubtful = append(doubtful, a.Clone())
 		}
 		if !byNode {
@@ -30,7 +32,9 @@ func (s *Service) summarize(byNode bool) (sum *fleetv1.AgentSummary, doubtful []
 		}
 		place := [2]string{a.Origin.Cluster, a.Origin.Node}
 		if nodes[place] == nil {
-			nodes[place] = &fleetv1.SurveyedNode{Cluster: place[0], Name: place[1], Machine: a.IsMachine()}
+			nodes[place] = &fleetv1.SurveyedNode{
+				Cluster: place[0], Name: place[1], Machine: a.IsMachine(), Releases: map[string]uint32{},
+			}
 			sum.Nodes = append(sum.Nodes, nodes[place])
 		}
 		addToNode(nodes[place], a, key)
@@ -53,6 +57,7 @@ func addToNode(n *fleetv1.SurveyedNode, a agents.Agent, key uint64) {
 	if a.Pending {
 		n.Pending++
 	}
+	n.Releases[a.Release]++
 }
 
 // isConnected reports whether a summary has the key. It is false for a nil summary.
@@ -67,4 +72,8 @@ func isConnected(sum *fleetv1.AgentSummary, key string) bool {
 // listError returns why an agent is not told of its pods or registrations.
 func listError(a agents.Agent) string {
 	return cmp.Or(a.NodePods().GetError(), a.Registrations().GetError())
+}
+
+func (s *Service) claimsOf(a agents.Agent) []syncwire.Claim {
+	return a.Claims(s.config.Clusters[a.Origin.Cluster].RenewalAge())
 }

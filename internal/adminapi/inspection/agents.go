@@ -71,6 +71,10 @@ func (s *Service) inspectAgent(ctx context.Context, w *subject, a agents.Agent) 
 	out := &inspectionv1.InspectedAgent{
 		Kind: kindSidecar, SpiffeId: a.ID, Pod: a.Origin.PodName, Remote: a.Remote, Unlisted: w.unlisted(a),
 		Revoked: s.config.Revocations().Identity(a.ID), UpdatePending: a.Pending, UpdateRejected: a.Rejected,
+		Release: a.Release,
+	}
+	for _, c := range a.Claims(s.config.Clusters[a.Origin.Cluster].RenewalAge()) {
+		out.Claims = append(out.Claims, &inspectionv1.InspectedClaim{Id: c.ID, Text: c.Text, Hurts: c.Hurts})
 	}
 	if w.isMachine() {
 		out.Kind = kindMachine

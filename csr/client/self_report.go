@@ -1,0 +1,25 @@
+package client
+
+import "github.com/chancery-project/chancery/api/chanceryv1"
+
+// selfReport is what an agent tells its server about itself. It is immutable.
+type selfReport struct {
+	release  string
+	findings []*chanceryv1.AgentFinding
+}
+
+// SetSelfReport sets the release and the findings that Sync reports. The caller must not change the findings later.
+func (m *Metrics) SetSelfReport(release string, findings []*chanceryv1.AgentFinding) {
+	m.selfReport.Store(&selfReport{release, findings})
+	m.reported.Notify()
+}
+
+// addSelfReport adds them to a request. The channel is closed when they change.
+func (m *Metrics) addSelfReport(to *chanceryv1.SyncRequest) <-chan struct{} {
+	changed := m.reported.Next()
+	if r := m.selfReport.Load(); r != nil {
+		to.Release = r.release
+		to.Findings = r.findings
+	}
+	return changed
+}

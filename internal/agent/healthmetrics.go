@@ -31,7 +31,7 @@ func (c healthCollector) Collect(ch chan<- prometheus.Metric) {
 	ch <- prometheus.MustNewConstMetric(readyDesc, prometheus.GaugeValue, process.Truth(c.mode.ready() == nil))
 	lowest := map[string]float64{}
 	for _, k := range c.mode.managers() {
-		if id, _ := k.Current(); id != nil {
+		if id, _ := k.Current(); id != nil && !k.misannotated() {
 			name := id.ID.String()
 			ratio := process.RemainingRatio(id.Leaf())
 			if other, ok := lowest[name]; !ok || ratio < other {

@@ -84,7 +84,7 @@ var remoteReads = []remoteCase{
 	{"policy simulate --access-log access.log --for foo/web -f web.yaml SERVER", 0, `POST`},
 	{"policy status", 0, `foo/reads`},
 	{"registration list", 0, ""},
-	{"replica list", 0, `^replica server`},
+	{"replica list", 0, `^replica server.*; release (\d|v|devel)`},
 	{"revoke list", 0, ""},
 	{"revoke SERIAL --dry-run", 0, `/sa/web`},
 	{"rotate plan --root", 0, `rotate start --root`},
@@ -398,8 +398,9 @@ func TestLogsOfSeveralReplicasFromALaptop(t *testing.T) {
 	one := " --admin tls://" + first.adminAddress()
 	viewer.await("doctor"+one, `checks ran on the server \(replica ca-2\)`)
 	viewer.expect("status", 0,
-		`^replicas +2 of 2 answered, 2 ready(?s:.*)^agents +1 connected, \d with the latest roots and CRLs$`)
+		`^replicas +2 of 2 answered, 2 ready(?s:.*)^agents +1 connected, \d with the latest roots and CRLs; release`)
 	viewer.expect("status"+one, 0, `^replicas +2 of 2 answered`)
+	viewer.expect("replica list"+one, 0, `^replica ca-1.*; release (\d|v|devel).*\nreplica ca-2.*; release (\d|v|devel)`)
 	viewer.expect("log search "+serial+one, 0, ` issued `+serial)
 
 	const unasked = `INCOMPLETE: .*replica ca-2 was not asked`

@@ -16,7 +16,9 @@ import (
 
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
 	"github.com/chancery-project/chancery/internal/api/machinesv1"
+	"github.com/chancery-project/chancery/internal/api/syncwire"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/process"
 )
@@ -116,6 +118,7 @@ type (
 		Enrolled  time.Time `json:"enrolled"`
 		Expires   time.Time `json:"expires,omitzero"`
 		LastSeen  time.Time `json:"lastSeen,omitzero"`
+		Release   string    `json:"release"` // of its agent; "unknown" unless that is connected
 	}
 	blocked struct {
 		Name    string    `json:"name"`
@@ -136,15 +139,20 @@ func list(ctx context.Context, in invocation) error {
 	if err != nil {
 		return err
 	}
+	var releases map[string]string
+	if len(resp.GetMachines()) > 0 {
+		releases = adminstatus.MachineReleases(ctx, in.address)
+	}
 	machines := []enrolled{}
 	evicted := []blocked{}
 	var rows, evictedRows [][]string
 	for _, m := range resp.GetMachines() {
 		e := enrolled{m.GetName(), m.GetUid(), m.GetSpiffeId(), m.GetGroup(), m.GetSelectors(), m.GetMethod(),
-			m.GetSubject(), timeOf(m.GetEnrolled()), timeOf(m.GetExpires()), timeOf(m.GetLastSeen())}
+			m.GetSubject(), timeOf(m.GetEnrolled()), timeOf(m.GetExpires()), timeOf(m.GetLastSeen()),
+			cmp.Or(releases[m.GetName()], syncwire.UnknownRelease)}
 		machines = append(machines, e)
 		rows = append(rows, []string{
-			e.Name, e.SPIFFEID, e.Group, e.Method, when(e.Enrolled), when(e.Expires), when(e.LastSeen),
+			e.Name, e.SPIFFEID, e.Group, e.Method, when(e.Enrolled), when(e.Expires), when(e.LastSeen), e.Release,
 		})
 	}
 	for _, m := range resp.GetEvicted() {
@@ -155,7 +163,7 @@ func list(ctx context.Context, in invocation) error {
 	if in.json {
 		return process.WriteJSON(in.out, map[string]any{"machines": machines, "evicted": evicted})
 	}
-	err = table(in.out, "NAME\tSPIFFE ID\tGROUP\tMETHOD\tENROLLED\tEXPIRES\tLAST SEEN", rows,
+	err = table(in.out, "NAME\tSPIFFE ID\tGROUP\tMETHOD\tENROLLED\tEXPIRES\tLAST SEEN\tRELEASE", rows,
 		"No machine is enrolled. Start with `chancery join-token create`.")
 	if err != nil || len(evicted) == 0 {
 		return err

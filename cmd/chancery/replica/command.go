@@ -3,6 +3,7 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -20,8 +21,10 @@ import (
 	adminflags "github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/cmd/chancery/status"
+	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
 	"github.com/chancery-project/chancery/internal/adminapi"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
+	"github.com/chancery-project/chancery/internal/api/syncwire"
 	"github.com/chancery-project/chancery/internal/lib/action"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/server"
@@ -37,7 +40,8 @@ func Command() *cobra.Command {
 		Use: "list -c FILE|--admin ADDRESS", Short: "List the servers that share the store", Args: cli.NoArgs,
 		Long: "Prints each replica in the authority document: its log, when it was last seen, the document version " +
 			"it uses,\n" +
-			"and whether it is the leader or was declared dead. With -c, it reads the store if no server is running.",
+			"its release, and whether it is the leader or was declared dead.\n" +
+			"With -c, it reads the store if no server is running.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			s, err := server.LoadTarget(listed.Config, listed.Socket)
 			if err != nil {
@@ -47,7 +51,12 @@ func Command() *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("replica list: %w", err)
 			}
-			return print(cmd.OutOrStdout(), format, resp, time.Now())
+			address := s.Address
+			if address == "" {
+				address = s.Settings.AdminSocket()
+			}
+			releases := adminstatus.ReplicaReleases(cmd.Context(), address)
+			return print(cmd.OutOrStdout(), format, resp, releases, time.Now())
 		},
 	}
 	cli.AddFormat(lists, &format)
@@ -145,18 +154,34 @@ type forgotten struct {
 
 func actor() string { return process.UserName(uint32(os.Getuid())) }
 
-// print prints replicas.
-func print(out io.Writer, format string, resp *chanceryv1.ListReplicasResponse, now time.Time) error {
-	all := []checkup.Replica{}
+// listedReplica is an entry of `replica list -o json`.
+type listedReplica struct {
+	checkup.Replica
+	Release string `json:"release,omitempty"` // empty if it was declared dead
+}
+
+// print prints replicas. releases has those of the replicas that answered, by name.
+func print(
+	out io.Writer, format string, resp *chanceryv1.ListReplicasResponse, releases map[string]string, now time.Time,
+) error {
+	all := []listedReplica{}
 	for _, r := range resp.GetReplicas() {
-		all = append(all, status.ReplicaOf(r))
+		one := listedReplica{Replica: status.ReplicaOf(r)}
+		if one.DeclaredDead == nil { // its name may belong to its successor
+			one.Release = cmp.Or(releases[one.Name], syncwire.UnknownRelease)
+		}
+		all = append(all, one)
 	}
 	if format == "json" {
 		return process.WriteJSON(out, map[string]any{"version": resp.GetVersion(), "replicas": all})
 	}
 	fmt.Fprintf(out, "authority document version %d\n", resp.GetVersion())
-	for i := range all {
-		fmt.Fprintln(out, process.Printable(status.ReplicaLine(now, &all[i])))
+	for _, r := range all {
+		line := status.ReplicaLine(now, &r.Replica)
+		if r.Release != "" {
+			line += "; release " + r.Release
+		}
+		fmt.Fprintln(out, process.Printable(line))
 	}
 	return nil
 }

@@ -76,9 +76,9 @@ func (w summary) server(s *checkup.State) {
 	case !s.Running:
 		w.row("server", "not queried; this is the stored state")
 	case s.NotReady == "":
-		w.row("server", "ready, started %s", ago(s.Time, s.Started))
+		w.row("server", "ready, started %s%s", ago(s.Time, s.Started), releaseClause(s.Release))
 	default:
-		w.row("server", "NOT READY, started %s", ago(s.Time, s.Started))
+		w.row("server", "NOT READY, started %s%s", ago(s.Time, s.Started), releaseClause(s.Release))
 	}
 }
 
@@ -267,6 +267,14 @@ func describeReplica(now time.Time, r *checkup.Replica) string {
 		parts = append(parts, "UNUSABLE: "+r.Trouble)
 	}
 	return strings.Join(parts, ", ")
+}
+
+// releaseClause ends a row with a release, or with the counts of several.
+func releaseClause(releases string) string {
+	if releases == "" {
+		return ""
+	}
+	return "; release " + releases
 }
 
 func countOf(period string, c checkup.Count) string {

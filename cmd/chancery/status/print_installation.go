@@ -31,7 +31,8 @@ func (w summary) answers() string {
 			}
 		}
 	}
-	return fmt.Sprintf("%d of %d answered, %d ready", answered, len(w.all.Replicas), ready)
+	return fmt.Sprintf("%d of %d answered, %d ready%s", answered, len(w.all.Replicas), ready,
+		releaseClause(w.all.Releases.Servers.String()))
 }
 
 // requests returns the requests of all replicas that answered, and a clause that names the others.
@@ -60,11 +61,11 @@ func (w summary) answerOf(r *checkup.Replica) (more string) {
 		switch {
 		case x.Name != r.Name:
 		case !x.Answered:
-			return ", health unknown"
+			return ", health unknown" + releaseClause(x.Release)
 		case x.NotReady != "":
-			return ", NOT READY"
+			return ", NOT READY" + releaseClause(x.Release)
 		case x.Agents != nil:
-			return ", ready, " + human.Count(*x.Agents, "agent")
+			return ", ready, " + human.Count(*x.Agents, "agent") + releaseClause(x.Release)
 		}
 	}
 	return ""
@@ -105,7 +106,8 @@ func (w summary) agents(s *checkup.State) {
 	if !a.Complete {
 		partial = "; not all replicas reported theirs"
 	}
-	w.row("agents", "%d connected, %d with the latest roots and CRLs%s%s", a.Connected, a.UpToDate, note, partial)
+	w.row("agents", "%d connected, %d with the latest roots and CRLs%s%s%s", a.Connected, a.UpToDate, note, partial,
+		releaseClause(w.all.Releases.Agents.String()))
 	for _, kind := range []string{adminstatus.Nodes, adminstatus.Machines} {
 		if p, ok := w.all.Presence[kind]; ok {
 			w.row(kind, "%s connected%s", p, partial)

@@ -126,7 +126,7 @@ func TestEveryFieldOfAnAnswerArrives(t *testing.T) {
 	var out bytes.Buffer
 	Print(&out, s)
 	for _, want := range []string{
-		"server           NOT READY, started 3 h ago\ntrust domain     cluster.local\n",
+		"server           NOT READY, started 3 h ago; release older\ntrust domain     cluster.local\n",
 		"rotation         a1 of the root, started 1 h ago, in phase distribute since " +
 			"2026-11-30T11:59:00Z, ROLLED BACK, PAUSED, waiting for consumers (1 of 2), FAILS: no key\n",
 		"  in use  TAINTED since 2026-11-30T11:00:00Z\n",

@@ -17,6 +17,7 @@ import (
 	"github.com/chancery-project/chancery/csr"
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/admin/paging"
+	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
 	"github.com/chancery-project/chancery/internal/api/fleetv1"
 	"github.com/chancery-project/chancery/internal/api/machinesv1"
 	"github.com/chancery-project/chancery/internal/lib/clock"
@@ -36,6 +37,7 @@ type node struct {
 	AgentPod, AgentHost  string
 	SVIDs                uint64 // of that agent
 	Sidecars             int
+	Releases             adminstatus.ReleaseCounts // of its connected agents
 	Replicas             []string
 	State                string
 	Notes                []string  // the reasons for State
@@ -62,7 +64,7 @@ type nodeTable map[[2]string]*node
 func (t nodeTable) get(cluster, name string) *node {
 	key := [2]string{cluster, name}
 	if t[key] == nil {
-		t[key] = &node{Cluster: cluster, Name: name}
+		t[key] = &node{Cluster: cluster, Name: name, Releases: adminstatus.ReleaseCounts{}}
 	}
 	return t[key]
 }
@@ -101,7 +103,8 @@ func loadNodes(ctx context.Context, f *fleet, query url.Values) (any, error) {
 			kind = "machine"
 			n.Cluster = ""
 		}
-		if search.Matches(n.Name, n.Cluster, kind, n.State, n.AgentPod, n.AgentHost, strings.Join(n.Replicas, " ")) {
+		replicas := strings.Join(n.Replicas, " ")
+		if search.Matches(n.Name, n.Cluster, kind, n.State, n.AgentPod, n.AgentHost, replicas, n.Releases.String()) {
 			rows = append(rows, n)
 		}
 	}
@@ -146,6 +149,7 @@ func (t nodeTable) add(r *replica) {
 		n.Replicas = append(n.Replicas, r.Name)
 		n.sidecars = append(n.sidecars, x.GetSidecars())
 		n.pending += x.GetPending()
+		n.Releases.AddNode(x)
 		if len(x.GetAgents()) > 0 {
 			n.HasAgent = true
 			n.AgentPod = x.GetAgentPod()

@@ -82,6 +82,9 @@ func (in *Installation) assessAgents(answers []*Answer) {
 	}
 	agents := slices.Concat(slices.Collect(maps.Values(connected))...)
 	in.judgeConnected(agents)
+	in.judgeClaims(agents)
+	in.judgeAnnotations(agents)
+	in.countReleases(agents)
 	rejected := in.judgeHandshakes(answers, agents)
 	in.judgeExpected(answers, connected, rejected)
 	in.judgeAbsent(answers, connected)
@@ -124,8 +127,9 @@ func (in *Installation) judgeConnected(agents []*fleetv1.SurveyedAgent) {
 		if !a.GetPending() && a.GetRejection() == "" {
 			in.Agents.UpToDate++
 		}
-		rejects := a.GetRejection() != "" && (a.GetFailure() != "" || a.GetRejectingFor().AsDuration() >= settleTime)
-		if rejects || a.GetFailure() != "" {
+		fails := a.GetFailure() != "" && !slices.Contains(a.GetMisannotated(), a.GetFailure())
+		rejects := a.GetRejection() != "" && (fails || a.GetRejectingFor().AsDuration() >= settleTime)
+		if rejects || fails {
 			in.Agents.Failing++
 		}
 		if rejects {
@@ -136,7 +140,7 @@ func (in *Installation) judgeConnected(agents []*fleetv1.SurveyedAgent) {
 		switch {
 		case a.GetWithoutSvid():
 			without = append(without, a.GetName()+": "+a.GetFailure())
-		case a.GetFailure() != "":
+		case fails:
 			overdue = append(overdue, a.GetName()+": "+a.GetFailure())
 		case a.GetUnknown() != "":
 			unsettled = append(unsettled, a.GetName()+": "+a.GetUnknown())

@@ -11,6 +11,7 @@ import (
 	"github.com/chancery-project/chancery/ca/checkup"
 	"github.com/chancery-project/chancery/internal/api/downstreamv1"
 	"github.com/chancery-project/chancery/internal/api/fleetv1"
+	"github.com/chancery-project/chancery/internal/api/syncwire"
 	"github.com/chancery-project/chancery/internal/lib/lists"
 )
 
@@ -37,6 +38,7 @@ func (a *Answer) Name() string {
 type Installation struct {
 	Replicas []ReplicaSummary  `json:"replicas"`
 	Agents   AgentSummary      `json:"agents"`
+	Releases Releases          `json:"releases"`
 	Requests *checkup.Requests `json:"requests,omitempty"` // the sum of the replicas that answered
 	Clusters []Cluster         `json:"clusters,omitempty"` // downstream ones; see AssessClusters
 	Parent   *Parent           `json:"parent,omitempty"`   // nil unless the CA follows one
@@ -85,6 +87,7 @@ type ReplicaSummary struct {
 	Answered bool   `json:"answered"`
 	NotReady string `json:"notReady,omitempty"`
 	Agents   *int   `json:"agents,omitempty"` // nil if unknown
+	Release  string `json:"release"`          // "older" if it reports none, and "unknown" if it did not answer
 }
 
 // Assess joins the answers, of which there is at least one and at most one from each replica. failures are the errors
@@ -92,7 +95,7 @@ type ReplicaSummary struct {
 func Assess(answers []*Answer, failures []error) *Installation {
 	in := new(Installation)
 	for _, a := range answers {
-		r := ReplicaSummary{Name: a.Name(), Answered: true, NotReady: a.State.NotReady}
+		r := ReplicaSummary{Name: a.Name(), Answered: true, NotReady: a.State.NotReady, Release: a.State.Release}
 		if a.Agents != nil {
 			r.Agents = new(len(a.Agents.GetAgents()))
 		} else if c := a.State.CRLs; c != nil {
@@ -180,7 +183,7 @@ func (in *Installation) addUnanswered(answers []*Answer, failures []error) {
 			if listed || r.Own || r.DeclaredDead != nil {
 				continue
 			}
-			in.Replicas = append(in.Replicas, ReplicaSummary{Name: r.Name})
+			in.Replicas = append(in.Replicas, ReplicaSummary{Name: r.Name, Release: syncwire.UnknownRelease})
 			names = append(names, r.Name)
 			record := "has never reported"
 			if r.Seen != nil {

@@ -85,6 +85,20 @@ func TestAssess(t *testing.T) {
 			w.agent.WithoutSvid = true
 		},
 			1, "critical agent.failing", ""},
+		{"mistyped annotation", func(w *world) {
+			w.agent.Misannotated = []string{"pod x/y: why"}
+			w.agent.Failure = w.agent.Misannotated[0]
+		}, 1, "warning pod.annotation", ""},
+		{"mistyped annotation beside a failure", func(w *world) {
+			w.agent.Misannotated = []string{"pod x/y: why"}
+			w.agent.Failure = "x"
+			w.agent.WithoutSvid = true
+		}, 1, "critical agent.failing, warning pod.annotation", ""},
+		{"mixed releases", func(w *world) {
+			w.a.State.Release = "older"
+			w.b.State.Release = "0.8.0"
+			w.agent.Release = "older"
+		}, 1, "", ""},
 		{"replica not asked", func(w *world) { w.b = nil }, 0, "", "replica b, which last reported 0 s ago"},
 		{"replica cut off", func(w *world) {
 			w.b = nil

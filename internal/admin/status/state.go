@@ -12,6 +12,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/checkup"
+	"github.com/chancery-project/chancery/internal/api/syncwire"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -24,6 +25,7 @@ func StateOf(r *chanceryv1.GetStatusResponse) (*checkup.State, error) {
 		Keys: []checkup.Key{}, Clusters: []checkup.Cluster{},
 		Requests: &checkup.Requests{Reasons: map[string]checkup.Count{}},
 	}
+	s.Release = cmp.Or(r.GetRelease(), syncwire.OlderRelease)
 	s.Document = documentOf(r)
 	s.Store = storeOf(r.GetStore())
 	for _, c := range r.GetCertificates() {

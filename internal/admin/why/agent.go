@@ -5,7 +5,9 @@ import (
 	"cmp"
 	"slices"
 
+	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
+	"github.com/chancery-project/chancery/internal/api/syncwire"
 	"github.com/chancery-project/chancery/internal/mesh"
 )
 
@@ -13,7 +15,12 @@ const fixAgentLog = "read the agent's log"
 
 // checkAgent compares one connected agent with the server, and its consumers with the agent.
 func (d *diagnosis) checkAgent(from *answer, a *inspectionv1.InspectedAgent) {
-	d.add("agent", OK, "", "%s is connected from %s%s", nameOf(a), a.GetRemote(), d.on(from))
+	d.add("agent", OK, "", "%s is connected from %s%s; release %s", nameOf(a), a.GetRemote(), d.on(from),
+		cmp.Or(a.GetRelease(), syncwire.UnknownRelease))
+	for _, c := range a.GetClaims() {
+		d.add("agent", Problem, "run `chancery doctor` beside the agent", "%s %q is reported by the agent%s",
+			c.GetId(), c.GetText(), adminstatus.Deadline(c.GetHurts()))
+	}
 	if a.GetRevoked() && a.GetSpiffeId() != d.report.SPIFFEID {
 		d.add("agent", Problem, "if that is no longer intended, run `chancery restore "+a.GetSpiffeId()+"`",
 			"the agent's own identity %s is revoked, so it gets no certificates", a.GetSpiffeId())

@@ -104,6 +104,11 @@ var cases = []struct {
 	{"healthy", func(*site) {}, Healthy, "Server, agent and proxy agree"},
 	{"no proxy", func(s *site) { s.agent.Report.Consumers = nil }, Healthy, "Server and agent agree; no proxy"},
 	{"agent on another replica", func(s *site) { s.replica() }, Healthy, "on replica a"},
+	{"agent's release", func(s *site) { s.agent.Release = "0.8.0" }, Healthy, "; release 0.8.0"},
+	{"older server", func(*site) {}, Healthy, "; release unknown"},
+	{"agent's own finding", func(s *site) {
+		s.agent.Claims = []*pb.InspectedClaim{{Id: "token.ending", Text: "stale", Hurts: at(30)}}
+	}, Unhealthy, `token.ending "stale" is reported by the agent, whose requests fail from 2030-01-01T12:30:00Z`},
 
 	{"ID from an object", func(s *site) { s.register(shop) }, Healthy, "ClusterSPIFFEID o gives it " + shop},
 	{"account's ID from an object", func(s *site) { s.register(web) }, Healthy, "and also the last"},

@@ -1,0 +1,46 @@
+package machine
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"testing"
+
+	"github.com/chancery-project/chancery/csr/client"
+	"github.com/chancery-project/chancery/test/process"
+	"github.com/chancery-project/chancery/trust"
+)
+
+func TestTheListHasTheReleasesOfConnectedAgents(t *testing.T) {
+	s := start(t, "")
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	connect := func(name, release string) {
+		m := mustJoin(t, s.run("join-token create --name "+name+" --server "+s.addr))
+		c := s.client(m, func(c *client.Config) {
+			c.Metrics = client.NewMetrics(nil)
+			c.Metrics.SetSelfReport(release, nil)
+		})
+		wg.Go(func() {
+			_ = c.Sync(ctx, client.SyncConfig{ // it ends with ctx
+				Served: func() ([]*trust.Identity, <-chan struct{}) { return nil, nil },
+				Apply:  func(*trust.Bundle) error { return nil },
+			})
+		})
+	}
+	connect("new", "0.9.1")
+	connect("old", "")
+	mustJoin(t, s.run("join-token create --name off --server "+s.addr))
+	process.Eventually(t, process.Patience, "the list has the releases", func() error {
+		got := map[string]string{}
+		for _, m := range s.machines() {
+			got[m.Name] = m.Release
+		}
+		if fmt.Sprint(got) != "map[new:0.9.1 off:unknown old:older]" {
+			return fmt.Errorf("got %v", got)
+		}
+		return nil
+	})
+}

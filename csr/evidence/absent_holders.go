@@ -1,6 +1,7 @@
 package evidence
 
 import (
+	"encoding/binary"
 	"maps"
 	"slices"
 	"sync"
@@ -53,15 +54,15 @@ func (a *absentHolders) put(h *Holder) {
 func (a *absentHolders) remove(key uint64) { a.update(key, func(*Holder) *Holder { return nil }) }
 
 // renewed records a certificate of an agent that has no stream. agent is the result of agentHolder.
-func (a *absentHolders) renewed(agent *Holder, x leaf) {
+func (a *absentHolders) renewed(agent Holder, x leaf) {
 	a.update(agent.Key, func(old *Holder) *Holder {
 		if old != nil {
-			agent = new(*old)
+			agent = *old
 		}
 		if x.at >= agent.Renewal.At {
 			agent.Renewal = Renewal{x.at, overdue(x.at, x.until)}
 		}
-		return agent
+		return &agent
 	})
 }
 
@@ -88,7 +89,9 @@ func (l *Ledger) ForgetHolders(gone func(*Holder) bool) {
 // storedHolders returns the absent holders of a shard, and its connected agents, which are absent after a restart.
 func (l *Ledger) storedHolders(shard int) []*Holder {
 	all := l.absent.list(shard)
-	l.shards[shard].each(func(_ uint64, e *entry) { all = e.connectedHolders(all) })
+	l.shards[shard].each(func(_ uint64, e *entry) {
+		e.eachOpenReport(func(x *report) { all = append(all, x.lastingHolder()) })
+	})
 	return all
 }
 
@@ -101,7 +104,8 @@ func (l *Ledger) replayHolders(r *journalRecord) {
 	for _, x := range loadLeaves(r.Given) {
 		switch {
 		case r.Agent && !r.StandIn:
-			l.absent.renewed(agentHolder(r.Identity, r.Origin, r.Pod), x)
+			pod := binary.BigEndian.AppendUint64(nil, r.Pod) // enough for the key
+			l.absent.renewed(agentHolder(r.Identity, new(r.Origin), pod), x)
 		case r.Client != nil && r.Client.Renews:
 			h := clientHolder(new(Holder), r.Client, x)
 			if x.at > 0 {
@@ -112,17 +116,30 @@ func (l *Ledger) replayHolders(r *journalRecord) {
 	}
 }
 
-// noteHolder records that an agent is present. It journals the first report of a stream, and the first with workloads,
-// in case this process crashes and the agent never returns. h may be nil.
-func (s *Stream) noteHolder(h *Holder) {
-	if h == nil {
-		return
+// lastingHolder returns a holder that does not keep the report's stream in memory.
+func (x *report) lastingHolder() *Holder {
+	h := x.holder()
+	h.Agent = new(*h.Agent)
+	return &h
+}
+
+// notePresent records that an agent has reported. It journals the first report of a stream, and the first with
+// workloads, in case this process crashes and the agent never returns.
+func (s *Stream) notePresent(x *report) {
+	s.ledger.absent.remove(x.holder().Key)
+	leased := len(x.workloads.Leases) > 0
+	if s.consumer == 0 || (leased && !s.leased) {
+		s.ledger.journal.addHolder(x.lastingHolder())
+		s.leased = leased
 	}
-	s.ledger.absent.remove(h.Key)
-	if s.consumer == 0 || (!s.leased && len(h.Leases) > 0) {
-		s.ledger.journal.addHolder(h)
-		s.leased = len(h.Leases) > 0
-	}
+}
+
+// noteAbsent records that the stream of a report has closed.
+func (s *Stream) noteAbsent(x *report) {
+	h := x.lastingHolder()
+	s.ledger.absent.put(h)
+	s.ledger.journal.addHolder(h)
+	x.workloads = Workloads{}
 }
 
 // weight returns the size of a stored holder in entries. h may be nil.

@@ -79,36 +79,36 @@ func Check(m *chanceryv1.ConsumersState, now time.Time) error {
 
 // report is an agent's latest report on one stream.
 type report struct {
-	stream         *Stream           // nil once it has closed
-	opened         int64             // when the stream opened, in nanoseconds; orders two streams
-	at             int64             // when it was received, in milliseconds; with noTable, when the stream closed
-	noTable        bool              // the agent keeps no consumer table, so its consumers are unknown
-	readsMigration bool              // the agent supports migration bundles
-	maxLifetime    uint32            // with noTable, the longest lifetime of its certificates, in seconds
-	generation     uint64            // the lowest bundle generation among the agent and its consumers
-	expiry         uint32            // of the last certificate that it holds
-	held           []leaf            // the last expiry for each issuer
-	pods           map[uint64]string // by issuer, one pod that holds an SVID from it
+	stream          *Stream           // nil once it has closed
+	opened          int64             // when the stream opened, in nanoseconds; orders two streams
+	at              int64             // when it was received, in milliseconds; with noTable, when the stream closed
+	noTable         bool              // the agent keeps no consumer table, so its consumers are unknown
+	readsMigration  bool              // the agent supports migration bundles
+	readsKeyHistory bool              // the agent follows a rotation of the bundle key
+	maxLifetime     uint32            // with noTable, the longest lifetime of its certificates, in seconds
+	generation      uint64            // the lowest bundle generation among the agent and its consumers
+	expiry          uint32            // of the last certificate that it holds
+	unverified      uint32            // see isVerified
+	held            []leaf            // the last expiry for each issuer
+	pods            map[uint64]string // by issuer, one pod that holds an SVID from it
 
 	remainder *remainder // nil if single consumers cannot be skipped
 
 	details []detail // its consumers, for display
 	omitted int      // consumers that are not in details
 	// omittedProven and omittedAcknowledged count those of them that are more than delivered to.
-	omittedProven, omittedAcknowledged int
-	omittedDelivered                   int // those that the agent has described as merely delivered to
+	omittedProven, omittedAcknowledged uint16
+	omittedDelivered                   uint16 // those that the agent has described as merely delivered to
 
-	groups     []group // the agent and all its consumers, by program; nil if it does not report that
-	watched    []program
-	stale      *board.Tally // nil if no consumer keeps its old roots
-	unread     *board.Tally // nil if none seems to, judging by access times
-	closed     int64        // when the stream closed, in milliseconds; 0 in a report from before a restart
-	unverified uint32       // see isVerified
+	groups  []group // the agent and all its consumers, by program; nil if it does not report that
+	watched []program
+	stale   *board.Tally // nil if no consumer keeps its old roots
+	unread  *board.Tally // nil if none seems to, judging by access times
+	closed  int64        // when the stream closed, in milliseconds; 0 in a report from before a restart
 
-	readsKeyHistory bool   // the agent follows a rotation of the bundle key
-	released        uint64 // the stand-in that this process no longer needs, or 0
+	released uint64 // the stand-in that this process no longer needs, or 0
 
-	holder *Holder // nil for a stand-in, and once the stream has closed
+	workloads Workloads // while the stream is open
 }
 
 // lastExpiry returns when the last certificate that the report covers expires. An agent without a table may hold one of
@@ -138,8 +138,8 @@ type Stream struct {
 	opened   int64
 	consumer uint64  // 0 before the first report
 	reads    uint32  // see Reads
-	standIn  *Stream // nil until the agent needs one
 	leased   bool    // the journal has a report with workloads
+	standIn  *Stream // nil until the agent needs one
 }
 
 // ReadsKin is the bit of SyncRequest.reads that stands for Bundle.kin.
@@ -199,8 +199,6 @@ func (s *Stream) say(consumer uint64, name string, m *chanceryv1.ConsumersState)
 	e.standIn = consumer == standIn
 	if e.standIn {
 		x.watched = nil // the agent's own entry has them
-	} else {
-		x.holder = s.holderOf(m, &x)
 	}
 	e.identity = s.identity
 	e.origin = s.origin
@@ -217,7 +215,9 @@ func (s *Stream) say(consumer uint64, name string, m *chanceryv1.ConsumersState)
 	if len(e.failures()) != failures || wasStale != (x.stale != nil) || wasUnread != (x.unread != nil) {
 		l.failing.Store(true)
 	}
-	s.noteHolder(x.holder)
+	if !e.standIn {
+		s.notePresent(&x)
+	}
 	s.consumer = consumer
 	e.issued = slices.DeleteFunc(e.issued, func(g leaf) bool { return x.covers(g) })
 	l.touch()
@@ -275,6 +275,7 @@ func (s *Stream) newReport(m *chanceryv1.ConsumersState, now time.Time) report {
 	x.remainder = s.remainderOf(m, len(x.details))
 	x.groups = groupsOf(m)
 	x.watched = programsOf(m, now)
+	x.workloads = s.workloadsOf(m, x.watched)
 	return x
 }
 
@@ -340,11 +341,9 @@ func (s *Stream) Close() {
 		return
 	}
 	newer := slices.ContainsFunc(e.reports, func(o report) bool { return o.stream != nil && o.opened > s.opened })
-	if h := e.reports[i].holder; h != nil && !newer {
-		s.ledger.absent.put(h)
-		s.ledger.journal.addHolder(h)
+	if !e.standIn && !newer {
+		s.noteAbsent(&e.reports[i])
 	}
-	e.reports[i].holder = nil
 	if newer && !e.sharedTable {
 		e.reports = slices.Delete(e.reports, i, i+1)
 		return

@@ -26,10 +26,15 @@ type Holder struct {
 
 	At        int64   // of its last report or certificate, in milliseconds; 0 if that is unknown
 	Connected bool    `json:"-"`
-	Leases    []Lease `json:",omitempty"` // the worst first
-	// Omitted counts the workloads that are no worse than the last lease, and Unobserved those that it cannot judge.
-	Omitted, Unobserved uint32  `json:",omitempty"`
-	Renewal             Renewal `json:",omitzero"`
+	Renewal   Renewal `json:",omitzero"`
+	Workloads
+}
+
+// Workloads are those behind a holder.
+type Workloads struct {
+	Leases []Lease `json:",omitempty"` // the worst first
+	// Omitted counts the workloads that are no worse than the last lease, and Unobserved those that cannot be judged.
+	Omitted, Unobserved uint32 `json:",omitempty"`
 }
 
 // Lease is the SVID that one workload was delivered. Its times are Unix seconds, and 0 if it has no valid one.
@@ -87,26 +92,30 @@ func overdue(at int64, until uint32) uint32 {
 	return uint32(syncwire.Overdue(end, end.Sub(time.UnixMilli(at))).Unix())
 }
 
-// agentHolder returns an agent's holder without its workloads. pod is a podKey.
-func agentHolder(identity string, o Origin, pod uint64) *Holder {
-	h := &Holder{Agent: &o, Cluster: o.Cluster, Identity: identity, Key: pod}
+// agentHolder returns an agent's holder without its workloads. pod is given as in Client.Pod.
+func agentHolder(identity string, o *Origin, pod []byte) Holder {
+	h := Holder{Agent: o, Cluster: o.Cluster, Identity: identity, Key: podKey(pod)}
 	if o.Machine != "" || o.NodeAgent {
 		h.Key = hash("holder", o.Cluster, o.Node, o.MachineUID)
+	} else {
+		copy(h.Pod[:], pod)
 	}
 	return h
 }
 
-// holderOf returns the workloads of a report, which may be nil.
-func (s *Stream) holderOf(m *chanceryv1.ConsumersState, x *report) *Holder {
-	h := agentHolder(s.identity, s.origin, podKey([]byte(s.pod)))
+// holder returns that of a report on an open stream. It refers to the stream.
+func (x *report) holder() Holder {
+	h := agentHolder(x.stream.identity, &x.stream.origin, []byte(x.stream.pod))
 	h.At = x.at
-	if !s.origin.NodeAgent {
-		copy(h.Pod[:], s.pod)
-	}
+	h.Workloads = x.workloads
+	return h
+}
+
+// workloadsOf returns the workloads of a report.
+func (s *Stream) workloadsOf(m *chanceryv1.ConsumersState, programs []program) (h Workloads) {
 	w := m.GetWorkloads()
 	if w == nil {
-		h.addOlderWorkloads(m, x.watched)
-		return h
+		return olderWorkloads(m, programs)
 	}
 	named := s.origin.detailLimit()
 	listed := w.GetListed()[:min(len(w.GetListed()), 10*named, syncwire.MaxWorkloads)]
@@ -133,8 +142,8 @@ func (s *Stream) holderOf(m *chanceryv1.ConsumersState, x *report) *Holder {
 // maxClaimed bounds a count in an agent's report. No table has more rows.
 const maxClaimed = 20_000
 
-// addOlderWorkloads takes what an agent up to 0.7.0 reports, which is only its connected consumers that lack an SVID.
-func (h *Holder) addOlderWorkloads(m *chanceryv1.ConsumersState, programs []program) {
+// olderWorkloads returns what an agent up to 0.7.0 reports, which is only its connected consumers that lack an SVID.
+func olderWorkloads(m *chanceryv1.ConsumersState, programs []program) (h Workloads) {
 	for _, p := range programs {
 		lacks := p.failure == syncwire.Undelivered || p.failure == syncwire.Unserved
 		if lacks && p.name != syncwire.TheAgent {
@@ -143,13 +152,15 @@ func (h *Holder) addOlderWorkloads(m *chanceryv1.ConsumersState, programs []prog
 		}
 	}
 	h.Unobserved = uint32(max(0, int(min(m.GetConsumers(), maxClaimed))-len(h.Leases)))
+	return h
 }
 
 // clientHolder sets h to the holder of a client's certificate. It reuses h.Leases.
 func clientHolder(h *Holder, c *Client, x leaf) *Holder {
+	lease := Lease{Issuer: x.issuer, Overdue: overdue(x.at, x.until), Expires: x.until}
 	*h = Holder{
 		Key: c.nameKey(), Client: enforcement.OfClient(c.API, c.Caller, c.Identity), Cluster: c.Cluster, At: x.at,
-		Leases: append(h.Leases[:0], Lease{Issuer: x.issuer, Overdue: overdue(x.at, x.until), Expires: x.until}),
+		Workloads: Workloads{Leases: append(h.Leases[:0], lease)},
 	}
 	copy(h.Pod[:], c.Pod)
 	if h.Client == enforcement.Ztunnel {
@@ -167,31 +178,28 @@ func (e *entry) lastResponse() (_ leaf, known bool) {
 	return leaf{e.latest.key(), uint32(e.latest.NotAfter.Unix()), e.respondedAt}, true
 }
 
-// connectedHolders appends the holders of an agent's open streams.
-func (e *entry) connectedHolders(all []*Holder) []*Holder {
+// eachOpenReport visits the reports of an agent's open streams. A stand-in's would repeat them.
+func (e *entry) eachOpenReport(visit func(*report)) {
 	for i := range e.reports {
-		if x := &e.reports[i]; x.stream != nil && x.holder != nil {
-			all = append(all, x.holder)
+		if x := &e.reports[i]; x.stream != nil && !e.standIn {
+			visit(x)
 		}
 	}
-	return all
 }
 
 // Holders visits the agents and the clients that renew, also after their certificates have expired. Several may have
 // one key. visit must not block, call the ledger, or keep or change its argument.
 func (l *Ledger) Holders(visit func(*Holder)) {
 	var client, agent Holder
-	var connected []*Holder
 	l.each(func(_ uint64, e *entry) {
 		if x, known := e.lastResponse(); known {
 			visit(clientHolder(&client, e.client, x))
 		}
-		connected = e.connectedHolders(connected[:0])
-		for _, h := range connected {
-			agent = *h
+		e.eachOpenReport(func(x *report) {
+			agent = x.holder()
 			agent.Connected = true
 			visit(&agent)
-		}
+		})
 	})
 	for shard := range shards {
 		for _, h := range l.absent.list(shard) {

@@ -362,11 +362,7 @@ func (l *Ledger) ToAgentFrom(identity string, id, pod []byte, o Origin, x Leaf) 
 		issued := leaf{x.key(), uint32(x.NotAfter.Unix()), time.Now().UnixMilli()}
 		e.addIssued(issued)
 		if !e.connected() {
-			h := agentHolder(identity, o, podKey(pod))
-			if !o.NodeAgent {
-				copy(h.Pod[:], pod)
-			}
-			l.absent.renewed(h, issued)
+			l.absent.renewed(agentHolder(identity, new(o), pod), issued)
 		}
 	})
 }

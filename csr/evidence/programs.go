@@ -232,9 +232,9 @@ func (l *Ledger) Assurance(now time.Time, limit int) (proven, acknowledged int, 
 			if x.stream == nil {
 				continue
 			}
-			proven += x.omittedProven
-			acknowledged += x.omittedAcknowledged
-			omitted += x.omitted - x.omittedProven - x.omittedAcknowledged
+			proven += int(x.omittedProven)
+			acknowledged += int(x.omittedAcknowledged)
+			omitted += x.omitted - int(x.omittedProven+x.omittedAcknowledged)
 			for _, d := range x.details {
 				switch d.assurance {
 				case syncwire.Proven:

@@ -116,7 +116,7 @@ func (t *Table) connectedWorkload(c *consumer, h holding) []Workload {
 		f.Start = c.Start
 	}
 	reconnects := c.dir.Path != "" || c.usesSDS()
-	stays := follows || f.Volume || time.Since(c.joined) > settleTime
+	stays := f.Path != "" && (follows || f.Volume || time.Since(c.joined) > settleTime)
 	switch {
 	case !stays || c.For != "" || (!reconnects && !f.Failing):
 		t.forgetFollower(key)

@@ -43,7 +43,8 @@ func startWorkloadSite(t *testing.T, replicas int) *workloadSite {
 	key := filepath.Join(SocketDir(t), "key")
 	for i := range replicas {
 		s := writeServer(t, serverYAML{
-			Clusters: []clusterYAML{cluster}, IssuanceLog: "log", Profile: map[string]string{"defaultTTL": shortTTL.String()},
+			Clusters: []clusterYAML{cluster}, IssuanceLog: "log",
+			Profile: map[string]string{"defaultTTL": shortTTL.String()},
 			State: map[string]any{
 				"kubernetes": map[string]any{"namespace": "default", "kubeconfig": w.kube.AdminKubeconfig},
 				"sealingKey": key, "replica": fmt.Sprint("chancery-", i),
@@ -96,7 +97,8 @@ func (w *workloadSite) sidecarAgent(name string, servers ...string) (Pod, *Agent
 // watch runs `svid watch --write`, and waits for the first files.
 func (w *workloadSite) watch(socket string, more ...string) *Process {
 	dir := SocketDir(w)
-	p := StartChancery(w, "writer", dir, append([]string{"svid", "watch", "--socket", socket, "--write", "tls"}, more...)...)
+	args := []string{"svid", "watch", "--socket", socket, "--write", "tls"}
+	p := StartChancery(w, "writer", dir, append(args, more...)...)
 	p.WaitFor(w, patience, "writes its files", func() error {
 		_, err := os.Stat(filepath.Join(dir, "tls/svid.pem"))
 		return err
@@ -140,7 +142,8 @@ func (w *workloadSite) startNode(name string) *csiNode {
 	WriteToken(w, filepath.Join(n.dir, "token"), w.token(own))
 	writeFile(w, filepath.Join(n.dir, "cgroup"), "0::/kubepods/pod"+own.UID+"/csi\n", 0o600)
 	writeFile(w, filepath.Join(n.dir, "agent.yaml"), fmt.Sprintf(`{servers: [%q, %q], serverRoots: %q, trustDomain: %s,
-  tokenFile: token, socket: run/agent.sock, metrics: "127.0.0.1:0", node: {stateDir: state}, cache: {keyFile: cache.key}}`,
+  tokenFile: token, socket: run/agent.sock, metrics: "127.0.0.1:0", node: {stateDir: state},
+  cache: {keyFile: cache.key}}`,
 		w.servers[0].Listen, w.servers[1].Listen, w.servers[0].Roots, trustDomain), 0o600)
 	for _, dir := range []string{"run", "kubelet/plugins_registry"} {
 		pkitest.Must(0, os.MkdirAll(filepath.Join(n.dir, dir), 0o755))
@@ -175,8 +178,8 @@ func (n *csiNode) publish(p Pod) {
 	defer conn.Close()
 	Eventually(n.site, patience, "the volume is published", func() error {
 		_, err := csi.NewNodeClient(conn).NodePublishVolume(n.site.Context(), &csi.NodePublishVolumeRequest{
-			TargetPath: filepath.Join(n.dir, "kubelet/pods", p.UID, "volumes/kubernetes.io~csi/tls/mount"), Readonly: true,
-			VolumeContext: map[string]string{"files": "pem"},
+			TargetPath: filepath.Join(n.dir, "kubelet/pods", p.UID, "volumes/kubernetes.io~csi/tls/mount"),
+			Readonly:   true, VolumeContext: map[string]string{"files": "pem"},
 			VolumeCapability: &csi.VolumeCapability{
 				AccessType: &csi.VolumeCapability_Mount{Mount: new(csi.VolumeCapability_MountVolume)},
 			},

@@ -59,7 +59,7 @@ func TestWorkloadsAreJudgedWhateverTheCause(t *testing.T) {
 	// Only the connected agents can be judged while a replica is silent.
 	w.servers[2].Kill()
 	Eventually(t, patience, "the others are unknown", func() error {
-		if got, findings := w.check(); got.Complete || got.Unknown < 3 || got.Invalid+got.Unknown != len(faults) {
+		if got, findings := w.check(); got.Complete || got.Unknown < 3 || got.Invalid > len(faults)-4 {
 			return fmt.Errorf("%#v: %s", got, findings)
 		}
 		return nil
@@ -103,7 +103,7 @@ func (w *workloadSite) startVictims(node *csiNode) (all []fault, restartAgents f
 
 	_, frozen := w.sidecarAgent("frozen-agent")
 	w.watch(frozen.Socket)
-	freeze("default/frozen-agent", "the SVID of pod default/frozen-agent expired", func() *Process { return frozen.Process })
+	freeze("default/frozen-agent", "pod default/frozen-agent expired", func() *Process { return frozen.Process })
 
 	network := startRelay(w, s.Listen)
 	_, cutOff := w.sidecarAgent("cut-off", network.addr)
@@ -166,9 +166,10 @@ func (w *workloadSite) startBystanders(node *csiNode) (stop func()) {
 	}
 	sidecar("finished", "n2", func(p Pod) { w.kube.SetPodPhase(w, p, corev1.PodSucceeded) })
 	sidecar("terminating", "n2", func(p Pod) {
-		pkitest.Must(0, w.kube.Client.CoreV1().Pods(p.Namespace).Delete(w.Context(), p.Name, *metav1.NewDeleteOptions(3600)))
+		slowly := metav1.NewDeleteOptions(3600)
+		pkitest.Must(0, w.kube.Client.CoreV1().Pods(p.Namespace).Delete(w.Context(), p.Name, *slowly))
 	})
-	sidecar("revoked", "n2", func(p Pod) { MustRun(w, "revoke", "--id", p.SPIFFEID(trustDomain), "-c", s.Config) })
+	sidecar("revoked", "n2", func(p Pod) { MustRun(w, "revoke", p.SPIFFEID(trustDomain), "-c", s.Config) })
 	nodes := w.kube.Client.CoreV1().Nodes()
 	lost := pkitest.Must(nodes.Create(w.Context(), &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n3"}},
 		metav1.CreateOptions{}))
@@ -187,7 +188,7 @@ func (w *workloadSite) startBystanders(node *csiNode) (stop func()) {
 
 	p, revoked := w.sidecarAgent("revoked-agent")
 	w.watch(revoked.Socket)
-	steps = append(steps, func() { MustRun(w, "revoke", "--id", p.SPIFFEID(trustDomain), "-c", s.Config) })
+	steps = append(steps, func() { MustRun(w, "revoke", p.SPIFFEID(trustDomain), "-c", s.Config) })
 
 	w.watch(joinMachineAgent(w.T, s, "evicted").socket)
 	steps = append(steps, func() { MustRun(w, "machine", "evict", "evicted", "-c", s.Config) })

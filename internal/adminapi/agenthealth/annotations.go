@@ -51,9 +51,14 @@ func (s *Service) annotationError(ctx context.Context, at agents.Origin, podHash
 	}
 	namespace, _, _ := id.Workload()
 	chosen, _ := cluster.PodChoices(ctx, namespace, "", at.Node, podHash) // an error chooses nothing
+	return checkChoices(chosen, s.config.CheckKeyType)
+}
+
+// checkChoices returns why a server refuses a pod with these annotations.
+func checkChoices(chosen choice.Annotations, checkKeyType func(ca.KeyType) error) error {
 	keyType, _, err := chosen.Parse()
 	if err != nil || keyType == "" {
 		return err
 	}
-	return s.config.CheckKeyType(ca.KeyType(keyType))
+	return checkKeyType(ca.KeyType(keyType))
 }

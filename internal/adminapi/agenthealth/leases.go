@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"time"
 
-	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/csr/evidence"
 	"github.com/chancery-project/chancery/internal/api/fleetv1"
@@ -158,11 +157,7 @@ func (t tally) checkChoices(p *podwatch.Pod) error {
 	if p == nil || t.holder.Client == enforcement.Linkerd || t.holder.Client == enforcement.Ztunnel {
 		return nil
 	}
-	keyType, _, err := p.Choices.Parse()
-	if err == nil && keyType != "" {
-		return t.config.Profile.CheckChoice(ca.KeyType(keyType))
-	}
-	return err
+	return checkChoices(p.Choices, t.config.Profile.CheckChoice)
 }
 
 // example describes a failing workload.

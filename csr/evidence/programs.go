@@ -87,7 +87,7 @@ func (x *report) heldBy(a *target) (all []detail) {
 		}
 	}
 	if a.awaitDelivered && x.omittedDelivered > 0 {
-		all = append(all, detail{Name: human.Count(x.omittedDelivered, "other consumer"), Why: merelyDelivered})
+		all = append(all, detail{Name: human.Count(int(x.omittedDelivered), "other consumer"), Why: merelyDelivered})
 	}
 	return all
 }

@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/peer"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
@@ -80,6 +81,10 @@ func simulateAgent(node int, started func()) {
 			subscriptions.Add(int64(len(list) - len(m.Workloads)))
 			m.Served = nil
 			m.Workloads = nil
+			delivered := new(chanceryv1.WorkloadsState)
+			m.Consumers.Workloads = delivered
+			server, _ := peer.FromContext(stream.Context())
+			issuer := server.AuthInfo.(credentials.TLSInfo).State.PeerCertificates[0].AuthorityKeyId
 			for _, p := range list {
 				uid := []byte(p.GetUid())
 				registered.Add(int64(len(p.GetRegistrations())))
@@ -87,6 +92,9 @@ func simulateAgent(node int, started func()) {
 					SpiffeId: "spiffe://cluster.local/ns/" + p.GetNamespace() + "/sa/" + p.GetServiceAccount(),
 					Serial:   uid[:20], CertificateHash: uid[:32], NotAfter: until, Issuer: uid[:20],
 					PodHash: csr.PodHash("Kubernetes", p.GetUid()),
+				})
+				delivered.Listed = append(delivered.Listed, &chanceryv1.ReportedWorkload{
+					PodUid: p.GetUid(), Issuer: issuer, Overdue: until.Seconds - 600, Expires: until.Seconds,
 				})
 				m.Workloads = append(m.Workloads, &chanceryv1.PolicyWorkload{
 					Key: p.GetUid(), Namespace: p.GetNamespace(), Consumers: 1, PodUid: p.GetUid(),

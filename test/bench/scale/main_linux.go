@@ -17,6 +17,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/chancery-project/chancery/test/bench/internal/statistics"
 	"github.com/chancery-project/chancery/test/bench/parts"
 )
 
@@ -204,7 +205,14 @@ func run() {
 		_, peak := phase("failover", more, func() { startAgents(*agents, nodes/2) })
 		figure("half_of_agents_peak_mib=%d", peak["server"])
 	}
-	status, _ := exec.Command(program, "status", "-c", config).CombinedOutput() // its exit code reflects the findings
+	var status []byte
+	var took []time.Duration
+	for range 15 {
+		began := time.Now()
+		status, _ = exec.Command(program, "status", "-c", config).CombinedOutput() // findings set its exit code
+		took = append(took, time.Since(began))
+	}
+	figure("status_ms=%d", statistics.Median(took).Milliseconds())
 	findings, _, _ := strings.Cut(string(status), "\n\n")
 	fmt.Printf("status: %.1000s\n", findings)
 	warnings()

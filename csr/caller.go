@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/chancery-project/chancery/ca/audit"
-	"github.com/chancery-project/chancery/csr/evidence"
+	"github.com/chancery-project/chancery/internal/delivered"
 	"github.com/chancery-project/chancery/internal/lib/limits"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -41,7 +41,7 @@ const (
 // PodHash identifies a pod in an SVID's attestation: the first 16 bytes of a SHA-256 over cluster and pod UID, so that
 // certificates do not reveal the UID to peers.
 func PodHash(cluster, uid string) []byte {
-	sum := evidence.HashPod(cluster, uid)
+	sum := delivered.HashPod(cluster, uid)
 	return sum[:]
 }
 

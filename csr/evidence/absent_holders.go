@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/delivered"
 	"github.com/chancery-project/chancery/internal/enforcement"
 )
 
@@ -15,16 +16,16 @@ import (
 // the entries. Its lock is taken last, and its holders are immutable.
 type absentHolders struct {
 	mu    sync.Mutex
-	byKey [shards]map[uint64]*Holder
+	byKey [shards]map[uint64]*delivered.Holder
 }
 
 // update replaces the holder with a key, which may be nil, by the result of next. A nil result deletes it.
-func (a *absentHolders) update(key uint64, next func(old *Holder) *Holder) {
+func (a *absentHolders) update(key uint64, next func(old *delivered.Holder) *delivered.Holder) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	all := &a.byKey[key%shards]
 	if *all == nil {
-		*all = map[uint64]*Holder{}
+		*all = map[uint64]*delivered.Holder{}
 	}
 	old := (*all)[key]
 	if h := next(old); h == nil || key == 0 {
@@ -35,11 +36,11 @@ func (a *absentHolders) update(key uint64, next func(old *Holder) *Holder) {
 }
 
 // put adds a holder, unless one with a later contact is known, or it is a client that can never be judged.
-func (a *absentHolders) put(h *Holder) {
-	if h.Agent == nil && (h.Client == enforcement.None || h.Pod == PodHash{}) {
+func (a *absentHolders) put(h *delivered.Holder) {
+	if h.Agent == nil && (h.Client == enforcement.None || h.Pod == delivered.PodHash{}) {
 		return
 	}
-	a.update(h.Key, func(old *Holder) *Holder {
+	a.update(h.Key, func(old *delivered.Holder) *delivered.Holder {
 		if old != nil && old.At > h.At {
 			return old
 		}
@@ -51,32 +52,34 @@ func (a *absentHolders) put(h *Holder) {
 	})
 }
 
-func (a *absentHolders) remove(key uint64) { a.update(key, func(*Holder) *Holder { return nil }) }
+func (a *absentHolders) remove(key uint64) {
+	a.update(key, func(*delivered.Holder) *delivered.Holder { return nil })
+}
 
 // renewed records a certificate of an agent that has no stream. agent is the result of agentHolder.
-func (a *absentHolders) renewed(agent Holder, x leaf) {
-	a.update(agent.Key, func(old *Holder) *Holder {
+func (a *absentHolders) renewed(agent delivered.Holder, x leaf) {
+	a.update(agent.Key, func(old *delivered.Holder) *delivered.Holder {
 		if old != nil {
 			agent = *old
 		}
 		if x.at >= agent.Renewal.At {
-			agent.Renewal = Renewal{x.at, overdue(x.at, x.until)}
+			agent.Renewal = delivered.Renewal{At: x.at, Overdue: overdue(x.at, x.until)}
 		}
 		return &agent
 	})
 }
 
-func (a *absentHolders) list(shard int) []*Holder {
+func (a *absentHolders) list(shard int) []*delivered.Holder {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return slices.Collect(maps.Values(a.byKey[shard]))
 }
 
 // ForgetHolders drops the absent holders that are gone for good. It must be called regularly.
-func (l *Ledger) ForgetHolders(gone func(*Holder) bool) {
+func (l *Ledger) ForgetHolders(gone func(*delivered.Holder) bool) {
 	for shard := range shards {
-		for _, h := range slices.DeleteFunc(l.absent.list(shard), func(h *Holder) bool { return !gone(h) }) {
-			l.absent.update(h.Key, func(now *Holder) *Holder {
+		for _, h := range slices.DeleteFunc(l.absent.list(shard), func(h *delivered.Holder) bool { return !gone(h) }) {
+			l.absent.update(h.Key, func(now *delivered.Holder) *delivered.Holder {
 				if now == h {
 					return nil
 				}
@@ -87,7 +90,7 @@ func (l *Ledger) ForgetHolders(gone func(*Holder) bool) {
 }
 
 // storedHolders returns the absent holders of a shard, and its connected agents, which are absent after a restart.
-func (l *Ledger) storedHolders(shard int) []*Holder {
+func (l *Ledger) storedHolders(shard int) []*delivered.Holder {
 	all := l.absent.list(shard)
 	l.shards[shard].each(func(_ uint64, e *entry) {
 		e.eachOpenReport(func(x *report) { all = append(all, x.lastingHolder()) })
@@ -107,7 +110,7 @@ func (l *Ledger) replayHolders(r *journalRecord) {
 			pod := binary.BigEndian.AppendUint64(nil, r.Pod) // enough for the key
 			l.absent.renewed(agentHolder(r.Identity, new(r.Origin), pod), x)
 		case r.Client != nil && r.Client.Renews:
-			h := clientHolder(new(Holder), r.Client, x)
+			h := clientHolder(new(delivered.Holder), r.Client, x)
 			if x.at > 0 {
 				h.At = min(x.at+journalSlack.Milliseconds(), time.Now().UnixMilli())
 			}
@@ -117,7 +120,7 @@ func (l *Ledger) replayHolders(r *journalRecord) {
 }
 
 // lastingHolder returns a holder that does not keep the report's stream in memory.
-func (x *report) lastingHolder() *Holder {
+func (x *report) lastingHolder() *delivered.Holder {
 	h := x.holder()
 	h.Agent = new(*h.Agent)
 	return &h
@@ -139,11 +142,11 @@ func (s *Stream) noteAbsent(x *report) {
 	h := x.lastingHolder()
 	s.ledger.absent.put(h)
 	s.ledger.journal.addHolder(h)
-	x.workloads = Workloads{}
+	x.workloads = delivered.Workloads{}
 }
 
 // weight returns the size of a stored holder in entries. h may be nil.
-func (h *Holder) weight() int {
+func weight(h *delivered.Holder) int {
 	if h == nil {
 		return 0
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/internal/api/syncwire"
+	"github.com/chancery-project/chancery/internal/delivered"
 	"github.com/chancery-project/chancery/internal/lib/text"
 )
 
@@ -108,7 +109,7 @@ type report struct {
 
 	released uint64 // the stand-in that this process no longer needs, or 0
 
-	workloads Workloads // while the stream is open
+	workloads delivered.Workloads // while the stream is open
 }
 
 // lastExpiry returns when the last certificate that the report covers expires. An agent without a table may hold one of

@@ -1,88 +1,15 @@
 package evidence
 
 import (
-	"crypto/sha256"
-	"encoding/base64"
-	"errors"
 	"time"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/api/syncwire"
+	"github.com/chancery-project/chancery/internal/delivered"
 	"github.com/chancery-project/chancery/internal/enforcement"
 )
 
 // This file has what the ledger knows about the SVIDs that workloads were delivered. No gate depends on it.
-
-// Holder is an agent, or one identity of a client without an agent. Its fields are stored.
-type Holder struct {
-	// Key is the same at every replica. That of an agent stands for its node, machine or pod, so it outlasts its table.
-	Key     uint64
-	Agent   *Origin              `json:",omitempty"` // nil for a client
-	Client  enforcement.Enforcer `json:",omitempty"`
-	Cluster string               `json:",omitempty"`
-	Pod     PodHash              `json:",omitzero"` // zero for a node agent and a machine
-	// Identity is that of an agent, or the one that a ztunnel has asked for.
-	Identity string `json:",omitempty"`
-
-	At        int64   // of its last report or certificate, in milliseconds; 0 if that is unknown
-	Connected bool    `json:"-"`
-	Renewal   Renewal `json:",omitzero"`
-	Workloads
-}
-
-// Workloads are those behind a holder.
-type Workloads struct {
-	Leases []Lease `json:",omitempty"` // the worst first
-	// Omitted counts the workloads that are no worse than the last lease, and Unobserved those that cannot be judged.
-	Omitted, Unobserved uint32 `json:",omitempty"`
-}
-
-// Lease is the SVID that one workload was delivered. Its times are Unix seconds, and 0 if it has no valid one.
-type Lease struct {
-	Pod     PodHash `json:"P,omitzero"` // if the holder is a node agent
-	Issuer  uint64  `json:"I"`          // see IssuerKey
-	Overdue uint32  `json:"O"`
-	Expires uint32  `json:"E"`
-	Fault   *Fault  `json:"F,omitempty"`
-}
-
-// Fault is an agent's claim that a workload lacks a current SVID; see chanceryv1.ReportedWorkload.
-type Fault struct {
-	Name, Why                    string `json:",omitempty"`
-	Invalid, Undelivered, Volume bool   `json:",omitempty"`
-}
-
-// Renewal is the last certificate that an agent was issued while it had no stream to this replica.
-type Renewal struct {
-	At      int64
-	Overdue uint32
-}
-
-// PodHash is the form of csr.PodHash that can be compared.
-type PodHash [16]byte
-
-// HashPod computes csr.PodHash.
-func HashPod(cluster, uid string) PodHash {
-	sum := sha256.Sum256([]byte("chancery pod\x00" + cluster + "\x00" + uid))
-	return PodHash(sum[:16])
-}
-
-// MarshalText implements encoding.TextMarshaler.
-func (h PodHash) MarshalText() ([]byte, error) {
-	return base64.RawStdEncoding.AppendEncode(nil, h[:]), nil
-}
-
-// UnmarshalText implements encoding.TextUnmarshaler.
-func (h *PodHash) UnmarshalText(text []byte) error {
-	data, err := base64.RawStdEncoding.AppendDecode(nil, text)
-	if copy(h[:], data) != len(h) {
-		return errors.New("invalid pod hash")
-	}
-	return err
-}
-
-// IssuerKey returns the Lease.Issuer of an issuer's ID in hex.
-func IssuerKey(id string) uint64 { return Leaf{Issuer: id}.key() }
 
 func overdue(at int64, until uint32) uint32 {
 	end := time.Unix(int64(until), 0)
@@ -93,8 +20,8 @@ func overdue(at int64, until uint32) uint32 {
 }
 
 // agentHolder returns an agent's holder without its workloads. pod is given as in Client.Pod.
-func agentHolder(identity string, o *Origin, pod []byte) Holder {
-	h := Holder{Agent: o, Cluster: o.Cluster, Identity: identity, Key: podKey(pod)}
+func agentHolder(identity string, o *Origin, pod []byte) delivered.Holder {
+	h := delivered.Holder{Agent: (*delivered.Agent)(o), Cluster: o.Cluster, Identity: identity, Key: podKey(pod)}
 	if o.Machine != "" || o.NodeAgent {
 		h.Key = hash("holder", o.Cluster, o.Node, o.MachineUID)
 	} else {
@@ -104,7 +31,7 @@ func agentHolder(identity string, o *Origin, pod []byte) Holder {
 }
 
 // holder returns that of a report on an open stream. It refers to the stream.
-func (x *report) holder() Holder {
+func (x *report) holder() delivered.Holder {
 	h := agentHolder(x.stream.identity, &x.stream.origin, []byte(x.stream.pod))
 	h.At = x.at
 	h.Workloads = x.workloads
@@ -112,7 +39,7 @@ func (x *report) holder() Holder {
 }
 
 // workloadsOf returns the workloads of a report.
-func (s *Stream) workloadsOf(m *chanceryv1.ConsumersState, programs []program) (h Workloads) {
+func (s *Stream) workloadsOf(m *chanceryv1.ConsumersState, programs []program) (h delivered.Workloads) {
 	w := m.GetWorkloads()
 	if w == nil {
 		return olderWorkloads(m, programs)
@@ -121,15 +48,17 @@ func (s *Stream) workloadsOf(m *chanceryv1.ConsumersState, programs []program) (
 	listed := w.GetListed()[:min(len(w.GetListed()), 10*named, syncwire.MaxWorkloads)]
 	h.Omitted = uint32(len(w.GetListed())-len(listed)) + min(w.GetOmitted(), maxClaimed)
 	h.Unobserved = min(w.GetUnobserved(), maxClaimed)
-	h.Leases = make([]Lease, len(listed))
+	h.Leases = make([]delivered.Lease, len(listed))
 	for i, r := range listed {
 		x := &h.Leases[i]
-		*x = Lease{Issuer: issuerKey(r.GetIssuer()), Overdue: uint32(r.GetOverdue()), Expires: uint32(r.GetExpires())}
+		x.Issuer = issuerKey(r.GetIssuer())
+		x.Overdue = uint32(r.GetOverdue())
+		x.Expires = uint32(r.GetExpires())
 		if s.origin.NodeAgent && r.GetPodUid() != "" {
-			x.Pod = HashPod(s.origin.Cluster, r.GetPodUid())
+			x.Pod = delivered.HashPod(s.origin.Cluster, r.GetPodUid())
 		}
 		if r.GetWhy() != "" {
-			x.Fault = &Fault{Invalid: r.GetInvalid(), Undelivered: r.GetUndelivered(), Volume: r.GetVolume()}
+			x.Fault = &delivered.Fault{Invalid: r.GetInvalid(), Undelivered: r.GetUndelivered(), Volume: r.GetVolume()}
 		}
 		if x.Fault != nil && i < named {
 			x.Fault.Name = shortenCopy(r.GetName(), maxName)
@@ -143,12 +72,12 @@ func (s *Stream) workloadsOf(m *chanceryv1.ConsumersState, programs []program) (
 const maxClaimed = 20_000
 
 // olderWorkloads returns what an agent up to 0.7.0 reports, which is only its connected consumers that lack an SVID.
-func olderWorkloads(m *chanceryv1.ConsumersState, programs []program) (h Workloads) {
+func olderWorkloads(m *chanceryv1.ConsumersState, programs []program) (h delivered.Workloads) {
 	for _, p := range programs {
 		lacks := p.failure == syncwire.Undelivered || p.failure == syncwire.Unserved
 		if lacks && p.name != syncwire.TheAgent {
-			f := &Fault{Name: p.name, Why: p.why, Invalid: p.failure == syncwire.Unserved, Undelivered: true}
-			h.Leases = append(h.Leases, Lease{Fault: f})
+			f := &delivered.Fault{Name: p.name, Why: p.why, Invalid: p.failure == syncwire.Unserved, Undelivered: true}
+			h.Leases = append(h.Leases, delivered.Lease{Fault: f})
 		}
 	}
 	h.Unobserved = uint32(max(0, int(min(m.GetConsumers(), maxClaimed))-len(h.Leases)))
@@ -156,11 +85,11 @@ func olderWorkloads(m *chanceryv1.ConsumersState, programs []program) (h Workloa
 }
 
 // clientHolder sets h to the holder of a client's certificate. It reuses h.Leases.
-func clientHolder(h *Holder, c *Client, x leaf) *Holder {
-	lease := Lease{Issuer: x.issuer, Overdue: overdue(x.at, x.until), Expires: x.until}
-	*h = Holder{
+func clientHolder(h *delivered.Holder, c *Client, x leaf) *delivered.Holder {
+	lease := delivered.Lease{Issuer: x.issuer, Overdue: overdue(x.at, x.until), Expires: x.until}
+	*h = delivered.Holder{
 		Key: c.nameKey(), Client: enforcement.OfClient(c.API, c.Caller, c.Identity), Cluster: c.Cluster, At: x.at,
-		Workloads: Workloads{Leases: append(h.Leases[:0], lease)},
+		Workloads: delivered.Workloads{Leases: append(h.Leases[:0], lease)},
 	}
 	copy(h.Pod[:], c.Pod)
 	if h.Client == enforcement.Ztunnel {
@@ -189,8 +118,8 @@ func (e *entry) eachOpenReport(visit func(*report)) {
 
 // Holders visits the agents and the clients that renew, also after their certificates have expired. Several may have
 // one key. visit must not block, call the ledger, or keep or change its argument.
-func (l *Ledger) Holders(visit func(*Holder)) {
-	var client, agent Holder
+func (l *Ledger) Holders(visit func(*delivered.Holder)) {
+	var client, agent delivered.Holder
 	l.each(func(_ uint64, e *entry) {
 		if x, known := e.lastResponse(); known {
 			visit(clientHolder(&client, e.client, x))

@@ -11,12 +11,13 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/csr/evidence"
 	"github.com/chancery-project/chancery/internal/api/syncwire"
+	"github.com/chancery-project/chancery/internal/delivered"
 )
 
 // holders describes each holder with the minutes until its leases expire.
 func (r *replica) holders() string {
 	var all []string
-	r.Holders(func(h *evidence.Holder) {
+	r.Holders(func(h *delivered.Holder) {
 		line := string(h.Client)
 		if h.Agent != nil {
 			line = fmt.Sprintf("%s connected=%t unobserved=%d", h.Agent.Node, h.Connected, h.Unobserved)
@@ -82,7 +83,7 @@ func TestHoldersOutlastExpiryAndRestarts(t *testing.T) {
 		r.report(s, m)
 		r.expectHolders("after the repair", "linkerd 20; n1 connected=true unobserved=0")
 		s.Close()
-		r.ForgetHolders(func(*evidence.Holder) bool { return true })
+		r.ForgetHolders(func(*delivered.Holder) bool { return true })
 		r.expectHolders("after its node has gone", "linkerd 20")
 	})
 }
@@ -99,12 +100,12 @@ func TestHoldersOfOlderAndOversizedReports(t *testing.T) {
 		r.report(s, m)
 		r.expectHolders("an older agent", "n1 connected=true unobserved=3 0 envoy")
 		s.Close()
-		r.ForgetHolders(func(*evidence.Holder) bool { return true })
+		r.ForgetHolders(func(*delivered.Holder) bool { return true })
 
 		long := &chanceryv1.ReportedWorkload{Name: strings.Repeat("n", 1e4), Why: strings.Repeat("w", 1e4)}
 		m.Workloads = &chanceryv1.WorkloadsState{Listed: slices.Repeat([]*chanceryv1.ReportedWorkload{long}, 5000)}
 		r.report(r.open(2), m)
-		r.Holders(func(h *evidence.Holder) {
+		r.Holders(func(h *delivered.Holder) {
 			size := 0
 			for _, x := range h.Leases {
 				size += len(x.Fault.Name) + len(x.Fault.Why)

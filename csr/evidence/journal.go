@@ -17,6 +17,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/durable"
 	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/internal/delivered"
 	"github.com/chancery-project/chancery/internal/lib/infile"
 )
 
@@ -70,8 +71,8 @@ type coverage struct {
 
 // journalRecord is a new coverage, a holder, the release of a consumer, or certificates of a consumer.
 type journalRecord struct {
-	Coverage *coverage `json:",omitempty"`
-	Holder   *Holder   `json:",omitempty"` // earlier releases ignore it
+	Coverage *coverage         `json:",omitempty"`
+	Holder   *delivered.Holder `json:",omitempty"` // earlier releases ignore it
 
 	Consumer uint64 `json:",omitempty"`
 	Released bool   `json:",omitempty"`
@@ -128,7 +129,7 @@ func (j *journal) addRelease(consumer uint64) {
 }
 
 // addHolder queues the last known state of an agent's workloads.
-func (j *journal) addHolder(h *Holder) { j.queue(journalRecord{Holder: h}) }
+func (j *journal) addHolder(h *delivered.Holder) { j.queue(journalRecord{Holder: h}) }
 
 // queue adds a record that no caller waits for.
 func (j *journal) queue(r journalRecord) {
@@ -311,8 +312,8 @@ func (j *journal) check(err error) {
 func (j *journal) encode(records []journalRecord) (lines []byte, _ error) {
 	for {
 		n := 0
-		for weight := 0; n < len(records) && weight < recordsPerLine; n++ {
-			weight += 1 + records[n].Holder.weight()
+		for size := 0; n < len(records) && size < recordsPerLine; n++ {
+			size += 1 + weight(records[n].Holder)
 		}
 		body, err := json.Marshal(records[:n])
 		if err != nil {

@@ -17,6 +17,7 @@ import (
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/internal/delivered"
 	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/lib/wait"
@@ -303,11 +304,7 @@ func (c *Client) consumer(identity string) uint64 {
 func bearerID(serial string) uint64 { return hash("serial", serial) }
 
 // issuerKey shortens an issuer's ID, which is a hash. It never returns 0, which stands for any issuer.
-func issuerKey(id []byte) uint64 {
-	var b [8]byte
-	copy(b[:], id)
-	return max(binary.BigEndian.Uint64(b[:]), 1)
-}
+func issuerKey(id []byte) uint64 { return delivered.IssuerKey(id) }
 
 // key is issuerKey for the leaf's issuer. An invalid ID gives 0, which matches any issuer.
 func (l Leaf) key() uint64 {
@@ -436,9 +433,9 @@ func (l *Ledger) ToClient(c Client, x Leaf) {
 		}
 		e.setPod(c.Pod)
 	})
-	l.absent.update(c.nameKey(), func(old *Holder) *Holder {
+	l.absent.update(c.nameKey(), func(old *delivered.Holder) *delivered.Holder {
 		if old != nil && l.count.Load() >= l.limit.Load() { // it may have got no entry
-			return clientHolder(new(Holder), &c, leaf{x.key(), uint32(x.NotAfter.Unix()), now})
+			return clientHolder(new(delivered.Holder), &c, leaf{x.key(), uint32(x.NotAfter.Unix()), now})
 		}
 		return nil
 	})

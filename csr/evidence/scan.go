@@ -10,6 +10,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/delivered"
 	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/text"
 )
@@ -338,7 +339,7 @@ func (l *Ledger) dropExpired(s *shard, consumer uint64, e *entry, a *target) {
 	delete(s.all, consumer)
 	l.count.Add(-1)
 	if x, known := e.lastResponse(); known {
-		l.absent.put(clientHolder(new(Holder), e.client, x))
+		l.absent.put(clientHolder(new(delivered.Holder), e.client, x))
 	}
 	if (a.generation > 0 || len(a.leave) > 0) && e.agent {
 		before := *a

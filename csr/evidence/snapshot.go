@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/durable"
+	"github.com/chancery-project/chancery/internal/delivered"
 	"github.com/chancery-project/chancery/internal/lib/infile"
 )
 
@@ -25,9 +26,9 @@ type snapshot struct {
 	Instance uint64    // identifies the process, as in its status records
 	Unlisted time.Time // when the last certificate expires whose holder is not in Entries
 	Entries  map[uint64]savedEntry
-	Failed   map[string]failure `json:",omitempty"`
-	Refused  map[uint64]failure `json:",omitempty"`
-	Holders  []*Holder          `json:",omitempty"` // earlier releases ignore it
+	Failed   map[string]failure  `json:",omitempty"`
+	Refused  map[uint64]failure  `json:",omitempty"`
+	Holders  []*delivered.Holder `json:",omitempty"` // earlier releases ignore it
 }
 
 // savedEntry, savedReport and savedLeaf are the stored forms of entry, report and leaf. Their field names are part of
@@ -142,7 +143,7 @@ func (l *Ledger) save(now time.Time) error {
 	size := int(l.count.Load())
 	for i := range shards {
 		for _, h := range l.storedHolders(i) {
-			size += h.weight()
+			size += weight(h)
 		}
 	}
 	if size > maxSinglePartEntries {

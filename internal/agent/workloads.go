@@ -9,8 +9,8 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/internal/api/syncwire"
+	"github.com/chancery-project/chancery/internal/delivered"
 	"github.com/chancery-project/chancery/internal/lib/text"
-	"github.com/chancery-project/chancery/sds/consumers"
 )
 
 // deliveries compares what the workloads were delivered with the agent's SVIDs. It also returns those that lack one as
@@ -52,13 +52,13 @@ func (a *assembly) deliveries() (*chanceryv1.WorkloadsState, []*chanceryv1.Repor
 
 // managerFor returns the manager of a workload's identity, or nil if that is gone. A workload that has never had an
 // SVID waits for a manager that has none.
-func managerFor(w consumers.Workload, managers []*IdentityManager) *IdentityManager {
+func managerFor(w delivered.Workload, managers []*IdentityManager) *IdentityManager {
 	for _, k := range managers {
 		id := k.identity()
-		if id == nil && (w.SVID.Path == "" || w.SVID.Path == k.requester.id.Path()) {
+		if id == nil && (w.Path == "" || w.Path == k.requester.id.Path()) {
 			return k
 		}
-		if id != nil && id.ID.Path() == w.SVID.Path {
+		if id != nil && id.ID.Path() == w.Path {
 			return k
 		}
 	}
@@ -76,20 +76,19 @@ func (k *IdentityManager) isOfPod() bool {
 }
 
 // judge describes a workload of the manager's identity.
-func (k *IdentityManager) judge(w consumers.Workload) *chanceryv1.ReportedWorkload {
+func (k *IdentityManager) judge(w delivered.Workload) *chanceryv1.ReportedWorkload {
 	now := time.Now()
-	has := w.SVID
 	hasOther := false
 	if id := k.identity(); id != nil {
-		has.Lifetime = cmp.Or(has.Lifetime, ca.LeafLifetime(id.Leaf().NotBefore, id.Leaf().NotAfter))
-		same := id.NotAfter().Equal(has.NotAfter) && bytes.Equal(id.Leaf().AuthorityKeyId, has.Issuer)
+		w.Lifetime = cmp.Or(w.Lifetime, ca.LeafLifetime(id.Leaf().NotBefore, id.Leaf().NotAfter))
+		same := id.NotAfter().Equal(w.NotAfter) && bytes.Equal(id.Leaf().AuthorityKeyId, w.Issuer)
 		hasOther = !same && now.Before(id.NotAfter())
 	}
-	r := &chanceryv1.ReportedWorkload{PodUid: w.PodUID, Issuer: has.Issuer, Invalid: !now.Before(has.NotAfter)}
-	overdue := syncwire.Overdue(has.NotAfter, has.Lifetime)
-	if !has.NotAfter.IsZero() {
+	r := &chanceryv1.ReportedWorkload{PodUid: w.PodUID, Issuer: w.Issuer, Invalid: !now.Before(w.NotAfter)}
+	overdue := syncwire.Overdue(w.NotAfter, w.Lifetime)
+	if !w.NotAfter.IsZero() {
 		r.Overdue = overdue.Unix()
-		r.Expires = has.NotAfter.Unix()
+		r.Expires = w.NotAfter.Unix()
 	}
 	lacks := w.Lacks != "" && (hasOther || w.Lost == "")
 	if now.Before(overdue) && !lacks {

@@ -95,6 +95,8 @@ func (s *Stream) holding(v SVID, before map[string]lack) holding {
 	}
 	if h.starting && handed { // a writer may well have written it
 		h.svid = v
+	} else if !sent && !handed { // this stream has none
+		h.svid = SVID{Path: v.Path}
 	}
 	h.starting = false
 	h.lacks = "it has not read or acknowledged what it was sent"

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/delivered"
 	"github.com/chancery-project/chancery/sds/socket"
 )
 
@@ -39,22 +40,8 @@ func (r *row) followerKey() string {
 	return "follower/" + r.writerKey()
 }
 
-// Workload is a consumer that depends on renewals.
-type Workload struct {
-	Name, Pod, PodUID string
-	Volume            bool
-	// SVID is the last one that it was delivered, or the first to expire among several. Only Path is set if it has no
-	// valid one, and Lifetime may be unknown.
-	SVID SVID
-	// Lacks is why it has long lacked the SVID that the agent has for it, or did when it was last connected.
-	Lacks string
-	// Lost is why it has no stream, and is empty if it has one. Unseen is set if the table cannot tell that it runs.
-	Lost   string
-	Unseen bool
-}
-
 // Workloads returns the workloads as of the last calls of Lacks, and counts the directories whose writer has left.
-func (t *Table) Workloads() (all []Workload, unobserved int) {
+func (t *Table) Workloads() (all []delivered.Workload, unobserved int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	lost := maps.Clone(t.followers)
@@ -84,7 +71,7 @@ func (t *Table) Workloads() (all []Workload, unobserved int) {
 		if idle[key] || f.Boot != t.boot || socket.Exited(f.PID, f.Start) {
 			t.forgetFollower(key)
 		} else {
-			all = append(all, f.workload(last[key]))
+			all = append(all, f.lost(last[key]))
 		}
 	}
 	return all, unobserved
@@ -101,7 +88,7 @@ func (c *consumer) worstHolding() (worst *holding) {
 }
 
 // connectedWorkload returns a consumer unless it is starting, and remembers it if it is a follower. mu is held.
-func (t *Table) connectedWorkload(c *consumer, h holding) []Workload {
+func (t *Table) connectedWorkload(c *consumer, h holding) []delivered.Workload {
 	key := c.followerKey()
 	known, follows := t.followers[key]
 	if h.starting && !known.Failing {
@@ -124,15 +111,23 @@ func (t *Table) connectedWorkload(c *consumer, h holding) []Workload {
 		t.followers[key] = f
 		t.dirty = true
 	}
-	return []Workload{{Name: f.Name, Pod: f.Pod, PodUID: f.PodUID, Volume: f.Volume, SVID: h.svid, Lacks: h.lacks}}
+	w := f.workload(h.svid)
+	w.Lacks = h.lacks
+	return []delivered.Workload{w}
 }
 
-func (f follower) workload(last SVID) Workload {
-	last.Path = f.Path
-	w := Workload{
-		Name: f.Name, Pod: f.Pod, PodUID: f.PodUID, Volume: f.Volume, SVID: last, Unseen: f.PID == 0 && !f.Volume,
-		Lost: "it has not reconnected since the agent restarted",
+func (f follower) workload(has SVID) delivered.Workload {
+	return delivered.Workload{
+		Name: f.Name, Pod: f.Pod, PodUID: f.PodUID, Volume: f.Volume, Path: f.Path,
+		Issuer: has.Issuer, NotAfter: has.NotAfter, Lifetime: has.Lifetime,
 	}
+}
+
+// lost returns the workload of a follower without a stream.
+func (f follower) lost(has SVID) delivered.Workload {
+	w := f.workload(has)
+	w.Unseen = f.PID == 0 && !f.Volume
+	w.Lost = "it has not reconnected since the agent restarted"
 	if f.Volume {
 		w.Lost = "the CSI driver is not connected"
 	}

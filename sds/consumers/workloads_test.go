@@ -45,7 +45,7 @@ func expectWorkloads(t *testing.T, table *Table, when string, want ...string) {
 	all, unobserved := table.Workloads()
 	var got []string
 	for _, w := range all {
-		state := map[bool]string{true: "valid", false: "invalid"}[time.Now().Before(w.SVID.NotAfter)]
+		state := map[bool]string{true: "valid", false: "invalid"}[time.Now().Before(w.NotAfter)]
 		state += map[bool]string{true: " lacking"}[w.Lacks != ""] + map[bool]string{true: " lost"}[w.Lost != ""]
 		got = append(got, state)
 	}

@@ -64,7 +64,8 @@ func AskWorkloads(ctx context.Context, conn grpc.ClientConnInterface) *Workloads
 		q := &fleetv1.SurveyWorkloadsRequest{Describe: keys}
 		return fleetv1.NewFleetClient(conn).SurveyWorkloads(ctx, q, largeResponse)
 	}}
-	if a.Survey, a.Err = a.describe(nil); status.Code(a.Err) == codes.Unimplemented {
+	a.Survey, a.Err = a.describe(nil)
+	if status.Code(a.Err) == codes.Unimplemented {
 		a.Err = errNoSurvey
 	}
 	return a
@@ -77,19 +78,25 @@ type WorkloadsResult struct {
 	Unknown  []string
 }
 
-// failures has the finding of each failing state, the worst first.
-var failures = []struct {
-	state     fleetv1.WorkloadState
-	id        string
-	severity  checkup.Severity
-	predicate string
-}{
-	{fleetv1.WorkloadState_WORKLOAD_STATE_INVALID, "workload.stale", checkup.Critical, "had no valid SVID delivered"},
-	{fleetv1.WorkloadState_WORKLOAD_STATE_UNSERVED, "agent.undelivered", checkup.Critical,
-		"did not get a valid SVID from the agent"},
-	{fleetv1.WorkloadState_WORKLOAD_STATE_OVERDUE, "workload.stale", checkup.Warning, "missed a renewal"},
-	{fleetv1.WorkloadState_WORKLOAD_STATE_UNDELIVERED, "agent.undelivered", checkup.Warning,
-		"did not get the renewed SVID from the agent"},
+// failingStates are the states that are findings, the worst first.
+var failingStates = []fleetv1.WorkloadState{
+	fleetv1.WorkloadState_WORKLOAD_STATE_INVALID, fleetv1.WorkloadState_WORKLOAD_STATE_UNSERVED,
+	fleetv1.WorkloadState_WORKLOAD_STATE_OVERDUE, fleetv1.WorkloadState_WORKLOAD_STATE_UNDELIVERED,
+}
+
+// findingFor returns the finding about n workloads in a failing state.
+func findingFor(state fleetv1.WorkloadState, n int, examples []*fleetv1.WorkloadExample) checkup.Finding {
+	subject := human.Count(n, "workload")
+	list := describe(examples, n)
+	switch state {
+	case fleetv1.WorkloadState_WORKLOAD_STATE_INVALID:
+		return checkup.Found("workload.stale", checkup.Critical, subject, "cannot present a valid SVID%s", list)
+	case fleetv1.WorkloadState_WORKLOAD_STATE_UNSERVED:
+		return checkup.Found("agent.undelivered", checkup.Critical, subject, "did not get a valid SVID%s", list)
+	case fleetv1.WorkloadState_WORKLOAD_STATE_OVERDUE:
+		return checkup.Found("workload.stale", checkup.Warning, subject, "missed a renewal%s", list)
+	}
+	return checkup.Found("agent.undelivered", checkup.Warning, subject, "did not get the renewed SVID%s", list)
 }
 
 // located is a holder at the replica that had the latest contact with it.
@@ -126,19 +133,13 @@ func CheckWorkloads(answers []*WorkloadsAnswer, answeredAll bool) *WorkloadsResu
 			failing[state] = append(failing[state], h)
 		}
 	}
-	for _, f := range failures {
-		n := counts[f.state]
-		if n == 0 {
-			continue
+	for _, state := range failingStates {
+		if n := counts[state]; n > 0 {
+			r.Findings = append(r.Findings, findingFor(state, n, examplesOf(failing[state], state)))
 		}
-		if f.severity == checkup.Critical {
-			r.Invalid += n
-		} else {
-			r.Overdue += n
-		}
-		r.Findings = append(r.Findings, checkup.Found(f.id, f.severity, human.Count(n, "workload"), "%s%s",
-			f.predicate, describe(examplesOf(failing[f.state], f.state), n)))
 	}
+	r.Invalid = counts[failingStates[0]] + counts[failingStates[1]]
+	r.Overdue = counts[failingStates[2]] + counts[failingStates[3]]
 	r.Unobserved = counts[fleetv1.WorkloadState_WORKLOAD_STATE_UNOBSERVED]
 	r.Workloads.Unknown = counts[fleetv1.WorkloadState_WORKLOAD_STATE_UNKNOWN]
 	if n := r.Workloads.Unknown; n > 0 {

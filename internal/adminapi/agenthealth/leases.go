@@ -2,11 +2,12 @@ package agenthealth
 
 import (
 	"cmp"
+	"encoding/hex"
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/csr/evidence"
 	"github.com/chancery-project/chancery/internal/api/fleetv1"
+	"github.com/chancery-project/chancery/internal/delivered"
 	"github.com/chancery-project/chancery/internal/enforcement"
 	"github.com/chancery-project/chancery/internal/kube/podwatch"
 	"github.com/chancery-project/chancery/internal/lib/lists"
@@ -30,7 +31,8 @@ func issuerFaults(state *document.DomainState) map[uint64]string {
 	for i := range state.Authorities {
 		a := &state.Authorities[i]
 		root := state.Get(document.KindRoot, a.RootID())
-		key := evidence.IssuerKey(a.ID)
+		id, _ := hex.DecodeString(a.ID) // the document has validated it
+		key := delivered.IssuerKey(id)
 		_, seen := all[key] // one key may be under two roots
 		switch tainted := a.Tainted != nil || (root != nil && root.Tainted != nil); {
 		case a.Kind != document.KindIssuer:
@@ -46,13 +48,13 @@ func issuerFaults(state *document.DomainState) map[uint64]string {
 // tally counts the workloads of one holder.
 type tally struct {
 	*pass
-	holder *evidence.Holder
+	holder *delivered.Holder
 	out    *fleetv1.Holder
 }
 
 // fault returns what is wrong with a lease as the end of a sentence about its SVID, or "". invalid is set if peers
 // refuse the SVID, or should.
-func (t tally) fault(x evidence.Lease) (what string, invalid bool) {
+func (t tally) fault(x delivered.Lease) (what string, invalid bool) {
 	now := t.now
 	if t.holder.Connected { // it reports a lapse itself, unless it hangs or its clock is wrong
 		now = now.Add(-reportTime)
@@ -76,13 +78,13 @@ func (t tally) fault(x evidence.Lease) (what string, invalid bool) {
 	return "", false
 }
 
-func (t tally) isCurrent(x evidence.Lease) bool {
+func (t tally) isCurrent(x delivered.Lease) bool {
 	what, _ := t.fault(x)
 	return what == ""
 }
 
 // add counts n workloads with a lease. p is their pod, or nil if they have none or it is not known.
-func (t tally) add(x evidence.Lease, p *podwatch.Pod, n uint32) {
+func (t tally) add(x delivered.Lease, p *podwatch.Pod, n uint32) {
 	what, invalid := t.fault(x)
 	if what == "" {
 		t.out.Current += n
@@ -127,7 +129,7 @@ func stateOf(invalid, undelivered bool) fleetv1.WorkloadState {
 }
 
 // lifetime returns that of a lease in seconds, or the longest if it is unknown; see syncwire.Overdue.
-func (t tally) lifetime(x evidence.Lease) uint32 {
+func (t tally) lifetime(x delivered.Lease) uint32 {
 	if x.Overdue >= x.Expires {
 		return uint32(t.config.Profile.MaxTTL().Seconds())
 	}
@@ -161,10 +163,10 @@ func (t tally) checkChoices(p *podwatch.Pod) error {
 }
 
 // example describes a failing workload.
-func (t tally) example(x evidence.Lease, p *podwatch.Pod, what, cause string) *fleetv1.WorkloadExample {
+func (t tally) example(x delivered.Lease, p *podwatch.Pod, what, cause string) *fleetv1.WorkloadExample {
 	h := t.holder
-	f := cmp.Or(x.Fault, new(evidence.Fault))
-	o := cmp.Or(h.Agent, new(evidence.Origin))
+	f := cmp.Or(x.Fault, new(delivered.Fault))
+	o := cmp.Or(h.Agent, new(delivered.Agent))
 	where := ""
 	if len(t.config.Clusters) > 1 {
 		where = " of cluster " + h.Cluster

@@ -12,6 +12,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/csr/evidence"
 	"github.com/chancery-project/chancery/internal/api/fleetv1"
+	"github.com/chancery-project/chancery/internal/delivered"
 	"github.com/chancery-project/chancery/internal/enforcement"
 	"github.com/chancery-project/chancery/internal/kube/podwatch"
 	"github.com/chancery-project/chancery/internal/lib/clock"
@@ -56,7 +57,7 @@ func (s *Service) SurveyWorkloads(
 	v := s.config.Workloads.newPass()
 	keys := slices.Sorted(slices.Values(q.GetDescribe()))
 	v.describe = len(keys) > 0
-	return v.run(func(h *evidence.Holder) bool {
+	return v.run(func(h *delivered.Holder) bool {
 		_, found := slices.BinarySearch(keys, h.Key)
 		return found || !v.describe
 	}), nil
@@ -66,24 +67,24 @@ func (s *Service) SurveyWorkloads(
 func (w *Workloads) OfMachine(name string) *fleetv1.WorkloadSurvey {
 	v := w.newPass()
 	v.describe = true
-	return v.run(func(h *evidence.Holder) bool { return h.Agent != nil && h.Agent.Machine == name })
+	return v.run(func(h *delivered.Holder) bool { return h.Agent != nil && h.Agent.Machine == name })
 }
 
 // OfPod surveys the workloads of one pod. If pods are not watched, it has only a name.
-func (w *Workloads) OfPod(cluster, node, name string, hash evidence.PodHash) *fleetv1.WorkloadSurvey {
+func (w *Workloads) OfPod(cluster, node, name string, hash delivered.PodHash) *fleetv1.WorkloadSurvey {
 	v := w.newPass()
 	v.describe = true
 	v.only = hash
-	return v.run(func(h *evidence.Holder) bool {
+	return v.run(func(h *delivered.Holder) bool {
 		switch {
 		case h.Cluster != cluster:
 			return false
 		case h.Agent == nil:
-			return h.Client == enforcement.Ztunnel || (h.Pod == hash && hash != evidence.PodHash{})
+			return h.Client == enforcement.Ztunnel || (h.Pod == hash && hash != delivered.PodHash{})
 		case h.Agent.NodeAgent:
 			return h.Agent.Node == node
 		}
-		return h.Pod == hash || (hash == evidence.PodHash{} && h.Agent.PodName == name)
+		return h.Pod == hash || (hash == delivered.PodHash{} && h.Agent.PodName == name)
 	})
 }
 
@@ -106,7 +107,7 @@ type pass struct {
 	clusters map[string]watch
 	ambient  map[ambientKey][]*podwatch.Pod // filled in by node, on demand
 	describe bool
-	only     evidence.PodHash // unless it is zero, no other pod counts
+	only     delivered.PodHash // unless it is zero, no other pod counts
 }
 
 // watch is the pods of a cluster. PodIndex is nil if they are not watched.
@@ -131,7 +132,7 @@ func (w *Workloads) newPass() *pass {
 	return v
 }
 
-func (v *pass) run(match func(*evidence.Holder) bool) *fleetv1.WorkloadSurvey {
+func (v *pass) run(match func(*delivered.Holder) bool) *fleetv1.WorkloadSurvey {
 	out := new(fleetv1.WorkloadSurvey)
 	unrecorded := v.config.Ledger.Unrecorded(v.now)
 	for _, l := range v.config.Document().Logs {
@@ -142,7 +143,7 @@ func (v *pass) run(match func(*evidence.Holder) bool) *fleetv1.WorkloadSurvey {
 	if !unrecorded.IsZero() {
 		out.UnrecordedBefore = durationpb.New(max(0, v.now.Sub(unrecorded)))
 	}
-	v.config.Ledger.Holders(func(h *evidence.Holder) {
+	v.config.Ledger.Holders(func(h *delivered.Holder) {
 		if !match(h) || (!h.Connected && v.isGone(h)) {
 			return
 		}
@@ -162,7 +163,7 @@ func (v *pass) run(match func(*evidence.Holder) bool) *fleetv1.WorkloadSurvey {
 
 // isGone reports whether no workload can be behind a holder that is not connected. While the pod watch is not synced,
 // nothing is gone. Without a watch, the last certificate of a client is all that shows it to exist.
-func (v *pass) isGone(h *evidence.Holder) bool {
+func (v *pass) isGone(h *delivered.Holder) bool {
 	pods := v.clusters[h.Cluster]
 	o := h.Agent
 	switch {
@@ -174,7 +175,7 @@ func (v *pass) isGone(h *evidence.Holder) bool {
 		return false
 	case o != nil && o.NodeAgent:
 		return len(pods.LivePodsOn(o.Node)) == 0
-	case o == nil && h.Pod == evidence.PodHash{}:
+	case o == nil && h.Pod == delivered.PodHash{}:
 		return v.hasExpired(h.Leases[0])
 	}
 	p := pods.LivePod(h.Pod)
@@ -187,16 +188,16 @@ func (v *pass) isGone(h *evidence.Holder) bool {
 	return !renewsByItself(h, p) && v.hasExpired(h.Leases[0])
 }
 
-func (v *pass) hasExpired(x evidence.Lease) bool { return v.now.Unix() >= int64(x.Expires) }
+func (v *pass) hasExpired(x delivered.Lease) bool { return v.now.Unix() >= int64(x.Expires) }
 
 // renewsByItself reports whether a client is a pod's proxy. Istio's gateways renew only on demand, and any other
 // program may have called just once.
-func renewsByItself(h *evidence.Holder, p *podwatch.Pod) bool {
+func renewsByItself(h *delivered.Holder, p *podwatch.Pod) bool {
 	return h.Client == enforcement.Linkerd || (h.Client == enforcement.Istio && p.Sidecar)
 }
 
 // ambientPods returns the pods for which a ztunnel on a node needs its certificate.
-func (v *pass) ambientPods(h *evidence.Holder, node string) []*podwatch.Pod {
+func (v *pass) ambientPods(h *delivered.Holder, node string) []*podwatch.Pod {
 	key := ambientKey{cluster: h.Cluster, node: node}
 	if _, read := v.ambient[key]; !read {
 		v.ambient[key] = nil
@@ -250,11 +251,11 @@ func (t tally) addAgent() {
 	pods := t.clusters[h.Cluster]
 	for i, x := range h.Leases {
 		n := uint32(1)
-		if i == len(h.Leases)-1 && t.includes(evidence.PodHash{}) {
+		if i == len(h.Leases)-1 && t.includes(delivered.PodHash{}) {
 			n += h.Omitted
 		}
 		hash := cmp.Or(x.Pod, h.Pod)
-		inPod := pods.PodIndex != nil && hash != evidence.PodHash{}
+		inPod := pods.PodIndex != nil && hash != delivered.PodHash{}
 		switch {
 		case !t.includes(hash):
 		case h.Connected && t.isCurrent(x): // spares most lookups
@@ -270,6 +271,6 @@ func (t tally) addAgent() {
 }
 
 // includes reports whether a pod is among those that are asked for.
-func (v *pass) includes(pod evidence.PodHash) bool {
-	return v.only == evidence.PodHash{} || v.only == pod
+func (v *pass) includes(pod delivered.PodHash) bool {
+	return v.only == delivered.PodHash{} || v.only == pod
 }

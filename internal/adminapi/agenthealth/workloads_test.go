@@ -12,6 +12,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/csr/evidence"
 	"github.com/chancery-project/chancery/internal/api/fleetv1"
+	"github.com/chancery-project/chancery/internal/delivered"
 	"github.com/chancery-project/chancery/internal/kube/podwatch"
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/trust"
@@ -30,7 +31,7 @@ type site struct {
 
 const webID = "spiffe://example.org/ns/shop/sa/web"
 
-var webHash = evidence.HashPod("k", "uid")
+var webHash = delivered.HashPod("k", "uid")
 
 func (s *site) PodsKnown() (watched, synced bool) { return true, !s.unsynced }
 func (s *site) LivePod([16]byte) *podwatch.Pod    { return s.pod }
@@ -89,7 +90,7 @@ func (s *site) expect(when, want string) (examples string) {
 	v := s.newPass()
 	v.describe = true
 	var got []string
-	for _, h := range v.run(func(*evidence.Holder) bool { return true }).GetHolders() {
+	for _, h := range v.run(func(*delivered.Holder) bool { return true }).GetHolders() {
 		for range h.GetCurrent() {
 			got = append(got, "CURRENT")
 		}

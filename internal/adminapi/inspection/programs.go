@@ -14,6 +14,7 @@ import (
 	"github.com/chancery-project/chancery/internal/api/fleetv1"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
 	"github.com/chancery-project/chancery/internal/api/syncwire"
+	"github.com/chancery-project/chancery/internal/delivered"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 )
 
@@ -60,7 +61,7 @@ func (w *subject) survey(check *agenthealth.Workloads) *fleetv1.WorkloadSurvey {
 	if w.isMachine() {
 		return check.OfMachine(w.node)
 	}
-	var hash evidence.PodHash
+	var hash delivered.PodHash
 	copy(hash[:], w.hash)
 	return check.OfPod(w.cluster, w.node, w.pod(), hash)
 }

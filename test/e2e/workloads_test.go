@@ -170,11 +170,11 @@ func (w *workloadSite) startBystanders(node *csiNode) (stop func()) {
 		pkitest.Must(0, w.kube.Client.CoreV1().Pods(p.Namespace).Delete(w.Context(), p.Name, *slowly))
 	})
 	sidecar("revoked", "n2", func(p Pod) { MustRun(w, "revoke", p.SPIFFEID(trustDomain), "-c", s.Config) })
-	nodes := w.kube.Client.CoreV1().Nodes()
-	lost := pkitest.Must(nodes.Create(w.Context(), &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n3"}},
-		metav1.CreateOptions{}))
-	sidecar("on-a-lost-node", lost.Name, func(Pod) {
-		pkitest.Must(0, nodes.Delete(w.Context(), lost.Name, metav1.DeleteOptions{}))
+	sidecar("shut-down", "n3", func(p Pod) {
+		n := &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: p.Node}}
+		n.Spec.Taints = []corev1.Taint{{Key: corev1.TaintNodeOutOfService, Effect: corev1.TaintEffectNoExecute}}
+		n.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionUnknown}}
+		pkitest.Must(w.kube.Client.CoreV1().Nodes().Create(w.Context(), n, metav1.CreateOptions{}))
 	})
 
 	starting := w.pod("starting", "n1", "")

@@ -44,6 +44,9 @@ func (s *Stream) Lacks(wanted []SVID) *chanceryv1.ReportedProgram {
 	before := s.lacking
 	s.lacking = map[string]lack{}
 	s.holds = nil
+	if i := slices.IndexFunc(wanted, func(v SVID) bool { return c.hasWritten(v.Name) }); i >= 0 {
+		wanted = wanted[i : i+1]
+	}
 	for _, v := range wanted {
 		if h := s.holding(v, before); s.holds == nil || h.isWorseThan(*s.holds) {
 			s.holds = &h
@@ -59,6 +62,11 @@ func (s *Stream) Lacks(wanted []SVID) *chanceryv1.ReportedProgram {
 		out.Failure = syncwire.Unserved
 	}
 	return out
+}
+
+// hasWritten reports whether a writer has chosen this SVID for its files. Its program sees no other.
+func (c *consumer) hasWritten(name string) bool {
+	return c.dir.program.Identity != "" && c.dir.program.Identity == pathOf(name)
 }
 
 // holding returns what the stream has in place of an SVID, and continues its wait for that one. mu is held.
@@ -107,10 +115,11 @@ func (s *Stream) holding(v SVID, before map[string]lack) holding {
 }
 
 // lastDelivered returns the unexpired SVID that a consumer has under the name of v. version is the one that its stream
-// has acknowledged, if any. If v has no name, any name will do.
+// has acknowledged, if any. If v has no name, any that the program sees will do.
 func (c *consumer) lastDelivered(v SVID, version string) SVID {
 	for _, h := range slices.Backward(c.SVIDs) {
-		fromEarlierStream := version == "" && h.Acked && (v.Name == "" || sameResource(h.Name, v.Name))
+		seen := v.Name == "" && (c.dir.program.Identity == "" || c.hasWritten(h.Name))
+		fromEarlierStream := version == "" && h.Acked && (seen || sameResource(h.Name, v.Name))
 		if fromEarlierStream || (h.Name == v.Name && h.Version == version) {
 			return SVID{Issuer: h.Issuer, NotAfter: h.NotAfter, Lifetime: h.lifetime, Path: v.Path}
 		}

@@ -161,6 +161,24 @@ func TestAReloadIsNoLackUntilItsTimeout(t *testing.T) {
 	})
 }
 
+func TestAWriterIsJudgedByTheSVIDInItsFiles(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		table, _ := open(t, t.TempDir())
+		s, written := follow(t, table, running, apiName, asWriter)
+		other := svid(workloadAPI+"spiffe://example.org/other", "v1", time.Minute)
+		hand(t, s, other)
+		s.See(Observed{SVIDs: map[string]string{apiName: "v1", other.Name: "v1"}})
+		time.Sleep(2 * time.Minute)
+		s.Lacks([]SVID{written, other})
+		expectWorkloads(t, table, "before it says which one it has written", "invalid")
+		s.Feeds(&delivery.AcknowledgeRequest{SpiffeId: "spiffe://example.org/web"})
+		s.Lacks([]SVID{written, other})
+		expectWorkloads(t, table, "afterwards", "valid")
+		s.Leave()
+		expectWorkloads(t, table.restarted(t), "after a restart", "valid lost")
+	})
+}
+
 func TestAClientThatWaitsForItsFirstSVID(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		table, _ := open(t, t.TempDir())

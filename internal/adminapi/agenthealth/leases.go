@@ -3,6 +3,7 @@ package agenthealth
 import (
 	"cmp"
 	"encoding/hex"
+	"strings"
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
@@ -72,6 +73,8 @@ func (t tally) fault(x delivered.Lease) (what string, invalid bool) {
 		return "is under a removed root", true
 	case untrusted != "":
 		return untrusted, true
+	case !t.now.Before(expiry) && now.Unix() >= int64(x.Overdue):
+		return "expired at " + text.Time(expiry), false
 	case reported || now.Unix() >= int64(x.Overdue):
 		return "expires at " + text.Time(expiry), false
 	}
@@ -183,7 +186,9 @@ func (t tally) example(x delivered.Lease, p *podwatch.Pod, what, cause string) *
 	case o.Machine != "":
 		name = cmp.Or(f.Name, "a workload") + " on machine " + o.Machine
 		restart = "the agent of machine " + o.Machine
-		if f.Undelivered {
+		if f.Undelivered && strings.HasPrefix(name, "files in ") {
+			restart = "the writer of the " + name
+		} else if f.Undelivered {
 			restart = name
 		}
 	case o.NodeAgent:

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"log/slog"
 	"os"
@@ -191,17 +192,12 @@ func (j *journal) flush() {
 }
 
 func (j *journal) append(records []journalRecord) error {
-	line, err := j.encode(records)
-	if err != nil {
-		return err
-	}
 	f, err := durable.OpenFile(j.file, os.O_WRONLY|os.O_APPEND, 0)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	j.size += len(line)
-	if _, err := f.Write(line); err != nil {
+	if err := j.encode(records, f, &j.size); err != nil {
 		return err
 	}
 	return f.SyncData()
@@ -282,12 +278,7 @@ func (j *journal) writeEntries() (*replacement, error) {
 }
 
 func (j *journal) write(to *replacement, records []journalRecord) error {
-	lines, err := j.encode(records)
-	if err != nil {
-		return err
-	}
-	to.size += len(lines)
-	if _, err := to.file.Write(lines); err != nil {
+	if err := j.encode(records, to.file, &to.size); err != nil {
 		return err
 	}
 	return to.file.Sync()
@@ -309,19 +300,31 @@ func (j *journal) check(err error) {
 	j.stale.Store(err != nil && !errors.Is(err, fs.ErrNotExist))
 }
 
-func (j *journal) encode(records []journalRecord) (lines []byte, _ error) {
+// encode writes at least one line, and adds their length to written. It reuses its buffers, because a fleet that
+// reconnects brings many records.
+func (j *journal) encode(records []journalRecord, to io.Writer, written *int) error {
+	var line []byte
+	var signed bytes.Buffer
+	encoder := json.NewEncoder(&signed)
 	for {
-		n := 0
-		for size := 0; n < len(records) && size < recordsPerLine; n++ {
-			size += 1 + weight(records[n].Holder)
+		signed.Reset()
+		signed.WriteString(journalContext + "[")
+		for size := 0; len(records) > 0 && size < recordsPerLine; records = records[1:] {
+			if size > 0 {
+				signed.WriteByte(',')
+			}
+			size += 1 + weight(records[0].Holder)
+			if err := encoder.Encode(&records[0]); err != nil {
+				return err
+			}
+			signed.Truncate(signed.Len() - 1) // the encoder's newline
 		}
-		body, err := json.Marshal(records[:n])
-		if err != nil {
-			return nil, err
-		}
-		lines = fmt.Appendf(lines, "%x %s\n", j.sealer.MAC(append([]byte(journalContext), body...)), body)
-		if records = records[n:]; len(records) == 0 {
-			return lines, nil
+		signed.WriteByte(']')
+		line = append(hex.AppendEncode(line[:0], j.sealer.MAC(signed.Bytes())), ' ')
+		line = append(append(line, signed.Bytes()[len(journalContext):]...), '\n')
+		*written += len(line)
+		if _, err := to.Write(line); err != nil || len(records) == 0 {
+			return err
 		}
 	}
 }

@@ -20,7 +20,9 @@ func FuzzJournal(f *testing.F) {
 	}
 	j := &journal{file: filepath.Join(f.TempDir(), "consumers.journal"), sealer: sealer}
 	records := slices.Repeat([]journalRecord{{Consumer: 1, Released: true}}, recordsPerLine+1)
-	lines, err := j.encode(records)
+	var written bytes.Buffer
+	err := j.encode(records, &written, new(int))
+	lines := written.Bytes()
 	if err != nil {
 		f.Fatal(err)
 	}

@@ -65,7 +65,8 @@ type PodHash [16]byte
 
 // HashPod computes csr.PodHash.
 func HashPod(cluster, uid string) PodHash {
-	sum := sha256.Sum256([]byte("chancery pod\x00" + cluster + "\x00" + uid))
+	text := append(make([]byte, 0, 128), "chancery pod\x00"...) // on the stack
+	sum := sha256.Sum256(append(append(append(text, cluster...), 0), uid...))
 	return PodHash(sum[:16])
 }
 

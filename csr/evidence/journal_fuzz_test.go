@@ -21,7 +21,7 @@ func FuzzJournal(f *testing.F) {
 	j := &journal{file: filepath.Join(f.TempDir(), "consumers.journal"), sealer: sealer}
 	records := slices.Repeat([]journalRecord{{Consumer: 1, Released: true}}, recordsPerLine+1)
 	var written bytes.Buffer
-	err := j.encode(records, &written, new(int))
+	err = j.encode(records, &written, new(int))
 	lines := written.Bytes()
 	if err != nil {
 		f.Fatal(err)

@@ -21,7 +21,7 @@ func TestAFindingIsLeftOnlyToAnAlertThatIsAsSevere(t *testing.T) {
 	rules := decode[ruleFile](t, must(os.ReadFile(chart+"/files/alerts.yaml"))).all()
 	expr := ruleNamed(rules, "ChanceryFinding").Expr
 	clauses := regexp.MustCompile(`unless \(chancery_findings\{code=~?"([^"]+)"(, severity="warning")?\}\s+`+
-		`and on \(\) ALERTS\{alertname=~?"([^"]+)"\}\)`).FindAllStringSubmatch(expr, -1)
+		`and on \(\) ALERTS\{alertname=~?"([^"]+)"(, state="invalid")?\}\)`).FindAllStringSubmatch(expr, -1)
 	if len(clauses) == 0 || len(clauses) != strings.Count(expr, "unless") {
 		t.Fatalf("%d clauses have the expected form in %s", len(clauses), expr)
 	}
@@ -36,6 +36,7 @@ func TestAFindingIsLeftOnlyToAnAlertThatIsAsSevere(t *testing.T) {
 			switch severity := ruleNamed(rules, name).Labels["severity"]; {
 			case severity == "":
 				t.Errorf("there is no alert %s", name)
+			case severity == criticalIfInvalid && c[4] != "":
 			case severity != "critical" && c[2] == "" && !slices.Contains(oneIsUnready, name):
 				t.Errorf("the warning %s hides %s also when that is critical", name, c[1])
 			}

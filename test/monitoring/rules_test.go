@@ -10,6 +10,9 @@ import (
 	"github.com/chancery-project/chancery/test/process"
 )
 
+// criticalIfInvalid is the severity of ChanceryWorkloadsStale.
+const criticalIfInvalid = `{{ if eq $labels.state "invalid" }}critical{{ else }}warning{{ end }}`
+
 type rule struct {
 	Alert       string `json:"alert"`
 	Expr        string `json:"expr"`
@@ -87,7 +90,10 @@ func TestEveryAlertHasARunbook(t *testing.T) {
 	page := string(must(os.ReadFile("../../docs/reference/alerts.md")))
 	rules := decode[ruleFile](t, must(os.ReadFile(chart+"/files/alerts.yaml"))).all()
 	for _, r := range rules {
-		severity := strings.Replace(r.Labels["severity"], "{{ $labels.severity }}", "warning or critical", 1)
+		severity := r.Labels["severity"]
+		if severity == "{{ $labels.severity }}" || severity == criticalIfInvalid {
+			severity = "warning or critical"
+		}
 		if !slices.Contains([]string{"warning", "critical", "warning or critical"}, severity) || r.Annotations["summary"] == "" {
 			t.Errorf("%s lacks a severity or a summary", r.Alert)
 		}

@@ -185,3 +185,32 @@ tests:
         summary: The parent CA has a new root, and no longer renews the issuer.
         runbook_url: http://docs.test/alerts#chanceryrootoffered
   - {alertname: ChanceryRootOffered, eval_time: 35m}
+- name: workloads are overdue briefly, and later until they are invalid; one server cannot judge them
+  interval: 1m
+  input_series:
+  - {series: 'chancery_server_workloads{job="chancery-server", instance="s0", state="overdue"}', values: 1x1 0x7 3x9 0x19}
+  - {series: 'chancery_server_workloads{job="chancery-server", instance="s1", state="overdue"}', values: 1x1 0x7 3x9 0x19}
+  - {series: 'chancery_server_workloads{job="chancery-server", instance="s0", state="invalid"}', values: 0x19 3x9 0x9}
+  - {series: 'chancery_server_workloads{job="chancery-server", instance="s1", state="invalid"}', values: 0x19 3x9 0x9}
+  - {series: 'chancery_server_workloads{job="chancery-server", instance="s2", state="invalid"}', values: 0x39}
+  - {series: 'chancery_server_workloads{job="chancery-server", instance="s2", state="unknown"}', values: 3x39}
+  - {series: 'chancery_server_workloads{job="chancery-server", instance="s0", state="current"}', values: 50x39}
+  - {series: 'chancery_server_workloads{job="chancery-server", instance="s0", state="unobserved"}', values: 7x39}
+  alert_rule_test:
+  - {alertname: ChanceryWorkloadsStale, eval_time: 2m}
+  - {alertname: ChanceryWorkloadsStale, eval_time: 11m}
+  - alertname: ChanceryWorkloadsStale
+    eval_time: 12m
+    exp_alerts:
+    - exp_labels: {job: chancery-server, state: overdue, severity: warning}
+      exp_annotations:
+        summary: The SVIDs of 3 running workloads are overdue.
+        runbook_url: http://docs.test/alerts#chanceryworkloadsstale
+  - alertname: ChanceryWorkloadsStale
+    eval_time: 22m
+    exp_alerts:
+    - exp_labels: {job: chancery-server, state: invalid, severity: critical}
+      exp_annotations:
+        summary: The SVIDs of 3 running workloads are invalid.
+        runbook_url: http://docs.test/alerts#chanceryworkloadsstale
+  - {alertname: ChanceryWorkloadsStale, eval_time: 30m}

@@ -46,3 +46,54 @@ tests:
   - expr: count by (alertname) (count_over_time(ALERTS{alertstate="firing", alertname!~".+Absent"}[20m]))
     eval_time: 20m
     exp_samples: [{labels: '{alertname="ChanceryFinding"}', value: 1}]
+- name: workloads are overdue
+  interval: 1m
+  input_series:
+  - {series: 'chancery_server_workloads{job="chancery-server", instance="s0", state="overdue"}', values: 2x10}
+  - {series: 'chancery_server_workloads{job="chancery-server", instance="s1", state="overdue"}', values: 2x10}
+  - series: 'chancery_findings{job="chancery-server", instance="s0", code="workload.stale", severity="warning"}'
+    values: 1x10
+  - series: 'chancery_findings{job="chancery-agent", instance="a0", code="agent.undelivered", severity="warning"}'
+    values: 1x10
+  promql_expr_test:
+  - expr: count by (alertname, severity) (count_over_time(ALERTS{alertstate="firing", alertname!~".+Absent"}[10m]))
+    eval_time: 10m
+    exp_samples:
+    - {labels: '{alertname="ChanceryWorkloadsStale", severity="warning"}', value: 1}
+- name: workloads are invalid
+  interval: 1m
+  input_series:
+  - {series: 'chancery_server_workloads{job="chancery-server", instance="s0", state="invalid"}', values: 2x10}
+  - series: 'chancery_findings{job="chancery-server", instance="s0", code="workload.stale", severity="critical"}'
+    values: 1x10
+  - series: 'chancery_findings{job="chancery-server", instance="s0", code="agent.undelivered", severity="critical"}'
+    values: 1x10
+  - series: 'chancery_findings{job="chancery-agent", instance="a0", code="agent.undelivered", severity="critical"}'
+    values: 1x10
+  promql_expr_test:
+  - expr: count by (alertname, severity) (count_over_time(ALERTS{alertstate="firing", alertname!~".+Absent"}[10m]))
+    eval_time: 10m
+    exp_samples:
+    - {labels: '{alertname="ChanceryWorkloadsStale", severity="critical"}', value: 1}
+- name: overdue workloads do not hide that an agent has lost its socket
+  interval: 1m
+  input_series:
+  - {series: 'chancery_server_workloads{job="chancery-server", instance="s0", state="overdue"}', values: 2x10}
+  - series: 'chancery_findings{job="chancery-server", instance="s0", code="agent.undelivered", severity="critical"}'
+    values: 1x10
+  promql_expr_test:
+  - expr: count by (alertname, severity) (count_over_time(ALERTS{alertstate="firing", alertname!~".+Absent"}[10m]))
+    eval_time: 10m
+    exp_samples:
+    - {labels: '{alertname="ChanceryWorkloadsStale", severity="warning"}', value: 1}
+    - {labels: '{alertname="ChanceryFinding", severity="critical"}', value: 1}
+- name: a server of 0.7.0 has only the finding
+  interval: 1m
+  input_series:
+  - series: 'chancery_findings{job="chancery-server", instance="s0", code="agent.undelivered", severity="critical"}'
+    values: 1x10
+  promql_expr_test:
+  - expr: count by (alertname, severity) (count_over_time(ALERTS{alertstate="firing", alertname!~".+Absent"}[10m]))
+    eval_time: 10m
+    exp_samples:
+    - {labels: '{alertname="ChanceryFinding", severity="critical"}', value: 1}

@@ -88,6 +88,8 @@ groups:
         unless (chancery_findings{code="root.offered"} and on () ALERTS{alertname="ChanceryRootOffered"})
         unless (chancery_findings{code="crl.stale"} and on () ALERTS{alertname="ChanceryCRLExpiryImminent"})
         unless (chancery_findings{code=~"svid.ending|agent.failing"} and on () ALERTS{alertname="ChancerySVIDExpiring"})
+        unless (chancery_findings{code=~"workload.stale|agent.undelivered"}
+          and on () ALERTS{alertname="ChanceryWorkloadsStale", state="invalid"})
         unless (chancery_findings{code="policy.rejected"} and on () ALERTS{alertname="ChanceryPolicyRejected"})
         unless (chancery_findings{code=~"requests.busy|requests.internal"}
           and on () ALERTS{alertname="ChanceryRequestsFailing"})
@@ -110,6 +112,8 @@ groups:
           and on () ALERTS{alertname="ChanceryRotationPaused"})
         unless (chancery_findings{code="rotation.failing", severity="warning"}
           and on () ALERTS{alertname="ChanceryRotationFailing"})
+        unless (chancery_findings{code=~"workload.stale|agent.undelivered", severity="warning"}
+          and on () ALERTS{alertname="ChanceryWorkloadsStale"})
         unless (chancery_findings{code="program.failing", severity="warning"}
           and on () ALERTS{alertname="ChanceryProgramFailing"})
         unless (chancery_findings{code=~"agent.rejects-ca|crl.unacknowledged", severity="warning"}
@@ -244,6 +248,14 @@ groups:
     annotations:
       summary: Agent {{ $labels.instance }} is not renewing an SVID.
       runbook_url: https://github.com/chancery-project/chancery/blob/v0.8.0/docs/reference/alerts.md#chancerysvidexpiring
+  # Each server counts the workloads of all. One that cannot ask the others counts some as unknown instead.
+  - alert: ChanceryWorkloadsStale
+    expr: max by (job, namespace, state) (chancery_server_workloads{state=~"overdue|invalid"}) > 0
+    for: 2m
+    labels: {severity: '{{ if eq $labels.state "invalid" }}critical{{ else }}warning{{ end }}'}
+    annotations:
+      summary: The SVIDs of {{ $value }} running workloads are {{ $labels.state }}.
+      runbook_url: https://github.com/chancery-project/chancery/blob/v0.8.0/docs/reference/alerts.md#chanceryworkloadsstale
 - name: chancery-rotation
   rules:
   - alert: ChanceryRotationStalled

@@ -11,7 +11,8 @@ import (
 // The steps of TestLifecycle that follow a guide.
 
 const (
-	lastRelease = "314c7f13" // 0.7.0
+	lastRelease    = "314c7f13" // 0.7.0
+	releasedBinary = "/images/released/image/chancery"
 
 	firstLifetime = 90 * time.Second // of SVIDs
 
@@ -47,7 +48,7 @@ func installLastRelease(n *node) {
 			" --set server.config.profile.defaultTTL="+firstLifetime.String()+",server.config.profile.maxTTL=2m"+
 			" --set server.config.publishing.kubeletSync=1s,server.config.publishing.reread=1s")
 	n.check(os.Symlink("released/image.tar", n.images+"/released.tar")) // for new nodes
-	checkOut(n, "/images/released/chart", "/images/released/image/chancery")
+	checkOut(n, "/images/released/chart", releasedBinary)
 }
 
 func upgradeRelease(n *node) {

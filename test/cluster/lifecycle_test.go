@@ -37,6 +37,7 @@ var lifecycle = []struct {
 
 // TestLifecycle takes one installation of the last release through an ordinary year, while real programs judge it. It
 // uses only the commands, the manual and the screen. A lost request fails its step, and the next steps still run.
+// So does a false alarm about workloads in `status`, which is polled throughout.
 //
 // -run can select steps, together with those whose node, admin or migration they need. With LIFECYCLE_UPGRADE=never,
 // the installation stays on the release.
@@ -51,16 +52,20 @@ func TestLifecycle(t *testing.T) {
 	runImageScript(t, lifecycleData+"images.sh", images)
 	n := startCluster(t, images, 1)
 	installLastRelease(n)
+	w := watchAlarms(n)
 	j := deployJudges(n)
 	j.check(n)
 	for _, step := range lifecycle {
 		unfinished := false
 		n.run(step.name, func(n *node) {
 			defer j.reportLosses(n)
+			defer w.Report(n)
+			w.Begin(step.name, trueAlarms[step.name])
 			unfinished = true
 			step.do(n)
 			unfinished = false
 			j.check(n)
+			j.expectCounted(n, w)
 		})
 		if unfinished {
 			break

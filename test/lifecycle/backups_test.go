@@ -23,7 +23,7 @@ func (s *site) unplugServer() {
 	}
 	s.servers[2].Await("chancery status || test $? = 2", fmt.Sprint(len(s.machines), " with the latest roots"))
 	s.onServers("systemctl start chancery-server")
-	s.servers[2].PowerOff()
+	s.powerOffServer(s.servers[2])
 }
 
 // leaveServerOff lasts as long as a replica may be silent without a finding.

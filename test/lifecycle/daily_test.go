@@ -101,8 +101,8 @@ func (s *site) restartAgents() {
 func (s *site) restartDatabase() { s.database.Run("systemctl restart 'postgresql@*'") }
 
 func (s *site) rebootServer() {
-	s.server().PowerOff()
-	s.server().PowerOn()
+	s.powerOffServer(s.server())
+	s.powerOnServer(s.server())
 }
 
 func (s *site) rebootMachines() {

@@ -9,6 +9,9 @@
 // in either direction. Through those ports, the test makes every program call every other, on new connections and on
 // one that stays open. A sixth program has a valid SVID that none of the five accepts.
 //
+// Throughout, the test polls `chancery status` on each server in turn. A finding about workloads fails it, unless the
+// step has taken their SVIDs.
+//
 // The peers that use a library take these arguments, and read the file of IDs at each handshake:
 //
 //	FILE_OF_ALLOWED_IDS TLS_PORT PLAINTEXT_PORT:PEER_ADDRESS:PEER_PORT...

@@ -58,9 +58,10 @@ func (s *site) without(restarts func(*program) bool, action func()) {
 	s.resume(suspended)
 }
 
-// judge checks what must hold after each step. Only a wrong status ends the test.
+// judge checks what must hold after each step. Only a status that stays wrong ends the test.
 func (s *site) judge(step step) {
 	s.checkStatus(step.problem)
+	s.checkAlarms(step)
 	for _, l := range s.links {
 		if failures := l.takeFailures(); len(failures) > 0 {
 			s.lost += len(failures)

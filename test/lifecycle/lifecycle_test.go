@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/chancery-project/chancery/test/lifecycle/alarms"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -12,6 +13,7 @@ type step struct {
 	name    string
 	do      func()
 	problem string // a pattern for what `chancery status` must then report; if empty, it must be clean
+	lacking string // a pattern for the findings about the workloads whose SVIDs it takes
 	skip    bool
 }
 
@@ -33,7 +35,7 @@ func TestLifecycle(t *testing.T) {
 
 		{name: "back up", do: s.backUp},
 		{name: "unplug a server", do: s.unplugServer, problem: `replica ca3, which last reported.* 2 of 3 answered`},
-		{name: "plug it in again", do: func() { s.servers[2].PowerOn() }, skip: long},
+		{name: "plug it in again", do: func() { s.powerOnServer(s.servers[2]) }, skip: long},
 		{name: "do without it for three minutes", do: s.leaveServerOff, problem: `replica.gone replica ca3`, skip: !long},
 		{name: "replace that server", do: s.replaceServer, skip: !long},
 		{name: "lose the state and restore it", do: s.restore, skip: !long},
@@ -58,7 +60,7 @@ func TestLifecycle(t *testing.T) {
 		// The long form has lost a server's log, which leaves every revocation before the rotation incomplete.
 		{name: "mistype a setting", do: s.mistypeSetting, problem: typoFinding, skip: !long},
 		{name: "remove the typo", do: s.removeTypo, skip: !long},
-		{name: "replace a stolen key", do: s.replaceStolenKey, skip: !long},
+		{name: "replace a stolen key", do: s.replaceStolenKey, lacking: `is under a tainted key`, skip: !long},
 		{name: "reboot a server", do: s.rebootServer, skip: !long},
 		{name: "restart the database", do: s.restartDatabase, skip: !long},
 
@@ -86,6 +88,7 @@ func (s *site) live(steps []step) {
 			process.LogSummary(s, "in the step: "+unfinished)
 		}
 	}()
+	s.alarms = alarms.Start(s.T, pollPause, s.poller.status)
 	started := time.Now()
 	for _, step := range steps {
 		if step.skip {
@@ -93,6 +96,7 @@ func (s *site) live(steps []step) {
 		}
 		unfinished = step.name
 		s.Logf("== %s, after %s", step.name, time.Since(started).Round(time.Second))
+		s.alarms.Begin(step.name, step.lacking)
 		step.do()
 		s.judge(step)
 	}

@@ -22,6 +22,7 @@ func (s *site) install() {
 	s.servers = append(s.servers, s.newHost("ca1"))
 	s.server().Run("echo '" + firstProfile + "' >>" + serverConfig)
 	s.follow(s.server(), installGuide, "Start a server")
+	s.poller.add(s.server())
 	s.addMachine("vm1")
 	s.addMachine("vm2")
 
@@ -35,11 +36,13 @@ func (s *site) upgrade() {
 	if os.Getenv("LIFECYCLE_UPGRADE") == "never" {
 		return
 	}
-	s.deb = "/dist/current.deb"
+	s.deb = currentPackage
 	commands := manual.Commands(s, productionGuide, "Upgrade the hosts")
 	for _, h := range slices.Concat(s.servers, s.machines) {
 		s.installPackage(h, commands[0])
-		if running := h.Run("readlink /proc/[0-9]*/exe || true"); strings.Contains(running, "(deleted)") {
+		var running string
+		s.poller.between(func() { running = h.Run("readlink /proc/[0-9]*/exe || true") })
+		if strings.Contains(running, "(deleted)") {
 			s.Errorf("%s still runs the old binary:\n%s", h.Name, running)
 		}
 		s.checkStatus("")
@@ -89,6 +92,7 @@ func (s *site) addServer(name string) {
 	h.Write(serverConfig, strings.ReplaceAll(config, s.server().Address, h.Address))
 	s.find(s.enter(h, manual.Commands(s, productionGuide, replicasSection)[1]), "replica "+name+", .* this server")
 	s.servers = append(s.servers, h)
+	s.poller.add(h)
 	s.writeNames(s.machines...)
 }
 

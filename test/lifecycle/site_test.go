@@ -14,12 +14,14 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/test/internal/hosts"
 	"github.com/chancery-project/chancery/test/internal/manual"
+	"github.com/chancery-project/chancery/test/lifecycle/alarms"
 	"github.com/chancery-project/chancery/test/process"
 )
 
 const (
-	releaseCommit = "314c7f13" // 0.7.0
-	serverConfig  = "/etc/chancery/server.yaml"
+	releaseCommit  = "314c7f13" // 0.7.0
+	currentPackage = "/dist/current.deb"
+	serverConfig   = "/etc/chancery/server.yaml"
 )
 
 // site is the installation, and what its admin knows of it.
@@ -38,6 +40,9 @@ type site struct {
 	intruder *program
 	links    []*link
 	lost     int // requests
+
+	poller poller
+	alarms *alarms.Watch
 }
 
 func newSite(t *testing.T) *site {
@@ -72,7 +77,9 @@ func (s *site) server() *hosts.Host { return s.servers[0] }
 // boot starts a fresh host. The first has the address that the production guide uses.
 func (s *site) boot(name string) *hosts.Host {
 	s.booted++
-	return s.network.Boot(name, fmt.Sprint("10.0.0.", 4+s.booted))
+	h := s.network.Boot(name, fmt.Sprint("10.0.0.", 4+s.booted))
+	s.Cleanup(func() { s.poller.remove(h) }) // before the host's own cleanup
+	return h
 }
 
 // newHost boots a host, and installs the package.

@@ -17,6 +17,9 @@ const (
 	statusLag = time.Minute
 )
 
+// workloadCount matches the line that follows the verdict. Releases up to 0.7.0 do not print it.
+const workloadCount = `( \d+ workloads? holds? a current SVID[^.]*\.)?`
+
 var finding = regexp.MustCompile(`(?m)^(warning|critical) `)
 
 // checkStatus waits until `chancery status` names the problem or, without one, is clean but for a full disk.
@@ -62,6 +65,6 @@ func (s *site) cleanStatus() *regexp.Regexp {
 	if len(s.servers) > 1 {
 		servers = fmt.Sprintf("replicas %d of %[1]d answered, %[1]d ready", len(s.servers))
 	}
-	return regexp.MustCompile(fmt.Sprintf(`(%s) %s.* trust domain %s .* agents %d connected, %[4]d with the latest`,
-		verdict, servers, s.domain, len(s.machines)))
+	return regexp.MustCompile(fmt.Sprintf(`(%s)%s %s.* trust domain %s .* agents %d connected, %[5]d with the latest`,
+		verdict, workloadCount, servers, s.domain, len(s.machines)))
 }

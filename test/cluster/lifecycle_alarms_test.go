@@ -1,0 +1,30 @@
+package cluster
+
+import (
+	"time"
+
+	"github.com/chancery-project/chancery/test/lifecycle/alarms"
+	"github.com/chancery-project/chancery/test/process"
+)
+
+const statusPause = 3 * time.Second // kubectl is expensive
+
+// trueAlarms has the steps that take the SVID from a workload, with a pattern for the findings about that.
+var trueAlarms = map[string]string{
+	"revoke an identity": `^1 workload .*demo/billing\b`, // from the restoration until its next SVID
+}
+
+// watchAlarms polls the status until the test ends. The first node always has power.
+func watchAlarms(n *node) *alarms.Watch {
+	return alarms.Start(n.T, statusPause, func() (string, error) { return n.try("kubectl chancery" + alarms.Arguments) })
+}
+
+// expectCounted checks that the polls count the judges as current workloads, unless the release is too old for that.
+func (j *judges) expectCounted(n *node, w *alarms.Watch) {
+	if n.sh("readlink /usr/local/bin/kubectl-chancery") == releasedBinary {
+		return
+	}
+	if err := process.Poll(settling, func() (bool, error) { return false, w.Counts(j.pods) }); err != nil {
+		n.Error(err)
+	}
+}

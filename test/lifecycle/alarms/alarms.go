@@ -1,0 +1,133 @@
+// Package alarms polls `chancery status` during a lifecycle test, and fails the test if the check of workloads raises a
+// false alarm.
+package alarms
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"regexp"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/chancery-project/chancery/internal/lib/clock"
+)
+
+// Arguments follow the name of the program in the shell command of a poll. The exit code says nothing more.
+const Arguments = " status -o json 2>/dev/null || true"
+
+// report is the output of `status -o json`.
+type report struct {
+	Findings     []struct{ ID, Severity, Subject, Problem string }
+	Installation *struct {
+		Workloads *struct{ Current int } // nil up to 0.7.0
+	}
+}
+
+// step is a part of the test, and its alarms.
+type step struct {
+	name    string
+	lacking *regexp.Regexp // may be nil
+	first   string         // of its false alarms
+	alarms  int            // the false ones that are not reported yet
+}
+
+// Watch holds the results of the polls. It is safe for concurrent use.
+type Watch struct {
+	mu    sync.Mutex
+	steps []*step // the last is in progress
+
+	polls, answers, counts  int // counts are the answers that count workloads
+	trueAlarms, falseAlarms int
+	current                 int // in the last count
+}
+
+// Start calls status until the test ends, with a pause between the calls. status returns the output of a command with
+// Arguments. It runs beside the test, and may fail.
+func Start(t *testing.T, pause time.Duration, status func() (string, error)) *Watch {
+	w := &Watch{steps: []*step{{name: "before the first step"}}}
+	var polling sync.WaitGroup
+	polling.Go(func() { w.run(t.Context(), pause, status) })
+	t.Cleanup(func() {
+		polling.Wait()
+		w.Report(t)
+		t.Logf("polled the status %d times: %d answers, %d with a count of workloads (at last %d current), "+
+			"%d true alarms and %d false ones", w.polls, w.answers, w.counts, w.current, w.trueAlarms, w.falseAlarms)
+	})
+	return w
+}
+
+func (w *Watch) run(ctx context.Context, pause time.Duration, status func() (string, error)) {
+	for clock.Sleep(ctx, pause) {
+		w.mu.Lock()
+		during := w.steps[len(w.steps)-1]
+		w.polls++
+		w.mu.Unlock()
+		var r report
+		if out, err := status(); err == nil && json.Unmarshal([]byte(out), &r) == nil {
+			w.record(during, r)
+		}
+	}
+}
+
+func (w *Watch) record(during *step, r report) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if r.Installation != nil {
+		w.answers++
+	}
+	if r.Installation != nil && r.Installation.Workloads != nil {
+		w.counts++
+		w.current = r.Installation.Workloads.Current
+	}
+	for _, f := range r.Findings {
+		if f.ID != "workload.stale" && f.ID != "agent.undelivered" {
+			continue
+		}
+		text := f.Subject + " " + f.Problem
+		if during.lacking != nil && during.lacking.MatchString(text) {
+			w.trueAlarms++
+			continue
+		}
+		if during.alarms == 0 {
+			during.first = fmt.Sprintf("%s %s %s: %s", time.Now().UTC().Format(time.TimeOnly), f.Severity, f.ID, text)
+		}
+		during.alarms++
+		w.falseAlarms++
+	}
+}
+
+// Begin starts a step. If the step takes the SVID from a workload, lacking is a pattern for the findings about that.
+func (w *Watch) Begin(name, lacking string) {
+	s := &step{name: name}
+	if lacking != "" {
+		s.lacking = regexp.MustCompile(lacking)
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.steps = append(w.steps, s)
+}
+
+// Report fails a test for the false alarms since the last call.
+func (w *Watch) Report(t testing.TB) {
+	t.Helper()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, s := range w.steps {
+		if s.alarms > 0 {
+			t.Errorf("%s: status raised %d false alarms, the first at %s", s.name, s.alarms, s.first)
+			s.alarms = 0
+		}
+	}
+}
+
+// Counts returns an error unless the last poll with a count found at least this many workloads with a current SVID.
+func (w *Watch) Counts(workloads int) error {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.current < workloads {
+		return fmt.Errorf("status counts %d current workloads; want at least %d", w.current, workloads)
+	}
+	return nil
+}

@@ -68,7 +68,7 @@ func (t tally) fault(x evidence.Lease) (what string, invalid bool) {
 	case !now.Before(expiry) || (reported && x.Fault.Invalid):
 		return "expired at " + text.Time(expiry), true
 	case !known:
-		return "is under a removed root", true
+		return "is under a removed root, or an issuer that a restore has lost", true
 	case untrusted != "":
 		return untrusted, true
 	case reported || now.Unix() >= int64(x.Overdue):

@@ -340,6 +340,7 @@ func (s *sim) observe() {
 		}
 	}
 	s.standing = next
+	s.observeLeases()
 	s.observePrograms()
 	s.observeCross()
 }

@@ -144,9 +144,14 @@ var Exceptions = []Exception{{
 		return v.withdrawal != nil && v.withdrawal.what == "certificate" && s.inWindow("followed SPIRE")
 	},
 }, {
-	Name: "absent agent", Page: "docs/reference/operations.md", Says: "from one that was switched off", ByDoctor: true,
+	Name: "frozen program", Page: "docs/reference/outages.md", Says: "Has lacked the SVID for",
+	covers: func(_ *sim, v violation) bool { return v.verifier.Frozen() || (v.prover != nil && v.prover.Frozen()) },
+}, {
+	// No Kubernetes API server lists the pods, so status cannot tell that this one still runs.
+	Name: "absent sidecar", Page: "docs/reference/operations.md", Says: "from one that was switched off", ByDoctor: true,
 	covers: func(s *sim, v violation) bool {
-		return v.is(world.ErrExpired, world.ErrNoSVID, world.ErrRevoked) && s.isImpaired(v.prover.Agent.Host)
+		lacksSVID := v.is(world.ErrExpired, world.ErrNoSVID, world.ErrRevoked)
+		return lacksSVID && !v.prover.isMachine() && s.isImpaired(v.prover.Agent.Host)
 	},
 }}
 

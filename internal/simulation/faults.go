@@ -171,6 +171,22 @@ func (s *sim) fillDisk(args []string) bool {
 	return s.begin(&fault{name: name, site: w.site, host: w.Agent.Host, end: FillDisk(w.Agent.Dir)}, args[1])
 }
 
+// freeze stops a machine's workload, which stays connected. Its agent can notice that only if it acknowledges.
+func (s *sim) freeze(args []string) bool {
+	w := s.machineOf(args[0])
+	if w == nil || w.Frozen() || !s.layout.Writers {
+		return false
+	}
+	thaw := w.Freeze()
+	end := func() {
+		thaw()
+		for _, b := range w.exclusions { // it now reads the SVIDs from before
+			b.suspended = time.Now()
+		}
+	}
+	return s.begin(&fault{name: "freeze " + args[0], site: w.site, host: w.Agent.Host, end: end}, args[1])
+}
+
 // loseDisk loses a host's disk, and recovers as docs/reference/recovery.md says.
 func (s *sim) loseDisk(args []string) bool {
 	c, h := s.host(args[0])
@@ -186,6 +202,7 @@ func (s *sim) loseDisk(args []string) bool {
 	}
 	s.impair(c, h, networkLag)
 	s.await(h.LoseDisk)
+	c.diskLost = time.Now()
 	s.told("lost issuance log", reply{}, s.layout.TTL, nil)
 	if c.Database == nil {
 		s.restore(c, c.backups[len(c.backups)-1], true)

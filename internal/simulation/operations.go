@@ -139,6 +139,7 @@ func faultOperations() []operation {
 		{"kill", "<host> <duration>", "kill", (*sim).kill},
 		{"lose-disk", "<host>", "lost disk", (*sim).loseDisk},
 		{"fill-disk", "<agent> <duration>", "", (*sim).fillDisk},
+		{"freeze", "<machine> <duration>", "", (*sim).freeze},
 		{"lose-store", "<ca>", "lost store", at((*sim).loseStore)},
 		{"partition", "<host|ca> <duration>", "partition", (*sim).partition},
 		{"fail-store", "<replica|ca> <fault> <duration>", "failing store", (*sim).failStore},

@@ -34,6 +34,7 @@ type Layout struct {
 	Sibling        bool          // another CA under main's root
 	Peer           bool          // a federated CA
 	Programs       bool          // each machine has a TLS listener with a probe
+	Writers        bool          // the machines' workloads acknowledge what they get
 }
 
 func (l *Layout) flags() *flag.FlagSet {
@@ -47,6 +48,7 @@ func (l *Layout) flags() *flag.FlagSet {
 	f.BoolVar(&l.Sibling, "sibling", false, "")
 	f.BoolVar(&l.Peer, "peer", false, "")
 	f.BoolVar(&l.Programs, "programs", false, "")
+	f.BoolVar(&l.Writers, "writers", false, "")
 	return f
 }
 

@@ -256,6 +256,7 @@ func (s *sim) maintain() {
 	}
 	s.checkPrograms()
 	s.checkStatus()
+	s.checkLeases()
 }
 
 // newName returns a name that the run has not used.

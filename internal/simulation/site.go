@@ -22,6 +22,7 @@ type site struct {
 	peerImported  bool      // it has the peer's current bundle
 	followsSPIRE  bool      // or may
 	followedSPIRE bool      // at any time, so that a backup may
+	diskLost      time.Time // when a replica last lost its disk
 	lastOutage    time.Time // when one of its links or dependencies last began to fail
 
 	sources   map[string]*world.Source // by the ID of their root
@@ -38,6 +39,10 @@ type site struct {
 
 	rotation rotationStatus // the last that a command returned
 	agents   []*world.Agent
+
+	roots     rootIDs // as of rootsRead
+	rootsRead time.Time
+	polled    time.Time // when checkLeases last read its status
 }
 
 // rotationStatus is the output of `rotate status -o json`, and of the commands that change a rotation.

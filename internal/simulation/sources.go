@@ -66,6 +66,7 @@ func (s *sim) prepareRoot(c *site, kind, domain string) (newRoot string, byFiles
 // rootIDs are a site's roots, from `authority show`.
 type rootIDs struct {
 	all    []string
+	sound  []string // the roots and the issuers that are not tainted
 	active string
 	wanted string // where a root rotation leads, or else the active one
 	left   string // the other root of that rotation
@@ -75,7 +76,10 @@ type rootIDs struct {
 func (s *sim) roots(c *site) (ids rootIDs, ok bool) {
 	var shown struct {
 		Domains []struct {
-			Authorities []struct{ ID, Kind, State string }
+			Authorities []struct {
+				ID, Kind, State string
+				Tainted         *time.Time
+			}
 		}
 	}
 	r := s.inTurn(c)[0]
@@ -85,6 +89,9 @@ func (s *sim) roots(c *site) (ids rootIDs, ok bool) {
 	prepared := ""
 	for _, d := range shown.Domains {
 		for _, a := range d.Authorities {
+			if a.Tainted == nil {
+				ids.sound = append(ids.sound, a.ID)
+			}
 			if a.Kind != "root" {
 				continue
 			}

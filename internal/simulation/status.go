@@ -12,16 +12,39 @@ type report struct {
 	Complete bool
 	Unknown  []string
 	Findings []finding
+
+	Installation struct{ Workloads *workloadCounts } // nil if no server has answered
 }
 
-type finding struct{ ID, Subject, Problem, Remedy string }
+type workloadCounts struct {
+	Current, Overdue, Invalid, Unknown, Unobserved int
+	Complete                                       bool
+}
+
+type finding struct{ ID, Severity, Subject, Problem, Remedy string }
+
+func (f finding) isAboutWorkloads() bool {
+	return f.ID == "workload.stale" || f.ID == "agent.undelivered"
+}
+
+// admitsLapse reports whether the check of workloads has found one without a valid SVID, or says that it cannot tell.
+func (r report) admitsLapse() bool {
+	counts := r.Installation.Workloads
+	if counts == nil || !counts.Complete || counts.Unknown > 0 {
+		return !r.clean()
+	}
+	critical := func(f finding) bool { return f.isAboutWorkloads() && f.Severity == "critical" }
+	return counts.Invalid > 0 && slices.ContainsFunc(r.Findings, critical)
+}
 
 // status returns a site's status, without the findings about the machine that runs the test.
 func (s *sim) status(c *site) (r report) {
+	asked := time.Now()
 	if !s.query(c, &r, "status") {
 		return report{Unknown: []string{"status gave no answer"}}
 	}
 	r.Findings = slices.DeleteFunc(r.Findings, func(f finding) bool { return slices.Contains(ofTestMachine, f.ID) })
+	s.checkAlarms(c, r, asked)
 	return r
 }
 

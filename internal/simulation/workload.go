@@ -37,13 +37,14 @@ type workload struct {
 
 	program *program // nil without one
 	moved   move
+	lease   lease
 }
 
 // exclusion is a revocation of a workload's identity, or the eviction of its machine.
 type exclusion struct {
 	since     time.Time
 	confirmed bool      // the command exited with 0
-	suspended time.Time // until when the workload was with a rival
+	suspended time.Time // until when the workload was with a rival, or frozen
 }
 
 func (w *workload) String() string { return w.Agent.Name }
@@ -117,6 +118,9 @@ func (s *sim) addPod(c *site, account string) {
 
 func (s *sim) addMachine(c *site, path string) {
 	w := s.addWorkload(c, c.NewMachine(c.Name+"-vm").NewWorkload(path, machineUser))
+	if s.layout.Writers {
+		w.Acknowledge()
+	}
 	if s.layout.Programs {
 		w.program = &program{Program: w.Listen()}
 	}

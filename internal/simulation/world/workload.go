@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/metadata"
 
+	"github.com/chancery-project/chancery/internal/api/delivery"
 	"github.com/chancery-project/chancery/internal/lib/clock"
 )
 
@@ -36,6 +37,9 @@ type Workload struct {
 
 	x509 atomic.Pointer[X509View]
 	keys atomic.Pointer[JWTKeys]
+
+	acknowledges atomic.Bool
+	thawed       atomic.Pointer[chan struct{}] // nil unless it is frozen
 
 	mu     sync.Mutex
 	client workload.SpiffeWorkloadAPIClient // nil while it is not connected
@@ -71,6 +75,22 @@ func (w *Workload) Restart() {
 	w.keys.Store(nil)
 }
 
+// Acknowledge makes the workload acknowledge its X.509-SVIDs, as a writer of files does. Its agent must not run yet.
+func (w *Workload) Acknowledge() { w.acknowledges.Store(true) }
+
+// Freeze keeps the workload from reconnecting, and from taking an X.509-SVID, roots or CRLs, until thaw is called.
+func (w *Workload) Freeze() (thaw func()) {
+	thawed := make(chan struct{})
+	w.thawed.Store(&thawed)
+	return func() {
+		w.thawed.Store(nil)
+		close(thawed)
+	}
+}
+
+// Frozen reports whether the workload is frozen.
+func (w *Workload) Frozen() bool { return w.thawed.Load() != nil }
+
 // FetchJWT asks the agent for a JWT-SVID.
 func (w *Workload) FetchJWT(ctx context.Context) (string, error) {
 	w.mu.Lock()
@@ -94,6 +114,9 @@ func withHeader(ctx context.Context) context.Context {
 
 // connect follows the agent's streams for as long as one connection lasts. Only a malformed response is an error.
 func (w *Workload) connect(ctx context.Context) error {
+	if w.Frozen() {
+		return nil
+	}
 	raw, err := w.Agent.dial(ctx, "unix", w.Agent.Socket(), w.UID)
 	if err != nil {
 		return nil
@@ -111,8 +134,12 @@ func (w *Workload) connect(ctx context.Context) error {
 
 	ctx, cancel := context.WithCancel(withHeader(ctx))
 	defer cancel()
+	if w.acknowledges.Load() {
+		ctx = metadata.AppendToOutgoingContext(ctx, delivery.Header, "true")
+	}
+	take := func(r *workload.X509SVIDResponse) (*X509View, error) { return w.takeX509(ctx, conn, r) }
 	failed := make(chan error, 2)
-	go func() { failed <- follow(ctx, client.FetchX509SVID, w.parseX509, &w.x509) }()
+	go func() { failed <- follow(ctx, client.FetchX509SVID, take, &w.x509) }()
 	go func() { failed <- follow(ctx, client.FetchJWTBundles, parseJWTKeys, &w.keys) }()
 	select {
 	case <-raw.(*link).closed:
@@ -120,6 +147,24 @@ func (w *Workload) connect(ctx context.Context) error {
 	case err := <-failed:
 		return err
 	}
+}
+
+// takeX509 waits while the workload is frozen, and returns what it holds afterwards.
+func (w *Workload) takeX509(
+	ctx context.Context, conn *grpc.ClientConn, r *workload.X509SVIDResponse,
+) (*X509View, error) {
+	if thawed := w.thawed.Load(); thawed != nil {
+		select {
+		case <-*thawed:
+		case <-ctx.Done():
+			return w.X509(), nil
+		}
+	}
+	if w.acknowledges.Load() {
+		request := &delivery.AcknowledgeRequest{Receipt: delivery.DetailsOf(r).GetReceipt()}
+		delivery.NewDeliveryClient(conn).Acknowledge(ctx, request) // fails if a newer response or stream follows
+	}
+	return w.parseX509(r)
 }
 
 func (w *Workload) parseX509(r *workload.X509SVIDResponse) (*X509View, error) {

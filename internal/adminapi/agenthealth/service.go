@@ -14,6 +14,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/durationpb"
 
+	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/revocation"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/csr/agents"
@@ -41,6 +42,8 @@ type Config struct {
 	Revocations func() *revocation.Set
 	Domain      func() trust.Domain
 	DefaultTTL  func() time.Duration
+	// CheckKeyType returns why a pod may not choose a key type.
+	CheckKeyType func(ca.KeyType) error
 	// Sampled is a cheaper form of Agents for Run, which reads no SVIDs. Optional.
 	Sampled func() []agents.Agent
 	// Scan is a form of Agents that keeps none in memory, for summaries.
@@ -139,7 +142,10 @@ func (s *Service) SurveyAgents(
 		listed[key] = true
 		one := &fleetv1.SurveyedAgent{
 			Key: key, Name: name, Host: limits.Host(a.Remote), Pending: a.Pending, Rejection: a.Rejected,
-			LastingEnrollment: a.LastingEnrollment(),
+			LastingEnrollment: a.LastingEnrollment(), Release: a.Release,
+		}
+		for _, c := range s.claimsOf(a) {
+			one.Claims = append(one.Claims, &fleetv1.AgentClaim{Id: c.ID, Text: c.Text, Hurts: c.Hurts})
 		}
 		if since, ok := s.rejecting[key]; ok {
 			one.RejectingFor = durationpb.New(time.Since(since))

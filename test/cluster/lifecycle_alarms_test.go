@@ -16,7 +16,8 @@ var trueAlarms = map[string]string{
 
 // watchAlarms polls the status until the test ends. The first node always has power.
 func watchAlarms(n *node) *alarms.Watch {
-	return alarms.Start(n.T, statusPause, func() (string, error) { return n.try("kubectl chancery" + alarms.Arguments) })
+	status := func() (string, error) { return n.try("kubectl chancery" + alarms.Arguments) }
+	return alarms.Start(n.T, statusPause, status)
 }
 
 // expectCounted checks that the polls count the judges as current workloads, unless the release is too old for that.

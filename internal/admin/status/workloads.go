@@ -65,7 +65,9 @@ func AskWorkloads(ctx context.Context, conn grpc.ClientConnInterface) *Workloads
 		return fleetv1.NewFleetClient(conn).SurveyWorkloads(ctx, q, largeResponse)
 	}}
 	a.Survey, a.Err = a.describe(nil)
-	if status.Code(a.Err) == codes.Unimplemented {
+	refusal := status.Convert(a.Err)
+	notRelayed := strings.HasPrefix(refusal.Message(), "replicas do not relay") // by a server up to 0.7.0
+	if refusal.Code() == codes.Unimplemented || notRelayed {
 		a.Err = errNoSurvey
 	}
 	return a

@@ -38,8 +38,9 @@ func (s *site) upgrade() {
 	}
 	s.deb = currentPackage
 	commands := manual.Commands(s, productionGuide, "Upgrade the hosts")
-	for _, h := range slices.Concat(s.servers, s.machines) {
+	for i, h := range slices.Concat(s.servers, s.machines) {
 		s.installPackage(h, commands[0])
+		s.olderServers = i < len(s.servers)-1
 		var running string
 		s.poller.between(func() { running = h.Run("readlink /proc/[0-9]*/exe || true") })
 		if strings.Contains(running, "(deleted)") {

@@ -34,6 +34,7 @@ type site struct {
 	deb               string // the package that hosts get
 	domain            string
 	accepted          []string  // the trust domains in which the programs accept their peers
+	olderServers      bool      // during an upgrade, while some servers have the release
 	diskFullSince     time.Time // zero while the agents have space
 
 	judges   []*program

@@ -52,11 +52,16 @@ func (s *site) checkStatus(problem string) {
 	})
 }
 
-// cleanStatus matches a status that counts each server and agent. Unless a disk is full, it has no finding or doubt.
+// cleanStatus matches a status that counts each server and agent. It has no finding or doubt, except about a full
+// disk or the workloads of older servers.
 func (s *site) cleanStatus() *regexp.Regexp {
 	verdict := `No problems found\.`
 	if !process.Full() { // only the long form has 30 s to spare after each restart
 		verdict += `|No findings so far[^.]*\.( unknown replica \w+ started only \d+ s ago)+`
+	}
+	if s.olderServers {
+		verdict = `No findings so far[^.]*\.( unknown the workloads of replica \w+: its version does not report them; ` +
+			`upgrade it)+`
 	}
 	if !s.diskFullSince.IsZero() {
 		verdict = mishaps.DiskFinding + " .*"

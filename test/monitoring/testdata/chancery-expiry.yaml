@@ -188,8 +188,10 @@ tests:
 - name: workloads are overdue briefly, and later until they are invalid; one server cannot judge them
   interval: 1m
   input_series:
-  - {series: 'chancery_server_workloads{job="chancery-server", instance="s0", state="overdue"}', values: 1x1 0x7 3x9 0x19}
-  - {series: 'chancery_server_workloads{job="chancery-server", instance="s1", state="overdue"}', values: 1x1 0x7 3x9 0x19}
+  - series: 'chancery_server_workloads{job="chancery-server", instance="s0", state="overdue"}'
+    values: 1x1 0x7 3x9 0x19
+  - series: 'chancery_server_workloads{job="chancery-server", instance="s1", state="overdue"}'
+    values: 1x1 0x7 3x9 0x19
   - {series: 'chancery_server_workloads{job="chancery-server", instance="s0", state="invalid"}', values: 0x19 3x9 0x9}
   - {series: 'chancery_server_workloads{job="chancery-server", instance="s1", state="invalid"}', values: 0x19 3x9 0x9}
   - {series: 'chancery_server_workloads{job="chancery-server", instance="s2", state="invalid"}', values: 0x39}

@@ -70,7 +70,7 @@ func (t tally) fault(x delivered.Lease) (what string, invalid bool) {
 	case !now.Before(expiry) || (reported && x.Fault.Invalid):
 		return "expired at " + text.Time(expiry), true
 	case !known:
-		return "is under a removed root", true
+		return "is under a removed root, or an issuer that a restore has lost", true
 	case untrusted != "":
 		return untrusted, true
 	case !t.now.Before(expiry) && now.Unix() >= int64(x.Overdue):

@@ -3,7 +3,7 @@ package cluster
 import (
 	"time"
 
-	"github.com/chancery-project/chancery/test/lifecycle/alarms"
+	"github.com/chancery-project/chancery/test/internal/alarms"
 	"github.com/chancery-project/chancery/test/process"
 )
 

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chancery-project/chancery/test/lifecycle/alarms"
+	"github.com/chancery-project/chancery/test/internal/alarms"
 	"github.com/chancery-project/chancery/test/process"
 )
 

@@ -5,8 +5,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/chancery-project/chancery/test/internal/alarms"
 	"github.com/chancery-project/chancery/test/internal/hosts"
-	"github.com/chancery-project/chancery/test/lifecycle/alarms"
 	"github.com/chancery-project/chancery/test/process"
 )
 

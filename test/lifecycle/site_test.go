@@ -12,9 +12,9 @@ import (
 
 	"github.com/chancery-project/chancery/internal/lib/needs"
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
+	"github.com/chancery-project/chancery/test/internal/alarms"
 	"github.com/chancery-project/chancery/test/internal/hosts"
 	"github.com/chancery-project/chancery/test/internal/manual"
-	"github.com/chancery-project/chancery/test/lifecycle/alarms"
 	"github.com/chancery-project/chancery/test/process"
 )
 

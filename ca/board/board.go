@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/internal/lib/backoff"
@@ -59,6 +60,9 @@ type Config struct {
 	Clock   *clock.Monitor // is told the times in other replicas' notes; may be nil
 	// ZtunnelDomain is the trust domain that this process's config sets for ztunnels, if any.
 	ZtunnelDomain string
+	// StoredFormat returns the document's format, which limits the version of the notes. If it is nil, they have one
+	// that releases up to 0.7.0 read. It must not block.
+	StoredFormat func() int
 }
 
 // Board writes this replica's note and reads those of the others. All methods are safe for concurrent use.
@@ -341,6 +345,7 @@ func (b *Board) bequeath(ctx context.Context, logID uint32) error {
 	}
 	old := *former
 	old.Replica = HeirName(b.config.Replica, old.LogID)
+	old.named = false
 	old.Evidence = Evidence{} // this replica's note carries it on
 	data, err := old.encode(b.config.Sealer, b.config.Domain)
 	if err != nil {
@@ -525,6 +530,8 @@ func (b *Board) write(ctx context.Context, beat bool) error {
 	n.Evidence.facts = b.facts
 	b.mu.Unlock()
 	n.Evidence.ZtunnelDomain = b.config.ZtunnelDomain
+	// No process would rewrite the last note before a rollback.
+	n.named = b.config.StoredFormat != nil && b.config.StoredFormat() >= document.NamedFormat && !n.Stopped()
 	data, shown, err := b.encode(&n)
 	if err != nil {
 		return fmt.Errorf("writing this replica's status record: %w", err)
@@ -561,7 +568,7 @@ func (b *Board) encode(n *Note) (data []byte, shown *Note, err error) {
 	if data, err = none.encode(b.config.Sealer, b.config.Domain); err != nil {
 		return nil, nil, err
 	}
-	less.Evidence = n.Evidence.trim(most - len(data))
+	less.Evidence = n.Evidence.trim(most-len(data), n.named)
 	data, err = less.encode(b.config.Sealer, b.config.Domain)
 	return data, &less, err
 }

@@ -9,7 +9,6 @@
 // Notes that fail authentication or strict decoding are rejected. A second process that writes under this replica's
 // name is reported as an error.
 //
-// Earlier releases decode notes strictly. Later additions, such as the programs of consumers and the siblings' CRLs
-// that a replica has distributed, are therefore stored in entries that those releases ignore (verifiers.go), and need
-// no new format.
+// Under document format 14, a note has version 4, whose named fields are optional (fields.go). Releases up to 0.7.0
+// decode notes strictly, so in earlier formats those fields are stored in entries that they ignore (legacy.go).
 package board

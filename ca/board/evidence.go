@@ -12,6 +12,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/lib/clock"
+	"github.com/chancery-project/chancery/internal/lib/wait"
 )
 
 // Evidence is what a replica knows of the consumers that it serves: agents and direct clients. It lists the consumers
@@ -55,11 +56,12 @@ type Evidence struct {
 	// Unverified if the replica does not know. A change of Unverified's count alone waits for the next heartbeat.
 	Stale, Unverified string
 
-	unread    string // like Stale, for RootUse.Unread
-	stopped   string // not empty in the last record of a process; the Board sets it in what it writes
-	addresses string // see Board.SetAddresses
-	config    string // see Board.SetConfig
-	facts     string // see Board.SetFacts
+	unread    string  // like Stale, for RootUse.Unread
+	stopped   string  // not empty in the last record of a process; the Board sets it in what it writes
+	addresses string  // see Board.SetAddresses
+	config    string  // see Board.SetConfig
+	facts     string  // see Board.SetFacts
+	unknown   []field // of a later release
 }
 
 // Behind is a consumer that has not reached the goal.
@@ -74,16 +76,10 @@ type Behind struct {
 // Laggard names a consumer and explains why it is behind.
 type Laggard struct {
 	Consumer uint64
-	Name     string // at most MaxName bytes
-	Why      string // at most MaxWhy bytes
+	Name     string      // at most MaxName bytes
+	Why      string      // at most MaxWhy bytes
+	Reason   wait.Reason // 0 if it is in Why; see Cause
 }
-
-// NeedsAction starts the Why of a consumer that will not catch up by itself, so that its Until keeps moving.
-const NeedsAction = "needs action: "
-
-// OnlyExited ends the Why of an agent that lags only because of programs that have exited. They get no renewal, so its
-// Until bounds the wait. Like NeedsAction it is stored, and must not be reworded.
-const OnlyExited = " [exited]"
 
 // Limits on evidence.
 const (
@@ -126,10 +122,14 @@ func (b *Board) EvidenceRoom() (behind, settled int) {
 }
 
 // trim shrinks the evidence to fit into room bytes. That is safe, because Lost covers the omitted consumers.
-func (e Evidence) trim(room int) Evidence {
+func (e Evidence) trim(room int, named bool) Evidence {
 	over := func() int {
-		return min(MaxSample, len(e.Sample)+e.reservedSlots())*(12+MaxName+MaxWhy) + len(e.Settled)*8 +
-			len(e.Behind)*14 + 40 + len(e.Goal.Leave)*(1+maxIssuer) - room
+		texts := min(MaxSample, len(e.Sample)+e.reservedSlots()) * (12 + MaxName + MaxWhy)
+		if named {
+			fields, _ := e.appendFields(nil) // encoding reports an error
+			texts = len(e.Sample)*(14+MaxName+MaxWhy) + len(fields)
+		}
+		return texts + len(e.Settled)*8 + len(e.Behind)*14 + 40 + len(e.Goal.Leave)*(1+maxIssuer) - room
 	}
 	if over() > 0 {
 		e.Sample = nil
@@ -165,14 +165,16 @@ func (e Evidence) cut(n int) Evidence {
 }
 
 // append encodes the evidence: the goal, times in seconds, Total, Behind, Settled and Sample. Behind is a count, the
-// earliest expiry, and for each consumer 8 bytes and a number that holds its expiry offset and Here.
-func (e *Evidence) append(b []byte) ([]byte, error) {
+// earliest expiry, and for each consumer 8 bytes and a number that holds its expiry offset and Here. If named is
+// set, each entry of Sample ends in its reason, and the named fields follow.
+func (e *Evidence) append(b []byte, named bool) ([]byte, error) {
 	if len(e.Verifiers) > MaxVerifiers {
 		return nil, fmt.Errorf("status record lists %d programs; the limit is %d", len(e.Verifiers), MaxVerifiers)
 	}
-	stored := *e
-	stored.Sample = e.storedSample()
-	e = &stored
+	if !named {
+		e = new(*e)
+		e.Sample = e.storedSample()
+	}
 	if err := e.check(); err != nil {
 		return nil, err
 	}
@@ -202,10 +204,13 @@ func (e *Evidence) append(b []byte) ([]byte, error) {
 	}
 	b = binary.AppendUvarint(b, uint64(len(e.Sample)))
 	for _, x := range e.Sample {
-		b = binary.BigEndian.AppendUint64(b, x.Consumer)
-		for _, s := range []string{x.Name, x.Why} {
-			b = append(binary.AppendUvarint(b, uint64(len(s))), s...)
+		b = appendText(binary.BigEndian.AppendUint64(b, x.Consumer), x.Name, x.Why)
+		if named {
+			b = append(b, byte(x.Reason))
 		}
+	}
+	if named {
+		return e.appendFields(b)
 	}
 	return b, nil
 }
@@ -291,7 +296,7 @@ func (r *reader) moment() time.Time {
 }
 
 // evidence reads what append wrote.
-func (r *reader) evidence() (e Evidence) {
+func (r *reader) evidence(named bool) (e Evidence) {
 	e.Goal.Generation = r.number(math.MaxUint64)
 	for n := r.number(MaxLeave); n > 0 && !r.bad; n-- {
 		size := int(r.take(1)[0])
@@ -319,12 +324,19 @@ func (r *reader) evidence() (e Evidence) {
 	}
 	for n, i := int(r.number(MaxSample)), 0; i < n && !r.bad; i++ {
 		x := Laggard{Consumer: binary.BigEndian.Uint64(r.take(8)), Name: r.text(MaxName), Why: r.text(MaxWhy)}
+		if named {
+			x.Reason = wait.Reason(r.take(1)[0])
+		}
 		if i > 0 && x.Consumer <= e.Sample[i-1].Consumer {
 			r.bad = true
 		}
 		e.Sample = append(e.Sample, x)
 	}
-	e.splitSample()
+	if named {
+		r.fields(&e)
+	} else {
+		e.splitSample()
+	}
 	return e
 }
 

@@ -23,7 +23,9 @@ func TestD2TenThousandConsumersInANote(t *testing.T) {
 	last := time.Time{}
 	full := Evidence{Goal: document.Goal{Generation: 9}, Behind: behindOf(MaxBehind), Settled: settledOf(MaxBehind), Lost: time.Unix(1_700_000_000, 0).UTC()}
 	for i := range MaxSample {
-		full.Sample = append(full.Sample, Laggard{uint64(i), strings.Repeat("n", MaxName), strings.Repeat("w", MaxWhy)})
+		full.Sample = append(full.Sample, Laggard{
+			Consumer: uint64(i), Name: strings.Repeat("n", MaxName), Why: strings.Repeat("w", MaxWhy),
+		})
 	}
 	for _, b := range full.Behind {
 		if b.Until.After(last) {
@@ -31,8 +33,8 @@ func TestD2TenThousandConsumersInANote(t *testing.T) {
 		}
 	}
 	for _, room := range []int{1 << 20, 200_000, 100_000, 20_000, 500, 0} {
-		e := full.trim(room)
-		b := must(e.append(nil))
+		e := full.trim(room, false)
+		b := must(e.append(nil, false))
 		if len(b) > max(room, 100) {
 			t.Errorf("room for %d: %d bytes", room, len(b))
 		}

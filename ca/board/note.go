@@ -50,6 +50,7 @@ type Note struct {
 
 	packed      *packing // of Revoked, if that is too long for the plain encoding; see Share
 	sharedBytes int      // see Shared.Bytes
+	named       bool     // it has namedVersion
 }
 
 // Stopped reports whether the replica wrote this note as it shut down. Releases up to 0.5.0 never say so.
@@ -138,11 +139,18 @@ func (n *Note) encode(s *keys.Sealer, td trust.Domain) ([]byte, error) {
 		b = binary.AppendUvarint(b, x)
 	}
 	b = append(b, n.Checkpoint...)
-	b, err := n.Evidence.append(b)
+	b, err := n.Evidence.append(b, n.named)
 	if err != nil {
 		return nil, err
 	}
-	if packed != nil {
+	switch {
+	case n.named && packed != nil: // a byte says whether a packed list follows
+		b[0] = namedVersion
+		b = packed.append(append(b, 1), s)
+	case n.named:
+		b[0] = namedVersion
+		b = append(b, 0)
+	case packed != nil:
 		b[0] = packedVersion
 		b = packed.append(b, s)
 	}
@@ -270,9 +278,9 @@ func decodeAfter(previous *Note, data []byte, s *keys.Sealer, td trust.Domain, r
 		return nil, errors.New(
 			"it was not written with this sealing key for this replica and trust domain, or was modified")
 	}
-	if body[0] < 1 || body[0] > packedVersion {
+	if body[0] < 1 || body[0] > namedVersion {
 		return nil, fmt.Errorf("it has version %d; this binary supports 1 to %d: use a newer one", body[0],
-			packedVersion)
+			namedVersion)
 	}
 	r := &reader{rest: body[1:]}
 	n := &Note{
@@ -285,10 +293,11 @@ func decodeAfter(previous *Note, data []byte, s *keys.Sealer, td trust.Domain, r
 	n.Resolved = r.number(math.MaxUint64)
 	n.Omitted = r.number(math.MaxUint64)
 	n.Checkpoint = string(r.take(int(r.number(MaxCheckpoint))))
+	n.named = body[0] == namedVersion
 	if body[0] > 1 {
-		n.Evidence = r.evidence()
+		n.Evidence = r.evidence(n.named)
 	}
-	if body[0] == packedVersion {
+	if body[0] == packedVersion || (n.named && r.number(1) == 1) {
 		var err error
 		n.packed, err = r.packed(s, cmp.Or(previous, n).packed)
 		if err != nil {

@@ -61,7 +61,10 @@ func sample() Note {
 			Total: 12, Settled: []uint64{0, 3, 1<<64 - 1}, Behind: []Behind{
 				{0, time.Unix(1_800_000_009, 0).UTC(), true}, {1, time.Unix(1_800_000_008, 0).UTC(), false}, {1 << 63, time.Unix(1_800_003_600, 0).UTC(), false},
 			},
-			Sample: []Laggard{{1, "agent spiffe://cluster.local/ns/a/sa/b", "proxy 7: no such thing"}, {2, "", "π"}},
+			Sample: []Laggard{
+				{Consumer: 1, Name: "agent spiffe://cluster.local/ns/a/sa/b", Why: "proxy 7: no such thing"},
+				{Consumer: 2, Why: "π"},
+			},
 		},
 	}
 }
@@ -196,13 +199,13 @@ func errOfEncode(_ []byte, err error) error { return err }
 func TestNotesOfOtherBinaries(t *testing.T) {
 	s := newSealer(t)
 	signed := func(body []byte) []byte { return append(body, s.MAC(bound(td, "a", body))...) }
-	if _, err := decode(signed([]byte{packedVersion + 1, 1, 2, 3}), s, td, "a"); err == nil || !strings.Contains(err.Error(), "version 4") {
+	if _, err := decode(signed([]byte{namedVersion + 1, 1, 2, 3}), s, td, "a"); err == nil || !strings.Contains(err.Error(), "version 5") {
 		t.Errorf("got %v", err)
 	}
 	n := sample()
 	n.Evidence = Evidence{}
 	data := must(n.encode(s, td))
-	none := must((&Evidence{}).append(nil))
+	none := must((&Evidence{}).append(nil, false))
 	body := bytes.Replace(data[:len(data)-macBytes], slices.Concat([]byte("root\n"), none), []byte("root\n"), 1)
 	body[0] = 1
 	got := must(decode(signed(body), s, td, "a"))
@@ -217,6 +220,11 @@ func FuzzNote(f *testing.F) {
 	s := newSealer(f)
 	for _, n := range []Note{sample(), {Replica: "a", Seen: time.UnixMilli(0)}, {Replica: "a", Seen: time.UnixMilli(5), Revoked: many(20, 3), Evidence: Evidence{Behind: behindOf(5), Settled: settledOf(3)}}} {
 		data := must(n.encode(s, td))
+		f.Add(data[:len(data)-macBytes])
+		n.named = true
+		n.Evidence.Verifiers = []VerifierCount{{Verifier: "envoy/1.40", Count: 2, Names: []string{"a"}}}
+		n.Evidence.Failure = "x"
+		data = must(n.encode(s, td))
 		f.Add(data[:len(data)-macBytes])
 	}
 	f.Add([]byte{1, 0, 0, 0, 0, 0, 0, 0, 1, 1, 2, 3, 4, 7, 0, 2, 9, 8, 0, 1, 'c', 0})

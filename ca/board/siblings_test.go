@@ -16,12 +16,12 @@ func TestSiblingCRLsAreStoredAsASample(t *testing.T) {
 		for _, texts := range [][2]string{{"0a0b0c 010203", ""}, {"0a0b0c", "mesh.example"}, {"", "mesh.example"}} {
 			e.SiblingCRLs = texts[0]
 			e.ZtunnelDomain = texts[1]
-			data, err := e.append(nil)
+			data, err := e.append(nil, false)
 			if err != nil {
 				t.Fatal(err)
 			}
 			r := &reader{rest: data}
-			got := r.evidence()
+			got := r.evidence(false)
 			if r.bad || [2]string{got.SiblingCRLs, got.ZtunnelDomain} != texts ||
 				!reflect.DeepEqual(got.Verifiers, e.Verifiers) ||
 				len(got.Sample) != min(len(e.Sample), MaxSample-e.reservedSlots()) {
@@ -34,15 +34,15 @@ func TestSiblingCRLsAreStoredAsASample(t *testing.T) {
 func TestFactsYieldToAllOtherSlots(t *testing.T) {
 	for programs, want := range map[int]string{MaxVerifiers - 1: "x", MaxVerifiers: ""} {
 		var e Evidence
-		for _, s := range e.textSlots() {
+		for _, s := range e.textFields() {
 			*s.value = "x"
 		}
 		for i := range programs {
 			e.Verifiers = append(e.Verifiers, VerifierCount{Verifier: fmt.Sprint("envoy/1.", i), Count: 1})
 		}
-		data, err := e.append(nil)
+		data, err := e.append(nil, false)
 		e.facts = want
-		if got := (&reader{rest: data}).evidence(); err != nil || !reflect.DeepEqual(got, e) {
+		if got := (&reader{rest: data}).evidence(false); err != nil || !reflect.DeepEqual(got, e) {
 			t.Errorf("%+v reads as %+v: %v", e, got, err)
 		}
 	}

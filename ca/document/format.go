@@ -35,6 +35,8 @@ const (
 	UndoFormat = 12
 	// CrossFormat adds the cross-certificates of generated roots, and cross-signing as the default.
 	CrossFormat = 13
+	// NamedFormat adds nothing to the document. It lets replicas write status records with named fields.
+	NamedFormat = 14
 )
 
 // formatAdds tells users what needs each format.
@@ -53,6 +55,7 @@ var formatAdds = [...]string{
 		"cluster's replaced credential, a recovery key, a rotated bundle key, or a registration with probes, " +
 		"a key type or keys in memory",
 	CrossFormat: "the cross-certificate of a generated root",
+	NamedFormat: "status records with named fields",
 }
 
 // releases lists the newest format that each earlier release reads, in order.

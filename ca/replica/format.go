@@ -12,6 +12,7 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/notice"
 )
 
@@ -36,6 +37,12 @@ func (c *formatChange) check(ctx context.Context, before, next *document.Documen
 	if !before.Allows(next.Format) {
 		if err := h.checkReplicas(ctx, next, next.Format); err != nil {
 			return err
+		}
+	}
+	if next.Format < document.NamedFormat && before.Format >= document.NamedFormat {
+		live := lists.Map(next.Live(), func(l document.LogState) string { return l.Replica })
+		if err := h.records().UseEarlierVersion(ctx, live); err != nil {
+			return fmt.Errorf("rewriting the status records for an earlier release: %w", err)
 		}
 	}
 	detail := fmt.Sprintf("state format %d to %d for %s", before.Format, next.Format, c.reason)
@@ -86,9 +93,7 @@ func (h *Hold) checkReplicas(ctx context.Context, d *document.Document, format i
 	if len(others) == 0 {
 		return nil
 	}
-	records := board.Open(board.Config{
-		Store: c.Store, Sealer: c.Sealer, Domain: c.Domain, Replica: c.Name, Logger: slog.New(slog.DiscardHandler),
-	})
+	records := h.records()
 	if err := records.Read(ctx); err != nil {
 		return fmt.Errorf("checking which formats the replicas read: %w", err)
 	}
@@ -97,6 +102,14 @@ func (h *Hold) checkReplicas(ctx context.Context, d *document.Document, format i
 			"or run `chancery replica forget NAME` for one that is gone for good", strings.Join(old, ", "), format)
 	}
 	return nil
+}
+
+// records returns a board that writes no record of its own.
+func (h *Hold) records() *board.Board {
+	c := h.config
+	return board.Open(board.Config{
+		Store: c.Store, Sealer: c.Sealer, Domain: c.Domain, Replica: c.Name, Logger: slog.New(slog.DiscardHandler),
+	})
 }
 
 // Allows reports whether unattended work may store data of a format. If not, Waiting lists the work from then on.

@@ -3,6 +3,8 @@ package evidence
 import (
 	"slices"
 	"time"
+
+	"github.com/chancery-project/chancery/internal/lib/wait"
 )
 
 // HasAgentAbsentSince reports whether an agent with a valid certificate is not connected, and has not reported since a
@@ -11,13 +13,9 @@ func (l *Ledger) HasAgentAbsentSince(since, now time.Time) (found bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	reportedLater := func(x report) bool { return x.at > since.UnixMilli() }
-	l.each(func(_ uint64, e *entry) {
-		if found || !e.agent || e.standIn || e.connected() || slices.ContainsFunc(e.reports, reportedLater) {
-			return
-		}
-		until := l.streamedUntil(e, now)
-		found = int64(until) > now.Unix() && !l.released(e) && !l.isExcluded(e) &&
-			!l.postdated(e, verdict{until: until}, now.UnixMilli())
+	l.eachAgent(now, func(e *entry, v verdict) {
+		absent := !e.standIn && !e.connected() && !slices.ContainsFunc(e.reports, reportedLater)
+		found = found || (absent && v.reason == wait.Current && int64(l.streamedUntil(e, now)) > now.Unix())
 	})
 	return found
 }
@@ -37,12 +35,9 @@ func (l *Ledger) AbsentAgents(now time.Time) (all []AbsentAgent) {
 		all = append(all, AbsentAgent{})
 	}
 	valid := func(x leaf) bool { return int64(x.until) > now.Unix() }
-	l.each(func(_ uint64, e *entry) {
-		if !e.agent || e.connected() || l.released(e) {
+	l.eachAgent(now, func(e *entry, v verdict) {
+		if e.connected() || v.reason == wait.Excluded { // one that is cut off counts, because it still trusts its root
 			return
-		}
-		if l.excluded != nil && e.identity != "" && l.excluded(e.identity, e.origin) {
-			return // but one whose root was removed counts, because it still trusts that root
 		}
 		if slices.ContainsFunc(e.issued, valid) || valid(leaf{until: l.streamedUntil(e, now)}) {
 			if a := (AbsentAgent{e.origin, e.locate(Laggard{}).PodKey}); a != (AbsentAgent{}) {

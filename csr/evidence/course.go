@@ -128,11 +128,10 @@ func (l *Ledger) Foresee(now time.Time, limit int, newRoot bool) (all []Laggard,
 	a := target{now: now.UnixMilli(), generation: math.MaxUint64, awaitDelivered: newRoot && l.config.AwaitDelivered}
 	a.life = l.config.Life
 	lastIn := map[string]Laggard{}
-	l.each(func(consumer uint64, e *entry) {
-		e = l.withoutSkipped(consumer, e)
-		v := e.judge(&a, false)
-		exempt := !e.connected() && (l.released(e) || l.isExcluded(e) || l.postdated(e, v, a.now))
-		if !v.behind || exempt || e.skipped || len(all) > limit {
+	a.skips = true
+	a.forecast = true
+	l.eachClassified(a, func(consumer uint64, e *entry, v verdict) {
+		if !v.reason.Waits() || len(all) > limit {
 			return
 		}
 		row := e.withCourse(e.locate(Laggard{

@@ -12,6 +12,7 @@ import (
 	"github.com/chancery-project/chancery/internal/api/syncwire"
 	"github.com/chancery-project/chancery/internal/lib/pki/verifiers"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
+	"github.com/chancery-project/chancery/internal/lib/wait"
 )
 
 // detail is one consumer in an agent's report. It names what a gate waits for, and lets an admin skip it. Its
@@ -29,6 +30,7 @@ type detail struct {
 
 	id, workload   string
 	exited, recent bool
+	needsAction    bool      // only in a result of lagging
 	until          time.Time // when its SVIDs expire, if it is disconnected and its agent has said
 }
 
@@ -128,24 +130,27 @@ func (d detail) rank() int {
 }
 
 // summary explains why an agent lags, in one line that fits a status record. It counts the consumers that do not fit.
-func (x *report) summary(a *target) string {
+func (x *report) summary(a *target) (string, wait.Reason) {
 	var parts []string
 	switch {
 	case x.noTable:
 		parts = append(parts, "its version does not report consumers, so it blocks the gate as long as it renews: "+
 			"upgrade it, or override the gate")
 	case x.stream != nil && a.migrating && !x.readsMigration:
-		return "its version does not support trust domain migration: upgrade it"
+		return "its version does not support trust domain migration: upgrade it", wait.Follows
 	}
 	if x.stream == nil {
 		parts = append(parts, fmt.Sprintf("disconnected since %s; its last reported certificate expires at %s",
 			formatMillis(max(x.at, x.closed)), formatSeconds(x.lastExpiry(a.now))))
 	}
 	lagging := x.lagging(a)
-	code := ""
+	reason := wait.Follows
 	mayRun := func(d detail) bool { return !d.Disconnected }
 	if len(parts) == 0 && !slices.ContainsFunc(lagging, mayRun) {
-		code = board.OnlyExited
+		reason = wait.OnlyExited
+	}
+	if x.stream != nil && slices.ContainsFunc(lagging, func(d detail) bool { return d.needsAction }) {
+		reason = wait.NeedsAction
 	}
 	for _, d := range lagging {
 		if x.stream != nil {
@@ -155,17 +160,17 @@ func (x *report) summary(a *target) string {
 	}
 	if len(parts) == 0 {
 		if x.generation < a.generation {
-			return fmt.Sprintf("has not acknowledged bundle generation %d", a.generation)
+			return fmt.Sprintf("has not acknowledged bundle generation %d", a.generation), wait.Follows
 		}
-		return "has not replaced its certificates from the old issuer"
+		return "has not replaced its certificates from the old issuer", wait.Follows
 	}
-	maxLength := board.MaxWhy - len("; and 1000 more") - len(code)
+	maxLength := board.MaxWhy - len("; and 1000 more") - len(board.OnlyExited)
 	line := shorten(parts[0], maxLength)
 	for i, p := range parts[1:] {
 		if len(line)+len("; ")+len(p) > maxLength {
-			return fmt.Sprintf("%s; and %d more", line, len(parts)-1-i) + code
+			return fmt.Sprintf("%s; and %d more", line, len(parts)-1-i), reason
 		}
 		line += "; " + p
 	}
-	return line + code
+	return line, reason
 }

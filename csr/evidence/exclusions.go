@@ -40,10 +40,13 @@ func (l *Ledger) holdsOnlyRemoved(e *entry) bool {
 	})
 }
 
-// isExcluded reports whether gates ignore a consumer; see WatchExclusions. The caller holds mu and the entry's shard.
-func (l *Ledger) isExcluded(e *entry) bool {
+// isExcluded reports whether a consumer can never renew, even if it is connected. The caller holds mu and the shard.
+func (l *Ledger) isExcluded(e *entry) bool { return l.isBarred(e) || l.holdsOnlyRemoved(e) }
+
+// isBarred reports whether an admin has decided that; see WatchExclusions. The caller holds mu and the shard.
+func (l *Ledger) isBarred(e *entry) bool {
 	switch c := e.holder; {
-	case l.holdsOnlyRemoved(e), l.isRecordedAdmin(e):
+	case l.isRecordedAdmin(e):
 		return true
 	case l.excluded == nil:
 		return false

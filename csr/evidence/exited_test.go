@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/ca/board"
+	"github.com/chancery-project/chancery/internal/lib/wait"
 )
 
 func TestAReasonHasTheCodeOnlyIfAllLaggingProgramsHaveExited(t *testing.T) {
@@ -31,7 +31,7 @@ func TestAReasonHasTheCodeOnlyIfAllLaggingProgramsHaveExited(t *testing.T) {
 			r.report(r.open(1), m)
 			r.acknowledge(2, leaveOldIssuer)
 			sleep(15 * time.Second)
-			if e := r.expect("connected", 1, 0); strings.HasSuffix(e.Sample[0].Why, board.OnlyExited) != c.want {
+			if e := r.expect("connected", 1, 0); (e.Sample[0].Cause() == wait.OnlyExited) != c.want {
 				t.Errorf("%v: the status record has %+v", c.connected, e.Sample)
 			}
 		})

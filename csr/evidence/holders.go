@@ -1,12 +1,14 @@
 package evidence
 
 import (
+	"slices"
 	"time"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/api/syncwire"
 	"github.com/chancery-project/chancery/internal/delivered"
 	"github.com/chancery-project/chancery/internal/enforcement"
+	"github.com/chancery-project/chancery/internal/lib/wait"
 )
 
 // This file has what the ledger knows about the SVIDs that workloads were delivered. No gate depends on it.
@@ -131,10 +133,26 @@ func (l *Ledger) Holders(visit func(*delivered.Holder)) {
 		})
 	})
 	for shard := range shards {
-		for _, h := range l.absent.list(shard) {
+		for _, h := range l.withoutExempt(l.absent.list(shard)) {
 			visit(h)
 		}
 	}
+}
+
+// withoutExempt drops the absent agents that are gone or excluded, as the gates do.
+func (l *Ledger) withoutExempt(all []*delivered.Holder) []*delivered.Holder {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	now := time.Now().UnixMilli()
+	return slices.DeleteFunc(all, func(h *delivered.Holder) bool {
+		if h.Agent == nil {
+			return false
+		}
+		e := &entry{agent: true, identity: h.Identity, origin: Origin(*h.Agent), pod: podKey(h.Pod[:])}
+		e.issued = []leaf{{at: max(h.At, h.Renewal.At)}}
+		reason := l.exemption(e, new(verdict), now)
+		return reason == wait.Gone || reason == wait.Excluded
+	})
 }
 
 // Unrecorded returns the last time at which this replica may have issued a valid certificate that it has no record of.

@@ -13,11 +13,10 @@ import (
 func (l *Ledger) WithoutKeyHistory(now time.Time) (names []string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.each(func(_ uint64, e *entry) {
+	l.eachAgent(now, func(e *entry, v verdict) {
 		earlier := slices.ContainsFunc(e.reports, func(x report) bool { return !x.readsKeyHistory })
 		unknown := e.recovered && len(e.reports) == 0
-		mayNotFollow := e.agent && (earlier || unknown)
-		if !mayNotFollow || l.released(e) || l.isExcluded(e) {
+		if (!earlier && !unknown) || v.isExcluded() {
 			return
 		}
 		switch until := l.streamedUntil(e, now); {

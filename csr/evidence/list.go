@@ -44,6 +44,7 @@ type Laggard struct {
 	// Node is CLUSTER/NAME. Process names one consumer of an agent. Each may be empty.
 	Node, Machine, Process string
 
+	reason wait.Reason // of a whole client or agent
 	course *wait.Course
 }
 
@@ -67,28 +68,21 @@ func (l *Ledger) Laggards(now time.Time, limit int) (all []Laggard, omitted int)
 		return nil, 0
 	}
 	a := l.targetOf(l.goal, now)
-	for i := range l.shards {
-		s := &l.shards[i]
-		s.mu.Lock()
-		for consumer, e := range s.all {
-			e = l.withoutSkipped(consumer, e)
-			v := l.evaluate(e, a)
-			expired := int64(v.lastExpiry)*1000 <= a.now
-			switch {
-			case !v.behind || expired || l.released(e):
-			case v.here && e.standIn: // the agent's own entry names the same consumers
-			case !v.here && l.settledElsewhere(consumer):
-			case len(all) >= limit:
-				omitted++
-			default:
-				all = append(all, e.laggards(&a, Laggard{
-					Consumer: consumer, Name: e.displayName(), Why: cmp.Or(v.why, e.judge(&a, true).why),
-					Until: time.Unix(int64(v.until), 0), Connected: v.here,
-				})...)
-			}
+	l.eachClassified(a, func(consumer uint64, e *entry, v verdict) {
+		switch {
+		case !v.reason.Waits():
+		case v.here && e.standIn: // the agent's own entry names the same consumers
+		case !v.here && l.settledElsewhere(consumer):
+		case len(all) >= limit:
+			omitted++
+		default:
+			why, _ := e.explain(&a, v)
+			all = append(all, e.laggards(&a, Laggard{
+				Consumer: consumer, Name: e.displayName(), Why: why, Until: time.Unix(int64(v.until), 0),
+				Connected: v.here, reason: v.reason,
+			})...)
 		}
-		s.mu.Unlock()
-	}
+	})
 	return all[:min(len(all), limit)], omitted + max(0, len(all)-limit)
 }
 

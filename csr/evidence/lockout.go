@@ -149,11 +149,11 @@ func (l *Ledger) prolong(e *entry, a *target, v *verdict) {
 	v.until = v.lastExpiry
 	switch {
 	case failed != "":
-		v.why = board.NeedsAction + fmt.Sprintf("it cannot renew (%s); its certificate's expiry is %s", failed,
-			formatSeconds(expiry))
+		v.needsAction(fmt.Sprintf("it cannot renew (%s); its certificate's expiry is %s", failed,
+			formatSeconds(expiry)))
 	case int64(expiry)*1000 <= a.now:
-		v.why = board.NeedsAction + fmt.Sprintf("its pod is running, but its certificate expired at %s; check that it "+
-			"can reach the server and has the current roots (CA_ROOT_CA)", formatSeconds(expiry))
+		v.needsAction(fmt.Sprintf("its pod is running, but its certificate expired at %s; check that it "+
+			"can reach the server and has the current roots (CA_ROOT_CA)", formatSeconds(expiry)))
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/lib/limits"
+	"github.com/chancery-project/chancery/internal/lib/wait"
 )
 
 // pinned finds the clients that depend on the trust domain that a migration leaves, because they ask for identities
@@ -78,6 +79,7 @@ func (p *pinned) report(
 		out.Behind = append(out.Behind, board.Behind{Consumer: key, Until: time.Unix(int64(x.until), 0).UTC()})
 		sample = append(sample, board.Laggard{
 			Consumer: key, Name: shorten(x.client.name(), board.MaxName), Why: board.NeedsAction + x.why,
+			Reason: wait.NeedsAction,
 		})
 	}
 	return sample

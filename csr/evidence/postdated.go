@@ -14,8 +14,8 @@ import (
 
 // postdated reports whether all that is known of an absent consumer is dated more than a certificate's lifetime ahead.
 // It changes nothing, in case the present clock is the wrong one.
-func (l *Ledger) postdated(e *entry, v verdict, now int64) bool {
-	if int64(v.until)*1000 > now+(ca.LeafTTLLimit+time.Hour).Milliseconds() {
+func (l *Ledger) postdated(e *entry, until uint32, now int64) bool {
+	if int64(until)*1000 > now+(ca.LeafTTLLimit+time.Hour).Milliseconds() {
 		return true
 	}
 	horizon := now + l.config.MaxLife.Milliseconds()

@@ -73,6 +73,7 @@ func (x *report) heldBy(a *target) (all []detail) {
 		if d := (detail{Name: p.name, Pod: p.pod, Why: p.why}); p.holds(a) {
 			if p.failure != "" {
 				d.Why = board.NeedsAction + d.Why
+				d.needsAction = true
 			}
 			all = append(all, d)
 		}
@@ -80,6 +81,7 @@ func (x *report) heldBy(a *target) (all []detail) {
 	for _, d := range x.details {
 		if a.awaitDelivered && d.assurance == syncwire.Delivered && d.Generation >= a.generation {
 			d.Why = merelyDelivered
+			d.needsAction = true
 			if known, guessed := syncwire.OldRoots(d.unconfirmed); known || guessed {
 				d.Why = board.NeedsAction + d.unconfirmed + " (rotation.awaitDelivered)"
 			}
@@ -87,7 +89,8 @@ func (x *report) heldBy(a *target) (all []detail) {
 		}
 	}
 	if a.awaitDelivered && x.omittedDelivered > 0 {
-		all = append(all, detail{Name: human.Count(int(x.omittedDelivered), "other consumer"), Why: merelyDelivered})
+		name := human.Count(int(x.omittedDelivered), "other consumer")
+		all = append(all, detail{Name: name, Why: merelyDelivered, needsAction: true})
 	}
 	return all
 }
@@ -102,6 +105,7 @@ func (e *entry) holdForPrograms(a *target, v *verdict) {
 		v.behind = true
 		v.until = v.lastExpiry
 		v.why = merelyDelivered
+		v.reason = wait.NeedsAction
 	}
 	for i := range e.reports {
 		x := &e.reports[i]
@@ -115,7 +119,7 @@ func (e *entry) holdForPrograms(a *target, v *verdict) {
 		}
 		v.behind = true
 		v.until = v.lastExpiry
-		v.why = x.summary(a)
+		v.why, v.reason = x.summary(a)
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/chancery-project/chancery/internal/delivered"
 	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/text"
+	"github.com/chancery-project/chancery/internal/lib/wait"
 )
 
 // target is a goal in the form that entries are compared with.
@@ -30,10 +31,14 @@ type target struct {
 
 	planned, live  bool // see document.Goal
 	awaitDelivered bool // see Config.AwaitDelivered
+
+	skips    bool // an admin's skips apply
+	forecast bool // it is not the goal of the current phase
 }
 
 func (l *Ledger) targetOf(g document.Goal, now time.Time) target {
 	a := target{now: now.UnixMilli(), from: g.From, pinnedOnly: g.PinnedOnly, gated: !g.IsZero() && !g.Shown}
+	a.skips = true
 	if g.PinnedOnly {
 		return a
 	}
@@ -67,17 +72,6 @@ func (a *target) oldExpiry(all []leaf) (end uint32) {
 	return end
 }
 
-// verdict is a consumer's state relative to a goal.
-type verdict struct {
-	behind     bool
-	here       bool   // it is connected, and lags according to its own report
-	until      uint32 // how long it counts as lagging at most
-	lastExpiry uint32 // of any certificate that it may hold
-	why        string
-
-	excluded bool // see WatchExclusions
-}
-
 func formatSeconds(end uint32) string { return text.Time(time.Unix(int64(end), 0)) }
 
 func formatMillis(at int64) string { return text.Time(time.UnixMilli(at)) }
@@ -89,12 +83,12 @@ func (e *entry) judge(a *target, explain bool) (v verdict) {
 	if int64(v.lastExpiry)*1000 <= a.now {
 		return v
 	}
-	behind := func(until uint32, here bool, why func() string) {
+	behind := func(until uint32, here bool, why func() (string, wait.Reason)) {
 		v.behind = true
 		v.until = max(v.until, until)
 		v.here = v.here || here
 		if explain && v.why == "" {
-			v.why = why()
+			v.why, v.reason = why()
 		}
 	}
 	if !e.agent {
@@ -106,18 +100,18 @@ func (e *entry) judge(a *target, explain bool) (v verdict) {
 		}
 		return v
 	}
-	unreported := func() string {
+	unreported := func() (string, wait.Reason) {
 		if e.recovered && len(e.reports) == 0 {
 			return "has not reported to this server since its restart; its last certificate expires by " +
-				formatSeconds(v.lastExpiry)
+				formatSeconds(v.lastExpiry), wait.Follows
 		}
 		return fmt.Sprintf(
 			"it was issued a certificate at %s that expires at %s, and has not reported to this server since",
-			formatMillis(e.issued[len(e.issued)-1].at), formatSeconds(v.lastExpiry))
+			formatMillis(e.issued[len(e.issued)-1].at), formatSeconds(v.lastExpiry)), wait.Follows
 	}
 	for i := range e.reports {
 		x := &e.reports[i]
-		reported := func() string { return x.summary(a) }
+		reported := func() (string, wait.Reason) { return x.summary(a) }
 		unknownConsumers := x.noTable && (a.generation > 0 || len(a.leave) > 0)
 		lacksMigrationBundles := a.migrating && !x.readsMigration
 		lacksGeneration := a.generation > 0 && x.generation < a.generation
@@ -142,9 +136,9 @@ func (e *entry) judge(a *target, explain bool) (v verdict) {
 }
 
 // silenceReason explains why a client lags.
-func (e *entry) silenceReason() string {
+func (e *entry) silenceReason() (string, wait.Reason) {
 	return fmt.Sprintf("has not called again since %s; its certificate expires at %s",
-		formatMillis(e.respondedAt), formatSeconds(e.lastExpiry(0)))
+		formatMillis(e.respondedAt), formatSeconds(e.lastExpiry(0))), wait.Follows
 }
 
 // confirmedAfter reports whether a consumer has confirmed its state after a time. If not, ask reports whether it is a
@@ -206,33 +200,30 @@ func (l *Ledger) scan(now time.Time) (out scanResult) {
 		s.mu.Lock()
 		for consumer, e := range s.all {
 			l.checkNewAgent(consumer, e, now)
-			e = l.withoutSkipped(consumer, e)
-			v := l.evaluate(e, a)
+			e, v := l.classify(consumer, e, a)
 			if failures := e.failures(); l.since != 0 && len(failures) > 0 && !l.isExcluded(e) {
 				failed.add(failures)
 			}
 			switch {
-			case int64(v.lastExpiry)*1000 <= a.now:
+			case v.reason == wait.Expired:
 				if int64(v.lastExpiry) <= earliest || e.connected() { // otherwise it counts again once the clock is corrected
 					l.dropExpired(s, consumer, e, &a)
 				}
 				continue
-			case l.released(e):
+			case v.reason == wait.Gone:
 				l.setAside(s, consumer, e, judged)
 				continue
-			case v.behind:
+			case v.reason.Waits():
 				out.Behind = append(out.Behind,
 					board.Behind{Consumer: consumer, Until: time.Unix(int64(v.until), 0).UTC(), Here: v.here})
 				if (v.why != "" && len(sample) < board.MaxBehind) || len(sample) < 10*board.MaxSample {
-					why := cmp.Or(v.why, e.judge(&a, true).why)
-					sample = append(sample,
-						board.Laggard{Consumer: consumer, Name: e.displayName(), Why: shorten(why, board.MaxWhy)})
+					sample = append(sample, e.recorded(consumer, &a, v))
 				}
 				out.needReports = out.needReports || e.reportWouldHelp(&a)
 				if v.here {
 					out.awaited++
 				}
-			case !v.excluded || e.skipped: // another replica may know of a certificate that an exclusion does not cover
+			case !v.behind || !v.isExcluded(): // another replica may know of a certificate beyond the exclusion
 				l.addIfSettled(&out, consumer, e)
 				l.settleStandIns(&out, e)
 			}
@@ -242,7 +233,7 @@ func (l *Ledger) scan(now time.Time) (out scanResult) {
 				l.countRootUse(&use, e, now)
 			}
 			// In the other cases, the previous process's verdict still applies.
-			decidedHere := v.behind || v.excluded
+			decidedHere := v.reason.Waits() || e.skipped || (v.behind && v.isExcluded())
 			if _, inherited := judged[consumer]; inherited && (decidedHere || e.confirmedSince(l.start)) {
 				judged[consumer] = true
 			}
@@ -260,6 +251,12 @@ func (l *Ledger) scan(now time.Time) (out scanResult) {
 	out.Failure = failed.record()
 	use.record(&out.Evidence)
 	return out
+}
+
+// recorded describes a lagging consumer for the status record.
+func (e *entry) recorded(consumer uint64, a *target, v verdict) board.Laggard {
+	why, reason := e.explain(a, v)
+	return board.Laggard{Consumer: consumer, Name: e.displayName(), Why: shorten(why, board.MaxWhy), Reason: reason}
 }
 
 // checkNewAgent stops crediting an agent with the roots of its first SVID if it may be new only to this process. The
@@ -423,7 +420,7 @@ func (l *Ledger) fitToRecord(e *board.Evidence, sample []board.Laggard, a *targe
 		sample = l.sampleOf(e.Behind, sample, a)
 	}
 	slices.SortStableFunc(sample, func(a, b board.Laggard) int {
-		return cmp.Compare(reasonRank(a.Why), reasonRank(b.Why))
+		return cmp.Compare(reasonRank(a), reasonRank(b))
 	})
 	sample = slices.Clone(sample[:min(len(sample), board.MaxSample)])
 	slices.SortFunc(sample, func(a, b board.Laggard) int { return cmp.Compare(a.Consumer, b.Consumer) })
@@ -432,12 +429,12 @@ func (l *Ledger) fitToRecord(e *board.Evidence, sample []board.Laggard, a *targe
 
 // reasonRank orders reasons: those that need action, then what an agent or a proxy reported, then the generic ones. Its
 // prefix must match the generic reasons of judge and summary.
-func reasonRank(why string) int {
-	if strings.HasPrefix(why, board.NeedsAction) {
+func reasonRank(l board.Laggard) int {
+	if l.Cause() == wait.NeedsAction {
 		return -1
 	}
 	for _, generic := range []string{"has not ", "it was issued"} {
-		if strings.HasPrefix(why, generic) {
+		if strings.HasPrefix(l.Why, generic) {
 			return 1
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/internal/lib/pki/verifiers"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
+	"github.com/chancery-project/chancery/internal/lib/wait"
 )
 
 // This file tracks which program each consumer runs, so that a rotation can tell who accepts new algorithms.
@@ -88,10 +89,10 @@ func (l *Ledger) verifiesHere(consumer uint64, e *entry, v verdict) bool {
 	switch {
 	case e.connected():
 		return !e.standIn
-	case !e.agent && len(e.issued) == 0, v.behind && l.settledElsewhere(consumer):
+	case !e.agent && len(e.issued) == 0, v.reason.Waits() && l.settledElsewhere(consumer):
 		return false
 	}
-	return !l.isExcluded(e)
+	return !v.isExcluded() && (v.reason != wait.Skipped || !l.isExcluded(e))
 }
 
 // census counts the consumers by program.
@@ -176,8 +177,9 @@ func (l *Ledger) eachVerifier(now time.Time, f func(consumer uint64, e *entry, v
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	a := l.targetOf(l.goal, now)
-	l.each(func(consumer uint64, e *entry) {
-		if v := l.evaluate(e, a); int64(v.lastExpiry)*1000 > a.now && !l.released(e) && l.verifiesHere(consumer, e, v) {
+	a.skips = false
+	l.eachClassified(a, func(consumer uint64, e *entry, v verdict) {
+		if v.mayRun() && l.verifiesHere(consumer, e, v) {
 			f(consumer, e, v)
 		}
 	})

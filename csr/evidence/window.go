@@ -84,8 +84,7 @@ func (l *Ledger) sampleOf(listed []board.Behind, sample []board.Laggard, a *targ
 		s.mu.Lock()
 		e := s.all[b.Consumer]
 		if e != nil && !slices.ContainsFunc(sample, func(x board.Laggard) bool { return x.Consumer == b.Consumer }) {
-			why := shorten(e.judge(a, true).why, board.MaxWhy)
-			sample = append(sample, board.Laggard{Consumer: b.Consumer, Name: e.displayName(), Why: why})
+			sample = append(sample, e.recorded(b.Consumer, a, verdict{}))
 		}
 		s.mu.Unlock()
 	}

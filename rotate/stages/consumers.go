@@ -65,7 +65,7 @@ func (v *view) consumers() Gate {
 // isUnbounded reports whether a consumer's expiry does not bound the wait for it. A connected agent renews its
 // certificates whether or not it ever takes the roots, but not those of programs that have exited.
 func (v *view) isUnbounded(b board.Behind, l board.Laggard) bool {
-	keepsRenewing := b.Here && v.goal.Generation > 0 && !strings.HasSuffix(l.Why, board.OnlyExited)
+	keepsRenewing := b.Here && v.goal.Generation > 0 && l.Cause() != wait.OnlyExited
 	return keepsRenewing || needsAction(l)
 }
 
@@ -196,8 +196,7 @@ func (v *view) describeLagging(behind []board.Behind, why map[uint64]board.Lagga
 	return waits, lines
 }
 
-// needsAction reads the code that a status record stores for a consumer, or for one of an agent's.
-func needsAction(l board.Laggard) bool { return strings.Contains(l.Why, board.NeedsAction) }
+func needsAction(l board.Laggard) bool { return l.Cause() == wait.NeedsAction }
 
 // displayRank orders consumers: those that need action, then those with a reason, then the rest.
 func displayRank(l board.Laggard) int {

@@ -10,6 +10,7 @@ import (
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
 	"github.com/chancery-project/chancery/internal/api/syncwire"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
+	"github.com/chancery-project/chancery/internal/lib/wait"
 )
 
 const fixProxyLog = "check that the proxy is not stuck, and read its log"
@@ -121,7 +122,7 @@ func (d *diagnosis) checkPrograms() {
 		}
 		for _, reason := range a.GetHolds() {
 			status := Note
-			if strings.Contains(reason, board.NeedsAction) {
+			if (board.Laggard{Why: reason}).Cause() == wait.NeedsAction {
 				status = Problem
 			}
 			if !seen[reason] {

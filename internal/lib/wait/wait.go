@@ -1,5 +1,5 @@
-// Package wait has the values with which gates and ledgers describe what a rotation waits for. They are only for
-// display: no gate passes because of one.
+// Package wait has the values with which gates and ledgers describe what a rotation waits for. Apart from Reason
+// and Skip, they are only for display: no gate passes because of one.
 package wait
 
 import "time"

@@ -33,6 +33,7 @@ var lifecycle = []struct {
 	{"drain and delete a node", shrinkCluster},
 	{"rotate the root of a busy cluster", rotateBusyRoot},
 	{"add another node", growCluster},
+	{"reboot a spot node, and lose it", loseSpotNode},
 }
 
 // TestLifecycle takes one installation of the last release through an ordinary year, while real programs judge it. It

@@ -632,7 +632,11 @@ type ReportedConsumer struct {
 	// When its last SVID expires. Set only if it is not connected.
 	Until *timestamppb.Timestamp `protobuf:"bytes,12,opt,name=until,proto3" json:"until,omitempty"`
 	// It has only just connected, left or been sent new roots, so why may not last.
-	Recent        bool `protobuf:"varint,13,opt,name=recent,proto3" json:"recent,omitempty"`
+	Recent bool `protobuf:"varint,13,opt,name=recent,proto3" json:"recent,omitempty"`
+	// It is connected, and asks for the validation context spiffe://TRUST_DOMAIN, which cannot follow a migration.
+	OneDomain bool `protobuf:"varint,14,opt,name=one_domain,json=oneDomain,proto3" json:"one_domain,omitempty"`
+	// With one_domain: a migration is in progress, so that context lacks some of the roots.
+	Narrowed      bool `protobuf:"varint,15,opt,name=narrowed,proto3" json:"narrowed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -754,6 +758,20 @@ func (x *ReportedConsumer) GetUntil() *timestamppb.Timestamp {
 func (x *ReportedConsumer) GetRecent() bool {
 	if x != nil {
 		return x.Recent
+	}
+	return false
+}
+
+func (x *ReportedConsumer) GetOneDomain() bool {
+	if x != nil {
+		return x.OneDomain
+	}
+	return false
+}
+
+func (x *ReportedConsumer) GetNarrowed() bool {
+	if x != nil {
+		return x.Narrowed
 	}
 	return false
 }
@@ -4797,7 +4815,7 @@ type ChangeRotationRequest struct {
 	Confirmed bool `protobuf:"varint,10,opt,name=confirmed,proto3" json:"confirmed,omitempty"`
 	// For "readmit": the stolen issuer's certificate, if the server has no record of its expiry.
 	StolenIssuer []byte `protobuf:"bytes,11,opt,name=stolen_issuer,json=stolenIssuer,proto3" json:"stolen_issuer,omitempty"`
-	// For "skip", which also requires because: "exited", "node NAME", "machine NAME" or "consumer ID".
+	// For "skip", which also requires because: "exited", "node NAME", "machine NAME", "consumer ID" or "id PATH".
 	Skip          string `protobuf:"bytes,12,opt,name=skip,proto3" json:"skip,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5546,7 +5564,11 @@ type RotationWait struct {
 	// The ID of the agent or client; 0 for anything else.
 	Consumer uint64 `protobuf:"varint,8,opt,name=consumer,proto3" json:"consumer,omitempty"`
 	// Unless it is 0, the wait should end this long after its phase has begun.
-	Lasts         *durationpb.Duration `protobuf:"bytes,9,opt,name=lasts,proto3" json:"lasts,omitempty"`
+	Lasts *durationpb.Duration `protobuf:"bytes,9,opt,name=lasts,proto3" json:"lasts,omitempty"`
+	// What to do first, which breaks nothing. Releases up to 0.7.0 set neither this nor last_resort.
+	Remedy string `protobuf:"bytes,10,opt,name=remedy,proto3" json:"remedy,omitempty"`
+	// What to do otherwise, and what that may break. Empty if there is nothing.
+	LastResort    string `protobuf:"bytes,11,opt,name=last_resort,json=lastResort,proto3" json:"last_resort,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5642,6 +5664,20 @@ func (x *RotationWait) GetLasts() *durationpb.Duration {
 		return x.Lasts
 	}
 	return nil
+}
+
+func (x *RotationWait) GetRemedy() string {
+	if x != nil {
+		return x.Remedy
+	}
+	return ""
+}
+
+func (x *RotationWait) GetLastResort() string {
+	if x != nil {
+		return x.LastResort
+	}
+	return ""
 }
 
 // RotationProspect is what a server foresees of a rotation, apart from its consumers.
@@ -11311,7 +11347,7 @@ const file_chancery_proto_rawDesc = "" +
 	"\x06issuer\x18\x06 \x01(\fR\x06issuer\x12\x18\n" +
 	"\afailure\x18\a \x01(\tR\afailure\x12:\n" +
 	"\vfailing_for\x18\b \x01(\v2\x19.google.protobuf.DurationR\n" +
-	"failingFor\"\xea\x02\n" +
+	"failingFor\"\xa5\x03\n" +
 	"\x10ReportedConsumer\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
 	"\x03pod\x18\x02 \x01(\tR\x03pod\x12\x1e\n" +
@@ -11328,7 +11364,10 @@ const file_chancery_proto_rawDesc = "" +
 	" \x01(\tR\bworkload\x12\x16\n" +
 	"\x06exited\x18\v \x01(\bR\x06exited\x120\n" +
 	"\x05until\x18\f \x01(\v2\x1a.google.protobuf.TimestampR\x05until\x12\x16\n" +
-	"\x06recent\x18\r \x01(\bR\x06recent\"\xaf\x01\n" +
+	"\x06recent\x18\r \x01(\bR\x06recent\x12\x1d\n" +
+	"\n" +
+	"one_domain\x18\x0e \x01(\bR\toneDomain\x12\x1a\n" +
+	"\bnarrowed\x18\x0f \x01(\bR\bnarrowed\"\xaf\x01\n" +
 	"\n" +
 	"HeldIssuer\x12\x16\n" +
 	"\x06issuer\x18\x01 \x01(\fR\x06issuer\x120\n" +
@@ -11759,7 +11798,7 @@ const file_chancery_proto_rawDesc = "" +
 	"\x04want\x18\x05 \x01(\x04R\x04want\x12\x18\n" +
 	"\awaiting\x18\x06 \x03(\tR\awaiting\x120\n" +
 	"\x05until\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\x05until\x12/\n" +
-	"\x05waits\x18\b \x03(\v2\x19.chancery.v1.RotationWaitR\x05waits\"\xad\x02\n" +
+	"\x05waits\x18\b \x03(\v2\x19.chancery.v1.RotationWaitR\x05waits\"\xe6\x02\n" +
 	"\fRotationWait\x12\x14\n" +
 	"\x05phase\x18\x01 \x01(\tR\x05phase\x12\x12\n" +
 	"\x04gate\x18\x02 \x01(\tR\x04gate\x12\x10\n" +
@@ -11769,7 +11808,11 @@ const file_chancery_proto_rawDesc = "" +
 	"\x05until\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\x05until\x12\x18\n" +
 	"\acommand\x18\a \x01(\tR\acommand\x12\x1a\n" +
 	"\bconsumer\x18\b \x01(\x04R\bconsumer\x12/\n" +
-	"\x05lasts\x18\t \x01(\v2\x19.google.protobuf.DurationR\x05lasts\"\xf8\x01\n" +
+	"\x05lasts\x18\t \x01(\v2\x19.google.protobuf.DurationR\x05lasts\x12\x16\n" +
+	"\x06remedy\x18\n" +
+	" \x01(\tR\x06remedy\x12\x1f\n" +
+	"\vlast_resort\x18\v \x01(\tR\n" +
+	"lastResort\"\xf8\x01\n" +
 	"\x10RotationProspect\x12.\n" +
 	"\x04time\x18\x01 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\x12\x16\n" +
 	"\x06phases\x18\x02 \x03(\tR\x06phases\x12/\n" +

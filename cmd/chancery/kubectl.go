@@ -135,6 +135,9 @@ type pluginWriter struct {
 	suggest func(string) string
 }
 
+// Rewrite returns a text as Write would write it, for commands that wrap their lines.
+func (w pluginWriter) Rewrite(text string) string { return w.suggest(text) }
+
 func (w pluginWriter) Write(p []byte) (int, error) {
 	if _, err := io.WriteString(w.Writer, w.suggest(string(p))); err != nil {
 		return 0, err

@@ -85,6 +85,10 @@ func (e *entry) withCourse(whole Laggard, a *target) Laggard {
 			}
 		}
 	}
+	if e.standIn && !e.connected() {
+		whole.Why = "the agent stopped while it could not write its disk, so it has no record of them"
+		c.Remedy = "let their SVIDs expire"
+	}
 	whole.course = c
 	return whole
 }
@@ -105,6 +109,8 @@ func (x *report) rowOf(d detail, whole Laggard) Laggard {
 	case x.stream == nil:
 		one.Why = "its agent has been disconnected since " + formatMillis(max(x.at, x.closed))
 		return one
+	case d.narrowed:
+		return needingAllRoots(one)
 	case strings.HasPrefix(d.Why, board.NeedsAction), slices.ContainsFunc(x.watched, fails):
 		one.course.Ends = ""
 	case d.recent:
@@ -115,7 +121,7 @@ func (x *report) rowOf(d detail, whole Laggard) Laggard {
 	}
 	isWatched := slices.ContainsFunc(x.watched, func(p program) bool { return p.name == d.Name })
 	if x.remainder != nil && (d.id != "" || isWatched) {
-		one.course.Skip = x.skipOf(d)
+		one.course.Skip = x.offer(d)
 	}
 	return one
 }
@@ -153,7 +159,7 @@ func (l *Ledger) Foresee(now time.Time, limit int, newRoot bool) (all []Laggard,
 				all = append(all, e.reports[i].notFollowing(row, &a)...)
 			}
 		default:
-			row.Why = e.judge(&a, true).why
+			row.Why = cmp.Or(row.Why, e.judge(&a, true).why)
 			all = append(all, row)
 		}
 	})

@@ -27,9 +27,10 @@ type detail struct {
 	unconfirmed string // why it is merely delivered to, if the agent has said
 	verified    bool   // see isVerified
 
-	id, workload   string
-	exited, recent bool
-	until          time.Time // when its SVIDs expire, if it is disconnected and its agent has said
+	id, workload        string
+	exited, recent      bool
+	oneDomain, narrowed bool
+	until               time.Time // when its SVIDs expire, if it is disconnected and its agent has said
 }
 
 // detailsOf returns up to limit consumers of a report, and the number of the others.
@@ -52,7 +53,7 @@ func detailsOf(m *chanceryv1.ConsumersState, limit int) (all []detail, omitted i
 			Why: shortenCopy(c.GetWhy(), maxWhy), Generation: c.GetGeneration(), Disconnected: !c.GetConnected(),
 			Verifier: verifiers.Parse(c.GetVerifier()).ID(), assurance: syncwire.Delivered, verified: isVerified(c),
 			id: shortenCopy(c.GetId(), maxID), workload: shortenCopy(c.GetWorkload(), maxName), exited: c.GetExited(),
-			recent: c.GetRecent(),
+			recent: c.GetRecent(), oneDomain: c.GetOneDomain(), narrowed: c.GetNarrowed(),
 		}
 		if c.GetUntil().IsValid() {
 			all[i].until = c.GetUntil().AsTime()

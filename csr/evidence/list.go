@@ -130,6 +130,9 @@ func (e *entry) locate(whole Laggard) Laggard {
 // laggards returns one copy of whole for each lagging consumer that an agent has described, or else whole itself.
 func (e *entry) laggards(a *target, whole Laggard) (out []Laggard) {
 	whole = e.withCourse(e.locate(whole), a)
+	if e.standIn { // its report may name programs that have caught up since
+		return []Laggard{whole}
+	}
 	for i := range e.reports {
 		x := &e.reports[i]
 		for _, d := range x.lagging(a) {

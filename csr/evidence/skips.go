@@ -67,6 +67,25 @@ func (x *report) skipOf(d detail) wait.Skip {
 	return wait.Consumer(hash("process", strconv.FormatUint(x.remainder.agent, 16), id))
 }
 
+// identitySkip returns the skip of an identity that covers a consumer, or "". One that has only just left may be
+// reconnecting, so it is not covered yet.
+func (d detail) identitySkip() wait.Skip {
+	if !d.Disconnected || d.recent {
+		return ""
+	}
+	return wait.IdentityOf(d.workload)
+}
+
+// offer returns the skip to suggest for a consumer: that of its identity if that ends several waits at once.
+func (x *report) offer(d detail) wait.Skip {
+	shared := d.identitySkip()
+	isSibling := func(o detail) bool { return o.id != d.id && !o.exited && o.identitySkip() == shared }
+	if !d.exited && shared.Valid() && slices.ContainsFunc(x.details, isSibling) {
+		return shared
+	}
+	return x.skipOf(d)
+}
+
 func (l *Ledger) skipsAny(all ...wait.Skip) bool {
 	return slices.ContainsFunc(all, func(s wait.Skip) bool { return slices.Contains(l.skips, s) })
 }
@@ -98,7 +117,7 @@ func (l *Ledger) withoutSkipped(consumer uint64, e *entry) *entry {
 func (l *Ledger) dropSkipped(x *report) {
 	skipped := func(d detail) bool {
 		whileRunning := detail{id: d.id, Name: d.Name, Pod: d.Pod}
-		return l.skipsAny(x.skipOf(d), x.skipOf(whileRunning))
+		return l.skipsAny(x.skipOf(d), x.skipOf(whileRunning), d.identitySkip())
 	}
 	x.watched = slices.DeleteFunc(slices.Clone(x.watched), func(p program) bool {
 		return skipped(detail{Name: p.name, Pod: p.pod})

@@ -135,3 +135,74 @@ func TestOnlyLastingStatesAreForeseen(t *testing.T) {
 		}
 	})
 }
+
+// wrote is a directory whose writer has left.
+func wrote(name, path string) *chanceryv1.ReportedConsumer {
+	c := lags(name, false)
+	c.Connected = false
+	c.Workload = "chancery as " + path
+	return c
+}
+
+func TestSkippingAnIdentitySkipsOnlyItsDisconnectedConsumers(t *testing.T) {
+	for name, c := range map[string]struct {
+		change func(*chanceryv1.ReportedConsumer)
+		behind int
+	}{
+		"disconnected":      {func(*chanceryv1.ReportedConsumer) {}, 0},
+		"exited":            {func(c *chanceryv1.ReportedConsumer) { c.Exited = true }, 0},
+		"connected":         {func(c *chanceryv1.ReportedConsumer) { c.Connected = true }, 1},
+		"may reconnect":     {func(c *chanceryv1.ReportedConsumer) { c.Recent = true }, 1},
+		"longer path":       {func(c *chanceryv1.ReportedConsumer) { c.Workload += "/2" }, 1},
+		"unknown identity":  {func(c *chanceryv1.ReportedConsumer) { c.Workload = "" }, 1},
+		"a misleading name": {func(c *chanceryv1.ReportedConsumer) { c.Workload = "x as /job as /web" }, 1},
+	} {
+		for _, goal := range []document.Goal{trustNewBundle, leaveOldIssuer} {
+			inWorld(t, func(w *world) {
+				r := w.start("a")
+				m := followed(wrote("first", "/job"), wrote("second", "/job"))
+				c.change(m.Details[1])
+				r.report(r.open(1), m)
+				r.SetSkips([]wait.Skip{wait.Identity("/job")})
+				r.acknowledge(5, goal)
+				sleep(15 * time.Second)
+				r.expect(name, c.behind, 0)
+			})
+		}
+	}
+}
+
+func TestAnIdentityIsOfferedOnlyForSeveralConsumers(t *testing.T) {
+	inWorld(t, func(w *world) {
+		r := w.start("a")
+		r.report(r.open(1), followed(wrote("a", "/job"), wrote("b", "/job"), wrote("c", "/web")))
+		r.acknowledge(5, trustNewBundle)
+		all, _ := r.Laggards(time.Now(), 100)
+		if len(all) != 3 || all[0].Course().Skip != "id /job" || all[2].Course().Skip.NamesIdentity() {
+			t.Errorf("got %v", all)
+		}
+	})
+}
+
+func TestAProxyWithOneDomainsRootsGetsNoSkipInAMigration(t *testing.T) {
+	for _, migrating := range []bool{false, true} {
+		inWorld(t, func(w *world) {
+			r := w.start("a")
+			m := followed(lags("by name", false), lags("ROOTCA", false))
+			m.Details[0].OneDomain = true
+			m.Details[0].Narrowed = migrating
+			r.report(r.open(1), m)
+			if all := r.OneDomain(10); len(all) != 1 || all[0].Process != "by name" {
+				t.Errorf("a plan names %v", all)
+			}
+			r.acknowledge(5, trustNewBundle)
+			all, _ := r.Laggards(time.Now(), 100)
+			for _, l := range all {
+				isCertain := migrating && l.Process == "by name"
+				if c := l.Course(); c.Skip.Valid() == isCertain || (c.Remedy != "") != isCertain {
+					t.Errorf("migrating %t: %v has %+v", migrating, l, c)
+				}
+			}
+		})
+	}
+}

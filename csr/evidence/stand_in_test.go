@@ -1,6 +1,7 @@
 package evidence_test
 
 import (
+	"strings"
 	"testing"
 	"time"
 
@@ -90,4 +91,22 @@ func TestAnInvalidStandInIsRefused(t *testing.T) {
 			t.Errorf("%q is accepted", id)
 		}
 	}
+}
+
+func TestAStandInIsOneRow(t *testing.T) {
+	inWorld(t, func(w *world) {
+		r := w.start("a")
+		s := r.open(1)
+		m := unrecorded(1, 7)
+		m.Details = []*chanceryv1.ReportedConsumer{lags("envoy", false), lags("nginx", false)}
+		r.report(s, m)
+		s.Close()
+		r.report(r.open(1), state(1, 2))
+		r.acknowledge(2, trustNewBundle)
+		sleep(15 * time.Second)
+		all, _ := r.Laggards(time.Now(), 100)
+		if len(all) != 1 || all[0].Process != "" || !strings.Contains(all[0].Why, "disk") {
+			t.Errorf("it waits for %v", all)
+		}
+	})
 }

@@ -27,7 +27,7 @@ type RotationConfig struct {
 	// which helps programs that keep the old root, but breaks java-spiffe. With false, there is none. Unset, it is
 	// only stored, for `chancery rotate cross-certificate resume` (docs/integrations/cross-signing.md).
 	CrossSign *bool `json:"crossSign,omitempty"`
-	// AwaitDelivered makes a planned root rotation wait for the consumers that count as delivered, which neither
+	// AwaitDelivered makes a planned root rotation wait for the unconfirmed consumers, which neither
 	// acknowledge new roots nor have a probe (docs/reference/programs.md). Default false.
 	AwaitDelivered bool `json:"awaitDelivered,omitempty"`
 	// Replace starts one root rotation or migration, for servers that are managed only through their config

@@ -135,6 +135,7 @@ func describeWait(w wait.Wait) *chanceryv1.RotationWait {
 	return &chanceryv1.RotationWait{
 		Phase: w.Phase, Gate: w.Gate, Who: w.Who, Why: w.Why, Expected: optionalTime(w.Expected),
 		Until: optionalTime(w.Until), Command: w.Command, Consumer: w.Consumer, Lasts: durationpb.New(w.Lasts),
+		Remedy: w.Remedy, LastResort: w.LastResort,
 	}
 }
 

@@ -198,7 +198,7 @@ func (l *listener) whyUnproven(id *trust.Identity) string {
 	default:
 		return ""
 	}
-	return name + " is not proven: " + why
+	return name + " is not tested: " + why
 }
 
 // issuerBehind reports whether the listener serves a certificate of another issuer than that of the current SVID.
@@ -359,7 +359,7 @@ func (l *listener) report(id *trust.Identity, generation uint64) *chanceryv1.Rep
 	case s.removedRoot.how != "" && time.Now().Before(s.testableUntil):
 		notes(s.removedRoot, failingAfter, s.removedRoot.how)
 	case s.unproven.how != "" && !p.Stuck:
-		notes(s.unproven, startTime, "cannot be proven: "+s.unproven.how)
+		notes(s.unproven, startTime, "cannot be tested: "+s.unproven.how)
 	case p.Untested:
 		p.Why = "has not been probed with the new chain yet"
 	}

@@ -90,8 +90,8 @@ func TestNodeAgentProbesAnAnnotatedPod(t *testing.T) {
 			}()
 		}
 	}()
-	s.says("rotate plan --root", "1 proven by a probe")
-	s.says("trust migrate plan --to new.example", "0 proven by a probe", "its clients' new IDs")
+	s.says("rotate plan --root", "1 tested, ")
+	s.says("trust migrate plan --to new.example", "0 tested, ", "its clients' new IDs")
 
 	t.Log("a probe dials only its own pod")
 	other := annotated("other", "192.0.2.1:443")
@@ -107,7 +107,7 @@ func TestNodeAgentProbesAnAnnotatedPod(t *testing.T) {
 	}
 	label(`{"chancery.dev/capture": "node"}`)
 	s.svid(web)
-	s.says("rotate plan --root", "0 proven by a probe", "through the pod's proxy")
+	s.says("rotate plan --root", "0 tested, ", "through the pod's proxy")
 	label(`{"chancery.dev/direct-probes": "` + port + `"}`)
 
 	t.Log("the listener holds the rotation until it has the new root, although its process has been sent that")

@@ -35,7 +35,8 @@ func (x extras) next(s *sim) []Step {
 		steps = append(steps, Step{"cross", "main", map[bool]string{true: "stop", false: "resume"}[served]})
 	}
 	if status.Rotation != nil && x.pace.IntN(16) == 0 {
-		steps = append(steps, pick(x.pace, Step{"skip", "main-vm"}, Step{"hurry", "main"}))
+		skipID := Step{"skip", "main-vm", "id"}
+		steps = append(steps, pick(x.pace, Step{"skip", "main-vm"}, Step{"hurry", "main"}, skipID))
 	}
 	return steps
 }

@@ -78,7 +78,7 @@ func rotationOperations() []operation {
 		{"deadline", "<ca> <duration>", "deadline or retire", at((*sim).deadline)},
 		{"retire", "<ca>", "deadline or retire", at((*sim).retire)},
 		{"override", "<ca>", "override", at((*sim).override)},
-		{"skip", "<machine>", "override", (*sim).skip},
+		{"skip", "<machine> [id]", "override", (*sim).skip},
 		{"hurry", "<ca>", "", at((*sim).hurry)},
 		{"as-planned", "<ca> <rotate|migrate> [flags]", "", at((*sim).asPlanned)},
 		{"undo", "<ca>", "undo or commit", at((*sim).undoRotation)},

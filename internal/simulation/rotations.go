@@ -235,16 +235,22 @@ func (s *sim) override(c *site, _ []string) bool {
 	return r.stored()
 }
 
-// skip stops the wait for a machine.
+// skip stops the wait for a machine. With "id", it does so for the disconnected consumers of the machine's identity.
 func (s *sim) skip(args []string) bool {
 	w := s.machineOf(args[0])
 	if w == nil {
 		return false
 	}
+	flag := "machine"
+	name := args[0]
+	if slices.Contains(args[1:], "id") {
+		flag = "id"
+		name = w.Path
+	}
 	r := s.control(w.site, func(before, now rotation) bool {
-		skip := override{"skip machine " + args[0], "a test"}
+		skip := override{"skip " + flag + " " + name, "a test"}
 		return slices.Contains(now.Overrides, skip) && !slices.Contains(before.Overrides, skip)
-	}, "skip", "--machine", args[0], "--because", "a test")
+	}, "skip", "--"+flag, name, "--because", "a test")
 	s.toldOfSkipping("override", w.site, r)
 	return r.stored()
 }

@@ -43,7 +43,8 @@ func downstreamWaits(s *document.DomainState, now time.Time) (f foreseen) {
 				s.DownstreamName(x), text.Time(x.Until))
 			w.Who = "cluster " + s.DownstreamName(x)
 			w.Until = x.Until
-			w.Command = "chancery downstream forget " + s.DownstreamName(x)
+			w.Remedy = "start its servers, or let them reach this CA"
+			w.Risk("chancery downstream forget "+s.DownstreamName(x), "its workloads may lose their connections")
 		}
 	}
 	if following > 0 {

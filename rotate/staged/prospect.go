@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
@@ -97,22 +98,23 @@ func (m *Manager) laterWaits(doc *document.Document, q Asked, now time.Time) (f 
 
 // replicaWaits returns the waits for replicas that are silent, dead, or have lost track of consumers.
 func (m *Manager) replicaWaits(doc *document.Document, q Asked, now time.Time) (f foreseen) {
-	lastSeen := map[string]time.Time{}
 	e := stages.Evidence{Notes: m.config.Notes(), LeafTTL: m.config.LeafTTL}
-	for _, n := range e.Notes {
-		lastSeen[n.Replica] = n.Seen
-	}
 	for _, l := range doc.Live() {
-		at, reported := lastSeen[l.Replica]
-		silence := "last reported at " + text.Time(at)
-		if !reported {
+		var silence string
+		switch at := slices.IndexFunc(e.Notes, func(n board.Note) bool { return n.Replica == l.Replica }); {
+		case at < 0:
 			silence = "has never reported"
-		} else if now.Sub(at) <= maxSilence {
+		case e.Notes[at].Stopped():
+			silence = "is stopped"
+		case now.Sub(e.Notes[at].Seen) > maxSilence:
+			silence = "last reported at " + text.Time(e.Notes[at].Seen)
+		default:
 			continue
 		}
-		w := f.add(document.PhaseDistribute, stages.GateReplicas, "replica %s %s; every gate waits for it", l.Replica, silence)
-		w.Who = "replica " + l.Replica
-		w.Command = "chancery replica forget " + l.Replica
+		w := stages.ForSilentReplica(l.Replica, silence+"; every gate waits for it")
+		w.Phase = string(document.PhaseDistribute)
+		w.Gate = stages.GateReplicas
+		f = append(f, &w)
 	}
 	if until := stages.StragglersUntil(doc, e, now); until.After(now) {
 		f.add(document.PhaseDistribute, stages.GateStragglers,
@@ -177,7 +179,7 @@ func (m *Manager) successorWaits(doc *document.Document, q Asked, now time.Time)
 	}
 	if java := m.crossRejecters(doc, now); len(java) > 0 && java[0].Rejects {
 		f.add(document.PhaseDistribute, stages.GateVerifiers,
-			"gate verifiers would wait until the cross-certificate is stopped").Command = stopCommand
+			"gate verifiers would wait until the cross-certificate is stopped").Run(stopCommand)
 	}
 	return f
 }

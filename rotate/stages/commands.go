@@ -252,7 +252,7 @@ func Abort(d *document.Document, td trust.Domain, actor string, now time.Time) e
 	case err != nil:
 		return err
 	case r.HasSigned():
-		return fmt.Errorf("%s is in phase %s, and its successor has already signed; use `%s rollback`",
+		return fmt.Errorf("%s is in phase %s, and the new issuer has already signed; use `%s rollback`",
 			describe(r), r.Phase, commandName(r))
 	}
 	if err := checkUntainted(s, r.FromRoot, r.FromIssuer); err != nil {
@@ -296,7 +296,7 @@ func Rollback(d *document.Document, td trust.Domain, actor string, now time.Time
 		return Abort(d, td, actor, now)
 	case document.PhaseIssue, document.PhaseActivate, document.PhaseReissue:
 	default:
-		return fmt.Errorf("rotation %s is in phase %s, and the predecessor is no longer trusted; start another rotation",
+		return fmt.Errorf("rotation %s is in phase %s, and the old root is no longer trusted; start another rotation",
 			r.ID, r.Phase)
 	}
 	if err := cmp.Or(checkPredecessor(s, now), checkReversible(r), checkUntainted(s, r.FromRoot, r.FromIssuer)); err != nil {

@@ -181,7 +181,7 @@ func (v *view) describeLagging(behind []board.Behind, why map[uint64]board.Lagga
 	for _, b := range first {
 		l := why[b.Consumer]
 		skip := wait.Consumer(b.Consumer)
-		w := wait.Wait{Consumer: b.Consumer, Who: cmp.Or(l.Name, skip.String()), Why: l.Why, Command: skip.Command()}
+		w := wait.Wait{Consumer: b.Consumer, Who: cmp.Or(l.Name, skip.String()), Why: l.Why}
 		line := strings.TrimSuffix(w.Who+": "+w.Why, ": ")
 		if !v.isUnbounded(b, l) {
 			w.Until = b.Until

@@ -285,6 +285,7 @@ func (v *view) verifiers() Gate {
 		for i := 0; needs == verifiers.CrossCertificate && i < len(g.waits); i++ { // they all end with it
 			g.waits[i].Expected = remedy.Expected
 			g.waits[i].Command = remedy.Command
+			g.waits[i].Remedy = remedy.Remedy
 		}
 	}
 	return g
@@ -298,7 +299,7 @@ func (v *view) crossRemedy() wait.Wait {
 		w.Why = w.Who + ": is stopped, and agents have until " + text.Time(w.Expected) + " to replace their SVIDs"
 		return w
 	}
-	w.Command = "chancery rotate cross-certificate stop"
+	w.Run("chancery rotate cross-certificate stop")
 	w.Why = w.Who + ": " + board.NeedsAction + "run `" + w.Command + "`"
 	return w
 }

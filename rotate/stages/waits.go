@@ -13,25 +13,50 @@ import (
 
 // awaited names whom a gate waits for, unless the gate names each one.
 var awaited = map[string]string{
-	GateSuccessor: "the successor", GateReaders: "readers of published roots", GateStragglers: "a lost server",
+	GateSuccessor: "the new root or issuer", GateReaders: "readers of published roots", GateStragglers: "a lost server",
 	GateWait: "earlier certificates", GateFiles: "the plugged-in files", GateShare: "the share",
 	GateIssuers: "downstream servers", GateRestarts: "Linkerd proxies", GateChain: "the new chain",
 	GateTokens: "JWT-SVIDs", GateParent: "the parent CA", GateSiblings: "sibling CAs", GateSPIRE: "SPIRE",
 }
 
-// Complete fills in the subject and the command of a wait that has none of its own.
+// remedies has the safe remedy for the waits of each gate.
+var remedies = map[string]string{
+	GateSuccessor: "check the new key with `chancery doctor`; under an external root, have `chancery authority csr` " +
+		"signed, and run `chancery authority import CHAIN.pem`",
+	GateReplicas:   "start the replica, or let it reach the store",
+	GateReaders:    "let that time pass",
+	GateStragglers: "start the lost replica with its disk, or let its certificates expire",
+	GateWait:       "let that time pass, and check the replicas with `chancery status`",
+	GateTokens:     "let them expire",
+	GateConsumers:  "let the SVIDs expire",
+	GateVerifiers:  "upgrade the named programs",
+	GateChain:      "supply a chain without that fault, or run `chancery rotate rollback`",
+	GateFiles:      "check the files with `chancery doctor`",
+	GateIssuers:    "find the cluster with `chancery downstream list`, and run `chancery rotate status` there",
+	GateParent:     "run `chancery rotate status` at the parent CA",
+	GateSiblings:   "run `chancery rotate status` at those CAs, and start a rotation where there is none",
+	GateSPIRE:      "let SPIRE follow",
+}
+
+// Complete fills in the subject and the remedies of a wait that has none of its own.
 func Complete(w wait.Wait) wait.Wait {
 	w.Who = cmp.Or(w.Who, awaited[w.Gate], w.Gate)
 	switch {
-	case w.Command != "":
+	case w.Remedy != "":
 	case w.Gate == GateShare:
-		w.Command = "chancery rotate issue --share 100"
+		w.Run("chancery rotate issue --share 100")
 	case w.Gate == GateRestarts:
-		w.Command = "kubectl rollout restart deployment -n NAMESPACE"
+		w.Run("kubectl rollout restart deployment -n NAMESPACE")
 	case w.Gate == GateSPIRE && w.Phase == string(document.PhaseDistribute) && w.Expected.IsZero():
-		w.Command = "chancery spire share --spire-socket PATH"
-	case Risk(document.Phase(w.Phase), w.Gate) != "":
-		w.Command = "chancery rotate override " + w.Gate + " --because TEXT"
+		w.Run("chancery spire share --spire-socket PATH")
+	case w.Consumer != 0:
+		w.Remedy = "find the cause with `chancery why POD|MACHINE`"
+		w.Offer(wait.Consumer(w.Consumer))
+	default:
+		w.Remedy = remedies[w.Gate]
+		if risk := Risk(document.Phase(w.Phase), w.Gate); risk != "" {
+			w.Risk("chancery rotate override "+w.Gate+" --because TEXT", risk)
+		}
 	}
 	return w
 }
@@ -68,9 +93,26 @@ func (v *view) promptly() time.Time {
 
 // forReplica returns the wait for a replica that has not followed the phase.
 func (v *view) forReplica(name, format string, args ...any) wait.Wait {
+	w := ForSilentReplica(name, fmt.Sprintf(format, args...))
+	if n := v.record(name); n != nil && n.Stopped() {
+		w.Why += "; it is stopped"
+		return w
+	}
+	w.Expected = v.promptly()
+	if !w.Expected.IsZero() { // it may well be healthy
+		w.Remedy = "give it a moment"
+		w.LastResort = ""
+	}
+	return w
+}
+
+// ForSilentReplica returns the wait for a replica that does not report. It has no Command, because forgetting the
+// replica usually makes the wait longer.
+func ForSilentReplica(name, why string) wait.Wait {
 	who := "replica " + name
 	return wait.Wait{
-		Who: who, Why: who + " " + fmt.Sprintf(format, args...), Expected: v.promptly(),
-		Command: "chancery replica forget " + name,
+		Who: who, Why: who + " " + why, Remedy: "start " + who + ", or let it reach the store",
+		LastResort: "if it is lost for good, run `chancery replica forget " + name + "`; then the rotation may wait " +
+			"until all of its certificates have expired",
 	}
 }

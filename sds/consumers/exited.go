@@ -28,7 +28,8 @@ func executableOf(pid int32) string {
 	return shownPath(strings.TrimSpace(string(name)))
 }
 
-// workload names a consumer's program and identity, as far as they are known.
+// workload names a consumer's program and identity, as far as they are known. Servers read the path from it;
+// see wait.IdentityOf.
 func (c *consumer) workload() string {
 	if c.path == "" {
 		return c.executable
@@ -105,18 +106,22 @@ func (t *Table) gather() {
 	}
 }
 
-// maxExitedApart is how many exited consumers a report describes one by one.
-const maxExitedApart = 3
+// How many exited consumers, and how many directories without a writer, a report describes one by one.
+const (
+	maxExitedApart    = 3
+	maxLeftoversApart = 50
+)
 
-// mergeExited gives the exited runs of one workload one entry, so that they do not crowd others out of a report.
-func mergeExited(all []Detail) []Detail {
-	merged := slices.DeleteFunc(slices.Clone(all), func(d Detail) bool { return d.Exited })
-	if len(all)-len(merged) <= maxExitedApart {
+// mergeRuns gives the ended runs of one workload one entry, so that they do not crowd others out of a report. It does
+// so only if there are more than apart. what names them in the plural.
+func mergeRuns(all []Detail, apart int, what string, ended func(Detail) bool) []Detail {
+	merged := slices.DeleteFunc(slices.Clone(all), ended)
+	if len(all)-len(merged) <= apart {
 		return all
 	}
 	index := map[string]int{}
 	for _, d := range all {
-		if !d.Exited {
+		if !ended(d) {
 			continue
 		}
 		key := fmt.Sprintln(d.Pod, d.Workload, d.Generation, d.Issuers, d.Verifier, d.Assurance)
@@ -127,9 +132,10 @@ func mergeExited(all []Detail) []Detail {
 			continue
 		}
 		sum := &merged[i]
-		sum.ID = placeKey(exitedAPI, key)
+		sum.ID = placeKey(map[bool]string{true: exitedAPI, false: severalAPI}[d.Exited], key)
+		sum.Recent = sum.Recent && d.Recent
 		sum.count += d.count
-		sum.Name = fmt.Sprintf("%d exited processes", sum.count)
+		sum.Name = fmt.Sprintf("%d %s", sum.count, what)
 		if d.Pod != "" {
 			sum.Name = "pod " + d.Pod + ", " + sum.Name
 		}

@@ -1,12 +1,14 @@
 package consumers
 
 import (
+	"fmt"
 	"os"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/chancery-project/chancery/internal/api/delivery"
+	"github.com/chancery-project/chancery/internal/lib/wait"
 )
 
 // noProcess is above the kernel's highest process ID.
@@ -96,5 +98,21 @@ func TestAConsumerGetsTimeToAcknowledgeNewRoots(t *testing.T) {
 	table.SetBundle(roots.WithGeneration(3), nil)
 	if d := table.State(3).Details[1]; d.Recent || d.Why == "" {
 		t.Errorf("after its time has passed: %+v", d)
+	}
+}
+
+func TestManyAbandonedDirectoriesShareAnEntry(t *testing.T) {
+	table, _ := open(t, t.TempDir())
+	for i := range int32(maxLeftoversApart + 1) {
+		if got := len(table.State(1).Details); got != int(i) {
+			t.Fatalf("%d directories have %d entries", i, got)
+		}
+		job := runJob(t, table, Process{PID: noProcess + i}, 1, time.Hour)
+		job.WritesTo(delivery.Directory{Path: fmt.Sprint("/t/", i)})
+	}
+	table.pruneAfter(2 * settleTime)
+	all := table.State(2).Details
+	if len(all) != 1 || all[0].Exited || all[0].Recent || wait.IdentityOf(all[0].Workload) != wait.Identity("/job") {
+		t.Errorf("got %+v", all)
 	}
 }

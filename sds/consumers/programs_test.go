@@ -57,3 +57,19 @@ func TestJavaIsKnownAfterARestartBeforeItReconnects(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyAConnectedProxyThatNamesItsDomainIsMarked(t *testing.T) {
+	for context, want := range map[string]bool{"ROOTCA": false, "ALL": false, "spiffe://example.org": true} {
+		table, _ := open(t, t.TempDir())
+		s := table.Join(Process{1000, 0, 1}, "sds")
+		hand(t, s, svid("spiffe://example.org/web", "v1", time.Hour))
+		s.See(acked("spiffe://example.org/web", "v1", context, 1))
+		if d := table.State(1).Details[0]; d.OneDomain != want || d.Narrowed {
+			t.Errorf("%s: %+v", context, d)
+		}
+		s.Leave()
+		if table.State(1).Details[0].OneDomain {
+			t.Errorf("%s: it is marked after it has left", context)
+		}
+	}
+}

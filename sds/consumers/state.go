@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/chancery-project/chancery/internal/lib/clock"
@@ -47,6 +48,10 @@ type Detail struct {
 	Until    time.Time // when its last SVID expires
 	Recent   bool      // it has only just connected, left or been sent new roots, so Why may not last
 	count    int       // of the processes that it stands for
+	leftover bool      // it is a directory, other than a volume, that has no writer
+
+	OneDomain bool // it is connected, and asks for the roots of one trust domain by name
+	Narrowed  bool // with OneDomain: that context lacks some roots, because a migration is in progress
 }
 
 // Held is an issuer whose SVIDs consumers may still present.
@@ -87,6 +92,9 @@ func (t *Table) State(newest uint64) State {
 			Name: c.name(), Pod: c.Pod, Generation: generation, Connected: len(c.streams) > 0, Verifier: c.verifier,
 			ID: placeKey(c.writerKey(), c.For), Workload: c.workload(), Exited: t.hasExited(c), Until: until, count: n,
 		}
+		d.leftover = !d.Connected && c.dir.Path != "" && !c.dir.Volume
+		d.OneDomain = d.Connected && slices.ContainsFunc(c.Contexts, trusts.namesDomain)
+		d.Narrowed = d.OneDomain && t.bundle != nil && len(t.bundle.Roots()) < len(t.bundle.All())
 		for _, key := range slices.Sorted(maps.Keys(issuers)) {
 			addHolders(held, key, issuers[key], n, c.Pod)
 			d.Issuers = append(d.Issuers, []byte(key))
@@ -100,7 +108,9 @@ func (t *Table) State(newest uint64) State {
 		d.Assurance = t.assurance(c)
 		s.Details = append(s.Details, d)
 	}
-	s.Details = mergeExited(s.Details)
+	s.Details = mergeRuns(s.Details, maxExitedApart, "exited processes", func(d Detail) bool { return d.Exited })
+	s.Details = mergeRuns(s.Details, maxLeftoversApart, "directories without a writer",
+		func(d Detail) bool { return d.leftover })
 	rank := map[bool]int{true: -1} // a server can skip only the first consumers
 	slices.SortFunc(s.Details, func(a, b Detail) int {
 		return cmp.Or(cmp.Compare(a.Generation, b.Generation), cmp.Compare(rank[a.Exited], rank[b.Exited]),
@@ -123,6 +133,9 @@ func (t *Table) State(newest uint64) State {
 	}
 	return s
 }
+
+// namesDomain reports whether a context is in use, and is named spiffe://TRUST_DOMAIN.
+func (x trusts) namesDomain() bool { return x.stray.IsZero() && strings.HasPrefix(x.Name, "spiffe://") }
 
 // rows returns the consumers that have SVIDs. mu is held.
 func (t *Table) rows() []*consumer {
@@ -174,8 +187,8 @@ func (c *consumer) why(until time.Time) string {
 		r := c.Rejected[0]
 		return text.Clip(fmt.Sprintf("rejected %s: %s", text.Clip(r.Name, maxNode), r.Words), maxWords)
 	case len(c.streams) == 0 && c.dir.Path != "":
-		return "no writer is running; run `chancery svid watch --write DIR` for this directory as the same user, " +
-			"or wait until its SVID expires at " + end
+		return "no writer is running; if these files are in use, run `chancery svid watch --write DIR` as the same " +
+			"user. Their SVID expires at " + end
 	case len(c.streams) == 0 && c.InMemory == "":
 		return "not connected; its SVID expires at " + end + ", and it may have saved the key"
 	case len(c.streams) == 0:

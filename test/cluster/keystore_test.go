@@ -31,7 +31,7 @@ func TestKeystorePod(t *testing.T) {
 		done    = `[null,"done"]`
 		roots   = `kubectl get configmap chancery-roots -o jsonpath='{.data.roots\.pem}'`
 	)
-	n.await("kubectl chancery rotate plan --root", "1 proven by a probe")
+	n.await("kubectl chancery rotate plan --root", "1 tested, ")
 	n.sh("kubectl exec hello -c app -- java /app/Hello.java call /tls/svid 127.0.0.1 8443 " + id +
 		" >" + answers + " 2>&1 </dev/null &")
 	n.await("cat "+answers, "Hello, "+id)

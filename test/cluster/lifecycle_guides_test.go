@@ -120,7 +120,7 @@ func migrateAsInGuide(n *node) {
 	n.await("admin trust migrate plan --to "+newDomain, "Start it")
 	n.sh(inCheckout + n.documentedWith(migrationGuide, "Move the identities", "migrate start"))
 	out := n.sh(inCheckout + n.documentedWith(migrationGuide, "Move the identities", "migrate status -w"))
-	if !strings.Contains(out, "set trustDomain to "+newDomain) {
+	if !strings.Contains(out, "--set trustDomain="+newDomain) {
 		n.Errorf("the migration does not end with its clean-up:\n%s", out)
 	}
 	n.await("kubectl -n demo logs ledger -c chancery-proxy --tail 5", "spiffe://"+newDomain+"/ns/demo/sa/client")

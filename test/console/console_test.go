@@ -201,10 +201,10 @@ func (s *scenario) rotation(t *testing.T) {
 	s.waitFor(t, "main", "of the root", "7 of 8")
 	s.waitFor(t, ".pods tbody:not(:has(tr + tr))", slowPod)
 	s.shows(t, "[aria-current=step]", "distribute")
-	if gates := s.text(t, ".gates"); strings.Count(gates, "ledger") != 1 {
-		t.Errorf("the gate should name the pod only in its command: %s", gates)
+	if gates := s.text(t, ".gates"); strings.Contains(gates, "ledger") {
+		t.Errorf("only the list of consumers should name the pod: %s", gates)
 	}
-	s.shows(t, ".advice", "chancery why "+slowPod, "chancery rotate override consumers --dry-run")
+	s.shows(t, ".advice", "chancery why "+slowPod, "chancery rotate skip --")
 	s.audit(t, "rotation")
 
 	s.resize(t, 1280, 300)

@@ -99,7 +99,7 @@ func TestProgramsInExamples(t *testing.T) {
 		clients[i].WaitLog(t, patience, "Hello, "+idOfProgram(e.name))
 	}
 	Eventually(t, patience, "each probe works", func() error {
-		return contains(s.admin(t, "rotate", "plan", "--root"), fmt.Sprint(len(servers), " proven by a probe"))
+		return contains(s.admin(t, "rotate", "plan", "--root"), fmt.Sprint(len(servers), " tested, "))
 	})
 	all := append(slices.Clone(servers), startGoExamples(s))
 	var stops []func()

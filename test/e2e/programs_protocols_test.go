@@ -20,7 +20,7 @@ func TestProgramsWithOtherProtocolsAreProbed(t *testing.T) {
 		mistaken = append(mistaken, s.startProgram(how, true, true))
 	}
 	Eventually(t, patience, "each probe works", func() error {
-		return contains(s.admin(t, "rotate", "plan", "--root"), "4 proven by a probe")
+		return contains(s.admin(t, "rotate", "plan", "--root"), "4 tested, ")
 	})
 	s.admin(t, "rotate", "start", "--root", "--now")
 	s.awaitHeldBy(mistaken, len(mistaken))

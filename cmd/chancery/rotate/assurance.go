@@ -9,7 +9,7 @@ import (
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
 )
 
-// maxDelivered is how many consumers the text names of those that count as delivered.
+// maxDelivered is how many unconfirmed consumers the text names.
 const maxDelivered = 10
 
 // assuranceJSON counts the consumers by what shows that they use new roots.
@@ -65,7 +65,7 @@ func (a *assuranceJSON) unverified(x *rotationJSON) (l lines) {
 	}
 	u := a.RootUse
 	if u == nil {
-		return lines{"    Consumers not verified to use the current roots: unknown, because no replica reported them."}
+		return lines{"    Consumers that may lack the current roots: unknown, because no replica reported them."}
 	}
 	count := fmt.Sprint(u.Unverified)
 	if u.Stale > 0 {
@@ -77,7 +77,7 @@ func (a *assuranceJSON) unverified(x *rotationJSON) (l lines) {
 	if len(x.Overrides) > 0 { // replicas stop counting one whose root is gone
 		count += ", and any that it left behind and that are offline"
 	}
-	l.add("    Consumers not verified to use the current roots: %s.", count)
+	l.add("    Consumers that may lack the current roots: %s.", count)
 	return l
 }
 
@@ -86,8 +86,7 @@ func (a *assuranceJSON) lines(most int) (l lines) {
 	if a == nil {
 		return nil
 	}
-	l.add("Consumers: %d proven by a probe, %d acknowledged, %d only delivered.",
-		a.Proven, a.Acknowledged, a.Delivered)
+	l.add("Consumers: %d tested, %d confirmed, %d unconfirmed.", a.Proven, a.Acknowledged, a.Delivered)
 	shown := a.DeliveredTo[:min(len(a.DeliveredTo), most)]
 	for _, x := range shown {
 		l.add("    - %s", x)

@@ -19,7 +19,7 @@ func TestRootRotationEndsWithTheUnverifiedConsumers(t *testing.T) {
 		s.Consumers = &assuranceJSON{RootUse: use}
 		var out strings.Builder
 		err := printStatus(&out, "text", s)
-		if err != nil || !strings.HasSuffix(out.String(), "not verified to use the current roots: "+want+".\n") {
+		if err != nil || !strings.HasSuffix(out.String(), "that may lack the current roots: "+want+".\n") {
 			t.Errorf("got %q, %v; want %q", &out, err, want)
 		}
 		skipped := &rotationJSON{Overrides: []overrideJSON{{Gate: "skip machine vm2"}}}

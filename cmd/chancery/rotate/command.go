@@ -236,14 +236,14 @@ var changes = []struct{ name, short, long string }{
 			"that still last are accepted, and only new ones pause it again."},
 	{"hurry", "Replace the remaining certificates at once",
 		"Continues the rotation or migration as if it had started with --now. All gates still apply."},
-	{"abort", "Cancel a rotation before its successor signs",
-		"Cancels a rotation in phase prepare or distribute, and removes the successor.\n" +
-			"In later phases, use `chancery rotate rollback`. After a restore, the successor may have signed since the\n" +
+	{"abort", "Cancel a rotation before the new root or issuer signs",
+		"Cancels a rotation in phase prepare or distribute, and removes the new root or issuer.\n" +
+			"In later phases, use `chancery rotate rollback`. After a restore, the new one may have signed since the\n" +
 			"backup, so a restored rotation in distribute is rolled back instead."},
 	{"rollback", "Return to the previous root or issuer",
 		"Goes back from any phase of a planned rotation or migration, and for rotation.undoFor afterwards, a day by " +
 			"default.\n" +
-			"A successor that has signed is removed with the usual gates. After a migration, this starts the reverse " +
+			"A new issuer that has signed is removed with the usual gates. After a migration, this starts the reverse " +
 			"one.\n" +
 			"Agents replace the SVIDs that have moved at once. A second rollback goes forward again.\n" +
 			"It never returns to a tainted key."},

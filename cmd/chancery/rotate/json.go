@@ -2,6 +2,7 @@ package rotate
 
 import (
 	"cmp"
+	"slices"
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -10,6 +11,9 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/admin/outlook"
 	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
+	"github.com/chancery-project/chancery/internal/api/inspectionv1"
+	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/rotate/stages"
 )
 
@@ -33,7 +37,8 @@ type statusJSON struct {
 	Clusters      []adminstatus.Cluster `json:"clusters,omitempty"`
 	ClustersError string                `json:"clustersError,omitempty"`
 
-	listed listing
+	listed    listing
+	inCluster bool // set only if no rotation is in progress, or in a watch
 }
 
 // undoJSON is the old root that the servers have kept.
@@ -129,6 +134,8 @@ type planJSON struct {
 	now      time.Time // the server's
 	busy     bool      // another rotation has to finish first
 	foreseen bool      // all replicas have said what they would wait for
+
+	needsForce bool // the server refuses to start it otherwise
 }
 
 // phaseJSON is a phase of a plan.
@@ -212,7 +219,13 @@ func planOf(q *chanceryv1.StartRotationRequest, r *chanceryv1.PlanRotationRespon
 	}
 	p.Breaks = r.GetBreaks()
 	p.busy = r.GetBusy()
+	p.needsForce = len(p.Breaks) > 0
 	p.foresee(r.GetProspect(), c)
+	if p.ToDomain != "" && len(c.OneDomain) > 0 {
+		describe := func(l *inspectionv1.Laggard) string { return outlook.Who(l) + ": " + l.Why + "; " + l.Remedy }
+		p.Breaks = slices.Concat(p.Breaks, human.First(lists.Map(c.OneDomain, describe), maxDelivered))
+		p.Predictable = false
+	}
 	if d := q.GetDeadline(); d != nil {
 		p.Least = min(p.Least, secondsOf(d))
 		p.Expected = min(p.Expected, secondsOf(d)+stages.DeadlineGrace.Seconds())

@@ -10,6 +10,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
+	kubeadmin "github.com/chancery-project/chancery/internal/admin/kube"
 	"github.com/chancery-project/chancery/internal/admin/outlook"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
 	"github.com/chancery-project/chancery/rotate/stages"
@@ -65,9 +66,17 @@ func (c *Asker) fullStatus(ctx context.Context) (statusJSON, error) {
 // withConsumers completes a status. A status record has room for only a few names, so this asks each replica.
 func (c *Asker) withConsumers(ctx context.Context, resp *chanceryv1.RotationStatus) statusJSON {
 	if resp.GetRotation() == nil {
-		return statusOf(resp)
+		s := statusOf(resp)
+		s.inCluster = c.inCluster(ctx)
+		return s
 	}
 	return statusWith(resp, c.listAll(ctx, resp.GetRotation().GetFromRoot()))
+}
+
+// inCluster reports whether the command reaches the servers through Kubernetes.
+func (c *Asker) inCluster(ctx context.Context) bool {
+	address, _ := c.server.Path(ctx)
+	return strings.HasPrefix(address, kubeadmin.Scheme)
 }
 
 // listing is what the replicas that the address reaches say of their consumers.

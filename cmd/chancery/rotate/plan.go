@@ -52,13 +52,15 @@ func planLines(q *chanceryv1.StartRotationRequest, p *planJSON, a *assuranceJSON
 	}
 	if q.GetForce() {
 		flags = " --force" + flags
-	} else if len(p.Breaks) > 0 && p.Reason != "compromised" {
+	} else if p.needsForce && p.Reason != "compromised" {
 		l.add("Correct that first. `%s%s` refuses to start without --force.", startLine(q)+newRootArgument(q), flags)
 		return l
 	}
 	start := "Start it"
 	if p.busy {
 		start = "Once the current rotation has finished, start it"
+	} else if len(p.Breaks) > 0 && !p.needsForce {
+		start = "Correct that first, or the migration waits in distribute. Then start it"
 	}
 	l.add("%s with `%s%s`.%s", start, startLine(q)+newRootArgument(q), flags, more)
 	return l
@@ -77,10 +79,13 @@ func phaseLines(p *planJSON) (l lines) {
 	return l
 }
 
-// longestLines gives the first waits one line each, and counts the others.
+// longestLines describes the first waits, and counts the others.
 func longestLines(all []outlook.Wait, most int, now time.Time) (l lines) {
 	for _, w := range all[:min(len(all), most)] {
-		l.add("Wait in %s: %s (%s)", w.Phase, w, w.Ending(now))
+		l.add("Wait in %s: %s", w.Phase, w)
+		for _, line := range w.Advice(now) {
+			l.add("    %s", line)
+		}
 	}
 	if len(all) > most {
 		l.add("... and %s; `-o json` lists all", human.Count(len(all)-most, "more wait"))

@@ -14,6 +14,7 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/internal/lib/wait"
 	"github.com/chancery-project/chancery/internal/process"
+	"github.com/chancery-project/chancery/rotate/stages"
 )
 
 // lines is text output. add escapes control characters, because servers and agents supply some of the text.
@@ -23,7 +24,12 @@ func (l *lines) add(format string, args ...any) {
 	*l = append(*l, process.Printable(checkup.OneLine(fmt.Sprintf(format, args...))))
 }
 
+// print writes the lines. On a terminal, it wraps them.
 func (l lines) print(out io.Writer) error {
+	if s := screenOf(out); s != nil {
+		width, _ := s.size()
+		l = l.asShownBy(out).wrap(width)
+	}
 	for _, line := range l {
 		if _, err := fmt.Fprintln(out, line); err != nil {
 			return err
@@ -76,7 +82,7 @@ func printChanged(out io.Writer, format, flags, action string, s statusJSON) err
 		l = crossChangedLines(&s, action)
 	case x == nil && len(s.Past) > 0: // such as after an abort
 		l.add("%s", pastLine(&s.Past[0]))
-		l = append(l, nextSteps(&s.Past[0])...)
+		l = append(l, nextSteps(&s, &s.Past[0])...)
 	case x == nil:
 		l.add("No rotation is in progress.")
 	case x.Reason == "undo" && !x.Back && (action == "undo" || action == "rollback"):
@@ -247,7 +253,7 @@ func (y layout) table(s *statusJSON) (l lines) {
 	}
 	l.add("%s, %s, %s ago", title(x), startedBy(x), checkup.Span(max(0, s.Time.Sub(x.Started))))
 	if x.Back {
-		l.add("ROLLED BACK: the successor is being removed")
+		l.add("ROLLED BACK: the new %s is being removed", x.Kind)
 	}
 	l.add("from%s", authorities(x.FromRoot, x.FromIssuer))
 	if to := authorities(x.ToRoot, x.ToIssuer); to != "" {
@@ -283,11 +289,7 @@ func (y layout) table(s *statusJSON) (l lines) {
 			continue
 		}
 		state = "later"
-		estimate := ""
-		if x.PhaseEstimate != nil {
-			estimate = "; estimated: " + durationRange(0, *x.PhaseEstimate)
-		}
-		l.add("  now   %s, for %s%s", phaseLabel(x, p), checkup.Span(max(0, s.Time.Sub(x.Since))), estimate)
+		l.add("  now   %s, for %s", phaseLabel(x, p), checkup.Span(max(0, s.Time.Sub(x.Since))))
 		for i := range x.Gates {
 			l = append(l, y.gateLines(s, &x.Gates[i])...)
 		}
@@ -344,27 +346,37 @@ func formerUses(s *statusJSON) (l lines) {
 }
 
 // nextSteps lists the manual steps after a completed migration.
-func nextSteps(x *rotationJSON) (l lines) {
-	if x.ToDomain != "" && x.Outcome == "done" && !x.Back {
-		l.add("Now set trustDomain to %s in each config that has that key; %s keeps working until then.",
-			x.ToDomain, x.FromDomain)
-		l.add("Change %s to %s in SAN matchers and policies, and replace copies of roots.pem.", x.FromDomain, x.ToDomain)
+func nextSteps(s *statusJSON, x *rotationJSON) (l lines) {
+	if x.ToDomain == "" || x.Outcome != "done" || x.Back {
+		return nil
 	}
+	where := "in each config that has that key"
+	if s.inCluster {
+		where = "with `helm upgrade RELEASE CHART -n NAMESPACE --reuse-values --set trustDomain=" + x.ToDomain + "`"
+	}
+	l.add("Now set trustDomain to %s %s; %s keeps working until then.", x.ToDomain, where, x.FromDomain)
+	l.add("Change %s to %s in SAN matchers and policies, and replace copies of roots.pem.", x.FromDomain, x.ToDomain)
 	return l
 }
 
-// timing describes the elapsed time, and the expected and the latest finish.
+// timing describes the elapsed time, and the expected and the latest finish. It leaves out a bound that has passed, or
+// that precedes the expected finish.
 func timing(s *statusJSON) string {
 	x := s.Rotation
 	elapsed := "elapsed " + checkup.Span(max(0, s.Time.Sub(x.Started)))
+	var left time.Duration
+	if !x.Expected.IsZero() {
+		left = outlook.Rounded(x.Expected.Sub(s.Time))
+	}
+	bounded := x.Latest != nil && x.Latest.Sub(s.Time) >= max(left, time.Second)
 	switch {
 	case x.Paused != nil:
 		return elapsed + "; it cannot finish while it is paused"
-	case !x.Expected.IsZero() && x.Latest == nil:
+	case !x.Expected.IsZero() && !bounded:
 		return elapsed + "; " + countdown(s)
 	case !x.Expected.IsZero():
 		elapsed += "; " + countdown(s)
-	case x.Latest == nil:
+	case !bounded:
 		return elapsed + "; the finish time is unknown"
 	}
 	return fmt.Sprintf("%s; it finishes in %s at the latest, at %s, unless it is paused",
@@ -388,39 +400,42 @@ func bar(have, want uint64) string {
 // waitingPrefix starts each line that says what a gate waits for.
 const waitingPrefix = "            - "
 
+// gateLines describes a gate, unless it has passed by itself.
 func (y layout) gateLines(s *statusJSON, g *gateJSON) (l lines) {
+	if g.Passed && !g.Overridden {
+		return nil
+	}
 	count := strings.Repeat(" ", barWidth+2)
 	if g.Have < g.Want || (g.Want > 0 && g.Passed) { // a full bar would contradict a gate that waits for something else
 		count = fmt.Sprintf("%s %d of %d", bar(g.Have, g.Want), g.Have, g.Want)
 	}
 	state := "waiting"
-	switch {
-	case g.Overridden:
+	if g.Overridden {
 		state = "OVERRIDDEN"
-	case g.Passed:
-		state = "passed"
-	case g.Until != nil:
-		state += fmt.Sprintf(", %s at most", checkup.Span(max(0, g.Until.Sub(s.Time))))
+	} else if g.Name == stages.GateConsumers && g.Have < g.Want { // the rows below are programs
+		state += " (counting agents and direct clients)"
 	}
 	l.add("          %-10s  %s  %s", g.Name, count, state)
 	if g.Passed {
 		return l
 	}
-	l = append(l, y.waitLines(s, s.Rotation.waitsIn(s.Rotation.Phase, g.Name))...)
+	l = append(l, y.waitLines(s, outlook.Merge(s.Rotation.waitsIn(s.Rotation.Phase, g.Name)))...)
 	for _, w := range moreAbout(s, g) {
 		l.add("%s%s", waitingPrefix, w)
 	}
 	return l
 }
 
-// waitLines lists waits. Those that end in the same way share the line that says how.
+// waitLines lists waits. Those that end in the same way share the lines that say how.
 func (y layout) waitLines(s *statusJSON, all []outlook.Wait) (l lines) {
 	shown := all[:min(len(all), y.waits)]
 	for i, w := range shown {
 		l.add("%s", truncate(waitingPrefix+w.String(), y.width))
-		ending := w.Ending(s.Time)
-		if shared := i+1 < len(shown) && shown[i+1].Ending(s.Time) == ending; ending != "" && !shared {
-			l.add("%*s%s", len(waitingPrefix), "", ending)
+		if i+1 < len(shown) && shown[i+1].Ending(s.Time) == w.Ending(s.Time) {
+			continue
+		}
+		for _, line := range w.Advice(s.Time) {
+			l.add("%*s%s", len(waitingPrefix), "", line)
 		}
 	}
 	if len(all) > len(shown) {

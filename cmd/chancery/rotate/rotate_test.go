@@ -52,12 +52,11 @@ func TestStatusPrintsEveryField(t *testing.T) {
 from root aa01 and issuer aa02
 to   root bb01 and issuer bb02
   done  prepare
-  now   distribute, for 12 s; estimated: at most 1 h
-          replicas    [####################] 2 of 2  passed
-          consumers   [########------------] 2 of 5  waiting, 50 min at most
+  now   distribute, for 12 s
+          consumers   [########------------] 2 of 5  waiting (counting agents and direct clients)
             - spiffe://cluster.local/ns/foo/sa/web: ` + "\uFFFD" + `[2Jrejected it
               ends in about 50 min at most
-          readers                             waiting, 25 min at most
+          readers                             waiting
           stragglers                          OVERRIDDEN
   later activate
   later reissue
@@ -197,7 +196,7 @@ elapsed 1 min; the finish time is unknown
 		"not issued until":                                  func(x *chanceryv1.Rotation) { x.Phase = "distribute" },
 		"gate passes until `chancery trust migrate resume`": func(x *chanceryv1.Rotation) { x.Paused = at(0) },
 		"from new.example to old.example, started by":       func(x *chanceryv1.Rotation) { x.Back = true },
-		"ROLLED BACK: the successor is being removed\n": func(x *chanceryv1.Rotation) {
+		"ROLLED BACK: the new root is being removed\n": func(x *chanceryv1.Rotation) {
 			x.Back = true
 			x.Phase = "activate"
 		},
@@ -256,8 +255,8 @@ func TestPlanOutput(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := `Verdict: it can start, but not every replica has reported all of its consumers.
-Time:    unknown; the estimate of 1 s to 1 h 1 min may omit some waits.
-         That assumes that no consumer fails, goes offline or exits with its key from now on.
+Time:    unknown, because not every replica has said what it would wait for.
+         That assumes that no consumer fails, goes offline or exits with its key.
 At risk: unknown.
 A rotation of the root would replace root aa01 and issuer aa02. Nothing has been changed.
 1. prepare     makes a root

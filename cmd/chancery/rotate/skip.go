@@ -14,15 +14,17 @@ import (
 	"github.com/chancery-project/chancery/internal/adminapi"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/internal/lib/wait"
+	"github.com/chancery-project/chancery/trust"
 )
 
 // SkipCommand returns the subcommand that stops the wait for some consumers.
 func (c *Asker) SkipCommand() *cobra.Command {
 	var t changeFlags
 	var exited bool
+	var identity string
 	cmd := &cobra.Command{
-		Use:   "skip --consumer ID|--node NAME|--machine NAME|--exited --because TEXT -c FILE|--admin ADDRESS",
-		Short: "Stop waiting for one consumer, node or machine", Args: cli.NoArgs,
+		Use:   "skip --consumer ID|--id ID|--node NAME|--machine NAME|--exited --because TEXT -c FILE|--admin ADDRESS",
+		Short: "Stop waiting for some consumers, a node or a machine", Args: cli.NoArgs,
 		Long: "Stops the wait for the named consumers in all remaining phases. The gates keep protecting all others.\n" +
 			"A skipped consumer " + wait.SkipRisk + ".\n" +
 			"`chancery " + c.name + " status` prints this command for each consumer. The audit log records it.",
@@ -36,9 +38,18 @@ func (c *Asker) SkipCommand() *cobra.Command {
 					all = append(all, wait.Skip(flag+" "+name))
 				}
 			}
+			if id, err := trust.ParseID(identity); err == nil {
+				identity = id.Path()
+			}
+			if identity != "" {
+				all = append(all, wait.Identity(identity))
+			}
 			err := adminapi.CheckBecause(t.because)
 			if len(all) != 1 {
-				err = errors.New("specify one of --consumer ID, --node NAME, --machine NAME and --exited")
+				err = errors.New("specify one of --consumer ID, --id ID, --node NAME, --machine NAME and --exited")
+			}
+			if identity != "" && !wait.Identity(identity).Valid() {
+				err = fmt.Errorf("--id %.100q is neither a SPIFFE ID nor a path such as /job", identity)
 			}
 			if err != nil {
 				return fmt.Errorf("%s skip: %w", c.name, err)
@@ -54,6 +65,8 @@ func (c *Asker) SkipCommand() *cobra.Command {
 	}
 	t.add(cmd)
 	cmd.Flags().String("consumer", "", "the consumer with this ID, as the status prints it")
+	cmd.Flags().StringVar(&identity, "id", "",
+		"the disconnected consumers of this SPIFFE ID or path, and those that disconnect later")
 	cmd.Flags().String("node", "", "everything on this Kubernetes node: NAME, or CLUSTER/NAME")
 	cmd.Flags().String("machine", "", "everything on this machine")
 	cmd.Flags().BoolVar(&exited, "exited", false, "the programs that have exited, and those that exit later")
@@ -62,7 +75,7 @@ func (c *Asker) SkipCommand() *cobra.Command {
 	return cmd
 }
 
-// previewSkip names whom a skip affects now. It refuses a name that no replica knows, which is probably a typo.
+// previewSkip names whom a skip affects now.
 func (c *Asker) previewSkip(ctx context.Context, skip wait.Skip) (notes []string, _ error) {
 	s, err := c.fullStatus(ctx)
 	if err != nil || s.Rotation == nil {
@@ -70,7 +83,10 @@ func (c *Asker) previewSkip(ctx context.Context, skip wait.Skip) (notes []string
 	}
 	var names []string
 	for _, l := range slices.Concat(s.listed.Now, s.listed.Later) {
-		if l.GetSkip() == string(skip) || slices.Contains(wait.Covering(l.Consumer, l.Node, l.Machine), skip) {
+		hasLeft := l.GetConnected() && l.GetEnds() == wait.ByExpiry
+		ofIdentity := hasLeft && wait.IdentityOf(l.GetWorkload()) == skip
+		ofPlace := slices.Contains(wait.Covering(l.Consumer, l.Node, l.Machine), skip)
+		if ofIdentity || ofPlace || l.GetSkip() == string(skip) {
 			names = append(names, outlook.Who(l))
 		}
 	}
@@ -79,15 +95,24 @@ func (c *Asker) previewSkip(ctx context.Context, skip wait.Skip) (notes []string
 			names = append(names, w.Who)
 		}
 	}
-	if len(names) == 0 && skip != wait.Exited && s.listed.Foreseen {
-		return nil, fmt.Errorf("%s skip: nothing waits for %.100q, so nothing was changed; `chancery %[1]s status` "+
-			"prints the command for each consumer", c.name, skip)
+	if len(names) == 0 && s.listed.Foreseen {
+		notes = append(notes, "the skip matches no consumer yet. It is stored, and applies to those that match later")
 	}
 	for _, name := range human.First(slices.Compact(slices.Sorted(slices.Values(names))), maxDelivered) {
 		notes = append(notes, "skipped: "+name)
 	}
+	for _, a := range s.listed.answers {
+		if a == nil || !skip.NamesIdentity() || a.GetSkipsIdentities() {
+			continue
+		}
+		if len(a.GetLiveReplicas()) == 1 {
+			return nil, fmt.Errorf("%s skip: the server is too old for --id; upgrade it, or use --consumer", c.name)
+		}
+		notes = append(notes, "replica "+a.GetReplica()+" ignores --id until it is upgraded, so it keeps waiting for "+
+			"the consumers of its agents")
+	}
 	if !s.listed.Foreseen {
-		notes = append(notes, "not every replica has listed its consumers; one of release 0.6.0 or earlier ignores a skip")
+		notes = append(notes, "not every replica has listed its consumers; an older one may ignore the skip")
 	}
 	return notes, nil
 }

@@ -14,7 +14,7 @@ import (
 func planSummary(q *chanceryv1.StartRotationRequest, p *planJSON, a *assuranceJSON) (l lines) {
 	l.add("Verdict: %s.", verdict(q, p, a))
 	l.add("Time:    %s.", expectedTime(q, p))
-	l.add("         That assumes that no consumer fails, goes offline or exits with its key from now on.")
+	l.add("         That assumes that no consumer fails, goes offline or exits with its key.%s", otherPace(q, p))
 	l.add("At risk: %s.", atRisk(p, a))
 	return l
 }
@@ -33,28 +33,37 @@ func verdict(q *chanceryv1.StartRotationRequest, p *planJSON, a *assuranceJSON) 
 	case !p.Predictable:
 		return "it can start, but it may not finish by itself; see the waits and notes"
 	case p.Consumers.countUnverified() > 0:
-		return "it can start, but not every consumer is verified"
+		return "it can start, but not every consumer is tested"
 	}
 	return "it can start, and no obstacle is known"
 }
 
+func about(seconds float64) string { return outlook.About(time.Duration(seconds) * time.Second) }
+
 func expectedTime(q *chanceryv1.StartRotationRequest, p *planJSON) string {
-	about := func(seconds float64) string { return outlook.About(time.Duration(seconds) * time.Second) }
-	estimate := about(p.Expected)
 	switch {
 	case !p.foreseen:
-		return "unknown; the estimate of " + durationRange(p.Least, p.Most) + " may omit some waits"
+		return "unknown, because not every replica has said what it would wait for"
 	case q.GetDeadline() != nil:
-		return estimate + ", but it skips lagging consumers after " + human.Duration(q.GetDeadline().AsDuration())
+		deadline := human.Duration(q.GetDeadline().AsDuration())
+		return about(p.Expected) + ", but it skips lagging consumers after " + deadline
+	case !p.Predictable:
+		return about(p.Expected) + ", plus the waits whose end cannot be predicted"
+	}
+	shown := outlook.Rounded(time.Duration(p.Expected) * time.Second)
+	return about(p.Expected) + "; " + durationRange(0, max(p.Most, shown.Seconds()))
+}
+
+// otherPace says what --now changes, or nothing if that makes no difference.
+func otherPace(q *chanceryv1.StartRotationRequest, p *planJSON) string {
+	switch {
+	case !p.foreseen, about(p.WithNow) == about(p.WithoutNow):
 	case q.GetReason() == "":
-		estimate += " (" + about(p.WithNow) + " with --now)"
+		return " It takes " + about(p.WithNow) + " with --now."
 	case q.GetReason() == "now":
-		estimate += " (" + about(p.WithoutNow) + " without --now)"
+		return " It takes " + about(p.WithoutNow) + " without --now."
 	}
-	if !p.Predictable {
-		return estimate + ", plus the waits below whose end cannot be predicted"
-	}
-	return estimate + "; " + durationRange(0, p.Most)
+	return ""
 }
 
 func atRisk(p *planJSON, a *assuranceJSON) string {
@@ -62,8 +71,9 @@ func atRisk(p *planJSON, a *assuranceJSON) string {
 	case len(p.Breaks) > 0:
 		return "see WILL BREAK below"
 	case n > 0 && n > a.Delivered:
-		return fmt.Sprintf("at least %s, which may not load the new root: %d only delivered, and %d that no probe or "+
-			"proxy has confirmed", human.Count(int(n), "consumer"), a.Delivered, n-a.Delivered)
+		return fmt.Sprintf("at least %s, which may not load the new root: %d unconfirmed, and %d that only a reload "+
+			"has confirmed; add `--probe` to test a program",
+			human.Count(int(n), "consumer"), a.Delivered, n-a.Delivered)
 	case n > 0:
 		return fmt.Sprintf("at least %s, which may not load the new root", human.Count(int(n), "consumer"))
 	case !a.complete(), !p.Predictable:

@@ -17,7 +17,7 @@ func TestPlanSummaryClaimsOnlyWhatWasChecked(t *testing.T) {
 		r *chanceryv1.PlanRotationResponse
 		a *assuranceJSON
 	)
-	const known = "about 5 s (about 5 s with --now); at most 1 h"
+	const known = "about 5 s; at most 1 h"
 	for name, c := range map[string]struct {
 		change              func()
 		verdict, time, risk string

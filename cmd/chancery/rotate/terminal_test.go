@@ -66,11 +66,11 @@ func TestWatchOnATerminal(t *testing.T) {
 	for _, line := range strings.Split(got, "\n") {
 		line = strings.TrimRight(line, "\r")
 		line = line[strings.LastIndexByte(line, '\r')+1:]
-		if line = strings.TrimSuffix(line, "\x1b[K"); len([]rune(line)) > 60 && !strings.Contains(line, "done at") {
+		if line = strings.TrimSuffix(line, "\x1b[K"); len([]rune(line)) > 60 {
 			t.Errorf("a line of %d columns: %q", len([]rune(line)), line)
 		}
 	}
-	if !strings.Contains(got, "\x1b[J"+pastLine(&all[3].Past[0])) {
+	if !strings.Contains(got, "\x1b[J"+lines{pastLine(&all[3].Past[0])}.wrap(60)[0]) {
 		t.Errorf("the end is not drawn:\n%q", got)
 	}
 

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
@@ -30,6 +29,7 @@ func (c *Asker) watch(ctx context.Context, out io.Writer) error {
 	ticker := time.Tick(pollInterval)
 	var failing time.Time // when the server stopped responding; zero while it responds
 	var listed listing
+	inCluster := c.inCluster(ctx)
 	var listedFor, listAgain time.Time // the start of the list's phase, and when the list is too old
 	for first := true; ; first = false {
 		r, err := c.status(ctx)
@@ -42,7 +42,9 @@ func (c *Asker) watch(ctx context.Context, out io.Writer) error {
 				listedFor = since
 				listAgain = now.Add(listingRest * time.Since(now))
 			}
-			if finished, err := w.show(statusWith(r, listed)); finished || err != nil {
+			s := statusWith(r, listed)
+			s.inCluster = inCluster
+			if finished, err := w.show(s); finished || err != nil {
 				return err
 			}
 		case ctx.Err() != nil:
@@ -132,7 +134,7 @@ func (w *watcher) showOutcome(s *statusJSON, x *rotationJSON) error {
 	case x != nil:
 		l.add("%s", pastLine(x))
 		l = append(l, skipped(x)...)
-		l = append(l, nextSteps(x)...)
+		l = append(l, nextSteps(s, x)...)
 		l = append(l, s.Consumers.unverified(x)...)
 	}
 	if w.screen != nil {
@@ -204,7 +206,7 @@ func (s *screen) draw(l lines) error {
 	if s.rows > 0 {
 		fmt.Fprintf(&b, "\x1b[%dA", s.rows)
 	}
-	visible := l.wrap(width)
+	visible := l.asShownBy(s.out).wrap(width)
 	if len(visible) >= height {
 		visible = l
 	}
@@ -220,43 +222,4 @@ func (s *screen) draw(l lines) error {
 	s.rows = len(visible)
 	_, err := s.out.Write(b.Bytes())
 	return err
-}
-
-// wrap wraps long lines between words, and indents the continuations.
-func (l lines) wrap(width int) (all lines) {
-	for _, line := range l {
-		r := []rune(line)
-		indent := 0
-		for indent < len(r) && r[indent] == ' ' {
-			indent++
-		}
-		if indent += 4; indent > width/2 {
-			indent = 0
-		}
-		for len(r) > width {
-			end := width
-			for end > indent && r[end] != ' ' {
-				end--
-			}
-			if end == indent { // one long word
-				all = append(all, string(r[:width]))
-				r = r[width:]
-			} else {
-				all = append(all, string(r[:end]))
-				r = r[end+1:]
-			}
-			r = append([]rune(strings.Repeat(" ", indent)), r...)
-		}
-		all = append(all, string(r))
-	}
-	return all
-}
-
-// truncate truncates a line to a width, counting one column for each rune.
-func truncate(line string, width int) string {
-	r := []rune(line)
-	if len(r) <= width {
-		return line
-	}
-	return string(r[:width-1]) + "…"
 }

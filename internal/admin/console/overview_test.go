@@ -9,9 +9,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/timestamppb"
 
-	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/checkup"
-	"github.com/chancery-project/chancery/internal/admin/outlook"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
 	"github.com/chancery-project/chancery/internal/api/jwtv1"
 )
@@ -81,34 +79,6 @@ func TestTimelineShowsOnlyPlannedRenewals(t *testing.T) {
 		if first != 0 || last != 100 {
 			t.Errorf("the axis runs from %v to %v", first, last)
 		}
-	}
-}
-
-func TestAWaitingGateNamesACommand(t *testing.T) {
-	advice := func(r *chanceryv1.Rotation, gate string, laggards ...*inspectionv1.Laggard) string {
-		var waits []outlook.Wait
-		for _, l := range laggards {
-			waits = append(waits, outlook.Wait{Row: l})
-		}
-		return strings.Join((&rotation{Rotation: r, Laggards: waits}).Advice(&chanceryv1.Gate{Name: gate}), " ")
-	}
-	root := &chanceryv1.Rotation{Phase: "distribute"}
-	migration := &chanceryv1.Rotation{Phase: "issue", ToDomain: "new"}
-	for _, c := range []struct{ got, want, not string }{
-		{advice(root, "consumers", &inspectionv1.Laggard{Pod: "a/b"}), "`chancery why a/b`", "NAMESPACE"},
-		{advice(root, "consumers", &inspectionv1.Laggard{Machine: "vm"}), "`chancery machine evict vm`", "NAMESPACE"},
-		{advice(root, "consumers", &inspectionv1.Laggard{Machine: "a;b"}), "override consumers --dry-run`", "a;b"},
-		{advice(root, "successor"), "`chancery authority csr`", "override"},
-		{advice(root, "newer"), "`chancery rotate status`", "override"},
-		{advice(migration, "share"), "`chancery trust migrate issue --share 100`", "rotate"},
-		{advice(migration, "consumers"), "`chancery trust migrate override consumers --dry-run`", "rotate"},
-	} {
-		if !strings.Contains(c.got, c.want) || strings.Contains(c.got, c.not) {
-			t.Errorf("the advice is %q; want %q without %q", c.got, c.want, c.not)
-		}
-	}
-	if got := (&rotation{Rotation: root}).Advice(&chanceryv1.Gate{Name: "consumers", Passed: true}); got != nil {
-		t.Errorf("a passed gate has the advice %q", got)
 	}
 }
 

@@ -93,7 +93,7 @@ func (r *rotation) askWaits(ctx context.Context, f *fleet) {
 	if o.Predictable {
 		r.Expected = outlook.About(o.End.Sub(r.Time))
 	}
-	for _, w := range o.Waits {
+	for _, w := range outlook.Merge(o.Waits) {
 		switch {
 		case w.Phase != r.Phase:
 			r.Later = append(r.Later, w)
@@ -142,6 +142,14 @@ func (r *rotation) limitLaggards(n int) {
 func (r *rotation) Name() string {
 	x := checkup.Rotation{ID: r.Id, Kind: r.Kind, FromDomain: r.FromDomain, ToDomain: r.ToDomain, Back: r.Back}
 	return x.Name()
+}
+
+// Group returns the command whose subcommands control the rotation.
+func (r *rotation) Group() string {
+	if r.ToDomain != "" {
+		return "chancery trust migrate"
+	}
+	return "chancery rotate"
 }
 
 // Phases returns the steps, with the position of the rotation.

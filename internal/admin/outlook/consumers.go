@@ -16,6 +16,8 @@ type Consumers struct {
 	Now     []*inspectionv1.Laggard // lag in the current phase
 	Later   []*inspectionv1.Laggard // a later phase may wait for them
 	Omitted uint64                  // from Now
+	// OneDomain has those that would hold a migration until they are corrected.
+	OneDomain []*inspectionv1.Laggard
 	// AllAnswered is set if every live replica has answered, and Foreseen if each has also given all of Later.
 	AllAnswered, Foreseen bool
 }
@@ -25,6 +27,7 @@ func Join(answers []*inspectionv1.ListLaggingResponse) Consumers {
 	c := Consumers{
 		Now:   bestRows(answers, (*inspectionv1.ListLaggingResponse).GetLaggards),
 		Later: bestRows(answers, (*inspectionv1.ListLaggingResponse).GetLater), AllAnswered: true,
+		OneDomain: bestRows(answers, (*inspectionv1.ListLaggingResponse).GetOneDomain),
 	}
 	foreseen := map[string]bool{}
 	var live []string

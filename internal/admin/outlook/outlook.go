@@ -11,7 +11,6 @@ import (
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/ca/checkup"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
 	"github.com/chancery-project/chancery/internal/lib/clock"
@@ -25,7 +24,8 @@ const (
 	// moment is a wait too short to act on. The consumer of an agent may be that late.
 	moment = 15 * time.Second
 
-	hurry = "chancery rotate hurry"
+	hurry      = "chancery rotate hurry"
+	letItRenew = "let it renew"
 )
 
 // Wait is a wait with the consumer's row, if a replica has listed one.
@@ -34,38 +34,7 @@ type Wait struct {
 	Row *inspectionv1.Laggard `json:"-"`
 
 	length time.Duration // from the start of its phase
-}
-
-// Ending says when a wait ends and what ends it sooner. It is empty if the wait lasts only a moment.
-func (w Wait) Ending(now time.Time) (text string) {
-	switch {
-	case w.Expected.IsZero() && w.Until.IsZero():
-		text = "its end cannot be predicted"
-	case w.Expected.IsZero():
-		text = "ends in " + About(w.Until.Sub(now)) + " at most"
-	case w.length <= moment:
-		return ""
-	default:
-		text = "ends in " + About(w.Expected.Sub(now))
-	}
-	if w.Command != "" {
-		text += "; to end it sooner, run `" + w.Command + "`"
-	}
-	return text
-}
-
-// About formats an estimate, no more precisely than is useful.
-func About(d time.Duration) string {
-	unit := 5 * time.Second
-	switch {
-	case d > 2*time.Hour:
-		unit = 10 * time.Minute
-	case d > 3*time.Minute:
-		unit = time.Minute
-	case d > time.Minute:
-		unit = 30 * time.Second
-	}
-	return "about " + checkup.Span(max(unit, d.Round(unit)))
+	others int           // how many more rows it stands for; see Merge
 }
 
 // Outlook is the future of a rotation, if no consumer comes, goes or fails.
@@ -78,7 +47,7 @@ type Outlook struct {
 
 // Longest returns the waits that last for more than a moment: first those without a known end, then the longest.
 func Longest(all []Wait, now time.Time) []Wait {
-	all = slices.DeleteFunc(slices.Clone(all), func(w Wait) bool { return w.Ending(now) == "" })
+	all = slices.DeleteFunc(Merge(all), func(w Wait) bool { return w.Ending(now) == "" })
 	slices.SortStableFunc(all, func(a, b Wait) int { return cmp.Compare(b.length, a.length) })
 	return all
 }
@@ -94,6 +63,9 @@ func OfPlan(p *chanceryv1.RotationProspect, c Consumers, hurried bool) Outlook {
 
 // OfRotation returns the outlook of a rotation in progress, at the server's time now.
 func OfRotation(r *chanceryv1.Rotation, c Consumers, now time.Time) Outlook {
+	if r.GetToDomain() != "" && r.GetPhase() == string(document.PhasePrepare) {
+		c.Later = slices.Concat(c.Later, c.OneDomain)
+	}
 	f := newForecast(r.GetProspect(), c, now, r.GetBack() || document.Reason(r.GetReason()).Urgent())
 	f.begin(r.GetPhase(), r.GetSince().AsTime())
 	for _, g := range r.GetGates() {
@@ -109,6 +81,7 @@ func OfRotation(r *chanceryv1.Rotation, c Consumers, now time.Time) Outlook {
 	for i := range f.Waits {
 		if w := &f.Waits[i]; w.Command == hurry && r.GetReason() == string(document.ReasonFiles) {
 			w.Command = "" // it would be refused
+			w.Remedy = letItRenew
 		}
 	}
 	f.Predictable = f.Predictable && r.GetPaused() == nil && r.GetTrouble() == ""
@@ -203,6 +176,8 @@ func (f *forecast) withRows(all []Wait) []Wait {
 			all[i].Why = "has caught up, and the gate has yet to record that"
 			all[i].Expected = f.prompt
 			all[i].Command = ""
+			all[i].Remedy = ""
+			all[i].LastResort = ""
 		}
 	}
 	return all
@@ -225,12 +200,13 @@ func (f *forecast) currentWait(l *inspectionv1.Laggard) Wait {
 		w.Expected = f.prompt
 		if renewal := lastRenewal(l, time.Time{}); f.waitsForRenewals() && renewal.After(f.prompt) {
 			w.Expected = renewal
-			w.Command = hurry
+			w.Run(hurry)
 		}
 	}
-	if f.now.Sub(w.Expected) > allowed {
+	if f.now.Sub(w.Expected) > allowed && l.GetEnds() != "" {
 		w.Expected = time.Time{}
-		w.Command = wait.Skip(l.GetSkip()).Command()
+		w.Remedy = correct(l)
+		w.Offer(wait.Skip(l.GetSkip()))
 	}
 	return w
 }
@@ -256,7 +232,7 @@ func (f *forecast) addLaterPhase(phase string) {
 		case ends == wait.ByAgent && f.waitsForRenewals():
 			w.Expected = lastRenewal(l, f.start)
 			w.Why = "is the last agent to renew its SVIDs"
-			w.Command = hurry
+			w.Run(hurry)
 		case w.Expected.After(f.start), ends == "" && f.in(document.PhaseDistribute):
 			f.add(w)
 			continue
@@ -290,8 +266,9 @@ func lastRenewal(l *inspectionv1.Laggard, after time.Time) (last time.Time) {
 func rowWait(l *inspectionv1.Laggard) Wait {
 	w := wait.Wait{
 		Gate: stages.GateConsumers, Who: Who(l), Why: l.GetWhy(), Consumer: l.GetConsumer(),
-		Command: wait.Skip(l.GetSkip()).Command(),
+		Remedy: remedyOf(l),
 	}
+	w.Offer(wait.Skip(l.GetSkip()))
 	if l.GetEnds() == wait.ByExpiry {
 		w.Expected = timeOf(l.GetUntil())
 		w.Until = w.Expected
@@ -302,12 +279,13 @@ func rowWait(l *inspectionv1.Laggard) Wait {
 func (f *forecast) waitOf(x *chanceryv1.RotationWait) Wait {
 	w := wait.Wait{
 		Gate: x.GetGate(), Who: x.GetWho(), Why: x.GetWhy(), Expected: timeOf(x.GetExpected()),
-		Until: timeOf(x.GetUntil()), Command: x.GetCommand(), Consumer: x.GetConsumer(),
+		Until: timeOf(x.GetUntil()), Command: x.GetCommand(), Consumer: x.GetConsumer(), Remedy: x.GetRemedy(),
+		LastResort: x.GetLastResort(), Phase: f.phase,
 	}
 	if lasts := x.GetLasts().AsDuration(); lasts > 0 {
 		w.Expected = f.start.Add(lasts)
 	}
-	return Wait{Wait: w}
+	return Wait{Wait: stages.Complete(w)} // releases up to 0.7.0 give no remedies
 }
 
 func timeOf(t *timestamppb.Timestamp) time.Time {

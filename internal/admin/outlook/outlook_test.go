@@ -75,8 +75,8 @@ func TestWaitsOfTheCurrentPhase(t *testing.T) {
 		ending         string
 	}{
 		"renewal":   {"reissue", agent, agent, 24, "ends in about 24 min; to end it sooner, run `chancery rotate hurry`"},
-		"stuck":     {"distribute", agent, agent, -1, "cannot be predicted; to end it sooner, run `chancery rotate skip"},
-		"absent":    {"distribute", absent, absent, 50, "skip --consumer 0000000000000001 --because TEXT`"},
+		"stuck":     {"distribute", agent, agent, -1, "predicted; correct the program; as a last resort, run `"},
+		"absent":    {"distribute", absent, absent, 50, "start its agent, or let its SVID expire; as a last resort"},
 		"has moved": {"distribute", absent, agent, 0, ""},
 	} {
 		o := OfRotation(&chanceryv1.Rotation{
@@ -85,6 +85,17 @@ func TestWaitsOfTheCurrentPhase(t *testing.T) {
 		}, joined(answer("a", c.lagging, nil), answer("b", nil, c.later)), now)
 		if len(o.Waits) != 1 || minutes(o) != c.left || !strings.Contains(o.Waits[0].Ending(now), c.ending) {
 			t.Errorf("%s: %d min left, for %v", name, minutes(o), o.Waits)
+		}
+	}
+}
+
+func TestAMigrationThatHasJustStartedForeseesItsObstacle(t *testing.T) {
+	for to, predictable := range map[string]bool{"": true, "new.example": false} {
+		o := OfRotation(&chanceryv1.Rotation{
+			Phase: "prepare", ToDomain: to, Prospect: &chanceryv1.RotationProspect{Phases: []string{"distribute"}},
+		}, Consumers{Foreseen: true, OneDomain: rows{{Name: "web"}}}, now)
+		if o.Predictable != predictable {
+			t.Errorf("to %q: %+v", to, o)
 		}
 	}
 }

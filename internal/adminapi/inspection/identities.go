@@ -202,6 +202,7 @@ func (s *Service) ListLagging(
 	}
 	resp := &inspectionv1.ListLaggingResponse{
 		Replica: s.config.Replica, Omitted: uint64(omitted), Verifiers: q.GetVerifiers(), Assurance: assurance,
+		SkipsIdentities: true,
 	}
 	if len(all) == 0 && assurance == nil && !q.GetForesee() {
 		return resp, nil
@@ -222,6 +223,7 @@ func (s *Service) ListLagging(
 			Until: timestamppb.New(l.Until), Connected: l.Connected, Node: l.Node, Machine: l.Machine,
 			Process: l.Process, Ends: course.Ends, Renewals: lists.Map(course.Renewals, timestamppb.New),
 			Interval: durationpb.New(course.Interval), Workload: course.Workload, Skip: string(course.Skip),
+			Remedy: course.Remedy,
 		}
 	}
 	resp.Laggards = lists.Map(all, describe)
@@ -229,6 +231,7 @@ func (s *Service) ListLagging(
 		later, whole := s.config.Agents.Ledger().Foresee(time.Now(), maxLaggards, q.GetNewRoot())
 		resp.Later = lists.Map(later, describe)
 		resp.Foreseen = whole
+		resp.OneDomain = lists.Map(s.config.Agents.Ledger().OneDomain(defaultLaggards), describe)
 	}
 	slices.SortFunc(resp.Laggards, func(a, b *inspectionv1.Laggard) int {
 		return cmp.Or(cmp.Compare(a.Pod, b.Pod), cmp.Compare(a.Consumer, b.Consumer))

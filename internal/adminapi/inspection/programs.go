@@ -38,7 +38,7 @@ func (s *Service) describePrograms(w *subject, resp *inspectionv1.InspectWorkloa
 		}
 	}
 	for _, p := range ledger.Assurances(w.owns) {
-		resp.Assurances = append(resp.Assurances, p.Process+": "+p.Why)
+		resp.Assurances = append(resp.Assurances, p.Process+": "+inWords(p.Why))
 	}
 	slices.Sort(resp.Assurances)
 	resp.Assurances = human.First(resp.Assurances, maxAssurances)
@@ -73,4 +73,15 @@ func (w *subject) owns(l evidence.Laggard) bool {
 	}
 	inCluster := l.Node == "" || strings.HasPrefix(l.Node, w.cluster+"/")
 	return (inCluster && l.Pod == w.pod()) || (l.PodKey != 0 && l.PodKey == evidence.PodKey([]byte(w.hash)))
+}
+
+// groupNames has the word for people of each assurance.
+var groupNames = map[string]string{
+	syncwire.Proven: "tested", syncwire.Acknowledged: "confirmed", syncwire.Delivered: "unconfirmed",
+}
+
+// inWords replaces the code that starts an assurance.
+func inWords(assurance string) string {
+	code, _, _ := strings.Cut(assurance, ": ")
+	return groupNames[code] + assurance[len(code):]
 }

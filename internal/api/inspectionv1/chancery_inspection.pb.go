@@ -847,10 +847,14 @@ type ListLaggingResponse struct {
 	// Set if the request asked for it. Earlier releases ignore that.
 	Assurance *ListLaggingResponse_Assurance `protobuf:"bytes,6,opt,name=assurance,proto3" json:"assurance,omitempty"`
 	// What the request's foresee asks for, and whether that list is whole.
-	Later         []*Laggard `protobuf:"bytes,7,rep,name=later,proto3" json:"later,omitempty"`
-	Foreseen      bool       `protobuf:"varint,8,opt,name=foreseen,proto3" json:"foreseen,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Later    []*Laggard `protobuf:"bytes,7,rep,name=later,proto3" json:"later,omitempty"`
+	Foreseen bool       `protobuf:"varint,8,opt,name=foreseen,proto3" json:"foreseen,omitempty"`
+	// With foresee: the consumers that would hold a migration until they are corrected.
+	OneDomain []*Laggard `protobuf:"bytes,9,rep,name=one_domain,json=oneDomain,proto3" json:"one_domain,omitempty"`
+	// This replica applies the skip of an identity. Releases up to 0.7.0 ignore it.
+	SkipsIdentities bool `protobuf:"varint,10,opt,name=skips_identities,json=skipsIdentities,proto3" json:"skips_identities,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *ListLaggingResponse) Reset() {
@@ -939,6 +943,20 @@ func (x *ListLaggingResponse) GetForeseen() bool {
 	return false
 }
 
+func (x *ListLaggingResponse) GetOneDomain() []*Laggard {
+	if x != nil {
+		return x.OneDomain
+	}
+	return nil
+}
+
+func (x *ListLaggingResponse) GetSkipsIdentities() bool {
+	if x != nil {
+		return x.SkipsIdentities
+	}
+	return false
+}
+
 // Laggard is a consumer that is behind. A node agent has one for each pod that it names, which is at most five at a
 // time. Several replicas may list the same consumer and pod: keep the one that is connected.
 type Laggard struct {
@@ -964,6 +982,7 @@ type Laggard struct {
 	Interval      *durationpb.Duration     `protobuf:"bytes,12,opt,name=interval,proto3" json:"interval,omitempty"`
 	Workload      string                   `protobuf:"bytes,13,opt,name=workload,proto3" json:"workload,omitempty"`
 	Skip          string                   `protobuf:"bytes,14,opt,name=skip,proto3" json:"skip,omitempty"`
+	Remedy        string                   `protobuf:"bytes,15,opt,name=remedy,proto3" json:"remedy,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1092,6 +1111,13 @@ func (x *Laggard) GetWorkload() string {
 func (x *Laggard) GetSkip() string {
 	if x != nil {
 		return x.Skip
+	}
+	return ""
+}
+
+func (x *Laggard) GetRemedy() string {
+	if x != nil {
+		return x.Remedy
 	}
 	return ""
 }
@@ -2700,7 +2726,7 @@ const file_chancery_inspection_proto_rawDesc = "" +
 	"\tverifiers\x18\x02 \x01(\bR\tverifiers\x12\x1c\n" +
 	"\tassurance\x18\x03 \x01(\bR\tassurance\x12\x18\n" +
 	"\aforesee\x18\x04 \x01(\bR\aforesee\x12\x19\n" +
-	"\bnew_root\x18\x05 \x01(\bR\anewRoot\"\xcb\x04\n" +
+	"\bnew_root\x18\x05 \x01(\bR\anewRoot\"\xab\x05\n" +
 	"\x13ListLaggingResponse\x12\x18\n" +
 	"\areplica\x18\x01 \x01(\tR\areplica\x120\n" +
 	"\blaggards\x18\x02 \x03(\v2\x14.chancery.v1.LaggardR\blaggards\x12\x18\n" +
@@ -2709,7 +2735,11 @@ const file_chancery_inspection_proto_rawDesc = "" +
 	"\tverifiers\x18\x05 \x01(\bR\tverifiers\x12H\n" +
 	"\tassurance\x18\x06 \x01(\v2*.chancery.v1.ListLaggingResponse.AssuranceR\tassurance\x12*\n" +
 	"\x05later\x18\a \x03(\v2\x14.chancery.v1.LaggardR\x05later\x12\x1a\n" +
-	"\bforeseen\x18\b \x01(\bR\bforeseen\x1a\x8c\x01\n" +
+	"\bforeseen\x18\b \x01(\bR\bforeseen\x123\n" +
+	"\n" +
+	"one_domain\x18\t \x03(\v2\x14.chancery.v1.LaggardR\toneDomain\x12)\n" +
+	"\x10skips_identities\x18\n" +
+	" \x01(\bR\x0fskipsIdentities\x1a\x8c\x01\n" +
 	"\tAssurance\x12\x16\n" +
 	"\x06proven\x18\x01 \x01(\x04R\x06proven\x12\"\n" +
 	"\facknowledged\x18\x02 \x01(\x04R\facknowledged\x12C\n" +
@@ -2719,7 +2749,7 @@ const file_chancery_inspection_proto_rawDesc = "" +
 	"unverified\x18\x01 \x01(\x04R\n" +
 	"unverified\x12\x14\n" +
 	"\x05stale\x18\x02 \x01(\x04R\x05stale\x12)\n" +
-	"\x10unknown_replicas\x18\x03 \x03(\tR\x0funknownReplicas\"\xa8\x03\n" +
+	"\x10unknown_replicas\x18\x03 \x03(\tR\x0funknownReplicas\"\xc0\x03\n" +
 	"\aLaggard\x12\x1a\n" +
 	"\bconsumer\x18\x01 \x01(\x04R\bconsumer\x12\x10\n" +
 	"\x03pod\x18\x02 \x01(\tR\x03pod\x12\x12\n" +
@@ -2735,7 +2765,8 @@ const file_chancery_inspection_proto_rawDesc = "" +
 	"\brenewals\x18\v \x03(\v2\x1a.google.protobuf.TimestampR\brenewals\x125\n" +
 	"\binterval\x18\f \x01(\v2\x19.google.protobuf.DurationR\binterval\x12\x1a\n" +
 	"\bworkload\x18\r \x01(\tR\bworkload\x12\x12\n" +
-	"\x04skip\x18\x0e \x01(\tR\x04skip\"\x96\x01\n" +
+	"\x04skip\x18\x0e \x01(\tR\x04skip\x12\x16\n" +
+	"\x06remedy\x18\x0f \x01(\tR\x06remedy\"\x96\x01\n" +
 	"\x16InspectWorkloadRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x1c\n" +
 	"\tnamespace\x18\x02 \x01(\tR\tnamespace\x12\x10\n" +
@@ -2939,47 +2970,48 @@ var file_chancery_inspection_proto_depIdxs = []int32{
 	10, // 10: chancery.v1.ListLaggingResponse.laggards:type_name -> chancery.v1.Laggard
 	25, // 11: chancery.v1.ListLaggingResponse.assurance:type_name -> chancery.v1.ListLaggingResponse.Assurance
 	10, // 12: chancery.v1.ListLaggingResponse.later:type_name -> chancery.v1.Laggard
-	27, // 13: chancery.v1.Laggard.until:type_name -> google.protobuf.Timestamp
-	27, // 14: chancery.v1.Laggard.renewals:type_name -> google.protobuf.Timestamp
-	28, // 15: chancery.v1.Laggard.interval:type_name -> google.protobuf.Duration
-	27, // 16: chancery.v1.InspectWorkloadResponse.time:type_name -> google.protobuf.Timestamp
-	14, // 17: chancery.v1.InspectWorkloadResponse.pod:type_name -> chancery.v1.InspectedPod
-	16, // 18: chancery.v1.InspectWorkloadResponse.machine:type_name -> chancery.v1.InspectedMachine
-	17, // 19: chancery.v1.InspectWorkloadResponse.agents:type_name -> chancery.v1.InspectedAgent
-	19, // 20: chancery.v1.InspectWorkloadResponse.issued:type_name -> chancery.v1.InspectedCertificate
-	7,  // 21: chancery.v1.InspectWorkloadResponse.refusals:type_name -> chancery.v1.RecentRefusal
-	12, // 22: chancery.v1.InspectWorkloadResponse.members:type_name -> chancery.v1.Member
-	15, // 23: chancery.v1.InspectedPod.ids:type_name -> chancery.v1.PodID
-	20, // 24: chancery.v1.InspectedAgent.report:type_name -> chancery.v1.AgentReport
-	19, // 25: chancery.v1.InspectedAgent.served:type_name -> chancery.v1.InspectedCertificate
-	18, // 26: chancery.v1.InspectedAgent.claims:type_name -> chancery.v1.InspectedClaim
-	27, // 27: chancery.v1.InspectedClaim.hurts:type_name -> google.protobuf.Timestamp
-	27, // 28: chancery.v1.InspectedCertificate.not_after:type_name -> google.protobuf.Timestamp
-	27, // 29: chancery.v1.InspectedCertificate.issued:type_name -> google.protobuf.Timestamp
-	21, // 30: chancery.v1.AgentReport.identities:type_name -> chancery.v1.AgentIdentity
-	22, // 31: chancery.v1.AgentReport.consumers:type_name -> chancery.v1.AgentConsumer
-	24, // 32: chancery.v1.AgentReport.policies:type_name -> chancery.v1.AgentPolicies
-	7,  // 33: chancery.v1.AgentReport.refusals:type_name -> chancery.v1.RecentRefusal
-	27, // 34: chancery.v1.AgentReport.time:type_name -> google.protobuf.Timestamp
-	21, // 35: chancery.v1.AgentReport.registered:type_name -> chancery.v1.AgentIdentity
-	19, // 36: chancery.v1.AgentIdentity.svid:type_name -> chancery.v1.InspectedCertificate
-	19, // 37: chancery.v1.AgentConsumer.svids:type_name -> chancery.v1.InspectedCertificate
-	23, // 38: chancery.v1.AgentConsumer.rejections:type_name -> chancery.v1.ProxyRejection
-	23, // 39: chancery.v1.AgentPolicies.rejections:type_name -> chancery.v1.ProxyRejection
-	26, // 40: chancery.v1.ListLaggingResponse.Assurance.root_use:type_name -> chancery.v1.ListLaggingResponse.RootUse
-	0,  // 41: chancery.v1.Inspection.ListIdentities:input_type -> chancery.v1.ListIdentitiesRequest
-	5,  // 42: chancery.v1.Inspection.ListRefusals:input_type -> chancery.v1.ListRefusalsRequest
-	8,  // 43: chancery.v1.Inspection.ListLagging:input_type -> chancery.v1.ListLaggingRequest
-	11, // 44: chancery.v1.Inspection.InspectWorkload:input_type -> chancery.v1.InspectWorkloadRequest
-	3,  // 45: chancery.v1.Inspection.ListIdentities:output_type -> chancery.v1.ListIdentitiesResponse
-	6,  // 46: chancery.v1.Inspection.ListRefusals:output_type -> chancery.v1.ListRefusalsResponse
-	9,  // 47: chancery.v1.Inspection.ListLagging:output_type -> chancery.v1.ListLaggingResponse
-	13, // 48: chancery.v1.Inspection.InspectWorkload:output_type -> chancery.v1.InspectWorkloadResponse
-	45, // [45:49] is the sub-list for method output_type
-	41, // [41:45] is the sub-list for method input_type
-	41, // [41:41] is the sub-list for extension type_name
-	41, // [41:41] is the sub-list for extension extendee
-	0,  // [0:41] is the sub-list for field type_name
+	10, // 13: chancery.v1.ListLaggingResponse.one_domain:type_name -> chancery.v1.Laggard
+	27, // 14: chancery.v1.Laggard.until:type_name -> google.protobuf.Timestamp
+	27, // 15: chancery.v1.Laggard.renewals:type_name -> google.protobuf.Timestamp
+	28, // 16: chancery.v1.Laggard.interval:type_name -> google.protobuf.Duration
+	27, // 17: chancery.v1.InspectWorkloadResponse.time:type_name -> google.protobuf.Timestamp
+	14, // 18: chancery.v1.InspectWorkloadResponse.pod:type_name -> chancery.v1.InspectedPod
+	16, // 19: chancery.v1.InspectWorkloadResponse.machine:type_name -> chancery.v1.InspectedMachine
+	17, // 20: chancery.v1.InspectWorkloadResponse.agents:type_name -> chancery.v1.InspectedAgent
+	19, // 21: chancery.v1.InspectWorkloadResponse.issued:type_name -> chancery.v1.InspectedCertificate
+	7,  // 22: chancery.v1.InspectWorkloadResponse.refusals:type_name -> chancery.v1.RecentRefusal
+	12, // 23: chancery.v1.InspectWorkloadResponse.members:type_name -> chancery.v1.Member
+	15, // 24: chancery.v1.InspectedPod.ids:type_name -> chancery.v1.PodID
+	20, // 25: chancery.v1.InspectedAgent.report:type_name -> chancery.v1.AgentReport
+	19, // 26: chancery.v1.InspectedAgent.served:type_name -> chancery.v1.InspectedCertificate
+	18, // 27: chancery.v1.InspectedAgent.claims:type_name -> chancery.v1.InspectedClaim
+	27, // 28: chancery.v1.InspectedClaim.hurts:type_name -> google.protobuf.Timestamp
+	27, // 29: chancery.v1.InspectedCertificate.not_after:type_name -> google.protobuf.Timestamp
+	27, // 30: chancery.v1.InspectedCertificate.issued:type_name -> google.protobuf.Timestamp
+	21, // 31: chancery.v1.AgentReport.identities:type_name -> chancery.v1.AgentIdentity
+	22, // 32: chancery.v1.AgentReport.consumers:type_name -> chancery.v1.AgentConsumer
+	24, // 33: chancery.v1.AgentReport.policies:type_name -> chancery.v1.AgentPolicies
+	7,  // 34: chancery.v1.AgentReport.refusals:type_name -> chancery.v1.RecentRefusal
+	27, // 35: chancery.v1.AgentReport.time:type_name -> google.protobuf.Timestamp
+	21, // 36: chancery.v1.AgentReport.registered:type_name -> chancery.v1.AgentIdentity
+	19, // 37: chancery.v1.AgentIdentity.svid:type_name -> chancery.v1.InspectedCertificate
+	19, // 38: chancery.v1.AgentConsumer.svids:type_name -> chancery.v1.InspectedCertificate
+	23, // 39: chancery.v1.AgentConsumer.rejections:type_name -> chancery.v1.ProxyRejection
+	23, // 40: chancery.v1.AgentPolicies.rejections:type_name -> chancery.v1.ProxyRejection
+	26, // 41: chancery.v1.ListLaggingResponse.Assurance.root_use:type_name -> chancery.v1.ListLaggingResponse.RootUse
+	0,  // 42: chancery.v1.Inspection.ListIdentities:input_type -> chancery.v1.ListIdentitiesRequest
+	5,  // 43: chancery.v1.Inspection.ListRefusals:input_type -> chancery.v1.ListRefusalsRequest
+	8,  // 44: chancery.v1.Inspection.ListLagging:input_type -> chancery.v1.ListLaggingRequest
+	11, // 45: chancery.v1.Inspection.InspectWorkload:input_type -> chancery.v1.InspectWorkloadRequest
+	3,  // 46: chancery.v1.Inspection.ListIdentities:output_type -> chancery.v1.ListIdentitiesResponse
+	6,  // 47: chancery.v1.Inspection.ListRefusals:output_type -> chancery.v1.ListRefusalsResponse
+	9,  // 48: chancery.v1.Inspection.ListLagging:output_type -> chancery.v1.ListLaggingResponse
+	13, // 49: chancery.v1.Inspection.InspectWorkload:output_type -> chancery.v1.InspectWorkloadResponse
+	46, // [46:50] is the sub-list for method output_type
+	42, // [42:46] is the sub-list for method input_type
+	42, // [42:42] is the sub-list for extension type_name
+	42, // [42:42] is the sub-list for extension extendee
+	0,  // [0:42] is the sub-list for field type_name
 }
 
 func init() { file_chancery_inspection_proto_init() }

@@ -6,10 +6,11 @@ import (
 	"strings"
 )
 
-// Skip names consumers that a rotation does not wait for: "exited", "node NAME", "machine NAME" or "consumer ID".
+// Skip names consumers that a rotation does not wait for: "exited", "node NAME", "machine NAME", "consumer ID" or
+// "id PATH".
 //
-// It is stored as an override of the gate "skip " followed by that text. Releases up to 0.6.0 keep such an override and
-// ignore it, so they only wait longer.
+// It is stored as an override of the gate "skip " followed by that text. A release that does not know the skip
+// keeps the override and ignores it, so it only waits longer: 0.6.0 knows none, and 0.7.0 all but "id PATH".
 type Skip string
 
 // Exited skips the programs that have exited, including those that exit later.
@@ -18,12 +19,32 @@ const Exited Skip = "exited"
 // SkipRisk is what skipped consumers may suffer.
 const SkipRisk = "may reject its peers, and be rejected by them, until it has the new roots and a new SVID"
 
-const gatePrefix = "skip "
+const gatePrefix, identityPrefix = "skip ", "id "
 
 const maxSkipLength = 410
 
 // validSkip admits only text that is safe to paste into a shell.
-var validSkip = regexp.MustCompile(`^(exited|(node|machine) \w[\w./:@-]*|consumer [0-9a-f]{16})$`)
+var validSkip = regexp.MustCompile(`^(exited|(node|machine) \w[\w./:@-]*|consumer [0-9a-f]{16}|id (/[\w.-]+)+)$`)
+
+// maxWorkload is the length at which agents cut the name of a workload.
+const maxWorkload = 200
+
+// Identity skips the disconnected consumers of the identity with a path, including those that disconnect later.
+func Identity(path string) Skip { return Skip(identityPrefix + path) }
+
+// NamesIdentity reports whether s is from Identity.
+func (s Skip) NamesIdentity() bool { return strings.HasPrefix(string(s), identityPrefix) }
+
+// IdentityOf returns the skip for the identity of a workload, which agents name as "PROGRAM as PATH". It returns "" if
+// the name has no path, or may have been cut.
+func IdentityOf(workload string) Skip {
+	const separator = " as "
+	at := strings.LastIndex(workload, separator+"/")
+	if at < 0 || len(workload) >= maxWorkload {
+		return ""
+	}
+	return Identity(workload[at+len(separator):])
+}
 
 // Consumer skips a client, an agent with all that it serves, or one consumer of an agent.
 func Consumer(id uint64) Skip { return Skip(fmt.Sprintf("consumer %016x", id)) }
@@ -44,6 +65,9 @@ func (s Skip) Gate() string { return gatePrefix + string(s) }
 func (s Skip) String() string {
 	if s == Exited {
 		return "the programs that have exited"
+	}
+	if path, is := strings.CutPrefix(string(s), identityPrefix); is {
+		return "the disconnected consumers of " + path
 	}
 	return string(s)
 }

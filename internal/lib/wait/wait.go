@@ -15,6 +15,9 @@ type Wait struct {
 	Expected time.Time `json:"expected,omitzero"`
 	Until    time.Time `json:"until,omitzero"`
 	Command  string    `json:"command,omitempty"` // ends it sooner
+	// Remedy is what to do first, and breaks nothing. LastResort is what to do otherwise, with its cost.
+	Remedy     string `json:"remedy,omitempty"`
+	LastResort string `json:"lastResort,omitempty"`
 
 	Consumer uint64        `json:"-"` // 0 for anything but a consumer
 	Lasts    time.Duration `json:"-"` // replaces Expected, if the wait begins with a later phase
@@ -29,6 +32,26 @@ func (w Wait) String() string {
 		return w.Who
 	}
 	return w.Who + ": " + w.Why
+}
+
+// Run makes a safe command the remedy.
+func (w *Wait) Run(command string) {
+	w.Command = command
+	w.Remedy = "to end it sooner, run `" + command + "`"
+	w.LastResort = ""
+}
+
+// Risk makes a command the last resort. cost says what may break.
+func (w *Wait) Risk(command, cost string) {
+	w.Command = command
+	w.LastResort = "as a last resort, run `" + command + "`; then " + cost
+}
+
+// Offer makes a skip the last resort, if it is valid.
+func (w *Wait) Offer(s Skip) {
+	if s.Valid() {
+		w.Risk(s.Command(), "whatever still uses such an SVID may lose its connections")
+	}
 }
 
 // Prospect is what a server foresees of a rotation, apart from its consumers.
@@ -54,5 +77,6 @@ type Course struct {
 	Renewals []time.Time
 	Interval time.Duration // between two renewals
 	Workload string        // its program and identity, if its agent has named them
-	Skip     Skip          // the one that suits it
+	Skip     Skip          // the one that suits it; empty if a skip is sure to break it
+	Remedy   string        // empty unless the ledger knows better than Ends does
 }

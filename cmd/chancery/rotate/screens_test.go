@@ -1,0 +1,58 @@
+package rotate
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/admin/outlook"
+	"github.com/chancery-project/chancery/internal/api/inspectionv1"
+)
+
+func TestTheBoundNeverPrecedesTheExpectedTime(t *testing.T) {
+	for _, latest := range []time.Duration{-time.Hour, 0, 3 * time.Second, time.Hour} {
+		s := statusOf(full())
+		s.Rotation.Expected = now.Add(time.Second)
+		s.Rotation.Latest = new(now.Add(latest))
+		got := timing(&s)
+		if !strings.Contains(got, "about 5 s left") || strings.Contains(got, "at the latest") != (latest == time.Hour) {
+			t.Errorf("%v: %s", latest, got)
+		}
+	}
+}
+
+func TestWrappingKeepsACommandWhole(t *testing.T) {
+	got := lines{"if it is late, run `chancery rotate hurry`", "`chancery rotate skip --exited --because TEXT` or not"}
+	want := lines{"if it is late, run", "    `chancery rotate hurry`", "`chancery rotate skip --exited",
+		"    --because TEXT` or not"}
+	if got = got.wrap(30); !slices.Equal(got, want) {
+		t.Errorf("got %q", got)
+	}
+}
+
+func TestOnlyOnKubernetesAMigrationEndsWithHelm(t *testing.T) {
+	x := &rotationJSON{FromDomain: "old.example", ToDomain: "new.example", Outcome: "done"}
+	for _, inCluster := range []bool{false, true} {
+		got := nextSteps(&statusJSON{inCluster: inCluster}, x)[0]
+		if strings.Contains(got, "--reuse-values --set trustDomain=new.example`") != inCluster {
+			t.Error(got)
+		}
+	}
+}
+
+func TestOnlyAMigrationBreaksAProxyWithOneDomainsRoots(t *testing.T) {
+	c := outlook.Consumers{Foreseen: true}
+	c.OneDomain = []*inspectionv1.Laggard{{Name: "web", Why: "asks", Remedy: "mend"}}
+	r := &chanceryv1.PlanRotationResponse{Prospect: &chanceryv1.RotationProspect{Time: at(0)}}
+	for to, breaks := range map[string]bool{"": false, "new.example": true} {
+		q := &chanceryv1.StartRotationRequest{Kind: "root", ToDomain: to}
+		p := planOf(q, r, c)
+		got := planLines(q, &p, nil, "", false)
+		named := slices.Contains(got, "WILL BREAK: web: asks; mend")
+		if named != breaks || p.Predictable == breaks || strings.Contains(got[len(got)-1], "--force") {
+			t.Errorf("to %q: %q", to, got)
+		}
+	}
+}

@@ -111,7 +111,7 @@ func (m *Manager) replicaWaits(doc *document.Document, q Asked, now time.Time) (
 		default:
 			continue
 		}
-		w := stages.ForSilentReplica(l.Replica, silence+"; every gate waits for it")
+		w := wait.ForSilentReplica(l.Replica, silence+"; every gate waits for it")
 		w.Phase = string(document.PhaseDistribute)
 		w.Gate = stages.GateReplicas
 		f = append(f, &w)

@@ -93,7 +93,7 @@ func (v *view) promptly() time.Time {
 
 // forReplica returns the wait for a replica that has not followed the phase.
 func (v *view) forReplica(name, format string, args ...any) wait.Wait {
-	w := ForSilentReplica(name, fmt.Sprintf(format, args...))
+	w := wait.ForSilentReplica(name, fmt.Sprintf(format, args...))
 	if n := v.record(name); n != nil && n.Stopped() {
 		w.Why += "; it is stopped"
 		return w
@@ -104,15 +104,4 @@ func (v *view) forReplica(name, format string, args ...any) wait.Wait {
 		w.LastResort = ""
 	}
 	return w
-}
-
-// ForSilentReplica returns the wait for a replica that does not report. It has no Command, because forgetting the
-// replica usually makes the wait longer.
-func ForSilentReplica(name, why string) wait.Wait {
-	who := "replica " + name
-	return wait.Wait{
-		Who: who, Why: who + " " + why, Remedy: "start " + who + ", or let it reach the store",
-		LastResort: "if it is lost for good, run `chancery replica forget " + name + "`; then the rotation may wait " +
-			"until all of its certificates have expired",
-	}
 }

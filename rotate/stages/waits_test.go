@@ -9,7 +9,7 @@ import (
 )
 
 func TestEachWaitHasASafeRemedy(t *testing.T) {
-	all := []wait.Wait{ForSilentReplica("b", "is stopped"), {Gate: GateConsumers, Consumer: 1}}
+	all := []wait.Wait{wait.ForSilentReplica("b", "is stopped"), {Gate: GateConsumers, Consumer: 1}}
 	for _, gate := range []string{GateReplicas, GateConsumers, GateVerifiers} {
 		all = append(all, wait.Wait{Gate: gate})
 	}

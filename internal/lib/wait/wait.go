@@ -54,6 +54,17 @@ func (w *Wait) Offer(s Skip) {
 	}
 }
 
+// ForSilentReplica returns the wait for a replica that does not report. It has no Command, because forgetting the
+// replica usually makes the wait longer.
+func ForSilentReplica(name, why string) Wait {
+	who := "replica " + name
+	return Wait{
+		Who: who, Why: who + " " + why, Remedy: "start " + who + ", or let it reach the store",
+		LastResort: "if it is lost for good, run `chancery replica forget " + name + "`; then the rotation may wait " +
+			"until all of its certificates have expired",
+	}
+}
+
 // Prospect is what a server foresees of a rotation, apart from its consumers.
 type Prospect struct {
 	Phases      []string      // from the current one on

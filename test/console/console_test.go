@@ -204,7 +204,7 @@ func (s *scenario) rotation(t *testing.T) {
 	if gates := s.text(t, ".gates"); strings.Contains(gates, "ledger") {
 		t.Errorf("only the list of consumers should name the pod: %s", gates)
 	}
-	s.shows(t, ".advice", "chancery why "+slowPod, "chancery rotate skip --")
+	s.waitFor(t, ".advice", "chancery why "+slowPod, "chancery rotate skip --")
 	s.audit(t, "rotation")
 
 	s.resize(t, 1280, 300)

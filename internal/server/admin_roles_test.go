@@ -38,7 +38,7 @@ const (
 		Admin: ListServed ListTrust PlanRotation ShowNaming
 		BundleKeys: GetBundleKeys
 		Downstream: ListDownstream
-		Fleet: SurveyAgents
+		Fleet: SurveyAgents SurveyWorkloads
 		Inspection: InspectWorkload ListIdentities ListLagging ListRefusals
 		JWTKeys: ListJWTKeys
 		Machines: GetCAPin ListJoinTokens ListMachines

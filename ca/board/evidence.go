@@ -54,6 +54,8 @@ type Evidence struct {
 	// Stale and Unverified are the replica's part of RootUse; see Tally.Record. Stale is empty if there can be none, and
 	// Unverified if the replica does not know. A change of Unverified's count alone waits for the next heartbeat.
 	Stale, Unverified string
+	// Files describes the files whose use nothing confirms; see HasFiles. It is empty up to release 0.7.0.
+	Files string
 
 	unread    string // like Stale, for RootUse.Unread
 	stopped   string // not empty in the last record of a process; the Board sets it in what it writes
@@ -113,7 +115,7 @@ func (e *Evidence) says(o *Evidence) bool {
 func (e *Evidence) sameLaggards(o *Evidence) bool {
 	return e.Goal.Equal(o.Goal) && e.Lost.Equal(o.Lost) && slices.Equal(e.Settled, o.Settled) &&
 		slices.Equal(e.Sample, o.Sample) && e.SameVerifiers(o) && e.SiblingCRLs == o.SiblingCRLs &&
-		e.Failure == o.Failure && e.NextBundleKey == o.NextBundleKey &&
+		e.Failure == o.Failure && e.NextBundleKey == o.NextBundleKey && e.Files == o.Files &&
 		e.Stale == o.Stale && e.unread == o.unread && (e.Unverified == "") == (o.Unverified == "") &&
 		slices.EqualFunc(e.Behind, o.Behind,
 			func(a, b Behind) bool { return a.Consumer == b.Consumer && a.Here == b.Here && a.Until.Equal(b.Until) })

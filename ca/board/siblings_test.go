@@ -42,6 +42,7 @@ func TestFactsYieldToAllOtherSlots(t *testing.T) {
 		}
 		data, err := e.append(nil)
 		e.facts = want
+		e.Files = ""
 		if got := (&reader{rest: data}).evidence(); err != nil || !reflect.DeepEqual(got, e) {
 			t.Errorf("%+v reads as %+v: %v", e, got, err)
 		}

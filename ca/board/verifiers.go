@@ -35,7 +35,8 @@ type textSlot struct {
 // textSlots returns them in ascending order.
 func (e *Evidence) textSlots() []textSlot {
 	return []textSlot{
-		{firstVerifierSlot - 11, "facts", &e.facts}, // omitted if all other slots are in use
+		{firstVerifierSlot - 12, "files", &e.Files}, // this and the next are omitted if all other slots are in use
+		{firstVerifierSlot - 11, "facts", &e.facts},
 		{firstVerifierSlot - 10, "unread", &e.unread},
 		{firstVerifierSlot - 9, "config", &e.config},
 		{firstVerifierSlot - 8, "addresses", &e.addresses},

@@ -1,6 +1,7 @@
 package rotate
 
 import (
+	"cmp"
 	"context"
 	"crypto/x509"
 	"fmt"
@@ -34,7 +35,7 @@ func (v version) before(o version) bool {
 
 // Adopt installs the current roots and CRLs of the trust domain, including its migration bundles, and serves them with
 // the SVID as one snapshot. It returns an *Unfit if the current SVID does not verify against the bundle (invariant 7),
-// and a *trust.Older if the bundle has been superseded.
+// and a *trust.Older if the bundle has been superseded. An unfit bundle is installed with the next SVID that fits it.
 //
 // CRLs that do not cover the SVID's own issuer are out of date, and would cut off peers: once Envoy has any CRL, it
 // rejects every leaf whose issuer has no current one. The SVID is renewed at once. Until then, the issuer's last CRL
@@ -57,21 +58,39 @@ func (k *Keeper) adopt(b *trust.Bundle, enforce bool) error {
 		return k.olderError(b)
 	}
 	if k.current == nil {
-		k.adopted = b
-		k.rootsVersion = versionOf(b)
+		k.take(b)
 		return nil
 	}
 	next, err := k.current.WithBundle(b, time.Now())
 	if err != nil && !enforce {
+		k.refused = b
 		return &Unfit{err}
 	}
 	if err != nil {
 		next = k.current
 	}
-	k.adopted = b
-	k.rootsVersion = versionOf(b)
+	k.take(b)
 	k.swap(next, b)
 	return nil
+}
+
+// take makes a bundle the adopted one. The caller holds mu.
+func (k *Keeper) take(b *trust.Bundle) {
+	k.adopted = b
+	k.rootsVersion = versionOf(b)
+	k.refused = nil
+}
+
+// refusedFor returns the update that Adopt has refused, if it can be installed with a new SVID. The caller holds mu.
+func (k *Keeper) refusedFor(next *trust.Identity) *trust.Bundle {
+	b := k.refused
+	if b == nil || versionOf(b).before(k.rootsVersion) {
+		return nil
+	}
+	if _, err := next.WithBundle(b, time.Now()); err != nil {
+		return nil
+	}
+	return b
 }
 
 // hasValidSVID reports whether there is an SVID within its validity period. The caller holds mu.
@@ -123,14 +142,15 @@ const crlWait = 5 * time.Second
 
 // awaitCRL waits while serving a new SVID would take away CRLs that list something. After an outage, the first renewal
 // can overtake the CRLs of an issuer that has appeared meanwhile.
-func (k *Keeper) awaitCRL(ctx context.Context, leaf *x509.Certificate) {
+func (k *Keeper) awaitCRL(ctx context.Context, next *trust.Identity) {
 	wouldLose := func() bool {
 		k.mu.Lock()
 		defer k.mu.Unlock()
-		if k.current == nil || k.adopted == nil || k.current.Bundle.CRLs().Empty() || k.adopted.CRLs() == nil {
+		b := cmp.Or(k.refusedFor(next), k.adopted)
+		if k.current == nil || b == nil || k.current.Bundle.CRLs().Empty() || b.CRLs() == nil {
 			return false
 		}
-		_, withheld := k.withLastCRL(leaf, k.adopted)
+		_, withheld := k.withLastCRL(next.Leaf(), b)
 		return withheld != ""
 	}
 	for end := time.Now().Add(crlWait); wouldLose() && time.Now().Before(end); {

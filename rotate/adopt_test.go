@@ -351,3 +351,35 @@ func TestANewIssuersSVIDWaitsForItsCRL(t *testing.T) {
 		})
 	}
 }
+
+// A machine that has missed a root rotation refuses the new roots, and with them the CRL that its next SVID needs.
+func TestARefusedUpdateIsInstalledWithTheNextSVID(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a := newAuthority(t, time.Hour)
+		k := startKeeper(t, a, nil)
+		adopt(t, k, a.bundle(2, 24*time.Hour, []*authority{a}, 99))
+		next := newAuthority(t, time.Hour)
+		update := next.bundle(4, 24*time.Hour, []*authority{next}, 99)
+		if _, unfit := errors.AsType[*Unfit](k.Adopt(update)); !unfit {
+			t.Fatal("the update was not refused")
+		}
+		renew := func() *trust.Identity {
+			k.Renew(0)
+			synctest.Wait()
+			id, _ := k.Current()
+			return id
+		}
+		if id := renew(); id.Bundle.Generation() != 2 {
+			t.Errorf("an SVID of the old root is served with generation %d", id.Bundle.Generation())
+		}
+		a.respondWith(update.WithCRLs(nil))
+		a.mu.Lock()
+		a.key = next.key
+		a.root = next.root
+		a.mu.Unlock()
+		if id := renew(); id.Bundle.Generation() != 4 {
+			t.Errorf("an SVID of the new root is not served at once with the update: generation %d", id.Bundle.Generation())
+		}
+		wantCRLs(t, k, 1, "")
+	})
+}

@@ -88,6 +88,7 @@ type Keeper struct {
 	current      *trust.Identity
 	changed      notify.Guarded    // notified when current is replaced
 	adopted      *trust.Bundle     // the newest roots, with the last adopted CRLs and generation; nil at first
+	refused      *trust.Bundle     // the last update, if Adopt found it unfit for the current SVID
 	rootsVersion version           // the true version of those roots
 	revokedLeaf  *x509.Certificate // the leaf that was last found to be revoked
 	replaceLeaf  *x509.Certificate // the leaf that Replace was last called for
@@ -237,9 +238,12 @@ func (k *Keeper) renew(ctx context.Context) (*trust.Identity, error) {
 	if err != nil {
 		return nil, fmt.Errorf("invalid response: %w", pki.BlameClocks(err))
 	}
-	k.awaitCRL(ctx, next.Leaf())
+	k.awaitCRL(ctx, next)
 	k.mu.Lock()
 	defer k.mu.Unlock()
+	if b := k.refusedFor(next); b != nil {
+		k.take(b)
+	}
 	b, err := k.bundleFor(next)
 	if err != nil {
 		return nil, err

@@ -632,7 +632,9 @@ type ReportedConsumer struct {
 	// When its last SVID expires. Set only if it is not connected.
 	Until *timestamppb.Timestamp `protobuf:"bytes,12,opt,name=until,proto3" json:"until,omitempty"`
 	// It has only just connected, left or been sent new roots, so why may not last.
-	Recent        bool `protobuf:"varint,13,opt,name=recent,proto3" json:"recent,omitempty"`
+	Recent bool `protobuf:"varint,13,opt,name=recent,proto3" json:"recent,omitempty"`
+	// It writes its SVID to a directory or a volume. Absent up to release 0.7.0.
+	WritesFiles   *bool `protobuf:"varint,20,opt,name=writes_files,json=writesFiles,proto3,oneof" json:"writes_files,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -754,6 +756,13 @@ func (x *ReportedConsumer) GetUntil() *timestamppb.Timestamp {
 func (x *ReportedConsumer) GetRecent() bool {
 	if x != nil {
 		return x.Recent
+	}
+	return false
+}
+
+func (x *ReportedConsumer) GetWritesFiles() bool {
+	if x != nil && x.WritesFiles != nil {
+		return *x.WritesFiles
 	}
 	return false
 }
@@ -11311,7 +11320,7 @@ const file_chancery_proto_rawDesc = "" +
 	"\x06issuer\x18\x06 \x01(\fR\x06issuer\x12\x18\n" +
 	"\afailure\x18\a \x01(\tR\afailure\x12:\n" +
 	"\vfailing_for\x18\b \x01(\v2\x19.google.protobuf.DurationR\n" +
-	"failingFor\"\xea\x02\n" +
+	"failingFor\"\xa3\x03\n" +
 	"\x10ReportedConsumer\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
 	"\x03pod\x18\x02 \x01(\tR\x03pod\x12\x1e\n" +
@@ -11328,7 +11337,9 @@ const file_chancery_proto_rawDesc = "" +
 	" \x01(\tR\bworkload\x12\x16\n" +
 	"\x06exited\x18\v \x01(\bR\x06exited\x120\n" +
 	"\x05until\x18\f \x01(\v2\x1a.google.protobuf.TimestampR\x05until\x12\x16\n" +
-	"\x06recent\x18\r \x01(\bR\x06recent\"\xaf\x01\n" +
+	"\x06recent\x18\r \x01(\bR\x06recent\x12&\n" +
+	"\fwrites_files\x18\x14 \x01(\bH\x00R\vwritesFiles\x88\x01\x01B\x0f\n" +
+	"\r_writes_files\"\xaf\x01\n" +
 	"\n" +
 	"HeldIssuer\x12\x16\n" +
 	"\x06issuer\x18\x01 \x01(\fR\x06issuer\x120\n" +
@@ -12651,6 +12662,7 @@ func file_chancery_proto_init() {
 	file_chancery_jwt_proto_init()
 	file_chancery_registration_proto_init()
 	file_chancery_proto_msgTypes[2].OneofWrappers = []any{}
+	file_chancery_proto_msgTypes[6].OneofWrappers = []any{}
 	file_chancery_proto_msgTypes[41].OneofWrappers = []any{
 		(*Result_Certificate)(nil),
 		(*Result_Refusal)(nil),

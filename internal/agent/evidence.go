@@ -171,7 +171,7 @@ func consumersState(table *consumers.Table, own uint64) *chanceryv1.ConsumersSta
 		c := &chanceryv1.ReportedConsumer{
 			Name: d.Name, Pod: d.Pod, Generation: d.Generation, Issuers: d.Issuers, Connected: d.Connected, Why: d.Why,
 			Verifier: d.Verifier, Assurance: d.Assurance, Id: d.ID, Workload: d.Workload, Exited: d.Exited,
-			Recent: d.Recent,
+			Recent: d.Recent, WritesFiles: new(d.Files),
 		}
 		if !d.Connected {
 			c.Until = timestamppb.New(d.Until)

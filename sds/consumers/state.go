@@ -44,6 +44,7 @@ type Detail struct {
 	ID       string    // the same for as long as the table has the consumer
 	Workload string    // its executable and identity
 	Exited   bool      // its process is gone, and was no writer of files
+	Files    bool      // it writes its SVID to a directory or a volume
 	Until    time.Time // when its last SVID expires
 	Recent   bool      // it has only just connected, left or been sent new roots, so Why may not last
 	count    int       // of the processes that it stands for
@@ -98,6 +99,7 @@ func (t *Table) State(newest uint64) State {
 			d.Recent = (reloading || !c.recent.IsZero()) && len(c.Rejected) == 0
 		}
 		d.Assurance = t.assurance(c)
+		d.Files = c.dir.Path != ""
 		s.Details = append(s.Details, d)
 	}
 	s.Details = mergeExited(s.Details)

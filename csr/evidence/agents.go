@@ -100,6 +100,7 @@ type report struct {
 	// omittedProven and omittedAcknowledged count those of them that are more than delivered to.
 	omittedProven, omittedAcknowledged uint16
 	omittedDelivered                   uint16 // those that the agent has described as merely delivered to
+	omittedFiles                       bool   // see mayOmitFiles
 
 	groups  []group // the agent and all its consumers, by program; nil if it does not report that
 	watched []program
@@ -273,6 +274,7 @@ func (s *Stream) newReport(m *chanceryv1.ConsumersState, now time.Time) report {
 			x.omittedDelivered++
 		}
 	}
+	x.omittedFiles = mayOmitFiles(m, len(x.details))
 	x.remainder = s.remainderOf(m, len(x.details))
 	x.groups = groupsOf(m)
 	x.watched = programsOf(m, now)

@@ -29,6 +29,7 @@ type detail struct {
 
 	id, workload   string
 	exited, recent bool
+	files          bool      // see hasUnconfirmedFiles
 	until          time.Time // when its SVIDs expire, if it is disconnected and its agent has said
 }
 
@@ -52,7 +53,7 @@ func detailsOf(m *chanceryv1.ConsumersState, limit int) (all []detail, omitted i
 			Why: shortenCopy(c.GetWhy(), maxWhy), Generation: c.GetGeneration(), Disconnected: !c.GetConnected(),
 			Verifier: verifiers.Parse(c.GetVerifier()).ID(), assurance: syncwire.Delivered, verified: isVerified(c),
 			id: shortenCopy(c.GetId(), maxID), workload: shortenCopy(c.GetWorkload(), maxName), exited: c.GetExited(),
-			recent: c.GetRecent(),
+			recent: c.GetRecent(), files: hasUnconfirmedFiles(c),
 		}
 		if c.GetUntil().IsValid() {
 			all[i].until = c.GetUntil().AsTime()

@@ -263,6 +263,7 @@ func (l *Ledger) inherit(n *board.Note) {
 	e := &n.Evidence
 	l.previous = previousProcess{
 		goal: e.Goal, acknowledged: n.Acknowledged, behind: e.Behind, lost: e.Lost, ahead: e.Ahead, unlisted: e.Ahead,
+		hadFiles: e.HasFiles(board.FilesPresent),
 	}
 	switch {
 	case slices.Contains(l.restored.Instances, n.Instance): // no other process has run since

@@ -201,6 +201,7 @@ func (l *Ledger) scan(now time.Time) (out scanResult) {
 	var programs census
 	var failed newest
 	var use rootUse
+	var files fileUse
 	for i := range l.shards {
 		s := &l.shards[i]
 		s.mu.Lock()
@@ -237,6 +238,7 @@ func (l *Ledger) scan(now time.Time) (out scanResult) {
 				l.settleStandIns(&out, e)
 			}
 			pins.add(e, v.lastExpiry)
+			l.countFiles(&files, consumer, e, v, &a)
 			if l.verifiesHere(consumer, e, v) {
 				programs.add(consumer, e)
 				l.countRootUse(&use, e, now)
@@ -259,6 +261,7 @@ func (l *Ledger) scan(now time.Time) (out scanResult) {
 	out.Verifiers = programs.counts()
 	out.Failure = failed.record()
 	use.record(&out.Evidence)
+	out.Files = files.record()
 	return out
 }
 

@@ -159,6 +159,7 @@ func (m *Manager) outline(doc *document.Document, q Asked, now time.Time) (Plan,
 			}
 		}
 	}
+	planFileReaders(p.Phases, m.fileReadersTime(doc, q, now))
 	if q.Migrate != nil {
 		m.planTokens(p.Phases, doc)
 	}

@@ -82,6 +82,9 @@ func (m *Manager) laterWaits(doc *document.Document, q Asked, now time.Time) (f 
 		f.add(document.PhaseDistribute, stages.GateReaders, "readers of published roots get %s to fetch them",
 			human.Duration(floor)).Lasts = floor + gateMargin
 	}
+	if floor := m.fileReadersTime(doc, q, now); floor > 0 {
+		f = append(f, new(stages.FileReadersWait(floor)))
+	}
 	if isPartial {
 		f.add(document.PhaseIssue, stages.GateShare, "the phase issue lasts until you have moved all identities")
 	}

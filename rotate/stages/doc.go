@@ -76,6 +76,7 @@
 // leaves can then only shrink, and the gates of reissue wait until it is empty:
 //
 //	consumers   no record that covers the phase lists a consumer with an unexpired leaf of the predecessor
+//	readers     programs that poll files: Evidence.Floor has passed since the last unconfirmed files got a new leaf
 //	stragglers  the leaves that only a dead replica knew of have expired
 //	wait        Rotation.NotBefore has passed, unless every replica is accounted for
 //	issuers     each downstream server has reported that its own gates pass, or its issuers have expired
@@ -106,7 +107,8 @@
 // # Assumptions and exceptions
 //
 // The argument assumes that clocks differ by at most 5 s, that replicas and agents report honestly, and that readers
-// fetch the roots within Evidence.Floor. It does not cover consumers that an admin has evicted or revoked.
+// fetch the roots and their files within Evidence.Floor. It does not cover consumers that an admin has evicted or
+// revoked. A rotation for a compromised key does not wait for files to be read.
 //
 // Five things pass a gate without evidence, and so give up the first two invariants for lagging consumers. Each is
 // recorded as an override in the document: [Override], whose cost [Risk] describes; a skip, for the consumers that it

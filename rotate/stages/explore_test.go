@@ -92,6 +92,8 @@ func (w *world) key(s *state, buf []byte) []byte {
 			k.byte(c.trust, byte(c.gen), byte(c.leaf), byte(c.key), c.incarnation, byte(c.known))
 			k.minute(c.until, 0)
 			k.minute(c.unknown, 0)
+			k.minute(c.loaded[0]-1, 0)
+			k.minute(c.loaded[1]-1, 0)
 		}
 	}
 	k.byte(s.reads, byte(s.age), byte(s.faults), byte(s.commandsLeft), byte(s.outage))
@@ -146,7 +148,7 @@ func (k *key) note(n *board.Note, ahead bool) {
 	}
 	k.bool(n.Acknowledged >= k.base)
 	k.goal(n.Evidence.Goal)
-	k.byte(byte(len(n.Evidence.Verifiers)))
+	k.byte(byte(len(n.Evidence.Verifiers)), byte(len(n.Evidence.Files)))
 	k.bool(at(k.now).Sub(n.Seen) <= maxCensusAge)
 	if ahead {
 		k.time(n.Evidence.Ahead, 1)

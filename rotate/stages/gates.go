@@ -21,7 +21,7 @@ const (
 	GateSuccessor  = "successor"  // the successor exists, is untainted, and is active from activate on
 	GateReplicas   = "replicas"   // every live replica has applied the document that began the phase
 	GateConsumers  = "consumers"  // every consumer has reached the phase's goal, or its certificates have expired
-	GateReaders    = "readers"    // readers that cannot acknowledge roots have had time to fetch them
+	GateReaders    = "readers"    // readers that cannot acknowledge roots have had time to fetch them, or a new SVID
 	GateStragglers = "stragglers" // certificates from dead replicas have expired
 	GateWait       = "wait"       // certificates from replicas that were cut off from the store have expired
 	GateFiles      = "files"      // the old root has been removed from the plugged-in files
@@ -78,8 +78,8 @@ func (v *view) gates() []Gate {
 	case document.PhaseActivate:
 		all = []Gate{v.successor(), v.replicas()}
 	case document.PhaseReissue:
-		all = []Gate{v.successor(), v.restarts(), v.consumers(), v.stragglers(), v.wait(), v.files(), v.issuers(),
-			v.spireLeftRoot(), v.verifiers(), v.tokens(), v.parent(), v.siblings()}
+		all = []Gate{v.successor(), v.restarts(), v.consumers(), v.fileReaders(), v.stragglers(), v.wait(), v.files(),
+			v.issuers(), v.spireLeftRoot(), v.verifiers(), v.tokens(), v.parent(), v.siblings()}
 	case document.PhaseRetire:
 		all = []Gate{v.replicas(), v.restarts(), v.consumers(), v.stragglers(), v.issuers()}
 	default: // written by a newer version: never advance
@@ -413,6 +413,7 @@ func Risk(p document.Phase, gate string) string {
 		document.PhaseActivate: {GateReplicas: "lagging servers keep signing with the old issuer; those certificates are rejected once it is retired"},
 		document.PhaseReissue: {
 			GateConsumers:  "lagging consumers present certificates that all peers reject",
+			GateReaders:    "programs that have not read their new files present certificates that all peers reject",
 			GateStragglers: "consumers known only to a dead server may present certificates that all peers reject",
 			GateIssuers:    "all peers reject the certificates of downstream servers until those have a new issuer",
 			GateParent:     "this cluster rejects the certificates that other clusters still have under the old root",

@@ -69,8 +69,9 @@ func TestD2D4Exploration(t *testing.T) {
 	all, large := worlds()
 	more, moreLarge := sourceWorlds()
 	undos, largeUndos := undoWorlds()
-	if all = slices.Concat(all, more, undos); process.Full() {
-		all = slices.Concat(all, large, moreLarge, largeUndos)
+	polling, largePolling := pollingWorlds()
+	if all = slices.Concat(all, more, undos, polling); process.Full() {
+		all = slices.Concat(all, large, moreLarge, largeUndos, largePolling)
 	}
 	sum := 0
 	for _, w := range all {

@@ -315,7 +315,7 @@ func migrationMutants() []mutant {
 // The exploration must catch every mutant, by a violated invariant or a lack of progress. It prints the shortest
 // history.
 func TestMutants(t *testing.T) {
-	all := slices.Concat(mutants(), verifierMutants(), sourceMutants(), undoMutants())
+	all := slices.Concat(mutants(), verifierMutants(), sourceMutants(), undoMutants(), pollingMutants())
 	caught := 0
 	if testing.Short() { // worlds without faults are small
 		all = slices.DeleteFunc(all, func(m mutant) bool { return m.world.faults > 0 })

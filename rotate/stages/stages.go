@@ -125,7 +125,7 @@ func Next(d *document.Document, td trust.Domain, e Evidence, now time.Time) (*do
 		events = append(events, v.nextPhase(next, s))
 		return next, events
 	}
-	return pick(v.recordSpread(s, gates) || changed, next, d), events
+	return pick(v.recordSpread(s, gates) || v.recordReplacement(s, gates) || changed, next, d), events
 }
 
 func pick(changed bool, next, d *document.Document) *document.Document {

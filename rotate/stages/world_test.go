@@ -1,6 +1,7 @@
 package stages
 
 import (
+	"cmp"
 	"crypto/x509"
 	"fmt"
 	"slices"
@@ -65,6 +66,7 @@ type world struct {
 	consumer    [numConsumers]bool
 	home        [numConsumers]uint8 // bit set of the servers that each consumer uses; 0 for both
 	reader      bool
+	polls       bool // the program of agent e reads its files only within the floor; see model_polling_test.go
 	faults      int8 // maximum number of faults, of the listed kinds
 	kinds       string
 	commands    []string
@@ -106,17 +108,18 @@ type server struct {
 }
 
 type consumer struct {
-	trust               uint8 // bit set of the issuers that its roots and CRLs accept
-	gen                 int16 // generation of those roots
-	leaf                int8  // side of the chain that came with its leaf
-	key                 int8  // index of the key that signed its leaf, which is all that it reports
-	until               int16 // expiry of the leaf
-	incarnation         uint8 // of the agent's table
-	unknown             int16 // after losing its table, until when its earlier consumers are unknown
-	known               int16 // the generation that its agent remembers, or 0
-	noKin               bool  // its agent has no migration support
-	unfit               bool  // see world
-	deleted, terminated bool  // of its pod; a pod that is only deleted keeps using its leaf
+	trust               uint8    // bit set of the issuers that its roots and CRLs accept
+	gen                 int16    // generation of those roots
+	leaf                int8     // side of the chain that came with its leaf
+	key                 int8     // index of the key that signed its leaf, which is all that it reports
+	until               int16    // expiry of the leaf
+	loaded              [2]int16 // by side, until when its program may present a leaf that has been replaced
+	incarnation         uint8    // of the agent's table
+	unknown             int16    // after losing its table, until when its earlier consumers are unknown
+	known               int16    // the generation that its agent remembers, or 0
+	noKin               bool     // its agent has no migration support
+	unfit               bool     // see world
+	deleted, terminated bool     // of its pod; a pod that is only deleted keeps using its leaf
 }
 
 // state is one state of the model. It is copied by value, and what it points to is immutable.
@@ -314,6 +317,7 @@ func (w *world) writeNote(s *state, i int) {
 		}
 	}
 	w.countPrograms(s, i, n)
+	w.countFiles(s, i, n)
 	if v.lost > 0 && v.lost >= s.now && !goal.IsZero() {
 		n.Evidence.Lost = at(v.lost)
 	}
@@ -439,7 +443,7 @@ func (s *state) change(f func(d *document.Document) error) error {
 
 func (w *world) evidence(s *state) Evidence {
 	e := Evidence{LeafTTL: time.Duration(w.leafLifetime()) * time.Minute}
-	if w.reader {
+	if w.reader || w.polls {
 		e.Floor = floor * time.Minute
 	}
 	if slices.Contains(w.commands, "undo") {
@@ -799,7 +803,7 @@ func (w *world) publishRecords(s *state) {
 func equalNotes(a, b *board.Note) bool {
 	return a != nil && a.Acknowledged == b.Acknowledged && a.Evidence.Goal.Equal(b.Evidence.Goal) && a.Evidence.Ahead.Equal(b.Evidence.Ahead) && a.Evidence.Lost.Equal(b.Evidence.Lost) &&
 		slices.Equal(a.Evidence.Behind, b.Evidence.Behind) && slices.Equal(a.Evidence.Settled, b.Evidence.Settled) &&
-		a.Evidence.SameVerifiers(&b.Evidence) && a.Seen.Equal(b.Seen)
+		a.Evidence.SameVerifiers(&b.Evidence) && a.Evidence.Files == b.Evidence.Files && a.Seen.Equal(b.Seen)
 }
 
 func (s *state) forget(i int) bool {
@@ -846,7 +850,10 @@ func (w *world) consumerSteps(s *state, x int, do func(string, func(*state) bool
 		if c := &s.con[x]; c.until-s.now <= (w.leafLifetime()+1)/2 || c.leaf != s.signer(v.doc, x) {
 			// An earlier call from a client would be a retry after a lost response.
 			if until := w.signs(s, i); until > c.until || (until > 0 && x != 2 && c.leaf != s.signer(v.doc, x)) {
-				do(name+" renews "+serverNames[i], func(n *state) bool { return n.receiveLeaf(x, i, until) })
+				do(name+" renews "+serverNames[i], func(n *state) bool {
+					w.keepLoaded(n, x)
+					return n.receiveLeaf(x, i, until)
+				})
 			}
 		}
 		if x == 2 || !v.up || v.paused || s.dead(i) {
@@ -959,6 +966,7 @@ func (w *world) check(s *state) {
 	if overridden(d) {
 		return
 	}
+	s.violation = cmp.Or(s.violation, s.checkLoaded())
 	for x := range s.con {
 		if !s.live(x) {
 			continue

@@ -20,7 +20,7 @@ func gateAdvice(group string) map[string]string {
 			"consumers with `" + group + " status`.",
 		stages.GateRestarts: "Restart the named pods, for example with " +
 			"`kubectl rollout restart deployment -n NAMESPACE`.",
-		stages.GateReaders: "This gate passes by itself once the roots are published. Meanwhile, update your " +
+		stages.GateReaders: "This gate passes by itself. Meanwhile, update your " +
 			"copies of the roots from `chancery trust export --format pem`.",
 		stages.GateStragglers: "Start the lost replica with its disk, or let its certificates expire. " +
 			"`chancery replica list` names it.",

@@ -185,6 +185,7 @@ func (f *forecast) addGate(g *chanceryv1.Gate) {
 	for _, w := range all {
 		f.add(w)
 	}
+	f.delayFileReaders()
 }
 
 // withRows replaces the gate's sample of consumers, which is from the status records, with the replicas' lists.
@@ -268,6 +269,7 @@ func (f *forecast) addLaterPhase(phase string) {
 	if last.Row != nil {
 		f.add(last)
 	}
+	f.delayFileReaders()
 }
 
 // lastRenewal returns when a consumer will have renewed all its certificates after a time; zero if it has none.
@@ -306,6 +308,7 @@ func (f *forecast) waitOf(x *chanceryv1.RotationWait) Wait {
 	}
 	if lasts := x.GetLasts().AsDuration(); lasts > 0 {
 		w.Expected = f.start.Add(lasts)
+		w.Lasts = lasts
 	}
 	return Wait{Wait: w}
 }

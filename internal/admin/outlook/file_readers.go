@@ -1,0 +1,28 @@
+package outlook
+
+import (
+	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/lib/clock"
+	"github.com/chancery-project/chancery/rotate/stages"
+)
+
+// delayFileReaders makes a wait for readers that has not begun in reissue follow the waits for that phase's consumers.
+// Any of them may have the last files.
+func (f *forecast) delayFileReaders() {
+	if !f.in(document.PhaseReissue) {
+		return
+	}
+	written := clock.Later(f.prompt, f.now)
+	for _, w := range f.Waits {
+		if w.Phase == f.phase && w.Gate == stages.GateConsumers {
+			written = clock.Later(written, w.Expected)
+		}
+	}
+	for i := range f.Waits {
+		if w := &f.Waits[i]; w.Phase == f.phase && w.Gate == stages.GateReaders && w.Lasts > 0 {
+			w.Expected = written.Add(w.Lasts)
+			w.length = w.Lasts
+			f.End = clock.Later(f.End, w.Expected)
+		}
+	}
+}

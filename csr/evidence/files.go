@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/internal/api/syncwire"
+	"github.com/chancery-project/chancery/internal/lib/wait"
 )
 
 // This file finds the files whose use nothing confirms. Their program may read a new SVID long after it was written.
@@ -51,19 +51,18 @@ func (x *report) files(a *target) (present, old bool) {
 type fileUse struct{ present, pending, old bool }
 
 // countFiles adds an entry's files. The caller holds mu and the shard.
-func (l *Ledger) countFiles(u *fileUse, consumer uint64, e *entry, v verdict, a *target) {
+func (l *Ledger) countFiles(u *fileUse, e *entry, v verdict, a *target) {
 	if !e.agent || v.excluded {
 		return
 	}
-	mayLag := func() bool { return v.behind && (v.here || !l.settledElsewhere(consumer)) }
 	if e.silentSinceRestart() && l.previous.hadFiles {
 		u.present = true
-		u.pending = u.pending || mayLag()
+		u.pending = u.pending || v.behind
 	}
 	for i := range e.reports {
 		present, old := e.reports[i].files(a)
 		u.present = u.present || present
-		u.pending = u.pending || (old && mayLag())
+		u.pending = u.pending || (old && v.behind)
 		u.old = u.old || (old && e.reports[i].stream != nil)
 	}
 }
@@ -77,20 +76,21 @@ func (e *entry) silentSinceRestart() bool {
 
 func (u fileUse) record() string {
 	var words []string
-	for word, applies := range map[string]bool{
-		board.FilesPresent: u.present, board.FilesPending: u.pending, board.FilesOld: u.old,
-	} {
-		if applies {
-			words = append(words, word)
-		}
+	if u.old {
+		words = append(words, wait.FilesOld)
 	}
-	slices.Sort(words)
-	return cmp.Or(strings.Join(words, " "), board.FilesNone)
+	if u.pending {
+		words = append(words, wait.FilesPending)
+	}
+	if u.present {
+		words = append(words, wait.FilesPresent)
+	}
+	return cmp.Or(strings.Join(words, " "), wait.FilesNone)
 }
 
-// HasUnconfirmedFiles reports whether this replica knows of such files now. Its status record may be some seconds older.
+// HasUnconfirmedFiles reports whether this replica knows of such files now. Its status record may be older.
 func (l *Ledger) HasUnconfirmedFiles(now time.Time) bool {
 	var u fileUse
-	l.eachVerifier(now, func(consumer uint64, e *entry, v verdict) { l.countFiles(&u, consumer, e, v, &target{}) })
+	l.eachVerifier(now, func(_ uint64, e *entry, v verdict) { l.countFiles(&u, e, v, &target{}) })
 	return u.present
 }

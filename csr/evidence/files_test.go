@@ -80,7 +80,8 @@ func TestFilesFollowTheirAgentToAnotherReplica(t *testing.T) {
 		b.report(s, withFiles(i2, i1))
 		b.expectFiles("while only another consumer lags", "present")
 		b.report(s, withFiles(i2))
-		a.expectFiles("once another replica has settled the agent", "present")
+		a.expectFiles("once another replica has settled the agent", "none")
+		b.expectFiles("at that replica", "present")
 	})
 }
 

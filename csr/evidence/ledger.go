@@ -135,7 +135,7 @@ type previousProcess struct {
 	lost, ahead  time.Time // see board.Evidence
 	unlisted     time.Time // when the last certificate expires whose holder has no entry
 	listed       bool      // every consumer of that process has an entry, so behind adds none
-	hadFiles     bool      // see board.FilesPresent
+	hadFiles     bool      // see wait.FilesPresent
 }
 
 type shard struct {

@@ -18,6 +18,7 @@ const reconnectTime = time.Minute
 // rootUse counts the consumers that may not use the newest roots; see board.RootUse.
 type rootUse struct {
 	stale, unread, unverified board.Tally
+	files                     fileUse
 	incomplete                bool
 	absentStale               bool // an agent that has left, perhaps for another replica, had a stale consumer
 	absentUnread              bool // or one that seemed so
@@ -63,7 +64,8 @@ func (e *entry) tallyName(consumer string) string {
 
 // countRootUse adds an entry's consumers. A disconnected agent counts only while no other replica can be expected to
 // have a newer report. The caller holds mu and the shard.
-func (l *Ledger) countRootUse(u *rootUse, e *entry, now time.Time) {
+func (l *Ledger) countRootUse(u *rootUse, e *entry, v verdict, a *target, now time.Time) {
+	l.countFiles(&u.files, e, v, a)
 	alone := len(l.peerRecords) == 0
 	silentAgent := e.agent
 	before := u.unverified.Count
@@ -103,6 +105,7 @@ func (l *Ledger) countRootUse(u *rootUse, e *entry, now time.Time) {
 
 // record sets the counts in a replica's evidence.
 func (u *rootUse) record(e *board.Evidence) {
+	e.Files = u.files.record()
 	if u.stale.Count > 0 || u.absentStale {
 		e.Stale = u.stale.Record()
 	}
@@ -121,7 +124,7 @@ func (l *Ledger) RootUse(live []document.LogState, now time.Time) board.RootUse 
 		return board.RootUseOf(live, nil, now)
 	}
 	var u rootUse
-	l.eachVerifier(now, func(_ uint64, e *entry, _ verdict) { l.countRootUse(&u, e, now) })
+	l.eachVerifier(now, func(_ uint64, e *entry, v verdict) { l.countRootUse(&u, e, v, &target{}, now) })
 	own := board.Note{Replica: b.Replica(), Seen: now, Evidence: board.Evidence{Lost: b.Mine().Evidence.Lost}}
 	u.record(&own.Evidence)
 	return board.RootUseOf(live, append(slices.Clip(b.Others()), own), now)

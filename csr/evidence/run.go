@@ -14,6 +14,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/notify"
+	"github.com/chancery-project/chancery/internal/lib/wait"
 )
 
 const (
@@ -263,7 +264,7 @@ func (l *Ledger) inherit(n *board.Note) {
 	e := &n.Evidence
 	l.previous = previousProcess{
 		goal: e.Goal, acknowledged: n.Acknowledged, behind: e.Behind, lost: e.Lost, ahead: e.Ahead, unlisted: e.Ahead,
-		hadFiles: e.HasFiles(board.FilesPresent),
+		hadFiles: e.HasFiles(wait.FilesPresent),
 	}
 	switch {
 	case slices.Contains(l.restored.Instances, n.Instance): // no other process has run since

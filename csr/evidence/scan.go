@@ -201,7 +201,6 @@ func (l *Ledger) scan(now time.Time) (out scanResult) {
 	var programs census
 	var failed newest
 	var use rootUse
-	var files fileUse
 	for i := range l.shards {
 		s := &l.shards[i]
 		s.mu.Lock()
@@ -238,10 +237,9 @@ func (l *Ledger) scan(now time.Time) (out scanResult) {
 				l.settleStandIns(&out, e)
 			}
 			pins.add(e, v.lastExpiry)
-			l.countFiles(&files, consumer, e, v, &a)
 			if l.verifiesHere(consumer, e, v) {
 				programs.add(consumer, e)
-				l.countRootUse(&use, e, now)
+				l.countRootUse(&use, e, v, &a, now)
 			}
 			// In the other cases, the previous process's verdict still applies.
 			decidedHere := v.behind || v.excluded
@@ -261,7 +259,6 @@ func (l *Ledger) scan(now time.Time) (out scanResult) {
 	out.Verifiers = programs.counts()
 	out.Failure = failed.record()
 	use.record(&out.Evidence)
-	out.Files = files.record()
 	return out
 }
 

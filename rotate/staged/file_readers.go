@@ -7,6 +7,7 @@ import (
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
+	"github.com/chancery-project/chancery/internal/lib/wait"
 )
 
 // fileReadersTime returns how long the gate readers will hold reissue, or 0 if it will not appear.
@@ -25,7 +26,7 @@ func (m *Manager) fileReadersTime(doc *document.Document, q Asked, now time.Time
 func (m *Manager) hasUnconfirmedFiles(doc *document.Document, now time.Time) bool {
 	reportsFiles := func(n board.Note) bool {
 		live := slices.ContainsFunc(doc.Live(), func(l document.LogState) bool { return l.Replica == n.Replica })
-		return live && n.Evidence.HasFiles(board.FilesPresent)
+		return live && n.Evidence.HasFiles(wait.FilesPresent)
 	}
 	if slices.ContainsFunc(m.config.Notes(), reportsFiles) {
 		return true
@@ -38,7 +39,7 @@ func planFileReaders(all []PlannedPhase, floor time.Duration) {
 	for i := range all {
 		if p := &all[i]; p.Phase == document.PhaseReissue && floor > 0 {
 			p.WaitsFor = append(slices.Clip(p.WaitsFor),
-				"programs that read files have had "+human.Duration(floor)+" to load their new SVIDs")
+				wait.FileReaders+" have had "+human.Duration(floor)+" to load their new SVIDs")
 			p.Least += floor
 			p.Most += floor
 		}

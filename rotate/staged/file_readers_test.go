@@ -5,7 +5,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/lib/wait"
 	"github.com/chancery-project/chancery/rotate/stages"
@@ -34,7 +33,7 @@ func TestThePlanCountsTheReadersOfFiles(t *testing.T) {
 		expect("with files that no record has yet", root, true)
 		a.m.config.UnconfirmedFiles = nil
 		n := w.notes["b"]
-		n.Evidence.Files = board.FilesPresent
+		n.Evidence.Files = wait.FilesPresent
 		w.notes["b"] = n
 		expect("with files at another replica", root, true)
 		expect("an issuer", Asked{Kind: document.KindIssuer, Reason: document.ReasonAsked}, false)

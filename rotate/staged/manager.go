@@ -73,7 +73,7 @@ type Config struct {
 	KeyType ca.KeyType
 	// Verifiers counts this replica's consumers by program, more recently than its status record. May be nil.
 	Verifiers func(time.Time) []board.VerifierCount
-	// UnconfirmedFiles is like Verifiers, for board.FilesPresent. May be nil.
+	// UnconfirmedFiles is like Verifiers, for wait.FilesPresent. May be nil.
 	UnconfirmedFiles func(time.Time) bool
 	// Webhooks: see stages.Evidence.
 	Webhooks bool

@@ -83,7 +83,10 @@ func (m *Manager) laterWaits(doc *document.Document, q Asked, now time.Time) (f 
 			human.Duration(floor)).Lasts = floor + gateMargin
 	}
 	if floor := m.fileReadersTime(doc, q, now); floor > 0 {
-		f = append(f, new(stages.FileReadersWait(floor)))
+		w := f.add(document.PhaseReissue, stages.GateReaders, "%s get %s to load their new SVIDs, once those are written",
+			wait.FileReaders, human.Duration(floor))
+		w.Who = wait.FileReaders
+		w.Lasts = floor + gateMargin
 	}
 	if isPartial {
 		f.add(document.PhaseIssue, stages.GateShare, "the phase issue lasts until you have moved all identities")

@@ -25,6 +25,7 @@ import (
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
+	"github.com/chancery-project/chancery/internal/lib/wait"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -226,7 +227,7 @@ func (w *world) acknowledge(names ...string) {
 		doc := s.k.Document()
 		n := board.Note{Replica: name, Seen: time.Now(), LogID: s.k.LogID(), Acknowledged: doc.Version, Format: document.Format}
 		n.Evidence = board.Evidence{Goal: doc.Domains[td.String()].Goal(), Behind: w.behind, Verifiers: w.programs}
-		n.Evidence.Files = board.FilesNone
+		n.Evidence.Files = wait.FilesNone
 		w.notes[name] = n
 	}
 }

@@ -14,31 +14,22 @@ import (
 // This file has the gate readers of reissue. A program that polls its files presents its old SVID until the next poll,
 // so the old root stays for Evidence.Floor after the last such files were written.
 
-// FileReadersWait returns the wait of that gate before it has begun. It lasts for floor and a margin.
-func FileReadersWait(floor time.Duration) wait.Wait {
-	return wait.Wait{
-		Phase: string(document.PhaseReissue), Gate: GateReaders, Who: fileReaders, Lasts: floor + clockSkew + stepTime,
-		Why: fileReaders + " get " + human.Duration(floor) + " to load their new SVIDs, once those are written",
-	}
-}
-
-const fileReaders = "programs that read files"
-
 // fileReaders appears only if there are files whose use nothing confirms.
 func (v *view) fileReaders() Gate {
-	if !v.protectsFiles() || !v.hasFiles(board.FilesPresent) {
+	if !v.protectsFiles() || !v.hasFiles(wait.FilesPresent) {
 		return Gate{}
 	}
 	g := Gate{Name: GateReaders}
 	if v.r.Spread.IsZero() {
-		g.add(FileReadersWait(v.e.Floor))
+		why := wait.FileReaders + " get " + human.Duration(v.e.Floor) + " to load their new SVIDs, once those are written"
+		g.add(wait.Wait{Who: wait.FileReaders, Why: why, Lasts: v.e.Floor + clockSkew + stepTime})
 		return g
 	}
 	g.Until = v.r.Spread.Add(v.e.Floor + clockSkew)
 	g.Passed = !v.now.Before(g.Until)
 	if !g.Passed {
-		why := fileReaders + " have until " + text.Time(g.Until) + " to load their new SVIDs"
-		g.add(wait.Wait{Who: fileReaders, Why: why, Expected: g.Until, Until: g.Until})
+		why := wait.FileReaders + " have until " + text.Time(g.Until) + " to load their new SVIDs"
+		g.add(wait.Wait{Who: wait.FileReaders, Why: why, Expected: g.Until, Until: g.Until})
 	}
 	return g
 }
@@ -62,11 +53,11 @@ func (v *view) recordReplacement(s *document.DomainState, gates []Gate) bool {
 	// This also ends the wait for a record that cannot change, as that of a dead replica.
 	noneLags := slices.ContainsFunc(gates, func(g Gate) bool { return g.Name == GateConsumers && g.Passed })
 	silent := func(l document.LogState) bool { return !v.coversPhase(v.record(l.Replica)) }
-	replaced := noneLags || (!slices.ContainsFunc(v.d.Live(), silent) && !v.hasFiles(board.FilesPending))
+	replaced := noneLags || (!slices.ContainsFunc(v.d.Live(), silent) && !v.hasFiles(wait.FilesPending))
 	switch started := !v.r.Spread.IsZero(); {
 	case !started && replaced:
 		s.Rotation.Spread = v.now.UTC()
-	case started && !replaced && v.hasFiles(board.FilesOld):
+	case started && !replaced && v.hasFiles(wait.FilesOld):
 		s.Rotation.Spread = time.Time{}
 	default:
 		return false

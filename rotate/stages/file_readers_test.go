@@ -7,14 +7,15 @@ import (
 
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/lib/wait"
 )
 
 const (
-	noFiles  = board.FilesNone
-	newFiles = board.FilesPresent
+	noFiles  = wait.FilesNone
+	newFiles = wait.FilesPresent
 	// The agent of awayFiles is not connected.
-	awayFiles = newFiles + " " + board.FilesPending
-	oldFiles  = awayFiles + " " + board.FilesOld
+	awayFiles = newFiles + " " + wait.FilesPending
+	oldFiles  = awayFiles + " " + wait.FilesOld
 )
 
 // reissue is a root rotation that has entered that phase at minute 0, with a floor of 10 minutes.
@@ -109,7 +110,7 @@ func TestFileReadersBesideARecordThatCannotTell(t *testing.T) {
 		r.wantUnstarted("a record "+name, r.step(1, noFiles, files, true))
 		r.wantUntil("a record "+name, r.step(2, noFiles, files, false), 12)
 	}
-	if e := (board.Evidence{Unverified: board.Tally{}.Record()}); e.HasFiles(board.FilesPresent) {
+	if e := (board.Evidence{Unverified: board.Tally{}.Record()}); e.HasFiles(wait.FilesPresent) {
 		t.Error("a replica of 0.7.0 has files although all its consumers are verified")
 	}
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/lib/wait"
 )
 
 // This file adds a program that polls its files to the model. It belongs to agent e, and is as slow as the floor allows.
@@ -29,14 +30,14 @@ func (s *state) checkLoaded() string {
 }
 
 func (w *world) countFiles(s *state, i int, n *board.Note) {
-	n.Evidence.Files = board.FilesNone
+	n.Evidence.Files = wait.FilesNone
 	if !w.polls || !s.srv[i].entries[0][0].known {
 		return
 	}
-	n.Evidence.Files = board.FilesPresent
+	n.Evidence.Files = wait.FilesPresent
 	lags := slices.ContainsFunc(n.Evidence.Behind, func(b board.Behind) bool { return b.Consumer == hash(0, 0) })
 	if lags && len(n.Evidence.Goal.Leave) > 0 {
-		n.Evidence.Files += " " + board.FilesPending + " " + board.FilesOld
+		n.Evidence.Files += " " + wait.FilesPending + " " + wait.FilesOld
 	}
 }
 
@@ -62,7 +63,7 @@ func pollingMutants() []mutant {
 		{"reissue does not wait for readers", without(document.PhaseReissue, GateReaders), w},
 		{"readers of files count from when the phase begins", rules{input: func(d *document.Document, e *Evidence, _ time.Time) {
 			for i := range e.Notes {
-				e.Notes[i].Evidence.Files = board.FilesPresent
+				e.Notes[i].Evidence.Files = wait.FilesPresent
 			}
 		}}, w},
 	}

@@ -378,7 +378,7 @@ func TestARefusedUpdateIsInstalledWithTheNextSVID(t *testing.T) {
 		a.root = next.root
 		a.mu.Unlock()
 		if id := renew(); id.Bundle.Generation() != 4 {
-			t.Errorf("an SVID of the new root is not served at once with the update: generation %d", id.Bundle.Generation())
+			t.Errorf("an SVID of the new root is not served at once, or has generation %d", id.Bundle.Generation())
 		}
 		wantCRLs(t, k, 1, "")
 	})

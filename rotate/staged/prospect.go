@@ -83,8 +83,8 @@ func (m *Manager) laterWaits(doc *document.Document, q Asked, now time.Time) (f 
 			human.Duration(floor)).Lasts = floor + gateMargin
 	}
 	if floor := m.fileReadersTime(doc, q, now); floor > 0 {
-		w := f.add(document.PhaseReissue, stages.GateReaders, "%s get %s to load their new SVIDs, once those are written",
-			wait.FileReaders, human.Duration(floor))
+		w := f.add(document.PhaseReissue, stages.GateReaders,
+			"%s get %s to load their new SVIDs, once those are written", wait.FileReaders, human.Duration(floor))
 		w.Who = wait.FileReaders
 		w.Lasts = floor + gateMargin
 	}

@@ -21,7 +21,8 @@ func (v *view) fileReaders() Gate {
 	}
 	g := Gate{Name: GateReaders}
 	if v.r.Spread.IsZero() {
-		why := wait.FileReaders + " get " + human.Duration(v.e.Floor) + " to load their new SVIDs, once those are written"
+		why := wait.FileReaders + " get " + human.Duration(v.e.Floor) +
+			" to load their new SVIDs, once those are written"
 		g.add(wait.Wait{Who: wait.FileReaders, Why: why, Lasts: v.e.Floor + clockSkew + stepTime})
 		return g
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/wait"
 )
 
-// This file adds a program that polls its files to the model. It belongs to agent e, and is as slow as the floor allows.
+// This file adds a program that polls its files to the model. It is of agent e, and as slow as the floor allows.
 
 // keepLoaded lets the program present its leaf for the floor, because that leaf is about to be replaced.
 func (w *world) keepLoaded(s *state, x int) {
@@ -59,12 +59,13 @@ func pollingWorlds() (small, large []*world) {
 
 func pollingMutants() []mutant {
 	w := *pollingWorld("", "root")
+	hidePending := func(_ *document.Document, e *Evidence, _ time.Time) {
+		for i := range e.Notes {
+			e.Notes[i].Evidence.Files = wait.FilesPresent
+		}
+	}
 	return []mutant{
 		{"reissue does not wait for readers", without(document.PhaseReissue, GateReaders), w},
-		{"readers of files count from when the phase begins", rules{input: func(d *document.Document, e *Evidence, _ time.Time) {
-			for i := range e.Notes {
-				e.Notes[i].Evidence.Files = wait.FilesPresent
-			}
-		}}, w},
+		{"readers of files count from when the phase begins", rules{input: hidePending}, w},
 	}
 }

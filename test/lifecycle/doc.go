@@ -2,7 +2,7 @@
 //
 // The test knows only the packages, the manual and the screen. Its hosts run Debian under systemd, so the manual's
 // blocks run as they are written. The settings are the defaults, except that SVIDs last at most a minute until the
-// short form's last rotation.
+// short form's last rotation, and that rotation.readers covers a client that polls its files.
 //
 // Five programs judge the installation: go-spiffe, java-spiffe, py-spiffe, Envoy, and nginx with files. Each is a peer
 // that echoes what it receives over mutual TLS. It also relays a plaintext port to each other peer, one byte at a time

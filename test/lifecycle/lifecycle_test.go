@@ -62,6 +62,7 @@ func TestLifecycle(t *testing.T) {
 		{name: "reboot a server", do: s.rebootServer, skip: !long},
 		{name: "restart the database", do: s.restartDatabase, skip: !long},
 
+		{name: "start a client that polls its files", do: func() { s.startPollingClient(shortPolls) }},
 		{name: "prepare the programs for a migration", do: s.prepareMigration},
 		{name: "migrate the trust domain", do: s.migrate},
 		{name: "clean up after the migration", do: s.cleanUpMigration},
@@ -72,6 +73,7 @@ func TestLifecycle(t *testing.T) {
 		{name: "rotate the root again", do: s.rotateRoot, skip: !long},
 		{name: "issue SVIDs for 12 hours", do: s.lengthenLifetime, skip: long},
 		{name: "rotate the root of a busy site", do: s.rotateBusyRoot, skip: long},
+		{name: "stop the client that polls", do: s.stopPollingClient},
 		{name: "add another machine", do: func() { s.addMachine("vm4") }},
 		{name: "reboot each machine", do: s.rebootMachines, skip: !long},
 		{name: "run short jobs on every machine", do: s.runJobs},

@@ -27,6 +27,8 @@ func TestMain(m *testing.M) {
 		runPeer(os.Args[1], os.Args[2], os.Args[3:])
 	case "go-job":
 		runJob(os.Args[1], os.Args[2:])
+	case "go-polling":
+		runPollingClient(os.Args[1], os.Args[2])
 	default:
 		m.Run()
 	}

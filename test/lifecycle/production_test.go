@@ -21,6 +21,7 @@ const (
 func (s *site) install() {
 	s.servers = append(s.servers, s.newHost("ca1"))
 	s.server().Run("echo '" + firstProfile + "' >>" + serverConfig)
+	s.server().Run("echo '" + shortReaders + "' >>" + serverConfig)
 	s.follow(s.server(), installGuide, "Start a server")
 	s.addMachine("vm1")
 	s.addMachine("vm2")

@@ -55,7 +55,8 @@ func newSite(t *testing.T) *site {
 		bash "$ROOT/test/lifecycle/testdata/package.sh" "$PWD/deploy" "$RELEASED" 1 "$PWD/released.deb"
 		bash "$ROOT/test/lifecycle/testdata/package.sh" "$ROOT/deploy" "$CURRENT" 2 "$PWD/current.deb"
 		install "$SELF" go-peer
-		ln go-peer go-job`
+		ln go-peer go-job
+		ln go-peer go-polling`
 	build := exec.Command("bash", "-euo", "pipefail", "-c", script)
 	build.Dir = dist
 	build.Env = append(build.Environ(),

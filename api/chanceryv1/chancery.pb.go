@@ -396,7 +396,9 @@ type ReportedWorkload struct {
 	// The agent has a current SVID for it.
 	Undelivered bool `protobuf:"varint,8,opt,name=undelivered,proto3" json:"undelivered,omitempty"`
 	// It is a volume, which the CSI driver in the agent's pod writes.
-	Volume        bool `protobuf:"varint,9,opt,name=volume,proto3" json:"volume,omitempty"`
+	Volume bool `protobuf:"varint,9,opt,name=volume,proto3" json:"volume,omitempty"`
+	// The path of its SPIFFE ID. Only a machine's agent sets it, also for a workload that is current.
+	Path          string `protobuf:"bytes,10,opt,name=path,proto3" json:"path,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -492,6 +494,13 @@ func (x *ReportedWorkload) GetVolume() bool {
 		return x.Volume
 	}
 	return false
+}
+
+func (x *ReportedWorkload) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
 }
 
 // ReportedProgram is what an agent has seen of a program's use of its SVID and roots.
@@ -636,7 +645,9 @@ type ReportedConsumer struct {
 	// It is connected, and asks for the validation context spiffe://TRUST_DOMAIN, which cannot follow a migration.
 	OneDomain bool `protobuf:"varint,14,opt,name=one_domain,json=oneDomain,proto3" json:"one_domain,omitempty"`
 	// With one_domain: a migration is in progress, so that context lacks some of the roots.
-	Narrowed      bool `protobuf:"varint,15,opt,name=narrowed,proto3" json:"narrowed,omitempty"`
+	Narrowed bool `protobuf:"varint,15,opt,name=narrowed,proto3" json:"narrowed,omitempty"`
+	// It writes its SVID to a directory or a volume. Absent up to release 0.7.0.
+	WritesFiles   *bool `protobuf:"varint,16,opt,name=writes_files,json=writesFiles,proto3,oneof" json:"writes_files,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -772,6 +783,13 @@ func (x *ReportedConsumer) GetOneDomain() bool {
 func (x *ReportedConsumer) GetNarrowed() bool {
 	if x != nil {
 		return x.Narrowed
+	}
+	return false
+}
+
+func (x *ReportedConsumer) GetWritesFiles() bool {
+	if x != nil && x.WritesFiles != nil {
+		return *x.WritesFiles
 	}
 	return false
 }
@@ -11327,7 +11345,7 @@ const file_chancery_proto_rawDesc = "" +
 	"\aomitted\x18\x02 \x01(\rR\aomitted\x12\x1e\n" +
 	"\n" +
 	"unobserved\x18\x03 \x01(\rR\n" +
-	"unobserved\"\xf1\x01\n" +
+	"unobserved\"\x85\x02\n" +
 	"\x10ReportedWorkload\x12\x17\n" +
 	"\apod_uid\x18\x01 \x01(\tR\x06podUid\x12\x16\n" +
 	"\x06issuer\x18\x02 \x01(\fR\x06issuer\x12\x18\n" +
@@ -11337,7 +11355,9 @@ const file_chancery_proto_rawDesc = "" +
 	"\x03why\x18\x06 \x01(\tR\x03why\x12\x18\n" +
 	"\ainvalid\x18\a \x01(\bR\ainvalid\x12 \n" +
 	"\vundelivered\x18\b \x01(\bR\vundelivered\x12\x16\n" +
-	"\x06volume\x18\t \x01(\bR\x06volume\"\xe9\x01\n" +
+	"\x06volume\x18\t \x01(\bR\x06volume\x12\x12\n" +
+	"\x04path\x18\n" +
+	" \x01(\tR\x04path\"\xe9\x01\n" +
 	"\x0fReportedProgram\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
 	"\x03pod\x18\x02 \x01(\tR\x03pod\x12\x10\n" +
@@ -11347,7 +11367,7 @@ const file_chancery_proto_rawDesc = "" +
 	"\x06issuer\x18\x06 \x01(\fR\x06issuer\x12\x18\n" +
 	"\afailure\x18\a \x01(\tR\afailure\x12:\n" +
 	"\vfailing_for\x18\b \x01(\v2\x19.google.protobuf.DurationR\n" +
-	"failingFor\"\xa5\x03\n" +
+	"failingFor\"\xde\x03\n" +
 	"\x10ReportedConsumer\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
 	"\x03pod\x18\x02 \x01(\tR\x03pod\x12\x1e\n" +
@@ -11367,7 +11387,9 @@ const file_chancery_proto_rawDesc = "" +
 	"\x06recent\x18\r \x01(\bR\x06recent\x12\x1d\n" +
 	"\n" +
 	"one_domain\x18\x0e \x01(\bR\toneDomain\x12\x1a\n" +
-	"\bnarrowed\x18\x0f \x01(\bR\bnarrowed\"\xaf\x01\n" +
+	"\bnarrowed\x18\x0f \x01(\bR\bnarrowed\x12&\n" +
+	"\fwrites_files\x18\x10 \x01(\bH\x00R\vwritesFiles\x88\x01\x01B\x0f\n" +
+	"\r_writes_files\"\xaf\x01\n" +
 	"\n" +
 	"HeldIssuer\x12\x16\n" +
 	"\x06issuer\x18\x01 \x01(\fR\x06issuer\x120\n" +
@@ -12694,6 +12716,7 @@ func file_chancery_proto_init() {
 	file_chancery_jwt_proto_init()
 	file_chancery_registration_proto_init()
 	file_chancery_proto_msgTypes[2].OneofWrappers = []any{}
+	file_chancery_proto_msgTypes[6].OneofWrappers = []any{}
 	file_chancery_proto_msgTypes[41].OneofWrappers = []any{
 		(*Result_Certificate)(nil),
 		(*Result_Refusal)(nil),

@@ -32,6 +32,7 @@ type textField struct {
 // and omit the first ones if they lack room.
 func (e *Evidence) textFields() []textField {
 	return []textField{
+		{"files", &e.Files},
 		{"facts", &e.facts},
 		{"unread", &e.unread},
 		{"config", &e.config},

@@ -5,7 +5,6 @@ import (
 	"maps"
 	"math"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
@@ -64,7 +63,7 @@ func (e *entry) withCourse(whole Laggard, a *target) Laggard {
 	}
 	justLeft := func(x report) bool { return x.closed > a.now-briefAbsence.Milliseconds() }
 	switch {
-	case strings.HasPrefix(whole.Why, board.NeedsAction):
+	case whole.reason == wait.NeedsAction:
 		c.Ends = ""
 	case e.client != nil && len(e.issued) > 0:
 		last := e.issued[len(e.issued)-1]
@@ -111,7 +110,7 @@ func (x *report) rowOf(d detail, whole Laggard) Laggard {
 		return one
 	case d.narrowed:
 		return needingAllRoots(one)
-	case strings.HasPrefix(d.Why, board.NeedsAction), slices.ContainsFunc(x.watched, fails):
+	case d.needsAction, slices.ContainsFunc(x.watched, fails):
 		one.course.Ends = ""
 	case d.recent:
 		one.course.Ends = wait.AtOnce
@@ -170,7 +169,8 @@ func (l *Ledger) Foresee(now time.Time, limit int, newRoot bool) (all []Laggard,
 func (x *report) notFollowing(whole Laggard, a *target) (all []Laggard) {
 	for _, p := range x.watched {
 		if p.failure != "" && (p.untested || p.stuck) {
-			all = append(all, x.rowOf(detail{Name: p.name, Pod: p.pod, Why: board.NeedsAction + p.why}, whole))
+			d := detail{Name: p.name, Pod: p.pod, Why: board.NeedsAction + p.why, needsAction: true}
+			all = append(all, x.rowOf(d, whole))
 		}
 	}
 	for _, d := range x.details {
@@ -180,8 +180,10 @@ func (x *report) notFollowing(whole Laggard, a *target) (all []Laggard) {
 		case d.Disconnected:
 		case d.Why != "": // it lags behind its agent already
 			d.Why = board.NeedsAction + d.Why
+			d.needsAction = true
 		case a.awaitDelivered && d.assurance == syncwire.Delivered:
 			d.Why = merelyDelivered
+			d.needsAction = true
 		default:
 			continue
 		}

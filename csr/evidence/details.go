@@ -33,6 +33,7 @@ type detail struct {
 	oneDomain, narrowed bool
 	until               time.Time // when its SVIDs expire, if it is disconnected and its agent has said
 	needsAction         bool      // only in a result of lagging
+	files               bool      // see hasUnconfirmedFiles
 }
 
 // detailsOf returns up to limit consumers of a report, and the number of the others.
@@ -56,6 +57,7 @@ func detailsOf(m *chanceryv1.ConsumersState, limit int) (all []detail, omitted i
 			Verifier: verifiers.Parse(c.GetVerifier()).ID(), assurance: syncwire.Delivered, verified: isVerified(c),
 			id: shortenCopy(c.GetId(), maxID), workload: shortenCopy(c.GetWorkload(), maxName), exited: c.GetExited(),
 			recent: c.GetRecent(), oneDomain: c.GetOneDomain(), narrowed: c.GetNarrowed(),
+			files: hasUnconfirmedFiles(c),
 		}
 		if c.GetUntil().IsValid() {
 			all[i].until = c.GetUntil().AsTime()

@@ -59,6 +59,9 @@ func (s *Stream) workloadsOf(m *chanceryv1.ConsumersState, programs []program) (
 		if s.origin.NodeAgent && r.GetPodUid() != "" {
 			x.Pod = delivered.HashPod(s.origin.Cluster, r.GetPodUid())
 		}
+		if s.origin.Machine != "" {
+			x.Path = shortenCopy(r.GetPath(), maxName)
+		}
 		if r.GetWhy() != "" {
 			x.Fault = &delivered.Fault{Invalid: r.GetInvalid(), Undelivered: r.GetUndelivered(), Volume: r.GetVolume()}
 		}

@@ -76,10 +76,10 @@ func (l *Ledger) Laggards(now time.Time, limit int) (all []Laggard, omitted int)
 		case len(all) >= limit:
 			omitted++
 		default:
-			why, _ := e.explain(&a, v)
+			why, reason := e.explain(&a, v)
 			all = append(all, e.laggards(&a, Laggard{
 				Consumer: consumer, Name: e.displayName(), Why: why, Until: time.Unix(int64(v.until), 0),
-				Connected: v.here, reason: v.reason,
+				Connected: v.here, reason: reason,
 			})...)
 		}
 	})

@@ -230,7 +230,7 @@ func (l *Ledger) scan(now time.Time) (out scanResult) {
 			pins.add(e, v.lastExpiry)
 			if l.verifiesHere(consumer, e, v) {
 				programs.add(consumer, e)
-				l.countRootUse(&use, e, now)
+				l.countRootUse(&use, e, v, &a, now)
 			}
 			// In the other cases, the previous process's verdict still applies.
 			decidedHere := v.reason.Waits() || e.skipped || (v.behind && v.isExcluded())

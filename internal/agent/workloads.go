@@ -85,6 +85,9 @@ func (k *IdentityManager) judge(w delivered.Workload) *chanceryv1.ReportedWorklo
 		hasOther = !same && now.Before(id.NotAfter())
 	}
 	r := &chanceryv1.ReportedWorkload{PodUid: w.PodUID, Issuer: w.Issuer, Invalid: !now.Before(w.NotAfter)}
+	if w.PodUID == "" && !k.isOfPod() {
+		r.Path = text.Clip(w.Path, maxReportedName)
+	}
 	overdue := syncwire.Overdue(w.NotAfter, w.Lifetime)
 	if !w.NotAfter.IsZero() {
 		r.Overdue = overdue.Unix()
@@ -112,5 +115,6 @@ func worstFirst(a, b *chanceryv1.ReportedWorkload) int {
 		return slices.Index([]bool{w.Invalid, w.Why != "", true}, true)
 	}
 	return cmp.Or(rank(a)-rank(b), cmp.Compare(a.Expires, b.Expires), cmp.Compare(a.PodUid, b.PodUid),
-		cmp.Compare(a.Name, b.Name), cmp.Compare(a.Overdue, b.Overdue), bytes.Compare(a.Issuer, b.Issuer))
+		cmp.Compare(a.Name, b.Name), cmp.Compare(a.Path, b.Path), cmp.Compare(a.Overdue, b.Overdue),
+		bytes.Compare(a.Issuer, b.Issuer))
 }

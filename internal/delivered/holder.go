@@ -41,8 +41,9 @@ type Workloads struct {
 
 // Lease is the SVID that one workload was delivered. Its times are Unix seconds, and 0 if it has no valid one.
 type Lease struct {
-	Pod     PodHash `json:"P,omitzero"` // if the holder is a node agent
-	Issuer  uint64  `json:"I"`          // see IssuerKey
+	Pod     PodHash `json:"P,omitzero"`  // if the holder is a node agent
+	Path    string  `json:"S,omitempty"` // of its SPIFFE ID, if the holder is a machine
+	Issuer  uint64  `json:"I"`           // see IssuerKey
 	Overdue uint32  `json:"O"`
 	Expires uint32  `json:"E"`
 	Fault   *Fault  `json:"F,omitempty"`

@@ -83,6 +83,12 @@ func (m *Manager) laterWaits(doc *document.Document, q Asked, now time.Time) (f 
 		f.add(document.PhaseDistribute, stages.GateReaders, "readers of published roots get %s to fetch them",
 			human.Duration(floor)).Lasts = floor + gateMargin
 	}
+	if floor := m.fileReadersTime(doc, q, now); floor > 0 {
+		w := f.add(document.PhaseReissue, stages.GateReaders,
+			"%s get %s to load their new SVIDs, once those are written", wait.FileReaders, human.Duration(floor))
+		w.Who = wait.FileReaders
+		w.Lasts = floor + gateMargin
+	}
 	if isPartial {
 		f.add(document.PhaseIssue, stages.GateShare, "the phase issue lasts until you have moved all identities")
 	}

@@ -93,7 +93,7 @@ func (t tally) add(x delivered.Lease, p *podwatch.Pod, n uint32) {
 		t.out.Current += n
 		return
 	}
-	if (p != nil && p.Pending) || t.isRevoked(p) {
+	if (p != nil && p.Pending) || t.isRevoked(x, p) {
 		return
 	}
 	cause := ""
@@ -149,13 +149,19 @@ func (t tally) group(state fleetv1.WorkloadState) *fleetv1.WorkloadGroup {
 }
 
 // isRevoked reports whether a workload is meant to get no SVID. p may be nil.
-func (t tally) isRevoked(p *podwatch.Pod) bool {
+func (t tally) isRevoked(x delivered.Lease, p *podwatch.Pod) bool {
+	if x.Path != "" && t.config.Revoked(t.idOf(x)) {
+		return true
+	}
 	if p == nil {
 		return t.holder.Agent != nil && t.config.Revoked(t.holder.Identity)
 	}
 	id, err := trust.WorkloadID(t.config.Domain, p.Namespace, p.Account)
 	return err == nil && t.config.Revoked(id.String())
 }
+
+// idOf returns the SPIFFE ID of a lease that has a path.
+func (t tally) idOf(x delivered.Lease) string { return "spiffe://" + t.config.Domain.String() + x.Path }
 
 // checkChoices returns why a pod's own annotations keep it from getting an SVID. p may be nil.
 func (t tally) checkChoices(p *podwatch.Pod) error {
@@ -184,7 +190,7 @@ func (t tally) example(x delivered.Lease, p *podwatch.Pod, what, cause string) *
 	restart := pod
 	switch {
 	case o.Machine != "":
-		name = cmp.Or(f.Name, "a workload") + " on machine " + o.Machine
+		name = cmp.Or(f.Name, strings.TrimSpace("a workload "+x.Path)) + " on machine " + o.Machine
 		restart = "the agent of machine " + o.Machine
 		if f.Undelivered && strings.HasPrefix(name, "files in ") {
 			restart = "the writer of the " + name

@@ -26,6 +26,7 @@ type site struct {
 	state            document.DomainState
 	logs             []document.LogState
 	unsynced         bool
+	revokedID        string
 	revoked, expects bool
 }
 
@@ -58,7 +59,7 @@ func inSite(t *testing.T, test func(*site)) {
 				domains := map[string]*document.DomainState{"example.org": &s.state}
 				return &document.Document{Logs: s.logs, Domains: domains}
 			},
-			Revoked:        func(string) bool { return s.revoked },
+			Revoked:        func(id string) bool { return s.revoked || id == s.revokedID },
 			ExpectsMachine: func(_, _ string) bool { return s.expects },
 		})
 		test(s)
@@ -78,7 +79,8 @@ func (s *site) report(o evidence.Origin) *evidence.Stream {
 	stream.From(o)
 	pkitest.Must(0, stream.Say(&chanceryv1.ConsumersState{
 		Agent: make([]byte, 16), Workloads: &chanceryv1.WorkloadsState{Listed: []*chanceryv1.ReportedWorkload{{
-			PodUid: "uid", Issuer: []byte{0xbb}, Overdue: time.Now().Unix() + 3000, Expires: time.Now().Unix() + 3600,
+			PodUid: "uid", Path: "/billing", Issuer: []byte{0xbb},
+			Overdue: time.Now().Unix() + 3000, Expires: time.Now().Unix() + 3600,
 		}}},
 	}))
 	return stream
@@ -212,6 +214,9 @@ func TestTheWorkloadsOfAMachine(t *testing.T) {
 		if got := fmt.Sprint(s.OfMachine("vm2").GetHolders(), len(s.OfMachine("vm1").GetHolders())); got != "[] 1" {
 			t.Errorf("the surveys of two machines have %s", got)
 		}
+		s.revokedID = "spiffe://example.org/billing"
+		s.expect("its workload's identity is revoked", "")
+		s.revokedID = ""
 		s.expects = false
 		s.expect("it may come and go", "")
 	})

@@ -145,7 +145,7 @@ var Exceptions = []Exception{{
 	},
 }, {
 	Name: "frozen program", Page: "docs/reference/outages.md",
-	Says: "each workload that lacks its current SVID",
+	Says:   "each workload that lacks its current SVID",
 	covers: func(_ *sim, v violation) bool { return v.verifier.Frozen() || (v.prover != nil && v.prover.Frozen()) },
 }, {
 	// No Kubernetes API server lists the pods, so status cannot tell that this one still runs.

@@ -144,7 +144,7 @@ func (v *view) successor() Gate {
 	case issuer != nil && v.r.Kind == document.KindRoot && issuer.RootID() != root.ID:
 		g.Waiting = []string{fmt.Sprintf("issuer %s is not under root %s", issuer.ID, root.ID)}
 	case tainted(root) || tainted(issuer):
-		g.Waiting = []string{"the successor is tainted"}
+		g.Waiting = []string{"the new root or issuer is tainted"}
 	case active && (inactive(issuer) || inactive(root)):
 		g.Waiting = []string{fmt.Sprintf("issuer %s is not active", issuer.ID)}
 	default:

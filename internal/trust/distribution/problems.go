@@ -81,6 +81,6 @@ func (d Distributor) programProblems() []*health.Result {
 		unreachable[0].Critical = true
 	}
 	return slices.Concat(all, lacking, unreachable,
-health.Bad("agent.disk", "some agents", "cannot use their disks", disks...),
+		health.Bad("agent.disk", "some agents", "cannot use their disks", disks...),
 		health.Unknown("whether some programs have the newest roots", d.ledger.Untested()...))
 }

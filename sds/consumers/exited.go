@@ -31,10 +31,14 @@ func executableOf(pid int32) string {
 // workload names a consumer's program and identity, as far as they are known. Servers read the path from it;
 // see wait.IdentityOf.
 func (c *consumer) workload() string {
-	if c.path == "" {
+	path := c.path
+	if c.dir.Identity != "" { // a writer has chosen one of its SVIDs
+		path = "/" + c.dir.Identity
+	}
+	if path == "" {
 		return c.executable
 	}
-	return text.Clip(cmp.Or(c.executable, "a program")+" as "+c.path, maxDescription)
+	return text.Clip(cmp.Or(c.executable, "a program")+" as "+path, maxDescription)
 }
 
 // hasExited reports whether a consumer's process is known to be gone. A writer stands for the program that reads its

@@ -174,6 +174,12 @@ func TestAWriterIsJudgedByTheSVIDInItsFiles(t *testing.T) {
 		s.Feeds(&delivery.AcknowledgeRequest{SpiffeId: "spiffe://example.org/web"})
 		s.Lacks([]SVID{written, other})
 		expectWorkloads(t, table, "afterwards", "valid")
+		hand(t, s, written, svid(other.Name, "v2", time.Hour))
+		s.Feeds(&delivery.AcknowledgeRequest{SpiffeId: "spiffe://example.org/other"})
+		if got := table.State(1).Details[0].Workload; !strings.HasSuffix(got, " as /other") {
+			t.Errorf("a writer that has chosen its second SVID is called %q", got)
+		}
+		s.Feeds(&delivery.AcknowledgeRequest{SpiffeId: "spiffe://example.org/web"})
 		s.Leave()
 		expectWorkloads(t, table.restarted(t), "after a restart", "valid lost")
 	})

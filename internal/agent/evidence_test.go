@@ -145,7 +145,7 @@ func TestD6AnAgentThatMissedTheReissue(t *testing.T) {
 		w.shows(t, 1, old, old)
 		time.Sleep(unfitSpread)
 		<-changed
-		w.shows(t, 1, next, next) // what stands for generation 3 has not come yet
+		w.shows(t, 3, next, next) // the refused update is installed with the SVID
 		if err := w.apply(bundleOf(3, next)); err != nil {
 			t.Errorf("the bundle with another SVID: %v", err)
 		}

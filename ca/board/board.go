@@ -60,9 +60,9 @@ type Config struct {
 	Clock   *clock.Monitor // is told the times in other replicas' notes; may be nil
 	// ZtunnelDomain is the trust domain that this process's config sets for ztunnels, if any.
 	ZtunnelDomain string
-	// StoredFormat returns the document's format, which limits the version of the notes. If it is nil, they have one
-	// that releases up to 0.7.0 read. It must not block.
-	StoredFormat func() int
+	// State has the document, whose format limits the version of the notes. If it is nil, they have one that releases
+	// up to 0.7.0 read. It must not block.
+	State interface{ Document() *document.Document }
 }
 
 // Board writes this replica's note and reads those of the others. All methods are safe for concurrent use.
@@ -531,7 +531,7 @@ func (b *Board) write(ctx context.Context, beat bool) error {
 	b.mu.Unlock()
 	n.Evidence.ZtunnelDomain = b.config.ZtunnelDomain
 	// No process would rewrite the last note before a rollback.
-	n.named = b.config.StoredFormat != nil && b.config.StoredFormat() >= document.NamedFormat && !n.Stopped()
+	n.named = b.config.State != nil && b.config.State.Document().Format >= document.NamedFormat && !n.Stopped()
 	data, shown, err := b.encode(&n)
 	if err != nil {
 		return fmt.Errorf("writing this replica's status record: %w", err)

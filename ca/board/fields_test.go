@@ -60,12 +60,16 @@ func TestEarlierVersionsKeepTheReasonInTheSentence(t *testing.T) {
 	}
 }
 
+type inFormat int
+
+func (f *inFormat) Document() *document.Document { return &document.Document{Format: int(*f)} }
+
 func TestNotesFollowTheDocumentsFormat(t *testing.T) {
 	inYard(t, func(y *yard) {
-		format := document.CrossFormat
+		format := inFormat(document.CrossFormat)
 		open := func(name string) *Board {
 			b := y.open(name)
-			b.config.StoredFormat = func() int { return format }
+			b.config.State = &format
 			b.Own(func(*Note) {})
 			return b
 		}

@@ -169,7 +169,7 @@ func (s *core) openState(ctx context.Context) (err error) {
 	s.board = board.Open(board.Config{
 		Store: s.store, Sealer: s.sealer, Domain: c.domain, Replica: c.stateStore.Replica(),
 		Format: document.NewestFormat(), Clock: s.clock, Logger: s.logger, ZtunnelDomain: c.mesh.ZtunnelDomain(),
-		StoredFormat: func() int { return s.authority.Document().Format },
+		State: s.authority,
 	})
 	if doc := s.authority.Document(); doc.Of(c.domain).Recovered != nil {
 		if err := s.board.KeepRevoked(ctx, opener, doc); err != nil {

@@ -137,9 +137,15 @@ func (s *Stream) notePresent(x *report) {
 	}
 }
 
-// noteAbsent records that the stream of a report has closed.
-func (s *Stream) noteAbsent(x *report) {
+// noteAbsent records that the stream of a report has closed. The agent may have delivered the certificates that
+// it had no time to report.
+func (s *Stream) noteAbsent(x *report, unreported []leaf) {
 	h := x.lastingHolder()
+	for _, g := range unreported {
+		if g.at >= h.Renewal.At {
+			h.Renewal = delivered.Renewal{At: g.at, Overdue: overdue(g.at, g.until)}
+		}
+	}
 	s.ledger.absent.put(h)
 	s.ledger.journal.addHolder(h)
 	x.workloads = delivered.Workloads{}

@@ -345,7 +345,7 @@ func (s *Stream) Close() {
 	}
 	newer := slices.ContainsFunc(e.reports, func(o report) bool { return o.stream != nil && o.opened > s.opened })
 	if !e.standIn && !newer {
-		s.noteAbsent(&e.reports[i])
+		s.noteAbsent(&e.reports[i], e.issued)
 	}
 	if newer && !e.sharedTable {
 		e.reports = slices.Delete(e.reports, i, i+1)

@@ -55,7 +55,7 @@ type Fault struct {
 	Invalid, Undelivered, Volume bool   `json:",omitempty"`
 }
 
-// Renewal is the last certificate that an agent was issued while it had no stream to this replica.
+// Renewal is the last certificate that an agent was issued, and has not reported to this replica.
 type Renewal struct {
 	At      int64
 	Overdue uint32

@@ -428,10 +428,13 @@ var fullStages = []stage{{
 }, {
 	Name: "istio", Suite: "full", Root: true, Binary: true,
 	Tools:  with(commonTools, "pilot-agent", "pilot-discovery", "istio-validate", "gnutls"),
-	covers: "real istiod and Istio agents, and one seed of the soak test",
+	covers: "real istiod and Istio agents, broken deliveries, and one seed of the soak test",
 	Steps: []step{{
 		Packages: []string{"test/e2e", "policy/istio"}, Long: true, Flags: fewTests, Env: []string{"RING_SOAK=1s"},
-		Only: []string{"TestRing/.*Istio", "TestRingLeaves", "TestRingSoak", "Test.*Istio.*", "TestUpstreamAgrees"},
+		Only: []string{
+			"TestRing/.*Istio", "TestRingLeaves", "TestRingSoak", "Test.*Istio.*", "TestUpstreamAgrees",
+			"TestWorkloadsAreJudgedWhateverTheCause",
+		},
 	}},
 }, {
 	Name: "long-core", Suite: "full", Root: true, Binary: true,

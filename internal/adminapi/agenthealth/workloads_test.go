@@ -222,6 +222,21 @@ func TestTheWorkloadsOfAMachine(t *testing.T) {
 	})
 }
 
+func TestAnAgentThatIsCutOffJustAfterARenewal(t *testing.T) {
+	inSite(t, func(s *site) {
+		origin := evidence.Origin{Cluster: "machines", Node: "vm1", Machine: "vm1", MachineUID: "1"}
+		stream := s.report(origin)
+		time.Sleep(30 * time.Minute)
+		s.config.Ledger.ToAgentFrom(webID, make([]byte, 16), nil, origin,
+			evidence.Leaf{Issuer: "bb", NotAfter: time.Now().Add(time.Hour)})
+		stream.Close()
+		time.Sleep(40 * time.Minute)
+		s.expect("the SVID that it reported has expired", "UNKNOWN")
+		time.Sleep(20 * time.Minute)
+		s.expect("so has the next", "INVALID")
+	})
+}
+
 func TestARemovedReplicaMayHaveRenewed(t *testing.T) {
 	inSite(t, func(s *site) {
 		service := New(Config{Workloads: s.Workloads})

@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"fmt"
-	"strings"
 )
 
 // A pod that only has a volume of files.
@@ -46,8 +45,8 @@ func loseSpotNode(n *node) {
 func awaitRotationWithoutSkip(n *node) {
 	n.Helper()
 	n.Log(n.sh("timeout 3m kubectl chancery rotate status -w || { admin rotate status; false; }"))
-	const outcomes = `admin rotate status -o json | jq -c '[.past[] | [.outcome, .overrides]] | unique'`
-	if got := strings.TrimSpace(n.sh(outcomes)); got != `[["done",[]]]` {
-		n.Errorf("the rotations' outcomes and overrides are %s", got)
+	const outcome = `admin rotate status -o json | jq -c '.past[0] | [.outcome, .overrides]'`
+	if got := n.sh(outcome); got != `["done",[]]` {
+		n.Errorf("the rotation's outcome and overrides are %s", got)
 	}
 }

@@ -24,7 +24,7 @@ func testVolumes(n *node) {
 	if n.sh(svid) == n.sh("kubectl -n demo exec groupless -- sh -c 'cat /tls/svid.pem'") {
 		n.Error("two pods share an SVID")
 	}
-	n.await(chancery+"why -n demo forger", "files in ")
+	n.await(chancery+"why -n demo forger", "pod demo/forger, volume tls")
 	n.await(eventsOf("typo"), "use pem")
 	n.await(eventsOf("revoked"), "IDENTITY_REVOKED")
 	n.sh(chancery + "restore " + revoked + "; kubectl -n demo delete --wait=false pod revoked typo")

@@ -18,6 +18,7 @@ func TestCluster(t *testing.T) {
 		scenarios["in-use"] = testFeaturesInUse
 		scenarios["spire-pods"] = testPodsForSPIRE
 		scenarios["sample"] = testSample
+		scenarios["start"] = testStart
 	}
 	for name, test := range scenarios {
 		t.Run(name, func(t *testing.T) {

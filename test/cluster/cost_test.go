@@ -7,28 +7,38 @@ import (
 	"strconv"
 	"testing"
 	"time"
+
+	"github.com/chancery-project/chancery/internal/lib/seeded"
 )
 
-// TestCost is a benchmark. On one node with three servers, it measures the idle installation's API requests and the
-// time until a pod is ready, first with the last release and then after an upgrade.
+// TestCost is a benchmark. On one node, it compares this release with the last: the API requests of an idle
+// installation with three servers, and the time until a pod is ready.
 func TestCost(t *testing.T) {
 	if os.Getenv("CHANCERY_BENCH") == "" {
 		t.Skip("needs idle cores; run `make stage STAGE=bench-cluster`")
 	}
-	n := startCluster(t, buildImages(t), 1)
-	n.sh(nameProxyImage)
-	n.sh(`kubectl create namespace demo`)
-	installRelease(n, lastRelease, "released", "")
-	measureIdleRequests(n, "the last release")
-	upgrade := "helm upgrade chancery -n chancery --reset-then-reuse-values --wait "
-	n.sh(upgrade + "deploy/helm/chancery --set image=$IMAGE")
-	measureIdleRequests(n, "this release")
-	n.sh(upgrade + "deploy/helm/chancery --set mesh.enabled=true,server.replicas=1")
-	measureStarts(n, "this release")
-	n.sh("kubectl -n demo delete pod --all")
-	n.sh(upgrade + "/images/released/chart --reset-values --set image=images.test/chancery:released" +
-		" --set mesh.enabled=true,server.replicas=1")
-	measureStarts(n, "the last release")
+	const upgrade = "helm upgrade chancery -n chancery --reset-then-reuse-values --wait " +
+		"deploy/helm/chancery --set image=$IMAGE"
+	images := buildImages(t)
+	t.Run("idle", func(t *testing.T) {
+		n := startCluster(t, images, 1)
+		installRelease(n, lastRelease, "idle", "")
+		measureIdleRequests(n, "the last release")
+		n.sh(upgrade)
+		measureIdleRequests(n, "this release")
+	})
+	t.Run("starts", func(t *testing.T) {
+		n := startCluster(t, images, 1)
+		n.sh(nameProxyImage)
+		n.sh("kubectl create namespace demo")
+		installRelease(n, lastRelease, "starts", " --set mesh.enabled=true,server.replicas=1")
+		awaitWebhook(n)
+		n.sh(writeLayouts + "/root/released")
+		n.sh(upgrade)
+		awaitWebhook(n)
+		n.sh(writeLayouts + "/root/layouts; cp /root/released/frozen.json /root/layouts")
+		measureStarts(n)
+	})
 }
 
 // measureIdleRequests counts the requests of service accounts outside kube-system, which are all Chancery's.
@@ -45,35 +55,30 @@ func measureIdleRequests(n *node, release string) {
 	n.Logf("%s: %d API requests in an idle minute", release, count()-before)
 }
 
-// measureStarts creates the kinds of pods in turns. Each has a readiness probe.
-func measureStarts(n *node, release string) {
-	const pod = `start=$(date +%%s%%N)
-		kubectl -n demo create -f - >/dev/null <<<'{apiVersion: v1, kind: Pod,
-		metadata: {name: %[1]s, labels: {chancery.dev/inject: %[2]s}},
-		spec: {volumes: [%[3]s], containers: [{name: app, image: "images.test/app:1", args: [serve], volumeMounts: [%[4]s],
-		readinessProbe: {httpGet: {port: 8080}}}]}}'
-		kubectl -n demo wait --for=condition=Ready pod/%[1]s --timeout 1m >/dev/null
+// measureStarts creates pods of each layout in turns. The kubelet looks at containers once a second, so each pod is
+// created at a random point of that second.
+func measureStarts(n *node) {
+	const pod = `sleep 0.%03d; start=$(date +%%s%%N)
+		kubectl -n demo create -f /root/layouts/%[2]s.json >/dev/null
+		kubectl -n demo wait --for=condition=Ready pod/%[2]s --timeout 1m >/dev/null
 		echo $((($(date +%%s%%N) - start) / 1000000))`
-	const volume = "{name: tls, csi: {driver: csi.chancery.dev, readOnly: true, volumeAttributes: {files: pem}}}"
-	kinds := [][]any{
-		{"plain", "disabled", "", ""},
-		{"injected", "enabled", "", ""},
-		{"files", "disabled", volume, "{name: tls, mountPath: /tls}"},
+	layouts := [][2]string{
+		{"plain", "a plain pod"}, {"injected", "an injected pod"}, {"frozen", "a pod that the last release injected"},
+		{"files", "a pod with SVID files"}, {"hook", "two containers and a hook"},
+		{"probe", "two containers and a probe"},
 	}
-	n.await("kubectl -n demo run test --image $IMAGE -l chancery.dev/inject=enabled --dry-run=server -o yaml", "envoy")
-	times := make([][]int, len(kinds))
-	for round := range 7 {
-		for i, kind := range kinds {
-			args := append([]any{fmt.Sprint(kind[0], "-", round)}, kind[1:]...)
-			ms, err := strconv.Atoi(n.sh(fmt.Sprintf(pod, args...)))
+	random := seeded.Rand(n)
+	times := make([][]int, len(layouts))
+	for range 15 {
+		for i, layout := range layouts {
+			ms, err := strconv.Atoi(n.sh(fmt.Sprintf(pod, random.IntN(1000), layout[0])))
 			n.check(err)
 			times[i] = append(times[i], ms)
 		}
+		n.sh("kubectl -n demo delete pod --all")
 	}
 	for i, all := range times {
 		slices.Sort(all)
-		n.Logf("%s: a pod (%s) is ready after %d ms, the median of %v", release, kinds[i][0], all[len(all)/2], all)
+		n.Logf("%s: ready after %d ms, the median of %v", layouts[i][1], all[len(all)/2], all)
 	}
-	n.Logf("%s: warnings: %q", release, n.sh("kubectl -n demo get events --field-selector type=Warning -o jsonpath={..message}"))
-	n.sh("kubectl -n demo delete events --all")
 }

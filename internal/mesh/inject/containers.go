@@ -60,9 +60,12 @@ func (in *Injector) containers(pod *corev1.Pod, targets probe.Targets) ([]corev1
 	setup, err := in.setup(pod.Annotations, len(targets) > 0)
 	proxy := in.proxy()
 	// The next container waits for the hook of chancery-drain, which costs the kubelet a second less than a startup
-	// probe. This probe only keeps the pod unready until a restarted Envoy has its configuration.
-	proxy.ReadinessProbe = &corev1.Probe{
-		ProbeHandler: envoyReady, InitialDelaySeconds: 2, PeriodSeconds: 10, TimeoutSeconds: 3, FailureThreshold: 6,
+	// probe. This probe only keeps the pod unready until a restarted Envoy has its configuration. The kubelet also runs
+	// it while the pod stops, which would give a Job that succeeds a Warning event.
+	if cmp.Or(pod.Spec.RestartPolicy, corev1.RestartPolicyAlways) == corev1.RestartPolicyAlways {
+		proxy.ReadinessProbe = &corev1.Probe{
+			ProbeHandler: envoyReady, InitialDelaySeconds: 2, PeriodSeconds: 10, TimeoutSeconds: 3, FailureThreshold: 6,
+		}
 	}
 	return []corev1.Container{setup, proxy, in.afterProxy(targets)}, err
 }

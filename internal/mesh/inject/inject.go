@@ -1,4 +1,3 @@
-// Package inject is the mutating admission webhook that adds a proxy and traffic capture to pods.
 package inject
 
 import (

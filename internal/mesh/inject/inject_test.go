@@ -105,6 +105,19 @@ func TestInjection(t *testing.T) {
 	}
 }
 
+func TestOnlyLastingPodsProbeTheProxy(t *testing.T) {
+	for policy, want := range map[string]bool{"Always": true, "OnFailure": false, "Never": false} {
+		data, _ := admit("{metadata: {}, spec: {restartPolicy: " + policy + ", containers: [{name: a}]}}")
+		pod, _ := decode(data)
+		if got := pod.Spec.InitContainers[1].ReadinessProbe != nil; got != want {
+			t.Errorf("with restartPolicy %s, the proxy has a readiness probe: %t", policy, got)
+		}
+		if pod.Spec.InitContainers[2].Lifecycle.PostStart == nil {
+			t.Errorf("with restartPolicy %s, the application does not wait for Envoy", policy)
+		}
+	}
+}
+
 func TestInjectionIsIdempotent(t *testing.T) {
 	for _, pod := range []string{probedPod, "{metadata: {}, spec: {containers: [{name: a}]}}"} {
 		once, _ := admit(pod)

@@ -329,6 +329,10 @@ func (e *agentExam) checkAgentFiles(context.Context) {
 
 // checkReady queries the readiness of a node's or a machine's agent, because its socket serves only workloads.
 func (e *agentExam) checkReady(ctx context.Context, subject string) {
+	if strings.HasSuffix(e.agent.Metrics, ":0") {
+		e.unchecked(subject, errors.New("its readiness is served on a random port; set metrics to a fixed one"))
+		return
+	}
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+e.agent.Metrics+"/readyz", nil)
 	var resp *http.Response
 	if err == nil {

@@ -1,8 +1,10 @@
 package doctor
 
 import (
+	"fmt"
 	"net/http/httptest"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -29,5 +31,14 @@ func TestAgentLimitsAndFailuresAreReadFromItsMetrics(t *testing.T) {
 	got := e.findings
 	if len(got) != 3 || got[0].ID != "agent.disk" || got[1].ID != "agent.undelivered" || !slices.Equal(got[2:], limits) {
 		t.Errorf("got %v", got)
+	}
+}
+
+func TestARandomMetricsPortIsNotDialed(t *testing.T) {
+	e := &agentExam{agent: new(agent.Settings)}
+	e.agent.Metrics = "127.0.0.1:0"
+	e.checkReady(t.Context(), "the agent")
+	if got := fmt.Sprint(e.findings); len(e.findings) != 1 || !strings.Contains(got, "set metrics to a fixed one") {
+		t.Errorf("got %s", got)
 	}
 }

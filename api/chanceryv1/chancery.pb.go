@@ -4830,6 +4830,7 @@ type ChangeRotationRequest struct {
 	// For "readmit": the ID of a root that was given up because an issuer under it was stolen.
 	Root string `protobuf:"bytes,9,opt,name=root,proto3" json:"root,omitempty"`
 	// Required for "readmit": the admin confirms that the thief has neither the root's key nor another certificate.
+	// For "stop-cross-certificate": stop it although Linkerd proxies still trust the previous root.
 	Confirmed bool `protobuf:"varint,10,opt,name=confirmed,proto3" json:"confirmed,omitempty"`
 	// For "readmit": the stolen issuer's certificate, if the server has no record of its expiry.
 	StolenIssuer []byte `protobuf:"bytes,11,opt,name=stolen_issuer,json=stolenIssuer,proto3" json:"stolen_issuer,omitempty"`

@@ -269,6 +269,16 @@ var Catalogue = slices.Concat([]Entry{
 		"A restriction has no effect: Chancery does not implement its kind or setting, or does not read its file.",
 		"Express it in a supported way, or add the file to a kustomization. Then delete what has no effect " +
 			"(docs/reference/enforcement.md#what-cannot-be-honored)."},
+	{"linkerd.differs", warns,
+		"The server's config and Linkerd's ConfigMap linkerd-config disagree. Proxies that Chancery serves get the " +
+			"server's value.",
+		"Remove the key from the server's config, or give both the same value " +
+			"(docs/integrations/linkerd-identity.md#linkerds-settings)."},
+	{"linkerd.unread", warns,
+		"Linkerd's proxies run, but the server cannot read their default policy and networks. The last known values " +
+			"apply, or else those that each proxy started with.",
+		"Let the server list and watch the ConfigMap (deploy/kubernetes/linkerd), and check " +
+			"`linkerd.controlNamespace`. Or set `defaultPolicy`, `clusterNetworks` and `probeNetworks` in `linkerd`."},
 	{"gateway.certificate", warns,
 		"A gateway's HTTPS certificate is about to expire, has expired, is unusable or is not being checked. " +
 			"The proxy serves the last one that passed the check, which may have expired since.",

@@ -110,6 +110,21 @@ func (s *DomainState) usableCross(root string, now time.Time) *CrossSigned {
 	return c
 }
 
+// RequiredSince returns a time from which on every copy of the roots has had an established root. It is zero if that
+// root's cross-certificate was never served, because no program can then have stayed without the root.
+func (s *DomainState) RequiredSince(root string) (since time.Time) {
+	if c, _ := s.crossSignedOf(root); c == nil || c.NeverServed() {
+		return since
+	}
+	for _, p := range s.Past[:min(len(s.Past), MaxPast)] { // the one that led to the root may be forgotten
+		since = p.Since
+		if p.ToRoot == root && p.FromRoot != root {
+			break
+		}
+	}
+	return since
+}
+
 // outdatedChains names the chains that a recent stop or resume has replaced, as pki.ChainID does, in hex.
 func (s *DomainState) outdatedChains(now time.Time) (ids []string) {
 	for _, a := range s.Authorities {

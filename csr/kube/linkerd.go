@@ -187,6 +187,7 @@ func (c *Cluster) LinkerdHolders() ([]publish.Holder, error) {
 					x.Started = now
 				}
 				h.Roots = roots
+				h.Started = x.Started
 				h.Stale = x.Started.Before(changed.Add(startMargin))
 			}
 			all = append(all, h)

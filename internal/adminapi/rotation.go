@@ -184,7 +184,11 @@ func (d *Rotations) GetRotation(
 	if err := access.Noted(ctx, d.config.ActorOf, d.config.Note, "rotate status"); err != nil {
 		return nil, err
 	}
-	return d.Describe(), nil
+	resp := d.Describe()
+	if m, ok := d.config.Manager.(*staged.Manager); ok {
+		resp.Notes = m.RestartNotes()
+	}
+	return resp, nil
 }
 
 // ChangeRotation implements chancery.v1.Admin.
@@ -206,6 +210,7 @@ func (d *Rotations) ChangeRotation(
 		c.Share = new(int(min(q.GetShare(), stages.All+1))) // rejected later if too large
 	}
 	c.Root = q.GetRoot()
+	c.Force = q.GetConfirmed()
 	if der := q.GetStolenIssuer(); len(der) > 0 {
 		c.Stolen, err = x509.ParseCertificate(der)
 		if err != nil {

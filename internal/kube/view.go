@@ -24,6 +24,7 @@ type Kind struct {
 var (
 	Services   = builtIn("", "Service", "services", &corev1.Service{}, &corev1.ServiceList{})
 	Namespaces = builtIn("", "Namespace", "namespaces", &corev1.Namespace{}, &corev1.NamespaceList{})
+	ConfigMaps = builtIn("", "ConfigMap", "configmaps", &corev1.ConfigMap{}, &corev1.ConfigMapList{})
 	Nodes      = builtIn("", "Node", "nodes", &corev1.Node{}, &corev1.NodeList{})
 	Slices     = builtIn(discoveryv1.GroupName, "EndpointSlice", "endpointslices",
 		&discoveryv1.EndpointSlice{}, &discoveryv1.EndpointSliceList{})

@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"k8s.io/apimachinery/pkg/util/validation"
 
@@ -33,6 +34,9 @@ type Config struct {
 	// service for their endpoints. Default: what follows `.svc.` in the address at which a proxy reaches this server,
 	// or else cluster.local.
 	ClusterDomain string `json:"clusterDomain,omitempty"`
+	// ProxyEnv holds environment variables that a webhook sets in each new Linkerd proxy, such as
+	// LINKERD2_PROXY_IDENTITY_SVC_ADDR. It needs policy.webhook and deploy/kubernetes/linkerd-redirect.
+	ProxyEnv map[string]string `json:"proxyEnv,omitempty"`
 }
 
 // Settings is a validated Config.
@@ -56,6 +60,12 @@ func Parse(c *Config, workload *ca.Profile, all []clusters.Config) (s Settings, 
 	if err != nil {
 		return s, fmt.Errorf("linkerd.%w", err)
 	}
+	for name := range c.ProxyEnv {
+		if !strings.HasPrefix(name, "LINKERD2_PROXY_") || len(validation.IsEnvVarName(name)) > 0 {
+			return s, fmt.Errorf("linkerd.proxyEnv: %.80q is not a variable like LINKERD2_PROXY_POLICY_SVC_ADDR", name)
+		}
+	}
+	s.Mesh.ProxyEnv = c.ProxyEnv
 	if c.Listen == "" {
 		if c.Cluster != "" {
 			return s, errors.New("linkerd.cluster is set, but no proxies are served; set linkerd.listen")

@@ -2,6 +2,7 @@ package policies
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -88,6 +89,8 @@ type Controller struct {
 	stored     string                   // contents of the JWKS cache file
 	good       LastGood
 	namesakes  namesakes
+
+	installation *installation // nil unless Linkerd proxies are served
 }
 
 // sourceFiles names the file source. Cluster sources have a prefix, so they cannot collide with it.
@@ -138,7 +141,7 @@ func (p *Settings) Open(env Env) (*Controller, error) {
 	if err := d.openPods(); err != nil {
 		return nil, err
 	}
-	if err := d.openNamespaces(); err != nil {
+	if err := errors.Join(d.openNamespaces(), d.openInstallation()); err != nil {
 		return nil, err
 	}
 	if err := d.openHook(); err != nil {
@@ -220,6 +223,9 @@ func (d *Controller) Run(ctx context.Context) error {
 	}
 	if d.services != nil {
 		watch(d.services.Run)
+	}
+	if d.installation != nil {
+		watch(d.installation.Run)
 	}
 	defer time.AfterFunc(clusters.StartupWait, d.intake.useStored).Stop()
 	g.Go(func() error { return d.fetcher.Run(ctx) })

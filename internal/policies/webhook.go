@@ -15,7 +15,9 @@ import (
 
 	kubeclient "github.com/chancery-project/chancery/internal/kube"
 	"github.com/chancery-project/chancery/internal/kube/webhook"
+	"github.com/chancery-project/chancery/internal/linkerd/redirect"
 	"github.com/chancery-project/chancery/internal/policies/gateway"
+	"github.com/chancery-project/chancery/internal/policies/linkerd"
 	"github.com/chancery-project/chancery/policy"
 	kubepolicy "github.com/chancery-project/chancery/policy/istio/kube"
 	"github.com/chancery-project/chancery/policy/lint"
@@ -84,7 +86,28 @@ func (d *Controller) openHook() error {
 			Roots: func() (*trust.Bundle, error) { return d.env.Document().Bundle(d.env.Domain) },
 		},
 	}
-	return nil
+	return d.openRedirect()
+}
+
+// openRedirect adds the webhook that points Linkerd's proxies at the servers.
+func (d *Controller) openRedirect() error {
+	if d.env.Linkerd == nil || len(d.env.Linkerd.ProxyEnv) == 0 {
+		return nil
+	}
+	c := d.hookCluster()
+	cfg, client, err := Connect(c.kubeconfig)
+	if err != nil {
+		return fmt.Errorf("linkerd.proxyEnv: %w", err)
+	}
+	const manifest = "deploy/kubernetes/linkerd-redirect"
+	bundle, err := webhook.NewBundle(cfg, client, webhook.Configuration{
+		Kind: "MutatingWebhookConfiguration", Name: redirect.Configuration, Manifest: manifest, RBAC: manifest,
+	})
+	d.hook.Others = map[string]*webhook.Server{c.name: {
+		Env: d.hook.Env, Name: "linkerd", Path: redirect.Path, Handler: redirect.Handler(d.env.Linkerd.ProxyEnv),
+		Bundle: bundle,
+	}}
+	return err
 }
 
 func (d *Controller) hookCluster() cluster { return d.settings.clusters[d.settings.webhookOf] }
@@ -92,6 +115,10 @@ func (d *Controller) hookCluster() cluster { return d.settings.clusters[d.settin
 // check returns the warnings that `chancery policy check` has for a valid object by itself.
 func (d *Controller) check(o policy.Object) (errors, warnings []policy.Problem) {
 	o.Warnings = nil // the webhook adds those
+	if o.Ref.Group == linkerd.Group && o.Ref.Kind == linkerd.KindServerAuthorization {
+		warnings = []policy.Problem{{Message: "ServerAuthorization is deprecated; `chancery policy convert` writes " +
+			"the equivalent AuthorizationPolicy"}}
+	}
 	mesh := d.meshNow()
 	if o.Authorization != nil && d.selectsOnlyGateways(&o.Target) {
 		mesh.Paths = policy.PathMerge

@@ -35,7 +35,7 @@ func (s *Server) enforcementProblems() []*health.Result {
 		}
 	}
 	ignored = slices.Compact(slices.Sorted(slices.Values(append(ignored, s.mesh.Ignored()...))))
-	return slices.Concat(
+	return slices.Concat(s.linkerdProblems(),
 		health.Bad("policy.ignored", "some restrictions", "have no effect", ignored...),
 		health.Unknown("whether the clusters have restrictions that are not implemented", unread...),
 		health.Bad("config.blank", "some settings", "have no value", s.settings.blanks...),

@@ -2,8 +2,11 @@ package server
 
 import (
 	"context"
+	"errors"
+	"slices"
 
 	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/internal/health"
 	"github.com/chancery-project/chancery/internal/kube/clusters"
 	serverlinkerd "github.com/chancery-project/chancery/internal/linkerd"
 	"github.com/chancery-project/chancery/internal/policies"
@@ -26,6 +29,9 @@ func (s *core) openLinkerd(service *csr.Service, controller *policies.Controller
 
 // linkerdPolicies returns the settings of the group `linkerd`, or nil, and the cluster whose proxies get policies.
 func (s *Settings) linkerdPolicies() (mesh *linkerd.Settings, proxies clusters.Config, err error) {
+	if len(s.linkerd.Mesh.ProxyEnv) > 0 && (s.Policy == nil || s.Policy.Webhook == nil) {
+		return nil, proxies, errors.New("linkerd.proxyEnv needs policy.webhook, whose listener it shares")
+	}
 	if s.Linkerd == nil || s.policies == nil {
 		return nil, proxies, nil
 	}
@@ -33,4 +39,15 @@ func (s *Settings) linkerdPolicies() (mesh *linkerd.Settings, proxies clusters.C
 		proxies, err = s.clusters.WithServer("linkerd.cluster", s.linkerd.Cluster)
 	}
 	return &s.linkerd.Mesh, proxies, err
+}
+
+// linkerdProblems returns the findings about the settings of the Linkerd whose proxies are served.
+func (s *Server) linkerdProblems() []*health.Result {
+	profile := s.settings.linkerd.Profile
+	if profile == nil {
+		return nil
+	}
+	differences, unread := s.policies.LinkerdProblems(profile.DefaultTTL())
+	return slices.Concat(health.Bad("linkerd.differs", "some settings", "override Linkerd's", differences...),
+		health.Bad("linkerd.unread", "Linkerd's settings", "cannot be read", unread...))
 }

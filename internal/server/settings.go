@@ -328,6 +328,7 @@ func (s *Settings) checkFiles() error {
 			Path: s.PolicyKeys()}, {Field: "the policy cache",
 			Path: s.PolicyObjects()}, {Field: "the mesh cache", Path: s.meshObjects()},
 		{Field: "the cache of global Services", Path: s.globalExports()},
+		{Field: "the cache of Linkerd's settings", Path: policies.InstallationFile(s.PolicyObjects())},
 		{Field: "the saved issuer key", Path: s.SavedKeys()},
 	}
 	file, err := filepath.Abs(s.file)

@@ -39,7 +39,7 @@ func (m *Manager) crossRecords(doc *document.Document, now time.Time) []*documen
 }
 
 // serveCross stops or resumes serving the cross-certificate.
-func (m *Manager) serveCross(ctx context.Context, actor string, stop bool) error {
+func (m *Manager) serveCross(ctx context.Context, actor string, stop, force bool) error {
 	if m.config.Follows {
 		return errors.New("the parent CA decides that for the whole fleet; run the command there")
 	}
@@ -57,8 +57,15 @@ func (m *Manager) serveCross(ctx context.Context, actor string, stop bool) error
 		records = records[:1]
 	}
 	verb := "resume"
-	if stop {
+	check := func(*document.Document, time.Time) error { return nil }
+	if stop && force {
+		verb = "stop --force"
+	} else if stop {
 		verb = "stop"
+		check = m.checkStop
+	}
+	if err := check(doc, now); err != nil {
+		return err
 	}
 	var names []string
 	for _, c := range records {
@@ -66,6 +73,9 @@ func (m *Manager) serveCross(ctx context.Context, actor string, stop bool) error
 	}
 	detail := fmt.Sprintf("rotate cross-certificate %s: %s", verb, strings.Join(names, "; "))
 	return m.store(ctx, actor, detail, func(d *document.Document) error {
+		if err := check(d, now); err != nil { // the new root may have begun to sign meanwhile
+			return err
+		}
 		all := d.Of(m.config.Domain).CrossSigned
 		for _, c := range records {
 			i := slices.IndexFunc(all, func(x document.CrossSigned) bool { return x.Root == c.Root })

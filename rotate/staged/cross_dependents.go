@@ -1,6 +1,7 @@
 package staged
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -46,6 +47,9 @@ func (m *Manager) rootUse(doc *document.Document, now time.Time) board.RootUse {
 func (m *Manager) dependents(doc *document.Document, now time.Time) string {
 	use := m.rootUse(doc, now)
 	var parts []string
+	if pods, _ := m.oldRootPods(doc.Of(m.config.Domain), m.activeCross(doc, now), false); pods != "" {
+		parts = append(parts, "Linkerd proxies that trust the old root until their pods restart: "+pods)
+	}
 	if use.Stale.Count > 0 {
 		parts = append(parts, "Known to keep old roots: "+use.Stale.String())
 	} else if use.MayBeStale {
@@ -70,11 +74,12 @@ func (m *Manager) dependents(doc *document.Document, now time.Time) string {
 // awaitsDependents reports whether a root rotation would end a cross-certificate that a consumer is known to need. A
 // replica that has just restarted may have known of one.
 func (m *Manager) awaitsDependents(doc *document.Document, now time.Time) bool {
-	if c := m.activeCross(doc, now); c == nil || c.NeverServed() {
+	c := m.activeCross(doc, now)
+	if c == nil || c.NeverServed() {
 		return false
 	}
 	use := m.rootUse(doc, now)
-	return use.MayBeStale || len(use.Unknown) > 0
+	return use.MayBeStale || len(use.Unknown) > 0 || m.sparedPods(doc.Of(m.config.Domain), c) != ""
 }
 
 // crossBreaks names the programs that are known to need the cross-certificate which a rotation ends.
@@ -146,5 +151,5 @@ func (m *Manager) CrossProblems() (stale, ending, compromised string) {
 	if use.Suspected() && last >= 0 && s.Past[last].Reason == document.ReasonCompromised {
 		compromised = m.trustsThief(doc, s.Past[last].FromRoot, now)
 	}
-	return use.Stale.String(), ending, compromised
+	return use.Stale.String(), cmp.Or(m.strandedPods(doc, now), ending), compromised
 }

@@ -147,8 +147,7 @@ func (m *Manager) outsideWaits(doc *document.Document, q Asked, now time.Time) f
 			"the new root; SPIRE's workloads keep trusting the old root until it expires, even if it is compromised")
 	}
 	if m.config.Holders != nil {
-		f.add(document.PhaseRetire, stages.GateRestarts, "every pod with a Linkerd proxy must restart twice, in "+
-			"distribute and in retire; gate restarts names the pods and waits for them")
+		f = append(f, m.restartWaits(doc, q, now)...)
 	}
 	if q.Reason == document.ReasonFiles {
 		f.add(document.PhaseReissue, stages.GateFiles, "the old root stays until you remove it from the plugged-in files")

@@ -217,6 +217,8 @@ type Change struct {
 	// For readmit: see document.DomainState.Readmit.
 	Root   string
 	Stolen *x509.Certificate
+	// For stop-cross-certificate: stop it although Linkerd proxies still trust its signer.
+	Force bool
 }
 
 // Change tries an admin command on a copy of the document, audits it, and then stores it. It can be called on any
@@ -234,7 +236,7 @@ func (m *Manager) Change(ctx context.Context, actor string, c Change) error {
 	case c.What == "readmit":
 		return m.readmit(ctx, actor, c)
 	case c.What == "stop-cross-certificate" || c.What == "resume-cross-certificate":
-		return m.serveCross(ctx, actor, c.What == "stop-cross-certificate")
+		return m.serveCross(ctx, actor, c.What == "stop-cross-certificate", c.Force)
 	case c.What == "rollback" && late != nil:
 		return m.rollBackLate(ctx, actor, doc.Of(td), late)
 	case c.What == "undo" && !canTurn(r):

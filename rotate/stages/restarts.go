@@ -11,6 +11,8 @@ import (
 
 // restarts waits for Linkerd proxies, which read their roots only at start: until retire for those without the new
 // root, and then for those that still trust the old one. Holders that trust no root of this CA belong to another mesh.
+//
+// While SVIDs under the new root carry its cross-certificate, a proxy needs only one of the two roots.
 func (v *view) restarts() Gate {
 	if v.e.Holders == nil || v.r.Kind != document.KindRoot || v.goal.Shown {
 		return Gate{}
@@ -22,13 +24,14 @@ func (v *view) restarts() Gate {
 		return g
 	}
 	ours, removed := v.knownAuthorities()
+	crosses := v.crossesToOldRoot()
 	var sources, pods []string
 	for _, h := range holders {
 		if !slices.ContainsFunc(h.Roots, func(id string) bool { return ours[id] || removed[id] }) {
 			continue
 		}
 		g.Want++
-		switch problem := v.rootsProblem(h, removed); {
+		switch problem := v.rootsProblem(h, removed, crosses); {
 		case problem == "":
 			g.Have++
 		case h.ConfigMap:
@@ -46,8 +49,13 @@ func (v *view) restarts() Gate {
 }
 
 // rootsProblem describes why a holder's roots do not satisfy the phase, or returns "".
-func (v *view) rootsProblem(h publish.Holder, removed map[string]bool) string {
-	switch {
+func (v *view) rootsProblem(h publish.Holder, removed map[string]bool, crosses bool) string {
+	earlier := func(id string) bool { return removed[id] && id != v.r.FromRoot }
+	mayHaveEarlier := h.Stale && h.Started.Before(v.s.RequiredSince(v.r.FromRoot))
+	switch crossed := crosses && !h.ConfigMap; {
+	case crossed && (mayHaveEarlier || slices.ContainsFunc(h.Roots, earlier)):
+		return "still trusts a root from before the previous rotation"
+	case crossed:
 	case !slices.Contains(h.Roots, v.r.ToRoot):
 		return "lacks the new root"
 	case v.r.Phase == document.PhaseRetire && slices.ContainsFunc(h.Roots, func(id string) bool { return removed[id] }):
@@ -58,6 +66,13 @@ func (v *view) rootsProblem(h publish.Holder, removed map[string]bool) string {
 	return ""
 }
 
+// crossesToOldRoot reports whether the SVIDs under the new root verify under the old one. A parent's cross-certificate
+// does not count, because the parent can stop it without knowing of the proxies here.
+func (v *view) crossesToOldRoot() bool {
+	c := v.s.NextCross(v.now)
+	return c != nil && !c.Stopped && c.Signer == v.r.FromRoot && slices.Contains(v.s.CrossSigned, *c)
+}
+
 // knownAuthorities returns the IDs of the current authorities, and of the roots that rotations have removed.
 func (v *view) knownAuthorities() (ours, removed map[string]bool) {
 	ours = map[string]bool{}
@@ -65,6 +80,9 @@ func (v *view) knownAuthorities() (ours, removed map[string]bool) {
 	for _, p := range v.s.Past {
 		removed[p.FromRoot] = true
 		removed[p.ToRoot] = true
+	}
+	for _, c := range v.s.CrossSigned { // these records outlast those of the rotations
+		removed[c.Signer] = true
 	}
 	for i := range v.s.Authorities {
 		a := &v.s.Authorities[i]

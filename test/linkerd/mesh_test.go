@@ -57,6 +57,8 @@ type mesh struct {
 	control, app string // namespaces
 	host         string // that the servers' Linkerd listeners bind
 	replicas     []*replica
+	proxyEnv     []string        // for every real proxy
+	injected     []corev1.EnvVar // for the proxy in every new pod
 }
 
 type replica struct {

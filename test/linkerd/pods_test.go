@@ -41,7 +41,7 @@ func (m *mesh) createPod(namespace, name, account string, roots corev1.EnvVar) *
 	p.Namespace = namespace
 	roots.Name = anchors
 	p.Spec.InitContainers = []corev1.Container{{
-		Name: "linkerd-proxy", Image: "proxy", Env: []corev1.EnvVar{roots},
+		Name: "linkerd-proxy", Image: "proxy", Env: append([]corev1.EnvVar{roots}, m.injected...),
 		RestartPolicy: new(corev1.ContainerRestartPolicyAlways),
 	}}
 	return must(m.api.CreatePod(m.Context(), p))

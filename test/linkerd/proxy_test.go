@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -112,7 +113,7 @@ func (m *mesh) startProxy(w *workload, more ...string) *realProxy {
 		env = append(env, "LINKERD2_PROXY_"+name+"="+value)
 	}
 	running := process.Start(m, process.Config{
-		Name: "linkerd2-proxy", Path: os.Getenv("LINKERD_PROXY_BIN"), Env: append(env, more...),
+		Name: "linkerd2-proxy", Path: os.Getenv("LINKERD_PROXY_BIN"), Env: slices.Concat(env, m.proxyEnv, more),
 	})
 	running.WaitHTTP(m, timeout, "http://"+p.admin+"/ready")
 	expiry := regexp.MustCompile(`\ncontrol_identity_cert_expiration_timestamp_seconds (\S+)`)

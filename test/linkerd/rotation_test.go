@@ -139,3 +139,58 @@ func TestInvariant4RotationsWaitForRestarts(t *testing.T) {
 		}
 	})
 }
+
+// rotateWithoutRestarts follows "Rotate the root" in the manual, up to the end of the rotation.
+func (m *mesh) rotateWithoutRestarts(running *proxy) {
+	m.Helper()
+	m.command("rotate", "start", "--root")
+	m.publishedRoots(2)
+	m.command("rotate", "cross-certificate", "resume")
+	m.awaitPhase("done", running)
+	if out := string(m.command("rotate", "status")); strings.Contains(out, "overridden") {
+		m.Error(out)
+	}
+}
+
+func TestARootRotationNeedsNoRestart(t *testing.T) {
+	if !process.Full() {
+		t.Skip("needs CHANCERY_FULL=1")
+	}
+	bin := chancery(t)
+	m := newMesh(t, apiserver.Start(t, ""), bin, "linkerd", "127.0.0.1")
+	for range 3 {
+		m.addReplica("never", strings.ReplaceAll(quickRotations, "10s", "20s"))
+	}
+	web := m.standIn(m.inject("web", "web", m.publishedRoots(1)))
+	control := m.controlPod("linkerd-destination")
+	m.started(control, time.Now())
+	m.rotateWithoutRestarts(web)
+	next := m.publishedRoots(1)
+	fresh := m.inject("fresh", "fresh", next)
+	for _, r := range m.replicas {
+		must(m.certify(t.Context(), web.workload, r.linkerd))
+		must(m.certify(t.Context(), fresh, r.linkerd))
+	}
+	m.terminate(fresh.pod)
+	if out, _ := m.try("status"); strings.Contains(out, "cross") || strings.Contains(out, "Linkerd") {
+		t.Errorf("a finding: %s", out)
+	}
+	const pods = ": linkerd-app/web, linkerd/linkerd-destination\n"
+	if out, _ := m.try("rotate", "status"); !strings.Contains(out, "which waits for them"+pods) {
+		t.Error(out)
+	}
+	if out, err := m.try("rotate", "cross-certificate", "stop"); err == nil || !strings.Contains(out, "--force"+pods) {
+		t.Fatalf("%v: %s", err, out)
+	}
+	m.command("rotate", "cross-certificate", "stop", "--force")
+	m.awaitFinding("is no longer served")
+	m.command("rotate", "cross-certificate", "resume")
+
+	m.command("rotate", "start", "--root")
+	both := m.publishedRoots(2)
+	m.command("rotate", "cross-certificate", "resume")
+	m.awaitPhase("distribute", web, web.pod, control)
+	web = m.restart(web, both, m.standIn)
+	m.started(control, time.Now())
+	m.awaitPhase("done", web)
+}

@@ -1,5 +1,7 @@
 package publish
 
+import "time"
+
 // The ConfigMap, in Linkerd's control namespace, from which its injector and control plane take the roots.
 const (
 	LinkerdConfigMap = "linkerd-identity-trust-roots"
@@ -14,4 +16,6 @@ type Holder struct {
 	// Stale marks a proxy that reads the ConfigMap and started before its last change. Roots is then the current
 	// contents, and the proxy's own are unknown.
 	Stale bool
+	// Started is when a proxy that reads the ConfigMap did so.
+	Started time.Time
 }

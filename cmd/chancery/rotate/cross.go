@@ -74,11 +74,13 @@ func crossCommand(ask func() *Asker) *cobra.Command {
 }
 
 func serveCrossCommand(c *Asker, verb, short string) *cobra.Command {
+	q := &chanceryv1.ChangeRotationRequest{Change: verb + "-cross-certificate"}
 	cmd := &cobra.Command{
 		Use: verb + " -c FILE|--admin ADDRESS", Short: short, Args: cli.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			return c.Change(cmd, &chanceryv1.ChangeRotationRequest{Change: verb + "-cross-certificate"})
-		},
+		RunE: func(cmd *cobra.Command, _ []string) error { return c.Change(cmd, q) },
+	}
+	if verb == "stop" {
+		cmd.Flags().BoolVar(&q.Confirmed, "force", false, "stop it although Linkerd proxies still trust the old root")
 	}
 	c.Add(cmd, "text or json")
 	return cmd

@@ -129,7 +129,11 @@ func printStatus(out io.Writer, format string, s statusJSON) error {
 	if lastRootRotation(&s) < 0 {
 		l = append(l, s.Consumers.lines(maxDelivered)...)
 	}
-	return slices.Concat(l, pastLines(&s), crossLines(&s), clusterLines(&s)).print(out)
+	l = slices.Concat(l, pastLines(&s), crossLines(&s), clusterLines(&s))
+	for _, n := range s.Notes {
+		l.add("Note: %s", n)
+	}
+	return l.print(out)
 }
 
 // pastLines lists the outcomes of finished rotations.

@@ -161,6 +161,9 @@ linkerd:
   writeStatus: true
   # Serve identities and policies to Linkerd proxies at chancery-linkerd:8080.
   proxies: true
+  # Point new Linkerd proxies at that address (docs/integrations/linkerd-identity.md): none, identity for their
+  # certificates, or all for their policies too.
+  redirect: none
   # Other keys of the group `linkerd` (docs/reference/config.md), such as defaultPolicy.
   config: {}
 

@@ -23,6 +23,8 @@ rules:
 - {apiGroups: [policy.linkerd.io], resources: [egressnetworks, httplocalratelimitpolicies], verbs: [list, watch]}
 # With `linkerd.listen`: a root rotation reads which roots the proxies have.
 - {apiGroups: [""], resources: [configmaps], resourceNames: [linkerd-identity-trust-roots], verbs: [list, watch]}
+# With `linkerd.listen`: the proxies keep Linkerd's default policy and networks.
+- {apiGroups: [""], resources: [configmaps], resourceNames: [linkerd-config], verbs: [list, watch]}
 # Not needed with `linkerdStatus: none`.
 - apiGroups: [policy.linkerd.io]
   resources:

@@ -57,6 +57,8 @@ var features = []feature{
 
 	{"the services for Linkerd's proxies", "linkerd.enabled, linkerd.proxies", key("linkerd.listen"),
 		dials(linkerdVariables...), true},
+	{"the redirection of Linkerd's proxies", "linkerd.redirect", key("linkerd.proxyEnv"),
+		dials(linkerdVariables...), false},
 	{"Linkerd's roots", "server.config.publishing.linkerd", key("publishing.linkerd"),
 		dials(linkerdVariables...), false},
 	{"Istio's roots and istiod's certificate", "istio.enabled", key("publishing.istio", "publishing.configMaps.istio"),

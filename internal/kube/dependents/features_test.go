@@ -57,7 +57,8 @@ func TestEachFeatureFindsItsUsers(t *testing.T) {
 		"ztunnel's configuration": "ztunnel", "the node agent a/ztunnel": "ztunnel", "the broker a/b": "broker",
 		"the services for Linkerd's proxies": "linkerd", "Linkerd's roots": "linkerd", "DNS names": "named",
 		"Istio's roots and istiod's certificate": "istio", "the roots in ConfigMap chancery-roots": "roots",
-		"ClusterTrustBundles": "bundle", "pod certificates": "certificate",
+		"the redirection of Linkerd's proxies": "linkerd",
+		"ClusterTrustBundles":                  "bundle", "pod certificates": "certificate",
 		"the CSI driver csi.spiffe.io": "spire", "the socket's name api.sock": mounting,
 		"the IDs from ClusterSPIFFEIDs": mounting,
 	}
@@ -69,7 +70,7 @@ server:
   clusters: [{name: own, nodeAgents: [a/ztunnel], clusterSPIFFEIDs: {}}, {name: west}]
   mesh: {passthrough: false, kuma: {mode: enforce}, files: [a], ztunnel: {}, rootNamespace: root}
   policy: {files: [a], meshConfig: a, providers: [{}]}
-  linkerd: {listen: ":1", defaultPolicy: deny}
+  linkerd: {listen: ":1", defaultPolicy: deny, proxyEnv: {a: b}}
   publishing: {configMaps: {}, istio: {}, linkerd: true, clusterTrustBundle: {}}
   signing: {podCertificates: {}, csrSigner: {}}
   jwt: {discovery: {}}

@@ -20,6 +20,8 @@ const (
 	MaxMetadata = 64 << 10
 	// maxProbe bounds the annotations about a pod's programs.
 	maxProbe = 512
+	// maxVariable bounds an environment variable that a record keeps.
+	maxVariable = 4096
 	// entryOverhead approximates the memory of a label or an annotation besides its text.
 	entryOverhead = 48
 )
@@ -51,6 +53,8 @@ type Template struct {
 	// Ports is set with Needs.Ports. It is the JSON of a pod with only Linkerd's annotations, the owners, and the ports
 	// and HTTP probes of the containers.
 	Ports string
+	// InboundDefault and ClusterNetworks are set with Needs.Ports, from the environment of Linkerd's proxy.
+	InboundDefault, ClusterNetworks string
 }
 
 // Size returns the memory that labels or annotations take.
@@ -118,6 +122,8 @@ func (ts *templates) of(o *corev1.Pod, needs *Needs) *Template {
 	}
 	if needs.Ports {
 		t.Ports = portsOf(o)
+		t.InboundDefault = linkerdVariable(o, "LINKERD2_PROXY_INBOUND_DEFAULT_POLICY")
+		t.ClusterNetworks = linkerdVariable(o, "LINKERD2_PROXY_POLICY_CLUSTER_NETWORKS")
 	}
 	return ts.get(t.sum(), func() *Template {
 		kept := new(t)
@@ -137,6 +143,8 @@ func (t *Template) sum() [sha256.Size]byte {
 	for _, s := range [...]string{t.Namespace, t.Account, t.OwnerKind, t.OwnerName, t.Ports, t.Probe, t.KeysInMemory} {
 		text(s)
 	}
+	text(t.InboundDefault)
+	text(t.ClusterNetworks)
 	text(t.Choices.KeyType)
 	text(t.Choices.TTL)
 	for _, entries := range [...]map[string]string{t.Labels, t.Annotations} {
@@ -158,6 +166,18 @@ func (t *Template) sum() [sha256.Size]byte {
 	}
 	number(t.MetadataSize)
 	return sha256.Sum256(data)
+}
+
+// linkerdVariable returns the first value of a variable, which is the injector's, unless it is too long to keep.
+func linkerdVariable(o *corev1.Pod, name string) string {
+	for _, c := range slices.Concat(o.Spec.InitContainers, o.Spec.Containers) {
+		for _, e := range c.Env {
+			if e.Name == name && len(e.Value) <= maxVariable {
+				return e.Value
+			}
+		}
+	}
+	return ""
 }
 
 func portsOf(o *corev1.Pod) string {

@@ -47,8 +47,8 @@ func NewBundle(cfg *rest.Config, client *http.Client, of Configuration) (*Bundle
 	return &Bundle{c, of}, nil
 }
 
-// step is one operation of a JSON patch.
-type step struct {
+// Step is one operation of a JSON patch.
+type Step struct {
 	Op    string `json:"op"`
 	Path  string `json:"path"`
 	Value any    `json:"value"`
@@ -68,10 +68,10 @@ func (b *Bundle) Keep(ctx context.Context, roots []byte) (changed bool, err erro
 	if err := json.Unmarshal(data, &o); err != nil {
 		return false, b.explain(err)
 	}
-	steps := []step{{"test", "/metadata/resourceVersion", o.ResourceVersion}}
+	steps := []Step{{"test", "/metadata/resourceVersion", o.ResourceVersion}}
 	for i := range o.Webhooks {
 		if !bytes.Equal(o.Webhooks[i].ClientConfig.CABundle, roots) {
-			steps = append(steps, step{"add", fmt.Sprintf("/webhooks/%d/clientConfig/caBundle", i), roots})
+			steps = append(steps, Step{"add", fmt.Sprintf("/webhooks/%d/clientConfig/caBundle", i), roots})
 		}
 	}
 	if len(steps) == 1 {

@@ -43,6 +43,8 @@ type Service struct {
 	Caller func(context.Context) (namespace, account string, err error)
 	// Recheck returns a function that fails once Caller would, but is cheaper. If it is nil, Caller is called again.
 	Recheck func(context.Context) func() error
+	// Ready, unless it is nil, delays all answers until it is closed.
+	Ready <-chan struct{}
 
 	watches atomic.Int64
 }
@@ -127,6 +129,13 @@ func (s *Service) watch(ctx context.Context, spec *pb.PortSpec, send func(*pb.Se
 	}
 	s.watches.Add(1)
 	defer s.watches.Add(-1)
+	if s.Ready != nil {
+		select {
+		case <-s.Ready:
+		case <-ctx.Done():
+			return status.FromContextError(ctx.Err()).Err()
+		}
+	}
 	w, err := s.Pods.Watch(ctx, pods.Query{Key: key, Cluster: s.Cluster, ServiceAccount: account})
 	if err != nil {
 		return status.FromContextError(err).Err()

@@ -29,7 +29,8 @@ type ServerAuthorization struct {
 	// Grant is nil if the object is invalid.
 	Grant *policy.Grant
 
-	terms int // labels, expressions and values of Servers
+	terms       int  // labels, expressions and values of Servers
+	clusterWide bool // it lists no networks, and so has the cluster's
 }
 
 // Selects reports whether the authorization applies to a Server of its namespace.
@@ -120,6 +121,7 @@ func (p *parser) serverAuthorization() *ServerAuthorization {
 	}
 	if g := p.client(&spec.Client); len(p.out.Errors) == 0 {
 		a.Grant = g
+		a.clusterWide = len(spec.Client.Networks) == 0
 	}
 	return a
 }

@@ -19,7 +19,8 @@ type Config struct {
 	// IdentityDomain is the DNS suffix of identities (Linkerd's identityTrustDomain). Default cluster.local.
 	IdentityDomain string `json:"identityDomain,omitempty"`
 	// DefaultPolicy applies to ports that no Server selects, on every kind of proxy: all-unauthenticated (default),
-	// all-authenticated, cluster-unauthenticated, cluster-authenticated, deny or audit.
+	// all-authenticated, cluster-unauthenticated, cluster-authenticated, deny or audit. For Linkerd's own proxies,
+	// this key and the next two default to the values in Linkerd's ConfigMap linkerd-config.
 	DefaultPolicy string `json:"defaultPolicy,omitempty"`
 	// ClusterNetworks are the CIDRs of the cluster-* policies, and of a ServerAuthorization without networks. Default:
 	// 10.0.0.0/8, 100.64.0.0/10, 172.16.0.0/12, 192.168.0.0/16 and fd00::/8.
@@ -41,6 +42,10 @@ type Settings struct {
 	DefaultPolicy                    string
 	ClusterNetworks, ProbeNetworks   []netip.Prefix
 	ExtendedTargets, NamespaceWide   bool
+	// ProxyEnv is what the server's webhook sets in Linkerd's proxies.
+	ProxyEnv map[string]string `json:"-"`
+
+	given Installed // what the config sets itself; see Inherit
 }
 
 // Names of the default policies.
@@ -93,6 +98,10 @@ func (c *Config) Settings() (Settings, error) {
 		}
 	}
 	s.ProbeNetworks, err = parseNetworks("probeNetworks", c.ProbeNetworks)
+	s.given = Installed{keyPolicy: c.DefaultPolicy, keyProbeNetworks: joinNetworks(s.ProbeNetworks)}
+	if len(c.ClusterNetworks) > 0 {
+		s.given[keyClusterNetworks] = joinNetworks(s.ClusterNetworks)
+	}
 	return s, err
 }
 

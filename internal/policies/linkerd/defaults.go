@@ -1,6 +1,7 @@
 package linkerd
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strconv"
@@ -58,7 +59,7 @@ func (s Settings) podDefaults(pod *policy.Pod, inherited map[string]string) podD
 		return inherited[key]
 	}
 	d := podDefaults{policy: s.DefaultPolicy}
-	if name := annotation(annotationPolicy); slices.Contains(defaultPolicies, name) {
+	if name := cmp.Or(annotation(annotationPolicy), annotation(keyPolicy)); slices.Contains(defaultPolicies, name) {
 		d.policy = name
 	} else if name != "" {
 		d.policy = deny

@@ -69,6 +69,7 @@ func (r *Resolver) Ports(w *policy.Workload) []policy.PortPolicy {
 			p.Routes = r.defaultRoutes(p.Protocol, pod.Probes[port])
 		}
 	}
+	r.inheritNetworks(pod, out)
 	return out
 }
 

@@ -7,6 +7,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/kube/podwatch"
 	"github.com/chancery-project/chancery/internal/lib/text"
+	"github.com/chancery-project/chancery/internal/policies/linkerd"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/workloads"
 )
@@ -48,6 +49,7 @@ func workloadOf(p *podwatch.Pod) *policy.Workload {
 	if err != nil {
 		panic(err) // the API server validates ports. The follower reports it, and the last pods stay in effect
 	}
+	linkerd.NoteInjected(details, p.InboundDefault, p.ClusterNetworks)
 	return &policy.Workload{
 		Namespace: p.Namespace, Name: p.Name, ServiceAccount: p.Account, Labels: p.Labels,
 		Gateway: policy.GatewayOf(p.Labels), Pod: details,

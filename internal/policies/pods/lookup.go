@@ -10,7 +10,7 @@ func (x *Index) Details(cluster string, key Key) (_ *policy.Pod, watched bool) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	if w := x.pods[cluster][key]; w != nil {
-		return w.Pod, x.watchers[key] != nil
+		return x.asEnforced(cluster, w).Pod, x.watchers[key] != nil
 	}
 	return nil, false
 }

@@ -25,6 +25,9 @@ type Index struct {
 	watchers map[Key]*watchers
 
 	subscriptions map[Key][]*Subscription
+
+	linkerdCluster string
+	inherit        func(policy.Pod) *policy.Pod // see Inherit
 }
 
 type watchers struct {
@@ -111,7 +114,7 @@ func (x *Index) Workloads() (all []policy.Workload) {
 	defer x.mu.Unlock()
 	for cluster, pods := range x.pods {
 		for _, w := range pods {
-			all = append(all, *w)
+			all = append(all, *x.asEnforced(cluster, w))
 			all[len(all)-1].Cluster = cluster
 		}
 	}
@@ -159,11 +162,13 @@ func (w *Watch) Close() {
 	}
 }
 
-// Pod returns the pod, or nil, and a channel that is closed when that may have changed.
+// Pod returns the pod as its Linkerd proxy sees it, or nil, and a channel that is closed when that may have changed.
 func (w *Watch) Pod() (*policy.Workload, <-chan struct{}) {
 	changed := w.changes.Next()
 	pod, _ := w.index.find(w.query)
-	return pod, changed
+	w.index.mu.Lock()
+	defer w.index.mu.Unlock()
+	return w.index.asLinkerd(w.query.Cluster, pod), changed
 }
 
 // find returns the pod that a query selects, or nil, and whether its cluster has been listed.

@@ -24,6 +24,11 @@ func TestChartValues(t *testing.T) {
 		{"linkerd.enabled=true,linkerd.config.defaultPolicy=deny",
 			[]string{"defaultPolicy: deny", "linkerdStatus: write", "name: chancery-linkerd", "port: 8080}"},
 			[]string{"CustomResourceDefinition"}},
+		{"linkerd.enabled=true", nil, []string{"proxyEnv", "linkerd-via-chancery"}},
+		{"linkerd.enabled=true,linkerd.redirect=identity,linkerd.config.controlNamespace=l5d",
+			[]string{identityVariable + ": " + ourAddress, `control-plane-ns: "l5d"`}, []string{policyVariable}},
+		{"linkerd.enabled=true,linkerd.redirect=all,linkerd.config.proxyEnv.LINKERD2_PROXY_LOG=warn",
+			[]string{identityVariable, policyVariable, "LINKERD2_PROXY_LOG: warn"}, nil},
 		{"linkerd.enabled=true,linkerd.proxies=false,linkerd.writeStatus=false",
 			[]string{"linkerd: {}", "linkerdStatus: none"}, []string{"8080", "/status"}},
 	} {
@@ -47,13 +52,18 @@ func TestPlainManifestsMatchChart(t *testing.T) {
 		must(t, err)
 		return documents(t, string(data))[name]
 	}
-	rendered := chart(t, "linkerd.enabled=true")
-	const hook = "ValidatingWebhookConfiguration chancery-policy"
-	rendered[hook].SetLabels(nil) // those of a Helm release
-	if got := plain("policy/webhook.yaml", hook); !reflect.DeepEqual(got, rendered[hook]) {
-		t.Errorf("the webhooks differ:\n%v\n%v", got, rendered[hook])
+	rendered := chart(t, "linkerd.enabled=true,linkerd.redirect=all")
+	for file, hook := range map[string]string{
+		"policy/webhook.yaml":           "ValidatingWebhookConfiguration chancery-policy",
+		"linkerd-redirect/webhook.yaml": redirectHooks,
+	} {
+		rendered[hook].SetLabels(nil) // those of a Helm release
+		if got := plain(file, hook); !reflect.DeepEqual(got, rendered[hook]) {
+			t.Errorf("the webhooks differ:\n%v\n%v", got, rendered[hook])
+		}
 	}
-	rules := fmt.Sprint(plain("linkerd/rbac.yaml", "ClusterRole chancery-linkerd").Object["rules"])
+	rules := fmt.Sprint(plain("linkerd/rbac.yaml", "ClusterRole chancery-linkerd").Object["rules"],
+		plain("linkerd-redirect/webhook.yaml", "ClusterRole chancery-linkerd-redirect").Object["rules"])
 	for _, rule := range rendered["ClusterRole chancery-server"].Object["rules"].([]any) {
 		text := fmt.Sprint(rule)
 		if (strings.Contains(text, "linkerd") || strings.Contains(text, gatewayGroup)) &&

@@ -88,10 +88,12 @@ type cluster struct {
 	server             *process.Process
 }
 
-func newCluster(t *testing.T) *cluster {
+func newCluster(t *testing.T) *cluster { return newClusterWith(t, "linkerd.redirect=none") }
+
+func newClusterWith(t *testing.T, values string) *cluster {
 	process.SkipShort(t)
 	c := &cluster{
-		Server: apiserver.Start(t, ""), chart: chart(t, "linkerd.enabled=true,linkerd.installCRDs=true"),
+		Server: apiserver.Start(t, ""), chart: chart(t, "linkerd.enabled=true,linkerd.installCRDs=true,"+values),
 		bin: needs.Binary(t), hookAddr: process.FreeAddr(t),
 	}
 	cfg, err := clientcmd.BuildConfigFromFlags("", c.AdminKubeconfig)

@@ -208,6 +208,12 @@ mesh: {{ mergeOverwrite (include "chancery.meshConfig" . | fromYaml) (.Values.me
 {{- end }}
 {{- if include "chancery.linkerdProxies" . }}
 {{- $_ := set $group "listen" ":8080" }}
+{{- $address := printf "chancery-linkerd.%s.svc.%s.:8080" .Release.Namespace .Values.clusterDomain }}
+{{- range get (dict "identity" (list "IDENTITY") "all" (list "IDENTITY" "POLICY")) (.Values.linkerd.redirect | default "") | default list }}
+{{- $_ := merge $group (dict "proxyEnv" (dict (printf "LINKERD2_PROXY_%s_SVC_ADDR" .) $address)) }}
+{{- end }}
+{{- else if and .Values.server.enabled (ne (.Values.linkerd.redirect | default "none") "none") }}
+{{- fail "linkerd.redirect needs linkerd.proxies" }}
 {{- end }}
 linkerd: {{ toJson $group }}
 {{- end }}

@@ -25,3 +25,44 @@ spec:
   ports:
   - {name: linkerd, port: {{ (include "chancery.serverPorts" . | fromJson).linkerd }}, targetPort: linkerd}
 {{- end }}
+{{- if and $linkerd.enabled (include "chancery.webhook" .) }}
+{{- $group := (include "chancery.serverConfig" . | fromYaml).linkerd }}
+{{- if $group.proxyEnv }}
+{{- $control := $group.controlNamespace | default "linkerd" | quote }}
+---
+# The API server calls these in the order of their names, and this one has to follow Linkerd's injector.
+apiVersion: admissionregistration.k8s.io/v1
+kind: MutatingWebhookConfiguration
+metadata:
+  name: linkerd-via-chancery
+  labels: {{ include "chancery.labels" (list $) }}
+webhooks:
+- name: proxies.linkerd.chancery.dev
+  admissionReviewVersions: [v1]
+  sideEffects: None
+  timeoutSeconds: 5
+  # A pod that was admitted unchanged would keep the wrong addresses for good.
+  failurePolicy: Fail
+  clientConfig: # the leader maintains caBundle
+    service: {namespace: {{ .Release.Namespace | quote }}, name: chancery-policy, path: /linkerd}
+  objectSelector:
+    matchLabels: {linkerd.io/control-plane-ns: {{ $control }}}
+  rules:
+  - {apiGroups: [""], apiVersions: [v1], operations: [CREATE], resources: [pods], scope: Namespaced}
+- name: identity.linkerd.chancery.dev
+  admissionReviewVersions: [v1]
+  sideEffects: None
+  timeoutSeconds: 5
+  failurePolicy: Fail
+  clientConfig:
+    service: {namespace: {{ .Release.Namespace | quote }}, name: chancery-policy, path: /linkerd}
+  namespaceSelector:
+    matchLabels: {kubernetes.io/metadata.name: {{ $control }}}
+  # Unlike an objectSelector, this ignores the old object, so the label can be removed while no server runs.
+  matchConditions:
+  - name: replaced
+    expression: has(object.metadata.labels) && 'chancery.dev/replaced' in object.metadata.labels
+  rules:
+  - {apiGroups: [apps], apiVersions: [v1], operations: [CREATE, UPDATE], resources: [deployments], scope: Namespaced}
+{{- end }}
+{{- end }}

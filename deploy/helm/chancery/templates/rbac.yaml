@@ -125,6 +125,7 @@ rules:
 {{- end }}
 {{- if ($config.linkerd).listen }}
 - {apiGroups: [policy.linkerd.io], resources: [egressnetworks, httplocalratelimitpolicies], verbs: [list, watch]}
+- {apiGroups: [""], resources: [configmaps], resourceNames: [linkerd-config], verbs: [list, watch]}
 - {apiGroups: [""], resources: [services], verbs: [list, watch]}
 {{- end }}
 {{- if $publishing.linkerd }}
@@ -134,6 +135,12 @@ rules:
   verbs: [list, watch, create, patch]
 {{- else if ($config.linkerd).listen }}
 - {apiGroups: [""], resources: [configmaps], resourceNames: [linkerd-identity-trust-roots], verbs: [list, watch]}
+{{- end }}
+{{- if ($config.linkerd).proxyEnv }}
+- apiGroups: [admissionregistration.k8s.io]
+  resources: [mutatingwebhookconfigurations]
+  resourceNames: [linkerd-via-chancery]
+  verbs: [get, patch]
 {{- end }}
 {{- if include "chancery.linkerdStatus" . }}
 - apiGroups: [policy.linkerd.io]

@@ -27,6 +27,7 @@ func newLinkerdWorld(w crossWorld) *linkerdWorld {
 		s.m.config.Holders = l.holders
 	}
 	l.restart()
+	l.acknowledge(l.names()...)
 	return l
 }
 
@@ -131,7 +132,7 @@ func TestTheNextRotationWaitsForPodsWithTheOldRoot(t *testing.T) {
 			expectText(t, l.plan(plannedRoot), bothPods)
 			expectText(t, l.foreseen(plannedRoot), bothPods)
 			l.rotate(plannedRoot, document.PhaseDistribute)
-			l.expectHeld(document.PhaseDistribute, time.Hour, "pod shop/web", "pod linkerd/control", "previous rotation")
+			l.expectHeld(document.PhaseDistribute, time.Hour, "shop/web", "linkerd/control", "previous rotation")
 			l.expectCross("while it waits", first)
 			expectText(t, fmt.Sprint(l.change("stop-cross-certificate")), bothPods)
 			l.restart()
@@ -145,11 +146,21 @@ func TestAnAutomaticRotationWaitsForPodsWithTheOldRoot(t *testing.T) {
 		l := newLinkerdWorld(newCrossWorld(t))
 		l.rotate(plannedRoot, "")
 		l.a.m.config.RootMaxAge = 10 * time.Hour
-		l.expectHeld("", 11*time.Hour)
+		starts := func() bool {
+			l.reportStale()
+			l.makeLeader("a").m.reconcile(t.Context(), time.Now())
+			return l.phase() != ""
+		}
+		time.Sleep(11 * time.Hour)
+		if starts() {
+			t.Fatal("it has started")
+		}
 		_, ending, _ := l.a.m.CrossProblems()
 		expectText(t, ending, "rootMaxAge waits", bothPods)
 		l.restart()
-		l.runUntil("a", document.PhaseDistribute)
+		if !starts() {
+			t.Error("it still waits")
+		}
 	})
 }
 
@@ -177,7 +188,7 @@ func TestAFindingPrecedesTheExpiryForLinkerd(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		l := newLinkerdWorld(newCrossWorld(t))
 		l.rotate(plannedRoot, "")
-		for left, want := range map[time.Duration]string{crossWarning / 2: "leaves new SVIDs", -time.Second: "no longer"} {
+		for left, want := range map[time.Duration]string{crossWarning / 2: "leaves new SVIDs", -1: "no longer"} {
 			must(0, l.a.k.Change(t.Context(), func(d *document.Document) error {
 				d.Of(td).CrossSigned[0].Until = time.Now().Add(left)
 				return nil

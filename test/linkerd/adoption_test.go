@@ -82,7 +82,7 @@ func (m *mesh) rotateUnderLoad() {
 			port := []int{80, greeterPort}[calls%2]
 			calls++
 			if answer, err := callCart(port); err != nil || !strings.HasPrefix(answer, "192.") {
-				lost = append(lost, fmt.Sprintf("%s port %d: %q, %v", time.Now().Format(time.StampMilli), port, answer, err))
+				lost = append(lost, fmt.Sprintf("%s port %d: %q, %v", time.Now().UTC(), port, answer, err))
 			}
 		}
 		result <- lost

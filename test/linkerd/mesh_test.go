@@ -1,13 +1,18 @@
 package linkerd
 
 import (
+	"crypto/ecdsa"
+	"crypto/x509"
+	"crypto/x509/pkix"
 	"encoding/json"
+	"encoding/pem"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -16,6 +21,7 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/test/apiserver"
 	"github.com/chancery-project/chancery/test/process"
+	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/publish"
 )
 
@@ -159,4 +165,29 @@ func (m *mesh) progress() (phase string, waiting map[string][]string) {
 		}
 	}
 	return status.Rotation.Phase, waiting
+}
+
+// linkerdIssuer writes a root and an issuer like those that Linkerd's installer makes, and returns their directory.
+func (m *mesh) linkerdIssuer() string {
+	dir := m.TempDir()
+	var parent *x509.Certificate
+	var parentKey *ecdsa.PrivateKey
+	for _, file := range []string{"ca.crt", "tls.crt"} {
+		key := pkitest.NewKey()
+		c := &x509.Certificate{
+			Subject: pkix.Name{CommonName: "identity.linkerd.cluster.local"}, IsCA: true, BasicConstraintsValid: true,
+			NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().AddDate(1, 0, 0), MaxPathLenZero: parent != nil,
+			KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
+		}
+		if parent == nil {
+			c.Subject.CommonName, parent, parentKey = "root.linkerd.cluster.local", c, key
+		}
+		c = pkitest.Sign(c, parent, key.Public(), parentKey)
+		check(m.T, os.WriteFile(filepath.Join(dir, file), trust.EncodeCertificates(c), 0o600))
+		parent = c
+		parentKey = key
+	}
+	block := &pem.Block{Type: "EC PRIVATE KEY", Bytes: must(x509.MarshalECPrivateKey(parentKey))}
+	check(m.T, os.WriteFile(filepath.Join(dir, "tls.key"), pem.EncodeToMemory(block), 0o600))
+	return dir
 }

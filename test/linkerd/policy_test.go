@@ -4,12 +4,8 @@ package linkerd
 
 import (
 	"context"
-	"crypto/ecdsa"
 	"crypto/tls"
-	"crypto/x509"
-	"crypto/x509/pkix"
 	"encoding/binary"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"io"
@@ -21,9 +17,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/test/process"
-	"github.com/chancery-project/chancery/trust"
 )
 
 const (
@@ -127,31 +121,6 @@ func (m *mesh) enforcePolicies() {
 	}
 	m.awaitMetric(web, "inbound_tcp_authz_terminate_total", `srv_name="web-echo"`)
 	m.awaitStatus(bob, "/books/1", http.StatusForbidden)
-}
-
-// linkerdIssuer writes a root and an issuer like those that Linkerd's installer makes, and returns their directory.
-func (m *mesh) linkerdIssuer() string {
-	dir := m.TempDir()
-	var parent *x509.Certificate
-	var parentKey *ecdsa.PrivateKey
-	for _, file := range []string{"ca.crt", "tls.crt"} {
-		key := pkitest.NewKey()
-		c := &x509.Certificate{
-			Subject: pkix.Name{CommonName: "identity.linkerd.cluster.local"}, IsCA: true, BasicConstraintsValid: true,
-			NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().AddDate(1, 0, 0), MaxPathLenZero: parent != nil,
-			KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
-		}
-		if parent == nil {
-			c.Subject.CommonName, parent, parentKey = "root.linkerd.cluster.local", c, key
-		}
-		c = pkitest.Sign(c, parent, key.Public(), parentKey)
-		check(m.T, os.WriteFile(filepath.Join(dir, file), trust.EncodeCertificates(c), 0o600))
-		parent = c
-		parentKey = key
-	}
-	block := &pem.Block{Type: "EC PRIVATE KEY", Bytes: must(x509.MarshalECPrivateKey(parentKey))}
-	check(m.T, os.WriteFile(filepath.Join(dir, "tls.key"), pem.EncodeToMemory(block), 0o600))
-	return dir
 }
 
 func (m *mesh) kubectl(args ...string) {

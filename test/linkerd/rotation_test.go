@@ -110,6 +110,18 @@ func TestInvariant4RotationsWaitForRestarts(t *testing.T) {
 			t.Error("the ConfigMap is also published outside the control namespace")
 		}
 	})
+	t.Run("root without its key", func(t *testing.T) {
+		t.Parallel()
+		m := newMesh(t, api, bin, "adopted", "127.0.0.1")
+		m.addReplica("never", quickRotations+"\nrotation: {crossSign: true}\nissuer: {tls: "+m.linkerdIssuer()+"}")
+		web := m.standIn(m.inject("web", "web", m.publishedRoots(1)))
+		m.command("rotate", "start", "--root", "--new-root", "generate")
+		m.publishedRoots(2)
+		if out, err := m.try("rotate", "cross-certificate", "resume"); err == nil {
+			t.Error("it resumes:", out)
+		}
+		m.awaitPhase("distribute", web, web.pod)
+	})
 	t.Run("migration", func(t *testing.T) {
 		t.Parallel()
 		m := newMesh(t, api, bin, "moving", "127.0.0.1")

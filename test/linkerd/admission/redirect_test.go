@@ -43,7 +43,8 @@ spec:
 
 func proxyContainer() corev1.Container {
 	return corev1.Container{Name: "linkerd-proxy", Image: "proxy", Env: []corev1.EnvVar{
-		{Name: identityVariable, Value: "theirs"}, {Name: "OTHER", Value: "kept"}, {Name: policyVariable, Value: "theirs"},
+		{Name: identityVariable, Value: "theirs"}, {Name: "OTHER", Value: "kept"},
+		{Name: policyVariable, Value: "theirs"},
 	}}
 }
 
@@ -138,7 +139,10 @@ func (c *cluster) testRedirectedPods(t *testing.T) {
 	for i, x := range []struct {
 		pod  *corev1.Pod
 		want string
-	}{{apiserver.NewPod("", "web", "node-a"), ours}, {control, ours}, {foreign, "theirs kept theirs"}, {heartbeat, ""}} {
+	}{
+		{apiserver.NewPod("", "web", "node-a"), ours}, {control, ours}, {foreign, "theirs kept theirs"},
+		{heartbeat, ""},
+	} {
 		attempt := 0
 		eventually(t, fmt.Sprint("pod ", i, " has ", x.want), func() error {
 			attempt++

@@ -61,7 +61,8 @@
 //	consumers   agents, proxies and clients: every live replica's record covers the phase, and no consumer lags
 //	stragglers  consumers known only to a dead replica: its certificates have expired
 //	readers     readers of published roots: Evidence.Floor has passed since all replicas and copies had the roots
-//	restarts    Linkerd proxies: their pods started with the new root (Evidence.Holders)
+//	restarts    Linkerd proxies: their pods started with the new root (Evidence.Holders), or with the old one
+//	            while the new root's cross-certificate is served
 //	issuers     workloads of downstream servers: each has reported that its own gates pass, or its issuers have expired
 //	spire       SPIRE's workloads: its bundle, as recorded in the document, has had the new root for long enough
 //	siblings    workloads of sibling CAs: each has reported that they have the root, and its replicas the issuer's CRL

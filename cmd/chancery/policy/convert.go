@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 
 	"github.com/spf13/cobra"
 	"sigs.k8s.io/yaml"
@@ -61,6 +62,9 @@ func convert(cmd *cobra.Command, f *SourceFlags, format string) error {
 	for _, note := range w.Notes {
 		stderr.Line("note: %s", note)
 	}
+	// Even a server's defaults may be wrong, because Linkerd's proxies keep the networks of their own installation.
+	defaults := linkerd.Defaults().ClusterNetworks
+	hasDefaultNetworks := w.Linkerd == nil || slices.Equal(w.Linkerd.ClusterNetworks, defaults)
 	for _, c := range all {
 		manifests = append(manifests, c.Manifests...)
 		if c.Err != nil {
@@ -71,7 +75,7 @@ func convert(cmd *cobra.Command, f *SourceFlags, format string) error {
 		if c.BySelector {
 			stderr.Line("note: %s has a selector, and its replacement covers only the Servers that match now", c.From)
 		}
-		if c.ClusterNetworks && w.Linkerd == nil {
+		if c.ClusterNetworks && hasDefaultNetworks {
 			stderr.Line("note: %s is limited to the default cluster networks; if yours differ, use --linkerd-config",
 				c.From)
 		}

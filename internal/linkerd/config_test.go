@@ -28,6 +28,7 @@ func TestParse(t *testing.T) {
 		one + "linkerd: {listen: nowhere}":                                      "linkerd.listen",
 		one + "linkerd: {defaultPolicy: open}":                                  "linkerd.defaultPolicy",
 		one + "linkerd: {clusterDomain: a_b, " + listen + "}":                   "linkerd.clusterDomain",
+		one + "linkerd: {proxyEnv: {LD_PRELOAD: a}}":                            "linkerd.proxyEnv",
 		one + "linkerd: {colour: 1}":                                            `"linkerd.colour"`,
 		"clusters: [{audiences: [identity.l5d.io]}]\nlinkerd: {" + listen + "}": "clusters[0].audiences",
 	} {

@@ -81,7 +81,10 @@ func (d *Controller) ServeLinkerdRechecked(
 	}
 	s := &inbound.Service{
 		Policies: d.views, Pods: d.pods, Cluster: d.env.Proxies.Name, Settings: *d.env.Linkerd, Caller: caller,
-		Recheck: recheck, Ready: d.installation.tried,
+		Recheck: recheck,
+	}
+	if d.installation != nil {
+		s.Ready = d.installation.tried
 	}
 	pb.RegisterInboundServerPoliciesServer(r, s)
 	d.env.Metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{

@@ -160,6 +160,7 @@ func usesKubernetes(dir string) bool {
 		"internal/state/bootstrap", "internal/policies", "policy/istio/kube", "trust/kube",
 		"trust/naming/kube", "trust/publish/kube",
 		"internal/kube/events", "internal/kube/podwatch", "internal/mesh/registry", "internal/mesh/inject", "internal/kube/webhook",
+		"internal/linkerd/redirect",
 		"internal/adminapi/kubeauth", "internal/admin/kube", "internal/admin/preflight", "internal/identity/dnsnames",
 		"internal/kube/dependents", "internal/spire/podid", "internal/spire/podids",
 	}, dir)

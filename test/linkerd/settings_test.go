@@ -116,4 +116,10 @@ func TestProxiesKeepLinkerdsDefaultPolicy(t *testing.T) {
 	restart()
 	m.watchDefault(web, "all-authenticated")
 	m.awaitFinding("linkerd.defaultPolicy is all-authenticated, but Linkerd has deny")
+
+	config = strings.Replace(config, "linkerd: {default", "linkerd: {proxyEnv: {LINKERD2_PROXY_LOG: warn}, default", 1)
+	check(t, os.WriteFile(server.config, []byte(config), 0o600))
+	if out, err := m.try("server"); err == nil || !strings.Contains(out, "linkerd.proxyEnv needs policy.webhook") {
+		t.Errorf("%v: %s", err, out)
+	}
 }

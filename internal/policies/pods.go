@@ -83,6 +83,9 @@ func (d *Controller) ServeLinkerdRechecked(
 		Policies: d.views, Pods: d.pods, Cluster: d.env.Proxies.Name, Settings: *d.env.Linkerd, Caller: caller,
 		Recheck: recheck,
 	}
+	if d.installation != nil {
+		s.Ready = d.installation.tried
+	}
 	pb.RegisterInboundServerPoliciesServer(r, s)
 	d.env.Metrics.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 		Name: "chancery_policy_linkerd_watches", Help: "Ports whose policy a Linkerd proxy is watching.",

@@ -15,6 +15,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -177,7 +178,7 @@ func parseIssuerCSR(der []byte, td trust.Domain) (crypto.PublicKey, error) {
 	if _, err := ca.TypeOf(req.PublicKey); err != nil {
 		return nil, fmt.Errorf("the CSR's key: %w", err)
 	}
-	if err := req.CheckSignature(); err != nil {
+	if err := pki.CheckRequestSignature(req); err != nil {
 		return nil, fmt.Errorf("the CSR's signature does not prove possession of its key: %w", err)
 	}
 	otherNames := len(req.DNSNames)+len(req.EmailAddresses)+len(req.IPAddresses) > 0

@@ -56,6 +56,9 @@ type Config struct {
 	// Withdraws must be set if a view can have Withdrawn.
 	Withdraws bool
 
+	// FederateROOTCA answers NameRoots like NameAll, except to the proxies that Chancery configures.
+	FederateROOTCA bool
+
 	// Also lists other gRPC services to serve on the socket. Each must authorize its own callers.
 	Also []Service
 

@@ -23,7 +23,12 @@ type ResourceStatus struct {
 	Unknown bool      // the name does not exist for this caller
 	Sent    Confirmed // zero if nothing was sent; Workload API streams never get beyond this
 	Acked   Confirmed // zero until the proxy has acknowledged
+
+	federated bool // see Config.FederateROOTCA
 }
+
+// AllBundles reports whether the resource is NameAll, or is answered like it.
+func (r ResourceStatus) AllBundles() bool { return r.Name == NameAll || r.federated }
 
 // Confirmed is a resource version and the latest view generation in which it was current. One ACK covers every later
 // generation with the same content.
@@ -57,7 +62,7 @@ func (sub *subscription) status() StreamStatus {
 	defer sub.mu.Unlock()
 	st := StreamStatus{API: sub.api, Peer: sub.peer, Node: sub.Node, Since: sub.since, LastNACK: sub.nack}
 	for name, e := range sub.Names {
-		r := ResourceStatus{Name: name, Unknown: e.unknown, Acked: e.acked}
+		r := ResourceStatus{Name: name, Unknown: e.unknown, Acked: e.acked, federated: sub.meaning(name) != name}
 		if e.Sent != nil {
 			r.Sent = Confirmed{e.Sent.Version, e.current}
 		}

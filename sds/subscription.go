@@ -176,7 +176,7 @@ func (s *Server) takeChanges(sub *subscription, v *View) (d xds.Diff) {
 	}
 	for _, name := range slices.Sorted(maps.Keys(sub.Names)) {
 		e := sub.Names[name]
-		a := v.Answer(s.files, name)
+		a := v.Answer(s.files, sub.meaning(name))
 		if sub.withheld[name] {
 			a.Standing = AnswerPending
 		}
@@ -200,6 +200,15 @@ func (s *Server) takeChanges(sub *subscription, v *View) (d xds.Diff) {
 			"node", sub.Node, "uid", sub.peer.UID, "resource", text.Clip(name, maxLoggedName))
 	}
 	return d
+}
+
+// meaning returns the name whose answer a client gets for a name. The proxies that Chancery configures ask for NameAll
+// where they admit federated peers, and rely on NameRoots to refuse them elsewhere. The caller holds mu.
+func (sub *subscription) meaning(name string) string {
+	if name == NameRoots && sub.server.cfg.FederateROOTCA && sub.Node != xds.MeshProxy {
+		return NameAll
+	}
+	return name
 }
 
 // confirm advances an entry to a view's generation if the version sent is still current in that view.

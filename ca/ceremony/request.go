@@ -38,7 +38,7 @@ func parseRequest(data []byte) (*x509.CertificateRequest, error) {
 			return nil, fmt.Errorf("it holds a damaged request, or something else (%.40q)", blocks[0].Type)
 		}
 	}
-	if err := csr.CheckSignature(); err != nil {
+	if err := pki.CheckRequestSignature(csr); err != nil {
 		return nil, fmt.Errorf("its signature is invalid: %w", err)
 	}
 	return csr, nil

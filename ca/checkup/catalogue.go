@@ -81,6 +81,13 @@ var Catalogue = slices.Concat([]Entry{
 			"is never replaced."},
 	{"chain.broken", criticals, "The issuer does not chain to a trusted root, so the server does not start.",
 		"Restore matching files and state."},
+	{"chain.rejected", criticals,
+		"OpenSSL or Envoy rejects the issuer's chain, or a loaded CRL revokes a CA in it. Such peers reject every " +
+			"SVID of that issuer. The server goes on signing, because other programs may accept them.",
+		"Replace the named certificate (docs/integrations/existing-ca.md#the-chain-check)."},
+	{"issuer.short", warns,
+		"A lifetime in `profile` exceeds half of the issuer's. No SVID outlives its issuer, so some are shorter.",
+		"Lower it, or get issuers that last twice as long: see `lifetimes.issuer` and `parent.lifetime`."},
 	{"issuer-files.unusable", both,
 		"The plugged-in issuer files are invalid. The server keeps the last good issuer (warning). Without a " +
 			"saved key, it does not start.",
@@ -204,7 +211,8 @@ var Catalogue = slices.Concat([]Entry{
 		"Correct the `podRanges`, or make fewer Services global (docs/reference/global-services.md#limits)."},
 	{"mesh.unenforced", warns,
 		"Some pods of the mesh have no proxy that enforces an outbound restriction, and can connect regardless of it.",
-		"Give the pods an injected Envoy, or restrict them with a NetworkPolicy (docs/reference/enforcement.md)."},
+		"Turn off a setting that the finding names. Otherwise give the pods an injected Envoy, or restrict them " +
+			"with a NetworkPolicy (docs/reference/enforcement.md)."},
 	{"mesh.plaintext", warns,
 		"A cluster has proxies that cannot use mTLS with each other. Calls between them are plaintext, or fail " +
 			"under STRICT.",
@@ -340,6 +348,9 @@ var Catalogue = slices.Concat([]Entry{
 			"revoked certificates. A restore that loses an issuer causes this.",
 		"The agent renews the SVID within seconds. If the finding stays, check the agent's log and clock, and " +
 			"restart it."},
+	{"crl.file", warns,
+		"The adopted CA's `ca-crl.pem` has revocations that some peers do not enforce, or it cannot be read.",
+		"Fix the stated cause (docs/integrations/existing-ca.md#the-meshs-crls)."},
 	{"sibling.lost", warns,
 		"A sibling's CRLs have expired or were never fetched. Revocations stay enforced without them.",
 		"Restore the connection to it, or its files. If it is gone for good, remove it from `siblings`. If it has " +
@@ -391,6 +402,9 @@ var Catalogue = slices.Concat([]Entry{
 		"Watch the consumers that the gate named. Except after a compromise, `chancery rotate rollback` goes back."},
 
 	// Federation.
+	{"federation.other-domain", warns,
+		"A root in a federated bundle names another trust domain. Its owner can sign any federated identity.",
+		"Ask the domain's owner whether the root is right. If not, correct the endpoint or import the right bundle."},
 	{"federation.failing", warns,
 		"A federated bundle has missed three refreshes, or was never fetched. The last one stays in use. Or the " +
 			"endpoint serves keys, none of which is usable.",

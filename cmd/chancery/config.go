@@ -67,6 +67,9 @@ func configCheckCommand() *cobra.Command {
 func printCheck(out io.Writer, format, file, kind string, c *process.Check) error {
 	if format == "json" {
 		result := map[string]any{"file": file, "kind": kind, "skipped": append([]process.Skipped{}, c.Skipped...)}
+		if len(c.Warnings) > 0 {
+			result["warnings"] = c.Warnings
+		}
 		if c.Err != nil {
 			result["error"] = c.Err.Error()
 		}
@@ -76,6 +79,9 @@ func printCheck(out io.Writer, format, file, kind string, c *process.Check) erro
 	}
 	for _, s := range c.Skipped {
 		fmt.Fprintf(out, "skipped  %s: %s\n", s.Key, process.Printable(s.Reason))
+	}
+	for _, warning := range c.Warnings {
+		fmt.Fprintf(out, "Warning: %s.\n", warning)
 	}
 	fmt.Fprintf(out, "Found nothing in %s that keeps the %s from starting; %d skipped.\n", file, kind, len(c.Skipped))
 	return nil

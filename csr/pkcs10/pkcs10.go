@@ -16,11 +16,13 @@ import (
 	"encoding/asn1"
 	"errors"
 	"fmt"
+	"slices"
 
 	"golang.org/x/crypto/cryptobyte"
 	cbasn1 "golang.org/x/crypto/cryptobyte/asn1"
 
 	"github.com/chancery-project/chancery/ca/tbs"
+	"github.com/chancery-project/chancery/internal/lib/pki"
 )
 
 // Request is a certificate request. Its slices point into the DER that it was read from.
@@ -32,6 +34,7 @@ type Request struct {
 	message   []byte // what is signed
 	algorithm x509.SignatureAlgorithm
 	signature []byte
+	rare      *x509.CertificateRequest // set in place of algorithm; see parseRare
 }
 
 // Attribute is one part of a subject's name.
@@ -70,7 +73,7 @@ func Parse(der []byte) (*Request, error) {
 	r.algorithm, ok = algorithms[string(algorithm)]
 	if !ok {
 		var err error
-		r.algorithm, err = rareAlgorithm(der)
+		r.rare, err = parseRare(der)
 		if err != nil {
 			return nil, err
 		}
@@ -196,6 +199,9 @@ func readExtension(list *cryptobyte.String) (oid, value []byte, ok bool) {
 
 // CheckSignature verifies that the sender has the private key.
 func (r *Request) CheckSignature() error {
+	if r.rare != nil {
+		return pki.CheckRequestSignature(r.rare)
+	}
 	x := x509.CertificateRequest{
 		RawTBSCertificateRequest: r.message, SignatureAlgorithm: r.algorithm, Signature: r.signature, PublicKey: r.PublicKey,
 	}
@@ -229,15 +235,19 @@ func rsaWith(last byte) string {
 	return "\x30\x0d\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x01" + string(rune(last)) + "\x05\x00"
 }
 
-// rareAlgorithm asks crypto/x509, which knows the parameters of RSA-PSS.
-func rareAlgorithm(der []byte) (x509.SignatureAlgorithm, error) {
+// parseRare has crypto/x509 read a request that is signed with RSA-PSS, or with RSA and without the NULL, which
+// RFC 4055 section 5 also allows.
+func parseRare(der []byte) (*x509.CertificateRequest, error) {
 	x, err := x509.ParseCertificateRequest(der)
 	if err != nil {
-		return 0, err
+		return nil, err
 	}
-	switch x.SignatureAlgorithm {
-	case x509.SHA256WithRSAPSS, x509.SHA384WithRSAPSS, x509.SHA512WithRSAPSS:
-		return x.SignatureAlgorithm, nil
+	plainRSA := []x509.SignatureAlgorithm{x509.SHA256WithRSA, x509.SHA384WithRSA, x509.SHA512WithRSA}
+	switch {
+	case slices.Contains(plainRSA, x.SignatureAlgorithm) || pki.PSSOf(x) != nil:
+		return x, nil
+	case x.SignatureAlgorithm == x509.UnknownSignatureAlgorithm:
+		return nil, errors.New("its signature algorithm is not accepted; sign with SHA-256 or better")
 	}
-	return 0, fmt.Errorf("signature algorithm %s is not accepted; sign with SHA-256 or better", x.SignatureAlgorithm)
+	return nil, fmt.Errorf("signature algorithm %s is not accepted; sign with SHA-256 or better", x.SignatureAlgorithm)
 }

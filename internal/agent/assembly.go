@@ -73,6 +73,7 @@ func (s *Settings) assemble(c Credentials, reg prometheus.Registerer, logger *sl
 	serving := sds.Config{
 		Files: s.Files, Logger: logger, Metrics: sds.NewMetrics(reg), Services: services{named, s.naming},
 		Attest: a.attest, Consumers: func(sds.Peer) *consumers.Table { return table },
+		FederateROOTCA: s.FederateROOTCA,
 	}
 	a.mode.configure(&serving)
 	a.proxies = s.addADS(&serving, a.mode, destinations, reg, logger)

@@ -97,6 +97,10 @@ type Config struct {
 	// Files lists directories whose PEM files are served to every allowed user as the SDS resources `file-cert:` and
 	// `file-root:`. In node mode a pod can read only their subdirectory NAMESPACE/SERVICEACCOUNT. Default: none.
 	Files []string `json:"files,omitempty"`
+	// FederateROOTCA answers the SDS name `ROOTCA` like `ALL`, for proxies that ask for no other, such as Istio's. They
+	// then accept federated peers, and check no CRLs. The proxies that the agent configures are not affected. Default:
+	// false.
+	FederateROOTCA bool `json:"federateROOTCA,omitempty"`
 	// Naming lists the identities that may serve a service, for the SDS resource `service:NS/NAME`. An entry overrides
 	// the server's data for that service. Default: none; the identities come from the server.
 	Naming []NamingConfig `json:"naming,omitempty"`

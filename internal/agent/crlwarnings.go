@@ -28,7 +28,7 @@ func NotEnforcing(streams []sds.StreamStatus) []string {
 		for _, r := range st.Resources {
 			switch {
 			case r.Unknown:
-			case r.Name == sds.NameAll:
+			case r.AllBundles():
 				all++
 				p.validates = true // already counted
 			case carriesCRLs(r.Name):

@@ -17,6 +17,8 @@ import (
 type Check struct {
 	Err     error // the first reason why the config certainly cannot start
 	Skipped []Skipped
+	// Warnings are about a config that starts, but does not do what it says.
+	Warnings []string
 
 	OnHost    bool // the service is installed here, so a file that is missing for this process is missing for it too
 	OtherUser bool // this process has other permissions than the service

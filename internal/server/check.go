@@ -94,6 +94,9 @@ func (s *Settings) check(ctx context.Context, c *process.Check, running *core) e
 	if s.parent != nil {
 		c.Skip("parent", errors.New("the check does not call a parent CA"))
 	}
+	if why := s.shortening(s.lifetimes.Issuer); why != "" && s.Issuer == nil && s.parent == nil {
+		c.Warnings = append(c.Warnings, "with lifetimes.issuer, SVIDs "+why)
+	}
 	c.See(s.readFiles()...)
 	if c.Err != nil {
 		return s.configError(c.Err)

@@ -239,7 +239,7 @@ func (s *Settings) printWarnings(out io.Writer, doc *authority.Document, roots [
 		chain, _ := a.Certificates() // they were parsed when the document was made
 		certs = append(certs, chain...)
 	}
-	for _, warning := range pki.Warnings(s.domain.String(), certs...) {
+	for _, warning := range append(pki.Warnings(s.domain.String(), certs...), s.issuerWarnings(doc)...) {
 		fmt.Fprintf(out, "Warning: %s.\n", warning)
 	}
 	for _, r := range s.givenRoots(roots) {

@@ -143,7 +143,7 @@ func inspectCertificate(c *x509.Certificate, now time.Time) block {
 func inspectRequest(r *x509.CertificateRequest) block {
 	b := block{Type: "request", Subject: r.Subject.String(), Key: keyName(r.PublicKey)}
 	b.setNames(r.URIs, r.DNSNames, r.IPAddresses, r.EmailAddresses)
-	if err := r.CheckSignature(); err != nil {
+	if err := pki.CheckRequestSignature(r); err != nil {
 		b.find("the signature does not verify: %v", err)
 	}
 	return b

@@ -42,6 +42,7 @@ var podNotes = []string{
 	"Subjects lack O=SPIRE,C=US. Without DNS names, the common name follows the server's defaultCommonName.",
 	"Without ttl or jwtTtl, the server's default lifetimes apply. Its jwt.audiences and jwt.issuer always do.",
 	"The SDS name `default` is the service account's plain SVID. Request an object's SVID by its SPIFFE ID.",
+	"The SDS name `ROOTCA` has no federated bundles, unless the agent's config sets federateROOTCA.",
 	"ClusterStaticEntry and ClusterFederatedTrustDomain objects are not read; use registrations and `federation`.",
 }
 

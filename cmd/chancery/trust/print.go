@@ -280,10 +280,18 @@ func printDiff(out io.Writer, format string, from, to *spiffebundle.Bundle, gone
 }
 
 func printImported(out io.Writer, format string, b *spiffebundle.Bundle, changed bool) error {
+	warnings := pki.OfOtherDomains(b.Domain.String(), b.Roots)
 	if format == "json" {
-		return process.WriteJSON(out, map[string]any{"trustDomain": b.Domain.String(), "changed": changed, "roots": rootsOf(b.Roots)})
+		result := map[string]any{"trustDomain": b.Domain.String(), "changed": changed, "roots": rootsOf(b.Roots)}
+		if len(warnings) > 0 {
+			result["warnings"] = warnings
+		}
+		return process.WriteJSON(out, result)
 	}
 	var l lines
+	for _, warning := range warnings {
+		l.add("Warning: %s.", warning)
+	}
 	if !changed {
 		l.add("The server already has this bundle of %s.", b.Domain)
 		return l.print(out)

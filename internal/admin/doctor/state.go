@@ -151,6 +151,9 @@ func (e *exam) chain(doc *authority.Document, td trust.Domain) (chain, roots []*
 	if _, err := pki.Verify(chain, roots, pki.Names{}, e.now); err != nil {
 		e.found("chain.broken", checkup.Critical, fmt.Sprintf("issuer %x", pki.KeyID(chain[0])), "does not verify: %v",
 			err)
+	} else if err := e.settings.Rejection(chain, roots, e.now); err != nil {
+		e.found("chain.rejected", checkup.Critical, "issuer "+pki.ID(chain[0]),
+			"signs SVIDs that OpenSSL or Envoy rejects: %v", err)
 	}
 	return chain, roots
 }

@@ -29,6 +29,7 @@ import (
 	"github.com/chancery-project/chancery/internal/api/accessv1"
 	"github.com/chancery-project/chancery/internal/lib/limits"
 	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -159,7 +160,7 @@ func keyOf(der []byte) (crypto.PublicKey, error) {
 	if _, err := ca.TypeOf(request.PublicKey); err != nil { // first, because a huge key makes the signature costly
 		return nil, err
 	}
-	return request.PublicKey, request.CheckSignature()
+	return request.PublicKey, pki.CheckRequestSignature(request)
 }
 
 // issuable returns a gRPC error unless an identity may have an admin certificate.

@@ -173,12 +173,7 @@ func checkLimits(c *x509.Certificate, below int) error {
 
 // checkLink checks c's signature algorithm, and its authority key identifier, which Go treats only as a hint.
 func checkLink(c, parent *x509.Certificate) error {
-	var aki struct {
-		Key    []byte        `asn1:"optional,tag:0"`
-		Issuer asn1.RawValue `asn1:"optional,tag:1"`
-		Serial *big.Int      `asn1:"optional,tag:2"`
-	}
-	switch err := readExtension(c, asn1.ObjectIdentifier{2, 5, 29, 35}, &aki); {
+	switch aki, err := authorityOf(c); {
 	case err != nil:
 		return err
 	case c.SignatureAlgorithm == x509.SHA1WithRSA || c.SignatureAlgorithm == x509.ECDSAWithSHA1:
@@ -191,6 +186,18 @@ func checkLink(c, parent *x509.Certificate) error {
 			aki.Serial, parent.Subject, parent.SerialNumber)
 	}
 	return nil
+}
+
+// authorityID is an authority key identifier. Each field may be absent.
+type authorityID struct {
+	Key    []byte          `asn1:"optional,tag:0"`
+	Issuer []asn1.RawValue `asn1:"optional,tag:1"`
+	Serial *big.Int        `asn1:"optional,tag:2"`
+}
+
+func authorityOf(c *x509.Certificate) (aki authorityID, err error) {
+	err = readExtension(c, asn1.ObjectIdentifier{2, 5, 29, 35}, &aki)
+	return aki, err
 }
 
 // readExtension decodes an extension into v, if c has it.

@@ -37,6 +37,8 @@ func checkURIs(c *x509.Certificate, below []*x509.Certificate, trustDomain strin
 	return nil
 }
 
+const tagDirectoryName = 4 // of a GeneralName
+
 type subtree struct{ Base asn1.RawValue }
 
 // checkSubjects applies directory name constraints to the CAs below c. SVIDs have no subject, so they are exempt.
@@ -48,7 +50,7 @@ func checkSubjects(c *x509.Certificate, below []*x509.Certificate) error {
 	if err := readExtension(c, oidNameConstraints, &constraints); err != nil {
 		return err
 	}
-	isDirectory := func(s subtree) bool { return s.Base.Tag == 4 }
+	isDirectory := func(s subtree) bool { return s.Base.Tag == tagDirectoryName }
 	for _, b := range below {
 		matches := func(s subtree) bool {
 			return isDirectory(s) && strings.HasPrefix(canonical(b.RawSubject), canonical(s.Base.Bytes))
@@ -80,8 +82,6 @@ func canonical(der []byte) string {
 
 // ConstrainsSubjects reports whether a CA has directory name constraints, from which only an empty subject is exempt.
 func ConstrainsSubjects(c *x509.Certificate) bool {
-	const directoryName = 4
-	type subtree struct{ Base asn1.RawValue }
 	for _, e := range c.Extensions {
 		if !e.Id.Equal(oidNameConstraints) {
 			continue
@@ -92,7 +92,7 @@ func ConstrainsSubjects(c *x509.Certificate) bool {
 		}
 		_, err := asn1.Unmarshal(e.Value, &constraints)
 		return err != nil || slices.ContainsFunc(append(constraints.Permitted, constraints.Excluded...),
-			func(s subtree) bool { return s.Base.Tag == directoryName })
+			func(s subtree) bool { return s.Base.Tag == tagDirectoryName })
 	}
 	return false
 }

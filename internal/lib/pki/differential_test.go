@@ -7,6 +7,7 @@ import (
 	crand "crypto/rand"
 	"crypto/rsa"
 	"crypto/x509"
+	"encoding/pem"
 	"fmt"
 	"math/rand/v2"
 	"net/netip"
@@ -14,6 +15,7 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
@@ -38,7 +40,10 @@ type sample struct {
 	partial  bool   // the trust anchor is not self-signed
 	single   bool   // it has one trait, so a deliberate difference must show
 
+	crls [][]byte // if set, one for each CA, which the verifiers check in the whole chain
+
 	ours, golang, openssl, envoy error
+	finding                      error // see pki.Rejection
 }
 
 // generate makes a chain that has the given traits in each tier, from the root down.
@@ -164,8 +169,10 @@ func (s *sample) compare(t *testing.T) {
 		if s.ours != nil || s.envoy != nil || s.openssl == nil {
 			wrong = "only OpenSSL should reject a trust anchor that is not self-signed"
 		}
-	case s.ours == nil && !works:
+	case s.ours == nil && !works && s.finding == nil:
 		wrong = "we accept a chain whose leaves fail"
+	case works && s.finding != nil:
+		wrong = "we report a chain whose leaves work: " + s.finding.Error()
 	case s.single && s.stricter != "" && (s.ours == nil || !works):
 		wrong = "the listed difference does not show: " + s.stricter
 	case s.ours != nil && works && (s.stricter == "" || (s.stricter == goRejects && s.golang == nil)):
@@ -199,6 +206,7 @@ func (s *sample) plugIn(t *testing.T, log *audit.Log) {
 	set := standIn(t, s.chain[0])
 	if s.ours == nil {
 		set = pkitest.Must(files.Read(s.dir, files.CACerts))
+		s.finding = pki.Rejection(set.Chain, set.Roots, s.crls, time.Now())
 	}
 	signer := pkitest.Must(authority.InitConfig{Domain: td, Log: log}.IssuerOf(set, 1, ca.MinLogID))
 	if s.ours == nil {
@@ -216,9 +224,14 @@ func (s *sample) plugIn(t *testing.T, log *audit.Log) {
 		der := pkitest.Must(x509.CreateCertificate(crand.Reader, leaf, s.chain[0].Cert, key.Public(), s.chain[0].Key))
 		leaf = pkitest.Must(x509.ParseCertificate(der))
 	}
+	var crls string
+	for _, der := range s.crls {
+		crls += string(pem.EncodeToMemory(&pem.Block{Type: "X509 CRL", Bytes: der}))
+	}
 	leafPEM := string(trust.EncodeCertificates(leaf))
 	write(t, s.dir, map[string]string{
 		"leaf.pem": leafPEM, "leaf.key": pkitest.KeyPEM(key), "presented.pem": leafPEM + pkitest.PEM(presented...),
+		"crl.pem": crls,
 	})
 	_, s.golang = leaf.Verify(x509.VerifyOptions{Roots: pool(s.roots), Intermediates: pool(presented)})
 }

@@ -12,6 +12,9 @@ func Current(c *x509.Certificate, now time.Time) bool {
 	return !now.Before(c.NotBefore) && now.Before(c.NotAfter)
 }
 
+// Lifetime returns the length of a certificate's validity period.
+func Lifetime(c *x509.Certificate) time.Duration { return c.NotAfter.Sub(c.NotBefore) }
+
 // CheckPeriod returns an error, which starts with the given name, if now is outside a validity period.
 func CheckPeriod(name string, notBefore, notAfter, now time.Time) error {
 	switch {

@@ -18,7 +18,11 @@ import (
 func askOpenSSL(t *testing.T, openssl string, s *sample) error {
 	for _, purpose := range []string{"sslclient", "sslserver"} {
 		cmd := exec.Command(openssl, "verify", "-purpose", purpose, "-no-CApath", "-no-CAstore",
-			"-CAfile", "root-cert.pem", "-untrusted", "presented.pem", "leaf.pem")
+			"-CAfile", "root-cert.pem", "-untrusted", "presented.pem")
+		if s.crls != nil {
+			cmd.Args = append(cmd.Args, "-crl_check_all", "-CRLfile", "crl.pem")
+		}
+		cmd.Args = append(cmd.Args, "leaf.pem")
 		cmd.Dir = s.dir
 		if out, err := cmd.CombinedOutput(); err != nil {
 			if !strings.Contains(string(out), "verification failed") {
@@ -66,7 +70,11 @@ func envoyConfig(t *testing.T, front, sockets string, samples []*sample) string 
 		fmt.Fprintf(&routes, "{match: {path: %q}, route: {cluster: %[1]q, timeout: 0s}},\n", name)
 	}
 	for i, s := range samples {
-		verifies := fmt.Sprintf("validation_context: {trusted_ca: {filename: %q}}", filepath.Join(s.dir, "root-cert.pem"))
+		verifies := fmt.Sprintf("trusted_ca: {filename: %q}", filepath.Join(s.dir, "root-cert.pem"))
+		if s.crls != nil {
+			verifies += fmt.Sprintf(", crl: {filename: %q}", filepath.Join(s.dir, "crl.pem"))
+		}
+		verifies = "validation_context: {" + verifies + "}"
 		leaf := "common_tls_context: {" + presents(s.dir) + "}"
 		connect(fmt.Sprintf("/%d/client", i), leaf,
 			"require_client_certificate: true, common_tls_context: {"+presents(neutral)+", "+verifies+"}")

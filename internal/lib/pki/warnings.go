@@ -7,8 +7,10 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/chancery-project/chancery/internal/lib/pki/verifiers"
+	"github.com/chancery-project/chancery/internal/lib/text/human"
 )
 
 // Warnings describes the flaws of CA certificates that work nevertheless, and which verifiers reject them. It returns
@@ -26,6 +28,32 @@ func Warnings(trustDomain string, certs ...*x509.Certificate) (out []string) {
 		}
 	}
 	return out
+}
+
+// OfOtherDomains describes the roots of a trust domain's bundle that name only other trust domains.
+func OfOtherDomains(trustDomain string, roots []*x509.Certificate) (out []string) {
+	for _, r := range roots {
+		var named []string
+		for _, u := range r.URIs {
+			if u.Scheme == "spiffe" {
+				named = append(named, strings.ToLower(u.Host))
+			}
+		}
+		if len(named) > 0 && !slices.Contains(named, trustDomain) {
+			out = append(out, fmt.Sprintf("root %.64s names the trust domain %.255q", ID(r), named[0]))
+		}
+	}
+	return out
+}
+
+// Shortening says that SVIDs do not always get the lifetime asked for, or returns "". None outlives its issuer, which
+// is replaced at half of its own lifetime.
+func Shortening(asked, issuer time.Duration) string {
+	if asked <= issuer/2 {
+		return ""
+	}
+	return fmt.Sprintf("may last only %s, not %s, because their issuer lasts %s", human.Duration(issuer/2),
+		human.Duration(asked), human.Duration(issuer))
 }
 
 // Needs returns what verifiers must support for one CA certificate. The CA that signed it may be among the others.

@@ -8,6 +8,9 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/pki/verifiers"
 )
 
+// MeshProxy is the node ID of every Envoy that an agent configures.
+const MeshProxy = "chancery-proxy"
+
 // MLDSAKey is the field of Envoy's node metadata that declares that its mesh TLS contexts allow TLS 1.3 and the ML-DSA
 // signature algorithms, if its build has them. Over ADS, it asks the agent for such contexts.
 const MLDSAKey = "CHANCERY_MLDSA"

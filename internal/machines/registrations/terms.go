@@ -14,6 +14,7 @@ import (
 	"github.com/chancery-project/chancery/internal/adminapi/scope"
 	"github.com/chancery-project/chancery/internal/api/registrationsv1"
 	"github.com/chancery-project/chancery/internal/lib/idpath"
+	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/lib/pki/hostname"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/internal/lib/tlsprobe"
@@ -170,6 +171,12 @@ func (g *Registry) warnings(r *document.Registration) (all []string) {
 	if limit := g.config.Profile.MaxTTL(); seconds(r.TTL) > limit {
 		all = append(all, fmt.Sprintf("X.509-SVIDs of %s last %s, not %s, because of profile.maxTTL", r.Path,
 			human.FlagValue(limit), human.FlagValue(seconds(r.TTL))))
+	}
+	if issuer, err := g.config.Issuer(); err == nil {
+		asked := min(seconds(r.TTL), g.config.Profile.MaxTTL())
+		if why := pki.Shortening(asked, pki.Lifetime(issuer.Certificate())); why != "" {
+			all = append(all, fmt.Sprintf("X.509-SVIDs of %s %s", r.Path, why))
+		}
 	}
 	if limit := g.config.JWTTTL; limit > 0 && seconds(r.JWTTTL) > limit {
 		all = append(all, fmt.Sprintf("JWT-SVIDs of %s last %s, not %s, because of jwt.maxTTL", r.Path,

@@ -24,7 +24,7 @@ import (
 // Node returns the node that identifies the proxy to the agent.
 func (p *Proxy) Node() (*corev3.Node, error) {
 	text, err := json.Marshal(p)
-	return &corev3.Node{Id: "chancery-proxy", Cluster: "chancery-proxy", Metadata: &structpb.Struct{
+	return &corev3.Node{Id: xds.MeshProxy, Cluster: xds.MeshProxy, Metadata: &structpb.Struct{
 		Fields: map[string]*structpb.Value{metadataKey: structpb.NewStringValue(string(text))},
 	}}, err
 }

@@ -258,5 +258,9 @@ func (c *Controller) Gaps() (unenforced, plaintext []string) {
 		return nil, nil
 	}
 	v := c.covered()
-	return append(v.describe(enforcement.Verdict.Gap), v.rules...), slices.Clone(v.plaintext)
+	unenforced = append(v.describe(enforcement.Verdict.Gap), v.rules...)
+	if c.settings.config.Kuma.Mode == kuma.Enforce && c.passthrough() {
+		unenforced = slices.Insert(unenforced, 0, kuma.PassthroughGap)
+	}
+	return unenforced, slices.Clone(v.plaintext)
 }

@@ -95,13 +95,15 @@ func (m *Mesh) Status(workloads []Workload, passthrough bool) *Status {
 	return out
 }
 
+// PassthroughGap is the warning about permissions beside passthrough.
+const PassthroughGap = "permissions for external services cannot be enforced while passthrough is on, because a " +
+	"client can dial their addresses directly; set mesh.passthrough to false"
+
 // Overview returns a Status without its services, whose cost grows with their number times that of the workloads.
 func (m *Mesh) Overview(passthrough bool) *Status {
 	out := &Status{Mode: m.in.Mode, Enforced: m.in.Mode == Enforce && !passthrough}
 	if passthrough {
-		out.Warnings = append(out.Warnings,
-			"permissions for external services cannot be enforced while passthrough is "+
-				"on, because a client can dial their addresses directly; set mesh.passthrough to false")
+		out.Warnings = append(out.Warnings, PassthroughGap)
 	}
 	if e := m.in.Egress; e != nil && len(e.Endpoints) == 0 {
 		out.Warnings = append(out.Warnings, "the egress "+m.in.Config.Egress+" has no ready endpoint, so no external "+

@@ -15,6 +15,7 @@ import (
 	"github.com/chancery-project/chancery/internal/adminapi/access"
 	"github.com/chancery-project/chancery/internal/api/spirev1"
 	"github.com/chancery-project/chancery/internal/kube/podwatch"
+	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/lib/pki/hostname"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/internal/spire/podid"
@@ -136,11 +137,23 @@ func (k *Cluster) compare(p *podwatch.Pod) (changes []string, _ error) {
 	if served > 1 {
 		add("may get another default ID: that of the oldest ClusterSPIFFEID comes first")
 	}
-	if gained := lacking(k.env.Federated(), federated); gained != nil {
+	bundles := slices.Clone(k.env.Federated())
+	for name := range k.env.Rows.Document().Foreign { // an imported bundle needs no entry in the config
+		if td, err := trust.ParseDomain(name); err == nil {
+			bundles = append(bundles, td)
+		}
+	}
+	if gained := lacking(bundles, federated); gained != nil {
 		add("gains the bundles of %s", strings.Join(gained, ", "))
 	}
-	if lost := lacking(federated, k.env.Federated()); lost != nil {
+	if lost := lacking(federated, bundles); lost != nil {
 		add("loses the bundles of %s; add them to the server's `federation`", strings.Join(lost, ", "))
+	}
+	// Istio gives the first label to every pod that it injects, and the second to the gateways that it deploys.
+	hasIstio := p.Sidecar || p.Labels["service.istio.io/canonical-name"] != "" ||
+		p.Labels["gateway.istio.io/managed"] != ""
+	if hasIstio && len(federated) > 0 {
+		add("needs federateROOTCA in its agent's config to federate, because Istio's proxy asks only for ROOTCA")
 	}
 	return changes, nil
 }
@@ -155,6 +168,8 @@ func (k *Cluster) compareTerms(r *podid.Result, names []string, add func(format 
 		add("gets no SVID for %s now: %v", r.ID, err)
 	} else if err := issuer.CheckNames(names, strings.TrimPrefix(commonName, "*.")); err != nil {
 		add("cannot get the names of %s: %v", r.ID, err)
+	} else if why := pki.Shortening(min(r.TTL, k.env.Profile.MaxTTL()), pki.Lifetime(issuer.Certificate())); why != "" {
+		add("gets X.509-SVIDs of %s that %s", r.ID, why)
 	}
 	const shorter = "gets %s of %s for %s, not %s; raise %s"
 	if limit := k.env.Profile.MaxTTL(); r.TTL > limit {

@@ -10,6 +10,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/health"
 	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/trust/siblings"
 	"github.com/chancery-project/chancery/trust"
@@ -139,6 +140,7 @@ func (d Distributor) siblingProblems() (out []*chanceryv1.GetStatusResponse_Prob
 			addProblem("sibling.lost", subject, text)
 		}
 	}
+	out = append(out, health.Bad("crl.file", "ca-crl.pem", "is not fully in effect", s.FileProblems()...)...)
 	own := doc.Of(d.config.Domain)
 	addProblems("sibling.no-report", "is not waited for on evidence: ", d.siblings.Unreported(own, now))
 	if issuer, err := doc.Active(d.config.Domain, document.KindIssuer); err == nil {

@@ -6,12 +6,18 @@ import (
 	"strings"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/health"
+	"github.com/chancery-project/chancery/internal/lib/pki"
 )
 
 // Problems reports the endpoints that serve keys, none of which is usable. A bundle without any entry is not reported,
-// because that is how a peer withdraws a trust domain.
+// because that is how a peer withdraws a trust domain. It also reports roots that name another trust domain.
 func (d *Controller) Problems() (all []*chanceryv1.GetStatusResponse_Problem) {
 	for td, f := range d.known().byDomain {
+		if f.bundle != nil {
+			all = append(all, health.Bad("federation.other-domain", "trust domain "+td.String(),
+				"may have the bundle of another", pki.OfOtherDomains(td.String(), f.bundle.Roots)...)...)
+		}
 		value, _ := d.skipped.Load(td)
 		why, _ := value.([]string)
 		if len(why) == 0 || f.bundle == nil || len(f.bundle.Roots)+len(f.bundle.Keys) > 0 {

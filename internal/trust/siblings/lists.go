@@ -136,9 +136,12 @@ func (l *Lists) signers() (out []*x509.Certificate) {
 	return out
 }
 
-// revokes reports whether a CRL has an entry.
+// revokes reports whether a CRL has an entry. l may be nil.
 func (l *Lists) revokes() bool {
-	crls, _ := parseAll(l.CRLs, x509.ParseRevocationList)
+	if l == nil {
+		return false
+	}
+	crls, _ := parseAll(l.CRLs, pki.ParseAnyCRL)
 	return slices.ContainsFunc(crls, func(c *x509.RevocationList) bool { return len(c.RevokedCertificateEntries) > 0 })
 }
 

@@ -50,6 +50,7 @@ type Selection struct {
 
 	siblings []*trust.CRLs
 	issuers  []*x509.Certificate // of the siblings' CRLs that are in use
+	adoption adoption
 }
 
 // Lost is a sibling whose CRLs have expired or were never fetched. Proxies keep the other CRLs, so Envoy refuses its
@@ -71,7 +72,7 @@ func (s *Set) Select(own Lists, b *trust.Bundle, t Topology, now time.Time) *Sel
 	if len(s.sources) == 0 && !t.ExternalRoot && len(t.Downstream) == 0 && !t.SPIRE {
 		return &Selection{Lists: own, All: own}
 	}
-	out := &Selection{Undeclared: t.ExternalRoot && len(s.sources) == 0, Revoking: t.Orphaned}
+	out := &Selection{Undeclared: t.ExternalRoot && len(s.sources) == 0 && !s.declared, Revoking: t.Orphaned}
 	if t.SPIRE {
 		out.Disabled = append(out.Disabled, "SPIRE's bundle is followed, and SPIRE publishes no CRLs")
 	}
@@ -95,7 +96,7 @@ func (s *Set) Select(own Lists, b *trust.Bundle, t Topology, now time.Time) *Sel
 			}
 			if i := indexOfIssuer(crls, crl); i < 0 {
 				crls = append(crls, crl)
-			} else if !includes(crls[i], crl) {
+			} else if len(unlisted(crls[i], crl)) > 0 {
 				out.Stale = append(out.Stale, fmt.Sprintf("sibling %s shares issuer %q with another CA, and "+
 					"proxies use "+
 					"one CRL per issuer: its revocations are not enforced here", src.Name, crl.Issuer))
@@ -113,6 +114,9 @@ func (s *Set) Select(own Lists, b *trust.Bundle, t Topology, now time.Time) *Sel
 		out.Revoking = out.Revoking || len(crl.RevokedCertificateEntries) > 0
 	}
 	if len(own.CRLs) == 0 {
+		if s.adopted != nil && s.adopted.state.Load().good.revokes() {
+			out.adoption.problems = []string{"proxies get none of its CRLs while this CA signs none"}
+		}
 		return out
 	}
 	complete := len(out.Disabled) == 0 && len(out.Missing) == 0
@@ -125,6 +129,10 @@ func (s *Set) Select(own Lists, b *trust.Bundle, t Topology, now time.Time) *Sel
 			all = own
 			complete = false
 		}
+	}
+	if s.adopted != nil {
+		all = s.adopt(out, all, b, t.maxCRLs(), now)
+		out.Revoking = out.Revoking || (out.adoption.revoking && len(out.adoption.harms) == 0)
 	}
 	out.All = all
 	if complete && out.Revoking {
@@ -205,13 +213,16 @@ func (s *Selection) add(src *source, st *state, b *trust.Bundle, now time.Time) 
 	return nil
 }
 
-// includes reports whether a lists every serial that b does.
-func includes(a, b *x509.RevocationList) bool {
+// unlisted returns the serials that b lists and a does not, in hex.
+func unlisted(a, b *x509.RevocationList) (serials []string) {
 	listed := map[string]bool{}
 	for _, e := range a.RevokedCertificateEntries {
 		listed[e.SerialNumber.String()] = true
 	}
-	return !slices.ContainsFunc(b.RevokedCertificateEntries, func(e x509.RevocationListEntry) bool {
-		return !listed[e.SerialNumber.String()]
-	})
+	for _, e := range b.RevokedCertificateEntries {
+		if !listed[e.SerialNumber.String()] {
+			serials = append(serials, fmt.Sprintf("%x", e.SerialNumber.Bytes()))
+		}
+	}
+	return serials
 }

@@ -52,7 +52,10 @@ type Caller struct {
 
 // Set holds the last good CRLs of the configured siblings. It is safe for concurrent use.
 type Set struct {
+	env      Env
 	sources  []*source
+	adopted  *source // nil without one; see Adopt
+	declared bool
 	revision atomic.Uint64
 }
 
@@ -64,6 +67,8 @@ type source struct {
 	state atomic.Pointer[state]
 	heard atomic.Pointer[heard] // nil until its server has answered
 	tried chan struct{}         // closed after the first attempt
+
+	optional bool // it is the adopted file
 
 	// Used by the polling goroutine only.
 	conn   *grpc.ClientConn
@@ -111,17 +116,21 @@ var errNoCRLs = errors.New("its server has no CRLs; see `chancery status` there"
 
 // Open loads the cached CRLs. The configs must have passed Check.
 func Open(configs []Config, env Env) *Set {
-	s := new(Set)
+	s := &Set{env: env}
 	for _, c := range configs {
-		src := &source{Config: c, env: env, tried: make(chan struct{})}
-		good, err := readFiles(src.cache())
-		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			env.Logger.Warn("ignoring the cached CRLs of a sibling CA", "sibling", c.Name, "reason", err.Error())
-		}
-		src.state.Store(newState(good))
-		s.sources = append(s.sources, src)
+		s.sources = append(s.sources, openSource(c, env))
 	}
 	return s
+}
+
+func openSource(c Config, env Env) *source {
+	src := &source{Config: c, env: env, tried: make(chan struct{})}
+	good, err := readFiles(src.cache())
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		env.Logger.Warn("ignoring the cached CRLs of a sibling CA", "sibling", c.Name, "reason", err.Error())
+	}
+	src.state.Store(newState(good))
+	return src
 }
 
 // CallAs sets the caller. Call it before Run.
@@ -137,7 +146,11 @@ func (s *Set) Revision() uint64 { return s.revision.Load() }
 // Run polls the siblings until ctx is canceled.
 func (s *Set) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
-	for _, src := range s.sources {
+	for _, src := range s.polled() {
+		interval := pollInterval
+		if src.optional {
+			interval = adoptedInterval
+		}
 		if src.NoCRL {
 			close(src.tried)
 			continue
@@ -151,7 +164,7 @@ func (s *Set) Run(ctx context.Context) error {
 				if first {
 					close(src.tried)
 				}
-				clock.Sleep(ctx, pollInterval)
+				clock.Sleep(ctx, interval)
 			}
 		})
 	}
@@ -164,7 +177,7 @@ func (s *Set) Run(ctx context.Context) error {
 func (s *Set) AwaitFirst(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, Lead)
 	defer cancel()
-	for _, src := range s.sources {
+	for _, src := range s.polled() {
 		select {
 		case <-src.tried:
 		case <-ctx.Done():
@@ -222,6 +235,9 @@ func (s *source) poll(ctx context.Context) bool {
 
 // load returns the sibling's verified CRLs; last itself if they have not changed.
 func (s *source) load(ctx context.Context, last *Lists) (next *Lists, err error) {
+	if s.optional {
+		return loadAdopted(s.Files[0], last)
+	}
 	var digest []byte
 	if s.Server == "" {
 		next, err = readFiles(s.Files...)

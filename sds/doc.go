@@ -12,7 +12,7 @@
 //
 //	default              the chain and key of the caller's first identity
 //	spiffe://TD/PATH     that identity of the caller, in any of the CA's trust domains
-//	ROOTCA               a validation context with the roots of the CA's trust domains
+//	ROOTCA               a validation context with the roots of the CA's trust domains; see Config.FederateROOTCA
 //	spiffe://TD          a validation context for one trust domain; that of a former one accepts no peer
 //	ALL                  the SPIFFE validator, with the roots of each trusted domain
 //	service:NS/NAME      a validation context that accepts only the service's identities

@@ -11,10 +11,12 @@ import (
 
 	"github.com/spiffe/go-spiffe/v2/svid/x509svid"
 
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
 	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
 	secretv3 "github.com/envoyproxy/go-control-plane/envoy/service/secret/v3"
 
+	"github.com/chancery-project/chancery/internal/lib/xds"
 	"github.com/chancery-project/chancery/sds/consumers"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -483,4 +485,30 @@ func TestAContextFromAnEarlierStreamIsWithdrawn(t *testing.T) {
 	a.waitForAll("the name is reported", 3, func(st StreamStatus) bool {
 		return len(st.Resources) == 1 && st.Resources[0].Unknown
 	})
+}
+
+func TestFederateROOTCASparesTheMeshsOwnProxies(t *testing.T) {
+	own := newCA(t, "own.test")
+	box := newBox(&View{
+		Identities: []*trust.Identity{own.identity("/ns/foo/sa/web")},
+		Bundles:    []*trust.Bundle{own.bundle(), newCA(t, "foreign.test").bundle()},
+	})
+	const local, all = "own.test", "foreign.test=foreign.test own.test=own.test"
+	for _, c := range []struct {
+		federate    bool
+		node, roots string
+	}{{false, "istio", local}, {true, "istio", all}, {true, "", all}, {true, xds.MeshProxy, local}} {
+		a := start(t, Config{Attest: box.attest, FederateROOTCA: c.federate})
+		stream, err := secretv3.NewSecretDiscoveryServiceClient(a.conn).StreamSecrets(a.context())
+		must(t, err)
+		client := &sotw{t: t, stream: stream}
+		client.send(&discoveryv3.DiscoveryRequest{
+			TypeUrl: typeURL, ResourceNames: []string{NameRoots}, Node: &corev3.Node{Id: c.node},
+		})
+		got := subjects(t, client.next()[NameRoots])
+		status := a.waitFor("a stream", anyState).Resources[0]
+		if got != c.roots || status.AllBundles() != (c.roots == all) {
+			t.Errorf("%+v: got %q, and the status %+v", c, got, status)
+		}
+	}
 }

@@ -202,6 +202,20 @@ func TestNodeServesClusterSPIFFEIDs(t *testing.T) {
 		s.awaitOutput(want, "spire", "pods")
 	}
 
+	t.Log("an imported bundle is not lost, and only Istio's proxies need it in ROOTCA")
+	s.write("partner.pem", pkitest.PEM(pkitest.New(t, "partner", nil)))
+	s.admin("trust", "import", "partner.example", s.dir+"/partner.pem")
+	const needsSetting = "needs federateROOTCA"
+	out, _ := exec.Command(s.binary, "spire", "pods", "-c", s.dir+"/server.yaml").CombinedOutput()
+	if text := string(out); strings.Contains(text, "loses the bundles") || strings.Contains(text, needsSetting) {
+		t.Error(text)
+	}
+	s.awaitOutput("gains the bundles of partner.example", "spire", "pods")
+	must(s.api.Client.CoreV1().Pods("default").Patch(t.Context(), web.Name, types.MergePatchType,
+		[]byte(`{"metadata": {"annotations": {"sidecar.istio.io/status": "{}"}}}`), metav1.PatchOptions{}))
+	s.awaitOutput(needsSetting, "spire", "pods")
+	s.admin("trust", "forget", "partner.example")
+
 	t.Log("the IDs of admins and of machines' registrations are refused")
 	annotate(web, "admin")
 	s.awaitSVIDs(web, account)

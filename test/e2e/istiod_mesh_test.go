@@ -155,7 +155,14 @@ func (m *istioMesh) chart(set ...string) (all []*unstructured.Unstructured) {
 	cmd := exec.CommandContext(m.t.Context(), filepath.Join(Tool(m.t, "kubernetes"), "bin/helm"), "template",
 		"chancery",
 		filepath.Join(repoRoot(m.t), "deploy/helm/chancery"), "-n", "chancery", "--no-hooks",
-		"--set", strings.Join(append(set, "image=example.invalid/chancery", "agent.enabled=false"), ","))
+		"--set", "image=example.invalid/chancery,agent.enabled=false")
+	for _, value := range set {
+		flag := "--set"
+		if strings.HasSuffix(value, "=[]") { // only JSON has an empty list
+			flag = "--set-json"
+		}
+		cmd.Args = append(cmd.Args, flag, value)
+	}
 	cmd.Stderr = m.t.Output()
 	out, err := cmd.Output()
 	m.check(err)
@@ -194,7 +201,7 @@ func (m *istioMesh) installChancery(set ...string) {
 		Clusters: []clusterYAML{m.Cluster(kubeconfig)}, Issuer: config.Issuer, Publishing: config.Publishing,
 		Profile: map[string]string{"maxTTL": "20s"}, IssuanceLog: "log", Parent: m.parent,
 	}, m.initArgs...)
-	if len(config.Siblings) > 0 {
+	if config.Siblings != nil {
 		more, err := yaml.Marshal(map[string]any{"siblings": config.Siblings})
 		m.check(err)
 		writeFile(t, m.chancery.Config, readFile(t, m.chancery.Config)+string(more), 0o600)

@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/ecdsa"
 	"crypto/elliptic"
@@ -139,7 +140,7 @@ func writeServer(t testing.TB, cfg serverYAML) *Server {
 	s := &Server{Dir: SocketDir(t), yaml: cfg} // a short name: the admin socket lies beside the state
 	s.Config = filepath.Join(s.Dir, "server.yaml")
 	s.Roots = filepath.Join(s.Dir, "roots.pem")
-	s.yaml.TrustDomain = trustDomain
+	s.yaml.TrustDomain = cmp.Or(cfg.TrustDomain, trustDomain)
 	s.yaml.Listen = process.FreeAddr(t)
 	s.yaml.Metrics = "127.0.0.1:0"
 	s.yaml.AddrFile = "addrs"
@@ -377,6 +378,9 @@ type AgentConfig struct {
 	Roots   string        // its own file of the roots that vouch for servers; empty: the server's
 	Labels  any           // of the workload, a map, or the path of a file with them; nil: no policies are served
 	UIDs    []uint32      // served besides the test's own user
+
+	Domain         string // empty: trustDomain
+	FederateROOTCA bool
 }
 
 // StartAgent starts an agent of the server.
@@ -390,9 +394,14 @@ func StartAgent(t testing.TB, s *Server, cfg AgentConfig) *Agent {
 		cfg.Roots = s.Roots
 	}
 	a.roots = cfg.Roots
+	domain := cmp.Or(cfg.Domain, trustDomain)
 	file := map[string]any{
-		"serverRoots": cfg.Roots, "trustDomain": trustDomain, "cluster": cfg.Cluster, "tokenFile": "token",
-		"socket": "agent.sock", "identity": cfg.Pod.SPIFFEID(trustDomain), "svidTTL": cfg.TTL.String(), "metrics": "127.0.0.1:0", "addrFile": "addrs",
+		"serverRoots": cfg.Roots, "trustDomain": domain, "cluster": cfg.Cluster, "tokenFile": "token",
+		"socket": "agent.sock", "identity": cfg.Pod.SPIFFEID(domain), "svidTTL": cfg.TTL.String(),
+		"metrics": "127.0.0.1:0", "addrFile": "addrs",
+	}
+	if cfg.FederateROOTCA {
+		file["federateROOTCA"] = true
 	}
 	if cfg.UIDs != nil {
 		file["allowUIDs"] = cfg.UIDs

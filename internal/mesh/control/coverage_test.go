@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -70,4 +71,24 @@ func TestOutboundRestrictionsNameTheProxiesThatIgnoreThem(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestEnforcedPermissionsWithPassthroughAreAFinding(t *testing.T) {
+	for _, mode := range []kuma.Mode{kuma.Report, kuma.Enforce} {
+		for _, passthrough := range []*bool{nil, new(true), new(false)} {
+			synctest.Test(t, func(t *testing.T) {
+				m := &fileMesh{T: t, file: filepath.Join(t.TempDir(), "mesh.yaml")}
+				m.write(cartService)
+				m.Controller, m.policies = startMesh(t, Config{
+					Files: []string{m.file}, Passthrough: passthrough, Kuma: kuma.Config{Mode: mode},
+				})
+				m.setPolicies("")
+				on := passthrough == nil || *passthrough
+				unenforced, _ := m.Gaps()
+				if slices.Contains(unenforced, kuma.PassthroughGap) != (mode == kuma.Enforce && on) {
+					t.Errorf("mode %s with passthrough %t: %q", mode, on, unenforced)
+				}
+			})
+		}
+	}
 }

@@ -17,6 +17,9 @@ import (
 // The file ca-crl.pem of an adopted CA is like the files of a sibling, but nobody wrote it for Chancery. It has the CRL
 // of this CA's own issuer, it lacks the certificates of the other CAs, and it need not name them all. So each of its
 // CRLs is used or reported by itself, and the file never takes away the CRLs that proxies would have without it.
+//
+// Programs that read files get every usable CRL, because one more makes OpenSSL refuse only what it lists. A proxy's
+// first CRL makes it refuse every CA without one, so the file turns proxies' CRLs on only if no such CA can exist.
 
 // adoptedInterval is how often that file is read, like the others in its directory.
 const adoptedInterval = 5 * time.Second
@@ -142,21 +145,22 @@ func (s *Set) adopt(out *Selection, all Lists, b *trust.Bundle, most int, now ti
 		return len(paths) > 0 && pki.Revocation(paths[0], st.good.CRLs) != nil
 	}
 	next := Lists{CRLs: slices.Clone(all.CRLs), Issuers: slices.Clone(all.Issuers)}
-	for _, der := range st.good.Issuers {
-		next.Issuers = appendNew(next.Issuers, der)
+	gone := func(c *x509.Certificate) bool { return now.After(c.NotAfter) || revoked(c) }
+	named := slices.DeleteFunc(slices.Clone(certs[:len(st.good.Issuers)]), gone)
+	for _, c := range named {
+		next.Issuers = appendNew(next.Issuers, c.Raw)
 	}
 	for _, crl := range newestOfEach(crls) {
 		signed := func(c *x509.Certificate) bool { return pki.SignedCRL(c, crl) }
 		i := slices.IndexFunc(certs, signed)
 		if i >= 0 {
-			other := slices.IndexFunc(served, func(l *x509.RevocationList) bool { return pki.SignedCRL(certs[i], l) })
-			if other >= 0 {
-				a.compare(crl, served[other])
+			if other := crlOf(certs[i], served); other != nil {
+				a.compare(crl, other)
 				continue
 			}
 			// Without the CRL of a revoked CA, an Envoy that checks only leaves refuses its workloads too. That of
 			// a lost sibling may be newer than the file's.
-			if revoked(certs[i]) || now.After(certs[i].NotAfter) || slices.ContainsFunc(ofSiblings, signed) {
+			if gone(certs[i]) || slices.ContainsFunc(ofSiblings, signed) {
 				continue
 			}
 		}
@@ -170,10 +174,13 @@ func (s *Set) adopt(out *Selection, all Lists, b *trust.Bundle, most int, now ti
 			next.CRLs = append(next.CRLs, crl.Raw)
 		}
 	}
-	for _, c := range certs[:len(st.good.Issuers)] {
-		hasCRL := slices.ContainsFunc(slices.Concat(crls, served),
-			func(l *x509.RevocationList) bool { return pki.SignedCRL(c, l) })
-		if !hasCRL && !revoked(c) && now.Before(c.NotAfter) {
+	// A root that has signed none of the known CAs stands for others.
+	unused := slices.DeleteFunc(slices.Clone(b.All()), func(root *x509.Certificate) bool {
+		below := func(c *x509.Certificate) bool { return !c.Equal(root) && pki.Issued(root, c) }
+		return gone(root) || slices.ContainsFunc(certs, below)
+	})
+	for _, c := range append(unused, named...) {
+		if crlOf(c, slices.Concat(crls, served)) == nil {
 			a.harms = append(a.harms, fmt.Sprintf("it has no CRL of %q", c.Subject))
 		}
 	}
@@ -195,6 +202,16 @@ func (s *Set) adopt(out *Selection, all Lists, b *trust.Bundle, most int, now ti
 		return all
 	}
 	return next
+}
+
+// crlOf returns the CRL that a CA has signed, or nil.
+func crlOf(c *x509.Certificate, crls []*x509.RevocationList) *x509.RevocationList {
+	for _, crl := range crls {
+		if pki.SignedCRL(c, crl) {
+			return crl
+		}
+	}
+	return nil
 }
 
 // compare reports the entries of a CRL in the file that the served CRL of the same issuer lacks.

@@ -1,0 +1,20 @@
+package platforms
+
+import (
+	"testing"
+
+	"github.com/chancery-project/chancery/internal/mesh/kuma"
+)
+
+// The values that the guides for Kuma, Istio and SPIRE give reach the configs.
+func TestValuesForTakingOver(t *testing.T) {
+	all := render(t, "--set=mesh.enabled=true,mesh.passthrough=false,mesh.config.kuma.mode=enforce",
+		"--set=kuma.installCRDs=true,agent.config.federateROOTCA=true", "--set-json=server.config.siblings=[]")
+	s := loadServerConfig(t, all)
+	if *s.Mesh.Passthrough || s.Mesh.Kuma.Mode != kuma.Enforce || s.Siblings == nil {
+		t.Errorf("the mesh is %+v, and the siblings are %#v", s.Mesh, s.Siblings)
+	}
+	if agent := configOf(t, all, "chancery-agent", "agent.yaml"); agent["federateROOTCA"] != true {
+		t.Errorf("the agent's config is %v", agent)
+	}
+}

@@ -128,6 +128,7 @@ func stateOperations() []operation {
 		{"peer", "<import|forget|refresh|stolen>", "federation", (*sim).changePeer},
 		{"spire", "<ca> <follow|drop>", "SPIRE", at((*sim).followSPIRE)},
 
+		{"mesh-crl", "<ca> <duration|empty>", "config edit", at((*sim).supplyMeshCRL)},
 		{"rename-domain", "<ca>", "config edit", at((*sim).renameDomain)},
 		{"set-lifetime", "<ca> <duration>", "config edit", at((*sim).setLifetime)},
 		{"restart", "<ca>", "config edit", at(func(s *sim, c *site, _ []string) bool { s.roll(c); return true })},

@@ -21,6 +21,7 @@ var remedies = map[string][]struct{ says, step string }{
 	"issuer-files.unusable": {{"restore the previous files", "fix-sources CA"}},
 	"rotation.config":       {{"remove `rotation.replace`", "remove-replace CA"}},
 	"crl.incomplete":        {{"replace the root", "rotate-if-idle CA"}},
+	"crl.file":              {{"Fix the stated cause", "mesh-crl CA empty"}},
 	"downstream.crl":        {{"replace the root", "rotate-if-idle CA"}},
 	"downstream.forgotten":  {{"Replace the root", "rotate-if-idle CA"}},
 	"clock.jumped":          {{"restart the server", "restart CA"}},

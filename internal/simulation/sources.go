@@ -2,8 +2,11 @@ package simulation
 
 import (
 	"context"
+	"crypto/rand"
+	"crypto/x509"
 	"encoding/pem"
 	"fmt"
+	"math/big"
 	"time"
 
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
@@ -180,4 +183,26 @@ func (s *sim) newIssuer(c *site, _ []string) bool {
 		return true
 	}
 	return false
+}
+
+// supplyMeshCRL gives plugged-in files a ca-crl.pem in which the root revokes another CA. It takes the CRL's lifetime.
+func (s *sim) supplyMeshCRL(c *site, args []string) bool {
+	if !c.Source.Plugged() {
+		return false
+	}
+	var text []byte
+	if args[0] != "empty" {
+		now := time.Now()
+		der, err := x509.CreateRevocationList(rand.Reader, &x509.RevocationList{
+			Number: big.NewInt(now.UnixNano()), ThisUpdate: now.Add(-time.Hour),
+			NextUpdate:                now.Add(s.duration(args[0])),
+			RevokedCertificateEntries: []x509.RevocationListEntry{{SerialNumber: big.NewInt(7), RevocationTime: now}},
+		}, c.Source.Root.Cert, c.Source.Root.Key)
+		s.Check(err)
+		text = pem.EncodeToMemory(&pem.Block{Type: "X509 CRL", Bytes: der})
+	}
+	for _, r := range c.Replicas {
+		r.Write("ca/ca-crl.pem", string(text))
+	}
+	return true
 }

@@ -101,8 +101,8 @@ func (s Shared) OwnAndSiblings(known []document.IssuerCRL) siblings.Lists {
 		return slices.DeleteFunc(slices.Clone(all), func(der []byte) bool { return skip[string(der)] })
 	}
 	return siblings.Lists{
-		CRLs:    slices.Concat(own.CRLs, others(s.selection.All.CRLs)),
-		Issuers: slices.Concat(own.Issuers, others(s.selection.All.Issuers)),
+		CRLs:    slices.Concat(own.CRLs, others(s.selection.ForClusters().CRLs)),
+		Issuers: slices.Concat(own.Issuers, others(s.selection.ForClusters().Issuers)),
 	}
 }
 

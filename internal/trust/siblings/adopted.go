@@ -1,6 +1,7 @@
 package siblings
 
 import (
+	"cmp"
 	"crypto/x509"
 	"errors"
 	"fmt"
@@ -107,7 +108,7 @@ func newestOfEach(crls []*x509.RevocationList) (out []*x509.RevocationList) {
 
 // adoption is what becomes of the adopted file.
 type adoption struct {
-	added    bool     // some of its CRLs are in Selection.All
+	without  *Lists   // Selection.All without the file; nil if the file adds nothing
 	revoking bool     // a CRL of another CA has an entry
 	harms    []string // why a proxy with CRLs might refuse a peer that the file does not revoke
 	problems []string
@@ -122,8 +123,11 @@ func (s *Selection) FileProblems() []string {
 	return s.adoption.problems
 }
 
+// ForClusters returns All without the adopted file, because a cluster cannot tell whether its CRLs would do harm.
+func (s *Selection) ForClusters() *Lists { return cmp.Or(s.adoption.without, &s.All) }
+
 // adopt returns all with the usable CRLs of the adopted file, and records the rest in out.
-func (s *Set) adopt(out *Selection, all Lists, b *trust.Bundle, most int, now time.Time) Lists {
+func (s *Set) adopt(out *Selection, all Lists, b *trust.Bundle, t Topology, now time.Time) Lists {
 	a := &out.adoption
 	st := s.adopted.state.Load()
 	if st.err != nil {
@@ -190,17 +194,20 @@ func (s *Set) adopt(out *Selection, all Lists, b *trust.Bundle, most int, now ti
 				"while that CA is under `siblings`", c.Subject))
 		}
 	}
+	if t.Hierarchy && a.revoking {
+		a.problems = append(a.problems, "the other clusters of the fleet get none of its CRLs; use `siblings` instead")
+	}
 	if !s.declared {
 		a.harms = append(a.harms, "other CAs may share the root; if the file has a CRL of each, set `siblings: []`")
 	}
-	if _, err := next.verifyUpTo(most, b, false, now); err != nil {
+	if _, err := next.verifyUpTo(t.maxCRLs(), b, false, now); err != nil {
 		a.harms = append(a.harms, err.Error())
 		return all
 	}
-	a.added = len(next.CRLs) > len(all.CRLs)
-	if !a.added {
+	if len(next.CRLs) == len(all.CRLs) {
 		return all
 	}
+	a.without = &all
 	return next
 }
 

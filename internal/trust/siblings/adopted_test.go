@@ -138,6 +138,12 @@ func TestAdoptedFileOverTime(t *testing.T) {
 	expectFile(t, "beside another root", beside, 0, 2, `no CRL of "CN=second"`)
 	expectFile(t, "without own CRLs", set.Select(Lists{}, w.bundle, underExternalRoot, time.Now()), 0, 0, "signs none")
 
+	atParent := set.Select(own, w.bundle, Topology{ExternalRoot: true, Hierarchy: true}, time.Now())
+	expectFile(t, "at a parent", atParent, 2, 2, "the other clusters")
+	if !atParent.ForClusters().Equal(&own) {
+		t.Error("clusters get the file's CRLs")
+	}
+
 	if err := os.Remove(set.adopted.Files[0]); err != nil {
 		t.Fatal(err)
 	}

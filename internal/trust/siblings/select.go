@@ -131,7 +131,7 @@ func (s *Set) Select(own Lists, b *trust.Bundle, t Topology, now time.Time) *Sel
 		}
 	}
 	if s.adopted != nil {
-		all = s.adopt(out, all, b, t.maxCRLs(), now)
+		all = s.adopt(out, all, b, t, now)
 		out.Revoking = out.Revoking || (out.adoption.revoking && len(out.adoption.harms) == 0)
 	}
 	out.All = all

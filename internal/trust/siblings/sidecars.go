@@ -74,7 +74,7 @@ func (s *Set) AddSidecars(out *Selection, own *document.DomainState, b *trust.Bu
 	if supplied && !out.Siblings {
 		out.Gaps = append(out.Gaps, "a root's key is external and no other CA is declared, so unknown CAs may share it")
 	}
-	if a := out.adoption; a.added && len(a.harms) > 0 { // the root's CRL must not make the set look complete
+	if a := out.adoption; a.without != nil && len(a.harms) > 0 { // the root's CRL must not make the set look complete
 		out.Gaps = append(out.Gaps, "in ca-crl.pem, "+a.harms[0])
 	}
 	out.RootCRLs = newestOfRoots(offered, b, now)

@@ -207,6 +207,19 @@ func TestAnIssuerNamedLikeItsRootStartsAndIsReported(t *testing.T) {
 	c.says(t, `"critical"`, "status", "-o", "json")
 }
 
+func TestASiblingsCRLThatRevokesTheIssuerIsReported(t *testing.T) {
+	t.Parallel()
+	root := authority(t, "root", p256(t), nil)
+	c := startSiblingCA(t, root, "east")
+	issuer := pkitest.Must(parseCerts([]byte(readFile(t, filepath.Join(c.cacerts, "ca-cert.pem")))))[0]
+	file := filepath.Join(t.TempDir(), "root-crl.pem")
+	writeFile(t, file, root.crlPEM(1, time.Hour, authority(t, "west", p256(t), root).cert), 0o600)
+	c.declare(t, fmt.Sprintf("{name: root, files: [%q]}", file))
+	c.says(t, "No problems found", "status")
+	writeFile(t, file, root.crlPEM(2, time.Hour, issuer), 0o600)
+	c.says(t, `"chain.rejected"`, "status", "-o", "json")
+}
+
 func TestAShortIssuerIsReportedWhereALifetimeIsAskedFor(t *testing.T) {
 	t.Parallel()
 	const warning = "may last only 3 d 12 h, not 30 d"

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 )
 
@@ -197,10 +198,7 @@ func (m *Monitor) MayLead() error {
 	if v.ours < v.rival || m.own.lead(now).Abs() > Tolerance {
 		why = ErrWrong
 	}
-	var parts []string
-	for _, d := range m.dissenters(now) {
-		parts = append(parts, Offset(-d.Ahead)+" "+d.Name())
-	}
+	parts := lists.Map(m.dissenters(now), func(d Dissenter) string { return Offset(-d.Ahead) + " " + d.Name() })
 	return fmt.Errorf("%w: this server is %s", why, strings.Join(parts, ", and "))
 }
 

@@ -9,8 +9,8 @@ import (
 // Sleep waits for d. It returns false if ctx ends first.
 func Sleep(ctx context.Context, d time.Duration) bool { return Await(ctx, time.After(d)) }
 
-// Await waits for a timer's or a ticker's channel. It returns false if ctx ends first.
-func Await(ctx context.Context, c <-chan time.Time) bool {
+// Await waits until a channel delivers a value or is closed. It returns false if ctx ends first.
+func Await[T any](ctx context.Context, c <-chan T) bool {
 	select {
 	case <-ctx.Done():
 		return false

@@ -1,7 +1,10 @@
 // Package lists has the operations on slices that the standard library lacks.
 package lists
 
-import "slices"
+import (
+	"cmp"
+	"slices"
+)
 
 // Map returns the result of convert for each item, or nil if there are none.
 func Map[T, U any](all []T, convert func(T) U) []U {
@@ -13,6 +16,18 @@ func Map[T, U any](all []T, convert func(T) U) []U {
 		out[i] = convert(item)
 	}
 	return out
+}
+
+// TryMap is like Map for a conversion that can fail. It stops at the first error.
+func TryMap[T, U any](all []T, convert func(T) (U, error)) (out []U, _ error) {
+	for _, item := range all {
+		converted, err := convert(item)
+		if err != nil {
+			return nil, err
+		}
+		out = append(out, converted)
+	}
+	return out, nil
 }
 
 // Filter returns a new slice with the items that match, or nil if none does.
@@ -41,4 +56,46 @@ func AppendNew[T comparable](list []T, items ...T) []T {
 		}
 	}
 	return list
+}
+
+// Distinct sorts items in place, and removes the duplicates.
+func Distinct[T cmp.Ordered](all []T) []T {
+	slices.Sort(all)
+	return slices.Compact(all)
+}
+
+// Count returns how many items match.
+func Count[T any](all []T, match func(T) bool) (n int) {
+	for _, item := range all {
+		if match(item) {
+			n++
+		}
+	}
+	return n
+}
+
+// Sum adds up the size of each item.
+func Sum[T any, N ~int | ~uint64](all []T, size func(T) N) (total N) {
+	for _, item := range all {
+		total += size(item)
+	}
+	return total
+}
+
+// Set returns the set of the items' keys. It is never nil.
+func Set[T any, K comparable](all []T, key func(T) K) map[K]bool {
+	set := make(map[K]bool, len(all))
+	for _, item := range all {
+		set[key(item)] = true
+	}
+	return set
+}
+
+// Index returns the items by their keys. Of those with the same key, it has the last. It is never nil.
+func Index[T any, K comparable](all []T, key func(T) K) map[K]T {
+	index := make(map[K]T, len(all))
+	for _, item := range all {
+		index[key(item)] = item
+	}
+	return index
 }

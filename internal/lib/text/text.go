@@ -4,6 +4,7 @@ package text
 import (
 	"strings"
 	"time"
+	"unicode"
 )
 
 // Clip returns at most n bytes of s, as valid UTF-8.
@@ -19,3 +20,13 @@ func Shorten(s string, n int) string {
 
 // Time formats t in UTC, as in RFC 3339.
 func Time(t time.Time) string { return t.UTC().Format(time.RFC3339) }
+
+// ReplaceUnprintable replaces each non-printable character, such as a terminal escape, in untrusted text.
+func ReplaceUnprintable(s string, with rune) string {
+	return strings.Map(func(r rune) rune {
+		if unicode.IsPrint(r) {
+			return r
+		}
+		return with
+	}, s)
+}

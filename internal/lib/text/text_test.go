@@ -18,3 +18,9 @@ func TestText(t *testing.T) {
 		}
 	}
 }
+
+func TestReplaceUnprintable(t *testing.T) {
+	if got, want := ReplaceUnprintable("é b\x1b[2J\n\u202e", '?'), "é b?[2J??"; got != want {
+		t.Errorf("got %q; want %q", got, want)
+	}
+}

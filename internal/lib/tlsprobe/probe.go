@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/internal/lib/host"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 )
 
 const (
@@ -90,9 +91,7 @@ type Endpoint struct {
 // because some servers refuse a certificate only in their response.
 func (e Endpoint) Try(ctx context.Context, chain []*x509.Certificate, key crypto.Signer) Result {
 	p := prober{Endpoint: e, cert: tls.Certificate{PrivateKey: key}}
-	for _, c := range chain {
-		p.cert.Certificate = append(p.cert.Certificate, c.Raw)
-	}
+	p.cert.Certificate = lists.Map(chain, func(c *x509.Certificate) []byte { return c.Raw })
 	if names := chain[0].DNSNames; len(names) > 0 && !strings.HasPrefix(names[0], "*") {
 		p.serverName = names[0]
 	}

@@ -95,12 +95,9 @@ func ParseAll(texts ...string) (all []Target, _ error) {
 }
 
 // Canonical is ParseAll for a list that is stored or sent.
-func Canonical(texts ...string) (out []string, _ error) {
+func Canonical(texts ...string) ([]string, error) {
 	all, err := ParseAll(texts...)
-	for _, t := range all {
-		out = append(out, t.String())
-	}
-	return out, err
+	return lists.Map(all, Target.String), err
 }
 
 // String returns the shortest text that Parse reads as t.

@@ -5,6 +5,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/anypb"
+
+	"github.com/chancery-project/chancery/internal/lib/lists"
 )
 
 // Resource is one version of a named resource, marshaled for the wire. It is immutable, so streams can share it.
@@ -62,8 +64,6 @@ func (t *Type) isWildcard(name string) bool { return t.Wildcard && name == "*" }
 // Snapshot returns a state-of-the-world response without a nonce, which is the answer to a Fetch call.
 func (t *Type) Snapshot(resources []*Resource) *discoveryv3.DiscoveryResponse {
 	resp := &discoveryv3.DiscoveryResponse{TypeUrl: t.URL, VersionInfo: t.Version(resources)}
-	for _, r := range resources {
-		resp.Resources = append(resp.Resources, r.Packed)
-	}
+	resp.Resources = lists.Map(resources, func(r *Resource) *anypb.Any { return r.Packed })
 	return resp
 }

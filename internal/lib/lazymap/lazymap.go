@@ -1,0 +1,19 @@
+// Package lazymap changes maps that are nil or absent until they have an entry.
+package lazymap
+
+// With sets a key of a map that may be nil. As with append, the caller must store the result.
+func With[M ~map[K]V, K comparable, V any](m M, key K, value V) M {
+	if m == nil {
+		m = M{}
+	}
+	m[key] = value
+	return m
+}
+
+// DeleteFrom deletes a key from the map all[group], and that map once it is empty.
+func DeleteFrom[G, K comparable, V any](all map[G]map[K]V, group G, key K) {
+	delete(all[group], key)
+	if len(all[group]) == 0 {
+		delete(all, group)
+	}
+}

@@ -1,0 +1,24 @@
+// Package prototime converts optional times, which are zero in Go and absent in a protobuf message.
+package prototime
+
+import (
+	"time"
+
+	"google.golang.org/protobuf/types/known/timestamppb"
+)
+
+// New is like timestamppb.New, but returns nil for the zero time.
+func New(t time.Time) *timestamppb.Timestamp {
+	if t.IsZero() {
+		return nil
+	}
+	return timestamppb.New(t)
+}
+
+// Time is like t.AsTime, but returns the zero time for nil.
+func Time(t *timestamppb.Timestamp) time.Time {
+	if t == nil {
+		return time.Time{}
+	}
+	return t.AsTime()
+}

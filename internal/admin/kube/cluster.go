@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/x509"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -14,9 +13,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/rest"
-	"k8s.io/client-go/tools/clientcmd"
 
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/api/kubesession"
@@ -45,33 +42,11 @@ type cluster struct {
 
 // openCluster loads the kubeconfig as kubectl does, and finds the release.
 func openCluster(ctx context.Context, a Address) (*cluster, error) {
-	rules := clientcmd.NewDefaultClientConfigLoadingRules()
-	rules.ExplicitPath = a.Kubeconfig
-	rules.MigrationRules = nil
-	for _, file := range rules.GetLoadingPrecedence() {
-		if err := kube.CheckKubeconfig(file); err != nil {
-			return nil, err
-		}
-	}
-	config, err := clientcmd.NewNonInteractiveDeferredLoadingClientConfig(rules,
-		&clientcmd.ConfigOverrides{CurrentContext: a.Context}).ClientConfig()
-	if clientcmd.IsEmptyConfig(err) {
-		return nil, errors.New("no Kubernetes cluster is configured; set KUBECONFIG, or create ~/.kube/config")
-	} else if err != nil {
-		return nil, fmt.Errorf("reading the kubeconfig: %w", err)
-	}
-	config.UserAgent = "chancery"
-	httpClient, err := rest.HTTPClientFor(config)
+	config, client, err := kube.UserClient(a.Kubeconfig, a.Context, 0)
 	if err != nil {
-		return nil, fmt.Errorf("using the kubeconfig: %w", err)
+		return nil, err
 	}
-	scheme := runtime.NewScheme() // for error responses; objects are plain JSON
-	metav1.AddToGroupVersion(scheme, corev1.SchemeGroupVersion)
-	c := &cluster{config: config}
-	c.client, err = kube.Group(config, httpClient, scheme, corev1.SchemeGroupVersion)
-	if err != nil {
-		return nil, fmt.Errorf("using the kubeconfig: %w", err)
-	}
+	c := &cluster{config: config, client: client}
 	var role metav1.PartialObjectMetadata
 	err = c.get(ctx, &role, "/apis/rbac.authorization.k8s.io/v1/clusterroles", kubesession.ViewerRole)
 	if err != nil && !apierrors.IsNotFound(err) && !apierrors.IsForbidden(err) {

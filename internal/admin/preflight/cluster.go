@@ -3,7 +3,6 @@ package preflight
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"net/url"
 	"strings"
@@ -11,10 +10,7 @@ import (
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/runtime"
-	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/client-go/rest"
-	"k8s.io/client-go/tools/clientcmd"
 
 	"github.com/chancery-project/chancery/internal/kube"
 )
@@ -33,33 +29,9 @@ type Cluster struct {
 
 // Connect selects a cluster as kubectl does. Both arguments may be empty. It sends no request.
 func Connect(kubeconfig, contextName string) (*Cluster, error) {
-	rules := clientcmd.NewDefaultClientConfigLoadingRules()
-	rules.ExplicitPath = kubeconfig
-	rules.MigrationRules = nil
-	for _, file := range rules.GetLoadingPrecedence() {
-		if err := kube.CheckKubeconfig(file); err != nil {
-			return nil, err
-		}
-	}
-	config, err := clientcmd.NewNonInteractiveDeferredLoadingClientConfig(rules,
-		&clientcmd.ConfigOverrides{CurrentContext: contextName}).ClientConfig()
-	if clientcmd.IsEmptyConfig(err) {
-		return nil, errors.New("no Kubernetes cluster is configured; set KUBECONFIG, or create ~/.kube/config")
-	} else if err != nil {
-		return nil, fmt.Errorf("reading the kubeconfig: %w", err)
-	}
-	config.UserAgent = "chancery"
-	config.Timeout = requestTimeout
-	httpClient, err := rest.HTTPClientFor(config)
+	config, client, err := kube.UserClient(kubeconfig, contextName, requestTimeout)
 	if err != nil {
-		return nil, fmt.Errorf("using the kubeconfig: %w", err)
-	}
-	scheme := runtime.NewScheme() // for errors; objects are plain JSON
-	core := schema.GroupVersion{Version: "v1"}
-	metav1.AddToGroupVersion(scheme, core)
-	client, err := kube.Group(config, httpClient, scheme, core)
-	if err != nil {
-		return nil, fmt.Errorf("using the kubeconfig: %w", err)
+		return nil, err
 	}
 	return &Cluster{config.Host, client}, nil
 }

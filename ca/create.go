@@ -1,6 +1,7 @@
 package ca
 
 import (
+	"cmp"
 	"context"
 	"crypto"
 	"crypto/x509"
@@ -48,15 +49,9 @@ type Created struct {
 // Create creates a self-signed root and an issuer under it. Both go through Prepare and Issue, like every certificate.
 // A root is created only on request, never because a store is empty.
 func Create(ctx context.Context, c CreateConfig) (*Created, error) {
-	if c.KeyType == "" {
-		c.KeyType = P256
-	}
-	if c.RootTTL == 0 {
-		c.RootTTL = DefaultRootTTL
-	}
-	if c.IssuerTTL == 0 {
-		c.IssuerTTL = DefaultIssuerTTL
-	}
+	c.KeyType = cmp.Or(c.KeyType, P256)
+	c.RootTTL = cmp.Or(c.RootTTL, DefaultRootTTL)
+	c.IssuerTTL = cmp.Or(c.IssuerTTL, DefaultIssuerTTL)
 	if c.IssuerTTL > c.RootTTL {
 		return nil, fmt.Errorf("issuer lifetime %s exceeds the root lifetime %s",
 			human.FlagValue(c.IssuerTTL), human.FlagValue(c.RootTTL))
@@ -190,9 +185,7 @@ func (i *Issuer) CrossSign(ctx context.Context, root *x509.Certificate, who audi
 		Domain: i.domain, CommonName: "cross", Existing: root, PathLen: max(i.pathLen-1, -1),
 		NotBefore: clock.Later(i.notBefore, root.NotBefore), NotAfter: i.notAfter,
 	}
-	if root.NotAfter.Before(r.NotAfter) {
-		r.NotAfter = root.NotAfter
-	}
+	r.NotAfter = clock.Earlier(r.NotAfter, root.NotAfter)
 	return i.signCA(ctx, signingProfile("cross", RootTTLLimit), Request{PublicKey: root.PublicKey, Requester: who, CA: r})
 }
 

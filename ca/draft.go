@@ -13,6 +13,7 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/tbs"
 	"github.com/chancery-project/chancery/ca/zlint"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -134,8 +135,6 @@ func (d *Draft) Issuer(key crypto.Signer) (*Issuer, error) {
 		notBefore: d.cert.NotBefore, notAfter: d.cert.NotAfter, pathLen: d.cert.MaxPathLen, logID: d.issuer.logID,
 		log: d.issuer.log,
 	}
-	if d.issuer.notAfter.Before(i.notAfter) {
-		i.notAfter = d.issuer.notAfter
-	}
+	i.notAfter = clock.Earlier(i.notAfter, d.issuer.notAfter)
 	return i, nil
 }

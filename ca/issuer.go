@@ -22,6 +22,7 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/lint"
 	"github.com/chancery-project/chancery/ca/tbs"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/trust"
@@ -127,9 +128,7 @@ func NewIssuer(c IssuerConfig) (*Issuer, error) {
 	}
 	i.served = append(slices.Clip(i.chain), c.Cross...)
 	for above, x := range path {
-		if x.NotAfter.Before(i.notAfter) {
-			i.notAfter = x.NotAfter
-		}
+		i.notAfter = clock.Earlier(i.notAfter, x.NotAfter)
 		limited := x.BasicConstraintsValid && x.MaxPathLen >= 0
 		tightest := i.pathLen < 0 || x.MaxPathLen-above < i.pathLen
 		if limited && tightest {
@@ -403,14 +402,10 @@ func (i *Issuer) validity(p *Profile, r *Request, now time.Time) (notBefore, not
 	if r.CA != nil && !r.CA.NotAfter.IsZero() {
 		return r.CA.within(i, notBefore)
 	}
-	if notAfter.After(i.notAfter) {
-		notAfter = i.notAfter
-	}
+	notAfter = clock.Earlier(notAfter, i.notAfter)
 	if r.CA == nil {
 		notBefore = now.Add(-min(p.backdate, notAfter.Sub(now)/backdateDivisor)).Truncate(time.Second)
-		if notBefore.Before(i.notBefore) {
-			notBefore = i.notBefore
-		}
+		notBefore = clock.Later(notBefore, i.notBefore)
 	}
 	if notAfter.Sub(now) < time.Second {
 		err = fmt.Errorf("%w: the issuer's chain expires at %s", ErrNotReady, text.Time(i.notAfter))

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
@@ -270,10 +271,7 @@ func (p *Profile) ForMachines() *Profile {
 }
 
 func (p *Profile) pathList() string {
-	var out []string
-	for _, pat := range p.paths {
-		out = append(out, "/"+strings.Join(pat, "/"))
-	}
+	out := lists.Map(p.paths, func(pat []string) string { return "/" + strings.Join(pat, "/") })
 	return strings.Join(out, ", ")
 }
 

@@ -1,6 +1,7 @@
 package ca
 
 import (
+	"cmp"
 	"context"
 	"crypto"
 	"crypto/rsa"
@@ -137,10 +138,7 @@ type Sampler struct {
 // Offer hands a certificate to the sampler; it never blocks.
 func (s *Sampler) Offer(c *Certificate) {
 	s.init()
-	every := s.Every
-	if every == 0 {
-		every = 1000
-	}
+	every := cmp.Or(s.Every, 1000)
 	if s.count.Add(1)%uint64(every) != 0 {
 		return
 	}

@@ -105,10 +105,7 @@ func (b *Bundle) CRLs() *CRLs { return b.crls }
 func (b *Bundle) WithCRLs(c *CRLs) *Bundle {
 	next := *b
 	next.crls = c
-	next.migrationBundles = nil
-	for _, k := range b.migrationBundles {
-		next.migrationBundles = append(next.migrationBundles, k.WithCRLs(c))
-	}
+	next.migrationBundles = lists.Map(b.migrationBundles, func(k *Bundle) *Bundle { return k.WithCRLs(c) })
 	return &next
 }
 
@@ -175,10 +172,7 @@ func (b *Bundle) HasRoot(c *x509.Certificate) bool {
 func (b *Bundle) WithGeneration(n uint64) *Bundle {
 	next := *b
 	next.generation = n
-	next.migrationBundles = nil
-	for _, k := range b.migrationBundles {
-		next.migrationBundles = append(next.migrationBundles, k.WithGeneration(n))
-	}
+	next.migrationBundles = lists.Map(b.migrationBundles, func(k *Bundle) *Bundle { return k.WithGeneration(n) })
 	return &next
 }
 

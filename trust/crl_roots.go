@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 )
 
@@ -74,9 +75,7 @@ const maxRootCRLBytes = 512 << 10
 // RootCRLs returns the CRLs of the roots in DER. Callers must not change them.
 func (c *CRLs) RootCRLs() (ders [][]byte) {
 	if c != nil {
-		for _, l := range c.roots {
-			ders = append(ders, l.der)
-		}
+		ders = lists.Map(c.roots, func(l crl) []byte { return l.der })
 	}
 	return ders
 }

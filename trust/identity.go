@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 )
 
@@ -71,8 +72,6 @@ func (i *Identity) NotAfter() time.Time { return i.Leaf().NotAfter }
 // TLSCertificate returns the chain and key for crypto/tls.
 func (i *Identity) TLSCertificate() *tls.Certificate {
 	c := &tls.Certificate{PrivateKey: i.Key, Leaf: i.Leaf()}
-	for _, x := range i.Chain {
-		c.Certificate = append(c.Certificate, x.Raw)
-	}
+	c.Certificate = lists.Map(i.Chain, func(x *x509.Certificate) []byte { return x.Raw })
 	return c
 }

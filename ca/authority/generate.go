@@ -25,9 +25,7 @@ func sealsNewKeys(store keys.Store) bool {
 
 // GenerateAuthorities generates a key in the key store or, if store is nil, in memory, to be sealed into the document.
 func GenerateAuthorities(ctx context.Context, store keys.Store, kt ca.KeyType) (document.Key, error) {
-	if kt == "" {
-		kt = ca.P256
-	}
+	kt = cmp.Or(kt, ca.P256)
 	if sealsNewKeys(store) {
 		signer, err := ca.GenerateKey(kt)
 		if err != nil {

@@ -10,6 +10,7 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -60,12 +61,7 @@ func (a *Manager) SealSigningKeys(next *Document) error {
 
 // unsealedKey returns an issuer whose key this process can seal into the document and should, or nil.
 func (a *Manager) unsealedKey(doc *Document) *Authority {
-	for _, x := range a.keysToKeep(doc) {
-		if a.heldKey(x) != nil {
-			return x
-		}
-	}
-	return nil
+	return lists.Find(a.keysToKeep(doc), func(x *document.Authority) bool { return a.heldKey(x) != nil })
 }
 
 // heldKey returns an issuer's key if this process has it, and otherwise nil.

@@ -12,6 +12,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/files"
 	"github.com/chancery-project/chancery/ca/parent"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -208,10 +209,7 @@ func (j *swapCheck) checkNewCertificates(now time.Time) error {
 
 // addedAbove returns the added root that the files' issuer is under, or nil.
 func (j *swapCheck) addedAbove() *x509.Certificate {
-	if i := slices.IndexFunc(j.added, func(r *x509.Certificate) bool { return CertificateID(r) == j.under }); i >= 0 {
-		return j.added[i]
-	}
-	return nil
+	return lists.Find(j.added, func(r *x509.Certificate) bool { return CertificateID(r) == j.under })
 }
 
 // lists reports whether the root file has a root.

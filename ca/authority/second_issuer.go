@@ -1,6 +1,7 @@
 package authority
 
 import (
+	"cmp"
 	"context"
 	"crypto/x509"
 	"fmt"
@@ -82,10 +83,7 @@ func ReconcileSecond(ctx context.Context, c SecondConfig, doc *document.Document
 // prepare creates the successor of the second issuer.
 func (c *SecondConfig) prepare(ctx context.Context, doc *document.Document, using string) error {
 	r := doc.State(c.Domain).Rotation
-	ttl := c.TTL
-	if ttl == 0 {
-		ttl = ca.DefaultIssuerTTL
-	}
+	ttl := cmp.Or(c.TTL, ca.DefaultIssuerTTL)
 	cert, key, err := c.Held.NewIssuer(ctx, doc, r.ToRoot, ttl)
 	if err != nil {
 		return fmt.Errorf("creating the next issuer under root %s: %w", r.ToRoot, err)

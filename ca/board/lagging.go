@@ -6,18 +6,15 @@ import (
 	"strings"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 )
 
 // Lagging returns the replicas in all that have not reported that they can read a document format, including those
 // without a note. Writing that format would lock them out.
 func Lagging(all []string, notes []Note, format int) []string {
-	var less []string
-	for _, name := range all {
-		if !slices.ContainsFunc(notes, func(n Note) bool { return n.Replica == name && n.Format >= format }) {
-			less = append(less, name)
-		}
-	}
-	return less
+	return lists.Filter(all, func(name string) bool {
+		return !slices.ContainsFunc(notes, func(n Note) bool { return n.Replica == name && n.Format >= format })
+	})
 }
 
 // CheckFormat returns an error if storing a changed document would lock out a live replica that cannot read its format.

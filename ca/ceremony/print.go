@@ -9,7 +9,6 @@ import (
 	"strconv"
 	"strings"
 	"time"
-	"unicode"
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/tbs"
@@ -195,12 +194,7 @@ func reasonName(code int) string {
 
 // line adds one property. It replaces unprintable characters, because names come from untrusted files.
 func line(b *strings.Builder, name, value string) {
-	value = strings.Map(func(r rune) rune {
-		if unicode.IsPrint(r) {
-			return r
-		}
-		return '\uFFFD'
-	}, value)
+	value = text.ReplaceUnprintable(value, '\uFFFD')
 	fmt.Fprintf(b, "  %-10s  %s\n", name, value)
 }
 

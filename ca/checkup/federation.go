@@ -1,6 +1,9 @@
 package checkup
 
-import "time"
+import (
+	"cmp"
+	"time"
+)
 
 // Federated is a federated trust domain that has a bundle or is configured to get one.
 type Federated struct {
@@ -77,9 +80,7 @@ func (f *Federated) lastSuccess(s *State) time.Time {
 
 func (f *Federated) refreshInterval() time.Duration {
 	hint := time.Duration(f.RefreshHint * float64(time.Second))
-	if hint == 0 {
-		hint = refreshDefault
-	}
+	hint = cmp.Or(hint, refreshDefault)
 	return min(max(hint, refreshShortest), refreshLongest)
 }
 

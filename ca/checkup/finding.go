@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/chancery-project/chancery/internal/lib/lists"
 )
 
 // Severity is how bad a finding is.
@@ -66,11 +68,6 @@ func Worst(all []Finding) Severity {
 }
 
 // CountOf returns the number of findings with a severity.
-func CountOf(all []Finding, s Severity) (n int) {
-	for _, f := range all {
-		if f.Severity == s {
-			n++
-		}
-	}
-	return n
+func CountOf(all []Finding, s Severity) int {
+	return lists.Count(all, func(f Finding) bool { return f.Severity == s })
 }

@@ -1,6 +1,7 @@
 package checkup
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -45,10 +46,7 @@ func (s *State) judgeConfirmation(st *Store) (Finding, bool) {
 	if since <= lateStore && st.Error == "" {
 		return Finding{}, false
 	}
-	why := st.Error
-	if why == "" {
-		why = "it does not respond"
-	}
+	why := cmp.Or(st.Error, "it does not respond")
 	severity := Warning
 	if since > downStore || s.renewalDue() {
 		severity = Critical

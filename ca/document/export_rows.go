@@ -11,6 +11,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/ca/store"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 )
 
 const (
@@ -33,10 +34,7 @@ type exportedRow struct {
 func MakeExportWithRows(
 	d *Document, rows []store.Row, s *keys.Sealer, replica string, source ExportSource, now time.Time,
 ) ([]byte, *Export, error) {
-	size := 0
-	for _, r := range rows {
-		size += r.Size()
-	}
+	size := lists.Sum(rows, store.Row.Size)
 	var entries []byte
 	var err error
 	if size > maxInlineExport {

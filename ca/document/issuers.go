@@ -8,6 +8,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/keys"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -100,13 +101,10 @@ func (s *DomainState) isSuccessor(a *Authority) bool {
 // DropPrepared removes prepared issuers, except a rotation's successor.
 func (d *Document) DropPrepared(td trust.Domain) {
 	state := d.State(td)
-	var kept []Authority // isSuccessor reads the list
-	for _, a := range state.Authorities {
-		if a.Kind != KindIssuer || a.State != StatePrepared || state.isSuccessor(&a) {
-			kept = append(kept, a)
-		}
-	}
-	state.Authorities = kept
+	// The result is a new list, because isSuccessor reads the old one.
+	state.Authorities = lists.Filter(state.Authorities, func(a Authority) bool {
+		return a.Kind != KindIssuer || a.State != StatePrepared || state.isSuccessor(&a)
+	})
 }
 
 // Promote makes a prepared issuer the active one.

@@ -4,6 +4,8 @@ import (
 	"maps"
 	"slices"
 	"time"
+
+	"github.com/chancery-project/chancery/internal/lib/lazymap"
 )
 
 // Machine is a host outside Kubernetes that has enrolled. It authenticates with its key until it is evicted.
@@ -113,10 +115,7 @@ func (d *Document) keepRefusals(replaced *Document) (kept []string) {
 		if alreadyKnown || enrolledSince {
 			continue
 		}
-		if d.Evictions == nil {
-			d.Evictions = map[string]*Eviction{}
-		}
-		d.Evictions[name] = clone(e)
+		d.Evictions = lazymap.With(d.Evictions, name, clone(e))
 		delete(d.Machines, name)
 		kept = append(kept, "the eviction of machine "+name)
 	}

@@ -2,9 +2,7 @@ package document
 
 import (
 	"slices"
-	"strings"
 	"time"
-	"unicode"
 
 	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/text"
@@ -106,12 +104,7 @@ func firstLines(all []string, lines, length int) []string {
 
 // printable returns one line of at most length bytes.
 func printable(s string, length int) string {
-	s = strings.Map(func(r rune) rune {
-		if !unicode.IsPrint(r) {
-			return ' '
-		}
-		return r
-	}, s)
+	s = text.ReplaceUnprintable(s, ' ')
 	if len(s) > length {
 		return text.Shorten(s, length-len("..."))
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -66,13 +67,8 @@ func (s *DomainState) dropExpired(now time.Time) {
 	s.Revocations = kept
 }
 
-func (s *DomainState) revokedIdentities() (n int) {
-	for _, r := range s.Revocations {
-		if r.SPIFFEID != "" && r.Restored == nil {
-			n++
-		}
-	}
-	return n
+func (s *DomainState) revokedIdentities() int {
+	return lists.Count(s.Revocations, func(r Revocation) bool { return r.SPIFFEID != "" && r.Restored == nil })
 }
 
 // Revoke adds a revocation and gives it an ID. If an equal one is in effect, it returns that.

@@ -157,8 +157,7 @@ func publicOf(seed []byte) ed25519.PublicKey {
 func (l *Log) PublicKey() string { return l.public }
 
 func (l *Log) setCheckpoint(signed []byte) {
-	text := string(signed)
-	l.last.Store(&text)
+	l.last.Store(new(string(signed)))
 }
 
 // Checkpoint returns the last checkpoint that was signed, without waiting for anything.

@@ -14,6 +14,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/durable"
 	"github.com/chancery-project/chancery/internal/lib/clock"
+	"github.com/chancery-project/chancery/internal/lib/lazymap"
 	"github.com/chancery-project/chancery/internal/lib/sys"
 )
 
@@ -178,9 +179,6 @@ func (l *Log) ages(n int64) (written, expiry time.Time, err error) {
 	if err != nil {
 		return written, expiry, fmt.Errorf("pruning stopped at %s: %w", l.disk.path(BundlePath(n, TileWidth)), err)
 	}
-	if l.known == nil {
-		l.known = map[int64]bundleAges{}
-	}
-	l.known[n] = bundleAges{written, expiry}
+	l.known = lazymap.With(l.known, n, bundleAges{written, expiry})
 	return written, expiry, nil
 }

@@ -7,6 +7,8 @@ import (
 	"slices"
 
 	"golang.org/x/mod/sumdb/tlog"
+
+	"github.com/chancery-project/chancery/internal/lib/lists"
 )
 
 // TileWidth is the number of hashes in a full tile, and of entries in a full bundle (C2SP tlog-tiles).
@@ -93,11 +95,7 @@ func (t *TileTree) Root() tlog.Hash {
 
 // Clone returns a deep copy.
 func (t *TileTree) Clone() *TileTree {
-	c := &TileTree{Size: t.Size, Bundle: slices.Clone(t.Bundle)}
-	for _, hs := range t.Levels {
-		c.Levels = append(c.Levels, slices.Clone(hs))
-	}
-	return c
+	return &TileTree{Size: t.Size, Bundle: slices.Clone(t.Bundle), Levels: lists.Map(t.Levels, slices.Clone)}
 }
 
 // numberPath formats a tile number as a path: 1234067 is x001/x234/067.

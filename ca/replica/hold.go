@@ -7,6 +7,7 @@ package replica
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -120,9 +121,7 @@ type freshness struct {
 
 // Open loads the document, checks it against the high-water mark, and registers this replica if necessary.
 func Open(ctx context.Context, c Config) (*Hold, error) {
-	if c.Logger == nil {
-		c.Logger = slog.New(slog.DiscardHandler)
-	}
+	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	h := &Hold{
 		config: c, by: fmt.Sprintf("%s %08x", c.Name, uint32(random.Uint64())), changed: make(chan struct{}, 1),
 		wake: make(chan struct{}, 1), elected: make(chan struct{}, 1), lock: make(chan struct{}, 1),

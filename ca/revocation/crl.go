@@ -16,6 +16,7 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/internal/lib/clock"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
@@ -79,9 +80,7 @@ func (m *Manager) crls(
 	r := &round{now: now, last: map[string]signed{}, keep: map[string][]byte{}}
 	for i := range signers {
 		if s := &signers[i]; !signerExpired(s, now) {
-			if err := m.addCRL(ctx, r, s); err != nil {
-				return nil, nil, nil, err
-			}
+			m.addCRL(ctx, r, s)
 		}
 	}
 	m.stale = append(r.stale, m.orphans(signers, now)...)
@@ -115,8 +114,8 @@ func (m *Manager) crls(
 	return r.lists, r.off, errors.Join(r.failed...), nil
 }
 
-// addCRL adds the CRL of one issuer to a round. An error aborts the round.
-func (m *Manager) addCRL(ctx context.Context, r *round, s *authority.CRLSigner) error {
+// addCRL adds the CRL of one issuer to a round.
+func (m *Manager) addCRL(ctx context.Context, r *round, s *authority.CRLSigner) {
 	key := keyOf(s)
 	have, ok := m.last[key]
 	use := func(x signed) {
@@ -125,7 +124,7 @@ func (m *Manager) addCRL(ctx context.Context, r *round, s *authority.CRLSigner) 
 	}
 	if ok && have.number == m.at.Number {
 		use(have)
-		return nil
+		return
 	}
 	if s.Issuer == nil {
 		x, lacks, found := stored(s, entriesOf(s.ID, m.at.entries, m.at.more), r.now)
@@ -141,13 +140,13 @@ func (m *Manager) addCRL(ctx context.Context, r *round, s *authority.CRLSigner) 
 			fallthrough
 		case found && lacks == 0:
 			use(have)
-			return nil
+			return
 		case !s.Retry:
 			r.off = append(r.off, fmt.Sprintf(
 				"issuer %s cannot sign CRLs: %v. Until its certificates have expired, by %s at the latest, no CRL is "+
 					"published, because verifiers would reject all of them; a revocation only prevents renewal",
 				s.ID, s.Why, text.Time(s.NotAfter)))
-			return nil
+			return
 		}
 	}
 	err := s.Why
@@ -158,18 +157,17 @@ func (m *Manager) addCRL(ctx context.Context, r *round, s *authority.CRLSigner) 
 				r.keep[s.ID] = m.storable(x)
 			}
 			use(x)
-			return nil
+			return
 		}
 	}
 	err = fmt.Errorf("signing the CRL of issuer %s: %w", s.ID, err)
 	if !ok || !r.now.Before(have.ends) {
 		r.missing = append(r.missing, err)
-		return nil
+		return
 	}
 	use(have)
 	r.failed = append(r.failed, fmt.Errorf("%w; its last CRL stays in effect until %s",
 		err, text.Time(have.ends)))
-	return nil
 }
 
 // storable returns the form of a CRL that the document has room for. Workloads choose how many certificates they have,
@@ -196,11 +194,7 @@ func stored(s *authority.CRLSigner, entries []entry, now time.Time) (_ signed, l
 	for _, e := range crl.RevokedCertificateEntries {
 		has[hex.EncodeToString(e.SerialNumber.Bytes())] = true
 	}
-	for _, e := range entries {
-		if !has[e.serial] {
-			lacks++
-		}
-	}
+	lacks = lists.Count(entries, func(e entry) bool { return !has[e.serial] })
 	final := slices.ContainsFunc(s.Chain, func(c *x509.Certificate) bool { return !crl.NextUpdate.Before(c.NotAfter) })
 	return signed{der: s.CRL, number: crl.Number.Uint64(), ends: crl.NextUpdate, final: final}, lacks, true
 }

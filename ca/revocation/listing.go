@@ -13,6 +13,7 @@ import (
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 )
 
 // listing is the content of the CRLs of one number.
@@ -194,9 +195,7 @@ func (m *Manager) hashEntries(list []Certificate, at time.Time, reasons bool, h 
 		if reasons {
 			e.reason = r.Reason
 		}
-		if e.time.After(at) { // by a clock that was ahead
-			e.time = at
-		}
+		e.time = clock.Earlier(e.time, at) // a clock that was ahead may have set it
 		out[i] = e
 		fmt.Fprintln(h, e.serial, e.issuer, e.reason, e.time.Unix())
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 )
 
@@ -94,12 +95,7 @@ func (m *Manager) signRoot(ctx context.Context, doc *authority.Document, id stri
 func (a *rootAttempt) wait(ctx context.Context, limit time.Duration) bool {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	select {
-	case <-a.done:
-		return true
-	case <-ctx.Done():
-		return false
-	}
+	return clock.Await(ctx, a.done)
 }
 
 // collect applies the result of a root's attempt, if it has finished.

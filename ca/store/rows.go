@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+
+	"github.com/chancery-project/chancery/internal/lib/lists"
 )
 
 // Limits of rows. They are the same in all stores, so that a state can move between them.
@@ -50,10 +52,7 @@ func (w ShardWrite) Check() error {
 	if w.Shard < 0 || w.Shard >= MaxShards {
 		return fmt.Errorf("shard %d is out of range (0 to %d)", w.Shard, MaxShards-1)
 	}
-	size := 0
-	for _, r := range w.Rows {
-		size += r.Size()
-	}
+	size := lists.Sum(w.Rows, Row.Size)
 	if size > MaxShard {
 		return ErrShardTooLarge
 	}

@@ -3,12 +3,14 @@ package staged
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/files"
 	"github.com/chancery-project/chancery/ca/replica"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/rotate/stages"
 )
 
@@ -123,9 +125,7 @@ func (m *Manager) supplyFromFiles(next *document.Document, set *files.Set) error
 func (m *Manager) rootsInFiles(r *document.Rotation, now time.Time) (ids []string) {
 	set, step, err := m.config.Authority.Swap(now)
 	if set != nil {
-		for _, root := range set.Roots {
-			ids = append(ids, authority.CertificateID(root))
-		}
+		ids = lists.Map(set.Roots, authority.CertificateID)
 	}
 	if err != nil || step.Kind != authority.SwapRemove {
 		ids = append(ids, r.FromRoot)
@@ -135,12 +135,7 @@ func (m *Manager) rootsInFiles(r *document.Rotation, now time.Time) (ids []strin
 
 // allPassedExcept reports whether all gates other than the named one have passed.
 func allPassedExcept(gates []stages.Gate, name string) bool {
-	for _, g := range gates {
-		if !g.Passed && g.Name != name {
-			return false
-		}
-	}
-	return true
+	return !slices.ContainsFunc(gates, func(g stages.Gate) bool { return !g.Passed && g.Name != name })
 }
 
 func (m *Manager) abortFromFiles(ctx context.Context, r *document.Rotation, now time.Time) error {

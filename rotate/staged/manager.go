@@ -114,9 +114,7 @@ type Manager struct {
 
 // New returns a manager. From then on, the authority leaves the renewal of locally signed issuers to it.
 func New(c Config) *Manager {
-	if c.Logger == nil {
-		c.Logger = slog.New(slog.DiscardHandler)
-	}
+	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	m := &Manager{config: c, wake: make(chan struct{}, 1), audited: map[string]bool{}}
 	m.finished = prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "chancery_ca_rotations_ended_total",

@@ -7,6 +7,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/internal/lib/wait"
@@ -49,9 +50,7 @@ func (m *Manager) prospect(doc *document.Document, phases []PlannedPhase, all fo
 	if m.config.ReissueTime != nil {
 		p.ReissueTime = m.config.ReissueTime()
 	}
-	for _, x := range phases {
-		p.Phases = append(p.Phases, string(x.Phase))
-	}
+	p.Phases = lists.Map(phases, func(x PlannedPhase) string { return string(x.Phase) })
 	for _, w := range all {
 		if slices.Index(p.Phases, w.Phase) > 0 {
 			w.Expected = w.Until

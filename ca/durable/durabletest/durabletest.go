@@ -22,6 +22,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/chancery-project/chancery/ca/durable"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 )
 
 // Mode is a way to fail.
@@ -439,10 +440,7 @@ func (n *inode) content(most int, zeros bool) []byte {
 
 func (n *inode) crash(k kindness) {
 	if !n.folder {
-		pending := 0
-		for _, s := range n.pending {
-			pending += weight(s)
-		}
+		pending := lists.Sum(n.pending, weight)
 		n.synced = n.content(k.bytes(pending))
 		return
 	}

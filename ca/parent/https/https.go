@@ -25,6 +25,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/lib/host"
 	"github.com/chancery-project/chancery/internal/lib/infile"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/outbound"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/lib/text"
@@ -250,9 +251,7 @@ func (e *Endpoint) ClientCertificate() (*tls.Certificate, error) {
 		return nil, fmt.Errorf("clientKey: %s is not the key of the first certificate in %s", e.more.Key, e.more.Certificate)
 	}
 	own := &tls.Certificate{PrivateKey: key, Leaf: chain[0]}
-	for _, c := range chain {
-		own.Certificate = append(own.Certificate, c.Raw)
-	}
+	own.Certificate = lists.Map(chain, func(c *x509.Certificate) []byte { return c.Raw })
 	return own, nil
 }
 

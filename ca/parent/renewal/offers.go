@@ -43,9 +43,7 @@ type Offer struct {
 }
 
 // Under reports whether the parent's last response verifies against a root.
-func (o Offer) Under(root *x509.Certificate) bool { return under(o.Chain, root) }
-
-func under(chain []*x509.Certificate, root *x509.Certificate) bool { return pki.Leads(chain, root) }
+func (o Offer) Under(root *x509.Certificate) bool { return pki.Leads(o.Chain, root) }
 
 // Offer returns the parent's last offer, without asking it.
 func (r *Renewer) Offer() Offer {
@@ -58,7 +56,7 @@ func (r *Renewer) noteResponse(chain []*x509.Certificate, request []byte) {
 	csr, err := x509.ParseCertificateRequest(request)
 	intermediate := err == nil && parent.PathLen(csr) > 0
 	roots := slices.DeleteFunc(slices.Clone(chain[1:]), func(c *x509.Certificate) bool {
-		return parent.CheckRoot(c, time.Now()) != nil || !under(chain, c)
+		return parent.CheckRoot(c, time.Now()) != nil || !pki.Leads(chain, c)
 	})
 	r.mu.Lock()
 	defer r.mu.Unlock()

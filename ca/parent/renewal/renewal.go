@@ -7,6 +7,7 @@
 package renewal
 
 import (
+	"cmp"
 	"context"
 	"crypto/x509"
 	"errors"
@@ -22,6 +23,7 @@ import (
 	"github.com/chancery-project/chancery/ca/authority"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/internal/lib/backoff"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/lib/random"
 	"github.com/chancery-project/chancery/internal/lib/text"
@@ -167,7 +169,7 @@ func (r *Renewer) Run(ctx context.Context) error {
 		if !r.config.Authority.IsLeader() { // the leader renews, and this replica's last result is stale
 			r.note(nil)
 			r.up.Reset()
-			sleep(ctx, lookEvery)
+			clock.Sleep(ctx, lookEvery)
 			continue
 		}
 		roots := r.rootIDs()
@@ -183,7 +185,7 @@ func (r *Renewer) Run(ctx context.Context) error {
 		if err == nil {
 			r.config.Logger.Info("issuer signed by the parent", "parent", r.config.Name, "renew_at", r.due(time.Now()).UTC().Truncate(time.Second))
 			retry.Reset()
-			sleep(ctx, spacing)
+			clock.Sleep(ctx, spacing)
 			continue
 		}
 		wait := r.pause(err, retry.Next())
@@ -364,9 +366,7 @@ func (r *Renewer) Renew(ctx context.Context) error {
 			return err // shutdown is not a failure of the parent
 		}
 		r.count(name, err)
-		if first == nil {
-			first = err
-		}
+		first = cmp.Or(first, err)
 	}
 	r.note(first)
 	return first
@@ -444,7 +444,7 @@ func (r *Renewer) ask(ctx context.Context, root authority.ExternalRoot, previous
 	}
 	// Clocks differ by seconds, and not every parent backdates.
 	if ahead := time.Until(chain[0].NotBefore); ahead > 0 && ahead <= maxAhead {
-		sleep(ctx, ahead+time.Second)
+		clock.Sleep(ctx, ahead+time.Second)
 	}
 	if err = r.checkRoot(root, chain); err == nil {
 		err = r.worthTaking(root, chain, time.Now())
@@ -462,11 +462,11 @@ func (r *Renewer) ask(ctx context.Context, root authority.ExternalRoot, previous
 
 // checkRoot rejects a chain for the wrong side of a rotation. Import checks the other cases.
 func (r *Renewer) checkRoot(root authority.ExternalRoot, chain []*x509.Certificate) error {
-	if root.Successor && !under(chain, root.Certificate) {
+	if root.Successor && !pki.Leads(chain, root.Certificate) {
 		return fmt.Errorf("it is not under the new root %q", root.Certificate.Subject)
 	}
 	for _, other := range r.config.Authority.ExternalRoots() {
-		if !root.Successor && other.Successor && under(chain, other.Certificate) {
+		if !root.Successor && other.Successor && pki.Leads(chain, other.Certificate) {
 			return fmt.Errorf("it is under the new root, so the issuer under the old root %q cannot be renewed",
 				root.Certificate.Subject)
 		}
@@ -555,13 +555,4 @@ func (r *Renewer) logFailure(err error, wait time.Duration) {
 	}
 	r.config.Logger.Log(context.Background(), level,
 		"issuer renewal by the parent CA failed; the current issuer remains active", args...)
-}
-
-func sleep(ctx context.Context, d time.Duration) {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-	case <-timer.C:
-	}
 }

@@ -170,9 +170,7 @@ func connect(c Config, log *slog.Logger) (*Store, error) {
 		namespace: c.Namespace, name: c.Name, scheme: scheme, client: client, log: log,
 	}
 	s.name = cmp.Or(s.name, DefaultName)
-	if s.log == nil {
-		s.log = slog.New(slog.DiscardHandler)
-	}
+	s.log = cmp.Or(s.log, slog.New(slog.DiscardHandler))
 	s.life, s.end = context.WithCancel(context.Background())
 	s.core, err = kube.Group(cfg, client, scheme, corev1.SchemeGroupVersion)
 	if err == nil {

@@ -341,10 +341,7 @@ func (m *configMaps) work(ctx context.Context) {
 		at, o := m.pop()
 		if o == nil {
 			m.mu.Unlock()
-			select {
-			case <-ctx.Done():
-			case <-m.news:
-			}
+			clock.Await(ctx, m.news)
 			continue
 		}
 		o.queued = false

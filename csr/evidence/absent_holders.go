@@ -62,11 +62,16 @@ func (a *absentHolders) renewed(agent delivered.Holder, x leaf) {
 		if old != nil {
 			agent = *old
 		}
-		if x.at >= agent.Renewal.At {
-			agent.Renewal = delivered.Renewal{At: x.at, Overdue: overdue(x.at, x.until)}
-		}
+		noteRenewal(&agent, x)
 		return &agent
 	})
+}
+
+// noteRenewal records a certificate that an agent has not reported, unless a later one is known.
+func noteRenewal(agent *delivered.Holder, x leaf) {
+	if x.at >= agent.Renewal.At {
+		agent.Renewal = delivered.Renewal{At: x.at, Overdue: overdue(x.at, x.until)}
+	}
 }
 
 func (a *absentHolders) list(shard int) []*delivered.Holder {
@@ -142,9 +147,7 @@ func (s *Stream) notePresent(x *report) {
 func (s *Stream) noteAbsent(x *report, unreported []leaf) {
 	h := x.lastingHolder()
 	for _, g := range unreported {
-		if g.at >= h.Renewal.At {
-			h.Renewal = delivered.Renewal{At: g.at, Overdue: overdue(g.at, g.until)}
-		}
+		noteRenewal(h, g)
 	}
 	s.ledger.absent.put(h)
 	s.ledger.journal.addHolder(h)

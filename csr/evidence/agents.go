@@ -255,12 +255,12 @@ func (s *Stream) newReport(m *chanceryv1.ConsumersState, now time.Time) report {
 		if h.GetUntil().GetNanos() > 0 {
 			end++
 		}
-		x.held = append(x.held, leaf{issuer: issuerKey(h.GetIssuer()), until: uint32(end), at: x.at})
+		x.held = append(x.held, leaf{issuer: delivered.IssuerKey(h.GetIssuer()), until: uint32(end), at: x.at})
 		if h.GetPod() != "" {
 			if x.pods == nil {
 				x.pods = map[uint64]string{}
 			}
-			x.pods[issuerKey(h.GetIssuer())] = strings.Clone(shorten(h.GetPod(), maxName))
+			x.pods[delivered.IssuerKey(h.GetIssuer())] = strings.Clone(shorten(h.GetPod(), maxName))
 		}
 	}
 	x.details, x.omitted = detailsOf(m, s.origin.detailLimit())

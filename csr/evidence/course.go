@@ -10,6 +10,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/internal/api/syncwire"
+	"github.com/chancery-project/chancery/internal/delivered"
 	"github.com/chancery-project/chancery/internal/lib/wait"
 )
 
@@ -28,7 +29,7 @@ func renewalsOf(m *chanceryv1.ConsumersState) (all []renewal) {
 	for _, h := range m.GetHeld() {
 		if own := h.GetOwn(); own != nil {
 			all = append(all, renewal{
-				issuer: issuerKey(h.GetIssuer()), interval: uint32(own.GetLifetime().GetSeconds() / 2),
+				issuer: delivered.IssuerKey(h.GetIssuer()), interval: uint32(own.GetLifetime().GetSeconds() / 2),
 				first: uint32(own.GetFirstRenewal().GetSeconds()), last: uint32(own.GetLastRenewal().GetSeconds()),
 			})
 		}

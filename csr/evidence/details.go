@@ -10,6 +10,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/internal/api/syncwire"
+	"github.com/chancery-project/chancery/internal/delivered"
 	"github.com/chancery-project/chancery/internal/lib/pki/verifiers"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/internal/lib/wait"
@@ -20,7 +21,7 @@ import (
 type detail struct {
 	Name, Pod, Why string   `json:",omitempty"`
 	Generation     uint64   `json:",omitempty"`
-	Issuers        []uint64 `json:",omitempty"` // see issuerKey
+	Issuers        []uint64 `json:",omitempty"` // see delivered.IssuerKey
 	Disconnected   bool     `json:",omitempty"`
 	Verifier       string   `json:",omitempty"` // see verifiers.Parse
 
@@ -68,7 +69,7 @@ func detailsOf(m *chanceryv1.ConsumersState, limit int) (all []detail, omitted i
 			all[i].unconfirmed = shortenCopy(why, maxWhy)
 		}
 		for _, id := range c.GetIssuers()[:min(len(c.GetIssuers()), maxHeld)] {
-			all[i].Issuers = append(all[i].Issuers, issuerKey(id))
+			all[i].Issuers = append(all[i].Issuers, delivered.IssuerKey(id))
 		}
 	}
 	return all, len(reported) - len(all) + int(m.GetOmitted())

@@ -1,6 +1,10 @@
 package evidence
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/chancery-project/chancery/internal/lib/lists"
+)
 
 // WatchExclusions sets the function that reports whether an admin has excluded a consumer from the mesh: its machine is
 // no longer enrolled, or its identity is revoked. Such a consumer can never renew, so waiting for it would only delay
@@ -16,10 +20,7 @@ func (l *Ledger) WatchExclusions(excluded func(identity string, o Origin) bool) 
 func (l *Ledger) SetRemoved(issuers []string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.removed = nil
-	for _, id := range issuers {
-		l.removed = append(l.removed, Leaf{Issuer: id}.key())
-	}
+	l.removed = lists.Map(issuers, func(id string) uint64 { return Leaf{Issuer: id}.key() })
 }
 
 // holdsOnlyRemoved reports whether all of a consumer's certificates are under removed roots. The caller holds mu and

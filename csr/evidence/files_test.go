@@ -1,14 +1,12 @@
 package evidence_test
 
 import (
-	"path/filepath"
 	"slices"
 	"testing"
 	"time"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/csr/evidence"
 	"github.com/chancery-project/chancery/internal/api/syncwire"
 )
 
@@ -86,35 +84,22 @@ func TestFilesFollowTheirAgentToAnotherReplica(t *testing.T) {
 }
 
 func TestFilesOutlastARestartOfTheReplica(t *testing.T) {
-	for _, crash := range []bool{false, true} {
-		for before, want := range map[string]string{i1: "pending present", i2: "present", "": "none"} {
-			dir := t.TempDir()
-			inWorld(t, func(w *world) {
-				withDisk := func(c *evidence.Config) {
-					c.File = filepath.Join(dir, "consumers")
-					c.Journal = filepath.Join(dir, "journal")
-					c.Sealer = w.sealer
-				}
-				r := w.start("a", withDisk)
-				r.acknowledge(5, leaveOldIssuer)
-				m := state(1, 2, i2)
-				if before != "" {
-					m = withFiles(before)
-				}
-				r.ToAgent(nameOf(1), agentID(1), leaf(i1, 2, time.Hour))
-				sleep(time.Minute)
-				r.report(r.open(1), m)
-				sleep(30 * time.Second)
-				if crash {
-					r.kill()
-				}
-				r.stop()
-				r = w.start("a", withDisk)
-				r.acknowledge(5, leaveOldIssuer)
-				r.expectFiles("before the agent returns", want)
-				r.report(r.open(1), state(1, 2, i2))
-				r.expectFiles("when it has returned without files", "none")
-			})
-		}
+	for before, want := range map[string]string{i1: "pending present", i2: "present", "": "none"} {
+		eachRestart(t, func(r *replica, restart func() *replica) {
+			r.acknowledge(5, leaveOldIssuer)
+			m := state(1, 2, i2)
+			if before != "" {
+				m = withFiles(before)
+			}
+			r.ToAgent(nameOf(1), agentID(1), leaf(i1, 2, time.Hour))
+			sleep(time.Minute)
+			r.report(r.open(1), m)
+			sleep(30 * time.Second)
+			r = restart()
+			r.acknowledge(5, leaveOldIssuer)
+			r.expectFiles("before the agent returns", want)
+			r.report(r.open(1), state(1, 2, i2))
+			r.expectFiles("when it has returned without files", "none")
+		})
 	}
 }

@@ -53,7 +53,7 @@ func (s *Stream) workloadsOf(m *chanceryv1.ConsumersState, programs []program) (
 	h.Leases = make([]delivered.Lease, len(listed))
 	for i, r := range listed {
 		x := &h.Leases[i]
-		x.Issuer = issuerKey(r.GetIssuer())
+		x.Issuer = delivered.IssuerKey(r.GetIssuer())
 		x.Overdue = uint32(r.GetOverdue())
 		x.Expires = uint32(r.GetExpires())
 		if s.origin.NodeAgent && r.GetPodUid() != "" {

@@ -19,6 +19,7 @@ import (
 	"github.com/chancery-project/chancery/ca/durable"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/internal/delivered"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/infile"
 )
 
@@ -148,9 +149,7 @@ func (j *journal) cover(c coverage) {
 		return
 	}
 	j.mu.Lock()
-	if c.Unlisted.Before(j.covered.Unlisted) {
-		c.Unlisted = j.covered.Unlisted
-	}
+	c.Unlisted = clock.Later(c.Unlisted, j.covered.Unlisted)
 	j.covered = c
 	j.unlisted = j.add(journalRecord{Coverage: &c})
 	sequence := j.unlisted

@@ -186,7 +186,8 @@ func (e *entry) displayName() string {
 	return e.name
 }
 
-// leaf is the compact form of an issued certificate: its issuerKey, its expiry, and when it was issued or reported.
+// leaf is the compact form of an issued certificate: its delivered.IssuerKey, its expiry, and when it was issued or
+// reported.
 type leaf struct {
 	issuer uint64
 	until  uint32
@@ -245,9 +246,7 @@ func (c *Client) name() string {
 
 // New returns a ledger without consumers.
 func New(c Config) *Ledger {
-	if c.Logger == nil {
-		c.Logger = slog.New(slog.DiscardHandler)
-	}
+	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	l := &Ledger{
 		config: c, start: time.Now(), dropLog: &rate.Sometimes{First: 10, Interval: time.Second},
 		urgentWrites: rate.NewLimiter(rate.Every(urgentInterval), urgentBurst), touched: make(chan struct{}, 1),
@@ -304,10 +303,7 @@ func (c *Client) consumer(identity string) uint64 {
 // bearerID returns the consumer ID of a client without a pod, which is known only by its certificate.
 func bearerID(serial string) uint64 { return hash("serial", serial) }
 
-// issuerKey shortens an issuer's ID, which is a hash. It never returns 0, which stands for any issuer.
-func issuerKey(id []byte) uint64 { return delivered.IssuerKey(id) }
-
-// key is issuerKey for the leaf's issuer. An invalid ID gives 0, which matches any issuer.
+// key is delivered.IssuerKey for the leaf's issuer. An invalid ID gives 0, which matches any issuer.
 func (l Leaf) key() uint64 {
 	x, err := strconv.ParseUint((l.Issuer + "0000000000000000")[:16], 16, 64)
 	if err != nil {

@@ -10,6 +10,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/internal/api/syncwire"
+	"github.com/chancery-project/chancery/internal/delivered"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/internal/lib/wait"
 )
@@ -35,7 +36,7 @@ func programsOf(m *chanceryv1.ConsumersState, now time.Time) (all []program) {
 			untested: p.GetUntested(), stuck: p.GetStuck(),
 		}
 		if len(p.GetIssuer()) > 0 {
-			x.issuer = issuerKey(p.GetIssuer())
+			x.issuer = delivered.IssuerKey(p.GetIssuer())
 		}
 		if d := p.GetFailingFor(); d != nil { // an age, because the agent's clock may be wrong
 			x.since = now.Add(-max(0, d.AsDuration())).Truncate(time.Second)

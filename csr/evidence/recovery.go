@@ -3,6 +3,9 @@ package evidence
 import (
 	"slices"
 	"time"
+
+	"github.com/chancery-project/chancery/ca/board"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 )
 
 // openJournal recovers the consumers from the journal, unless a snapshot had them, and starts a new journal.
@@ -80,10 +83,7 @@ func (l *Ledger) resume() {
 	if !l.inherits() {
 		return
 	}
-	behind := map[uint64]bool{}
-	for _, b := range l.previous.behind {
-		behind[b.Consumer] = true
-	}
+	behind := lists.Set(l.previous.behind, func(b board.Behind) uint64 { return b.Consumer })
 	l.each(func(consumer uint64, e *entry) {
 		if e.recovered && !behind[consumer] && !e.standIn { // a stand-in may be newer than the record
 			e.reached = l.since

@@ -154,7 +154,7 @@ func (l *Ledger) announceLater(notAfter time.Time) bool {
 	if life := notAfter.Sub(now) + time.Second; life > time.Duration(l.maxLifetime.Load()) {
 		l.maxLifetime.Store(int64(life))
 	}
-	if l.inheritOnce(now) {
+	if l.inheritOnce() {
 		if l.maxNotAfter.Before(notAfter) {
 			l.maxNotAfter = time.Time{} // force the next step now
 		}
@@ -197,7 +197,7 @@ func (l *Ledger) Acknowledge(ctx context.Context, version, since uint64, goal do
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	now := time.Now()
-	l.inheritOnce(now)
+	l.inheritOnce()
 	if len(goal.Leave) > board.MaxLeave {
 		return errors.New("too many issuers are being retired at once")
 	}
@@ -233,7 +233,7 @@ func (l *Ledger) Acknowledge(ctx context.Context, version, since uint64, goal do
 
 // inheritOnce loads the previous process's evidence, unless it has already. It returns false until the board has read
 // the store. The caller holds mu.
-func (l *Ledger) inheritOnce(now time.Time) bool {
+func (l *Ledger) inheritOnce() bool {
 	n, known := l.config.Board.Former()
 	if l.inherited || !known {
 		return l.inherited
@@ -353,9 +353,7 @@ func (l *Ledger) nextMaxNotAfter(now time.Time) time.Time {
 	if last := l.latestExpiry(now); last.After(next) {
 		next = last
 	}
-	if l.previous.ahead.After(next) { // no other record covers the previous process
-		next = l.previous.ahead
-	}
+	next = clock.Later(next, l.previous.ahead) // no other record covers the previous process
 	if next = next.Add(time.Second).Truncate(time.Second).UTC(); next.Sub(l.maxNotAfter) >= scanInterval {
 		l.maxNotAfter = next
 	}
@@ -365,7 +363,7 @@ func (l *Ledger) nextMaxNotAfter(now time.Time) time.Time {
 // updateRecord updates this replica's status record if that is due. The caller holds mu.
 func (l *Ledger) updateRecord(now time.Time) {
 	b := l.config.Board
-	if !l.inheritOnce(now) {
+	if !l.inheritOnce() {
 		return
 	}
 	l.readPeers(now)
@@ -468,7 +466,7 @@ func (l *Ledger) close() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	now := time.Now()
-	if !l.inheritOnce(now) {
+	if !l.inheritOnce() {
 		return
 	}
 	signing := !l.awaitEntering()

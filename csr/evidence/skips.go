@@ -5,6 +5,7 @@ import (
 	"strconv"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/delivered"
 	"github.com/chancery-project/chancery/internal/lib/wait"
 )
 
@@ -36,14 +37,14 @@ func (s *Stream) remainderOf(m *chanceryv1.ConsumersState, named int) *remainder
 	for _, c := range all[min(named, len(all)):] {
 		r.generation = min(r.generation, c.GetGeneration())
 		for _, id := range c.GetIssuers() {
-			unnamed[issuerKey(id)] = true
+			unnamed[delivered.IssuerKey(id)] = true
 		}
 	}
 	if m.GetOmitted() > 0 && len(all) > 0 { // the agent omits those that are least behind
 		r.generation = min(r.generation, all[len(all)-1].GetGeneration())
 	}
 	for _, h := range m.GetHeld() {
-		if key := issuerKey(h.GetIssuer()); h.GetOwn() != nil || unnamed[key] || m.GetOmitted() > 0 {
+		if key := delivered.IssuerKey(h.GetIssuer()); h.GetOwn() != nil || unnamed[key] || m.GetOmitted() > 0 {
 			r.issuers = append(r.issuers, key)
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/chancery-project/chancery/ca/durable"
 	"github.com/chancery-project/chancery/internal/delivered"
 	"github.com/chancery-project/chancery/internal/lib/infile"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 )
 
 const (
@@ -67,18 +68,12 @@ type savedLeaf struct {
 	At     int64
 }
 
-func saveLeaves(all []leaf) (out []savedLeaf) {
-	for _, x := range all {
-		out = append(out, savedLeaf{x.issuer, x.until, x.at})
-	}
-	return out
+func saveLeaves(all []leaf) []savedLeaf {
+	return lists.Map(all, func(x leaf) savedLeaf { return savedLeaf{x.issuer, x.until, x.at} })
 }
 
-func loadLeaves(all []savedLeaf) (out []leaf) {
-	for _, x := range all {
-		out = append(out, leaf{x.Issuer, x.Until, x.At})
-	}
-	return out
+func loadLeaves(all []savedLeaf) []leaf {
+	return lists.Map(all, func(x savedLeaf) leaf { return leaf{x.Issuer, x.Until, x.At} })
 }
 
 func (e *entry) saved(now time.Time) savedEntry {
@@ -141,33 +136,36 @@ func (l *Ledger) save(now time.Time) error {
 	l.failures.mu.Unlock()
 	encode := l.encodeWhole
 	size := int(l.count.Load())
-	for i := range shards {
-		for _, h := range l.storedHolders(i) {
-			size += weight(h)
-		}
+	var holders shardHolders
+	for i := range holders {
+		holders[i] = l.storedHolders(i)
+		size += lists.Sum(holders[i], weight)
 	}
 	if size > maxSinglePartEntries {
 		encode = l.encodeParts
 	}
-	data, err := encode(&s, now)
+	data, err := encode(&s, &holders, now)
 	if err != nil {
 		return err
 	}
 	return durable.Replace(l.config.File, data, 0o600)
 }
 
-func (l *Ledger) encodeWhole(s *snapshot, now time.Time) ([]byte, error) {
+// shardHolders has the stored holders of each shard.
+type shardHolders [shards][]*delivered.Holder
+
+func (l *Ledger) encodeWhole(s *snapshot, holders *shardHolders, now time.Time) ([]byte, error) {
 	for i := range l.shards {
-		l.saveShard(i, s, now)
+		l.saveShard(i, holders[i], s, now)
 	}
 	data, err := json.Marshal(s)
 	return l.config.Sealer.Seal(data, snapshotContext), err
 }
 
 // saveShard adds a shard's entries and holders to a snapshot.
-func (l *Ledger) saveShard(i int, to *snapshot, now time.Time) {
+func (l *Ledger) saveShard(i int, holders []*delivered.Holder, to *snapshot, now time.Time) {
 	l.shards[i].each(func(consumer uint64, e *entry) { to.Entries[consumer] = e.saved(now) })
-	to.Holders = append(to.Holders, l.storedHolders(i)...)
+	to.Holders = append(to.Holders, holders...)
 }
 
 // restore loads the snapshot, if there is one, before the ledger is used.

@@ -23,7 +23,7 @@ const (
 func partContext(i int) string { return fmt.Sprintf("consumers of a server, format 2, part %d", i) }
 
 // encodeParts encodes a snapshot without entries, and the ledger's entries.
-func (l *Ledger) encodeParts(head *snapshot, now time.Time) ([]byte, error) {
+func (l *Ledger) encodeParts(head *snapshot, holders *shardHolders, now time.Time) ([]byte, error) {
 	encoder, err := zstd.NewWriter(nil, zstd.WithEncoderConcurrency(1), zstd.WithEncoderLevel(zstd.SpeedFastest))
 	if err != nil {
 		return nil, err
@@ -33,7 +33,7 @@ func (l *Ledger) encodeParts(head *snapshot, now time.Time) ([]byte, error) {
 		part := head
 		if i > 0 {
 			part = &snapshot{Instance: head.Instance, Entries: map[uint64]savedEntry{}}
-			l.saveShard(i-1, part, now)
+			l.saveShard(i-1, holders[i-1], part, now)
 		}
 		data, err := json.Marshal(part)
 		if err != nil {

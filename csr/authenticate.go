@@ -6,6 +6,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -242,12 +243,7 @@ func (s *Service) cluster(name string) (string, ClusterConfig, *Denial) {
 }
 
 func (s *Service) clusterNames() []string {
-	var names []string
-	for name := range s.clusters {
-		names = append(names, name)
-	}
-	slices.Sort(names)
-	return names
+	return slices.Sorted(maps.Keys(s.clusters))
 }
 
 // byCertificate accepts a valid SVID from this CA to renew the same identity, as long as its last token is recent

@@ -15,6 +15,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/ca/audit"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -135,9 +136,7 @@ func (c DownstreamConfig) sign(ctx context.Context, call Call) (proto.Message, *
 		return nil, denied(codes.Internal, ReasonInternal, "%v", err)
 	}
 	resp := new(chanceryv1.SignIssuerResponse)
-	for _, x := range chain {
-		resp.Chain = append(resp.Chain, x.Raw)
-	}
+	resp.Chain = lists.Map(chain, func(x *x509.Certificate) []byte { return x.Raw })
 	return resp, nil
 }
 
@@ -147,18 +146,11 @@ func denied(code codes.Code, reason, format string, args ...any) *Denial {
 
 // issuerLifetime clamps the requested lifetime to the grant. An overflowing value is an error.
 func issuerLifetime(r *chanceryv1.SignIssuerRequest, g DownstreamGrant) (time.Duration, *Denial) {
-	l := r.GetLifetime()
-	if l == nil {
-		return g.MaxLifetime, nil
+	asked, d := lifetimeOf(r.GetLifetime())
+	if d != nil {
+		return 0, d
 	}
-	_, err := ca.Seconds(l.GetSeconds())
-	if err == nil {
-		err = l.CheckValid()
-	}
-	if err != nil {
-		return 0, denied(codes.InvalidArgument, ReasonLifetime, "%v", err)
-	}
-	if asked := l.AsDuration(); asked > 0 && asked < g.MaxLifetime {
+	if asked > 0 && asked < g.MaxLifetime {
 		return max(asked, ca.MinTTL), nil
 	}
 	return g.MaxLifetime, nil

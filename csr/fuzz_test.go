@@ -63,7 +63,7 @@ func FuzzMessages(f *testing.F) {
 		}
 		for _, r := range n.GetRequests() {
 			l := r.GetLifetime()
-			if ttl, d := lifetimeOf(r); d == nil && l != nil && (ttl.Seconds() > float64(l.GetSeconds())+1 || ttl.Seconds() < float64(l.GetSeconds())-1) {
+			if ttl, d := lifetimeOf(l); d == nil && l != nil && (ttl.Seconds() > float64(l.GetSeconds())+1 || ttl.Seconds() < float64(l.GetSeconds())-1) {
 				t.Errorf("%v became %s", l, ttl)
 			}
 			if pub, d := parseCSR(r.GetCsr(), id, only(id)); (pub == nil) == (d == nil) {

@@ -61,9 +61,7 @@ func NewMetrics(r prometheus.Registerer) *Metrics {
 }
 
 func (m *Metrics) observe(api, authenticator, outcome string, took time.Duration) {
-	if authenticator == "" {
-		authenticator = "none"
-	}
+	authenticator = cmp.Or(authenticator, "none")
 	m.recent.Add(outcome)
 	cmp.Or(m.results.byOutcome[outcome], m.results.denied).Inc()
 	m.requests.WithLabelValues(api, authenticator, outcome).Observe(took.Seconds())

@@ -155,7 +155,7 @@ func (s *Service) runBatch(ctx context.Context, call *IssuerCall, c caller, r *c
 		if t := one.GetReplacesUntil(); t != nil { // the connection may present an older SVID, or none
 			x.ends = t.AsTime()
 		}
-		x.request.lifetime, x.denial = lifetimeOf(one)
+		x.request.lifetime, x.denial = lifetimeOf(one.GetLifetime())
 		b.items = append(b.items, x)
 	}
 	if slices.ContainsFunc(b.items, func(x *batchItem) bool { return !x.ends.IsZero() }) {
@@ -191,8 +191,7 @@ func (b *batch) result(x *batchItem) *chanceryv1.Result {
 }
 
 // lifetimeOf returns the requested lifetime. A value that overflows time.Duration is an error.
-func lifetimeOf(r *chanceryv1.CertificateRequest) (time.Duration, *Denial) {
-	l := r.GetLifetime()
+func lifetimeOf(l *durationpb.Duration) (time.Duration, *Denial) {
 	if l == nil {
 		return 0, nil
 	}

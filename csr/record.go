@@ -7,6 +7,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/csr/evidence"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 )
 
 // issued records a certificate before it is delivered.
@@ -24,9 +25,7 @@ func (s *Service) issued(ctx context.Context, c caller, g grant, a certRequest, 
 // the lifetime.
 func (s *Service) reserve(ctx context.Context, i *ca.Issuer, asked time.Duration) (*ca.Issuer, error) {
 	end := time.Now().Add(s.profile.Lifetime(asked) + time.Second) // allows for the time until signing
-	if i.NotAfter().Before(end) {
-		end = i.NotAfter()
-	}
+	end = clock.Earlier(end, i.NotAfter())
 	until, err := s.ledger.Reserve(ctx, end)
 	if err == nil && !until.IsZero() {
 		i = i.Until(until)

@@ -1,6 +1,8 @@
 package sds
 
 import (
+	"cmp"
+
 	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
 	"google.golang.org/grpc/encoding"
 	protocodec "google.golang.org/grpc/encoding/proto"
@@ -66,9 +68,7 @@ func (e *sharingEncoder) without(m proto.Message, field protowire.Number) mem.Bu
 		}
 	}
 	data, err := proto.Marshal(rest.Interface())
-	if e.err == nil {
-		e.err = err
-	}
+	e.err = cmp.Or(e.err, err)
 	return mem.BufferSlice{mem.SliceBuffer(data)}
 }
 

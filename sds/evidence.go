@@ -7,6 +7,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/api/syncwire"
+	"github.com/chancery-project/chancery/internal/lib/lazymap"
 	"github.com/chancery-project/chancery/sds/consumers"
 )
 
@@ -45,29 +46,19 @@ func (s *Server) leave(sub *subscription) {
 // addStream and removeStream maintain the index of SDS streams by process. mu is held.
 func (s *Server) addStream(sub *subscription) {
 	p := consumers.ProcessOf(sub.peer)
-	if s.processes[p] == nil {
-		s.processes[p] = map[*subscription]struct{}{}
-	}
-	s.processes[p][sub] = struct{}{}
+	s.processes[p] = lazymap.With(s.processes[p], sub, struct{}{})
 }
 
 func (s *Server) removeStream(sub *subscription) {
 	p := consumers.ProcessOf(sub.peer)
-	delete(s.processes[p], sub)
-	if len(s.processes[p]) == 0 {
-		delete(s.processes, p)
-	}
+	lazymap.DeleteFrom(s.processes, p, sub)
 }
 
 // siblings returns the SDS streams of a stream's process, itself included.
 func (s *Server) siblings(sub *subscription) []*subscription {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	var out []*subscription
-	for o := range s.processes[consumers.ProcessOf(sub.peer)] {
-		out = append(out, o)
-	}
-	return out
+	return slices.Collect(maps.Keys(s.processes[consumers.ProcessOf(sub.peer)]))
 }
 
 // observe reports a stream's ACKs and NACKs to the consumer table. If its acknowledged roots changed, it wakes the

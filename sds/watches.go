@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/limits"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/sds/files"
@@ -52,12 +53,7 @@ func (h *Subscriptions) Drop(name string) {
 // watchFiles wakes all streams when the content of a file changes, until ctx is canceled.
 func (s *Server) watchFiles(ctx context.Context) {
 	changed := s.files.Changes()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-changed:
-		}
+	for clock.Await(ctx, changed) {
 		changed = s.files.Changes() // before the streams read the files, so that no change is missed
 		s.mu.Lock()
 		for sub := range s.streams {

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -112,9 +113,7 @@ func uniqueAudiences(requested []string) (unique []string, _ error) {
 			return nil, status.Errorf(codes.InvalidArgument,
 				"an audience has %d bytes; it must have 1 to %d", len(a), maxAudienceBytes)
 		}
-		if !slices.Contains(unique, a) {
-			unique = append(unique, a)
-		}
+		unique = lists.AppendNew(unique, a)
 	}
 	return unique, nil
 }

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -31,12 +32,9 @@ type Former struct {
 func (h *Hub) Former(d trust.Domain) (some []Former, all int) {
 	h.mu.Lock()
 	for s := range h.streams {
-		var names []string
-		for _, name := range s.former {
-			if name == d.URI() || strings.HasPrefix(name, d.URI()+"/") {
-				names = append(names, name)
-			}
-		}
+		names := lists.Filter(s.former, func(name string) bool {
+			return name == d.URI() || strings.HasPrefix(name, d.URI()+"/")
+		})
 		if len(names) > 0 {
 			some = append(some, Former{"agent " + s.id + " at " + s.remote, names})
 		}

@@ -183,9 +183,7 @@ func New(c Config) *Hub {
 	if c.Ledger == nil {
 		c.Ledger = evidence.New(evidence.Config{})
 	}
-	if c.Logger == nil {
-		c.Logger = slog.New(slog.DiscardHandler)
-	}
+	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	h := &Hub{
 		config: c, start: time.Now(), ending: make(chan struct{}),
 		streams: map[*stream]struct{}{}, issued: map[holder]lastIssued{},

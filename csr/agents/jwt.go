@@ -10,6 +10,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/api/syncwire"
+	"github.com/chancery-project/chancery/internal/lib/lazymap"
 )
 
 // JWTUpdate holds the JWT bundles of one version of the authority document.
@@ -100,10 +101,7 @@ func (s *jwtStream) subscribe(m *chanceryv1.SyncRequest) {
 	if s.closed || m.GetReads()&syncwire.ReadsJWT == 0 {
 		return
 	}
-	if t.streams == nil {
-		t.streams = map[*jwtStream]struct{}{}
-	}
-	t.streams[s] = struct{}{}
+	t.streams = lazymap.With(t.streams, s, struct{}{})
 	s.have = m.GetJwtVersion()
 	if s.have >= t.current.Since {
 		s.awaited = time.Time{}

@@ -53,10 +53,7 @@ func (p *podNamesStream) watch(ctx context.Context) {
 		}
 		clock.Sleep(ctx, podNamesInterval)
 		if names != nil { // the end of an outage is not signaled
-			select {
-			case <-ctx.Done():
-			case <-changed:
-			}
+			clock.Await(ctx, changed)
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package agents
 
 import (
+	"cmp"
 	"fmt"
 	"log/slog"
 	"sync"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/api/syncwire"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -157,9 +159,7 @@ func (p policyProblem) size() int {
 
 // NewPolicyRegistry returns an empty registry.
 func NewPolicyRegistry(c PolicyConfig) *PolicyRegistry {
-	if c.Logger == nil {
-		c.Logger = slog.New(slog.DiscardHandler)
-	}
+	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	return &PolicyRegistry{
 		problems: map[*policyItem]struct{}{},
 		config:   c, warnings: rate.Sometimes{Interval: time.Minute},
@@ -227,10 +227,7 @@ func (s *PolicyStream) Ask(workloads []*chanceryv1.PolicyWorkload) {
 	if s.closed || (len(workloads) == 0 && len(s.items) == 0) {
 		return
 	}
-	had := make(map[string]*policyItem, len(s.items))
-	for _, it := range s.items {
-		had[it.key] = it
-	}
+	had := lists.Index(s.items, func(it *policyItem) string { return it.key })
 	var fresh []*chanceryv1.PolicyWorkload
 	s.items = make([]*policyItem, 0, len(workloads))
 	for _, w := range workloads {

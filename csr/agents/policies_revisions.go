@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -83,11 +84,8 @@ func checkReadings(all []*chanceryv1.PolicyReading) error {
 	return nil
 }
 
-func readingsSize(all []*chanceryv1.PolicyReading) (n int) {
-	for _, r := range all {
-		n += 100 + len(r.GetCluster()) + len(r.GetKind())
-	}
-	return n
+func readingsSize(all []*chanceryv1.PolicyReading) int {
+	return lists.Sum(all, func(r *chanceryv1.PolicyReading) int { return 100 + len(r.GetCluster()) + len(r.GetKind()) })
 }
 
 // current returns the sets of items and the resource versions of the same moment, so that the two are consistent. The

@@ -15,6 +15,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/api/syncwire"
+	"github.com/chancery-project/chancery/internal/lib/lazymap"
 )
 
 // Limits on subscriptions to services.
@@ -192,10 +193,7 @@ func (s *serviceSubscriber) subscribe(m *chanceryv1.SyncRequest) {
 
 // markPending queues a resource for the next update. The caller holds the registry's lock.
 func (s *serviceSubscriber) markPending(x *service) {
-	if s.pending == nil {
-		s.pending = map[*service]struct{}{}
-	}
-	s.pending[x] = struct{}{}
+	s.pending = lazymap.With(s.pending, x, struct{}{})
 }
 
 // release returns the subscriber's quota and unsubscribes it from the services that are not in keep. The caller holds

@@ -227,9 +227,7 @@ func (h *Hub) take(s *stream, m *chanceryv1.SyncRequest) error {
 		return err
 	}
 	lines := m.GetNotEnforcing()
-	if len(lines) > maxNotEnforcing {
-		lines = lines[:maxNotEnforcing]
-	}
+	lines = lines[:min(len(lines), maxNotEnforcing)]
 	for i := range lines {
 		lines[i] = text.Shorten(lines[i], maxText)
 	}

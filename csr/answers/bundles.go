@@ -2,6 +2,7 @@ package answers
 
 import (
 	"bytes"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"sync/atomic"
@@ -9,26 +10,22 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/trust"
 )
 
 // Roots returns the wire form of a bundle and its migration bundles.
 func Roots(b *trust.Bundle) *chanceryv1.Bundle {
 	m := &chanceryv1.Bundle{TrustDomain: b.Domain().String(), Generation: b.Generation(), Roots: raw(b)}
-	for _, root := range b.Followed() {
-		m.FollowedRoots = append(m.FollowedRoots, root.Raw)
-	}
+	m.FollowedRoots = lists.Map(b.Followed(), func(root *x509.Certificate) []byte { return root.Raw })
 	for _, k := range b.MigrationBundles() {
 		m.Kin = append(m.Kin, &chanceryv1.DomainRoots{TrustDomain: k.Domain().String(), Roots: raw(k)})
 	}
 	return m
 }
 
-func raw(b *trust.Bundle) (out [][]byte) {
-	for _, x := range b.Roots() {
-		out = append(out, x.Raw)
-	}
-	return out
+func raw(b *trust.Bundle) [][]byte {
+	return lists.Map(b.Roots(), func(x *x509.Certificate) []byte { return x.Raw })
 }
 
 // Config supplies the bundle and its signer. Both functions are called on each use.

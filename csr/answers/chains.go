@@ -1,6 +1,7 @@
 package answers
 
 import (
+	"crypto/x509"
 	"encoding/base64"
 	"slices"
 	"strings"
@@ -9,6 +10,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/csr/evidence"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -31,13 +33,9 @@ func (c *Cache) Of(i *ca.Issuer, l *evidence.Ledger) *Chains {
 		return r
 	}
 	r := &Chains{issuer: i, ski: i.SKI(), calls: l.Calls(i.SKI(), i.Bundle().Generation()), bundle: Roots(i.Bundle())}
-	for _, x := range i.Chain() {
-		r.der = append(r.der, x.Raw)
-	}
+	r.der = lists.Map(i.Chain(), func(x *x509.Certificate) []byte { return x.Raw })
 	chain, roots := i.ChainAndRoots()
-	for _, x := range chain {
-		r.pem = append(r.pem, string(trust.EncodeCertificates(x)))
-	}
+	r.pem = lists.Map(chain, func(x *x509.Certificate) string { return string(trust.EncodeCertificates(x)) })
 	r.pem = append(r.pem, string(trust.EncodeCertificates(roots...)))
 	c.p.Store(r)
 	return r

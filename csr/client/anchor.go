@@ -21,6 +21,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/durable"
 	"github.com/chancery-project/chancery/internal/lib/disk"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/pki/endorsement"
 	"github.com/chancery-project/chancery/internal/lib/strictjson"
 	"github.com/chancery-project/chancery/trust"
@@ -86,9 +87,7 @@ type anchorFile struct {
 // OpenAnchor loads the pinned trust state. An unreadable or invalid file is logged and ignored; the key is then pinned
 // again from the next verified server.
 func OpenAnchor(c AnchorConfig) (*Anchor, error) {
-	if c.Logger == nil {
-		c.Logger = slog.New(slog.DiscardHandler)
-	}
+	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	a := &Anchor{config: c}
 	a.era, a.endEra = context.WithCancel(context.Background())
 	err := a.load()
@@ -235,15 +234,7 @@ func ParseCertificates(ders [][]byte) ([]*x509.Certificate, error) {
 	if len(ders) == 0 || len(ders) > trust.MaxCertificates {
 		return nil, fmt.Errorf("%d certificates; expected 1 to %d", len(ders), trust.MaxCertificates)
 	}
-	var out []*x509.Certificate
-	for _, der := range ders {
-		cert, err := x509.ParseCertificate(der)
-		if err != nil {
-			return nil, err
-		}
-		out = append(out, cert)
-	}
-	return out, nil
+	return lists.TryMap(ders, x509.ParseCertificate)
 }
 
 func signedOf(s *chanceryv1.SignedBundle) trust.SignedBundle {
@@ -371,10 +362,7 @@ func (a *Anchor) order(b *trust.Bundle, key []byte) (_ *trust.Bundle, newer bool
 
 // recordRemoved records the roots that a new bundle removes. The caller holds mu.
 func (a *Anchor) recordRemoved(next *trust.Bundle) {
-	in := map[[sha256.Size]byte]bool{}
-	for _, r := range next.All() {
-		in[sha256.Sum256(r.Raw)] = true
-	}
+	in := lists.Set(next.All(), func(r *x509.Certificate) [sha256.Size]byte { return sha256.Sum256(r.Raw) })
 	a.removed = slices.DeleteFunc(a.removed, func(l [sha256.Size]byte) bool { return in[l] })
 	if a.bundle == nil {
 		return

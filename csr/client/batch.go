@@ -15,6 +15,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/api/syncwire"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -174,10 +175,7 @@ func (q *batchQueue) next() []*queued {
 // sendBatch completes every request of a batch. Those that one server is unable to sign go to the next.
 func (c *Client) sendBatch(pending []*queued) {
 	do := func(ctx context.Context, conn *grpc.ClientConn, t attempt) error {
-		requests := make([]*chanceryv1.CertificateRequest, len(pending))
-		for i, x := range pending {
-			requests[i] = x.req
-		}
+		requests := lists.Map(pending, func(x *queued) *chanceryv1.CertificateRequest { return x.req })
 		resp, err := c.call(ctx, conn, t, requests...)
 		if err != nil {
 			return err

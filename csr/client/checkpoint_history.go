@@ -3,6 +3,8 @@ package client
 import (
 	"maps"
 	"slices"
+
+	"github.com/chancery-project/chancery/internal/lib/lazymap"
 )
 
 // maxLogs limits how many issuance logs are tracked.
@@ -54,10 +56,7 @@ func (c *Client) seeCheckpoints(texts []string, known logs) {
 		if last != nil && next.Size < last.Size { // arrived out of order
 			continue
 		}
-		if c.checkpoints == nil {
-			c.checkpoints = make(logs)
-		}
-		c.checkpoints[next.Origin] = next
+		c.checkpoints = lazymap.With(c.checkpoints, next.Origin, next)
 	}
 }
 

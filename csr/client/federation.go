@@ -2,6 +2,7 @@ package client
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -60,9 +61,7 @@ type federationFile struct {
 // OpenFederation loads the cache file. If that is unreadable or does not verify with the pinned key, federated trust
 // domains are not trusted until a server sends them.
 func OpenFederation(c FederationConfig) *Federation {
-	if c.Logger == nil {
-		c.Logger = slog.New(slog.DiscardHandler)
-	}
+	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	d := &Federation{config: c}
 	d.file.CacheFile = CacheFile{
 		Path: c.File, Logger: c.Logger,

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -76,9 +77,7 @@ type cachedService struct {
 
 // OpenNaming loads the cache file. If that is unreadable, proxies wait until a server sends the data.
 func OpenNaming(c NamingConfig) *NamingTable {
-	if c.Logger == nil {
-		c.Logger = slog.New(slog.DiscardHandler)
-	}
+	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	t := &NamingTable{
 		config: c, all: map[string]*subscription{}, known: map[string][]trust.ID{}, refused: map[string]string{},
 	}

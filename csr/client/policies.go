@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -92,9 +93,7 @@ type policiesFile struct {
 // OpenPolicies loads the cache file and enforces its set. A file that is unreadable or for another workload is logged
 // and ignored.
 func OpenPolicies(c PolicyConfig) *PolicyTable {
-	if c.Logger == nil {
-		c.Logger = slog.New(slog.DiscardHandler)
-	}
+	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	t := &PolicyTable{config: c, wake: make(chan struct{}, 1), grace: gracePeriod{changed: make(chan struct{}, 1)}}
 	t.workload = c.Workload
 	t.key = keyOf(c.Workload)
@@ -375,12 +374,8 @@ func (t *PolicyTable) Run(ctx context.Context) error {
 
 // pause waits for a while, and then for a signal.
 func pause(ctx context.Context, d time.Duration, wake <-chan struct{}) {
-	if !clock.Sleep(ctx, d) {
-		return
-	}
-	select {
-	case <-ctx.Done():
-	case <-wake:
+	if clock.Sleep(ctx, d) {
+		clock.Await(ctx, wake)
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/istio"
 )
@@ -88,12 +89,10 @@ func asStrict(before, now policy.PeerModes) bool {
 }
 
 // sharedAuthorizations returns the authorizations of a kind in s that also select the other set's workload, sorted.
-func sharedAuthorizations(s, other *policy.Set, kind string) (shared []*policy.Authorization) {
-	for _, a := range s.Authorizations {
-		if (kind == anyKind || a.Ref.Kind == kind) && a.Target.Selects(other.Workload.Labels) {
-			shared = append(shared, a)
-		}
-	}
+func sharedAuthorizations(s, other *policy.Set, kind string) []*policy.Authorization {
+	shared := lists.Filter(s.Authorizations, func(a *policy.Authorization) bool {
+		return (kind == anyKind || a.Ref.Kind == kind) && a.Target.Selects(other.Workload.Labels)
+	})
 	slices.SortFunc(shared, func(x, y *policy.Authorization) int {
 		return strings.Compare(x.Ref.String(), y.Ref.String())
 	})

@@ -163,10 +163,7 @@ func build(cfg Config) (*Cluster, error) {
 	if err := cfg.check(); err != nil {
 		return nil, err
 	}
-	log := cfg.Logger
-	if log == nil {
-		log = slog.New(slog.DiscardHandler)
-	}
+	log := cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	c := &Cluster{
 		name:      cfg.Name,
 		audiences: slices.Clone(cfg.Audiences),

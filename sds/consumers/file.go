@@ -1,6 +1,7 @@
 package consumers
 
 import (
+	"cmp"
 	"crypto/rand"
 	"encoding/json"
 	"errors"
@@ -34,9 +35,7 @@ type content struct {
 // keep waiting for the old table's SVIDs to expire. A wrong path or permission is an error, and a faulty
 // disk is not.
 func Open(c Config) (*Table, error) {
-	if c.Logger == nil {
-		c.Logger = slog.New(slog.DiscardHandler)
-	}
+	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	t := &Table{
 		file: c.File, logger: c.Logger, boot: bootID(), opened: time.Now(), live: map[Process]*consumer{},
 		roots: map[string][][]byte{}, followers: map[string]follower{},

@@ -1,8 +1,11 @@
 package consumers
 
 import (
+	"maps"
 	"slices"
 	"time"
+
+	"github.com/chancery-project/chancery/internal/lib/lists"
 )
 
 // Consumer is a snapshot of one row of the table.
@@ -34,10 +37,7 @@ func (t *Table) Consumers(podUID string) (all []Consumer) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	now := t.now()
-	rows := slices.Clone(t.gone)
-	for _, c := range t.live {
-		rows = append(rows, c)
-	}
+	rows := slices.AppendSeq(slices.Clone(t.gone), maps.Values(t.live))
 	for _, c := range rows {
 		if c.PodUID != podUID {
 			continue
@@ -56,9 +56,7 @@ func (t *Table) Consumers(podUID string) (all []Consumer) {
 				one.Generation = x.Generation
 			}
 		}
-		for _, r := range c.Rejected {
-			one.Rejections = append(one.Rejections, Rejection{r.Name, r.Words})
-		}
+		one.Rejections = lists.Map(c.Rejected, func(r rejection) Rejection { return Rejection{r.Name, r.Words} })
 		if one.Connected || len(one.SVIDs) > 0 {
 			all = append(all, one)
 		}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/internal/lib/clock"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/text"
 )
 
@@ -126,9 +127,7 @@ func (t *Table) State(newest uint64) State {
 		}
 	}
 	s.Lagging = s.Lagging[:min(len(s.Lagging), maxLagging)]
-	for _, key := range slices.Sorted(maps.Keys(held)) {
-		s.Held = append(s.Held, *held[key])
-	}
+	s.Held = lists.Map(slices.Sorted(maps.Keys(held)), func(key string) Held { return *held[key] })
 	if len(s.Held) > maxHeld { // not expected in practice; keep those that expire last
 		slices.SortStableFunc(s.Held, func(a, b Held) int { return b.Until.Compare(a.Until) })
 		s.Held = s.Held[:maxHeld]

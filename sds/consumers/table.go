@@ -10,6 +10,7 @@ package consumers
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -176,9 +177,7 @@ func (t *Table) joinRow(r row, api string) *Stream {
 		c = &consumer{row: r, streams: map[*Stream]struct{}{}}
 		t.live[r.process()] = c
 	}
-	if c.API == "" {
-		c.API = api
-	}
+	c.API = cmp.Or(c.API, api)
 	s := &Stream{table: t, of: c}
 	if len(c.streams) == 0 {
 		c.executable = executableOf(r.PID)

@@ -14,11 +14,11 @@ import (
 	"slices"
 	"strings"
 	"time"
-	"unicode"
 
 	"github.com/chancery-project/chancery/ca/durable"
 	"github.com/chancery-project/chancery/internal/api/delivery"
 	"github.com/chancery-project/chancery/internal/lib/disk"
+	"github.com/chancery-project/chancery/internal/lib/text"
 )
 
 // A process that writes its SVID to a directory stands for the program that reads the files, so it counts after it has
@@ -74,12 +74,7 @@ func placeKey(scope, path string) string {
 
 // shownPath returns the end of a path, without control characters.
 func shownPath(path string) string {
-	path = strings.Map(func(r rune) rune {
-		if unicode.IsPrint(r) {
-			return r
-		}
-		return '?'
-	}, path)
+	path = text.ReplaceUnprintable(path, '?')
 	if len(path) > maxShownPath {
 		path = "..." + strings.ToValidUTF8(path[len(path)-maxShownPath+len("..."):], "")
 	}

@@ -7,6 +7,7 @@
 package extauthz
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -60,9 +61,7 @@ func New(cfg Config) *Server {
 	if cfg.Now == nil {
 		cfg.Now = time.Now
 	}
-	if cfg.Logger == nil {
-		cfg.Logger = slog.New(slog.DiscardHandler)
-	}
+	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	return &Server{cfg: cfg, checks: promauto.With(cfg.Metrics).NewCounterVec(prometheus.CounterOpts{
 		Name: "chancery_agent_authz_checks_total",
 		Help: "ext_authz checks, by protocol (http, tcp) and result: allow, deny, token (invalid token), refused " +

@@ -9,6 +9,7 @@ import (
 	wasmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/wasm/v3"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/wasm/closer"
 	"github.com/chancery-project/chancery/policy/envoy"
 )
@@ -38,9 +39,7 @@ func (w *Workload) close(ctx context.Context, h closer.Handle, reason string) (b
 		if full == nil {
 			return fresh, nil
 		}
-		select {
-		case <-full:
-		case <-ctx.Done():
+		if !clock.Await(ctx, full) {
 			return false, ctx.Err()
 		}
 	}

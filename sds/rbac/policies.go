@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
 
+	"github.com/chancery-project/chancery/internal/lib/lazymap"
 	"github.com/chancery-project/chancery/internal/lib/xds"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/envoy"
@@ -81,10 +82,7 @@ func (p *policies) chain(in scope) (map[string]*resource, error) {
 		if all, err = p.compile(in); err != nil {
 			return nil, err
 		}
-		if p.scopes == nil {
-			p.scopes = map[scope]map[string]*resource{}
-		}
-		p.scopes[in] = all
+		p.scopes = lazymap.With(p.scopes, in, all)
 		delete(p.kept, in)
 		for _, r := range all {
 			p.size += len(r.Packed.GetValue())

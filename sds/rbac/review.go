@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/chancery-project/chancery/internal/enforcement"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -74,10 +75,8 @@ func (p *policies) testsRequests() bool {
 		if a.DryRun || (a.Action != policy.Allow && a.Action != policy.Deny) {
 			continue
 		}
-		for _, r := range a.Rules {
-			if tests(r, ofRequest) {
-				return true
-			}
+		if slices.ContainsFunc(a.Rules, func(r policy.Rule) bool { return tests(r, ofRequest) }) {
+			return true
 		}
 	}
 	return slices.ContainsFunc(set.Ports, func(port policy.PortPolicy) bool { return len(port.Routes) > 0 })
@@ -199,13 +198,7 @@ func (v view) rule(r policy.Rule, hold bool) policy.Rule {
 }
 
 func mapClauses(r policy.Rule, clause func(policy.Clause) policy.Clause) policy.Rule {
-	clauses := func(all []policy.Clause) (out []policy.Clause) {
-		for _, c := range all {
-			out = append(out, clause(c))
-		}
-		return out
-	}
-	return policy.Rule{From: clauses(r.From), To: clauses(r.To), When: clause(r.When)}
+	return policy.Rule{From: lists.Map(r.From, clause), To: lists.Map(r.To, clause), When: clause(r.When)}
 }
 
 // port widens a port policy. If the request's route is unknown, the grants of all routes count.
@@ -224,10 +217,7 @@ func (v view) port(p policy.PortPolicy) policy.PortPolicy {
 }
 
 func matchesHeaders(route *policy.Route) bool {
-	for _, r := range route.Rules {
-		if slices.ContainsFunc(r.Matches, func(m policy.RouteMatch) bool { return len(m.Headers) > 0 }) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(route.Rules, func(r policy.RouteRule) bool {
+		return slices.ContainsFunc(r.Matches, func(m policy.RouteMatch) bool { return len(m.Headers) > 0 })
+	})
 }

@@ -52,9 +52,7 @@ type Rejection struct{ Resource, Consumer, Why string }
 
 // NewWorkload returns a workload without policies.
 func NewWorkload(logger *slog.Logger) *Workload {
-	if logger == nil {
-		logger = slog.New(slog.DiscardHandler)
-	}
+	logger = cmp.Or(logger, slog.New(slog.DiscardHandler))
 	w := &Workload{
 		logger: logger, processes: map[consumers.Process]*process{},
 	}

@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"github.com/chancery-project/chancery/csr/signers"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/text"
 )
 
@@ -108,9 +109,7 @@ func hasCondition(c *certificatesv1.CertificateSigningRequest, t certificatesv1.
 func (k signingRequests) decide(ctx context.Context, o runtime.Object) (*signers.Signed, *signers.Refusal) {
 	c := o.(*certificatesv1.CertificateSigningRequest)
 	n := signers.Named{Object: c.Name + " " + string(c.UID), User: c.Spec.Username, Request: c.Spec.Request}
-	for _, u := range c.Spec.Usages {
-		n.Usages = append(n.Usages, string(u))
-	}
+	n.Usages = lists.Map(c.Spec.Usages, func(u certificatesv1.KeyUsage) string { return string(u) })
 	if s := c.Spec.ExpirationSeconds; s != nil {
 		n.Lifetime = time.Duration(*s) * time.Second
 	}

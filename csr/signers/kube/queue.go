@@ -15,6 +15,8 @@ import (
 	"github.com/chancery-project/chancery/csr/signers"
 	"github.com/chancery-project/chancery/internal/kube"
 	"github.com/chancery-project/chancery/internal/lib/backoff"
+	"github.com/chancery-project/chancery/internal/lib/clock"
+	"github.com/chancery-project/chancery/internal/lib/notify"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 )
 
@@ -170,10 +172,7 @@ func (l *signerQueue) add(o runtime.Object) {
 // push queues a request. The caller holds mu.
 func (l *signerQueue) push(r *request) {
 	r.item = l.queue.Push(r.node, r.identity, r.since, r)
-	select {
-	case l.wake <- struct{}{}:
-	default: // all workers have been woken
-	}
+	notify.Wake(l.wake) // unless all workers have been woken
 }
 
 func (l *signerQueue) drop(o runtime.Object) {
@@ -227,10 +226,8 @@ func (l *signerQueue) work(ctx context.Context) {
 	for ctx.Err() == nil {
 		r, o := l.next()
 		if r == nil {
-			select {
-			case <-ctx.Done():
+			if !clock.Await(ctx, l.wake) {
 				return
-			case <-l.wake:
 			}
 			continue
 		}

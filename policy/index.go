@@ -317,8 +317,7 @@ func (l *RuleLayer) First(f *Facts) *CompiledRules {
 func (l *RuleLayer) All(f *Facts) []int {
 	s := search{rules: l.rules, best: len(l.rules), all: true}
 	s.run(l.by, f)
-	slices.Sort(s.found)
-	return slices.Compact(s.found)
+	return lists.Distinct(s.found)
 }
 
 // search finds the first rule that matches a query, or all of them.

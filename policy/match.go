@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/chancery-project/chancery/internal/lib/idpath"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/policies/gateway"
 )
 
@@ -137,12 +138,7 @@ func compileValues(f Field, values []Value) valueSet {
 	if f == FieldServiceAccount || f == FieldRequestPrincipal {
 		return s
 	}
-	n := 0
-	for _, v := range values {
-		if v.Type == Exact {
-			n++
-		}
-	}
+	n := lists.Count(values, func(v Value) bool { return v.Type == Exact })
 	if n < manyValues {
 		return s
 	}
@@ -170,15 +166,10 @@ type CompiledRules struct {
 
 // CompileRules compiles a rule, which must have passed Check.
 func CompileRules(policy, index int, r Rule) CompiledRules {
-	return CompiledRules{Policy: policy, Index: index, from: compileClauses(r.From), to: compileClauses(r.To), when: compileClause(r.When)}
-}
-
-func compileClauses(cs []Clause) [][]condition {
-	out := make([][]condition, len(cs))
-	for i, c := range cs {
-		out[i] = compileClause(c)
+	return CompiledRules{
+		Policy: policy, Index: index,
+		from: lists.Map(r.From, compileClause), to: lists.Map(r.To, compileClause), when: compileClause(r.When),
 	}
-	return out
 }
 
 func compileClause(c Clause) []condition {
@@ -465,10 +456,7 @@ func (s *valueSet) claim(v any) bool {
 func claimAt(claims map[string]any, path []string) any {
 	var v any = claims
 	for _, name := range path {
-		m, ok := v.(map[string]any)
-		if !ok {
-			return nil
-		}
+		m, _ := v.(map[string]any)
 		v = m[name]
 	}
 	return v

@@ -1,6 +1,7 @@
 package policy
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -14,10 +15,7 @@ import (
 func (r *CompiledRules) Fails(f *Facts) ([]string, string) {
 	var fields, reasons []string
 	add := func(c *condition) {
-		at := c.match.At
-		if at == "" {
-			at = string(c.match.Field)
-		}
+		at := cmp.Or(c.match.At, string(c.match.Field))
 		fields = lists.AppendNew(fields, at) // a gateway's twins of a clause repeat its fields
 		reasons = lists.AppendNew(reasons, c.mismatch(f))
 	}

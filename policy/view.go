@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/chancery-project/chancery/internal/lib/lists"
 )
 
 // Enforced is a policy as one kind of enforcer sees it: with trust domain aliases expanded, and without what the
@@ -122,20 +124,9 @@ func (d *dropper) rule(r Rule, index int) (Rule, bool) {
 // blind returns the rule's matches that the enforcer cannot see.
 func (d *dropper) blind(r Rule) []Match {
 	var out []Match
-	look := func(c Clause) {
-		for i := range c {
-			if !d.capability.Sees(c[i].Field) {
-				out = append(out, c[i])
-			}
-		}
+	for _, c := range slices.Concat(r.From, r.To, []Clause{r.When}) {
+		out = append(out, lists.Filter(c, func(m Match) bool { return !d.capability.Sees(m.Field) })...)
 	}
-	for _, c := range r.From {
-		look(c)
-	}
-	for _, c := range r.To {
-		look(c)
-	}
-	look(r.When)
 	return out
 }
 
@@ -152,13 +143,7 @@ func (d *dropper) clauses(cs []Clause) ([]Clause, bool) {
 }
 
 func (d *dropper) clause(c Clause) Clause {
-	var out Clause
-	for _, m := range c {
-		if d.capability.Sees(m.Field) {
-			out = append(out, m)
-		}
-	}
-	return out
+	return lists.Filter(c, func(m Match) bool { return d.capability.Sees(m.Field) })
 }
 
 // enforcerName names an enforcer in messages.

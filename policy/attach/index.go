@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/chancery-project/chancery/internal/lib/lazymap"
 	"github.com/chancery-project/chancery/internal/lib/notify"
 	"github.com/chancery-project/chancery/policy"
 )
@@ -148,17 +149,11 @@ func filed(o *policy.Object, root string) place {
 }
 
 func (s shelf) add(e *entry, at place) {
-	if s[at] == nil {
-		s[at] = make(map[*entry]bool)
-	}
-	s[at][e] = true
+	s[at] = lazymap.With(s[at], e, true)
 }
 
 func (s shelf) remove(e *entry, at place) {
-	delete(s[at], e)
-	if len(s[at]) == 0 {
-		delete(s, at)
-	}
+	lazymap.DeleteFrom(s, at, e)
 }
 
 // candidates returns the objects that may select a workload, sorted by name.

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/chancery-project/chancery/internal/lib/lazymap"
 	"github.com/chancery-project/chancery/internal/lib/quota"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/policy"
@@ -138,26 +139,12 @@ func (l *limits) forget(n *node) {
 	own := n.workload.Namespace
 	l.held.Release(own, quota.Cost{Bytes: n.held})
 	n.held = 0
-	remove(l.starved, own, n)
-	remove(l.over, own, n)
+	lazymap.DeleteFrom(l.starved, own, n)
+	lazymap.DeleteFrom(l.over, own, n)
 	if g := n.workload.Gateway; g != nil {
 		for _, s := range g.Services {
-			remove(l.over, s.Namespace, n)
+			lazymap.DeleteFrom(l.over, s.Namespace, n)
 		}
-	}
-}
-
-func add[V any](m map[string]map[*node]V, namespace string, n *node, v V) {
-	if m[namespace] == nil {
-		m[namespace] = map[*node]V{}
-	}
-	m[namespace][n] = v
-}
-
-func remove[V any](m map[string]map[*node]V, namespace string, n *node) {
-	delete(m[namespace], n)
-	if len(m[namespace]) == 0 {
-		delete(m, namespace)
 	}
 }
 
@@ -226,8 +213,8 @@ func (a *Attacher) fit(n *node, whole *policy.Set) *policy.Set {
 		n.whole = nil
 		n.peers = nil
 		if l.closed[own] == nil {
-			add(l.starved, own, n, true)
-			add(l.over, own, n, denial.Broken)
+			l.starved[own] = lazymap.With(l.starved[own], n, true)
+			l.over[own] = lazymap.With(l.over[own], n, denial.Broken)
 		}
 		return whole.Denying(denial)
 	}
@@ -236,7 +223,7 @@ func (a *Attacher) fit(n *node, whole *policy.Set) *policy.Set {
 	if weight > policy.MaxSetBytes {
 		why := fmt.Sprintf("the workload's policies take more than %d MiB, as sent or as compiled; select it with fewer "+
 			"or smaller ones", policy.MaxSetBytes>>20)
-		add(l.over, own, n, why)
+		l.over[own] = lazymap.With(l.over[own], n, why)
 		return whole.Denying(policy.OverLimit(own, why))
 	}
 	denials := map[string]*policy.Authorization{}
@@ -245,7 +232,7 @@ func (a *Attacher) fit(n *node, whole *policy.Set) *policy.Set {
 			denials[namespace] = l.closed[namespace]
 		} else if ofGuests[namespace] > share {
 			why := fmt.Sprintf("the namespace's policies take more than its share of this waypoint, %d KiB", share>>10)
-			add(l.over, namespace, n, why)
+			l.over[namespace] = lazymap.With(l.over[namespace], n, why)
 			denials[namespace] = policy.OverLimit(namespace, why)
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -107,12 +108,7 @@ func (n *node) names() []string {
 	if len(n.users) == 0 {
 		return []string{n.workload.Name}
 	}
-	names := make([]string, len(n.users))
-	for i, s := range n.users {
-		names[i] = s.name
-	}
-	slices.Sort(names)
-	return slices.Compact(names)
+	return lists.Distinct(lists.Map(n.users, func(s *Subscription) string { return s.name }))
 }
 
 // named returns the node's workload under one of its names.

@@ -1,6 +1,10 @@
 package attach
 
-import "github.com/chancery-project/chancery/policy"
+import (
+	"slices"
+
+	"github.com/chancery-project/chancery/policy"
+)
 
 // A weight is an upper bound of the bytes that a part of a set takes as JSON, plus a share of what compiling it for an
 // enforcer multiplies. A set within policy.MaxSetBytes by weight can be sent, and is within the limits of
@@ -82,12 +86,7 @@ func authorizationWeight(a *policy.Authorization, domains int) int {
 }
 
 func has(c policy.Clause, f policy.Field) bool {
-	for _, m := range c {
-		if m.Field == f {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(c, func(m policy.Match) bool { return m.Field == f })
 }
 
 func clauseWeight(c policy.Clause, domains int) int {

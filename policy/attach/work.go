@@ -234,10 +234,7 @@ func (a *Attacher) join(peers []*policy.PeerAuthentication) policy.PeerModes {
 	}
 	out.Ports = maps.Clone(p.Ports)
 	out.PortsFrom = &p.Ref
-	for port, m := range out.Ports {
-		if m == policy.Unset {
-			delete(out.Ports, port) // inherits the workload's mode
-		}
-	}
+	// An unset port inherits the workload's mode.
+	maps.DeleteFunc(out.Ports, func(_ uint16, m policy.Mode) bool { return m == policy.Unset })
 	return out
 }

@@ -7,6 +7,7 @@ import (
 	"sort"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/witness"
 	"github.com/chancery-project/chancery/trust"
@@ -62,11 +63,8 @@ func (a spans) after(position int) int {
 	return sort.Search(len(a), func(i int) bool { return a[i].to > position })
 }
 
-func (a spans) size() (n int) {
-	for _, s := range a {
-		n += s.to - s.from
-	}
-	return n
+func (a spans) size() int {
+	return lists.Sum(a, func(s span) int { return s.to - s.from })
 }
 
 // Fields of identity that only grants test.

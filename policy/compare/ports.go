@@ -222,14 +222,11 @@ func pathsOf(m policy.RouteMatch) (paths, bound []policy.Value) {
 }
 
 // examples returns an exact value, or examples of a regular expression.
-func examples(v policy.Value) (out []policy.Value) {
+func examples(v policy.Value) []policy.Value {
 	if v.Type != policy.Regex {
 		return []policy.Value{v}
 	}
-	for _, s := range witness.Examples(v.Text) {
-		out = append(out, exact(s))
-	}
-	return out
+	return lists.Map(witness.Examples(v.Text), exact)
 }
 
 // queriesOf returns query strings that have all the parameters: one with the first example of each, and one for each

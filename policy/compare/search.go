@@ -4,6 +4,7 @@ import (
 	"iter"
 	"slices"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/witness"
 	"github.com/chancery-project/chancery/trust"
@@ -250,15 +251,10 @@ func (s *search) matching(p *witness.Probe) []*shape {
 	found := s.layer.All(s.facts(p, s.sides[1].Set()))
 	if s.wide { // the sets may read paths and tokens differently
 		found = append(found, s.layer.All(s.facts(p, s.sides[0].Set()))...)
-		slices.Sort(found)
-		found = slices.Compact(found)
+		found = lists.Distinct(found)
 	}
 	s.budget.spend(len(found))
-	out := make([]*shape, len(found))
-	for i, n := range found {
-		out[i] = s.list[n]
-	}
-	return out
+	return lists.Map(found, func(n int) *shape { return s.list[n] })
 }
 
 // try compares a probe on every port and from every peer for which a changed rule matches it. It reports whether the
@@ -319,8 +315,7 @@ func (s *search) classes(some span, matching []*shape) []int {
 		cuts = append(cuts, h.cuts[from:to]...)
 	}
 	s.budget.spend((len(matching) + len(cuts)) / 8)
-	slices.Sort(cuts)
-	return slices.Compact(cuts)
+	return lists.Distinct(cuts)
 }
 
 // decide compares the first peer of each class, on behalf of the whole class.

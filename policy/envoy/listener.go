@@ -1,6 +1,7 @@
 package envoy
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"time"
@@ -74,9 +75,7 @@ func Listener(e *policy.Effective, o ListenerOptions) (*listenerv3.Listener, *Co
 		return nil, nil, err
 	}
 	l := &listenerv3.Listener{Name: o.Name, TrafficDirection: corev3.TrafficDirection_INBOUND}
-	if l.Name == "" {
-		l.Name = fmt.Sprintf("inbound_%d", port)
-	}
+	l.Name = cmp.Or(l.Name, fmt.Sprintf("inbound_%d", port))
 	address := o.Address.Addr()
 	if !address.IsValid() {
 		address = netip.IPv4Unspecified()

@@ -8,6 +8,7 @@ import (
 	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/config/rbac/v3"
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/re2"
 	"github.com/chancery-project/chancery/policy"
 )
@@ -32,11 +33,7 @@ func authenticated(s *matcherv3.StringMatcher) *rbacv3.Principal {
 
 // all matches if every matcher does.
 func all(of ...*matcherv3.StringMatcher) *rbacv3.Principal {
-	ids := make([]*rbacv3.Principal, len(of))
-	for i, s := range of {
-		ids[i] = authenticated(s)
-	}
-	return andIDs(ids)
+	return andIDs(lists.Map(of, authenticated))
 }
 
 func wholeID(v policy.Value) (*rbacv3.Principal, error) {

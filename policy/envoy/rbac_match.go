@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/policies/gateway"
 	"github.com/chancery-project/chancery/policy"
 )
@@ -49,13 +50,9 @@ func (w writer) permission(m policy.Match, values []policy.Value) (*rbacv3.Permi
 		//lint:ignore SA1019 as in claimOf
 		return &rbacv3.Permission{Rule: &rbacv3.Permission_Metadata{Metadata: rbacMetadata(m.Key[0], v, m.Key[1])}}, nil
 	}
-	or := make([]*rbacv3.Permission, 0, len(values))
-	for _, v := range values {
-		p, err := w.permissionValue(m, v)
-		if err != nil {
-			return nil, err
-		}
-		or = append(or, p)
+	or, err := lists.TryMap(values, func(v policy.Value) (*rbacv3.Permission, error) { return w.permissionValue(m, v) })
+	if err != nil {
+		return nil, err
 	}
 	return &rbacv3.Permission{Rule: &rbacv3.Permission_OrRules{OrRules: &rbacv3.Permission_Set{Rules: or}}}, nil
 }
@@ -112,13 +109,9 @@ func (w writer) principal(m policy.Match, values []policy.Value) (*rbacv3.Princi
 	case policy.FieldClaim:
 		return claim(values, m.Key...)
 	}
-	or := make([]*rbacv3.Principal, 0, len(values))
-	for _, v := range values {
-		p, err := w.principalValue(m, v)
-		if err != nil {
-			return nil, err
-		}
-		or = append(or, p)
+	or, err := lists.TryMap(values, func(v policy.Value) (*rbacv3.Principal, error) { return w.principalValue(m, v) })
+	if err != nil {
+		return nil, err
 	}
 	if m.Field == policy.FieldRequestPrincipal && len(or) == 1 {
 		return or[0], nil

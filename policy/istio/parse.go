@@ -3,6 +3,7 @@ package istio
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"regexp"
 	"strconv"
 	"strings"
@@ -170,11 +171,7 @@ var (
 )
 
 func (o Options) metadata(n node, h *head, out *policy.Object) {
-	for k, v := range n.fields { // tools write "creationTimestamp: null"
-		if v == nil {
-			delete(n.fields, k)
-		}
-	}
+	maps.DeleteFunc(n.fields, func(_ string, v any) bool { return v == nil }) // tools write "creationTimestamp: null"
 	n.known("name", "namespace", "labels", "annotations", "creationTimestamp", "resourceVersion", "uid", "generation", "generateName", "managedFields",
 		"ownerReferences", "finalizers", "deletionTimestamp", "deletionGracePeriodSeconds", "selfLink")
 	name, _ := n.text("name")

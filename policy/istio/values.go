@@ -14,24 +14,11 @@ const (
 	maxAccount  = 320
 )
 
-// pattern reads * at the beginning or the end of a text, as Istio does.
-func pattern(s string) policy.Value {
-	switch {
-	case s == "*":
-		return policy.Value{Type: policy.Present}
-	case strings.HasPrefix(s, "*"):
-		return policy.Value{Type: policy.Suffix, Text: s[1:]}
-	case strings.HasSuffix(s, "*"):
-		return policy.Value{Type: policy.Prefix, Text: s[:len(s)-1]}
-	}
-	return policy.Value{Type: policy.Exact, Text: s}
-}
-
 // patterns matches an inner * literally, as Istio does, and warns because that is rarely intended.
 func patterns(n node, field string, _ head) []policy.Value {
 	var all []policy.Value
 	for i, s := range n.eachText(field, maxList) {
-		v := pattern(s)
+		v := policy.StringValue(s)
 		if strings.Contains(v.Text, "*") {
 			n.r.warn(n.item(field, i),
 				"%q has a * that is not a single leading or trailing wildcard: it is matched literally", clip(s))
@@ -50,7 +37,7 @@ const maxWild = 70
 func namePatterns(n node, field string, _ head) []policy.Value {
 	var all []policy.Value
 	for i, s := range n.eachText(field, maxList) {
-		v := pattern(s)
+		v := policy.StringValue(s)
 		switch {
 		case strings.Contains(v.Text, "*"):
 			n.r.fail(n.item(field, i),
@@ -151,7 +138,7 @@ func paths(n node, field string, _ head) []policy.Value {
 			all = append(all, policy.Value{Type: policy.Template, Text: s})
 			continue
 		}
-		v := pattern(s)
+		v := policy.StringValue(s)
 		switch {
 		case strings.ContainsAny(s, "{}"):
 			n.r.fail(at, "%q has a brace; only {*} and {**} as whole segments are templates", clip(s))

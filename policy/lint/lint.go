@@ -160,13 +160,9 @@ func (l *linter) add(id string, ref policy.Ref, field, message string) {
 
 // clauses calls f with each clause of a rule.
 func clauses(r policy.Rule, f func(policy.Clause)) {
-	for _, c := range r.From {
+	for _, c := range slices.Concat(r.From, r.To, []policy.Clause{r.When}) {
 		f(c)
 	}
-	for _, c := range r.To {
-		f(c)
-	}
-	f(r.When)
 }
 
 // eachMatch calls f with each match of a policy and the number of its rule.

@@ -73,11 +73,8 @@ func prefixes(texts ...string) []netip.Prefix {
 
 // fields are all of the model's.
 var fields = []field{
-	{field: policy.FieldPrincipal, types: text, places: "from", when: true, notCustom: true, texts: func() (all []string) {
-		for _, id := range ids {
-			all = append(all, strings.TrimPrefix(id.String(), "spiffe://"))
-		}
-		return all
+	{field: policy.FieldPrincipal, types: text, places: "from", when: true, notCustom: true, texts: func() []string {
+		return lists.Map(ids, func(id trust.ID) string { return strings.TrimPrefix(id.String(), "spiffe://") })
 	}()},
 	{field: policy.FieldNamespace, types: text, places: "from", when: true, notCustom: true, texts: []string{"foo", "bar", "foo-x", "x-foo"}},
 	{field: policy.FieldServiceAccount, types: []string{policy.Exact}, places: "from", when: true, notCustom: true,

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/lib/lazymap"
 	"github.com/chancery-project/chancery/internal/policies/gateway"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/trust"
@@ -343,10 +344,7 @@ func anyIssuer(set *policy.Set, def string) string {
 }
 
 func (p *Probe) header(name, v string) {
-	if p.Headers == nil {
-		p.Headers = map[string][]string{}
-	}
-	p.Headers[name] = []string{v}
+	p.Headers = lazymap.With(p.Headers, name, []string{v})
 }
 
 func (p *Probe) claim(path []string, v any) {
@@ -376,10 +374,7 @@ func (p *Probe) metadata(key []string, v string) {
 	if p.Metadata == nil {
 		p.Metadata = map[string]map[string]string{}
 	}
-	if p.Metadata[key[0]] == nil {
-		p.Metadata[key[0]] = map[string]string{}
-	}
-	p.Metadata[key[0]][key[1]] = v
+	p.Metadata[key[0]] = lazymap.With(p.Metadata[key[0]], key[1], v)
 }
 
 // Text returns a text that fits a value.

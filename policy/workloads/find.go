@@ -59,18 +59,9 @@ func Find(all []*Workload, name string) (*Workload, error) {
 			"unknown workload %s: no workloads were loaded; give files with Pods, Deployments or Workloads, or "+
 				"use --labels", name)
 	}
-	near := all
-	for _, w := range all {
-		if w.Namespace == namespace {
-			near = nil
-		}
-	}
+	near := lists.Filter(all, func(w *Workload) bool { return w.Namespace == namespace })
 	if near == nil {
-		for _, w := range all {
-			if w.Namespace == namespace {
-				near = append(near, w)
-			}
-		}
+		near = all
 	}
 	return nil, fmt.Errorf("unknown workload %s; known workloads are %s", name, describe(near))
 }

@@ -8,6 +8,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/util/intstr"
 
+	"github.com/chancery-project/chancery/internal/lib/lazymap"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -63,7 +64,7 @@ func DescribePod(data []byte) (*policy.Pod, error) {
 	}
 	for _, key := range podAnnotations {
 		if value, ok := o.Metadata.Annotations[key]; ok {
-			pod.Annotations = with(pod.Annotations, key, value)
+			pod.Annotations = lazymap.With(pod.Annotations, key, value)
 		}
 	}
 	for _, c := range slices.Concat(o.Spec.Containers, o.Spec.InitContainers) {
@@ -77,7 +78,7 @@ func (c *probedContainer) describe(pod *policy.Pod) {
 	for _, p := range c.Ports {
 		if p.Name != "" && p.ContainerPort != 0 && cmp.Or(p.Protocol, "TCP") == "TCP" {
 			named[p.Name] = p.ContainerPort
-			pod.PortNames = with(pod.PortNames, p.Name, append(pod.PortNames[p.Name], p.ContainerPort))
+			pod.PortNames = lazymap.With(pod.PortNames, p.Name, append(pod.PortNames[p.Name], p.ContainerPort))
 		}
 	}
 	for _, probe := range []httpProbe{c.LivenessProbe, c.ReadinessProbe, c.StartupProbe} {
@@ -90,16 +91,7 @@ func (c *probedContainer) describe(pod *policy.Pod) {
 		if path = "/" + strings.TrimPrefix(path, "/"); port != 0 {
 			paths := append(pod.Probes[port], path)
 			slices.Sort(paths)
-			pod.Probes = with(pod.Probes, port, slices.Compact(paths))
+			pod.Probes = lazymap.With(pod.Probes, port, slices.Compact(paths))
 		}
 	}
-}
-
-// with sets a key of a map that may be nil.
-func with[K comparable, V any](m map[K]V, key K, value V) map[K]V {
-	if m == nil {
-		m = map[K]V{}
-	}
-	m[key] = value
-	return m
 }

@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/lib/lazymap"
 	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/yamldoc"
 	"github.com/chancery-project/chancery/internal/policies/gateway"
@@ -96,20 +97,20 @@ func (o *object) workload() (*Workload, error) {
 	var pod policy.Pod
 	for _, key := range podAnnotations {
 		if value, ok := o.Metadata.Annotations[key]; ok {
-			pod.Annotations = with(pod.Annotations, key, value)
+			pod.Annotations = lazymap.With(pod.Annotations, key, value)
 		}
 	}
 	for i, p := range o.Ports {
 		w.Ports = append(w.Ports, p.Port)
 		if p.Name != "" {
-			pod.PortNames = with(pod.PortNames, p.Name, append(pod.PortNames[p.Name], p.Number))
+			pod.PortNames = lazymap.With(pod.PortNames, p.Name, append(pod.PortNames[p.Name], p.Number))
 		}
 		for _, path := range p.Probes {
 			if !strings.HasPrefix(path, "/") || strings.Contains(path, "?") {
 				return nil, fmt.Errorf("ports[%d].probes has %q; it should be a path such as /ready", i, path)
 			}
 			paths := slices.Sorted(slices.Values(append(pod.Probes[p.Number], path)))
-			pod.Probes = with(pod.Probes, p.Number, slices.Compact(paths))
+			pod.Probes = lazymap.With(pod.Probes, p.Number, slices.Compact(paths))
 		}
 	}
 	if !reflect.ValueOf(pod).IsZero() {

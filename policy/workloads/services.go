@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/chancery-project/chancery/internal/lib/lazymap"
 	"github.com/chancery-project/chancery/internal/lib/yamldoc"
 	"github.com/chancery-project/chancery/policy"
 )
@@ -63,11 +64,11 @@ func (s *Services) Add(d yamldoc.Document, namespace string) (known bool, err er
 	if err != nil || s.seen[key] {
 		return true, err
 	}
-	s.seen = with(s.seen, key, true)
+	s.seen = lazymap.With(s.seen, key, true)
 	if d.Kind == "Namespace" {
-		s.namespaces = with(s.namespaces, m.Name, m.Labels)
+		s.namespaces = lazymap.With(s.namespaces, m.Name, m.Labels)
 	} else {
-		s.services = with(s.services, m.Namespace, append(s.services[m.Namespace], o))
+		s.services = lazymap.With(s.services, m.Namespace, append(s.services[m.Namespace], o))
 	}
 	return true, nil
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/chancery-project/chancery/internal/lib/lazymap"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -121,7 +122,7 @@ func Distinguish(all []*Workload, keys []string) []*Workload {
 				if !slices.Contains(keys, key) {
 					continue
 				}
-				one.Labels = with(one.Labels, key, value)
+				one.Labels = lazymap.With(one.Labels, key, value)
 				if p.name != "" && identifiesPod(key) {
 					one.Name = p.name
 					one.owner = w.Name

@@ -21,6 +21,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
 
+	"github.com/chancery-project/chancery/internal/lib/lazymap"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -95,10 +96,7 @@ func begin(q policy.Query, o Options, http bool) (*traffic, error) {
 }
 
 func (t *traffic) set(filter, key string, v any) {
-	if t.result.Metadata[filter] == nil {
-		t.result.Metadata[filter] = map[string]any{}
-	}
-	t.result.Metadata[filter][key] = v
+	t.result.Metadata[filter] = lazymap.With(t.result.Metadata[filter], key, v)
 }
 
 func (t *traffic) denied() bool { return t.result.Outcome == policy.Denied }
@@ -116,14 +114,14 @@ func Listener(l *listenerv3.Listener, q policy.Query, o Options) (Result, error)
 	if c == nil {
 		return Result{Outcome: policy.Denied, By: "no chain"}, nil
 	}
-	plain, ok, err := handshake(c, &q, o)
+	ok, err := handshake(c, &q, o)
 	if err != nil {
 		return Result{}, fmt.Errorf("chain %s: %w", c.GetName(), err)
 	}
 	if !ok {
 		return Result{Outcome: policy.Denied, By: "handshake"}, nil
 	}
-	return network(c.GetFilters(), q, o, plain)
+	return network(c.GetFilters(), q, o)
 }
 
 func hasCertificate(p policy.Peer) bool { return !p.ID.IsZero() || p.DNS != "" }
@@ -194,35 +192,35 @@ func choose(chains []*listenerv3.FilterChain, q policy.Query, o Options) (*liste
 
 // handshake returns what the chain's transport socket learns about the peer. Without TLS termination, the filters see
 // the raw bytes.
-func handshake(c *listenerv3.FilterChain, q *policy.Query, o Options) (plain, ok bool, err error) {
+func handshake(c *listenerv3.FilterChain, q *policy.Query, o Options) (ok bool, err error) {
 	transport, _ := client(*q, o)
 	s := c.GetTransportSocket()
 	if s == nil {
 		q.Peer.ID = policy.Peer{}.ID
 		q.Peer.DNS = ""
 		q.Peer.TLS = false
-		return true, transport == "raw_buffer" || q.Request == nil, nil
+		return transport == "raw_buffer" || q.Request == nil, nil
 	}
 	var t tlsv3.DownstreamTlsContext
 	if err := unpack(s.GetTypedConfig(), &t); err != nil {
-		return false, false, fmt.Errorf("transport socket %s: %w", s.GetName(), err)
+		return false, fmt.Errorf("transport socket %s: %w", s.GetName(), err)
 	}
 	if transport != "tls" {
-		return false, false, nil
+		return false, nil
 	}
 	common := t.GetCommonTlsContext()
 	if common.GetValidationContextType() == nil {
-		return false, false, errors.New("TLS without a validation context accepts any certificate")
+		return false, errors.New("TLS without a validation context accepts any certificate")
 	}
 	if t.GetRequireClientCertificate().GetValue() && !hasCertificate(q.Peer) {
-		return false, false, nil
+		return false, nil
 	}
 	q.Peer.TLS = true
-	return false, true, nil
+	return true, nil
 }
 
 // network takes a connection through network filters.
-func network(filters []*listenerv3.Filter, q policy.Query, o Options, plain bool) (Result, error) {
+func network(filters []*listenerv3.Filter, q policy.Query, o Options) (Result, error) {
 	var before []*listenerv3.Filter
 	for _, f := range filters {
 		var m hcmv3.HttpConnectionManager

@@ -7,6 +7,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/runtime"
 
+	"github.com/chancery-project/chancery/internal/lib/lazymap"
 	"github.com/chancery-project/chancery/internal/lib/quota"
 )
 
@@ -26,10 +27,7 @@ func (b *budget) begin(f *feed) func(runtime.Object) runtime.Object {
 	root := cmp.Or(f.r.config.Options.RootNamespace, "istio-system")
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.lists == nil {
-		b.lists = map[*feed]*quota.Quota[string]{}
-	}
-	b.lists[f] = own
+	b.lists = lazymap.With(b.lists, f, own)
 	return func(x runtime.Object) runtime.Object {
 		o, ok := x.(*object)
 		if !ok || o.Namespace == root {

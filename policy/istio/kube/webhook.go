@@ -97,12 +97,7 @@ func (h *Webhook) answer(q *admissionv1.AdmissionRequest, logger *slog.Logger) *
 	errors := object.Errors
 	warnings := object.Warnings
 	if q.Name == "" && generated(q.Object.Raw) { // the API server generates the name after admission
-		errors = nil
-		for _, p := range object.Errors {
-			if p.Field != "metadata.name" {
-				errors = append(errors, p)
-			}
-		}
+		errors = lists.Filter(errors, func(p policy.Problem) bool { return p.Field != "metadata.name" })
 	}
 	if len(object.Errors) == 0 && h.Check != nil {
 		errors, warnings = h.Check(object)

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"time"
 
@@ -29,7 +30,7 @@ type keptSet struct {
 func (f *Fetcher) State() ([]byte, error) {
 	f.mu.Lock()
 	k := kept{Version: 1, Sources: []keptSet{}}
-	for _, s := range slices.SortedFunc(keysOf(f.sources), compareSources) {
+	for _, s := range slices.SortedFunc(maps.Keys(f.sources), compareSources) {
 		if st := f.sources[s]; st.keys != "" {
 			k.Sources = append(k.Sources, keptSet{s.issuer, s.uri, st.keys, st.fetched.UTC()})
 		}

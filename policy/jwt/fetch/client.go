@@ -5,8 +5,6 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
-	"iter"
-	"maps"
 	"net"
 	"net/http"
 	"net/netip"
@@ -104,11 +102,8 @@ func checkAddress(address string, allowed []netip.Prefix) error {
 	}
 	for _, inner := range []netip.Addr{a, embedded(a)} {
 		local := inner.IsLoopback() || inner.IsUnspecified() || inner.IsMulticast() || inner.IsLinkLocalUnicast()
-		bad := inner.IsValid() && local
-		for _, p := range forbidden {
-			bad = bad || p.Contains(inner)
-		}
-		if bad {
+		listed := slices.ContainsFunc(forbidden, func(p netip.Prefix) bool { return p.Contains(inner) })
+		if listed || (inner.IsValid() && local) {
 			return fmt.Errorf(
 				"refusing to connect to %s: it is a local or platform address that is not on the allow list", a)
 		}
@@ -203,5 +198,3 @@ func (c *client) discover(ctx context.Context, issuer string) (string, error) {
 	}
 	return c.oidc.KeysURL(ctx, issuer)
 }
-
-func keysOf[V any](m map[source]V) iter.Seq[source] { return maps.Keys(m) }

@@ -5,6 +5,7 @@
 package fetch
 
 import (
+	"cmp"
 	"context"
 	"crypto/x509"
 	"fmt"
@@ -106,10 +107,7 @@ func sourceOf(r *policy.JWTRule) (source, bool) {
 }
 
 func (s source) String() string {
-	if s.uri != "" {
-		return s.uri
-	}
-	return "the issuer " + s.issuer
+	return cmp.Or(s.uri, "the issuer "+s.issuer)
 }
 
 // state is the fetch state of a source.
@@ -126,9 +124,7 @@ type state struct {
 
 // New returns a fetcher that fetches nothing before Run.
 func New(c Config) *Fetcher {
-	if c.Logger == nil {
-		c.Logger = slog.New(slog.DiscardHandler)
-	}
+	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	f := &Fetcher{
 		cfg: c, client: newClient(c), wake: make(chan struct{}, 1), sources: map[source]*state{},
 		running: map[string]int{},
@@ -283,7 +279,7 @@ func (f *Fetcher) Status() []Status {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	var all []Status
-	for _, s := range slices.SortedFunc(keysOf(f.sources), compareSources) {
+	for _, s := range slices.SortedFunc(maps.Keys(f.sources), compareSources) {
 		if st := f.sources[s]; st.gone.IsZero() {
 			all = append(all, Status{Issuer: s.issuer, URI: s.uri, Fetched: st.fetched, Next: st.next, Error: st.err})
 		}

@@ -4,6 +4,7 @@ package evaluate
 
 import (
 	"net/netip"
+	"slices"
 	"strings"
 
 	"github.com/chancery-project/chancery/api/istiosecurity"
@@ -53,11 +54,8 @@ func Matches(p *istiosecurity.Authorization, c Connection) bool {
 	for _, group := range p.Groups {
 		all := true
 		for _, rules := range group.Rules {
-			some := len(rules.Matches) == 0
-			for _, m := range rules.Matches {
-				some = some || fits(m, c)
-			}
-			all = all && some
+			some := slices.ContainsFunc(rules.Matches, func(m *istiosecurity.Match) bool { return fits(m, c) })
+			all = all && (some || len(rules.Matches) == 0)
 		}
 		if all {
 			return true
@@ -85,15 +83,8 @@ func fits(m *istiosecurity.Match, c Connection) bool {
 
 // field asks for one of those that should fit, and none of those that should not.
 func field[T any](asked *bool, yes, no []T, fits func(T) bool) bool {
-	some := len(yes) == 0
-	for _, v := range yes {
-		some = some || fits(v)
-	}
-	for _, v := range no {
-		some = some && !fits(v)
-	}
 	*asked = *asked || len(yes)+len(no) > 0
-	return some
+	return (len(yes) == 0 || slices.ContainsFunc(yes, fits)) && !slices.ContainsFunc(no, fits)
 }
 
 func text(m *istiosecurity.StringMatch, s string) bool {

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 )
 
 // targetFlags lists the flags that name what a command acts on, although each takes one value. If one is repeated, the
@@ -34,9 +35,7 @@ func handleRepeatedFlags(root *cobra.Command, args []string) {
 	flags.AddFlagSet(cmd.InheritedFlags())
 	given := map[*pflag.Flag][]string{}
 	_ = flags.ParseAll(rest, func(f *pflag.Flag, value string) error {
-		if !slices.Contains(given[f], value) {
-			given[f] = append(given[f], value)
-		}
+		given[f] = lists.AppendNew(given[f], value)
 		return nil
 	})
 	flags.VisitAll(func(f *pflag.Flag) {

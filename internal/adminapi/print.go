@@ -52,8 +52,7 @@ func domainsOf(resp *chanceryv1.GetAuthoritiesResponse) ([]domainJSON, error) {
 				Certificate: string(trust.EncodeCertificates(cert)),
 			}
 			if t := a.GetTainted(); t != nil {
-				since := t.AsTime()
-				one.Tainted = &since
+				one.Tainted = new(t.AsTime())
 			}
 			dj.Authorities = append(dj.Authorities, one)
 		}

@@ -58,15 +58,11 @@ const versionPollInterval = 5 * time.Second
 
 // Run tracks when the document changes and whether there is a leader, until ctx is canceled.
 func (d *Replicas) Run(ctx context.Context) error {
-	ticker := time.NewTicker(versionPollInterval)
-	defer ticker.Stop()
-	for {
+	clock.Repeat(ctx, versionPollInterval, func() {
 		d.note(d.config.Authority.Document().Version)
 		d.Problems()
-		if !clock.Await(ctx, ticker.C) {
-			return nil
-		}
-	}
+	})
+	return nil
 }
 
 func (d *Replicas) note(version uint64) time.Time {

@@ -18,6 +18,7 @@ import (
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/lib/wait"
 	"github.com/chancery-project/chancery/rotate/staged"
@@ -112,9 +113,7 @@ func (d *Rotations) awaitOwnRecord(ctx context.Context) bool {
 	defer cancel()
 	own := func(n board.Note) bool { return n.Replica == b.Replica() && n.Acknowledged > 0 }
 	for changed := b.Changed(); !slices.ContainsFunc(b.All(), own); changed = b.Changed() {
-		select {
-		case <-changed:
-		case <-ctx.Done():
+		if !clock.Await(ctx, changed) {
 			return false
 		}
 	}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/api/syncwire"
 	"github.com/chancery-project/chancery/internal/lib/limits/capacity"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/lib/xds"
 	"github.com/chancery-project/chancery/internal/mesh"
@@ -116,9 +117,7 @@ func trustOf(bundles []*trust.Bundle) *ads.Trust {
 			t.Former = append(t.Former, b.Domain().String())
 		}
 	}
-	for _, b := range bundles[1:] {
-		t.Federated = append(t.Federated, b.Domain().String())
-	}
+	t.Federated = lists.Map(bundles[1:], func(b *trust.Bundle) string { return b.Domain().String() })
 	return t
 }
 

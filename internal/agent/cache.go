@@ -24,6 +24,7 @@ import (
 	"github.com/chancery-project/chancery/ca/durable"
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/csr/client"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/disk"
 	"github.com/chancery-project/chancery/internal/lib/strictjson"
 	"github.com/chancery-project/chancery/internal/lib/sys"
@@ -271,10 +272,7 @@ func (c *svidCache) run(ctx context.Context) error {
 	}
 	defer c.save()
 	for pace := rate.NewLimiter(rate.Every(cacheInterval), 2); pace.Wait(ctx) == nil; {
-		select {
-		case <-c.save():
-		case <-ctx.Done():
-		}
+		clock.Await(ctx, c.save())
 	}
 	return nil
 }

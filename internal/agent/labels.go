@@ -110,14 +110,9 @@ func watchLabels(
 	ctx context.Context, file string, labels map[string]string, logger *slog.Logger, onChange func(map[string]string),
 	failure *atomic.Value,
 ) error {
-	ticker := time.NewTicker(labelsPollInterval)
-	defer ticker.Stop()
 	logged := ""
 	var before, next map[string]string
-	for {
-		if !clock.Await(ctx, ticker.C) {
-			return nil
-		}
+	for range clock.Ticks(ctx, labelsPollInterval) {
 		var err error
 		before = next
 		next, err = ReadLabels(file)
@@ -136,6 +131,7 @@ func watchLabels(
 			onChange(labels)
 		}
 	}
+	return nil
 }
 
 // GatewayOf validates a workload's gateway.

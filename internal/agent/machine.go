@@ -13,6 +13,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/internal/lib/disk"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/notify"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/machines/selector"
@@ -168,10 +169,7 @@ func (m *machine) setRegistrations(ctx context.Context, list *chanceryv1.Machine
 			"version", list.GetVersion(), "newest", m.list.version)
 		return
 	}
-	gone := map[string]*registration{}
-	for _, r := range m.list.all {
-		gone[r.spec.ID] = r
-	}
+	gone := lists.Index(m.list.all, func(r *registration) string { return r.spec.ID })
 	next := &registrationList{version: list.GetVersion(), known: true}
 	seen := map[string]bool{}
 	m.ignored = ""

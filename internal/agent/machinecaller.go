@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/machines/selector"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/trust"
@@ -128,12 +129,7 @@ func awaitSVIDs(ctx context.Context, matched []*registration) {
 
 // follow matches the process against each new list.
 func (c *caller) follow(ctx context.Context, list *registrationList) {
-	for {
-		select {
-		case <-list.replaced:
-		case <-ctx.Done():
-			return
-		}
+	for clock.Await(ctx, list.replaced) {
 		list = c.machine.current()
 		matched, err := c.match(list, c.machine.attestor.Process(c.peer))
 		if err != nil {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/internal/machines/selector"
 )
@@ -22,10 +23,7 @@ func (unmatched) Error() string { return "no registration matches the process" }
 
 // explain adds both sides of the selectors that failed. The result is for the log and for admins, never for the caller.
 func (u unmatched) explain() error {
-	sets := make([]selector.Set, len(u.registrations))
-	for i, r := range u.registrations {
-		sets[i] = r.selectors
-	}
+	sets := lists.Map(u.registrations, func(r *registration) selector.Set { return r.selectors })
 	parts := []string{fmt.Sprintf("%v (%s)", u, u.process.Describe())}
 	all := u.process.Mismatches(sets)
 	for _, m := range all[:min(len(all), maxMismatches)] {

@@ -16,6 +16,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
 	"github.com/chancery-project/chancery/internal/lib/infile"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/notify"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/mesh"
@@ -49,11 +50,8 @@ type machineRules struct {
 
 func newMachinePolicies(m *machine, c RulesConfig) (_ *machinePolicies, err error) {
 	p := &machinePolicies{machine: m, workloads: map[string]*machineRules{}, proxies: map[consumers.Process]string{}}
-	c.Metrics.MustRegister(RuleCollectors(func() (all []*Rules) {
-		for _, r := range p.all() {
-			all = append(all, r.Rules)
-		}
-		return all
+	c.Metrics.MustRegister(RuleCollectors(func() []*Rules {
+		return lists.Map(p.all(), func(r *machineRules) *Rules { return r.Rules })
 	})...)
 	c.Of = p.of
 	p.services, err = RuleServices(c)

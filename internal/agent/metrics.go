@@ -7,6 +7,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/process"
 )
@@ -31,12 +32,7 @@ func Expiries(managers func() []*IdentityManager) []prometheus.Collector {
 		Help: "Identities whose proxies receive no CRLs, because the available CRLs would make them reject " +
 			"peers that are not revoked.",
 	}, func() float64 {
-		n := 0
-		for _, k := range managers() {
-			if k.Withheld() != "" {
-				n++
-			}
-		}
+		n := lists.Count(managers(), func(k *IdentityManager) bool { return k.Withheld() != "" })
 		return float64(n)
 	})
 	return []prometheus.Collector{svidExpiries(managers), crls, withheld}

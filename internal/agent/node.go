@@ -18,6 +18,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/internal/agent/attest"
+	"github.com/chancery-project/chancery/internal/lib/notify"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/sds/socket"
 )
@@ -213,10 +214,7 @@ func (n *node) podOf(ctx context.Context, peer sds.Peer) (*pod, error) {
 			return nil, &sds.Refused{Reason: reasonUnknownPod,
 				Err: fmt.Errorf("the server lists no pod with UID %s", peer.PodUID)}
 		}
-		select {
-		case n.reconnect <- struct{}{}: // another server may have the list
-		default:
-		}
+		notify.Wake(n.reconnect) // another server may have the list
 		return nil, &sds.Refused{Reason: reasonNoPodList, Err: listErr, Temporary: true}
 	}
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/lib/disk"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/notify"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/sds"
@@ -48,11 +49,8 @@ func (s *Settings) policyDir() string { return filepath.Join(s.Node.StateDir, "p
 
 func newNodePolicies(n *node, c RulesConfig) (_ *nodePolicies, err error) {
 	p := &nodePolicies{node: n, budget: newPolicyBudget(), pods: map[string]*podRules{}}
-	c.Metrics.MustRegister(RuleCollectors(func() (all []*Rules) {
-		for _, r := range p.all() {
-			all = append(all, r.Rules)
-		}
-		return all
+	c.Metrics.MustRegister(RuleCollectors(func() []*Rules {
+		return lists.Map(p.all(), func(r *podRules) *Rules { return r.Rules })
 	})...)
 	c.Of = p.of
 	p.services, err = RuleServices(c)
@@ -101,10 +99,7 @@ func (p *nodePolicies) subscribe(pod *pod) *podRules {
 
 // podsListed applies changed labels and deletes the policies of evicted pods.
 func (p *nodePolicies) podsListed() {
-	current := map[string]*pod{}
-	for _, pod := range p.node.all() {
-		current[pod.uid] = pod
-	}
+	current := lists.Index(p.node.all(), func(pod *pod) string { return pod.uid })
 	defer p.changed.Notify()
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -199,9 +194,6 @@ func (p *nodePolicies) Older() bool {
 }
 
 func (p *nodePolicies) String() string {
-	var pods []string
-	for _, r := range p.all() {
-		pods = append(pods, r.String())
-	}
+	pods := lists.Map(p.all(), (*podRules).String)
 	return cmp.Or(strings.Join(pods, "\n\n"), "No pod has requested policies.")
 }

@@ -9,6 +9,7 @@ import (
 	rate "golang.org/x/time/rate"
 
 	"github.com/chancery-project/chancery/internal/agent/attest"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 )
 
 // releaseTerminated stops counting the consumers of pods that the server no longer lists and that have no process left.
@@ -16,12 +17,7 @@ import (
 func (n *node) releaseTerminated(ctx context.Context) {
 	attestor := attest.New(n.settings.Node.CgroupRoot)
 	warn := rate.Sometimes{Interval: time.Hour}
-	for tick := time.Tick(2 * time.Second); ; {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick:
-		}
+	for range clock.Ticks(ctx, 2*time.Second) {
 		uids := n.config.Table.DisconnectedPods()
 		n.mu.Lock()
 		uids = slices.DeleteFunc(uids, func(uid string) bool { return n.listErr != nil || n.pods[uid] != nil })

@@ -12,6 +12,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/internal/api/syncwire"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/notify"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/trust"
@@ -73,10 +74,7 @@ func (n *node) setRegistrations(p *pod, cached map[string]*cacheEntry) {
 	if r.workload != nil {
 		p.buildView() // it is served until the new SVIDs arrive, and may not have been requested for long
 	}
-	gone := map[string]podRegistration{}
-	for _, old := range r.all {
-		gone[old.Path] = old
-	}
+	gone := lists.Index(r.all, func(old podRegistration) string { return old.Path })
 	r.all = nil
 	r.parts = nil
 	for _, spec := range specs {

@@ -15,6 +15,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/internal/api/syncwire"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/notify"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -114,12 +115,7 @@ func (p *pool) latestBundle() *trust.Bundle {
 }
 
 func (p *pool) reissue(issuers [][]byte, within time.Duration) {
-	var due []*poolMember
-	for _, m := range p.owner.members() {
-		if m.toReissue(issuers) != nil {
-			due = append(due, m)
-		}
-	}
+	due := lists.Filter(p.owner.members(), func(m *poolMember) bool { return m.toReissue(issuers) != nil })
 	if within == 0 {
 		p.client.ExpectRenewals(len(due))
 	}

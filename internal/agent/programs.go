@@ -19,6 +19,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/api/syncwire"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/proxytls"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
@@ -104,10 +105,7 @@ func (p *programs) run(ctx context.Context) error {
 	defer tick.Stop()
 	for ctx.Err() == nil {
 		p.report(0)
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-		}
+		clock.Await(ctx, tick.C)
 	}
 	p.mu.Lock()
 	p.ctx = nil

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/machines/selector"
 	"github.com/chancery-project/chancery/sds"
 	"github.com/chancery-project/chancery/trust"
@@ -109,10 +110,7 @@ func (m *machine) keep(r *registration, e cacheEntry) {
 		for r.ctx.Err() == nil {
 			_, changed := r.views.current()
 			m.viewChanged.Notify()
-			select {
-			case <-changed:
-			case <-r.ctx.Done():
-			}
+			clock.Await(r.ctx, changed)
 		}
 	})
 }

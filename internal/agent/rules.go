@@ -11,6 +11,8 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/csr/client"
+	"github.com/chancery-project/chancery/internal/lib/clock"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/notify"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/policy"
@@ -55,10 +57,7 @@ func (r *Rules) announce(ctx context.Context, known func(), to *notify.Signal) {
 			known()
 		}
 		to.Notify()
-		select {
-		case <-changed:
-		case <-ctx.Done():
-		}
+		clock.Await(ctx, changed)
 	}
 }
 
@@ -152,10 +151,7 @@ func RuleCollectors(all func() []*Rules) []prometheus.Collector {
 	gauge := func(name, help string, read func(client.PolicyStatus) int) prometheus.Collector {
 		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "chancery_agent_policy_" + name, Help: help},
 			func() float64 {
-				n := 0
-				for _, r := range all() {
-					n += read(r.Table.Status())
-				}
+				n := lists.Sum(all(), func(r *Rules) int { return read(r.Table.Status()) })
 				return float64(n)
 			})
 	}

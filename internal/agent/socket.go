@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/host"
 	"github.com/chancery-project/chancery/sds/socket"
 )
@@ -45,16 +46,10 @@ func (k *keptSocket) run(ctx context.Context, logger *slog.Logger) error {
 	if host.IsSimulated() { // its sockets are not files
 		return nil
 	}
-	ticker := time.NewTicker(socketInterval)
-	defer ticker.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-ticker.C:
-			k.restore(logger)
-		}
+	for range clock.Ticks(ctx, socketInterval) {
+		k.restore(logger)
 	}
+	return nil
 }
 
 // restore creates the socket if it is missing.

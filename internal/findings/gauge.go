@@ -16,6 +16,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/chancery-project/chancery/ca/checkup"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/notify"
 )
 
@@ -64,22 +65,15 @@ func NewGauge(check Check, logger *slog.Logger) *Gauge {
 
 // Run runs the checks that scrapes ask for, until ctx is canceled. It does not wait for a check that hangs.
 func (g *Gauge) Run(ctx context.Context) error {
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-g.wake:
-		}
+	for clock.Await(ctx, g.wake) {
 		if !g.due() {
 			continue
 		}
 		done := g.done.Next()
 		go g.update(ctx)
-		select {
-		case <-ctx.Done():
-		case <-done:
-		}
+		clock.Await(ctx, done)
 	}
+	return nil
 }
 
 func (g *Gauge) due() bool {

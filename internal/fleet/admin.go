@@ -10,13 +10,13 @@ import (
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
 	"github.com/chancery-project/chancery/internal/advice"
 	"github.com/chancery-project/chancery/internal/api/downstreamv1"
 	"github.com/chancery-project/chancery/internal/lib/clock"
+	"github.com/chancery-project/chancery/internal/lib/prototime"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -38,19 +38,12 @@ func (s *Service) List() []*downstreamv1.DownstreamCluster {
 			i = len(all)
 			all = append(all, &downstreamv1.DownstreamCluster{Name: b.To, Identity: b.To})
 		}
-		all[i].CountsUntil = timestamp(clock.Later(b.Until, all[i].GetCountsUntil().AsTime()))
+		all[i].CountsUntil = prototime.New(clock.Later(b.Until, all[i].GetCountsUntil().AsTime()))
 	}
 	slices.SortFunc(all, func(a, b *downstreamv1.DownstreamCluster) int {
 		return strings.Compare(a.GetName(), b.GetName())
 	})
 	return all
-}
-
-func timestamp(t time.Time) *timestamppb.Timestamp {
-	if t.IsZero() {
-		return nil
-	}
-	return timestamppb.New(t)
 }
 
 // contact returns when a server last reported, and whether it has a stream to this replica.
@@ -68,8 +61,8 @@ func (s *Service) describe(doc *document.Document, x *document.DownstreamServer)
 	last, connected := s.contact(x)
 	lag := lagOf(state, x, time.Now())
 	out := &downstreamv1.DownstreamCluster{
-		Name: state.DownstreamName(x), Follows: true, Connected: connected, LastContact: timestamp(last),
-		CountsUntil: timestamp(x.Until), Forgotten: timestamp(x.Forgotten), RefusedCrl: x.Refused,
+		Name: state.DownstreamName(x), Follows: true, Connected: connected, LastContact: prototime.New(last),
+		CountsUntil: prototime.New(x.Until), Forgotten: prototime.New(x.Forgotten), RefusedCrl: x.Refused,
 		Current: x.Report != nil && x.Applied() >= state.Revision() && !hasOtherRoots(state, x.Report),
 		Lag:     lag.Problem, LagCritical: lag.Critical, Unjoined: x.Join != nil && !x.Join.Joined(),
 		SharesJwtKeys: state.SharesJWTKeys(x), IssuerLifetime: issuerLifetime(x),
@@ -86,7 +79,7 @@ func (s *Service) describe(doc *document.Document, x *document.DownstreamServer)
 	}
 	out.Version = r.Version
 	out.TrustDomain = r.Domain
-	out.IssuerExpiry = timestamp(r.IssuerExpiry)
+	out.IssuerExpiry = prototime.New(r.IssuerExpiry)
 	out.Roots = r.Roots
 	out.SigningRoot = r.Signing
 	out.AllFindings = uint32(r.AllFindings)

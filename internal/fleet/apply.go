@@ -12,6 +12,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/internal/lib/clock"
+	"github.com/chancery-project/chancery/internal/lib/lazymap"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/lib/pki/endorsement"
 	"github.com/chancery-project/chancery/internal/trust/distribution"
@@ -104,10 +105,7 @@ func (f *Follower) write(ctx context.Context, w *writer, st *state, now time.Tim
 		if err := f.config.Log.Append(record); err != nil {
 			return nil, err
 		}
-		if w.audited == nil {
-			w.audited = map[string]bool{}
-		}
-		w.audited[event] = true
+		w.audited = lazymap.With(w.audited, event, true)
 	}
 	err = a.ChangeAsLeader(ctx, func(next *document.Document) error {
 		switch events, changed, failure = f.follow(next, w, st, now); {

@@ -14,6 +14,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/tbs"
 	"github.com/chancery-project/chancery/internal/lib/clock"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/trust/siblings"
@@ -177,11 +178,8 @@ func merge(
 	return out, took
 }
 
-func entriesOf(crls []document.IssuerCRL) (n int) {
-	for _, c := range crls {
-		n += c.Entries
-	}
-	return n
+func entriesOf(crls []document.IssuerCRL) int {
+	return lists.Sum(crls, func(c document.IssuerCRL) int { return c.Entries })
 }
 
 // allowance returns how many entries the CRLs of a server may have: what the others neither use nor have reserved.

@@ -292,10 +292,8 @@ func (f *Follower) sendReports(ctx context.Context, stream downstreamv1.Parent_F
 				return
 			}
 		}
-		select {
-		case <-ctx.Done():
+		if !clock.Await(ctx, f.send) {
 			return
-		case <-f.send:
 		}
 	}
 }

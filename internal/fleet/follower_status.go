@@ -8,6 +8,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/api/downstreamv1"
 	"github.com/chancery-project/chancery/internal/health"
+	"github.com/chancery-project/chancery/internal/lib/prototime"
 	"github.com/chancery-project/chancery/internal/lib/text"
 )
 
@@ -68,6 +69,6 @@ func (f *Follower) connection() *downstreamv1.ParentConnection {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	out.Connected = f.lost == nil && !f.contact.IsZero()
-	out.LastContact = timestamp(f.contact)
+	out.LastContact = prototime.New(f.contact)
 	return out
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
 	"github.com/chancery-project/chancery/internal/api/downstreamv1"
+	"github.com/chancery-project/chancery/internal/lib/prototime"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/trust"
@@ -98,7 +99,7 @@ func (s *Service) Add(
 		return nil, err
 	}
 	resp.JoinToken = token
-	resp.Expires = timestamp(join.Expires)
+	resp.Expires = prototime.New(join.Expires)
 	resp.IssuerLifetime = durationpb.New(join.MaxLifetime)
 	resp.RefusesReplaced = a.Document().Allows(document.UndoFormat)
 	return resp, nil

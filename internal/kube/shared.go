@@ -9,6 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"github.com/chancery-project/chancery/internal/lib/clock"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 )
 
 // sharedWatch feeds several Watches of one kind from one request. It holds no objects, since each reader keeps only the
@@ -80,10 +81,7 @@ func (all readers) trim(o runtime.Object) (out trimmed) {
 }
 
 func (all readers) listTrim() func(runtime.Object) runtime.Object {
-	var trims []func(runtime.Object) runtime.Object
-	for _, r := range all {
-		trims = append(trims, r.listTrim())
-	}
+	trims := lists.Map(all, (*run).listTrim)
 	return func(o runtime.Object) runtime.Object {
 		out := new(kept[trimmed])
 		for _, trim := range trims {

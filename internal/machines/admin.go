@@ -12,6 +12,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
 	"github.com/chancery-project/chancery/internal/api/machinesv1"
+	"github.com/chancery-project/chancery/internal/lib/prototime"
 	"github.com/chancery-project/chancery/internal/machines/rows"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -27,14 +28,11 @@ type Service struct {
 
 func (r *Registry) describe(name string, m *document.Machine) *machinesv1.EnrolledMachine {
 	id, _ := r.id(m.Path)
-	out := &machinesv1.EnrolledMachine{
+	return &machinesv1.EnrolledMachine{
 		Name: name, Uid: m.UID, SpiffeId: id.String(), Group: m.Group, Selectors: m.Selectors, Method: m.Method,
 		Subject: m.Subject, Enrolled: timestamppb.New(m.Enrolled), LastSeen: timestamppb.New(r.lastSeen(name, m)),
+		Expires: prototime.New(m.Expires),
 	}
-	if !m.Expires.IsZero() {
-		out.Expires = timestamppb.New(m.Expires)
-	}
-	return out
 }
 
 // ListMachines implements chancery.v1.Machines.

@@ -13,6 +13,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/api/machinesv1"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/machines/enroll/proof"
 	"github.com/chancery-project/chancery/internal/machines/rows"
@@ -136,9 +137,7 @@ func (r *Registry) waitForReplicas(ctx context.Context, version uint64) (behind 
 		if len(behind) == 0 {
 			return nil
 		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
+		if !clock.Await(ctx, changed) {
 			return behind
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 )
 
 const (
@@ -51,10 +52,7 @@ func (r *reloader) wait(ctx context.Context) {
 	}
 	done := r.next
 	r.mu.Unlock()
-	select {
-	case <-done:
-	case <-ctx.Done():
-	}
+	clock.Await(ctx, done)
 }
 
 func (r *reloader) run() {

@@ -3,8 +3,9 @@ package mesh
 import (
 	"crypto/sha256"
 	"net/netip"
-	"slices"
 	"strings"
+
+	"github.com/chancery-project/chancery/internal/lib/lists"
 )
 
 // Limits on the subscription of one agent.
@@ -104,8 +105,7 @@ func (d *Destination) Topics() []Topic {
 	if x := d.External; x != nil && x.Egress != nil {
 		all = append(all, EgressTopic(x.Egress.Namespace, x.Egress.ServiceAccount))
 	}
-	slices.Sort(all)
-	return slices.Compact(all)
+	return lists.Distinct(all)
 }
 
 // An agent that subscribes by topic has three more kinds of keys in its Table. Their resources are empty.

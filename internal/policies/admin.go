@@ -13,6 +13,7 @@ import (
 	"github.com/chancery-project/chancery/internal/adminapi/access"
 	"github.com/chancery-project/chancery/internal/health"
 	"github.com/chancery-project/chancery/internal/lib/text"
+	"github.com/chancery-project/chancery/internal/process"
 )
 
 // Limits of responses.
@@ -158,12 +159,7 @@ func (d *Controller) register() {
 			return float64(len(invalid))
 		})
 	gauge("chancery_policy_unread", "1 until every policy source has synced, else 0. Agents get no policies meanwhile.",
-		nil, func() float64 {
-			if d.unread() {
-				return 1
-			}
-			return 0
-		})
+		nil, func() float64 { return process.Truth(d.unread()) })
 	gauge("chancery_policy_failing",
 		"Policy files and resource kinds that cannot be read. Cached data is used for them.",
 		nil, func() float64 { return float64(len(d.failures(0))) })

@@ -3,6 +3,8 @@ package policies
 import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/enforcement"
+	"github.com/chancery-project/chancery/internal/kube/podwatch"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 )
 
 // cohortList names the workloads behind the counts of statuses. Each replica has evidence only of its own proxies, so
@@ -34,9 +36,7 @@ func (l *cohortList) add(m *members) int {
 		return i
 	}
 	c := &chanceryv1.WorkloadCohorts_Cohort{Cluster: m.cluster, Connected: m.connected, Confirmed: m.seen}
-	for _, p := range m.pods {
-		c.Workloads = append(c.Workloads, p.Namespace+"/"+p.Name)
-	}
+	c.Workloads = lists.Map(m.pods, func(p *podwatch.Pod) string { return p.Namespace + "/" + p.Name })
 	if len(m.pods) == 0 {
 		c.Workloads = m.Examples
 	}

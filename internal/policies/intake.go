@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/notify"
 	"github.com/chancery-project/chancery/internal/policies/linkerd"
 	"github.com/chancery-project/chancery/internal/policies/scoped"
@@ -116,10 +117,7 @@ func (in *Intake) Drop(source string, ref policy.Ref) {
 func (in *Intake) Replace(source string, kind string, all []ReadObjects) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	listed := make(map[policy.Ref]bool, len(all))
-	for _, r := range all {
-		listed[r.Ref] = true
-	}
+	listed := lists.Set(all, func(r ReadObjects) policy.Ref { return r.Ref })
 	var gone []policy.Ref
 	for ref := range in.source(source) {
 		if !listed[ref] && (kind == "" || ref.GroupKind() == kind) {

@@ -14,6 +14,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/strictjson"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/policy"
@@ -83,10 +84,7 @@ func (g *LastGood) Keep(ctx context.Context, in *Intake) error {
 				"cannot store the last valid policy versions; after a restart, invalid objects would deny the traffic "+
 					"that they target", "reason", err.Error())
 		} else {
-			select {
-			case <-ctx.Done():
-			case <-changed:
-			}
+			clock.Await(ctx, changed)
 		}
 		select { // batch changes
 		case <-ctx.Done():

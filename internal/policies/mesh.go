@@ -174,8 +174,7 @@ func (d *Controller) federated() (all []string) {
 	for _, f := range configured {
 		all = append(all, f.String())
 	}
-	slices.Sort(all)
-	return slices.Compact(all)
+	return lists.Distinct(all)
 }
 
 // followMesh passes changes of the mesh-wide settings to the attacher. Only the mesh config file needs polling.

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/policies/linkerd"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/rotate/staged"
@@ -139,10 +140,7 @@ func (d *Controller) MigrationBreaks(to trust.Domain) (all []string) {
 
 // loneID returns an ID of a new trust domain whose path the list has in no local one, or "".
 func loneID(ids []string, m *policy.Mesh, domain string) string {
-	admitted := map[string]bool{}
-	for _, v := range (&policy.Grant{IDs: ids}).Principals(m) {
-		admitted[v.Text] = true
-	}
+	admitted := lists.Set((&policy.Grant{IDs: ids}).Principals(m), func(v policy.Value) string { return v.Text })
 	for _, id := range ids {
 		if path, ok := strings.CutPrefix(id, "spiffe://"+domain+"/"); ok && !admitted[m.TrustDomains[0]+"/"+path] {
 			return id

@@ -11,6 +11,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/chancery-project/chancery/internal/lib/lazymap"
 	"github.com/chancery-project/chancery/internal/lib/limits/capacity"
 	"github.com/chancery-project/chancery/internal/lib/quota"
 	"github.com/chancery-project/chancery/internal/policies/linkerd"
@@ -110,10 +111,7 @@ func (q *quotas) admit(source string, k *tracked) bool {
 			"reason", whyOverQuota)
 	}
 	kind := ref.GroupKind()
-	if r.costs[kind] == nil {
-		r.costs[kind] = map[uint64]int{}
-	}
-	r.costs[kind][maphash.String(q.seed, ref.Name)] = k.cost
+	r.costs[kind] = lazymap.With(r.costs[kind], maphash.String(q.seed, ref.Name), k.cost)
 	if len(r.named) < maxNamedRefusals {
 		r.named[ref] = true
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/csr/agents"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/policy"
 )
@@ -62,10 +63,7 @@ func rejections(r *agents.PolicyReport) []*chanceryv1.PolicyRejection {
 
 // refsOf returns the objects that a set is made of.
 func refsOf(s *policy.Set, required map[policy.Ref][]policy.Ref) map[policy.Ref]bool {
-	refs := map[policy.Ref]bool{}
-	for _, a := range s.Authorizations {
-		refs[a.Ref] = true
-	}
+	refs := lists.Set(s.Authorizations, func(a *policy.Authorization) policy.Ref { return a.Ref })
 	for _, r := range s.Requests {
 		refs[r.Ref] = true
 	}

@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"github.com/chancery-project/chancery/csr/agents"
+	"github.com/chancery-project/chancery/internal/lib/lazymap"
 )
 
 // Readings tracks the last resourceVersion applied for each cluster and Ref.GroupKind, by which agents recognize stale
@@ -34,10 +35,7 @@ func (b *Readings) Follow(cluster string, failing func() []string) {
 	if len(b.names) == agents.MaxReadings/agents.PolicyKinds {
 		return // further clusters' policies apply, but agents do not compare their versions
 	}
-	if b.failing == nil {
-		b.failing = map[string]func() []string{}
-	}
-	b.failing[cluster] = failing
+	b.failing = lazymap.With(b.failing, cluster, failing)
 	b.names = append(b.names, cluster)
 }
 
@@ -66,10 +64,7 @@ func (b *Readings) note(cluster, kind, version string, all bool) {
 	case b.of == nil:
 		b.of = map[string]map[string]uint64{}
 	}
-	if b.of[cluster] == nil {
-		b.of[cluster] = map[string]uint64{}
-	}
-	b.of[cluster][kind] = n
+	b.of[cluster] = lazymap.With(b.of[cluster], kind, n)
 }
 
 // At calls look while changes are blocked, and returns the sorted versions at that point. The result is read-only.

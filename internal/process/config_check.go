@@ -1,6 +1,7 @@
 package process
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -47,9 +48,7 @@ func (c *Check) FindHost(files ...string) {
 
 // Refuse records an error that names its key, unless it is nil.
 func (c *Check) Refuse(err error) {
-	if c.Err == nil {
-		c.Err = err
-	}
+	c.Err = cmp.Or(c.Err, err)
 }
 
 // Skip records why a key is in doubt, unless the reason is nil.

@@ -7,9 +7,9 @@ import (
 	"os"
 	"slices"
 	"strings"
-	"unicode"
 
 	"github.com/chancery-project/chancery/ca/durable"
+	"github.com/chancery-project/chancery/internal/lib/text"
 )
 
 // CheckFormat checks the value of --output.
@@ -29,12 +29,7 @@ func WriteJSON(out io.Writer, v any) error {
 
 // Printable replaces non-printable characters, such as terminal escapes, in untrusted text.
 func Printable(s string) string {
-	return strings.Map(func(r rune) rune {
-		if unicode.IsPrint(r) {
-			return r
-		}
-		return '\uFFFD'
-	}, s)
+	return text.ReplaceUnprintable(s, '\uFFFD')
 }
 
 // WriteAddrFile atomically writes the addresses that a process listens on. An empty path writes nothing.

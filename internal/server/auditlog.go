@@ -46,14 +46,10 @@ func onHangup(ctx context.Context, f func()) error {
 	hup := make(chan os.Signal, 1)
 	signal.Notify(hup, syscall.SIGHUP)
 	defer signal.Stop(hup)
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-hup:
-			f()
-		}
+	for clock.Await(ctx, hup) {
+		f()
 	}
+	return nil
 }
 
 // explainAuditLog adds a remedy to an error of the audit log, which may be nil.

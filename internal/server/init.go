@@ -23,6 +23,7 @@ import (
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/ca/store"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/lib/pki/endorsement"
 	"github.com/chancery-project/chancery/internal/lib/pki/verifiers"
@@ -243,10 +244,7 @@ func (s *Settings) printWarnings(out io.Writer, doc *authority.Document, roots [
 		fmt.Fprintf(out, "Warning: %s.\n", warning)
 	}
 	for _, r := range s.givenRoots(roots) {
-		at := time.Now()
-		if at.Before(r.NotBefore) { // adopted, and trusted from then on
-			at = r.NotBefore
-		}
+		at := clock.Later(time.Now(), r.NotBefore) // a future root is adopted, and trusted from then on
 		if err := pki.CheckCA(r, at); err != nil {
 			fmt.Fprintf(out, "Warning: root %q is ignored: %v.\n", r.Subject, err)
 		} else if !pki.SelfSigned(r) {

@@ -11,6 +11,7 @@ import (
 	"github.com/chancery-project/chancery/ca/keys"
 	"github.com/chancery-project/chancery/internal/adminapi"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/trust/sources"
 )
@@ -35,9 +36,7 @@ func RequestIssuer(ctx context.Context, t Target, root string, fresh bool) (der 
 // rotation's successor, it returns that rotation's ID.
 func ImportIssuer(ctx context.Context, t Target, chain []*x509.Certificate) (rotation string, err error) {
 	req := new(chanceryv1.ImportIssuerRequest)
-	for _, c := range chain {
-		req.Certificates = append(req.Certificates, c.Raw)
-	}
+	req.Certificates = lists.Map(chain, func(c *x509.Certificate) []byte { return c.Raw })
 	err = t.EitherWay(ctx, func() error {
 		return t.Settings.withAuthority(ctx, "ImportIssuer", func(ctx context.Context, c authority.Config) error {
 			if err := authority.Import(ctx, c, localActor(), chain); err != nil {

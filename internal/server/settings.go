@@ -23,6 +23,7 @@ import (
 	"github.com/chancery-project/chancery/internal/identity/jwtkeys"
 	"github.com/chancery-project/chancery/internal/identity/signing"
 	"github.com/chancery-project/chancery/internal/kube/clusters"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/sys"
 	serverlinkerd "github.com/chancery-project/chancery/internal/linkerd"
 	"github.com/chancery-project/chancery/internal/mesh/control"
@@ -369,11 +370,7 @@ func (s *Settings) parseNames() (err error) {
 		return err
 	}
 	s.dns, s.ips, err = ParseNames(s.ServerNames, s.Listen)
-	for _, name := range s.linkerd.ServerNames {
-		if !slices.Contains(s.dns, name) {
-			s.dns = append(s.dns, name)
-		}
-	}
+	s.dns = lists.AppendNew(s.dns, s.linkerd.ServerNames...)
 	return err
 }
 

@@ -139,7 +139,11 @@ var readers = []reader{
 		if err != nil {
 			return err
 		}
-		return second(regfile.Parse(data, nil))
+		var in regfile.Input
+		if err := in.Add("", data); err != nil {
+			return err
+		}
+		return second(in.Convert(nil))
 	}, repeated("[", "1,", 7*mib, "1]"), tooDense},
 	{"last valid objects", "", lastGood, repeated(`{"version":1,"objects":[{"from":"`, "x", 17*mib, `"}]}`), "an object"},
 	{"naming cache", "", func(file string) error {

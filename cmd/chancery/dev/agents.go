@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/chancery-project/chancery/internal/agent"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/sys"
 	"github.com/chancery-project/chancery/internal/server"
 	"github.com/chancery-project/chancery/sds"
@@ -110,10 +111,8 @@ func (a *agents) printSVIDs(ctx context.Context, one *agent.Embedded, uid uint32
 			}
 			last = id.Serial()
 		}
-		select {
-		case <-ctx.Done():
+		if !clock.Await(ctx, changed) {
 			return
-		case <-changed:
 		}
 	}
 }

@@ -22,6 +22,7 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/doctor"
 	"github.com/chancery-project/chancery/internal/identity/jwtkeys"
 	"github.com/chancery-project/chancery/internal/kube/clusters"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/sys"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/internal/mesh/control"
@@ -201,9 +202,7 @@ func (d *dev) serve(ctx context.Context, s *server.Server, tokens *tokens) error
 	started := make(chan struct{})
 	g.Go(func() error { return s.Run(ctx, func() { close(started) }) })
 	g.Go(func() error {
-		select {
-		case <-started:
-		case <-ctx.Done():
+		if !clock.Await(ctx, started) {
 			return nil
 		}
 		d.say("Server listens on %s (gRPC, TLS 1.3) and serves metrics on http://%s/metrics.", listen, metrics)

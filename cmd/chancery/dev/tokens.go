@@ -142,19 +142,15 @@ func (t *tokens) sign(namespace, account string, audience []string, ttl time.Dur
 // keepFile keeps a valid token in a file, for trying other clients. Only the first write must succeed: the server and
 // the agent do not need the file, so a full disk should not stop them.
 func (t *tokens) keepFile(ctx context.Context, path, account string, logger *slog.Logger) error {
-	ticker := time.NewTicker(tokenTTL / 10)
-	defer ticker.Stop()
 	if err := t.writeFile(path, account); err != nil {
 		return err
 	}
-	for {
-		if !clock.Await(ctx, ticker.C) {
-			return nil
-		}
+	for range clock.Ticks(ctx, tokenTTL/10) {
 		if err := t.writeFile(path, account); err != nil {
 			logger.Warn("failed to refresh the token file", "reason", err.Error())
 		}
 	}
+	return nil
 }
 
 func (t *tokens) writeFile(path, account string) error {

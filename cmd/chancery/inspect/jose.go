@@ -10,6 +10,7 @@ import (
 	"github.com/go-jose/go-jose/v4"
 	"github.com/go-jose/go-jose/v4/jwt"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/internal/lib/text/pattern"
 	"github.com/chancery-project/chancery/trust"
@@ -91,9 +92,7 @@ func inspectBundle(b *spiffebundle.Bundle, id string) []block {
 	if b.RefreshHint > 0 {
 		head.RefreshHint = human.FlagValue(b.RefreshHint)
 	}
-	for _, k := range b.Keys {
-		head.Keys = append(head.Keys, k.Use+":"+k.ID)
-	}
+	head.Keys = lists.Map(b.Keys, func(k spiffebundle.Key) string { return k.Use + ":" + k.ID })
 	all := []block{head}
 	for _, root := range b.Roots {
 		all = append(all, inspectCertificate(root, time.Now()))

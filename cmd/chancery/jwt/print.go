@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/internal/api/jwtv1"
+	"github.com/chancery-project/chancery/internal/lib/prototime"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/process"
 )
@@ -59,9 +60,7 @@ func toJSON(list *jwtv1.JWTKeyList) listJSON {
 			ID: k.GetId(), State: k.GetState(), Algorithm: k.GetAlgorithm(), Created: k.GetCreated().AsTime(),
 			Since: k.GetSince().AsTime(), WaitingFor: k.GetWaitingFor(), WaitingForFleet: k.GetWaitingForFleet(),
 		}
-		if k.GetUntil() != nil {
-			one.Until = k.GetUntil().AsTime()
-		}
+		one.Until = prototime.Time(k.GetUntil())
 		out.Keys = append(out.Keys, one)
 	}
 	return out

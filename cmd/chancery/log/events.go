@@ -20,6 +20,7 @@ import (
 	"github.com/chancery-project/chancery/internal/adminapi/operator"
 	"github.com/chancery-project/chancery/internal/api/operatorv1"
 	"github.com/chancery-project/chancery/internal/lib/action"
+	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/internal/machines"
 	"github.com/chancery-project/chancery/internal/process"
@@ -44,7 +45,7 @@ func eventsCommand() *cobra.Command {
 			"\n" +
 			"Exit code 2: a replica could not be asked, a log was too large, or part of one is gone (each is listed).",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			t, err := cli.TimeOrAgo("--since", since, time.Now())
+			t, err := text.TimeOrAgo("--since", since, time.Now())
 			if err = cmp.Or(err, checkEventQuery(q)); err != nil {
 				return fmt.Errorf("log events: %w", err)
 			}

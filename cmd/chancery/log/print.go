@@ -11,6 +11,7 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/issuelog/verify"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/trust"
@@ -18,7 +19,7 @@ import (
 
 func parseQuery(args []string, since string, now time.Time) (q verify.Query, err error) {
 	if since != "" {
-		q.Since, err = cli.TimeOrAgo("--since", since, now)
+		q.Since, err = text.TimeOrAgo("--since", since, now)
 		if err != nil {
 			return q, err
 		}

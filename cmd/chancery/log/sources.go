@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/ca/issuelog"
 	"github.com/chancery-project/chancery/ca/issuelog/verify"
@@ -17,6 +16,7 @@ import (
 	"github.com/chancery-project/chancery/internal/adminapi/operator"
 	"github.com/chancery-project/chancery/internal/api/operatorv1"
 	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/internal/lib/prototime"
 	"github.com/chancery-project/chancery/internal/server"
 )
 
@@ -232,9 +232,7 @@ func (s *sources) search(ctx context.Context, q verify.Query, each func(reader, 
 	if q.Serial != "" {
 		req.Serials = []string{q.Serial}
 	}
-	if !q.Since.IsZero() {
-		req.Since = timestamppb.New(q.Since)
-	}
+	req.Since = prototime.New(q.Since)
 	for _, r := range readers {
 		if err := r.search(ctx, req, func(f verify.Found) error { return each(r, f) }); err != nil {
 			missing = append(missing, err)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/api/machinesv1"
+	"github.com/chancery-project/chancery/internal/lib/prototime"
 	"github.com/chancery-project/chancery/internal/process"
 )
 
@@ -44,7 +45,7 @@ type joinToken struct {
 func tokenOf(t *machinesv1.JoinTokenInfo) joinToken {
 	return joinToken{
 		ID: t.GetId(), Name: t.GetName(), SPIFFEID: t.GetSpiffeId(), Group: t.GetGroup(), Selectors: t.GetSelectors(),
-		Expires: timeOf(t.GetExpires()), Used: t.GetUsed(),
+		Expires: prototime.Time(t.GetExpires()), Used: t.GetUsed(),
 	}
 }
 

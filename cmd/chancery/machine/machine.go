@@ -12,13 +12,13 @@ import (
 
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
-	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
 	"github.com/chancery-project/chancery/internal/api/machinesv1"
 	"github.com/chancery-project/chancery/internal/api/syncwire"
+	"github.com/chancery-project/chancery/internal/lib/prototime"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/process"
 )
@@ -148,7 +148,8 @@ func list(ctx context.Context, in invocation) error {
 	var rows, evictedRows [][]string
 	for _, m := range resp.GetMachines() {
 		e := enrolled{m.GetName(), m.GetUid(), m.GetSpiffeId(), m.GetGroup(), m.GetSelectors(), m.GetMethod(),
-			m.GetSubject(), timeOf(m.GetEnrolled()), timeOf(m.GetExpires()), timeOf(m.GetLastSeen()),
+			m.GetSubject(), prototime.Time(m.GetEnrolled()), prototime.Time(m.GetExpires()),
+			prototime.Time(m.GetLastSeen()),
 			cmp.Or(releases[m.GetName()], syncwire.UnknownRelease)}
 		machines = append(machines, e)
 		rows = append(rows, []string{
@@ -156,7 +157,7 @@ func list(ctx context.Context, in invocation) error {
 		})
 	}
 	for _, m := range resp.GetEvicted() {
-		e := blocked{m.GetName(), m.GetMethod(), m.GetSubject(), timeOf(m.GetEvicted())}
+		e := blocked{m.GetName(), m.GetMethod(), m.GetSubject(), prototime.Time(m.GetEvicted())}
 		evicted = append(evicted, e)
 		evictedRows = append(evictedRows, []string{e.Name, e.Method, e.Subject, when(e.Evicted)})
 	}
@@ -170,13 +171,6 @@ func list(ctx context.Context, in invocation) error {
 	}
 	fmt.Fprintln(in.out, "\nBlocked until `chancery machine allow NAME`:")
 	return table(in.out, "NAME\tMETHOD\tSUBJECT\tEVICTED", evictedRows, "")
-}
-
-func timeOf(t *timestamppb.Timestamp) time.Time {
-	if t == nil {
-		return time.Time{}
-	}
-	return t.AsTime()
 }
 
 func when(t time.Time) string {

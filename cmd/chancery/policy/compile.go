@@ -198,7 +198,7 @@ func (c *compileFlags) envoy(
 			return nil, nil, err
 		}
 		for name, ext := range all {
-			if out[name], err = raw(ext); err != nil {
+			if out[name], err = envoy.JSON(ext); err != nil {
 				return nil, nil, err
 			}
 		}
@@ -236,13 +236,10 @@ func (c *compileFlags) envoy(
 	return append(text, '\n'), problems, err
 }
 
-// raw encodes an Envoy message as JSON.
-func raw(m proto.Message) (json.RawMessage, error) { return envoy.JSON(m) }
-
 func list[M proto.Message](all []M) ([]json.RawMessage, error) {
 	out := []json.RawMessage{}
 	for _, m := range all {
-		one, err := raw(m)
+		one, err := envoy.JSON(m)
 		if err != nil {
 			return nil, err
 		}

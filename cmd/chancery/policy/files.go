@@ -9,6 +9,7 @@ import (
 	"reflect"
 	"slices"
 
+	"github.com/chancery-project/chancery/internal/lib/lazymap"
 	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/yamldoc"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
@@ -109,10 +110,7 @@ func (w *World) read(file manifests.File, kinds Kinds) {
 	if w.seen[key] { // named twice, or inside a directory that is also named: read it once
 		return
 	}
-	if w.seen == nil {
-		w.seen = map[string]bool{}
-	}
-	w.seen[key] = true
+	w.seen = lazymap.With(w.seen, key, true)
 	docs, err := yamldoc.Read(file.Data)
 	if e, ok := errors.AsType[*yamldoc.Error](err); ok {
 		w.Wrong = append(w.Wrong, Wrong{fmt.Sprintf("%s:%d", file.Name, e.Line), e.Err.Error()})

@@ -7,6 +7,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -51,10 +52,7 @@ func withNewWorkloads(all, more [][]byte) [][]byte {
 		_ = json.Unmarshal(data, &w) // whoever reads the export reports an invalid one
 		return [2]string{w.Cluster, w.String()}
 	}
-	known := make(map[[2]string]bool, len(all))
-	for _, data := range all {
-		known[nameOf(data)] = true
-	}
+	known := lists.Set(all, nameOf)
 	for _, data := range more {
 		if !known[nameOf(data)] {
 			all = append(all, data)

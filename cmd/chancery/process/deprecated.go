@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/process"
 )
 
@@ -25,7 +26,7 @@ func CleanSerial(s string) (string, error) {
 
 // Deprecated: TimeOrAgo is not supported API.
 func TimeOrAgo(flag, s string, now time.Time) (time.Time, error) {
-	return cli.TimeOrAgo(flag, s, now)
+	return text.TimeOrAgo(flag, s, now)
 }
 
 // Deprecated: ReadConfig is not supported API.

@@ -12,6 +12,7 @@ import (
 
 	pb "github.com/chancery-project/chancery/internal/api/registrationsv1"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
+	"github.com/chancery-project/chancery/internal/machines/regfile"
 	"github.com/chancery-project/chancery/internal/process"
 )
 
@@ -92,10 +93,7 @@ func unmatched(v view) []string {
 }
 
 func (v view) target() string {
-	if v.Group != "" {
-		return "group " + v.Group
-	}
-	return "machine " + v.Machine
+	return regfile.Target{Machine: v.Machine, Group: v.Group}.String()
 }
 
 func (v view) selectors() string { return process.Printable(strings.Join(v.Selectors, " ")) }

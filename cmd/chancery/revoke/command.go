@@ -21,6 +21,7 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/admin/revoking"
 	"github.com/chancery-project/chancery/internal/adminapi"
+	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/trust/distribution"
 )
@@ -149,7 +150,7 @@ func (a *options) request(args []string, now time.Time) (*chanceryv1.RevokeReque
 		p.Serial = serial
 	}
 	if a.before != "" {
-		t, err := cli.TimeOrAgo("--issued-before", a.before, now)
+		t, err := text.TimeOrAgo("--issued-before", a.before, now)
 		if err != nil {
 			return nil, err
 		}

@@ -26,8 +26,7 @@ type predicateJSON struct {
 func predicateOf(p *chanceryv1.Predicate) predicateJSON {
 	out := predicateJSON{Serial: p.GetSerial(), SPIFFEID: p.GetSpiffeId(), Node: p.GetNode()}
 	if t := p.GetIssuedBefore(); t != nil {
-		at := t.AsTime()
-		out.IssuedBefore = &at
+		out.IssuedBefore = new(t.AsTime())
 	}
 	return out
 }
@@ -244,8 +243,7 @@ func printList(out io.Writer, format string, r *chanceryv1.ListRevocationsRespon
 		one := revocationJSON{x.GetId(), predicateOf(x.GetPredicate()), x.GetReason(), x.GetTime().AsTime(),
 			x.GetActor(), nil, x.GetCount()}
 		if t := x.GetRestored(); t != nil {
-			at := t.AsTime()
-			one.Restored = &at
+			one.Restored = new(t.AsTime())
 		}
 		v.Revocations = append(v.Revocations, one)
 	}

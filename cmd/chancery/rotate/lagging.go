@@ -13,6 +13,7 @@ import (
 	kubeadmin "github.com/chancery-project/chancery/internal/admin/kube"
 	"github.com/chancery-project/chancery/internal/admin/outlook"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/rotate/stages"
 )
 
@@ -146,10 +147,8 @@ func (x *rotationJSON) waitsIn(phase, gate string) []outlook.Wait {
 }
 
 // waitsFor returns one line for each thing that a gate waits for.
-func waitsFor(s *statusJSON, g *gateJSON) (all []string) {
-	for _, w := range s.Rotation.waitsIn(s.Rotation.Phase, g.Name) {
-		all = append(all, w.String())
-	}
+func waitsFor(s *statusJSON, g *gateJSON) []string {
+	all := lists.Map(s.Rotation.waitsIn(s.Rotation.Phase, g.Name), outlook.Wait.String)
 	return append(all, moreAbout(s, g)...)
 }
 
@@ -157,9 +156,7 @@ func waitsFor(s *statusJSON, g *gateJSON) (all []string) {
 func moreAbout(s *statusJSON, g *gateJSON) (all []string) {
 	// That gate's waits name a few consumers of each program, and count the others.
 	if u := s.Unverified; g.Name == stages.GateVerifiers && u != nil && len(u.Consumers) > len(g.Waiting) {
-		for _, l := range u.Consumers {
-			all = append(all, l.String())
-		}
+		all = lists.Map(u.Consumers, laggardJSON.String)
 	}
 	lagging := s.Lagging
 	if lagging == nil || g.Name != stages.GateConsumers || lagging.Unlisted == 0 || s.listed.Foreseen {

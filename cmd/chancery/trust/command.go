@@ -12,6 +12,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/process"
 	base "github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/spiffebundle"
@@ -230,12 +231,7 @@ func refreshCommand(a *asking) *cobra.Command {
 
 // failed returns an error if a domain could not be fetched.
 func failed(all []*chanceryv1.TrustedDomain) error {
-	n := 0
-	for _, d := range all {
-		if d.GetRelationship().GetError() != "" {
-			n++
-		}
-	}
+	n := lists.Count(all, func(d *chanceryv1.TrustedDomain) bool { return d.GetRelationship().GetError() != "" })
 	if n == 0 {
 		return nil
 	}

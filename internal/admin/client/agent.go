@@ -14,6 +14,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/api/rpcerror"
 	"github.com/chancery-project/chancery/internal/identity/svidclient"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -63,9 +64,7 @@ func (a *agent) OnX509ContextWatchError(err error) {
 }
 
 func (a *agent) load(ctx context.Context) (*credential, error) {
-	select {
-	case <-a.first:
-	case <-ctx.Done():
+	if !clock.Await(ctx, a.first) {
 		return nil, fmt.Errorf("%s has no identity yet; see its log: %w", a, ctx.Err())
 	}
 	a.mu.Lock()

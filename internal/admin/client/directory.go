@@ -15,6 +15,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/durable"
 	"github.com/chancery-project/chancery/internal/api/accessv1"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/pki/endorsement"
 	"github.com/chancery-project/chancery/internal/lib/sys"
 	"github.com/chancery-project/chancery/internal/process"
@@ -136,9 +137,7 @@ func (d Directory) refresh(ctx context.Context, conn *grpc.ClientConn, key crypt
 		return false, err
 	}
 	request := new(accessv1.RefreshAdminCertificateRequest)
-	for _, root := range roots {
-		request.Roots = append(request.Roots, root.Raw)
-	}
+	request.Roots = lists.Map(roots, func(root *x509.Certificate) []byte { return root.Raw })
 	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()
 	response, err := accessv1.NewAccessClient(conn).RefreshAdminCertificate(ctx, request)

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/internal/api/operatorv1"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 )
 
 // describeTimeout bounds the connection to a replica, and then the call that identifies it.
@@ -187,9 +188,7 @@ func Lines[T any](answers []Answer[T], of func(T) []string) (all []string) {
 			if reporters[line] == nil {
 				all = append(all, line)
 			}
-			if !slices.Contains(reporters[line], a.GetReplica()) {
-				reporters[line] = append(reporters[line], a.GetReplica())
-			}
+			reporters[line] = lists.AppendNew(reporters[line], a.GetReplica())
 		}
 	}
 	for i, line := range all {

@@ -3,7 +3,6 @@ package console
 import (
 	"fmt"
 	"net/url"
-	"slices"
 	"strings"
 	"time"
 
@@ -46,8 +45,7 @@ var barEnds = func() (all []time.Duration) {
 			all = append(all, (i+1)*width)
 		}
 	}
-	slices.Sort(all)
-	return slices.Compact(all)
+	return lists.Distinct(all)
 }()
 
 // expiryBounds returns barEnds for a query.

@@ -9,8 +9,8 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/admin/paging"
-	"github.com/chancery-project/chancery/internal/admin/revoking"
 	"github.com/chancery-project/chancery/internal/api/registrationsv1"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 )
 
 // This file has the lists that all replicas share. The console searches and pages them, because their RPCs cannot
@@ -57,7 +57,7 @@ func loadRevocations(ctx context.Context, f *fleet, query url.Values) (any, erro
 	}
 	resp := answers[0]
 	for _, other := range answers[1:] { // each replica knows only its own agents and clients
-		resp.NotEnforcing = revoking.AppendNew(resp.NotEnforcing, other.NotEnforcing)
+		resp.NotEnforcing = lists.AppendNew(resp.NotEnforcing, other.NotEnforcing...)
 	}
 	rows := slices.DeleteFunc(resp.Revocations, func(r *chanceryv1.Revocation) bool {
 		p := r.GetPredicate()

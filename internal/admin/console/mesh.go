@@ -14,6 +14,7 @@ import (
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/admin/paging"
 	"github.com/chancery-project/chancery/internal/enforcement"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/policies/frontend"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
@@ -68,9 +69,9 @@ func askMesh(ctx context.Context, f *fleet, q *chanceryv1.WorkloadQuery) (*mesh,
 	}
 	m.exports = exports
 	m.notices = commonNotices(exports, m.volatile)
-	m.before = len(paging.Distinct(before))
-	m.after = len(paging.Distinct(after))
-	m.accounts = paging.Distinct(m.accounts)
+	m.before = len(lists.Distinct(before))
+	m.after = len(lists.Distinct(after))
+	m.accounts = lists.Distinct(m.accounts)
 	return m, nil
 }
 
@@ -158,7 +159,7 @@ func (p *exportParser) parseObjects(parser frontend.Parser, e *export) (objects 
 			volatile = append(volatile, o.volatile...)
 		}
 	}
-	return objects, paging.Distinct(volatile)
+	return objects, lists.Distinct(volatile)
 }
 
 func (m *mesh) attacher() *attach.Attacher {
@@ -170,11 +171,7 @@ func (m *mesh) attacher() *attach.Attacher {
 // sets returns the policies that apply to each workload.
 func (m *mesh) sets(of ...*workloads.Workload) []*policy.Set {
 	a := m.attacher()
-	sets := make([]*policy.Set, len(of))
-	for i, w := range of {
-		sets[i] = a.Preview(w.Workload)
-	}
-	return sets
+	return lists.Map(of, func(w *workloads.Workload) *policy.Set { return a.Preview(w.Workload) })
 }
 
 // find returns the workload that a link or a user names. Workloads with one name, such as two versions of a

@@ -12,6 +12,7 @@ import (
 	"github.com/chancery-project/chancery/internal/admin/status"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
 	"github.com/chancery-project/chancery/internal/api/operatorv1"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 )
 
 const (
@@ -52,9 +53,7 @@ func loadOverview(ctx context.Context, f *fleet, _ url.Values) (any, error) {
 		rootMaxAge = server.RootMaxAgeSeconds
 	}
 	o.Timeline = newTimeline(leader.State, leader.jwt.GetKeys(), rootMaxAge)
-	for _, r := range f.Replicas {
-		o.Issued += r.State.Requests.Issued.Hour
-	}
+	o.Issued = lists.Sum(f.Replicas, func(r *replica) uint64 { return r.State.Requests.Issued.Hour })
 	if f.State().Rotation != nil {
 		if r, err := askRotation(ctx, f); err != nil {
 			f.addGap("The rotation could not be read: " + err.Error())
@@ -74,19 +73,13 @@ func loadOverview(ctx context.Context, f *fleet, _ url.Values) (any, error) {
 }
 
 // Refused counts the requests that the replicas have refused in the last hour.
-func (f *fleet) Refused() (n uint64) {
-	for _, r := range f.Replicas {
-		n += r.State.Requests.Refused.Hour
-	}
-	return n
+func (f *fleet) Refused() uint64 {
+	return lists.Sum(f.Replicas, func(r *replica) uint64 { return r.State.Requests.Refused.Hour })
 }
 
 // Period names the time that the hourly counts cover.
 func (f *fleet) Period() string {
-	var states []*checkup.State
-	for _, r := range f.Replicas {
-		states = append(states, r.State)
-	}
+	states := lists.Map(f.Replicas, func(r *replica) *checkup.State { return r.State })
 	return status.Period(states...)
 }
 

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/chancery-project/chancery/internal/admin/paging"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 )
 
 // page is one page of the console. All have sibling paths, so that links are relative.
@@ -66,13 +67,10 @@ func (v *view) Lists(p page) bool {
 }
 
 // Tabs returns the pages that share this page's entry in the navigation.
-func (v *view) Tabs() (all []page) {
-	for _, p := range v.Pages {
-		if p.Tab != "" && v.Page.Tab != "" && cmp.Or(p.Section, p.Path) == cmp.Or(v.Page.Section, v.Page.Path) {
-			all = append(all, p)
-		}
-	}
-	return all
+func (v *view) Tabs() []page {
+	return lists.Filter(v.Pages, func(p page) bool {
+		return p.Tab != "" && v.Page.Tab != "" && cmp.Or(p.Section, p.Path) == cmp.Or(v.Page.Section, v.Page.Path)
+	})
 }
 
 // spiffeID is an ID in two parts. Own is the CA's trust domain, which tables do not repeat, or else empty.

@@ -15,6 +15,7 @@ import (
 	"github.com/chancery-project/chancery/internal/admin/outlook"
 	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 )
 
 type rotations struct {
@@ -68,9 +69,7 @@ func askRotation(ctx context.Context, f *fleet) (*rotations, error) {
 		all.Current = &rotation{Rotation: r, Time: resp.GetTime().AsTime(), GateWaits: map[string][]outlook.Wait{}}
 		all.Current.askWaits(ctx, f)
 	}
-	for _, r := range resp.GetPast() {
-		all.Past = append(all.Past, &rotation{Rotation: r})
-	}
+	all.Past = lists.Map(resp.GetPast(), func(r *chanceryv1.Rotation) *rotation { return &rotation{Rotation: r} })
 	return all, nil
 }
 

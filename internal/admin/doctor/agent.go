@@ -145,8 +145,7 @@ func (e *agentExam) checkToken(ctx context.Context) {
 	e.facts.Token = &tokenFacts{Issuer: c.Issuer, Subject: c.Subject, Audiences: c.Audience}
 	e.findings = append(e.findings, judgeToken(subject, c, e.id, e.now)...)
 	if c.Expires > 0 {
-		t := time.Unix(int64(c.Expires), 0).UTC()
-		e.facts.Token.Expires = &t
+		e.facts.Token.Expires = new(time.Unix(int64(c.Expires), 0).UTC())
 	}
 }
 

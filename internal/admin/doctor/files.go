@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -189,10 +190,7 @@ func (e *exam) checkFile(f file, user int64) {
 
 // serverOwnedFile returns a file that the server's user created: the SQLite state, or else the audit log.
 func (e *exam) serverOwnedFile() string {
-	if e.settings.State.SQLite != "" {
-		return e.settings.State.SQLite
-	}
-	return e.settings.AuditLog
+	return cmp.Or(e.settings.State.SQLite, e.settings.AuditLog)
 }
 
 // isOtherUser reports whether this process runs as neither root nor the server's apparent user. Its permission errors
@@ -283,8 +281,7 @@ func modTime(path string) *time.Time {
 	if err != nil {
 		return nil
 	}
-	t := info.ModTime()
-	return &t
+	return new(info.ModTime())
 }
 
 // readSmall reads a regular file of certificates or a token.

@@ -287,8 +287,7 @@ func (e *exam) keys(ctx context.Context, doc *authority.Document, td trust.Domai
 			errors.Is(err, errToken) {
 			k.Unknown = err.Error()
 		} else {
-			now := time.Now()
-			k.Checked = &now
+			k.Checked = new(time.Now())
 			k.SignSeconds = took.Seconds()
 			if err != nil {
 				k.Error = err.Error()

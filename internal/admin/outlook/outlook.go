@@ -8,12 +8,12 @@ import (
 	"slices"
 	"time"
 
-	"google.golang.org/protobuf/types/known/timestamppb"
-
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
 	"github.com/chancery-project/chancery/internal/lib/clock"
+	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/internal/lib/prototime"
 	"github.com/chancery-project/chancery/internal/lib/wait"
 	"github.com/chancery-project/chancery/rotate/stages"
 )
@@ -143,13 +143,11 @@ func (f *forecast) add(w Wait) {
 
 // addGate adds what a gate of the current phase waits for.
 func (f *forecast) addGate(g *chanceryv1.Gate) {
-	var all []Wait
-	for _, w := range g.GetWaits() {
-		all = append(all, f.waitOf(w))
-	}
+	all := lists.Map(g.GetWaits(), f.waitOf)
 	if all == nil { // releases up to 0.6.0 have only sentences
 		for _, line := range g.GetWaiting() {
-			all = append(all, Wait{Wait: wait.Wait{Gate: g.Name, Who: g.Name, Why: line, Until: timeOf(g.GetUntil())}})
+			until := prototime.Time(g.GetUntil())
+			all = append(all, Wait{Wait: wait.Wait{Gate: g.Name, Who: g.Name, Why: line, Until: until}})
 		}
 	}
 	if g.GetName() == stages.GateConsumers {
@@ -272,7 +270,7 @@ func rowWait(l *inspectionv1.Laggard) Wait {
 	}
 	w.Offer(wait.Skip(l.GetSkip()))
 	if l.GetEnds() == wait.ByExpiry {
-		w.Expected = timeOf(l.GetUntil())
+		w.Expected = prototime.Time(l.GetUntil())
 		w.Until = w.Expected
 	}
 	return Wait{Wait: w, Row: l}
@@ -280,8 +278,8 @@ func rowWait(l *inspectionv1.Laggard) Wait {
 
 func (f *forecast) waitOf(x *chanceryv1.RotationWait) Wait {
 	w := wait.Wait{
-		Gate: x.GetGate(), Who: x.GetWho(), Why: x.GetWhy(), Expected: timeOf(x.GetExpected()),
-		Until: timeOf(x.GetUntil()), Command: x.GetCommand(), Consumer: x.GetConsumer(), Remedy: x.GetRemedy(),
+		Gate: x.GetGate(), Who: x.GetWho(), Why: x.GetWhy(), Expected: prototime.Time(x.GetExpected()),
+		Until: prototime.Time(x.GetUntil()), Command: x.GetCommand(), Consumer: x.GetConsumer(), Remedy: x.GetRemedy(),
 		LastResort: x.GetLastResort(), Phase: f.phase,
 	}
 	if lasts := x.GetLasts().AsDuration(); lasts > 0 {
@@ -289,11 +287,4 @@ func (f *forecast) waitOf(x *chanceryv1.RotationWait) Wait {
 		w.Lasts = lasts
 	}
 	return Wait{Wait: stages.Complete(w)} // releases up to 0.7.0 give no remedies
-}
-
-func timeOf(t *timestamppb.Timestamp) time.Time {
-	if t == nil {
-		return time.Time{}
-	}
-	return t.AsTime()
 }

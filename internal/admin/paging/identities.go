@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 )
 
 // maxRows limits a page, and the bounds of a histogram.
@@ -150,10 +151,7 @@ func Superseded(replicas []*inspectionv1.IdentityCounts) [][]uint64 {
 		replica int
 		expiry  int64
 	}
-	total := 0
-	for _, c := range replicas {
-		total += len(c.GetHolders())
-	}
+	total := lists.Sum(replicas, func(c *inspectionv1.IdentityCounts) int { return len(c.GetHolders()) })
 	winners := make(map[uint64]latest, total)
 	for r, c := range replicas {
 		for i, expiry := range c.GetHolderExpiries()[:min(len(c.GetHolderExpiries()), len(c.GetHolders()))] {

@@ -1,10 +1,5 @@
 package paging
 
-import (
-	"cmp"
-	"slices"
-)
-
 // Nearest returns the limit rows that are nearest to a cursor. The rows are sorted, and all come after the cursor or,
 // with backward, before it.
 func Nearest[T any](rows []T, limit uint32, backward bool) []T {
@@ -13,10 +8,4 @@ func Nearest[T any](rows []T, limit uint32, backward bool) []T {
 		return rows[len(rows)-n:]
 	}
 	return rows[:n]
-}
-
-// Distinct sorts values in place, and removes the duplicates.
-func Distinct[T cmp.Ordered](values []T) []T {
-	slices.Sort(values)
-	return slices.Compact(values)
 }

@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/workloads"
 )
@@ -49,9 +50,9 @@ func SelectWorkloads(
 			page.add(key, p)
 		}
 	}
-	sum.Before = Distinct(sum.Before)
-	sum.After = Distinct(sum.After)
-	sum.Accounts = Distinct(sum.Accounts)
+	sum.Before = lists.Distinct(sum.Before)
+	sum.After = lists.Distinct(sum.After)
+	sum.Accounts = lists.Distinct(sum.Accounts)
 	return page.finish(), sum, nil
 }
 
@@ -141,5 +142,5 @@ func volatileIn(objects [][]byte) (keys []string) {
 	for _, o := range objects {
 		keys = append(keys, workloads.VolatileIn(o)...)
 	}
-	return Distinct(keys)
+	return lists.Distinct(keys)
 }

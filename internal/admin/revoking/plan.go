@@ -9,6 +9,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/api/operatorv1"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 )
 
 const (
@@ -44,8 +45,8 @@ func Plan(
 		sum.ServerNode = cmp.Or(sum.ServerNode, p.Value.GetServerNode())
 		sum.Count += p.Value.GetCount()
 		sum.Certificates = append(sum.Certificates, p.Value.GetCertificates()...)
-		sum.Warnings = AppendNew(sum.Warnings, p.Value.GetWarnings())
-		sum.MissingLogs = AppendNew(sum.MissingLogs, p.Value.GetMissingLogs())
+		sum.Warnings = lists.AppendNew(sum.Warnings, p.Value.GetWarnings()...)
+		sum.MissingLogs = lists.AppendNew(sum.MissingLogs, p.Value.GetMissingLogs()...)
 	}
 	sum.Certificates = sum.Certificates[:min(len(sum.Certificates), maxListed)]
 	foundSerial := q.GetPredicate().GetSerial() != "" && sum.Count > 0
@@ -70,14 +71,4 @@ func Plan(
 		d.Unknown = append(d.Unknown, "the certificates and the agents of "+replica)
 	}
 	return sum, d, nil
-}
-
-// AppendNew appends the lines that a list lacks, to join the answers of replicas.
-func AppendNew(all, more []string) []string {
-	for _, line := range more {
-		if !slices.Contains(all, line) {
-			all = append(all, line)
-		}
-	}
-	return all
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/api/operatorv1"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 )
 
@@ -251,9 +252,6 @@ func (d *Delivery) count(answers []answer) {
 	d.NotEnforcing = append([]string{}, adminclient.Lines(answers, report.GetNotEnforcing)...)
 }
 
-func agentsOf(replicas []string) (all []string) {
-	for _, r := range replicas {
-		all = append(all, "the agents of "+r)
-	}
-	return all
+func agentsOf(replicas []string) []string {
+	return lists.Map(replicas, func(r string) string { return "the agents of " + r })
 }

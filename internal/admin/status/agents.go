@@ -15,6 +15,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/checkup"
 	"github.com/chancery-project/chancery/internal/api/fleetv1"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 )
 
@@ -166,10 +167,7 @@ func (in *Installation) judgeConnected(agents []*fleetv1.SurveyedAgent) {
 // judgeHandshakes reports the hosts that keep rejecting the server's certificate, and whether there are any. It is only
 // a warning, because they are not authenticated.
 func (in *Installation) judgeHandshakes(answers []*Answer, agents []*fleetv1.SurveyedAgent) bool {
-	hasAgent := map[string]bool{}
-	for _, a := range agents {
-		hasAgent[a.GetHost()] = true
-	}
+	hasAgent := lists.Set(agents, (*fleetv1.SurveyedAgent).GetHost)
 	counts := map[string]uint64{}
 	for _, a := range answers {
 		for _, r := range a.Agents.GetRejecting() {

@@ -71,8 +71,7 @@ func (in *Installation) judgeAnnotations(agents []*fleetv1.SurveyedAgent) {
 	if len(all) == 0 {
 		return
 	}
-	slices.Sort(all)
-	all = slices.Compact(all) // two agents may serve one pod
+	all = lists.Distinct(all) // two agents may serve one pod
 	named := fairSample(all, func(line string) string { name, _, _ := strings.Cut(line, ": "); return name })
 	in.Findings = append(in.Findings, checkup.Found("pod.annotation", checkup.Warning, count(all, "pod"),
 		"cannot get an SVID because of an annotation: %s", human.Sample(named, len(all))))

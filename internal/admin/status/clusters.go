@@ -12,12 +12,13 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/ca/checkup"
 	"github.com/chancery-project/chancery/ca/document"
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/api/downstreamv1"
+	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/internal/lib/prototime"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 )
 
@@ -92,21 +93,15 @@ func (c Cluster) expired(now time.Time) bool {
 	return !c.IssuerExpiry.IsZero() && now.After(c.IssuerExpiry)
 }
 
-func timeOrZero(t *timestamppb.Timestamp) time.Time {
-	if t == nil {
-		return time.Time{}
-	}
-	return t.AsTime()
-}
-
 // clusterOf converts a cluster. gone is set if it is known to have no stream to any replica.
 func clusterOf(x *downstreamv1.DownstreamCluster, gone bool, now time.Time) Cluster {
 	c := Cluster{
 		Name: x.GetName(), Identity: x.GetIdentity(), Follows: x.GetFollows(), Current: x.GetCurrent(),
-		LastContact: timeOrZero(x.GetLastContact()), CountsUntil: timeOrZero(x.GetCountsUntil()),
-		Forgotten: timeOrZero(x.GetForgotten()), RefusedCRL: x.GetRefusedCrl(), Version: x.GetVersion(),
-		TrustDomain: x.GetTrustDomain(), IssuerExpiry: timeOrZero(x.GetIssuerExpiry()), Roots: slices.Clone(x.GetRoots()),
-		SigningRoot: x.GetSigningRoot(), Phase: x.GetPhase(), Waiting: x.GetWaiting(), AllFindings: x.GetAllFindings(),
+		LastContact: prototime.Time(x.GetLastContact()), CountsUntil: prototime.Time(x.GetCountsUntil()),
+		Forgotten: prototime.Time(x.GetForgotten()), RefusedCRL: x.GetRefusedCrl(), Version: x.GetVersion(),
+		TrustDomain: x.GetTrustDomain(), IssuerExpiry: prototime.Time(x.GetIssuerExpiry()),
+		Roots: slices.Clone(x.GetRoots()), SigningRoot: x.GetSigningRoot(), Phase: x.GetPhase(),
+		Waiting: x.GetWaiting(), AllFindings: x.GetAllFindings(),
 		Lag: Lag{x.GetLag(), x.GetLagCritical()}, SharesJWTKeys: x.GetSharesJwtKeys(),
 	}
 	if d := x.GetIssuerLifetime(); d != nil {
@@ -270,10 +265,7 @@ func CountClusters(all []Cluster) string {
 // clusterNames names the first of some clusters, and counts the others.
 func clusterNames(all []Cluster) string {
 	const maxNamed = 5
-	var names []string
-	for _, c := range all[:min(len(all), maxNamed)] {
-		names = append(names, c.Name)
-	}
+	names := lists.Map(all[:min(len(all), maxNamed)], func(c Cluster) string { return c.Name })
 	switch last := len(names) - 1; {
 	case last == 0:
 		return "cluster " + names[0]

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/checkup"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 )
@@ -145,10 +146,7 @@ func absenceLimit(answers []*Answer, complete bool) (_ time.Duration, ok bool) {
 }
 
 func someMachines(all []AbsentMachine) string {
-	var names []string
-	for _, m := range all[:min(len(all), maxNamed)] {
-		names = append(names, m.String())
-	}
+	names := lists.Map(all[:min(len(all), maxNamed)], AbsentMachine.String)
 	if len(all) > maxNamed {
 		return fmt.Sprintf("%s; and %d more, which `chancery status --verbose` lists", some(names), len(all)-maxNamed)
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/checkup"
 	"github.com/chancery-project/chancery/internal/api/downstreamv1"
+	"github.com/chancery-project/chancery/internal/lib/prototime"
 )
 
 // Parent is the CA that a downstream server follows. Its JSON is part of the output of `chancery status`.
@@ -24,7 +25,7 @@ func (in *Installation) addParent(c *downstreamv1.ParentConnection) {
 	in.Parent = &Parent{Server: c.GetServer(), Cluster: c.GetCluster()}
 	if c.GetLeader() {
 		in.Parent.Connected = new(c.GetConnected())
-		in.Parent.LastContact = timeOrZero(c.GetLastContact())
+		in.Parent.LastContact = prototime.Time(c.GetLastContact())
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/api/operatorv1"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 )
 
 // listTimeout allows for a replica that reads a day of its issuance log.
@@ -24,9 +25,7 @@ func ListSVIDs(ctx context.Context, all *adminclient.Replicas) (svids []*operato
 		func(ctx context.Context, r *adminclient.Replica) (*operatorv1.SVIDList, error) {
 			return operatorv1.NewOperatorClient(r.Conn).ListSVIDs(ctx, new(operatorv1.ListSVIDsRequest))
 		})
-	for _, replica := range silent.All() {
-		missing = append(missing, "the SVIDs of "+replica)
-	}
+	missing = lists.Map(silent.All(), func(replica string) string { return "the SVIDs of " + replica })
 	bySerial := map[string]*operatorv1.ListedSVID{}
 	for _, a := range answers {
 		if why := a.Value.GetIncomplete(); why != "" {

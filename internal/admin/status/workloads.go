@@ -215,10 +215,7 @@ func describe(examples []*fleetv1.WorkloadExample, n int) string {
 	if len(examples) == 0 {
 		return ""
 	}
-	restarts := map[string]bool{}
-	for _, x := range examples {
-		restarts[x.GetRestart()] = true
-	}
+	restarts := lists.Set(examples, (*fleetv1.WorkloadExample).GetRestart)
 	list := strings.Join(lists.Map(examples, (*fleetv1.WorkloadExample).GetText), "; ")
 	if n > len(examples) {
 		list += fmt.Sprintf("; and %d more", n-len(examples))

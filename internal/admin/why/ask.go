@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -14,6 +13,7 @@ import (
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
 	"github.com/chancery-project/chancery/internal/lib/clock"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 )
 
 const (
@@ -108,7 +108,6 @@ func ask(
 			}
 		}
 	}
-	slices.Sort(f.Unasked)
-	f.Unasked = slices.Compact(f.Unasked)
+	f.Unasked = lists.Distinct(f.Unasked)
 	return f, nil
 }

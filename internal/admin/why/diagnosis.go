@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 	"time"
-	"unicode"
 
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
 	"github.com/chancery-project/chancery/internal/lib/text"
@@ -128,12 +127,7 @@ func (d *diagnosis) behind(name, fix, format string, args ...any) {
 
 // plain keeps text from agents and proxies on one line, and from controlling a terminal.
 func plain(s string) string {
-	return strings.Map(func(r rune) rune {
-		if !unicode.IsPrint(r) {
-			return ' '
-		}
-		return r
-	}, s)
+	return text.ReplaceUnprintable(s, ' ')
 }
 
 func (d *diagnosis) first(status Status) *Check {

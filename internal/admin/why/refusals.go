@@ -1,6 +1,7 @@
 package why
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -79,9 +80,7 @@ func (d *diagnosis) checkRefusals() {
 		own := who != "" && (d.Request.GetMachine() != "" || "pod "+r.GetPod() == d.report.Subject)
 		// An agent asks for a deleted registration until it learns of that.
 		own = own && r.GetReason() != "REGISTRATION_UNKNOWN"
-		if who == "" {
-			who = "an unauthenticated caller at " + r.GetRemote()
-		}
+		who = cmp.Or(who, "an unauthenticated caller at "+r.GetRemote())
 		superseded := len(d.issued) > 0 && d.issued[0].GetIssued().AsTime().After(last)
 		status := Note
 		fix := ""

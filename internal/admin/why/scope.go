@@ -13,6 +13,7 @@ import (
 	"github.com/chancery-project/chancery/internal/admin/status"
 	"github.com/chancery-project/chancery/internal/api/machinesv1"
 	"github.com/chancery-project/chancery/internal/api/syncwire"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 )
 
 // maxInScope limits the machines and pods that one command diagnoses.
@@ -63,10 +64,7 @@ func diagnoseEach(ctx context.Context, holders []holder, diagnose func(holder) R
 
 // diagnose is Run for one of several holders. A failure makes only its own report incomplete.
 func (h holder) diagnose(ctx context.Context, all *adminclient.Replicas) Report {
-	var conns []*adminclient.Conn
-	for _, r := range all.Reached {
-		conns = append(conns, r.Conn)
-	}
+	conns := lists.Map(all.Reached, func(r *adminclient.Replica) *adminclient.Conn { return r.Conn })
 	return h.diagnoseAt(ctx, all.Address, conns, all.Failure)
 }
 

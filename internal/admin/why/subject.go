@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 )
 
@@ -148,12 +149,7 @@ func (d *diagnosis) checkPodIDs() {
 
 // checkServers checks that some replica can issue. Callers fail over to it.
 func (d *diagnosis) checkServers() {
-	ready := 0
-	for _, a := range d.Answers {
-		if a.GetNotReady() == "" {
-			ready++
-		}
-	}
+	ready := lists.Count(d.Answers, func(a *inspectionv1.InspectWorkloadResponse) bool { return a.GetNotReady() == "" })
 	status := Note
 	switch {
 	case ready > 0 && len(d.Answers) > 1:

@@ -21,6 +21,7 @@ import (
 	"github.com/chancery-project/chancery/csr/evidence"
 	kubeauth "github.com/chancery-project/chancery/csr/kube"
 	"github.com/chancery-project/chancery/internal/api/fleetv1"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/limits"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -104,21 +105,15 @@ func (s *Service) Run(ctx context.Context) error {
 	if connected == nil {
 		connected = s.config.Agents
 	}
-	ticker := time.NewTicker(sampleInterval)
-	defer ticker.Stop()
 	var noted time.Time
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case now := <-ticker.C:
-			all := connected()
-			s.sample(all)
-			if len(all) > 0 && now.Sub(noted) > noteEvery && s.config.noteAgents(now) {
-				noted = now
-			}
+	for now := range clock.Ticks(ctx, sampleInterval) {
+		all := connected()
+		s.sample(all)
+		if len(all) > 0 && now.Sub(noted) > noteEvery && s.config.noteAgents(now) {
+			noted = now
 		}
 	}
+	return nil
 }
 
 // SurveyAgents implements fleetv1.FleetServer.

@@ -9,6 +9,7 @@ import (
 	"github.com/chancery-project/chancery/internal/api/fleetv1"
 	"github.com/chancery-project/chancery/internal/api/syncwire"
 	"github.com/chancery-project/chancery/internal/lib/limits"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 )
 
 // summarize returns the fingerprints of all agents, and the agents that may have a problem.
@@ -41,7 +42,7 @@ func (s *Service) summarize(byNode bool) (sum *fleetv1.AgentSummary, doubtful []
 	}
 	s.lastSize.Store(int64(len(sum.Keys)))
 	slices.Sort(sum.Keys)
-	sum.Hosts = paging.Distinct(sum.Hosts)
+	sum.Hosts = lists.Distinct(sum.Hosts)
 	return sum, doubtful
 }
 

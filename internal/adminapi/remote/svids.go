@@ -12,6 +12,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/revocation"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -73,15 +74,12 @@ func (s *SVIDs) scopesOf(id trust.ID) (names []string) {
 }
 
 // listings returns the IDs under which the config may list an identity.
-func (s *SVIDs) listings(id trust.ID) (all []trust.ID) {
+func (s *SVIDs) listings(id trust.ID) []trust.ID {
 	names := s.Document().Names(s.Domain)
 	if !slices.Contains(names, id.Domain()) {
 		return []trust.ID{id}
 	}
-	for _, d := range names {
-		all = append(all, id.WithDomain(d))
-	}
-	return all
+	return lists.Map(names, id.WithDomain)
 }
 
 // bundleOf returns the roots of a local or federated trust domain, or nil.

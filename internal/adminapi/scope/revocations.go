@@ -10,6 +10,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/machines/rows"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -203,9 +204,7 @@ func gaps(lines []string) (out []string) {
 		if !strings.Contains(line, otherLog) {
 			line = someGaps
 		}
-		if !slices.Contains(out, line) {
-			out = append(out, line)
-		}
+		out = lists.AppendNew(out, line)
 	}
 	return out
 }

@@ -21,6 +21,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/csr/client"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/pki/endorsement"
 	"github.com/chancery-project/chancery/internal/lib/strictjson"
 	"github.com/chancery-project/chancery/trust"
@@ -156,9 +157,7 @@ func (b *Bundles) await(ctx context.Context, timeout time.Duration, met func(*ke
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	for ; !met(sets); sets = b.current.Load() {
-		select {
-		case <-sets.replaced:
-		case <-ctx.Done():
+		if !clock.Await(ctx, sets.replaced) {
 			return sets
 		}
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/chancery-project/chancery/internal/api/globalv1"
 	"github.com/chancery-project/chancery/internal/identity/servercert"
 	"github.com/chancery-project/chancery/internal/lib/backoff"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/host"
 	"github.com/chancery-project/chancery/internal/lib/outbound"
 	"github.com/chancery-project/chancery/internal/lib/pki/endorsement"
@@ -75,10 +76,7 @@ func (x *Exchange) follow(ctx context.Context, s *global.Source) {
 		if time.Since(began) > 2*silence {
 			retry.Reset()
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(retry.Next()):
-		}
+		clock.Sleep(ctx, retry.Next())
 	}
 }
 

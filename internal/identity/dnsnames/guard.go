@@ -16,6 +16,7 @@ import (
 
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/kube/podwatch"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/notify"
 )
 
@@ -104,10 +105,8 @@ func (s Settings) CheckClusters(watched bool) error {
 // Run watches the clusters until ctx is canceled. Without the group dnsNames it begins only when a name is requested,
 // so that a server that issues none needs no permissions for it.
 func (g *Guard) Run(ctx context.Context) error {
-	select {
-	case <-ctx.Done():
+	if !clock.Await(ctx, g.needed) {
 		return nil
-	case <-g.needed:
 	}
 	var running sync.WaitGroup
 	for _, c := range g.clusters {

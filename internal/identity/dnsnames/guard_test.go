@@ -85,8 +85,8 @@ func TestAllowAndDeny(t *testing.T) {
 	}
 }
 
-// lists are the responses of a mock API server, by resource.
-var lists = map[string][2]string{
+// responses are the lists of a mock API server, by resource.
+var responses = map[string][2]string{
 	"mutatingwebhookconfigurations": {"MutatingWebhookConfiguration",
 		`{"metadata": {"name": "m"}, "webhooks": [{"clientConfig": {"url": "https://Hook.example.org.:8443/x"}}]}`},
 	"validatingwebhookconfigurations": {"ValidatingWebhookConfiguration", `{"metadata": {"name": "v"},
@@ -124,7 +124,7 @@ func mockCluster(t *testing.T, podsDown, othersDown context.Context) Cluster {
 		default:
 			_, version, _ := strings.Cut(strings.Trim(dir, "/"), "/")
 			fmt.Fprintf(w, `{"apiVersion": %q, "kind": "%sList", "metadata": {"resourceVersion": "1"}, "items": [%s]}`,
-				version, lists[resource][0], lists[resource][1])
+				version, responses[resource][0], responses[resource][1])
 		}
 	}))
 	t.Cleanup(server.Close)

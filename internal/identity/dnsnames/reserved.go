@@ -4,11 +4,11 @@ import (
 	"errors"
 	"io/fs"
 	"log/slog"
-	"slices"
 	"strings"
 
 	"github.com/chancery-project/chancery/ca/durable"
 	"github.com/chancery-project/chancery/internal/lib/infile"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 )
 
 // serviceKeys returns NAME.NAMESPACE if a name may resolve to that Service or to one of its pods, under any cluster
@@ -101,11 +101,7 @@ func rememberNames(file string, current []string, logger *slog.Logger) ([]string
 	}
 	all := strings.Fields(string(data))
 	known := len(all)
-	for _, name := range current {
-		if !slices.Contains(all, name) {
-			all = append(all, name)
-		}
-	}
+	all = lists.AppendNew(all, current...)
 	if len(all) > known {
 		if err := durable.Replace(file, []byte(strings.Join(all, "\n")+"\n"), 0o600); err != nil {
 			logger.Warn("cannot record the server's names; list any that you remove in dnsNames.deny",

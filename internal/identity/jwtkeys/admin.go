@@ -18,6 +18,8 @@ import (
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
 	"github.com/chancery-project/chancery/internal/api/jwtv1"
+	"github.com/chancery-project/chancery/internal/lib/clock"
+	"github.com/chancery-project/chancery/internal/lib/prototime"
 	"github.com/chancery-project/chancery/internal/lib/text"
 )
 
@@ -147,10 +149,7 @@ func (c *Controller) awaitTaint(ctx context.Context, id string, version uint64) 
 		if ctx.Err() != nil || (list.Error == "" && confirmed) {
 			return list
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(pollUrgent):
-		}
+		clock.Sleep(ctx, pollUrgent)
 	}
 }
 
@@ -167,9 +166,7 @@ func (c *Controller) list() *jwtv1.JWTKeyList {
 		if k.State == document.JWTActive && c.settings != nil {
 			k.Until = k.Since.Add(c.settings.keyLifetime)
 		}
-		if !k.Until.IsZero() {
-			info.Until = timestamppb.New(k.Until)
-		}
+		info.Until = prototime.New(k.Until)
 		if len(info.WaitingFor) > 0 && time.Since(k.Since) >= stalledAfter {
 			list.Stalled = cmp.Or(list.Stalled, fmt.Sprintf("%s key %s waits for replica %s",
 				k.State, k.ID, strings.Join(info.WaitingFor, ", ")))

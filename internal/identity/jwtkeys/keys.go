@@ -16,6 +16,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/csr"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 )
 
 // generate returns a new prepared key of the configured type.
@@ -121,10 +122,7 @@ func (c *Controller) Await(ctx context.Context) error {
 		if c.state().JWTKeyIn(document.JWTActive) != nil {
 			break
 		}
-		select {
-		case <-adopted:
-		case <-ctx.Done():
-		}
+		clock.Await(ctx, adopted)
 	}
 	return nil
 }

@@ -3,6 +3,7 @@
 package signing
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 	"time"
@@ -122,9 +123,7 @@ func (p *Plan) parsePods(c PodsConfig, profile *ca.Profile) (err error) {
 	if err != nil {
 		return err
 	}
-	if p.life == 0 {
-		p.life = min(24*time.Hour, profile.MaxTTL())
-	}
+	p.life = cmp.Or(p.life, min(24*time.Hour, profile.MaxTTL()))
 	switch {
 	case profile.MaxTTL() < leastLife:
 		return fmt.Errorf("%s: profile.maxTTL is %s, but the API rejects pod certificates with a lifetime below %s",

@@ -9,6 +9,7 @@ import (
 
 	"github.com/chancery-project/chancery/csr"
 	kubeauth "github.com/chancery-project/chancery/csr/kube"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/process"
 )
 
@@ -148,12 +149,9 @@ func (cs *Clusters) issuers() (all []string) {
 // WithServer returns the named cluster, which must have API server access, or the only such cluster if name is empty.
 // field is the config key, for errors.
 func (cs *Clusters) WithServer(field, name string) (Config, error) {
-	var found []Config
-	for _, c := range cs.configs {
-		if (name != "" && c.Name == name) || (name == "" && c.readable()) {
-			found = append(found, c)
-		}
-	}
+	found := lists.Filter(cs.configs, func(c Config) bool {
+		return (name != "" && c.Name == name) || (name == "" && c.readable())
+	})
 	switch {
 	case len(found) == 0 && name == "":
 		return Config{}, fmt.Errorf(

@@ -77,12 +77,7 @@ func (f *Follower) Run(ctx context.Context) {
 	}
 	f.locked(func() { w.followers[f] = true; f.restart() })
 	defer f.locked(func() { delete(w.followers, f) })
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-f.wake:
-		}
+	for clock.Await(ctx, f.wake) {
 		if f.deliver() {
 			continue
 		}

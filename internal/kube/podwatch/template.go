@@ -12,6 +12,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/enforcement"
 	"github.com/chancery-project/chancery/internal/kube/podwatch/choice"
+	"github.com/chancery-project/chancery/internal/lib/lazymap"
 	"github.com/chancery-project/chancery/internal/lib/text"
 )
 
@@ -69,10 +70,7 @@ func MeshEntries(all map[string]string) map[string]string { return entriesOf(all
 func entriesOf(all map[string]string, domains ...string) (kept map[string]string) {
 	for key, value := range all {
 		if slices.ContainsFunc(domains, func(d string) bool { return strings.Contains(key, d) }) {
-			if kept == nil {
-				kept = map[string]string{}
-			}
-			kept[key] = value
+			kept = lazymap.With(kept, key, value)
 		}
 	}
 	return kept

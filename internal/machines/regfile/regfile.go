@@ -47,15 +47,6 @@ type Input struct {
 	size  int
 }
 
-// Parse is for an Input of one file.
-func Parse(data []byte, parents map[string]Target) (*File, error) {
-	var in Input
-	if err := in.Add("", data); err != nil {
-		return nil, err
-	}
-	return in.Convert(parents)
-}
-
 // Add reads a file. Messages name its entries with the prefix.
 func (in *Input) Add(prefix string, data []byte) error {
 	in.size += len(data)

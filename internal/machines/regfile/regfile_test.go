@@ -158,3 +158,12 @@ func FuzzParse(f *testing.F) {
 		}
 	})
 }
+
+// Parse converts an Input of one file.
+func Parse(data []byte, parents map[string]Target) (*File, error) {
+	var in Input
+	if err := in.Add("", data); err != nil {
+		return nil, err
+	}
+	return in.Convert(parents)
+}

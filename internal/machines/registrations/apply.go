@@ -12,6 +12,7 @@ import (
 	"github.com/chancery-project/chancery/internal/adminapi/access"
 	"github.com/chancery-project/chancery/internal/api/registrationsv1"
 	"github.com/chancery-project/chancery/internal/lib/idpath"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/machines/rows"
 )
@@ -121,10 +122,7 @@ type applyPlan struct {
 // target. The others come last, in the order of the file.
 func planApply(existing, wanted []entry, prune func(entry) bool, now time.Time) (p applyPlan) {
 	byKey := make(map[string]entry, len(existing))
-	listed := make(map[string]bool, len(wanted))
-	for _, w := range wanted {
-		listed[keyOf(w.Value)] = true
-	}
+	listed := lists.Set(wanted, func(w entry) string { return keyOf(w.Value) })
 	pruned := map[string][]entry{} // by grantOf
 	var unlisted []entry
 	for _, e := range existing {

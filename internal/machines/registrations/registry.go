@@ -16,6 +16,7 @@ import (
 	"github.com/chancery-project/chancery/internal/adminapi/access"
 	"github.com/chancery-project/chancery/internal/adminapi/scope"
 	"github.com/chancery-project/chancery/internal/api/registrationsv1"
+	"github.com/chancery-project/chancery/internal/lib/lazymap"
 	"github.com/chancery-project/chancery/internal/lib/notify"
 	"github.com/chancery-project/chancery/internal/machines/rows"
 	"github.com/chancery-project/chancery/trust"
@@ -120,10 +121,7 @@ func (g *Registry) wake(w *waiter) {
 	close(w.changed)
 	delete(g.waiting, w.machine)
 	for _, tag := range w.tags {
-		delete(g.byTag[tag], w)
-		if len(g.byTag[tag]) == 0 {
-			delete(g.byTag, tag)
-		}
+		lazymap.DeleteFrom(g.byTag, tag, w)
 	}
 }
 
@@ -135,10 +133,7 @@ func (g *Registry) waiterFor(machine string, m *document.Machine) *waiter {
 	w := &waiter{machine, targetsOf(machine, m), make(chan struct{})}
 	g.waiting[machine] = w
 	for _, tag := range w.tags {
-		if g.byTag[tag] == nil {
-			g.byTag[tag] = map[*waiter]bool{}
-		}
-		g.byTag[tag][w] = true
+		g.byTag[tag] = lazymap.With(g.byTag[tag], w, true)
 	}
 	return w
 }

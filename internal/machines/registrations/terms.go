@@ -14,6 +14,7 @@ import (
 	"github.com/chancery-project/chancery/internal/adminapi/scope"
 	"github.com/chancery-project/chancery/internal/api/registrationsv1"
 	"github.com/chancery-project/chancery/internal/lib/idpath"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/pki/hostname"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/internal/lib/tlsprobe"
@@ -67,9 +68,7 @@ func parseTerms(q *registrationsv1.CreateRegistrationRequest, r *document.Regist
 		if err != nil {
 			return err
 		}
-		if !slices.Contains(r.DNSNames, name) {
-			r.DNSNames = append(r.DNSNames, name)
-		}
+		r.DNSNames = lists.AppendNew(r.DNSNames, name)
 	}
 	r.CommonName = q.GetCommonName()
 	if r.CommonName != "" {

@@ -12,6 +12,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/ca/store"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 )
 
 // inline is the number of the shard that holds the inline entries in memory.
@@ -90,10 +91,7 @@ func (s shard) with(number int, changes []store.Row) shard {
 // replaced returns a shard with other rows, which it sorts.
 func (s shard) replaced(number int, all []store.Row) shard {
 	sortRows(all)
-	rows := make([]*row, len(all))
-	for i, r := range all {
-		rows[i] = s.rowFor(number, r)
-	}
+	rows := lists.Map(all, func(r store.Row) *row { return s.rowFor(number, r) })
 	return newShard(rows)
 }
 

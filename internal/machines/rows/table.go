@@ -1,6 +1,7 @@
 package rows
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"slices"
@@ -53,9 +54,7 @@ type state struct {
 
 // Open loads and authenticates the entries, and keeps them in step with the replica's document from then on.
 func Open(ctx context.Context, c Config) (*Table, error) {
-	if c.Logger == nil {
-		c.Logger = slog.New(slog.DiscardHandler)
-	}
+	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))
 	t := &Table{
 		config: c, room: store.DocumentRoom(c.Store), loader: loader{store.RowsOf(c.Store), map[int]shard{}},
 		state: state{byKey: map[string]*row{}, byTag: map[Tag][]*row{}, counts: map[string]int{}},

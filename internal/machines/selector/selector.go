@@ -133,13 +133,9 @@ func ParseAll(texts []string) (Set, error) {
 	if len(texts) > MaxCount {
 		return nil, fmt.Errorf("%d selectors are too many; the limit is %d", len(texts), MaxCount)
 	}
-	var set Set
-	for _, text := range texts {
-		s, err := Parse(text)
-		if err != nil {
-			return nil, err
-		}
-		set = append(set, s)
+	set, err := lists.TryMap(texts, Parse)
+	if err != nil {
+		return nil, err
 	}
 	slices.SortFunc(set, func(a, b Selector) int {
 		return cmp.Or(slices.Index(types, a.Type)-slices.Index(types, b.Type), cmp.Compare(a.Value, b.Value))

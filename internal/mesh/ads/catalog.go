@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/internal/lib/feed"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/notify"
 	"github.com/chancery-project/chancery/internal/mesh"
 )
@@ -228,10 +229,7 @@ func (c *catalog) entryOf(d *mesh.Destination) *entry {
 	e := &entry{destination: onNode(d, c.node, c.zone)}
 	e.addresses, e.local = c.claims.won(addressesOf(d, c.clusterName()))
 	if closed := d.ForWholeMesh; closed != nil {
-		has := map[netip.AddrPort]bool{}
-		for _, a := range addressesOf(closed, c.clusterName()) {
-			has[a.address] = true
-		}
+		has := lists.Set(addressesOf(closed, c.clusterName()), func(a claim) netip.AddrPort { return a.address })
 		narrow := func(all []dialed) []dialed {
 			return slices.Clone(slices.DeleteFunc(slices.Clone(all), func(a dialed) bool { return !has[a.address] }))
 		}

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/sds/socket"
 )
 
@@ -100,9 +101,7 @@ func (s *Server) streamOf(ctx context.Context, id proxyID) (*stream, error) {
 		if st != nil && st.ctx.Err() == nil {
 			return st, nil
 		}
-		select {
-		case <-attached:
-		case <-ctx.Done():
+		if !clock.Await(ctx, attached) {
 			return nil, status.FromContextError(ctx.Err()).Err()
 		}
 	}

@@ -157,14 +157,11 @@ func (o *own) namedPorts() (all []*outsidePort) {
 }
 
 // ranges returns the addresses about which the agent must decide.
-func (p *outsidePort) ranges() (all []netip.Prefix) {
+func (p *outsidePort) ranges() []netip.Prefix {
 	if len(p.resolved) > 0 {
 		return allRanges
 	}
-	for _, d := range p.subnets {
-		all = append(all, d.Outside.Subnet)
-	}
-	return all
+	return lists.Map(p.subnets, func(d *mesh.Destination) netip.Prefix { return d.Outside.Subnet })
 }
 
 // subnetOf returns the subnet that opens an unknown address, or nil.

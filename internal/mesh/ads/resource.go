@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/policy/envoy"
 )
 
@@ -39,11 +40,8 @@ type resources struct{ clusters, endpoints, listeners []*resource }
 
 // versions returns the clusters and listeners without their contents.
 func (r *resources) versions() *resources {
-	strip := func(all []*resource) (out []*resource) {
-		for _, x := range all {
-			out = append(out, &resource{Name: x.Name, Version: x.Version})
-		}
-		return out
+	strip := func(all []*resource) []*resource {
+		return lists.Map(all, func(x *resource) *resource { return &resource{Name: x.Name, Version: x.Version} })
 	}
 	return &resources{clusters: strip(r.clusters), listeners: strip(r.listeners)}
 }

@@ -23,7 +23,9 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/limits"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/notify"
 	"github.com/chancery-project/chancery/internal/lib/xds"
 	"github.com/chancery-project/chancery/internal/mesh"
@@ -91,9 +93,7 @@ type Server struct {
 
 // New returns a server for Register and Run.
 func New(cfg Config) *Server {
-	if cfg.Logger == nil {
-		cfg.Logger = slog.New(slog.DiscardHandler)
-	}
+	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	if cfg.Topics == nil {
 		cfg.Topics = noTopics{}
 	}
@@ -144,9 +144,7 @@ func (s *Server) Register(g grpc.ServiceRegistrar) {
 
 // Run follows the table, from when the first proxy connects until ctx is canceled.
 func (s *Server) Run(ctx context.Context) {
-	select {
-	case <-s.needed:
-	case <-ctx.Done():
+	if !clock.Await(ctx, s.needed) {
 		return
 	}
 	s.catalog.run(ctx, s.cfg.Table())
@@ -262,9 +260,7 @@ func (s *Server) Proxies() (all []Status) {
 	s.mu.Lock()
 	streams := slices.Collect(maps.Keys(s.streams))
 	s.mu.Unlock()
-	for _, st := range streams {
-		all = append(all, st.status())
-	}
+	all = lists.Map(streams, (*stream).status)
 	slices.SortFunc(all, func(a, b Status) int { return cmp.Compare(a.Workload, b.Workload) })
 	return all
 }

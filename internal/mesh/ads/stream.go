@@ -420,10 +420,7 @@ func (s *stream) follow(u feed.Update[*entry], differ func(old, next *resources)
 	}
 	set := func(name string, d *mesh.Destination, next *resources) {
 		k := keyOf(name)
-		old := previous[k]
-		if old == nil {
-			old = none
-		}
+		old := cmp.Or(previous[k], none)
 		delete(previous, k)
 		if next != none {
 			s.sent[k] = next

@@ -9,6 +9,7 @@ import (
 	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/text"
 )
 
@@ -70,10 +71,7 @@ func (c *changes) keepMoved() {
 	if len(c.removed) == 0 {
 		return
 	}
-	put := make(map[string]bool, len(c.put))
-	for _, r := range c.put {
-		put[r.Name] = true
-	}
+	put := lists.Set(c.put, func(r *resource) string { return r.Name })
 	c.removed = slices.DeleteFunc(c.removed, func(name string) bool { return put[name] })
 }
 

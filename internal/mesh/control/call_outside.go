@@ -13,10 +13,12 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/internal/api/trafficv1"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/mesh/call"
 	"github.com/chancery-project/chancery/internal/mesh/kuma"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
+	"github.com/chancery-project/chancery/policy"
 )
 
 // maxListed limits the endpoints and the entries that the description of a host names.
@@ -130,10 +132,7 @@ func (c *Controller) misses(client party, host string, port uint32) (all []strin
 			!slices.ContainsFunc(e.Addresses, func(p netip.Prefix) bool { return p.Contains(ip) }) {
 			continue
 		}
-		var causes []string
-		for _, p := range o.Warnings {
-			causes = append(causes, p.String())
-		}
+		causes := lists.Map(o.Warnings, policy.Problem.String)
 		for _, f := range found {
 			if f.Key == o.Key {
 				causes = append(causes, f.cause)

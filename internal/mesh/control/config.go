@@ -19,6 +19,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/chancery-project/chancery/internal/kube/clusters"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/mesh/global"
 	"github.com/chancery-project/chancery/internal/mesh/kuma"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
@@ -160,9 +161,7 @@ func (s *Settings) Clusters() (names []string) {
 	if s == nil {
 		return nil
 	}
-	for _, c := range s.config.Clusters {
-		names = append(names, c.Name)
-	}
+	names = lists.Map(s.config.Clusters, func(c ClusterConfig) string { return c.Name })
 	if len(s.config.Files) > 0 {
 		names = append(names, registry.Files)
 	}

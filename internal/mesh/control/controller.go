@@ -18,6 +18,7 @@ import (
 	"github.com/chancery-project/chancery/internal/kube/webhook"
 	"github.com/chancery-project/chancery/internal/lib/feed"
 	"github.com/chancery-project/chancery/internal/lib/limits/capacity"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/mesh/destinationrule"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
 	"github.com/chancery-project/chancery/internal/mesh/wds"
@@ -156,10 +157,7 @@ func (c *Controller) NamingChanged(services ...string) {
 	if c == nil {
 		return
 	}
-	names := make([]registry.Name, len(services))
-	for i, s := range services {
-		names[i] = nameOf(s)
-	}
+	names := lists.Map(services, nameOf)
 	for _, v := range c.deriving() {
 		v.watch.Touch(names...)
 	}

@@ -138,10 +138,7 @@ func (c *Controller) awaitExports() {
 	ctx, cancel := context.WithTimeout(context.Background(), min(firstExportsWait, time.Until(c.whole.waitUntil)))
 	defer cancel()
 	for _, s := range c.global.others {
-		select {
-		case <-s.Current():
-		case <-ctx.Done():
-		}
+		clock.Await(ctx, s.Current())
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/mesh/call"
 )
@@ -72,9 +73,7 @@ func (c *Controller) addGlobal(resp *chanceryv1.GetMeshStatusResponse) {
 	resp.Warnings = append(resp.Warnings, ignored[:min(len(ignored), maxWarnings)]...)
 	for _, s := range c.global.group {
 		cluster := &chanceryv1.GlobalCluster{Name: s.Name, Own: s.Own()}
-		for _, p := range s.Ranges {
-			cluster.PodRanges = append(cluster.PodRanges, p.String())
-		}
+		cluster.PodRanges = lists.Map(s.Ranges, netip.Prefix.String)
 		for _, x := range s.All() {
 			cluster.Services++
 			cluster.Endpoints += uint32(len(x.Endpoints))

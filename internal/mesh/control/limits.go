@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/quota"
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
@@ -88,10 +89,7 @@ func (c *Controller) accountOf(in *input) *account {
 	}
 	a := &account{created: in.instances[0].Created}
 	rules := c.derived.rules.Load().Cost(in.name)
-	names := 0
-	for _, id := range in.identities {
-		names += len(id) + 4
-	}
+	names := lists.Sum(in.identities, func(id string) int { return len(id) + 4 })
 	// a proxy has the listeners of the files and of one cluster
 	shared := 0
 	most := 0

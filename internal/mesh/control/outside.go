@@ -463,18 +463,18 @@ func (b *outsideBuilder) note(cause, effect string) {
 	}
 }
 
-// openedFor returns the opening that applies to the clients of a scope, with its destination, or nil.
-func (x *outside) openedFor(at opening) (opening, *mesh.Destination) {
+// openedFor returns the destination of the opening that applies to the clients of a scope, or nil.
+func (x *outside) openedFor(at opening) *mesh.Destination {
 	for _, s := range at.andWider() {
-		if wider := (opening{s, at.host, at.port}); x.opened[wider] != nil {
-			return wider, x.opened[wider]
+		if d := x.opened[opening{s, at.host, at.port}]; d != nil {
+			return d
 		}
 	}
-	return at, nil
+	return nil
 }
 
 func (b *outsideBuilder) claim(at opening) bool {
-	_, first := b.openedFor(at)
+	first := b.openedFor(at)
 	if first != nil && first.Outside.By != b.entry.Name.String() {
 		b.report(true, "that entry applies", "ServiceEntry %s also opens port %d of %s", first.Outside.By, at.port, at.host)
 	}

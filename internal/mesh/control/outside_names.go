@@ -55,7 +55,7 @@ func (b *outsideBuilder) derive(from entryHost, s scope, name, host string, rule
 	at := opening{s, name, from.port}
 	d := *b.opened[from.opening]
 	p := d.Ports[0]
-	if _, open := b.openedFor(at); open != nil || !b.charge(s, quota.Cost{Count: len(p.Endpoints)}) {
+	if open := b.openedFor(at); open != nil || !b.charge(s, quota.Cost{Count: len(p.Endpoints)}) {
 		return nil
 	}
 	o := &mesh.Outside{By: d.Outside.By, Cluster: s.cluster, Namespace: s.namespace, AsDialed: d.Outside.AsDialed}
@@ -86,7 +86,7 @@ func (b *outsideBuilder) narrowWildcards() {
 				continue
 			}
 			d := b.derive(from, s, host, host, nil)
-			if _, open := b.openedFor(opening{s, host, from.port}); open == nil && s == from.scope {
+			if open := b.openedFor(opening{s, host, from.port}); open == nil && s == from.scope {
 				b.opened[from.opening].Rules = []mesh.Rule{{TLS: mesh.ClosedTLS()}}
 			} else if d != nil && b.kumaHosts[host] {
 				d.Ports[0].Endpoints = nil
@@ -175,7 +175,7 @@ func (x *outside) reached(at opening) *mesh.Destination {
 		}
 	}
 	for _, at.host = range candidates {
-		if _, d := x.openedFor(at); d != nil && len(d.Ports[0].Endpoints) == 0 {
+		if d := x.openedFor(at); d != nil && len(d.Ports[0].Endpoints) == 0 {
 			return nil
 		} else if d != nil && (d.Preloaded() || len(d.Addresses)+len(d.LocalAddresses) > 0) {
 			return d

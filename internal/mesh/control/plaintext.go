@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/quota"
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/mesh/destinationrule"
@@ -89,7 +90,7 @@ func isOutsideHost(host string) bool {
 }
 
 // scopesOf returns the clients that an entry or a rule may affect.
-func (b *outsideBuilder) scopesOf(o *registry.Object) (all []scope) {
+func (b *outsideBuilder) scopesOf(o *registry.Object) []scope {
 	namespaces := []string{o.Namespace}
 	if o.Namespace == b.c.settings.config.RootNamespace {
 		namespaces = []string{""}
@@ -97,10 +98,7 @@ func (b *outsideBuilder) scopesOf(o *registry.Object) (all []scope) {
 			namespaces = outsideOf(o).ExportTo
 		}
 	}
-	for _, namespace := range namespaces {
-		all = append(all, scope{b.c.scopeOf(o.Cluster), namespace})
-	}
-	return all
+	return lists.Map(namespaces, func(namespace string) scope { return scope{b.c.scopeOf(o.Cluster), namespace} })
 }
 
 // refuseFor protects a rule's own host, on the ports of a wildcard entry or an ExternalName Service that has it, on
@@ -172,7 +170,7 @@ func (r *refuser) refuse(by *registry.Object, t target) {
 			}
 		}
 		cause := fmt.Sprintf("no ServiceEntry opens port %d of %s, so proxies cannot start TLS", p.Number, t.host)
-		_, opened := r.openedFor(opening{t.scope, t.host, p.Number})
+		opened := r.openedFor(opening{t.scope, t.host, p.Number})
 		if opened != nil {
 			cause = fmt.Sprintf("on port %d, proxies recognize %s by its addresses", p.Number, t.host)
 		}
@@ -188,7 +186,7 @@ func (r *refuser) refuse(by *registry.Object, t target) {
 // isOpen reports whether the target's clients already get a destination that applies its rules.
 func (r *refuser) isOpen(t target, port uint16) bool {
 	closed := func(host string) bool {
-		_, d := r.openedFor(opening{t.scope, host, port})
+		d := r.openedFor(opening{t.scope, host, port})
 		return d == nil || d.Outside.Resolved != "" // the client may resolve it to another address than its proxy
 	}
 	if len(t.addresses) == 0 {

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
 	"github.com/chancery-project/chancery/policy"
@@ -48,10 +49,7 @@ func (c *Controller) derivePods(dirty map[netip.Addr]bool, all bool, next map[st
 			}
 		}
 	}
-	scopes := map[string]bool{}
-	for _, cluster := range c.registry.Clusters() {
-		scopes[c.scopeOf(cluster)] = true
-	}
+	scopes := lists.Set(c.registry.Clusters(), c.scopeOf)
 	p := podPass{c, next, map[[3]string][]string{}, map[registry.Name]*mesh.Resource{}}
 	for ip := range dirty {
 		for scope := range scopes {
@@ -154,8 +152,8 @@ func (p podPass) pod(o *registry.Object, at mesh.PodAddress) *mesh.Pod {
 			plain = append(plain, port)
 		}
 	}
-	secure = sortedSet(secure)
-	plain = sortedSet(plain)
+	secure = lists.Distinct(secure)
+	plain = lists.Distinct(plain)
 	if (modes.Mode == policy.Disable || pod.Capture.Limited) && len(secure) <= maxExceptions {
 		out.Plaintext = true
 		out.Except = secure
@@ -173,11 +171,6 @@ func (p podPass) published(service registry.Name) *mesh.Resource {
 		p.decoded[service] = r
 	}
 	return r
-}
-
-func sortedSet(ports []uint16) []uint16 {
-	slices.Sort(ports)
-	return slices.Compact(ports)
 }
 
 // tcpPorts returns the ports that a pod's Services declare as TCP and none as HTTP, as the pod's own proxy finds them.
@@ -210,8 +203,8 @@ func (p podPass) tcpPorts(o *registry.Object, at mesh.PodAddress) []uint16 {
 			}
 		}
 	}
-	http = sortedSet(http)
-	tcp = slices.DeleteFunc(sortedSet(tcp), func(port uint16) bool {
+	http = lists.Distinct(http)
+	tcp = slices.DeleteFunc(lists.Distinct(tcp), func(port uint16) bool {
 		_, found := slices.BinarySearch(http, port)
 		return found
 	})

@@ -12,9 +12,11 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/health"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
+	"github.com/chancery-project/chancery/policy"
 )
 
 // Limits on what a status lists about objects.
@@ -99,9 +101,7 @@ func (c *Controller) faulty() (all []*chanceryv1.InvalidMeshObject) {
 		o := add(s.Key, s.Source)
 		o.LastGood = s.LastGood
 		o.Closed = s.Closed
-		for _, p := range s.Errors {
-			o.Errors = append(o.Errors, p.String())
-		}
+		o.Errors = lists.Map(s.Errors, policy.Problem.String)
 	}
 	for _, f := range c.findings() {
 		if !f.warning {
@@ -143,7 +143,7 @@ func (c *Controller) warnings() (lines []string) {
 }
 
 // fairShare returns up to most items in their order. Namespaces take turns, so that none can hide another's items.
-func fairShare[T any](all []T, most int, namespace func(T) string) (out []T) {
+func fairShare[T any](all []T, most int, namespace func(T) string) []T {
 	turn := make([]int, len(all))
 	order := make([]int, len(all))
 	seen := map[string]int{}
@@ -155,10 +155,7 @@ func fairShare[T any](all []T, most int, namespace func(T) string) (out []T) {
 	slices.SortStableFunc(order, func(i, j int) int { return turn[i] - turn[j] })
 	order = order[:min(len(order), most)]
 	slices.Sort(order)
-	for _, i := range order {
-		out = append(out, all[i])
-	}
-	return out
+	return lists.Map(order, func(i int) T { return all[i] })
 }
 
 // Problems is the health check of the sources, the objects and the calls between clusters. c may be nil.

@@ -11,6 +11,7 @@ import (
 	networking "istio.io/api/networking/v1alpha3"
 	"k8s.io/apimachinery/pkg/util/validation"
 
+	"github.com/chancery-project/chancery/internal/lib/lazymap"
 	"github.com/chancery-project/chancery/internal/mesh"
 )
 
@@ -39,10 +40,7 @@ func (p *parser) trafficPolicy(field string, in *networking.TrafficPolicy) (r me
 			if port.GetTls() == nil && restricts(r.TLS) {
 				p.warn(at, "has no tls and inherits none, so port %d uses automatic mTLS", number)
 			}
-			if r.Ports == nil {
-				r.Ports = map[uint16]mesh.TLS{}
-			}
-			r.Ports[uint16(number)] = tls
+			r.Ports = lazymap.With(r.Ports, uint16(number), tls)
 		}
 		p.tuning(at, port)
 	}

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/mem"
 
 	"github.com/chancery-project/chancery/internal/api/syncwire"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/mesh"
 )
 
@@ -80,9 +81,7 @@ func (s *Stream) wakeOnEveryChange(table *Table) {
 	for {
 		changed := table.Changed()
 		s.agent.Wake()
-		select {
-		case <-changed:
-		case <-s.ctx.Done():
+		if !clock.Await(s.ctx, changed) {
 			return
 		}
 	}

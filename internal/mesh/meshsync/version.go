@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/chancery-project/chancery/internal/lib/feed"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/mesh"
 )
 
@@ -24,12 +25,8 @@ var everyAgent = idOf("")
 func zoneTopic(key string) topicID { return idOf(mesh.NameTopic(key)) }
 
 // sortedIDs returns the IDs of topics, sorted and without duplicates.
-func sortedIDs(topics [][]byte) (ids []topicID) {
-	for _, t := range topics {
-		ids = append(ids, idOf(mesh.Topic(t)))
-	}
-	slices.Sort(ids)
-	return slices.Compact(ids)
+func sortedIDs(topics [][]byte) []topicID {
+	return lists.Distinct(lists.Map(topics, func(t []byte) topicID { return idOf(mesh.Topic(t)) }))
 }
 
 func hasTopic(sorted []topicID, t topicID) bool {

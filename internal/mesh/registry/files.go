@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/yamldoc"
 	"github.com/chancery-project/chancery/policy"
 )
@@ -47,12 +48,9 @@ func Typed(d yamldoc.Document) yamldoc.Document {
 
 // KindOf returns the kind that a document means, even with a typo in its case or a missing group, or nil.
 func KindOf(kinds []*Kind, d yamldoc.Document) *Kind {
-	for _, k := range kinds {
-		if strings.EqualFold(k.Kind, d.Kind) && cmp.Or(d.Group(), k.Group) == k.Group {
-			return k
-		}
-	}
-	return nil
+	return lists.Find(kinds, func(k *Kind) bool {
+		return strings.EqualFold(k.Kind, d.Kind) && cmp.Or(d.Group(), k.Group) == k.Group
+	})
 }
 
 // DecodeDocument is like Decode for a document of the kind that KindOf returned. A typo in its kind or a missing name

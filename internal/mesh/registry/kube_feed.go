@@ -12,6 +12,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/kube"
 	"github.com/chancery-project/chancery/internal/lib/clock"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 )
 
 // refillPause is the shortest time between two lists of a namespace that was over its quota.
@@ -54,10 +55,7 @@ func (f *kindFeed) startList() func(runtime.Object) runtime.Object {
 }
 
 func (f *kindFeed) replace(list []runtime.Object) {
-	all := make([]*decoded, len(list))
-	for i, o := range list {
-		all[i] = o.(*decoded)
-	}
+	all := lists.Map(list, func(o runtime.Object) *decoded { return o.(*decoded) })
 	f.gate.replace(all)
 	f.listed.Store(true)
 }

@@ -11,6 +11,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/util/validation"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/mesh"
 )
 
@@ -182,10 +183,7 @@ func (r *entryReader) isOutside(spec *serviceEntrySpec) bool {
 func (r *entryReader) resolution(x *Outside, spec *serviceEntrySpec) bool {
 	mode := cmp.Or(spec.Resolution, "NONE")
 	byDNS := mode == "DNS" || mode == "DNS_ROUND_ROBIN" || mode == "DYNAMIC_DNS"
-	names := map[string]bool{}
-	for _, p := range spec.Ports {
-		names[p.Name] = true
-	}
+	names := lists.Set(spec.Ports, func(p entryPort) string { return p.Name })
 	x.Loopback = len(spec.Endpoints) > 0
 	for _, e := range spec.Endpoints {
 		ip, _ := netip.ParseAddr(e.Address)

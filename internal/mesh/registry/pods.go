@@ -9,6 +9,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/enforcement"
 	"github.com/chancery-project/chancery/internal/kube/podwatch"
+	"github.com/chancery-project/chancery/internal/lib/lazymap"
 	"github.com/chancery-project/chancery/internal/lib/quota"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/policy"
@@ -244,10 +245,7 @@ func (s *podSet) replace(all []*podwatch.Pod) {
 	defer r.mu.Unlock()
 	if r.pods[s.cluster] != nil {
 		for _, p := range all {
-			if listed[p.Namespace] == nil {
-				listed[p.Namespace] = map[string]bool{}
-			}
-			listed[p.Namespace][p.Name] = true
+			listed[p.Namespace] = lazymap.With(listed[p.Namespace], p.Name, true)
 		}
 		for namespace, space := range s.spaces {
 			for _, p := range slices.Backward(slices.Clone(space.All())) {

@@ -14,6 +14,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/trust/naming"
 )
@@ -226,15 +227,12 @@ func (o *Object) same(p *Object) bool {
 func (r *Registry) Synced() bool { return len(r.Unsynced()) == 0 }
 
 // Unsynced returns the clusters of which some kind has not been listed.
-func (r *Registry) Unsynced() (all []string) {
+func (r *Registry) Unsynced() []string {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
-	for _, cluster := range r.clusters {
-		if slices.ContainsFunc(r.kinds, func(k *Kind) bool { return r.objects[part{cluster, k}] == nil }) {
-			all = append(all, cluster)
-		}
-	}
-	return all
+	return lists.Filter(r.clusters, func(cluster string) bool {
+		return slices.ContainsFunc(r.kinds, func(k *Kind) bool { return r.objects[part{cluster, k}] == nil })
+	})
 }
 
 // Get returns an object, or nil. For a cluster's pod, each call returns a new Object.

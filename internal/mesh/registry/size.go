@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/chancery-project/chancery/internal/kube/podwatch"
+	"github.com/chancery-project/chancery/internal/lib/lazymap"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/trust/naming"
 )
@@ -93,10 +94,7 @@ func firstEntries(all map[string]string) (kept map[string]string) {
 	size := 0
 	for _, key := range slices.Sorted(maps.Keys(all)) {
 		if n := entryOverhead + len(key) + len(all[key]); size+n <= maxClosedMetadata {
-			if kept == nil {
-				kept = map[string]string{}
-			}
-			kept[key] = all[key]
+			kept = lazymap.With(kept, key, all[key])
 			size += n
 		}
 	}

@@ -7,6 +7,8 @@ import (
 	"reflect"
 	"sync"
 
+	"github.com/chancery-project/chancery/internal/lib/clock"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/notify"
 	"github.com/chancery-project/chancery/internal/policies/scoped"
 	"github.com/chancery-project/chancery/policy"
@@ -45,10 +47,7 @@ func keyOf(w *policy.Workload) Key { return Key{w.Namespace, w.Name} }
 
 // Replace sets all pods of a cluster.
 func (x *Index) Replace(cluster string, all []*policy.Workload) {
-	next := make(map[Key]*policy.Workload, len(all))
-	for _, w := range all {
-		next[keyOf(w)] = w
-	}
+	next := lists.Index(all, keyOf)
 	var affected []*Subscription
 	defer func() { updateAll(affected) }() // after the lock is released
 	x.mu.Lock()
@@ -134,9 +133,7 @@ type Watch struct {
 // Watch waits until the query's cluster is listed, and starts a Watch, which the caller must close.
 func (x *Index) Watch(ctx context.Context, q Query) (*Watch, error) {
 	for next := x.listing.Next(); !x.Listed(q.Cluster); next = x.listing.Next() {
-		select {
-		case <-next:
-		case <-ctx.Done():
+		if !clock.Await(ctx, next) {
 			return nil, ctx.Err()
 		}
 	}

@@ -6,6 +6,8 @@ import (
 	"reflect"
 	"slices"
 
+	"github.com/chancery-project/chancery/internal/lib/lazymap"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
 )
@@ -21,9 +23,7 @@ type Outcome struct {
 }
 
 func add(list *[]policy.Ref, ref policy.Ref) {
-	if !slices.Contains(*list, ref) {
-		*list = append(*list, ref)
-	}
+	*list = lists.AppendNew(*list, ref)
 }
 
 // Inherit returns a workload's own set with the restrictions of its set from all clusters' objects. The result admits
@@ -71,10 +71,7 @@ func allows(a *policy.Authorization) bool { return a.Action == policy.Allow && !
 
 // authorizations adds other clusters' policies. ALLOW policies add up, so theirs restrict only a workload that has none.
 func (o *Outcome) authorizations(own, all *policy.Set) []*policy.Authorization {
-	byRef := make(map[policy.Ref]*policy.Authorization, len(own.Authorizations))
-	for _, a := range own.Authorizations {
-		byRef[a.Ref] = a
-	}
+	byRef := lists.Index(own.Authorizations, func(a *policy.Authorization) policy.Ref { return a.Ref })
 	out := slices.Clip(own.Authorizations)
 	hasAllow := slices.ContainsFunc(own.Authorizations, allows)
 	for _, a := range all.Authorizations {
@@ -166,10 +163,7 @@ func (o *Outcome) peer(own, all policy.PeerModes) policy.PeerModes {
 			out.PortsFrom = otherFrom
 		}
 		if _, declared := own.Ports[port]; declared || mode != out.Mode {
-			if out.Ports == nil {
-				out.Ports = map[uint16]policy.Mode{}
-			}
-			out.Ports[port] = mode
+			out.Ports = lazymap.With(out.Ports, port, mode)
 			out.PortsFrom = cmp.Or(out.PortsFrom, all.PortsFrom)
 		}
 	}

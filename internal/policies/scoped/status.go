@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/attach"
@@ -49,14 +50,11 @@ func (v *Views) Workloads() []policy.Workload {
 }
 
 // Subscribed returns the number of subscribed workloads.
-func (v *Views) Subscribed() (n int) {
+func (v *Views) Subscribed() int {
 	if !v.isolated {
 		return v.all.Subscribed()
 	}
-	for _, a := range v.feeds[""] {
-		n += a.Subscribed()
-	}
-	return n
+	return lists.Sum(v.feeds[""], (*attach.Attacher).Subscribed)
 }
 
 // Unassigned returns the subscribed workloads that get the objects of all of several clusters.
@@ -69,11 +67,8 @@ func (v *Views) Unassigned() (all []policy.Workload) {
 	return all
 }
 
-func (v *Views) sum(of func(*attach.Attacher) uint64) (n uint64) {
-	for _, a := range v.feeds[""] {
-		n += of(a)
-	}
-	return n
+func (v *Views) sum(of func(*attach.Attacher) uint64) uint64 {
+	return lists.Sum(v.feeds[""], of)
 }
 
 // Generation grows with each change of any object.

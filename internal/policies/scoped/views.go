@@ -13,6 +13,8 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/chancery-project/chancery/internal/lib/lazymap"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/notify"
 	"github.com/chancery-project/chancery/internal/policies/linkerd"
 	"github.com/chancery-project/chancery/policy"
@@ -167,10 +169,7 @@ func (v *Views) annotate(source string, ref policy.Ref, is bool) {
 
 // relayPeers returns a function that signals PeersChanged if any Attacher has done so meanwhile.
 func (v *Views) relayPeers() func() {
-	var signals []<-chan struct{}
-	for _, a := range v.feeds[""] {
-		signals = append(signals, a.PeersChanged())
-	}
+	signals := lists.Map(v.feeds[""], (*attach.Attacher).PeersChanged)
 	return func() {
 		for _, changed := range signals {
 			select {
@@ -247,10 +246,7 @@ func (v *Views) Limit() {
 // must not overlap.
 func (v *Views) CloseNamespace(source, namespace, why string) {
 	v.mu.Lock()
-	if v.closed[namespace] == nil {
-		v.closed[namespace] = map[string]string{}
-	}
-	v.closed[namespace][source] = why
+	v.closed[namespace] = lazymap.With(v.closed[namespace], source, why)
 	if why == "" {
 		delete(v.closed[namespace], source)
 	}

@@ -3,6 +3,7 @@
 package formats
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -123,9 +124,7 @@ func (c *Controller) Change(ctx context.Context, q *operatorv1.ChangeFormatReque
 func (c *Controller) apply(next *document.Document, q *operatorv1.ChangeFormatRequest) (int, error) {
 	to := int(q.GetFormat())
 	if !q.GetDowngrade() {
-		if to == 0 {
-			to = document.NewestFormat()
-		}
+		to = cmp.Or(to, document.NewestFormat())
 		if to <= next.Format {
 			return next.Format, replica.ErrUnchanged
 		}

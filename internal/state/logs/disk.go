@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
-	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/lib/prototime"
 	"github.com/chancery-project/chancery/internal/lib/sys"
 )
 
@@ -91,9 +91,7 @@ func (d *disk) observe(now time.Time, free uint64) *chanceryv1.GetStatusResponse
 	s := &chanceryv1.GetStatusResponse_Disk{Path: d.dir, Free: free, Full: d.full}
 	if v := d.survey.Load(); v != nil {
 		s.Exhausted = v.exhausted
-		if !v.pruned.IsZero() {
-			s.Pruned = timestamppb.New(v.pruned)
-		}
+		s.Pruned = prototime.New(v.pruned)
 		// Logs that will be pruned in time do not fill the disk, so the trend is that of the other files.
 		if room := v.free + v.logs; !v.exhausted && room > v.size/100*2*ownShare {
 			free = uint64(room)

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/lib/lazymap"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/machines/rows"
 )
@@ -31,14 +33,11 @@ func lacksRevocation(p *pair) string {
 }
 
 // missingRevocations returns the revocations that only the other state has, unless their certificates have expired.
-func missingRevocations(p *pair, now time.Time) (all []document.Revocation) {
+func missingRevocations(p *pair, now time.Time) []document.Revocation {
 	have := revocationsByID(p.s)
-	for _, r := range p.theirs.Revocations {
-		if have[r.ID] == nil && (r.Until == nil || now.Before(*r.Until)) {
-			all = append(all, r)
-		}
-	}
-	return all
+	return lists.Filter(p.theirs.Revocations, func(r document.Revocation) bool {
+		return have[r.ID] == nil && (r.Until == nil || now.Before(*r.Until))
+	})
 }
 
 func revocationsByID(s *document.DomainState) map[string]*document.Revocation {
@@ -106,10 +105,7 @@ func keepEvictions(p *pair) {
 		if !removed && !evicted(d, m) {
 			continue
 		}
-		if d.UsedTokens == nil {
-			d.UsedTokens = map[string]time.Time{}
-		}
-		d.UsedTokens[rows.EvictedID(m.UID)] = rows.EvictedUntil(m, p.now)
+		d.UsedTokens = lazymap.With(d.UsedTokens, rows.EvictedID(m.UID), rows.EvictedUntil(m, p.now))
 		delete(d.Machines, name)
 		p.keep("the eviction of machine %s", name)
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/text"
 )
 
@@ -48,11 +49,7 @@ func recordRecovery(t *stolenState) {
 	earlier, t.err = t.s.Recovered.FormerKeys(t.old) // a replica may not have started since an earlier recovery
 	r := &document.Recovered{Time: t.By.Time, Logs: cmp.Or(t.s.Recovered, new(document.Recovered)).Logs}
 	r.SetFormerKeys(t.StolenKeys+"\n"+earlier, t.sealer)
-	for _, key := range publicKeys(t.d, t.s) {
-		if !slices.Contains(r.Logs, key) {
-			r.Logs = append(r.Logs, key)
-		}
-	}
+	r.Logs = lists.AppendNew(r.Logs, publicKeys(t.d, t.s)...)
 	t.s.Recovered = r
 }
 

@@ -7,6 +7,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/revocation"
 	"github.com/chancery-project/chancery/internal/advice/stolen"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/trust/siblings"
 )
 
@@ -22,10 +23,7 @@ func (d Distributor) fullCRLs() [][]byte {
 const configMapBytes = 730 << 10
 
 func exceedsConfigMap(crls [][]byte) bool {
-	size := 0
-	for _, der := range crls {
-		size += len(der)
-	}
+	size := lists.Sum(crls, func(der []byte) int { return len(der) })
 	return size > configMapBytes
 }
 

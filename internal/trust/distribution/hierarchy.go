@@ -12,6 +12,8 @@ import (
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/revocation"
+	"github.com/chancery-project/chancery/internal/lib/clock"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/trust/siblings"
@@ -89,10 +91,7 @@ func (s Shared) Own() siblings.Lists {
 // OwnAndSiblings is Own with the CRLs of the declared siblings. known lists those to leave out.
 func (s Shared) OwnAndSiblings(known []document.IssuerCRL) siblings.Lists {
 	own := s.Own()
-	skip := map[string]bool{}
-	for _, der := range slices.Concat(s.lists.CRLs, s.lists.Issuers) {
-		skip[string(der)] = true
-	}
+	skip := lists.Set(slices.Concat(s.lists.CRLs, s.lists.Issuers), func(der []byte) string { return string(der) })
 	for _, c := range known {
 		skip[string(c.CRL)] = true
 		skip[string(c.Chain[0])] = true
@@ -217,9 +216,7 @@ func (d Distributor) awaitDownstream(ctx context.Context) {
 		}) {
 			return
 		}
-		select {
-		case <-next:
-		case <-ctx.Done():
+		if !clock.Await(ctx, next) {
 			return
 		}
 	}

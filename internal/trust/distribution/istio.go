@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/trust/siblings"
 	"github.com/chancery-project/chancery/trust"
@@ -106,9 +107,7 @@ var errSidecarsLoading = errors.New("kubelets may not have delivered its CRL to 
 // hierarchyGaps says which CAs of a hierarchy may sign with an issuer whose CRL is not known here.
 func hierarchyGaps(s *document.DomainState, now time.Time) (gaps []string) {
 	if s.Parent != nil {
-		for _, why := range s.Parent.Gaps {
-			gaps = append(gaps, "at the parent, "+why)
-		}
+		gaps = lists.Map(s.Parent.Gaps, func(why string) string { return "at the parent, " + why })
 	}
 	for i := range s.Downstream {
 		if x := &s.Downstream[i]; x.Counts(now) && !coversCluster(x, now) {

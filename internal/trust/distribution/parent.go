@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 )
@@ -22,9 +23,7 @@ func (d Distributor) awaitParent(ctx context.Context) {
 		if d.parentGap() == "" {
 			return
 		}
-		select {
-		case <-next:
-		case <-ctx.Done():
+		if !clock.Await(ctx, next) {
 			return
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/csr/evidence"
 	"github.com/chancery-project/chancery/internal/enforcement"
+	"github.com/chancery-project/chancery/internal/lib/lazymap"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 )
 
@@ -41,10 +42,7 @@ func (d Distributor) restarts(revoked func(evidence.Holding) bool) (lines []stri
 		} else if len(d.config.Clusters) > 1 {
 			name += " in cluster " + c.Cluster
 		}
-		if pods[e] == nil {
-			pods[e] = map[string]bool{}
-		}
-		pods[e][name] = true
+		pods[e] = lazymap.With(pods[e], name, true)
 	}
 	for _, e := range enforcement.Enforcers {
 		names := slices.Sorted(maps.Keys(pods[e]))

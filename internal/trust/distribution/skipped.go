@@ -10,6 +10,7 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/csr/evidence"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/pki/verifiers"
 	"github.com/chancery-project/chancery/rotate/stages"
 )
@@ -52,10 +53,7 @@ func (d *Distributor) auditSkipped(state *document.DomainState) {
 		omitted += more
 	}
 	if len(all) > 0 {
-		lines := make([]string, len(all))
-		for i, l := range all {
-			lines[i] = l.String()
-		}
+		lines := lists.Map(all, evidence.Laggard.String)
 		slices.Sort(lines)
 		if omitted > 0 {
 			lines = append(lines, fmt.Sprintf("and %d more", omitted))

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/lists"
 )
 
@@ -49,9 +50,7 @@ func (d Distributor) awaitReplicas(ctx context.Context) {
 		if len(d.lagging()) == 0 {
 			return
 		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
+		if !clock.Await(ctx, changed) {
 			return
 		}
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
+	"github.com/chancery-project/chancery/internal/lib/prototime"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/federation"
 	"github.com/chancery-project/chancery/trust/spiffebundle"
@@ -257,21 +258,13 @@ func (d *Controller) relationship(s federation.Status) *chanceryv1.Relationship 
 	r := &chanceryv1.Relationship{
 		Url: s.Relationship.URL, Profile: string(s.Relationship.Profile),
 		EndpointSpiffeId: s.Relationship.EndpointID.String(),
-		LastSuccess:      optionalTime(s.LastSuccess), LastTry: optionalTime(s.LastTry), NextTry: optionalTime(s.Next),
-		Error: s.Error,
+		LastSuccess:      prototime.New(s.LastSuccess), LastTry: prototime.New(s.LastTry),
+		NextTry: prototime.New(s.Next), Error: s.Error,
 	}
 	if hint, ok := d.hint(s.Relationship.Domain); ok && hint > 0 {
 		r.RefreshHint = durationpb.New(hint)
 	}
 	return r
-}
-
-// optionalTime converts t, or returns nil if it is zero.
-func optionalTime(t time.Time) *timestamppb.Timestamp {
-	if t.IsZero() {
-		return nil
-	}
-	return timestamppb.New(t)
 }
 
 // Report returns the federation part of the server's status.

@@ -86,13 +86,8 @@ func parsePair(certificate, key []byte) (tls.Certificate, error) {
 
 // run reloads the files until ctx is canceled.
 func (k *keyPair) run(ctx context.Context) {
-	ticker := time.NewTicker(readEvery)
-	defer ticker.Stop()
 	was := k.current.Load()
-	for {
-		if !clock.Await(ctx, ticker.C) {
-			return
-		}
+	for range clock.Ticks(ctx, readEvery) {
 		err := k.read()
 		if before := k.err(); err != nil && (before == nil || before.Error() != err.Error()) {
 			k.logger.Error("cannot reload the bundle endpoint certificate; keeping the current one, if any",

@@ -8,6 +8,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -31,10 +32,7 @@ func (d *Controller) allRead(ctx context.Context) error {
 		if ctx.Err() != nil || !time.Now().Before(deadline) {
 			return mayNotRead(less)
 		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(wordEvery):
-		}
+		clock.Sleep(ctx, wordEvery)
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -355,15 +356,10 @@ func checkJoin(c *ChanceryConfig) error {
 }
 
 func required(fields map[string]string) error {
-	names := make([]string, 0, len(fields))
-	for name, value := range fields {
-		if value == "" {
-			names = append(names, name)
+	for _, name := range slices.Sorted(maps.Keys(fields)) {
+		if fields[name] == "" {
+			return fmt.Errorf(".%s is missing", name)
 		}
-	}
-	slices.Sort(names)
-	if len(names) > 0 {
-		return fmt.Errorf(".%s is missing", names[0])
 	}
 	return nil
 }

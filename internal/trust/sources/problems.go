@@ -16,6 +16,7 @@ import (
 	"github.com/chancery-project/chancery/internal/adminapi"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/lib/text"
+	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/rotate/staged"
 	"github.com/chancery-project/chancery/rotate/stages"
 	"github.com/chancery-project/chancery/trust"
@@ -128,10 +129,7 @@ func (c *Checker) OfferedRootGauge() prometheus.Collector {
 		Help: "1 while the parent CA signs under a root that an admin must accept before the issuer expires, else 0.",
 	}, func() float64 {
 		offers := func(p *adminapi.Problem) bool { return p.Id == "root.offered" }
-		if len(c.Authority.ExternalRoots()) > 0 && slices.ContainsFunc(c.parentProblems(), offers) {
-			return 1
-		}
-		return 0
+		return process.Truth(len(c.Authority.ExternalRoots()) > 0 && slices.ContainsFunc(c.parentProblems(), offers))
 	})
 }
 

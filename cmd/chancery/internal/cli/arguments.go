@@ -4,9 +4,7 @@ import (
 	"encoding/hex"
 	"fmt"
 	"strings"
-	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/process"
 )
 
@@ -31,9 +29,6 @@ func CleanSerial(s string) (string, error) {
 	}
 	return hex.EncodeToString(b), nil
 }
-
-// TimeOrAgo parses a flag that holds a time, a date, or a duration before now.
-func TimeOrAgo(flag, s string, now time.Time) (time.Time, error) { return text.TimeOrAgo(flag, s, now) }
 
 // Quote protects a word of a suggested command from the shell.
 func Quote(word string) string { return process.Quote(word) }

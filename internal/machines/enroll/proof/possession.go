@@ -15,6 +15,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/trust"
@@ -58,9 +59,7 @@ func Prove(certificateFile, keyFile string, b Binding, now time.Time) (Possessio
 	}
 	certs[0], certs[leaf] = certs[leaf], certs[0]
 	p := Possession{Time: now.Truncate(time.Second)}
-	for _, c := range certs {
-		p.Chain = append(p.Chain, c.Raw)
-	}
+	p.Chain = lists.Map(certs, func(c *x509.Certificate) []byte { return c.Raw })
 	_, opts := algorithmOf(key.Public())
 	p.Signature, err = crypto.SignMessage(key, rand.Reader, b.message(p.Time), opts)
 	if err != nil {

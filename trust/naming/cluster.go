@@ -19,7 +19,8 @@ type Cluster struct {
 
 	// Guarded by the engine's mutex.
 	spaces map[string]*space
-	links  quota.Quota[string] // see maxLinks
+	listed map[listing][]*source // the slices of Services without a selector
+	links  quota.Quota[string]   // see maxLinks
 	read   map[Kind]bool
 	epoch  uint32 // incremented by Replace; objects that it did not list keep an older epoch
 }
@@ -48,6 +49,9 @@ type pod struct {
 	class *class // nil if the pod has not been seen or has terminated
 	uses  []use
 	epoch uint32
+
+	hostNetwork bool
+	addresses   [2]address
 }
 
 // podSet holds pods by their name.
@@ -164,8 +168,7 @@ func (c *Cluster) put(o Object) {
 			c.drop(k)
 			return
 		}
-		account := cmp.Or(o.Account, "default")
-		sp.setPod(sp.pods, o.Name, o.UID, classKey{account, o.Labels})
+		sp.setPod(sp.pods, o, cmp.Or(o.Account, "default"))
 	case *Workload:
 		sp.setWorkload(o)
 	case *Service:
@@ -209,17 +212,25 @@ func (sp *space) tidy() {
 }
 
 // setPod adds or updates a pod or WorkloadEntry.
-func (sp *space) setPod(in *podSet, name string, uid UID, key classKey) *pod {
-	p := in.Get(name)
+func (sp *space) setPod(in *podSet, o *Pod, account string) *pod {
+	p := in.Get(o.Name)
 	if p == nil {
-		p = &pod{name: name}
+		p = &pod{name: o.Name}
 		in.Put(p)
 	}
 	p.epoch = sp.cluster.epoch
-	if p.class == nil || p.uid != uid || p.class.key != key {
+	key := classKey{account, o.Labels}
+	addresses := [2]address{addressOf(o.Addresses[0]), addressOf(o.Addresses[1])}
+	if p.class == nil || p.uid != o.UID || p.class.key != key {
 		p.leave()
-		p.uid = uid
+		p.uid = o.UID
 		p.enter(sp.class(key))
+	}
+	if p.addresses != addresses || p.hostNetwork != o.HostNetwork {
+		p.countListed(-1)
+		p.addresses = addresses
+		p.hostNetwork = o.HostNetwork
+		p.countListed(1)
 	}
 	return p
 }
@@ -231,13 +242,13 @@ func (sp *space) setWorkload(o *Workload) {
 	if o.Problem != "" {
 		p := sp.workloads.Get(o.Name)
 		if p == nil { // no valid version was ever seen, so it contributes no identity
-			p = sp.setPod(sp.workloads, o.Name, 0, classKey{})
+			p = sp.setPod(sp.workloads, &Pod{Name: o.Name}, "")
 		}
 		sp.problems[o.Name] = o.Problem
 		p.epoch = sp.cluster.epoch
 		return
 	}
-	p := sp.setPod(sp.workloads, o.Name, 0, classKey{o.Account, o.Labels})
+	p := sp.setPod(sp.workloads, &Pod{Name: o.Name, Labels: o.Labels}, o.Account)
 	delete(sp.problems, o.Name)
 	if o.Account != "" && p.class.id.IsZero() {
 		sp.problems[o.Name] = "serviceAccount must be a valid service account name"
@@ -296,6 +307,8 @@ func (p *pod) leave() {
 	for _, u := range p.uses {
 		u.slice.follow(ref{p, u.uid}, -1)
 	}
+	p.countListed(-1)
+	p.addresses = [2]address{}
 	p.class = nil
 	c.n--
 	if c.n > 0 {
@@ -317,6 +330,7 @@ func (p *pod) leave() {
 // remove deletes a source.
 func (sp *space) remove(s *source) {
 	s.forget()
+	s.setListing(false)
 	sp.unrefer(s)
 	s.unregister()
 	s.release(s.links)
@@ -332,7 +346,7 @@ func (sp *space) remove(s *source) {
 }
 
 // without removes an element from the named list, and removes the list once it is empty.
-func without[T comparable](lists map[string][]T, name string, one T) {
+func without[K, T comparable](lists map[K][]T, name K, one T) {
 	list := lists[name]
 	if i := slices.Index(list, one); i >= 0 {
 		last := len(list) - 1
@@ -377,11 +391,12 @@ func (sp *space) refer(s *source, pods []PodRef) {
 	}
 }
 
-// updateSlices enables or disables a service's slices, depending on whether the Service exists.
+// updateSlices enables or disables a service's slices, depending on whether the Service exists and has a selector.
 func (sp *space) updateSlices(service string) {
 	s := sp.services[service]
 	live := s != nil && !s.object.(*Service).External
 	for _, slice := range sp.backends[service] {
 		slice.setLive(live)
+		slice.setListing(live && s.object.(*Service).Selector == "")
 	}
 }

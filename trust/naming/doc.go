@@ -10,6 +10,10 @@
 // Updates are incremental: the engine counts the sources of each identity, and rebuilds a list only when a count leaves
 // or reaches zero.
 //
+// A Service without a selector also gets the identity of a pod in another namespace that an endpoint names by UID and
+// address, and of a pod in its own namespace that has an endpoint's bare address and not the host's network. A pod that
+// has terminated has no address. If two live pods of that namespace show one address, both count.
+//
 // Only objects in the service's own namespace or in the root namespace can add identities. An empty list authorizes
 // nobody. Nothing is published until every kind in every cluster has synced, unless Engine.Proceed is called.
 package naming

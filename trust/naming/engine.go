@@ -97,7 +97,7 @@ func New(c Config) (*Engine, error) {
 		}
 		e.clusters[cc.Name] = &Cluster{
 			engine: e, name: cc.Name, domain: cc.Domain, spaces: map[string]*space{}, read: map[Kind]bool{},
-			links: quota.Quota[string]{Limit: quota.Cost{Count: maxLinks}},
+			links: quota.Quota[string]{Limit: quota.Cost{Count: maxLinks}}, listed: map[listing][]*source{},
 		}
 		if c.Shared != "" && cc.Name == c.Shared {
 			e.clusters[cc.Name].shared = true

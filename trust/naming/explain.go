@@ -152,6 +152,9 @@ func (w *why) source(s *source) {
 		w.members(s, selected, KindPod)
 		w.members(s, selected, KindWorkload)
 	}
+	if s.listing {
+		w.listed(s)
+	}
 	for _, r := range s.refs {
 		if id, ok := r.names(); ok {
 			w.because(id, s.title()+": an endpoint is pod "+s.space.name+"/"+r.pod.name)
@@ -180,7 +183,7 @@ func sortedNames(pods *podSet) (names []string) {
 // problems adds the problems of an object and of the WorkloadEntries that it selects.
 func (w *why) problems(s *source) {
 	wrong := make([]string, 0, len(s.problems))
-	for _, p := range s.problems {
+	for _, p := range s.reported() {
 		wrong = append(wrong, s.title()+": "+p)
 	}
 	if s.space != nil {

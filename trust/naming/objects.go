@@ -3,6 +3,7 @@ package naming
 import (
 	"fmt"
 	"hash/maphash"
+	"net/netip"
 	"slices"
 	"strings"
 
@@ -40,6 +41,8 @@ type Pod struct {
 	Account         string // empty: default, as for a mirror pod
 	Ended           bool   // phase is Succeeded or Failed
 	Labels          Labels
+	Addresses       [2]netip.Addr // one of each IP family, or zero
+	HostNetwork     bool
 }
 
 // Service is a Service.
@@ -57,6 +60,15 @@ type Slice struct {
 	Namespace, Name string
 	Service         string // in the same namespace
 	Pods            []PodRef
+	// Endpoints are those with a pod in another namespace, or without a targetRef. They count only if the Service has
+	// no selector.
+	Endpoints []Endpoint
+}
+
+// Endpoint is an endpoint that counts only if a pod has its address.
+type Endpoint struct {
+	Address netip.Addr
+	Pod     PodRef // zero without a targetRef
 }
 
 // PodRef is the targetRef of an endpoint.

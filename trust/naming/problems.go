@@ -11,7 +11,7 @@ func (c *Cluster) Problems() map[Key][]string {
 		for _, kind := range []Kind{KindService, KindSlice, KindEntry} {
 			_, sources := sp.of(kind)
 			for name, s := range sources {
-				if len(s.problems) > 0 {
+				if len(s.reported()) > 0 {
 					all[Key{kind, sp.name, name}] = slices.Clone(s.problems)
 				}
 			}

@@ -17,6 +17,7 @@ type source struct {
 	space     *space // nil for a rule
 	name      string
 	live      bool            // false for a slice whose Service is missing or an ExternalName
+	listing   bool            // true for a slice whose Service has no selector
 	targets   []*serviceState // services that it contributes to
 	refused   []*serviceState // services that it refers to but may not contribute to
 	fixed     []trust.ID      // identities that it lists explicitly
@@ -27,7 +28,7 @@ type source struct {
 	refs      []ref    // of a slice
 	tallies   tallies  // this source's reference count for each identity
 	problems  []string
-	object    Object // as received; for a slice, only its service
+	object    Object // as received; for a slice, only its service and Endpoints
 	broken    bool   // a later version was unreadable
 	epoch     uint32
 	links     int // its part of the namespace's

@@ -48,7 +48,9 @@ func (sp *space) setSlice(o *Slice) {
 	old := sp.slices[o.Name]
 	if old != nil {
 		old.epoch = sp.cluster.epoch
-		if old.object.(*Slice).Service == o.Service && len(old.problems) == 0 && slices.EqualFunc(old.refs, o.Pods, ref.is) {
+		was := old.object.(*Slice)
+		samePods := slices.EqualFunc(old.refs, o.Pods, ref.is) && slices.Equal(was.Endpoints, o.Endpoints)
+		if was.Service == o.Service && len(old.problems) == 0 && samePods {
 			return
 		}
 		sp.remove(old)
@@ -63,10 +65,11 @@ func (sp *space) setSlice(o *Slice) {
 		own = slices.DeleteFunc(slices.Clone(o.Pods), func(p PodRef) bool { return p.Namespace != "" && p.Namespace != sp.name })
 		strangers = len(o.Pods) - len(own)
 	}
-	s := &source{kind: KindSlice, space: sp, name: o.Name, object: &Slice{Service: o.Service}, epoch: sp.cluster.epoch}
+	kept := &Slice{Service: o.Service, Endpoints: o.Endpoints}
+	s := &source{kind: KindSlice, space: sp, name: o.Name, object: kept, epoch: sp.cluster.epoch}
 	if strangers > 0 {
 		s.problems = []string{fmt.Sprintf(
-			"ignoring %s of pods in other namespaces; only pods in the Service's namespace may serve it",
+			"ignoring %s of pods in other namespaces; they may serve only a Service without a selector",
 			human.Count(strangers, "endpoint"))}
 	}
 	s.targets = []*serviceState{sp.cluster.engine.service(service)}

@@ -198,3 +198,10 @@ func TestNamesAreIssuedThroughAnAPIServerOutage(t *testing.T) {
 	}
 	expect(t, g, csr.ReasonNameReserved, "hook.example.org check.shop.svc")
 }
+
+// Secure naming follows the endpoints of such a Service, which may be another namespace's pods. DNS names must not.
+func TestServiceWithoutASelectorNamesNoPod(t *testing.T) {
+	if new(object).selects(map[string]string{"app": "db"}) {
+		t.Error("a Service without a selector gives a pod its names")
+	}
+}

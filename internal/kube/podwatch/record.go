@@ -89,12 +89,10 @@ func (w *Watch) Record(o *corev1.Pod) *Pod {
 	if w.config.Hash != nil {
 		p.Hash = w.config.Hash(p.UID)
 	}
-	if w.needs.Mesh {
-		p.Addresses = addressesOf(&o.Status)
-		p.Ready = p.deletion == 0 && ready(&o.Status)
-	} else if p.Probe != "" {
-		p.Addresses = addressesOf(&o.Status)
+	if w.needs.Mesh || w.needs.Labels {
+		p.Addresses = AddressesOf(&o.Status)
 	}
+	p.Ready = w.needs.Mesh && p.deletion == 0 && ready(&o.Status)
 	if w.needs.Details {
 		data := detailsOf(o)
 		p.optional = w.details.get(sha256.Sum256(data), func() *optional { return &optional{details: string(data)} })
@@ -127,8 +125,8 @@ func ready(s *corev1.PodStatus) bool {
 	})
 }
 
-// addressesOf returns a pod's distinct addresses, which the API server has validated.
-func addressesOf(s *corev1.PodStatus) (all []netip.Addr) {
+// AddressesOf returns a pod's distinct addresses, which the API server has validated.
+func AddressesOf(s *corev1.PodStatus) (all []netip.Addr) {
 	add := func(text string) {
 		if a, err := netip.ParseAddr(text); err == nil && a.Zone() == "" && !slices.Contains(all, a.Unmap()) {
 			all = append(all, a.Unmap())

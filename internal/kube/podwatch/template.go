@@ -32,6 +32,8 @@ type Template struct {
 	Labels map[string]string
 	// LabelsDropped marks a pod whose labels exceed MaxMetadata and are not kept.
 	LabelsDropped bool
+	// HostNetwork is set if the labels are needed.
+	HostNetwork bool
 	// Injected marks a pod that Chancery has given a proxy.
 	Injected bool
 	// Sidecar marks a pod with Istio's sidecar, which a gateway is not. Ambient marks one that ztunnel serves.
@@ -43,7 +45,6 @@ type Template struct {
 	Choices choice.Annotations
 
 	// These are set with Needs.Mesh. Annotations are those of MeshEntries, and nil if MetadataSize exceeds MaxMetadata.
-	HostNetwork          bool
 	Annotations          map[string]string
 	MetadataSize         int
 	OwnerKind, OwnerName string
@@ -96,6 +97,7 @@ func (ts *templates) of(o *corev1.Pod, needs *Needs) *Template {
 	t.Ambient = enforcement.OfPod(nil, o.Annotations) == enforcement.Ztunnel
 	size := Size(o.Labels)
 	if needs.Labels || needs.Mesh || needs.Ports {
+		t.HostNetwork = o.Spec.HostNetwork
 		t.LabelsDropped = size > MaxMetadata && !needs.Ports
 		if !t.LabelsDropped {
 			t.Labels = o.Labels
@@ -106,7 +108,6 @@ func (ts *templates) of(o *corev1.Pod, needs *Needs) *Template {
 		t.KeysInMemory = strings.Clone(text.Clip(o.Annotations[choice.KeysInMemory], maxProbe))
 	}
 	if needs.Mesh {
-		t.HostNetwork = o.Spec.HostNetwork
 		t.Annotations = MeshEntries(o.Annotations)
 		t.MetadataSize = size + Size(t.Annotations)
 		if t.MetadataSize > MaxMetadata {

@@ -36,8 +36,9 @@ type Change struct{ Old, New *Pod }
 
 // Needs selects the optional parts of records.
 type Needs struct {
+	// Labels adds the labels and Pod.Addresses.
 	Labels bool
-	// Mesh adds the labels, Pod.Addresses, Pod.Ready, and the fields that Template lists.
+	// Mesh adds those too, Pod.Ready, and the fields that Template lists.
 	Mesh bool
 	// Ports adds Template.Ports, and labels of any size.
 	Ports bool

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net/netip"
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
@@ -12,6 +13,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/json"
 
+	"github.com/chancery-project/chancery/internal/kube/podwatch"
 	"github.com/chancery-project/chancery/trust/naming"
 )
 
@@ -40,6 +42,7 @@ func convert(kind naming.Kind, o any) (naming.Object, error) {
 	switch o := o.(type) {
 	case *corev1.Pod:
 		return &naming.Pod{
+			Addresses: pairOf(podwatch.AddressesOf(&o.Status)), HostNetwork: o.Spec.HostNetwork,
 			Namespace: o.Namespace, Name: o.Name, UID: naming.UIDOf(string(o.UID)), Account: o.Spec.ServiceAccountName,
 			Ended: o.Status.Phase == corev1.PodSucceeded || o.Status.Phase == corev1.PodFailed, Labels: naming.LabelsOf(o.Labels),
 		}, nil
@@ -56,6 +59,12 @@ func convert(kind naming.Kind, o any) (naming.Object, error) {
 	return nil, fmt.Errorf("reading a %s: got %T", kind, o)
 }
 
+// pairOf returns a pod's addresses, of which it has one for each IP family.
+func pairOf(all []netip.Addr) (pair [2]netip.Addr) {
+	copy(pair[:], all)
+	return pair
+}
+
 // ServiceOf extracts the fields that naming needs from a Service.
 func ServiceOf(o *corev1.Service) *naming.Service {
 	return &naming.Service{
@@ -70,6 +79,9 @@ func SliceOf(o *discoveryv1.EndpointSlice) *naming.Slice {
 	out := &naming.Slice{Namespace: o.Namespace, Name: o.Name, Service: o.Labels[discoveryv1.LabelServiceName]}
 	for i := range o.Endpoints {
 		target := o.Endpoints[i].TargetRef
+		if target == nil {
+			addEndpoint(out, o, i, naming.PodRef{})
+		}
 		if target == nil || target.Kind != "Pod" || target.Name == "" {
 			continue
 		}
@@ -77,12 +89,24 @@ func SliceOf(o *discoveryv1.EndpointSlice) *naming.Slice {
 		if target.Namespace != o.Namespace {
 			ref.Namespace = target.Namespace
 		}
+		if ref.Namespace != "" {
+			addEndpoint(out, o, i, ref)
+		}
 		if out.Pods == nil {
 			out.Pods = make([]naming.PodRef, 0, len(o.Endpoints)-i)
 		}
 		out.Pods = append(out.Pods, ref)
 	}
 	return out
+}
+
+// addEndpoint adds an endpoint with its first address. Kubernetes gives the others no meaning.
+func addEndpoint(out *naming.Slice, o *discoveryv1.EndpointSlice, i int, pod naming.PodRef) {
+	if texts := o.Endpoints[i].Addresses; len(texts) > 0 && o.AddressType != discoveryv1.AddressTypeFQDN {
+		if a, err := netip.ParseAddr(texts[0]); err == nil {
+			out.Endpoints = append(out.Endpoints, naming.Endpoint{Address: a.Unmap(), Pod: pod})
+		}
+	}
 }
 
 // entrySpec holds the ServiceEntry fields that naming needs. Istio's own types are not linked for so few fields.

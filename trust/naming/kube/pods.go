@@ -25,7 +25,7 @@ func PodsOf(pods ...*podwatch.Pod) []naming.Object {
 		}
 		all[i] = &naming.Pod{
 			Namespace: p.Namespace, Name: p.Name, UID: naming.UIDOf(p.UID), Account: p.Account,
-			Labels: labels[p.Template],
+			Labels: labels[p.Template], Addresses: pairOf(p.Addresses), HostNetwork: p.HostNetwork,
 		}
 	}
 	return all

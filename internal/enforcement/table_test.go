@@ -253,7 +253,7 @@ func manual() string {
 		switch {
 		case e.HasAgent():
 			row(names[e][0], "Nothing", "Its agent requests a new certificate within 5 s")
-		case e == Ztunnel:
+		case e == Ztunnel || e == Waypoint:
 			row(names[e][0], "The ztunnel pod of that node", strings.TrimSuffix(sentence(e.RestartReason()), "."))
 		default:
 			row(names[e][0], "The pod", strings.TrimSuffix(sentence(e.RestartReason()), "."))

@@ -76,6 +76,14 @@ const (
 // WaypointPort is where ztunnel hands connections to a waypoint.
 const WaypointPort = 15088
 
+// AnyPod is the Service, in a waypoint's namespace, whose policies decide on calls to pods' addresses. No Service has
+// that name, so they are those of the Gateway and its class.
+const AnyPod = "any.pod"
+
+// PodsPrefix starts the name of the destination, within a namespace, that has the Pods of a waypoint. The waypoint's
+// name follows.
+const PodsPrefix = "pods:"
+
 // Destination is a service, merged over all clusters.
 type Destination struct {
 	// Name is NAMESPACE/NAME, as in secure naming.
@@ -112,8 +120,15 @@ type Destination struct {
 	// to RemoteAddresses, which a global Service has in other clusters.
 	Waypoints       []string     `json:"waypoints,omitempty"`
 	RemoteAddresses []netip.Addr `json:"remoteAddresses,omitempty"`
+	// Pods are the addresses of the pods that use its waypoint. Such a destination has nothing else; see PodsPrefix.
+	Pods []netip.Addr `json:"pods,omitempty"`
 	// ForWholeMesh is set by the agent. It replaces the destination for proxies that get the whole mesh.
 	ForWholeMesh *Destination `json:"-"`
+}
+
+// IsPods reports whether the destination stands for the pods of a waypoint.
+func (d *Destination) IsPods() bool {
+	return len(d.Waypoints) > 0 && strings.Contains(d.Name, "/"+PodsPrefix)
 }
 
 // Protocol is what a port is declared to speak.

@@ -284,7 +284,7 @@ func (s *survey) judge(c cohort, set *policy.Set) iter.Seq[use] {
 			inCluster := builtIn || source == sourceOf(c.cluster)
 			u.Verdict = c.tableVerdict(u, set, inCluster)
 			u.Verdict = edge.judge(u)
-			if c.enforcer == enforcement.Waypoint && !s.judgeAtWaypoint(c, &u) {
+			if c.enforcer == enforcement.Waypoint && !s.judgeAtWaypoint(c, &u, set) {
 				continue
 			}
 			if unproxied && !selects && !u.Expected {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/enforcement"
 	"github.com/chancery-project/chancery/internal/kube/podwatch"
+	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
 	"github.com/chancery-project/chancery/internal/policies/gateway"
 	"github.com/chancery-project/chancery/policy"
@@ -18,7 +19,7 @@ import (
 
 // judgeAtWaypoint corrects the verdict on an object that targets Services, since a waypoint gets those for its whole
 // namespace. It reports false if the object is only for other waypoints.
-func (s *survey) judgeAtWaypoint(c cohort, u *use) (concerns bool) {
+func (s *survey) judgeAtWaypoint(c cohort, u *use, set *policy.Set) (concerns bool) {
 	for _, r := range u.targets {
 		service := registry.Name{Namespace: c.Namespace}
 		if r.Kind == "Service" {
@@ -38,10 +39,51 @@ func (s *survey) judgeAtWaypoint(c cohort, u *use) (concerns bool) {
 			u.Outcome = enforcement.NotEnforced
 			u.Reason = "clients can avoid the waypoint by dialing the pods of the Service " + name +
 				"; apply the DENY policy that `chancery proxy waypoint` prints"
+		} else if r.Kind != "Service" && !u.row.Advisory && s.bypassed(c, podsOf(c)) != "" {
+			u.Outcome = enforcement.NotEnforced
+			u.Reason = "pods that use the waypoint admit other clients too; apply the DENY policy that " +
+				"`chancery proxy waypoint` prints"
+		} else if r.Kind == "Service" && !u.row.Advisory && !u.harmless && s.relaysPast(c, service, u, set) {
+			u.Outcome = enforcement.NotEnforced
+			u.Reason = "clients can avoid it by dialing the pods of the Service " + r.Name +
+				" through the waypoint, where only the Gateway's policies apply; attach it to the Gateway"
 		}
 	}
 	return concerns || len(u.targets) == 0
 }
+
+// podsOf returns the name that stands for the pods that use a waypoint.
+func podsOf(waypoint cohort) registry.Name {
+	return registry.Name{Namespace: waypoint.Namespace, Name: mesh.PodsPrefix + waypoint.Labels[gateway.NameLabel]}
+}
+
+// relaysPast reports whether a waypoint lets callers reach the addresses of a Service's pods despite an object for that
+// Service. An ALLOW policy of the Gateway also applies to the Service, so it admits nobody whom another one keeps out.
+func (s *survey) relaysPast(waypoint cohort, service registry.Name, u *use, set *policy.Set) bool {
+	if u.authorization == nil {
+		return false // a RequestAuthentication alone keeps nobody out
+	}
+	var restricts, admits bool
+	for _, a := range set.ForService(waypoint.Namespace + "/" + mesh.AnyPod).Authorizations {
+		restricts = restricts || allows(a)
+		admits = admits || (allows(a) && len(a.Rules) > 0)
+	}
+	if restricts && (!admits || allows(u.authorization)) {
+		return false
+	}
+	relayed := map[*podwatch.Template]bool{}
+	for _, p := range s.backendsOf(waypoint, podsOf(waypoint)) {
+		relayed[p.Template] = true
+	}
+	for _, p := range s.backendsOf(waypoint, service) {
+		if relayed[p.Template] {
+			return true
+		}
+	}
+	return false
+}
+
+func allows(a *policy.Authorization) bool { return a.Action == policy.Allow && !a.DryRun }
 
 // bypassed returns a Service of a waypoint whose pods admit other clients too, or "". Service is as in BackendsOf.
 func (s *survey) bypassed(waypoint cohort, service registry.Name) (name string) {
@@ -61,10 +103,14 @@ func (s *survey) bypassed(waypoint cohort, service registry.Name) (name string) 
 }
 
 // backendsOf yields the backends of a waypoint's Services. One pod stands for all that have its template.
-func (s *survey) backendsOf(waypoint cohort, service registry.Name) iter.Seq2[registry.Backend, *podwatch.Pod] {
+func (s *survey) backendsOf(waypoint cohort, services ...registry.Name) iter.Seq2[registry.Backend, *podwatch.Pod] {
 	return func(yield func(registry.Backend, *podwatch.Pod) bool) {
 		seen := map[[3]any]bool{}
-		for _, b := range s.mesh.proxies.BackendsOf(waypoint.cluster, service) {
+		var all []registry.Backend
+		for _, service := range services {
+			all = append(all, s.mesh.proxies.BackendsOf(waypoint.cluster, service)...)
+		}
+		for _, b := range all {
 			p := s.mesh.proxies.Pods[waypoint.cluster].Get(b.Service.Namespace, b.Pod)
 			if p == nil || seen[[3]any{p.Template, b.Service, b.Port}] {
 				continue
@@ -118,12 +164,11 @@ func (s *survey) countAtWaypointsZtunnel(m *members, set *policy.Set) {
 // waypoint by the policy that `chancery proxy waypoint` prints, and the waypoint admits every client.
 func (s *survey) countBehindWaypoint(m *members, set *policy.Set) {
 	name := m.Labels[gateway.NameLabel]
-	allows := func(a *policy.Authorization) bool { return a.Action == policy.Allow && !a.DryRun }
 	printed := func(a *policy.Authorization) bool {
 		return allows(a) && gateway.AdmitsWaypoint(a.Ref.Name, name)
 	}
 	counted := map[policy.Ref]bool{}
-	for b, p := range s.backendsOf(m.cohort, registry.Name{Namespace: m.Namespace}) {
+	for b, p := range s.backendsOf(m.cohort, registry.Name{Namespace: m.Namespace}, podsOf(m.cohort)) {
 		own := cmp.Or(s.setOf(m.cluster, p), new(policy.Set)).Authorizations
 		restricted := slices.ContainsFunc(set.ForService(b.Service.String()).Authorizations, allows)
 		if restricted || !slices.ContainsFunc(own, printed) {
@@ -132,11 +177,13 @@ func (s *survey) countBehindWaypoint(m *members, set *policy.Set) {
 		for _, a := range own {
 			if allows(a) && !printed(a) && !counted[a.Ref] {
 				counted[a.Ref] = true
-				s.coverageOf(m.cluster, a.Ref).shares.Add(enforcement.Verdict{
-					Enforcer: enforcement.Waypoint, Outcome: enforcement.NotEnforced,
-					Reason: "every client reaches the Service " + b.Service.Name +
-						" through it; attach an ALLOW policy to that Service",
-				}, m.Group)
+				v := enforcement.Verdict{Enforcer: enforcement.Waypoint, Outcome: enforcement.NotEnforced}
+				v.Reason = "every client reaches the Service " + b.Service.Name +
+					" through it; attach an ALLOW policy to that Service"
+				if b.Service == podsOf(m.cohort) {
+					v.Reason = "every client reaches the pods through it; attach an ALLOW policy to its Gateway"
+				}
+				s.coverageOf(m.cluster, a.Ref).shares.Add(v, m.Group)
 			}
 		}
 	}

@@ -16,6 +16,8 @@ func TestPoliciesForAServiceNeedAWaypointThatNobodyCanAvoid(t *testing.T) {
 		toService = "targetRefs: [{kind: Service, name: cart}], "
 		toPods    = "selector: {matchLabels: {app: ambient}}, "
 		fromWeb   = "rules: [{from: [{source: {serviceAccounts: [a/web]}}]}]"
+		toGateway = "targetRefs: [{kind: Gateway, group: gateway.networking.k8s.io, name: wp}], "
+		relayed   = "dialing the pods of the Service cart through the waypoint"
 		both      = "a/ambient a/waypoint"
 		avoidable = "clients can avoid the waypoint by dialing the pods of the Service cart"
 	)
@@ -37,15 +39,27 @@ func TestPoliciesForAServiceNeedAWaypointThatNobodyCanAvoid(t *testing.T) {
 		{"beside allow-nothing", named("none", "") + printed + named("p", toService+fromWeb), both, ""},
 		{"beside allow-nothing, without the Service's ALLOW", named("none", "") + printed, both,
 			"a/none is not enforced for 1 waypoint pod (a/waypoint): every client reaches the Service cart"},
+		{"for pods, with only the Service's ALLOW", printed + named("p", toService+fromWeb), both, relayed},
+		{"for pods, with the Gateway's ALLOW", printed + named("p", toService+fromWeb) + named("g", toGateway+fromWeb),
+			both, ""},
+		{"for pods, with the Service's DENY", printed + deny + named("g", toGateway+fromWeb), both, relayed},
+		{"for pods, with open backends", named("g", toGateway+fromWeb), both, "apply the DENY policy"},
+		{"for pods that nobody may call", printed + deny + named("g", toGateway), both, ""},
+		{"for pods, beside allow-nothing", named("none", "") + printed + named("g", toGateway+fromWeb), both, ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			cart := registry.Name{Namespace: "a", Name: "cart"}
+			pods := registry.Name{Namespace: "a", Name: "pods:wp"}
+			forPods := strings.HasPrefix(c.name, "for pods")
 			w := surroundedWorld(t, c.manifests, strings.Fields(c.pods), Surroundings{
 				WaypointsOf: func(_ string, service registry.Name) []string {
-					return map[bool][]string{true: {"wp"}}[service == cart && c.pods == both]
+					return map[bool][]string{true: {"wp"}}[(service == cart || service == pods) && c.pods == both]
 				},
-				BackendsOf: func(string, registry.Name) []registry.Backend {
+				BackendsOf: func(_ string, service registry.Name) []registry.Backend {
+					if service == pods {
+						return map[bool][]registry.Backend{true: {{Service: pods, Pod: "ambient"}}}[forPods]
+					}
 					return []registry.Backend{{Service: cart, Pod: "ambient", Port: 8080}}
 				},
 			})

@@ -23,6 +23,7 @@ import (
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/types"
 	"sigs.k8s.io/yaml"
 
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
@@ -108,6 +109,29 @@ func (c *waypointCluster) startEnvoy(t *testing.T, s *Server) {
 	})
 	c.envoy = c.pod(t, "waypoint").start(c.name+"-waypoint", Tool(t, "envoy"), "--concurrency", "1", "--disable-hot-restart",
 		"-l", "warn", "--config-yaml", MustRun(t, "proxy", "bootstrap", "--waypoint", "--socket", a.Socket, "--pod-ip", p.addr.String()))
+}
+
+func (c *waypointCluster) cartPod() string { return c.pods[1].addr.String() + ":8080" }
+
+// setCartReady changes the pod cart and its slices.
+func (c *waypointCluster) setCartReady(t *testing.T, ready string) {
+	c.patchPod(t, "cart", `{"status": {"conditions": [{"type": "Ready", "status": "`+ready+`"}]}}`, "status")
+	patch := `[{"op": "add", "path": "/endpoints/0/conditions", "value": {"ready": ` + strings.ToLower(ready) + `}}]`
+	for _, name := range []string{"local", "cart"} {
+		check(t, c.Client.RESTClient().Patch(types.JSONPatchType).Body([]byte(patch)).
+			AbsPath("/apis/discovery.k8s.io/v1/namespaces/shop/endpointslices", name).Do(t.Context()).Error())
+	}
+}
+
+// usePods sends the calls to the address of the pod cart through the waypoint, or stops that.
+func (c *waypointCluster) usePods(t *testing.T, on bool) {
+	label := func(key, value string) string {
+		return fmt.Sprintf(`{"metadata": {"labels": {%q: %s}}}`, key, map[bool]string{true: value, false: "null"}[on])
+	}
+	check(t, c.Client.RESTClient().Patch(types.MergePatchType).
+		AbsPath("/apis/gateway.networking.k8s.io/v1/namespaces/shop/gateways/waypoint").
+		Body([]byte(label("istio.io/waypoint-for", `"all"`))).Do(t.Context()).Error())
+	c.patchPod(t, "cart", label("istio.io/use-waypoint", `"waypoint"`))
 }
 
 // expectWithHeader sends the waypoint what its ztunnel would.
@@ -245,6 +269,38 @@ func TestWaypointsOnTwoClusters(t *testing.T) {
 	if !strings.Contains(out, "is allowed, and") {
 		t.Errorf("beside allow-nothing, why says:\n%s", out)
 	}
+
+	c1.setCartReady(t, "False")
+	Eventually(t, patience, "why follows the failover", func() error {
+		out, _, _ := Run(t, "", "why", "-c", s.Config, "--cluster", "c1", "--from", "shop/web", "--to", "shop/cart:80",
+			"--path", "/items")
+		if !strings.Contains(out, "no known obstacle") || strings.Contains(out, "passes c1/") {
+			return errors.New(out)
+		}
+		return nil
+	})
+	c1.setCartReady(t, "True")
+
+	c1.expectWithHeader(t, "web", c1.cartPod(), "/items", "closed")
+	usePods := func(on bool) {
+		for _, c := range []*waypointCluster{c1, c2} {
+			c.usePods(t, on)
+		}
+	}
+	usePods(true)
+	expectStatus("through the waypoint", true)
+	onGateway := strings.Replace(firstManifest(t, "docs/integrations/waypoint.md"), "name: cart,", "name: pods,", 1)
+	onGateway = strings.Replace(onGateway, `Service, group: "", name: cart`,
+		"Gateway, group: gateway.networking.k8s.io, name: waypoint", 1)
+	writeFile(t, policies, onGateway+"\n---\n"+readFile(t, policies), 0o600)
+	expectStatus("policy.unenforced", false)
+	c1.expectWithHeader(t, "stranger", c1.cartPod(), "/items", "RBAC: access denied")
+	c1.expectWithHeader(t, "web", c1.cartPod(), "/items", "c1 web")
+	c1.expectWithHeader(t, "web", c2.cartPod(), "/items", "c2 web")
+	c1.expectWithHeader(t, "web", c1.pods[3].addr.String()+":8080", "/items", "closed")
+	usePods(false)
+	c1.expectWithHeader(t, "web", c1.cartPod(), "/items", "closed")
+
 	t.Run("real ztunnels", func(t *testing.T) { testWaypointsWithZtunnels(t, s, &netHost{network.netns, t}, c1, c2) })
 }
 
@@ -312,6 +368,42 @@ func testWaypointsWithZtunnels(t *testing.T, s *Server, outsider *netHost, c1, c
 	if c1.requests.Load()+c2.requests.Load() != before {
 		t.Error("a client has reached the backend past the waypoint, or with a header of its own")
 	}
+
+	// The Service's own pods are down.
+	c1.setCartReady(t, "False")
+	expect(web, globalService+"/items", "c2 web")
+	denialsHold()
+	before = c2.requests.Load()
+	if expect(web, localService, "503"); c2.requests.Load() != before {
+		t.Error("without local pods, a call to the local Service has left its cluster")
+	}
+	c1.setCartReady(t, "True")
+	c2.setCartReady(t, "False")
+	expect(web, globalService+"/items", "c1 web")
+	c2.setCartReady(t, "True")
+	bothServe()
+
+	// Calls to pods pass the Gateway's policies.
+	for _, c := range []*waypointCluster{c1, c2} {
+		c.usePods(t, true)
+	}
+	for _, c := range []*waypointCluster{c1, c2} {
+		expect(web, c.cartPod()+"/items", c.name+" web")
+		before = c.requests.Load()
+		expect(web, c.cartPod()+"/admin", "403")
+		if expect(stranger, c.cartPod()+"/items", "403"); c.requests.Load() != before {
+			t.Error("a denied request has reached a pod")
+		}
+	}
+
+	// A Service without a selector lists the pod by its address alone. Only mutual TLS gets past the pod's policies.
+	c1.applyAll(t, `{apiVersion: v1, kind: Service, metadata: {name: manual, namespace: shop},
+ spec: {clusterIP: 10.0.0.13, ports: [{name: http, port: 80}]}}
+---
+{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, addressType: IPv4, ports: [{name: http, port: 8080}],
+ metadata: {name: manual, namespace: shop, labels: {kubernetes.io/service-name: manual}},
+ endpoints: [{addresses: [`+c1.pods[1].addr.String()+`]}]}`)
+	c1.pod(t, "waypoint").expect(c1.envoy, "http://10.0.0.13/items", "c1 .")
 
 	c1.envoy.Kill()
 	c1.setWaypointReady(t, "False")

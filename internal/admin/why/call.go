@@ -239,6 +239,8 @@ func (d *callDiagnosis) checkEndpoints() bool {
 	case len(f.Remote) > 0:
 		d.add("endpoints", OK, "", "none is usable in the client's cluster, so it uses mesh mTLS to %s",
 			d.remoteEndpoints())
+	case f.Elsewhere:
+		d.add("endpoints", Unknown, "", "none is usable in the client's cluster, and those in others were not checked")
 	case f.Endpoints == 0:
 		d.add("endpoints", Problem, "compare the Service's selector with the pods' labels",
 			"the service has no endpoints in the client's cluster, so %s", effect)

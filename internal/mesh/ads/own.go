@@ -155,6 +155,7 @@ func (o *own) resources() *resources {
 	}
 	o.addExternal(r)
 	if o.proxy.Waypoint {
+		cluster(remoteCluster(podsCluster, clusterv3.Cluster_ORIGINAL_DST))
 		r.addReachable(o.waypointListener())
 	}
 	set := o.policies.Set()

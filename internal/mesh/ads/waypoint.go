@@ -15,6 +15,7 @@ import (
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	tcpproxyv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/tcp_proxy/v3"
 	inputsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/matching/common_inputs/network/v3"
+	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/mesh"
@@ -26,10 +27,12 @@ import (
 
 // A waypoint is a proxy behind ztunnel, which terminates mutual TLS and hands each connection over with a PROXY header.
 // The listener trusts that header, so it is on loopback, behind a rule that admits only ztunnel. The address that the
-// client dialed selects the Service. ztunnel also secures the waypoint's connections to the backends.
+// client dialed selects the Service or pod. ztunnel also secures the waypoint's connections to the backends.
 const (
 	// waypointScope starts the scope of its policy filters, and the Service follows.
 	waypointScope = "@ztunnel/"
+	// podsCluster connects to the address of a pod that the client dialed.
+	podsCluster = "pods"
 	// maxWaypointServices keeps the streams of their filters, up to 11 for each, within the limits of the agent's socket.
 	maxWaypointServices = 100
 
@@ -88,11 +91,14 @@ func (o *own) waypointListener() *listenerv3.Listener {
 	}
 	o.alsoListen(l, netip.AddrPortFrom(netip.IPv6Loopback(), mesh.WaypointPort))
 	detect(l, tlsInspector(), httpInspector())
-	served := slices.DeleteFunc(slices.Sorted(maps.Keys(o.related)), func(name string) bool { return !o.serves(o.related[name]) })
+	served := slices.DeleteFunc(slices.Sorted(maps.Keys(o.related)), func(name string) bool {
+		return !o.serves(o.related[name]) || o.related[name].IsPods()
+	})
+	pods := o.related[o.client.Namespace+"/"+mesh.PodsPrefix+o.client.Waypoint]
 	switch {
 	case o.client.Waypoint == "":
 		o.unsupported = "it was started as a waypoint, and its workload lacks a waypoint's labels"
-	case len(served) == 0:
+	case len(served) == 0 && pods == nil:
 		o.unsupported = "no Service uses this waypoint, or the server's config lacks mesh.ztunnel"
 	case len(served) > maxWaypointServices:
 		o.unsupported = fmt.Sprintf("a waypoint serves %d Services, so %s and those after it stay closed",
@@ -100,11 +106,20 @@ func (o *own) waypointListener() *listenerv3.Listener {
 		served = served[:maxWaypointServices]
 	}
 	byAddress := map[string]*onMatch{"": useChain(noChain)} // a map needs an entry
+	if pods != nil {
+		chains := o.addWaypointChains(l, identify, o.client.Namespace+"/"+mesh.AnyPod, podsCluster, mesh.Unknown, false)
+		for _, ip := range pods.Pods {
+			byAddress[ip.String()] = chains
+		}
+	}
 	for _, name := range served {
 		d := o.related[name]
 		byPort := map[string]*onMatch{"": useChain(noChain)}
 		for _, p := range d.Ports {
-			byPort[fmt.Sprint(p.Number)] = o.addWaypointChains(l, identify, d.Name, p)
+			serving := func(e mesh.Endpoint) bool { return !e.NotReady || e.Draining }
+			idle := len(d.RemoteAddresses) > 0 && !slices.ContainsFunc(p.Endpoints, serving)
+			cluster := clusterName(d.Name, p.Number)
+			byPort[fmt.Sprint(p.Number)] = o.addWaypointChains(l, identify, d.Name, cluster, p.Protocol, idle)
 		}
 		ports := nested(byValue(input("port", &inputsv3.DestinationPortInput{}), byPort, nil))
 		for _, ip := range d.RemoteAddresses {
@@ -118,9 +133,11 @@ func (o *own) waypointListener() *listenerv3.Listener {
 	return l
 }
 
-// addWaypointChains adds the chains of a Service's port, and returns the choice among them.
-func (o *own) addWaypointChains(l *listenerv3.Listener, identify []*listenerv3.Filter, service string, p mesh.Port) *onMatch {
-	cluster := clusterName(service, p.Number)
+// addWaypointChains adds the chains of a Service's port, and returns the choice among them. While a global Service is
+// idle here, they keep no HTTP connection open, so that ztunnel can send its client to another cluster.
+func (o *own) addWaypointChains(
+	l *listenerv3.Listener, identify []*listenerv3.Filter, service, cluster string, protocol mesh.Protocol, idle bool,
+) *onMatch {
 	scope := waypointScope + service
 	peer := stateText(waypoint.PeerKey)
 	add := func(name string, filters []*listenerv3.Filter) *onMatch {
@@ -130,17 +147,20 @@ func (o *own) addWaypointChains(l *listenerv3.Listener, identify []*listenerv3.F
 			m.RouteSpecifier = routesTo(cluster, false)
 			m.ForwardClientCertDetails = hcmv3.HttpConnectionManager_ALWAYS_FORWARD_ONLY
 			setEarly(m, "caller", "x-forwarded-client-cert", "URI="+peer)
+			if idle { // Envoy also drains the connections of a chain that changes
+				m.CommonHttpProtocolOptions.MaxRequestsPerConnection = wrapperspb.UInt32(1)
+			}
 		})
 		return useChain(name)
 	}
 	// RBAC waits for the client's first bytes. Without a cluster, a caller without an identity gets no greeting either.
 	tcp := slices.Insert(o.inboundTCP("mtls-waypoint-tcp", cluster, scope), 0, selectCluster(
 		`%CEL(filter_state["`+waypoint.PeerKey+`"] > b"spiffe://" ? "" : "none")%`+cluster))
-	if p.Protocol == mesh.TCP {
+	if protocol == mesh.TCP {
 		return add("tcp|"+cluster, tcp)
 	}
 	http := add("http|"+cluster, o.inboundHTTP("mtls-waypoint-http", cluster, scope))
-	if p.Protocol != mesh.Unknown {
+	if protocol != mesh.Unknown {
 		return http
 	}
 	opaque := add("tcp|"+cluster, withGuard(tcp))

@@ -44,6 +44,18 @@ func (p *pod) askWaypoint(caller, dialed, path string, headers ...string) string
 	return string(pkitest.Must(io.ReadAll(r.Body)))
 }
 
+// askAgain returns the status of a request that keeps its connection, and whether the response closes that.
+func askAgain(conn net.Conn) string {
+	conn.SetDeadline(time.Now().Add(ioTimeout))
+	io.WriteString(conn, "GET / HTTP/1.1\r\nHost: open\r\n\r\n")
+	r, err := http.ReadResponse(bufio.NewReader(conn), nil)
+	if err != nil {
+		return "closed"
+	}
+	io.Copy(io.Discard, r.Body)
+	return fmt.Sprint(r.StatusCode, r.Close)
+}
+
 // asWaypoint makes a set that of the waypoint wp, with all its policies on the Service web.
 func asWaypoint(s *policy.Set) {
 	s.Workload.Labels = map[string]string{
@@ -207,4 +219,87 @@ func TestAWaypointServesWithAFindingUntilItIsGuarded(t *testing.T) {
 	}
 	installerRuns.Store(true)
 	p.expect("the finding ends", "[]", func() string { return fmt.Sprint(p.Complaints()) })
+}
+
+func TestWaypointServesThePodsThatUseIt(t *testing.T) {
+	eachEnvoy(t, func(t *testing.T, w *world, tool string) {
+		p := w.client
+		w.serveStreams()
+		pods := &mesh.Destination{Name: "shop/pods:wp", Waypoints: []string{"wp"}}
+		put(w.table, pods)
+		onGateway := func(s *policy.Set) {
+			for _, a := range s.Authorizations {
+				if a.Ref.Name != "service" {
+					a.Target.Refs = []policy.TargetRef{{Kind: "Gateway", Name: "wp"}}
+				}
+			}
+		}
+		strict := policy.PeerModes{Mode: policy.Strict}
+		known := authorize("known", policy.Allow, fromAccount("client"))
+		secret := toPath("/secret")
+		secret.To[0][1].Values = []policy.Value{{Type: policy.Port, Number: httpPort}} // the pod's port
+		p.enforce(strict, known, authorize("secret", policy.Deny, secret),
+			authorize("service", policy.Allow, fromAccount("other")), asWaypoint, onGateway)
+		p.startEnvoy(tool, ads.Proxy{Waypoint: true, IPs: []netip.Addr{netip.MustParseAddr(clientIP)}})
+		p.awaitReady()
+		if got := fmt.Sprint(p.Complaints()); got != "[]" {
+			t.Errorf("a waypoint whose pods are scaled to zero reports %s", got)
+		}
+		at := fmt.Sprint(webIP, ":", httpPort)
+		if got := p.askWaypoint(id("client"), at, "/"); got != "closed" {
+			t.Errorf("a pod that does not use the waypoint answers %q", got)
+		}
+		listed := *pods
+		listed.Pods = []netip.Addr{netip.MustParseAddr(webIP)}
+		put(w.table, &listed, behindWaypoint("web", 1))
+		p.expect("the pod", "mtls client", func() string { return p.askWaypoint(id("client"), at, "/") })
+		p.expect("the Service", "mtls other", func() string { return p.askWaypoint(id("other"), "10.96.0.1:80", "/") })
+		for _, x := range [][4]string{
+			{id("client"), at, "/secret", "403"}, {id("other"), at, "/", "403"}, {"", at, "/", "closed"},
+			{id("client"), "127.0.0.1:15000", "/", "closed"},
+		} {
+			if got := p.askWaypoint(x[0], x[1], x[2]); got != x[3] {
+				t.Errorf("%q: got %q", x, got)
+			}
+		}
+		greeter := fmt.Sprint(webIP, ":", greeterPort)
+		open := map[string]*echo{"tcp": greeted(t, p.viaZtunnel(id("client"), greeter))}
+		open["WebSocket"] = webSocket(t, p.viaZtunnel(id("client"), fmt.Sprint(webIP, ":", streamPort)), "web")
+		// A new pod must not drain the connections to others.
+		kept := p.viaZtunnel(id("client"), at)
+		askAgain(kept)
+		more := listed
+		more.Pods = append([]netip.Addr{netip.MustParseAddr("10.1.0.9")}, listed.Pods...)
+		put(w.table, &more)
+		p.expect("the new pod", "403", func() string { return p.askWaypoint(id("other"), "10.1.0.9:80", "/") })
+		if got := askAgain(kept); got != "200 false" {
+			t.Errorf("after a change of the pods, an open connection gets %q", got)
+		}
+		expectOpen(t, open)
+		p.enforce(strict, authorize("known", policy.Allow, fromAccount("admin")), asWaypoint, onGateway)
+		expectClosed(t, "no longer allowed", open)
+	})
+}
+
+// Its client's ztunnel chooses a cluster only for a new connection.
+func TestWaypointClosesConnectionsToAGlobalServiceWithoutBackends(t *testing.T) {
+	w := newWorld(t)
+	p := w.client
+	global := func(ready bool) *mesh.Destination {
+		d := behindWaypoint("open", 2)
+		d.RemoteAddresses = []netip.Addr{netip.MustParseAddr("10.97.0.1")}
+		d.Ports[0].Endpoints[0].NotReady = !ready
+		return d
+	}
+	put(w.table, global(true))
+	p.enforce(policy.PeerModes{Mode: policy.Strict}, asWaypoint)
+	p.startEnvoy("envoy", ads.Proxy{Waypoint: true, IPs: []netip.Addr{netip.MustParseAddr(clientIP)}})
+	p.awaitReady()
+	open := p.viaZtunnel(id("a"), "10.96.0.2:80")
+	if got := askAgain(open); got != "200 false" {
+		t.Fatalf("with a backend: %s", got)
+	}
+	put(w.table, global(false))
+	p.expect("a new connection", "503 true", func() string { return askAgain(p.viaZtunnel(id("a"), "10.96.0.2:80")) })
+	p.expect("the open connection", "closed", func() string { return askAgain(open) })
 }

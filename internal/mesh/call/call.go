@@ -128,6 +128,8 @@ type Facts struct {
 	// RouteErrors are the failures of a client's ztunnel. Waypoint is set if it sends the call to one.
 	RouteErrors []string `json:"routeErrors,omitempty"`
 	Waypoint    bool     `json:"waypoint,omitempty"`
+	// Elsewhere is set if the client's ztunnel sends every connection to another cluster.
+	Elsewhere bool `json:"elsewhere,omitempty"`
 	// Waypoints are those that an agent configures.
 	Waypoints []Waypoint `json:"waypoints,omitempty"`
 }

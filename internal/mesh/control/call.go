@@ -239,7 +239,9 @@ func (t Traffic) describeService(
 		if err != nil {
 			return err
 		}
+		f.Elsewhere = client.Cluster != ""
 		for _, h := range route.Hops {
+			f.Elsewhere = f.Elsewhere && h.Workload != nil && h.Workload.ClusterId != client.Cluster
 			if h.Waypoint {
 				f.Waypoint = true
 				t.describeWaypoint(ctx, f, name, h)
@@ -282,6 +284,9 @@ func (t Traffic) describeBackends(
 		podless := c.podless(service.Namespace, f.Identities)
 		for _, e := range in.Endpoints {
 			p := podless
+			if e.Owner == nil && e.Listed != nil && proxyOf(e.Listed) != call.None {
+				e.Owner = e.Listed
+			}
 			if e.Entry() != nil && client.Proxy != call.Envoy { // only Envoy gets WorkloadEntries
 				continue
 			} else if e.Entry() != nil {
@@ -344,7 +349,7 @@ func (t Traffic) group(ctx context.Context, f *call.Facts, usable []mesh.Endpoin
 	index := map[string]int{}
 	for _, e := range usable {
 		p := parties[e.Address]
-		key := fmt.Sprintf("%q %q %q %d %t %q", p.Account, p.Proxy, p.Marked, e.Port, e.MTLS, p.labels)
+		key := fmt.Sprintf("%q %q %q %q %d %t %q", p.Namespace, p.Account, p.Proxy, p.Marked, e.Port, e.MTLS, p.labels)
 		if i, seen := index[key]; seen {
 			f.Backends[i].Count++
 		} else if len(f.Backends) == maxBackendKinds {

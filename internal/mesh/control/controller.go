@@ -182,6 +182,8 @@ func (c *Controller) Run(ctx context.Context) error {
 	if c.settings.config.Ztunnel != nil {
 		changes := c.registry.WatchKinds([]*registry.Kind{registry.Services, registry.Namespaces})
 		g.Go(func() error { return c.followWaypoints(ctx, changes) })
+		pods := c.registry.WatchKinds([]*registry.Kind{registry.Pods, registry.Namespaces, wds.Gateways})
+		g.Go(func() error { return c.followWaypointPods(ctx, pods) })
 	}
 	if len(c.global.group) > 0 {
 		g.Go(func() error { return c.maintainGlobal(ctx) })

@@ -16,6 +16,7 @@ import (
 
 	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/mesh"
+	"github.com/chancery-project/chancery/internal/mesh/call"
 	"github.com/chancery-project/chancery/internal/mesh/destinationrule"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
 	"github.com/chancery-project/chancery/policy"
@@ -177,6 +178,7 @@ func (c *Controller) derive(changes registry.Changes, all bool) map[string]*mesh
 		c.deriveNamespace(namespace, names, next)
 	}
 	d.usage.measure(d.budgets, byNamespace)
+	c.deriveWaypointPods(dirty, all, next)
 	c.derivePods(changes.Addresses, allPods, next)
 	c.deriveZones(changes, all, next)
 	return next
@@ -276,14 +278,44 @@ func (c *Controller) destination(in *input, size cost, a allowance) *mesh.Destin
 	}
 	c.addInstances(d, in, in.instances)
 	limitHints(d, in, size)
+	c.reportUnnamed(d, in)
 	return d
+}
+
+// reportUnnamed finds a Service without a selector that no identity may serve, although an endpoint has a proxy.
+func (c *Controller) reportUnnamed(d *mesh.Destination, in *input) {
+	needsNoNames := func(r mesh.Rule) bool {
+		return len(r.TLS.SANs)+len(r.Ports) > 0 || (r.TLS.Mode != mesh.Auto && r.TLS.Mode != mesh.MeshMutual)
+	}
+	if len(d.Identities) > 0 || slices.ContainsFunc(d.Rules, needsNoNames) {
+		return
+	}
+	for _, i := range in.instances {
+		for _, e := range i.Endpoints {
+			if i.HasSelector() || !e.Ready {
+				continue
+			}
+			holder, _ := c.derived.addresses.holder(i.Object, e.Address)
+			ambient := holder != nil && proxyOf(holder) == call.Ztunnel && c.settings.config.Ztunnel != nil
+			if ambient || proxyOf(e.Slice) == call.Envoy || (holder != nil && proxyOf(holder) == call.Envoy) {
+				cause := fmt.Sprintf("no identity may serve it, although its endpoint %s has a proxy", e.Address)
+				f := findingOf(i.Object, cause,
+					"clients cannot use mutual TLS; give the endpoint a targetRef with its pod's namespace and UID")
+				f.warning = true
+				f.harmful = true
+				f.ambient = ambient
+				in.found = append(in.found, f)
+				return
+			}
+		}
+	}
 }
 
 // addInstances adds the addresses, ports and endpoints of a Service's instances.
 func (c *Controller) addInstances(d *mesh.Destination, in *input, instances []registry.Instance) {
-	accounts := map[string]bool{} // of its namespace, that have an identity of the service
+	accounts := map[string]bool{} // NAMESPACE/sa/NAME, of those that have an identity of the service
 	for _, id := range in.identities {
-		if _, account, ok := strings.CutLast(id, "/ns/"+in.name.Namespace+"/sa/"); ok {
+		if _, account, ok := strings.CutLast(id, "/ns/"); ok {
 			accounts[account] = true
 		}
 	}
@@ -332,6 +364,7 @@ func (c *Controller) addEndpoints(
 	all []mesh.Endpoint, in registry.Instance, p registry.ServicePort, accounts map[string]bool,
 	local map[netip.Addr]bool,
 ) []mesh.Endpoint {
+	named := func(namespace, account string) bool { return accounts[namespace+"/sa/"+account] }
 	all = slices.Grow(all, len(in.Endpoints))
 	for _, e := range in.Endpoints {
 		port := e.Port(p)
@@ -339,7 +372,11 @@ func (c *Controller) addEndpoints(
 		if port == 0 || (e.Pod != "" && e.Owner == nil) {
 			continue
 		}
-		w := policy.Workload{Namespace: in.Namespace, Labels: cmp.Or(e.Owner, e.Slice).Labels}
+		if e.Owner == nil && e.Listed != nil && proxyOf(e.Listed) == call.Envoy { // else the slice's label decides
+			e.Owner = e.Listed
+		}
+		source := cmp.Or(e.Owner, e.Slice)
+		w := policy.Workload{Namespace: source.Namespace, Labels: source.Labels}
 		entry := e.Entry()
 		w.Cluster = cmp.Or(c.cluster, in.Cluster)
 		mtls := w.Labels[mesh.ProxyLabel] == mesh.ProxyLabelValue
@@ -347,12 +384,12 @@ func (c *Controller) addEndpoints(
 			w.Labels = entry.Labels
 			mtls = entry.Workload.Proxied
 		}
-		if mtls = mtls && !c.disabled(w, port); mtls && entry != nil && !accounts[entry.Workload.Account] {
+		if mtls = mtls && !c.disabled(w, port); mtls && entry != nil && !named(w.Namespace, entry.Workload.Account) {
 			continue // names come before endpoints
 		}
 		if mtls && e.Owner != nil {
 			pod := e.Owner.Value.(*registry.Pod)
-			if mtls = pod.Capture.Has(port); mtls && !accounts[pod.Account] {
+			if mtls = pod.Capture.Has(port); mtls && !named(w.Namespace, pod.Account) {
 				continue // names come before endpoints
 			}
 		}

@@ -25,7 +25,7 @@ func (c *Controller) ineffective() []string {
 		more = append(more, v.withoutPassthrough()...)
 	}
 	all := slices.DeleteFunc(c.findings(more...), func(f finding) bool {
-		return !f.harmful || c.covered().withoutAgents[[2]string{f.Cluster, f.Namespace}]
+		return !f.harmful || (!f.ambient && c.covered().withoutAgents[[2]string{f.Cluster, f.Namespace}])
 	})
 	return lists.Map(all, func(f finding) string {
 		return fmt.Sprintf("%s %s: %s; %s", f.Kind.Kind, f.Name, f.cause, f.effect)

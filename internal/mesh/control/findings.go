@@ -16,6 +16,8 @@ type finding struct {
 	closed, warning bool
 	// harmful marks a warning about traffic that is closed by mistake, or less protected than the object says.
 	harmful bool
+	// ambient marks one that also concerns ztunnel.
+	ambient bool
 }
 
 func findingOf(o *registry.Object, cause, effect string) finding {

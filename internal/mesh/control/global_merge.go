@@ -102,6 +102,11 @@ func (c *Controller) exportOf(p globalPart) *global.Export {
 			x.Accounts = append(x.Accounts, account)
 		}
 	}
+	mixed := len(x.Accounts) < len(p.Identities)
+	ofOtherNamespace := func(ip netip.Addr) bool {
+		holder, _ := c.derived.addresses.holder(p.service, ip)
+		return holder != nil && holder.Namespace != p.service.Namespace
+	}
 	slices.Sort(x.Accounts)
 	x.Accounts = slices.Compact(x.Accounts)
 	for _, port := range p.Ports {
@@ -109,6 +114,7 @@ func (c *Controller) exportOf(p globalPart) *global.Export {
 			ip, err := netip.ParseAddr(e.Address)
 			switch {
 			case err != nil || e.NotReady || e.Cluster != c.scopeOf(c.cluster):
+			case e.MTLS && mixed && ofOtherNamespace(ip): // other clusters accept only the Accounts
 			case e.MTLS:
 				x.Endpoints = append(x.Endpoints, global.Endpoint{Port: port.Number, Target: netip.AddrPortFrom(ip, e.Port)})
 			default:

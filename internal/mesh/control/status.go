@@ -46,7 +46,7 @@ func (c *Controller) GetMeshStatus(
 	ambient := c.ambientAddresses()
 	services := map[string]bool{}
 	count := func(d *mesh.Destination) {
-		if d.Outside != nil {
+		if d.Outside != nil || d.IsPods() {
 			return
 		}
 		services[d.Name] = true

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"strings"
 
 	"github.com/chancery-project/chancery/internal/enforcement"
 	"github.com/chancery-project/chancery/internal/mesh"
@@ -73,7 +74,8 @@ func (c *Controller) WaypointsOf(cluster string, service registry.Name) []string
 }
 
 // BackendsOf returns the pods and ports behind a Service, or behind all of its namespace if the name is empty. It leaves
-// out a Service with a waypoint in another namespace, which only Istio can configure. c may be nil.
+// out a Service with a waypoint in another namespace, which only Istio can configure. A name with
+// mesh.PodsPrefix stands for the pods that use a waypoint, with port 0. c may be nil.
 func (c *Controller) BackendsOf(cluster string, service registry.Name) (all []registry.Backend) {
 	if c == nil {
 		return nil
@@ -89,6 +91,13 @@ func (c *Controller) BackendsOf(cluster string, service registry.Name) (all []re
 		}
 		for _, i := range c.registry.Service(o.Name) {
 			all = append(all, i.Backends(cluster)...)
+		}
+	}
+	if name, ok := strings.CutPrefix(service.Name, mesh.PodsPrefix); ok && c.settings.config.Ztunnel != nil {
+		for _, o := range c.viewOf(cluster).podsBehind(registry.Name{Namespace: service.Namespace, Name: name}) {
+			if o.Cluster == cluster {
+				all = append(all, registry.Backend{Service: service, Pod: o.Name.Name})
+			}
 		}
 	}
 	return all

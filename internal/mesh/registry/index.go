@@ -29,16 +29,17 @@ func (r *Registry) index(o, other *Object, add bool) []Name {
 		}
 	}
 	for i, e := range slice.Endpoints {
-		if e.Pod == "" {
-			continue
-		}
 		pod := Key{o.Cluster, Pods, Name{o.Namespace, e.Pod}}
-		if add {
-			r.byPod.add(hashOf(pod), o)
-		} else {
-			r.byPod.remove(hashOf(pod), o)
+		by := hashOf(pod)
+		if e.Pod == "" {
+			by = hashOf(e.Address)
 		}
-		if i >= len(alike) || alike[i] != e {
+		if add {
+			r.byPod.add(by, o)
+		} else {
+			r.byPod.remove(by, o)
+		}
+		if e.Pod != "" && (i >= len(alike) || alike[i] != e) {
 			r.announce(pod, nil, nil)
 		}
 	}
@@ -87,6 +88,10 @@ func addressesOf(o *Object) []netip.Addr {
 func (r *Registry) Holders(a netip.Addr) []*Object {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
+	return r.holdersOf(a)
+}
+
+func (r *Registry) holdersOf(a netip.Addr) []*Object {
 	all := slices.DeleteFunc(slices.Collect(r.holders.of(a)), func(o *Object) bool { return !r.has(o) })
 	for _, s := range r.podSets() {
 		for p := range s.at.of(hashOf(a)) {

@@ -1,6 +1,8 @@
 package registry
 
 import (
+	"cmp"
+	"net/netip"
 	"slices"
 
 	"github.com/chancery-project/chancery/trust/naming"
@@ -66,6 +68,41 @@ func (o *Object) compactNaming() {
 	for i, p := range named.Pods {
 		s.uids[i] = p.UID
 	}
+}
+
+// HasSelector reports whether the instance is a Service whose endpoints Kubernetes selects.
+func (i Instance) HasSelector() bool {
+	named, _ := i.named.(*naming.Service)
+	return named == nil || named.Selector != ""
+}
+
+// listedPods returns the values of Endpoint.Listed for a slice of a Service. The caller holds mu.
+func (r *Registry) listedPods(service, slice *Object) map[netip.Addr]*Object {
+	named, _ := slice.named.(*naming.Slice)
+	if named == nil || (Instance{Object: service}).HasSelector() {
+		return nil
+	}
+	pods := map[netip.Addr]*Object{}
+	for _, e := range named.Endpoints {
+		for _, o := range r.holdersOf(e.Address) {
+			pod, _ := o.Value.(*Pod)
+			if pod == nil || o.Cluster != slice.Cluster {
+				continue
+			}
+			byAddress := e.Pod.Name == "" && o.Namespace == slice.Namespace && !pod.HostNetwork
+			ref := naming.PodRef{Namespace: o.Namespace, Name: o.Name.Name, UID: naming.UIDOf(o.UID)}
+			byRef := ref.UID != 0 && e.Pod == ref
+			// A pod that is being deleted may still show an address that a newer one has got.
+			if best := pods[e.Address]; (byAddress || byRef) && (best == nil || isNewer(o, best)) {
+				pods[e.Address] = o
+			}
+		}
+	}
+	return pods
+}
+
+func isNewer(x, y *Object) bool {
+	return cmp.Or(x.Created.Compare(y.Created), x.Name.Compare(y.Name)) > 0
 }
 
 // updateNaming passes on the version of an object that is in effect. The caller holds mu.

@@ -135,6 +135,23 @@ func (r *Registry) AllPods() iter.Seq[*Object] {
 	}
 }
 
+// PodsIn returns the pods of a namespace in a cluster, in no order.
+func (r *Registry) PodsIn(cluster, namespace string) (all []*Object) {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	for name, o := range r.objects[part{cluster, Pods}] {
+		if name.Namespace == namespace {
+			all = append(all, o)
+		}
+	}
+	if s := r.pods[cluster]; s != nil && s.spaces[namespace] != nil {
+		for _, p := range s.spaces[namespace].Admitted() {
+			all = append(all, s.object(p))
+		}
+	}
+	return all
+}
+
 // Replicas counts pods that have equal labels, annotations, account and owner.
 type Replicas struct {
 	namespace string

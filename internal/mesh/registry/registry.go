@@ -39,7 +39,7 @@ type store struct {
 	invalid  map[Key]*Object
 	restored map[Key]*Object               // until their kind is listed
 	slices   multimap[Key, *Object]        // by Service
-	byPod    multimap[hash, *Object]       // the slices that name each pod
+	byPod    multimap[hash, *Object]       // the slices that name each pod, or list its address without it
 	holders  multimap[netip.Addr, *Object] // those in objects
 	watches  map[*Watch]bool
 	version  uint64 // counts changes
@@ -204,6 +204,13 @@ func (r *Registry) set(key Key, o *Object) {
 
 func (r *Registry) announce(key Key, services []Name, addresses []netip.Addr) {
 	r.version++
+	for _, a := range addresses {
+		for slice := range r.byPod.of(hashOf(a)) {
+			if slice.Cluster == key.Cluster {
+				services = append(services, Name{slice.Namespace, slice.Value.(*Slice).Service})
+			}
+		}
+	}
 	for w := range r.watches {
 		w.add(key, services, addresses)
 	}
@@ -287,6 +294,9 @@ type Endpoint struct {
 	Slice *Object
 	// Owner is its pod; nil if it has none, or if that has not been seen.
 	Owner *Object
+	// Listed is its pod by the rules of naming.Slice.Endpoints, or nil. It may be in another namespace, so nothing
+	// about that pod may depend on the Service.
+	Listed *Object
 }
 
 // Port returns the endpoint's port for a port of the Service, or 0.
@@ -314,9 +324,10 @@ func (r *Registry) Service(name Name) (all []Instance) {
 		for _, slice := range owned {
 			endpoints := slice.Value.(*Slice).Endpoints
 			in.Endpoints = slices.Grow(in.Endpoints, len(endpoints))
+			listed := r.listedPods(o, slice)
 			for i := range endpoints {
 				owner := r.get(Key{cluster, Pods, Name{name.Namespace, endpoints[i].Pod}})
-				in.Endpoints = append(in.Endpoints, Endpoint{&endpoints[i], slice, owner})
+				in.Endpoints = append(in.Endpoints, Endpoint{&endpoints[i], slice, owner, listed[endpoints[i].Address]})
 			}
 		}
 		all = append(all, in)

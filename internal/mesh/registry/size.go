@@ -58,6 +58,7 @@ func (o *Object) measure(data []byte) int {
 	case *naming.Service:
 		size += len(n.Selector)
 	case *naming.Slice:
+		size += 2 * entryOverhead * len(n.Endpoints)
 		for _, p := range n.Pods {
 			size += entryOverhead + len(p.Namespace) + len(p.Name)
 		}

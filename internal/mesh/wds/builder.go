@@ -243,14 +243,26 @@ func (b *builder) affected(c registry.Changes) (pods map[registry.Key]bool) {
 	return pods
 }
 
-// updateService rebuilds a Service, and adds the pods whose membership has changed to dirty.
+// updateService rebuilds a Service and its copies, and adds the pods whose membership has changed to dirty.
 func (b *builder) updateService(name registry.Name, dirty map[registry.Key]bool) {
 	defer b.warnings.collect(registry.Key{Kind: registry.Services, Name: name})()
+	now, resources := b.buildService(name)
+	now = b.setService(name, now, resources, dirty)
+	for i, name := range copyNames(name) {
+		copied, resources := b.buildCopy(name, now.copies[i])
+		b.setService(name, copied, resources, dirty)
+		now.copies[i] = nil
+	}
+}
+
+// setService replaces what was built from a Service or, with nil, removes it. It returns now, or an empty one for nil.
+func (b *builder) setService(
+	name registry.Name, now *service, resources []*Resource, dirty map[registry.Key]bool,
+) *service {
 	before := b.built[name]
 	if before == nil {
 		before = &service{}
 	}
-	now, resources := b.buildService(name)
 	delete(b.dependents, name)
 	b.built[name] = now
 	if now == nil {
@@ -278,4 +290,5 @@ func (b *builder) updateService(name registry.Name, dirty map[registry.Key]bool)
 			dirty[pod] = true
 		}
 	}
+	return now
 }

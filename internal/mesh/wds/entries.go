@@ -85,7 +85,9 @@ func (b *builder) restrict(o *registry.Object, e *registry.Entry) *pb.Service {
 	labeled := *o
 	labeled.Labels = e.Labels
 	if o.Kind == registry.ServiceEntries {
-		for _, name := range b.setWaypoints(s, &labeled, limit) {
+		var built service
+		b.setWaypoints(&built, s, []registry.Instance{{Object: &labeled}}, limit)
+		for _, name := range built.depends {
 			b.entries.depends[name] = true
 		}
 	} else if u, ok := b.waypointFor(&labeled, forWorkloads); ok {

@@ -26,6 +26,7 @@ var Gateways = &registry.Kind{
 const (
 	hbonePort     = 15008
 	eastWestClass = "istio-east-west"
+	ownClass      = "chancery-waypoint"
 
 	labelWaypointFor  = "istio.io/waypoint-for"
 	annotationBinding = "ambient.istio.io/waypoint-inbound-binding"
@@ -35,6 +36,7 @@ const (
 // gateway is the Value of a Gateway. Only its HBONE listener matters.
 type gateway struct {
 	eastWest            bool
+	own                 bool   // an agent configures it
 	port                uint32 // 0 without an HBONE listener
 	hostname            string
 	address             netip.Addr
@@ -75,7 +77,7 @@ func parseGateway(o *registry.Object, data []byte) (any, []policy.Problem) {
 	if err := json.Unmarshal(data, &in); err != nil {
 		return nil, registry.Problems(err)
 	}
-	g := &gateway{eastWest: in.Spec.GatewayClassName == eastWestClass}
+	g := &gateway{eastWest: in.Spec.GatewayClassName == eastWestClass, own: in.Spec.GatewayClassName == ownClass}
 	for i, l := range in.Spec.Listeners {
 		if g.port != 0 || (l.Protocol != "HBONE" && l.Protocol != "istio.io/PROXY") {
 			continue

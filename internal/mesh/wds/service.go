@@ -20,7 +20,8 @@ const manyPorts, maxEndpointPorts = 100, 20_000
 type service struct {
 	keys    []string // of its resources
 	members map[registry.Key]membership
-	depends []registry.Name // see setWaypoints
+	depends []registry.Name        // the waypoints' Services whose endpoints it depends on
+	copies  [2][]registry.Instance // for copyNames, until they are built
 }
 
 // membership is what an endpoint's workload says about a Service.
@@ -84,14 +85,34 @@ func usable(base registry.Instance, e registry.Endpoint) bool {
 }
 
 // buildService returns the resources of a Service: itself, its twins, and those of its endpoints that are not pods.
-func (b *builder) buildService(name registry.Name) (out *service, resources []*Resource) {
+func (b *builder) buildService(name registry.Name) (*service, []*Resource) {
 	instances, global := b.instances(name)
 	if len(instances) == 0 {
 		return nil, nil
 	}
+	out, s, resources := b.describe(name, instances)
+	limit := anywhere
+	if !b.SingleCluster {
+		s.Extensions = scopeExtension(global)
+		if !global {
+			limit = sameCluster
+		}
+	}
+	if !b.isWaypoint(name) {
+		b.setWaypoints(out, s, instances, limit)
+	} else if resources = append(resources, serviceResource(b.twin(s, sameNetwork))); !b.SingleCluster {
+		resources = append(resources, serviceResource(b.twin(s, sameCluster)))
+	}
+	return out, append(resources, serviceResource(s))
+}
+
+// describe returns a Service without its scope and waypoints, and the resources of its endpoints that are not pods.
+func (b *builder) describe(
+	name registry.Name, instances []registry.Instance,
+) (out *service, s *pb.Service, resources []*Resource) {
 	base := instances[0]
 	out = &service{members: map[registry.Key]membership{}}
-	s := &pb.Service{
+	s = &pb.Service{
 		Name: name.Name, Namespace: name.Namespace, Hostname: b.twinHost(name, anywhere), Canonical: true,
 		LoadBalancing: b.loadBalancing(base), IpFamilies: families(instances),
 	}
@@ -114,19 +135,7 @@ func (b *builder) buildService(name registry.Name) (out *service, resources []*R
 			resources = append(resources, workloadResource(w, ""))
 		}
 	}
-	limit := anywhere
-	if !b.SingleCluster {
-		s.Extensions = scopeExtension(global)
-		if !global {
-			limit = sameCluster
-		}
-	}
-	if !b.isWaypoint(name) {
-		out.depends = b.setWaypoints(s, base.Object, limit)
-	} else if resources = append(resources, serviceResource(b.twin(s, sameNetwork))); !b.SingleCluster {
-		resources = append(resources, serviceResource(b.twin(s, sameCluster)))
-	}
-	return out, append(resources, serviceResource(s))
+	return out, s, resources
 }
 
 // families returns the IP families of all instances together, so that no cluster's endpoints are excluded.
@@ -178,11 +187,24 @@ func (b *builder) endpoints(out *service, base, in registry.Instance) (resources
 			if !e.Ready {
 				w.Status = pb.WorkloadStatus_UNHEALTHY
 			}
+			if e.Listed != nil && UsesHBONE(e.Listed) {
+				standFor(w, e.Listed)
+			}
 			b.join(w, in.Name, m)
 			resources = append(resources, workloadResource(w, m.salt(in.Name)))
 		}
 	}
 	return resources
+}
+
+// standFor gives an endpoint's workload the identity of its pod. The pod's own workload does not join the Service, so
+// that no other namespace can change it.
+func standFor(w *pb.Workload, pod *registry.Object) {
+	w.Name = w.Namespace + "/" + w.Name // ztunnel finds its own pods by name, and must never find this
+	w.Namespace = pod.Namespace
+	w.ServiceAccount = pod.Value.(*registry.Pod).Account
+	w.Node = pod.Value.(*registry.Pod).Node
+	w.TunnelProtocol = pb.TunnelProtocol_HBONE
 }
 
 func (m membership) salt(name registry.Name) string {

@@ -13,6 +13,7 @@ import (
 
 	pb "github.com/chancery-project/chancery/api/istioworkload"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
+	"github.com/chancery-project/chancery/policy"
 )
 
 const (
@@ -185,6 +186,18 @@ func WaypointsOf(service, namespace *registry.Object) (names []string) {
 	return names
 }
 
+// ServesPods reports whether a Gateway is a waypoint of Chancery's for the addresses of pods. It may be nil.
+func ServesPods(o *registry.Object) bool {
+	return o != nil && o.Value.(*gateway).own && o.Value.(*gateway).workloads
+}
+
+// PodUses reports whether the labels of a pod, or those of its namespace, name a Gateway of that namespace.
+func PodUses(pod, namespace *registry.Object, gateway registry.Name) bool {
+	u, ok := choiceOf(pod, namespace, labelWaypoint)
+	g := policy.GatewayOf(pod.Labels)
+	return ok && u.name == gateway && (g == nil || !g.Waypoint)
+}
+
 // UsesOtherNamespace reports whether the labels of a Service or its namespace name a waypoint in another namespace.
 func UsesOtherNamespace(service, namespace *registry.Object) bool {
 	u, ok := choiceOf(service, namespace, labelWaypoint)
@@ -243,9 +256,13 @@ func (b *builder) required(u use, limit pb.LoadBalancing_Scope) *pb.GatewayAddre
 	return b.address(u, limit)
 }
 
-// twinHost returns the hostname of a waypoint's Service, or of its twin for a limit.
+// twinHost returns the hostname of a Service, of its twin for a limit, or of one of copyNames.
 func (b *builder) twinHost(name registry.Name, limit pb.LoadBalancing_Scope) string {
-	host := name.Name + "." + name.Namespace + ".svc." + b.ClusterDomain
+	service, role, isCopy := strings.Cut(name.Name, ":")
+	host := service + "." + name.Namespace + ".svc." + b.ClusterDomain
+	if isCopy {
+		return host + "." + role + ".internal"
+	}
 	if limit == anywhere {
 		return host
 	}
@@ -287,35 +304,52 @@ func byAddress(network string, ip []byte, port uint32) *pb.GatewayAddress {
 	return &pb.GatewayAddress{Destination: &pb.GatewayAddress_Address{Address: to}, HboneMtlsPort: port}
 }
 
-// setWaypoints sets a Service's waypoint and canary. It returns the Services whose endpoints the result depends on.
-func (b *builder) setWaypoints(s *pb.Service, o *registry.Object, limit pb.LoadBalancing_Scope) []registry.Name {
+// setWaypoints sets a Service's waypoint and canary.
+func (b *builder) setWaypoints(out *service, s *pb.Service, of []registry.Instance, limit pb.LoadBalancing_Scope) {
+	o := of[0].Object
 	primary, ok := b.waypointFor(o, forServices)
 	if !ok {
-		return nil
+		return
+	}
+	// resolve returns the address of the first or second waypoint, and whether that leads to a backend.
+	resolve := func(i int, u use) (_ *pb.GatewayAddress, serving bool) {
+		out.depends = append(out.depends, u.service)
+		pods, _ := b.instances(u.service)
+		kept := pods
+		if u.own && limit == anywhere {
+			kept = b.withBackends(u, pods, of)
+		}
+		serving = b.serving(u, kept, limit)
+		if serving && len(kept) < len(pods) {
+			out.copies[i] = kept
+			u.service = copyNames(o.Name)[i]
+		}
+		return b.address(u, limit), serving
 	}
 	s.Waypoint = b.required(primary, limit)
+	if primary.gateway != nil && primary.own && limit == anywhere {
+		s.Waypoint, _ = resolve(0, primary)
+	}
 	canary, ok := b.uses(o, labelCanary)
 	if !ok || primary.gateway == nil || canary.gateway == nil || !canary.services ||
 		(primary.from == o && canary.from != o) {
-		return nil
+		return
 	}
 	weight, err := strconv.Atoi(cmp.Or(o.Annotations[annotationWeight], canary.from.Annotations[annotationWeight]))
 	if err != nil || weight <= 0 || weight > 100 {
-		return nil
+		return
 	}
 	// ztunnel draws a waypoint before it looks for an endpoint, so one without endpoints would fail its share.
 	for i, weight := range []int{100 - weight, weight} {
-		if u := []use{primary, canary}[i]; weight > 0 && b.serving(u, limit) {
+		if to, serving := resolve(i, []use{primary, canary}[i]); weight > 0 && serving {
 			s.WeightedWaypoints = append(s.WeightedWaypoints,
-				&pb.WeightedWaypoint{Destination: b.address(u, limit), Weight: uint32(weight)})
+				&pb.WeightedWaypoint{Destination: to, Weight: uint32(weight)})
 		}
 	}
-	return []registry.Name{primary.service, canary.service}
 }
 
-// serving reports whether a waypoint has a usable endpoint within a limit.
-func (b *builder) serving(u use, limit pb.LoadBalancing_Scope) bool {
-	instances, _ := b.instances(u.service)
+// serving reports whether a waypoint has a usable endpoint within a limit, among some instances of its Service.
+func (b *builder) serving(u use, instances []registry.Instance, limit pb.LoadBalancing_Scope) bool {
 	for _, in := range instances {
 		routed := b.reachable(in.Cluster) || b.networks[b.network(in.Cluster)] != nil
 		if b.local(in.Cluster) || (limit == anywhere && routed) {

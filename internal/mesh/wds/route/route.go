@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"strings"
 
 	pb "github.com/chancery-project/chancery/api/istioworkload"
 )
@@ -141,6 +142,9 @@ func (t *trace) endpoints(g *pb.GatewayAddress, waypoint bool) ([]choice, *pb.Se
 func (t *trace) toWaypoint(g *pb.GatewayAddress, target *pb.Service, share float64, within string) {
 	_, _, name := t.resolve(g)
 	t.step("%.4g%% of connections must pass waypoint %s", 100*share, name)
+	if strings.HasSuffix(name, ".waypoint.internal") || strings.HasSuffix(name, ".canary.internal") {
+		t.step("it has only the waypoint's pods in the clusters where the service has a ready endpoint")
+	}
 	choices, of := t.endpoints(g, true)
 	if choices == nil && of == nil {
 		t.fail(share, "waypoint %s is not published: check its Gateway, Service and allowed namespaces", name)

@@ -21,7 +21,7 @@ var guided = []string{"examples/demo", "test/e2e", "test/cluster", "test/lifecyc
 
 // optIns are the environment variables that turn on tests with parts that no stage can install.
 var optIns = []string{
-	"ZTUNNEL_BIN", "LINKERD_PROXY_BIN", "CONFORMANCE_DIR",
+	"ZTUNNEL_BIN", "ISTIO_CHARTS", "LINKERD_PROXY_BIN", "CONFORMANCE_DIR",
 	"CHANCERY_TEST_AWSKMS", "CHANCERY_TEST_AZUREKMS", "CHANCERY_TEST_GCPKMS", "CHANCERY_TEST_FAKEKMS",
 }
 

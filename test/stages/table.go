@@ -243,7 +243,7 @@ var ciStages = []stage{{
 	Steps: []step{{Packages: cluster, Except: []string{
 		"TestCluster/traffic|reinstall|sources", "TestThreeNodes", "TestApplications", "TestGitOps", "TestUpgrade",
 		"TestRelease", "TestTwoClusters", "TestPostQuantumInjection", "TestLogins", "TestKeystorePod", "TestRecovery",
-		"TestLifecycle", "TestCost",
+		"TestLifecycle", "TestCost", "TestZtunnel",
 	}}},
 }, {
 	Name: "lifecycle", Suite: "ci", Tools: lifecycleTools, Root: true, Binary: true,
@@ -315,7 +315,7 @@ var fullStages = []stage{{
 	Tools:  with(nodeTools, "nginx", "postgresql", "bao", release030),
 	covers: "real applications, logins and post-quantum keys on one node",
 	Steps: []step{{Packages: cluster, Long: true, Only: []string{
-		"TestApplications", "TestPostQuantumInjection", "TestLogins",
+		"TestApplications", "TestPostQuantumInjection", "TestLogins", "TestZtunnel",
 	}}},
 }, {
 	Name: "upgrades", Suite: "full", Root: true, Binary: true,

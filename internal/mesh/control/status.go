@@ -48,7 +48,7 @@ func (c *Controller) GetMeshStatus(
 	ambient := c.ambientAddresses()
 	services := map[string]bool{}
 	count := func(d *mesh.Destination) {
-		if d.Outside != nil {
+		if d.Outside != nil || d.IsPods() {
 			return
 		}
 		services[d.Name] = true

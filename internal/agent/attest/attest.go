@@ -85,8 +85,10 @@ func (a *Attestor) PodUID(p sds.Peer) (string, error) {
 }
 
 // sibling matches the cgroup of another container of this process's pod, as seen from a cgroup namespace. That path
-// does not name the pod. CRI-O may put a container one level lower.
-var sibling = regexp.MustCompile(`(?m)^[^:\n]*:[^:\n]*:/\.\./(?:[^./][^/\n]*|\.\./crio-[0-9a-f]+\.scope/container)$`)
+// does not name the pod. crun puts a container one level below its scope. A pod's own cgroup is never a scope, so
+// that form cannot lead into another pod. With mixed drivers, a name with colons is that of any pod's container.
+var sibling = regexp.MustCompile(
+	`(?m)^[^:\n]*:[^:\n]*:/\.\./(?:[^./:\n][^/:\n]*|\.\./[a-z][a-z0-9-]*-[0-9a-f]+\.scope/container)$`)
 
 // IsSibling reports whether a peer for which PodUID finds no pod is root in another container of the agent's pod.
 func IsSibling(p sds.Peer) bool {

@@ -33,15 +33,18 @@ func TestCgroups(t *testing.T) {
 		"kind":                  {"", "0::/kubelet.slice/kubelet-kubepods.slice/kubelet-kubepods-podOWN_.slice/cri-containerd-9bca.scope", own},
 		"relative, same class":  {"", "0::/../../kubepods-burstable-podOWN_.slice/cri-containerd-9bca.scope", own},
 		"relative, other class": {"", "0::/../../../besteffort/podOWN/9bca", own},
-		"custom root":           {"/k8s", "0::/k8s/kubepods/podOWN/9bca", own},
-		"cluster in a pod":      {"", "0::/kubepods/podOWN/9bca/kubepods/podOTHER/1234", own},
-		"unknown root":          {"", "0::/k8s/kubepods/podOWN/9bca", ""},
-		"host process":          {"", "0::/system.slice/sshd.service", ""},
-		"delegated to a user":   {"", "0::/user.slice/user-1000.slice/user@1000.service/kubepods/podOWN/9bca", ""},
-		"delegated, relative":   {"", "0::/../../../../user.slice/kubepods/podOWN/9bca", ""},
-		"inside a static pod":   {"", "0::/kubepods/pod0123456789abcdef0123456789abcdef/9bca/kubepods/podOWN/1", ""},
-		"hierarchies disagree":  {"", "4:cpu:/kubepods/podOWN/9bca\n3:pids:/kubepods/podOTHER/1234\n", ""},
-		"empty":                 {},
+		"crun":                  {"", "0::/../../../kubepods-podOWN_.slice/cri-containerd-9bca.scope/container", own},
+		"forged below crun": {"", "0::/../../../kubepods-podOWN_.slice/cri-containerd-9bca.scope/container/" +
+			"kubepods.slice/kubepods-podOTHER_.slice/cri-containerd-1234.scope/container", own},
+		"custom root":          {"/k8s", "0::/k8s/kubepods/podOWN/9bca", own},
+		"cluster in a pod":     {"", "0::/kubepods/podOWN/9bca/kubepods/podOTHER/1234", own},
+		"unknown root":         {"", "0::/k8s/kubepods/podOWN/9bca", ""},
+		"host process":         {"", "0::/system.slice/sshd.service", ""},
+		"delegated to a user":  {"", "0::/user.slice/user-1000.slice/user@1000.service/kubepods/podOWN/9bca", ""},
+		"delegated, relative":  {"", "0::/../../../../user.slice/kubepods/podOWN/9bca", ""},
+		"inside a static pod":  {"", "0::/kubepods/pod0123456789abcdef0123456789abcdef/9bca/kubepods/podOWN/1", ""},
+		"hierarchies disagree": {"", "4:cpu:/kubepods/podOWN/9bca\n3:pids:/kubepods/podOTHER/1234\n", ""},
+		"empty":                {},
 	} {
 		if got, err := newAttestor(c.root, "0::/").parse(expand(c.cgroups)); got != c.want || (err == nil) != (c.want != "") {
 			t.Errorf("%s: got %q, %v; want %q", name, got, err, c.want)
@@ -88,6 +91,13 @@ func TestUnverifiableProcesses(t *testing.T) {
 func TestOnlyAContainerOfTheOwnPodIsASibling(t *testing.T) {
 	for path, want := range map[string]bool{
 		"/../4f1c": true, "/../cri-containerd-4f1c.scope": true, "/../../crio-4f1c.scope/container": true,
+		"/../../cri-containerd-4f1c.scope/container": true, "/../../docker-4f1c.scope/container": true,
+		"/../../kubepods-pod4f1c.slice/container": false, "/../../pod4f1c/container": false,
+		"/../../../kubepods-pod4f1c.slice/cri-containerd-4f1c.scope/container": false,
+		"/../../cri-containerd-4f1c.scope/container/delegated":                 false,
+		"/../../cri-containerd-4f1c.scope/other":                               false,
+		"/../../../cri-containerd-4f1c.scope/container":                        false,
+		"/../kubepods-pod4f1c.slice:cri-containerd:4f1c":                       false,
 		"/": false, "/..": false, "/../..": false, "/../4f1c/delegated": false, "/../../pod4f1c/4f1c": false,
 		"/../../../../system.slice/a.service": false, "/a:b:/../4f1c": false, "/../../pod4f1c/crio-4f.scope/container": false,
 	} {

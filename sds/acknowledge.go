@@ -7,6 +7,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/chancery-project/chancery/trust"
+
 	"github.com/spiffe/go-spiffe/v2/proto/spiffe/workload"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
@@ -23,11 +25,13 @@ import (
 
 // acknowledgments is the state of a FetchX509SVID stream whose client acknowledges responses.
 type acknowledgments struct {
-	sub *subscription
+	sub        *subscription
+	sharedCRLs bool // its client is the CSI driver, which fetches one copy of the CRLs for all volumes
 
 	mu       sync.Mutex          // guards all below
 	receipt  string              // of the latest response
 	latest   *consumers.Observed // what the latest response proves once acknowledged; nil while it is being sent
+	crls     *trust.CRLs         // of the latest response, if sharedCRLs is set
 	accepted bool                // the latest response was acknowledged
 	inUse    consumers.Observed  // of the last acknowledged response
 	rejected string              // the client's error, until it acknowledges a response
@@ -40,7 +44,10 @@ func expectAcknowledgments(ctx context.Context, sub *subscription) *acknowledgme
 		return nil
 	}
 	recordDirectory(ctx, sub)
-	return &acknowledgments{sub: sub, inUse: consumers.Observed{Contexts: map[string]uint64{sub.api: 0}}}
+	return &acknowledgments{
+		sub: sub, inUse: consumers.Observed{Contexts: map[string]uint64{sub.api: 0}},
+		sharedCRLs: sub.peer.Volume && len(metadata.ValueFromIncomingContext(ctx, delivery.SharedCRLsHeader)) > 0,
+	}
 }
 
 // recordDirectory tells the consumer table where a client writes its files, if the call names a directory.
@@ -73,6 +80,12 @@ func (a *acknowledgments) attach(response any, v *View) error {
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	if own := v.Own(); own != nil && a.sharedCRLs {
+		a.crls = own.FileCRLs()
+		d.CrlVersion = crlVersion(a.crls)
+		d.RootCrls = nil
+		r.Crl = nil
+	}
 	a.sub.server.receipts.Delete(a.receipt)
 	a.sub.server.receipts.Store(d.Receipt, a)
 	a.receipt = d.Receipt
@@ -114,6 +127,9 @@ func (a *acknowledgments) answer(ctx context.Context, r *delivery.AcknowledgeReq
 	}
 	a.accepted = failure == ""
 	a.rejected = failure
+	if a.sharedCRLs {
+		a.sub.shortCRLs.Store(text.Clip(r.GetShortCrls(), maxNACKBytes))
+	}
 	recordDirectory(ctx, a.sub)
 	if a.sub.consumer != nil { // first, so that no report has the ACK without the probes
 		a.sub.consumer.Feeds(r)
@@ -147,15 +163,24 @@ type deliveryService struct {
 	server *Server
 }
 
-// Acknowledge implements delivery.DeliveryServer. The caller was attested when it opened the receipt's stream.
+var errReceipt = status.Error(codes.NotFound, "the receipt is not that of the caller's latest response")
+
+// streamOf returns the caller's stream with a receipt, or nil. The caller was attested when it opened that stream.
+func (s *deliveryService) streamOf(ctx context.Context, receipt string) *acknowledgments {
+	found, _ := s.server.receipts.Load(receipt)
+	a, known := found.(*acknowledgments)
+	if p, ok := socket.PeerOf(ctx); !known || !ok || consumers.ProcessOf(p) != consumers.ProcessOf(a.sub.peer) {
+		return nil
+	}
+	return a
+}
+
+// Acknowledge implements delivery.DeliveryServer.
 func (s *deliveryService) Acknowledge(
 	ctx context.Context, r *delivery.AcknowledgeRequest,
 ) (*delivery.AcknowledgeResponse, error) {
-	found, _ := s.server.receipts.Load(r.GetReceipt())
-	a, known := found.(*acknowledgments)
-	p, ok := socket.PeerOf(ctx)
-	if !known || !ok || consumers.ProcessOf(p) != consumers.ProcessOf(a.sub.peer) || !a.answer(ctx, r) {
-		return nil, status.Error(codes.NotFound, "the receipt is not that of the caller's latest response")
+	if a := s.streamOf(ctx, r.GetReceipt()); a == nil || !a.answer(ctx, r) {
+		return nil, errReceipt
 	}
 	return &delivery.AcknowledgeResponse{}, nil
 }

@@ -15,6 +15,7 @@ type StreamStatus struct {
 	Since     time.Time
 	Resources []ResourceStatus // sorted by name
 	LastNACK  *NACK            // nil if the proxy rejected nothing
+	ShortCRLs string           // what the CSI driver's memory limit does to a volume's CRLs; empty if they fit
 }
 
 // ResourceStatus is the state of one subscribed name.
@@ -56,6 +57,7 @@ func (sub *subscription) status() StreamStatus {
 	sub.mu.Lock()
 	defer sub.mu.Unlock()
 	st := StreamStatus{API: sub.api, Peer: sub.peer, Node: sub.Node, Since: sub.since, LastNACK: sub.nack}
+	st.ShortCRLs, _ = sub.shortCRLs.Load().(string)
 	for name, e := range sub.Names {
 		r := ResourceStatus{Name: name, Unknown: e.unknown, Acked: e.acked}
 		if e.Sent != nil {

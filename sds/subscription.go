@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	rpcstatus "google.golang.org/genproto/googleapis/rpc/status"
@@ -53,6 +54,8 @@ type subscription struct {
 
 	consumer *consumers.Stream // nil if there is no consumer table
 	acks     *acknowledgments  // nil unless a Workload API client acknowledges responses
+
+	shortCRLs atomic.Value // a string; see StreamStatus.ShortCRLs
 
 	mu sync.Mutex // guards the rest, so that Streams never sees a half-applied request
 	*xds.Subscription[*entry, item]

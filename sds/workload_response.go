@@ -24,8 +24,7 @@ func SVIDVersion(v *View) string {
 		parts = append(parts, []byte("svid:"+v.Hint(i)))
 		parts = append(parts, RawOf(id.Chain)...)
 		parts = AppendCRLs(append(parts, v.BundleOf(id).DER()), v.BundleOf(id))
-		forFiles := v.BundleOf(id).FileCRLs() // see acknowledgments.attach
-		parts = append(appendCRLs(parts, forFiles), forFiles.RootCRLs()...)
+		parts = append(parts, []byte(crlVersion(v.BundleOf(id).FileCRLs()))) // see acknowledgments.attach
 	}
 	return SecretVersion("svids", append(parts, []byte(BundlesVersion(v)))...)
 }

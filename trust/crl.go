@@ -39,6 +39,7 @@ type CRLs struct {
 type crl struct {
 	der        []byte
 	full       []byte            // see WithFull; if it is set, revoked is from it, and signed covers both
+	shorter    [2]shorterCRL     // see WithShorter
 	signed     [sha256.Size]byte // hash of what the signature is over
 	signer     [sha256.Size]byte // hash of the issuer's certificate, whose chain was verified
 	name       []byte            // of the issuer, DER
@@ -392,7 +393,8 @@ func (c *CRLs) Empty() bool {
 
 // Equal reports whether both sets hold the same CRLs.
 func (c *CRLs) Equal(o *CRLs) bool {
-	return c.Sum() == o.Sum() && slices.EqualFunc(c.RootCRLs(), o.RootCRLs(), bytes.Equal)
+	return c.Sum() == o.Sum() && c.hasShorter() == o.hasShorter() &&
+		slices.EqualFunc(c.RootCRLs(), o.RootCRLs(), bytes.Equal)
 }
 
 // Says reports whether both sets have identical signed contents. The signatures may differ, as when two servers signed

@@ -10,6 +10,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/pki"
+
 	"golang.org/x/crypto/cryptobyte"
 	"golang.org/x/crypto/cryptobyte/asn1"
 )
@@ -77,40 +79,13 @@ func (c *CRLs) FullAre(ders [][]byte) bool {
 	return n == len(ders)
 }
 
-var errMalformedCRL = errors.New("malformed CRL")
-
 // parseLargeCRL returns a CRL without its entries, and those in the order of their serials. x509.ParseRevocationList
 // would take more memory for them than an agent has.
 func parseLargeCRL(der []byte) (*x509.RevocationList, []revocation, error) {
-	var whole, signed, fields, entries cryptobyte.String
-	input := cryptobyte.String(der)
-	if !input.ReadASN1(&whole, asn1.SEQUENCE) || !input.Empty() || !whole.ReadASN1Element(&signed, asn1.SEQUENCE) {
-		return nil, nil, errMalformedCRL
-	}
-	rest := signed
-	ok := rest.ReadASN1(&fields, asn1.SEQUENCE)
-	head := fields
-	var last asn1.Tag
-	for range 5 { // version, algorithm, issuer, thisUpdate and nextUpdate
-		ok = ok && fields.ReadAnyASN1Element(new(cryptobyte.String), &last)
-	}
-	// nextUpdate is optional in X.509. Without it, what follows here would not be the entries.
-	ok = ok && (last == asn1.UTCTime || last == asn1.GeneralizedTime)
-	head = head[:len(head)-len(fields)]
-	if !ok || !fields.ReadOptionalASN1(&entries, nil, asn1.SEQUENCE) {
-		return nil, nil, errMalformedCRL
-	}
-	var empty cryptobyte.Builder
-	empty.AddASN1(asn1.SEQUENCE, func(b *cryptobyte.Builder) {
-		b.AddASN1(asn1.SEQUENCE, func(b *cryptobyte.Builder) { b.AddBytes(slices.Concat(head, fields)) })
-		b.AddBytes(whole)
-	})
-	list, err := x509.ParseRevocationList(empty.BytesOrPanic())
+	list, entries, err := pki.SplitCRL(der)
 	if err != nil {
 		return nil, nil, err
 	}
-	list.Raw = der
-	list.RawTBSRevocationList = signed
 	const entryBytes = 39 // with a serial of 20 bytes and no reason
 	revoked := make([]revocation, 0, len(entries)/entryBytes)
 	serial := new(big.Int)

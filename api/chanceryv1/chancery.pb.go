@@ -2340,7 +2340,10 @@ type SyncUpdate struct {
 	// SVIDs of that report.
 	Journaled uint64 `protobuf:"varint,42,opt,name=journaled,proto3" json:"journaled,omitempty"`
 	// The server sends journaled. Set in each update that has a version.
-	Journals      bool `protobuf:"varint,43,opt,name=journals,proto3" json:"journals,omitempty"`
+	Journals bool `protobuf:"varint,43,opt,name=journals,proto3" json:"journals,omitempty"`
+	// Shorter versions of this CA's own CRLs in crls or file_crls, for pods' volumes: first those that list 10,000
+	// certificates in all, then those that list 1,000. They are sent on the same streams as full_crls.
+	ShorterCrls   []*ShorterCRLs `protobuf:"bytes,44,rep,name=shorter_crls,json=shorterCrls,proto3" json:"shorter_crls,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2529,6 +2532,58 @@ func (x *SyncUpdate) GetJournals() bool {
 	return false
 }
 
+func (x *SyncUpdate) GetShorterCrls() []*ShorterCRLs {
+	if x != nil {
+		return x.ShorterCrls
+	}
+	return nil
+}
+
+// ShorterCRLs each replace the CRL with the same issuer and CRL number.
+type ShorterCRLs struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Crls          [][]byte               `protobuf:"bytes,1,rep,name=crls,proto3" json:"crls,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ShorterCRLs) Reset() {
+	*x = ShorterCRLs{}
+	mi := &file_chancery_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ShorterCRLs) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ShorterCRLs) ProtoMessage() {}
+
+func (x *ShorterCRLs) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ShorterCRLs.ProtoReflect.Descriptor instead.
+func (*ShorterCRLs) Descriptor() ([]byte, []int) {
+	return file_chancery_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *ShorterCRLs) GetCrls() [][]byte {
+	if x != nil {
+		return x.Crls
+	}
+	return nil
+}
+
 // PodNames has the DNS names that new SVIDs of an agent's pods would get. The agent renews the SVIDs whose names
 // differ.
 type PodNames struct {
@@ -2541,7 +2596,7 @@ type PodNames struct {
 
 func (x *PodNames) Reset() {
 	*x = PodNames{}
-	mi := &file_chancery_proto_msgTypes[25]
+	mi := &file_chancery_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2553,7 +2608,7 @@ func (x *PodNames) String() string {
 func (*PodNames) ProtoMessage() {}
 
 func (x *PodNames) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[25]
+	mi := &file_chancery_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2566,7 +2621,7 @@ func (x *PodNames) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PodNames.ProtoReflect.Descriptor instead.
 func (*PodNames) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{25}
+	return file_chancery_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *PodNames) GetPods() []*PodNames_Pod {
@@ -2603,7 +2658,7 @@ type MeshInterest struct {
 
 func (x *MeshInterest) Reset() {
 	*x = MeshInterest{}
-	mi := &file_chancery_proto_msgTypes[26]
+	mi := &file_chancery_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2615,7 +2670,7 @@ func (x *MeshInterest) String() string {
 func (*MeshInterest) ProtoMessage() {}
 
 func (x *MeshInterest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[26]
+	mi := &file_chancery_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2628,7 +2683,7 @@ func (x *MeshInterest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MeshInterest.ProtoReflect.Descriptor instead.
 func (*MeshInterest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{26}
+	return file_chancery_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *MeshInterest) GetSerial() uint64 {
@@ -2707,7 +2762,7 @@ type MeshChange struct {
 
 func (x *MeshChange) Reset() {
 	*x = MeshChange{}
-	mi := &file_chancery_proto_msgTypes[27]
+	mi := &file_chancery_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2719,7 +2774,7 @@ func (x *MeshChange) String() string {
 func (*MeshChange) ProtoMessage() {}
 
 func (x *MeshChange) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[27]
+	mi := &file_chancery_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2732,7 +2787,7 @@ func (x *MeshChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MeshChange.ProtoReflect.Descriptor instead.
 func (*MeshChange) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{27}
+	return file_chancery_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *MeshChange) GetKey() string {
@@ -2799,7 +2854,7 @@ type GetExternalServicesRequest struct {
 
 func (x *GetExternalServicesRequest) Reset() {
 	*x = GetExternalServicesRequest{}
-	mi := &file_chancery_proto_msgTypes[28]
+	mi := &file_chancery_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2811,7 +2866,7 @@ func (x *GetExternalServicesRequest) String() string {
 func (*GetExternalServicesRequest) ProtoMessage() {}
 
 func (x *GetExternalServicesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[28]
+	mi := &file_chancery_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2824,7 +2879,7 @@ func (x *GetExternalServicesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetExternalServicesRequest.ProtoReflect.Descriptor instead.
 func (*GetExternalServicesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{28}
+	return file_chancery_proto_rawDescGZIP(), []int{29}
 }
 
 type GetExternalServicesResponse struct {
@@ -2837,7 +2892,7 @@ type GetExternalServicesResponse struct {
 
 func (x *GetExternalServicesResponse) Reset() {
 	*x = GetExternalServicesResponse{}
-	mi := &file_chancery_proto_msgTypes[29]
+	mi := &file_chancery_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2849,7 +2904,7 @@ func (x *GetExternalServicesResponse) String() string {
 func (*GetExternalServicesResponse) ProtoMessage() {}
 
 func (x *GetExternalServicesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[29]
+	mi := &file_chancery_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2862,7 +2917,7 @@ func (x *GetExternalServicesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetExternalServicesResponse.ProtoReflect.Descriptor instead.
 func (*GetExternalServicesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{29}
+	return file_chancery_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *GetExternalServicesResponse) GetStatus() []byte {
@@ -2884,7 +2939,7 @@ type ExplainRouteRequest struct {
 
 func (x *ExplainRouteRequest) Reset() {
 	*x = ExplainRouteRequest{}
-	mi := &file_chancery_proto_msgTypes[30]
+	mi := &file_chancery_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2896,7 +2951,7 @@ func (x *ExplainRouteRequest) String() string {
 func (*ExplainRouteRequest) ProtoMessage() {}
 
 func (x *ExplainRouteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[30]
+	mi := &file_chancery_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2909,7 +2964,7 @@ func (x *ExplainRouteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRouteRequest.ProtoReflect.Descriptor instead.
 func (*ExplainRouteRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{30}
+	return file_chancery_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ExplainRouteRequest) GetFrom() string {
@@ -2938,7 +2993,7 @@ type ExplainRouteResponse struct {
 
 func (x *ExplainRouteResponse) Reset() {
 	*x = ExplainRouteResponse{}
-	mi := &file_chancery_proto_msgTypes[31]
+	mi := &file_chancery_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2950,7 +3005,7 @@ func (x *ExplainRouteResponse) String() string {
 func (*ExplainRouteResponse) ProtoMessage() {}
 
 func (x *ExplainRouteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[31]
+	mi := &file_chancery_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2963,7 +3018,7 @@ func (x *ExplainRouteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRouteResponse.ProtoReflect.Descriptor instead.
 func (*ExplainRouteResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{31}
+	return file_chancery_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ExplainRouteResponse) GetSteps() []string {
@@ -3007,7 +3062,7 @@ type RouteHop struct {
 
 func (x *RouteHop) Reset() {
 	*x = RouteHop{}
-	mi := &file_chancery_proto_msgTypes[32]
+	mi := &file_chancery_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3019,7 +3074,7 @@ func (x *RouteHop) String() string {
 func (*RouteHop) ProtoMessage() {}
 
 func (x *RouteHop) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[32]
+	mi := &file_chancery_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3032,7 +3087,7 @@ func (x *RouteHop) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RouteHop.ProtoReflect.Descriptor instead.
 func (*RouteHop) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{32}
+	return file_chancery_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *RouteHop) GetShare() float64 {
@@ -3106,7 +3161,7 @@ type GetMeshStatusRequest struct {
 
 func (x *GetMeshStatusRequest) Reset() {
 	*x = GetMeshStatusRequest{}
-	mi := &file_chancery_proto_msgTypes[33]
+	mi := &file_chancery_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3118,7 +3173,7 @@ func (x *GetMeshStatusRequest) String() string {
 func (*GetMeshStatusRequest) ProtoMessage() {}
 
 func (x *GetMeshStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[33]
+	mi := &file_chancery_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3131,7 +3186,7 @@ func (x *GetMeshStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMeshStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetMeshStatusRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{33}
+	return file_chancery_proto_rawDescGZIP(), []int{34}
 }
 
 type GetMeshStatusResponse struct {
@@ -3168,7 +3223,7 @@ type GetMeshStatusResponse struct {
 
 func (x *GetMeshStatusResponse) Reset() {
 	*x = GetMeshStatusResponse{}
-	mi := &file_chancery_proto_msgTypes[34]
+	mi := &file_chancery_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3180,7 +3235,7 @@ func (x *GetMeshStatusResponse) String() string {
 func (*GetMeshStatusResponse) ProtoMessage() {}
 
 func (x *GetMeshStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[34]
+	mi := &file_chancery_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3193,7 +3248,7 @@ func (x *GetMeshStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetMeshStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetMeshStatusResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{34}
+	return file_chancery_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *GetMeshStatusResponse) GetSynced() bool {
@@ -3307,7 +3362,7 @@ type GlobalCluster struct {
 
 func (x *GlobalCluster) Reset() {
 	*x = GlobalCluster{}
-	mi := &file_chancery_proto_msgTypes[35]
+	mi := &file_chancery_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3319,7 +3374,7 @@ func (x *GlobalCluster) String() string {
 func (*GlobalCluster) ProtoMessage() {}
 
 func (x *GlobalCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[35]
+	mi := &file_chancery_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3332,7 +3387,7 @@ func (x *GlobalCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GlobalCluster.ProtoReflect.Descriptor instead.
 func (*GlobalCluster) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{35}
+	return file_chancery_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *GlobalCluster) GetName() string {
@@ -3394,7 +3449,7 @@ type GlobalService struct {
 
 func (x *GlobalService) Reset() {
 	*x = GlobalService{}
-	mi := &file_chancery_proto_msgTypes[36]
+	mi := &file_chancery_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3406,7 +3461,7 @@ func (x *GlobalService) String() string {
 func (*GlobalService) ProtoMessage() {}
 
 func (x *GlobalService) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[36]
+	mi := &file_chancery_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3419,7 +3474,7 @@ func (x *GlobalService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GlobalService.ProtoReflect.Descriptor instead.
 func (*GlobalService) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{36}
+	return file_chancery_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *GlobalService) GetName() string {
@@ -3472,7 +3527,7 @@ type InvalidMeshObject struct {
 
 func (x *InvalidMeshObject) Reset() {
 	*x = InvalidMeshObject{}
-	mi := &file_chancery_proto_msgTypes[37]
+	mi := &file_chancery_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3484,7 +3539,7 @@ func (x *InvalidMeshObject) String() string {
 func (*InvalidMeshObject) ProtoMessage() {}
 
 func (x *InvalidMeshObject) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[37]
+	mi := &file_chancery_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3497,7 +3552,7 @@ func (x *InvalidMeshObject) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InvalidMeshObject.ProtoReflect.Descriptor instead.
 func (*InvalidMeshObject) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{37}
+	return file_chancery_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *InvalidMeshObject) GetKind() string {
@@ -3568,7 +3623,7 @@ type IssueRequest struct {
 
 func (x *IssueRequest) Reset() {
 	*x = IssueRequest{}
-	mi := &file_chancery_proto_msgTypes[38]
+	mi := &file_chancery_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3580,7 +3635,7 @@ func (x *IssueRequest) String() string {
 func (*IssueRequest) ProtoMessage() {}
 
 func (x *IssueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[38]
+	mi := &file_chancery_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3593,7 +3648,7 @@ func (x *IssueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IssueRequest.ProtoReflect.Descriptor instead.
 func (*IssueRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{38}
+	return file_chancery_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *IssueRequest) GetRequests() []*CertificateRequest {
@@ -3647,7 +3702,7 @@ type CertificateRequest struct {
 
 func (x *CertificateRequest) Reset() {
 	*x = CertificateRequest{}
-	mi := &file_chancery_proto_msgTypes[39]
+	mi := &file_chancery_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3659,7 +3714,7 @@ func (x *CertificateRequest) String() string {
 func (*CertificateRequest) ProtoMessage() {}
 
 func (x *CertificateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[39]
+	mi := &file_chancery_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3672,7 +3727,7 @@ func (x *CertificateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CertificateRequest.ProtoReflect.Descriptor instead.
 func (*CertificateRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{39}
+	return file_chancery_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *CertificateRequest) GetCsr() []byte {
@@ -3754,7 +3809,7 @@ type IssueResponse struct {
 
 func (x *IssueResponse) Reset() {
 	*x = IssueResponse{}
-	mi := &file_chancery_proto_msgTypes[40]
+	mi := &file_chancery_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3766,7 +3821,7 @@ func (x *IssueResponse) String() string {
 func (*IssueResponse) ProtoMessage() {}
 
 func (x *IssueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[40]
+	mi := &file_chancery_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3779,7 +3834,7 @@ func (x *IssueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IssueResponse.ProtoReflect.Descriptor instead.
 func (*IssueResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{40}
+	return file_chancery_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *IssueResponse) GetResults() []*Result {
@@ -3824,7 +3879,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_chancery_proto_msgTypes[41]
+	mi := &file_chancery_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3836,7 +3891,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[41]
+	mi := &file_chancery_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3849,7 +3904,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{41}
+	return file_chancery_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Result) GetOutcome() isResult_Outcome {
@@ -3913,7 +3968,7 @@ type Refusal struct {
 
 func (x *Refusal) Reset() {
 	*x = Refusal{}
-	mi := &file_chancery_proto_msgTypes[42]
+	mi := &file_chancery_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3925,7 +3980,7 @@ func (x *Refusal) String() string {
 func (*Refusal) ProtoMessage() {}
 
 func (x *Refusal) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[42]
+	mi := &file_chancery_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3938,7 +3993,7 @@ func (x *Refusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal.ProtoReflect.Descriptor instead.
 func (*Refusal) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{42}
+	return file_chancery_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Refusal) GetCode() uint32 {
@@ -3993,7 +4048,7 @@ type Certificate struct {
 
 func (x *Certificate) Reset() {
 	*x = Certificate{}
-	mi := &file_chancery_proto_msgTypes[43]
+	mi := &file_chancery_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4005,7 +4060,7 @@ func (x *Certificate) String() string {
 func (*Certificate) ProtoMessage() {}
 
 func (x *Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[43]
+	mi := &file_chancery_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4018,7 +4073,7 @@ func (x *Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Certificate.ProtoReflect.Descriptor instead.
 func (*Certificate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{43}
+	return file_chancery_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Certificate) GetSpiffeId() string {
@@ -4074,7 +4129,7 @@ type Bundle struct {
 
 func (x *Bundle) Reset() {
 	*x = Bundle{}
-	mi := &file_chancery_proto_msgTypes[44]
+	mi := &file_chancery_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4086,7 +4141,7 @@ func (x *Bundle) String() string {
 func (*Bundle) ProtoMessage() {}
 
 func (x *Bundle) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[44]
+	mi := &file_chancery_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4099,7 +4154,7 @@ func (x *Bundle) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bundle.ProtoReflect.Descriptor instead.
 func (*Bundle) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{44}
+	return file_chancery_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Bundle) GetTrustDomain() string {
@@ -4155,7 +4210,7 @@ type DomainRoots struct {
 
 func (x *DomainRoots) Reset() {
 	*x = DomainRoots{}
-	mi := &file_chancery_proto_msgTypes[45]
+	mi := &file_chancery_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4167,7 +4222,7 @@ func (x *DomainRoots) String() string {
 func (*DomainRoots) ProtoMessage() {}
 
 func (x *DomainRoots) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[45]
+	mi := &file_chancery_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4180,7 +4235,7 @@ func (x *DomainRoots) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DomainRoots.ProtoReflect.Descriptor instead.
 func (*DomainRoots) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{45}
+	return file_chancery_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *DomainRoots) GetTrustDomain() string {
@@ -4212,7 +4267,7 @@ type Federation struct {
 
 func (x *Federation) Reset() {
 	*x = Federation{}
-	mi := &file_chancery_proto_msgTypes[46]
+	mi := &file_chancery_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4224,7 +4279,7 @@ func (x *Federation) String() string {
 func (*Federation) ProtoMessage() {}
 
 func (x *Federation) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[46]
+	mi := &file_chancery_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4237,7 +4292,7 @@ func (x *Federation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Federation.ProtoReflect.Descriptor instead.
 func (*Federation) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{46}
+	return file_chancery_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Federation) GetTrustDomain() string {
@@ -4275,7 +4330,7 @@ type ForeignBundle struct {
 
 func (x *ForeignBundle) Reset() {
 	*x = ForeignBundle{}
-	mi := &file_chancery_proto_msgTypes[47]
+	mi := &file_chancery_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4287,7 +4342,7 @@ func (x *ForeignBundle) String() string {
 func (*ForeignBundle) ProtoMessage() {}
 
 func (x *ForeignBundle) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[47]
+	mi := &file_chancery_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4300,7 +4355,7 @@ func (x *ForeignBundle) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForeignBundle.ProtoReflect.Descriptor instead.
 func (*ForeignBundle) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{47}
+	return file_chancery_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *ForeignBundle) GetTrustDomain() string {
@@ -4340,7 +4395,7 @@ type SignedFederation struct {
 
 func (x *SignedFederation) Reset() {
 	*x = SignedFederation{}
-	mi := &file_chancery_proto_msgTypes[48]
+	mi := &file_chancery_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4352,7 +4407,7 @@ func (x *SignedFederation) String() string {
 func (*SignedFederation) ProtoMessage() {}
 
 func (x *SignedFederation) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[48]
+	mi := &file_chancery_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4365,7 +4420,7 @@ func (x *SignedFederation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SignedFederation.ProtoReflect.Descriptor instead.
 func (*SignedFederation) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{48}
+	return file_chancery_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *SignedFederation) GetFederation() []byte {
@@ -4405,7 +4460,7 @@ type ServiceIdentities struct {
 
 func (x *ServiceIdentities) Reset() {
 	*x = ServiceIdentities{}
-	mi := &file_chancery_proto_msgTypes[49]
+	mi := &file_chancery_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4417,7 +4472,7 @@ func (x *ServiceIdentities) String() string {
 func (*ServiceIdentities) ProtoMessage() {}
 
 func (x *ServiceIdentities) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[49]
+	mi := &file_chancery_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4430,7 +4485,7 @@ func (x *ServiceIdentities) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServiceIdentities.ProtoReflect.Descriptor instead.
 func (*ServiceIdentities) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{49}
+	return file_chancery_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *ServiceIdentities) GetService() string {
@@ -4487,7 +4542,7 @@ type StartRotationRequest struct {
 
 func (x *StartRotationRequest) Reset() {
 	*x = StartRotationRequest{}
-	mi := &file_chancery_proto_msgTypes[50]
+	mi := &file_chancery_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4499,7 +4554,7 @@ func (x *StartRotationRequest) String() string {
 func (*StartRotationRequest) ProtoMessage() {}
 
 func (x *StartRotationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[50]
+	mi := &file_chancery_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4512,7 +4567,7 @@ func (x *StartRotationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StartRotationRequest.ProtoReflect.Descriptor instead.
 func (*StartRotationRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{50}
+	return file_chancery_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *StartRotationRequest) GetKind() string {
@@ -4602,7 +4657,7 @@ type PlanRotationResponse struct {
 
 func (x *PlanRotationResponse) Reset() {
 	*x = PlanRotationResponse{}
-	mi := &file_chancery_proto_msgTypes[51]
+	mi := &file_chancery_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4614,7 +4669,7 @@ func (x *PlanRotationResponse) String() string {
 func (*PlanRotationResponse) ProtoMessage() {}
 
 func (x *PlanRotationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[51]
+	mi := &file_chancery_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4627,7 +4682,7 @@ func (x *PlanRotationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlanRotationResponse.ProtoReflect.Descriptor instead.
 func (*PlanRotationResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{51}
+	return file_chancery_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *PlanRotationResponse) GetNewRoot() string {
@@ -4705,7 +4760,7 @@ type PlannedPhase struct {
 
 func (x *PlannedPhase) Reset() {
 	*x = PlannedPhase{}
-	mi := &file_chancery_proto_msgTypes[52]
+	mi := &file_chancery_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4717,7 +4772,7 @@ func (x *PlannedPhase) String() string {
 func (*PlannedPhase) ProtoMessage() {}
 
 func (x *PlannedPhase) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[52]
+	mi := &file_chancery_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4730,7 +4785,7 @@ func (x *PlannedPhase) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PlannedPhase.ProtoReflect.Descriptor instead.
 func (*PlannedPhase) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{52}
+	return file_chancery_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *PlannedPhase) GetPhase() string {
@@ -4776,7 +4831,7 @@ type GetRotationRequest struct {
 
 func (x *GetRotationRequest) Reset() {
 	*x = GetRotationRequest{}
-	mi := &file_chancery_proto_msgTypes[53]
+	mi := &file_chancery_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4788,7 +4843,7 @@ func (x *GetRotationRequest) String() string {
 func (*GetRotationRequest) ProtoMessage() {}
 
 func (x *GetRotationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[53]
+	mi := &file_chancery_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4801,7 +4856,7 @@ func (x *GetRotationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRotationRequest.ProtoReflect.Descriptor instead.
 func (*GetRotationRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{53}
+	return file_chancery_proto_rawDescGZIP(), []int{54}
 }
 
 type ChangeRotationRequest struct {
@@ -4841,7 +4896,7 @@ type ChangeRotationRequest struct {
 
 func (x *ChangeRotationRequest) Reset() {
 	*x = ChangeRotationRequest{}
-	mi := &file_chancery_proto_msgTypes[54]
+	mi := &file_chancery_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4853,7 +4908,7 @@ func (x *ChangeRotationRequest) String() string {
 func (*ChangeRotationRequest) ProtoMessage() {}
 
 func (x *ChangeRotationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[54]
+	mi := &file_chancery_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4866,7 +4921,7 @@ func (x *ChangeRotationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChangeRotationRequest.ProtoReflect.Descriptor instead.
 func (*ChangeRotationRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{54}
+	return file_chancery_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *ChangeRotationRequest) GetChange() string {
@@ -4979,7 +5034,7 @@ type RotationStatus struct {
 
 func (x *RotationStatus) Reset() {
 	*x = RotationStatus{}
-	mi := &file_chancery_proto_msgTypes[55]
+	mi := &file_chancery_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4991,7 +5046,7 @@ func (x *RotationStatus) String() string {
 func (*RotationStatus) ProtoMessage() {}
 
 func (x *RotationStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[55]
+	mi := &file_chancery_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5004,7 +5059,7 @@ func (x *RotationStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotationStatus.ProtoReflect.Descriptor instead.
 func (*RotationStatus) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{55}
+	return file_chancery_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *RotationStatus) GetRotation() *Rotation {
@@ -5093,7 +5148,7 @@ type FormerUse struct {
 
 func (x *FormerUse) Reset() {
 	*x = FormerUse{}
-	mi := &file_chancery_proto_msgTypes[56]
+	mi := &file_chancery_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5105,7 +5160,7 @@ func (x *FormerUse) String() string {
 func (*FormerUse) ProtoMessage() {}
 
 func (x *FormerUse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[56]
+	mi := &file_chancery_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5118,7 +5173,7 @@ func (x *FormerUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FormerUse.ProtoReflect.Descriptor instead.
 func (*FormerUse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{56}
+	return file_chancery_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *FormerUse) GetKind() string {
@@ -5219,7 +5274,7 @@ type Rotation struct {
 
 func (x *Rotation) Reset() {
 	*x = Rotation{}
-	mi := &file_chancery_proto_msgTypes[57]
+	mi := &file_chancery_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5231,7 +5286,7 @@ func (x *Rotation) String() string {
 func (*Rotation) ProtoMessage() {}
 
 func (x *Rotation) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[57]
+	mi := &file_chancery_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5244,7 +5299,7 @@ func (x *Rotation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rotation.ProtoReflect.Descriptor instead.
 func (*Rotation) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{57}
+	return file_chancery_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Rotation) GetId() string {
@@ -5482,7 +5537,7 @@ type Gate struct {
 
 func (x *Gate) Reset() {
 	*x = Gate{}
-	mi := &file_chancery_proto_msgTypes[58]
+	mi := &file_chancery_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5494,7 +5549,7 @@ func (x *Gate) String() string {
 func (*Gate) ProtoMessage() {}
 
 func (x *Gate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[58]
+	mi := &file_chancery_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5507,7 +5562,7 @@ func (x *Gate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gate.ProtoReflect.Descriptor instead.
 func (*Gate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{58}
+	return file_chancery_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Gate) GetName() string {
@@ -5593,7 +5648,7 @@ type RotationWait struct {
 
 func (x *RotationWait) Reset() {
 	*x = RotationWait{}
-	mi := &file_chancery_proto_msgTypes[59]
+	mi := &file_chancery_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5605,7 +5660,7 @@ func (x *RotationWait) String() string {
 func (*RotationWait) ProtoMessage() {}
 
 func (x *RotationWait) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[59]
+	mi := &file_chancery_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5618,7 +5673,7 @@ func (x *RotationWait) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotationWait.ProtoReflect.Descriptor instead.
 func (*RotationWait) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{59}
+	return file_chancery_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *RotationWait) GetPhase() string {
@@ -5717,7 +5772,7 @@ type RotationProspect struct {
 
 func (x *RotationProspect) Reset() {
 	*x = RotationProspect{}
-	mi := &file_chancery_proto_msgTypes[60]
+	mi := &file_chancery_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5729,7 +5784,7 @@ func (x *RotationProspect) String() string {
 func (*RotationProspect) ProtoMessage() {}
 
 func (x *RotationProspect) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[60]
+	mi := &file_chancery_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5742,7 +5797,7 @@ func (x *RotationProspect) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotationProspect.ProtoReflect.Descriptor instead.
 func (*RotationProspect) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{60}
+	return file_chancery_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *RotationProspect) GetTime() *timestamppb.Timestamp {
@@ -5796,7 +5851,7 @@ type RotationOverride struct {
 
 func (x *RotationOverride) Reset() {
 	*x = RotationOverride{}
-	mi := &file_chancery_proto_msgTypes[61]
+	mi := &file_chancery_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5808,7 +5863,7 @@ func (x *RotationOverride) String() string {
 func (*RotationOverride) ProtoMessage() {}
 
 func (x *RotationOverride) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[61]
+	mi := &file_chancery_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5821,7 +5876,7 @@ func (x *RotationOverride) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotationOverride.ProtoReflect.Descriptor instead.
 func (*RotationOverride) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{61}
+	return file_chancery_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *RotationOverride) GetGate() string {
@@ -5867,7 +5922,7 @@ type ListReplicasRequest struct {
 
 func (x *ListReplicasRequest) Reset() {
 	*x = ListReplicasRequest{}
-	mi := &file_chancery_proto_msgTypes[62]
+	mi := &file_chancery_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5879,7 +5934,7 @@ func (x *ListReplicasRequest) String() string {
 func (*ListReplicasRequest) ProtoMessage() {}
 
 func (x *ListReplicasRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[62]
+	mi := &file_chancery_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5892,7 +5947,7 @@ func (x *ListReplicasRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReplicasRequest.ProtoReflect.Descriptor instead.
 func (*ListReplicasRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{62}
+	return file_chancery_proto_rawDescGZIP(), []int{63}
 }
 
 type ListReplicasResponse struct {
@@ -5907,7 +5962,7 @@ type ListReplicasResponse struct {
 
 func (x *ListReplicasResponse) Reset() {
 	*x = ListReplicasResponse{}
-	mi := &file_chancery_proto_msgTypes[63]
+	mi := &file_chancery_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5919,7 +5974,7 @@ func (x *ListReplicasResponse) String() string {
 func (*ListReplicasResponse) ProtoMessage() {}
 
 func (x *ListReplicasResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[63]
+	mi := &file_chancery_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5932,7 +5987,7 @@ func (x *ListReplicasResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListReplicasResponse.ProtoReflect.Descriptor instead.
 func (*ListReplicasResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{63}
+	return file_chancery_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *ListReplicasResponse) GetReplicas() []*Replica {
@@ -5980,7 +6035,7 @@ type Replica struct {
 
 func (x *Replica) Reset() {
 	*x = Replica{}
-	mi := &file_chancery_proto_msgTypes[64]
+	mi := &file_chancery_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5992,7 +6047,7 @@ func (x *Replica) String() string {
 func (*Replica) ProtoMessage() {}
 
 func (x *Replica) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[64]
+	mi := &file_chancery_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6005,7 +6060,7 @@ func (x *Replica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replica.ProtoReflect.Descriptor instead.
 func (*Replica) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{64}
+	return file_chancery_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *Replica) GetName() string {
@@ -6095,7 +6150,7 @@ type ForgetReplicaRequest struct {
 
 func (x *ForgetReplicaRequest) Reset() {
 	*x = ForgetReplicaRequest{}
-	mi := &file_chancery_proto_msgTypes[65]
+	mi := &file_chancery_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6107,7 +6162,7 @@ func (x *ForgetReplicaRequest) String() string {
 func (*ForgetReplicaRequest) ProtoMessage() {}
 
 func (x *ForgetReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[65]
+	mi := &file_chancery_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6120,7 +6175,7 @@ func (x *ForgetReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetReplicaRequest.ProtoReflect.Descriptor instead.
 func (*ForgetReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{65}
+	return file_chancery_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *ForgetReplicaRequest) GetName() string {
@@ -6138,7 +6193,7 @@ type ForgetReplicaResponse struct {
 
 func (x *ForgetReplicaResponse) Reset() {
 	*x = ForgetReplicaResponse{}
-	mi := &file_chancery_proto_msgTypes[66]
+	mi := &file_chancery_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6150,7 +6205,7 @@ func (x *ForgetReplicaResponse) String() string {
 func (*ForgetReplicaResponse) ProtoMessage() {}
 
 func (x *ForgetReplicaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[66]
+	mi := &file_chancery_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6163,7 +6218,7 @@ func (x *ForgetReplicaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetReplicaResponse.ProtoReflect.Descriptor instead.
 func (*ForgetReplicaResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{66}
+	return file_chancery_proto_rawDescGZIP(), []int{67}
 }
 
 type ResealStateRequest struct {
@@ -6174,7 +6229,7 @@ type ResealStateRequest struct {
 
 func (x *ResealStateRequest) Reset() {
 	*x = ResealStateRequest{}
-	mi := &file_chancery_proto_msgTypes[67]
+	mi := &file_chancery_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6186,7 +6241,7 @@ func (x *ResealStateRequest) String() string {
 func (*ResealStateRequest) ProtoMessage() {}
 
 func (x *ResealStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[67]
+	mi := &file_chancery_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6199,7 +6254,7 @@ func (x *ResealStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResealStateRequest.ProtoReflect.Descriptor instead.
 func (*ResealStateRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{67}
+	return file_chancery_proto_rawDescGZIP(), []int{68}
 }
 
 type ResealStateResponse struct {
@@ -6212,7 +6267,7 @@ type ResealStateResponse struct {
 
 func (x *ResealStateResponse) Reset() {
 	*x = ResealStateResponse{}
-	mi := &file_chancery_proto_msgTypes[68]
+	mi := &file_chancery_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6224,7 +6279,7 @@ func (x *ResealStateResponse) String() string {
 func (*ResealStateResponse) ProtoMessage() {}
 
 func (x *ResealStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[68]
+	mi := &file_chancery_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6237,7 +6292,7 @@ func (x *ResealStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResealStateResponse.ProtoReflect.Descriptor instead.
 func (*ResealStateResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{68}
+	return file_chancery_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *ResealStateResponse) GetRemainingKeys() []string {
@@ -6255,7 +6310,7 @@ type ExportStateRequest struct {
 
 func (x *ExportStateRequest) Reset() {
 	*x = ExportStateRequest{}
-	mi := &file_chancery_proto_msgTypes[69]
+	mi := &file_chancery_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6267,7 +6322,7 @@ func (x *ExportStateRequest) String() string {
 func (*ExportStateRequest) ProtoMessage() {}
 
 func (x *ExportStateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[69]
+	mi := &file_chancery_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6280,7 +6335,7 @@ func (x *ExportStateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportStateRequest.ProtoReflect.Descriptor instead.
 func (*ExportStateRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{69}
+	return file_chancery_proto_rawDescGZIP(), []int{70}
 }
 
 type ExportStateResponse struct {
@@ -6293,7 +6348,7 @@ type ExportStateResponse struct {
 
 func (x *ExportStateResponse) Reset() {
 	*x = ExportStateResponse{}
-	mi := &file_chancery_proto_msgTypes[70]
+	mi := &file_chancery_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6305,7 +6360,7 @@ func (x *ExportStateResponse) String() string {
 func (*ExportStateResponse) ProtoMessage() {}
 
 func (x *ExportStateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[70]
+	mi := &file_chancery_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6318,7 +6373,7 @@ func (x *ExportStateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportStateResponse.ProtoReflect.Descriptor instead.
 func (*ExportStateResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{70}
+	return file_chancery_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *ExportStateResponse) GetExport() []byte {
@@ -6346,7 +6401,7 @@ type Predicate struct {
 
 func (x *Predicate) Reset() {
 	*x = Predicate{}
-	mi := &file_chancery_proto_msgTypes[71]
+	mi := &file_chancery_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6358,7 +6413,7 @@ func (x *Predicate) String() string {
 func (*Predicate) ProtoMessage() {}
 
 func (x *Predicate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[71]
+	mi := &file_chancery_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6371,7 +6426,7 @@ func (x *Predicate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Predicate.ProtoReflect.Descriptor instead.
 func (*Predicate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{71}
+	return file_chancery_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Predicate) GetSerial() string {
@@ -6419,7 +6474,7 @@ type RevokeRequest struct {
 
 func (x *RevokeRequest) Reset() {
 	*x = RevokeRequest{}
-	mi := &file_chancery_proto_msgTypes[72]
+	mi := &file_chancery_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6431,7 +6486,7 @@ func (x *RevokeRequest) String() string {
 func (*RevokeRequest) ProtoMessage() {}
 
 func (x *RevokeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[72]
+	mi := &file_chancery_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6444,7 +6499,7 @@ func (x *RevokeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeRequest.ProtoReflect.Descriptor instead.
 func (*RevokeRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{72}
+	return file_chancery_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *RevokeRequest) GetPredicate() *Predicate {
@@ -6512,7 +6567,7 @@ type RevokeResponse struct {
 
 func (x *RevokeResponse) Reset() {
 	*x = RevokeResponse{}
-	mi := &file_chancery_proto_msgTypes[73]
+	mi := &file_chancery_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6524,7 +6579,7 @@ func (x *RevokeResponse) String() string {
 func (*RevokeResponse) ProtoMessage() {}
 
 func (x *RevokeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[73]
+	mi := &file_chancery_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6537,7 +6592,7 @@ func (x *RevokeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeResponse.ProtoReflect.Descriptor instead.
 func (*RevokeResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{73}
+	return file_chancery_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *RevokeResponse) GetCertificates() []*RevokedCertificate {
@@ -6651,7 +6706,7 @@ type PublishedCRLs struct {
 
 func (x *PublishedCRLs) Reset() {
 	*x = PublishedCRLs{}
-	mi := &file_chancery_proto_msgTypes[74]
+	mi := &file_chancery_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6663,7 +6718,7 @@ func (x *PublishedCRLs) String() string {
 func (*PublishedCRLs) ProtoMessage() {}
 
 func (x *PublishedCRLs) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[74]
+	mi := &file_chancery_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6676,7 +6731,7 @@ func (x *PublishedCRLs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishedCRLs.ProtoReflect.Descriptor instead.
 func (*PublishedCRLs) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{74}
+	return file_chancery_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *PublishedCRLs) GetNumber() uint64 {
@@ -6709,7 +6764,7 @@ type RevokedCertificate struct {
 
 func (x *RevokedCertificate) Reset() {
 	*x = RevokedCertificate{}
-	mi := &file_chancery_proto_msgTypes[75]
+	mi := &file_chancery_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6721,7 +6776,7 @@ func (x *RevokedCertificate) String() string {
 func (*RevokedCertificate) ProtoMessage() {}
 
 func (x *RevokedCertificate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[75]
+	mi := &file_chancery_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6734,7 +6789,7 @@ func (x *RevokedCertificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokedCertificate.ProtoReflect.Descriptor instead.
 func (*RevokedCertificate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{75}
+	return file_chancery_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *RevokedCertificate) GetSerial() string {
@@ -6775,7 +6830,7 @@ type RestoreRequest struct {
 
 func (x *RestoreRequest) Reset() {
 	*x = RestoreRequest{}
-	mi := &file_chancery_proto_msgTypes[76]
+	mi := &file_chancery_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6787,7 +6842,7 @@ func (x *RestoreRequest) String() string {
 func (*RestoreRequest) ProtoMessage() {}
 
 func (x *RestoreRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[76]
+	mi := &file_chancery_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6800,7 +6855,7 @@ func (x *RestoreRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreRequest.ProtoReflect.Descriptor instead.
 func (*RestoreRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{76}
+	return file_chancery_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *RestoreRequest) GetSpiffeId() string {
@@ -6818,7 +6873,7 @@ type RestoreResponse struct {
 
 func (x *RestoreResponse) Reset() {
 	*x = RestoreResponse{}
-	mi := &file_chancery_proto_msgTypes[77]
+	mi := &file_chancery_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6830,7 +6885,7 @@ func (x *RestoreResponse) String() string {
 func (*RestoreResponse) ProtoMessage() {}
 
 func (x *RestoreResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[77]
+	mi := &file_chancery_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6843,7 +6898,7 @@ func (x *RestoreResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreResponse.ProtoReflect.Descriptor instead.
 func (*RestoreResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{77}
+	return file_chancery_proto_rawDescGZIP(), []int{78}
 }
 
 type ListRevocationsRequest struct {
@@ -6858,7 +6913,7 @@ type ListRevocationsRequest struct {
 
 func (x *ListRevocationsRequest) Reset() {
 	*x = ListRevocationsRequest{}
-	mi := &file_chancery_proto_msgTypes[78]
+	mi := &file_chancery_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6870,7 +6925,7 @@ func (x *ListRevocationsRequest) String() string {
 func (*ListRevocationsRequest) ProtoMessage() {}
 
 func (x *ListRevocationsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[78]
+	mi := &file_chancery_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6883,7 +6938,7 @@ func (x *ListRevocationsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRevocationsRequest.ProtoReflect.Descriptor instead.
 func (*ListRevocationsRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{78}
+	return file_chancery_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *ListRevocationsRequest) GetWait() *durationpb.Duration {
@@ -6923,7 +6978,7 @@ type ListRevocationsResponse struct {
 
 func (x *ListRevocationsResponse) Reset() {
 	*x = ListRevocationsResponse{}
-	mi := &file_chancery_proto_msgTypes[79]
+	mi := &file_chancery_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6935,7 +6990,7 @@ func (x *ListRevocationsResponse) String() string {
 func (*ListRevocationsResponse) ProtoMessage() {}
 
 func (x *ListRevocationsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[79]
+	mi := &file_chancery_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6948,7 +7003,7 @@ func (x *ListRevocationsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRevocationsResponse.ProtoReflect.Descriptor instead.
 func (*ListRevocationsResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{79}
+	return file_chancery_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *ListRevocationsResponse) GetRevocations() []*Revocation {
@@ -7027,7 +7082,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_chancery_proto_msgTypes[80]
+	mi := &file_chancery_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7039,7 +7094,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[80]
+	mi := &file_chancery_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7052,7 +7107,7 @@ func (x *Revocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revocation.ProtoReflect.Descriptor instead.
 func (*Revocation) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{80}
+	return file_chancery_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *Revocation) GetId() string {
@@ -7112,7 +7167,7 @@ type ListServedRequest struct {
 
 func (x *ListServedRequest) Reset() {
 	*x = ListServedRequest{}
-	mi := &file_chancery_proto_msgTypes[81]
+	mi := &file_chancery_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7124,7 +7179,7 @@ func (x *ListServedRequest) String() string {
 func (*ListServedRequest) ProtoMessage() {}
 
 func (x *ListServedRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[81]
+	mi := &file_chancery_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7137,7 +7192,7 @@ func (x *ListServedRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServedRequest.ProtoReflect.Descriptor instead.
 func (*ListServedRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{81}
+	return file_chancery_proto_rawDescGZIP(), []int{82}
 }
 
 type ListServedResponse struct {
@@ -7151,7 +7206,7 @@ type ListServedResponse struct {
 
 func (x *ListServedResponse) Reset() {
 	*x = ListServedResponse{}
-	mi := &file_chancery_proto_msgTypes[82]
+	mi := &file_chancery_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7163,7 +7218,7 @@ func (x *ListServedResponse) String() string {
 func (*ListServedResponse) ProtoMessage() {}
 
 func (x *ListServedResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[82]
+	mi := &file_chancery_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7176,7 +7231,7 @@ func (x *ListServedResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListServedResponse.ProtoReflect.Descriptor instead.
 func (*ListServedResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{82}
+	return file_chancery_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *ListServedResponse) GetAgents() []*ServedByAgent {
@@ -7207,7 +7262,7 @@ type ServedByAgent struct {
 
 func (x *ServedByAgent) Reset() {
 	*x = ServedByAgent{}
-	mi := &file_chancery_proto_msgTypes[83]
+	mi := &file_chancery_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7219,7 +7274,7 @@ func (x *ServedByAgent) String() string {
 func (*ServedByAgent) ProtoMessage() {}
 
 func (x *ServedByAgent) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[83]
+	mi := &file_chancery_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7232,7 +7287,7 @@ func (x *ServedByAgent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServedByAgent.ProtoReflect.Descriptor instead.
 func (*ServedByAgent) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{83}
+	return file_chancery_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *ServedByAgent) GetSpiffeId() string {
@@ -7268,7 +7323,7 @@ type RequestIssuerRequest struct {
 
 func (x *RequestIssuerRequest) Reset() {
 	*x = RequestIssuerRequest{}
-	mi := &file_chancery_proto_msgTypes[84]
+	mi := &file_chancery_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7280,7 +7335,7 @@ func (x *RequestIssuerRequest) String() string {
 func (*RequestIssuerRequest) ProtoMessage() {}
 
 func (x *RequestIssuerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[84]
+	mi := &file_chancery_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7293,7 +7348,7 @@ func (x *RequestIssuerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestIssuerRequest.ProtoReflect.Descriptor instead.
 func (*RequestIssuerRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{84}
+	return file_chancery_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *RequestIssuerRequest) GetFresh() bool {
@@ -7320,7 +7375,7 @@ type RequestIssuerResponse struct {
 
 func (x *RequestIssuerResponse) Reset() {
 	*x = RequestIssuerResponse{}
-	mi := &file_chancery_proto_msgTypes[85]
+	mi := &file_chancery_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7332,7 +7387,7 @@ func (x *RequestIssuerResponse) String() string {
 func (*RequestIssuerResponse) ProtoMessage() {}
 
 func (x *RequestIssuerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[85]
+	mi := &file_chancery_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7345,7 +7400,7 @@ func (x *RequestIssuerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestIssuerResponse.ProtoReflect.Descriptor instead.
 func (*RequestIssuerResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{85}
+	return file_chancery_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *RequestIssuerResponse) GetRequest() []byte {
@@ -7365,7 +7420,7 @@ type ImportIssuerRequest struct {
 
 func (x *ImportIssuerRequest) Reset() {
 	*x = ImportIssuerRequest{}
-	mi := &file_chancery_proto_msgTypes[86]
+	mi := &file_chancery_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7377,7 +7432,7 @@ func (x *ImportIssuerRequest) String() string {
 func (*ImportIssuerRequest) ProtoMessage() {}
 
 func (x *ImportIssuerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[86]
+	mi := &file_chancery_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7390,7 +7445,7 @@ func (x *ImportIssuerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportIssuerRequest.ProtoReflect.Descriptor instead.
 func (*ImportIssuerRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{86}
+	return file_chancery_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *ImportIssuerRequest) GetCertificates() [][]byte {
@@ -7410,7 +7465,7 @@ type ImportIssuerResponse struct {
 
 func (x *ImportIssuerResponse) Reset() {
 	*x = ImportIssuerResponse{}
-	mi := &file_chancery_proto_msgTypes[87]
+	mi := &file_chancery_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7422,7 +7477,7 @@ func (x *ImportIssuerResponse) String() string {
 func (*ImportIssuerResponse) ProtoMessage() {}
 
 func (x *ImportIssuerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[87]
+	mi := &file_chancery_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7435,7 +7490,7 @@ func (x *ImportIssuerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportIssuerResponse.ProtoReflect.Descriptor instead.
 func (*ImportIssuerResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{87}
+	return file_chancery_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *ImportIssuerResponse) GetRotation() string {
@@ -7453,7 +7508,7 @@ type GetAuthoritiesRequest struct {
 
 func (x *GetAuthoritiesRequest) Reset() {
 	*x = GetAuthoritiesRequest{}
-	mi := &file_chancery_proto_msgTypes[88]
+	mi := &file_chancery_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7465,7 +7520,7 @@ func (x *GetAuthoritiesRequest) String() string {
 func (*GetAuthoritiesRequest) ProtoMessage() {}
 
 func (x *GetAuthoritiesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[88]
+	mi := &file_chancery_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7478,7 +7533,7 @@ func (x *GetAuthoritiesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetAuthoritiesRequest.ProtoReflect.Descriptor instead.
 func (*GetAuthoritiesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{88}
+	return file_chancery_proto_rawDescGZIP(), []int{89}
 }
 
 type GetAuthoritiesResponse struct {
@@ -7490,7 +7545,7 @@ type GetAuthoritiesResponse struct {
 
 func (x *GetAuthoritiesResponse) Reset() {
 	*x = GetAuthoritiesResponse{}
-	mi := &file_chancery_proto_msgTypes[89]
+	mi := &file_chancery_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7502,7 +7557,7 @@ func (x *GetAuthoritiesResponse) String() string {
 func (*GetAuthoritiesResponse) ProtoMessage() {}
 
 func (x *GetAuthoritiesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[89]
+	mi := &file_chancery_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7515,7 +7570,7 @@ func (x *GetAuthoritiesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetAuthoritiesResponse.ProtoReflect.Descriptor instead.
 func (*GetAuthoritiesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{89}
+	return file_chancery_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *GetAuthoritiesResponse) GetDomains() []*DomainAuthorities {
@@ -7540,7 +7595,7 @@ type DomainAuthorities struct {
 
 func (x *DomainAuthorities) Reset() {
 	*x = DomainAuthorities{}
-	mi := &file_chancery_proto_msgTypes[90]
+	mi := &file_chancery_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7552,7 +7607,7 @@ func (x *DomainAuthorities) String() string {
 func (*DomainAuthorities) ProtoMessage() {}
 
 func (x *DomainAuthorities) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[90]
+	mi := &file_chancery_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7565,7 +7620,7 @@ func (x *DomainAuthorities) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DomainAuthorities.ProtoReflect.Descriptor instead.
 func (*DomainAuthorities) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{90}
+	return file_chancery_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *DomainAuthorities) GetTrustDomain() string {
@@ -7616,7 +7671,7 @@ type Authority struct {
 
 func (x *Authority) Reset() {
 	*x = Authority{}
-	mi := &file_chancery_proto_msgTypes[91]
+	mi := &file_chancery_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7628,7 +7683,7 @@ func (x *Authority) String() string {
 func (*Authority) ProtoMessage() {}
 
 func (x *Authority) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[91]
+	mi := &file_chancery_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7641,7 +7696,7 @@ func (x *Authority) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Authority.ProtoReflect.Descriptor instead.
 func (*Authority) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{91}
+	return file_chancery_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *Authority) GetId() string {
@@ -7703,7 +7758,7 @@ type Capacity struct {
 
 func (x *Capacity) Reset() {
 	*x = Capacity{}
-	mi := &file_chancery_proto_msgTypes[92]
+	mi := &file_chancery_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7715,7 +7770,7 @@ func (x *Capacity) String() string {
 func (*Capacity) ProtoMessage() {}
 
 func (x *Capacity) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[92]
+	mi := &file_chancery_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7728,7 +7783,7 @@ func (x *Capacity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Capacity.ProtoReflect.Descriptor instead.
 func (*Capacity) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{92}
+	return file_chancery_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *Capacity) GetName() string {
@@ -7774,7 +7829,7 @@ type GetStatusRequest struct {
 
 func (x *GetStatusRequest) Reset() {
 	*x = GetStatusRequest{}
-	mi := &file_chancery_proto_msgTypes[93]
+	mi := &file_chancery_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7786,7 +7841,7 @@ func (x *GetStatusRequest) String() string {
 func (*GetStatusRequest) ProtoMessage() {}
 
 func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[93]
+	mi := &file_chancery_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7799,7 +7854,7 @@ func (x *GetStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusRequest.ProtoReflect.Descriptor instead.
 func (*GetStatusRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{93}
+	return file_chancery_proto_rawDescGZIP(), []int{94}
 }
 
 // GetStatusResponse describes the health of the responding server. An error field is empty if there is no error.
@@ -7879,7 +7934,7 @@ type GetStatusResponse struct {
 
 func (x *GetStatusResponse) Reset() {
 	*x = GetStatusResponse{}
-	mi := &file_chancery_proto_msgTypes[94]
+	mi := &file_chancery_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7891,7 +7946,7 @@ func (x *GetStatusResponse) String() string {
 func (*GetStatusResponse) ProtoMessage() {}
 
 func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[94]
+	mi := &file_chancery_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7904,7 +7959,7 @@ func (x *GetStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{94}
+	return file_chancery_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *GetStatusResponse) GetTime() *timestamppb.Timestamp {
@@ -8162,7 +8217,7 @@ type ListTrustRequest struct {
 
 func (x *ListTrustRequest) Reset() {
 	*x = ListTrustRequest{}
-	mi := &file_chancery_proto_msgTypes[95]
+	mi := &file_chancery_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8174,7 +8229,7 @@ func (x *ListTrustRequest) String() string {
 func (*ListTrustRequest) ProtoMessage() {}
 
 func (x *ListTrustRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[95]
+	mi := &file_chancery_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8187,7 +8242,7 @@ func (x *ListTrustRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrustRequest.ProtoReflect.Descriptor instead.
 func (*ListTrustRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{95}
+	return file_chancery_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *ListTrustRequest) GetTrustDomain() string {
@@ -8209,7 +8264,7 @@ type ListTrustResponse struct {
 
 func (x *ListTrustResponse) Reset() {
 	*x = ListTrustResponse{}
-	mi := &file_chancery_proto_msgTypes[96]
+	mi := &file_chancery_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8221,7 +8276,7 @@ func (x *ListTrustResponse) String() string {
 func (*ListTrustResponse) ProtoMessage() {}
 
 func (x *ListTrustResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[96]
+	mi := &file_chancery_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8234,7 +8289,7 @@ func (x *ListTrustResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListTrustResponse.ProtoReflect.Descriptor instead.
 func (*ListTrustResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{96}
+	return file_chancery_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *ListTrustResponse) GetDomains() []*TrustedDomain {
@@ -8276,7 +8331,7 @@ type TrustedDomain struct {
 
 func (x *TrustedDomain) Reset() {
 	*x = TrustedDomain{}
-	mi := &file_chancery_proto_msgTypes[97]
+	mi := &file_chancery_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8288,7 +8343,7 @@ func (x *TrustedDomain) String() string {
 func (*TrustedDomain) ProtoMessage() {}
 
 func (x *TrustedDomain) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[97]
+	mi := &file_chancery_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8301,7 +8356,7 @@ func (x *TrustedDomain) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrustedDomain.ProtoReflect.Descriptor instead.
 func (*TrustedDomain) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{97}
+	return file_chancery_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *TrustedDomain) GetTrustDomain() string {
@@ -8385,7 +8440,7 @@ type Relationship struct {
 
 func (x *Relationship) Reset() {
 	*x = Relationship{}
-	mi := &file_chancery_proto_msgTypes[98]
+	mi := &file_chancery_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8397,7 +8452,7 @@ func (x *Relationship) String() string {
 func (*Relationship) ProtoMessage() {}
 
 func (x *Relationship) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[98]
+	mi := &file_chancery_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8410,7 +8465,7 @@ func (x *Relationship) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Relationship.ProtoReflect.Descriptor instead.
 func (*Relationship) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{98}
+	return file_chancery_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *Relationship) GetUrl() string {
@@ -8485,7 +8540,7 @@ type ImportTrustRequest struct {
 
 func (x *ImportTrustRequest) Reset() {
 	*x = ImportTrustRequest{}
-	mi := &file_chancery_proto_msgTypes[99]
+	mi := &file_chancery_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8497,7 +8552,7 @@ func (x *ImportTrustRequest) String() string {
 func (*ImportTrustRequest) ProtoMessage() {}
 
 func (x *ImportTrustRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[99]
+	mi := &file_chancery_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8510,7 +8565,7 @@ func (x *ImportTrustRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportTrustRequest.ProtoReflect.Descriptor instead.
 func (*ImportTrustRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{99}
+	return file_chancery_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *ImportTrustRequest) GetTrustDomain() string {
@@ -8551,7 +8606,7 @@ type ImportTrustResponse struct {
 
 func (x *ImportTrustResponse) Reset() {
 	*x = ImportTrustResponse{}
-	mi := &file_chancery_proto_msgTypes[100]
+	mi := &file_chancery_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8563,7 +8618,7 @@ func (x *ImportTrustResponse) String() string {
 func (*ImportTrustResponse) ProtoMessage() {}
 
 func (x *ImportTrustResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[100]
+	mi := &file_chancery_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8576,7 +8631,7 @@ func (x *ImportTrustResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ImportTrustResponse.ProtoReflect.Descriptor instead.
 func (*ImportTrustResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{100}
+	return file_chancery_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *ImportTrustResponse) GetChanged() bool {
@@ -8596,7 +8651,7 @@ type RefreshTrustRequest struct {
 
 func (x *RefreshTrustRequest) Reset() {
 	*x = RefreshTrustRequest{}
-	mi := &file_chancery_proto_msgTypes[101]
+	mi := &file_chancery_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8608,7 +8663,7 @@ func (x *RefreshTrustRequest) String() string {
 func (*RefreshTrustRequest) ProtoMessage() {}
 
 func (x *RefreshTrustRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[101]
+	mi := &file_chancery_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8621,7 +8676,7 @@ func (x *RefreshTrustRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefreshTrustRequest.ProtoReflect.Descriptor instead.
 func (*RefreshTrustRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{101}
+	return file_chancery_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *RefreshTrustRequest) GetTrustDomain() string {
@@ -8641,7 +8696,7 @@ type RefreshTrustResponse struct {
 
 func (x *RefreshTrustResponse) Reset() {
 	*x = RefreshTrustResponse{}
-	mi := &file_chancery_proto_msgTypes[102]
+	mi := &file_chancery_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8653,7 +8708,7 @@ func (x *RefreshTrustResponse) String() string {
 func (*RefreshTrustResponse) ProtoMessage() {}
 
 func (x *RefreshTrustResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[102]
+	mi := &file_chancery_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8666,7 +8721,7 @@ func (x *RefreshTrustResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RefreshTrustResponse.ProtoReflect.Descriptor instead.
 func (*RefreshTrustResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{102}
+	return file_chancery_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *RefreshTrustResponse) GetDomains() []*TrustedDomain {
@@ -8686,7 +8741,7 @@ type ShowNamingRequest struct {
 
 func (x *ShowNamingRequest) Reset() {
 	*x = ShowNamingRequest{}
-	mi := &file_chancery_proto_msgTypes[103]
+	mi := &file_chancery_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8698,7 +8753,7 @@ func (x *ShowNamingRequest) String() string {
 func (*ShowNamingRequest) ProtoMessage() {}
 
 func (x *ShowNamingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[103]
+	mi := &file_chancery_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8711,7 +8766,7 @@ func (x *ShowNamingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowNamingRequest.ProtoReflect.Descriptor instead.
 func (*ShowNamingRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{103}
+	return file_chancery_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *ShowNamingRequest) GetService() string {
@@ -8735,7 +8790,7 @@ type ShowNamingResponse struct {
 
 func (x *ShowNamingResponse) Reset() {
 	*x = ShowNamingResponse{}
-	mi := &file_chancery_proto_msgTypes[104]
+	mi := &file_chancery_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8747,7 +8802,7 @@ func (x *ShowNamingResponse) String() string {
 func (*ShowNamingResponse) ProtoMessage() {}
 
 func (x *ShowNamingResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[104]
+	mi := &file_chancery_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8760,7 +8815,7 @@ func (x *ShowNamingResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShowNamingResponse.ProtoReflect.Descriptor instead.
 func (*ShowNamingResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{104}
+	return file_chancery_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *ShowNamingResponse) GetServices() []*NamedService {
@@ -8800,7 +8855,7 @@ type NamedService struct {
 
 func (x *NamedService) Reset() {
 	*x = NamedService{}
-	mi := &file_chancery_proto_msgTypes[105]
+	mi := &file_chancery_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8812,7 +8867,7 @@ func (x *NamedService) String() string {
 func (*NamedService) ProtoMessage() {}
 
 func (x *NamedService) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[105]
+	mi := &file_chancery_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8825,7 +8880,7 @@ func (x *NamedService) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamedService.ProtoReflect.Descriptor instead.
 func (*NamedService) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{105}
+	return file_chancery_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *NamedService) GetService() string {
@@ -8872,7 +8927,7 @@ type NamedIdentity struct {
 
 func (x *NamedIdentity) Reset() {
 	*x = NamedIdentity{}
-	mi := &file_chancery_proto_msgTypes[106]
+	mi := &file_chancery_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8884,7 +8939,7 @@ func (x *NamedIdentity) String() string {
 func (*NamedIdentity) ProtoMessage() {}
 
 func (x *NamedIdentity) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[106]
+	mi := &file_chancery_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8897,7 +8952,7 @@ func (x *NamedIdentity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NamedIdentity.ProtoReflect.Descriptor instead.
 func (*NamedIdentity) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{106}
+	return file_chancery_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *NamedIdentity) GetSpiffeId() string {
@@ -8942,7 +8997,7 @@ type ListPoliciesRequest struct {
 
 func (x *ListPoliciesRequest) Reset() {
 	*x = ListPoliciesRequest{}
-	mi := &file_chancery_proto_msgTypes[107]
+	mi := &file_chancery_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8954,7 +9009,7 @@ func (x *ListPoliciesRequest) String() string {
 func (*ListPoliciesRequest) ProtoMessage() {}
 
 func (x *ListPoliciesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[107]
+	mi := &file_chancery_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8967,7 +9022,7 @@ func (x *ListPoliciesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPoliciesRequest.ProtoReflect.Descriptor instead.
 func (*ListPoliciesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{107}
+	return file_chancery_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *ListPoliciesRequest) GetNamespace() string {
@@ -9014,7 +9069,7 @@ type ListPoliciesResponse struct {
 
 func (x *ListPoliciesResponse) Reset() {
 	*x = ListPoliciesResponse{}
-	mi := &file_chancery_proto_msgTypes[108]
+	mi := &file_chancery_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9026,7 +9081,7 @@ func (x *ListPoliciesResponse) String() string {
 func (*ListPoliciesResponse) ProtoMessage() {}
 
 func (x *ListPoliciesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[108]
+	mi := &file_chancery_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9039,7 +9094,7 @@ func (x *ListPoliciesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListPoliciesResponse.ProtoReflect.Descriptor instead.
 func (*ListPoliciesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{108}
+	return file_chancery_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *ListPoliciesResponse) GetPolicies() []*PolicyStatus {
@@ -9102,7 +9157,7 @@ type WorkloadCohorts struct {
 
 func (x *WorkloadCohorts) Reset() {
 	*x = WorkloadCohorts{}
-	mi := &file_chancery_proto_msgTypes[109]
+	mi := &file_chancery_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9114,7 +9169,7 @@ func (x *WorkloadCohorts) String() string {
 func (*WorkloadCohorts) ProtoMessage() {}
 
 func (x *WorkloadCohorts) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[109]
+	mi := &file_chancery_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9127,7 +9182,7 @@ func (x *WorkloadCohorts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkloadCohorts.ProtoReflect.Descriptor instead.
 func (*WorkloadCohorts) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{109}
+	return file_chancery_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *WorkloadCohorts) GetAll() []*WorkloadCohorts_Cohort {
@@ -9154,7 +9209,7 @@ type PolicyStatus struct {
 
 func (x *PolicyStatus) Reset() {
 	*x = PolicyStatus{}
-	mi := &file_chancery_proto_msgTypes[110]
+	mi := &file_chancery_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9166,7 +9221,7 @@ func (x *PolicyStatus) String() string {
 func (*PolicyStatus) ProtoMessage() {}
 
 func (x *PolicyStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[110]
+	mi := &file_chancery_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9179,7 +9234,7 @@ func (x *PolicyStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PolicyStatus.ProtoReflect.Descriptor instead.
 func (*PolicyStatus) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{110}
+	return file_chancery_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *PolicyStatus) GetStatus() []byte {
@@ -9220,7 +9275,7 @@ type ExportPoliciesRequest struct {
 
 func (x *ExportPoliciesRequest) Reset() {
 	*x = ExportPoliciesRequest{}
-	mi := &file_chancery_proto_msgTypes[111]
+	mi := &file_chancery_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9232,7 +9287,7 @@ func (x *ExportPoliciesRequest) String() string {
 func (*ExportPoliciesRequest) ProtoMessage() {}
 
 func (x *ExportPoliciesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[111]
+	mi := &file_chancery_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9245,7 +9300,7 @@ func (x *ExportPoliciesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportPoliciesRequest.ProtoReflect.Descriptor instead.
 func (*ExportPoliciesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{111}
+	return file_chancery_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *ExportPoliciesRequest) GetQuery() *WorkloadQuery {
@@ -9281,7 +9336,7 @@ type WorkloadQuery struct {
 
 func (x *WorkloadQuery) Reset() {
 	*x = WorkloadQuery{}
-	mi := &file_chancery_proto_msgTypes[112]
+	mi := &file_chancery_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9293,7 +9348,7 @@ func (x *WorkloadQuery) String() string {
 func (*WorkloadQuery) ProtoMessage() {}
 
 func (x *WorkloadQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[112]
+	mi := &file_chancery_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9306,7 +9361,7 @@ func (x *WorkloadQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkloadQuery.ProtoReflect.Descriptor instead.
 func (*WorkloadQuery) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{112}
+	return file_chancery_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *WorkloadQuery) GetSearch() string {
@@ -9390,7 +9445,7 @@ type WorkloadSummary struct {
 
 func (x *WorkloadSummary) Reset() {
 	*x = WorkloadSummary{}
-	mi := &file_chancery_proto_msgTypes[113]
+	mi := &file_chancery_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9402,7 +9457,7 @@ func (x *WorkloadSummary) String() string {
 func (*WorkloadSummary) ProtoMessage() {}
 
 func (x *WorkloadSummary) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[113]
+	mi := &file_chancery_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9415,7 +9470,7 @@ func (x *WorkloadSummary) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkloadSummary.ProtoReflect.Descriptor instead.
 func (*WorkloadSummary) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{113}
+	return file_chancery_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *WorkloadSummary) GetPods() uint64 {
@@ -9483,7 +9538,7 @@ type WorkloadCoverage struct {
 
 func (x *WorkloadCoverage) Reset() {
 	*x = WorkloadCoverage{}
-	mi := &file_chancery_proto_msgTypes[114]
+	mi := &file_chancery_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9495,7 +9550,7 @@ func (x *WorkloadCoverage) String() string {
 func (*WorkloadCoverage) ProtoMessage() {}
 
 func (x *WorkloadCoverage) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[114]
+	mi := &file_chancery_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9508,7 +9563,7 @@ func (x *WorkloadCoverage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkloadCoverage.ProtoReflect.Descriptor instead.
 func (*WorkloadCoverage) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{114}
+	return file_chancery_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *WorkloadCoverage) GetNamespace() string {
@@ -9563,7 +9618,7 @@ type ExportPoliciesResponse struct {
 
 func (x *ExportPoliciesResponse) Reset() {
 	*x = ExportPoliciesResponse{}
-	mi := &file_chancery_proto_msgTypes[115]
+	mi := &file_chancery_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9575,7 +9630,7 @@ func (x *ExportPoliciesResponse) String() string {
 func (*ExportPoliciesResponse) ProtoMessage() {}
 
 func (x *ExportPoliciesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[115]
+	mi := &file_chancery_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9588,7 +9643,7 @@ func (x *ExportPoliciesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExportPoliciesResponse.ProtoReflect.Descriptor instead.
 func (*ExportPoliciesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{115}
+	return file_chancery_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *ExportPoliciesResponse) GetMesh() []byte {
@@ -9658,7 +9713,7 @@ type PodNames_Pod struct {
 
 func (x *PodNames_Pod) Reset() {
 	*x = PodNames_Pod{}
-	mi := &file_chancery_proto_msgTypes[118]
+	mi := &file_chancery_proto_msgTypes[119]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9670,7 +9725,7 @@ func (x *PodNames_Pod) String() string {
 func (*PodNames_Pod) ProtoMessage() {}
 
 func (x *PodNames_Pod) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[118]
+	mi := &file_chancery_proto_msgTypes[119]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9683,7 +9738,7 @@ func (x *PodNames_Pod) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PodNames_Pod.ProtoReflect.Descriptor instead.
 func (*PodNames_Pod) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{25, 0}
+	return file_chancery_proto_rawDescGZIP(), []int{26, 0}
 }
 
 func (x *PodNames_Pod) GetPodHash() []byte {
@@ -9717,7 +9772,7 @@ type RotationStatus_CrossCertificate struct {
 
 func (x *RotationStatus_CrossCertificate) Reset() {
 	*x = RotationStatus_CrossCertificate{}
-	mi := &file_chancery_proto_msgTypes[120]
+	mi := &file_chancery_proto_msgTypes[121]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9729,7 +9784,7 @@ func (x *RotationStatus_CrossCertificate) String() string {
 func (*RotationStatus_CrossCertificate) ProtoMessage() {}
 
 func (x *RotationStatus_CrossCertificate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[120]
+	mi := &file_chancery_proto_msgTypes[121]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9742,7 +9797,7 @@ func (x *RotationStatus_CrossCertificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotationStatus_CrossCertificate.ProtoReflect.Descriptor instead.
 func (*RotationStatus_CrossCertificate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{55, 0}
+	return file_chancery_proto_rawDescGZIP(), []int{56, 0}
 }
 
 func (x *RotationStatus_CrossCertificate) GetSigner() string {
@@ -9788,7 +9843,7 @@ type RotationStatus_Undo struct {
 
 func (x *RotationStatus_Undo) Reset() {
 	*x = RotationStatus_Undo{}
-	mi := &file_chancery_proto_msgTypes[121]
+	mi := &file_chancery_proto_msgTypes[122]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9800,7 +9855,7 @@ func (x *RotationStatus_Undo) String() string {
 func (*RotationStatus_Undo) ProtoMessage() {}
 
 func (x *RotationStatus_Undo) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[121]
+	mi := &file_chancery_proto_msgTypes[122]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9813,7 +9868,7 @@ func (x *RotationStatus_Undo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotationStatus_Undo.ProtoReflect.Descriptor instead.
 func (*RotationStatus_Undo) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{55, 1}
+	return file_chancery_proto_rawDescGZIP(), []int{56, 1}
 }
 
 func (x *RotationStatus_Undo) GetRotation() string {
@@ -9875,7 +9930,7 @@ type GetStatusResponse_Policies struct {
 
 func (x *GetStatusResponse_Policies) Reset() {
 	*x = GetStatusResponse_Policies{}
-	mi := &file_chancery_proto_msgTypes[122]
+	mi := &file_chancery_proto_msgTypes[123]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9887,7 +9942,7 @@ func (x *GetStatusResponse_Policies) String() string {
 func (*GetStatusResponse_Policies) ProtoMessage() {}
 
 func (x *GetStatusResponse_Policies) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[122]
+	mi := &file_chancery_proto_msgTypes[123]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9900,7 +9955,7 @@ func (x *GetStatusResponse_Policies) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Policies.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Policies) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{94, 0}
+	return file_chancery_proto_rawDescGZIP(), []int{95, 0}
 }
 
 func (x *GetStatusResponse_Policies) GetError() string {
@@ -10017,7 +10072,7 @@ type GetStatusResponse_Federated struct {
 
 func (x *GetStatusResponse_Federated) Reset() {
 	*x = GetStatusResponse_Federated{}
-	mi := &file_chancery_proto_msgTypes[123]
+	mi := &file_chancery_proto_msgTypes[124]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10029,7 +10084,7 @@ func (x *GetStatusResponse_Federated) String() string {
 func (*GetStatusResponse_Federated) ProtoMessage() {}
 
 func (x *GetStatusResponse_Federated) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[123]
+	mi := &file_chancery_proto_msgTypes[124]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10042,7 +10097,7 @@ func (x *GetStatusResponse_Federated) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Federated.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Federated) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{94, 1}
+	return file_chancery_proto_rawDescGZIP(), []int{95, 1}
 }
 
 func (x *GetStatusResponse_Federated) GetTrustDomain() string {
@@ -10088,7 +10143,7 @@ type GetStatusResponse_BundleEndpoint struct {
 
 func (x *GetStatusResponse_BundleEndpoint) Reset() {
 	*x = GetStatusResponse_BundleEndpoint{}
-	mi := &file_chancery_proto_msgTypes[124]
+	mi := &file_chancery_proto_msgTypes[125]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10100,7 +10155,7 @@ func (x *GetStatusResponse_BundleEndpoint) String() string {
 func (*GetStatusResponse_BundleEndpoint) ProtoMessage() {}
 
 func (x *GetStatusResponse_BundleEndpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[124]
+	mi := &file_chancery_proto_msgTypes[125]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10113,7 +10168,7 @@ func (x *GetStatusResponse_BundleEndpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_BundleEndpoint.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_BundleEndpoint) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{94, 2}
+	return file_chancery_proto_rawDescGZIP(), []int{95, 2}
 }
 
 func (x *GetStatusResponse_BundleEndpoint) GetListen() string {
@@ -10159,7 +10214,7 @@ type GetStatusResponse_Document struct {
 
 func (x *GetStatusResponse_Document) Reset() {
 	*x = GetStatusResponse_Document{}
-	mi := &file_chancery_proto_msgTypes[125]
+	mi := &file_chancery_proto_msgTypes[126]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10171,7 +10226,7 @@ func (x *GetStatusResponse_Document) String() string {
 func (*GetStatusResponse_Document) ProtoMessage() {}
 
 func (x *GetStatusResponse_Document) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[125]
+	mi := &file_chancery_proto_msgTypes[126]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10184,7 +10239,7 @@ func (x *GetStatusResponse_Document) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Document.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Document) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{94, 3}
+	return file_chancery_proto_rawDescGZIP(), []int{95, 3}
 }
 
 func (x *GetStatusResponse_Document) GetVersion() uint64 {
@@ -10249,7 +10304,7 @@ type GetStatusResponse_Log struct {
 
 func (x *GetStatusResponse_Log) Reset() {
 	*x = GetStatusResponse_Log{}
-	mi := &file_chancery_proto_msgTypes[126]
+	mi := &file_chancery_proto_msgTypes[127]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10261,7 +10316,7 @@ func (x *GetStatusResponse_Log) String() string {
 func (*GetStatusResponse_Log) ProtoMessage() {}
 
 func (x *GetStatusResponse_Log) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[126]
+	mi := &file_chancery_proto_msgTypes[127]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10274,7 +10329,7 @@ func (x *GetStatusResponse_Log) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Log.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Log) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{94, 4}
+	return file_chancery_proto_rawDescGZIP(), []int{95, 4}
 }
 
 func (x *GetStatusResponse_Log) GetId() uint32 {
@@ -10319,7 +10374,7 @@ type GetStatusResponse_Store struct {
 
 func (x *GetStatusResponse_Store) Reset() {
 	*x = GetStatusResponse_Store{}
-	mi := &file_chancery_proto_msgTypes[127]
+	mi := &file_chancery_proto_msgTypes[128]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10331,7 +10386,7 @@ func (x *GetStatusResponse_Store) String() string {
 func (*GetStatusResponse_Store) ProtoMessage() {}
 
 func (x *GetStatusResponse_Store) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[127]
+	mi := &file_chancery_proto_msgTypes[128]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10344,7 +10399,7 @@ func (x *GetStatusResponse_Store) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Store.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Store) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{94, 5}
+	return file_chancery_proto_rawDescGZIP(), []int{95, 5}
 }
 
 func (x *GetStatusResponse_Store) GetKind() string {
@@ -10435,7 +10490,7 @@ type GetStatusResponse_Certificate struct {
 
 func (x *GetStatusResponse_Certificate) Reset() {
 	*x = GetStatusResponse_Certificate{}
-	mi := &file_chancery_proto_msgTypes[128]
+	mi := &file_chancery_proto_msgTypes[129]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10447,7 +10502,7 @@ func (x *GetStatusResponse_Certificate) String() string {
 func (*GetStatusResponse_Certificate) ProtoMessage() {}
 
 func (x *GetStatusResponse_Certificate) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[128]
+	mi := &file_chancery_proto_msgTypes[129]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10460,7 +10515,7 @@ func (x *GetStatusResponse_Certificate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Certificate.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Certificate) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{94, 6}
+	return file_chancery_proto_rawDescGZIP(), []int{95, 6}
 }
 
 func (x *GetStatusResponse_Certificate) GetKind() string {
@@ -10519,7 +10574,7 @@ type GetStatusResponse_Key struct {
 
 func (x *GetStatusResponse_Key) Reset() {
 	*x = GetStatusResponse_Key{}
-	mi := &file_chancery_proto_msgTypes[129]
+	mi := &file_chancery_proto_msgTypes[130]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10531,7 +10586,7 @@ func (x *GetStatusResponse_Key) String() string {
 func (*GetStatusResponse_Key) ProtoMessage() {}
 
 func (x *GetStatusResponse_Key) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[129]
+	mi := &file_chancery_proto_msgTypes[130]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10544,7 +10599,7 @@ func (x *GetStatusResponse_Key) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Key.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Key) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{94, 7}
+	return file_chancery_proto_rawDescGZIP(), []int{95, 7}
 }
 
 func (x *GetStatusResponse_Key) GetName() string {
@@ -10606,7 +10661,7 @@ type GetStatusResponse_Outcome struct {
 
 func (x *GetStatusResponse_Outcome) Reset() {
 	*x = GetStatusResponse_Outcome{}
-	mi := &file_chancery_proto_msgTypes[130]
+	mi := &file_chancery_proto_msgTypes[131]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10618,7 +10673,7 @@ func (x *GetStatusResponse_Outcome) String() string {
 func (*GetStatusResponse_Outcome) ProtoMessage() {}
 
 func (x *GetStatusResponse_Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[130]
+	mi := &file_chancery_proto_msgTypes[131]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10631,7 +10686,7 @@ func (x *GetStatusResponse_Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Outcome.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Outcome) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{94, 8}
+	return file_chancery_proto_rawDescGZIP(), []int{95, 8}
 }
 
 func (x *GetStatusResponse_Outcome) GetOutcome() string {
@@ -10685,7 +10740,7 @@ type GetStatusResponse_Disk struct {
 
 func (x *GetStatusResponse_Disk) Reset() {
 	*x = GetStatusResponse_Disk{}
-	mi := &file_chancery_proto_msgTypes[131]
+	mi := &file_chancery_proto_msgTypes[132]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10697,7 +10752,7 @@ func (x *GetStatusResponse_Disk) String() string {
 func (*GetStatusResponse_Disk) ProtoMessage() {}
 
 func (x *GetStatusResponse_Disk) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[131]
+	mi := &file_chancery_proto_msgTypes[132]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10710,7 +10765,7 @@ func (x *GetStatusResponse_Disk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Disk.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Disk) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{94, 9}
+	return file_chancery_proto_rawDescGZIP(), []int{95, 9}
 }
 
 func (x *GetStatusResponse_Disk) GetPath() string {
@@ -10778,7 +10833,7 @@ type GetStatusResponse_AuditLog struct {
 
 func (x *GetStatusResponse_AuditLog) Reset() {
 	*x = GetStatusResponse_AuditLog{}
-	mi := &file_chancery_proto_msgTypes[132]
+	mi := &file_chancery_proto_msgTypes[133]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10790,7 +10845,7 @@ func (x *GetStatusResponse_AuditLog) String() string {
 func (*GetStatusResponse_AuditLog) ProtoMessage() {}
 
 func (x *GetStatusResponse_AuditLog) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[132]
+	mi := &file_chancery_proto_msgTypes[133]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10803,7 +10858,7 @@ func (x *GetStatusResponse_AuditLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_AuditLog.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_AuditLog) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{94, 10}
+	return file_chancery_proto_rawDescGZIP(), []int{95, 10}
 }
 
 func (x *GetStatusResponse_AuditLog) GetPath() string {
@@ -10857,7 +10912,7 @@ type GetStatusResponse_IssuanceLog struct {
 
 func (x *GetStatusResponse_IssuanceLog) Reset() {
 	*x = GetStatusResponse_IssuanceLog{}
-	mi := &file_chancery_proto_msgTypes[133]
+	mi := &file_chancery_proto_msgTypes[134]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10869,7 +10924,7 @@ func (x *GetStatusResponse_IssuanceLog) String() string {
 func (*GetStatusResponse_IssuanceLog) ProtoMessage() {}
 
 func (x *GetStatusResponse_IssuanceLog) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[133]
+	mi := &file_chancery_proto_msgTypes[134]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10882,7 +10937,7 @@ func (x *GetStatusResponse_IssuanceLog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_IssuanceLog.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_IssuanceLog) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{94, 11}
+	return file_chancery_proto_rawDescGZIP(), []int{95, 11}
 }
 
 func (x *GetStatusResponse_IssuanceLog) GetDir() string {
@@ -10966,7 +11021,7 @@ type GetStatusResponse_Crls struct {
 
 func (x *GetStatusResponse_Crls) Reset() {
 	*x = GetStatusResponse_Crls{}
-	mi := &file_chancery_proto_msgTypes[134]
+	mi := &file_chancery_proto_msgTypes[135]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10978,7 +11033,7 @@ func (x *GetStatusResponse_Crls) String() string {
 func (*GetStatusResponse_Crls) ProtoMessage() {}
 
 func (x *GetStatusResponse_Crls) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[134]
+	mi := &file_chancery_proto_msgTypes[135]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10991,7 +11046,7 @@ func (x *GetStatusResponse_Crls) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Crls.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Crls) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{94, 12}
+	return file_chancery_proto_rawDescGZIP(), []int{95, 12}
 }
 
 func (x *GetStatusResponse_Crls) GetOff() []string {
@@ -11088,7 +11143,7 @@ type GetStatusResponse_Cluster struct {
 
 func (x *GetStatusResponse_Cluster) Reset() {
 	*x = GetStatusResponse_Cluster{}
-	mi := &file_chancery_proto_msgTypes[135]
+	mi := &file_chancery_proto_msgTypes[136]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11100,7 +11155,7 @@ func (x *GetStatusResponse_Cluster) String() string {
 func (*GetStatusResponse_Cluster) ProtoMessage() {}
 
 func (x *GetStatusResponse_Cluster) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[135]
+	mi := &file_chancery_proto_msgTypes[136]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11113,7 +11168,7 @@ func (x *GetStatusResponse_Cluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Cluster.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Cluster) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{94, 13}
+	return file_chancery_proto_rawDescGZIP(), []int{95, 13}
 }
 
 func (x *GetStatusResponse_Cluster) GetName() string {
@@ -11165,7 +11220,7 @@ type GetStatusResponse_Problem struct {
 
 func (x *GetStatusResponse_Problem) Reset() {
 	*x = GetStatusResponse_Problem{}
-	mi := &file_chancery_proto_msgTypes[136]
+	mi := &file_chancery_proto_msgTypes[137]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11177,7 +11232,7 @@ func (x *GetStatusResponse_Problem) String() string {
 func (*GetStatusResponse_Problem) ProtoMessage() {}
 
 func (x *GetStatusResponse_Problem) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[136]
+	mi := &file_chancery_proto_msgTypes[137]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11190,7 +11245,7 @@ func (x *GetStatusResponse_Problem) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetStatusResponse_Problem.ProtoReflect.Descriptor instead.
 func (*GetStatusResponse_Problem) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{94, 14}
+	return file_chancery_proto_rawDescGZIP(), []int{95, 14}
 }
 
 func (x *GetStatusResponse_Problem) GetId() string {
@@ -11251,7 +11306,7 @@ type WorkloadCohorts_Cohort struct {
 
 func (x *WorkloadCohorts_Cohort) Reset() {
 	*x = WorkloadCohorts_Cohort{}
-	mi := &file_chancery_proto_msgTypes[137]
+	mi := &file_chancery_proto_msgTypes[138]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -11263,7 +11318,7 @@ func (x *WorkloadCohorts_Cohort) String() string {
 func (*WorkloadCohorts_Cohort) ProtoMessage() {}
 
 func (x *WorkloadCohorts_Cohort) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_proto_msgTypes[137]
+	mi := &file_chancery_proto_msgTypes[138]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -11276,7 +11331,7 @@ func (x *WorkloadCohorts_Cohort) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkloadCohorts_Cohort.ProtoReflect.Descriptor instead.
 func (*WorkloadCohorts_Cohort) Descriptor() ([]byte, []int) {
-	return file_chancery_proto_rawDescGZIP(), []int{109, 0}
+	return file_chancery_proto_rawDescGZIP(), []int{110, 0}
 }
 
 func (x *WorkloadCohorts_Cohort) GetCluster() string {
@@ -11522,7 +11577,7 @@ const file_chancery_proto_rawDesc = "" +
 	"\x10certificate_hash\x18\x03 \x01(\fR\x0fcertificateHash\x127\n" +
 	"\tnot_after\x18\x04 \x01(\v2\x1a.google.protobuf.TimestampR\bnotAfter\x12\x16\n" +
 	"\x06issuer\x18\x05 \x01(\fR\x06issuer\x12\x19\n" +
-	"\bpod_hash\x18\x06 \x01(\fR\apodHash\"\xc8\a\n" +
+	"\bpod_hash\x18\x06 \x01(\fR\apodHash\"\x85\b\n" +
 	"\n" +
 	"SyncUpdate\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12+\n" +
@@ -11549,7 +11604,10 @@ const file_chancery_proto_rawDesc = "" +
 	"\troot_crls\x18( \x03(\fR\brootCrls\x12\x1b\n" +
 	"\tfile_crls\x18) \x03(\fR\bfileCrls\x12\x1c\n" +
 	"\tjournaled\x18* \x01(\x04R\tjournaled\x12\x1a\n" +
-	"\bjournals\x18+ \x01(\bR\bjournals\"x\n" +
+	"\bjournals\x18+ \x01(\bR\bjournals\x12;\n" +
+	"\fshorter_crls\x18, \x03(\v2\x18.chancery.v1.ShorterCRLsR\vshorterCrls\"!\n" +
+	"\vShorterCRLs\x12\x12\n" +
+	"\x04crls\x18\x01 \x03(\fR\x04crls\"x\n" +
 	"\bPodNames\x12-\n" +
 	"\x04pods\x18\x01 \x03(\v2\x19.chancery.v1.PodNames.PodR\x04pods\x1a=\n" +
 	"\x03Pod\x12\x19\n" +
@@ -12317,7 +12375,7 @@ func file_chancery_proto_rawDescGZIP() []byte {
 	return file_chancery_proto_rawDescData
 }
 
-var file_chancery_proto_msgTypes = make([]protoimpl.MessageInfo, 139)
+var file_chancery_proto_msgTypes = make([]protoimpl.MessageInfo, 140)
 var file_chancery_proto_goTypes = []any{
 	(*GetBundleRequest)(nil),                 // 0: chancery.v1.GetBundleRequest
 	(*SignedBundle)(nil),                     // 1: chancery.v1.SignedBundle
@@ -12344,368 +12402,370 @@ var file_chancery_proto_goTypes = []any{
 	(*DocumentMark)(nil),                     // 22: chancery.v1.DocumentMark
 	(*ServedSvid)(nil),                       // 23: chancery.v1.ServedSvid
 	(*SyncUpdate)(nil),                       // 24: chancery.v1.SyncUpdate
-	(*PodNames)(nil),                         // 25: chancery.v1.PodNames
-	(*MeshInterest)(nil),                     // 26: chancery.v1.MeshInterest
-	(*MeshChange)(nil),                       // 27: chancery.v1.MeshChange
-	(*GetExternalServicesRequest)(nil),       // 28: chancery.v1.GetExternalServicesRequest
-	(*GetExternalServicesResponse)(nil),      // 29: chancery.v1.GetExternalServicesResponse
-	(*ExplainRouteRequest)(nil),              // 30: chancery.v1.ExplainRouteRequest
-	(*ExplainRouteResponse)(nil),             // 31: chancery.v1.ExplainRouteResponse
-	(*RouteHop)(nil),                         // 32: chancery.v1.RouteHop
-	(*GetMeshStatusRequest)(nil),             // 33: chancery.v1.GetMeshStatusRequest
-	(*GetMeshStatusResponse)(nil),            // 34: chancery.v1.GetMeshStatusResponse
-	(*GlobalCluster)(nil),                    // 35: chancery.v1.GlobalCluster
-	(*GlobalService)(nil),                    // 36: chancery.v1.GlobalService
-	(*InvalidMeshObject)(nil),                // 37: chancery.v1.InvalidMeshObject
-	(*IssueRequest)(nil),                     // 38: chancery.v1.IssueRequest
-	(*CertificateRequest)(nil),               // 39: chancery.v1.CertificateRequest
-	(*IssueResponse)(nil),                    // 40: chancery.v1.IssueResponse
-	(*Result)(nil),                           // 41: chancery.v1.Result
-	(*Refusal)(nil),                          // 42: chancery.v1.Refusal
-	(*Certificate)(nil),                      // 43: chancery.v1.Certificate
-	(*Bundle)(nil),                           // 44: chancery.v1.Bundle
-	(*DomainRoots)(nil),                      // 45: chancery.v1.DomainRoots
-	(*Federation)(nil),                       // 46: chancery.v1.Federation
-	(*ForeignBundle)(nil),                    // 47: chancery.v1.ForeignBundle
-	(*SignedFederation)(nil),                 // 48: chancery.v1.SignedFederation
-	(*ServiceIdentities)(nil),                // 49: chancery.v1.ServiceIdentities
-	(*StartRotationRequest)(nil),             // 50: chancery.v1.StartRotationRequest
-	(*PlanRotationResponse)(nil),             // 51: chancery.v1.PlanRotationResponse
-	(*PlannedPhase)(nil),                     // 52: chancery.v1.PlannedPhase
-	(*GetRotationRequest)(nil),               // 53: chancery.v1.GetRotationRequest
-	(*ChangeRotationRequest)(nil),            // 54: chancery.v1.ChangeRotationRequest
-	(*RotationStatus)(nil),                   // 55: chancery.v1.RotationStatus
-	(*FormerUse)(nil),                        // 56: chancery.v1.FormerUse
-	(*Rotation)(nil),                         // 57: chancery.v1.Rotation
-	(*Gate)(nil),                             // 58: chancery.v1.Gate
-	(*RotationWait)(nil),                     // 59: chancery.v1.RotationWait
-	(*RotationProspect)(nil),                 // 60: chancery.v1.RotationProspect
-	(*RotationOverride)(nil),                 // 61: chancery.v1.RotationOverride
-	(*ListReplicasRequest)(nil),              // 62: chancery.v1.ListReplicasRequest
-	(*ListReplicasResponse)(nil),             // 63: chancery.v1.ListReplicasResponse
-	(*Replica)(nil),                          // 64: chancery.v1.Replica
-	(*ForgetReplicaRequest)(nil),             // 65: chancery.v1.ForgetReplicaRequest
-	(*ForgetReplicaResponse)(nil),            // 66: chancery.v1.ForgetReplicaResponse
-	(*ResealStateRequest)(nil),               // 67: chancery.v1.ResealStateRequest
-	(*ResealStateResponse)(nil),              // 68: chancery.v1.ResealStateResponse
-	(*ExportStateRequest)(nil),               // 69: chancery.v1.ExportStateRequest
-	(*ExportStateResponse)(nil),              // 70: chancery.v1.ExportStateResponse
-	(*Predicate)(nil),                        // 71: chancery.v1.Predicate
-	(*RevokeRequest)(nil),                    // 72: chancery.v1.RevokeRequest
-	(*RevokeResponse)(nil),                   // 73: chancery.v1.RevokeResponse
-	(*PublishedCRLs)(nil),                    // 74: chancery.v1.PublishedCRLs
-	(*RevokedCertificate)(nil),               // 75: chancery.v1.RevokedCertificate
-	(*RestoreRequest)(nil),                   // 76: chancery.v1.RestoreRequest
-	(*RestoreResponse)(nil),                  // 77: chancery.v1.RestoreResponse
-	(*ListRevocationsRequest)(nil),           // 78: chancery.v1.ListRevocationsRequest
-	(*ListRevocationsResponse)(nil),          // 79: chancery.v1.ListRevocationsResponse
-	(*Revocation)(nil),                       // 80: chancery.v1.Revocation
-	(*ListServedRequest)(nil),                // 81: chancery.v1.ListServedRequest
-	(*ListServedResponse)(nil),               // 82: chancery.v1.ListServedResponse
-	(*ServedByAgent)(nil),                    // 83: chancery.v1.ServedByAgent
-	(*RequestIssuerRequest)(nil),             // 84: chancery.v1.RequestIssuerRequest
-	(*RequestIssuerResponse)(nil),            // 85: chancery.v1.RequestIssuerResponse
-	(*ImportIssuerRequest)(nil),              // 86: chancery.v1.ImportIssuerRequest
-	(*ImportIssuerResponse)(nil),             // 87: chancery.v1.ImportIssuerResponse
-	(*GetAuthoritiesRequest)(nil),            // 88: chancery.v1.GetAuthoritiesRequest
-	(*GetAuthoritiesResponse)(nil),           // 89: chancery.v1.GetAuthoritiesResponse
-	(*DomainAuthorities)(nil),                // 90: chancery.v1.DomainAuthorities
-	(*Authority)(nil),                        // 91: chancery.v1.Authority
-	(*Capacity)(nil),                         // 92: chancery.v1.Capacity
-	(*GetStatusRequest)(nil),                 // 93: chancery.v1.GetStatusRequest
-	(*GetStatusResponse)(nil),                // 94: chancery.v1.GetStatusResponse
-	(*ListTrustRequest)(nil),                 // 95: chancery.v1.ListTrustRequest
-	(*ListTrustResponse)(nil),                // 96: chancery.v1.ListTrustResponse
-	(*TrustedDomain)(nil),                    // 97: chancery.v1.TrustedDomain
-	(*Relationship)(nil),                     // 98: chancery.v1.Relationship
-	(*ImportTrustRequest)(nil),               // 99: chancery.v1.ImportTrustRequest
-	(*ImportTrustResponse)(nil),              // 100: chancery.v1.ImportTrustResponse
-	(*RefreshTrustRequest)(nil),              // 101: chancery.v1.RefreshTrustRequest
-	(*RefreshTrustResponse)(nil),             // 102: chancery.v1.RefreshTrustResponse
-	(*ShowNamingRequest)(nil),                // 103: chancery.v1.ShowNamingRequest
-	(*ShowNamingResponse)(nil),               // 104: chancery.v1.ShowNamingResponse
-	(*NamedService)(nil),                     // 105: chancery.v1.NamedService
-	(*NamedIdentity)(nil),                    // 106: chancery.v1.NamedIdentity
-	(*ListPoliciesRequest)(nil),              // 107: chancery.v1.ListPoliciesRequest
-	(*ListPoliciesResponse)(nil),             // 108: chancery.v1.ListPoliciesResponse
-	(*WorkloadCohorts)(nil),                  // 109: chancery.v1.WorkloadCohorts
-	(*PolicyStatus)(nil),                     // 110: chancery.v1.PolicyStatus
-	(*ExportPoliciesRequest)(nil),            // 111: chancery.v1.ExportPoliciesRequest
-	(*WorkloadQuery)(nil),                    // 112: chancery.v1.WorkloadQuery
-	(*WorkloadSummary)(nil),                  // 113: chancery.v1.WorkloadSummary
-	(*WorkloadCoverage)(nil),                 // 114: chancery.v1.WorkloadCoverage
-	(*ExportPoliciesResponse)(nil),           // 115: chancery.v1.ExportPoliciesResponse
-	nil,                                      // 116: chancery.v1.NodePod.LabelsEntry
-	nil,                                      // 117: chancery.v1.PolicyWorkload.LabelsEntry
-	(*PodNames_Pod)(nil),                     // 118: chancery.v1.PodNames.Pod
-	nil,                                      // 119: chancery.v1.GlobalService.RemoteEndpointsEntry
-	(*RotationStatus_CrossCertificate)(nil),  // 120: chancery.v1.RotationStatus.CrossCertificate
-	(*RotationStatus_Undo)(nil),              // 121: chancery.v1.RotationStatus.Undo
-	(*GetStatusResponse_Policies)(nil),       // 122: chancery.v1.GetStatusResponse.Policies
-	(*GetStatusResponse_Federated)(nil),      // 123: chancery.v1.GetStatusResponse.Federated
-	(*GetStatusResponse_BundleEndpoint)(nil), // 124: chancery.v1.GetStatusResponse.BundleEndpoint
-	(*GetStatusResponse_Document)(nil),       // 125: chancery.v1.GetStatusResponse.Document
-	(*GetStatusResponse_Log)(nil),            // 126: chancery.v1.GetStatusResponse.Log
-	(*GetStatusResponse_Store)(nil),          // 127: chancery.v1.GetStatusResponse.Store
-	(*GetStatusResponse_Certificate)(nil),    // 128: chancery.v1.GetStatusResponse.Certificate
-	(*GetStatusResponse_Key)(nil),            // 129: chancery.v1.GetStatusResponse.Key
-	(*GetStatusResponse_Outcome)(nil),        // 130: chancery.v1.GetStatusResponse.Outcome
-	(*GetStatusResponse_Disk)(nil),           // 131: chancery.v1.GetStatusResponse.Disk
-	(*GetStatusResponse_AuditLog)(nil),       // 132: chancery.v1.GetStatusResponse.AuditLog
-	(*GetStatusResponse_IssuanceLog)(nil),    // 133: chancery.v1.GetStatusResponse.IssuanceLog
-	(*GetStatusResponse_Crls)(nil),           // 134: chancery.v1.GetStatusResponse.Crls
-	(*GetStatusResponse_Cluster)(nil),        // 135: chancery.v1.GetStatusResponse.Cluster
-	(*GetStatusResponse_Problem)(nil),        // 136: chancery.v1.GetStatusResponse.Problem
-	(*WorkloadCohorts_Cohort)(nil),           // 137: chancery.v1.WorkloadCohorts.Cohort
-	nil,                                      // 138: chancery.v1.WorkloadSummary.UnenforcedEntry
-	(*timestamppb.Timestamp)(nil),            // 139: google.protobuf.Timestamp
-	(*durationpb.Duration)(nil),              // 140: google.protobuf.Duration
-	(*MachineRegistrations)(nil),             // 141: chancery.v1.MachineRegistrations
-	(*SignedJWTBundles)(nil),                 // 142: chancery.v1.SignedJWTBundles
+	(*ShorterCRLs)(nil),                      // 25: chancery.v1.ShorterCRLs
+	(*PodNames)(nil),                         // 26: chancery.v1.PodNames
+	(*MeshInterest)(nil),                     // 27: chancery.v1.MeshInterest
+	(*MeshChange)(nil),                       // 28: chancery.v1.MeshChange
+	(*GetExternalServicesRequest)(nil),       // 29: chancery.v1.GetExternalServicesRequest
+	(*GetExternalServicesResponse)(nil),      // 30: chancery.v1.GetExternalServicesResponse
+	(*ExplainRouteRequest)(nil),              // 31: chancery.v1.ExplainRouteRequest
+	(*ExplainRouteResponse)(nil),             // 32: chancery.v1.ExplainRouteResponse
+	(*RouteHop)(nil),                         // 33: chancery.v1.RouteHop
+	(*GetMeshStatusRequest)(nil),             // 34: chancery.v1.GetMeshStatusRequest
+	(*GetMeshStatusResponse)(nil),            // 35: chancery.v1.GetMeshStatusResponse
+	(*GlobalCluster)(nil),                    // 36: chancery.v1.GlobalCluster
+	(*GlobalService)(nil),                    // 37: chancery.v1.GlobalService
+	(*InvalidMeshObject)(nil),                // 38: chancery.v1.InvalidMeshObject
+	(*IssueRequest)(nil),                     // 39: chancery.v1.IssueRequest
+	(*CertificateRequest)(nil),               // 40: chancery.v1.CertificateRequest
+	(*IssueResponse)(nil),                    // 41: chancery.v1.IssueResponse
+	(*Result)(nil),                           // 42: chancery.v1.Result
+	(*Refusal)(nil),                          // 43: chancery.v1.Refusal
+	(*Certificate)(nil),                      // 44: chancery.v1.Certificate
+	(*Bundle)(nil),                           // 45: chancery.v1.Bundle
+	(*DomainRoots)(nil),                      // 46: chancery.v1.DomainRoots
+	(*Federation)(nil),                       // 47: chancery.v1.Federation
+	(*ForeignBundle)(nil),                    // 48: chancery.v1.ForeignBundle
+	(*SignedFederation)(nil),                 // 49: chancery.v1.SignedFederation
+	(*ServiceIdentities)(nil),                // 50: chancery.v1.ServiceIdentities
+	(*StartRotationRequest)(nil),             // 51: chancery.v1.StartRotationRequest
+	(*PlanRotationResponse)(nil),             // 52: chancery.v1.PlanRotationResponse
+	(*PlannedPhase)(nil),                     // 53: chancery.v1.PlannedPhase
+	(*GetRotationRequest)(nil),               // 54: chancery.v1.GetRotationRequest
+	(*ChangeRotationRequest)(nil),            // 55: chancery.v1.ChangeRotationRequest
+	(*RotationStatus)(nil),                   // 56: chancery.v1.RotationStatus
+	(*FormerUse)(nil),                        // 57: chancery.v1.FormerUse
+	(*Rotation)(nil),                         // 58: chancery.v1.Rotation
+	(*Gate)(nil),                             // 59: chancery.v1.Gate
+	(*RotationWait)(nil),                     // 60: chancery.v1.RotationWait
+	(*RotationProspect)(nil),                 // 61: chancery.v1.RotationProspect
+	(*RotationOverride)(nil),                 // 62: chancery.v1.RotationOverride
+	(*ListReplicasRequest)(nil),              // 63: chancery.v1.ListReplicasRequest
+	(*ListReplicasResponse)(nil),             // 64: chancery.v1.ListReplicasResponse
+	(*Replica)(nil),                          // 65: chancery.v1.Replica
+	(*ForgetReplicaRequest)(nil),             // 66: chancery.v1.ForgetReplicaRequest
+	(*ForgetReplicaResponse)(nil),            // 67: chancery.v1.ForgetReplicaResponse
+	(*ResealStateRequest)(nil),               // 68: chancery.v1.ResealStateRequest
+	(*ResealStateResponse)(nil),              // 69: chancery.v1.ResealStateResponse
+	(*ExportStateRequest)(nil),               // 70: chancery.v1.ExportStateRequest
+	(*ExportStateResponse)(nil),              // 71: chancery.v1.ExportStateResponse
+	(*Predicate)(nil),                        // 72: chancery.v1.Predicate
+	(*RevokeRequest)(nil),                    // 73: chancery.v1.RevokeRequest
+	(*RevokeResponse)(nil),                   // 74: chancery.v1.RevokeResponse
+	(*PublishedCRLs)(nil),                    // 75: chancery.v1.PublishedCRLs
+	(*RevokedCertificate)(nil),               // 76: chancery.v1.RevokedCertificate
+	(*RestoreRequest)(nil),                   // 77: chancery.v1.RestoreRequest
+	(*RestoreResponse)(nil),                  // 78: chancery.v1.RestoreResponse
+	(*ListRevocationsRequest)(nil),           // 79: chancery.v1.ListRevocationsRequest
+	(*ListRevocationsResponse)(nil),          // 80: chancery.v1.ListRevocationsResponse
+	(*Revocation)(nil),                       // 81: chancery.v1.Revocation
+	(*ListServedRequest)(nil),                // 82: chancery.v1.ListServedRequest
+	(*ListServedResponse)(nil),               // 83: chancery.v1.ListServedResponse
+	(*ServedByAgent)(nil),                    // 84: chancery.v1.ServedByAgent
+	(*RequestIssuerRequest)(nil),             // 85: chancery.v1.RequestIssuerRequest
+	(*RequestIssuerResponse)(nil),            // 86: chancery.v1.RequestIssuerResponse
+	(*ImportIssuerRequest)(nil),              // 87: chancery.v1.ImportIssuerRequest
+	(*ImportIssuerResponse)(nil),             // 88: chancery.v1.ImportIssuerResponse
+	(*GetAuthoritiesRequest)(nil),            // 89: chancery.v1.GetAuthoritiesRequest
+	(*GetAuthoritiesResponse)(nil),           // 90: chancery.v1.GetAuthoritiesResponse
+	(*DomainAuthorities)(nil),                // 91: chancery.v1.DomainAuthorities
+	(*Authority)(nil),                        // 92: chancery.v1.Authority
+	(*Capacity)(nil),                         // 93: chancery.v1.Capacity
+	(*GetStatusRequest)(nil),                 // 94: chancery.v1.GetStatusRequest
+	(*GetStatusResponse)(nil),                // 95: chancery.v1.GetStatusResponse
+	(*ListTrustRequest)(nil),                 // 96: chancery.v1.ListTrustRequest
+	(*ListTrustResponse)(nil),                // 97: chancery.v1.ListTrustResponse
+	(*TrustedDomain)(nil),                    // 98: chancery.v1.TrustedDomain
+	(*Relationship)(nil),                     // 99: chancery.v1.Relationship
+	(*ImportTrustRequest)(nil),               // 100: chancery.v1.ImportTrustRequest
+	(*ImportTrustResponse)(nil),              // 101: chancery.v1.ImportTrustResponse
+	(*RefreshTrustRequest)(nil),              // 102: chancery.v1.RefreshTrustRequest
+	(*RefreshTrustResponse)(nil),             // 103: chancery.v1.RefreshTrustResponse
+	(*ShowNamingRequest)(nil),                // 104: chancery.v1.ShowNamingRequest
+	(*ShowNamingResponse)(nil),               // 105: chancery.v1.ShowNamingResponse
+	(*NamedService)(nil),                     // 106: chancery.v1.NamedService
+	(*NamedIdentity)(nil),                    // 107: chancery.v1.NamedIdentity
+	(*ListPoliciesRequest)(nil),              // 108: chancery.v1.ListPoliciesRequest
+	(*ListPoliciesResponse)(nil),             // 109: chancery.v1.ListPoliciesResponse
+	(*WorkloadCohorts)(nil),                  // 110: chancery.v1.WorkloadCohorts
+	(*PolicyStatus)(nil),                     // 111: chancery.v1.PolicyStatus
+	(*ExportPoliciesRequest)(nil),            // 112: chancery.v1.ExportPoliciesRequest
+	(*WorkloadQuery)(nil),                    // 113: chancery.v1.WorkloadQuery
+	(*WorkloadSummary)(nil),                  // 114: chancery.v1.WorkloadSummary
+	(*WorkloadCoverage)(nil),                 // 115: chancery.v1.WorkloadCoverage
+	(*ExportPoliciesResponse)(nil),           // 116: chancery.v1.ExportPoliciesResponse
+	nil,                                      // 117: chancery.v1.NodePod.LabelsEntry
+	nil,                                      // 118: chancery.v1.PolicyWorkload.LabelsEntry
+	(*PodNames_Pod)(nil),                     // 119: chancery.v1.PodNames.Pod
+	nil,                                      // 120: chancery.v1.GlobalService.RemoteEndpointsEntry
+	(*RotationStatus_CrossCertificate)(nil),  // 121: chancery.v1.RotationStatus.CrossCertificate
+	(*RotationStatus_Undo)(nil),              // 122: chancery.v1.RotationStatus.Undo
+	(*GetStatusResponse_Policies)(nil),       // 123: chancery.v1.GetStatusResponse.Policies
+	(*GetStatusResponse_Federated)(nil),      // 124: chancery.v1.GetStatusResponse.Federated
+	(*GetStatusResponse_BundleEndpoint)(nil), // 125: chancery.v1.GetStatusResponse.BundleEndpoint
+	(*GetStatusResponse_Document)(nil),       // 126: chancery.v1.GetStatusResponse.Document
+	(*GetStatusResponse_Log)(nil),            // 127: chancery.v1.GetStatusResponse.Log
+	(*GetStatusResponse_Store)(nil),          // 128: chancery.v1.GetStatusResponse.Store
+	(*GetStatusResponse_Certificate)(nil),    // 129: chancery.v1.GetStatusResponse.Certificate
+	(*GetStatusResponse_Key)(nil),            // 130: chancery.v1.GetStatusResponse.Key
+	(*GetStatusResponse_Outcome)(nil),        // 131: chancery.v1.GetStatusResponse.Outcome
+	(*GetStatusResponse_Disk)(nil),           // 132: chancery.v1.GetStatusResponse.Disk
+	(*GetStatusResponse_AuditLog)(nil),       // 133: chancery.v1.GetStatusResponse.AuditLog
+	(*GetStatusResponse_IssuanceLog)(nil),    // 134: chancery.v1.GetStatusResponse.IssuanceLog
+	(*GetStatusResponse_Crls)(nil),           // 135: chancery.v1.GetStatusResponse.Crls
+	(*GetStatusResponse_Cluster)(nil),        // 136: chancery.v1.GetStatusResponse.Cluster
+	(*GetStatusResponse_Problem)(nil),        // 137: chancery.v1.GetStatusResponse.Problem
+	(*WorkloadCohorts_Cohort)(nil),           // 138: chancery.v1.WorkloadCohorts.Cohort
+	nil,                                      // 139: chancery.v1.WorkloadSummary.UnenforcedEntry
+	(*timestamppb.Timestamp)(nil),            // 140: google.protobuf.Timestamp
+	(*durationpb.Duration)(nil),              // 141: google.protobuf.Duration
+	(*MachineRegistrations)(nil),             // 142: chancery.v1.MachineRegistrations
+	(*SignedJWTBundles)(nil),                 // 143: chancery.v1.SignedJWTBundles
 }
 var file_chancery_proto_depIdxs = []int32{
-	139, // 0: chancery.v1.ConsumersState.until:type_name -> google.protobuf.Timestamp
+	140, // 0: chancery.v1.ConsumersState.until:type_name -> google.protobuf.Timestamp
 	7,   // 1: chancery.v1.ConsumersState.held:type_name -> chancery.v1.HeldIssuer
 	9,   // 2: chancery.v1.ConsumersState.lagging:type_name -> chancery.v1.LaggingConsumer
 	6,   // 3: chancery.v1.ConsumersState.details:type_name -> chancery.v1.ReportedConsumer
 	5,   // 4: chancery.v1.ConsumersState.programs:type_name -> chancery.v1.ReportedProgram
 	3,   // 5: chancery.v1.ConsumersState.workloads:type_name -> chancery.v1.WorkloadsState
 	4,   // 6: chancery.v1.WorkloadsState.listed:type_name -> chancery.v1.ReportedWorkload
-	140, // 7: chancery.v1.ReportedProgram.failing_for:type_name -> google.protobuf.Duration
-	139, // 8: chancery.v1.ReportedConsumer.until:type_name -> google.protobuf.Timestamp
-	139, // 9: chancery.v1.HeldIssuer.until:type_name -> google.protobuf.Timestamp
+	141, // 7: chancery.v1.ReportedProgram.failing_for:type_name -> google.protobuf.Duration
+	140, // 8: chancery.v1.ReportedConsumer.until:type_name -> google.protobuf.Timestamp
+	140, // 9: chancery.v1.HeldIssuer.until:type_name -> google.protobuf.Timestamp
 	8,   // 10: chancery.v1.HeldIssuer.own:type_name -> chancery.v1.OwnSVIDs
-	139, // 11: chancery.v1.OwnSVIDs.first_renewal:type_name -> google.protobuf.Timestamp
-	139, // 12: chancery.v1.OwnSVIDs.last_renewal:type_name -> google.protobuf.Timestamp
-	140, // 13: chancery.v1.OwnSVIDs.lifetime:type_name -> google.protobuf.Duration
-	140, // 14: chancery.v1.Reissue.within:type_name -> google.protobuf.Duration
+	140, // 11: chancery.v1.OwnSVIDs.first_renewal:type_name -> google.protobuf.Timestamp
+	140, // 12: chancery.v1.OwnSVIDs.last_renewal:type_name -> google.protobuf.Timestamp
+	141, // 13: chancery.v1.OwnSVIDs.lifetime:type_name -> google.protobuf.Duration
+	141, // 14: chancery.v1.Reissue.within:type_name -> google.protobuf.Duration
 	23,  // 15: chancery.v1.SyncRequest.served:type_name -> chancery.v1.ServedSvid
 	22,  // 16: chancery.v1.SyncRequest.document_mark:type_name -> chancery.v1.DocumentMark
 	2,   // 17: chancery.v1.SyncRequest.consumers:type_name -> chancery.v1.ConsumersState
 	18,  // 18: chancery.v1.SyncRequest.workloads:type_name -> chancery.v1.PolicyWorkload
 	14,  // 19: chancery.v1.SyncRequest.answers:type_name -> chancery.v1.AgentAnswer
-	26,  // 20: chancery.v1.SyncRequest.mesh_interest:type_name -> chancery.v1.MeshInterest
-	92,  // 21: chancery.v1.SyncRequest.near_limits:type_name -> chancery.v1.Capacity
+	27,  // 20: chancery.v1.SyncRequest.mesh_interest:type_name -> chancery.v1.MeshInterest
+	93,  // 21: chancery.v1.SyncRequest.near_limits:type_name -> chancery.v1.Capacity
 	12,  // 22: chancery.v1.SyncRequest.findings:type_name -> chancery.v1.AgentFinding
-	139, // 23: chancery.v1.AgentFinding.hurts:type_name -> google.protobuf.Timestamp
-	139, // 24: chancery.v1.AgentFinding.attested:type_name -> google.protobuf.Timestamp
+	140, // 23: chancery.v1.AgentFinding.hurts:type_name -> google.protobuf.Timestamp
+	140, // 24: chancery.v1.AgentFinding.attested:type_name -> google.protobuf.Timestamp
 	16,  // 25: chancery.v1.NodePods.pods:type_name -> chancery.v1.NodePod
-	116, // 26: chancery.v1.NodePod.labels:type_name -> chancery.v1.NodePod.LabelsEntry
+	117, // 26: chancery.v1.NodePod.labels:type_name -> chancery.v1.NodePod.LabelsEntry
 	17,  // 27: chancery.v1.NodePod.registrations:type_name -> chancery.v1.PodRegistration
-	117, // 28: chancery.v1.PolicyWorkload.labels:type_name -> chancery.v1.PolicyWorkload.LabelsEntry
+	118, // 28: chancery.v1.PolicyWorkload.labels:type_name -> chancery.v1.PolicyWorkload.LabelsEntry
 	20,  // 29: chancery.v1.PolicyWorkload.rejections:type_name -> chancery.v1.PolicyRejection
 	19,  // 30: chancery.v1.PolicyWorkload.newer:type_name -> chancery.v1.PolicyReading
 	19,  // 31: chancery.v1.PolicySet.readings:type_name -> chancery.v1.PolicyReading
-	139, // 32: chancery.v1.ServedSvid.not_after:type_name -> google.protobuf.Timestamp
-	44,  // 33: chancery.v1.SyncUpdate.bundle:type_name -> chancery.v1.Bundle
+	140, // 32: chancery.v1.ServedSvid.not_after:type_name -> google.protobuf.Timestamp
+	45,  // 33: chancery.v1.SyncUpdate.bundle:type_name -> chancery.v1.Bundle
 	22,  // 34: chancery.v1.SyncUpdate.document_mark:type_name -> chancery.v1.DocumentMark
 	1,   // 35: chancery.v1.SyncUpdate.signed_bundle:type_name -> chancery.v1.SignedBundle
 	10,  // 36: chancery.v1.SyncUpdate.reissue:type_name -> chancery.v1.Reissue
-	48,  // 37: chancery.v1.SyncUpdate.federation:type_name -> chancery.v1.SignedFederation
-	49,  // 38: chancery.v1.SyncUpdate.naming:type_name -> chancery.v1.ServiceIdentities
+	49,  // 37: chancery.v1.SyncUpdate.federation:type_name -> chancery.v1.SignedFederation
+	50,  // 38: chancery.v1.SyncUpdate.naming:type_name -> chancery.v1.ServiceIdentities
 	21,  // 39: chancery.v1.SyncUpdate.policies:type_name -> chancery.v1.PolicySet
 	15,  // 40: chancery.v1.SyncUpdate.node:type_name -> chancery.v1.NodePods
-	27,  // 41: chancery.v1.SyncUpdate.mesh:type_name -> chancery.v1.MeshChange
-	141, // 42: chancery.v1.SyncUpdate.registrations:type_name -> chancery.v1.MachineRegistrations
-	142, // 43: chancery.v1.SyncUpdate.jwt:type_name -> chancery.v1.SignedJWTBundles
+	28,  // 41: chancery.v1.SyncUpdate.mesh:type_name -> chancery.v1.MeshChange
+	142, // 42: chancery.v1.SyncUpdate.registrations:type_name -> chancery.v1.MachineRegistrations
+	143, // 43: chancery.v1.SyncUpdate.jwt:type_name -> chancery.v1.SignedJWTBundles
 	13,  // 44: chancery.v1.SyncUpdate.queries:type_name -> chancery.v1.AgentQuery
-	25,  // 45: chancery.v1.SyncUpdate.pod_names:type_name -> chancery.v1.PodNames
-	118, // 46: chancery.v1.PodNames.pods:type_name -> chancery.v1.PodNames.Pod
-	32,  // 47: chancery.v1.ExplainRouteResponse.hops:type_name -> chancery.v1.RouteHop
-	37,  // 48: chancery.v1.GetMeshStatusResponse.invalid:type_name -> chancery.v1.InvalidMeshObject
-	35,  // 49: chancery.v1.GetMeshStatusResponse.global_clusters:type_name -> chancery.v1.GlobalCluster
-	36,  // 50: chancery.v1.GetMeshStatusResponse.global_services:type_name -> chancery.v1.GlobalService
-	119, // 51: chancery.v1.GlobalService.remote_endpoints:type_name -> chancery.v1.GlobalService.RemoteEndpointsEntry
-	39,  // 52: chancery.v1.IssueRequest.requests:type_name -> chancery.v1.CertificateRequest
-	140, // 53: chancery.v1.CertificateRequest.lifetime:type_name -> google.protobuf.Duration
-	139, // 54: chancery.v1.CertificateRequest.replaces_until:type_name -> google.protobuf.Timestamp
-	41,  // 55: chancery.v1.IssueResponse.results:type_name -> chancery.v1.Result
-	44,  // 56: chancery.v1.IssueResponse.bundle:type_name -> chancery.v1.Bundle
-	1,   // 57: chancery.v1.IssueResponse.signed_bundle:type_name -> chancery.v1.SignedBundle
-	43,  // 58: chancery.v1.Result.certificate:type_name -> chancery.v1.Certificate
-	42,  // 59: chancery.v1.Result.refusal:type_name -> chancery.v1.Refusal
-	140, // 60: chancery.v1.Refusal.retry_after:type_name -> google.protobuf.Duration
-	139, // 61: chancery.v1.Certificate.not_after:type_name -> google.protobuf.Timestamp
-	45,  // 62: chancery.v1.Bundle.kin:type_name -> chancery.v1.DomainRoots
-	47,  // 63: chancery.v1.Federation.bundles:type_name -> chancery.v1.ForeignBundle
-	140, // 64: chancery.v1.StartRotationRequest.deadline:type_name -> google.protobuf.Duration
-	52,  // 65: chancery.v1.PlanRotationResponse.phases:type_name -> chancery.v1.PlannedPhase
-	60,  // 66: chancery.v1.PlanRotationResponse.prospect:type_name -> chancery.v1.RotationProspect
-	140, // 67: chancery.v1.PlannedPhase.least:type_name -> google.protobuf.Duration
-	140, // 68: chancery.v1.PlannedPhase.most:type_name -> google.protobuf.Duration
-	140, // 69: chancery.v1.ChangeRotationRequest.deadline:type_name -> google.protobuf.Duration
-	57,  // 70: chancery.v1.RotationStatus.rotation:type_name -> chancery.v1.Rotation
-	57,  // 71: chancery.v1.RotationStatus.past:type_name -> chancery.v1.Rotation
-	139, // 72: chancery.v1.RotationStatus.time:type_name -> google.protobuf.Timestamp
-	56,  // 73: chancery.v1.RotationStatus.former:type_name -> chancery.v1.FormerUse
-	121, // 74: chancery.v1.RotationStatus.undo:type_name -> chancery.v1.RotationStatus.Undo
-	120, // 75: chancery.v1.RotationStatus.cross_certificate:type_name -> chancery.v1.RotationStatus.CrossCertificate
-	139, // 76: chancery.v1.Rotation.started:type_name -> google.protobuf.Timestamp
-	139, // 77: chancery.v1.Rotation.since:type_name -> google.protobuf.Timestamp
-	139, // 78: chancery.v1.Rotation.paused:type_name -> google.protobuf.Timestamp
-	139, // 79: chancery.v1.Rotation.ended:type_name -> google.protobuf.Timestamp
-	58,  // 80: chancery.v1.Rotation.gates:type_name -> chancery.v1.Gate
-	61,  // 81: chancery.v1.Rotation.overrides:type_name -> chancery.v1.RotationOverride
-	139, // 82: chancery.v1.Rotation.latest:type_name -> google.protobuf.Timestamp
-	140, // 83: chancery.v1.Rotation.phase_estimate:type_name -> google.protobuf.Duration
-	139, // 84: chancery.v1.Rotation.deadline:type_name -> google.protobuf.Timestamp
-	139, // 85: chancery.v1.Rotation.trusted_until:type_name -> google.protobuf.Timestamp
-	60,  // 86: chancery.v1.Rotation.prospect:type_name -> chancery.v1.RotationProspect
-	139, // 87: chancery.v1.Gate.until:type_name -> google.protobuf.Timestamp
-	59,  // 88: chancery.v1.Gate.waits:type_name -> chancery.v1.RotationWait
-	139, // 89: chancery.v1.RotationWait.expected:type_name -> google.protobuf.Timestamp
-	139, // 90: chancery.v1.RotationWait.until:type_name -> google.protobuf.Timestamp
-	140, // 91: chancery.v1.RotationWait.lasts:type_name -> google.protobuf.Duration
-	139, // 92: chancery.v1.RotationProspect.time:type_name -> google.protobuf.Timestamp
-	59,  // 93: chancery.v1.RotationProspect.later:type_name -> chancery.v1.RotationWait
-	140, // 94: chancery.v1.RotationProspect.step:type_name -> google.protobuf.Duration
-	140, // 95: chancery.v1.RotationProspect.reissue_time:type_name -> google.protobuf.Duration
-	139, // 96: chancery.v1.RotationOverride.time:type_name -> google.protobuf.Timestamp
-	64,  // 97: chancery.v1.ListReplicasResponse.replicas:type_name -> chancery.v1.Replica
-	139, // 98: chancery.v1.Replica.seen:type_name -> google.protobuf.Timestamp
-	139, // 99: chancery.v1.Replica.declared_dead:type_name -> google.protobuf.Timestamp
-	139, // 100: chancery.v1.Predicate.issued_before:type_name -> google.protobuf.Timestamp
-	71,  // 101: chancery.v1.RevokeRequest.predicate:type_name -> chancery.v1.Predicate
-	140, // 102: chancery.v1.RevokeRequest.wait:type_name -> google.protobuf.Duration
-	75,  // 103: chancery.v1.RevokeResponse.certificates:type_name -> chancery.v1.RevokedCertificate
-	74,  // 104: chancery.v1.RevokeResponse.published:type_name -> chancery.v1.PublishedCRLs
-	139, // 105: chancery.v1.RevokedCertificate.not_after:type_name -> google.protobuf.Timestamp
-	140, // 106: chancery.v1.ListRevocationsRequest.wait:type_name -> google.protobuf.Duration
-	80,  // 107: chancery.v1.ListRevocationsResponse.revocations:type_name -> chancery.v1.Revocation
-	74,  // 108: chancery.v1.ListRevocationsResponse.published:type_name -> chancery.v1.PublishedCRLs
-	71,  // 109: chancery.v1.Revocation.predicate:type_name -> chancery.v1.Predicate
-	139, // 110: chancery.v1.Revocation.time:type_name -> google.protobuf.Timestamp
-	139, // 111: chancery.v1.Revocation.restored:type_name -> google.protobuf.Timestamp
-	83,  // 112: chancery.v1.ListServedResponse.agents:type_name -> chancery.v1.ServedByAgent
-	23,  // 113: chancery.v1.ServedByAgent.served:type_name -> chancery.v1.ServedSvid
-	90,  // 114: chancery.v1.GetAuthoritiesResponse.domains:type_name -> chancery.v1.DomainAuthorities
-	91,  // 115: chancery.v1.DomainAuthorities.authorities:type_name -> chancery.v1.Authority
-	139, // 116: chancery.v1.Authority.tainted:type_name -> google.protobuf.Timestamp
-	139, // 117: chancery.v1.GetStatusResponse.time:type_name -> google.protobuf.Timestamp
-	139, // 118: chancery.v1.GetStatusResponse.started:type_name -> google.protobuf.Timestamp
-	125, // 119: chancery.v1.GetStatusResponse.document:type_name -> chancery.v1.GetStatusResponse.Document
-	128, // 120: chancery.v1.GetStatusResponse.certificates:type_name -> chancery.v1.GetStatusResponse.Certificate
-	140, // 121: chancery.v1.GetStatusResponse.max_ttl:type_name -> google.protobuf.Duration
-	129, // 122: chancery.v1.GetStatusResponse.keys:type_name -> chancery.v1.GetStatusResponse.Key
-	130, // 123: chancery.v1.GetStatusResponse.outcomes:type_name -> chancery.v1.GetStatusResponse.Outcome
-	132, // 124: chancery.v1.GetStatusResponse.audit_log:type_name -> chancery.v1.GetStatusResponse.AuditLog
-	133, // 125: chancery.v1.GetStatusResponse.issuance_log:type_name -> chancery.v1.GetStatusResponse.IssuanceLog
-	135, // 126: chancery.v1.GetStatusResponse.clusters:type_name -> chancery.v1.GetStatusResponse.Cluster
-	134, // 127: chancery.v1.GetStatusResponse.crls:type_name -> chancery.v1.GetStatusResponse.Crls
-	127, // 128: chancery.v1.GetStatusResponse.store:type_name -> chancery.v1.GetStatusResponse.Store
-	57,  // 129: chancery.v1.GetStatusResponse.rotation:type_name -> chancery.v1.Rotation
-	122, // 130: chancery.v1.GetStatusResponse.policies:type_name -> chancery.v1.GetStatusResponse.Policies
-	123, // 131: chancery.v1.GetStatusResponse.federation:type_name -> chancery.v1.GetStatusResponse.Federated
-	124, // 132: chancery.v1.GetStatusResponse.bundle_endpoint:type_name -> chancery.v1.GetStatusResponse.BundleEndpoint
-	131, // 133: chancery.v1.GetStatusResponse.disks:type_name -> chancery.v1.GetStatusResponse.Disk
-	92,  // 134: chancery.v1.GetStatusResponse.capacity:type_name -> chancery.v1.Capacity
-	92,  // 135: chancery.v1.GetStatusResponse.agent_capacity:type_name -> chancery.v1.Capacity
-	136, // 136: chancery.v1.GetStatusResponse.problems:type_name -> chancery.v1.GetStatusResponse.Problem
-	136, // 137: chancery.v1.GetStatusResponse.unknown:type_name -> chancery.v1.GetStatusResponse.Problem
-	97,  // 138: chancery.v1.ListTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
-	139, // 139: chancery.v1.ListTrustResponse.time:type_name -> google.protobuf.Timestamp
-	139, // 140: chancery.v1.TrustedDomain.since:type_name -> google.protobuf.Timestamp
-	98,  // 141: chancery.v1.TrustedDomain.relationship:type_name -> chancery.v1.Relationship
-	139, // 142: chancery.v1.Relationship.last_success:type_name -> google.protobuf.Timestamp
-	139, // 143: chancery.v1.Relationship.last_try:type_name -> google.protobuf.Timestamp
-	139, // 144: chancery.v1.Relationship.next_try:type_name -> google.protobuf.Timestamp
-	140, // 145: chancery.v1.Relationship.refresh_hint:type_name -> google.protobuf.Duration
-	97,  // 146: chancery.v1.RefreshTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
-	105, // 147: chancery.v1.ShowNamingResponse.services:type_name -> chancery.v1.NamedService
-	106, // 148: chancery.v1.NamedService.identities:type_name -> chancery.v1.NamedIdentity
-	139, // 149: chancery.v1.NamedIdentity.until:type_name -> google.protobuf.Timestamp
-	110, // 150: chancery.v1.ListPoliciesResponse.policies:type_name -> chancery.v1.PolicyStatus
-	109, // 151: chancery.v1.ListPoliciesResponse.cohorts:type_name -> chancery.v1.WorkloadCohorts
-	137, // 152: chancery.v1.WorkloadCohorts.all:type_name -> chancery.v1.WorkloadCohorts.Cohort
-	20,  // 153: chancery.v1.PolicyStatus.rejections:type_name -> chancery.v1.PolicyRejection
-	112, // 154: chancery.v1.ExportPoliciesRequest.query:type_name -> chancery.v1.WorkloadQuery
-	114, // 155: chancery.v1.WorkloadSummary.coverage:type_name -> chancery.v1.WorkloadCoverage
-	138, // 156: chancery.v1.WorkloadSummary.unenforced:type_name -> chancery.v1.WorkloadSummary.UnenforcedEntry
-	113, // 157: chancery.v1.ExportPoliciesResponse.summary:type_name -> chancery.v1.WorkloadSummary
-	139, // 158: chancery.v1.RotationStatus.CrossCertificate.until:type_name -> google.protobuf.Timestamp
-	139, // 159: chancery.v1.RotationStatus.Undo.until:type_name -> google.protobuf.Timestamp
-	139, // 160: chancery.v1.GetStatusResponse.Federated.since:type_name -> google.protobuf.Timestamp
-	98,  // 161: chancery.v1.GetStatusResponse.Federated.relationship:type_name -> chancery.v1.Relationship
-	139, // 162: chancery.v1.GetStatusResponse.BundleEndpoint.not_after:type_name -> google.protobuf.Timestamp
-	126, // 163: chancery.v1.GetStatusResponse.Document.logs:type_name -> chancery.v1.GetStatusResponse.Log
-	139, // 164: chancery.v1.GetStatusResponse.Document.requested:type_name -> google.protobuf.Timestamp
-	139, // 165: chancery.v1.GetStatusResponse.Store.confirmed:type_name -> google.protobuf.Timestamp
-	64,  // 166: chancery.v1.GetStatusResponse.Store.replicas:type_name -> chancery.v1.Replica
-	139, // 167: chancery.v1.GetStatusResponse.Store.imported:type_name -> google.protobuf.Timestamp
-	139, // 168: chancery.v1.GetStatusResponse.Store.changed:type_name -> google.protobuf.Timestamp
-	139, // 169: chancery.v1.GetStatusResponse.Certificate.tainted:type_name -> google.protobuf.Timestamp
-	139, // 170: chancery.v1.GetStatusResponse.Key.checked:type_name -> google.protobuf.Timestamp
-	140, // 171: chancery.v1.GetStatusResponse.Key.took:type_name -> google.protobuf.Duration
-	139, // 172: chancery.v1.GetStatusResponse.Key.waiting:type_name -> google.protobuf.Timestamp
-	140, // 173: chancery.v1.GetStatusResponse.Disk.observed:type_name -> google.protobuf.Duration
-	139, // 174: chancery.v1.GetStatusResponse.Disk.pruned:type_name -> google.protobuf.Timestamp
-	139, // 175: chancery.v1.GetStatusResponse.IssuanceLog.checkpoint:type_name -> google.protobuf.Timestamp
-	139, // 176: chancery.v1.GetStatusResponse.IssuanceLog.sequenced:type_name -> google.protobuf.Timestamp
-	139, // 177: chancery.v1.GetStatusResponse.Crls.failing:type_name -> google.protobuf.Timestamp
-	139, // 178: chancery.v1.GetStatusResponse.Crls.ends:type_name -> google.protobuf.Timestamp
-	139, // 179: chancery.v1.GetStatusResponse.Crls.published:type_name -> google.protobuf.Timestamp
-	139, // 180: chancery.v1.GetStatusResponse.Crls.due:type_name -> google.protobuf.Timestamp
-	38,  // 181: chancery.v1.Issuance.Issue:input_type -> chancery.v1.IssueRequest
-	11,  // 182: chancery.v1.Issuance.Sync:input_type -> chancery.v1.SyncRequest
-	0,   // 183: chancery.v1.Issuance.GetBundle:input_type -> chancery.v1.GetBundleRequest
-	33,  // 184: chancery.v1.Mesh.GetMeshStatus:input_type -> chancery.v1.GetMeshStatusRequest
-	30,  // 185: chancery.v1.Mesh.ExplainRoute:input_type -> chancery.v1.ExplainRouteRequest
-	28,  // 186: chancery.v1.Mesh.GetExternalServices:input_type -> chancery.v1.GetExternalServicesRequest
-	88,  // 187: chancery.v1.Admin.GetAuthorities:input_type -> chancery.v1.GetAuthoritiesRequest
-	84,  // 188: chancery.v1.Admin.RequestIssuer:input_type -> chancery.v1.RequestIssuerRequest
-	86,  // 189: chancery.v1.Admin.ImportIssuer:input_type -> chancery.v1.ImportIssuerRequest
-	72,  // 190: chancery.v1.Admin.Revoke:input_type -> chancery.v1.RevokeRequest
-	76,  // 191: chancery.v1.Admin.Restore:input_type -> chancery.v1.RestoreRequest
-	78,  // 192: chancery.v1.Admin.ListRevocations:input_type -> chancery.v1.ListRevocationsRequest
-	81,  // 193: chancery.v1.Admin.ListServed:input_type -> chancery.v1.ListServedRequest
-	93,  // 194: chancery.v1.Admin.GetStatus:input_type -> chancery.v1.GetStatusRequest
-	62,  // 195: chancery.v1.Admin.ListReplicas:input_type -> chancery.v1.ListReplicasRequest
-	65,  // 196: chancery.v1.Admin.ForgetReplica:input_type -> chancery.v1.ForgetReplicaRequest
-	69,  // 197: chancery.v1.Admin.ExportState:input_type -> chancery.v1.ExportStateRequest
-	50,  // 198: chancery.v1.Admin.PlanRotation:input_type -> chancery.v1.StartRotationRequest
-	50,  // 199: chancery.v1.Admin.StartRotation:input_type -> chancery.v1.StartRotationRequest
-	53,  // 200: chancery.v1.Admin.GetRotation:input_type -> chancery.v1.GetRotationRequest
-	95,  // 201: chancery.v1.Admin.ListTrust:input_type -> chancery.v1.ListTrustRequest
-	99,  // 202: chancery.v1.Admin.ImportTrust:input_type -> chancery.v1.ImportTrustRequest
-	101, // 203: chancery.v1.Admin.RefreshTrust:input_type -> chancery.v1.RefreshTrustRequest
-	103, // 204: chancery.v1.Admin.ShowNaming:input_type -> chancery.v1.ShowNamingRequest
-	107, // 205: chancery.v1.Admin.ListPolicies:input_type -> chancery.v1.ListPoliciesRequest
-	111, // 206: chancery.v1.Admin.ExportPolicies:input_type -> chancery.v1.ExportPoliciesRequest
-	54,  // 207: chancery.v1.Admin.ChangeRotation:input_type -> chancery.v1.ChangeRotationRequest
-	67,  // 208: chancery.v1.Sealing.ResealState:input_type -> chancery.v1.ResealStateRequest
-	40,  // 209: chancery.v1.Issuance.Issue:output_type -> chancery.v1.IssueResponse
-	24,  // 210: chancery.v1.Issuance.Sync:output_type -> chancery.v1.SyncUpdate
-	1,   // 211: chancery.v1.Issuance.GetBundle:output_type -> chancery.v1.SignedBundle
-	34,  // 212: chancery.v1.Mesh.GetMeshStatus:output_type -> chancery.v1.GetMeshStatusResponse
-	31,  // 213: chancery.v1.Mesh.ExplainRoute:output_type -> chancery.v1.ExplainRouteResponse
-	29,  // 214: chancery.v1.Mesh.GetExternalServices:output_type -> chancery.v1.GetExternalServicesResponse
-	89,  // 215: chancery.v1.Admin.GetAuthorities:output_type -> chancery.v1.GetAuthoritiesResponse
-	85,  // 216: chancery.v1.Admin.RequestIssuer:output_type -> chancery.v1.RequestIssuerResponse
-	87,  // 217: chancery.v1.Admin.ImportIssuer:output_type -> chancery.v1.ImportIssuerResponse
-	73,  // 218: chancery.v1.Admin.Revoke:output_type -> chancery.v1.RevokeResponse
-	77,  // 219: chancery.v1.Admin.Restore:output_type -> chancery.v1.RestoreResponse
-	79,  // 220: chancery.v1.Admin.ListRevocations:output_type -> chancery.v1.ListRevocationsResponse
-	82,  // 221: chancery.v1.Admin.ListServed:output_type -> chancery.v1.ListServedResponse
-	94,  // 222: chancery.v1.Admin.GetStatus:output_type -> chancery.v1.GetStatusResponse
-	63,  // 223: chancery.v1.Admin.ListReplicas:output_type -> chancery.v1.ListReplicasResponse
-	66,  // 224: chancery.v1.Admin.ForgetReplica:output_type -> chancery.v1.ForgetReplicaResponse
-	70,  // 225: chancery.v1.Admin.ExportState:output_type -> chancery.v1.ExportStateResponse
-	51,  // 226: chancery.v1.Admin.PlanRotation:output_type -> chancery.v1.PlanRotationResponse
-	55,  // 227: chancery.v1.Admin.StartRotation:output_type -> chancery.v1.RotationStatus
-	55,  // 228: chancery.v1.Admin.GetRotation:output_type -> chancery.v1.RotationStatus
-	96,  // 229: chancery.v1.Admin.ListTrust:output_type -> chancery.v1.ListTrustResponse
-	100, // 230: chancery.v1.Admin.ImportTrust:output_type -> chancery.v1.ImportTrustResponse
-	102, // 231: chancery.v1.Admin.RefreshTrust:output_type -> chancery.v1.RefreshTrustResponse
-	104, // 232: chancery.v1.Admin.ShowNaming:output_type -> chancery.v1.ShowNamingResponse
-	108, // 233: chancery.v1.Admin.ListPolicies:output_type -> chancery.v1.ListPoliciesResponse
-	115, // 234: chancery.v1.Admin.ExportPolicies:output_type -> chancery.v1.ExportPoliciesResponse
-	55,  // 235: chancery.v1.Admin.ChangeRotation:output_type -> chancery.v1.RotationStatus
-	68,  // 236: chancery.v1.Sealing.ResealState:output_type -> chancery.v1.ResealStateResponse
-	209, // [209:237] is the sub-list for method output_type
-	181, // [181:209] is the sub-list for method input_type
-	181, // [181:181] is the sub-list for extension type_name
-	181, // [181:181] is the sub-list for extension extendee
-	0,   // [0:181] is the sub-list for field type_name
+	26,  // 45: chancery.v1.SyncUpdate.pod_names:type_name -> chancery.v1.PodNames
+	25,  // 46: chancery.v1.SyncUpdate.shorter_crls:type_name -> chancery.v1.ShorterCRLs
+	119, // 47: chancery.v1.PodNames.pods:type_name -> chancery.v1.PodNames.Pod
+	33,  // 48: chancery.v1.ExplainRouteResponse.hops:type_name -> chancery.v1.RouteHop
+	38,  // 49: chancery.v1.GetMeshStatusResponse.invalid:type_name -> chancery.v1.InvalidMeshObject
+	36,  // 50: chancery.v1.GetMeshStatusResponse.global_clusters:type_name -> chancery.v1.GlobalCluster
+	37,  // 51: chancery.v1.GetMeshStatusResponse.global_services:type_name -> chancery.v1.GlobalService
+	120, // 52: chancery.v1.GlobalService.remote_endpoints:type_name -> chancery.v1.GlobalService.RemoteEndpointsEntry
+	40,  // 53: chancery.v1.IssueRequest.requests:type_name -> chancery.v1.CertificateRequest
+	141, // 54: chancery.v1.CertificateRequest.lifetime:type_name -> google.protobuf.Duration
+	140, // 55: chancery.v1.CertificateRequest.replaces_until:type_name -> google.protobuf.Timestamp
+	42,  // 56: chancery.v1.IssueResponse.results:type_name -> chancery.v1.Result
+	45,  // 57: chancery.v1.IssueResponse.bundle:type_name -> chancery.v1.Bundle
+	1,   // 58: chancery.v1.IssueResponse.signed_bundle:type_name -> chancery.v1.SignedBundle
+	44,  // 59: chancery.v1.Result.certificate:type_name -> chancery.v1.Certificate
+	43,  // 60: chancery.v1.Result.refusal:type_name -> chancery.v1.Refusal
+	141, // 61: chancery.v1.Refusal.retry_after:type_name -> google.protobuf.Duration
+	140, // 62: chancery.v1.Certificate.not_after:type_name -> google.protobuf.Timestamp
+	46,  // 63: chancery.v1.Bundle.kin:type_name -> chancery.v1.DomainRoots
+	48,  // 64: chancery.v1.Federation.bundles:type_name -> chancery.v1.ForeignBundle
+	141, // 65: chancery.v1.StartRotationRequest.deadline:type_name -> google.protobuf.Duration
+	53,  // 66: chancery.v1.PlanRotationResponse.phases:type_name -> chancery.v1.PlannedPhase
+	61,  // 67: chancery.v1.PlanRotationResponse.prospect:type_name -> chancery.v1.RotationProspect
+	141, // 68: chancery.v1.PlannedPhase.least:type_name -> google.protobuf.Duration
+	141, // 69: chancery.v1.PlannedPhase.most:type_name -> google.protobuf.Duration
+	141, // 70: chancery.v1.ChangeRotationRequest.deadline:type_name -> google.protobuf.Duration
+	58,  // 71: chancery.v1.RotationStatus.rotation:type_name -> chancery.v1.Rotation
+	58,  // 72: chancery.v1.RotationStatus.past:type_name -> chancery.v1.Rotation
+	140, // 73: chancery.v1.RotationStatus.time:type_name -> google.protobuf.Timestamp
+	57,  // 74: chancery.v1.RotationStatus.former:type_name -> chancery.v1.FormerUse
+	122, // 75: chancery.v1.RotationStatus.undo:type_name -> chancery.v1.RotationStatus.Undo
+	121, // 76: chancery.v1.RotationStatus.cross_certificate:type_name -> chancery.v1.RotationStatus.CrossCertificate
+	140, // 77: chancery.v1.Rotation.started:type_name -> google.protobuf.Timestamp
+	140, // 78: chancery.v1.Rotation.since:type_name -> google.protobuf.Timestamp
+	140, // 79: chancery.v1.Rotation.paused:type_name -> google.protobuf.Timestamp
+	140, // 80: chancery.v1.Rotation.ended:type_name -> google.protobuf.Timestamp
+	59,  // 81: chancery.v1.Rotation.gates:type_name -> chancery.v1.Gate
+	62,  // 82: chancery.v1.Rotation.overrides:type_name -> chancery.v1.RotationOverride
+	140, // 83: chancery.v1.Rotation.latest:type_name -> google.protobuf.Timestamp
+	141, // 84: chancery.v1.Rotation.phase_estimate:type_name -> google.protobuf.Duration
+	140, // 85: chancery.v1.Rotation.deadline:type_name -> google.protobuf.Timestamp
+	140, // 86: chancery.v1.Rotation.trusted_until:type_name -> google.protobuf.Timestamp
+	61,  // 87: chancery.v1.Rotation.prospect:type_name -> chancery.v1.RotationProspect
+	140, // 88: chancery.v1.Gate.until:type_name -> google.protobuf.Timestamp
+	60,  // 89: chancery.v1.Gate.waits:type_name -> chancery.v1.RotationWait
+	140, // 90: chancery.v1.RotationWait.expected:type_name -> google.protobuf.Timestamp
+	140, // 91: chancery.v1.RotationWait.until:type_name -> google.protobuf.Timestamp
+	141, // 92: chancery.v1.RotationWait.lasts:type_name -> google.protobuf.Duration
+	140, // 93: chancery.v1.RotationProspect.time:type_name -> google.protobuf.Timestamp
+	60,  // 94: chancery.v1.RotationProspect.later:type_name -> chancery.v1.RotationWait
+	141, // 95: chancery.v1.RotationProspect.step:type_name -> google.protobuf.Duration
+	141, // 96: chancery.v1.RotationProspect.reissue_time:type_name -> google.protobuf.Duration
+	140, // 97: chancery.v1.RotationOverride.time:type_name -> google.protobuf.Timestamp
+	65,  // 98: chancery.v1.ListReplicasResponse.replicas:type_name -> chancery.v1.Replica
+	140, // 99: chancery.v1.Replica.seen:type_name -> google.protobuf.Timestamp
+	140, // 100: chancery.v1.Replica.declared_dead:type_name -> google.protobuf.Timestamp
+	140, // 101: chancery.v1.Predicate.issued_before:type_name -> google.protobuf.Timestamp
+	72,  // 102: chancery.v1.RevokeRequest.predicate:type_name -> chancery.v1.Predicate
+	141, // 103: chancery.v1.RevokeRequest.wait:type_name -> google.protobuf.Duration
+	76,  // 104: chancery.v1.RevokeResponse.certificates:type_name -> chancery.v1.RevokedCertificate
+	75,  // 105: chancery.v1.RevokeResponse.published:type_name -> chancery.v1.PublishedCRLs
+	140, // 106: chancery.v1.RevokedCertificate.not_after:type_name -> google.protobuf.Timestamp
+	141, // 107: chancery.v1.ListRevocationsRequest.wait:type_name -> google.protobuf.Duration
+	81,  // 108: chancery.v1.ListRevocationsResponse.revocations:type_name -> chancery.v1.Revocation
+	75,  // 109: chancery.v1.ListRevocationsResponse.published:type_name -> chancery.v1.PublishedCRLs
+	72,  // 110: chancery.v1.Revocation.predicate:type_name -> chancery.v1.Predicate
+	140, // 111: chancery.v1.Revocation.time:type_name -> google.protobuf.Timestamp
+	140, // 112: chancery.v1.Revocation.restored:type_name -> google.protobuf.Timestamp
+	84,  // 113: chancery.v1.ListServedResponse.agents:type_name -> chancery.v1.ServedByAgent
+	23,  // 114: chancery.v1.ServedByAgent.served:type_name -> chancery.v1.ServedSvid
+	91,  // 115: chancery.v1.GetAuthoritiesResponse.domains:type_name -> chancery.v1.DomainAuthorities
+	92,  // 116: chancery.v1.DomainAuthorities.authorities:type_name -> chancery.v1.Authority
+	140, // 117: chancery.v1.Authority.tainted:type_name -> google.protobuf.Timestamp
+	140, // 118: chancery.v1.GetStatusResponse.time:type_name -> google.protobuf.Timestamp
+	140, // 119: chancery.v1.GetStatusResponse.started:type_name -> google.protobuf.Timestamp
+	126, // 120: chancery.v1.GetStatusResponse.document:type_name -> chancery.v1.GetStatusResponse.Document
+	129, // 121: chancery.v1.GetStatusResponse.certificates:type_name -> chancery.v1.GetStatusResponse.Certificate
+	141, // 122: chancery.v1.GetStatusResponse.max_ttl:type_name -> google.protobuf.Duration
+	130, // 123: chancery.v1.GetStatusResponse.keys:type_name -> chancery.v1.GetStatusResponse.Key
+	131, // 124: chancery.v1.GetStatusResponse.outcomes:type_name -> chancery.v1.GetStatusResponse.Outcome
+	133, // 125: chancery.v1.GetStatusResponse.audit_log:type_name -> chancery.v1.GetStatusResponse.AuditLog
+	134, // 126: chancery.v1.GetStatusResponse.issuance_log:type_name -> chancery.v1.GetStatusResponse.IssuanceLog
+	136, // 127: chancery.v1.GetStatusResponse.clusters:type_name -> chancery.v1.GetStatusResponse.Cluster
+	135, // 128: chancery.v1.GetStatusResponse.crls:type_name -> chancery.v1.GetStatusResponse.Crls
+	128, // 129: chancery.v1.GetStatusResponse.store:type_name -> chancery.v1.GetStatusResponse.Store
+	58,  // 130: chancery.v1.GetStatusResponse.rotation:type_name -> chancery.v1.Rotation
+	123, // 131: chancery.v1.GetStatusResponse.policies:type_name -> chancery.v1.GetStatusResponse.Policies
+	124, // 132: chancery.v1.GetStatusResponse.federation:type_name -> chancery.v1.GetStatusResponse.Federated
+	125, // 133: chancery.v1.GetStatusResponse.bundle_endpoint:type_name -> chancery.v1.GetStatusResponse.BundleEndpoint
+	132, // 134: chancery.v1.GetStatusResponse.disks:type_name -> chancery.v1.GetStatusResponse.Disk
+	93,  // 135: chancery.v1.GetStatusResponse.capacity:type_name -> chancery.v1.Capacity
+	93,  // 136: chancery.v1.GetStatusResponse.agent_capacity:type_name -> chancery.v1.Capacity
+	137, // 137: chancery.v1.GetStatusResponse.problems:type_name -> chancery.v1.GetStatusResponse.Problem
+	137, // 138: chancery.v1.GetStatusResponse.unknown:type_name -> chancery.v1.GetStatusResponse.Problem
+	98,  // 139: chancery.v1.ListTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
+	140, // 140: chancery.v1.ListTrustResponse.time:type_name -> google.protobuf.Timestamp
+	140, // 141: chancery.v1.TrustedDomain.since:type_name -> google.protobuf.Timestamp
+	99,  // 142: chancery.v1.TrustedDomain.relationship:type_name -> chancery.v1.Relationship
+	140, // 143: chancery.v1.Relationship.last_success:type_name -> google.protobuf.Timestamp
+	140, // 144: chancery.v1.Relationship.last_try:type_name -> google.protobuf.Timestamp
+	140, // 145: chancery.v1.Relationship.next_try:type_name -> google.protobuf.Timestamp
+	141, // 146: chancery.v1.Relationship.refresh_hint:type_name -> google.protobuf.Duration
+	98,  // 147: chancery.v1.RefreshTrustResponse.domains:type_name -> chancery.v1.TrustedDomain
+	106, // 148: chancery.v1.ShowNamingResponse.services:type_name -> chancery.v1.NamedService
+	107, // 149: chancery.v1.NamedService.identities:type_name -> chancery.v1.NamedIdentity
+	140, // 150: chancery.v1.NamedIdentity.until:type_name -> google.protobuf.Timestamp
+	111, // 151: chancery.v1.ListPoliciesResponse.policies:type_name -> chancery.v1.PolicyStatus
+	110, // 152: chancery.v1.ListPoliciesResponse.cohorts:type_name -> chancery.v1.WorkloadCohorts
+	138, // 153: chancery.v1.WorkloadCohorts.all:type_name -> chancery.v1.WorkloadCohorts.Cohort
+	20,  // 154: chancery.v1.PolicyStatus.rejections:type_name -> chancery.v1.PolicyRejection
+	113, // 155: chancery.v1.ExportPoliciesRequest.query:type_name -> chancery.v1.WorkloadQuery
+	115, // 156: chancery.v1.WorkloadSummary.coverage:type_name -> chancery.v1.WorkloadCoverage
+	139, // 157: chancery.v1.WorkloadSummary.unenforced:type_name -> chancery.v1.WorkloadSummary.UnenforcedEntry
+	114, // 158: chancery.v1.ExportPoliciesResponse.summary:type_name -> chancery.v1.WorkloadSummary
+	140, // 159: chancery.v1.RotationStatus.CrossCertificate.until:type_name -> google.protobuf.Timestamp
+	140, // 160: chancery.v1.RotationStatus.Undo.until:type_name -> google.protobuf.Timestamp
+	140, // 161: chancery.v1.GetStatusResponse.Federated.since:type_name -> google.protobuf.Timestamp
+	99,  // 162: chancery.v1.GetStatusResponse.Federated.relationship:type_name -> chancery.v1.Relationship
+	140, // 163: chancery.v1.GetStatusResponse.BundleEndpoint.not_after:type_name -> google.protobuf.Timestamp
+	127, // 164: chancery.v1.GetStatusResponse.Document.logs:type_name -> chancery.v1.GetStatusResponse.Log
+	140, // 165: chancery.v1.GetStatusResponse.Document.requested:type_name -> google.protobuf.Timestamp
+	140, // 166: chancery.v1.GetStatusResponse.Store.confirmed:type_name -> google.protobuf.Timestamp
+	65,  // 167: chancery.v1.GetStatusResponse.Store.replicas:type_name -> chancery.v1.Replica
+	140, // 168: chancery.v1.GetStatusResponse.Store.imported:type_name -> google.protobuf.Timestamp
+	140, // 169: chancery.v1.GetStatusResponse.Store.changed:type_name -> google.protobuf.Timestamp
+	140, // 170: chancery.v1.GetStatusResponse.Certificate.tainted:type_name -> google.protobuf.Timestamp
+	140, // 171: chancery.v1.GetStatusResponse.Key.checked:type_name -> google.protobuf.Timestamp
+	141, // 172: chancery.v1.GetStatusResponse.Key.took:type_name -> google.protobuf.Duration
+	140, // 173: chancery.v1.GetStatusResponse.Key.waiting:type_name -> google.protobuf.Timestamp
+	141, // 174: chancery.v1.GetStatusResponse.Disk.observed:type_name -> google.protobuf.Duration
+	140, // 175: chancery.v1.GetStatusResponse.Disk.pruned:type_name -> google.protobuf.Timestamp
+	140, // 176: chancery.v1.GetStatusResponse.IssuanceLog.checkpoint:type_name -> google.protobuf.Timestamp
+	140, // 177: chancery.v1.GetStatusResponse.IssuanceLog.sequenced:type_name -> google.protobuf.Timestamp
+	140, // 178: chancery.v1.GetStatusResponse.Crls.failing:type_name -> google.protobuf.Timestamp
+	140, // 179: chancery.v1.GetStatusResponse.Crls.ends:type_name -> google.protobuf.Timestamp
+	140, // 180: chancery.v1.GetStatusResponse.Crls.published:type_name -> google.protobuf.Timestamp
+	140, // 181: chancery.v1.GetStatusResponse.Crls.due:type_name -> google.protobuf.Timestamp
+	39,  // 182: chancery.v1.Issuance.Issue:input_type -> chancery.v1.IssueRequest
+	11,  // 183: chancery.v1.Issuance.Sync:input_type -> chancery.v1.SyncRequest
+	0,   // 184: chancery.v1.Issuance.GetBundle:input_type -> chancery.v1.GetBundleRequest
+	34,  // 185: chancery.v1.Mesh.GetMeshStatus:input_type -> chancery.v1.GetMeshStatusRequest
+	31,  // 186: chancery.v1.Mesh.ExplainRoute:input_type -> chancery.v1.ExplainRouteRequest
+	29,  // 187: chancery.v1.Mesh.GetExternalServices:input_type -> chancery.v1.GetExternalServicesRequest
+	89,  // 188: chancery.v1.Admin.GetAuthorities:input_type -> chancery.v1.GetAuthoritiesRequest
+	85,  // 189: chancery.v1.Admin.RequestIssuer:input_type -> chancery.v1.RequestIssuerRequest
+	87,  // 190: chancery.v1.Admin.ImportIssuer:input_type -> chancery.v1.ImportIssuerRequest
+	73,  // 191: chancery.v1.Admin.Revoke:input_type -> chancery.v1.RevokeRequest
+	77,  // 192: chancery.v1.Admin.Restore:input_type -> chancery.v1.RestoreRequest
+	79,  // 193: chancery.v1.Admin.ListRevocations:input_type -> chancery.v1.ListRevocationsRequest
+	82,  // 194: chancery.v1.Admin.ListServed:input_type -> chancery.v1.ListServedRequest
+	94,  // 195: chancery.v1.Admin.GetStatus:input_type -> chancery.v1.GetStatusRequest
+	63,  // 196: chancery.v1.Admin.ListReplicas:input_type -> chancery.v1.ListReplicasRequest
+	66,  // 197: chancery.v1.Admin.ForgetReplica:input_type -> chancery.v1.ForgetReplicaRequest
+	70,  // 198: chancery.v1.Admin.ExportState:input_type -> chancery.v1.ExportStateRequest
+	51,  // 199: chancery.v1.Admin.PlanRotation:input_type -> chancery.v1.StartRotationRequest
+	51,  // 200: chancery.v1.Admin.StartRotation:input_type -> chancery.v1.StartRotationRequest
+	54,  // 201: chancery.v1.Admin.GetRotation:input_type -> chancery.v1.GetRotationRequest
+	96,  // 202: chancery.v1.Admin.ListTrust:input_type -> chancery.v1.ListTrustRequest
+	100, // 203: chancery.v1.Admin.ImportTrust:input_type -> chancery.v1.ImportTrustRequest
+	102, // 204: chancery.v1.Admin.RefreshTrust:input_type -> chancery.v1.RefreshTrustRequest
+	104, // 205: chancery.v1.Admin.ShowNaming:input_type -> chancery.v1.ShowNamingRequest
+	108, // 206: chancery.v1.Admin.ListPolicies:input_type -> chancery.v1.ListPoliciesRequest
+	112, // 207: chancery.v1.Admin.ExportPolicies:input_type -> chancery.v1.ExportPoliciesRequest
+	55,  // 208: chancery.v1.Admin.ChangeRotation:input_type -> chancery.v1.ChangeRotationRequest
+	68,  // 209: chancery.v1.Sealing.ResealState:input_type -> chancery.v1.ResealStateRequest
+	41,  // 210: chancery.v1.Issuance.Issue:output_type -> chancery.v1.IssueResponse
+	24,  // 211: chancery.v1.Issuance.Sync:output_type -> chancery.v1.SyncUpdate
+	1,   // 212: chancery.v1.Issuance.GetBundle:output_type -> chancery.v1.SignedBundle
+	35,  // 213: chancery.v1.Mesh.GetMeshStatus:output_type -> chancery.v1.GetMeshStatusResponse
+	32,  // 214: chancery.v1.Mesh.ExplainRoute:output_type -> chancery.v1.ExplainRouteResponse
+	30,  // 215: chancery.v1.Mesh.GetExternalServices:output_type -> chancery.v1.GetExternalServicesResponse
+	90,  // 216: chancery.v1.Admin.GetAuthorities:output_type -> chancery.v1.GetAuthoritiesResponse
+	86,  // 217: chancery.v1.Admin.RequestIssuer:output_type -> chancery.v1.RequestIssuerResponse
+	88,  // 218: chancery.v1.Admin.ImportIssuer:output_type -> chancery.v1.ImportIssuerResponse
+	74,  // 219: chancery.v1.Admin.Revoke:output_type -> chancery.v1.RevokeResponse
+	78,  // 220: chancery.v1.Admin.Restore:output_type -> chancery.v1.RestoreResponse
+	80,  // 221: chancery.v1.Admin.ListRevocations:output_type -> chancery.v1.ListRevocationsResponse
+	83,  // 222: chancery.v1.Admin.ListServed:output_type -> chancery.v1.ListServedResponse
+	95,  // 223: chancery.v1.Admin.GetStatus:output_type -> chancery.v1.GetStatusResponse
+	64,  // 224: chancery.v1.Admin.ListReplicas:output_type -> chancery.v1.ListReplicasResponse
+	67,  // 225: chancery.v1.Admin.ForgetReplica:output_type -> chancery.v1.ForgetReplicaResponse
+	71,  // 226: chancery.v1.Admin.ExportState:output_type -> chancery.v1.ExportStateResponse
+	52,  // 227: chancery.v1.Admin.PlanRotation:output_type -> chancery.v1.PlanRotationResponse
+	56,  // 228: chancery.v1.Admin.StartRotation:output_type -> chancery.v1.RotationStatus
+	56,  // 229: chancery.v1.Admin.GetRotation:output_type -> chancery.v1.RotationStatus
+	97,  // 230: chancery.v1.Admin.ListTrust:output_type -> chancery.v1.ListTrustResponse
+	101, // 231: chancery.v1.Admin.ImportTrust:output_type -> chancery.v1.ImportTrustResponse
+	103, // 232: chancery.v1.Admin.RefreshTrust:output_type -> chancery.v1.RefreshTrustResponse
+	105, // 233: chancery.v1.Admin.ShowNaming:output_type -> chancery.v1.ShowNamingResponse
+	109, // 234: chancery.v1.Admin.ListPolicies:output_type -> chancery.v1.ListPoliciesResponse
+	116, // 235: chancery.v1.Admin.ExportPolicies:output_type -> chancery.v1.ExportPoliciesResponse
+	56,  // 236: chancery.v1.Admin.ChangeRotation:output_type -> chancery.v1.RotationStatus
+	69,  // 237: chancery.v1.Sealing.ResealState:output_type -> chancery.v1.ResealStateResponse
+	210, // [210:238] is the sub-list for method output_type
+	182, // [182:210] is the sub-list for method input_type
+	182, // [182:182] is the sub-list for extension type_name
+	182, // [182:182] is the sub-list for extension extendee
+	0,   // [0:182] is the sub-list for field type_name
 }
 
 func init() { file_chancery_proto_init() }
@@ -12717,21 +12777,21 @@ func file_chancery_proto_init() {
 	file_chancery_registration_proto_init()
 	file_chancery_proto_msgTypes[2].OneofWrappers = []any{}
 	file_chancery_proto_msgTypes[6].OneofWrappers = []any{}
-	file_chancery_proto_msgTypes[41].OneofWrappers = []any{
+	file_chancery_proto_msgTypes[42].OneofWrappers = []any{
 		(*Result_Certificate)(nil),
 		(*Result_Refusal)(nil),
 	}
-	file_chancery_proto_msgTypes[50].OneofWrappers = []any{}
-	file_chancery_proto_msgTypes[54].OneofWrappers = []any{}
-	file_chancery_proto_msgTypes[112].OneofWrappers = []any{}
-	file_chancery_proto_msgTypes[131].OneofWrappers = []any{}
+	file_chancery_proto_msgTypes[51].OneofWrappers = []any{}
+	file_chancery_proto_msgTypes[55].OneofWrappers = []any{}
+	file_chancery_proto_msgTypes[113].OneofWrappers = []any{}
+	file_chancery_proto_msgTypes[132].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_proto_rawDesc), len(file_chancery_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   139,
+			NumMessages:   140,
 			NumExtensions: 0,
 			NumServices:   4,
 		},

@@ -340,6 +340,11 @@ var Catalogue = slices.Concat([]Entry{
 			"revoked certificates. A restore that loses an issuer causes this.",
 		"The agent renews the SVID within seconds. If the finding stays, check the agent's log and clock, and " +
 			"restart it."},
+	{"crl.shortened", warns,
+		"A node's CSI driver lacks the memory to give each volume the whole CRLs. Programs that read `crl.pem` there " +
+			"accept the revoked certificates that are left out.",
+		"Raise the memory limit in `agent.csiResources`, or give the attribute `crl: none` to volumes whose programs " +
+			"read no CRLs (docs/reference/files.md#memory). It also clears after the certificates have expired."},
 	{"sibling.lost", warns,
 		"A sibling's CRLs have expired or were never fetched. Revocations stay enforced without them.",
 		"Restore the connection to it, or its files. If it is gone for good, remove it from `siblings`. If it has " +

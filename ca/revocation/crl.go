@@ -32,6 +32,8 @@ const (
 	MaxFullEntries = 300_000
 	// smallEntries bounds the entries of the small CRLs, so that they fit into a ConfigMap with those of siblings.
 	smallEntries = 10_000
+	// tinyEntries bounds the entries of the tiny CRLs, so that a node has the memory to give each pod a copy.
+	tinyEntries = 1_000
 	// expiryGrace is the minimum time that an expired certificate stays on CRLs, because a verifier with a slow clock
 	// would accept it. It is removed only when a CRL is signed anyway; otherwise a mass revocation would push megabytes
 	// to every agent each minute.
@@ -46,6 +48,7 @@ type signed struct {
 	der    []byte
 	full   []byte    // the same with the entries beyond MaxEntries; nil if the issuer has none
 	small  []byte    // the same with only its part of smallEntries; nil if that is all
+	tiny   []byte    // likewise for tinyEntries
 	number uint64    // of the document's CRLs
 	ends   time.Time // nextUpdate
 	final  bool      // it expires with its issuer, so no later CRL can last longer
@@ -216,11 +219,15 @@ func (m *Manager) sign(ctx context.Context, s *authority.CRLSigner) (signed, err
 		full, err = m.signEntries(ctx, s, all)
 		x.full = full.der
 	}
-	if few := entriesOf(s.ID, fewer(m.at.entries, m.maxSmall)); err == nil && len(few) < len(entries) {
-		var small signed
-		small, err = m.signEntries(ctx, s, few)
-		x.small = small.der
+	shorter := func(n int) []byte {
+		var short signed
+		if few := entriesOf(s.ID, fewer(m.at.entries, n)); err == nil && len(few) < len(entries) {
+			short, err = m.signEntries(ctx, s, few)
+		}
+		return short.der
 	}
+	x.small = shorter(m.maxSmall)
+	x.tiny = shorter(tinyEntries)
 	return x, err
 }
 

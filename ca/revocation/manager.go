@@ -47,6 +47,9 @@ type Lists struct {
 	FullCRLs [][]byte
 	// SmallCRLs is empty, or has a replacement for each of CRLs, for destinations that hold only 10,000 entries.
 	SmallCRLs [][]byte
+	// ShorterCRLs has only the CRLs that differ in 10,000 entries, and then those that differ in 1,000, also for
+	// PartialCRLs. See trust.CRLs.WithShorter.
+	ShorterCRLs [2][][]byte
 	// RootCRLs are those of the roots whose keys this CA has. They are not for proxies.
 	RootCRLs [][]byte
 	// PartialCRLs are those of the other issuers, if CRLs is empty because one has none. They are not for proxies.
@@ -418,7 +421,13 @@ func (m *Manager) publish(next *Lists, signers []authority.CRLSigner, off []stri
 			} else if full := m.last[key].full; full != nil {
 				next.FullCRLs = append(next.FullCRLs, full)
 			}
-			if x := m.last[key]; x.small != nil {
+			x := m.last[key]
+			for step, der := range [][]byte{x.small, x.tiny} {
+				if der != nil {
+					next.ShorterCRLs[step] = append(next.ShorterCRLs[step], der)
+				}
+			}
+			if x.small != nil && len(next.CRLs) > 0 {
 				if next.SmallCRLs == nil {
 					next.SmallCRLs = slices.Clone(next.CRLs)
 				}

@@ -10,7 +10,7 @@ import (
 	"github.com/chancery-project/chancery/internal/api/syncwire"
 )
 
-const fullCRLsField = 30 // of SyncUpdate
+const fullCRLsField, shorterCRLsField = 30, 44 // of SyncUpdate
 
 func readsFullCRLs(ctx context.Context) bool {
 	return len(metadata.ValueFromIncomingContext(ctx, syncwire.FullCRLsHeader)) > 0
@@ -22,7 +22,7 @@ func (s *stream) readable(shared []byte) (parts mem.BufferSlice) {
 	from := 0
 	for at := 0; !s.fullCRLs && at < len(shared); {
 		field, _, size := protowire.ConsumeField(shared[at:]) // valid, since Publish encoded it
-		if field == fullCRLsField {
+		if field == fullCRLsField || field == shorterCRLsField {
 			parts = append(parts, mem.SliceBuffer(shared[from:at]))
 			from = at + size
 		}

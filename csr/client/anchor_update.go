@@ -35,6 +35,9 @@ func (a *Anchor) Update(u *chanceryv1.SyncUpdate, last *trust.Bundle, now time.T
 			return nil, fmt.Errorf("CRLs for files: %w", err)
 		}
 	}
+	if crls, err = withShorterCRLs(crls, u, bundle, now); err != nil {
+		return nil, err
+	}
 	var before *trust.CRLs
 	if last != nil {
 		before = last.FileCRLs()
@@ -66,6 +69,20 @@ func fileCRLs(u *chanceryv1.SyncUpdate, bundle, last *trust.Bundle, now time.Tim
 		return nil, err
 	}
 	return crls.NoOlderThan(last.FileCRLs(), now), nil
+}
+
+// withShorterCRLs verifies the CRLs that an update has for volumes.
+func withShorterCRLs(crls *trust.CRLs, u *chanceryv1.SyncUpdate, b *trust.Bundle, now time.Time) (*trust.CRLs, error) {
+	if len(u.GetShorterCrls()) == 0 {
+		return crls, nil
+	}
+	issuers, err := issuersOf(u)
+	for i, shorter := range u.GetShorterCrls() {
+		if err == nil {
+			crls, err = crls.WithShorter(b, i+1, shorter.GetCrls(), issuers, now)
+		}
+	}
+	return crls, err
 }
 
 func issuersOf(u *chanceryv1.SyncUpdate) (issuers []*x509.Certificate, _ error) {

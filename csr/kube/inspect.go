@@ -8,6 +8,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/kube/volumes"
+
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
@@ -71,6 +73,8 @@ type PodState struct {
 	NodeAgentPods []string // NAMESPACE/NAME of their pods on this pod's node
 	// Addresses are those of the pod and of NodeAgentPods, to recognize their unauthenticated requests.
 	Addresses []string
+
+	VolumeMistakes []string // in its use of the CSI driver's volumes
 }
 
 // InspectPod describes a pod. It asks the API server too, because the watch does not have terminated pods.
@@ -93,6 +97,7 @@ func (c *Cluster) InspectPod(ctx context.Context, namespace, name string) PodSta
 		p = c.pods.podOf(o)
 		s.Phase = string(o.Status.Phase)
 		s.Addresses = addressesOf(o)
+		s.VolumeMistakes = volumes.Check(&o.Spec)
 		if enforcement.OfPod(nil, o.Annotations) != enforcement.Ztunnel {
 			s.NodeAgents = slices.DeleteFunc(s.NodeAgents, func(account string) bool {
 				return path.Base(account) == enforcement.ZtunnelAccount

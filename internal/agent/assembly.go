@@ -103,7 +103,7 @@ func (a *assembly) attest(ctx context.Context, peer sds.Peer) (sds.Source, error
 // notEnforcing returns the notices about proxies that do not apply all that they were sent.
 func (a *assembly) notEnforcing() []string {
 	streams := a.streams()
-	return slices.Concat(a.proxies.Complaints(), unreadableFiles(streams), NotEnforcing(streams))
+	return slices.Concat(a.proxies.Complaints(), unreadableFiles(streams), shortCRLs(streams), NotEnforcing(streams))
 }
 
 func (a *assembly) streams() []sds.StreamStatus { return a.server.Streams() }

@@ -205,7 +205,7 @@ func (e *cacheEntry) restore(k *IdentityManager, bundle *trust.Bundle) {
 func (c *svidCache) setUpdate(u *chanceryv1.SyncUpdate) {
 	update, _ := proto.Marshal(&chanceryv1.SyncUpdate{ // it was just unmarshaled
 		Bundle: u.GetBundle(), SignedBundle: u.GetSignedBundle(), Crls: u.GetCrls(), Issuers: u.GetIssuers(),
-		RootCrls: u.GetRootCrls(), FileCrls: u.GetFileCrls(),
+		RootCrls: u.GetRootCrls(), FileCrls: u.GetFileCrls(), ShorterCrls: u.GetShorterCrls(),
 	})
 	sum := sumOf(u.GetFullCrls())
 	c.mu.Lock()

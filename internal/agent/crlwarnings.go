@@ -3,6 +3,8 @@ package agent
 import (
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
+
 	"github.com/chancery-project/chancery/internal/api/syncwire"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/sds"
@@ -59,6 +61,16 @@ func NotEnforcing(streams []sds.StreamStatus) []string {
 		}
 	}
 	return out
+}
+
+// shortCRLs reports the volumes for whose CRLs the CSI driver has no room.
+func shortCRLs(streams []sds.StreamStatus) []string {
+	short := lists.Filter(streams, func(st sds.StreamStatus) bool { return st.ShortCRLs != "" })
+	if len(short) == 0 {
+		return nil
+	}
+	subject := syncwire.NoticeShortCRLs + human.Count(len(short), "volume")
+	return []string{syncwire.NoticeFallback + subject + " " + short[0].ShortCRLs}
 }
 
 // carriesCRLs reports whether SDS resources of this name are validation contexts that have CRLs.

@@ -1,6 +1,10 @@
 package policies
 
 import (
+	exact "k8s.io/apimachinery/pkg/util/json"
+
+	"github.com/chancery-project/chancery/internal/lib/yamldoc"
+
 	"cmp"
 	"context"
 	"fmt"
@@ -10,6 +14,11 @@ import (
 	"os"
 	"strings"
 	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/chancery-project/chancery/internal/kube/volumes"
+	"github.com/chancery-project/chancery/policy/workloads"
 
 	"k8s.io/client-go/rest"
 
@@ -64,6 +73,9 @@ func (d *Controller) openHook() error {
 		handler.Refuse = refuseEntry
 	}
 	handler.Parse = func(data []byte, namespace string) (policy.Object, bool) {
+		if o, is := reviewWorkload(data); is {
+			return o, len(o.Warnings) > 0
+		}
 		// Without the group `linkerd`, its kinds are another controller's.
 		if o, ours := d.parseMeshObject(data, namespace); ours || d.env.Linkerd == nil {
 			return o, ours
@@ -85,6 +97,20 @@ func (d *Controller) openHook() error {
 		},
 	}
 	return nil
+}
+
+// reviewWorkload returns the warnings about the volumes of a pod or of its controller. It never has errors.
+func reviewWorkload(data []byte) (_ policy.Object, isWorkload bool) {
+	var head metav1.PartialObjectMetadata
+	_ = exact.Unmarshal(data, &head) // without a kind it is none
+	if !workloads.Known(yamldoc.Document{APIVersion: head.APIVersion, Kind: head.Kind}) {
+		return policy.Object{}, false
+	}
+	o := policy.Object{Ref: policy.Ref{Kind: head.Kind, Name: cmp.Or(head.Name, head.GenerateName)}}
+	for _, mistake := range volumes.CheckObject(data) {
+		o.Warnings = append(o.Warnings, policy.Problem{Message: mistake})
+	}
+	return o, true
 }
 
 func (d *Controller) hookCluster() cluster { return d.settings.clusters[d.settings.webhookOf] }

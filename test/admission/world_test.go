@@ -70,8 +70,8 @@ func newWorld(t *testing.T) *world {
 	manifests := render(t, "mesh.enabled=true,mesh.installCRDs=true,kuma.installCRDs=true,mesh.config.kuma.mode=report",
 		"rbac", "mesh-crds", "kuma", "webhook", "injection", "injection-warnings")
 	// Services do not route here.
-	manifests = strings.Replace(manifests, `service: {namespace: "default", name: chancery-policy, path: /validate}`,
-		"url: https://"+strings.Replace(hook, "127.0.0.1", "localhost", 1)+"/validate", 1)
+	manifests = strings.ReplaceAll(manifests, `service: {namespace: "default", name: chancery-policy, path: /validate}`,
+		"url: https://"+strings.Replace(hook, "127.0.0.1", "localhost", 1)+"/validate")
 	manifests = strings.ReplaceAll(manifests, `service: {namespace: "default", name: chancery-inject, path: /inject}`,
 		"url: https://"+strings.Replace(injection, "127.0.0.1", "localhost", 1)+"/inject")
 	w.must(t, manifests, "create", "-f", "-")

@@ -21,8 +21,7 @@ func TestKeystorePod(t *testing.T) {
 	n.step("install")
 	n.sh(n.documented(guide, "Install the chart") + " --set server.replicas=1")
 	n.sh("ctr -n k8s.io images tag images.test/java:1 docker.io/library/eclipse-temurin:21")
-	n.sh(`openssl() { echo only-for-tests; }
-		` + n.documented("docs/integrations/file-readers.md", "A pod with a keystore"))
+	n.sh(n.documented("docs/integrations/file-readers.md", "A pod with a keystore"))
 
 	const (
 		id      = "spiffe://cluster.local/ns/default/sa/default"
@@ -32,7 +31,7 @@ func TestKeystorePod(t *testing.T) {
 		roots   = `kubectl get configmap chancery-roots -o jsonpath='{.data.roots\.pem}'`
 	)
 	n.await("kubectl chancery rotate plan --root", "1 tested, ")
-	n.sh("kubectl exec hello -c app -- java /app/Hello.java call /tls/svid 127.0.0.1 8443 " + id +
+	n.sh("kubectl exec hello -c app -- java /app/Hello.java call /tls 127.0.0.1 8443 " + id +
 		" >" + answers + " 2>&1 </dev/null &")
 	n.await("cat "+answers, "Hello, "+id)
 

@@ -126,6 +126,7 @@ func (w *workloadSite) renew(ask Ask) (stopped *atomic.Bool) {
 }
 
 // csiNode is a node agent and its CSI driver. They share a mount namespace, in which the driver is in the agent's pod.
+// Its memory limit is in the file memory.max of dir.
 type csiNode struct {
 	site          *workloadSite
 	dir           string
@@ -141,10 +142,12 @@ func (w *workloadSite) startNode(name string) *csiNode {
 	own := w.pod("agent", name, "")
 	WriteToken(w, filepath.Join(n.dir, "token"), w.token(own))
 	writeFile(w, filepath.Join(n.dir, "cgroup"), "0::/kubepods/pod"+own.UID+"/csi\n", 0o600)
-	writeFile(w, filepath.Join(n.dir, "agent.yaml"), fmt.Sprintf(`{servers: [%q, %q], serverRoots: %q, trustDomain: %s,
+	writeFile(w, filepath.Join(n.dir, "mountinfo"), "1 1 0:1 / "+n.dir+" rw - cgroup2 cgroup2 rw\n", 0o600)
+	servers := lists.Map(w.servers[:min(2, len(w.servers))], func(s *Server) string { return s.Listen })
+	writeFile(w, filepath.Join(n.dir, "agent.yaml"), fmt.Sprintf(`{servers: %s, serverRoots: %q, trustDomain: %s,
   tokenFile: token, socket: run/agent.sock, metrics: "127.0.0.1:0", node: {stateDir: state},
   cache: {keyFile: cache.key}}`,
-		w.servers[0].Listen, w.servers[1].Listen, w.servers[0].Roots, trustDomain), 0o600)
+		pkitest.Must(json.Marshal(servers)), w.servers[0].Roots, trustDomain), 0o600)
 	for _, dir := range []string{"run", "kubelet/plugins_registry"} {
 		pkitest.Must(0, os.MkdirAll(filepath.Join(n.dir, dir), 0o755))
 	}
@@ -167,19 +170,30 @@ func (n *csiNode) start(name, script string) *Process {
 func (n *csiNode) startAgent() { n.agent = n.start("node-agent", `exec "$0" agent -c agent.yaml`) }
 
 func (n *csiNode) startDriver() {
-	n.driver = n.start("driver", `mount --bind cgroup /proc/$$/cgroup &&
+	n.driver = n.start("driver", `mount --bind cgroup /proc/$$/cgroup && mount --bind mountinfo /proc/$$/mountinfo &&
 		exec "$0" csi --node n1 --socket-dir "$1/run" --kubelet-dir "$1/kubelet"`)
 }
 
-// publish does what the kubelet does for a pod's volume.
-func (n *csiNode) publish(p Pod) {
+// volume returns the path of a pod's volume in the node's mount namespace.
+func (n *csiNode) volume(p Pod) string {
+	return filepath.Join(n.dir, "kubelet/pods", p.UID, "volumes/kubernetes.io~csi/tls/mount")
+}
+
+// kubelet makes a call to the driver until it succeeds.
+func (n *csiNode) kubelet(what string, call func(csi.NodeClient) error) {
 	conn := pkitest.Must(grpc.NewClient("unix:"+filepath.Join(n.dir, "kubelet/plugins_registry/csi.chancery.dev.sock"),
 		grpc.WithTransportCredentials(insecure.NewCredentials())))
 	defer conn.Close()
-	Eventually(n.site, patience, "the volume is published", func() error {
-		_, err := csi.NewNodeClient(conn).NodePublishVolume(n.site.Context(), &csi.NodePublishVolumeRequest{
-			TargetPath: filepath.Join(n.dir, "kubelet/pods", p.UID, "volumes/kubernetes.io~csi/tls/mount"),
-			Readonly:   true, VolumeContext: map[string]string{"files": "pem"},
+	Eventually(n.site, patience, what, func() error { return call(csi.NewNodeClient(conn)) })
+}
+
+// publish does what the kubelet does for a pod's volume with `files: pem`.
+func (n *csiNode) publish(p Pod) { n.publishWith(p, map[string]string{"files": "pem"}) }
+
+func (n *csiNode) publishWith(p Pod, attributes map[string]string) {
+	n.kubelet("the volume is published", func(driver csi.NodeClient) error {
+		_, err := driver.NodePublishVolume(n.site.Context(), &csi.NodePublishVolumeRequest{
+			TargetPath: n.volume(p), Readonly: true, VolumeContext: attributes,
 			VolumeCapability: &csi.VolumeCapability{
 				AccessType: &csi.VolumeCapability_Mount{Mount: new(csi.VolumeCapability_MountVolume)},
 			},

@@ -524,6 +524,7 @@ func seeds(name string) stage {
 func bench(name, covers string, tools []string, benchmarks ...string) stage {
 	s := stage{Name: name, Suite: "bench", Tools: tools, Binary: true, Reads: []string{"test/bench/..."}, covers: covers}
 	s.Root = slices.Contains(benchmarks, "ads") || slices.Contains(benchmarks, "global") // for network namespaces
+	s.Root = s.Root || name == "bench-volumes"                                           // for mounts
 	for _, b := range benchmarks {
 		s.Steps = append(s.Steps, step{Command: "go run ./test/bench/" + b})
 	}
@@ -549,6 +550,8 @@ var benchStages = []stage{
 	bench("bench-issuance", "issuance beside a bare server, the cryptography and the newest release; the logs",
 		[]string{"postgresql", newestRelease},
 		"csr", "csr -cost "+newestBinary, "csr -two-servers", "csr -two-servers -unbounded", "log", "verify"),
+	bench("bench-volumes", "the CSI driver's memory after large revocations, beside the newest release",
+		with(apiServerTools, newestRelease), "volumes -baseline "+newestRelease, "volumes -volumes 28"),
 	bench("bench-history", "a revocation and a restart after millions of expired certificates", nil, "history"),
 	bench("bench-keytypes", "certificates and handshakes with ML-DSA beside P-256", []string{"envoy"}, "keytypes"),
 	bench("bench-istiod", "issuance beside istiod", with(apiServerTools, "pilot-discovery"), "csr -cluster -duration 48s"),

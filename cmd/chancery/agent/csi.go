@@ -42,6 +42,7 @@ func CSICommand() *cobra.Command {
 				return errors.New("--capture-socket needs --node-ip: the pod's status.hostIP")
 			}
 			g, ctx := errgroup.WithContext(cmd.Context())
+			c.Memory = csi.NewMemory(ctx)
 			g.Go(func() error { return csi.Serve(ctx, c) })
 			if asSPIFFE {
 				second := c

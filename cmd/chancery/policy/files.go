@@ -163,6 +163,7 @@ func (w *World) document(d yamldoc.Document, file string, kinds Kinds) error {
 		if err == nil {
 			w.Workloads = append(w.Workloads, one)
 			w.reviewPod(d, d.At(file))
+			w.reviewVolumes(d, one)
 		}
 		return err
 	case w.addEntry(d, d.At(file), namespace):

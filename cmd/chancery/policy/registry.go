@@ -7,6 +7,9 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/kube/volumes"
+	"github.com/chancery-project/chancery/policy/workloads"
+
 	"github.com/chancery-project/chancery/internal/lib/yamldoc"
 	"github.com/chancery-project/chancery/internal/mesh/control"
 	"github.com/chancery-project/chancery/internal/mesh/destinationrule"
@@ -28,11 +31,12 @@ type registryObjects struct {
 	routes   bool                    // whether there is a VirtualService, which check only warns about
 	config   *control.Config         // the server's, or nil if it is unknown
 	services []*registry.Object
+	volumes  []Wrong // mistakes in the workloads' volumes
 }
 
 // reported reports whether any object decides on egress, or has an error or a warning.
 func (r *registryObjects) reported() bool {
-	return r.routes || slices.ContainsFunc(r.objects, func(o *registry.Object) bool {
+	return r.routes || len(r.volumes) > 0 || slices.ContainsFunc(r.objects, func(o *registry.Object) bool {
 		return o.Kind == registry.ServiceEntries || o.Kind == registry.Sidecars || len(o.Errors)+len(o.Warnings) > 0
 	})
 }
@@ -119,6 +123,16 @@ func (w *World) reviewPod(d yamldoc.Document, source string) {
 	}
 }
 
+// reviewVolumes records the mistakes in a workload's use of the CSI driver's volumes.
+func (w *World) reviewVolumes(d yamldoc.Document, one *workloads.Workload) {
+	if !w.registry.wanted {
+		return
+	}
+	for _, mistake := range volumes.CheckObject(d.JSON) {
+		w.registry.volumes = append(w.registry.volumes, Wrong{one.Source, fmt.Sprintf("workload %s: %s", one, mistake)})
+	}
+}
+
 // skipped records something that is not enforced. It is a warning of check, and a note of other commands.
 func (w *World) skipped(source, message string) {
 	if w.registry.wanted {
@@ -140,6 +154,13 @@ func (r *report) checkRegistry(w *World, ignore []string) {
 		r.object(o, ref, ignore)
 	}
 	r.checkEgress(w, ignore)
+	said := map[Wrong]bool{} // the pods of one workload have the same mistakes
+	for _, one := range w.registry.volumes {
+		if !said[one] && !slices.Contains(ignore, lint.Reading) {
+			said[one] = true
+			r.warn(problemJSON{Lint: lint.Reading, Source: one.At, Message: one.Message})
+		}
+	}
 	for _, one := range w.unenforced {
 		if !slices.Contains(ignore, lint.Ignored) {
 			r.warn(problemJSON{Lint: lint.Ignored, Source: one.At, Message: one.Message})

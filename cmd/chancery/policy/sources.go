@@ -332,6 +332,7 @@ func (w *World) pod(data []byte) {
 		return
 	}
 	one.Source = sourceCluster
+	w.reviewVolumes(d, one)
 	w.Workloads = append(w.Workloads, one)
 }
 

@@ -90,6 +90,7 @@ type flags struct {
 	files  svidfiles.Config // set by check
 	latest extras           // of the current response
 	volume *csi.Volume      // nil outside the CSI driver
+	crls   *csi.CRLs        // that the volume has; nil if it has none
 }
 
 // check validates the flags before anything is fetched.
@@ -141,6 +142,9 @@ func (f *flags) declareKeyUse(ctx context.Context, desc *grpc.StreamDesc, conn *
 	}
 	if program := f.verifier.of(f.exportsKey()); program != "" {
 		ctx = metadata.AppendToOutgoingContext(ctx, sds.HeaderVerifier, program)
+	}
+	if f.volume != nil {
+		ctx = metadata.AppendToOutgoingContext(ctx, delivery.SharedCRLsHeader, "true")
 	}
 	return next(metadata.AppendToOutgoingContext(f.withDirectory(ctx), header, "true"), desc, conn, method, opts...)
 }

@@ -27,9 +27,13 @@ func (r response) checkCRLs(federated bool, now time.Time) error {
 			"libpq's sslcrl. Either the issuer cannot sign CRLs, which `chancery status` reports, or the agent has " +
 			"not reached a server yet, or one of the two is older than 0.4.0")
 	}
-	lists, err := extras{crls: r.fileCRLs()}.parseCRLs()
-	if err != nil {
-		return err
+	var lists []*x509.RevocationList
+	for _, der := range r.fileCRLs() {
+		list, _, err := pki.SplitCRL(der)
+		if err != nil {
+			return fmt.Errorf("parsing a CRL in the agent's response: %w", err)
+		}
+		lists = append(lists, list)
 	}
 	lacking := func(cas []*x509.Certificate) (names []string) {
 		for _, ca := range cas {

@@ -11,6 +11,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/pki"
+
 	"github.com/spiffe/go-spiffe/v2/workloadapi"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -188,9 +190,10 @@ func (s *sink) job(ctx context.Context, all response) func() error {
 		if s.watching {
 			s.warnAtExpiry(r.DefaultSVID())
 		}
-		if err := s.store(r); err != nil {
+		if err := s.store(ctx, r); err != nil {
 			return err
 		}
+		ack.ShortCrls = s.shortfall()
 		if !shown {
 			err = s.show(s.out, r, s.watching)
 			shown = err == nil
@@ -228,7 +231,7 @@ func (s *sink) job(ctx context.Context, all response) func() error {
 }
 
 // store writes the files, if --write is set.
-func (s *sink) store(r response) error {
+func (s *sink) store(ctx context.Context, r response) error {
 	if err := s.open(); err != nil || s.writer == nil {
 		return err
 	}
@@ -238,15 +241,26 @@ func (s *sink) store(r response) error {
 			"the roots of %s are written; upgrade the agent before a migration", r.DefaultSVID().ID.TrustDomain()))
 	}
 	svid := r.DefaultSVID()
-	err := s.writer.Write(svidfiles.Content{
-		Chain: svid.Certificates, Key: svid.PrivateKey, Roots: r.roots(s.federated), CRLs: r.crlPEM(),
-		Domains: r.Bundles.Bundles(),
-	})
-	if err == nil {
-		s.warnAboutCRLs(r.checkCRLs(s.federated, time.Now()))
-		s.announce()
+	c := svidfiles.Content{
+		Chain: svid.Certificates, Key: svid.PrivateKey, Roots: r.roots(s.federated),
+		CRLs: pki.EncodeCRLs(r.fileCRLs()), Domains: r.Bundles.Bundles(),
 	}
-	return err
+	if s.volume != nil {
+		return s.storeVolume(ctx, r, c)
+	}
+	return s.writeFiles(r, c)
+}
+
+// writeFiles writes the content of a response, and checks its CRLs.
+func (s *sink) writeFiles(r response, c svidfiles.Content) error {
+	if err := s.writer.Write(c); err != nil {
+		return err
+	}
+	if !c.NoCRLs {
+		s.warnAboutCRLs(r.checkCRLs(s.federated, time.Now()))
+	}
+	s.announce()
+	return nil
 }
 
 // announce reports a watcher's first files to systemd.

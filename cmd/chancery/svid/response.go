@@ -3,7 +3,6 @@ package svid
 import (
 	"context"
 	"crypto/x509"
-	"encoding/pem"
 	"fmt"
 	"math"
 	"slices"
@@ -61,15 +60,6 @@ func (s *extrasStream) RecvMsg(m any) error {
 
 // fileCRLs returns the CRLs of the issuers, and then those of the roots.
 func (e extras) fileCRLs() [][]byte { return slices.Concat(e.crls, e.details.GetRootCrls()) }
-
-// crlPEM returns fileCRLs as concatenated PEM blocks.
-func (e extras) crlPEM() []byte {
-	var out []byte
-	for _, der := range e.fileCRLs() {
-		out = append(out, pem.EncodeToMemory(&pem.Block{Type: "X509 CRL", Bytes: der})...)
-	}
-	return out
-}
 
 func (e extras) parseCRLs() ([]*x509.RevocationList, error) {
 	var out []*x509.RevocationList

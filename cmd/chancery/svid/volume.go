@@ -3,9 +3,12 @@ package svid
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"log/slog"
 	"net"
+
+	"github.com/chancery-project/chancery/trust"
 
 	"google.golang.org/grpc"
 
@@ -14,14 +17,47 @@ import (
 	"github.com/chancery-project/chancery/internal/identity/svidfiles"
 )
 
+// volumePassword opens a volume's PKCS#12 stores. It is Java's usual one: only the files' mode protects the key.
+const volumePassword = "changeit"
+
 // WriteVolume is `svid watch --write` for a pod's volume, in the CSI driver.
 func WriteVolume(ctx context.Context, v csi.Volume) error {
 	stderr := slog.NewLogLogger(v.Logger.Handler(), slog.LevelWarn).Writer()
 	f := &flags{socket: v.Socket, write: v.Dir, format: "text", volume: &v, files: svidfiles.Config{
-		Dir: v.Dir, Formats: []string{svidfiles.FormatPEM}, Access: svidfiles.VolumeAccess(v.Group),
+		Dir: v.Dir, Formats: []string{v.Format}, Password: volumePassword, Access: svidfiles.VolumeAccess(v.Group),
 		Warn: func(err error) { warn(stderr, err) },
 	}}
+	f.files.Outdated = func() bool { return f.crls != nil && !v.Memory.Suits(f.crls) }
 	return f.watch(ctx, io.Discard, stderr)
+}
+
+// storeVolume writes a volume's files, with the driver's copy of the CRLs.
+func (s *sink) storeVolume(ctx context.Context, r response, c svidfiles.Content) error {
+	c.NoCRLs = s.volume.NoCRLs
+	if version := r.details.GetCrlVersion(); version != "" && !c.NoCRLs {
+		shared, err := s.volume.Memory.CRLs(ctx, version, func(room int64) (*delivery.FetchCRLsResponse, error) {
+			ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
+			defer cancel()
+			request := &delivery.FetchCRLsRequest{Receipt: r.details.GetReceipt(), MaxBytes: room}
+			withRoots := grpc.MaxCallRecvMsgSize(2 * trust.MaxCRLBytes)
+			return delivery.NewDeliveryClient(r.conn).FetchCRLs(ctx, request, withRoots)
+		})
+		if err != nil {
+			return fmt.Errorf("asking the agent for the CRLs: %w", err)
+		}
+		s.crls = shared
+		r.crls = shared.GetCrls()
+		c.CRLs = shared.PEM
+	}
+	return s.volume.Memory.Write(ctx, func() error { return s.writeFiles(r, c) })
+}
+
+// shortfall says what the driver's memory limit does to the CRLs, if there is a volume.
+func (f *flags) shortfall() string {
+	if f.crls == nil {
+		return ""
+	}
+	return f.volume.Memory.Shortfall(f.crls)
 }
 
 // dialOptions make the connection one for the volume's pod, if there is a volume.

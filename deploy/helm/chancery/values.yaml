@@ -95,7 +95,8 @@ policy:
   # Leave this off beside an istiod, which writes the same status.
   writeStatus: false
   # Reject invalid objects at admission: true, false, or auto for true with mesh.installCRDs or kuma.installCRDs, whose
-  # kinds it then covers too. With mesh.enabled alone, auto only warns. linkerd.enabled implies true.
+  # kinds it then covers too. With mesh.enabled alone, auto only warns. linkerd.enabled implies true. Unless it is false, the
+  # webhook also warns about mistakes with a pod's volume.
   webhook: auto
   # Its policies and DestinationRules apply to the whole mesh. Empty: istio-system.
   rootNamespace: ""
@@ -326,9 +327,10 @@ agent:
   resources:
     requests: {cpu: 20m, memory: 48Mi}
     limits: {memory: 256Mi}
+  # The files of the pods' volumes count against this limit (docs/reference/files.md#memory).
   csiResources:
     requests: {cpu: 5m, memory: 16Mi}
-    limits: {memory: 128Mi}
+    limits: {memory: 256Mi}
   ports: {metrics: 9444}
   # Empty: none.
   priorityClassName: system-node-critical

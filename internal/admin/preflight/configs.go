@@ -52,7 +52,7 @@ func (v *Values) serverConfig() fields {
 		"naming": group(v.Naming.Enabled, fields{"rootNamespace": root, "clusters": names}, nil),
 		"policy": group(v.Policy.Enabled, fields{
 			"rootNamespace": root, "clusters": names,
-			"webhook": only[any](v.validates() || v.Mesh.Enabled, fields{"listen": anyPort, "cluster": own}),
+			"webhook": only[any](v.validates(), fields{"listen": anyPort, "cluster": own}),
 		}, nil),
 		"jwt":      group(v.JWT.Enabled, fields{"discovery": discovery}, v.JWT.Config),
 		"dnsNames": group(v.DNSNames.Enabled, fields{"services": true}, v.DNSNames.Config),

@@ -104,6 +104,7 @@ func Diagnose(f Facts) Report {
 	if len(f.Answers) > 0 && d.checkSubject() {
 		d.checkIdentity()
 		d.checkPodIDs()
+		d.checkVolumes()
 		d.checkServers()
 		d.checkHolders()
 		d.checkWorkloads()

@@ -146,6 +146,14 @@ func (d *diagnosis) checkPodIDs() {
 	}
 }
 
+// checkVolumes reports the mistakes in the pod's use of the CSI driver's volumes.
+func (d *diagnosis) checkVolumes() {
+	for _, mistake := range d.pod().GetVolumeMistakes() {
+		problem, fix, _ := strings.CutLast(mistake, "; ")
+		d.add("volume", Problem, fix, "%s", problem)
+	}
+}
+
 // checkServers checks that some replica can issue. Callers fail over to it.
 func (d *diagnosis) checkServers() {
 	ready := 0

@@ -126,7 +126,7 @@ func (s *Service) findPod(
 		Cluster: w.cluster, Watched: p.Watched, WatchError: p.WatchError, LookupError: p.LookupError, Found: p.Found,
 		InWatch: p.InWatch, Uid: p.UID, Node: p.Node, ServiceAccount: p.ServiceAccount, Phase: p.Phase, Live: p.Live,
 		AccountDeleted: p.AccountDeleted, AccountError: p.AccountError, NodeAgents: p.NodeAgents,
-		NodeAgentPods: p.NodeAgentPods,
+		NodeAgentPods: p.NodeAgentPods, VolumeMistakes: p.VolumeMistakes,
 	}
 	if !p.Found {
 		return w, nil

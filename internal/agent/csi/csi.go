@@ -17,6 +17,8 @@ import (
 	"path/filepath"
 	"sync"
 
+	"github.com/chancery-project/chancery/internal/kube/volumes"
+
 	spec "github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc/credentials/insecure"
 	registration "k8s.io/kubelet/pkg/apis/pluginregistration/v1"
@@ -26,7 +28,7 @@ import (
 )
 
 // DriverName is the name that pods give as csi.driver.
-const DriverName = "csi.chancery.dev"
+const DriverName = volumes.Driver
 
 // SPIFFEDriverName is the name of the driver that SPIRE's chart installs.
 const SPIFFEDriverName = "csi.spiffe.io"
@@ -43,6 +45,7 @@ type Config struct {
 	// Write keeps the files of a volume until ctx is canceled. It gets them from the agent's Socket.
 	Write  func(context.Context, Volume) error
 	Socket string
+	Memory *Memory
 }
 
 type driver struct {

@@ -13,6 +13,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/kube/volumes"
+
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -22,13 +24,15 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/text/pattern"
 )
 
-// A volume with the attribute `files: pem` is a tmpfs with the pod's SVID, which a writer in this process keeps up to
-// date. The mounts are the only state, so a restarted driver finds its volumes in the mount table.
+// A volume with the attribute `files` is a tmpfs with the pod's SVID, which a writer in this process keeps up to
+// date. The mounts are the only state, so a restarted driver finds its volumes in the mount table. A mount's source
+// tells its format, and its size whether it has CRLs.
 
 const (
-	filesAttribute = "files"
 	// volumeSize has room for two sets of files with the largest CRLs. A tmpfs takes only the memory that it uses.
-	volumeSize = "16m"
+	volumeSize, sizeWithoutCRLs = "size=16384k", "size=4096k" // as the kernel prints them
+	// storesSuffix ends the source of a volume with PKCS#12 stores. 0.7.0 then leaves them alone.
+	storesSuffix = ":" + volumes.PKCS12
 	// maxPodVolumes keeps one pod from exhausting the driver's memory.
 	maxPodVolumes = 8
 	// firstFilesWait is how long the kubelet is kept waiting. It reports a failure as an Event, and tries again.
@@ -38,9 +42,17 @@ const (
 // targetPath matches the kubelet's path for a volume, below its directory. It captures the pod's UID.
 var targetPath = pattern.New(`^/pods/([^/]+)/volumes/kubernetes\.io~csi/[^/]+/mount$`)
 
+// Content is what a volume's attributes choose.
+type Content struct {
+	Format string
+	NoCRLs bool
+}
+
 // Volume is the task of one writer.
 type Volume struct {
+	Content
 	Socket, Dir, PodUID string
+	Memory              *Memory
 	// Group may read the files. If it is 0, every user of the pod may, as in a Secret's volume.
 	Group  int
 	Logger *slog.Logger
@@ -67,15 +79,15 @@ func (d *driver) podOf(target string) string {
 }
 
 // publishFiles returns once a volume has its files. group is the pod's fsGroup, or empty.
-func (d *driver) publishFiles(ctx context.Context, target, format, group string) error {
-	if format != "pem" {
-		return status.Errorf(codes.InvalidArgument, "the volume's attribute %s is %.40q; use pem", filesAttribute, format)
+func (d *driver) publishFiles(ctx context.Context, target string, c Content, group string) error {
+	if err := volumes.CheckFormat(c.Format); err != nil {
+		return status.Errorf(codes.InvalidArgument, "the volume's %v", err)
 	}
-	w, err := d.mountFiles(target, group)
+	w, err := d.mountFiles(target, c, group)
 	if err != nil {
 		return err
 	}
-	if _, err := os.Stat(filepath.Join(target, "svid.pem")); err == nil { // the kubelet has restarted
+	if _, err := os.Stat(filepath.Join(target, "bundle.pem")); err == nil { // the kubelet has restarted
 		return nil
 	}
 	select {
@@ -91,7 +103,7 @@ func (d *driver) publishFiles(ctx context.Context, target, format, group string)
 }
 
 // mountFiles returns a volume's writer. If there is none, it mounts the volume and starts one.
-func (d *driver) mountFiles(target, group string) (*writer, error) {
+func (d *driver) mountFiles(target string, c Content, group string) (*writer, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if w := d.writers[target]; w != nil {
@@ -102,24 +114,32 @@ func (d *driver) mountFiles(target, group string) (*writer, error) {
 	if err != nil || podUID == "" {
 		return nil, status.Errorf(codes.InvalidArgument, "unexpected target path %q or group %.20q", target, group)
 	}
-	volumes := 0
+	mounted := 0
 	for _, w := range d.writers {
 		if w.podUID == podUID {
-			volumes++
+			mounted++
 		}
 	}
-	if volumes >= maxPodVolumes {
+	if mounted >= maxPodVolumes {
 		return nil, status.Errorf(codes.InvalidArgument,
 			"a pod can have %d volumes with files; its containers can share one", maxPodVolumes)
 	}
-	options := fmt.Sprintf("size=%s,mode=0755,gid=%d", volumeSize, gid)
+	source := d.Name
+	if c.Format == volumes.PKCS12 {
+		source += storesSuffix
+	}
+	size := volumeSize
+	if c.NoCRLs {
+		size = sizeWithoutCRLs
+	}
+	options := fmt.Sprintf("%s,mode=0755,gid=%d", size, gid)
 	if err = sys.MkdirAll(target, 0o755); err == nil {
-		err = sys.At(target+"/.", func(path string) error { return sys.MountTmpfs(d.Name, path, options) })
+		err = sys.At(target+"/.", func(path string) error { return sys.MountTmpfs(source, path, options) })
 	}
 	if err != nil {
 		return nil, status.Errorf(codes.Internal, "mounting %s: %v", target, err)
 	}
-	return d.startWriter(target, int(gid)), nil
+	return d.startWriter(target, c, int(gid)), nil
 }
 
 // resume starts a writer for each volume that an earlier process has mounted.
@@ -128,27 +148,36 @@ func (d *driver) resume() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for line := range strings.Lines(string(mounts)) {
-		var source, escaped, kind string
-		fmt.Sscan(line, &source, &escaped, &kind)
+		var source, escaped, kind, options string
+		fmt.Sscan(line, &source, &escaped, &kind, &options)
+		c := Content{Format: volumes.PEM, NoCRLs: strings.Contains(options, sizeWithoutCRLs)}
+		if source == d.Name+storesSuffix {
+			source = d.Name
+			c.Format = volumes.PKCS12
+		}
 		target, _ := strconv.Unquote(`"` + escaped + `"`) // the kernel writes a space as \040
 		if source != d.Name || kind != "tmpfs" || d.podOf(target) == "" || d.writers[target] != nil {
 			continue
 		}
 		if info, err := os.Stat(target); err == nil {
 			owner, _ := sys.IDOf(info)
-			d.startWriter(target, int(owner.GID))
+			d.startWriter(target, c, int(owner.GID))
 		}
 	}
 	return err
 }
 
 // startWriter runs a writer until it is stopped. mu is held.
-func (d *driver) startWriter(target string, group int) *writer {
+func (d *driver) startWriter(target string, c Content, group int) *writer {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
 	w := &writer{podUID: d.podOf(target), written: make(chan struct{}, 1), stop: func() { cancel(); <-done }}
 	w.failure.Store(new(errors.New("the agent has none yet; `chancery why NAMESPACE/POD` tells why")))
-	v := Volume{Socket: d.Socket, Dir: target, PodUID: w.podUID, Group: group, Logger: d.Logger.With("pod_uid", w.podUID)}
+	v := Volume{
+		Content: c, Socket: d.Socket, Dir: target, PodUID: w.podUID, Memory: d.Memory, Group: group,
+		Logger: d.Logger.With("pod_uid", w.podUID),
+	}
+	d.Memory.count(v, 1)
 	v.Report = func(err error) {
 		if err == nil {
 			notify.Wake(w.written)
@@ -158,6 +187,7 @@ func (d *driver) startWriter(target string, group int) *writer {
 	}
 	go func() {
 		defer close(done)
+		defer d.Memory.count(v, -1)
 		for ; ctx.Err() == nil; clock.Sleep(ctx, time.Second) {
 			if err := d.Write(ctx, v); err != nil {
 				v.Report(err)

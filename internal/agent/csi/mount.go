@@ -9,6 +9,8 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/chancery-project/chancery/internal/kube/volumes"
+
 	spec "github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -38,9 +40,10 @@ func (d *driver) NodePublishVolume(
 	if !r.GetReadonly() {
 		return nil, status.Error(codes.InvalidArgument, "the volume must set csi.readOnly: true")
 	}
-	if format, ok := r.GetVolumeContext()[filesAttribute]; ok {
+	if format, ok := r.GetVolumeContext()[volumes.Files]; ok {
+		c := Content{Format: format, NoCRLs: r.GetVolumeContext()[volumes.CRL] == volumes.NoCRL}
 		group := r.GetVolumeCapability().GetMount().GetVolumeMountGroup()
-		return &spec.NodePublishVolumeResponse{}, d.publishFiles(ctx, target, format, group)
+		return &spec.NodePublishVolumeResponse{}, d.publishFiles(ctx, target, c, group)
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -71,7 +71,7 @@ func TestAPodWithoutAnSVIDGetsNoVolume(t *testing.T) {
 	target := t.TempDir() + "/mount"
 	d := &driver{writers: map[string]*writer{target: w}}
 	synctest.Test(t, func(t *testing.T) {
-		err := d.publishFiles(t.Context(), target, "pem", "")
+		err := d.publishFiles(t.Context(), target, Content{Format: "pem"}, "")
 		if status.Code(err) != codes.FailedPrecondition || !strings.Contains(err.Error(), "not_attested") || len(d.writers) > 0 {
 			t.Errorf("got %v, with %d writers left", err, len(d.writers))
 		}

@@ -37,7 +37,9 @@ type DeliveryDetails struct {
 	// The CRLs of the roots whose keys the CA has, in DER. Verifiers need them if they check the whole chain.
 	RootCrls [][]byte `protobuf:"bytes,50003,rep,name=root_crls,json=rootCrls,proto3" json:"root_crls,omitempty"`
 	// The pod whose volume the connection serves, if the client is the CSI driver.
-	PodUid        string `protobuf:"bytes,50004,opt,name=pod_uid,json=podUid,proto3" json:"pod_uid,omitempty"`
+	PodUid string `protobuf:"bytes,50004,opt,name=pod_uid,json=podUid,proto3" json:"pod_uid,omitempty"`
+	// Set in place of the response's CRLs and of root_crls, if the CSI driver sends "chancery-shared-crls: true".
+	CrlVersion    string `protobuf:"bytes,50005,opt,name=crl_version,json=crlVersion,proto3" json:"crl_version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -100,6 +102,13 @@ func (x *DeliveryDetails) GetPodUid() string {
 	return ""
 }
 
+func (x *DeliveryDetails) GetCrlVersion() string {
+	if x != nil {
+		return x.CrlVersion
+	}
+	return ""
+}
+
 type AcknowledgeRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Receipt string                 `protobuf:"bytes,1,opt,name=receipt,proto3" json:"receipt,omitempty"`
@@ -108,8 +117,10 @@ type AcknowledgeRequest struct {
 	// Why the client cannot tell that its program has loaded the response, as when it has no way to reload it.
 	Unconfirmed string `protobuf:"bytes,3,opt,name=unconfirmed,proto3" json:"unconfirmed,omitempty"`
 	// Where that program listens, as in the flag --probe, and the SPIFFE ID of the SVID that it was given.
-	Probes        []string `protobuf:"bytes,4,rep,name=probes,proto3" json:"probes,omitempty"`
-	SpiffeId      string   `protobuf:"bytes,5,opt,name=spiffe_id,json=spiffeId,proto3" json:"spiffe_id,omitempty"`
+	Probes   []string `protobuf:"bytes,4,rep,name=probes,proto3" json:"probes,omitempty"`
+	SpiffeId string   `protobuf:"bytes,5,opt,name=spiffe_id,json=spiffeId,proto3" json:"spiffe_id,omitempty"`
+	// What the CSI driver's memory limit does to the volume's CRLs; empty if they fit.
+	ShortCrls     string `protobuf:"bytes,6,opt,name=short_crls,json=shortCrls,proto3" json:"short_crls,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -175,6 +186,13 @@ func (x *AcknowledgeRequest) GetProbes() []string {
 func (x *AcknowledgeRequest) GetSpiffeId() string {
 	if x != nil {
 		return x.SpiffeId
+	}
+	return ""
+}
+
+func (x *AcknowledgeRequest) GetShortCrls() string {
+	if x != nil {
+		return x.ShortCrls
 	}
 	return ""
 }
@@ -295,29 +313,167 @@ func (*ReloadingResponse) Descriptor() ([]byte, []int) {
 	return file_chancery_delivery_proto_rawDescGZIP(), []int{4}
 }
 
+type FetchCRLsRequest struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Receipt string                 `protobuf:"bytes,1,opt,name=receipt,proto3" json:"receipt,omitempty"`
+	// The agent returns the longest version of the CRLs that has at most this size, or else the shortest.
+	MaxBytes      int64 `protobuf:"varint,2,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FetchCRLsRequest) Reset() {
+	*x = FetchCRLsRequest{}
+	mi := &file_chancery_delivery_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FetchCRLsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FetchCRLsRequest) ProtoMessage() {}
+
+func (x *FetchCRLsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_delivery_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FetchCRLsRequest.ProtoReflect.Descriptor instead.
+func (*FetchCRLsRequest) Descriptor() ([]byte, []int) {
+	return file_chancery_delivery_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *FetchCRLsRequest) GetReceipt() string {
+	if x != nil {
+		return x.Receipt
+	}
+	return ""
+}
+
+func (x *FetchCRLsRequest) GetMaxBytes() int64 {
+	if x != nil {
+		return x.MaxBytes
+	}
+	return 0
+}
+
+type FetchCRLsResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Those of the issuers and then those of the roots, in DER.
+	Crls [][]byte `protobuf:"bytes,1,rep,name=crls,proto3" json:"crls,omitempty"`
+	// How many revoked certificates this version leaves out, if it is not the longest.
+	Omitted int64 `protobuf:"varint,2,opt,name=omitted,proto3" json:"omitted,omitempty"`
+	// The size of the next longer version, or 0.
+	LongerBytes int64 `protobuf:"varint,3,opt,name=longer_bytes,json=longerBytes,proto3" json:"longer_bytes,omitempty"`
+	// There is no shorter version.
+	Shortest      bool `protobuf:"varint,4,opt,name=shortest,proto3" json:"shortest,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FetchCRLsResponse) Reset() {
+	*x = FetchCRLsResponse{}
+	mi := &file_chancery_delivery_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FetchCRLsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FetchCRLsResponse) ProtoMessage() {}
+
+func (x *FetchCRLsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_delivery_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FetchCRLsResponse.ProtoReflect.Descriptor instead.
+func (*FetchCRLsResponse) Descriptor() ([]byte, []int) {
+	return file_chancery_delivery_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *FetchCRLsResponse) GetCrls() [][]byte {
+	if x != nil {
+		return x.Crls
+	}
+	return nil
+}
+
+func (x *FetchCRLsResponse) GetOmitted() int64 {
+	if x != nil {
+		return x.Omitted
+	}
+	return 0
+}
+
+func (x *FetchCRLsResponse) GetLongerBytes() int64 {
+	if x != nil {
+		return x.LongerBytes
+	}
+	return 0
+}
+
+func (x *FetchCRLsResponse) GetShortest() bool {
+	if x != nil {
+		return x.Shortest
+	}
+	return false
+}
+
 var File_chancery_delivery_proto protoreflect.FileDescriptor
 
 const file_chancery_delivery_proto_rawDesc = "" +
 	"\n" +
-	"\x17chancery_delivery.proto\x12\vchancery.v1\"\x8e\x01\n" +
+	"\x17chancery_delivery.proto\x12\vchancery.v1\"\xb1\x01\n" +
 	"\x0fDeliveryDetails\x12\x1a\n" +
 	"\areceipt\x18ц\x03 \x01(\tR\areceipt\x12%\n" +
 	"\rlocal_domains\x18҆\x03 \x03(\tR\flocalDomains\x12\x1d\n" +
 	"\troot_crls\x18ӆ\x03 \x03(\fR\brootCrls\x12\x19\n" +
-	"\apod_uid\x18Ԇ\x03 \x01(\tR\x06podUid\"\x9b\x01\n" +
+	"\apod_uid\x18Ԇ\x03 \x01(\tR\x06podUid\x12!\n" +
+	"\vcrl_version\x18Ն\x03 \x01(\tR\n" +
+	"crlVersion\"\xba\x01\n" +
 	"\x12AcknowledgeRequest\x12\x18\n" +
 	"\areceipt\x18\x01 \x01(\tR\areceipt\x12\x14\n" +
 	"\x05error\x18\x02 \x01(\tR\x05error\x12 \n" +
 	"\vunconfirmed\x18\x03 \x01(\tR\vunconfirmed\x12\x16\n" +
 	"\x06probes\x18\x04 \x03(\tR\x06probes\x12\x1b\n" +
-	"\tspiffe_id\x18\x05 \x01(\tR\bspiffeId\"\x15\n" +
+	"\tspiffe_id\x18\x05 \x01(\tR\bspiffeId\x12\x1d\n" +
+	"\n" +
+	"short_crls\x18\x06 \x01(\tR\tshortCrls\"\x15\n" +
 	"\x13AcknowledgeResponse\";\n" +
 	"\x10ReloadingRequest\x12'\n" +
 	"\x0ftimeout_seconds\x18\x01 \x01(\rR\x0etimeoutSeconds\"\x13\n" +
-	"\x11ReloadingResponse2\xa8\x01\n" +
+	"\x11ReloadingResponse\"I\n" +
+	"\x10FetchCRLsRequest\x12\x18\n" +
+	"\areceipt\x18\x01 \x01(\tR\areceipt\x12\x1b\n" +
+	"\tmax_bytes\x18\x02 \x01(\x03R\bmaxBytes\"\x80\x01\n" +
+	"\x11FetchCRLsResponse\x12\x12\n" +
+	"\x04crls\x18\x01 \x03(\fR\x04crls\x12\x18\n" +
+	"\aomitted\x18\x02 \x01(\x03R\aomitted\x12!\n" +
+	"\flonger_bytes\x18\x03 \x01(\x03R\vlongerBytes\x12\x1a\n" +
+	"\bshortest\x18\x04 \x01(\bR\bshortest2\xf4\x01\n" +
 	"\bDelivery\x12P\n" +
 	"\vAcknowledge\x12\x1f.chancery.v1.AcknowledgeRequest\x1a .chancery.v1.AcknowledgeResponse\x12J\n" +
-	"\tReloading\x12\x1d.chancery.v1.ReloadingRequest\x1a\x1e.chancery.v1.ReloadingResponseB<Z:github.com/chancery-project/chancery/internal/api/deliveryb\x06proto3"
+	"\tReloading\x12\x1d.chancery.v1.ReloadingRequest\x1a\x1e.chancery.v1.ReloadingResponse\x12J\n" +
+	"\tFetchCRLs\x12\x1d.chancery.v1.FetchCRLsRequest\x1a\x1e.chancery.v1.FetchCRLsResponseB<Z:github.com/chancery-project/chancery/internal/api/deliveryb\x06proto3"
 
 var (
 	file_chancery_delivery_proto_rawDescOnce sync.Once
@@ -331,21 +487,25 @@ func file_chancery_delivery_proto_rawDescGZIP() []byte {
 	return file_chancery_delivery_proto_rawDescData
 }
 
-var file_chancery_delivery_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
+var file_chancery_delivery_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
 var file_chancery_delivery_proto_goTypes = []any{
 	(*DeliveryDetails)(nil),     // 0: chancery.v1.DeliveryDetails
 	(*AcknowledgeRequest)(nil),  // 1: chancery.v1.AcknowledgeRequest
 	(*AcknowledgeResponse)(nil), // 2: chancery.v1.AcknowledgeResponse
 	(*ReloadingRequest)(nil),    // 3: chancery.v1.ReloadingRequest
 	(*ReloadingResponse)(nil),   // 4: chancery.v1.ReloadingResponse
+	(*FetchCRLsRequest)(nil),    // 5: chancery.v1.FetchCRLsRequest
+	(*FetchCRLsResponse)(nil),   // 6: chancery.v1.FetchCRLsResponse
 }
 var file_chancery_delivery_proto_depIdxs = []int32{
 	1, // 0: chancery.v1.Delivery.Acknowledge:input_type -> chancery.v1.AcknowledgeRequest
 	3, // 1: chancery.v1.Delivery.Reloading:input_type -> chancery.v1.ReloadingRequest
-	2, // 2: chancery.v1.Delivery.Acknowledge:output_type -> chancery.v1.AcknowledgeResponse
-	4, // 3: chancery.v1.Delivery.Reloading:output_type -> chancery.v1.ReloadingResponse
-	2, // [2:4] is the sub-list for method output_type
-	0, // [0:2] is the sub-list for method input_type
+	5, // 2: chancery.v1.Delivery.FetchCRLs:input_type -> chancery.v1.FetchCRLsRequest
+	2, // 3: chancery.v1.Delivery.Acknowledge:output_type -> chancery.v1.AcknowledgeResponse
+	4, // 4: chancery.v1.Delivery.Reloading:output_type -> chancery.v1.ReloadingResponse
+	6, // 5: chancery.v1.Delivery.FetchCRLs:output_type -> chancery.v1.FetchCRLsResponse
+	3, // [3:6] is the sub-list for method output_type
+	0, // [0:3] is the sub-list for method input_type
 	0, // [0:0] is the sub-list for extension type_name
 	0, // [0:0] is the sub-list for extension extendee
 	0, // [0:0] is the sub-list for field type_name
@@ -362,7 +522,7 @@ func file_chancery_delivery_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_delivery_proto_rawDesc), len(file_chancery_delivery_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   5,
+			NumMessages:   7,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -26,6 +26,7 @@ const _ = grpc.SupportPackageIsVersion9
 const (
 	Delivery_Acknowledge_FullMethodName = "/chancery.v1.Delivery/Acknowledge"
 	Delivery_Reloading_FullMethodName   = "/chancery.v1.Delivery/Reloading"
+	Delivery_FetchCRLs_FullMethodName   = "/chancery.v1.Delivery/FetchCRLs"
 )
 
 // DeliveryClient is the client API for Delivery service.
@@ -40,6 +41,8 @@ type DeliveryClient interface {
 	// Reloading announces that the calling process has written its files, and now reloads its program. Until the
 	// timeout, its missing acknowledgment is no fault. Agents up to 0.7.0 lack this call.
 	Reloading(ctx context.Context, in *ReloadingRequest, opts ...grpc.CallOption) (*ReloadingResponse, error)
+	// FetchCRLs returns the CRLs that DeliveryDetails.crl_version stands for. It fails as Acknowledge does.
+	FetchCRLs(ctx context.Context, in *FetchCRLsRequest, opts ...grpc.CallOption) (*FetchCRLsResponse, error)
 }
 
 type deliveryClient struct {
@@ -70,6 +73,16 @@ func (c *deliveryClient) Reloading(ctx context.Context, in *ReloadingRequest, op
 	return out, nil
 }
 
+func (c *deliveryClient) FetchCRLs(ctx context.Context, in *FetchCRLsRequest, opts ...grpc.CallOption) (*FetchCRLsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(FetchCRLsResponse)
+	err := c.cc.Invoke(ctx, Delivery_FetchCRLs_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // DeliveryServer is the server API for Delivery service.
 // All implementations must embed UnimplementedDeliveryServer
 // for forward compatibility.
@@ -82,6 +95,8 @@ type DeliveryServer interface {
 	// Reloading announces that the calling process has written its files, and now reloads its program. Until the
 	// timeout, its missing acknowledgment is no fault. Agents up to 0.7.0 lack this call.
 	Reloading(context.Context, *ReloadingRequest) (*ReloadingResponse, error)
+	// FetchCRLs returns the CRLs that DeliveryDetails.crl_version stands for. It fails as Acknowledge does.
+	FetchCRLs(context.Context, *FetchCRLsRequest) (*FetchCRLsResponse, error)
 	mustEmbedUnimplementedDeliveryServer()
 }
 
@@ -97,6 +112,9 @@ func (UnimplementedDeliveryServer) Acknowledge(context.Context, *AcknowledgeRequ
 }
 func (UnimplementedDeliveryServer) Reloading(context.Context, *ReloadingRequest) (*ReloadingResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Reloading not implemented")
+}
+func (UnimplementedDeliveryServer) FetchCRLs(context.Context, *FetchCRLsRequest) (*FetchCRLsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method FetchCRLs not implemented")
 }
 func (UnimplementedDeliveryServer) mustEmbedUnimplementedDeliveryServer() {}
 func (UnimplementedDeliveryServer) testEmbeddedByValue()                  {}
@@ -155,6 +173,24 @@ func _Delivery_Reloading_Handler(srv interface{}, ctx context.Context, dec func(
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Delivery_FetchCRLs_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(FetchCRLsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(DeliveryServer).FetchCRLs(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Delivery_FetchCRLs_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(DeliveryServer).FetchCRLs(ctx, req.(*FetchCRLsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Delivery_ServiceDesc is the grpc.ServiceDesc for Delivery service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -169,6 +205,10 @@ var Delivery_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Reloading",
 			Handler:    _Delivery_Reloading_Handler,
+		},
+		{
+			MethodName: "FetchCRLs",
+			Handler:    _Delivery_FetchCRLs_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -9,6 +9,9 @@ import (
 // volumePrefix begins the abstract socket address by which the CSI driver names the pod of a connection.
 const volumePrefix = "@chancery-volume/"
 
+// SharedCRLsHeader is the gRPC header that the CSI driver sets to "true" to get the CRLs from FetchCRLs instead.
+const SharedCRLsHeader = "chancery-shared-crls"
+
 // VolumeAddress returns a new local address for a connection that serves a volume of a pod.
 func VolumeAddress(podUID string) net.Addr {
 	return &net.UnixAddr{Net: "unix", Name: volumePrefix + podUID + "/" + rand.Text()}
@@ -23,4 +26,12 @@ func VolumePod(client net.Addr) (podUID string, named bool) {
 	rest, named := strings.CutPrefix(a.Name, volumePrefix)
 	podUID, _, _ = strings.Cut(rest, "/")
 	return podUID, named
+}
+
+// Size returns the bytes of the CRLs.
+func (r *FetchCRLsResponse) Size() (n int64) {
+	for _, der := range r.GetCrls() {
+		n += int64(len(der))
+	}
+	return n
 }

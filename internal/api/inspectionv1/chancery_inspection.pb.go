@@ -1491,9 +1491,11 @@ type InspectedPod struct {
 	NodeAgents    []string `protobuf:"bytes,14,rep,name=node_agents,json=nodeAgents,proto3" json:"node_agents,omitempty"`
 	NodeAgentPods []string `protobuf:"bytes,15,rep,name=node_agent_pods,json=nodeAgentPods,proto3" json:"node_agent_pods,omitempty"`
 	// In the order of the Workload API.
-	Ids           []*PodID `protobuf:"bytes,16,rep,name=ids,proto3" json:"ids,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Ids []*PodID `protobuf:"bytes,16,rep,name=ids,proto3" json:"ids,omitempty"`
+	// What is wrong with its use of the CSI driver's volumes.
+	VolumeMistakes []string `protobuf:"bytes,17,rep,name=volume_mistakes,json=volumeMistakes,proto3" json:"volume_mistakes,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *InspectedPod) Reset() {
@@ -1634,6 +1636,13 @@ func (x *InspectedPod) GetNodeAgentPods() []string {
 func (x *InspectedPod) GetIds() []*PodID {
 	if x != nil {
 		return x.Ids
+	}
+	return nil
+}
+
+func (x *InspectedPod) GetVolumeMistakes() []string {
+	if x != nil {
+		return x.VolumeMistakes
 	}
 	return nil
 }
@@ -2801,7 +2810,7 @@ const file_chancery_inspection_proto_rawDesc = "" +
 	"\amembers\x18\x13 \x03(\v2\x13.chancery.v1.MemberR\amembers\x12!\n" +
 	"\tworkloads\x18\x14 \x01(\fH\x00R\tworkloads\x88\x01\x01B\f\n" +
 	"\n" +
-	"_workloads\"\xed\x03\n" +
+	"_workloads\"\x96\x04\n" +
 	"\fInspectedPod\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x18\n" +
 	"\awatched\x18\x02 \x01(\bR\awatched\x12\x1f\n" +
@@ -2821,7 +2830,8 @@ const file_chancery_inspection_proto_rawDesc = "" +
 	"\vnode_agents\x18\x0e \x03(\tR\n" +
 	"nodeAgents\x12&\n" +
 	"\x0fnode_agent_pods\x18\x0f \x03(\tR\rnodeAgentPods\x12$\n" +
-	"\x03ids\x18\x10 \x03(\v2\x12.chancery.v1.PodIDR\x03ids\"l\n" +
+	"\x03ids\x18\x10 \x03(\v2\x12.chancery.v1.PodIDR\x03ids\x12'\n" +
+	"\x0fvolume_mistakes\x18\x11 \x03(\tR\x0evolumeMistakes\"l\n" +
 	"\x05PodID\x12\x16\n" +
 	"\x06object\x18\x01 \x01(\tR\x06object\x12\x1b\n" +
 	"\tspiffe_id\x18\x02 \x01(\tR\bspiffeId\x12\x14\n" +

@@ -11,6 +11,8 @@ const (
 	NoticeFallback = "fallback: "
 	// NoticeCertificate follows NoticeFallback for a problem with a gateway's certificate.
 	NoticeCertificate = "gateway "
+	// NoticeShortCRLs follows NoticeFallback if the CSI driver lacks the memory for the CRLs.
+	NoticeShortCRLs = "crl.pem of "
 	// NoticeUnsupported follows NoticeFallback for a proxy that cannot apply part of its configuration.
 	NoticeUnsupported = "Envoy of "
 )

@@ -44,18 +44,23 @@ type Content struct {
 	Key   crypto.Signer
 	Roots []*x509.Certificate
 	CRLs  []byte // PEM
+	// NoCRLs leaves out crl.pem.
+	NoCRLs bool
 	// Domains has the roots of each trust domain, for FormatBundleMap.
 	Domains []*x509bundle.Bundle
 }
 
-// files encodes the content. Roots and CRLs are in every set, and crl.pem is empty if there are no CRLs.
+// files encodes the content. The roots are in every set, and crl.pem is empty if there are no CRLs.
 func (c Content) files(formats []string, password string) ([]file, error) {
 	key, err := trust.EncodeKey(c.Key)
 	if err != nil {
 		return nil, err
 	}
 	chain := trust.EncodeCertificates(c.Chain...)
-	out := []file{{name: rootsFile, data: trust.EncodeCertificates(c.Roots...)}, {name: crlFile, data: c.CRLs}}
+	out := []file{{name: rootsFile, data: trust.EncodeCertificates(c.Roots...)}}
+	if !c.NoCRLs {
+		out = append(out, file{name: crlFile, data: c.CRLs})
+	}
 	if slices.Contains(formats, FormatPEM) {
 		out = append(out, file{name: chainFile, data: chain}, file{name: keyFile, data: key, secret: true})
 	}

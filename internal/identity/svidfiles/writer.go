@@ -29,6 +29,7 @@ type Config struct {
 	Access   Access
 	Reloader Reloader    // may be nil
 	Warn     func(error) // receives the problems that leave the files usable
+	Outdated func() bool // reports whether Follow must run the last job again; may be nil
 }
 
 // Writer keeps the files of one directory. It is not safe for concurrent use.
@@ -118,6 +119,7 @@ func (w *Writer) Follow(ctx context.Context, jobs <-chan func() error) {
 				continue
 			case w.dir.missing():
 				w.cfg.Warn(w.explain(errors.New("the files were removed; writing them again")))
+			case !failed && w.cfg.Outdated != nil && w.cfg.Outdated():
 			case failed || w.unread() == w.reported:
 				continue
 			}

@@ -2,6 +2,9 @@ package pki
 
 import (
 	"crypto/x509"
+	"encoding/pem"
+	"errors"
+	"slices"
 
 	"golang.org/x/crypto/cryptobyte"
 	"golang.org/x/crypto/cryptobyte/asn1"
@@ -54,4 +57,48 @@ func CRLNumber(crl *x509.RevocationList) uint64 {
 		return 0
 	}
 	return crl.Number.Uint64()
+}
+
+var errMalformedCRL = errors.New("malformed CRL")
+
+// SplitCRL parses all of a CRL but its entries, which it returns encoded. Parsed, they take many times the memory.
+func SplitCRL(der []byte) (*x509.RevocationList, cryptobyte.String, error) {
+	var whole, signed, fields, entries cryptobyte.String
+	input := cryptobyte.String(der)
+	if !input.ReadASN1(&whole, asn1.SEQUENCE) || !input.Empty() || !whole.ReadASN1Element(&signed, asn1.SEQUENCE) {
+		return nil, nil, errMalformedCRL
+	}
+	rest := signed
+	ok := rest.ReadASN1(&fields, asn1.SEQUENCE)
+	head := fields
+	var last asn1.Tag
+	for range 5 { // version, algorithm, issuer, thisUpdate and nextUpdate
+		ok = ok && fields.ReadAnyASN1Element(new(cryptobyte.String), &last)
+	}
+	// nextUpdate is optional in X.509. Without it, what follows here would not be the entries.
+	ok = ok && (last == asn1.UTCTime || last == asn1.GeneralizedTime)
+	head = head[:len(head)-len(fields)]
+	if !ok || !fields.ReadOptionalASN1(&entries, nil, asn1.SEQUENCE) {
+		return nil, nil, errMalformedCRL
+	}
+	var empty cryptobyte.Builder
+	empty.AddASN1(asn1.SEQUENCE, func(b *cryptobyte.Builder) {
+		b.AddASN1(asn1.SEQUENCE, func(b *cryptobyte.Builder) { b.AddBytes(slices.Concat(head, fields)) })
+		b.AddBytes(whole)
+	})
+	list, err := x509.ParseRevocationList(empty.BytesOrPanic())
+	if err != nil {
+		return nil, nil, err
+	}
+	list.Raw = der
+	list.RawTBSRevocationList = signed
+	return list, entries, nil
+}
+
+// EncodeCRLs returns CRLs as concatenated PEM blocks.
+func EncodeCRLs(ders [][]byte) (out []byte) {
+	for _, der := range ders {
+		out = append(out, pem.EncodeToMemory(&pem.Block{Type: "X509 CRL", Bytes: der})...)
+	}
+	return out
 }

@@ -300,6 +300,7 @@ func (d Distributor) send(signed *chanceryv1.SignedBundle) {
 	}
 	if len(m.Crls)+len(m.FileCrls) > 0 {
 		m.RootCrls = l.RootCRLs
+		m.ShorterCrls = shorterCRLs(l)
 	}
 	m.Federation = d.sent.federated
 	d.sent.portion = d.hurriedPortion()

@@ -11,12 +11,14 @@ import (
 // fallbackProblems returns the findings about agents that check less than they should.
 func (d Distributor) fallbackProblems() []*health.Result {
 	withheld, all := d.hub.Fallbacks()
-	var certificates, unsupported, others []string
+	var certificates, unsupported, shortened, others []string
 	for _, line := range all {
 		if _, notice, _ := strings.Cut(line, ": "); strings.HasPrefix(notice, syncwire.NoticeCertificate) {
 			certificates = append(certificates, notice)
 		} else if strings.HasPrefix(notice, syncwire.NoticeUnsupported) {
 			unsupported = append(unsupported, notice)
+		} else if strings.HasPrefix(notice, syncwire.NoticeShortCRLs) {
+			shortened = append(shortened, line)
 		} else {
 			others = append(others, line)
 		}
@@ -28,6 +30,7 @@ func (d Distributor) fallbackProblems() []*health.Result {
 		health.Bad("gateway.certificate", "some HTTPS certificates", "need attention", certificates...),
 		health.Bad("proxy.unsupported", "some proxies", "close what they cannot serve", unsupported...),
 		health.Bad("crl.withheld", "some workloads", "get no CRLs", withheld...),
+		health.Bad("crl.shortened", "some volumes", "have no room for the whole CRLs", shortened...),
 		health.Bad("agent.fallback", "some workloads", "may check their peers against outdated data", others...))
 }
 

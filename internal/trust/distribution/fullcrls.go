@@ -4,6 +4,10 @@ import (
 	"bytes"
 	"fmt"
 	"slices"
+	"sort"
+
+	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/kube/volumes"
 
 	"github.com/chancery-project/chancery/ca/revocation"
 	"github.com/chancery-project/chancery/internal/advice/stolen"
@@ -16,6 +20,15 @@ func (d Distributor) fullCRLs() [][]byte {
 		return nil
 	}
 	return inOrder(d.sent.lists.FullCRLs)
+}
+
+// shorterCRLs returns the CRLs for volumes that have no room for the usual ones.
+func shorterCRLs(l *revocation.Lists) []*chanceryv1.ShorterCRLs {
+	small, tiny := l.ShorterCRLs[0], l.ShorterCRLs[1]
+	if len(small)+len(tiny) == 0 {
+		return nil
+	}
+	return []*chanceryv1.ShorterCRLs{{Crls: small}, {Crls: tiny}}
 }
 
 // configMapBytes is how many bytes of CRLs fit into a ConfigMap as PEM.
@@ -50,11 +63,11 @@ func (d Distributor) sizeWarnings(count uint64, dryRun bool) []string {
 	entries := uint64(s.Entries)
 	limit := uint64(s.Limit)
 	if !dryRun {
-		return massWarnings(min(entries, limit))
+		return append(massWarnings(min(entries, limit)), d.volumeWarnings(entries)...)
 	}
 	// assuming that the other replicas have issued as many
 	entries += count * uint64(max(1, len(d.config.Authority.Document().Live())))
-	out := massWarnings(min(entries, limit))
+	out := append(massWarnings(min(entries, limit)), d.volumeWarnings(entries)...)
 	if entries > limit {
 		out = append(out, fmt.Sprintf("about %d certificates would be revoked in all, and the CRLs hold %d. The "+
 			"largest revocations would be stored and block renewal, but be listed only in part", entries, limit))
@@ -72,6 +85,19 @@ func massWarnings(entries uint64) []string {
 		"each TLS context, or five times that in Envoy 1.36, until the certificates expire. If Chancery has the root "+
 		"key, replacing the root with `%s` costs none",
 		entries, entries*bytesPerEntry>>20, entries*bytesPerContext>>20, stolen.Root)}
+}
+
+// volumeWarnings says from how many volumes on a node they get shorter CRLs, if a node can have that many pods.
+func (d Distributor) volumeWarnings(entries uint64) []string {
+	const bytesPerEntry, maxPods = 53, 250 // with a reason
+	size := int64(min(entries, revocation.MaxEntries) * bytesPerEntry)
+	if len(d.config.Clusters) == 0 || size <= volumes.CRLRoom(volumes.DefaultMemory, maxPods, maxPods) {
+		return nil
+	}
+	fit := sort.Search(maxPods, func(n int) bool { return size > volumes.CRLRoom(volumes.DefaultMemory, n+1, n+1) })
+	return []string{fmt.Sprintf("with %d certificates revoked, the CSI driver's default memory limit has room for "+
+		"crl.pem in about %d volumes. On a node with more, crl.pem lists only some of those certificates, and "+
+		"`chancery status` reports crl.shortened", entries, fit)}
 }
 
 // shortReaders describes who gets only a part of the entries.

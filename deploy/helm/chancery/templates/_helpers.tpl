@@ -18,6 +18,14 @@ terminationMessagePolicy: FallbackToLogsOnError
 {{- end }}
 
 {{- define "chancery.webhook" -}}
+{{- or (include "chancery.policyWebhook" .) (include "chancery.volumeWebhook" .) }}
+{{- end }}
+
+{{- define "chancery.volumeWebhook" -}}
+{{- if and .Values.agent.enabled .Values.policy.enabled .Values.policy.webhook (include "chancery.servers" .) }}true{{ end }}
+{{- end }}
+
+{{- define "chancery.policyWebhook" -}}
 {{- $on := .Values.policy.webhook }}
 {{- if eq (toString $on) "auto" }}{{ $on = or (.Values.mesh).enabled (.Values.kuma).installCRDs }}{{ end }}
 {{- if and .Values.policy.enabled (or $on (.Values.linkerd).enabled) (include "chancery.servers" .) }}true{{ end }}

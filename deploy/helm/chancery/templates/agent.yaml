@@ -68,7 +68,9 @@ spec:
     metadata:
       labels: {{ include "chancery.podLabels" (list . "agent" "chancery-agent") }}
       {{- $annotations := .Values.agent.podAnnotations | default dict }}
-      annotations: {{ merge (dict "checksum/config" (sha256sum $config)) $annotations | toJson }}
+      {{- /* The node's other pods need the agent until they are gone, also to unmount their volumes. */}}
+      {{- $stay := dict "cluster-autoscaler.kubernetes.io/enable-ds-eviction" "false" }}
+      annotations: {{ merge (dict "checksum/config" (sha256sum $config)) $annotations $stay | toJson }}
     spec:
       serviceAccountName: chancery-agent
       imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
@@ -126,7 +128,7 @@ spec:
         {{- if $capture }}
         - {name: NODE_IP, valueFrom: {fieldRef: {fieldPath: status.hostIP}}}
         {{- end }}
-        {{- $resources := dict "requests" (dict "cpu" "5m" "memory" "16Mi") "limits" (dict "memory" "128Mi") }}
+        {{- $resources := dict "requests" (dict "cpu" "5m" "memory" "16Mi") "limits" (dict "memory" "256Mi") }}
         resources: {{ .Values.agent.csiResources | default $resources | toJson }}
         securityContext: {privileged: true, readOnlyRootFilesystem: true}
         volumeMounts:

@@ -16,6 +16,7 @@ metadata:
   name: chancery-policy
   labels: {{ include "chancery.labels" (list $) }}
 webhooks:
+{{- if include "chancery.policyWebhook" . }}
 - name: policy.chancery.dev
   admissionReviewVersions: [v1]
   sideEffects: None
@@ -87,4 +88,31 @@ webhooks:
       !request.kind.kind.endsWith('Route') || has(object.spec.parentRefs) &&
       object.spec.parentRefs.exists(p, has(p.kind) && p.kind.lowerAscii() == 'server')
   {{- end }}
+{{- end }}
+{{- if include "chancery.volumeWebhook" . }}
+- name: volumes.chancery.dev # it only warns
+  admissionReviewVersions: [v1]
+  sideEffects: None
+  timeoutSeconds: 2
+  failurePolicy: Ignore
+  clientConfig:
+    service: {namespace: {{ .Release.Namespace | quote }}, name: chancery-policy, path: /validate}
+  rules:
+  - {apiGroups: [""], apiVersions: [v1], operations: [CREATE], resources: [pods], scope: Namespaced}
+  - apiGroups: [apps, batch]
+    apiVersions: [v1]
+    operations: [CREATE, UPDATE]
+    resources: [deployments, statefulsets, daemonsets, jobs, cronjobs]
+    scope: Namespaced
+  namespaceSelector: # GKE reports a webhook for these namespaces as a risk
+    matchExpressions: [{key: kubernetes.io/metadata.name, operator: NotIn, values: [kube-system, kube-node-lease]}]
+  matchConditions:
+  - name: volumes-that-can-be-wrong # so not the socket of an injected pod
+    expression: >-
+      [request.kind.kind == 'Pod' ? object.spec :
+      request.kind.kind == 'CronJob' ? object.spec.jobTemplate.spec.template.spec : object.spec.template.spec].exists(pod,
+      pod.?volumes.orValue([]).exists(v, has(v.csi) && v.csi.driver == 'csi.chancery.dev' && (has(v.csi.volumeAttributes) ||
+      (pod.containers + pod.?initContainers.orValue([])).exists(c, c.?volumeMounts.orValue([]).exists(m,
+      m.name == v.name && (has(m.subPath) || has(m.subPathExpr)))))))
+{{- end }}
 {{- end }}

@@ -1,0 +1,27 @@
+package volumes
+
+// Driver is the name that pods give as csi.driver.
+const Driver = "csi.chancery.dev"
+
+// The attributes of a volume, and their values.
+const (
+	Files  = "files"
+	PEM    = "pem"
+	PKCS12 = "pkcs12"
+
+	CRL   = "crl"
+	NoCRL = "none"
+)
+
+// DefaultMemory is the chart's memory limit of the driver.
+const DefaultMemory = 256 << 20
+
+// Heap returns the memory that the driver itself needs for a number of volumes with files.
+func Heap(volumes int) int64 { return 40<<20 + int64(volumes)*256<<10 }
+
+// CRLRoom returns the size that the CRLs may have in DER, if withCRLs of a driver's volumes each get a copy. Their
+// files count against the driver's memory limit. A volume has two sets of files after each update.
+func CRLRoom(limit int64, volumes, withCRLs int) int64 {
+	const sets, derPerLine, pemPerLine = 2, 48, 65
+	return (limit - Heap(volumes)) / sets / int64(max(withCRLs, 1)) * derPerLine / pemPerLine
+}

@@ -1,0 +1,118 @@
+package admission
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	authenticationv1 "k8s.io/api/authentication/v1"
+	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
+
+	"github.com/chancery-project/chancery/internal/lib/needs"
+	"github.com/chancery-project/chancery/test/apiserver"
+	"github.com/chancery-project/chancery/test/process"
+)
+
+// The chart has its default values here, so there is no mesh.
+func TestMistakesWithAVolumeAreNamed(t *testing.T) {
+	process.SkipShort(t)
+	dir, err := os.MkdirTemp("", "adm")
+	check(t, err)
+	t.Cleanup(func() { os.RemoveAll(dir) })
+	w := &world{Server: apiserver.Start(t, ""), dir: dir, bin: needs.Binary(t)}
+	hook := process.FreeAddr(t)
+	if config := render(t, "", "server"); !strings.Contains(config, "chancery-policy.default.svc") ||
+		!strings.Contains(config, "name: webhook") {
+		t.Error("the servers lack the webhook's name or port")
+	}
+	w.must(t, strings.ReplaceAll(render(t, "", "rbac", "webhook"),
+		`service: {namespace: "default", name: chancery-policy, path: /validate}`,
+		"url: https://"+strings.Replace(hook, "127.0.0.1", "localhost", 1)+"/validate"), "create", "-f", "-")
+	token, err := w.RequestToken(t.Context(), "default", "chancery", authenticationv1.TokenRequestSpec{})
+	check(t, err)
+	check(t, w.WriteKubeconfig(filepath.Join(dir, "kubeconfig"), &clientcmdapi.AuthInfo{Token: token}))
+	check(t, os.WriteFile(filepath.Join(dir, "server.yaml"), fmt.Appendf(nil, `{trustDomain: cluster.local,
+  listen: "127.0.0.1:0", metrics: "127.0.0.1:0", serverNames: [localhost], state: {sqlite: state.db},
+  auditLog: audit.jsonl, clusters: [{name: c, issuer: %q, audiences: [chancery], kubeconfig: kubeconfig}],
+  policy: {clusters: [{name: c, status: none}], webhook: {listen: %q}}}`, w.Issuer, hook), 0o600))
+	_, err = w.chancery("authority", "init")
+	check(t, err)
+	w.server = process.Start(t, process.Config{
+		Name: "server", Path: w.bin, Args: []string{"server", "-c", "server.yaml"}, Dir: dir,
+	})
+
+	spec := func(attributes, image, mount string) string {
+		return fmt.Sprintf(`{nodeName: n1, serviceAccountName: chancery, restartPolicy: RESTART,
+  volumes: [{name: tls, csi: {driver: csi.chancery.dev, readOnly: true, volumeAttributes: {%s}}}],
+  containers: [{name: app, image: %s, volumeMounts: [{name: tls, mountPath: /tls%s}]}]}`, attributes, image, mount)
+	}
+	object := func(kind, name, spec string) string {
+		template := "template: {metadata: {labels: {a: b}}, spec: " + spec + "}"
+		form := map[string][3]string{
+			"Pod":        {"v1", spec, "Always"},
+			"Deployment": {"apps/v1", "{selector: {matchLabels: {a: b}}, " + template + "}", "Always"},
+			"CronJob":    {"batch/v1", "{schedule: '@daily', jobTemplate: {spec: {" + template + "}}}", "Never"},
+		}[kind]
+		return fmt.Sprintf("{apiVersion: %s, kind: %s, metadata: {name: %s}, spec: %s}",
+			form[0], kind, name, strings.Replace(form[1], "RESTART", form[2], 1))
+	}
+	subPath := spec("files: pem", "app", ", subPath: svid.pem")
+	process.Eventually(t, timeout, "the webhook answers", func() error {
+		out := w.must(t, object("Pod", "first", subPath), "create", "--dry-run=server", "-f", "-")
+		if !strings.Contains(out, "Warning: first: ") {
+			return fmt.Errorf("kubectl says %s", out)
+		}
+		return nil
+	})
+
+	for name, c := range map[string]struct{ spec, want string }{
+		"subpath":  {subPath, `container "app" mounts a subPath, which gets no renewals`},
+		"socket":   {spec("", "app", ", subPath: agent.sock"), "loses the socket"},
+		"typo":     {spec("file: pem", "app", ""), `attribute "file" is ignored`},
+		"postgres": {spec("files: pem", "postgres", ""), "refuses the key, whose mode is 0644"},
+		"nginx":    {spec("files: pem", "nginx", ""), ""},
+	} {
+		says := func(who, out, topic string) {
+			t.Helper()
+			if strings.Contains(out, topic) != (c.want != "") || !strings.Contains(out, c.want) {
+				t.Errorf("%s about %s should say %q:\n%s", who, name, c.want, out)
+			}
+		}
+		for _, kind := range []string{"Pod", "Deployment", "CronJob"} {
+			manifest := object(kind, name, c.spec)
+			says("kubectl", w.must(t, manifest, "create", "-f", "-"), "Warning: ")
+			out, err := run(manifest, w.bin, "policy", "check", "--allow-empty", "-")
+			check(t, err)
+			says("policy check", out, "warning reading")
+		}
+		out, _ := w.chancery("why", "default/"+name) // no pod has an agent
+		says("why", out, "PROBLEM  volume")
+	}
+	out, err := run("", w.bin, "policy", "check", "--kubeconfig", w.AdminKubeconfig)
+	if err != nil || !strings.Contains(out, "default/subpath: volume") || !strings.Contains(out, " 4 warnings") {
+		t.Errorf("policy check of the cluster: %v: %s", err, out)
+	}
+
+	// From here on, every call of the webhook fails.
+	w.server.Kill()
+	w.must(t, object("Pod", "unwarned", subPath), "create", "-f", "-")
+	w.must(t, "", "patch", "validatingwebhookconfiguration", "chancery-policy", "--type", "json", "-p",
+		`[{"op": "replace", "path": "/webhooks/0/failurePolicy", "value": "Fail"}]`)
+	process.Eventually(t, timeout, "a call refuses the pod", func() error {
+		out, err := w.kubectl(t, object("Pod", "sent", subPath), "create", "--dry-run=server", "-f", "-")
+		if err == nil {
+			return fmt.Errorf("kubectl says %s", out)
+		}
+		return nil
+	})
+	for _, unsent := range []string{
+		spec("", "app", ""), strings.Replace(subPath, "csi.chancery.dev", "other.example", 1),
+		"{serviceAccountName: chancery, restartPolicy: RESTART, containers: [{name: app, image: app}]}",
+	} {
+		for _, kind := range []string{"Pod", "Deployment", "CronJob"} {
+			w.must(t, object(kind, "unsent", unsent), "create", "--dry-run=server", "-f", "-")
+		}
+	}
+}

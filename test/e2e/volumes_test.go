@@ -1,0 +1,328 @@
+package e2e
+
+import (
+	"bytes"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"math/big"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/container-storage-interface/spec/lib/go/csi"
+
+	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
+	"github.com/chancery-project/chancery/test/internal/manual"
+	"github.com/chancery-project/chancery/test/process"
+)
+
+// volumeSite is one server, and one node with the CSI driver.
+type volumeSite struct {
+	*csiNode
+	t  *testing.T
+	ca *siblingCA
+}
+
+// startVolumeSite starts a CA with its own root, or with an intermediate under root.
+func startVolumeSite(t *testing.T, root *testCA) *volumeSite {
+	w := &workloadSite{T: t, kube: StartKube(t)}
+	cluster := w.kube.Cluster(w.kube.AdminKubeconfig)
+	cluster.NodeAgents = []string{"default/agent"}
+	config := serverYAML{Clusters: []clusterYAML{cluster}, IssuanceLog: "log"}
+	ca := &siblingCA{root: root, cacerts: t.TempDir()}
+	if root != nil {
+		ca.plug(t, "intermediate")
+		config.Issuer = map[string]string{"cacerts": ca.cacerts}
+	}
+	ca.Server = NewServer(t, config)
+	ca.Start(t)
+	ca.WaitReady(t)
+	w.servers = []*Server{ca.Server}
+	return &volumeSite{w.startNode("n1"), t, ca}
+}
+
+func (s *volumeSite) admin(args ...string) string {
+	stdout, stderr, _ := Run(s.t, "", append(args, "-c", s.ca.Config)...) // a warning may change the exit code
+	return stdout + stderr
+}
+
+func (s *volumeSite) mount(name string) Pod {
+	p := s.site.pod(name, "n1", "")
+	s.publish(p)
+	return p
+}
+
+// file returns a path by which this process reaches a file of a volume.
+func (s *volumeSite) file(p Pod, name string) string {
+	return fmt.Sprintf("/proc/%d/root%s/%s", s.namespace.PID(), s.volume(p), name)
+}
+
+func (s *volumeSite) svid(p Pod) (pair tls.Certificate) {
+	Eventually(s.t, patience, "the key matches", func() (err error) {
+		pair, err = tls.LoadX509KeyPair(s.file(p, "svid.pem"), s.file(p, "svid_key.pem"))
+		return err
+	})
+	return pair
+}
+
+// replace revokes a pod's SVID, and returns the next.
+func (s *volumeSite) replace(p Pod) (revoked, next tls.Certificate) {
+	revoked = s.svid(p)
+	s.admin("revoke", fmt.Sprintf("%x", revoked.Leaf.SerialNumber.Bytes()))
+	Eventually(s.t, patience, "the SVID is replaced", func() error {
+		if next = s.svid(p); next.Leaf.Equal(revoked.Leaf) {
+			return errors.New("it is not")
+		}
+		return nil
+	})
+	return revoked, next
+}
+
+// rotateRoot runs a root rotation, as a pod's volume sees it. In each phase, works must come to succeed while the gate
+// readers holds the rotation.
+func (s *volumeSite) rotateRoot(p Pod, works func() error) {
+	t := s.t
+	old := s.svid(p)
+	hasRoots := func(want int) error {
+		data, err := os.ReadFile(s.file(p, "bundle.pem"))
+		if got := strings.Count(string(data), "BEGIN"); got != want {
+			return fmt.Errorf("it has %d roots: %v", got, err)
+		}
+		return nil
+	}
+	release := func(what string, reached func() error) {
+		Eventually(t, patience, what, func() error {
+			err := reached()
+			if err != nil {
+				s.admin("rotate", "override", "readers", "--because", "the program has reloaded")
+			}
+			return err
+		})
+		Eventually(t, patience, "the program works when "+what, works)
+	}
+	check(t, works())
+	MustRun(t, "rotate", "start", "--root", "--now", "-c", s.ca.Config)
+	Eventually(t, patience, "the new root arrives", func() error { return hasRoots(2) })
+	Eventually(t, patience, "the program works with both roots", works)
+	release("the new root signs", func() error {
+		if bytes.Equal(s.svid(p).Leaf.AuthorityKeyId, old.Leaf.AuthorityKeyId) {
+			return errors.New(s.admin("rotate", "status"))
+		}
+		return nil
+	})
+	release("the old root is removed", func() error { return hasRoots(1) })
+}
+
+// listed returns how many certificates a volume's crl.pem lists, if it has a current CRL of its issuer and of its root.
+func (s *volumeSite) listed(p Pod) (entries int) {
+	s.t.Helper()
+	block, _ := pem.Decode(pkitest.Must(os.ReadFile(s.file(p, "bundle.pem"))))
+	for _, der := range [][]byte{s.svid(p).Certificate[1], block.Bytes} {
+		ca := pkitest.Must(x509.ParseCertificate(der))
+		found := false
+		for block, rest := pem.Decode(pkitest.Must(os.ReadFile(s.file(p, "crl.pem")))); block != nil; {
+			crl := pkitest.Must(x509.ParseRevocationList(block.Bytes))
+			if crl.CheckSignatureFrom(ca) == nil && time.Now().Before(crl.NextUpdate) {
+				found = true
+				entries += len(crl.RevokedCertificateEntries)
+			}
+			block, rest = pem.Decode(rest)
+		}
+		if !found {
+			s.t.Fatalf("crl.pem of %s has no current CRL of %s", p.Name, ca.Subject)
+		}
+	}
+	return entries
+}
+
+func TestVolumesGetTheLongestCRLsThatFit(t *testing.T) {
+	t.Parallel()
+	s := startVolumeSite(t, nil)
+	s.driver.Kill()
+	writeFile(t, filepath.Join(s.dir, "memory.max"), fmt.Sprint(44<<20), 0o600) // 4 MiB for the volumes
+	s.startDriver()
+	pods := []Pod{s.mount("first")}
+	without := s.site.pod("without", "n1", "")
+	s.publishWith(without, map[string]string{"files": "pem", "crl": "none"})
+	expect := func(entries int, finding string) {
+		t.Helper()
+		Eventually(t, patience, fmt.Sprint("each crl.pem lists ", entries), func() error {
+			for _, p := range pods {
+				if n := s.listed(p); n != entries {
+					return fmt.Errorf("that of %s lists %d", p.Name, n)
+				}
+			}
+			status := s.admin("status", "-o", "json")
+			if strings.Contains(status, "crl.shortened") != (finding != "") {
+				return errors.New(status)
+			}
+			return contains(status, finding)
+		})
+		if _, err := os.Lstat(s.file(without, "crl.pem")); err == nil {
+			t.Error("a volume with `crl: none` has crl.pem")
+		}
+	}
+	expect(0, "")
+
+	const flooder = "spiffe://" + trustDomain + "/ns/a/sa/flooder"
+	leaf := s.svid(pods[0]).Leaf
+	s.ca.Kill()
+	seedLog(t, filepath.Join(s.ca.Dir, "log"), 20_000, leaf.SerialNumber.Bytes(), leaf.AuthorityKeyId,
+		func(int) string { return flooder })
+	s.ca.Start(t)
+	s.ca.WaitReady(t)
+	check(t, contains(s.admin("revoke", flooder, "--dry-run"), "crl.pem lists only some of those certificates"))
+	s.admin("revoke", flooder)
+	expect(20_000, "")
+
+	pods = append(pods, s.mount("second"))
+	expect(10_000,
+		"crl.pem of 2 volumes leaves out 10000 revoked certificates, to fit the CSI driver's limit of 44 MiB")
+	pods = append(pods, s.mount("third"), s.mount("fourth"))
+	expect(1000, "crl.pem of 4 volumes leaves out 19000 revoked")
+
+	// The next agent has only its cache at first, and the next driver only the mounts.
+	s.ca.Kill()
+	s.agent.Kill()
+	s.driver.Kill()
+	s.startAgent()
+	s.startDriver()
+	s.unpublish(pods[3])
+	s.publish(pods[3])
+	if n := s.listed(pods[3]); n != 1000 {
+		t.Errorf("without a server, a new volume's crl.pem lists %d", n)
+	}
+	s.ca.Start(t)
+	s.ca.WaitReady(t)
+	s.replace(without)
+	revoked, _ := s.replace(pods[1])
+	expect(1000, "leaves out 19002 revoked")
+	block, _ := pem.Decode(pkitest.Must(os.ReadFile(s.file(pods[0], "crl.pem"))))
+	if !strings.Contains(string(block.Bytes), string(revoked.Leaf.SerialNumber.Bytes())) {
+		t.Error("the shortest CRL lacks the latest revocation")
+	}
+
+	for _, p := range pods[1:] {
+		s.unpublish(p)
+	}
+	pods = pods[:1]
+	expect(20_002, "")
+}
+
+func (s *volumeSite) unpublish(p Pod) {
+	s.kubelet("the volume is unpublished", func(driver csi.NodeClient) error {
+		_, err := driver.NodeUnpublishVolume(s.t.Context(), &csi.NodeUnpublishVolumeRequest{TargetPath: s.volume(p)})
+		return err
+	})
+}
+
+// guidesNginx runs the guide's config on a volume. The result reloads it as the guide's loop does, and calls it.
+func (s *volumeSite) guidesNginx() (call func(client tls.Certificate) string) {
+	t := s.t
+	p := s.mount("nginx")
+	address := process.FreeAddr(t)
+	manifest := manual.Blocks(t, "guides/use-an-identity.md", "Files in a pod", "sh")[0]
+	_, config, _ := strings.Cut(manifest, "nginx.conf: |")
+	config, _, _ = strings.Cut(config, "---")
+	config = strings.NewReplacer(" /tmp/", " "+s.dir+"/", " /tls/", " "+s.file(p, ""), "8443", address).Replace(config)
+	writeFile(t, filepath.Join(s.dir, "nginx.conf"), config, 0o600)
+	loaded := pkitest.Must(os.Readlink(s.file(p, "..data")))
+	nginx := StartProcess(t, ProcessConfig{Name: "nginx", Path: Tool(t, "nginx"), Dir: s.dir,
+		Args: []string{"-p", s.dir, "-e", "stderr", "-c", filepath.Join(s.dir, "nginx.conf")}})
+	nginx.WaitFor(t, patience, "listens", func() error {
+		conn, err := net.Dial("tcp", address)
+		if err == nil {
+			conn.Close()
+		}
+		return err
+	})
+	return func(client tls.Certificate) string {
+		if current := pkitest.Must(os.Readlink(s.file(p, "..data"))); current != loaded {
+			loaded = current
+			check(t, nginx.Signal(syscall.SIGHUP))
+		}
+		return nginxVerdict(address, client)
+	}
+}
+
+func TestTheGuidesNginx(t *testing.T) {
+	t.Parallel()
+	Tool(t, "nginx")
+	checksCRLs := func(s *volumeSite, call func(tls.Certificate) string, client Pod) {
+		revoked, next := s.replace(client)
+		Eventually(s.t, patience, "only the revoked SVID is refused", func() error {
+			return errors.Join(contains(call(next), "hello"), contains(call(revoked), "400"))
+		})
+	}
+	t.Run("through a root rotation", func(t *testing.T) {
+		s := startVolumeSite(t, nil)
+		client := s.mount("client")
+		call := s.guidesNginx()
+		first := s.svid(client)
+		s.rotateRoot(client, func() error { return contains(call(s.svid(client)), "hello") })
+		Eventually(t, patience, "the old root is gone", func() error { return contains(call(first), "400") })
+		checksCRLs(s, call, client)
+	})
+	t.Run("with an intermediate under an external root", func(t *testing.T) {
+		root := authority(t, "root", p256(t), nil)
+		s := startVolumeSite(t, root)
+		crl := pkitest.Must(x509.CreateRevocationList(rand.Reader, &x509.RevocationList{
+			Number: big.NewInt(1), ThisUpdate: time.Now().Add(-time.Minute), NextUpdate: time.Now().Add(time.Hour),
+		}, root.cert, root.key))
+		file := filepath.Join(s.dir, "root.crl")
+		writeFile(t, file, string(pem.EncodeToMemory(&pem.Block{Type: "X509 CRL", Bytes: crl})), 0o600)
+		s.ca.declare(t, "{name: root, files: ["+file+"]}")
+		client := s.mount("client")
+		call := s.guidesNginx()
+		Eventually(t, patience, "nothing is revoked", func() error { return contains(call(s.svid(client)), "hello") })
+		checksCRLs(s, call, client)
+	})
+}
+
+// The example's client exits at its first failure, so it shows that both sides load each new key and root in time.
+func TestJavaReloadsAVolumesStores(t *testing.T) {
+	t.Parallel()
+	java := Tool(t, "jdk/bin/java")
+	s := startVolumeSite(t, nil)
+	pem := s.mount("reference")
+	p := s.site.pod("java", "n1", "")
+	s.publishWith(p, map[string]string{"files": "pkcs12", "crl": "none"})
+	address := process.FreeAddr(t)
+	hello := func(role string, peers ...string) *Process {
+		return s.start("java-"+role, fmt.Sprintf("CHANCERY_PKCS12_PASSWORD=changeit exec %s %s %s %s %s %s %s",
+			java, strings.Join(smallJVM, " "), filepath.Join(repoRoot(t), "examples/java/Hello.java"), role, s.volume(p),
+			strings.Replace(address, ":", " ", 1), strings.Join(peers, " ")))
+	}
+	server := hello("serve", p.SPIFFEID(trustDomain), pem.SPIFFEID(trustDomain))
+	greets := func() error { return contains(nginxVerdict(address, s.svid(pem)), "Hello, spiffe://") }
+	server.WaitFor(t, 2*patience, "greets a client with PEM files", greets)
+	client := hello("call", p.SPIFFEID(trustDomain))
+	client.WaitLog(t, 2*patience, "Hello, ")
+
+	s.driver.Kill() // the next one must find the attributes
+	s.startDriver()
+	old := s.svid(pem)
+	s.rotateRoot(pem, greets)
+	calls := strings.Count(client.Log(), "Hello, ")
+	client.WaitFor(t, patience, "calls under the new root", func() error {
+		if strings.Count(client.Log(), "Hello, ") < calls+2 || strings.Contains(nginxVerdict(address, old), "Hello") {
+			return errors.New("it does not, or the server trusts the old root")
+		}
+		return nil
+	})
+	var names []string
+	for _, e := range pkitest.Must(os.ReadDir(s.file(p, "..data"))) {
+		names = append(names, e.Name())
+	}
+	if got := strings.Join(names, " "); got != "bundle.pem keystore.p12 truststore.p12" {
+		t.Errorf("the volume has %s", got)
+	}
+}

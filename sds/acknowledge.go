@@ -7,8 +7,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/chancery-project/chancery/trust"
-
 	"github.com/spiffe/go-spiffe/v2/proto/spiffe/workload"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
@@ -18,6 +16,7 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/sds/consumers"
 	"github.com/chancery-project/chancery/sds/socket"
+	"github.com/chancery-project/chancery/trust"
 )
 
 // The Workload API has no ACKs, so delivery normally counts as one. That is wrong for a client that writes files for

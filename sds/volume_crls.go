@@ -3,13 +3,18 @@ package sds
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/chancery-project/chancery/internal/api/delivery"
 	"github.com/chancery-project/chancery/trust"
 )
 
-// shortestStep is the last step of trust.CRLs.Shorter.
-const shortestStep = 2
+const (
+	// shortestStep is the last step of trust.CRLs.Shorter.
+	shortestStep = 2
+	// alwaysKept exceeds the size of a CRL of that step.
+	alwaysKept = 64 << 10
+)
 
 // crlVersion identifies the CRLs for files. It changes if their shorter versions arrive later, from another server.
 func crlVersion(c *trust.CRLs) string {
@@ -30,16 +35,29 @@ func (s *deliveryService) FetchCRLs(
 	if a.receipt != r.GetReceipt() || !a.sharedCRLs {
 		return nil, errReceipt
 	}
-	_, mostOmitted := a.crls.Shorter(shortestStep)
-	for step, longer := 0, int64(0); ; step++ {
-		ders, omitted := a.crls.Shorter(step)
-		out := &delivery.FetchCRLsResponse{
-			Crls: append(ders, a.crls.RootCRLs()...), Omitted: int64(omitted), LongerBytes: longer,
-			Shortest: omitted == mostOmitted,
+	return fitCRLs(a.crls, r.GetMaxBytes()), nil
+}
+
+// fitCRLs returns the longest version of the CRLs that has at most maxBytes, or else the shortest. The last steps each
+// leave out the largest CRL that no server could shorten. Verifiers then reject the peers of that issuer, but a driver
+// over its limit would stop every renewal and every pod's start on its node.
+func fitCRLs(c *trust.CRLs, maxBytes int64) *delivery.FetchCRLsResponse {
+	out := new(delivery.FetchCRLsResponse)
+	_, mostOmitted := c.Shorter(shortestStep)
+	var ders [][]byte
+	for step := 0; step == 0 || (!out.Shortest && out.Size() > maxBytes); step++ {
+		out.LongerBytes = out.Size()
+		if step <= shortestStep {
+			var omitted int
+			ders, omitted = c.Shorter(step)
+			out.Omitted = int64(omitted)
+			slices.SortStableFunc(ders, func(a, b []byte) int { return len(b) - len(a) })
+		} else {
+			ders = ders[1:]
+			out.Missing++
 		}
-		if out.Shortest || out.Size() <= r.GetMaxBytes() {
-			return out, nil
-		}
-		longer = out.Size()
+		out.Crls = slices.Concat(ders, c.RootCRLs())
+		out.Shortest = out.Omitted == int64(mostOmitted) && (len(ders) <= 1 || len(ders[0]) <= alwaysKept)
 	}
+	return out
 }

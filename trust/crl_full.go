@@ -10,10 +10,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/lib/pki"
-
 	"golang.org/x/crypto/cryptobyte"
 	"golang.org/x/crypto/cryptobyte/asn1"
+
+	"github.com/chancery-project/chancery/internal/lib/pki"
 )
 
 // MaxFullCRLBytes bounds the full CRLs of a set together.

@@ -8,13 +8,12 @@ import (
 	"slices"
 	"time"
 
-	"github.com/chancery-project/chancery/internal/kube/volumes"
-
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
 	"github.com/chancery-project/chancery/csr"
 	"github.com/chancery-project/chancery/internal/enforcement"
+	"github.com/chancery-project/chancery/internal/kube/volumes"
 	"github.com/chancery-project/chancery/internal/lib/lists"
 )
 

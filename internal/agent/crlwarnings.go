@@ -3,9 +3,8 @@ package agent
 import (
 	"strings"
 
-	"github.com/chancery-project/chancery/internal/lib/lists"
-
 	"github.com/chancery-project/chancery/internal/api/syncwire"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/sds"
 )

@@ -1,10 +1,6 @@
 package policies
 
 import (
-	exact "k8s.io/apimachinery/pkg/util/json"
-
-	"github.com/chancery-project/chancery/internal/lib/yamldoc"
-
 	"cmp"
 	"context"
 	"fmt"
@@ -16,18 +12,18 @@ import (
 	"time"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-
-	"github.com/chancery-project/chancery/internal/kube/volumes"
-	"github.com/chancery-project/chancery/policy/workloads"
-
+	exact "k8s.io/apimachinery/pkg/util/json"
 	"k8s.io/client-go/rest"
 
 	kubeclient "github.com/chancery-project/chancery/internal/kube"
+	"github.com/chancery-project/chancery/internal/kube/volumes"
 	"github.com/chancery-project/chancery/internal/kube/webhook"
+	"github.com/chancery-project/chancery/internal/lib/yamldoc"
 	"github.com/chancery-project/chancery/internal/policies/gateway"
 	"github.com/chancery-project/chancery/policy"
 	kubepolicy "github.com/chancery-project/chancery/policy/istio/kube"
 	"github.com/chancery-project/chancery/policy/lint"
+	"github.com/chancery-project/chancery/policy/workloads"
 	"github.com/chancery-project/chancery/trust"
 )
 

@@ -24,6 +24,10 @@ func TestMeshValues(t *testing.T) {
 		with, lacks []string
 	}{
 		{"naming.enabled=true", nil, []string{"mesh:", "inject", "jwt"}},
+		{"agent.podAnnotations.a=b", []string{`/enable-ds-eviction":"false"`, `"a":"b"`}, nil},
+		{"policy.webhook=auto", []string{"name: volumes.chancery.dev"}, []string{"name: policy.chancery.dev"}},
+		{"policy.webhook=false", nil, []string{"chancery-policy"}},
+		{"agent.enabled=false", nil, []string{"chancery-policy"}},
 		{"server.externalService=null", nil, []string{"chancery-external"}},
 		{"server.externalService.type=LoadBalancer,server.externalService.loadBalancerSourceRanges={10.0.0.0/8}",
 			[]string{"chancery-external", "type: LoadBalancer", `["10.0.0.0/8"]`}, []string{"nodePort"}},

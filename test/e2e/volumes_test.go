@@ -298,8 +298,8 @@ func TestJavaReloadsAVolumesStores(t *testing.T) {
 	address := process.FreeAddr(t)
 	hello := func(role string, peers ...string) *Process {
 		return s.start("java-"+role, fmt.Sprintf("CHANCERY_PKCS12_PASSWORD=changeit exec %s %s %s %s %s %s %s",
-			java, strings.Join(smallJVM, " "), filepath.Join(repoRoot(t), "examples/java/Hello.java"), role, s.volume(p),
-			strings.Replace(address, ":", " ", 1), strings.Join(peers, " ")))
+			java, strings.Join(smallJVM, " "), filepath.Join(repoRoot(t), "examples/java/Hello.java"), role,
+			s.volume(p), strings.Replace(address, ":", " ", 1), strings.Join(peers, " ")))
 	}
 	server := hello("serve", p.SPIFFEID(trustDomain), pem.SPIFFEID(trustDomain))
 	greets := func() error { return contains(nginxVerdict(address, s.svid(pem)), "Hello, spiffe://") }

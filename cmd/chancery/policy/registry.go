@@ -8,8 +8,6 @@ import (
 	"strings"
 
 	"github.com/chancery-project/chancery/internal/kube/volumes"
-	"github.com/chancery-project/chancery/policy/workloads"
-
 	"github.com/chancery-project/chancery/internal/lib/yamldoc"
 	"github.com/chancery-project/chancery/internal/mesh/control"
 	"github.com/chancery-project/chancery/internal/mesh/destinationrule"
@@ -19,6 +17,7 @@ import (
 	"github.com/chancery-project/chancery/internal/policies/unenforced"
 	model "github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/lint"
+	"github.com/chancery-project/chancery/policy/workloads"
 )
 
 // registryObjects holds the objects of the service registry, other than Kuma's, that check validates.

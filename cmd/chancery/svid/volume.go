@@ -8,13 +8,12 @@ import (
 	"log/slog"
 	"net"
 
-	"github.com/chancery-project/chancery/trust"
-
 	"google.golang.org/grpc"
 
 	"github.com/chancery-project/chancery/internal/agent/csi"
 	"github.com/chancery-project/chancery/internal/api/delivery"
 	"github.com/chancery-project/chancery/internal/identity/svidfiles"
+	"github.com/chancery-project/chancery/trust"
 )
 
 // volumePassword opens a volume's PKCS#12 stores. It is Java's usual one: only the files' mode protects the key.

@@ -17,12 +17,11 @@ import (
 	"path/filepath"
 	"sync"
 
-	"github.com/chancery-project/chancery/internal/kube/volumes"
-
 	spec "github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc/credentials/insecure"
 	registration "k8s.io/kubelet/pkg/apis/pluginregistration/v1"
 
+	"github.com/chancery-project/chancery/internal/kube/volumes"
 	"github.com/chancery-project/chancery/internal/lib/limits"
 	"github.com/chancery-project/chancery/internal/lib/sys"
 )

@@ -11,6 +11,7 @@ import (
 	"github.com/chancery-project/chancery/internal/api/delivery"
 	"github.com/chancery-project/chancery/internal/kube/volumes"
 	"github.com/chancery-project/chancery/internal/lib/pki"
+	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/internal/process/memlimit"
 )
 
@@ -68,14 +69,15 @@ func (m *Memory) Suits(c *CRLs) bool {
 
 // Shortfall says what the limit does to the CRLs, after the words "crl.pem of N volumes". It is empty if they fit.
 func (m *Memory) Shortfall(c *CRLs) string {
-	limit := m.limit() >> 20
-	switch {
+	what := "leaves out " + human.Count(int(c.GetOmitted()), "revoked certificate")
+	if c.GetMissing() > 0 {
+		what += " and the CRLs of " + human.Count(int(c.GetMissing()), "issuer") + ", whose peers are rejected"
+	}
+	switch limit := fmt.Sprintf("the CSI driver's limit of %d MiB", m.limit()>>20); {
 	case c.Size() > m.room():
-		return fmt.Sprintf("leaves out %d revoked certificates, and may still exceed the CSI driver's limit of %d MiB",
-			c.GetOmitted(), limit)
-	case c.GetOmitted() > 0:
-		return fmt.Sprintf("leaves out %d revoked certificates, to fit the CSI driver's limit of %d MiB",
-			c.GetOmitted(), limit)
+		return what + ", and may still exceed " + limit
+	case c.GetOmitted()+c.GetMissing() > 0:
+		return what + ", to fit " + limit
 	}
 	return ""
 }

@@ -9,12 +9,11 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/chancery-project/chancery/internal/kube/volumes"
-
 	spec "github.com/container-storage-interface/spec/lib/go/csi"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/chancery-project/chancery/internal/kube/volumes"
 	"github.com/chancery-project/chancery/internal/lib/sys"
 )
 

@@ -375,7 +375,9 @@ type FetchCRLsResponse struct {
 	// The size of the next longer version, or 0.
 	LongerBytes int64 `protobuf:"varint,3,opt,name=longer_bytes,json=longerBytes,proto3" json:"longer_bytes,omitempty"`
 	// There is no shorter version.
-	Shortest      bool `protobuf:"varint,4,opt,name=shortest,proto3" json:"shortest,omitempty"`
+	Shortest bool `protobuf:"varint,4,opt,name=shortest,proto3" json:"shortest,omitempty"`
+	// How many CRLs are left out altogether, because they are large and have no shorter version.
+	Missing       int64 `protobuf:"varint,5,opt,name=missing,proto3" json:"missing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -438,6 +440,13 @@ func (x *FetchCRLsResponse) GetShortest() bool {
 	return false
 }
 
+func (x *FetchCRLsResponse) GetMissing() int64 {
+	if x != nil {
+		return x.Missing
+	}
+	return 0
+}
+
 var File_chancery_delivery_proto protoreflect.FileDescriptor
 
 const file_chancery_delivery_proto_rawDesc = "" +
@@ -464,12 +473,13 @@ const file_chancery_delivery_proto_rawDesc = "" +
 	"\x11ReloadingResponse\"I\n" +
 	"\x10FetchCRLsRequest\x12\x18\n" +
 	"\areceipt\x18\x01 \x01(\tR\areceipt\x12\x1b\n" +
-	"\tmax_bytes\x18\x02 \x01(\x03R\bmaxBytes\"\x80\x01\n" +
+	"\tmax_bytes\x18\x02 \x01(\x03R\bmaxBytes\"\x9a\x01\n" +
 	"\x11FetchCRLsResponse\x12\x12\n" +
 	"\x04crls\x18\x01 \x03(\fR\x04crls\x12\x18\n" +
 	"\aomitted\x18\x02 \x01(\x03R\aomitted\x12!\n" +
 	"\flonger_bytes\x18\x03 \x01(\x03R\vlongerBytes\x12\x1a\n" +
-	"\bshortest\x18\x04 \x01(\bR\bshortest2\xf4\x01\n" +
+	"\bshortest\x18\x04 \x01(\bR\bshortest\x12\x18\n" +
+	"\amissing\x18\x05 \x01(\x03R\amissing2\xf4\x01\n" +
 	"\bDelivery\x12P\n" +
 	"\vAcknowledge\x12\x1f.chancery.v1.AcknowledgeRequest\x1a .chancery.v1.AcknowledgeResponse\x12J\n" +
 	"\tReloading\x12\x1d.chancery.v1.ReloadingRequest\x1a\x1e.chancery.v1.ReloadingResponse\x12J\n" +

@@ -238,6 +238,7 @@ func TestWebhookValues(t *testing.T) {
 		}
 		_, hook, _ := strings.Cut(manifests, "kind: ValidatingWebhookConfiguration")
 		hook, _, _ = strings.Cut(hook, "\n---")
+		hook, _, _ = strings.Cut(hook, "- name: volumes.chancery.dev")
 		var groups []string
 		for _, rule := range strings.Split(hook, "apiGroups: [")[1:] {
 			group, _, _ := strings.Cut(rule, "]")

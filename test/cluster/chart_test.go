@@ -27,6 +27,7 @@ func TestMeshValues(t *testing.T) {
 		{"agent.podAnnotations.a=b", []string{`/enable-ds-eviction":"false"`, `"a":"b"`}, nil},
 		{"policy.webhook=auto", []string{"name: volumes.chancery.dev"}, []string{"name: policy.chancery.dev"}},
 		{"policy.webhook=false", nil, []string{"chancery-policy"}},
+		{"server.config.policy.clusters[0].name=other", nil, []string{"chancery-policy"}},
 		{"agent.enabled=false", nil, []string{"chancery-policy"}},
 		{"server.externalService=null", nil, []string{"chancery-external"}},
 		{"server.externalService.type=LoadBalancer,server.externalService.loadBalancerSourceRanges={10.0.0.0/8}",

@@ -81,7 +81,7 @@ var layers = map[string][]string{
 var shared = []string{
 	"internal/advice/stolen", "internal/api/delivery", "internal/api/syncwire", "internal/enforcement", "internal/kube",
 	"internal/kube/podwatch", "internal/kube/podwatch/choice", "internal/mesh", "internal/mesh/meshsync",
-	"internal/delivered",
+	"internal/delivered", "internal/kube/volumes",
 	"internal/policies/gateway", "internal/policies/gateway/hcm", "internal/policies/gateway/waypoint",
 }
 
@@ -161,7 +161,7 @@ func usesKubernetes(dir string) bool {
 		"trust/naming/kube", "trust/publish/kube",
 		"internal/kube/events", "internal/kube/podwatch", "internal/mesh/registry", "internal/mesh/inject", "internal/kube/webhook",
 		"internal/adminapi/kubeauth", "internal/admin/kube", "internal/admin/preflight", "internal/identity/dnsnames",
-		"internal/kube/dependents", "internal/spire/podid", "internal/spire/podids",
+		"internal/kube/dependents", "internal/kube/volumes", "internal/spire/podid", "internal/spire/podids",
 	}, dir)
 }
 

@@ -104,7 +104,9 @@ func (v *Values) injects() bool { return v.Mesh.Enabled && v.Mesh.Injection.Enab
 
 // validates reports whether the chart has the policy webhook. See chancery.webhook there.
 func (v *Values) validates() bool {
-	auto := v.Policy.Webhook == "auto" && (v.Agent.Enabled || v.Mesh.Enabled || v.Kuma.InstallCRDs)
+	policy, _ := v.Server.Config["policy"].(map[string]any)
+	_, ownList := policy["clusters"]
+	auto := v.Policy.Webhook == "auto" && ((v.Agent.Enabled && !ownList) || v.Mesh.Enabled || v.Kuma.InstallCRDs)
 	return v.Server.Enabled && v.Policy.Enabled && (v.Policy.Webhook == true || auto || v.Linkerd.Enabled)
 }
 

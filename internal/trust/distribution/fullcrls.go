@@ -23,7 +23,8 @@ func (d Distributor) fullCRLs() [][]byte {
 
 // shorterCRLs returns the CRLs for volumes that have no room for the usual ones.
 func shorterCRLs(l *revocation.Lists) []*chanceryv1.ShorterCRLs {
-	small, tiny := l.ShorterCRLs[0], l.ShorterCRLs[1]
+	small := l.ShorterCRLs[0]
+	tiny := l.ShorterCRLs[1]
 	if len(small)+len(tiny) == 0 {
 		return nil
 	}

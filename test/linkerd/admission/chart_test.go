@@ -17,7 +17,8 @@ func TestChartValues(t *testing.T) {
 		values      string
 		with, lacks []string
 	}{
-		{"naming.enabled=true", nil, []string{"linkerd", "validatingwebhook", "ValidatingWebhook", "gateway.networking"}},
+		{"agent.enabled=false", nil,
+			[]string{"linkerd", "validatingwebhook", "ValidatingWebhook", "gateway.networking"}},
 		{"linkerd=null", nil, []string{"linkerd"}}, // as after --reuse-values from an older chart
 		{"policy.webhook=true", []string{"kind: ValidatingWebhookConfiguration", "- chancery-policy.chancery.svc"},
 			[]string{"linkerd"}},
@@ -47,7 +48,7 @@ func TestPlainManifestsMatchChart(t *testing.T) {
 		must(t, err)
 		return documents(t, string(data))[name]
 	}
-	rendered := chart(t, "linkerd.enabled=true")
+	rendered := chart(t, "linkerd.enabled=true,agent.enabled=false") // the manifests have no CSI driver
 	const hook = "ValidatingWebhookConfiguration chancery-policy"
 	rendered[hook].SetLabels(nil) // those of a Helm release
 	if got := plain("policy/webhook.yaml", hook); !reflect.DeepEqual(got, rendered[hook]) {

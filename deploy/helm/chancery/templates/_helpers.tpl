@@ -22,7 +22,10 @@ terminationMessagePolicy: FallbackToLogsOnError
 {{- end }}
 
 {{- define "chancery.volumeWebhook" -}}
-{{- if and .Values.agent.enabled .Values.policy.enabled .Values.policy.webhook (include "chancery.servers" .) }}true{{ end }}
+{{- /* With other clusters in that list, the servers would not know which one calls, and would refuse to start. */}}
+{{- $ownList := hasKey ((.Values.server.config).policy | default dict) "clusters" }}
+{{- $on := and .Values.agent.enabled .Values.policy.enabled .Values.policy.webhook (include "chancery.servers" .) }}
+{{- if and $on (or (not $ownList) (include "chancery.policyWebhook" .)) }}true{{ end }}
 {{- end }}
 
 {{- define "chancery.policyWebhook" -}}

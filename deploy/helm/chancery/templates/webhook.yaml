@@ -15,6 +15,10 @@ kind: ValidatingWebhookConfiguration
 metadata:
   name: chancery-policy
   labels: {{ include "chancery.labels" (list $) }}
+  {{- if include "chancery.volumeWebhook" . }}
+  # AKS would otherwise edit namespaceSelector, and the next upgrade would conflict with it.
+  annotations: {admissions.enforcer/disabled: "true"}
+  {{- end }}
 webhooks:
 {{- if include "chancery.policyWebhook" . }}
 - name: policy.chancery.dev
@@ -107,7 +111,7 @@ webhooks:
   namespaceSelector: # GKE reports a webhook for these namespaces as a risk
     matchExpressions: [{key: kubernetes.io/metadata.name, operator: NotIn, values: [kube-system, kube-node-lease]}]
   matchConditions:
-  - name: volumes-that-can-be-wrong # so not the socket of an injected pod
+  - name: volumes-that-can-be-wrong # so not a plain socket, as in a pod of the mesh
     expression: >-
       [request.kind.kind == 'Pod' ? object.spec :
       request.kind.kind == 'CronJob' ? object.spec.jobTemplate.spec.template.spec : object.spec.template.spec].exists(pod,

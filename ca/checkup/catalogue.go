@@ -342,7 +342,8 @@ var Catalogue = slices.Concat([]Entry{
 			"restart it."},
 	{"crl.shortened", warns,
 		"A node's CSI driver lacks the memory to give each volume the whole CRLs. Programs that read `crl.pem` there " +
-			"accept the revoked certificates that are left out. They reject the peers of an issuer whose whole CRL is.",
+			"accept the revoked certificates that are left out. If a whole CRL is left out, they reject that " +
+			"issuer's peers.",
 		"Raise the memory limit in `agent.csiResources`, or give the attribute `crl: none` to volumes whose programs " +
 			"read no CRLs (docs/reference/files.md#memory). It also clears after the certificates have expired."},
 	{"sibling.lost", warns,

@@ -361,6 +361,12 @@ var Catalogue = slices.Concat([]Entry{
 	{"crl.file", warns,
 		"The adopted CA's `ca-crl.pem` has revocations that some peers do not enforce, or it cannot be read.",
 		"Fix the stated cause (docs/integrations/existing-ca.md#the-meshs-crls)."},
+	{"crl.shortened", warns,
+		"A node's CSI driver lacks the memory to give each volume the whole CRLs. Programs that read `crl.pem` there " +
+			"accept the revoked certificates that are left out. If a whole CRL is left out, they reject that " +
+			"issuer's peers.",
+		"Raise the memory limit in `agent.csiResources`, or give the attribute `crl: none` to volumes whose programs " +
+			"read no CRLs (docs/reference/files.md#memory). It also clears after the certificates have expired."},
 	{"sibling.lost", warns,
 		"A sibling's CRLs have expired or were never fetched. Revocations stay enforced without them.",
 		"Restore the connection to it, or its files. If it is gone for good, remove it from `siblings`. If it has " +

@@ -16,9 +16,8 @@ import (
 	"sync"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
 	"golang.org/x/time/rate"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/durable"
@@ -206,7 +205,7 @@ func (e *cacheEntry) restore(k *IdentityManager, bundle *trust.Bundle) {
 func (c *svidCache) setUpdate(u *chanceryv1.SyncUpdate) {
 	update, _ := proto.Marshal(&chanceryv1.SyncUpdate{ // it was just unmarshaled
 		Bundle: u.GetBundle(), SignedBundle: u.GetSignedBundle(), Crls: u.GetCrls(), Issuers: u.GetIssuers(),
-		RootCrls: u.GetRootCrls(), FileCrls: u.GetFileCrls(),
+		RootCrls: u.GetRootCrls(), FileCrls: u.GetFileCrls(), ShorterCrls: u.GetShorterCrls(),
 	})
 	sum := sumOf(u.GetFullCrls())
 	c.mu.Lock()

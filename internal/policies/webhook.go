@@ -11,16 +11,21 @@ import (
 	"strings"
 	"time"
 
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	exact "k8s.io/apimachinery/pkg/util/json"
 	"k8s.io/client-go/rest"
 
 	kubeclient "github.com/chancery-project/chancery/internal/kube"
+	"github.com/chancery-project/chancery/internal/kube/volumes"
 	"github.com/chancery-project/chancery/internal/kube/webhook"
+	"github.com/chancery-project/chancery/internal/lib/yamldoc"
 	"github.com/chancery-project/chancery/internal/linkerd/redirect"
 	"github.com/chancery-project/chancery/internal/policies/gateway"
 	"github.com/chancery-project/chancery/internal/policies/linkerd"
 	"github.com/chancery-project/chancery/policy"
 	kubepolicy "github.com/chancery-project/chancery/policy/istio/kube"
 	"github.com/chancery-project/chancery/policy/lint"
+	"github.com/chancery-project/chancery/policy/workloads"
 	"github.com/chancery-project/chancery/trust"
 )
 
@@ -66,6 +71,9 @@ func (d *Controller) openHook() error {
 		handler.Refuse = refuseEntry
 	}
 	handler.Parse = func(data []byte, namespace string) (policy.Object, bool) {
+		if o, is := reviewWorkload(data); is {
+			return o, len(o.Warnings) > 0
+		}
 		// Without the group `linkerd`, its kinds are another controller's.
 		if o, ours := d.parseMeshObject(data, namespace); ours || d.env.Linkerd == nil {
 			return o, ours
@@ -108,6 +116,20 @@ func (d *Controller) openRedirect() error {
 		Bundle: bundle,
 	}}
 	return err
+}
+
+// reviewWorkload returns the warnings about the volumes of a pod or of its controller. It never has errors.
+func reviewWorkload(data []byte) (_ policy.Object, isWorkload bool) {
+	var head metav1.PartialObjectMetadata
+	_ = exact.Unmarshal(data, &head) // without a kind it is none
+	if !workloads.Known(yamldoc.Document{APIVersion: head.APIVersion, Kind: head.Kind}) {
+		return policy.Object{}, false
+	}
+	o := policy.Object{Ref: policy.Ref{Kind: head.Kind, Name: cmp.Or(head.Name, head.GenerateName)}}
+	for _, mistake := range volumes.CheckObject(data) {
+		o.Warnings = append(o.Warnings, policy.Problem{Message: mistake})
+	}
+	return o, true
 }
 
 func (d *Controller) hookCluster() cluster { return d.settings.clusters[d.settings.webhookOf] }

@@ -21,12 +21,13 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	registration "k8s.io/kubelet/pkg/apis/pluginregistration/v1"
 
+	"github.com/chancery-project/chancery/internal/kube/volumes"
 	"github.com/chancery-project/chancery/internal/lib/limits"
 	"github.com/chancery-project/chancery/internal/lib/sys"
 )
 
 // DriverName is the name that pods give as csi.driver.
-const DriverName = "csi.chancery.dev"
+const DriverName = volumes.Driver
 
 // SPIFFEDriverName is the name of the driver that SPIRE's chart installs.
 const SPIFFEDriverName = "csi.spiffe.io"
@@ -43,6 +44,7 @@ type Config struct {
 	// Write keeps the files of a volume until ctx is canceled. It gets them from the agent's Socket.
 	Write  func(context.Context, Volume) error
 	Socket string
+	Memory *Memory
 }
 
 type driver struct {

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/chancery-project/chancery/internal/kube/volumes"
 	"github.com/chancery-project/chancery/internal/lib/sys"
 )
 
@@ -38,9 +39,10 @@ func (d *driver) NodePublishVolume(
 	if !r.GetReadonly() {
 		return nil, status.Error(codes.InvalidArgument, "the volume must set csi.readOnly: true")
 	}
-	if format, ok := r.GetVolumeContext()[filesAttribute]; ok {
+	if format, ok := r.GetVolumeContext()[volumes.Files]; ok {
+		c := Content{Format: format, NoCRLs: r.GetVolumeContext()[volumes.CRL] == volumes.NoCRL}
 		group := r.GetVolumeCapability().GetMount().GetVolumeMountGroup()
-		return &spec.NodePublishVolumeResponse{}, d.publishFiles(ctx, target, format, group)
+		return &spec.NodePublishVolumeResponse{}, d.publishFiles(ctx, target, c, group)
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -17,7 +17,8 @@ func TestChartValues(t *testing.T) {
 		values      string
 		with, lacks []string
 	}{
-		{"naming.enabled=true", nil, []string{"linkerd", "validatingwebhook", "ValidatingWebhook", "gateway.networking"}},
+		{"agent.enabled=false", nil,
+			[]string{"linkerd", "validatingwebhook", "ValidatingWebhook", "gateway.networking"}},
 		{"linkerd=null", nil, []string{"linkerd"}}, // as after --reuse-values from an older chart
 		{"policy.webhook=true", []string{"kind: ValidatingWebhookConfiguration", "- chancery-policy.chancery.svc"},
 			[]string{"linkerd"}},
@@ -52,7 +53,7 @@ func TestPlainManifestsMatchChart(t *testing.T) {
 		must(t, err)
 		return documents(t, string(data))[name]
 	}
-	rendered := chart(t, "linkerd.enabled=true,linkerd.redirect=all")
+	rendered := chart(t, "linkerd.enabled=true,linkerd.redirect=all,agent.enabled=false") // the manifests have no CSI driver
 	for file, hook := range map[string]string{
 		"policy/webhook.yaml":           "ValidatingWebhookConfiguration chancery-policy",
 		"linkerd-redirect/webhook.yaml": redirectHooks,

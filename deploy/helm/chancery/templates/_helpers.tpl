@@ -18,6 +18,17 @@ terminationMessagePolicy: FallbackToLogsOnError
 {{- end }}
 
 {{- define "chancery.webhook" -}}
+{{- or (include "chancery.policyWebhook" .) (include "chancery.volumeWebhook" .) }}
+{{- end }}
+
+{{- define "chancery.volumeWebhook" -}}
+{{- /* With other clusters in that list, the servers would not know which one calls, and would refuse to start. */}}
+{{- $ownList := hasKey ((.Values.server.config).policy | default dict) "clusters" }}
+{{- $on := and .Values.agent.enabled .Values.policy.enabled .Values.policy.webhook (include "chancery.servers" .) }}
+{{- if and $on (or (not $ownList) (include "chancery.policyWebhook" .)) }}true{{ end }}
+{{- end }}
+
+{{- define "chancery.policyWebhook" -}}
 {{- $on := .Values.policy.webhook }}
 {{- if eq (toString $on) "auto" }}{{ $on = or (.Values.mesh).enabled (.Values.kuma).installCRDs }}{{ end }}
 {{- if and .Values.policy.enabled (or $on (.Values.linkerd).enabled) (include "chancery.servers" .) }}true{{ end }}

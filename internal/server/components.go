@@ -1,6 +1,7 @@
 package server
 
 import (
+	"os"
 	"path/filepath"
 	"slices"
 	"time"
@@ -128,6 +129,14 @@ func (s *Server) migrationBreaks(to trust.Domain) []string {
 		control.MigrationBreaks(s.mesh, to.String()), s.podIDs.MigrationBreaks(to))
 }
 
+// needsWebhooks reports whether anything would fail if the API server rejected the servers' chain. The chart sets the
+// variable if the policy webhook only warns about volumes. A config key would stop an earlier release's server.
+func (s *Settings) needsWebhooks() bool {
+	injects := s.Mesh != nil && s.Mesh.Injection != nil
+	validates := s.Policy != nil && s.Policy.Webhook != nil && os.Getenv("CHANCERY_WEBHOOK_ONLY_WARNS") == ""
+	return injects || validates
+}
+
 func (s *Server) openRotation(
 	d *distribution.Distributor, src feeds, publisher *publishing.Publisher, byName map[string]csr.ClusterConfig,
 	names staged.NamesInUse,
@@ -146,7 +155,7 @@ func (s *Server) openRotation(
 		KeyType: c.keys.Type(), Verifiers: d.Consumers().Verifiers, DerivesNames: s.derivesNames,
 		UnconfirmedFiles: d.Consumers().HasUnconfirmedFiles,
 		UndoFor:          c.rotation.UndoFor, TokenTTL: c.jwt.LongestTTL(), Names: names,
-		Webhooks: (c.Mesh != nil && c.Mesh.Injection != nil) || (c.Policy != nil && c.Policy.Webhook != nil),
+		Webhooks: c.needsWebhooks(),
 		Siblings: d.Siblings().Set(), LoadingCRLs: d.Istio().Loading,
 		FollowRoots: c.Parent != nil && c.Parent.FollowRoots,
 		Parent:      s.parent.ForRotations(), Replacement: c.replacement,

@@ -230,3 +230,17 @@ func TestKeysWithoutEntries(t *testing.T) {
 		}
 	}
 }
+
+// A rotation to ML-DSA waits for the API server, unless its only webhook is the one that warns about volumes.
+func TestServersKnowIfTheWebhookOnlyWarns(t *testing.T) {
+	for values, want := range map[string]bool{
+		"policy.webhook=auto": true, "policy.webhook=true": false, "policy.webhook=false": false,
+		"mesh.enabled=true": false, "linkerd.enabled=true": false,
+	} {
+		manifests, err := tryRender(t, "--set="+values)
+		check(t, err)
+		if got := strings.Contains(manifests, "CHANCERY_WEBHOOK_ONLY_WARNS"); got != want {
+			t.Errorf("with %s, the variable is set: %t", values, got)
+		}
+	}
+}

@@ -5,6 +5,9 @@ securityContext: {{ include "chancery.securityContext" . }}
 {{- $node := dict "name" "CHANCERY_NODE" "valueFrom" (dict "fieldRef" (dict "fieldPath" "spec.nodeName")) }}
 {{- $env := append (.Values.server.env | default list) $node }}
 {{- if include "chancery.meshCRDs" . }}{{ $env = append $env (dict "name" "CHANCERY_OWNS_MESH_CRDS" "value" "true") }}{{ end }}
+{{- if and (include "chancery.volumeWebhook" .) (not (include "chancery.policyWebhook" .)) }}
+{{- $env = append $env (dict "name" "CHANCERY_WEBHOOK_ONLY_WARNS" "value" "true") }}
+{{- end }}
 {{ include "chancery.env" (dict "env" $env "envFrom" .Values.server.envFrom) }}
 volumeMounts:
 - {name: config, mountPath: /etc/chancery/config, readOnly: true}

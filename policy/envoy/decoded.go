@@ -73,5 +73,5 @@ func decodedPath(form string, v policy.Value) (*rbacv3.Permission, error) {
 			all = append(all, part(key, stringValue(suffix(literal))))
 		}
 	}
-	return &rbacv3.Permission{Rule: &rbacv3.Permission_AndRules{AndRules: &rbacv3.Permission_Set{Rules: all}}}, nil
+	return allRules(all...), nil
 }

@@ -58,12 +58,7 @@ func Compile(e *policy.Effective, o Options) (*Config, error) {
 	if err != nil {
 		return nil, err
 	}
-	c.HTTP, err = c.http.httpFilters()
-	if err != nil {
-		return nil, err
-	}
-	c.TCP, err = c.tcp.tcpFilters()
-	if err != nil {
+	if err := c.encode(); err != nil {
 		return nil, err
 	}
 	c.Clusters, err = clusters(e)

@@ -182,14 +182,8 @@ func matched(filter, provider string) *matcherv3.MetadataMatcher {
 }
 
 // matching matches a policy whose name has the prefix.
-func matching(filter, prefix string) *matcherv3.MetadataMatcher {
-	return &matcherv3.MetadataMatcher{
-		Filter: filter,
-		Path:   []*matcherv3.MetadataMatcher_PathSegment{{Segment: &matcherv3.MetadataMatcher_PathSegment_Key{Key: effectiveID}}},
-		Value: &matcherv3.ValueMatcher{MatchPattern: &matcherv3.ValueMatcher_StringMatch{StringMatch: &matcherv3.StringMatcher{
-			MatchPattern: &matcherv3.StringMatcher_Prefix{Prefix: prefix},
-		}}},
-	}
+func matching(filter, begin string) *matcherv3.MetadataMatcher {
+	return rbacMetadata(filter, stringValue(prefix(begin)), effectiveID)
 }
 
 func grpc(name string, p policy.Provider, agent AgentProvider) *corev3.GrpcService {
@@ -245,7 +239,7 @@ func patterns(names []string) *matcherv3.ListStringMatcher {
 		end, isSuffix := strings.CutPrefix(name, "*")
 		switch {
 		case name == "*":
-			s = &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_SafeRegex{SafeRegex: &matcherv3.RegexMatcher{Regex: ".+"}}}
+			s = regex(anything)
 		case isPrefix:
 			s.MatchPattern = &matcherv3.StringMatcher_Prefix{Prefix: begin}
 		case isSuffix:
@@ -270,9 +264,7 @@ func ProviderCluster(p policy.Provider) (*clusterv3.Cluster, error) {
 		ClusterDiscoveryType: &clusterv3.Cluster_Type{Type: clusterv3.Cluster_STRICT_DNS},
 		LoadAssignment: &endpointv3.ClusterLoadAssignment{ClusterName: name, Endpoints: []*endpointv3.LocalityLbEndpoints{{
 			LbEndpoints: []*endpointv3.LbEndpoint{{HostIdentifier: &endpointv3.LbEndpoint_Endpoint{Endpoint: &endpointv3.Endpoint{
-				Address: &corev3.Address{Address: &corev3.Address_SocketAddress{SocketAddress: &corev3.SocketAddress{
-					Address: host(p), PortSpecifier: &corev3.SocketAddress_PortValue{PortValue: uint32(p.Port)},
-				}}},
+				Address: socketAddress(host(p), uint32(p.Port)),
 			}}}},
 		}}},
 	}

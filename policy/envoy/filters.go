@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -128,28 +129,31 @@ func (f filter) keep(http bool) (*anypb.Any, error) {
 	return a, err
 }
 
-func (s *stack) httpFilters() ([]*hcmv3.HttpFilter, error) {
-	var out []*hcmv3.HttpFilter
-	for _, f := range s.filters(true) {
-		a, err := f.keep(true)
-		if err != nil {
-			return nil, err
-		}
-		out = append(out, &hcmv3.HttpFilter{Name: "envoy.filters.http." + f.kind, ConfigType: &hcmv3.HttpFilter_TypedConfig{TypedConfig: a}})
-	}
-	return out, nil
+func (f filter) http() (*hcmv3.HttpFilter, error) {
+	a, err := f.keep(true)
+	config := &hcmv3.HttpFilter_TypedConfig{TypedConfig: a}
+	return &hcmv3.HttpFilter{Name: "envoy.filters.http." + f.kind, ConfigType: config}, err
 }
 
-func (s *stack) tcpFilters() ([]*listenerv3.Filter, error) {
-	var out []*listenerv3.Filter
-	for _, f := range s.filters(false) {
-		a, err := f.keep(false)
-		if err != nil {
-			return nil, err
-		}
-		out = append(out, &listenerv3.Filter{Name: "envoy.filters.network." + f.kind, ConfigType: &listenerv3.Filter_TypedConfig{TypedConfig: a}})
+func (f filter) network() (*listenerv3.Filter, error) {
+	a, err := f.keep(false)
+	config := &listenerv3.Filter_TypedConfig{TypedConfig: a}
+	return &listenerv3.Filter{Name: "envoy.filters.network." + f.kind, ConfigType: config}, err
+}
+
+func (f filter) listener() (*listenerv3.ListenerFilter, error) {
+	a, err := Pack(f.message)
+	config := &listenerv3.ListenerFilter_TypedConfig{TypedConfig: a}
+	return &listenerv3.ListenerFilter{Name: "envoy.filters.listener." + f.kind, ConfigType: config}, err
+}
+
+// encode sets HTTP and TCP from the stacks.
+func (c *Config) encode() (err error) {
+	c.HTTP, err = lists.TryMap(c.http.filters(true), filter.http)
+	if err == nil {
+		c.TCP, err = lists.TryMap(c.tcp.filters(false), filter.network)
 	}
-	return out, nil
+	return err
 }
 
 // ECDS returns all extensions by name. They can call only one provider; requests that match other providers' CUSTOM
@@ -250,7 +254,7 @@ func (s *stack) single() (denied map[string]*rbacv3.Policy, one *custom) {
 
 // Nothing returns the configuration for a workload whose policies are not known yet. It denies everything.
 func Nothing() *Config {
-	c := &Config{http: newStack(AgentProvider{}), tcp: newStack(AgentProvider{})}
+	c := Idle()
 	c.http.jwt = JWTFilter([]*policy.RequestAuthentication{{Rules: []policy.JWTRule{{}}}}) // accepts no token
 	for _, s := range []*stack{&c.http, &c.tcp} {
 		// Each of the three denies on its own. A proxy receives them separately, and a partly applied first policy set
@@ -259,12 +263,7 @@ func Nothing() *Config {
 		s.deny.active[nothingKnown] = RBACEverything()
 		s.allow.active[nothingKnown] = RBACNever()
 	}
-	var err error
-	c.HTTP, err = c.http.httpFilters()
-	if err == nil {
-		c.TCP, err = c.tcp.tcpFilters()
-	}
-	if err != nil {
+	if err := c.encode(); err != nil {
 		panic("envoy: " + err.Error()) // encoding a constant cannot fail
 	}
 	return c

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"net/netip"
+	"slices"
 	"time"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
@@ -17,6 +18,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/policies/gateway"
 	"github.com/chancery-project/chancery/internal/policies/gateway/hcm"
 	"github.com/chancery-project/chancery/policy"
@@ -80,9 +82,7 @@ func Listener(e *policy.Effective, o ListenerOptions) (*listenerv3.Listener, *Co
 	if !address.IsValid() {
 		address = netip.IPv4Unspecified()
 	}
-	l.Address = &corev3.Address{Address: &corev3.Address_SocketAddress{SocketAddress: &corev3.SocketAddress{
-		Address: address.String(), PortSpecifier: &corev3.SocketAddress_PortValue{PortValue: uint32(o.Address.Port())},
-	}}}
+	l.Address = socketAddress(address.String(), uint32(o.Address.Port()))
 	l.FilterChains, err = Chains(chains)
 	if err != nil {
 		return nil, nil, err
@@ -95,6 +95,12 @@ func Listener(e *policy.Effective, o ListenerOptions) (*listenerv3.Listener, *Co
 	return l, config, err
 }
 
+func socketAddress(host string, port uint32) *corev3.Address {
+	return &corev3.Address{Address: &corev3.Address_SocketAddress{SocketAddress: &corev3.SocketAddress{
+		Address: host, PortSpecifier: &corev3.SocketAddress_PortValue{PortValue: port},
+	}}}
+}
+
 // inspectFor is how long to wait for a client's first bytes.
 const inspectFor = 5 * time.Second
 
@@ -103,28 +109,17 @@ func Inspectors(m policy.Mode, p Protocol) ([]*listenerv3.ListenerFilter, error)
 	if m == policy.Disable && p != ProtocolAuto {
 		return nil, nil
 	}
-	a, err := Pack(&inspecttlsv3.TlsInspector{})
-	if err != nil {
-		return nil, err
+	inspectors := []filter{{kind: "tls_inspector", message: &inspecttlsv3.TlsInspector{}}}
+	if p == ProtocolAuto {
+		inspectors = append(inspectors, filter{kind: "http_inspector", message: &inspecthttpv3.HttpInspector{}})
 	}
-	out := []*listenerv3.ListenerFilter{{
-		Name: "envoy.filters.listener.tls_inspector", ConfigType: &listenerv3.ListenerFilter_TypedConfig{TypedConfig: a},
-	}}
-	if p != ProtocolAuto {
-		return out, nil
-	}
-	if a, err = Pack(&inspecthttpv3.HttpInspector{}); err != nil {
-		return nil, err
-	}
-	return append(out, &listenerv3.ListenerFilter{
-		Name: "envoy.filters.listener.http_inspector", ConfigType: &listenerv3.ListenerFilter_TypedConfig{TypedConfig: a},
-	}), nil
+	return lists.TryMap(inspectors, filter.listener)
 }
 
 // httpFilters returns the port's connection manager. It sets X-Forwarded-Client-Cert to the verified caller and
 // discards the client's own value.
 func httpFilters(e *policy.Effective, c *Config, o ListenerOptions) ([]*listenerv3.Filter, error) {
-	router, err := Pack(&routerv3.Router{})
+	router, err := filter{kind: "router", message: &routerv3.Router{}}.http()
 	if err != nil {
 		return nil, err
 	}
@@ -132,9 +127,7 @@ func httpFilters(e *policy.Effective, c *Config, o ListenerOptions) ([]*listener
 		StatPrefix:        "inbound",
 		UseRemoteAddress:  wrapperspb.Bool(o.UseRemoteAddress),
 		XffNumTrustedHops: o.XFFHops,
-		HttpFilters: append(append([]*hcmv3.HttpFilter{}, c.HTTP...), &hcmv3.HttpFilter{
-			Name: "envoy.filters.http.router", ConfigType: &hcmv3.HttpFilter_TypedConfig{TypedConfig: router},
-		}),
+		HttpFilters:       append(slices.Clip(c.HTTP), router),
 		RouteSpecifier: &hcmv3.HttpConnectionManager_RouteConfig{RouteConfig: &routev3.RouteConfiguration{
 			Name: "inbound",
 			VirtualHosts: []*routev3.VirtualHost{{Name: "inbound", Domains: []string{"*"}, Routes: []*routev3.Route{{
@@ -150,10 +143,8 @@ func httpFilters(e *policy.Effective, c *Config, o ListenerOptions) ([]*listener
 	w := &e.Set().Workload
 	hcm.Adapt(m, gateway.Of(w.Labels, w.IsIngress()))
 	PathNormalization(e.Set().Paths(), m)
-	a, err := Pack(m)
-	return []*listenerv3.Filter{{
-		Name: "envoy.filters.network.http_connection_manager", ConfigType: &listenerv3.Filter_TypedConfig{TypedConfig: a},
-	}}, err
+	f, err := filter{kind: "http_connection_manager", message: m}.network()
+	return []*listenerv3.Filter{f}, err
 }
 
 // maxEarly limits the bytes buffered from a client before connecting to the workload.
@@ -173,8 +164,6 @@ func tcpFilters(c *Config, o ListenerOptions) ([]*listenerv3.Filter, error) {
 		}
 		filters = append(filters, guard)
 	}
-	a, err := Pack(proxy)
-	return append(filters, &listenerv3.Filter{
-		Name: "envoy.filters.network.tcp_proxy", ConfigType: &listenerv3.Filter_TypedConfig{TypedConfig: a},
-	}), err
+	f, err := filter{kind: "tcp_proxy", message: proxy}.network()
+	return append(filters, f), err
 }

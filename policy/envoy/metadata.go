@@ -5,9 +5,9 @@ import corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 // DecisionFields returns the fields of an access log that name the dry-run and AUDIT rules of the ECDS filters, as
 // Envoy's format strings.
 func DecisionFields(http bool) map[string]string {
-	filter := "envoy.filters.network.rbac"
+	filter := tcpRBAC
 	if http {
-		filter = "envoy.filters.http.rbac"
+		filter = httpRBAC
 	}
 	shadow := func(key string) string { return "%DYNAMIC_METADATA(" + filter + ":" + key + ")%" }
 	const rule, result = "shadow_effective_policy_id", "shadow_engine_result"

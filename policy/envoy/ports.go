@@ -13,7 +13,6 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
-	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -74,7 +73,7 @@ func (s *stack) addPort(e *policy.Effective, p *policy.PortPolicy, port uint16, 
 			selected[x.Route] = append(selected[x.Route], wins)
 		}
 	}
-	if !slices.Contains(routeRefs(p), policy.DefaultRoute().Ref) {
+	if !slices.ContainsFunc(p.Routes, func(r *policy.Route) bool { return r.Ref == policy.DefaultRoute().Ref }) {
 		s.deny.active[scope.String()+",route_not_found"] = rbacPolicy(allRules(on, notRule(anyRule(all))),
 			anyPrincipal(true))
 	}
@@ -86,10 +85,6 @@ func (s *stack) addPort(e *policy.Effective, p *policy.PortPolicy, port uint16, 
 		scope.Route = &r.Ref
 		s.require(scope, allRules(on, anyRule(selected[i])), slices.Concat(r.Grants, p.Grants), &e.Set().Mesh)
 	}
-}
-
-func routeRefs(p *policy.PortPolicy) []policy.Ref {
-	return lists.Map(p.Routes, func(r *policy.Route) policy.Ref { return r.Ref })
 }
 
 // require denies the traffic that no grant admits, or marks it for the access log if an audit grant does.

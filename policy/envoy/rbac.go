@@ -61,12 +61,12 @@ func AddRules(into map[string]*rbacv3.Policy, e *policy.Enforced, o RBACOptions)
 
 // RBACEverything returns the policy that matches all.
 func RBACEverything() *rbacv3.Policy {
-	return &rbacv3.Policy{Permissions: []*rbacv3.Permission{anyPermission(true)}, Principals: []*rbacv3.Principal{anyPrincipal(true)}}
+	return rbacPolicy(anyPermission(true), anyPrincipal(true))
 }
 
 // RBACNever returns the policy that matches nothing.
 func RBACNever() *rbacv3.Policy {
-	return &rbacv3.Policy{Permissions: []*rbacv3.Permission{anyPermission(false)}, Principals: []*rbacv3.Principal{anyPrincipal(false)}}
+	return rbacPolicy(anyPermission(false), anyPrincipal(false))
 }
 
 // rule makes one principal from each From plus When, and one permission from each To plus When. One of each must match.
@@ -141,7 +141,7 @@ func (w writer) permissions(c policy.Clause) (*rbacv3.Permission, error) {
 	if len(and) == 0 {
 		and = append(and, anyPermission(true))
 	}
-	return &rbacv3.Permission{Rule: &rbacv3.Permission_AndRules{AndRules: &rbacv3.Permission_Set{Rules: and}}}, nil
+	return allRules(and...), nil
 }
 
 func (w writer) principals(c policy.Clause) (*rbacv3.Principal, error) {
@@ -162,7 +162,7 @@ func (w writer) principals(c policy.Clause) (*rbacv3.Principal, error) {
 			if err != nil {
 				return nil, at(m, err)
 			}
-			and = append(and, &rbacv3.Principal{Identifier: &rbacv3.Principal_NotId{NotId: p}})
+			and = append(and, notID(p))
 		}
 	}
 	if len(and) == 0 {
@@ -172,10 +172,7 @@ func (w writer) principals(c policy.Clause) (*rbacv3.Principal, error) {
 }
 
 func at(m policy.Match, err error) error {
-	if m.At == "" {
-		return fmt.Errorf("%s: %w", m.Field, err)
-	}
-	return fmt.Errorf("%s: %w", m.At, err)
+	return fmt.Errorf("%s: %w", cmp.Or(m.At, string(m.Field)), err)
 }
 
 func andIDs(ids []*rbacv3.Principal) *rbacv3.Principal {
@@ -197,7 +194,7 @@ func anyPermission(yes bool) *rbacv3.Permission {
 func anyPrincipal(yes bool) *rbacv3.Principal {
 	p := &rbacv3.Principal{Identifier: &rbacv3.Principal_Any{Any: true}}
 	if !yes {
-		p = &rbacv3.Principal{Identifier: &rbacv3.Principal_NotId{NotId: p}}
+		p = notID(p)
 	}
 	return p
 }

@@ -48,8 +48,7 @@ func wholeID(v policy.Value) (*rbacv3.Principal, error) {
 	p := all(prefix(scheme), suffix(v.Text))
 	for n := 1; n <= min(len(scheme), len(v.Text)); n++ {
 		if rest, ok := strings.CutPrefix(v.Text, scheme[len(scheme)-n:]); ok {
-			not := &rbacv3.Principal{Identifier: &rbacv3.Principal_NotId{NotId: authenticated(exact(scheme + rest))}}
-			p.GetAndIds().Ids = append(p.GetAndIds().Ids, not)
+			p.GetAndIds().Ids = append(p.GetAndIds().Ids, notID(authenticated(exact(scheme+rest))))
 		}
 	}
 	return p, nil

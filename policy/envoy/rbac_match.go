@@ -175,10 +175,7 @@ func claim(values []policy.Value, path ...string) (*rbacv3.Principal, error) {
 		or = append(or, stringValue(s))
 	}
 	one := orValues(or)
-	list := &matcherv3.ValueMatcher{MatchPattern: &matcherv3.ValueMatcher_ListMatch{
-		ListMatch: &matcherv3.ListMatcher{MatchPattern: &matcherv3.ListMatcher_OneOf{OneOf: one}},
-	}}
-	return claimOf(orValues([]*matcherv3.ValueMatcher{list, one}), path...), nil
+	return claimOf(orValues([]*matcherv3.ValueMatcher{listWith(one), one}), path...), nil
 }
 
 // claimOf matches a claim of the verified token.
@@ -192,9 +189,9 @@ func claimOf(v *matcherv3.ValueMatcher, path ...string) *rbacv3.Principal {
 func metadataValues(values []policy.Value) (*matcherv3.ValueMatcher, error) {
 	or := make([]*matcherv3.ValueMatcher, 0, len(values))
 	for _, v := range values {
-		inner, list := strings.CutPrefix(v.Text, "[")
-		if inner, list = cutSuffix(inner, "]", list && v.Type == policy.Exact); list {
-			v.Text = inner
+		list := v.Type == policy.Exact && strings.HasPrefix(v.Text, "[") && strings.HasSuffix(v.Text, "]")
+		if list {
+			v.Text = v.Text[1 : len(v.Text)-1]
 		}
 		s, err := text(v, "", anythingLines)
 		if err != nil {
@@ -202,20 +199,17 @@ func metadataValues(values []policy.Value) (*matcherv3.ValueMatcher, error) {
 		}
 		one := stringValue(s)
 		if list {
-			one = &matcherv3.ValueMatcher{MatchPattern: &matcherv3.ValueMatcher_ListMatch{
-				ListMatch: &matcherv3.ListMatcher{MatchPattern: &matcherv3.ListMatcher_OneOf{OneOf: one}},
-			}}
+			one = listWith(one)
 		}
 		or = append(or, one)
 	}
 	return orValues(or), nil
 }
 
-func cutSuffix(s, end string, do bool) (string, bool) {
-	if !do {
-		return s, false
-	}
-	return strings.CutSuffix(s, end)
+func listWith(one *matcherv3.ValueMatcher) *matcherv3.ValueMatcher {
+	return &matcherv3.ValueMatcher{MatchPattern: &matcherv3.ValueMatcher_ListMatch{
+		ListMatch: &matcherv3.ListMatcher{MatchPattern: &matcherv3.ListMatcher_OneOf{OneOf: one}},
+	}}
 }
 
 func orValues(or []*matcherv3.ValueMatcher) *matcherv3.ValueMatcher {
@@ -268,7 +262,7 @@ func text(v policy.Value, begin, present string) (*matcherv3.StringMatcher, erro
 		}
 		return suffix(v.Text), nil
 	case gateway.Contains:
-		return &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Contains{Contains: v.Text}}, nil
+		return contains(v.Text), nil
 	case policy.Present:
 		return regex(present), nil
 	}

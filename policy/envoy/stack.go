@@ -9,7 +9,6 @@ import (
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/config/rbac/v3"
 	jwtv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/jwt_authn/v3"
-	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"github.com/chancery-project/chancery/internal/lib/lists"
@@ -82,10 +81,9 @@ func compile(e *policy.Effective, o Options, as policy.Capability, c *Config) (s
 	if o.BehindZtunnel {
 		s.behindZtunnel()
 	}
-	if as != policy.HTTP || len(e.Set().Requests) == 0 {
-		return s, nil
+	if as == policy.HTTP && len(e.Set().Requests) > 0 {
+		s.jwt = JWTFilter(e.Set().Requests)
 	}
-	s.jwt = JWTFilter(e.Set().Requests)
 	return s, nil
 }
 
@@ -186,12 +184,10 @@ func strict(modes policy.PeerModes, only uint16) map[string]*rbacv3.Policy {
 		if ref == nil {
 			ref = &policy.Ref{Kind: "PeerAuthentication"}
 		}
-		out[fmt.Sprintf("ns[%s]-peerauthentication[%s]-strict%s", ref.Namespace, ref.Name, what)] = &rbacv3.Policy{
-			Permissions: []*rbacv3.Permission{on},
-			Principals:  []*rbacv3.Principal{{Identifier: &rbacv3.Principal_NotId{NotId: identity()}}},
-		}
+		name := fmt.Sprintf("ns[%s]-peerauthentication[%s]-strict%s", ref.Namespace, ref.Name, what)
+		out[name] = rbacPolicy(on, notID(identity()))
 	}
-	anyPort := &rbacv3.Permission{Rule: &rbacv3.Permission_Any{Any: true}}
+	anyPort := anyPermission(true)
 	if only != 0 {
 		if mode, ref := modes.At(only); mode == policy.Strict {
 			add(ref, "", anyPort)
@@ -212,17 +208,12 @@ func strict(modes policy.PeerModes, only uint16) map[string]*rbacv3.Policy {
 		add(modes.From, "", anyPort)
 		return out
 	}
-	or := &rbacv3.Permission{Rule: &rbacv3.Permission_OrRules{OrRules: &rbacv3.Permission_Set{Rules: others}}}
-	add(modes.From, "", notRule(or))
+	add(modes.From, "", notRule(anyRule(others)))
 	return out
 }
 
 // identity matches a peer whose certificate has a SPIFFE ID. TLS without one is not an identity.
-func identity() *rbacv3.Principal {
-	return &rbacv3.Principal{Identifier: &rbacv3.Principal_Authenticated_{Authenticated: &rbacv3.Principal_Authenticated{
-		PrincipalName: &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Prefix{Prefix: "spiffe://"}},
-	}}}
-}
+func identity() *rbacv3.Principal { return authenticated(prefix(scheme)) }
 
 // clusters returns the clusters of the providers in use, sorted by name.
 func clusters(e *policy.Effective) ([]*clusterv3.Cluster, error) {

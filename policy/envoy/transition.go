@@ -24,11 +24,7 @@ func DenyBoth(before, after *anypb.Any) (*anypb.Any, error) {
 	if err != nil {
 		return nil, err
 	}
-	m, err := after.UnmarshalNew()
-	if err != nil {
-		return nil, err
-	}
-	all, err := denials(m)
+	m, all, err := denials(after)
 	if err != nil {
 		return nil, err
 	}
@@ -55,11 +51,7 @@ func DenyBoth(before, after *anypb.Any) (*anypb.Any, error) {
 
 // DenyAll returns an HTTPDeny or TCPDeny filter that denies everything, for transitions with no narrower safe step.
 func DenyAll(_, after *anypb.Any) (*anypb.Any, error) {
-	m, err := after.UnmarshalNew()
-	if err != nil {
-		return nil, err
-	}
-	all, err := denials(m)
+	m, all, err := denials(after)
 	if err != nil {
 		return nil, err
 	}
@@ -67,16 +59,20 @@ func DenyAll(_, after *anypb.Any) (*anypb.Any, error) {
 	return Pack(m)
 }
 
-// denials returns a deny filter's rules, for adding to.
-func denials(m proto.Message) (map[string]*rbacv3.Policy, error) {
+// denials decodes a deny filter, and also returns its rules, for adding to.
+func denials(filter *anypb.Any) (proto.Message, map[string]*rbacv3.Policy, error) {
+	m, err := filter.UnmarshalNew()
+	if err != nil {
+		return nil, nil, err
+	}
 	rules, _, _, err := parts(m)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	if len((*rules).GetPolicies()) == 0 {
 		*rules = &rbacv3.RBAC{Action: rbacv3.RBAC_DENY, Policies: map[string]*rbacv3.Policy{}}
 	}
-	return (*rules).GetPolicies(), nil
+	return m, (*rules).GetPolicies(), nil
 }
 
 // parts returns a deny filter's rules, and its shadow rules with their prefix.

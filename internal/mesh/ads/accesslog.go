@@ -7,6 +7,7 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	datav3 "github.com/envoyproxy/go-control-plane/envoy/data/accesslog/v3"
 	streamv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/access_loggers/stream/v3"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/chancery-project/chancery/internal/lib/wasm/closer"
@@ -96,13 +97,17 @@ func accessLog(filter *logFilter, fields ...map[string]string) *accesslogv3.Acce
 	for name, value := range all {
 		format.Fields[name] = structpb.NewStringValue(value)
 	}
-	return &accesslogv3.AccessLog{Name: "stdout", Filter: filter, ConfigType: &accesslogv3.AccessLog_TypedConfig{
-		TypedConfig: pack(&streamv3.StdoutAccessLog{AccessLogFormat: &streamv3.StdoutAccessLog_LogFormat{
-			LogFormat: &corev3.SubstitutionFormatString{
-				Format: &corev3.SubstitutionFormatString_JsonFormat{JsonFormat: format},
-			},
-		}}),
-	}}
+	return newLog("stdout", filter, &streamv3.StdoutAccessLog{AccessLogFormat: &streamv3.StdoutAccessLog_LogFormat{
+		LogFormat: &corev3.SubstitutionFormatString{
+			Format: &corev3.SubstitutionFormatString_JsonFormat{JsonFormat: format},
+		},
+	}})
+}
+
+func newLog(name string, filter *logFilter, config proto.Message) *accesslogv3.AccessLog {
+	return &accesslogv3.AccessLog{
+		Name: name, Filter: filter, ConfigType: &accesslogv3.AccessLog_TypedConfig{TypedConfig: pack(config)},
+	}
 }
 
 func (o *own) logFields(chain string) map[string]string {

@@ -8,7 +8,6 @@ import (
 	bootstrapv3 "github.com/envoyproxy/go-control-plane/envoy/config/bootstrap/v3"
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
-	endpointv3 "github.com/envoyproxy/go-control-plane/envoy/config/endpoint/v3"
 	metricsv3 "github.com/envoyproxy/go-control-plane/envoy/config/metrics/v3"
 	internalv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/bootstrap/internal_listener/v3"
 	upstreamv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/upstreams/http/v3"
@@ -43,11 +42,10 @@ func (p *Proxy) Bootstrap(socket string, admin netip.AddrPort) ([]byte, error) {
 	}
 	// Envoy also sends this over SDS, which is how the gate of a rotation learns of it.
 	node.Metadata.Fields[xds.MLDSAKey] = structpb.NewBoolValue(true)
-	agent := newCluster(envoy.DefaultAgentCluster, clusterv3.Cluster_STATIC)
-	agent.TypedExtensionProtocolOptions = httpOptions(explicitHTTP2())
-	agent.LoadAssignment = assignment(agent.Name, []*endpointv3.LbEndpoint{endpointAt(&corev3.Address{
+	agent := staticCluster(envoy.DefaultAgentCluster, &corev3.Address{
 		Address: &corev3.Address_Pipe{Pipe: &corev3.Pipe{Path: socket}},
-	})})
+	})
+	agent.TypedExtensionProtocolOptions = httpOptions(explicitHTTP2())
 	source := fromADS()
 	api := agentAPI(corev3.ApiConfigSource_DELTA_GRPC)
 	source.InitialFetchTimeout = noTimeout

@@ -183,3 +183,10 @@ func assignment(name string, ranks ...[]*endpointv3.LbEndpoint) *endpointv3.Clus
 	}
 	return a
 }
+
+// staticCluster returns a cluster with one endpoint, which is inside the pod.
+func staticCluster(name string, to *corev3.Address) *clusterv3.Cluster {
+	c := newCluster(name, clusterv3.Cluster_STATIC)
+	c.LoadAssignment = assignment(name, []*endpointv3.LbEndpoint{endpointAt(to)})
+	return c
+}

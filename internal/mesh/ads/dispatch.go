@@ -5,7 +5,6 @@ import (
 	"net/netip"
 	"slices"
 	"strconv"
-	"sync"
 	"time"
 
 	xdsmatcherv3 "github.com/cncf/xds/go/xds/type/matcher/v3"
@@ -20,7 +19,6 @@ import (
 	inputsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/matching/common_inputs/network/v3"
 	ipv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/matching/input_matchers/ip/v3"
 	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 )
@@ -142,10 +140,7 @@ func (o *own) onDemandChain() *listenerv3.FilterChain {
 		p.AccessLogOptions.FlushAccessLogOnStart = true
 		each = datav3.AccessLogType_TcpConnectionStart
 	}
-	p.AccessLog = append(p.AccessLog, &accesslogv3.AccessLog{
-		Name: "agent", Filter: onlyTypes(each, datav3.AccessLogType_TcpPeriodic),
-		ConfigType: &accesslogv3.AccessLog_TypedConfig{TypedConfig: usageLog()},
-	})
+	p.AccessLog = append(p.AccessLog, newLog("agent", onlyTypes(each, tcpPeriodic), usageLog))
 	return &listenerv3.FilterChain{Name: onDemandChain, Filters: hopFilters(dialedAddress, waitForCluster(p))}
 }
 
@@ -162,15 +157,15 @@ func onlyIf(logs []*accesslogv3.AccessLog, filter *logFilter) (out []*accesslogv
 	return out
 }
 
-var usageLog = sync.OnceValue(func() *anypb.Any {
+var usageLog = func() proto.Message {
 	service := agentAPI(corev3.ApiConfigSource_GRPC).GrpcServices[0]
 	service.InitialMetadata = []*corev3.HeaderValue{{Key: usageLogName, Value: "1"}}
 	service.GetEnvoyGrpc().RetryPolicy = nil // the next entry opens a new stream
-	return pack(&grpclogv3.TcpGrpcAccessLogConfig{CommonConfig: &grpclogv3.CommonGrpcAccessLogConfig{
+	return &grpclogv3.TcpGrpcAccessLogConfig{CommonConfig: &grpclogv3.CommonGrpcAccessLogConfig{
 		LogName: usageLogName, GrpcService: service, TransportApiVersion: corev3.ApiVersion_V3,
 		BufferSizeBytes: wrapperspb.UInt32(0), // a connection may be waiting
-	}})
-})
+	}}
+}()
 
 func waitForCluster(p *tcpproxyv3.TcpProxy) *tcpproxyv3.TcpProxy {
 	p.OnDemand = &tcpproxyv3.TcpProxy_OnDemand{OdcdsConfig: lookups, Timeout: durationpb.New(lookupTimeout)}

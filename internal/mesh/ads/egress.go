@@ -147,11 +147,8 @@ func (o *own) egressRoutes() *routev3.RouteConfiguration {
 		if b.CloseDenied {
 			access.ShadowRules = nil // the network filter counts them
 		}
-		ofChain := &routev3.HeaderMatcher{Name: clusterHeader, HeaderMatchSpecifier: &routev3.HeaderMatcher_StringMatch{
-			StringMatch: &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Exact{Exact: cluster}},
-		}}
 		for _, r := range routesTo(cluster, false).RouteConfig.VirtualHosts[0].Routes {
-			r.Match.Headers = []*routev3.HeaderMatcher{ofChain}
+			r.Match.Headers = []*routev3.HeaderMatcher{headerIs(clusterHeader, cluster)}
 			r.TypedPerFilterConfig = map[string]*anypb.Any{"rbac": pack(&httprbacv3.RBACPerRoute{Rbac: access})}
 			all = append(all, r)
 		}
@@ -202,7 +199,7 @@ func egressRules(b *mesh.Backend, shadow bool) *rbacv3.RBAC {
 func anyOf(patterns, prefixes []string) *rbacv3.Principal {
 	set := new(rbacv3.Principal_Set)
 	for i, p := range slices.Concat(patterns, prefixes) {
-		name := &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Exact{Exact: p}}
+		name := exactly(p)
 		if i >= len(patterns) || strings.HasSuffix(p, "/") {
 			name.MatchPattern = &matcherv3.StringMatcher_Prefix{Prefix: p}
 		}

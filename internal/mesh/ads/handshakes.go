@@ -65,10 +65,7 @@ func handshakeLog(name string, filter *logFilter) *accesslogv3.AccessLog {
 	if name == proxytls.Outbound {
 		config.CustomTags = metadataTags(ofCluster, clusterMetadata, proxytls.ServerTag)
 	}
-	log := reportLog(&grpclogv3.TcpGrpcAccessLogConfig{CommonConfig: config})
-	log.Name = "handshakes"
-	log.Filter = filter
-	return log
+	return newLog("handshakes", filter, &grpclogv3.TcpGrpcAccessLogConfig{CommonConfig: config})
 }
 
 // clusterMetadata is the namespace of what markCluster sets.

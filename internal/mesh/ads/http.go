@@ -10,7 +10,6 @@ import (
 	rulesv3 "github.com/envoyproxy/go-control-plane/envoy/config/common/mutation_rules/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
-	celv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/access_loggers/filters/cel/v3"
 	mutationv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/header_mutation/v3"
 	httpwasmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/wasm/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
@@ -159,11 +158,9 @@ func noRetries() *clusterv3.CircuitBreakers {
 // safeMethods returns a matcher for each method without side effects.
 func safeMethods(invert bool) (all []*routev3.HeaderMatcher) {
 	for _, method := range []string{"GET", "HEAD", "OPTIONS"} {
-		all = append(all, &routev3.HeaderMatcher{
-			Name: ":method", InvertMatch: invert, HeaderMatchSpecifier: &routev3.HeaderMatcher_StringMatch{
-				StringMatch: &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Exact{Exact: method}},
-			},
-		})
+		m := headerIs(":method", method)
+		m.InvertMatch = invert
+		all = append(all, m)
 	}
 	return all
 }
@@ -250,22 +247,10 @@ var (
 )
 
 func markReset(condition, value string, flags ...string) *hcmv3.ResponseMapper {
-	lost := &accesslogv3.AccessLogFilter{FilterSpecifier: &accesslogv3.AccessLogFilter_ResponseFlagFilter{
-		ResponseFlagFilter: &accesslogv3.ResponseFlagFilter{Flags: flags},
-	}}
-	applies := &accesslogv3.AccessLogFilter{FilterSpecifier: &accesslogv3.AccessLogFilter_ExtensionFilter{
-		ExtensionFilter: &accesslogv3.ExtensionFilter{
-			Name: "cel", ConfigType: &accesslogv3.ExtensionFilter_TypedConfig{
-				TypedConfig: pack(&celv3.ExpressionFilter{
-					Expression: condition + " && !upstream.transport_failure_reason.contains('TLS')",
-				}),
-			},
-		},
-	}}
+	applies := satisfies(condition + " && !upstream.transport_failure_reason.contains('TLS')")
+	applies.GetExtensionFilter().Name = "cel" // another name would drain the connections from before an upgrade
 	return &hcmv3.ResponseMapper{
-		Filter: &accesslogv3.AccessLogFilter{FilterSpecifier: &accesslogv3.AccessLogFilter_AndFilter{
-			AndFilter: &accesslogv3.AndFilter{Filters: []*accesslogv3.AccessLogFilter{lost, applies}},
-		}},
+		Filter: allFilters(flagged(flags...), applies),
 		HeadersToAdd: []*corev3.HeaderValueOption{
 			{Header: &corev3.HeaderValue{Key: httpguard.ResetHeader, Value: value}},
 		},

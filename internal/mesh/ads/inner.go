@@ -7,7 +7,6 @@ import (
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	mutationv3 "github.com/envoyproxy/go-control-plane/envoy/config/common/mutation_rules/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
-	endpointv3 "github.com/envoyproxy/go-control-plane/envoy/config/endpoint/v3"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 	ondemandv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/on_demand/v3"
@@ -142,15 +141,14 @@ func hopSocket(metadata ...*internalv3.InternalUpstreamTransport_MetadataValueSo
 
 // hopCluster returns a cluster that leads to an internal listener.
 func hopCluster(name, listener string) *clusterv3.Cluster {
-	c := newCluster(name, clusterv3.Cluster_STATIC)
-	c.AltStatName = "internal"
-	c.TransportSocket = hopSocket()
-	c.TypedExtensionProtocolOptions = nil
-	c.LoadAssignment = assignment(name, []*endpointv3.LbEndpoint{endpointAt(&corev3.Address{
+	c := staticCluster(name, &corev3.Address{
 		Address: &corev3.Address_EnvoyInternalAddress{EnvoyInternalAddress: &corev3.EnvoyInternalAddress{
 			AddressNameSpecifier: &corev3.EnvoyInternalAddress_ServerListenerName{ServerListenerName: listener},
 		}},
-	})})
+	})
+	c.AltStatName = "internal"
+	c.TransportSocket = hopSocket()
+	c.TypedExtensionProtocolOptions = nil
 	return c
 }
 

@@ -59,12 +59,15 @@ func flagged(flags ...string) *logFilter {
 }
 
 func lasted(d time.Duration) *logFilter {
-	least := &corev3.RuntimeUInt32{DefaultValue: uint32(d.Milliseconds()), RuntimeKey: "chancery.log_lasted"}
+	least := atLeast("chancery.log_lasted", uint32(d.Milliseconds()))
 	return &logFilter{FilterSpecifier: &accesslogv3.AccessLogFilter_DurationFilter{
-		DurationFilter: &accesslogv3.DurationFilter{
-			Comparison: &accesslogv3.ComparisonFilter{Op: accesslogv3.ComparisonFilter_GE, Value: least},
-		},
+		DurationFilter: &accesslogv3.DurationFilter{Comparison: least},
 	}}
+}
+
+func atLeast(key string, n uint32) *accesslogv3.ComparisonFilter {
+	least := &corev3.RuntimeUInt32{DefaultValue: n, RuntimeKey: key}
+	return &accesslogv3.ComparisonFilter{Op: accesslogv3.ComparisonFilter_GE, Value: least}
 }
 
 // hasClaim selects the requests whose verified JWT has a claim, or else all others.

@@ -5,7 +5,6 @@ import (
 	"sync"
 
 	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
-	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 
 	"github.com/chancery-project/chancery/internal/lib/wasm/closer"
@@ -53,11 +52,8 @@ func (l logLevel) outbound(more ...map[string]string) []*accesslogv3.AccessLog {
 // failedRequests selects the statuses from 400, and gRPC's errors, which have the status 200. Envoy takes UNKNOWN for
 // the gRPC status of every other response.
 func failedRequests() *logFilter {
-	least := &corev3.RuntimeUInt32{DefaultValue: 400, RuntimeKey: "chancery.log_status"}
 	return anyFilter(&logFilter{FilterSpecifier: &accesslogv3.AccessLogFilter_StatusCodeFilter{
-		StatusCodeFilter: &accesslogv3.StatusCodeFilter{
-			Comparison: &accesslogv3.ComparisonFilter{Op: accesslogv3.ComparisonFilter_GE, Value: least},
-		},
+		StatusCodeFilter: &accesslogv3.StatusCodeFilter{Comparison: atLeast("chancery.log_status", 400)},
 	}}, &logFilter{FilterSpecifier: &accesslogv3.AccessLogFilter_GrpcStatusFilter{
 		GrpcStatusFilter: &accesslogv3.GrpcStatusFilter{Exclude: true, Statuses: []accesslogv3.GrpcStatusFilter_Status{
 			accesslogv3.GrpcStatusFilter_OK, accesslogv3.GrpcStatusFilter_UNKNOWN,
@@ -72,9 +68,7 @@ func inboundExceptions(http bool) *logFilter {
 		namespace, key, _ := strings.Cut(strings.TrimPrefix(fields[field], "%DYNAMIC_METADATA("), ":")
 		return hasMetadata(value, false, namespace, strings.TrimSuffix(key, ")%"))
 	}
-	denied := &matcherv3.ValueMatcher{MatchPattern: &matcherv3.ValueMatcher_StringMatch{
-		StringMatch: &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Exact{Exact: "denied"}},
-	}}
+	denied := &matcherv3.ValueMatcher{MatchPattern: &matcherv3.ValueMatcher_StringMatch{StringMatch: exactly("denied")}}
 	failed := satisfies(`has(connection.termination_details) || "` + closer.ReasonKey + `" in filter_state`)
 	if http {
 		failed = failedRequests()

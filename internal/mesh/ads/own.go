@@ -10,7 +10,6 @@ import (
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
-	endpointv3 "github.com/envoyproxy/go-control-plane/envoy/config/endpoint/v3"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
@@ -85,7 +84,7 @@ func (o *own) dials(name string) bool {
 
 // servedPorts returns the pod's ports that are endpoints of a destination. Other namespaces have no say in them.
 func (o *own) servedPorts(d *mesh.Destination) (ports []mesh.Port) {
-	if namespace, _, _ := strings.Cut(d.Name, "/"); namespace != o.client.Namespace {
+	if namespaceOf(d.Name) != o.client.Namespace {
 		return nil
 	}
 	for _, p := range d.Ports {
@@ -139,9 +138,7 @@ func (o *own) resources() *resources {
 		}
 	}
 	for _, in := range o.proxy.Inbound {
-		c := toApplication(newCluster(fmt.Sprintf("inbound|%d||", in.Port), clusterv3.Cluster_STATIC))
-		application := endpointAt(hostPort(loopback.String(), in.Port))
-		c.LoadAssignment = assignment(c.Name, []*endpointv3.LbEndpoint{application})
+		c := toApplication(staticCluster(fmt.Sprintf("inbound|%d||", in.Port), hostPort(loopback.String(), in.Port)))
 		cluster(o.withTwin(c)...)
 		r.addReachable(o.explicitInbound(in, c.Name))
 	}

@@ -37,10 +37,7 @@ func reportRequests(scope string) *accesslogv3.AccessLog {
 }
 
 func reportLog(config proto.Message) *accesslogv3.AccessLog {
-	return &accesslogv3.AccessLog{
-		Name: "agent", Filter: onlyTypes(tcpPeriodic, httpPeriodic),
-		ConfigType: &accesslogv3.AccessLog_TypedConfig{TypedConfig: pack(config)},
-	}
+	return newLog("agent", onlyTypes(tcpPeriodic, httpPeriodic), config)
 }
 
 func reportConfig(scope string) *grpclogv3.CommonGrpcAccessLogConfig {

@@ -115,7 +115,7 @@ func New(cfg Config) *Server {
 	}
 	gauge := func(name, help string, counts func(Status) bool) {
 		f.NewGaugeFunc(prometheus.GaugeOpts{Name: "chancery_agent_ads_" + name, Help: help}, func() float64 {
-			return float64(len(slices.DeleteFunc(s.Proxies(), func(p Status) bool { return !counts(p) })))
+			return float64(lists.Count(s.Proxies(), counts))
 		})
 	}
 	gauge("proxies", "Proxies connected over ADS.", func(Status) bool { return true })

@@ -369,10 +369,9 @@ func (s *stream) read() (u feed.Update[*entry], changed inputs) {
 	o := &s.own
 	client := is.client
 	policies := is.policies
-	trust := is.trust
 	client.Cluster = o.client.Cluster
 	client.Waypoint = o.proxy.waypointName(policies)
-	next := &style{trust: *trust, captured: o.proxy.captured() && !o.proxy.onDemand(), log: o.proxy.logLevel()}
+	next := &style{trust: *is.trust, captured: o.proxy.captured() && !o.proxy.onDemand(), log: o.proxy.logLevel()}
 	next.trust.mldsa = o.mldsa
 	client.WholeMesh = next.captured
 	next.trust.family = familyOf(o.proxy.IPs...)

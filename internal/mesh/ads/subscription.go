@@ -9,6 +9,7 @@ import (
 	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/chancery-project/chancery/internal/lib/lazymap"
 	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/text"
 )
@@ -181,17 +182,12 @@ func (s *subscription) recordApplied(applied []*response, refused []*resource) {
 // reject records a NACK of resources, unless a later response replaces them. Envoy applies the valid ones of a response
 // and names the others; if it names none, all count as rejected.
 func (s *subscription) reject(sent []*resource, later []*response, message, nack string) (refused []*resource) {
-	named := slices.DeleteFunc(slices.Clone(sent), func(r *resource) bool {
-		return !strings.Contains(message, " "+r.Name+": ")
-	})
+	named := lists.Filter(sent, func(r *resource) bool { return strings.Contains(message, " "+r.Name+": ") })
 	if len(named) > 0 {
 		sent = named
 	}
-	if s.rejected == nil {
-		s.rejected = map[string]string{}
-	}
 	for _, r := range sent {
-		s.rejected[r.Name] = nack
+		s.rejected = lazymap.With(s.rejected, r.Name, nack)
 	}
 	for _, l := range later {
 		for _, r := range l.Resources {

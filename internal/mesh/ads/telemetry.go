@@ -10,14 +10,12 @@ import (
 	bootstrapv3 "github.com/envoyproxy/go-control-plane/envoy/config/bootstrap/v3"
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
-	endpointv3 "github.com/envoyproxy/go-control-plane/envoy/config/endpoint/v3"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 	datav3 "github.com/envoyproxy/go-control-plane/envoy/data/accesslog/v3"
 	statsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/access_loggers/stats/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	tcpproxyv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/tcp_proxy/v3"
-	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 	typev3 "github.com/envoyproxy/go-control-plane/envoy/type/v3"
 	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
@@ -47,9 +45,8 @@ func isRecent(node *corev3.Node) bool {
 
 // bootstrapMetrics adds what the metrics need in a bootstrap.
 func bootstrapMetrics(b *bootstrapv3.Bootstrap, admin netip.AddrPort) {
-	c := newCluster(adminCluster, clusterv3.Cluster_STATIC)
+	c := staticCluster(adminCluster, addressOf(admin))
 	c.TypedExtensionProtocolOptions = nil
-	c.LoadAssignment = assignment(c.Name, []*endpointv3.LbEndpoint{endpointAt(addressOf(admin))})
 	// The thread that answers also applies the policies, so scrapes take turns.
 	c.CircuitBreakers = &clusterv3.CircuitBreakers{Thresholds: []*clusterv3.CircuitBreakers_Thresholds{{
 		MaxConnections: wrapperspb.UInt32(1), MaxPendingRequests: wrapperspb.UInt32(16),
@@ -63,15 +60,10 @@ func (p *Proxy) metricsRoutes() []*routev3.Route {
 	if !p.Metrics {
 		return nil
 	}
-	exactly := func(name, value string) *routev3.HeaderMatcher {
-		return &routev3.HeaderMatcher{Name: name, HeaderMatchSpecifier: &routev3.HeaderMatcher_StringMatch{
-			StringMatch: &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Exact{Exact: value}},
-		}}
-	}
 	r := &routev3.Route{Match: &routev3.RouteMatch{
 		PathSpecifier: &routev3.RouteMatch_Path{Path: metricsPath},
 		// Unlike the path above, the header includes the query, which Envoy would pass on.
-		Headers: []*routev3.HeaderMatcher{exactly(":method", http.MethodGet), exactly(":path", metricsPath)},
+		Headers: []*routev3.HeaderMatcher{headerIs(":method", http.MethodGet), headerIs(":path", metricsPath)},
 	}}
 	r.Action = &routev3.Route_Route{Route: &routev3.RouteAction{
 		ClusterSpecifier: &routev3.RouteAction_Cluster{Cluster: adminCluster}, PrefixRewrite: adminQuery,
@@ -181,12 +173,10 @@ func counter(name string, add uint64, filter *logFilter, labels ...string) *acce
 	for label := range slices.Chunk(labels, 2) {
 		stat.Tags = append(stat.Tags, &statsv3.Config_Tag{Name: label[0], ValueFormat: label[1]})
 	}
-	return &accesslogv3.AccessLog{Name: "metrics", Filter: filter, ConfigType: &accesslogv3.AccessLog_TypedConfig{
-		TypedConfig: pack(&statsv3.Config{
-			StatsScope: &typev3.Scope{
-				Prefix: "chancery", SharingName: name, MaxCounters: wrapperspb.UInt32(maxSeries), EnableEviction: true,
-			},
-			Counters: []*statsv3.Config_Counter{{Stat: stat, ValueFixed: wrapperspb.UInt64(add)}},
-		}),
-	}}
+	return newLog("metrics", filter, &statsv3.Config{
+		StatsScope: &typev3.Scope{
+			Prefix: "chancery", SharingName: name, MaxCounters: wrapperspb.UInt32(maxSeries), EnableEviction: true,
+		},
+		Counters: []*statsv3.Config_Counter{{Stat: stat, ValueFixed: wrapperspb.UInt64(add)}},
+	})
 }

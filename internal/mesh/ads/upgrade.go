@@ -1,7 +1,6 @@
 package ads
 
 import (
-	"slices"
 	"strings"
 	"time"
 
@@ -10,6 +9,8 @@ import (
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	tcpproxyv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/tcp_proxy/v3"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/chancery-project/chancery/internal/lib/lists"
 )
 
 // This file lets a running proxy keep its connections when an earlier agent is replaced. Envoy reopens a listener's
@@ -97,23 +98,18 @@ func releasedRoutes(routes []*routev3.Route) (out []*routev3.Route) {
 // asEarlier removes a listener's socket options and TCP retries.
 func asEarlier(l *listenerv3.Listener) {
 	l.SocketOptions = nil
-	for _, chain := range l.FilterChains {
-		for i, f := range chain.Filters {
-			if p := new(tcpproxyv3.TcpProxy); f.GetTypedConfig().UnmarshalTo(p) == nil {
-				p.MaxConnectAttempts = nil
-				p.BackoffOptions = nil
-				chain.Filters[i] = networkFilter(f.Name, p)
-			}
-		}
-	}
+	editProxies(l, func(p *tcpproxyv3.TcpProxy) {
+		p.MaxConnectAttempts = nil
+		p.BackoffOptions = nil
+	}, func(*hcmv3.HttpConnectionManager) {})
 }
 
 // announceDrain says when connections close, if a proxy that has just connected gets other listeners than it has. The
 // agent knows only the versions of those, and so not which of their chains change.
 func (s *stream) announceDrain(listeners []*resource) {
-	changed := slices.DeleteFunc(slices.Clone(listeners), func(r *resource) bool {
+	changed := lists.Filter(listeners, func(r *resource) bool {
 		had := s.listeners.initial[r.Name]
-		return had == "" || had == r.Version
+		return had != "" && had != r.Version
 	})
 	if len(changed) > 0 {
 		s.closesAt = time.Now().Add(drainTime)

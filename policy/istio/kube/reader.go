@@ -159,11 +159,10 @@ func (r *Reader) Absent() (kinds []string) {
 
 // Identify returns the apiVersion and UID of an object of the cluster, or false if it is unknown.
 func (r *Reader) Identify(ref policy.Ref) (apiVersion, uid string, ok bool) {
-	i := slices.IndexFunc(r.feeds, func(f *feed) bool { return f.kind.Name() == ref.GroupKind() })
-	if i < 0 {
+	f := lists.Find(r.feeds, func(f *feed) bool { return f.kind.Name() == ref.GroupKind() })
+	if f == nil {
 		return "", "", false
 	}
-	f := r.feeds[i]
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if e := f.known[ref]; e != nil {

@@ -144,29 +144,6 @@ func sameJSON(a, b json.RawMessage) bool {
 }
 
 func conditions(o Outcome) []condition {
-	accepted := condition{Type: Accepted, Status: "True", Reason: "Valid", Message: words("", o.Warnings)}
-	switch {
-	case !o.Accepted && o.LastGood:
-		accepted.Status = "False"
-		accepted.Reason = "LastGoodCounts"
-		accepted.Message = words(
-			"invalid; the last valid version remains in effect: ", o.Errors)
-	case !o.Accepted && o.NoFallback:
-		accepted.Status = "False"
-		accepted.Reason = "Invalid"
-		accepted.Message = words(
-			"invalid, so it grants nothing until it is fixed: ", o.Errors)
-	case o.Ignored:
-		accepted = condition{Type: Accepted, Status: "False", Reason: "Invalid",
-			Message: words("invalid, so it is ignored until it is fixed: ", o.Errors)}
-	case !o.Accepted:
-		accepted.Status = "False"
-		accepted.Reason = "Invalid"
-		accepted.Message = words(
-			"invalid, with no earlier valid version: all traffic to its target is denied until it is fixed: ", o.Errors)
-	case len(o.Warnings) > 0:
-		accepted.Reason = "ValidWithWarnings"
-	}
 	attached := condition{Type: Attached, Status: "True", Reason: "Attached",
 		Message: "selects " + human.Count(o.Attached, "workload")}
 	if len(o.Examples) > 0 {
@@ -178,12 +155,32 @@ func conditions(o Outcome) []condition {
 		attached.Message = "its selector or targetRefs match no known workload"
 	}
 	if o.Ref.Group == "" {
-		return []condition{accepted, attached, programmed(o)}
+		return []condition{accepted(o), attached, programmed(o)}
 	}
 	if o.Attached == 0 {
 		attached.Message = "it selects no port of a known workload"
 	}
-	return []condition{accepted, resolved(o), attached, programmed(o)}
+	return []condition{accepted(o), resolved(o), attached, programmed(o)}
+}
+
+func accepted(o Outcome) condition {
+	invalid := func(reason, effect string) condition {
+		return condition{Type: Accepted, Status: "False", Reason: reason, Message: words(effect, o.Errors)}
+	}
+	switch {
+	case !o.Accepted && o.LastGood:
+		return invalid("LastGoodCounts", "invalid; the last valid version remains in effect: ")
+	case !o.Accepted && o.NoFallback:
+		return invalid("Invalid", "invalid, so it grants nothing until it is fixed: ")
+	case o.Ignored:
+		return invalid("Invalid", "invalid, so it is ignored until it is fixed: ")
+	case !o.Accepted:
+		return invalid("Invalid",
+			"invalid, with no earlier valid version: all traffic to its target is denied until it is fixed: ")
+	case len(o.Warnings) > 0:
+		return condition{Type: Accepted, Status: "True", Reason: "ValidWithWarnings", Message: words("", o.Warnings)}
+	}
+	return condition{Type: Accepted, Status: "True", Reason: "Valid"}
 }
 
 func programmed(o Outcome) condition {

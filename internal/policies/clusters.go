@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/policies/frontend"
 	"github.com/chancery-project/chancery/internal/policies/linkerd"
 	"github.com/chancery-project/chancery/policy"
@@ -60,7 +61,7 @@ func (d *Controller) openClusters() error {
 			View: view, Source: r.source, Logger: d.env.Logger.With("cluster", c.name),
 			Options: d.istioOptions(), Kinds: d.linkerdKinds(),
 			Parse: func(data []byte, source string) (policy.Object, bool) { return parseKnown(d.parse, data, source) },
-			Put:   func(o kubepolicy.Read) { d.intake.Put(r.source, ReadObjects{Object: o.Object, JSON: o.JSON}) },
+			Put:   func(o kubepolicy.Read) { d.intake.Put(r.source, ReadObjects(o)) },
 			Drop:  func(ref policy.Ref) { d.intake.Drop(r.source, ref) }, Replace: r.replace,
 			Tell: d.revisions.Tell(c.name), Changed: r.changed,
 		})
@@ -111,10 +112,7 @@ func (r *reader) dropUnwatched() {
 
 // replace replaces all objects of a kind, and marks the cluster as ready once every kind has been listed.
 func (r *reader) replace(kind string, all []kubepolicy.Read) {
-	objects := make([]ReadObjects, 0, len(all))
-	for _, o := range all {
-		objects = append(objects, ReadObjects{Object: o.Object, JSON: o.JSON})
-	}
+	objects := lists.Map(all, func(o kubepolicy.Read) ReadObjects { return ReadObjects(o) })
 	r.controller.intake.Replace(r.source, kind, objects)
 	r.mu.Lock()
 	r.read[kind] = true

@@ -262,7 +262,7 @@ func (d *Controller) failures(long time.Duration) (all []string) {
 		}
 	}
 	for _, w := range d.namespaces {
-		all = append(all, w.failures(long)...)
+		all = append(all, watchFailures(w.Watch, w.source, long)...)
 	}
 	all = append(all, d.serviceFailures(long)...)
 	all = append(all, d.unserved()...)

@@ -15,6 +15,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/admin/paging"
 	"github.com/chancery-project/chancery/internal/enforcement"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/policies/frontend"
 	"github.com/chancery-project/chancery/policy"
 )
@@ -77,10 +78,7 @@ func (d *Controller) ExportPolicies(
 			return nil, status.Error(codes.Internal, err.Error())
 		}
 	}
-	size := len(text)
-	for _, o := range slices.Concat(resp.Objects, resp.Workloads) {
-		size += len(o)
-	}
+	size := len(text) + lists.Sum(slices.Concat(resp.Objects, resp.Workloads), func(o []byte) int { return len(o) })
 	if size > maxExported {
 		return nil, status.Errorf(codes.ResourceExhausted,
 			"objects and workloads take %d bytes and the export limit is %d; use the files or the cluster "+

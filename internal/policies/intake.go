@@ -138,10 +138,7 @@ func (in *Intake) Replace(source string, kind string, all []ReadObjects) {
 		}
 	}
 	in.wantKeys()
-	put := make([]policy.Object, 0, len(news))
-	for _, k := range news {
-		put = append(put, in.fillKeys(k))
-	}
+	put := lists.Map(news, in.fillKeys)
 	in.touched()
 	in.attacher.Change(source, put, gone) // atomically, so that there is no gap when one denial replaces another
 	in.quotas.reopen()

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/lib/strictjson"
 	"github.com/chancery-project/chancery/internal/process"
@@ -85,10 +86,8 @@ func (d *Controller) followKeys(ctx context.Context) error {
 		case <-changed:
 		case <-again:
 		}
-		select { // batch changes
-		case <-ctx.Done():
+		if !clock.Sleep(ctx, keysPause) { // batch changes
 			return nil
-		case <-time.After(keysPause):
 		}
 	}
 }

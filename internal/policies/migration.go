@@ -51,12 +51,8 @@ func linkerdIDs(spec any) []string {
 
 // namedID returns the first SPIFFE ID in a trust domain that a Linkerd object names, or "".
 func namedID(spec any, domain string) string {
-	for _, id := range linkerdIDs(spec) {
-		if strings.HasPrefix(id+"/", "spiffe://"+domain+"/") {
-			return id
-		}
-	}
-	return ""
+	inDomain := func(id string) bool { return strings.HasPrefix(id+"/", "spiffe://"+domain+"/") }
+	return lists.Find(linkerdIDs(spec), inDomain)
 }
 
 // named returns the first place where a policy names a trust domain, or "".
@@ -65,13 +61,9 @@ func named(a *policy.Authorization, domain string) string {
 		return ""
 	}
 	for _, r := range a.Rules {
-		for _, clauses := range [][]policy.Clause{r.From, r.To, {r.When}} {
-			for _, c := range clauses {
-				for i := range c {
-					if text := namedIn(&c[i], domain); text != "" {
-						return text
-					}
-				}
+		for _, m := range matchesOf(r) {
+			if text := namedIn(&m, domain); text != "" {
+				return text
 			}
 		}
 	}
@@ -79,18 +71,16 @@ func named(a *policy.Authorization, domain string) string {
 }
 
 func namedIn(m *policy.Match, domain string) string {
-	for _, values := range [][]policy.Value{m.Values, m.Not} {
-		for _, v := range values {
-			is := false
-			switch name, _, whole := strings.Cut(v.Text, "/"); m.Field {
-			case policy.FieldPrincipal:
-				is = name == domain && (v.Type == policy.Exact || (v.Type == policy.Prefix && whole))
-			case policy.FieldTrustDomain:
-				is = v.Type == policy.Exact && v.Text == domain
-			}
-			if is {
-				return m.At + ": " + v.Text
-			}
+	for _, v := range slices.Concat(m.Values, m.Not) {
+		is := false
+		switch name, _, whole := strings.Cut(v.Text, "/"); m.Field {
+		case policy.FieldPrincipal:
+			is = name == domain && (v.Type == policy.Exact || (v.Type == policy.Prefix && whole))
+		case policy.FieldTrustDomain:
+			is = v.Type == policy.Exact && v.Text == domain
+		}
+		if is {
+			return m.At + ": " + v.Text
 		}
 	}
 	return ""

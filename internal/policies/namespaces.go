@@ -91,10 +91,6 @@ func (w *namespaceWatch) hint(err error) error {
 		"watch namespaces (see deploy/kubernetes/linkerd): %w", err)
 }
 
-func (w *namespaceWatch) failures(long time.Duration) []string {
-	return watchFailures(w.Watch, w.source, long)
-}
-
 // watchFailures describes a watch that has not listed its objects yet, or has failed for at least long.
 func watchFailures(w *kube.Watch, source string, long time.Duration) []string {
 	since, err := w.Failing()

@@ -6,6 +6,8 @@ import (
 	"strings"
 
 	"github.com/chancery-project/chancery/internal/lib/keyed"
+	"github.com/chancery-project/chancery/internal/lib/lazymap"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/quota"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -110,12 +112,7 @@ func (c *Cluster) Replace(kind Kind, all []Object) {
 func (c *Cluster) Unread() (kinds []Kind) {
 	c.engine.mu.Lock()
 	defer c.engine.mu.Unlock()
-	for _, k := range Kinds {
-		if !c.read[k] {
-			kinds = append(kinds, k)
-		}
-	}
-	return kinds
+	return lists.Filter(Kinds, func(k Kind) bool { return !c.read[k] })
 }
 
 // older returns the objects of a kind that the last Replace did not list.
@@ -236,22 +233,19 @@ func (sp *space) setPod(in *podSet, o *Pod, account string) *pod {
 }
 
 func (sp *space) setWorkload(o *Workload) {
-	if sp.problems == nil {
-		sp.problems = map[string]string{}
-	}
 	if o.Problem != "" {
 		p := sp.workloads.Get(o.Name)
 		if p == nil { // no valid version was ever seen, so it contributes no identity
 			p = sp.setPod(sp.workloads, &Pod{Name: o.Name}, "")
 		}
-		sp.problems[o.Name] = o.Problem
+		sp.problems = lazymap.With(sp.problems, o.Name, o.Problem)
 		p.epoch = sp.cluster.epoch
 		return
 	}
 	p := sp.setPod(sp.workloads, &Pod{Name: o.Name, Labels: o.Labels}, o.Account)
 	delete(sp.problems, o.Name)
 	if o.Account != "" && p.class.id.IsZero() {
-		sp.problems[o.Name] = "serviceAccount must be a valid service account name"
+		sp.problems = lazymap.With(sp.problems, o.Name, "serviceAccount must be a valid service account name")
 	}
 }
 

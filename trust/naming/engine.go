@@ -157,16 +157,12 @@ func (e *Engine) Refresh() {
 // Run expires grace periods until ctx is canceled.
 func (e *Engine) Run(ctx context.Context) error {
 	for {
-		next := e.expire(time.Now())
-		timer := time.NewTimer(next)
 		select {
-		case <-ctx.Done():
-			timer.Stop()
-			return nil
+		case <-time.After(e.expire(time.Now())):
 		case <-e.wake:
-		case <-timer.C:
+		case <-ctx.Done():
+			return nil
 		}
-		timer.Stop()
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/lib/lazymap"
 	"github.com/chancery-project/chancery/internal/lib/quota"
 )
 
@@ -47,13 +48,10 @@ func (s *source) admit(links int) bool {
 		s.links += links
 		return true
 	}
-	if sp.starved == nil {
-		sp.starved = map[*source]bool{}
-	}
 	if !sp.starved[s] {
 		s.problems = append(s.problems, overLimit)
 	}
-	sp.starved[s] = true
+	sp.starved = lazymap.With(sp.starved, s, true)
 	return false
 }
 

@@ -132,25 +132,12 @@ type label = string
 
 // LabelsOf joins labels.
 func LabelsOf(m map[string]string) Labels {
-	if len(m) == 0 {
-		return ""
-	}
 	all := make([]string, 0, len(m))
-	size := 0
 	for k, v := range m {
 		all = append(all, k+"="+v)
-		size = size + len(k) + len(v) + 2
 	}
 	slices.Sort(all)
-	var b strings.Builder
-	b.Grow(size)
-	for i, l := range all {
-		if i > 0 {
-			b.WriteByte(',')
-		}
-		b.WriteString(l)
-	}
-	return Labels(b.String())
+	return Labels(strings.Join(all, ","))
 }
 
 // split returns the sorted labels, or nil if there are none.

@@ -1,6 +1,7 @@
 package naming
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -42,7 +43,7 @@ func (s *serviceState) empty() bool {
 // count adjusts the number of sources of an identity.
 func (s *serviceState) count(id trust.ID, by int32) {
 	if was, is := s.tallies.add(id, by, true); (was == 0) != (is == 0) {
-		s.counted += int(by / abs(by))
+		s.counted += cmp.Compare(by, 0)
 		s.engine.touch(s)
 	}
 }

@@ -1,6 +1,7 @@
 package naming
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/chancery-project/chancery/trust"
@@ -45,10 +46,7 @@ func (r ref) is(o PodRef) bool { return r.pod.name == o.Name && r.uid == o.UID &
 
 // register registers a new source with its services. Its selector and endpoints are added afterwards.
 func (s *source) register() {
-	for _, t := range s.targets {
-		t.sources = append(t.sources, s)
-	}
-	for _, t := range s.refused {
+	for _, t := range slices.Concat(s.targets, s.refused) {
 		t.sources = append(t.sources, s)
 	}
 	if s.live {
@@ -67,7 +65,7 @@ func (s *source) unregister() {
 	if s.live {
 		s.define(-1)
 	}
-	for _, t := range append(slices.Clone(s.targets), s.refused...) {
+	for _, t := range slices.Concat(s.targets, s.refused) {
 		t.sources = slices.DeleteFunc(t.sources, func(o *source) bool { return o == s })
 		t.engine.touch(t)
 	}
@@ -90,15 +88,8 @@ func (s *source) count(id trust.ID, by int32) {
 		return
 	}
 	for _, t := range s.targets {
-		s.countIn(t, id, by/abs(by))
+		s.countIn(t, id, int32(cmp.Compare(by, 0)))
 	}
-}
-
-func abs(n int32) int32 {
-	if n < 0 {
-		return -n
-	}
-	return n
 }
 
 // setLive enables or disables a slice.
@@ -139,24 +130,18 @@ func (s *source) selects() {
 		return
 	}
 	sp := s.space
-	s.anchor = s.selector[0]
-	for _, l := range s.selector[1:] { // index under the least-used label
-		if len(sp.selectors[l]) < len(sp.selectors[s.anchor]) {
-			s.anchor = l
-		}
-	}
+	s.anchor = leastUsed(sp.selectors, s.selector)
 	sp.selectors[s.anchor] = append(sp.selectors[s.anchor], s)
-	rarest := sp.byLabel[s.selector[0]]
-	for _, l := range s.selector[1:] {
-		if few := sp.byLabel[l]; len(few) < len(rarest) {
-			rarest = few
-		}
-	}
-	for _, c := range rarest {
+	for _, c := range sp.byLabel[leastUsed(sp.byLabel, s.selector)] {
 		if covers(c.labels, s.selector) {
 			c.join(s)
 		}
 	}
+}
+
+// leastUsed returns the first label of a selector with the shortest list in an index.
+func leastUsed[T any](index map[label][]T, selector []label) label {
+	return slices.MinFunc(selector, func(a, b label) int { return len(index[a]) - len(index[b]) })
 }
 
 // forget removes a selector from the index.

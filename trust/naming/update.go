@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 )
 
@@ -60,10 +61,10 @@ func (sp *space) setSlice(o *Slice) {
 		return // it belongs to no Service
 	}
 	own := o.Pods
-	strangers := 0
-	if slices.ContainsFunc(o.Pods, func(p PodRef) bool { return p.Namespace != "" && p.Namespace != sp.name }) {
-		own = slices.DeleteFunc(slices.Clone(o.Pods), func(p PodRef) bool { return p.Namespace != "" && p.Namespace != sp.name })
-		strangers = len(o.Pods) - len(own)
+	stranger := func(p PodRef) bool { return p.Namespace != "" && p.Namespace != sp.name }
+	strangers := lists.Count(o.Pods, stranger)
+	if strangers > 0 {
+		own = slices.DeleteFunc(slices.Clone(o.Pods), stranger)
 	}
 	kept := &Slice{Service: o.Service, Endpoints: o.Endpoints}
 	s := &source{kind: KindSlice, space: sp, name: o.Name, object: kept, epoch: sp.cluster.epoch}

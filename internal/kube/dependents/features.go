@@ -132,14 +132,11 @@ func rootsMap(r *Release) []string {
 }
 
 // nodeAgents returns the service accounts of the first cluster, which is the servers' own.
-func nodeAgents(r *Release) (accounts []string) {
+func nodeAgents(r *Release) []string {
 	if clusters := listAt(r.Server, "clusters"); len(clusters) > 0 {
-		for _, account := range listAt(clusters[0], "nodeAgents") {
-			s, _ := account.(string)
-			accounts = append(accounts, s)
-		}
+		return stringsAt(clusters[0], "nodeAgents")
 	}
-	return accounts
+	return nil
 }
 
 func remoteClusters(r *Release) (names []string) {
@@ -156,9 +153,8 @@ func brokers(r *Release) (accounts []string) {
 	if r.Agent == nil {
 		return nil
 	}
-	for _, id := range listAt(r.Agent.Config, "broker.ids") {
-		s, _ := id.(string)
-		if _, account, ok := strings.Cut(s, "/ns/"); ok {
+	for _, id := range stringsAt(r.Agent.Config, "broker.ids") {
+		if _, account, ok := strings.Cut(id, "/ns/"); ok {
 			accounts = append(accounts, strings.Replace(account, "/sa/", "/", 1))
 		}
 	}

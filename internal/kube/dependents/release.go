@@ -14,6 +14,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/selection"
+
+	"github.com/chancery-project/chancery/internal/lib/lists"
 )
 
 // Release describes what a release provides. The zero value provides nothing. The chart's template chancery.plan
@@ -71,6 +73,14 @@ func at(config any, path string) any {
 func listAt(config any, path string) []any {
 	list, _ := at(config, path).([]any)
 	return list
+}
+
+// stringsAt returns a list of strings, with "" for any other value.
+func stringsAt(config any, path string) []string {
+	return lists.Map(listAt(config, path), func(v any) string {
+		s, _ := v.(string)
+		return s
+	})
 }
 
 func stringAt(config any, path string) string {

@@ -6,14 +6,11 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-func socketAliases(r *Release) (names []string) {
-	if r.Agent != nil {
-		for _, name := range listAt(r.Agent.Config, "socketAliases") {
-			s, _ := name.(string)
-			names = append(names, s)
-		}
+func socketAliases(r *Release) []string {
+	if r.Agent == nil {
+		return nil
 	}
-	return names
+	return stringsAt(r.Agent.Config, "socketAliases")
 }
 
 // readsSPIFFEIDs looks at the first cluster, which is the servers' own.

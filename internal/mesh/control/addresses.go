@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/chancery-project/chancery/internal/lib/lazymap"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
 )
 
@@ -72,11 +73,8 @@ func compareHolders(x, y *registry.Object) int {
 // holder returns the Service or pod that has an address, as seen from a Service, and records the dependency. Pods on
 // the host network share their node's address, so they have it only if onNode is set, for the Service's namespace.
 func (b *addressBook) holder(service *registry.Object, a netip.Addr) (best *registry.Object, onNode bool) {
-	if b.used[service.Name] == nil {
-		b.used[service.Name] = map[netip.Addr]bool{}
-	}
 	if !b.used[service.Name][a] {
-		b.used[service.Name][a] = true
+		b.used[service.Name] = lazymap.With(b.used[service.Name], a, true)
 		b.users[a] = append(b.users[a], service.Name)
 	}
 	for _, o := range b.registry.Holders(a) {
@@ -122,9 +120,8 @@ func (c *Controller) dialable(in *input, i registry.Instance) (kept []registry.E
 		in.found = append(in.found, findingOf(i.Object, taken, "such endpoints are ignored"))
 	}
 	if unknown != "" {
-		f := findingOf(i.Object, unknown, "proxies of other namespaces treat such addresses as unknown")
-		f.warning = true
-		in.found = append(in.found, f)
+		in.found = append(in.found,
+			warningOf(i.Object, unknown, "proxies of other namespaces treat such addresses as unknown"))
 	}
 	return kept, local
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/chancery-project/chancery/internal/api/trafficv1"
 	"github.com/chancery-project/chancery/internal/enforcement"
 	"github.com/chancery-project/chancery/internal/lib/clock"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/mesh/ads"
 	"github.com/chancery-project/chancery/internal/mesh/call"
@@ -247,8 +248,8 @@ func (t Traffic) describeService(
 				f.Waypoint = true
 				t.describeWaypoint(ctx, f, name, h)
 			}
-			if h.Error != "" && !slices.Contains(f.RouteErrors, h.Error) {
-				f.RouteErrors = append(f.RouteErrors, h.Error)
+			if h.Error != "" {
+				f.RouteErrors = lists.AppendNew(f.RouteErrors, h.Error)
 			}
 		}
 	}
@@ -380,11 +381,8 @@ func (t Traffic) policiesOf(ctx context.Context, p party) *policy.Set {
 	defer s.Close()
 	for {
 		set, _, changed := s.Set()
-		if set != nil {
+		if set != nil || !clock.Await(ctx, changed) {
 			return set
-		}
-		if !clock.Await(ctx, changed) {
-			return nil
 		}
 	}
 }

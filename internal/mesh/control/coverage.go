@@ -6,6 +6,8 @@ import (
 	"sync"
 
 	"github.com/chancery-project/chancery/internal/enforcement"
+	"github.com/chancery-project/chancery/internal/lib/lazymap"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/mesh/kuma"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
@@ -25,11 +27,8 @@ func (z *ztunnels) connect(cluster, node string) (done func()) {
 	add := func(n int) {
 		z.mu.Lock()
 		defer z.mu.Unlock()
-		if z.streams == nil {
-			z.streams = map[[2]string]int{}
-		}
 		key := [2]string{cluster, node}
-		z.streams[key] += n
+		z.streams = lazymap.With(z.streams, key, z.streams[key]+n)
 		if z.streams[key] == 0 {
 			delete(z.streams, key)
 		}
@@ -148,9 +147,7 @@ func (c *Controller) survey() *coverage {
 	}
 	warn := func(o *registry.Object, shares enforcement.Shares) {
 		for _, gap := range shares.Where(enforcement.Verdict.Gap) {
-			f := findingOf(o, gap.Warning(), "see docs/reference/enforcement.md")
-			f.warning = true
-			out.findings = append(out.findings, f)
+			out.findings = append(out.findings, warningOf(o, gap.Warning(), "see docs/reference/enforcement.md"))
 		}
 	}
 	if !c.settings.passthrough {
@@ -188,29 +185,22 @@ func (c *Controller) survey() *coverage {
 			}
 		}
 	}
-	slices.Sort(out.rules)
-	out.rules = slices.Compact(out.rules)
+	out.rules = lists.Distinct(out.rules)
 	out.plaintext = plaintextPairs(clients)
 	out.withoutAgents = withoutAgents(clients, c.settings.config.RootNamespace)
 	return out
 }
 
 func plaintextPairs(clients []client) (all []string) {
-	kinds := map[enforcement.Enforcer]bool{}
-	for i := range clients {
-		kinds[clients[i].enforcer] = true
-	}
+	kinds := lists.Set(clients, func(w client) enforcement.Enforcer { return w.enforcer })
 	delete(kinds, enforcement.None)
 	if len(kinds) < 2 {
 		return nil
 	}
 	groups := map[string]map[enforcement.Enforcer]enforcement.Group{}
 	for _, w := range clients {
-		if groups[w.Cluster] == nil {
-			groups[w.Cluster] = map[enforcement.Enforcer]enforcement.Group{}
-		}
-		if w.enforcer != enforcement.None {
-			groups[w.Cluster][w.enforcer] = groups[w.Cluster][w.enforcer].Plus(w.replicas.Group())
+		if of := groups[w.Cluster]; w.enforcer != enforcement.None {
+			groups[w.Cluster] = lazymap.With(of, w.enforcer, of[w.enforcer].Plus(w.replicas.Group()))
 		}
 	}
 	for _, of := range groups {

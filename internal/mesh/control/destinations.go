@@ -15,6 +15,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/chancery-project/chancery/internal/lib/clock"
+	"github.com/chancery-project/chancery/internal/lib/lazymap"
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/mesh/call"
 	"github.com/chancery-project/chancery/internal/mesh/destinationrule"
@@ -166,9 +167,6 @@ func (c *Controller) derive(changes registry.Changes, all bool) map[string]*mesh
 			markReselected(namespace, nil, c.entries.space(namespace), dirty)
 		}
 	}
-	if d.budgets == nil {
-		d.budgets = map[string]*budget{}
-	}
 	byNamespace := map[string][]registry.Name{}
 	for name := range dirty {
 		byNamespace[name.Namespace] = append(byNamespace[name.Namespace], name)
@@ -188,7 +186,7 @@ func (c *Controller) derive(changes registry.Changes, all bool) map[string]*mesh
 func (c *Controller) deriveNamespace(namespace string, dirty []registry.Name, next map[string]*mesh.Resource) {
 	d := &c.derived
 	if d.budgets[namespace] == nil {
-		d.budgets[namespace] = &budget{services: map[string]*account{}}
+		d.budgets = lazymap.With(d.budgets, namespace, &budget{services: map[string]*account{}})
 	}
 	b := d.budgets[namespace]
 	inputs := map[registry.Name]*input{}
@@ -299,9 +297,8 @@ func (c *Controller) reportUnnamed(d *mesh.Destination, in *input) {
 			ambient := holder != nil && proxyOf(holder) == call.Ztunnel && c.settings.config.Ztunnel != nil
 			if ambient || proxyOf(e.Slice) == call.Envoy || (holder != nil && proxyOf(holder) == call.Envoy) {
 				cause := fmt.Sprintf("no identity may serve it, although its endpoint %s has a proxy", e.Address)
-				f := findingOf(i.Object, cause,
+				f := warningOf(i.Object, cause,
 					"clients cannot use mutual TLS; give the endpoint a targetRef with its pod's namespace and UID")
-				f.warning = true
 				f.harmful = true
 				f.ambient = ambient
 				in.found = append(in.found, f)

@@ -72,9 +72,8 @@ func (b *outsideBuilder) reportKumaHosts() {
 			host = lists.Find(hosts, func(h string) bool { return mesh.MatchesHost(d.Host, h) })
 		}
 		if b.kumaHosts[host] {
-			f := findingOf(d.Object, host+" is the host of a Kuma ExternalService, to which no rule applies",
+			f := warningOf(d.Object, host+" is the host of a Kuma ExternalService, to which no rule applies",
 				"proxies start TLS only as that object's networking.tls says")
-			f.warning = true
 			f.harmful = true
 			b.found = append(b.found, f)
 			b.rules[d.Key] = true

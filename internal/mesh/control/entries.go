@@ -10,6 +10,8 @@ import (
 	"sync"
 
 	"github.com/chancery-project/chancery/csr/agents"
+	"github.com/chancery-project/chancery/internal/lib/lazymap"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/notify"
 	"github.com/chancery-project/chancery/internal/lib/quota"
 	"github.com/chancery-project/chancery/internal/mesh"
@@ -54,14 +56,10 @@ func (x *entryIndex) update(r *registry.Registry, changes registry.Changes) {
 		if k := key.Kind; k != registry.WorkloadEntries && k != registry.ServiceEntries && k != registry.Services {
 			continue
 		}
-		if x.objects[key.Namespace] == nil {
-			x.objects[key.Namespace] = map[registry.Key]*registry.Object{}
-		}
-		objects := x.objects[key.Namespace]
 		if o := r.Get(key); o != nil && (key.Kind == registry.WorkloadEntries || o.Selector() != "") {
-			objects[key] = o
-		} else if delete(objects, key); len(objects) == 0 {
-			delete(x.objects, key.Namespace)
+			x.objects[key.Namespace] = lazymap.With(x.objects[key.Namespace], key, o)
+		} else {
+			lazymap.DeleteFrom(x.objects, key.Namespace, key)
 		}
 		if key.Kind != registry.Services || x.space(key.Namespace) != nil {
 			next[key.Namespace] = nil
@@ -157,8 +155,7 @@ func servicesOf(o *registry.Object) (names []string) {
 			names = append(names, host)
 		}
 	}
-	slices.Sort(names)
-	return slices.Compact(names)
+	return lists.Distinct(names)
 }
 
 func (s *entrySpace) addSelector(
@@ -242,15 +239,10 @@ func (c *Controller) addEntryAddresses(d *mesh.Destination, in *input, i registr
 	case c.trusted(i) && !private:
 		d.Addresses[cluster] = append(d.Addresses[cluster], free...)
 	default:
-		if d.LocalAddresses == nil {
-			d.LocalAddresses = map[string][]netip.Addr{}
-		}
-		d.LocalAddresses[cluster] = append(d.LocalAddresses[cluster], free...)
+		d.LocalAddresses = lazymap.With(d.LocalAddresses, cluster, append(d.LocalAddresses[cluster], free...))
 		if !private {
-			f := findingOf(i.Object, "it is not in the root namespace",
-				"proxies of other namespaces treat its addresses as unknown")
-			f.warning = true
-			in.found = append(in.found, f)
+			in.found = append(in.found, warningOf(i.Object, "it is not in the root namespace",
+				"proxies of other namespaces treat its addresses as unknown"))
 		}
 	}
 }

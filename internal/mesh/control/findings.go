@@ -24,6 +24,10 @@ func findingOf(o *registry.Object, cause, effect string) finding {
 	return finding{Key: o.Key, source: o.Source, cause: cause, effect: effect}
 }
 
+func warningOf(o *registry.Object, cause, effect string) finding {
+	return finding{Key: o.Key, source: o.Source, cause: cause, effect: effect, warning: true}
+}
+
 func ruleFindings(problems []destinationrule.Problem) (all []finding) {
 	for _, p := range problems {
 		f := findingOf(p.Object, p.Cause, p.Effect)

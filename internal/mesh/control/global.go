@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/internal/lib/clock"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/tasks"
 	"github.com/chancery-project/chancery/internal/mesh/global"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
@@ -70,9 +71,7 @@ func (c *Controller) globalService(name registry.Name) *registry.Object {
 		if o == nil {
 			continue
 		}
-		namespace := c.registry.Get(registry.Key{
-			Cluster: cluster, Kind: registry.Namespaces, Name: registry.Name{Name: name.Namespace},
-		})
+		namespace := c.registry.Get(namespaceKey(o))
 		if namespace == nil && cluster == registry.Files { // files need not declare it
 			namespace = new(registry.Object)
 		}
@@ -97,12 +96,8 @@ func (c *Controller) exportsChanged(from *global.Source, services []string) {
 		if v.global.own == from {
 			continue
 		}
-		var names []registry.Name
-		for _, service := range services {
-			if name := nameOf(service); v.globalService(name) != nil {
-				names = append(names, name)
-			}
-		}
+		isGlobal := func(n registry.Name) bool { return v.globalService(n) != nil }
+		names := lists.Filter(lists.Map(services, nameOf), isGlobal)
 		if len(names) > 0 {
 			v.watch.Touch(names...)
 		}
@@ -115,14 +110,7 @@ func (c *Controller) markGlobal(changes registry.Changes) {
 	if c.global.own == nil {
 		return
 	}
-	if changes.Has(registry.Namespaces) {
-		for _, o := range c.registry.List(registry.Services) {
-			key := registry.Key{Cluster: o.Cluster, Kind: registry.Namespaces, Name: registry.Name{Name: o.Namespace}}
-			if changes.Objects[key] {
-				changes.Services[o.Name] = true
-			}
-		}
-	}
+	c.markByNamespace(changes)
 	addresses := slices.Collect(maps.Keys(changes.Addresses))
 	for _, s := range c.global.others {
 		if slices.ContainsFunc(addresses, s.Owns) {

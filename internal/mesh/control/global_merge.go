@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/mesh/global"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
@@ -86,11 +87,9 @@ func (c *Controller) serviceAccountOf(p globalPart, id string) (account string, 
 
 // warn adds a warning about a Service that this pass has derived.
 func (c *Controller) warn(service *registry.Object, cause, effect string) {
-	f := findingOf(service, cause, effect)
-	f.warning = true
 	stored, _ := c.derived.found.Load(service.Name)
 	earlier, _ := stored.([]finding)
-	c.derived.found.Store(service.Name, append(slices.Clip(earlier), f))
+	c.derived.found.Store(service.Name, append(slices.Clip(earlier), warningOf(service, cause, effect)))
 }
 
 // exportOf returns what the other clusters get of a Service, or nil.
@@ -107,8 +106,7 @@ func (c *Controller) exportOf(p globalPart) *global.Export {
 		holder, _ := c.derived.addresses.holder(p.service, ip)
 		return holder != nil && holder.Namespace != p.service.Namespace
 	}
-	slices.Sort(x.Accounts)
-	x.Accounts = slices.Compact(x.Accounts)
+	x.Accounts = lists.Distinct(x.Accounts)
 	for _, port := range p.Ports {
 		for _, e := range port.Endpoints {
 			ip, err := netip.ParseAddr(e.Address)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/internal/enforcement"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/yamldoc"
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/mesh/kuma"
@@ -85,9 +86,7 @@ func (c *Controller) publishKuma(changes registry.Changes, next map[string]*mesh
 		scoped.Cluster = c.scopeOf(o.Cluster)
 		in.Objects = append(in.Objects, &scoped)
 	}
-	for _, cluster := range c.settings.config.Clusters {
-		in.Zones = append(in.Zones, cluster.Name)
-	}
+	in.Zones = lists.Map(c.settings.config.Clusters, func(one ClusterConfig) string { return one.Name })
 	in.Workloads = c.whole.kumaWorkloads()
 	if config.Egress != "" {
 		in.Egress = c.whole.egress(config.EgressName())

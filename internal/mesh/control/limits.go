@@ -4,10 +4,10 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
-	"net/netip"
 	"slices"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/lazymap"
 	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/quota"
 	"github.com/chancery-project/chancery/internal/mesh"
@@ -247,11 +247,8 @@ func (c *Controller) buildClosed(d *mesh.Destination, in *input, a allowance) {
 		}
 		kept = append(kept, i)
 		if len(i.Ports) < len(whole.Ports) || (in.headless && len(i.Endpoints) < len(whole.Endpoints)) {
-			if d.Blocked == nil {
-				d.Blocked = map[string][]netip.Addr{}
-			}
 			cluster := c.scopeOf(i.Cluster)
-			d.Blocked[cluster] = append(d.Blocked[cluster], c.exclusive(in, whole)...)
+			d.Blocked = lazymap.With(d.Blocked, cluster, append(d.Blocked[cluster], c.exclusive(in, whole)...))
 		}
 	}
 	c.addInstances(d, in, kept)

@@ -12,6 +12,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/util/validation"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/quota"
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/mesh/destinationrule"
@@ -62,8 +63,8 @@ type opening struct {
 	port uint16
 }
 
-func (o opening) name() string {
-	return path.Join(o.namespace, outsidePrefix, o.host, fmt.Sprint(o.port), o.cluster)
+func (at opening) name() string {
+	return path.Join(at.namespace, outsidePrefix, at.host, fmt.Sprint(at.port), at.cluster)
 }
 
 // outside is one derivation from all entries. It is immutable once it is published.
@@ -245,15 +246,12 @@ func dialedIn(p netip.Prefix) (all []string) {
 func (b *outsideBuilder) addEntry(o *registry.Object) {
 	b.begin(o)
 	x := *outsideOf(o)
-	ips := 0
 	if x.Loopback && !b.byAdmin() {
 		b.reportEffect("it opens nothing", "spec.endpoints: only an entry in %s or in mesh.files can name a loopback "+
 			"address, for a CUSTOM provider", b.c.settings.config.RootNamespace)
 		return
 	}
-	for _, p := range x.Ranges {
-		ips += rangeSize(p)
-	}
+	ips := lists.Sum(x.Ranges, rangeSize)
 	// The size includes what is taken, so that no other namespace's pod can move an entry into or out of the budget.
 	size := len(x.Ports) * (len(x.Hosts) + ips) * max(len(x.Endpoints), 1)
 	var scopes []scope
@@ -464,9 +462,12 @@ func (b *outsideBuilder) note(cause, effect string) {
 }
 
 // openedFor returns the destination of the opening that applies to the clients of a scope, or nil.
-func (x *outside) openedFor(at opening) *mesh.Destination {
+func (x *outside) openedFor(at opening) *mesh.Destination { return at.widestIn(x.opened) }
+
+// widestIn returns the destination of the widest scope that contains the opening's, or nil.
+func (at opening) widestIn(all map[opening]*mesh.Destination) *mesh.Destination {
 	for _, s := range at.andWider() {
-		if d := x.opened[opening{s, at.host, at.port}]; d != nil {
+		if d := all[opening{s, at.host, at.port}]; d != nil {
 			return d
 		}
 	}

@@ -152,12 +152,7 @@ func (b *outsideBuilder) takePort(at opening, d *mesh.Destination) {
 
 // takerOf returns the destination that gets a scope's refused connections to a port, or nil.
 func (x *outside) takerOf(at opening) *mesh.Destination {
-	for _, s := range at.andWider() {
-		if d := x.takers[opening{scope: s, port: at.port}]; d != nil {
-			return d
-		}
-	}
-	return nil
+	return opening{scope: at.scope, port: at.port}.widestIn(x.takers)
 }
 
 // namesOf returns the DNS names that a Service has in its own namespace, the full one first.

@@ -1,12 +1,14 @@
 package control
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
 	"github.com/chancery-project/chancery/csr/agents"
 	"github.com/chancery-project/chancery/internal/kube/clusters"
 	"github.com/chancery-project/chancery/internal/lib/feed"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/notify"
 	"github.com/chancery-project/chancery/internal/mesh"
 )
@@ -48,12 +50,7 @@ func (c *Controller) serving() []*Controller {
 
 // viewOf returns what serves a cluster's proxies.
 func (c *Controller) viewOf(cluster string) *Controller {
-	for _, v := range c.views {
-		if v.cluster == cluster {
-			return v
-		}
-	}
-	return c
+	return cmp.Or(lists.Find(c.views, func(v *Controller) bool { return v.cluster == cluster }), c)
 }
 
 func (c *Controller) published() bool { return c.table.Has(mesh.SettingsKey) }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
 	"github.com/chancery-project/chancery/internal/mesh/wds"
@@ -21,12 +22,7 @@ func podsName(gateway registry.Name) registry.Name {
 
 // followWaypointPods marks the waypoints whose pods a change in any cluster may affect.
 func (c *Controller) followWaypointPods(ctx context.Context, w *registry.Watch) error {
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-w.Wake:
-		}
+	for clock.Await(ctx, w.Wake) {
 		changes := w.Take()
 		var dirty []registry.Name
 		namespaces := map[string]bool{}
@@ -52,6 +48,7 @@ func (c *Controller) followWaypointPods(ctx context.Context, w *registry.Watch) 
 			}
 		}
 	}
+	return nil
 }
 
 // deriveWaypointPods adds the pods of the marked waypoints to an update, or those of all.

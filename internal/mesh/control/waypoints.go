@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/chancery-project/chancery/internal/enforcement"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/mesh/call"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
@@ -44,22 +45,24 @@ func namespaceKey(o *registry.Object) registry.Key {
 
 // followWaypoints passes the changes of Namespaces, and of other clusters' Services, on to addWaypoints.
 func (c *Controller) followWaypoints(ctx context.Context, w *registry.Watch) error {
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-w.Wake:
-		}
+	for clock.Await(ctx, w.Wake) {
 		changes := w.Take()
-		if changes.Has(registry.Namespaces) {
-			for _, o := range c.registry.List(registry.Services) {
-				if changes.Objects[namespaceKey(o)] {
-					changes.Services[o.Name] = true
-				}
-			}
-		}
+		c.markByNamespace(changes)
 		for _, v := range c.deriving() {
 			v.watch.Touch(slices.Collect(maps.Keys(changes.Services))...)
+		}
+	}
+	return nil
+}
+
+// markByNamespace adds the Services whose Namespace has changed.
+func (c *Controller) markByNamespace(changes registry.Changes) {
+	if !changes.Has(registry.Namespaces) {
+		return
+	}
+	for _, o := range c.registry.List(registry.Services) {
+		if changes.Objects[namespaceKey(o)] {
+			changes.Services[o.Name] = true
 		}
 	}
 }

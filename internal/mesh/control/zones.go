@@ -12,11 +12,8 @@ const zoneLabel = "topology.kubernetes.io/zone"
 
 // zoneOf returns the zone of a node of the cluster whose proxies get the destinations, or "".
 func (c *Controller) zoneOf(node string) string {
-	for _, cluster := range []string{c.cluster, registry.Files} {
-		key := registry.Key{Cluster: cluster, Kind: registry.Nodes, Name: registry.Name{Name: node}}
-		if o := c.registry.Get(key); o != nil {
-			return o.Labels[zoneLabel]
-		}
+	if o := c.inCluster(c.cluster, registry.Nodes, registry.Name{Name: node}); o != nil {
+		return o.Labels[zoneLabel]
 	}
 	return ""
 }
@@ -67,8 +64,6 @@ func limitHints(d *mesh.Destination, in *input, c cost) {
 			p.Endpoints[i].ForZones = ""
 		}
 	}
-	f := findingOf(in.instances[0].Object, fmt.Sprintf("its topology hints take %d bytes, and %d are free", size, room),
-		"proxies use its endpoints in all zones")
-	f.warning = true
-	in.found = append(in.found, f)
+	cause := fmt.Sprintf("its topology hints take %d bytes, and %d are free", size, room)
+	in.found = append(in.found, warningOf(in.instances[0].Object, cause, "proxies use its endpoints in all zones"))
 }

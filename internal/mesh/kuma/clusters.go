@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/lib/lazymap"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
 )
@@ -35,7 +37,7 @@ func compileFor(in Input) *Mesh {
 	if slices.ContainsFunc(own, in.offered) { // its egress must know the clients of other clusters
 		mine.Objects = append(mine.Objects, selectors...)
 	} else {
-		mine.Workloads = slices.DeleteFunc(slices.Clone(in.Workloads), func(w Workload) bool { return !isOwn(w.Cluster) })
+		mine.Workloads = lists.Filter(in.Workloads, func(w Workload) bool { return isOwn(w.Cluster) })
 	}
 	m := compileAlike(mine)
 	m.Conflicts = conflicts
@@ -183,8 +185,7 @@ func commonIDs(xs, ys []string) (out []string) {
 			}
 		}
 	}
-	slices.Sort(out)
-	return slices.Compact(out)
+	return lists.Distinct(out)
 }
 
 // selectorsOf returns the local clients that have some SPIFFE IDs.
@@ -224,10 +225,8 @@ func commonClients(xs, ys []mesh.Selector) (out []mesh.Selector) {
 				for key, value := range labels {
 					if was, set := s.Labels[key]; set {
 						value = narrow(was, value, "*")
-					} else if s.Labels == nil {
-						s.Labels = map[string]string{}
 					}
-					s.Labels[key] = value
+					s.Labels = lazymap.With(s.Labels, key, value)
 				}
 			}
 			if agree && !slices.ContainsFunc(out, func(o mesh.Selector) bool { return reflect.DeepEqual(o, s) }) {

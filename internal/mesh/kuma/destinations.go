@@ -1,12 +1,14 @@
 package kuma
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"maps"
 	"net/netip"
 	"slices"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/mesh"
 )
 
@@ -80,17 +82,11 @@ func (m *Mesh) destinations(backends []mesh.Backend) (all []*mesh.Destination) {
 // ports returns the ports of the backends, the closed ones, and for a service also port 80. A port is TCP unless its
 // backends agree on another protocol.
 func ports(x *mesh.External, closed []uint16) (all []mesh.Port) {
-	numbers := map[uint16]bool{}
-	for _, number := range closed {
-		numbers[number] = true
-	}
+	numbers := append(lists.Map(x.Backends, func(b mesh.Backend) uint16 { return b.Port }), closed...)
 	if !x.ByAddress {
-		numbers[80] = true
+		numbers = append(numbers, 80)
 	}
-	for _, b := range x.Backends {
-		numbers[b.Port] = true
-	}
-	for _, number := range slices.Sorted(maps.Keys(numbers)) {
+	for _, number := range lists.Distinct(numbers) {
 		p := mesh.Port{Number: number, RewriteHost: !x.ByAddress}
 		for _, b := range x.Backends {
 			switch {
@@ -101,9 +97,7 @@ func ports(x *mesh.External, closed []uint16) (all []mesh.Port) {
 				p.Protocol = mesh.TCP
 			}
 		}
-		if p.Protocol == mesh.Unknown {
-			p.Protocol = mesh.TCP
-		}
+		p.Protocol = cmp.Or(p.Protocol, mesh.TCP)
 		all = append(all, p)
 	}
 	return all

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/internal/enforcement"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
@@ -29,10 +30,7 @@ func (m *Mesh) backends() iter.Seq2[*mesh.Destination, *mesh.Backend] {
 
 // Dataplanes returns a workload for each Dataplane whose identity none of the known workloads has.
 func (m *Mesh) Dataplanes(known []Workload) (all []Workload) {
-	seen := map[[2]string]bool{}
-	for _, w := range known {
-		seen[[2]string{w.Namespace, w.ServiceAccount}] = true
-	}
+	seen := lists.Set(known, func(w Workload) [2]string { return [2]string{w.Namespace, w.ServiceAccount} })
 	for _, d := range m.dataplanes {
 		if key := [2]string{d.Of.Namespace, d.Of.ServiceAccount}; !seen[key] {
 			seen[key] = true

@@ -2,10 +2,10 @@ package kuma
 
 import (
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/mesh"
 )
 
@@ -68,8 +68,7 @@ func (m *Mesh) rule(key any, by, action string, sources ...Tags) mesh.AccessRule
 				r.Peers = append(r.Peers, m.peers(clients, r.Deny)...)
 			}
 		}
-		slices.Sort(r.Peers)
-		r.Peers = slices.Compact(r.Peers)
+		r.Peers = lists.Distinct(r.Peers)
 		m.rules[key] = r
 	}
 	return r
@@ -167,11 +166,7 @@ func (m *Mesh) peers(selectors []mesh.Selector, denies bool) []string {
 
 // patterns returns the local SPIFFE IDs of selectors that have only a namespace and a service account, or less.
 func (m *Mesh) patterns(selectors []mesh.Selector) (all []string) {
-	paths := map[string]bool{}
-	for _, s := range selectors {
-		paths[pathOf(s)] = true
-	}
-	for _, path := range slices.Sorted(maps.Keys(paths)) {
+	for _, path := range lists.Distinct(lists.Map(selectors, pathOf)) {
 		for _, domain := range m.in.TrustDomains {
 			all = append(all, everyone+domain+path)
 		}

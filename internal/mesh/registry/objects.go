@@ -15,6 +15,7 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 
 	"github.com/chancery-project/chancery/internal/kube/podwatch"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/trust/naming"
@@ -328,13 +329,8 @@ func hintsOf(h *discoveryv1.EndpointHints) (forNodes, forZones string) {
 	if h == nil {
 		return "", ""
 	}
-	var nodes, zones []string
-	for _, n := range h.ForNodes {
-		nodes = append(nodes, n.Name)
-	}
-	for _, z := range h.ForZones {
-		zones = append(zones, z.Name)
-	}
+	nodes := lists.Map(h.ForNodes, func(n discoveryv1.ForNode) string { return n.Name })
+	zones := lists.Map(h.ForZones, func(z discoveryv1.ForZone) string { return z.Name })
 	return strings.Join(nodes, ","), strings.Join(zones, ",")
 }
 

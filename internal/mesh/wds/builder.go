@@ -6,7 +6,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/feed"
+	"github.com/chancery-project/chancery/internal/lib/lazymap"
 	"github.com/chancery-project/chancery/internal/lib/quota"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
 	"github.com/chancery-project/chancery/policy"
@@ -141,13 +143,8 @@ func (b *builder) awaitPolicies(ctx context.Context) bool {
 	defer probe.Close()
 	for {
 		set, _, changed := probe.Set()
-		if set != nil {
-			return true
-		}
-		select {
-		case <-ctx.Done():
-			return false
-		case <-changed:
+		if set != nil || !clock.Await(ctx, changed) {
+			return set != nil
 		}
 	}
 }
@@ -274,19 +271,13 @@ func (b *builder) setService(
 	now.keys = b.batch.replace(before.keys, resources)
 	for pod := range before.members {
 		if _, stays := now.members[pod]; !stays {
-			delete(b.memberships[pod], name)
-			if len(b.memberships[pod]) == 0 {
-				delete(b.memberships, pod)
-			}
+			lazymap.DeleteFrom(b.memberships, pod, name)
 			dirty[pod] = true
 		}
 	}
 	for pod, m := range now.members {
 		if old, was := before.members[pod]; !was || !old.equal(m) {
-			if b.memberships[pod] == nil {
-				b.memberships[pod] = map[registry.Name]membership{}
-			}
-			b.memberships[pod][name] = m
+			b.memberships[pod] = lazymap.With(b.memberships[pod], name, m)
 			dirty[pod] = true
 		}
 	}

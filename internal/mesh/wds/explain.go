@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
 	"github.com/chancery-project/chancery/internal/mesh/wds/route"
 )
@@ -57,8 +58,8 @@ func (s *Server) findPod(from string) (cluster string, pod registry.Name, _ erro
 	if len(clusters) == 1 {
 		return clusters[0], pod, nil
 	}
-	found := slices.DeleteFunc(slices.Clone(clusters), func(c string) bool {
-		return s.config.Registry.Get(registry.Key{Cluster: c, Kind: registry.Pods, Name: pod}) == nil
+	found := lists.Filter(clusters, func(c string) bool {
+		return s.config.Registry.Get(registry.Key{Cluster: c, Kind: registry.Pods, Name: pod}) != nil
 	})
 	switch {
 	case len(found) == 0:

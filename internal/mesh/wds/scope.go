@@ -70,24 +70,21 @@ func NewScopes(entries []ScopeConfig) (_ Scopes, warnings []error, _ error) {
 	}
 	var all Scopes
 	for i, e := range entries {
-		rule := scopeRule{global: e.Scope == "GLOBAL"}
-		if !rule.global && e.Scope != "LOCAL" && e.Scope != "" {
+		global := e.Scope == "GLOBAL"
+		if !global && e.Scope != "LOCAL" && e.Scope != "" {
 			return nil, nil, fmt.Errorf("serviceScopeConfigs[%d].scope: %.40q is not LOCAL or GLOBAL", i, e.Scope)
 		}
-		var err error
-		rule.namespaces, err = e.NamespaceSelector.compile()
+		namespaces, err := e.NamespaceSelector.compile()
+		services, servicesErr := e.ServicesSelector.compile()
 		if err != nil {
 			err = fmt.Errorf("serviceScopeConfigs[%d].namespaceSelector: %w", i, err)
-		} else {
-			rule.services, err = e.ServicesSelector.compile()
-			if err != nil {
-				err = fmt.Errorf("serviceScopeConfigs[%d].servicesSelector: %w", i, err)
-			}
+		} else if servicesErr != nil {
+			err = fmt.Errorf("serviceScopeConfigs[%d].servicesSelector: %w", i, servicesErr)
 		}
 		switch {
 		case err == nil:
-			all = append(all, rule)
-		case rule.global:
+			all = append(all, scopeRule{namespaces, services, global})
+		case global:
 			warnings = append(warnings, err)
 		default:
 			return nil, nil, err

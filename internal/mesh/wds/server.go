@@ -18,6 +18,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	pb "github.com/chancery-project/chancery/api/istioworkload"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/feed"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
 	"github.com/chancery-project/chancery/internal/mesh/wds/route"
@@ -124,13 +125,9 @@ func (s *Server) Published(ctx context.Context, cluster string) (*route.State, e
 	if err != nil {
 		return nil, err
 	}
-	u, changed := table.Since(0)
-	for ; u.Version == 0; u, changed = table.Since(0) {
-		select {
-		case <-changed:
-		case <-ctx.Done():
-			return nil, status.Error(codes.Unavailable, "the service registry or the policies are not synced yet")
-		}
+	u, ok := awaitBuilt(ctx, table)
+	if !ok {
+		return nil, status.Error(codes.Unavailable, "the service registry or the policies are not synced yet")
 	}
 	state := route.NewState()
 	for _, r := range u.Put {
@@ -143,4 +140,13 @@ func (s *Server) Published(ctx context.Context, cluster string) (*route.State, e
 		}
 	}
 	return state, nil
+}
+
+// awaitBuilt returns all resources of a view once it has been published, or false if ctx ends first.
+func awaitBuilt(ctx context.Context, table *feed.Table[*Resource]) (feed.Update[*Resource], bool) {
+	for {
+		if u, changed := table.Since(0); u.Version != 0 || !clock.Await(ctx, changed) {
+			return u, u.Version != 0
+		}
+	}
 }

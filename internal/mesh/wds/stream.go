@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/internal/lib/feed"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 )
 
 // The gRPC service and method that Serve implements.
@@ -139,10 +140,7 @@ func (c *session) take(r *request) error {
 			c.demanded[typeURL] = append(c.demanded[typeURL], name)
 		}
 	}
-	size := 0
-	for _, name := range c.demanded[typeURL] {
-		size += len(name)
-	}
+	size := lists.Sum(c.demanded[typeURL], func(name string) int { return len(name) })
 	if len(c.demanded[typeURL]) > maxDemanded || size > maxDemandedBytes {
 		return status.Errorf(codes.ResourceExhausted, "more than %d names or %d bytes requested; subscribe to *",
 			maxDemanded, maxDemandedBytes)

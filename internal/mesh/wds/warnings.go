@@ -58,12 +58,8 @@ func (s *Server) Warnings(ctx context.Context) (texts []string, _ error) {
 		if err != nil {
 			return nil, err
 		}
-		for u, changed := table.Since(0); u.Version == 0; u, changed = table.Since(0) {
-			select {
-			case <-changed:
-			case <-ctx.Done():
-				return nil, fmt.Errorf("the view of cluster %s is not built yet", cluster)
-			}
+		if _, ok := awaitBuilt(ctx, table); !ok {
+			return nil, fmt.Errorf("the view of cluster %s is not built yet", cluster)
 		}
 	}
 	all := map[warning]bool{}

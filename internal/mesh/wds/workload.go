@@ -8,6 +8,7 @@ import (
 
 	pb "github.com/chancery-project/chancery/api/istioworkload"
 	"github.com/chancery-project/chancery/internal/enforcement"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
 	"github.com/chancery-project/chancery/policy"
 )
@@ -80,9 +81,7 @@ func (b *builder) buildPod(key registry.Key) *Resource {
 		w.WorkloadName)
 	w.CanonicalRevision = cmp.Or(l["service.istio.io/canonical-revision"], l["app.kubernetes.io/version"], l["version"],
 		"latest")
-	for _, a := range pod.Addresses {
-		w.Addresses = append(w.Addresses, a.AsSlice())
-	}
+	w.Addresses = lists.Map(pod.Addresses, netip.Addr.AsSlice)
 	if !pod.Ready {
 		w.Status = pb.WorkloadStatus_UNHEALTHY
 	}

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -79,11 +80,8 @@ func (r *Resolver) required(a *Authorization) (all []*policy.Grant, unresolved [
 
 func clientEntries(g *policy.Grant) int { return len(g.Names) + len(g.IDs) + len(g.Accounts) }
 
-func networkEntries(g *policy.Grant) (n int) {
-	for _, s := range g.Networks {
-		n += 1 + len(s.Except)
-	}
-	return n
+func networkEntries(g *policy.Grant) int {
+	return lists.Sum(g.Networks, func(s policy.Subnet) int { return 1 + len(s.Except) })
 }
 
 // narrowNetworks limits a grant to some networks, and reports whether any are left. An empty list means all addresses,
@@ -96,16 +94,20 @@ func narrowNetworks(g *policy.Grant, to []policy.Subnet) bool {
 		g.Networks = to
 		return true
 	}
-	var common []policy.Subnet
-	for _, a := range g.Networks {
-		for _, b := range to {
+	g.Networks = CommonSubnets(g.Networks, to)
+	return len(g.Networks) > 0
+}
+
+// CommonSubnets returns the networks whose addresses are in both lists, or nil.
+func CommonSubnets(xs, ys []policy.Subnet) (common []policy.Subnet) {
+	for _, a := range xs {
+		for _, b := range ys {
 			if s, ok := commonSubnet(a, b); ok {
 				common = append(common, s)
 			}
 		}
 	}
-	g.Networks = common
-	return len(common) > 0
+	return common
 }
 
 // commonSubnet relies on two prefixes being either nested or disjoint.

@@ -9,6 +9,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/util/validation"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -119,8 +120,7 @@ func (c *converter) serversOf(a *ServerAuthorization) (names []string) {
 			names = append(names, s.Ref.Name)
 		}
 	}
-	slices.Sort(names)
-	return slices.Compact(names)
+	return lists.Distinct(names)
 }
 
 // networksSpec lists a grant's networks. Those of a ServerAuthorization without any are the cluster networks.

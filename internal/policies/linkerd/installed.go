@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/lazymap"
 	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/yamldoc"
 	"github.com/chancery-project/chancery/policy"
@@ -80,19 +81,15 @@ func splitNetworks(key, list string) ([]netip.Prefix, error) {
 
 // joinNetworks returns the same text for lists that differ only in their order.
 func joinNetworks(all []netip.Prefix) string {
-	return strings.Join(slices.Compact(slices.Sorted(slices.Values(lists.Map(all, netip.Prefix.String)))), ",")
+	return strings.Join(lists.Distinct(lists.Map(all, netip.Prefix.String)), ",")
 }
 
 // NoteInjected records in a pod the default policy and the cluster networks in its proxy's environment.
 func NoteInjected(pod *policy.Pod, defaultPolicy, clusterNetworks string) {
 	for key, value := range (Installed{keyPolicy: defaultPolicy, keyClusterNetworks: clusterNetworks}) {
-		if value == "" {
-			continue
+		if value != "" {
+			pod.Annotations = lazymap.With(pod.Annotations, injected+key, value)
 		}
-		if pod.Annotations == nil {
-			pod.Annotations = map[string]string{}
-		}
-		pod.Annotations[injected+key] = value
 	}
 }
 

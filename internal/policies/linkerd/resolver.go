@@ -10,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/selection"
 
+	"github.com/chancery-project/chancery/internal/lib/lazymap"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -108,15 +109,10 @@ func (r *Resolver) count(spec any, n int) {
 		return
 	}
 	for _, ref := range a.Required {
-		if r.users[ref] == nil {
-			r.users[ref] = map[string]int{}
-		}
-		users := r.users[ref]
-		if users[a.Ref.Namespace] += n; users[a.Ref.Namespace] == 0 {
-			delete(users, a.Ref.Namespace)
-		}
-		if len(users) == 0 {
-			delete(r.users, ref)
+		if users := r.users[ref][a.Ref.Namespace] + n; users != 0 {
+			r.users[ref] = lazymap.With(r.users[ref], a.Ref.Namespace, users)
+		} else {
+			lazymap.DeleteFrom(r.users, ref, a.Ref.Namespace)
 		}
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -89,11 +90,7 @@ func (v *review) attach(group []*policy.Workload) {
 			use(route.Grants)
 		}
 	}
-	names := make([]string, len(group))
-	for i, w := range group {
-		names[i] = w.String()
-	}
-	names = firstNames(names)
+	names := firstNames(lists.Map(group, (*policy.Workload).String))
 	for ref := range used {
 		if s := v.statuses[ref]; s != nil {
 			s.Attached += len(group)

@@ -154,8 +154,7 @@ func (o *Outcome) peer(own, all policy.PeerModes) policy.PeerModes {
 		out.From = all.From
 	}
 	ports := slices.AppendSeq(slices.Collect(maps.Keys(own.Ports)), maps.Keys(all.Ports))
-	slices.Sort(ports)
-	for _, port := range slices.Compact(ports) {
+	for _, port := range lists.Distinct(ports) {
 		mode, from := own.At(port)
 		other, otherFrom := all.At(port)
 		if inherits(mode, from, other, otherFrom) {

@@ -16,11 +16,10 @@ func (o *Outcome) ports(own, all *policy.Set, annotated bool) []policy.PortPolic
 		return own.Ports
 	}
 	numbers := lists.Map(slices.Concat(own.Ports, all.Ports), func(p policy.PortPolicy) uint16 { return p.Port })
-	slices.Sort(numbers)
 	namespace := policy.Ref{Kind: linkerd.KindNamespace, Namespace: own.Workload.Namespace, Name: own.Workload.Namespace}
 	var out []policy.PortPolicy
 	inherited := false
-	for _, number := range slices.Compact(numbers) {
+	for _, number := range lists.Distinct(numbers) {
 		mine := *own.Port(number)
 		other := *all.Port(number)
 		mine.Port = number
@@ -95,35 +94,12 @@ func intersect(grants, limits []*policy.Grant) (out []*policy.Grant) {
 			if len(g.Networks) == 0 {
 				both.Networks = limit.Networks
 			} else if len(limit.Networks) > 0 && !reflect.DeepEqual(g.Networks, limit.Networks) {
-				both.Networks = overlap(g.Networks, limit.Networks)
+				both.Networks = linkerd.CommonSubnets(g.Networks, limit.Networks)
 				if both.Networks == nil {
 					continue
 				}
 			}
 			out = append(out, &both)
-		}
-	}
-	return out
-}
-
-// overlap returns the networks whose addresses are in both lists.
-func overlap(xs, ys []policy.Subnet) (out []policy.Subnet) {
-	for _, x := range xs {
-		for _, y := range ys {
-			both := policy.Subnet{Net: x.Net}
-			empty := !x.Net.Overlaps(y.Net)
-			if y.Net.Bits() > x.Net.Bits() {
-				both.Net = y.Net
-			}
-			for _, except := range slices.Concat(x.Except, y.Except) {
-				if except.Overlaps(both.Net) {
-					both.Except = append(both.Except, except)
-					empty = empty || except.Bits() <= both.Net.Bits()
-				}
-			}
-			if !empty {
-				out = append(out, both)
-			}
 		}
 	}
 	return out

@@ -67,15 +67,11 @@ func (v *Views) Unassigned() (all []policy.Workload) {
 	return all
 }
 
-func (v *Views) sum(of func(*attach.Attacher) uint64) uint64 {
-	return lists.Sum(v.feeds[""], of)
-}
-
 // Generation grows with each change of any object.
-func (v *Views) Generation() uint64 { return v.sum((*attach.Attacher).Generation) }
+func (v *Views) Generation() uint64 { return lists.Sum(v.feeds[""], (*attach.Attacher).Generation) }
 
 // Touched returns how many sets have been recomputed.
-func (v *Views) Touched() uint64 { return v.sum((*attach.Attacher).Touched) }
+func (v *Views) Touched() uint64 { return lists.Sum(v.feeds[""], (*attach.Attacher).Touched) }
 
 // HeldUsage is like that of attach.Attacher, for the fullest view.
 func (v *Views) HeldUsage() (used, limit int64) {

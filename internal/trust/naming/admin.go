@@ -6,9 +6,9 @@ import (
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
+	"github.com/chancery-project/chancery/internal/lib/prototime"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/naming"
 )
@@ -63,9 +63,7 @@ func explain(w naming.Explanation) *chanceryv1.NamedService {
 	out := &chanceryv1.NamedService{Service: w.Service, Unknown: w.Standing != trust.NamingKnown, Problems: w.Problems}
 	for _, r := range w.Identities {
 		one := &chanceryv1.NamedIdentity{SpiffeId: r.ID.String(), Because: r.Because, More: uint64(r.More)}
-		if !r.Until.IsZero() {
-			one.Until = timestamppb.New(r.Until)
-		}
+		one.Until = prototime.New(r.Until)
 		out.Identities = append(out.Identities, one)
 	}
 	return out

@@ -20,6 +20,7 @@ import (
 	"github.com/chancery-project/chancery/internal/kube/podwatch"
 	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/limits/capacity"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
 	"github.com/chancery-project/chancery/internal/policies/frontend"
 	"github.com/chancery-project/chancery/policy"
@@ -164,9 +165,7 @@ func (d *Controller) IdentitiesOf(cluster, namespace, account string) (ids []str
 	if err != nil {
 		return nil
 	}
-	for _, alias := range d.aliases(id) {
-		ids = append(ids, alias.String())
-	}
+	ids = lists.Map(d.aliases(id), trust.ID.String)
 	slices.Sort(ids)
 	return ids
 }
@@ -185,7 +184,7 @@ func (d *Controller) Run(ctx context.Context) error {
 	if d == nil {
 		return nil
 	}
-	if _, standing := d.engine.Naming().Lookup(""); standing != trust.NamingUnread {
+	if d.Synced() {
 		d.changed() // rules alone are known from the start
 	}
 	g, ctx := errgroup.WithContext(ctx)
@@ -355,7 +354,7 @@ func (d *Controller) Problems() []*health.Result {
 	}
 	all := health.Retrying(d.failures(0)...)
 	grace := failureGrace
-	if _, standing := d.engine.Naming().Lookup(""); standing == trust.NamingUnread {
+	if !d.Synced() {
 		all = append(all, &health.Result{Id: health.NamingUnread, Unknown: true})
 		grace = 0
 	}

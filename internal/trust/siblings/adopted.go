@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/internal/lib/infile"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/trust"
@@ -74,12 +75,12 @@ func loadAdopted(file string, last *Lists) (*Lists, error) {
 	if len(next.CRLs) > trust.MaxCRLs || len(next.Issuers) > trust.MaxCRLs {
 		return nil, fmt.Errorf("it has more than %d CRLs or certificates", trust.MaxCRLs)
 	}
-	crls, crlErr := parseAll(next.CRLs, pki.ParseAnyCRL)
-	_, certErr := parseAll(next.Issuers, x509.ParseCertificate)
+	crls, crlErr := lists.TryMap(next.CRLs, pki.ParseAnyCRL)
+	_, certErr := lists.TryMap(next.Issuers, x509.ParseCertificate)
 	if err := errors.Join(crlErr, certErr); err != nil || last == nil {
 		return next, err
 	}
-	before, _ := parseAll(last.CRLs, pki.ParseAnyCRL)
+	before, _ := lists.TryMap(last.CRLs, pki.ParseAnyCRL)
 	before = newestOfEach(before)
 	for _, crl := range newestOfEach(crls) { // agents refuse an update that takes a CRL number back
 		if i := indexOfIssuer(before, crl); i >= 0 && isOlder(crl, before[i]) {
@@ -136,9 +137,9 @@ func (s *Set) adopt(out *Selection, all Lists, b *trust.Bundle, t Topology, now 
 	if st.good == nil {
 		return all
 	}
-	crls, _ := parseAll(st.good.CRLs, pki.ParseAnyCRL) // loadAdopted has parsed them
-	certs, _ := parseAll(slices.Concat(st.good.Issuers, all.Issuers), x509.ParseCertificate)
-	served, _ := parseAll(all.CRLs, x509.ParseRevocationList)
+	crls, _ := lists.TryMap(st.good.CRLs, pki.ParseAnyCRL) // loadAdopted has parsed them
+	certs, _ := lists.TryMap(slices.Concat(st.good.Issuers, all.Issuers), x509.ParseCertificate)
+	served, _ := lists.TryMap(all.CRLs, x509.ParseRevocationList)
 	var ofSiblings []*x509.Certificate
 	for _, src := range s.sources {
 		ofSiblings = append(ofSiblings, src.state.Load().signers...)
@@ -213,12 +214,7 @@ func (s *Set) adopt(out *Selection, all Lists, b *trust.Bundle, t Topology, now 
 
 // crlOf returns the CRL that a CA has signed, or nil.
 func crlOf(c *x509.Certificate, crls []*x509.RevocationList) *x509.RevocationList {
-	for _, crl := range crls {
-		if pki.SignedCRL(c, crl) {
-			return crl
-		}
-	}
-	return nil
+	return lists.Find(crls, func(crl *x509.RevocationList) bool { return pki.SignedCRL(c, crl) })
 }
 
 // compare reports the entries of a CRL in the file that the served CRL of the same issuer lacks.

@@ -11,6 +11,8 @@ package siblings
 import (
 	"fmt"
 	"net"
+
+	"github.com/chancery-project/chancery/internal/lib/lists"
 )
 
 // Config is another CA under the same roots. Exactly one of Server, Files and NoCRL is set.
@@ -38,12 +40,7 @@ func (c *Config) Paths() (paths []*string) {
 func Check(configs []Config) error {
 	seen := map[string]bool{}
 	for i, c := range configs {
-		sources := 0
-		for _, set := range []bool{c.Server != "", len(c.Files) > 0, c.NoCRL} {
-			if set {
-				sources++
-			}
-		}
+		sources := lists.Count([]bool{c.Server != "", len(c.Files) > 0, c.NoCRL}, func(set bool) bool { return set })
 		host, port, err := net.SplitHostPort(c.Server)
 		isAddress := err == nil && host != "" && port != ""
 		switch {

@@ -7,12 +7,13 @@ import (
 	"slices"
 
 	"github.com/chancery-project/chancery/ca/tbs"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 )
 
 // CheckRustls returns why the CRLs must not be given to rustls, and so to ztunnel. rustls picks a CRL by the issuer's
 // name alone and fails the handshake if the signature is another key's.
 func (l *Lists) CheckRustls() error {
-	crls, err := parseAll(l.CRLs, x509.ParseRevocationList)
+	crls, err := lists.TryMap(l.CRLs, x509.ParseRevocationList)
 	if err != nil {
 		return err
 	}
@@ -35,11 +36,11 @@ func (l *Lists) CheckRustls() error {
 // CheckFullChain returns why the CRLs must not be given to an Envoy without only_verify_leaf_cert_crl, such as Istio's
 // sidecar. It needs a CRL from every CA in a peer's chain, the root included.
 func (l *Lists) CheckFullChain() error {
-	crls, err := parseAll(l.CRLs, x509.ParseRevocationList)
+	crls, err := lists.TryMap(l.CRLs, x509.ParseRevocationList)
 	if err != nil {
 		return err
 	}
-	issuers, err := parseAll(l.Issuers, x509.ParseCertificate)
+	issuers, err := lists.TryMap(l.Issuers, x509.ParseCertificate)
 	if err != nil {
 		return err
 	}

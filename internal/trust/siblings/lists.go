@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/internal/lib/infile"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/trust"
@@ -46,12 +47,14 @@ func (l *Lists) Equal(o *Lists) bool {
 		slices.EqualFunc(l.CRLs, o.CRLs, bytes.Equal) && slices.EqualFunc(l.Issuers, o.Issuers, bytes.Equal)
 }
 
-// appendNew appends der unless it is there already.
-func appendNew(all [][]byte, der []byte) [][]byte {
-	if slices.ContainsFunc(all, func(have []byte) bool { return bytes.Equal(have, der) }) {
-		return all
+// appendNew appends each DER value that is not there already.
+func appendNew(all [][]byte, ders ...[]byte) [][]byte {
+	for _, der := range ders {
+		if !slices.ContainsFunc(all, func(have []byte) bool { return bytes.Equal(have, der) }) {
+			all = append(all, der)
+		}
 	}
-	return append(all, der)
+	return all
 }
 
 func readFiles(paths ...string) (*Lists, error) {
@@ -82,17 +85,6 @@ func readFiles(paths ...string) (*Lists, error) {
 	return l, nil
 }
 
-func parseAll[T any](ders [][]byte, parse func([]byte) (T, error)) ([]T, error) {
-	out := make([]T, len(ders))
-	for i, der := range ders {
-		var err error
-		if out[i], err = parse(der); err != nil {
-			return nil, err
-		}
-	}
-	return out, nil
-}
-
 // verify checks the lists of one CA as an agent does. With skipUntrusted it leaves out the CRLs of issuers under other roots:
 // proxies refuse their leaves anyway, and a sibling may be ahead or behind in a root rotation.
 func (l *Lists) verify(b *trust.Bundle, skipUntrusted bool, now time.Time) (*trust.CRLs, error) {
@@ -104,7 +96,7 @@ func (l *Lists) verifyUpTo(most int, b *trust.Bundle, skipUntrusted bool, now ti
 	if len(l.CRLs) > most || len(l.Issuers) > most {
 		return nil, fmt.Errorf("more than %d CRLs or certificates", most)
 	}
-	issuers, err := parseAll(l.Issuers, x509.ParseCertificate)
+	issuers, err := lists.TryMap(l.Issuers, x509.ParseCertificate)
 	if err != nil {
 		return nil, err
 	}
@@ -123,17 +115,14 @@ func (l *Lists) verifyUpTo(most int, b *trust.Bundle, skipUntrusted bool, now ti
 }
 
 // signers returns the certificates of the CRLs' issuers.
-func (l *Lists) signers() (out []*x509.Certificate) {
-	crls, _ := parseAll(l.CRLs, x509.ParseRevocationList) // lists that do not parse are never used
-	issuers, _ := parseAll(l.Issuers, x509.ParseCertificate)
-	for _, c := range issuers {
-		if slices.ContainsFunc(crls, func(crl *x509.RevocationList) bool {
+func (l *Lists) signers() []*x509.Certificate {
+	crls, _ := lists.TryMap(l.CRLs, x509.ParseRevocationList) // lists that do not parse are never used
+	issuers, _ := lists.TryMap(l.Issuers, x509.ParseCertificate)
+	return lists.Filter(issuers, func(c *x509.Certificate) bool {
+		return slices.ContainsFunc(crls, func(crl *x509.RevocationList) bool {
 			return bytes.Equal(crl.AuthorityKeyId, pki.KeyID(c))
-		}) {
-			out = append(out, c)
-		}
-	}
-	return out
+		})
+	})
 }
 
 // revokes reports whether a CRL has an entry. l may be nil.
@@ -141,7 +130,7 @@ func (l *Lists) revokes() bool {
 	if l == nil {
 		return false
 	}
-	crls, _ := parseAll(l.CRLs, pki.ParseAnyCRL)
+	crls, _ := lists.TryMap(l.CRLs, pki.ParseAnyCRL)
 	return slices.ContainsFunc(crls, func(c *x509.RevocationList) bool { return len(c.RevokedCertificateEntries) > 0 })
 }
 
@@ -151,8 +140,8 @@ func (l *Lists) current(b *trust.Bundle, skipUntrusted bool, now time.Time) ([]*
 	if err != nil {
 		return nil, err
 	}
-	crls, crlErr := parseAll(verified.DER(), x509.ParseRevocationList)
-	issuers, issuerErr := parseAll(l.Issuers, x509.ParseCertificate)
+	crls, crlErr := lists.TryMap(verified.DER(), x509.ParseRevocationList)
+	issuers, issuerErr := lists.TryMap(l.Issuers, x509.ParseCertificate)
 	if err := errors.Join(crlErr, issuerErr); err != nil {
 		return nil, err
 	}

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/trust"
 )
@@ -82,7 +83,7 @@ func (s *Set) Select(own Lists, b *trust.Bundle, t Topology, now time.Time) *Sel
 				fmt.Sprintf("downstream server %s is not declared; add it to siblings under that name", id))
 		}
 	}
-	crls, err := parseAll(own.CRLs, x509.ParseRevocationList)
+	crls, err := lists.TryMap(own.CRLs, x509.ParseRevocationList)
 	if err != nil {
 		out.Missing = append(out.Missing, fmt.Sprintf("this CA's CRLs do not parse: %v", err))
 	}
@@ -103,9 +104,7 @@ func (s *Set) Select(own Lists, b *trust.Bundle, t Topology, now time.Time) *Sel
 			}
 		}
 		if len(usable) > 0 {
-			for _, der := range st.good.Issuers {
-				all.Issuers = appendNew(all.Issuers, der)
-			}
+			all.Issuers = appendNew(all.Issuers, st.good.Issuers...)
 		}
 	}
 	crls = s.addFormer(crls, &all, b, now)
@@ -165,9 +164,7 @@ func (s *Set) addFormer(
 				dropped := st.signerOf(crl) == nil && indexOfIssuer(crls, crl) < 0
 				if dropped && len(crl.RevokedCertificateEntries) > 0 {
 					crls = append(crls, crl)
-					for _, der := range former.Issuers {
-						all.Issuers = appendNew(all.Issuers, der)
-					}
+					all.Issuers = appendNew(all.Issuers, former.Issuers...)
 				}
 			}
 		}
@@ -215,12 +212,10 @@ func (s *Selection) add(src *source, st *state, b *trust.Bundle, now time.Time) 
 
 // unlisted returns the serials that b lists and a does not, in hex.
 func unlisted(a, b *x509.RevocationList) (serials []string) {
-	listed := map[string]bool{}
-	for _, e := range a.RevokedCertificateEntries {
-		listed[e.SerialNumber.String()] = true
-	}
+	serialOf := func(e x509.RevocationListEntry) string { return e.SerialNumber.String() }
+	listed := lists.Set(a.RevokedCertificateEntries, serialOf)
 	for _, e := range b.RevokedCertificateEntries {
-		if !listed[e.SerialNumber.String()] {
+		if !listed[serialOf(e)] {
 			serials = append(serials, fmt.Sprintf("%x", e.SerialNumber.Bytes()))
 		}
 	}

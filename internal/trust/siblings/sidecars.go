@@ -49,7 +49,7 @@ func (s *Set) AddSidecars(out *Selection, own *document.DomainState, b *trust.Bu
 	}
 	var have []string
 	if len(s.sources) > 0 {
-		have = idsOf(out.All.signers())
+		have = lists.Map(out.All.signers(), pki.ID)
 	}
 	supplied := false
 	for _, src := range s.sources {
@@ -65,7 +65,7 @@ func (s *Set) AddSidecars(out *Selection, own *document.DomainState, b *trust.Bu
 		}
 		out.Siblings = true
 		if len(o.known.signers) > 0 {
-			out.Roots.CAs = append(out.Roots.CAs, idsOf(o.known.signers))
+			out.Roots.CAs = append(out.Roots.CAs, lists.Map(o.known.signers, pki.ID))
 		}
 		if why := o.gap(own, out.Lost, have, now); why != "" {
 			out.Gaps = append(out.Gaps, fmt.Sprintf("sibling %s %s", o.Name, why))
@@ -112,10 +112,6 @@ func (s *source) gapInputs() string {
 	r.Report = document.Report{}
 	r.Idle = nil
 	return string(r.encode())
-}
-
-func idsOf(certs []*x509.Certificate) []string {
-	return lists.Map(certs, pki.ID)
 }
 
 // newestOfRoots returns for each root the valid CRL with the highest number, if there is one.

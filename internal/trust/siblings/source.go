@@ -23,6 +23,7 @@ import (
 	"github.com/chancery-project/chancery/ca/durable"
 	"github.com/chancery-project/chancery/csr/client"
 	"github.com/chancery-project/chancery/internal/lib/clock"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/outbound"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/lib/sys"
@@ -104,12 +105,8 @@ func (s *state) expiry() (last time.Time) {
 func (s *state) expired(now time.Time) bool { return len(s.signers) > 0 && now.After(s.expiry()) }
 
 func (s *state) signerOf(crl *x509.RevocationList) *x509.Certificate {
-	for _, c := range s.signers {
-		if bytes.Equal(pki.KeyID(c), crl.AuthorityKeyId) {
-			return c
-		}
-	}
-	return nil
+	signed := func(c *x509.Certificate) bool { return bytes.Equal(pki.KeyID(c), crl.AuthorityKeyId) }
+	return lists.Find(s.signers, signed)
 }
 
 var errNoCRLs = errors.New("its server has no CRLs; see `chancery status` there")
@@ -178,10 +175,7 @@ func (s *Set) AwaitFirst(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, Lead)
 	defer cancel()
 	for _, src := range s.polled() {
-		select {
-		case <-src.tried:
-		case <-ctx.Done():
-		}
+		clock.Await(ctx, src.tried)
 	}
 }
 

@@ -170,9 +170,7 @@ func workloadOf(o *custom) *naming.Workload {
 	}
 	labels := map[string]string{}
 	maps.Copy(labels, spec.Labels)
-	for k, v := range o.Labels { // the object's own labels take precedence, as in Istio
-		labels[k] = v
-	}
+	maps.Copy(labels, o.Labels) // the object's own labels take precedence, as in Istio
 	out.Account = spec.ServiceAccount
 	out.Labels = naming.LabelsOf(labels)
 	return out

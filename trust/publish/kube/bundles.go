@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -13,6 +14,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/client-go/rest"
 
 	"github.com/chancery-project/chancery/internal/kube"
@@ -27,7 +29,7 @@ const trustBundles = "clustertrustbundles"
 type bundles struct {
 	p      *Publisher
 	client rest.Interface
-	beta   bool
+	served schema.GroupVersion
 
 	mu       sync.Mutex        // guards the rest
 	found    map[string]*found // by version
@@ -107,8 +109,9 @@ func (b *bundles) fail(err error) {
 func (b *bundles) connect(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, callTime)
 	defer cancel()
-	for _, gv := range []string{certificatesv1.SchemeGroupVersion.String(), certificatesv1beta1.SchemeGroupVersion.String()} {
-		raw, err := b.p.core.Get().AbsPath("/apis/"+gv).SetHeader("Accept", "application/json").Do(ctx).Raw()
+	versions := []schema.GroupVersion{certificatesv1.SchemeGroupVersion, certificatesv1beta1.SchemeGroupVersion}
+	for _, gv := range versions {
+		raw, err := b.p.core.Get().AbsPath("/apis/"+gv.String()).SetHeader("Accept", "application/json").Do(ctx).Raw()
 		if apierrors.IsNotFound(err) {
 			continue
 		}
@@ -119,16 +122,9 @@ func (b *bundles) connect(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("discovering the resources of %s: %w", gv, err)
 		}
-		for _, r := range list.APIResources {
-			if r.Name != trustBundles {
-				continue
-			}
-			version := certificatesv1.SchemeGroupVersion
-			b.beta = gv != version.String()
-			if b.beta {
-				version = certificatesv1beta1.SchemeGroupVersion
-			}
-			b.client, err = kube.Group(b.p.config.REST, b.p.config.HTTP, b.p.scheme, version)
+		if slices.ContainsFunc(list.APIResources, func(r metav1.APIResource) bool { return r.Name == trustBundles }) {
+			b.served = gv
+			b.client, err = kube.Group(b.p.config.REST, b.p.config.HTTP, b.p.scheme, gv)
 			return err
 		}
 	}
@@ -158,7 +154,7 @@ func (b *bundles) watch(version string) *kube.Watch {
 			set(f)
 		}, Hint: b.hint,
 	}
-	if b.beta {
+	if b.served == certificatesv1beta1.SchemeGroupVersion {
 		w.Object = &certificatesv1beta1.ClusterTrustBundle{}
 		w.List = func() runtime.Object { return &certificatesv1beta1.ClusterTrustBundleList{} }
 	}
@@ -246,7 +242,7 @@ func (b *bundles) write(ctx context.Context, version, roots string, is found, an
 		return fmt.Errorf("ClusterTrustBundle %s: %w", name, err)
 	}
 	o := applied{
-		APIVersion: b.version(), Kind: "ClusterTrustBundle", Spec: &bundleSpec{b.p.config.Signer, roots},
+		APIVersion: b.served.String(), Kind: "ClusterTrustBundle", Spec: &bundleSpec{b.p.config.Signer, roots},
 		Metadata: metadata{Name: name, Labels: map[string]string{publish.VersionLabel: version}, Annotations: annotations},
 	}
 	b.mu.Lock()
@@ -269,13 +265,6 @@ func (b *bundles) write(ctx context.Context, version, roots string, is found, an
 	f.Since, _ = time.Parse(time.RFC3339, annotations[publish.SinceAnnotation])
 	b.found[version] = f
 	return nil
-}
-
-func (b *bundles) version() string {
-	if b.beta {
-		return certificatesv1beta1.SchemeGroupVersion.String()
-	}
-	return certificatesv1.SchemeGroupVersion.String()
 }
 
 // hint adds the missing permissions or setting to an error.

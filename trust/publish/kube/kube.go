@@ -134,7 +134,7 @@ func (p *Publisher) Run(ctx context.Context) error {
 	defer p.config.HTTP.CloseIdleConnections()
 	for ctx.Err() == nil {
 		if !p.config.Drives() {
-			p.pause(ctx)
+			clock.Sleep(ctx, time.Second)
 			continue
 		}
 		p.config.Logger.Info("started publishing roots in Kubernetes")
@@ -142,10 +142,6 @@ func (p *Publisher) Run(ctx context.Context) error {
 		p.config.Logger.Info("stopped publishing roots in Kubernetes")
 	}
 	return nil
-}
-
-func (p *Publisher) pause(ctx context.Context) {
-	clock.Sleep(ctx, time.Second)
 }
 
 // lead publishes until this replica stops being the leader.
@@ -183,7 +179,7 @@ func (p *Publisher) lead(ctx context.Context) {
 		if x != nil {
 			x.report(m, time.Now())
 		}
-		p.pause(ctx)
+		clock.Sleep(ctx, time.Second)
 	}
 	cancel()
 	g.Wait()

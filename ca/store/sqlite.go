@@ -41,7 +41,7 @@ func OpenSQLite(ctx context.Context, path string) (*SQLite, error) {
 	if _, err := os.Stat(path); errors.Is(err, os.ErrNotExist) {
 		return nil, fmt.Errorf("opening state %s: %w", path, ErrMissing)
 	}
-	return openSQLite(ctx, path, "rw")
+	return openSQLite(ctx, path)
 }
 
 // CreateSQLite opens a database, creating the file with mode 0600 if it does not exist.
@@ -51,10 +51,10 @@ func CreateSQLite(ctx context.Context, path string) (*SQLite, error) {
 		return nil, fmt.Errorf("creating state: %w", err)
 	}
 	f.Close()
-	return openSQLite(ctx, path, "rw")
+	return openSQLite(ctx, path)
 }
 
-func openSQLite(ctx context.Context, path, mode string) (*SQLite, error) {
+func openSQLite(ctx context.Context, path string) (*SQLite, error) {
 	lock, err := lockFile(path + ".lock")
 	if err != nil {
 		return nil, fmt.Errorf("opening state %s: %w", path, err)
@@ -64,13 +64,11 @@ func openSQLite(ctx context.Context, path, mode string) (*SQLite, error) {
 	if err == nil {
 		file, err = identify(path)
 	}
-	if err != nil {
-		sys.Unlock(lock)
-		return nil, fmt.Errorf("opening state %s: %w", path, err)
+	var db *sql.DB
+	if err == nil {
+		const options = "?mode=rw&_pragma=synchronous(FULL)&_pragma=busy_timeout(5000)"
+		db, err = sql.Open("sqlite", (&url.URL{Scheme: "file", Path: abs}).String()+options)
 	}
-	dsn := (&url.URL{Scheme: "file", Path: abs}).String() + "?mode=" + mode +
-		"&_pragma=synchronous(FULL)&_pragma=busy_timeout(5000)"
-	db, err := sql.Open("sqlite", dsn)
 	if err != nil {
 		sys.Unlock(lock)
 		return nil, fmt.Errorf("opening state %s: %w", path, err)

@@ -167,10 +167,9 @@ func connect(c Config, log *slog.Logger) (*Store, error) {
 		return nil, err
 	}
 	s := &Store{
-		namespace: c.Namespace, name: c.Name, scheme: scheme, client: client, log: log,
+		namespace: c.Namespace, name: cmp.Or(c.Name, DefaultName), scheme: scheme, client: client,
+		log: cmp.Or(log, slog.New(slog.DiscardHandler)),
 	}
-	s.name = cmp.Or(s.name, DefaultName)
-	s.log = cmp.Or(s.log, slog.New(slog.DiscardHandler))
 	s.life, s.end = context.WithCancel(context.Background())
 	s.core, err = kube.Group(cfg, client, scheme, corev1.SchemeGroupVersion)
 	if err == nil {
@@ -272,7 +271,7 @@ func (s *Store) do(ctx context.Context, doing string, o object, call func(contex
 }
 
 func (s *Store) get(ctx context.Context, o object, into runtime.Object) error {
-	return s.hint(o.group.Get().MaxRetries(retries).Namespace(s.namespace).Resource(o.resource).Name(o.name).Do(ctx).Into(into))
+	return s.hint(s.request(o.group.Get(), o).Do(ctx).Into(into))
 }
 
 // patch applies a JSON merge patch (RFC 7396). If the patch has metadata.resourceVersion, any other version is a
@@ -288,8 +287,7 @@ func (s *Store) patched(ctx context.Context, o object, patch any) (rest.Result, 
 	if err != nil {
 		return rest.Result{}, err
 	}
-	result := o.group.Patch(types.MergePatchType).MaxRetries(retries).Namespace(s.namespace).Resource(o.resource).
-		Name(o.name).Body(body).Do(ctx)
+	result := s.request(o.group.Patch(types.MergePatchType), o).Body(body).Do(ctx)
 	return result, s.hint(result.Error())
 }
 

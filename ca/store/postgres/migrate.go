@@ -99,7 +99,6 @@ func (s *Store) migrate(ctx context.Context) error {
 }
 
 func (s *Store) migrateFrom(ctx context.Context, tx pgx.Tx, v int) error {
-	schema := pgx.Identifier{s.target.schema}.Sanitize()
 	var all []string
 	if v == 0 {
 		var there bool
@@ -114,11 +113,14 @@ func (s *Store) migrateFrom(ctx context.Context, tx pgx.Tx, v int) error {
 	}
 	all = append(all, migrations[v:]...)
 	all = append(all, fmt.Sprintf(`UPDATE @schema.schema_version SET version = %d`, len(migrations)))
-	for _, text := range all {
-		for statement := range strings.SplitSeq(text, ";") {
-			if _, err := tx.Exec(ctx, strings.ReplaceAll(statement, "@schema", schema)); err != nil {
-				return refusedBy(err)
-			}
+	return s.define(ctx, tx, strings.Join(all, ";"))
+}
+
+// define runs statements that change the schema. Semicolons separate them.
+func (s *Store) define(ctx context.Context, tx pgx.Tx, statements string) error {
+	for statement := range strings.SplitSeq(statements, ";") {
+		if _, err := tx.Exec(ctx, s.inSchema(statement)); err != nil {
+			return refusedBy(err)
 		}
 	}
 	return nil

@@ -47,7 +47,8 @@ type Store struct {
 	callTimeout, keepAlive time.Duration // tests shorten both
 
 	closing sync.Once
-	closed  chan struct{} // closed by Close
+	life    context.Context     // until Close
+	end     *context.CancelFunc // a pointer keeps the type comparable
 }
 
 var _ store.Store = (*Store)(nil)
@@ -72,7 +73,11 @@ func open(ctx context.Context, c Config, prepare func(*Store, context.Context) e
 	if err != nil {
 		return nil, fmt.Errorf("postgres: %w", err)
 	}
-	s := &Store{target: t, log: slog.New(slog.DiscardHandler), sql: newStatements(t), callTimeout: callTimeout, keepAlive: keepAlive, closed: make(chan struct{})}
+	life, end := context.WithCancel(context.Background())
+	s := &Store{
+		target: t, log: slog.New(slog.DiscardHandler), sql: newStatements(t),
+		callTimeout: callTimeout, keepAlive: keepAlive, life: life, end: &end,
+	}
 	pc, err := t.poolConfig()
 	if err == nil {
 		pc.BeforeConnect = func(_ context.Context, cc *pgx.ConnConfig) error {
@@ -101,15 +106,7 @@ func (s *Store) LogTo(log *slog.Logger) { s.log = log }
 func (s *Store) call(ctx context.Context, doing string, f func(context.Context) error) error {
 	limited, cancel := context.WithTimeout(ctx, s.callTimeout)
 	defer cancel()
-	stop := make(chan struct{})
-	defer close(stop)
-	go func() {
-		select {
-		case <-s.closed:
-			cancel()
-		case <-stop:
-		}
-	}()
+	defer context.AfterFunc(s.life, cancel)()
 	err := ctx.Err()
 	if s.isClosed() {
 		err = store.ErrClosed
@@ -133,14 +130,7 @@ func (s *Store) call(ctx context.Context, doing string, f func(context.Context) 
 }
 
 // isClosed says whether Close was called.
-func (s *Store) isClosed() bool {
-	select {
-	case <-s.closed:
-		return true
-	default:
-		return false
-	}
-}
+func (s *Store) isClosed() bool { return s.life.Err() != nil }
 
 // explained is a one-line error with a remedy.
 type explained struct {
@@ -180,7 +170,7 @@ func explain(err error) error {
 // Close cancels all calls and closes the connections. It does not wait for an unresponsive database.
 func (s *Store) Close() error {
 	s.closing.Do(func() {
-		close(s.closed)
+		(*s.end)()
 		done := make(chan struct{})
 		go func() {
 			s.pool.Close()

@@ -59,12 +59,7 @@ func (s *Store) prepareRows(ctx context.Context) error {
 		if _, err := tx.Exec(ctx, `SELECT pg_advisory_xact_lock($1)`, s.target.lockKey()); err != nil {
 			return err
 		}
-		for statement := range strings.SplitSeq(rowTables, ";") {
-			if _, err := tx.Exec(ctx, s.inSchema(statement)); err != nil {
-				return refusedBy(err)
-			}
-		}
-		return nil
+		return s.define(ctx, tx, rowTables)
 	})
 }
 

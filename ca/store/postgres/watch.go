@@ -65,6 +65,7 @@ func (s *Store) OwnChange() uint64 { return s.own.Load() }
 func (s *Store) watch(ctx context.Context, changed func(payload string)) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	defer context.AfterFunc(s.life, cancel)()
 	failing := false
 	works := func() {
 		if failing {
@@ -73,39 +74,24 @@ func (s *Store) watch(ctx context.Context, changed func(payload string)) error {
 		}
 	}
 	retry := backoff.Backoff{Initial: firstBackoff, Max: lastBackoff, Jitter: 0.5}
-	for {
-		if s.isClosed() {
-			return fmt.Errorf("watching %s: %w", s.target.name, store.ErrClosed)
-		}
-		if ctx.Err() != nil {
-			return nil
-		}
+	for ctx.Err() == nil && !s.isClosed() {
 		err := s.listen(ctx, func(payload string) { works(); retry.Reset(); changed(payload) })
 		if err != nil && ctx.Err() == nil && !s.isClosed() && !failing {
 			failing = true
 			s.log.Warn("state watch failed; changes by other replicas are delayed until it recovers",
 				"reason", explain(err).Error())
 		}
-		select {
-		case <-ctx.Done():
-		case <-s.closed:
-		case <-time.After(retry.Next()): // with jitter, since all replicas lose the connection at once
-		}
+		clock.Sleep(ctx, retry.Next()) // with jitter, since all replicas lose the connection at once
 	}
+	if s.isClosed() {
+		return fmt.Errorf("watching %s: %w", s.target.name, store.ErrClosed)
+	}
+	return nil
 }
 
-// listen calls changed once it is listening and after each notification, until the connection is lost, ctx is canceled
-// or the store is closed. It returns an error if it could not start listening.
+// listen calls changed once it is listening and after each notification, until the connection is lost or ctx is
+// canceled. It returns an error if it could not start listening.
 func (s *Store) listen(ctx context.Context, changed func(payload string)) error {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	go func() {
-		select {
-		case <-s.closed:
-			cancel()
-		case <-ctx.Done():
-		}
-	}()
 	conn, err := s.dial(ctx)
 	if err != nil {
 		return fmt.Errorf("connecting to %s: %w", s.target.name, err)

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/lib/lazymap"
 	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/policies/gateway"
 )
@@ -273,17 +274,11 @@ func (t *texts) file(k key, rule int32) {
 	case Suffix:
 		m = &t.suffix
 	}
-	if *m == nil {
-		*m = make(map[string][]int32)
-	}
-	(*m)[k.text] = appendOnce((*m)[k.text], rule)
+	*m = lazymap.With(*m, k.text, appendOnce((*m)[k.text], rule))
 }
 
 func (n *networks) file(k key, rule int32) {
-	if n.by == nil {
-		n.by = make(map[netip.Prefix][]int32)
-	}
-	n.by[k.net] = appendOnce(n.by[k.net], rule)
+	n.by = lazymap.With(n.by, k.net, appendOnce(n.by[k.net], rule))
 }
 
 // appendOnce appends a rule to a sorted list, unless it is the last one already.

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/re2"
 )
 
@@ -101,10 +102,7 @@ const wholePath = math.MaxInt
 func selectors(routes []*Route) []Selector {
 	var all []Selector
 	for i, r := range routes {
-		hosts := r.Hosts
-		if len(hosts) == 0 {
-			hosts = []string{""}
-		}
+		hosts := lists.OrZero(r.Hosts)
 		for _, rule := range r.Rules {
 			for _, s := range rule.selectors() {
 				for _, host := range hosts {
@@ -124,11 +122,7 @@ func selectors(routes []*Route) []Selector {
 }
 
 func (r RouteRule) selectors() (all []Selector) {
-	matches := r.Matches
-	if len(matches) == 0 {
-		matches = []RouteMatch{{}}
-	}
-	for _, m := range matches {
+	for _, m := range lists.OrZero(r.Matches) {
 		add := func(path, rpcMethod int, method string, paths ...Value) {
 			all = append(all, Selector{
 				Paths: paths, Method: method, Headers: m.Headers, Query: m.Query, linkerdOnly: r.LinkerdOnly,

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 )
 
@@ -110,8 +111,7 @@ func (s *Set) Services() []string {
 	for _, r := range s.Requests {
 		all = append(all, s.limitedTo(r.Ref, &r.Target)...)
 	}
-	slices.Sort(all)
-	return slices.Compact(all)
+	return lists.Distinct(all)
 }
 
 // ForService returns the policies for requests to a Service, none of which is limited to Services any more. If the

@@ -7,9 +7,11 @@ import (
 	"cmp"
 	"maps"
 	"net/netip"
+	"slices"
 	"strings"
 
 	"github.com/chancery-project/chancery/internal/lib/feed"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 )
 
 // Table holds the Settings under SettingsKey, each Destination under its name, and each Pod under the key of its
@@ -258,36 +260,16 @@ func (d *Destination) withAddresses(cluster string) *Destination {
 	return d
 }
 
-// filter returns the destination with only the endpoints that keep accepts, or d itself if that is all of them.
-func (d *Destination) filter(keep func(*Endpoint) bool) *Destination {
-	out := *d
-	same := true
-	out.Ports = make([]Port, len(d.Ports))
-	for i, p := range d.Ports {
-		out.Ports[i] = p
-		out.Ports[i].Endpoints = nil
-		for j := range p.Endpoints {
-			if keep(&p.Endpoints[j]) {
-				out.Ports[i].Endpoints = append(out.Ports[i].Endpoints, p.Endpoints[j])
-			} else {
-				same = false
-			}
-		}
-	}
-	if same {
+// inCluster removes the endpoints of other clusters. It returns d itself if there are none.
+func (d *Destination) inCluster(cluster string) *Destination {
+	usable := func(e Endpoint) bool { return e.Cluster == "" || e.Cluster == cluster }
+	if !slices.ContainsFunc(d.Ports, func(p Port) bool { return lists.Count(p.Endpoints, usable) < len(p.Endpoints) }) {
 		return d
 	}
-	return &out
-}
-
-func (d *Destination) inCluster(cluster string) *Destination {
-	usable := func(e *Endpoint) bool { return e.Cluster == "" || e.Cluster == cluster }
-	for _, p := range d.Ports {
-		for i := range p.Endpoints {
-			if !usable(&p.Endpoints[i]) {
-				return d.filter(usable)
-			}
-		}
+	out := *d
+	out.Ports = slices.Clone(d.Ports)
+	for i, p := range d.Ports {
+		out.Ports[i].Endpoints = lists.Filter(p.Endpoints, usable)
 	}
-	return d
+	return &out
 }

@@ -1,6 +1,7 @@
 package assert
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"net/netip"
@@ -111,10 +112,7 @@ func (c *Call) Query(own trust.Domain, w *workloads.Workload, port uint16) (poli
 }
 
 func (c *Call) query(own trust.Domain, w *workloads.Workload, port uint16) (policy.Query, error) {
-	q := policy.Query{Capability: policy.Capability(c.Protocol)}
-	if q.Capability == "" {
-		q.Capability = w.Capability(port)
-	}
+	q := policy.Query{Capability: cmp.Or(policy.Capability(c.Protocol), w.Capability(port))}
 	var err error
 	q.Peer, err = caller(own, c.From)
 	if err != nil {
@@ -159,10 +157,8 @@ func (c *Call) query(own trust.Domain, w *workloads.Workload, port uint16) (poli
 					"method, path and host", name)
 		}
 	}
-	q.Request = &policy.Request{Method: c.Method, Path: c.Path, Host: c.Host, Headers: map[string][]string{}}
-	if q.Request.Host == "" {
-		q.Request.Host = w.Name + "." + w.Namespace
-	}
+	host := cmp.Or(c.Host, w.Name+"."+w.Namespace)
+	q.Request = &policy.Request{Method: c.Method, Path: c.Path, Host: host, Headers: map[string][]string{}}
 	for name, values := range c.Headers {
 		name = strings.ToLower(name)
 		q.Request.Headers[name] = append(q.Request.Headers[name], values...)

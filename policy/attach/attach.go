@@ -54,27 +54,19 @@ func withDefaults(m policy.Mesh) policy.Mesh {
 }
 
 // Put adds or updates one of a source's objects.
-func (a *Attacher) Put(source string, o policy.Object) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if c, ok := a.take(source, o); ok {
-		a.apply([]change{c})
-	}
-}
+func (a *Attacher) Put(source string, o policy.Object) { a.Change(source, []policy.Object{o}, nil) }
 
 // Drop removes one of a source's objects.
-func (a *Attacher) Drop(source string, ref policy.Ref) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if c, ok := a.forget(source, ref); ok {
-		a.apply([]change{c})
-	}
-}
+func (a *Attacher) Drop(source string, ref policy.Ref) { a.Change(source, nil, []policy.Ref{ref}) }
 
 // Change adds and removes several of a source's objects atomically.
 func (a *Attacher) Change(source string, put []policy.Object, gone []policy.Ref) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	a.change(source, put, gone)
+}
+
+func (a *Attacher) change(source string, put []policy.Object, gone []policy.Ref) {
 	var changes []change
 	for _, o := range put {
 		if c, ok := a.take(source, o); ok {
@@ -95,20 +87,13 @@ func (a *Attacher) Replace(source string, objects []policy.Object) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	objects, has := once(objects)
-	var changes []change
-	for _, o := range objects {
-		if c, ok := a.take(source, o); ok {
-			changes = append(changes, c)
+	var gone []policy.Ref
+	for ref, e := range a.entries {
+		if _, stays := has[ref]; !stays && e.by[source] != nil {
+			gone = append(gone, ref)
 		}
 	}
-	for ref := range a.entries {
-		if _, is := has[ref]; !is {
-			if c, ok := a.forget(source, ref); ok {
-				changes = append(changes, c)
-			}
-		}
-	}
-	a.apply(changes)
+	a.change(source, objects, gone)
 	a.ready(source)
 }
 

@@ -92,9 +92,9 @@ func (p *places) attached(o *policy.Object, root string) iter.Seq[*node] {
 	among := p.gateways
 	if ambiguous(o) {
 		among = maps.Clone(p.gateways)
-		maps.Copy(among, p.at[scope(o, root)])
+		maps.Copy(among, p.at[scope(o.Ref, root)])
 	} else if len(o.Target.Refs) == 0 {
-		at := scope(o, root)
+		at := scope(o.Ref, root)
 		among = p.at[at]
 		// Use the label that the fewest workloads have.
 		for k, v := range o.Target.Labels {
@@ -118,11 +118,11 @@ func ambiguous(o *policy.Object) bool {
 }
 
 // scope returns the namespace that an object applies to.
-func scope(o *policy.Object, root string) place {
-	if o.Ref.Namespace == root {
+func scope(ref policy.Ref, root string) place {
+	if ref.Namespace == root {
 		return place{}
 	}
-	return place{namespace: o.Ref.Namespace}
+	return place{namespace: ref.Namespace}
 }
 
 // shelf indexes objects, so that a workload finds those that may select it.
@@ -133,7 +133,7 @@ const refs = "\x00"
 
 // filed returns an object's index key.
 func filed(o *policy.Object, root string) place {
-	at := scope(o, root)
+	at := scope(o.Ref, root)
 	switch {
 	case ambiguous(o):
 	case len(o.Target.Refs) > 0:

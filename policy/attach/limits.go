@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/chancery-project/chancery/internal/lib/lazymap"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/quota"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/policy"
@@ -83,8 +84,7 @@ func (a *Attacher) Closed() (all []string) {
 		return nil
 	}
 	names := slices.AppendSeq(slices.Collect(maps.Keys(a.limits.closed)), maps.Keys(a.limits.over))
-	slices.Sort(names)
-	for _, namespace := range slices.Compact(names) {
+	for _, namespace := range lists.Distinct(names) {
 		all = append(all, fmt.Sprintf("namespace %s: %s", namespace, a.limits.warning(namespace)))
 	}
 	return all

@@ -1,6 +1,8 @@
 package attach
 
 import (
+	"maps"
+
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -51,21 +53,17 @@ func (p part) resolved() bool { return p.object != nil && p.object.Spec != nil }
 func (a *Attacher) resolve(changes []change) (others []change, touched map[*node]bool) {
 	namespaces := map[string]bool{}
 	for _, c := range changes {
-		if c.before.resolved() || c.now.resolved() {
-			if a.resolver != nil {
-				for _, ns := range a.resolver.Update(c.entry.ref, c.now.object) {
-					namespaces[ns] = true
-				}
+		if !c.before.resolved() && !c.now.resolved() {
+			others = append(others, c)
+		} else if a.resolver != nil {
+			for _, ns := range a.resolver.Update(c.entry.ref, c.now.object) {
+				namespaces[ns] = true
 			}
-			continue
 		}
-		others = append(others, c)
 	}
 	touched = map[*node]bool{}
 	for ns := range namespaces {
-		for n := range a.places.at[place{namespace: ns}] {
-			touched[n] = true
-		}
+		maps.Copy(touched, a.places.at[place{namespace: ns}])
 	}
 	return others, touched
 }

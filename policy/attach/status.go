@@ -191,12 +191,8 @@ func (a *Attacher) elder(p *policy.PeerAuthentication) *policy.Ref {
 	if a.scopeOf(p) == ofWorkload {
 		return nil
 	}
-	at := place{namespace: p.Ref.Namespace}
-	if p.Ref.Namespace == a.mesh.RootNamespace {
-		at = place{}
-	}
 	var peers []*policy.PeerAuthentication
-	for e := range a.shelf[at] {
+	for e := range a.shelf[scope(p.Ref, a.mesh.RootNamespace)] {
 		if e.now.peer != nil {
 			peers = append(peers, e.now.peer)
 		}

@@ -67,11 +67,9 @@ func (a *Attacher) gather(n *node) {
 	s := &policy.Set{Workload: n.workload, Mesh: a.mesh}
 	s.Workload.Pod = nil
 	n.peers = nil
-	if a.refusal(n) != nil {
-		a.publish(n, s)
-		return
+	if a.refusal(n) == nil {
+		a.fill(n, s)
 	}
-	a.fill(n, s)
 	a.publish(n, s)
 }
 

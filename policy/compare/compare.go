@@ -169,9 +169,9 @@ func (c *comparison) run(ctx context.Context, o Options, peers *peers, limit int
 	for len(ports) > 0 {
 		s := &search{tally: t, capability: capability(ports[0]), linkerd: o.Capability == policy.Linkerd,
 			seen: map[string]bool{}}
-		s.ports = slices.DeleteFunc(slices.Clone(ports),
-			func(port uint16) bool { return capability(port) != s.capability })
-		ports = slices.DeleteFunc(ports, func(port uint16) bool { return capability(port) == s.capability })
+		alike := func(port uint16) bool { return capability(port) == s.capability }
+		s.ports = lists.Filter(ports, alike)
+		ports = slices.DeleteFunc(ports, alike)
 		s.shapes = newShapes(s, peers, b)
 		s.wide = c.settings || s.allows[0] != s.allows[1] || slices.ContainsFunc(s.ports, func(port uint16) bool {
 			return reordered(c.Old.Set().Port(port), c.New.Set().Port(port))

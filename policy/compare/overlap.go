@@ -172,10 +172,7 @@ func (o *overlaps) with(axes map[axis][]stem) []*shape {
 	least := len(o.list)
 	for a, stems := range axes {
 		found := o.compatible(a, stems)
-		n := len(o.list) - o.constrained[a]
-		for _, some := range found {
-			n += len(some)
-		}
+		n := len(o.list) - o.constrained[a] + lists.Sum(found, func(some []stem) int { return len(some) })
 		if n < least {
 			best = found
 			on = a
@@ -191,8 +188,7 @@ func (o *overlaps) with(axes map[axis][]stem) []*shape {
 			positions = append(positions, s.shape)
 		}
 	}
-	slices.Sort(positions)
-	return lists.Map(slices.Compact(positions), func(i int) *shape { return o.list[i] })
+	return lists.Map(lists.Distinct(positions), func(i int) *shape { return o.list[i] })
 }
 
 // compatible returns the runs of an axis whose stems can start the same text as one of the given stems.

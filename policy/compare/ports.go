@@ -110,7 +110,7 @@ func grantClauses(g *policy.Grant, mesh *policy.Mesh) (out []policy.Clause) {
 		networks = append(networks, policy.Clause{whole})
 	}
 	for _, identity := range identities {
-		for _, network := range orEmpty(networks) {
+		for _, network := range lists.OrZero(networks) {
 			out = append(out, slices.Concat(identity, network))
 		}
 	}
@@ -123,19 +123,11 @@ func prefix(text string) policy.Value { return policy.Value{Type: policy.Prefix,
 
 // requestsOf returns the conditions of each match of a route, for each of its hosts.
 func requestsOf(route *policy.Route) (out []request) {
-	hosts := route.Hosts
-	if len(hosts) == 0 {
-		hosts = []string{""}
-	}
 	// Envoy drops the conditions that it cannot evaluate, and denies what the rest match.
 	pathBinds := len(route.EnvoyProblems()) == 0
 	for _, rule := range route.Rules {
-		matches := rule.Matches
-		if len(matches) == 0 {
-			matches = []policy.RouteMatch{{}}
-		}
-		for _, m := range matches {
-			for _, host := range hosts {
+		for _, m := range lists.OrZero(rule.Matches) {
+			for _, host := range lists.OrZero(route.Hosts) {
 				out = append(out, requestOf(m, host, pathBinds))
 			}
 		}

@@ -66,7 +66,7 @@ func (s *search) run() {
 // combine tries the changed rules together with the rules that overlap them.
 func (s *search) combine(allowing []*shape) {
 	var index overlapIndex
-	granting := slices.DeleteFunc(slices.Clone(allowing), func(h *shape) bool { return !h.grants || h.clause == nil })
+	granting := lists.Filter(allowing, func(h *shape) bool { return h.grants && h.clause != nil })
 	for _, h := range s.list {
 		if len(h.changed) == 0 || s.budget.out() {
 			continue
@@ -102,10 +102,7 @@ func (s *search) combine(allowing []*shape) {
 
 func (s *search) variants(h *shape) iter.Seq[witness.Probe] {
 	return func(yield func(witness.Probe) bool) {
-		queries := h.queries
-		if queries == nil {
-			queries = []string{""}
-		}
+		queries := lists.OrZero(h.queries)
 		for p := range witness.Variants(h.clause, h.set) {
 			for _, p.Parameters = range queries {
 				if !s.budget.spend(1) || !yield(p) {

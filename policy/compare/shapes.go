@@ -4,6 +4,8 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/chancery-project/chancery/internal/lib/lazymap"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -89,8 +91,8 @@ func (s *shapes) addPolicy(side int, set *policy.Set, p *policy.Enforced) {
 	s.allows[side] = s.allows[side] || allows
 	owner := p.Ref.String() + " " + string(p.Action) + " " + string(p.Authorization.Action) + " " + p.Provider
 	for _, r := range p.Rules {
-		for _, from := range orEmpty(r.From) {
-			for _, to := range orEmpty(r.To) {
+		for _, from := range lists.OrZero(r.From) {
+			for _, to := range lists.OrZero(r.To) {
 				w := s.add(side, set, owner, slices.Concat(from, to, r.When), request{})
 				if w == nil {
 					return
@@ -115,13 +117,6 @@ func (s *shapes) add(side int, set *policy.Set, owner string, clause policy.Clau
 	}
 	w.sides[side] = true
 	return w
-}
-
-func orEmpty(c []policy.Clause) []policy.Clause {
-	if len(c) == 0 {
-		return []policy.Clause{nil}
-	}
-	return c
 }
 
 // way splits a clause into peers, ports and shape.
@@ -207,10 +202,7 @@ func (h *shape) add(w *way) {
 		h.anyPort = append(h.anyPort, w.peers...)
 	}
 	for _, port := range w.ports {
-		if h.byPort == nil {
-			h.byPort = map[uint16]spans{}
-		}
-		h.byPort[port] = append(h.byPort[port], w.peers...)
+		h.byPort = lazymap.With(h.byPort, port, append(h.byPort[port], w.peers...))
 	}
 }
 
@@ -221,6 +213,5 @@ func (h *shape) seal() {
 	for port, s := range h.byPort {
 		h.byPort[port] = union(s)
 	}
-	slices.Sort(h.cuts)
-	h.cuts = slices.Compact(h.cuts)
+	h.cuts = lists.Distinct(h.cuts)
 }

@@ -215,11 +215,4 @@ func blind(clauses []policy.Clause) bool {
 }
 
 // onHTTPOnly reports whether only an HTTP enforcer sees the field.
-func onHTTPOnly(m policy.Match) bool {
-	switch m.Field {
-	case policy.FieldHost, policy.FieldMethod, policy.FieldPath, policy.FieldHeader, policy.FieldRequestPrincipal, policy.FieldAudience,
-		policy.FieldPresenter, policy.FieldClaim:
-		return true
-	}
-	return false
-}
+func onHTTPOnly(m policy.Match) bool { return !policy.TCP.Sees(m.Field) }

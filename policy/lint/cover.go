@@ -119,12 +119,10 @@ func wider(a, b policy.Target) bool {
 	if (a.Namespace != "" && a.Namespace != b.Namespace) || !slices.Equal(a.Refs, b.Refs) {
 		return false
 	}
-	for k, v := range a.Labels {
-		if got, ok := b.Labels[k]; !ok || got != v {
-			return false
-		}
+	if len(a.Refs) > 0 {
+		return maps.Equal(a.Labels, b.Labels)
 	}
-	return len(a.Refs) == 0 || maps.Equal(a.Labels, b.Labels)
+	return a.Selects(b.Labels)
 }
 
 // covers reports whether every way of b is matched by a way of a. It may return a false negative.
@@ -152,18 +150,14 @@ func narrower(m, w *policy.Match) bool {
 	if m.Field != w.Field || !slices.Equal(m.Key, w.Key) {
 		return false
 	}
-	if len(w.Values) > 0 {
-		if len(m.Values) == 0 {
-			return false
-		}
-		for _, v := range m.Values {
-			if !slices.ContainsFunc(w.Values, func(x policy.Value) bool { return fieldWithin(m.Field, v, x) }) {
-				return false
-			}
-		}
-	}
-	for _, n := range w.Not {
-		if !slices.ContainsFunc(m.Not, func(x policy.Value) bool { return fieldWithin(m.Field, n, x) }) {
+	included := len(w.Values) == 0 || (len(m.Values) > 0 && allWithin(m.Field, m.Values, w.Values))
+	return included && allWithin(m.Field, w.Not, m.Not)
+}
+
+// allWithin reports whether each of the values is within one of the wider ones.
+func allWithin(f policy.Field, values, wider []policy.Value) bool {
+	for _, v := range values {
+		if !slices.ContainsFunc(wider, func(w policy.Value) bool { return fieldWithin(f, v, w) }) {
 			return false
 		}
 	}

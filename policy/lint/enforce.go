@@ -63,7 +63,7 @@ func reaches(r policy.Rule, port uint16) bool {
 func (l *linter) evasions(a *policy.Authorization) {
 	gateways, strict := l.onlyGateways(a)
 	merges := strict || l.Mesh.Paths == policy.PathMerge || l.Mesh.Paths == policy.PathDecodeMerge
-	eachMatch(a, func(_ int, m *policy.Match) {
+	eachMatch(a, func(m *policy.Match) {
 		values := m.Not
 		if a.Action == policy.Deny {
 			values = m.Values
@@ -175,7 +175,7 @@ func aboutToken(f policy.Field) bool {
 
 // uses reports whether a policy tests a field of some kind.
 func uses(a *policy.Authorization, kind func(policy.Field) bool) (found bool) {
-	eachMatch(a, func(_ int, m *policy.Match) { found = found || kind(m.Field) })
+	eachMatch(a, func(m *policy.Match) { found = found || kind(m.Field) })
 	return found
 }
 
@@ -186,7 +186,7 @@ func (l *linter) tokens(a *policy.Authorization) {
 	}
 	for _, i := range l.on[a.Ref] {
 		requests := l.Effectives[i].Set().Requests
-		eachMatch(a, func(_ int, m *policy.Match) {
+		eachMatch(a, func(m *policy.Match) {
 			if !aboutToken(m.Field) {
 				return
 			}
@@ -281,7 +281,7 @@ func (l *linter) ports(a *policy.Authorization) {
 	if !known {
 		return
 	}
-	eachMatch(a, func(_ int, m *policy.Match) {
+	eachMatch(a, func(m *policy.Match) {
 		for _, v := range m.Values {
 			if m.Field == policy.FieldPort && !listens[v.Number] {
 				l.add(PortOfNobody, a.Ref, m.At, portWords(v.Number))

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/policy/workloads"
 )
@@ -158,38 +159,22 @@ func (l *linter) add(id string, ref policy.Ref, field, message string) {
 	}
 }
 
-// clauses calls f with each clause of a rule.
-func clauses(r policy.Rule, f func(policy.Clause)) {
-	for _, c := range slices.Concat(r.From, r.To, []policy.Clause{r.When}) {
-		f(c)
-	}
-}
-
-// eachMatch calls f with each match of a policy and the number of its rule.
-func eachMatch(a *policy.Authorization, f func(int, *policy.Match)) {
-	for i, r := range a.Rules {
-		clauses(r, func(c policy.Clause) {
-			for j := range c {
-				f(i, &c[j])
+// eachMatch calls f with each match of a policy.
+func eachMatch(a *policy.Authorization, f func(*policy.Match)) {
+	for _, r := range a.Rules {
+		for _, c := range slices.Concat(r.From, r.To, []policy.Clause{r.When}) {
+			for i := range c {
+				f(&c[i])
 			}
-		})
+		}
 	}
 }
 
 // combos returns each way in which a rule can match: one clause of from, one of to, and when.
-func combos(r policy.Rule) []policy.Clause {
-	from := r.From
-	to := r.To
-	if len(from) == 0 {
-		from = []policy.Clause{nil}
-	}
-	if len(to) == 0 {
-		to = []policy.Clause{nil}
-	}
-	var out []policy.Clause
-	for _, f := range from {
-		for _, t := range to {
-			out = append(out, slices.Concat(f, t, r.When))
+func combos(r policy.Rule) (out []policy.Clause) {
+	for _, from := range lists.OrZero(r.From) {
+		for _, to := range lists.OrZero(r.To) {
+			out = append(out, slices.Concat(from, to, r.When))
 		}
 	}
 	return out

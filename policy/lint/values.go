@@ -12,7 +12,7 @@ import (
 
 // values finds values that no peer or request can have.
 func (l *linter) values(a *policy.Authorization) {
-	eachMatch(a, func(_ int, m *policy.Match) {
+	eachMatch(a, func(m *policy.Match) {
 		for _, name := range m.Key {
 			if why := neverName(name); why != "" {
 				l.add(NeverMatches, a.Ref, m.At, fmt.Sprintf("nothing has the name %q: %s", name, why))

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/chancery-project/chancery/internal/lib/lazymap"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/policies/gateway"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/trust"
@@ -79,10 +80,8 @@ func (p *Probe) Connection() string {
 		}
 	}
 	add("sni", p.ServerName)
-	for what, a := range map[string]netip.Addr{"source": p.Source} {
-		if a != defaultSource {
-			add(what, a.String())
-		}
+	if p.Source != defaultSource {
+		add("source", p.Source.String())
 	}
 	if p.Remote.IsValid() {
 		add("remote", p.Remote.String())
@@ -161,8 +160,8 @@ func withToken(rule policy.JWTRule) Probe {
 // probesOf makes the probes of one rule, up to just over maxProbes.
 func probesOf(rule policy.Rule, set *policy.Set) []Probe {
 	var out []Probe
-	for _, from := range orEmpty(rule.From) {
-		for _, to := range orEmpty(rule.To) {
+	for _, from := range lists.OrZero(rule.From) {
+		for _, to := range lists.OrZero(rule.To) {
 			for p := range Variants(slices.Concat(from, to, rule.When), set) {
 				if out = append(out, p); len(out) > maxProbes {
 					return out
@@ -171,13 +170,6 @@ func probesOf(rule policy.Rule, set *policy.Set) []Probe {
 		}
 	}
 	return out
-}
-
-func orEmpty(c []policy.Clause) []policy.Clause {
-	if len(c) == 0 {
-		return []policy.Clause{nil}
-	}
-	return c
 }
 
 func (p *Probe) clone() Probe {
@@ -197,13 +189,6 @@ func (p *Probe) clone() Probe {
 		}
 	}
 	return c
-}
-
-// fit makes the probe one that the n-th value of a match fits.
-func (p *Probe) fit(m *policy.Match, n int, set *policy.Set) {
-	if n < len(m.Values) {
-		p.put(m, m.Values[n], set)
-	}
 }
 
 // put gives a field a value.
@@ -353,10 +338,7 @@ func (p *Probe) claim(path []string, v any) {
 	}
 	m := p.Claims
 	for _, k := range path[:max(0, len(path)-1)] {
-		inner, ok := m[k].(map[string]any)
-		if !ok {
-			inner = map[string]any{}
-		}
+		inner, _ := m[k].(map[string]any)
 		copied := map[string]any{}
 		maps.Copy(copied, inner)
 		m[k] = copied
@@ -371,10 +353,7 @@ func (p *Probe) metadata(key []string, v string) {
 	if len(key) < 2 {
 		return
 	}
-	if p.Metadata == nil {
-		p.Metadata = map[string]map[string]string{}
-	}
-	p.Metadata[key[0]] = lazymap.With(p.Metadata[key[0]], key[1], v)
+	p.Metadata = lazymap.With(p.Metadata, key[0], lazymap.With(p.Metadata[key[0]], key[1], v))
 }
 
 // Text returns a text that fits a value.
@@ -416,8 +395,7 @@ func Ports(known []uint16, sets ...*policy.Set) []uint16 {
 			}
 		}
 	}
-	slices.Sort(out)
-	out = slices.Compact(out)
+	out = lists.Distinct(out)
 	if len(known) == 0 {
 		other := uint16(8080)
 		for _, port := range out {

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -46,11 +47,7 @@ func listed(claims map[string]any, more []string) map[string]any {
 	out := maps.Clone(claims)
 	for _, name := range append([]string{"scope", "permission"}, more...) {
 		if s, ok := out[name].(string); ok {
-			var list []any
-			for _, word := range strings.Fields(s) {
-				list = append(list, word)
-			}
-			out[name] = list
+			out[name] = lists.Map(strings.Fields(s), func(word string) any { return word })
 		}
 	}
 	return out

@@ -20,7 +20,9 @@ func Variants(clause policy.Clause, set *policy.Set) iter.Seq[Probe] {
 			}
 		}
 		for i := range clause {
-			base.fit(&clause[i], 0, set)
+			if m := &clause[i]; len(m.Values) > 0 {
+				base.put(m, m.Values[0], set)
+			}
 		}
 		if !yield(base) {
 			return

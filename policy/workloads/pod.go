@@ -9,6 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"github.com/chancery-project/chancery/internal/lib/lazymap"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/policy"
 )
 
@@ -89,9 +90,7 @@ func (c *probedContainer) describe(pod *policy.Pod) {
 		port := cmp.Or(named[get.Port.StrVal], uint16(get.Port.IntVal))
 		path, _, _ := strings.Cut(get.Path, "?")
 		if path = "/" + strings.TrimPrefix(path, "/"); port != 0 {
-			paths := append(pod.Probes[port], path)
-			slices.Sort(paths)
-			pod.Probes = lazymap.With(pod.Probes, port, slices.Compact(paths))
+			pod.Probes = lazymap.With(pod.Probes, port, lists.Distinct(append(pod.Probes[port], path)))
 		}
 	}
 }

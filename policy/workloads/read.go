@@ -109,8 +109,7 @@ func (o *object) workload() (*Workload, error) {
 			if !strings.HasPrefix(path, "/") || strings.Contains(path, "?") {
 				return nil, fmt.Errorf("ports[%d].probes has %q; it should be a path such as /ready", i, path)
 			}
-			paths := slices.Sorted(slices.Values(append(pod.Probes[p.Number], path)))
-			pod.Probes = lazymap.With(pod.Probes, p.Number, slices.Compact(paths))
+			pod.Probes = lazymap.With(pod.Probes, p.Number, lists.Distinct(append(pod.Probes[p.Number], path)))
 		}
 	}
 	if !reflect.ValueOf(pod).IsZero() {

@@ -48,6 +48,15 @@ func Find[T any](all []T, match func(T) bool) (zero T) {
 	return zero
 }
 
+// OrZero returns the list or, if it is empty, one with only the zero value. That suits alternatives of which none
+// means any.
+func OrZero[S ~[]T, T any](all S) S {
+	if len(all) == 0 {
+		return make(S, 1)
+	}
+	return all
+}
+
 // AppendNew appends each item that the list does not have yet.
 func AppendNew[T comparable](list []T, items ...T) []T {
 	for _, item := range items {

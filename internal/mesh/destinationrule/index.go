@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/lib/lazymap"
 	"github.com/chancery-project/chancery/internal/lib/quota"
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
@@ -91,13 +92,8 @@ func NewIndex(objects []*registry.Object, config Config) *Index {
 			host = x.hostOf(registry.Name{Namespace: o.Namespace, Name: host})
 		}
 		x.wildcards = x.wildcards || strings.HasPrefix(host, "*")
-		if x.groups[host] == nil {
-			x.groups[host] = map[string]*group{}
-		}
-		if x.groups[host][o.Namespace] == nil {
-			x.groups[host][o.Namespace] = new(group)
-		}
-		g := x.groups[host][o.Namespace]
+		g := cmp.Or(x.groups[host][o.Namespace], new(group))
+		x.groups[host] = lazymap.With(x.groups[host], o.Namespace, g)
 		g.rules = append(g.rules, r)
 	}
 	for _, byNamespace := range x.groups {
@@ -170,11 +166,7 @@ func (x *Index) expand(namespace string, g *group) {
 			g.views++
 		}
 		out.Cluster = x.config.Scope(r.Cluster)
-		if !slices.Contains(r.ExportTo, "*") {
-			for _, to := range r.ExportTo {
-				out.Namespaces = append(out.Namespaces, strings.Replace(to, ".", namespace, 1))
-			}
-		}
+		out.Namespaces = r.exportedTo(namespace)
 		// As in Istio, the root namespace's defaults do not override a service's rule for the clients there.
 		exportedHere := out.Namespaces == nil || slices.Contains(out.Namespaces, namespace)
 		if private || (!root && exportedHere) {

@@ -11,6 +11,7 @@ import (
 
 	networking "istio.io/api/networking/v1alpha3"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
 	"github.com/chancery-project/chancery/policy"
@@ -87,6 +88,14 @@ func parse(o *registry.Object, data []byte) (any, []policy.Problem) {
 func encodedSize(v any) int {
 	data, _ := json.Marshal(v) // strings and numbers cannot fail
 	return len(data)
+}
+
+// exportedTo returns the namespaces that a rule of a namespace is exported to, or nil for all.
+func (s *Spec) exportedTo(namespace string) []string {
+	if slices.Contains(s.ExportTo, "*") {
+		return nil
+	}
+	return lists.Map(s.ExportTo, func(to string) string { return strings.Replace(to, ".", namespace, 1) })
 }
 
 // private reports whether a rule is for its own namespace only.

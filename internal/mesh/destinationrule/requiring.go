@@ -2,8 +2,6 @@ package destinationrule
 
 import (
 	"iter"
-	"slices"
-	"strings"
 
 	"github.com/chancery-project/chancery/internal/mesh"
 	"github.com/chancery-project/chancery/internal/mesh/registry"
@@ -22,10 +20,8 @@ func (x *Index) RequiringTLS() iter.Seq2[*registry.Object, mesh.Rule] {
 					out := r.Rule
 					if r.private(namespace) {
 						out.Namespaces = []string{namespace}
-					} else if !slices.Contains(r.ExportTo, "*") {
-						for _, to := range r.ExportTo {
-							out.Namespaces = append(out.Namespaces, strings.Replace(to, ".", namespace, 1))
-						}
+					} else {
+						out.Namespaces = r.exportedTo(namespace)
 					}
 					if anyTLS(&out, restricts) && !yield(r.Object, out) {
 						return

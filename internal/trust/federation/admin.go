@@ -190,15 +190,7 @@ func (d *Controller) domains(only trust.Domain) ([]*chanceryv1.TrustedDomain, er
 	for _, s := range d.peers.Load().poller.Status() {
 		relations[s.Relationship.Domain] = s
 	}
-	names := map[trust.Domain]bool{}
-	for td := range k.byDomain {
-		names[td] = true
-	}
-	for td := range d.peers.Load().relation {
-		names[td] = true
-	}
-	byName := func(x, y trust.Domain) int { return strings.Compare(x.String(), y.String()) }
-	for _, td := range slices.SortedFunc(maps.Keys(names), byName) {
+	for _, td := range d.peerDomains(k) {
 		one := &chanceryv1.TrustedDomain{TrustDomain: td.String(), Standing: Federated}
 		if f := k.byDomain[td]; f != nil {
 			one.Bundle = f.stored.Bundle
@@ -223,6 +215,13 @@ func (d *Controller) domains(only trust.Domain) ([]*chanceryv1.TrustedDomain, er
 			"no roots are known for trust domain %s; `chancery trust list` shows the known trust domains", only)
 	}
 	return all[i : i+1], nil
+}
+
+// peerDomains returns the trust domains that have a stored bundle or a relationship, sorted by name.
+func (d *Controller) peerDomains(k *known) []trust.Domain {
+	all := slices.AppendSeq(slices.Collect(maps.Keys(k.byDomain)), maps.Keys(d.peers.Load().relation))
+	slices.SortFunc(all, func(x, y trust.Domain) int { return strings.Compare(x.String(), y.String()) })
+	return slices.Compact(all)
 }
 
 // ours describes the trust domains of this authority.
@@ -283,9 +282,8 @@ func (d *Controller) Report() (
 		one := &chanceryv1.GetStatusResponse_Federated{
 			TrustDomain: x.GetTrustDomain(), Since: x.GetSince(), Relationship: x.GetRelationship(),
 		}
-		if td, err := trust.ParseDomain(x.GetTrustDomain()); err == nil && k.byDomain[td] != nil &&
-			k.byDomain[td].bundle != nil {
-			one.Roots = uint32(len(k.byDomain[td].bundle.Roots))
+		if td, err := trust.ParseDomain(x.GetTrustDomain()); err == nil && k.bundleOf(td) != nil {
+			one.Roots = uint32(len(k.bundleOf(td).Roots))
 		}
 		all = append(all, one)
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/pki/endorsement"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/internal/process"
@@ -197,11 +198,8 @@ func (p *Settings) parseEndpoint() (err error) {
 }
 
 // Domains returns the federated trust domains.
-func (p *Settings) Domains() (all []trust.Domain) {
-	for i := range p.relations {
-		all = append(all, p.relations[i].Domain)
-	}
-	return all
+func (p *Settings) Domains() []trust.Domain {
+	return lists.Map(p.relations, func(r relation) trust.Domain { return r.Domain })
 }
 
 // RefreshInterval returns how often peers fetch from an endpoint, or 0 if c is nil. Parse reports an invalid value.

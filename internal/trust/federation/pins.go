@@ -4,7 +4,6 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
@@ -161,11 +160,10 @@ func (d *Controller) RotationNotes(urgent bool) []string {
 // unpinned returns the sorted names of the peers whose bundles do not say that they follow one of the pins.
 func (d *Controller) unpinned(k *known, pins ...string) (names []string) {
 	isOurs := func(pin string) bool { return pin != "" && slices.Contains(pins, pin) }
-	for _, td := range slices.AppendSeq(slices.Collect(maps.Keys(k.byDomain)), maps.Keys(d.peers.Load().relation)) {
+	for _, td := range d.peerDomains(k) {
 		if b := k.bundleOf(td); b == nil || !slices.ContainsFunc(b.Follows, isOurs) {
 			names = append(names, td.String())
 		}
 	}
-	slices.Sort(names)
-	return slices.Compact(names)
+	return names
 }

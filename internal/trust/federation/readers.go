@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/lazymap"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/trust/federation"
 )
@@ -27,12 +28,9 @@ func (r *earlierReaders) saw(from net.Addr, window time.Duration) {
 	host, _, _ := net.SplitHostPort(from.String())
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.last == nil {
-		r.last = map[string]time.Time{}
-	}
 	maps.DeleteFunc(r.last, func(_ string, at time.Time) bool { return time.Since(at) > window })
 	if _, known := r.last[host]; known || len(r.last) < maxEarlierReaders {
-		r.last[host] = time.Now()
+		r.last = lazymap.With(r.last, host, time.Now())
 	}
 }
 

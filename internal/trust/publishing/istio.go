@@ -8,6 +8,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/util/validation"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/process"
 )
 
@@ -61,8 +62,7 @@ func parseIstio(c IstioConfig) (*IstioConfig, error) {
 	for _, service := range services {
 		names = append(names, service+"."+c.Namespace+".svc")
 	}
-	slices.Sort(names)
-	c.DNSNames = slices.Compact(names)
+	c.DNSNames = lists.Distinct(names)
 	if len(c.DNSNames) > maxIstiodNames {
 		return nil, fmt.Errorf("publishing.istio: revisions and dnsNames give %d names; the limit is %d",
 			len(c.DNSNames), maxIstiodNames)

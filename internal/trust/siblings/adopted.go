@@ -179,12 +179,7 @@ func (s *Set) adopt(out *Selection, all Lists, b *trust.Bundle, t Topology, now 
 			next.CRLs = append(next.CRLs, crl.Raw)
 		}
 	}
-	// A root that has signed none of the known CAs stands for others.
-	unused := slices.DeleteFunc(slices.Clone(b.All()), func(root *x509.Certificate) bool {
-		below := func(c *x509.Certificate) bool { return !c.Equal(root) && pki.Issued(root, c) }
-		return gone(root) || slices.ContainsFunc(certs, below)
-	})
-	for _, c := range append(unused, named...) {
+	for _, c := range append(slices.DeleteFunc(unusedRoots(b, certs), gone), named...) {
 		if crlOf(c, slices.Concat(crls, served)) == nil {
 			a.harms = append(a.harms, fmt.Sprintf("it has no CRL of %q", c.Subject))
 		}
@@ -210,6 +205,14 @@ func (s *Set) adopt(out *Selection, all Lists, b *trust.Bundle, t Topology, now 
 	}
 	a.without = &all
 	return next
+}
+
+// unusedRoots returns the roots that have signed none of the known CAs. Such a root stands for others.
+func unusedRoots(b *trust.Bundle, known []*x509.Certificate) []*x509.Certificate {
+	return lists.Filter(b.All(), func(root *x509.Certificate) bool {
+		below := func(c *x509.Certificate) bool { return !c.Equal(root) && pki.Issued(root, c) }
+		return !slices.ContainsFunc(known, below)
+	})
 }
 
 // crlOf returns the CRL that a CA has signed, or nil.

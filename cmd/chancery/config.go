@@ -14,8 +14,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/online"
 	"github.com/chancery-project/chancery/internal/admin/doctor"
 	"github.com/chancery-project/chancery/internal/agent"
 	"github.com/chancery-project/chancery/internal/api/operatorv1"
@@ -88,9 +88,8 @@ func printCheck(out io.Writer, format, file, kind string, c *process.Check) erro
 }
 
 func configReloadCommand() *cobra.Command {
-	var selected admin.Flags
-	var format string
-	cmd := &cobra.Command{
+	var o online.Options
+	return o.AddTo(&cobra.Command{
 		Use: "reload", Short: "Make a server apply its config file and reopen its audit log", Args: cli.NoArgs,
 		Long: "Makes one server read the file that it was started with, and names the keys that still need a restart.\n" +
 			"It fails if the server refuses the file, and no setting changes then. It needs the admin role.",
@@ -103,15 +102,12 @@ func configReloadCommand() *cobra.Command {
 				}
 				return err
 			}
-			if err := selected.CallConn(cmd.Context(), time.Minute, reload); err != nil {
+			if err := o.Server.CallConn(cmd.Context(), time.Minute, reload); err != nil {
 				return fmt.Errorf("config reload: %w", err)
 			}
-			return printReload(cmd.OutOrStdout(), format, r)
+			return printReload(cmd.OutOrStdout(), o.Format, r)
 		},
-	}
-	selected.Add(cmd)
-	cli.AddFormat(cmd, &format)
-	return cmd
+	})
 }
 
 // awaitHangup gives an older server a moment to act on the unit's SIGHUP, and reads the result from its findings.

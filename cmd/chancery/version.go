@@ -2,14 +2,12 @@ package main
 
 import (
 	"cmp"
-	"fmt"
 	"runtime"
 	"runtime/debug"
 
 	"github.com/spf13/cobra"
 
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
-	"github.com/chancery-project/chancery/internal/process"
 )
 
 // These override the build info. The Makefile sets them, with the version in the chart's Chart.yaml:
@@ -62,11 +60,7 @@ func versionCommand(b build) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "version", Short: "Print the version and commit of this binary", Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if format == "json" {
-				return process.WriteJSON(cmd.OutOrStdout(), b)
-			}
-			_, err := fmt.Fprintln(cmd.OutOrStdout(), "chancery version", b)
-			return err
+			return cli.Printf(cmd.OutOrStdout(), format, b, "chancery version %s\n", b)
 		},
 	}
 	cli.AddFormat(cmd, &format)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/online"
 	"github.com/chancery-project/chancery/internal/api/bundlekeysv1"
 	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/pki/endorsement"
@@ -28,34 +29,27 @@ type (
 	status     = bundlekeysv1.BundleKeysStatus
 )
 
-// options are the flags that all subcommands with a server have.
-type options struct {
-	server admin.Flags
-	format string
-}
-
 // subcommand completes a command that calls a server, and prints the status that run returns.
-func subcommand(dev string, cmd *cobra.Command, run func(*options, []string) (*status, error)) *cobra.Command {
-	o := &options{server: admin.Flags{Dev: dev}}
-	o.server.Add(cmd)
-	cli.AddFormat(cmd, &o.format)
+func subcommand(dev string, cmd *cobra.Command, run func(*online.Options, []string) (*status, error)) *cobra.Command {
+	o := &online.Options{Server: admin.Flags{Dev: dev}}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		st, err := run(o, args)
 		if err != nil {
 			return fmt.Errorf("%s %s: %w", cmd.Parent().Name(), cmd.Name(), err)
 		}
-		return summarize(st).print(cmd.OutOrStdout(), o.format)
+		return summarize(st).print(cmd.OutOrStdout(), o.Format)
 	}
-	return cmd
+	return o.AddTo(cmd)
 }
 
 func call[Q any](
-	ctx context.Context, o *options, method func(keysClient, context.Context, Q, ...grpc.CallOption) (*status, error), q Q,
+	ctx context.Context, o *online.Options,
+	method func(keysClient, context.Context, Q, ...grpc.CallOption) (*status, error), q Q,
 ) (*status, error) {
-	return cli.Call(ctx, o.server.Path, callTimeout, bundlekeysv1.NewBundleKeysClient, method, q)
+	return cli.Call(ctx, o.Server.Path, callTimeout, bundlekeysv1.NewBundleKeysClient, method, q)
 }
 
-func (o *options) get(ctx context.Context) (*status, error) {
+func get(ctx context.Context, o *online.Options) (*status, error) {
 	return call(ctx, o, keysClient.GetBundleKeys, new(bundlekeysv1.GetBundleKeysRequest))
 }
 
@@ -67,9 +61,9 @@ func Command(dev string) *cobra.Command {
 	show := &cobra.Command{Use: "show", Short: "Show the bundle key, the recovery key and a rotation", Args: cli.NoArgs}
 	abort := &cobra.Command{Use: "abort", Short: "End a rotation of the bundle key that is waiting", Args: cli.NoArgs}
 	cmd.AddCommand(
-		subcommand(dev, show, func(o *options, _ []string) (*status, error) { return o.get(show.Context()) }),
+		subcommand(dev, show, func(o *online.Options, _ []string) (*status, error) { return get(show.Context(), o) }),
 		rotateCommand(dev),
-		subcommand(dev, abort, func(o *options, _ []string) (*status, error) {
+		subcommand(dev, abort, func(o *online.Options, _ []string) (*status, error) {
 			st, err := call(abort.Context(), o, keysClient.AbortBundleKeyRotation, new(bundlekeysv1.AbortBundleKeyRotationRequest))
 			if err == nil {
 				fmt.Fprintln(abort.ErrOrStderr(), "The rotation is aborted.")
@@ -88,7 +82,7 @@ func rotateCommand(dev string) *cobra.Command {
 	}
 	force := cmd.Flags().Bool("force", false, "do not wait for clients of earlier releases, which then stop renewing")
 	wait := cmd.Flags().Bool("wait", false, "return only when the new key is in use")
-	return subcommand(dev, cmd, func(o *options, _ []string) (*status, error) {
+	return subcommand(dev, cmd, func(o *online.Options, _ []string) (*status, error) {
 		st, err := call(cmd.Context(), o, keysClient.RotateBundleKey, &bundlekeysv1.RotateBundleKeyRequest{Force: *force})
 		if err != nil {
 			return nil, err
@@ -97,19 +91,19 @@ func rotateCommand(dev string) *cobra.Command {
 			fmt.Fprintln(cmd.ErrOrStderr(), "Once the new key is in use, make a new backup: clients reject the key of earlier ones.")
 			return st, nil
 		}
-		return o.await(cmd.Context(), st, cmd.ErrOrStderr())
+		return await(cmd.Context(), o, st, cmd.ErrOrStderr())
 	})
 }
 
 // await returns once the next key of st is active. It prints what the rotation waits for, whenever that changes.
-func (o *options) await(ctx context.Context, st *status, progress io.Writer) (_ *status, err error) {
+func await(ctx context.Context, o *online.Options, st *status, progress io.Writer) (_ *status, err error) {
 	var shown []string
 	pin := st.GetNextPin()
 	for pin != "" && st.GetNextPin() == pin {
 		if !clock.Sleep(ctx, time.Second) {
 			return nil, fmt.Errorf("stopped waiting; the rotation goes on, as `chancery bundle-key show` shows: %w", ctx.Err())
 		}
-		if st, err = o.get(ctx); err != nil {
+		if st, err = get(ctx, o); err != nil {
 			return nil, err
 		}
 		for _, line := range st.GetWaiting() {

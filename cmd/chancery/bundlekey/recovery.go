@@ -13,6 +13,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/durable"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/online"
 	"github.com/chancery-project/chancery/internal/api/bundlekeysv1"
 	"github.com/chancery-project/chancery/internal/lib/infile"
 	"github.com/chancery-project/chancery/internal/lib/pki/endorsement"
@@ -38,8 +39,8 @@ func createCommand(dev string) *cobra.Command {
 	}
 	replace := cmd.Flags().String("replace", "", "file of the present recovery key, which approves the new one")
 	force := cmd.Flags().Bool("force", false, "name a first key although agents follow another and will ignore it")
-	return subcommand(dev, cmd, func(o *options, args []string) (*status, error) {
-		st, err := o.get(cmd.Context())
+	return subcommand(dev, cmd, func(o *online.Options, args []string) (*status, error) {
+		st, err := get(cmd.Context(), o)
 		if err != nil {
 			return nil, err
 		}

@@ -45,10 +45,7 @@ func Command() *cobra.Command {
 				pickMetrics: !cmd.Flags().Changed("metrics"),
 				logger:      slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), &slog.HandlerOptions{Level: level})),
 			}
-			if err := process.Ended(cmd.Context(), d.run(cmd.Context())); err != nil {
-				return fmt.Errorf("dev: %w", err)
-			}
-			return nil
+			return cli.Prefix("dev", process.Ended(cmd.Context(), d.run(cmd.Context())))
 		},
 	}
 	cmd.Flags().StringVar(&f.dir, "dir", defaultDir(), "directory for all state")

@@ -97,24 +97,6 @@ func readTokens(keyFile string) (*tokens, error) {
 	return &tokens{signer, public}, nil
 }
 
-// claims are those of a service-account token that is bound to no pod.
-type claims struct {
-	jwt.Claims
-	Kubernetes kubernetesClaim `json:"kubernetes.io"`
-}
-
-// kubernetesClaim is the claim kubernetes.io.
-type kubernetesClaim struct {
-	Namespace      string       `json:"namespace"`
-	ServiceAccount accountClaim `json:"serviceaccount"`
-}
-
-// accountClaim names the service account in it.
-type accountClaim struct {
-	Name string `json:"name"`
-	UID  string `json:"uid"`
-}
-
 // token signs a token for a service account of the dev namespace.
 func (t *tokens) token(account string) (string, error) {
 	return t.sign(namespace, account, audiences, tokenTTL)
@@ -122,17 +104,17 @@ func (t *tokens) token(account string) (string, error) {
 
 func (t *tokens) sign(namespace, account string, audience []string, ttl time.Duration) (string, error) {
 	now := time.Now()
-	c := claims{
-		Claims: jwt.Claims{
-			Issuer: tokenIssuer, Subject: "system:serviceaccount:" + namespace + ":" + account,
-			Audience: audience,
-			IssuedAt: jwt.NewNumericDate(now), NotBefore: jwt.NewNumericDate(now),
-			Expiry: jwt.NewNumericDate(now.Add(ttl)), ID: rand.Text(),
-		},
-		Kubernetes: kubernetesClaim{Namespace: namespace,
-			ServiceAccount: accountClaim{Name: account, UID: "dev-" + account}},
+	registered := jwt.Claims{
+		Issuer: tokenIssuer, Subject: "system:serviceaccount:" + namespace + ":" + account,
+		Audience: audience,
+		IssuedAt: jwt.NewNumericDate(now), NotBefore: jwt.NewNumericDate(now),
+		Expiry: jwt.NewNumericDate(now.Add(ttl)), ID: rand.Text(),
 	}
-	signed, err := jwt.Signed(t.signer).Claims(c).Serialize()
+	// These are the claims of a token that is bound to no pod.
+	kubernetes := map[string]any{"kubernetes.io": map[string]any{
+		"namespace": namespace, "serviceaccount": map[string]string{"name": account, "uid": "dev-" + account},
+	}}
+	signed, err := jwt.Signed(t.signer).Claims(registered).Claims(kubernetes).Serialize()
 	if err != nil {
 		return "", fmt.Errorf("signing token: %w", err)
 	}

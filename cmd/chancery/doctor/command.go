@@ -2,6 +2,7 @@
 package doctor
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -69,10 +70,7 @@ func Inside(ctx context.Context, in server.Examination) ([]byte, error) {
 
 func show(out io.Writer, format string, verbose bool, r *status.Report) error {
 	if format == "json" {
-		if err := process.WriteJSON(out, r); err != nil {
-			return err
-		}
-		return r.Err("doctor")
+		return cmp.Or(process.WriteJSON(out, r), r.Err("doctor"))
 	}
 	if verbose {
 		r.PrintSummary(out)

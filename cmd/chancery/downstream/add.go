@@ -17,6 +17,7 @@ import (
 	"github.com/chancery-project/chancery/ca"
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/online"
 	"github.com/chancery-project/chancery/internal/advice/stolen"
 	"github.com/chancery-project/chancery/internal/api/downstreamv1"
 	"github.com/chancery-project/chancery/internal/lib/text"
@@ -41,7 +42,7 @@ func addCommand() *cobra.Command {
 	var server string
 	var ttl, lifetime time.Duration
 	var replace, stolen bool
-	var parent admin.Flags
+	var o online.Options
 	var newRoot string
 	cmd := &cobra.Command{
 		Use:   "add -c FILE|--admin ADDRESS NAME --server HOST:PORT",
@@ -102,7 +103,6 @@ func addCommand() *cobra.Command {
 			"or on a host put joinToken into parent.chancery.joinTokenFile.\n", i.Name, text.Time(i.Expires))
 		return nil
 	}
-	call := subcommandOn(&parent, add, cmd).RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if err := checkServer(server); err != nil {
 			return err
@@ -111,12 +111,12 @@ func addCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		if err := call(cmd, args); err != nil || !stolen {
+		if err := action(add).run(cmd, &o, args); err != nil || !stolen {
 			return err
 		}
-		return replaceRoot(cmd, &parent, rotation)
+		return replaceRoot(cmd, &o.Server, rotation)
 	}
-	return cmd
+	return o.AddTo(cmd)
 }
 
 // replaceRoot starts the rotation that ends the stolen issuer. It has no deadline, because the cluster cannot follow it

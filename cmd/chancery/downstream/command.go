@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
 
-	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/online"
 	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
 	"github.com/chancery-project/chancery/internal/api/downstreamv1"
 	"github.com/chancery-project/chancery/internal/process"
@@ -45,35 +45,27 @@ func Command() *cobra.Command {
 	return cmd
 }
 
+// subcommand completes a command whose work needs a connection to the server.
 func subcommand(do action, cmd *cobra.Command) *cobra.Command {
-	return subcommandOn(new(admin.Flags), do, cmd)
+	o := new(online.Options)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error { return do.run(cmd, o, args) }
+	return o.AddTo(cmd)
 }
 
-// subcommandOn is subcommand for a caller that also needs the flags which select the server.
-func subcommandOn(server *admin.Flags, do action, cmd *cobra.Command) *cobra.Command {
-	var format string
-	server.Add(cmd)
-	cli.AddFormat(cmd, &format)
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		err := server.CallConn(cmd.Context(), callTimeout, func(ctx context.Context, conn *grpc.ClientConn) error {
-			return do(ctx, downstreamv1.NewDownstreamClient(conn), args, cmd.OutOrStdout(), format)
-		})
-		if err != nil {
-			return fmt.Errorf("downstream %s: %w", cmd.Name(), err)
-		}
-		return nil
-	}
-	return cmd
+func (do action) run(cmd *cobra.Command, o *online.Options, args []string) error {
+	err := o.Server.CallConn(cmd.Context(), callTimeout, func(ctx context.Context, conn *grpc.ClientConn) error {
+		return do(ctx, downstreamv1.NewDownstreamClient(conn), args, cmd.OutOrStdout(), o.Format)
+	})
+	return cli.Prefix("downstream "+cmd.Name(), err)
 }
 
 func listCommand() *cobra.Command {
-	var server admin.Flags
-	var format string
-	cmd := &cobra.Command{
+	var o online.Options
+	return o.AddTo(&cobra.Command{
 		Use: "list -c FILE|--admin ADDRESS", Short: "List the downstream servers", Args: cli.NoArgs,
 		Long: "Prints what each downstream server last reported: its version, issuer, roots, rotation and findings.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			address, err := server.Path(cmd.Context())
+			address, err := o.Server.Path(cmd.Context())
 			if err != nil {
 				return err
 			}
@@ -82,12 +74,9 @@ func listCommand() *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("downstream list: %w", err)
 			}
-			return printList(cmd.OutOrStdout(), format, all, now)
+			return printList(cmd.OutOrStdout(), o.Format, all, now)
 		},
-	}
-	server.Add(cmd)
-	cli.AddFormat(cmd, &format)
-	return cmd
+	})
 }
 
 func forget(ctx context.Context, c downstreamv1.DownstreamClient, args []string, out io.Writer, format string) error {

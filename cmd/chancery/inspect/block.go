@@ -208,12 +208,8 @@ func usages(c *x509.Certificate) []string {
 	}
 	for _, u := range c.ExtKeyUsage {
 		switch u {
-		case x509.ExtKeyUsageServerAuth:
-			out = append(out, "serverAuth")
-		case x509.ExtKeyUsageClientAuth:
-			out = append(out, "clientAuth")
-		case x509.ExtKeyUsageAny:
-			out = append(out, "anyExtendedKeyUsage")
+		case x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth, x509.ExtKeyUsageAny:
+			out = append(out, u.String())
 		default:
 			out = append(out, fmt.Sprintf("extended key usage %d", u))
 		}

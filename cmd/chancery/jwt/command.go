@@ -14,6 +14,7 @@ import (
 
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/online"
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/api/jwtv1"
 	"github.com/chancery-project/chancery/internal/lib/clock"
@@ -28,25 +29,19 @@ const (
 
 // options are the flags of one subcommand.
 type options struct {
-	server admin.Flags
-	format string
-	wait   bool
+	online.Options
+	wait bool
 }
 
 // Command returns `chancery jwt`. dev is the admin socket of `chancery dev`.
 func Command(dev string) *cobra.Command {
 	cmd := &cobra.Command{Use: "jwt", Short: "Manage the keys that sign JWT-SVIDs", Args: cli.Group, RunE: cli.Help}
 	add := func(sub *cobra.Command, run func(*options, *cobra.Command, []string) error) *options {
-		o := &options{server: admin.Flags{Dev: dev}}
-		o.server.Add(sub)
-		cli.AddFormat(sub, &o.format)
+		o := &options{Options: online.Options{Server: admin.Flags{Dev: dev}}}
 		sub.RunE = func(sub *cobra.Command, args []string) error {
-			if err := run(o, sub, args); err != nil {
-				return fmt.Errorf("jwt %s: %w", sub.Name(), err)
-			}
-			return nil
+			return cli.Prefix("jwt "+sub.Name(), run(o, sub, args))
 		}
-		cmd.AddCommand(sub)
+		cmd.AddCommand(o.AddTo(sub))
 		return o
 	}
 	add(&cobra.Command{Use: "keys", Short: "List the JWT keys and what each waits for", Args: cli.NoArgs},
@@ -74,7 +69,7 @@ func call[Q any](
 	ctx context.Context, o *options,
 	method func(jwtv1.JWTKeysClient, context.Context, Q, ...grpc.CallOption) (*jwtv1.JWTKeyList, error), q Q,
 ) (*jwtv1.JWTKeyList, error) {
-	return cli.Call(ctx, o.server.Path, callTimeout, jwtv1.NewJWTKeysClient, method, q)
+	return cli.Call(ctx, o.Server.Path, callTimeout, jwtv1.NewJWTKeysClient, method, q)
 }
 
 func (o *options) list(ctx context.Context) (*jwtv1.JWTKeyList, error) {
@@ -86,7 +81,7 @@ func (o *options) keys(cmd *cobra.Command, _ []string) error {
 	if err != nil {
 		return err
 	}
-	return printList(cmd.OutOrStdout(), o.format, list)
+	return printList(cmd.OutOrStdout(), o.Format, list)
 }
 
 func (o *options) rotate(cmd *cobra.Command, _ []string) error {
@@ -100,7 +95,7 @@ func (o *options) rotate(cmd *cobra.Command, _ []string) error {
 	if err != nil {
 		return err
 	}
-	return printList(cmd.OutOrStdout(), o.format, list)
+	return printList(cmd.OutOrStdout(), o.Format, list)
 }
 
 // awaitActive waits until the key that list names as the next one has been activated.
@@ -112,7 +107,7 @@ func (o *options) awaitActive(
 	for {
 		i := slices.IndexFunc(list.GetKeys(), func(k *jwtv1.JWTKeyInfo) bool { return k.GetId() == id })
 		if i < 0 || list.Keys[i].GetState() == "tainted" {
-			return nil, fmt.Errorf("key %s was withdrawn; see `chancery jwt keys%s`", id, o.server.Again())
+			return nil, fmt.Errorf("key %s was withdrawn; see `chancery jwt keys%s`", id, o.Server.Again())
 		}
 		if list.Keys[i].GetState() != "prepared" {
 			list.Next = id
@@ -138,7 +133,7 @@ func (o *options) taint(cmd *cobra.Command, args []string) error {
 		return err
 	}
 	silent := o.confirmTaint(cmd.Context(), args[0], list)
-	if err := printList(cmd.OutOrStdout(), o.format, list); err != nil {
+	if err := printList(cmd.OutOrStdout(), o.Format, list); err != nil {
 		return err
 	}
 	for _, replica := range silent.Unasked {
@@ -150,7 +145,7 @@ func (o *options) taint(cmd *cobra.Command, args []string) error {
 // confirmTaint makes list count the agents of every replica. A repeated taint changes nothing, and waits for the agents
 // of the replica that gets it.
 func (o *options) confirmTaint(ctx context.Context, key string, list *jwtv1.JWTKeyList) adminclient.Silence {
-	replicas, err := adminclient.FindReplicas(ctx, o.server.Path)
+	replicas, err := adminclient.FindReplicas(ctx, o.Server.Path)
 	if err != nil {
 		return adminclient.Silence{Failed: []string{"other replicas: " + err.Error()}}
 	}

@@ -2,7 +2,6 @@ package jwt
 
 import (
 	"errors"
-	"fmt"
 	"path/filepath"
 
 	"github.com/spf13/cobra"
@@ -46,14 +45,11 @@ func (o *options) discovery(cmd *cobra.Command, args []string) error {
 			return err
 		}
 	}
-	if o.format == "json" {
-		return process.WriteJSON(cmd.OutOrStdout(), map[string]any{
-			"issuer": d.GetIssuer(), "keys": d.GetKeys(), "files": files, "maxAgeSeconds": d.GetMaxAge().GetSeconds(),
-		})
+	result := map[string]any{
+		"issuer": d.GetIssuer(), "keys": d.GetKeys(), "files": files, "maxAgeSeconds": d.GetMaxAge().GetSeconds(),
 	}
-	_, err = fmt.Fprintf(cmd.OutOrStdout(),
+	return cli.Printf(cmd.OutOrStdout(), o.Format, result,
 		"Wrote %s to %s.\nServe %s at %s, as application/json, and repeat this every %s.\n",
 		human.Count(d.GetKeys(), "key"), dir, args[0], process.Printable(d.GetIssuer()),
 		human.FlagValue(d.GetMaxAge().AsDuration()))
-	return err
 }

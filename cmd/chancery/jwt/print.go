@@ -56,12 +56,11 @@ func toJSON(list *jwtv1.JWTKeyList) listJSON {
 		out.FleetKeys = append(out.FleetKeys, fleetKeyJSON{k.GetId(), k.GetCluster(), k.GetAdded().AsTime()})
 	}
 	for _, k := range list.GetKeys() {
-		one := keyJSON{
+		out.Keys = append(out.Keys, keyJSON{
 			ID: k.GetId(), State: k.GetState(), Algorithm: k.GetAlgorithm(), Created: k.GetCreated().AsTime(),
 			Since: k.GetSince().AsTime(), WaitingFor: k.GetWaitingFor(), WaitingForFleet: k.GetWaitingForFleet(),
-		}
-		one.Until = prototime.Time(k.GetUntil())
-		out.Keys = append(out.Keys, one)
+			Until: prototime.Time(k.GetUntil()),
+		})
 	}
 	return out
 }

@@ -1,7 +1,6 @@
 package log
 
 import (
-	"bytes"
 	"context"
 	"encoding/hex"
 	"errors"
@@ -10,6 +9,7 @@ import (
 	"maps"
 	"math/big"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -158,13 +158,10 @@ func (s *sources) audit(ctx context.Context, served *chanceryv1.ListServedRespon
 }
 
 func (c *inUse) fault() string {
-	switch {
-	case !c.logged:
+	if !c.logged {
 		return "no log has this serial"
-	case c.Problem != "":
-		return c.Problem
 	}
-	return ""
+	return c.Problem
 }
 
 // collect merges the reports of all agents.
@@ -185,10 +182,7 @@ func collect(served *chanceryv1.ListServedResponse) []*inUse {
 			c.Agents = append(c.Agents, who)
 		}
 	}
-	slices.SortFunc(all, func(a, b *inUse) int {
-		return bytes.Compare([]byte(a.SPIFFEID+a.Serial),
-			[]byte(b.SPIFFEID+b.Serial))
-	})
+	slices.SortFunc(all, func(a, b *inUse) int { return strings.Compare(a.SPIFFEID+a.Serial, b.SPIFFEID+b.Serial) })
 	return all
 }
 

@@ -17,6 +17,7 @@ import (
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/online"
 	"github.com/chancery-project/chancery/internal/adminapi/operator"
 	"github.com/chancery-project/chancery/internal/api/operatorv1"
 	"github.com/chancery-project/chancery/internal/lib/action"
@@ -35,10 +36,10 @@ var eventNames = []string{
 }
 
 func eventsCommand() *cobra.Command {
-	var selected admin.Flags
-	var since, format string
+	var o online.Options
+	var since string
 	q := new(operatorv1.ListAuditRecordsRequest)
-	cmd := &cobra.Command{
+	cmd := o.AddTo(&cobra.Command{
 		Use: "events -c FILE|--admin ADDRESS", Short: "Show recent records of the audit log", Args: cli.NoArgs,
 		Long: "Prints the newest matching audit records, oldest first. `--event admin` shows who did what. It merges\n" +
 			"the records of all replicas. If the server of -c is stopped, it reads that server's file.\n" +
@@ -50,20 +51,18 @@ func eventsCommand() *cobra.Command {
 				return fmt.Errorf("log events: %w", err)
 			}
 			q.Since = timestamppb.New(t)
-			found, err := readEvents(cmd.Context(), &selected, q)
+			found, err := readEvents(cmd.Context(), &o.Server, q)
 			if err != nil {
 				return fmt.Errorf("log events: %w", err)
 			}
-			return found.print(cmd.OutOrStdout(), cmd.ErrOrStderr(), format, int(q.GetLimit()))
+			return found.print(cmd.OutOrStdout(), cmd.ErrOrStderr(), o.Format, int(q.GetLimit()))
 		},
-	}
-	selected.Add(cmd)
+	})
 	cmd.Flags().StringVar(&since, "since", "1h",
 		"only records since this time: RFC 3339, a date, or a duration ago such as 2h or 7d")
 	cmd.Flags().StringSliceVar(&q.Events, "event", nil, "only these events: "+strings.Join(eventNames, ", "))
 	cmd.Flags().StringVar(&q.Actor, "actor", "", "only records whose actor contains this text")
 	cmd.Flags().Uint32Var(&q.Limit, "limit", 200, fmt.Sprintf("most records to print, up to %d", operator.MaxRecords))
-	cli.AddFormat(cmd, &format)
 	_ = cmd.RegisterFlagCompletionFunc("event", cobra.FixedCompletions(eventNames, cobra.ShellCompDirectiveNoFileComp))
 	return cmd
 }

@@ -66,10 +66,7 @@ func verifyCommand() *cobra.Command {
 			v.where.dirs = args
 			v.out = cmd.OutOrStdout()
 			defer v.where.close()
-			if err := v.run(cmd.Context()); err != nil {
-				return fmt.Errorf("log verify: %w", err)
-			}
-			return nil
+			return cli.Prefix("log verify", v.run(cmd.Context()))
 		},
 	}
 	v.where.server.Add(cmd)

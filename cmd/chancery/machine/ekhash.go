@@ -22,8 +22,7 @@ func ekHashCommand() *cobra.Command {
 				return fmt.Errorf("machine ek-hash: %w", err)
 			}
 			defer d.Close()
-			in := invocation{out: cmd.OutOrStdout(), json: format == "json"}
-			return in.print(map[string]any{"hash": d.Key.Hash()}, "%s", d.Key.Hash())
+			return cli.Printf(cmd.OutOrStdout(), format, map[string]any{"hash": d.Key.Hash()}, "%s\n", d.Key.Hash())
 		},
 	}
 	cmd.Flags().StringVar(&device, "tpm-device", tpm.DefaultDevice, "the TPM's device, or an emulator's Unix socket")

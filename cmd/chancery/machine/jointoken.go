@@ -12,6 +12,7 @@ import (
 
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/api/machinesv1"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/prototime"
 	"github.com/chancery-project/chancery/internal/process"
 )
@@ -65,7 +66,7 @@ func createCommand() *cobra.Command {
 		t := tokenOf(resp.GetInfo())
 		t.Servers = resp.GetServers()
 		t.Token = resp.GetToken()
-		if !in.json {
+		if in.format != "json" {
 			fmt.Fprintf(in.errOut, "Join token %s enrolls machine %s (%s) at %s, once, until %s.\n",
 				t.ID, t.Name, t.SPIFFEID, strings.Join(t.Servers, ", "), when(t.Expires))
 		}
@@ -88,27 +89,24 @@ func createCommand() *cobra.Command {
 }
 
 func listTokens(ctx context.Context, in invocation) error {
-	var all []*machinesv1.JoinTokenInfo
+	tokens := []joinToken{}
 	err := cli.EachPage(func(size uint32, token string) (string, error) {
 		page, err := in.ListJoinTokens(ctx, &machinesv1.ListJoinTokensRequest{PageSize: size, PageToken: token})
-		all = append(all, page.GetTokens()...)
+		tokens = append(tokens, lists.Map(page.GetTokens(), tokenOf)...)
 		return page.GetNextPageToken(), err
 	})
 	if err != nil {
 		return err
 	}
-	tokens := []joinToken{}
 	var rows [][]string
-	for _, info := range all {
-		t := tokenOf(info)
+	for _, t := range tokens {
 		state := "unused"
 		if t.Used {
 			state = "used"
 		}
-		tokens = append(tokens, t)
 		rows = append(rows, []string{t.ID, t.Name, t.SPIFFEID, t.Group, when(t.Expires), state})
 	}
-	if in.json {
+	if in.format == "json" {
 		return process.WriteJSON(in.out, map[string]any{"tokens": tokens})
 	}
 	return table(in.out, "ID\tMACHINE\tSPIFFE ID\tGROUP\tEXPIRES\tSTATE", rows, "There are no join tokens.")

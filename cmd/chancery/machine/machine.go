@@ -13,8 +13,8 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
 
-	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/online"
 	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
 	"github.com/chancery-project/chancery/internal/api/machinesv1"
 	"github.com/chancery-project/chancery/internal/api/syncwire"
@@ -32,45 +32,35 @@ type invocation struct {
 	address     string
 	args        []string
 	out, errOut io.Writer
-	json        bool
+	format      string
 }
 
 // withServer completes a command that calls the server.
 func withServer(cmd *cobra.Command, run func(context.Context, invocation) error) *cobra.Command {
-	var server admin.Flags
-	var format string
-	server.Add(cmd)
-	cli.AddFormat(cmd, &format)
+	var o online.Options
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		var exit error
-		err := server.CallConn(cmd.Context(), timeout, func(ctx context.Context, conn *grpc.ClientConn) error {
-			address, err := server.Path(ctx)
+		err := o.Server.CallConn(cmd.Context(), timeout, func(ctx context.Context, conn *grpc.ClientConn) error {
+			address, err := o.Server.Path(ctx)
 			if err != nil {
 				return err
 			}
 			err = run(ctx, invocation{machinesv1.NewMachinesClient(conn), address, args, cmd.OutOrStdout(),
-				cmd.ErrOrStderr(), format == "json"})
+				cmd.ErrOrStderr(), o.Format})
 			if _, ok := err.(*cli.ExitError); ok { // not an error of the call
 				exit = err
 				err = nil
 			}
 			return err
 		})
-		if err = cmp.Or(err, exit); err != nil {
-			return fmt.Errorf("%s %s: %w", cmd.Parent().Name(), cmd.Name(), err)
-		}
-		return nil
+		return cli.Prefix(cmd.Parent().Name()+" "+cmd.Name(), cmp.Or(err, exit))
 	}
-	return cmd
+	return o.AddTo(cmd)
 }
 
 // print writes v as JSON, or else a line of text.
-func (in invocation) print(v any, format string, args ...any) error {
-	if in.json {
-		return process.WriteJSON(in.out, v)
-	}
-	_, err := fmt.Fprintf(in.out, format+"\n", args...)
-	return err
+func (in invocation) print(v any, line string, args ...any) error {
+	return cli.Printf(in.out, in.format, v, line+"\n", args...)
 }
 
 // Command returns `chancery machine`.
@@ -161,7 +151,7 @@ func list(ctx context.Context, in invocation) error {
 		evicted = append(evicted, e)
 		evictedRows = append(evictedRows, []string{e.Name, e.Method, e.Subject, when(e.Evicted)})
 	}
-	if in.json {
+	if in.format == "json" {
 		return process.WriteJSON(in.out, map[string]any{"machines": machines, "evicted": evicted})
 	}
 	err = table(in.out, "NAME\tSPIFFE ID\tGROUP\tMETHOD\tENROLLED\tEXPIRES\tLAST SEEN\tRELEASE", rows,

@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/online"
 	"github.com/chancery-project/chancery/internal/enforcement"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/internal/mesh/kuma"
@@ -19,9 +19,8 @@ import (
 )
 
 func externalCommand() *cobra.Command {
-	var server admin.Flags
-	var format string
-	cmd := &cobra.Command{
+	var o online.Options
+	return o.AddTo(&cobra.Command{
 		Use: "external", Short: "Show which workloads are denied access to each of Kuma's external services",
 		Long: "Evaluates the permissions for the pods that have a proxy, and for Dataplanes " +
 			"(docs/integrations/kuma.md).",
@@ -29,19 +28,16 @@ func externalCommand() *cobra.Command {
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var s kuma.Status
 			q := new(chanceryv1.GetExternalServicesRequest)
-			resp, err := call(cmd.Context(), &server, chanceryv1.MeshClient.GetExternalServices, q)
+			resp, err := call(cmd.Context(), &o.Server, chanceryv1.MeshClient.GetExternalServices, q)
 			if err == nil {
 				err = json.Unmarshal(resp.GetStatus(), &s)
 			}
 			if err != nil {
 				return fmt.Errorf("mesh external: %w", err)
 			}
-			return cli.Print(cmd.OutOrStdout(), format, s, func(out io.Writer) { printExternal(out, &s) })
+			return cli.Print(cmd.OutOrStdout(), o.Format, s, func(out io.Writer) { printExternal(out, &s) })
 		},
-	}
-	server.Add(cmd)
-	cli.AddFormat(cmd, &format)
-	return cmd
+	})
 }
 
 func printExternal(out io.Writer, s *kuma.Status) {

@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/online"
 	"github.com/chancery-project/chancery/internal/process"
 )
 
@@ -34,29 +34,23 @@ type hopJSON struct {
 }
 
 func routeCommand() *cobra.Command {
-	var server admin.Flags
-	var format string
+	var o online.Options
 	q := new(chanceryv1.ExplainRouteRequest)
-	cmd := &cobra.Command{
+	cmd := o.AddTo(&cobra.Command{
 		Use: "route --from POD --to DESTINATION", Short: "Explain where ztunnel sends a pod's connections",
 		Long: "Applies ztunnel's selection rules to what the server publishes for the pod's cluster. Policies are " +
 			"not evaluated. Exits with 1 if any connections would fail.",
 		Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			resp, err := call(cmd.Context(), &server, chanceryv1.MeshClient.ExplainRoute, q)
+			resp, err := call(cmd.Context(), &o.Server, chanceryv1.MeshClient.ExplainRoute, q)
 			if err == nil {
-				err = routeOf(resp).write(cmd.OutOrStdout(), format)
+				err = routeOf(resp).write(cmd.OutOrStdout(), o.Format)
 			}
-			if err != nil {
-				return fmt.Errorf("mesh route: %w", err)
-			}
-			return nil
+			return cli.Prefix("mesh route", err)
 		},
-	}
-	server.Add(cmd)
+	})
 	cmd.Flags().StringVar(&q.From, "from", "", "the client, as [CLUSTER/]NAMESPACE/POD")
 	cmd.Flags().StringVar(&q.To, "to", "", "the destination, as NAMESPACE/SERVICE[:PORT] or IP:PORT")
-	cli.AddFormat(cmd, &format)
 	cmd.MarkFlagRequired("from")
 	cmd.MarkFlagRequired("to")
 	return cmd

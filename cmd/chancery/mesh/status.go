@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/online"
 	"github.com/chancery-project/chancery/internal/enforcement"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/internal/process"
@@ -44,28 +44,21 @@ type invalidJSON struct {
 }
 
 func statusCommand() *cobra.Command {
-	var server admin.Flags
-	var format string
-	cmd := &cobra.Command{
+	var o online.Options
+	return o.AddTo(&cobra.Command{
 		Use: "status", Short: "Show the size of the service registry, its failing sources and its invalid objects",
 		Long: "Exits with 1 if the registry has not synced, a source fails, or an object is invalid, over a limit " +
 			"or in conflict.",
 		Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			q := new(chanceryv1.GetMeshStatusRequest)
-			resp, err := call(cmd.Context(), &server, chanceryv1.MeshClient.GetMeshStatus, q)
+			resp, err := call(cmd.Context(), &o.Server, chanceryv1.MeshClient.GetMeshStatus, q)
 			if err == nil {
-				err = statusOf(resp).write(cmd.OutOrStdout(), format)
+				err = statusOf(resp).write(cmd.OutOrStdout(), o.Format)
 			}
-			if err != nil {
-				return fmt.Errorf("mesh status: %w", err)
-			}
-			return nil
+			return cli.Prefix("mesh status", err)
 		},
-	}
-	server.Add(cmd)
-	cli.AddFormat(cmd, &format)
-	return cmd
+	})
 }
 
 func statusOf(r *chanceryv1.GetMeshStatusResponse) *statusJSON {

@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/online"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/trust/naming"
@@ -33,31 +33,17 @@ func Command() *cobra.Command {
 	return cmd
 }
 
-// common are the flags of each subcommand.
-type common struct {
-	server admin.Flags
-	format string
-}
-
-func (c *common) add(cmd *cobra.Command) {
-	c.server.Add(cmd)
-	cli.AddFormat(cmd, &c.format)
-}
-
 // ask queries the server, and prefixes errors with the subcommand.
-func (c *common) ask(ctx context.Context, name, service string) (*chanceryv1.ShowNamingResponse, error) {
-	resp, err := cli.Call(ctx, c.server.Path, timeout, chanceryv1.NewAdminClient, chanceryv1.AdminClient.ShowNaming,
+func ask(ctx context.Context, o *online.Options, name, service string) (*chanceryv1.ShowNamingResponse, error) {
+	resp, err := cli.Call(ctx, o.Server.Path, timeout, chanceryv1.NewAdminClient, chanceryv1.AdminClient.ShowNaming,
 		&chanceryv1.ShowNamingRequest{Service: service})
-	if err != nil {
-		return nil, fmt.Errorf("naming %s: %w", name, err)
-	}
-	return resp, nil
+	return resp, cli.Prefix("naming "+name, err)
 }
 
 func showCommand() *cobra.Command {
-	c := new(common)
+	o := new(online.Options)
 	why := false
-	cmd := &cobra.Command{
+	cmd := o.AddTo(&cobra.Command{
 		Use:   "show NAMESPACE/NAME [--why] -c FILE|--admin ADDRESS",
 		Short: "Show the identities that may serve a service",
 		Args:  cli.OneArg,
@@ -70,7 +56,7 @@ func showCommand() *cobra.Command {
 			if err := naming.CheckName(args[0]); err != nil {
 				return fmt.Errorf("naming show: %w", err)
 			}
-			resp, err := c.ask(cmd.Context(), "show", args[0])
+			resp, err := ask(cmd.Context(), o, "show", args[0])
 			if err != nil {
 				return err
 			}
@@ -79,30 +65,27 @@ func showCommand() *cobra.Command {
 					"naming show: the server did not return exactly one service; its version may differ from this " +
 						"command's")
 			}
-			return show(cmd.OutOrStdout(), c.format, why, resp, time.Now())
+			return show(cmd.OutOrStdout(), o.Format, why, resp, time.Now())
 		},
-	}
+	})
 	cmd.Flags().BoolVar(&why, "why", false, "show the objects that grant each identity")
-	c.add(cmd)
 	return cmd
 }
 
 func listCommand() *cobra.Command {
-	c := new(common)
-	cmd := &cobra.Command{
+	o := new(online.Options)
+	return o.AddTo(&cobra.Command{
 		Use: "list -c FILE|--admin ADDRESS", Short: "List services and the identities that may serve them",
 		Args: cli.NoArgs,
 		Long: "Prints the first 1,000 known services, sorted by name, with the identities that may serve each.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			resp, err := c.ask(cmd.Context(), "list", "")
+			resp, err := ask(cmd.Context(), o, "list", "")
 			if err != nil {
 				return err
 			}
-			return list(cmd.OutOrStdout(), c.format, resp)
+			return list(cmd.OutOrStdout(), o.Format, resp)
 		},
-	}
-	c.add(cmd)
-	return cmd
+	})
 }
 
 // The shape of -o json. It is stable: fields are added, never changed. docs/reference/naming.md has them all.

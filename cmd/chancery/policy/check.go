@@ -82,6 +82,8 @@ type report struct {
 	// PassedOver lists the skipped documents of other kinds.
 	PassedOver      []string `json:"passedOver,omitempty"`
 	PassedOverCount int      `json:"passedOverCount,omitempty"`
+
+	ignore []string // the lints of --ignore
 }
 
 // maxListed bounds each list of -o json.
@@ -95,6 +97,9 @@ func (r *report) fault(p problemJSON) {
 }
 
 func (r *report) warn(p problemJSON) {
+	if slices.Contains(r.ignore, p.Lint) {
+		return
+	}
 	r.WarningCount++
 	if len(r.Warnings) < maxListed {
 		r.Warnings = append(r.Warnings, p)
@@ -112,7 +117,7 @@ type problemJSON struct {
 
 func check(w *World, ztunnel bool, ignore []string) (*report, error) {
 	r := &report{Objects: len(w.Objects), Workloads: len(w.Workloads), Errors: []problemJSON{}, Warnings: []problemJSON{}, Notes: w.Notes,
-		PassedOver: w.Passed[:min(len(w.Passed), maxListed)], PassedOverCount: len(w.Passed)}
+		PassedOver: w.Passed[:min(len(w.Passed), maxListed)], PassedOverCount: len(w.Passed), ignore: ignore}
 	if len(w.Workloads) == 0 && len(w.Objects) > 0 {
 		r.Notes = append(r.Notes,
 			"no workloads were loaded: lints that need them were skipped (docs/reference/policy.md#lints)")
@@ -123,10 +128,8 @@ func check(w *World, ztunnel bool, ignore []string) (*report, error) {
 			r.Notes = append(r.Notes, fmt.Sprintf("workload %s is a gateway: %s", one, edge.Describe()))
 		}
 		for _, why := range settings.Warnings(&one.Workload) {
-			if !slices.Contains(ignore, lint.Reading) {
-				r.warn(problemJSON{Lint: lint.Reading, Source: one.Source,
-					Message: fmt.Sprintf("workload %s: %s", one, why)})
-			}
+			r.warn(problemJSON{Lint: lint.Reading, Source: one.Source,
+				Message: fmt.Sprintf("workload %s: %s", one, why)})
 		}
 	}
 	for _, one := range w.Wrong {
@@ -137,17 +140,15 @@ func check(w *World, ztunnel bool, ignore []string) (*report, error) {
 			r.fault(problemJSON{Source: o.Source, Object: &o.Ref, Field: p.Field, Message: p.Message})
 		}
 	}
-	r.checkKuma(w, ignore)
-	r.checkRegistry(w, ignore)
+	r.checkKuma(w)
+	r.checkRegistry(w)
 	effective, statuses, err := w.Effectives(w.Workloads)
 	if err != nil {
 		return nil, err
 	}
 	found := lint.Run(lint.Input{Mesh: w.Mesh, Objects: w.Objects, Workloads: w.Workloads, Effectives: effective, Statuses: statuses, Ztunnel: ztunnel})
 	for _, f := range found {
-		if !slices.Contains(ignore, f.ID) {
-			r.warn(problemJSON{f.ID, f.Source, &f.Ref, f.Field, f.Message})
-		}
+		r.warn(problemJSON{f.ID, f.Source, &f.Ref, f.Field, f.Message})
 	}
 	return r, nil
 }

@@ -72,10 +72,7 @@ func (c *compileFlags) run(cmd *cobra.Command) error {
 	err := c.check()
 	var w *World
 	if err == nil {
-		w, err = c.source.Load(cmd.Context())
-	}
-	if err == nil {
-		err = w.Invalid()
+		w, err = c.source.loadValid(cmd.Context())
 	}
 	if err == nil {
 		err = c.keys.Read(w)

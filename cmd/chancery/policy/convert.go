@@ -30,10 +30,7 @@ func convertCommand() *cobra.Command {
 		Example: "  chancery policy convert policies/ > converted.yaml",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			f.Files = append(f.Files, args...)
-			if err := convert(cmd, f, format); err != nil {
-				return fmt.Errorf("policy convert: %w", err)
-			}
-			return nil
+			return cli.Prefix("policy convert", convert(cmd, f, format))
 		},
 	}
 	f.Add(cmd)
@@ -45,10 +42,7 @@ func convert(cmd *cobra.Command, f *SourceFlags, format string) error {
 	if err := process.CheckFormat(format, "yaml", "json"); err != nil {
 		return err
 	}
-	w, err := f.Load(cmd.Context())
-	if err == nil {
-		err = w.Invalid()
-	}
+	w, err := f.loadValid(cmd.Context())
 	if err != nil {
 		return err
 	}

@@ -267,10 +267,7 @@ func (d *diffFlags) load(ctx context.Context, name string) (*World, error) {
 		plain.Server.Socket = ""
 	}
 	plain.Files = append(plain.Files, shared...)
-	w, err := plain.Load(ctx)
-	if err == nil {
-		err = w.Invalid()
-	}
+	w, err := plain.loadValid(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}

@@ -100,10 +100,7 @@ func (q *explainFlags) run(cmd *cobra.Command) error {
 	if err := q.check(cmd.Flags().Changed); err != nil {
 		return fmt.Errorf("policy explain: %w", err)
 	}
-	w, err := q.source.Load(cmd.Context())
-	if err == nil {
-		err = w.Invalid()
-	}
+	w, err := q.source.loadValid(cmd.Context())
 	if err == nil {
 		err = q.keys.Read(w)
 	}

@@ -203,9 +203,6 @@ func about(d yamldoc.Document) string {
 
 // policy adds an object. A duplicate is an error, because an API server holds only one.
 func (w *World) policy(o policy.Object) {
-	if w.first == nil {
-		w.first = map[policy.Ref]string{}
-	}
 	if before, twice := w.first[o.Ref]; twice && o.Ref.Name != "" {
 		if o.Ref.Kind == "Namespace" && o.Errors == nil && slices.ContainsFunc(w.Objects, func(first policy.Object) bool {
 			return first.Ref == o.Ref && reflect.DeepEqual(first.Spec, o.Spec)
@@ -218,7 +215,7 @@ func (w *World) policy(o policy.Object) {
 		o.Peer = nil
 		o.Request = nil
 	} else {
-		w.first[o.Ref] = o.Source
+		w.first = lazymap.With(w.first, o.Ref, o.Source)
 	}
 	w.Objects = append(w.Objects, o)
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/chancery-project/chancery/internal/lib/lazymap"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/internal/lib/yamldoc"
 	"github.com/chancery-project/chancery/internal/mesh"
@@ -83,11 +84,8 @@ func (w *World) kumaDocument(d yamldoc.Document, source string) bool {
 	}
 	o := registry.Decode(cluster, kind, d.JSON, cmp.Or(w.DefaultNamespace, "default"))
 	o.Source = source
-	if k.first == nil {
-		k.first = map[string]string{}
-	}
 	if key := kumaRef(o).String(); k.first[key] == "" {
-		k.first[key] = source
+		k.first = lazymap.With(k.first, key, source)
 	} else if source != sourceCluster {
 		o.Errors = append(o.Errors, model.Problem{Field: "name",
 			Message: "duplicate, first defined at " + k.first[key]})
@@ -139,7 +137,7 @@ func (w *World) compileKuma(all []*workloads.Workload) *kuma.Mesh {
 	return kuma.Compile(in)
 }
 
-func (r *report) checkKuma(w *World, ignore []string) {
+func (r *report) checkKuma(w *World) {
 	if len(w.kuma.objects) == 0 {
 		return
 	}
@@ -154,16 +152,14 @@ func (r *report) checkKuma(w *World, ignore []string) {
 				r.fault(one)
 			} else {
 				one.Lint = lint.Reading
-				if !slices.Contains(ignore, lint.Reading) {
-					r.warn(one)
-				}
+				r.warn(one)
 			}
 		}
 	}
 	m := w.compileKuma(w.Workloads)
 	r.Notes = append(r.Notes, m.Notes()...)
 	for _, one := range m.Warnings {
-		if !slices.Contains(ignore, lint.Reading) && !one.Object.Closed {
+		if !one.Object.Closed {
 			r.warn(problemJSON{Lint: lint.Reading, Source: one.Object.Source, Object: kumaRef(one.Object),
 				Message: one.Message})
 		}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/chancery-project/chancery/internal/lib/lazymap"
 	"github.com/chancery-project/chancery/internal/lib/yamldoc"
 	"github.com/chancery-project/chancery/internal/mesh/control"
 	"github.com/chancery-project/chancery/internal/mesh/destinationrule"
@@ -61,12 +62,9 @@ func (w *World) registryDocument(d yamldoc.Document, source string) bool {
 	}
 	o := registry.DecodeDocument(cluster, kind, d, cmp.Or(w.DefaultNamespace, "default"))
 	o.Source = source
-	if r.first == nil {
-		r.first = map[registry.Key]string{}
-	}
 	switch key := (registry.Key{Kind: kind, Name: o.Name}); {
 	case r.first[key] == "":
-		r.first[key] = source
+		r.first = lazymap.With(r.first, key, source)
 	case source == sourceCluster: // a file overrides it
 		return false
 	default:
@@ -128,7 +126,7 @@ func (w *World) skipped(source, message string) {
 	}
 }
 
-func (r *report) checkRegistry(w *World, ignore []string) {
+func (r *report) checkRegistry(w *World) {
 	if c := w.registry.config; c != nil && c.EnforceRegistryOnly { // the config may be read after the files
 		w.unenforced = slices.DeleteFunc(w.unenforced, func(x Wrong) bool {
 			return strings.Contains(x.Message, " mesh.enforceRegistryOnly")
@@ -137,19 +135,17 @@ func (r *report) checkRegistry(w *World, ignore []string) {
 	r.Objects += w.registry.rules
 	for _, o := range w.registry.objects {
 		ref := &model.Ref{Group: o.Kind.Group, Kind: o.Kind.Kind, Namespace: o.Namespace, Name: o.Name.Name}
-		r.object(o, ref, ignore)
+		r.object(o, ref)
 	}
-	r.checkEgress(w, ignore)
+	r.checkEgress(w)
 	for _, one := range w.unenforced {
-		if !slices.Contains(ignore, lint.Ignored) {
-			r.warn(problemJSON{Lint: lint.Ignored, Source: one.At, Message: one.Message})
-		}
+		r.warn(problemJSON{Lint: lint.Ignored, Source: one.At, Message: one.Message})
 	}
 }
 
 // checkEgress reports what a server would make of the entries and rules together. Without its config, it assumes that
 // every namespace may open hosts, and notes what closes otherwise.
-func (r *report) checkEgress(w *World, ignore []string) {
+func (r *report) checkEgress(w *World) {
 	objects := slices.Concat(w.registry.objects, w.registry.services)
 	assumed := control.Config{RootNamespace: w.Mesh.RootNamespace, EgressNamespaces: []string{"*"}}
 	note := func(x control.Remark, condition string) {
@@ -160,7 +156,7 @@ func (r *report) checkEgress(w *World, ignore []string) {
 		said[x] = true
 		if x.Note {
 			note(x, "")
-		} else if !slices.Contains(ignore, lint.Ignored) {
+		} else {
 			ref := &model.Ref{Group: x.Kind.Group, Kind: x.Kind.Kind, Namespace: x.Namespace, Name: x.Name.Name}
 			r.warn(problemJSON{Lint: lint.Ignored, Source: x.Source, Object: ref, Message: x.Message})
 		}
@@ -177,13 +173,11 @@ func (r *report) checkEgress(w *World, ignore []string) {
 }
 
 // object reports the errors of a registry object, and the fields that are not enforced.
-func (r *report) object(o *registry.Object, ref *model.Ref, ignore []string) {
+func (r *report) object(o *registry.Object, ref *model.Ref) {
 	for _, p := range o.Errors {
 		r.fault(problemJSON{Source: o.Source, Object: ref, Field: p.Field, Message: p.Message})
 	}
 	for _, p := range o.Warnings {
-		if !slices.Contains(ignore, lint.Reading) {
-			r.warn(problemJSON{lint.Reading, o.Source, ref, p.Field, p.Message})
-		}
+		r.warn(problemJSON{lint.Reading, o.Source, ref, p.Field, p.Message})
 	}
 }

@@ -174,10 +174,7 @@ func (s *simulateFlags) run(ctx context.Context, stdin io.Reader) (*simulation, 
 	if s.log == "" {
 		return nil, errors.New("--access-log is required; give a file with Envoy's access log")
 	}
-	w, err := s.source.Load(ctx)
-	if err == nil {
-		err = w.Invalid()
-	}
+	w, err := s.source.loadValid(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -169,6 +169,15 @@ func (f *SourceFlags) Load(ctx context.Context) (*World, error) {
 	return w, nil
 }
 
+// loadValid is Load for a command whose result would be misleading without an invalid object.
+func (f *SourceFlags) loadValid(ctx context.Context) (*World, error) {
+	w, err := f.Load(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return w, w.Invalid()
+}
+
 // settings resolves the world's settings, and returns the server's export if a server is a source.
 func (f *SourceFlags) settings(
 	ctx context.Context, w *World, all *shared,

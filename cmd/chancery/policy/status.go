@@ -15,6 +15,7 @@ import (
 	"github.com/chancery-project/chancery/cmd/chancery/dev"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/enforcement"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/internal/policies/linkerd"
 	"github.com/chancery-project/chancery/internal/process"
@@ -45,15 +46,12 @@ func StatusCommand() *cobra.Command {
 			if len(args) == 1 {
 				q.Namespace, q.Name, _ = strings.Cut(args[0], "/")
 			}
-			if err := runStatus(cmd.Context(), &server, q, format, cmd.OutOrStdout()); err != nil {
-				return fmt.Errorf("policy status: %w", err)
-			}
-			return nil
+			return cli.Prefix("policy status", runStatus(cmd.Context(), &server, q, format, cmd.OutOrStdout()))
 		},
 	}
 	server.Dev = dev.DefaultAdmin()
 	server.Add(cmd)
-	cmd.Flags().StringVarP(&format, "output", "o", "text", "output format: text or json")
+	AddFormat(cmd, &format)
 	return cmd
 }
 
@@ -107,20 +105,9 @@ type rejectionJSON struct {
 }
 
 func showStatus(out io.Writer, format string, all *listJSON) error {
-	invalid := 0
-	rejected := 0
-	unresolved := 0
-	for _, one := range all.Policies {
-		if !one.Accepted {
-			invalid++
-		}
-		if len(one.Rejections) > 0 {
-			rejected++
-		}
-		if len(one.Unresolved) > 0 {
-			unresolved++
-		}
-	}
+	invalid := lists.Count(all.Policies, func(p policyJSON) bool { return !p.Accepted })
+	rejected := lists.Count(all.Policies, func(p policyJSON) bool { return len(p.Rejections) > 0 })
+	unresolved := lists.Count(all.Policies, func(p policyJSON) bool { return len(p.Unresolved) > 0 })
 	if err := cli.Print(out, format, all, func(out io.Writer) { printStatus(out, all) }); err != nil {
 		return err
 	}
@@ -143,7 +130,7 @@ func showStatus(out io.Writer, format string, all *listJSON) error {
 }
 
 func printStatus(out io.Writer, all *listJSON) {
-	line := func(format string, args ...any) { fmt.Fprintln(out, process.Printable(fmt.Sprintf(format, args...))) }
+	line := Printer{Out: out}.Line
 	if len(all.Policies) == 0 {
 		line("no policies")
 	}

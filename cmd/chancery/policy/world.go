@@ -1,6 +1,7 @@
 package policy
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -179,31 +180,24 @@ func denying(o policy.Object) string {
 // it. An invalid object in a cluster or server is not an error: it denies all traffic to its target there and here, and
 // a note says so.
 func (w *World) Invalid() error {
-	var first string
-	n := 0
-	add := func(s string) {
-		n++
-		if n == 1 {
-			first = s
-		}
-	}
+	var all []string
 	for _, o := range w.Objects {
 		if len(o.Errors) > 0 && (o.Source == sourceServer || o.Source == sourceCluster) {
 			w.Notes = append(w.Notes, denying(o))
 			continue
 		}
 		for _, p := range o.Errors {
-			add(fmt.Sprintf("%s: %s: %s", o.Source, o.Ref, p))
+			all = append(all, fmt.Sprintf("%s: %s: %s", o.Source, o.Ref, p))
 		}
 	}
 	for _, one := range w.Wrong {
-		add(one.At + ": " + one.Message)
+		all = append(all, one.At+": "+one.Message)
 	}
-	switch n {
+	switch len(all) {
 	case 0:
 		return nil
 	case 1:
-		return fmt.Errorf("%s", first)
+		return errors.New(all[0])
 	}
-	return fmt.Errorf("%s (and %d more; `chancery policy check` lists them all)", first, n-1)
+	return fmt.Errorf("%s (and %d more; `chancery policy check` lists them all)", all[0], len(all)-1)
 }

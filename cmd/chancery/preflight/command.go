@@ -2,6 +2,7 @@
 package preflight
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -80,14 +81,11 @@ func show(out io.Writer, format, host string, results []preflight.Result) error 
 		verdict = e
 	}
 	if format == "json" {
-		if err := process.WriteJSON(out, struct {
+		return cmp.Or(process.WriteJSON(out, struct {
 			Cluster string             `json:"cluster"`
 			Passed  bool               `json:"passed"`
 			Results []preflight.Result `json:"results"`
-		}{host, verdict == nil, results}); err != nil {
-			return err
-		}
-		return verdict
+		}{host, verdict == nil, results}), verdict)
 	}
 	fmt.Fprintf(out, "Cluster %s\n\n", host)
 	for _, r := range results {

@@ -38,10 +38,7 @@ func bootstrapCommand(defaultSocket string) *cobra.Command {
 		Example: "  chancery proxy bootstrap --out envoy.json\n" +
 			"  chancery proxy bootstrap --inbound 8443=8080 --outbound 5432=shop/db:5432 --out envoy.json",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := b.run(cmd.OutOrStdout(), cmd.ErrOrStderr()); err != nil {
-				return fmt.Errorf("proxy bootstrap: %w", err)
-			}
-			return nil
+			return cli.Prefix("proxy bootstrap", b.run(cmd.OutOrStdout(), cmd.ErrOrStderr()))
 		},
 	}
 	f := cmd.Flags()

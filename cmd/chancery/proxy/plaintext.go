@@ -28,10 +28,7 @@ func plaintextCommand() *cobra.Command {
 			"Exit code 0: all logged traffic used mTLS. 2: some did not. 1: an error, such as logs without traffic.",
 		Example: "  kubectl logs -n shop -l app=cart --all-containers --tail=-1 | chancery proxy plaintext",
 		RunE: func(cmd *cobra.Command, files []string) error {
-			if err := findPlaintext(cmd, files, format); err != nil {
-				return fmt.Errorf("proxy plaintext: %w", err)
-			}
-			return nil
+			return cli.Prefix("proxy plaintext", findPlaintext(cmd, files, format))
 		},
 	}
 	cli.AddFormat(cmd, &format)

@@ -31,10 +31,7 @@ func waypointCommand() *cobra.Command {
 			"pods admit only the waypoint. See docs/integrations/waypoint.md.",
 		Example: "  chancery proxy waypoint shop/waypoint --backends app=cart --image IMAGE >waypoint.yaml",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := printWaypoint(cmd.OutOrStdout(), args[0], backends, config); err != nil {
-				return fmt.Errorf("proxy waypoint: %w", err)
-			}
-			return nil
+			return cli.Prefix("proxy waypoint", printWaypoint(cmd.OutOrStdout(), args[0], backends, config))
 		},
 	}
 	f := cmd.Flags()

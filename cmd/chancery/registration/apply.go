@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/online"
 	pb "github.com/chancery-project/chancery/internal/api/registrationsv1"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/machines/regfile"
@@ -18,14 +19,14 @@ import (
 
 // applyFlags holds the flags of `registration apply`.
 type applyFlags struct {
-	common
+	online.Options
 	files, parents, prefixes []string
 	dryRun, prune, skip      bool
 }
 
 func applyCommand() *cobra.Command {
 	a := new(applyFlags)
-	cmd := &cobra.Command{
+	cmd := a.AddTo(&cobra.Command{
 		Use:   "apply -f FILE|DIR -c FILE|--admin ADDRESS",
 		Short: "Create and update registrations from a file", Args: cli.NoArgs,
 		Long: "Makes all changes that a YAML or JSON file needs, or none. The file lists registrations, or is the " +
@@ -33,7 +34,7 @@ func applyCommand() *cobra.Command {
 			"Changed\nregistrations keep their place in the order.",
 		Example: "  chancery registration apply -f registrations.yaml --prune --dry-run -c server.yaml",
 		RunE:    func(cmd *cobra.Command, _ []string) error { return a.run(cmd) },
-	}
+	})
 	flags := cmd.Flags()
 	flags.StringArrayVarP(&a.files, "file", "f", nil,
 		"file with registrations, directory tree of such .yaml, .yml and .json files, or - for standard input (repeatable)")
@@ -43,7 +44,6 @@ func applyCommand() *cobra.Command {
 	flags.BoolVar(&a.skip, "skip-unsupported", false, "leave out the entries of SPIRE's that cannot be carried over")
 	flags.StringArrayVar(&a.parents, "parent", nil,
 		"target for a parent ID of SPIRE's, as ID=machine:NAME or ID=group:NAME (repeatable)")
-	a.add(cmd)
 	return cmd
 }
 
@@ -88,7 +88,7 @@ func (a *applyFlags) run(cmd *cobra.Command) error {
 	if err != nil {
 		return a.refuse(cmd, q.Unsupported, err)
 	}
-	resp, err := call(cmd, &a.common, q, pb.RegistrationsClient.ApplyRegistrations)
+	resp, err := call(cmd, &a.Options, q, pb.RegistrationsClient.ApplyRegistrations)
 	if err != nil {
 		return err
 	}
@@ -101,7 +101,7 @@ func (a *applyFlags) run(cmd *cobra.Command) error {
 // refuse has the server audit the refusal of a file. The error names the cause even if no server answers.
 func (a *applyFlags) refuse(cmd *cobra.Command, unsupported bool, cause error) error {
 	problem := process.Printable(text.Shorten(cause.Error(), 2000))
-	_, err := call(cmd, &a.common, &pb.ApplyRegistrationsRequest{FileError: problem, Unsupported: unsupported},
+	_, err := call(cmd, &a.Options, &pb.ApplyRegistrationsRequest{FileError: problem, Unsupported: unsupported},
 		pb.RegistrationsClient.ApplyRegistrations)
 	if err != nil && strings.Contains(err.Error(), problem) {
 		return err
@@ -154,7 +154,7 @@ func (a *applyFlags) print(cmd *cobra.Command, resp *pb.ApplyRegistrationsRespon
 			}
 		}
 	}
-	if a.format == "json" {
+	if a.Format == "json" {
 		return process.WriteJSON(cmd.OutOrStdout(), result)
 	}
 	summary := "%d created, %d updated, %d deleted, %d unchanged.\n"

@@ -9,9 +9,10 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
 
-	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/online"
 	pb "github.com/chancery-project/chancery/internal/api/registrationsv1"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 )
 
 const timeout = time.Minute
@@ -26,24 +27,13 @@ func Command() *cobra.Command {
 	return cmd
 }
 
-// common holds the flags of each subcommand.
-type common struct {
-	server admin.Flags
-	format string
-}
-
-func (c *common) add(cmd *cobra.Command) {
-	c.server.Add(cmd)
-	cli.AddFormat(cmd, &c.format)
-}
-
 // call makes one call to the server, and prefixes its error with the subcommand.
 func call[Request, Response any](
-	cmd *cobra.Command, c *common, request Request,
+	cmd *cobra.Command, o *online.Options, request Request,
 	method func(pb.RegistrationsClient, context.Context, Request, ...grpc.CallOption) (Response, error),
 ) (resp Response, err error) {
 	send := func(ctx context.Context) (err error) {
-		resp, err = cli.Call(ctx, c.server.Path, timeout, pb.NewRegistrationsClient, method, request)
+		resp, err = cli.Call(ctx, o.Server.Path, timeout, pb.NewRegistrationsClient, method, request)
 		return err
 	}
 	if dryRun, _ := cmd.Flags().GetBool("dry-run"); !dryRun && isTerminal(cmd.InOrStdin()) && isTerminal(cmd.ErrOrStderr()) {
@@ -51,16 +41,13 @@ func call[Request, Response any](
 	} else {
 		err = send(cmd.Context())
 	}
-	if err != nil {
-		err = fmt.Errorf("registration %s: %w", cmd.Name(), err)
-	}
-	return resp, err
+	return resp, cli.Prefix("registration "+cmd.Name(), err)
 }
 
 func createCommand() *cobra.Command {
-	c := new(common)
+	o := new(online.Options)
 	f := new(fields)
-	cmd := &cobra.Command{
+	cmd := o.AddTo(&cobra.Command{
 		Use:   "create --id ID --machine NAME|--group GROUP --selector TYPE:VALUE... -c FILE|--admin ADDRESS",
 		Short: "Give an identity to the processes that match all selectors", Args: cli.NoArgs,
 		Long: "Gives a SPIFFE ID to the processes that match all selectors, on one machine or on each machine of a " +
@@ -73,10 +60,10 @@ func createCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := checkSupport(cmd, c, q); err != nil {
+			if err := checkSupport(cmd, o, q); err != nil {
 				return err
 			}
-			resp, err := call(cmd, c, q, pb.RegistrationsClient.CreateRegistration)
+			resp, err := call(cmd, o, q, pb.RegistrationsClient.CreateRegistration)
 			if err != nil {
 				return err
 			}
@@ -86,57 +73,53 @@ func createCommand() *cobra.Command {
 					"registration %s without it", r.ID)
 			}
 			warn(cmd, append(resp.GetWarnings(), unmatched(r)...)...)
-			return printCreated(cmd.OutOrStdout(), c.format, r, resp.GetExisted())
+			return printCreated(cmd.OutOrStdout(), o.Format, r, resp.GetExisted())
 		},
-	}
+	})
 	f.add(cmd)
-	c.add(cmd)
 	return cmd
 }
 
 func listCommand() *cobra.Command {
-	c := new(common)
+	o := new(online.Options)
 	q := new(pb.ListRegistrationsRequest)
-	cmd := &cobra.Command{
+	cmd := o.AddTo(&cobra.Command{
 		Use: "list -c FILE|--admin ADDRESS", Short: "List registrations", Args: cli.NoArgs,
 		Long: "Prints the registrations, oldest first, with the number of enrolled machines that each applies to.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			var all []*pb.RegistrationInfo
+			all := []view{}
 			err := cli.EachPage(func(size uint32, token string) (string, error) {
 				q.PageSize = size
 				q.PageToken = token
-				page, err := call(cmd, c, q, pb.RegistrationsClient.ListRegistrations)
-				all = append(all, page.GetRegistrations()...)
+				page, err := call(cmd, o, q, pb.RegistrationsClient.ListRegistrations)
+				all = append(all, lists.Map(page.GetRegistrations(), viewOf)...)
 				return page.GetNextPageToken(), err
 			})
 			if err != nil {
 				return err
 			}
-			return printList(cmd.OutOrStdout(), c.format, all)
+			return printList(cmd.OutOrStdout(), o.Format, all)
 		},
-	}
+	})
 	cmd.Flags().StringVar(&q.Machine, "machine", "", "list only those of this machine and of its group")
 	cmd.Flags().StringVar(&q.Group, "group", "", "list only those of this group")
-	c.add(cmd)
 	return cmd
 }
 
 func deleteCommand() *cobra.Command {
-	c := new(common)
-	cmd := &cobra.Command{
+	o := new(online.Options)
+	return o.AddTo(&cobra.Command{
 		Use: "delete REGISTRATION -c FILE|--admin ADDRESS", Short: "Delete a registration", Args: cli.OneArg,
 		Long: "Deletes a registration, named as in the first column of `chancery registration list`. Agents " +
 			"withdraw its\nSVIDs. Copies that a workload has kept stay valid until they expire or are revoked.",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			resp, err := call(cmd, c, &pb.DeleteRegistrationRequest{Id: args[0]},
+			resp, err := call(cmd, o, &pb.DeleteRegistrationRequest{Id: args[0]},
 				pb.RegistrationsClient.DeleteRegistration)
 			if err != nil {
 				return err
 			}
 			warn(cmd, resp.GetWarnings()...)
-			return printDeleted(cmd.OutOrStdout(), c.format, viewOf(resp.GetRegistration()))
+			return printDeleted(cmd.OutOrStdout(), o.Format, viewOf(resp.GetRegistration()))
 		},
-	}
-	c.add(cmd)
-	return cmd
+	})
 }

@@ -60,16 +60,11 @@ func filesBelow(dir string, parents []string) (files []string, _ error) {
 func (a *applyFlags) read(stdin io.Reader, parents map[string]regfile.Target) (*regfile.File, error) {
 	var all regfile.Input
 	for _, name := range a.files {
-		var data []byte
-		var err error
-		if name == "-" {
-			name = "standard input"
-			data, err = infile.ReadAll(name, stdin, regfile.MaxSize)
-		} else {
-			data, err = infile.Read(name, regfile.MaxSize)
-		}
+		data, err := infile.ReadOrStdin(name, stdin, regfile.MaxSize)
 		if err != nil {
 			return nil, err
+		} else if name == "-" {
+			name = "standard input"
 		}
 		prefix := ""
 		if len(a.files) > 1 {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	pb "github.com/chancery-project/chancery/internal/api/registrationsv1"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/internal/machines/regfile"
@@ -107,34 +108,22 @@ func (v view) String() string {
 }
 
 func printCreated(out io.Writer, format string, v view, existed bool) error {
-	if format == "json" {
-		return process.WriteJSON(out, struct {
-			view
-			Existed bool `json:"existed"`
-		}{v, existed})
-	}
 	message := "Created registration %s: %s.\n"
 	if existed {
 		message = "Registration %s already exists: %s.\n"
 	}
-	_, err := fmt.Fprintf(out, message, v.ID, v)
-	return err
+	return cli.Printf(out, format, struct {
+		view
+		Existed bool `json:"existed"`
+	}{v, existed}, message, v.ID, v)
 }
 
 func printDeleted(out io.Writer, format string, v view) error {
-	if format == "json" {
-		return process.WriteJSON(out, v)
-	}
-	_, err := fmt.Fprintf(out, "Deleted registration %s: %s.\n"+
+	return cli.Printf(out, format, v, "Deleted registration %s: %s.\n"+
 		"SVIDs already issued stay valid until they expire; see `chancery revoke --help`.\n", v.ID, v)
-	return err
 }
 
-func printList(out io.Writer, format string, all []*pb.RegistrationInfo) error {
-	views := []view{}
-	for _, r := range all {
-		views = append(views, viewOf(r))
-	}
+func printList(out io.Writer, format string, views []view) error {
 	if format == "json" {
 		return process.WriteJSON(out, map[string]any{"registrations": views})
 	}

@@ -2,19 +2,18 @@ package registration
 
 import (
 	"errors"
-	"fmt"
 
 	"github.com/spf13/cobra"
 
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/online"
 	pb "github.com/chancery-project/chancery/internal/api/registrationsv1"
-	"github.com/chancery-project/chancery/internal/process"
 )
 
 func updateCommand() *cobra.Command {
-	c := new(common)
+	o := new(online.Options)
 	f := new(fields)
-	cmd := &cobra.Command{
+	cmd := o.AddTo(&cobra.Command{
 		Use:   "update REGISTRATION -c FILE|--admin ADDRESS",
 		Short: "Change a registration and keep its place in the order", Args: cli.OneArg,
 		Long: "Changes the fields whose flags are given; a repeatable flag replaces the whole list, and '' or 0 " +
@@ -29,27 +28,22 @@ func updateCommand() *cobra.Command {
 			if len(q.Fields) == 0 {
 				return errors.New("registration update: nothing to change; give a flag such as --selector")
 			}
-			change, err := call(cmd, c, q, pb.RegistrationsClient.UpdateRegistration)
+			change, err := call(cmd, o, q, pb.RegistrationsClient.UpdateRegistration)
 			if err != nil {
 				return err
 			}
 			after := viewOf(change.GetAfter())
 			warn(cmd, append(change.GetWarnings(), unmatched(after)...)...)
-			if c.format == "json" {
-				return process.WriteJSON(cmd.OutOrStdout(), struct {
-					view
-					Replaces string `json:"replaces"`
-				}{after, args[0]})
-			}
 			message := "Updated registration %[1]s, now %[2]s: %[3]s.\n"
 			if after.ID == args[0] {
 				message = "Registration %[1]s is unchanged: %[3]s.\n"
 			}
-			_, err = fmt.Fprintf(cmd.OutOrStdout(), message, args[0], after.ID, after)
-			return err
+			return cli.Printf(cmd.OutOrStdout(), o.Format, struct {
+				view
+				Replaces string `json:"replaces"`
+			}{after, args[0]}, message, args[0], after.ID, after)
 		},
-	}
+	})
 	f.add(cmd)
-	c.add(cmd)
 	return cmd
 }

@@ -18,8 +18,8 @@ import (
 	"github.com/chancery-project/chancery/ca/board"
 	"github.com/chancery-project/chancery/ca/checkup"
 	"github.com/chancery-project/chancery/ca/replica"
-	adminflags "github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/online"
 	"github.com/chancery-project/chancery/cmd/chancery/status"
 	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
 	"github.com/chancery-project/chancery/internal/adminapi"
@@ -34,16 +34,15 @@ import (
 func Command() *cobra.Command {
 	cmd := &cobra.Command{Use: "replica", Short: "List the servers that share a store, or remove one",
 		Args: cli.Group, RunE: cli.Help}
-	var format string
-	var listed, forgetting adminflags.Flags
-	lists := &cobra.Command{
+	var listed, forgetting online.Options
+	lists := listed.AddTo(&cobra.Command{
 		Use: "list -c FILE|--admin ADDRESS", Short: "List the servers that share the store", Args: cli.NoArgs,
 		Long: "Prints each replica in the authority document: its log, when it was last seen, the document version " +
 			"it uses,\n" +
 			"its release, and whether it is the leader or was declared dead.\n" +
 			"With -c, it reads the store if no server is running.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			s, err := server.LoadTarget(listed.Config, listed.Socket)
+			s, err := server.LoadTarget(listed.Server.Config, listed.Server.Socket)
 			if err != nil {
 				return err
 			}
@@ -56,11 +55,10 @@ func Command() *cobra.Command {
 				address = s.Settings.AdminSocket()
 			}
 			releases := adminstatus.ReplicaReleases(cmd.Context(), address)
-			return print(cmd.OutOrStdout(), format, resp, releases, time.Now())
+			return print(cmd.OutOrStdout(), listed.Format, resp, releases, time.Now())
 		},
-	}
-	cli.AddFormat(lists, &format)
-	forgets := &cobra.Command{
+	})
+	forgets := forgetting.AddTo(&cobra.Command{
 		Use:   "forget -c FILE|--admin ADDRESS NAME",
 		Short: "Declare a permanently stopped replica dead", Args: cli.OneArg,
 		Long: "Declares a replica dead: issuer changes no longer wait for it, and it is removed from the authority " +
@@ -71,16 +69,13 @@ func Command() *cobra.Command {
 			"state.mark\n" +
 			"registers again. With -c, it changes the store directly if no server is running.",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			s, err := server.LoadTarget(forgetting.Config, forgetting.Socket)
+			s, err := server.LoadTarget(forgetting.Server.Config, forgetting.Server.Socket)
 			if err != nil {
 				return err
 			}
-			return forget(cmd.Context(), s, args[0], format, cmd.OutOrStdout())
+			return forget(cmd.Context(), s, args[0], forgetting.Format, cmd.OutOrStdout())
 		},
-	}
-	cli.AddFormat(forgets, &format)
-	listed.Add(lists)
-	forgetting.Add(forgets)
+	})
 	cmd.AddCommand(lists, forgets)
 	return cmd
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/online"
 	"github.com/chancery-project/chancery/internal/admin/revoking"
 	"github.com/chancery-project/chancery/internal/adminapi"
 	"github.com/chancery-project/chancery/internal/lib/text"
@@ -33,10 +34,9 @@ const incompleteHelp = "Exit code 2 (INCOMPLETE): the revocation is stored, but 
 
 // Command returns `chancery revoke`.
 func Command() *cobra.Command {
-	var server admin.Flags
+	var o online.Options
 	var ask options
-	var format string
-	cmd := &cobra.Command{
+	cmd := o.AddTo(&cobra.Command{
 		Use:   "revoke SERIAL|SPIFFE-ID|--issued-before T|--node N [--dry-run] -c FILE|--admin ADDRESS",
 		Short: "Revoke certificates and identities",
 		Long: "Revokes a certificate by serial (hex), all certificates of a SPIFFE ID, all issued before a time, or " +
@@ -61,7 +61,7 @@ func Command() *cobra.Command {
 				return fmt.Errorf("revoke: %w", err)
 			}
 			if p := req.GetPredicate(); p.GetSpiffeId() != "" {
-				p.SpiffeId, err = cli.FullID(cmd.Context(), p.GetSpiffeId(), server.Path)
+				p.SpiffeId, err = cli.FullID(cmd.Context(), p.GetSpiffeId(), o.Server.Path)
 				if err != nil {
 					return fmt.Errorf("revoke: %w", err)
 				}
@@ -70,15 +70,14 @@ func Command() *cobra.Command {
 				fmt.Fprintf(cmd.ErrOrStderr(), "Warning: --wait is limited to %s; `chancery revoke list` shows later "+
 					"acknowledgments\n", distribution.MaxWait)
 			}
-			resp, delivery, err := send(cmd.Context(), &server, req)
+			resp, delivery, err := send(cmd.Context(), &o.Server, req)
 			if err != nil {
 				return fmt.Errorf("revoke: %w", err)
 			}
 			warnIfNoMatch(cmd.ErrOrStderr(), req, resp)
-			return printRevoked(cmd.OutOrStdout(), format, req, resp, delivery)
+			return printRevoked(cmd.OutOrStdout(), o.Format, req, resp, delivery)
 		},
-	}
-	server.Add(cmd)
+	})
 	cmd.Flags().BoolVar(&ask.dryRun, "dry-run", false, "only print what would be revoked")
 	cmd.Flags().StringVar(&ask.before, "issued-before", "",
 		"revoke certificates issued before this time: RFC 3339, a date, or a duration ago such as 2h or 7d")
@@ -89,7 +88,6 @@ func Command() *cobra.Command {
 		" (default: unspecified)")
 	cli.AddDuration(cmd, &ask.wait, "wait", revoking.DefaultWait,
 		"how long to wait for replicas and agents, at most 30s")
-	cli.AddFormat(cmd, &format)
 	cmd.AddCommand(listCommand())
 	return cmd
 }
@@ -168,16 +166,15 @@ func (a *options) request(args []string, now time.Time) (*chanceryv1.RevokeReque
 }
 
 func listCommand() *cobra.Command {
-	var server admin.Flags
-	var format string
-	cmd := &cobra.Command{
+	var o online.Options
+	return o.AddTo(&cobra.Command{
 		Use: "list -c FILE|--admin ADDRESS", Short: "List revocations and their delivery to agents", Args: cli.NoArgs,
 		Long: "Prints the current revocations, how many agents have the latest CRLs, and which consumers do not " +
 			"enforce them.\n" +
 			"\n" +
 			incompleteHelp,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			address, err := server.Path(cmd.Context())
+			address, err := o.Server.Path(cmd.Context())
 			if err != nil {
 				return fmt.Errorf("revoke list: %w", err)
 			}
@@ -185,19 +182,15 @@ func listCommand() *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("revoke list: %w", err)
 			}
-			return printList(cmd.OutOrStdout(), format, resp, delivery)
+			return printList(cmd.OutOrStdout(), o.Format, resp, delivery)
 		},
-	}
-	server.Add(cmd)
-	cli.AddFormat(cmd, &format)
-	return cmd
+	})
 }
 
 // RestoreCommand returns `chancery restore`.
 func RestoreCommand() *cobra.Command {
-	var server admin.Flags
-	var format string
-	cmd := &cobra.Command{
+	var o online.Options
+	return o.AddTo(&cobra.Command{
 		Use: "restore SPIFFE-ID -c FILE|--admin ADDRESS", Short: "Allow a revoked identity to get certificates again",
 		Args: cli.OneArg,
 		Long: "Lifts the revocation of a SPIFFE ID, or of its path, so that it can get new certificates. Revoked\n" +
@@ -208,17 +201,17 @@ func RestoreCommand() *cobra.Command {
 					"restore a backup, use `chancery state import -c FILE BACKUP --as NAME --confirm TRUST-DOMAIN`",
 					args[0])
 			}
-			id, err := cli.FullID(cmd.Context(), args[0], server.Path)
+			id, err := cli.FullID(cmd.Context(), args[0], o.Server.Path)
 			if err != nil {
 				return fmt.Errorf("restore: %w", err)
 			}
-			_, err = cli.Call(cmd.Context(), server.Path, revoking.Timeout, chanceryv1.NewAdminClient,
+			_, err = cli.Call(cmd.Context(), o.Server.Path, revoking.Timeout, chanceryv1.NewAdminClient,
 				chanceryv1.AdminClient.Restore, &chanceryv1.RestoreRequest{SpiffeId: id})
 			if err != nil {
 				return fmt.Errorf("restore: %w", err)
 			}
-			warnings := restarts(cmd.Context(), &server, nil)
-			if format == "json" {
+			warnings := restarts(cmd.Context(), &o.Server, nil)
+			if o.Format == "json" {
 				return process.WriteJSON(cmd.OutOrStdout(), struct {
 					Restored bool     `json:"restored"`
 					SPIFFEID string   `json:"spiffeId"`
@@ -231,10 +224,7 @@ func RestoreCommand() *cobra.Command {
 			}
 			return nil
 		},
-	}
-	server.Add(cmd)
-	cli.AddFormat(cmd, &format)
-	return cmd
+	})
 }
 
 // isFile reports whether an argument names a file, although it could also be the path of a SPIFFE ID.

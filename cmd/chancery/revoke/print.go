@@ -11,6 +11,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/admin/revoking"
+	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 	"github.com/chancery-project/chancery/internal/process"
 )
@@ -24,11 +25,7 @@ type predicateJSON struct {
 }
 
 func predicateOf(p *chanceryv1.Predicate) predicateJSON {
-	out := predicateJSON{Serial: p.GetSerial(), SPIFFEID: p.GetSpiffeId(), Node: p.GetNode()}
-	if t := p.GetIssuedBefore(); t != nil {
-		out.IssuedBefore = new(t.AsTime())
-	}
-	return out
+	return predicateJSON{p.GetSerial(), p.GetSpiffeId(), adminstatus.TimeOf(p.GetIssuedBefore()), p.GetNode()}
 }
 
 func (p predicateJSON) String() string {
@@ -82,10 +79,7 @@ func printRevoked(
 			certificateJSON{c.GetSerial(), c.GetSpiffeId(), c.GetNode(), c.GetNotAfter().AsTime()})
 	}
 	if format == "json" {
-		if err := process.WriteJSON(out, v); err != nil {
-			return err
-		}
-		return incomplete(d)
+		return cmp.Or(process.WriteJSON(out, v), incomplete(d))
 	}
 	if v.DryRun {
 		fmt.Fprintf(out, "DRY RUN: nothing was changed. Revoking %s would affect ", v.Predicate)
@@ -183,13 +177,10 @@ func warnIfNoMatch(stderr io.Writer, q *chanceryv1.RevokeRequest, r *chanceryv1.
 }
 
 func certificates(n uint64) string {
-	switch n {
-	case 0:
+	if n == 0 {
 		return "no unexpired certificates"
-	case 1:
-		return "1 certificate"
 	}
-	return fmt.Sprintf("%d certificates", n)
+	return human.Count(n, "certificate")
 }
 
 // printDelivery prints how many agents have the CRLs, and which consumers ignore them.
@@ -240,18 +231,11 @@ func printList(out io.Writer, format string, r *chanceryv1.ListRevocationsRespon
 		revoking.Delivery
 	}{[]revocationJSON{}, d}
 	for _, x := range r.GetRevocations() {
-		one := revocationJSON{x.GetId(), predicateOf(x.GetPredicate()), x.GetReason(), x.GetTime().AsTime(),
-			x.GetActor(), nil, x.GetCount()}
-		if t := x.GetRestored(); t != nil {
-			one.Restored = new(t.AsTime())
-		}
-		v.Revocations = append(v.Revocations, one)
+		v.Revocations = append(v.Revocations, revocationJSON{x.GetId(), predicateOf(x.GetPredicate()), x.GetReason(),
+			x.GetTime().AsTime(), x.GetActor(), adminstatus.TimeOf(x.GetRestored()), x.GetCount()})
 	}
 	if format == "json" {
-		if err := process.WriteJSON(out, v); err != nil {
-			return err
-		}
-		return incomplete(d)
+		return cmp.Or(process.WriteJSON(out, v), incomplete(d))
 	}
 	if len(v.Revocations) == 0 {
 		fmt.Fprintln(out, "Nothing is revoked.")

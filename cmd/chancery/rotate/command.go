@@ -45,10 +45,7 @@ func (c *Asker) Ask(ctx context.Context, name string, do func(context.Context, c
 	if err := process.CheckFormat(c.format, "text", "json"); err != nil {
 		return err
 	}
-	if err := c.server.Call(ctx, callTimeout, do); err != nil {
-		return fmt.Errorf("%s %s: %w", c.name, name, err)
-	}
-	return nil
+	return cli.Prefix(c.name+" "+name, c.server.Call(ctx, callTimeout, do))
 }
 
 // Plan prints what a rotation would do.
@@ -134,7 +131,18 @@ type rotationFlags struct {
 	first             ShareFlags
 }
 
-func (w *rotationFlags) add(cmd *cobra.Command) {
+// withRotation completes a command that passes the request of its flags to run.
+func withRotation(
+	c *Asker, run func(*cobra.Command, *chanceryv1.StartRotationRequest) error, cmd *cobra.Command,
+) *cobra.Command {
+	var w rotationFlags
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		q, err := w.request()
+		if err != nil {
+			return fmt.Errorf("rotate %s: %w", cmd.Name(), err)
+		}
+		return run(cmd, q)
+	}
 	cmd.Flags().BoolVar(&w.root, "root", false, "rotate the root and its issuer")
 	cmd.Flags().BoolVar(&w.issuer, "issuer", false, "rotate the issuer under the same root")
 	cmd.Flags().BoolVar(&w.now, "now", false,
@@ -146,6 +154,8 @@ func (w *rotationFlags) add(cmd *cobra.Command) {
 	w.newRoot.Add(cmd)
 	w.first.Add(cmd, "with --root: percentage of identities to move at first, by a hash of their paths (default: 100; "+
 		"with --namespace: 0)")
+	c.Add(cmd, "text or json")
+	return cmd
 }
 
 // request validates the flags and returns their request.
@@ -178,30 +188,18 @@ func (w *rotationFlags) request() (*chanceryv1.StartRotationRequest, error) {
 }
 
 func planCommand(c *Asker) *cobra.Command {
-	var w rotationFlags
-	cmd := &cobra.Command{
+	return withRotation(c, c.Plan, &cobra.Command{
 		Use: "plan --root|--issuer [--new-root ROOT] [--now] [--reason compromised [--deadline D]] " +
 			"-c FILE|--admin ADDRESS",
 		Short: "Show what a rotation would do, and how long it may take",
 		Args:  cli.NoArgs,
 		Long: "Prints a verdict, the expected time with and without --now, who is at risk, and the longest waits.\n" +
 			"It changes nothing.",
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			q, err := w.request()
-			if err != nil {
-				return fmt.Errorf("rotate plan: %w", err)
-			}
-			return c.Plan(cmd, q)
-		},
-	}
-	w.add(cmd)
-	c.Add(cmd, "text or json")
-	return cmd
+	})
 }
 
 func startCommand(c *Asker) *cobra.Command {
-	var w rotationFlags
-	cmd := &cobra.Command{
+	return withRotation(c, c.Start, &cobra.Command{
 		Use: "start --root|--issuer [--new-root ROOT] [--now] [--reason compromised [--deadline D]] " +
 			"-c FILE|--admin ADDRESS",
 		Short: "Start a rotation", Args: cli.NoArgs,
@@ -212,17 +210,7 @@ func startCommand(c *Asker) *cobra.Command {
 			"replaces its certificates at once. --deadline limits how long it waits for consumers that do not respond.\n" +
 			"With --root, an external root can then never return. If only an issuer's key was stolen, pass --issuer and\n" +
 			"--new-root, so that `chancery rotate readmit` can allow that root again later.",
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			q, err := w.request()
-			if err != nil {
-				return fmt.Errorf("rotate start: %w", err)
-			}
-			return c.Start(cmd, q)
-		},
-	}
-	w.add(cmd)
-	c.Add(cmd, "text or json")
-	return cmd
+	})
 }
 
 // changes lists the subcommands whose request needs only the ID of the rotation.

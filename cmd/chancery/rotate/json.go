@@ -261,9 +261,4 @@ func secondsOf(d *durationpb.Duration) float64 { return d.AsDuration().Seconds()
 
 var timeOf = adminstatus.TimeOf
 
-func orEmpty(s []string) []string {
-	if s == nil {
-		return []string{}
-	}
-	return s
-}
+func orEmpty(s []string) []string { return append([]string{}, s...) }

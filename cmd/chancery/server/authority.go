@@ -11,6 +11,7 @@ import (
 
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/online"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/process"
@@ -98,9 +99,8 @@ func csrCommand() *cobra.Command {
 
 // importCommand returns `chancery authority import`.
 func importCommand() *cobra.Command {
-	var selected admin.Flags
-	var format string
-	cmd := &cobra.Command{
+	var o online.Options
+	return o.AddTo(&cobra.Command{
 		Use:   "import -c FILE|--admin ADDRESS CHAIN.pem",
 		Short: "Activate an issuer certificate signed by an external root",
 		Args:  cli.OneArg,
@@ -115,7 +115,7 @@ func importCommand() *cobra.Command {
 				return err
 			}
 			chain = pki.LowestFirst(chain)
-			s, err := server.LoadTarget(selected.Config, selected.Socket)
+			s, err := server.LoadTarget(o.Server.Config, o.Server.Socket)
 			if err != nil {
 				return err
 			}
@@ -127,12 +127,9 @@ func importCommand() *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("importing %s: %w", args[0], err)
 			}
-			return printImported(cmd.OutOrStdout(), format, selected.Again(), domain, rotation, hasParent, chain)
+			return printImported(cmd.OutOrStdout(), o.Format, o.Server.Again(), domain, rotation, hasParent, chain)
 		},
-	}
-	selected.Add(cmd)
-	cli.AddFormat(cmd, &format)
-	return cmd
+	})
 }
 
 // importedJSON is the output of `authority import -o json`.

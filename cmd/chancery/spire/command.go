@@ -12,6 +12,7 @@ import (
 
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/online"
 	"github.com/chancery-project/chancery/internal/api/spirev1"
 	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/process"
@@ -28,8 +29,8 @@ var errNotFollowing = errors.New("SPIRE's bundle is not followed; start with `ch
 
 // options are the flags of one subcommand.
 type options struct {
-	server               admin.Flags
-	format, socket       string
+	online.Options
+	socket               string
 	watch, force, dryRun bool
 
 	url, profile, endpointID, webRoots string
@@ -46,16 +47,11 @@ func Command(dev string) *cobra.Command {
 	for _, build := range []func(*options) *cobra.Command{
 		followCommand, shareCommand, statusCommand, podsCommand, dropCommand,
 	} {
-		o := &options{server: admin.Flags{Dev: dev}}
-		sub := build(o)
-		o.server.Add(sub)
-		cli.AddFormat(sub, &o.format)
+		o := &options{Options: online.Options{Server: admin.Flags{Dev: dev}}}
+		sub := o.AddTo(build(o))
 		run := sub.RunE
 		sub.RunE = func(sub *cobra.Command, args []string) error {
-			if err := run(sub, args); err != nil {
-				return fmt.Errorf("spire %s: %w", sub.Name(), err)
-			}
-			return nil
+			return cli.Prefix("spire "+sub.Name(), run(sub, args))
 		}
 		cmd.AddCommand(sub)
 	}
@@ -72,7 +68,7 @@ func statusCommand(o *options) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := printStatus(cmd.OutOrStdout(), o.format, st); err != nil || len(st.GetProblems()) == 0 {
+			if err := printStatus(cmd.OutOrStdout(), o.Format, st); err != nil || len(st.GetProblems()) == 0 {
 				return err
 			}
 			return &cli.ExitError{Code: 2, Err: errors.New("there are problems")}
@@ -89,7 +85,7 @@ func call[Q any](
 	ctx context.Context, o *options,
 	method func(spirev1.SPIREClient, context.Context, Q, ...grpc.CallOption) (*spirev1.FollowedStatus, error), q Q,
 ) (*spirev1.FollowedStatus, error) {
-	return cli.Call(ctx, o.server.Path, callTimeout, spirev1.NewSPIREClient, method, q)
+	return cli.Call(ctx, o.Server.Path, callTimeout, spirev1.NewSPIREClient, method, q)
 }
 
 func (o *options) status(ctx context.Context) (*spirev1.FollowedStatus, error) {
@@ -122,10 +118,7 @@ type step func(context.Context, *spirev1.FollowedStatus) (*spirev1.FollowedStatu
 func (o *options) keepUp(cmd *cobra.Command, next step) error {
 	ctx := cmd.Context()
 	failure := ""
-	for {
-		if !clock.Sleep(ctx, watchEvery) {
-			return nil
-		}
+	for clock.Sleep(ctx, watchEvery) {
 		st, err := o.status(ctx)
 		if err == nil && !st.GetFollowing() {
 			fmt.Fprintln(cmd.ErrOrStderr(), "SPIRE's bundle was dropped; stopping.")
@@ -135,7 +128,7 @@ func (o *options) keepUp(cmd *cobra.Command, next step) error {
 		}
 		switch {
 		case err == nil && st.GetChanged():
-			if err := printStatus(cmd.OutOrStdout(), o.format, st); err != nil {
+			if err := printStatus(cmd.OutOrStdout(), o.Format, st); err != nil {
 				return err
 			}
 			fallthrough
@@ -146,4 +139,5 @@ func (o *options) keepUp(cmd *cobra.Command, next step) error {
 			fmt.Fprintf(cmd.ErrOrStderr(), "%s; retrying every %s\n", process.Printable(failure), watchEvery)
 		}
 	}
+	return nil
 }

@@ -38,7 +38,7 @@ func (o *options) drop(cmd *cobra.Command, _ []string) error {
 		return err
 	}
 	if !st.GetFollowing() {
-		return printStatus(cmd.OutOrStdout(), o.format, st)
+		return printStatus(cmd.OutOrStdout(), o.Format, st)
 	}
 	r := dropJSON{statusJSON: toJSON(st)}
 	found := "SPIRE's agents were not checked"
@@ -61,7 +61,7 @@ func (o *options) drop(cmd *cobra.Command, _ []string) error {
 		}
 		r.Following = false
 	}
-	if err := printDrop(cmd.OutOrStdout(), o.format, r); err != nil || safe || r.Dropped {
+	if err := printDrop(cmd.OutOrStdout(), o.Format, r); err != nil || safe || r.Dropped {
 		return err
 	}
 	remedy := "; move their workloads and run `spire-server agent evict`, or add --force"

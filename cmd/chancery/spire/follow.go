@@ -42,11 +42,8 @@ func (o *options) follow(cmd *cobra.Command, args []string) (err error) {
 		return errors.New("--profile, --endpoint-id and --web-roots need --url")
 	case o.watch && (len(args) == 0 || args[0] == "-" || infile.Inherited(args[0])):
 		return errors.New("--watch needs a regular file")
-	case len(args) == 0:
-	case args[0] == "-":
-		q.Bundle, err = infile.ReadAll("standard input", cmd.InOrStdin(), spiffebundle.MaxBytes)
-	default:
-		q.Bundle, err = infile.Read(args[0], spiffebundle.MaxBytes)
+	case len(args) > 0:
+		q.Bundle, err = infile.ReadOrStdin(args[0], cmd.InOrStdin(), spiffebundle.MaxBytes)
 	}
 	if err != nil {
 		return err
@@ -68,7 +65,7 @@ func (o *options) follow(cmd *cobra.Command, args []string) (err error) {
 	if err != nil {
 		return err
 	}
-	if err := printStatus(cmd.OutOrStdout(), o.format, st); err != nil || !o.watch {
+	if err := printStatus(cmd.OutOrStdout(), o.Format, st); err != nil || !o.watch {
 		return err
 	}
 	sent := q.Bundle

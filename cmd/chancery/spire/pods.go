@@ -1,9 +1,7 @@
 package spire
 
 import (
-	"bytes"
 	"errors"
-	"fmt"
 	"io"
 	"strings"
 
@@ -11,7 +9,6 @@ import (
 
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/api/spirev1"
-	"github.com/chancery-project/chancery/internal/process"
 )
 
 func podsCommand(o *options) *cobra.Command {
@@ -22,12 +19,12 @@ func podsCommand(o *options) *cobra.Command {
 			"objects.\nIt does not see entries from other sources.\n" +
 			"Exit code: 0 no pod changes, 2 some do, 1 an error.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			resp, err := cli.Call(cmd.Context(), o.server.Path, callTimeout, spirev1.NewSPIREClient,
+			resp, err := cli.Call(cmd.Context(), o.Server.Path, callTimeout, spirev1.NewSPIREClient,
 				spirev1.SPIREClient.ComparePods, q)
 			if err != nil {
 				return err
 			}
-			if err := printPods(cmd.OutOrStdout(), o.format, resp); err != nil || resp.GetChanged() == 0 {
+			if err := printPods(cmd.OutOrStdout(), o.Format, resp); err != nil || resp.GetChanged() == 0 {
 				return err
 			}
 			return &cli.ExitError{Code: 2, Err: errors.New("some pods would change")}
@@ -63,26 +60,20 @@ type podJSON struct {
 
 func printPods(w io.Writer, format string, resp *spirev1.ComparePodsResponse) error {
 	all := podsJSON{resp.GetCompared(), resp.GetChanged(), []podJSON{}, resp.GetSkippedClusters(), podNotes}
-	var out bytes.Buffer
-	line := func(format string, args ...any) { fmt.Fprintln(&out, process.Printable(fmt.Sprintf(format, args...))) }
+	var l lines
 	for _, p := range resp.GetPods() {
 		all.Pods = append(all.Pods, podJSON{p.GetCluster(), p.GetNamespace(), p.GetName(), p.GetChanges()})
-		line("%s/%s in cluster %s", p.GetNamespace(), p.GetName(), p.GetCluster())
+		l.add("%s/%s in cluster %s", p.GetNamespace(), p.GetName(), p.GetCluster())
 		for _, change := range p.GetChanges() {
-			line("  %s", change)
+			l.add("  %s", change)
 		}
 	}
-	if format == "json" {
-		return process.WriteJSON(w, all)
-	}
-	line("%d of %d pods would change.", all.Changed, all.Compared)
+	l.add("%d of %d pods would change.", all.Changed, all.Compared)
 	if len(all.Pods) < int(all.Changed) {
-		line("Only the first %d are listed; use --pod-namespace for the others.", len(all.Pods))
+		l.add("Only the first %d are listed; use --pod-namespace for the others.", len(all.Pods))
 	}
 	if len(all.SkippedClusters) > 0 {
-		line("Not compared, because they have no clusterSPIFFEIDs: %s.", strings.Join(all.SkippedClusters, ", "))
+		l.add("Not compared, because they have no clusterSPIFFEIDs: %s.", strings.Join(all.SkippedClusters, ", "))
 	}
-	fmt.Fprintf(&out, "For all pods:\n  %s\n", strings.Join(all.Notes, "\n  "))
-	_, err := out.WriteTo(w)
-	return err
+	return cli.Printf(w, format, all, "%sFor all pods:\n  %s\n", &l, strings.Join(all.Notes, "\n  "))
 }

@@ -8,8 +8,10 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/checkup"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/api/spirev1"
 	"github.com/chancery-project/chancery/internal/lib/pki"
+	"github.com/chancery-project/chancery/internal/lib/prototime"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/internal/spire/spireapi"
@@ -49,12 +51,7 @@ func toJSON(st *spirev1.FollowedStatus) statusJSON {
 		TrustDomain: st.GetTrustDomain(), Following: st.GetFollowing(), Sequence: st.GetSequence(), From: st.GetActor(),
 		URL: st.GetEndpoint().GetUrl(), Roots: []rootJSON{}, JWTKeys: append([]string{}, st.GetJwtKeys()...),
 		Problems: append([]string{}, st.GetProblems()...), AgentsBehind: st.GetAgentsBehind(),
-	}
-	if st.GetSince() != nil {
-		x.Since = st.GetSince().AsTime()
-	}
-	if st.GetLastSuccess() != nil {
-		x.LastFetch = st.GetLastSuccess().AsTime()
+		Since: prototime.Time(st.GetSince()), LastFetch: prototime.Time(st.GetLastSuccess()),
 	}
 	for _, der := range st.GetRoots() {
 		if root, err := x509.ParseCertificate(der); err == nil { // the server has parsed it
@@ -97,15 +94,10 @@ func (l *lines) authorities(x statusJSON) {
 
 func printStatus(out io.Writer, format string, st *spirev1.FollowedStatus) error {
 	x := toJSON(st)
-	if format == "json" {
-		return process.WriteJSON(out, x)
+	if !x.Following {
+		return cli.Printf(out, format, x, "SPIRE's bundle is not followed in %s.\n", process.Printable(x.TrustDomain))
 	}
 	var l lines
-	if !x.Following {
-		l.add("SPIRE's bundle is not followed in %s.", x.TrustDomain)
-		_, err := io.WriteString(out, l.String())
-		return err
-	}
 	l.add("Following SPIRE's bundle in %s: sequence %d, accepted at %s from %s.",
 		x.TrustDomain, x.Sequence, text.Time(x.Since), x.From)
 	l.authorities(x)
@@ -123,14 +115,10 @@ func printStatus(out io.Writer, format string, st *spirev1.FollowedStatus) error
 	for _, p := range x.Problems {
 		l.add("Problem: %s.", p)
 	}
-	_, err := io.WriteString(out, l.String())
-	return err
+	return cli.Printf(out, format, x, "%s", &l)
 }
 
 func printDrop(out io.Writer, format string, r dropJSON) error {
-	if format == "json" {
-		return process.WriteJSON(out, r)
-	}
 	var l lines
 	if r.Dropped {
 		l.add("Dropped SPIRE's bundle. Workloads of this CA now reject all SVIDs signed under:")
@@ -152,6 +140,5 @@ func printDrop(out io.Writer, format string, r dropJSON) error {
 		l.list("agent", agents)
 		l.list("identity", r.Breaks.Identities)
 	}
-	_, err := io.WriteString(out, l.String())
-	return err
+	return cli.Printf(out, format, r, "%s", &l)
 }

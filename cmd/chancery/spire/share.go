@@ -37,7 +37,7 @@ func shareCommand(o *options) *cobra.Command {
 			if st, err = o.share(cmd.Context(), st); err != nil {
 				return err
 			}
-			if err := printStatus(cmd.OutOrStdout(), o.format, st); err != nil || !o.watch {
+			if err := printStatus(cmd.OutOrStdout(), o.Format, st); err != nil || !o.watch {
 				return err
 			}
 			return o.keepUp(cmd, o.share)

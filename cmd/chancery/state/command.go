@@ -71,10 +71,7 @@ func exportCommand() *cobra.Command {
 					"Warning: -o takes a file name here, not a format: the export "+
 						"goes to a file named %q. Use `-o -` for standard output.\n", out)
 			}
-			if err := export(cmd.Context(), s, out, cmd.OutOrStdout(), cmd.ErrOrStderr()); err != nil {
-				return fmt.Errorf("state export: %w", err)
-			}
-			return nil
+			return cli.Prefix("state export", export(cmd.Context(), s, out, cmd.OutOrStdout(), cmd.ErrOrStderr()))
 		},
 	}
 	selected.Add(cmd)

@@ -1,18 +1,16 @@
 package state
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io"
 	"time"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/grpc"
 
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/online"
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/api/operatorv1"
 	"github.com/chancery-project/chancery/internal/process"
@@ -39,36 +37,30 @@ func downgradeCommand() *cobra.Command {
 
 // formatCommand completes a command that sends q.
 func formatCommand(cmd *cobra.Command, q *operatorv1.ChangeFormatRequest, toHelp string) *cobra.Command {
-	var server admin.Flags
-	var output string
+	var o online.Options
 	cmd.Args = cli.NoArgs
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if q.GetDowngrade() && q.GetFormat() == 0 {
 			return errors.New("state downgrade: no format specified; use --to FORMAT, such as --to 8 for release 0.3.0")
 		}
-		address, err := server.Path(cmd.Context())
+		address, err := o.Server.Path(cmd.Context())
 		if err != nil {
 			return err
 		}
-		var change *operatorv1.FormatChange
-		call := func(ctx context.Context, conn *grpc.ClientConn) (err error) {
-			change, err = operatorv1.NewOperatorClient(conn).ChangeFormat(ctx, q)
-			return err
-		}
-		if err := adminclient.WithConn(cmd.Context(), address, time.Minute, call); err != nil {
+		change, err := adminclient.Call(cmd.Context(), address, time.Minute, operatorv1.NewOperatorClient,
+			operatorv1.OperatorClient.ChangeFormat, q)
+		if err != nil {
 			return fmt.Errorf("state %s: %w", cmd.Name(), err)
 		}
 		result := map[string]any{
 			"from": change.GetFrom(), "to": change.GetTo(), "newest": change.GetNewest(), "dryRun": q.GetDryRun(),
 		}
-		return cli.Print(cmd.OutOrStdout(), output, result,
+		return cli.Print(cmd.OutOrStdout(), o.Format, result,
 			func(out io.Writer) { printFormatChange(out, change, q.GetDryRun()) })
 	}
-	server.Add(cmd)
 	cmd.Flags().Uint32Var(&q.Format, "to", 0, toHelp)
 	cmd.Flags().BoolVar(&q.DryRun, "dry-run", false, "show the stored format and check the change, without making it")
-	cli.AddFormat(cmd, &output)
-	return cmd
+	return o.AddTo(cmd)
 }
 
 func printFormatChange(out io.Writer, c *operatorv1.FormatChange, dryRun bool) {

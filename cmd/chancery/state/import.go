@@ -69,10 +69,7 @@ func importCommand() *cobra.Command {
 				return err
 			}
 			ask.stdin = cmd.InOrStdin()
-			if err := restore(cmd.Context(), s, args[0], ask, cmd.OutOrStdout()); err != nil {
-				return fmt.Errorf("state import: %w", err)
-			}
-			return nil
+			return cli.Prefix("state import", restore(cmd.Context(), s, args[0], ask, cmd.OutOrStdout()))
 		},
 	}
 	cmd.Flags().StringVarP(&file, "config", "c", "", "config file of the server (YAML)")

@@ -57,10 +57,7 @@ func recoverCommand() *cobra.Command {
 				}
 				err = r.run(cmd.Context(), theft, cmd.OutOrStdout())
 			}
-			if err != nil {
-				return fmt.Errorf("state recover: %w", err)
-			}
-			return nil
+			return cli.Prefix("state recover", err)
 		},
 	}
 	f := cmd.Flags()
@@ -148,11 +145,7 @@ func (r recovering) run(ctx context.Context, t recovery.Theft, out io.Writer) er
 		}
 		lines[0] = done
 	}
-	if r.ask.format == "json" {
-		return process.WriteJSON(out, report)
-	}
-	_, err = fmt.Fprintln(out, strings.Join(lines, "\n"))
-	return err
+	return cli.Printf(out, r.ask.format, report, "%s\n", strings.Join(lines, "\n"))
 }
 
 // openStolen reads the state, and completes t. It fails while servers use the store, except in a dry run.

@@ -1,48 +1,39 @@
 package state
 
 import (
-	"context"
 	"fmt"
 	"io"
 	"time"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/grpc"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
-	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/online"
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/process"
 )
 
 func resealCommand() *cobra.Command {
-	var server admin.Flags
-	var format string
-	cmd := &cobra.Command{
+	var o online.Options
+	return o.AddTo(&cobra.Command{
 		Use: "reseal -c FILE|--admin ADDRESS", Short: "Re-encrypt the state with a new sealing key", Args: cli.NoArgs,
 		Long: "Makes the running server seal the state with the first key in the sealing key file. After it " +
 			"succeeds, the other\n" +
 			"keys can be removed from the file. docs/reference/recovery-cases.md has the full procedure.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			socket, err := server.Path(cmd.Context())
+			socket, err := o.Server.Path(cmd.Context())
 			if err != nil {
 				return err
 			}
-			var resp *chanceryv1.ResealStateResponse
-			reseal := func(ctx context.Context, conn *grpc.ClientConn) (err error) {
-				resp, err = chanceryv1.NewSealingClient(conn).ResealState(ctx, new(chanceryv1.ResealStateRequest))
-				return err
-			}
-			if err := adminclient.WithConn(cmd.Context(), socket, time.Minute, reseal); err != nil {
+			resp, err := adminclient.Call(cmd.Context(), socket, time.Minute, chanceryv1.NewSealingClient,
+				chanceryv1.SealingClient.ResealState, new(chanceryv1.ResealStateRequest))
+			if err != nil {
 				return fmt.Errorf("state reseal: %w", err)
 			}
-			return printResealed(cmd.OutOrStdout(), format, resp.GetRemainingKeys())
+			return printResealed(cmd.OutOrStdout(), o.Format, resp.GetRemainingKeys())
 		},
-	}
-	server.Add(cmd)
-	cli.AddFormat(cmd, &format)
-	return cmd
+	})
 }
 
 // printResealed prints the result, and fails if the remaining keys still need an old sealing key.

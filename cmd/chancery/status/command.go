@@ -4,6 +4,7 @@
 package status
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,8 +13,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/chancery-project/chancery/ca/checkup"
-	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/online"
 	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
 	"github.com/chancery-project/chancery/internal/process"
 )
@@ -24,10 +25,9 @@ const ExitCodes = "Exit codes: 0 no findings, 2 warnings, 3 critical findings, 1
 
 // Command returns `chancery status`.
 func Command() *cobra.Command {
-	var server admin.Flags
-	var format string
+	var o online.Options
 	var verbose bool
-	cmd := &cobra.Command{
+	cmd := o.AddTo(&cobra.Command{
 		Use: "status -c FILE|--admin ADDRESS", Short: "Show the health of the servers and their agents",
 		Args: cli.NoArgs,
 		Long: "Queries every replica, and prints the problems of servers, nodes and\n" +
@@ -37,15 +37,13 @@ func Command() *cobra.Command {
 			"`chancery doctor` also checks files and hosts.\n" +
 			"\n" + ExitCodes,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			socket, err := server.Path(cmd.Context())
+			socket, err := o.Server.Path(cmd.Context())
 			if err != nil {
 				return err
 			}
-			return run(cmd.Context(), socket, server.Again(), format, verbose, cmd.OutOrStdout())
+			return run(cmd.Context(), socket, o.Server.Again(), o.Format, verbose, cmd.OutOrStdout())
 		},
-	}
-	server.Add(cmd)
-	cli.AddFormat(cmd, &format)
+	})
 	cmd.Flags().BoolVarP(&verbose, "verbose", "v", false, "print the full state of the server")
 	return cmd
 }
@@ -65,9 +63,7 @@ func run(ctx context.Context, socket, again, format string, verbose bool, out io
 	selectServer(r.Findings, again)
 	switch {
 	case format == "json":
-		if err := process.WriteJSON(out, r); err != nil {
-			return err
-		}
+		return cmp.Or(process.WriteJSON(out, r), r.Err("status"))
 	case verbose:
 		r.PrintSummary(out)
 	default:

@@ -8,10 +8,12 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"google.golang.org/grpc"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/online"
 	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/process"
 	base "github.com/chancery-project/chancery/trust"
@@ -24,31 +26,17 @@ const (
 	longerStill = 3 * time.Minute
 )
 
-// asking holds the flags that all subcommands share.
-type asking struct {
-	server admin.Flags
-	format string
+// ask makes one call to the server, and prefixes its error with the subcommand.
+func ask[Q, R any](cmd *cobra.Command, o *online.Options, limit time.Duration,
+	method func(chanceryv1.AdminClient, context.Context, Q, ...grpc.CallOption) (R, error), q Q,
+) (R, error) {
+	resp, err := cli.Call(cmd.Context(), o.Server.Path, limit, chanceryv1.NewAdminClient, method, q)
+	return resp, cli.Prefix("trust "+cmd.Name(), err)
 }
 
-func (a *asking) addFormat(cmd *cobra.Command) {
-	cli.AddFormat(cmd, &a.format)
-}
-
-// ask calls the server, and prefixes errors with the subcommand.
-func (a *asking) ask(ctx context.Context, name string, time time.Duration, do func(context.Context, chanceryv1.AdminClient) error) error {
-	if err := a.server.Call(ctx, time, do); err != nil {
-		return fmt.Errorf("trust %s: %w", name, err)
-	}
-	return nil
-}
-
-// list asks for one trust domain, or for all of them.
-func (a *asking) list(ctx context.Context, name, domain string) (resp *chanceryv1.ListTrustResponse, err error) {
-	err = a.ask(ctx, name, timeout, func(ctx context.Context, c chanceryv1.AdminClient) (err error) {
-		resp, err = c.ListTrust(ctx, &chanceryv1.ListTrustRequest{TrustDomain: domain})
-		return err
-	})
-	return resp, err
+// askDomains asks for one trust domain, or for all of them.
+func askDomains(cmd *cobra.Command, o *online.Options, domain string) (*chanceryv1.ListTrustResponse, error) {
+	return ask(cmd, o, timeout, chanceryv1.AdminClient.ListTrust, &chanceryv1.ListTrustRequest{TrustDomain: domain})
 }
 
 // Command returns `chancery trust`. Dev is the admin socket of `chancery dev`, the fallback if no server is named.
@@ -59,18 +47,17 @@ func Command(dev string) *cobra.Command {
 			"domains.\n" +
 			"See docs/integrations/federation.md.",
 	}
-	for _, make := range []func(*asking) *cobra.Command{listCommand, showCommand, diffCommand, exportCommand, importCommand, refreshCommand, forgetCommand} {
-		a := &asking{server: admin.Flags{Dev: dev}}
-		sub := make(a)
-		a.server.Add(sub)
-		cmd.AddCommand(sub)
+	for _, build := range []func(*online.Options) *cobra.Command{
+		listCommand, showCommand, diffCommand, exportCommand, importCommand, refreshCommand, forgetCommand,
+	} {
+		cmd.AddCommand(build(&online.Options{Server: admin.Flags{Dev: dev}}))
 	}
 	cmd.AddCommand(MigrateCommand(dev))
 	return cmd
 }
 
-func listCommand(a *asking) *cobra.Command {
-	cmd := &cobra.Command{
+func listCommand(o *online.Options) *cobra.Command {
+	return o.AddTo(&cobra.Command{
 		Use: "list -c FILE|--admin ADDRESS", Short: "List the trusted domains", Args: cli.NoArgs,
 		Long: "Prints each trust domain with its relation (own; kin, the other domain of a migration; former; " +
 			"federated), number of\n" +
@@ -78,19 +65,17 @@ func listCommand(a *asking) *cobra.Command {
 			"error. Only the\n" +
 			"leader fetches bundles and knows the last two; `chancery replica list` shows which server that is.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			resp, err := a.list(cmd.Context(), "list", "")
+			resp, err := askDomains(cmd, o, "")
 			if err != nil {
 				return err
 			}
-			return printList(cmd.OutOrStdout(), a.format, resp.GetDomains(), resp.GetTime().AsTime())
+			return printList(cmd.OutOrStdout(), o.Format, resp.GetDomains(), resp.GetTime().AsTime())
 		},
-	}
-	a.addFormat(cmd)
-	return cmd
+	})
 }
 
-func showCommand(a *asking) *cobra.Command {
-	cmd := &cobra.Command{
+func showCommand(o *online.Options) *cobra.Command {
+	return o.AddTo(&cobra.Command{
 		Use: "show DOMAIN -c FILE|--admin ADDRESS", Short: "Show the roots of a trust domain and their source",
 		Args: cli.OneArg,
 		Long: "Prints each root with its subject key identifier, expiry and SHA-256 fingerprint, who imported the " +
@@ -100,19 +85,17 @@ func showCommand(a *asking) *cobra.Command {
 			if err := checkDomain("show", args[0]); err != nil {
 				return err
 			}
-			resp, err := a.list(cmd.Context(), "show", args[0])
+			resp, err := askDomains(cmd, o, args[0])
 			if err != nil {
 				return err
 			}
-			return printDomain(cmd.OutOrStdout(), a.format, resp.GetDomains()[0], resp.GetTime().AsTime())
+			return printDomain(cmd.OutOrStdout(), o.Format, resp.GetDomains()[0], resp.GetTime().AsTime())
 		},
-	}
-	a.addFormat(cmd)
-	return cmd
+	})
 }
 
-func diffCommand(a *asking) *cobra.Command {
-	cmd := &cobra.Command{
+func diffCommand(o *online.Options) *cobra.Command {
+	return o.AddTo(&cobra.Command{
 		Use:   "diff DOMAIN [FILE] -c FILE|--admin ADDRESS",
 		Short: "Compare a trust domain's roots with a file or the previous bundle",
 		Args:  cli.OneOrTwoArgs,
@@ -120,13 +103,11 @@ func diffCommand(a *asking) *cobra.Command {
 			"standard input.\n" +
 			"Without a file, compares a federated domain's previous bundle (-) with the current one (+).\n" +
 			"Exit code: 0 the roots are the same, 2 they differ, 1 an error.",
-		RunE: func(cmd *cobra.Command, args []string) error { return a.diff(cmd, args) },
-	}
-	a.addFormat(cmd)
-	return cmd
+		RunE: func(cmd *cobra.Command, args []string) error { return diff(cmd, o, args) },
+	})
 }
 
-func exportCommand(a *asking) *cobra.Command {
+func exportCommand(o *online.Options) *cobra.Command {
 	var form, output string
 	cmd := &cobra.Command{
 		Use:   "export [DOMAIN] [--format spiffe|pem] -c FILE|--admin ADDRESS",
@@ -146,22 +127,23 @@ func exportCommand(a *asking) *cobra.Command {
 					return checkDomain("export", domain)
 				}
 			}
-			resp, err := a.list(cmd.Context(), "export", domain)
+			resp, err := askDomains(cmd, o, domain)
 			if err != nil {
 				return err
 			}
 			return printBundle(cmd.OutOrStdout(), form, resp.GetDomains()[0]) // the local domain comes first
 		},
 	}
+	o.Server.Add(cmd)
 	cmd.Flags().StringVar(&form, "format", "spiffe", "spiffe (JSON) or pem")
 	cmd.Flags().StringVarP(&output, "output", "o", "json", "json or pem")
 	cmd.MarkFlagsMutuallyExclusive("format", "output")
 	return cmd
 }
 
-func importCommand(a *asking) *cobra.Command {
+func importCommand(o *online.Options) *cobra.Command {
 	var older bool
-	cmd := &cobra.Command{
+	cmd := o.AddTo(&cobra.Command{
 		Use:   "import DOMAIN FILE [--older] -c FILE|--admin ADDRESS",
 		Short: "Import the bundle of a federated trust domain",
 		Args:  cli.TwoArgs,
@@ -180,24 +162,20 @@ func importCommand(a *asking) *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("trust import: %w", err)
 			}
-			var resp *chanceryv1.ImportTrustResponse
-			err = a.ask(cmd.Context(), "import", timeout, func(ctx context.Context, c chanceryv1.AdminClient) (err error) {
-				resp, err = c.ImportTrust(ctx, &chanceryv1.ImportTrustRequest{TrustDomain: args[0], Bundle: data, Older: older})
-				return err
-			})
+			resp, err := ask(cmd, o, timeout, chanceryv1.AdminClient.ImportTrust,
+				&chanceryv1.ImportTrustRequest{TrustDomain: args[0], Bundle: data, Older: older})
 			if err != nil {
 				return err
 			}
-			return printImported(cmd.OutOrStdout(), a.format, b, resp.GetChanged())
+			return printImported(cmd.OutOrStdout(), o.Format, b, resp.GetChanged())
 		},
-	}
+	})
 	cmd.Flags().BoolVar(&older, "older", false, "accept a lower sequence than the current one")
-	a.addFormat(cmd)
 	return cmd
 }
 
-func refreshCommand(a *asking) *cobra.Command {
-	cmd := &cobra.Command{
+func refreshCommand(o *online.Options) *cobra.Command {
+	return o.AddTo(&cobra.Command{
 		Use: "refresh [DOMAIN] -c FILE|--admin ADDRESS", Short: "Fetch the bundles of federated trust domains now",
 		Args: cli.MaybeOneArg,
 		Long: "Fetches the bundle of one federated trust domain, or of all that are configured, and waits for the " +
@@ -211,22 +189,16 @@ func refreshCommand(a *asking) *cobra.Command {
 				}
 				q.TrustDomain = args[0]
 			}
-			var resp *chanceryv1.RefreshTrustResponse
-			err := a.ask(cmd.Context(), "refresh", longerStill, func(ctx context.Context, c chanceryv1.AdminClient) (err error) {
-				resp, err = c.RefreshTrust(ctx, q)
-				return err
-			})
+			resp, err := ask(cmd, o, longerStill, chanceryv1.AdminClient.RefreshTrust, q)
 			if err != nil {
 				return err
 			}
-			if err := printList(cmd.OutOrStdout(), a.format, resp.GetDomains(), time.Now()); err != nil {
+			if err := printList(cmd.OutOrStdout(), o.Format, resp.GetDomains(), time.Now()); err != nil {
 				return err
 			}
 			return failed(resp.GetDomains())
 		},
-	}
-	a.addFormat(cmd)
-	return cmd
+	})
 }
 
 // failed returns an error if a domain could not be fetched.
@@ -238,8 +210,8 @@ func failed(all []*chanceryv1.TrustedDomain) error {
 	return fmt.Errorf("trust refresh: %d of %d were not fetched; see `chancery trust show DOMAIN`", n, len(all))
 }
 
-func forgetCommand(a *asking) *cobra.Command {
-	cmd := &cobra.Command{
+func forgetCommand(o *online.Options) *cobra.Command {
+	cmd := o.AddTo(&cobra.Command{
 		Use: "forget DOMAIN -c FILE|--admin ADDRESS", Short: "Remove the bundle of a federated trust domain",
 		Args: cli.OneArg,
 		Long: "Removes a federated bundle, so that the domain's identities are no longer accepted. A domain that is " +
@@ -250,25 +222,21 @@ func forgetCommand(a *asking) *cobra.Command {
 			if err := checkDomain("forget", args[0]); err != nil {
 				return err
 			}
-			err := a.ask(cmd.Context(), "forget", timeout, func(ctx context.Context, c chanceryv1.AdminClient) error {
-				_, err := c.ImportTrust(ctx, &chanceryv1.ImportTrustRequest{TrustDomain: args[0], Forget: true})
-				return err
-			})
+			q := &chanceryv1.ImportTrustRequest{TrustDomain: args[0], Forget: true}
+			_, err := ask(cmd, o, timeout, chanceryv1.AdminClient.ImportTrust, q)
 			if err != nil {
 				return err
 			}
-			return printForgotten(cmd.OutOrStdout(), a.format, args[0])
+			return cli.Printf(cmd.OutOrStdout(), o.Format, map[string]any{"trustDomain": args[0], "forgotten": true},
+				"Removed %s: its identities are no longer accepted.\n", args[0])
 		},
-	}
-	a.addFormat(cmd)
+	})
 	return cmd
 }
 
 func checkDomain(name, domain string) error {
-	if _, err := base.ParseDomain(domain); err != nil {
-		return fmt.Errorf("trust %s: %w", name, err)
-	}
-	return nil
+	_, err := base.ParseDomain(domain)
+	return cli.Prefix("trust "+name, err)
 }
 
 func checkForm(form string) error {

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/online"
 	"github.com/chancery-project/chancery/internal/lib/infile"
 	"github.com/chancery-project/chancery/internal/trust/bundlefile"
 	base "github.com/chancery-project/chancery/trust"
@@ -33,7 +34,7 @@ func readBundle(cmd *cobra.Command, name, domain, file string) (*spiffebundle.Bu
 }
 
 // diff compares the server's bundle with a file, or with its previous bundle.
-func (a *asking) diff(cmd *cobra.Command, args []string) error {
+func diff(cmd *cobra.Command, o *online.Options, args []string) error {
 	domain := args[0]
 	if err := checkDomain("diff", domain); err != nil {
 		return err
@@ -45,7 +46,7 @@ func (a *asking) diff(cmd *cobra.Command, args []string) error {
 			return err
 		}
 	}
-	resp, err := a.list(cmd.Context(), "diff", domain)
+	resp, err := askDomains(cmd, o, domain)
 	if err != nil {
 		return err
 	}
@@ -70,7 +71,7 @@ func (a *asking) diff(cmd *cobra.Command, args []string) error {
 	}
 	gone := without(from.Roots, to.Roots)
 	came := without(to.Roots, from.Roots)
-	if err := printDiff(cmd.OutOrStdout(), a.format, from, to, gone, came); err != nil {
+	if err := printDiff(cmd.OutOrStdout(), o.Format, from, to, gone, came); err != nil {
 		return err
 	}
 	if len(gone)+len(came) > 0 {

@@ -68,16 +68,29 @@ type where struct {
 	rotate.ShareFlags
 }
 
-func (w *where) add(cmd *cobra.Command) {
+// withTarget completes a command that passes the request of its flags to run.
+func withTarget(
+	c *rotate.Asker, run func(*cobra.Command, *chanceryv1.StartRotationRequest) error, cmd *cobra.Command,
+) *cobra.Command {
+	var w where
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		q, err := w.request()
+		if err != nil {
+			return fmt.Errorf("%s %s: %w", name, cmd.Name(), err)
+		}
+		return run(cmd, q)
+	}
 	cmd.Flags().StringVar(&w.to, "to", "", "the new trust domain")
 	cmd.Flags().BoolVar(&w.now, "now", false, rotate.NowUsage)
 	w.newRoot.Add(cmd)
 	w.ShareFlags.Add(cmd,
 		"percentage of identities to move at first, by a hash of their paths (default: 100; with --namespace: "+
 			"0)")
+	c.Add(cmd, "text or json")
+	return cmd
 }
 
-func (w *where) request(sub string) (*chanceryv1.StartRotationRequest, error) {
+func (w *where) request() (*chanceryv1.StartRotationRequest, error) {
 	to, err := trust.ParseDomain(w.to)
 	switch {
 	case w.to == "":
@@ -95,37 +108,22 @@ func (w *where) request(sub string) (*chanceryv1.StartRotationRequest, error) {
 	if err == nil {
 		err = w.newRoot.Fill(q)
 	}
-	if err != nil {
-		return nil, fmt.Errorf("%s %s: %w", name, sub, err)
-	}
-	return q, nil
+	return q, err
 }
 
 func planCommand(c *rotate.Asker) *cobra.Command {
-	var w where
-	cmd := &cobra.Command{
+	return withTarget(c, c.Plan, &cobra.Command{
 		Use:   "plan --to DOMAIN [--new-root ROOT] [--now] [--share N] [--namespace NS]... -c FILE|--admin ADDRESS",
 		Short: "Show what a migration would do, and what to change first",
 		Args:  cli.NoArgs,
 		Long: "Prints how long a migration should take, what it waits for, and what else to " +
 			"change.\n" +
 			"It changes nothing.",
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			q, err := w.request("plan")
-			if err != nil {
-				return err
-			}
-			return c.Plan(cmd, q)
-		},
-	}
-	w.add(cmd)
-	c.Add(cmd, "text or json")
-	return cmd
+	})
 }
 
 func startCommand(c *rotate.Asker) *cobra.Command {
-	var w where
-	cmd := &cobra.Command{
+	return withTarget(c, c.Start, &cobra.Command{
 		Use:   "start --to DOMAIN [--new-root ROOT] [--now] [--share N] [--namespace NS]... -c FILE|--admin ADDRESS",
 		Short: "Start a migration", Args: cli.NoArgs,
 		Long: "Starts a migration and returns. Run `chancery trust migrate plan` first, and `chancery trust migrate " +
@@ -133,15 +131,5 @@ func startCommand(c *rotate.Asker) *cobra.Command {
 			"watch. By default all identities move as soon as both domains are trusted. With --share or " +
 			"--namespace only some move,\n" +
 			"and the rest after `chancery trust migrate issue`.",
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			q, err := w.request("start")
-			if err != nil {
-				return err
-			}
-			return c.Start(cmd, q)
-		},
-	}
-	w.add(cmd)
-	c.Add(cmd, "text or json")
-	return cmd
+	})
 }

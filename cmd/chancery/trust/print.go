@@ -253,13 +253,11 @@ func printDiff(out io.Writer, format string, from, to *spiffebundle.Bundle, gone
 		return process.WriteJSON(out, map[string]any{"trustDomain": from.Domain.String(), "same": len(gone)+len(came) == 0, "gone": rootsOf(gone), "came": rootsOf(came)})
 	}
 	var l lines
-	for _, side := range []struct {
-		sign  string
-		roots []*x509.Certificate
-	}{{"-", gone}, {"+", came}} {
-		for _, r := range rootsOf(side.roots) {
-			l.add("%s %s", side.sign, r.line())
-		}
+	for _, r := range rootsOf(gone) {
+		l.add("- %s", r.line())
+	}
+	for _, r := range rootsOf(came) {
+		l.add("+ %s", r.line())
 	}
 	if len(l) == 0 {
 		l.add("The roots of %s are the same (%s).", from.Domain, human.Count(len(to.Roots), "root"))
@@ -309,14 +307,5 @@ func printImported(out io.Writer, format string, b *spiffebundle.Bundle, changed
 	for _, why := range b.Ignored {
 		l.add("Ignored: %s.", why)
 	}
-	return l.print(out)
-}
-
-func printForgotten(out io.Writer, format, domain string) error {
-	if format == "json" {
-		return process.WriteJSON(out, map[string]any{"trustDomain": domain, "forgotten": true})
-	}
-	var l lines
-	l.add("Removed %s: its identities are no longer accepted.", domain)
 	return l.print(out)
 }

@@ -41,10 +41,7 @@ func Command(devAdmin string) *cobra.Command {
 			"problems, expiries, rotations, nodes, identities, revocations, policy coverage and who may call whom.\n" +
 			"It needs only the viewer role. Each printed URL signs in one browser, once.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := f.run(cmd.Context(), cmd.OutOrStdout(), cmd.ErrOrStderr()); err != nil {
-				return fmt.Errorf("ui: %w", err)
-			}
-			return nil
+			return cli.Prefix("ui", f.run(cmd.Context(), cmd.OutOrStdout(), cmd.ErrOrStderr()))
 		},
 	}
 	f.server.Add(cmd)
@@ -59,10 +56,8 @@ func (f *flags) run(ctx context.Context, stdout, stderr io.Writer) error {
 		return err
 	}
 	// A wrong address or missing credentials are better reported here than in a browser.
-	err = adminclient.With(ctx, address, checkTimeout, func(ctx context.Context, c chanceryv1.AdminClient) error {
-		_, err := c.GetStatus(ctx, new(chanceryv1.GetStatusRequest))
-		return err
-	})
+	_, err = adminclient.Call(ctx, address, checkTimeout, chanceryv1.NewAdminClient, chanceryv1.AdminClient.GetStatus,
+		new(chanceryv1.GetStatusRequest))
 	if err != nil {
 		return err
 	}

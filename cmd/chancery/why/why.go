@@ -11,6 +11,7 @@ import (
 
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/online"
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/admin/why"
 )
@@ -19,10 +20,10 @@ const exitIncomplete = 2
 
 // Command returns `chancery why`.
 func Command() *cobra.Command {
-	var server admin.Flags
+	var o online.Options
 	var call callFlags
-	var cluster, namespace, format string
-	cmd := &cobra.Command{
+	var cluster, namespace string
+	cmd := o.AddTo(&cobra.Command{
 		Use:   "why [NAMESPACE/POD|deployment/NAME|node/NAME|MACHINE|SPIFFE-ID]",
 		Short: "Explain why a pod or machine has or lacks an identity, or why a call fails",
 		Args: func(cmd *cobra.Command, args []string) error {
@@ -47,26 +48,24 @@ func Command() *cobra.Command {
 			"but something could not be checked.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if call.given(cmd) {
-				return call.run(cmd, &server, namespace, cluster, format)
+				return call.run(cmd, &o.Server, namespace, cluster, o.Format)
 			}
 			var report why.Report
 			var err error
 			if cli.IsID(args[0]) {
-				report, err = diagnoseIdentity(cmd.Context(), &server, args[0], cluster)
+				report, err = diagnoseIdentity(cmd.Context(), &o.Server, args[0], cluster)
 			} else {
-				report, err = diagnoseWorkload(cmd.Context(), &server, args[0], namespace, cluster)
+				report, err = diagnoseWorkload(cmd.Context(), &o.Server, args[0], namespace, cluster)
 			}
 			if err != nil {
 				return fmt.Errorf("why: %w", err)
 			}
-			return show(cmd.OutOrStdout(), format, report)
+			return show(cmd.OutOrStdout(), o.Format, report)
 		},
-	}
-	server.Add(cmd)
+	})
 	call.add(cmd)
 	cmd.Flags().StringVar(&cluster, "cluster", "", "cluster of the pod, if the server has several")
 	cmd.Flags().StringVarP(&namespace, "namespace", "n", "", "namespace of the pod or the Deployment")
-	cli.AddFormat(cmd, &format)
 	return cmd
 }
 

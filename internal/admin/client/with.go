@@ -46,6 +46,18 @@ func With(ctx context.Context, path string, timeout time.Duration,
 	})
 }
 
+// Call is WithConn for one call.
+func Call[Client, Request, Response any](
+	ctx context.Context, path string, timeout time.Duration, newClient func(grpc.ClientConnInterface) Client,
+	method func(Client, context.Context, Request, ...grpc.CallOption) (Response, error), request Request,
+) (response Response, err error) {
+	err = WithConn(ctx, path, timeout, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
+		response, err = method(newClient(conn), ctx, request)
+		return err
+	})
+	return response, err
+}
+
 // WithConn is With for any service on the socket.
 func WithConn(ctx context.Context, path string, timeout time.Duration,
 	f func(context.Context, *grpc.ClientConn) error) error {

@@ -16,28 +16,27 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/chancery-project/chancery/ca"
-	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/online"
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/api/accessv1"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/lib/text"
-	"github.com/chancery-project/chancery/internal/process"
 	"github.com/chancery-project/chancery/trust"
 )
 
 type createOptions struct {
-	server           admin.Flags
-	format, dir, csr string
-	keyType          string
-	ttl              time.Duration
-	madeKey          bool // the command has generated the directory's key
+	online.Options
+	dir, csr string
+	keyType  string
+	ttl      time.Duration
+	madeKey  bool // the command has generated the directory's key
 }
 
 // CertCommand returns `chancery admin-cert`.
 func CertCommand() *cobra.Command {
 	var o createOptions
-	create := &cobra.Command{
+	create := o.AddTo(&cobra.Command{
 		Use: "create SPIFFE-ID --write DIR", Short: "Issue a certificate for an admin or viewer", Args: cli.OneArg,
 		Long: "Issues a short-lived client certificate for an identity in the server's admins, viewers or scopes;\n" +
 			"its path, such as /admin/alice, is enough. DIR receives svid.pem, bundle.pem and, without --csr,\n" +
@@ -45,14 +44,9 @@ func CertCommand() *cobra.Command {
 			"A rotation waits until each such certificate has expired or its holder has run a command, which\n" +
 			"updates DIR.",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := o.create(cmd, strings.TrimSpace(args[0])); err != nil {
-				return fmt.Errorf("admin-cert create: %w", err)
-			}
-			return nil
+			return cli.Prefix("admin-cert create", o.create(cmd, strings.TrimSpace(args[0])))
 		},
-	}
-	o.server.Add(create)
-	cli.AddFormat(create, &o.format)
+	})
 	create.Flags().StringVar(&o.dir, "write", "", "directory for the credentials (required)")
 	create.Flags().StringVar(&o.csr, "csr", "", "certificate request (PEM) of a person who keeps their own key")
 	create.Flags().StringVar(&o.keyType, "key-type", "", "type of a new key, such as p384 or rsa (default: p256)")
@@ -77,14 +71,14 @@ func (o *createOptions) create(cmd *cobra.Command, identity string) error {
 	if err != nil {
 		return fmt.Errorf("%w; give a SPIFFE ID or its path, such as /admin/alice", err)
 	}
-	if _, err := o.server.Path(cmd.Context()); err != nil { // before anything is written
+	if _, err := o.Server.Path(cmd.Context()); err != nil { // before anything is written
 		return err
 	}
 	request, err := o.request(id)
 	if err != nil {
 		return err
 	}
-	response, err := call(cmd.Context(), &o.server, accessv1.AccessClient.IssueAdminCertificate,
+	response, err := call(cmd.Context(), &o.Server, accessv1.AccessClient.IssueAdminCertificate,
 		&accessv1.IssueAdminCertificateRequest{Identity: identity, Csr: request.Raw, Ttl: durationpb.New(o.ttl)})
 	if err != nil && o.madeKey { // the next attempt may need another type
 		return errors.Join(err, os.Remove(adminclient.Directory(o.dir).KeyFile()))
@@ -158,16 +152,12 @@ func parseCSR(data []byte) (*x509.CertificateRequest, error) {
 func (o *createOptions) print(out io.Writer, leaf *x509.Certificate, role string) error {
 	id := leaf.URIs[0].String()
 	serial := fmt.Sprintf("%x", leaf.SerialNumber.Bytes())
-	if o.format == "json" {
-		return process.WriteJSON(out, map[string]any{
-			"spiffeId": id, "role": role, "serial": serial, "notAfter": leaf.NotAfter, "dir": o.dir,
-		})
-	}
+	result := map[string]any{"spiffeId": id, "role": role, "serial": serial, "notAfter": leaf.NotAfter, "dir": o.dir}
 	next := "Use it with --admin tls://HOST:PORT --admin-credentials " + o.dir
 	if o.csr != "" {
 		next = "Send the directory to its holder, who adds the key as svid_key.pem and names it in --admin-credentials."
 	}
-	_, err := fmt.Fprintf(out, "Wrote the certificate of %s (%s) to %s.\nIt has serial %s and expires at %s.\n%s\n",
+	return cli.Printf(out, o.Format, result,
+		"Wrote the certificate of %s (%s) to %s.\nIt has serial %s and expires at %s.\n%s\n",
 		id, role, o.dir, serial, text.Time(leaf.NotAfter), next)
-	return err
 }

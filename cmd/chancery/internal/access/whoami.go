@@ -12,6 +12,7 @@ import (
 
 	"github.com/chancery-project/chancery/cmd/chancery/admin"
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/online"
 	"github.com/chancery-project/chancery/internal/api/accessv1"
 	"github.com/chancery-project/chancery/internal/process"
 )
@@ -27,14 +28,13 @@ func call[Q, R any](ctx context.Context, server *admin.Flags,
 
 // WhoAmICommand returns `chancery whoami`.
 func WhoAmICommand() *cobra.Command {
-	var server admin.Flags
-	var format string
-	cmd := &cobra.Command{
+	var o online.Options
+	return o.AddTo(&cobra.Command{
 		Use: "whoami", Short: "Show your name and role on a server", Args: cli.NoArgs,
 		Long: "Prints the name that the server records in its audit log for you, and your role: admin, viewer or\n" +
 			"scoped. It also names your scopes. It fails, with the reason, if you have no role.",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			me, err := call(cmd.Context(), &server, accessv1.AccessClient.WhoAmI, new(accessv1.WhoAmIRequest))
+			me, err := call(cmd.Context(), &o.Server, accessv1.AccessClient.WhoAmI, new(accessv1.WhoAmIRequest))
 			if err != nil {
 				return fmt.Errorf("whoami: %w", err)
 			}
@@ -47,15 +47,9 @@ func WhoAmICommand() *cobra.Command {
 				fields["scopes"] = names
 				scopes = "Scopes:        " + process.Printable(strings.Join(names, ", ")) + "\n"
 			}
-			if format == "json" {
-				return process.WriteJSON(cmd.OutOrStdout(), fields)
-			}
-			_, err = fmt.Fprintf(cmd.OutOrStdout(), "Name:          %s\nRole:          %s\n%sTrust domain:  %s\n",
+			return cli.Printf(cmd.OutOrStdout(), o.Format, fields,
+				"Name:          %s\nRole:          %s\n%sTrust domain:  %s\n",
 				process.Printable(me.GetName()), me.GetRole(), scopes, me.GetTrustDomain())
-			return err
 		},
-	}
-	server.Add(cmd)
-	cli.AddFormat(cmd, &format)
-	return cmd
+	})
 }

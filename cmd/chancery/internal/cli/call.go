@@ -19,9 +19,5 @@ func Call[Client, Request, Response any](
 	if err != nil {
 		return response, err
 	}
-	err = adminclient.WithConn(ctx, server, timeout, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
-		response, err = method(newClient(conn), ctx, request)
-		return err
-	})
-	return response, err
+	return adminclient.Call(ctx, server, timeout, newClient, method, request)
 }

@@ -1,5 +1,7 @@
 package cli
 
+import "fmt"
+
 // ExitError is an error with an exit code other than 1. The command's help and docs/reference/operations.md document
 // it.
 type ExitError struct {
@@ -12,3 +14,11 @@ func (e *ExitError) Error() string { return e.Err.Error() }
 
 // Unwrap returns Err.
 func (e *ExitError) Unwrap() error { return e.Err }
+
+// Prefix puts the name of a command before its error. It returns nil for nil.
+func Prefix(name string, err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("%s: %w", name, err)
+}

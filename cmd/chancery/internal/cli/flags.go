@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"fmt"
 	"io"
 	"time"
 
@@ -28,6 +29,15 @@ func Print(out io.Writer, format string, v any, printText func(io.Writer)) error
 	}
 	printText(out)
 	return nil
+}
+
+// Printf is Print for a text that one call of fmt.Fprintf writes.
+func Printf(out io.Writer, format string, v any, text string, args ...any) error {
+	if format == "json" {
+		return process.WriteJSON(out, v)
+	}
+	_, err := fmt.Fprintf(out, text, args...)
+	return err
 }
 
 // AddDuration adds a duration flag that also accepts days, weeks and years.

@@ -25,11 +25,8 @@ import (
 )
 
 func configCommand() *cobra.Command {
-	cmd := &cobra.Command{
-		Use: "config", Short: "Check a config file, or reload a server's", Args: cli.Group, RunE: cli.Help,
-	}
-	cmd.AddCommand(configCheckCommand(), configReloadCommand())
-	return cmd
+	return cli.NewGroup(&cobra.Command{Use: "config", Short: "Check a config file, or reload a server's"},
+		configCheckCommand(), configReloadCommand())
 }
 
 func configCheckCommand() *cobra.Command {

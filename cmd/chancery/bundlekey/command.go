@@ -55,9 +55,7 @@ func get(ctx context.Context, o *online.Options) (*status, error) {
 
 // Command returns `chancery bundle-key`. dev is the admin socket of `chancery dev`.
 func Command(dev string) *cobra.Command {
-	cmd := &cobra.Command{
-		Use: "bundle-key", Short: "Show and rotate the key that clients pin", Args: cli.Group, RunE: cli.Help,
-	}
+	cmd := cli.NewGroup(&cobra.Command{Use: "bundle-key", Short: "Show and rotate the key that clients pin"})
 	show := &cobra.Command{Use: "show", Short: "Show the bundle key, the recovery key and a rotation", Args: cli.NoArgs}
 	abort := &cobra.Command{Use: "abort", Short: "End a rotation of the bundle key that is waiting", Args: cli.NoArgs}
 	cmd.AddCommand(

@@ -22,12 +22,9 @@ import (
 
 // RecoveryCommand returns `chancery recovery-key`.
 func RecoveryCommand(dev string) *cobra.Command {
-	cmd := &cobra.Command{
-		Use: "recovery-key", Short: "Create and use the offline key that ends the theft of a server", Args: cli.Group,
-		RunE: cli.Help,
-	}
-	cmd.AddCommand(createCommand(dev), signCommand())
-	return cmd
+	return cli.NewGroup(&cobra.Command{
+		Use: "recovery-key", Short: "Create and use the offline key that ends the theft of a server",
+	}, createCommand(dev), signCommand())
 }
 
 func createCommand(dev string) *cobra.Command {

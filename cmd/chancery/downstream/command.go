@@ -26,11 +26,10 @@ type action func(ctx context.Context, c downstreamv1.DownstreamClient, args []st
 
 // Command returns `chancery downstream`.
 func Command() *cobra.Command {
-	cmd := &cobra.Command{
-		Use: "downstream", Short: "Add, change, list or forget the clusters under this CA", Args: cli.Group, RunE: cli.Help,
+	return cli.NewGroup(&cobra.Command{
+		Use: "downstream", Short: "Add, change, list or forget the clusters under this CA",
 		Long: "Manages the downstream servers of a parent CA. See docs/reference/downstream.md.",
-	}
-	cmd.AddCommand(addCommand(), listCommand(), setCommand(), defaultsCommand(), subcommand(forget, &cobra.Command{
+	}, addCommand(), listCommand(), setCommand(), defaultsCommand(), subcommand(forget, &cobra.Command{
 		Use: "forget -c FILE|--admin ADDRESS NAME", Short: "Stop waiting for a downstream server", Args: cli.OneArg,
 		Long: "Rotations and revocations no longer wait for the server. If it follows this CA, it is also refused\n" +
 			"until `chancery downstream allow`. Its issuer stays valid until it expires or the root is replaced.\n" +
@@ -42,7 +41,6 @@ func Command() *cobra.Command {
 			"any copy of it. A cluster that got its join token before a compromise rotation is refused, and needs\n" +
 			"`chancery downstream add --replace`.",
 	}))
-	return cmd
 }
 
 // subcommand completes a command whose work needs a connection to the server.

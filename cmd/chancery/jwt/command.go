@@ -35,7 +35,7 @@ type options struct {
 
 // Command returns `chancery jwt`. dev is the admin socket of `chancery dev`.
 func Command(dev string) *cobra.Command {
-	cmd := &cobra.Command{Use: "jwt", Short: "Manage the keys that sign JWT-SVIDs", Args: cli.Group, RunE: cli.Help}
+	cmd := cli.NewGroup(&cobra.Command{Use: "jwt", Short: "Manage the keys that sign JWT-SVIDs"})
 	add := func(sub *cobra.Command, run func(*options, *cobra.Command, []string) error) *options {
 		o := &options{Options: online.Options{Server: admin.Flags{Dev: dev}}}
 		sub.RunE = func(sub *cobra.Command, args []string) error {

@@ -21,17 +21,13 @@ import (
 
 // Command returns `chancery log`.
 func Command() *cobra.Command {
-	cmd := &cobra.Command{
+	return cli.NewGroup(&cobra.Command{
 		Use: "log", Short: "Verify and search issuance logs, and read the audit log",
-		Args: cli.Group, RunE: cli.Help,
 		Long: "Reads issuance logs (the issuanceLog directory in a server's config), even while the server is " +
 			"running.\n" +
 			"The commands ask every replica, and name those that do not answer.\n" +
 			"docs/reference/log.md describes the format.",
-	}
-	cmd.AddCommand(verifyCommand(), proveCommand(), checkProofCommand(), searchCommand(), auditCommand(),
-		eventsCommand())
-	return cmd
+	}, verifyCommand(), proveCommand(), checkProofCommand(), searchCommand(), auditCommand(), eventsCommand())
 }
 
 // readKey reads a public key file. An empty path returns an empty key.

@@ -19,14 +19,13 @@ import (
 
 // TokenCommand returns `chancery join-token`.
 func TokenCommand() *cobra.Command {
-	cmd := &cobra.Command{Use: "join-token", Short: "Manage the single-use tokens that machines enroll with",
-		Args: cli.Group, RunE: cli.Help}
-	cmd.AddCommand(createCommand(), withServer(&cobra.Command{
+	return cli.NewGroup(&cobra.Command{
+		Use: "join-token", Short: "Manage the single-use tokens that machines enroll with",
+	}, createCommand(), withServer(&cobra.Command{
 		Use: "list", Short: "List the join tokens that have not expired, without their secrets", Args: cli.NoArgs,
 	}, listTokens), withServer(&cobra.Command{
 		Use: "delete ID", Short: "Delete an unused join token", Args: cli.OneArg,
 	}, deleteToken))
-	return cmd
 }
 
 // joinToken is a token in JSON output.

@@ -65,9 +65,9 @@ func (in invocation) print(v any, line string, args ...any) error {
 
 // Command returns `chancery machine`.
 func Command() *cobra.Command {
-	cmd := &cobra.Command{Use: "machine", Short: "List and evict machines outside Kubernetes",
-		Args: cli.Group, RunE: cli.Help}
-	cmd.AddCommand(evictCommand(), ekHashCommand(), withServer(&cobra.Command{
+	return cli.NewGroup(&cobra.Command{
+		Use: "machine", Short: "List and evict machines outside Kubernetes",
+	}, evictCommand(), ekHashCommand(), withServer(&cobra.Command{
 		Use: "list", Short: "List enrolled machines, and evicted ones that may not enroll again", Args: cli.NoArgs,
 	}, list), withServer(&cobra.Command{
 		Use: "allow NAME", Short: "Let an evicted machine enroll again, and unblock its subject",
@@ -76,7 +76,6 @@ func Command() *cobra.Command {
 		Use: "ca-pin", Short: "Print the pin that `chancery join --ca-pin` verifies the server with", Args: cli.NoArgs,
 		Long: "Prints the fingerprint of the CA's bundle key. It is not secret, and root rotations do not change it.",
 	}, caPin))
-	return cmd
 }
 
 func allow(ctx context.Context, in invocation) error {

@@ -24,13 +24,11 @@ const timeout = 30 * time.Second
 
 // Command returns `chancery naming`.
 func Command() *cobra.Command {
-	cmd := &cobra.Command{
-		Use: "naming", Short: "Show which identities may serve which service", Args: cli.Group, RunE: cli.Help,
+	return cli.NewGroup(&cobra.Command{
+		Use: "naming", Short: "Show which identities may serve which service",
 		Long: "Shows secure naming: the identities that may serve a service, as sent to agents for the SDS name\n" +
 			"service:NAMESPACE/NAME. docs/reference/naming.md describes where they come from.",
-	}
-	cmd.AddCommand(showCommand(), listCommand())
-	return cmd
+	}, showCommand(), listCommand())
 }
 
 // ask queries the server, and prefixes errors with the subcommand.

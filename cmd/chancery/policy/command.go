@@ -12,15 +12,13 @@ import (
 
 // Command returns `chancery policy`.
 func Command() *cobra.Command {
-	cmd := &cobra.Command{
-		Use: "policy", Short: "Check, explain, test, compare and compile policies", Args: cli.Group, RunE: cli.Help,
+	return cli.NewGroup(&cobra.Command{
+		Use: "policy", Short: "Check, explain, test, compare and compile policies",
 		Long: "Works with Istio's and Linkerd's authorization and authentication policies, and Kuma's permissions\n" +
 			"for external services. It reads them from files, a cluster or a running server.\n" +
 			"See docs/reference/policy.md for the file formats and the differences from Istio.",
-	}
-	cmd.AddCommand(checkCommand(), explainCommand(), compileCommand(), testCommand(), diffCommand(), SimulateCommand(), StatusCommand())
-	cmd.AddCommand(convertCommand())
-	return cmd
+	}, checkCommand(), explainCommand(), compileCommand(), testCommand(), diffCommand(), SimulateCommand(),
+		StatusCommand(), convertCommand())
 }
 
 // failed is the exit code for an invalid policy, a failed assertion or a difference.

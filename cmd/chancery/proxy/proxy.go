@@ -9,11 +9,9 @@ import (
 
 // Command returns `chancery proxy`.
 func Command(defaultSocket string) *cobra.Command {
-	cmd := &cobra.Command{
-		Use: "proxy", Short: "Run Envoy as a sidecar with automatic mTLS", Args: cli.Group, RunE: cli.Help,
+	return cli.NewGroup(&cobra.Command{
+		Use: "proxy", Short: "Run Envoy as a sidecar with automatic mTLS",
 		Long: "The agent configures a stock Envoy over ADS. docs/reference/proxy.md describes what the proxy does.",
-	}
-	cmd.AddCommand(bootstrapCommand(defaultSocket), plaintextCommand(), captureCommand(defaultSocket), probesCommand(),
+	}, bootstrapCommand(defaultSocket), plaintextCommand(), captureCommand(defaultSocket), probesCommand(),
 		drainCommand(defaultSocket), certificatesCommand(defaultSocket), waypointCommand())
-	return cmd
 }

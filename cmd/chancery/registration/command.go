@@ -19,12 +19,9 @@ const timeout = time.Minute
 
 // Command returns `chancery registration`.
 func Command() *cobra.Command {
-	cmd := &cobra.Command{
+	return cli.NewGroup(&cobra.Command{
 		Use: "registration", Short: "Give identities to the processes of enrolled machines",
-		Args: cli.Group, RunE: cli.Help,
-	}
-	cmd.AddCommand(createCommand(), listCommand(), updateCommand(), deleteCommand(), applyCommand())
-	return cmd
+	}, createCommand(), listCommand(), updateCommand(), deleteCommand(), applyCommand())
 }
 
 // call makes one call to the server, and prefixes its error with the subcommand.

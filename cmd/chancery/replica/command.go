@@ -32,8 +32,7 @@ import (
 
 // Command returns `chancery replica`.
 func Command() *cobra.Command {
-	cmd := &cobra.Command{Use: "replica", Short: "List the servers that share a store, or remove one",
-		Args: cli.Group, RunE: cli.Help}
+	cmd := cli.NewGroup(&cobra.Command{Use: "replica", Short: "List the servers that share a store, or remove one"})
 	var listed, forgetting online.Options
 	lists := listed.AddTo(&cobra.Command{
 		Use: "list -c FILE|--admin ADDRESS", Short: "List the servers that share the store", Args: cli.NoArgs,

@@ -101,15 +101,15 @@ func (c *Asker) Start(cmd *cobra.Command, q *chanceryv1.StartRotationRequest) er
 
 // Command returns `chancery rotate`. dev is the admin socket of `chancery dev`, which is used if no server is selected.
 func Command(dev string) *cobra.Command {
-	cmd := &cobra.Command{
-		Use: "rotate", Short: "Rotate the root or the issuer", Args: cli.Group, RunE: cli.Help,
+	cmd := cli.NewGroup(&cobra.Command{
+		Use: "rotate", Short: "Rotate the root or the issuer",
 		Long: "Replaces the root and its issuer, or only the issuer, in phases: prepare, distribute, activate, " +
 			"reissue, retire.\n" +
 			"A phase finishes when its gates pass, that is, when servers and consumers have confirmed it. Programs " +
 			"that load\n" +
 			"new roots lose no connection; probes find those that do not. " +
 			"docs/reference/rotation-details.md explains each gate.",
-	}
+	})
 	ask := func() *Asker { return NewAsker("rotate", dev) }
 	cmd.AddCommand(planCommand(ask()), startCommand(ask()), statusCommand(ask()), OverrideCommand(ask()),
 		deadlineCommand(ask()), retireCommand(ask()), readmitCommand(ask()), IssueCommand(ask(), "rotation", "the new root"))

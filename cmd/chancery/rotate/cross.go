@@ -61,16 +61,13 @@ func crossChangedLines(s *statusJSON, action string) (l lines) {
 }
 
 func crossCommand(ask func() *Asker) *cobra.Command {
-	cmd := &cobra.Command{
+	return cli.NewGroup(&cobra.Command{
 		Use: "cross-certificate", Short: "Stop or resume serving the previous root's cross-certificate",
-		Args: cli.Group, RunE: cli.Help,
 		Long: "In a planned root rotation, the old root signs a certificate of the new one. While SVIDs carry it, a\n" +
 			"program that has only the old root accepts them, but java-spiffe rejects them once that root has left the\n" +
 			"bundle. SVIDs carry it only after resume, or with rotation.crossSign: true, until the next root rotation.",
-	}
-	cmd.AddCommand(serveCrossCommand(ask(), "stop", "Leave the cross-certificate out of SVIDs, as a trial or for good"),
+	}, serveCrossCommand(ask(), "stop", "Leave the cross-certificate out of SVIDs, as a trial or for good"),
 		serveCrossCommand(ask(), "resume", "Add the cross-certificate to SVIDs, which breaks java-spiffe"))
-	return cmd
 }
 
 func serveCrossCommand(c *Asker, verb, short string) *cobra.Command {

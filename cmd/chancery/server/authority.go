@@ -21,8 +21,7 @@ import (
 
 // AuthorityCommand returns `chancery authority`.
 func AuthorityCommand() *cobra.Command {
-	cmd := &cobra.Command{Use: "authority", Short: "Create and show the root and issuer certificates",
-		Args: cli.Group, RunE: cli.Help}
+	cmd := cli.NewGroup(&cobra.Command{Use: "authority", Short: "Create and show the root and issuer certificates"})
 	var file, format, root string
 	var selected admin.Flags
 	init := &cobra.Command{

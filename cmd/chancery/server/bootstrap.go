@@ -19,10 +19,9 @@ import (
 
 // BootstrapCommand returns `chancery bootstrap`.
 func BootstrapCommand() *cobra.Command {
-	cmd := &cobra.Command{
+	cmd := cli.NewGroup(&cobra.Command{
 		Use: "bootstrap", Short: "Set up and back up the CA in a cluster (run by the Helm chart)",
-		Args: cli.Group, RunE: cli.Help,
-	}
+	})
 	var c bootstrap.Config
 	var domain, file, root, key string
 	var keep int

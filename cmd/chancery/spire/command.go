@@ -39,11 +39,11 @@ type options struct {
 
 // Command returns `chancery spire`. dev is the admin socket of `chancery dev`.
 func Command(dev string) *cobra.Command {
-	cmd := &cobra.Command{
-		Use: "spire", Short: "Move over from SPIRE within one trust domain", Args: cli.Group, RunE: cli.Help,
+	cmd := cli.NewGroup(&cobra.Command{
+		Use: "spire", Short: "Move over from SPIRE within one trust domain",
 		Long: "Makes the workloads of SPIRE and of this CA trust each other while they move. See " +
 			"docs/integrations/spire.md.",
-	}
+	})
 	for _, build := range []func(*options) *cobra.Command{
 		followCommand, shareCommand, statusCommand, podsCommand, dropCommand,
 	} {

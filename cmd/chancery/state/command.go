@@ -36,11 +36,9 @@ import (
 
 // Command returns `chancery state`.
 func Command() *cobra.Command {
-	cmd := &cobra.Command{Use: "state", Short: "Export, restore and upgrade the state of a server", Args: cli.Group,
-		RunE: cli.Help}
-	cmd.AddCommand(exportCommand(), importCommand(), moveCommand(), recoverCommand(), resealCommand(),
+	return cli.NewGroup(&cobra.Command{Use: "state", Short: "Export, restore and upgrade the state of a server"},
+		exportCommand(), importCommand(), moveCommand(), recoverCommand(), resealCommand(),
 		upgradeCommand(), downgradeCommand())
-	return cmd
 }
 
 func exportCommand() *cobra.Command {

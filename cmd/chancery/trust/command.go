@@ -41,12 +41,12 @@ func askDomains(cmd *cobra.Command, o *online.Options, domain string) (*chancery
 
 // Command returns `chancery trust`. Dev is the admin socket of `chancery dev`, the fallback if no server is named.
 func Command(dev string) *cobra.Command {
-	cmd := &cobra.Command{
-		Use: "trust", Short: "Manage trusted roots, federation and migrations", Args: cli.Group, RunE: cli.Help,
+	cmd := cli.NewGroup(&cobra.Command{
+		Use: "trust", Short: "Manage trusted roots, federation and migrations",
 		Long: "Shows the trust domains whose roots the server has, and imports or removes those of federated " +
 			"domains.\n" +
 			"See docs/integrations/federation.md.",
-	}
+	})
 	for _, build := range []func(*online.Options) *cobra.Command{
 		listCommand, showCommand, diffCommand, exportCommand, importCommand, refreshCommand, forgetCommand,
 	} {

@@ -17,14 +17,14 @@ const name = "trust migrate"
 
 // MigrateCommand returns `chancery trust migrate`. Dev is as in Command.
 func MigrateCommand(dev string) *cobra.Command {
-	cmd := &cobra.Command{
-		Use: "migrate", Short: "Move all identities to another trust domain", Args: cli.Group, RunE: cli.Help,
+	cmd := cli.NewGroup(&cobra.Command{
+		Use: "migrate", Short: "Move all identities to another trust domain",
 		Long: "Moves all identities to another trust domain with its own root, in phases: accept (both domains are " +
 			"trusted), issue\n" +
 			"(some identities have the new one), only (all have it), retire (the old root is removed). Nothing " +
 			"restarts, no\n" +
 			"connection is lost, and `rollback` goes back. See docs/reference/migration.md.",
-	}
+	})
 	ask := func() *rotate.Asker { return rotate.NewAsker(name, dev) }
 	cmd.AddCommand(planCommand(ask()), startCommand(ask()), rotate.IssueCommand(ask(), "migration", "the new domain"),
 		rotate.OverrideCommand(ask()), ask().SkipCommand())

@@ -8,12 +8,14 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 	"text/tabwriter"
 	"time"
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/checkup"
 	"github.com/chancery-project/chancery/ca/document"
+	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
@@ -169,24 +171,12 @@ func (x *domainJSON) failure() string {
 }
 
 // lines are lines of text for people.
-type lines []string
+type lines struct{ strings.Builder }
 
-func (l *lines) add(format string, args ...any) { *l = append(*l, text(fmt.Sprintf(format, args...))) }
-
-func (l lines) print(out io.Writer) error {
-	for _, line := range l {
-		if _, err := fmt.Fprintln(out, line); err != nil {
-			return err
-		}
-	}
-	return nil
-}
+func (l *lines) add(format string, args ...any) { fmt.Fprintln(l, text(fmt.Sprintf(format, args...))) }
 
 func printDomain(out io.Writer, format string, d *chanceryv1.TrustedDomain, now time.Time) error {
 	x := domainOf(d)
-	if format == "json" {
-		return process.WriteJSON(out, x)
-	}
 	var l lines
 	l.add("trust domain %s (%s)", x.TrustDomain, x.Standing)
 	switch {
@@ -224,7 +214,7 @@ func printDomain(out io.Writer, format string, d *chanceryv1.TrustedDomain, now 
 	for _, id := range x.JWTKeys {
 		l.add("  JWT key   %s", id)
 	}
-	return l.print(out)
+	return cli.Printf(out, format, x, "%s", &l)
 }
 
 func (r *rootJSON) line() string {
@@ -249,8 +239,9 @@ func printBundle(out io.Writer, form string, d *chanceryv1.TrustedDomain) error 
 }
 
 func printDiff(out io.Writer, format string, from, to *spiffebundle.Bundle, gone, came []*x509.Certificate) error {
-	if format == "json" {
-		return process.WriteJSON(out, map[string]any{"trustDomain": from.Domain.String(), "same": len(gone)+len(came) == 0, "gone": rootsOf(gone), "came": rootsOf(came)})
+	result := map[string]any{
+		"trustDomain": from.Domain.String(), "same": len(gone)+len(came) == 0,
+		"gone": rootsOf(gone), "came": rootsOf(came),
 	}
 	var l lines
 	for _, r := range rootsOf(gone) {
@@ -259,7 +250,7 @@ func printDiff(out io.Writer, format string, from, to *spiffebundle.Bundle, gone
 	for _, r := range rootsOf(came) {
 		l.add("+ %s", r.line())
 	}
-	if len(l) == 0 {
+	if l.Len() == 0 {
 		l.add("The roots of %s are the same (%s).", from.Domain, human.Count(len(to.Roots), "root"))
 	}
 	for _, id := range jwtKeysOf(from, to) {
@@ -274,17 +265,14 @@ func printDiff(out io.Writer, format string, from, to *spiffebundle.Bundle, gone
 	if from.HasSequence && to.HasSequence && from.Sequence != to.Sequence {
 		l.add("The bundle's number changes from %d to %d.", from.Sequence, to.Sequence)
 	}
-	return l.print(out)
+	return cli.Printf(out, format, result, "%s", &l)
 }
 
 func printImported(out io.Writer, format string, b *spiffebundle.Bundle, changed bool) error {
 	warnings := pki.OfOtherDomains(b.Domain.String(), b.Roots)
-	if format == "json" {
-		result := map[string]any{"trustDomain": b.Domain.String(), "changed": changed, "roots": rootsOf(b.Roots)}
-		if len(warnings) > 0 {
-			result["warnings"] = warnings
-		}
-		return process.WriteJSON(out, result)
+	result := map[string]any{"trustDomain": b.Domain.String(), "changed": changed, "roots": rootsOf(b.Roots)}
+	if len(warnings) > 0 {
+		result["warnings"] = warnings
 	}
 	var l lines
 	for _, warning := range warnings {
@@ -292,7 +280,7 @@ func printImported(out io.Writer, format string, b *spiffebundle.Bundle, changed
 	}
 	if !changed {
 		l.add("The server already has this bundle of %s.", b.Domain)
-		return l.print(out)
+		return cli.Printf(out, format, result, "%s", &l)
 	}
 	l.add("Imported the bundle of %s. Its identities are verified by these roots (%d):", b.Domain, len(b.Roots))
 	for _, r := range rootsOf(b.Roots) {
@@ -307,5 +295,5 @@ func printImported(out io.Writer, format string, b *spiffebundle.Bundle, changed
 	for _, why := range b.Ignored {
 		l.add("Ignored: %s.", why)
 	}
-	return l.print(out)
+	return cli.Printf(out, format, result, "%s", &l)
 }

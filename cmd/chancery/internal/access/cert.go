@@ -53,11 +53,8 @@ func CertCommand() *cobra.Command {
 	cli.AddDuration(create, &o.ttl, "ttl", 0, "lifetime, at most profile.maxTTL (default: profile.defaultTTL)")
 	create.MarkFlagsMutuallyExclusive("csr", "key-type")
 	_ = create.MarkFlagDirname("write")
-	cmd := &cobra.Command{
-		Use: "admin-cert", Short: "Issue certificates for remote administration", Args: cli.Group, RunE: cli.Help,
-	}
-	cmd.AddCommand(create)
-	return cmd
+	return cli.NewGroup(&cobra.Command{Use: "admin-cert", Short: "Issue certificates for remote administration"},
+		create)
 }
 
 func (o *createOptions) create(cmd *cobra.Command, identity string) error {

@@ -11,6 +11,14 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/text"
 )
 
+// NewGroup completes a command that only has subcommands.
+func NewGroup(cmd *cobra.Command, subcommands ...*cobra.Command) *cobra.Command {
+	cmd.Args = Group
+	cmd.RunE = Help
+	cmd.AddCommand(subcommands...)
+	return cmd
+}
+
 // Help is the RunE of a command that only has subcommands. Use it with Args: Group, so that a misspelled subcommand is
 // an error instead of help text and exit code 0.
 func Help(cmd *cobra.Command, _ []string) error { return cmd.Help() }

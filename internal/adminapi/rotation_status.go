@@ -13,6 +13,7 @@ import (
 	"github.com/chancery-project/chancery/internal/api/syncwire"
 	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/lists"
+	"github.com/chancery-project/chancery/internal/lib/prototime"
 	"github.com/chancery-project/chancery/internal/lib/wait"
 	"github.com/chancery-project/chancery/rotate/staged"
 	"github.com/chancery-project/chancery/rotate/stages"
@@ -168,9 +169,7 @@ func describe(r *document.Rotation) *chanceryv1.Rotation {
 	out.Partial = r.Partial != nil
 	out.Share = uint32(max(0, portion.Share))
 	out.Namespaces = portion.Namespaces
-	if !r.Deadline.IsZero() {
-		out.Deadline = timestamppb.New(r.Deadline)
-	}
+	out.Deadline = prototime.New(r.Deadline)
 	if r.Paused != nil {
 		out.Paused = timestamppb.New(*r.Paused)
 	}

@@ -13,7 +13,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"sync"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
@@ -137,20 +136,13 @@ func dialExcept(ctx context.Context, address string, open *Conn) ([]*Conn, error
 		return nil, err
 	}
 	targets := slices.DeleteFunc(slices.Clone(all), func(t Target) bool { return open != nil && t.Name == open.Name })
-	conns := make([]*Conn, len(targets))
-	failures := make([]error, len(targets))
-	var wg sync.WaitGroup
-	for i, t := range targets {
-		wg.Go(func() {
-			conn, err := t.Dial(ctx)
-			if err != nil {
-				failures[i] = naming(t, err)
-				return
-			}
-			conns[i] = conn
-		})
-	}
-	wg.Wait()
+	conns, failures := Each(targets, func(t Target) (*Conn, error) {
+		conn, err := t.Dial(ctx)
+		if err != nil {
+			return nil, naming(t, err)
+		}
+		return conn, nil
+	})
 	if err := errors.Join(failures...); err != nil {
 		return slices.DeleteFunc(conns, func(c *Conn) bool { return c == nil }), err
 	}

@@ -16,16 +16,51 @@ import (
 
 // Explain converts the error of a call to a message for the user. A refusal keeps the server's message.
 func Explain(address string, err error) error {
-	switch {
-	case err == nil:
+	if err == nil {
 		return nil
-	case status.Code(err) == codes.DeadlineExceeded: // a change may have been stored
+	}
+	st := status.Convert(err)
+	remote := IsRemote(address)
+	switch code := st.Code(); {
+	case code == codes.DeadlineExceeded: // a change may have been stored
 		return fmt.Errorf("the server %s did not answer in time, so the request's outcome is unknown: %w",
 			Describe(address), err)
-	case IsRemote(address):
-		return explainRemote(address, err)
+	case code == codes.Unavailable:
+		return explainUnavailable(address, st.Message(), err)
+	case code == codes.InvalidArgument, code == codes.FailedPrecondition, code == codes.PermissionDenied,
+		code == codes.Unauthenticated && remote:
+		return errors.New(st.Message())
+	case code == codes.Unimplemented && remote:
+		return fmt.Errorf("%s is not a server's admin address, or the server is too old for this command; use "+
+			"the port of adminListen, not of listen (%s)", address, st.Message())
+	case code == codes.Unimplemented:
+		return fmt.Errorf("%s is not a server's admin socket, or the server is too old for this command; the "+
+			"socket is admin.sock in the state directory (%s)", address, st.Message())
 	}
-	return explainSocket(address, err)
+	return fmt.Errorf("querying the server %s: %w", Describe(address), err)
+}
+
+func explainUnavailable(address, message string, err error) error {
+	remote := IsRemote(address)
+	unconnected := strings.Contains(message, "connection error:")
+	broken := strings.Contains(message, "error reading from server")
+	switch {
+	case remote && broken:
+		return fmt.Errorf("the connection to the server at %s broke during the request, so its outcome is "+
+			"unknown; check it, then retry (%s)", address, message)
+	case remote && unconnected:
+		return fmt.Errorf("cannot connect to the server at %s: %s", address, rpcerror.Cause(err))
+	case unconnected && strings.Contains(message, syscall.EACCES.Error()):
+		return fmt.Errorf("permission denied on admin socket %s; run this command as root or as the server's user (%s)",
+			address, rpcerror.Cause(err))
+	case broken:
+		return fmt.Errorf("the server on %s exited or restarted during the request, so its outcome is unknown; "+
+			"retry once the server is running (%s)", address, message)
+	case unconnected:
+		return fmt.Errorf("no server is listening on admin socket %s; check that the server is running (%s)%s",
+			address, rpcerror.Cause(err), SocketHint(address))
+	}
+	return errors.New(message) // sent by the server, not by the transport
 }
 
 // Describe names the server at an address, to follow "the server" in a message.
@@ -46,59 +81,4 @@ func SocketHint(path string) string {
 		return "; for a network address, write tls://HOST:PORT with the port of adminListen"
 	}
 	return ""
-}
-
-func explainRemote(address string, err error) error {
-	st, known := status.FromError(err)
-	if known {
-		switch st.Code() {
-		case codes.Unavailable:
-			if strings.Contains(st.Message(), "error reading from server") {
-				return fmt.Errorf("the connection to the server at %s broke during the request, so its outcome is "+
-					"unknown; check it, then retry (%s)", address, st.Message())
-			}
-			if strings.Contains(st.Message(), "connection error:") {
-				return fmt.Errorf("cannot connect to the server at %s: %s", address, rpcerror.Cause(err))
-			}
-			return errors.New(st.Message()) // sent by the server, not by the transport
-		case codes.InvalidArgument, codes.FailedPrecondition, codes.PermissionDenied, codes.Unauthenticated:
-			return errors.New(st.Message())
-		case codes.Unimplemented:
-			return fmt.Errorf("%s is not a server's admin address, or the server is too old for this command; use "+
-				"the port of adminListen, not of listen (%s)", address, st.Message())
-		}
-	}
-	return fmt.Errorf("querying the server at %s: %w", address, err)
-}
-
-func explainSocket(path string, err error) error {
-	st, known := status.FromError(err)
-	if known {
-		switch st.Code() {
-		case codes.Unavailable:
-			unconnected := strings.Contains(st.Message(), "connection error:")
-			if unconnected && strings.Contains(st.Message(), syscall.EACCES.Error()) {
-				return fmt.Errorf(
-					"permission denied on admin socket %s; run this command as root or as the server's user (%s)",
-					path, rpcerror.Cause(err))
-			}
-			if strings.Contains(st.Message(), "error reading from server") {
-				return fmt.Errorf(
-					"the server on %s exited or restarted during the request, so its outcome is unknown; "+
-						"retry once the server is running (%s)", path, st.Message())
-			}
-			if unconnected {
-				return fmt.Errorf("no server is listening on admin socket %s; check that the server is running (%s)%s",
-					path, rpcerror.Cause(err), SocketHint(path))
-			}
-			return errors.New(st.Message()) // sent by the server, not by the transport
-		case codes.InvalidArgument, codes.FailedPrecondition, codes.PermissionDenied:
-			return errors.New(st.Message())
-		case codes.Unimplemented:
-			return fmt.Errorf(
-				"%s is not a server's admin socket, or the server is too old for this command; the socket is "+
-					"admin.sock in the state directory (%s)", path, st.Message())
-		}
-	}
-	return fmt.Errorf("querying the server on admin socket %s: %w", path, err)
 }

@@ -205,11 +205,16 @@ func Parallel[E, T any](
 ) ([]T, []error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
+	return Each(all, func(e E) (T, error) { return call(ctx, e) })
+}
+
+// Each makes a call for each item, all at once, and returns the results in order.
+func Each[E, T any](all []E, call func(E) (T, error)) ([]T, []error) {
 	values := make([]T, len(all))
 	errs := make([]error, len(all))
 	var wg sync.WaitGroup
 	for i, e := range all {
-		wg.Go(func() { values[i], errs[i] = call(ctx, e) })
+		wg.Go(func() { values[i], errs[i] = call(e) })
 	}
 	wg.Wait()
 	return values, errs

@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"github.com/chancery-project/chancery/ca/checkup"
-	"github.com/chancery-project/chancery/internal/admin/paging"
 	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
 )
 
@@ -29,10 +28,6 @@ func (c *clusters) Style(state string) string {
 }
 
 func loadClusters(_ context.Context, f *fleet, query url.Values) (any, error) {
-	search, err := paging.NewSearch(query.Get("q"))
-	if err != nil {
-		return nil, err
-	}
 	f.judge()
 	for _, r := range f.Replicas {
 		if err := r.answer.ClustersErr; err != nil {
@@ -47,7 +42,7 @@ func loadClusters(_ context.Context, f *fleet, query url.Values) (any, error) {
 	for _, c := range f.Clusters {
 		roots := strings.Join(c.Roots, " ")
 		details := strings.Join(c.Details(), " ")
-		if search.Matches(c.Name, c.State, c.Version, c.Phase, roots, details) {
+		if f.search.Matches(c.Name, c.State, c.Version, c.Phase, roots, details) {
 			rows = append(rows, c)
 		}
 	}

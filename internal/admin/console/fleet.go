@@ -14,6 +14,7 @@ import (
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	"github.com/chancery-project/chancery/ca/checkup"
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
+	"github.com/chancery-project/chancery/internal/admin/paging"
 	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
 	"github.com/chancery-project/chancery/internal/api/fleetv1"
 	"github.com/chancery-project/chancery/internal/api/jwtv1"
@@ -62,6 +63,7 @@ type fleet struct {
 	// Workloads is nil if no replica answered.
 	Workloads *adminstatus.Workloads
 
+	search   *paging.Search // the words that the rows of this page must contain
 	parser   *exportParser
 	failures []error
 	judged   bool
@@ -92,7 +94,9 @@ func (s *servers) ask(ctx context.Context, byNode bool) (f *fleet, fresh bool) {
 	if err != nil {
 		f.failures = append(f.failures, err)
 	}
-	replicas, errs := each(conns, func(c *adminclient.Conn) (*replica, error) { return askReplica(ctx, c, byNode) })
+	replicas, errs := adminclient.Each(conns, func(c *adminclient.Conn) (*replica, error) {
+		return askReplica(ctx, c, byNode)
+	})
 	for i, r := range replicas {
 		if errs[i] != nil {
 			f.failures = append(f.failures, adminclient.Explain(s.address, errs[i]))
@@ -252,7 +256,7 @@ func (f *fleet) explain(err error) error {
 
 // gather calls all replicas. It fails only if all do, and records other failures in f.Gaps.
 func gather[R any](f *fleet, call func(*adminclient.Conn) (R, error)) ([]R, error) {
-	results, errs := each(f.Replicas, func(r *replica) (R, error) { return call(r.conn) })
+	results, errs := adminclient.Each(f.Replicas, func(r *replica) (R, error) { return call(r.conn) })
 	var answers []R
 	var gaps []string
 	for i, r := range f.Replicas {

@@ -10,7 +10,6 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
-	"github.com/chancery-project/chancery/internal/admin/paging"
 )
 
 // globalServices is the page about calls between clusters.
@@ -23,10 +22,6 @@ type globalServices struct {
 
 // loadGlobalServices shows what the first replica has. A cluster counts as unreachable if any replica cannot follow it.
 func loadGlobalServices(ctx context.Context, f *fleet, query url.Values) (any, error) {
-	search, err := paging.NewSearch(query.Get("q"))
-	if err != nil {
-		return nil, err
-	}
 	answers, err := gather(f, func(c *adminclient.Conn) (*chanceryv1.GetMeshStatusResponse, error) {
 		resp, err := chanceryv1.NewMeshClient(c).GetMeshStatus(ctx, &chanceryv1.GetMeshStatusRequest{}, largeResponse)
 		if code := status.Code(err); code == codes.FailedPrecondition || code == codes.Unimplemented {
@@ -50,7 +45,7 @@ func loadGlobalServices(ctx context.Context, f *fleet, query url.Values) (any, e
 		}
 	}
 	rows := slices.DeleteFunc(first.GetGlobalServices(), func(s *chanceryv1.GlobalService) bool {
-		return !search.Matches(s.Name)
+		return !f.search.Matches(s.Name)
 	})
 	v.listing = paginate(rows, "global", query)
 	return v, nil

@@ -166,7 +166,7 @@ func askIdentities(
 func removeSuperseded(ctx context.Context, sources []*identitySource, q *inspectionv1.IdentityQuery) error {
 	counts := lists.Map(sources, func(s *identitySource) *inspectionv1.IdentityCounts { return s.counts })
 	superseded := paging.Superseded(counts)
-	_, errs := each(sources, func(s *identitySource) (struct{}, error) {
+	_, errs := adminclient.Each(sources, func(s *identitySource) (struct{}, error) {
 		again := proto.CloneOf(q)
 		again.WantHolders = false
 		again.Superseded = superseded[slices.Index(sources, s)]

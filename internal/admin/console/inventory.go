@@ -8,7 +8,6 @@ import (
 
 	"github.com/chancery-project/chancery/api/chanceryv1"
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
-	"github.com/chancery-project/chancery/internal/admin/paging"
 	"github.com/chancery-project/chancery/internal/api/registrationsv1"
 	"github.com/chancery-project/chancery/internal/lib/lists"
 )
@@ -22,17 +21,13 @@ type registrations struct {
 }
 
 func loadRegistrations(ctx context.Context, f *fleet, query url.Values) (any, error) {
-	search, err := paging.NewSearch(query.Get("q"))
-	if err != nil {
-		return nil, err
-	}
 	resp, err := registrationsv1.NewRegistrationsClient(f.Replicas[0].conn).ListRegistrations(ctx,
 		new(registrationsv1.ListRegistrationsRequest), largeResponse)
 	if err != nil {
 		return nil, f.explain(err)
 	}
 	rows := slices.DeleteFunc(resp.Registrations, func(r *registrationsv1.RegistrationInfo) bool {
-		return !search.Matches(r.Id, r.SpiffeId, r.Machine, r.Group, r.Hint, strings.Join(r.Selectors, " "),
+		return !f.search.Matches(r.Id, r.SpiffeId, r.Machine, r.Group, r.Hint, strings.Join(r.Selectors, " "),
 			strings.Join(r.DnsNames, " "))
 	})
 	return &registrations{paginate(rows, "registrations", query), query.Get("q")}, nil
@@ -45,10 +40,6 @@ type revocations struct {
 }
 
 func loadRevocations(ctx context.Context, f *fleet, query url.Values) (any, error) {
-	search, err := paging.NewSearch(query.Get("q"))
-	if err != nil {
-		return nil, err
-	}
 	answers, err := gather(f, func(c *adminclient.Conn) (*chanceryv1.ListRevocationsResponse, error) {
 		return chanceryv1.NewAdminClient(c).ListRevocations(ctx, new(chanceryv1.ListRevocationsRequest), largeResponse)
 	})
@@ -61,7 +52,7 @@ func loadRevocations(ctx context.Context, f *fleet, query url.Values) (any, erro
 	}
 	rows := slices.DeleteFunc(resp.Revocations, func(r *chanceryv1.Revocation) bool {
 		p := r.GetPredicate()
-		return !search.Matches(r.Id, p.GetSerial(), p.GetSpiffeId(), p.GetNode(), r.Reason, r.Actor)
+		return !f.search.Matches(r.Id, p.GetSerial(), p.GetSpiffeId(), p.GetNode(), r.Reason, r.Actor)
 	})
 	slices.SortStableFunc(rows, func(a, b *chanceryv1.Revocation) int { return timeOf(b.Time).Compare(timeOf(a.Time)) })
 	return &revocations{paginate(rows, "revocations", query), query.Get("q"), resp}, nil

@@ -54,10 +54,6 @@ type namespaces struct {
 }
 
 func loadNamespaces(ctx context.Context, f *fleet, query url.Values) (any, error) {
-	search, err := paging.NewSearch(query.Get("q"))
-	if err != nil {
-		return nil, err
-	}
 	m, err := askMesh(ctx, f, &chanceryv1.WorkloadQuery{WantCoverage: true})
 	if m == nil {
 		return new(namespaces), err
@@ -74,7 +70,7 @@ func loadNamespaces(ctx context.Context, f *fleet, query url.Values) (any, error
 	}
 	var rows []*census
 	for _, name := range slices.Sorted(maps.Keys(byName)) {
-		if search.Matches(name) {
+		if f.search.Matches(name) {
 			rows = append(rows, byName[name])
 		}
 	}

@@ -16,11 +16,11 @@ import (
 	"github.com/chancery-project/chancery/ca/checkup"
 	"github.com/chancery-project/chancery/csr"
 	adminclient "github.com/chancery-project/chancery/internal/admin/client"
-	"github.com/chancery-project/chancery/internal/admin/paging"
 	adminstatus "github.com/chancery-project/chancery/internal/admin/status"
 	"github.com/chancery-project/chancery/internal/api/fleetv1"
 	"github.com/chancery-project/chancery/internal/api/machinesv1"
 	"github.com/chancery-project/chancery/internal/lib/clock"
+	"github.com/chancery-project/chancery/internal/lib/lazymap"
 )
 
 // nodeStates are the states of a node, in the order of the page.
@@ -71,10 +71,6 @@ func (t nodeTable) get(cluster, name string) *node {
 
 // loadNodes pages in the console: a replica sends only one row for each node, and cannot tell which are missing.
 func loadNodes(ctx context.Context, f *fleet, query url.Values) (any, error) {
-	search, err := paging.NewSearch(query.Get("q"))
-	if err != nil {
-		return nil, err
-	}
 	f.judge()
 	table := nodeTable{}
 	reported := 0
@@ -104,7 +100,7 @@ func loadNodes(ctx context.Context, f *fleet, query url.Values) (any, error) {
 			n.Cluster = ""
 		}
 		replicas := strings.Join(n.Replicas, " ")
-		if search.Matches(n.Name, n.Cluster, kind, n.State, n.AgentPod, n.AgentHost, replicas, n.Releases.String()) {
+		if f.search.Matches(n.Name, n.Cluster, kind, n.State, n.AgentPod, n.AgentHost, replicas, n.Releases.String()) {
 			rows = append(rows, n)
 		}
 	}
@@ -197,11 +193,7 @@ func appendAt[T any](m map[*replica][]T, r *replica, values ...T) map[*replica][
 	if len(values) == 0 {
 		return m
 	}
-	if m == nil {
-		m = map[*replica][]T{}
-	}
-	m[r] = append(m[r], values...)
-	return m
+	return lazymap.With(m, r, append(m[r], values...))
 }
 
 // judge applies the checks of `chancery status` to the node's agents alone, and leaves out the common results.

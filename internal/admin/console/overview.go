@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/chancery-project/chancery/ca/checkup"
+	adminclient "github.com/chancery-project/chancery/internal/admin/client"
 	"github.com/chancery-project/chancery/internal/admin/status"
 	"github.com/chancery-project/chancery/internal/api/inspectionv1"
 	"github.com/chancery-project/chancery/internal/api/operatorv1"
@@ -127,7 +128,7 @@ func (o *overview) countIdentities(ctx context.Context, f *fleet, refused []*ins
 		rows   []*inspectionv1.IdentityInUse
 		counts *inspectionv1.IdentityCounts
 	}
-	answers, errs := each(refused, func(r *inspectionv1.RecentRefusal) (a answer, err error) {
+	answers, errs := adminclient.Each(refused, func(r *inspectionv1.RecentRefusal) (a answer, err error) {
 		a.rows, a.counts, err = askIdentities(ctx, f, &inspectionv1.IdentityQuery{Search: r.Pod, Limit: pageSize})
 		return a, err
 	})

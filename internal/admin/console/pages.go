@@ -100,10 +100,11 @@ func (c *Console) servePage(w http.ResponseWriter, r *http.Request) {
 	query := validQuery(r.URL)
 	v := &view{Page: pages[i], Pages: pages, Self: link(path, query), fleet: c.servers.survey(ctx, pages[i].byNode)}
 	failure := http.StatusBadGateway
-	if _, err := paging.NewSearch(query.Get("q")); err != nil {
+	if search, err := paging.NewSearch(query.Get("q")); err != nil {
 		failure = http.StatusBadRequest
 		v.Error = err.Error()
 	} else if v.State() != nil {
+		v.fleet.search = search
 		v.Data, err = v.Page.load(ctx, v.fleet, query)
 		if err != nil {
 			v.Error = err.Error()

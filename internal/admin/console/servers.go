@@ -58,15 +58,3 @@ func closeAll(conns []*adminclient.Conn) {
 		c.Close()
 	}
 }
-
-// each runs f for all items at once, and returns the results in order.
-func each[T, R any](items []T, f func(T) (R, error)) ([]R, []error) {
-	results := make([]R, len(items))
-	errs := make([]error, len(items))
-	var wg sync.WaitGroup
-	for i, item := range items {
-		wg.Go(func() { results[i], errs[i] = f(item) })
-	}
-	wg.Wait()
-	return results, errs
-}

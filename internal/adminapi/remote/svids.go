@@ -69,8 +69,7 @@ func (s *SVIDs) scopesOf(id trust.ID) (names []string) {
 	for _, listed := range s.listings(id) {
 		names = append(names, s.Settings().scopes[listed]...)
 	}
-	slices.Sort(names)
-	return slices.Compact(names)
+	return lists.Distinct(names)
 }
 
 // listings returns the IDs under which the config may list an identity.

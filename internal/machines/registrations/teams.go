@@ -4,13 +4,13 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"slices"
 	"strings"
 
 	"google.golang.org/grpc/metadata"
 
 	"github.com/chancery-project/chancery/internal/adminapi/access"
 	"github.com/chancery-project/chancery/internal/api/registrationsv1"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/notice"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/machines/rows"
@@ -37,8 +37,7 @@ func (g *Registry) warnOfTeams(ctx context.Context, changes ...change) error {
 	if len(effects) == 0 {
 		return nil
 	}
-	slices.Sort(effects)
-	warning := text.Shorten(strings.Join(slices.Compact(effects), "; "), 2000) + " (docs/reference/scopes.md)"
+	warning := text.Shorten(strings.Join(lists.Distinct(effects), "; "), 2000) + " (docs/reference/scopes.md)"
 	if len(metadata.ValueFromIncomingContext(ctx, registrationsv1.AskFirst)) > 0 {
 		return access.Reject(registrationsv1.ReasonAffectsTeam, "%s", warning)
 	}

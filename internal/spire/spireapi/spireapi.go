@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/trust"
 	"github.com/chancery-project/chancery/trust/spiffebundle"
 )
@@ -183,8 +184,7 @@ func (c *Client) Usage(ctx context.Context, now time.Time) (*Usage, error) {
 			break
 		}
 	}
-	slices.Sort(u.Identities)
-	u.Identities = slices.Compact(u.Identities)
+	u.Identities = lists.Distinct(u.Identities)
 	return u, nil
 }
 

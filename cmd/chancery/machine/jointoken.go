@@ -12,20 +12,20 @@ import (
 
 	"github.com/chancery-project/chancery/cmd/chancery/internal/cli"
 	"github.com/chancery-project/chancery/internal/api/machinesv1"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/prototime"
 	"github.com/chancery-project/chancery/internal/process"
 )
 
 // TokenCommand returns `chancery join-token`.
 func TokenCommand() *cobra.Command {
-	cmd := &cobra.Command{Use: "join-token", Short: "Manage the single-use tokens that machines enroll with",
-		Args: cli.Group, RunE: cli.Help}
-	cmd.AddCommand(createCommand(), withServer(&cobra.Command{
+	return cli.NewGroup(&cobra.Command{
+		Use: "join-token", Short: "Manage the single-use tokens that machines enroll with",
+	}, createCommand(), withServer(&cobra.Command{
 		Use: "list", Short: "List the join tokens that have not expired, without their secrets", Args: cli.NoArgs,
 	}, listTokens), withServer(&cobra.Command{
 		Use: "delete ID", Short: "Delete an unused join token", Args: cli.OneArg,
 	}, deleteToken))
-	return cmd
 }
 
 // joinToken is a token in JSON output.
@@ -65,7 +65,7 @@ func createCommand() *cobra.Command {
 		t := tokenOf(resp.GetInfo())
 		t.Servers = resp.GetServers()
 		t.Token = resp.GetToken()
-		if !in.json {
+		if in.format != "json" {
 			fmt.Fprintf(in.errOut, "Join token %s enrolls machine %s (%s) at %s, once, until %s.\n",
 				t.ID, t.Name, t.SPIFFEID, strings.Join(t.Servers, ", "), when(t.Expires))
 		}
@@ -88,27 +88,24 @@ func createCommand() *cobra.Command {
 }
 
 func listTokens(ctx context.Context, in invocation) error {
-	var all []*machinesv1.JoinTokenInfo
+	tokens := []joinToken{}
 	err := cli.EachPage(func(size uint32, token string) (string, error) {
 		page, err := in.ListJoinTokens(ctx, &machinesv1.ListJoinTokensRequest{PageSize: size, PageToken: token})
-		all = append(all, page.GetTokens()...)
+		tokens = append(tokens, lists.Map(page.GetTokens(), tokenOf)...)
 		return page.GetNextPageToken(), err
 	})
 	if err != nil {
 		return err
 	}
-	tokens := []joinToken{}
 	var rows [][]string
-	for _, info := range all {
-		t := tokenOf(info)
+	for _, t := range tokens {
 		state := "unused"
 		if t.Used {
 			state = "used"
 		}
-		tokens = append(tokens, t)
 		rows = append(rows, []string{t.ID, t.Name, t.SPIFFEID, t.Group, when(t.Expires), state})
 	}
-	if in.json {
+	if in.format == "json" {
 		return process.WriteJSON(in.out, map[string]any{"tokens": tokens})
 	}
 	return table(in.out, "ID\tMACHINE\tSPIFFE ID\tGROUP\tEXPIRES\tSTATE", rows, "There are no join tokens.")

@@ -36,11 +36,9 @@ import (
 
 // Command returns `chancery state`.
 func Command() *cobra.Command {
-	cmd := &cobra.Command{Use: "state", Short: "Export, restore and upgrade the state of a server", Args: cli.Group,
-		RunE: cli.Help}
-	cmd.AddCommand(exportCommand(), importCommand(), moveCommand(), recoverCommand(), resealCommand(),
+	return cli.NewGroup(&cobra.Command{Use: "state", Short: "Export, restore and upgrade the state of a server"},
+		exportCommand(), importCommand(), moveCommand(), recoverCommand(), resealCommand(),
 		upgradeCommand(), downgradeCommand())
-	return cmd
 }
 
 func exportCommand() *cobra.Command {
@@ -71,10 +69,7 @@ func exportCommand() *cobra.Command {
 					"Warning: -o takes a file name here, not a format: the export "+
 						"goes to a file named %q. Use `-o -` for standard output.\n", out)
 			}
-			if err := export(cmd.Context(), s, out, cmd.OutOrStdout(), cmd.ErrOrStderr()); err != nil {
-				return fmt.Errorf("state export: %w", err)
-			}
-			return nil
+			return cli.Prefix("state export", export(cmd.Context(), s, out, cmd.OutOrStdout(), cmd.ErrOrStderr()))
 		},
 	}
 	selected.Add(cmd)

@@ -20,7 +20,8 @@ jq '.metadata = {name: "injected", labels: {"chancery.dev/inject": "enabled"}}' 
 kubectl -n demo create --dry-run=server -o json -f injected.json | jq 'del(.status) |
 	.metadata = {name: "frozen", labels: (.metadata.labels + {"chancery.dev/inject": "disabled"})}' >frozen.json
 
-bootstrap=$(/images/chancery-*/chancery proxy bootstrap --socket /run/chancery/agent.sock --pod-ip 192.0.2.1 | jq -c .)
+chancery=(/images/chancery-*/chancery)
+bootstrap=$("${chancery[0]}" proxy bootstrap --socket /run/chancery/agent.sock --pod-ip 192.0.2.1 | jq -c .)
 jq --arg bootstrap "$bootstrap" '.metadata.name = "probe" | .spec.initContainers |= (. as [$init, $proxy, $sidecar] | [
 	($proxy | .env = [{name: "POD_IP", valueFrom: {fieldRef: {fieldPath: "status.podIP"}}}] |
 		.args = .args[2:-1] + [($bootstrap[:-1] | sub("192.0.2.1"; "$(POD_IP)")) + ", " + .args[-1][1:]]),

@@ -87,7 +87,7 @@ var Catalogue = slices.Concat([]Entry{
 		"Replace the named certificate (docs/integrations/existing-ca.md#the-chain-check)."},
 	{"issuer.short", warns,
 		"A lifetime in `profile` exceeds half of the issuer's. No SVID outlives its issuer, so some are shorter.",
-		"Lower it, or get issuers that last twice as long: see `lifetimes.issuer` and `parent.lifetime`."},
+		"Lower `profile.maxTTL` or `defaultTTL`, or raise `lifetimes.issuer` or `parent.lifetime` to twice as much."},
 	{"issuer-files.unusable", both,
 		"The plugged-in issuer files are invalid. The server keeps the last good issuer (warning). Without a " +
 			"saved key, it does not start.",
@@ -280,7 +280,7 @@ var Catalogue = slices.Concat([]Entry{
 	{"linkerd.differs", warns,
 		"The server's config and Linkerd's ConfigMap linkerd-config disagree. Proxies that Chancery serves get the " +
 			"server's value.",
-		"Remove the key from the server's config, or give both the same value " +
+		"Set the named key of the server's config to Linkerd's value, or change Linkerd's " +
 			"(docs/integrations/linkerd-identity.md#linkerds-settings)."},
 	{"linkerd.unread", warns,
 		"Linkerd's proxies run, but the server cannot read their default policy and networks. The last known values " +
@@ -359,7 +359,7 @@ var Catalogue = slices.Concat([]Entry{
 		"The agent renews the SVID within seconds. If the finding stays, check the agent's log and clock, and " +
 			"restart it."},
 	{"crl.file", warns,
-		"The adopted CA's `ca-crl.pem` has revocations that some peers do not enforce, or it cannot be read.",
+		"The adopted CA's `ca-crl.pem` has revocations that some peers do not enforce, lacks a CA, or cannot be read.",
 		"Fix the stated cause (docs/integrations/existing-ca.md#the-meshs-crls)."},
 	{"crl.shortened", warns,
 		"A node's CSI driver lacks the memory to give each volume the whole CRLs. Programs that read `crl.pem` there " +

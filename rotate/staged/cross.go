@@ -49,8 +49,9 @@ func (m *Manager) serveCross(ctx context.Context, actor string, stop, force bool
 	canServe := m.activeCross(doc, now) != nil || doc.Of(m.config.Domain).NextCross(now) != nil
 	if len(records) == 0 || (!stop && !canServe) {
 		return errors.New("the active root has no cross-certificate from a rotation, or it has expired or is " +
-			"compromised. To rescue a program that has only the old root, restart it with the current roots or run " +
-			"`chancery rotate rollback`. To stop a cross-certificate of your own, remove it from the issuer's chain")
+			"compromised. A rotation creates one only if the server has both roots' keys. To rescue a program that " +
+			"has only the old root, restart it with the current roots or run `chancery rotate rollback`. To stop a " +
+			"cross-certificate of your own, remove it from the issuer's chain")
 	}
 	// No gate checks the chain that a rotation leaves, so a resume only undoes a stop from during that rotation.
 	if !stop && len(records) == 2 && records[1].Changed.Before(doc.Rotating(m.config.Domain).Started) {

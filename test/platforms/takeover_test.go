@@ -1,6 +1,7 @@
 package platforms
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/chancery-project/chancery/internal/mesh/kuma"
@@ -16,5 +17,16 @@ func TestValuesForTakingOver(t *testing.T) {
 	}
 	if agent := configOf(t, all, "chancery-agent", "agent.yaml"); agent["federateROOTCA"] != true {
 		t.Errorf("the agent's config is %v", agent)
+	}
+}
+
+func TestIstiosTokenAudience(t *testing.T) {
+	for value, want := range map[string][]string{
+		"": {"istio-ca", "chancery"}, "mine": {"mine", "chancery"}, "chancery": {"chancery"},
+	} {
+		c := loadServerConfig(t, render(t, "--set=istio.enabled=true,istio.tokenAudience="+value)).Clusters[0]
+		if !slices.Equal(c.Audiences, want) || !c.InCluster {
+			t.Errorf("with the audience %q, the cluster is %+v", value, c)
+		}
 	}
 }

@@ -194,6 +194,8 @@ istio:
   namespace: istio-system
   # Empty: the same as istiod's. Its service account `ztunnel` becomes a node agent.
   ztunnelNamespace: ""
+  # The audience of the tokens that Istio's proxies send: Istio's global.sds.token.aud. Empty: istio-ca.
+  tokenAudience: ""
   # Revisions and tags, and other names by which proxies reach istiod.
   revisions: []
   dnsNames: []

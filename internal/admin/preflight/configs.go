@@ -3,6 +3,7 @@ package preflight
 import (
 	"cmp"
 	"context"
+	"slices"
 	"strings"
 )
 
@@ -87,8 +88,9 @@ func (v *Values) clusters() (clusters, names []any) {
 	if v.Istio.Enabled {
 		agents = append(agents, cmp.Or(v.Istio.ZtunnelNamespace, v.Istio.Namespace)+"/ztunnel")
 	}
+	audiences := slices.Compact([]any{cmp.Or(v.Istio.TokenAudience, "istio-ca"), "chancery"})
 	add := func(name, issuer string, entry fields) {
-		merge(entry, fields{"name": name, "issuer": issuer, "audiences": []any{"istio-ca", "chancery"}})
+		merge(entry, fields{"name": name, "issuer": issuer, "audiences": audiences})
 		clusters = append(clusters, entry)
 		names = append(names, fields{"name": name})
 	}

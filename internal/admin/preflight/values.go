@@ -77,8 +77,8 @@ type Values struct {
 	}
 	Kuma  struct{ InstallCRDs bool }
 	Istio struct {
-		Enabled                     bool
-		Namespace, ZtunnelNamespace string
+		Enabled                                    bool
+		Namespace, ZtunnelNamespace, TokenAudience string
 	}
 	NetworkPolicy struct {
 		Enabled     bool

@@ -33,7 +33,7 @@ var Kinds = []Kind{
 	{linkerd.Group, "EgressNetwork", "egressnetworks", "v1alpha1", "outbound traffic is not restricted by it"},
 	{linkerd.Group, "HTTPLocalRateLimitPolicy", "httplocalratelimitpolicies", "v1alpha1", "requests are not rate limited"},
 	{"access.smi-spec.io", "TrafficTarget", "", "", "use a Server and an AuthorizationPolicy"},
-	{kuma.Group, "Mesh", "meshes", "v1alpha1", "its mTLS and passthrough settings do not apply; see mesh.passthrough"},
+	{kuma.Group, "Mesh", "meshes", "v1alpha1", "none of its settings applies; see docs/integrations/kuma.md"},
 	{kuma.Group, "MeshExternalService", "meshexternalservices", "v1alpha1", "use an ExternalService"},
 	{kuma.Group, "MeshPassthrough", "meshpassthroughs", "v1alpha1", "see mesh.passthrough"},
 	{kuma.Group, "MeshTLS", "meshtlses", "v1alpha1", "use a PeerAuthentication"},

@@ -112,16 +112,23 @@ type adoption struct {
 	without  *Lists   // Selection.All without the file; nil if the file adds nothing
 	revoking bool     // a CRL of another CA has an entry
 	harms    []string // why a proxy with CRLs might refuse a peer that the file does not revoke
+	relied   bool     // the config has `siblings: []`, so the file is the only source of other CAs' CRLs
 	problems []string
 }
 
-// FileProblems says which revocations of the adopted file are not enforced, and why.
+// FileProblems says which revocations of the adopted file are not enforced, or whom its gaps would lock out.
 func (s *Selection) FileProblems() []string {
-	if a := s.adoption; a.revoking && len(a.harms) > 0 {
-		return slices.Concat(a.problems, []string{"its CRLs would make proxies refuse peers that it does not revoke"},
-			a.harms)
+	a := s.adoption
+	effect := "after a revocation here, proxies would refuse peers that it does not revoke"
+	switch {
+	case len(a.harms) == 0 || (!a.revoking && !a.relied):
+		return a.problems
+	case len(s.CRLs) > 0:
+		effect = "proxies have CRLs because of another revocation, and may refuse peers that it does not revoke"
+	case a.revoking:
+		effect = "proxies accept what it revokes, because with its CRLs they would refuse other peers too"
 	}
-	return s.adoption.problems
+	return slices.Concat(a.problems, []string{effect}, a.harms)
 }
 
 // ForClusters returns All without the adopted file, because a cluster cannot tell whether its CRLs would do harm.
@@ -137,6 +144,7 @@ func (s *Set) adopt(out *Selection, all Lists, b *trust.Bundle, t Topology, now 
 	if st.good == nil {
 		return all
 	}
+	a.relied = s.declared && len(s.sources) == 0
 	crls, _ := lists.TryMap(st.good.CRLs, pki.ParseAnyCRL) // loadAdopted has parsed them
 	certs, _ := lists.TryMap(slices.Concat(st.good.Issuers, all.Issuers), x509.ParseCertificate)
 	served, _ := lists.TryMap(all.CRLs, x509.ParseRevocationList)
@@ -223,8 +231,8 @@ func crlOf(c *x509.Certificate, crls []*x509.RevocationList) *x509.RevocationLis
 // compare reports the entries of a CRL in the file that the served CRL of the same issuer lacks.
 func (a *adoption) compare(crl, served *x509.RevocationList) {
 	if lacking := unlisted(served, crl); len(lacking) > 0 {
-		a.problems = append(a.problems, fmt.Sprintf("its CRL of %q is not served, because that CA has another; "+
-			"revoke %s at that CA, and then remove the CRL from the file", crl.Issuer,
+		a.problems = append(a.problems, fmt.Sprintf("its CRL of %q is not served, because that CA signs its own; "+
+			"run `chancery revoke` for %s at that CA's server, and then remove the CRL from the file", crl.Issuer,
 			human.List(lacking, maxSerials)))
 	}
 }

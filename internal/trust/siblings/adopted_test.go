@@ -95,7 +95,7 @@ func TestAdoptedFile(t *testing.T) {
 		"with the revoked CA's CRL":   {fileOf(ofRoot, west.lists(1), below.lists(1)), false, 2, 2, ""},
 		"with a CA of another root":   {fileOf(ofRoot, newCA("stranger", nil).lists(1)), false, 0, 2, "stranger"},
 		"a forged CRL of the root":    {fileOf(forged), false, 0, 1, `"CN=root"`},
-		"entries of the own issuer":   {fileOf(w.own.lists(9, 0xabc)), false, 0, 1, "revoke 0abc at that CA"},
+		"entries of the own issuer":   {fileOf(w.own.lists(9, 0xabc)), false, 0, 1, "for 0abc at that CA"},
 		"the root's CRL is due today": {fileOf(w.root.revoking(1, time.Minute, west)), false, 0, 1, "next update"},
 	} {
 		w.env.Dir = t.TempDir()
@@ -112,6 +112,31 @@ func TestAdoptedFile(t *testing.T) {
 		forSidecars := len(s.Gaps) == 0 && s.CheckFullChain() == nil
 		if len(s.CRLs) != c.files || forSidecars != (c.proxies > 0) {
 			t.Errorf("%s, with a revocation here: %d CRLs, and for sidecars: %t", name, len(s.CRLs), forSidecars)
+		}
+	}
+}
+
+// With `siblings: []`, the first revocation gives proxies only the CRLs of the file. So its gaps are reported before.
+func TestGapsInAnAdoptedFileThatRevokesNothing(t *testing.T) {
+	w := newWorld(t)
+	ofRoot := w.root.revoking(1, time.Hour)
+	for name, c := range map[string]struct {
+		file         []byte
+		own          Lists
+		says         string
+		revokesWarns bool
+	}{
+		"complete": {fileOf(ofRoot, w.east.lists(1)), w.own.lists(1), "", false},
+		"blank":    {nil, w.own.lists(1), "", true},
+		"a gap":    {fileOf(ofRoot, w.east.revoking(1, time.Hour)), w.own.lists(1), "would refuse", true},
+		"too late": {fileOf(ofRoot, w.east.revoking(1, time.Hour)), w.own.lists(2, 0xabc), "may refuse", true},
+	} {
+		w.env.Dir = t.TempDir()
+		s := w.adopt(t, true, c.file).Select(c.own, w.bundle, underExternalRoot, time.Now())
+		said := strings.Join(s.FileProblems(), "; ")
+		saysIt := strings.Contains(said, c.says) && (said == "") == (c.says == "")
+		if !saysIt || s.Undeclared != c.revokesWarns {
+			t.Errorf("%s: the finding is %q, and a revocation warns: %t", name, said, s.Undeclared)
 		}
 	}
 }

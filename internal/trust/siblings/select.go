@@ -73,7 +73,7 @@ func (s *Set) Select(own Lists, b *trust.Bundle, t Topology, now time.Time) *Sel
 	if len(s.sources) == 0 && !t.ExternalRoot && len(t.Downstream) == 0 && !t.SPIRE {
 		return &Selection{Lists: own, All: own}
 	}
-	out := &Selection{Undeclared: t.ExternalRoot && len(s.sources) == 0 && !s.declared, Revoking: t.Orphaned}
+	out := &Selection{Undeclared: t.ExternalRoot && len(s.sources) == 0, Revoking: t.Orphaned}
 	if t.SPIRE {
 		out.Disabled = append(out.Disabled, "SPIRE's bundle is followed, and SPIRE publishes no CRLs")
 	}
@@ -114,7 +114,7 @@ func (s *Set) Select(own Lists, b *trust.Bundle, t Topology, now time.Time) *Sel
 	}
 	if len(own.CRLs) == 0 {
 		if s.adopted != nil && s.adopted.state.Load().good.revokes() {
-			out.adoption.problems = []string{"proxies get none of its CRLs while this CA signs none"}
+			out.adoption.problems = []string{"proxies get none of its CRLs while this CA signs none; see crl.off"}
 		}
 		return out
 	}
@@ -132,6 +132,7 @@ func (s *Set) Select(own Lists, b *trust.Bundle, t Topology, now time.Time) *Sel
 	if s.adopted != nil {
 		all = s.adopt(out, all, b, t, now)
 		out.Revoking = out.Revoking || (out.adoption.revoking && len(out.adoption.harms) == 0)
+		out.Undeclared = out.Undeclared && (!out.adoption.relied || len(out.adoption.harms) > 0)
 	}
 	out.All = all
 	if complete && out.Revoking {

@@ -160,7 +160,7 @@ connections: {drainDelay: 10s}
 clusters:
 - name: {{ .Values.cluster.name | quote }}
   issuer: {{ .Values.cluster.issuer | quote }}
-  audiences: [istio-ca, chancery]
+  audiences: {{ list ((.Values.istio).tokenAudience | default "istio-ca") "chancery" | uniq | toJson }}
   inCluster: true
   tokenReview: {{ .Values.cluster.tokenReview }}
   {{- with .Values.cluster.maxOutage }}

@@ -195,9 +195,11 @@ func (c *compileFlags) envoy(
 			return nil, nil, err
 		}
 		for name, ext := range all {
-			if out[name], err = envoy.JSON(ext); err != nil {
+			text, err := envoy.JSON(ext)
+			if err != nil {
 				return nil, nil, err
 			}
+			out[name] = json.RawMessage(text)
 		}
 		problems = append(problems[:len(problems):len(problems)], config.Problems...)
 	case port != 0:

@@ -211,7 +211,7 @@ func failed(all []*chanceryv1.TrustedDomain) error {
 }
 
 func forgetCommand(o *online.Options) *cobra.Command {
-	cmd := o.AddTo(&cobra.Command{
+	return o.AddTo(&cobra.Command{
 		Use: "forget DOMAIN -c FILE|--admin ADDRESS", Short: "Remove the bundle of a federated trust domain",
 		Args: cli.OneArg,
 		Long: "Removes a federated bundle, so that the domain's identities are no longer accepted. A domain that is " +
@@ -231,7 +231,6 @@ func forgetCommand(o *online.Options) *cobra.Command {
 				"Removed %s: its identities are no longer accepted.\n", args[0])
 		},
 	})
-	return cmd
 }
 
 func checkDomain(name, domain string) error {

@@ -50,3 +50,14 @@ func TestUnlistableServicesAreAnError(t *testing.T) {
 		t.Errorf("without the flag: %v", err)
 	}
 }
+
+func TestExplainSaysThatLinkerdsDefaultsWereNotRead(t *testing.T) {
+	const note = "Linkerd's own default policy and networks were not read"
+	args := []string{"explain", "-f", samples + "/linkerd", "--to", "emoji/web:8080", "--plaintext"}
+	args = append(args, "--kubeconfig", apiserver.Start(t, "").AdminKubeconfig)
+	for flag, want := range map[string]bool{"--linkerd": true, "--linkerd=false": false} {
+		if out, err := runPolicy(append(args, flag)...); err != nil || strings.Contains(out, note) != want {
+			t.Errorf("%s: %v:\n%s", flag, err, out)
+		}
+	}
+}

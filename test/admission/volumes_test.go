@@ -70,6 +70,7 @@ func TestMistakesWithAVolumeAreNamed(t *testing.T) {
 	for name, c := range map[string]struct{ spec, want string }{
 		"subpath":  {subPath, `container "app" mounts a subPath, which gets no renewals`},
 		"socket":   {spec("", "app", ", subPath: agent.sock"), "loses the socket"},
+		"writable": {strings.Replace(spec("", "app", ""), "readOnly: true,", "", 1), "is not read-only"},
 		"typo":     {spec("file: pem", "app", ""), `attribute "file" is ignored`},
 		"postgres": {spec("files: pem", "postgres", ""), "refuses the key, whose mode is 0644"},
 		"nginx":    {spec("files: pem", "nginx", ""), ""},

@@ -54,6 +54,9 @@ func Check(pod *corev1.PodSpec) (mistakes []string) {
 		add := func(format string, args ...any) {
 			mistakes = lists.AppendNew(mistakes, fmt.Sprintf("volume %.63q: ", v.Name)+fmt.Sprintf(format, args...))
 		}
+		if v.CSI.ReadOnly == nil || !*v.CSI.ReadOnly {
+			add("it is not read-only, so the pod cannot start; set csi.readOnly: true")
+		}
 		checkAttributes(v.CSI.VolumeAttributes, add)
 		format, hasFiles := v.CSI.VolumeAttributes[Files]
 		for i, c := range slices.Concat(pod.InitContainers, pod.Containers) {
@@ -66,7 +69,7 @@ func Check(pod *corev1.PodSpec) (mistakes []string) {
 						"set the pod's securityContext.fsGroup, and not to 0", c.Name)
 				case whole || finishes:
 				case hasFiles:
-					add("container %.63q mounts a subPath, which gets no renewals, so its SVID expires; "+
+					add("container %.63q mounts a subPath, which gets no renewals, so the files expire; "+
 						"mount the whole volume", c.Name)
 				default:
 					add("container %.63q mounts a subPath, which loses the socket when the agent restarts; "+

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	corev1 "k8s.io/api/core/v1"
 	"sigs.k8s.io/yaml"
 
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
@@ -51,7 +52,7 @@ func TestCheck(t *testing.T) {
 		"pgx":             {pem, app("image: shop, args: ['sslkey=/tls/svid_key.pem'], " + whole), ""},
 	} {
 		pod := fmt.Sprintf(
-			"{spec: {volumes: [{name: other}, {name: tls, csi: {driver: %s, volumeAttributes: {%s}}}], %s}}",
+			"{spec: {volumes: [{name: other}, {name: tls, csi: {driver: %s, readOnly: true, volumeAttributes: {%s}}}], %s}}",
 			Driver, c.attributes, c.spec)
 		for _, form := range []string{"%s", "{spec: {template: %s}}", "{spec: {jobTemplate: {spec: {template: %s}}}}"} {
 			object := pkitest.Must(yaml.YAMLToJSON(fmt.Appendf(nil, form, pod)))
@@ -62,6 +63,16 @@ func TestCheck(t *testing.T) {
 			if got := CheckObject([]byte(strings.ReplaceAll(string(object), Driver, Driver+".other"))); got != nil {
 				t.Errorf("%s with another driver: %q", name, got)
 			}
+		}
+	}
+}
+
+func TestAVolumeMustBeReadOnly(t *testing.T) {
+	for _, readOnly := range []*bool{nil, new(false)} {
+		source := corev1.VolumeSource{CSI: &corev1.CSIVolumeSource{Driver: Driver, ReadOnly: readOnly}}
+		got := Check(&corev1.PodSpec{Volumes: []corev1.Volume{{VolumeSource: source}}})
+		if len(got) != 1 || !strings.HasSuffix(got[0], "; set csi.readOnly: true") {
+			t.Errorf("got %q", got)
 		}
 	}
 }

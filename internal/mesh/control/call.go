@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
+	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -289,13 +290,17 @@ func (t Traffic) describeBackends(
 			if e.Owner == nil && e.Listed != nil && proxyOf(e.Listed) != call.None {
 				e.Owner = e.Listed
 			}
+			pod := e.Owner
+			if pod == nil && proxyOf(e.Slice) == call.None { // it gets plaintext, which its pod may refuse
+				pod = c.proxiedPodAt(in.Cluster, e.Address)
+			}
 			if e.Entry() != nil && client.Proxy != call.Envoy { // only Envoy gets WorkloadEntries
 				continue
 			} else if e.Entry() != nil {
 				p = partyOfEntry(e.Slice)
-			} else if e.Owner != nil {
-				if p = partyOf(e.Owner); p.Proxy == call.Envoy &&
-					!e.Owner.Value.(*registry.Pod).Capture.Has(e.Port(in.Ports[i])) {
+			} else if pod != nil {
+				if p = partyOf(pod); p.Proxy == call.Envoy &&
+					!pod.Value.(*registry.Pod).Capture.Has(e.Port(in.Ports[i])) {
 					p.Proxy = call.None
 					p.Marked = enforcement.None
 				}
@@ -323,6 +328,14 @@ func (t Traffic) describeBackends(
 		usable = ready
 	}
 	t.group(ctx, f, usable, parties)
+}
+
+// proxiedPodAt returns the pod with a proxy that has an address, or nil.
+func (c *Controller) proxiedPodAt(cluster string, a netip.Addr) *registry.Object {
+	return lists.Find(c.registry.Holders(a), func(o *registry.Object) bool {
+		pod, _ := o.Value.(*registry.Pod)
+		return pod != nil && !pod.HostNetwork && o.Cluster == cluster && proxyOf(o) != call.None
+	})
 }
 
 // podless returns what is known of the endpoints that have no pod: the service's account if it has only one, and the

@@ -280,25 +280,28 @@ func (c *Controller) destination(in *input, size cost, a allowance) *mesh.Destin
 	return d
 }
 
-// reportUnnamed finds a Service without a selector that no identity may serve, although an endpoint has a proxy.
+// reportUnnamed finds an endpoint of a Service without a selector that has a proxy, but gives the Service no identity.
 func (c *Controller) reportUnnamed(d *mesh.Destination, in *input) {
 	needsNoNames := func(r mesh.Rule) bool {
 		return len(r.TLS.SANs)+len(r.Ports) > 0 || (r.TLS.Mode != mesh.Auto && r.TLS.Mode != mesh.MeshMutual)
 	}
-	if len(d.Identities) > 0 || slices.ContainsFunc(d.Rules, needsNoNames) {
-		return
-	}
 	for _, i := range in.instances {
+		if i.HasSelector() || slices.ContainsFunc(d.Rules, needsNoNames) {
+			continue
+		}
 		for _, e := range i.Endpoints {
-			if i.HasSelector() || !e.Ready {
+			labeled := proxyOf(e.Slice) == call.Envoy
+			named := len(d.Identities) > 0 && (labeled || e.Owner != nil || e.Listed != nil)
+			if !e.Ready || named {
 				continue
 			}
 			holder, _ := c.derived.addresses.holder(i.Object, e.Address)
 			ambient := holder != nil && proxyOf(holder) == call.Ztunnel && c.settings.config.Ztunnel != nil
-			if ambient || proxyOf(e.Slice) == call.Envoy || (holder != nil && proxyOf(holder) == call.Envoy) {
-				cause := fmt.Sprintf("no identity may serve it, although its endpoint %s has a proxy", e.Address)
-				f := warningOf(i.Object, cause,
+			if ambient || labeled || (holder != nil && proxyOf(holder) == call.Envoy) {
+				cause := fmt.Sprintf("no identity may serve it at its endpoint %s, although that has a proxy", e.Address)
+				f := findingOf(i.Object, cause,
 					"clients cannot use mutual TLS; give the endpoint a targetRef with its pod's namespace and UID")
+				f.warning = true
 				f.harmful = true
 				f.ambient = ambient
 				in.found = append(in.found, f)

@@ -5,6 +5,9 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+
+	"github.com/chancery-project/chancery/internal/admin/why"
+	"github.com/chancery-project/chancery/policy"
 )
 
 func TestServiceWithoutASelector(t *testing.T) {
@@ -64,6 +67,30 @@ func TestServiceWithoutASelector(t *testing.T) {
 					t.Errorf("findings: %s", found)
 				}
 			})
+		})
+	}
+}
+
+// The Service has an identity from its own pod, and also lists the bare address of another namespace's.
+func TestAnEndpointThatAddsNoIdentity(t *testing.T) {
+	const (
+		foreign = `{apiVersion: v1, kind: Pod, metadata: {name: p, namespace: serving, labels: {%s}},
+ spec: {containers: [{name: a, image: a}]}, status: {podIP: 10.1.0.3}}`
+		strict = `{apiVersion: security.istio.io/v1, kind: PeerAuthentication,
+ metadata: {name: strict, namespace: istio-system}, spec: {mtls: {mode: STRICT}}}`
+	)
+	for label, fails := range map[string]bool{"security.istio.io/tlsMode: istio": true, "": false} {
+		synctest.Test(t, func(t *testing.T) {
+			m := startFileMesh(t)
+			m.policies.SetMesh(policy.Mesh{RootNamespace: "istio-system", TrustDomains: []string{"cluster.local"}})
+			m.setPolicies(strict)
+			m.write(cartWith("http", "{addresses: [10.1.0.2]}, {addresses: [10.1.0.3]}") + fmt.Sprintf(foreign, label))
+			if found := fmt.Sprint(m.ineffective()); strings.Contains(found, "at its endpoint 10.1.0.3") != fails {
+				t.Errorf("with the label %q, the findings are %s", label, found)
+			}
+			if verdict, summary := m.explainCall("shop/web", "cart"); (verdict != why.Healthy) != fails {
+				t.Errorf("with the label %q, the call is %s: %s", label, verdict, summary)
+			}
 		})
 	}
 }

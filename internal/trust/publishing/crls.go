@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"crypto/x509"
 	"encoding/hex"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"reflect"
@@ -14,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/trust/distribution"
 	"github.com/chancery-project/chancery/internal/trust/siblings"
@@ -201,11 +201,8 @@ func withRoots(lists siblings.Lists, roots [][]byte) (_ siblings.Lists, issuers 
 // encodeCRLs returns CRLs in a stable order, with the longest first. Tools such as `openssl crl` show only the first,
 // and a root's CRL is usually empty.
 func encodeCRLs(ders [][]byte) string {
-	var text []byte
-	for _, der := range slices.Backward(slices.SortedFunc(slices.Values(ders), bytes.Compare)) {
-		text = append(text, pem.EncodeToMemory(&pem.Block{Type: "X509 CRL", Bytes: der})...)
-	}
-	return string(text)
+	descending := func(a, b []byte) int { return bytes.Compare(b, a) }
+	return string(pki.EncodeCRLs(slices.SortedFunc(slices.Values(ders), descending)))
 }
 
 // checkSidecars returns why sidecars must not get the CRLs.

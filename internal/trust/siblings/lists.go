@@ -23,10 +23,8 @@ const expiryMargin = 2 * time.Minute
 // Lists are CRLs with the certificates that verify them, in DER.
 type Lists struct{ CRLs, Issuers [][]byte }
 
-func (l *Lists) encode() (out []byte) {
-	for _, der := range l.CRLs {
-		out = append(out, pem.EncodeToMemory(&pem.Block{Type: "X509 CRL", Bytes: der})...)
-	}
+func (l *Lists) encode() []byte {
+	out := pki.EncodeCRLs(l.CRLs)
 	for _, der := range l.Issuers {
 		out = append(out, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})...)
 	}

@@ -116,6 +116,7 @@ webhooks:
       [request.kind.kind == 'Pod' ? object.spec :
       request.kind.kind == 'CronJob' ? object.spec.jobTemplate.spec.template.spec : object.spec.template.spec].exists(pod,
       pod.?volumes.orValue([]).exists(v, has(v.csi) && v.csi.driver == 'csi.chancery.dev' && (has(v.csi.volumeAttributes) ||
+      !v.csi.?readOnly.orValue(false) ||
       (pod.containers + pod.?initContainers.orValue([])).exists(c, c.?volumeMounts.orValue([]).exists(m,
       m.name == v.name && (has(m.subPath) || has(m.subPathExpr)))))))
 {{- end }}

@@ -8,6 +8,7 @@ import (
 
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/xds"
 	"github.com/chancery-project/chancery/sds/files"
 	"github.com/chancery-project/chancery/trust"
@@ -139,12 +140,9 @@ func (v *View) identity(name string) *trust.Identity {
 	if err != nil || v.Own().Of(asked.Domain()) == nil {
 		return nil
 	}
-	for _, id := range v.Identities {
-		if v.Own().Of(id.ID.Domain()) != nil && id.ID.WithDomain(asked.Domain()) == asked {
-			return id
-		}
-	}
-	return nil
+	return lists.Find(v.Identities, func(id *trust.Identity) bool {
+		return v.Own().Of(id.ID.Domain()) != nil && id.ID.WithDomain(asked.Domain()) == asked
+	})
 }
 
 func identityAnswer(id *trust.Identity) Answer {

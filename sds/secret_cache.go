@@ -13,6 +13,7 @@ import (
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
 	"google.golang.org/protobuf/types/known/anypb"
 
+	"github.com/chancery-project/chancery/internal/lib/lazymap"
 	"github.com/chancery-project/chancery/internal/lib/xds"
 )
 
@@ -47,10 +48,7 @@ func (c *SecretCache) Get(name, version string, build func() (*tlsv3.Secret, err
 		return nil, err
 	}
 	r := &Secret{Name: name, Version: version, Packed: packed}
-	if c.made == nil {
-		c.made = make(map[cacheKey]weak.Pointer[Secret])
-	}
-	c.made[key] = weak.Make(r)
+	c.made = lazymap.With(c.made, key, weak.Make(r))
 	runtime.AddCleanup(r, c.forget, key)
 	return r, nil
 }

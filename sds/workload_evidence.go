@@ -4,8 +4,10 @@ import (
 	"context"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/xds"
 	"github.com/chancery-project/chancery/sds/consumers"
+	"github.com/chancery-project/chancery/trust"
 )
 
 // recordSVIDs records a view's SVIDs in the consumer table before a Workload API stream is sent them. If that fails, it
@@ -30,11 +32,10 @@ func (s *Server) recordSVIDs(sub *subscription, v *View) bool {
 	return false
 }
 
-func workloadSVIDs(v *View) (all []consumers.SVID) {
-	for _, id := range v.Identities {
-		all = append(all, svidOf(WorkloadName(id), WorkloadVersion(id), id))
-	}
-	return all
+func workloadSVIDs(v *View) []consumers.SVID {
+	return lists.Map(v.Identities, func(id *trust.Identity) consumers.SVID {
+		return svidOf(WorkloadName(id), WorkloadVersion(id), id)
+	})
 }
 
 // retryTimer fires when a Workload API stream should retry. It is nil if no retry is scheduled.

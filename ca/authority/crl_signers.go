@@ -82,12 +82,10 @@ func (a *Manager) RootSigner(ctx context.Context, doc *document.Document, id str
 }
 
 func signsAlready(all []CRLSigner, cert *x509.Certificate) bool {
-	for _, s := range all {
-		if bytes.Equal(s.Chain[0].RawSubject, cert.RawSubject) && bytes.Equal(pki.KeyID(s.Chain[0]), pki.KeyID(cert)) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(all, func(s CRLSigner) bool {
+		sameSubject := bytes.Equal(s.Chain[0].RawSubject, cert.RawSubject)
+		return sameSubject && bytes.Equal(pki.KeyID(s.Chain[0]), pki.KeyID(cert))
+	})
 }
 
 // crlIssuer opens and caches an issuer. After an error, retry reports whether a later attempt may succeed.

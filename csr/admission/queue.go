@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/chancery-project/chancery/internal/lib/lazymap"
 	"github.com/chancery-project/chancery/internal/lib/random"
 )
 
@@ -207,10 +208,7 @@ func (l *level[T]) serve(e *entry[T]) {
 		l.round = e.round
 		clear(l.served)
 	}
-	if l.served == nil {
-		l.served = map[string]struct{}{}
-	}
-	l.served[e.key] = struct{}{}
+	l.served = lazymap.With(l.served, e.key, struct{}{})
 	e.round = l.round + 1
 }
 

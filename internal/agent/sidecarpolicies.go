@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -58,9 +59,7 @@ func (s *Settings) parseWorkload() (err error) {
 	if g := s.Gateway; g != nil {
 		made := policy.Gateway{Name: g.Name, Class: g.Class, Waypoint: g.Waypoint}
 		for _, x := range g.Services {
-			if x.Namespace == "" {
-				x.Namespace = w.Namespace
-			}
+			x.Namespace = cmp.Or(x.Namespace, w.Namespace)
 			made.Services = append(made.Services, policy.TargetRef{
 				Group: x.Group, Kind: x.Kind, Namespace: x.Namespace, Name: x.Name,
 			})

@@ -126,21 +126,13 @@ func (s adminService) ListDownstream(
 func (s adminService) ForgetDownstream(
 	ctx context.Context, q *downstreamv1.ChangeDownstreamRequest,
 ) (*downstreamv1.DownstreamCluster, error) {
-	actor, err := access.ActorOf(ctx)
-	if err != nil {
-		return nil, err
-	}
-	return s.Forget(ctx, actor, q.GetName())
+	return asCaller(ctx, s.Forget, q.GetName())
 }
 
 func (s adminService) AllowDownstream(
 	ctx context.Context, q *downstreamv1.ChangeDownstreamRequest,
 ) (*downstreamv1.DownstreamCluster, error) {
-	actor, err := access.ActorOf(ctx)
-	if err != nil {
-		return nil, err
-	}
-	return s.Allow(ctx, actor, q.GetName())
+	return asCaller(ctx, s.Allow, q.GetName())
 }
 
 // Forget stops waiting for a downstream server. One that follows is also refused from then on. Its last CRLs stay, so
@@ -249,4 +241,13 @@ func find(s *document.DomainState, name string) (*document.DownstreamServer, err
 		return nil, errors.New("the name of the downstream server is empty")
 	}
 	return nil, fmt.Errorf("no downstream server is named %.200q; `chancery downstream list` shows the names", name)
+}
+
+// asCaller makes a change in the name of the admin who called.
+func asCaller[Q, R any](ctx context.Context, change func(context.Context, string, Q) (*R, error), q Q) (*R, error) {
+	actor, err := access.ActorOf(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return change(ctx, actor, q)
 }

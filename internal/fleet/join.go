@@ -19,7 +19,6 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/csr"
-	"github.com/chancery-project/chancery/internal/adminapi/access"
 	"github.com/chancery-project/chancery/internal/api/downstreamv1"
 	"github.com/chancery-project/chancery/internal/lib/prototime"
 	"github.com/chancery-project/chancery/internal/lib/text"
@@ -42,11 +41,7 @@ const keyCredential = "key="
 func (s adminService) AddDownstream(
 	ctx context.Context, q *downstreamv1.AddDownstreamRequest,
 ) (*downstreamv1.AddDownstreamResponse, error) {
-	actor, err := access.ActorOf(ctx)
-	if err != nil {
-		return nil, err
-	}
-	return s.Add(ctx, actor, q)
+	return asCaller(ctx, s.Add, q)
 }
 
 // Add creates the join token of a cluster, and returns it with what the cluster needs to trust this CA. An earlier

@@ -13,7 +13,6 @@ import (
 
 	"github.com/chancery-project/chancery/ca/audit"
 	"github.com/chancery-project/chancery/ca/document"
-	"github.com/chancery-project/chancery/internal/adminapi/access"
 	"github.com/chancery-project/chancery/internal/api/downstreamv1"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
 )
@@ -23,11 +22,7 @@ import (
 func (s adminService) SetDownstream(
 	ctx context.Context, q *downstreamv1.SetDownstreamRequest,
 ) (*downstreamv1.DownstreamCluster, error) {
-	actor, err := access.ActorOf(ctx)
-	if err != nil {
-		return nil, err
-	}
-	return s.Set(ctx, actor, q)
+	return asCaller(ctx, s.Set, q)
 }
 
 // Set changes the terms of a cluster, and returns it with the new ones. It keeps its credential and its issuers.
@@ -91,11 +86,7 @@ func IssuerLifetime(s *document.DomainState, who audit.Requester, asked time.Dur
 func (s adminService) SetFleetDefaults(
 	ctx context.Context, q *downstreamv1.SetFleetDefaultsRequest,
 ) (*downstreamv1.FleetDefaults, error) {
-	actor, err := access.ActorOf(ctx)
-	if err != nil {
-		return nil, err
-	}
-	return s.SetDefaults(ctx, actor, q)
+	return asCaller(ctx, s.SetDefaults, q)
 }
 
 // SetDefaults changes what the fleet shares, and returns the result.

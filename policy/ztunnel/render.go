@@ -186,11 +186,9 @@ func accounts(values []policy.Value) []*istiosecurity.ServiceAccountMatch {
 }
 
 func addresses(values []policy.Value) []*istiosecurity.Address {
-	var out []*istiosecurity.Address
-	for _, v := range values {
-		out = append(out, &istiosecurity.Address{Address: v.Net.Addr().AsSlice(), Length: uint32(v.Net.Bits())})
-	}
-	return out
+	return lists.Map(values, func(v policy.Value) *istiosecurity.Address {
+		return &istiosecurity.Address{Address: v.Net.Addr().AsSlice(), Length: uint32(v.Net.Bits())}
+	})
 }
 
 func ports(values []policy.Value) []uint32 {

@@ -3,6 +3,7 @@ package stages
 import (
 	"crypto/x509"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/chancery-project/chancery/ca/board"
@@ -136,12 +137,7 @@ func pick(changed bool, next, d *document.Document) *document.Document {
 }
 
 func allPassed(gates []Gate) bool {
-	for _, g := range gates {
-		if !g.Passed {
-			return false
-		}
-	}
-	return true
+	return !slices.ContainsFunc(gates, func(g Gate) bool { return !g.Passed })
 }
 
 // view is a rotation in progress together with its evidence. Its document is read-only: methods that make changes take

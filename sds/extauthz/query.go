@@ -13,6 +13,7 @@ import (
 	authv3 "github.com/envoyproxy/go-control-plane/envoy/service/auth/v3"
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/chancery-project/chancery/internal/lib/lazymap"
 	"github.com/chancery-project/chancery/internal/policies/gateway/waypoint"
 	"github.com/chancery-project/chancery/policy"
 	"github.com/chancery-project/chancery/trust"
@@ -146,10 +147,7 @@ func peerOf(a *authv3.AttributeContext) (policy.Peer, error) {
 	}
 	p.Source = source.Addr()
 	for filter, fields := range a.GetMetadataContext().GetFilterMetadata() {
-		if p.Metadata == nil {
-			p.Metadata = map[string]map[string]string{}
-		}
-		p.Metadata[filter] = map[string]string{}
+		p.Metadata = lazymap.With(p.Metadata, filter, map[string]string{})
 		for key, v := range fields.GetFields() {
 			text, ok := v.GetKind().(*structpb.Value_StringValue)
 			if !ok {

@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"github.com/chancery-project/chancery/internal/api/delivery"
+	"github.com/chancery-project/chancery/internal/lib/lazymap"
 )
 
 // maxPerPod limits the connections of one pod, so that it cannot exhaust the agent's file descriptors.
@@ -58,10 +59,7 @@ func (p *Pods) enter(c *peerConn) error {
 	if len(p.conns[uid]) >= maxPerPod {
 		return fmt.Errorf("pod %s already has %d connections", uid, maxPerPod)
 	}
-	if p.conns == nil {
-		p.conns = map[string][]*peerConn{}
-	}
-	p.conns[uid] = append(p.conns[uid], c)
+	p.conns = lazymap.With(p.conns, uid, append(p.conns[uid], c))
 	return nil
 }
 

@@ -142,7 +142,7 @@ func TestAdoptedCRLs(t *testing.T) {
 	expect("with a complete file", "No problems found", "east north", "east north")
 
 	supply(common + north.crlPEM(2, time.Minute, stolen) + certsPEM(north))
-	expect("before north's CRL expires", "is outdated", "east", everyone)
+	expect("before north's CRL expires", "is due for its next update", "east", everyone)
 
 	supply(root.crlPEM(2, time.Hour, east.cert))
 	c.says(t, `"chain.rejected"`, "status", "-o", "json")

@@ -5,6 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/policy/lint"
 )
 
@@ -18,11 +19,9 @@ func completeFlag(cmd *cobra.Command, flag string, values ...cobra.Completion) {
 
 // lintCompletions returns the lint IDs with their descriptions.
 func lintCompletions() []cobra.Completion {
-	var all []cobra.Completion
-	for _, l := range lint.Catalogue {
-		all = append(all, cobra.CompletionWithDesc(l.ID, l.What))
-	}
-	return all
+	return lists.Map(lint.Catalogue, func(l lint.Lint) cobra.Completion {
+		return cobra.CompletionWithDesc(l.ID, l.What)
+	})
 }
 
 // completeSide completes OLD and NEW of diff. It offers @cluster and @server only after an @, because shells complete

@@ -52,8 +52,8 @@ func TestCheck(t *testing.T) {
 		"pgx":             {pem, app("image: shop, args: ['sslkey=/tls/svid_key.pem'], " + whole), ""},
 	} {
 		pod := fmt.Sprintf(
-			"{spec: {volumes: [{name: other}, {name: tls, csi: {driver: %s, readOnly: true, volumeAttributes: {%s}}}], %s}}",
-			Driver, c.attributes, c.spec)
+			"{spec: {volumes: [{name: other}, {name: tls, csi: {driver: %s, readOnly: true, "+
+				"volumeAttributes: {%s}}}], %s}}", Driver, c.attributes, c.spec)
 		for _, form := range []string{"%s", "{spec: {template: %s}}", "{spec: {jobTemplate: {spec: {template: %s}}}}"} {
 			object := pkitest.Must(yaml.YAMLToJSON(fmt.Appendf(nil, form, pod)))
 			got := CheckObject(object)

@@ -129,12 +129,8 @@ func (s *Service) watch(ctx context.Context, spec *pb.PortSpec, send func(*pb.Se
 	}
 	s.watches.Add(1)
 	defer s.watches.Add(-1)
-	if s.Ready != nil {
-		select {
-		case <-s.Ready:
-		case <-ctx.Done():
-			return status.FromContextError(ctx.Err()).Err()
-		}
+	if s.Ready != nil && !clock.Await(ctx, s.Ready) {
+		return status.FromContextError(ctx.Err()).Err()
 	}
 	w, err := s.Pods.Watch(ctx, pods.Query{Key: key, Cluster: s.Cluster, ServiceAccount: account})
 	if err != nil {

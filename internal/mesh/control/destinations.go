@@ -298,7 +298,7 @@ func (c *Controller) reportUnnamed(d *mesh.Destination, in *input) {
 			holder, _ := c.derived.addresses.holder(i.Object, e.Address)
 			ambient := holder != nil && proxyOf(holder) == call.Ztunnel && c.settings.config.Ztunnel != nil
 			if ambient || labeled || (holder != nil && proxyOf(holder) == call.Envoy) {
-				cause := fmt.Sprintf("no identity may serve it at its endpoint %s, although that has a proxy", e.Address)
+				cause := fmt.Sprintf("no identity may serve it at its endpoint %s, which has a proxy", e.Address)
 				f := findingOf(i.Object, cause,
 					"clients cannot use mutual TLS; give the endpoint a targetRef with its pod's namespace and UID")
 				f.warning = true

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/chancery-project/chancery/internal/lib/feed"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/mesh"
 )
 
@@ -112,9 +113,7 @@ func (x *index) apply(u feed.Update[[]byte]) {
 // podChanged marks a pod as dirty for the agents that subscribe to its address. Like all methods below, it needs mu
 // held.
 func (x *index) podChanged(key string, at mesh.PodAddress) {
-	if !slices.Contains(x.podClusters, at.Cluster) {
-		x.podClusters = append(x.podClusters, at.Cluster)
-	}
+	x.podClusters = lists.AppendNew(x.podClusters, at.Cluster)
 	if p := mesh.RangeOf(at.IP, ""); !x.podRanges[p] {
 		x.podRanges[p] = true
 		x.addRangeUsers(p, 1)

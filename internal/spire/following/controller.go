@@ -16,6 +16,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/ca/replica"
 	"github.com/chancery-project/chancery/internal/adminapi/access"
+	"github.com/chancery-project/chancery/internal/lib/clock"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/trust"
@@ -96,10 +97,8 @@ func (c *Controller) Run(ctx context.Context) error {
 			polled = e
 			stop = c.poll(ctx, e)
 		}
-		select {
-		case <-ctx.Done():
+		if !clock.Await(ctx, next) {
 			return nil
-		case <-next:
 		}
 	}
 }

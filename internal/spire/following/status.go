@@ -13,6 +13,7 @@ import (
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/api/spirev1"
 	"github.com/chancery-project/chancery/internal/identity/jwtkeys"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/lib/pki"
 	"github.com/chancery-project/chancery/internal/lib/text"
 	"github.com/chancery-project/chancery/internal/lib/text/human"
@@ -140,9 +141,6 @@ func rootIDs(f *document.Followed) (ids []string) {
 	return ids
 }
 
-func keyIDs(f *document.Followed) (ids []string) {
-	for _, k := range jwtkeys.FollowedKeys(f) {
-		ids = append(ids, k.ID)
-	}
-	return ids
+func keyIDs(f *document.Followed) []string {
+	return lists.Map(jwtkeys.FollowedKeys(f), func(k spiffebundle.Key) string { return k.ID })
 }

@@ -152,8 +152,8 @@ func (l *Lists) current(b *trust.Bundle, skipUntrusted bool, now time.Time) ([]*
 		case crl.ThisUpdate.After(now):
 			return nil, fmt.Errorf("the CRL of %q is not valid before %s", crl.Issuer, text.Time(crl.ThisUpdate))
 		case !expiresWithIssuer && !now.Add(expiryMargin).Before(crl.NextUpdate):
-			return nil, fmt.Errorf("the CRL of %q is outdated: its next update is %s", crl.Issuer,
-				text.Time(crl.NextUpdate))
+			return nil, fmt.Errorf("the CRL of %q has expired or is about to: it is due for its next update at %s",
+				crl.Issuer, text.Time(crl.NextUpdate))
 		}
 		live = live || now.Before(crl.NextUpdate)
 	}

@@ -174,7 +174,7 @@ publishing:
   configMaps: {name: chancery-roots}
 {{- if $istio.enabled }}
   {{- /* Earlier servers reject the key noSidecarCRLs. */}}
-  istio: {{ omit $istio "enabled" (ternary "" "noSidecarCRLs" (eq true ($istio.noSidecarCRLs | default false))) | toJson }}
+  istio: {{ omit $istio "enabled" "tokenAudience" (ternary "" "noSidecarCRLs" (eq true ($istio.noSidecarCRLs | default false))) | toJson }}
 {{- end }}
 {{- if .Values.naming.enabled }}
 naming:

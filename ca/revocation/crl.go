@@ -193,10 +193,8 @@ func stored(s *authority.CRLSigner, entries []entry, now time.Time) (_ signed, l
 		now.After(crl.NextUpdate) || now.Before(crl.ThisUpdate) || crl.Number == nil || !crl.Number.IsUint64() {
 		return signed{}, 0, false
 	}
-	has := map[string]bool{}
-	for _, e := range crl.RevokedCertificateEntries {
-		has[hex.EncodeToString(e.SerialNumber.Bytes())] = true
-	}
+	serialOf := func(e x509.RevocationListEntry) string { return hex.EncodeToString(e.SerialNumber.Bytes()) }
+	has := lists.Set(crl.RevokedCertificateEntries, serialOf)
 	lacks = lists.Count(entries, func(e entry) bool { return !has[e.serial] })
 	final := slices.ContainsFunc(s.Chain, func(c *x509.Certificate) bool { return !crl.NextUpdate.Before(c.NotAfter) })
 	return signed{der: s.CRL, number: crl.Number.Uint64(), ends: crl.NextUpdate, final: final}, lacks, true

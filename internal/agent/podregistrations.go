@@ -28,11 +28,10 @@ type podRegistrationSpec struct {
 	Revision uint32 `json:"revision,omitempty"`
 }
 
-func registrationsOf(m *chanceryv1.NodePod) (all []podRegistrationSpec) {
-	for _, r := range m.GetRegistrations() {
-		all = append(all, podRegistrationSpec{r.GetPath(), r.GetHint(), r.GetRevision()})
-	}
-	return all
+func registrationsOf(m *chanceryv1.NodePod) []podRegistrationSpec {
+	return lists.Map(m.GetRegistrations(), func(r *chanceryv1.PodRegistration) podRegistrationSpec {
+		return podRegistrationSpec{r.GetPath(), r.GetHint(), r.GetRevision()}
+	})
 }
 
 // podRegistration is one of the identities that come first on a pod's Workload API.

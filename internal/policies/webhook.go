@@ -94,24 +94,19 @@ func (d *Controller) openHook() error {
 			Roots: func() (*trust.Bundle, error) { return d.env.Document().Bundle(d.env.Domain) },
 		},
 	}
-	return d.openRedirect()
+	return d.openRedirect(cfg, client)
 }
 
 // openRedirect adds the webhook that points Linkerd's proxies at the servers.
-func (d *Controller) openRedirect() error {
+func (d *Controller) openRedirect(cfg *rest.Config, client *http.Client) error {
 	if d.env.Linkerd == nil || len(d.env.Linkerd.ProxyEnv) == 0 {
 		return nil
-	}
-	c := d.hookCluster()
-	cfg, client, err := Connect(c.kubeconfig)
-	if err != nil {
-		return fmt.Errorf("linkerd.proxyEnv: %w", err)
 	}
 	const manifest = "deploy/kubernetes/linkerd-redirect"
 	bundle, err := webhook.NewBundle(cfg, client, webhook.Configuration{
 		Kind: "MutatingWebhookConfiguration", Name: redirect.Configuration, Manifest: manifest, RBAC: manifest,
 	})
-	d.hook.Others = map[string]*webhook.Server{c.name: {
+	d.hook.Others = map[string]*webhook.Server{d.hookCluster().name: {
 		Env: d.hook.Env, Name: "linkerd", Path: redirect.Path, Handler: redirect.Handler(d.env.Linkerd.ProxyEnv),
 		Bundle: bundle,
 	}}

@@ -39,18 +39,21 @@ func checkURIs(c *x509.Certificate, below []*x509.Certificate, trustDomain strin
 
 const tagDirectoryName = 4 // of a GeneralName
 
+type nameConstraints struct {
+	Permitted []subtree `asn1:"optional,tag:0"`
+	Excluded  []subtree `asn1:"optional,tag:1"`
+}
+
 type subtree struct{ Base asn1.RawValue }
+
+func isDirectory(s subtree) bool { return s.Base.Tag == tagDirectoryName }
 
 // checkSubjects applies directory name constraints to the CAs below c. SVIDs have no subject, so they are exempt.
 func checkSubjects(c *x509.Certificate, below []*x509.Certificate) error {
-	var constraints struct {
-		Permitted []subtree `asn1:"optional,tag:0"`
-		Excluded  []subtree `asn1:"optional,tag:1"`
-	}
+	var constraints nameConstraints
 	if err := readExtension(c, oidNameConstraints, &constraints); err != nil {
 		return err
 	}
-	isDirectory := func(s subtree) bool { return s.Base.Tag == tagDirectoryName }
 	for _, b := range below {
 		matches := func(s subtree) bool {
 			return isDirectory(s) && strings.HasPrefix(canonical(b.RawSubject), canonical(s.Base.Bytes))
@@ -82,19 +85,9 @@ func canonical(der []byte) string {
 
 // ConstrainsSubjects reports whether a CA has directory name constraints, from which only an empty subject is exempt.
 func ConstrainsSubjects(c *x509.Certificate) bool {
-	for _, e := range c.Extensions {
-		if !e.Id.Equal(oidNameConstraints) {
-			continue
-		}
-		var constraints struct {
-			Permitted []subtree `asn1:"optional,tag:0"`
-			Excluded  []subtree `asn1:"optional,tag:1"`
-		}
-		_, err := asn1.Unmarshal(e.Value, &constraints)
-		return err != nil || slices.ContainsFunc(append(constraints.Permitted, constraints.Excluded...),
-			func(s subtree) bool { return s.Base.Tag == tagDirectoryName })
-	}
-	return false
+	var constraints nameConstraints
+	err := readExtension(c, oidNameConstraints, &constraints)
+	return err != nil || slices.ContainsFunc(append(constraints.Permitted, constraints.Excluded...), isDirectory)
 }
 
 // ConstrainsDNS reports whether a CA has DNS name constraints.

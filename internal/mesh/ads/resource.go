@@ -99,11 +99,10 @@ func metadataOf(namespace string, s *structpb.Struct) *corev3.Metadata {
 	return &corev3.Metadata{FilterMetadata: map[string]*structpb.Struct{namespace: s}}
 }
 
-func cidrRanges(all []netip.Prefix) (out []*corev3.CidrRange) {
-	for _, p := range all {
-		out = append(out, &corev3.CidrRange{AddressPrefix: p.Addr().String(), PrefixLen: wrapperspb.UInt32(uint32(p.Bits()))})
-	}
-	return out
+func cidrRanges(all []netip.Prefix) []*corev3.CidrRange {
+	return lists.Map(all, func(p netip.Prefix) *corev3.CidrRange {
+		return &corev3.CidrRange{AddressPrefix: p.Addr().String(), PrefixLen: wrapperspb.UInt32(uint32(p.Bits()))}
+	})
 }
 
 // editListeners changes the listeners that are already encoded.

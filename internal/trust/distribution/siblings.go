@@ -10,6 +10,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/document"
 	"github.com/chancery-project/chancery/internal/lib/clock"
+	"github.com/chancery-project/chancery/internal/lib/lists"
 	"github.com/chancery-project/chancery/internal/trust/siblings"
 )
 
@@ -76,11 +77,9 @@ func (d Distributor) selection() *siblings.Selection {
 }
 
 // withheld explains for each reason that proxies get no CRLs.
-func withheld(reasons ...[]string) (out []string) {
-	for _, why := range slices.Concat(reasons...) {
-		out = append(out, "proxies get no CRLs, so a revocation only prevents renewal: "+why)
-	}
-	return out
+func withheld(reasons ...[]string) []string {
+	const effect = "proxies get no CRLs, so a revocation only prevents renewal: "
+	return lists.Map(slices.Concat(reasons...), func(why string) string { return effect + why })
 }
 
 // warnings says what a revocation may do to other CAs' workloads.

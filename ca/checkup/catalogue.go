@@ -365,7 +365,7 @@ var Catalogue = slices.Concat([]Entry{
 		"A node's CSI driver lacks the memory to give each volume the whole CRLs. Programs that read `crl.pem` there " +
 			"accept the revoked certificates that are left out. If a whole CRL is left out, they reject that " +
 			"issuer's peers.",
-		"Raise the memory limit in `agent.csiResources`, or give the attribute `crl: none` to volumes whose programs " +
+		"Raise the memory limit in `agent.csiResources`, or set the attribute `crl` to `none` where programs " +
 			"read no CRLs (docs/reference/files.md#memory). It also clears after the certificates have expired."},
 	{"sibling.lost", warns,
 		"A sibling's CRLs have expired or were never fetched. Revocations stay enforced without them.",

@@ -232,8 +232,8 @@ func crlOf(c *x509.Certificate, crls []*x509.RevocationList) *x509.RevocationLis
 func (a *adoption) compare(crl, served *x509.RevocationList) {
 	if lacking := unlisted(served, crl); len(lacking) > 0 {
 		a.problems = append(a.problems, fmt.Sprintf("its CRL of %q is not served, because that CA signs its own; "+
-			"run `chancery revoke` for %s at that CA's server, and then remove the CRL from the file", crl.Issuer,
-			human.List(lacking, maxSerials)))
+			"run `chancery revoke SERIAL` for %s at that CA's server, and then remove the CRL from the file",
+			crl.Issuer, human.List(lacking, maxSerials)))
 	}
 }
 

@@ -92,7 +92,7 @@ func TestMistakesWithAVolumeAreNamed(t *testing.T) {
 		says("why", out, "PROBLEM  volume")
 	}
 	out, err := run("", w.bin, "policy", "check", "--kubeconfig", w.AdminKubeconfig)
-	if err != nil || !strings.Contains(out, "default/subpath: volume") || !strings.Contains(out, " 4 warnings") {
+	if err != nil || !strings.Contains(out, "default/subpath: volume") || !strings.Contains(out, " 5 warnings") {
 		t.Errorf("policy check of the cluster: %v: %s", err, out)
 	}
 

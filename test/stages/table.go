@@ -227,7 +227,7 @@ var ciStages = []stage{{
 	Steps:  []step{{Packages: commands, Only: simulationTests, Except: disasterScripts}},
 }, {
 	Name: "e2e", Suite: "ci", Root: true, Binary: true,
-	Tools:  with(e2eTools, "runsc", "haproxy", "redis", "nodejs", "java-spiffe", newestRelease),
+	Tools:  with(e2eTools, "runsc", "haproxy", "redis", "nodejs", "jdk", "java-spiffe", newestRelease),
 	covers: "the binary with real Envoy, Kubernetes, PostgreSQL and OpenBao",
 	Steps: []step{{Packages: e2e, Flags: manyTests,
 		Except: slices.Concat(rings, slowEndToEnd, []string{"TestRingSoak"})}},

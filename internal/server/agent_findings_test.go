@@ -16,18 +16,25 @@ import (
 	"github.com/chancery-project/chancery/internal/simulation/world"
 )
 
-// assess returns what `status` concludes from the agents of all replicas.
-func (m *testCA) assess() *status.Installation {
-	var answers []*status.Answer
-	for i, s := range m.servers {
-		m.Replicas[i].Do(func() {
-			answers = append(answers, &status.Answer{
-				State:  must(status.StateOf(must(s.report.Status("test")))),
-				Agents: must(s.agentHealth.SurveyAgents(m.T.Context(), new(fleetv1.SurveyAgentsRequest))),
+// assess returns what `status` concludes from the agents of all replicas. It waits until they are connected, because an
+// agent is absent for a few seconds after a server's restart, and for one at a random time in each half hour.
+func (m *testCA) assess() (in *status.Installation) {
+	m.Within(10*time.Second, func() error {
+		var answers []*status.Answer
+		for i, s := range m.servers {
+			m.Replicas[i].Do(func() {
+				answers = append(answers, &status.Answer{
+					State:  must(status.StateOf(must(s.report.Status("test")))),
+					Agents: must(s.agentHealth.SurveyAgents(m.T.Context(), new(fleetv1.SurveyAgentsRequest))),
+				})
 			})
-		})
-	}
-	return status.Assess(answers, nil)
+		}
+		if in = status.Assess(answers, nil); in.Agents.Connected != len(m.pods) {
+			return fmt.Errorf("%d of %d agents are connected", in.Agents.Connected, len(m.pods))
+		}
+		return nil
+	})
+	return in
 }
 
 func (m *testCA) agentsReportNothing() error {

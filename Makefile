@@ -92,7 +92,7 @@ tools: ## the test tools that need no compiling; each stage installs its own any
 	bash test/tools/install.sh
 	@test -e .tools || ln -sfn "$(CHANCERY_TOOLS)" .tools # where a plain `go test` looks
 
-# test/stages/table.go defines the stages. CONTRIBUTING.md says what each command needs and takes.
+# test/stages/table.go defines the stages. test/README.md says what each command needs and takes.
 STAGES = $(COMPILE) -o bin/stages ./test/stages && bin/stages
 
 test: ## the core packages and the demo; needs Python 3 with pip, for Envoy

@@ -25,9 +25,9 @@ func Dir(t testing.TB, folder string) string {
 	dir = filepath.Join(dir, folder)
 	if _, err := os.Stat(dir); err != nil {
 		if os.Getenv("CONFORMANCE_DIR") != "" {
-			t.Fatalf("CONFORMANCE_DIR lacks Istio's test data: %v; see CONTRIBUTING.md", err)
+			t.Fatalf("CONFORMANCE_DIR lacks Istio's test data: %v; see test/README.md", err)
 		}
-		t.Skip("needs Istio's test data in CONFORMANCE_DIR; CONTRIBUTING.md says how to get it")
+		t.Skip("needs Istio's test data in CONFORMANCE_DIR; test/README.md says how to get it")
 	}
 	return dir
 }

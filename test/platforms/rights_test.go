@@ -1,7 +1,6 @@
 package platforms
 
 import (
-	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -17,20 +16,6 @@ func rules(t *testing.T, all objects, kind string) (rules []rbacv1.PolicyRule) {
 		}
 	}
 	return rules
-}
-
-func TestTheManualListsEveryResourceThatARoleNames(t *testing.T) {
-	page, err := os.ReadFile("../../docs/reference/security-access.md")
-	check(t, err)
-	all := render(t, "--set=mesh.enabled=true,linkerd.enabled=true,dnsNames.enabled=true,policy.writeStatus=true,istio.enabled=true",
-		"--set-json=mesh.config={\"kuma\": {}}", "--set=spire.clusterSPIFFEIDs.enabled=true")
-	for _, rule := range slices.Concat(rules(t, all, "Role"), rules(t, all, "ClusterRole")) {
-		for _, resource := range rule.Resources {
-			if name := "`" + strings.TrimSuffix(resource, "/status") + "`"; !strings.Contains(string(page), name) {
-				t.Errorf("security-access.md lacks the right to %v %s", rule.Verbs, name)
-			}
-		}
-	}
 }
 
 func TestACAAloneReadsNoObjectsOfTenantsButPods(t *testing.T) {

@@ -54,7 +54,11 @@ func split(t *testing.T, manifests string) objects {
 	for text := range strings.SplitSeq(manifests, "\n---\n") {
 		var o metav1.PartialObjectMetadata
 		check(t, yaml.Unmarshal([]byte(text), &o))
-		all[o.Kind+"/"+o.Name] = text
+		key := o.Kind + "/" + o.Name
+		if o.Kind == "Role" && all[key] != "" { // of the same name in another namespace
+			key += "/" + o.Namespace
+		}
+		all[key] = text
 	}
 	return all
 }

@@ -1,11 +1,3 @@
-// Package document defines the authority document: the roots, issuers, rotations, revocations, federated bundles and
-// replicas that all servers of a CA share. It also defines the changes to the document and its export format.
-//
-// The document is authenticated with an HMAC, and its private keys are sealed with AES-GCM, under keys derived from the
-// sealing key. Each version carries the hash of the previous one. Decoding rejects modified documents and unknown
-// fields, so an older binary never ignores what a newer one wrote.
-//
-// The package neither stores documents nor signs certificates; see packages replica and authority.
 package document
 
 import (

@@ -1,11 +1,3 @@
-// Package kube stores the authority document in Kubernetes, for several servers to share: one Secret for the document,
-// one for all replica status records, one for each shard of rows, and one Lease, under fixed names in one namespace.
-//
-// As with any store, write access allows at most a rollback or deletion. Every write is a merge patch, which preserves
-// labels, annotations and fields set by others. A resourceVersion in the patch makes it a compare-and-swap.
-//
-// Open never creates objects, and rejects a Secret of another type or with unknown data. The store needs only get,
-// watch and patch on the three objects; Create also needs create. Rows need get, create and patch on ShardNames.
 package kube
 
 import (

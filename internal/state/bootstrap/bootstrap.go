@@ -1,10 +1,3 @@
-// Package bootstrap creates, backs up and restores a CA in a Kubernetes cluster, for the Helm chart.
-//
-// Prepare runs before each install and upgrade, or beside the servers if the chart is applied without Helm. It verifies
-// the existing CA, restores one from a backup or, in a cluster with no trace of one, creates the sealing key and an
-// empty state with a marker. Init runs before each server starts, and creates the root only in a state that has the
-// marker. Both can be interrupted and repeated, and neither undoes a change unless an admin asks for that. Backup runs
-// on a schedule.
 package bootstrap
 
 import (

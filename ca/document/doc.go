@@ -1,0 +1,72 @@
+// Package document defines the authority document: the roots, issuers, rotations, revocations, federated bundles and
+// replicas that all servers of a CA share. It also defines the changes to the document and its export format.
+//
+// The document is authenticated with an HMAC, and its private keys are sealed with AES-GCM, under keys derived from the
+// sealing key. Each version carries the hash of the previous one. Decoding rejects modified documents and unknown
+// fields, so an older binary never ignores what a newer one wrote.
+//
+// The package neither stores documents nor signs certificates; see packages replica and authority.
+//
+// # Terms
+//
+// docs/start/concepts.md has the terms that every user needs. The code also uses these:
+//
+//   - A bundle's generation rises when the trusted roots or keys change, or when a rotation prepares an issuer.
+//   - An endorsement is the bundle key's signature of a server's certificate. With the CA pin, it identifies a server
+//     where other CAs share the root. Such CAs are siblings.
+//   - A fleet is a parent CA together with its downstream clusters.
+//   - A taint marks an authority as compromised, permanently. The authority never signs again, and its certificates
+//     cannot renew.
+//   - Evidence is what is known about the roots that each consumer trusts, and the certificates that it may present. A
+//     consumer or replica is lagging while it lacks what the current phase requires.
+//   - A writer is a consumer that keeps an SVID in files for a program.
+//   - An alias is another name that counts as the local trust domain.
+//   - A status record, or note, is what a replica tells the others: its heartbeat, document version, evidence and
+//     revoked serials. Agents get their updates over the gRPC stream Sync.
+//   - The high-water mark is the highest document version that a server or agent has seen. It detects a rollback of the
+//     store, which could undo a revocation.
+//
+// # Rows
+//
+// Up to 32 machines, join tokens, evictions and registrations, or 16 KiB of them, are kept in the document. Beyond
+// that, the leader moves them to the store's rows. The move waits while the servers lack a permission for rows, which
+// the leader's log names, or while the state's format is too old.
+//
+// The document authenticates the rows. If someone changes or deletes a row, or puts an old one back, no server starts,
+// and doctor reports the damage. A running leader repairs it from memory. If no server is running, an admin must import
+// an export.
+//
+// # A store that is down or hostile
+//
+// The leader holds a lease of 15 seconds. Someone who can write to the store but lacks the sealing key cannot forge
+// data. They can delete it, block the issuer's renewal by holding the lease, or withhold status records so that CRLs
+// are incomplete.
+//
+// A server without its store cannot tell whether the other replicas have gone on to remove the old root. That is why it
+// stops issuing after a while, if a root rotation or migration had not yet activated the new root.
+//
+// # State formats
+//
+// A new installation starts with the newest format. Releases up to 0.3.0 stored the lowest format that their data
+// needed. A command that needs a newer format fails with REPLICA_TOO_OLD while any server cannot read it. The variable
+// releases in format.go says which release reads which format. Each format adds the following:
+//
+//   - Format 3 has replicas, the bundle key and rotations.
+//   - Format 4 adds migrations and federated bundles.
+//   - Format 5 adds machines, registrations and JWT keys.
+//   - Format 6 adds a rotation's deadline.
+//   - Format 7 adds rows.
+//   - Format 8 adds SPIRE's bundle, the names and lifetimes of registrations, and machines' last-seen times.
+//   - Format 9 adds each replica's profile.maxTTL, which tells when the certificates of a lost log have expired.
+//     Clients may require endorsed servers.
+//   - Format 10 adds a root with ML-DSA SVIDs, a root or issuer that signs with ML-DSA-87, recorded admin certificates,
+//     and a running root rotation with a share.
+//   - Format 11 adds a followed parent, and the reports and CRLs of the downstream servers that follow this one.
+//   - Format 12 adds, for rotations, the undo, a pause that holds identities, a readmitted root, and a pending request
+//     for each root. For registrations, it adds probes, keys in memory and key types. For fleets, it adds a replaced
+//     credential, the settings of "downstream set", sharing and global Services. It also adds a recovery key and a
+//     rotated bundle key.
+//   - Format 13 adds the cross-certificates of generated roots.
+//   - Format 14 adds status records with named fields, which have room for more of the consumers that a rotation waits
+//     for.
+package document

@@ -1,0 +1,54 @@
+// Package bootstrap creates, backs up and restores a CA in a Kubernetes cluster, for the Helm chart.
+//
+// Prepare runs before each install and upgrade, or beside the servers if the chart is applied without Helm. It verifies
+// the existing CA, restores one from a backup or, in a cluster with no trace of one, creates the sealing key and an
+// empty state with a marker. Init runs before each server starts, and creates the root only in a state that has the
+// marker. Both can be interrupted and repeated, and neither undoes a change unless an admin asks for that. Backup runs
+// on a schedule.
+//
+// # Traces of an earlier CA
+//
+// A trace is a state, the first server's volume, published roots or a backup. Prepare refuses traces without a state.
+// It also refuses a state that the sealing key does not open, or that has another trust domain.
+//
+// # Where the Jobs run
+//
+// The Jobs that can read the sealing key run on a node that already has a server, whatever server.affinity says. The
+// chart's server.nodeSelector applies to them too. The Job chancery-prepare also mounts the Secrets with plugged-in
+// files, to check them. Helm's user must be able to list pods in the release's namespace, and to get nodes.
+//
+// When no node has a server, as at the first install or a restore, or with server.colocateJobs=false, a Job runs on any
+// node on which a server may be scheduled. In the rendered chart, the Job runs only on a server's node if any server
+// pod is assigned to a node.
+//
+// # Features in use
+//
+// A Job checks an upgrade, a rollback or an uninstall before anything changes, and preflight reports the same features
+// as warnings. A pod's spec does not show whether it uses policies, secure naming, JWT-SVIDs or federation, so every
+// pod with an identity counts as their user. Pending and terminating pods count. Finished pods do not, and neither does
+// a workload that has no pod at the moment.
+//
+// The Job cannot see who uses a remote cluster, the Service chancery-external, machines, OIDC discovery, the CSR signer
+// or the bundle endpoint. It therefore always refuses to remove them.
+//
+// # Releases that cannot start
+//
+// The same Jobs check both configs, and name the key with which a server or an agent could not start. They do not see
+// the files that a config names. They need no running server, so valid values can replace broken ones. If that removes
+// a feature which the broken values turned on, it needs the value force.
+//
+// For a rollback, Helm runs the Job of the earlier release. That Job also fails if its release cannot read the state's
+// format.
+//
+// # Helm's history
+//
+// After a refused upgrade, "helm get values" prints the refused values. A later rollback or uninstall overlooks the
+// objects that those values would have removed, and with Helm 3 the rollback may fail.
+//
+// A refused rollback leaves the status pending-rollback. Helm then rejects upgrades, and a later rollback, even a
+// forced one, or an uninstall overlooks objects in the same way. A refused uninstall leaves the status uninstalling, in
+// which Helm may reject upgrades.
+//
+// An uninstall keeps the CRDs and the root namespace. A later install under another release name does not upgrade the
+// CRDs that the first release left.
+package bootstrap

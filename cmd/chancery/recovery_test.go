@@ -39,7 +39,7 @@ func allBlocks(t *testing.T) map[string][]string {
 	const upgrades = "../../docs/reference/upgrades.md"
 	for _, file := range []string{
 		"../../docs/reference/recovery.md", "../../docs/reference/recovery-cases.md",
-		"../../docs/reference/state.md", upgrades,
+		"../../docs/reference/kubernetes-state.md", upgrades,
 	} {
 		data, err := os.ReadFile(file)
 		if err != nil {

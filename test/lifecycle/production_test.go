@@ -104,7 +104,7 @@ func (s *site) finishProduction() {
 		s.find(screen, "chancery_server_ready 1")
 		s.follow(h, productionGuide, "Export the audit log")
 		h.Run("sed -i /^profile:/d " + serverConfig)
-		s.follow(h, productionGuide, "Issue certificates with a longer lifetime", "profile: {defaultTTL: 12h}", longerProfile)
+		s.follow(h, productionGuide, "Set a longer lifetime on hosts", "profile: {defaultTTL: 12h}", longerProfile)
 		s.database.Run("curl -fsS http://" + h.Address + ":9443/metrics") // as Prometheus would
 	}
 	for _, h := range s.machines {

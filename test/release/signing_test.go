@@ -17,7 +17,7 @@ import (
 
 // These tests run the commands of the manual.
 
-const releasesPage = "reference/releases.md"
+const releasesPage = "reference/install.md"
 
 // shell runs scripts in a directory.
 type shell struct {

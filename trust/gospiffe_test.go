@@ -10,7 +10,7 @@ import (
 	"github.com/spiffe/go-spiffe/v2/svid/x509svid"
 )
 
-// What docs/reference/spiffe.md says of go-spiffe 2.9 is so: it authenticates a peer whose ID has no path, which a
+// What doc.go says of go-spiffe 2.9 is so: it authenticates a peer whose ID has no path, which a
 // validator must refuse (X509-SVID section 5.2). What both must refuse, both refuse.
 func TestGoSPIFFEVerifiesLess(t *testing.T) {
 	c := newTestCA(t, "root")
@@ -33,7 +33,7 @@ func TestGoSPIFFEVerifiesLess(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 		if _, _, err := x509svid.Verify(chain, theirs); (err == nil) != tc.theirs {
-			t.Errorf("%s: go-spiffe says %v; docs/reference/spiffe.md says otherwise", name, err)
+			t.Errorf("%s: go-spiffe says %v; doc.go says otherwise", name, err)
 		}
 	}
 }

@@ -1,9 +1,3 @@
-// Package linkerd serves Linkerd proxies. It validates the config group `linkerd` and runs the listener that stands in
-// for Linkerd's identity and policy controllers.
-//
-// A Linkerd proxy that gets no answer about a port admits everyone, and one that gets none about a Service dials it in
-// plaintext. So a proxy is served even with a revoked certificate, a revoked identity is sent a denial, and each
-// Service has an outbound policy.
 package linkerd
 
 import (

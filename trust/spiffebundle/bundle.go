@@ -1,9 +1,3 @@
-// Package spiffebundle reads and writes SPIFFE bundles and bundle maps, the JSON formats in which trust domains
-// exchange roots (SPIFFE Trust Domain and Bundle sections 4 and 5, X509-SVID section 6).
-//
-// It skips only what the standards require, and lists it in Ignored: entries with an unknown key type or use, and roots
-// without a certificate. Any other error rejects the whole bundle, because keeping the last valid bundle is safer than
-// using part of a bad one. The caller decides whether to trust a bundle.
 package spiffebundle
 
 import (

@@ -396,7 +396,7 @@ func FuzzParseMap(f *testing.F) {
 	})
 }
 
-// What docs/reference/spiffe.md says of go-spiffe 2.9 is so: it refuses whole bundles for entries that a client must
+// What doc.go says of go-spiffe 2.9 is so: it refuses whole bundles for entries that a client must
 // ignore.
 func TestGoSPIFFERefusesWhatMustBeIgnored(t *testing.T) {
 	a := ecRoot(t, "a")
@@ -409,14 +409,14 @@ func TestGoSPIFFERefusesWhatMustBeIgnored(t *testing.T) {
 			t.Errorf("%s: %v", name, err)
 		}
 		if _, err := gospiffe.Parse(spiffeid.RequireTrustDomainFromString("td"), data); err == nil {
-			t.Errorf("%s: go-spiffe takes it; docs/reference/spiffe.md says otherwise", name)
+			t.Errorf("%s: go-spiffe takes it; doc.go says otherwise", name)
 		}
 	}
 	if _, err := gospiffe.Parse(spiffeid.RequireTrustDomainFromString("td"), []byte(keys(x5c(`,"crv":"P-256"`+ecPoint(t, b), b)))); err != nil {
 		t.Errorf("go-spiffe refuses it for another reason: %v", err)
 	}
 	if data, err := gospiffe.New(spiffeid.RequireTrustDomainFromString("td")).Marshal(); err != nil || !bytes.Contains(data, []byte(`"keys":null`)) {
-		t.Errorf("an empty bundle of go-spiffe: %s, %v; docs/reference/spiffe.md says that its keys are null", data, err)
+		t.Errorf("an empty bundle of go-spiffe: %s, %v; doc.go says that its keys are null", data, err)
 	}
 }
 

@@ -1,8 +1,3 @@
-// Package kuma implements Kuma's permissions for external services. It parses ExternalService, TrafficPermission,
-// MeshTrafficPermission and Dataplane objects, and compiles them into destinations whose endpoints depend on the
-// client.
-//
-// It uses no files, network or clock.
 package kuma
 
 import (

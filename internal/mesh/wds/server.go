@@ -1,8 +1,3 @@
-// Package wds serves workloads, services and policies to a stock ztunnel over delta ADS.
-//
-// Each cluster has its own view of the service registry, built when its first client connects. A stock ztunnel ignores
-// a service's scope, so the view enforces it: a LOCAL service has only local endpoints, and refers to a twin of its
-// waypoint's Service that selects only endpoints in the client's cluster.
 package wds
 
 import (

@@ -1,7 +1,3 @@
-// Package podid renders the identities of pods from SPIRE's ClusterSPIFFEID objects.
-//
-// It first derives what SPIRE would serve, and then marks what Chancery refuses. So a refusal never gives a pod an ID
-// that SPIRE would not, such as that of a fallback object.
 package podid
 
 import (

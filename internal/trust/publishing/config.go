@@ -1,5 +1,3 @@
-// Package publishing validates the config group `publishing` and connects the publisher of roots, CRLs and istiod's
-// certificate to the server.
 package publishing
 
 import (

@@ -1,12 +1,3 @@
-// Package kube publishes roots in a Kubernetes cluster: two ClusterTrustBundles, and ConfigMaps in each selected
-// namespace. It is level-triggered, retries failures indefinitely with backoff, and runs only on the leader.
-//
-// Writes use server-side apply under their own field manager, which preserves other keys, labels and annotations.
-// Modified fields are restored. Fields that another manager owned first are reported, and taken over only if the config
-// says so. A manager that keeps overwriting a key (three times in ten minutes) is reported and left alone, because two
-// publishers fighting is worse for readers than either.
-//
-// Objects are never deleted, since their readers would be left without roots.
 package kube
 
 import (

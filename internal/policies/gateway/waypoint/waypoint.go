@@ -1,5 +1,3 @@
-// Package waypoint tells Envoy's policy filters who the caller of a waypoint is. ztunnel has verified the caller, and
-// names it in a PROXY header, so the connection itself has neither its certificate nor its address.
 package waypoint
 
 import (

@@ -18,9 +18,8 @@ import (
 )
 
 const (
-	ztunnelGuide  = "docs/integrations/ztunnel.md"
-	waypointGuide = "docs/integrations/waypoint.md"
-	ztunnelData   = "test/cluster/testdata/ztunnel/"
+	ztunnelGuide = "docs/integrations/ztunnel.md"
+	ztunnelData  = "test/cluster/testdata/ztunnel/"
 )
 
 // TestZtunnel installs Istio's ztunnel chart as the manual says, and follows the guide to waypoints. The test stands in
@@ -68,14 +67,14 @@ func testZtunnel(n *node, heading string) {
 	n.await(call("stranger", n.sh("kubectl get service idle -o jsonpath={.spec.clusterIP}")), "hello")
 
 	n.step("a waypoint")
-	page, err := os.ReadFile(filepath.Join(n.source, waypointGuide))
+	page, err := os.ReadFile(filepath.Join(n.source, ztunnelGuide))
 	n.check(err)
 	policy := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindStringSubmatch(string(page))[1]
 	n.sh("kubectl apply -f - <<'EOF'\n" + policy + "EOF")
 	const outside = "cd /tmp; chancery() { kubectl chancery \"$@\"; }\n"
-	n.sh(outside + n.documentedWith(waypointGuide, "Set up", "proxy waypoint"))
+	n.sh(outside + n.documentedWith(ztunnelGuide, "Add a waypoint", "proxy waypoint"))
 	cni.enroll()
-	n.sh(outside + n.documentedWith(waypointGuide, "Set up", "label service"))
+	n.sh(outside + n.documentedWith(ztunnelGuide, "Add a waypoint", "label service"))
 	enforced := func(target string) {
 		n.Helper()
 		n.await(call("stranger", target+"/items"), "403")
@@ -86,7 +85,7 @@ func testZtunnel(n *node, heading string) {
 	n.await(call("web-1", pod+"/items"), "failed")
 
 	n.step("calls to a pod")
-	n.sh(n.documented(waypointGuide, "Calls to pods"))
+	n.sh(n.documented(ztunnelGuide, "Calls to pods"))
 	n.await("kubectl chancery status || true", "through the waypoint")
 	n.sh("kubectl apply -f - <<'EOF'\n" + strings.Replace(policy, `Service, group: "", name: cart`,
 		"Gateway, group: gateway.networking.k8s.io, name: waypoint", 1) + "EOF")

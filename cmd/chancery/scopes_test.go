@@ -19,12 +19,13 @@ import (
 	"github.com/chancery-project/chancery/test/process"
 )
 
-// TestScopedAdmin runs docs/reference/scopes.md through each transport.
+// TestScopedAdmin runs the section on teams in docs/reference/admin.md through each transport.
 func TestScopedAdmin(t *testing.T) {
 	if testing.Short() {
 		t.Skip("runs servers: not under -short")
 	}
-	page := string(pkitest.Must(os.ReadFile("../../docs/reference/scopes.md")))
+	page := between(t, string(pkitest.Must(os.ReadFile("../../docs/reference/admin.md"))),
+		"\n## Administration by teams\n", "\n## Console\n")
 	scopes := between(t, page, "scopes:\n", "```")
 	t.Run("tls", func(t *testing.T) {
 		t.Parallel()

@@ -1,12 +1,3 @@
-// Package machines enrolls machines outside Kubernetes, authenticates them, and serves the admin API for machines and
-// join tokens.
-//
-// A credential is spent in the same change that stores its machine, so it is single-use across replicas. A call is
-// first checked against this replica's copy: only one with a valid credential can cause a write.
-//
-// A machine enrolls a key of its own, and then authenticates with short-lived tokens that it signs. It does not renew
-// by certificate, because its certificate would expire while it is switched off for a long time. A TPM's challenge is a
-// MAC under the sealing key, so any replica can check the answer.
 package machines
 
 import (

@@ -126,7 +126,7 @@ func (s *site) configureEnvoy(p *program) (command string) {
 
 // configureNginx also starts the writer of its files.
 func (s *site) configureNginx(p *program) (command string) {
-	settings := manual.Blocks(s, "integrations/file-readers.md", "nginx", "nginx")[0]
+	settings := manual.Blocks(s, "reference/files.md", "nginx", "nginx")[0]
 	config := s.render("nginx.conf.tmpl", map[string]any{
 		"Settings": s.replace(settings, "8443", fmt.Sprint(p.port)), "Routes": s.routesOf(p),
 		"Peers": honest, "Backend": backend, "DNSName": peerDNSName,

@@ -1,4 +1,3 @@
-// Package jwt implements `chancery jwt`, which lists, rotates, taints and exports the keys that sign JWT-SVIDs.
 package jwt
 
 import (

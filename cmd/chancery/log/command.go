@@ -1,6 +1,3 @@
-// Package log implements `chancery log`, which verifies and searches issuance logs and proves inclusion in them.
-//
-// It never writes to a log. If a log cannot be read, the result is reported as INCOMPLETE with exit code 2.
 package log
 
 import (

@@ -1,4 +1,3 @@
-// Package trust implements `chancery trust`: the commands for trusted roots, federated bundles and migrations.
 package trust
 
 import (

@@ -1,9 +1,3 @@
-// Package client connects to the admin API of running servers. An address is the path of an admin socket, or has
-// the form SCHEME://..., such as tls://HOST:PORT, and may then reach several replicas.
-//
-// A command that needs what only one replica knows, such as its agents or its log, must ask all of them and name those
-// that it could not reach. It asks those that the address omits through one that it names. An agent counts as missing
-// only if every replica has reported and none has its stream.
 package client
 
 import (

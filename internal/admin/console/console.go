@@ -1,7 +1,3 @@
-// Package console serves the read-only web console of `chancery ui` on a loopback address.
-//
-// Each page is rendered from answers that the replicas give during the request, so it never shows cached health. Only
-// RPCs that a viewer may call are used.
 package console
 
 import (

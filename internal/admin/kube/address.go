@@ -1,6 +1,3 @@
-// Package kube connects to the admin API of servers in Kubernetes with the user's kubeconfig. It forwards a port of a
-// server's pod in process, verifies the server against the roots published in the cluster, and authenticates with a
-// session as package kubesession describes.
 package kube
 
 import (

@@ -1,5 +1,3 @@
-// Package kubeauth identifies admins by their Kubernetes sessions, as package kubesession describes, and gets roles
-// from RBAC.
 package kubeauth
 
 import (

@@ -1,5 +1,3 @@
-// Package remote serves the admin API over mutual TLS. It authenticates the SVIDs that the config lists as admins and
-// viewers, and issues certificates to people who have no agent.
 package remote
 
 import (

@@ -1,13 +1,3 @@
-// Package scope confines the scoped role to the entries and revocations within a caller's scopes.
-//
-// Enforcer runs each of its calls, and has a rule for each RPC that it may use; every other RPC is refused. Machines,
-// join tokens and registrations are confined where they are stored: the call's context carries a rows.Limit, which
-// hides the entries of others and checks each write in its transaction. So a handler answers for a hidden entry exactly
-// as for a missing one. Revocations are checked before their handler, and responses are rebuilt from the fields that
-// reveal nothing of others.
-//
-// A machine gets every registration of its name and its group. So a name or group is closed to its scope while an
-// admin has put anything else on it: a join token would obtain that identity, and an eviction would block it.
 package scope
 
 import (

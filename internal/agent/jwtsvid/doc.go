@@ -2,4 +2,13 @@
 // cache of tokens that a server has signed. A Source joins them for one identity.
 //
 // No error or log entry contains a token.
+//
+// # Tokens
+//
+// A token's header has alg, kid and the typ JWT, and its claim aud is a list. A request has 1 to 16 audiences of at
+// most 1,024 bytes. A registration's lifetime never exceeds that of an audience in jwt.audiences. Validation allows no
+// clock skew for exp, and one minute for nbf.
+//
+// The cache keeps one token in memory for each identity and set of audiences. It holds 16 MiB, and at most 4 MiB for
+// one identity.
 package jwtsvid

@@ -15,4 +15,37 @@
 // have had time to get it. That wait ends when the active key expires, at twice its configured lifetime.
 //
 // A taint travels both ways. The parent remembers it, so that a restored cluster cannot bring the key back.
+//
+// # Publication
+//
+// A key is in the bundles while it is prepared, active and retiring. It is published for five times
+// bundleEndpoint.refreshHint or jwt.discovery.maxAge before it signs. The bundle endpoint and `chancery trust export`
+// include the keys, and agents receive those of federated trust domains. The ConfigMaps published to Kubernetes hold
+// only roots. OIDC discovery gives each key its alg, and the use sig. During a migration, both trust domains have the
+// same keys, and a token's subject is in the domain of the workload's certificates.
+//
+// A replica that cannot reach the store does not learn of a taint. It signs with the key until an agent that has been
+// in contact with another replica shows it that its state is outdated.
+//
+// # Fleets
+//
+// A new fleet shares its keys by default. The parent's bundle endpoint, export and discovery have all keys. The
+// clusters' tokens carry the parent's issuer, so each cloud account needs one provider. A cluster with another
+// jwt.issuer keeps it, and its discovery serves only its own keys.
+//
+// A new key does not wait for a cluster that has been silent for 10 minutes, or for the readers of another cluster's
+// endpoints. It also stops waiting if the old key is tainted. A restore into an empty store drops the keys of the other
+// CAs, because they may have been tainted since the backup. Those keys, and the keys of a cluster that is included
+// again, return when that cluster reports them.
+//
+// A federated Chancery reads a bundle of 1,000 keys and roots, within 256 KiB. Siblings share no keys, and `chancery
+// spire share` gives SPIRE only this CA's.
+//
+// # Outside verifiers
+//
+// AWS and Google Cloud accept ES256 and RS256, and Google accepts tokens of at most 24 hours. Google also takes up to 8
+// uploaded keys in place of discovery, but each new key would have to be uploaded before it signs. Azure matches the
+// issuer and the subject exactly, and a new credential can fail with AADSTS70021 for some minutes. Its SDK for Go reads
+// the token's file only every 10 minutes, and that token may have only half of its lifetime left. How long each cloud
+// caches the keys is unknown. OpenBao fetches the keys only when it sees an unknown one.
 package jwtkeys

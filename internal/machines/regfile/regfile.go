@@ -1,5 +1,3 @@
-// Package regfile reads the files of `chancery registration apply`: registrations in YAML or JSON, and the JSON of
-// `spire-server entry show` and `entry create -data`. The server validates what it returns.
 package regfile
 
 import (

@@ -1,5 +1,3 @@
-// Package registrations manages the registrations, which give identities to the processes of machines. It implements
-// their admin service, and tells csr which of them apply to a machine.
 package registrations
 
 import (

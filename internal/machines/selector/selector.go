@@ -1,8 +1,3 @@
-// Package selector parses the selectors of registrations, and matches them against the process at the other end of a
-// Unix socket.
-//
-// A process matches a set only if it matches every selector. If that cannot be decided, the result is an error: a
-// process is never judged by fewer selectors.
 package selector
 
 import (

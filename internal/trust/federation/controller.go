@@ -1,8 +1,3 @@
-// Package federation keeps the bundles of federated trust domains up to date in the authority document, serves the
-// local bundle endpoint, and handles the trust admin RPCs.
-//
-// Every change of trust is audited before it is stored. Only the leader polls, but any replica fetches when an admin
-// asks or an agent meets an unknown authority.
 package federation
 
 import (

@@ -1,6 +1,3 @@
-// Package proof verifies the credentials with which a machine enrolls, other than join tokens: OIDC tokens, X.509
-// certificates, EC2 instance identity documents and TPMs. It also obtains them on the machine. It keeps no record of
-// enrollments: detecting a replay is up to the caller, by Result.Use.
 package proof
 
 import (

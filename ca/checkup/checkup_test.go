@@ -406,7 +406,7 @@ func nameOf(e ast.Expr) string {
 	return ""
 }
 
-// TestShapeOfJSON checks the fields that docs/reference/operations.md documents as always present.
+// TestShapeOfJSON checks the fields that doc.go documents as always present.
 func TestShapeOfJSON(t *testing.T) {
 	s := caWith(t, RenewedByServer)
 	s.Started = nil

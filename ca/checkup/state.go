@@ -1,8 +1,3 @@
-// Package checkup judges a CA's health. State holds the facts, Judge turns them into findings, and Catalogue explains
-// each finding.
-//
-// Judge reads no clock, file or network, so a server's report and its files are judged by the same thresholds. A check
-// that could not run is a finding too.
 package checkup
 
 import (
@@ -13,7 +8,7 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/pki"
 )
 
-// State is a snapshot of a CA. Its JSON is part of `chancery status -o json`, which docs/reference/operations.md
+// State is a snapshot of a CA. Its JSON is part of `chancery status -o json`, which doc.go
 // documents.
 type State struct {
 	Time        time.Time     `json:"time"`

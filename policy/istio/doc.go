@@ -6,4 +6,55 @@
 // can express. Envoy must accept everything that this package accepts: a set that does not compile is refused as a
 // whole, so one bad field would block all later changes to a workload. The package does not know which workloads and
 // providers exist.
+//
+// # Versions
+//
+// The package reads `security.istio.io/v1` and `v1beta1`.
+//
+// # Differences from Istio
+//
+// In some cases Istio allows a request that its policies appear to deny. By default, Chancery denies such a request. It
+// fails open as Istio does only if you set `policy.compat: istio`.
+//
+// These differences apply on ztunnel:
+//
+//   - A DENY rule with only fields that ztunnel cannot see. Istio: no effect. Chancery: denies, except with `compat:
+//     istio`.
+//   - `trustDomains`, `source.trustDomain`. Istio: ignored, failing open. Chancery: enforced; `*x` matches the local,
+//     alias and federated domains.
+//   - `source.serviceAccount` in `when`. Istio: ignored. Chancery: enforced.
+//   - CUSTOM. Istio: ignored. Chancery: denies what it matches.
+//   - Trust domain aliases. Istio: not expanded. Chancery: expanded.
+//   - Port DISABLE under inherited STRICT. Istio: stays STRICT. Chancery: accepts plaintext, like Envoy.
+//
+// These apply on every proxy:
+//
+//   - `namespaces: ["*a"]`. Istio: also matches a service account whose name ends in `a`, because `*` spans slashes.
+//     Chancery: matches only the namespace.
+//   - `cluster.local` in principals. Istio: the local domain. Chancery: the same, unless a federated domain has that
+//     name.
+//   - Invalid object that bypasses the webhook. Istio: ignored. Chancery: fails closed.
+//   - HTTP provider on a TCP port. Istio: not called. Chancery: denies what the policy matches.
+//   - A CUSTOM provider whose name starts with another provider's name. Istio: called for the policies of both.
+//     Chancery: called only for its own policies.
+//   - Symmetric (`oct`) keys from a `jwksUri`. Istio: used. Chancery: dropped, because anyone who fetches them could
+//     forge tokens.
+//   - `issuer` in OpenID discovery. Istio: not checked. Chancery: must match the rule.
+//   - `istio.io/rev`. Istio: only that revision enforces the object. Chancery: always enforced.
+//
+// Chancery rejects these, which Istio accepts:
+//
+//   - `namespaces` with an inner `*` or a `/`
+//   - IPv4-mapped addresses (`::ffff:1.2.3.4`) and addresses with a zone
+//   - Path templates that Envoy would reject
+//   - Invalid names in `request.headers[...]`, and `request.auth.claims[a][]`
+//   - `jwtRules[].presence: REQUIRED`, which Istio does not enforce
+//
+// These behaviors are the same as in Istio, but easy to miss:
+//
+//   - If a request repeats a header, a rule matches when any one of its values does (Envoy 1.40). A single value that
+//     contains commas must match as a whole.
+//   - `namespaces: ["sa"]` also matches the namespace `ns`, because `/ns/ns/sa/x` contains `/ns/sa/`.
+//   - CORS preflight requests skip token verification.
+//   - Envoy treats `..;x` in a path as `..`.
 package istio

@@ -4,4 +4,19 @@
 //
 // Rules are compared as each enforcer sees them, with aliases expanded and invisible fields dropped. Lints that need
 // workloads report nothing without them.
+//
+// # Details of the lints
+//
+//   - `former-domain` needs a server, with `-c` or `--admin`.
+//   - `plaintext-admitted` is also corrected by adding `principals: ["*"]`.
+//   - `deny-widened` and `allow-dropped` also apply to ztunnel, with `--ztunnel`.
+//   - `unresolved` finds references to a missing Server or route, and to a missing or invalid authentication.
+//   - `ignored` also finds a PeerAuthentication that loses to an older one.
+//   - `no-provider` warns because the requests that the policy matches are denied.
+//   - `same-token-location` is corrected with `fromHeaders`, `fromParams` or `fromCookies`.
+//   - `path-evades` also finds a path with a character such as `@`, which `%40` bypasses. Neither that nor `//admin`
+//     bypasses a gateway without `keep-paths`. `MERGE_SLASHES` prevents the second.
+//   - `host-evades` does not apply at a gateway. For a wildcard such as `*.example`, each host must be listed.
+//   - `not-compared` marks a rule with over 256 combinations of `from` and `to`, which `shadowed-rule` and
+//     `allow-denied` skip.
 package lint

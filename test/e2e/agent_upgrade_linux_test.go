@@ -155,7 +155,7 @@ func TestAnAgentsUpgradeWithEntries(t *testing.T) {
 	namespace := k.Namespace(t, "upgrade")
 	cluster := k.Cluster(k.AdminKubeconfig)
 	objects := filepath.Join(t.TempDir(), "mesh.yaml")
-	writeFile(t, objects, strings.ReplaceAll(firstManifest(t, "docs/reference/egress.md")+`---
+	writeFile(t, objects, strings.ReplaceAll(egressEntries(t)+`---
 {apiVersion: v1, kind: Service, metadata: {name: cache, namespace: shop}, spec: {clusterIP: 10.96.7.7, ports: [{name: tcp, port: 5432}]}}
 ---
 {apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, ports: [{name: tcp, port: 6379}], endpoints: [{addresses: [`+podGateway+`]}],

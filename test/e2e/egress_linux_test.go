@@ -20,6 +20,7 @@ import (
 
 	"github.com/chancery-project/chancery/ca/store/postgres/pgtest"
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
+	"github.com/chancery-project/chancery/test/internal/manual"
 	"github.com/chancery-project/chancery/test/process"
 )
 
@@ -48,6 +49,11 @@ func (n *netHost) serveDNS() (*process.Nameserver, podOptions) {
 func firstManifest(t *testing.T, page string) string {
 	text := pkitest.Must(os.ReadFile(filepath.Join(repoRoot(t), page)))
 	return string(regexp.MustCompile("(?s)```yaml\n(.*?)```").FindSubmatch(text)[1])
+}
+
+// egressEntries returns the ServiceEntries in the section "Egress" of docs/guides/gateways.md.
+func egressEntries(t *testing.T) string {
+	return manual.Blocks(t, "guides/gateways.md", "Egress", "yaml")[0]
 }
 
 // getAt requests a URL from an address, as if its host had resolved to that. It returns what get does.
@@ -107,7 +113,7 @@ const moreEntries = `
  spec: {hosts: [bank.example.com], resolution: DNS, ports: [{name: http, number: 80}, {name: tls, number: 443}]}}
 `
 
-// TestEgressByServiceEntry follows docs/reference/egress.md with real Envoys. The pods and the outside hosts are
+// TestEgressByServiceEntry follows docs/guides/gateways.md with real Envoys. The pods and the outside hosts are
 // network namespaces.
 func TestEgressByServiceEntry(t *testing.T) {
 	t.Parallel()
@@ -117,7 +123,7 @@ func TestEgressByServiceEntry(t *testing.T) {
 	shopNS := k.Namespace(t, "shop")
 	bankNS := k.Namespace(t, "bank")
 	outside.serveOutside()
-	guide := firstManifest(t, "docs/reference/egress.md")
+	guide := egressEntries(t)
 	entries := filepath.Join(t.TempDir(), "entries.yaml")
 	cluster := k.Cluster(k.AdminKubeconfig)
 	namespaces := strings.NewReplacer("namespace: shop", "namespace: "+shopNS, "namespace: bank", "namespace: "+bankNS)
@@ -218,7 +224,7 @@ func TestEgressToPostgreSQLByName(t *testing.T) {
 	cluster := k.Cluster(k.AdminKubeconfig)
 	sidecar := "{apiVersion: networking.istio.io/v1, kind: Sidecar, metadata: {name: default, namespace: " + namespace +
 		"}, spec: {outboundTrafficPolicy: {mode: REGISTRY_ONLY}}}\n---\n"
-	writeFile(t, entries, sidecar+strings.ReplaceAll(firstManifest(t, "docs/reference/egress.md"), "shop", namespace), 0o644)
+	writeFile(t, entries, sidecar+strings.ReplaceAll(egressEntries(t), "shop", namespace), 0o644)
 	s := NewServer(t, serverYAML{
 		Clusters: []clusterYAML{cluster}, Policy: map[string]any{"files": []string{t.TempDir()}},
 		Mesh: map[string]any{

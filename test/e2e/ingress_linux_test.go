@@ -10,7 +10,6 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -25,18 +24,15 @@ import (
 
 	"github.com/chancery-project/chancery/internal/lib/pki/pkitest"
 	"github.com/chancery-project/chancery/internal/mesh/capture"
+	"github.com/chancery-project/chancery/test/internal/manual"
 )
 
-// guideBlocks returns the code blocks of a language in docs/reference/ingress.md.
-func guideBlocks(t *testing.T, language string) (all []string) {
-	page := string(pkitest.Must(os.ReadFile(filepath.Join(repoRoot(t), "docs/reference/ingress.md"))))
-	for _, m := range regexp.MustCompile("(?s)```"+language+"\n(.*?)```").FindAllStringSubmatch(page, -1) {
-		all = append(all, m[1])
-	}
-	return all
+// guideBlocks returns the code blocks of a language in the section "Ingress" of docs/guides/gateways.md.
+func guideBlocks(t *testing.T, language string) []string {
+	return manual.Blocks(t, "guides/gateways.md", "Ingress", language)
 }
 
-// TestIngressGuide follows docs/reference/ingress.md with its policies and its nginx configuration, and with real
+// TestIngressGuide follows docs/guides/gateways.md with its policies and its nginx configuration, and with real
 // nginx, Prometheus and Envoys. The pods are network namespaces, which a real API server describes.
 func TestIngressGuide(t *testing.T) {
 	t.Parallel()

@@ -1,7 +1,3 @@
-// Package policy implements `chancery policy`, which validates, explains, tests, compares, replays and compiles
-// policies from files, a cluster or a running server.
-//
-// Every decision comes from policy.Effective. Input that cannot be read is reported, never skipped silently.
 package policy
 
 import (

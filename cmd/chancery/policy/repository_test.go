@@ -83,7 +83,7 @@ func TestEveryPolicyOfTheManualPassesTheStrictCheck(t *testing.T) {
 		out, code := outputAndCode("check", "--strict", "--allow-empty", "--ignore", "unattached", file)
 		// Only a server can confirm that it enforces a Sidecar.
 		onlySidecar := strings.Contains(out, "0 errors, 1 warning;") && strings.Contains(out, "need mesh.enforceRegistryOnly")
-		needsServer := filepath.Base(page) == "egress.md" && onlySidecar
+		needsServer := filepath.Base(page) == "gateways.md" && onlySidecar
 		if code != 0 && !needsServer {
 			t.Errorf("%s:\n%s", page, out)
 		}

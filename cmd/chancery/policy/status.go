@@ -77,7 +77,7 @@ func missing(q *chanceryv1.ListPoliciesRequest, all *listJSON) error {
 		q.GetNamespace(), q.GetName())
 }
 
-// JSON output. Fields may be added but never changed. docs/reference/policy.md lists them all.
+// JSON output. Fields may be added but never changed. doc.go lists them all.
 
 type listJSON struct {
 	Policies   []policyJSON `json:"policies"`

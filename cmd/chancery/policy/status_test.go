@@ -87,14 +87,14 @@ func TestMissing(t *testing.T) {
 	}
 }
 
-// TestFieldsAreDocumented: docs/reference/policy.md has every field of -o json.
+// TestFieldsAreDocumented: doc.go has every field of -o json.
 func TestFieldsAreDocumented(t *testing.T) {
-	data, err := os.ReadFile("../../../docs/reference/policy.md")
+	data, err := os.ReadFile("doc.go")
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, section, _ := strings.Cut(string(data), "\n## On a running server\n")
-	section, _, _ = strings.Cut(section, "\n## ")
+	_, section, _ := strings.Cut(string(data), "\n// # JSON of status\n")
+	section, _, _ = strings.Cut(section, "\n// # ")
 	for _, v := range []any{listJSON{}, policyJSON{}, rejectionJSON{}, policy.Status{}, policy.Ref{}, policy.Problem{}} {
 		for f := range reflect.TypeOf(v).Fields() {
 			if name, _, _ := strings.Cut(f.Tag.Get("json"), ","); name != "" && !strings.Contains(section, "`"+name+"`") {

@@ -1,7 +1,3 @@
-// Package doctor diagnoses a server or an agent on its own machine, for `chancery doctor`.
-//
-// It queries a running server, and reads the files of a stopped one. It writes no file, takes no lock and tries no PIN.
-// Anything that it cannot check is reported as a finding.
 package doctor
 
 import (

@@ -1,9 +1,3 @@
-// Package dnsnames decides which DNS names and common names workloads may have, and derives those of pods from their
-// Services.
-//
-// Clients that check only host names trust the CA's roots for its own servers, istiod, webhooks and Linkerd's proxies,
-// so no workload may have a name of theirs. Some of these names are known only from the clusters. While a cluster
-// cannot be read, no name is issued, except from its last state during an API server outage.
 package dnsnames
 
 import (

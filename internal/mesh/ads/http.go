@@ -26,7 +26,7 @@ import (
 	"github.com/chancery-project/chancery/internal/lib/wasm/httpguard"
 )
 
-// This file makes Envoy pass HTTP as it was sent. docs/reference/applications.md lists what remains.
+// This file makes Envoy pass HTTP as it was sent. doc.go lists what remains.
 
 const (
 	// The limits on the headers of a request or response. Envoy's are 60 KiB and 100.

@@ -169,7 +169,7 @@ func TestHTTPPassesAsSent(t *testing.T) {
 		"closed":             {steps: []string{head("GET /drop"), anything}, want: closed, lacks: "HTTP"},
 		"closed after reuse": {steps: []string{head("GET /1"), "GET /1", head("POST /drop"), anything}, lacks: " 503"},
 
-		// What docs/reference/applications.md lists as changed or refused.
+		// What doc.go lists as changed or refused.
 		"OPTIONS *":     {steps: []string{head("OPTIONS *"), "404 "}},
 		"raw UTF-8":     {steps: []string{head("GET /é"), "400 "}},
 		"custom method": {steps: []string{head("GET /"), "GET /", head("FROB /"), "400 "}},

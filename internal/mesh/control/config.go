@@ -1,12 +1,3 @@
-// Package control runs the client side of the mesh on a server. It feeds the service registry from clusters and files,
-// derives the destinations that agents configure their proxies with, and reports invalid objects.
-//
-// A destination has a service's endpoints, which of them take mutual TLS, and the identities that may serve it. These
-// are one value, so an agent never has an endpoint without its identities. Each cluster's destinations and Kuma
-// permissions come from its own view of the registry.
-//
-// A Service beyond its namespace's budget stays in the table, closed, because connections to an absent one would pass
-// through. Only a pod's status assigns its address, never a Service.
 package control
 
 import (

@@ -1,5 +1,3 @@
-// Package destinationrule parses Istio's DestinationRules, and selects those of each service. Only their TLS settings
-// apply. A rule that is invalid, or has a restriction that Chancery cannot enforce, closes the traffic that it targets.
 package destinationrule
 
 import (

@@ -1,5 +1,3 @@
-// Package gateway reads the labels by which a workload at the edge of the mesh describes its clients. They are labels
-// because those reach every enforcer and every command together with the workload's policies.
 package gateway
 
 import (

@@ -21,4 +21,17 @@
 //
 // A root's CRL is empty, and is only for verifiers that check the whole chain (roots.go). Agents keep the newest one,
 // so a replica without the root's key delays nothing.
+//
+// # Cutoffs and wrong clocks
+//
+// A revocation by node or by time has a cutoff, and so does `chancery restore`: certificates from before it are
+// revoked, and later ones are not. A wrong clock would misplace the cutoff. Each server therefore also records its
+// position in the issuance log, and the order of the log overrules the dates. A cutoff covers the certificates that
+// were already in the log, even if their dates are later. A cutoff in the future spares the certificates that the
+// server issues once its clock is right.
+//
+// Two cases still depend on the dates. A server without an issuance log refuses to renew the matching certificates
+// until a future cutoff has passed. And if the clock of the revoking server is behind, another server misses the
+// certificates that it issued between the cutoff and the real time. The vote on the time prevents that among replicas,
+// but a downstream cluster and its parent do not vote.
 package revocation

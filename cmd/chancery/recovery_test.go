@@ -29,23 +29,22 @@ import (
 	"github.com/chancery-project/chancery/test/process"
 )
 
-// The blocks of recovery.md, recovery-cases.md and state.md that are marked `sh` begin with "# NAME" or "#
-// NAME: when"; those of one name are run by the test of that name, as they stand there. Of upgrades.md, only the
-// blocks named "upgrade" are run.
+// Each sh block of recovery.md and kubernetes-state.md begins with "# NAME" or "# NAME: when". The test of that name
+// runs those blocks unchanged. Of upgrades.md, only the blocks named "upgrade" are run.
+
+// hostSections is the part of recovery.md for a host with the package. test/docs and test/lifecycle run its blocks.
+var hostSections = regexp.MustCompile(`(?s)## Back up a host\n.*?## Servers with other paths\n`)
 
 func allBlocks(t *testing.T) map[string][]string {
 	t.Helper()
 	all := map[string][]string{}
 	const upgrades = "../../docs/reference/upgrades.md"
-	for _, file := range []string{
-		"../../docs/reference/recovery.md", "../../docs/reference/recovery-cases.md",
-		"../../docs/reference/kubernetes-state.md", upgrades,
-	} {
+	for _, file := range []string{"../../docs/reference/recovery.md", "../../docs/reference/kubernetes-state.md", upgrades} {
 		data, err := os.ReadFile(file)
 		if err != nil {
 			t.Fatal(err)
 		}
-		for i, block := range strings.Split(string(data), "```") {
+		for i, block := range strings.Split(hostSections.ReplaceAllString(string(data), ""), "```") {
 			text, ok := strings.CutPrefix(block, "sh\n")
 			if i%2 == 0 || !ok || (file == upgrades && !strings.HasPrefix(text, "# upgrade:")) {
 				continue
@@ -69,8 +68,7 @@ var recoveries = map[string]func(t *testing.T, blocks []string){
 	"machine-lost": machineLostTest, "sqlite-lost": sqliteLostTest, "reseal": resealTest, "upgrade": upgradeTest,
 }
 
-// TestRecovery runs the commands of recovery.md, recovery-cases.md and state.md, each where it is meant for,
-// and looks what they lead to.
+// TestRecovery runs each recipe of those pages in the situation that it is meant for, and checks the result.
 func TestRecovery(t *testing.T) {
 	if testing.Short() {
 		t.Skip("runs servers and agents: not under -short")

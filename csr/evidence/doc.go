@@ -27,4 +27,16 @@
 // awaited any more. Only a report that is newer than another replica's listing settles an agent that has moved, so each
 // first listing causes a request for reports. Bursts bound these writes, and the timers remain as a fallback. The gates
 // are the same either way.
+//
+// # An agent whose disk fails
+//
+// An agent that cannot store its table of consumers has a server store the record, and only then delivers an SVID. If
+// it reaches no server either, no process gets an SVID that it does not have yet. An agent can start on such a disk, if
+// it can read its config, credential and pins, and can create its socket. It ignores a damaged cache, and replaces an
+// empty cache.keyFile. The finding agent.disk ends within seconds of the repair.
+//
+// An agent that restarts before the repair loses its records, and may serve older roots and CRLs until it reaches a
+// server. Rotations then wait for its "unrecorded consumers" until their SVIDs expire. If the agent changes to another
+// replica during the fault, and restarts after the repair, the replica that it left also waits until those SVIDs
+// expire.
 package evidence

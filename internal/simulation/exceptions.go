@@ -50,7 +50,7 @@ var Exceptions = []Exception{{
 		return late && (s.cutOff(v.verifier) || notSent || missedTaint)
 	},
 }, {
-	Name: "wrong clock", Page: "docs/reference/clocks.md", Says: "work again within 3 minutes",
+	Name: "wrong clock", Page: "docs/reference/outages.md", Says: "work again within 3 minutes",
 	covers: (*sim).causedByClock,
 }, {
 	Name: "tainted JWT key", Page: "docs/reference/jwt.md", Says: "until they next fetch the keys", Told: `.`,
@@ -87,13 +87,13 @@ var Exceptions = []Exception{{
 			(s.cutOff(v.verifier) || s.disturbed(s.site("main")))
 	},
 }, {
-	Name: "lost authority", Page: "docs/reference/restore-details.md",
+	Name: "lost authority", Page: "docs/reference/recovery.md",
 	Says:   "The restored CA does not have such an issuer",
 	Told:   `(?m)^(root|issuer|JWT key|the migration|the removal of root|Roots, issuers and JWT keys)`,
 	covers: func(_ *sim, v violation) bool { return v.lacksTrust() },
 }, {
 	// The checks forget these revocations and taints, so that no violation is left to cover.
-	Name: "lost revocations", Page: "docs/reference/restore-details.md", Says: "If the store is empty",
+	Name: "lost revocations", Page: "docs/reference/recovery.md", Says: "If the store is empty",
 	Told:   `Revocations made after the export are lost|the removal of trust domain`,
 	covers: func(*sim, violation) bool { return false },
 }, {

@@ -39,7 +39,7 @@ func restore(n *node, files map[string][]byte) {
 		n.Helper()
 		n.sh(fmt.Sprintf("echo %s | base64 -d >~/%s", base64.StdEncoding.EncodeToString(data), name))
 	}
-	steps := n.documented(recoveryGuide, "Restore")
+	steps := n.documented(recoveryGuide, "Restore on Kubernetes")
 	refused := func(script, message string) {
 		n.Helper()
 		n.fails(script, message)
@@ -68,7 +68,7 @@ func restore(n *node, files map[string][]byte) {
 	if got := n.sh(adminRoots); got != string(files["roots.pem"]) {
 		n.Fatalf("the roots were\n%s\nand are\n%s", files["roots.pem"], got)
 	}
-	n.sh(n.documented(recoveryGuide, "After a restore"))
+	n.sh(n.documented(recoveryGuide, "Check the restored CA"))
 	out := n.sh(n.documented(guide, "Give a pod its identity"))
 	if !strings.Contains(out, "spiffe://cluster.local/ns/default/sa/default") {
 		n.Errorf("the pod printed:\n%s", out)

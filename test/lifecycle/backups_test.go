@@ -8,11 +8,11 @@ import (
 	"github.com/chancery-project/chancery/test/internal/manual"
 )
 
-const backupGuide = "guides/back-up-and-restore.md"
+const backupGuide = "reference/recovery.md"
 
 func (s *site) backUp() {
 	s.server().Run("rm -f backup.json config-and-key.tar") // the admin has moved the previous ones off the host
-	commands := append(manual.Commands(s, backupGuide, "Back up"), manual.Commands(s, backupGuide, "Check a backup")...)
+	commands := manual.Commands(s, backupGuide, "Back up a host")
 	s.server().Expect(strings.Join(commands, ""), "The export is valid")
 }
 
@@ -30,7 +30,7 @@ func (s *site) unplugServer() {
 func (s *site) leaveServerOff() { time.Sleep(3 * time.Minute) }
 
 func (s *site) replaceServer() {
-	s.follow(s.server(), backupGuide, "Replace one of several servers", "ca2", "ca3")
+	s.follow(s.server(), backupGuide, "One server is lost", "server.yaml", "/etc/chancery/server.yaml", "ca-2", "ca3")
 	s.servers = s.servers[:2]
 	s.addServer("ca3")
 }
@@ -39,7 +39,7 @@ func (s *site) replaceServer() {
 func (s *site) restore() {
 	s.backUp()
 	root := s.root()
-	commands := manual.Commands(s, backupGuide, "Restore")
+	commands := manual.Commands(s, backupGuide, "Restore a host")
 	others := s.servers[1:]
 	for _, h := range others {
 		h.Run("systemctl stop chancery-server")

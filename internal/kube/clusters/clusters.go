@@ -1,5 +1,3 @@
-// Package clusters validates and opens the clusters whose tokens a server accepts, and tracks how each affects the
-// server's readiness.
 package clusters
 
 import (

@@ -1,8 +1,3 @@
-// Package clock detects a wrong wall clock, and has helpers for waiting and for code that must survive a jump of it.
-//
-// Go compares two times by the monotonic clock if both have a reading of it, and otherwise by the wall clock. Times
-// from certificates and from the store have none. The monotonic clock never jumps, but stops while a machine is
-// suspended, so a suspension looks like a forward jump.
 package clock
 
 import (

@@ -1,7 +1,3 @@
-// Package global holds what clusters offer each other of their global Services, and checks it.
-//
-// Another cluster is not trusted. An Export therefore has no way to ask for plaintext or to name a namespace or a trust
-// domain, and a Source keeps only the addresses and the amounts that the local config allows.
 package global
 
 import (

@@ -51,4 +51,25 @@
 //
 // An uninstall keeps the CRDs and the root namespace. A later install under another release name does not upgrade the
 // CRDs that the first release left.
+//
+// # Backups
+//
+// Each backup is a compressed export in a Secret, and the job also updates chancery-backup-latest. The job never
+// replaces a backup with an older state. It fails if the current state belongs to another CA, or is not a later version
+// of the latest backup. That happens after a rollback of etcd, and after the restore of an earlier backup.
+//
+// A Secret holds 1 MB, so the job splits a larger backup across several. If the backups to keep would need more than
+// 128 Secrets, the job keeps fewer, but at least two.
+//
+// # Restores
+//
+// While the value restoreFrom is set, the chart never creates a CA. A restore that would undo changes in the stored
+// state lists them and fails, until the annotation chancery.dev/existing-state chooses the backup or the state. With
+// either choice, the result has the compromised keys, revocations and evictions that either of them has recorded.
+//
+// A restore also reads chancery-backup-latest, and keeps the revocations, evictions and compromised keys that it
+// records. If that backup is larger than 1 MB, the restore cannot read it, and prints a warning. If it is also newer
+// than the file to restore, the admin must restore it first.
+//
+// After a recovery from a theft, the chart removes the ticket from the Secret that recoverFrom names.
 package bootstrap

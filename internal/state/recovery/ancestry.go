@@ -1,15 +1,3 @@
-// Package recovery compares the states of one CA, and computes the document that a restore stores. `state import` and
-// the chart's restore and backup share it.
-//
-// The table in table.go says what a restore and the recovery from a theft do with each stored field.
-//
-// Versions do not order states, because a restore gives an old state a version above all others. Compare uses their
-// ancestry instead. The ancestry in a document is incomplete, so Merge keeps taints, revocations and recorded
-// evictions whatever Compare returns.
-//
-// A restore starts a new epoch of versions, so that no high-water mark takes it for a rollback. The chart's hook cannot
-// read the marks of surviving volumes and agents. It therefore derives the epoch from the clock, and declares every
-// replica dead until that replica returns. An eviction is recorded as a used token, which needs no new format.
 package recovery
 
 import (

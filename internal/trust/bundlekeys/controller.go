@@ -1,9 +1,3 @@
-// Package bundlekeys rotates the bundle key, and records the recovery key.
-//
-// A rotation stores the next key, which signs nothing yet. Each replica then says in its status record whether it can
-// sign with that key, and which of its clients run a release that would reject it. Once none objects, the leader
-// activates the key, and adds the old key's statement to the key history in the same write. Clients follow that history
-// whenever they connect, so the gate need not wait for any client of this release.
 package bundlekeys
 
 import (

@@ -1,11 +1,3 @@
-// Package siblings coordinates CAs that share a root but have no common parent Chancery.
-//
-// Once Envoy has any CRL, it refuses every leaf whose issuer has none. This package collects the CRLs of the other CAs
-// and selects what proxies get. A CA that cannot have CRLs turns them off. One that is lost does not: only its own
-// leaves are refused.
-//
-// Each sibling runs its own rotations, and serves a Report with its CRLs. From the reports, this package tells when a
-// new root or issuer may sign, and when an old root may be removed.
 package siblings
 
 import (

@@ -1,26 +1,3 @@
-// Package endorsement binds a server's certificate to its CA's bundle key.
-//
-// A root does not identify a server: any CA under the same root can sign the server's SPIFFE ID. So a server also shows
-// a signature of its certificate by the bundle key, which only this CA's replicas have. The client checks it during the
-// TLS handshake, before it sends a credential. It needs only a CA pin for that, because the endorsement
-// comes with the key history that leads from any earlier pin to the present key.
-//
-// A list of the CA's issuers could not replace the endorsement. It would be stale in an agent that missed a rotation,
-// and would accept a stolen issuer. Signed bundles require the endorsement only from document format 9, on which no
-// server without one can start.
-//
-// # Key history
-//
-// Servers send the history with each endorsement, bundle and state for clusters. A client applies its statements in
-// order, from whichever connection they come, and ignores those that do not apply:
-//
-//	Introduce  if it accepts that bundle key and knows no recovery key, it learns the recovery key
-//	Succeed    if it accepts the previous bundle key, it then accepts only the new one
-//	Replace    if it knows the previous recovery key and the serial is higher than the last, it learns the new one
-//	Overrule   if it knows the recovery key and the serial is higher than the last, it accepts only the new bundle key
-//
-// A serial is the time on the machine with the recovery key. Version numbers count only under one bundle key, so a
-// thief gains nothing by raising them: after an overrule or a new pin, an agent discards its high-water marks.
 package endorsement
 
 import (

@@ -1,0 +1,33 @@
+// Package siblings coordinates CAs that share a root but have no common parent Chancery.
+//
+// Once Envoy has any CRL, it refuses every leaf whose issuer has none. This package collects the CRLs of the other CAs
+// and selects what proxies get. A CA that cannot have CRLs turns them off. One that is lost does not: only its own
+// leaves are refused.
+//
+// Each sibling runs its own rotations, and serves a Report with its CRLs. From the reports, this package tells when a
+// new root or issuer may sign, and when an old root may be removed.
+//
+// # Reports
+//
+// Every server polls each sibling once a second. It accepts any server certificate under the root, and verifies each
+// CRL's signature. A report has no signature.
+//
+// Anyone who can reach a server can read its report, but without the names of pods, machines and replicas. Only a
+// caller with a server's certificate under the root gets those names.
+//
+// A report is about two seconds old. An abort or a rollback within two seconds after a sibling has entered its next
+// phase is therefore not refused. The finding sibling.other-root then reports the result.
+//
+// # What waits for a sibling
+//
+// A new issuer signs only after every replica of every sibling has sent its CRL to the connected agents. While
+// something is revoked, it also waits for disconnected agents, until they return or their certificates expire. It stops
+// waiting shortly before the old issuer expires.
+//
+// A root rotation waits for a lost sibling until that sibling's issuers expire. Meanwhile the sibling's last CRLs keep
+// its revocations in effect, but a replica that starts on a new disk does not have them.
+//
+// A sibling that is declared with files or noCRL sends no report. A root rotation waits for an override in the phases
+// distribute and reissue, unless the files hold only the CRLs of roots and of this CA's own chain. A new issuer never
+// waits for such a sibling.
+package siblings

@@ -1,12 +1,3 @@
-// Package cfssl converts the signing profiles in a cfssl config file to profiles of package ca.
-//
-// Settings are decoded strictly into the types of cfssl's config package, which also resolves the usage names.
-// config.LoadConfig is not used: it ignores unknown fields and misspelt usages, logs, and reads the files and
-// environment variables that auth keys refer to.
-//
-// A setting that would change its meaning is an error that names the field and the reason: CA certificates, extensions
-// from CSRs, fixed dates, unsupported usages, name filters, remote signers and lifetimes above the limit. An imported
-// profile never grants more than the original.
 package cfssl
 
 import (

@@ -34,4 +34,52 @@
 // until a future cutoff has passed. And if the clock of the revoking server is behind, another server misses the
 // certificates that it issued between the cutoff and the real time. The vote on the time prevents that among replicas,
 // but a downstream cluster and its parent do not vote.
+//
+// # Published CRLs
+//
+// A starting server is not ready until it has searched its log. The server keeps a retired issuer's key only to sign
+// its CRL, until the issuer expires or for 90 days.
+//
+// All CRLs share one increasing number, which is kept in the store. A CRL is valid from an hour before signing, for 7
+// days or twice `profile.maxTTL`, whichever is longer. An entry stays for at least an hour after its certificate
+// expires. CRLs have no issuing distribution point, because ztunnel rejects that extension.
+//
+// Entries beyond 50,000 have no reason code, and `revoke` warns beyond that number. With 200,000 entries, Envoy 1.36
+// uses 58 MiB for each TLS context. Siblings get at most 50,000 entries. A pod's volume gets 10,000 or 1,000 if its
+// node lacks the memory. Istio's proxies get 10,000 if the whole CRL does not fit in a ConfigMap.
+//
+// An agent that has lost its files, as a sidecar agent does with its pod, does not know a revocation until a replica
+// that knows it sends CRLs.
+//
+// The server removes old revocations when you next run `revoke`. It removes one by serial once its certificate has
+// expired, and one by node or time after 90 days. An identity stays revoked until `restore`, and the server keeps its
+// record for 90 more days.
+//
+// # A new issuer from files or an import
+//
+// Besides the disconnected agents while something is revoked, a new issuer waits for an agent that disconnected while
+// the server was still sending CRLs, because that agent still has them. The wait also ends when the old issuer is about
+// to expire. The servers save the old key, so the files can change while a server is stopped.
+//
+// A server stores the issuer's CRL each time it signs one. Once the old key is gone, the last stored CRL stays in
+// effect, and lacks later revocations. With the `kubernetes` store, that CRL has at most 10,000 entries. An admin who
+// plans to lower `profile.maxTTL` should do so well before changing the files.
+//
+// # Other CAs under the root
+//
+// Each CRL in a sibling's `files` must be a full one in PEM or DER, with a number, an authority key identifier and a
+// next update. The server needs no credential to fetch the CRLs of a sibling's `server`. A downstream server that does
+// not follow must be listed with its SPIFFE ID as `name`.
+//
+// A CA with an external root, siblings or downstream servers sends its proxies no CRLs while nothing is revoked. It
+// also sends none if a sibling's `files` were never loaded, or its server answers that it has no CRLs, and `revoke`
+// then exits with 2. If a sibling is lost, proxies keep all other CRLs, and Envoy rejects that sibling's workloads from
+// two minutes before its CRLs expire. The CRLs of a plugged-in ca-crl.pem are withdrawn two minutes before they expire
+// too.
+//
+// # The policy for revoked identities
+//
+// The DENY policy chancery:revoked-identities needs a `policy` section in the server's config. It does not apply in
+// waypoints, and does not stop a client from calling a revoked server. After `restore`, a proxy without CRLs accepts
+// even the identity's revoked certificates again. `policy status` lists the policy, but `policy explain` ignores it.
 package revocation

@@ -13,7 +13,7 @@ import (
 	"github.com/chancery-project/chancery/csr/evidence"
 )
 
-// TestWhenEachKindOfConsumerIsReleased checks the table in rotation-details.md for the consumers that a server
+// TestWhenEachKindOfConsumerIsReleased checks the list in doc.go for the consumers that a server
 // tracks itself, with and without a crash of the server. Package consumers has the same test for the processes behind
 // an agent.
 func TestWhenEachKindOfConsumerIsReleased(t *testing.T) {

@@ -39,4 +39,49 @@
 // server. Rotations then wait for its "unrecorded consumers" until their SVIDs expire. If the agent changes to another
 // replica during the fault, and restarts after the repair, the replica that it left also waits until those SVIDs
 // expire.
+//
+// # When a consumer is released
+//
+// A closed connection does not release a consumer, and neither does a force-deleted pod, or a node that is merely
+// silent. Each kind is released before its certificate expires in these cases:
+//
+//   - Envoy, `svid fetch` or `svid watch` with the key only in memory: the agent sees it exit, its host reboots, its
+//     pod finishes, its machine is evicted, or it is revoked.
+//   - Any other Workload API client, and `svid fetch` or `svid watch` with `--write` or `-o pem`: its pod finishes, its
+//     machine is evicted, or it is revoked while connected. With `--write`, it is also released when another writer
+//     replaces it.
+//   - A sidecar agent: its pod finishes and has no hostPath volume, or it is revoked.
+//   - A node agent, with its workloads: it is disconnected, and either its node is given up, or `revoke --node` ran
+//     after its last report.
+//   - A machine's agent: its machine is evicted.
+//   - An Istio agent, a ztunnel or a Linkerd proxy: its pod finishes, or it is revoked.
+//   - A client outside a pod: its machine is evicted, or it is revoked.
+//   - A Kubernetes certificate request, such as a PodCertificateRequest: it is revoked.
+//   - An admin's `admin-cert` directory: it is revoked. It never counts if its certificate is recorded, and neither
+//     does a viewer's.
+//
+// A node is given up once its Node is deleted, or is not Ready and has the taint `node.kubernetes.io/out-of-service` or
+// `node.cloudprovider.kubernetes.io/shutdown`. That releases its disconnected agents until they reconnect, and its
+// clients without our agent, such as a ztunnel, until the Node returns. The servers must be allowed to list and watch
+// `nodes`. A replica that never saw the Node waits until its pods are gone, and keeps waiting if one of them has called
+// it. In that case, run `chancery revoke --node NAME`.
+//
+// A Workload API client that keeps its key only in memory is released as early as Envoy is, if you declare that. Use
+// `--keys-in-memory` on its registration, the pod's annotation, or the gRPC metadata `chancery-keys-in-memory: true`. A
+// declaration does not apply to a writer of files.
+//
+// If the file `consumers.journal` in `state.dir` is lost or damaged, the gates wait until every certificate that the
+// server may have signed has expired.
+//
+// # Locked-out clients
+//
+// Some clients verify the server with a copy of the roots. If that copy lacks the new root, the client is locked out
+// once the server presents a certificate under the new root: it can no longer renew.
+//
+// In a planned rotation, that happens in retire. It happens at activate after a compromise or a rollback, if the old
+// issuer has expired, or if no server has a plugged-in issuer's old key. No traffic is lost if you replace the copy
+// before the client's certificate expires.
+//
+// In a root rotation, the gate `consumers` keeps waiting for a client that has stopped renewing but is still alive,
+// even after its certificate has expired. The status marks that client `needs action`.
 package evidence

@@ -8,7 +8,6 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 
@@ -87,8 +86,7 @@ func TestParentPathsAreAbsolute(t *testing.T) {
 
 // TestParentExamples: what the pages about parents show as a server's config is one.
 func TestParentExamples(t *testing.T) {
-	data := slices.Concat(must(os.ReadFile("../../docs/integrations/parents.md")),
-		must(os.ReadFile("../../docs/integrations/cert-manager.md")))
+	data := must(os.ReadFile("../../docs/integrations/existing-ca.md"))
 	kinds := map[string]bool{}
 	for i, block := range strings.Split(string(data), "```") {
 		text, ok := strings.CutPrefix(block, "yaml\n# server")

@@ -66,7 +66,7 @@ var Exceptions = []Exception{{
 		return ofCluster && s.inWindow(unreportedKeys) && (s.disturbed(v.prover.site) || v.verifier.site.Name == "peer")
 	},
 }, {
-	Name: "deadline", Page: "docs/reference/rotation-details.md",
+	Name: "deadline", Page: "docs/reference/rotation.md",
 	Says: "After the deadline, the rotation skips every gate",
 	Told: `"deadline"`,
 	covers: func(s *sim, v violation) bool {
@@ -77,8 +77,8 @@ var Exceptions = []Exception{{
 		return lags(v.verifier) || lags(v.prover) || (s.layout.Sibling && v.verifier.site != v.prover.site)
 	},
 }, {
-	Name: "override", Page: "docs/reference/rotation-details.md",
-	Says: "Risk of an override", Told: `"overrides": \[\s*\{`,
+	Name: "override", Page: "docs/reference/rotation.md",
+	Says: "The consumers that lag may then reject their peers", Told: `"overrides": \[\s*\{`,
 	covers: func(_ *sim, v violation) bool { return v.lacksTrust() },
 }, {
 	Name: "peer that cannot fetch", Page: "docs/reference/outages.md", Says: "Workloads trust its last bundle",

@@ -17,8 +17,9 @@ const (
 	firstLifetime = 90 * time.Second // of SVIDs
 
 	productionGuide = "docs/guides/production.md"
-	rotationGuide   = "docs/guides/rotate-and-revoke.md"
-	migrationGuide  = "docs/guides/migrate-trust-domain.md"
+	rotationGuide   = "docs/reference/rotation.md"
+	revocationGuide = "docs/reference/revocation.md"
+	migrationGuide  = "docs/reference/migration.md"
 
 	oldDomain = "cluster.local"
 	newDomain = "mesh.example"
@@ -87,7 +88,7 @@ func prepareForProduction(n *node) {
 func rotateAsInGuide(n *node) {
 	before := n.sh(showRoots)
 	for _, command := range []string{"rotate plan", "rotate start", "rotate status -w"} {
-		n.sh(inCheckout + n.documentedWith(rotationGuide, "Rotate the root", command))
+		n.sh(inCheckout + n.documentedWith(rotationGuide, "Run a rotation", command))
 	}
 	if strings.Contains(n.sh(showRoots), before) {
 		n.Error("the old root is still trusted")
@@ -102,7 +103,7 @@ func revokeAsInGuide(n *node) {
 		call = "kubectl -n demo exec billing -c server -- judge once=http://web:8080"
 	)
 	follow := func(command string) {
-		block := n.documentedWith(rotationGuide, "Revoke an identity", command)
+		block := n.documentedWith(revocationGuide, "Revoke an identity", command)
 		n.sh(inCheckout + strings.ReplaceAll(block, "spiffe://example.org/billing", id))
 	}
 	deployWave(n, "billing")

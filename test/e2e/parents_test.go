@@ -26,17 +26,16 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// parentsDoc returns that code block of docs/integrations/parents.md in a language which has the word in it.
+// parentsDoc returns that code block of docs/integrations/existing-ca.md in a language which has the word in it.
 func parentsDoc(t *testing.T, language, word string) string {
 	t.Helper()
-	dir := filepath.Join(repoRoot(t), "docs", "integrations")
-	pages := readFile(t, filepath.Join(dir, "parents.md")) + readFile(t, filepath.Join(dir, "cert-manager.md"))
-	for i, block := range strings.Split(pages, "```") {
+	page := readFile(t, filepath.Join(repoRoot(t), "docs", "integrations", "existing-ca.md"))
+	for i, block := range strings.Split(page, "```") {
 		if text, ok := strings.CutPrefix(block, language+"\n"); ok && i%2 == 1 && strings.Contains(text, word) {
 			return text
 		}
 	}
-	t.Fatalf("the pages about parents have no block of %s with %q", language, word)
+	t.Fatalf("existing-ca.md has no block of %s with %q", language, word)
 	return ""
 }
 

@@ -27,8 +27,8 @@ import (
 // sourcesLimit is how long a rotation between sources may take. No server stays away in them.
 const sourcesLimit = 4 * time.Minute
 
-// TestRingSources replaces roots from one source with roots from another, by the steps in root-sources.md,
-// existing-ca.md and parents.md. Every request has a full handshake, and none is lost.
+// TestRingSources replaces roots from one source with roots from another, by the steps in rotation.md and
+// existing-ca.md. Every request has a full handshake, and none is lost.
 func TestRingSources(t *testing.T) {
 	t.Parallel()
 	if !process.Full() {

@@ -7,9 +7,10 @@ import (
 )
 
 const (
-	rotationGuide  = "guides/rotate-and-revoke.md"
-	migrationGuide = "guides/migrate-trust-domain.md"
-	newDomain      = "mesh.example"
+	rotationGuide   = "reference/rotation.md"
+	revocationGuide = "reference/revocation.md"
+	migrationGuide  = "reference/migration.md"
+	newDomain       = "mesh.example"
 )
 
 // root returns the root that a workload gets. There must be only one.
@@ -40,7 +41,7 @@ func (s *site) expectNewRoot(action func()) {
 	s.backUp()
 }
 
-func (s *site) rotateRoot() { s.changeRoot(manual.Commands(s, rotationGuide, "Rotate the root")...) }
+func (s *site) rotateRoot() { s.changeRoot(manual.Commands(s, rotationGuide, "Run a rotation")...) }
 
 func (s *site) rotateRootSlowly() {
 	s.changeRoot("chancery rotate start --root", "chancery rotate status -w")
@@ -50,7 +51,7 @@ func (s *site) rollBack() { s.changeRoot("chancery rotate rollback", "chancery r
 
 // revoke has Envoy judge, because only it checks CRLs.
 func (s *site) revoke() {
-	commands := manual.Commands(s, rotationGuide, "Revoke an identity")
+	commands := manual.Commands(s, revocationGuide, "Revoke an identity")
 	job := jobThatCalls(s.program("envoy"))
 	s.enter(s.server(), s.replace(commands[0]+commands[1], "/billing", "/job"))
 	s.machines[0].Await("! "+job, "revoked certificate")

@@ -1,11 +1,3 @@
-// Package kms stores keys in AWS KMS, Google Cloud KMS or Azure Key Vault. The service generates each key and never
-// exports it; each signature is a remote call.
-//
-// Each service needs its build tag (awskms, gcpkms, azurekms), because the SDKs would make up most of the binary. They
-// are in this module because a separate one would need a second main package. Without the tag, Open returns an error.
-//
-// Credentials come from the SDK's usual sources: workload identity, the environment, or a file named in the URI.
-// Credentials in the URI itself are rejected, as are keys outside its region, key ring or vault.
 package kms
 
 import (

@@ -1,9 +1,3 @@
-// Package renewal renews an issuer through a parent CA. It decides when renewal is due, whether a response is
-// acceptable, and when to retry.
-//
-// The authority creates the request and imports the result, as for `authority import`, and verifies it against the
-// roots of the document, so no response can change trust. A parent's failures are logged and counted, and never affect
-// the active issuer.
 package renewal
 
 import (

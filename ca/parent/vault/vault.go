@@ -1,7 +1,3 @@
-// Package vault has issuers signed by the sign-intermediate endpoint of Vault's or OpenBao's PKI secrets engine. It
-// authenticates with a token file, a Kubernetes service account, an AppRole or a client certificate.
-//
-// The token file must be private. A token obtained by logging in is revoked after the call.
 package vault
 
 import (

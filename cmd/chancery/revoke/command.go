@@ -1,7 +1,3 @@
-// Package revoke implements `chancery revoke` and `chancery restore`.
-//
-// The output always lists what limits a revocation: logs that could not be read, agents that lag, and consumers that
-// ignore CRLs.
 package revoke
 
 import (

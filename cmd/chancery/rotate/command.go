@@ -1,4 +1,3 @@
-// Package rotate implements `chancery rotate`, and the parts of it that `chancery trust migrate` shares.
 package rotate
 
 import (

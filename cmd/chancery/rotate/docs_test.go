@@ -15,14 +15,14 @@ import (
 	"github.com/chancery-project/chancery/rotate/stages"
 )
 
-// page returns the manual's pages on rotation as one text, which ends with the section on JSON.
+// page returns the manual's pages on rotation as one text.
 func page(t *testing.T) string {
 	t.Helper()
 	var text strings.Builder
 	for _, path := range []string{
 		"../../../docs/reference/rotation.md",
-		"../../../docs/reference/root-sources.md",
-		"../../../docs/reference/rotation-details.md",
+		"../../../docs/integrations/existing-ca.md",
+		"../../../docs/integrations/verifiers.md",
 	} {
 		data, err := os.ReadFile(path)
 		if err != nil {
@@ -33,10 +33,20 @@ func page(t *testing.T) string {
 	return text.String()
 }
 
+// packageComment returns the text of doc.go on one line.
+func packageComment(t *testing.T) string {
+	t.Helper()
+	data, err := os.ReadFile("doc.go")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return strings.Join(strings.Fields(strings.ReplaceAll(string(data), "\n//", " ")), " ")
+}
+
 // TestD3GatesAreDocumented checks that the manual has a row for each gate, including the minimum wait
-// for readers, and quotes the risk of each override as rotate/stages states it.
+// for readers, and that the package comment quotes the risk of each override as rotate/stages states it.
 func TestD3GatesAreDocumented(t *testing.T) {
-	text := page(t)
+	text, comment := page(t), packageComment(t)
 	gates := []string{
 		stages.GateSuccessor, stages.GateReplicas, stages.GateConsumers, stages.GateReaders, stages.GateStragglers,
 		stages.GateWait, stages.GateFiles, stages.GateIssuers, stages.GateRestarts, stages.GateSPIRE,
@@ -56,9 +66,8 @@ func TestD3GatesAreDocumented(t *testing.T) {
 				continue
 			}
 			overridable++
-			row := regexp.MustCompile(fmt.Sprintf("\n\\| %s \\| [^|]*`%s`[^|]* \\| %s \\|\n", p, g, regexp.QuoteMeta(risk)))
-			if !row.MatchString(text) {
-				t.Errorf("no row says of an override of %s in %s: %s", g, p, risk)
+			if !strings.Contains(comment, fmt.Sprintf("- `%s` in %s: %s.", g, p, risk)) {
+				t.Errorf("doc.go does not say of an override of %s in %s: %s", g, p, risk)
 			}
 		}
 	}
@@ -67,9 +76,9 @@ func TestD3GatesAreDocumented(t *testing.T) {
 	}
 }
 
-// TestFieldsAreDocumented checks that the manual lists every field of -o json.
+// TestFieldsAreDocumented checks that the package comment, to which the manual links, lists every field of -o json.
 func TestFieldsAreDocumented(t *testing.T) {
-	_, section, _ := strings.Cut(page(t), "\n## JSON\n")
+	_, section, _ := strings.Cut(packageComment(t), " # JSON ")
 	for _, v := range []any{statusJSON{}, rotationJSON{}, gateJSON{}, overrideJSON{}, planJSON{}, phaseJSON{},
 		laggingJSON{}, laggardJSON{}, wait.Wait{}} {
 		for f := range reflect.TypeOf(v).Fields() {

@@ -17,7 +17,7 @@ import (
 	"github.com/chancery-project/chancery/rotate/stages"
 )
 
-// The output of -o json, which docs/reference/rotation-details.md documents. Fields are added, never changed.
+// The output of -o json, which the package comment documents. Fields are added, never changed.
 
 // statusJSON is the output of `chancery rotate status` and of the commands that change a rotation.
 type statusJSON struct {

@@ -8,16 +8,12 @@ import (
 	"testing"
 )
 
-// TestCommandsOfTheDocs: each `chancery trust migrate ...` of the guide and the reference is one that there is, with
+// TestCommandsOfTheDocs: each `chancery trust migrate ...` of the manual is one that there is, with
 // flags that it has; and each is there.
 func TestCommandsOfTheDocs(t *testing.T) {
-	var page []byte
-	for _, name := range []string{"guides/migrate-trust-domain.md", "reference/migration.md"} {
-		text, err := os.ReadFile("../../../docs/" + name)
-		if err != nil {
-			t.Fatal(err)
-		}
-		page = append(page, text...)
+	page, err := os.ReadFile("../../../docs/reference/migration.md")
+	if err != nil {
+		t.Fatal(err)
 	}
 	seen := map[string]bool{}
 	for _, line := range regexp.MustCompile("chancery trust migrate ([^`#\n]*)").FindAllStringSubmatch(string(page), -1) {
@@ -37,7 +33,7 @@ func TestCommandsOfTheDocs(t *testing.T) {
 	}
 	for _, cmd := range MigrateCommand("").Commands() {
 		if !seen[cmd.Name()] {
-			t.Errorf("neither page shows `chancery trust migrate %s`", cmd.Name())
+			t.Errorf("the page does not show `chancery trust migrate %s`", cmd.Name())
 		}
 		for _, flag := range regexp.MustCompile(`--([a-z-]+)`).FindAllStringSubmatch(cmd.Use, -1) {
 			if cmd.Flags().Lookup(flag[1]) == nil {

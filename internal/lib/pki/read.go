@@ -1,7 +1,3 @@
-// Package pki reads CA files and checks CA chains. Plugged-in files, parent CAs, imports and `inspect` all use it.
-//
-// A chain is accepted if its leaves work as both client and server in OpenSSL, Envoy and Go. Go counts because Istio's
-// agents and ours verify the server with it.
 package pki
 
 import (

@@ -1,8 +1,3 @@
-// Package tlsprobe tests whether a listener on the own host accepts a client certificate.
-//
-// A completed handshake does not show that. TLS 1.3 sends its alert after the client has finished, Node.js closes the
-// connection without one, and nginx answers the first request with status 400. A probe therefore also records what
-// follows the handshake, and the caller compares two certificates.
 package tlsprobe
 
 import (

@@ -1,6 +1,3 @@
-// Package verifiers has the table of what each program that verifies certificates accepts: key algorithms, signature
-// schemes and constraints. Adoption, imports, ceremonies and the gates of rotations all consult it, and the table in
-// docs/integrations/verifiers.md is generated from it.
 package verifiers
 
 import (

@@ -22,7 +22,6 @@ func page(t *testing.T) string {
 	for _, path := range []string{
 		"../../../docs/reference/rotation.md",
 		"../../../docs/integrations/existing-ca.md",
-		"../../../docs/integrations/verifiers.md",
 	} {
 		data, err := os.ReadFile(path)
 		if err != nil {

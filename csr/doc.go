@@ -18,4 +18,18 @@
 //
 // Clients use P-256 keys unless the issuer that would sign asks for its root's ML-DSA type (keytype.go). So only a root
 // rotation, behind its gates, changes the type.
+//
+// # Tokens and renewal
+//
+//   - The server verifies a token only with the keys of the token's own cluster, and only if its issuer is that
+//     cluster's issuer or one of its additionalIssuers. With tokenReview, the server asks the cluster's API server to
+//     validate tokens of other issuers. It never sends that API server a token whose issuer is listed only for another
+//     cluster.
+//   - Each SVID records these facts about the last token that its holder presented: the cluster, the node, the time,
+//     and a hash of the pod's UID or else of the ServiceAccount's UID. The record is a description attribute in the
+//     non-critical subjectDirectoryAttributes extension.
+//   - With allowUnboundTokens, a VM can renew by certificate until maxRenewalAge has passed or its ServiceAccount is
+//     deleted.
+//   - The server accepts an expired token only during an outage of the API server. Like a valid token, it lets the
+//     workload renew by certificate for another maxRenewalAge. An expired token can never be used to get an issuer.
 package csr

@@ -43,4 +43,42 @@
 // After an eviction, the agent closes all streams, empties its cache, and gives the reason in its log and on /readyz.
 // An agent that was offline does so when it next reaches a server. It asks again within a minute, and resumes if a
 // restore or a recovery brings its enrollment back.
+//
+// # What access to the agent's files allows
+//
+// The agent generates a new key for each certificate. It keeps the key only in memory, unless you use --write or the
+// encrypted cache. Node agents and machine agents use that cache by default. The socket's directory must belong to the
+// agent's user.
+//
+//   - tokenFile, written keys, the cache with its key: a reader can be that workload until expiry.
+//   - A machine's state directory: a reader can be that machine until it is evicted, and decrypt its cache. A writer
+//     can change its cached policies.
+//   - Config, serverRoots and its pin file: a writer can impersonate the server.
+//   - bundle, BUNDLE.keys, the pin file, files directories: a writer can change what is trusted.
+//   - BUNDLE.naming, BUNDLE.policies: these files are not signed, so a writer controls secure naming and policies until
+//     the server's next update. BUNDLE.federation, BUNDLE.jwt and BUNDLE.update are signed.
+//   - consumers: a writer can let a rotation advance early.
+//
+// If the agent loses its bundle file, as on tmpfs after a reboot, it starts again from serverRoots and the CA pin.
+//
+// Under SELinux, the agent runs as spc_t. Every container that mounts the directory of the agent's socket may use it.
+//
+// # Probes and trial certificates
+//
+// A trial certificate is the only certificate that a new issuer signs before all consumers trust it. It is in both logs
+// with (trial) after the method, and can be revoked. The agent keeps its key only in memory. Peers that already trust
+// the new root accept it like an SVID, and no gate waits for it.
+//
+// A probe resolves no name, follows no redirect, and verifies the listener's certificate only afterwards. It sends only
+// a TLS handshake, the PostgreSQL or MySQL request to start TLS, and HEAD / or the HTTP/2 preface. A node agent also
+// sends MySQL a login as chancery-probe, without a password.
+//
+// The workload chooses the port, and the agent does not check who owns it. A local process with an SVID can therefore
+// make the agent send the above to any port of the host, even from a container. A node agent dials only the pod's
+// address, which on the host network is the node's. Anyone who can write pods/status can choose a pod's address.
+//
+// # Other sockets
+//
+// With injection, pods ask for their capture rules on capture.sock, beside the workload socket. The agent passes each
+// request to the CSI driver's /run/chancery-capture/installer.sock. Brokers use /run/chancery-broker/broker.sock.
 package agent

@@ -275,4 +275,28 @@
 //   - Each counter has at most 2,000 series in a proxy. Envoy drops the increments of further series, and counts them
 //     in `envoy_server_stats_overflow_counter`.
 //   - A series that does not change for one to two hours is removed, and starts from zero if it returns.
+//
+// # Envoy's extensions that are not hardened
+//
+// Chancery's configuration uses the extensions below, which the Envoy project rates as alpha or as not hardened against
+// untrusted peers. For a crash or resource exhaustion, that project makes a security release only if the extension is
+// hardened. A peer that can connect to a proxy reaches most of them before any policy can deny it.
+//
+//   - filters.network.wasm, filters.http.wasm, wasm.runtime.v8 (alpha; security posture: unknown): closing connections
+//     that a policy now denies, and checking first lines and upgrades. The modules are Chancery's own.
+//   - filters.network.set_filter_state, filters.http.set_filter_state (alpha; security posture: unknown): passing
+//     values between filters.
+//   - filters.http.header_mutation (alpha; security posture: unknown): setting and removing headers.
+//   - http.early_header_mutation.header_mutation (alpha; security posture: hardened): the same, before routing.
+//   - access_loggers.extension_filters.cel (alpha; security posture: unknown): selecting what is logged and reported.
+//   - access_loggers.stats (work in progress; security posture: needs trusted peers): a sidecar's metrics by peer, only
+//     if you turn them on.
+//   - tls.cert_validator.spiffe (alpha; security posture: needs trusted peers): verifying peers of several trust
+//     domains.
+//   - filters.listener.http_inspector (stable; security posture: needs trusted peers): protocol detection.
+//   - transport_sockets.raw_buffer (stable; security posture: needs trusted peers): connections without the proxy's
+//     TLS.
+//
+// The source of these ratings is Envoy's extensions_metadata.yaml at commit ea3aa5eb, which is older than Envoy 1.40.
+// The row for access_loggers.stats is from the documentation of Envoy 1.37.
 package ads

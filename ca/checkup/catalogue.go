@@ -68,12 +68,12 @@ var Catalogue = slices.Concat([]Entry{
 		"The certificate has expired, so nothing under it verifies. Only a warning if the server renews it at " +
 			"start.",
 		"Issuer: start the server, import a new one, or replace the plugged-in files. Root: set up the trust " +
-			"domain again (docs/reference/recovery-cases.md)."},
+			"domain again (docs/reference/recovery.md)."},
 	{"certificate.ending", both,
 		"Less than a third of the lifetime is left (a quarter for plugged-in files), so renewal is failing. " +
 			"Critical below a tenth.",
 		"Issuer: check the log, the parent, or the tool that writes the files, or import a new one. Root: " +
-			"`chancery rotate plan --root` if Chancery has its key; otherwise see docs/reference/root-sources.md."},
+			"`chancery rotate plan --root` if Chancery has its key; otherwise see docs/reference/rotation.md#change-the-source."},
 	{"certificate.not-begun", criticals,
 		"The certificate is not yet valid. This clock is behind, or the one that issued it was ahead.",
 		"Check the clock (`timedatectl`). If it is right, a running server replaces its own certificate, and an " +
@@ -101,7 +101,7 @@ var Catalogue = slices.Concat([]Entry{
 		"SVIDs carry a cross-certificate, or are about to, and a consumer runs java-spiffe or seems to. That library " +
 			"rejects a chain whose last certificate is from a root outside the bundle.",
 		"Make every program load the current roots. Then run `chancery rotate cross-certificate stop`, or remove your " +
-			"own cross-certificate from the issuer's chain (docs/integrations/cross-signing.md)."},
+			"own cross-certificate from the issuer's chain (docs/integrations/verifiers.md#rescue-a-program-that-has-only-the-old-root)."},
 	{"cross.compromised", criticals,
 		"A cross-certificate cannot be revoked. A program that still has an earlier root accepts whatever the thief " +
 			"signs, even after the rotation.",
@@ -110,7 +110,7 @@ var Catalogue = slices.Concat([]Entry{
 		"The parent CA, or files that are not in use, have a root that is not trusted. Nothing changes until you " +
 			"accept it, and a parent that has moved no longer renews the issuer.",
 		"Confirm the fingerprint with the root's owner, and run the command in the finding " +
-			"(docs/reference/root-sources.md#change-the-source)."},
+			"(docs/reference/rotation.md#change-the-source)."},
 	{"file.invalid", warns,
 		"A file of an optional feature cannot be read or parsed. That feature refuses, and the CA keeps issuing.",
 		"Correct the named file. For policy.jwks.roots, then restart the server."},
@@ -119,23 +119,23 @@ var Catalogue = slices.Concat([]Entry{
 		"Make `quota` in keys.kms match what the KMS allows, and raise both if needed (docs/integrations/keys.md#quotas)."},
 	{"parent.credential", warns,
 		"The credential for Vault is about to expire, cannot be read, or was rejected. The CA stops when its issuer expires.",
-		"Replace the credential (docs/integrations/parents.md#vault-or-openbao). The server needs no restart."},
+		"Replace the credential (docs/integrations/existing-ca.md#vault-or-openbao). The server needs no restart."},
 	{"source.missing", warns,
 		"The config lacks a working source of keys or issuers that the CA needs now, or will need for its next issuer.",
 		"Correct the named key of the config, or rotate to another source " +
-			"(docs/reference/root-sources.md#change-the-source)."},
+			"(docs/reference/rotation.md#change-the-source)."},
 	{"source.unused", warns,
 		"The config names a source of keys or issuers that the CA does not use, usually after a rotation.",
-		"Remove it from the config of every server (docs/reference/root-sources.md#change-the-source)."},
+		"Remove it from the config of every server (docs/reference/rotation.md#change-the-source)."},
 	{"rotation.config", warns, "The rotation that `rotation.replace` asks for has not started, or cannot be changed.",
-		"Fix the stated cause, or remove `rotation.replace` (docs/reference/root-sources.md#from-the-config)."},
+		"Fix the stated cause, or remove `rotation.replace` (docs/reference/rotation.md#from-the-config)."},
 	{"keys.svid-type", warns,
 		"SVIDs do not have the keys that `keys.svidType` names, or their chain has a classical CA.",
 		"Rotate the root, or correct the config; replace a classical issuer (docs/reference/post-quantum.md)."},
 	{"names.shared", warns,
 		"Several service accounts get one common name from a Service. Databases and OpenBao see them as one user.",
 		"Add the derived names to those programs, then set `defaultCommonName: derived` " +
-			"(docs/reference/dns-names.md#turn-on-derived-names)."},
+			"(docs/reference/naming.md#turn-on-derived-names)."},
 	{"chain.weak", warns, "A CA certificate works with Chancery, but some verifiers may reject it.",
 		"Correct it when you next replace that certificate (docs/integrations/existing-ca.md)."},
 	{"chain.unsupported", warns,
@@ -196,11 +196,11 @@ var Catalogue = slices.Concat([]Entry{
 		"See `chancery mesh status`."},
 	{"mesh.ineffective", warns,
 		"A ServiceEntry, Sidecar or Service closes traffic by mistake, or does not restrict what it says.",
-		"Correct the object, or `mesh.egressNamespaces` (docs/reference/egress.md#what-has-no-effect)."},
+		"Correct the object, or `mesh.egressNamespaces` (docs/guides/gateways.md#what-has-no-effect)."},
 	{"mesh.overlap", warns,
 		"The pod networks of two clusters in `mesh.global` overlap. Proxies get no remote endpoint at an address that " +
 			"both may have.",
-		"Correct the `podRanges`, or move one cluster's pods to another network (docs/reference/global-services.md)."},
+		"Correct the `podRanges`, or move one cluster's pods to another network (docs/reference/clusters.md#global-services)."},
 	{"mesh.peer-unreachable", warns,
 		"This replica has not been able to follow another cluster's global Services for a minute. Proxies keep that " +
 			"cluster's last known endpoints, unless it refuses this one or the fleet no longer lists it.",
@@ -208,7 +208,7 @@ var Catalogue = slices.Concat([]Entry{
 			"cluster that is gone."},
 	{"mesh.export-ignored", warns,
 		"A cluster exports endpoints outside its `podRanges`, or exceeds a quota. Other clusters do not use them.",
-		"Correct the `podRanges`, or make fewer Services global (docs/reference/global-services.md#limits)."},
+		"Correct the `podRanges`, or make fewer Services global (docs/reference/clusters.md#limits-of-global-services)."},
 	{"mesh.unenforced", warns,
 		"Some pods of the mesh have no proxy that enforces an outbound restriction, and can connect regardless of it.",
 		"Turn off a setting that the finding names. Otherwise give the pods an injected Envoy, or restrict them " +
@@ -226,7 +226,7 @@ var Catalogue = slices.Concat([]Entry{
 		"A ClusterSPIFFEID is invalid or has an unsupported field, some of its pods are refused an ID or a DNS " +
 			"name, or the objects cannot be read.",
 		"Correct the object or the server's permissions. `chancery spire pods` lists the pods " +
-			"(docs/integrations/spire-pods.md)."},
+			"(docs/integrations/spire.md#move-pods)."},
 	{"naming.conflict", warns,
 		"Clusters give a service different identities. A cluster's clients accept only its own, so their calls to " +
 			"the other cluster's pods fail.",
@@ -272,7 +272,7 @@ var Catalogue = slices.Concat([]Entry{
 		"A policy selects pods that have no proxy, or one that cannot enforce it. Traffic that it forbids reaches them.",
 		"Give the pods a proxy that enforces it and restart them, or narrow the policy " +
 			"(docs/reference/enforcement.md). At a gateway, set the label that the finding names " +
-			"(docs/reference/ingress.md)."},
+			"(docs/guides/gateways.md#ingress)."},
 	{"policy.ignored", warns,
 		"A restriction has no effect: Chancery does not implement its kind or setting, or does not read its file.",
 		"Express it in a supported way, or add the file to a kustomization. Then delete what has no effect " +
@@ -281,7 +281,7 @@ var Catalogue = slices.Concat([]Entry{
 		"The server's config and Linkerd's ConfigMap linkerd-config disagree. Proxies that Chancery serves get the " +
 			"server's value.",
 		"Set the named key of the server's config to Linkerd's value, or change Linkerd's " +
-			"(docs/integrations/linkerd-identity.md#linkerds-settings)."},
+			"(docs/integrations/linkerd.md#linkerds-settings)."},
 	{"linkerd.unread", warns,
 		"Linkerd's proxies run, but the server cannot read their default policy and networks. The last known values " +
 			"apply, or else those that each proxy started with.",
@@ -290,11 +290,11 @@ var Catalogue = slices.Concat([]Entry{
 	{"gateway.certificate", warns,
 		"A gateway's HTTPS certificate is about to expire, has expired, is unusable or is not being checked. " +
 			"The proxy serves the last one that passed the check, which may have expired since.",
-		"Renew or correct the named Secret or directory, or start the check (docs/reference/ingress.md#https)."},
+		"Renew or correct the named Secret or directory, or start the check (docs/guides/gateways.md#https)."},
 	{"policy.closes", warns,
 		"A policy has parts that the pods' proxy cannot evaluate, so the proxy refuses more than the policy forbids.",
 		"Move the rules about HTTP to a policy for a waypoint, or give the pods an Envoy " +
-			"(docs/reference/enforcement.md). At a gateway, let the proxy terminate TLS (docs/reference/ingress.md)."},
+			"(docs/reference/enforcement.md). At a gateway, let the proxy terminate TLS (docs/guides/gateways.md#ingress)."},
 	{"proxy.unconfigured", warns,
 		"Injected pods run, but the server does not configure proxies. They keep stale endpoints, and stay unready " +
 			"after a restart.",
@@ -303,7 +303,7 @@ var Catalogue = slices.Concat([]Entry{
 		"A proxy is too old for a destination outside the mesh or lacks its Secret, or a waypoint cannot serve a " +
 			"Service or admits others than ztunnel.",
 		"Restart the pod with a current Envoy and the annotation `chancery.dev/egress-secrets`, or correct the " +
-			"waypoint (docs/integrations/waypoint.md)."},
+			"waypoint (docs/integrations/ztunnel.md#add-a-waypoint)."},
 	{"policy.degraded", warns,
 		"An agent is too old for a workload's policies, and denies what it cannot express.", "Upgrade the agent."},
 	{"policy.unwritten", warns,
@@ -406,7 +406,7 @@ var Catalogue = slices.Concat([]Entry{
 	{"rotation.waiting", warns,
 		"A rotation gate has waited twice as long as estimated (at least 10 minutes; a day without an " +
 			"estimate).",
-		"`chancery rotate status` shows what it waits for; docs/reference/rotation-details.md explains each gate."},
+		"`chancery rotate status` shows what it waits for; docs/reference/rotation.md#gates explains each gate."},
 	{"rotation.paused", warns,
 		"A rotation has paused because programs fail, or has been paused for over a day (an hour after a compromise).",
 		"Correct what fails and run `chancery rotate resume`, or go back with `abort` or `rollback`."},
@@ -494,7 +494,7 @@ var Catalogue = slices.Concat([]Entry{
 	{"state.rolled-back", criticals,
 		"The store has an older document than this server has seen, which could undo revocations. The server " +
 			"does not start.",
-		"Import the newest document from a server or an export (docs/reference/recovery-cases.md), and find out " +
+		"Import the newest document from a server or an export (docs/reference/recovery.md), and find out " +
 			"who can write to the store."},
 	{"backup.stopped", warns,
 		"Backups once ran, and no replica has had a recent one. A restore would lose all later changes.",
@@ -526,7 +526,7 @@ var Catalogue = slices.Concat([]Entry{
 		"The high-water mark is unusable, so a rollback of the store could go unnoticed. The server does not " +
 			"start.",
 		"Restore the file. If it is lost, remove it and run `chancery replica forget NAME` for this server " +
-			"(docs/reference/recovery-cases.md)."},
+			"(docs/reference/recovery.md)."},
 	{"state.unreachable", criticals, "The shared store is unreachable from here, so a server does not start.",
 		"Check the address, password, certificates and permissions (docs/integrations/postgres.md, " +
 			"docs/reference/kubernetes-state.md), and the store itself."},
@@ -535,7 +535,7 @@ var Catalogue = slices.Concat([]Entry{
 		"Restore it from its backup, with mode 0600, owned by the server's user."},
 	{"bundle-key.unusable", criticals,
 		"Bundles are not signed. Agents that pinned the bundle key keep their last roots and CRLs.",
-		"Restore an export from before the damage (docs/reference/recovery-cases.md). Issuance continues meanwhile."},
+		"Restore an export from before the damage (docs/reference/recovery.md). Issuance continues meanwhile."},
 	{"bundle-key.waiting", warns, "The old bundle key stays in use. Nothing fails meanwhile.",
 		"Upgrade the named clients, or start or forget the named replicas. `chancery bundle-key rotate --force` goes on " +
 			"without those clients, which then stop renewing until they are upgraded. `chancery bundle-key abort` gives up."},
@@ -561,7 +561,7 @@ var Catalogue = slices.Concat([]Entry{
 	// Host.
 	{"file.exposed", both, "Other users can read a secret (critical; the server refuses most such files) or a log.",
 		"`chmod` it to the stated mode. Treat a secret in it as compromised."},
-	{"file.writable", warns, "Other users can write a file that the CA depends on (docs/reference/security-access.md).",
+	{"file.writable", warns, "Other users can write a file that the CA depends on (docs/reference/security.md#files-on-hosts).",
 		"`chmod` it to the stated mode."},
 	{"file.unreadable", both, "A file is missing or unreadable. Critical if the server cannot start without it.",
 		"Create it, and give the server's user read permission."},
@@ -621,11 +621,11 @@ var Catalogue = slices.Concat([]Entry{
 		"A pod is refused an SVID because of its own `chancery.dev/svid-ttl` or `chancery.dev/key-type`. Other pods " +
 			"are not affected.",
 		"Correct the annotation in the pod's template, or add the key type to `profile.keyTypes` " +
-			"(docs/reference/svid-keys.md)."},
+			"(docs/guides/use-an-identity.md#key-types-and-lifetimes)."},
 	{"program.failing", both,
 		"A program does not use what its agent delivers: its reload fails, it rejects an update or a certificate, or " +
 			"it still serves an SVID that was replaced. Critical if that SVID has expired.",
-		"Correct the named program's configuration or its reload (docs/reference/programs.md). `chancery why " +
+		"Correct the named program's configuration or its reload (docs/reference/rotation.md#probes). `chancery why " +
 			"NAMESPACE/POD` or `chancery why MACHINE` has the details. " + rescueStale},
 	{"program.stale-roots", warns,
 		"A probe shows that a program lacks the new roots, or access times suggest it. Such a program still trusts " +
@@ -657,18 +657,18 @@ var Catalogue = slices.Concat([]Entry{
 		"Read its log, and compare its clock with the server's (`timedatectl`); a wrong clock needs only " +
 			"correcting. " +
 			"If the CA was replaced by mistake, restore it (docs/reference/recovery.md). If only its bundle key is " +
-			"new, change the agent's pin (docs/reference/bundle-key.md). For a new CA, update the agent's serverRoots, " +
+			"new, change the agent's pin (docs/reference/stolen-server.md#the-bundle-key). For a new CA, update the agent's serverRoots, " +
 			"delete its `bundle` file and restart it; a machine must join again."},
 	{"identity.ambiguous", warns,
 		"Policies find `/ns/NAMESPACE/` and `/sa/ACCOUNT` anywhere in an ID. So these identities get the access of a " +
 			"namespace or a service account with which their path does not begin.",
 		"Delete the entry, and run `chancery revoke SPIFFE-ID`. If that access is intended, a scope can allow it, " +
-			"but the scope's admins then get it too (docs/reference/scopes.md#namespaces-in-a-path)."},
+			"but the scope's admins then get it too (docs/reference/admin.md#namespaces-in-a-path)."},
 	{"machine.unknown", warns,
 		"Callers claim to be machines that enrolled after the restored backup. They get no SVIDs and no new " +
 			"roots. The server lacks their keys, so it cannot verify the names.",
 		"Enroll each of these machines again if it is yours, starting with `chancery join-token create --name NAME` " +
-			"(docs/reference/restore-details.md#machines-that-enrolled-after-the-backup). " +
+			"(docs/reference/recovery.md#machines-that-enrolled-after-the-backup). " +
 			"Unless you have recovered from a " +
 			"theft since, a later backup also brings them back."},
 	{"agent.disconnected", warns,

@@ -131,7 +131,7 @@ func (c CA) pinStep() string {
 	if !c.recovering() || len(c.State.History().Last().Recovery) > 0 {
 		return ""
 	}
-	return fmt.Sprintf("First give each client the new pin %s (docs/reference/bundle-key.md#change-a-clients-pin); "+
+	return fmt.Sprintf("First give each client the new pin %s (docs/reference/stolen-server.md#change-a-clients-pin); "+
 		"only the chart's agents get it by themselves.", c.State.BundleKey.Pin())
 }
 

@@ -46,7 +46,7 @@ func istioPolicy(name string, ztunnel Cell) *Restriction {
 	return &Restriction{Name: name, section: inbound, reported: byPolicy, cells: cells{
 		Injected: captured, OwnEnvoy: withFilters, Machine: listeners,
 		Istio: byIstiod, Ztunnel: onZtunnel, Linkerd: istioOnly, None: noProxy,
-		Waypoint: enforced("the backends must [admit only the waypoint](../integrations/waypoint.md#set-up)"),
+		Waypoint: enforced("the backends must [admit only the waypoint](../integrations/ztunnel.md#add-a-waypoint)"),
 	}}
 }
 
@@ -57,7 +57,7 @@ func linkerdPolicy(name string, ztunnel Cell) *Restriction {
 		Istio: linkerdOnly, Ztunnel: when(ServesZtunnel, ztunnel, linkerdOnly),
 		Linkerd: when(ServesLinkerd,
 			enforced("until the proxy has received a port's policy, it applies "+
-				"[its default](../integrations/linkerd-identity.md#when-a-proxy-has-no-policy)"), byLinkerd),
+				"[its default](../integrations/linkerd.md#when-a-proxy-has-no-policy)"), byLinkerd),
 		None: noProxy,
 	}}
 }
@@ -157,7 +157,7 @@ var (
 		cells: cells{
 			Injected: unread, OwnEnvoy: unread, Machine: unread, Istio: unread, Ztunnel: unread, None: noOutbound,
 			Linkerd: when(ServesLinkerd,
-				notEnforced("Chancery's [outbound policies](../integrations/linkerd-identity.md#outbound-traffic) "+
+				notEnforced("Chancery's [outbound policies](../integrations/linkerd.md#outbound-traffic) "+
 					"tell the proxy only each Service's name"),
 				delegated("Linkerd's policy controller configures this proxy")),
 		},
@@ -198,7 +198,7 @@ var (
 			Injected: noIdentity, OwnEnvoy: noIdentity, Machine: noIdentity, Istio: noIdentity, Ztunnel: noIdentity,
 			None: noIdentity,
 			Linkerd: enforced("calls to a cluster IP use mTLS only if the server may " +
-				"[watch Services](../integrations/linkerd-identity.md#outbound-traffic)"),
+				"[watch Services](../integrations/linkerd.md#outbound-traffic)"),
 		},
 	}
 	noIdentity = notEnforced("calls are plaintext, which a port that requires an identity refuses")

@@ -48,7 +48,7 @@ type Config struct {
 	// Viewers lists the SPIFFE IDs that may run the commands that change nothing and read no secret.
 	Viewers []string `json:"viewers,omitempty"`
 	// Scopes lets teams manage the registrations, join tokens, machines and revocations within their own names
-	// (docs/reference/scopes.md). Scopes may not overlap.
+	// (docs/reference/admin.md#administration-by-teams). Scopes may not overlap.
 	Scopes []scope.Config `json:"scopes,omitempty"`
 	// Brokers lists the SPIFFE IDs in the agents' `broker.ids`, so that `chancery svid mint` refuses them.
 	Brokers []string `json:"brokers,omitempty"`
@@ -62,7 +62,7 @@ type Config struct {
 	// AddrFile is a file written once the server listens, with a line NAME=HOST:PORT for listen, metrics and, if
 	// configured, admin, bundleEndpoint, policyWebhook, injectionWebhook, jwtDiscovery and linkerd.
 	AddrFile string `json:"addrFile,omitempty"`
-	// State is the store of the authority document (docs/reference/state.md). Set exactly one of `sqlite`, `postgres`
+	// State is the store of the authority document (docs/reference/kubernetes-state.md). Set exactly one of `sqlite`, `postgres`
 	// and `kubernetes`; several servers can share the last two. Write access to the store allows rolling the state back
 	// or deleting it, but not forging it.
 	State stores.Config `json:"state"`
@@ -83,18 +83,18 @@ type Config struct {
 	// Issuer plugs in an existing issuer from files (docs/integrations/existing-ca.md). Set exactly one key. Write
 	// access to the directory gives control of the CA. Changed files are reloaded; invalid ones are ignored. A new
 	// issuer under the same root is used once every server has it and every agent has its CRL. Files with a new root
-	// start a rotation (docs/reference/root-sources.md#plugged-in-files). Under the root of the files, they take
+	// start a rotation (docs/integrations/existing-ca.md#change-the-files). Under the root of the files, they take
 	// precedence over `parent`.
 	Issuer *IssuerConfig `json:"issuer,omitempty"`
-	// Parent is an external CA that signs and renews this server's issuer (docs/integrations/parents.md). Set exactly
+	// Parent is an external CA that signs and renews this server's issuer (docs/integrations/existing-ca.md#use-a-parent-ca). Set exactly
 	// one kind. Each issuer is verified against the roots given to `authority init --root` or to a rotation, and a
 	// failing parent never affects the issuer in use. Credential and root files are reread for each request.
 	Parent *sources.ParentConfig `json:"parent,omitempty"`
 	// Previous keeps the former `parent` or `keys` available until a rotation has replaced what depends on it
-	// (docs/reference/root-sources.md#change-the-source).
+	// (docs/reference/rotation.md#change-the-source).
 	Previous PreviousConfig `json:"previous,omitzero"`
 	// Issuers lists the downstream servers that may obtain an issuer from this server. It signs with the root's key, or
-	// with an intermediate (docs/reference/company-root.md). Each can then issue any identity of the trust domain. They
+	// with an intermediate (docs/reference/downstream.md#use-the-companys-root). Each can then issue any identity of the trust domain. They
 	// authenticate with a token from one of `clusters`, not with a certificate.
 	Issuers []DownstreamConfig `json:"issuers,omitempty"`
 	// Siblings lists the other CAs under the same roots, whose CRLs proxies also need (docs/reference/revocation.md).
@@ -116,10 +116,10 @@ type Config struct {
 	// `clusters`. An object in several sources is taken from the first: clusters by name, then files. Write access to a
 	// source gives control of authorization. The last valid objects are kept in policy-objects.json in `state.dir`.
 	Policy *policies.Config `json:"policy,omitempty"`
-	// Mesh enables the service registry, from which proxies are configured (docs/reference/mesh.md).
+	// Mesh enables the service registry, from which proxies are configured (docs/reference/proxy.md#how-the-proxy-finds-services).
 	Mesh *control.Config `json:"mesh,omitempty"`
 	// Linkerd sets the names and defaults of Linkerd's policies, and serves Linkerd proxies
-	// (docs/integrations/linkerd-identity.md).
+	// (docs/integrations/linkerd.md).
 	Linkerd *serverlinkerd.Config `json:"linkerd,omitempty"`
 	// JWT enables JWT-SVIDs (docs/reference/jwt.md); `jwt: {}` uses the defaults. The first key may raise the
 	// state's format (docs/reference/upgrades.md).
@@ -127,10 +127,10 @@ type Config struct {
 	// Profile sets the lifetimes and key types of workload certificates.
 	Profile ca.ProfileConfig `json:"profile,omitzero"`
 	// DNSNames bounds the DNS names and common names of workloads, and lets pods opt in to them
-	// (docs/reference/dns-names.md).
+	// (docs/reference/naming.md#dns-names-for-pods).
 	DNSNames *dnsnames.Config `json:"dnsNames,omitempty"`
 	// DefaultCommonName is the common name of an SVID without a chosen one: `derived` for a name that is derived from
-	// its ID, or `dns` for its first DNS name, if any (docs/reference/dns-names.md). Default: `derived` in a new
+	// its ID, or `dns` for its first DNS name, if any (docs/reference/naming.md#dns-names-for-pods). Default: `derived` in a new
 	// installation; an upgraded one may keep `dns` (docs/reference/upgrades.md).
 	DefaultCommonName string `json:"defaultCommonName,omitempty"`
 	// Machines configures the enrollment of machines outside Kubernetes (docs/reference/machines.md). Join tokens need

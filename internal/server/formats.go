@@ -17,7 +17,7 @@ func (s *core) openFormats() {
 	if on := c.Rotation.CrossSign; on != nil && *on {
 		features["rotation.crossSign"] = document.CrossFormat
 		s.logger.Warn("with rotation.crossSign: true, a root rotation breaks programs that use java-spiffe; " +
-			"see docs/integrations/cross-signing.md")
+			"see docs/integrations/verifiers.md#rescue-a-program-that-has-only-the-old-root")
 	}
 	s.formats = &formats.Controller{
 		Replica: s.authority.Hold, Rows: s.rows, Logger: s.logger, Configured: c.State.Format, Features: features,

@@ -7,14 +7,14 @@ import (
 	"github.com/chancery-project/chancery/internal/simulation/world"
 )
 
-// The times within which everything must work again, as docs/reference/outages.md and clocks.md promise them.
+// The times within which everything must work again, as docs/reference/outages.md promises them.
 const (
 	restartLag  = 30 * time.Second // after a program has started
 	networkLag  = 70 * time.Second // after a kill or a partition, which a connection notices only by its keepalives
 	recoveryLag = 3 * time.Minute  // after any other fault
 )
 
-// noticeLag is the time within which a server notices that it has lost the store (docs/reference/state.md).
+// noticeLag is the time within which a server notices that it has lost the store (docs/reference/kubernetes-state.md).
 const noticeLag = 30 * time.Second
 
 // fault is a fault that has not ended.

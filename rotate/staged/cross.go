@@ -108,7 +108,7 @@ func (m *Manager) crossNotes(doc *document.Document, q Asked, now time.Time) (no
 	switch err := m.checkCrossSign(doc, q); {
 	case errors.Is(err, authority.ErrCrossSignOff):
 		add("%s. With `rotation.crossSign: true` on every server, the old root would cross-sign the new one, but "+
-			"that %s (docs/integrations/cross-signing.md)", unprotected, breaksJava)
+			"that %s (docs/integrations/verifiers.md#rescue-a-program-that-has-only-the-old-root)", unprotected, breaksJava)
 	case err != nil:
 		add("the old root cannot cross-sign the new one, because %v; %s", err, unprotected)
 		if q.NewRoot.String() == Generate {

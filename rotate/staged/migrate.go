@@ -172,7 +172,7 @@ func (m *Manager) migrationNotes(doc *document.Document, to trust.Domain) (notes
 	}
 	if len(doc.Of(m.config.Domain).Downstream) > 0 {
 		add("this plan has not checked the policies of downstream clusters; compare them with " +
-			"docs/reference/migration.md#what-cannot-follow. Upgrade those servers first: up to 0.5.0, a rule with a " +
+			"docs/reference/migration.md#policies. Upgrade those servers first: up to 0.5.0, a rule with a " +
 			"wildcard or a registered ID stops matching, also in a DENY policy")
 	}
 	for _, u := range m.federationUses(doc, from) {

@@ -6,6 +6,7 @@ import (
 	"os/exec"
 	"os/user"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -13,44 +14,46 @@ import (
 	"github.com/chancery-project/chancery/test/process"
 )
 
-const (
-	corePages = 12
-	// coreWords limits the core pages together. It counts as `wc -w` does, so it includes commands and output.
-	coreWords = 12000
+const hostGuide = "docs/start/install-hosts.md"
 
-	hostGuide = "docs/start/install-hosts.md"
+var (
+	// lookUpTable matches the pages that are generated or checked row by row, and that nobody reads from start to end.
+	lookUpTable = regexp.MustCompile(`/(cli|config|findings|limits|metrics|reason-codes|enforcement|alerts)\.md$`)
+
+	// walkThroughs are the pages that most readers follow, except those that need a cluster, which test/cluster runs.
+	walkThroughs = []string{
+		"start/tutorial.md", "start/install-hosts.md", "guides/production.md", "guides/use-an-identity.md",
+		"reference/policy.md", "reference/rotation.md", "reference/revocation.md", "reference/migration.md",
+		"reference/recovery.md", "reference/why.md",
+	}
 )
 
-// notRun are the core pages without a block that runs here: one has no commands, and test/cluster runs the others.
-var notRun = []string{"docs/start/concepts.md", "docs/start/install-kubernetes.md", "docs/guides/mutual-tls.md"}
-
-func isCore(path string) bool {
-	return strings.HasPrefix(path, "docs/start/") || strings.HasPrefix(path, "docs/guides/")
-}
-
-func TestCorePagesAreShort(t *testing.T) {
+// Words are counted as `wc -w` counts them, so they include commands and output.
+func TestTheManualIsShort(t *testing.T) {
+	const (
+		mostPages = 55
+		mostWords = 75000
+	)
 	count := 0
 	words := 0
 	for path, p := range pages(t) {
-		if isCore(path) {
+		if strings.HasPrefix(path, "docs/") && !lookUpTable.MatchString(path) {
 			count++
 			words += p.words
 		}
 	}
-	t.Logf("%d core pages have %d words", count, words)
-	if count != corePages || words > coreWords {
-		t.Errorf("want %d pages with at most %d words; move details to the reference", corePages, coreWords)
+	if count > mostPages || words > mostWords {
+		t.Errorf("%d pages have %d words; want at most %d and %d: move corner cases to a doc.go",
+			count, words, mostPages, mostWords)
 	}
 }
 
-// TestCorePagesAreChecked requires that TestShellBlocks starts each core page in an empty directory, and has output to
-// compare.
-func TestCorePagesAreChecked(t *testing.T) {
-	for path, p := range pages(t) {
-		if !isCore(path) || slices.Contains(notRun, path) {
-			continue
-		}
-		run := slices.DeleteFunc(slices.Clone(p.blocks), func(b block) bool { return b.skip != "" })
+// TestWalkThroughsAreChecked requires that TestShellBlocks starts each of these pages in an empty directory, and has
+// output to compare.
+func TestWalkThroughsAreChecked(t *testing.T) {
+	all := pages(t)
+	for _, path := range walkThroughs {
+		run := slices.DeleteFunc(all["docs/"+path].blocks, func(b block) bool { return b.skip != "" })
 		if !slices.ContainsFunc(run, func(b block) bool { return b.output != "" }) {
 			t.Errorf("%s shows no output that is checked", path)
 		} else if !run[0].newDev && run[0].host == "" {

@@ -19,7 +19,7 @@
 // A block with the language "text output" shows what the preceding sh block prints. Its lines must appear in that
 // order, apart from numbers, durations and key IDs. A line that ends with " ..." is cut short.
 //
-// The core pages, in docs/start and docs/guides, have a word limit. All but those that need a cluster start in an
+// The written pages together have a limit of pages and of words. The pages that most readers follow start in an
 // empty directory and have their output checked. The programs of examples/ are built for the page that runs them, or
 // taken from the directory $CHANCERY_EXAMPLES. Blocks that run Envoy, grpcurl or Java get those test tools.
 //

@@ -15,20 +15,20 @@ func TestSearchFindsAnswers(t *testing.T) {
 	const mostPages = 3
 	all := pages(t)
 	for query, answer := range map[string]string{
-		"pod dns name":       "docs/reference/dns-names.md",
-		"nginx files":        "docs/integrations/file-readers.md",
-		"backup restore":     "docs/guides/back-up-and-restore.md",
-		"server is down":     "docs/guides/troubleshoot.md",
+		"pod dns name":       "docs/reference/naming.md",
+		"nginx files":        "docs/reference/files.md",
+		"backup restore":     "docs/reference/recovery.md",
+		"server is down":     "docs/reference/why.md",
 		"monitor hosts":      "docs/guides/production.md",
 		"longer certificate": "docs/guides/production.md",
 		"upgrade hosts":      "docs/guides/production.md",
 		"two servers":        "docs/guides/production.md",
-		"ci job":             "docs/integrations/ci-and-people.md",
-		"github actions":     "docs/integrations/ci-and-people.md",
-		"team":               "docs/reference/scopes.md",
-		"laptop":             "docs/integrations/ci-and-people.md",
-		"python":             "docs/integrations/languages.md",
-		"java":               "docs/integrations/languages.md",
+		"ci job":             "docs/integrations/attestation.md",
+		"github actions":     "docs/integrations/attestation.md",
+		"team":               "docs/reference/admin.md",
+		"laptop":             "docs/integrations/attestation.md",
+		"python":             "docs/guides/use-an-identity.md",
+		"java":               "docs/guides/use-an-identity.md",
 	} {
 		var found []string
 		for name, p := range all {

@@ -240,7 +240,7 @@ func (m *mesh) awaitCart(port int, answers ...string) {
 	})
 }
 
-// callServices follows docs/integrations/linkerd-identity.md, and sends traffic out of a real proxy to a Service with
+// callServices follows docs/integrations/linkerd.md, and sends traffic out of a real proxy to a Service with
 // two more.
 func (m *mesh) callServices() {
 	server := m.addReplica("never", "publishing: {linkerd: true}\npolicy: {clusters: [{name: Kubernetes}]}")

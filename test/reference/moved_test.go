@@ -39,10 +39,7 @@ func TestLinksOfReleasesStillWork(t *testing.T) {
 
 func standIn(t *testing.T, target string, anchors []string) string {
 	t.Helper()
-	headings := map[string]string{}
-	for _, m := range heading.FindAllStringSubmatch(read(t, filepath.Join(root, "docs", target)), -1) {
-		headings[strings.ReplaceAll(notInSlug.ReplaceAllString(strings.ToLower(m[1]), ""), " ", "-")] = m[1]
-	}
+	headings := headingsOf(t, target)
 	text := fmt.Sprintf("# This page has moved\n\nIt is now [%s](%[1]s).\n", target)
 	for _, anchor := range anchors {
 		if headings[anchor] == "" {
@@ -51,4 +48,27 @@ func standIn(t *testing.T, target string, anchors []string) string {
 		text += fmt.Sprintf("\n## %s\n\nSee [%s](%s#%s).\n", headings[anchor], target, target, anchor)
 	}
 	return text
+}
+
+// The binary of 0.4.0 prints links to the main branch. Later ones link to their own tag.
+func TestPagesThatReleasesLinkToExist(t *testing.T) {
+	for line := range strings.Lines(read(t, "testdata/released-pages.txt")) {
+		if strings.HasPrefix(line, "#") {
+			continue
+		}
+		page, anchor, hasAnchor := strings.Cut(strings.TrimSpace(line), "#")
+		if headings := headingsOf(t, page); hasAnchor && headings[anchor] == "" {
+			t.Errorf("a release links to the heading #%s of docs/%s, which is gone", anchor, page)
+		}
+	}
+}
+
+// headingsOf returns the headings of a page of the manual, by their anchors.
+func headingsOf(t *testing.T, page string) map[string]string {
+	t.Helper()
+	headings := map[string]string{}
+	for _, m := range heading.FindAllStringSubmatch(read(t, filepath.Join(root, "docs", page)), -1) {
+		headings[strings.ReplaceAll(notInSlug.ReplaceAllString(strings.ToLower(m[1]), ""), " ", "-")] = m[1]
+	}
+	return headings
 }

@@ -7,7 +7,7 @@ imagePullSecrets: []
 commonLabels: {}
 
 # To change it after the first install, first migrate with server.config.rotation.replace
-# (docs/reference/root-sources.md#with-helm).
+# (docs/reference/rotation.md#from-the-config).
 trustDomain: cluster.local
 # The DNS domain of Services.
 clusterDomain: cluster.local
@@ -111,14 +111,14 @@ jwt:
   # discovery, so discovery.listen has no effect.
   config: {}
 
-# DNS names and common names for pods that opt in, and for registrations (docs/reference/dns-names.md). The servers then
+# DNS names and common names for pods that opt in, and for registrations (docs/reference/naming.md#dns-names-for-pods). The servers then
 # read Services, webhook configurations, CRDs and APIServices.
 dnsNames:
   enabled: false
   # Keys of the group `dnsNames` (docs/reference/config.md), such as allow.
   config: {}
 
-# The service registry, from which agents configure Envoy proxies (docs/reference/mesh.md).
+# The service registry, from which agents configure Envoy proxies (docs/reference/proxy.md#how-the-proxy-finds-services).
 mesh:
   enabled: false
   # Install CRDs for the kinds of Istio that Chancery reads. Leave this off if the cluster has Istio's.
@@ -126,7 +126,7 @@ mesh:
   installCRDs: false
   # Let connections to addresses outside the registry leave a proxy unchanged. Otherwise they are closed.
   passthrough: true
-  # Let proxies fail over to other clusters for global Services (docs/reference/global-services.md).
+  # Let proxies fail over to other clusters for global Services (docs/reference/clusters.md#global-services).
   global:
     # The clusters that take part, including this one. Each has:
     #   name: its cluster.name or, if it has its own CA, its name at the parent
@@ -142,7 +142,7 @@ mesh:
     # pod: an init container with root and NET_ADMIN.
     capture: node
     proxyImage: envoyproxy/envoy:v1.40.2
-    # Each proxy serves counters by peer identity to any caller, on port 15021 (docs/reference/proxy-metrics.md).
+    # Each proxy serves counters by peer identity to any caller, on port 15021 (docs/reference/injection.md#proxy-metrics).
     metrics: false
     # The least that each proxy logs: all, or exceptions for only refusals, failures, plaintext and audits
     # (docs/reference/proxy.md#access-logs).
@@ -162,7 +162,7 @@ linkerd:
   writeStatus: true
   # Serve identities and policies to Linkerd proxies at chancery-linkerd:8080.
   proxies: true
-  # Point new Linkerd proxies at that address (docs/integrations/linkerd-identity.md): none, identity for their
+  # Point new Linkerd proxies at that address (docs/integrations/linkerd.md): none, identity for their
   # certificates, or all for their policies too.
   redirect: none
   # Other keys of the group `linkerd` (docs/reference/config.md), such as defaultPolicy.
@@ -173,7 +173,7 @@ kuma:
   # Install the CRDs of kuma.io that Chancery reads. Leave this off if the cluster has Kuma's. Uninstalling keeps them.
   installCRDs: false
 
-# Run pods that were written for SPIRE's chart (docs/integrations/spire-pods.md).
+# Run pods that were written for SPIRE's chart (docs/integrations/spire.md#move-pods).
 spire:
   # Also register the CSI driver as csi.spiffe.io. Remove SPIRE's driver first.
   csiDriver: false
@@ -249,7 +249,7 @@ server:
   # Merged over the generated server.yaml (docs/reference/config.md). `parent`, `keys` and `previous` are sources of the
   # root, and get their permissions, tokens and egress ports from the chart. `rotation.replace` replaces the root, such
   # as with {root: ID, with: generate}. Keep the old source until that rotation is done and needs no undo
-  # (docs/reference/root-sources.md#with-helm).
+  # (docs/reference/rotation.md#from-the-config).
   config: {}
   # Files beside server.yaml, by name, such as new-root.pem for config.rotation.replace.with. They are stored in a
   # ConfigMap, so mount secrets with extraVolumes instead.
@@ -325,7 +325,7 @@ agent:
     type: RollingUpdate
     rollingUpdate: {maxUnavailable: 10%}
   # Service accounts, as NAMESPACE/NAME, whose pods may get the SVIDs of all pods of their node
-  # (docs/integrations/broker.md).
+  # (docs/integrations/envoy.md#the-broker-api).
   brokers: []
   # Merged over the generated agent.yaml (docs/reference/config.md).
   config: {}

@@ -31,7 +31,7 @@ func productionOf(in server.Examination) *status.Production {
 
 // crossAdvice explains the choice to serve a cross-certificate, now or after the next rotation.
 func crossAdvice(in server.Examination) (lines []string) {
-	const page = " (docs/integrations/cross-signing.md)."
+	const page = " (docs/integrations/verifiers.md#rescue-a-program-that-has-only-the-old-root)."
 	if in.CrossHarm != "" {
 		lines = append(lines, "This CA serves a cross-certificate, or is about to. A program with only the old root "+
 			"needs it. But it "+in.CrossHarm+page)

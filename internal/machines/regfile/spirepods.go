@@ -9,7 +9,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-const seeClusterSPIFFEID = "describe it in a ClusterSPIFFEID (docs/integrations/spire-pods.md)"
+const seeClusterSPIFFEID = "describe it in a ClusterSPIFFEID (docs/integrations/spire.md#move-pods)"
 
 // selectsPods reports whether only the processes of pods can match the entry.
 func (e *spireEntry) selectsPods() bool {

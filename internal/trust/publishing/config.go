@@ -32,7 +32,7 @@ type Config struct {
 	// Istio replaces istiod's CA (docs/integrations/istio.md). Implies `configMaps`.
 	Istio *IstioConfig `json:"istio,omitempty"`
 	// Linkerd publishes the roots to the ConfigMap linkerd-identity-trust-roots in `linkerd.controlNamespace`, replacing
-	// its contents (docs/integrations/linkerd-identity.md).
+	// its contents (docs/integrations/linkerd.md).
 	Linkerd bool `json:"linkerd,omitempty"`
 	// FieldManager is the server-side apply manager; two CAs in one cluster need different ones. Default
 	// chancery-TRUSTDOMAIN.

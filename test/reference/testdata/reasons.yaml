@@ -12,7 +12,7 @@ sections:
   introduction: |
     A server gives these codes when it refuses an X.509-SVID or a JWT-SVID. They appear in the caller's error, in the audit
     log and in the output of [`chancery why`](why.md). Linkerd's proxies get
-    [the gRPC status codes that Linkerd defines](../integrations/linkerd-identity.md).
+    [the gRPC status codes that Linkerd defines](../integrations/linkerd.md).
   codes:
   - code: NO_CREDENTIAL
     cause: >-
@@ -38,7 +38,7 @@ sections:
     cause: >-
       The token has expired or is not valid yet. An enrolled machine gets this code if its clock is more than 5 minutes
       off.
-    remedy: Check that the token file is refreshed, and [compare the clocks](clocks.md).
+    remedy: Check that the token file is refreshed, and [compare the clocks](outages.md#clock-skew).
   - code: TOKEN_REVIEW_REFUSED
     cause: The server asked the Kubernetes API server about the token, and the API server rejected it.
     remedy: Read the API server's answer in the message. Check that the pod and its service account still exist.
@@ -117,11 +117,11 @@ sections:
     remedy: Repeat the request with the type in the message. Chancery's agents do that by themselves.
   - code: CHOICE_INVALID
     cause: >-
-      A pod or a registration has chosen a [key type or a lifetime](svid-keys.md) that is invalid, or a key type that
+      A pod or a registration has chosen a [key type or a lifetime](../guides/use-an-identity.md#key-types-and-lifetimes) that is invalid, or a key type that
       `profile.keyTypes` lacks.
     remedy: Correct the pod's annotation or the registration, or add the type to `profile.keyTypes`.
   - code: NO_TRIAL
-    cause: An agent asked for a [trial certificate](programs.md#what-a-probe-does) while no new issuer was waiting to sign.
+    cause: An agent asked for a [trial certificate](rotation.md#probes) while no new issuer was waiting to sign.
     remedy: None. The server neither logs nor counts this answer as a refusal.
   - code: LIFETIME_INVALID
     cause: The requested lifetime is out of range.
@@ -248,7 +248,7 @@ sections:
       the agent is not in `nodeAgents`.
     remedy: Read the agent's log.
   - code: not_registered
-    cause: No [registration](registrations.md) matches the process.
+    cause: No [registration](machines.md#registrations) matches the process.
     remedy: Compare the process with the selectors in `chancery registration list`.
   - code: registrations_unavailable
     cause: The machine's agent has no cached registrations, and no server listed them within 3 seconds.
@@ -294,7 +294,7 @@ sections:
     remedy: Use another selector.
   - code: container_unknown
     cause: The container has just exited, or the agent is not in the host's cgroup namespace.
-    remedy: Run the agent on the host. See [containers](../integrations/containers.md).
+    remedy: Run the agent on the host. See [containers](machines.md#docker-and-podman-containers).
   - code: container_engine_unavailable
     cause: Docker or Podman is down, or did not answer within 5 seconds.
     remedy: Check the engine and its socket.
@@ -349,7 +349,7 @@ sections:
     remedy: Have the client request a token for this service's audience.
 - title: Broker API
   introduction: |
-    An agent gives these codes to a client of the [Broker API](../integrations/broker.md). They also appear in the agent's
+    An agent gives these codes to a client of the [Broker API](../integrations/envoy.md#the-broker-api). They also appear in the agent's
     log and in `chancery_agent_broker_refusals_total`. The gRPC status code is in parentheses.
   codes:
   - code: BROKER_HEADER_MISSING
@@ -418,7 +418,7 @@ sections:
     remedy: Use only the usages that the message lists.
 - title: Registrations
   introduction: |
-    The server refuses a change of [registrations](registrations.md) with one of these codes, or with the code of a
+    The server refuses a change of [registrations](machines.md#registrations) with one of these codes, or with the code of a
     [DNS name](#dns-names). It then changes nothing, and writes the code to the audit log.
   codes:
   - code: FILE_INVALID
@@ -438,10 +438,10 @@ sections:
     cause: There are [too many registrations](limits.md#servers), or the change is too large for the store.
     remedy: Remove unused registrations, or apply the change in parts.
   - code: OUT_OF_SCOPE
-    cause: A value is outside the caller's [scopes](scopes.md), others also use the machine or group, or `scopes[].mint` is off.
+    cause: A value is outside the caller's [scopes](admin.md#administration-by-teams), others also use the machine or group, or `scopes[].mint` is off.
     remedy: Use the scope's names, or ask an admin.
   - code: AFFECTS_TEAM
-    cause: A change would [lock a team out](scopes.md#shared-machines), or prune its registrations.
+    cause: A change would [lock a team out](admin.md#shared-machines), or prune its registrations.
     remedy: Answer the command's question.
   - code: MINT_REFUSED
     cause: The ID is revoked, or belongs to an admin, a server, an agent or a broker.
@@ -455,7 +455,7 @@ sections:
     remedy: Upgrade every server.
 - title: DNS names
   introduction: |
-    The server checks [DNS names](dns-names.md) when it stores a registration, and again for each certificate. It writes
+    The server checks [DNS names](naming.md#dns-names-for-pods) when it stores a registration, and again for each certificate. It writes
     each refusal to the audit log.
   codes:
   - code: NAME_RESERVED
@@ -508,7 +508,7 @@ sections:
     cause: The caller is a viewer, and the call needs an admin.
     remedy: Use an admin's credential.
   - code: admin_scope
-    cause: The call is not one that a [scoped admin](scopes.md) may make, or it reaches outside the caller's scopes.
+    cause: The call is not one that a [scoped admin](admin.md#administration-by-teams) may make, or it reaches outside the caller's scopes.
     remedy: Use the scope's names, or ask an admin.
   - code: admin_unix_user
     cause: The Unix user may not use the admin socket.
@@ -628,7 +628,7 @@ sections:
 
 - title: Status of ClusterSPIFFEIDs
   introduction: |
-    These reasons appear in the condition of a [ClusterSPIFFEID](../integrations/spire-pods.md#status), besides
+    These reasons appear in the condition of a [ClusterSPIFFEID](../integrations/spire.md#status), besides
     `Accepted` and `Invalid`.
   codes:
   - code: UnsupportedField

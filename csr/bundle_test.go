@@ -24,10 +24,10 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// signing is a bundle key that can be taken away.
+// signing holds a bundle signer and a bundle that a test can replace or remove.
 type signing struct {
-	signer atomic.Pointer[trust.BundleSigner] // nil: there is none
-	bundle atomic.Pointer[trust.Bundle]       // nil: the issuer's
+	signer atomic.Pointer[trust.BundleSigner] // nil: no bundle key
+	bundle atomic.Pointer[trust.Bundle]       // nil: use the issuer's bundle
 }
 
 func bundleSigner(n byte) *trust.BundleSigner {
@@ -57,7 +57,7 @@ func (s *signing) of(w *world) *answers.Bundles {
 
 func (s *signing) in(w *world, c *csr.Config) { c.Bundles = s.of(w) }
 
-// read verifies a signed bundle as an agent does that has pinned the key.
+// read verifies a signed bundle against the pinned key, as an agent does, and decodes it.
 func read(t testing.TB, m *chanceryv1.SignedBundle, pinned ed25519.PublicKey) *chanceryv1.Bundle {
 	t.Helper()
 	if err := (trust.SignedBundle{Bundle: m.GetBundle(), Signature: m.GetSignature(), Key: m.GetKey()}).Verify(pinned); err != nil {
@@ -106,7 +106,8 @@ func TestD6GetBundleIsForAnybody(t *testing.T) {
 	}
 }
 
-// TestD6AnswersCarryTheSignedBundle of the same snapshot as the certificates, and do without when it cannot be signed.
+// TestD6AnswersCarryTheSignedBundle checks that an Issue response carries a signed bundle from the same snapshot as its
+// certificates, and that issuance continues without one if the bundle key is unavailable.
 func TestD6AnswersCarryTheSignedBundle(t *testing.T) {
 	var s signing
 	w := newWorld(t, s.in)
@@ -170,7 +171,7 @@ func TestBoundOfOpenMethods(t *testing.T) {
 		}
 	}
 	// An unauthenticated caller's message is not read: the response arrives although nothing was sent.
-	for ctx := t.Context(); ; { // until the server has noticed that one has finished
+	for ctx := t.Context(); ; { // retry until the server has released a slot
 		stream, err := conn.NewStream(ctx, &grpc.StreamDesc{ClientStreams: true, ServerStreams: true}, chanceryv1.Issuance_GetBundle_FullMethodName)
 		if err != nil {
 			t.Fatal(err)
@@ -185,7 +186,7 @@ func TestBoundOfOpenMethods(t *testing.T) {
 	}
 }
 
-// second makes another root, and an issuer of the world's key under it.
+// second creates another root. It also returns a function that builds an issuer under that root with a given bundle.
 func (w *world) second() (root *x509.Certificate, issuer func(generation uint64, roots ...*x509.Certificate) *ca.Issuer) {
 	w.t.Helper()
 	made := must(ca.Create(w.t.Context(), ca.CreateConfig{Domain: td, LogID: ca.MinLogID + 1, Log: w.log}))
@@ -244,7 +245,7 @@ func TestInvariant6ClientsFollowTheBundle(t *testing.T) {
 	}
 }
 
-// taints are keys of authorities that are tainted.
+// taints holds the public keys of tainted authorities.
 type taints struct {
 	keys atomic.Pointer[[]crypto.PublicKey]
 }
@@ -316,11 +317,12 @@ func TestD16TaintedIssuer(t *testing.T) {
 	}
 }
 
-// TestD16TaintWhileARequestWaits: it is asked again before each signature.
+// TestD16TaintWhileARequestWaits checks that the caller's chain is checked for taints again before signing, so a taint
+// that arrives after authentication refuses the request.
 func TestD16TaintWhileARequestWaits(t *testing.T) {
 	var asked atomic.Int32
 	w := newWorld(t, withPods, func(_ *world, c *csr.Config) {
-		c.Tainted = func(*x509.Certificate) bool { return asked.Add(1) > 2 } // issuer and root, when the caller is known
+		c.Tainted = func(*x509.Certificate) bool { return asked.Add(1) > 2 } // authentication makes two calls: issuer and root
 	})
 	resp, err := w.native(shows(w.svid(webURI, freshPod("uid-web"))), askNative(""))
 	if err != nil || resp.GetResults()[0].GetRefusal().GetReason() != csr.ReasonSVIDTainted {
@@ -328,7 +330,8 @@ func TestD16TaintWhileARequestWaits(t *testing.T) {
 	}
 }
 
-// TestD4NothingIsSignedForWhoWaits when the server is told of a taint meanwhile.
+// TestD4NothingIsSignedForWhoWaits checks that a request is refused as not ready if the issuer becomes unavailable
+// after the request was accepted, as when the server learns of a taint.
 func TestD4NothingIsSignedForWhoWaits(t *testing.T) {
 	var calls atomic.Int32
 	w := newWorld(t, func(w *world, c *csr.Config) {

@@ -27,7 +27,8 @@ import (
 	"github.com/chancery-project/chancery/test/patience"
 )
 
-// knows gives a world a ledger whose sets go to a board on a real store.
+// knows returns a ledger, the replica status store that it writes to (backed by SQLite), and an option that makes a
+// world use the ledger.
 func knows(t *testing.T) (*evidence.Ledger, *board.Board, func(*world, *csr.Config)) {
 	t.Helper()
 	dir := t.TempDir()
@@ -43,8 +44,8 @@ func knows(t *testing.T) (*evidence.Ledger, *board.Board, func(*world, *csr.Conf
 	return l, b, func(_ *world, c *csr.Config) { c.Agents = agents.New(agents.Config{Ledger: l}) }
 }
 
-// TestD3EveryAnswerCounts: whatever the API, each success is in the ledger, with the generation and the issuer of the answer; refusals are not.
-// Each pod counts apart, and each identity that a node agent asks for.
+// TestD3EveryAnswerCounts checks that the ledger records each successful issuance on either API with its generation and
+// issuer, and no refusal. Each pod is one consumer, and so is each identity that a node agent requests.
 func TestD3EveryAnswerCounts(t *testing.T) {
 	l, b, in := knows(t)
 	w := newWorld(t, withPods, in)
@@ -59,7 +60,7 @@ func TestD3EveryAnswerCounts(t *testing.T) {
 		must(w.istio(web, ask("")))
 	}
 	known(1)
-	must(w.native(web, askNative(""))) // the same pod by the other API
+	must(w.native(web, askNative(""))) // the same pod on the native API
 	must(w.istio(shows(w.svid(webURI, freshPod("uid-web"))), ask("")))
 	known(1)
 	must(w.istio(bearer(ztunnel()), ask(webURI)))
@@ -100,7 +101,7 @@ func TestD3EveryAnswerCounts(t *testing.T) {
 	expect(7, document.Goal{Leave: []string{w.issuer.Load().SKI()}}, 4, "")
 	expect(8, document.Goal{Leave: []string{"00"}}, 0, "")
 
-	// The agent's own word counts, and what is not as the API says ends the stream.
+	// The ledger uses the state that the agent reports. A malformed report closes the stream.
 	s := must(client.Sync(w.context(bearer(ztunnel()))))
 	say := func(m *chanceryv1.ConsumersState) {
 		t.Helper()
@@ -120,7 +121,8 @@ func TestD3EveryAnswerCounts(t *testing.T) {
 	}
 }
 
-// TestRevokedIdentityHoldsNoRotation, unless it is restored.
+// TestRevokedIdentityHoldsNoRotation checks that a revoked identity does not count as a lagging consumer, and counts
+// again once it is restored.
 func TestRevokedIdentityHoldsNoRotation(t *testing.T) {
 	l, b, in := knows(t)
 	var revoked atomic.Pointer[revocation.Set]
@@ -138,7 +140,8 @@ func TestRevokedIdentityHoldsNoRotation(t *testing.T) {
 	}
 }
 
-// TestD2NothingIsSignedAfterTheLastNote: a server that has told what it signed signs nothing more.
+// TestD2NothingIsSignedAfterTheLastNote checks that a server refuses to sign after it has written its final status
+// record, whose maximum NotAfter is at most one default TTL away.
 func TestD2NothingIsSignedAfterTheLastNote(t *testing.T) {
 	dir := t.TempDir()
 	st := must(store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db")))
@@ -164,8 +167,8 @@ func TestD2NothingIsSignedAfterTheLastNote(t *testing.T) {
 	}
 }
 
-// TestD2NobodyToldNoLongLife: a server that is cut off from its store signs on, but nothing that outlives what it said: once it is declared
-// dead, others wait that long and no longer.
+// TestD2NobodyToldNoLongLife checks that a server that cannot reach its store keeps signing, but caps lifetimes at the
+// default TTL that it has announced. If it is declared dead, the other replicas wait only that long.
 func TestD2NobodyToldNoLongLife(t *testing.T) {
 	dir := t.TempDir()
 	st := must(store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db")))
@@ -177,7 +180,7 @@ func TestD2NobodyToldNoLongLife(t *testing.T) {
 		t.Fatal(err)
 	}
 	st.Close()
-	for range 2 { // the second one waits for nothing
+	for range 2 { // the second call does not wait for the store
 		q := ask("")
 		q.ValidityDuration = int64(ca.DefaultMaxTTL / time.Second)
 		cert := leafOf(t, must(w.istio(bearer(token(claims{})), q)).GetCertChain(), webURI)

@@ -27,7 +27,7 @@ import (
 
 var newDomain = must(trust.ParseDomain("new.example"))
 
-// moving is a world whose CA is in a real store, and migrates from cluster.local to new.example.
+// moving is a world whose CA is backed by a real store and is migrating from cluster.local to new.example.
 type moving struct {
 	*world
 	keeper  *authority.Manager
@@ -97,7 +97,8 @@ func (m *moving) phase(p document.Phase, namespaces ...string) {
 	})
 }
 
-// read verifies a chain as a peer does that has the bundle, and as one that only knows the roots of the leaf's own trust domain.
+// read verifies a chain against the CA's bundle, and checks that only the roots of the leaf's own trust domain verify
+// it.
 func (m *moving) read(chain []*x509.Certificate) *trust.Identity {
 	m.t.Helper()
 	b := must(m.keeper.Document().Bundle(td))
@@ -122,7 +123,7 @@ func (m *moving) read(chain []*x509.Certificate) *trust.Identity {
 	return &trust.Identity{ID: id, Chain: chain}
 }
 
-// has asks over our own API and returns the SVID.
+// has requests an SVID on the native API, checks that its ID is want, and returns it.
 func (m *moving) has(c call, want string, asked *chanceryv1.CertificateRequest) *trust.Identity {
 	m.t.Helper()
 	key := newKey()
@@ -147,7 +148,8 @@ func (m *moving) has(c call, want string, asked *chanceryv1.CertificateRequest) 
 	return i
 }
 
-// istioHas asks over Istio's API and returns the SVID's ID; the answer ends with all roots of the authority.
+// istioHas requests an SVID on Istio's API, and checks that its ID is want and that the response ends with all of the
+// CA's roots.
 func (m *moving) istioHas(c call, asked, want string) {
 	m.t.Helper()
 	resp, err := m.istio(c, ask(asked))
@@ -170,7 +172,7 @@ func (m *moving) istioHas(c call, asked, want string) {
 	}
 }
 
-// refused asks over Istio's API.
+// refused checks that a request on Istio's API is denied with the given reason and message.
 func (m *moving) refused(c call, asked, reason, message string) {
 	m.t.Helper()
 	_, err := m.istio(c, ask(asked))
@@ -179,8 +181,9 @@ func (m *moving) refused(c call, asked, reason, message string) {
 
 func in(d trust.Domain, uri string) string { return must(trust.ParseID(uri)).WithDomain(d).String() }
 
-// TestD17MigrationIssuesByThePlanOrExactly: who asks for its own identity gets it in the trust domain of the plan, who asks for one by name gets
-// exactly that or is told what to ask for; by token and by certificate, over both APIs.
+// TestD17MigrationIssuesByThePlanOrExactly checks which trust domain is issued in each phase of a migration. A caller
+// that requests its own identity gets the domain that the plan assigns. One that requests an identity by name on
+// Istio's API gets exactly that, or an error that names the identity to request.
 func TestD17MigrationIssuesByThePlanOrExactly(t *testing.T) {
 	m := newMoving(t)
 	web := bearer(token(claims{uid: "uid-web"}))
@@ -198,7 +201,7 @@ func TestD17MigrationIssuesByThePlanOrExactly(t *testing.T) {
 
 	m.phase(document.PhaseIssue, "foo")
 	m.istioHas(web, "", newWeb)
-	m.istioHas(web, webURI, webURI) // by name
+	m.istioHas(web, webURI, webURI) // requested by name
 	m.istioHas(web, newWeb, newWeb)
 	m.istioHas(zt, dbURI, dbURI)
 	m.istioHas(zt, newDB, newDB)
@@ -207,7 +210,7 @@ func TestD17MigrationIssuesByThePlanOrExactly(t *testing.T) {
 		t.Error("a renewal in the other trust domain loses its attestation")
 	}
 	m.phase(document.PhaseIssue)
-	m.has(shows(next), webURI, askNative("")) // the share was made smaller
+	m.has(shows(next), webURI, askNative("")) // the namespace was removed from the migration
 	m.has(shows(next), webURI, askNative(newWeb))
 
 	m.phase(document.PhaseActivate)
@@ -223,12 +226,12 @@ func TestD17MigrationIssuesByThePlanOrExactly(t *testing.T) {
 		s.EndRotation("done", time.Now())
 	})
 	m.istioHas(web, "", newWeb)
-	m.has(shows(next), newWeb, askNative(webURI)) // an agent that does not know yet what it is now
+	m.has(shows(next), newWeb, askNative(webURI)) // an agent that still requests its old ID
 	m.refused(zt, dbURI, csr.ReasonDomain, "request "+newDB)
 	if _, err := m.native(shows(old), askNative("")); err == nil {
 		t.Error("a certificate whose root is gone renews itself")
 	}
-	if _, n := m.ledger.Goal(); n != 4 { // foo/web, and foo/db for the node agent; and each by its new name, since who asks by name may use both
+	if _, n := m.ledger.Goal(); n != 4 { // foo/web and the node agent's foo/db, each in both trust domains since they were requested by name
 		t.Errorf("%d clients are known; a client that leaves its trust domain to the plan is one", n)
 	}
 	domains := map[string]bool{}
@@ -240,7 +243,9 @@ func TestD17MigrationIssuesByThePlanOrExactly(t *testing.T) {
 	}
 }
 
-// TestD17NamesInACSRMayBeOfAnotherDomainOfOurs: the pair of a migration, and an alias, and no stranger; the certificate has the identity's own.
+// TestD17NamesInACSRMayBeOfAnotherDomainOfOurs checks that a CSR may name the caller's identity in either trust domain
+// of a migration or in an alias, but in no other. The certificate has the domain that the plan assigns, and an alias is
+// never issued.
 func TestD17NamesInACSRMayBeOfAnotherDomainOfOurs(t *testing.T) {
 	m := newMoving(t)
 	m.phase(document.PhaseIssue, "foo")
@@ -266,7 +271,6 @@ func TestD17NamesInACSRMayBeOfAnotherDomainOfOurs(t *testing.T) {
 	}
 }
 
-// TestRevokedInOneTrustDomainGetsNothingInTheOther.
 func TestRevokedInOneTrustDomainGetsNothingInTheOther(t *testing.T) {
 	m := newMoving(t)
 	m.phase(document.PhaseIssue, "foo")

@@ -20,7 +20,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// revoking lets a test say what is revoked.
+// revoking holds a revocation set that a test can replace.
 type revoking struct {
 	set atomic.Pointer[revocation.Set]
 }
@@ -48,7 +48,7 @@ func TestRevokedIdentityGetsNothing(t *testing.T) {
 			t.Errorf("%s, Istio: %v", name, err)
 		}
 		resp, err := w.native(c.call, askNative(c.asked))
-		if err == nil { // the batch's caller is fine, the request is not
+		if err == nil { // the call succeeds, and the request in the batch is refused
 			x := resp.GetResults()[0].GetRefusal()
 			if x.GetReason() != csr.ReasonRevoked || codes.Code(x.GetCode()) != codes.PermissionDenied || !strings.Contains(x.GetMessage(), "restores") {
 				t.Errorf("%s, native: %v", name, resp)
@@ -60,11 +60,11 @@ func TestRevokedIdentityGetsNothing(t *testing.T) {
 	for id, c := range map[string]call{dbURI: bearer(token(claims{account: "db", uid: "uid-db"})), "spiffe://cluster.local/ns/istio-system/sa/ztunnel": bearer(ztunnel())} {
 		w.expect(t, c, id, "")
 	}
-	r.set.Store(revocation.NewSet(nil, []string{serialOf(own)}, true)) // restored
+	r.set.Store(revocation.NewSet(nil, []string{serialOf(own)}, true)) // the identity is restored
 	w.expect(t, calls["token"].call, webURI, "")
 }
 
-// freshPod is the attestation of a pod whose token was just seen.
+// freshPod returns the attestation of a pod whose token was just verified.
 func freshPod(uid string) *ca.Attestation {
 	a := fresh("Kubernetes")
 	a.PodHash = csr.PodHash("Kubernetes", uid)
@@ -83,9 +83,9 @@ func TestD16RevokedCertificateRenewsNothing(t *testing.T) {
 	good := token(claims{uid: "uid-web"})
 	bad := token(claims{uid: "uid-web", audience: "other"})
 	w.expect(t, shows(stolen, "authorization", "Bearer "+good), webURI, "")
-	w.expect(t, shows(stolen, "authorization", "Bearer "+bad), "", csr.ReasonTokenAudience) // the token's reason says more; it is refused
+	w.expect(t, shows(stolen, "authorization", "Bearer "+bad), "", csr.ReasonTokenAudience) // refused with the token's more specific reason
 
-	// Until the log was read after a start it is not known which certificates are revoked.
+	// After startup, the set of revoked certificates is incomplete until the log has been read.
 	r.set.Store(revocation.NewSet(nil, []string{serialOf(stolen)}, false))
 	w.expect(t, shows(stolen), "", csr.ReasonSVIDRevoked)
 	for _, err := range w.both(shows(other)) {
@@ -94,14 +94,14 @@ func TestD16RevokedCertificateRenewsNothing(t *testing.T) {
 	w.expect(t, bearer(good), webURI, "")
 }
 
-// TestD16RevokedWhileItWaits: what is revoked between authentication and signature, as while a request waits for its turn or in
-// the middle of a batch, gets nothing any more.
+// TestD16RevokedWhileItWaits checks that a request is refused if its certificate or identity is revoked between
+// authentication and signing.
 func TestD16RevokedWhileItWaits(t *testing.T) {
 	var asked atomic.Int32
 	var late atomic.Pointer[revocation.Set]
 	w := newWorld(t, withPods, func(_ *world, c *csr.Config) {
 		c.Revocations = func() *revocation.Set {
-			if asked.Add(1) <= 2 { // when it authenticates, by certificate and as an identity
+			if asked.Add(1) <= 2 { // authentication makes two calls: certificate and identity
 				return nil
 			}
 			return late.Load()
@@ -122,7 +122,7 @@ func TestD16RevokedWhileItWaits(t *testing.T) {
 	}
 }
 
-// TestD21NativeAnswersCarryCheckpoints of that moment.
+// TestD21NativeAnswersCarryCheckpoints checks that each Issue response carries the current log checkpoints.
 func TestD21NativeAnswersCarryCheckpoints(t *testing.T) {
 	var n atomic.Int32
 	w := newWorld(t, func(_ *world, c *csr.Config) {
@@ -136,7 +136,8 @@ func TestD21NativeAnswersCarryCheckpoints(t *testing.T) {
 	}
 }
 
-// TestSyncIsForKnownCallers: who cannot prove who he is is not read; who is revoked still gets CRLs by his token.
+// TestSyncIsForKnownCallers checks that Sync requires a valid credential, and that a revoked identity can still get
+// CRLs with its token.
 func TestSyncIsForKnownCallers(t *testing.T) {
 	var r revoking
 	hub := agents.New(agents.Config{})
@@ -148,7 +149,7 @@ func TestSyncIsForKnownCallers(t *testing.T) {
 	r.set.Store(revocation.NewSet([]string{dbURI}, []string{serialOf(stolen)}, true))
 	for name, tc := range map[string]struct {
 		call   call
-		reason string // empty: an update comes
+		reason string // empty if an update is expected
 	}{
 		"token":               {bearer(token(claims{uid: "uid-web"})), ""},
 		"certificate":         {shows(w.svid(webURI, freshPod("uid-web"))), ""},
@@ -184,7 +185,8 @@ func TestSyncIsForKnownCallers(t *testing.T) {
 	}
 }
 
-// TestD23WhoGetsNoCRLIsNamed: identities with certificates by Istio's API, and by ours where no agent says it serves them.
+// TestD23WhoGetsNoCRLIsNamed checks that identities are reported as not enforcing CRLs, until their certificates
+// expire, if they were issued on Istio's API or no agent reports serving them.
 func TestD23WhoGetsNoCRLIsNamed(t *testing.T) {
 	hub := agents.New(agents.Config{})
 	w := newWorld(t, func(_ *world, c *csr.Config) { c.Agents = hub })
@@ -206,7 +208,8 @@ func TestD23WhoGetsNoCRLIsNamed(t *testing.T) {
 	}
 }
 
-// TestSyncEndsWithTheServer at once, and not when the time for calls under way is over.
+// TestSyncEndsWithTheServer checks that stopping the server closes Sync streams with a "stopping" error, rather than
+// cutting them off at the end of the grace period.
 func TestSyncEndsWithTheServer(t *testing.T) {
 	hub := agents.New(agents.Config{})
 	w := newWorld(t, func(_ *world, c *csr.Config) { c.Agents = hub })

@@ -103,7 +103,7 @@ func TestServerSurvivesAPanic(t *testing.T) {
 	}
 }
 
-// A panic behind admission gives its slot back.
+// A panic after admission releases the request's slot.
 func TestServerPanicHoldsNoSlot(t *testing.T) {
 	w := newWorld(t, withPods, func(w *world, c *csr.Config) {
 		c.Admission.MaxInFlight = 1
@@ -179,7 +179,7 @@ func TestServerEndsWithItsContext(t *testing.T) {
 	if _, err := net.Dial("tcp", w.addr); err == nil {
 		t.Error("it still listens")
 	}
-	for range 3000 { // also if the context ends before serving begins
+	for range 3000 { // also if the context is canceled before serving begins
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		l := must(net.Listen("tcp", "127.0.0.1:0"))
@@ -224,7 +224,8 @@ func TestAuditSaysWhoAsked(t *testing.T) {
 	}
 }
 
-// TestBoundOfStrangersMessages: gRPC's own services take messages from anybody, but of few calls at a time; ours go on.
+// TestBoundOfStrangersMessages checks that concurrent unauthenticated calls to gRPC's built-in services are limited,
+// and that reaching the limit blocks neither health checks nor Chancery's own methods.
 func TestBoundOfStrangersMessages(t *testing.T) {
 	w := newWorld(t)
 	conn := w.dial(nil)
@@ -254,11 +255,11 @@ func TestBoundOfStrangersMessages(t *testing.T) {
 		t.Errorf("our own method: %v", err)
 	}
 	cancel()
-	for status.Code(open(t.Context())) == codes.ResourceExhausted { // until the server has seen the end of one
+	for status.Code(open(t.Context())) == codes.ResourceExhausted { // until the server has released a slot
 	}
 }
 
-// A call that is under way when the server is told to stop is finished, on a connection that was told to go.
+// A stopping server sends GOAWAY, and lets calls in flight finish.
 func TestCallsUnderWayAreFinished(t *testing.T) {
 	begun := make(chan struct{})
 	goOn := make(chan struct{})
@@ -307,7 +308,7 @@ func (c waitsOnNode) OnNode(ctx context.Context, who csr.Caller, namespace, acco
 	return c.podCluster.OnNode(ctx, who, namespace, account)
 }
 
-// healthy asks gRPC's health service.
+// healthy returns an error unless gRPC's health service reports SERVING.
 func (w *world) healthy() error {
 	resp, err := healthpb.NewHealthClient(w.dial(nil)).Check(w.t.Context(), &healthpb.HealthCheckRequest{})
 	if err == nil && resp.GetStatus() != healthpb.HealthCheckResponse_SERVING {

@@ -34,7 +34,8 @@ func broken(name string) *policy.Authorization {
 	return a
 }
 
-// TestOrder: mTLS, CUSTOM, tokens, DENY, ALLOW; of several that match the first by name and rule.
+// TestOrder checks the evaluation order: mTLS, CUSTOM, JWT, DENY, ALLOW. If several rules match, the first by policy
+// name and rule index decides.
 func TestOrder(t *testing.T) {
 	grpc := map[string]policy.Provider{"a": {Type: "grpc", Service: "x", Port: 9000}, "b": {Type: "grpc", Service: "y", Port: 9000}, "bad": {Type: "grpc", Invalid: "it has no port"}}
 	get := to(on(policy.FieldMethod, "GET"))
@@ -160,7 +161,8 @@ func TestD26_BrokenDenies(t *testing.T) {
 	}
 }
 
-// TestD27_Capabilities: an ALLOW rule that needs what an enforcer cannot see never matches; of others the field alone is left out, so that they match more.
+// TestD27_Capabilities checks rules with a field that the enforcer cannot see. An ALLOW rule never matches; other rules
+// ignore the field, and so match more.
 func TestD27_Capabilities(t *testing.T) {
 	header := policy.Match{Field: policy.FieldHeader, Key: []string{"x"}, Values: values("y"), At: "spec.rules[0].when[0].values"}
 	method := on(policy.FieldMethod, "DELETE")
@@ -216,7 +218,8 @@ func TestD27_Capabilities(t *testing.T) {
 	}
 }
 
-// TestHTTPProviderOnTCP: a provider that speaks HTTP cannot be asked about connections, so that what is to be asked is denied there.
+// TestHTTPProviderOnTCP checks that a CUSTOM policy with an HTTP provider denies matching TCP connections, since such a
+// provider cannot authorize them.
 func TestHTTPProviderOnTCP(t *testing.T) {
 	s := set(custom("c", "web", from(on(policy.FieldNamespace, "shop"))))
 	q := request(t)
@@ -231,7 +234,8 @@ func TestHTTPProviderOnTCP(t *testing.T) {
 	}
 }
 
-// TestStrangersInZtunnel: ztunnel knows the end of a trust domain only by a list of those that peers can be of. Envoy compares.
+// TestStrangersInZtunnel checks that in ztunnel a suffix pattern matches only known trust domains, because it is
+// expanded into a list of them. Envoy matches the suffix directly.
 func TestStrangersInZtunnel(t *testing.T) {
 	for _, c := range []struct {
 		capability policy.Capability
@@ -256,7 +260,7 @@ func TestStrangersInZtunnel(t *testing.T) {
 	}
 }
 
-// TestRuleNumbers: a rule keeps its number where others are left out.
+// TestRuleNumbers checks that a rule keeps its original index when earlier rules are dropped.
 func TestRuleNumbers(t *testing.T) {
 	s := set(authz(policy.Allow, "p", to(on(policy.FieldMethod, "GET")), from(on(policy.FieldNamespace, "shop"))))
 	q := request(t)
@@ -269,7 +273,8 @@ func TestRuleNumbers(t *testing.T) {
 	}
 }
 
-// TestAliases: principals and trust domains mean all domains that count as ours, for every enforcer alike.
+// TestAliases checks that a principal or an exact trust domain also matches under the local trust domain's aliases, for
+// every enforcer, and that an alias cannot also be federated.
 func TestAliases(t *testing.T) {
 	for _, c := range []struct {
 		match policy.Match
@@ -310,8 +315,8 @@ func TestAliases(t *testing.T) {
 	}
 }
 
-// TestIndexDecidesAsALinearSearch has random sets of many rules and requests near them: what is looked up decides as what is compared one by one, by the
-// same rule.
+// TestIndexDecidesAsALinearSearch checks on random policy sets and requests that the indexed lookup gives the same
+// outcome, policy and rule as a linear scan.
 func TestIndexDecidesAsALinearSearch(t *testing.T) {
 	rng := rand.New(rand.NewPCG(8, 27))
 	pick := func(from ...string) string { return from[rng.IntN(len(from))] }
@@ -400,7 +405,7 @@ func TestIndexDecidesAsALinearSearch(t *testing.T) {
 	}
 }
 
-// linear decides by the trace, in which each rule was compared by itself.
+// linear derives the decision from a trace, in which each rule was evaluated separately.
 func linear(x policy.Trace) policy.Decision {
 	allows := 0
 	for _, tried := range x.Tried {
@@ -419,7 +424,8 @@ func linear(x policy.Trace) policy.Decision {
 	return policy.Decision{Outcome: policy.Allowed, Rule: -1}
 }
 
-// TestDecideAllocatesNothing, also where nothing matches and where rules are looked up.
+// TestDecideAllocatesNothing checks that Decide does not allocate on a set of many indexed rules, for two different
+// peers.
 func TestDecideAllocatesNothing(t *testing.T) {
 	var policies []*policy.Authorization
 	for i := range 100 {
@@ -430,7 +436,7 @@ func TestDecideAllocatesNothing(t *testing.T) {
 	policies = append(policies, authz(policy.Deny, "z", from(policy.Match{Field: policy.FieldNamespace, Not: values("shop")})))
 	e := effective(t, set(policies...))
 	q := request(t)
-	// another case is changed first
+	// Use lowercase names, since case folding would allocate.
 	q.Request.Host = "api.example.com"
 	q.Peer.ServerName = "api.example.com"
 	for _, peer := range []string{"spiffe://cluster.local/ns/n50/sa/web", "spiffe://cluster.local/ns/shop/sa/web"} {

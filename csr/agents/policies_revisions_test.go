@@ -17,7 +17,7 @@ import (
 	"github.com/chancery-project/chancery/policy/attach"
 )
 
-// revisionSource is how far a source was read.
+// revisionSource is a fake policy source that reports the resource version it has observed.
 type revisionSource struct {
 	mu  sync.Mutex // guards all
 	all []Reading
@@ -37,7 +37,7 @@ func (b *revisionSource) read(revision uint64, failing bool, change func()) {
 	b.all = []Reading{{"east", "AuthorizationPolicy", revision, failing}}
 }
 
-// said returns the last set that the agent is told, and how far it was read.
+// said summarizes the policy sets in the agent's next update, with their resource versions.
 func (a *agent) said() string {
 	a.t.Helper()
 	synctest.Wait()
@@ -56,8 +56,9 @@ func (a *agent) said() string {
 	return strings.Join(out, "; ")
 }
 
-// TestSetsSayHowFarWasRead: with each set it is said how far the clusters had been read. It is sent again to an agent that refused it as older once more was
-// read, or the cluster cannot be read any more, or can be again; and to nobody else.
+// TestSetsSayHowFarWasRead checks that each policy set carries the resource versions that the server has observed. An
+// agent that rejected a set as stale gets it again when the server catches up, or when the watch fails or recovers.
+// Other agents do not.
 func TestSetsSayHowFarWasRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := &revisionSource{}
@@ -125,11 +126,12 @@ func TestSetsSayHowFarWasRead(t *testing.T) {
 		ask(one, knows)
 		one.Close()
 		other.Close()
-		time.Sleep(2 * revisionPoll) // then nobody looks, or the bubble would not end
+		time.Sleep(2 * revisionPoll) // lets the poller exit, so that the synctest bubble can end
 	})
 }
 
-// TestSetAndReadingAreOfOneMoment: whatever changes meanwhile, a set with n policies is said to be read up to n.
+// TestSetAndReadingAreOfOneMoment checks that a policy set and its resource version are a consistent snapshot under
+// concurrent updates: a set with n policies has version n.
 func TestSetAndReadingAreOfOneMoment(t *testing.T) {
 	b := &revisionSource{}
 	attacher := attach.New(policy.Mesh{TrustDomains: []string{"td"}})
@@ -174,7 +176,8 @@ func TestSetAndReadingAreOfOneMoment(t *testing.T) {
 	}
 }
 
-// TestReadingsAreChecked: what an agent says of how far others have read is bounded.
+// TestReadingsAreChecked checks that the resource versions an agent reports are rejected if there are too many, or if a
+// cluster or kind is empty or too long.
 func TestReadingsAreChecked(t *testing.T) {
 	for name, newer := range map[string][]*chanceryv1.PolicyReading{
 		"too many":     slices.Repeat([]*chanceryv1.PolicyReading{{Cluster: "c", Kind: "k"}}, MaxReadings+1),

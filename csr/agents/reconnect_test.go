@@ -16,7 +16,8 @@ import (
 	"github.com/chancery-project/chancery/internal/api/syncwire"
 )
 
-// A stream ends before its connection grows too old, and a while after its credential; each at another time.
+// A stream closes before its connection reaches the maximum age, or shortly after its credential expires. Both
+// deadlines are jittered.
 func TestStreamsEndWithAgeAndCredential(t *testing.T) {
 	cryptotest.SetGlobalRandom(t, 1)
 	now := time.Now()
@@ -45,7 +46,7 @@ func TestStreamsEndWithAgeAndCredential(t *testing.T) {
 	}
 }
 
-// Agents are told what to do: open another stream, and when.
+// A stopping server tells each agent to reconnect, after a jittered delay.
 func TestAgentsAreToldToMove(t *testing.T) {
 	cryptotest.SetGlobalRandom(t, 1)
 	h, dial := start(t)
@@ -75,8 +76,8 @@ func TestAgentsAreToldToMove(t *testing.T) {
 	}
 }
 
-// TestD9Marks: a mark goes along with each update, also alone; one that is above the own is passed on once, and its size is
-// bounded.
+// TestD9Marks checks that the hub sends the document's high-water mark with updates, and when only the mark has
+// changed. A higher mark from an agent is passed to Seen once, and an oversized one closes the stream.
 func TestD9Marks(t *testing.T) {
 	h, dial := start(t)
 	var mark atomic.Pointer[chanceryv1.DocumentMark]

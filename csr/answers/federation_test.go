@@ -12,8 +12,9 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// TestD6FederationIsSignedOnce for all agents, and anew for other bundles, another own domain or another key; the version of the document
-// alone makes none.
+// TestD6FederationIsSignedOnce checks that the signed federation message is cached, and is signed again when the
+// bundles, the local trust domain or the key change. A new document version alone causes that only if a version was
+// skipped. Too many or too large bundles are rejected.
 func TestD6FederationIsSignedOnce(t *testing.T) {
 	domain := func(name string) trust.Domain { return must(trust.ParseDomain(name)) }
 	r1 := root(1)
@@ -63,7 +64,7 @@ func TestD6FederationIsSignedOnce(t *testing.T) {
 		{"new.test", 10, by, nil, "new.test 10:", false},
 		{"new.test", 11, by, nil, "new.test 10:", true},
 		{"new.test", 12, by, nil, "new.test 10:", true},
-		{"new.test", 14, by, nil, "new.test 14:", false}, // version 13 may have said something else, and other servers told
+		{"new.test", 14, by, nil, "new.test 14:", false}, // other servers may have sent different bundles for version 13
 		{"new.test", 13, by, nil, "new.test 14:", true},
 		{"new.test", 15, by, nil, "new.test 14:", true},
 	} {
@@ -87,7 +88,7 @@ func TestD6FederationIsSignedOnce(t *testing.T) {
 	}
 }
 
-// TestRootsWithKin: each of the authority's trust domains goes with its own roots.
+// TestRootsWithKin checks that the message lists each migration trust domain with its own roots, sorted by name.
 func TestRootsWithKin(t *testing.T) {
 	b := must(must(trust.NewBundle(td, 4, []*x509.Certificate{root(1)})).WithMigrationBundles(
 		must(trust.NewBundle(must(trust.ParseDomain("z.test")), 1, []*x509.Certificate{root(2), root(3)})),

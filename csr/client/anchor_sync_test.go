@@ -29,7 +29,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// signing is a server whose bundles are signed, and what it was shown by whom.
+// signing is a fake server that signs its bundles and records the credentials that callers present.
 type signing struct {
 	syncing
 	w      *world
@@ -38,9 +38,9 @@ type signing struct {
 	addr   string
 
 	mu     sync.Mutex // guards all below
-	agents [][]byte   // of calls of Issue
-	tokens int        // that it was shown
-	asked  []string   // of calls of GetBundle: what it was shown
+	agents [][]byte   // the agent ID of each Issue call
+	tokens int        // number of tokens presented to Issue
+	asked  []string   // the credentials presented in each GetBundle call
 }
 
 func (w *world) newSigning(key ed25519.PrivateKey, generation uint64, roots ...*x509.Certificate) *signing {
@@ -190,7 +190,7 @@ func TestD6RotationSleptThrough(t *testing.T) {
 	}
 }
 
-// pinned returns a file of an agent that was in touch with a world once.
+// pinned returns the trust state file of an agent that has contacted w's CA once and pinned key.
 func pinned(t *testing.T, w *world, key ed25519.PrivateKey) string {
 	file := filepath.Join(t.TempDir(), "bundle")
 	c := w.config()
@@ -200,7 +200,8 @@ func pinned(t *testing.T, w *world, key ed25519.PrivateKey) string {
 	return file
 }
 
-// TestD6SyncGoesByThePinnedKey: over Sync as in answers, unsigned and otherwise signed roots are refused, and what is signed counts.
+// TestD6SyncGoesByThePinnedKey checks that the agent accepts only bundles signed by the pinned key over Sync. It also
+// rejects an older generation, and different roots under the same generation.
 func TestD6SyncGoesByThePinnedKey(t *testing.T) {
 	w := newWorld(t)
 	key := bundleKey()
@@ -247,8 +248,9 @@ func TestD6SyncGoesByThePinnedKey(t *testing.T) {
 	}
 }
 
-// TestD1ConsumersAreReported: at once on a new stream and when the last consumer has the newest generation, else once a second; and
-// the issue calls name the same table. Reissue is passed on, again and again while it stands.
+// TestD1ConsumersAreReported checks that the agent reports its consumers' state when a stream opens and after changes,
+// coalescing bursts. Issue calls carry the same agent ID, and the server's reissue request reaches the Reissue
+// callback.
 func TestD1ConsumersAreReported(t *testing.T) {
 	w := newWorld(t)
 	key := bundleKey()
@@ -300,7 +302,7 @@ func TestD1ConsumersAreReported(t *testing.T) {
 	if r := st.push(u); r.GetAcknowledged() != 1 {
 		t.Errorf("it says %v", r)
 	}
-	for n := range uint32(50) { // more than anybody wants to hear
+	for n := range uint32(50) { // a burst, which should be coalesced
 		set(3, 10+n)
 	}
 	set(7, 60)
@@ -323,9 +325,9 @@ func TestD1ConsumersAreReported(t *testing.T) {
 	}
 }
 
-// TestD4AnswersOfAServerThatIsBehind: a server that has not heard of the newest bundle yet signs SVIDs that are as good as others, if
-// the newest roots vouch for them. They come with those; its older bundle counts for nothing. Once the root above it has left, the same
-// server's answers are refused, and others are asked.
+// TestD4AnswersOfAServerThatIsBehind checks that an SVID from a server with an outdated bundle is accepted if it
+// verifies against the agent's newer roots, and is returned with those roots. Once its root has been removed, the SVID
+// is rejected and the next server is tried.
 func TestD4AnswersOfAServerThatIsBehind(t *testing.T) {
 	w := newWorld(t)
 	next := w.authority()
@@ -351,11 +353,11 @@ func TestD4AnswersOfAServerThatIsBehind(t *testing.T) {
 
 	signs := w.issuer.Load()
 	w.issuer.Store(w.newIssuer(next, 3, next.Root))
-	w.own.Store(w.identity(trust.SystemID(td, "server"))) // that the server verifies does not help it
+	w.own.Store(w.identity(trust.SystemID(td, "server"))) // the server's own certificate still verifies
 	if _, err := kept.Take(nil, w.newSigning(key, 3, next.Root).signed()); err != nil {
 		t.Fatal(err)
 	}
-	wantIssued(t, agent(behind)) // under the new root
+	wantIssued(t, agent(behind)) // signed under the new root
 	w.issuer.Store(signs)
 	before := len(behind.agents) + len(other.agents)
 	if _, err := issue(t, agent(behind, other)); err == nil || !strings.Contains(err.Error(), "does not verify against the newer roots") {
@@ -366,8 +368,8 @@ func TestD4AnswersOfAServerThatIsBehind(t *testing.T) {
 	}
 }
 
-// TestD13AgentLeavesAServerThatStaysBehind: one that is cut off from its store, say, has its streams and brings nothing new. An agent
-// that knows of newer roots, by the answers of others, or of newer CRLs goes to another server after a while.
+// TestD13AgentLeavesAServerThatStaysBehind checks that an agent switches servers when its server keeps the stream open
+// but stays on older roots or CRLs than the agent has seen, as one that is cut off from its store would.
 func TestD13AgentLeavesAServerThatStaysBehind(t *testing.T) {
 	w := newWorld(t)
 	key := bundleKey()
@@ -390,7 +392,7 @@ func TestD13AgentLeavesAServerThatStaysBehind(t *testing.T) {
 		t.Fatalf("it says %v", r)
 	}
 	ahead := w.newSigning(key, 2, w.made.Root, next.Root)
-	if _, err := c.Anchor.Take(nil, ahead.signed()); err != nil { // an answer's
+	if _, err := c.Anchor.Take(nil, ahead.signed()); err != nil { // as if from another server's Issue response
 		t.Fatal(err)
 	}
 	agent.set(nil)
@@ -438,7 +440,7 @@ func TestD6AStreamUnderARootThatLeft(t *testing.T) {
 		t.Errorf("it says %s", agent.log)
 	}
 	w.issuer.Store(w.newIssuer(next, 3, next.Root))
-	w.own.Store(w.identity(trust.SystemID(td, "server"))) // what the stream has shown stays what it is
+	w.own.Store(w.identity(trust.SystemID(td, "server"))) // the open stream keeps the old certificate
 	s.bundle = w.newSigning(key, 3, next.Root).bundle
 	if r := st.push(&chanceryv1.SyncUpdate{Version: 3, Bundle: s.bundle, SignedBundle: s.signed()}); r.GetAcknowledged() != 3 {
 		t.Fatalf("it says %v", r)

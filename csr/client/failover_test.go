@@ -33,7 +33,7 @@ func (w *world) hanging() string {
 	return w.accept(func(conn net.Conn) { context.AfterFunc(w.t.Context(), func() { conn.Close() }) })
 }
 
-// ended counts connections to an address that ends each at once.
+// ended returns an address that closes every connection immediately, and a counter of those connections.
 func (w *world) ended() (addr string, connections *atomic.Int32) {
 	connections = new(atomic.Int32)
 	return w.accept(func(conn net.Conn) {
@@ -42,7 +42,7 @@ func (w *world) ended() (addr string, connections *atomic.Int32) {
 	}), connections
 }
 
-// accept returns an address whose connections go to a function.
+// accept returns an address whose connections are passed to handle.
 func (w *world) accept(handle func(net.Conn)) string {
 	l, addr := w.listen("127.0.0.1:0")
 	w.t.Cleanup(func() { l.Close() })
@@ -79,7 +79,7 @@ func (w *world) silent() (*silent, string) {
 // noSuchName has an empty label, so the resolver refuses it without asking a DNS server, which may be slow or absent.
 const noSuchName = "nobody..invalid:443"
 
-// issueWithin asks with several clients at once, none of which knows anything yet.
+// issueWithin calls Issue concurrently from several new clients, and returns their errors.
 func (w *world) issueWithin(limit time.Duration, clients int, servers ...string) []error {
 	cfg := w.config()
 	cfg.Servers = servers
@@ -105,8 +105,8 @@ func (w *world) wantAll(errs []error) {
 	}
 }
 
-// A renewal outlives a server that is dead, one that is paused before or after the connection, one that is not ready, and one
-// that is an impostor, wherever they stand; all in the time that a keeper gives it.
+// A renewal fails over from servers that are down, hung before or during the call, not ready, or impostors, in any
+// order and within the rotator's timeout.
 func TestIssueGoesToTheNextServer(t *testing.T) { simulate(t, testIssueGoesToTheNextServer) }
 
 func testIssueGoesToTheNextServer(t *testing.T, w *world) {
@@ -156,9 +156,9 @@ func TestTheErrorNamesEachServer(t *testing.T) {
 	}
 }
 
-// What a server refuses for a reason of policy, or because it is busy, the others are not asked.
+// A request that one server refuses by policy, or because it is busy, is not retried on another server.
 func TestRefusalsAreNotTakenElsewhere(t *testing.T) {
-	var asked sync.Map // by server
+	var asked sync.Map // keyed by server
 	counted := func(c *csr.Config) {
 		issuer := c.Issuer
 		c.Issuer = func() (*ca.Issuer, error) { asked.Store(c, true); return issuer() }
@@ -181,7 +181,7 @@ func TestRefusalsAreNotTakenElsewhere(t *testing.T) {
 			cfg.Servers = []string{a, b}
 			tc.ask(&cfg)
 			c := client.New(cfg)
-			if tc.reason == csr.ReasonBusy { // each has one to give
+			if tc.reason == csr.ReasonBusy { // use up each server's burst of one
 				w.wantAll(append(w.issueWithin(20*time.Second, 1, a), w.issueWithin(20*time.Second, 1, b)...))
 			}
 			asked.Clear()
@@ -200,7 +200,7 @@ func TestRefusalsAreNotTakenElsewhere(t *testing.T) {
 	}
 }
 
-// A server that failed comes last for a while, so that its failure costs one call and not each.
+// A server that failed is tried last for a while, so that its failure does not slow down every call.
 func TestAFailedServerIsAvoided(t *testing.T) { simulate(t, testAFailedServerIsAvoided) }
 
 func testAFailedServerIsAvoided(t *testing.T, w *world) {
@@ -208,7 +208,7 @@ func testAFailedServerIsAvoided(t *testing.T, w *world) {
 	cfg := w.config()
 	cfg.Servers = []string{dead, w.addr}
 	c := client.New(cfg)
-	for connections.Load() == 0 { // until it was drawn
+	for connections.Load() == 0 { // until the dead server is picked
 		wantIssued(t, c)
 	}
 	for range 50 {
@@ -230,7 +230,7 @@ func testCallsSpread(t *testing.T, w *world) {
 	var calls [4]atomic.Int32
 	for i := range calls {
 		addr, _ := w.serve("127.0.0.1:0", func(c *csr.Config) {
-			c.Checkpoints = func() []string { calls[i].Add(1); return nil } // once an answer
+			c.Checkpoints = func() []string { calls[i].Add(1); return nil } // called once per response
 		})
 		addrs = append(addrs, addr)
 	}
@@ -244,7 +244,7 @@ func testCallsSpread(t *testing.T, w *world) {
 	}
 }
 
-// nameServer answers for chancery.test with addresses, until it is told to be silent.
+// nameServer is a fake DNS server that resolves chancery.test to hosts, or does not respond if mute is set.
 type nameServer struct {
 	mu    sync.Mutex // guards all
 	hosts []string
@@ -278,7 +278,7 @@ func (n *nameServer) answer(query []byte) []byte {
 	return must(m.Pack())
 }
 
-// newNameServer starts a name server for a resolver of its own.
+// newNameServer starts a nameServer, and returns it with a resolver that uses it.
 func newNameServer(t *testing.T) (*nameServer, *net.Resolver) {
 	n := new(nameServer)
 	l := must(net.ListenPacket("udp", "127.0.0.1:0"))
@@ -301,18 +301,18 @@ func newNameServer(t *testing.T) (*nameServer, *net.Resolver) {
 	return n, resolver
 }
 
-// TestMoreAddressesThanAreConsidered: a name may have a thousand; no call tries many of them, and none is left out for ever, whatever the
-// order in which the name server has them.
+// TestMoreAddressesThanAreConsidered checks that one call tries at most 8 of a name's many addresses, and that every
+// address is eventually chosen.
 func TestMoreAddressesThanAreConsidered(t *testing.T) {
 	cryptotest.SetGlobalRandom(t, 1)
 	names, resolver := newNameServer(t)
 	var hosts []string
-	for i := range 70 { // what one answer over UDP holds
+	for i := range 70 { // as many as fit in one UDP response
 		hosts = append(hosts, fmt.Sprintf("127.0.1.%d", i+1))
 	}
 	names.set(false, hosts...)
 	seen := map[string]bool{}
-	for range 2000 { // each is left out of one with a chance of 9 in 10
+	for range 2000 { // each call omits a given address with a probability of about 0.9
 		found := client.Find(t.Context(), resolver, "chancery.test.:1")
 		if len(found) == 0 || len(found) > 8 {
 			t.Fatalf("a call tries %d addresses", len(found))
@@ -343,7 +343,7 @@ func TestNamesWithSeveralAddresses(t *testing.T) {
 	w.wantAll(w.issueWithin(15*time.Second, 10, name))
 	stopA()
 	w.wantAll(w.issueWithin(15*time.Second, 10, name))
-	names.set(false, "127.0.0.3") // moved
+	names.set(false, "127.0.0.3") // the server has moved
 	w.serve("127.0.0.3:" + port)
 	stopB()
 	cfg := w.config()
@@ -363,7 +363,7 @@ func TestNamesWithSeveralAddresses(t *testing.T) {
 	w.wantAll(w.issueWithin(15*time.Second, 4, name, w.addr)) // the lookup does not block callers for long
 }
 
-// withHub gives a server a hub of its own, which has something to send.
+// withHub publishes one update to hub, and returns an option that makes a server use that hub.
 func withHub(t testing.TB, w *world, hub *agents.Hub) func(*csr.Config) {
 	t.Helper()
 	if err := hub.Publish(w.update(1, 1)); err != nil {
@@ -383,8 +383,8 @@ func until(t testing.TB, what string, ok func() bool) {
 
 func connected(h *agents.Hub) int { n, _ := h.Counts(); return n }
 
-// Agents spread over the servers; when one stops they move to the other without a word, and come back to the fleet when all
-// have been down.
+// Agents spread over the servers. When one server stops, its agents move to the other without logging a warning. After
+// all servers have been down, the agents reconnect.
 func TestSyncMovesOnDrainAndComesBack(t *testing.T) {
 	cryptotest.SetGlobalRandom(t, 1)
 	simulate(t, testSyncMovesOnDrainAndComesBack)
@@ -426,12 +426,12 @@ func testSyncMovesOnDrainAndComesBack(t *testing.T, w *world) {
 	until(t, "all are back", func() bool { return connected(back) == n })
 }
 
-// Streams end before connections grow too old, each at a time of its own, and are opened again without a word.
+// The server closes streams before their connections reach the maximum age, and the agent reopens them without logging.
 func TestStreamsGrowOld(t *testing.T) { simulate(t, testStreamsGrowOld) }
 
 func testStreamsGrowOld(t *testing.T, w *world) {
 	var joined atomic.Int32
-	hub := agents.New(agents.Config{Mark: func() *chanceryv1.DocumentMark { joined.Add(1); return nil }}) // with each update
+	hub := agents.New(agents.Config{Mark: func() *chanceryv1.DocumentMark { joined.Add(1); return nil }}) // called for each update
 	addr, _ := w.serve("127.0.0.1:0", withHub(t, w, hub), func(c *csr.Config) { c.MaxConnectionAge = time.Second })
 	cfg := w.config()
 	cfg.Servers = []string{addr}
@@ -442,7 +442,7 @@ func testStreamsGrowOld(t *testing.T, w *world) {
 	}
 }
 
-// A GOAWAY that gRPC sends by itself, as balancers do, is no trouble either.
+// The agent also reconnects without logging after a transport-level GOAWAY, such as load balancers send.
 func TestGoAwayIsNoTrouble(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
@@ -456,7 +456,7 @@ func TestGoAwayIsNoTrouble(t *testing.T) {
 	cfg := w.config()
 	cfg.Servers = []string{l.Addr().String()}
 	agent := w.startSync(cfg)
-	for answered := 0; answered < 3; { // on a busy machine, a connection may grow old before the agent has answered
+	for answered := 0; answered < 3; { // on a busy machine, a connection may reach its maximum age before the agent responds
 		st := s.next(t)
 		_, opened := st.Recv()
 		sent := st.Send(w.update(1, 1))
@@ -470,8 +470,8 @@ func TestGoAwayIsNoTrouble(t *testing.T) {
 	}
 }
 
-// An agent carries the highest mark that any server sent to all the others, so that one whose store was rolled back learns of
-// it, and one that lacks a taint (decision D4); also a mark that came from a server with a later version than those that it talks to now.
+// An agent forwards the highest high-water mark it has received to a server with a lower one, so that the server can
+// detect a rolled-back store or a missed taint. The mark is sent once, and not back to the server it came from.
 func TestD9AgentsCarryTheHighestMark(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)

@@ -18,7 +18,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// pinned is an anchor that has pinned a key, of a domain that was another one before.
+// pinned returns an Anchor that has pinned key, for a CA that has migrated from old.test to new.test.
 func pinned(key ed25519.PrivateKey) *Anchor {
 	a := must(OpenAnchor(AnchorConfig{Domain: must(trust.ParseDomain("old.test"))}))
 	b := &chanceryv1.Bundle{TrustDomain: "new.test", Generation: 1, Roots: [][]byte{newRoot("own").Raw}, Kin: []*chanceryv1.DomainRoots{{TrustDomain: "old.test"}}}
@@ -49,7 +49,8 @@ func (d *Federation) text() string {
 	return strings.Join(out, " ")
 }
 
-// TestD6WhatIsSaidOfForeignDomains counts by the pinned key alone, over restarts, and never goes back.
+// TestD6WhatIsSaidOfForeignDomains checks that federated bundles are accepted only if they are well formed and signed
+// by the pinned key, that they survive a restart, and that they never revert to an older version.
 func TestD6WhatIsSaidOfForeignDomains(t *testing.T) {
 	key := newKey()
 	c := FederationConfig{File: filepath.Join(t.TempDir(), "federation"), Anchor: pinned(key)}
@@ -92,8 +93,8 @@ func TestD6WhatIsSaidOfForeignDomains(t *testing.T) {
 	}
 	take(signFederation(key, "new.test", 5, foreignBundle("a.test", 1, a), foreignBundle("b.test", 9)), "a.test/1/1 b.test/9/0")
 	take(signFederation(key, "new.test", 5, foreignBundle("a.test", 1, a), foreignBundle("b.test", 9)), "a.test/1/1 b.test/9/0")
-	take(signFederation(key, "new.test", 3, foreignBundle("a.test", 1, a), foreignBundle("b.test", 9)), "a.test/1/1 b.test/9/0") // another server has looked earlier
-	take(signFederation(key, "old.test", 4, foreignBundle("a.test", 1, a), foreignBundle("b.test", 9)), "a.test/1/1 b.test/9/0") // and before the migration ended
+	take(signFederation(key, "new.test", 3, foreignBundle("a.test", 1, a), foreignBundle("b.test", 9)), "a.test/1/1 b.test/9/0") // the same bundles at an older version
+	take(signFederation(key, "old.test", 4, foreignBundle("a.test", 1, a), foreignBundle("b.test", 9)), "a.test/1/1 b.test/9/0") // and from before the migration finished
 	if !refused(signFederation(key, "new.test", 4, foreignBundle("a.test", 1, a)), "version 5 was already seen") {
 		t.Error("a server that is behind is a liar")
 	}
@@ -120,7 +121,7 @@ func TestD6WhatIsSaidOfForeignDomains(t *testing.T) {
 		t.Errorf("after a restart known is %q", d.text())
 	}
 	refused(signFederation(key, "new.test", 5, foreignBundle("a.test", 1, a)), "version 6 was already seen")
-	take(signFederation(key, "new.test", 7), "") // federation has ended
+	take(signFederation(key, "new.test", 7), "") // all federation was removed
 	if d = OpenFederation(c); d.text() != "" {
 		t.Errorf("after a restart known is %q", d.text())
 	}
@@ -137,7 +138,8 @@ func TestD6WhatIsSaidOfForeignDomains(t *testing.T) {
 	}
 }
 
-// TestForeignFaultsOfTheFile: whatever fails, the file has the word before or the new one, and what counts is the new one.
+// TestForeignFaultsOfTheFile injects a fault at each step of writing the cache file. The file must hold the old or the
+// new bundles, the new ones must be in effect, and the next update must repair the file.
 func TestForeignFaultsOfTheFile(t *testing.T) {
 	key := newKey()
 	kept := pinned(key)
@@ -161,7 +163,7 @@ func TestForeignFaultsOfTheFile(t *testing.T) {
 			t.Errorf("%s: the file has %v", w.Failed(), left.current)
 		}
 		if !w.Dead() {
-			if err := d.Take(second); err != nil { // as with each update
+			if err := d.Take(second); err != nil { // every update repeats the message
 				t.Error(err)
 			}
 			if left := in(w.Copy()); left.text() != "a.test/1/1" {
@@ -196,7 +198,8 @@ func FuzzForeignParse(f *testing.F) {
 	})
 }
 
-// FuzzFederation is for what the key has signed: whatever it says, nothing that is no bundle is taken.
+// FuzzFederation checks that a correctly signed, arbitrary payload is either rejected or yields bundles with sorted,
+// distinct trust domains.
 func FuzzFederation(f *testing.F) {
 	key := newKey()
 	kept := pinned(key)

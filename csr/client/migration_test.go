@@ -18,7 +18,7 @@ import (
 
 var nextDomain = must(trust.ParseDomain("next.test"))
 
-// migrated is a bundle of the next domain, with what is left of the old one.
+// migrated returns a bundle of the new trust domain that also lists the old trust domain's remaining roots.
 func migrated(generation uint64, next *x509.Certificate, old ...*x509.Certificate) *chanceryv1.Bundle {
 	migrationBundles := &chanceryv1.DomainRoots{TrustDomain: td.String()}
 	for _, r := range old {
@@ -27,7 +27,7 @@ func migrated(generation uint64, next *x509.Certificate, old ...*x509.Certificat
 	return &chanceryv1.Bundle{TrustDomain: nextDomain.String(), Generation: generation, Roots: [][]byte{next.Raw}, Kin: []*chanceryv1.DomainRoots{migrationBundles}}
 }
 
-// lineAgent has pinned a key of the first world.
+// lineAgent returns the config of an agent that has pinned key under w's CA and connects to s.
 func lineAgent(t *testing.T, w *world, key ed25519.PrivateKey, s *signing) client.Config {
 	c := w.config()
 	c.Servers = []string{s.addr}
@@ -35,8 +35,9 @@ func lineAgent(t *testing.T, w *world, key ed25519.PrivateKey, s *signing) clien
 	return c
 }
 
-// TestD15AServerOfTheNextDomain: a server shows a certificate of any of the authority's trust domains, under a root of that domain; an agent
-// that slept through a migration finds out by the word of the pinned key alone.
+// TestD15AServerOfTheNextDomain checks that an agent accepts a server in any of the CA's trust domains, provided that
+// its certificate chains to a root of that domain. An agent that was offline during a migration learns of it from a
+// bundle signed by the pinned key. A rejected server gets no credentials.
 func TestD15AServerOfTheNextDomain(t *testing.T) {
 	before := newWorld(t)
 	after := newWorld(t)
@@ -53,7 +54,7 @@ func TestD15AServerOfTheNextDomain(t *testing.T) {
 		domain trust.Domain
 		by     *world
 		bundle *chanceryv1.Bundle
-		want   string // empty: it is taken
+		want   string // expected error; empty if the server is accepted
 	}{
 		"over":                      {nextDomain, after, migrated(3, after.made.Root), ""},
 		"under way":                 {nextDomain, after, migrated(3, after.made.Root, before.made.Root), ""},
@@ -69,7 +70,7 @@ func TestD15AServerOfTheNextDomain(t *testing.T) {
 			config := lineAgent(t, before, key, &signing{})
 			s := server(c.domain, c.by, c.bundle)
 			config.Servers = []string{s.addr}
-			if name == "the old one, over" { // it knows by now
+			if name == "the old one, over" { // the agent has already learned that the migration finished
 				must(config.Anchor.Offer(s.signed()))
 			}
 			if c.want != "" {
@@ -94,8 +95,9 @@ func TestD15AServerOfTheNextDomain(t *testing.T) {
 	}
 }
 
-// TestD15AFirstContactDuringAMigration: an agent that has pinned no key yet, and is told the one domain of the line by its config, takes a server of the
-// other, if the configured roots vouch for it and its bundle says that both are of one authority. It shows nothing before.
+// TestD15AFirstContactDuringAMigration checks that an agent with no pinned key, configured with the old trust domain,
+// accepts a server in the new one only if it verifies against the configured roots and its bundle lists both domains.
+// Otherwise the agent sends no token and pins no key.
 func TestD15AFirstContactDuringAMigration(t *testing.T) {
 	before := newWorld(t)
 	after := newWorld(t)
@@ -106,7 +108,7 @@ func TestD15AFirstContactDuringAMigration(t *testing.T) {
 	for name, c := range map[string]struct {
 		by     *world
 		bundle *chanceryv1.Bundle
-		want   string // empty: it is taken
+		want   string // expected error; empty if the server is accepted
 	}{
 		"under way":           {after, migrated(3, after.made.Root, before.made.Root), ""},
 		"over":                {after, migrated(3, after.made.Root), ""},
@@ -181,7 +183,7 @@ func TestD6ForeignDomainsAndNamingOverSync(t *testing.T) {
 		if r := st.push(&chanceryv1.SyncUpdate{Version: version, SignedBundle: s.signed(), Federation: step.m}); r.GetAcknowledged() != version || r.GetRefused() != "" {
 			t.Errorf("step %d: the agent says %v", i, r)
 		}
-		for deadline := time.Now().Add(patience.Limit); known() != step.want; time.Sleep(time.Millisecond) { // it is taken after the roots
+		for deadline := time.Now().Add(patience.Limit); known() != step.want; time.Sleep(time.Millisecond) { // federated bundles are applied after the roots
 			if time.Now().After(deadline) {
 				t.Fatalf("step %d: known is %d; want %d", i, known(), step.want)
 			}

@@ -25,7 +25,7 @@ func unknown(name string) *chanceryv1.ServiceIdentities {
 	return &chanceryv1.ServiceIdentities{Service: name, Unknown: true}
 }
 
-// text is what is known.
+// text formats the known identities of each service.
 func (t *NamingTable) text() string {
 	known, _ := t.Known()
 	var out []string
@@ -73,8 +73,8 @@ func hold(x *testing.T, t *NamingTable, names ...string) {
 	}
 }
 
-// TestD26TheLastWordStands until another one comes: of what was never said nothing is known, and silence is no word, nor is what cannot be
-// read.
+// TestD26TheLastWordStands checks that a service's last accepted identities stay in effect until a valid update
+// replaces them. Empty or invalid updates, and those for services without a subscription, change nothing.
 func TestD26TheLastWordStands(t *testing.T) {
 	var log strings.Builder
 	n := OpenNaming(NamingConfig{Logger: slog.New(slog.NewTextHandler(&log, nil))})
@@ -116,7 +116,7 @@ func TestWhatIsAskedFor(t *testing.T) {
 			t.Errorf("after %s asked for is %q", since, n.askedFor())
 		}
 		_, told = n.Asked()
-		hold(t, n, "foo/a") // nothing new
+		hold(t, n, "foo/a") // already subscribed
 		n.Take([]*chanceryv1.ServiceIdentities{said("foo/a", "spiffe://td/a"), said("foo/b", "spiffe://td/b")})
 		n.Drop("foo/a")
 		n.Drop("foo/b")
@@ -155,7 +155,7 @@ func TestAServiceIsWantedAgain(t *testing.T) {
 		time.Sleep(unsubscribeDelay)
 		n.sweep(time.Now())
 		n.sweep(time.Now())
-		n.Take([]*chanceryv1.ServiceIdentities{said("foo/a", "spiffe://td/new")}) // they do not know yet
+		n.Take([]*chanceryv1.ServiceIdentities{said("foo/a", "spiffe://td/new")}) // the server has not seen the unsubscription yet
 		hold(t, n, "foo/a")
 		if n.askedFor() != "foo/a" || n.text() != "foo/a=spiffe://td/new" {
 			t.Errorf("asked for is %q, known %q", n.askedFor(), n.text())
@@ -164,7 +164,7 @@ func TestAServiceIsWantedAgain(t *testing.T) {
 		if n.askedFor() != "foo/a foo/b" || n.text() != "foo/a=spiffe://td/new" {
 			t.Errorf("asked for is %q, known %q", n.askedFor(), n.text())
 		}
-		for i := range 3 * maxServices { // whom no server is asked for
+		for i := range 3 * maxServices { // subscriptions that are dropped before any server sees them
 			name := fmt.Sprintf("churn/%d", i)
 			hold(t, n, name)
 			n.Drop(name)
@@ -199,11 +199,12 @@ func TestThereIsRoomForSoMany(t *testing.T) {
 			}
 		}
 		synctest.Wait()
-		time.Sleep(time.Second) // for what is about to be told
+		time.Sleep(time.Second) // let the pending notification fire
 	})
 }
 
-// TestD26TheLastWordIsKept over restarts, and asked for anew.
+// TestD26TheLastWordIsKept checks that services' identities are restored from the cache file after a restart and
+// subscribed to again, and that an invalid file is logged and ignored.
 func TestD26TheLastWordIsKept(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "naming")
 	n := OpenNaming(NamingConfig{File: file})
@@ -234,7 +235,8 @@ func TestD26TheLastWordIsKept(t *testing.T) {
 	}
 }
 
-// TestNamingFaultsOfTheFile: whatever fails, the file has the word before or the new one.
+// TestNamingFaultsOfTheFile injects a fault at each step of writing the cache file. The file must hold the old or the
+// new identities, and the next save must repair it.
 func TestNamingFaultsOfTheFile(t *testing.T) {
 	in := func(dir string) *NamingTable { return OpenNaming(NamingConfig{File: filepath.Join(dir, "naming")}) }
 	one := func(n int, mode durabletest.Mode) int {

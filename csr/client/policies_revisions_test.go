@@ -18,7 +18,7 @@ import (
 	"github.com/chancery-project/chancery/policy/istio"
 )
 
-// at is how far AuthorizationPolicies of a cluster were read.
+// at returns an observed resource version for a cluster's AuthorizationPolicies.
 func at(cluster string, revision uint64) *chanceryv1.PolicyReading {
 	return &chanceryv1.PolicyReading{Cluster: cluster, Kind: istio.KindAuthorization, Revision: revision}
 }
@@ -33,7 +33,7 @@ func failing(cluster string, revision uint64) *chanceryv1.PolicyReading {
 	return r
 }
 
-// hear has a server say a set that was read so far.
+// hear delivers a policy set with the given resource versions, as a server would.
 func (t *PolicyTable) hear(x *testing.T, s *policy.Set, read ...*chanceryv1.PolicyReading) {
 	x.Helper()
 	data, err := s.Encode()
@@ -43,7 +43,7 @@ func (t *PolicyTable) hear(x *testing.T, s *policy.Set, read ...*chanceryv1.Poli
 	t.Take([]*chanceryv1.PolicySet{{Key: t.asked().GetKey(), Generation: s.Generation, Set: data, Readings: read}})
 }
 
-// told is what the server is told of a refusal.
+// told formats the newer resource versions and the rejections that the agent reports to the server.
 func (t *PolicyTable) told() string {
 	w := t.asked()
 	var out []string
@@ -56,8 +56,9 @@ func (t *PolicyTable) told() string {
 	return strings.Join(out, "; ")
 }
 
-// TestOlderSetsAreRefused: what a server has read less far than the one before is refused if it says something else, and is told to it; what says the same is
-// taken, and what is newer.
+// TestOlderSetsAreRefused checks that a set with a lower resource version than the agent has seen is rejected, and
+// reported to the server, if its content differs. A set with the same content, or with an equal or higher version, is
+// accepted.
 func TestOlderSetsAreRefused(t *testing.T) {
 	var log strings.Builder
 	p := newProxies()
@@ -80,7 +81,7 @@ func TestOlderSetsAreRefused(t *testing.T) {
 	n.hear(t, setFor(web, 91, "a", "deny"), at("east", 104))
 	eq(t, "told once it says the same, though of less", n.told(), "")
 	eq(t, "said", n.Status().Said, true)
-	n.hear(t, setFor(web, 92, "a"), at("east", 104)) // what is known never goes down
+	n.hear(t, setFor(web, 92, "a"), at("east", 104)) // the highest version seen is still 105
 	eq(t, "after an older word once more", p.enforced(), "[a deny]")
 	n.Take([]*chanceryv1.PolicySet{{Key: n.asked().GetKey(), Generation: 93, Set: []byte("{")}})
 	eq(t, "after what cannot be read the older word is no matter", n.Older(), false)
@@ -93,8 +94,8 @@ func TestOlderSetsAreRefused(t *testing.T) {
 	eq(t, "what is newer is taken", p.enforced(), "[c]")
 }
 
-// TestOlderIsByClusterAndKind: each cluster and kind counts by itself: what is said of one that is known says nothing of others; without any there is no
-// comparison; and the mesh, and keys that servers fetch, are not read there.
+// TestOlderIsByClusterAndKind checks that resource versions are compared separately for each cluster and kind, and only
+// for kinds whose content differs. A set without versions is accepted, and so is a change to the mesh config alone.
 func TestOlderIsByClusterAndKind(t *testing.T) {
 	p := newProxies()
 	n := p.open("", web, nil)
@@ -106,7 +107,7 @@ func TestOlderIsByClusterAndKind(t *testing.T) {
 	eq(t, "what both know is as new", p.enforced(), "[b]")
 	n.hear(t, setFor(web, 4, "c"), at("west", 49))
 	eq(t, "what was said of others stays known", p.enforced(), "[b]")
-	n.hear(t, setFor(web, 5, "c")) // an older server, or one that reads files alone
+	n.hear(t, setFor(web, 5, "c")) // as from an older release, or a server that reads only files
 	eq(t, "without a revision it is taken", p.enforced(), "[c]")
 	n.hear(t, setFor(web, 6, "d"), at("east", 99))
 	eq(t, "and what was known stays known", p.enforced(), "[c]")
@@ -138,7 +139,8 @@ func TestOlderIsByClusterAndKind(t *testing.T) {
 	eq(t, "a kind that is not known may be anything", p.set.Peer.Mode, policy.Permissive)
 }
 
-// TestAlike: neither the order of objects nor fetched keys count.
+// TestAlike checks that the comparison of sets ignores the order of objects, fetched JWKS and other kinds, but not
+// inline JWKS.
 func TestAlike(t *testing.T) {
 	request := func(name, uri, keys string) *policy.RequestAuthentication {
 		return &policy.RequestAuthentication{Ref: policy.Ref{Kind: istio.KindRequest, Namespace: "foo", Name: name}, Rules: []policy.JWTRule{{Issuer: "i", JWKSURI: uri, JWKS: keys}}}
@@ -193,7 +195,7 @@ func TestOlderPortPoliciesAreRefused(t *testing.T) {
 	eq(t, "Istio's kinds ignore ports", alike(served(1, "srv"), served(2, "srv", open), istio.KindAuthorization), true)
 }
 
-// lockedLog is read while the table runs.
+// lockedLog is a log buffer that is safe to read while the table runs.
 type lockedLog struct {
 	mu   sync.Mutex // guards text
 	text strings.Builder
@@ -211,8 +213,9 @@ func (l *lockedLog) String() string {
 	return l.text.String()
 }
 
-// TestOlderGrace: where servers that can read the cluster have nothing newer for olderGrace, as after a restore of the API server, what they say is taken, and
-// the log says why; of those that cannot it never is.
+// TestOlderGrace checks that a stale set is accepted, with an error in the log, once servers with working watches have
+// sent nothing newer for olderGrace, as after a restore of the API server. A stale set from a server whose watch is
+// failing is never accepted.
 func TestOlderGrace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log := &lockedLog{}
@@ -235,7 +238,7 @@ func TestOlderGrace(t *testing.T) {
 		}
 		n.hear(t, setFor(web, 1, "deny"), at("east", 300))
 		n.hear(t, setFor(web, 2), failing("east", 100))
-		after(3*olderGrace, "[deny]") // that server has lost its API server
+		after(3*olderGrace, "[deny]") // the server's watch is failing
 		n.hear(t, setFor(web, 2), at("east", 100))
 		after(olderGrace-time.Second, "[deny]")
 		eq(t, "errors so far", strings.Count(log.String(), "level=ERROR"), 0)
@@ -247,7 +250,7 @@ func TestOlderGrace(t *testing.T) {
 		n.hear(t, setFor(web, 3, "b"), at("east", 101))
 		eq(t, "its revisions count from then on", p.enforced(), "[b]")
 
-		// A server that fails meanwhile stops the clock; one that has something newer sets it back.
+		// A failing watch pauses the grace period, and a newer set resets it.
 		n.hear(t, setFor(web, 4, "c"), at("east", 50))
 		after(olderGrace/2, "[b]")
 		n.hear(t, setFor(web, 4, "c"), failing("east", 50))
@@ -265,7 +268,8 @@ func TestOlderGrace(t *testing.T) {
 		after(olderMinWait-time.Second, "[d]")
 		after(2*time.Second, "[f]")
 
-		// The time with servers that read is added up; that without any, or with one that cannot read, is not, whatever that one has.
+		// Time with servers whose watches work accumulates. Time without a server, or with one whose watch is failing,
+		// does not count, whichever set that server sends.
 		for _, stale := range []string{"g", "f", "g", "f"} {
 			n.hear(t, setFor(web, 8, "g"), at("east", 20))
 			after(olderGrace/5, "[f]")
@@ -281,13 +285,13 @@ func TestOlderGrace(t *testing.T) {
 	})
 }
 
-// TestOlderWithOtherLabels: a pod whose labels change gets their policies from a server that has read less far, too, unless that takes back what does not
-// go by those labels.
+// TestOlderWithOtherLabels checks that a pod whose labels have changed accepts a stale set for its new labels, unless
+// the set also changes policies that do not select by label, or weakens mTLS.
 func TestOlderWithOtherLabels(t *testing.T) {
 	isolated := web
 	isolated.Labels = map[string]string{"app": "isolated"}
 	type ports = map[uint16]policy.Mode
-	// The first policy, and a RequestAuthentication, go by the workload's labels.
+	// The first policy and a RequestAuthentication select the workload by its labels.
 	set := func(w policy.Workload, mode policy.Mode, p ports, names ...string) *policy.Set {
 		s := setFor(w, 1, names...)
 		s.Authorizations[0].Target.Labels = w.Labels
@@ -318,7 +322,8 @@ func TestOlderWithOtherLabels(t *testing.T) {
 	}
 }
 
-// TestOlderOverRestarts: how far policies were read is kept with them; a file of an older agent has none.
+// TestOlderOverRestarts checks that resource versions are cached with the policies and still reject stale sets after a
+// restart. A file without versions, from an older agent, loads; one with invalid versions does not.
 func TestOlderOverRestarts(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "policies")
 	p := newProxies()
@@ -326,7 +331,7 @@ func TestOlderOverRestarts(t *testing.T) {
 	n.hear(t, setFor(web, 1, "deny"), at("east", 300), at("west", 7))
 	n.save()
 	n.hear(t, setFor(web, 2, "deny"), at("east", 400))
-	n.save() // that changed alone
+	n.save() // only the resource version changed
 	p = newProxies()
 	n = p.open(file, web, nil)
 	n.hear(t, setFor(web, 1), at("east", 399))
@@ -356,7 +361,8 @@ func TestOlderOverRestarts(t *testing.T) {
 	}
 }
 
-// TestReadingsAreBounded: a set that says more of how far was read than there is room for is refused, and what is known does not grow.
+// TestReadingsAreBounded checks that a set with too many, duplicate or malformed resource versions is rejected, and
+// that the agent remembers at most maxReadings versions.
 func TestReadingsAreBounded(t *testing.T) {
 	p := newProxies()
 	n := p.open("", web, nil)

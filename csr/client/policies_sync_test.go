@@ -65,7 +65,7 @@ func TestPoliciesOverSync(t *testing.T) {
 		set := &policy.Set{Generation: generation, Workload: workload, Mesh: policy.Mesh{RootNamespace: "istio-system", TrustDomains: []string{"td"}, Paths: policy.PathBase}, Peer: policy.PeerModes{Mode: mode}}
 		return &chanceryv1.SyncUpdate{Policies: []*chanceryv1.PolicySet{{Key: first[0].GetKey(), Generation: generation, Set: must(set.Encode())}}}
 	}
-	// until reads what the agent says until it has acknowledged a generation.
+	// until reads the agent's requests until one acknowledges the generation.
 	until := func(generation uint64) {
 		t.Helper()
 		for {
@@ -100,14 +100,14 @@ func TestPoliciesOverSync(t *testing.T) {
 	if x := st.request().GetWorkloads(); len(x) != 1 || x[0].GetAcknowledged() != 0 || x[0].GetKey() != first[0].GetKey() {
 		t.Errorf("at another server it begins with %v", x)
 	}
-	if err := st.Send(say(3, policy.Strict)); err != nil { // the same, by that server's count
+	if err := st.Send(say(3, policy.Strict)); err != nil { // the same policies, under this server's generation number
 		t.Fatal(err)
 	}
 	until(3)
 }
 
-// TestAgentLeavesAServerWithOlderPolicies: where a server has read less of policies than another one, and stays so, the agent goes to another server; of an older
-// server, which does not say how far it has read, it takes the word.
+// TestAgentLeavesAServerWithOlderPolicies checks that an agent switches servers when its server keeps sending stale
+// policies, and that it accepts a set without resource versions, as older releases send.
 func TestAgentLeavesAServerWithOlderPolicies(t *testing.T) {
 	w := newWorld(t)
 	key := bundleKey()

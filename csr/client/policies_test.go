@@ -20,7 +20,7 @@ import (
 
 var web = policy.Workload{Namespace: "foo", ServiceAccount: "web", Name: "web-1", Labels: map[string]string{"app": "web"}}
 
-// proxies enforce what a table brings, and acknowledge it when they are told to.
+// proxies is a fake enforcer for a PolicyTable. The test sets its acknowledgment state with say.
 type proxies struct {
 	mu      sync.Mutex
 	set     *policy.Set
@@ -70,7 +70,7 @@ func (p *proxies) open(file string, w policy.Workload, log *strings.Builder) *Po
 	return OpenPolicies(c)
 }
 
-// enforced is which policies count.
+// enforced formats the names of the policies in effect.
 func (p *proxies) enforced() string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -114,8 +114,9 @@ func eq[T comparable](t *testing.T, what string, got, want T) {
 	}
 }
 
-// TestPoliciesD26TheLastWordStands: also over a restart; of what was never said nothing is known; what cannot be read or enforced changes nothing, and is
-// said to the server; and what was kept for another workload does not count.
+// TestPoliciesD26TheLastWordStands checks that the last accepted policy set stays in effect, also across a restart. A
+// set that is malformed, unenforceable or for another workload changes nothing, and the last two are reported to the
+// server. A cached set for another workload is ignored.
 func TestPoliciesD26TheLastWordStands(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "bundle.policies")
 	var log strings.Builder
@@ -185,7 +186,8 @@ func TestPoliciesD26TheLastWordStands(t *testing.T) {
 	eq(t, "what cannot be enforced any more", p.enforced(), "nothing is known")
 }
 
-// A generation is acknowledged when all have it that came from the server that is talked to; what has not changed is not enforced again.
+// A generation from the current server is acknowledged once all consumers have it. An unchanged set is not enforced
+// again.
 func TestAcknowledgements(t *testing.T) {
 	p := newProxies()
 	n := p.open("", web, nil)
@@ -250,7 +252,7 @@ func TestOtherLabels(t *testing.T) {
 	eq(t, "a gateway is said", n.asked().GetGateway(), `{"name":"gw","class":"istio"}`)
 }
 
-// Run writes what is new, tries again what failed, and has acknowledgements told at most a few times a second.
+// Run saves new policies, retries a failed write, and reports acknowledgments at most a few times a second.
 func TestRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
@@ -274,7 +276,7 @@ func TestRun(t *testing.T) {
 		eq(t, "it is written in the end", q.enforced(), "[a]")
 
 		told := 0
-		for i := range 100 { // within a second
+		for i := range 100 { // 100 changes in one second
 			_, changed := n.Asked()
 			p.say(PolicyState{Taken: uint64(i), Consumers: 1})
 			time.Sleep(10 * time.Millisecond)
@@ -302,7 +304,8 @@ func TestRun(t *testing.T) {
 	})
 }
 
-// TestPoliciesFaultsOfTheFile: whatever fails, the file has the policies before or the new ones.
+// TestPoliciesFaultsOfTheFile injects a fault at each step of writing the cache file. The file must hold the old or the
+// new policies, and the next save must repair it.
 func TestPoliciesFaultsOfTheFile(t *testing.T) {
 	kept := func(dir string) string {
 		p := newProxies()

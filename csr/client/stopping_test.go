@@ -15,8 +15,8 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// TestStopsWithAnUpdateInHand: an agent that is told to stop while an update was read that it has not looked at yet, and that it has something to say
-// itself, ends nevertheless.
+// TestStopsWithAnUpdateInHand checks that Sync returns when it is canceled while it has both an unprocessed update and
+// a request to send.
 func TestStopsWithAnUpdateInHand(t *testing.T) {
 	synctest.Test(t, testStopsWithAnUpdateInHand)
 }
@@ -52,15 +52,15 @@ func testStopsWithAnUpdateInHand(t *testing.T) {
 	}()
 	st := s.next(t)
 	st.request()
-	for range 2 { // the second is read while the first is worked on
+	for range 2 { // the second update is received while the first is being processed
 		if err := st.Send(&chanceryv1.SyncUpdate{}); err != nil {
 			t.Fatal(err)
 		}
 	}
 	<-busy
-	synctest.Wait() // for the second to be read
+	synctest.Wait() // until the second update has been received
 	cancel()
-	synctest.Wait() // and for its reader to see the end
+	synctest.Wait() // until the receiving goroutine has seen the cancellation
 	close(free)
 	select {
 	case err := <-ended:

@@ -24,7 +24,8 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// TestList: what the document lists, with what each told by its log, whatever name it bore.
+// TestList checks that ListReplicas returns the replicas in the authority document, each matched to its status record
+// by log ID rather than by name.
 func TestList(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "log")
 	if _, err := issuelog.Create(dir, "cluster.local/chancery/log/16777217"); err != nil {
@@ -78,7 +79,7 @@ func TestStatusFromSeveralAtOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	var own *board.Board
-	for i := range 6 { // five others: the list is longer than what it was grown to
+	for i := range 6 { // five other replicas, so that their slice has spare capacity
 		own = board.Open(board.Config{Store: st, Sealer: sealer, Domain: td, Replica: fmt.Sprintf("ca-%d", i), Format: document.Format, Logger: slog.New(slog.DiscardHandler)})
 		own.Own(func(n *board.Note) { n.LogID = 1<<24 + uint32(i) })
 		if err := own.Write(t.Context()); err != nil {
@@ -129,7 +130,7 @@ func TestMissingLeaderNamesTheHolderOfTheLease(t *testing.T) {
 	})
 }
 
-// TestMetrics: what monitoring needs to tell a store or a server that is gone.
+// TestMetrics checks the metrics with which monitoring detects a failing store or a missing replica.
 func TestMetrics(t *testing.T) {
 	at := timestamppb.New(time.Unix(1_800_000_000, 0))
 	doc := document.New()

@@ -44,8 +44,8 @@ func bundleOf(t *testing.T, n int) *trust.Bundle {
 	return b
 }
 
-// TestRootsFileFollows: it is made, written anew when the roots change, left alone when they do not, and tried again when that fails,
-// with one word in the log.
+// TestRootsFileFollows checks that the roots file is created, and rewritten only when the roots change, including at
+// shutdown. A failed write is retried and logged once.
 func TestRootsFileFollows(t *testing.T) {
 	one := bundleOf(t, 1)
 	two := bundleOf(t, 2)

@@ -35,7 +35,8 @@ func TestParse(t *testing.T) {
 	}
 }
 
-// TestD3ReadersAtLeast: a bundle endpoint's readers get their time whatever the field says, and more if it says so.
+// TestD3ReadersAtLeast checks that AtLeast raises rotation.readers to the minimum that a bundle endpoint needs, and
+// leaves longer or invalid values unchanged.
 func TestD3ReadersAtLeast(t *testing.T) {
 	for readers, want := range map[string]string{"": "25m0s", "0s": "25m0s", "24m": "25m0s", "26m": "26m", "x": "x", "-1s": "-1s"} {
 		if got := (RotationConfig{Readers: readers}).AtLeast(25 * time.Minute).Readers; got != want {

@@ -20,7 +20,9 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// TestLatestEnd: the end of the phase as its gates say, or as it was estimated, and all phases after it.
+// TestLatestEnd checks the estimate of a rotation's latest completion: the deadline of the current phase's gates plus
+// the maximum durations of the later phases. There is no estimate if an open gate has no deadline or the rotation is
+// paused.
 func TestLatestEnd(t *testing.T) {
 	now := time.Date(2026, 11, 30, 12, 0, 0, 0, time.UTC)
 	plan := []staged.PlannedPhase{
@@ -31,9 +33,9 @@ func TestLatestEnd(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		phase document.Phase
-		since time.Duration // ago
+		since time.Duration // how long ago the phase began
 		gates []stages.Gate
-		want  time.Duration // from now; 0: it cannot be told
+		want  time.Duration // from now; 0 if there is no estimate
 	}{
 		{"all has passed", document.PhaseDistribute, time.Minute, []stages.Gate{{Passed: true}}, 61 * time.Minute},
 		{"a gate without an end", document.PhaseDistribute, time.Minute, []stages.Gate{open}, 0},
@@ -50,7 +52,7 @@ func TestLatestEnd(t *testing.T) {
 	} {
 		e := estimate{plan, &staged.Status{Rotation: &document.Rotation{Phase: c.phase, Since: now.Add(-c.since)}, Gates: c.gates}, now}
 		at, ok := e.latest("")
-		if c.name == "an end that is over" { // it passes with the next look
+		if c.name == "an end that is over" { // the gate passes at the next evaluation
 			if !ok || !at.Equal(now) {
 				t.Errorf("%s: %s, %t", c.name, at, ok)
 			}
@@ -85,7 +87,8 @@ func TestPlanSaysThatTheStatusRecordIsMissing(t *testing.T) {
 	})
 }
 
-// TestBadRequestsAreRefused, with what would be right.
+// TestBadRequestsAreRefused checks that an invalid rotation kind, reason or gate override is rejected with an error
+// that names the valid choices.
 func TestBadRequestsAreRefused(t *testing.T) {
 	for _, c := range []struct{ kind, reason, want string }{
 		{"", "", `cannot rotate ""; use root or issuer`},
@@ -125,11 +128,12 @@ func TestBecauseIsBounded(t *testing.T) {
 	}
 }
 
-// TestMigrationRequests: what names another trust domain, and who has it first.
+// TestMigrationRequests checks how a migration's target trust domain, share and namespaces are parsed, validated and
+// reported.
 func TestMigrationRequests(t *testing.T) {
 	for _, c := range []struct {
 		q    *chanceryv1.StartRotationRequest
-		want string // or what is wrong
+		want string // the parsed migration, or the expected error
 	}{
 		{&chanceryv1.StartRotationRequest{Kind: "root"}, "<nil>"},
 		{&chanceryv1.StartRotationRequest{Kind: "root", ToDomain: "new"}, "&{new 100 []}"},
@@ -157,7 +161,8 @@ func TestMigrationRequests(t *testing.T) {
 	}
 }
 
-// TestFormerNames: an agent with many names is told in one line.
+// TestFormerNames checks that an agent's uses of a former trust domain are reported in one entry, with a long list of
+// names truncated.
 func TestFormerNames(t *testing.T) {
 	uses := FormerUses(func(d trust.Domain) ([]agents.Former, int) {
 		return []agents.Former{{Agent: "agent a", Names: []string{d.URI()}}, {Agent: "agent b", Names: []string{"1", "2", "3", "4", "5", "6", "7"}}}, 9
@@ -170,7 +175,7 @@ func TestFormerNames(t *testing.T) {
 	}
 }
 
-// TestD24ConfigsThatRefuse: what is an alias, or federated, cannot become the own trust domain.
+// TestD24ConfigsThatRefuse checks that a migration to an alias or to a federated trust domain is refused.
 func TestD24ConfigsThatRefuse(t *testing.T) {
 	var all []trust.Domain
 	for _, name := range []string{"alias", "foreign", "new"} {

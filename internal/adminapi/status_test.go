@@ -27,7 +27,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// parts makes the parts of a server in a directory.
+// parts creates the components of a server in a temporary directory.
 func parts(t *testing.T) ReportConfig {
 	t.Helper()
 	c, _ := partsWithStore(t)
@@ -75,7 +75,7 @@ func partsWithStore(t *testing.T) (ReportConfig, store.Store) {
 	}, st
 }
 
-// gone is a key in a store that has lost it.
+// gone is a key that is missing from its key store.
 var gone = keys.Watched{Name: "issuer gone", Open: func(context.Context) (crypto.Signer, error) { return nil, keys.ErrNotFound }}
 
 func ask(t *testing.T, r *Reporter, actor string) *chanceryv1.GetStatusResponse {
@@ -131,7 +131,7 @@ func TestStatusSaysWhatThePartsSay(t *testing.T) {
 	if o := resp.GetOutcomes(); len(o) != 2 || o[0].GetOutcome() != "BUSY" || o[0].GetMinute() != 2 || o[1].GetOutcome() != "ok" || o[1].GetTotal() != 1 {
 		t.Errorf("outcomes: %v", o)
 	}
-	if l := resp.GetIssuanceLog(); l.GetDir() != c.IssuanceLog || l.GetSize() == 0 || l.GetError() != "" { // init's intents
+	if l := resp.GetIssuanceLog(); l.GetDir() != c.IssuanceLog || l.GetSize() == 0 || l.GetError() != "" { // the log has the entries from Init
 		t.Errorf("issuance log: %v", l)
 	}
 	if a := resp.GetAuditLog(); a.GetPath() != c.AuditLog || a.GetSize() == 0 || a.GetError() != "" || a.GetMoved() {
@@ -148,15 +148,15 @@ func TestStatusSaysWhatThePartsSay(t *testing.T) {
 	}
 }
 
-// TestD14StatusIsNotedOnceAnHour: who asks goes into the audit log, once an hour for each actor; and a log that cannot be
-// written does not keep anybody from learning so.
+// TestD14StatusIsNotedOnceAnHour checks that status calls are audited at most once an hour per actor, and that status
+// still works, and reports the problem, when the audit log has been moved or cannot be written.
 func TestD14StatusIsNotedOnceAnHour(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := parts(t)
 		r := NewReporter(c)
 		noted := func() int {
 			t.Helper()
-			time.Sleep(time.Second) // for the next commit
+			time.Sleep(time.Second) // wait for the next audit log commit
 			data, err := os.ReadFile(c.AuditLog)
 			if err != nil {
 				t.Fatal(err)
@@ -188,7 +188,7 @@ func TestD14StatusIsNotedOnceAnHour(t *testing.T) {
 		}
 		c.Log.Reopen()
 		time.Sleep(time.Hour)
-		ask(t, r, "unix:root") // whose line cannot be written
+		ask(t, r, "unix:root") // writing this call's audit record fails
 		time.Sleep(time.Second)
 		if got := ask(t, r, "unix:root").GetAuditLog().GetError(); !strings.Contains(got, "is a directory") {
 			t.Errorf("a log that cannot be written is told as %q", got)

@@ -33,7 +33,7 @@ var (
 	web    = must(trust.ParseID("spiffe://td/ns/foo/sa/web"))
 )
 
-// authority is a root that issues.
+// authority is a root CA that signs SVIDs directly.
 type authority struct {
 	root *x509.Certificate
 	key  *ecdsa.PrivateKey
@@ -56,7 +56,7 @@ func bundleOf(generation uint64, all ...authority) *trust.Bundle {
 	return must(trust.NewBundle(domain, generation, roots))
 }
 
-// world is a keeper in a bubble, and who issues to it.
+// world is an IdentityManager with a fake CA, for use in a synctest bubble.
 type world struct {
 	*IdentityManager
 	pinned bool
@@ -65,7 +65,7 @@ type world struct {
 	by     authority
 	bundle *trust.Bundle
 	fail   error
-	n      int64 // SVIDs that were issued
+	n      int64 // number of SVIDs issued
 }
 
 func (w *world) set(by authority, b *trust.Bundle, fail error) {
@@ -103,7 +103,7 @@ func (w *world) issue(_ context.Context, key crypto.Signer) (rotate.Issued, erro
 
 func (w *world) Pinned() bool { return w.pinned }
 
-// startWorld runs a keeper that has an SVID of an authority, and the first generation of its bundle.
+// startWorld runs an IdentityManager that has an SVID signed by the given authority, and generation 1 of its bundle.
 func startWorld(t *testing.T, by authority) *world {
 	t.Helper()
 	w := &world{by: by, bundle: bundleOf(1, by)}
@@ -129,8 +129,8 @@ func (w *world) shows(t *testing.T, generation uint64, leaf, root authority) {
 	}
 }
 
-// TestD6AnAgentThatMissedTheReissue: the root above the SVID in use has left the bundle. Another SVID is asked for at once, and the
-// bundle comes with it: a working identity is not taken apart, and the agent is not stuck.
+// TestD6AnAgentThatMissedTheReissue checks that a bundle without the current SVID's root triggers a renewal. The agent
+// keeps its working SVID and bundle until it can install the new ones together.
 func TestD6AnAgentThatMissedTheReissue(t *testing.T) {
 	cryptotest.SetGlobalRandom(t, 1)
 	synctest.Test(t, func(t *testing.T) {
@@ -156,8 +156,8 @@ func TestD6AnAgentThatMissedTheReissue(t *testing.T) {
 	})
 }
 
-// TestD6RootsDoNotWaitForEver: if there is no other SVID, what the pinned key has signed counts after a minute; a server's mere word
-// never does (invariant 7).
+// TestD6RootsDoNotWaitForEver checks that, if renewal keeps failing, a bundle without the current SVID's root takes
+// effect after a minute when the agent has a pinned bundle key, and not when it has none.
 func TestD6RootsDoNotWaitForEver(t *testing.T) {
 	for _, pinned := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
@@ -166,7 +166,7 @@ func TestD6RootsDoNotWaitForEver(t *testing.T) {
 			w := startWorld(t, old)
 			w.pinned = pinned
 			w.set(next, nil, errors.New("this issuer is tainted: come with a token"))
-			for range 6 { // as Sync does
+			for range 6 { // retry, as Sync does
 				if err := w.apply(bundleOf(3, next)); err == nil {
 					t.Error("it was taken at once")
 				}
@@ -215,7 +215,8 @@ func TestRootsDoNotWaitForARevokedIdentity(t *testing.T) {
 	}
 }
 
-// TestD6ReissueOnceForEachSVID: of a named issuer's SVIDs each is replaced once, within the time that was given; others stay.
+// TestD6ReissueOnceForEachSVID checks that a reissue request replaces an SVID of a listed issuer once, within the
+// deadline, and leaves SVIDs of other issuers alone.
 func TestD6ReissueOnceForEachSVID(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		old := newAuthority("old")
@@ -227,14 +228,14 @@ func TestD6ReissueOnceForEachSVID(t *testing.T) {
 			t.Errorf("%d SVIDs: one of another issuer was replaced", n)
 		}
 		w.reissue([][]byte{next.root.SubjectKeyId, old.root.SubjectKeyId}, 2*time.Second)
-		for range 5 { // as often as it is said
+		for range 5 { // repeating the request has no further effect
 			w.reissue([][]byte{old.root.SubjectKeyId}, 2*time.Second)
 		}
 		time.Sleep(2 * time.Second)
 		if n := w.issued(); n != 2 {
 			t.Errorf("%d SVIDs within the time", n)
 		}
-		// A server that does not know yet has signed by the old issuer again: that one counts, too.
+		// The new SVID is from the old issuer again, as from a lagging server, so it must be replaced too.
 		w.set(next, bundleOf(2, old, next), nil)
 		w.reissue([][]byte{old.root.SubjectKeyId}, 2*time.Second)
 		time.Sleep(2 * time.Second)
@@ -249,8 +250,8 @@ func TestD6ReissueOnceForEachSVID(t *testing.T) {
 	})
 }
 
-// TestD6ReissueDoesNotGoRound: one server asks for SVIDs to be replaced whose issuer another signs with still. The agent goes on asking,
-// ever more seldom, and is as quick as before once the new issuer is there.
+// TestD6ReissueDoesNotGoRound checks that the agent backs off when it is asked to replace an SVID but keeps getting one
+// from the same issuer. A request that names a different issuer is not delayed.
 func TestD6ReissueDoesNotGoRound(t *testing.T) {
 	cryptotest.SetGlobalRandom(t, 1)
 	synctest.Test(t, func(t *testing.T) {
@@ -258,7 +259,7 @@ func TestD6ReissueDoesNotGoRound(t *testing.T) {
 		next := newAuthority("next")
 		w := startWorld(t, old)
 		issuers := [][]byte{old.root.SubjectKeyId}
-		for range 600 { // Sync says it whenever the SVID changes
+		for range 600 { // Sync repeats the request whenever the SVID changes
 			w.reissue(issuers, 2*time.Second)
 			time.Sleep(time.Second)
 		}
@@ -277,7 +278,8 @@ func TestD6ReissueDoesNotGoRound(t *testing.T) {
 	})
 }
 
-// TestD1WhatIsReported: the lowest generation of the agent and its consumers, and all issuers that one of them may present still.
+// TestD1WhatIsReported checks that the agent reports the lowest bundle generation among itself and its consumers, and
+// every issuer whose SVIDs they may still present.
 func TestD1WhatIsReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		table := must(consumers.Open(consumers.Config{File: filepath.Join(t.TempDir(), "consumers")}))

@@ -7,8 +7,8 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// TestInvariant6ViewOfOneIdentity: a view is made once for each identity, and shows none where there is none, also
-// after there was one.
+// TestInvariant6ViewOfOneIdentity checks that a new view is built only when the identity changes, and that the view is
+// empty whenever there is no identity.
 func TestInvariant6ViewOfOneIdentity(t *testing.T) {
 	bundle := new(trust.Bundle)
 	a := &trust.Identity{Bundle: bundle}

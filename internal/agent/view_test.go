@@ -28,13 +28,14 @@ import (
 
 func domainOf(name string) trust.Domain { return must(trust.ParseDomain(name)) }
 
-// rootOf makes the root of a trust domain.
+// rootOf creates a root certificate for a trust domain.
 func rootOf(t *testing.T, log *audit.Log, name string) *x509.Certificate {
 	return must(ca.Create(t.Context(), ca.CreateConfig{Domain: domainOf(name), LogID: ca.MinLogID + 1, Log: log})).Root
 }
 
-// TestD24AViewOfAllThatIsKnown: the own bundle with its kin, foreign ones that are none of the own, the config's word on a service before the
-// server's; and whoever waits is woken for each change.
+// TestD24AViewOfAllThatIsKnown checks that the SDS view has the local bundle with its migration bundles, the federated
+// bundles of other trust domains, and services' identities. Configured services are not requested from the server, and
+// each change wakes waiters.
 func TestD24AViewOfAllThatIsKnown(t *testing.T) {
 	log := must(audit.Open(filepath.Join(t.TempDir(), "audit.jsonl")))
 	defer log.Close()
@@ -131,7 +132,8 @@ func TestD24AViewOfAllThatIsKnown(t *testing.T) {
 	}
 }
 
-// TestWhatIsNamed: contexts of trust domains that nobody knows, and names of those that the own one was, or is about to leave.
+// TestWhatIsNamed checks that namesOf reports requested trust domains that are unknown, and resource names in a former
+// or migrating trust domain, with limits on their number and length.
 func TestWhatIsNamed(t *testing.T) {
 	log := must(audit.Open(filepath.Join(t.TempDir(), "audit.jsonl")))
 	defer log.Close()

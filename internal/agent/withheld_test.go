@@ -19,8 +19,8 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// TestD23WithheldCRLsAreTold: an agent acknowledges CRLs that it took over and does not serve; the server must hear that nobody
-// behind it enforces them.
+// TestD23WithheldCRLsAreTold checks that an agent that accepts CRLs but withholds them from its proxies reports that,
+// so the server knows that they are not enforced.
 func TestD23WithheldCRLsAreTold(t *testing.T) {
 	must := func(err error) {
 		t.Helper()

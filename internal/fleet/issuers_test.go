@@ -18,7 +18,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// lame is a store that takes no change while it is told so.
+// lame is a store whose writes fail while down is set.
 type lame struct {
 	store.Store
 	down bool
@@ -31,8 +31,9 @@ func (l *lame) Replace(ctx context.Context, old, next uint64, data []byte) error
 	return l.Store.Replace(ctx, old, next, data)
 }
 
-// TestIssuersBelowAreNotedBeforeTheyAreGiven: each is in the document by then, where it outlives this process and is seen by all replicas;
-// without the store, or under a root that is not in use any more, none is given.
+// TestIssuersBelowAreNotedBeforeTheyAreGiven checks that a downstream CA's issuer is recorded in the stored authority
+// document before it is returned. Signing is refused during a migration, when the store is unavailable, and under a
+// tainted root.
 func TestIssuersBelowAreNotedBeforeTheyAreGiven(t *testing.T) {
 	dir := t.TempDir()
 	td := must(trust.ParseDomain("cluster.local"))

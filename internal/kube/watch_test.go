@@ -20,8 +20,8 @@ import (
 	"github.com/chancery-project/chancery/test/patience"
 )
 
-// TestConnectionsThatEndAtOnce: what takes connections and says nothing on them, as a load balancer before an API server that is away, is no API server that can
-// be followed; and one that is back is.
+// TestConnectionsThatEndAtOnce checks that a watch reports an error while its connections are closed without a
+// response, as by a load balancer whose API server is down, and that it recovers afterwards.
 func TestConnectionsThatEndAtOnce(t *testing.T) {
 	var away atomic.Bool
 	away.Store(true)
@@ -46,7 +46,7 @@ func TestConnectionsThatEndAtOnce(t *testing.T) {
 			t.Error("bookmarks are not asked for")
 		}
 		bookmark := `{"type":"BOOKMARK","object":{"kind":"ConfigMap","apiVersion":"v1","metadata":{"resourceVersion":"%s"%s}}}` + "\n"
-		if q.URL.Query().Get("sendInitialEvents") == "true" { // a list by other means
+		if q.URL.Query().Get("sendInitialEvents") == "true" { // a streaming list
 			fmt.Fprintf(w, bookmark, "7", `,"annotations":{"k8s.io/initial-events-end":"true"}`)
 		}
 		fmt.Fprintf(w, bookmark, "9", "")
@@ -62,7 +62,7 @@ func TestConnectionsThatEndAtOnce(t *testing.T) {
 	w := &Watch{
 		Client: client, Scheme: scheme.Scheme, Resource: "configmaps", Object: &corev1.ConfigMap{}, List: func() runtime.Object { return &corev1.ConfigMapList{} },
 		Put: func(runtime.Object) {}, Drop: func(runtime.Object) {}, Replace: func([]runtime.Object) {}, Logger: slog.New(slog.DiscardHandler),
-		Version: func(version string, listed bool) { // one at a time
+		Version: func(version string, listed bool) { // never called concurrently
 			if len(versions) == 0 && (version != "7" || !listed) {
 				t.Errorf("first it is told that %s was read, listed %t", version, listed)
 			}

@@ -17,12 +17,12 @@ import (
 	"github.com/chancery-project/chancery/internal/policies/manifests"
 )
 
-// place is a directory with a watcher on it and on one file elsewhere.
+// place is a fixture with a Watcher on one directory and on one file outside it.
 type place struct {
 	t         *testing.T
 	dir, file string
 	w         *Watcher
-	have      map[string]string // what was taken and is not gone, by base name
+	have      map[string]string // contents of the currently loaded files, by base name
 }
 
 func newPlace(t *testing.T) *place {
@@ -101,7 +101,8 @@ func TestFollowsFiles(t *testing.T) {
 	p.look(true, "", "a.yaml=22", "c.yaml=within", "one=x")
 }
 
-// TestLastGood: what cannot be read, or is not taken, is not gone.
+// TestLastGood checks that a file's last good version stays loaded when the file becomes invalid or too large, or when
+// a configured path disappears.
 func TestLastGood(t *testing.T) {
 	p := newPlace(t)
 	p.write("a.yaml", "1")
@@ -130,7 +131,8 @@ func TestLastGood(t *testing.T) {
 	}
 }
 
-// TestTroubleLastsAsLongAsItsCause, also of a file that the config names itself, and of one that comes back as it was.
+// TestTroubleLastsAsLongAsItsCause checks that a failure is reported for as long as its cause persists, also for a file
+// that is configured directly, and is cleared when the file returns unchanged.
 func TestTroubleLastsAsLongAsItsCause(t *testing.T) {
 	p := newPlace(t)
 	must := func(errs ...error) {
@@ -160,7 +162,8 @@ func TestTroubleLastsAsLongAsItsCause(t *testing.T) {
 	p.look(false, "not a regular file", all...)
 }
 
-// TestSwappedFolders: as a ConfigMap's volume is changed, by a symlink that points elsewhere; sizes and times may stay.
+// TestSwappedFolders checks that the watcher detects the symlink swap that updates a ConfigMap volume, even if file
+// sizes and modification times stay the same.
 func TestSwappedFolders(t *testing.T) {
 	p := newPlace(t)
 	p.write(p.file, "x")
@@ -188,7 +191,8 @@ func TestSwappedFolders(t *testing.T) {
 	}
 }
 
-// TestSaysWhatCounts: the log tells what was taken before from what never was, and that nothing counts before all was taken once.
+// TestSaysWhatCounts checks that the log states the effect of an invalid file: at startup no policy file takes effect;
+// later, the file's last good version stays in effect, or the file is ignored if it has none.
 func TestSaysWhatCounts(t *testing.T) {
 	p := newPlace(t)
 	var log bytes.Buffer

@@ -27,8 +27,8 @@ func keyed(s *policy.Set) bool {
 	return s != nil && len(s.Requests) == 1 && strings.Contains(s.Requests[0].Rules[0].JWKS, "f83OJ3D2xF1Bg8vub9tLe1gHMzV76e8Tus9uPHvRVEU")
 }
 
-// TestKeysOverRestarts: keys that were fetched are in the sets; also after a restart while their server is gone, so that no agent is told of none; also
-// where the object is not valid any more, and its last good state counts.
+// TestKeysOverRestarts checks that fetched JWKS are included in policy sets, and stay there when the object becomes
+// invalid and after a restart during which the JWKS endpoint is down.
 func TestKeysOverRestarts(t *testing.T) {
 	var asked atomic.Int64
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -82,7 +82,7 @@ func TestKeysOverRestarts(t *testing.T) {
 	}
 }
 
-// TestKeysThatFailAreTold: the object's status says why its keys are not there, not only that they are being fetched.
+// TestKeysThatFailAreTold checks that an object's status has a warning with the reason why its JWKS cannot be fetched.
 func TestKeysThatFailAreTold(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusBadGateway) }))
 	defer server.Close()
@@ -101,7 +101,8 @@ func TestKeysThatFailAreTold(t *testing.T) {
 	}
 }
 
-// TestKeysOnABadDisk: whichever step of storing keys fails, the file has the former keys or the new ones, and they are stored in the end.
+// TestKeysOnABadDisk fails each step of writing the JWKS cache file. The file must hold the old or the new keys, and a
+// retry must succeed.
 func TestKeysOnABadDisk(t *testing.T) {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "keys.json")
@@ -150,7 +151,8 @@ func TestKeysOnABadDisk(t *testing.T) {
 	}
 }
 
-// TestNewKeysOfAnInvalidObject: new keys come to the last good state of an object where that is, not where the state would be that is not valid.
+// TestNewKeysOfAnInvalidObject checks that newly fetched keys reach the workloads selected by an object's last good
+// version, even though its current, invalid version has a different selector.
 func TestNewKeysOfAnInvalidObject(t *testing.T) {
 	var next atomic.Bool
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {

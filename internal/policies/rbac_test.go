@@ -27,7 +27,7 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(apiserver.Run(m)) }
 
-// cluster is an API server with Istio's definitions, and an account whose rights the test sets.
+// testCluster is an API server with Istio's security CRDs, and a service account whose permissions the test sets.
 type testCluster struct {
 	*apiserver.Server
 	t          *testing.T
@@ -80,7 +80,7 @@ func (c *testCluster) must(err error) {
 	}
 }
 
-// allow gives the first of the shipped rules.
+// allow grants the service account the given number of rules from the start of the shipped ClusterRole.
 func (c *testCluster) allow(rules int) {
 	c.t.Helper()
 	role := c.role.DeepCopy()
@@ -89,8 +89,9 @@ func (c *testCluster) allow(rules int) {
 	c.must(err)
 }
 
-// TestRights: with no right nothing is known, and it is said what lacks; with those to read, all is followed and no status written, which is said, too; with
-// those of deploy/kubernetes/policy/rbac.yaml statuses are written.
+// TestRights checks three levels of RBAC permissions. With none, no policies are served and the missing permissions are
+// reported. With read access, policies are watched and failed status writes are reported. With the rules of
+// deploy/kubernetes/policy/rbac.yaml, statuses are written.
 func TestRights(t *testing.T) {
 	c := newCluster(t)
 	authzs := c.dynamic.Resource(schema.GroupVersionResource{Group: "security.istio.io", Version: "v1", Resource: "authorizationpolicies"}).Namespace("default")

@@ -10,7 +10,8 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// TestOlderIsNoRejection: an agent that keeps newer policies is told from one whose proxy rejects some, by cluster, kind and how far both are.
+// TestOlderIsNoRejection checks that an agent that refuses stale policies is reported with the cluster, kind and both
+// resource versions, and separately from one whose proxy rejects policies.
 func TestOlderIsNoRejection(t *testing.T) {
 	ref := policy.Ref{Kind: "AuthorizationPolicy", Namespace: "shop", Name: "a"}
 	set := &policy.Set{Generation: 3, Authorizations: []*policy.Authorization{{Ref: ref}}}

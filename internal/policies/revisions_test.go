@@ -12,8 +12,8 @@ import (
 
 func nothing() {}
 
-// TestRevisions: of each kind the highest version counts, also where all is told anew, but for an API server that has lower ones now; what is no number says
-// nothing.
+// TestRevisions checks that Readings keeps the highest resource version per cluster and kind, except that a relist can
+// lower it. An invalid version is ignored in a watch event, and clears the entry in a relist.
 func TestRevisions(t *testing.T) {
 	var b Readings
 	failing := []string{"K"}
@@ -47,7 +47,7 @@ func TestRevisions(t *testing.T) {
 		t.Error("those who are told the same do not share it")
 	}
 	east("K", "18446744073709551615", false, nothing)
-	east("K", "50", true, nothing) // restored from a backup
+	east("K", "50", true, nothing) // the API server was restored from a backup
 	wants(agents.Reading{Cluster: "east", Kind: "K", Revision: 50}, agents.Reading{Cluster: "west", Kind: "L", Revision: 7})
 	for _, none := range []string{"", "x", "-1", "0", "18446744073709551616"} {
 		east("K", "50", true, nothing)
@@ -56,7 +56,7 @@ func TestRevisions(t *testing.T) {
 	}
 }
 
-// TestNobodySeesHalf: who looks while something is told sees it with how far that is, or neither.
+// TestNobodySeesHalf checks that a concurrent reader sees a change and its resource version atomically.
 func TestNobodySeesHalf(t *testing.T) {
 	var b Readings
 	b.Follow("east", func() []string { return nil })

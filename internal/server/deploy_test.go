@@ -23,8 +23,8 @@ func manifest(t *testing.T, name string, into any) {
 	}
 }
 
-// TestDeployedConfig: the config in deploy/kubernetes is one, and a server that is told to stop serves on until Services have left it
-// out, as Istio's agents do not try another one; and has time for what comes then.
+// TestDeployedConfig checks that the config in deploy/kubernetes is valid, that its drain delay lets Services remove a
+// stopping server (Istio's agents do not fail over), and that the pod's grace period covers the drain and the shutdown.
 func TestDeployedConfig(t *testing.T) {
 	var config struct{ Data map[string]string }
 	manifest(t, "config.yaml", &config)
@@ -48,7 +48,7 @@ func TestDeployedConfig(t *testing.T) {
 	if delay < 5*time.Second {
 		t.Errorf("connections.drainDelay is %s: Services send callers to a server for some seconds after it was told to stop", delay)
 	}
-	const rest = 30 * time.Second // calls under way, and giving up lease, store, logs and keys
+	const rest = 30 * time.Second // to finish calls in flight, and release the lease, store, logs and keys
 	if grace < delay+rest {
 		t.Errorf("a pod has %s to stop; the drain alone takes %s", grace, delay)
 	}

@@ -27,8 +27,9 @@ func opened(t *testing.T, s *Settings, log *bytes.Buffer) *Server {
 	return server
 }
 
-// TestD15OwnCertificateFollowsTheMigration: the server is of the trust domain that all agents know, its names stay; the file with the roots has
-// those of both; and after a restart each name of the authority in the config works.
+// TestD15OwnCertificateFollowsTheMigration checks that the server's certificate moves to the new trust domain when a
+// migration is activated and keeps its DNS names, that the roots file covers both domains meanwhile, and that the
+// server restarts with either domain in its config.
 func TestD15OwnCertificateFollowsTheMigration(t *testing.T) {
 	dir := t.TempDir()
 	named := func(td string, issuers ...string) *Settings {
@@ -80,7 +81,7 @@ func TestD15OwnCertificateFollowsTheMigration(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		// As the keeper takes it, which asked for another one's name before.
+		// Validate it as the SVID rotator does, which still expects the ID in the old trust domain.
 		id, err := trust.NewIdentity(trust.SystemID(old, "server"), got.Chain, key, got.Bundle, time.Now())
 		if err != nil || got.Chain[0].URIs[0].String() != want || !slices.Equal(got.Chain[0].DNSNames, []string{"ca.example"}) {
 			t.Errorf("it is %v with names %v, %v; want %s", id, got.Chain[0].DNSNames, err, want)
@@ -145,7 +146,7 @@ func TestD15OwnCertificateFollowsTheMigration(t *testing.T) {
 	}
 }
 
-// TestAliases are trust domains, each once, and not the own one.
+// TestAliases checks that trustDomainAliases must be at most 32 valid, distinct trust domains other than trustDomain.
 func TestAliases(t *testing.T) {
 	var many []string
 	for i := range 33 {

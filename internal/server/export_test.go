@@ -8,8 +8,8 @@ import (
 	"github.com/chancery-project/chancery/ca/store"
 )
 
-// TestD9ExportOfAnotherHistory: where the store was rolled back and went on from there, to a higher version than this server has, the
-// export is what this server knows, not what it refuses.
+// TestD9ExportOfAnotherHistory checks that the export has the server's own document when the store holds a diverged
+// history with a higher version, as after a rollback followed by further writes.
 func TestD9ExportOfAnotherHistory(t *testing.T) {
 	srv, stop := started(t, "")
 	defer stop()
@@ -24,9 +24,9 @@ func TestD9ExportOfAnotherHistory(t *testing.T) {
 	if err := srv.authority.Change(t.Context(), func(*document.Document) error { return nil }); err != nil {
 		t.Fatal(err)
 	}
-	for { // what a server writes as it starts may come in between
+	for { // retry if the server's startup writes conflict
 		known := srv.authority.Document().Version
-		for other.Version <= known { // the other history
+		for other.Version <= known { // build the diverged history
 			if other, err = other.Next(old); err == nil {
 				other.By = "elsewhere" // else both histories could be the same
 				old, err = other.Encode(srv.sealer)

@@ -19,8 +19,8 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// TestInitFaultsAtEachStep fails each step of Init, in more than one way. A second call completes it, the server's state opens, and each
-// certificate in it has its intent in both logs.
+// TestInitFaultsAtEachStep injects faults at each step of Init. A second call must complete it, the state must open,
+// and each certificate in it must have an intent record in both logs.
 func TestInitFaultsAtEachStep(t *testing.T) {
 	one := func(t *testing.T, n int, mode durabletest.Mode) int {
 		dir := t.TempDir()
@@ -53,13 +53,13 @@ func TestInitFaultsAtEachStep(t *testing.T) {
 	}
 	for n := 0; n < total; n += stride {
 		others := []durabletest.Mode{durabletest.FailDone, durabletest.Fail, durabletest.Full}
-		for _, mode := range []durabletest.Mode{durabletest.Crash, others[n%len(others)]} { // an init takes a tenth of a second
+		for _, mode := range []durabletest.Mode{durabletest.Crash, others[n%len(others)]} { // two modes per step, since Init takes 0.1 s
 			t.Run(fmt.Sprint(n, " ", mode), func(t *testing.T) { one(t, n, mode) })
 		}
 	}
 }
 
-// checkMade is the full-state checker after an init.
+// checkMade checks that Init has left a complete and consistent state.
 func checkMade(t *testing.T, name string, s *Settings) {
 	t.Helper()
 	if err := openAndClose(t, s); err != nil {
@@ -136,7 +136,8 @@ func intentsOf(t *testing.T, path string) map[string]bool {
 	return all
 }
 
-// TestInitOnAFullDisk: init on a full disk fails and names the file, leaves no garbage, and works once there is room.
+// TestInitOnAFullDisk checks that Init fails on a full disk with an error that names the path, and that a retry with
+// free space succeeds and leaves no temporary files.
 func TestInitOnAFullDisk(t *testing.T) {
 	dir := durabletest.SmallDisk(t, 1<<20)
 	s := configIn(t, dir, "issuanceLog: log\n")

@@ -14,7 +14,7 @@ import (
 	"github.com/chancery-project/chancery/ca/store"
 )
 
-// configIn reads the minimal config, and more lines, as if it lay in the folder.
+// configIn parses the minimal config plus more, as if it were a file in dir.
 func configIn(t *testing.T, dir, more string) *Settings {
 	t.Helper()
 	s, err := parseConfig([]byte(strings.Replace(minimal, "state/state.db", "state.db", 1)+more), filepath.Join(dir, "server.yaml"))
@@ -24,7 +24,7 @@ func configIn(t *testing.T, dir, more string) *Settings {
 	return s
 }
 
-// openAndClose does what a server does with its state.
+// openAndClose opens the state as a starting server does, and closes it again.
 func openAndClose(t *testing.T, s *Settings) error {
 	t.Helper()
 	server := &Server{core: core{settings: s, logger: discard, registry: prometheus.NewRegistry()}}
@@ -44,11 +44,12 @@ func verifyClean(t *testing.T, dir string) *verify.Report {
 	return r
 }
 
-// TestIssuanceLogBeginsWithTheAuthorities: init makes log and authorities, whose certificates are its first.
+// TestIssuanceLogBeginsWithTheAuthorities checks that the root and the issuer are the first certificates in the
+// issuance log, and that Init reuses a log left by an interrupted run.
 func TestIssuanceLogBeginsWithTheAuthorities(t *testing.T) {
 	dir := t.TempDir()
 	s := configIn(t, dir, "issuanceLog: log\n")
-	if _, err := CreateIssuanceLog(s.IssuanceLog, s.domain, 20_000_000); err != nil { // a crash after this step of an earlier init
+	if _, err := CreateIssuanceLog(s.IssuanceLog, s.domain, 20_000_000); err != nil { // as if an earlier Init had crashed after this step
 		t.Fatal(err)
 	}
 	if err := Init(t.Context(), s, t.Output()); err != nil {
@@ -64,14 +65,15 @@ func TestIssuanceLogBeginsWithTheAuthorities(t *testing.T) {
 	if err != nil || len(listed) != 1 || !strings.HasPrefix(listed[0], "cluster.local/chancery/log/20000000+") {
 		t.Errorf("listed: %v, %v", listed, err)
 	}
-	for range 2 { // and over a restart
+	for range 2 { // also after a restart
 		if err := openAndClose(t, s); err != nil {
 			t.Fatal(err)
 		}
 	}
 }
 
-// TestListedIssuanceLogMustBeThere: a log that the document lists is not left out, lost or exchanged in silence (D13).
+// TestListedIssuanceLogMustBeThere checks that the server refuses to start if the issuance log listed in the authority
+// document is not configured, is missing, or has been replaced.
 func TestListedIssuanceLogMustBeThere(t *testing.T) {
 	dir := t.TempDir()
 	s := configIn(t, dir, "issuanceLog: log\n")
@@ -95,7 +97,8 @@ func TestListedIssuanceLogMustBeThere(t *testing.T) {
 	}
 }
 
-// TestIssuanceLogForAnExistingAuthority: init makes the log that the config names since, and changes nothing else.
+// TestIssuanceLogForAnExistingAuthority checks that Init on an existing authority creates a newly configured issuance
+// log, once, and still reports that the authority exists.
 func TestIssuanceLogForAnExistingAuthority(t *testing.T) {
 	dir := t.TempDir()
 	if err := Init(t.Context(), configIn(t, dir, ""), t.Output()); err != nil {

@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// TestD15ServerNames: the server's certificate names what clients reach it by; default the host of listen, and localhost.
+// TestD15ServerNames checks that serverNames is validated and parsed into DNS names and IP addresses, and defaults to
+// localhost and the host of listen.
 func TestD15ServerNames(t *testing.T) {
 	for _, c := range []struct{ listen, names, want string }{
 		{"127.0.0.1:8443", "", "[localhost] [127.0.0.1]"},

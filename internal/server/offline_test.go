@@ -13,7 +13,8 @@ import (
 	"github.com/chancery-project/chancery/sds/socket"
 )
 
-// TestD14OfflineCalls: the calls that change the issuer are for root and the server's own user, and bounded.
+// TestD14OfflineCalls checks that RequestIssuer and ImportIssuer deny other users, and that they reject a server that
+// has the root key and malformed or oversized imports.
 func TestD14OfflineCalls(t *testing.T) {
 	srv, stop := started(t, "")
 	defer stop()

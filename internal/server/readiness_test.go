@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// TestReasonsInTheLog: the log says why a server is not ready: not while it starts, then each reason once, and never one after the other without
-// a pause.
+// TestReasonsInTheLog checks when the reason for not being ready is logged: not during startup, then only when it
+// changes, and at most once per reasonInterval.
 func TestReasonsInTheLog(t *testing.T) {
 	begin := time.Unix(0, 0)
 	why := reasons{next: begin.Add(reasonInterval)}

@@ -16,17 +16,18 @@ import (
 
 var discard = slog.New(slog.DiscardHandler)
 
-// keySet is a cluster's keys, in jwks.json.
+// keySet is a cluster's JWKS, for jwks.json.
 const keySet = `{"keys": [{"kty": "EC", "crv": "P-256", "use": "sig", "kid": "a", "x": "f83OJ3D2xF1Bg8vub9tLe1gHMzV76e8Tus9uPHvRVEU", "y": "x_FEzRu9m36HLN_tue659LNpXW6pCyStikYjKIWI5a0"}]}`
 
-// TestInitCompletesAfterCrash: each step of Init may be the last one before a crash; the next call makes up for it.
+// TestInitCompletesAfterCrash checks that Init completes the work of an earlier run that crashed before writing the
+// document or roots.pem.
 func TestInitCompletesAfterCrash(t *testing.T) {
 	dir := t.TempDir()
 	s, err := parseConfig([]byte(strings.Replace(minimal, "state/state.db", "state.db", 1)), filepath.Join(dir, "server.yaml"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	st, err := store.CreateSQLite(t.Context(), s.State.SQLite) // a crash before the document: an empty state
+	st, err := store.CreateSQLite(t.Context(), s.State.SQLite) // an empty store, as after a crash before the document was written
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -47,7 +48,7 @@ func TestInitCompletesAfterCrash(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := os.Remove(s.rootsFile()); err != nil { // a crash before roots.pem
+	if err := os.Remove(s.rootsFile()); err != nil { // as after a crash before roots.pem was written
 		t.Fatal(err)
 	}
 	if err := Init(t.Context(), s, &out); !errors.Is(err, store.ErrConflict) || !strings.Contains(err.Error(), "has been written") {
@@ -61,8 +62,9 @@ func TestInitCompletesAfterCrash(t *testing.T) {
 	}
 }
 
-// TestD9InitWhereADocumentWasSeen: a store that lost its document is not an invitation to make another root (decisions D9, D11), neither
-// by what a server that starts advises nor by `authority init`. What tells of the document stays as it is.
+// TestD9InitWhereADocumentWasSeen checks that, after a store has lost its document, neither the server nor `authority
+// init` creates or suggests a new root. Both point to `state import`, and leave the high-water mark and the roots file
+// unchanged.
 func TestD9InitWhereADocumentWasSeen(t *testing.T) {
 	for name, more := range map[string]func(t *testing.T, s *Settings){
 		"store lost":                 func(*testing.T, *Settings) {},
@@ -74,7 +76,7 @@ func TestD9InitWhereADocumentWasSeen(t *testing.T) {
 			if err := Init(t.Context(), s, t.Output()); err != nil {
 				t.Fatal(err)
 			}
-			if err := openAndClose(t, s); err != nil { // it has seen the document
+			if err := openAndClose(t, s); err != nil { // records the high-water mark
 				t.Fatal(err)
 			}
 			roots, err := os.ReadFile(s.rootsFile())
@@ -103,7 +105,7 @@ func TestD9InitWhereADocumentWasSeen(t *testing.T) {
 			if _, err := os.Stat(s.State.SealingKey); name == "store and sealing key lost" && err == nil {
 				t.Error("a sealing key was made")
 			}
-			if err := os.Rename(s.stateStore.Mark(), s.stateStore.Mark()+".old"); err != nil { // it is meant
+			if err := os.Rename(s.stateStore.Mark(), s.stateStore.Mark()+".old"); err != nil { // the operator deliberately starts over
 				t.Fatal(err)
 			}
 			if err := Init(t.Context(), s, t.Output()); err != nil {
@@ -113,8 +115,8 @@ func TestD9InitWhereADocumentWasSeen(t *testing.T) {
 	}
 }
 
-// TestAnotherSealingKey: on a server with another key than the others have, or none, each command names the file, and none says that
-// the server would start.
+// TestAnotherSealingKey checks that Init and Open fail with an error that names the key file if the sealing key is
+// wrong, and that Init does so if it is missing.
 func TestAnotherSealingKey(t *testing.T) {
 	dir := t.TempDir()
 	s, err := parseConfig([]byte(strings.Replace(minimal, "state/state.db", "state.db", 1)), filepath.Join(dir, "server.yaml"))

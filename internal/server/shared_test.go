@@ -14,8 +14,9 @@ import (
 	"github.com/chancery-project/chancery/test/patience"
 )
 
-// TestStoreThatFlaps: a server hears of each change by another one, without waiting for its own look every 10 s; while the store is out
-// of reach it issues on and is ready, all the same; and however often that happens, nothing of it stays.
+// TestStoreThatFlaps checks that a server sees other replicas' changes without waiting for its 10 s poll, that it stays
+// ready and keeps its issuer while the store is unreachable, and that repeated outages leak no goroutines or file
+// descriptors.
 func TestStoreThatFlaps(t *testing.T) {
 	const changes, flaps = 15, 40
 	c := pgtest.New(t)

@@ -23,12 +23,13 @@ import (
 	ztunneleval "github.com/chancery-project/chancery/policy/ztunnel/evaluate"
 )
 
-// Sizes of the proof. A cell has two cases; each has half of these requests allowed, as far as there are such.
+// Sizes of the generated test data. A cell (field, match type and negation) has two cases. Where possible, half of a
+// case's requests are allowed.
 const (
 	perCell      = 25
 	composites   = 110
 	perComposite = 50
-	enough       = 20 // allowed and denied ones of each cell
+	enough       = 20 // minimum of allowed, and of denied, requests per cell
 )
 
 var (
@@ -37,7 +38,8 @@ var (
 	made   = map[policy.Capability][]policytest.Case{}
 )
 
-// network is one of 127.N.0.0/16 that no other run of these tests has at the time: Envoys share a port without a word.
+// network reserves a range 127.N.0.0/16 that no concurrent run of these tests uses, and returns N. Otherwise Envoys
+// from different runs would silently share a port.
 var network = sync.OnceValues(func() (byte, error) {
 	for n := byte(64); n < 255; n++ {
 		// Held until the process ends.
@@ -48,7 +50,7 @@ var network = sync.OnceValues(func() (byte, error) {
 	return 0, errors.New("no free network in 127.64.0.0 to 127.254.0.0")
 })
 
-// cases returns those of an enforcer, the same ones for each test.
+// cases returns the generated cases for an enforcer. They are cached, so all tests get the same ones.
 func cases(t testing.TB, c policy.Capability) []policytest.Case {
 	t.Helper()
 	mu.Lock()
@@ -87,10 +89,11 @@ func cases(t testing.TB, c policy.Capability) []policytest.Case {
 	return all
 }
 
-// backend answers queries for one set: with Allowed, Denied or NeedsExternal.
+// backend returns a function that decides queries for one policy set: Allowed, Denied or NeedsExternal.
 type backend func(*policy.Effective) (func(policytest.Query) (policy.Outcome, error), error)
 
-// envoyBackend evaluates the listeners of the workload's two ports. Change is what a mutant does to them.
+// envoyBackend evaluates the compiled listeners of the workload's two ports. If change is not nil, it first mutates
+// each listener.
 func envoyBackend(p envoy.Protocol, change func(*listenerv3.Listener) error) backend {
 	return func(e *policy.Effective) (func(policytest.Query) (policy.Outcome, error), error) {
 		listeners := map[netip.AddrPort]*listenerv3.Listener{}
@@ -140,10 +143,10 @@ var backends = []struct {
 	{"ztunnel", policy.Ztunnel, ztunnelBackend(nil)},
 }
 
-// tally counts pairs of a set and a query.
+// tally counts the (policy set, query) pairs that were compared.
 type tally struct {
 	pairs, allowed int
-	cells          map[policytest.Cell][2]int // denied and allowed ones
+	cells          map[policytest.Cell][2]int // counts of denied and allowed pairs
 }
 
 func (n *tally) add(c *policytest.Case, allowed bool) {
@@ -163,7 +166,7 @@ func (n *tally) add(c *policytest.Case, allowed bool) {
 	}
 }
 
-// report prints what was counted, and fails if it is too little to prove anything.
+// report prints the counts, and fails if the outcomes are unbalanced or a cell has too few of either.
 func (n *tally) report(t *testing.T, name string, c policy.Capability) {
 	t.Helper()
 	if n.pairs == 0 {
@@ -186,19 +189,20 @@ func (n *tally) report(t *testing.T, name string, c policy.Capability) {
 	fmt.Printf("counts: %d of field x match type x negation on %s, each with at least %d allowed and %d denied\n", len(policytest.Cells(c)), name, least[1], least[0])
 }
 
-// decided is what comes of Decide: what would need to be asked was asked.
+// decided returns the outcome of Decide for a query.
 func decided(e *policy.Effective, q policytest.Query) policy.Outcome {
 	return e.Decide(q.Query).Outcome
 }
 
-// TestInvariant9Agreement: Decide says what the evaluation of what is compiled says.
+// TestInvariant9Agreement checks that Decide agrees with an evaluation of the compiled Envoy and ztunnel configs, and
+// with Explain.
 func TestInvariant9Agreement(t *testing.T) {
 	for _, b := range backends {
 		t.Run(b.name, func(t *testing.T) {
 			var n tally
 			bad := 0
 			for _, c := range cases(t, b.capability) {
-				told := bad >= 5 // of each case one is told
+				told := bad >= 5 // report at most one mismatch per case, and none after five
 				e, answer := prepare(t, c, b.of)
 				for _, q := range c.Queries {
 					for _, external := range []policy.External{q.External, policy.NotAsked} {
@@ -239,7 +243,7 @@ func TestInvariant9Agreement(t *testing.T) {
 				t.Fatal(err)
 			}
 			for _, q := range c.Queries {
-				// The trace takes the long way, without the index.
+				// Explain evaluates every rule, without the index.
 				d := e.Decide(q.Query)
 				trace := e.Explain(q.Query)
 				if d.Outcome != trace.Decision.Outcome {
@@ -265,7 +269,7 @@ func prepare(t *testing.T, c policytest.Case, of backend) (*policy.Effective, fu
 	return e, answer
 }
 
-// differs reports a pair that differs, made small.
+// differs reports a mismatch, with the policy set shrunk to a minimal example.
 func differs(t *testing.T, c policytest.Case, q policytest.Query, of backend) {
 	t.Helper()
 	both := func(s *policy.Set) (want, got policy.Outcome, err error) {
@@ -300,13 +304,14 @@ func differs(t *testing.T, c policytest.Case, q policytest.Query, of backend) {
 	t.Errorf("%s, seed %d: Decide says %s (%s), the other %s, for\n%s\nof\n%s", c.Name, policytest.Seed(t), want, e.Decide(q.Query).Why, got, q, withoutKeys(text))
 }
 
-// withoutKeys leaves key sets out, which are long.
+// withoutKeys removes the long JWKS lines from text.
 func withoutKeys(text string) string {
 	lines := strings.Split(text, "\n")
 	return strings.Join(slices.DeleteFunc(lines, func(l string) bool { return strings.Contains(l, "jwks:") }), "\n")
 }
 
-// TestInvariant9Tokens: the verifier finds the claims that the requests' tokens were made of, and refuses those that were made bad.
+// TestInvariant9Tokens checks that the JWT verifier returns the claims of the generated valid tokens, and rejects the
+// invalid ones.
 func TestInvariant9Tokens(t *testing.T) {
 	good := 0
 	bad := 0
@@ -331,7 +336,7 @@ func TestInvariant9Tokens(t *testing.T) {
 	}
 }
 
-// TestInvariant9YAML: what is printed as Istio's objects is read as what it was.
+// TestInvariant9YAML checks that generated policies survive a round trip through Istio's YAML.
 func TestInvariant9YAML(t *testing.T) {
 	n := 0
 	for _, capability := range []policy.Capability{policy.HTTP, policy.TCP, policy.Ztunnel} {
@@ -370,7 +375,7 @@ func TestInvariant9YAML(t *testing.T) {
 	fmt.Printf("agreed: %d policies on istio's YAML\n", n)
 }
 
-// plain is a policy without places, its matches in one order.
+// plain formats a policy for comparison, without source locations and with its matches sorted.
 func plain(a *policy.Authorization) string {
 	var out strings.Builder
 	fmt.Fprintln(&out, a.Ref, a.Action, a.Provider, a.DryRun)

@@ -54,7 +54,8 @@ import (
 	"github.com/chancery-project/chancery/test/process"
 )
 
-// TestInvariant9RealEnvoy: a real Envoy with the compiled listeners of all cases, each at an address of its own, does what Decide says.
+// TestInvariant9RealEnvoy checks that a real Envoy agrees with Decide. Each case has its compiled listeners at a
+// separate address.
 func TestInvariant9RealEnvoy(t *testing.T) { process.EachEnvoy(t, agreesWithEnvoy) }
 
 func agreesWithEnvoy(t *testing.T, tool string) {
@@ -118,8 +119,8 @@ func agreesWithEnvoy(t *testing.T, tool string) {
 	}
 }
 
-// casesFor returns the cases for an Envoy. The oldest is spared the differences that docs/integrations/envoy.md lists,
-// and in the quick form gets half of the cases: one of the two for each cell.
+// casesFor returns the cases for an Envoy version. For the oldest, it omits the differences that
+// docs/integrations/envoy.md lists and, outside the full suite, keeps one of each cell's two cases.
 func casesFor(t *testing.T, tool string, capability policy.Capability) (out []policytest.Case) {
 	t.Helper()
 	if tool != process.OldestEnvoy {
@@ -143,7 +144,7 @@ type world struct {
 	certs  map[string]tls.Certificate // by SPIFFE ID
 	caPEM  []byte
 	server tls.Certificate
-	authz  string // where the provider is asked
+	authz  string // address of the external authorizer
 	// asZtunnel makes clients name the caller in a PROXY header.
 	asZtunnel bool
 }
@@ -195,7 +196,8 @@ func newWorld(t *testing.T) *world {
 	return w
 }
 
-// provider is an external authorizer of gRPC: it allows requests with x-ext: allow, and connections of clients whose address is even at its end.
+// provider starts a gRPC external authorizer and returns its address. It allows requests with "x-ext: allow", and
+// connections from addresses whose last octet is even.
 func (w *world) provider(t *testing.T) string {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -237,7 +239,7 @@ func inline(data []byte) *corev3.DataSource {
 	return &corev3.DataSource{Specifier: &corev3.DataSource_InlineBytes{InlineBytes: data}}
 }
 
-// static has the secrets under the names that the compiled listeners have, and the providers' clusters.
+// static returns the secrets that the compiled listeners refer to, and the providers' clusters.
 func (w *world) static(t *testing.T) *bootstrapv3.Bootstrap_StaticResources {
 	t.Helper()
 	der, err := x509.MarshalPKCS8PrivateKey(w.server.PrivateKey)
@@ -325,7 +327,7 @@ func (w *world) listeners(t *testing.T, c policytest.Case, p envoy.Protocol) (al
 
 const tlvMetadata = 0xe1
 
-// workload puts the fixed answer, or the echo, in place of the workload.
+// workload replaces a filter's upstream with a fixed HTTP response or a TCP echo.
 func workload(t *testing.T, f *listenerv3.Filter) *listenerv3.Filter {
 	t.Helper()
 	if f.GetTypedConfig().MessageIs(&tcpproxyv3.TcpProxy{}) {
@@ -373,13 +375,13 @@ func (w *world) start(t *testing.T, path string, config *bootstrapv3.Bootstrap) 
 	})
 }
 
-// answer is what came of a query.
+// answer is the result of a query.
 type answer struct {
 	outcome policy.Outcome
 	err     error
 }
 
-// askAll asks all queries of all cases, some cases at a time.
+// askAll sends the queries of all cases to Envoy, eight cases at a time.
 func (w *world) askAll(all []policytest.Case) [][]answer {
 	out := make([][]answer, len(all))
 	var wg sync.WaitGroup
@@ -402,7 +404,7 @@ func (w *world) askAll(all []policytest.Case) [][]answer {
 	return out
 }
 
-// client is one connection, which several requests of HTTP share if they come from one peer.
+// client is a connection that is reused for HTTP requests from the same peer.
 type client struct {
 	net.Conn
 	r *bufio.Reader
@@ -429,7 +431,7 @@ func (w *world) ask(clients map[string]*client, q policytest.Query) (policy.Outc
 	res, err := c.send(q)
 	if err != nil {
 		c.Close()
-		if reused { // it may have been closed for the request before
+		if reused { // Envoy may have closed it after the previous request
 			return w.ask(clients, q)
 		}
 		return refused(err)
@@ -448,7 +450,7 @@ func (w *world) ask(clients map[string]*client, q policytest.Query) (policy.Outc
 	return "", fmt.Errorf("status %s", res.Status)
 }
 
-// refused tells a connection that Envoy closed from a failure of the test.
+// refused treats a connection that Envoy closed as a denial, and a timeout or dial error as a test failure.
 func refused(err error) (policy.Outcome, error) {
 	var timeout net.Error
 	var op *net.OpError
@@ -458,7 +460,7 @@ func refused(err error) (policy.Outcome, error) {
 	return policy.Denied, nil
 }
 
-// send writes a request byte by byte as it is, which http.Client would not.
+// send writes a request verbatim, which http.Client would not.
 func (c *client) send(q policytest.Query) (*http.Response, error) {
 	var b bytes.Buffer
 	fmt.Fprintf(&b, "%s %s HTTP/1.1\r\nHost: %s\r\n", q.Request.Method, q.Request.Path, q.Request.Host)
@@ -482,7 +484,7 @@ func (c *client) send(q policytest.Query) (*http.Response, error) {
 	return res, err
 }
 
-// dial connects from the query's source, with TLS if its peer speaks that.
+// dial connects from the query's source address, with TLS if the query's peer uses it.
 func (w *world) dial(q policytest.Query) (net.Conn, error) {
 	if w.asZtunnel {
 		return dialAsZtunnel(q)
@@ -523,10 +525,11 @@ func (w *world) dial(q policytest.Query) (net.Conn, error) {
 	return s, nil
 }
 
-// errEchoed: the workload behind a chain without TLS got the first bytes of TLS and sent them back, so the connection was let through.
+// errEchoed means that the workload echoed the ClientHello through a plaintext filter chain, so the connection was
+// allowed.
 var errEchoed = errors.New("the workload itself answered")
 
-// echoed remembers the first bytes that came.
+// echoed records the first bytes read from a connection.
 type echoed struct {
 	net.Conn
 	first []byte
@@ -540,10 +543,10 @@ func (e *echoed) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// came reports whether a ClientHello came back, which no server of TLS sends.
+// came reports whether those bytes are a ClientHello, which a TLS server never sends.
 func (e *echoed) came() bool { return len(e.first) >= 6 && e.first[0] == 22 && e.first[5] == 1 }
 
-// ping is longer than what listener filters need to see.
+// ping is long enough that listener filters do not wait for more data.
 const ping = "ping, and enough of it that nobody waits for more before it is looked at"
 
 func (w *world) askTCP(q policytest.Query) (policy.Outcome, error) {
@@ -569,7 +572,7 @@ func (w *world) askTCP(q policytest.Query) (policy.Outcome, error) {
 	return policy.Allowed, nil
 }
 
-// proxyHeader is version 2 of the PROXY protocol: the client's address, ours, and metadata.
+// proxyHeader returns a PROXY protocol v2 header with the query's remote address, destination and metadata.
 func proxyHeader(q policytest.Query) []byte {
 	var tlv []byte
 	for _, keys := range q.Peer.Metadata {

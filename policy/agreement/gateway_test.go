@@ -19,8 +19,8 @@ import (
 	"github.com/chancery-project/chancery/test/process"
 )
 
-// TestInvariant9Gateway: with the cases' workloads as gateways, a real Envoy does what Decide says for other spellings
-// of their paths and hosts.
+// TestInvariant9Gateway checks that a real Envoy acting as a gateway agrees with Decide on alternative encodings of the
+// cases' paths and hosts.
 func TestInvariant9Gateway(t *testing.T) {
 	process.EachEnvoy(t, func(t *testing.T, tool string) {
 		path := process.Tool(t, tool)
@@ -72,7 +72,7 @@ func labeled(set *policy.Set, labels ...string) *policy.Set {
 	return &s
 }
 
-// atGateway makes a case's workload a gateway, and respells each request twice.
+// atGateway makes a case's workload a gateway, and replaces each request with two randomly re-encoded variants.
 func atGateway(c policytest.Case, r *rand.Rand) policytest.Case {
 	c.Set = labeled(c.Set)
 	c.Queries = slices.Repeat(c.Queries, 2)

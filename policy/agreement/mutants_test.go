@@ -29,16 +29,16 @@ import (
 	"github.com/chancery-project/chancery/test/process"
 )
 
-// mutant is a compiler that is wrong in one way: the production one, with what it is given, or what it returns, changed.
+// mutant is the production compiler with one injected fault, made by changing its input or its output.
 type mutant struct {
 	name    string
 	on      policy.Capability
 	input   func(*policy.Set)
-	output  func(proto.Message)   // each message of a listener
-	ztunnel func(*ztunnel.Config) // what ztunnel is told
+	output  func(proto.Message)   // applied to each message in a listener
+	ztunnel func(*ztunnel.Config) // applied to ztunnel's config
 }
 
-// TestMutantsOfTheCompiler: for each way to be wrong there is a pair that shows it.
+// TestMutantsOfTheCompiler checks that the generated cases detect every fault injected into the compiler.
 func TestMutantsOfTheCompiler(t *testing.T) {
 	if !process.Full() {
 		t.Skip("takes half a minute of processor time; set CHANCERY_FULL=1")
@@ -68,7 +68,7 @@ func TestMutantsOfTheCompiler(t *testing.T) {
 	}
 }
 
-// caught returns the first case of which a pair differs; empty if there is none.
+// caught names the first case and query on which the mutant disagrees with Decide, or returns "" if there is none.
 func (m mutant) caught(all []policytest.Case) (string, error) {
 	of := envoyBackend(envoy.ProtocolHTTP, m.change)
 	switch m.on {
@@ -118,7 +118,7 @@ func clone(s *policy.Set) (*policy.Set, error) {
 	return policy.DecodeSet(data)
 }
 
-// change changes each message within a listener, also those that are packed.
+// change applies the mutation to each message in a listener, including those packed in an Any.
 func (m mutant) change(l *listenerv3.Listener) error {
 	if m.output == nil {
 		return nil
@@ -160,7 +160,7 @@ func walk(m proto.Message, f func(proto.Message)) error {
 	return failed
 }
 
-// on makes a change of messages of one type.
+// on returns a mutation that applies f to messages of type M.
 func on[M proto.Message](f func(M)) func(proto.Message) {
 	return func(m proto.Message) {
 		if m, ok := m.(M); ok {
@@ -169,7 +169,7 @@ func on[M proto.Message](f func(M)) func(proto.Message) {
 	}
 }
 
-// policies, rules, matches and values make a change of each.
+// policies returns a mutation that applies f to each policy. The functions rules, matches and values are analogous.
 func policies(f func(*policy.Authorization)) func(*policy.Set) {
 	return func(s *policy.Set) {
 		for _, a := range s.Authorizations {
@@ -186,7 +186,7 @@ func rules(f func(*policy.Authorization, *policy.Rule)) func(*policy.Set) {
 	})
 }
 
-// matches: f says whether a match stays.
+// matches applies f to each match, and removes those for which it returns false.
 func matches(f func(policy.Action, *policy.Match) bool) func(*policy.Set) {
 	return rules(func(a *policy.Authorization, r *policy.Rule) {
 		drop := func(c policy.Clause) (kept policy.Clause) {
@@ -229,7 +229,7 @@ func oneDomain(s *policy.Set) { s.Mesh.TrustDomains = s.Mesh.TrustDomains[:1] }
 
 func permissive(s *policy.Set) { s.Peer = policy.PeerModes{Mode: policy.Permissive} }
 
-// expressions makes a change of each regular expression of a text match.
+// expressions returns a mutation that rewrites the pattern of each regex matcher.
 func expressions(old, replacement string) func(proto.Message) {
 	re := regexp.MustCompile(old)
 	return on(func(m *matcherv3.RegexMatcher) { m.Regex = re.ReplaceAllString(m.Regex, replacement) })

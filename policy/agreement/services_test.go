@@ -48,8 +48,9 @@ func onWaypoint(r *rand.Rand, s *policy.Set) (*policy.Set, map[string]*policy.Se
 	return &waypoint, own
 }
 
-// TestInvariant9Services: a waypoint decides and compiles for each Service as a workload with only that Service's
-// policies would. Without the Service, and on a released agent, it allows nothing that either Service denies.
+// TestInvariant9Services checks that a waypoint decides and compiles for each Service as a workload with only that
+// Service's policies would. If the Service is unknown, or the agent is of an earlier release, it allows nothing that
+// either Service denies.
 func TestInvariant9Services(t *testing.T) {
 	differ := 0
 	for capability, protocol := range map[policy.Capability]envoy.Protocol{
@@ -62,7 +63,7 @@ func TestInvariant9Services(t *testing.T) {
 			waypoint := effectiveOf(t, set)
 			legacy, _ := set.Legacy()
 			released := *legacy
-			released.Workload.Gateway = nil // it pools whatever it is sent
+			released.Workload.Gateway = nil // an earlier release applies all policies that it receives
 			pooled := effectiveOf(t, &released)
 			for _, q := range c.Queries[:min(len(c.Queries), 8)] {
 				unknown := decided(waypoint, q)
@@ -109,7 +110,8 @@ func evaluated(t *testing.T, e *policy.Effective, p envoy.Protocol, q policytest
 	return r.Outcome
 }
 
-// TestInvariant9PeersWithoutSPIFFEIDs: Decide and the filters agree on DNS identities and on TLS without a certificate.
+// TestInvariant9PeersWithoutSPIFFEIDs checks that Decide and the compiled filters agree on DNS identities and on TLS
+// without a client certificate.
 func TestInvariant9PeersWithoutSPIFFEIDs(t *testing.T) {
 	id, err := trust.ParseID("spiffe://td/ns/a/sa/web.example")
 	if err != nil {

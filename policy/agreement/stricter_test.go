@@ -10,8 +10,8 @@ import (
 	"github.com/chancery-project/chancery/policy/envoy"
 )
 
-// TestStricterAllowsNoMore: the substitutes for rejected filters have no regular expressions, and allow only what the
-// policies allow.
+// TestStricterAllowsNoMore checks that the substitutes for rejected filters have no regular expressions, and allow only
+// what the policies allow.
 func TestStricterAllowsNoMore(t *testing.T) {
 	backend := envoyBackend(envoy.ProtocolTCP, func(l *listenerv3.Listener) error {
 		for _, chain := range l.FilterChains {

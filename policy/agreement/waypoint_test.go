@@ -20,8 +20,8 @@ import (
 	"github.com/chancery-project/chancery/test/process"
 )
 
-// TestInvariant9Waypoint: a real Envoy that learns its callers from ztunnel's header does what Decide says, and denies
-// every caller without an identity.
+// TestInvariant9Waypoint checks that a real Envoy that identifies callers by ztunnel's PROXY header agrees with Decide,
+// and denies every caller without an identity.
 func TestInvariant9Waypoint(t *testing.T) {
 	process.EachEnvoy(t, func(t *testing.T, tool string) {
 		path := process.Tool(t, tool)

@@ -47,7 +47,8 @@ func known() []*workloads.Workload {
 	}
 }
 
-// TestReadRefuses: an assertion that says nothing, or something else than it seems to, is an error that names it and the field.
+// TestReadRefuses checks that an incomplete, invalid or contradictory assertion is rejected with an error that names
+// the field.
 func TestReadRefuses(t *testing.T) {
 	const rest = "to: shop/cart:80, from: shop/web, want: allow"
 	for text, want := range map[string]string{
@@ -77,7 +78,7 @@ func TestReadRefuses(t *testing.T) {
 	}
 }
 
-// TestCases: an assertion is each combination of what it lists, with what is left out as it is documented.
+// TestCases checks that an assertion expands to every combination of its lists, with defaults for omitted fields.
 func TestCases(t *testing.T) {
 	test, err := read(t, `
 defaults: {from: [shop/web, plaintext], want: deny}
@@ -123,7 +124,8 @@ assertions:
 	}
 }
 
-// TestCasesRefuse: what cannot be asked is an error, not a case that passes.
+// TestCasesRefuse checks that an assertion that cannot be turned into valid queries is an error, rather than a passing
+// case.
 func TestCasesRefuse(t *testing.T) {
 	for text, want := range map[string]string{
 		"{to: \"shop/none:80\", from: a/b, want: deny}":                                                 "assertions[0]: to: unknown workload shop/none",
@@ -146,7 +148,7 @@ func TestCasesRefuse(t *testing.T) {
 	}
 }
 
-// TestProblem: each thing that is wanted is looked at.
+// TestProblem checks that Problem compares the expected outcome, policy, rule and reason with the decision.
 func TestProblem(t *testing.T) {
 	one := 1
 	two := 2
@@ -178,7 +180,8 @@ func TestProblem(t *testing.T) {
 	}
 }
 
-// TestPresent: a token goes where its rule looks for it and is verified there; claims stand for one that is good.
+// TestPresent checks that a token is placed where its JWT rule looks for it and is verified, and that bare claims count
+// as a valid token if their issuer and audience match a rule.
 func TestPresent(t *testing.T) {
 	key := pkitest.NewKey()
 	jwks, err := json.Marshal(jose.JSONWebKeySet{Keys: []jose.JSONWebKey{{Key: key.Public(), KeyID: "k", Algorithm: "ES256"}}})

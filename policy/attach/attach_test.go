@@ -64,7 +64,7 @@ func refs(o policy.Object, r ...policy.TargetRef) policy.Object {
 	return o
 }
 
-// names are those of a set's authorizations.
+// names lists the names of a set's authorization policies.
 func names(s *policy.Set) string {
 	var out []string
 	for _, a := range s.Authorizations {
@@ -179,7 +179,8 @@ func TestRequestsAreUnited(t *testing.T) {
 	}
 }
 
-// TestD26_LastGood: an object that becomes invalid goes on as it was. One that never was valid denies what it is for, whatever kind it is.
+// TestD26_LastGood checks that an object that becomes invalid keeps its last good version, and that one of any kind
+// that was never valid denies all traffic to its target.
 func TestD26_LastGood(t *testing.T) {
 	bad := []policy.Problem{{Field: "spec.rules[0].from[0].source.principal", Message: "unknown field; it should be principals"}}
 	a := attach.New(mesh)
@@ -240,7 +241,8 @@ func decide(t *testing.T, s *policy.Set) policy.Decision {
 	return e.Decide(policy.Query{Capability: policy.TCP})
 }
 
-// TestD26_NothingKnown: as long as a source did not say what it has, no set is known. One that has nothing is known.
+// TestD26_NothingKnown checks that no policy set is available until every source has synced, and that an empty source
+// can count as synced.
 func TestD26_NothingKnown(t *testing.T) {
 	a := attach.New(mesh, "files", "cluster")
 	sub := a.Follow(workload("shop", "api"))
@@ -315,7 +317,8 @@ func TestWarnings(t *testing.T) {
 	}
 }
 
-// TestChangesTouchTheirOwn: a change works out the sets alone of workloads that it touches before or after.
+// TestChangesTouchTheirOwn checks that a change recomputes only the sets of the workloads that the object selects
+// before or after it.
 func TestChangesTouchTheirOwn(t *testing.T) {
 	a := attach.New(mesh)
 	subs := make(map[string]*attach.Subscription)
@@ -366,7 +369,8 @@ func TestChangesTouchTheirOwn(t *testing.T) {
 	}
 }
 
-// TestChangesComeToTheSame: after any changes, one by one or many at once, each workload has the set that it would have if all came at once.
+// TestChangesComeToTheSame checks that, after each of many random changes, the incrementally updated sets equal those
+// computed from scratch.
 func TestChangesComeToTheSame(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 8))
 	pick := func(from ...string) string { return from[rng.IntN(len(from))] }
@@ -480,7 +484,8 @@ func TestFollowers(t *testing.T) {
 	}
 }
 
-// TestConcurrent has all that may happen at a time happen at a time: for the race detector, and for what is left at the end.
+// TestConcurrent runs updates, status queries and subscriptions concurrently for the race detector, and checks the
+// final state.
 func TestConcurrent(t *testing.T) {
 	a := attach.New(mesh, "s0", "s1")
 	var all sync.WaitGroup
@@ -520,8 +525,8 @@ func TestConcurrent(t *testing.T) {
 	}
 }
 
-// TestD26_TargetThatCannotBeRead: an invalid object whose reference means nothing denies each gateway of its namespace that it could be for, and no
-// other.
+// TestD26_TargetThatCannotBeRead checks that an invalid object with a malformed target reference attaches to every
+// gateway that it could have meant, and to no other workload.
 func TestD26_TargetThatCannotBeRead(t *testing.T) {
 	bad := []policy.Problem{{Message: "bad"}}
 	gateway := policy.Workload{Namespace: "shop", Name: "gw", Gateway: &policy.Gateway{Name: "front", Class: "istio"}}

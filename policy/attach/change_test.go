@@ -6,7 +6,8 @@ import (
 	"github.com/chancery-project/chancery/policy"
 )
 
-// TestChangeIsOneStroke: of a denial that another one takes the place of, one always counts.
+// TestChangeIsOneStroke checks that Change applies additions and removals atomically, so that replacing one DENY policy
+// with another leaves no gap.
 func TestChangeIsOneStroke(t *testing.T) {
 	denial := func(name string) policy.Object {
 		ref := policy.Ref{Kind: "AuthorizationPolicy", Namespace: "shop", Name: name}

@@ -61,7 +61,8 @@ func cart(ports ...workloads.Port) *workloads.Workload {
 	return &workloads.Workload{Workload: policy.Workload{Namespace: "shop", Name: "cart"}, Ports: ports}
 }
 
-// TestOneValue: one value more or less, of any field, is found, and nothing is where nothing changed.
+// TestOneValue checks that adding or removing a single value in various fields is detected, and that equivalent
+// policies yield no changes.
 func TestOneValue(t *testing.T) {
 	for before, after := range map[string]string{
 		`{to: [{operation: {paths: ["/a", "/b"]}}]}`:                                         `{to: [{operation: {paths: ["/a"]}}]}`,
@@ -88,7 +89,7 @@ func TestOneValue(t *testing.T) {
 		if r := diff(t, cart(), allow(before), allow(before), Options{}); len(r.Changes) != 0 || r.Same != 1 {
 			t.Errorf("%s: %d changes to itself, %d the same", before, len(r.Changes), r.Same)
 		}
-		other := strings.Replace(allow(before), "name: a", "name: b", 1) // which decides the same, by another name
+		other := strings.Replace(allow(before), "name: a", "name: b", 1) // an equivalent policy with another name
 		if r := diff(t, cart(), allow(before), other, Options{}); len(r.Changes) != 0 || r.Tried == 0 {
 			t.Errorf("%s: %d changes to itself by another name, %d tried", before, len(r.Changes), r.Tried)
 		}
@@ -99,7 +100,7 @@ func TestOneValue(t *testing.T) {
 	}
 }
 
-// TestPeerAndTokens: a mode of mTLS, and who issues tokens, are changes, too.
+// TestPeerAndTokens checks that changes to the mTLS mode and to JWT issuers are detected.
 func TestPeerAndTokens(t *testing.T) {
 	strict := "---\n{apiVersion: security.istio.io/v1, kind: PeerAuthentication, metadata: {name: p, namespace: shop}, spec: {mtls: {mode: STRICT}}}\n"
 	r := diff(t, cart(workloads.Port{Number: 80, Protocol: "tcp"}), "", strict, Options{})
@@ -119,7 +120,8 @@ func TestPeerAndTokens(t *testing.T) {
 	}
 }
 
-// TestBounds: what is left out is counted, and a comparison ends when it is told to.
+// TestBounds checks that changes beyond the Max and MaxPair limits are still counted, and that Run stops when its
+// context is canceled.
 func TestBounds(t *testing.T) {
 	r := diff(t, cart(), "", allow(""), Options{Max: 2})
 	if len(r.Changes) != 2 || r.Omitted == 0 {

@@ -38,7 +38,7 @@ var providers = map[string]policy.Provider{
 	"bad":  {Type: "grpc", Invalid: "no service"},
 }
 
-// accepted has the real Envoy look at listeners of the sets, and at their extensions in place of filters, and fails if it takes not all of it.
+// accepted fails the test unless real Envoys accept the listeners and ECDS extensions compiled from the sets.
 func accepted(t *testing.T, sets []*policy.Set) {
 	t.Helper()
 	if out, err := try(t, sets); err != nil {
@@ -46,7 +46,7 @@ func accepted(t *testing.T, sets []*policy.Set) {
 	}
 }
 
-// acceptable reports whether it takes all of it.
+// acceptable is like accepted, but returns the result instead of failing the test.
 func acceptable(t *testing.T, sets []*policy.Set) bool {
 	t.Helper()
 	_, err := try(t, sets)
@@ -97,7 +97,7 @@ func tryOn(t *testing.T, tool string, sets []*policy.Set) (string, error) {
 	return w.validate(t, tool, listeners, clusters)
 }
 
-// byName is a listener with the extensions where an Envoy would take them over ECDS.
+// byName returns a listener with c's extensions inlined where Envoy would load them over ECDS.
 func byName(t *testing.T, w *world, c *envoy.Config, i int) *listenerv3.Listener {
 	t.Helper()
 	e, err := policy.NewEffective(&policy.Set{Workload: httpbin, Mesh: mesh, Peer: policy.PeerModes{Mode: policy.Permissive}})
@@ -113,7 +113,7 @@ func byName(t *testing.T, w *world, c *envoy.Config, i int) *listenerv3.Listener
 	return l
 }
 
-// withExtensions puts the extensions before what the chains of a listener have.
+// withExtensions prepends c's extensions to the filters of each of the listener's chains.
 func withExtensions(t *testing.T, l *listenerv3.Listener, c *envoy.Config) {
 	t.Helper()
 	extensions, err := c.ECDS()
@@ -176,7 +176,8 @@ func (w *world) validate(t *testing.T, tool string, listeners []*listenerv3.List
 	return strings.Join(lines, "\n"), err
 }
 
-// TestConformanceIsAccepted: Envoy takes all that is compiled from the inputs of conformance, in all modes, each also in one listener with all others.
+// TestConformanceIsAccepted checks that Envoy accepts the config compiled from Istio's conformance inputs, cycling
+// through the mTLS and path normalization modes.
 func TestConformanceIsAccepted(t *testing.T) {
 	files, err := filepath.Glob(filepath.Join(conformance.Dir(t, ""), "istio-authz-*", "*-in.yaml"))
 	if err != nil || len(files) == 0 {
@@ -204,7 +205,7 @@ func TestConformanceIsAccepted(t *testing.T) {
 	accepted(t, sets)
 }
 
-// TestRandomIsAccepted: Envoy takes what is compiled from policies of all fields, types and actions, from rules for tokens, and from all providers.
+// TestRandomIsAccepted checks that Envoy accepts the config compiled from random policies, JWT rules and providers.
 func TestRandomIsAccepted(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	var sets []*policy.Set
@@ -214,7 +215,7 @@ func TestRandomIsAccepted(t *testing.T) {
 	accepted(t, sets)
 }
 
-// TestSameBytes: the same set gives the same listener and extensions each time.
+// TestSameBytes checks that compiling the same set always yields byte-identical listeners and extensions.
 func TestSameBytes(t *testing.T) {
 	r := rand.New(rand.NewPCG(3, 4))
 	for range 5 {
@@ -328,7 +329,7 @@ func randomClause(r *rand.Rand, fields []policy.Field) policy.Clause {
 	return out
 }
 
-// odd texts have what regular expressions and templates take for more than text.
+// odd has strings with characters that are special in regular expressions and path templates.
 var odd = []string{"a", "a/b", "(a", "a)b|c", `\`, "[x]", "a.b", "^$", "ä", "%2e", "{}", "+?"}
 
 func randomValue(r *rand.Rand, f policy.Field) policy.Value {
@@ -348,8 +349,8 @@ func randomValue(r *rand.Rand, f policy.Field) policy.Value {
 	return policy.Value{Type: []string{policy.Exact, policy.Prefix, policy.Suffix}[r.IntN(3)], Text: text}
 }
 
-// TestCompilesOrRefuses: what a server sends is compiled, or refused by an error, whatever it is; and what has filters has extensions. Of the sets here
-// some part is another one than it should be.
+// TestCompilesOrRefuses checks that a randomly corrupted set either compiles or is rejected with an error, and that a
+// set whose filters compile also yields ECDS extensions.
 func TestCompilesOrRefuses(t *testing.T) {
 	r := rand.New(rand.NewPCG(7, 8))
 	compiled := 0
@@ -391,7 +392,7 @@ func TestCompilesOrRefuses(t *testing.T) {
 	}
 }
 
-// spoil changes one part somewhere in a tree.
+// spoil replaces or deletes a random node of a JSON tree.
 func spoil(r *rand.Rand, v any) any {
 	if r.IntN(8) > 0 {
 		switch v := v.(type) {

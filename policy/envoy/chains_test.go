@@ -19,13 +19,14 @@ import (
 	"github.com/chancery-project/chancery/test/process"
 )
 
-// getOnly lets GET pass. Where only connections are seen it lets nothing pass, so that a test sees which kind of chain took a connection.
+// getOnly allows only GET requests. On a TCP filter chain it allows nothing, so a test can tell which kind of chain
+// handled a connection.
 var getOnly = &policy.Authorization{
 	Ref: policy.Ref{Kind: "AuthorizationPolicy", Namespace: "foo", Name: "get"}, Action: policy.Allow,
 	Rules: []policy.Rule{{To: []policy.Clause{{{Field: policy.FieldMethod, Values: []policy.Value{{Type: policy.Exact, Text: "GET"}}}}}}},
 }
 
-// clients, by name: what they speak to a port. No certificate: that of the client is not shown.
+// clients describes the test clients by name: whether each uses TLS and presents a certificate, and its ALPN protocols.
 var clients = map[string]struct {
 	tls  bool
 	cert bool
@@ -40,9 +41,10 @@ var clients = map[string]struct {
 	"mesh, no cert": {true, false, []string{"istio-http/1.1"}},
 }
 
-// TestChains: each kind of client against each mode and protocol, over a real Envoy. What is expected is by research/istio.md 5.1. "-" is a closed
-// connection, "http" an answer through a chain of HTTP, "plain" through one of TCP; "tls" is a handshake with the workload itself, behind a chain of TCP.
-// The ports of HTTP and auto have a policy that only lets HTTP pass.
+// TestChains checks each kind of client against each mTLS mode and protocol on a real Envoy. The expectations follow
+// research/istio.md 5.1: "-" is a closed connection, "http" a response through an HTTP chain, "plain" a response
+// through a TCP chain, and "tls" a handshake passed through to the workload. HTTP and auto ports have a policy that
+// allows only HTTP.
 func TestChains(t *testing.T) {
 	cases := []struct {
 		mode     policy.Mode
@@ -97,7 +99,7 @@ func TestChains(t *testing.T) {
 	}
 }
 
-// listener of a set at a free port.
+// listener compiles a listener for the set on a free port.
 func (w *world) listener(t *testing.T, set *policy.Set, o envoy.ListenerOptions) *listenerv3.Listener {
 	t.Helper()
 	e, err := policy.NewEffective(set)
@@ -131,7 +133,7 @@ func (w *world) dial(address, client string) (net.Conn, error) {
 	return tls.DialWithDialer(&d, "tcp", address, config)
 }
 
-// ask returns what came back, or "-".
+// ask connects as the named client, and returns the workload's response, or "-" on failure.
 func (w *world) ask(address, client string, isHTTP bool) (string, error) {
 	if isHTTP {
 		h := &http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{
@@ -169,7 +171,7 @@ func (w *world) ask(address, client string, isHTTP bool) (string, error) {
 	return string(b), nil
 }
 
-// TestVersions: TLS below 1.2 is refused, and below 1.3 where that is asked for.
+// TestVersions checks that TLS versions below 1.2 are refused, and those below 1.3 if Min13 is set.
 func TestVersions(t *testing.T) {
 	w := newWorld(t)
 	set := &policy.Set{Workload: httpbin, Mesh: mesh, Peer: policy.PeerModes{Mode: policy.Strict}}

@@ -68,7 +68,8 @@ func everything(p *rbacv3.Policy) bool {
 	return len(p.GetPermissions()) == 1 && p.Permissions[0].GetAndRules().GetRules()[0].GetAny() && p.Principals[0].GetAndIds().GetIds()[0].GetAny()
 }
 
-// TestD27HTTPOnTCP: of what only HTTP has, an ALLOW rule is dropped whole where connections are all that is seen, and of a DENY rule the field.
+// TestD27HTTPOnTCP checks that, on a TCP port, an ALLOW rule with an HTTP-only field is dropped entirely, while a DENY
+// rule loses only that field.
 func TestD27HTTPOnTCP(t *testing.T) {
 	c := compile(t, policy.Mesh{}, envoy.Options{}, authorization("a", policy.Allow, onMethod, policy.Rule{}), authorization("d", policy.Deny, onMethod))
 	allow := extension(t, c, envoy.TCPAllow, &tcprbacv3.RBAC{})
@@ -86,7 +87,7 @@ func TestD27HTTPOnTCP(t *testing.T) {
 	}
 }
 
-// TestD26Broken: an object that is not valid denies all that it is for, in each kind of port.
+// TestD26Broken checks that an invalid object compiles to a rule that denies everything, on both HTTP and TCP ports.
 func TestD26Broken(t *testing.T) {
 	bad := authorization("x", policy.Deny)
 	bad.Broken = "not valid"
@@ -108,7 +109,8 @@ func TestD26Broken(t *testing.T) {
 	}
 }
 
-// TestDryRun: what would be decided is told by shadow rules, and decides nothing: an ALLOW alone is as if there were none.
+// TestDryRun checks that dry-run ALLOW and DENY policies compile only to shadow rules, and that dry-run CUSTOM and
+// AUDIT policies compile to nothing and are reported as problems.
 func TestDryRun(t *testing.T) {
 	allow := authorization("a", policy.Allow, onMethod)
 	deny := authorization("d", policy.Deny, onMethod)
@@ -135,18 +137,19 @@ func TestDryRun(t *testing.T) {
 	}
 }
 
-// TestBadProviders: what names a provider that cannot be asked is denied, and why is said once.
+// TestBadProviders checks that a CUSTOM policy with an unusable provider denies the requests that it matches, and that
+// the compiler reports only problems that Effective.For does not.
 func TestBadProviders(t *testing.T) {
 	good := policy.Provider{Type: "grpc", Service: "foo/authz.foo", Port: 9000}
 	for name, c := range map[string]struct {
 		provider  policy.Provider
-		http, tcp bool // asked
+		http, tcp bool // whether the provider is called
 		problem   string
 	}{
 		"good":       {good, true, true, ""},
 		"agent":      {policy.Provider{Type: "agent"}, true, true, ""},
 		"http":       {policy.Provider{Type: "http", Service: "h", Port: 1}, true, false, ""},
-		"invalid":    {policy.Provider{Type: "grpc", Service: "h", Port: 1, Invalid: "why"}, false, false, ""}, // For says it, as of the next three
+		"invalid":    {policy.Provider{Type: "grpc", Service: "h", Port: 1, Invalid: "why"}, false, false, ""}, // Effective.For reports this and the next three
 		"no type":    {policy.Provider{Service: "h", Port: 1}, false, false, ""},
 		"no port":    {policy.Provider{Type: "grpc", Service: "h"}, false, false, ""},
 		"no service": {policy.Provider{Type: "http", Service: "foo/", Port: 1}, false, false, ""},
@@ -175,8 +178,8 @@ func TestBadProviders(t *testing.T) {
 	}
 }
 
-// TestSeveralProviders: each asks about its own where Envoy has filters for each. Over extensions there is one filter to ask: what the others' policies
-// match is denied, and that is said.
+// TestSeveralProviders checks that inline filters call each provider for its own policies. ECDS has only one ext_authz
+// filter, so there the matches of the other providers' policies are denied, and a problem is reported.
 func TestSeveralProviders(t *testing.T) {
 	m := policy.Mesh{SeveralProviders: true, Providers: map[string]policy.Provider{
 		"a": {Type: "grpc", Service: "a", Port: 1}, "b": {Type: "grpc", Service: "b", Port: 2},
@@ -195,7 +198,8 @@ func TestSeveralProviders(t *testing.T) {
 	}
 }
 
-// TestECDS: each extension is there always, of its type, and does nothing where there is nothing to do; where nothing is known all is denied (D26).
+// TestD26ECDS checks that every ECDS extension is always present with the right type. Without policies the extensions
+// do nothing, and before policies are known they deny everything.
 func TestD26ECDS(t *testing.T) {
 	types := map[string]proto.Message{
 		envoy.HTTPCustom: &httprbacv3.RBAC{}, envoy.HTTPExtAuthz: &httpauthzv3.ExtAuthz{}, envoy.HTTPJWT: &jwtv3.JwtAuthentication{}, envoy.HTTPAudit: &httprbacv3.RBAC{},
@@ -221,12 +225,12 @@ func TestD26ECDS(t *testing.T) {
 			case *tcprbacv3.RBAC:
 				rules = m.Rules
 			case *jwtv3.JwtAuthentication:
-				if verifies := len(m.GetProviders()) == 1; verifies != (of == "nothing known") { // forged tokens should not pass before it is known whose are taken
+				if verifies := len(m.GetProviders()) == 1; verifies != (of == "nothing known") { // forged tokens must not pass before the issuers are known
 					t.Errorf("%s: tokens are looked at: %t", of, verifies)
 				}
 			}
 			one := rules.GetPolicies()["nothing-known"]
-			switch { // each denies by itself: proxies take them one by one
+			switch { // each extension must deny on its own, since proxies load them separately
 			case of == "nothing known" && slices.Contains([]string{envoy.HTTPCustom, envoy.TCPCustom, envoy.HTTPDeny, envoy.TCPDeny}, name):
 				if rules.GetAction() != rbacv3.RBAC_DENY || one == nil || !one.GetPermissions()[0].GetAny() || !one.GetPrincipals()[0].GetAny() {
 					t.Errorf("%s: %s does not deny all: %v", of, name, rules)
@@ -258,8 +262,8 @@ func TestPathNormalization(t *testing.T) {
 	}
 }
 
-// TestCustomWhileItChanges: a proxy takes the filter that matches and the one that asks apart from each other. Whichever it has of the one and the other,
-// what is matched is asked about.
+// TestCustomWhileItChanges checks that a request matched by a CUSTOM policy triggers ext_authz for any combination of
+// versions of the two filters, since a proxy updates them independently.
 func TestCustomWhileItChanges(t *testing.T) {
 	mesh := policy.Mesh{Providers: map[string]policy.Provider{"a": {Type: "grpc", Service: "a.x", Port: 1}, "b": {Type: "http", Service: "b.x", Port: 1}, "c": {Type: "agent"}}}
 	configs := []*envoy.Config{envoy.Nothing(), compile(t, mesh, envoy.Options{})}

@@ -30,7 +30,8 @@ func TestKeySet(t *testing.T) {
 	}
 }
 
-// TestRequirement: no token is taken, for one rule and for several; rules are in the order of their issuers.
+// TestRequirement checks that the JWT filter allows requests without a token, with one rule or several, and that
+// providers are sorted by issuer.
 func TestRequirement(t *testing.T) {
 	f := JWTFilter(nil)
 	if len(f.Providers) != 0 || len(f.Rules) != 0 {

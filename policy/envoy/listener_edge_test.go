@@ -11,8 +11,8 @@ import (
 	meshconfig "github.com/chancery-project/chancery/policy/istio/mesh"
 )
 
-// TestOddObjectsAreAccepted: what the front end takes, Envoy takes as well, however odd. Else one object would keep all later changes from the workloads
-// that it is for.
+// TestOddObjectsAreAccepted checks that Envoy accepts every unusual object that the parser accepts. Otherwise one such
+// object would block all later updates to its workloads.
 func TestOddObjectsAreAccepted(t *testing.T) {
 	odd := []string{"a", "A", "a b", "a:b", ":foo", ":method", ":authority", "é", "a\n", "a\x00", "a\r", "*", "**", "a*b", "", " ", "[", "]", "a]", "%", "{}", "{*}", "/{*}", "/{**}",
 		"/{**}/x", "/{*}/{**}", "/a{*}", "/{*}/{*}/{*}/{*}/{*}/{*}", "/{**}/{*}", "/x/{*}.y", "//{*}", "/{*}/", "/a b/{*}", "/%20/{*}", "/é/{*}", "/a?b/{*}", "/{**}.m3u8", "/" + strings.Repeat("a", 300) + "/{*}", `\`, "(",
@@ -65,7 +65,7 @@ func TestOddObjectsAreAccepted(t *testing.T) {
 	if len(taken) < 500 {
 		t.Fatal("that is too few to say anything")
 	}
-	// Which ones, by halves.
+	// Bisect to find the object that Envoy rejects.
 	var find func(lo, hi int)
 	find = func(lo, hi int) {
 		set, _ := attach.Sets(mesh, taken[lo:hi], []policy.Workload{httpbin})
@@ -81,7 +81,8 @@ func TestOddObjectsAreAccepted(t *testing.T) {
 	find(0, len(taken))
 }
 
-// TestOddProvidersAreAccepted: the same for providers of the mesh configuration.
+// TestOddProvidersAreAccepted checks that Envoy accepts every unusual extension provider that the mesh config parser
+// accepts.
 func TestOddProvidersAreAccepted(t *testing.T) {
 	odd := []string{"a", "A", "a b", ":foo", ":path", "é", "a\n", "a\x00", "*", "**", "a*", "*a", "a*b", "", " ", "%", "%%", "%REQ(x)%", "/", "/a b", "/%2", "/é", "a/b", "-", "host", "content-length",
 		strings.Repeat("a", 300), "1.2.3.4", "::1", "[::1]", "0", "99", "200", "299", "403", "999", "-1", "1ms", "0s", "99999h"}

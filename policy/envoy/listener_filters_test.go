@@ -24,7 +24,7 @@ import (
 	"github.com/chancery-project/chancery/policy/envoy"
 )
 
-// authorizer is a provider that lets pass what has the header x-ok, and counts who asks it.
+// authorizer is an ext_authz provider that allows requests with the header x-ok, and records each call.
 type authorizer struct {
 	authv3.UnimplementedAuthorizationServer
 	port uint16
@@ -118,9 +118,9 @@ func TestProviders(t *testing.T) {
 	for _, c := range []struct {
 		listener *listenerv3.Listener
 		path     string
-		ok       bool // the header that providers let pass
+		ok       bool // whether to send x-ok
 		want     int
-		a, b     int // how often they are asked
+		a, b     int // expected calls to each provider
 	}{
 		{own, "/", false, 200, 0, 0},
 		{own, "/a", false, 403, 1, 0},
@@ -177,7 +177,7 @@ func TestThePlaceholderProviderDenies(t *testing.T) {
 	}
 }
 
-// statusOf returns the status of a GET in plain text.
+// statusOf returns the status code of a plaintext GET request.
 func statusOf(t *testing.T, address, path string, header http.Header) int {
 	t.Helper()
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+address+path, nil)
@@ -193,8 +193,8 @@ func statusOf(t *testing.T, address, path string, header http.Header) int {
 	return res.StatusCode
 }
 
-// TestUnknownKeys: where keys were never fetched, or are none, tokens of that issuer are refused, and requests without one are taken; keys that cannot be
-// read do not make Envoy refuse the rest.
+// TestUnknownKeys checks that, if an issuer's JWKS is missing, empty or malformed, Envoy still loads the config,
+// rejects tokens, and allows requests without one.
 func TestUnknownKeys(t *testing.T) {
 	w := newWorld(t)
 	keys := []string{"", "no json", `{"keys":[]}`, `{"keys":[{"kty":"RSA"},{"kty":"?"},{"kty":"EC","crv":"P-256","x":"AA","y":"AA"},3]}`}
@@ -221,8 +221,9 @@ func TestUnknownKeys(t *testing.T) {
 	}
 }
 
-// TestPeerInRBAC: where the listener is not ours, the filters deny peers without an identity on the ports that are STRICT; with a port given, on that
-// port alone, whatever Envoy listens at. Nothing known denies all (decision D26).
+// TestD26PeerInRBAC checks that, with PeerInRBAC (for listeners that Chancery does not generate), the filters deny
+// peers without an identity on STRICT ports. Options.Port overrides the port that Envoy listens on. Before policies are
+// known, everything is denied.
 func TestD26PeerInRBAC(t *testing.T) {
 	w := newWorld(t)
 	ref := policy.Ref{Kind: "PeerAuthentication", Namespace: "foo", Name: "peer"}
@@ -267,7 +268,8 @@ func TestD26PeerInRBAC(t *testing.T) {
 	}
 }
 
-// TestPortOfWorkload: rules on ports are about the workload's port where it is given, not about Envoy's.
+// TestPortOfWorkload checks that port rules match ListenerOptions.Port, the workload's port, rather than the port that
+// Envoy listens on.
 func TestPortOfWorkload(t *testing.T) {
 	w := newWorld(t)
 	rules := []policy.Rule{{To: []policy.Clause{{{Field: policy.FieldPort, Values: []policy.Value{{Type: policy.Port, Number: 80}}}}}}}
@@ -283,7 +285,8 @@ func TestPortOfWorkload(t *testing.T) {
 	}
 }
 
-// TestServerFirst: a client that is denied gets no byte of a workload that speaks first, unless that is asked for; one that is allowed gets all.
+// TestServerFirst checks that a denied client receives nothing from a server-first workload unless ServerFirst is set,
+// and that an allowed client receives everything.
 func TestServerFirst(t *testing.T) {
 	w := newWorld(t)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -297,7 +300,7 @@ func TestServerFirst(t *testing.T) {
 			if err != nil {
 				return
 			}
-			go func() { // greets, and says what it was told
+			go func() { // sends a greeting, then echoes
 				defer c.Close()
 				io.WriteString(c, "hello ")
 				io.Copy(c, io.LimitReader(c, int64(len("data"))))
@@ -335,7 +338,7 @@ func TestServerFirst(t *testing.T) {
 		}
 		conn.SetDeadline(time.Now().Add(20 * time.Second))
 		got := make([]byte, len("hello "))
-		if c.says == "" { // waits for what comes first
+		if c.says == "" { // send nothing, and wait for the greeting
 			n, err := io.ReadFull(conn, got)
 			if string(got[:n]) != c.want {
 				t.Errorf("case %d: %q came first (%v), expected %q", i, got[:n], err, c.want)

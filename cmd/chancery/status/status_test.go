@@ -27,7 +27,7 @@ import (
 	"github.com/chancery-project/chancery/trust"
 )
 
-// shortDir is a folder whose name is short enough for a socket.
+// shortDir returns a temporary directory whose path is short enough for a Unix socket.
 func shortDir(t *testing.T) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "st")
@@ -38,7 +38,8 @@ func shortDir(t *testing.T) string {
 	return dir
 }
 
-// TestServersThatDoNotAnswer: each kind of silence is told apart.
+// TestServersThatDoNotAnswer checks that Ask distinguishes a server that is down (a missing or stale socket), one that
+// hangs, and one that is too old to have the admin service.
 func TestServersThatDoNotAnswer(t *testing.T) {
 	socket := filepath.Join(shortDir(t), "admin.sock")
 	if _, err := Ask(t.Context(), socket); !errors.Is(err, ErrDown) {
@@ -71,7 +72,7 @@ func TestServersThatDoNotAnswer(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	older := grpc.NewServer() // knows no Admin
+	older := grpc.NewServer() // has no Admin service
 	defer older.Stop()
 	go older.Serve(l)
 	_, err = Ask(t.Context(), socket+".old")
@@ -80,7 +81,8 @@ func TestServersThatDoNotAnswer(t *testing.T) {
 	}
 }
 
-// TestEveryFieldOfAnAnswerArrives, and is printed without what could steer a terminal.
+// TestEveryFieldOfAnAnswerArrives checks that the fields of a status response are converted and printed, with terminal
+// control characters replaced.
 func TestEveryFieldOfAnAnswerArrives(t *testing.T) {
 	now := time.Date(2026, 11, 30, 12, 0, 0, 0, time.UTC)
 	at := func(d time.Duration) *timestamppb.Timestamp { return timestamppb.New(now.Add(-d)) }
@@ -207,7 +209,8 @@ func TestSummaryStartsWithTheWorstProblem(t *testing.T) {
 	}
 }
 
-// TestAgoIsNeverNegative: doctor looks at the keys a moment after it noted the time.
+// TestAgoIsNeverNegative checks that a time in the future prints as "0 s ago". This occurs because doctor checks the
+// keys just after it records the current time.
 func TestAgoIsNeverNegative(t *testing.T) {
 	now := time.Now()
 	for _, d := range []time.Duration{time.Millisecond, time.Hour} {

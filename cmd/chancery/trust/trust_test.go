@@ -32,7 +32,8 @@ func TestFieldsAreDocumented(t *testing.T) {
 	}
 }
 
-// TestList: a line for each domain, whatever others wrote.
+// TestList checks that each trust domain is printed on one line, even if its bundle is malformed or its error contains
+// newlines and control characters.
 func TestList(t *testing.T) {
 	now := time.Date(2026, 11, 30, 12, 0, 0, 0, time.UTC)
 	empty := []byte(`{"keys":[],"spiffe_sequence":3}`)

@@ -13,7 +13,8 @@ import (
 	kubeauth "github.com/chancery-project/chancery/csr/kube"
 )
 
-// TestWhatTheConfigSaysOfTokens: the review of tokens is off unless it is asked for, and each cluster has its own.
+// TestWhatTheConfigSaysOfTokens checks that tokenReview, maxRenewalAge and maxOutage are parsed per cluster, and that
+// token review is off by default.
 func TestWhatTheConfigSaysOfTokens(t *testing.T) {
 	all, err := Parse([]Config{
 		{Name: "a", TokenReview: "fallback", MaxRenewalAge: "2h"}, {Name: "b", TokenReview: "always"},
@@ -25,7 +26,7 @@ func TestWhatTheConfigSaysOfTokens(t *testing.T) {
 	if !slices.Equal(all.reviews, []kubeauth.Mode{kubeauth.Fallback, kubeauth.Always, kubeauth.Never}) {
 		t.Errorf("reviews: %v", all.reviews)
 	}
-	if !slices.Equal(all.renewalAges, []time.Duration{2 * time.Hour, 0, 0}) { // csr takes its default for 0, 24h
+	if !slices.Equal(all.renewalAges, []time.Duration{2 * time.Hour, 0, 0}) { // 0 selects package csr's default of 24h
 		t.Errorf("renewal ages: %v", all.renewalAges)
 	}
 	if !slices.Equal(all.outages, []time.Duration{0, 0, 72 * time.Hour}) {
@@ -39,7 +40,8 @@ func TestWhatTheConfigSaysOfTokens(t *testing.T) {
 	}
 }
 
-// TestLostClusterDoesNotStopTheServer: only a cluster that has never been ready keeps a server from being ready.
+// TestLostClusterDoesNotStopTheServer checks that a cluster blocks the server's readiness only until it has been ready
+// once. Its later loss and recovery are each logged once.
 func TestLostClusterDoesNotStopTheServer(t *testing.T) {
 	var state error
 	var log bytes.Buffer

@@ -19,7 +19,7 @@ type inner struct {
 	Count uint32 `json:"count"`
 }
 
-// word is a type that says by itself what is wrong.
+// word is a type whose unmarshaler returns its own error message.
 type word string
 
 func (s *word) UnmarshalJSONFrom(dec *jsontext.Decoder) error {
@@ -42,7 +42,8 @@ type outer struct {
 	Last   string            `json:"last"`
 }
 
-// TestDecoding: each error names the field by its path, and says what would be right in words, in one line.
+// TestDecoding checks that each decoding error names the field by its path and describes the expected value in plain
+// words.
 func TestDecoding(t *testing.T) {
 	for in, want := range map[string]string{
 		`{"nam": 1}`:                      `unknown field "nam"; did you mean "name"?`,
@@ -83,7 +84,7 @@ func TestDecoding(t *testing.T) {
 	}
 }
 
-// TestYAML: the line is said apart, and what is wrong in one line.
+// TestYAML checks that SyntaxError splits a YAML error into a line number and a one-line message.
 func TestYAML(t *testing.T) {
 	for in, want := range map[string]struct {
 		line int

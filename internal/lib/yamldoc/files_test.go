@@ -38,7 +38,8 @@ func TestFiles(t *testing.T) {
 	}
 }
 
-// TestFilesPassesOverNothingUnknown: what may have held policies is never left out as if it were taken away.
+// TestFilesPassesOverNothingUnknown checks that a broken symlink or a non-regular file is an error. Skipping it would
+// look as if its policies had been deleted.
 func TestFilesPassesOverNothingUnknown(t *testing.T) {
 	for want, create := range map[string]func() error{
 		"team is a broken symlink":           func() error { return os.Symlink("unmounted", "team") },

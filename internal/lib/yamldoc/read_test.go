@@ -8,7 +8,8 @@ import (
 	"golang.org/x/text/encoding/unicode"
 )
 
-// TestRead: each document knows its line, lists are taken apart, and what is empty is left out.
+// TestRead checks that each document has its line number, that lists are expanded into their items, and that empty
+// documents are skipped.
 func TestRead(t *testing.T) {
 	docs, err := Read([]byte(`# a comment
 
@@ -40,8 +41,8 @@ items:
 	}
 }
 
-// TestNothingIsPassedOver: the YAML parser stops without a word where its first document ends, and what follows may be a DENY. However a file was saved,
-// all of it is read, or it is refused.
+// TestNothingIsPassedOver checks that a file is either read completely or rejected, whatever its encoding and line
+// endings. The YAML parser silently stops after the first document, and the rest could hold a DENY policy.
 func TestNothingIsPassedOver(t *testing.T) {
 	const two = "# two\n---\nkind: A\n---\nkind: B\n"
 	wide := func(order unicode.Endianness) string {
@@ -75,7 +76,8 @@ func TestNothingIsPassedOver(t *testing.T) {
 	}
 }
 
-// TestReadSaysWhere: what is wrong with a file is said with its line in the file, not in the document.
+// TestReadSaysWhere checks that errors have line numbers relative to the file rather than the document, and that the
+// limits on file size and document count are enforced.
 func TestReadSaysWhere(t *testing.T) {
 	for text, want := range map[string]string{
 		"a: 1\n---\nkind: X\nkind: Y\n":    `line 4: key "kind" occurs twice`,
@@ -98,7 +100,8 @@ func TestReadSaysWhere(t *testing.T) {
 	}
 }
 
-// TestDecode: unknown fields are errors that name those that are known; types are said in words.
+// TestDecode checks that an error for an unknown field suggests known ones, and that a type error describes the
+// expected type.
 func TestDecode(t *testing.T) {
 	type inner struct {
 		Number uint16 `json:"number"`
@@ -111,7 +114,7 @@ func TestDecode(t *testing.T) {
 	for text, want := range map[string]string{
 		"colour: x":               `unknown field "colour"; known fields are name, list, bool`,
 		"Name: x":                 `unknown field "Name"; did you mean "name"?`,
-		"list: [{number: 70000}":  "", // not even YAML
+		"list: [{number: 70000}":  "", // invalid YAML
 		"list: [{number: 70000}]": "list[0].number should be a whole number from 0 to 65535",
 		"list: [{m: 1}]":          `unknown field "list[0].m"; known fields are number`,
 		"list: x":                 "list should be a list",
@@ -134,7 +137,7 @@ func TestDecode(t *testing.T) {
 	}
 }
 
-// FuzzRead: no file makes the reader panic, and lines are those of the file.
+// FuzzRead checks that Read never panics, and that the line numbers it reports are within the file.
 func FuzzRead(f *testing.F) {
 	f.Add([]byte("a: 1\n---\nkind: List\nitems: [{a: 1}]\n"))
 	f.Add([]byte("--- &a [*a]\n...\n"))

@@ -34,7 +34,7 @@ func parsed(t *testing.T, c Config) *Settings {
 	return p
 }
 
-// TestDefaults: what a store's config leaves out, by kind.
+// TestDefaults checks the default replica name and file locations for each kind of store.
 func TestDefaults(t *testing.T) {
 	host, err := os.Hostname()
 	if err != nil {
@@ -61,7 +61,8 @@ func TestDefaults(t *testing.T) {
 	}
 }
 
-// TestErrors: what could not be followed is refused by its field, with what would be right.
+// TestErrors checks that an invalid store config is rejected with an error that names the field and does not reveal a
+// password.
 func TestErrors(t *testing.T) {
 	pg := &postgres.Config{URL: "postgres://u@h/d"}
 	for _, c := range []struct {
@@ -89,7 +90,8 @@ func TestErrors(t *testing.T) {
 	}
 }
 
-// TestInvariant11NoStoreIsMadeByOpening, and what is made holds no document yet.
+// TestInvariant11NoStoreIsMadeByOpening checks that only Create creates a store, not Open or Read, and that a new store
+// has no document.
 func TestInvariant11NoStoreIsMadeByOpening(t *testing.T) {
 	places := map[string]func(t *testing.T) *Settings{
 		"sqlite": func(t *testing.T) *Settings { return parsed(t, Config{SQLite: filepath.Join(t.TempDir(), "state.db")}) },
@@ -139,7 +141,8 @@ func TestInvariant11NoStoreIsMadeByOpening(t *testing.T) {
 	}
 }
 
-// TestDirThatIsNone: it is said by its field and file, before a store is made.
+// TestDirThatIsNone checks that a state.dir that is missing or is not a directory is reported with its field and path,
+// before any store is created.
 func TestDirThatIsNone(t *testing.T) {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "file")

@@ -24,7 +24,7 @@ import (
 
 var bundlesTd = must(trust.ParseDomain("cluster.local"))
 
-// world is an authority in a real store, for several replicas.
+// world is an authority in a real store that several replicas share.
 type world struct {
 	t      *testing.T
 	sealer *keys.Sealer
@@ -32,7 +32,7 @@ type world struct {
 	logs   bytes.Buffer
 }
 
-// cut is a store that does not answer while it is cut off.
+// cut is a store whose Load fails while off is set.
 type cut struct {
 	store.Store
 	off atomic.Bool
@@ -66,7 +66,7 @@ func (w *world) config(name string, st store.Store) authority.Config {
 	}
 }
 
-// bundlesServer is a replica, and where its audit log lies.
+// bundlesServer is a replica with its bundle source and the path of its audit log.
 type bundlesServer struct {
 	*authority.Manager
 	source *BundleSource
@@ -93,7 +93,8 @@ func taint(next *authority.Document) error {
 	return err
 }
 
-// TestD6BundleKeyOfAnInit: there is one from the start, and it stays.
+// TestD6BundleKeyOfAnInit checks that Init creates the bundle key, and that the signer and the bundle are reused across
+// unrelated changes to the document.
 func TestD6BundleKeyOfAnInit(t *testing.T) {
 	w := newWorld(t)
 	s := w.server("a", w.store)
@@ -120,7 +121,8 @@ func TestD6BundleKeyOfAnInit(t *testing.T) {
 	}
 }
 
-// TestD6BundleKeyOfAnOlderAuthority is made by whoever drives, once, and is in audit log and log.
+// TestD6BundleKeyOfAnOlderAuthority checks that the leader, and no other replica, creates a missing bundle key, once,
+// and records that in the audit log and the server log.
 func TestD6BundleKeyOfAnOlderAuthority(t *testing.T) {
 	w := newWorld(t)
 	a := w.server("a", w.store)
@@ -130,7 +132,7 @@ func TestD6BundleKeyOfAnOlderAuthority(t *testing.T) {
 	}
 	b.Follow(t.Context())
 	for _, s := range []*bundlesServer{a, b} {
-		s.source.Mind(t.Context()) // nobody drives
+		s.source.Mind(t.Context()) // there is no leader yet
 		if _, err := s.source.Signer(); !errors.Is(err, ErrNoBundleKey) {
 			t.Fatalf("got %v", err)
 		}
@@ -165,7 +167,8 @@ func TestD6BundleKeyOfAnOlderAuthority(t *testing.T) {
 	}
 }
 
-// TestD6BundleKeyIsNotMadeUnaudited: without the audit log nothing is changed, and it is not tried all the time.
+// TestD6BundleKeyIsNotMadeUnaudited checks that no bundle key is created if the audit log cannot be written, and that
+// the reason is logged.
 func TestD6BundleKeyIsNotMadeUnaudited(t *testing.T) {
 	w := newWorld(t)
 	a := w.server("a", w.store)
@@ -187,7 +190,8 @@ func TestD6BundleKeyIsNotMadeUnaudited(t *testing.T) {
 	}
 }
 
-// TestD6BundleKeyThatDoesNotOpen is no reason to make another, which agents would refuse; it is said what that means.
+// TestD6BundleKeyThatDoesNotOpen checks that a bundle key that cannot be unsealed is not replaced, since agents would
+// reject a new one. The consequence is logged once, and the issuer stays available.
 func TestD6BundleKeyThatDoesNotOpen(t *testing.T) {
 	w := newWorld(t)
 	a := w.server("a", w.store)
@@ -215,8 +219,9 @@ func TestD6BundleKeyThatDoesNotOpen(t *testing.T) {
 	}
 }
 
-// TestD4TaintOfTwoKeepers on one store, of which one is cut off: once an agent has told it, it signs nothing, neither certificates nor
-// CRLs nor bundles, until it has the document; whom it had, it serves.
+// TestD4TaintOfTwoKeepers checks that a replica that is cut off from the store stops signing certificates, CRLs,
+// bundles and downstream issuers once a high-water mark reveals a taint, until it has read the document. It still
+// serves its existing bundle.
 func TestD4TaintOfTwoKeepers(t *testing.T) {
 	w := newWorld(t)
 	a := w.server("a", w.store.Store)
@@ -246,7 +251,7 @@ func TestD4TaintOfTwoKeepers(t *testing.T) {
 			t.Errorf("%d: %v", i, err)
 		}
 	}
-	if err := errors.Join(signs(a)...); err != nil { // who has the document knows what to do
+	if err := errors.Join(signs(a)...); err != nil { // the replica that has the document keeps signing
 		t.Errorf("who has the document: %v", err)
 	}
 	if _, err := b.source.Bundle(); err != nil {
@@ -262,7 +267,7 @@ func TestD4TaintOfTwoKeepers(t *testing.T) {
 	}
 }
 
-// TestD16Tainted: an authority counts by its key, from the document that taints it on.
+// TestD16Tainted checks that a taint takes effect with the document change, and matches certificates by public key.
 func TestD16Tainted(t *testing.T) {
 	w := newWorld(t)
 	a := w.server("a", w.store)
@@ -281,7 +286,7 @@ func TestD16Tainted(t *testing.T) {
 	}
 	check(root, true)
 	check(issuer, false)
-	renamed := *issuer // its key, under the name of another certificate
+	renamed := *issuer // another certificate with the root's key
 	renamed.RawSubjectPublicKeyInfo = root.RawSubjectPublicKeyInfo
 	check(&renamed, true)
 }

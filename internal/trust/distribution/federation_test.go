@@ -18,8 +18,9 @@ import (
 	"github.com/chancery-project/chancery/trust/spiffebundle"
 )
 
-// TestD24AgentsAreToldOfForeignDomains: of their roots, signed by the bundle key, as soon as the document has them or has lost them; and what
-// cannot be read stays as it was. That none of them is one of the own sees the document to.
+// TestD24AgentsAreToldOfForeignDomains checks that agents receive federated bundles, signed by the bundle key, whenever
+// the document adds, changes or removes them. If a bundle cannot be parsed, the error is recorded and there is still a
+// message to send.
 func TestD24AgentsAreToldOfForeignDomains(t *testing.T) {
 	dir := t.TempDir()
 	st := must(store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db")))
@@ -27,7 +28,7 @@ func TestD24AgentsAreToldOfForeignDomains(t *testing.T) {
 	a := start(t, dir, st, must(keys.CreateSealer(filepath.Join(dir, "k"))), "a", 20_000_000)
 	stream := a.connect(t)
 	key := a.keeper.Document().State(td).BundleKey.Public
-	root := must(a.source.Bundle()).Roots()[0] // any certificate of a CA
+	root := must(a.source.Bundle()).Roots()[0] // any CA certificate will do
 	set := func(all map[string]uint64) {
 		t.Helper()
 		next := map[string]*document.FederatedDomain{}
@@ -97,7 +98,8 @@ func TestD24AgentsAreToldOfForeignDomains(t *testing.T) {
 	}
 }
 
-// TestD1WithASecondDomain: agents that cannot read it are behind as long as the bundle has one.
+// TestD1WithASecondDomain checks that the Kin callback reports whether the bundle has a second trust domain. While it
+// has one, agents that cannot read migration bundles count as lagging.
 func TestD1WithASecondDomain(t *testing.T) {
 	dir := t.TempDir()
 	st := must(store.CreateSQLite(t.Context(), filepath.Join(dir, "state.db")))

@@ -11,7 +11,7 @@ import (
 
 func must[T any](v T, err error) T { return pkitest.Must(v, err) }
 
-// TestParse has for each field what is wrong with it; every error names the field and what would be right.
+// TestParse checks that each invalid federation or bundleEndpoint setting is rejected with an error that identifies it.
 func TestParse(t *testing.T) {
 	own := must(trust.ParseDomain("cluster.local"))
 	good := RelationshipConfig{TrustDomain: "b.example", URL: "https://b.example/", Profile: "https_web"}
@@ -70,7 +70,7 @@ func TestParse(t *testing.T) {
 	}
 }
 
-// TestD24AliasIsNotFederated: a domain is one or the other.
+// TestD24AliasIsNotFederated checks that a trust domain cannot be both an alias and federated.
 func TestD24AliasIsNotFederated(t *testing.T) {
 	own := must(trust.ParseDomain("cluster.local"))
 	alias := must(trust.ParseDomain("b.example"))
@@ -80,7 +80,8 @@ func TestD24AliasIsNotFederated(t *testing.T) {
 	}
 }
 
-// TestD3ReadersOfTheEndpoint: those who federate cannot say that they have a root, so they get five refresh hints.
+// TestD3ReadersOfTheEndpoint checks that a rotation waits five refresh hints for a bundle endpoint's clients, which
+// cannot acknowledge a new root.
 func TestD3ReadersOfTheEndpoint(t *testing.T) {
 	own := must(trust.ParseDomain("cluster.local"))
 	for hint, want := range map[string]time.Duration{"": 25 * time.Minute, "1m": 5 * time.Minute, "24h": 120 * time.Hour} {

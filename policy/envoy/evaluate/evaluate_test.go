@@ -47,8 +47,8 @@ func request(path string) policy.Query {
 	}
 }
 
-// TestPathsAsEnvoyWasSeenToMakeThem: what Envoy 1.40 made of these, with no option, with normalize_path, with merge_slashes too, and with
-// UNESCAPE_AND_FORWARD too. Empty: status 400.
+// TestPathsAsEnvoyWasSeenToMakeThem checks path normalization against results recorded from Envoy 1.40. The columns
+// are: no options, normalize_path, plus merge_slashes, plus UNESCAPE_AND_FORWARD. An empty result means status 400.
 func TestPathsAsEnvoyWasSeenToMakeThem(t *testing.T) {
 	managers := []*hcmv3.HttpConnectionManager{{}, {NormalizePath: wrapperspb.Bool(true)}, {NormalizePath: wrapperspb.Bool(true), MergeSlashes: true}, {
 		NormalizePath: wrapperspb.Bool(true), MergeSlashes: true, PathWithEscapedSlashesAction: hcmv3.HttpConnectionManager_UNESCAPE_AND_FORWARD,
@@ -102,7 +102,8 @@ func TestPathsAsEnvoyWasSeenToMakeThem(t *testing.T) {
 	}
 }
 
-// TestWhatIsNotKnownIsAnError: nothing is guessed.
+// TestWhatIsNotKnownIsAnError checks that the evaluator returns an error for invalid or unsupported config, rather than
+// guessing.
 func TestWhatIsNotKnownIsAnError(t *testing.T) {
 	for name, p := range map[string]*rbacv3.Permission{
 		"no rule":               {},
